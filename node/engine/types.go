@@ -19,6 +19,9 @@ type Request struct {
 	Sampling  Sampling
 	Salt      string // sequences share resident prefixes only if their salts are equal
 	NoReuse   bool   // compute every token, whatever is resident or kept
+	// NoDiskCache keeps the sequence's KV blocks out of the disk tier. The engine does not
+	// read it; the provider of Blocks does.
+	NoDiskCache bool `json:",omitempty"`
 	// Background requests end with ErrGaveWay as soon as another one comes, and are
 	// refused with it while there is one. They count for no statistics and leave no
 	// resident rows.
