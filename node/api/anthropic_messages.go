@@ -17,6 +17,7 @@ func decodeMessages(body []byte) (*call, error) {
 	o := decodeBody(body)
 	c := &call{}
 	o.anthropicPrompt(c)
+	o.diskCache(c)
 	o.flag("stream", &c.stream)
 	if !o.integer("max_tokens", &c.MaxTokens, 1, MaxTokens) {
 		o.bad("max_tokens", "is required: a whole number from 1 to %d", MaxTokens)

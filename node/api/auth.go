@@ -21,6 +21,7 @@ type ringKey struct {
 	scopes      Scope
 	limits      KeyLimits
 	allowance   *allowance
+	noDiskCache bool
 }
 
 // label is Key.Label.
@@ -35,7 +36,7 @@ func newKeyring(keys []Key) keyring {
 	ring := make(keyring, 0, len(keys))
 	for _, k := range keys {
 		ring = append(ring, ringKey{hash: sha256.Sum256([]byte(k.Secret)), tenant: tenantName(k), name: k.Name, fingerprint: k.Fingerprint(),
-			scopes: k.scopes(), limits: k.Limits, allowance: newAllowance(k.Limits)})
+			scopes: k.scopes(), limits: k.Limits, allowance: newAllowance(k.Limits), noDiskCache: k.NoDiskCache})
 	}
 	return ring
 }

@@ -89,6 +89,7 @@ func (g *generation) read(r *http.Request) error {
 	g.call.ID = g.dialect.idPrefix + rand.Text()
 	g.call.Endpoint = g.dialect.endpoint
 	g.call.Tenant = tenantOf(r.Context())
+	g.call.NoDiskCache = g.call.NoDiskCache || forbidsDiskCache(r)
 	g.call.fingerprint = g.server.fingerprint
 	g.w.Header().Set(requestID, g.call.ID)
 	setWarning(g.w, g.call.warnings, g.call.notes)

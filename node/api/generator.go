@@ -33,6 +33,20 @@ type Generator interface {
 	Detokenize(ctx context.Context, model string, tokens []int32) (string, error)
 }
 
+// DefaultsProvider is implemented by a Generator whose models can carry the settings of
+// an Ollama Modelfile. It is called once per request.
+type DefaultsProvider interface {
+	ModelDefaults(ctx context.Context, model string) (ModelDefaults, error)
+}
+
+// ModelDefaults apply where a request does not say otherwise.
+type ModelDefaults struct {
+	System     string
+	Parameters json.RawMessage // an Ollama options object; empty: none
+	Messages   []chat.Message  // precede the conversation
+	Warnings   []string        // parts of the model that are not applied
+}
+
 // Sink receives the output of one request, in order, from one goroutine. Delta
 // and Finish block while the client does not read, for at most the write
 // timeout; their error means that the client is gone and ends the request.
@@ -70,6 +84,9 @@ type Request struct {
 	KeepAlive *time.Duration // nil: the node's default; negative: for ever; 0: unload afterwards
 	Truncate  bool           // never cut silently: true only if the client asked for it
 	LoadOnly  bool           // Ollama: load (or, with KeepAlive 0, unload) and return
+
+	NoDiskCache  bool // no node may write this request's KV blocks to disk
+	ReturnTokens bool // report token ids in Accepted.Prompt and Delta.Tokens
 }
 
 // Prompt is a raw prompt: text or token ids, used as it is, without a template.
@@ -118,6 +135,7 @@ type Accepted struct {
 	Created      time.Time
 	Truncated    int // tokens cut off the prompt because the request asked for that
 	Warnings     []string
+	Prompt       []int32 // token ids of the first prompt; read-only
 }
 
 // Delta is a piece of one choice. Any of its fields may be empty.
@@ -126,6 +144,7 @@ type Delta struct {
 	Reasoning string
 	ToolCalls []ToolCallDelta
 	Logprobs  []TokenLogprob
+	Tokens    []int32 // ids generated since the previous Delta, if Request.ReturnTokens is set
 }
 
 // ToolCallDelta adds to the call at Index: ID and Name come with the first
@@ -179,6 +198,7 @@ type EmbedRequest struct {
 	Inputs     []Prompt
 	Dimensions int // 0: all of the model's
 	Truncate   bool
+	Context    int // Ollama's num_ctx: a lower limit for each input; 0: the model's
 	KeepAlive  *time.Duration
 }
 

@@ -82,11 +82,13 @@ type Key struct {
 	Secret string
 	Scopes Scope // 0: all
 	Limits KeyLimits
+	// NoDiskCache sets Request.NoDiskCache on every request made with the key.
+	NoDiskCache bool
 }
 
 // ParseKey reads KEY, NAME=KEY or NAME:WHAT[:WHAT...]=KEY, where WHAT is a list of
-// scopes (infer+metrics), requests a minute (60rpm) or tokens a minute (20000tpm).
-// Errors do not hold the key.
+// scopes (infer+metrics), requests a minute (60rpm), tokens a minute (20000tpm) or
+// nodisk. Errors do not hold the key.
 func ParseKey(text string) (Key, error) {
 	k := Key{Secret: text}
 	// Base64 padding at the end of a bare key is not taken for a name.
@@ -114,6 +116,10 @@ func ParseKey(text string) (Key, error) {
 
 func (k *Key) parseTerms(what string) error {
 	for term := range strings.SplitSeq(what, ":") {
+		if term == "nodisk" {
+			k.NoDiskCache = true
+			continue
+		}
 		if digits, ok := strings.CutSuffix(term, "rpm"); ok {
 			if err := rate(digits, "rpm", &k.Limits.Requests); err != nil {
 				return err
@@ -200,6 +206,7 @@ type KeyInfo struct {
 	RequestsMinute int    `json:"requests_per_minute,omitempty"`
 	TokensMinute   int    `json:"tokens_per_minute,omitempty"`
 	Revoked        bool   `json:"revoked"`
+	NoDiskCache    bool   `json:"no_disk_cache,omitempty"`
 }
 
 // Keys lists the keys of the node.
@@ -207,7 +214,7 @@ func (s *Server) Keys() []KeyInfo {
 	out := []KeyInfo{}
 	for _, k := range *s.keys.Load() {
 		out = append(out, KeyInfo{Name: k.name, Fingerprint: k.fingerprint, Scopes: k.scopes.String(), RequestsMinute: k.limits.Requests,
-			TokensMinute: k.limits.Tokens, Revoked: s.isRevoked(&k)})
+			TokensMinute: k.limits.Tokens, Revoked: s.isRevoked(&k), NoDiskCache: k.noDiskCache})
 	}
 	return out
 }

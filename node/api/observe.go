@@ -29,6 +29,7 @@ type RequestRecord struct {
 	Outcome  Outcome
 	Status   int // of the HTTP answer
 	Stream   bool
+	Warning  string // the value of X-Tandem-Warning
 
 	PromptTokens     int
 	CachedTokens     int

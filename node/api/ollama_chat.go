@@ -31,6 +31,7 @@ func decodeOllamaChat(body []byte) (*call, error) {
 func (o *object) ollamaCommon(c *call) {
 	c.N, c.answers = 1, 1
 	c.stream = true
+	o.diskCache(c)
 	o.flag("stream", &c.stream)
 	c.stream = c.stream && !c.LoadOnly
 	c.Sampling = ollamaDefaults()
@@ -54,6 +55,7 @@ func (o *object) ollamaOptions(c *call) {
 	if options == nil {
 		return
 	}
+	options.diskCache(c) // Ollama's SDKs pass unknown fields on only here
 	options.sampling(&c.Sampling)
 	options.ollamaSeed(&c.Sampling)
 	c.Stop = options.stops("stop")

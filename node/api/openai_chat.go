@@ -54,6 +54,7 @@ func (o *object) openAICommon(c *call) {
 	c.N = 1
 	o.integer("n", &c.N, 1, MaxChoices)
 	c.answers = c.N
+	o.diskCache(c)
 	o.flag("stream", &c.stream)
 	if options := o.child("stream_options"); options != nil {
 		if !c.stream {

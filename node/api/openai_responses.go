@@ -32,6 +32,7 @@ func decodeResponses(body []byte) (*call, error) {
 	o := decodeBody(body)
 	c := &call{}
 	o.responsePrompt(c)
+	o.diskCache(c)
 	o.flag("stream", &c.stream)
 	if options := o.child("stream_options"); options != nil {
 		if !c.stream {
