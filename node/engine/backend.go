@@ -105,6 +105,15 @@ type Info struct {
 	Threads       int
 	Devices       []Device // that compute it
 	ChatTemplate  string   // Jinja source of the GGUF; "" if it has none
+
+	// WindowRows is the number of most recent positions that sliding-window layers
+	// hold per sequence; 0: every layer holds all positions. A block can be exported
+	// right after the Decode that completed it, but not necessarily later. Remove,
+	// Copy and Export fail if they need rows that were overwritten.
+	WindowRows int
+	// Warnings describe what makes this model slower than it could be on these
+	// devices, each with its remedy.
+	Warnings []string
 }
 
 // Device is a compute device that the model's layers may run on.

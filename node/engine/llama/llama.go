@@ -35,9 +35,37 @@ type Options struct {
 	Threads    int      // 0: physical cores that this process may use
 	Embeddings bool     // embed texts instead of generating; set by itself for models that can do nothing else
 
+	// Parts are the files of a split GGUF that follow Path, in order and under any
+	// names. If nil, they are found next to Path by the usual naming scheme.
+	Parts []string
+	// Adapters are LoRA adapters that apply to every sequence.
+	Adapters []Adapter
+
+	// GPUSplit is the number of layers on each of GPUs, in order; the output layer is
+	// the last one. If nil, layers are divided in proportion to free memory.
+	GPUSplit []int
+	// CPUExperts keeps the routed experts of the first CPUExperts layers in host
+	// memory; -1: of all layers. The rest of those layers follows GPULayers.
+	CPUExperts int
+
+	// CompactWindow gives each sliding-window layer a ring of
+	// max(window, Block) + MicroBatch rows per sequence, rounded up to 256, instead
+	// of Context rows, and limits Batch to MicroBatch. It is ignored where it saves
+	// nothing. See engine.Info.WindowRows.
+	CompactWindow bool
+	// Block is the size in tokens of the blocks that are exported from a compact
+	// window; 0: 64.
+	Block int
+
 	// Progress is called with 0 ... 1 while weights are read, on the goroutine
 	// of Load. It may be nil.
 	Progress func(float32)
+}
+
+// Adapter is a LoRA adapter in GGUF format.
+type Adapter struct {
+	Path  string
+	Scale float32 // 0: 1
 }
 
 // SequencesMax is how many sequence ids llama.cpp can tell apart.
