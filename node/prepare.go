@@ -12,6 +12,14 @@ import (
 	"tandem/node/grammar"
 )
 
+// buildPrompts fills the plan with the tokens of the request's prompts.
+func buildPrompts(ctx context.Context, model *reader, r *api.Request, p *plan) error {
+	if r.Messages != nil {
+		return renderChat(ctx, model.vocab, model.template(r), r, p)
+	}
+	return tokenizePrompts(model.vocab, r.Prompts, p)
+}
+
 // renderChat turns messages into the tokens of one prompt. Plain segments hold
 // text of users that looks like control tokens: they are tokenised as text.
 func renderChat(ctx context.Context, vocab engine.Vocab, template *chat.Template, r *api.Request, p *plan) error {

@@ -1,0 +1,75 @@
+package api
+
+import (
+	"context"
+	"io"
+	"time"
+)
+
+// Library is the model store as the API sees it.
+type Library interface {
+	List(ctx context.Context) ([]Model, error)
+	Show(ctx context.Context, name string) (ModelDetail, error)
+	Loaded() []LoadedModel
+	// Pull downloads a model; progress is called from one goroutine.
+	Pull(ctx context.Context, ref string, progress func(PullProgress)) error
+	Delete(ctx context.Context, name string) error
+	Copy(ctx context.Context, from, to string) error
+	// Create makes a model name out of an uploaded blob or an existing model.
+	Create(ctx context.Context, c CreateModel) error
+	HasBlob(digest string) bool
+	PutBlob(ctx context.Context, digest string, r io.Reader) error
+	// Unload frees a model once its running requests have ended.
+	Unload(ctx context.Context, name string) error
+}
+
+// Model is one line of a model list.
+type Model struct {
+	Name          string
+	Digest        string // hex SHA-256 of the GGUF
+	Size          int64  // bytes
+	Modified      time.Time
+	Family        string // general.architecture
+	Parameters    int64  // number of weights
+	Quantization  string // "Q4_K_M"
+	ContextLength int    // the one that is enforced here
+	Default       bool   // what a client without a wish should take
+	Capabilities  []string
+	Loaded        bool
+	Memory        int64  // bytes that it would take when loaded, as estimated; 0: not known
+	Source        string // "tandem", "ollama", "huggingface", "file", "built-in"
+	License       string
+	Origin        string // where a pull got it; "" if none did
+}
+
+// ModelDetail is what /api/show tells.
+type ModelDetail struct {
+	Model
+	Template string
+	Metadata map[string]any // GGUF keys without the large arrays
+}
+
+// LoadedModel is one line of /api/ps.
+type LoadedModel struct {
+	Model
+	MemoryBytes int64
+	GPUBytes    int64
+	Expires     time.Time // zero: for ever
+	Running     int
+	Queued      int
+}
+
+// PullProgress is one step of a download.
+type PullProgress struct {
+	Status    string
+	Digest    string
+	Total     int64
+	Completed int64
+}
+
+// CreateModel makes Name from From (a model), or from Files (file name to digest).
+type CreateModel struct {
+	Name  string
+	From  string
+	Files map[string]string
+}
