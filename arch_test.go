@@ -46,10 +46,14 @@ var mayImport = map[string][]string{
 	"tandem/kvstore/block":             {},
 	"tandem/kvstore/prefix":            {"tandem/kvstore/block"},
 	"tandem/xfer":                      {"tandem/cluster/member", "tandem/kvstore/block", "tandem/perhost"},
+	"tandem/atomicfile":                {},
 	"tandem/perhost":                   {},
 	"tandem/xfer/fabric":               {},
 	"tandem/xfer/shm":                  {},
 }
+
+// sharedLeaves may be imported by every package.
+var sharedLeaves = []string{"tandem/atomicfile"}
 
 // onlyIn names the packages that alone may import something heavy or dangerous,
 // with the reason.
@@ -90,6 +94,7 @@ func violations(p goPackage) []error {
 	if !known {
 		return []error{fmt.Errorf("%s is not in the import table: add it to mayImport with what it may use", p.ImportPath)}
 	}
+	allowed = slices.Concat(allowed, sharedLeaves)
 	var out []error
 	for _, imported := range p.Imports {
 		if strings.HasPrefix(imported+"/", "tandem/") && !slices.ContainsFunc(allowed, func(a string) bool { return matches(a, imported) }) {

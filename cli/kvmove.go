@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"tandem/atomicfile"
 	"tandem/node"
 	"tandem/node/api"
 )
@@ -64,12 +65,11 @@ func (a *app) kvExport(ctx context.Context, c *client, name string, ids []string
 	out := a.env.Out
 	if name != "-" {
 		// The blocks tell what prompts said: they are for the owner only.
-		f, err := os.OpenFile(name+".part", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+		f, err := atomicfile.Create(name)
 		if err != nil {
 			return e, err
 		}
-		defer os.Remove(f.Name()) // it has its name by then, if all went well
-		defer f.Close()
+		defer atomicfile.Discard(f)
 		out = f
 	}
 	p := newProgress(a.env)
@@ -81,7 +81,7 @@ func (a *app) kvExport(ctx context.Context, c *client, name string, ids []string
 		return e, errors.New("export: the node did not say that the file is whole; try again")
 	}
 	if f, ok := out.(*os.File); ok && name != "-" {
-		return e, errors.Join(f.Close(), os.Rename(f.Name(), name))
+		return e, atomicfile.Commit(f, name)
 	}
 	return e, nil
 }

@@ -18,6 +18,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"tandem/atomicfile"
 	"tandem/node"
 )
 
@@ -259,28 +260,14 @@ func (s *service) write(given map[string][]string, force bool) error {
 		if err := os.MkdirAll(filepath.Dir(s.config), 0o755); err != nil {
 			return err
 		}
-		if err := replaceFile(s.config, settings, 0o600); err != nil {
+		if err := atomicfile.Write(s.config, settings, 0o600); err != nil {
 			return err
 		}
 	}
 	if err := os.MkdirAll(filepath.Dir(s.unit), 0o755); err != nil {
 		return err
 	}
-	return replaceFile(s.unit, []byte(s.text()), 0o644)
-}
-
-// replaceFile writes a file whose content nobody else can read before its mode is set.
-func replaceFile(name string, data []byte, mode os.FileMode) error {
-	f, err := os.CreateTemp(filepath.Dir(name), ".tandem-*")
-	if err != nil {
-		return err
-	}
-	defer os.Remove(f.Name())
-	_, err = f.Write(data)
-	if err = errors.Join(err, f.Chmod(mode), f.Close()); err != nil {
-		return err
-	}
-	return os.Rename(f.Name(), name)
+	return atomicfile.Write(s.unit, []byte(s.text()), 0o644)
 }
 
 // settingsYAML is a config file with these settings. Quoted Go strings of printable

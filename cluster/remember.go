@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync"
 
+	"tandem/atomicfile"
 	"tandem/cluster/member"
 )
 
@@ -176,17 +177,8 @@ func (m *memory) save() error {
 		fmt.Fprintf(&b, "%s %s %s\n", id, p.addr, name)
 	}
 	m.mu.Unlock()
-	if err := replaceFile(m.path, []byte(b.String())); err != nil {
+	if err := atomicfile.Write(m.path, []byte(b.String()), 0o600); err != nil {
 		return fmt.Errorf("keep where other nodes are: %w", err)
 	}
 	return nil
-}
-
-// replaceFile changes a file in one step.
-func replaceFile(path string, data []byte) error {
-	next := path + ".new"
-	if err := os.WriteFile(next, data, 0o600); err != nil {
-		return err
-	}
-	return os.Rename(next, path)
 }

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"tandem/atomicfile"
 	"tandem/cluster/quorum"
 	"tandem/node/api"
 )
@@ -166,19 +167,8 @@ func readWhole(name string, most int64) ([]byte, error) {
 	return io.ReadAll(io.LimitReader(f, most))
 }
 
-// writeWhole replaces a file, so that a crash leaves the old or the new one.
-func writeWhole(name string, data []byte) error {
-	f, err := os.CreateTemp(filepath.Dir(name), filepath.Base(name)+".*")
-	if err != nil {
-		return err
-	}
-	defer os.Remove(f.Name())
-	_, err = f.Write(data)
-	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	return os.Rename(f.Name(), name)
-}
+// writeWhole atomically replaces a file that is private to the user.
+func writeWhole(name string, data []byte) error { return atomicfile.Write(name, data, 0o600) }
 
 // keyAdmin has the nodes agree on revoked keys: api.KeyAdmin.
 type keyAdmin struct{ node *Node }

@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 
+	"tandem/atomicfile"
 	"tandem/cluster/member"
 )
 
@@ -144,17 +145,7 @@ func (m memo) write(dir string) error {
 	if err != nil {
 		return err
 	}
-	tmp := filepath.Join(dir, memoFile+".tmp")
-	f, err := os.OpenFile(tmp, os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(data)
-	err = errors.Join(err, f.Sync(), f.Close())
-	if err == nil {
-		err = os.Rename(tmp, filepath.Join(dir, memoFile))
-	}
-	return err
+	return atomicfile.Write(filepath.Join(dir, memoFile), data, 0o600)
 }
 
 // setAside moves files out of the way, for people who want to look,
@@ -189,7 +180,7 @@ func setAside(dir string, files ...string) (string, error) {
 		return "", err
 	}
 	for _, name := range files {
-		if err := os.Rename(filepath.Join(dir, name), filepath.Join(to, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := atomicfile.Rename(filepath.Join(dir, name), filepath.Join(to, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return "", err
 		}
 	}
