@@ -22,15 +22,43 @@ const (
 // Model is a model file on this machine whose header has been checked.
 type Model struct {
 	Name     string // as it is shown; Resolve takes it
-	Path     string
-	Digest   string // hex SHA-256 of the file; "" if it is not known yet, see Store.Digest
-	Size     int64  // bytes
+	Path     string // of a split model: the first shard, with the others beside it as llama.cpp expects
+	Digest   string // hex SHA-256 of the file, or of the list of Parts; "" if it is not known yet, see Store.Digest
+	Size     int64  // bytes, of all files
 	Modified time.Time
 	Source   Source
 	License  string
 	Origin   string // where Pull got it, here or on the node that gave it; "" if no Pull did
 	Info     gguf.Summary
+
+	Settings Settings
+	Parts    []Part // weight shards in order, then LoRA adapters; nil for a single file
 }
+
+// Part is one file of a model.
+type Part struct {
+	Digest  string `json:"digest,omitempty"` // hex SHA-256; "" if not known yet
+	Size    int64  `json:"size,omitempty"`
+	Adapter bool   `json:"adapter,omitempty"`
+	Path    string `json:"path,omitempty"` // never sent to or accepted from a peer
+
+	modified time.Time
+}
+
+// Adapters returns the paths of the model's LoRA adapters.
+func (m Model) Adapters() []string {
+	var paths []string
+	for _, p := range m.Parts {
+		if p.Adapter {
+			paths = append(paths, p.Path)
+		}
+	}
+	return paths
+}
+
+// Variant distinguishes models that share a Path but need separate engines. It is ""
+// without adapters and, unlike Digest, always known.
+func (m Model) Variant() string { return strings.Join(m.Adapters(), "\x00") }
 
 // Named says whether a Pull of its name asks where the model came from, and so may get
 // a newer version. The others are somebody's files, or are read in place.
