@@ -13,6 +13,8 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+
+	"tandem/atomicfile"
 )
 
 // Limits of what is stored.
@@ -82,17 +84,10 @@ func (s *Store) PutBlob(ctx context.Context, digest string, r io.Reader) error {
 
 // keep makes a complete file of partial/ the blob hex.
 func (s *Store) keep(f *os.File, hex string) error {
-	if err := f.Sync(); err != nil {
-		return scrub(err)
-	}
 	if err := f.Chmod(0o644); err != nil {
 		return scrub(err)
 	}
-	path := s.blobPath(hex)
-	if err := os.Rename(f.Name(), path); err != nil {
-		return scrub(err)
-	}
-	return syncDir(filepath.Dir(path))
+	return scrub(atomicfile.Commit(f, s.blobPath(hex)))
 }
 
 // discard closes a temporary file and removes it, if it still has its name.
@@ -101,13 +96,9 @@ func discard(f *os.File) {
 	os.Remove(f.Name())
 }
 
-func syncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return scrub(err)
-	}
-	defer d.Close()
-	return scrub(d.Sync())
+// writeFile atomically replaces a small file of the store, staging it in partial/.
+func (s *Store) writeFile(path string, data []byte) error {
+	return scrub(atomicfile.WriteVia(filepath.Join(s.cfg.Dir, "partial"), path, data, 0o600))
 }
 
 func hexSum(h hash.Hash) string { return hex.EncodeToString(h.Sum(nil)) }

@@ -17,6 +17,7 @@ import (
 	"strings"
 	"time"
 
+	"tandem/atomicfile"
 	"tandem/node/models/gguf"
 )
 
@@ -313,7 +314,7 @@ func (d *download) remember(etag string, total int64) error {
 	if err != nil {
 		return err
 	}
-	return scrub(os.WriteFile(d.statePath(), text, 0o600))
+	return scrub(atomicfile.Write(d.statePath(), text, 0o600))
 }
 
 // contentRange parses "bytes 5-9/10"; whole is -1 if the server does not know.

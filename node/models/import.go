@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"tandem/atomicfile"
 	"tandem/node/models/gguf"
 )
 
@@ -125,11 +126,7 @@ func (s *Store) keepLink(f *os.File, link, hex string) error {
 	if read, err := f.Stat(); err != nil || !os.SameFile(read, linked) {
 		return errors.New("the file was replaced while it was read; import it again")
 	}
-	path := s.blobPath(hex)
-	if err := os.Rename(link, path); err != nil {
-		return scrub(err)
-	}
-	return syncDir(filepath.Dir(path))
+	return scrub(atomicfile.Rename(link, s.blobPath(hex)))
 }
 
 // linkFile makes a hard link to the file behind path, not to a symbolic link.

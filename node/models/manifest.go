@@ -92,22 +92,7 @@ func (s *Store) writeManifest(m *manifest) error {
 	if err != nil {
 		return err
 	}
-	path := s.manifestPath(m.parsed)
-	f, err := os.CreateTemp(filepath.Join(s.cfg.Dir, "partial"), "manifest-*")
-	if err != nil {
-		return scrub(err)
-	}
-	defer discard(f)
-	if _, err := f.Write(append(text, '\n')); err != nil {
-		return scrub(err)
-	}
-	if err := f.Sync(); err != nil {
-		return scrub(err)
-	}
-	if err := os.Rename(f.Name(), path); err != nil {
-		return scrub(err)
-	}
-	return syncDir(filepath.Dir(path))
+	return s.writeFile(s.manifestPath(m.parsed), append(text, '\n'))
 }
 
 // manifests are all readable manifests; report is called for the others, and for the

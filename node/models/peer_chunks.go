@@ -9,7 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"path/filepath"
 	"time"
 )
@@ -164,15 +163,7 @@ func (s *Store) keptManifest(digest string) (Manifest, error) {
 // keepManifest writes a chunk list down. It has a check sum: if it is lost or
 // damaged it costs a computation.
 func (s *Store) keepManifest(m *Manifest) error {
-	f, err := os.CreateTemp(filepath.Join(s.cfg.Dir, "partial"), "chunks-*")
-	if err != nil {
-		return scrub(err)
-	}
-	defer discard(f)
-	if _, err := f.Write(m.Encode()); err != nil {
-		return scrub(err)
-	}
-	return scrub(os.Rename(f.Name(), s.chunksPath(m.Digest)))
+	return s.writeFile(s.chunksPath(m.Digest), m.Encode())
 }
 
 // Manifest is the chunk list of the listed model file with a digest. One that has

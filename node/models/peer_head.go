@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"tandem/atomicfile"
 	"tandem/node/models/gguf"
 )
 
@@ -78,13 +79,7 @@ func (s *Store) writeHead(path string, head []byte, size int64) error {
 	if _, err := gguf.Read(f, size); err != nil {
 		return err
 	}
-	if err := f.Sync(); err != nil {
-		return err
-	}
-	if err := os.Rename(f.Name(), path); err != nil {
-		return err
-	}
-	return syncDir(filepath.Dir(path))
+	return atomicfile.Commit(f, path)
 }
 
 // askAll asks all sources for their chunk lists, at the same time. It returns

@@ -60,14 +60,7 @@ func (s *Store) saveState() {
 	if err != nil || len(text) > maxStateBytes {
 		return
 	}
-	f, err := os.CreateTemp(filepath.Join(s.cfg.Dir, "partial"), "state-*")
-	if err != nil {
-		return
-	}
-	defer discard(f)
-	if _, err := f.Write(text); err == nil {
-		os.Rename(f.Name(), s.statePath())
-	}
+	_ = s.writeFile(s.statePath(), text)
 }
 
 // Digest is the hex SHA-256 of a model's file. Where it is not known the file is
