@@ -243,50 +243,65 @@ func (n *Node) load(ctx context.Context, spec engine.Spec) (*engine.Engine, erro
 	}
 	info := e.Info()
 	n.events.emit(ModelLoaded{Model: spec.Name, Seconds: time.Since(start).Seconds(), Device: deviceName(info), Context: info.Context, Slots: e.Stats().Slots})
+	kept := n.loaded(e).kept.Load()
+	n.events.emit(KVReady{Model: spec.Name, BlockTokens: kept.size, BlockBytes: kept.size * kept.shape.Bytes(), Reason: kept.reason})
+	n.told.changed()
 	return e, nil
 }
 
-// openEngine opens the file, and starts an engine with the template of its chats.
+// openEngine opens the file, and starts an engine with its chat template and its prefix
+// cache, so that the request which loads a model already uses the cache.
 func (n *Node) openEngine(ctx context.Context, spec engine.Spec, options llama.Options) (*engine.Engine, error) {
+	hashed := n.hashModel(spec)
 	backend, err := n.cfg.LoadBackend(ctx, options)
 	if err != nil {
 		return nil, err
 	}
-	var metadata map[string]any
-	if m, file, err := n.store.Inspect(spec.Model); err == nil && m.Path == spec.Path {
-		metadata = file.Metadata
+	info, digest := backend.Info(), ""
+	if n.keeper != nil && !info.Pooled && !info.Recurrent { // only the prefix cache needs it
+		select {
+		case digest = <-hashed:
+		case <-ctx.Done():
+			backend.Close()
+			return nil, context.Cause(ctx)
+		}
 	}
-	info := backend.Info()
+	var metadata map[string]any
+	model, file, err := n.store.Inspect(spec.Model)
+	if err == nil && model.Path == spec.Path {
+		metadata = file.Metadata
+	} else {
+		digest = "" // a newer file has the name, and the digest may be that file's
+	}
 	format, err := newAnswerFormat(backend.Vocab(), info.ChatTemplate, metadata)
 	if err != nil {
 		backend.Close()
 		return nil, err
 	}
-	e := engine.New(backend, engine.Config{Parallel: n.cfg.Parallel, QueueLimit: queueLimit(n.cfg.Queue), Hooks: n.engineHooks(spec.Name)})
+	e := engine.New(backend, engine.Config{Parallel: options.Sequences, QueueLimit: queueLimit(n.cfg.Queue), Hooks: n.engineHooks(spec.Name)})
 	m := &loadedModel{engine: e, since: time.Now(), reader: reader{vocab: e.Vocab(), format: format, context: e.Info().Context, pooled: info.Pooled}}
+	kept := n.keeper.keep(e.Info(), model.Info, metadata, digest, n.cfg.Block)
+	n.keeper.learn(spec.Name, kept, e.Vocab())
+	m.kept.Store(kept)
 	n.mu.Lock()
 	n.mu.loaded[spec] = m
 	n.mu.Unlock()
-	n.goFunc(func() { n.keepModel(spec, m) })
 	return e, nil
 }
 
-// keepModel lets the blocks of a model be kept. The digest of a large file that was
-// never seen takes a while; until then the model answers without.
-func (n *Node) keepModel(spec engine.Spec, m *loadedModel) {
-	digest, err := n.store.Digest(n.stopping, spec.Model)
-	if err != nil && n.stopping.Err() == nil {
-		n.log.Warn("the digest of a model file cannot be made", "model", spec.Name, "error", err)
-	}
-	model, file, err := n.store.Inspect(spec.Model)
-	if err != nil || model.Path != spec.Path { // a newer file has the name, and perhaps the digest is its
-		return
-	}
-	kept := n.keeper.keep(m.engine.Info(), model.Info, file.Metadata, digest, n.cfg.Block)
-	n.keeper.learn(spec.Name, kept, m.engine.Vocab())
-	m.kept.Store(kept)
-	n.told.changed() // others may know now which file it is
-	n.events.emit(KVReady{Model: spec.Name, BlockTokens: kept.size, BlockBytes: kept.size * kept.shape.Bytes(), Reason: kept.reason})
+// hashModel delivers the digest of a model's file, or "" if it cannot be read. The store
+// remembers digests across restarts, so only a new or changed file is read.
+func (n *Node) hashModel(spec engine.Spec) <-chan string {
+	hashed := make(chan string, 1)
+	n.goFunc(func() {
+		digest, err := n.store.Digest(n.stopping, spec.Model)
+		if err != nil && n.stopping.Err() == nil {
+			n.log.Warn("the digest of a model file cannot be made", "model", spec.Name, "error", err)
+		}
+		n.told.changed() // peers identify the file by its digest
+		hashed <- digest
+	})
+	return hashed
 }
 
 // engineHooks turns what engines tell into events.

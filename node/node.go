@@ -100,7 +100,7 @@ type loadedModel struct {
 	engine *engine.Engine
 	since  time.Time
 	reader reader
-	kept   atomic.Pointer[keptModel] // nil: the digest of its file is not known yet
+	kept   atomic.Pointer[keptModel] // set before the engine is handed out
 }
 
 // New opens the data folder and wires a node by hand, in the order in which the
