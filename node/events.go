@@ -138,6 +138,8 @@ type (
 		Prefill float64 `json:"prefill_seconds"`
 		Decode  float64 `json:"decode_seconds"`
 
+		Warning string `json:"warning,omitempty"` // the value of X-Tandem-Warning
+
 		intervals api.Intervals // between its tokens; for the metrics only
 	}
 	// RequestParked comes when a request lost its slot to one that waits because its
