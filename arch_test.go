@@ -56,13 +56,15 @@ var mayImport = map[string][]string{
 var sharedLeaves = []string{"tandem/atomicfile"}
 
 // onlyIn names the packages that alone may import something heavy or dangerous,
-// with the reason.
+// with the reason. The first rule that matches applies.
 var onlyIn = []struct {
 	prefix string
 	in     []string
 	why    string
 }{
 	{"C", []string{"tandem/node/engine/llama", "tandem/xfer/fabric"}, "cgo lives where a library of C is used"},
+	{"github.com/ollama/ollama/template", []string{"tandem/node/chat"}, "templates are rendered in one place"},
+	{"github.com/ollama/ollama/api", []string{"tandem/node/chat"}, "its types are only the input of Ollama's templates"},
 	{"github.com/ollama/ollama", []string{"tandem/node/engine/llama"}, "the engine is replaceable"},
 	{"github.com/dgraph-io", []string{"tandem/kvstore"}, "the disk tier is replaceable"},
 	{"github.com/quic-go", []string{"tandem/xfer"}, "there is one way to call a peer"},
@@ -101,9 +103,13 @@ func violations(p goPackage) []error {
 			out = append(out, fmt.Errorf("%s may not import %s; allowed: %v", p.ImportPath, imported, allowed))
 		}
 		for _, rule := range onlyIn {
-			if (imported == rule.prefix || strings.HasPrefix(imported, rule.prefix+"/")) && !slices.Contains(rule.in, p.ImportPath) {
+			if !strings.HasPrefix(imported+"/", rule.prefix+"/") {
+				continue
+			}
+			if !slices.Contains(rule.in, p.ImportPath) {
 				out = append(out, fmt.Errorf("%s may not import %s: %s", p.ImportPath, imported, rule.why))
 			}
+			break
 		}
 	}
 	return out
