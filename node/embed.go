@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"tandem/cluster/member"
 	"tandem/node/api"
 	"tandem/node/engine"
 	"tandem/node/models"
@@ -16,30 +17,49 @@ import (
 // Embed computes one vector of unit length per input, on this node if it has the
 // model, else on one that has it.
 func (n *Node) Embed(ctx context.Context, r *api.EmbedRequest) (api.EmbedResult, error) {
-	return anywhere(ctx, n, r.Model, serviceEmbed, r, n.embedHere)
+	whole := *r
+	whole.Truncate = false
+	return anywhere(ctx, n, r.Model, serviceEmbed, r, &whole, n.embedHere)
 }
 
 // anywhere computes numbers of whole texts on this node if it has the model, else on
-// one that has it.
-func anywhere[Q, A any](ctx context.Context, n *Node, model, service string, r *Q, here func(context.Context, models.Model, *Q) (A, error)) (result A, err error) {
+// one that has it. As for chat, the limit is the largest context in the cluster: only a node
+// that has it may refuse or truncate a text. whole is r without truncation.
+func anywhere[Q, A any](ctx context.Context, n *Node, model, service string, r, whole *Q, here func(context.Context, models.Model, *Q) (A, error)) (result A, err error) {
 	n.running.Add(1)
 	defer n.running.Add(-1)
+	n.peers.awaitViews(ctx)
 	m, err := n.find(model)
 	if err != nil {
 		return result, refusal(model, err)
 	}
-	if m.here {
-		return here(ctx, m.Model, r)
+	run := func(r *Q, exclude []member.ID) (A, error) {
+		if m.here && !slices.Contains(exclude, member.ID(n.id)) {
+			return here(ctx, m.Model, r)
+		}
+		return askNumbers[Q, A](ctx, n, m, service, r, exclude)
 	}
+	smaller := n.withSmallerEmbedContext(m)
+	if len(smaller) > 0 {
+		if result, err = run(whole, nil); !exceedsContext(err) {
+			return result, refusal(model, err)
+		}
+	}
+	result, err = run(r, smaller)
+	return result, n.peers.explainContext(m, refusal(model, err))
+}
+
+// askNumbers forwards a request for embeddings or scores.
+func askNumbers[Q, A any](ctx context.Context, n *Node, m target, service string, r *Q, exclude []member.ID) (result A, err error) {
 	var a numbersAnswer[A]
-	if err := n.ask(ctx, m, service, numbersCall[Q]{Digest: m.Digest, Request: *r}, &a, numbersMax); err != nil {
-		return result, refusal(model, err)
+	if err := n.ask(ctx, m, service, numbersCall[Q]{Digest: m.Digest, Request: *r}, &a, numbersMax, exclude...); err != nil {
+		return result, err
 	}
 	if a.Refused != nil {
 		return result, a.Refused
 	}
 	if a.Result == nil {
-		return result, refusal(model, errors.New("the other node sent no result"))
+		return result, errors.New("the other node sent no result")
 	}
 	return *a.Result, nil
 }
@@ -59,11 +79,9 @@ func (n *Node) embedHere(ctx context.Context, m models.Model, r *api.EmbedReques
 	}
 	defer func() { lease.Release(r.KeepAlive) }()
 	eng, p := lease.Engine(), &plan{}
-	if err := tokenizePrompts(eng.Vocab(), r.Inputs, p); err != nil {
+	truncated, err := fitInputs(ctx, eng, r, p)
+	if err != nil {
 		return api.EmbedResult{}, refusal(r.Model, err)
-	}
-	if err := fitInputs(eng, p, r.Truncate); err != nil {
-		return api.EmbedResult{}, err
 	}
 	vectors, err := eng.Embed(ctx, p.prompts)
 	if err != nil {
@@ -74,32 +92,55 @@ func (n *Node) embedHere(ctx context.Context, m models.Model, r *api.EmbedReques
 			return api.EmbedResult{}, err
 		}
 	}
-	return api.EmbedResult{Model: m.Name, Vectors: vectors, PromptTokens: p.tokens(), Load: lease.LoadTime(), Total: time.Since(start)}, nil
+	return api.EmbedResult{Model: m.Name, Vectors: vectors, PromptTokens: p.tokens(), Truncated: truncated, Load: lease.LoadTime(), Total: time.Since(start)}, nil
 }
 
-// fitInputs ends each input as the model expects. It refuses those that are too
-// long, or cuts them if the client asked for that.
-func fitInputs(eng *engine.Engine, p *plan, truncate bool) error {
-	limit := min(eng.Info().Context, eng.Info().MicroBatch)
-	end, hasEnd := eng.Vocab().TextEnd()
+// fitInputs tokenizes the inputs and ends each as the model expects. It refuses the first
+// that is too long, or truncates those and counts them if the client asked for that.
+func fitInputs(ctx context.Context, eng *engine.Engine, r *api.EmbedRequest, p *plan) (truncated int, err error) {
+	vocab, limit := eng.Vocab(), smallest(r.Context, min(eng.Info().Context, eng.Info().MicroBatch))
+	end, hasEnd := vocab.TextEnd()
 	if hasEnd {
 		limit--
 	}
-	for i, tokens := range p.prompts {
-		switch {
-		case len(tokens) <= limit:
-		case truncate:
+	if limit < 1 {
+		return 0, api.BadRequest("options.num_ctx", "options.num_ctx: %d leaves no room for the input; allowed: 2 or more", r.Context)
+	}
+	for i, input := range r.Inputs {
+		if ctx.Err() != nil {
+			return 0, context.Cause(ctx)
+		}
+		if err := checkTokenIDs(vocab, "input", input.Tokens); err != nil {
+			return 0, err
+		}
+		if read, estimate := scanOverflow(vocab, limit, input.Text); estimate > 0 {
+			if !r.Truncate {
+				return 0, errInputTooLong("input", "input %d has about %d tokens, but the model takes %d", i, estimate, limit)
+			}
+			input.Text = input.Text[:read]
+		}
+		if err := tokenizePrompts(vocab, []api.Prompt{input}, p); err != nil {
+			return 0, err
+		}
+		if tokens := p.prompts[i]; len(tokens) > limit {
+			if !r.Truncate {
+				return 0, errInputTooLong("input", "input %d has %d tokens, but the model takes %d", i, len(tokens), limit)
+			}
 			p.prompts[i] = tokens[:limit]
-		default:
-			e := api.ContextExceeded(len(tokens), limit)
-			e.Param, e.Message = "input", fmt.Sprintf("input %d has %d tokens, but the model takes %d", i, len(tokens), limit)
-			return e
+			truncated++
 		}
 		if hasEnd && !slices.Contains(p.prompts[i], end) {
 			p.prompts[i] = append(slices.Clip(p.prompts[i]), end)
 		}
 	}
-	return nil
+	return truncated, nil
+}
+
+// errInputTooLong is context_length_exceeded for an input to embed or rerank.
+func errInputTooLong(field, format string, args ...any) error {
+	e := api.ContextExceeded(0, 0)
+	e.Param, e.Message = field, fmt.Sprintf(format, args...)
+	return e
 }
 
 // shorten keeps the first values of vectors and restores their unit length, as

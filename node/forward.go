@@ -98,13 +98,12 @@ func (n *Node) submit(ctx context.Context, place *placement, u *use, r engine.Re
 	if err != nil || place.here && !n.othersServe(u.model) {
 		return first, err
 	}
-	return &relay{home: n, use: u, request: r, place: *place, current: first}, nil
+	return &relay{home: n, use: u, request: r, place: *place, current: first, room: u.room()}, nil
 }
 
 // begin has a node compute one choice.
 func (n *Node) begin(ctx context.Context, place *placement, u *use, r engine.Request) (answer, error) {
 	if !place.here {
-		u.yield()
 		first, err := n.submitThere(ctx, place.node, u, r)
 		if err != nil {
 			return nil, err
@@ -113,15 +112,30 @@ func (n *Node) begin(ctx context.Context, place *placement, u *use, r engine.Req
 		place.loading = max(place.loading, first.load)
 		return first, nil
 	}
-	loaded, err := u.engine(ctx)
+	loaded, release, err := u.hold(ctx)
 	if err != nil {
 		return nil, err
 	}
 	first, err := n.submitHere(ctx, u.model, loaded, r, true, func(b *sequenceBlocks) { place.told(b.told()) })
 	if err != nil {
+		release()
 		return nil, err
 	}
-	return first, nil
+	return &localAnswer{Sequence: first, node: n, release: release}, nil
+}
+
+// localAnswer is one choice that this node computes. It holds the engine until Wait.
+type localAnswer struct {
+	*engine.Sequence
+	node    *Node
+	release func()
+}
+
+// Wait implements answer.
+func (a *localAnswer) Wait() {
+	a.Sequence.Wait()
+	a.release()
+	a.node.announceBlocks()
 }
 
 // submitHere begins a sequence on an engine of this node. What it lacks of the KV of
@@ -129,6 +143,9 @@ func (n *Node) begin(ctx context.Context, place *placement, u *use, r engine.Req
 // of what is kept here, if anything may be.
 func (n *Node) submitHere(ctx context.Context, m target, loaded *loadedModel, r engine.Request, mayAsk bool, found func(*sequenceBlocks)) (*engine.Sequence, error) {
 	if blocks := loaded.open(r.Salt, slices.Concat(r.Tokens, r.Generated), n.goFunc); blocks != nil {
+		if r.NoDiskCache && len(n.peers.ignoringNoDiskCache(m)) > 0 {
+			mayAsk = false
+		}
 		blocks.way = n.chooseWay(m, r.Label, blocks, mayAsk)
 		found(blocks)
 		r.Blocks = blocks
@@ -145,7 +162,7 @@ func (m *loadedModel) open(tenant string, tokens []engine.Token, spawn func(func
 // submitThere hands one choice to another node and waits until it was accepted: for
 // as long as that node lives, since it may have to load the model.
 func (n *Node) submitThere(ctx context.Context, to member.ID, u *use, r engine.Request) (*remoteAnswer, error) {
-	s, err := n.peers.link.OpenBound(ctx, to, serviceGenerate)
+	s, err := n.peers.link.OpenBound(ctx, to, noDiskService(serviceGenerate, r.NoDiskCache))
 	if err != nil {
 		return nil, lostOr(ctx, to, err)
 	}
@@ -263,6 +280,7 @@ type relay struct {
 	request engine.Request
 	place   placement
 	current answer
+	room    int // the largest context at the start: losing a node must not look like a full context
 	log     []engine.Token
 	before  engine.Result // what the nodes before current have done
 	ended   *engine.Result
@@ -327,7 +345,7 @@ func (r *relay) move(ctx context.Context, lost *lostError) error {
 		return nil
 	}
 	r.home.refusedBy(lost.node, r.use.model, lost)
-	give := time.NewTimer(moveTime)
+	give := time.NewTimer(r.home.peers.failoverTimeout)
 	defer give.Stop()
 	refused := []member.ID{lost.node}
 	for {
@@ -356,7 +374,7 @@ func (r *relay) move(ctx context.Context, lost *lostError) error {
 		case <-time.After(movePause):
 			refused = nil
 		case <-give.C:
-			return fmt.Errorf("%w, and no other node went on within %s: %w", lost, moveTime, err)
+			return fmt.Errorf("%w (%w)", errNoFailover(r.place.Decode, err), lost)
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
@@ -366,7 +384,7 @@ func (r *relay) move(ctx context.Context, lost *lostError) error {
 // full tells whether no token may follow: the last one came, but not the result.
 func (r *relay) full() bool {
 	total := len(r.request.Tokens) + len(r.log)
-	return r.request.MaxTokens > 0 && len(r.log) >= r.request.MaxTokens || total >= r.use.room()
+	return r.request.MaxTokens > 0 && len(r.log) >= r.request.MaxTokens || total >= r.room
 }
 
 // Cancel implements answer.
@@ -376,6 +394,7 @@ func (r *relay) Cancel() { r.current.Cancel() }
 func (r *relay) Wait() {
 	r.current.Wait()
 	r.home.peers.ended(r.load...)
+	r.load = nil
 }
 
 // Result implements answer: as if one node had done everything.

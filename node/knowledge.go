@@ -53,6 +53,7 @@ func (n *Node) serveKnowledge(ctx context.Context, s *xfer.Stream) error {
 	pause := time.NewTimer(0)
 	defer pause.Stop()
 	for {
+		urgent := n.told.urgent.next()
 		if err := t.tell(ctx); err != nil {
 			return err
 		}
@@ -63,6 +64,7 @@ func (n *Node) serveKnowledge(ctx context.Context, s *xfer.Stream) error {
 		}
 		select {
 		case <-pause.C:
+		case <-urgent:
 		case <-n.stopping.Done():
 			return nil
 		case <-ctx.Done():
@@ -108,6 +110,8 @@ func (t *teller) tell(ctx context.Context) error {
 
 // told is what this node tells all others, made once for all of them.
 type told struct {
+	urgent broadcast // ends the pause between two reports
+
 	mu     sync.Mutex
 	list   []models.Model
 	room   room   // for those of the list
@@ -122,6 +126,7 @@ func (t *told) changed() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.carded, t.loaded = time.Time{}, time.Time{}
+	t.urgent.notify()
 }
 
 func (t *told) now(n *Node) (cards, load []byte, err error) {
@@ -223,7 +228,7 @@ func (t *teller) events(changes []kvstore.Change) error {
 }
 
 // follow listens to what a node tells until ctx ends, whenever it can be reached.
-func (p *peers) follow(ctx context.Context, id member.ID) {
+func (p *peers) follow(ctx context.Context, id member.ID, state *viewSync) {
 	pause := followMin
 	for ctx.Err() == nil {
 		begin := time.Now()
@@ -231,6 +236,9 @@ func (p *peers) follow(ctx context.Context, id member.ID) {
 		if ctx.Err() != nil {
 			return
 		}
+		p.mu.Lock()
+		state.complete = false
+		p.mu.Unlock()
 		if time.Since(begin) > followMax {
 			pause = followMin
 		}
@@ -238,6 +246,8 @@ func (p *peers) follow(ctx context.Context, id member.ID) {
 		select {
 		case <-time.After(pause + rand.N(pause)):
 			pause = min(2*pause, followMax)
+		case <-state.reconnect:
+			pause = followMin
 		case <-ctx.Done():
 		}
 	}
@@ -262,6 +272,9 @@ func (p *peers) listen(ctx context.Context, id member.ID) error {
 		if err := p.learn(id, data[0], data[1:], &snapshot); err != nil {
 			return err
 		}
+		if data[0] == tellLoad && id == member.ID(p.node.id) { // at least once a second
+			p.logMismatches()
+		}
 	}
 }
 
@@ -281,7 +294,7 @@ func (p *peers) learn(id member.ID, kind byte, data []byte, snapshot *scheduler.
 		if err := json.Unmarshal(data, &cards); err != nil {
 			return err
 		}
-		v.cards = cards
+		v.cards, v.sync.complete = cards, true
 	case tellLoad:
 		var load loadReport
 		if err := json.Unmarshal(data, &load); err != nil {
@@ -307,5 +320,6 @@ func (p *peers) learnIndex(id member.ID, data []byte, snapshot *scheduler.Assemb
 	if err != nil || !complete {
 		return err
 	}
+	p.mu.views[id].sync.hasBlocks = len(s.Held) > 0
 	return p.mu.index.Replace(id, s)
 }

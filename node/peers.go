@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"tandem/cluster"
@@ -40,13 +41,20 @@ type peers struct {
 	over     chan struct{} // closed when no more streams for raft are taken
 	overOnce sync.Once
 
+	opened          time.Time
+	failoverTimeout time.Duration
+	forwarded       forwardedLeases
+	prefillWaits    atomic.Int32 // remote prefills that this node is waiting for
+
 	mu struct {
 		sync.Mutex
-		policy scheduler.Policy
-		index  *scheduler.Index
-		ledger *scheduler.Ledger
-		placed uint64
-		views  map[member.ID]*view
+		policy   scheduler.Policy
+		index    *scheduler.Index
+		ledger   *scheduler.Ledger
+		placed   uint64
+		views    map[member.ID]*view
+		departed []*view  // the last nodes that left, oldest first
+		warned   []string // mismatches already logged
 	}
 }
 
@@ -64,6 +72,7 @@ type view struct {
 	faults map[string]fault // what it failed to do, see failed
 	rtt    time.Duration
 	probed time.Time
+	sync   viewSync
 }
 
 // fault is how often in a row a node failed to do something, and when last.
@@ -94,7 +103,7 @@ func (e *portsTaken) Error() string {
 //
 // n.peers is set before p.ready is closed, and what others ask for waits for that.
 func (n *Node) openPeers() error {
-	p := &peers{node: n, rafts: make(chan net.Conn), ready: make(chan struct{}), over: make(chan struct{})}
+	p := &peers{node: n, rafts: make(chan net.Conn), ready: make(chan struct{}), over: make(chan struct{}), opened: time.Now(), failoverTimeout: moveTime}
 	ready := sync.OnceFunc(func() { close(p.ready) })
 	defer ready()
 	p.bulk = newBulkWays(func(from member.ID, goodput, best float64) {
@@ -107,7 +116,7 @@ func (n *Node) openPeers() error {
 	var err error
 	reset := n.identity.Derive("tandem reset key 1 " + n.id)
 	link := xfer.Config{Self: self, Identity: linkIdentity{n.identity}, Listen: n.cfg.Peer, Address: p.addresses, Logger: n.log, Cluster: n.identity.ClusterKeyID, Program: Version,
-		ResetKey: &reset, Handlers: p.services(), Buffers: p.smallBuffers}
+		ResetKey: &reset, Handlers: withNoDiskServices(p.services()), Buffers: p.smallBuffers}
 	if p.link, err = xfer.Listen(link); err != nil {
 		return n.orPortsTaken("--peer", n.cfg.Peer, defaultPeer, err)
 	}
@@ -215,9 +224,9 @@ func (p *peers) changed(m member.Member) {
 	v, known := p.mu.views[m.ID]
 	if !known {
 		ctx, cancel := context.WithCancel(n.stopping)
-		v = &view{follow: cancel, came: time.Now(), good: time.Now(), faults: map[string]fault{}}
+		v = &view{follow: cancel, came: time.Now(), good: time.Now(), faults: map[string]fault{}, sync: viewSync{reconnect: make(chan struct{}, 1)}}
 		p.mu.views[m.ID] = v
-		n.goFunc(func() { p.follow(ctx, m.ID) })
+		n.goFunc(func() { p.follow(ctx, m.ID, &v.sync) })
 		n.goFunc(func() { p.measure(ctx, m.ID) })
 	}
 	before := v.member
@@ -225,7 +234,11 @@ func (p *peers) changed(m member.Member) {
 	if !m.Started.Equal(before.Started) {
 		clear(v.faults)
 	}
+	if m.State == member.Alive && (!m.Started.Equal(before.Started) || before.State == member.Failed) {
+		v.sync.expect()
+	}
 	if m.State == member.Left || !remembered {
+		p.departedLocked(v)
 		v.follow()
 		delete(p.mu.views, m.ID)
 		p.bulk.forget(m.ID)

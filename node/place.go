@@ -76,10 +76,7 @@ func (n *Node) find(name string) (target, error) {
 			return target{}, several
 		}
 		if ok {
-			if m, ok := n.byDigest(t.Digest); ok { // under another name
-				t = target{Model: m, here: true}
-			}
-			return t, nil
+			return n.peerTarget(t)
 		}
 		var pulling *pullingError
 		if errors.As(n.Ready(), &pulling) && pulling.means(name) {
@@ -110,9 +107,13 @@ func (n *Node) place(u *use, tenant string, tokens []engine.Token, limit int, ex
 	if !u.model.here { // it may have come meanwhile; this request has only its vocabulary
 		exclude = append(slices.Clip(exclude), self)
 	}
-	d, load, err := n.peers.decide(u.model, tenant, tokens, limit, exclude, begun)
+	var outdated []member.ID
+	if u.noDiskCache {
+		outdated = n.peers.ignoringNoDiskCache(u.model)
+	}
+	d, load, err := n.peers.decide(u.model, tenant, tokens, limit, slices.Concat(exclude, outdated), begun)
 	if err != nil {
-		return placement{}, err
+		return placement{}, n.peers.explainNoDiskCache(outdated, err)
 	}
 	return placement{load: []grant{load}, node: d.Node, here: d.Node == self, Decode: n.peers.name(d.Node), Prefill: "local", Reason: d.Reason, estimateMs: d.EstimateMs, scores: d.Scores}, nil
 }
@@ -164,8 +165,7 @@ func (p *peers) decide(m target, tenant string, tokens []engine.Token, limit int
 	defer p.mu.Unlock()
 	p.mu.placed++
 	r := scheduler.Request{Model: m.Name, Tokens: len(tokens), Expected: min(limit, expectedMax), Exclude: exclude, Begun: begun, Number: p.mu.placed, Seed: rand.Uint64()}
-	chain := p.chainLocked(m, tenant, tokens, &r)
-	r.Holdings = p.mu.index.Match(chain, now)
+	chain := p.matchLocked(m, tenant, tokens, &r, now)
 	d, err := p.mu.policy(p.stateLocked(m, now), r)
 	if err != nil {
 		return d, grant{}, err
@@ -194,32 +194,43 @@ const expectedMax = 256
 // predictTime is how long a placement counts as if the node had the blocks already.
 const predictTime = 4 * time.Second
 
-// chainLocked names the blocks of a prompt, if some node has told how those of its
-// model are named.
-func (p *peers) chainLocked(m target, tenant string, tokens []engine.Token, r *scheduler.Request) []block.ID {
+// matchLocked fills in which nodes have cached a prefix of the prompt, and returns the
+// prompt's block ids. Where nodes use different KV formats, the one with the longest cached
+// prefix counts.
+func (p *peers) matchLocked(m target, tenant string, tokens []engine.Token, r *scheduler.Request, now time.Time) (best []block.ID) {
 	if p.node.keeper == nil {
 		return nil
 	}
-	l := p.keptLocked(m)
-	if l == nil {
-		return nil
-	}
-	r.BlockTokens, r.BytesPerToken = l.BlockTokens, l.KVBytes
-	key := p.node.keeper.key
-	return key.Chain(key.Root(l.Fingerprint, tenant), tokens, l.BlockTokens)
-}
-
-// keptLocked is a report that tells how blocks of a model are named; nil: there is none.
-// One of a node that has it loaded counts more: the others tell what their settings were
-// when they last had.
-func (p *peers) keptLocked(m target) (found *modelLoad) {
-	for id, v := range p.mu.views {
-		l := v.model(m, id == member.ID(p.node.id))
-		if l != nil && l.BlockTokens > 0 && l.Fingerprint != (block.Fingerprint{}) && (found == nil || l.Loaded && !found.Loaded) {
-			found = l
+	key, longest := p.node.keeper.key, -1
+	for _, l := range p.kvFormatsLocked(m) {
+		chain := key.Chain(key.Root(l.Fingerprint, tenant), tokens, l.BlockTokens)
+		holdings, cached := p.mu.index.Match(chain, now), 0
+		for _, h := range holdings {
+			cached = max(cached, (h.Run-h.Predicted)*l.BlockTokens)
+		}
+		if cached > longest {
+			best, longest = chain, cached
+			r.Holdings, r.BlockTokens, r.BytesPerToken = holdings, l.BlockTokens, l.KVBytes
 		}
 	}
-	return found
+	return best
+}
+
+// kvFormatsLocked returns one report for each KV fingerprint of a model. Those of nodes that
+// have it loaded come first: the others report their settings at the time they last had.
+func (p *peers) kvFormatsLocked(m target) (formats []*modelLoad) {
+	for _, loaded := range []bool{true, false} {
+		for id, v := range p.mu.views {
+			l := v.model(m, id == member.ID(p.node.id))
+			if l == nil || l.Loaded != loaded || l.BlockTokens <= 0 || l.Fingerprint == (block.Fingerprint{}) {
+				continue
+			}
+			if !slices.ContainsFunc(formats, func(o *modelLoad) bool { return o.Fingerprint == l.Fingerprint }) {
+				formats = append(formats, l)
+			}
+		}
+	}
+	return formats
 }
 
 // stateLocked is what is known of all nodes about one model.

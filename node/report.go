@@ -27,6 +27,12 @@ type loadReport struct {
 	Planner *PlannerSays `json:"planner,omitempty"`
 	// Links are the ways on which KV comes to this node.
 	Links []linkLoad `json:"links,omitempty"`
+	// NoDiskCache says that the node honours engine.Request.NoDiskCache.
+	NoDiskCache bool `json:"no_disk_cache,omitempty"`
+	// KVType and Block are its --kv-type and --block; empty without a prefix cache, and from
+	// older nodes.
+	KVType string `json:"kv_type,omitempty"`
+	Block  int    `json:"block,omitempty"`
 }
 
 // linkLoad is how fast KV comes from one other node. 0 is unknown.
@@ -50,6 +56,9 @@ type modelLoad struct {
 	Fingerprint block.Fingerprint `json:"fingerprint,omitzero"` // of its KV blocks
 	BlockTokens int               `json:"block_tokens,omitempty"`
 	KVBytes     int               `json:"kv_bytes,omitempty"` // of one token
+
+	// EmbedContext is the context for embeddings and reranking; 0 from older nodes.
+	EmbedContext int `json:"embed_context,omitempty"`
 
 	Context  int `json:"context"`
 	Slots    int `json:"slots"`
@@ -165,7 +174,10 @@ func (n *Node) roomFor(list []models.Model) room {
 // report is the state of this node for others, and for its own placement, with its
 // models, and the room for them, as they were listed lately.
 func (n *Node) report(list []models.Model, room room) loadReport {
-	r := loadReport{Ready: n.Ready() == nil, Fixed: n.fixedRole(), Taking: n.roles.taking(), Work: n.works(), Planner: n.planner.said()}
+	r := loadReport{Ready: n.Ready() == nil, Fixed: n.fixedRole(), Taking: n.roles.taking(), Work: n.works(), Planner: n.planner.said(), NoDiskCache: true}
+	if n.keeper != nil {
+		r.KVType, r.Block = n.cfg.KVType, n.cfg.Block
+	}
 	loaded, stats := map[string]modelLoad{}, map[string]engine.Stats{}
 	for _, p := range n.pool.Loaded() {
 		st := p.Stats
@@ -182,11 +194,13 @@ func (n *Node) report(list []models.Model, room room) loadReport {
 		if !ok {
 			memory, fits := room.take[m.Name]
 			l = modelLoad{Ready: fits, Crowded: fits && n.pool.Crowded(memory, room.have), LoadMs: 500 + float64(m.Size)/loadRate*1000, Context: n.cfg.Context, Slots: n.cfg.Parallel, QueueMax: n.cfg.Queue}
+		}
+		if !ok || n.keptOf(m.Name) == nil {
 			if t, ok := n.keeper.before(m.Digest); ok { // so that others find what is kept of it
 				l.Fingerprint, l.BlockTokens, l.KVBytes = t.Fingerprint(), t.BlockTokens, t.Shape.Bytes()
 			}
 		}
-		l.Name, l.Digest = m.Name, m.Digest
+		l.Name, l.Digest, l.EmbedContext = m.Name, m.Digest, n.embedContext(m)
 		l.rates(rates[i]) // of one that is not loaded, as measured when it was
 		r.Models = append(r.Models, l)
 	}

@@ -35,7 +35,7 @@ func TestNamesOfBlocks(t *testing.T) {
 	p := &peers{node: &Node{}}
 	for range 50 { // a map has no order
 		p.mu.views = map[member.ID]*view{"a": report(false, 1), "b": report(true, 2), "c": report(false, 3)}
-		if l := p.keptLocked(m); l == nil || l.Fingerprint != (block.Fingerprint{2}) {
+		if l := p.kvFormatsLocked(m); len(l) != 3 || l[0].Fingerprint != (block.Fingerprint{2}) {
 			t.Fatalf("%+v", l)
 		}
 	}

@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 
 	"tandem/node/api"
@@ -29,7 +28,7 @@ func (n *Node) Rerank(ctx context.Context, r *api.RerankRequest) (api.RerankResu
 		}
 		r.Model = all[i].Name
 	}
-	return anywhere(ctx, n, r.Model, serviceRerank, r, n.rerankHere)
+	return anywhere(ctx, n, r.Model, serviceRerank, r, r, n.rerankHere)
 }
 
 const (
@@ -67,14 +66,15 @@ func (n *Node) pairs(ctx context.Context, eng *engine.Engine, r *api.RerankReque
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
+		if estimate, over := estimateOverflow(eng.Vocab(), limit, document); over {
+			return errInputTooLong("documents", "document %d has about %d tokens, but the model takes %d", i, estimate, limit)
+		}
 		tokens, err := join(document)
 		if err != nil {
 			return err
 		}
 		if len(tokens) > limit {
-			e := api.ContextExceeded(len(tokens), limit)
-			e.Param, e.Message = "documents", fmt.Sprintf("document %d and the query have %d tokens, but the model takes %d", i, len(tokens), limit)
-			return e
+			return errInputTooLong("documents", "document %d and the query have %d tokens, but the model takes %d", i, len(tokens), limit)
 		}
 		p.prompts = append(p.prompts, tokens)
 	}

@@ -44,7 +44,9 @@ func (n *Node) serveGenerate(ctx context.Context, s *xfer.Stream) error {
 	defer cancel(nil)
 	defer context.AfterFunc(n.requests, func() { cancel(errMoved) })()
 
-	u := &use{node: n}
+	shared, leave := n.peers.forwarded.join(c)
+	defer leave()
+	u := &use{node: n, shared: shared}
 	defer func() { u.release(c.KeepAlive) }()
 	loaded, err := n.engineFor(ctx, u, c)
 	if err != nil {
@@ -75,6 +77,7 @@ func (n *Node) serveGenerate(ctx context.Context, s *xfer.Stream) error {
 				return err
 			}
 		case errors.Is(err, io.EOF):
+			n.announceBlocks()
 			result := seq.Result()
 			return send(answerPart{Result: &result})
 		case errors.Is(err, errMoved), errors.Is(err, engine.ErrClosed):
@@ -257,10 +260,10 @@ func asAPIError(model string, err error) *api.Error {
 }
 
 // ask sends one message to a node that has a model and reads one; if that node is
-// gone, it asks the next.
-func (n *Node) ask(ctx context.Context, to target, service string, question, answer any, limit int) error {
+// gone, it asks the next. It skips this node and the excluded ones.
+func (n *Node) ask(ctx context.Context, to target, service string, question, answer any, limit int, exclude ...member.ID) error {
 	var lost error
-	for exclude := []member.ID{member.ID(n.id)}; ; {
+	for exclude = append(slices.Clip(exclude), member.ID(n.id)); ; {
 		d, load, err := n.peers.decide(to, "", nil, 0, exclude, true)
 		if err != nil {
 			return cmp.Or(lost, err)

@@ -45,6 +45,10 @@ func (r *reader) template(q *api.Request) *chat.Template {
 
 // use is the hold of a request on its model: on the engine if that is loaded here,
 // else on the vocabulary only, until the engine is wanted.
+//
+// To rule out deadlock between nodes, the engine is held only by the request's running
+// sequences, which finish whatever other nodes do (see choiceGroup), and by the pin, which
+// is dropped before the request waits for another node.
 type use struct {
 	node  *Node
 	model target
@@ -56,80 +60,114 @@ type use struct {
 	// keepAlive is how long the model stays loaded afterwards; nil: as configured.
 	keepAlive *time.Duration
 
-	mu       sync.Mutex // several choices may want the engine
-	lease    *engine.Lease
-	loaded   *loadedModel
-	loading  time.Duration // how long the request waited for the model to be loaded
-	onlyRead bool          // the engine has given no answer, only read the prompts
+	noDiskCache bool // only nodes that honour the disk opt-out may serve the request
+
+	pin    func() // releases the hold taken by engine; belongs to the request's own goroutine
+	own    sharedLease
+	shared *sharedLease // replaces own for a choice forwarded by another node
 }
 
-// use begins to use a model. Where another node may answer, this one does not load
-// the model before it was chosen.
+// use begins to use a model. Where another node may answer, this one neither loads
+// the model nor queues for its engine before it was chosen.
 func (n *Node) use(ctx context.Context, m target) (*use, error) {
+	if !m.here || !n.availableNow(m) && n.othersServe(m) {
+		return n.useVocab(ctx, m)
+	}
 	u := &use{node: n, model: m}
-	if m.here && (n.isLoaded(m.Name) || !n.othersServe(m)) {
-		loaded, err := u.engine(ctx)
-		if err != nil {
-			return nil, err
-		}
-		u.reader, u.onlyRead = &loaded.reader, true
-		return u, nil
-	}
-	var err error
-	if u.vocab, err = n.vocabs.open(ctx, m); err != nil {
-		return nil, err
-	}
-	u.reader = &u.vocab.reader
-	return u, nil
-}
-
-// engine is the engine of this node, loaded if need be and held until release.
-func (u *use) engine(ctx context.Context) (*loadedModel, error) {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	u.onlyRead = false
-	if u.lease != nil {
-		return u.loaded, nil
-	}
-	lease, err := u.node.pool.Acquire(ctx, generating(u.model.Model))
+	loaded, err := u.engine(ctx)
 	if err != nil {
 		return nil, err
 	}
-	u.lease, u.loaded, u.loading = lease, u.node.loaded(lease.Engine()), u.loading+lease.LoadTime()
-	u.node.store.Used(u.model.Name)
-	return u.loaded, nil
+	return u.reading(&loaded.reader)
 }
 
-// yield gives the engine back if it has only read the prompts, since another node answers.
-// Two nodes with room for one engine each would else wait for each other: each to load a
-// model in place of the one that a request of the other holds.
-func (u *use) yield() {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	if u.lease != nil && u.onlyRead {
-		u.lease.Release(u.keepAlive)
-		u.lease = nil
+// reading completes a use with its reader, or releases it on error.
+func (u *use) reading(r *reader) (*use, error) {
+	var err error
+	if u.reader, err = u.node.withTemplate(r, u.model); err != nil {
+		u.release(nil)
+		return nil, err
+	}
+	return u, nil
+}
+
+// useFor is use for a generation request. A very large one is probably refused, which
+// should not cost a model load.
+func (n *Node) useFor(ctx context.Context, m target, r *api.Request) (*use, error) {
+	if !n.availableNow(m) && totalBytes(requestTexts(r)) > largeRequestBytes {
+		return n.useVocab(ctx, m)
+	}
+	return n.use(ctx, m)
+}
+
+// availableNow reports whether the model's engine can probably be leased without waiting.
+func (n *Node) availableNow(m target) bool { return n.isLoaded(m.Name) && n.pool.Waiting() == 0 }
+
+// useVocab begins to use a model without its engine.
+func (n *Node) useVocab(ctx context.Context, m target) (*use, error) {
+	vocab, err := n.vocabs.open(ctx, m)
+	if err != nil {
+		return nil, err
+	}
+	u := &use{node: n, model: m, vocab: vocab}
+	return u.reading(&vocab.reader)
+}
+
+// lease is the request's lease on this node's engine.
+func (u *use) lease() *sharedLease {
+	return cmp.Or(u.shared, &u.own)
+}
+
+// hold returns this node's engine, loaded if need be, and an idempotent release function.
+func (u *use) hold(ctx context.Context) (*loadedModel, func(), error) {
+	e, err := u.lease().hold(ctx, func() (*engine.Lease, error) {
+		lease, err := u.node.pool.Acquire(ctx, generating(u.model.Model))
+		if err == nil {
+			u.node.store.Used(u.model.Name)
+		}
+		return lease, err
+	})
+	if err != nil {
+		return nil, nil, err
+	}
+	return u.node.loaded(e), sync.OnceFunc(func() { u.lease().release(u.keepAlive) }), nil
+}
+
+// engine is the engine of this node, loaded if need be and pinned until unpin or release.
+func (u *use) engine(ctx context.Context) (*loadedModel, error) {
+	loaded, release, err := u.hold(ctx)
+	if err != nil {
+		return nil, err
+	}
+	u.unpin()
+	u.pin = release
+	return loaded, nil
+}
+
+// unpin leaves the engine to the request's running sequences, if there are any.
+func (u *use) unpin() {
+	if u.pin != nil {
+		u.pin()
+		u.pin = nil
 	}
 }
 
 // room is how many tokens a request may have: as many as the node with the most takes.
-func (u *use) room() int { return max(u.reader.context, u.node.peers.room(u.model)) }
-
-// loadTime is how long the request waited for the model to be loaded.
-func (u *use) loadTime() time.Duration {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	return u.loading
+func (u *use) room() int {
+	others := u.node.peers.room(u.model)
+	if !u.model.here && others > 0 {
+		return others
+	}
+	return max(u.reader.context, others)
 }
 
-// release ends the use; keepAlive is how long an engine of this node stays.
+// loadTime is how long the request waited for the model to be loaded.
+func (u *use) loadTime() time.Duration { return u.lease().loadTime() }
+
+// release ends the use, after its sequences; keepAlive is how long a pinned engine stays.
 func (u *use) release(keepAlive *time.Duration) {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	if u.lease != nil {
-		u.lease.Release(keepAlive)
-		u.lease = nil
-	}
+	u.keepAlive = keepAlive
+	u.unpin()
 	if u.vocab != nil {
 		u.node.vocabs.close(u.vocab)
 		u.vocab = nil
