@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 )
@@ -16,6 +17,27 @@ type Geometry struct {
 	KeyLength   int      // values of one head's key
 	ValueLength int
 	StateBytes  int64 // of recurrent state per sequence
+
+	// PerLayer and KVHeads have one entry for each layer. Without PerLayer, all layers and the
+	// output layer count as equal, and the next two fields are ignored.
+	PerLayer    []LayerGeometry
+	InputBytes  int64 // token embeddings, which stay in host memory
+	OutputBytes int64 // the output layer, including its copy of tied embeddings
+}
+
+// LayerGeometry is what differs between the layers of a model.
+type LayerGeometry struct {
+	WeightBytes int64
+	ExpertBytes int64 // the part of WeightBytes that is routed experts
+	Window      int   // tokens of its sliding window; 0: full attention
+}
+
+// largestExperts is the most bytes of experts in one layer.
+func (g Geometry) largestExperts() (most int64) {
+	for _, l := range g.PerLayer {
+		most = max(most, l.ExpertBytes)
+	}
+	return most
 }
 
 // Shape is how a model is to be loaded.
@@ -25,6 +47,54 @@ type Shape struct {
 	MicroBatch int
 	KVType     string // f16, q8_0, q4_0
 	GPULayers  int    // on devices with memory of their own; negative: all
+
+	CPUExperts    int  // the experts of this many first layers stay in host memory
+	CompactWindow bool // sliding-window layers hold only their window and one micro-batch
+	Block         int  // tokens of a KV block, which a compact window holds at least
+}
+
+// rows is how many KV rows a layer with the given window has for one sequence.
+func (s Shape) rows(window int) int {
+	const padding = 256 // of llama.cpp's caches
+	if s.CompactWindow && window > 0 {
+		return roundUp(min(s.Context, max(window, s.Block)+s.MicroBatch), padding)
+	}
+	return roundUp(s.Context, padding)
+}
+
+// layerCost is the bytes that move to a GPU with one layer.
+type layerCost struct{ weights, kv float64 }
+
+// layerCosts lists the layers of a geometry that has PerLayer, then the output layer.
+func layerCosts(g Geometry, s Shape) []layerCost {
+	bits, _ := KVBits(s.KVType) // callers have checked it
+	costs := make([]layerCost, len(g.PerLayer), len(g.PerLayer)+1)
+	for i, l := range g.PerLayer {
+		if i < s.CPUExperts {
+			l.WeightBytes -= l.ExpertBytes
+		}
+		row := float64(g.KVHeads[i]) * float64(g.KeyLength+g.ValueLength) * bits / 8
+		state := float64(g.StateBytes) / float64(len(g.PerLayer))
+		costs[i] = layerCost{float64(l.WeightBytes), float64(s.Sequences) * (float64(s.rows(l.Window))*row + state)}
+	}
+	return append(costs, layerCost{weights: float64(g.OutputBytes)})
+}
+
+// offloadedCosts are those of the n layers that llama.cpp puts on GPUs: the last ones, and
+// the output layer only together with all others.
+func offloadedCosts(costs []layerCost, n int) []layerCost {
+	if layers := len(costs) - 1; n >= 0 && n <= layers {
+		return costs[layers-n : layers]
+	}
+	return costs
+}
+
+func sumCosts(costs []layerCost) (sum layerCost) {
+	for _, c := range costs {
+		sum.weights += c.weights
+		sum.kv += c.kv
+	}
+	return sum
 }
 
 // Memory is what a model takes while it is loaded, in bytes. Host memory is the
@@ -68,7 +138,7 @@ const computeBase = 32 << 20
 // The compute part is the largest set of tensors of one step that live at the same
 // time: the logits, or the activations of one layer; their sum is an upper bound.
 // Weights and KV are divided between host and devices by layers; the output layer
-// counts as one.
+// counts as one. With Geometry.PerLayer each layer counts with its own weights and rows.
 func EstimateMemory(g Geometry, s Shape) (Memory, error) {
 	bits, err := KVBits(s.KVType)
 	if err != nil {
@@ -86,6 +156,21 @@ func EstimateMemory(g Geometry, s Shape) (Memory, error) {
 	context, micro := float64(s.Context), float64(s.MicroBatch)
 	kv := float64(s.Sequences)*context*heads*float64(g.KeyLength+g.ValueLength)*bits/8 + float64(s.Sequences)*float64(g.StateBytes)
 	compute := micro*4*float64(g.Vocab+6*g.Embedding+3*wide) + micro*context*6 + computeBase
+	if g.PerLayer != nil {
+		if s.CPUExperts > 0 { // prefill copies them to the GPU, one layer at a time
+			compute += float64(g.largestExperts())
+		}
+		costs := layerCosts(g, s)
+		device := sumCosts(offloadedCosts(costs, s.GPULayers))
+		host := g.WeightBytes - bytes(device.weights)
+		if s.GPULayers < 0 || s.GPULayers > g.Layers { // tied embeddings are on both sides
+			host = g.InputBytes
+			for _, l := range g.PerLayer[:min(max(s.CPUExperts, 0), len(g.PerLayer))] {
+				host += l.ExpertBytes
+			}
+		}
+		return Memory{Weights: host, KV: bytes(sumCosts(costs).kv - device.kv), Compute: bytes(compute), Device: bytes(device.weights + device.kv)}, nil
+	}
 	offloaded := 0.0
 	if total := g.Layers + 1; s.GPULayers < 0 || s.GPULayers >= total {
 		offloaded = 1
@@ -107,11 +192,14 @@ type NoMemoryError struct {
 	Model string
 	Need  Memory
 	Have  int64 // bytes for all models together
+	// Remedy names the flags with which it would fit; "" if that is not known.
+	Remedy string
 }
 
 func (e *NoMemoryError) Error() string {
-	return fmt.Sprintf("model %s needs %s of memory (weights %s, KV cache %s, buffers %s), but there are %s for models; a shorter context, fewer parallel requests, a smaller KV type or a smaller quantisation need less",
-		e.Model, size(e.Need.Total()), size(e.Need.Weights), size(e.Need.KV), size(e.Need.Compute), size(e.Have))
+	return fmt.Sprintf("model %s needs %s of memory (weights %s, KV cache %s, buffers %s), but there are %s for models; %s",
+		e.Model, size(e.Need.Total()), size(e.Need.Weights), size(e.Need.KV), size(e.Need.Compute), size(e.Have),
+		cmp.Or(e.Remedy, "a shorter context (--ctx), fewer parallel requests (--parallel), a smaller KV type (--kv-type) or a smaller quantisation need less"))
 }
 
 // size writes bytes for people.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"sort"
 	"strings"
 )
 
@@ -13,6 +14,9 @@ type Offload struct {
 	Layers int      // the output layer counts as one
 	Shared bool     // the GPUs use the memory of the host
 	Reason string   // for people
+	Split  []int    // layers on each of several GPUs; nil: in proportion to their free memory
+
+	overfull bool // an explicit number of layers exceeds the free memory
 }
 
 // gpuReserve stays free on each GPU that is used, beside what is estimated: for
@@ -36,27 +40,49 @@ func PlaceLayers(g Geometry, s Shape, devices []Device) (Offload, error) {
 	if want < 0 {
 		want = all
 	}
-	var chosen Offload
+	costs := slices.Repeat([]layerCost{{weights: float64(need.Device / int64(all))}}, all)
+	if g.PerLayer != nil {
+		costs = layerCosts(g, s)
+	}
+	reserve := gpuReserve + need.Compute
+	tooMany := func(n int) bool { return splitLayers(offloadedCosts(costs, n), gpus, reserve) == nil }
+	if s.GPULayers < 0 {
+		want = sort.Search(all, func(n int) bool { return tooMany(n + 1) })
+	}
+	chosen := Offload{Layers: want, Shared: gpus[0].Kind == "igpu", overfull: tooMany(want)}
+	used := gpus
+	if costs = offloadedCosts(costs, want); !chosen.overfull {
+		used = gpus[:len(splitLayers(costs, gpus, reserve))]
+	}
+	if len(used) > 1 && !chosen.overfull { // leave the same margin on each
+		margin := sort.Search(int(used[0].FreeBytes>>20), func(mib int) bool { return splitLayers(costs, used, reserve+int64(mib+1)<<20) == nil })
+		chosen.Split = splitLayers(costs, used, reserve+int64(margin)<<20)
+	}
 	var free int64
-	layers := 0
-	for _, d := range gpus {
-		n := int(max(0, d.FreeBytes-gpuReserve-need.Compute) / max(1, need.Device/int64(all)))
-		if n == 0 && s.GPULayers < 0 {
-			break // the others have less
-		}
+	for _, d := range used {
 		chosen.GPUs = append(chosen.GPUs, d.Name)
 		free += d.FreeBytes
-		if layers += min(n, all); layers >= want {
-			break
-		}
 	}
-	chosen.Layers = want
-	if s.GPULayers < 0 {
-		chosen.Layers = min(want, layers)
-	}
-	chosen.Shared = gpus[0].Kind == "igpu"
 	chosen.Reason = offloadReason(chosen, all, need, free, gpus)
 	return chosen, nil
+}
+
+// splitLayers fills GPUs in order with consecutive layers, leaving reserve bytes on each. It
+// returns the number of layers on each GPU that is needed, or nil if they do not fit.
+func splitLayers(costs []layerCost, gpus []Device, reserve int64) []int {
+	split, room := []int{}, -1.0
+	for _, c := range costs {
+		for room < c.weights+c.kv {
+			if len(split) == len(gpus) {
+				return nil
+			}
+			room = float64(gpus[len(split)].FreeBytes - reserve)
+			split = append(split, 0)
+		}
+		room -= c.weights + c.kv
+		split[len(split)-1]++
+	}
+	return split
 }
 
 // usableGPUs are the GPUs that a model may be divided among, the one with the most

@@ -14,6 +14,7 @@ type Spec struct {
 	Model      string // name of the model
 	Path       string // of its file
 	Embeddings bool
+	Variant    string // distinguishes LoRA adapters on the same Path
 }
 
 // PoolConfig shapes a pool. Load and Estimate are needed.
@@ -24,6 +25,8 @@ type PoolConfig struct {
 	// MemoryBudget bounds the sum of their estimates in bytes. 0 means what the
 	// machine and the control groups of the process leave for it.
 	MemoryBudget int64
+	// Host replaces HostCapacity if it is not nil.
+	Host func() int64
 	// Taken is what this process holds in memory for something else, in bytes: it would
 	// count as left for models. nil: nothing.
 	Taken func() int64
@@ -126,6 +129,9 @@ func NewPool(c PoolConfig) *Pool {
 	}
 	if c.WaiterLimit == 0 {
 		c.WaiterLimit = 256
+	}
+	if c.Host == nil {
+		c.Host = HostCapacity
 	}
 	if c.Unloaded == nil {
 		c.Unloaded = func(Spec, Stats, string) {}
@@ -250,6 +256,37 @@ func (l *Lease) Release(keepAlive *time.Duration) {
 		l.pool.restLocked(l.model, keep)
 		l.pool.serveLocked()
 	})
+}
+
+// Retire releases the lease and unloads its engine as soon as that is idle. Later callers
+// of Acquire wait for a new one.
+func (l *Lease) Retire(why string) {
+	l.pool.mu.Lock()
+	l.model.leaving = why
+	l.pool.mu.Unlock()
+	l.Release(nil)
+}
+
+// Available is the host memory that the other engines leave for that of s, in bytes.
+func (p *Pool) Available(s Spec) int64 {
+	have := p.Capacity()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, m := range p.mu.models {
+		if m.spec != s {
+			have -= m.memory.Total()
+		}
+	}
+	return max(have, 0)
+}
+
+// Charge replaces the estimate of an engine. Load calls it if it takes a different amount.
+func (p *Pool) Charge(s Spec, memory Memory) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if m := p.findLocked(s); m != nil {
+		m.memory = memory
+	}
 }
 
 // LoadedModel is the state of one loaded engine.
@@ -377,7 +414,7 @@ func (p *Pool) Capacity() int64 {
 	if p.config.MemoryBudget > 0 {
 		return p.config.MemoryBudget
 	}
-	have := HostCapacity()
+	have := p.config.Host()
 	if p.config.Taken != nil {
 		have = max(0, have-p.config.Taken())
 	}

@@ -1,0 +1,242 @@
+package engine
+
+import (
+	"cmp"
+	"fmt"
+	"sort"
+	"strings"
+)
+
+// Automatic context lengths, in tokens.
+const (
+	contextStep   = 4096    // granularity, and the minimum
+	contextFloor  = 8192    // layers leave the GPU before the context falls below this
+	contextTarget = 32768   // a coding agent's first prompts
+	contextStride = 16384   // granularity above the target: each increase costs a reload
+	contextMax    = 1 << 20 // the maximum of --ctx
+)
+
+// autoSlots is the most slots that an automatic layout has.
+const autoSlots = 4
+
+// Shares of the spare host memory that an automatically sized KV cache may take. The rest is
+// left to other programs, including other nodes on this machine.
+const (
+	slotsShare   = 0.25 // with more than one slot
+	contextShare = 0.5  // with one slot
+	demandShare  = 0.75 // for a request that needs the context
+)
+
+// LayoutRequest is the input of PlanLayout.
+type LayoutRequest struct {
+	Model    string // its name, for errors
+	Geometry Geometry
+	// Shape holds the explicit settings. A Context or Sequences of 0 is chosen automatically;
+	// CompactWindow and CPUExperts always are.
+	Shape   Shape
+	Trained int  // context length that the model was trained for
+	Need    int  // tokens that a waiting request needs; an automatic context covers them if it can
+	Minimal bool // plan the least that is worth loading: a short context, one slot
+
+	Devices  []Device
+	Host     int64 // bytes of host memory that the model may take
+	Reserved int64 // of Host, bytes that automatic choices leave to the prefix cache
+}
+
+// Layout is how a model is loaded, and the memory that it then takes.
+type Layout struct {
+	Shape   Shape
+	Offload Offload
+	Memory  Memory
+}
+
+// String describes the layout in one line.
+func (l Layout) String() string {
+	text := fmt.Sprintf("%d × %d tokens", l.Shape.Sequences, l.Shape.Context)
+	if l.Shape.CompactWindow {
+		text += ", compact sliding-window cache"
+	}
+	if l.Shape.CPUExperts > 0 {
+		text += fmt.Sprintf(", experts of %d layers on the CPU", l.Shape.CPUExperts)
+	}
+	return text + ", " + cmp.Or(l.Offload.Reason, "on the CPU")
+}
+
+// PlanLayout chooses context, slots and placement. To keep all layers on GPUs it gives up, in
+// this order: slots, the full sliding-window cache, experts on the GPU, and context down to
+// contextFloor. If not even the smallest layout fits, it returns that with a *NoMemoryError.
+func PlanLayout(r LayoutRequest) (Layout, error) {
+	if _, err := KVBits(r.Shape.KVType); err != nil {
+		return Layout{}, err
+	}
+	longest, shortest, last := r.contexts()
+	for _, try := range []func(int) (Layout, bool){r.onGPUs, r.onHost} {
+		for context := longest; context >= shortest; context = roundUp(context, contextStep) - contextStep {
+			if l, ok := try(context); ok {
+				return r.addSlots(l), nil
+			}
+		}
+	}
+	l := r.smallest(last)
+	switch {
+	case l.Memory.Total() <= r.Host:
+		return l, nil
+	case r.Need > 0: // the request is too long, but the model may still serve others
+		r.Need = 0
+		return PlanLayout(r)
+	}
+	return l, &NoMemoryError{Model: r.Model, Need: l.Memory, Have: r.Host, Remedy: r.remedy(last)}
+}
+
+// ContextLimit is the largest Need that a node should accept for a model that fits.
+func ContextLimit(r LayoutRequest) int {
+	if r.Shape.Context > 0 {
+		return r.Shape.Context
+	}
+	steps := []int{contextStep}
+	for context := contextStep; context < r.longest(); {
+		if context += contextStep; context > contextTarget {
+			context = roundUp(context, contextStride)
+		}
+		steps = append(steps, min(context, r.longest()))
+	}
+	return steps[sort.Search(len(steps)-1, func(i int) bool { return !r.affords(r.smallest(steps[i+1]), demandShare) })]
+}
+
+// longest is the upper bound of an automatic context.
+func (r LayoutRequest) longest() int { return min(max(r.Trained, contextStep), contextMax) }
+
+// contexts returns the range of context lengths to try, and the one of last resort.
+func (r LayoutRequest) contexts() (longest, shortest, last int) {
+	if c := r.Shape.Context; c > 0 {
+		return c, c, c
+	}
+	covering := func(least, step int) int {
+		return min(max(least, roundUp(min(r.Need, contextMax), step)), r.longest())
+	}
+	longest, shortest = covering(contextTarget, contextStride), covering(contextFloor, contextStep)
+	if r.Minimal {
+		longest = shortest
+	}
+	return longest, shortest, covering(contextStep, contextStep)
+}
+
+// shape has the fewest slots allowed. It is compact only if that saves memory.
+func (r LayoutRequest) shape(context int, compact bool) Shape {
+	full := r.Shape
+	full.Context, full.Sequences, full.CompactWindow, full.CPUExperts = context, max(full.Sequences, 1), false, 0
+	s := full
+	s.CompactWindow = compact
+	for _, layer := range r.Geometry.PerLayer {
+		if s.rows(layer.Window) < full.rows(layer.Window) {
+			return s
+		}
+	}
+	return full
+}
+
+// smallest is the layout of a context length that takes the least host memory.
+func (r LayoutRequest) smallest(context int) Layout { return r.place(r.shape(context, true)) }
+
+// place distributes a shape, whose KV type is valid, over the devices.
+func (r LayoutRequest) place(s Shape) Layout {
+	l := Layout{Shape: s}
+	l.Offload, _ = PlaceLayers(r.Geometry, s, r.Devices)
+	s.GPULayers = l.Offload.Layers
+	if l.Offload.Shared {
+		s.GPULayers = 0 // unified memory counts once, as host memory
+	}
+	l.Memory, _ = EstimateMemory(r.Geometry, s)
+	return l
+}
+
+// affords reports whether a layout fits, with at most a share of the spare host memory for KV.
+func (r LayoutRequest) affords(l Layout, share float64) bool {
+	spare := max(0, r.Host-r.Reserved-l.Memory.Weights-l.Memory.Compute)
+	return !l.Offload.overfull && l.Memory.Total() <= r.Host && float64(l.Memory.KV) <= share*float64(spare)
+}
+
+// affordsContext is affords for a layout without optional slots.
+func (r LayoutRequest) affordsContext(l Layout) bool {
+	if r.Shape.Context > 0 {
+		return r.affords(l, 1)
+	}
+	return r.affords(l, contextShare)
+}
+
+// onGPUs looks for a layout with all layers on GPUs.
+func (r LayoutRequest) onGPUs(context int) (Layout, bool) {
+	layers := r.Geometry.Layers
+	for _, compact := range []bool{false, true} {
+		if l := r.place(r.shape(context, compact)); l.Offload.Layers > layers && r.affordsContext(l) {
+			return l, true
+		}
+	}
+	if r.Shape.GPULayers >= 0 || r.Geometry.largestExperts() == 0 {
+		return Layout{}, false
+	}
+	with := func(experts int) Layout {
+		s := r.shape(context, true)
+		s.CPUExperts = experts
+		return r.place(s)
+	}
+	l := with(1 + sort.Search(layers-1, func(i int) bool { return with(1+i).Offload.Layers > layers }))
+	return l, l.Offload.Layers > layers && r.affordsContext(l)
+}
+
+// onHost looks for a layout in which the CPU computes the layers that do not fit on GPUs.
+func (r LayoutRequest) onHost(context int) (Layout, bool) {
+	full, compact := r.place(r.shape(context, false)), r.smallest(context)
+	if full.Offload.Layers == compact.Offload.Layers && r.affordsContext(full) {
+		return full, true
+	}
+	return compact, r.affordsContext(compact)
+}
+
+// addSlots adds the slots that cost neither a layer on the GPU nor another GPU.
+func (r LayoutRequest) addSlots(l Layout) Layout {
+	for r.Shape.Sequences == 0 && !r.Minimal && l.Shape.Sequences < autoSlots {
+		s := l.Shape
+		s.Sequences++
+		more := r.place(s)
+		if more.Offload.Layers < l.Offload.Layers || len(more.Offload.GPUs) > len(l.Offload.GPUs) || !r.affords(more, slotsShare) {
+			break
+		}
+		l = more
+	}
+	return l
+}
+
+// remedy names the flags with which a model that was refused at a context length would fit.
+func (r LayoutRequest) remedy(context int) string {
+	const shortestUseful = 512
+	var flags []string
+	fits := func(context int) bool { return r.smallest(context).Memory.Total() <= r.Host }
+	if r.Shape.GPULayers >= 0 && GPUCapacity(r.Devices) > 0 {
+		r.Shape.GPULayers, flags = -1, append(flags, "--gpu-layers -1")
+	}
+	if r.Shape.Sequences > 1 && !fits(context) {
+		for r.Shape.Sequences > 1 && !fits(context) {
+			r.Shape.Sequences--
+		}
+		flags = append(flags, fmt.Sprintf("--parallel %d", r.Shape.Sequences))
+	}
+	if fits(context) {
+		return "it fits with " + strings.Join(flags, " ")
+	}
+	var choices []string
+	for shorter := context / 2; shorter >= shortestUseful && choices == nil; shorter /= 2 {
+		if fits(shorter) {
+			choices = append(choices, strings.Join(append(flags, fmt.Sprintf("--ctx %d", shorter)), " "))
+		}
+	}
+	if r.Shape.KVType = "q8_0"; fits(context) {
+		choices = append(choices, strings.Join(append(flags, "--kv-type q8_0"), " "))
+	}
+	if choices == nil {
+		return "no --ctx or --parallel makes it fit: choose a smaller model or quantisation with --model, or free memory"
+	}
+	return "it fits with " + strings.Join(choices, ", or with ")
+}
+
+func roundUp(n, step int) int { return (n + step - 1) / step * step }

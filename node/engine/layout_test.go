@@ -1,0 +1,210 @@
+package engine_test
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+
+	"tandem/node/engine"
+)
+
+// modelShape holds the hyperparameters of a model whose heads have 128 values.
+type modelShape struct {
+	layers, embedding, heads, kvHeads, ff, vocab, trained int
+	experts, window                                       int // five layers of six have the window
+	tied                                                  bool
+}
+
+var modelShapes = map[string]modelShape{
+	"Llama-3.1-8B":  {layers: 32, embedding: 4096, heads: 32, kvHeads: 8, ff: 14336, vocab: 128256, trained: 131072},
+	"Qwen3-32B":     {layers: 64, embedding: 5120, heads: 64, kvHeads: 8, ff: 25600, vocab: 151936, trained: 40960},
+	"Qwen3-30B-A3B": {layers: 48, embedding: 2048, heads: 32, kvHeads: 4, ff: 768, vocab: 151936, trained: 40960, experts: 128},
+	"Gemma-3-27B":   {layers: 62, embedding: 5376, heads: 32, kvHeads: 16, ff: 21504, vocab: 262144, trained: 131072, window: 1024, tied: true},
+}
+
+// layoutRequest has default flags, weights of 4.85 bits (Q4_K_M), 30 GiB of host memory and
+// GPUs of the given GiB.
+func layoutRequest(model string, gpus ...int64) engine.LayoutRequest {
+	m := modelShapes[model]
+	quantised := func(weights int) int64 { return int64(weights) * 485 / 800 }
+	g := engine.Geometry{Layers: m.layers, Embedding: m.embedding, FeedForward: m.ff, Vocab: m.vocab, KeyLength: 128, ValueLength: 128,
+		KVHeads: slices.Repeat([]uint32{uint32(m.kvHeads)}, m.layers), InputBytes: quantised(m.vocab * m.embedding)}
+	g.OutputBytes, g.WeightBytes = g.InputBytes, g.InputBytes
+	if !m.tied {
+		g.WeightBytes += g.OutputBytes
+	}
+	for i := range m.layers {
+		ff := quantised(3 * m.embedding * m.ff)
+		l := engine.LayerGeometry{ExpertBytes: ff * int64(m.experts)}
+		l.WeightBytes = quantised(2*m.embedding*128*(m.heads+m.kvHeads)) + max(ff, l.ExpertBytes)
+		if i%6 < 5 {
+			l.Window = m.window
+		}
+		g.PerLayer, g.WeightBytes = append(g.PerLayer, l), g.WeightBytes+l.WeightBytes
+	}
+	r := engine.LayoutRequest{Model: model, Geometry: g, Trained: m.trained, Host: 30 << 30, Reserved: 2 << 30,
+		Shape: engine.Shape{MicroBatch: 512, KVType: "f16", GPULayers: -1, Block: 64}}
+	for i, size := range gpus {
+		r.Devices = append(r.Devices, engine.Device{Name: fmt.Sprint("GPU", i), Kind: "gpu", FreeBytes: size << 30, TotalBytes: size << 30})
+	}
+	return r
+}
+
+// planned is a layout in short: slots × context, layers on GPUs, and what else applies.
+func planned(t *testing.T, r engine.LayoutRequest) string {
+	t.Helper()
+	l, err := engine.PlanLayout(r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	text := fmt.Sprintf("%dx%dk %d/%d", l.Shape.Sequences, l.Shape.Context>>10, l.Offload.Layers, r.Geometry.Layers+1)
+	if l.Offload.Split != nil {
+		text += fmt.Sprint(" split", l.Offload.Split)
+	}
+	if l.Shape.CPUExperts > 0 {
+		text += fmt.Sprint(" cpu-experts:", l.Shape.CPUExperts)
+	}
+	if l.Shape.CompactWindow {
+		text += " compact"
+	}
+	return text
+}
+
+func TestAutomaticLayout(t *testing.T) {
+	for _, tt := range []struct {
+		model string
+		gpus  []int64
+		want  string
+		limit int // in units of 1,024 tokens
+	}{
+		{"Llama-3.1-8B", []int64{8}, "1x20k 33/33", 128},
+		{"Llama-3.1-8B", []int64{12}, "1x32k 33/33", 128},
+		{"Llama-3.1-8B", []int64{24}, "4x32k 33/33", 128},
+		{"Llama-3.1-8B", []int64{24, 24}, "4x32k 33/33", 128},
+		{"Qwen3-32B", []int64{8}, "1x32k 17/65", 40},
+		{"Qwen3-32B", []int64{12}, "1x32k 27/65", 40},
+		{"Qwen3-32B", []int64{24}, "1x16k 65/65", 40},
+		{"Qwen3-32B", []int64{24, 24}, "3x32k 65/65 split[32 33]", 40},
+		{"Qwen3-30B-A3B", []int64{8}, "1x32k 49/49 cpu-experts:40", 40},
+		{"Qwen3-30B-A3B", []int64{12}, "1x32k 49/49 cpu-experts:28", 40},
+		{"Qwen3-30B-A3B", []int64{24}, "2x32k 49/49", 40},
+		{"Qwen3-30B-A3B", []int64{24, 24}, "2x32k 49/49", 40},
+		{"Gemma-3-27B", []int64{8}, "1x32k 23/63 compact", 128},
+		{"Gemma-3-27B", []int64{12}, "1x32k 37/63 compact", 128},
+		{"Gemma-3-27B", []int64{24}, "2x32k 63/63 compact", 128},
+		{"Gemma-3-27B", []int64{24, 24}, "1x32k 63/63 split[32 31]", 128},
+	} {
+		r := layoutRequest(tt.model, tt.gpus...)
+		if got, limit := planned(t, r), engine.ContextLimit(r); got != tt.want || limit != tt.limit<<10 {
+			t.Errorf("%s on %v GiB: %s up to %d tokens, want %s up to %dk", tt.model, tt.gpus, got, limit, tt.want, tt.limit)
+		}
+	}
+}
+
+func TestLayoutFollowsFlagsAndRequests(t *testing.T) {
+	type request = engine.LayoutRequest
+	for _, tt := range []struct {
+		name, model string
+		gpu         int64
+		change      func(*request)
+		want        string
+	}{
+		{"slots go before layers", "Llama-3.1-8B", 12, func(r *request) { r.Shape.Context = 32768 }, "1x32k 33/33"},
+		{"both flags hold", "Llama-3.1-8B", 12, func(r *request) { r.Shape.Context, r.Shape.Sequences = 32768, 4 }, "4x32k 17/33"},
+		{"--parallel holds", "Llama-3.1-8B", 12, func(r *request) { r.Shape.Sequences = 4 }, "4x12k 33/33"},
+		{"--ctx outranks a request", "Llama-3.1-8B", 12, func(r *request) { r.Shape.Context, r.Need = 4096, 30000 }, "4x4k 33/33"},
+		{"--gpu-layers 0", "Llama-3.1-8B", 24, func(r *request) { r.Shape.GPULayers = 0 }, "1x32k 0/33"},
+		{"--gpu-layers moves whole layers", "Qwen3-30B-A3B", 12, func(r *request) { r.Shape.GPULayers = 26 }, "1x32k 26/49"},
+		{"--gpu-layers beyond the estimate", "Qwen3-32B", 12, func(r *request) { r.Shape.GPULayers = 99 }, "1x4k 65/65"},
+		{"--kv-type", "Qwen3-32B", 24, func(r *request) { r.Shape.KVType = "q8_0" }, "1x32k 65/65"},
+		{"a long request costs slots", "Llama-3.1-8B", 24, func(r *request) { r.Need = 60000 }, "2x64k 33/33"},
+		{"then layers", "Qwen3-32B", 24, func(r *request) { r.Need = 30000 }, "1x32k 57/65"},
+		{"a need that cannot be met", "Llama-3.1-8B", 12, func(r *request) { r.Need, r.Host = 131072, 4<<30 }, "1x32k 33/33"},
+		{"a short training context", "Llama-3.1-8B", 24, func(r *request) { r.Trained = 2048 }, "4x4k 33/33"},
+		{"minimal", "Llama-3.1-8B", 24, func(r *request) { r.Minimal = true }, "1x8k 33/33"},
+		{"unified memory counts once", "Llama-3.1-8B", 12, func(r *request) { r.Devices[0].Kind, r.Host = "igpu", 12<<30 }, "1x20k 33/33"},
+	} {
+		r := layoutRequest(tt.model, tt.gpu)
+		tt.change(&r)
+		if got := planned(t, r); got != tt.want {
+			t.Errorf("%s: %s, want %s", tt.name, got, tt.want)
+		}
+	}
+}
+
+func TestSlidingWindowEstimate(t *testing.T) {
+	const row = 16 * 256 * 2
+	for compact, want := range map[bool]int64{false: 62 << 30, true: 4 * (10*32768 + 52*1536) * row} {
+		got, err := engine.EstimateMemory(layoutRequest("Gemma-3-27B").Geometry, engine.Shape{Context: 32768, Sequences: 4, MicroBatch: 512, CompactWindow: compact})
+		if err != nil || got.KV != want {
+			t.Errorf("compact %v: %d bytes, %v; want %d", compact, got.KV, err, want)
+		}
+	}
+}
+
+func TestLayoutRefusalNamesFlags(t *testing.T) {
+	for host, want := range map[int64]string{
+		14: "it fits with --parallel 2",
+		8:  "it fits with --parallel 1 --ctx 16384, or with --parallel 1 --kv-type q8_0",
+		4:  "smaller model",
+	} {
+		r := layoutRequest("Llama-3.1-8B")
+		r.Shape.Context, r.Shape.Sequences, r.Host = 32768, 4, host<<30
+		_, err := engine.PlanLayout(r)
+		if err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), "KV cache 16.0 GiB") {
+			t.Errorf("%d GiB: %v; want %q", host, err, want)
+		}
+	}
+}
+
+// On any machine a layout stays within host memory and each GPU, and covers every need up to
+// the limit.
+func TestLayoutProperties(t *testing.T) {
+	rng := rand.New(rand.NewPCG(1, 2))
+	for range 400 {
+		gpus := make([]int64, rng.IntN(4))
+		for i := range gpus {
+			gpus[i] = rng.Int64N(33)
+		}
+		r := layoutRequest([]string{"Llama-3.1-8B", "Qwen3-32B", "Qwen3-30B-A3B", "Gemma-3-27B"}[rng.IntN(4)], gpus...)
+		r.Host, r.Shape.Sequences = rng.Int64N(64<<30), rng.IntN(3)
+		r.Need = rng.IntN(2) * rng.IntN(engine.ContextLimit(r)+1)
+		l, err := engine.PlanLayout(r)
+		if refused, ok := errors.AsType[*engine.NoMemoryError](err); ok && refused.Need.Total() > r.Host && l.Shape.Context == 4096 {
+			continue
+		}
+		if err != nil || l.Memory.Total() > r.Host || l.Shape.Context < r.Need || l.Shape.Context > r.Trained {
+			t.Fatalf("%s on %v, host %d, need %d: %v, %v", r.Model, gpus, r.Host, r.Need, l, err)
+		}
+		// below is the device memory of the n lowest offloaded layers.
+		below := func(n int) int64 {
+			s := l.Shape
+			s.GPULayers = min(l.Offload.Layers, r.Geometry.Layers)
+			if n == l.Offload.Layers {
+				return l.Memory.Device
+			}
+			all, _ := engine.EstimateMemory(r.Geometry, s)
+			s.GPULayers -= n
+			above, _ := engine.EstimateMemory(r.Geometry, s)
+			return all.Device - above.Device
+		}
+		placed := 0
+		for i, name := range l.Offload.GPUs {
+			count := l.Offload.Layers
+			if l.Offload.Split != nil {
+				count = l.Offload.Split[i]
+			}
+			d := r.Devices[slices.IndexFunc(r.Devices, func(d engine.Device) bool { return d.Name == name })]
+			if takes := below(placed+count) - below(placed) + l.Memory.Compute; count == 0 || takes > d.FreeBytes {
+				t.Fatalf("%s on %v: %d layers take %d bytes on %s: %v", r.Model, gpus, count, takes, name, l)
+			}
+			placed += count
+		}
+		if placed != l.Offload.Layers {
+			t.Fatalf("%s on %v: split %v of %v", r.Model, gpus, l.Offload.Split, l)
+		}
+	}
+}
