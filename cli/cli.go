@@ -140,7 +140,7 @@ func (c *collector) Set(v string) error {
 
 // config merges the sources.
 func (a *app) config() (node.Config, []node.Setting, error) {
-	s := node.Sources{Env: a.env.Environ, Flags: a.flags}
+	s := node.Sources{Env: a.env.Environ, Flags: a.flags, Auto: true}
 	name := a.configFile
 	if name == "" {
 		name = lookup(a.env.Environ, "NODE_CONFIG")

@@ -41,6 +41,11 @@ func (c calculator) Calc(_ context.Context, q api.CalcQuery) (any, error) {
 			*v = def
 		}
 	}
+	if n.cfg.Auto.Context || n.cfg.Auto.Parallel {
+		offer := n.offer(m)
+		fill(&question.Context, offer.context)
+		fill(&question.Sequences, offer.slots)
+	}
 	fill(&question.Context, n.cfg.Context)
 	fill(&question.Sequences, n.cfg.Parallel)
 	fill(&question.Tokens, question.Context)

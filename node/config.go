@@ -68,6 +68,9 @@ type Config struct {
 	LogFormat    string   // text, json
 	LogLevel     string   // debug, info, warn, error
 
+	RDMAInterface string // interface name or IP address for RDMA; "": that of Advertise
+	Auto          Auto   // which of the fields above the node chooses itself
+
 	// What follows has no flag: tests put their own in, the product leaves it zero.
 
 	// LoadBackend opens a model file; nil is llama.Load.
@@ -84,7 +87,18 @@ type Config struct {
 	Heartbeat time.Duration                   // of the agreement; 0: as package quorum says
 	DeadAfter time.Duration                   // failed nodes are forgotten after it; 0: as package cluster says
 	LogOutput io.Writer                       // nil: standard error
+
+	Devices    func() []engine.Device // nil: llama.Devices
+	HostMemory func() int64           // bytes for models and the prefix cache; nil: as the system reports
 }
+
+// Auto marks the settings that a node derives from the model, free memory and free disk.
+// Their fields in Config keep the fixed defaults, which apply where nothing is derived: to
+// embedding engines, Bare and `tandem calc`.
+type Auto struct{ Context, Parallel, KVRAM, KVDisk bool }
+
+// defaultContext is the fixed default of Config.Context.
+const defaultContext = 4096
 
 // Where other nodes find this one, unless told otherwise.
 const (
@@ -99,6 +113,7 @@ type option struct {
 	flag    string
 	arg     string // what stands for the value in the help
 	def     string
+	fixed   string // replaces a def of "auto" unless Sources.Auto is set
 	usage   string
 	allowed string // what a valid value looks like, for errors
 	list    bool   // may be repeated; a comma parts values
@@ -123,13 +138,13 @@ func options() []option {
 		text("peer", "ADDR", defaultPeer, "address for peer links (UDP and TCP)", "host:port", address, func(c *Config) *string { return &c.Peer }),
 		text("advertise", "HOST", "", "host or IP that other nodes reach this one by", "a host name or IP address", anyText, func(c *Config) *string { return &c.Advertise }),
 		inHome(list("model", "REF", "model to serve: a path, name:tag, hf.co/org/repo[:quant], an https URL", "a model reference", needText, func(c *Config) *[]string { return &c.Models })),
-		number("ctx", "4096", "context of one request in tokens", 16, 1<<20, func(c *Config) *int { return &c.Context }),
-		number("parallel", "4", "requests that one model answers at once", 1, 64, func(c *Config) *int { return &c.Parallel }),
+		orAuto(number("ctx", strconv.Itoa(defaultContext), "context of one request in tokens; auto starts at up to 32768 and grows when a request needs more", 16, 1<<20, func(c *Config) *int { return &c.Context }), func(c *Config) *bool { return &c.Auto.Context }),
+		orAuto(number("parallel", "4", "requests that one model answers at once; auto is as many as fit, up to 4", 1, 64, func(c *Config) *int { return &c.Parallel }), func(c *Config) *bool { return &c.Auto.Parallel }),
 		number("batch", "512", "tokens of one step of the model", 8, 8192, func(c *Config) *int { return &c.Batch }),
 		number("block", "64", "tokens of one KV block", 8, 1024, func(c *Config) *int { return &c.Block }),
 		choice("kv-type", "f16", "number format of the KV cache", []string{"f16", "q8_0", "q4_0"}, func(c *Config) *string { return &c.KVType }),
-		size("kv-ram", "1GiB", "memory for KV blocks; 0 keeps none, also not on disk", func(c *Config) *int64 { return &c.KVRAM }),
-		size("kv-disk", "10GiB", "disk space for KV blocks; 0 keeps them in memory only, and deletes what is there", func(c *Config) *int64 { return &c.KVDisk }),
+		orAuto(size("kv-ram", "1GiB", "memory for KV blocks; 0 keeps none, also not on disk", func(c *Config) *int64 { return &c.KVRAM }), func(c *Config) *bool { return &c.Auto.KVRAM }),
+		orAuto(size("kv-disk", "10GiB", "disk space for KV blocks; 0 keeps them in memory only, and deletes what is there", func(c *Config) *int64 { return &c.KVDisk }), func(c *Config) *bool { return &c.Auto.KVDisk }),
 		number("kv-touches", "1", "uses of a KV block before it is written to disk; 2 spares the disk", 1, 100, func(c *Config) *int { return &c.KVTouches }),
 		number("kv-check", "0", "every Nth prompt that was restored is computed once more when the model is idle, and compared; 0 is never", 0, 1_000_000, func(c *Config) *int { return &c.KVCheck }),
 		choice("role", "auto", "what this node does in a cluster", []string{"auto", "hybrid", "prefill", "decode"}, func(c *Config) *string { return &c.Role }),
@@ -139,7 +154,8 @@ func options() []option {
 		choice("kv-shared", "auto", "KV blocks of nodes on the same machine go through shared memory", []string{"auto", "off"}, func(c *Config) *string { return &c.KVShared }),
 		choice("rdma", "off", "KV blocks by RDMA, which is not encrypted: off, where there is a device on a network that you trust, or no start without one", []string{"off", "auto", "require"}, func(c *Config) *string { return &c.RDMA }),
 		text("rdma-provider", "NAME", "", "libfabric provider for RDMA, such as verbs;ofi_rxm; software ones (tcp, shm) are for tests", "a name that fi_info lists", anyText, func(c *Config) *string { return &c.RDMAProvider }),
-		list("api-key", "[NAME[:WHAT]=]KEY", "key that clients must show; names keep tenants apart; WHAT is scopes (infer+metrics+admin) and limits (60rpm:20000tpm)", "8 to 512 printable characters without blanks, alone or after NAME= or NAME:WHAT=; WHAT is scopes (infer, metrics, admin, joined by +), 60rpm, 20000tpm, joined by :", apiKey, func(c *Config) *[]string { return &c.APIKeys }),
+		text("rdma-interface", "NAME", "", "network interface or local IP address for RDMA, such as ib0; default: the --advertise address", "an interface name or an IP address", anyText, func(c *Config) *string { return &c.RDMAInterface }),
+		list("api-key", "[NAME[:WHAT]=]KEY", "key that clients must show; names keep tenants apart; WHAT is scopes (infer+metrics+admin), limits (60rpm:20000tpm) and nodisk (its prompts stay out of the disk tier)", "8 to 512 printable characters without blanks, alone or after NAME= or NAME:WHAT=; WHAT is scopes (infer, metrics, admin, joined by +), 60rpm, 20000tpm, nodisk, joined by :", apiKey, func(c *Config) *[]string { return &c.APIKeys }),
 		number("gpu-layers", "-1", "layers on GPUs; -1 is as many as fit", -1, 1024, func(c *Config) *int { return &c.GPULayers }),
 		number("threads", "0", "CPU threads; 0 is one per physical core", 0, 1024, func(c *Config) *int { return &c.Threads }),
 		inHome(text("backends", "DIR", "", "folder with ggml GPU backend libraries", "a folder that is there", folderOrNone, func(c *Config) *string { return &c.Backends })),
@@ -179,6 +195,10 @@ type Sources struct {
 	YAMLName string
 	Env      []string // as of os.Environ
 	Flags    map[string][]string
+	// Auto makes ctx, parallel, kv-ram and kv-disk default to "auto", as the command does.
+	// Without it they default to 4096, 4, 1GiB and 10GiB, so that a value which a program
+	// assigns to the returned Config always holds.
+	Auto bool
 }
 
 // LoadConfig merges the sources over the defaults. The error lists every fault,
@@ -198,6 +218,9 @@ func LoadConfig(s Sources) (Config, []Setting, error) {
 	for _, o := range options() {
 		known[o.flag] = true
 		name, origin, values := "--"+o.flag, "default", []string{o.def}
+		if o.fixed != "" && !s.Auto {
+			values = []string{o.fixed}
+		}
 		if v := s.YAML[o.flag]; len(v) > 0 { // a key without a value leaves the default
 			name, origin, values = s.YAMLName+": "+o.flag, s.YAMLName, v
 		}
@@ -310,6 +333,25 @@ func aliased(n *yaml.Node) *yaml.Node {
 // a "=" nor in a file.
 func inHome(o option) option {
 	o.inHome = true
+	return o
+}
+
+// orAuto is an option that also accepts "auto", which becomes its default.
+func orAuto(o option, auto func(*Config) *bool) option {
+	set, get := o.set, o.get
+	o.def, o.fixed, o.allowed = "auto", o.def, o.allowed+", or auto"
+	o.set = func(c *Config, v string) error {
+		if *auto(c) = v == "auto"; *auto(c) {
+			v = o.fixed
+		}
+		return set(c, v)
+	}
+	o.get = func(c *Config) string {
+		if *auto(c) {
+			return "auto"
+		}
+		return get(c)
+	}
 	return o
 }
 

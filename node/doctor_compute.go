@@ -77,12 +77,7 @@ func (d *doctor) vectors(have bool, flags string) {
 // gpus tells which GPU libraries and devices there are.
 func (d *doctor) gpus() {
 	const name = "GPU"
-	dir := d.Config.Backends
-	if dir == "" {
-		if program, err := os.Executable(); err == nil {
-			dir = filepath.Join(filepath.Dir(program), "backends")
-		}
-	}
+	dir := d.Config.backendsDir()
 	libraries := backendLibraries(dir)
 	loadGPUBackends(d.Config.Backends)
 	var devices []string
@@ -91,7 +86,15 @@ func (d *doctor) gpus() {
 			devices = append(devices, dev.Description+", "+humanize.IBytes(uint64(dev.FreeBytes))+" free")
 		}
 	}
+	warnings := d.Config.unusedGPUs(os.DirFS("/"), llama.Devices())
+	if d.Running != nil { // it may have other flags, and knows where its models run
+		warnings = d.Running.Warnings
+	}
 	switch {
+	case len(warnings) > 0:
+		for _, w := range warnings {
+			d.warn(name, w.Remedy, "%s", w.Message)
+		}
 	case len(devices) > 0:
 		d.ok(name, "%s", strings.Join(devices, "; "))
 	case len(libraries) > 0:
@@ -152,12 +155,15 @@ func (d *doctor) models(ctx context.Context) {
 	if d.Running != nil {
 		for _, m := range d.Running.Models {
 			d.ok("memory", "%s is loaded and takes %s", m.Name, humanize.IBytes(uint64(m.MemoryBytes)))
-			d.longest(m.Name, m.Context, int64(m.Context)*int64(m.Rates.KVBytes), d.Running.KV.RAM.Budget)
+			if m.Layout != "" {
+				d.ok("layout", "%s: %s; requests may have up to %d tokens", m.Name, m.Layout, m.ContextLimit)
+			}
+			d.longest(m.Name, m.Context, int64(m.Context)*int64(m.Rates.KVBytes), d.Running.KV.RAM.Budget, d.Running.KV.Disk.Budget)
 		}
 		return // the node that runs has made its choice
 	}
-	n := &Node{cfg: d.Config, store: store, pool: engine.NewPool(engine.PoolConfig{})}
-	defer n.pool.Close(ctx)
+	n := &Node{cfg: d.Config, store: store}
+	n.resolveBudgets(ctx)
 	d.defaultModel(ctx, n)
 }
 
@@ -202,37 +208,37 @@ func (d *doctor) defaultModel(ctx context.Context, n *Node) {
 // memory compares what a model takes with what there is.
 func (d *doctor) memory(n *Node, m models.Model) {
 	const name = "memory"
-	options := n.engineOptions(m, generating(m))
-	if _, layers, err := n.placeLayers(m, options, n.devices()); err == nil && layers.Reason != "" {
-		d.ok("GPU layers", "%s", layers.Reason)
-	}
-	need, err := n.memory(m, options)
-	have := n.pool.Capacity()
-	switch {
-	case err != nil:
+	r := n.layoutRequest(m, generating(m))
+	r.Host, r.Devices = n.hostMemory(), n.devices()
+	l, err := engine.PlanLayout(r)
+	if err != nil {
 		d.wrong(name, "", "%v", err)
-	case need.Total() > have:
-		refusal := &engine.NoMemoryError{Model: m.Name, Need: need, Have: have}
-		d.wrong(name, "", "%v", refusal)
-	case need.Total()+d.Config.KVRAM > have:
-		d.warn(name, "choose a smaller --kv-ram, --ctx or --parallel", "%s needs %s and kept KV may take %s, of %s that are there",
-			m.Name, humanize.IBytes(uint64(need.Total())), humanize.IBytes(uint64(d.Config.KVRAM)), humanize.IBytes(uint64(have)))
-	default:
-		d.ok(name, "%s needs %s of %s", m.Name, humanize.IBytes(uint64(need.Total())), humanize.IBytes(uint64(have)))
-	}
-	if err == nil {
-		d.longest(m.Name, options.Context, need.KV/int64(options.Sequences), d.Config.KVRAM)
-	}
-}
-
-// longest tells if the KV of the longest prompt that a model takes, so many tokens and
-// bytes, has no room in the memory for kept KV: all that is restored, or comes from other
-// nodes, is there at once.
-func (d *doctor) longest(model string, tokens int, bytes, room int64) {
-	if room == 0 || bytes <= room {
 		return
 	}
-	d.warn("kept KV", fmt.Sprintf("give it --kv-ram %dGiB, if there is so much memory", (bytes+1<<30-1)>>30),
-		"a prompt of %d tokens, the longest that %s takes, has %s of KV, and --kv-ram is %s: only its beginning can be restored, or come from other nodes; the rest is computed again",
-		tokens, model, humanize.IBytes(uint64(bytes)), humanize.IBytes(uint64(room)))
+	size := func(n int64) string { return humanize.IBytes(uint64(n)) }
+	for _, w := range layoutWarnings(m.Name, l) {
+		d.warn("GPU layers", w.Remedy, "%s", w.Message)
+	}
+	if l.Offload.Layers > 0 {
+		d.ok("GPU layers", "%s", l.Offload.Reason)
+	}
+	d.ok("layout", "%s; requests may have up to %d tokens; --kv-ram %s, --kv-disk %s", l, max(l.Shape.Context, engine.ContextLimit(r)), size(n.cfg.KVRAM), size(n.cfg.KVDisk))
+	if need := l.Memory.Total(); need+n.cfg.KVRAM > r.Host {
+		d.warn(name, "choose a smaller --kv-ram, --ctx or --parallel", "%s needs %s and kept KV may take %s, of %s that are there", m.Name, size(need), size(n.cfg.KVRAM), size(r.Host))
+	} else {
+		d.ok(name, "%s needs %s of %s", m.Name, size(need), size(r.Host))
+	}
+	d.longest(m.Name, l.Shape.Context, prefixBytes(r.Geometry, l.Shape), n.cfg.KVRAM, n.cfg.KVDisk)
+}
+
+// longest warns if the KV of a full context, so many tokens and bytes, fits neither tier of
+// the prefix cache. The disk tier keeps up to a quarter of its budget free.
+func (d *doctor) longest(model string, tokens int, bytes, ram, disk int64) {
+	needed := bytes / 3 * 4
+	if ram == 0 || bytes <= ram || needed <= disk {
+		return
+	}
+	d.warn("kept KV", fmt.Sprintf("set --kv-disk %dGiB or more", (needed+1<<30-1)>>30),
+		"a prompt of %d tokens, a full context of %s, has %s of KV, but --kv-disk is %s and --kv-ram is %s: only its beginning is cached, and the rest is recomputed",
+		tokens, model, humanize.IBytes(uint64(bytes)), humanize.IBytes(uint64(disk)), humanize.IBytes(uint64(ram)))
 }

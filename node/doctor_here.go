@@ -175,11 +175,17 @@ func (d *doctor) space(dir string) {
 	if !known {
 		return
 	}
-	left := max(d.Config.KVDisk-bytesIn(filepath.Join(dir, "kv")), 0)
+	budget, known := d.Config.KVDisk, !d.Config.Auto.KVDisk
+	if !known && d.Running != nil {
+		budget, known = d.Running.KV.Disk.Budget, true
+	}
+	left := max(budget-bytesIn(filepath.Join(dir, "kv")), 0)
 	size := func(n int64) string { return humanize.IBytes(uint64(n)) }
 	switch {
 	case free < lowSpace:
 		d.warn(name, "make room, or choose another folder with --data-dir", "%s are free in %s: models do not fit", size(free), dir)
+	case !known:
+		d.ok(name, "%s are free; --kv-disk is chosen to fit", size(free))
 	case free < left:
 		d.warn(name, "make room, or choose a smaller --kv-disk", "%s are free in %s, and kept KV may take %s more", size(free), dir, size(left))
 	default:

@@ -286,7 +286,7 @@ func TestDoctorOfARunningNode(t *testing.T) {
 	r.expect(t, "memory", node.CheckOK, nodetest.Model)
 	small := status(a)
 	small.KV.RAM.Budget = 4096
-	examine(t, node.Examination{Config: c, Running: small}).expect(t, "kept KV", node.CheckWarning, nodetest.Model, "--kv-ram")
+	examine(t, node.Examination{Config: c, Running: small}).expect(t, "kept KV", node.CheckWarning, nodetest.Model, "--kv-ram", "--kv-disk")
 	r.expect(t, "agreement", node.CheckOK, "2 nodes vote")
 	r.expect(t, "node n2", node.CheckOK, "QUIC")
 	if names := r.wrong(); len(names) > 0 {

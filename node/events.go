@@ -25,6 +25,14 @@ type (
 		Model       string `json:"model"`
 		MemoryBytes int64  `json:"memory_bytes"`
 		Layers      string `json:"layers,omitempty"` // which go to GPUs, and why
+
+		Context       int   `json:"context"`
+		ContextLimit  int   `json:"context_limit"` // the longest context after a reload
+		Slots         int   `json:"slots"`
+		CPUExperts    int   `json:"cpu_experts,omitempty"` // layers whose experts stay on the CPU
+		CompactWindow bool  `json:"compact_window,omitempty"`
+		KVRAMBytes    int64 `json:"kv_ram_bytes"`
+		KVDiskBytes   int64 `json:"kv_disk_bytes"`
 	}
 	// ModelLoaded comes when a model can answer.
 	ModelLoaded struct {

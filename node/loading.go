@@ -24,7 +24,7 @@ const MicroBatch = 512
 // backendOptions are what a model file is opened with.
 func (c *Config) backendOptions(path string) llama.Options {
 	return llama.Options{Path: path, Context: c.Context, Sequences: c.Parallel,
-		Batch: c.Batch, MicroBatch: min(c.Batch, MicroBatch), KVType: c.KVType, GPULayers: c.GPULayers, Threads: c.Threads}
+		Batch: c.Batch, MicroBatch: min(c.Batch, MicroBatch), Block: c.Block, KVType: c.KVType, GPULayers: c.GPULayers, Threads: c.Threads}
 }
 
 // prepareDefault makes the models of --model available, or chooses one, and loads
@@ -192,7 +192,7 @@ const embeddingSuffix = " (embeddings)"
 // generating is how the pool knows a model that generates; embedding models have
 // one engine only.
 func generating(m models.Model) engine.Spec {
-	return engine.Spec{Name: m.Name, Model: m.Name, Path: m.Path, Embeddings: m.Info.IsEmbedding}
+	return engine.Spec{Name: m.Name, Model: m.Name, Path: m.Path, Embeddings: m.Info.IsEmbedding, Variant: m.Variant()}
 }
 
 // embedding is how the pool knows a model that makes embeddings.
@@ -200,7 +200,7 @@ func embedding(m models.Model) engine.Spec {
 	if m.Info.IsEmbedding {
 		return generating(m)
 	}
-	return engine.Spec{Name: m.Name + embeddingSuffix, Model: m.Name, Path: m.Path, Embeddings: true}
+	return engine.Spec{Name: m.Name + embeddingSuffix, Model: m.Name, Path: m.Path, Embeddings: true, Variant: m.Variant()}
 }
 
 // poolConfig wires the pool to this node.
@@ -212,81 +212,109 @@ func (n *Node) poolConfig() engine.PoolConfig {
 		Estimate:  n.estimate,
 		Unloaded:  n.unloaded,
 		GPUBudget: engine.GPUCapacity(n.devices()),
-		Taken: func() int64 {
-			if n.keeper == nil {
-				return 0
-			}
-			return n.keeper.store.Stats().RAM.Bytes
-		},
+		Host:      n.hostMemory,
+		Taken:     n.cachedBytes,
 	}
 }
 
 // load opens a model for the pool.
 func (n *Node) load(ctx context.Context, spec engine.Spec) (*engine.Engine, error) {
 	start := time.Now()
-	m, err := n.store.Resolve(spec.Model)
+	model, err := n.store.Resolve(spec.Model)
 	if err != nil {
 		return nil, err
 	}
-	options := n.engineOptions(m, spec)
-	memory, layers, err := n.placeLayers(m, options, n.devices())
-	if err != nil {
-		return nil, err
+	if model.Variant() != spec.Variant {
+		return nil, fmt.Errorf("model %s was replaced while it was loading; try again", spec.Model)
 	}
-	options.GPUs, options.GPULayers = layers.GPUs, layers.Layers
-	n.events.emit(ModelLoading{Model: spec.Name, MemoryBytes: memory.Total(), Layers: layers.Reason})
-	e, err := n.openEngine(ctx, spec, options)
+	m, hashed := &loadedModel{}, n.hashModel(spec)
+	backend, err := n.openBackend(ctx, model, spec, m)
+	if err == nil {
+		err = n.startEngine(ctx, spec, backend, hashed, m)
+	}
 	if err != nil {
 		err = fmt.Errorf("model %s cannot be loaded: %w", spec.Name, err)
 		n.events.emit(ModelFailed{Model: spec.Name, Error: err.Error()})
 		return nil, err
 	}
-	info := e.Info()
-	n.events.emit(ModelLoaded{Model: spec.Name, Seconds: time.Since(start).Seconds(), Device: deviceName(info), Context: info.Context, Slots: e.Stats().Slots})
-	kept := n.loaded(e).kept.Load()
+	n.mu.Lock()
+	n.mu.loaded[spec] = m
+	n.mu.Unlock()
+	info, kept := m.engine.Info(), m.kept.Load()
+	n.events.emit(ModelLoaded{Model: spec.Name, Seconds: time.Since(start).Seconds(), Device: deviceName(info), Context: info.Context, Slots: m.slots})
 	n.events.emit(KVReady{Model: spec.Name, BlockTokens: kept.size, BlockBytes: kept.size * kept.shape.Bytes(), Reason: kept.reason})
+	n.logWarnings(m.warnings)
 	n.told.changed()
-	return e, nil
+	return m.engine, nil
 }
 
-// openEngine opens the file, and starts an engine with its chat template and its prefix
-// cache, so that the request which loads a model already uses the cache.
-func (n *Node) openEngine(ctx context.Context, spec engine.Spec, options llama.Options) (*engine.Engine, error) {
-	hashed := n.hashModel(spec)
-	backend, err := n.cfg.LoadBackend(ctx, options)
+// openBackend plans a layout for the memory that is free now, opens the file with it, and
+// records the outcome in m.
+func (n *Node) openBackend(ctx context.Context, model models.Model, spec engine.Spec, m *loadedModel) (engine.Backend, error) {
+	r := n.requestNow(model, spec)
+	layout, err := engine.PlanLayout(r)
+	automatic := r.Shape.Context == 0 || r.Shape.Sequences == 0
+	if err == nil && automatic && (layout.Memory.Device > 0 || layout.Memory.KV > r.Host/64) { // small loads need not take turns
+		defer lockLoads(ctx)()
+		r = n.requestNow(model, spec)
+		layout, err = engine.PlanLayout(r)
+	}
 	if err != nil {
 		return nil, err
 	}
+	n.pool.Charge(spec, charged(layout, spec))
+	o := withLayout(n.engineOptions(model, spec), layout)
+	n.events.emit(ModelLoading{Model: spec.Name, MemoryBytes: layout.Memory.Total(), Layers: layout.Offload.Reason,
+		Context: o.Context, ContextLimit: max(o.Context, engine.ContextLimit(n.requestAlone(model, spec))), Slots: o.Sequences,
+		CPUExperts: o.CPUExperts, CompactWindow: o.CompactWindow, KVRAMBytes: n.cfg.KVRAM, KVDiskBytes: n.cfg.KVDisk})
+	backend, err := n.cfg.LoadBackend(ctx, o)
+	if err != nil {
+		return nil, err
+	}
+	info := backend.Info()
+	m.layout, m.slots, m.warnings = layout, min(o.Sequences, info.Sequences, info.Batch), layoutWarnings(spec.Name, layout)
+	m.canGrow = r.Shape.Context == 0 && info.Context >= max(o.Context, r.Need)
+	for _, text := range info.Warnings {
+		m.warnings = append(m.warnings, Warning{Code: "backend", Message: spec.Name + ": " + text})
+	}
+	return backend, nil
+}
+
+// startEngine gives m an engine, its chat template and its prefix cache, so that the request
+// which loads a model already uses the cache. After an error the backend is closed.
+func (n *Node) startEngine(ctx context.Context, spec engine.Spec, backend engine.Backend, hashed <-chan string, m *loadedModel) error {
 	info, digest := backend.Info(), ""
 	if n.keeper != nil && !info.Pooled && !info.Recurrent { // only the prefix cache needs it
 		select {
 		case digest = <-hashed:
 		case <-ctx.Done():
 			backend.Close()
-			return nil, context.Cause(ctx)
+			return context.Cause(ctx)
 		}
 	}
 	var metadata map[string]any
 	model, file, err := n.store.Inspect(spec.Model)
-	if err == nil && model.Path == spec.Path {
+	if err == nil && model.Path == spec.Path && model.Variant() == spec.Variant {
 		metadata = file.Metadata
+		// The fingerprint depends on the context for the sake of LongRoPE. Without its factors
+		// KV does not, so every automatic context shares the blocks of the fixed default.
+		if n.cfg.Auto.Context && !hasTensor(file, "rope_factors_long.weight") {
+			info.Context = min(info.Context, defaultContext)
+		}
 	} else {
 		digest = "" // a newer file has the name, and the digest may be that file's
 	}
 	format, err := newAnswerFormat(backend.Vocab(), info.ChatTemplate, metadata)
 	if err != nil {
 		backend.Close()
-		return nil, err
+		return err
 	}
-	e := engine.New(backend, engine.Config{Parallel: options.Sequences, QueueLimit: queueLimit(n.cfg.Queue), Hooks: n.engineHooks(spec.Name)})
-	m := &loadedModel{engine: e, since: time.Now(), reader: reader{vocab: e.Vocab(), format: format, context: e.Info().Context, pooled: info.Pooled}}
-	kept := n.keeper.keep(e.Info(), model.Info, metadata, digest, n.cfg.Block)
+	e := engine.New(backend, engine.Config{Parallel: m.slots, QueueLimit: queueLimit(n.cfg.Queue), Hooks: n.engineHooks(spec.Name)})
+	m.engine, m.since, m.reader = e, time.Now(), reader{vocab: e.Vocab(), format: format, context: e.Info().Context, pooled: info.Pooled}
+	kept := n.keeper.keep(info, model.Info, metadata, digest, n.cfg.Block)
 	n.keeper.learn(spec.Name, kept, e.Vocab())
 	m.kept.Store(kept)
-	n.mu.Lock()
-	n.mu.loaded[spec] = m
-	n.mu.Unlock()
-	return e, nil
+	return nil
 }
 
 // hashModel delivers the digest of a model's file, or "" if it cannot be read. The store
@@ -328,6 +356,9 @@ const textTokens = 4096
 // for the agents of another model.
 func (n *Node) engineOptions(m models.Model, spec engine.Spec) llama.Options {
 	o := n.cfg.backendOptions(spec.Path)
+	for _, path := range m.Adapters() {
+		o.Adapters = append(o.Adapters, llama.Adapter{Path: path, Scale: 1})
+	}
 	if spec.Embeddings {
 		o.Embeddings = true
 		o.Context = min(o.Context, max(m.Info.ContextLength, textTokens), llama.BatchMax)
@@ -456,61 +487,7 @@ func deviceName(i engine.Info) string {
 	return fmt.Sprintf("CPU, %d threads", i.Threads)
 }
 
-// devices are the compute devices of this machine.
-func (n *Node) devices() []engine.Device { return llama.Devices() }
-
-// estimate is the memory that a spec would take.
-func (n *Node) estimate(spec engine.Spec) (engine.Memory, error) {
-	m, err := n.store.Resolve(spec.Model)
-	if err != nil {
-		return engine.Memory{}, err
-	}
-	return n.memory(m, n.engineOptions(m, spec))
-}
-
 // memory is what a model takes if no other one is loaded.
-func (n *Node) memory(m models.Model, o llama.Options) (engine.Memory, error) {
-	devices := n.devices()
-	for i := range devices {
-		devices[i].FreeBytes = devices[i].TotalBytes
-	}
-	memory, _, err := n.placeLayers(m, o, devices)
-	return memory, err
-}
-
-// placeLayers decides which layers of a model go to which GPUs, and tells the memory that it
-// takes then.
-func (n *Node) placeLayers(m models.Model, o llama.Options, devices []engine.Device) (engine.Memory, engine.Offload, error) {
-	g := engine.Geometry{WeightBytes: m.Info.WeightBytes, Layers: m.Info.Layers, Embedding: m.Info.Embedding, Vocab: m.Info.VocabSize,
-		KVHeads: m.Info.KVHeads, KeyLength: m.Info.KeyLength, ValueLength: m.Info.ValueLength}
-	shape := engine.Shape{Context: o.Context, Sequences: o.Sequences, MicroBatch: o.MicroBatch, KVType: o.KVType, GPULayers: o.GPULayers}
-	if o.Embeddings {
-		shape.Sequences = 1 // all texts of a batch share it
-	}
-	layers, err := engine.PlaceLayers(g, shape, devices)
-	if err != nil {
-		return engine.Memory{}, layers, err
-	}
-	shape.GPULayers = layers.Layers
-	if layers.Shared {
-		shape.GPULayers = 0
-	}
-	memory, err := engine.EstimateMemory(g, shape)
-	return memory, layers, err
-}
-
-// wouldTake is the memory that a model would take on this machine, in bytes, as
-// estimated; 0: nothing is known of that.
-func (n *Node) wouldTake(m models.Model) int64 {
-	memory, err := n.memory(m, n.engineOptions(m, generating(m)))
-	if err != nil {
-		return 0
-	}
-	return memory.Total()
-}
-
-// fits tells whether a model could be loaded on this machine at all.
-func (n *Node) fits(m models.Model) bool {
-	memory, err := n.memory(m, n.engineOptions(m, generating(m)))
-	return err == nil && memory.Total() <= n.pool.Capacity()
+func (n *Node) memory(m models.Model, _ llama.Options) (engine.Memory, error) {
+	return n.plannedOffer(m).memory, nil
 }

@@ -71,8 +71,10 @@ func TestMemoryForEmbeddings(t *testing.T) {
 		if err := o.Validate(); err != nil || o.Context != test.context {
 			t.Errorf("%s: %d tokens, %v", name, o.Context, err)
 		}
-		if memory, _, err := n.placeLayers(m, o, nil); err != nil || memory.Total() > test.most {
-			t.Errorf("%s: %d MiB, %v", name, memory.Total()>>20, err)
+		r := n.layoutRequest(m, engine.Spec{Path: "x.gguf", Embeddings: true})
+		r.Host = test.most
+		if _, err := engine.PlanLayout(r); err != nil {
+			t.Errorf("%s: %v", name, err)
 		}
 	}
 }

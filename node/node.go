@@ -55,6 +55,8 @@ type Node struct {
 	rdma     *rdma  // nil: rdmaOff says why
 	rdmaOff  string // for other nodes
 	pool     *engine.Pool
+	layouts  layouts
+	warnings []Warning // about the hardware; set by New
 	vocabs   *vocabs
 	library  *library
 	peers    *peers // nil: this node is alone
@@ -101,6 +103,11 @@ type loadedModel struct {
 	since  time.Time
 	reader reader
 	kept   atomic.Pointer[keptModel] // set before the engine is handed out
+
+	layout   engine.Layout
+	slots    int
+	canGrow  bool // its context is automatic and was not cut short, so a reload may extend it
+	warnings []Warning
 }
 
 // New opens the data folder and wires a node by hand, in the order in which the
@@ -163,9 +170,13 @@ func (n *Node) open() error {
 		n.past.ended, n.past.moved = n.tracer.ended, n.tracer.moved
 	}
 	n.events = newEventHub(n.id, logEvents(n.log), n.metrics.listen, n.past.listen)
+	n.warnings = n.cfg.unusedGPUs(os.DirFS("/"), n.devices())
+	n.logWarnings(n.warnings)
+	n.resolveBudgets(n.stopping)
 	if n.keeper, err = n.openKeeper(); err != nil {
 		return err
 	}
+	n.recordDiskBudget()
 	if err = n.openRDMA(); err != nil {
 		return errors.Join(err, n.keeper.close())
 	}
@@ -315,14 +326,15 @@ func (n *Node) Welcome() string {
 	if len(n.keys) > 0 && len(n.cfg.APIKeys) == 0 {
 		fmt.Fprintf(&b, "  API key     %s  (made because --listen is open to the network; kept in the data folder)\n", n.keys[0].Secret)
 	}
-	return b.String()
+	return b.String() + bannerLines(n.warnings)
 }
 
 // ReadyLine goes on with Welcome when the default model can answer.
 func (n *Node) ReadyLine() string {
+	warnings := bannerLines(n.modelWarnings())
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return fmt.Sprintf("  ready       %s answers\n", n.mu.defaultModel)
+	return warnings + fmt.Sprintf("  ready       %s answers\n", n.mu.defaultModel)
 }
 
 // loadGPUBackends loads the ggml libraries of a folder, or of the one beside the

@@ -74,7 +74,8 @@ type Status struct {
 	Getting      []ModelGetting  `json:"getting,omitempty"`
 	Devices      []engine.Device `json:"devices"`
 	// MemoryBytes is what all loaded models together may take on this machine.
-	MemoryBytes int64 `json:"memory_bytes"`
+	MemoryBytes int64     `json:"memory_bytes"`
+	Warnings    []Warning `json:"warnings,omitempty"`
 }
 
 // Member is one node of the cluster.
@@ -132,6 +133,9 @@ type ModelStatus struct {
 	KVReason    string    `json:"kv_reason,omitempty"` // why they are not
 	// Rates are how fast it is here, and what that is based on.
 	Rates ModelRates `json:"rates"`
+	// ContextLimit is the longest context that a request can get, if necessary by a reload.
+	ContextLimit int    `json:"context_limit,omitempty"`
+	Layout       string `json:"layout,omitempty"` // slots, context and placement in one line
 }
 
 // ModelGetting is a model that a node downloads, or copies from others. Sizes are in
@@ -159,6 +163,7 @@ func (n *Node) status() Status {
 	s.Goroutines = runtime.NumGoroutine()
 	s.OpenStreams = int(n.running.Load())
 	s.Models, s.Devices, s.MemoryBytes = []ModelStatus{}, n.devices(), n.pool.Capacity()
+	s.Warnings = slices.Concat(n.warnings, n.modelWarnings())
 	names := []string{}
 	for _, m := range n.pool.Loaded() {
 		st := m.Stats
@@ -171,7 +176,11 @@ func (n *Node) status() Status {
 		if k := n.keptOf(m.Spec.Name); k != nil && k.reason == "" {
 			rates.KVBytes = k.shape.Bytes()
 		}
-		s.Models[len(s.Models)-1].Rates = rates
+		last := &s.Models[len(s.Models)-1]
+		last.Rates, last.ContextLimit, last.Layout = rates, st.Context, n.describeLayout(m.Spec)
+		if m.Spec == generating(model) {
+			last.ContextLimit = n.offer(model).limit
+		}
 		names = append(names, m.Spec.Name)
 		s.Requests.Running += st.Running
 		s.Requests.Queued += st.Queued
@@ -210,7 +219,7 @@ func (n *Node) clusterStatus(s *Status, names []string) {
 	}
 	s.Cluster.Changes = n.peers.quorum.State().Changes
 	s.Cluster.Members = n.peers.members(q)
-	s.Cluster.Problems = slices.Concat(n.peers.cluster.Problems(), n.secrets.problems(), n.follow.problems(), n.peers.strangers(), namesakes(s.Cluster.Members))
+	s.Cluster.Problems = slices.Concat(q.Problems, n.peers.cluster.Problems(), n.secrets.problems(), n.follow.problems(), n.peers.strangers(), namesakes(s.Cluster.Members))
 	for _, p := range n.peers.link.Peers() {
 		s.Cluster.Links = append(s.Cluster.Links, PeerLink{ID: string(p.ID), Transport: string(p.Transport), Addr: p.Addr, RTTMs: milliseconds(p.RTT), Streams: p.Streams, Problem: p.LastError, Since: p.Since, KV: n.peers.bulk.list(p.ID)})
 	}
