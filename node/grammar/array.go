@@ -1,17 +1,17 @@
 package grammar
 
-import "fmt"
-
 // arrayPlan is what several schemas demand of the elements of an array.
 type arrayPlan struct {
 	first []string // rules of the first elements
 	rest  string   // rule of those behind; "" if there are none
+	comma string
 	countSpec
 }
 
 // array is an expression for the arrays that s allows.
 func (c *compiler) array(s *spec) (string, error) {
-	p := arrayPlan{countSpec: s.array}
+	x := c.syntaxes("[", "]")[0]
+	p := arrayPlan{countSpec: s.array, comma: x.comma}
 	if err := c.planArray(s, &p); err != nil {
 		return "", err
 	}
@@ -25,13 +25,12 @@ func (c *compiler) array(s *spec) (string, error) {
 		p.first = p.first[:p.max]
 	}
 	if p.max == 0 {
-		return fmt.Sprintf(`"[" %s "]"`, c.blank()), nil
+		return x.wrap(""), nil
 	}
-	blank := c.blank()
 	if p.min == 0 {
-		return fmt.Sprintf(`"[" %s (%s %s)? "]"`, blank, c.elements(p), blank), nil
+		return x.wrap("(" + join(c.elements(p), x.blank) + ")?"), nil
 	}
-	return fmt.Sprintf(`"[" %s %s %s "]"`, blank, c.elements(p), blank), nil
+	return x.wrap(join(c.elements(p), x.blank)), nil
 }
 
 // planArray compiles the schemas of the elements. Element i of the array must
@@ -66,7 +65,7 @@ func (c *compiler) planArray(s *spec, p *arrayPlan) error {
 		if err != nil {
 			return err
 		}
-		if i < n {
+		if rule = c.element(rule); i < n {
 			p.first = append(p.first, rule)
 		} else {
 			p.rest = rule
@@ -117,7 +116,7 @@ func (c *compiler) elements(p arrayPlan) string {
 		return after
 	}
 	for i := n - 1; i > 0; i-- {
-		after = join(c.comma(), p.first[i], after)
+		after = join(p.comma, p.first[i], after)
 		switch {
 		case i >= p.min:
 			after = "(" + c.define("more", after) + ")?"
@@ -135,7 +134,7 @@ func (c *compiler) others(p arrayPlan, n int64) string {
 	if n == 0 {
 		head, n = p.rest, 1
 	}
-	item := c.define("item", join(c.comma(), p.rest))
+	item := c.define("item", join(p.comma, p.rest))
 	r := repetition{item: item, per: arrayRepeat / 2, native: arrayRepeat}
 	hi := int64(unbounded)
 	if p.max != unbounded {

@@ -20,6 +20,9 @@ type Builder struct {
 	serial int               // the last number given to a name
 	size   int               // bytes of all rules
 	work   int               // left of schemaWork
+
+	retries  int // left of retryWork
+	warnings []string
 }
 
 type rule struct{ name, body string }
@@ -33,11 +36,12 @@ const rootName = "root"
 // NewBuilder returns an empty grammar.
 func NewBuilder() *Builder {
 	return &Builder{
-		names:  map[string]bool{rootName: true},
-		bodies: map[string]string{},
-		shared: map[string]string{},
-		origin: map[string]*value{},
-		work:   schemaWork,
+		names:   map[string]bool{rootName: true},
+		bodies:  map[string]string{},
+		shared:  map[string]string{},
+		origin:  map[string]*value{},
+		work:    schemaWork,
+		retries: retryWork,
 	}
 }
 

@@ -34,9 +34,10 @@ func ExampleBuilder() {
 	// Output:
 	// root ::= call+
 	// v-1 ::= "1"
+	// blank ::= " " | "\n" [ \t]{0,20} | ""
+	// comma ::= "," blank
 	// gap ::= " " | ""
 	// m ::= gap v-1
-	// blank ::= " " | "\n" [ \t]{0,20} | ""
 	// v ::= "{" blank "\"" "n\":" m blank "}"
 	// call ::= "<tool>" v "</tool>"
 	//  <nil>

@@ -86,6 +86,20 @@ const (
 	// schemaWork bounds the steps of compiling one Builder's schemas: schemas
 	// merged, names looked up, derivatives taken. It is about a quarter of a second.
 	schemaWork = 2_000_000
+	// retryWork bounds the steps of attempts that end in relaxing a keyword, and
+	// fallbackWork suffices for arguments without a schema.
+	retryWork    = 3 * schemaWork
+	fallbackWork = 20_000
+	// expansionsMax bounds the alternatives that one negating or conditional keyword adds.
+	expansionsMax = 2048
+	// proofDepth bounds the nesting at which two schemas are shown to be disjoint.
+	proofDepth = 6
+	// nameClassesMax bounds the combinations of an object's patternProperties.
+	nameClassesMax = 64
+	// verbatimCountMax is the largest length bound that is exact for an unescaped string.
+	verbatimCountMax = 128
+	// warningsMax bounds the relaxed keywords that are listed: they go into HTTP headers.
+	warningsMax = 8
 	// workBytes of text are copied or compared in one step.
 	workBytes = 16
 	// probeWork bounds the steps of the dry run of a grammar.

@@ -18,13 +18,26 @@ type property struct {
 // objectPlan is what several schemas demand of an object.
 type objectPlan struct {
 	properties []property
-	names      []string // of all declared properties, also of forbidden ones
-	open       bool     // others are allowed
-	others     []*value // what the values of those must satisfy
-	keys       *value   // what their names must satisfy
-	at         *value   // for errors
+	names      []string       // of all declared properties, also of forbidden ones
+	open       bool           // others are allowed
+	others     []*value       // what the values of those must satisfy
+	keys       *value         // what their names must satisfy
+	at         *value         // for errors
+	patterns   []*value       // the entries of patternProperties
+	index      map[string]int // of names
 	countSpec
 }
+
+// property is the declared property with that name, or nil. It is valid until compileProperties.
+func (p *objectPlan) property(name string) *property {
+	if i, ok := p.index[name]; ok {
+		return &p.properties[i]
+	}
+	return nil
+}
+
+// extensible reports whether undeclared properties are possible.
+func (p *objectPlan) extensible() bool { return p.open || len(p.patterns) > 0 }
 
 // object is an expression for the objects that s allows.
 func (c *compiler) object(s *spec) (string, error) {
@@ -38,20 +51,26 @@ func (c *compiler) object(s *spec) (string, error) {
 	if err := p.settleCount(s); err != nil {
 		return "", err
 	}
-	if len(p.names) == 0 && p.open {
-		return c.dictionary(p)
+	build := c.members
+	if len(p.names) == 0 && p.extensible() {
+		build = c.dictionary
 	}
-	if p.keys != nil {
-		return "", errorAt(p.keys.parent, "propertyNames", "it is not supported together with properties or required")
+	var forms []string
+	for _, x := range c.syntaxes("{", "}") {
+		form, err := build(s, p, x)
+		if err != nil {
+			return "", err
+		}
+		forms = append(forms, form)
 	}
-	return c.members(p)
+	return strings.Join(forms, " | "), nil
 }
 
 // planObject collects what the schemas say. A property must satisfy each schema
 // that declares it, and additionalProperties of each that does not.
 func (c *compiler) planObject(s *spec) (*objectPlan, error) {
-	p := &objectPlan{countSpec: s.object, at: s.last()}
 	at := map[string]int{}
+	p := &objectPlan{countSpec: s.object, at: s.last(), index: at}
 	declare := func(name string) *property {
 		i, ok := at[name]
 		if !ok {
@@ -62,28 +81,23 @@ func (c *compiler) planObject(s *spec) (*objectPlan, error) {
 		}
 		return &p.properties[i]
 	}
-	closed, declaring := false, false
+	declaring := false
 	for _, v := range s.schemas {
 		if properties := v.get("properties"); properties != nil {
 			if properties.kind != kindObject {
 				return nil, errorAt(v, "properties", "it is not an object")
 			}
-			declaring = true
+			declaring = declaring || v.origin == nil && v.key != "if"
 			c.work -= len(properties.keys)
 			for _, name := range properties.keys {
 				declare(name)
 			}
 		}
-		switch other := v.get("additionalProperties"); {
-		case other == nil:
-			u := v.get("unevaluatedProperties")
-			closed = closed || u != nil && u.kind == kindFalse
-		case other.kind == kindFalse:
-			closed = true
-		default:
-			p.open = true
-			p.others = append(p.others, other)
+		if patterns := v.get("patternProperties"); patterns != nil && patterns.kind != kindObject {
+			return nil, errorAt(v, "patternProperties", "it is not an object")
 		}
+		p.patterns = append(p.patterns, patternEntries(v)...)
+		p.open = p.open || v.hidesProperties()
 		if keys := v.get("propertyNames"); keys != nil && !trivial(keys) {
 			if p.keys != nil {
 				return nil, errorAt(v, "propertyNames", "it is supported once for an object")
@@ -96,9 +110,14 @@ func (c *compiler) planObject(s *spec) (*objectPlan, error) {
 			return nil, err
 		}
 	}
+	var err error
+	if p.others, err = c.propertySchemas(s, matching(nil)); err != nil {
+		return nil, err
+	}
+	closed := slices.ContainsFunc(p.others, func(v *value) bool { return v.kind == kindFalse })
 	// An object that declares nothing can have anything; one that declares its
 	// properties has no others unless it says so.
-	p.open = !closed && (p.open || !declaring)
+	p.open = !closed && (p.open || len(p.others) > 0 || !declaring)
 	return p, c.gather(s, p)
 }
 
@@ -121,25 +140,19 @@ func eachRequired(v *value, do func(name string)) error {
 
 // gather finds the schemas of each property.
 func (c *compiler) gather(s *spec, p *objectPlan) error {
-	for _, v := range s.schemas {
-		properties, other := v.get("properties"), v.get("additionalProperties")
-		if properties == nil && other == nil {
-			continue
-		}
-		if c.work -= len(p.properties); c.work < 0 {
-			return c.checkSize()
-		}
-		for i := range p.properties {
-			var schema *value
-			if properties != nil {
-				schema = properties.get(p.properties[i].name)
-			}
-			if schema == nil {
-				schema = other
-			}
-			if schema != nil {
-				p.properties[i].schemas = append(p.properties[i].schemas, schema)
-			}
+	if len(p.properties) == 0 {
+		return nil
+	}
+	names, err := c.allowedNames(p.keys)
+	if err != nil {
+		return err
+	}
+	for i := range p.properties {
+		property := &p.properties[i]
+		if p.keys != nil && !c.texts.matches(names, property.name) {
+			property.schemas = []*value{{kind: kindFalse}}
+		} else if property.schemas, err = c.propertySchemas(s, c.named(property.name)); err != nil {
+			return err
 		}
 	}
 	return nil
@@ -176,7 +189,7 @@ func (p *objectPlan) settleCount(s *spec) error {
 		}
 	}
 	declared := int64(len(p.properties))
-	if p.impossible() || p.max != unbounded && p.max < required || !p.open && p.min > declared {
+	if p.impossible() || p.max != unbounded && p.max < required || !p.extensible() && p.min > declared {
 		return impossible(s.last(), "minProperties", "an object cannot have as many properties")
 	}
 	if p.min <= required {
@@ -184,54 +197,58 @@ func (p *objectPlan) settleCount(s *spec) error {
 	}
 	if p.min > 1 {
 		// Members of the same name would count as one.
-		return errorAt(s.last(), "minProperties", "%d is not supported; allowed: 1, and the number of required properties", p.min)
+		return errorAt(s.holder("minProperties"), "minProperties", "%d is not supported; allowed: 1, and the number of required properties", p.min)
 	}
 	switch {
-	case !p.open && p.max >= declared:
+	case !p.extensible() && p.max >= declared:
 		p.max = unbounded
 	case p.max == 0:
-		p.properties, p.open, p.max = nil, false, unbounded
+		p.properties, p.patterns, p.open, p.max = nil, nil, false, unbounded
 	}
 	if p.max != unbounded && len(p.names) > 0 {
-		return errorAt(s.last(), "maxProperties", "it is supported for objects without properties, or if it exceeds their number")
+		return errorAt(s.holder("maxProperties"), "maxProperties", "it is supported for objects without properties, or if it exceeds their number")
 	}
 	return nil
 }
 
 // dictionary is an object whose members have any names.
-func (c *compiler) dictionary(p *objectPlan) (string, error) {
-	key, rule, err := c.dictionaryMember(p)
+func (c *compiler) dictionary(s *spec, p *objectPlan, x syntax) (string, error) {
+	member, err := c.dictionaryMember(s, p, x)
 	if isImpossible(err) && p.min == 0 {
-		return c.wrapped(""), nil
+		return x.wrap(""), nil
 	}
 	if err != nil {
 		return "", err
 	}
-	member := c.define("member", fmt.Sprintf(`%s ":" %s %s`, key, c.gap(), rule))
-	next := c.define("item", join(c.comma(), member))
+	member = c.define("member", member)
+	next := c.define("item", join(x.comma, member))
 	hi := p.max
 	if hi != unbounded {
 		hi--
 	}
 	list := join(member, c.counted(repetition{item: next, per: arrayRepeat / 2, native: arrayRepeat}, 0, hi))
 	if p.min == 0 {
-		return c.wrapped("(" + join(list, c.blank()) + ")?"), nil
+		return x.wrap("(" + join(list, x.blank) + ")?"), nil
 	}
-	return c.wrapped(join(list, c.blank())), nil
+	return x.wrap(join(list, x.blank)), nil
 }
 
-// dictionaryMember gives the rules for the names and the values.
-func (c *compiler) dictionaryMember(p *objectPlan) (key, rule string, err error) {
-	key = c.anyString()
+// dictionaryMember is a name and its value.
+func (c *compiler) dictionaryMember(s *spec, p *objectPlan, x syntax) (member string, err error) {
+	if len(p.patterns) > 0 || c.inner() != inJSON {
+		member, err = c.classMembers(s, p, x)
+		return join(x.keyOpen, member), err
+	}
+	key := c.anyString()
 	if p.keys != nil {
 		text := &value{kind: kindObject, parent: p.keys.parent, key: p.keys.key, id: stringSchemaID,
 			keys: []string{"type"}, items: []*value{{kind: kindString, text: "string"}}}
 		if key, err = c.inside(p.keys, text); err != nil {
-			return "", "", err
+			return "", err
 		}
 	}
-	rule, err = c.inside(p.others...)
-	return key, rule, err
+	rule, err := c.inside(p.others...)
+	return join(key, `":"`, x.gap, rule), err
 }
 
 // inlineMax bounds how many members or elements are written into one rule.
@@ -240,10 +257,6 @@ const inlineMax = 16
 // stringSchemaID is the id of the schema {"type": "string"} that propertyNames
 // implies. Values of the text have others.
 const stringSchemaID = -1
-
-func (c *compiler) wrapped(members string) string {
-	return join(`"{"`, c.blank(), members, `"}"`)
-}
 
 // members is an object with declared properties, in their order, any of the
 // optional ones left out, and perhaps others behind.
@@ -254,10 +267,10 @@ func (c *compiler) wrapped(members string) string {
 // by few intervals of a length that is a power of two, and the names of an
 // interval share their beginnings. So few ways are open at a place, however many
 // properties could follow.
-func (c *compiler) members(p *objectPlan) (string, error) {
-	m := &memberRules{compiler: c, properties: p.properties, intervals: map[[2]int]string{}, members: map[int]string{}}
-	if p.open {
-		other, err := c.otherMember(p)
+func (c *compiler) members(s *spec, p *objectPlan, x syntax) (string, error) {
+	m := &memberRules{compiler: c, x: x, properties: p.properties, intervals: map[[2]int]string{}, members: map[int]string{}}
+	if p.extensible() {
+		other, err := c.otherMember(s, p, x)
 		if err != nil && !isImpossible(err) {
 			return "", err
 		}
@@ -265,27 +278,35 @@ func (c *compiler) members(p *objectPlan) (string, error) {
 	}
 	m.findRequired()
 	first := m.place(0)
-	blank := c.blank()
+	blank := x.blank
 	switch {
 	case first == "" && p.min > 0:
 		return "", impossible(p.at, "minProperties", "an object cannot have properties")
 	case first == "":
-		return c.wrapped(""), nil
+		return x.wrap(""), nil
 	case m.required[0] < len(m.properties) || p.min > 0:
-		return c.wrapped(join(`"\""`, first, blank)), nil
+		return x.wrap(join(x.keyOpen, first, blank)), nil
 	}
-	return c.wrapped(fmt.Sprintf(`("\"" %s %s)?`, first, blank)), nil
+	return x.wrap("(" + join(x.keyOpen, first, blank) + ")?"), nil
 }
 
 // otherMember is an undeclared property from behind the first quote of its name.
 // The name is not one of the declared ones, whose values have their own schemas.
-func (c *compiler) otherMember(p *objectPlan) (string, error) {
+func (c *compiler) otherMember(s *spec, p *objectPlan, x syntax) (string, error) {
+	if len(p.patterns) > 0 || p.keys != nil || x.quote != `"` {
+		return c.classMembers(s, p, x)
+	}
 	rule, err := c.inside(p.others...)
 	if err != nil {
 		return "", err
 	}
 	c.work -= len(p.names)
-	name := c.automaton(otherThan(p.names, c.freeText(anyRune())), spellings)
+	key := fmt.Sprintf("other than %q", p.names)
+	name, ok := c.shared[key]
+	if !ok {
+		name = c.automaton(otherThan(p.names, c.freeText(anyRune())), spellings)
+		c.shared[key] = name
+	}
 	return c.define("other", fmt.Sprintf(`%s "\":" %s %s`, name, c.gap(), rule)), nil
 }
 
@@ -327,6 +348,7 @@ func otherThan(names []string, anything string) automaton {
 // memberRules makes the rules for the declared properties of one object.
 type memberRules struct {
 	*compiler
+	x          syntax
 	properties []property
 	other      string            // rule for an undeclared property; "" if there are none
 	required   []int             // by place: the next required property, or their number
@@ -357,7 +379,7 @@ func (m *memberRules) place(i int) string {
 		from += size
 	}
 	if m.required[i] == len(m.properties) && m.other != "" {
-		ways = append(ways, fmt.Sprintf(`%s (%s "\"" %s)*`, m.other, m.comma(), m.other))
+		ways = append(ways, fmt.Sprintf(`%s (%s)*`, m.other, join(m.x.comma, m.x.keyOpen, m.other)))
 	}
 	if len(ways) == 1 {
 		return ways[0]
@@ -385,8 +407,7 @@ func (m *memberRules) interval(from, size int) string {
 	}
 	choices := make([]choice, size)
 	for i := range choices {
-		name := appendQuoted(nil, m.properties[from+i].name)
-		choices[i] = choice{string(name[1:]) + ":", m.member(from + i)}
+		choices[i] = choice{m.x.key(m.properties[from+i].name), m.member(from + i)}
 	}
 	m.work -= size
 	m.intervals[key] = m.literals(choices)
@@ -398,7 +419,7 @@ func (m *memberRules) member(i int) string {
 	if known, ok := m.members[i]; ok {
 		return known
 	}
-	expr := join(m.gap(), m.properties[i].value, m.behind(i+1))
+	expr := join(m.x.gap, m.properties[i].value, m.endTag(quote(m.properties[i].name)), m.behind(i+1))
 	shared := i > 0 && !m.properties[i-1].required || !m.properties[i].required
 	if shared || i%inlineMax == 0 {
 		expr = m.define("m", expr)
@@ -413,7 +434,7 @@ func (m *memberRules) behind(i int) string {
 	if next == "" {
 		return ""
 	}
-	next = join(m.comma(), `"\""`, next)
+	next = join(m.x.comma, m.x.keyOpen, next)
 	if m.required[i] < len(m.properties) {
 		return next
 	}

@@ -31,7 +31,17 @@ func (r reference) keyword(s *value, keyword string, arg, v *value) bool {
 		return r.valid(r.root.lookup(arg.text[1:]), v)
 	case "allOf":
 		return r.countValid(arg.items, v) == len(arg.items)
-	case "anyOf", "oneOf":
+	case "oneOf":
+		return r.countValid(arg.items, v) == 1
+	case "not":
+		return !r.valid(arg, v)
+	case "if":
+		branch := s.get("else")
+		if r.valid(arg, v) {
+			branch = s.get("then")
+		}
+		return branch == nil || r.valid(branch, v)
+	case "anyOf":
 		return r.countValid(arg.items, v) > 0
 	case "type":
 		return isType(arg, v) || v.kind == kindNull && s.get("nullable") != nil

@@ -1,6 +1,7 @@
 package grammar
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -12,34 +13,13 @@ import (
 // Schema adds the rules for the JSON texts that a JSON Schema describes and
 // returns the name of the first. The error is a *Error; then nothing was added.
 func (b *Builder) Schema(schema json.RawMessage) (rule string, err error) {
-	return b.schema(schema, false)
+	return b.schema(schema, mode{})
 }
 
 // LooseSchema is Schema, but format is what the standard says: a remark. A value that
 // a model copies stays as it is.
 func (b *Builder) LooseSchema(schema json.RawMessage) (rule string, err error) {
-	return b.schema(schema, true)
-}
-
-func (b *Builder) schema(schema json.RawMessage, loose bool) (rule string, err error) {
-	root, err := parseValue(schema)
-	if err != nil {
-		return "", err
-	}
-	c := &compiler{
-		Builder: b,
-		root:    root,
-		loose:   loose,
-		known:   map[string]*compiled{},
-		checked: map[*value]bool{},
-	}
-	rules := len(b.rules)
-	rule, err = c.rule(root)
-	if err != nil {
-		b.at = nil
-		b.truncate(rules)
-	}
-	return rule, err
+	return b.schema(schema, mode{loose: true})
 }
 
 // compiler turns one schema into rules.
@@ -50,12 +30,34 @@ func (b *Builder) schema(schema json.RawMessage, loose bool) (rule string, err e
 // merged keyword by keyword into one spec.
 type compiler struct {
 	*Builder
-	root    *value
-	loose   bool                 // format constrains nothing
-	known   map[string]*compiled // by conjunction.key
-	level   []string             // keys that are being compiled and have matched no character yet
-	checked map[*value]bool      // schemas whose keywords are supported
-	texts   *terms               // made when the first pattern is met
+	root *value
+	mode
+	position position
+	known    map[string]*compiled // by conjunction.key
+	level    []string             // keys that are being compiled and have matched no character yet
+	texts    *terms
+
+	derivedIDs int
+	omitted    int            // violations of negated schemas that could not be expressed
+	expansions map[*value]int // by a keyword's argument: the alternatives that it added
+	costs      map[*value]int // by a keyword's argument: the work and bytes of its automata
+
+	// Caches.
+	conditionals map[*value][]*value
+	violated     map[violationKey]*value
+	flattened    map[*value]*conjunction
+	specs        map[*value]*spec
+	patterns     map[string]*term
+	termRules    map[termRuleKey]string
+}
+
+func newCompiler(b *Builder, root *value, m mode) *compiler {
+	return &compiler{
+		Builder: b, root: root, mode: m, known: map[string]*compiled{}, texts: newTerms(&b.work),
+		expansions: map[*value]int{}, costs: map[*value]int{}, conditionals: map[*value][]*value{},
+		violated: map[violationKey]*value{}, flattened: map[*value]*conjunction{}, specs: map[*value]*spec{},
+		patterns: map[string]*term{}, termRules: map[termRuleKey]string{},
+	}
 }
 
 // compiled is a conjunction that has been compiled, or is being.
@@ -72,7 +74,9 @@ type conjunction struct {
 	schemas []*value
 	choices []*value // the arrays of anyOf and oneOf of which one member must hold, too
 	chosen  []*value // those that have been multiplied out
-	never   *Error   // why nothing satisfies it
+	picked  []*value // the members taken from those
+	nots    []negation
+	never   *Error // why nothing satisfies it
 }
 
 func (k *conjunction) key() string {
@@ -84,12 +88,21 @@ func (k *conjunction) key() string {
 	for _, s := range k.choices {
 		b.WriteString(strconv.Itoa(s.id) + ",")
 	}
+	for _, n := range k.nots {
+		b.WriteString("!" + strconv.Itoa(n.schema.id))
+	}
+	if slices.ContainsFunc(k.schemas, func(v *value) bool { return v.get("unevaluatedProperties") != nil }) {
+		for _, s := range k.picked {
+			b.WriteString("+" + strconv.Itoa(s.id))
+		}
+	}
 	return b.String()
 }
 
 // clone can be added to without changing k.
 func (k *conjunction) clone() *conjunction {
-	return &conjunction{at: k.at, schemas: slices.Clone(k.schemas), choices: slices.Clone(k.choices), chosen: slices.Clone(k.chosen), never: k.never}
+	return &conjunction{at: k.at, schemas: slices.Clone(k.schemas), choices: slices.Clone(k.choices), chosen: slices.Clone(k.chosen),
+		picked: slices.Clone(k.picked), nots: slices.Clone(k.nots), never: k.never}
 }
 
 // impossibleError is an Error for a schema that nothing satisfies. A union drops
@@ -112,25 +125,45 @@ func errorAt(at *value, keyword, format string, args ...any) *Error {
 	return &Error{Path: at.path(), Keyword: keyword, Reason: fmt.Sprintf(format, args...)}
 }
 
-// rule is the name of the rule for the top of a schema.
-func (c *compiler) rule(v *value) (string, error) {
-	name, err := c.all(v)
-	var e impossibleError
-	if errors.As(err, &e) {
-		return "", e.cause
+// top is the name of the rule for the whole schema.
+func (c *compiler) top() (string, error) {
+	if !c.arguments {
+		return c.all(c.root)
 	}
-	return name, err
+	if c.notation != nil {
+		c.position = inArguments
+	}
+	object := objectOf(field{"type", stringOf("object")})
+	object.id = c.nextID()
+	return c.all(object, c.root)
 }
 
 // all is the name of the rule for what satisfies all schemas.
 func (c *compiler) all(schemas ...*value) (string, error) {
+	k, err := c.conjoin(schemas...)
+	if err != nil {
+		return "", err
+	}
+	return c.compile(k)
+}
+
+func (c *compiler) conjoin(schemas ...*value) (*conjunction, error) {
 	k := &conjunction{at: c.root}
 	visit := map[*value]bool{}
 	for _, s := range schemas {
 		k.at = s
 		if err := c.add(k, s, visit); err != nil {
-			return "", err
+			return nil, err
 		}
+	}
+	return k, nil
+}
+
+// with adds a schema to k and compiles the result.
+func (c *compiler) with(k *conjunction, schema *value) (string, error) {
+	c.work -= len(k.schemas) + len(k.choices) + len(k.chosen)
+	if err := c.add(k, schema, map[*value]bool{}); err != nil {
+		return "", err
 	}
 	return c.compile(k)
 }
@@ -138,9 +171,9 @@ func (c *compiler) all(schemas ...*value) (string, error) {
 // inside is all for a place behind a character of the surrounding value: there a
 // schema may come back to itself.
 func (c *compiler) inside(schemas ...*value) (string, error) {
-	level := c.level
-	c.level = nil
-	defer func() { c.level = level }()
+	level, position := c.level, c.position
+	c.level, c.position = nil, c.inner()
+	defer func() { c.level, c.position = level, position }()
 	return c.all(schemas...)
 }
 
@@ -148,6 +181,9 @@ func (c *compiler) inside(schemas ...*value) (string, error) {
 // the schemas on the way whether they are done (true) or under way (false).
 func (c *compiler) add(k *conjunction, v *value, visit map[*value]bool) error {
 	c.work--
+	if v.ignored {
+		return nil
+	}
 	switch v.kind {
 	case kindTrue:
 		return nil
@@ -167,8 +203,11 @@ func (c *compiler) add(k *conjunction, v *value, visit map[*value]bool) error {
 	}
 	visit[v] = false
 	defer func() { visit[v] = true }()
-	if err := c.supported(v); err != nil {
-		return err
+	if not := v.get("not"); not != nil {
+		if n := (negation{not, cmp.Or(v.origin, not)}); !slices.Contains(k.nots, n) {
+			k.nots = append(k.nots, n)
+		}
+		c.work -= len(k.nots) / 8
 	}
 	if err := c.addReferred(k, v, visit); err != nil {
 		return err
@@ -185,9 +224,9 @@ func (c *compiler) add(k *conjunction, v *value, visit map[*value]bool) error {
 const backToItself = "the schema refers back to itself without describing any value"
 
 func constrains(v *value) bool {
-	return slices.ContainsFunc(v.keys, func(keyword string) bool {
+	return v.filter != nil || v.hidesProperties() || slices.ContainsFunc(v.keys, func(keyword string) bool {
 		switch keyword {
-		case "type", "nullable", "enum", "const", "format":
+		case "type", "nullable", "enum", "const", "format", "$dynamicRef", "$recursiveRef":
 			return true
 		}
 		return keywordTypes(keyword) != 0
@@ -237,7 +276,16 @@ func (c *compiler) addChoices(k *conjunction, v *value) error {
 			k.choices = append(k.choices, list)
 		}
 	}
-	return nil
+	lists, err := c.conditions(v)
+	for _, list := range lists {
+		if c.work -= len(k.choices) / 8; c.work < 0 {
+			return c.checkSize()
+		}
+		if !slices.Contains(k.choices, list) && !slices.Contains(k.chosen, list) {
+			k.choices = append(k.choices, list)
+		}
+	}
+	return err
 }
 
 func schemaList(at *value, keyword string, list *value) error {
@@ -271,7 +319,7 @@ func (c *compiler) compile(k *conjunction) (string, error) {
 	if k.never != nil {
 		return "", impossibleError{k.never}
 	}
-	key := k.key()
+	key := k.key() + "@" + strconv.Itoa(int(c.position))
 	c.work -= len(key) / 4
 	if known, ok := c.known[key]; ok {
 		if slices.Contains(c.level, key) {
@@ -331,6 +379,15 @@ func (c *compiler) body(k *conjunction) (string, error) {
 	if err != nil {
 		return "", err
 	}
+	s.final, s.picked = true, k.picked
+	for i, n := range k.nots {
+		if !c.disjoint(s, n.schema, 0) {
+			return c.negate(k, s, i)
+		}
+	}
+	if err := c.supported(s); err != nil {
+		return "", err
+	}
 	return c.spec(s)
 }
 
@@ -339,17 +396,14 @@ func (c *compiler) union(k *conjunction) (string, error) {
 	list := k.choices[0]
 	var ways []string
 	listed := map[string]bool{}
-	var nothing error
+	var nothing, overlap error
+	exclusive := list.key == "oneOf" && !list.inclusive
 	for _, s := range list.items {
-		branch := k.clone()
-		branch.at = s
-		branch.choices = branch.choices[1:]
-		branch.chosen = append(branch.chosen, list)
-		c.work -= len(branch.schemas) + len(branch.choices) + len(branch.chosen)
-		err := c.add(branch, s, map[*value]bool{})
-		var name string
-		if err == nil {
-			name, err = c.compile(branch)
+		name, err := c.alternative(k, s, exclusive)
+		if exclusive && isImpossible(err) {
+			if _, alone := c.alternative(k, s, false); alone == nil {
+				overlap = errorAt(list.parent, "oneOf", "branch %s cannot be told apart from the others; use anyOf, or give each branch a required property of its own", s.key)
+			}
 		}
 		if isImpossible(err) {
 			nothing = err
@@ -363,8 +417,38 @@ func (c *compiler) union(k *conjunction) (string, error) {
 			ways = append(ways, name)
 		}
 	}
+	// Dropping such a branch is sound, but its author meant it to be possible.
+	if overlap != nil && (c.relaxing || len(ways) == 0) {
+		return "", overlap
+	}
 	if len(ways) == 0 {
 		return "", impossible(list.parent, list.key, "no branch can be satisfied; the last one: %s", clip(nothing.Error()))
 	}
 	return strings.Join(ways, " | "), nil
+}
+
+// alternative compiles k with schema taken from its first choice. If exclusive, the other
+// members of that choice must fail.
+func (c *compiler) alternative(k *conjunction, schema *value, exclusive bool) (string, error) {
+	list, branch := k.choices[0], k.clone()
+	branch.at, branch.choices = schema, branch.choices[1:]
+	branch.chosen, branch.picked = append(branch.chosen, list), append(branch.picked, schema)
+	if list.origin != nil {
+		// Conditions multiply, so contradictions are pruned early.
+		if s, err := c.merge(k.schemas); err == nil && c.disjoint(s, schema, 0) {
+			return "", impossible(list.parent, list.key, "it contradicts the other keywords")
+		}
+		if err := c.expand(list.origin); err != nil {
+			return "", err
+		}
+	}
+	if exclusive {
+		c.costs[list] += len(list.items)
+		for _, other := range list.items {
+			if other != schema {
+				branch.nots = append(branch.nots, negation{other, list})
+			}
+		}
+	}
+	return c.with(branch, schema)
 }

@@ -130,16 +130,15 @@ func TestSchemaErrors(t *testing.T) {
 		{"false", `false`, "", "", "nothing satisfies"},
 		{"unknown type", `{"type":"nope"}`, "", "type", `"nope" is no type`},
 		{"no type", `{"type":[]}`, "", "type", "names no type"},
-		{"not", `{"properties":{"a":{"not":{}}}}`, "/properties/a", "not", "not supported"},
-		{"if", `{"if":true,"then":false}`, "", "if", "not supported"},
-		{"dependentSchemas", `{"dependentSchemas":{"a":true}}`, "", "dependentSchemas", "not supported"},
-		{"patternProperties", `{"patternProperties":{"a":true}}`, "", "patternProperties", "not supported"},
+		{"not", `{"properties":{"a":{"type":"string","not":{"format":"date"}}}}`, "/properties/a", "not", "not supported"},
+		{"if", `{"if":true,"then":false}`, "", "if", "no branch"},
+		{"oneOf", `{"oneOf":[{"type":"string"},{"type":"string"}]}`, "", "oneOf", "cannot be told apart"},
+		{"patternProperties", `{"patternProperties":{"(?!a)":true}}`, "", "patternProperties", "not supported"},
 		{"uniqueItems", `{"uniqueItems":true}`, "", "uniqueItems", "not supported"},
 		{"contains", `{"contains":true}`, "", "contains", "not supported"},
-		{"unevaluatedProperties", `{"unevaluatedProperties":{"type":"null"}}`, "", "unevaluatedProperties", "not supported"},
 		{"multipleOf", `{"multipleOf":5}`, "", "multipleOf", "5 is not supported"},
 		{"format", `{"format":"regex"}`, "", "format", `"regex" is not supported`},
-		{"propertyNames", `{"properties":{"a":true},"propertyNames":{"maxLength":3}}`, "/", "propertyNames", "not supported together"},
+		{"propertyNames", `{"properties":{"a":true},"propertyNames":{"not":{"maxLength":3}}}`, "/", "propertyNames", "not supported together"},
 		{"minProperties", `{"additionalProperties":true,"minProperties":2}`, "", "minProperties", "2 is not supported"},
 		{"maxProperties", `{"properties":{"a":true,"b":true},"maxProperties":1}`, "", "maxProperties", "supported for"},
 		{"ref to itself", `{"$ref":"#"}`, "", "$ref", "refers back to itself"},
@@ -401,7 +400,7 @@ func TestBuilder(t *testing.T) {
 // TestBuilderAfterError goes on with something else after a schema was refused.
 func TestBuilderAfterError(t *testing.T) {
 	refused := []string{
-		`{"properties":{"a":true,"b":{"properties":{"c":{"$ref":"#"},"d":{"type":"number","minimum":0}}},"z":{"not":{}}},"additionalProperties":true}`,
+		`{"properties":{"a":true,"b":{"properties":{"c":{"$ref":"#"},"d":{"type":"number","minimum":0}}},"z":{"contains":{}}},"additionalProperties":true}`,
 		`{"pattern":"a.{20}$"}`, `{"properties":{"a":{"minLength":300,"maxLength":900},"b":false},"required":["b"]}`,
 	}
 	for _, schema := range refused {

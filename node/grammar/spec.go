@@ -53,9 +53,9 @@ func keywordTypes(keyword string) typeSet {
 		return typeNumber
 	case "minLength", "maxLength", "pattern":
 		return typeString
-	case "items", "prefixItems", "additionalItems", "unevaluatedItems", "minItems", "maxItems":
+	case "items", "prefixItems", "additionalItems", "unevaluatedItems", "minItems", "maxItems", "uniqueItems", "contains":
 		return typeArray
-	case "properties", "required", "additionalProperties", "unevaluatedProperties", "propertyNames", "minProperties", "maxProperties":
+	case "properties", "patternProperties", "required", "additionalProperties", "unevaluatedProperties", "propertyNames", "minProperties", "maxProperties":
 		return typeObject
 	}
 	return 0
@@ -71,6 +71,14 @@ type spec struct {
 	number  numberSpec
 	array   countSpec
 	object  countSpec
+
+	declared   typeSet         // types, before any is inferred from other keywords
+	excluded   map[string]bool // identities of values that a negation forbids
+	notNumbers []decimal       // the numbers among them
+	final      bool            // no alternative is left that could add a schema
+	picked     []*value        // conjunction.picked
+	listed     map[string]bool // identities of enum; set by alone
+	plan       *objectPlan     // set by sharedPlan
 }
 
 // countSpec bounds the number of elements, or of properties.
@@ -80,10 +88,28 @@ type textSpec struct {
 	countSpec
 	patterns []*value
 	format   string // one that is supported
+
+	notPatterns []*value
+	notValues   []string
 }
 
 // last is the schema that errors name for what only came with the merging.
-func (s *spec) last() *value { return s.schemas[len(s.schemas)-1] }
+func (s *spec) last() *value {
+	if len(s.schemas) == 0 {
+		return objectOf()
+	}
+	return s.schemas[len(s.schemas)-1]
+}
+
+// holder is the last schema that has the keyword.
+func (s *spec) holder(keyword string) *value {
+	for _, v := range slices.Backward(s.schemas) {
+		if v.get(keyword) != nil {
+			return v
+		}
+	}
+	return s.last()
+}
 
 // merge collects what schemas demand.
 func (c *compiler) merge(schemas []*value) (*spec, error) {
@@ -98,6 +124,7 @@ func (c *compiler) merge(schemas []*value) (*spec, error) {
 	typed := false
 	var hinted typeSet
 	for _, v := range schemas {
+		c.work -= 1 + len(v.keys)/8
 		if t := v.get("type"); t != nil {
 			types, err := typesOf(v, t)
 			if err != nil {
@@ -109,13 +136,20 @@ func (c *compiler) merge(schemas []*value) (*spec, error) {
 		}
 		for i, keyword := range v.keys {
 			hinted |= keywordTypes(keyword)
+			if v.items[i].ignored {
+				continue
+			}
 			if err := c.demand(s, v, keyword, v.items[i], &hinted); err != nil {
 				return nil, err
 			}
 		}
 	}
+	s.declared = s.types
 	if !typed && !s.hasEnum && hinted != 0 {
 		s.types = hinted
+	}
+	if err := c.applyFilters(s); err != nil {
+		return nil, err
 	}
 	s.number.integer = s.types&typeFractional == 0
 	return s, nil
@@ -145,7 +179,7 @@ func typesOf(at, t *value) (typeSet, error) {
 }
 
 // demand adds one keyword of v to s. What it does not know constrains nothing:
-// supported has refused the others.
+// supported refuses the others.
 func (c *compiler) demand(s *spec, v *value, keyword string, arg *value, hinted *typeSet) error {
 	switch keyword {
 	case "enum":
@@ -344,32 +378,34 @@ func (s *spec) demandFormat(v, arg *value, hinted *typeSet) error {
 
 // supported refuses schemas with keywords that would constrain more than the
 // grammar does. Unknown keywords constrain nothing.
-func (c *compiler) supported(v *value) error {
-	if c.checked[v] {
-		return nil
-	}
-	c.checked[v] = true
-	for i, keyword := range v.keys {
-		if refused(v, keyword, v.items[i]) {
-			return errorAt(v, keyword, "it is not supported")
+func (c *compiler) supported(s *spec) error {
+	const reason = "it is not supported"
+	for _, v := range s.schemas {
+		for i, keyword := range v.keys {
+			switch {
+			case !s.refuses(keyword, v.items[i]):
+			case c.relaxing:
+				c.ignore(v.items[i], reason)
+			default:
+				return errorAt(v, keyword, reason)
+			}
 		}
 	}
 	return nil
 }
 
-// refused tells whether a keyword constrains in a way that is not supported.
-func refused(v *value, keyword string, arg *value) bool {
+// refuses tells whether a keyword constrains s in a way that is not supported.
+func (s *spec) refuses(keyword string, arg *value) bool {
+	arrays := s.types&typeArray != 0
 	switch keyword {
-	case "not", "contains", "$dynamicRef", "$recursiveRef":
+	case "$dynamicRef", "$recursiveRef":
 		return true
-	case "if":
-		return v.get("then") != nil || v.get("else") != nil
+	case "contains":
+		return arrays
 	case "uniqueItems":
-		return arg.kind != kindFalse
-	case "dependentSchemas", "dependentRequired", "dependencies", "patternProperties":
-		return arg.kind != kindObject || len(arg.keys) > 0
-	case "unevaluatedProperties", "unevaluatedItems":
-		return !trivial(arg) && arg.kind != kindFalse
+		return arrays && arg.kind != kindFalse && (s.array.max == unbounded || s.array.max > 1)
+	case "unevaluatedItems":
+		return arrays && !trivial(arg) && arg.kind != kindFalse
 	}
 	return false
 }
@@ -384,7 +420,7 @@ func (c *compiler) spec(s *spec) (string, error) {
 	if s.hasEnum {
 		return c.enum(s)
 	}
-	if len(s.schemas) == 0 {
+	if len(s.schemas) == 0 && c.position == inJSON {
 		return c.JSONValue(), nil
 	}
 	var ways []string
@@ -393,9 +429,9 @@ func (c *compiler) spec(s *spec) (string, error) {
 		types typeSet
 		make  func(*spec) (string, error)
 	}{
-		{typeObject, c.object}, {typeArray, c.array}, {typeString, c.string}, {typeNumber, c.numbers},
-		{typeBoolean, func(*spec) (string, error) { return `"true" | "false"`, nil }},
-		{typeNull, func(*spec) (string, error) { return `"null"`, nil }},
+		{typeObject, c.object}, {typeArray, c.array}, {typeString, c.notatedString}, {typeNumber, c.numbers},
+		{typeBoolean, func(*spec) (string, error) { return c.keywords(s, kindTrue, kindFalse) }},
+		{typeNull, func(*spec) (string, error) { return c.keywords(s, kindNull) }},
 	} {
 		if s.types&t.types == 0 {
 			continue
@@ -408,7 +444,7 @@ func (c *compiler) spec(s *spec) (string, error) {
 		if err != nil {
 			return "", err
 		}
-		ways = append(ways, way)
+		ways = append(ways, c.enclosed(s, t.types, way))
 	}
 	if len(ways) == 0 {
 		return "", nothing
@@ -417,11 +453,36 @@ func (c *compiler) spec(s *spec) (string, error) {
 }
 
 func (c *compiler) numbers(s *spec) (string, error) {
-	expr, ok := c.number(s.number)
-	if !ok {
+	if s.types&typeInteger == 0 {
+		if s.number.bounded() || len(s.notNumbers) > 0 {
+			c.omitted++
+			return "", impossible(s.last(), "type", "bounded numbers cannot exclude the integers")
+		}
+		// At most 15 digits, so that a double does not round the fraction away.
+		return c.once("fraction", `"-"? ("0" | [1-9] [0-9]{0,7}) "." [0-9]{0,6} [1-9]`), nil
+	}
+	// One range between each two excluded numbers.
+	slices.SortFunc(s.notNumbers, decimal.compare)
+	var ranges []string
+	rest := s.number
+	for i := 0; i <= len(s.notNumbers); i++ {
+		part := rest
+		if i < len(s.notNumbers) {
+			c.work -= 100
+			part.demandMax(s.notNumbers[i], true)
+			rest.demandMin(s.notNumbers[i], true)
+		}
+		if expr, ok := c.number(part); ok {
+			ranges = append(ranges, expr)
+		}
+		if err := c.checkSize(); err != nil {
+			return "", err
+		}
+	}
+	if len(ranges) == 0 {
 		return "", impossible(s.last(), "minimum", "no number is within the bounds")
 	}
-	return expr, nil
+	return strings.Join(ranges, " | "), nil
 }
 
 // enum is one of the values that the other keywords allow.
@@ -433,11 +494,16 @@ func (c *compiler) enum(s *spec) (string, error) {
 		if err != nil {
 			return "", err
 		}
-		text := string(v.appendJSON(nil))
-		c.work -= 1 + len(text)/workBytes
-		if ok && !seen[text] {
-			seen[text] = true
-			choices = append(choices, choice{text: text})
+		if !ok || s.excluded != nil && s.excluded[c.identity(v)] {
+			c.work -= 1 + len(v.text)/workBytes
+			continue
+		}
+		for _, text := range c.constants(v) {
+			c.work -= 1 + len(text)/workBytes
+			if !seen[text] {
+				seen[text] = true
+				choices = append(choices, choice{text: text})
+			}
 		}
 	}
 	if len(choices) == 0 {
@@ -467,7 +533,7 @@ func (c *compiler) allows(s *spec, v *value) (bool, error) {
 	}
 	for _, schema := range s.schemas {
 		for _, keyword := range schema.keys {
-			if keywordTypes(keyword) == t {
+			if keywordTypes(keyword) == t && schema.get(keyword) != nil {
 				return false, errorAt(schema, keyword, "it cannot be combined with an enum or const that has objects or arrays")
 			}
 		}

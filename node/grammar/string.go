@@ -2,6 +2,7 @@ package grammar
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 )
 
@@ -11,17 +12,14 @@ func (c *compiler) string(s *spec) (string, error) {
 	if t.impossible() {
 		return "", impossible(s.last(), "maxLength", "it is below minLength")
 	}
-	if t.format == "" && len(t.patterns) == 0 {
+	if !t.patterned() {
 		if t.min == 0 && t.max == unbounded {
 			return c.anyString(), nil
 		}
 		return c.quoted(c.countedText(anyRune(), t.min, t.max)), nil
 	}
 	// One pattern in one automaton, whatever the rules around it.
-	key := "text:" + t.describe() + fmt.Sprint(t.min, t.max)
-	for _, p := range t.patterns {
-		key += "\x00" + p.text
-	}
+	key := "text:" + t.key()
 	if known, ok := c.shared[key]; ok {
 		return known, nil
 	}
@@ -32,30 +30,46 @@ func (c *compiler) string(s *spec) (string, error) {
 	return expr, err
 }
 
+// patterned reports whether more than the length is constrained.
+func (t *textSpec) patterned() bool {
+	return t.format != "" || len(t.patterns)+len(t.notPatterns)+len(t.notValues) > 0
+}
+
+// free reports whether every string is allowed.
+func (t *textSpec) free() bool { return !t.patterned() && t.min == 0 && t.max == unbounded }
+
+// key is equal for equal constraints.
+func (t *textSpec) key() string {
+	return fmt.Sprintf("%q %d %d %s %s %q", t.format, t.min, t.max, arrayOf(t.patterns...).identity(), arrayOf(t.notPatterns...).identity(), t.notValues)
+}
+
 func (c *compiler) quoted(inside string) string {
 	return c.define("text", join(`"\""`, inside, `"\""`))
 }
 
 // textTerm is what patterns and format of s demand together; nil if nothing.
 func (c *compiler) textTerm(s *spec) (*term, error) {
-	if c.texts == nil {
-		c.texts = newTerms(&c.work)
-	}
 	var parts []*term
 	if s.text.format != "" {
 		pattern, _ := formatPattern(s.text.format)
-		t, err := parsePattern(c.texts, pattern)
+		t, err := c.pattern(pattern)
 		if err != nil {
 			return nil, errorAt(s.last(), "format", "%v", err)
 		}
 		parts = append(parts, t)
 	}
-	for _, p := range s.text.patterns {
-		t, err := parsePattern(c.texts, p.text)
+	for i, p := range slices.Concat(s.text.patterns, s.text.notPatterns) {
+		t, err := c.pattern(p.text)
 		if err != nil {
 			return nil, errorAt(p.parent, "pattern", "%v", err)
 		}
+		if i >= len(s.text.patterns) {
+			t = c.texts.not(t)
+		}
 		parts = append(parts, t)
+	}
+	if len(s.text.notValues) > 0 {
+		parts = append(parts, c.texts.not(c.texts.oneOf(s.text.notValues)))
 	}
 	if len(parts) == 0 {
 		return nil, nil
@@ -88,7 +102,7 @@ func (c *compiler) patternText(s *spec) (string, error) {
 	}
 	a, err := c.textAutomaton(t)
 	if err != nil {
-		return "", errorAt(s.last(), s.text.keyword(), "%s: %v", s.text.describe(), err)
+		return "", errorAt(s.holder(s.text.keyword()), s.text.keyword(), "%s: %v", s.text.describe(), err)
 	}
 	if len(a.states) == 0 {
 		return "", impossible(s.last(), s.text.keyword(), "no string satisfies %s", s.text.describe())
@@ -111,7 +125,7 @@ func (c *compiler) withLength(s *spec, t *term) (*term, error) {
 		return t, nil
 	}
 	if max(lo, hi) > MaxPatternStates {
-		return nil, errorAt(s.last(), s.text.keyword(), "%s: a length above %d can be combined only with the repetition of one class", s.text.describe(), MaxPatternStates)
+		return nil, errorAt(s.holder(s.text.keyword()), s.text.keyword(), "%s: a length above %d can be combined only with the repetition of one class", s.text.describe(), MaxPatternStates)
 	}
 	any := c.texts.class(anyRune())
 	return c.texts.and(t, c.texts.repeat(any, int(lo), int(hi))), nil

@@ -13,7 +13,7 @@ import (
 type term struct {
 	op       termOp
 	set      charset // of termClass
-	subs     []*term // of termConcat (two), termOr, termAnd, termRepeat (one)
+	subs     []*term // of termConcat (two), termOr, termAnd, termRepeat and termNot (one)
 	min, max int     // of termRepeat
 	id       int
 	nullable bool // it matches the empty string
@@ -29,6 +29,7 @@ const (
 	termOr
 	termAnd
 	termRepeat
+	termNot
 )
 
 // unbounded is the maximum of a repetition that has none.
@@ -38,6 +39,7 @@ const unbounded = -1
 type terms struct {
 	known       map[string]*term
 	none, empty *term
+	all         *term // every string
 	key         []byte
 	work        *int
 }
@@ -46,6 +48,7 @@ func newTerms(work *int) *terms {
 	ts := &terms{known: map[string]*term{}, work: work}
 	ts.none = ts.intern(term{op: termNone})
 	ts.empty = ts.intern(term{op: termEmpty, nullable: true})
+	ts.all = ts.repeat(ts.class(anyRune()), 0, unbounded)
 	return ts
 }
 
@@ -117,6 +120,9 @@ func (ts *terms) or(subs ...*term) *term {
 	var set []span
 	var flat []*term
 	for _, s := range ts.flatten(termOr, subs) {
+		if s == ts.all {
+			return s
+		}
 		switch s.op {
 		case termNone:
 		case termClass:
@@ -143,6 +149,9 @@ func (ts *terms) or(subs ...*term) *term {
 
 func (ts *terms) and(subs ...*term) *term {
 	flat := uniqueTerms(ts.flatten(termAnd, subs))
+	if len(flat) > 1 {
+		flat = slices.DeleteFunc(flat, func(t *term) bool { return t == ts.all })
+	}
 	switch {
 	case len(flat) == 0 || slices.Contains(flat, ts.none):
 		return ts.none
@@ -209,6 +218,8 @@ func (ts *terms) derive(t *term, r rune) *term {
 		}
 	case termConcat:
 		return ts.deriveConcat(t, r)
+	case termNot:
+		return ts.not(ts.derive(t.subs[0], r))
 	case termOr, termAnd:
 		subs := make([]*term, len(t.subs))
 		for i, s := range t.subs {
@@ -277,6 +288,8 @@ func (ts *terms) cuts(t *term, out []rune) []rune {
 			}
 		}
 		return ts.cuts(t, out)
+	case termNot:
+		return ts.cuts(t.subs[0], ts.cuts(ts.all, out))
 	case termOr, termAnd, termRepeat:
 		for _, s := range t.subs {
 			out = ts.cuts(s, out)
@@ -303,7 +316,7 @@ func (t *term) loopsOver(set charset, limit int, seen map[*term]bool) bool {
 		return false
 	}
 	seen[t] = true
-	if t.op == termRepeat && (t.max == unbounded || t.max > limit) && t.mentions(set, map[*term]bool{}) {
+	if t.op == termNot || t.op == termRepeat && (t.max == unbounded || t.max > limit) && t.mentions(set, map[*term]bool{}) {
 		return true
 	}
 	return slices.ContainsFunc(t.subs, func(s *term) bool { return s.loopsOver(set, limit, seen) })
@@ -361,7 +374,7 @@ func (ts *terms) follow(t *term) []termEdge {
 	at := map[*term]int{}
 	for i := range len(cuts) - 1 {
 		next := ts.derive(t, cuts[i])
-		if next == ts.none {
+		if next == ts.none || cuts[i] >= surrogateMin && cuts[i+1] <= surrogateMax+1 {
 			continue
 		}
 		n, ok := at[next]

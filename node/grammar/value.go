@@ -37,13 +37,26 @@ type value struct {
 	parent *value
 	key    string // in parent
 	id     int    // in order of the text, from 0
+
+	ignored   bool    // the argument of a relaxed keyword
+	inclusive bool    // the argument of a oneOf that is relaxed to anyOf
+	origin    *value  // of a derived schema: the argument of the keyword that it enforces
+	filter    *filter // of a derived schema
 }
 
 // indexedKeys is the size from which an object gets an index.
 const indexedKeys = 12
 
-// get is the member named key, or nil.
+// get is the member named key, or nil if it is missing or relaxed.
 func (v *value) get(key string) *value {
+	if m := v.member(key); m != nil && !m.ignored {
+		return m
+	}
+	return nil
+}
+
+// member is the member named key, or nil.
+func (v *value) member(key string) *value {
 	if v.kind != kindObject {
 		return nil
 	}
@@ -99,7 +112,7 @@ func (v *value) lookup(fragment string) *value {
 				return nil
 			}
 			v = v.items[i]
-		} else if v = v.get(part); v == nil {
+		} else if v = v.member(part); v == nil {
 			return nil
 		}
 	}
