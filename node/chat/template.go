@@ -23,6 +23,7 @@ type Options struct {
 // is immutable.
 type Template struct {
 	tpl      *jinja.Template
+	render   func(context.Context, variables, jinja.Options) (jinja.Text, error) // replaces tpl if set
 	opts     Options
 	controls *matcher
 	tags     reasoningTags
@@ -73,12 +74,17 @@ func Parse(source string, o Options) (*Template, error) {
 	if t.tpl, err = jinja.Parse(source); err != nil {
 		return nil, err
 	}
+	return t, t.analyze(source)
+}
+
+// analyze finds out what the template supports.
+func (t *Template) analyze(source string) error {
 	t.tags, t.caps.Reasoning = tagsOf(source)
 	if strings.Contains(source, analysis) && strings.Contains(source, final) {
 		t.channels, t.caps.Reasoning = true, true
 		t.shape.thinking = true
 	}
-	return t, t.probe()
+	return t.probe()
 }
 
 // The templates for models without one. The plain one is for models that were
@@ -163,6 +169,9 @@ func failed(err error) bool {
 
 // execute runs the template.
 func (t *Template) execute(ctx context.Context, v variables, o jinja.Options) (jinja.Text, error) {
+	if t.render != nil {
+		return t.render(ctx, v, o)
+	}
 	vars, err := t.shape.values(v)
 	if err != nil {
 		return jinja.Text{}, err

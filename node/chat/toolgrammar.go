@@ -1,8 +1,6 @@
 package chat
 
 import (
-	"bytes"
-	"encoding/json"
 	"fmt"
 	"regexp"
 	"strings"
@@ -32,9 +30,22 @@ type callGrammar struct {
 // the prompt. text, if it is not nil, adds the rule for an answer that is no call. With
 // auto such a grammar applies from the first token on, too.
 func (t *Template) ToolGrammar(tools []Tool, choice ToolChoice, parallel, thinkOpen bool, text func(*grammar.Builder) (string, error)) (gbnf string, triggers []string, err error) {
+	c, err := t.ToolConstraint(tools, choice, parallel, thinkOpen, text)
+	return c.Grammar, c.Triggers, err
+}
+
+// Constraint is the result of ToolGrammar, with warnings for the client.
+type Constraint struct {
+	Grammar  string
+	Triggers []string
+	Warnings []string // schema keywords that are not enforced; use of the generic format
+}
+
+// ToolConstraint is ToolGrammar with warnings.
+func (t *Template) ToolConstraint(tools []Tool, choice ToolChoice, parallel, thinkOpen bool, text func(*grammar.Builder) (string, error)) (c Constraint, err error) {
 	tools, err = callable(tools, choice)
 	if len(tools) == 0 || err != nil {
-		return "", nil, err
+		return c, err
 	}
 	forced := choice.Mode == "required" || choice.Mode == "function"
 	awake := forced || text != nil
@@ -44,9 +55,10 @@ func (t *Template) ToolGrammar(tools []Tool, choice ToolChoice, parallel, thinkO
 		prefix = t.thoughts(g.b, thinkOpen)
 	}
 	for i, tool := range tools {
-		rule, err := g.arguments(tool, forced)
+		// A value that the model copies is held to a format only if the client insists.
+		rule, err := g.b.Arguments(tool.schema(), grammar.ArgumentOptions{Tool: tool.Name, Strict: tool.Strict, Formats: forced || tool.Strict})
 		if err != nil {
-			return "", nil, refusef("tools[%d].function.parameters: %v", i, err)
+			return c, refusef("tools[%d].function.parameters: %v", i, err)
 		}
 		g.names, g.args = append(g.names, tool.Name), append(g.args, rule)
 	}
@@ -54,24 +66,28 @@ func (t *Template) ToolGrammar(tools []Tool, choice ToolChoice, parallel, thinkO
 	if text != nil && !forced {
 		rule, err := text(g.b)
 		if err != nil {
-			return "", nil, err
+			return c, err
 		}
 		root = fmt.Sprintf("(%s | %s%s)", root, t.beforeText(g.b), rule)
 	}
-	gbnf, err = g.b.Grammar(prefix + root)
+	c.Grammar, err = g.b.Grammar(prefix + root)
 	if err != nil {
-		return "", nil, refusef("tools: %v", err)
+		return c, refusef("tools: %v", err)
 	}
 	if !awake {
 		first, anywhere := t.format.triggers(g)
 		for _, body := range first {
-			triggers = append(triggers, t.triggerPattern(body, thinkOpen, false))
+			c.Triggers = append(c.Triggers, t.triggerPattern(body, thinkOpen, false))
 		}
 		for _, body := range anywhere {
-			triggers = append(triggers, t.triggerPattern(body, thinkOpen, true))
+			c.Triggers = append(c.Triggers, t.triggerPattern(body, thinkOpen, true))
 		}
 	}
-	return gbnf, triggers, nil
+	if !t.caps.Tools {
+		c.Warnings = []string{"tools: no native tool-call format was found in the model's chat template; using a generic JSON format, which the model may follow poorly"}
+	}
+	c.Warnings = append(c.Warnings, g.b.Warnings()...)
+	return c, nil
 }
 
 // callable picks the tools that a choice allows.
@@ -92,43 +108,6 @@ func callable(tools []Tool, choice ToolChoice) ([]Tool, error) {
 		}
 	}
 	return tools, nil
-}
-
-// arguments adds the rule for a tool's arguments. A schema that grammars cannot
-// express fails if the tool is strict; else any object will do. Formats are left to the
-// model unless the call is forced and the grammar can hold them.
-func (g *callGrammar) arguments(t Tool, forced bool) (string, error) {
-	schema := objectSchema(t.schema())
-	if forced || t.Strict {
-		if rule, err := g.b.Schema(schema); err == nil || t.Strict {
-			return rule, err
-		}
-	}
-	rule, err := g.b.LooseSchema(schema)
-	if err != nil {
-		return g.b.JSONObject(), nil
-	}
-	return rule, nil
-}
-
-// objectSchema makes a schema that does not say what it is for describe an object:
-// arguments always are one.
-func objectSchema(schema json.RawMessage) json.RawMessage {
-	var fields map[string]json.RawMessage
-	if json.Unmarshal(schema, &fields) != nil || fields["type"] != nil || fields["$ref"] != nil {
-		return schema
-	}
-	for _, keyword := range []string{"allOf", "anyOf", "oneOf", "const", "enum"} {
-		if fields[keyword] != nil {
-			return schema
-		}
-	}
-	object := bytes.TrimPrefix(bytes.TrimSpace(schema), []byte("{"))
-	comma := ","
-	if len(fields) == 0 {
-		comma = ""
-	}
-	return append([]byte(`{"type":"object"`+comma), object...)
 }
 
 // object is the call of any tool as a JSON object with the name first.

@@ -314,17 +314,16 @@ func TestFormatsOfTools(t *testing.T) {
 	}
 }
 
-func TestObjectSchema(t *testing.T) {
-	for in, want := range map[string]string{
-		`{}`:                                    `{"type":"object"}`,
-		` {"properties":{}}`:                    `{"type":"object","properties":{}}`,
-		`{"type":"string"}`:                     `{"type":"string"}`,
-		`{"anyOf":[{}]}`:                        `{"anyOf":[{}]}`,
-		`{"$ref":"#/$defs/a","$defs":{"a":{}}}`: `{"$ref":"#/$defs/a","$defs":{"a":{}}}`,
-		`true`:                                  `true`,
-	} {
-		if got := string(objectSchema(json.RawMessage(in))); got != want {
-			t.Errorf("%s becomes %s, want %s", in, got, want)
+func TestRelaxedKeywordAndGenericFormatAreVisible(t *testing.T) {
+	tool := Tool{Name: "tag", Parameters: json.RawMessage(`{"properties":{"tags":{"items":{"type":"string"},"uniqueItems":true}},"required":["tags"]}`)}
+	c, err := family(t, "chatml").ToolConstraint([]Tool{tool}, ToolChoice{Mode: "required"}, false, false, nil)
+	if err != nil || len(c.Warnings) != 2 || !strings.Contains(c.Warnings[0], "generic") ||
+		!strings.Contains(c.Warnings[1], `tool "tag": schema at /properties/tags: keyword "uniqueItems"`) {
+		t.Fatalf("warnings %q, %v", c.Warnings, err)
+	}
+	for args, want := range map[string]bool{`{"tags": ["a", "a"]}`: true, `{"tags": [1]}`: false, `{"other": 1}`: false, `[]`: false} {
+		if _, got := parseGBNF(t, c.Grammar).follow(`{"tool_calls": [{"name": "tag", "arguments": ` + args + `}]}`); got != want {
+			t.Errorf("%s: got %v", args, got)
 		}
 	}
 }
