@@ -88,7 +88,7 @@ func (s *Store) queueAll() {
 	defer s.mu.Unlock()
 	var items []item
 	for id, h := range s.mu.ram {
-		if info, ok := s.mu.tree.Get(id); ok && !info.Tiers.Has(prefix.Disk) && !h.writing && s.fitsDisk(h.buf.Len()) {
+		if info, ok := s.mu.tree.Get(id); ok && !info.Tiers.Has(prefix.Disk) && !h.writing && h.retention == AnyTier && s.fitsDisk(h.buf.Len()) {
 			items = append(items, item{h, info})
 		}
 		if h.queued {

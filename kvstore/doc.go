@@ -9,6 +9,10 @@
 // blocks mean is the business of package block, which of them may go that of package
 // prefix, and how they lie on disk that of a Disk.
 //
+// Streaming. A chain may be longer than the RAM tier, because an unreferenced block that
+// is on disk can leave RAM at any time. Offer stores such a chain at the pace of the disk,
+// Read restores it piece by piece, and Receive and Deliver take it from a peer.
+//
 // Promises. A block is visible only after its digest was made or checked; one that
 // does not verify is deleted, counted and reported, and is a miss. What a Ref shows
 // does not change until its Release. A chain is never holed by eviction. RAM stays

@@ -20,7 +20,8 @@ type queue struct {
 
 	// late is the blocks that found the queue full, the oldest first. They come after all
 	// that is queued, and before what comes now: a chain with a hole on disk ends there.
-	late []*held
+	late      []*held
+	lateBytes int64 // of those still in RAM
 }
 
 func (q *queue) push(h *held) {
@@ -37,6 +38,13 @@ func (q *queue) remove(h *held) {
 	h.queued = false
 	q.blocks--
 	q.bytes -= int64(h.buf.Len())
+}
+
+func (q *queue) removeLate(h *held) {
+	if h.late {
+		h.late = false
+		q.lateBytes -= int64(h.buf.Len())
+	}
 }
 
 // first is the oldest block, nil if there is none. It stays in the queue.
@@ -57,7 +65,7 @@ func (q *queue) first() *held {
 // it is written when the queue is empty, if RAM still has it then. While the disk fails it
 // stays in RAM only, until its next use.
 func (s *Store) enqueueLocked(h *held) {
-	if s.disk == nil || h.queued || h.writing {
+	if s.disk == nil || h.queued || h.writing || h.retention == RAMOnly {
 		return
 	}
 	info, ok := s.mu.tree.Get(h.header.ID)
@@ -93,6 +101,7 @@ func (s *Store) postponeLocked(h *held) {
 		q.late = slices.DeleteFunc(q.late, func(h *held) bool { return s.mu.ram[h.header.ID] != h })
 	}
 	h.late = true
+	q.lateBytes += int64(h.buf.Len())
 	q.late = append(q.late, h)
 }
 
@@ -104,7 +113,7 @@ func (s *Store) nextLocked() *held {
 		h := q.late[0]
 		q.late[0] = nil
 		q.late = q.late[1:]
-		h.late = false
+		q.removeLate(h)
 		if info, _ := s.mu.tree.Get(h.header.ID); s.mu.ram[h.header.ID] == h && !h.writing && !info.Tiers.Has(prefix.Disk) {
 			q.push(h)
 		}
@@ -157,7 +166,7 @@ func (s *Store) takeBatch() []*held {
 		s.mu.tree.Lease(h.header.ID)
 		batch = append(batch, h)
 	}
-	s.mu.inFlight = len(batch)
+	s.mu.inFlight, s.mu.batchStart = len(batch), s.opts.Now()
 	if len(batch) == 0 {
 		s.mu.progress.Broadcast() // what was queued may have been evicted meanwhile
 	}
@@ -205,6 +214,7 @@ func (s *Store) wrote(batch []*held, bytes int64, err error) Event {
 			// A conflict means that the block lost its place meanwhile; it is found at
 			// the next start, or never.
 			_ = s.addLocked(prefix.Disk, h.header)
+			s.markCleanLocked(h)
 		}
 		s.mu.tree.Release(h.header.ID)
 		h.buf.Release() // with the lease: who evicts it now gets its memory

@@ -31,8 +31,8 @@ func (s *Store) Await(ctx context.Context, until time.Time, made <-chan struct{}
 	defer late.Stop()
 	for {
 		changed := s.Changed()
-		ref, err := s.fetch(ctx, id)
-		if ref != nil || err != nil {
+		ref, err := s.fetchWithRoom(ctx, id)
+		if ref != nil || err != nil && !errors.Is(err, ErrNoRoom) {
 			return ref, err
 		}
 		select {
@@ -71,6 +71,12 @@ type Incoming struct {
 // maker wrote it. Errors: ErrUnknownShape, ErrNoRoom, ErrClosed, block.ErrDamaged if
 // the length is none that blocks of that shape have, block.ErrInvalid.
 func (s *Store) Incoming(h block.Header) (*Incoming, error) {
+	in, err := s.incoming(h, true)
+	return in, s.countRefusal(err)
+}
+
+// incoming implements Incoming; force lets it evict blocks that the disk is about to take.
+func (s *Store) incoming(h block.Header, force bool) (*Incoming, error) {
 	if err := h.Validate(); err != nil {
 		return nil, err
 	}
@@ -86,9 +92,8 @@ func (s *Store) Incoming(h block.Header) (*Incoming, error) {
 	if s.mu.closed {
 		return nil, ErrClosed
 	}
-	buf := s.allocateLocked(h.PayloadBytes)
+	buf, _ := s.reclaimLocked(h.PayloadBytes, force || !s.drainingLocked())
 	if buf == nil {
-		s.mu.stats.RAM.Refusals++
 		return nil, ErrNoRoom
 	}
 	return &Incoming{store: s, header: h, buf: buf}, nil
@@ -117,14 +122,24 @@ func (in *Incoming) Verify() error {
 // block is not evicted, else blocks of one chain would make room for each other.
 // Parents come before their children: ErrOrphan. Incoming is ended, whatever comes of it.
 func (in *Incoming) Insert() (*Ref, error) {
+	s, buf := in.store, in.end()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.insertReceivedLocked(in.header, buf, AnyTier)
+}
+
+// end hands over the memory of a verified block.
+func (in *Incoming) end() *Buf {
 	if !in.verified {
 		panic("kvstore: a block that was not verified would become visible")
 	}
-	s, buf := in.store, in.buf
+	buf := in.buf
 	in.buf = nil
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	held := s.mu.ram[in.header.ID]
+	return buf
+}
+
+func (s *Store) insertReceivedLocked(h block.Header, buf *Buf, r Retention) (*Ref, error) {
+	held := s.mu.ram[h.ID]
 	switch {
 	case s.mu.closed:
 		buf.Release()
@@ -132,15 +147,16 @@ func (in *Incoming) Insert() (*Ref, error) {
 	case held != nil:
 		buf.Release()
 		return s.leasedRefLocked(held), nil
-	case in.header.Start > 0 && !s.heldLocked(in.header.Parent):
+	case h.Start > 0 && !s.heldLocked(h.Parent):
 		s.mu.stats.Orphans++
 		buf.Release()
 		return nil, ErrOrphan
-	case !s.insertLocked(in.header, buf):
-		return nil, fmt.Errorf("%w: it contradicts what is known of block %v", block.ErrDamaged, in.header.ID)
+	case !s.insertLocked(h, buf):
+		return nil, fmt.Errorf("%w: it contradicts what is known of block %v", block.ErrDamaged, h.ID)
 	}
-	s.mu.tree.Touch([]block.ID{in.header.ID}, s.now())
-	held = s.mu.ram[in.header.ID]
+	s.mu.tree.Touch([]block.ID{h.ID}, s.now())
+	held = s.mu.ram[h.ID]
+	held.retention = r
 	s.enqueueLocked(held)
 	return s.leasedRefLocked(held), nil
 }

@@ -25,6 +25,13 @@ const (
 	// disk lets go of it, but nobody waits longer.
 	readTimeout = 30 * time.Second
 
+	// diskStall is how long a batch may take before producers stop waiting for the disk.
+	diskStall = 10 * time.Second
+	// roomWait is how long a reader waits for memory that others hold, which covers an
+	// engine step; it looks every roomPoll.
+	roomWait = 2 * time.Second
+	roomPoll = time.Millisecond
+
 	// fullRetry is how long nothing is written after the disk was full, failRetry
 	// after another error.
 	fullRetry = 30 * time.Second

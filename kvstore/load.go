@@ -12,6 +12,8 @@ import (
 // load is a block that is being read from disk, for all who want it.
 type load struct {
 	done chan struct{} // closed when the block is in RAM or will not be
+	// intact is set before done if only a lack of memory can keep the block out of RAM.
+	intact bool
 }
 
 // errDeleted says that a block did not verify and was deleted.
@@ -21,7 +23,8 @@ var errDeleted = errors.New("the block was damaged and is deleted")
 var errNoShape = errors.New("no model with that fingerprint was loaded here")
 
 // fetch gives a block from RAM, where it brings it from disk if need be. Without
-// error the result is nil if the block cannot be had.
+// error the result is nil if the block cannot be had. ErrNoRoom: it found no memory, or
+// was evicted again at once.
 func (s *Store) fetch(ctx context.Context, id block.ID) (*Ref, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, readTimeout, errSlow)
 	defer cancel()
@@ -41,6 +44,9 @@ func (s *Store) fetch(ctx context.Context, id block.ID) (*Ref, error) {
 	defer s.mu.Unlock()
 	if h := s.mu.ram[id]; h != nil {
 		return h.ref(), nil
+	}
+	if l.intact {
+		return nil, ErrNoRoom
 	}
 	return nil, nil
 }
@@ -92,19 +98,14 @@ func (s *Store) read(info prefix.Info, l *load) {
 	var buf *Buf
 	h, err := s.get(ctx, info, func(n int) []byte {
 		s.mu.Lock()
-		buf = s.allocateLocked(n)
+		buf, _ = s.reclaimLocked(n, !s.drainingLocked())
 		s.mu.Unlock()
 		if room = buf != nil; !room {
 			return nil
 		}
 		return buf.Bytes()
 	})
-	if !room {
-		s.mu.Lock()
-		s.mu.stats.RAM.Refusals++
-		s.mu.Unlock()
-		return
-	}
+	l.intact = !room || err == nil
 	if err != nil {
 		if buf != nil {
 			buf.Release()

@@ -22,6 +22,7 @@ func openRing(s *Store) (Disk, error) {
 		return nil, err // not a nil *Ring in an interface
 	}
 	s.largest = ring.geo.record() - block.HeaderBytesMax
+	s.chainMax = max(s.chainMax, ring.geo.usable())
 	return ring, nil
 }
 

@@ -48,6 +48,13 @@ func (g geometry) spare() int64 { return g.pins + g.step + g.fixed() + g.step }
 // each start begins one.
 func (g geometry) generations() int { return int(g.budget/g.generation) * 3 / 2 }
 
+// usable is how much can be written to a full ring before the first of it is dropped:
+// the budget without the keeper's reserve, the generation that it drops, and the indexes.
+func (g geometry) usable() int64 {
+	room := g.budget - g.margin - g.spare() - g.generation/2 - g.generation - g.fixed() - 2*g.step
+	return int64(float64(room) * float64(g.capacity) / float64(g.generation))
+}
+
 // record is the largest block, encoded, that fits a generation.
 func (g geometry) record() int64 { return g.capacity }
 

@@ -2,6 +2,7 @@ package kvstore
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"sync/atomic"
 
@@ -179,6 +180,19 @@ func (r *Run) Blocks() []*Ref {
 	return append([]*Ref(nil), r.mu.refs[:n]...)
 }
 
+// ReleaseBlocks lets those blocks of the run that are on disk leave RAM, for a caller that
+// streams them with Store.Read. The run still protects the chain and describes what Lookup
+// found, but Blocks and Load must not be used any more.
+func (r *Run) ReleaseBlocks() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, ref := range r.mu.refs {
+		if ref != nil {
+			ref.Release()
+		}
+	}
+}
+
 // Used says that blocks from (included) to to (not included) made computing their
 // tokens unnecessary, and tells how many Lookup had found in each tier.
 func (r *Run) Used(from, to int) (ram, disk int) {
@@ -272,6 +286,9 @@ func (r *Run) missing(upTo int) []int {
 // loadOne brings one block into RAM, or ends the run before it.
 func (r *Run) loadOne(ctx context.Context, i int) error {
 	ref, err := r.store.fetch(ctx, r.ids[i])
+	if errors.Is(r.store.countRefusal(err), ErrNoRoom) {
+		err = nil
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {

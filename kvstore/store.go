@@ -1,9 +1,11 @@
 package kvstore
 
 import (
+	"container/list"
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 	"sync"
@@ -35,6 +37,8 @@ type Store struct {
 	// largest is the longest payload that the disk tier takes; larger blocks would
 	// fail with the whole batch that they are in. 0: any.
 	largest int64
+	// chainMax is the payload of the longest chain that the tiers hold whole.
+	chainMax int64
 
 	ctx    context.Context // ends when Close stops waiting
 	cancel context.CancelFunc
@@ -61,9 +65,11 @@ type Store struct {
 		retryAt  prefix.Tick           // before it nothing is queued: the disk failed
 		pins     map[block.ID]struct{} // what is to be pinned whenever it is held
 		stats    Stats                 // only its counters
-		victims  []prefix.Victim       // reused by allocateLocked
 		closed   bool
 		progress *sync.Cond // a block was sealed, a batch was written, or Close goes on
+
+		clean      list.List // of *held: the blocks of ram that reached the disk, oldest first
+		batchStart time.Time // of the batch that is being written
 	}
 }
 
@@ -76,6 +82,9 @@ type held struct {
 	queued  bool // in the queue
 	late    bool // in queue.late
 	writing bool // in the batch that is being written
+
+	retention Retention
+	clean     *list.Element // in Store.mu.clean
 }
 
 // Open makes a store, with what its directory holds. It takes the time of a walk
@@ -87,7 +96,7 @@ func Open(o Options) (*Store, error) {
 	s := &Store{
 		opts: o.withDefaults(), reads: make(chan struct{}, readsMax),
 		toSeal: make(chan struct{}, 1), toDisk: make(chan struct{}, 1),
-		walked: make(chan struct{}),
+		walked: make(chan struct{}), chainMax: o.RAMBytes,
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.mu.tree = prefix.New(prefix.Tick(halfLife))
@@ -151,6 +160,7 @@ func (s *Store) walk() error {
 func (s *Store) openDisk() (Disk, error) {
 	switch {
 	case s.opts.Disk != nil:
+		s.chainMax = math.MaxInt64 // it refuses what does not fit
 		return s.opts.Disk, nil
 	case s.opts.DiskBytes > 0:
 		return openRing(s)
@@ -285,35 +295,11 @@ func (s *Store) removeLocked(id block.ID) {
 func (s *Store) dropLocked(id block.ID) {
 	h := s.mu.ram[id]
 	delete(s.mu.ram, id)
+	s.unmarkCleanLocked(h)
+	s.mu.queue.removeLate(h)
 	if h.queued {
 		s.mu.queue.remove(h)
 		s.mu.stats.Queue.Drops++
 	}
 	h.buf.Release()
-}
-
-// allocateLocked gives memory in the RAM tier, for which it evicts up to evictStep
-// blocks. nil: it cannot be had now.
-func (s *Store) allocateLocked(n int) *Buf {
-	for evicted := 0; ; {
-		if b := s.arena.Alloc(n); b != nil {
-			return b
-		}
-		if n <= 0 || int64(n) > s.opts.RAMBytes || evicted >= evictStep {
-			return nil
-		}
-		victims := s.mu.tree.Evict(prefix.RAM, int64(n), evictStep-evicted, s.mu.victims[:0])
-		if len(victims) == 0 {
-			return nil
-		}
-		for _, v := range victims {
-			s.dropLocked(v.ID)
-			s.mu.stats.RAM.Evictions++
-			if v.Left == 0 {
-				s.mu.stats.RAM.EvictedLost++
-			}
-		}
-		evicted += len(victims)
-		s.mu.victims = victims
-	}
 }

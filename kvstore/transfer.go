@@ -30,7 +30,7 @@ const (
 type Exported struct {
 	Blocks  int   `json:"blocks"`
 	Bytes   int64 `json:"bytes"`   // of payloads
-	Skipped int   `json:"skipped"` // gone, damaged, or of a shape that nobody knows
+	Skipped int   `json:"skipped"` // gone, damaged, RAMOnly, or of a shape that nobody knows
 }
 
 // Export writes the block of that id, all before it and all that follow it; the zero
@@ -121,6 +121,10 @@ func (s *Store) peek(ctx context.Context, n prefix.Info, scratch func(int) []byt
 			return payload
 		})
 		return h, payload, func() {}, err
+	}
+	if held.retention == RAMOnly {
+		s.mu.Unlock()
+		return block.Header{}, nil, nil, errRAMOnly
 	}
 	ref := held.ref()
 	s.mu.Unlock()

@@ -19,6 +19,7 @@ type Writer struct {
 	leased    bool      // the parent, in the tree
 	followers []*Writer // blocks that were reserved after this one, before it was visible
 	ended     bool
+	retention Retention
 }
 
 // Reserve begins a block: it gives memory for the payload of h, for which other
@@ -39,25 +40,37 @@ func (s *Store) Reserve(h block.Header) (*Writer, bool) {
 	if s.mu.closed || s.mu.ram[h.ID] != nil || s.mu.writing[h.ID] != nil {
 		return nil, false
 	}
-	w := &Writer{store: s, header: h}
+	w := s.reserveLocked(h, AnyTier, func(n int) *Buf {
+		buf := s.allocateLocked(n)
+		if buf == nil {
+			s.mu.stats.RAM.Refusals++
+		}
+		return buf
+	})
+	return w, w != nil
+}
+
+// reserveLocked begins a block in memory from allocate, which runs once the parent is
+// safe from eviction. nil: the block is an orphan, or got no memory.
+func (s *Store) reserveLocked(h block.Header, r Retention, allocate func(n int) *Buf) *Writer {
+	w := &Writer{store: s, header: h, retention: r}
 	before := s.mu.writing[h.Parent]
 	if h.Start > 0 && before == nil {
 		if w.leased = s.mu.tree.Lease(h.Parent); !w.leased {
 			s.mu.stats.Orphans++
-			return nil, false
+			return nil
 		}
 	}
-	if w.buf = s.allocateLocked(h.PayloadBytes); w.buf == nil {
-		s.mu.stats.RAM.Refusals++
+	if w.buf = allocate(h.PayloadBytes); w.buf == nil {
 		w.releaseParentLocked()
-		return nil, false
+		return nil
 	}
 	if before != nil {
 		before.followers = append(before.followers, w)
 	}
 	w.header.Tokens = slices.Clone(h.Tokens)
 	s.mu.writing[h.ID] = w
-	return w, true
+	return w
 }
 
 // Bytes is the memory for the payload, PayloadBytes long. It holds anything at
@@ -165,6 +178,7 @@ func (s *Store) publish(w *Writer) {
 		visible = s.insertLocked(w.header, w.buf)
 		if visible {
 			s.mu.tree.Touch([]block.ID{id}, s.now())
+			s.mu.ram[id].retention = w.retention
 			s.enqueueLocked(s.mu.ram[id])
 		}
 	}
@@ -186,6 +200,9 @@ func (s *Store) insertLocked(h block.Header, buf *Buf) bool {
 		return false
 	}
 	s.mu.ram[h.ID] = &held{header: h, buf: buf}
+	if info, _ := s.mu.tree.Get(h.ID); info.Tiers.Has(prefix.Disk) {
+		s.markCleanLocked(s.mu.ram[h.ID])
+	}
 	s.mu.stats.RAM.BlocksIn++
 	s.mu.stats.RAM.BytesIn += int64(h.PayloadBytes)
 	return true

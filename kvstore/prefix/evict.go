@@ -35,6 +35,15 @@ func (t *Tree) Evict(tier Tier, wanted int64, most int, victims []Victim) []Vict
 	return victims
 }
 
+// NextVictim returns the block that Evict would take first. False: none may go.
+func (t *Tree) NextVictim(tier Tier) (block.ID, bool) {
+	items := t.heaps[tier].items
+	if len(items) == 0 {
+		return block.ID{}, false
+	}
+	return t.at(items[0]).id, true
+}
+
 // EvictBlock takes one block from a tier. False: it is not there, or may not go.
 func (t *Tree) EvictBlock(tier Tier, id block.ID) (Victim, bool) {
 	i, ok := t.find[id]
