@@ -16,6 +16,8 @@ type cache struct {
 	evicted func(tokens int)
 	entries []*entry
 	clock   uint64 // orders the uses of entries
+
+	window, windowRows int // Info.SlidingWindow and Info.WindowRows
 }
 
 // entry is one sequence id: empty, in use by a running sequence, or, after its end,
@@ -26,11 +28,15 @@ type entry struct {
 	tokens []Token // whose rows are in the cache
 	owner  *Sequence
 	used   uint64
+
+	peak    int       // most tokens since it was empty: it decides which window rows are left
+	backlog *exporter // of a resident entry whose blocks are not all exported
 }
 
 func newCache(b Backend, evicted func(int)) cache {
 	info := b.Info()
 	c := cache{backend: b, canCut: info.CanCut, canCopy: info.CanCut && len(info.KV.Layers) > 0, evicted: evicted}
+	c.window, c.windowRows = info.SlidingWindow, info.WindowRows
 	for id := range info.Sequences {
 		c.entries = append(c.entries, &entry{id: SeqID(id)})
 	}
@@ -48,7 +54,7 @@ func (c *cache) match(tokens []Token, salt string) (best *entry, n int) {
 			continue
 		}
 		common := commonPrefix(en.tokens, tokens[:limit])
-		if !c.canCut && !en.whole(common) {
+		if !c.canCut && !en.whole(common) || !c.resumable(en, common) {
 			continue
 		}
 		if common > n || common == n && n > 0 && en.whole(n) {
@@ -57,6 +63,14 @@ func (c *cache) match(tokens []Token, salt string) (best *entry, n int) {
 	}
 	return best, n
 }
+
+// holdsRow reports whether the sliding-window layers of an entry still hold a position.
+func (c *cache) holdsRow(en *entry, pos int) bool {
+	return c.windowRows == 0 || pos >= en.peak-c.windowRows
+}
+
+// resumable reports whether an entry holds all rows that position n attends to.
+func (c *cache) resumable(en *entry, n int) bool { return c.holdsRow(en, max(0, n-c.window)) }
 
 // whole tells whether taking the first n tokens over leaves nothing behind.
 func (en *entry) whole(n int) bool { return en.owner == nil && len(en.tokens) == n }
@@ -68,7 +82,7 @@ const cheapTail = 4
 // open makes an entry for s that begins with the first n tokens of src; n may be
 // 0. It takes src over if that loses little, else it copies its rows.
 func (c *cache) open(s *Sequence, src *entry, n int) (*entry, error) {
-	if n == 0 {
+	if n == 0 || !c.resumable(src, n) || !c.canCopy && len(src.tokens)-n > max(n, shortTokens) && c.vacant() != nil {
 		return c.empty(s), nil
 	}
 	c.touch(src)
@@ -83,7 +97,7 @@ func (c *cache) open(s *Sequence, src *entry, n int) (*entry, error) {
 	if err := c.backend.Copy(src.id, dst.id, n); err != nil {
 		return c.adopt(s, dst), err
 	}
-	dst.tokens = src.tokens[:n:n]
+	dst.tokens, dst.peak = src.tokens[:n:n], src.peak
 	return c.adopt(s, dst), nil
 }
 
@@ -92,14 +106,23 @@ func (c *cache) empty(s *Sequence) *entry { return c.adopt(s, c.clear(c.victim(n
 
 // adopt makes an entry that nobody uses that of s.
 func (c *cache) adopt(s *Sequence, en *entry) *entry {
+	en.endBacklog() // s exports the blocks that it shares
 	en.owner, en.salt = s, s.salt
 	c.touch(en)
 	return en
 }
 
-// victim is the entry to be used anew: best one next to an id in use, because
-// neighbours are computed together; then an empty one; then the resident one that was
-// used least recently. Nil: there is none besides spare.
+// vacant returns an entry that holds nothing, or nil.
+func (c *cache) vacant() *entry {
+	if en := c.victim(nil); en != nil && len(en.tokens) == 0 {
+		return en
+	}
+	return nil
+}
+
+// victim is the entry to be used anew: an empty one; else one without a backlog; among
+// equals one next to an id in use, because neighbours are computed together; then the
+// least recently used. Nil: there is none besides spare.
 func (c *cache) victim(spare *entry) *entry {
 	var best *entry
 	for _, en := range c.entries {
@@ -112,10 +135,13 @@ func (c *cache) victim(spare *entry) *entry {
 
 // better tells which of two entries that nobody uses is rather to be used anew.
 func (c *cache) better(a, b *entry) bool {
-	if x, y := c.besideUsed(a), c.besideUsed(b); x != y {
+	if x, y := len(a.tokens) == 0, len(b.tokens) == 0; x != y {
 		return x
 	}
-	if x, y := len(a.tokens) == 0, len(b.tokens) == 0; x != y {
+	if x, y := a.backlog == nil, b.backlog == nil; x != y {
+		return x
+	}
+	if x, y := c.besideUsed(a), c.besideUsed(b); x != y {
 		return x
 	}
 	return len(a.tokens) > 0 && a.used < b.used
@@ -140,15 +166,34 @@ func (c *cache) tidy() error {
 	if first > 0 && (first+n == len(c.entries) || len(c.entries[first-1].tokens) == 0) {
 		dst = c.entries[first-1]
 	}
-	c.clear(dst)
-	if len(stray.tokens) > 0 {
-		if err := c.backend.Copy(stray.id, dst.id, len(stray.tokens)); err != nil {
+	if len(dst.tokens) > shortTokens || dst.backlog != nil {
+		if spare := c.vacant(); spare != nil {
+			return c.move(dst, spare) // the next call moves stray
+		}
+		if dst.backlog != nil || len(dst.tokens) > 2*len(stray.owner.tokens) {
+			return nil // a gap costs less than the loss of a much longer conversation
+		}
+	}
+	return c.move(stray, c.clear(dst))
+}
+
+// shortTokens is the length up to which resident rows are cheap to lose.
+const shortTokens = 64
+
+// move transfers an entry to an empty one.
+func (c *cache) move(src, dst *entry) error {
+	if len(src.tokens) > 0 {
+		if err := c.backend.Copy(src.id, dst.id, len(src.tokens)); err != nil {
 			return err
 		}
 	}
-	dst.tokens, dst.salt, dst.owner, dst.used = stray.tokens, stray.salt, stray.owner, stray.used
-	dst.owner.entry = dst
-	c.drop(stray)
+	id := dst.id
+	*dst = *src
+	dst.id, src.backlog = id, nil
+	if dst.owner != nil {
+		dst.owner.entry = dst
+	}
+	c.drop(src)
 	return nil
 }
 
@@ -192,7 +237,9 @@ func (c *cache) cut(en *entry, n int) *entry {
 }
 
 // grow says that rows of a running entry were computed: it now holds tokens.
-func (c *cache) grow(en *entry, tokens []Token) { en.tokens = tokens }
+func (c *cache) grow(en *entry, tokens []Token) {
+	en.tokens, en.peak = tokens, max(en.peak, len(tokens))
+}
 
 // keep makes a running entry resident, unless nobody could want it because
 // another one holds its tokens too.
@@ -206,12 +253,12 @@ func (c *cache) keep(en *entry) {
 		if other == en || other.owner != nil || other.salt != en.salt || len(other.tokens) == 0 {
 			continue
 		}
-		switch commonPrefix(other.tokens, en.tokens) {
-		case len(en.tokens):
+		switch n := commonPrefix(other.tokens, en.tokens); {
+		case n == len(en.tokens) && en.backlog == nil && c.resumable(other, n):
 			c.touch(other)
 			c.drop(en)
 			return
-		case len(other.tokens):
+		case n == len(other.tokens) && other.backlog == nil && c.resumable(en, n):
 			c.drop(other)
 		}
 	}
@@ -219,8 +266,8 @@ func (c *cache) keep(en *entry) {
 
 // drop gives up what an entry holds.
 func (c *cache) drop(en *entry) {
-	en.owner = nil
-	en.tokens = nil
+	en.endBacklog()
+	en.owner, en.tokens, en.peak = nil, nil, 0
 	c.backend.Remove(en.id, 0)
 }
 

@@ -201,12 +201,13 @@ func (e *Engine) newSequence(r Request, sampler Sampler) *Sequence {
 		limit = min(limit, len(r.Tokens)+r.MaxTokens)
 	}
 	s := &Sequence{
-		engine: e, label: r.Label, salt: r.Salt, prompt: len(r.Tokens), limit: limit, noReuse: r.NoReuse, background: r.Background,
+		engine: e, exporter: exporter{label: r.Label, blocks: r.Blocks}, salt: r.Salt, prompt: len(r.Tokens), limit: limit, noReuse: r.NoReuse, background: r.Background,
 		sampling: r.Sampling, sampler: sampler, submitted: e.config.Now(), done: make(chan struct{}),
 		tokens: append(append(make([]Token, 0, min(limit, len(r.Tokens)+len(r.Generated)+answerRoom)), r.Tokens...), r.Generated...),
 		cached: len(r.Tokens), result: Result{PromptTokens: len(r.Tokens)},
-		out: outbox{limit: e.config.OutputBuffer, now: e.config.Now, wake: make(chan struct{}, 1)}, blocks: r.Blocks, hadKept: r.Kept,
+		out: outbox{limit: e.config.OutputBuffer, now: e.config.Now, wake: make(chan struct{}, 1)}, hadKept: r.Kept,
 	}
+	s.stream, _ = r.Blocks.(BlockStream)
 	s.out.mu.result = s.result
 	return s
 }
@@ -357,9 +358,21 @@ func (e *Engine) run() {
 	for {
 		switch e.turn() {
 		case turnIdle:
-			<-e.wake
+			e.sleep()
 		case turnClosed:
 			return
 		}
+	}
+}
+
+// sleep waits until there may be work.
+func (e *Engine) sleep() {
+	var poll <-chan time.Time
+	if e.draining() {
+		poll = time.After(backlogPoll)
+	}
+	select {
+	case <-e.wake:
+	case <-poll:
 	}
 }

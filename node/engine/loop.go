@@ -23,13 +23,16 @@ func (e *Engine) turn() turnResult {
 		if stopped, closed := e.look(); stopped {
 			e.endAll()
 			if closed {
+				e.flushBacklogs()
 				return turnClosed
 			}
 		}
 	}
+	drained := e.draining() // that may free a slot
+	e.drain()
 	e.settle()
 	e.park()
-	if looked {
+	if looked || drained {
 		e.admit()
 	}
 	e.tidy()
@@ -79,7 +82,7 @@ func (e *Engine) cancelCause(s *Sequence) error {
 
 // admit gives free slots to waiting requests, in order.
 func (e *Engine) admit() {
-	for len(e.running) < e.config.Parallel {
+	for len(e.running) < min(e.config.Parallel, len(e.cache.entries)-e.reservedSlots()) {
 		s := e.dequeue()
 		if s == nil {
 			return
@@ -114,7 +117,9 @@ func (e *Engine) mayShare(s, other *Sequence) bool {
 // finish ends a running sequence. When its reader learns of it, slot and sampler
 // are free and its rows are resident or gone.
 func (e *Engine) finish(s *Sequence, reason FinishReason, err error) {
-	e.keepBlocks(s, true)
+	if !e.keepBlocks(s, true) {
+		e.deferExport(s)
+	}
 	e.leave(s)
 	switch {
 	case s.entry == nil:
@@ -141,12 +146,13 @@ func (e *Engine) leave(s *Sequence) {
 	i := slices.Index(e.running, s)
 	e.running = slices.Delete(e.running, i, i+1)
 	s.running, s.leader, s.fetching, s.rows = false, nil, false, nil
+	s.restoreTo, s.throttled = 0, time.Time{}
 }
 
 // giveUp drops the rows of a sequence.
 func (e *Engine) giveUp(s *Sequence) {
 	e.cache.drop(s.entry)
-	s.entry, s.computed, s.kept = nil, 0, 0
+	s.entry, s.computed, s.offered = nil, 0, 0
 }
 
 // publish makes the state after a turn visible to Stats.

@@ -22,13 +22,20 @@ func (e *Engine) place(s *Sequence) {
 		return
 	}
 	s.leader = nil
-	if len(rows) > 0 {
-		s.entry, s.rows, s.kept = e.cache.empty(s), rows, max(s.kept, kept)
-		return // restoreRows goes on
+	switch {
+	case len(rows) > 0:
+		n = 0
+	case kept > 0: // a stream continues behind the resident blocks
+		n = s.blockStart(n)
 	}
 	e.begin(s, source, n)
 	s.computed = len(s.entry.tokens)
-	e.reused(s)
+	if s.computed < n && s.stream != nil { // the resident rows were unusable
+		_, kept, _ = s.restorable(e, 0)
+	}
+	if s.rows, s.restoreFrom, s.restoreTo = rows, s.computed, kept; !s.restoring() {
+		e.reused(s)
+	}
 }
 
 // reused takes note of the rows that s begins with.

@@ -14,15 +14,13 @@ import (
 type Sequence struct {
 	engine     *Engine
 	number     uint64 // order of arrival
-	label      string
 	salt       string
 	prompt     int // tokens of the prompt: tokens[:prompt]
 	limit      int // tokens with which the sequence ends
 	noReuse    bool
 	background bool // see Request
 	sampling   Sampling
-	blocks     Blocks // nil: nothing is kept outside
-	hadKept    int    // tokens of the prompt that blocks had from the beginning
+	hadKept    int // tokens of the prompt that blocks had from the beginning
 	submitted  time.Time
 	detach     func() bool // stops listening to the context of Submit
 	out        outbox
@@ -36,7 +34,6 @@ type Sequence struct {
 	sampler   Sampler
 	tokens    []Token   // prompt, then what was generated
 	computed  int       // tokens whose rows are in the cache: len(entry.tokens)
-	kept      int       // tokens whose blocks were offered to blocks
 	entry     *entry    // nil until a place was found: then computed is 0
 	leader    *Sequence // that is computing what this one can share; entry is nil then
 	shared    int       // tokens to be shared with leader
@@ -51,6 +48,11 @@ type Sequence struct {
 	result    Result
 	started   time.Time // first step that computed something of it
 	first     time.Time // first token
+
+	exporter
+	restoreFrom, restoreTo int           // positions being restored; restoreTo is 0 otherwise
+	throttled              time.Time     // when it last waited for the store; zero: it does not
+	throttledFor           time.Duration // in total
 }
 
 // sequenceState is where a sequence is.
@@ -72,7 +74,11 @@ func (s *Sequence) pending() int { return len(s.tokens) - s.computed }
 func (s *Sequence) waiting() int { return max(0, len(s.tokens)-max(s.computed, s.hadKept)-1) }
 
 // ready tells whether a step may compute tokens of s.
-func (s *Sequence) ready() bool { return s.entry != nil && len(s.rows) == 0 && !s.paused }
+func (s *Sequence) ready() bool {
+	return s.entry != nil && !s.restoring() && !s.paused && s.throttled.IsZero()
+}
+
+func (s *Sequence) restoring() bool { return s.restoreTo > 0 }
 
 // decodes tells whether somebody waits for the next token of s.
 func (s *Sequence) decodes() bool { return s.ready() && len(s.tokens) > s.prompt }

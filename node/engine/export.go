@@ -1,0 +1,158 @@
+package engine
+
+import (
+	"slices"
+	"time"
+)
+
+const (
+	// exportTime is what the export of blocks may add to one step.
+	exportTime = 2 * time.Millisecond
+	// backlogPoll is how often an idle engine offers blocks to a backlogged store.
+	backlogPoll = 2 * time.Millisecond
+	// backlogGrace is how long a slow store may delay a request: one that waits for the
+	// slot of a backlog, or one whose window rows would be overwritten.
+	backlogGrace = time.Second
+	// backlogStall ends the export of a backlog that makes no progress.
+	backlogStall = 15 * time.Second
+	// backlogClose is how long backlogs may delay the end of the engine.
+	backlogClose = 5 * time.Second
+)
+
+// exporter copies the completed blocks of one sequence to its Blocks. The KV cache is its
+// buffer: while the store is backlogged it falls behind, and it outlives the sequence as
+// the backlog of the resident entry.
+type exporter struct {
+	label      string
+	blocks     Blocks      // nil: nothing is exported
+	stream     BlockStream // blocks, if they are one
+	offered    int         // tokens whose blocks were offered
+	backlogged time.Time   // since when the store has deferred the next block; zero: it has not
+	ended      time.Time   // when the sequence ended
+}
+
+// awaited reports whether another node waits for the blocks.
+func (x *exporter) awaited() bool { return x.stream != nil && x.stream.Awaited() }
+
+// export offers the blocks of an entry, for exportTime unless all is set, and reports
+// whether none is left.
+func (e *Engine) export(x *exporter, en *entry, all bool) (done bool) {
+	size, begin := x.blocks.Size(), e.config.Now()
+	for x.offered+size <= len(en.tokens) {
+		from, to := x.offered, x.offered+size
+		room := x.blocks.Room(en.tokens, from, to)
+		switch {
+		case room != nil:
+			x.blocks.Kept(e.cache.holdsRow(en, from) && e.exportBlock(x.label, en, from, to, room))
+		case x.stream == nil || !x.stream.Backlogged():
+		case x.backlogged.IsZero():
+			x.backlogged = e.config.Now()
+			return false
+		case begin.Sub(x.backlogged) < backlogStall:
+			return false
+		}
+		x.offered, x.backlogged = to, time.Time{}
+		if !all && e.config.Now().Sub(begin) > exportTime {
+			break
+		}
+	}
+	return x.offered+size > len(en.tokens)
+}
+
+func (e *Engine) exportBlock(label string, en *entry, from, to int, dst []byte) bool {
+	start := e.config.Now()
+	if err := e.backend.Export(en.id, from, to, dst); err != nil {
+		e.config.Hooks.KVFailed(label, err)
+		return false
+	}
+	e.pace.exported(len(dst), e.config.Now().Sub(start))
+	e.stats.Exported += int64(to - from)
+	return true
+}
+
+// keepBlocks exports the blocks that s has completed, and reports whether none is left.
+// What takes too long for one step is left to the next ones, unless all is set: the
+// sequence ends, or nobody waits for a token.
+func (e *Engine) keepBlocks(s *Sequence, all bool) (done bool) {
+	if s.blocks == nil || s.retried || s.entry == nil {
+		return true
+	}
+	compact := e.info.WindowRows > 0
+	done = e.export(&s.exporter, s.entry, all || compact)
+	if compact {
+		e.throttle(s, !done)
+	}
+	return done
+}
+
+// throttle holds a sequence back while its next step would overwrite window rows that the
+// store has not taken yet. Unless another node waits for them, it gives them up before the
+// waiting exceeds the rest of its running time.
+func (e *Engine) throttle(s *Sequence, behind bool) {
+	now := e.config.Now()
+	if !s.throttled.IsZero() {
+		s.throttledFor += now.Sub(s.throttled)
+	}
+	s.throttled = time.Time{}
+	if behind && (s.awaited() || s.throttledFor < backlogGrace+now.Sub(s.started)/2) {
+		s.throttled = now
+	}
+}
+
+// deferExport makes the blocks that s could not export the backlog of its entry.
+func (e *Engine) deferExport(s *Sequence) {
+	backlog := s.exporter
+	backlog.ended = e.config.Now()
+	s.entry.backlog, s.blocks, s.stream = &backlog, nil, nil
+}
+
+// drain continues the exports that no step drives.
+func (e *Engine) drain() {
+	for _, s := range e.running {
+		if !s.throttled.IsZero() {
+			e.keepBlocks(s, true)
+		}
+	}
+	for _, en := range e.cache.entries {
+		if en.backlog == nil {
+			continue
+		}
+		if e.export(en.backlog, en, !slices.ContainsFunc(e.running, (*Sequence).decodes)) {
+			en.endBacklog()
+		}
+	}
+}
+
+// draining reports whether drain has work, which no wake-up announces.
+func (e *Engine) draining() bool {
+	return slices.ContainsFunc(e.cache.entries, func(en *entry) bool {
+		return en.backlog != nil || en.owner != nil && !en.owner.throttled.IsZero()
+	})
+}
+
+// reservedSlots counts the entries whose backlog still keeps new requests out.
+func (e *Engine) reservedSlots() (n int) {
+	for _, en := range e.cache.entries {
+		if x := en.backlog; x != nil && (x.awaited() || e.config.Now().Sub(x.ended) < backlogGrace) {
+			n++
+		}
+	}
+	return n
+}
+
+// flushBacklogs exports what it can within backlogClose and drops the rest.
+func (e *Engine) flushBacklogs() {
+	for deadline := time.Now().Add(backlogClose); e.draining() && time.Now().Before(deadline); e.drain() {
+		<-time.After(backlogPoll)
+	}
+	for _, en := range e.cache.entries {
+		en.endBacklog()
+	}
+}
+
+func (en *entry) endBacklog() {
+	if en.backlog != nil {
+		en.backlog.blocks.Close()
+		en.backlog = nil
+	}
+}

@@ -1,0 +1,127 @@
+package engine
+
+import (
+	"slices"
+	"time"
+)
+
+// restoreMin is how many tokens a restore must spare where nothing was measured.
+const restoreMin = 16
+
+// While others wait for their next token, a restore adds a restoreShare-th to each step and
+// at most restoreTime. One that would then need more than restoreSteps gets more, up to
+// what a prefill gets.
+const (
+	restoreTime  = 2 * time.Millisecond
+	restoreShare = 12
+	restoreSteps = 32
+)
+
+// restorable returns the position up to which s should be restored, given that n tokens
+// are resident; 0 if those are as good. The rows of a BlockStream come later. Other Blocks
+// return theirs here, or report that they are pending.
+func (s *Sequence) restorable(e *Engine, n int) (rows []Rows, tokens int, pending bool) {
+	if s.blocks == nil || s.noReuse || s.noRestore || s.retried {
+		return nil, 0, false
+	}
+	rows, tokens, soon := s.blocks.Restorable()
+	size, most := e.info.KV.Bytes(), len(s.tokens)-1 // the logits of the last token are needed
+	soon = min(soon, most)
+	if s.stream != nil {
+		if end := s.blockStart(soon); e.pace.worthRestoring(end-s.blockStart(n), end-n, size) {
+			return nil, end, false
+		}
+		return nil, 0, false
+	}
+	if e.pace.worthRestoring(soon, soon-n, size) {
+		return nil, 0, true
+	}
+	for tokens > most {
+		last := rows[len(rows)-1]
+		rows, tokens = rows[:len(rows)-1], tokens-last.Tokens
+	}
+	if !e.pace.worthRestoring(tokens, tokens-n, size) {
+		return nil, 0, false
+	}
+	return rows, tokens, false
+}
+
+// blockStart rounds a position down to a block boundary.
+func (s *Sequence) blockStart(pos int) int { return pos - pos%s.blocks.Size() }
+
+// restoreRows imports cached rows, those of the oldest sequence first, and reports whether
+// there were any. If others wait for their next token, the rest follows with later steps.
+func (e *Engine) restoreRows() (done bool) {
+	begin := e.config.Now()
+	waiting := slices.ContainsFunc(e.running, (*Sequence).ready)
+	for _, s := range e.running {
+		for s.restoring() && e.nextRows(s) {
+			n, spent := len(s.rows), e.config.Now().Sub(begin)
+			if waiting {
+				n = e.pace.restorable(s.rows, e.restoreLimit(s)-spent)
+			}
+			if done && (n == 0 || spent > e.config.StepTime) { // new and cancelled requests must be seen
+				return true
+			}
+			e.restore(s, max(n, 1))
+			done = true
+		}
+	}
+	return done
+}
+
+// restoreLimit is what the restore of s may add to the step of others.
+func (e *Engine) restoreLimit(s *Sequence) time.Duration {
+	limit := restoreTime
+	if step, _, _ := e.rates.decode(); step > 0 {
+		limit = min(limit, step/restoreShare)
+	}
+	if e.pace.restore == 0 {
+		return limit
+	}
+	seconds := float64((s.restoreTo-s.restoreFrom)*e.info.KV.Bytes()) / e.pace.restore
+	return max(limit, min(time.Duration(seconds*float64(time.Second))/restoreSteps, e.config.StepTime))
+}
+
+// nextRows reports whether s has rows to import now. It ends the restore if no more come.
+func (e *Engine) nextRows(s *Sequence) bool {
+	more := false
+	if len(s.rows) == 0 && s.stream != nil {
+		s.rows, more = s.stream.Next(s.computed, s.restoreTo)
+	}
+	if len(s.rows) == 0 && !more {
+		e.endRestore(s)
+	}
+	return len(s.rows) > 0
+}
+
+// restore imports the next n blocks of s. If that fails, s starts again without them.
+func (e *Engine) restore(s *Sequence, n int) {
+	begin := e.config.Now()
+	piece, tokens := s.rows[:n], 0
+	for _, r := range piece {
+		tokens += r.Tokens
+	}
+	if err := e.backend.Import(s.entry.id, s.computed, piece); err != nil {
+		e.config.Hooks.KVFailed(s.label, err)
+		e.giveUp(s)
+		s.rows, s.restoreTo, s.noRestore = nil, 0, true
+		e.place(s)
+		return
+	}
+	e.stats.LastStep = e.config.Now() // a long restore is no stall
+	e.pace.restored(tokens*e.info.KV.Bytes(), e.stats.LastStep.Sub(begin))
+	s.rows = s.rows[n:]
+	s.computed += tokens
+	e.cache.grow(s.entry, s.tokens[:s.computed:s.computed])
+}
+
+// endRestore accounts for what was restored; prefill computes the rest.
+func (e *Engine) endRestore(s *Sequence) {
+	elsewhere := s.blocks.Restored(s.computed)
+	restored := max(0, min(s.computed, s.prompt)-s.restoreFrom)
+	s.restoreTo = 0
+	e.stats.Restored += int64(restored)
+	s.result.RestoredTokens, s.result.ElsewhereTokens = restored, min(elsewhere, restored)
+	e.reused(s)
+}
