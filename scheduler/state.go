@@ -37,6 +37,9 @@ type Node struct {
 	// GoodAge is since its last good sign: a load report, or an answer. It clears
 	// marks that are older.
 	GoodAge time.Duration
+	// PrefixBytes is the most KV of one prompt that its prefix cache takes, and so the most
+	// that it can prefill for another node. 0: no limit; negative: it has no cache.
+	PrefixBytes int64
 }
 
 // Model is a model on a node, with what was measured of it there.

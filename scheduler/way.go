@@ -69,6 +69,7 @@ type source struct {
 	queueMs, restoreMs, computeMs float64 // computeMs of all that another node can get from it
 	harm                          float64 // that this does there, weighed
 	tokens                        int     // that it computes
+	blocks                        int     // of the prompt, that it can deliver
 }
 
 // holder is a place in State.Nodes, the blocks that are surely held there, and where in
@@ -205,11 +206,22 @@ func (c *costs) sourceOf(n candidate) source {
 	k := c.known(n)
 	var s Score
 	c.restore(&s, n, &k, c.holding(n.place))
-	tokens := (c.r.Tokens - 1) / c.r.BlockTokens * c.r.BlockTokens
-	src := source{candidate: n, queueMs: c.queueMs(n, &k), restoreMs: s.FetchMs, computeMs: n.model.prefillMs(k.rate, s.Cached, tokens), tokens: tokens - s.Cached}
+	blocks := c.deliverable(n.node)
+	tokens := blocks * c.r.BlockTokens
+	src := source{candidate: n, queueMs: c.queueMs(n, &k), restoreMs: s.FetchMs, computeMs: n.model.prefillMs(k.rate, s.Cached, tokens), tokens: tokens - s.Cached, blocks: blocks}
 	src.computeMs += c.shared(n, src.computeMs)
 	src.harm = c.harm(n, &k, min(k.running+float64(n.model.Sent), float64(max(n.model.Slots, 1))), src.computeMs) + c.astray(n.node, src.computeMs)
 	return src
+}
+
+// deliverable is how many blocks of the prompt a node could hold for another one to pull.
+func (c *costs) deliverable(n *Node) int {
+	blocks := (c.r.Tokens - 1) / c.r.BlockTokens
+	if n.PrefixBytes == 0 {
+		return blocks
+	}
+	size := int64(max(c.r.BlockTokens*c.r.BytesPerToken, 1))
+	return int(min(int64(blocks), max(n.PrefixBytes, 0)/size))
 }
 
 // source is the one of which so many are sooner; nil: there are not so many. Few are
@@ -380,9 +392,12 @@ func (c *costs) remote(s *Score, n candidate, k *known) (best plan, ok bool) {
 		if src == nil || ok && max(src.queueMs+src.restoreMs+src.computeMs, moveMin)+fixed >= best.Ms*(1-roundingShare) {
 			break // nor can any that follows be faster
 		}
-		if src.place == n.place || src.model.strange(n.model) {
+		tokens := src.blocks * c.r.BlockTokens // n computes what the source cannot deliver
+		if src.place == n.place || src.model.strange(n.model) || tokens-s.Cached < c.s.Tuning.FetchTokens {
 			continue
 		}
+		left, bytes := n.model.prefillMs(k.rate, tokens, c.r.Tokens), size*float64(src.blocks-first)
+		rest := left + c.shared(n, left)
 		goodput, rtt := c.links.between(n.place, src.place)
 		compute := src.computeMs
 		ms := s.FetchMs + src.queueMs + src.restoreMs + rtt + max(compute, bytes/goodput*1000) + size/goodput*1000 + bytes/k.ram*1000
@@ -391,7 +406,7 @@ func (c *costs) remote(s *Score, n candidate, k *known) (best plan, ok bool) {
 		}
 		best = plan{Way: Way{Kind: Remote, From: src.node.ID, Ms: ms + rest}, getMs: ms, leftMs: left, tokens: tokens,
 			harm:  src.harm,
-			fetch: Fetch{From: src.node.ID, First: first, Blocks: end - first, Ms: ms, ComputeMs: s.PrefillMs - left, Made: true, Tokens: src.tokens}}
+			fetch: Fetch{From: src.node.ID, First: first, Blocks: src.blocks - first, Ms: ms, ComputeMs: s.PrefillMs - left, Made: true, Tokens: src.tokens}}
 		ok = true
 	}
 	return best, ok
