@@ -15,6 +15,7 @@ import (
 
 	"github.com/dgraph-io/badger/v4"
 
+	"tandem/atomicfile"
 	"tandem/kvstore/block"
 )
 
@@ -73,8 +74,7 @@ func writeState(dir string, open bool) error {
 	if err != nil {
 		return err
 	}
-	// A power cut may take the state of an open one with it: it is set aside then.
-	return replaceFile(filepath.Join(dir, stateName), stateText(text), !open)
+	return atomicfile.Write(filepath.Join(dir, stateName), stateText(text), 0o600)
 }
 
 // stateText puts the digest of a state before it.
@@ -105,28 +105,6 @@ func describeFile(path string) (stateFile, error) {
 	}
 	out.SHA256 = hex.EncodeToString(h.Sum(nil))
 	return out, nil
-}
-
-// replaceFile writes a file such that it is there as a whole or not at all.
-func replaceFile(path string, text []byte, sync bool) error {
-	f, err := os.Create(path + ".new")
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(text)
-	if err == nil && sync {
-		err = f.Sync()
-	}
-	if closeErr := f.Close(); err == nil {
-		err = closeErr
-	}
-	if err == nil {
-		err = os.Rename(path+".new", path)
-	}
-	if err != nil {
-		os.Remove(path + ".new")
-	}
-	return err
 }
 
 // readState reads the state file of a folder. The error matches block.ErrVersion

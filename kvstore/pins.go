@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"tandem/atomicfile"
 	"tandem/kvstore/block"
 )
 
@@ -167,7 +168,7 @@ func (s *Store) writePins() error {
 		lines = append(lines, id.String()+"\n")
 	}
 	slices.Sort(lines)
-	if err := replaceFile(s.pinsPath(), []byte(strings.Join(lines, "")), true); err != nil {
+	if err := atomicfile.Write(s.pinsPath(), []byte(strings.Join(lines, "")), 0o600); err != nil {
 		return fmt.Errorf("keep the pins: %w", err)
 	}
 	return nil

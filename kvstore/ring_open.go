@@ -15,6 +15,7 @@ import (
 
 	"github.com/dgraph-io/badger/v4"
 
+	"tandem/atomicfile"
 	"tandem/kvstore/block"
 )
 
@@ -145,7 +146,7 @@ func (r *Ring) trim(found []*generation) {
 	for _, g := range found {
 		os.Remove(g.path(ballastName))
 		os.Remove(g.path("DISCARD"))
-		os.Remove(g.path(stateName + ".new"))
+		atomicfile.RemoveTemps(g.path(stateName))
 	}
 }
 

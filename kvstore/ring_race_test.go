@@ -260,7 +260,7 @@ func TestRingSetsOtherFormatsAside(t *testing.T) {
 
 func writeStateText(t *testing.T, dir, text string) {
 	t.Helper()
-	if err := replaceFile(filepath.Join(dir, stateName), stateText([]byte(text)), false); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, stateName), stateText([]byte(text)), 0o600); err != nil {
 		t.Fatal(err)
 	}
 }
