@@ -11,14 +11,19 @@ import (
 	"tandem/xfer"
 )
 
-// kvSink takes blocks of others into memory: xfer.Sink. Its blocks stay until Close.
+// kvSink passes the blocks of one pull through the store to a restore: xfer.Sink.
 type kvSink struct {
-	keeper *keeper
-	refs   []*kvstore.Ref // taken, in the order of the chain
+	ctx       context.Context // of the pull
+	store     *kvstore.Store
+	retention kvstore.Retention
+	push      func(*kvstore.Ref)
 }
 
 func (s *kvSink) Room(h block.Header) (xfer.Room, error) {
-	in, err := s.keeper.store.Incoming(h)
+	in, err := s.store.Receive(s.ctx, h)
+	if err != nil && s.ctx.Err() != nil {
+		return nil, err // the pull reports the cause
+	}
 	if err != nil {
 		return nil, refusedBlock(err)
 	}
@@ -33,26 +38,19 @@ func refusedBlock(err error) *xfer.PullError {
 		outcome = xfer.PullNoRoom
 	case errors.Is(err, kvstore.ErrUnknownShape):
 		outcome = xfer.PullUnknown
-	case errors.Is(err, kvstore.ErrClosed), errors.Is(err, kvstore.ErrOrphan): // what it follows was lost meanwhile
+	case errors.Is(err, kvstore.ErrClosed):
 		outcome = xfer.PullCancelled
 	}
 	return &xfer.PullError{Outcome: outcome, Err: err}
 }
 
 func (s *kvSink) Take(r xfer.Room) error {
-	ref, err := r.(*kvstore.Incoming).Insert()
+	ref, err := r.(*kvstore.Incoming).Deliver(s.retention)
 	if err != nil {
 		return refusedBlock(err)
 	}
-	s.refs = append(s.refs, ref)
+	s.push(ref)
 	return nil
-}
-
-func (s *kvSink) Close() {
-	for _, r := range s.refs {
-		r.Release()
-	}
-	s.refs = nil
 }
 
 // pull gets blocks of a chain from the nodes that hold them, over the way that is fastest

@@ -2,6 +2,7 @@ package node
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"strings"
@@ -71,14 +72,12 @@ func TestBlocksOfAClientThatLeaves(t *testing.T) {
 	if err := in.Verify(); err != nil {
 		t.Fatal(err)
 	}
-	b := &sequenceBlocks{run: store.Lookup(nil), way: &kvWay{sink: kvSink{keeper: &keeper{store: store}}}}
-	if err := b.way.sink.Take(in); err != nil {
+	stream := newRestoreStream(&keptModel{keeper: &keeper{store: store}, shape: shape, size: 1}, 0, ModelRates{}.prefillCost, func() {})
+	sink := kvSink{store: store, push: stream.push}
+	if err := stream.fill(t.Context(), 1, restoreGrace, func(context.Context, int, int) error { return sink.Take(in) }); err != nil {
 		t.Fatal(err)
 	}
-	b.fetching.Store(1)
-	b.wayEnded()
-	b.Close()
-	b.fetching.Store(0)
+	stream.close()
 	if err := store.Close(t.Context()); err != nil {
 		t.Error(err)
 	}

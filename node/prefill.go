@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"sync"
 
+	"tandem/kvstore"
 	"tandem/kvstore/block"
 	"tandem/node/api"
 	"tandem/node/engine"
@@ -26,6 +27,7 @@ type prefillCall struct {
 	Label       string            `json:"label"`
 	Salt        string            `json:"salt,omitempty"`
 	Tokens      []engine.Token    `json:"tokens"`
+	NoDiskCache bool              `json:"no_disk_cache,omitempty"`
 }
 
 // prefillPart is one message of the node that computes: accepted or refused, and at
@@ -114,11 +116,12 @@ func (n *Node) servePrefill(ctx context.Context, s *xfer.Stream) error {
 	defer n.prefills.end()
 	u := &use{node: n}
 	defer u.release(nil)
-	seq, err := n.beginPrefill(ctx, u, c)
+	seq, blocks, err := n.beginPrefill(ctx, u, c)
 	if err != nil {
 		return writeJSON(s, refusedPrefill(err))
 	}
 	defer func() {
+		blocks.awaited.Store(false)
 		seq.Cancel()
 		seq.Wait()
 	}()
@@ -132,25 +135,35 @@ func (n *Node) servePrefill(ctx context.Context, s *xfer.Stream) error {
 		return err
 	}
 	n.workload.lent(u.model.Name, seq.Result())
-	return writeJSON(s, prefillPart{Done: true})
+	select {
+	case <-blocks.closed: // the export may lag behind the prefill
+		return writeJSON(s, prefillPart{Done: true})
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
 }
 
 // beginPrefill hands the prompt to the engine. What this node lacks it may fetch, but
 // not have computed by a third.
-func (n *Node) beginPrefill(ctx context.Context, u *use, c prefillCall) (*engine.Sequence, error) {
-	loaded, err := n.engineFor(ctx, u, call{Model: c.Model, Digest: c.Digest})
+func (n *Node) beginPrefill(ctx context.Context, u *use, c prefillCall) (*engine.Sequence, *sequenceBlocks, error) {
+	loaded, err := n.engineForPrefill(ctx, u, call{Model: c.Model, Digest: c.Digest, Request: engine.Request{Tokens: c.Tokens, MaxTokens: 1}})
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	kept, err := waitKept(ctx, c.Model, loaded) // it may have been loaded this moment
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	if kept.fingerprint != c.Fingerprint {
-		return nil, &xfer.PullError{Outcome: xfer.PullMismatch, Err: errors.New("compare --kv-type, --block, --ctx of long-context models, and versions")}
+		return nil, nil, &xfer.PullError{Outcome: xfer.PullMismatch, Err: errors.New("compare --kv-type, --block, --ctx of long-context models, and versions")}
 	}
-	greedy := engine.Sampling{TopLogprobs: -1, IgnoreEOS: true}
-	return n.submitHere(ctx, u.model, loaded, engine.Request{Label: c.Label, Tokens: c.Tokens, MaxTokens: 1, Sampling: greedy, Salt: c.Salt}, false, func(*sequenceBlocks) {})
+	deliverable := n.keeper.store.Capacity(retention(c.NoDiskCache)) / int64(kept.shape.Bytes()) // older nodes ask for more
+	r := engine.Request{Label: c.Label, Tokens: c.Tokens[:min(int64(len(c.Tokens))-1, deliverable)+1], MaxTokens: 1,
+		Sampling: engine.Sampling{TopLogprobs: -1, IgnoreEOS: true}, Salt: c.Salt, NoDiskCache: c.NoDiskCache}
+	blocks := n.openBlocks(u.model, loaded, &r, false)
+	blocks.awaited.Store(true)
+	seq, err := loaded.engine.Submit(ctx, r)
+	return seq, blocks, err
 }
 
 func decodePrefill(data []byte) (prefillCall, error) {
@@ -167,13 +180,14 @@ func decodePrefill(data []byte) (prefillCall, error) {
 // computeThere has the prompt of a way computed by its source until ctx ends.
 // accepted is called once, when that has begun, or there is an error.
 func (n *Node) computeThere(ctx context.Context, w *kvWay, accepted func()) error {
-	s, err := n.peers.link.OpenBound(ctx, w.fetch.From, servicePrefill)
+	s, err := n.peers.link.OpenBound(ctx, w.fetch.From, noDiskService(servicePrefill, w.retention == kvstore.RAMOnly))
 	if err != nil {
 		return err
 	}
 	defer s.Close()
 	tokens := w.tokens[:min(len(w.tokens), w.tokensThen()+1)] // its last token is computed for the logits
-	if err := writeJSON(s, prefillCall{Model: w.model.Name, Digest: w.model.Digest, Fingerprint: w.kept.fingerprint, Label: w.label, Salt: w.tenant, Tokens: tokens}); err != nil {
+	if err := writeJSON(s, prefillCall{Model: w.model.Name, Digest: w.model.Digest, Fingerprint: w.kept.fingerprint, Label: w.label, Salt: w.tenant, Tokens: tokens,
+		NoDiskCache: w.retention == kvstore.RAMOnly}); err != nil {
 		return err
 	}
 	return followPrefill(s, accepted)

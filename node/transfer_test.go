@@ -101,8 +101,8 @@ func computedElsewhere(t *testing.T, shared string, prompts, want []string) {
 	}
 }
 
-// TestPromptsComputedElsewhereWithoutRoom: a node that has memory for a few blocks takes
-// those, and computes the rest.
+// TestPromptsComputedElsewhereWithoutRoom: a node that has memory for a few blocks receives
+// them all.
 func TestPromptsComputedElsewhereWithoutRoom(t *testing.T) {
 	prompts := make([]string, 8)
 	for i := range prompts {
@@ -124,8 +124,8 @@ func TestPromptsComputedElsewhereWithoutRoom(t *testing.T) {
 			t.Errorf("prompt %d, %s: %q, want %q", i, head.Get("X-Tandem-Reason"), got.Choices[0].Message.Content, want[i])
 		}
 	}
-	if counted(t, nodes[0], `tandem_kv_moves_total{outcome="no_room"}`) == 0 {
-		t.Error("there was always room")
+	if got := counted(t, nodes[0], `tandem_kv_moves_total{outcome="complete"}`); got != float64(len(prompts)) {
+		t.Errorf("%v complete transfers of %d", got, len(prompts))
 	}
 	for _, n := range nodes {
 		n.AtRest()

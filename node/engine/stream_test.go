@@ -1,0 +1,138 @@
+package engine_test
+
+import (
+	"testing"
+	"time"
+
+	"tandem/node/engine"
+	"tandem/node/engine/enginetest"
+)
+
+// streamed delivers a shelf one block at a time.
+type streamed struct {
+	*shelved
+	breakAt          int // position from which blocks are missing; 0: none
+	backlog, awaited bool
+}
+
+func (b *streamed) Restorable() ([]engine.Rows, int, int) {
+	_, tokens := b.held()
+	return nil, 0, tokens
+}
+
+func (b *streamed) Next(from, to int) ([]engine.Rows, bool) {
+	if from == to || from > 0 && from == b.breakAt {
+		return nil, false
+	}
+	rows, _ := b.held()
+	return rows[from/b.size:][:1], true
+}
+
+func (b *streamed) Room(tokens []engine.Token, from, to int) []byte {
+	if b.backlog {
+		return nil
+	}
+	return b.shelved.Room(tokens, from, to)
+}
+
+func (b *streamed) Backlogged() bool { return b.backlog }
+func (b *streamed) Awaited() bool    { return b.awaited }
+
+func TestStreamedRestore(t *testing.T) {
+	store, r := newShelf(16), engine.Request{Tokens: words(t, prompt(200)), MaxTokens: 5}
+	first, _ := start(t, enginetest.Options{}, engine.Config{Parallel: 1})
+	r.Blocks = store.open(r.Tokens, "")
+	want, _ := ask(t, first, r)
+	for name, c := range map[string]struct{ resident, breakAt, cached, restored int }{
+		"whole":                {cached: 192, restored: 192},
+		"source lost":          {breakAt: 80, cached: 80, restored: 80},
+		"behind resident rows": {resident: 70, cached: 192, restored: 128},
+	} {
+		e, _ := start(t, enginetest.Options{}, engine.Config{Parallel: 1})
+		if c.resident > 0 {
+			ask(t, e, engine.Request{Tokens: r.Tokens[:c.resident], MaxTokens: 1})
+		}
+		r.Blocks = &streamed{shelved: store.open(r.Tokens, ""), breakAt: c.breakAt}
+		if text, got := ask(t, e, r); text != want || got.CachedTokens != c.cached || got.RestoredTokens != c.restored {
+			t.Errorf("%s: %q, %+v; want %q, %+v", name, text, got, want, c)
+		}
+	}
+}
+
+// A backlogged store delays no response. It delays the next request briefly, or for as long
+// as a peer waits for the blocks.
+func TestExportBacklog(t *testing.T) {
+	for name, c := range map[string]struct {
+		wait    time.Duration
+		awaited bool
+		stored  int
+	}{
+		"catches up": {wait: 100 * time.Millisecond, stored: 6},
+		"too slow":   {wait: 5 * time.Second},
+		"awaited":    {wait: 5 * time.Second, awaited: true, stored: 6},
+	} {
+		now, store, tokens := frozen(), newShelf(16), words(t, prompt(100))
+		e, _ := stepped(t, enginetest.Options{Sequences: 1}, engine.Config{Parallel: 1, Now: func() time.Time { return now }})
+		blocks := &streamed{shelved: store.open(tokens, ""), backlog: true, awaited: c.awaited}
+		long := submit(t, e, engine.Request{Tokens: tokens, MaxTokens: 3, Blocks: blocks})
+		other := submit(t, e, engine.Request{Tokens: words(t, "#other"), MaxTokens: 3})
+		turns(t, e, -1)
+		if long.Result().Reason != engine.FinishLength {
+			t.Fatalf("%s: the response waits for the store", name)
+		}
+		now = now.Add(c.wait)
+		turns(t, e, -1)
+		blocks.backlog = false
+		turns(t, e, -1)
+		if len(store.rows) != c.stored || other.Result().Generated != 3 || store.inUse.Load() != 0 {
+			t.Errorf("%s: %d blocks stored, want %d; %d uses open; the next request: %+v", name, len(store.rows), c.stored, store.inUse.Load(), other.Result())
+		}
+	}
+}
+
+// compactBackend claims to hold only the last rows of its sliding-window layers.
+type compactBackend struct{ *enginetest.Backend }
+
+func (b compactBackend) Info() engine.Info {
+	info := b.Backend.Info()
+	info.SlidingWindow, info.WindowRows = 32, 64
+	return info
+}
+
+func TestCompactWindow(t *testing.T) {
+	e := engine.NewStepped(compactBackend{enginetest.New(enginetest.Options{Batch: 32})}, engine.Config{Parallel: 1, Now: frozen})
+	defer e.CloseStepped()
+	store, tokens := newShelf(16), words(t, prompt(320))
+	blocks := &streamed{shelved: store.open(tokens, ""), backlog: true}
+	submit(t, e, engine.Request{Tokens: tokens, MaxTokens: 1, Blocks: blocks})
+	if turns(t, e, -1); e.Stats().Computed != 32 {
+		t.Errorf("%d tokens computed, want prefill to wait for the store after 32", e.Stats().Computed)
+	}
+	blocks.backlog = false
+	turns(t, e, -1)
+	// Near the end the resident rows still cover the window; earlier the blocks do.
+	for _, c := range []struct{ length, restored int }{{310, 0}, {100, 96}} {
+		branch := tokens[:c.length]
+		s := submit(t, e, engine.Request{Tokens: branch, MaxTokens: 1, Blocks: &streamed{shelved: store.open(branch, "")}})
+		if turns(t, e, -1); s.Result().RestoredTokens != c.restored || s.Result().CachedTokens < c.length-16 {
+			t.Errorf("%+v: %+v", c, s.Result())
+		}
+	}
+}
+
+func TestShortRequestsSpareLongConversation(t *testing.T) {
+	for slots := 3; slots <= 5; slots++ {
+		e, _ := stepped(t, enginetest.Options{Sequences: slots}, engine.Config{Parallel: slots})
+		submit(t, e, engine.Request{Tokens: words(t, "#running"), MaxTokens: 60})
+		long := engine.Request{Tokens: words(t, prompt(500)), MaxTokens: 1}
+		for s := submit(t, e, long); s.Result().Reason == ""; {
+			turns(t, e, 1)
+		}
+		submit(t, e, engine.Request{Tokens: words(t, "?short"), MaxTokens: 8})
+		turns(t, e, -1)
+		again := submit(t, e, long)
+		if turns(t, e, -1); again.Result().CachedTokens != 499 {
+			t.Errorf("%d slots: %d tokens cached, want 499", slots, again.Result().CachedTokens)
+		}
+	}
+}
