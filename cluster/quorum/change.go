@@ -122,6 +122,9 @@ func (q *Quorum) propose(ctx context.Context, k *core, c command) error {
 		if refusal, ok := applied.Response().(error); ok {
 			return refusal
 		}
+		if c.Change != nil {
+			q.recordCommit(ctx, k)
+		}
 		return nil
 	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrLeadershipTransferInProgress), errors.Is(err, raft.ErrEnqueueTimeout):
 		return errNotLeader
@@ -140,85 +143,4 @@ type tokenFuture struct {
 func (f tokenFuture) Error() error {
 	defer func() { <-f.tokens }()
 	return f.Future.Error()
-}
-
-// Leave takes this node out of the voters, for a node that stops on purpose: the
-// others then need no majority that counts it. A leader hands over first. It is best
-// done before gossip says that the node leaves, and Close comes after it. For a
-// cluster of one there is nothing to do. *NoQuorumError: the others cannot be asked;
-// the node stays a voter and may be closed all the same.
-func (q *Quorum) Leave(ctx context.Context) error {
-	var handed time.Time
-	for {
-		k, err := q.current()
-		if err != nil {
-			return err
-		}
-		servers := k.servers()
-		if len(servers) == 0 || len(servers) == 1 && servers[0].ID == raft.ServerID(q.cfg.Self) {
-			return nil
-		}
-		switch leader := k.leader(); leader {
-		case "":
-			err = q.noQuorum(false)
-			if err != nil {
-				return err
-			}
-		case q.cfg.Self:
-			// Who gets it back at once has it from one that leaves, too, and that asks to
-			// be let go: without a leader that stays a moment neither could.
-			if time.Since(handed) > q.cfg.Heartbeat {
-				handed = time.Now()
-				err = q.handOver(ctx, k)
-			}
-		default:
-			var res response
-			if res, err = q.ask(ctx, leader, request{Kind: kindLeave}); err == nil {
-				if err = res.err(); err == nil {
-					return nil
-				}
-			}
-		}
-		if !pause(ctx, q.cfg.Heartbeat/20) {
-			return fmt.Errorf("the others did not let this node go in time, so it stays a voter: %w", errors.Join(err, ctx.Err()))
-		}
-	}
-}
-
-// handOver gives the leadership to another voter.
-func (q *Quorum) handOver(ctx context.Context, k *core) error {
-	return k.await(ctx, func() raft.Future { return k.raft.LeadershipTransfer() })
-}
-
-// release removes a node that asked for it.
-func (q *Quorum) release(ctx context.Context, id member.ID) error {
-	k, err := q.current()
-	if err != nil || k.leader() != q.cfg.Self {
-		return errNotLeader
-	}
-	q.mu.Lock()
-	q.mu.leaving[id] = startedOf(q.cfg.Members(), id)
-	if len(q.mu.leaving) > nodesMax {
-		clear(q.mu.leaving)
-	}
-	q.mu.Unlock()
-	return q.remove(ctx, k, id)
-}
-
-func startedOf(members []member.Member, id member.ID) time.Time {
-	for _, m := range members {
-		if m.ID == id {
-			return m.Started
-		}
-	}
-	return time.Time{}
-}
-
-// remove takes a node out of the configuration and out of those that are known.
-func (q *Quorum) remove(ctx context.Context, k *core, id member.ID) error {
-	err := k.await(ctx, func() raft.Future { return k.raft.RemoveServer(raft.ServerID(id), 0, q.cfg.rpcLimit()) })
-	if err != nil {
-		return fmt.Errorf("%w: %w", errNotLeader, err)
-	}
-	return q.propose(ctx, k, command{Version: commandVersion, ID: token(), Node: &nodeCommand{ID: id}})
 }

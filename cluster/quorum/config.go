@@ -126,3 +126,11 @@ func (c Config) tick() time.Duration { return c.Heartbeat / 10 }
 
 // rpcLimit bounds one exchange of raft with a peer, or one question to it.
 func (c Config) rpcLimit() time.Duration { return 3 * c.Heartbeat }
+
+func (c Config) membersByID() map[member.ID]member.Member {
+	members := map[member.ID]member.Member{}
+	for _, m := range c.Members() {
+		members[m.ID] = m
+	}
+	return members
+}

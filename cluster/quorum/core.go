@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
@@ -25,9 +26,14 @@ type core struct {
 	waits sync.WaitGroup // goroutines that wait for raft's futures
 }
 
-func startCore(c Config, s *store, logger *slog.Logger, changed, led func()) (*core, error) {
+func startCore(c Config, s *store, m memo, logger *slog.Logger, changed, led func()) (*core, error) {
 	k := &core{store: s, fsm: newFSM(logger, changed)}
-	k.layer = newLayer(c.Self, c.Streams, c.rpcLimit(), k.greeting)
+	committed, err := s.committed(m)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", c.Dir, err)
+	}
+	k.fsm.preload(committed)
+	k.layer = newLayer(c.Self, absenceMarker{c.Streams, c.membersByID}, c.rpcLimit(), k.greeting)
 	lines := raftLogger(logger)
 	k.trans = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream: k.layer, MaxPool: 3, Timeout: c.rpcLimit(), Logger: lines,
@@ -41,7 +47,6 @@ func startCore(c Config, s *store, logger *slog.Logger, changed, led func()) (*c
 	conf.SnapshotThreshold, conf.TrailingLogs = 512, 256
 	conf.SnapshotInterval = 30 * time.Second
 	conf.NoLegacyTelemetry = true
-	var err error
 	if k.raft, err = raft.NewRaft(conf, k.fsm, s, s, s, k.trans); err != nil {
 		_ = k.layer.Close()
 		_ = k.trans.Close()
@@ -86,9 +91,16 @@ func (k *core) servers() []raft.Server {
 	return k.raft.GetConfiguration().Configuration().Servers
 }
 
-func (k *core) voters() []member.ID {
+// lists reports whether a node is in the latest configuration.
+func (k *core) lists(id member.ID) bool {
+	return slices.ContainsFunc(k.servers(), func(s raft.Server) bool { return s.ID == raft.ServerID(id) })
+}
+
+func (k *core) voters() []member.ID { return votersOf(k.servers()) }
+
+func votersOf(servers []raft.Server) []member.ID {
 	var out []member.ID
-	for _, s := range k.servers() {
+	for _, s := range servers {
 		if s.Suffrage == raft.Voter {
 			out = append(out, member.ID(s.ID))
 		}

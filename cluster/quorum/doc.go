@@ -14,11 +14,13 @@
 // between nodes of the same identity. A node whose folder was lost has a new
 // incarnation, and neither votes nor is asked until the leader has removed the old
 // one and its own state machine has seen the new one. Of two clusters that meet, one
-// gives up in one deterministic way, or both say why they cannot (resolve.go).
+// gives up in one deterministic way, or both say why they cannot (resolve.go). What
+// it had committed is carried over to the other or reported (merge.go).
 //
 // Goroutines. A Quorum has one that reconciles membership and identity, one that
-// accepts streams, one that calls watchers, one that owns the file, one per question
-// to a peer and those of raft. Close waits for them, within its context.
+// accepts streams, one that calls watchers, one that merges, one that owns the file,
+// one per question to a peer and those of raft. Close waits for them, within its
+// context.
 //
 // Blocking. State, Status, MembersChanged and Watch wait for no disk, peer or leader.
 // Change, Leave, Recover, HandleForward and Close take a context, and Change has a

@@ -219,11 +219,13 @@ func TestClustersThatMeet(t *testing.T) {
 			b.start()
 			b.change(Change{Pin: "b1"})
 			b.change(Change{Pin: "b2"})
+			winner := b.q.State().ClusterID
 			w.heal()
 			w.until(20*time.Second, "one cluster", func() bool { return w.settled([]*node{a, b}, 2) && w.equal([]*node{a, b}) })
-			if pins := a.q.State().Pins; !slices.Equal(pins, []string{"b1", "b2"}) {
-				t.Errorf("pins %v: the cluster with more changes should have held", pins)
+			if a.q.State().ClusterID != winner {
+				t.Error("the cluster with more changes should have held")
 			}
+			w.until(5*time.Second, "the pins of both", func() bool { return slices.Equal(a.q.State().Pins, []string{"a", "b1", "b2"}) })
 		})
 	})
 	t.Run("one and two", func(t *testing.T) {

@@ -155,30 +155,6 @@ func (s *store) replace(id identity, snap *snapshot, term uint64) error {
 	})
 }
 
-// replay is the machine after everything that the store holds, also what may not have
-// been agreed on.
-func (s *store) replay(logger *slog.Logger) (*machine, error) {
-	f := newFSM(logger, func() {})
-	snaps, _ := s.List()
-	for _, meta := range snaps {
-		_, r, err := s.Open(meta.ID)
-		if err != nil {
-			return nil, err
-		}
-		if err := f.Restore(r); err != nil {
-			return nil, err
-		}
-	}
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	for _, l := range s.entries {
-		if l.Type == raft.LogCommand && (s.snapshot == nil || l.Index > s.snapshot.meta.Index) {
-			f.Apply(l)
-		}
-	}
-	return f.machine, nil
-}
-
 // close gives the file back; nobody may use the store any more.
 func (s *store) close() {
 	s.disk.release()

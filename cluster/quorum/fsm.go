@@ -34,12 +34,20 @@ type fsm struct {
 	machine *machine
 	shown   atomic.Pointer[published]
 	changed func() // called after each change; must not block
+
+	restored uint64 // State.Changes of the state that was published at startup
 }
 
 func newFSM(logger *slog.Logger, changed func()) *fsm {
 	f := &fsm{logger: logger, machine: newMachine(), changed: changed}
 	f.shown.Store(&published{nodes: map[member.ID]string{}})
 	return f
+}
+
+// preload publishes a committed state before Raft has replayed its log.
+func (f *fsm) preload(m *machine) {
+	f.restored = m.State.Changes
+	f.shown.Store(&published{state: m.State, nodes: m.Nodes})
 }
 
 // Apply does what an entry says. What it returns goes to whoever proposed it: an
@@ -59,8 +67,12 @@ func (f *fsm) Apply(l *raft.Log) any {
 	return nil
 }
 
-// show publishes the machine as it is now.
+// show publishes the machine as it is now, unless Raft is still replaying entries that
+// the published state already contains.
 func (f *fsm) show(index uint64) {
+	if f.machine.State.Changes < f.restored {
+		return
+	}
 	f.shown.Store(&published{state: f.machine.State.clone(), nodes: cloneMap(f.machine.Nodes), index: index})
 }
 

@@ -85,9 +85,9 @@ func token() string {
 	return hex.EncodeToString(b)
 }
 
-// memo is a second, smaller record of what the node knew, in a file of its own. It is
-// read only if the store is lost: it tells whether others hold the state, and if not,
-// it is the state. It may be a little behind.
+// memo is a second, smaller record of the committed state, in a file of its own. At
+// startup it says how much of the log is committed. If the store is lost it tells
+// whether others hold the state, and if not, it is the state. It may be a little behind.
 type memo struct {
 	realm
 	Voters  []member.ID `json:"voters"`

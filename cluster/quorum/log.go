@@ -2,14 +2,18 @@ package quorum
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
+	"net"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+
+	"tandem/cluster/member"
 )
 
 const (
@@ -110,7 +114,7 @@ var raftOrdinary = []string{"failed to get log", "failed to decode incoming comm
 // Accept is called for each line.
 func (s raftSink) Accept(_ string, level hclog.Level, msg string, args ...any) {
 	to, ok := raftLevels[level]
-	if slices.Contains(raftOrdinary, msg) {
+	if slices.Contains(raftOrdinary, msg) || slices.ContainsFunc(args, isAbsence) {
 		to = slog.LevelDebug
 	}
 	if !ok || !s.logger.Enabled(context.Background(), to) {
@@ -122,4 +126,28 @@ func (s raftSink) Accept(_ string, level hclog.Level, msg string, args ...any) {
 		}
 	}
 	s.logger.Log(context.Background(), to, "raft: "+msg, args...)
+}
+
+// errAbsent marks a failure to reach a node that gossip does not see either. A stopped
+// voter may be away for weeks, and Raft's retries are then not worth logging.
+var errAbsent = errors.New("the node is not running")
+
+func isAbsence(arg any) bool {
+	err, ok := arg.(error)
+	return ok && errors.Is(err, errAbsent)
+}
+
+// absenceMarker adds errAbsent to the errors of Dial.
+type absenceMarker struct {
+	Streams
+	members func() map[member.ID]member.Member
+}
+
+// Dial implements Streams.
+func (a absenceMarker) Dial(ctx context.Context, to member.ID) (net.Conn, error) {
+	conn, err := a.Streams.Dial(ctx, to)
+	if err != nil && !here(a.members(), to) {
+		err = fmt.Errorf("%w: %w", errAbsent, err)
+	}
+	return conn, err
 }

@@ -20,6 +20,7 @@ type planInput struct {
 	members map[member.ID]member.Member
 	cards   map[member.ID]card
 	gone    map[member.ID]time.Duration // how long a node has not been here
+	failed  map[member.ID]bool          // of those, the ones that were seen to fail
 	leaving map[member.ID]time.Time
 	commit  uint64
 
@@ -41,6 +42,7 @@ type step struct {
 	action      action
 	id          member.ID
 	incarnation string // of actLetIn
+	temporary   bool   // of actRemove: the node was stopped and may return
 	why         string
 }
 
@@ -67,11 +69,14 @@ func planRemovals(in planInput) *step {
 		}
 		m, known := in.members[id]
 		c, heard := in.cards[id]
+		stopped := !here(in.members, id) && !in.failed[id]
 		switch {
+		case stopped && retainsVote(votersOf(in.servers), id):
+			continue
 		case known && m.State == member.Left:
-			return &step{action: actRemove, id: id, why: "it left"}
+			return &step{action: actRemove, id: id, temporary: true, why: "it left"}
 		case in.gone[id] >= in.deadAfter:
-			return &step{action: actRemove, id: id, why: fmt.Sprintf("it has been gone for %s", in.gone[id].Round(time.Second))}
+			return &step{action: actRemove, id: id, temporary: stopped, why: fmt.Sprintf("it has been gone for %s", in.gone[id].Round(time.Second))}
 		case in.nodes[id] == "":
 			return &step{action: actRemove, id: id, why: "it is not known which folder it has"}
 		case heard && here(in.members, id) && c.Incarnation != in.nodes[id]:

@@ -25,8 +25,16 @@ type Quorum struct {
 	news       chan struct{} // pokes the recorder and the one that calls watchers
 	heard      chan card     // cards of others, for the reconciler
 	recoveries chan recovery
-	changes    chan struct{} // a token for each change that is waited for
-	hellos     chan struct{} // a token for each stream that has not said who it is
+	changes    chan struct{}      // a token for each change that is waited for
+	hellos     chan struct{}      // a token for each stream that has not said who it is
+	flushes    chan chan struct{} // requests to write the memo; each is closed when done
+	removing   chan struct{}      // held while the leader removes a node
+
+	merges mergeJournal
+	memo   struct {
+		sync.Mutex
+		written memoKey
+	}
 
 	mu struct {
 		sync.RWMutex
@@ -66,17 +74,15 @@ func Start(c Config) (*Quorum, error) {
 		cfg: c, logger: newCalm(c.Logger.Handler()),
 		wake: make(chan struct{}, 1), news: make(chan struct{}, 1), heard: make(chan card, 64), recoveries: make(chan recovery),
 		changes: make(chan struct{}, changesMax), hellos: make(chan struct{}, hellosMax),
+		flushes: make(chan chan struct{}), removing: make(chan struct{}, 1),
 		rec: newReconciler(),
 	}
 	q.mu.leaving = map[member.ID]time.Time{}
 	q.watch.calls = map[int]*watcher{}
 	q.ctx, q.cancel = context.WithCancel(context.Background())
-	s, err := openFolder(c, q.logger)
+	err := q.loadJournal()
 	if err == nil {
-		q.mu.core, err = startCore(c, s, q.logger, q.changed, q.MembersChanged)
-		if err != nil {
-			s.close()
-		}
+		q.mu.core, err = q.openCore()
 	}
 	if err != nil {
 		q.cancel()
@@ -85,7 +91,33 @@ func Start(c Config) (*Quorum, error) {
 	q.own.Go(q.accept)
 	q.own.Go(q.reconcile)
 	q.own.Go(q.tell)
+	q.own.Go(q.merge)
 	return q, nil
+}
+
+// openCore starts a core over the directory. If the log was lost or given up, the
+// memo's state applies until the node is admitted to a cluster, and is merged into it.
+func (q *Quorum) openCore() (k *core, err error) {
+	s, err := openFolder(q.cfg, q.logger)
+	if err != nil {
+		return nil, err
+	}
+	m, _ := readMemo(q.cfg.Dir) // openFolder has logged the error
+	if m.Cluster != "" {
+		q.mu.Lock()
+		q.mu.last = m.Machine.State
+		q.mu.Unlock()
+		if s.who().Lost {
+			err = q.merges.replace(nil, mergeItems(m.realm, m.Machine.State))
+		}
+	}
+	if err == nil {
+		k, err = startCore(q.cfg, s, m, q.logger, q.changed, q.MembersChanged)
+	}
+	if err != nil {
+		s.close()
+	}
+	return k, err
 }
 
 // current is the core that runs.
@@ -226,7 +258,8 @@ func (q *Quorum) welcome(conn net.Conn, h hello) (*core, string) {
 	return k, ""
 }
 
-// State is what is agreed, as far as this node knows. It waits for nothing.
+// State is the last committed state that this node knows, also after a restart without
+// quorum. It waits for nothing.
 func (q *Quorum) State() State {
 	q.mu.RLock()
 	defer q.mu.RUnlock()
@@ -279,6 +312,7 @@ func (q *Quorum) Close(ctx context.Context) error {
 	var err error
 	if k != nil {
 		err = k.close(ctx, &q.own)
+		q.own.Go(func() { _ = q.writeMemo(k) }) // it logs its error
 	}
 	ended := make(chan struct{})
 	go func() {

@@ -17,6 +17,7 @@ import (
 type reconciler struct {
 	members map[member.ID]member.Member
 	gone    map[member.ID]time.Time // since when a node has not been here, by our clock
+	failed  map[member.ID]bool      // absent nodes that gossip last saw as failed, not stopped
 	peers   map[member.ID]*peer
 	waits   time.Time // since when all that were heard wait to be let in
 	leader  member.ID // that was last told of in the log
@@ -34,7 +35,7 @@ type peer struct {
 }
 
 func newReconciler() *reconciler {
-	return &reconciler{gone: map[member.ID]time.Time{}, peers: map[member.ID]*peer{}, waits: time.Now(), led: time.Now()}
+	return &reconciler{gone: map[member.ID]time.Time{}, failed: map[member.ID]bool{}, peers: map[member.ID]*peer{}, waits: time.Now(), led: time.Now()}
 }
 
 // reconcile makes membership follow gossip and identity follow what is met, until
@@ -71,6 +72,7 @@ func (q *Quorum) look() {
 	}
 	k.layer.mute(k.store.disk.stalled() > q.cfg.StallLimit)
 	q.noteEmptied(k)
+	q.complain()
 	q.report(k, now)
 	q.askAround(k, now)
 	q.found(k, now)
@@ -85,12 +87,14 @@ func (r *reconciler) see(members []member.Member, now time.Time) {
 	r.members = make(map[member.ID]member.Member, len(members))
 	for _, m := range members {
 		r.members[m.ID] = m
+		r.failed[m.ID] = m.State == member.Failed
 		if here(r.members, m.ID) {
 			delete(r.gone, m.ID)
 		} else if _, ok := r.gone[m.ID]; !ok {
 			r.gone[m.ID] = now
 		}
 	}
+	maps.DeleteFunc(r.failed, func(id member.ID, _ bool) bool { return r.gone[id].IsZero() })
 	for id := range r.peers {
 		if _, ok := r.members[id]; !ok {
 			delete(r.peers, id)
@@ -208,37 +212,34 @@ func (q *Quorum) meet(c card) {
 		q.rec.peers[c.ID] = p
 	}
 	p.card, p.heard = c, time.Now()
-	what, why := resolve(q.card(), c)
-	if what == giveUp {
-		q.giveUp(why)
-	}
-	q.complain()
-}
-
-// complain lists what people must decide.
-func (q *Quorum) complain() {
 	self := q.card()
-	var problems []string
-	for _, id := range sortedIDs(q.rec.peers) {
-		if what, why := resolve(self, q.rec.peers[id].card); what == stuck && here(q.rec.members, id) {
-			problems = append(problems, why)
-			q.logger.Warn("two clusters met", "peer", id.Short(), "problem", why)
-		}
+	if what, why := resolve(self, c); what == giveUp {
+		q.giveUp(why)
+	} else if abandoned(self, c) {
+		q.giveUp(fmt.Sprintf("the voters that a quorum needs have joined cluster %s", c.Cluster))
 	}
-	q.mu.Lock()
-	q.mu.problems = slices.Compact(problems)
-	q.mu.Unlock()
 }
 
-// giveUp sets this node's state aside and waits to be let in by others.
+// giveUp sets this node's state aside and waits to be let in by others. The memo
+// stays, so that openCore merges the state into the new cluster.
 func (q *Quorum) giveUp(why string) {
+	k, err := q.current()
+	if err != nil {
+		return
+	}
 	q.logger.Warn("this node gives up its own state of the cluster and joins the others'", "why", why)
 	ctx, cancel := context.WithTimeout(q.ctx, 2*q.cfg.rpcLimit()+q.cfg.StallLimit)
 	defer cancel()
-	err := q.rebuild(ctx, func() error {
-		where, err := setAside(q.cfg.Dir, storeFile, memoFile)
+	err = q.rebuild(ctx, func() error {
+		if err := q.writeMemo(k); err != nil {
+			return err
+		}
+		where, err := setAside(q.cfg.Dir, storeFile)
 		if err != nil {
 			return err
+		}
+		if m, err := readMemo(q.cfg.Dir); err == nil {
+			_ = m.write(where) // a readable copy for the operator
 		}
 		q.logger.Info("the state that was given up has been set aside", "where", where)
 		s, err := openStore(q.cfg.Dir+"/"+storeFile, q.logger, q.cfg.fault)
@@ -293,14 +294,8 @@ func (q *Quorum) setBroken(err error) {
 
 // reopen starts a core over the folder as it is.
 func (q *Quorum) reopen() error {
-	s, err := openFolder(q.cfg, q.logger)
+	k, err := q.openCore()
 	if err != nil {
-		q.setBroken(err)
-		return err
-	}
-	k, err := startCore(q.cfg, s, q.logger, q.changed, q.MembersChanged)
-	if err != nil {
-		s.close()
 		q.setBroken(err)
 		return err
 	}
@@ -384,7 +379,7 @@ func (q *Quorum) lead(k *core, now time.Time) {
 	servers := k.servers()
 	s := plan(planInput{
 		self: q.cfg.Self, realm: k.store.who().realm, servers: servers, nodes: k.fsm.shown.Load().nodes,
-		members: q.rec.members, cards: cards, gone: q.rec.missing(servers, now), leaving: leaving, commit: k.raft.CommitIndex(),
+		members: q.rec.members, cards: cards, gone: q.rec.missing(servers, now), failed: q.rec.failed, leaving: leaving, commit: k.raft.CommitIndex(),
 		deadAfter: q.cfg.DeadAfter, replaceAfter: q.cfg.ReplaceAfter,
 	})
 	if s == nil || !q.acting.CompareAndSwap(false, true) {
@@ -429,7 +424,7 @@ func (q *Quorum) act(ctx context.Context, k *core, s step) error {
 	id, addr, limit := raft.ServerID(s.id), raft.ServerAddress(s.id), q.cfg.rpcLimit()
 	switch s.action {
 	case actRemove:
-		return q.remove(ctx, k, s.id)
+		return q.remove(ctx, k, s.id, s.temporary)
 	case actLetIn:
 		return q.propose(ctx, k, command{Version: commandVersion, ID: token(), Node: &nodeCommand{ID: s.id, Incarnation: s.incarnation}})
 	case actAdd:

@@ -37,8 +37,7 @@ func resolve(self, other card) (verdict, string) {
 	mine, theirs := len(self.Voters), len(other.Voters)
 	switch {
 	case mine > 1 && theirs > 1:
-		return stuck, fmt.Sprintf("node %s belongs to cluster %s with %d voters and this node to cluster %s with %d: two grown clusters are not merged; stop the nodes of one, empty their raft folders and start them with --join",
-			other.ID.Short(), other.Cluster, theirs, self.Cluster, mine)
+		return stuck, splitProblem(self, other, nil)
 	case theirs > 1:
 		if other.Leader != "" {
 			return giveUp, fmt.Sprintf("cluster %s has %d voters and this node's has one", other.Cluster, theirs)

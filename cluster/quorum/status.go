@@ -19,7 +19,7 @@ type Status struct {
 	HasQuorum  bool        // changes can be made
 	Why        string      // a sentence with cause and remedy, if they cannot
 	Term       uint64
-	Problems   []string // sentences about other clusters that were met, and the disk
+	Problems   []string // sentences about other clusters that were met, merges, and the disk
 }
 
 // Counts tells whether the agreement reckons with a node: it votes, or follows because
@@ -33,7 +33,10 @@ func (q *Quorum) Status() Status {
 	q.mu.RLock()
 	k, broken, problems := q.mu.core, q.mu.broken, q.mu.problems
 	q.mu.RUnlock()
-	out := Status{Problems: append([]string(nil), problems...)}
+	if dropped := q.merges.dropped(); dropped != "" {
+		problems = append(slices.Clone(problems), dropped)
+	}
+	out := Status{Problems: sortedSet(problems)}
 	if k == nil {
 		out.Why = fmt.Sprintf("the cluster's state cannot be opened: %v", broken)
 		return out
@@ -83,10 +86,7 @@ func (q *Quorum) noQuorum(impatient bool) error {
 
 // leaderless counts who is there.
 func (q *Quorum) leaderless(s Status) *NoQuorumError {
-	members := map[member.ID]member.Member{}
-	for _, m := range q.cfg.Members() {
-		members[m.ID] = m
-	}
+	members := q.cfg.membersByID()
 	q.mu.RLock()
 	emptied := q.mu.emptied
 	q.mu.RUnlock()

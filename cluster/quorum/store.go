@@ -33,6 +33,10 @@ type store struct {
 	disk   *disk
 	logger *slog.Logger
 
+	// logWriter is held from reading the log's bounds until the write is applied: Raft
+	// compacts on one goroutine, and appends and truncates on another. Readers ignore it.
+	logWriter chan struct{}
+
 	mu       sync.RWMutex
 	entries  []*raft.Log // consecutive
 	stable   map[string][]byte
@@ -48,7 +52,7 @@ func openStore(path string, logger *slog.Logger, fault func(string) error) (*sto
 	if err != nil {
 		return nil, err
 	}
-	s := &store{disk: d, logger: logger, stable: map[string][]byte{}}
+	s := &store{disk: d, logger: logger, logWriter: make(chan struct{}, 1), stable: map[string][]byte{}}
 	if err := d.do("open", s.load); err != nil {
 		d.release()
 		<-d.done
@@ -212,6 +216,8 @@ func (s *store) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.Log{l})
 // to count them. A snapshot that comes twice, as one does whose answer was late, would
 // end the process. What a new snapshot leaves behind is dropped here instead.
 func (s *store) StoreLogs(logs []*raft.Log) error {
+	s.logWriter <- struct{}{}
+	defer func() { <-s.logWriter }()
 	last, _ := s.LastIndex()
 	first, behind := uint64(0), last
 	if gap := s.behindSnapshot(); gap != 0 && len(logs) > 0 && logs[0].Index == gap+1 && last < gap {
@@ -267,6 +273,8 @@ func (s *store) behindSnapshot() uint64 {
 
 // DeleteRange deletes the entries from low to high, at either end of the log.
 func (s *store) DeleteRange(low, high uint64) error {
+	s.logWriter <- struct{}{}
+	defer func() { <-s.logWriter }()
 	first, _ := s.FirstIndex()
 	last, _ := s.LastIndex()
 	low, high = max(low, first), min(high, last)

@@ -10,26 +10,24 @@ import (
 // tell calls watchers and keeps the records that follow the state, until Close. It may
 // wait for a disk that stalls; nothing waits for it.
 func (q *Quorum) tell() {
-	var written memoKey
 	ticker := time.NewTicker(q.cfg.Heartbeat)
 	defer ticker.Stop()
 	for {
+		var flushed chan struct{}
 		select {
+		case flushed = <-q.flushes:
 		case <-q.ctx.Done():
 			return
 		case <-ticker.C: // a record that could not be written is tried again
 		case <-q.news:
 			q.callWatchers()
 		}
-		k, err := q.current()
-		if err != nil {
-			continue
+		if k, err := q.current(); err == nil {
+			q.remember(k, k.fsm.shown.Load())
+			_ = q.writeMemo(k) // it logs its error
 		}
-		shown := k.fsm.shown.Load()
-		q.remember(k, shown)
-		key := memoKey{k.store.who().realm, shown.state.Changes, fmt.Sprint(k.voters())}
-		if key != written && shown.state.ClusterID != "" && q.writeMemo(k, shown) == nil {
-			written = key
+		if flushed != nil {
+			close(flushed)
 		}
 	}
 }
@@ -56,14 +54,22 @@ func (q *Quorum) remember(k *core, shown *published) {
 	q.MembersChanged()
 }
 
-// writeMemo writes the second record.
-func (q *Quorum) writeMemo(k *core, shown *published) error {
+// writeMemo brings the second record up to date.
+func (q *Quorum) writeMemo(k *core) error {
+	q.memo.Lock()
+	defer q.memo.Unlock()
+	shown := k.fsm.shown.Load()
 	m := memo{realm: k.store.who().realm, Voters: k.voters(), Machine: &machine{State: shown.state, Nodes: shown.nodes}}
-	err := m.write(q.cfg.Dir)
-	if err != nil {
-		q.logger.Warn("cannot write the second record of the cluster's state", "dir", q.cfg.Dir, "error", err)
+	key := memoKey{m.realm, shown.state.Changes, fmt.Sprint(m.Voters)}
+	if key == q.memo.written || shown.state.ClusterID == "" {
+		return nil
 	}
-	return err
+	if err := m.write(q.cfg.Dir); err != nil {
+		q.logger.Warn("cannot write the second record of the cluster's state", "dir", q.cfg.Dir, "error", err)
+		return err
+	}
+	q.memo.written = key
+	return nil
 }
 
 // callWatchers gives each watcher the state, if it has not seen it.

@@ -21,6 +21,8 @@ type card struct {
 	Changes uint64      `json:"changes"`          // State.Changes
 	Applied uint64      `json:"applied"`          // the last entry in its state machine
 	Command int         `json:"command"`          // the newest command version that it applies
+
+	Dropped string `json:"dropped,omitempty"` // what merges on that node dropped, for Status
 }
 
 // waits tells whether a node has no cluster yet.
@@ -32,6 +34,9 @@ type request struct {
 	Kind    string          `json:"kind"`
 	Card    card            `json:"card"`
 	Command json.RawMessage `json:"command,omitempty"` // of a change
+
+	Temporary bool      `json:"temporary,omitempty"` // of a leave: the node expects to return
+	Node      member.ID `json:"node,omitempty"`      // to remove
 }
 
 type response struct {
@@ -49,6 +54,7 @@ const (
 	kindWho    = "who"    // who are you; here is who I am
 	kindChange = "change" // append this command
 	kindLeave  = "leave"  // remove me
+	kindRemove = "remove" // remove a node that will not return
 
 	codeInvalid   = "invalid"
 	codeStale     = "stale"
@@ -98,6 +104,9 @@ func (c card) check() error {
 	}
 	if len(c.Voters) > nodesMax {
 		return fmt.Errorf("card of node %s with %d voters; the most is %d", c.ID.Short(), len(c.Voters), nodesMax)
+	}
+	if len(c.Dropped) > reasonBytesMax {
+		return fmt.Errorf("card of node %s with a merge report of %d bytes; the most is %d", c.ID.Short(), len(c.Dropped), reasonBytesMax)
 	}
 	for _, s := range []string{c.Cluster, c.Tag, c.Incarnation, string(c.Leader)} {
 		if len(s) > idBytesMax {
@@ -174,7 +183,9 @@ func (q *Quorum) HandleForward(ctx context.Context, from member.ID, data []byte)
 	case kindChange:
 		err = q.proposeFor(ctx, req)
 	case kindLeave:
-		err = q.release(ctx, from)
+		err = q.release(ctx, from, req.Temporary)
+	case kindRemove:
+		err = q.removeAbsent(ctx, req.Node)
 	default:
 		err = fmt.Errorf("request of kind %.32q is not known here", req.Kind)
 	}
@@ -240,5 +251,6 @@ func (q *Quorum) card() card {
 	return card{
 		ID: q.cfg.Self, realm: id.realm, Incarnation: id.Incarnation, MayVote: id.MayVote,
 		Voters: k.voters(), Leader: k.leader(), Changes: max(id.Changes, shown.state.Changes), Applied: k.raft.AppliedIndex(), Command: commandVersion,
+		Dropped: q.merges.dropped(),
 	}
 }

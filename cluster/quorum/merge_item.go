@@ -1,0 +1,92 @@
+package quorum
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"tandem/cluster/member"
+)
+
+// mergeItem is one setting, assignment, pin or revocation that was committed in a
+// cluster that this node has left.
+type mergeItem struct {
+	From    realm     `json:"from"`
+	Change  Change    `json:"change"`
+	Dropped time.Time `json:"dropped,omitzero"` // zero while the item is pending
+}
+
+// mergeItems lists a state, revocations first. The role plan is left out: the planner
+// computes a new one for the new set of nodes.
+func mergeItems(from realm, s State) []mergeItem {
+	var items []mergeItem
+	add := func(c Change) { items = append(items, mergeItem{From: from, Change: c}) }
+	for _, key := range s.Revocations {
+		add(Change{Revoke: key})
+	}
+	for _, name := range slices.Sorted(maps.Keys(s.Settings)) {
+		add(Change{Set: map[string]string{name: s.Settings[name]}})
+	}
+	for _, model := range slices.Sorted(maps.Keys(s.Assignments)) {
+		a := s.Assignments[model]
+		add(Change{Assign: &a})
+	}
+	for _, pin := range s.Pins {
+		add(Change{Pin: pin})
+	}
+	return items
+}
+
+// id is the item's command id. It is equal on all nodes of the former cluster, so one
+// that joins late does not bring back what was carried over and has been undone since
+// (within the last recentMax commands).
+func (it mergeItem) id() string {
+	data, _ := json.Marshal([]any{it.From, it.Change}) // plain data
+	sum := sha256.Sum256(data)
+	return hex.EncodeToString(sum[:16])
+}
+
+// compare reports whether a state already contains the item, and whether it has a
+// different value under the same name.
+func (it mergeItem) compare(s State) (present, conflict bool) {
+	c := it.Change
+	for name, value := range c.Set {
+		have, set := s.Settings[name]
+		return have == value, set && have != value
+	}
+	if a := c.Assign; a != nil {
+		have, set := s.Assignments[a.Model]
+		if !set || have.Digest != a.Digest {
+			return false, set
+		}
+		return have.All || !a.All && !slices.ContainsFunc(a.Nodes, func(id member.ID) bool { return !have.To(id) }), false
+	}
+	return slices.Contains(s.Pins, c.Pin) || slices.Contains(s.Revocations, c.Revoke), false
+}
+
+// describe names the item and, for a setting, the value that applies instead.
+func (it mergeItem) describe(s State) string {
+	for name := range it.Change.Set {
+		return fmt.Sprintf("%s (now %s)", it, s.Value(name))
+	}
+	return it.String()
+}
+
+// String names the item.
+func (it mergeItem) String() string {
+	c := it.Change
+	for name, value := range c.Set {
+		return "setting " + name + "=" + value
+	}
+	switch {
+	case c.Assign != nil:
+		return fmt.Sprintf("assignment of model %s with digest %.12s", c.Assign.Model, c.Assign.Digest)
+	case c.Pin != "":
+		return "pin " + c.Pin
+	}
+	return "revocation of key " + c.Revoke
+}
