@@ -43,6 +43,8 @@ func (g *generation) options(readOnly bool) badger.Options {
 	return o
 }
 
+func (g *generation) badgerOptions() badger.Options { return g.options(false) }
+
 // memLogs is the length of logs of keys that were never made a table. Badger reads
 // them into a memtable, and ends the process if that is too small.
 func (g *generation) memLogs() (n int64) {
@@ -63,6 +65,10 @@ func openBadger(o badger.Options) (db *badger.DB, err error) {
 	})
 	if err != nil {
 		return nil, fmt.Errorf("badger: %w", err)
+	}
+	// Badger creates its logs with the umask's mode. The directory is private anyway.
+	for _, name := range fileNames(o.Dir) {
+		_ = os.Chmod(filepath.Join(o.Dir, name), 0o600)
 	}
 	return db, nil
 }
