@@ -391,6 +391,7 @@ type answerFormat struct {
 	rerank       string                  // for chat.Template.Pair; "": the model needs none, or is no reranker
 	second       engine.Token            // what a reranker adds to the tokens of a document; 0: nothing
 	markers      map[engine.Token][]byte // control tokens that answers show as text
+	modelfile    *chat.Template          // the TEMPLATE of the model's Modelfile, if any
 }
 
 // toolTemplateKey is where some files (those of Hermes) keep a second template,

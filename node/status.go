@@ -14,7 +14,6 @@ import (
 	"tandem/cluster/quorum"
 	"tandem/kvstore"
 	"tandem/node/engine"
-	"tandem/node/models"
 )
 
 // Version is set by the linker.
@@ -219,7 +218,7 @@ func (n *Node) clusterStatus(s *Status, names []string) {
 	}
 	s.Cluster.Changes = n.peers.quorum.State().Changes
 	s.Cluster.Members = n.peers.members(q)
-	s.Cluster.Problems = slices.Concat(q.Problems, n.peers.cluster.Problems(), n.secrets.problems(), n.follow.problems(), n.peers.strangers(), namesakes(s.Cluster.Members))
+	s.Cluster.Problems = slices.Concat(q.Problems, n.peers.cluster.Problems(), n.secrets.problems(), n.follow.problems(), n.peers.mismatches(), namesakes(s.Cluster.Members))
 	for _, p := range n.peers.link.Peers() {
 		s.Cluster.Links = append(s.Cluster.Links, PeerLink{ID: string(p.ID), Transport: string(p.Transport), Addr: p.Addr, RTTMs: milliseconds(p.RTT), Streams: p.Streams, Problem: p.LastError, Since: p.Since, KV: n.peers.bulk.list(p.ID)})
 	}
@@ -251,31 +250,6 @@ func (p *peers) members(agreed quorum.Status) []Member {
 		out = append(out, st)
 	}
 	return out
-}
-
-// strangers says which nodes cannot use each other's KV of a model, though they have the same.
-func (p *peers) strangers() (problems []string) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	own := p.mu.views[member.ID(p.node.id)]
-	if own == nil {
-		return nil
-	}
-	for id, v := range p.mu.views {
-		if v.member.State == member.Failed { // what it told last may not hold when it is back
-			continue
-		}
-		for i := range v.load.Models {
-			there := &v.load.Models[i]
-			here := own.model(target{Model: models.Model{Name: there.Name, Digest: there.Digest}}, false)
-			if id == member.ID(p.node.id) || here == nil || !here.Loaded || !there.Loaded || here.Fingerprint == there.Fingerprint || here.BlockTokens*there.BlockTokens == 0 {
-				continue
-			}
-			problems = append(problems, fmt.Sprintf("%s and %s cannot use each other's KV of %s: compare --kv-type, --block, --ctx of long-context models, and versions", p.node.cfg.Name, v.member.Name, here.Name))
-		}
-	}
-	slices.Sort(problems)
-	return problems
 }
 
 // namesakes says which names several nodes have, as machines that were set up alike do.
