@@ -24,7 +24,7 @@ type Backend interface {
 	Embedding(seq SeqID) ([]float32, error)
 
 	// Remove drops the positions of seq from from on. False: this architecture cannot
-	// cut there (recurrent state) and nothing changed.
+	// cut there (recurrent state, or rows that left a compact window) and nothing changed.
 	Remove(seq SeqID, from int) bool
 	// Copy makes dst hold the first n positions of src and nothing else. After an
 	// error dst is empty.

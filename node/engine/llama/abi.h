@@ -20,6 +20,8 @@ struct llama_vocab;
 struct llama_model;
 struct llama_context;
 struct llama_memory_i;
+struct llama_adapter_lora;
+struct ggml_backend;
 struct ggml_backend_device;
 struct ggml_backend_reg;
 struct ggml_threadpool;
@@ -167,8 +169,23 @@ typedef struct llama_batch {
     int8_t * logits;
 } llama_batch;
 
-struct llama_model_kv_override;
-struct llama_model_tensor_buft_override;
+enum llama_model_kv_override_type {
+    LLAMA_KV_OVERRIDE_TYPE_INT = 0,
+};
+
+struct llama_model_kv_override {
+    enum llama_model_kv_override_type tag;
+    char key[128];
+    union {
+        int64_t val_i64;
+        char val_str[128];
+    };
+};
+
+struct llama_model_tensor_buft_override {
+    const char * pattern;
+    ggml_backend_buffer_type_t buft;
+};
 
 struct llama_model_params {
     ggml_backend_dev_t * devices;
@@ -272,6 +289,19 @@ void * ggml_backend_reg_get_proc_address(ggml_backend_reg_t reg, const char * na
 size_t ggml_backend_dev_count(void);
 ggml_backend_dev_t ggml_backend_dev_get(size_t index);
 void ggml_backend_dev_get_props(ggml_backend_dev_t device, struct ggml_backend_dev_props * props);
+void ggml_backend_dev_memory(ggml_backend_dev_t device, size_t * free, size_t * total);
+struct ggml_backend * ggml_backend_dev_init(ggml_backend_dev_t device, const char * params);
+void ggml_backend_synchronize(struct ggml_backend * backend);
+void ggml_backend_free(struct ggml_backend * backend);
+
+ggml_backend_buffer_type_t ggml_backend_cpu_buffer_type(void);
+ggml_backend_buffer_type_t ggml_backend_dev_buffer_type(ggml_backend_dev_t device);
+ggml_backend_buffer_type_t ggml_backend_dev_host_buffer_type(ggml_backend_dev_t device);
+ggml_backend_dev_t ggml_backend_buft_get_device(ggml_backend_buffer_type_t buft);
+struct ggml_backend_buffer * ggml_backend_buft_alloc_buffer(ggml_backend_buffer_type_t buft, size_t size);
+ggml_backend_buffer_type_t ggml_backend_buffer_get_type(struct ggml_backend_buffer * buffer);
+void * ggml_backend_buffer_get_base(struct ggml_backend_buffer * buffer);
+void ggml_backend_buffer_free(struct ggml_backend_buffer * buffer);
 
 void ggml_threadpool_params_init(struct ggml_threadpool_params * p, int n_threads);
 struct ggml_threadpool * ggml_threadpool_new(struct ggml_threadpool_params * params);
@@ -297,6 +327,11 @@ bool llama_model_is_recurrent(const struct llama_model * model);
 bool llama_model_is_hybrid(const struct llama_model * model);
 bool llama_model_is_diffusion(const struct llama_model * model);
 
+struct llama_adapter_lora * llama_adapter_lora_init(struct llama_model * model, const char * path_lora);
+uint64_t llama_adapter_get_alora_n_invocation_tokens(const struct llama_adapter_lora * adapter);
+int32_t llama_set_adapter_lora(struct llama_context * ctx, struct llama_adapter_lora * adapter, float scale);
+void llama_adapter_lora_free(struct llama_adapter_lora * adapter);
+
 struct llama_context_params llama_context_default_params(void);
 struct llama_context * llama_init_from_model(struct llama_model * model, struct llama_context_params params);
 void llama_free(struct llama_context * ctx);
@@ -311,6 +346,7 @@ void llama_attach_threadpool(struct llama_context * ctx, ggml_threadpool_t threa
 void llama_detach_threadpool(struct llama_context * ctx);
 void llama_set_n_threads(struct llama_context * ctx, int32_t n_threads, int32_t n_threads_batch);
 void llama_set_warmup(struct llama_context * ctx, bool warmup);
+void llama_set_abort_callback(struct llama_context * ctx, ggml_abort_callback abort_callback, void * abort_callback_data);
 void llama_synchronize(struct llama_context * ctx);
 
 void llama_memory_clear(llama_memory_t mem, bool data);
@@ -320,6 +356,9 @@ llama_pos llama_memory_seq_pos_max(llama_memory_t mem, llama_seq_id seq_id);
 
 void ggml_backend_tensor_get(const struct ggml_tensor * tensor, void * data, size_t offset, size_t size);
 void ggml_backend_tensor_set(struct ggml_tensor * tensor, const void * data, size_t offset, size_t size);
+void ggml_backend_tensor_get_async(struct ggml_backend * backend, const struct ggml_tensor * tensor, void * data, size_t offset, size_t size);
+void ggml_backend_tensor_set_async(struct ggml_backend * backend, struct ggml_tensor * tensor, const void * data, size_t offset, size_t size);
+void ggml_backend_tensor_copy(struct ggml_tensor * src, struct ggml_tensor * dst);
 
 int32_t llama_decode(struct llama_context * ctx, struct llama_batch batch);
 float * llama_get_logits_ith(struct llama_context * ctx, int32_t i);

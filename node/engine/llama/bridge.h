@@ -44,8 +44,12 @@ void td_device_get(size_t i, td_device * out);
 
 enum { TD_GPUS_MAX = 16 }; // what llama.cpp can divide a model among
 
+typedef struct { const char * path; float scale; } td_adapter;
+
 typedef struct {
     const char * path;
+    const td_adapter * adapters;
+    size_t n_adapters;
     uint32_t context;   // tokens of one sequence; 0: what the model was trained on
     uint32_t sequences; // each with a cache of its own
     uint32_t batch;
@@ -54,12 +58,19 @@ typedef struct {
     int32_t gpu_layers;
     int32_t gpus[TD_GPUS_MAX]; // that they go to, as td_device_get counts
     int32_t n_gpus;            // negative: all
+    float gpu_split[TD_GPUS_MAX]; // layers on each; all 0: by free memory
+    int32_t cpu_experts;       // leading layers whose experts stay on the host; negative: all
+    bool compact_window;
+    uint32_t block;     // tokens of an exported block
     int32_t threads;
     int32_t poll;       // how eagerly idle compute threads spin, 0 ... 100
     bool embeddings;
     uintptr_t progress; // handed to goProgress
     int done;           // the file descriptor that td_decode writes to
 } td_options;
+
+// How the layers on GPUs compute attention.
+enum { TD_ATTENTION_FLASH, TD_ATTENTION_UNFUSED, TD_ATTENTION_CPU };
 
 typedef struct {
     char architecture[64];
@@ -76,6 +87,8 @@ typedef struct {
     uint32_t batch;
     uint32_t micro_batch;
     uint32_t sequences;
+    uint32_t window_rows; // of a compact window; 0: all layers hold all positions
+    int32_t attention;    // TD_ATTENTION_*
     bool has_memory;
     bool recurrent;
     bool fixed_positions; // none beyond context_train can be computed

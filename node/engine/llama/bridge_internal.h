@@ -11,6 +11,17 @@
 #include "abi.h"
 #include "bridge.h"
 #include "runner.h"
+#include "transfer.h"
+
+class llama_kv_cache;
+
+// kv_cache is one of llama.cpp's caches. Position p of a sequence is in cell
+// p % cells of its stream; only a compact window has so few cells that this wraps.
+struct kv_cache {
+    llama_kv_cache * cache;
+    uint32_t cells;
+    std::vector<ggml_tensor *> tensors; // K and V of each layer in turn: row × cell × stream
+};
 
 struct candidate {
     int32_t token;
@@ -23,6 +34,8 @@ struct td_model {
     llama_memory_t memory = nullptr; // NULL: an encoder without KV cache
     const llama_vocab * vocab = nullptr;
     ggml_threadpool * pool = nullptr;
+    std::vector<llama_adapter_lora *> adapters;
+    int32_t attention = TD_ATTENTION_FLASH;
     int32_t n_vocab = 0;
     bool embeds = false;
     bool pooled = false; // by llama.cpp, over the rows of one batch
@@ -47,9 +60,11 @@ struct td_model {
     // cannot be moved.
     struct {
         std::vector<td_kv_row> rows;
-        std::vector<uint32_t> caches; // layers of each
-        uint32_t streams = 0;
-        uint64_t token_bytes = 0;
+        std::vector<kv_cache> caches; // full attention, then sliding window if any
+        uint32_t ring = 0;            // cells of a compact window; 0: none
+        uint32_t history = 0;         // rows that must precede a cut in the ring
+        std::vector<uint32_t> lost;   // per sequence: positions overwritten before its last cut
+        transfer copies;
     } kv;
 
     // Scratch of the owner thread's td_sample.
@@ -70,6 +85,8 @@ public:
     ~log_capture();
     // text is the lines that were logged as errors, or fallback.
     std::string text(const char * fallback) const;
+    // warned reports whether a warning containing part was logged.
+    bool warned(const char * part) const;
 
 private:
     what before_;
@@ -77,13 +94,21 @@ private:
     log_capture & operator=(const log_capture &) = delete;
 };
 
-// decode_batch computes the first n entries of m's batch and returns what
+// load_weights returns NULL if progress was refused.
+llama_model * load_weights(const td_options & o);
+
+// load_adapters reads the LoRA adapters, before m has a context; apply_adapters
+// activates them in it. Both throw if an adapter does not fit the model.
+void load_adapters(td_model & m, const td_options & o);
+void apply_adapters(td_model & m, const td_options & o);
+
+// decode_batch computes the first n entries of m's batch to completion and returns what
 // llama_decode returns; err tells more of anything but 0 and 1.
 int decode_batch(td_model & m, int32_t n, td_error * err);
 
 // describe_kv finds out how the rows of sequence 0, which holds some, look. It
 // throws if they cannot be moved.
-void describe_kv(td_model & m);
+void describe_kv(td_model & m, uint32_t block);
 
 // on_log takes a line of llama.cpp's log.
 void on_log(ggml_log_level level, const char * text, void * user_data);

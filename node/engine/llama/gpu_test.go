@@ -12,6 +12,7 @@ import (
 
 	"tandem/node/engine"
 	"tandem/node/models/gguf"
+	"tandem/node/models/gguf/gguftest"
 )
 
 // gpuTolerance is how far log-probabilities of a GPU may be from those of a CPU that
@@ -41,6 +42,28 @@ func TestGPU(t *testing.T) {
 			restored(t, gpu, []int{7, 65}, 8)
 		})
 	}
+	t.Run("compact window", func(t *testing.T) {
+		g := gguftest.Gemma3()
+		g.Type = gguf.F16
+		compactRestore(t, loadWriter(t, g.Writer(), Options{Sequences: 3, Batch: 64, CompactWindow: true, GPULayers: 3}))
+	})
+	t.Run("CPU experts and an adapter", func(t *testing.T) {
+		g := gguftest.Llama()
+		o := Options{Adapters: []Adapter{{Path: writeModel(t, lora(g, "attn_"))}}}
+		cpu := loadWriter(t, mixture(g), o)
+		o.GPULayers, o.CPUExperts = -1, 1
+		sameAnswers(t, cpu, loadWriter(t, mixture(g), o), strings.Repeat("the end and the beginning of all ", 3), 4, gpuTolerance)
+	})
+	t.Run("no flash attention", func(t *testing.T) {
+		g := gguftest.Llama()
+		g.HeadDim = 20
+		gpu := loadWriter(t, g.Writer(), Options{GPULayers: -1, Sequences: 4})
+		if len(gpu.info.Warnings) != 1 {
+			t.Errorf("warnings: %q, want one", gpu.info.Warnings)
+		}
+		sameAnswers(t, loadWriter(t, g.Writer(), Options{}), gpu, "the end and the beginning of all", 4, gpuTolerance)
+		restored(t, gpu, []int{7}, 8)
+	})
 	t.Run("real", func(t *testing.T) {
 		if os.Getenv("TANDEM_TEST_MODEL") == "" {
 			t.Skip("TANDEM_TEST_MODEL names no model; SmolLM2 takes some eight minutes on Mesa's software Vulkan")

@@ -1,16 +1,18 @@
 package llama
 
 // #cgo CXXFLAGS: -std=c++17 -Wno-psabi
-// #include <stdlib.h>
 // #include "bridge.h"
 import "C"
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"path/filepath"
 	"regexp"
+	"runtime"
 	"runtime/cgo"
 	"strings"
 	"sync"
@@ -35,9 +37,6 @@ type Options struct {
 	Threads    int      // 0: physical cores that this process may use
 	Embeddings bool     // embed texts instead of generating; set by itself for models that can do nothing else
 
-	// Parts are the files of a split GGUF that follow Path, in order and under any
-	// names. If nil, they are found next to Path by the usual naming scheme.
-	Parts []string
 	// Adapters are LoRA adapters that apply to every sequence.
 	Adapters []Adapter
 
@@ -75,12 +74,14 @@ const SequencesMax = 256
 const (
 	contextMax = 1 << 30
 	BatchMax   = 1 << 16
+	layersMax  = 512 // llama.cpp's limit
 )
 
 func (o Options) withDefaults() Options {
 	o.Sequences = orDefault(o.Sequences, 1)
 	o.Batch = orDefault(o.Batch, 512)
 	o.MicroBatch = orDefault(o.MicroBatch, min(o.Batch, 512))
+	o.Block = orDefault(o.Block, 64)
 	o.Threads = orDefault(o.Threads, DefaultThreads())
 	if o.KVType == "" {
 		o.KVType = "f16"
@@ -115,11 +116,45 @@ func (o Options) Validate() error {
 	check("Batch", o.Batch, 1, BatchMax)
 	check("MicroBatch", o.MicroBatch, 1, BatchMax)
 	check("GPULayers", o.GPULayers, -1, 1<<16)
+	check("CPUExperts", o.CPUExperts, -1, layersMax)
+	check("Block", o.Block, 1, BatchMax)
+	if len(o.GPUSplit) > 0 && len(o.GPUSplit) != len(o.GPUs) {
+		errs = append(errs, fmt.Errorf("GPUSplit has %d entries, want one for each of the %d GPUs", len(o.GPUSplit), len(o.GPUs)))
+	}
+	for _, n := range o.GPUSplit {
+		check("GPUSplit", n, 0, 1<<16)
+	}
+	for _, a := range o.Adapters {
+		if a.Path == "" || strings.IndexByte(a.Path, 0) >= 0 {
+			errs = append(errs, fmt.Errorf("the Path %q of an adapter is empty or has a zero byte", a.Path))
+		}
+		if s := float64(a.Scale); math.IsNaN(s) || math.IsInf(s, 0) {
+			errs = append(errs, fmt.Errorf("the Scale of adapter %s is %g, want a finite number", filepath.Base(a.Path), s))
+		}
+	}
 	check("Threads", o.Threads, 1, threadsMax)
 	if _, ok := kvTypes[o.KVType]; !ok {
 		errs = append(errs, fmt.Errorf("KVType is %q, allowed are f16, q8_0, q4_0", o.KVType))
 	}
 	return errors.Join(errs...)
+}
+
+// setFiles stores the files of o in co, which is valid until pins are released.
+func setFiles(co *C.td_options, o Options, pins *runtime.Pinner) {
+	cString := func(s string) *C.char {
+		text := append([]byte(s), 0)
+		pins.Pin(&text[0])
+		return (*C.char)(unsafe.Pointer(&text[0]))
+	}
+	co.path = cString(o.Path)
+	var adapters []C.td_adapter
+	for _, a := range o.Adapters {
+		adapters = append(adapters, C.td_adapter{path: cString(a.Path), scale: C.float(cmp.Or(a.Scale, 1))})
+	}
+	if len(adapters) > 0 {
+		pins.Pin(&adapters[0])
+		co.adapters, co.n_adapters = &adapters[0], C.size_t(len(adapters))
+	}
 }
 
 // kvTypes maps to ggml's numbers; TestABI holds them.
@@ -169,26 +204,30 @@ func load(ctx context.Context, o Options) (*model, error) {
 		return ctx.Err() == nil
 	}))
 	defer progress.Delete()
-	path := C.CString(o.Path)
-	defer C.free(unsafe.Pointer(path))
 	co := C.td_options{
-		path: path, context: C.uint32_t(o.Context),
+		context: C.uint32_t(o.Context), cpu_experts: C.int32_t(o.CPUExperts), compact_window: C.bool(o.CompactWindow), block: C.uint32_t(o.Block),
 		sequences: C.uint32_t(o.Sequences), batch: C.uint32_t(o.Batch), micro_batch: C.uint32_t(o.MicroBatch),
 		kv_type: kvTypes[o.KVType], gpu_layers: C.int32_t(o.GPULayers), n_gpus: C.int32_t(len(gpus)), threads: C.int32_t(o.Threads), poll: pollLevel,
 		embeddings: C.bool(o.Embeddings), progress: C.uintptr_t(progress), done: C.int(done.fd()),
 	}
+	var pins runtime.Pinner
+	defer pins.Unpin()
+	setFiles(&co, o, &pins)
 	if gpus == nil {
 		co.n_gpus = -1
 	}
 	for i, n := range gpus {
 		co.gpus[i] = C.int32_t(n)
+		if len(o.GPUSplit) > 0 {
+			co.gpu_split[i] = C.float(o.GPUSplit[i])
+		}
 	}
 	var info C.td_info
 	var cerr C.td_error
 	c := C.td_load(&co, &info, &cerr)
 	if c == nil {
 		done.close()
-		return nil, loadError(ctx, o.Path, errorText(&cerr))
+		return nil, loadError(ctx, o, errorText(&cerr))
 	}
 	m, err := newModel(c, &info, o, done)
 	if err != nil {
@@ -199,13 +238,16 @@ func load(ctx context.Context, o Options) (*model, error) {
 	return m, nil
 }
 
-func loadError(ctx context.Context, path, text string) error {
+func loadError(ctx context.Context, o Options, text string) error {
 	if err := context.Cause(ctx); err != nil {
 		return err
 	}
-	name := filepath.Base(path)
-	text = strings.ReplaceAll(text, path, name)
-	text = strings.ReplaceAll(text, filepath.Dir(path)+string(filepath.Separator), "")
+	for _, a := range o.Adapters {
+		text = strings.ReplaceAll(text, a.Path, filepath.Base(a.Path))
+	}
+	name := filepath.Base(o.Path)
+	text = strings.ReplaceAll(text, o.Path, name)
+	text = strings.ReplaceAll(text, filepath.Dir(o.Path)+string(filepath.Separator), "")
 	return fmt.Errorf("llama: loading %s: %s", name, cause(text))
 }
 

@@ -16,7 +16,7 @@ std::atomic<int> min_level{GGML_LOG_LEVEL_WARN};
 
 // Depth of nested captures on this thread, and what they have collected.
 thread_local int captures = 0;
-thread_local std::string captured;
+thread_local std::string captured, warnings;
 thread_local log_capture::what capturing = log_capture::only_text;
 // Level of the line that a CONT message continues.
 thread_local int last_level = GGML_LOG_LEVEL_INFO;
@@ -37,6 +37,9 @@ void on_abort(const char * message) {
 void on_log(ggml_log_level level, const char * text, void *) {
     int l = level == GGML_LOG_LEVEL_CONT ? last_level : int(level);
     last_level = l;
+    if (captures > 0 && l == GGML_LOG_LEVEL_WARN && warnings.size() < captured_bytes_max) {
+        warnings += text;
+    }
     if (captures > 0 && l == GGML_LOG_LEVEL_ERROR) {
         if (captured.size() < captured_bytes_max) {
             captured += text;
@@ -52,6 +55,7 @@ log_capture::log_capture(what w) : before_(capturing) {
     capturing = w;
     if (captures++ == 0) {
         captured.clear();
+        warnings.clear();
     }
 }
 
@@ -63,6 +67,8 @@ log_capture::~log_capture() {
 std::string log_capture::text(const char * fallback) const {
     return captured.empty() ? std::string(fallback) : captured;
 }
+
+bool log_capture::warned(const char * part) const { return warnings.find(part) != std::string::npos; }
 
 void set_error(td_error * err, const std::string & text) {
     size_t n = text.size() < sizeof err->text - 1 ? text.size() : sizeof err->text - 1;

@@ -1,18 +1,17 @@
-// The interfaces of llama.cpp through which a KV cache writes and reads its state.
-// Its public C functions only move whole sequences through one buffer; these give
-// the tensors and the ranges of rows. Only the order of the virtual functions
-// counts here. TestMemoryABI compares it with llama.cpp's own headers.
+// The internal interfaces of llama.cpp that give access to the tensors and cells of a
+// KV cache; its public C functions only move whole sequences through one buffer.
+// TestMemoryABI compares the order of virtual functions, the layout of structs and the
+// types of functions with llama.cpp's own headers.
 #ifndef TANDEM_MEMORY_ABI_H
 #define TANDEM_MEMORY_ABI_H
 
 #include <cstddef>
 #include <cstdint>
+#include <memory>
+#include <string>
+#include <vector>
 
 #include "abi.h"
-
-// state_window_only is the flag with which only the cache of the layers with a window
-// is read or written.
-constexpr uint32_t state_window_only = 1;
 
 class state_writer {
 public:
@@ -22,15 +21,7 @@ public:
     virtual size_t n_bytes() = 0;
 };
 
-class state_reader {
-public:
-    virtual ~state_reader() = default;
-    virtual const uint8_t * read(size_t size) = 0;
-    virtual void read_to(void * dst, size_t size) = 0;
-    virtual size_t n_bytes() = 0;
-};
-
-// memory_view is llama_memory_i: what stands before the two functions is never
+// memory_view is llama_memory_i: what stands before state_write is never
 // called and has no parameters here.
 class memory_view {
 public:
@@ -49,7 +40,58 @@ public:
     virtual void seq_pos_max() const = 0;
     virtual void memory_breakdown() const = 0;
     virtual void state_write(state_writer & io, llama_seq_id seq_id, uint32_t flags) const = 0;
-    virtual void state_read(state_reader & io, llama_seq_id seq_id, uint32_t flags) = 0;
 };
+
+// cell_slots is llama_kv_cache::slot_info: the cell of each token, by stream.
+struct cell_slots {
+    uint32_t s0, s1;
+    std::vector<llama_seq_id> strm;
+    std::vector<std::vector<uint32_t>> idxs;
+};
+
+// cell_batch is llama_ubatch: the position and sequence of each token.
+struct cell_batch {
+    uint32_t b_equal_seqs, n_tokens, n_seq_tokens, n_seqs, n_seqs_unq, n_pos;
+    llama_token * token;
+    float * embd;
+    llama_pos * pos;
+    int32_t * n_seq_id;
+    llama_seq_id ** seq_id;
+    llama_seq_id * seq_id_unq;
+    int32_t * seq_idx;
+    int8_t * output;
+    std::shared_ptr<void> data;
+};
+
+#ifndef TANDEM_ABI_WITHOUT_TYPES
+
+struct llama_ubatch;
+
+// Both classes have llama_memory_i as their only base. The linker resolves the
+// functions by name and parameter types.
+class llama_kv_cache {
+public:
+    struct slot_info;
+    void apply_ubatch(const slot_info & slots, const llama_ubatch & batch);
+};
+
+class llama_kv_cache_iswa {
+public:
+    llama_kv_cache * get_base() const;
+    llama_kv_cache * get_swa() const;
+};
+
+#endif // TANDEM_ABI_WITHOUT_TYPES
+
+// The tensors of a model's weights, by name.
+using tensor_map = std::vector<std::pair<std::string, ggml_tensor *>>;
+const tensor_map & llama_internal_get_tensor_map(const llama_model * model);
+
+// ggml's binding of NVIDIA's management library; 0 is success.
+extern "C" {
+int ggml_nvml_init();
+int ggml_nvml_get_device_memory(const char * uuid, size_t * free, size_t * total);
+void ggml_nvml_release();
+}
 
 #endif

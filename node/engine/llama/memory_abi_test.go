@@ -15,7 +15,9 @@ const memoryABI = `
 #include <cstring>
 #include <cstdio>
 #include <type_traits>
-#include "llama-memory.h"
+#include "ggml-impl.h"
+#include "llama-kv-cache-iswa.h"
+#include "llama-model.h"
 #include "llama-io.h"
 #define TANDEM_ABI_WITHOUT_TYPES
 #define TANDEM_ABI_WITHOUT_FUNCTIONS
@@ -24,23 +26,33 @@ const memoryABI = `
 template <typename F> long place(F f) { long v; std::memcpy(&v, &f, sizeof v); return v; }
 
 #define SAME(ours, theirs, name) if (place(&ours::name) != place(&theirs::name)) { std::printf("%s\n", #theirs "::" #name); bad = 1; }
+#define FIELD(ours, theirs, name) static_assert(offsetof(ours, name) == offsetof(theirs, name) && std::is_same<decltype(ours::name), decltype(theirs::name)>::value, #name);
 
 int main() {
     int bad = 0;
     SAME(memory_view, llama_memory_i, state_write)
-    SAME(memory_view, llama_memory_i, state_read)
     SAME(state_writer, llama_io_write_i, write)
     SAME(state_writer, llama_io_write_i, write_tensor)
     SAME(state_writer, llama_io_write_i, n_bytes)
-    SAME(state_reader, llama_io_read_i, read)
-    SAME(state_reader, llama_io_read_i, read_to)
-    SAME(state_reader, llama_io_read_i, n_bytes)
-    static_assert(sizeof(state_writer) == sizeof(llama_io_write_i) && sizeof(state_reader) == sizeof(llama_io_read_i), "fields");
-    static_assert(state_window_only == LLAMA_STATE_SEQ_FLAGS_SWA_ONLY && state_window_only == LLAMA_STATE_SEQ_FLAGS_PARTIAL_ONLY, "flag");
+    using slot_info = llama_kv_cache::slot_info;
+    static_assert(sizeof(state_writer) == sizeof(llama_io_write_i) && sizeof(cell_slots) == sizeof(slot_info) && sizeof(cell_batch) == sizeof(llama_ubatch), "fields");
+    FIELD(cell_slots, slot_info, s0)
+    FIELD(cell_slots, slot_info, s1)
+    FIELD(cell_slots, slot_info, strm)
+    FIELD(cell_slots, slot_info, idxs)
+    FIELD(cell_batch, llama_ubatch, n_tokens)
+    FIELD(cell_batch, llama_ubatch, n_pos)
+    FIELD(cell_batch, llama_ubatch, pos)
+    FIELD(cell_batch, llama_ubatch, n_seq_id)
+    FIELD(cell_batch, llama_ubatch, seq_id)
+    static_assert(std::is_same<decltype(&llama_kv_cache::apply_ubatch), void (llama_kv_cache::*)(const slot_info &, const llama_ubatch &)>::value, "apply_ubatch");
+    using getter = llama_kv_cache * (llama_kv_cache_iswa::*)() const;
+    static_assert(std::is_same<decltype(&llama_kv_cache_iswa::get_base), getter>::value && std::is_same<decltype(&llama_kv_cache_iswa::get_swa), getter>::value, "caches");
+    auto * memory = reinterpret_cast<llama_memory_i *>(4096);
+    if ((void *) static_cast<llama_kv_cache *>(memory) != memory || (void *) static_cast<llama_kv_cache_iswa *>(memory) != memory) { std::puts("base class"); bad = 1; }
     static_assert(std::is_same<llama_state_seq_flags, uint32_t>::value, "flags");
     void (llama_memory_i::*write)(llama_io_write_i &, llama_seq_id, uint32_t) const = &llama_memory_i::state_write;
-    void (llama_memory_i::*read)(llama_io_read_i &, llama_seq_id, uint32_t) = &llama_memory_i::state_read;
-    (void) write; (void) read;
+    (void) write;
     return bad;
 }
 `

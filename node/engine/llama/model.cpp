@@ -6,15 +6,17 @@
 #include "bridge_internal.h"
 #include "stopwatch.h"
 
-extern "C" bool goProgress(uintptr_t handle, float progress);
-
 td_model::~td_model() {
     thread.reset();
+    kv = {};
     if (ctx) {
         llama_free(ctx);
     }
     if (pool) {
         ggml_threadpool_free(pool);
+    }
+    for (llama_adapter_lora * adapter : adapters) {
+        llama_adapter_lora_free(adapter);
     }
     if (model) {
         llama_model_free(model);
@@ -23,46 +25,10 @@ td_model::~td_model() {
 
 namespace {
 
-struct progress_state {
-    uintptr_t handle;
-    bool refused;
-};
-
-bool on_progress(float progress, void * user_data) {
-    auto * p = static_cast<progress_state *>(user_data);
-    if (!goProgress(p->handle, progress)) {
-        p->refused = true;
-    }
-    return !p->refused;
-}
-
 std::string metadata(const llama_model * m, const std::string & key) {
     char buf[256];
     int32_t n = llama_model_meta_val_str(m, key.c_str(), buf, sizeof buf);
     return n < 0 ? std::string() : std::string(buf);
-}
-
-// load_weights returns NULL if progress was refused.
-llama_model * load_weights(const td_options & o) {
-    log_capture log;
-    progress_state progress{o.progress, false};
-    llama_model_params p = llama_model_default_params();
-    p.n_gpu_layers = o.gpu_layers < 0 ? 999 : o.gpu_layers;
-    std::vector<ggml_backend_dev_t> gpus;
-    for (int32_t i = 0; i < o.n_gpus; i++) {
-        gpus.push_back(ggml_backend_dev_get(size_t(o.gpus[i])));
-    }
-    gpus.push_back(nullptr);
-    if (o.n_gpus >= 0) {
-        p.devices = gpus.data();
-    }
-    p.progress_callback = on_progress;
-    p.progress_callback_user_data = &progress;
-    llama_model * m = llama_model_load_from_file(o.path, p);
-    if (!m && !progress.refused) {
-        throw std::runtime_error(log.text("the model could not be loaded"));
-    }
-    return m;
 }
 
 std::string metadata_of_arch(const llama_model * m, const char * key) {
@@ -112,6 +78,22 @@ constexpr uint32_t whole_batch_min = 2048;
 // Buffers for logits grow with the tokens that are computed at once.
 constexpr uint32_t piece_max = 512;
 
+// compact_window shrinks the cache of sliding-window layers where that saves memory.
+// llama.cpp gives it window + n_ubatch cells. A block that a batch completes must still
+// be there afterwards, so n_ubatch grows by what a block exceeds the window.
+void compact_window(const llama_model * m, const td_options & o, uint32_t context, llama_context_params & p) {
+    constexpr uint64_t padding = 256;
+    int32_t window = llama_model_n_swa(m);
+    if (!o.compact_window || window <= 0 || llama_model_is_hybrid(m) || llama_model_is_recurrent(m)) {
+        return;
+    }
+    uint64_t cells = uint64_t(std::max(uint32_t(window), o.block)) + std::min(o.batch, o.micro_batch);
+    if ((cells + padding - 1) / padding * padding < context) {
+        p.swa_full = false;
+        p.n_batch = p.n_ubatch = uint32_t(cells) - uint32_t(window);
+    }
+}
+
 // context_params has flash attention on for everything that keeps KV: without it
 // V is stored transposed, and quantised types do not work.
 llama_context_params context_params(const llama_model * m, const td_options & o) {
@@ -134,6 +116,7 @@ llama_context_params context_params(const llama_model * m, const td_options & o)
     p.flash_attn_type = LLAMA_FLASH_ATTN_TYPE_ENABLED;
     p.embeddings = o.embeddings;
     if (!o.embeddings) {
+        compact_window(m, o, context, p);
         return p;
     }
     int pooling = declared_pooling(m);
@@ -153,14 +136,32 @@ llama_context_params context_params(const llama_model * m, const td_options & o)
     return p;
 }
 
-void open_context(td_model & m, const td_options & o) {
+// init_context handles GPUs that have no flash attention kernel for the model's heads.
+// With AUTO llama.cpp detects that and uses unfused attention on the same KV layout. If
+// that fails (quantised KV, or no memory for the scores), the CPU computes attention.
+void init_context(td_model & m, const td_options & o, llama_context_params p) {
+    bool required = p.flash_attn_type == LLAMA_FLASH_ATTN_TYPE_ENABLED;
+    if (o.n_gpus != 0) {
+        p.flash_attn_type = LLAMA_FLASH_ATTN_TYPE_AUTO;
+    }
     log_capture log;
-    check_heads(m.model, o);
-    llama_context_params p = context_params(m.model, o);
     m.ctx = llama_init_from_model(m.model, p);
+    if (required && log.warned("Flash Attention was auto, set to disabled")) {
+        m.attention = m.ctx ? TD_ATTENTION_UNFUSED : TD_ATTENTION_CPU;
+    }
+    if (m.attention == TD_ATTENTION_CPU) {
+        p.flash_attn_type = LLAMA_FLASH_ATTN_TYPE_ENABLED;
+        m.ctx = llama_init_from_model(m.model, p);
+    }
     if (!m.ctx) {
         throw std::runtime_error(log.text("the context could not be made"));
     }
+}
+
+void open_context(td_model & m, const td_options & o, const llama_context_params & p) {
+    log_capture log;
+    check_heads(m.model, o);
+    init_context(m, o, p);
     m.memory = llama_get_memory(m.ctx);
     ggml_threadpool_params tp;
     ggml_threadpool_params_init(&tp, o.threads);
@@ -172,8 +173,7 @@ void open_context(td_model & m, const td_options & o) {
     llama_attach_threadpool(m.ctx, m.pool, m.pool);
 }
 
-void make_batch(td_model & m) {
-    size_t n = llama_n_batch(m.ctx);
+void make_batch(td_model & m, size_t n) {
     m.token.resize(n);
     m.pos.resize(n);
     m.seq.resize(n);
@@ -227,6 +227,7 @@ int decode_batch(td_model & m, int32_t n, td_error * err) {
     }
     log_capture log(log_capture::only_text);
     int rc = llama_decode(m.ctx, b);
+    llama_synchronize(m.ctx); // on a GPU llama_decode only submits the work
     if (rc != 0 && rc != 1) {
         set_error(err, log.text(("llama_decode returned " + std::to_string(rc)).c_str()));
     }
@@ -237,8 +238,8 @@ namespace {
 
 // warm_up touches all weights once and finds out how KV rows look. Its time is that of
 // the first computation: it tells whether other programs have the cores.
-void warm_up(td_model & m) {
-    int32_t n = llama_n_batch(m.ctx) < 2 ? 1 : 2;
+void warm_up(td_model & m, uint32_t block, bool compact) {
+    int32_t n = m.token.size() < 2 ? 1 : 2;
     for (int32_t i = 0; i < n; i++) {
         int32_t bos = llama_vocab_bos(m.vocab);
         m.token[i] = bos >= 0 && bos < m.n_vocab ? bos : 0;
@@ -252,7 +253,6 @@ void warm_up(td_model & m) {
     if (decode_batch(m, n, &err) != 0) {
         throw std::runtime_error(std::string("the first computation failed: ") + err.text);
     }
-    llama_synchronize(m.ctx);
     m.decoded.timing = watch.read();
     llama_set_warmup(m.ctx, false);
     if (!m.memory) {
@@ -262,8 +262,11 @@ void warm_up(td_model & m) {
     // tokens one by one.
     if (!m.embeds && !llama_model_is_recurrent(m.model) && !llama_model_is_hybrid(m.model)) {
         try {
-            describe_kv(m);
+            describe_kv(m, block);
         } catch (const std::exception &) {
+            if (compact) {
+                throw; // a ring cannot be cut safely without its layout
+            }
             m.kv = {};
         }
     }
@@ -284,8 +287,10 @@ void describe(const td_model & m, td_info & info) {
     info.sliding_window = llama_model_n_swa(m.model);
     info.vocab_size = m.n_vocab;
     info.context = llama_n_ctx_seq(m.ctx);
-    info.batch = llama_n_batch(m.ctx);
-    info.micro_batch = llama_n_ubatch(m.ctx);
+    info.batch = uint32_t(m.token.size());
+    info.micro_batch = std::min(info.batch, llama_n_ubatch(m.ctx));
+    info.window_rows = m.kv.ring;
+    info.attention = m.attention;
     info.sequences = llama_n_seq_max(m.ctx);
     info.has_memory = m.memory != nullptr;
     info.recurrent = llama_model_is_recurrent(m.model) || llama_model_is_hybrid(m.model);
@@ -309,11 +314,15 @@ extern "C" td_model * td_load(const td_options * o, td_info * info, td_error * e
         td_options options = *o;
         options.embeddings = o->embeddings || only_embeds(m->model);
         index_vocab(*m);
-        open_context(*m, options);
+        load_adapters(*m, options);
+        llama_context_params params = context_params(m->model, options);
+        bool compact = !params.swa_full;
+        open_context(*m, options, params);
+        apply_adapters(*m, options);
         m->embeds = options.embeddings;
         m->pooled = m->embeds && llama_pooling_type(m->ctx) != LLAMA_POOLING_TYPE_NONE;
-        make_batch(*m);
-        warm_up(*m);
+        make_batch(*m, compact ? std::min(o->batch, o->micro_batch) : llama_n_batch(m->ctx));
+        warm_up(*m, o->block, compact);
         describe(*m, *info);
         m->thread = std::make_unique<runner>(o->done);
         return m.release();
@@ -326,6 +335,9 @@ extern "C" td_model * td_load_vocab(const char * path, td_info * info, td_error 
         llama_model_params p = llama_model_default_params();
         p.vocab_only = true;
         p.use_mmap = false;
+        // The first part of a split model has the whole vocabulary.
+        llama_model_kv_override single[] = {{LLAMA_KV_OVERRIDE_TYPE_INT, "split.count", {1}}, {}};
+        p.kv_overrides = single;
         auto m = std::make_unique<td_model>();
         m->model = llama_model_load_from_file(path, p);
         if (!m->model) {
@@ -365,10 +377,6 @@ extern "C" int td_decoded(td_model * m, td_timing * timing, td_error * err) {
 }
 
 extern "C" void td_set_threads(td_model * m, int32_t n) { llama_set_n_threads(m->ctx, n, n); }
-
-extern "C" bool td_seq_remove(td_model * m, int32_t seq, int32_t from) {
-    return !m->memory || llama_memory_seq_rm(m->memory, seq, from, -1);
-}
 
 extern "C" const float * td_embedding(td_model * m, int32_t seq, int32_t i) {
     return m->pooled ? llama_get_embeddings_seq(m->ctx, seq) : llama_get_embeddings_ith(m->ctx, i);

@@ -63,6 +63,8 @@ func newModel(c *C.td_model, info *C.td_info, o Options, done *bell) (*model, er
 		KVType:        o.KVType,
 		Threads:       o.Threads,
 		Devices:       usedDevices(o),
+		WindowRows:    int(info.window_rows),
+		Warnings:      attentionWarnings(info.attention, o.KVType),
 	}
 	m.info.Context = sequenceContext(info, o)
 	m.info.KV = kvShape(c)
@@ -84,6 +86,20 @@ func newModel(c *C.td_model, info *C.td_info, o Options, done *bell) (*model, er
 	m.seq = unsafe.Slice((*int32)(b.seq), n)
 	m.logits = unsafe.Slice((*int8)(b.logits), n)
 	return m, nil
+}
+
+// attentionWarnings explains a fallback from flash attention on a GPU.
+func attentionWarnings(attention C.int32_t, kvType string) []string {
+	const missing = "the GPU backend has no flash attention kernel for this model, so "
+	switch {
+	case attention == C.TD_ATTENTION_FLASH:
+		return nil
+	case attention == C.TD_ATTENTION_UNFUSED:
+		return []string{missing + "attention is slower and takes more GPU memory than estimated; a smaller --ctx or --batch takes less"}
+	case kvType != "f16":
+		return []string{missing + "the CPU computes attention with --kv-type " + kvType + "; use --kv-type f16"}
+	}
+	return []string{missing + "the CPU computes attention; with a smaller --ctx or --batch it may fit on the GPU"}
 }
 
 // sequenceContext is how long one sequence may be. What llama.cpp reports is
