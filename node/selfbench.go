@@ -195,7 +195,7 @@ func (n *Node) benchKey(m models.Model) string {
 	c := &n.cfg
 	var devices []string
 	for _, d := range n.devices() {
-		devices = append(devices, d.Kind+" "+d.Description)
+		devices = append(devices, deviceKey(d))
 	}
 	threads := c.Threads
 	if threads == 0 {
@@ -203,6 +203,16 @@ func (n *Node) benchKey(m models.Model) string {
 	}
 	return fmt.Sprintf("%s %s/%d [%s] ctx %d parallel %d batch %d kv %s gpu %d threads %d", m.Digest, runtime.GOARCH, runtime.NumCPU(),
 		strings.Join(devices, "; "), c.Context, c.Parallel, c.Batch, c.KVType, c.GPULayers, threads)
+}
+
+// deviceKey names a device in the key of saved rates. GPU rates saved without the
+// suffix timed only the submission of a step; they never match and are measured again.
+func deviceKey(d engine.Device) string {
+	key := d.Kind + " " + d.Description
+	if d.Kind == "gpu" || d.Kind == "igpu" {
+		key += " (synchronized)"
+	}
+	return key
 }
 
 // measure measures one model, unless somebody wants something meanwhile. The model

@@ -167,3 +167,12 @@ func TestWiderFiguresStay(t *testing.T) {
 		t.Errorf("%v, want %v", f.Decode, want)
 	}
 }
+
+// Saved CPU rates stay valid; GPU rates that timed only submission do not.
+func TestDeviceKeyInvalidatesUnsynchronizedRates(t *testing.T) {
+	for kind, valid := range map[string]bool{"cpu": true, "accel": true, "gpu": false, "igpu": false} {
+		if key := deviceKey(engine.Device{Kind: kind, Description: "X"}); (key == kind+" X") != valid {
+			t.Errorf("key %q: earlier rates should be valid: %v", key, valid)
+		}
+	}
+}
