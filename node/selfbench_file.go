@@ -120,10 +120,7 @@ func (b *selfBench) save() {
 	}
 	data, err := json.MarshalIndent(keep, "", " ")
 	if err == nil {
-		name := filepath.Join(b.node.cfg.DataDir, benchFile)
-		if err = os.WriteFile(name+".new", data, 0o600); err == nil {
-			err = os.Rename(name+".new", name)
-		}
+		err = writeWhole(filepath.Join(b.node.cfg.DataDir, benchFile), data)
 	}
 	if err != nil {
 		b.node.log.Warn("the figures of the self-benchmark cannot be kept", "error", err)
