@@ -1,0 +1,97 @@
+"""A prompt whose KV is eight times --kv-ram: prefilled by another node, restored after a
+restart and fetched from a peer, beside a node without a prefix cache.
+
+    long_prefix.py --node bin/node [--tokens 32768]
+
+It checks text, cached tokens and peak RSS. Times are only reported.
+"""
+
+import argparse
+import random
+import subprocess
+import sys
+import tempfile
+import time
+from contextlib import ExitStack
+from pathlib import Path
+
+from localnode import LocalNode
+
+KV_BYTES_PER_TOKEN = 16 << 10  # of tools/bench/longmodel
+RSS_MARGIN_MIB = 200
+
+
+def await_peer(node: LocalNode, peer: LocalNode, state: str) -> None:
+    deadline = time.monotonic() + 60
+    while not any(m["name"] == peer.name and m["state"] == state for m in node.call("/admin/status")["cluster"]["members"]):
+        if time.monotonic() > deadline:
+            raise SystemExit(f"{node.name} does not see {peer.name} as {state}")
+        time.sleep(0.1)
+
+
+def run(program: str, work: str, tokens: int, cleanup: ExitStack) -> list[bool]:
+    model = Path(work, "long.gguf")
+    model.write_bytes(subprocess.check_output(["go", "run", "../bench/longmodel"], cwd=Path(__file__).parent))
+    ram = tokens * KV_BYTES_PER_TOKEN // 8
+    prompt = random.Random(1).choices(range(40, 120), k=tokens + 1)
+    request = {"model": "long", "prompt": prompt, "max_tokens": 8, "temperature": 0, "ignore_eos": True, "logprobs": 1}
+    print(f"{len(prompt)} tokens, {8 * ram >> 20} MiB of KV, --kv-ram {ram >> 20}MiB", flush=True)
+
+    def node(name: str, kv_ram: int, *flags: str) -> LocalNode:
+        n = LocalNode(program, work, name, "--model", str(model), "--ctx", str(tokens + 256), "--parallel", "1", "--kv-ram", str(kv_ram))
+        cleanup.callback(n.stop)
+        n.start(*flags)
+        return n
+
+    off = node("off", 0)
+    begin = time.monotonic()
+    expected = off.call("/v1/completions", request)["choices"]
+    cold, base = time.monotonic() - begin, off.peak_rss_mib()
+    print(f"     cache off: {cold:.1f} s, peak RSS {base} MiB", flush=True)
+    off.stop()
+
+    def check(what: str, *expectations: tuple[LocalNode, int]) -> bool:
+        """Asks the first node; each may compute so many tokens at most."""
+        before, begin = [n.computed() for n, _ in expectations], time.monotonic()
+        response = expectations[0][0].call("/v1/completions", request)
+        seconds = time.monotonic() - begin
+        computed = [n.computed() - b for (n, _), b in zip(expectations, before, strict=True)]
+        extra = [n.peak_rss_mib() - base for n, _ in expectations]
+        equal = bool(response["choices"] == expected)
+        ok = equal and max(extra) <= (ram >> 20) + RSS_MARGIN_MIB
+        ok = ok and all(c <= most for c, (_, most) in zip(computed, expectations, strict=True))
+        print(f"{'ok  ' if ok else 'FAIL'} {what}: {seconds:.2f} s ({seconds / cold:.3f} of cold), "
+              f"cached {response['usage']['prompt_tokens_details']['cached_tokens']}, computed {computed}, "
+              f"RSS above cache off {extra} MiB, same text and logprobs: {equal}", flush=True)
+        if not ok:
+            print(*(n.log.read_text()[-4000:] for n, _ in expectations), file=sys.stderr)
+        return ok
+
+    decode = node("decode", ram, "--role", "decode", "--disagg", "always")
+    prefill = node("prefill", ram, "--role", "prefill", "--join", decode.gossip)
+    await_peer(decode, prefill, "ready")
+    results = [check("prefill node", (decode, 1), (prefill, len(prompt)))]
+    prefill.stop()
+    decode.stop()
+    decode.start()
+    results.append(check("after a restart", (decode, tokens // 100)))
+    fresh = node("fresh", ram, "--join", decode.gossip)
+    await_peer(decode, fresh, "ready")
+    decode.fetch("/admin/cluster/drain", {"on": True})
+    await_peer(fresh, decode, "draining")
+    return [*results, check("from a peer", (fresh, tokens // 100), (decode, 0))]
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--node", required=True)
+    parser.add_argument("--tokens", type=int, default=32768, help="a multiple of 64")
+    args = parser.parse_args()
+    with tempfile.TemporaryDirectory(prefix="tandem-long-prefix-") as work, ExitStack() as cleanup:
+        results = run(args.node, work, args.tokens, cleanup)
+    print(f"{results.count(True)} passed, {results.count(False)} failed")
+    return 0 if all(results) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())
