@@ -91,7 +91,7 @@ func (g *generation) begin() error {
 		return err
 	}
 	var err error
-	if g.db, err = openBadger(g.options(false)); err != nil {
+	if g.db, err = openBadger(g.badgerOptions()); err != nil {
 		return err
 	}
 	if err := g.reserveKeyLog(); err != nil {
@@ -110,7 +110,7 @@ func (g *generation) begin() error {
 func (g *generation) prepare() error {
 	// Only garbage collection, which is never used, reads this file. If it were
 	// missing, Badger would make it, and end the process if it could not.
-	discard, err := os.Create(g.path("DISCARD"))
+	discard, err := os.OpenFile(g.path("DISCARD"), os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return err
 	}
@@ -250,7 +250,7 @@ func (g *generation) closeBadger() error {
 	if g.hurt {
 		return errors.New("badger panicked before")
 	}
-	return g.guard(func() error { return closeUnflushed(db) })
+	return g.guard(func() error { return closeKeepingLog(db) })
 }
 
 // finish closes the generation for good, such that the next start has little to do.
@@ -290,7 +290,7 @@ func (g *generation) load(unsealed bool) ([]diskBlock, error) {
 			return nil, err
 		}
 	}
-	blocks, err := g.readIndex()
+	blocks, err := readKeyLogs(g.dir)
 	if err != nil {
 		return nil, err
 	}
@@ -307,20 +307,6 @@ func (g *generation) load(unsealed bool) ([]diskBlock, error) {
 	defer g.forgetting.Unlock()
 	g.gone, g.changes = readForgotten(g.path(forgottenName))
 	return slices.DeleteFunc(blocks, func(b diskBlock) bool { return g.gone[b.id] }), nil
-}
-
-// readIndex opens Badger for as long as its keys are read.
-func (g *generation) readIndex() ([]diskBlock, error) {
-	var err error
-	if g.db, err = openBadger(g.options(true)); err != nil {
-		return nil, err
-	}
-	var blocks []diskBlock
-	err = g.guard(func() (err error) {
-		blocks, err = readKeys(g.db)
-		return err
-	})
-	return blocks, errors.Join(err, g.closeBadger())
 }
 
 // trimKeyLogs cuts the logs of keys behind what is whole in them, and in the data file
