@@ -3,7 +3,10 @@ package node
 import (
 	"context"
 	"fmt"
+	"math"
 	"math/rand/v2"
+	"slices"
+	"strings"
 	"time"
 
 	"tandem/node/api"
@@ -12,30 +15,104 @@ import (
 	"tandem/node/grammar"
 )
 
-// buildPrompts fills the plan with the tokens of the request's prompts.
+// buildPrompts fills the plan with the tokens of the request's prompts, truncated to its limit
+// if the request allows that.
 func buildPrompts(ctx context.Context, model *reader, r *api.Request, p *plan) error {
-	if r.Messages != nil {
-		return renderChat(ctx, model.vocab, model.template(r), r, p)
+	if r.Messages == nil {
+		if r.Truncate {
+			return truncateRaw(model.vocab, r, p)
+		}
+		return tokenizePrompts(model.vocab, r.Prompts, p)
 	}
-	return tokenizePrompts(model.vocab, r.Prompts, p)
+	if err := checkTokenIDs(model.vocab, "context", r.History); err != nil {
+		return err
+	}
+	render := renderChat
+	if r.Truncate {
+		render = truncateChat
+	}
+	if err := render(ctx, model.vocab, model.template(r), r, p); err != nil {
+		return err
+	}
+	prependHistory(model.vocab, r, p)
+	return nil
 }
 
-// renderChat turns messages into the tokens of one prompt. Plain segments hold
-// text of users that looks like control tokens: they are tokenised as text.
-func renderChat(ctx context.Context, vocab engine.Vocab, template *chat.Template, r *api.Request, p *plan) error {
-	prompt, err := template.Render(ctx, chat.Input{Messages: r.Messages, Tools: r.Tools, Choice: r.ToolChoice, Args: r.TemplateArgs, Think: r.Think,
+// prependHistory puts Ollama's context before the rendered prompt.
+func prependHistory(vocab engine.Vocab, r *api.Request, p *plan) {
+	history, turn := r.History, p.prompts[0]
+	if len(history) == 0 {
+		return
+	}
+	var bos []engine.Token
+	if vocab.AddBOS() && len(turn) > 0 && turn[0] == vocab.BOS() {
+		bos, turn = turn[:1], turn[1:]
+		if history[0] == bos[0] {
+			history = history[1:]
+		}
+	}
+	if fixed := len(bos) + len(turn); r.Truncate && fixed+len(history) >= p.limit {
+		kept := dropOldTokens(history, r.KeepTokens, promptBudget(r, p.limit)-fixed)
+		p.noteTruncation(len(history)-len(kept), "dropped the oldest part of the context field")
+		history = kept
+	}
+	p.prompts[0] = slices.Concat(bos, history, turn)
+}
+
+// renderMessages applies the chat template.
+func renderMessages(ctx context.Context, template *chat.Template, r *api.Request) (chat.Prompt, error) {
+	return template.Render(ctx, chat.Input{Messages: r.Messages, Tools: r.Tools, Choice: r.ToolChoice, Args: r.TemplateArgs, Think: r.Think,
 		Now: time.Now(), AddGenerationPrompt: true, Continue: r.Continue})
+}
+
+// renderChat turns messages into the tokens of one prompt.
+func renderChat(ctx context.Context, vocab engine.Vocab, template *chat.Template, r *api.Request, p *plan) error {
+	prompt, err := renderMessages(ctx, template, r)
 	if err != nil {
 		return err
 	}
-	p.thinkOpen, p.warnings = prompt.ThinkOpen, append(p.warnings, prompt.Warnings...)
-	var tokens []engine.Token
-	if vocab.AddBOS() && !prompt.HasBOS {
-		tokens = append(tokens, vocab.BOS())
-	}
-	text, err := tokenizeSegments(vocab, prompt.Segments)
-	p.prompts = append(p.prompts, append(tokens, text...))
+	tokens, err := tokenizeChat(vocab, prompt)
+	p.addChat(prompt, tokens)
 	return err
+}
+
+func (p *plan) addChat(prompt chat.Prompt, tokens []engine.Token) {
+	p.thinkOpen, p.warnings = prompt.ThinkOpen, append(p.warnings, prompt.Warnings...)
+	p.prompts = append(p.prompts, tokens)
+}
+
+// tokenizeChat tokenizes a rendered prompt. Plain segments hold text of users that looks
+// like control tokens: they are tokenised as text.
+func tokenizeChat(vocab engine.Vocab, prompt chat.Prompt) ([]engine.Token, error) {
+	tokens, err := tokenizeSegments(vocab, prompt.Segments)
+	if vocab.AddBOS() && !prompt.HasBOS {
+		tokens = slices.Insert(tokens, 0, vocab.BOS())
+	}
+	return tokens, err
+}
+
+var _ api.Renderer = (*Node)(nil)
+
+// Render implements api.Renderer. The text omits a BOS token that tokenizing it would add.
+func (n *Node) Render(ctx context.Context, r *api.Request) (string, []string, error) {
+	model, err := n.find(r.Model)
+	if err != nil {
+		return "", nil, refusal(r.Model, err)
+	}
+	u, err := n.use(ctx, model)
+	if err != nil {
+		return "", nil, refusal(r.Model, err)
+	}
+	defer u.release(nil)
+	if err := checkModel(u.reader, r); err != nil {
+		return "", nil, err
+	}
+	prompt, err := renderMessages(ctx, u.reader.template(r), r)
+	text, vocab := prompt.Text(), u.reader.vocab
+	if prompt.HasBOS && vocab.AddBOS() {
+		text = strings.TrimPrefix(text, string(vocab.Piece(vocab.BOS(), true)))
+	}
+	return text, prompt.Warnings, refusal(r.Model, err)
 }
 
 func tokenizeSegments(vocab engine.Vocab, segments []chat.Segment) (tokens []engine.Token, err error) {
@@ -49,29 +126,30 @@ func tokenizeSegments(vocab engine.Vocab, segments []chat.Segment) (tokens []eng
 	return tokens, nil
 }
 
-// fieldOf is what the endpoint of a request calls a field.
-func fieldOf(r *api.Request, name string) string {
-	other := map[string]map[string]string{
-		"messages":  {"think": "thinking.type", "response_format": "output_config.format"},
-		"responses": {"think": "reasoning.effort", "response_format": "text.format"},
-	}[r.Endpoint][name]
-	if other != "" {
-		return other
+// reasoningField names the field with which a request asked for reasoning.
+func reasoningField(r *api.Request) string {
+	switch {
+	case r.Endpoint == "messages":
+		return "thinking"
+	case r.Endpoint == "responses":
+		return "reasoning.effort"
+	case r.TemplateArgs["enable_thinking"] != nil:
+		return "chat_template_kwargs.enable_thinking"
+	case r.TemplateArgs["reasoning_effort"] != nil:
+		return "reasoning_effort"
 	}
-	return name
+	return "think"
 }
+
+func isOllama(r *api.Request) bool { return strings.HasPrefix(r.Endpoint, "ollama_") }
 
 // checkModel refuses what a model cannot do at all.
 func checkModel(model *reader, r *api.Request) error {
 	if model.pooled {
 		return errNoText(r.Model)
 	}
-	if r.Endpoint != "messages" && thinksInVain(model, r) {
-		name, off := fieldOf(r, "think"), "false"
-		if r.Endpoint == "responses" {
-			off = "none"
-		}
-		return api.BadRequest(name, "%s: model %q cannot think; allowed: %s", name, r.Model, off)
+	if isOllama(r) && thinksInVain(model, r) { // in Ollama's words, which its clients match
+		return api.BadRequest("think", "think: model %q does not support thinking; allowed: false", r.Model)
 	}
 	return nil
 }
@@ -82,8 +160,13 @@ func concessions(model *reader, room int, r *api.Request) (warnings []string) {
 	if r.Context > room {
 		warnings = append(warnings, fmt.Sprintf("num_ctx: %d is more than the context of %d tokens, which holds; start a node with --ctx %d to allow that", r.Context, room, r.Context))
 	}
-	if r.Endpoint == "messages" && thinksInVain(model, r) {
-		warnings = append(warnings, fmt.Sprintf("thinking: model %q has no thoughts", r.Model))
+	if thinksInVain(model, r) {
+		warnings = append(warnings, fmt.Sprintf("%s: model %q has no thoughts", reasoningField(r), r.Model))
+	}
+	if r.Messages != nil {
+		if name := model.template(r).Capabilities().Fallback; name != "" {
+			warnings = append(warnings, fmt.Sprintf("the model has no chat template: using the %s fallback", name))
+		}
 	}
 	return warnings
 }
@@ -105,8 +188,8 @@ func tokenizePrompts(vocab engine.Vocab, prompts []api.Prompt, p *plan) error {
 		var err error
 		switch {
 		case tokens != nil:
-		case prompt.Suffix != "":
-			tokens, err = infill(vocab, prompt)
+		case isInfill(prompt):
+			tokens, _, err = infill(vocab, prompt, math.MaxInt, math.MaxInt)
 		default:
 			if tokens, err = vocab.Tokenize(prompt.Text, !prompt.Plain); err == nil && vocab.AddBOS() {
 				tokens = append([]engine.Token{vocab.BOS()}, tokens...)
@@ -123,30 +206,6 @@ func tokenizePrompts(vocab engine.Vocab, prompts []api.Prompt, p *plan) error {
 	return nil
 }
 
-// infill puts prefix and suffix around the place to be filled, if the model has
-// been trained for that, after a BOS token where the model wants one.
-func infill(vocab engine.Vocab, prompt api.Prompt) ([]engine.Token, error) {
-	pre, suf, mid, ok := vocab.Infill()
-	if !ok {
-		return nil, api.BadRequest("suffix", "suffix: this model has no tokens for filling in the middle; allowed: none")
-	}
-	prefix, err := vocab.Tokenize(prompt.Text, false)
-	if err != nil {
-		return nil, err
-	}
-	suffix, err := vocab.Tokenize(prompt.Suffix, false)
-	if err != nil {
-		return nil, err
-	}
-	var tokens []engine.Token
-	if vocab.AddBOS() {
-		tokens = append(tokens, vocab.BOS())
-	}
-	tokens = append(append(tokens, pre), prefix...)
-	tokens = append(append(tokens, suf), suffix...)
-	return append(tokens, mid), nil
-}
-
 // constrain turns the wanted format and the tools into one grammar: with tools that may
 // be called, an answer is calls or has the format.
 func constrain(template *chat.Template, r *api.Request, p *plan) error {
@@ -157,14 +216,18 @@ func constrain(template *chat.Template, r *api.Request, p *plan) error {
 	case tools && r.Format.Grammar != "":
 		return api.BadRequest("grammar", "grammar: it cannot be combined with tools; allowed: a JSON Schema, or tool_choice none")
 	case tools:
-		s.Grammar, s.Triggers, err = template.ToolGrammar(r.Tools, r.ToolChoice, r.ParallelToolCalls, p.thinkOpen, text)
+		c, err := template.ToolConstraint(r.Tools, r.ToolChoice, r.ParallelToolCalls, p.thinkOpen, text)
+		if err != nil {
+			return err
+		}
+		s.Grammar, s.Triggers, p.warnings = c.Grammar, c.Triggers, append(p.warnings, c.Warnings...)
 	case r.Format.Grammar != "":
 		s.Grammar, err = r.Format.Grammar, grammar.Check(r.Format.Grammar)
 		if p.thinkOpen {
 			s.Triggers = []string{template.AfterThoughts()}
 		}
 	case text != nil:
-		s.Grammar, err = jsonGrammar(template, r, p.thinkOpen, text)
+		s.Grammar, err = jsonGrammar(template, r, p, text)
 	}
 	return err
 }
@@ -174,6 +237,8 @@ func jsonText(f api.Format) func(*grammar.Builder) (string, error) {
 	switch {
 	case f.JSON:
 		return func(b *grammar.Builder) (string, error) { return b.JSONObject(), nil }
+	case f.Schema != nil && !f.Strict:
+		return func(b *grammar.Builder) (string, error) { return b.RelaxedSchema(f.Schema) }
 	case f.Schema != nil:
 		return func(b *grammar.Builder) (string, error) { return b.Schema(f.Schema) }
 	}
@@ -181,15 +246,16 @@ func jsonText(f api.Format) func(*grammar.Builder) (string, error) {
 }
 
 // jsonGrammar is the grammar of an answer in JSON. A chat model may think first.
-func jsonGrammar(template *chat.Template, r *api.Request, thinkOpen bool, text func(*grammar.Builder) (string, error)) (string, error) {
+func jsonGrammar(template *chat.Template, r *api.Request, p *plan, text func(*grammar.Builder) (string, error)) (string, error) {
 	b, prefix := grammar.NewBuilder(), ""
 	if r.Messages != nil {
-		prefix = template.ReasoningPrefix(b, thinkOpen)
+		prefix = template.ReasoningPrefix(b, p.thinkOpen)
 	}
 	rule, err := text(b)
 	if err != nil {
 		return "", err
 	}
+	p.warnings = append(p.warnings, b.Warnings()...)
 	return b.Grammar(prefix + rule)
 }
 

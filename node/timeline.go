@@ -34,6 +34,7 @@ type RequestTimeline struct {
 	Node    string `json:"node,omitempty"`    // that answered; "": it was refused
 	Prefill string `json:"prefill,omitempty"` // the node that computed most of the prompt, or "local"
 	Reason  string `json:"reason,omitempty"`  // why there
+	Warning string `json:"warning,omitempty"` // the value of X-Tandem-Warning
 
 	// BlockTokens and Blocks tell which beginnings of prompts are equal, so that a simulator
 	// can play them again. Names say nothing of what they stand for.
@@ -172,7 +173,7 @@ func (t *timelines) finish(e RequestFinished) {
 	r.Seq, r.Endpoint, r.Model, r.Outcome, r.Status = t.mu.seq, e.Endpoint, e.Model, e.Outcome, e.Status
 	r.Began = t.now().Add(-seconds(e.Seconds))
 	r.PromptTokens, r.CachedTokens, r.CompletionTokens = e.PromptTokens, e.CachedTokens, e.CompletionTokens
-	r.Seconds, r.TTFTSeconds = e.Seconds, e.TTFT
+	r.Seconds, r.TTFTSeconds, r.Warning = e.Seconds, e.TTFT, e.Warning
 	r.LoadSeconds, r.QueueSeconds, r.PrefillSeconds, r.DecodeSeconds = e.Load, e.Queue, e.Prefill, e.Decode
 	for _, f := range r.Fetches {
 		if f.Made && 2*f.Blocks < f.Wanted { // it was to compute the prompt, and did not

@@ -18,8 +18,8 @@ func TestWhatAgentsSend(t *testing.T) {
 		warning string // what the client is told
 	}{
 		"a note on the bill": {decodeMessages, messagesBody(`"system":[{"type":"text","text":"x-anthropic-billing-header: cc_version=2.1; cch=74943;"},{"type":"text","text":"Be short."}],
-			"messages":[` + hello + `]`), "system|Be short.", 0, ""},
-		"only that note": {decodeMessages, messagesBody(`"system":"x-anthropic-billing-header: cch=1;","messages":[` + hello + `]`), "user|hi", 0, ""},
+			"messages":[` + hello + `]`), "system|Be short.", 0, "billing"},
+		"only that note": {decodeMessages, messagesBody(`"system":"x-anthropic-billing-header: cch=1;","messages":[` + hello + `]`), "user|hi", 0, "billing"},
 		"edits of the context": {decodeMessages, messagesBody(`"messages":[` + hello + `],"context_management":{"edits":[{"type":"clear_thinking_20251015","keep":"all"}]}`),
 			"user|hi", 0, "context_management"},
 		"a budget of nothing": {decodeMessages, messagesBody(`"messages":[` + hello + `],"thinking":{"type":"adaptive","budget_tokens":0}`), "user|hi", 0, ""},
@@ -28,25 +28,25 @@ func TestWhatAgentsSend(t *testing.T) {
 			{"role":"user","content":[{"type":"tool_result","tool_use_id":"c","content":[{"type":"tool_reference","tool_name":"WebFetch"}]}]}],
 			"tools":[{"name":"WebFetch","input_schema":{"type":"object"},"defer_loading":true}]`), "tool|There is a tool WebFetch.", 1, "defer_loading"},
 		"a screenshot": {decodeMessages, messagesBody(`"messages":[` + hello + `,{"role":"assistant","content":[{"type":"tool_use","id":"c","name":"look","input":{}}]},
-			{"role":"user","content":[{"type":"tool_result","tool_use_id":"c","content":[{"type":"image","source":{"type":"base64"}}]}]}]`), "tool|" + unseen, 0, "source"},
+			{"role":"user","content":[{"type":"tool_result","tool_use_id":"c","content":[{"type":"image","source":{"type":"base64"}}]}]}]`), "tool|" + unseen, 0, "placeholder"},
 		"a PDF": {decodeMessages, messagesBody(`"messages":[` + hello + `,{"role":"assistant","content":[{"type":"tool_use","id":"c","name":"Read","input":{}}]},
-			{"role":"user","content":[{"type":"tool_result","tool_use_id":"c","content":[{"type":"document","source":{"type":"base64"}}]}]}]`), "tool|[a document, which this model cannot see]", 0, "source"},
+			{"role":"user","content":[{"type":"tool_result","tool_use_id":"c","content":[{"type":"document","source":{"type":"base64"}}]}]}]`), "tool|[a document, which this model cannot see]", 0, "placeholder"},
 		"a PDF beside the result": {decodeMessages, messagesBody(`"messages":[` + hello + `,{"role":"assistant","content":[{"type":"tool_use","id":"c","name":"Read","input":{}}]},
-			{"role":"user","content":[{"type":"tool_result","tool_use_id":"c","content":"PDF file read"},{"type":"document","source":{"type":"base64"}}]}]`), "user|[a document, which this model cannot see]", 0, "source"},
+			{"role":"user","content":[{"type":"tool_result","tool_use_id":"c","content":"PDF file read"},{"type":"document","source":{"type":"base64"}}]}]`), "user|[a document, which this model cannot see]", 0, "placeholder"},
 		"its pages": {decodeMessages, messagesBody(`"messages":[` + hello + `,{"role":"assistant","content":[{"type":"tool_use","id":"c","name":"Read","input":{}}]},
-			{"role":"user","content":[{"type":"tool_result","tool_use_id":"c","content":"PDF pages extracted"},{"type":"image","source":{"type":"base64"}}]}]`), "user|" + unseen, 0, "source"},
+			{"role":"user","content":[{"type":"tool_result","tool_use_id":"c","content":"PDF pages extracted"},{"type":"image","source":{"type":"base64"}}]}]`), "user|" + unseen, 0, "placeholder"},
 		"a long name": {decodeMessages, messagesBody(`"messages":[` + hello + `],"tools":[{"name":"` + long + `","input_schema":{"type":"object"}}]`), "user|hi", 1, ""},
 		"tools of OpenAI's servers": {decodeResponses, responseBody(`"input":"hi","tools":[{"type":"web_search"},{"type":"function","name":"f","parameters":{"type":"object"}}]`),
 			"user|hi", 1, "tools[0]"},
 		"tools of MCP servers": {decodeResponses, responseBody(`"input":"hi","tools":[{"type":"namespace","name":"mcp__fs","description":"Files.","tools":[
 			{"type":"function","name":"read","strict":false,"parameters":{"type":"object"}},{"type":"custom","name":"patch","format":{"type":"grammar","syntax":"lark","definition":"start: X"}}]}]`),
-			"user|hi", 2, ""},
+			"user|hi", 2, "not enforced"},
 		"a call of one": {decodeResponses, responseBody(`"input":[{"type":"function_call","call_id":"c","namespace":"mcp__fs","name":"read","arguments":"{}"},
 			{"type":"function_call_output","call_id":"c","output":"x"}]`), "tool|x", 0, ""},
 		"a patch": {decodeResponses, responseBody(`"input":[{"type":"custom_tool_call","call_id":"c","name":"apply_patch","input":"*** Begin Patch"},
 			{"type":"custom_tool_call_output","call_id":"c","output":"done"}]`), "tool|done", 0, ""},
 		"an image that a tool shows": {decodeResponses, responseBody(`"input":[{"type":"function_call","call_id":"c","name":"view_image","arguments":"{}"},
-			{"type":"function_call_output","call_id":"c","output":[{"type":"input_image","image_url":"data:"}]}]`), "tool|" + unseen, 0, "image_url"},
+			{"type":"function_call_output","call_id":"c","output":[{"type":"input_image","image_url":"data:"}]}]`), "tool|" + unseen, 0, "placeholder"},
 	} {
 		c, err := tc.decode([]byte(tc.body))
 		if err != nil {

@@ -12,6 +12,7 @@ type choice struct {
 	reasoning strings.Builder
 	calls     []ToolCallDelta
 	logprobs  []TokenLogprob
+	tokens    []int32
 	finish    Finish
 }
 
@@ -19,6 +20,7 @@ func (c *choice) add(d *Delta) {
 	c.content.WriteString(d.Content)
 	c.reasoning.WriteString(d.Reasoning)
 	c.logprobs = append(c.logprobs, d.Logprobs...)
+	c.tokens = append(c.tokens, d.Tokens...)
 	for _, piece := range d.ToolCalls {
 		c.calls = joinCall(c.calls, piece)
 	}

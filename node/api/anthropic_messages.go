@@ -1,7 +1,6 @@
 package api
 
 import (
-	"strconv"
 	"strings"
 
 	"tandem/node/chat"
@@ -24,7 +23,7 @@ func decodeMessages(body []byte) (*call, error) {
 	}
 	c.Sampling = openAIDefaults()
 	o.number("temperature", &c.Sampling.Temperature, unit)
-	o.number("top_p", &c.Sampling.TopP, aboveZero)
+	o.probabilityMass("top_p", &c.Sampling.TopP)
 	o.integer("top_k", &c.Sampling.TopK, 0, MaxTokens)
 	if raw := o.take("stop_sequences"); raw != nil && raw[0] != '[' {
 		o.wrong("stop_sequences", raw, "an array of strings")
@@ -35,12 +34,11 @@ func decodeMessages(body []byte) (*call, error) {
 		meta.text("user_id", &user, MaxIdentifier)
 		meta.rest()
 	}
-	o.unsupported("service_tier", "only auto and standard_only are supported", `"auto"`, `"standard_only"`)
-	o.unsupported("speed", "only standard is supported", `"standard"`)
-	o.unsupported("inference_geo", "is not supported: answers are computed where this cluster is")
-	o.unsupported("diagnostics", "is not supported: usage tells what was cached")
-	o.rest()
-	c.warnings = o.unknown
+	o.ignored("service_tier", oneTier, `"auto"`, `"standard_only"`)
+	o.ignored("speed", oneTier, `"standard"`)
+	o.ignored("inference_geo", notImplemented)
+	o.ignored("diagnostics", notImplemented)
+	o.finish(c)
 	return c, o.err
 }
 
@@ -50,8 +48,7 @@ func decodeCountTokens(body []byte) (*call, error) {
 	o := decodeBody(body)
 	c := &call{}
 	o.anthropicPrompt(c)
-	o.rest()
-	c.warnings = o.unknown
+	o.finish(c)
 	return c, o.err
 }
 
@@ -59,12 +56,13 @@ func decodeCountTokens(body []byte) (*call, error) {
 func (o *object) anthropicPrompt(c *call) {
 	c.N, c.answers = 1, 1
 	c.Sampling = openAIDefaults()
-	c.Model = o.model("model")
+	c.Model = o.optionalModel()
 	c.Messages = o.anthropicConversation()
 	c.Tools = o.anthropicTools(c)
 	c.ParallelToolCalls = true
 	c.ToolChoice = o.anthropicToolChoice(c)
 	o.anthropicThinking(c)
+	o.outputFormat(c, "output_format") // its name in the beta API
 	o.outputConfig(c)
 	if c.Continue = c.unfinished(); !c.Continue && o.err == nil && c.Messages[len(c.Messages)-1].Role == "assistant" {
 		o.bad("messages", "the last one must be the user's, or the beginning of an answer: text without calls, when neither a format nor a tool is demanded")
@@ -74,10 +72,9 @@ func (o *object) anthropicPrompt(c *call) {
 	if o.take("context_management") != nil {
 		c.notes = append(c.notes, "context_management does nothing: nothing is ever cut from a conversation")
 	}
-	o.unsupported("user_profile_id", "is not supported: the API key says who asks")
-	o.unsupported("workspace_id", "is not supported: the API key says who asks")
+	o.ignored("user_profile_id", notImplemented)
+	o.ignored("workspace_id", notImplemented)
 	o.unsupported("mcp_servers", "MCP servers are not supported", "[]")
-	o.unsupported("output_format", "is not supported under this name; use output_config.format")
 }
 
 // anthropicThinking reads whether the model thinks first. Nothing said is "no", as in
@@ -121,25 +118,31 @@ func (o *object) outputConfig(c *call) {
 	if config.oneOf("effort", &effort, "low", "medium", "high", "xhigh", "max") {
 		c.TemplateArgs = map[string]any{"reasoning_effort": effort}
 	}
-	if format := config.child("format"); format != nil {
-		var kind string
-		if !format.oneOf("type", &kind, "json_schema") {
-			format.bad("type", "is required")
-		}
-		if c.Format.Schema = format.schema("schema"); c.Format.Schema == nil {
-			format.bad("schema", "is required")
-		}
-		format.rest()
-	}
-	config.unsupported("task_budget", "is not supported")
+	config.outputFormat(c, "format")
+	config.ignored("task_budget", notImplemented)
 	config.rest()
+}
+
+// outputFormat reads the schema of the response, which this API always enforces.
+func (o *object) outputFormat(c *call, name string) {
+	format := o.child(name)
+	if format == nil {
+		return
+	}
+	var kind string
+	if !format.oneOf("type", &kind, "json_schema") {
+		format.bad("type", "is required")
+	}
+	if c.Format = (Format{Schema: format.schema("schema"), Strict: true}); c.Format.Schema == nil {
+		format.bad("schema", "is required")
+	}
+	format.rest()
 }
 
 // anthropicConversation reads the system prompt and the messages.
 func (o *object) anthropicConversation() []chat.Message {
 	var messages []chat.Message
-	if text, given := o.textBlocks("system", nil); given && withoutBilling(text) != "" {
-		text = withoutBilling(text)
+	if text, _ := o.textBlocks("system", nil); text != "" {
 		messages = append(messages, chat.Message{Role: "system", Content: text})
 	}
 	list, _ := o.list("messages", MaxMessages)
@@ -163,25 +166,6 @@ func (o *object) anthropicConversation() []chat.Message {
 	return messages
 }
 
-// withoutBilling drops the first line of the system prompt where it is Claude Code's note
-// for whoever writes the bill. It is another one in each request, and nothing behind it
-// could be reused.
-func withoutBilling(text string) string {
-	if !strings.HasPrefix(text, "x-anthropic-billing-header:") {
-		return text
-	}
-	_, rest, _ := strings.Cut(text, "\n")
-	return strings.TrimLeft(rest, "\n")
-}
-
-// unseen stands for an image that a tool gave. Refusing it would end the conversation that
-// it is part of from then on.
-const unseen = "[an image, which this model cannot see]"
-
-// unseenBlocks have the line for each kind of block that a tool may give and no model here
-// can see.
-var unseenBlocks = map[string]string{"image": unseen, "document": "[a document, which this model cannot see]"}
-
 // textBlocks reads a string, or blocks of text, which become paragraphs. Blocks of other
 // kinds are refused unless there is a line to take their place.
 func (o *object) textBlocks(name string, lines map[string]string) (string, bool) {
@@ -200,9 +184,8 @@ func (o *object) textBlocks(name string, lines map[string]string) (string, bool)
 	for i, block := range blocks {
 		b := o.object(o.param(at(name, i)), block)
 		kind := b.blockType()
-		if line := lines[kind]; line != "" {
-			texts = append(texts, line)
-			b.rest() // it is named in the warning
+		if lines[kind] != "" {
+			texts = append(texts, b.placeholder(kind))
 			continue
 		}
 		if kind == "tool_reference" {
@@ -245,7 +228,7 @@ func (o *object) blockText() string {
 		o.bad("text", "is required")
 	}
 	o.take("cache_control")
-	o.unsupported("citations", "citations are not supported", "[]")
+	o.ignored("citations", notImplemented, "[]")
 	o.rest()
 	return text
 }
@@ -281,8 +264,9 @@ func (o *object) anthropicContent(role string) []chat.Message {
 			}
 			messages, results = append(messages, b.toolResult()), true
 		case unseenBlocks[kind] != "" && results:
-			texts = append(texts, unseenBlocks[kind])
-			b.rest() // it is named in the warning
+			texts = append(texts, b.placeholder(kind))
+		case kind == "redacted_thinking" && role == "assistant":
+			o.warn("redacted_thinking was dropped: only plain-text reasoning is read")
 		case kind == "tool_use" && role == "assistant":
 			m.ToolCalls = append(m.ToolCalls, b.toolUse())
 		case kind == "thinking" && role == "assistant":
@@ -298,7 +282,7 @@ func (o *object) anthropicContent(role string) []chat.Message {
 		o.bad("content", "has more than %d calls of tools", MaxToolCalls)
 	}
 	m.Content = paragraphs(texts)
-	if len(texts) > 0 || len(m.ToolCalls) > 0 || m.Reasoning != "" {
+	if len(texts) > 0 || role == "assistant" {
 		messages = append(messages, m)
 	}
 	if len(messages) == 0 {
@@ -372,10 +356,7 @@ func (o *object) anthropicTools(c *call) []chat.Tool {
 		if t.text("type", &kind, MaxIdentifier); kind != "custom" {
 			t.bad("type", "a tool of the type %q is not supported; only custom ones are", clip(kind, 40))
 		}
-		t.text("name", &tool.Name, MaxIdentifier)
-		if !validToolName(tool.Name, MaxMessagesToolName) {
-			t.bad("name", "%s must have 1 to %d letters, digits, _ or -", strconv.Quote(clip(tool.Name, 40)), MaxMessagesToolName)
-		}
+		tool.Name = t.toolName()
 		if names[tool.Name] {
 			t.bad("name", "%q is there twice", tool.Name)
 		}
@@ -392,7 +373,7 @@ func (o *object) anthropicTools(c *call) []chat.Tool {
 		t.take("eager_input_streaming") // input is streamed as it is made, always
 		t.deferLoading(c)
 		t.unsupported("allowed_callers", `only ["direct"] is supported`, `["direct"]`)
-		t.unsupported("input_examples", "is not supported; put examples into the description", "[]")
+		t.ignored("input_examples", "put examples in the description", "[]")
 		t.rest()
 		if o.err != nil {
 			return nil

@@ -148,7 +148,7 @@ func open(r *http.Request) bool {
 		return false
 	}
 	switch path := r.URL.EscapedPath(); path {
-	case "/", "/ui", "/healthz", "/readyz", "/health", "/livez":
+	case "/", "/ui", "/healthz", "/readyz", "/health", "/v1/health", "/livez":
 		return true
 	default:
 		return strings.HasPrefix(path, "/ui/") && cleanPath(path) && !strings.Contains(path, "%")

@@ -1,35 +1,57 @@
 package api
 
-import "net/http"
+import (
+	"context"
+	"net/http"
+)
 
 // count serves a route that tells how many tokens the prompt of a request of a dialect
 // has.
 func (s *Server) count(d *dialect, decode func([]byte) (*call, error), shape func(tokens int) any) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		tokens, err := s.countBody(w, r, d, decode)
-		armWrite(w, s.cfg.WriteTimeout)
-		if err != nil {
-			if e := s.explain(w, err); e.Status != statusClientGone {
-				d.refuse(w, e)
-			}
-			return
-		}
-		writeJSON(w, http.StatusOK, shape(tokens))
-	}
+	return s.inspect(d, decode, func(ctx context.Context, c *call) (any, error) {
+		tokens, err := s.cfg.Generator.Count(ctx, &c.Request)
+		return shape(tokens), err
+	})
 }
 
-func (s *Server) countBody(w http.ResponseWriter, r *http.Request, d *dialect, decode func([]byte) (*call, error)) (int, error) {
-	body, err := s.readBody(w, r)
-	if err != nil {
-		return 0, err
+// applyTemplate is the response of /apply-template.
+func (s *Server) applyTemplate(ctx context.Context, c *call) (any, error) {
+	renderer, ok := s.cfg.Generator.(Renderer)
+	if !ok {
+		return nil, &Error{Status: http.StatusNotImplemented, Type: "server_error", Message: "this server cannot render prompts"}
 	}
-	c, err := decode(body)
-	setWarning(w, c.warnings, nil)
-	if err != nil {
-		return 0, err
+	prompt, warnings, err := renderer.Render(ctx, &c.Request)
+	c.notes = append(warnings, c.notes...)
+	return map[string]string{"prompt": prompt}, err
+}
+
+// inspect serves a route that describes the prompt of a request without generating.
+func (s *Server) inspect(d *dialect, decode func([]byte) (*call, error), describe func(context.Context, *call) (any, error)) http.HandlerFunc {
+	run := func(w http.ResponseWriter, r *http.Request) (any, error) {
+		body, err := s.readBody(w, r)
+		if err != nil {
+			return nil, err
+		}
+		c, err := decode(body)
+		defer func() { setWarning(w, c.warnings, c.notes) }()
+		if err != nil {
+			return nil, err
+		}
+		c.ID, c.Endpoint, c.Tenant = w.Header().Get(requestID), d.endpoint, tenantOf(r.Context())
+		if err := s.applyDefaults(r.Context(), c); err != nil {
+			return nil, err
+		}
+		return describe(r.Context(), c)
 	}
-	c.ID, c.Endpoint, c.Tenant = w.Header().Get(requestID), d.endpoint, tenantOf(r.Context())
-	return s.cfg.Generator.Count(r.Context(), &c.Request)
+	return func(w http.ResponseWriter, r *http.Request) {
+		response, err := run(w, r)
+		armWrite(w, s.cfg.WriteTimeout)
+		if err == nil {
+			writeJSON(w, http.StatusOK, response)
+		} else if e := s.explain(w, err); e.Status != statusClientGone {
+			d.refuse(w, e)
+		}
+	}
 }
 
 func messageTokens(n int) any { return map[string]int{"input_tokens": n} }

@@ -12,8 +12,15 @@ import (
 // decoder reads one request body. It keeps the first fault; after it every getter
 // does nothing, so that callers check once, at the end.
 type decoder struct {
-	err     error
-	unknown []string // fields that nobody asked for, each named once
+	err      error
+	unknown  []string // fields that nobody asked for, each named once
+	notes    []string // what was ignored, dropped or changed
+	textBias []textBias
+	// mixedBytes and mixedParts measure the prompts that mix text and token ids.
+	mixedBytes, mixedParts int
+	// lenient is set on the APIs of Ollama and llama-server, which do not check the ranges
+	// of sampling parameters.
+	lenient bool
 }
 
 // fail records a fault of the field param.
@@ -40,9 +47,13 @@ type member struct {
 // decodeBody checks a whole body and opens its object. The object is never nil.
 func decodeBody(body []byte) *object {
 	o := &object{decoder: &decoder{}}
-	if err := checkJSON(body); err != nil {
+	body, repaired, err := repairJSON(body)
+	if err != nil {
 		o.err = &Error{Status: 400, Type: "invalid_request_error", Code: "invalid_json", Message: "the body is not valid JSON: " + err.Error()}
 		return o
+	}
+	if repaired {
+		o.warn(surrogateWarning)
 	}
 	o.open(bytes.TrimSpace(body))
 	return o
@@ -168,7 +179,7 @@ func withoutIndexes(path string) string {
 // literals for which doing nothing is right.
 func (o *object) unsupported(name, why string, off ...string) {
 	raw := o.take(name)
-	if raw != nil && !slices.Contains(off, string(raw)) {
+	if raw != nil && !isOneOf(raw, off) {
 		o.bad(name, "%s", why)
 	}
 }

@@ -23,7 +23,6 @@ func TestMessagesRefuses(t *testing.T) {
 	tool := `"tools":[{"name":"f","input_schema":{"type":"object"}}]`
 	for name, tc := range map[string]struct{ body, param, words string }{
 		"no JSON":               {`{`, "", "not valid JSON"},
-		"no model":              {`{"max_tokens":1,"messages":[` + hello + `]}`, "model", "required"},
 		"no max_tokens":         {`{"model":"m","messages":[` + hello + `]}`, "max_tokens", "required"},
 		"max_tokens 0":          {`{"model":"m","max_tokens":0,"messages":[` + hello + `]}`, "max_tokens", "from 1"},
 		"no messages":           {`{"model":"m","max_tokens":1}`, "messages", "at least one"},
@@ -36,14 +35,12 @@ func TestMessagesRefuses(t *testing.T) {
 		"an image":              {user(`{"type":"image","source":{}}`), "messages[0].content[0].type", "image"},
 		"a document":            {user(`{"type":"document","source":{}}`), "messages[0].content[0].type", "document"},
 		"thoughts of a user":    {user(`{"type":"thinking","thinking":"x"}`), "messages[0].content[0].type", "role user"},
-		"redacted thoughts":     {assistant(`{"type":"redacted_thinking","data":"x"}`), "messages[0].content[0].type", "redacted_thinking"},
 		"a tool of the server":  {assistant(`{"type":"server_tool_use"}`), "messages[0].content[0].type", "server_tool_use"},
 		"a result of nothing":   {user(`{"type":"tool_result","content":"x"}`), "messages[0].content[0].tool_use_id", "required"},
 		"a call without input":  {assistant(`{"type":"tool_use","id":"c","name":"f"}`), "messages[0].content[0].input", "required"},
 		"a call with a list":    {assistant(`{"type":"tool_use","id":"c","name":"f","input":[]}`), "messages[0].content[0].input", "an object"},
 		"a block without type":  {user(`{"text":"x"}`), "messages[0].content[0].type", "required"},
 		"a block without text":  {user(`{"type":"text"}`), "messages[0].content[0].text", "required"},
-		"citations":             {user(`{"type":"text","text":"x","citations":[{}]}`), "messages[0].content[0].citations", "not supported"},
 		"an image as system":    {with(`"system":[{"type":"image"}]`), "system[0].type", "image"},
 		"temperature 2":         {with(`"temperature":2`), "temperature", "from 0 to 1"},
 		"top_k -1":              {with(`"top_k":-1`), "top_k", "from 0"},
@@ -52,7 +49,6 @@ func TestMessagesRefuses(t *testing.T) {
 		"a tool of Anthropic":   {with(`"tools":[{"type":"bash_20250124","name":"bash"}]`), "tools[0].type", "bash_20250124"},
 		"a tool without schema": {with(`"tools":[{"name":"f"}]`), "tools[0].input_schema", "required"},
 		"a tool twice":          {with(`"tools":[{"name":"f","input_schema":{}},{"name":"f","input_schema":{}}]`), "tools[1].name", "twice"},
-		"examples":              {with(`"tools":[{"name":"f","input_schema":{},"input_examples":[{}]}]`), "tools[0].input_examples", "description"},
 		"any tool of none":      {with(`"tool_choice":{"type":"any"}`), "tool_choice", "needs tools"},
 		"a tool not there":      {with(tool + `,"tool_choice":{"type":"tool","name":"g"}`), "tool_choice.name", "not among"},
 		"a choice unknown":      {with(tool + `,"tool_choice":{"type":"maybe"}`), "tool_choice.type", "maybe"},
@@ -64,9 +60,6 @@ func TestMessagesRefuses(t *testing.T) {
 		"effort":                {with(`"output_config":{"effort":"heroic"}`), "output_config.effort", "heroic"},
 		"a container":           {with(`"container":"x"`), "container", "not supported"},
 		"MCP":                   {with(`"mcp_servers":[{}]`), "mcp_servers", "not supported"},
-		"a tier":                {with(`"service_tier":"priority"`), "service_tier", "auto"},
-		"speed":                 {with(`"speed":"fast"`), "speed", "standard"},
-		"diagnostics":           {with(`"diagnostics":{}`), "diagnostics", "usage"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := decodeMessages([]byte(tc.body))

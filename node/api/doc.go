@@ -1,5 +1,5 @@
 // Package api is the HTTP side of a node: it reads requests in the shapes of
-// OpenAI, Anthropic and Ollama, checks everything that can be checked without a model,
+// OpenAI, Anthropic, Ollama and llama-server, checks everything that needs no model,
 // and writes answers and streams. What it needs of the node are the interfaces
 // [Generator], [Library], [Admin] and [KV]; it knows nothing of models, engines or
 // peers, and which model exists, what a prompt costs and where it runs is decided
@@ -14,8 +14,9 @@
 // body to its record), stream.go (who writes).
 //
 // Rules that hold for every endpoint:
-//   - A documented parameter is honoured or refused with a 400 that names it. An
-//     unknown one changes nothing and is named in X-Tandem-Warning.
+//   - A field is refused, with a 400 that names it, only if it is invalid or ignoring it
+//     would give a wrong result. Whatever is ignored, dropped or cut is named in
+//     X-Tandem-Warning.
 //   - Every length, count and depth from outside meets a limit of limits.go before
 //     anything is allocated for it.
 //   - Errors of Generator, Library, Admin and KV that are an [*Error] reach the client

@@ -16,15 +16,17 @@ type embedding struct {
 	EmbedRequest
 	base64   bool
 	warnings []string
+	notes    []string
 }
 
 var (
 	openAIEmbeddings = embedDialect("embeddings", refuseOpenAI, decodeEmbeddings, answerEmbeddings)
+	llamaEmbeddings  = embedDialect("embeddings", refuseOpenAI, decodeLlamaEmbeddings, answerLlamaEmbeddings)
 	ollamaEmbed      = embedDialect("ollama_embed", refuseOllama, decodeOllamaEmbed, answerOllamaEmbed)
 	ollamaEmbeddings = embedDialect("ollama_embed", refuseOllama, decodeOllamaEmbeddings, answerOllamaEmbeddings)
 )
 
-// embedDialect is how one of the three embedding endpoints speaks.
+// embedDialect is how one of the embedding endpoints speaks.
 func embedDialect(endpoint string, refuse refusal, decode func([]byte) (*embedding, error), answer func(*embedding, EmbedResult) any) numbersDialect {
 	return numbersDialect{endpoint, "embd-", func(body []byte) (numbers, error) {
 		e, err := decode(body)
@@ -40,10 +42,21 @@ type embedCall struct {
 
 // decodeEmbeddings reads POST /v1/embeddings.
 func decodeEmbeddings(body []byte) (*embedding, error) {
-	o := decodeBody(body)
+	return decodeBody(body).embeddings()
+}
+
+func (o *object) embeddings() (*embedding, error) {
 	e := &embedding{}
-	e.Model = o.model("model")
-	o.embedInputs(e, "input")
+	e.Model = o.optionalModel()
+	field := "input"
+	if o.take(field) == nil && o.take("content") != nil {
+		field = "content" // llama-server's name
+	}
+	o.embedInputs(e, field)
+	if o.lenient {
+		o.unsupported("embd_normalize", "only 2 is supported: vectors have unit length", "2")
+		o.ignored("encoding_format", "use /v1/embeddings for base64", `"float"`)
+	}
 	o.integer("dimensions", &e.Dimensions, 1, MaxDimensions)
 	encoding := "float"
 	o.oneOf("encoding_format", &encoding, "float", "base64")
@@ -52,30 +65,43 @@ func decodeEmbeddings(body []byte) (*embedding, error) {
 	o.text("user", &user, MaxIdentifier)
 	e.KeepAlive = o.keepAlive()
 	o.rest()
-	e.warnings = o.unknown
+	e.warnings, e.notes = o.unknown, o.notes
 	return e, o.err
 }
 
-// embedInputs reads texts. Token ids are refused: clients that send them do not ask for
-// this model's, and ids of another tokenizer make vectors that look right.
+// decodeLlamaEmbeddings reads llama-server's POST /embeddings.
+func decodeLlamaEmbeddings(body []byte) (*embedding, error) {
+	o := decodeBody(body)
+	o.lenient = true
+	return o.embeddings()
+}
+
+// embedInputs reads texts or token ids. Ids of another tokenizer cannot be detected and give
+// plausible but wrong vectors, hence the warning.
 func (o *object) embedInputs(e *embedding, name string) {
-	e.Inputs = o.inputs(name, MaxEmbedInputs, false)
+	e.Inputs = o.inputs(name, MaxEmbedInputs, o.lenient)
 	for i := range e.Inputs {
-		if e.Inputs[i].Tokens != nil {
-			o.bad(name, "must be text, not token ids, which may be those of another model's tokenizer (LangChain's OpenAIEmbeddings sends text with check_embedding_ctx_length=False)")
-			return
+		in := &e.Inputs[i]
+		in.Plain = true // documents may hold anything
+		switch {
+		case in.Tokens != nil || in.parts != nil:
+			o.warn("%s has token ids, which must come from this model's tokenizer (LangChain's OpenAIEmbeddings needs check_embedding_ctx_length=False)", name)
+		case in.Text == "":
+			in.Text = " " // a model without a BOS token would have nothing to pool
+			o.warn("an empty %s was embedded as a space", name)
 		}
-		e.Inputs[i].Plain = true // documents may hold anything
 	}
 }
 
-// decodeOllamaEmbed reads POST /api/embed. Inputs are cut only where the request
-// says truncate: true, unlike with Ollama, which cuts unless told not to.
+// decodeOllamaEmbed reads POST /api/embed. Without input it only loads the model.
 func decodeOllamaEmbed(body []byte) (*embedding, error) {
 	o := decodeBody(body)
 	e := &embedding{}
 	e.Model = o.ollamaModel()
-	o.embedInputs(e, "input")
+	o.lenient, e.Truncate = true, true
+	if raw := o.take("input"); raw != nil && !isOneOf(raw, []string{`""`, "[]"}) {
+		o.embedInputs(e, "input")
+	}
 	o.integer("dimensions", &e.Dimensions, 0, MaxDimensions)
 	o.flag("truncate", &e.Truncate)
 	o.embedCommon(e)
@@ -88,27 +114,35 @@ func decodeOllamaEmbeddings(body []byte) (*embedding, error) {
 	e := &embedding{}
 	e.Model = o.ollamaModel()
 	var prompt string
-	if !o.text("prompt", &prompt, MaxBody) || prompt == "" {
-		o.bad("prompt", "is required")
+	if o.text("prompt", &prompt, MaxBody); prompt != "" {
+		e.Inputs = []Prompt{{Text: prompt, Plain: true}}
 	}
-	e.Inputs = []Prompt{{Text: prompt, Plain: true}}
 	o.embedCommon(e)
 	return e, o.err
 }
 
 func (o *object) embedCommon(e *embedding) {
 	c := call{Request: Request{Sampling: ollamaDefaults()}}
-	o.ollamaOptions(&c) // checked; none of them shapes a vector
+	o.ollamaOptions(&c)
+	e.Context = c.Context // no other option shapes a vector
 	e.KeepAlive = o.keepAlive()
 	o.rest()
-	e.warnings = o.unknown
+	e.warnings, e.notes = o.unknown, o.notes
 }
 
-func (c embedCall) unknown() []string { return c.warnings }
+func (c embedCall) remarks() (unknown, notes []string) { return c.warnings, c.notes }
 
-func (c embedCall) compute(ctx context.Context, g Generator, tenant string) (numbersResult, error) {
+func (c embedCall) compute(ctx context.Context, s *Server, tenant string) (_ numbersResult, err error) {
 	c.Tenant = tenant
-	res, err := g.Embed(ctx, &c.EmbedRequest)
+	if c.Model == "" {
+		if c.Model, err = s.defaultModel(ctx); err != nil {
+			return numbersResult{}, err
+		}
+	}
+	if err := s.resolveMixed(ctx, c.Model, c.Inputs); err != nil {
+		return numbersResult{}, err
+	}
+	res, err := s.cfg.Generator.Embed(ctx, &c.EmbedRequest)
 	return numbersResult{model: res.Model, tokens: res.PromptTokens, truncated: res.Truncated, answer: func() any { return c.answer(c.embedding, res) }}, err
 }
 
@@ -134,6 +168,15 @@ func answerEmbeddings(e *embedding, res EmbedResult) any {
 		}
 	}
 	return list
+}
+
+// answerLlamaEmbeddings nests each vector in a list, as llama-server does for pooled ones.
+func answerLlamaEmbeddings(_ *embedding, res EmbedResult) any {
+	items := make([]map[string]any, len(res.Vectors))
+	for i, v := range res.Vectors {
+		items[i] = map[string]any{"index": i, "embedding": []json.RawMessage{vectorJSON(v)}}
+	}
+	return items
 }
 
 // vectorJSON writes numbers as short as they can be read back to the same float32.

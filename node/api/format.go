@@ -6,16 +6,23 @@ import (
 	"strconv"
 )
 
-// responseFormat reads OpenAI's response_format and the grammar extension.
+// responseFormat reads OpenAI's response_format and llama-server's json_schema and grammar.
 func (o *object) responseFormat() Format {
 	var f Format
 	if format := o.child("response_format"); format != nil {
 		format.formatOf(&f)
 	}
+	if schema := o.schema("json_schema"); schema != nil {
+		if f.Schema != nil {
+			o.ignored("json_schema", "response_format has a schema")
+		} else {
+			f = Format{Schema: schema}
+		}
+	}
 	var grammar string
 	if o.text("grammar", &grammar, MaxGrammar) && grammar != "" {
 		if f.JSON || f.Schema != nil {
-			o.bad("grammar", "cannot be combined with a response_format other than text")
+			o.bad("grammar", "cannot be combined with json_schema or a response_format other than text")
 		}
 		f.Grammar = grammar
 	}
@@ -48,12 +55,11 @@ func (o *object) formatOf(f *Format) {
 
 func (o *object) schemaFormat(f *Format) {
 	var name, description string
-	var strict bool // a schema is always kept to; there is no other mode
 	if o.text("name", &name, MaxIdentifier) && !validToolName(name, MaxToolName) {
 		o.bad("name", "%s must have 1 to %d letters, digits, _ or -", strconv.Quote(clip(name, 40)), MaxToolName)
 	}
 	o.text("description", &description, MaxSchema)
-	o.flag("strict", &strict)
+	o.flag("strict", &f.Strict)
 	if f.Schema = o.schema("schema"); f.Schema == nil {
 		o.bad("schema", "is required")
 	}

@@ -38,15 +38,15 @@ func checkCall(t *testing.T, c *call) {
 	s := c.Sampling
 	fault := ""
 	switch {
-	case !validModelName(c.Model):
+	case c.Model != "" && !validModelName(c.Model):
 		fault = "model"
 	case c.N < 1 || c.N > MaxChoices || max(len(c.Prompts), 1)*c.N > MaxSequences || c.answers > c.N || c.answers < 1:
 		fault = "choices"
 	case c.MaxTokens < 0 || c.MaxTokens > MaxTokens || c.Context < 0:
 		fault = "tokens"
-	case !c.LoadOnly && (len(c.Messages) > 0) == (len(c.Prompts) > 0), len(c.Messages) > MaxMessages, len(c.Tools) > MaxTools, len(c.Stop) > MaxStops:
+	case !c.LoadOnly && (len(c.Messages) > 0) == (len(c.Prompts) > 0), len(c.Messages) > MaxMessages, len(c.Tools) > MaxTools, len(c.Stop) > maxLenientStops:
 		fault = "prompt"
-	case !temperatures.holds(s.Temperature) || !aboveZero.holds(s.TopP) || !unit.holds(s.MinP) || !aboveZero.holds(s.TypicalP) || s.TopK < 0:
+	case !lenientTemperatures.holds(s.Temperature) || !aboveZero.holds(s.TopP) || !unit.holds(s.MinP) || !aboveZero.holds(s.TypicalP) || s.TopK < 0:
 		fault = "sampling"
 	case !penalties.holds(s.FrequencyPenalty) || !penalties.holds(s.PresencePenalty) || !repeats.holds(s.RepeatPenalty) || s.RepeatLastN < -1:
 		fault = "penalties"
@@ -70,7 +70,7 @@ func checkCall(t *testing.T, c *call) {
 		}
 	}
 	for _, tool := range c.Tools {
-		if !validToolName(tool.Name, MaxMessagesToolName) || tool.Parameters != nil && !json.Valid(tool.Parameters) {
+		if !validToolName(tool.Name, MaxIdentifier) && !validMCPName(tool.Name) || tool.Parameters != nil && !json.Valid(tool.Parameters) {
 			t.Errorf("accepted the tool %+v", tool)
 		}
 	}
@@ -95,16 +95,17 @@ func FuzzCompletions(f *testing.F) {
 
 func FuzzEmbeddings(f *testing.F) {
 	check := func(t *testing.T, e *embedding) {
-		if len(e.Inputs) == 0 || len(e.Inputs) > MaxEmbedInputs || e.Dimensions < 0 || e.Dimensions > MaxDimensions || !validModelName(e.Model) {
+		if len(e.Inputs) > MaxEmbedInputs || e.Dimensions < 0 || e.Dimensions > MaxDimensions || e.Model != "" && !validModelName(e.Model) {
 			t.Errorf("accepted %+v", e)
 		}
 		for _, in := range e.Inputs {
-			if (in.Text == "") == (len(in.Tokens) == 0) || len(in.Tokens) > MaxPromptTokens {
+			if (in.Text == "") == (len(in.Tokens)+len(in.parts) == 0) || len(in.Tokens) > MaxPromptTokens {
 				t.Errorf("accepted the input %+v", in)
 			}
 		}
 	}
 	all := func(body []byte) (*embedding, error) {
+		_, _ = decodeLlamaEmbeddings(body)
 		_, _ = decodeOllamaEmbeddings(body)
 		if e, err := decodeOllamaEmbed(body); err == nil {
 			return e, nil

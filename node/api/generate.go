@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"runtime/debug"
+	"slices"
 	"strconv"
 	"time"
 )
@@ -105,10 +106,24 @@ func (g *generation) run(ctx context.Context) (res Result, err error) {
 			err = errInternal
 		}
 	}()
-	if err := g.server.fillEcho(ctx, g.call); err != nil {
+	if err := g.server.resolve(ctx, g.call); err != nil {
 		return Result{}, err
 	}
 	return g.server.cfg.Generator.Generate(ctx, &g.call.Request, g)
+}
+
+// resolve completes the parts of a request that depend on its model.
+func (s *Server) resolve(ctx context.Context, c *call) error {
+	if err := s.applyDefaults(ctx, c); err != nil {
+		return err
+	}
+	if err := s.resolveMixed(ctx, c.Model, c.Prompts); err != nil {
+		return err
+	}
+	if err := s.resolveTextBias(ctx, c); err != nil {
+		return err
+	}
+	return s.fillEcho(ctx, c)
 }
 
 // fillEcho turns prompts of token ids into text if they are to be repeated.
@@ -118,6 +133,9 @@ func (s *Server) fillEcho(ctx context.Context, c *call) error {
 			continue
 		}
 		text, err := s.cfg.Generator.Detokenize(ctx, c.Model, c.Prompts[i].Tokens)
+		if err != nil && asError(err).Param == "tokens" {
+			return BadRequest("prompt", "prompt: %v", err)
+		}
 		if err != nil {
 			return err
 		}
@@ -172,7 +190,7 @@ func (g *generation) headers(a Accepted) {
 	if a.Truncated > 0 {
 		set("X-Tandem-Truncated", strconv.Itoa(a.Truncated))
 	}
-	setWarning(g.w, g.call.warnings, append(g.call.notes, a.Warnings...))
+	setWarning(g.w, g.call.warnings, slices.Concat(a.Warnings, g.call.notes))
 }
 
 // Delta implements Sink.
@@ -188,6 +206,9 @@ func (g *generation) Delta(choice int, d Delta) error {
 // Finish implements Sink.
 func (g *generation) Finish(choice int, f Finish) error {
 	g.meter.finish(f)
+	if g.call.modelStops {
+		f.Stop = ""
+	}
 	if g.stream == nil {
 		g.choices[choice].finish = f
 		return nil
@@ -238,6 +259,7 @@ func (g *generation) closeStream(res Result, err error) error {
 func (g *generation) record(ctx context.Context, res Result, err error) {
 	c := g.call
 	r := RequestRecord{ID: c.ID, Endpoint: g.dialect.endpoint, Tenant: c.Tenant, Status: g.status, Stream: c.stream,
+		Warning:      g.w.Header().Get(warningHeader),
 		Outcome:      g.meter.outcome(ctx, g.accepted != nil, err),
 		PromptTokens: res.PromptTokens, CachedTokens: res.CachedTokens, CompletionTokens: res.CompletionTokens,
 		Load: res.Load, Queue: res.Queue, Prefill: res.Prefill, Decode: res.Decode}

@@ -33,6 +33,11 @@ type Generator interface {
 	Detokenize(ctx context.Context, model string, tokens []int32) (string, error)
 }
 
+// Renderer is implemented by a Generator that can return a request's prompt as text.
+type Renderer interface {
+	Render(ctx context.Context, r *Request) (prompt string, warnings []string, err error)
+}
+
 // DefaultsProvider is implemented by a Generator whose models can carry the settings of
 // an Ollama Modelfile. It is called once per request.
 type DefaultsProvider interface {
@@ -76,17 +81,19 @@ type Request struct {
 
 	N         int // choices per prompt, 1 ... MaxChoices
 	MaxTokens int // 0: until the context is full
-	Context   int // Ollama's num_ctx; 0: the node's. Larger than the node's is refused
+	Context   int // Ollama's num_ctx; 0: the node's
 	Stop      []string
 	Sampling  Sampling
 	Format    Format
 
 	KeepAlive *time.Duration // nil: the node's default; negative: for ever; 0: unload afterwards
-	Truncate  bool           // never cut silently: true only if the client asked for it
+	Truncate  bool           // cut a prompt that does not fit, with a warning, instead of refusing it
 	LoadOnly  bool           // Ollama: load (or, with KeepAlive 0, unload) and return
 
-	NoDiskCache  bool // no node may write this request's KV blocks to disk
-	ReturnTokens bool // report token ids in Accepted.Prompt and Delta.Tokens
+	NoDiskCache  bool    // no node may write this request's KV blocks to disk
+	ReturnTokens bool    // report token ids in Accepted.Prompt and Delta.Tokens
+	History      []int32 // Ollama's context: tokens that precede the rendered Messages
+	KeepTokens   int     // Ollama's num_keep: leading tokens of a raw prompt or History that survive truncation
 }
 
 // Prompt is a raw prompt: text or token ids, used as it is, without a template.
@@ -95,6 +102,16 @@ type Prompt struct {
 	Tokens []int32 // used instead of Text if not nil
 	Suffix string  // fill-in-the-middle, if the model's vocabulary has the tokens
 	Plain  bool    // Text may not yield control tokens
+
+	Infill bool         // fill-in-the-middle even if Suffix is empty
+	Files  []InfillFile // context for fill-in-the-middle, least important first
+
+	parts []Prompt // text mixed with token ids; resolved to Tokens before a Generator sees it
+}
+
+// InfillFile is a piece of another file of the project.
+type InfillFile struct {
+	Name, Text string
 }
 
 // Sampling is what shapes the choice of the next token. Zero values are "off"
@@ -118,11 +135,12 @@ type Sampling struct {
 	IgnoreEOS        bool
 }
 
-// Format constrains the shape of the text. At most one of the fields is set.
+// Format constrains the shape of the text. At most one of JSON, Schema and Grammar is set.
 type Format struct {
 	JSON    bool            // any JSON object
 	Schema  json.RawMessage // JSON Schema
 	Grammar string          // GBNF, root rule "root"
+	Strict  bool            // refuse a Schema that cannot be fully enforced, instead of relaxing it
 }
 
 // Accepted says what is known once a request cannot be refused any more.

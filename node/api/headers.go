@@ -27,17 +27,6 @@ func headerText(s string, limit int) string {
 	return strings.TrimSpace(b.String())
 }
 
-// setWarning names the fields that changed nothing, and whatever else a client
-// should know although its request was served.
-func setWarning(w http.ResponseWriter, unknown, warnings []string) {
-	if len(unknown) > 0 {
-		warnings = append([]string{"unknown fields without effect: " + strings.Join(unknown, ", ")}, warnings...)
-	}
-	if len(warnings) > 0 {
-		w.Header().Set("X-Tandem-Warning", headerText(strings.Join(warnings, "; "), MaxWarning))
-	}
-}
-
 // dropInner removes headers that only nodes may send one another.
 func dropInner(h http.Header) {
 	for name := range h {

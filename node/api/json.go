@@ -1,6 +1,7 @@
 package api
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"iter"
@@ -8,24 +9,46 @@ import (
 )
 
 // checkJSON says whether data is one JSON value and nothing else, nested at most
-// MaxDepth deep, in valid UTF-8 and without half surrogate pairs. The functions
-// below rely on it: they take values that have been checked.
+// MaxDepth deep, in valid UTF-8 but for lone surrogates. The functions below rely on
+// it: they take values that have been checked.
 func checkJSON(data []byte) error {
+	_, _, err := repairJSON(data)
+	return err
+}
+
+// repairJSON is checkJSON, and returns data with each lone surrogate replaced by U+FFFD.
+// JavaScript clients produce them by cutting a string inside an emoji. It copies data only
+// if it changes something.
+func repairJSON(data []byte) (clean []byte, changed bool, err error) {
 	s := scanner{data: data}
 	s.space()
 	if err := s.value(0); err != nil {
-		return err
+		return nil, false, err
 	}
 	s.space()
 	if s.pos != len(data) {
-		return s.fault("there is more after the JSON value")
+		return nil, false, s.fault("there is more after the JSON value")
 	}
-	return nil
+	return s.data, s.changed, nil
 }
 
 type scanner struct {
-	data []byte
-	pos  int
+	data    []byte
+	pos     int
+	changed bool // data is a repaired copy
+}
+
+// replace overwrites the bytes at pos with as many others and continues after them.
+func (s *scanner) replace(pos int, text string) {
+	if !s.changed {
+		s.data, s.changed = bytes.Clone(s.data), true
+	}
+	s.pos = pos + copy(s.data[pos:], text)
+}
+
+// isRawSurrogate reports whether b starts with a surrogate encoded as if it were UTF-8.
+func isRawSurrogate(b []byte) bool {
+	return len(b) >= 3 && b[0] == 0xed && b[1]&0xe0 == 0xa0 && b[2]&0xc0 == 0x80
 }
 
 func (s *scanner) fault(what string) error {
@@ -194,6 +217,8 @@ func (s *scanner) str() error {
 			}
 		case c < utf8.RuneSelf:
 			s.pos++
+		case isRawSurrogate(s.data[s.pos:]):
+			s.replace(s.pos, "\ufffd")
 		default:
 			r, n := utf8.DecodeRune(s.data[s.pos:])
 			if r == utf8.RuneError && n <= 1 {
@@ -218,6 +243,7 @@ func (s *scanner) escape() error {
 }
 
 func (s *scanner) unicodeEscape() error {
+	start := s.pos - 1
 	switch r := s.hex4(); {
 	case r < 0:
 		return s.fault("a string has an unknown escape")
@@ -228,9 +254,9 @@ func (s *scanner) unicodeEscape() error {
 				return nil
 			}
 		}
-		return s.fault("a string holds half of a surrogate pair")
+		s.replace(start, `\ufffd`)
 	case 0xdc00 <= r && r < 0xe000:
-		return s.fault("a string holds half of a surrogate pair")
+		s.replace(start, `\ufffd`)
 	}
 	return nil
 }

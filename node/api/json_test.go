@@ -32,12 +32,7 @@ func TestCheckJSON(t *testing.T) {
 		"open string":       {`"abc`, "does not end"},
 		"bad escape":        {`"\x"`, "escape"},
 		"short escape":      {`"\u12"`, "escape"},
-		"high half":         {`"\ud83d"`, "half of a surrogate"},
-		"low half":          {`"\ude42"`, "half of a surrogate"},
-		"halves swapped":    {`"\ude42\ud83d"`, "half of a surrogate"},
-		"two highs":         {`"\ud83d\ud83d"`, "half of a surrogate"},
 		"bad UTF-8":         {"\"\xff\"", "UTF-8"},
-		"encoded surrogate": {"\"\xed\xa0\xbd\"", "UTF-8"},
 		"overlong":          {"\"\xc0\xaf\"", "UTF-8"},
 		"too deep":          {deep(MaxDepth + 1), "deep"},
 		"a million deep":    {strings.Repeat(`{"a":`, 1_000_000), "deep"},
@@ -62,15 +57,18 @@ func FuzzCheckJSON(f *testing.F) {
 		f.Add([]byte(seed))
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
-		err := checkJSON(data)
+		clean, _, err := repairJSON(data)
 		if err == nil && !json.Valid(data) {
 			t.Fatal("accepted what is not JSON")
 		}
-		if err != nil && json.Valid(data) && utf8.Valid(data) && !strings.Contains(err.Error(), "deep") && !strings.Contains(err.Error(), "surrogate") {
+		if err != nil && json.Valid(data) && utf8.Valid(data) && !strings.Contains(err.Error(), "deep") {
 			t.Fatalf("refused JSON: %v", err)
 		}
 		if err == nil {
-			walk(t, bytes.TrimSpace(data))
+			if _, again, _ := repairJSON(clean); again || !utf8.Valid(clean) {
+				t.Fatalf("not repaired: %q", clean)
+			}
+			walk(t, bytes.TrimSpace(clean))
 		}
 	})
 }

@@ -60,7 +60,9 @@ func scopeOf(path string) Scope {
 	case "/metrics":
 		return ScopeMetrics
 	case "/v2/rerank", "/rerank", "/reranking", "/tokenize", "/detokenize", "/props", "/api/chat", "/api/generate", "/api/embed", "/api/embeddings",
-		"/api/tags", "/api/ps", "/api/show", "/api/version":
+		"/api/tags", "/api/ps", "/api/show", "/api/version",
+		"/chat/completions", "/chat/completions/input_tokens", "/responses", "/responses/input_tokens", "/models",
+		"/completion", "/completions", "/infill", "/embedding", "/embeddings", "/apply-template":
 		return ScopeInfer
 	}
 	if strings.HasPrefix(path, "/v1/") {

@@ -234,7 +234,7 @@ func (o *object) end(w http.ResponseWriter, err error) error {
 		return err
 	}
 	o.rest()
-	setWarning(w, o.unknown, nil)
+	setWarning(w, o.unknown, o.notes)
 	return o.err
 }
 

@@ -32,9 +32,9 @@ const (
 	MaxToolCalls = 128
 	// MaxTools of one request: all of them go into the prompt and the grammar.
 	MaxTools = 256
-	// MaxToolName is OpenAI's limit, which clients rely on.
+	// MaxToolName is OpenAI's limit on the name of a schema.
 	MaxToolName = 64
-	// MaxMessagesToolName is Anthropic's.
+	// MaxMessagesToolName is Anthropic's and MCP's, and applies to tools on every API.
 	MaxMessagesToolName = 128
 	// MaxSchema is the longest JSON Schema, of a tool or of the answer; an enum
 	// of 20,000 short strings is 0.3 MiB.
@@ -45,6 +45,9 @@ const (
 	// MaxStops and MaxStopBytes bound the work done for every piece of text.
 	MaxStops     = 16
 	MaxStopBytes = 512
+	// maxLenientStops replaces MaxStops on the APIs of Ollama and llama-server, where
+	// code completion plug-ins send dozens.
+	maxLenientStops = 128
 	// MaxLogitBias is how many tokens may have a bias.
 	MaxLogitBias = 1024
 	// MaxTopLogprobs is OpenAI's limit.
@@ -56,6 +59,9 @@ const (
 	MaxSequences = 64
 	// MaxPromptTokens of a prompt that comes as token ids.
 	MaxPromptTokens = 1 << 20
+	// maxMixedText bounds the text of a request that is mixed with token ids: it is
+	// tokenized before the context size is known.
+	maxMixedText = 1 << 20
 	// MaxTokens is the largest number of tokens that may be asked for. The context
 	// is what really ends a text.
 	MaxTokens = 1 << 30
@@ -96,6 +102,8 @@ const (
 	MaxWarning = 1024
 	// maxWarnings is how many unknown fields are named.
 	maxWarnings = 16
+	// maxNotes is how many other warnings are collected: more than fit in the header.
+	maxNotes = 64
 )
 
 // Limits on time and on buffers of a connection.

@@ -18,7 +18,7 @@ func (o *object) messages() []chat.Message {
 	}
 	messages := make([]chat.Message, 0, len(list))
 	for i, raw := range list {
-		messages = append(messages, o.object(at("messages", i), raw).message())
+		messages = append(messages, o.object(at("messages", i), raw).message(endsWithToolResult(messages)))
 		if o.err != nil {
 			return nil
 		}
@@ -27,7 +27,7 @@ func (o *object) messages() []chat.Message {
 	return messages
 }
 
-func (o *object) message() chat.Message {
+func (o *object) message(afterTool bool) chat.Message {
 	var m chat.Message
 	if o.text("role", &m.Role, MaxIdentifier); m.Role == "function" {
 		o.bad("role", "functions are not supported; use tools, and the role tool for their results")
@@ -37,40 +37,38 @@ func (o *object) message() chat.Message {
 		o.bad("role", "is required")
 	}
 	var given bool
-	m.Content, given = o.content(m.Role)
+	m.Content, given = o.content(m.Role, afterTool || m.Role == "tool")
 	o.text("name", &m.Name, MaxIdentifier)
 	switch m.Role {
 	case "assistant":
-		given = o.assistant(&m) || given
+		o.assistant(&m)
 	case "tool":
 		if !o.text("tool_call_id", &m.ToolCallID, MaxIdentifier) || m.ToolCallID == "" {
 			o.bad("tool_call_id", "is required: it says which call this is the result of")
 		}
 	}
-	if !given {
+	if !given && m.Role != "assistant" && m.Role != "tool" {
 		o.bad("content", "is required in a message of the role %s", m.Role)
 	}
 	o.rest()
 	return m
 }
 
-// assistant reads what only answers have. It reports whether there is something
-// that can stand without content.
-func (o *object) assistant(m *chat.Message) bool {
+// assistant reads what only answers have.
+func (o *object) assistant(m *chat.Message) {
 	o.unsupported("audio", "audio is not supported")
 	o.unsupported("function_call", "functions are not supported; use tool_calls")
-	o.unsupported("annotations", "annotations are not supported", "[]")
+	o.ignored("annotations", notImplemented, "[]")
 	if refusal := ""; o.text("refusal", &refusal, MaxBody) && m.Content == "" {
 		m.Content = refusal
 	}
 	o.text("reasoning", &m.Reasoning, MaxBody)
 	o.text("reasoning_content", &m.Reasoning, MaxBody)
 	m.ToolCalls = o.toolCalls()
-	return len(m.ToolCalls) > 0 || m.Content != "" || m.Reasoning != ""
 }
 
 // content reads a string, or text parts, which are joined in order.
-func (o *object) content(role string) (string, bool) {
+func (o *object) content(role string, fromTool bool) (string, bool) {
 	const name = "content"
 	raw := o.take(name)
 	switch {
@@ -85,12 +83,12 @@ func (o *object) content(role string) (string, bool) {
 	parts, _ := o.list(name, MaxParts)
 	var b strings.Builder
 	for i, part := range parts {
-		b.WriteString(o.object(o.param(at(name, i)), part).part(role))
+		b.WriteString(o.object(o.param(at(name, i)), part).part(role, fromTool))
 	}
 	return b.String(), true
 }
 
-func (o *object) part(role string) string {
+func (o *object) part(role string, fromTool bool) string {
 	var kind, text string
 	if !o.text("type", &kind, MaxIdentifier) {
 		o.bad("type", "is required")
@@ -98,6 +96,8 @@ func (o *object) part(role string) string {
 	field := "text"
 	switch {
 	case kind == "text":
+	case fromTool && unseenBlocks[kind] != "":
+		return o.placeholder(kind)
 	case kind == "refusal" && role == "assistant":
 		field = "refusal"
 	default:
@@ -108,7 +108,7 @@ func (o *object) part(role string) string {
 	}
 	o.take("prompt_cache_breakpoint") // granted: every prefix is cached
 	o.rest()
-	return text
+	return o.stripBillingLine(role, text)
 }
 
 func (o *object) toolCalls() []chat.ToolCall {
@@ -142,22 +142,15 @@ func (o *object) function(call *chat.ToolCall) *object {
 	return f
 }
 
-// argumentText reads arguments that come as text, which must be one JSON object;
-// no text is an empty one.
+// argumentText reads arguments that come as text or, as llama-server allows, as an object.
 func (o *object) argumentText() string {
 	const name = "arguments"
+	if raw := o.take(name); raw != nil && raw[0] == '{' {
+		return compact(raw)
+	}
 	var s string
 	o.text(name, &s, MaxBody)
-	if strings.TrimSpace(s) == "" {
-		return "{}"
-	}
-	raw := bytes.TrimSpace([]byte(s))
-	if err := checkJSON(raw); err != nil {
-		o.bad(name, "must be one JSON object: %v", err)
-	} else if raw[0] != '{' {
-		o.bad(name, "is %s, but must be one JSON object", kindOf(raw))
-	}
-	return s
+	return o.toolArguments(s)
 }
 
 // ollamaMessages reads a conversation in Ollama's shape.
@@ -165,7 +158,7 @@ func (o *object) ollamaMessages() []chat.Message {
 	list, _ := o.list("messages", MaxMessages)
 	messages := make([]chat.Message, 0, len(list))
 	for i, raw := range list {
-		messages = append(messages, o.object(at("messages", i), raw).ollamaMessage())
+		messages = append(messages, o.object(at("messages", i), raw).ollamaMessage(endsWithToolResult(messages)))
 		if o.err != nil {
 			return nil
 		}
@@ -175,7 +168,7 @@ func (o *object) ollamaMessages() []chat.Message {
 	return messages
 }
 
-func (o *object) ollamaMessage() chat.Message {
+func (o *object) ollamaMessage(afterTool bool) chat.Message {
 	var m chat.Message
 	var role string
 	o.text("role", &role, MaxIdentifier)
@@ -184,20 +177,23 @@ func (o *object) ollamaMessage() chat.Message {
 	default:
 		o.bad("role", "%q is not one of %s", clip(role, 40), anyOf([]string{"system", "user", "assistant", "tool"}))
 	}
-	given := o.text("content", &m.Content, MaxBody)
-	o.unsupported("images", "images are not supported", "[]")
+	o.text("content", &m.Content, MaxBody) // the Python SDK omits it when it is empty
+	images, _ := o.list("images", MaxParts)
+	switch {
+	case len(images) == 0:
+	case afterTool || m.Role == "tool":
+		m.Content += strings.Repeat(o.placeholder("image"), len(images))
+	default:
+		o.bad("images", "images are not supported")
+	}
 	if m.Role == "assistant" {
 		o.text("thinking", &m.Reasoning, MaxBody)
 		m.ToolCalls = o.ollamaToolCalls()
-		given = given || len(m.ToolCalls) > 0 || m.Reasoning != ""
 	}
 	if m.Role == "tool" {
 		o.text("tool_name", &m.Name, MaxIdentifier)
 		o.text("name", &m.Name, MaxIdentifier)
 		o.text("tool_call_id", &m.ToolCallID, MaxIdentifier)
-	}
-	if !given {
-		o.bad("content", "is required in a message of the role %s", m.Role)
 	}
 	o.rest()
 	return m

@@ -18,6 +18,18 @@ func (o *object) model(name string) string {
 	return model
 }
 
+// optionalModel reads the name of a model; it returns "" for the default model.
+func (o *object) optionalModel() string {
+	raw := o.take("model")
+	if raw != nil && string(raw) != `""` {
+		return o.model("model")
+	}
+	if raw != nil && !o.lenient {
+		o.bad("model", "is empty, but a name is required; leave the field out for the default model")
+	}
+	return ""
+}
+
 // ollamaModel reads the name of a model under either of Ollama's two names.
 func (o *object) ollamaModel() string {
 	if m := o.find("model"); m == nil || string(m.raw) == `""` || string(m.raw) == "null" {

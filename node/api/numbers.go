@@ -18,8 +18,8 @@ type numbersDialect struct {
 
 // numbers is a decoded request of such an endpoint.
 type numbers interface {
-	unknown() []string // fields to warn of
-	compute(ctx context.Context, g Generator, tenant string) (numbersResult, error)
+	remarks() (unknown, notes []string) // for the warning
+	compute(ctx context.Context, s *Server, tenant string) (numbersResult, error)
 }
 
 // numbersResult is what came of it.
@@ -45,6 +45,7 @@ func (s *Server) compute(d *numbersDialect) http.HandlerFunc {
 		err := error(errInternal) // stands if what follows panics
 		defer func() {
 			record.Outcome = meter.outcome(r.Context(), false, err)
+			record.Warning = w.Header().Get(warningHeader)
 			meter.record(&record)
 			s.cfg.Observe(record)
 		}()
@@ -72,7 +73,8 @@ func (s *Server) runNumbers(w http.ResponseWriter, r *http.Request, d *numbersDi
 		return res, err
 	}
 	n, err := d.decode(body)
-	setWarning(w, n.unknown(), nil)
+	unknown, notes := n.remarks()
+	setWarning(w, unknown, notes)
 	if err != nil {
 		return res, err
 	}
@@ -85,5 +87,8 @@ func (s *Server) runNumbers(w http.ResponseWriter, r *http.Request, d *numbersDi
 			err = errInternal
 		}
 	}()
-	return n.compute(r.Context(), s.cfg.Generator, tenantOf(r.Context()))
+	if res, err = n.compute(r.Context(), s, tenantOf(r.Context())); res.truncated > 0 {
+		setWarning(w, unknown, append([]string{"truncated " + strconv.Itoa(res.truncated) + " of the inputs to fit the context"}, notes...))
+	}
+	return res, err
 }

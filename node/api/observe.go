@@ -23,7 +23,7 @@ const (
 // after its end.
 type RequestRecord struct {
 	ID       string
-	Endpoint string // closed set: chat, completions, messages, responses, embeddings, rerank, ollama_chat, ollama_generate, ollama_embed
+	Endpoint string // closed set: chat, completions, messages, responses, embeddings, rerank, ollama_chat, ollama_generate, ollama_embed, llama_completion, llama_infill
 	Model    string // canonical name; "" if the request was refused before the model was known
 	Tenant   string
 	Outcome  Outcome

@@ -51,7 +51,7 @@ func TestOutcomesAddUp(t *testing.T) {
 		"stopping":          {"/v1/chat/completions", chatBody(`"stream":true`), fail(Busy(503, time.Second, "stopping")), OutcomeError, 200, "m:latest"},
 		"load":              {"/api/generate", `{"model":"m"}`, nil, OutcomeStop, 200, ""},
 		"embeddings":        {"/v1/embeddings", `{"model":"m","input":"x"}`, nil, OutcomeStop, 200, "m"},
-		"bad embeddings":    {"/api/embed", `{"model":"m"}`, nil, OutcomeRejected, 400, ""},
+		"bad embeddings":    {"/api/embed", `{"model":"m","input":1}`, nil, OutcomeRejected, 400, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := start(t, Config{})

@@ -2,6 +2,7 @@ package api
 
 import (
 	"encoding/json"
+	"slices"
 	"strings"
 	"time"
 )
@@ -17,6 +18,7 @@ type ollamaAnswer struct {
 	DoneReason string          `json:"done_reason,omitempty"`
 	Truncated  int             `json:"truncated,omitempty"` // tokens cut off the prompt
 	Logprobs   json.RawMessage `json:"logprobs,omitempty"`
+	Context    []int32         `json:"context,omitempty"` // /api/generate: the prompt and the response
 	*ollamaCosts
 }
 
@@ -25,6 +27,7 @@ type ollamaCosts struct {
 	Total       time.Duration `json:"total_duration"`
 	Load        time.Duration `json:"load_duration"`
 	PromptCount int           `json:"prompt_eval_count"`
+	CachedCount int           `json:"prompt_eval_cached_count,omitempty"`
 	Prompt      time.Duration `json:"prompt_eval_duration"`
 	Count       int           `json:"eval_count"`
 	Eval        time.Duration `json:"eval_duration"`
@@ -59,7 +62,7 @@ func ollamaCalls(calls []ToolCallDelta) []ollamaToolCall {
 
 func costsOf(res Result) *ollamaCosts {
 	return &ollamaCosts{Total: res.Total, Load: res.Load, PromptCount: res.PromptTokens, Prompt: res.Prefill,
-		Count: res.CompletionTokens, Eval: res.Decode}
+		CachedCount: res.CachedTokens, Count: res.CompletionTokens, Eval: res.Decode}
 }
 
 // doneReason is Ollama's word: it has none for tool calls.
@@ -104,10 +107,19 @@ func wholeOllamaGenerate(c *call, a Accepted, choices []choice, res Result) any 
 	answer := lastOllama(c, a, given.finish, res)
 	text := given.content.String()
 	answer.Response, answer.Thinking = &text, given.reasoning.String()
+	answer.Context = ollamaContext(c, a, given.tokens)
 	if c.logprobs && !c.LoadOnly {
 		answer.Logprobs = appendTokens(nil, given.logprobs)
 	}
 	return answer
+}
+
+// ollamaContext is what a client sends as context to continue the conversation.
+func ollamaContext(c *call, a Accepted, generated []int32) []int32 {
+	if !c.ReturnTokens {
+		return nil
+	}
+	return slices.Concat(a.Prompt, generated)
 }
 
 // ollamaStream encodes lines of /api/chat and /api/generate.
@@ -118,6 +130,7 @@ type ollamaStream struct {
 	head     []byte // {"model":...,"created_at":" up to the time
 	calls    []ToolCallDelta
 	sent     int // of calls
+	tokens   []int32
 	finished Finish
 }
 
@@ -130,6 +143,7 @@ func newOllamaStream(c *call, a Accepted, chat bool) *ollamaStream {
 }
 
 func (s *ollamaStream) delta(b []byte, _ int, d *Delta) []byte {
+	s.tokens = append(s.tokens, d.Tokens...)
 	for _, piece := range d.ToolCalls {
 		if piece.Index > s.sent {
 			b = s.sendCalls(b, piece.Index)
@@ -186,7 +200,7 @@ func (s *ollamaStream) end(b []byte, res Result) []byte {
 	if s.chat {
 		last.Message = &ollamaMessage{Role: "assistant"}
 	} else {
-		last.Response = new(string)
+		last.Response, last.Context = new(string), ollamaContext(s.call, s.accepted, s.tokens)
 	}
 	line, _ := marshal(last) // numbers and strings only
 	return append(b, line...)

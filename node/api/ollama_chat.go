@@ -1,6 +1,10 @@
 package api
 
-import "tandem/node/chat"
+import (
+	"math"
+
+	"tandem/node/chat"
+)
 
 // ollamaChat is POST /api/chat.
 var ollamaChat = dialect{
@@ -22,10 +26,12 @@ func decodeOllamaChat(body []byte) (*call, error) {
 	c.ParallelToolCalls = true
 	o.ollamaCommon(c)
 	c.Continue = c.unfinished()
-	o.rest()
-	c.warnings = o.unknown
+	o.finish(c)
 	return c, o.err
 }
+
+// ollamaKeepTokens is the default of num_keep.
+const ollamaKeepTokens = 4
 
 // ollamaCommon reads what /api/chat and /api/generate share.
 func (o *object) ollamaCommon(c *call) {
@@ -35,6 +41,7 @@ func (o *object) ollamaCommon(c *call) {
 	o.flag("stream", &c.stream)
 	c.stream = c.stream && !c.LoadOnly
 	c.Sampling = ollamaDefaults()
+	c.Truncate, c.KeepTokens = true, ollamaKeepTokens
 	o.ollamaOptions(c)
 	o.chatLogprobs(&c.Sampling)
 	c.logprobs = c.Sampling.TopLogprobs >= 0
@@ -42,46 +49,58 @@ func (o *object) ollamaCommon(c *call) {
 	c.KeepAlive = o.keepAlive()
 	o.think(c)
 	o.flag("truncate", &c.Truncate)
-	o.unsupported("shift", "the context is never shifted; an answer ends when it is full", "false")
+	o.ignored("shift", "the response ends when the context is full", "false")
 	o.unsupported("template", "a template from a request is not accepted; the model's own is used", `""`)
 	o.unsupported("_debug_render_only", "is not supported", "false")
 	o.unsupported("cache_salt", "is not accepted: the server derives it from the API key")
 }
 
-// ollamaOptions reads the options object. Those that Ollama applies when it loads a
-// model are set for the whole node here.
+// ollamaOptions reads the options of a request.
 func (o *object) ollamaOptions(c *call) {
-	options := o.child("options")
-	if options == nil {
-		return
+	if options := o.child("options"); options != nil {
+		options.ollamaParameters(c)
+		c.given = options.fieldsSet()
 	}
-	options.diskCache(c) // Ollama's SDKs pass unknown fields on only here
-	options.sampling(&c.Sampling)
-	options.ollamaSeed(&c.Sampling)
-	c.Stop = options.stops("stop")
-	if n := -1; options.integer("num_predict", &n, -2, MaxTokens) {
-		c.MaxTokens = max(n, 0) // all of -2, -1 and 0 mean: until the context is full
-	}
-	options.integer("num_ctx", &c.Context, 0, MaxTokens)
-	keep := 0 // of a context that is shifted, which never happens
-	options.integer("num_keep", &keep, -1, MaxTokens)
+}
 
-	const load = "is set for the whole node, when it starts; leave it out"
-	options.unsupported("num_batch", load)
-	options.unsupported("num_gpu", load, "-1")
-	options.unsupported("main_gpu", load, "0")
-	options.unsupported("num_thread", load, "0")
-	options.unsupported("numa", load, "false")
-	options.unsupported("use_mmap", load, "true")
-	options.unsupported("use_mlock", load, "false")
-	options.unsupported("low_vram", load, "false")
-	options.unsupported("vocab_only", load, "false")
-	options.unsupported("f16_kv", load, "true")
-	options.unsupported("embedding_only", load, "false")
-	options.unsupported("logits_all", load, "false")
-	options.unsupported("penalize_newline", "false is not supported", "true")
-	options.unsupported("tfs_z", "tail-free sampling is not supported; use min_p", "1", "1.0")
-	options.rest()
+// ollamaParameters reads an options object, of a request or of a Modelfile, and changes only
+// what that sets.
+func (o *object) ollamaParameters(c *call) {
+	o.lenient = true
+	o.diskCache(c) // Ollama's SDKs pass unknown fields on only here
+	o.sampling(&c.Sampling)
+	if o.take("seed") != nil {
+		o.ollamaSeed(&c.Sampling)
+	}
+	if o.take("stop") != nil {
+		c.Stop = o.stops("stop")
+	}
+	o.tokenCount("num_predict", &c.MaxTokens, 0)
+	o.tokenCount("num_ctx", &c.Context, 0)
+	o.tokenCount("num_keep", &c.KeepTokens, MaxTokens)
+
+	const load = "model loading is set by the node's flags"
+	o.ignored("num_batch", load)
+	o.ignored("num_gpu", load, "-1")
+	o.ignored("main_gpu", load, "0")
+	o.ignored("num_thread", load, "0")
+	o.ignored("use_mmap", load, "true")
+	o.ignored("f16_kv", load, "true")
+	for _, name := range []string{"numa", "use_mlock", "low_vram", "vocab_only", "embedding_only", "logits_all"} {
+		o.ignored(name, load, "false")
+	}
+	o.ignored("draft_num_predict", notImplemented, "0")
+	o.ignored("penalize_newline", notImplemented, "true")
+	o.ignored("tfs_z", notImplemented, "1")
+	o.rest()
+}
+
+// tokenCount reads a number of tokens for which any negative value means unlimited.
+func (o *object) tokenCount(name string, into *int, unlimited int) {
+	if o.integer(name, into, math.MinInt32, math.MaxInt32) && *into < 0 {
+		*into = unlimited
+	}
+	*into = min(*into, MaxTokens)
 }
 
 // ollamaSeed reads a seed of which negative ones mean: any.

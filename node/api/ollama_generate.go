@@ -17,12 +17,10 @@ func decodeOllamaGenerate(body []byte) (*call, error) {
 	o.ollamaPrompt(c)
 	o.ollamaCommon(c)
 	o.unsupported("images", "images are not supported", "[]")
-	o.unsupported("context", "is not supported; send the conversation to /api/chat instead", "[]")
 	for _, name := range []string{"width", "height", "steps"} {
 		o.unsupported(name, "making images is not supported", "0")
 	}
-	o.rest()
-	c.warnings = o.unknown
+	o.finish(c)
 	return c, o.err
 }
 
@@ -35,8 +33,16 @@ func (o *object) ollamaPrompt(c *call) {
 	o.text("suffix", &suffix, MaxBody)
 	o.text("system", &system, MaxBody)
 	o.flag("raw", &raw)
-	if system != "" && (raw || suffix != "") {
-		o.bad("system", "cannot be combined with raw or suffix, which use no template")
+	const noTemplate = "cannot be combined with raw or suffix, which use no template"
+	switch {
+	case raw:
+		o.unsupported("system", noTemplate, `""`)
+		o.unsupported("context", noTemplate, "[]")
+	case suffix != "":
+		o.ignored("system", "suffix uses no template", `""`)
+		o.unsupported("context", noTemplate, "[]")
+	default:
+		c.History, c.ReturnTokens = o.optionalTokenIDs("context"), true
 	}
 	switch {
 	case prompt == "" && suffix == "":

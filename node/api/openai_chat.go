@@ -18,6 +18,18 @@ type call struct {
 	notes        []string // what else its client should know
 	fingerprint  string   // of this server, as OpenAI's answers have one
 	responses    *responseEcho
+	llama        *llamaOutput
+	given        []string // fields that the request set; the model's defaults fill in the others
+	modelStops   bool     // Stop is the model's, not the client's
+	textBias     []textBias
+}
+
+// finish ends the decoding of a generation request on any API.
+func (o *object) finish(c *call) {
+	o.rest()
+	c.Messages = o.stripBillingLines(c.Messages)
+	c.given = append(c.given, o.fieldsSet()...)
+	c.warnings, c.notes, c.textBias = o.unknown, append(c.notes, o.notes...), o.textBias
 }
 
 // openAIChat is POST /v1/chat/completions.
@@ -29,7 +41,7 @@ var openAIChat = dialect{
 func decodeChat(body []byte) (*call, error) {
 	o := decodeBody(body)
 	c := &call{}
-	c.Model = o.model("model")
+	c.Model = o.optionalModel()
 	c.Messages = o.messages()
 	c.Tools = o.tools()
 	c.ToolChoice = o.toolChoice(c.Tools)
@@ -44,8 +56,7 @@ func decodeChat(body []byte) (*call, error) {
 	o.goesOn(c)
 	o.thinking(c)
 	o.refuseChatFields()
-	o.rest()
-	c.warnings = o.unknown
+	o.finish(c)
 	return c, o.err
 }
 
@@ -58,15 +69,16 @@ func (o *object) openAICommon(c *call) {
 	o.flag("stream", &c.stream)
 	if options := o.child("stream_options"); options != nil {
 		if !c.stream {
-			o.bad("stream_options", "needs stream: true")
+			o.ignored("stream_options", "stream is not true")
 		}
 		options.flag("include_usage", &c.includeUsage)
-		options.unsupported("include_obfuscation", "is not supported", "false")
+		options.ignored("include_obfuscation", notImplemented, "false")
 		options.rest()
 	}
 	c.Stop = o.stops("stop")
 	c.Sampling.Seed = o.seed("seed")
 	c.KeepAlive = o.keepAlive()
+	o.llamaHints()
 	var user string
 	for _, name := range []string{"user", "safety_identifier", "prompt_cache_key"} {
 		o.text(name, &user, MaxIdentifier)
@@ -77,6 +89,7 @@ func (o *object) openAICommon(c *call) {
 // maxTokens reads max_tokens and its other name. -1, which several clients of
 // local servers send, asks for as many as fit.
 func (o *object) maxTokens(c *call, names ...string) {
+	o.tokenCount("n_predict", &c.MaxTokens, 0) // llama-server's name
 	set := ""
 	for _, name := range append([]string{"max_tokens"}, names...) {
 		var n int
@@ -220,23 +233,23 @@ func plainText(s string) bool {
 func (o *object) refuseChatFields() {
 	o.unsupported("audio", "audio is not supported")
 	o.modalities()
-	o.unsupported("prediction", "predicted outputs are not supported")
+	o.ignored("prediction", notImplemented)
 	o.unsupported("web_search_options", "web search is not supported")
 	o.unsupported("functions", "is not supported any more; use tools")
 	o.unsupported("function_call", "is not supported any more; use tool_choice")
-	o.unsupported("store", "answers are not stored; leave it out or send false", "false")
+	o.ignored("store", notStored, "false")
 	o.unsupported("moderation", "moderation is not supported")
-	o.unsupported("verbosity", "only medium is supported; ask for short or long answers in the prompt", `"medium"`)
-	o.unsupported("service_tier", "only auto and default are supported", `"auto"`, `"default"`)
-	o.unsupported("prompt_cache_retention", `only "in_memory" is supported`, `"in_memory"`, `"in-memory"`)
+	o.ignored("verbosity", "ask for the length in the prompt", `"medium"`)
+	o.ignored("service_tier", oneTier, `"auto"`, `"default"`)
+	o.ignored("prompt_cache_retention", alwaysCached, `"in_memory"`, `"in-memory"`)
 	o.cacheOptions()
 	o.metadata()
 }
 
 func (o *object) cacheOptions() {
 	if cache := o.child("prompt_cache_options"); cache != nil {
-		cache.unsupported("mode", "only implicit is supported: every prefix is cached", `"implicit"`)
-		cache.unsupported("ttl", "is not supported: what is cached stays while there is room")
+		cache.ignored("mode", alwaysCached, `"implicit"`)
+		cache.ignored("ttl", alwaysCached)
 		cache.rest()
 	}
 }

@@ -14,7 +14,7 @@ const completionTokens = 16
 func decodeCompletions(body []byte) (*call, error) {
 	o := decodeBody(body)
 	c := &call{}
-	c.Model = o.model("model")
+	c.Model = o.optionalModel()
 	c.Sampling = openAIDefaults()
 	o.sampling(&c.Sampling)
 	if o.integer("logprobs", &c.Sampling.TopLogprobs, 0, MaxTopLogprobs) {
@@ -27,8 +27,7 @@ func decodeCompletions(body []byte) (*call, error) {
 	o.prompts(c)
 	o.echo(c)
 	c.Format = o.responseFormat()
-	o.rest()
-	c.warnings = o.unknown
+	o.finish(c)
 	return c, o.err
 }
 
@@ -40,78 +39,17 @@ func (o *object) prompts(c *call) {
 	for i := range c.Prompts {
 		p := &c.Prompts[i]
 		p.Suffix, p.Plain = suffix, suffix != ""
-		if suffix != "" && p.Tokens != nil {
+		if suffix != "" && (p.Tokens != nil || p.parts != nil) {
 			o.bad("suffix", "needs a prompt that is text")
 		}
 	}
+	o.limitSequences(c)
+}
+
+func (o *object) limitSequences(c *call) {
 	if n := len(c.Prompts) * max(c.N, 1); n > MaxSequences {
 		o.bad("prompt", "%d prompts with %d choices each are %d answers, at most %d are allowed", len(c.Prompts), c.N, n, MaxSequences)
 	}
-}
-
-// inputs reads a field that holds one text or several, as strings or token ids.
-func (o *object) inputs(name string, limit int, emptyAllowed bool) []Prompt {
-	raw := o.take(name)
-	if raw == nil {
-		o.bad(name, "is required")
-		return nil
-	}
-	if raw[0] == '"' {
-		return []Prompt{o.input(name, raw, emptyAllowed)}
-	}
-	if raw[0] != '[' {
-		o.wrong(name, raw, "a string, or an array of strings or token ids")
-		return nil
-	}
-	if first := raw[nextItem(raw, 1)]; first == '-' || '0' <= first && first <= '9' {
-		return []Prompt{o.input(name, raw, emptyAllowed)}
-	}
-	list, _ := o.list(name, limit)
-	if len(list) == 0 {
-		o.bad(name, "must not be empty")
-	}
-	inputs := make([]Prompt, 0, len(list))
-	for i, e := range list {
-		inputs = append(inputs, o.input(at(name, i), e, emptyAllowed))
-	}
-	return inputs
-}
-
-func (o *object) input(name string, raw []byte, emptyAllowed bool) Prompt {
-	switch raw[0] {
-	case '"':
-		p := Prompt{Text: unquote(raw)}
-		if p.Text == "" && !emptyAllowed {
-			o.bad(name, "must not be empty")
-		}
-		return p
-	case '[':
-		return Prompt{Tokens: o.tokenIDs(name, raw)}
-	}
-	o.wrong(name, raw, "a string or an array of token ids")
-	return Prompt{}
-}
-
-// tokenIDs reads the ids of a prompt; whether the vocabulary has them is for the
-// model to say.
-func (o *object) tokenIDs(name string, raw []byte) []int32 {
-	ids := []int32{}
-	for i, e := range elements(raw) {
-		v, ok := parseNumber(e)
-		if !ok || v != float64(int32(v)) || v < 0 {
-			o.bad(at(name, i), "%s is not a token id", show(e))
-			return ids
-		}
-		if i == MaxPromptTokens {
-			o.bad(name, "has more than %d tokens", MaxPromptTokens)
-			return ids
-		}
-		ids = append(ids, int32(v))
-	}
-	if len(ids) == 0 {
-		o.bad(name, "must not be empty")
-	}
-	return ids
 }
 
 // bestOf reads how many answers are made of which the n best are returned.
@@ -143,6 +81,10 @@ func (o *object) echo(c *call) {
 	if slices.ContainsFunc(c.Prompts, func(p Prompt) bool { return p.Suffix != "" }) {
 		o.bad("echo", "cannot be combined with suffix")
 	}
+	c.echoPrompts()
+}
+
+func (c *call) echoPrompts() {
 	c.echo = make([]string, len(c.Prompts))
 	for i, p := range c.Prompts {
 		c.echo[i] = p.Text

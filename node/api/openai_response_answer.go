@@ -131,9 +131,9 @@ func newResponse(c *call, a Accepted) *response {
 	}
 	e := c.responses
 	r := &response{ID: c.ID, Object: "response", CreatedAt: a.created(), Status: "in_progress", Instructions: or(e.instructions, "null"), Model: a.Model,
-		Output: []responseItem{}, Parallel: c.ParallelToolCalls, Reasoning: or(e.reasoning, `{"effort":null,"summary":null}`), Temperature: e.temperature,
-		Text: or(e.text, `{"format":{"type":"text"}}`), ToolChoice: or(e.toolChoice, `"auto"`), Tools: or(e.tools, "[]"), TopP: e.topP,
-		Truncation: "disabled", Metadata: or(e.metadata, "{}")}
+		Output: []responseItem{}, Parallel: c.ParallelToolCalls, Reasoning: or(e.reasoning, `{"effort":null,"summary":null}`), Temperature: c.Sampling.Temperature,
+		Text: or(e.text, `{"format":{"type":"text"}}`), ToolChoice: or(e.toolChoice, `"auto"`), Tools: or(e.tools, "[]"), TopP: c.Sampling.TopP,
+		Truncation: e.truncation, Metadata: or(e.metadata, "{}")}
 	if c.MaxTokens > 0 {
 		r.MaxOutput = &c.MaxTokens
 	}

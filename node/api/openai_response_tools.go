@@ -3,7 +3,6 @@ package api
 import (
 	"encoding/json"
 	"fmt"
-	"strconv"
 
 	"tandem/node/chat"
 )
@@ -76,10 +75,7 @@ func (o *object) responseToolList(c *call, namespace string) []chat.Tool {
 
 // responseNamespace reads a group of tools. What it is about goes to the first of them.
 func (o *object) responseNamespace(c *call) []chat.Tool {
-	var name, about string
-	if o.text("name", &name, MaxIdentifier); !validToolName(name, MaxToolName) {
-		o.bad("name", "%s must have 1 to %d letters, digits, _ or -", strconv.Quote(clip(name, 40)), MaxToolName)
-	}
+	name, about := o.toolName(), ""
 	o.text("description", &about, MaxSchema)
 	tools := o.responseToolList(c, name)
 	if len(tools) > 0 && about != "" {
@@ -92,7 +88,7 @@ func (o *object) responseNamespace(c *call) []chat.Tool {
 func (o *object) responseTool(c *call, namespace string, free bool) chat.Tool {
 	o.deferLoading(c)
 	o.unsupported("allowed_callers", `only ["direct"] is supported`, `["direct"]`)
-	o.unsupported("output_schema", "is not supported; say in the description what comes back")
+	o.ignored("output_schema", notImplemented)
 	form := ""
 	if free {
 		form = o.freeForm()
@@ -126,6 +122,7 @@ func (o *object) freeForm() string {
 	if kind != "grammar" {
 		return "The input is plain text."
 	}
+	o.warn("the grammar of a custom tool is described to the model but not enforced")
 	return "The input is text of this " + syntax + " grammar:\n" + definition
 }
 

@@ -22,8 +22,7 @@ const responsePrefix = "resp_"
 // they were left out.
 type responseEcho struct {
 	instructions, tools, toolChoice, text, reasoning, metadata json.RawMessage
-	user                                                       string
-	temperature, topP                                          float64
+	user, truncation                                           string
 
 	called map[string]responseTool // by the names that the model knows
 }
@@ -36,34 +35,32 @@ func decodeResponses(body []byte) (*call, error) {
 	o.flag("stream", &c.stream)
 	if options := o.child("stream_options"); options != nil {
 		if !c.stream {
-			o.bad("stream_options", "needs stream: true")
+			o.ignored("stream_options", "stream is not true")
 		}
-		options.unsupported("include_obfuscation", "is not supported", "false")
+		options.ignored("include_obfuscation", notImplemented, "false")
 		options.rest()
 	}
 	o.integer("max_output_tokens", &c.MaxTokens, 1, MaxTokens)
 	o.number("temperature", &c.Sampling.Temperature, temperatures)
-	o.number("top_p", &c.Sampling.TopP, aboveZero)
+	o.probabilityMass("top_p", &c.Sampling.TopP)
 	o.responseLogprobs(c)
 	o.text("user", &c.responses.user, MaxIdentifier)
 	var ignored string
 	for _, name := range []string{"safety_identifier", "prompt_cache_key"} {
 		o.text(name, &ignored, MaxIdentifier)
 	}
-	o.unsupported("store", "answers are not stored; leave it out or send false", "false")
+	o.ignored("store", notStored, "false")
 	o.unsupported("background", "answers are not stored, so none can be fetched later", "false")
-	o.unsupported("max_tool_calls", "is for built-in tools, which are not supported")
-	o.unsupported("service_tier", "only auto and default are supported", `"auto"`, `"default"`)
-	o.unsupported("prompt_cache_retention", `only "in_memory" is supported`, `"in_memory"`, `"in-memory"`)
+	o.ignored("max_tool_calls", "there are no built-in tools")
+	o.ignored("service_tier", oneTier, `"auto"`, `"default"`)
+	o.ignored("prompt_cache_retention", alwaysCached, `"in_memory"`, `"in-memory"`)
 	o.unsupported("moderation", "moderation is not supported")
 	o.unsupported("image", "images are not supported")
-	o.unsupported("access_programs", "is not supported")
+	o.ignored("access_programs", notImplemented)
 	o.unsupported("background_options", "answers are not stored, so none can be fetched later")
 	o.cacheOptions()
 	o.metadata()
-	o.rest()
-	c.warnings = o.unknown
-	c.responses.temperature, c.responses.topP = c.Sampling.Temperature, c.Sampling.TopP
+	o.finish(c)
 	return c, o.err
 }
 
@@ -73,8 +70,7 @@ func decodeResponseTokens(body []byte) (*call, error) {
 	o := decodeBody(body)
 	c := &call{}
 	o.responsePrompt(c)
-	o.rest()
-	c.warnings = o.unknown
+	o.finish(c)
 	return c, o.err
 }
 
@@ -84,7 +80,7 @@ func (o *object) responsePrompt(c *call) {
 	c.Sampling = openAIDefaults()
 	c.responses = &responseEcho{instructions: o.keep("instructions"), tools: o.keep("tools"), toolChoice: o.keep("tool_choice"), text: o.keep("text"),
 		reasoning: o.keep("reasoning"), metadata: o.keep("metadata")}
-	c.Model = o.model("model")
+	c.Model = o.optionalModel()
 	var instructions string
 	if o.text("instructions", &instructions, MaxBody) && instructions != "" {
 		c.Messages = append(c.Messages, chat.Message{Role: "system", Content: instructions})
@@ -99,9 +95,11 @@ func (o *object) responsePrompt(c *call) {
 	o.unsupported("previous_response_id", stateless)
 	o.unsupported("conversation", stateless)
 	o.unsupported("prompt", "stored prompts are not supported; send instructions and input")
-	o.unsupported("truncation", "only disabled is supported: a prompt is never cut", `"disabled"`)
-	o.unsupported("context_management", "is not supported: a prompt is never cut", "[]")
-	o.unsupported("personality", "is not supported; use instructions")
+	c.responses.truncation = "disabled"
+	o.oneOf("truncation", &c.responses.truncation, "auto", "disabled")
+	c.Truncate = c.responses.truncation == "auto"
+	o.ignored("context_management", notImplemented, "[]")
+	o.ignored("personality", "use instructions")
 }
 
 // keep is a copy of a field that another getter reads, too: what it is part of can be
@@ -183,10 +181,7 @@ func (o *object) inputItem(turn *responseTurns) {
 		if !o.text("call_id", &m.ToolCallID, MaxIdentifier) || m.ToolCallID == "" {
 			o.bad("call_id", "is required: it says which call this is the result of")
 		}
-		var given bool
-		if m.Content, given = o.inputParts("output", "tool"); !given {
-			o.bad("output", "is required")
-		}
+		m.Content, _ = o.inputParts("output", "tool", true)
 		turn.add(m)
 	case "reasoning":
 		m := turn.answer(true)
@@ -202,7 +197,7 @@ func (o *object) inputMessage(turn *responseTurns) {
 	if !o.oneOf("role", &role, "system", "developer", "user", "assistant") {
 		o.bad("role", "is required")
 	}
-	text, given := o.inputParts("content", role)
+	text, given := o.inputParts("content", role, endsWithToolResult(turn.messages))
 	if !given {
 		o.bad("content", "is required in a message of the role %s", role)
 	}
@@ -215,7 +210,7 @@ func (o *object) inputMessage(turn *responseTurns) {
 }
 
 // inputParts reads a string, or parts of text, which are joined in order.
-func (o *object) inputParts(name, role string) (string, bool) {
+func (o *object) inputParts(name, role string, fromTool bool) (string, bool) {
 	raw := o.take(name)
 	switch {
 	case raw == nil:
@@ -234,9 +229,8 @@ func (o *object) inputParts(name, role string) (string, bool) {
 		switch kind := p.blockType(); {
 		case kind == "refusal" && role == "assistant":
 			field = "refusal"
-		case kind == "input_image" && role == "tool":
-			b.WriteString(unseen)
-			p.rest() // it is named in the warning
+		case fromTool && unseenBlocks[kind] != "":
+			b.WriteString(p.placeholder(kind))
 			continue
 		case kind != "input_text" && kind != "output_text" && kind != "text":
 			p.bad("type", "a part of the type %q is not supported; only text is", clip(kind, 40))
@@ -247,7 +241,7 @@ func (o *object) inputParts(name, role string) (string, bool) {
 		p.take("annotations") // of the answer that came back: they are not in its text
 		p.take("logprobs")
 		p.rest()
-		b.WriteString(text)
+		b.WriteString(o.stripBillingLine(role, text))
 	}
 	return b.String(), true
 }
@@ -255,7 +249,7 @@ func (o *object) inputParts(name, role string) (string, bool) {
 // reasoningItem reads thoughts that came back: whole, or what other servers make of
 // them.
 func (o *object) reasoningItem() string {
-	o.unsupported("encrypted_content", "thoughts come as text here, and are read as such", `""`)
+	o.ignored("encrypted_content", "only plain-text reasoning is read", `""`)
 	text := ""
 	for _, name := range []string{"content", "summary"} {
 		parts, _ := o.list(name, MaxParts)
@@ -297,7 +291,7 @@ func (o *object) responseText() Format {
 		}
 		format.rest()
 	}
-	text.unsupported("verbosity", "only medium is supported; ask for short or long answers in the prompt", `"medium"`)
+	text.ignored("verbosity", "ask for the length in the prompt", `"medium"`)
 	text.rest()
 	return f
 }
@@ -312,23 +306,23 @@ func (o *object) responseReasoning(c *call) {
 		c.setEffort(effort, effort != "none")
 	}
 	for _, name := range []string{"summary", "generate_summary"} {
-		r.unsupported(name, "only auto is supported: thoughts come whole", `"auto"`)
+		r.ignored(name, "reasoning is returned in full", `"auto"`)
 	}
-	r.unsupported("context", "only auto is supported: the model's template decides", `"auto"`)
-	r.unsupported("mode", "only standard is supported", `"standard"`)
+	r.ignored("context", "the chat template decides", `"auto"`)
+	r.ignored("mode", notImplemented, `"standard"`)
 	r.rest()
 }
 
 // responseLogprobs reads what more than the text is wanted.
 func (o *object) responseLogprobs(c *call) {
 	list, _ := o.list("include", MaxParts)
-	for i, raw := range list {
+	for _, raw := range list {
 		switch string(raw) {
 		case `"message.output_text.logprobs"`:
 			c.logprobs = true
 		case `"reasoning.encrypted_content"`: // granted in plain text
 		default:
-			o.bad(at("include", i), "%s is not supported; only message.output_text.logprobs and reasoning.encrypted_content are", show(raw))
+			o.warn("include %s ignored: there is no such output", show(raw))
 		}
 	}
 	top := 0

@@ -12,6 +12,7 @@ type ranking struct {
 	top      int  // results that are wanted, the best ones
 	texts    bool // with their documents
 	warnings []string
+	notes    []string
 }
 
 // rerank is what clients of llama-server, Jina and Cohere ask for; they differ in
@@ -22,9 +23,7 @@ var rerank = numbersDialect{"rerank", "rank-", func(body []byte) (numbers, error
 func decodeRerank(body []byte) (*ranking, error) {
 	o := decodeBody(body)
 	r := &ranking{texts: true}
-	if o.take("model") != nil {
-		r.Model = o.model("model")
-	}
+	r.Model = o.optionalModel()
 	if !o.text("query", &r.Query, MaxQuery) || r.Query == "" {
 		o.bad("query", "is required")
 	}
@@ -44,7 +43,7 @@ func decodeRerank(body []byte) (*ranking, error) {
 	o.unsupported("rank_fields", "a document has one field, text", `["text"]`)
 	r.KeepAlive = o.keepAlive()
 	o.rest()
-	r.warnings = o.unknown
+	r.warnings, r.notes = o.unknown, o.notes
 	return r, o.err
 }
 
@@ -65,11 +64,11 @@ func (o *object) document(name string, raw []byte) string {
 	return text
 }
 
-func (r *ranking) unknown() []string { return r.warnings }
+func (r *ranking) remarks() (unknown, notes []string) { return r.warnings, r.notes }
 
-func (r *ranking) compute(ctx context.Context, g Generator, tenant string) (numbersResult, error) {
+func (r *ranking) compute(ctx context.Context, s *Server, tenant string) (numbersResult, error) {
 	r.Tenant = tenant
-	res, err := g.Rerank(ctx, &r.RerankRequest)
+	res, err := s.cfg.Generator.Rerank(ctx, &r.RerankRequest)
 	return numbersResult{model: res.Model, tokens: res.PromptTokens, answer: func() any { return r.answer(res) }}, err
 }
 

@@ -8,13 +8,14 @@ import (
 
 // The ranges of the sampling parameters.
 var (
-	unit         = span{Low: 0, High: 1}
-	aboveZero    = span{Low: 0, High: 1, openLow: true}
-	temperatures = span{Low: 0, High: 2}
-	penalties    = span{Low: -2, High: 2}
-	repeats      = span{Low: 0, High: 10, openLow: true}
-	biases       = span{Low: -100, High: 100}
-	mirostatTaus = span{Low: 0, High: 100, openLow: true}
+	unit                = span{Low: 0, High: 1}
+	aboveZero           = span{Low: 0, High: 1, openLow: true}
+	temperatures        = span{Low: 0, High: 2}
+	lenientTemperatures = span{Low: 0, High: 100}
+	penalties           = span{Low: -2, High: 2}
+	repeats             = span{Low: 0, High: 10, openLow: true}
+	biases              = span{Low: -100, High: 100}
+	mirostatTaus        = span{Low: 0, High: 100, openLow: true}
 )
 
 // neutral sampling draws from the model's own distribution.
@@ -37,7 +38,14 @@ func openAIDefaults() Sampling {
 func ollamaDefaults() Sampling {
 	s := neutral()
 	s.Temperature, s.TopK, s.TopP = 0.8, 40, 0.9
-	s.RepeatPenalty, s.RepeatLastN = 1.1, repeatWindow
+	s.RepeatLastN = repeatWindow
+	return s
+}
+
+// llamaDefaults are llama-server's.
+func llamaDefaults() Sampling {
+	s := ollamaDefaults()
+	s.TopP, s.MinP = 0.95, 0.05
 	return s
 }
 
@@ -47,12 +55,16 @@ const repeatWindow = 64
 // sampling reads the parameters that OpenAI's body and Ollama's options have in
 // common, and the extensions that both take.
 func (o *object) sampling(s *Sampling) {
-	o.number("temperature", &s.Temperature, temperatures)
-	o.number("top_p", &s.TopP, aboveZero)
-	o.number("min_p", &s.MinP, unit)
-	o.number("typical_p", &s.TypicalP, aboveZero)
-	o.number("frequency_penalty", &s.FrequencyPenalty, penalties)
-	o.number("presence_penalty", &s.PresencePenalty, penalties)
+	allowed := temperatures
+	if o.lenient {
+		allowed = lenientTemperatures
+	}
+	o.tuning("temperature", &s.Temperature, allowed)
+	o.probabilityMass("top_p", &s.TopP)
+	o.tuning("min_p", &s.MinP, unit)
+	o.probabilityMass("typical_p", &s.TypicalP)
+	o.tuning("frequency_penalty", &s.FrequencyPenalty, penalties)
+	o.tuning("presence_penalty", &s.PresencePenalty, penalties)
 	if o.integer("top_k", &s.TopK, -1, MaxTokens) {
 		s.TopK = max(s.TopK, 0) // both are in use for "off"
 	}
@@ -62,17 +74,47 @@ func (o *object) sampling(s *Sampling) {
 		s.RepeatLastN = repeatWindow
 	}
 	o.integer("mirostat", &s.Mirostat, 0, 2)
-	o.number("mirostat_tau", &s.MirostatTau, mirostatTaus)
-	o.number("mirostat_eta", &s.MirostatEta, aboveZero)
+	o.tuning("mirostat_tau", &s.MirostatTau, mirostatTaus)
+	o.tuning("mirostat_eta", &s.MirostatEta, aboveZero)
 	o.flag("ignore_eos", &s.IgnoreEOS)
 	o.logitBias(s)
+}
+
+// tuning reads a sampling parameter. On a lenient API a value out of range is clamped, or
+// left at its default if the range has no lowest value.
+func (o *object) tuning(name string, into *float64, s span) bool {
+	raw := o.take(name)
+	if raw == nil {
+		return false
+	}
+	v, ok := parseNumber(raw)
+	if !ok || !o.lenient {
+		return o.number(name, into, s)
+	}
+	if clamped := max(s.Low, min(v, s.High)); s.holds(clamped) {
+		*into = clamped
+	}
+	if *into != v {
+		o.warn("%s: %v is out of range, using %v", o.param(name), v, *into)
+	}
+	return true
+}
+
+// leastMass stands for a top_p or typical_p of 0, which keeps one token.
+const leastMass = 1e-9
+
+// probabilityMass reads top_p or typical_p.
+func (o *object) probabilityMass(name string, into *float64) {
+	if o.tuning(name, into, unit) {
+		*into = max(*into, leastMass)
+	}
 }
 
 // repeatPenalty reads the field under both of its names.
 func (o *object) repeatPenalty(s *Sampling) bool {
 	other := s.RepeatPenalty
-	a := o.number("repeat_penalty", &s.RepeatPenalty, repeats)
-	b := o.number("repetition_penalty", &other, repeats)
+	a := o.tuning("repeat_penalty", &s.RepeatPenalty, repeats)
+	b := o.tuning("repetition_penalty", &other, repeats)
 	switch {
 	case a && b && other != s.RepeatPenalty:
 		o.bad("repetition_penalty", "%v contradicts repeat_penalty: %v; give one of them", other, s.RepeatPenalty)
@@ -80,41 +122,6 @@ func (o *object) repeatPenalty(s *Sampling) bool {
 		s.RepeatPenalty = other
 	}
 	return a || b
-}
-
-func (o *object) logitBias(s *Sampling) {
-	const name = "logit_bias"
-	raw := o.take(name)
-	if raw == nil {
-		return
-	}
-	if raw[0] != '{' {
-		o.wrong(name, raw, "an object of token ids and biases")
-		return
-	}
-	bias := map[int32]float64{}
-	for key, value := range members(raw) {
-		id, err := strconv.ParseInt(unquote(key), 10, 32)
-		if err != nil || id < 0 {
-			o.bad(name, "%s is not a token id", show(key))
-			return
-		}
-		v, ok := parseNumber(value)
-		if !ok || !biases.holds(v) {
-			o.bad(name, "the bias of token %d is %s, but must be a number %v", id, show(value), biases)
-			return
-		}
-		if _, twice := bias[int32(id)]; twice {
-			o.bad(name, "token %d is there twice", id)
-			return
-		}
-		if len(bias) == MaxLogitBias {
-			o.bad(name, "has more than %d tokens", MaxLogitBias)
-			return
-		}
-		bias[int32(id)] = v
-	}
-	s.LogitBias = bias
 }
 
 // stops reads one stop string or several.
@@ -128,7 +135,11 @@ func (o *object) stops(name string) []string {
 	case '"':
 		list = [][]byte{raw}
 	case '[':
-		list, _ = o.list(name, MaxStops)
+		limit := MaxStops
+		if o.lenient {
+			limit = maxLenientStops
+		}
+		list, _ = o.list(name, limit)
 	default:
 		o.wrong(name, raw, "a string or an array of strings")
 	}
@@ -139,6 +150,10 @@ func (o *object) stops(name string) []string {
 			return nil
 		}
 		s := unquote(e)
+		if s == "" && o.lenient {
+			o.warn("an empty stop string was ignored")
+			continue
+		}
 		if s == "" || len(s) > MaxStopBytes {
 			o.bad(at(name, i), "has %d bytes, but must have 1 to %d", len(s), MaxStopBytes)
 			return nil

@@ -46,6 +46,8 @@ type Config struct {
 	AllowedOrigins []string
 	Version        string
 	Slots          int // requests that one model answers at once; /props tells
+	// ModelSlots overrides Slots for one model, unless it is nil or returns 0.
+	ModelSlots func(name string) int
 	// WriteTimeout is how long a client may stop reading before its request is
 	// cancelled; DefaultWriteTimeout if 0.
 	WriteTimeout time.Duration
@@ -201,6 +203,20 @@ func (s *Server) routes() *http.ServeMux {
 		"/api/delete":         {http.MethodDelete: s.remove},
 		"/api/blobs/{digest}": {http.MethodHead: s.hasBlob, http.MethodPost: s.putBlob},
 
+		"/v1/chat/completions/input_tokens": post(s.count(&openAIChat, decodeChat, responseTokens)),
+		"/chat/completions/input_tokens":    post(s.count(&openAIChat, decodeChat, responseTokens)),
+		"/responses/input_tokens":           post(s.count(&openAIResponses, decodeResponseTokens, responseTokens)),
+
+		"/chat/completions": post(s.generate(&openAIChat)),
+		"/responses":        post(s.generate(&openAIResponses)),
+		"/models":           get(s.listModels),
+		"/completion":       post(s.generate(&llamaCompletion)),
+		"/completions":      post(s.generate(&llamaCompletion)),
+		"/infill":           post(s.generate(&llamaInfill)),
+		"/embedding":        post(s.compute(&llamaEmbeddings)),
+		"/embeddings":       post(s.compute(&llamaEmbeddings)),
+		"/apply-template":   post(s.inspect(&openAIChat, decodeChat, s.applyTemplate)),
+
 		"/tokenize":   post(s.tokenize),
 		"/detokenize": post(s.detokenize),
 		"/props":      get(s.props),
@@ -208,6 +224,7 @@ func (s *Server) routes() *http.ServeMux {
 		"/healthz":      get(s.live),
 		"/livez":        get(s.live),
 		"/health":       get(s.ready),
+		"/v1/health":    get(s.ready),
 		"/readyz":       get(s.ready),
 		"/metrics":      get(s.metrics),
 		"/admin/status": get(s.adminStatus),
@@ -298,8 +315,9 @@ func (s *Server) root(w http.ResponseWriter, r *http.Request) {
 	_, _ = w.Write([]byte("Ollama is running"))
 }
 
-func (s *Server) toPage(w http.ResponseWriter, r *http.Request) {
-	http.Redirect(w, r, "/ui/", http.StatusPermanentRedirect)
+func (s *Server) toPage(w http.ResponseWriter, _ *http.Request) {
+	w.Header().Set("Location", "ui/") // relative, so that it stays under a reverse proxy's sub-path
+	w.WriteHeader(http.StatusPermanentRedirect)
 }
 
 func (s *Server) page(w http.ResponseWriter, r *http.Request) {

@@ -71,7 +71,7 @@ func TestOpenRoutes(t *testing.T) {
 	if r := n.do("GET", "/", "", "Accept", "text/html,*/*"); r.body != "the page at /" {
 		t.Errorf("a browser gets %q", r.body)
 	}
-	if r := n.do("GET", "/ui", ""); r.status != http.StatusPermanentRedirect || r.header.Get("Location") != "/ui/" {
+	if r := n.do("GET", "/ui", ""); r.status != http.StatusPermanentRedirect || r.header.Get("Location") != "ui/" {
 		t.Errorf("GET /ui: %d %s", r.status, r.header.Get("Location"))
 	}
 }

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"unicode/utf8"
@@ -66,15 +67,10 @@ func tokenList(tokens []TextToken, pieces bool) any {
 // detokenize serves /detokenize.
 func (s *Server) detokenize(w http.ResponseWriter, r *http.Request) {
 	s.textAnswer(w, r, func(o *object) func(context.Context, string) (any, error) {
-		var tokens []int32
-		switch raw := o.take("tokens"); {
-		case raw == nil:
+		if o.take("tokens") == nil {
 			o.bad("tokens", "is required")
-		case raw[0] != '[':
-			o.wrong("tokens", raw, "an array of token ids")
-		default:
-			tokens = o.tokenIDs("tokens", raw)
 		}
+		tokens := o.optionalTokenIDs("tokens")
 		return func(ctx context.Context, model string) (any, error) {
 			text, err := s.cfg.Generator.Detokenize(ctx, model, tokens)
 			return map[string]string{"content": text, "prompt": text}, err
@@ -91,10 +87,7 @@ func (s *Server) textAnswer(w http.ResponseWriter, r *http.Request, decode func(
 		return
 	}
 	o := decodeBody(body)
-	model := ""
-	if o.take("model") != nil {
-		model = o.model("model")
-	}
+	model := o.optionalModel()
 	work := decode(o)
 	s.adminAnswer(w, r, o.end(w, nil), func(ctx context.Context) (any, error) {
 		if model == "" {
@@ -136,16 +129,15 @@ func (s *Server) props(w http.ResponseWriter, r *http.Request) {
 		if err != nil {
 			return nil, err
 		}
-		d := openAIDefaults()
+		d, slots := llamaDefaults(), s.cfg.Slots
+		if s.cfg.ModelSlots != nil {
+			slots = cmp.Or(s.cfg.ModelSlots(m.Name), slots)
+		}
 		return map[string]any{
 			"model_alias": m.Name, "model_path": m.Name, // no path of this machine is told
-			"chat_template": m.Template, "total_slots": s.cfg.Slots, "build_info": "tandem " + s.cfg.Version, "is_sleeping": !m.Loaded,
-			"modalities": map[string]bool{"vision": false, "audio": false},
-			"default_generation_settings": map[string]any{"n_ctx": m.ContextLength, "params": map[string]any{
-				"temperature": d.Temperature, "top_k": d.TopK, "top_p": d.TopP, "min_p": d.MinP, "typical_p": d.TypicalP,
-				"repeat_penalty": d.RepeatPenalty, "repeat_last_n": d.RepeatLastN, "presence_penalty": d.PresencePenalty, "frequency_penalty": d.FrequencyPenalty,
-				"mirostat": d.Mirostat, "mirostat_tau": d.MirostatTau, "mirostat_eta": d.MirostatEta, "n_predict": -1, "stream": false,
-			}},
+			"chat_template": m.Template, "total_slots": slots, "build_info": "tandem " + s.cfg.Version, "is_sleeping": !m.Loaded,
+			"modalities":                  map[string]bool{"vision": false, "audio": false},
+			"default_generation_settings": map[string]any{"n_ctx": m.ContextLength, "params": llamaSettings(&call{Request: Request{Sampling: d}})},
 		}, nil
 	})
 }

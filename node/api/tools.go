@@ -3,6 +3,8 @@ package api
 import (
 	"slices"
 	"strconv"
+	"strings"
+	"unicode"
 
 	"tandem/node/chat"
 )
@@ -43,11 +45,7 @@ func (o *object) tool() chat.Tool {
 
 // functionTool reads what describes a function.
 func (o *object) functionTool() chat.Tool {
-	var tool chat.Tool
-	o.text("name", &tool.Name, MaxIdentifier)
-	if !validToolName(tool.Name, MaxToolName) {
-		o.bad("name", "%s must have 1 to %d letters, digits, _ or -", strconv.Quote(clip(tool.Name, 40)), MaxToolName)
-	}
+	tool := chat.Tool{Name: o.toolName()}
 	o.text("description", &tool.Description, MaxSchema)
 	if raw := o.take("parameters"); raw != nil && raw[0] != '{' {
 		o.wrong("parameters", raw, "an object")
@@ -65,6 +63,23 @@ func (o *object) deferLoading(c *call) {
 	if o.flag("defer_loading", &late); late && !slices.Contains(c.notes, note) {
 		c.notes = append(c.notes, note)
 	}
+}
+
+// toolName reads the name of a tool or of a group of tools.
+func (o *object) toolName() string {
+	var name string
+	if o.text("name", &name, MaxIdentifier); !validMCPName(name) {
+		o.bad("name", "%s must have 1 to %d letters, digits or any of _ - . / :", strconv.Quote(clip(name, 40)), MaxMessagesToolName)
+	}
+	return name
+}
+
+// validMCPName allows what MCP servers and their clients put in tool names, and nothing that
+// delimits a name in a model's tool call format.
+func validMCPName(name string) bool {
+	return name != "" && len(name) <= MaxMessagesToolName && !strings.ContainsFunc(name, func(r rune) bool {
+		return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("_-./:", r)
+	})
 }
 
 func validToolName(name string, most int) bool {

@@ -1,0 +1,75 @@
+package api
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+)
+
+// warningHeader lists what was ignored, dropped or cut from a request that was served.
+const warningHeader = "X-Tandem-Warning"
+
+const surrogateWarning = "a lone UTF-16 surrogate was replaced by U+FFFD"
+
+// Reasons for ignoring a field that several APIs share.
+const (
+	notStored      = "responses are not stored"
+	oneTier        = "there is one service tier"
+	alwaysCached   = "the prefix cache is automatic"
+	notImplemented = "not implemented"
+)
+
+// setWarning sets the header. Unknown fields come last, so they are what a full header loses.
+func setWarning(w http.ResponseWriter, unknown, warnings []string) {
+	if len(unknown) > 0 {
+		warnings = append(slices.Clip(warnings), "unknown fields without effect: "+strings.Join(unknown, ", "))
+	}
+	text := headerText(strings.Join(warnings, "; "), 2*MaxWarning)
+	if len(text) > MaxWarning {
+		text = text[:MaxWarning-len("...")] + "..."
+	}
+	if text != "" {
+		w.Header().Set(warningHeader, text)
+	}
+}
+
+// warn records a warning once.
+func (d *decoder) warn(format string, args ...any) {
+	text := fmt.Sprintf(format, args...)
+	if len(d.notes) < maxNotes && !slices.Contains(d.notes, text) {
+		d.notes = append(d.notes, text)
+	}
+}
+
+// ignored accepts a documented field that has no effect, with a warning unless its value is
+// one of off. Fields with the same reason share a warning.
+func (o *object) ignored(name, why string, off ...string) {
+	if raw := o.take(name); raw == nil || isOneOf(raw, off) {
+		return
+	}
+	field, reason := withoutIndexes(o.param(name)), " ignored: "+why
+	for i, note := range o.notes {
+		if fields, ok := strings.CutSuffix(note, reason); ok {
+			if !slices.Contains(strings.Split(fields, ", "), field) {
+				o.notes[i] = fields + ", " + field + reason
+			}
+			return
+		}
+	}
+	o.warn("%s", field+reason)
+}
+
+// isOneOf reports whether a value equals one of some short JSON literals, whatever its
+// white space or the spelling of a number.
+func isOneOf(raw []byte, literals []string) bool {
+	if len(raw) > MaxIdentifier {
+		return false
+	}
+	text := compact(raw)
+	v, isNumber := parseNumber(raw)
+	return slices.ContainsFunc(literals, func(literal string) bool {
+		w, ok := parseNumber([]byte(literal))
+		return text == literal || isNumber && ok && v == w
+	})
+}
