@@ -138,7 +138,7 @@ func (a *app) calcModel(c node.Config, args []string) (*calc.Model, error) {
 	} else if len(c.Models) > 0 {
 		ref = c.Models[0]
 	}
-	if !strings.HasSuffix(ref, ".json") {
+	if !strings.HasSuffix(strings.ToLower(ref), ".json") {
 		return node.CalcModel(c, ref)
 	}
 	file, err := os.Open(ref)
@@ -146,7 +146,7 @@ func (a *app) calcModel(c node.Config, args []string) (*calc.Model, error) {
 		return nil, err
 	}
 	defer file.Close()
-	data, err := io.ReadAll(io.LimitReader(file, calc.MaxConfigBytes+1))
+	data, err := io.ReadAll(io.LimitReader(textReader(file), calc.MaxConfigBytes+1))
 	if err != nil {
 		return nil, err
 	}

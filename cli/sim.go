@@ -186,7 +186,7 @@ func (f *simFlags) options() (sim.Scenario, sim.Options, error) {
 			return s, none, fmt.Errorf("scenario: %w", err)
 		}
 		defer file.Close()
-		read, err := sim.ReadScenario(file)
+		read, err := sim.ReadScenario(textReader(file))
 		if err != nil {
 			return s, none, err
 		}

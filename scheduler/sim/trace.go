@@ -3,7 +3,6 @@ package sim
 import (
 	"bufio"
 	"cmp"
-	"encoding/csv"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -19,6 +18,8 @@ import (
 // a model of 8 billion parameters.
 const (
 	lineBytesMax    = 1 << 20
+	headBytes       = 64 << 10 // searched for the format and the CSV header
+	headLines       = 100
 	requestsMax     = 10_000_000
 	tokensMax       = 10_000_000
 	traceBlockCount = 1 << 16
@@ -37,28 +38,35 @@ type Arrival struct {
 // Formats are the names of what Read reads.
 func Formats() []string { return []string{"mooncake", "tandem", "azure", "burstgpt"} }
 
-// Detect tells the format of a trace from its first line; "" if it is none.
+// Detect returns the format of a trace from its first lines; "" if it is none.
 func Detect(head string) string {
 	head = strings.TrimPrefix(head, "\ufeff")
-	switch {
-	case strings.HasPrefix(head, "{") && strings.Contains(head, `"input_tokens"`):
-		return "tandem"
-	case strings.HasPrefix(head, "{"):
+	if strings.HasPrefix(strings.TrimLeft(head, "[ \t\r\n"), "{") {
+		if strings.Contains(strings.ToLower(head), `"input_tokens"`) {
+			return "tandem"
+		}
 		return "mooncake"
-	case strings.HasPrefix(head, "TIMESTAMP,ContextTokens"):
+	}
+	// A partial match is enough: the format's reader then names the missing column.
+	azure, burstGPT := findHeader(head, azureColumns).matches, findHeader(head, burstGPTColumns).matches
+	switch {
+	case azure > burstGPT:
 		return "azure"
-	case strings.HasPrefix(head, "Timestamp,"):
+	case burstGPT > azure || strings.HasPrefix(head, "Timestamp,"):
 		return "burstgpt"
 	}
 	return ""
 }
 
-// Read reads a trace of a named format, or (format "") of the one that its first line
-// shows. blockTokens is the size of its blocks, if it names them.
+// Read reads a trace of a named format, or (format "") of the one that its first lines
+// show. It may be gzipped. blockTokens is the size of its blocks, if it names them.
 func Read(r io.Reader, format string) (arrivals []Arrival, blockTokens int, err error) {
-	in := bufio.NewReaderSize(r, 4096)
+	if r, err = decompress(r); err != nil {
+		return nil, 0, err
+	}
+	in := bufio.NewReaderSize(decodeText(r), headBytes)
 	if format == "" {
-		head, err := in.Peek(1024)
+		head, err := in.Peek(headBytes)
 		if err != nil && len(head) == 0 {
 			return nil, 0, fmt.Errorf("the trace is empty: %w", err)
 		}
@@ -66,7 +74,7 @@ func Read(r io.Reader, format string) (arrivals []Arrival, blockTokens int, err 
 			return nil, 0, fmt.Errorf("the trace is of no known format: it begins with %.40q; known are %s", head, strings.Join(Formats(), ", "))
 		}
 	}
-	switch format {
+	switch strings.ToLower(format) {
 	case "mooncake":
 		arrivals, err = ReadMooncake(in)
 		arrivals, blockTokens = spread(arrivals), 512 // its clock goes by 3 s
@@ -98,36 +106,16 @@ func ordered(list []Arrival) []Arrival {
 	return list
 }
 
-// lines calls do for each line that is not empty.
-func lines(r io.Reader, do func(n int, line []byte) error) error {
-	scan := bufio.NewScanner(r)
-	scan.Buffer(nil, lineBytesMax)
-	n := 0
-	for scan.Scan() {
-		n++
-		if len(scan.Bytes()) == 0 {
-			continue
-		}
-		if err := do(n, scan.Bytes()); err != nil {
-			return fmt.Errorf("line %d: %w", n, err)
-		}
-	}
-	if errors.Is(scan.Err(), bufio.ErrTooLong) {
-		return fmt.Errorf("line %d has more than %d bytes", n+1, lineBytesMax)
-	}
-	return scan.Err()
-}
-
 // ReadMooncake reads lines of JSON with timestamp (ms), input_length, output_length
 // and hash_ids of 512 tokens each.
 func ReadMooncake(r io.Reader) ([]Arrival, error) {
 	var out []Arrival
-	err := lines(r, func(_ int, text []byte) error {
+	err := jsonRecords(r, func(text []byte) error {
 		var line struct {
-			Timestamp float64  `json:"timestamp"`
-			Input     int      `json:"input_length"`
-			Output    int      `json:"output_length"`
-			Hashes    []uint64 `json:"hash_ids"`
+			Timestamp float64   `json:"timestamp"`
+			Input     jsonCount `json:"input_length"`
+			Output    jsonCount `json:"output_length"`
+			Hashes    []uint64  `json:"hash_ids"`
 		}
 		if err := json.Unmarshal(text, &line); err != nil {
 			return err
@@ -136,7 +124,7 @@ func ReadMooncake(r io.Reader) ([]Arrival, error) {
 		if err != nil {
 			return err
 		}
-		a := Arrival{At: at, Input: line.Input, Output: line.Output, Blocks: line.Hashes}
+		a := Arrival{At: at, Input: int(line.Input), Output: int(line.Output), Blocks: line.Hashes}
 		out = append(out, a)
 		return check(a, len(out))
 	})
@@ -147,20 +135,20 @@ func ReadMooncake(r io.Reader) ([]Arrival, error) {
 // again. docs/request-log.md describes it; what it does not know it skips, as a log may
 // tell more.
 type logLine struct {
-	At          *float64 `json:"at"` // s, of any clock
-	Model       string   `json:"model,omitempty"`
-	Input       int      `json:"input_tokens"`
-	Output      int      `json:"output_tokens"`
-	BlockTokens int      `json:"block_tokens,omitempty"`
-	Blocks      []string `json:"blocks,omitempty"` // names of the prompt's blocks, chained
-	Outcome     string   `json:"outcome,omitempty"`
+	At          *float64  `json:"at"` // s, of any clock
+	Model       string    `json:"model,omitempty"`
+	Input       jsonCount `json:"input_tokens"`
+	Output      jsonCount `json:"output_tokens"`
+	BlockTokens int       `json:"block_tokens,omitempty"`
+	Blocks      []string  `json:"blocks,omitempty"` // names of the prompt's blocks, chained
+	Outcome     string    `json:"outcome,omitempty"`
 }
 
 // ReadLog reads tandem's own request log, lines of JSON. blockTokens is 0 if no line
 // names blocks.
 func ReadLog(r io.Reader) (out []Arrival, blockTokens int, err error) {
 	names := map[string]uint64{}
-	err = lines(r, func(_ int, text []byte) error {
+	err = jsonRecords(r, func(text []byte) error {
 		var line logLine
 		if err := json.Unmarshal(text, &line); err != nil {
 			return err
@@ -175,7 +163,7 @@ func ReadLog(r io.Reader) (out []Arrival, blockTokens int, err error) {
 		if err != nil {
 			return err
 		}
-		a := Arrival{At: at, Input: line.Input, Output: line.Output}
+		a := Arrival{At: at, Input: int(line.Input), Output: int(line.Output)}
 		if len(line.Blocks) > 0 {
 			if line.BlockTokens < 1 || line.BlockTokens > blockTokMax || blockTokens != 0 && line.BlockTokens != blockTokens {
 				return fmt.Errorf(`"block_tokens" is %d; allowed are 1 to %d, and all lines must have the same`, line.BlockTokens, blockTokMax)
@@ -201,7 +189,7 @@ func WriteLog(w io.Writer, list []Arrival, blockTokens int) error {
 	enc := json.NewEncoder(out)
 	for _, a := range list {
 		at := a.At.Seconds()
-		line := logLine{At: &at, Input: a.Input, Output: a.Output}
+		line := logLine{At: &at, Input: jsonCount(a.Input), Output: jsonCount(a.Output)}
 		if a.Blocks != nil {
 			line.BlockTokens = blockTokens
 			for _, b := range a.Blocks {
@@ -215,70 +203,13 @@ func WriteLog(w io.Writer, list []Arrival, blockTokens int) error {
 	return out.Flush()
 }
 
-// table reads CSV whose first line names its columns; do gets those that are wanted.
-func table(r io.Reader, wanted []string, do func(fields []string) error) error {
-	rows := csv.NewReader(&capped{r: r})
-	rows.FieldsPerRecord = -1
-	rows.ReuseRecord = true
-	var places []int
-	fields := make([]string, len(wanted))
-	for n := 1; ; n++ {
-		row, err := rows.Read()
-		if errors.Is(err, io.EOF) {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
-		if n == 1 {
-			row[0] = strings.TrimPrefix(row[0], "\ufeff")
-			for _, name := range wanted {
-				at := slices.Index(row, name)
-				if at < 0 {
-					return fmt.Errorf("line 1: column %q is missing; it must name %s", name, strings.Join(wanted, ", "))
-				}
-				places = append(places, at)
-			}
-			continue
-		}
-		for i, at := range places {
-			if at >= len(row) {
-				return fmt.Errorf("line %d: it has %d columns; %q is column %d", n, len(row), wanted[i], at+1)
-			}
-			fields[i] = strings.TrimSpace(row[at])
-		}
-		if err := do(fields); err != nil {
-			return fmt.Errorf("line %d: %w", n, err)
-		}
-	}
-}
-
-// capped ends with an error where a line has too many bytes: a reader of CSV would keep
-// all of it.
-type capped struct {
-	r    io.Reader
-	line int
-}
-
-func (c *capped) Read(b []byte) (int, error) {
-	n, err := c.r.Read(b)
-	for _, char := range b[:n] {
-		if c.line++; char == '\n' {
-			c.line = 0
-		}
-		if c.line > lineBytesMax {
-			return 0, fmt.Errorf("a line has more than %d bytes", lineBytesMax)
-		}
-	}
-	return n, err
-}
-
 // ReadAzure reads CSV with the columns TIMESTAMP, ContextTokens, GeneratedTokens.
 func ReadAzure(r io.Reader) ([]Arrival, error) {
 	var out []Arrival
 	var first time.Time
-	err := table(r, []string{"TIMESTAMP", "ContextTokens", "GeneratedTokens"}, func(f []string) error {
-		at, err := time.Parse("2006-01-02 15:04:05.999999999", strings.TrimSuffix(f[0], "+00:00"))
+	times := timeParser{column: azureColumns[0]}
+	err := csvRecords(r, azureColumns, func(f []string) error {
+		at, err := times.parse(f[0])
 		if err != nil {
 			return err
 		}
@@ -292,10 +223,13 @@ func ReadAzure(r io.Reader) ([]Arrival, error) {
 		if math.Abs(at.Sub(first).Seconds()) < secondsMax {
 			since = at.Sub(first)
 		}
-		a, err := counts(f[1], f[2])
+		a, err := counts(azureColumns, f)
+		if err != nil {
+			return err
+		}
 		a.At = since
 		out = append(out, a)
-		return errors.Join(err, check(a, len(out)))
+		return check(a, len(out))
 	})
 	return ordered(out), err
 }
@@ -304,16 +238,12 @@ func ReadAzure(r io.Reader) ([]Arrival, error) {
 // tokens. Rows without tokens are requests that failed; they are left out.
 func ReadBurstGPT(r io.Reader) ([]Arrival, error) {
 	var out []Arrival
-	err := table(r, []string{"Timestamp", "Request tokens", "Response tokens"}, func(f []string) error {
-		at, err := strconv.ParseFloat(f[0], 64)
-		if err != nil {
-			return fmt.Errorf("column Timestamp: %w", err)
-		}
-		since, err := seconds("Timestamp", at)
+	err := csvRecords(r, burstGPTColumns, func(f []string) error {
+		since, err := parseSeconds(burstGPTColumns[0], f[0])
 		if err != nil {
 			return err
 		}
-		a, err := counts(f[1], f[2])
+		a, err := counts(burstGPTColumns, f)
 		if err != nil {
 			return err
 		}
@@ -325,12 +255,6 @@ func ReadBurstGPT(r io.Reader) ([]Arrival, error) {
 		return check(a, len(out))
 	})
 	return ordered(out), err
-}
-
-func counts(input, output string) (Arrival, error) {
-	in, inErr := strconv.Atoi(input)
-	out, outErr := strconv.Atoi(output)
-	return Arrival{Input: in, Output: out}, errors.Join(inErr, outErr)
 }
 
 // seconds makes a time of a number; NaN is none, either.
