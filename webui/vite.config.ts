@@ -6,7 +6,7 @@ const node = loadEnv('', '.', 'NODE_').NODE_URL ?? 'http://127.0.0.1:9494';
 const proxy = Object.fromEntries(['/v1', '/api', '/admin', '/healthz', '/readyz', '/metrics'].map((path) => [path, node]));
 
 export default defineConfig({
-  base: '/ui/',
+  base: './', // relative, so that one build works under any sub-path
   oxc: { jsx: { runtime: 'automatic', importSource: 'preact' } },
   build: {
     target: 'es2022',

@@ -83,13 +83,20 @@ func newFile(name string) (*file, error) {
 			return nil, fmt.Errorf("webui: no media type for %s", name)
 		}
 	}
+	return fileOf(body, media), nil
+}
+
+func fileOf(body []byte, media string) *file {
 	sum := sha256.Sum256(body)
 	tag := hex.EncodeToString(sum[:16])
 	f := &file{body: body, media: media, etag: `"` + tag + `"`, gzippedTag: `"` + tag + `-gzip"`}
-	if zipped := compress(body); len(body) >= minCompressed && len(zipped) < len(body) {
+	if len(body) < minCompressed {
+		return f
+	}
+	if zipped := compress(body); len(zipped) < len(body) {
 		f.gzipped = zipped
 	}
-	return f, nil
+	return f
 }
 
 func compress(body []byte) []byte {
@@ -120,7 +127,8 @@ func Handler() http.Handler {
 		switch p := r.URL.Path; {
 		case p == "/" || p == "/ui" || p == "/ui/":
 			w.Header().Set("Cache-Control", "no-cache")
-			serve(w, r, files["/index.html"])
+			w.Header().Add("Vary", prefixHeader)
+			serve(w, r, document(files["/index.html"], r))
 		case p == licensesPath:
 			serve(w, r, files["/licenses.md"])
 		case strings.HasPrefix(p, assetPath) && files[strings.TrimPrefix(p, "/ui")] != nil:

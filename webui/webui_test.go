@@ -37,7 +37,7 @@ func assets(t *testing.T) []string {
 	document := read(t, get(t, "GET", "/").Body)
 	var found []string
 	for _, m := range regexp.MustCompile(`(?:src|href)="([^"]+)"`).FindAllStringSubmatch(document, -1) {
-		found = append(found, m[1])
+		found = append(found, strings.TrimPrefix(m[1], "."))
 	}
 	if len(found) < 3 {
 		t.Fatalf("the document refers to %q; a script, a style sheet and an icon were expected", found)

@@ -192,7 +192,7 @@ export async function startFakeNode() {
     }
     switch (`${request.method} ${pathname}`) {
       case 'GET /v1/models':
-        return json(response, { object: 'list', data: node.models.map((name) => ({ id: plain(name), object: 'model', context_length: 4096, source: name === 'other-1b' ? 'ollama' : 'tandem', memory_bytes: name === 'other-1b' ? 40e9 : 220e6, capabilities: ollamaModel(name).capabilities })) });
+        return json(response, { object: 'list', data: node.models.map((name) => ({ id: plain(name), object: 'model', context_length: 4096, tool_format: name === 'other-1b' ? 'generic' : undefined, source: name === 'other-1b' ? 'ollama' : 'tandem', memory_bytes: name === 'other-1b' ? 40e9 : 220e6, capabilities: ollamaModel(name).capabilities })) });
       case 'GET /api/tags':
         return json(response, { models: node.models.map(ollamaModel) });
       case 'GET /api/ps':
@@ -283,6 +283,7 @@ export async function startFakeNode() {
     let content;
     try {
       content = readFileSync(join(root, 'dist', path));
+      if (pathname === '/') content = String(content).replaceAll('"./assets/', '"./ui/assets/'); // as document.go does
     } catch {
       response.writeHead(404);
       return response.end();
@@ -344,10 +345,11 @@ export async function startFakeNode() {
     return {
       node: { id: node.id, name: node.name, role: node.role, version: node.version, ready: true, uptime_seconds: 4210 + (Date.now() - started) / 1000 },
       requests: { running: node === own ? state.running : 0, queued: 0 },
-      cluster: { id: 'c-1234', leader: 'n1', voters: ['n1'], quorum: true, members, ...state.cluster, links: node.links.filter(({ id }) => state.nodes.some((one) => one.id === id && one.state !== 'failed')) },
+      cluster: { id: 'c-1234', leader: 'n1', voters: ['n1'], quorum: true, members, problems: node.problems, ...state.cluster, links: node.links.filter(({ id }) => state.nodes.some((one) => one.id === id && one.state !== 'failed')) },
       open_streams: node === own ? state.running : 0,
       models: [...node.loaded].map(model),
       getting: node.getting,
+      warnings: node.warnings,
       kv: kv(node),
       devices: [{ name: 'CPU', description: '8 cores', kind: 'cpu', total_bytes: 16e9, free_bytes: 9e9 }],
       memory_bytes: 12e9,

@@ -1,5 +1,5 @@
 import { signal, useSignalEffect } from '@preact/signals';
-import { useEffect } from 'preact/hooks';
+import { useLayoutEffect } from 'preact/hooks';
 import type { FunctionComponent } from 'preact';
 import { ChatList } from './chat/ChatList';
 import { ChatPage } from './chat/ChatPage';
@@ -77,7 +77,7 @@ function useDrawer(): void {
     if (route.value[0] === 'chat') lastChat.value = route.value;
     drawerOpen.value = false;
   });
-  useEffect(() => {
+  useLayoutEffect(() => {
     const close = () => (drawerOpen.value = false);
     const onKeyDown = (event: KeyboardEvent) => {
       if (event.key !== 'Escape' || !drawerOpen.value) return;

@@ -22,7 +22,7 @@ export function AnswerStats({ stats, model }: { stats: Stats; model: string }) {
       <TimeBar stats={stats} />
       <p>{parts.join(' · ')}</p>
       {stats.reason && <p class="reason">{reason(stats)}</p>}
-      {stats.warning && <p class="reason">Note of the node: {stats.warning}</p>}
+      {stats.warning && <p class="note warn">Warning: {stats.warning}</p>}
     </div>
   );
 }

@@ -1,5 +1,5 @@
 import { useSignal } from '@preact/signals';
-import { useEffect, useRef, useState } from 'preact/hooks';
+import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { href, route } from '../lib/router';
 import { chats } from '../state';
 import { Icon } from '../ui/Icon';
@@ -110,7 +110,7 @@ function ChatItem({ chat }: { chat: Chat }) {
 
 function RenameItem({ chat, done }: { chat: Chat; done: () => void }) {
   const input = useRef<HTMLInputElement>(null);
-  useEffect(() => input.current?.select(), []);
+  useLayoutEffect(() => input.current?.select(), []);
   const ended = useRef(false);
   const end = (keep: boolean) => {
     // Removing the field blurs it, which ends it a second time.

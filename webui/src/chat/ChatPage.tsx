@@ -1,5 +1,5 @@
 import { useSignal } from '@preact/signals';
-import { useEffect, useRef } from 'preact/hooks';
+import { useEffect, useLayoutEffect, useRef } from 'preact/hooks';
 import { canChat, loadModels, models, modelsFailure } from '../lib/models';
 import { href, replace, route } from '../lib/router';
 import { chats } from '../state';
@@ -97,7 +97,8 @@ function useModels(state: ChatState): void {
     return () => document.removeEventListener('visibilitychange', refresh);
   }, []);
   const usable = models.value?.filter(canChat) ?? [];
-  useEffect(() => {
+  // In the same frame as the list of models: Enter does nothing until the chat has one.
+  useLayoutEffect(() => {
     const { model } = state.chat.value;
     const [first] = usable;
     if (!first || usable.some(({ name }) => name === model)) return;

@@ -1,4 +1,4 @@
-import { useEffect, useLayoutEffect, useRef } from 'preact/hooks';
+import { useLayoutEffect, useRef } from 'preact/hooks';
 import { count } from '../lib/format';
 import { models } from '../lib/models';
 import { read, write } from '../lib/settings';
@@ -31,7 +31,7 @@ export function Composer({ state, ready }: { state: ChatState; ready: boolean })
   const changedAt = useRef(-Infinity);
   useLayoutEffect(() => () => void (changedAt.current = performance.now()), [live]);
 
-  useEffect(() => {
+  useLayoutEffect(() => {
     if (!live) return;
     const onKeyDown = (event: KeyboardEvent) => {
       // Escape may be for something else: a dialog, a menu, another field, the words that an input method offers.

@@ -1,5 +1,5 @@
 import { useSignal } from '@preact/signals';
-import { useEffect, useRef } from 'preact/hooks';
+import { useLayoutEffect, useRef } from 'preact/hooks';
 import { Files } from './Files';
 import { sends } from './keys';
 import type { TextFile } from './types';
@@ -18,7 +18,7 @@ interface Props {
 export function Editor({ label, done, hint, text, files = [], onDone, onCancel }: Props) {
   const area = useRef<HTMLTextAreaElement>(null);
   const left = useSignal(files);
-  useEffect(() => area.current?.focus(), []);
+  useLayoutEffect(() => area.current?.focus(), []);
   const end = () => {
     const changed = area.current?.value.trim() ?? '';
     if (changed !== '' || left.value.length > 0) onDone(changed, left.value.length > 0 ? left.value : undefined);

@@ -1,4 +1,4 @@
-import { useEffect, useRef } from 'preact/hooks';
+import { useLayoutEffect, useRef } from 'preact/hooks';
 import { chats } from '../state';
 import { Icon } from '../ui/Icon';
 import type { ChatState } from './chats';
@@ -23,7 +23,7 @@ const fields: NumberField[] = [
 /** ParamsPanel holds what is sent along with the messages of this chat. */
 export function ParamsPanel({ state, onClose }: { state: ChatState; onClose: () => void }) {
   const panel = useRef<HTMLElement>(null);
-  useEffect(() => panel.current?.querySelector('textarea')?.focus(), []);
+  useLayoutEffect(() => panel.current?.querySelector('textarea')?.focus(), []);
   const params = state.chat.value.params;
   const change = (changed: Partial<Params>) => void chats.change(state, { params: { ...state.chat.value.params, ...changed } });
   const onKeyDown = (event: KeyboardEvent) => {

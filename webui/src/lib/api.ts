@@ -3,6 +3,7 @@
 // answers at all.
 
 import { signal } from '@preact/signals';
+import { basePath } from './base';
 import { read, write } from './settings';
 
 /** Longest error body that is read for its message, in characters. */
@@ -55,7 +56,7 @@ export function lost(): void {
   reachable.value = false;
   const probe = async () => {
     try {
-      await fetch('/healthz', { cache: 'no-store', signal: AbortSignal.timeout(probePatience) });
+      await fetch(`${basePath}/healthz`, { cache: 'no-store', signal: AbortSignal.timeout(probePatience) });
       reachable.value = true;
     } catch {
       setTimeout(probe, probeMilliseconds);
@@ -138,7 +139,7 @@ async function send(path: string, key: string, options: CallOptions): Promise<Re
   if (key !== '') headers.Authorization = `Bearer ${key}`;
   if (options.json !== undefined) headers['Content-Type'] = 'application/json';
   try {
-    const response = await fetch(path, {
+    const response = await fetch(basePath + path, {
       method: options.method ?? (options.json === undefined ? 'GET' : 'POST'),
       headers,
       body: options.json === undefined ? undefined : JSON.stringify(options.json),

@@ -3,6 +3,7 @@
 import type { SeenNode } from './cluster';
 import { bytes, plural } from './format';
 import { wire, type Link, type NodeStatus } from './status';
+import { warningsOf } from './warnings';
 
 export interface Finding {
   grade: 'good' | 'warn' | 'bad';
@@ -30,7 +31,7 @@ export function diagnose(status: NodeStatus, nodes: SeenNode[]): Finding[] {
     if (missing) bad(why);
     else warn(why);
   }
-  for (const problem of cluster?.problems ?? []) warn(problem.endsWith('.') ? problem : `${problem}.`);
+  for (const text of warningsOf(status, nodes)) warn(text);
   const versions = new Map<string, string[]>();
   for (const { member } of nodes) if (member.state !== 'failed' && member.state !== 'left') versions.set(member.version, [...(versions.get(member.version) ?? []), member.name]);
   if (versions.size > 1) warn(`The nodes run ${versions.size} versions: ${[...versions].map(([version, names]) => `${version} on ${names.join(', ')}`).join('; ')}. They work together; bring them to one version when you can.`);

@@ -1,10 +1,10 @@
 // The models of this node, as the API lists them.
 
 import { signal } from '@preact/signals';
-import { call, getJSON, toFailure, type Failure } from './api';
+import { getJSON, toFailure, type Failure } from './api';
 import { at } from './nodes';
 import { bytes } from './format';
-import { readLines } from './sse';
+import { ResponseOrder } from './order';
 
 export interface Model {
   name: string;
@@ -15,6 +15,7 @@ export interface Model {
   contextLength?: number;
   capabilities?: string[];
   source?: string; // "tandem", "ollama", "huggingface", "file", "built-in"
+  toolFormat?: string; // "generic" unless the chat template has a native one
   loaded: boolean;
   memoryBytes?: number; // while loaded
   needsBytes?: number; // when loaded, as estimated
@@ -22,7 +23,7 @@ export interface Model {
 }
 
 interface ListAnswer {
-  data: { id: string; context_length?: number; capabilities?: string[]; source?: string; memory_bytes?: number }[];
+  data: { id: string; context_length?: number; capabilities?: string[]; source?: string; tool_format?: string; memory_bytes?: number }[];
 }
 
 interface OllamaModel {
@@ -41,19 +42,22 @@ interface OllamaAnswer {
 /** null until the list was read for the first time. */
 export const models = signal<Model[] | null>(null);
 export const modelsFailure = signal<Failure | null>(null);
+const reads = new ResponseOrder();
 
 /** loadModels reads the list again. It does not throw: see modelsFailure. */
 export async function loadModels(): Promise<void> {
+  const current = reads.begin();
   try {
     const [list, tags, running] = await Promise.all([
       getJSON<ListAnswer>('/v1/models', { background: true }),
       getJSON<OllamaAnswer>('/api/tags', { background: true }),
-      getJSON<OllamaAnswer>('/api/ps', { background: true }),
+      getJSON<OllamaAnswer>('/api/ps?local', { background: true }),
     ]);
+    if (!current()) return;
     models.value = merge(list, tags, running);
     modelsFailure.value = null;
   } catch (err) {
-    modelsFailure.value = toFailure(err);
+    if (current()) modelsFailure.value = toFailure(err);
   }
 }
 
@@ -74,6 +78,7 @@ export function merge(list: ListAnswer, tags: OllamaAnswer, running: OllamaAnswe
       contextLength: entry.context_length,
       capabilities: entry.capabilities ?? tag?.capabilities,
       source: entry.source,
+      toolFormat: entry.tool_format,
       loaded: run !== undefined,
       memoryBytes: run?.size,
       needsBytes: entry.memory_bytes,
@@ -110,53 +115,13 @@ export function canChat(model: Model): boolean {
   return model.capabilities === undefined || model.capabilities.length === 0 || model.capabilities.includes('completion') || model.capabilities.includes('chat');
 }
 
-export interface PullProgress {
-  status: string;
-  total?: number;
-  completed?: number;
-}
-
-/** pullModel lets a node download a model, or copy it from another node, and reports each step; it throws ApiError, or the abort of signal. */
-export async function pullModel(node: string, name: string, signal: AbortSignal, progress: (step: PullProgress) => void): Promise<void> {
-  const response = await call(at(node, '/api/pull'), { json: { model: name, stream: true }, signal });
-  if (response.body === null) return;
-  let last = '';
-  for await (const line of readLines(response.body)) {
-    const step = line as PullProgress & { error?: string };
-    if (step.error) throw new Error(step.error);
-    last = step.status;
-    progress(step);
-  }
-  if (last !== 'success') throw new Error('The download ended before it was complete. Pull again to go on where it stopped.');
-}
-
-/** giveModel lets a node give a model that it has pulled to others, with later also to those that join some day. It reports each that has ended; without a node, what those who are not there will lack. */
-export async function giveModel(from: string, name: string, nodes: readonly string[], later: boolean, signal: AbortSignal, ended: (node: string, failure?: string) => void): Promise<void> {
-  const response = await call(at(from, '/admin/cluster/spread'), { json: { model: name, nodes, all: later, stream: true }, signal });
-  if (response.body === null) return;
-  for await (const line of readLines(response.body)) {
-    const { id, error, warning } = line as { id?: string; error?: string; warning?: string };
-    if (id) ended(id, error);
-    else if (warning) ended('', warning);
-    else if (error) throw new Error(error);
-  }
-}
-
-export async function deleteModel(node: string, name: string): Promise<void> {
-  await call(at(node, '/api/delete'), { method: 'DELETE', json: { model: name } });
-}
-
-export async function setLoaded(node: string, name: string, loaded: boolean): Promise<void> {
-  await call(at(node, '/admin/models/load'), { json: { model: name, loaded } });
-}
-
 /** readModels asks one node for the models that it has itself. */
 export async function readModels(node: string, signal?: AbortSignal): Promise<Model[]> {
   const options = { background: true, signal };
   const [list, tags, running] = await Promise.all([
     getJSON<ListAnswer>(at(node, '/v1/models'), options),
     getJSON<OllamaAnswer>(at(node, '/api/tags'), options),
-    getJSON<OllamaAnswer>(at(node, '/api/ps'), options),
+    getJSON<OllamaAnswer>(at(node, '/api/ps?local'), options),
   ]);
   return merge(list, tags, running).filter(({ source }) => !source?.startsWith('node '));
 }

@@ -39,6 +39,7 @@ export interface Finished {
   endpoint: string;
   outcome: string;
   status: number;
+  warning?: string; // what was ignored, dropped or truncated
   cached: number;
   completion: number;
   ttft: number; // seconds
@@ -193,6 +194,7 @@ const parts: Record<string, (known: RequestView, data: Data, event: NodeEvent) =
       endpoint: text(data, 'endpoint'),
       outcome: text(data, 'outcome'),
       status: number(data, 'status'),
+      warning: text(data, 'warning') || undefined,
       cached: number(data, 'cached_tokens'),
       completion: number(data, 'completion_tokens'),
       ttft: number(data, 'ttft_seconds'),
@@ -267,14 +269,17 @@ export function failedWay({ ways: [chosen], moved }: Pick<RequestView, 'ways' | 
 
 export interface Filter {
   words: string;
-  outcome: string; // "": any; "running"; "failed"
+  outcome: string; // "": any; "running"; "failed"; "warning"
 }
 
 /** matches tells whether a request is what a person looks for: all words, anywhere in what is known of it. */
 export function matches(view: RequestView, { words, outcome }: Filter, names: (node: string) => string): boolean {
   const ended = view.finished?.outcome ?? (view.lost ? 'lost' : 'running');
-  if (outcome === 'failed' ? !['error', 'rejected', 'cancelled', 'lost'].includes(ended) : outcome !== '' && ended !== outcome) return false;
-  const all = [view.id, view.model, view.decode, view.source, view.reason, view.wayReason, names(view.node), ended, view.finished?.endpoint ?? ''].join(' ').toLowerCase();
+  const warning = view.finished?.warning ?? '';
+  if (outcome === 'warning') {
+    if (warning === '') return false;
+  } else if (outcome === 'failed' ? !['error', 'rejected', 'cancelled', 'lost'].includes(ended) : outcome !== '' && ended !== outcome) return false;
+  const all = [view.id, view.model, view.decode, view.source, view.reason, view.wayReason, names(view.node), ended, warning, view.finished?.endpoint ?? ''].join(' ').toLowerCase();
   return words
     .toLowerCase()
     .split(/\s+/)

@@ -2,8 +2,10 @@
 // full; then a choice lasts as long as the page.
 
 import { signal } from '@preact/signals';
+import { basePath } from './base';
 
-const prefix = 'tandem.';
+// Clusters under different sub-paths of one host each have their own API key.
+const prefix = `tandem${basePath}.`;
 
 export function read(key: string, store: 'local' | 'session' = 'local'): string | null {
   try {

@@ -4,6 +4,7 @@ export interface NodeStatus {
   node: { id: string; name: string; role: string; version: string; ready: boolean; reason?: string; uptime_seconds?: number };
   requests: { running: number; queued: number };
   cluster?: Cluster;
+  warnings?: { code: string; message: string; remedy?: string }[];
   open_streams?: number;
   models?: ModelStatus[];
   getting?: Getting[];
@@ -66,6 +67,7 @@ export interface ModelStatus {
   name: string;
   memory_bytes: number;
   context: number;
+  layout?: string; // how context, slots and layers were chosen
   slots: number;
   running: number;
   queued: number;

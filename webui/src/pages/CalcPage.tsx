@@ -4,6 +4,7 @@ import { getJSON, toFailure } from '../lib/api';
 import { calcPath, costInWords, factsOf, takes, type CalcField, type CalcReport } from '../lib/calc';
 import { bytes, count, rate } from '../lib/format';
 import { loadModels, models } from '../lib/models';
+import { ResponseOrder } from '../lib/order';
 import { Page } from './Page';
 
 const numbers: { name: Exclude<CalcField, 'model'>; label: string; hint: string }[] = [
@@ -14,6 +15,8 @@ const numbers: { name: Exclude<CalcField, 'model'>; label: string; hint: string 
   { name: 'link', label: 'Link', hint: 'in Gbit/s' },
 ];
 
+const responses = new ResponseOrder();
+
 /** CalcPage works out what a model of this node takes, without loading it. */
 export function CalcPage() {
   const fields = useSignal<Partial<Record<CalcField, string>>>({});
@@ -21,10 +24,12 @@ export function CalcPage() {
   const failure = useSignal<string | null>(null);
   const ask = async () => {
     failure.value = null;
+    const current = responses.begin();
     try {
-      report.value = await getJSON<CalcReport>(calcPath(fields.value));
+      const answer = await getJSON<CalcReport>(calcPath(fields.value));
+      if (current()) report.value = answer;
     } catch (err) {
-      failure.value = toFailure(err).message;
+      if (current()) failure.value = toFailure(err).message;
     }
   };
   const set = (name: CalcField, value: string) => (fields.value = { ...fields.value, [name]: value });

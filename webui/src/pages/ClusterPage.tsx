@@ -5,6 +5,7 @@ import { at, events, here, nameOfNode, nodes, self, streamFailure, useLive, type
 import { diagnose, gigabits, hardwareOf, linksOf, memoryOf, type Finding, type LinkRow } from '../lib/diagnosis';
 import { age, count, plural, rate } from '../lib/format';
 import { takingOf } from '../lib/planner';
+import { useActionQueue } from '../lib/queue';
 import { describe, type Cluster, type ModelStatus, type NodeEvent } from '../lib/status';
 import { CopyButton } from '../ui/CopyButton';
 import { Curve } from '../ui/Curve';
@@ -138,7 +139,7 @@ function NodeCard({ seen, cluster, alone }: { seen: SeenNode; cluster: Cluster |
           ))}
         </>
       )}
-      {!alone && <NodeActions seen={seen} />}
+      {!alone && <NodeActions seen={seen} voter={cluster?.voters?.includes(member.id) ?? false} />}
     </li>
   );
 }
@@ -149,6 +150,7 @@ function ModelLine({ model }: { model: ModelStatus }) {
   return (
     <p class="hint wrap">
       <strong>{model.name}</strong>: {model.running} of {plural(model.slots, 'slot')} busy, {model.queued} queued · KV {count(model.kv_tokens)} in use and {count(model.resident_tokens)} kept of {count(model.kv_cells)} tokens{reused}
+      {model.layout && ` · ${model.layout}`}
     </p>
   );
 }
@@ -156,21 +158,20 @@ function ModelLine({ model }: { model: ModelStatus }) {
 const roles = ['hybrid', 'prefill', 'decode', 'auto'];
 const rolesInWords = 'hybrid reads prompts and answers, prefill reads prompts for other nodes, decode writes answers; auto is as started, or as planned';
 
-function NodeActions({ seen: { member, silent } }: { seen: SeenNode }) {
-  const busy = useSignal(false);
+function NodeActions({ seen: { member, silent }, voter }: { seen: SeenNode; voter: boolean }) {
+  const queue = useActionQueue();
   const failure = useSignal<string | null>(null);
   const chosen = useSignal<string | null>(null); // a role that it was not given yet
-  const act = async (done: string, work: () => Promise<unknown>) => {
-    busy.value = true;
-    failure.value = null;
-    try {
-      await work();
-      announce(done);
-    } catch (err) {
-      failure.value = toFailure(err).message;
-    }
-    busy.value = false;
-  };
+  const act = (done: string, work: () => Promise<unknown>) =>
+    queue.run(done, async () => {
+      failure.value = null;
+      try {
+        await work();
+        announce(done);
+      } catch (err) {
+        failure.value = toFailure(err).message;
+      }
+    });
   const drain = async (on: boolean) => {
     const question = `${member.name} finishes what it has; new requests go to the other nodes until you resume it.`;
     if (on && !(await confirm('Drain this node?', question, 'Drain'))) return;
@@ -184,7 +185,7 @@ function NodeActions({ seen: { member, silent } }: { seen: SeenNode }) {
   const change = (role: string) =>
     act(role === 'auto' ? `${member.name} follows the plan again` : `${member.name} becomes ${role}`, async () => {
       await call(at(member.id, '/admin/cluster/role'), { json: { role } });
-      chosen.value = null;
+      if (chosen.value === role) chosen.value = null;
     });
   const there = member.state !== 'failed' && member.state !== 'left';
   return (
@@ -194,27 +195,27 @@ function NodeActions({ seen: { member, silent } }: { seen: SeenNode }) {
           {failure.value}
         </p>
       )}
-      <div class="row">
+      <div class="row" aria-busy={queue.pending.value !== ''}>
         {there && (
           <>
-            <button type="button" class="button" disabled={busy.value || silent} onClick={() => drain(member.state !== 'draining')} aria-label={`${member.state === 'draining' ? 'Resume' : 'Drain'} ${member.name}`}>
+            <button type="button" class="button" disabled={silent} onClick={() => drain(member.state !== 'draining')} aria-label={`${member.state === 'draining' ? 'Resume' : 'Drain'} ${member.name}`}>
               {member.state === 'draining' ? 'Resume' : 'Drain…'}
             </button>
             <label class="field inline role" title={rolesInWords}>
               <span class="hint">Role</span>
-              <select value={chosen.value ?? member.role} disabled={busy.value || silent} aria-label={`Role of ${member.name}`} onChange={(event) => (chosen.value = event.currentTarget.value)}>
+              <select value={chosen.value ?? member.role} disabled={silent} aria-label={`Role of ${member.name}`} onChange={(event) => (chosen.value = event.currentTarget.value)}>
                 {roles.map((role) => (
                   <option key={role}>{role}</option>
                 ))}
               </select>
             </label>
-            <button type="button" class="button" disabled={busy.value || silent || chosen.value === null} onClick={() => chosen.value !== null && change(chosen.value)} aria-label={`Set role for ${member.name}`}>
+            <button type="button" class="button" disabled={silent || chosen.value === null} onClick={() => chosen.value !== null && change(chosen.value)} aria-label={`Set role for ${member.name}`}>
               Set
             </button>
           </>
         )}
-        {member.state === 'failed' && (
-          <button type="button" class="button" disabled={busy.value} onClick={remove} aria-label={`Remove ${member.name}`}>
+        {(member.state === 'failed' || (member.state === 'left' && voter)) && (
+          <button type="button" class="button" onClick={remove} aria-label={`Remove ${member.name}`}>
             Remove…
           </button>
         )}

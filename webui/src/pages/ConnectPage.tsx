@@ -1,5 +1,6 @@
 import { useSignal } from '@preact/signals';
 import { apiKey } from '../lib/api';
+import { baseURL } from '../lib/base';
 import { here, nodes, useLive } from '../lib/cluster';
 import { useFresh } from '../lib/fresh';
 import { canChat, loadModels, models } from '../lib/models';
@@ -15,8 +16,8 @@ export function ConnectPage() {
   const address = useSignal('');
   const names = models.value?.filter(canChat).map(({ name }) => name) ?? [];
   const model = chosen.value || names[0] || 'MODEL';
-  const addresses = addressesOf(location.origin, nodes.value.map(({ member }) => member));
-  const origin = addresses.some(({ url }) => url === address.value) ? address.value : location.origin;
+  const addresses = addressesOf(baseURL, nodes.value.map(({ member }) => member));
+  const origin = addresses.some(({ url }) => url === address.value) ? address.value : baseURL;
   const withKey = useSignal(true);
   const given = apiKey();
   const key = keyFor(given, withKey.value, models.value !== null);
@@ -84,7 +85,7 @@ export function ConnectPage() {
       ))}
       <p class="hint">
         {here.value && `Version ${here.value.node.version} · `}
-        <a href="/ui/licenses.md" target="_blank" rel="noopener">
+        <a href={`${baseURL}/ui/licenses.md`} target="_blank" rel="noopener">
           Licences of the parts of this page
         </a>
       </p>

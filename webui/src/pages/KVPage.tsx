@@ -4,6 +4,8 @@ import { answering, nameOfNode, nodes, tick, useLive } from '../lib/cluster';
 import { useFresh } from '../lib/fresh';
 import { bytes, count, plural, seconds } from '../lib/format';
 import { bestOf, copiedInWords, copyTo, evict, evictedInWords, modelInWords, nameOf, placesOf, readKV, setPinned, together, usesOf, type HeldPrefix, type KVLook, type KVPrefix, type KVState, type KVTier } from '../lib/kv';
+import { ResponseOrder } from '../lib/order';
+import { useActionQueue } from '../lib/queue';
 import { announce } from '../ui/announce';
 import { confirm } from '../ui/Dialog';
 import { Figure } from '../ui/Figure';
@@ -15,6 +17,8 @@ const rowsAtOnce = 40;
 
 const words = signal(''); // what a person looks for
 
+const reads = new ResponseOrder();
+
 type Looks = [node: string, look: KVLook][];
 
 /** KVPage shows what the nodes keep of computed prompts, where, and what that spared. */
@@ -24,8 +28,9 @@ export function KVPage() {
   const failures = useSignal<[node: string, failure: Failure][]>([]);
   const read = async (abort?: AbortSignal) => {
     const ids = answering();
+    const current = reads.begin();
     const answers = await Promise.allSettled(ids.map((id) => readKV(id, abort)));
-    if (abort?.aborted) return;
+    if (abort?.aborted || !current()) return;
     looks.value = answers.flatMap((answer, i) => (answer.status === 'fulfilled' ? [[ids[i]!, answer.value] as [string, KVLook]] : []));
     failures.value = answers.flatMap((answer, i) => (answer.status === 'rejected' ? [[ids[i]!, toFailure(answer.reason)] as [string, Failure]] : []));
   };
@@ -193,17 +198,16 @@ function Models({ looks, several }: { looks: Looks; several: boolean }) {
 }
 
 interface Act {
-  busy: Signal<boolean>;
-  run: (work: () => Promise<string>) => Promise<void>;
+  pending: Signal<string>;
+  run: (name: string, work: () => Promise<string>) => Promise<void>;
   said: Signal<string | null>;
 }
 
 function PrefixCard({ held, several, read, said }: { held: HeldPrefix; several: boolean; read: () => Promise<void>; said: Signal<string | null> }) {
-  const busy = useSignal(false);
+  const queue = useActionQueue();
   const shown = bestOf(held);
   const only = several ? null : held.holders[0]!;
-  const run = async (work: () => Promise<string>) => {
-    busy.value = true;
+  const perform = async (work: () => Promise<string>) => {
     said.value = null;
     try {
       const done = await work();
@@ -212,9 +216,8 @@ function PrefixCard({ held, several, read, said }: { held: HeldPrefix; several: 
       said.value = toFailure(err).message;
     }
     await read();
-    busy.value = false;
   };
-  const act = { busy, run, said };
+  const act: Act = { pending: queue.pending, run: (name, work) => queue.run(name, () => perform(work)), said };
   const lacking = nodes.value.filter(({ member, silent }) => !silent && member.state !== 'failed' && member.state !== 'left' && !held.holders.some(({ node }) => node === member.id));
   return (
     <li class="card kv-prefix">
@@ -269,17 +272,18 @@ function Shares({ prefix }: { prefix: KVPrefix }) {
   );
 }
 
-function Actions({ node, prefix, on, act: { busy, run, said } }: { node: string; prefix: KVPrefix; on: string; act: Act }) {
+function Actions({ node, prefix, on, act: { pending, run, said } }: { node: string; prefix: KVPrefix; on: string; act: Act }) {
   const name = nameOf(prefix);
+  const toggling = `${prefix.pinned ? 'unpin' : 'pin'} ${node}`;
   const toggle = () =>
-    run(async () => {
+    run(toggling, async () => {
       await setPinned(node, prefix.id, !prefix.pinned);
       return prefix.pinned ? 'Unpinned' : 'Pinned';
     });
   const remove = async () => {
     const after = prefix.branches > 0 ? ` So will the ${plural(prefix.branches, 'prefix', 'prefixes')} that go on from it.` : '';
     if (!(await confirm('Evict this prefix?', `${name} will be computed again${on ? `${on}, or fetched from another node,` : ''} when it is asked for.${after}`, 'Evict'))) return;
-    await run(async () => {
+    await run(`evict ${node}`, async () => {
       const done = await evict(node, prefix.first);
       if (done.kept > 0) said.value = evictedInWords(done);
       return evictedInWords(done);
@@ -287,22 +291,22 @@ function Actions({ node, prefix, on, act: { busy, run, said } }: { node: string;
   };
   return (
     <div class="row">
-      <button type="button" class="button" disabled={busy.value} onClick={toggle} aria-label={`${prefix.pinned ? 'Unpin' : 'Pin'} ${name}${on}`}>
+      <button type="button" class="button" aria-busy={pending.value === toggling} onClick={toggle} aria-label={`${prefix.pinned ? 'Unpin' : 'Pin'} ${name}${on}`}>
         <Icon name="pin" /> {prefix.pinned ? 'Unpin' : 'Pin'}
       </button>
-      <button type="button" class="button quiet" disabled={busy.value} onClick={remove} aria-label={`Evict ${name}${on}`}>
+      <button type="button" class="button quiet" aria-busy={pending.value === `evict ${node}`} onClick={remove} aria-label={`Evict ${name}${on}`}>
         <Icon name="trash" /> Evict…
       </button>
     </div>
   );
 }
 
-function CopyTo({ held, to, act: { busy, run, said } }: { held: HeldPrefix; to: string[]; act: Act }) {
+function CopyTo({ held, to, act: { pending, run, said } }: { held: HeldPrefix; to: string[]; act: Act }) {
   const chosen = useSignal('');
   const target = to.includes(chosen.value) ? chosen.value : to[0]!;
   const name = nameOf(bestOf(held));
   const copy = () =>
-    run(async () => {
+    run(`copy ${target}`, async () => {
       const done = copiedInWords(await copyTo(target, held.holders[0]!.node, held.id), nameOfNode(target));
       said.value = done;
       return done;
@@ -317,7 +321,7 @@ function CopyTo({ held, to, act: { busy, run, said } }: { held: HeldPrefix; to: 
           </option>
         ))}
       </select>
-      <button type="button" class="button" disabled={busy.value} onClick={copy} aria-label={`Copy ${name} to ${nameOfNode(target)}`}>
+      <button type="button" class="button" aria-busy={pending.value === `copy ${target}`} onClick={copy} aria-label={`Copy ${name} to ${nameOfNode(target)}`}>
         <Icon name="copy" /> Copy
       </button>
     </div>

@@ -5,7 +5,10 @@ import { answering, looks, nameOfNode, nodes, useLive } from '../lib/cluster';
 import { memoryOf } from '../lib/diagnosis';
 import { bytes, count, plural } from '../lib/format';
 import { useFresh } from '../lib/fresh';
-import { deleteModel, fitInWords, giveModel, loadModels, modelsOnNodes, placeOf, pullModel, readModels, sameModel, setLoaded, type Model, type ModelOnNodes, type PullProgress } from '../lib/models';
+import { deleteModel, giveModel, pullModel, setLoaded, type PullProgress } from '../lib/library';
+import { fitInWords, loadModels, modelsOnNodes, placeOf, readModels, sameModel, type Model, type ModelOnNodes } from '../lib/models';
+import { ResponseOrder } from '../lib/order';
+import { useActionQueue } from '../lib/queue';
 import type { Getting } from '../lib/status';
 import { announce } from '../ui/announce';
 import { confirm } from '../ui/Dialog';
@@ -14,11 +17,13 @@ import { Page } from './Page';
 
 const lists = signal<[node: string, models: Model[]][]>([]);
 const failures = signal<[node: string, failure: Failure][]>([]);
+const reads = new ResponseOrder();
 
 async function readAll(abort?: AbortSignal): Promise<void> {
+  const current = reads.begin();
   const ids = answering();
   const answers = await Promise.allSettled(ids.map((id) => readModels(id, abort)));
-  if (abort?.aborted) return;
+  if (abort?.aborted || !current()) return;
   lists.value = answers.flatMap((answer, i) => (answer.status === 'fulfilled' ? [[ids[i]!, answer.value] as [string, Model[]]] : []));
   failures.value = answers.flatMap((answer, i) => (answer.status === 'rejected' ? [[ids[i]!, toFailure(answer.reason)] as [string, Failure]] : []));
 }
@@ -82,6 +87,7 @@ function ModelCard({ model: { name, on }, ids }: { model: ModelOnNodes; ids: str
           ))}
         </ul>
       )}
+      {on.some(({ model }) => model.toolFormat === 'generic') && <p class="note warn">Uses the generic tool-call format, because no native one was found in its chat template. Tool calls may be less reliable.</p>}
       {alone ? (
         <OnNode node={alone.node} model={alone.model} on="" />
       ) : (
@@ -116,16 +122,17 @@ function fit(node: string, model: Model) {
 }
 
 function OnNode({ node, model, on }: { node: string; model: Model; on: string }) {
-  const busy = useSignal('');
+  const queue = useActionQueue();
+  const busy = queue.pending;
   const failure = useSignal<string | null>(null);
-  const act = async (name: string, work: () => Promise<void>) => {
-    busy.value = name;
-    failure.value = null;
-    await work().catch((err: unknown) => (failure.value = toFailure(err).message));
-    await Promise.all([readAll(), loadModels()]);
-    busy.value = '';
-  };
-  const toggle = () => act(model.loaded ? 'Unloading…' : 'Loading…', () => setLoaded(node, model.name, !model.loaded));
+  const act = (name: string, work: () => Promise<void>) =>
+    queue.run(name, async () => {
+      failure.value = null;
+      await work().catch((err: unknown) => (failure.value = toFailure(err).message));
+      await Promise.all([readAll(), loadModels()]);
+    });
+  const toggling = model.loaded ? 'Unloading…' : 'Loading…';
+  const toggle = () => act(toggling, () => setLoaded(node, model.name, !model.loaded));
   const remove = async () => {
     if (!(await confirm('Delete this model?', `The file of ${model.name} will be removed from ${on ? nameOfNode(node) : 'this node'}.`, 'Delete'))) return;
     await act('Deleting…', () => deleteModel(node, model.name));
@@ -145,11 +152,11 @@ function OnNode({ node, model, on }: { node: string; model: Model; on: string })
         </p>
       )}
       <div class="row">
-        <button type="button" class="button" disabled={busy.value !== ''} onClick={toggle} aria-label={`${model.loaded ? 'Unload' : 'Load'} ${model.name}${on}`}>
+        <button type="button" class="button" aria-busy={busy.value === toggling} onClick={toggle} aria-label={`${model.loaded ? 'Unload' : 'Load'} ${model.name}${on}`}>
           {model.loaded ? 'Unload' : 'Load'}
         </button>
         {placeOf(model) === null && (
-          <button type="button" class="button quiet" disabled={busy.value !== ''} onClick={remove} aria-label={`Delete ${model.name}${on}`}>
+          <button type="button" class="button quiet" aria-busy={busy.value === 'Deleting…'} onClick={remove} aria-label={`Delete ${model.name}${on}`}>
             <Icon name="trash" /> Delete…
           </button>
         )}

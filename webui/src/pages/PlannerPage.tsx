@@ -5,6 +5,7 @@ import { milliseconds, rate } from '../lib/format';
 import { useFresh } from '../lib/fresh';
 import { readPlanner, type PlannerView } from '../lib/planner';
 import { exampleTokens, goodputBetween, kvBytesOf, speedsOf, splitInWords, splitOf, togetherInWords, type Speed } from '../lib/worth';
+import { ResponseOrder } from '../lib/order';
 import { announce } from '../ui/announce';
 import { Page } from './Page';
 
@@ -210,6 +211,8 @@ interface Setting {
   allowed: string;
 }
 
+const responses = new ResponseOrder();
+
 /** Settings are what all nodes share: what the planner aims at, and how requests are placed. */
 function Settings() {
   const settings = useSignal<Setting[] | null>(null);
@@ -221,8 +224,10 @@ function Settings() {
     failure.value = null;
   };
   useFresh(async (signal) => {
+    const current = responses.begin();
     try {
-      take(await getJSON('/admin/cluster/settings', { background: true, signal }));
+      const answer = await getJSON<Parameters<typeof take>[0]>('/admin/cluster/settings', { background: true, signal });
+      if (current()) take(answer);
     } catch (err) {
       if (!signal.aborted) failure.value = toFailure(err).message;
     }
@@ -256,7 +261,8 @@ function SettingForm({ setting: { name, value, default: standard, allowed }, off
     failure.value = null;
     try {
       done(await getJSON('/admin/cluster/settings', { json: { name, value: to } }));
-      draft.value = null;
+      responses.discardPending();
+      if (draft.value === to) draft.value = null;
       announce(`${labels[name] ?? name} is ${to}`);
     } catch (err) {
       failure.value = toFailure(err).message;

@@ -28,6 +28,7 @@ const outcomes: [value: string, label: string][] = [
   ['rejected', 'Refused'],
   ['lost', 'Lost with their node'],
   ['failed', 'Not answered, for any reason'],
+  ['warning', 'With a warning'],
 ];
 
 /** RequestsPage lists the latest requests of all nodes: where their time went, why they went there, and what the other ways would have cost. */
@@ -148,6 +149,7 @@ function RequestCard({ view, longest }: { view: RequestView; longest: number }) 
       </div>
       <Waterfall parts={parts} length={length} longest={longest} running={running} />
       <p class="hint wrap">{facts.join(' · ')}</p>
+      {finished?.warning && <p class="note warn">Warning: {finished.warning}</p>}
       {view.reason && (
         <p class="reason wrap">
           <span class="hint">Why there:</span> {reasonOf(view.reason, view.first)}

@@ -1,6 +1,6 @@
 import { signal } from '@preact/signals';
 import type { ComponentChildren } from 'preact';
-import { useEffect, useId, useRef } from 'preact/hooks';
+import { useId, useLayoutEffect, useRef } from 'preact/hooks';
 
 interface DialogProps {
   title: string;
@@ -15,18 +15,16 @@ export function Dialog({ title, onClose, onSubmit, children }: DialogProps) {
   const id = useId();
   const close = useRef(onClose);
   close.current = onClose;
-  useEffect(() => {
+  // A passive effect runs a frame later, and would take the focus from wherever the user has moved it by then.
+  useLayoutEffect(() => {
     const dialog = element.current;
-    const before = document.activeElement;
     const onClosed = () => close.current();
     // Not "cancel": browsers leave that out when nobody touched the page in between.
     dialog?.addEventListener('close', onClosed);
     dialog?.showModal();
     return () => {
       dialog?.removeEventListener('close', onClosed);
-      dialog?.close();
-      // The dialog has left the document by now, so the browser gives nothing back.
-      if (before instanceof HTMLElement && before.isConnected) before.focus();
+      dialog?.close(); // while it is in the document, so that the browser restores the focus
     };
   }, []);
   const submit = (event: Event) => {
