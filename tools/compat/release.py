@@ -1,0 +1,93 @@
+"""Checks that a binary keeps the interfaces of each recorded release and opens its data.
+
+With --record it records a release instead; see README.md.
+"""
+
+import argparse
+import shutil
+import tarfile
+import tempfile
+from contextlib import closing
+from pathlib import Path
+
+import state
+import surface
+from harness import ROOT, Node, expect
+
+
+def without_weights(member: tarfile.TarInfo) -> tarfile.TarInfo:
+    """Empties the model blob, which is the repository's built-in model."""
+    if "/blobs/" in member.name:
+        member.size = 0
+    return member
+
+
+def record(binary: Path, source: Path, release: Path) -> None:
+    release.mkdir(exist_ok=True)
+    with tempfile.TemporaryDirectory() as work, closing(Node(Path(work), "data")) as node:
+        node.start(binary)
+        state.populate(node)
+        export = Path(work, "export.kv")
+        export.write_bytes(node.read("/admin/kv/export"))
+        items = surface.collect(binary, node, source, surface.route_paths(source))
+        (release / "surface.txt").write_text("".join(f"{item}\n" for item in sorted(items)))
+        node.stop()
+        with tarfile.open(release / "data.tar.xz", "w:xz") as archive:
+            archive.add(node.data, "data", filter=without_weights)
+            archive.add(export, export.name)
+
+
+def check_surface(binary: Path, node: Node, release: Path) -> None:
+    pinned = set((release / "surface.txt").read_text().splitlines())
+    paths = {item.split()[1] for item in pinned if item.startswith("route ")}
+    expect(f"removed since {release.name}", sorted(pinned - surface.collect(binary, node, ROOT, paths)), [])
+    print(f"ok   {release.name}: {len(pinned)} commands, flags, routes, fields and metrics")
+
+
+def check(binary: Path, release: Path) -> None:
+    with tempfile.TemporaryDirectory() as work, closing(Node(Path(work), "data")) as node:
+        shutil.unpack_archive(release / "data.tar.xz", work)
+        for blob in (node.data / "models/blobs").iterdir():
+            shutil.copyfile(ROOT / "node/models/builtin/tandem-tiny.gguf", blob)
+        node_id = (node.data / "node-id").read_text().strip()
+
+        # The second start reads whatever the first one migrated.
+        for start in ("first", "second"):
+            node.start(binary)
+            node.wait("quorum", lambda: node.call("/admin/cluster/settings")["quorum"])
+            expect("node id", node.call("/admin/status")["node"]["id"], node_id)
+            state.verify(node)
+            expect("tokens restored from disk", state.complete(node, 0)[1], state.CACHED_TOKENS)
+            state.change_setting(node, "slo_itl_ms", "77")
+            node.stop()
+            print(f"ok   {release.name}: data directory, {start} start")
+
+        shutil.rmtree(node.data / "kv")
+        node.start(binary)
+        state.complete(node, 1)  # an import needs the model's KV shape
+        node.call("/admin/kv/import", Path(work, "export.kv").read_bytes())
+        expect("tokens restored from the export", state.complete(node, 0)[1], state.CACHED_TOKENS)
+        print(f"ok   {release.name}: KV export file")
+
+        state.change_setting(node, "slo_itl_ms", "78")
+        check_surface(binary, node, release)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--node", type=Path, default=ROOT / "bin/node", help="the binary")
+    parser.add_argument("--record", metavar="RELEASE", help="record the binary as this release")
+    parser.add_argument("--source", type=Path, default=ROOT, help="the source tree of the binary to record")
+    args = parser.parse_args()
+    here = Path(__file__).parent
+    if args.record:
+        record(args.node, args.source, here / args.record)
+        return
+    releases = sorted(path.parent for path in here.glob("*/surface.txt"))
+    expect("a release is recorded", bool(releases), True)
+    for release in releases:
+        check(args.node, release)
+
+
+if __name__ == "__main__":
+    main()

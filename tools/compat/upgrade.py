@@ -1,0 +1,172 @@
+"""Upgrades three nodes one at a time under load.
+
+No request may fail or change its text, and the prefix cache and the Raft state must survive.
+The clients never retry. Like a load balancer, they stop sending new requests to a node just
+before it gets SIGTERM; its open streams and the requests that peers forward to it continue.
+"""
+
+import argparse
+import json
+import random
+import secrets
+import tempfile
+import threading
+from collections import Counter
+from contextlib import ExitStack, closing
+from pathlib import Path
+
+import state
+from harness import ROOT, Node, expect
+
+LOAD_PROMPTS = range(1, 9)
+IDLE_PROMPTS = range(10, 22)  # cached by the old version, and not requested until every node has restarted
+MAX_TOKENS = 32
+
+
+class Load:
+    """Streaming clients that check each response against the old version's text."""
+
+    def __init__(self, nodes: list[Node], texts: dict[int, str], clients: int) -> None:
+        self.texts = texts
+        self.lock, self.done = threading.Lock(), threading.Event()
+        self.rotation = list(nodes)
+        self.version = {node.name: "old" for node in nodes}
+        self.connecting: Counter[Node] = Counter()
+        self.forwarded: Counter[str] = Counter()
+        self.requests = self.hits = 0
+        self.failures: list[str] = []
+        self.threads = [threading.Thread(target=self.client, args=(random.Random(i),)) for i in range(clients)]
+        for thread in self.threads:
+            thread.start()
+
+    def client(self, rng: random.Random) -> None:
+        while not self.done.is_set():
+            with self.lock:
+                node = rng.choice(self.rotation)
+                self.connecting[node] += 1
+            try:
+                self.stream(node, rng.choice(LOAD_PROMPTS))
+            except Exception as e:  # noqa: BLE001 - any error is a failed request
+                self.failures.append(f"via {node.name} with {self.version}: {type(e).__name__}: {e}")
+            with self.lock:
+                self.requests += 1
+
+    def stream(self, node: Node, number: int) -> None:
+        body = state.request(number, MAX_TOKENS) | {"stream": True, "stream_options": {"include_usage": True}}
+        try:
+            response = node.open("/v1/completions", body)
+        finally:
+            with self.lock:
+                self.connecting[node] -= 1
+        with response:
+            worker = response.headers["X-Tandem-Node"]
+            direction = f"{self.version[node.name]} to {self.version[worker]}"
+            *lines, last = (line[6:].strip() for line in response if line.startswith(b"data: "))
+        expect("last event", last, b"[DONE]")
+        events = [json.loads(line) for line in lines]
+        expect("error events", [e for e in events if "error" in e], [])
+        expect("text", "".join(c["text"] for e in events for c in e["choices"]), self.texts[number])
+        with self.lock:
+            self.hits += events[-1]["usage"]["prompt_tokens_details"]["cached_tokens"] >= state.CACHED_TOKENS
+            self.forwarded[direction] += worker != node.name
+
+    def run_for(self, requests: int) -> None:
+        target = self.requests + requests
+        self.rotation[0].wait(f"{requests} requests", lambda: self.requests >= target)
+
+    def upgrade(self, node: Node, binary: Path) -> None:
+        with self.lock:
+            self.rotation.remove(node)
+        node.wait("requests to be accepted", lambda: self.connecting[node] == 0)
+        node.stop()
+        self.version[node.name] = "new"
+        node.start(binary)
+        with self.lock:
+            self.rotation.append(node)
+
+    def close(self) -> None:
+        self.done.set()
+        for thread in self.threads:
+            thread.join()
+
+
+def wait_for_cluster(nodes: list[Node]) -> None:
+    def whole(node: Node) -> bool:
+        cluster = node.call("/admin/status")["cluster"]
+        ready = sum(member["state"] == "ready" for member in cluster["members"])
+        return bool(cluster["quorum"]) and ready == len(cluster["voters"]) == len(nodes)
+
+    nodes[0].wait("every node to be a ready voter", lambda: all(map(whole, nodes)))
+
+
+def replicate(nodes: list[Node], via: Node, name: str, value: str) -> None:
+    state.change_setting(via, name, value)
+    via.wait(f"{name}={value} on every node", lambda: all(state.settings(n)[name] == value for n in nodes))
+
+
+def blocks_on_disk(node: Node) -> set[str]:
+    return {p["id"] for p in node.call("/admin/kv/prefixes")["prefixes"] if p["disk_blocks"] == p["blocks"]}
+
+
+def start_cluster(stack: ExitStack, binary: Path) -> list[Node]:
+    work = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+    flags = ["--secret", secrets.token_hex(16)]
+    nodes: list[Node] = []
+    for name in ("n1", "n2", "n3"):
+        node = stack.enter_context(closing(Node(work, name, *flags)))
+        node.start(binary)
+        if not nodes:
+            state.populate(node)
+            flags += ["--join", node.gossip]
+        nodes.append(node)
+    wait_for_cluster(nodes)
+    return nodes
+
+
+def roll(nodes: list[Node], load: Load, binary: Path, requests: int) -> None:
+    load.run_for(requests)
+    for i, node in enumerate(nodes):
+        before, shared = blocks_on_disk(node), state.settings(node)
+        load.upgrade(node, binary)
+        wait_for_cluster(nodes)
+        expect(f"{node.name}: prefixes lost from disk", before - blocks_on_disk(node), set())
+        expect(f"{node.name}: settings lost", shared.items() - state.settings(node).items(), set())
+        # Each node writes, so Raft commands pass between the versions in both directions.
+        for j, via in enumerate(nodes):
+            state.verify(via)
+            replicate(nodes, via, "slo_itl_ms", str(100 + 10 * i + j))
+        load.run_for(requests)
+        version = node.call("/admin/status")["node"]["version"]
+        print(f"ok   {node.name} runs {version} with its settings and {len(before)} cached prefixes", flush=True)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--old", type=Path, required=True, help="the released binary")
+    parser.add_argument("--new", type=Path, default=ROOT / "bin/node", help="the binary to upgrade to")
+    parser.add_argument("--clients", type=int, default=6, help="concurrent streams")
+    parser.add_argument("--requests", type=int, default=100, help="requests before and after each restart")
+    args = parser.parse_args()
+    with ExitStack() as stack:
+        nodes = start_cluster(stack, args.old)
+        # Round-robin puts KV on every node and makes each forward to the others.
+        replicate(nodes, nodes[0], "preset", "round-robin")
+        texts = {n: state.complete(nodes[0], n, MAX_TOKENS)[0] for n in (*LOAD_PROMPTS, *IDLE_PROMPTS)}
+        with closing(Load(nodes, texts, args.clients)) as load:
+            roll(nodes, load, args.new, args.requests)
+        print(f"{load.requests} requests, {len(load.failures)} failed, {load.hits} prefix cache hits")
+        print("forwarded:", ", ".join(f"{count} {direction}" for direction, count in load.forwarded.items()))
+        expect("failed requests", load.failures[:10], [])
+        for direction in ("old to new", "new to old"):
+            expect(f"requests were forwarded {direction}", load.forwarded[direction] > 0, True)
+
+        # This policy routes to the node that holds the prefix, however cheap the tiny model's prefill is.
+        replicate(nodes, nodes[0], "preset", "dynamo")
+        for n in IDLE_PROMPTS:
+            got = state.complete(nodes[n % len(nodes)], n, MAX_TOKENS)
+            expect(f"text and cached tokens of prompt {n}", got, (texts[n], state.CACHED_TOKENS))
+        print(f"ok   all {len(IDLE_PROMPTS)} prompts last used before the upgrade hit the cache, with the same text")
+
+
+if __name__ == "__main__":
+    main()
