@@ -12,16 +12,17 @@ export GOFLAGS := -buildvcs=false
 
 # RDMA is compiled in where the headers of libfabric are (libfabric-dev); the library
 # itself is opened at run time, if at all.
-TAGS := $(if $(wildcard /usr/include/rdma/fabric.h),fabric)
+# Evaluated on use, because test-deps may install them.
+TAGS = $(shell test -e /usr/include/rdma/fabric.h && echo fabric)
 
 VERSION := $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
 LDFLAGS := -s -w -X tandem/node.Version=$(VERSION)
 PREFIX ?= /usr/local
 
-.PHONY: help run build model install test test-go test-web test-e2e test-gpu test-cases lint bench bench-kv netlab fuzz soak backends release image webui clean
+.PHONY: help run build model install test test-deps test-go test-model test-compat test-upgrade test-web test-e2e test-gpu lint lint-scripts bench bench-kv netlab fuzz soak backends release image webui clean
 
 help: ## list the targets
-	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | column -t -s "$$(printf '\t')"
+	@grep -E '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | column -t -s "$$(printf '\t')"
 
 run: build model ## build, get the default model, start, print the address
 	bin/node
@@ -39,25 +40,57 @@ install: ## install bin/node, which is built, as $(PREFIX)/bin/tandem, and bin/b
 	install -D -m 755 bin/node $(DESTDIR)$(PREFIX)/bin/tandem
 	@if [ -d bin/backends ]; then install -D -m 644 -t $(DESTDIR)$(PREFIX)/bin/backends bin/backends/*; fi
 
-test: lint test-go test-web test-gpu test-e2e ## everything that CI runs
+test: test-deps ## everything that CI runs; ends with a list of what was skipped
+	@tools/test/run.sh lint lint-scripts test-go test-model test-compat test-web test-gpu test-e2e
 
-test-go: ## unit, transcript, fuzz-seed and in-process tests, with the race detector
-	go test -race -tags '$(TAGS)' -timeout 20m ./...
+test-deps:
+	@tools/test/deps.sh
+
+# $(call gotest,NAME) is `go test` that records its results for the list of skips. lint runs vet.
+gotest = go run gotest.tools/gotestsum@v1.13.0 --format standard-quiet --hide-summary skipped --jsonfile build/test/$(1).json -- -vet=off
+# Tests of node/engine/llama that need a trained model.
+MODEL_TESTS := ^Test(RealModel|RestoredReal)$$
+
+test-go: test-deps ## unit, transcript, fuzz-seed and in-process tests, with the race detector
+	$(call gotest,race) -race -tags '$(TAGS)' -timeout 20m -skip '$(MODEL_TESTS)' ./...
+	$(call gotest,no-rdma) ./xfer/fabric
+
+test-model: build ## generation and KV restore with SmolLM2, or with TANDEM_TEST_MODEL
+	model=$${TANDEM_TEST_MODEL:-$$(tools/smollm2.sh build)} && model=$$(realpath -e "$$model") && \
+	TANDEM_TEST_MODEL=$$model $(call gotest,model) -run '$(MODEL_TESTS)' ./node/engine/llama
+
+test-compat: build ## the flags, routes, metrics and stored data of earlier releases still work
+	python3 tools/compat/release.py --node bin/node
+
+FROM := 9bd8de8
+OLD := build/upgrade/tandem-$(FROM)
+test-upgrade: build $(OLD) ## rolling upgrade of three nodes under load, from FROM=commit or OLD=binary; not in CI
+	python3 tools/compat/upgrade.py --old $(OLD) --new bin/node
+
+build/upgrade/tandem-%:
+	@git cat-file -e '$*^{commit}' || { echo 'this clone lacks commit $*; fetch it, or name a binary with OLD=' >&2; exit 1; }
+	source=$$(mktemp -d) && trap 'rm -rf "$$source"' EXIT && git archive '$*' | tar -x -C "$$source" && \
+	make -C "$$source" build VERSION='$*' && install -D "$$source/bin/node" $@
 
 test-web: ## unit tests of the page and a check that webui/dist is built from webui/src
 	tools/with-test-tools.sh npm --prefix webui run check
 
-test-e2e: build ## SDKs, README commands, the page in Chromium and the case files against bin/node
+test-e2e: test-deps build ## SDKs, README commands, the page in Chromium and the case files against bin/node
 	tools/with-test-tools.sh tools/e2e/run.sh
 
 test-gpu: ## the engine on a GPU, or on Mesa's Vulkan on the CPU, against the CPU
 	tools/test-gpu.sh
 
-lint: ## gofmt, vet, staticcheck, known vulnerabilities
+lint: ## gofmt, vet, staticcheck, API compatibility, known vulnerabilities
 	@test -z "$$(gofmt -l $$(git ls-files '*.go'))" || { gofmt -l $$(git ls-files '*.go'); echo 'run gofmt -w on these'; exit 1; }
 	go vet -tags '$(TAGS)' ./...
 	go run honnef.co/go/tools/cmd/staticcheck@v0.8.1 -tags '$(TAGS)' ./...
+	tools/compat/apidiff.sh '$(TAGS)'
 	tools/vuln.sh
+
+lint-scripts: ## ruff, mypy and oxlint, and the test of the list of skips
+	tools/with-test-tools.sh tools/test/lint-scripts.sh
+	python3 tools/test/skips_test.py
 
 bench: build ## measure: HTTP against a bare loop, TTFT, start, memory
 	bin/node bench $(BENCH) --model "$$(tools/smollm2.sh build)"

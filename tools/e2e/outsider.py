@@ -7,12 +7,15 @@ crash or grow, and others must get their answers meanwhile.
 The routes are read from node/api/server.go, so a new one is attacked, too.
 """
 import argparse
+import atexit
 import http.client
 import json
 import os
 import pathlib
 import random
 import re
+import resource
+import shutil
 import socket
 import subprocess
 import sys
@@ -22,14 +25,19 @@ import time
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 HOME, AWAY = "127.34.0.1", "127.34.0.66"  # the node, and where the outsider comes from
 OWNER, CHAT, PROM, CI = "owner-key-1", "chat-key-22", "prom-key-33", "ci-key-4444"
-OPEN = {"/", "/ui", "/ui/", "/healthz", "/readyz", "/health", "/livez"}
-INFER = re.compile(r"/v1/|/(tokenize|detokenize|props)$|/api/(chat|generate|embed|embeddings|tags|ps|show|version)$")
+OPEN = {"/", "/ui", "/ui/", "/healthz", "/readyz", "/health", "/v1/health", "/livez"}
+INFER = re.compile(r"/v1/|/(tokenize|detokenize|props|v2/rerank|rerank|reranking|models|completions?|embeddings?|infill|apply-template)$"
+                   r"|/(chat/completions|responses)(/input_tokens)?$|/api/(chat|generate|embed|embeddings|tags|ps|show|version)$")
 REFUSALS = {501, 503}  # not offered here, not now
+# The file and the address that bad requests name are this script's own; the port refuses connections.
+FILE, CLOSED = tempfile.NamedTemporaryFile(), socket.socket()
+CLOSED.bind(("127.0.0.1", 0))
+URL = b"http://127.0.0.1:%d/x.gguf" % CLOSED.getsockname()[1]
 ODD = {
     "nothing": b"", "null": b"null", "a list": b"[]", "half": b'{"model":', "no UTF-8": b'{"model":"\xff\xfe"}', "deep": b"[" * 200_000,
-    "deep members": b'{"messages":' * 5000 + b"1" + b"}" * 5000, "a path": b'{"model":"../../../../etc/passwd"}', "a URL": b'{"model":"http://127.0.0.1:1/x.gguf","stream":false}',
+    "deep members": b'{"messages":' * 5000 + b"1" + b"}" * 5000, "a path": json.dumps({"model": "../../../.." + FILE.name}).encode(), "a URL": b'{"model":"%s","stream":false}' % URL,
     "NUL": b'{"model":"a\\u0000b"}', "a huge number": b'{"model":"tandem-tiny","max_tokens":1e999}', "wrong kinds": b'{"model":{"a":[1]},"messages":{"x":1},"prompt":[{}],"name":7,"on":"yes","id":[]}',
-    "twice": b'{"model":"tandem-tiny","model":"b"}', "a long name": json.dumps({"model": "x" * 1_000_000, "name": "y" * 1_000_000}).encode(),
+    "twice": b'{"model":"tandem-tiny","model":"%s"}' % URL, "a long name": json.dumps({"model": "x" * 1_000_000, "name": "y" * 1_000_000}).encode(),
     "many members": json.dumps({str(i): i for i in range(100_000)}).encode(), "a long id": json.dumps({"id": "f" * 100_000, "node": "f" * 32, "key": "z" * 70_000}).encode(),
 }
 
@@ -39,8 +47,12 @@ class Node:
         self.dir, self.host = tempfile.mkdtemp(prefix=f"outsider-{name}-"), host
         self.log = open(os.path.join(self.dir, "log"), "w+b")
         env = {k: v for k, v in os.environ.items() if not k.startswith("NODE_")} | {"NODE_SECRET": secret}
+        # A request that is taken for a download must not reach a real registry.
+        env |= {"HOME": self.dir, "HTTPS_PROXY": f"http://127.0.0.1:{CLOSED.getsockname()[1]}", "NO_PROXY": "", "no_proxy": ""}
         self.process = subprocess.Popen([program, "--name", name, "--data-dir", self.dir, "--listen", f"{host}:9494", "--gossip", f"{host}:9495", "--peer", f"{host}:9496",
                                          "--self-bench", "off", "--kv-disk", "0", "--kv-ram", "64MiB", *flags], env=env, stdout=self.log, stderr=self.log)
+        atexit.register(shutil.rmtree, self.dir, ignore_errors=True)
+        atexit.register(self.process.kill)
         while wait and self.ask("GET", "/readyz")[0] != 200:
             if self.process.poll() is not None:
                 sys.exit(f"{name} did not start: {self.logged()[-2000:]}")
@@ -231,6 +243,7 @@ def main():
     p.add_argument("--seed", type=int, default=random.randrange(1 << 32))
     a = p.parse_args()
     print(f"seed {a.seed}", flush=True)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (4096, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))  # for crowd
     attack = Attack(a.node, a.seed)
     bare = Node(a.node, "bare", "127.34.0.3")
     attack.pages(bare)

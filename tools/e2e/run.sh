@@ -2,6 +2,7 @@
 # End-to-end tests against the built program: the official SDKs, the commands of
 # the README, the page in Chromium and the case files. Starts the nodes it needs
 # on free ports, each with a data folder of its own, and ends them by pid.
+# E2E_STEPS is a regular expression that selects steps by their title.
 set -euo pipefail
 root=$(cd "$(dirname "$0")/../.." && pwd)
 cd "$root"
@@ -37,9 +38,15 @@ start() {
 
 fail=0
 step() {
-  echo "== $1"
+  local title=$1 began=$SECONDS
   shift
+  if [[ ! $title =~ ${E2E_STEPS:-.} ]]; then
+    echo "SKIP $title: not in E2E_STEPS"
+    return
+  fi
+  echo "== $title"
   "$@" || { fail=1; echo "== FAILED: $*"; }
+  echo "== $((SECONDS - began)) s"
 }
 
 model=$(tools/smollm2.sh "$root/build")
@@ -77,6 +84,8 @@ fi
 
 step "kept KV under kills and damage" python tools/e2e/kvcrash.py --node "$node" --kills "${KILLS:-12}"
 
+step "access without a key or the secret" python tools/e2e/outsider.py --node "$node"
+
 if [ -x "$cases" ]; then
   # The runner starts a node of its own for each case. Not in the list: cases of
   # clusters and the browser; hos-06, which counts on a vocabulary that spells </s>
@@ -84,6 +93,6 @@ if [ -x "$cases" ]; then
   step "case files" python3 "$cases" --node "$node" --ref "$model" --model "$name" --set eos=2 \
     --case "${CASE:-api-01,api-02,api-04,api-06,api-08,api-09,api-11,api-12,can-01,can-03,ctx-01,ctx-03,ctx-05,hos-01,hos-03,hos-05,hos-07,hos-09,hos-11}"
 else
-  echo "== case files: not there, skipped"
+  echo "SKIP case files: they are not in this repository; CASES names their runner"
 fi
 exit $fail
