@@ -48,6 +48,7 @@ var mayImport = map[string][]string{
 	"tandem/xfer":                      {"tandem/cluster/member", "tandem/kvstore/block", "tandem/perhost"},
 	"tandem/atomicfile":                {},
 	"tandem/perhost":                   {},
+	"tandem/tools/bench/longmodel":     {"tandem/node/models/gguf", "tandem/node/models/gguf/gguftest"},
 	"tandem/xfer/fabric":               {},
 	"tandem/xfer/shm":                  {},
 }
