@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
-	"strings"
 	"sync"
 	"time"
 
@@ -54,7 +52,11 @@ func (n *Node) tryRDMA() error {
 	if region == nil {
 		return errors.New("the memory for KV blocks is part of the Go heap in this build")
 	}
-	e, err := fabric.Open(fabric.Options{Provider: n.cfg.RDMAProvider, Address: rdmaAddress(n.cfg), Region: region, Log: n.log})
+	address, err := rdmaAddress(n.cfg)
+	if err != nil {
+		return err
+	}
+	e, err := fabric.Open(fabric.Options{Provider: n.cfg.RDMAProvider, Address: address, Region: region, Log: n.log})
 	if err != nil {
 		return err
 	}
@@ -62,17 +64,8 @@ func (n *Node) tryRDMA() error {
 	if !n.rdma.info.RDMA {
 		n.log.Warn("KV goes through a provider in software: that is for tests, and slower than TCP", "provider", n.rdma.info.Provider)
 	}
-	n.log.Info("KV can be read by RDMA, without encryption", "provider", n.rdma.info.Provider, "libfabric", n.rdma.info.Library)
+	n.log.Info("KV can be read by RDMA, without encryption", "provider", n.rdma.info.Provider, "libfabric", n.rdma.info.Library, "address", address)
 	return nil
-}
-
-// rdmaAddress is where the device listens, if the operator said so.
-func rdmaAddress(c Config) string {
-	host := strings.Trim(c.Advertise, "[]")
-	if net.ParseIP(host) == nil {
-		return ""
-	}
-	return host
 }
 
 func (r *rdma) close() error {

@@ -10,6 +10,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
+	"strings"
 	"sync"
 	"time"
 	"unsafe"
@@ -59,6 +61,9 @@ func Open(o Options) (*Endpoint, error) {
 	var info C.fab_info
 	C.fab_domain_info(reading.c, &info)
 	e.info = asInfo(&info)
+	if strings.HasPrefix(e.info.Provider, "verbs") && hasIWARP(os.DirFS(rdmaDevices)) {
+		e.log.Warn("this machine has an iWARP device: over it, a peer that is read from can write to this node's KV memory; use RoCE or InfiniBand, or turn RDMA off")
+	}
 	e.options.Provider = e.info.Provider
 	e.mu.local = Local{Provider: e.info.Provider, Protocol: e.info.Protocol, Format: uint32(info.format)}
 	if _, err := e.Rotate(); err != nil {
