@@ -45,7 +45,7 @@ func (a *app) clusterCommand() *cobra.Command {
 			return agreed, func(w io.Writer) error { return printAgreed(w, agreed) }, nil
 		})}
 	jsonFlag(cmd, &asJSON)
-	cmd.AddCommand(a.clusterPlanCommand(), a.clusterSetCommand(), a.clusterRecoverCommand(), a.clusterRotateCommand())
+	cmd.AddCommand(a.clusterPlanCommand(), a.clusterSetCommand(), a.clusterRemoveCommand(), a.clusterRecoverCommand(), a.clusterRotateCommand())
 	return cmd
 }
 
@@ -58,7 +58,31 @@ func (a *app) clusterSetCommand() *cobra.Command {
 			if err := c.post(ctx, "/admin/cluster/settings", map[string]any{"name": args[0], "value": args[1]}, &agreed); err != nil {
 				return nil, nil, err
 			}
+			if len(agreed.Problems) > 0 {
+				return agreed, line("%s is %s in cluster %s\n%s", args[0], args[1], agreed.Cluster, strings.Join(agreed.Problems, "\n")), nil
+			}
 			return agreed, line("%s is %s on all nodes", args[0], args[1]), nil
+		})}
+	return jsonFlag(cmd, &asJSON)
+}
+
+func (a *app) clusterRemoveCommand() *cobra.Command {
+	var asJSON bool
+	cmd := &cobra.Command{Use: "remove NODE", Short: "Remove a stopped or failed node that will not return", Args: exactArgs(1, 1, "the name or id of a node"),
+		Long: "In a cluster of three voters a stopped node keeps its vote, so that any two nodes have quorum.\n" +
+			"This takes the vote away. It needs quorum; a node that is started again rejoins.",
+		RunE: a.adminRun(&asJSON, func(ctx context.Context, c *client, args []string) (any, func(io.Writer) error, error) {
+			var result struct {
+				node.Removed
+				Warning string `json:"warning"`
+			}
+			if err := c.post(ctx, "/admin/cluster/remove", map[string]any{"node": args[0]}, &result); err != nil {
+				return nil, nil, err
+			}
+			if result.Warning != "" {
+				return nil, nil, errors.New(result.Warning)
+			}
+			return result.Removed, line("removed %s", args[0]), nil
 		})}
 	return jsonFlag(cmd, &asJSON)
 }
@@ -152,6 +176,9 @@ func printAgreed(out io.Writer, a node.Agreed) error {
 	}
 	if a.Pins > 0 {
 		fmt.Fprintf(out, "prefixes whose KV is pinned on all nodes: %d\n", a.Pins)
+	}
+	for _, p := range a.Problems {
+		fmt.Fprintln(out, p)
 	}
 	return nil
 }

@@ -73,6 +73,8 @@ type Agreed struct {
 	Settings []AgreedSetting `json:"settings"`
 	Models   []AgreedModel   `json:"models"` // that were given to nodes
 	Pins     int             `json:"pins"`   // prefixes whose KV all nodes keep
+
+	Problems []string `json:"problems,omitempty"` // a split cluster, what a merge dropped, a failing disk
 }
 
 // AgreedSetting is one value that all nodes share.
@@ -90,7 +92,7 @@ func (a clusterAdmin) Settings(context.Context) (any, error) {
 		return nil, err
 	}
 	st, s := p.quorum.Status(), p.quorum.State()
-	out := Agreed{Cluster: st.ClusterID, Leader: st.Leader, Quorum: st.HasQuorum, Reason: st.Why}
+	out := Agreed{Cluster: st.ClusterID, Leader: st.Leader, Quorum: st.HasQuorum, Reason: st.Why, Problems: st.Problems}
 	for _, known := range quorum.KnownSettings() {
 		out.Settings = append(out.Settings, AgreedSetting{known.Name, s.Value(known.Name), known.Default, known.Allowed})
 	}

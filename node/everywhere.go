@@ -421,26 +421,6 @@ func (e *everywhere) givenRole() string {
 	return ""
 }
 
-// Removed names a node that was removed.
-type Removed struct {
-	ID   member.ID `json:"id"`
-	Name string    `json:"name"`
-}
-
-// Remove implements api.Nodes: a node that has failed counts as one that left. It is a
-// member again when it is started again.
-func (e *everywhere) Remove(node string) (any, error) {
-	id, err := e.known(node)
-	if err != nil {
-		return nil, err
-	}
-	m, _ := e.node.peers.cluster.Member(id)
-	if err := e.node.peers.cluster.Remove(id); err != nil {
-		return nil, &api.Error{Status: http.StatusConflict, Type: "invalid_request_error", Code: "node_present", Param: "node", Message: "node: " + err.Error()}
-	}
-	return Removed{id, m.Name}, nil
-}
-
 // Fetch implements api.Nodes: this node takes over a prefix that another one holds,
 // what leads to it and what follows.
 func (e *everywhere) Fetch(ctx context.Context, from, id string) (any, error) {

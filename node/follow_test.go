@@ -81,7 +81,9 @@ func TestModelForAll(t *testing.T) {
 		t.Errorf("a part of its name: %d %s", status, data)
 	}
 	late.Close()
-	nodes[0].Until("the last one has left", func(s node.Status) bool { return s.Cluster.Quorum && len(s.Cluster.Voters) == 2 })
+	nodes[0].Until("the last one has left", func(s node.Status) bool {
+		return s.Cluster.Quorum && slices.ContainsFunc(s.Cluster.Members, func(m node.Member) bool { return m.State == "left" })
+	})
 	if status, _, data := nodes[1].Post("/admin/cluster/withdraw", model); status != 200 || strings.Contains(data, "error") {
 		t.Fatalf("%d %s", status, data)
 	}

@@ -92,7 +92,7 @@ def main():
                 voted.append(v)
                 nodes[2].end(signal.SIGTERM)
                 shutil.rmtree(nodes[2].folder)
-                nodes[0].wait("the third has left", lambda s: len(s["cluster"]["voters"]) == 2)
+                nodes[0].wait("the third has left", lambda s: sum(m["state"] not in ("left", "failed") for m in s["cluster"]["members"]) == 2)
             later, shares = streams(nodes[:2], model, args)
         finally:
             for n in nodes:
