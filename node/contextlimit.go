@@ -13,6 +13,31 @@ import (
 	"tandem/scheduler"
 )
 
+// maxContext is the longest context that a node offers, if necessary after a reload.
+func (l *modelLoad) maxContext() int { return max(l.Context, l.ContextLimit) }
+
+func (l *modelLoad) embedContext() int { return cmp.Or(l.EmbedContext, l.Context) }
+
+// allowGrowthLocked offers the scheduler each node's longest context, at the cost of a reload
+// where the loaded one is shorter than need.
+func (p *peers) allowGrowthLocked(s scheduler.State, m target, need int) {
+	for _, node := range s.Nodes {
+		l := p.mu.views[node.ID].model(m, node.ID == s.Entry)
+		i := slices.IndexFunc(node.Models, func(known scheduler.Model) bool { return known.Name == m.Name })
+		if l == nil || i < 0 || l.ContextLimit <= l.Context {
+			continue
+		}
+		known := &node.Models[i]
+		known.Context = l.ContextLimit
+		if l.Loaded && l.Context < need {
+			known.LoadMs = estimatedLoadMs(m.Size)
+			if known.Running > 0 { // they have to finish first
+				known.LoadMs += l.SlotMs
+			}
+		}
+	}
+}
+
 // departedMax is how many nodes that left are remembered, to explain a smaller context limit.
 const departedMax = 8
 
@@ -33,7 +58,7 @@ func exceedsContext(err error) bool {
 
 // explainContext adds to a context_length_exceeded refusal that the node with the largest
 // context is unavailable, if it is. Other errors pass unchanged.
-func (p *peers) explainContext(m target, err error) error {
+func (p *peers) explainContext(m target, context func(*modelLoad) int, err error) error {
 	if p == nil || !exceedsContext(err) {
 		return err
 	}
@@ -43,8 +68,8 @@ func (p *peers) explainContext(m target, err error) error {
 	size := 0
 	consider := func(v *view) {
 		l := v.model(m, v.member.ID == member.ID(p.node.id))
-		if l != nil && (l.Context > size || l.Context == size && v.member.Serves()) {
-			largest, size = v, l.Context
+		if l != nil && (context(l) > size || context(l) == size && v.member.Serves()) {
+			largest, size = v, context(l)
 		}
 	}
 	for _, v := range p.mu.views {
@@ -101,7 +126,7 @@ func (n *Node) withSmallerEmbedContext(m target) (ids []member.ID) {
 	defer n.peers.mu.Unlock()
 	for id, v := range n.peers.mu.views {
 		if l := v.model(m, false); l != nil && l.Ready && v.member.Serves() && id != member.ID(n.id) {
-			sizes[id] = cmp.Or(l.EmbedContext, l.Context)
+			sizes[id] = l.embedContext()
 			largest = max(largest, sizes[id])
 		}
 	}

@@ -46,7 +46,7 @@ func anywhere[Q, A any](ctx context.Context, n *Node, model, service string, r, 
 		}
 	}
 	result, err = run(r, smaller)
-	return result, n.peers.explainContext(m, refusal(model, err))
+	return result, n.peers.explainContext(m, (*modelLoad).embedContext, refusal(model, err))
 }
 
 // askNumbers forwards a request for embeddings or scores.

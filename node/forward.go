@@ -38,6 +38,8 @@ type call struct {
 	Request engine.Request `json:"request"`
 	// KeepAlive is how long the model stays loaded there; nil: as that node is configured.
 	KeepAlive *time.Duration `json:"keep_alive,omitempty"`
+	// Need is the context that the request should get, if an automatic one can grow to it.
+	Need int `json:"need,omitempty"`
 }
 
 // answerPart is one message of the node that computes: accepted or refused first, then
@@ -112,7 +114,7 @@ func (n *Node) begin(ctx context.Context, place *placement, u *use, r engine.Req
 		place.loading = max(place.loading, first.load)
 		return first, nil
 	}
-	loaded, release, err := u.hold(ctx)
+	loaded, release, err := u.hold(ctx, u.needFor(r))
 	if err != nil {
 		return nil, err
 	}
@@ -142,21 +144,10 @@ func (a *localAnswer) Wait() {
 // the tokens, other nodes may give, or compute if mayAsk. found is told of that, and
 // of what is kept here, if anything may be.
 func (n *Node) submitHere(ctx context.Context, m target, loaded *loadedModel, r engine.Request, mayAsk bool, found func(*sequenceBlocks)) (*engine.Sequence, error) {
-	if blocks := loaded.open(r.Salt, slices.Concat(r.Tokens, r.Generated), n.goFunc); blocks != nil {
-		if r.NoDiskCache && len(n.peers.ignoringNoDiskCache(m)) > 0 {
-			mayAsk = false
-		}
-		blocks.way = n.chooseWay(m, r.Label, blocks, mayAsk)
+	if blocks := n.openBlocks(m, loaded, &r, mayAsk); blocks != nil {
 		found(blocks)
-		r.Blocks = blocks
-		r.Kept, _ = blocks.found()
 	}
 	return loaded.engine.Submit(ctx, r)
-}
-
-// open looks for the kept blocks of a sequence; nil: none are kept of this model.
-func (m *loadedModel) open(tenant string, tokens []engine.Token, spawn func(func())) *sequenceBlocks {
-	return m.kept.Load().open(tenant, tokens, spawn)
 }
 
 // submitThere hands one choice to another node and waits until it was accepted: for
@@ -167,7 +158,7 @@ func (n *Node) submitThere(ctx context.Context, to member.ID, u *use, r engine.R
 		return nil, lostOr(ctx, to, err)
 	}
 	a := &remoteAnswer{peer: to, stream: s, result: engine.Result{PromptTokens: len(r.Tokens)}}
-	part, err := a.begin(call{Model: u.model.Name, Digest: u.model.Digest, Request: r, KeepAlive: u.keepAlive})
+	part, err := a.begin(call{Model: u.model.Name, Digest: u.model.Digest, Request: r, KeepAlive: u.keepAlive, Need: u.needFor(r)})
 	switch {
 	case err != nil:
 		a.Wait()

@@ -73,7 +73,10 @@ type forwardedLeases struct {
 	byRequest map[forwardedKey]*forwardedLease
 }
 
-type forwardedKey struct{ label, model, digest string }
+type forwardedKey struct {
+	label, model, digest string
+	need                 int
+}
 
 type forwardedLease struct {
 	sharedLease
@@ -82,7 +85,7 @@ type forwardedLease struct {
 
 // join returns the lease of a call's request, and a function to call when the call has ended.
 func (f *forwardedLeases) join(c call) (*sharedLease, func()) {
-	key := forwardedKey{c.Request.Label, c.Model, c.Digest}
+	key := forwardedKey{c.Request.Label, c.Model, c.Digest, c.Need}
 	if key.label == "" {
 		return &sharedLease{}, func() {}
 	}

@@ -189,7 +189,7 @@ func (p *peers) close() error {
 	var errs []error
 	if p.quorum != nil {
 		leave, cancel := context.WithTimeout(ctx, leaveTime)
-		if err := p.quorum.Leave(leave); err != nil {
+		if err := p.quorum.Suspend(leave); err != nil {
 			p.node.log.Info("the others could not be asked to go on without this node's vote", "error", err)
 		}
 		cancel()
@@ -432,7 +432,7 @@ func (p *peers) room(m target) int {
 	for id, v := range p.mu.views {
 		for i := range v.load.Models {
 			if l := &v.load.Models[i]; id != member.ID(p.node.id) && v.member.Serves() && l.same(m, false) {
-				most = max(most, l.Context)
+				most = max(most, l.maxContext())
 			}
 		}
 	}

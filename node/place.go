@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/kvstore"
 	"tandem/kvstore/block"
 	"tandem/node/api"
 	"tandem/node/engine"
@@ -111,7 +112,7 @@ func (n *Node) place(u *use, tenant string, tokens []engine.Token, limit int, ex
 	if u.noDiskCache {
 		outdated = n.peers.ignoringNoDiskCache(u.model)
 	}
-	d, load, err := n.peers.decide(u.model, tenant, tokens, limit, slices.Concat(exclude, outdated), begun)
+	d, load, err := n.peers.decide(u.model, tenant, tokens, limit, u.need, slices.Concat(exclude, outdated), begun)
 	if err != nil {
 		return placement{}, n.peers.explainNoDiskCache(outdated, err)
 	}
@@ -159,14 +160,16 @@ func faulty(err error) bool {
 }
 
 // decide asks the scheduler. The grant is for ended, once the request has.
-func (p *peers) decide(m target, tenant string, tokens []engine.Token, limit int, exclude []member.ID, begun bool) (scheduler.Decision, grant, error) {
+func (p *peers) decide(m target, tenant string, tokens []engine.Token, limit, need int, exclude []member.ID, begun bool) (scheduler.Decision, grant, error) {
 	now := time.Now()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.mu.placed++
 	r := scheduler.Request{Model: m.Name, Tokens: len(tokens), Expected: min(limit, expectedMax), Exclude: exclude, Begun: begun, Number: p.mu.placed, Seed: rand.Uint64()}
 	chain := p.matchLocked(m, tenant, tokens, &r, now)
-	d, err := p.mu.policy(p.stateLocked(m, now), r)
+	state := p.stateLocked(m, now)
+	p.allowGrowthLocked(state, m, need)
+	d, err := p.mu.policy(state, r)
 	if err != nil {
 		return d, grant{}, err
 	}
@@ -238,6 +241,7 @@ func (p *peers) stateLocked(m target, now time.Time) scheduler.State {
 	s := scheduler.State{Entry: member.ID(p.node.id), Transfers: p.node.keeper != nil, Disagg: scheduler.Disagg(p.node.cfg.Disagg)}
 	for id, v := range p.mu.views {
 		node := scheduler.Node{ID: id, Name: v.member.Name, State: v.member.State, Role: v.member.Role, Fixed: v.load.Fixed, GoodAge: now.Sub(v.good)}
+		node.PrefixBytes = v.load.KVCapacity.prefixBytes(kvstore.AnyTier)
 		if v.load.Taking != "" { // it finishes what it has of its old part
 			node.Role, node.Fixed = v.load.Taking, true
 		}
@@ -247,6 +251,9 @@ func (p *peers) stateLocked(m target, now time.Time) scheduler.State {
 		}
 		if l := v.model(m, id == s.Entry); l != nil {
 			known := l.known(m.Name, now.Sub(v.loaded))
+			if id == s.Entry { // it may have grown for this request since the report
+				known.Context = l.maxContext()
+			}
 			known.Sent, known.SentTokens = p.mu.ledger.Sent(id, m.file())
 			known.Running = max(0, known.Running-p.mu.ledger.Over(id, m.file()))
 			known.Faults, known.PromptFaults = v.faults[m.file()].known(now), v.faults[m.prompts()].known(now)

@@ -27,6 +27,8 @@ type loadReport struct {
 	Planner *PlannerSays `json:"planner,omitempty"`
 	// Links are the ways on which KV comes to this node.
 	Links []linkLoad `json:"links,omitempty"`
+	// KVCapacity bounds the prefix that the node can deliver; nil from older nodes.
+	KVCapacity *kvCapacity `json:"kv_capacity,omitempty"`
 	// NoDiskCache says that the node honours engine.Request.NoDiskCache.
 	NoDiskCache bool `json:"no_disk_cache,omitempty"`
 	// KVType and Block are its --kv-type and --block; empty without a prefix cache, and from
@@ -57,6 +59,8 @@ type modelLoad struct {
 	BlockTokens int               `json:"block_tokens,omitempty"`
 	KVBytes     int               `json:"kv_bytes,omitempty"` // of one token
 
+	// ContextLimit is what an automatic context can grow to by a reload.
+	ContextLimit int `json:"context_limit,omitempty"`
 	// EmbedContext is the context for embeddings and reranking; 0 from older nodes.
 	EmbedContext int `json:"embed_context,omitempty"`
 
@@ -146,27 +150,19 @@ func rounded(x float64) float64 {
 // was never measured: a SATA disk.
 const loadRate = 400 << 20
 
-// room is the memory that there is for all engines, and what each model takes that could be
-// loaded, by name.
+func estimatedLoadMs(size int64) float64 { return 500 + float64(size)/loadRate*1000 }
+
+// room is the memory that there is for all engines, and the planned layout of each model, by
+// name.
 type room struct {
-	have int64
-	take map[string]engine.Memory
+	have   int64
+	offers map[string]modelOffer
 }
 
-// roomFor looks at each file once, however many names it has.
 func (n *Node) roomFor(list []models.Model) room {
-	r, files := room{n.pool.Capacity(), make(map[string]engine.Memory, len(list))}, map[string]*engine.Memory{}
+	r := room{n.pool.Capacity(), make(map[string]modelOffer, len(list))}
 	for _, m := range list {
-		takes, seen := files[m.Path]
-		if !seen {
-			if memory, err := n.memory(m, n.engineOptions(m, generating(m))); err == nil && memory.Total() <= r.have {
-				takes = &memory
-			}
-			files[m.Path] = takes
-		}
-		if takes != nil {
-			r.take[m.Name] = *takes
-		}
+		r.offers[m.Name] = n.plannedOffer(m)
 	}
 	return r
 }
@@ -174,7 +170,7 @@ func (n *Node) roomFor(list []models.Model) room {
 // report is the state of this node for others, and for its own placement, with its
 // models, and the room for them, as they were listed lately.
 func (n *Node) report(list []models.Model, room room) loadReport {
-	r := loadReport{Ready: n.Ready() == nil, Fixed: n.fixedRole(), Taking: n.roles.taking(), Work: n.works(), Planner: n.planner.said(), NoDiskCache: true}
+	r := loadReport{Ready: n.Ready() == nil, Fixed: n.fixedRole(), Taking: n.roles.taking(), Work: n.works(), Planner: n.planner.said(), KVCapacity: n.keeper.capacity(), NoDiskCache: true}
 	if n.keeper != nil {
 		r.KVType, r.Block = n.cfg.KVType, n.cfg.Block
 	}
@@ -191,9 +187,12 @@ func (n *Node) report(list []models.Model, room room) loadReport {
 	rates := n.ratesOfAll(list, stats)
 	for i, m := range list {
 		l, ok := loaded[m.Name]
-		if !ok {
-			memory, fits := room.take[m.Name]
-			l = modelLoad{Ready: fits, Crowded: fits && n.pool.Crowded(memory, room.have), LoadMs: 500 + float64(m.Size)/loadRate*1000, Context: n.cfg.Context, Slots: n.cfg.Parallel, QueueMax: n.cfg.Queue}
+		if ok {
+			l.ContextLimit = n.offer(m).limit
+		} else {
+			o := room.offers[m.Name]
+			l = modelLoad{Ready: o.fits, Crowded: o.fits && n.pool.Crowded(o.memory, room.have), LoadMs: estimatedLoadMs(m.Size),
+				Context: o.context, ContextLimit: o.limit, Slots: o.slots, QueueMax: n.cfg.Queue}
 		}
 		if !ok || n.keptOf(m.Name) == nil {
 			if t, ok := n.keeper.before(m.Digest); ok { // so that others find what is kept of it

@@ -32,7 +32,7 @@ func (n *Node) Generate(ctx context.Context, r *api.Request, out api.Sink) (api.
 		return api.Result{}, refusal(r.Model, err)
 	}
 	if r.LoadOnly {
-		err := n.loadOnly(ctx, model, r.KeepAlive)
+		err := n.loadOnly(ctx, model, r.KeepAlive, r.Context)
 		return api.Result{Total: time.Since(start)}, refusal(r.Model, err)
 	}
 	use, err := n.useFor(ctx, model, r)
@@ -43,15 +43,16 @@ func (n *Node) Generate(ctx context.Context, r *api.Request, out api.Sink) (api.
 	defer func() { use.release(r.KeepAlive) }()
 	plan, err := prepare(ctx, use.reader, use.room(), r)
 	if err != nil {
-		return api.Result{Load: use.loadTime()}, n.peers.explainContext(model, refusal(r.Model, err))
+		return api.Result{Load: use.loadTime()}, n.peers.explainContext(model, (*modelLoad).maxContext, refusal(r.Model, err))
 	}
+	use.require(contextNeed(plan.longest(), r.MaxTokens, r.Context))
 	group, ctx := newChoiceGroup(ctx, out, len(plan.prompts)*r.N)
 	defer group.stop()
 	place, err := n.seat(ctx, use, r, plan, group)
 	choices := group.choices
 	result := api.Result{Load: use.loadTime() + place.loading}
 	if err != nil {
-		return result, n.peers.explainContext(model, refusal(r.Model, err))
+		return result, n.peers.explainContext(model, (*modelLoad).maxContext, refusal(r.Model, err))
 	}
 	n.events.emit(RequestPlaced{ID: r.ID, Model: model.Name, PromptTokens: plan.tokens(), Choices: len(choices),
 		Decode: place.Decode, Forwarded: !place.here, Prefill: place.Prefill, Reason: place.Reason, Scores: n.peers.scored(place.scores),
@@ -86,6 +87,14 @@ func (p *plan) tokens() int {
 		total += len(prompt)
 	}
 	return total
+}
+
+// longest is the token count of the longest prompt.
+func (p *plan) longest() (n int) {
+	for _, prompt := range p.prompts {
+		n = max(n, len(prompt))
+	}
+	return n
 }
 
 // prepare renders and tokenises the prompts and compiles the constraints. All

@@ -154,6 +154,7 @@ func (n *Node) engineFor(ctx context.Context, u *use, c call) (*loadedModel, err
 	if u.model, err = n.servedHere(c.Model, c.Digest); err != nil {
 		return nil, err
 	}
+	u.require(max(c.Need, len(c.Request.Tokens)+len(c.Request.Generated)+1))
 	return u.engine(ctx)
 }
 
@@ -191,7 +192,7 @@ func (n *Node) serveLoad(ctx context.Context, s *xfer.Stream) error {
 	}
 	m, err := n.servedHere(c.Model, c.Digest)
 	if err == nil {
-		err = n.loadOnly(ctx, m, c.KeepAlive)
+		err = n.loadOnly(ctx, m, c.KeepAlive, c.Need)
 	}
 	return writeJSON(s, answerPart{Accepted: err == nil, Refused: asAPIError(c.Model, err)})
 }
@@ -201,6 +202,7 @@ type loadCall struct {
 	Model     string         `json:"model"`
 	Digest    string         `json:"digest,omitempty"`
 	KeepAlive *time.Duration `json:"keep_alive,omitempty"`
+	Need      int            `json:"need,omitempty"` // as in call
 }
 
 // serveEmbed makes embeddings for another node.
@@ -264,7 +266,7 @@ func asAPIError(model string, err error) *api.Error {
 func (n *Node) ask(ctx context.Context, to target, service string, question, answer any, limit int, exclude ...member.ID) error {
 	var lost error
 	for exclude = append(slices.Clip(exclude), member.ID(n.id)); ; {
-		d, load, err := n.peers.decide(to, "", nil, 0, exclude, true)
+		d, load, err := n.peers.decide(to, "", nil, 0, 0, exclude, true)
 		if err != nil {
 			return cmp.Or(lost, err)
 		}
@@ -294,8 +296,8 @@ func (n *Node) askNode(ctx context.Context, place member.ID, service string, que
 }
 
 // loadThere loads a model on a node that has it, or unloads it on all that have it.
-func (n *Node) loadThere(ctx context.Context, m target, keepAlive *time.Duration) error {
-	c, holders := loadCall{Model: m.Name, Digest: m.Digest, KeepAlive: keepAlive}, n.peers.holders(m)
+func (n *Node) loadThere(ctx context.Context, m target, keepAlive *time.Duration, need int) error {
+	c, holders := loadCall{Model: m.Name, Digest: m.Digest, KeepAlive: keepAlive, Need: need}, n.peers.holders(m)
 	if keepAlive == nil || *keepAlive != 0 || len(holders) == 0 {
 		var a answerPart
 		return refusedOr(&a, n.ask(ctx, m, serviceLoad, c, &a, answerMax))

@@ -31,7 +31,7 @@ func (t target) prompts() string { return t.file() + " for others" }
 type reader struct {
 	vocab   engine.Vocab
 	format  *answerFormat
-	context int // tokens of one request
+	context int // tokens of one request in a loaded engine; see use.room
 	pooled  bool
 }
 
@@ -61,8 +61,12 @@ type use struct {
 	keepAlive *time.Duration
 
 	noDiskCache bool // only nodes that honour the disk opt-out may serve the request
+	need        int  // the context that the request should get; see require
 
-	pin    func() // releases the hold taken by engine; belongs to the request's own goroutine
+	// The hold taken by engine. It belongs to the request's own goroutine.
+	pinned *loadedModel
+	pin    func() // releases it
+
 	own    sharedLease
 	shared *sharedLease // replaces own for a choice forwarded by another node
 }
@@ -118,10 +122,31 @@ func (u *use) lease() *sharedLease {
 	return cmp.Or(u.shared, &u.own)
 }
 
+// require sets the context that the request should get, before any choice is admitted. An
+// engine that has to be reloaded for it is released.
+func (u *use) require(need int) {
+	u.need = need
+	if u.pinned != nil && u.node.mustGrow(u.model.Model, u.pinned, need) {
+		u.unpin()
+	}
+}
+
+// needFor is the context for one sequence. By a failover it may have outgrown the request's.
+func (u *use) needFor(r engine.Request) int {
+	if length := len(r.Tokens) + len(r.Generated); len(r.Generated) > 0 && length >= u.need {
+		return contextNeed(length, 0, 0)
+	}
+	return u.need
+}
+
 // hold returns this node's engine, loaded if need be, and an idempotent release function.
-func (u *use) hold(ctx context.Context) (*loadedModel, func(), error) {
-	e, err := u.lease().hold(ctx, func() (*engine.Lease, error) {
-		lease, err := u.node.pool.Acquire(ctx, generating(u.model.Model))
+func (u *use) hold(ctx context.Context, need int) (*loadedModel, func(), error) {
+	shared := u.lease()
+	if need > u.need { // the engine that the other choices hold may be too small
+		shared = &sharedLease{}
+	}
+	e, err := shared.hold(ctx, func() (*engine.Lease, error) {
+		lease, err := u.node.acquire(ctx, u.model.Model, need)
 		if err == nil {
 			u.node.store.Used(u.model.Name)
 		}
@@ -130,17 +155,17 @@ func (u *use) hold(ctx context.Context) (*loadedModel, func(), error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	return u.node.loaded(e), sync.OnceFunc(func() { u.lease().release(u.keepAlive) }), nil
+	return u.node.loaded(e), sync.OnceFunc(func() { shared.release(u.keepAlive) }), nil
 }
 
 // engine is the engine of this node, loaded if need be and pinned until unpin or release.
 func (u *use) engine(ctx context.Context) (*loadedModel, error) {
-	loaded, release, err := u.hold(ctx)
+	loaded, release, err := u.hold(ctx, u.need)
 	if err != nil {
 		return nil, err
 	}
 	u.unpin()
-	u.pin = release
+	u.pinned, u.pin = loaded, release
 	return loaded, nil
 }
 
@@ -148,17 +173,17 @@ func (u *use) engine(ctx context.Context) (*loadedModel, error) {
 func (u *use) unpin() {
 	if u.pin != nil {
 		u.pin()
-		u.pin = nil
+		u.pinned, u.pin = nil, nil
 	}
 }
 
 // room is how many tokens a request may have: as many as the node with the most takes.
 func (u *use) room() int {
 	others := u.node.peers.room(u.model)
-	if !u.model.here && others > 0 {
-		return others
+	if u.model.here {
+		return max(u.node.offer(u.model.Model).limit, others)
 	}
-	return max(u.reader.context, others)
+	return cmp.Or(others, api.MaxPromptTokens) // with no node left, placement says so
 }
 
 // loadTime is how long the request waited for the model to be loaded.
@@ -175,15 +200,15 @@ func (u *use) release(keepAlive *time.Duration) {
 }
 
 // loadOnly loads a model without asking it anything; with a keepAlive of 0 it unloads
-// it.
-func (n *Node) loadOnly(ctx context.Context, m target, keepAlive *time.Duration) error {
+// it. need is the context that it should get; 0: any.
+func (n *Node) loadOnly(ctx context.Context, m target, keepAlive *time.Duration, need int) error {
 	if !m.here {
-		return n.loadThere(ctx, m, keepAlive)
+		return n.loadThere(ctx, m, keepAlive, need)
 	}
 	if keepAlive != nil && *keepAlive == 0 {
 		return n.unload(ctx, m.Name)
 	}
-	lease, err := n.pool.Acquire(ctx, generating(m.Model))
+	lease, err := n.acquire(ctx, m.Model, need)
 	if err != nil {
 		return err
 	}
@@ -298,11 +323,7 @@ func (o *openVocab) load(n *Node, m target) error {
 		source.Close()
 		return err
 	}
-	context := n.cfg.Context
-	if trained := source.ContextTrain(); trained > 0 {
-		context = min(context, trained)
-	}
-	o.source, o.reader = source, reader{vocab: source.Vocab(), format: format, context: context, pooled: source.Pooled()}
+	o.source, o.reader = source, reader{vocab: source.Vocab(), format: format, pooled: source.Pooled()}
 	return nil
 }
 
