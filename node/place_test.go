@@ -139,7 +139,7 @@ func TestModelsThatShareANode(t *testing.T) {
 func TestStrangersAreNamed(t *testing.T) {
 	nodes := nodetest.StartCluster(t, 2, says("x"), func(i int, c *node.Config) { c.Block = 32 * (i + 1) })
 	for _, n := range nodes {
-		saysProblem(n, "cannot use each other's KV of tiny", "--kv-type")
+		saysProblem(n, "cannot use each other's KV", "--block is", "32 on n1", "64 on n2")
 	}
 	if err := nodes[1].Vanish(t.Context()); err != nil {
 		t.Fatal(err)
