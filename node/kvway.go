@@ -65,6 +65,7 @@ func (p *peers) source(m target, b *sequenceBlocks, mayAsk bool) (scheduler.Deci
 	r.Holdings = append(r.Holdings, scheduler.Holding{Node: self, Run: onHand, FromRAM: inRAM, FromDisk: onHand - inRAM})
 	s := p.stateLocked(m, now)
 	for i := range s.Nodes {
+		s.Nodes[i].PrefixBytes = p.mu.views[s.Nodes[i].ID].load.KVCapacity.prefixBytes(b.retention)
 		if s.Nodes[i].ID == self { // what was sent here since the last report is this request, most likely
 			for j := range s.Nodes[i].Models {
 				s.Nodes[i].Models[j].Sent, s.Nodes[i].Models[j].SentTokens = 0, 0
