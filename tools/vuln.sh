@@ -15,7 +15,7 @@ if [ "$reachable" = false ]; then
 fi
 
 # Faults of Ollama's server, none of which has a release that mends it. Only the folders of
-# its module with the C and C++ sources of llama.cpp are linked in.
+# its module with the C and C++ sources of llama.cpp, and its template package, are linked in.
 not_here="GO-2025-3557 GO-2025-3558 GO-2025-3559 GO-2025-3582 GO-2025-3689 GO-2025-3695 GO-2025-3824 GO-2025-4251"
 
 GOBIN=$PWD/build/go go install golang.org/x/vuln/cmd/govulncheck@v1.9.0
