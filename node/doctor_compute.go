@@ -209,7 +209,7 @@ func (d *doctor) defaultModel(ctx context.Context, n *Node) {
 func (d *doctor) memory(n *Node, m models.Model) {
 	const name = "memory"
 	r := n.layoutRequest(m, generating(m))
-	r.Host, r.Devices = n.hostMemory(), n.devices()
+	r.Host, r.Devices = n.hostMemory(), n.queryDevices()
 	l, err := engine.PlanLayout(r)
 	if err != nil {
 		d.wrong(name, "", "%v", err)

@@ -26,6 +26,9 @@ const (
 
 // layouts is the state behind the choice of each model's context, slots and placement.
 type layouts struct {
+	listed  sync.Once
+	devices []engine.Device
+
 	mu    sync.Mutex
 	files map[fileVersion]*plannedFile
 	needs map[engine.Spec][]int // context lengths that waiting requests need
@@ -97,17 +100,14 @@ func (n *Node) layoutRequest(m models.Model, spec engine.Spec) engine.LayoutRequ
 // requestAlone is layoutRequest with the memory that there is once other models are unloaded.
 func (n *Node) requestAlone(m models.Model, spec engine.Spec) engine.LayoutRequest {
 	r := n.layoutRequest(m, spec)
-	r.Host, r.Devices = max(0, n.hostMemory()-n.cachedBytes()), slices.Clone(n.devices())
-	for i := range r.Devices {
-		r.Devices[i].FreeBytes = r.Devices[i].TotalBytes
-	}
+	r.Host, r.Devices = max(0, n.hostMemory()-n.cachedBytes()), n.devices()
 	return r
 }
 
 // requestNow is layoutRequest with the memory that is free beside the other models.
 func (n *Node) requestNow(m models.Model, spec engine.Spec) engine.LayoutRequest {
 	r := n.layoutRequest(m, spec)
-	r.Host, r.Devices, r.Need = n.pool.Available(spec), n.devices(), n.layouts.need(spec)
+	r.Host, r.Devices, r.Need = n.pool.Available(spec), n.queryDevices(), n.layouts.need(spec)
 	return r
 }
 
@@ -172,6 +172,15 @@ func (n *Node) plannedOffer(m models.Model) modelOffer {
 	f.offer = modelOffer{context: o.Context, slots: o.Sequences, limit: max(o.Context, engine.ContextLimit(r)), memory: charged(least, spec), fits: err == nil}
 	f.offered = time.Now()
 	return f.offer
+}
+
+// slotsOf is the number of slots of a model, or 0 if it is not on this machine.
+func (n *Node) slotsOf(name string) int {
+	m, err := n.store.Resolve(name)
+	if err != nil {
+		return 0
+	}
+	return n.offer(m).slots
 }
 
 // describeLayout is the layout of a loaded engine in words.
@@ -249,8 +258,20 @@ func (l *layouts) need(spec engine.Spec) (most int) {
 	return most
 }
 
-// devices are the compute devices of this machine.
+// devices are the compute devices of this machine, as if empty. Callers must not modify them.
 func (n *Node) devices() []engine.Device {
+	l := &n.layouts
+	l.listed.Do(func() {
+		for _, d := range n.queryDevices() {
+			d.FreeBytes = d.TotalBytes
+			l.devices = append(l.devices, d)
+		}
+	})
+	return l.devices
+}
+
+// queryDevices asks the drivers for free memory, which is too slow for the request path.
+func (n *Node) queryDevices() []engine.Device {
 	if n.cfg.Devices != nil {
 		return n.cfg.Devices()
 	}

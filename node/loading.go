@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"tandem/node/chat"
@@ -248,8 +249,9 @@ func (n *Node) load(ctx context.Context, spec engine.Spec) (*engine.Engine, erro
 	return m.engine, nil
 }
 
-// openBackend plans a layout for the memory that is free now, opens the file with it, and
-// records the outcome in m.
+// openBackend plans a layout for the memory that is free now and opens the file with it. An
+// automatic layout may fill a GPU whose driver needs more than estimated, so a failed load is
+// tried once more with a quarter of each GPU's free memory left unused.
 func (n *Node) openBackend(ctx context.Context, model models.Model, spec engine.Spec, m *loadedModel) (engine.Backend, error) {
 	r := n.requestNow(model, spec)
 	layout, err := engine.PlanLayout(r)
@@ -262,6 +264,26 @@ func (n *Node) openBackend(ctx context.Context, model models.Model, spec engine.
 	if err != nil {
 		return nil, err
 	}
+	backend, err := n.openLayout(ctx, model, spec, layout, m)
+	if err != nil && ctx.Err() == nil && automatic && layout.Offload.Layers > 0 {
+		r.Devices = slices.Clone(r.Devices)
+		for i := range r.Devices {
+			r.Devices[i].FreeBytes -= r.Devices[i].FreeBytes / 4
+		}
+		if smaller, refused := engine.PlanLayout(r); refused == nil && smaller.Memory != layout.Memory {
+			n.log.Warn("loading failed; retrying with less GPU memory", "model", spec.Name, "error", err)
+			backend, err = n.openLayout(ctx, model, spec, smaller, m)
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	m.canGrow = r.Shape.Context == 0 && backend.Info().Context >= max(m.layout.Shape.Context, r.Need)
+	return backend, nil
+}
+
+// openLayout opens a model's file with a layout, and records the outcome in m.
+func (n *Node) openLayout(ctx context.Context, model models.Model, spec engine.Spec, layout engine.Layout, m *loadedModel) (engine.Backend, error) {
 	n.pool.Charge(spec, charged(layout, spec))
 	o := withLayout(n.engineOptions(model, spec), layout)
 	n.events.emit(ModelLoading{Model: spec.Name, MemoryBytes: layout.Memory.Total(), Layers: layout.Offload.Reason,
@@ -273,7 +295,6 @@ func (n *Node) openBackend(ctx context.Context, model models.Model, spec engine.
 	}
 	info := backend.Info()
 	m.layout, m.slots, m.warnings = layout, min(o.Sequences, info.Sequences, info.Batch), layoutWarnings(spec.Name, layout)
-	m.canGrow = r.Shape.Context == 0 && info.Context >= max(o.Context, r.Need)
 	for _, text := range info.Warnings {
 		m.warnings = append(m.warnings, Warning{Code: "backend", Message: spec.Name + ": " + text})
 	}

@@ -188,7 +188,7 @@ func (n *Node) open() error {
 	n.api = api.New(api.Config{
 		Generator: n, Library: n.library, Admin: n, KV: n.kvAdmin, Cluster: clusterAdmin{n}, Calc: calculator{n}, Nodes: n.pages, Page: webui.Handler(),
 		Keys: n.keys, Loopback: isLoopback(n.cfg.Listen), AllowedHosts: n.cfg.AllowHosts, AllowedOrigins: n.cfg.AllowOrigins, Version: Version, Slots: n.cfg.Parallel,
-		Observe: n.observe, Logger: n.log,
+		ModelSlots: n.slotsOf, Observe: n.observe, Logger: n.log,
 		KeyAdmin: keyAdmin{n}, Audit: n.audit,
 		Requests: func(after uint64, limit int) any { return n.past.recent(after, limit) },
 	})

@@ -161,7 +161,7 @@ func (n *Node) status() Status {
 	}
 	s.Goroutines = runtime.NumGoroutine()
 	s.OpenStreams = int(n.running.Load())
-	s.Models, s.Devices, s.MemoryBytes = []ModelStatus{}, n.devices(), n.pool.Capacity()
+	s.Models, s.Devices, s.MemoryBytes = []ModelStatus{}, n.queryDevices(), n.pool.Capacity()
 	s.Warnings = slices.Concat(n.warnings, n.modelWarnings())
 	names := []string{}
 	for _, m := range n.pool.Loaded() {

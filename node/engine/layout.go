@@ -212,7 +212,9 @@ func (r LayoutRequest) remedy(context int) string {
 	const shortestUseful = 512
 	var flags []string
 	fits := func(context int) bool { return r.smallest(context).Memory.Total() <= r.Host }
-	if r.Shape.GPULayers >= 0 && GPUCapacity(r.Devices) > 0 {
+	offloaded := r
+	offloaded.Shape.GPULayers = -1
+	if r.Shape.GPULayers >= 0 && (offloaded.smallest(context).Memory.Total() <= r.Host || !fits(shortestUseful) && GPUCapacity(r.Devices) > 0) {
 		r.Shape.GPULayers, flags = -1, append(flags, "--gpu-layers -1")
 	}
 	if r.Shape.Sequences > 1 && !fits(context) {

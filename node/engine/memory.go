@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"math"
+	"slices"
 )
 
 // Geometry is what a model file says of its sizes.
@@ -159,6 +160,9 @@ func EstimateMemory(g Geometry, s Shape) (Memory, error) {
 	if g.PerLayer != nil {
 		if s.CPUExperts > 0 { // prefill copies them to the GPU, one layer at a time
 			compute += float64(g.largestExperts())
+		}
+		if bits < 16 && s.GPULayers != 0 { // CUDA's prefill converts one layer's rows to f16
+			compute += context * float64(slices.Max(g.KVHeads)) * float64(g.KeyLength+g.ValueLength) * 2
 		}
 		costs := layerCosts(g, s)
 		device := sumCosts(offloadedCosts(costs, s.GPULayers))
