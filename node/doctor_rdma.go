@@ -29,6 +29,7 @@ func (d *doctor) judgeRDMA(infos []fabric.Info, err error) {
 	if d.Config.RDMA == "require" {
 		say, remedy = d.wrong, "the node will not start: "
 	}
+	_, addressErr := rdmaAddress(d.Config)
 	switch {
 	case err != nil && !wanted && errors.Is(err, fabric.ErrNotBuilt):
 		d.ok(name, "this program was built without it; QUIC and TCP are used")
@@ -40,6 +41,8 @@ func (d *doctor) judgeRDMA(infos []fabric.Info, err error) {
 		d.ok(name, "%s: --rdma auto lets KV use it, unencrypted, on a network that you trust", strings.Join(hardware, ", "))
 	case !wanted:
 		d.ok(name, "no device; QUIC and TCP are used")
+	case addressErr != nil:
+		say(name, remedy+"name another interface", "%v", addressErr)
 	case provider != "" && !slices.Contains(all, provider):
 		say(name, remedy+"choose one that is there", "--rdma-provider %s is not there; there are %s", provider, strings.Join(all, ", "))
 	case provider != "" && !slices.Contains(hardware, provider):

@@ -143,6 +143,7 @@ func New(cfg Config) (*Node, error) {
 
 // open builds everything that needs the locked data folder.
 func (n *Node) open() error {
+	protectDataDir(n.cfg.DataDir, n.log)
 	var err error
 	if n.id, err = nodeID(filepath.Join(n.cfg.DataDir, "node-id")); err != nil {
 		return err
