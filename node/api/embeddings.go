@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"math"
+	"slices"
 	"strconv"
 	"time"
 )
@@ -76,6 +77,8 @@ func decodeLlamaEmbeddings(body []byte) (*embedding, error) {
 	return o.embeddings()
 }
 
+const tokenInputWarning = "token ids must come from this model's tokenizer (LangChain's OpenAIEmbeddings sends text with check_embedding_ctx_length=False)"
+
 // embedInputs reads texts or token ids. Ids of another tokenizer cannot be detected and give
 // plausible but wrong vectors, hence the warning.
 func (o *object) embedInputs(e *embedding, name string) {
@@ -85,7 +88,7 @@ func (o *object) embedInputs(e *embedding, name string) {
 		in.Plain = true // documents may hold anything
 		switch {
 		case in.Tokens != nil || in.parts != nil:
-			o.warn("%s has token ids, which must come from this model's tokenizer (LangChain's OpenAIEmbeddings needs check_embedding_ctx_length=False)", name)
+			o.warn(tokenInputWarning)
 		case in.Text == "":
 			in.Text = " " // a model without a BOS token would have nothing to pool
 			o.warn("an empty %s was embedded as a space", name)
@@ -143,6 +146,11 @@ func (c embedCall) compute(ctx context.Context, s *Server, tenant string) (_ num
 		return numbersResult{}, err
 	}
 	res, err := s.cfg.Generator.Embed(ctx, &c.EmbedRequest)
+	if err != nil && asError(err).Param == "input" && slices.Contains(c.notes, tokenInputWarning) {
+		explained := *asError(err)
+		explained.Message += "; " + tokenInputWarning
+		err = &explained
+	}
 	return numbersResult{model: res.Model, tokens: res.PromptTokens, truncated: res.Truncated, answer: func() any { return c.answer(c.embedding, res) }}, err
 }
 
