@@ -52,7 +52,8 @@ func (s *Store) intact(hex string, size int64) bool {
 		return false
 	}
 	id := fileID{path, info.Size(), info.ModTime().UnixNano()}
-	return s.peers.damage(id) == nil && s.check(id).err == nil
+	_, err := openAlone(path)
+	return s.peers.damage(id) == nil && err == nil
 }
 
 // PutBlob stores r as the blob digest. It is verified while it is written;
@@ -184,6 +185,7 @@ func (s *Store) clean() {
 	if used, ok := s.usedBlobs(); ok {
 		s.removeOld("blobs", orphanKept, used)
 	}
+	s.removeDanglingLinks()
 }
 
 // renew keeps a partial file that is used again from being removed as an old one.

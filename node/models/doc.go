@@ -21,12 +21,11 @@
 //	partial/           downloads that can be resumed, and uploads in progress
 //	chunks/HEX         chunk lists of model files, for other nodes
 //	heads/HEX.gguf     headers of models that other nodes have; never listed
+//	shards/            links that give blobs the shard names that llama.cpp expects
 //	*.gguf             files that somebody put there; listed, never changed
 //
-// Of an Ollama model the layers with the weights and the license are used. Its
-// template is for another template language: the chat template in the GGUF is used
-// instead. Its parameters and system prompt are not applied. A model with an
-// adapter layer is skipped, for without the adapter it would be another model.
+// A model may have several files (shards of a split GGUF, LoRA adapters: parts.go) and
+// the Settings of an Ollama Modelfile. Its Digest covers all files, and no settings.
 //
 // Nodes give each other models by the SHA-256 of the file, which is all that
 // comes from outside: Offers, Manifest, OpenRange and Head serve what the store

@@ -32,6 +32,17 @@ type source struct {
 	fixed  bool   // what the address gives never changes
 	part   bool   // it is no model, but one becomes of it and others
 	most   int64  // bytes that are allowed; 0: maxBlob
+
+	several bool // the model has other GGUF files, too
+	adapter bool
+}
+
+// readHeader checks a file as a whole model, or as one of several files of a model.
+func readHeader(r io.ReaderAt, size int64, several bool) (*gguf.File, error) {
+	if several {
+		return gguf.ReadPart(r, size)
+	}
+	return gguf.Read(r, size)
 }
 
 // id names the partial file: equal for everything that may be resumed.
@@ -86,7 +97,7 @@ func (s *Store) fetch(ctx context.Context, src source, steps func(Progress)) (di
 	if digest, err = d.whole(ctx); err != nil {
 		return "", err
 	}
-	if _, err := gguf.Read(d.f, d.w.n); err != nil {
+	if _, err := readHeader(d.f, d.w.n, src.several); err != nil {
 		d.remove()
 		return "", scrub(err)
 	}
@@ -228,7 +239,7 @@ func mayPass(err error) bool {
 	var status *StatusError
 	switch {
 	case errors.As(err, &status):
-		return status.Status >= 500 || status.Status == http.StatusTooManyRequests
+		return status.Status >= 500
 	case errors.As(err, &unreachable), errors.Is(err, errShort), errors.Is(err, errStalled):
 		return true
 	}
@@ -378,7 +389,7 @@ func (d *download) checkHeader() error {
 		return nil
 	}
 	here := &endReader{r: d.f}
-	_, err := gguf.Read(here, cmp.Or(d.size(), maxBlob))
+	_, err := readHeader(here, cmp.Or(d.size(), maxBlob), d.src.several)
 	if err != nil && here.ended {
 		d.look = 2 * d.w.n // it may only be incomplete
 		return nil

@@ -94,7 +94,7 @@ func TestTokenOfAddresses(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := s.planURL(r).file.token; got != want {
+		if got := s.planURL(r).files[0].token; got != want {
 			t.Errorf("%s gets the token %q, want %q", address, got, want)
 		}
 	}

@@ -4,8 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
-	"strings"
 )
 
 // Delete removes a name of the store's own, and its file if no other name means
@@ -21,11 +19,18 @@ func (s *Store) Delete(name string) error {
 		return scrub(err)
 	}
 	defer s.scan()
-	if e.path != s.blobPath(e.digest) {
-		return nil
-	}
-	if used, ok := s.usedBlobs(); ok && !used[e.digest] {
-		if err := os.Remove(e.path); err != nil && !errors.Is(err, os.ErrNotExist) {
+	return s.removeUnused(e.parts)
+}
+
+// removeUnused deletes those blobs among parts that no name refers to. The caller holds edits.
+func (s *Store) removeUnused(parts []Part) error {
+	defer s.removeDanglingLinks()
+	used, ok := s.usedBlobs()
+	for _, p := range parts {
+		if !ok || p.Digest == "" || used[p.Digest] {
+			continue
+		}
+		if err := os.Remove(s.blobPath(p.Digest)); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return scrub(err)
 		}
 	}
@@ -55,74 +60,6 @@ func (s *Store) deletable(name string) (*entry, error) {
 	return e, nil
 }
 
-// Copy gives a model a second name. The file is shared; one that is read in place
-// stays where it is.
-func (s *Store) Copy(from, to string) error {
-	n, err := ParseName(to)
-	if err != nil {
-		return err
-	}
-	m, err := s.Resolve(from)
-	if err != nil {
-		return err
-	}
-	made := &manifest{Name: n.String(), parsed: n, Origin: "copy of " + m.Name, License: m.License}
-	if m.Digest != "" && m.Path == s.blobPath(m.Digest) {
-		made.Digest = m.Digest
-	} else {
-		made.Path = m.Path
-	}
-	return s.publish(made)
-}
-
-// Create makes a model: of another one, if from is set, or of an uploaded GGUF;
-// files then holds one file name and the digest of its blob.
-func (s *Store) Create(name, from string, files map[string]string) (Model, error) {
-	n, err := ParseName(name)
-	if err != nil {
-		return Model{}, err
-	}
-	switch {
-	case from != "" && len(files) > 0:
-		return Model{}, &RefError{Field: "files", Value: name, Allowed: "a model is made from another model or from files, not from both"}
-	case from != "":
-		if err := s.Copy(from, name); err != nil {
-			return Model{}, err
-		}
-		return s.Resolve(name)
-	}
-	digest, err := onlyGGUF(files)
-	if err != nil {
-		return Model{}, err
-	}
-	path := s.blobPath(digest)
-	if _, ok := isFile(path); !ok {
-		return Model{}, fmt.Errorf("blob sha256:%s: %w", digest, ErrNotFound)
-	}
-	made := &manifest{Name: n.String(), parsed: n, Digest: digest, Origin: "upload"}
-	if _, err := s.model(s.ownEntry(made)); err != nil {
-		return Model{}, err
-	}
-	if err := s.publish(made); err != nil {
-		return Model{}, err
-	}
-	return s.Resolve(name)
-}
-
-// onlyGGUF checks the files of a Create and returns the one digest.
-func onlyGGUF(files map[string]string) (digest string, err error) {
-	if len(files) != 1 {
-		return "", &RefError{Field: "files", Value: fmt.Sprint(len(files)), Allowed: "exactly one GGUF file makes a model"}
-	}
-	for file, value := range files {
-		if !isGGUF(file) || strings.ContainsAny(file, `/\`) || strings.ContainsRune(file, 0) || len(file) > 255 {
-			return "", &RefError{Field: "file", Value: file, Allowed: "a file name without folders that ends in .gguf"}
-		}
-		digest, err = ParseDigest(value)
-	}
-	return digest, err
-}
-
 // publish makes a name mean a file, unless it is one that cannot be changed.
 func (s *Store) publish(m *manifest) error {
 	s.edits.Lock()
@@ -130,10 +67,16 @@ func (s *Store) publish(m *manifest) error {
 	if e := s.lookup(m.parsed); e != nil && e.fixed != "" && (e.source == File || e.source == BuiltIn) {
 		return &ReadOnlyError{Name: e.shown, Reason: e.fixed}
 	}
-	if m.Digest != "" {
-		if _, ok := isFile(s.blobPath(m.Digest)); !ok {
-			return fmt.Errorf("blob sha256:%s: %w", m.Digest, ErrNotFound)
+	if err := m.checkContent(); err != nil {
+		return err
+	}
+	for _, p := range m.files() {
+		if _, ok := isFile(s.blobPath(p.Digest)); p.Digest != "" && !ok {
+			return fmt.Errorf("blob sha256:%s: %w", p.Digest, ErrNotFound)
 		}
+	}
+	if _, err := s.model(s.ownEntry(m)); err != nil {
+		return err
 	}
 	m.Created = s.now().UTC()
 	previous, _ := s.readManifest(s.manifestPath(m.parsed))
@@ -142,10 +85,8 @@ func (s *Store) publish(m *manifest) error {
 	}
 	s.scan()
 	s.peers.wake()
-	if previous != nil && previous.Digest != "" && previous.Digest != m.Digest {
-		if used, ok := s.usedBlobs(); ok && !used[previous.Digest] {
-			os.Remove(filepath.Clean(s.blobPath(previous.Digest)))
-		}
+	if previous != nil {
+		_ = s.removeUnused(previous.files()) // clean retries at a later start
 	}
 	return nil
 }

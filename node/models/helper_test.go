@@ -50,6 +50,7 @@ func newStore(t *testing.T, change func(*Config)) (*Store, *logs) {
 		t.Fatal(err)
 	}
 	s.pulls.delay = func(int) time.Duration { return 0 }
+	s.web.sleep = func(context.Context, time.Duration) error { return nil }
 	t.Cleanup(func() { s.Close() })
 	return s, l
 }

@@ -30,17 +30,20 @@ func (s *Store) planHub(ctx context.Context, n Name) (*plan, error) {
 	if err != nil {
 		return nil, err
 	}
-	files := repo.models()
+	files := repo.models(n.tag)
 	made := &manifest{Origin: hubHost + "/" + n.namespace + "/" + n.model, License: repo.license}
 	plan := &plan{made: made}
 	if f, ok := choose(files, n.tag); ok {
-		if isSplit(f.path) {
-			return nil, fmt.Errorf("%s of %s/%s is split over several files, which is not supported; %s", f.quant, n.namespace, n.model, quants(files, ""))
+		for _, path := range siblings(f.path) {
+			i := slices.IndexFunc(repo.files, func(f hubFile) bool { return f.path == path })
+			if i < 0 {
+				return nil, fmt.Errorf("%w: %s/%s lacks %s, a shard of a split model; %s", ErrNotFound, n.namespace, n.model, quote(path), quants(files, ""))
+			}
+			plan.files = append(plan.files, s.hubSource(n, repo, repo.files[i]))
 		}
-		if f.quant != "" {
+		if f.quant != "" && !isGGUF(n.tag) {
 			n.tag = f.quant
 		}
-		plan.file = s.hubSource(n, repo, f)
 		made.Origin += "/" + f.path
 	} else if parts := s.planParts(n, repo); parts != nil {
 		plan.parts, n.tag, made.Revision = parts, parts.kind.String(), repo.revision
@@ -77,14 +80,14 @@ func (s *Store) hubSource(n Name, repo *repository, f hubFile) source {
 	}
 	u := s.web.hub.JoinPath(n.namespace, n.model, "resolve", revision)
 	u = u.JoinPath(strings.Split(f.path, "/")...)
-	return source{request: request{url: u, token: s.web.hubToken}, size: f.size, digest: f.digest, fixed: repo.revision != ""}
+	return source{request: request{url: u, token: s.web.token()}, size: f.size, digest: f.digest, fixed: repo.revision != ""}
 }
 
 // quants says in words which quantisations could be had instead.
 func quants(files []hubFile, wanted string) string {
 	var names []string
 	for _, f := range files {
-		if f.quant != "" && !isSplit(f.path) && !slices.Contains(names, f.quant) {
+		if f.quant != "" && !slices.Contains(names, f.quant) {
 			names = append(names, f.quant)
 		}
 	}
@@ -93,9 +96,9 @@ func quants(files []hubFile, wanted string) string {
 	case len(files) == 0:
 		return "no GGUF file, and no safetensors that could become " + quote(wanted)
 	case len(names) == 0:
-		return "no whole file that can be chosen by quantisation"
+		return "no file with a quantisation in its name; use the file name as the tag"
 	case wanted == "":
-		return "whole files are " + strings.Join(names, ", ")
+		return "its quantisations are " + strings.Join(names, ", ")
 	}
 	return fmt.Sprintf("no %s, but %s", quote(wanted), strings.Join(names, ", "))
 }
@@ -104,12 +107,12 @@ func quants(files []hubFile, wanted string) string {
 func (s *Store) listing(ctx context.Context, n Name) (*repository, error) {
 	page := s.web.hub.JoinPath("api", "models", n.namespace, n.model, "revision", "main")
 	page.RawQuery = "blobs=true"
-	text, _, err := s.web.getSmall(ctx, request{url: page, token: s.web.hubToken}, maxListing)
+	text, _, err := s.web.getSmall(ctx, request{url: page, token: s.web.token()}, maxListing)
 	if err != nil {
 		var status *StatusError
 		refused := errors.As(err, &status) && (status.Status == http.StatusUnauthorized || status.Status == http.StatusForbidden)
-		if refused && s.web.hubToken == "" {
-			status.Hint = "there is no such repository, or it is restricted; then set HF_TOKEN"
+		if refused && s.web.token() == "" {
+			status.Hint = "there is no such repository, or it is restricted; then set HF_TOKEN or run `hf auth login`"
 		}
 		return nil, err
 	}
@@ -155,9 +158,9 @@ func parseListing(text []byte) (*repository, error) {
 	return repo, nil
 }
 
-// models are the GGUF files of a repository that can be models.
-func (r *repository) models() []hubFile {
-	return slices.DeleteFunc(slices.Clone(r.files), func(f hubFile) bool { return !isModelFile(f.path) })
+// models are the GGUF files of a repository that can be models, or that tag names.
+func (r *repository) models(tag string) []hubFile {
+	return slices.DeleteFunc(slices.Clone(r.files), func(f hubFile) bool { return !isModelFile(f.path) && !f.namedBy(tag) })
 }
 
 // cleanPath says whether a path of a listing stays what it is in an address.

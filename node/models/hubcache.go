@@ -1,12 +1,14 @@
 package models
 
 import (
+	"os"
 	"path/filepath"
 	"strings"
 )
 
 // scanHub adds the GGUF files of a Hugging Face hub cache, read in place. Its
-// layout is models--ORG--REPO/snapshots/REVISION/FILE, a link to blobs/HEX.
+// layout is models--ORG--REPO/snapshots/REVISION/FILE, a link to the repository's
+// blobs/SHA256, which may in turn link to blobs/XX/XETHASH of the whole cache.
 func (s *Store) scanHub(dir string, add func(*entry)) {
 	for _, folder := range dirNames(dir, maxManifests) {
 		rest, ok := strings.CutPrefix(folder, "models--")
@@ -49,7 +51,7 @@ func (s *Store) scanSnapshot(root, snapshot string, n Name, add func(*entry)) {
 	var files []hubFile
 	visit := func(parts []string) {
 		file := filepath.Join(parts...)
-		if isModelFile(file) && !isSplit(file) {
+		if isModelFile(file) {
 			files = append(files, hubFile{path: file, quant: quantOf(file)})
 		}
 	}
@@ -73,25 +75,36 @@ func (s *Store) scanSnapshot(root, snapshot string, n Name, add func(*entry)) {
 	}
 }
 
-// hubEntry follows a snapshot's link, which must stay inside of its repository.
+// hubEntry returns nil for a model whose files have not all been downloaded.
 func hubEntry(root, path string, n Name, quant string) *entry {
-	real, err := filepath.EvalSymlinks(path)
-	if err != nil {
-		return nil
-	}
-	realRoot, err := filepath.EvalSymlinks(root)
-	if err != nil || !strings.HasPrefix(real, realRoot+string(filepath.Separator)) {
-		return nil
-	}
-	if _, ok := isFile(real); !ok {
-		return nil
-	}
 	if quant != "" {
 		n.tag = quant
 	}
-	e := &entry{name: n, shown: n.String(), path: real, source: HuggingFace, fixed: "it belongs to the Hugging Face cache; use hf cache delete"}
-	if base := filepath.Base(real); hexPattern.MatchString(base) {
-		e.digest = base
+	e := &entry{name: n, shown: n.String(), source: HuggingFace, fixed: "it belongs to the Hugging Face cache; use hf cache rm"}
+	for _, file := range siblings(path) {
+		part, ok := hubPart(root, file)
+		if !ok {
+			return nil
+		}
+		e.parts = append(e.parts, part)
 	}
 	return e
+}
+
+// hubPart follows a snapshot's link, which must end in its repository or in the shared blobs.
+func hubPart(root, path string) (Part, bool) {
+	real, err := filepath.EvalSymlinks(path)
+	inside := func(dir string) bool {
+		dir, err := filepath.EvalSymlinks(dir)
+		return err == nil && strings.HasPrefix(real, dir+string(filepath.Separator))
+	}
+	if _, ok := isFile(real); err != nil || !ok || !inside(root) && !inside(filepath.Join(filepath.Dir(root), "blobs")) {
+		return Part{}, false
+	}
+	// A Xet hash looks like a SHA-256 but is none: only the first link names the digest.
+	part := Part{Path: real}
+	if blob, err := os.Readlink(path); err == nil && filepath.Base(filepath.Dir(blob)) == "blobs" && hexPattern.MatchString(filepath.Base(blob)) {
+		part.Digest = filepath.Base(blob)
+	}
+	return part, true
 }

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"tandem/atomicfile"
-	"tandem/node/models/gguf"
 )
 
 // Import takes a file of this machine into the store under its base name and
@@ -23,12 +22,7 @@ func (s *Store) Import(ctx context.Context, path string, progress func(Progress)
 	if progress == nil {
 		progress = func(Progress) {}
 	}
-	f, err := os.Open(path)
-	if err != nil {
-		return Model{}, scrub(err)
-	}
-	defer f.Close()
-	info, err := f.Stat()
+	info, err := os.Stat(path)
 	if err != nil {
 		return Model{}, scrub(err)
 	}
@@ -38,23 +32,27 @@ func (s *Store) Import(ctx context.Context, path string, progress func(Progress)
 	}
 	n := fileName(filepath.Base(abs))
 	made := &manifest{Name: n.String(), Shown: n.model, parsed: n, Origin: fileOrigin(abs)}
-	take := func() (string, error) { return s.takeIn(ctx, f, info.Size(), progress) }
+	parts, take := partsAt(abs), s.takeIn
 	switch {
 	case info.IsDir():
-		take = func() (string, error) { return s.convertFolder(ctx, path, progress) }
+		parts, take = []Part{{Path: path}}, s.convertFolder
 	case !info.Mode().IsRegular():
 		return Model{}, &RefError{Field: "file", Value: filepath.Base(path), Allowed: "a GGUF file, or a folder with config.json and safetensors"}
 	default:
-		if _, err := gguf.Read(f, info.Size()); err != nil {
+		if _, err := openParts(parts); err != nil {
 			return Model{}, scrub(err)
 		}
 	}
 	if err := s.mayPublish(made); err != nil {
 		return Model{}, err
 	}
-	if made.Digest, err = take(); err != nil {
-		return Model{}, err
+	blobs := make([]Part, len(parts))
+	for i, p := range parts {
+		if blobs[i].Digest, err = take(ctx, p.Path, progress); err != nil {
+			return Model{}, err
+		}
 	}
+	made.setFiles(blobs)
 	if err := s.mayPublish(made); err != nil { // the digest may tell more
 		return Model{}, err
 	}
@@ -86,8 +84,18 @@ func (m *manifest) sameOrigin(previous *manifest) bool {
 	return i >= 0 && strings.HasPrefix(m.Origin, fromFile) && m.Origin[:i] == previous.Origin && (m.Digest == "" || m.Digest == previous.Digest)
 }
 
-// takeIn makes an open file a blob and returns its digest.
-func (s *Store) takeIn(ctx context.Context, f *os.File, size int64, progress func(Progress)) (string, error) {
+// takeIn makes a file a blob and returns its digest.
+func (s *Store) takeIn(ctx context.Context, path string, progress func(Progress)) (string, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return "", scrub(err)
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil {
+		return "", scrub(err)
+	}
+	size := info.Size()
 	temp, err := os.CreateTemp(filepath.Join(s.cfg.Dir, "partial"), "import-*")
 	if err != nil {
 		return "", scrub(err)

@@ -1,6 +1,7 @@
 package models
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -11,16 +12,17 @@ import (
 	"tandem/node/models/gguf"
 )
 
-// entry is a name and the file that it means, which may not have been looked at.
+// entry is a name and the files that it means, which may not have been looked at.
 type entry struct {
-	name    Name
-	shown   string
-	path    string
-	digest  string // hex; "" if nobody has computed it
-	source  Source
-	license string
-	origin  string // as its manifest has it; "" of models that are read in place
-	fixed   string // why it cannot be changed or deleted; "" if it can
+	name     Name
+	shown    string
+	parts    []Part // at least one; Path is set, and Digest if the source states it
+	settings Settings
+	err      error // why the settings cannot be read
+	source   Source
+	license  string
+	origin   string // as its manifest has it; "" of models that are read in place
+	fixed    string // why it cannot be changed or deleted; "" if it can
 }
 
 // fileID is a version of a file.
@@ -33,7 +35,6 @@ type fileID struct {
 // check is the outcome of reading a version's header.
 type check struct {
 	info gguf.Summary
-	head int64 // bytes before the first tensor
 	err  error
 }
 
@@ -77,15 +78,18 @@ func (s *Store) scan() {
 }
 
 func (s *Store) ownEntry(m *manifest) *entry {
-	e := &entry{name: m.parsed, shown: m.shown(), path: m.Path, digest: m.Digest, source: Own, license: m.License, origin: m.Origin}
-	if m.Digest != "" {
-		e.path = s.blobPath(m.Digest)
+	e := &entry{name: m.parsed, shown: m.shown(), parts: slices.Clone(m.files()), settings: m.Settings, source: Own, license: m.License, origin: m.Origin}
+	for i, p := range e.parts {
+		if p.Digest != "" {
+			e.parts[i].Path = s.blobPath(p.Digest)
+		}
 	}
 	return e
 }
 
 // scanFiles adds the GGUF files in a folder under their base names.
 func (s *Store) scanFiles(dir, fixed string, add func(*entry)) {
+	var split []*entry // last, so that a merged file beside its shards gets the name
 	for _, base := range dirNames(dir, maxManifests) {
 		if !isGGUF(base) {
 			continue
@@ -93,8 +97,15 @@ func (s *Store) scanFiles(dir, fixed string, add func(*entry)) {
 		path := filepath.Join(dir, base)
 		if _, ok := isFile(path); ok {
 			n := fileName(base)
-			add(&entry{name: n, shown: n.model, path: path, source: File, fixed: fixed})
+			if e := (&entry{name: n, shown: n.model, parts: partsAt(path), source: File, fixed: fixed}); len(e.parts) == 1 {
+				add(e)
+			} else if e.parts[0].Path == path {
+				split = append(split, e)
+			}
 		}
+	}
+	for _, e := range split {
+		add(e)
 	}
 }
 
@@ -162,33 +173,29 @@ func (s *Store) lookup(n Name) *entry {
 	return best
 }
 
-// model checks the file of an entry, unless this version has been checked before.
+// model checks the files of an entry, unless this version has been checked before.
 func (s *Store) model(e *entry) (Model, error) {
-	info, err := os.Stat(e.path)
+	parts, id, err := s.statParts(e.parts)
+	m := Model{Name: e.shown, Size: id.size, Source: e.source, Origin: e.pulledFrom(), Settings: e.settings}
+	if err == nil {
+		c := s.check(id, parts)
+		m.Info, err = c.info, cmp.Or(c.err, e.err)
+	}
+	if err == nil {
+		m.Path, err = s.loadPath(pathsOf(shardsOf(parts)))
+	}
 	if err != nil {
-		err = scrub(err)
-		s.report(fileID{path: e.path}, "model", e.shown, err)
+		s.report(id, "model", e.shown, err)
 		return Model{}, &BrokenError{Name: e.shown, Err: err}
 	}
-	id := fileID{e.path, info.Size(), info.ModTime().UnixNano()}
-	c := s.check(id)
-	if c.err != nil {
-		s.report(id, "model", e.shown, c.err)
-		return Model{}, &BrokenError{Name: e.shown, Err: c.err}
-	}
-	m := Model{Name: e.shown, Path: e.path, Digest: e.digest, Size: id.size, Modified: info.ModTime(), Source: e.source, License: e.license, Origin: e.pulledFrom(), Info: c.info}
-	if m.License == "" {
-		m.License = c.info.License
-	}
-	if m.Digest == "" {
-		s.mu.Lock()
-		m.Digest = s.mu.digests[id]
-		s.mu.Unlock()
+	m.Digest, m.Modified, m.License = identity(parts), parts[0].modified, cmp.Or(e.license, m.Info.License)
+	if len(parts) > 1 {
+		m.Parts = parts
 	}
 	return m, nil
 }
 
-func (s *Store) check(id fileID) *check {
+func (s *Store) check(id fileID, parts []Part) *check {
 	s.mu.Lock()
 	c := s.mu.checks[id]
 	s.mu.Unlock()
@@ -196,9 +203,9 @@ func (s *Store) check(id fileID) *check {
 		return c
 	}
 	c = &check{}
-	f, err := gguf.Open(id.path)
+	f, err := openParts(parts)
 	if err == nil {
-		c.info, c.head = f.Summary, f.DataOffset
+		c.info = f.Summary
 	}
 	c.err = scrub(err)
 	var refused *gguf.FormatError
@@ -244,7 +251,7 @@ func (s *Store) forgetLocked() {
 	}
 	here := map[string]bool{}
 	for _, e := range s.mu.index {
-		here[e.path] = true
+		here[e.parts[0].Path] = true
 	}
 	for id := range s.mu.checks {
 		if !here[id.path] {

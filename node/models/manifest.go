@@ -15,8 +15,10 @@ import (
 )
 
 const (
-	manifestVersion  = 1
-	maxManifestBytes = 64 << 10
+	// Version 2 adds Parts and Settings. It is written only for models that have them, which
+	// an older program then skips instead of serving them incomplete.
+	manifestVersion  = 2
+	maxManifestBytes = 4 << 20
 	maxManifests     = 10_000
 )
 
@@ -33,7 +35,38 @@ type manifest struct {
 
 	Revision string `json:"revision,omitempty"` // of the repository whose weights were converted
 
+	Parts    []Part   `json:"parts,omitempty"` // instead of Digest and Path; each has one of the two
+	Settings Settings `json:"settings,omitzero"`
+
 	parsed Name
+}
+
+func (m *manifest) files() []Part {
+	if len(m.Parts) > 0 {
+		return m.Parts
+	}
+	return []Part{{Digest: m.Digest, Path: m.Path}}
+}
+
+func (m *manifest) setFiles(parts []Part) {
+	if len(parts) == 1 {
+		m.Digest, m.Path = parts[0].Digest, parts[0].Path
+	} else {
+		m.Parts = parts
+	}
+}
+
+// checkContent validates the files and settings.
+func (m *manifest) checkContent() error {
+	for _, p := range m.files() {
+		if (p.Path == "") == (p.Digest == "") || p.Digest != "" && !hexPattern.MatchString(p.Digest) || p.Path != "" && !filepath.IsAbs(p.Path) {
+			return errors.New("manifest names neither a blob nor a file")
+		}
+	}
+	if err := checkRoles(m.files()); err != nil {
+		return err
+	}
+	return m.Settings.validate()
 }
 
 func (m *manifest) shown() string {
@@ -66,8 +99,8 @@ func (s *Store) readManifest(path string) (*manifest, error) {
 	if err := json.Unmarshal(text, m); err != nil {
 		return nil, fmt.Errorf("manifest: %w", err)
 	}
-	if m.Version != manifestVersion {
-		return nil, fmt.Errorf("manifest version is %d, allowed is %d", m.Version, manifestVersion)
+	if m.Version < 1 || m.Version > manifestVersion {
+		return nil, fmt.Errorf("manifest version is %d, allowed are 1 to %d", m.Version, manifestVersion)
 	}
 	if m.parsed, err = ParseName(m.Name); err != nil {
 		return nil, err
@@ -79,18 +112,24 @@ func (s *Store) readManifest(path string) (*manifest, error) {
 	if s.manifestPath(m.parsed) != path {
 		return nil, fmt.Errorf("manifest of %s has another name's file name", quote(m.Name))
 	}
-	if (m.Path == "") == (m.Digest == "") || m.Digest != "" && !hexPattern.MatchString(m.Digest) || m.Path != "" && !filepath.IsAbs(m.Path) {
-		return nil, errors.New("manifest names neither a blob nor a file")
+	if err := m.checkContent(); err != nil {
+		return nil, err
 	}
 	return m, nil
 }
 
 // writeManifest makes m's name mean what m says, at once and durably.
 func (s *Store) writeManifest(m *manifest) error {
-	m.Version = manifestVersion
+	m.Version = 1
+	if len(m.Parts) > 0 || !m.Settings.IsZero() {
+		m.Version = manifestVersion
+	}
 	text, err := json.MarshalIndent(m, "", "  ")
 	if err != nil {
 		return err
+	}
+	if len(text) >= maxManifestBytes {
+		return fmt.Errorf("the manifest would exceed %s; shorten the model's messages", bytesText(maxManifestBytes))
 	}
 	return s.writeFile(s.manifestPath(m.parsed), append(text, '\n'))
 }
@@ -124,10 +163,12 @@ func (s *Store) manifests(report func(path string, err error)) []*manifest {
 func (s *Store) usedBlobs() (used map[string]bool, ok bool) {
 	used, ok = map[string]bool{}, true
 	for _, m := range s.manifests(func(string, error) { ok = false }) {
-		used[m.Digest] = true
+		for _, p := range m.files() {
+			used[p.Digest] = true
+		}
 	}
 	if s.builtin != nil {
-		used[s.builtin.digest] = true
+		used[s.builtin.parts[0].Digest] = true
 	}
 	return used, ok
 }

@@ -6,6 +6,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"tandem/node/models/gguf"
 )
 
 // Name is a checked model name: [host/][namespace/]model[:tag].
@@ -139,8 +141,8 @@ func Meant(name string, have []string) (string, error) {
 func (n Name) meant(all iter.Seq[Name]) (best Name, err error) {
 	var repositories []string
 	for full := range all {
-		if !full.isHub() || n.host != "" || n.namespace != "" && !strings.EqualFold(n.namespace, full.namespace) ||
-			!strings.EqualFold(n.model, full.model) || n.tag != defaultTag && !strings.EqualFold(n.tag, full.tag) {
+		if !full.isHub() || n.host != "" && !n.isHub() || n.namespace != "" && !strings.EqualFold(n.namespace, full.namespace) ||
+			!strings.EqualFold(n.model, full.model) || !matchesTag(full.tag, n.tag) {
 			continue
 		}
 		repository := full.host + "/" + full.namespace + "/" + full.model
@@ -167,9 +169,12 @@ func ParseDigest(s string) (string, error) {
 }
 
 // fileName is the name of a model file that has no other: its base name without
-// .gguf, with a - for every character that names cannot have. Of a long one the middle is
+// .gguf and shard number, with a - for every character that names cannot have. Of a long one the middle is
 // left out: it begins with the model and ends with the quantisation.
 func fileName(base string) Name {
+	if prefix, shards := gguf.ShardNames(base); shards != nil {
+		base = prefix
+	}
 	if i := len(base) - len(".gguf"); i > 0 && strings.EqualFold(base[i:], ".gguf") {
 		base = base[:i]
 	}

@@ -147,10 +147,10 @@ func TestChoose(t *testing.T) {
 		{"the nearest", []string{"m-F32.gguf", "m-Q8_0.gguf", "m-Q5_K_M.gguf"}, "latest", "m-Q5_K_M.gguf"},
 		{"as asked, whatever the case", []string{"m-Q8_0.gguf", "m-Q4_K_M.gguf"}, "q8_0", "m-Q8_0.gguf"},
 		{"not there", []string{"m-Q8_0.gguf"}, "Q4_0", ""},
-		{"whole before split", []string{"m-Q4_K_M-00001-of-00002.gguf", "m-Q8_0.gguf"}, "latest", "m-Q8_0.gguf"},
+		{"whole before split", []string{"m-Q4_K_M-00001-of-00002.gguf", "whole/m-with-a-long-name-Q4_K_M.gguf"}, "latest", "whole/m-with-a-long-name-Q4_K_M.gguf"},
 		{"split before much worse", []string{"m-Q2_K.gguf", "m-Q4_K_M-00001-of-00002.gguf", "m-Q3_K_M.gguf", "m-BF16-00001-of-00009.gguf"}, "latest", "m-Q4_K_M-00001-of-00002.gguf"},
 		{"worse, as asked", []string{"m-Q4_K_M-00001-of-00002.gguf", "m-Q3_K_M.gguf"}, "Q3_K_M", "m-Q3_K_M.gguf"},
-		{"about as good", []string{"m-Q4_K_M-00001-of-00002.gguf", "m-IQ4_XS.gguf"}, "latest", "m-IQ4_XS.gguf"},
+		{"split before about as good", []string{"m-Q4_K_M-00001-of-00002.gguf", "m-IQ4_XS.gguf"}, "latest", "m-Q4_K_M-00001-of-00002.gguf"},
 		{"whole, with fewer bits than one that nobody prefers", []string{"m-BF16-00001-of-00002.gguf", "m-Q3_K_M.gguf"}, "latest", "m-Q3_K_M.gguf"},
 		{"no name at all", []string{"model.gguf"}, "latest", "model.gguf"},
 		{"shorter path", []string{"old/m-Q4_K_M.gguf", "m-Q4_K_M.gguf"}, "latest", "m-Q4_K_M.gguf"},
@@ -195,10 +195,19 @@ func FuzzOllamaManifest(f *testing.F) {
 	f.Add([]byte(`{"layers":[{"mediaType":"application/vnd.ollama.image.model","digest":"sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef","size":1}]}`))
 	f.Add([]byte(`{"layers":[{"mediaType":"application/vnd.ollama.image.model","digest":"sha256:../../x","size":-1}]}`))
 	f.Add([]byte(`[]`))
+	f.Add([]byte(`{"manifests":[{"runner":"llamacpp","digest":"sha256:0"},{"runner":"ggml","layers":[{}]}]}`))
 	f.Fuzz(func(t *testing.T, text []byte) {
-		m, err := parseOllamaManifest(text)
-		if err == nil && (!hexPattern.MatchString(m.model.digest) || m.model.size < 1) {
-			t.Fatalf("accepted %+v", m.model)
+		m, err := selectOllamaManifest(text, func(string, int64) ([]byte, error) { return nil, ErrNotFound })
+		if err != nil {
+			return
+		}
+		if err := (Definition{Parts: m.parts}).Validate(identity(m.parts)); err != nil {
+			t.Fatalf("accepted %+v: %v", m.parts, err)
+		}
+		for _, digest := range m.texts {
+			if !hexPattern.MatchString(digest) {
+				t.Fatalf("accepted %q", digest)
+			}
 		}
 	})
 }

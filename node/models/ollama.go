@@ -1,110 +1,61 @@
 package models
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"strings"
 )
 
-// Media types of the layers of an Ollama manifest that mean something here.
-const (
-	mediaModel   = "application/vnd.ollama.image.model"
-	mediaAdapter = "application/vnd.ollama.image.adapter"
-	mediaLicense = "application/vnd.ollama.image.license"
-)
-
-const (
-	maxOllamaManifest = 4 << 20
-	maxLicense        = 64 << 10
-)
-
-// ollamaLayer is a layer whose digest and size have been checked.
-type ollamaLayer struct {
-	digest string // hex
-	size   int64
-}
-
-// ollamaManifest is what is used of a manifest, from the registry or from disk.
-type ollamaManifest struct {
-	model   ollamaLayer
-	license *ollamaLayer
-}
-
-// parseOllamaManifest checks a manifest: it must name exactly one file of
-// weights, by a digest that can be trusted as a file name.
-func parseOllamaManifest(text []byte) (*ollamaManifest, error) {
-	var raw struct {
-		Layers []struct {
-			MediaType string `json:"mediaType"`
-			Digest    string `json:"digest"`
-			Size      int64  `json:"size"`
-		} `json:"layers"`
-	}
-	if err := json.Unmarshal(text, &raw); err != nil {
-		return nil, fmt.Errorf("manifest: %w", err)
-	}
-	m := &ollamaManifest{}
-	found := false
-	for _, l := range raw.Layers {
-		if l.MediaType == mediaAdapter {
-			return nil, errors.New("the model has an adapter, which is not supported; use a merged model")
-		}
-		if l.MediaType != mediaModel && l.MediaType != mediaLicense {
-			continue
-		}
-		hex, err := ParseDigest(l.Digest)
-		if err != nil {
-			return nil, err
-		}
-		if l.Size < 1 || l.Size > maxBlob {
-			return nil, fmt.Errorf("a layer has the size %d, allowed are 1 to %d", l.Size, int64(maxBlob))
-		}
-		layer := ollamaLayer{hex, l.Size}
-		if l.MediaType == mediaLicense {
-			if m.license == nil && l.Size <= maxLicense {
-				m.license = &layer
-			}
-			continue
-		}
-		if found {
-			return nil, errors.New("the model is split over several layers, which is not supported")
-		}
-		m.model, found = layer, true
-	}
-	if !found {
-		return nil, errors.New("the manifest names no GGUF file; models in other formats are not supported")
-	}
-	return m, nil
-}
-
 // scanOllama adds the models of an Ollama store, read in place. Its layout is
-// manifests/HOST/NAMESPACE/MODEL/TAG and blobs/sha256-HEX.
+// manifests-v2/HOST/NAMESPACE/MODEL/TAG, the same under manifests/ for names that are
+// not there, and blobs/sha256-HEX.
 func (s *Store) scanOllama(dir string, add func(*entry)) {
-	root := filepath.Join(dir, "manifests")
-	walkNames(root, 4, func(parts []string) {
-		n, err := ParseName(strings.Join(parts[:3], "/") + ":" + parts[3])
-		if err != nil {
-			return
+	for _, root := range []string{filepath.Join(dir, "manifests-v2"), filepath.Join(dir, "manifests")} {
+		walkNames(root, 4, func(parts []string) {
+			host := strings.ReplaceAll(strings.ToLower(parts[0]), "%3a", ":")
+			if host == "ollama.com" && filepath.Base(root) == "manifests-v2" {
+				host = defaultHost
+			}
+			n, err := ParseName(host + "/" + parts[1] + "/" + parts[2] + ":" + parts[3])
+			if err != nil || n.model == "llamacpp" && hexPattern.MatchString(n.tag) { // Ollama's hidden name of a converted model
+				return
+			}
+			path := filepath.Join(append([]string{root}, parts...)...)
+			text, err := readLimited(path, maxOllamaManifest)
+			if err != nil {
+				return
+			}
+			e, err := ollamaEntry(dir, n, text)
+			if err != nil {
+				s.reportManifest(path, fmt.Errorf("model %s of Ollama: %w", n, err))
+				return
+			}
+			add(e)
+		})
+	}
+}
+
+func ollamaEntry(dir string, n Name, manifest []byte) (*entry, error) {
+	blob := func(digest string) string { return filepath.Join(dir, "blobs", "sha256-"+digest) }
+	read := func(digest string, limit int64) ([]byte, error) { return readLimited(blob(digest), limit) }
+	m, err := selectOllamaManifest(manifest, func(digest string, limit int64) ([]byte, error) {
+		text, err := read(digest, limit)
+		if errors.Is(err, os.ErrNotExist) {
+			err = ErrNotFound
 		}
-		path := filepath.Join(append([]string{root}, parts...)...)
-		text, err := readLimited(path, maxOllamaManifest)
-		if err != nil {
-			return
-		}
-		m, err := parseOllamaManifest(text)
-		if err != nil {
-			s.reportManifest(path, fmt.Errorf("model %s of Ollama: %w", n, err))
-			return
-		}
-		e := &entry{name: n, shown: n.String(), path: filepath.Join(dir, "blobs", "sha256-"+m.model.digest), digest: m.model.digest, source: Ollama,
-			fixed: "it belongs to Ollama; use ollama rm"}
-		if m.license != nil {
-			e.license = licenseOf(filepath.Join(dir, "blobs", "sha256-"+m.license.digest))
-		}
-		add(e)
+		return text, err
 	})
+	if err != nil {
+		return nil, err
+	}
+	e := &entry{name: n, shown: n.String(), parts: m.parts, source: Ollama, license: m.license(read), fixed: "it belongs to Ollama; use ollama rm"}
+	for i, p := range e.parts {
+		e.parts[i].Path = blob(p.Digest)
+	}
+	e.settings, e.err = m.settings(read)
+	return e, nil
 }
 
 // walkNames calls visit with the names of every path that is depth names deep.
@@ -126,15 +77,7 @@ func walkNames(root string, depth int, visit func(parts []string)) {
 	walk(root, nil)
 }
 
-// licenseOf is the first line of a license text.
-func licenseOf(path string) string {
-	text, err := readLimited(path, maxLicense)
-	if err != nil {
-		return ""
-	}
-	return licenseLine(text)
-}
-
+// licenseLine is the first line of a license text.
 func licenseLine(text []byte) string {
 	const most = 120
 	for line := range strings.Lines(string(text)) {

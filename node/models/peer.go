@@ -45,6 +45,8 @@ type PeerModel struct {
 	Kind    string `json:"kind"`
 	License string `json:"license,omitempty"`
 	Origin  string `json:"origin,omitempty"` // where it came from, so that a later pull of it is an update
+
+	Definition *Definition `json:"definition,omitempty"` // nil: one file, with unknown settings
 }
 
 // Validate checks what another node says, before anything is done with it. The
@@ -67,6 +69,8 @@ func (p PeerModel) Validate() error {
 		return bad("license", p.License, lineAllowed)
 	case !isLine(p.Origin):
 		return bad("origin", p.Origin, lineAllowed)
+	case p.Definition != nil:
+		return p.Definition.Validate(p.Digest)
 	}
 	return nil
 }
@@ -122,9 +126,6 @@ func (p *peers) damage(id fileID) error {
 	return p.damaged[id]
 }
 
-// version is the version of the file that was checked.
-func (m *Model) version() fileID { return fileID{m.Path, m.Size, m.Modified.UnixNano()} }
-
 // Offers is what this node can tell others of its models: all that can be used,
 // but those whose bytes are known to be damaged.
 func (s *Store) Offers(ctx context.Context) ([]PeerModel, error) {
@@ -134,10 +135,13 @@ func (s *Store) Offers(ctx context.Context) ([]PeerModel, error) {
 	}
 	offers := make([]PeerModel, 0, len(all))
 	for _, m := range all {
-		if s.peers.damage(m.version()) != nil {
+		if s.damaged(m) {
 			continue
 		}
 		p := PeerModel{Name: m.Name, Digest: m.Digest, Size: m.Size, Kind: kindOf(m.Info), License: m.License, Origin: m.Origin}
+		if d := m.Definition(); m.Digest != "" && d.ID() != "" {
+			p.Definition = &d
+		}
 		if !isLine(p.License) {
 			p.License = ""
 		}
@@ -160,18 +164,18 @@ func kindOf(info gguf.Summary) string {
 // operator did with a file of this machine means nothing elsewhere.
 func (e *entry) pulledFrom() string {
 	own := func(prefix string) bool { return strings.HasPrefix(e.origin, prefix) }
-	if e.origin == "upload" || own(fromFile) || own("copy of ") || own(fromPeer) || !isLine(e.origin) {
+	if e.origin == "upload" || own(fromFile) || own(copyOf) || own(fromPeer) || !isLine(e.origin) {
 		return ""
 	}
 	return e.origin
 }
 
-// byDigest finds a listed model by the digest of its file. Nothing else than
+// byDigest finds a file of a listed model by its digest. Nothing else than
 // what the store lists is ever opened for another node. The error is a *RefError
 // or ErrNotFound.
-func (s *Store) byDigest(digest string) (Model, error) {
+func (s *Store) byDigest(digest string) (modelFile, error) {
 	if !hexPattern.MatchString(digest) {
-		return Model{}, &RefError{Field: "digest", Value: digest, Allowed: digestAllowed}
+		return modelFile{}, &RefError{Field: "digest", Value: digest, Allowed: digestAllowed}
 	}
 	if m, ok := s.listed(digest); ok {
 		return m, nil
@@ -185,10 +189,10 @@ func (s *Store) byDigest(digest string) (Model, error) {
 			return m, nil
 		}
 	}
-	return Model{}, fmt.Errorf("%w: no file here has the digest %s", ErrNotFound, digest)
+	return modelFile{}, fmt.Errorf("%w: no file here has the digest %s", ErrNotFound, digest)
 }
 
-func (s *Store) listed(digest string) (Model, bool) {
+func (s *Store) listed(digest string) (modelFile, bool) {
 	s.mu.Lock()
 	paths := map[string]bool{}
 	for id, known := range s.mu.digests {
@@ -198,28 +202,34 @@ func (s *Store) listed(digest string) (Model, bool) {
 	}
 	var candidates []*entry
 	for _, e := range s.mu.index {
-		if e.digest == digest || e.digest == "" && paths[e.path] {
+		if slices.ContainsFunc(e.parts, func(p Part) bool { return p.Digest == digest || p.Digest == "" && paths[p.Path] }) {
 			candidates = append(candidates, e)
 		}
 	}
 	s.mu.Unlock()
 	slices.SortFunc(candidates, func(a, b *entry) int { return strings.Compare(a.shown, b.shown) })
 	for _, e := range candidates {
-		if m, err := s.model(e); err == nil && m.Digest == digest && s.peers.damage(m.version()) == nil {
-			return m, true
+		m, err := s.model(e)
+		if err != nil {
+			continue
+		}
+		for _, p := range m.files() {
+			if p.Digest == digest && s.peers.damage(p.version()) == nil {
+				return modelFile{p, m.Name}, true
+			}
 		}
 	}
-	return Model{}, false
+	return modelFile{}, false
 }
 
 // openModel opens the version of a model's file that was checked, no other.
-func openModel(m Model) (*os.File, error) {
+func openModel(m modelFile) (*os.File, error) {
 	f, err := os.Open(m.Path)
 	if err != nil {
 		return nil, scrub(err)
 	}
 	info, err := f.Stat()
-	if err == nil && (!info.Mode().IsRegular() || info.Size() != m.Size || !info.ModTime().Equal(m.Modified)) {
+	if err == nil && (!info.Mode().IsRegular() || info.Size() != m.Size || !info.ModTime().Equal(m.modified)) {
 		err = &BrokenError{Name: m.Name, Err: errors.New("its file has just changed")}
 	}
 	if err != nil {
@@ -253,7 +263,7 @@ func (s *Store) OpenRange(digest string, from, n int64) (io.ReadCloser, int64, e
 	return r, m.Size, err
 }
 
-func (s *Store) openPiece(m Model, from, n int64) (io.ReadCloser, error) {
+func (s *Store) openPiece(m modelFile, from, n int64) (io.ReadCloser, error) {
 	select {
 	case s.peers.open <- struct{}{}:
 	default:
@@ -287,18 +297,18 @@ func (s *Store) Head(ctx context.Context, digest string) (io.ReadCloser, int64, 
 	if err != nil {
 		return nil, 0, err
 	}
-	c := s.check(m.version())
-	if c.err != nil {
-		return nil, 0, &BrokenError{Name: m.Name, Err: c.err}
+	f, err := openAlone(m.Path)
+	if err != nil {
+		return nil, 0, &BrokenError{Name: m.Name, Err: err}
 	}
-	if c.head > MaxHeadBytes {
+	if f.DataOffset > MaxHeadBytes {
 		return nil, 0, &BrokenError{Name: m.Name, Err: errHeadTooLong}
 	}
 	if ctx.Err() != nil {
 		return nil, 0, context.Cause(ctx)
 	}
-	r, err := s.openPiece(m, 0, c.head)
-	return r, c.head, err
+	r, err := s.openPiece(m, 0, f.DataOffset)
+	return r, f.DataOffset, err
 }
 
 // errHeadTooLong refuses a header that no published model comes near.
@@ -315,7 +325,9 @@ func (s *Store) cleanPeers() {
 	used := map[string]bool{}
 	s.mu.Lock()
 	for _, e := range s.mu.index {
-		used[e.digest] = true
+		for _, p := range e.parts {
+			used[p.Digest] = true
+		}
 	}
 	for _, digest := range s.mu.digests {
 		used[digest] = true

@@ -211,7 +211,13 @@ func (s *Store) prepareAll(ctx context.Context) {
 	if err != nil {
 		return
 	}
+	var files []modelFile
 	for _, m := range all {
+		for _, p := range m.files() {
+			files = append(files, modelFile{p, m.Name})
+		}
+	}
+	for _, m := range files {
 		if _, ok := isFile(s.chunksPath(m.Digest)); m.Digest != "" && ok || s.peers.damage(m.version()) != nil {
 			continue
 		}
@@ -225,7 +231,7 @@ func (s *Store) prepareAll(ctx context.Context) {
 
 // makeManifest makes the chunk list of a model, unless somebody has done so in
 // the meantime, and notes the digest.
-func (s *Store) makeManifest(ctx context.Context, m Model) (Manifest, error) {
+func (s *Store) makeManifest(ctx context.Context, m modelFile) (Manifest, error) {
 	release, err := s.pulls.claim(ctx, "chunks of "+m.Path)
 	if err != nil {
 		return Manifest{}, err
@@ -250,7 +256,7 @@ func (s *Store) makeManifest(ctx context.Context, m Model) (Manifest, error) {
 	if err != nil {
 		return Manifest{}, causeOf(ctx, scrub(err))
 	}
-	if info, err := f.Stat(); err != nil || info.Size() != m.Size || !info.ModTime().Equal(m.Modified) {
+	if info, err := f.Stat(); err != nil || info.Size() != m.Size || !info.ModTime().Equal(m.modified) {
 		return Manifest{}, &BrokenError{Name: m.Name, Err: errors.New("its file has changed while it was read")}
 	}
 	if m.Digest != "" && made.Digest != m.Digest {

@@ -10,8 +10,6 @@ import (
 	"path/filepath"
 	"strings"
 	"sync/atomic"
-
-	"tandem/node/models/gguf"
 )
 
 // maxSources is how many other nodes take part in one copy; the rest is left out.
@@ -90,9 +88,13 @@ func (s *Store) CopyFromPeers(ctx context.Context, want PeerModel, sources []Pee
 	if progress == nil {
 		progress = func(Progress) {}
 	}
+	key := "copy " + want.Digest + " " + n.key()
+	if want.Definition != nil {
+		key += want.Definition.ID()
+	}
 	for {
 		var mine atomic.Bool
-		t, err := s.pulls.join("copy "+want.Digest+" "+n.key(), want.Name, func(ctx context.Context, steps func(Progress)) (Model, error) {
+		t, err := s.pulls.join(key, want.Name, func(ctx context.Context, steps func(Progress)) (Model, error) {
 			mine.Store(true)
 			return s.copyModel(ctx, want, n, sources, steps)
 		})
@@ -125,7 +127,7 @@ const fromPeer = "another node, "
 
 // copyModel is one copy from beginning to end.
 func (s *Store) copyModel(ctx context.Context, want PeerModel, n Name, sources []PeerSource, steps func(Progress)) (Model, error) {
-	if m, err := s.Resolve(want.Name); err == nil && m.Digest == want.Digest && s.peers.damage(m.version()) == nil {
+	if m, err := s.Resolve(want.Name); err == nil && want.satisfiedBy(m) && !s.damaged(m) {
 		return m, nil
 	}
 	release, err := s.pulls.acquire(ctx, steps)
@@ -140,11 +142,16 @@ func (s *Store) copyModel(ctx context.Context, want PeerModel, n Name, sources [
 	if err := s.mayPublish(made); err != nil {
 		return Model{}, err
 	}
-	if made.Path = s.elsewhere(want.Digest); made.Path == "" {
-		made.Digest = want.Digest
-		if err := s.copyBlob(ctx, want, sources, steps); err != nil {
-			return Model{}, err
-		}
+	files := want.files()
+	parts, err := s.obtainParts(files, func(i int) (string, error) {
+		return files[i].Digest, s.copyBlob(ctx, want.file(files[i]), sources, steps)
+	})
+	if err != nil {
+		return Model{}, err
+	}
+	made.setFiles(parts)
+	if want.Definition != nil {
+		made.Settings = want.Definition.Settings
 	}
 	steps(Progress{Status: "writing manifest"})
 	if err := s.publish(made); err != nil {
@@ -181,7 +188,7 @@ func (s *Store) copyBlob(ctx context.Context, want PeerModel, sources []PeerSour
 		}
 		return s.explain(err)
 	}
-	if _, err := gguf.Read(f, want.Size); err != nil {
+	if _, err := readHeader(f, want.Size, len(want.files()) > 1); err != nil {
 		os.Remove(f.Name())
 		return scrub(err)
 	}

@@ -30,6 +30,20 @@ func (s *Store) CopyHead(ctx context.Context, want PeerModel, sources []PeerSour
 	if err := want.copyable(); err != nil {
 		return "", err
 	}
+	var heads []string
+	for _, shard := range shardsOf(want.files()) {
+		if path, err = s.copyFileHead(ctx, want.file(shard), sources); err != nil {
+			return "", err
+		}
+		heads = append(heads, path)
+	}
+	if _, err := gguf.OpenShards(heads); err != nil {
+		return "", scrub(err)
+	}
+	return s.loadPath(heads)
+}
+
+func (s *Store) copyFileHead(ctx context.Context, want PeerModel, sources []PeerSource) (path string, err error) {
 	if m, err := s.byDigest(want.Digest); err == nil {
 		return m.Path, nil
 	}
@@ -40,7 +54,7 @@ func (s *Store) CopyHead(ctx context.Context, want PeerModel, sources []PeerSour
 	defer release()
 	path = s.headPath(want.Digest)
 	if info, ok := isFile(path); ok && info.Size() == want.Size {
-		if _, err := gguf.Open(path); err == nil {
+		if _, err := openAlone(path); err == nil {
 			now := s.now()
 			os.Chtimes(path, now, now) // in use: see headKept
 			return path, nil
@@ -76,7 +90,7 @@ func (s *Store) writeHead(path string, head []byte, size int64) error {
 	if err := f.Truncate(size); err != nil {
 		return err
 	}
-	if _, err := gguf.Read(f, size); err != nil {
+	if _, err := gguf.ReadPart(f, size); err != nil {
 		return err
 	}
 	return atomicfile.Commit(f, path)
@@ -172,7 +186,7 @@ func (r *remote) failure() error { return peersFailure(r.want.Name, r.sources) }
 
 // head is everything before the first tensor.
 func (r *remote) head() ([]byte, error) {
-	f, err := gguf.Read(r, r.want.Size)
+	f, err := readHeader(r, r.want.Size, len(r.want.files()) > 1)
 	if err != nil {
 		return nil, err
 	}

@@ -96,28 +96,30 @@ func (s *Store) pull(ctx context.Context, r ref, only string, steps func(Progres
 	defer release()
 	s.removeOld("partial", partialKept, nil) // a node may run for months
 	steps(Progress{Status: "pulling manifest"})
+	ctx = context.WithValue(ctx, progressKey{}, steps)
 	plan, err := s.plan(ctx, r)
 	if err != nil {
 		return Model{}, err
 	}
-	if only != "" && plan.parts == nil && plan.file.digest != only {
-		return Model{}, &DigestError{Want: only, Got: plan.file.digest}
+	if got := identity(plan.announced()); only != "" && plan.parts == nil && got != only {
+		return Model{}, &DigestError{Want: only, Got: got}
 	}
 	if err := s.mayPublish(plan.made); err != nil {
 		return Model{}, err
 	}
 	if plan.parts != nil {
 		plan.made.Digest, err = s.assemble(ctx, plan, only, steps)
-	} else if plan.made.Path = s.elsewhere(plan.file.digest); plan.made.Path == "" {
-		plan.made.Digest, err = s.fetch(ctx, plan.file, steps)
+	} else {
+		var parts []Part
+		parts, err = s.obtainParts(plan.announced(), func(i int) (string, error) {
+			src := plan.files[i]
+			src.several = len(plan.files) > 1
+			return s.fetch(ctx, src, steps)
+		})
+		plan.made.setFiles(parts)
 	}
 	if err != nil {
 		return Model{}, err
-	}
-	if plan.license != nil {
-		if text, _, err := s.web.getSmall(ctx, *plan.license, maxLicense); err == nil {
-			plan.made.License = licenseLine(text)
-		}
 	}
 	steps(Progress{Status: "writing manifest"})
 	if err := s.publish(plan.made); err != nil {
@@ -148,10 +150,18 @@ func (s *Store) elsewhere(digest string) string {
 
 // plan is what a ref turned out to mean.
 type plan struct {
-	file    source
-	parts   *parts // nil: file is the model
-	made    *manifest
-	license *request // of a text; may be nil
+	files []source
+	parts *parts // nil: files are the model
+	made  *manifest
+}
+
+// announced lists the files as the server describes them.
+func (p *plan) announced() []Part {
+	parts := make([]Part, len(p.files))
+	for i, f := range p.files {
+		parts[i] = Part{Digest: f.digest, Size: f.size, Adapter: f.adapter}
+	}
+	return parts
 }
 
 func (s *Store) plan(ctx context.Context, r ref) (*plan, error) {
@@ -169,9 +179,15 @@ func (s *Store) planURL(r ref) *plan {
 	made := &manifest{Name: r.name.String(), Shown: r.name.model, parsed: r.name, Origin: origin.String()}
 	get := request{url: r.url}
 	if r.url.Scheme == "https" && strings.EqualFold(r.url.Host, s.web.hub.Host) {
-		get.token = s.web.hubToken
+		get.token = s.web.token()
 	}
-	return &plan{file: source{request: get}, made: made}
+	p := &plan{made: made}
+	for _, path := range siblings(r.url.Path) {
+		u := *r.url
+		u.Path, get.url = path, &u
+		p.files = append(p.files, source{request: get})
+	}
+	return p
 }
 
 // mayPublish refuses early what publish would refuse, and keeps a download from
@@ -261,14 +277,7 @@ func (p *pulls) acquire(ctx context.Context, steps func(Progress)) (release func
 
 // pause waits before another attempt.
 func (p *pulls) pause(ctx context.Context, attempt int) error {
-	timer := time.NewTimer(p.delay(attempt))
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
+	return sleepContext(ctx, p.delay(attempt))
 }
 
 // join finds the download of key or starts it with run, in a goroutine that ends

@@ -229,7 +229,7 @@ func TestPullURL(t *testing.T) {
 	}
 	for _, bad := range []string{
 		"http://example.com/m.gguf", "ftp://example.com/m.gguf", "file:///etc/passwd", "https://u:p@example.com/m.gguf", "https://example.com/m.txt",
-		"https://example.com/", "https:///m.gguf", "https://example.com/m-00001-of-00002.gguf", "https://" + strings.Repeat("a", 3000), "http://127.0.0.1.example.com/m.gguf",
+		"https://example.com/", "https:///m.gguf", "https://" + strings.Repeat("a", 3000), "http://127.0.0.1.example.com/m.gguf",
 	} {
 		if _, err := s.Pull(ctx, bad, nil); !errors.Is(err, ErrBadName) {
 			t.Errorf("%s: got %v, want ErrBadName", clip(bad), err)

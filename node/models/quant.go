@@ -4,7 +4,6 @@ import (
 	"path"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 )
 
@@ -16,8 +15,9 @@ var splitPattern = regexp.MustCompile(`-[0-9]{5}-of-[0-9]{5}$`)
 
 // preference is the order in which a quantisation is chosen where none is asked
 // for: what most people run, then what is nearest to it, better before worse.
-var preference = []string{"Q4_K_M", "Q4_K_S", "Q4_1", "Q4_0", "IQ4_NL", "IQ4_XS", "Q4_K_L", "MXFP4", "MXFP4_MOE", "Q5_K_M", "Q5_K_S", "Q5_1", "Q5_0", "Q6_K", "Q8_0",
-	"Q3_K_L", "Q3_K_M", "IQ3_M", "Q3_K_S", "IQ3_S", "IQ3_XS", "IQ3_XXS", "F16", "BF16", "Q2_K", "IQ2_M", "F32"}
+var preference = []string{"Q4_K_M", "Q4_K_XL", "Q4_K_S", "Q4_K", "Q4_1", "Q4_0", "IQ4_NL", "IQ4_XS", "Q4_K_L", "MXFP4", "MXFP4_MOE",
+	"Q5_K_M", "Q5_K_XL", "Q5_K_S", "Q5_K", "Q5_K_L", "Q5_1", "Q5_0", "Q6_K", "Q6_K_XL", "Q6_K_L", "Q8_0", "Q8_K_XL",
+	"Q3_K_XL", "Q3_K_L", "Q3_K_M", "Q3_K", "IQ3_M", "Q3_K_S", "IQ3_S", "IQ3_XS", "IQ3_XXS", "F16", "BF16", "Q2_K_XL", "Q2_K_L", "Q2_K", "IQ2_M", "F32"}
 
 // quantOf is the quantisation in a file's name, in upper case, "" if there is
 // none. Of several the last counts.
@@ -61,52 +61,46 @@ type hubFile struct {
 	quant  string // "" if its name does not say
 }
 
-// isModelFile leaves out the parts of a repository that are no text models.
+// draftPattern matches draft models for speculative decoding, which cannot answer alone.
+var draftPattern = regexp.MustCompile(`^(?:mtp|eagle3|dflash)[-_]`)
+
+// isModelFile leaves out the parts of a repository that are no text models, and all shards
+// but the first. "imatrix" beside a quantisation only says how a model was quantised.
 func isModelFile(file string) bool {
 	base := strings.ToLower(path.Base(file))
-	return strings.HasSuffix(base, ".gguf") && !strings.Contains(base, "mmproj") && !strings.Contains(base, "imatrix") && !strings.HasPrefix(base, ".")
+	imatrix := strings.HasPrefix(base, "imatrix") || strings.Contains(base, "imatrix") && !strings.Contains(quantOf(base), "Q")
+	return isGGUF(base) && !strings.Contains(base, "mmproj") && !imatrix && !draftPattern.MatchString(base) && siblings(base)[0] == base
 }
 
 func isSplit(file string) bool { return splitPattern.MatchString(stem(file)) }
 
-// choose picks the file of a quantisation, or the preferred one if want is
-// "latest". Whole files come before split ones, and shorter paths before longer. But a
-// whole one with fewer bits than the preferred one is no substitute for it: a person may
-// take it, by its name.
-func choose(files []hubFile, want string) (hubFile, bool) {
-	var best, split hubFile
-	found := false
+func (f hubFile) namedBy(tag string) bool {
+	return isGGUF(tag) && strings.EqualFold(path.Base(f.path), tag)
+}
+
+// matchesTag reports whether a tag selects a quantisation. The UD- prefix is optional.
+func matchesTag(quant, tag string) bool {
+	return tag == defaultTag || strings.EqualFold(quant, tag) || strings.EqualFold(quant, "UD-"+tag)
+}
+
+// choose picks a file by its quantisation or name, or the preferred one if want is
+// "latest". Within a quantisation, whole files come before split ones, and shorter paths
+// before longer.
+func choose(files []hubFile, want string) (best hubFile, found bool) {
 	for _, f := range files {
-		if want != defaultTag && !strings.EqualFold(f.quant, want) {
-			continue
-		}
-		if !found || before(f, best) {
+		if (matchesTag(f.quant, want) || f.namedBy(want)) && (!found || before(f, best)) {
 			best, found = f, true
 		}
-		if isSplit(f.path) && (split.path == "" || before(f, split)) {
-			split = f
-		}
-	}
-	if has := bits(best.quant); has > 0 && has < bits(split.quant) && preferred(split.quant, best.quant) {
-		return split, true
 	}
 	return best, found
 }
 
-var bitsPattern = regexp.MustCompile(`[0-9]+`)
-
-// bits is about how many bits a weight has in a quantisation, 0 if its name does not say.
-func bits(quant string) int {
-	n, _ := strconv.Atoi(bitsPattern.FindString(quant))
-	return n
-}
-
 func before(a, b hubFile) bool {
 	switch {
-	case isSplit(a.path) != isSplit(b.path):
-		return isSplit(b.path)
 	case a.quant != b.quant:
 		return preferred(a.quant, b.quant)
+	case isSplit(a.path) != isSplit(b.path):
+		return isSplit(b.path)
 	case len(a.path) != len(b.path):
 		return len(a.path) < len(b.path)
 	}

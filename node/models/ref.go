@@ -62,9 +62,6 @@ func fileRef(s string, u *url.URL) (ref, error) {
 	if !isGGUF(base) {
 		return ref{}, &RefError{Field: "ref", Value: s, Allowed: "the address is that of a .gguf file"}
 	}
-	if isSplit(base) {
-		return ref{}, &RefError{Field: "ref", Value: s, Allowed: "a model that is split over several files must be joined first, with llama-gguf-split --merge"}
-	}
 	return ref{name: fileName(base), url: u}, nil
 }
 

@@ -3,6 +3,7 @@ package models
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"net/url"
 )
@@ -20,7 +21,7 @@ func (s *Store) planRegistry(ctx context.Context, n Name) (*plan, error) {
 		namespace = defaultNamespace
 	}
 	repo := base.JoinPath("v2", namespace, n.model)
-	accept := http.Header{"Accept": {"application/vnd.docker.distribution.manifest.v2+json"}}
+	accept := http.Header{"Accept": {mediaList + ", " + mediaManifest}}
 	text, _, err := s.web.getSmall(ctx, request{url: repo.JoinPath("manifests", n.tag), header: accept}, maxOllamaManifest)
 	if err != nil {
 		var status *StatusError
@@ -29,18 +30,21 @@ func (s *Store) planRegistry(ctx context.Context, n Name) (*plan, error) {
 		}
 		return nil, err
 	}
-	m, err := parseOllamaManifest(text)
+	blob := func(digest string) request { return request{url: repo.JoinPath("blobs", "sha256:"+digest)} }
+	read := func(digest string, limit int64) ([]byte, error) {
+		text, _, err := s.web.getSmall(ctx, blob(digest), limit)
+		return text, err
+	}
+	m, err := selectOllamaManifest(text, read)
 	if err != nil {
 		return nil, err
 	}
-	blob := func(l ollamaLayer) request { return request{url: repo.JoinPath("blobs", "sha256:"+l.digest)} }
-	p := &plan{
-		file: source{request: blob(m.model), size: m.model.size, digest: m.model.digest},
-		made: &manifest{Name: n.String(), parsed: n, Origin: base.Host + "/" + namespace + "/" + n.model + ":" + n.tag},
+	p := &plan{made: &manifest{Name: n.String(), parsed: n, Origin: base.Host + "/" + namespace + "/" + n.model + ":" + n.tag, License: m.license(read)}}
+	for _, part := range m.parts {
+		p.files = append(p.files, source{request: blob(part.Digest), size: part.Size, digest: part.Digest, adapter: part.Adapter})
 	}
-	if m.license != nil {
-		license := blob(*m.license)
-		p.license = &license
+	if p.made.Settings, err = m.settings(read); err != nil {
+		return nil, fmt.Errorf("model %s: %w", n, err)
 	}
 	return p, nil
 }

@@ -63,14 +63,27 @@ func (s *Store) saveState() {
 	_ = s.writeFile(s.statePath(), text)
 }
 
-// Digest is the hex SHA-256 of a model's file. Where it is not known the file is
+// Digest is a model's Digest. Where it is not known the files are
 // read, which takes a second for some hundred megabytes, and it is remembered.
 func (s *Store) Digest(ctx context.Context, name string) (string, error) {
 	m, err := s.Resolve(name)
 	if err != nil || m.Digest != "" {
 		return m.Digest, err
 	}
-	f, err := os.Open(m.Path)
+	parts := m.files()
+	for i, p := range parts {
+		if p.Digest != "" {
+			continue
+		}
+		if parts[i].Digest, err = s.hashFile(ctx, p); err != nil {
+			return "", err
+		}
+	}
+	return identity(parts), nil
+}
+
+func (s *Store) hashFile(ctx context.Context, p Part) (string, error) {
+	f, err := os.Open(p.Path)
 	if err != nil {
 		return "", scrub(err)
 	}
@@ -79,9 +92,8 @@ func (s *Store) Digest(ctx context.Context, name string) (string, error) {
 	if _, err := io.CopyBuffer(sum, &contextReader{ctx, f}, make([]byte, copyBuffer)); err != nil {
 		return "", scrub(err)
 	}
-	id := fileID{m.Path, m.Size, m.Modified.UnixNano()}
 	s.mu.Lock()
-	s.mu.digests[id] = hexSum(sum)
+	s.mu.digests[p.version()] = hexSum(sum)
 	s.mu.Unlock()
 	s.saveState()
 	return hexSum(sum), nil

@@ -1,6 +1,7 @@
 package models
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -31,6 +32,7 @@ type Config struct {
 	OllamaRegistry string // base URL; "": https://registry.ollama.ai
 	HubEndpoint    string // base URL; "": https://huggingface.co
 	HubToken       string // of Hugging Face; sent to HubEndpoint only
+	HubTokenFile   string // read at each pull if HubToken is empty
 
 	// Client carries requests if it is not nil; it must not follow redirects by
 	// itself further than its Transport does. nil is a client with timeouts that
@@ -60,7 +62,7 @@ func (c *Config) KnownPlaces(getenv func(string) string, home string) {
 	if cache == "" {
 		cache = in(home, ".cache")
 	}
-	hub := getenv("HF_HUB_CACHE")
+	hub := cmp.Or(getenv("HF_HUB_CACHE"), getenv("HUGGINGFACE_HUB_CACHE"))
 	if hub == "" {
 		hub = in(getenv("HF_HOME"), "hub")
 	}
@@ -77,8 +79,9 @@ func (c *Config) KnownPlaces(getenv func(string) string, home string) {
 		c.HubEndpoint = getenv("HF_ENDPOINT")
 	}
 	if c.HubToken == "" {
-		c.HubToken = getenv("HF_TOKEN")
+		c.HubToken = cmp.Or(getenv("HF_TOKEN"), getenv("HUGGING_FACE_HUB_TOKEN"))
 	}
+	c.HubTokenFile = cmp.Or(c.HubTokenFile, getenv("HF_TOKEN_PATH"), in(getenv("HF_HOME"), "token"), in(cache, "huggingface", "token"))
 }
 
 // notEmpty drops empty paths and repetitions.
@@ -137,7 +140,7 @@ func Open(cfg Config) (*Store, error) {
 		return nil, err
 	}
 	cfg.Dir = dir
-	for _, sub := range []string{"", "blobs", "manifests", "partial", "chunks", "heads"} {
+	for _, sub := range []string{"", "blobs", "manifests", "partial", "chunks", "heads", "shards"} {
 		if err := os.MkdirAll(filepath.Join(dir, sub), 0o755); err != nil {
 			return nil, fmt.Errorf("model folder: %w", err)
 		}
@@ -183,9 +186,9 @@ func (s *Store) placeBuiltin() error {
 	}
 	sum := sha256.Sum256(s.cfg.Builtin)
 	digest := hex.EncodeToString(sum[:])
-	e := &entry{name: n, shown: s.cfg.BuiltinName, path: s.blobPath(digest), digest: digest, source: BuiltIn, fixed: "it is part of the program"}
+	e := &entry{name: n, shown: s.cfg.BuiltinName, parts: []Part{{Path: s.blobPath(digest), Digest: digest}}, source: BuiltIn, fixed: "it is part of the program"}
 	if !s.intact(digest, int64(len(s.cfg.Builtin))) {
-		if err := os.Remove(e.path); err != nil && !errors.Is(err, os.ErrNotExist) {
+		if err := os.Remove(s.blobPath(digest)); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return scrub(err)
 		}
 		if err := s.PutBlob(context.Background(), "sha256:"+digest, strings.NewReader(string(s.cfg.Builtin))); err != nil {
@@ -243,7 +246,7 @@ func (s *Store) Inspect(name string) (Model, *gguf.File, error) {
 	if err != nil {
 		return Model{}, nil, err
 	}
-	f, err := gguf.Open(m.Path)
+	f, err := openParts(m.files())
 	if err != nil {
 		return Model{}, nil, &BrokenError{Name: m.Name, Err: scrub(err)}
 	}
@@ -259,14 +262,14 @@ func (s *Store) AddPath(path string) (Model, error) {
 		return Model{}, err
 	}
 	n := fileName(filepath.Base(abs))
-	e := &entry{name: n, shown: n.model, path: abs, source: File, fixed: "it is a file named with --model"}
+	e := &entry{name: n, shown: n.model, parts: partsAt(abs), source: File, fixed: "it is a file named with --model"}
 	m, err := s.model(e)
 	if err != nil {
 		return Model{}, err
 	}
 	s.mu.Lock()
 	for _, other := range s.mu.added {
-		if other.name.key() == n.key() && other.path != abs {
+		if other.name.key() == n.key() && other.parts[0].Path != e.parts[0].Path {
 			s.mu.Unlock()
 			return Model{}, &RefError{Field: "file", Value: filepath.Base(abs), Allowed: "another file is already offered under the name " + n.model}
 		}
@@ -282,6 +285,9 @@ func (s *Store) AddPath(path string) (Model, error) {
 // it ends in .gguf without being a URL, or begins like a path.
 func IsPath(arg string) bool {
 	if strings.Contains(arg, "://") {
+		return false
+	}
+	if n, err := ParseName(arg); err == nil && n.isHub() && isGGUF(n.tag) {
 		return false
 	}
 	if filepath.IsAbs(arg) || strings.HasPrefix(arg, "~"+string(filepath.Separator)) {

@@ -386,7 +386,7 @@ func TestClean(t *testing.T) {
 	}
 	// While a manifest cannot be read, nobody knows what is in use.
 	orphan = put(t, s, junk)
-	write(t, filepath.Join(s.cfg.Dir, "manifests", "from-the-future.json"), []byte(`{"version":2}`))
+	write(t, filepath.Join(s.cfg.Dir, "manifests", "from-the-future.json"), []byte(`{"version":3}`))
 	s.clean()
 	if !s.HasBlob(orphan) {
 		t.Error("a blob was removed although a manifest cannot be read")
@@ -419,7 +419,7 @@ func TestManifestsAreChecked(t *testing.T) {
 	}{
 		{"as it should be", func(*manifest) {}, true},
 		{"a file elsewhere", func(m *manifest) { m.Digest, m.Path = "", outside }, true},
-		{"version", func(m *manifest) { m.Version = 2 }, false},
+		{"version", func(m *manifest) { m.Version = 3 }, false},
 		{"name", func(m *manifest) { m.Name = "../m" }, false},
 		{"another name", func(m *manifest) { m.Name = "other:latest" }, false},
 		{"shown as another", func(m *manifest) { m.Shown = "other" }, false},

@@ -30,13 +30,26 @@ type web struct {
 	guarded http.RoundTripper // public addresses only
 	proxied func(*http.Request) bool
 	stall   time.Duration
+	sleep   func(context.Context, time.Duration) error
 
 	registry, hub *url.URL
 	hubToken      string
+	hubTokenFile  string
+}
+
+// token is the Hugging Face token, or "". The file is read each time, so that
+// `hf auth login` takes effect without a restart.
+func (w *web) token() string {
+	token := w.hubToken
+	if token == "" && w.hubTokenFile != "" {
+		text, _ := readLimited(w.hubTokenFile, 16<<10)
+		token = string(text)
+	}
+	return strings.Join(strings.Fields(token), "")
 }
 
 func newWeb(cfg *Config) (*web, error) {
-	w := &web{hubToken: cfg.HubToken, stall: stallTimeout}
+	w := &web{hubToken: cfg.HubToken, hubTokenFile: cfg.HubTokenFile, stall: stallTimeout, sleep: sleepContext}
 	var err error
 	if w.registry, err = baseURL("OllamaRegistry", cfg.OllamaRegistry, "https://"+defaultHost); err != nil {
 		return nil, err
@@ -116,7 +129,7 @@ type request struct {
 // returned, its body limited by the stall timeout.
 func (w *web) get(ctx context.Context, r request) (*http.Response, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	resp, err := w.follow(ctx, r)
+	resp, err := w.followWithRetry(ctx, r)
 	if err != nil {
 		err = causeOf(ctx, err)
 		cancel(nil)
@@ -225,11 +238,9 @@ func statusError(u *url.URL, status int) *StatusError {
 	e := &StatusError{Host: u.Host, Status: status}
 	switch status {
 	case http.StatusUnauthorized, http.StatusForbidden:
-		e.Hint = "access is restricted; for Hugging Face accept the model's terms there and set HF_TOKEN"
+		e.Hint = "access is restricted; for Hugging Face accept the model's terms there and set HF_TOKEN or run `hf auth login`"
 	case http.StatusNotFound, http.StatusGone:
 		e.Hint = "there is no such model or file"
-	case http.StatusTooManyRequests:
-		e.Hint = "too many requests, try again later"
 	}
 	return e
 }

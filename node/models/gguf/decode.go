@@ -28,28 +28,65 @@ type Array struct {
 	Values []any
 }
 
-// Open reads and checks the header of the file at path.
+// Open reads and checks the header of the file at path. Given the first shard of a split
+// model, it finds the others by name as llama.cpp does; see OpenShards.
 func Open(path string) (*File, error) {
-	f, err := os.Open(path)
+	f, v, err := openHeader(path, false)
+	if _, names := ShardNames(path); err == nil && f.isShard() && names != nil && names[0] == path {
+		err = f.join(names)
+	}
+	if err == nil {
+		err = f.check(v)
+	}
 	if err != nil {
 		return nil, err
+	}
+	return f, nil
+}
+
+// FullMetadata reads the metadata of a file with the values of all arrays, however large.
+func FullMetadata(path string) (map[string]any, error) {
+	f, _, err := openHeader(path, true)
+	if err != nil {
+		return nil, err
+	}
+	return f.Metadata, nil
+}
+
+func openHeader(path string, keepAll bool) (*File, *vocab, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, nil, err
 	}
 	defer f.Close()
 	info, err := f.Stat()
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	if !info.Mode().IsRegular() {
-		return nil, refuse("file", "is not a regular file")
+		return nil, nil, refuse("file", "is not a regular file")
 	}
-	return Read(f, info.Size())
+	d := newDecoder(f, info.Size())
+	d.keepAll = keepAll
+	return d.header()
 }
 
 // Read reads and checks the header of a file of size bytes. The error is a
 // *FormatError if the file is refused, else what r returned.
 func Read(r io.ReaderAt, size int64) (*File, error) {
-	d := newDecoder(r, size)
-	f := &File{Size: size}
+	f, v, err := newDecoder(r, size).header()
+	if err == nil {
+		err = f.check(v)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return f, nil
+}
+
+// header decodes a file and checks its encoding, but not that it is a model.
+func (d *decoder) header() (*File, *vocab, error) {
+	f := &File{Size: int64(d.size)}
 	keys, tensors := d.fixed(f)
 	v := newVocab()
 	f.Metadata = d.metadata(keys, v)
@@ -58,15 +95,9 @@ func Read(r io.ReaderAt, size int64) (*File, error) {
 	}
 	f.Tensors = d.directory(tensors)
 	if d.err != nil {
-		return nil, d.err
+		return nil, nil, d.err
 	}
-	if err := f.place(d.pos); err != nil {
-		return nil, err
-	}
-	if err := f.check(v); err != nil {
-		return nil, err
-	}
-	return f, nil
+	return f, v, asError(f.place(d.pos))
 }
 
 // Sniff refuses the start of a file that cannot become a GGUF, so that a
@@ -87,6 +118,7 @@ type decoder struct {
 	size     uint64 // of the file
 	pos      uint64 // bytes read
 	elements uint64 // array elements read
+	keepAll  bool   // also the values of large arrays
 	scratch  []byte
 	err      error
 }
@@ -333,7 +365,7 @@ func (d *decoder) array(key string, v *vocab) Array {
 func (d *decoder) strings(key string, n uint64, v *vocab) []any {
 	d.elements += n
 	check := v.stringCheck(key)
-	keep, kept := n <= keptElements, 0
+	keep, kept := n <= keptElements || d.keepAll, 0
 	var values []any
 	for i := uint64(0); i < n && d.err == nil; i++ {
 		length := d.u64(key)
@@ -348,7 +380,7 @@ func (d *decoder) strings(key string, n uint64, v *vocab) []any {
 		if d.err == nil && check != nil {
 			d.err = asError(check(int(i), s))
 		}
-		if kept += len(s); kept > keptBytes {
+		if kept += len(s); kept > keptBytes && !d.keepAll {
 			keep, values = false, nil
 		}
 		if keep {
@@ -361,7 +393,8 @@ func (d *decoder) strings(key string, n uint64, v *vocab) []any {
 func (d *decoder) numbers(key string, t ValueType, n uint64, v *vocab) []any {
 	d.elements += n
 	width, check := valueTypes[t].bytes, v.numberCheck(key)
-	if n > keptElements && check == nil {
+	keep := n <= keptElements || d.keepAll
+	if !keep && check == nil {
 		d.skip(n*width, key)
 		return nil
 	}
@@ -375,7 +408,7 @@ func (d *decoder) numbers(key string, t ValueType, n uint64, v *vocab) []any {
 		if err == nil && check != nil {
 			err = asError(check(int(i), value))
 		}
-		if d.err = err; err == nil && n <= keptElements {
+		if d.err = err; err == nil && keep {
 			values = append(values, value)
 		}
 	}

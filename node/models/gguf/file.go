@@ -12,6 +12,8 @@ type File struct {
 	// GGUF type: uint8 ... float64, bool, string, Array.
 	Metadata map[string]any
 	Tensors  []Tensor // in the order of the file
+
+	joined bool // Tensors has those of all shards
 }
 
 // Summary is what the node needs to know of a model. It holds no large slices

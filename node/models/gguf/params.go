@@ -138,19 +138,12 @@ func (p *params) perLayer(name string, n int, def []uint32, most uint32) []uint3
 
 // check validates everything but the encoding and fills the Summary.
 func (f *File) check(v *vocab) error {
-	arch, err := f.text("general.architecture")
-	if err != nil {
-		return err
-	}
 	if err := f.kind(); err != nil {
 		return err
 	}
-	t, known := architectures[arch]
-	if !known {
-		return refuse("general.architecture", "is %s, which this engine does not know", quote(arch))
-	}
-	if t.refused != "" {
-		return refuse("general.architecture", "is %s: %s", quote(arch), t.refused)
+	arch, t, err := f.architecture()
+	if err != nil {
+		return err
 	}
 	if err := f.vocabulary(v); err != nil {
 		return err
@@ -168,14 +161,31 @@ func (f *File) check(v *vocab) error {
 	return nil
 }
 
+// architecture refuses models that the engine cannot serve.
+func (f *File) architecture() (string, traits, error) {
+	arch, err := f.text("general.architecture")
+	if err == nil {
+		err = f.packedForOllama(arch)
+	}
+	t, known := architectures[arch]
+	switch {
+	case err != nil:
+	case !known:
+		err = refuse("general.architecture", "is %s, which this engine does not know", quote(arch))
+	case t.refused != "":
+		err = refuse("general.architecture", "is %s: %s", quote(arch), t.refused)
+	}
+	return arch, t, asError(err)
+}
+
 // kind refuses files that hold something else than a whole model.
 func (f *File) kind() *FormatError {
 	if k, _ := f.Metadata["general.type"].(string); k != "" && k != "model" {
 		return refuse("general.type", "is %s, allowed is \"model\"", quote(k))
 	}
 	if raw, ok := f.Metadata["split.count"]; ok {
-		if n, ok := raw.(uint16); !ok || n > 1 {
-			return refuse("split.count", "is %v: the model is split over several files; join them with llama-gguf-split --merge", raw)
+		if n, ok := raw.(uint16); !ok || n > 1 && !f.joined {
+			return refuse("split.count", "is %v: this is one shard of a split model; provide all shards, named like NAME-00001-of-00003.gguf, and use the first", raw)
 		}
 	}
 	if raw, ok := f.Metadata["general.file_type"]; ok {

@@ -107,7 +107,7 @@ func storage(field string, t TensorType, shape []uint64, limit uint64) (int64, *
 // place finds where the data begins and checks that each tensor begins where
 // the one before it ends, padded, and ends within the file.
 func (f *File) place(headerEnd uint64) *FormatError {
-	if len(f.Tensors) == 0 {
+	if len(f.Tensors) == 0 && !f.isShard() { // a first shard may hold only metadata
 		return refuse("tensor count", "is 0: the file is incomplete")
 	}
 	f.DataOffset = padded(int64(headerEnd), f.Alignment)

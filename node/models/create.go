@@ -1,0 +1,175 @@
+package models
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"tandem/node/models/safetensors"
+)
+
+// Recipe describes a new model, as a Modelfile does. Files and Adapters map file names
+// to the digests ("sha256:HEX") of uploaded blobs.
+type Recipe struct {
+	From     string            `json:"from,omitempty"`
+	Files    map[string]string `json:"files,omitempty"` // instead of From: a GGUF, its shards, or safetensors with their configuration
+	Adapters map[string]string `json:"adapters,omitempty"`
+	Settings Settings          `json:"settings,omitzero"`
+	License  string            `json:"license,omitempty"`
+}
+
+// copyOf begins the origin of a model that was made from another.
+const copyOf = "copy of "
+
+// Copy gives a model a second name. The file is shared; one that is read in place
+// stays where it is.
+func (s *Store) Copy(from, to string) error {
+	_, err := s.Create(to, from, nil)
+	return err
+}
+
+// Create is Build without adapters and settings.
+func (s *Store) Create(name, from string, files map[string]string) (Model, error) {
+	return s.Build(context.Background(), name, Recipe{From: from, Files: files})
+}
+
+// Build makes a model from a recipe. It shares the files of r.From and inherits its
+// adapters and settings. If it fails, an existing model of that name is unchanged.
+func (s *Store) Build(ctx context.Context, name string, r Recipe) (Model, error) {
+	n, err := ParseName(name)
+	if err != nil {
+		return Model{}, err
+	}
+	if err := r.Settings.validate(); err != nil {
+		return Model{}, err
+	}
+	made := &manifest{Name: n.String(), parsed: n, Origin: "upload"}
+	var base Model
+	var parts []Part
+	switch {
+	case r.From != "" && len(r.Files) > 0:
+		err = &RefError{Field: "files", Value: name, Allowed: "a model is made from another model or from files, not from both"}
+	case r.From != "":
+		if base, err = s.Resolve(r.From); err == nil {
+			made.Origin, parts = copyOf+base.Name, s.references(base)
+		}
+	case safetensors.Small(slices.Sorted(maps.Keys(r.Files))) != nil:
+		parts, err = s.convertUploads(ctx, r.Files)
+	default:
+		parts, err = s.uploadedShards(r.Files)
+	}
+	if err != nil {
+		return Model{}, err
+	}
+	adapters, err := s.uploadedGGUFs(r.Adapters, true)
+	if err != nil {
+		return Model{}, err
+	}
+	made.setFiles(append(parts, adapters...))
+	made.Settings, made.License = r.Settings.inherit(base.Settings), cmp.Or(licenseLine([]byte(r.License)), base.License)
+	if err := s.publish(made); err != nil {
+		return Model{}, err
+	}
+	return s.Resolve(name)
+}
+
+// IsDerived reports whether a name was made from another model of this store.
+func (s *Store) IsDerived(name string) bool {
+	e, err := s.deletable(name)
+	return err == nil && strings.HasPrefix(e.origin, copyOf)
+}
+
+// references lists a model's files for another manifest.
+func (s *Store) references(m Model) []Part {
+	var parts []Part
+	for _, p := range m.files() {
+		if p.Digest != "" && p.Path == s.blobPath(p.Digest) {
+			parts = append(parts, Part{Digest: p.Digest, Adapter: p.Adapter})
+			continue
+		}
+		parts = append(parts, Part{Path: p.Path, Adapter: p.Adapter})
+		if p.Digest != "" { // the new name need not hash the file again
+			s.mu.Lock()
+			s.mu.digests[p.version()] = p.Digest
+			s.mu.Unlock()
+		}
+	}
+	return parts
+}
+
+// uploaded checks one entry of a recipe's files and returns its digest in hex.
+func (s *Store) uploaded(file, digest string) (string, error) {
+	if !filepath.IsLocal(file) || strings.ContainsAny(file, "/\\\x00") || len(file) > 255 {
+		return "", &RefError{Field: "file", Value: file, Allowed: "expected a file name without directories"}
+	}
+	hex, err := ParseDigest(digest)
+	if err == nil && !s.HasBlob(digest) {
+		err = fmt.Errorf("blob %s: %w", digest, ErrNotFound)
+	}
+	return hex, err
+}
+
+func (s *Store) uploadedGGUFs(files map[string]string, adapters bool) ([]Part, error) {
+	var parts []Part
+	for _, file := range slices.Sorted(maps.Keys(files)) {
+		if !isGGUF(file) && !strings.HasPrefix(file, "sha256-") { // Ollama's own Modelfiles name its blobs
+			remedy := "expected a .gguf file, or safetensors with config.json and a tokenizer"
+			if adapters {
+				remedy = "an adapter must be a .gguf file; convert it with llama.cpp's convert_lora_to_gguf.py"
+			}
+			return nil, &RefError{Field: "file", Value: file, Allowed: remedy}
+		}
+		hex, err := s.uploaded(file, files[file])
+		if err != nil {
+			return nil, err
+		}
+		parts = append(parts, Part{Digest: hex, Adapter: adapters})
+	}
+	return parts, nil
+}
+
+// uploadedShards orders weight files by their headers, since their names are arbitrary.
+func (s *Store) uploadedShards(files map[string]string) ([]Part, error) {
+	parts, err := s.uploadedGGUFs(files, false)
+	if err != nil || len(parts) == 1 {
+		return parts, err
+	}
+	ordered := make([]Part, len(parts))
+	for _, p := range parts {
+		f, err := openAlone(s.blobPath(p.Digest))
+		if err != nil {
+			return nil, err
+		}
+		i, count := f.Shard()
+		if count != len(parts) || i >= count || ordered[i].Digest != "" {
+			return nil, &RefError{Field: "files", Value: fmt.Sprint(len(parts)), Allowed: "expected one GGUF file, or all shards of a split one"}
+		}
+		ordered[i] = p
+	}
+	return ordered, checkRoles(ordered)
+}
+
+// convertUploads makes a GGUF blob of uploaded safetensors.
+func (s *Store) convertUploads(ctx context.Context, files map[string]string) ([]Part, error) {
+	dir, err := os.MkdirTemp(filepath.Join(s.cfg.Dir, "partial"), "create-*")
+	if err != nil {
+		return nil, scrub(err)
+	}
+	defer os.RemoveAll(dir)
+	for file, digest := range files {
+		hex, err := s.uploaded(file, digest)
+		if err != nil {
+			return nil, err
+		}
+		if err := os.Symlink(s.blobPath(hex), filepath.Join(dir, file)); err != nil {
+			return nil, scrub(err)
+		}
+	}
+	digest, err := s.convertFolder(ctx, dir, func(Progress) {})
+	return []Part{{Digest: digest}}, err
+}

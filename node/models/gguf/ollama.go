@@ -1,0 +1,38 @@
+package gguf
+
+import (
+	"cmp"
+	"slices"
+)
+
+// llamaCppBuilds are Hugging Face repositories for the families that Ollama packs for its
+// own engine, by architecture and layer count; 0 is the example for any other size.
+var llamaCppBuilds = map[string]map[uint64]string{
+	"gptoss":     {0: "ggml-org/gpt-oss-20b-GGUF", 36: "ggml-org/gpt-oss-120b-GGUF"},
+	"gemma3":     {0: "ggml-org/gemma-3-4b-it-GGUF", 48: "ggml-org/gemma-3-12b-it-GGUF", 62: "ggml-org/gemma-3-27b-it-GGUF"},
+	"gemma3n":    {0: "ggml-org/gemma-3n-E4B-it-GGUF"},
+	"llama4":     {0: "unsloth/Llama-4-Scout-17B-16E-Instruct-GGUF"},
+	"mistral3":   {0: "unsloth/Mistral-Small-3.2-24B-Instruct-2506-GGUF"},
+	"olmo3":      {0: "unsloth/Olmo-3-7B-Instruct-GGUF"},
+	"qwen25vl":   {0: "ggml-org/Qwen2.5-VL-7B-Instruct-GGUF"},
+	"qwen3vl":    {0: "Qwen/Qwen3-VL-8B-Instruct-GGUF", 64: "Qwen/Qwen3-VL-32B-Instruct-GGUF"},
+	"qwen3vlmoe": {0: "Qwen/Qwen3-VL-30B-A3B-Instruct-GGUF"},
+}
+
+// packedForOllama refuses a supported model in a layout that only Ollama reads, and names
+// a replacement.
+func (f *File) packedForOllama(arch string) *FormatError {
+	builds := llamaCppBuilds[arch]
+	if builds == nil {
+		return nil
+	}
+	layers, _ := f.Uint(arch + ".block_count")
+	remedy := "the file is packed for Ollama's own engine; pull a llama.cpp build of the model, such as hf.co/" + cmp.Or(builds[layers], builds[0])
+	if _, known := architectures[arch]; !known {
+		return refuse("general.architecture", "is %s: %s", quote(arch), remedy)
+	}
+	if i := slices.IndexFunc(f.Tensors, func(t Tensor) bool { return other(t.Name) }); i >= 0 {
+		return refuse("tensor "+f.Tensors[i].Name, "belongs to a vision or audio part: %s", remedy)
+	}
+	return nil
+}

@@ -1,0 +1,239 @@
+package models
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"tandem/node/models/gguf"
+)
+
+const maxAdapters = 16
+
+// identity is the Digest of a model: that of its only file, or else a hash over the
+// digests and roles of all. Routing and the KV fingerprint rely on it to distinguish
+// adapters, so it is a stored format. It is "" while a digest is unknown.
+func identity(parts []Part) string {
+	if len(parts) == 1 {
+		return parts[0].Digest
+	}
+	sum := sha256.New()
+	fmt.Fprintln(sum, "tandem model parts 1")
+	for _, p := range parts {
+		if p.Digest == "" {
+			return ""
+		}
+		role := "weights"
+		if p.Adapter {
+			role = "adapter"
+		}
+		fmt.Fprintln(sum, role, p.Digest)
+	}
+	return hexSum(sum)
+}
+
+// shardsOf returns the parts that precede the adapters.
+func shardsOf(parts []Part) []Part {
+	if i := slices.IndexFunc(parts, func(p Part) bool { return p.Adapter }); i >= 0 {
+		return parts[:i]
+	}
+	return parts
+}
+
+func pathsOf(parts []Part) []string {
+	paths := make([]string, len(parts))
+	for i, p := range parts {
+		paths[i] = p.Path
+	}
+	return paths
+}
+
+// checkRoles requires weights first and adapters last, in bounded numbers.
+func checkRoles(parts []Part) error {
+	shards := len(shardsOf(parts))
+	if shards < 1 || shards > gguf.MaxShards || len(parts)-shards > maxAdapters || slices.ContainsFunc(parts[shards:], func(p Part) bool { return !p.Adapter }) {
+		return &RefError{Field: "files", Value: fmt.Sprint(len(parts)), Allowed: fmt.Sprintf("a model has 1 to %d weight files, followed by at most %d adapters", gguf.MaxShards, maxAdapters)}
+	}
+	return nil
+}
+
+// siblings expands a file name to all shards of its model, or to just itself.
+func siblings(path string) []string {
+	if _, names := gguf.ShardNames(path); names != nil {
+		return names
+	}
+	return []string{path}
+}
+
+// partsAt lists the files of the model that the file at path belongs to.
+func partsAt(path string) []Part {
+	var parts []Part
+	for _, name := range siblings(path) {
+		parts = append(parts, Part{Path: name})
+	}
+	return parts
+}
+
+// files lists a model's files, also if it has only one.
+func (m *Model) files() []Part {
+	if m.Parts != nil {
+		return m.Parts
+	}
+	return []Part{{Digest: m.Digest, Size: m.Size, Path: m.Path, modified: m.Modified}}
+}
+
+// version identifies the state of the file that was checked.
+func (p Part) version() fileID { return fileID{p.Path, p.Size, p.modified.UnixNano()} }
+
+// modelFile is a file of a listed model: the unit that nodes transfer.
+type modelFile struct {
+	Part
+	Name string // of the model, for messages
+}
+
+// damaged reports whether a file of the model is known not to match its digest.
+func (s *Store) damaged(m Model) bool {
+	return slices.ContainsFunc(m.files(), func(p Part) bool { return s.peers.damage(p.version()) != nil })
+}
+
+// statParts adds sizes, times and remembered digests to a copy of parts. id identifies the
+// state of all files together.
+func (s *Store) statParts(parts []Part) (found []Part, id fileID, err error) {
+	found, versions := slices.Clone(parts), sha256.New()
+	for i := range found {
+		p := &found[i]
+		info, err := os.Stat(p.Path)
+		if err != nil {
+			err = scrub(err)
+			if shards := len(shardsOf(parts)); p.Adapter {
+				err = fmt.Errorf("LoRA adapter: %w", err)
+			} else if shards > 1 && errors.Is(err, os.ErrNotExist) {
+				err = fmt.Errorf("%w (%w)", gguf.ShardError(i, shards, err), err)
+			}
+			return nil, fileID{path: strings.Join(pathsOf(parts), "\x00")}, err
+		}
+		p.Size, p.modified = info.Size(), info.ModTime()
+		s.mu.Lock()
+		p.Digest = cmp.Or(p.Digest, s.mu.digests[p.version()])
+		s.mu.Unlock()
+		if len(parts) == 1 {
+			return found, p.version(), nil
+		}
+		id.size += p.Size
+		fmt.Fprintln(versions, p.version(), p.Adapter)
+	}
+	id.path = hexSum(versions)
+	return found, id, nil
+}
+
+// openParts checks the files of a model against each other. WeightBytes includes adapters.
+func openParts(parts []Part) (*gguf.File, error) {
+	shards := shardsOf(parts)
+	f, err := gguf.OpenShards(pathsOf(shards))
+	if err != nil {
+		return nil, err
+	}
+	for _, adapter := range parts[len(shards):] {
+		bytes, err := f.CheckAdapter(adapter.Path)
+		if err != nil {
+			return nil, err
+		}
+		f.WeightBytes += bytes
+	}
+	return f, nil
+}
+
+// openAlone is gguf.ReadPart for a path.
+func openAlone(path string) (*gguf.File, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, scrub(err)
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil {
+		return nil, scrub(err)
+	}
+	header, err := gguf.ReadPart(f, info.Size())
+	return header, scrub(err)
+}
+
+// loadPath returns the path from which llama.cpp finds all shards. It derives their names
+// from the first, so shards that are stored as blobs get symbolic links in shards/.
+func (s *Store) loadPath(shards []string) (string, error) {
+	if len(shards) == 1 || slices.Equal(shards, siblings(shards[0])) && strings.HasSuffix(shards[0], ".gguf") {
+		return shards[0], nil
+	}
+	dir := filepath.Join(s.cfg.Dir, "shards")
+	prefix := filepath.Join(dir, fmt.Sprintf("%x", sha256.Sum256([]byte(strings.Join(shards, "\x00")))))
+	for i, path := range shards {
+		target, err := filepath.Abs(path)
+		if err != nil {
+			return "", err
+		}
+		link := gguf.ShardName(prefix, i, len(shards))
+		if have, err := os.Readlink(link); err == nil && have == target {
+			continue
+		} else if err == nil {
+			os.Remove(link)
+		}
+		if err := os.Symlink(target, link); err != nil && !errors.Is(err, os.ErrExist) {
+			return "", fmt.Errorf("a split model needs symbolic links in the data directory: %w", scrub(err))
+		}
+	}
+	return gguf.ShardName(prefix, 0, len(shards)), nil
+}
+
+// removeDanglingLinks cleans up after split models that are gone.
+func (s *Store) removeDanglingLinks() {
+	dir := filepath.Join(s.cfg.Dir, "shards")
+	for _, name := range dirNames(dir, maxManifests) {
+		if _, err := os.Stat(filepath.Join(dir, name)); errors.Is(err, os.ErrNotExist) {
+			os.Remove(filepath.Join(dir, name))
+		}
+	}
+}
+
+// obtainParts makes the wanted files available and returns them as a manifest lists them.
+// Those that another program has are used in place; get makes a blob of each other one.
+func (s *Store) obtainParts(want []Part, get func(i int) (digest string, err error)) ([]Part, error) {
+	parts := make([]Part, len(want))
+	var missing int64
+	for i, p := range want {
+		parts[i] = Part{Adapter: p.Adapter, Path: s.elsewhere(p.Digest)}
+		if parts[i].Path == "" {
+			missing += max(p.Size-s.stored(p.Digest), 0)
+		}
+	}
+	if len(want) > 1 && missing > 0 { // fail now rather than at the last shard
+		if err := s.room(missing); err != nil {
+			return nil, err
+		}
+	}
+	for i := range parts {
+		if parts[i].Path != "" {
+			continue
+		}
+		var err error
+		if parts[i].Digest, err = get(i); err != nil {
+			return nil, err
+		}
+	}
+	return parts, nil
+}
+
+// stored is how many bytes of a blob are on disk already, complete or not.
+func (s *Store) stored(digest string) (size int64) {
+	partial := filepath.Join(s.cfg.Dir, "partial")
+	for _, path := range []string{s.blobPath(digest), filepath.Join(partial, digest), filepath.Join(partial, "copy-"+digest)} {
+		if info, ok := isFile(path); ok {
+			size = max(size, info.Size())
+		}
+	}
+	return size
+}
