@@ -27,6 +27,8 @@ type piece struct {
 	Digest string `json:"digest"`
 	From   int64  `json:"from,omitempty"`
 	N      int64  `json:"n,omitempty"`
+
+	Query *modelQuery `json:"query,omitempty"` // instead of the above; the response is a modelReply
 }
 
 // pieceHead comes before what was asked for.
@@ -41,9 +43,15 @@ func (n *Node) serveModel(ctx context.Context, s *xfer.Stream) error {
 	if err := readJSON(s, answerMax, &p); err != nil {
 		return err
 	}
+	if p.Query != nil {
+		return writeJSON(s, n.library.serveQuery(ctx, *p.Query))
+	}
 	if p.N == 0 {
 		m, err := n.store.Manifest(ctx, p.Digest)
 		if err != nil {
+			if several, ok := n.byDigest(p.Digest); ok && several.Parts != nil { // newer nodes ask for each file
+				err = api.BadRequest("model", "model %s is split or has an adapter; upgrade tandem on this node, or use node %s", several.Name, n.cfg.Name)
+			}
 			return writeJSON(s, pieceHead{Refused: asAPIError(p.Digest, err)})
 		}
 		data := m.Encode()
@@ -162,15 +170,26 @@ func (p *peers) serveFetch(ctx context.Context, s *xfer.Stream) error {
 	if !slices.ContainsFunc(sources, func(source models.PeerSource) bool { return source.(peerSource).id == s.Peer() }) {
 		sources = append(sources, peerSource{p, s.Peer()}) // it may not have told yet
 	}
-	err := n.copyModel(ctx, m, sources)
+	d, err := p.definitionFrom(ctx, s.Peer(), m)
+	if err == nil {
+		err = n.copyDefined(ctx, m, d, sources)
+	}
 	return writeJSON(s, answerPart{Accepted: err == nil, Refused: asAPIError(c.Name, err)})
 }
 
 // copyModel gets a model from other nodes, unless it is taken back meanwhile.
 func (n *Node) copyModel(ctx context.Context, m target, sources []models.PeerSource) error {
+	d, err := n.definition(ctx, m)
+	if err != nil {
+		return err
+	}
+	return n.copyDefined(ctx, m, d, sources)
+}
+
+func (n *Node) copyDefined(ctx context.Context, m target, d *models.Definition, sources []models.PeerSource) error {
 	ctx, done := n.follow.untilTakenBack(ctx, m.Name)
 	defer done()
-	_, err := n.store.CopyFromPeers(ctx, peerModel(m), sources, nil)
+	_, err := n.store.CopyFromPeers(ctx, peerModel(m, d), sources, nil)
 	n.told.changed()
 	n.events.emit(pullFinished(m.Name, m.Size, err))
 	return err
@@ -217,7 +236,23 @@ func (n *Node) headOf(ctx context.Context, m target) (string, error) {
 	if m.Digest == "" {
 		return "", unreadElsewhere(m.Name)
 	}
-	return n.store.CopyHead(ctx, peerModel(m), n.peers.sources(m))
+	d, err := n.definition(ctx, m)
+	if err != nil {
+		return "", err
+	}
+	return n.store.CopyHead(ctx, peerModel(m, d), n.peers.sources(m))
+}
+
+// copyFromPeers copies a model that peers list, with its settings, for a client.
+func (n *Node) copyFromPeers(ctx context.Context, m target, progress func(models.Progress)) (models.Model, error) {
+	if m.Digest == "" {
+		return models.Model{}, unreadElsewhere(m.Name)
+	}
+	d, err := n.definition(ctx, m)
+	if err != nil {
+		return models.Model{}, err
+	}
+	return n.store.CopyFromPeers(ctx, peerModel(m, d), n.peers.sources(m), progress)
 }
 
 func unreadElsewhere(name string) error {
@@ -241,7 +276,7 @@ func (n *Node) pull(ctx context.Context, ref string, progress func(models.Progre
 	case m.Digest == "":
 		return models.Model{}, unreadElsewhere(m.Name)
 	}
-	got, err := n.store.CopyFromPeers(ctx, peerModel(m), n.peers.sources(m), progress)
+	got, err := n.copyFromPeers(ctx, m, progress)
 	if err == nil || ctx.Err() != nil {
 		return got, err
 	}
@@ -254,6 +289,6 @@ func (n *Node) pull(ctx context.Context, ref string, progress func(models.Progre
 	return got, pullErr
 }
 
-func peerModel(m target) models.PeerModel {
-	return models.PeerModel{Name: m.Name, Digest: m.Digest, Size: m.Size, Kind: models.KindChat, Origin: m.Origin}
+func peerModel(m target, d *models.Definition) models.PeerModel {
+	return models.PeerModel{Name: m.Name, Digest: m.Digest, Size: m.Size, Kind: models.KindChat, Origin: m.Origin, Definition: d}
 }

@@ -61,6 +61,9 @@ func ModelName(ref string) string {
 		return ref
 	}
 	base := filepath.Base(ref)
+	if prefix, shards := gguf.ShardNames(base); shards != nil {
+		return prefix
+	}
 	return strings.TrimSuffix(strings.TrimSuffix(base, ".gguf"), ".GGUF")
 }
 
@@ -80,6 +83,9 @@ type library struct {
 	store   *models.Store
 	node    *Node // nil: only files
 	context int   // of one request
+
+	definitions memo[string, *models.Definition] // of models that peers have
+	templates   memo[templateKey, *answerFormat]
 }
 
 func (l *library) List(ctx context.Context) ([]api.Model, error) {
@@ -113,7 +119,7 @@ func (l *library) describeAll(list []models.Model) []api.Model {
 // describe is one model of a list; the context is the one enforced here.
 func (l *library) describe(m models.Model) api.Model {
 	out := api.Model{Name: m.Name, Digest: m.Digest, Size: m.Size, Modified: m.Modified, Family: m.Info.Architecture, Parameters: m.Info.Parameters,
-		Quantization: m.Info.Quantization, ContextLength: l.context, Source: string(m.Source), License: m.License, Origin: m.Origin}
+		Quantization: m.Info.Quantization, ContextLength: l.context, Source: string(m.Source), License: m.License, Origin: m.Origin, DefinitionID: m.Definition().ID()}
 	switch {
 	case m.Info.IsEmbedding:
 		out.Capabilities = []string{"embedding"}
@@ -123,7 +129,7 @@ func (l *library) describe(m models.Model) api.Model {
 		out.ContextLength = min(l.context, m.Info.ContextLength)
 	default:
 		out.Capabilities = []string{"completion"}
-		if m.Info.CanChat() {
+		if m.Info.CanChat() || goTemplate(m.Settings) != "" {
 			out.Capabilities = append(out.Capabilities, "tools")
 		}
 	}
@@ -133,41 +139,6 @@ func (l *library) describe(m models.Model) api.Model {
 		out.Memory = l.node.wouldTake(m)
 	}
 	return out
-}
-
-func (l *library) Show(ctx context.Context, name string) (api.ModelDetail, error) {
-	m, f, err := l.store.Inspect(name)
-	if l.node != nil && errors.Is(err, models.ErrNotFound) {
-		there, ok, several := l.node.peers.meant(name, false)
-		if several != nil {
-			return api.ModelDetail{}, refusal(name, several)
-		}
-		if ok {
-			return l.node.showThere(ctx, there)
-		}
-	}
-	if err != nil {
-		return api.ModelDetail{}, refusal(name, err)
-	}
-	return api.ModelDetail{Model: l.describe(m), Template: f.ChatTemplate, Metadata: f.Metadata}, nil
-}
-
-// showThere is Show for a model that only other nodes have: they tell its card, and give
-// the head of its file.
-func (n *Node) showThere(ctx context.Context, m target) (api.ModelDetail, error) {
-	head, err := n.headOf(ctx, m)
-	if err != nil {
-		return api.ModelDetail{}, refusal(m.Name, err)
-	}
-	f, err := gguf.Open(head)
-	if err != nil {
-		return api.ModelDetail{}, refusal(m.Name, err)
-	}
-	detail := api.ModelDetail{Template: f.ChatTemplate, Metadata: f.Metadata}
-	for _, card := range n.peers.cards(func(name string) bool { return name != m.Name }) {
-		detail.Model = card
-	}
-	return detail, nil
 }
 
 func (l *library) Loaded() []api.LoadedModel {
@@ -180,7 +151,12 @@ func (l *library) Loaded() []api.LoadedModel {
 		if err != nil {
 			m = models.Model{Name: p.Spec.Model}
 		}
-		out = append(out, api.LoadedModel{Model: l.describe(m), MemoryBytes: p.Memory.Total(), Expires: p.Expires, Running: p.Running, Queued: p.Queued})
+		card := l.describe(m)
+		if !p.Spec.Embeddings {
+			card.ContextLength = p.Stats.Context
+		}
+		out = append(out, api.LoadedModel{Model: card, MemoryBytes: p.Memory.Total() + p.Memory.Device, GPUBytes: p.Memory.Device, Expires: p.Expires,
+			Running: p.Running, Queued: p.Queued, Node: l.node.cfg.Name})
 	}
 	return out
 }
@@ -243,19 +219,26 @@ func (l *library) remove(ctx context.Context, name string) error {
 	return refusal(name, l.store.Delete(name))
 }
 
-func (l *library) Copy(_ context.Context, from, to string) error {
-	defer l.changed()
-	return refusal(from, l.store.Copy(from, to))
+func (l *library) Copy(ctx context.Context, from, to string) error {
+	return l.Create(ctx, api.CreateModel{Name: to, From: from})
 }
 
-func (l *library) Create(_ context.Context, c api.CreateModel) error {
+func (l *library) Create(ctx context.Context, c api.CreateModel) error {
 	defer l.changed()
-	_, err := l.store.Create(c.Name, c.From, c.Files)
-	name := c.Name
-	if errors.Is(err, models.ErrNotFound) && c.From != "" {
-		name = c.From
+	r := models.Recipe{From: c.From, Files: c.Files, Adapters: c.Adapters, Settings: models.Settings(c.Settings), License: c.License}
+	if _, err := l.store.Resolve(c.From); errors.Is(err, models.ErrNotFound) && len(c.Files) == 0 {
+		if _, badName := models.ParseName(c.Name); badName != nil {
+			err = badName
+		} else if l.node != nil {
+			err = l.createFromPeers(ctx, c.Name, r)
+		}
+		return refusal(c.From, err)
 	}
-	return refusal(name, err)
+	_, err := l.store.Build(ctx, c.Name, r)
+	if errors.Is(err, models.ErrNotFound) { // it names the blob
+		return withStatus(http.StatusNotFound, "model_not_found", err)
+	}
+	return refusal(c.Name, err)
 }
 
 // changed lets other nodes know soon.

@@ -23,10 +23,23 @@ type Library interface {
 	Unload(ctx context.Context, name string) error
 }
 
+// ClusterLibrary is a Library that reaches the models of other nodes.
+type ClusterLibrary interface {
+	// LoadedInCluster is Loaded for all nodes, this one first.
+	LoadedInCluster(ctx context.Context) []LoadedModel
+	// DeleteInCluster is Delete that also removes a name that Copy or Create made on peers.
+	DeleteInCluster(ctx context.Context, name string) error
+}
+
+// VerboseLibrary is a Library that can show large metadata arrays, such as the vocabulary.
+type VerboseLibrary interface {
+	ShowVerbose(ctx context.Context, name string) (ModelDetail, error)
+}
+
 // Model is one line of a model list.
 type Model struct {
 	Name          string
-	Digest        string // hex SHA-256 of the GGUF
+	Digest        string // hex SHA-256 of the GGUF, or of the list of its shards and adapters
 	Size          int64  // bytes
 	Modified      time.Time
 	Family        string // general.architecture
@@ -40,6 +53,7 @@ type Model struct {
 	Source        string // "tandem", "ollama", "huggingface", "file", "built-in"
 	License       string
 	Origin        string // where a pull got it; "" if none did
+	DefinitionID  string `json:",omitempty"` // hash of its settings and file list; "" for one file without settings
 }
 
 // ModelDetail is what /api/show tells.
@@ -47,16 +61,26 @@ type ModelDetail struct {
 	Model
 	Template string
 	Metadata map[string]any // GGUF keys without the large arrays
+	Settings ModelSettings
+	Tensors  []Tensor
+}
+
+// Tensor describes one tensor of a model.
+type Tensor struct {
+	Name  string   `json:"name"`
+	Type  string   `json:"type"`
+	Shape []uint64 `json:"shape"`
 }
 
 // LoadedModel is one line of /api/ps.
 type LoadedModel struct {
 	Model
-	MemoryBytes int64
+	MemoryBytes int64 // including GPUBytes
 	GPUBytes    int64
 	Expires     time.Time // zero: for ever
 	Running     int
 	Queued      int
+	Node        string
 }
 
 // PullProgress is one step of a download.
@@ -72,4 +96,8 @@ type CreateModel struct {
 	Name  string
 	From  string
 	Files map[string]string
+
+	Adapters map[string]string // LoRA files, like Files
+	Settings ModelSettings
+	License  string
 }

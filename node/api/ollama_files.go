@@ -101,7 +101,7 @@ func (s *Server) create(w http.ResponseWriter, r *http.Request) {
 	if o.text("from", &c.From, MaxBody); c.From != "" && !validModelName(c.From) {
 		o.bad("from", "%q is not a name that a model can have", clip(c.From, 100))
 	}
-	o.files(&c)
+	c.Files, c.Adapters, c.Settings, c.License = o.files("files"), o.files("adapters"), o.modelSettings(), o.licenseText()
 	if c.From == "" && len(c.Files) == 0 {
 		o.bad("from", "one of from and files is required")
 	}
@@ -114,6 +114,10 @@ func (s *Server) create(w http.ResponseWriter, r *http.Request) {
 	if !s.checked(w, o) {
 		return
 	}
+	if err := checkSettings(c.Settings); err != nil {
+		refuseOllama(w, s.explain(w, err))
+		return
+	}
 	s.withProgress(w, r, streamed, func(ctx context.Context, report func(any)) error {
 		err := s.cfg.Library.Create(ctx, c)
 		if err == nil {
@@ -124,41 +128,39 @@ func (s *Server) create(w http.ResponseWriter, r *http.Request) {
 }
 
 // files reads the uploaded files of a model by name and digest.
-func (o *object) files(c *CreateModel) {
-	files := o.child("files")
+func (o *object) files(field string) map[string]string {
+	files := o.child(field)
 	if files == nil {
-		return
+		return nil
 	}
 	if len(files.members) > MaxFiles {
-		o.bad("files", "has more than %d files", MaxFiles)
-		return
+		o.bad(field, "has more than %d files", MaxFiles)
+		return nil
 	}
-	c.Files = map[string]string{}
+	digests := map[string]string{}
 	for _, m := range files.members {
 		var digest string
 		files.text(m.name, &digest, MaxIdentifier)
 		if !validNamePart(m.name) || len(m.name) > MaxModelName {
-			o.bad("files", "%q is not a file name of letters, digits and . _ + -", clip(m.name, 100))
+			o.bad(field, "%q is not a file name of letters, digits and . _ + -", clip(m.name, 100))
 		}
 		if !validDigest(digest) {
-			o.bad("files", "the digest of %q must be sha256: and 64 hex digits", clip(m.name, 100))
+			o.bad(field, "the digest of %q must be sha256: and 64 hex digits", clip(m.name, 100))
 		}
-		c.Files[m.name] = digest
+		digests[m.name] = digest
 	}
+	return digests
 }
 
-// refuseModelfile meets what only a Modelfile of Ollama can change.
+// refuseModelfile refuses the fields that would give a different model if ignored.
 func (o *object) refuseModelfile() {
-	const why = "is not supported: a model is its GGUF file as it is; send such settings with requests"
-	for _, name := range []string{"template", "system", "quantize", "quantization", "modelfile", "path", "renderer", "parser", "requires", "remote_host"} {
-		o.unsupported(name, why, `""`)
+	for _, name := range []string{"quantize", "quantization"} {
+		o.unsupported(name, "is not supported; quantize the file with llama-quantize first", `""`)
 	}
-	for _, name := range []string{"parameters", "adapters", "info"} {
-		o.unsupported(name, why, "{}")
+	for _, name := range []string{"modelfile", "path"} {
+		o.unsupported(name, "is obsolete; send from or files, as current Ollama clients do", `""`)
 	}
-	for _, name := range []string{"license", "messages"} {
-		o.unsupported(name, why, "[]", `""`)
-	}
+	o.unsupported("remote_host", "is not supported: models run on this cluster", `""`)
 }
 
 // digestOf is the digest in the path of a blob.

@@ -1,6 +1,8 @@
 package api
 
 import (
+	"cmp"
+	"encoding/json"
 	"fmt"
 	"maps"
 	"net/http"
@@ -42,7 +44,12 @@ type ollamaModel struct {
 	Size       int64         `json:"size"`
 	Digest     string        `json:"digest"`
 	Details    ollamaDetails `json:"details"`
+
+	Capabilities []string `json:"capabilities,omitempty"`
 }
+
+// listedDigest is all zeros while a file is being hashed: Ollama's CLI panics on an empty one.
+func listedDigest(m Model) string { return cmp.Or(m.Digest, strings.Repeat("0", 64)) }
 
 // taggedName is a name as Ollama lists it, which clients compare with: always with a tag.
 func taggedName(name string) string {
@@ -63,7 +70,7 @@ func (s *Server) tags(w http.ResponseWriter, r *http.Request) {
 		Models []ollamaModel `json:"models"`
 	}{make([]ollamaModel, 0, len(models))}
 	for _, m := range models {
-		out.Models = append(out.Models, ollamaModel{taggedName(m.Name), taggedName(m.Name), m.Modified, m.Size, m.Digest, detailsOf(m)})
+		out.Models = append(out.Models, ollamaModel{taggedName(m.Name), taggedName(m.Name), m.Modified, m.Size, listedDigest(m), detailsOf(m), m.Capabilities})
 	}
 	writeJSON(w, http.StatusOK, out)
 }
@@ -77,22 +84,29 @@ type ollamaLoaded struct {
 	ExpiresAt     time.Time     `json:"expires_at"`
 	SizeVRAM      int64         `json:"size_vram"`
 	ContextLength int           `json:"context_length"`
+	Node          string        `json:"node,omitempty"`
 }
 
 // never is when a model expires that stays for ever.
 var never = time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC)
 
-// loaded serves /api/ps.
-func (s *Server) loaded(w http.ResponseWriter, _ *http.Request) {
+// loaded serves /api/ps: one line for each engine in the cluster, or with ?local on this node.
+func (s *Server) loaded(w http.ResponseWriter, r *http.Request) {
 	out := struct {
 		Models []ollamaLoaded `json:"models"`
 	}{[]ollamaLoaded{}}
-	for _, m := range s.cfg.Library.Loaded() {
+	var loaded []LoadedModel
+	if cluster, ok := s.cfg.Library.(ClusterLibrary); ok && !r.URL.Query().Has("local") {
+		loaded = cluster.LoadedInCluster(r.Context())
+	} else {
+		loaded = s.cfg.Library.Loaded()
+	}
+	for _, m := range loaded {
 		expires := m.Expires
 		if expires.IsZero() {
 			expires = never
 		}
-		out.Models = append(out.Models, ollamaLoaded{taggedName(m.Name), taggedName(m.Name), m.MemoryBytes, m.Digest, detailsOf(m.Model), expires, m.GPUBytes, m.ContextLength})
+		out.Models = append(out.Models, ollamaLoaded{taggedName(m.Name), taggedName(m.Name), m.MemoryBytes, listedDigest(m.Model), detailsOf(m.Model), expires, m.GPUBytes, m.ContextLength, m.Node})
 	}
 	writeJSON(w, http.StatusOK, out)
 }
@@ -106,6 +120,12 @@ type ollamaShown struct {
 	ModelInfo    map[string]any `json:"model_info"`
 	Capabilities []string       `json:"capabilities"`
 	ModifiedAt   time.Time      `json:"modified_at"`
+
+	System   string          `json:"system,omitempty"`
+	Messages json.RawMessage `json:"messages,omitempty"`
+	Renderer string          `json:"renderer,omitempty"`
+	Parser   string          `json:"parser,omitempty"`
+	Tensors  []Tensor        `json:"tensors,omitempty"`
 }
 
 // show serves /api/show.
@@ -115,27 +135,50 @@ func (s *Server) show(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	name := o.ollamaModel()
-	o.unsupported("verbose", "large arrays are not shown; leave it out", "false")
-	for _, field := range []string{"system", "template"} {
-		o.unsupported(field, "is not supported here", `""`)
+	var verbose bool
+	var system string
+	o.flag("verbose", &verbose)
+	o.text("system", &system, MaxBody)
+	o.text("template", new(string), MaxBody) // Ollama ignores it, too
+	var options map[string]json.RawMessage
+	if raw := o.take("options"); raw != nil && json.Unmarshal(raw, &options) != nil {
+		o.wrong("options", raw, "an object")
 	}
-	o.unsupported("options", "is not supported here", "{}")
 	if !s.checked(w, o) {
 		return
 	}
-	m, err := s.cfg.Library.Show(r.Context(), name)
+	show := s.cfg.Library.Show
+	if l, ok := s.cfg.Library.(VerboseLibrary); ok && verbose {
+		show = l.ShowVerbose
+	}
+	m, err := show(r.Context(), name)
 	if err != nil {
 		refuseOllama(w, s.explain(w, err))
 		return
 	}
-	writeJSON(w, http.StatusOK, ollamaShown{License: m.License, Modelfile: "FROM " + m.Name + "\n", Template: m.Template,
-		Details: detailsOf(m.Model), ModelInfo: modelInfo(m), Capabilities: notNil(m.Capabilities), ModifiedAt: m.Modified})
+	set := m.Settings.withSession(system, options)
+	writeJSON(w, http.StatusOK, ollamaShown{License: m.License, Modelfile: set.modelfile(m.Name), Parameters: m.Settings.parameterTable(), Template: m.Template,
+		Details: detailsOf(m.Model), ModelInfo: modelInfo(m), Capabilities: notNil(m.Capabilities), ModifiedAt: m.Modified,
+		System: set.System, Messages: set.Messages, Renderer: set.Renderer, Parser: set.Parser, Tensors: m.Tensors})
+}
+
+// withSession overlays the values of /set in `ollama run`, which its /show sends along.
+func (s ModelSettings) withSession(system string, options map[string]json.RawMessage) ModelSettings {
+	s.System = cmp.Or(system, s.System)
+	var all map[string]json.RawMessage
+	if json.Unmarshal(s.Parameters, &all) != nil || all == nil {
+		all = map[string]json.RawMessage{}
+	}
+	maps.Copy(all, options)
+	s.Parameters, _ = json.Marshal(all)
+	return s
 }
 
 // modelInfo is the file's metadata, with the context length that is enforced: that
 // is what clients read it for. The one of the training is kept beside it.
 func modelInfo(m ModelDetail) map[string]any {
 	info := make(map[string]any, len(m.Metadata)+1)
+	info["general.parameter_count"] = m.Parameters
 	maps.Copy(info, m.Metadata)
 	if key := m.Family + ".context_length"; m.ContextLength > 0 {
 		if trained, ok := info[key]; ok {
@@ -156,7 +199,11 @@ func (s *Server) remove(w http.ResponseWriter, r *http.Request) {
 	if !s.checked(w, o) {
 		return
 	}
-	s.done(w, s.cfg.Library.Delete(r.Context(), name), http.StatusOK)
+	remove := s.cfg.Library.Delete
+	if cluster, ok := s.cfg.Library.(ClusterLibrary); ok {
+		remove = cluster.DeleteInCluster
+	}
+	s.done(w, remove(r.Context(), name), http.StatusOK)
 }
 
 // duplicate serves /api/copy.

@@ -1,0 +1,132 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"tandem/node/api"
+	"tandem/node/models"
+)
+
+var _ api.ClusterLibrary = (*library)(nil)
+
+// psTimeout bounds how long /api/ps waits for a peer.
+const psTimeout = 2 * time.Second
+
+// LoadedInCluster implements api.ClusterLibrary. For a peer that does not respond, or is
+// older, the last model list stands in; it has no GPU bytes or expiry.
+func (l *library) LoadedInCluster(ctx context.Context) []api.LoadedModel {
+	if l.node == nil {
+		return nil
+	}
+	p := l.node.peers
+	ids := p.serving()
+	lists := make([][]api.LoadedModel, len(ids))
+	var wg sync.WaitGroup
+	for i, id := range ids {
+		wg.Go(func() {
+			if reply, err := p.queryModels(ctx, id, modelQuery{Op: queryLoaded}, psTimeout); err == nil {
+				lists[i] = reply.Loaded
+				return
+			}
+			for _, c := range p.listedBy(func(c peerCard) bool { return c.holder.ID == id && c.Loaded }) {
+				lists[i] = append(lists[i], api.LoadedModel{Model: c.Model, MemoryBytes: c.Memory, Node: c.holder.Name})
+			}
+		})
+	}
+	wg.Wait()
+	return append(l.Loaded(), slices.Concat(lists...)...)
+}
+
+// createFromPeers derives a model from one that only peers have. They create it, so that
+// no weights move, unless it has to be on this node: then the base is copied here first.
+func (l *library) createFromPeers(ctx context.Context, name string, r models.Recipe) error {
+	p := l.node.peers
+	base, ok, err := p.meant(r.From, false)
+	if err != nil {
+		return err
+	}
+	if !ok {
+		return models.ErrNotFound
+	}
+	r.From = base.Name
+	if _, err := l.store.Resolve(name); errors.Is(err, models.ErrNotFound) && len(r.Adapters) == 0 {
+		if created, err := p.createOnHolders(ctx, name, base, r); created || err != nil {
+			return err
+		}
+	}
+	if _, err := l.node.copyFromPeers(ctx, base, nil); err != nil {
+		return err
+	}
+	_, err = l.store.Build(ctx, name, r)
+	return err
+}
+
+func (p *peers) createOnHolders(ctx context.Context, name string, base target, r models.Recipe) (created bool, err error) {
+	parsed, err := models.ParseName(name)
+	if err != nil {
+		return false, err
+	}
+	for _, holder := range p.servingName(base.Name) {
+		if holder.Digest != base.Digest {
+			continue
+		}
+		reply, err := p.queryModels(ctx, holder.holder.ID, modelQuery{Op: queryCreate, Name: name, Recipe: r}, modelEditTimeout)
+		if errors.Is(err, errOlderPeer) {
+			continue
+		}
+		if err != nil {
+			return created, err
+		}
+		created = true
+		p.awaitListing(ctx, parsed.String(), true, func(c peerCard) bool {
+			return c.holder.ID == holder.holder.ID && c.Digest == base.Digest && c.DefinitionID == reply.Definition.ID()
+		})
+	}
+	return created, nil
+}
+
+// awaitListing waits until a change on a peer shows in its model list, so that the client's
+// next command sees it. The change has succeeded even if this times out.
+func (p *peers) awaitListing(ctx context.Context, name string, listed bool, match func(peerCard) bool) {
+	ctx, cancel := context.WithTimeout(ctx, modelQueryTimeout)
+	defer cancel()
+	tick := time.NewTicker(20 * time.Millisecond)
+	defer tick.Stop()
+	for slices.ContainsFunc(p.servingName(name), match) != listed {
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// DeleteInCluster implements api.ClusterLibrary. On peers it deletes only derived names:
+// repeating a local delete must not destroy another node's download.
+func (l *library) DeleteInCluster(ctx context.Context, name string) error {
+	var holders []peerCard
+	if _, err := l.store.Resolve(name); l.node != nil && errors.Is(err, models.ErrNotFound) {
+		holders = l.node.peers.servingName(name)
+	}
+	if len(holders) == 0 {
+		return l.Delete(ctx, name)
+	}
+	for _, h := range holders {
+		_, err := l.node.peers.queryModels(ctx, h.holder.ID, modelQuery{Op: queryDelete, Name: h.Name}, modelEditTimeout)
+		if refused, ok := errors.AsType[*api.Error](err); errors.Is(err, errOlderPeer) || ok && refused.Status == http.StatusNotFound {
+			return withStatus(http.StatusNotFound, "model_not_found",
+				fmt.Errorf("model %q not found on this node; it is on %s: delete it there, or everywhere with `tandem rm --all`", name, h.holder.Name))
+		}
+		if err != nil {
+			return err
+		}
+		l.node.peers.awaitListing(ctx, name, false, func(c peerCard) bool { return c.holder.ID == h.holder.ID })
+	}
+	return nil
+}
