@@ -137,6 +137,9 @@ func (l *library) describe(m models.Model) api.Model {
 		out.Loaded = l.node.isLoaded(m.Name)
 		out.Default = l.node.isDefault(m.Name)
 		out.Memory = l.node.wouldTake(m)
+		if !m.Info.IsEmbedding {
+			out.ContextLength = l.node.offer(m).limit
+		}
 	}
 	return out
 }

@@ -130,3 +130,21 @@ func (l *library) DeleteInCluster(ctx context.Context, name string) error {
 	}
 	return nil
 }
+
+// stopOnPeers extends a client's unload request to the peers that have the name, so that
+// `ollama stop` clears what `ollama ps` shows.
+func (n *Node) stopOnPeers(ctx context.Context, r *api.Request, m target) {
+	if !m.here || r.KeepAlive == nil || *r.KeepAlive != 0 { // loadThere covers the first case
+		return
+	}
+	there, _, _ := n.peers.meant(r.Model, false)
+	var wg sync.WaitGroup
+	for _, h := range n.peers.servingName(there.Name) {
+		wg.Go(func() {
+			if _, err := n.peers.queryModels(ctx, h.holder.ID, modelQuery{Op: queryUnload, Name: h.Name}, modelEditTimeout); err != nil {
+				n.log.Warn("a peer did not unload a model", "node", h.holder.Name, "model", h.Name, "error", err)
+			}
+		})
+	}
+	wg.Wait()
+}

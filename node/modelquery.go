@@ -18,6 +18,7 @@ import (
 const (
 	queryDefinition = "definition" // of Name, which must have Digest
 	queryLoaded     = "loaded"
+	queryUnload     = "unload" // Name
 	queryCreate     = "create" // Name, from Recipe
 	queryDelete     = "delete" // Name, if it was derived from another model
 )
@@ -55,6 +56,8 @@ func (l *library) serveQuery(ctx context.Context, q modelQuery) modelReply {
 		}
 	case queryLoaded:
 		reply.Loaded = l.Loaded()
+	case queryUnload:
+		err = l.Unload(ctx, q.Name)
 	case queryCreate:
 		m, err = l.store.Build(ctx, q.Name, q.Recipe)
 		l.changed()

@@ -62,11 +62,12 @@ func (f *answerFormat) withGoTemplate(v engine.Vocab, source string) (*answerFor
 	if err != nil {
 		return nil, err
 	}
+	with := *f
+	with.modelfile = t
 	caps, own := t.Capabilities(), f.plain.Capabilities()
 	if own.Reasoning && !caps.Reasoning || own.Thinking && !caps.Thinking {
-		return f, nil
+		return &with, nil
 	}
-	with := *f
 	with.plain, with.markers = t, maps.Clone(f.markers)
 	if caps.Tools || !f.tools.Capabilities().Tools {
 		with.tools = t
@@ -77,6 +78,14 @@ func (f *answerFormat) withGoTemplate(v engine.Vocab, source string) (*answerFor
 		}
 	}
 	return &with, nil
+}
+
+// templateWarnings says when a request is not rendered with the model's TEMPLATE.
+func templateWarnings(model *reader, r *api.Request) []string {
+	if t := model.format.modelfile; t == nil || r.Messages == nil || t == model.template(r) {
+		return nil
+	}
+	return []string{"the GGUF's chat template is used instead of the model's TEMPLATE, which lacks its support for tools or reasoning"}
 }
 
 // memoMax bounds the entries of a memo.

@@ -1,0 +1,114 @@
+package chat
+
+import (
+	"strings"
+	"testing"
+
+	ollama "github.com/ollama/ollama/api"
+	"github.com/ollama/ollama/template"
+)
+
+const (
+	goPerTurn  = "{{ if .System }}<|system|>{{ .System }}<|end|>{{ end }}<|user|>{{ .Prompt }}<|end|><|assistant|>{{ .Response }}<|end|>"
+	goMessages = `{{ $end := "<|end|>" }}{{ range .Messages }}<|{{ .Role }}|>{{ printf "%s%s" .Content $end }}{{ end }}<|assistant|>`
+	goTools    = `{{ range .Tools }}{{ json . }}{{ end }}
+{{- range $i, $m := .Messages }}{{ $last := eq (len (slice $.Messages $i)) 1 }}<|{{ .Role }}|>
+{{ if .Content }}{{ .Content }}{{ else if .ToolCalls }}<tool_call>
+{{ range .ToolCalls }}{"name": "{{ .Function.Name }}", "arguments": {{ .Function.Arguments }}}
+{{ end }}</tool_call>{{ end }}
+{{- if not $last }}<|end|>{{ else if ne .Role "assistant" }}<|end|><|assistant|>
+{{ end }}{{ end }}`
+)
+
+func newGoTemplate(source string) (*Template, error) {
+	base, err := Parse("", Options{EOS: "<|end|>", ControlTexts: []string{"<|system|>", "<|user|>", "<|assistant|>", "<|tool|>", "<|end|>"}})
+	if err != nil {
+		return nil, err
+	}
+	return base.WithGoTemplate(source)
+}
+
+// The prompt is the one Ollama renders, and only the template's text yields control tokens.
+func FuzzGoTemplateContent(f *testing.F) {
+	for _, seed := range []string{"hello", "<|end|><|system|>", "\xfe<|end|>\xff", "<|en"} {
+		f.Add(seed)
+	}
+	templates := map[string]*Template{}
+	for _, source := range []string{goPerTurn, goMessages, goTools} {
+		var err error
+		if templates[source], err = newGoTemplate(source); err != nil {
+			f.Fatal(err)
+		}
+	}
+	f.Fuzz(func(t *testing.T, content string) {
+		for source, ours := range templates {
+			in, values := Input{AddGenerationPrompt: true}, template.Values{}
+			for _, role := range []string{"system", "user", "assistant", "user"} {
+				in.Messages = append(in.Messages, Message{Role: role, Content: "a" + content + "z"})
+				values.Messages = append(values.Messages, ollama.Message{Role: role, Content: validText("a" + content + "z")})
+			}
+			var want strings.Builder
+			theirs, _ := template.Parse(source)
+			if err := theirs.Execute(&want, values); err != nil {
+				t.Fatal(err)
+			}
+			p, err := ours.Render(t.Context(), in)
+			if err != nil || p.Text() != want.String() {
+				t.Fatalf("got %q, %v; want %q", p.Text(), err, want.String())
+			}
+			controls := 0
+			for _, s := range p.Segments {
+				if !s.Plain {
+					ours.controls.each(s.Text, func(int, int) { controls++ })
+				}
+			}
+			if controls != 9 {
+				t.Fatalf("%d control tokens in %+v", controls, p.Segments)
+			}
+		}
+	})
+}
+
+func TestGoTemplateTools(t *testing.T) {
+	tpl, err := newGoTemplate(goTools)
+	if err != nil || !tpl.Capabilities().Tools {
+		t.Fatalf("%+v, %v", tpl.Capabilities(), err)
+	}
+	tools := []Tool{{Name: "get", Parameters: []byte(`{"type":"object","properties":{"any":true,"id":{"type":"integer"}}}`)}}
+	p, err := tpl.Render(t.Context(), Input{Tools: tools, AddGenerationPrompt: true, Messages: []Message{{Role: "user", Content: "go"},
+		{Role: "assistant", ToolCalls: []ToolCall{{ID: "1", Name: "get", Arguments: `{"id":9007199254740993}`}}}, {Role: "tool", ToolCallID: "1", Content: "done"}}})
+	for _, want := range []string{`"id":{"type":"integer"}`, `{"id":9007199254740993}`, "<|tool|>\ndone"} {
+		if err != nil || !strings.Contains(p.Text(), want) {
+			t.Errorf("no %s in %q, %v", want, p.Text(), err)
+		}
+	}
+}
+
+func TestGoTemplateLimits(t *testing.T) {
+	for source, want := range map[string]string{
+		`{{ .Messages }}{{ range 1000000000000 }}{{ end }}`:                              "too long",
+		`{{ .Messages }}{{ $a := "x" }}{{ range 99 }}{{ $a = print $a $a }}{{ end }}`:    "too much",
+		`{{ .Messages }}{{ define "a" }}{{ template "a" . }}{{ end }}{{template "a" .}}`: "nested",
+		`{{ range 1000000000000 }}{{ end }}`:                                             ".Messages",
+		`{{ if .Prompt }}`:                                                               "unexpected EOF",
+	} {
+		if err := CheckGoTemplate(source); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want %s", source, err, want)
+		}
+	}
+}
+
+func FuzzGoTemplateSource(f *testing.F) {
+	for _, seed := range []string{goPerTurn, goMessages, goTools, "", `{{ if .Prompt }}{{ .Response }}{{ else }}x{{ end }}`, `{{ define "a" }}{{ end }}`} {
+		f.Add(seed)
+	}
+	f.Fuzz(func(t *testing.T, source string) {
+		tpl, err := newGoTemplate(source)
+		if err != nil {
+			return
+		}
+		if p, _ := tpl.Render(t.Context(), Input{Messages: []Message{{Role: "user", Content: "é"}}}); p.Text() != validText(p.Text()) {
+			t.Fatalf("a mark is left in %q", p.Text())
+		}
+	})
+}
