@@ -218,10 +218,10 @@ func TestTruncationIsTold(t *testing.T) {
 		return EmbedResult{Vectors: [][]float32{{1}}, Truncated: 1}, nil
 	}
 	for path, body := range map[string]string{"/api/chat": `"messages":[` + hello + `],"stream":false`, "/api/generate": `"prompt":"x"`, "/api/embed": `"input":"x"`} {
-		if r := n.post(path, `{"model":"m",`+body+`}`); r.status != 400 || !strings.Contains(r.body, "1600") || !strings.Contains(r.body, "512") {
+		if r := n.post(path, `{"model":"m","truncate":false,`+body+`}`); r.status != 400 || !strings.Contains(r.body, "1600") || !strings.Contains(r.body, "512") {
 			t.Errorf("%s: %d %s", path, r.status, r.body)
 		}
-		r := n.post(path, `{"model":"m","truncate":true,`+body+`}`)
+		r := n.post(path, `{"model":"m",`+body+`}`)
 		if r.status != 200 || r.header.Get("X-Tandem-Truncated") == "" || !strings.Contains(r.body, `"truncated":1`) {
 			t.Errorf("%s cut: %d %v %s", path, r.status, r.header, r.body)
 		}

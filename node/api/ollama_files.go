@@ -16,8 +16,8 @@ func (s *Server) pull(w http.ResponseWriter, r *http.Request) {
 	streamed := true
 	o.flag("stream", &streamed)
 	o.unsupported("insecure", "is not supported: downloads are always verified", "false")
-	o.unsupported("username", "is not supported", `""`)
-	o.unsupported("password", "is not supported", `""`)
+	o.ignored("username", "registry logins are not supported", `""`)
+	o.ignored("password", "registry logins are not supported", `""`)
 	if !s.checked(w, o) {
 		return
 	}
@@ -127,14 +127,17 @@ func (s *Server) create(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
+// maxCreateFiles allows for all shards of a split GGUF.
+const maxCreateFiles = max(MaxFiles, 256)
+
 // files reads the uploaded files of a model by name and digest.
 func (o *object) files(field string) map[string]string {
 	files := o.child(field)
 	if files == nil {
 		return nil
 	}
-	if len(files.members) > MaxFiles {
-		o.bad(field, "has more than %d files", MaxFiles)
+	if len(files.members) > maxCreateFiles {
+		o.bad(field, "has more than %d files", maxCreateFiles)
 		return nil
 	}
 	digests := map[string]string{}

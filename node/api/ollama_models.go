@@ -232,7 +232,7 @@ func (s *Server) readObject(w http.ResponseWriter, r *http.Request) (*object, bo
 // checked ends the reading of a body: what is unknown is named, a fault refused.
 func (s *Server) checked(w http.ResponseWriter, o *object) bool {
 	o.rest()
-	setWarning(w, o.unknown, nil)
+	setWarning(w, o.unknown, o.notes)
 	if o.err != nil {
 		refuseOllama(w, s.explain(w, o.err))
 		return false
