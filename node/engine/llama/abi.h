@@ -281,6 +281,7 @@ void llama_log_set(ggml_log_callback log_callback, void * user_data);
 ggml_abort_callback_t ggml_set_abort_callback(ggml_abort_callback_t callback);
 
 const struct ggml_type_traits * ggml_get_type_traits(enum ggml_type type);
+int ggml_cpu_has_avx2(void);
 void ggml_cpu_fp16_to_fp32(const uint16_t * x, float * y, int64_t n);
 
 void ggml_backend_load_all_from_path(const char * dir_path);

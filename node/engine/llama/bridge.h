@@ -27,6 +27,7 @@ enum { TD_OK = 0, TD_NO_ROOM = 1, TD_FAILED = -1, TD_CANCELLED = -2 };
 void td_init(void);
 void td_set_log_level(int32_t min_level);
 void td_load_backends(const char * dir);
+bool td_uses_avx2(void);
 
 typedef struct {
     char name[64];

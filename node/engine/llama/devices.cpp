@@ -64,6 +64,8 @@ extern "C" void td_load_backends(const char * dir) {
     ggml_backend_load_all_from_path(dir);
 }
 
+extern "C" bool td_uses_avx2(void) { return ggml_cpu_has_avx2(); }
+
 extern "C" size_t td_device_count(void) { return ggml_backend_dev_count(); }
 
 extern "C" void td_device_get(size_t i, td_device * out) {

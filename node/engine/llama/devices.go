@@ -29,6 +29,9 @@ func LoadBackends(dir string) {
 	})
 }
 
+// UsesAVX2 reports whether the CPU kernels were compiled with AVX2.
+func UsesAVX2() bool { return bool(C.td_uses_avx2()) }
+
 // deviceKinds is in the order of ggml_backend_dev_type.
 var deviceKinds = [...]string{"cpu", "gpu", "igpu", "accel"}
 

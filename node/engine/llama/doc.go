@@ -1,6 +1,6 @@
 // Package llama is the engine's backend over llama.cpp: load a GGUF file, compute
-// batches, sample, cut and share sequences of the KV cache. It is the only
-// package with cgo. Scheduling, chat templates and files belong to others.
+// batches, sample, cut and share sequences of the KV cache. Scheduling,
+// chat templates and files belong to others.
 //
 // llama.cpp comes with the Go module github.com/ollama/ollama, of which only the
 // package with the C++ sources is imported. Its headers are out of reach, so

@@ -6,6 +6,7 @@
 // position and a ring that has wrapped has no empty cell.
 
 #include <algorithm>
+#include <numeric>
 
 #include "bridge_internal.h"
 #include "memory_abi.h"
@@ -41,9 +42,12 @@ void occupy(const kv_cache & c, int32_t seq, uint32_t from, uint32_t to) {
     std::vector<llama_pos> positions(n);
     std::vector<int32_t> counts(n, 1);
     std::vector<llama_seq_id *> ids(n, &seq);
+    std::iota(positions.begin(), positions.end(), llama_pos(from));
+    // llama.cpp indexes cells in search trees, which are slowest to fill in strictly
+    // ascending order (BenchmarkBlockIO). Only the last position must stay last.
+    std::rotate(positions.begin(), positions.begin() + from % 61 % n, positions.end() - 1);
     for (uint32_t i = 0; i < n; i++) {
-        positions[i] = llama_pos(from + i);
-        slots.idxs[0][i] = (from + i) % c.cells;
+        slots.idxs[0][i] = uint32_t(positions[i]) % c.cells;
     }
     cell_batch batch{};
     batch.n_tokens = n;

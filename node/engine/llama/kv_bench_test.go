@@ -10,12 +10,14 @@ import (
 )
 
 // BenchmarkBlockIO reports the median time to import and export one block at the end of
-// sequences of 1k and 128k tokens, in alternating rounds. The blocks are small, so that
-// bookkeeping is not hidden behind the copy.
+// sequences of 1k and 128k tokens, in alternating rounds. The tiny models show the
+// cost of bookkeeping, which larger blocks hide behind the copy.
 func BenchmarkBlockIO(b *testing.B) {
 	const context, size, run = 128 << 10, 64, 8
-	for _, g := range []gguftest.Model{gguftest.Llama(), gguftest.Gemma3()} {
-		b.Run(g.Arch, func(b *testing.B) {
+	wide := gguftest.Llama() // one of the 32 layers of Llama-3.1-8B
+	wide.Name, wide.Layers, wide.Heads, wide.KVHeads, wide.HeadDim = "8B layer", 1, 8, 8, 128
+	for _, g := range []gguftest.Model{gguftest.Llama(), gguftest.Gemma3(), wide} {
+		b.Run(g.Name, func(b *testing.B) {
 			m := loadWriter(b, g.Writer(), Options{Context: context, Sequences: 2, CompactWindow: true})
 			block := []engine.Rows{{Tokens: size, Data: make([]byte, size*m.info.KV.Bytes())}}
 			lengths := []int{1 << 10, context - run*size}
@@ -27,7 +29,9 @@ func BenchmarkBlockIO(b *testing.B) {
 				return float64(time.Since(start)) / float64(time.Microsecond)
 			}
 			for seq, n := range lengths {
-				timed(func() error { return m.Import(engine.SeqID(seq), 0, slices.Repeat(block, n/size)) })
+				for at := 0; at < n; at += size {
+					timed(func() error { return m.Import(engine.SeqID(seq), at, block) })
+				}
 			}
 			var imports, exports [2][]float64
 			for b.Loop() {

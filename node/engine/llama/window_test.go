@@ -191,9 +191,15 @@ func TestCompactWindowRestore(t *testing.T) {
 
 // The two caches differ only in the order of a sum, and accept each other's blocks.
 func TestCompactWindowMatchesFull(t *testing.T) {
-	const prefix, tolerance = 768, 0.005
+	t.Run("F32", func(t *testing.T) { compactMatchesFull(t, gguf.F32, 0.005) })
+	// The CPU rounds activations to 8 bits for quantised weights, which can amplify it.
+	t.Run("Q8_0", func(t *testing.T) { compactMatchesFull(t, gguf.Q8_0, 0.1) })
+}
+
+func compactMatchesFull(t *testing.T, weights gguf.TensorType, tolerance float64) {
+	const prefix = 768
 	g := gguftest.Gemma3()
-	g.Type = gguf.F32
+	g.Type = weights
 	tokens := randomTokens(3, prefix+33)
 	var blocks []engine.Rows
 	var want []float32
