@@ -40,18 +40,20 @@ COPY tools/release/backends.sh /
 RUN /backends.sh --source /ggml --out /backends vulkan
 
 FROM nvidia/cuda:${CUDA}-devel-ubuntu24.04 AS build-cuda
-ARG CUDA_ARCHITECTURES=60;70;75;80;86;89;90;120
+ARG CUDA_ARCHITECTURES=60;61;70;75;80;86;89;90;120
 RUN apt-get update && apt-get install -y --no-install-recommends cmake ninja-build && rm -rf /var/lib/apt/lists/*
 COPY --from=build /out/ggml /ggml
 COPY tools/release/backends.sh /
 RUN CUDA_ARCHITECTURES="${CUDA_ARCHITECTURES}" /backends.sh --source /ggml --out /backends cuda
 
 FROM debian:trixie-slim AS vulkan
-RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates libstdc++6 libvulkan1 mesa-vulkan-drivers && rm -rf /var/lib/apt/lists/*
+# NVIDIA's Vulkan driver, mounted from the host, needs the GLVND libraries and libXext.
+RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates libstdc++6 libvulkan1 mesa-vulkan-drivers \
+    libglvnd0 libgl1 libglx0 libegl1 libgles2 libxext6 && rm -rf /var/lib/apt/lists/*
 COPY --from=build-vulkan /backends /usr/local/bin/backends
 COPY --from=build /out/tandem /usr/local/bin/tandem
 COPY --from=build --chown=65532:65532 /out/data /data
-ENV NODE_DATA_DIR=/data NODE_LISTEN=0.0.0.0:9494 HOME=/data
+ENV NODE_DATA_DIR=/data NODE_LISTEN=0.0.0.0:9494 HOME=/data NVIDIA_DRIVER_CAPABILITIES=compute,utility,graphics
 USER 65532:65532
 VOLUME /data
 EXPOSE 9494/tcp 9495/tcp 9495/udp 9496/tcp 9496/udp
