@@ -21,8 +21,9 @@ type Builder struct {
 	size   int               // bytes of all rules
 	work   int               // left of schemaWork
 
-	retries  int // left of retryWork
-	warnings []string
+	retries     int // left of retryWork
+	earlyChecks int
+	warnings    []string
 }
 
 type rule struct{ name, body string }

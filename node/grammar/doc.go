@@ -9,7 +9,8 @@
 //
 // A schema is honoured or refused. What a grammar matches satisfies the schema, and
 // ends with the value; what the grammar cannot express is an *Error with the place
-// and the keyword. Nothing is fetched. Not every instance is generated, though:
+// and the keyword. RelaxedSchema and Arguments instead ignore that keyword and report it.
+// Nothing is fetched. Not every instance is generated, though:
 //
 //	objects    members in the order of the schema; others behind them, and only if
 //	           additionalProperties allows them or no properties are declared
@@ -22,19 +23,21 @@
 //
 //	type (one or a list), nullable            yes; without type, the other keywords tell it
 //	enum, const                               yes, any values, filtered by the other keywords
-//	properties, required, propertyNames       yes; propertyNames for objects without properties
-//	additionalProperties                      yes
+//	properties, required, propertyNames       yes
+//	additionalProperties, patternProperties   yes
 //	minProperties, maxProperties              1 and maps, or where they follow from the rest
 //	items, prefixItems, minItems, maxItems    yes, and additionalItems as before 2020
 //	minLength, maxLength                      yes, any numbers
 //	pattern                                   what is regular in ECMAScript; no \b, \p, lookaround
 //	format                                    date time date-time duration uuid ipv4 ipv6 hostname email uri
+//	                                          uri-reference json-pointer
 //	minimum, maximum, exclusive…              yes, exact
 //	multipleOf                                1, 0.1, 0.01 and so on
-//	anyOf, oneOf                              yes; oneOf like anyOf: one branch at least
+//	anyOf, dependencies, dependent…           yes
+//	oneOf, not, if                            where the subschemas can be negated (negation.go)
 //	allOf, $ref                               yes, merged; $ref to # and #/… only, recursion too
-//	unevaluatedProperties, unevaluatedItems   true and false
-//	uniqueItems, contains, not, if, dependent…, patternProperties, $dynamicRef: refused
+//	unevaluatedProperties, unevaluatedItems   yes; unevaluatedItems true and false
+//	uniqueItems, contains, $dynamicRef        refused
 //
 // Other formats that JSON Schema defines are refused; unknown formats, unknown
 // keywords and annotations constrain nothing. A key that is there twice is refused.

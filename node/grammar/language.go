@@ -58,7 +58,7 @@ func (c *compiler) pattern(source string) (*term, error) {
 		return t, nil
 	}
 	t, err := parsePattern(c.texts, source)
-	if err == nil {
+	if err == nil && c.work >= 0 {
 		c.patterns[source] = t
 	}
 	return t, err
@@ -81,12 +81,20 @@ type termRuleKey struct {
 	verbatim bool
 }
 
-// termRule is the rule for the strings of t, verbatim or with JSON escapes; "" if there are none.
+// termRule is the rule for the strings of t, verbatim or as JSON property names;
+// "" if there are none.
 func (c *compiler) termRule(t *term, verbatim bool) (string, error) {
 	key := termRuleKey{t, verbatim}
 	if rule, ok := c.termRules[key]; ok {
 		return rule, nil
 	}
+	// GBNF cannot express NUL. Regular expression dialects disagree on line terminators,
+	// so names have none.
+	forbidden := "\n\r\u2028\u2029"
+	if verbatim {
+		forbidden = "\x00"
+	}
+	t = c.texts.and(t, c.texts.repeat(c.texts.class(runes(forbidden).inverted()), 0, unbounded))
 	a, err := c.texts.automaton(t, MaxPatternStates)
 	if err != nil || len(a.states) == 0 {
 		return "", err

@@ -90,6 +90,10 @@ const (
 	// fallbackWork suffices for arguments without a schema.
 	retryWork    = 3 * schemaWork
 	fallbackWork = 20_000
+	// frugalWork bounds the steps for one pattern after a schema has exceeded schemaWork.
+	frugalWork = 30_000
+	// earlyChecksMax bounds how often a Builder checks its grammar before it is complete.
+	earlyChecksMax = 8
 	// expansionsMax bounds the alternatives that one negating or conditional keyword adds.
 	expansionsMax = 2048
 	// proofDepth bounds the nesting at which two schemas are shown to be disjoint.

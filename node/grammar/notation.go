@@ -240,6 +240,26 @@ func (c *compiler) writtenContainer(v *value) []string {
 // notatedString is an expression for the strings that s allows at the current position.
 func (c *compiler) notatedString(s *spec) (string, error) {
 	defer c.charge(s, "pattern", "format", "maxLength")()
+	if !c.frugal || !s.text.patterned() {
+		return c.spelledString(s)
+	}
+	reserve := max(c.work-frugalWork, 0)
+	c.work -= reserve
+	expr, err := c.spelledString(s)
+	c.work += reserve
+	if err == nil || isImpossible(err) || len(s.text.notPatterns)+len(s.text.notValues) > 0 {
+		return expr, err
+	}
+	for _, arg := range append([]*value{s.holder("format").get("format")}, s.text.patterns...) {
+		if arg != nil {
+			c.ignore(arg, schemaError(err).Reason)
+		}
+	}
+	s.text = textSpec{countSpec: s.text.countSpec}
+	return c.spelledString(s)
+}
+
+func (c *compiler) spelledString(s *spec) (string, error) {
 	switch n := c.notation; {
 	case c.position == inJSON:
 	case c.tagged() || n.Quote != "":
@@ -249,7 +269,7 @@ func (c *compiler) notatedString(s *spec) (string, error) {
 		}
 		return join(literal(n.Quote), rule, literal(n.Quote)), err
 	case s.text.free():
-		return c.once("python", `"'" ([^'\\] | "\\" [^\x00])* "'" | "\"" ([^"\\] | "\\" [^\x00])* "\""`), nil
+		return c.once("python", `"'" ([^'\\] | "\\" .)* "'" | "\"" ([^"\\] | "\\" .)* "\""`), nil
 	}
 	return c.string(s)
 }
@@ -272,7 +292,7 @@ func (c *compiler) verbatim(s *spec) (string, error) {
 		if c.relaxing {
 			return "", errorAt(s.holder(keyword), keyword, "lengths above %d are not supported in this model's tool format", verbatimCountMax)
 		}
-		other := runes(string([]rune(delimiter)[:1])).inverted()
+		other := runes("\x00" + string([]rune(delimiter)[:1])).inverted()
 		rules = append(rules, c.counted(repetition{item: other.gbnf(), per: blockRepeat, native: nativeRepeat}, t.min, t.max))
 		short.text.max, key = verbatimCountMax, "long "+key
 	}

@@ -276,6 +276,9 @@ func (c *compiler) members(s *spec, p *objectPlan, x syntax) (string, error) {
 		}
 		m.other = other
 	}
+	if n := len(p.properties); x.quote == "" && n > 1 && n <= unorderedMax {
+		return c.unordered(p, x, m.other), nil
+	}
 	m.findRequired()
 	first := m.place(0)
 	blank := x.blank

@@ -49,6 +49,7 @@ type mode struct {
 	loose     bool // format constrains nothing
 	relaxing  bool // keywords that cannot be enforced are ignored
 	arguments bool // the schema is a tool's
+	frugal    bool // an attempt ran out of work: costly patterns are ignored
 	notation  *Notation
 	label     string // prefix of warnings
 }
@@ -64,9 +65,9 @@ func (b *Builder) schema(schema json.RawMessage, m mode) (string, error) {
 		work := b.work
 		c := newCompiler(b, root, m)
 		rule, err := c.top()
-		if err == nil && m.relaxing && b.retries > 0 && (len(c.expansions) > 0 || b.size-size > MaxGrammarBytes/8) {
+		if err == nil && m.relaxing && b.earlyChecks < earlyChecksMax && (len(c.expansions) > 0 || b.size-size > MaxGrammarBytes/8) {
 			// Find ambiguity and excess size while it is still possible to relax their cause.
-			b.retries -= b.size / 4
+			b.earlyChecks++
 			_, err = b.Grammar(rule)
 		}
 		if err == nil {
@@ -74,8 +75,10 @@ func (b *Builder) schema(schema json.RawMessage, m mode) (string, error) {
 		}
 		b.retries -= work - b.work + (b.size-size)/4 + 1
 		b.at = nil
+		exhausted := b.work < 0 && !m.frugal
+		m.frugal = m.frugal || exhausted
 		b.truncate(rules)
-		if !m.relaxing || b.retries < 0 || !c.relax(err) {
+		if !m.relaxing || b.retries < 0 || !exhausted && !c.relax(err) {
 			b.warnings = b.warnings[:warnings]
 			return "", schemaError(err)
 		}
@@ -97,6 +100,9 @@ func schemaError(err error) *Error {
 func (c *compiler) relax(err error) bool {
 	e := schemaError(err)
 	at := c.root.lookup(url.PathEscape(e.Path))
+	if isImpossible(err) && c.ignoreCostliest(c.expansions, "no value was found that satisfies it") {
+		return true // negation omits alternatives, so the schema may be satisfiable after all
+	}
 	if at != nil && at.get(e.Keyword) != nil {
 		return (c.arguments || !isImpossible(err) && partlySupported(e.Keyword)) && c.ignore(at.get(e.Keyword), e.Reason)
 	}
@@ -104,19 +110,18 @@ func (c *compiler) relax(err error) bool {
 		return c.ignore(at, e.Reason)
 	}
 	// No single keyword failed: the grammar is too large or ambiguous. Drop the costliest.
-	for _, costs := range []map[*value]int{c.expansions, c.costs} {
-		args := slices.SortedFunc(maps.Keys(costs), func(a, b *value) int { return cmp.Or(costs[b]-costs[a], a.id-b.id) })
-		args = slices.DeleteFunc(args, func(arg *value) bool { return arg.ignored })
-		for _, arg := range args {
-			if 4*costs[arg] >= costs[args[0]] {
-				c.ignore(arg, e.Reason)
-			}
-		}
-		if len(args) > 0 && (c.arguments || !isImpossible(err)) {
-			return true
+	return !isImpossible(err) && (c.ignoreCostliest(c.expansions, e.Reason) || c.ignoreCostliest(c.costs, e.Reason))
+}
+
+func (c *compiler) ignoreCostliest(costs map[*value]int, reason string) bool {
+	args := slices.SortedFunc(maps.Keys(costs), func(a, b *value) int { return cmp.Or(costs[b]-costs[a], a.id-b.id) })
+	args = slices.DeleteFunc(args, func(arg *value) bool { return arg.ignored })
+	for _, arg := range args {
+		if 4*costs[arg] >= costs[args[0]] {
+			c.ignore(arg, reason)
 		}
 	}
-	return false
+	return len(args) > 0
 }
 
 // charge attributes the growth of the grammar, until the returned function is called, to

@@ -189,6 +189,11 @@ func formatPattern(name string) (string, bool) {
 		return `^` + host + `$`, true
 	case "email":
 		return `^` + mailbox + `(\.` + mailbox + `){0,5}@(` + label + `\.)+[A-Za-z]{2,24}$`, true
+	case "json-pointer":
+		return `^(/([^/~]|~[01])*)*$`, true
+	case "uri-reference":
+		uri, _ := formatPattern("uri")
+		return uri + `|^` + strings.Replace(uriHead, ":", "", 1) + `*(/` + uriByte + `*)?(\?(` + uriByte + `|\?)*)?(#(` + uriByte + `|\?)*)?$`, true
 	case "uri":
 		return `^[A-Za-z][A-Za-z0-9+.-]{0,63}:(//(` + uriHost + `)?/` + uriByte + `*|//` + uriHost + `|` +
 			`/?` + uriHead + uriByte + `*)(\?(` + uriByte + `|\?)*)?(#(` + uriByte + `|\?)*)?$`, true
@@ -202,14 +207,14 @@ const (
 )
 
 func formatNames() []string {
-	return []string{"date", "time", "date-time", "duration", "uuid", "ipv4", "ipv6", "hostname", "email", "uri"}
+	return []string{"date", "time", "date-time", "duration", "uuid", "ipv4", "ipv6", "hostname", "email", "uri", "uri-reference", "json-pointer"}
 }
 
 // unsupportedFormat tells whether JSON Schema defines a format that is not
 // supported. Names that it does not define are annotations.
 func unsupportedFormat(name string) bool {
 	switch name {
-	case "idn-email", "idn-hostname", "iri", "iri-reference", "uri-reference", "uri-template", "json-pointer", "relative-json-pointer", "regex":
+	case "idn-email", "idn-hostname", "iri", "iri-reference", "uri-template", "relative-json-pointer", "regex":
 		return true
 	}
 	return false

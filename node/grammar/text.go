@@ -47,6 +47,10 @@ func (b *Builder) anyEscape() string {
 func spellings(set charset) []string {
 	var out []string
 	if plain := set.intersect(raw()); len(plain) > 0 {
+		// Validators disagree on whether \s matches the byte order mark.
+		if portable := plain.without(runes("\ufeff")); len(portable) > 0 {
+			plain = portable
+		}
 		out = append(out, plain.gbnf())
 	}
 	var letters strings.Builder
