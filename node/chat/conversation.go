@@ -160,14 +160,22 @@ func (c *conversation) splitCalls() {
 	c.messages = out
 }
 
-// genericCall is a call as the generic format writes it.
-type genericCall struct {
-	Name      string          `json:"name"`
-	Arguments json.RawMessage `json:"arguments"`
+// separateCalls moves the content of a message with calls into a message of its own, for
+// templates that show only one of the two.
+func (c *conversation) separateCalls() {
+	var out []Message
+	for _, m := range c.messages {
+		if len(m.ToolCalls) > 0 && m.Content != "" {
+			out = append(out, Message{Role: m.Role, Content: m.Content})
+			m.Content = ""
+		}
+		out = append(out, m)
+	}
+	c.messages = out
 }
 
 // tellTools describes tools in a system message, for templates that cannot.
-func (c *conversation) tellTools(tools []Tool) error {
+func (c *conversation) tellTools(tools []Tool, instruction string) error {
 	var b strings.Builder
 	b.WriteString("You can call these tools. Their arguments are described by JSON Schema.\n")
 	for i, t := range tools {
@@ -181,8 +189,7 @@ func (c *conversation) tellTools(tools []Tool) error {
 		}
 		fmt.Fprintf(&b, "Arguments: %s\n", params.Bytes())
 	}
-	b.WriteString("\nTo call tools, answer with nothing but JSON of this form:\n" +
-		`{"tool_calls": [{"name": "the tool", "arguments": {"argument": "value"}}]}` +
+	b.WriteString("\n" + instruction +
 		"\nTheir results come with the next message. If no tool is needed, answer in plain words.")
 	if len(c.messages) > 0 && c.messages[0].Role == "system" {
 		c.messages[0].Content += "\n\n" + b.String()
@@ -228,14 +235,15 @@ func orTool(name string) string {
 	return name
 }
 
+// callsText writes calls with the spacing that the generic format's grammar expects.
 func callsText(calls []ToolCall) (string, error) {
-	var list []genericCall
+	var list []string
 	for _, c := range calls {
-		list = append(list, genericCall{c.Name, json.RawMessage(orObject(c.Arguments))})
+		var args bytes.Buffer
+		if err := json.Compact(&args, []byte(orObject(c.Arguments))); err != nil {
+			return "", err
+		}
+		list = append(list, fmt.Sprintf(`{"name": %s, "arguments": %s}`, quotedJSON(c.Name), args.Bytes()))
 	}
-	var b bytes.Buffer
-	enc := json.NewEncoder(&b)
-	enc.SetEscapeHTML(false)
-	err := enc.Encode(map[string]any{"tool_calls": list})
-	return strings.TrimSpace(b.String()), err
+	return `{"tool_calls": [` + strings.Join(list, ", ") + "]}", nil
 }

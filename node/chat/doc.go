@@ -22,7 +22,8 @@
 //
 // [Template.ToolGrammar] constrains calls, and a [Parser] reads them. Both follow
 // the format of the family: hermes (also Qwen), llama3, mistral, mistral-args
-// (newer versions), harmony (gpt-oss), or generic, which is JSON that
+// (newer versions), harmony (gpt-oss), one that is derived from what the template
+// renders (derive_calls.go, derive_turn.go), or generic, which is JSON that
 // conversation.tellTools asks for. A call is given whole, once its arguments are
 // known to be a JSON object and its name a tool's. Anything else that looked like
 // one is content: an unknown tool, broken JSON, and a call that max_tokens cut

@@ -1,7 +1,6 @@
 package chat
 
 import (
-	"encoding/json"
 	"regexp"
 	"strings"
 )
@@ -51,7 +50,7 @@ func formatOf(rendered string) toolFormat {
 		return regexp.MustCompile(words.Replace(pattern)).MatchString(rendered)
 	}
 	switch {
-	case call(`to=functions\.@name<\|channel\|>commentary[^<]*<\|message\|>@args<\|call\|>`):
+	case call(`to=functions\.@name<\|channel\|>commentary[^<]*(<\|constrain\|>[^<]*)?<\|message\|>@args<\|call\|>`):
 		return harmonyFormat{}
 	case call(`\[TOOL_CALLS\]\s*\[\s*\{[^{]*"name": ?"@name", ?"arguments": ?@args`):
 		return mistralFormat{}
@@ -66,13 +65,7 @@ func formatOf(rendered string) toolFormat {
 }
 
 // quotedJSON is s as a JSON string.
-func quotedJSON(s string) string {
-	raw, err := json.Marshal(s)
-	if err != nil {
-		return `""`
-	}
-	return string(raw)
-}
+func quotedJSON(s string) string { return string(appendString(nil, s)) }
 
 // literal looks for want at the start of s.
 func literalAt(s, want string) verdict {

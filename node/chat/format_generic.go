@@ -13,13 +13,13 @@ func (genericFormat) markers() []string { return nil }
 
 func (genericFormat) root(g *callGrammar) string {
 	one := g.object("arguments", "")
-	return fmt.Sprintf("%s %s %s", g.b.Literal(`{"tool_calls": [`), g.repeated(one, g.b.Literal(", ")), g.b.Literal("]}"))
+	return fmt.Sprintf("%s %s %s", `"{\"tool_calls\":" " "? "["`, g.repeated(one, `"," " "?`), g.b.Literal("]}"))
 }
 
 // triggers: within a text such an object may be what somebody asked for, perhaps in the
 // form of another API. There the grammar waits for the name, which only calls begin with.
 func (genericFormat) triggers(*callGrammar) (first, anywhere []string) {
-	return []string{`\{"tool_calls"(?::(?: (?:\[(?:\{"?)?)?)?)?`}, []string{`\{"tool_calls": \[\{"name(?:"(?::(?: "?)?)?)?`}
+	return []string{`\{"tool_calls"(?::(?: ?(?:\[(?:\{"?)?)?)?)?`}, []string{`\{"tool_calls": ?\[\{"name(?:"(?::(?: ?"?)?)?)?`}
 }
 
 func (genericFormat) open(s string, _ []string) match {

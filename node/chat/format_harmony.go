@@ -30,12 +30,20 @@ func (harmonyFormat) markers() []string {
 }
 
 func (harmonyFormat) root(g *callGrammar) string {
-	var ways []string
+	// The recipient stands after the channel, or before it, as templates write it.
+	var after, before []string
+	kind := g.b.Rule("kind", `" " ("<|constrain|>" " "?)? "json" `+g.b.Literal(messageMark))
 	for i, name := range g.names {
-		ways = append(ways, fmt.Sprintf("%s %s", g.b.Literal(name+" <|constrain|>json"+messageMark), g.args[i]))
+		after = append(after, fmt.Sprintf("%s %s %s", g.b.Literal(name), kind, g.args[i]))
+		before = append(before, fmt.Sprintf("%s %s %s", g.b.Literal(name+channelMark+"commentary"), kind, g.args[i]))
 	}
-	return fmt.Sprintf("%s (%s)", g.b.Literal(channelMark+"commentary "+recipientMark), strings.Join(ways, " | "))
+	call := g.b.Rule("call", fmt.Sprintf("%s (%s) | %s (%s)", g.b.Literal(channelMark+"commentary "+recipientMark), strings.Join(after, " | "),
+		g.b.Literal(" "+recipientMark), strings.Join(before, " | ")))
+	return g.repeated(call, g.b.Literal("<|end|>"+startMark+"assistant"))
 }
+
+// recipientTrigger is the whole pattern for a header that begins with its recipient.
+const recipientTrigger = `^(?:[\s\S]*?<\|start\|>assistant)?( to=functions\.?)$`
 
 func (harmonyFormat) triggers(*callGrammar) (first, anywhere []string) {
 	return nil, []string{`<\|channel\|>commentary to=(?:functions(?:\.)?)?`}
@@ -92,8 +100,8 @@ func (p *Parser) body(last bool) bool {
 	held := p.held.rest()
 	end, mark, unsure := len(held), "", 0
 	for _, m := range messageEnds() {
-		if i := strings.Index(held, m); i >= 0 && i < end {
-			end, mark = i, m
+		if i := strings.Index(held[p.searched:], m); i >= 0 && p.searched+i < end {
+			end, mark = p.searched+i, m
 		}
 		unsure = max(unsure, partial(held, m))
 	}
@@ -104,8 +112,10 @@ func (p *Parser) body(last bool) bool {
 	switch {
 	case p.recipient != "":
 		if !ended {
+			p.searched = end
 			return false
 		}
+		p.searched = 0
 		p.callTo(p.recipient, held[:end])
 	case p.channel == "analysis":
 		p.reasoning(held[:end])

@@ -1,9 +1,11 @@
 package chat
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -25,7 +27,7 @@ func (sh shape) values(v variables) (map[string]jinja.Value, error) {
 	if !sh.bare { // as transformers does
 		vars["tools"], vars["documents"] = nil, nil
 	}
-	for name, arg := range v.args {
+	for name, arg := range sh.thinkSwitch.apply(v.args, v.think) {
 		if slices.Contains([]string{"messages", "tools", "bos_token", "eos_token", "add_generation_prompt"}, name) {
 			return nil, refusef("the template argument %q is set by the server", name)
 		}
@@ -48,6 +50,9 @@ func (sh shape) values(v variables) (map[string]jinja.Value, error) {
 		}
 		vars["tools"] = tools
 	}
+	if sh.namedIDs {
+		v.messages = withNamedIDs(v.messages)
+	}
 	list := jinja.NewList()
 	for i, m := range v.messages {
 		value, err := sh.message(m)
@@ -59,6 +64,45 @@ func (sh shape) values(v variables) (map[string]jinja.Value, error) {
 	vars["messages"] = list
 	return vars, nil
 }
+
+// apply adds the switch to a client's template arguments, which take precedence.
+func (s thinkSwitch) apply(args map[string]any, think *bool) map[string]any {
+	if think == nil {
+		return args
+	}
+	value := s.off
+	if *think {
+		value = s.on
+	}
+	if value == nil {
+		return args
+	}
+	with := map[string]any{s.name: value}
+	maps.Copy(with, args)
+	return with
+}
+
+// withNamedIDs renames the calls for templates that show a call's id as its name.
+func withNamedIDs(messages []Message) []Message {
+	messages = slices.Clone(messages)
+	ids, n := map[string]string{}, 0
+	for i := range messages {
+		m := &messages[i]
+		if m.Role == "tool" {
+			m.ToolCallID = cmp.Or(ids[m.ToolCallID], m.ToolCallID)
+		}
+		m.ToolCalls = slices.Clone(m.ToolCalls)
+		for j, call := range m.ToolCalls {
+			ids[call.ID] = fmt.Sprintf("functions.%s:%d", call.Name, n)
+			m.ToolCalls[j].ID = ids[call.ID]
+			n++
+		}
+	}
+	return messages
+}
+
+// reasoningPart as shape.reasoningField means that reasoning is a part of the content.
+const reasoningPart = "part"
 
 // foreign is text from a client; templates need valid UTF-8.
 func foreign(s string) jinja.Text { return jinja.Foreign(strings.ToValidUTF8(s, "\uFFFD")) }
@@ -75,8 +119,10 @@ func (sh shape) message(m Message) (jinja.Value, error) {
 	}
 	if m.Reasoning != "" && sh.thinking {
 		d.Set("thinking", foreign(m.Reasoning))
-	} else if m.Reasoning != "" {
-		d.Set("reasoning_content", foreign(m.Reasoning))
+	} else if m.Reasoning != "" && sh.reasoningField == reasoningPart {
+		d.Set("content", jinja.NewList(contentPart("thinking", m.Reasoning), contentPart("text", m.Content)))
+	} else if m.Reasoning != "" || sh.alwaysReasoning && m.Role == "assistant" {
+		d.Set(cmp.Or(sh.reasoningField, "reasoning_content"), foreign(m.Reasoning))
 	}
 	if m.ToolCallID != "" {
 		d.Set("tool_call_id", sh.id(m.ToolCallID))
@@ -100,12 +146,29 @@ func (sh shape) content(m Message) jinja.Value {
 	case m.Content == "" && len(m.ToolCalls) > 0 && sh.noneContent:
 		return nil
 	case sh.parts:
-		part := jinja.NewDict()
-		part.Set("type", jinja.Own("text"))
-		part.Set("text", foreign(m.Content))
-		return jinja.NewList(part)
+		return jinja.NewList(contentPart("text", m.Content))
 	}
 	return foreign(m.Content)
+}
+
+func contentPart(kind, text string) jinja.Value {
+	part := jinja.NewDict()
+	part.Set("type", jinja.Own(kind))
+	part.Set(kind, foreign(text))
+	return part
+}
+
+// escapeStrings escapes the string arguments of a Python call. Unescaped, earlier calls
+// would show the model a syntax that cannot be parsed.
+func escapeStrings(args *jinja.Dict, arguments, quote string) {
+	var values map[string]any
+	_ = json.Unmarshal([]byte(arguments), &values) // args was parsed from the same text
+	escaper := strings.NewReplacer(`\`, `\\`, quote, `\`+quote)
+	for key, value := range values {
+		if text, ok := value.(string); ok {
+			args.Set(key, foreign(escaper.Replace(text)))
+		}
+	}
 }
 
 func (sh shape) call(c ToolCall) (jinja.Value, error) {
@@ -113,8 +176,12 @@ func (sh shape) call(c ToolCall) (jinja.Value, error) {
 	if err != nil {
 		return nil, fmt.Errorf("function.arguments must be one JSON object: %w", err)
 	}
-	if _, ok := args.(*jinja.Dict); !ok {
+	dict, ok := args.(*jinja.Dict)
+	if !ok {
 		return nil, fmt.Errorf("function.arguments must be one JSON object")
+	}
+	if sh.escapeQuote != "" {
+		escapeStrings(dict, orObject(c.Arguments), sh.escapeQuote)
 	}
 	if sh.textArguments {
 		args = foreign(orObject(c.Arguments))

@@ -50,11 +50,16 @@ type Parser struct {
 	thinking bool // what comes next is inside thoughts
 
 	channel, recipient string // of the present message, in answers made of messages
+	searched           int    // bytes of its body that hold no end
+
+	textTags textTags
+	opened   bool // the tag before the text has been read
+	derived  derivedCall
 }
 
 // NewParser returns a parser for one answer.
 func (t *Template) NewParser(o ParserOptions) *Parser {
-	p := &Parser{opts: o, tags: t.tags, step: (*Parser).begin}
+	p := &Parser{opts: o, tags: t.tags, textTags: t.text, step: (*Parser).begin}
 	switch {
 	case t.channels && o.Continue:
 		p.step, p.channel = (*Parser).body, "final"
@@ -114,7 +119,7 @@ const blanks = " \t\r\n"
 func (p *Parser) begin(last bool) bool {
 	held := p.held.rest()
 	rest := strings.TrimLeft(held, blanks)
-	first := !p.thought && p.calls == 0
+	first := !p.thought && !p.opened && p.calls == 0
 	if rest == "" {
 		if last {
 			p.held.keep("")
@@ -135,6 +140,9 @@ func (p *Parser) begin(last bool) bool {
 				return false
 			}
 		}
+	}
+	if v := p.beginDerived(rest, last); v != no {
+		return v == yes
 	}
 	if p.format != nil {
 		switch m := p.format.open(rest, p.names); {
@@ -197,22 +205,23 @@ func (p *Parser) thoughts(last bool) bool {
 // text is content up to the next call.
 func (p *Parser) text(last bool) bool {
 	held := p.held.rest()
-	sure := held
+	derived := p.findDerived(held, last)
+	sure := held[:derived]
 	if p.format != nil && p.format.marker() != "" {
 		marker := p.format.marker()
-		if i := strings.Index(held, marker); i >= 0 {
+		if i := strings.Index(held, marker); i >= 0 && i <= derived {
 			p.content(held[:i])
 			p.held.drop(i)
 			p.step = (*Parser).call
 			return true
 		}
 		if !last {
-			sure = held[:len(held)-partial(held, marker)]
+			sure = held[:min(derived, len(held)-partial(held, marker))]
 		}
 	}
 	p.content(sure)
 	p.held.drop(len(sure))
-	return false
+	return len(sure) == derived && derived < len(held) && p.atDerived(last)
 }
 
 // partial is the length of the longest end of s that is the beginning of marker,

@@ -10,7 +10,7 @@ import (
 )
 
 // probeLimits bound one probe. A conversation of three messages costs known
-// templates at most 10,000 steps; some twenty probes of a hostile template must
+// templates at most 10,000 steps; the probes of a hostile template must
 // not hold up the loading of a model.
 func probeLimits() jinja.Limits {
 	l := jinja.DefaultLimits()
@@ -34,7 +34,8 @@ const (
 )
 
 // probe finds out what a template supports by rendering small conversations.
-func (t *Template) probe() error {
+func (t *Template) probe(source string) error {
+	t.probeFailures = new(int)
 	t.format = genericFormat{}
 	t.caps.ToolFormat, t.caps.Parallel = t.format.name(), true
 	if err := t.probeContent(); err != nil {
@@ -42,7 +43,8 @@ func (t *Template) probe() error {
 	}
 	out, _ := t.try(variables{messages: []Message{{Role: "system", Content: probeSystem}, user(probeUser)}})
 	t.caps.System = strings.Contains(out, probeSystem)
-	t.probeThinking()
+	t.probeThinking(source)
+	t.deriveTurn(source)
 	t.probeTools()
 	return nil
 }
@@ -75,33 +77,75 @@ func exceeded(err error) bool {
 // try renders a probe; nothing if that fails.
 func (t *Template) try(v variables) (string, error) {
 	v.generate = true
+	return t.run(v)
+}
+
+// maxProbeFailures is how many probes may exceed their limits before the rest are skipped.
+const maxProbeFailures = 4
+
+// run is try, with the generation prompt only if v asks for it.
+func (t *Template) run(v variables) (string, error) {
+	if *t.probeFailures >= maxProbeFailures {
+		return "", errors.New("the template exceeds its limits")
+	}
 	out, err := t.execute(context.Background(), v, jinja.Options{Now: time.Unix(0, 0).UTC(), Limits: probeLimits()})
+	if exceeded(err) {
+		*t.probeFailures++
+	}
 	return out.String(), err
 }
 
-func (t *Template) probeThinking() {
+// thinkSwitch is a variable that a template reads instead of enable_thinking.
+type thinkSwitch struct {
+	name    string
+	on, off any // nil: leave it unset
+}
+
+func (t *Template) probeThinking(source string) {
 	render := func(think bool) string {
 		out, _ := t.try(variables{messages: []Message{user(probeUser)}, think: &think})
 		return out
 	}
 	t.caps.Thinking = render(true) != render(false)
+	for _, s := range []thinkSwitch{{"thinking_budget", nil, 0}, {"thinking_mode", "enabled", "disabled"}, {"reasoning_effort", "high", "no_think"}, {"reasoning_effort", nil, "none"}} {
+		off, isText := s.off.(string)
+		if t.caps.Thinking || t.channels || !strings.Contains(source, s.name) ||
+			isText && !strings.Contains(source, `"`+off+`"`) && !strings.Contains(source, "'"+off+"'") {
+			continue
+		}
+		t.shape.thinkSwitch = s
+		with, without := render(true), render(false)
+		if t.caps.Thinking = with != "" && without != "" && with != without; !t.caps.Thinking {
+			t.shape.thinkSwitch = thinkSwitch{}
+		}
+	}
+}
+
+func probeToolList() []Tool {
+	return []Tool{{Name: probeTool, Description: probeAbout, Parameters: []byte(`{"type":"object","properties":{"` + probeKey + `":{"type":"string","description":"` + probeAbout + `"}}}`)}}
 }
 
 // probeTools looks for tools, calls and results in what the template renders,
 // and for the format that it writes calls in. Whatever is missing, the generic
 // format stays.
 func (t *Template) probeTools() {
-	tools := []Tool{{Name: probeTool, Description: probeAbout, Parameters: []byte(`{"type":"object","properties":{"` + probeKey + `":{"type":"string"}}}`)}}
+	tools := probeToolList()
 	listed, _ := t.try(variables{messages: []Message{user(probeUser)}, tools: tools})
-	if !strings.Contains(listed, probeTool) || !strings.Contains(listed, probeKey) {
-		return
-	}
+	t.listsTools = strings.Contains(listed, probeTool) && strings.Contains(listed, probeKey)
 	format, sh, ok := t.probeCalls(tools)
 	if !ok {
 		return
 	}
 	t.format, t.shape = format, sh
 	t.caps.Tools, t.caps.ToolFormat = true, format.name()
+	mixed := callMessage(probeTool)
+	mixed.Content = probeContent
+	turn := t.renderTurn(mixed)
+	t.shape.callsAlone = turn != "" && !strings.Contains(turn, probeValue)
+	if f, ok := format.(*derivedFormat); ok {
+		t.caps.Parallel = f.parallel
+		return
+	}
 	both := variables{messages: []Message{user(probeUser), callMessage(probeTool, probeOther), resultMessage(probeTool, probeID), resultMessage(probeOther, probeOtherID)}, tools: tools}
 	out, _ := t.try(both)
 	t.caps.Parallel = strings.Contains(out, probeOther)
@@ -120,8 +164,8 @@ func resultMessage(name, id string) Message {
 	return Message{Role: "tool", Name: name, ToolCallID: id, Content: probeResult}
 }
 
-// probeCalls tries the shapes that calls may want until one gives a call with
-// proper JSON in a known format, and its result.
+// probeCalls tries the shapes that calls may want until one gives a call in a
+// known or derivable format, and its result.
 func (t *Template) probeCalls(tools []Tool) (toolFormat, shape, bool) {
 	v := variables{messages: []Message{user(probeUser), callMessage(probeTool), resultMessage(probeTool, probeID)}}
 	for _, sh := range shapes(t.shape) {
@@ -137,12 +181,25 @@ func (t *Template) probeCalls(tools []Tool) (toolFormat, shape, bool) {
 		if !strings.Contains(out, probeTool) || !strings.Contains(out, probeResult) {
 			continue
 		}
-		if format := formatOf(out); format != nil {
-			return format, sh, true
+		known := formatOf(out)
+		if !t.listsTools {
+			known = nil // describing the tools takes a derived example
+		}
+		// Llama's object also occurs inside the wrappers of other families.
+		if !t.channels && (known == nil || known == llamaFormat{}) {
+			if f := at.deriveCalls(); f != nil && (known == nil || !isLlamaLead(f.leads[0])) {
+				at.shape.namedIDs = sh.namedIDs || strings.Contains(f.starts[0].String(), "functions."+holeName+":"+holeIndex)
+				return f, at.shape, true
+			}
+		}
+		if known != nil {
+			return known, sh, true
 		}
 	}
 	return nil, shape{}, false
 }
+
+func isLlamaLead(lead pattern) bool { return len(lead) > 0 && (lead[0] == "{" || lead[0] == pythonTag) }
 
 // shapes lists the shapes to try, the usual one first.
 func shapes(base shape) []shape {
@@ -152,5 +209,6 @@ func shapes(base shape) []shape {
 		sh.shortIDs, sh.noneContent, sh.textArguments = i&1 != 0, i&2 != 0, i&4 != 0
 		out = append(out, sh)
 	}
-	return out
+	base.namedIDs = true
+	return append(out, base)
 }

@@ -4,19 +4,31 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
+	"unicode/utf8"
 
 	"tandem/node/chat/jinja"
 	"tandem/node/grammar"
 )
 
 // reasoningTags stand around thoughts.
-type reasoningTags struct{ open, end string }
+type reasoningTags struct {
+	open, end     string
+	before, after string // open and end with the whitespace that belongs around them
+	derived       bool
+	bareEnd       bool // a response without reasoning begins with end
+}
 
-// tagsOf finds the tags that a template knows. Models may have learned the usual
+func tagPair(open, end string) reasoningTags {
+	return reasoningTags{open: open, end: end, before: open + "\n", after: "\n" + end + "\n\n"}
+}
+
+// tagsOf finds tags that a template may mention without ever rendering reasoning;
+// deriveReasoning finds the others. Models may have learned the usual
 // ones even if their template does not mention them.
 func tagsOf(source string) (tags reasoningTags, known bool) {
-	usual := reasoningTags{"<think>", "</think>"}
-	for _, tags := range []reasoningTags{usual, {"[THINK]", "[/THINK]"}, {"<seed:think>", "</seed:think>"}} {
+	usual := tagPair("<think>", "</think>")
+	for _, tags := range []reasoningTags{usual, tagPair("[THINK]", "[/THINK]"), tagPair("<seed:think>", "</seed:think>"),
+		tagPair("<|inner_prefix|>", "<|inner_suffix|>"), tagPair("Here are my reasoning steps:", "[BEGIN FINAL RESPONSE]")} {
 		if strings.Contains(source, tags.end) || strings.Contains(source, tags.open) {
 			return tags, true
 		}
@@ -47,6 +59,9 @@ func (t *Template) beforeText(b *grammar.Builder) string {
 	if t.channels {
 		return b.Literal(final) + " "
 	}
+	if t.text.open != "" { // optional, because the prompt may end with it
+		return b.Literal(t.text.open) + "? "
+	}
 	return ""
 }
 
@@ -68,7 +83,10 @@ func (t *Template) thoughts(b *grammar.Builder, thinkOpen bool) string {
 	if thinkOpen {
 		return rest
 	}
-	return fmt.Sprintf("(%s %s)? ", b.Literal(t.tags.open), rest)
+	if t.tags.bareEnd {
+		rest += "| " + b.Literal(t.tags.end)
+	}
+	return fmt.Sprintf(`([ \n]? %s %s)? `, b.Literal(t.tags.open), rest)
 }
 
 // until adds rules for any text up to and including the first end: one rule for
@@ -77,6 +95,9 @@ func (t *Template) thoughts(b *grammar.Builder, thinkOpen bool) string {
 func until(b *grammar.Builder, name, end string) string {
 	rule := func(seen int) string { return fmt.Sprintf("%s%d", name, seen) }
 	for seen := len(end) - 1; seen >= 0; seen-- {
+		if !utf8.RuneStart(end[seen]) {
+			continue
+		}
 		var ways []string
 		known := ""
 		for _, c := range distinct(end) {
@@ -89,7 +110,7 @@ func until(b *grammar.Builder, name, end string) string {
 			default:
 				ways = append(ways, b.Literal(string(c))+" "+rule(next))
 			}
-			known += fmt.Sprintf(`\x%02X`, c)
+			known += fmt.Sprintf(`\U%08X`, c)
 		}
 		ways = append(ways, fmt.Sprintf("[^%s] %s", known, rule(0)))
 		b.Rule(rule(seen), strings.Join(ways, " | "))
@@ -97,12 +118,12 @@ func until(b *grammar.Builder, name, end string) string {
 	return rule(0)
 }
 
-// distinct lists the bytes of an ASCII text once each.
-func distinct(s string) []byte {
-	var out []byte
-	for i := range len(s) {
-		if strings.IndexByte(s, s[i]) == i {
-			out = append(out, s[i])
+// distinct lists the characters of a text once each.
+func distinct(s string) []rune {
+	var out []rune
+	for i, r := range s {
+		if strings.IndexRune(s, r) == i {
+			out = append(out, r)
 		}
 	}
 	return out

@@ -1,6 +1,7 @@
 package chat
 
 import (
+	"cmp"
 	"context"
 	"strings"
 	"time"
@@ -40,6 +41,29 @@ func (p Prompt) Text() string {
 // Render turns a conversation into a prompt. Its errors are *RenderError, or the
 // cause of ctx.
 func (t *Template) Render(ctx context.Context, in Input) (Prompt, error) {
+	p, err := t.renderPrompt(ctx, in)
+	_, derived := t.format.(*derivedFormat)
+	describable := derived || t.format == hermesFormat{}
+	retry := failed(err) || exceeded(err) && len(in.Tools) > 0
+	if !describable || !retry {
+		return p, err
+	}
+	// Templates fail on schemas and tool results that their authors did not expect. Describe
+	// the tools ourselves, and if that does not help, the earlier calls too.
+	for _, showsCalls := range []bool{true, false} {
+		simpler := *t
+		simpler.listsTools, simpler.caps.Tools = false, showsCalls
+		if p, retryErr := simpler.renderPrompt(ctx, in); retryErr == nil {
+			p.Warnings = append(p.Warnings, "tools: described in plain text, because rendering them natively failed: "+err.Error())
+			return p, nil
+		} else if !failed(retryErr) {
+			break
+		}
+	}
+	return Prompt{}, cmp.Or(context.Cause(ctx), err)
+}
+
+func (t *Template) renderPrompt(ctx context.Context, in Input) (Prompt, error) {
 	if in.Choice.Mode == "none" {
 		in.Tools = nil
 	}
@@ -86,12 +110,15 @@ func (t *Template) fit(c *conversation, tools []Tool) ([]Tool, error) {
 		if err := c.plainCalls(); err != nil {
 			return nil, err
 		}
-		if len(tools) > 0 {
-			if err := c.tellTools(tools); err != nil {
-				return nil, err
-			}
-			tools = nil
+	}
+	if t.shape.callsAlone {
+		c.separateCalls()
+	}
+	if len(tools) > 0 && (!t.caps.Tools || !t.listsTools) {
+		if err := c.tellTools(tools, t.callInstruction()); err != nil {
+			return nil, err
 		}
+		tools = nil
 	}
 	if !t.caps.System {
 		c.foldSystem()
@@ -99,8 +126,39 @@ func (t *Template) fit(c *conversation, tools []Tool) ([]Tool, error) {
 	return tools, nil
 }
 
+// callInstruction shows how to call tools, for templates that do not describe them.
+func (t *Template) callInstruction() string {
+	if f, ok := t.format.(*derivedFormat); ok {
+		return "To call a tool, use exactly this form:\n" + f.example
+	}
+	if (t.format == hermesFormat{}) {
+		return "To call a tool, use exactly this form:\n" + hermesOpen + `{"name": "tool_name", "arguments": {"argument_name": 123}}` + hermesEnd
+	}
+	return "To call tools, answer with nothing but JSON of this form:\n" +
+		`{"tool_calls": [{"name": "the tool", "arguments": {"argument": "value"}}]}`
+}
+
+// segments cuts a prompt. The example in callInstruction travels in a message, but is the
+// template's own text, so it keeps its control tokens unless a client has copied it.
+func (t *Template) segments(text jinja.Text, in Input) []Segment {
+	f, ok := t.format.(*derivedFormat)
+	if !ok || t.listsTools || len(in.Tools) == 0 || strings.Count(text.String(), f.example) != 1 {
+		return t.controls.segments(text)
+	}
+	start := strings.Index(text.String(), f.example)
+	var spans []jinja.Span
+	for _, s := range text.ForeignSpans() {
+		for _, part := range []jinja.Span{{Start: s.Start, End: min(s.End, start)}, {Start: max(s.Start, start+len(f.example)), End: s.End}} {
+			if part.Start < part.End {
+				spans = append(spans, part)
+			}
+		}
+	}
+	return t.controls.split(text.String(), spans)
+}
+
 func (t *Template) prompt(text jinja.Text, in Input, warnings []string) Prompt {
-	p := Prompt{Segments: t.controls.segments(text), Warnings: warnings}
+	p := Prompt{Segments: t.segments(text, in), Warnings: warnings}
 	p.ThinkOpen = in.AddGenerationPrompt && t.tags.opened(text)
 	if in.Think != nil && !*in.Think {
 		p.doNotThink(t)
@@ -121,7 +179,7 @@ func (p *Prompt) doNotThink(t *Template) {
 	switch {
 	case p.ThinkOpen:
 		// The last segment is the template's own: it holds the tag that opened them.
-		p.Segments[len(p.Segments)-1].Text += "\n" + t.tags.end + "\n\n"
+		p.Segments[len(p.Segments)-1].Text += t.tags.after
 		p.ThinkOpen = false
 	case t.channels:
 		p.Warnings = append(p.Warnings, "this model always thinks; that cannot be turned off")
@@ -151,10 +209,13 @@ func (p *Prompt) goOn(t *Template, in Input) {
 		own(final)
 	case p.ThinkOpen || thoughts != "":
 		if !p.ThinkOpen {
-			own(t.tags.open + "\n")
+			own(t.tags.before)
 		}
 		foreign(thoughts)
-		own("\n" + t.tags.end + "\n\n")
+		own(t.tags.after)
+	}
+	if !strings.HasSuffix(p.Text(), t.text.open) {
+		own(t.text.open)
 	}
 	p.ThinkOpen = false
 	foreign(m.Content)

@@ -31,6 +31,12 @@ type Template struct {
 	format   toolFormat
 	shape    shape
 	caps     Capabilities
+
+	text          textTags
+	header        pattern // the generation prompt, without reasoning tags
+	turnEnd       string  // what follows the content of an assistant turn
+	listsTools    bool    // the template describes the tools; else a system message does
+	probeFailures *int    // probes that exceeded their limits; shared with trial copies
 }
 
 // Capabilities are what a template was found to support.
@@ -39,7 +45,7 @@ type Capabilities struct {
 	System     bool   // system messages are shown; else they go into the first user message
 	Tools      bool   // tools and calls are shown in the model's own format
 	Parallel   bool   // one answer may hold several calls
-	ToolFormat string // hermes, llama3, mistral, mistral-args, harmony or generic
+	ToolFormat string // hermes, llama3, mistral, mistral-args, harmony; derived: json, tagged, python, literal; else generic
 	Thinking   bool   // enable_thinking makes a difference
 	Reasoning  bool   // the template knows reasoning tags
 	StopTexts  []string
@@ -53,6 +59,13 @@ type shape struct {
 	textArguments bool // arguments as JSON text, not as a mapping
 	shortIDs      bool // call ids of nine letters and digits
 	thinking      bool // thoughts are called thinking, and stand for content beside calls
+
+	callsAlone      bool   // content hides the calls of a message
+	namedIDs        bool   // call ids are functions.NAME:INDEX
+	alwaysReasoning bool   // every assistant message needs a reasoning field
+	reasoningField  string // "": reasoning_content
+	escapeQuote     string // the template puts this quote around string arguments without escaping them
+	thinkSwitch     thinkSwitch
 }
 
 // Parse reads a model's chat template; an empty source selects a fallback by
@@ -70,6 +83,9 @@ func Parse(source string, o Options) (*Template, error) {
 	if strings.TrimSpace(source) == "" {
 		source = t.fallback()
 	}
+	if needsCallsInContent(source, o) {
+		source = callsInContent + source
+	}
 	var err error
 	if t.tpl, err = jinja.Parse(source); err != nil {
 		return nil, err
@@ -84,7 +100,7 @@ func (t *Template) analyze(source string) error {
 		t.channels, t.caps.Reasoning = true, true
 		t.shape.thinking = true
 	}
-	return t.probe()
+	return t.probe(source)
 }
 
 // The templates for models without one. The plain one is for models that were
@@ -122,9 +138,16 @@ func (t *Template) Markers() []string {
 	for _, m := range markers {
 		wanted[m] = true
 	}
+	markup := t.text.opener.String() + t.text.closer.String()
+	if t.tags.derived {
+		markup += t.tags.open + t.tags.end
+	}
+	if f, ok := t.format.(*derivedFormat); ok {
+		markup += f.markup()
+	}
 	var out []string
 	for _, text := range t.opts.ControlTexts {
-		if wanted[text] {
+		if wanted[text] || text != "" && strings.Contains(markup, text) {
 			out = append(out, text)
 		}
 	}

@@ -3,6 +3,7 @@ package chat
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 
 	"tandem/node/grammar"
@@ -54,9 +55,13 @@ func (t *Template) ToolConstraint(tools []Tool, choice ToolChoice, parallel, thi
 	if awake {
 		prefix = t.thoughts(g.b, thinkOpen)
 	}
+	var notation *grammar.Notation
+	if f, ok := t.format.(*derivedFormat); ok {
+		notation = f.notation
+	}
 	for i, tool := range tools {
 		// A value that the model copies is held to a format only if the client insists.
-		rule, err := g.b.Arguments(tool.schema(), grammar.ArgumentOptions{Tool: tool.Name, Strict: tool.Strict, Formats: forced || tool.Strict})
+		rule, err := g.b.Arguments(tool.schema(), grammar.ArgumentOptions{Tool: tool.Name, Strict: tool.Strict, Formats: forced || tool.Strict, Notation: notation})
 		if err != nil {
 			return c, refusef("tools[%d].function.parameters: %v", i, err)
 		}
@@ -75,6 +80,9 @@ func (t *Template) ToolConstraint(tools []Tool, choice ToolChoice, parallel, thi
 		return c, refusef("tools: %v", err)
 	}
 	if !awake {
+		if (t.format == harmonyFormat{}) {
+			c.Triggers = []string{recipientTrigger}
+		}
 		first, anywhere := t.format.triggers(g)
 		for _, body := range first {
 			c.Triggers = append(c.Triggers, t.triggerPattern(body, thinkOpen, false))
@@ -114,10 +122,10 @@ func callable(tools []Tool, choice ToolChoice) ([]Tool, error) {
 func (g *callGrammar) object(key, after string) string {
 	var ways []string
 	for i, name := range g.names {
-		start := g.b.Literal(`{"name": ` + quotedJSON(name) + `, "` + key + `": `)
+		start := fmt.Sprintf(`%s " "? %s " "?`, g.b.Literal(quotedJSON(name)+","), g.b.Literal(`"`+key+`":`))
 		ways = append(ways, start+" "+g.args[i]+" "+after+g.b.Literal("}"))
 	}
-	return g.b.Rule("call", strings.Join(ways, " | "))
+	return g.b.Rule("call", `"{\"name\":" " "? (`+strings.Join(ways, " | ")+")")
 }
 
 // repeated is one or more of something.
@@ -142,7 +150,7 @@ func (t *Template) triggerPattern(body string, thinkOpen, anywhere bool) string 
 		before = thoughts + `\s*`
 	case tagged && anywhere:
 		// An answer that begins with a tag has thoughts; any other begins otherwise.
-		before = `(?:\s*` + regexp.QuoteMeta(t.tags.open) + thoughts + `[\s\S]*?|\s*(?:[^` + regexp.QuoteMeta(t.tags.open[:1]) + `\s][\s\S]*?)?)`
+		before = `(?:\s*` + regexp.QuoteMeta(t.tags.open) + thoughts + `[\s\S]*?|\s*(?:` + departure(t.tags.open) + `[\s\S]*?)?)`
 	case tagged:
 		before = `(?:\s*` + regexp.QuoteMeta(t.tags.open) + thoughts + `)?\s*`
 	case anywhere:
@@ -151,4 +159,20 @@ func (t *Template) triggerPattern(body string, thinkOpen, anywhere bool) string 
 		before = `\s*`
 	}
 	return "^" + before + "(" + body + ")$"
+}
+
+// departure matches the start of a text up to its first difference from tag.
+func departure(tag string) string {
+	expr := ""
+	for i, r := range slices.Backward([]rune(tag)) {
+		char, blank := fmt.Sprintf(`\x{%x}`, r), ""
+		if i == 0 {
+			blank = `\s`
+		}
+		if expr != "" {
+			expr = "|" + char + expr
+		}
+		expr = "(?:[^" + char + blank + "]" + expr + ")"
+	}
+	return expr
 }

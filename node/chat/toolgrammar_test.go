@@ -22,7 +22,7 @@ func callExamples() map[string]string {
 		"mistral-args": `[TOOL_CALLS]read_file[ARGS]{"path": "a"}[TOOL_CALLS]now[ARGS]{}`,
 		"chatml":       `{"tool_calls": [{"name": "read_file", "arguments": {"path": "a"}}, {"name": "now", "arguments": {}}]}`,
 		"harmony":      "<|channel|>analysis<|message|>Hm.<|end|><|start|>assistant<|channel|>commentary to=functions.now <|constrain|>json<|message|>{}",
-		"r1":           "Hm, a call.\n</think>\n\n" + `{"tool_calls": [{"name": "now", "arguments": {}}]}`,
+		"r1":           "Hm, a call.\n</think>\n\n<calls><call>function<sep>now\n```json\n{}\n```</call></calls>",
 	}
 }
 
@@ -151,6 +151,7 @@ func TestTriggerOfGenericCallsInText(t *testing.T) {
 	}
 	for answer, want := range map[string]int{
 		`Sure. {"tool_calls": [{"name": "now", "arguments": {}}]}`:       6,
+		`Sure. {"tool_calls":[{"name":"now","arguments":{}}]}`:           6,
 		`It is {"tool_calls": [{"id": "a", "function": {"name": "x"}}]}`: -1,
 	} {
 		if got := triggered(t, triggers, answer, 1); got != want {
@@ -185,6 +186,9 @@ func TestTriggersOnNoise(t *testing.T) {
 	for _, name := range families(t) {
 		for _, open := range []bool{false, true} {
 			tpl := family(t, name)
+			if _, ok := tpl.format.(*derivedFormat); ok {
+				continue // its triggers leave that decision to the grammar
+			}
 			text, triggers, err := tpl.ToolGrammar(testTools(), ToolChoice{Mode: "auto"}, true, open, nil)
 			if err != nil {
 				t.Fatal(err)
@@ -269,7 +273,7 @@ func TestToolGrammarChoices(t *testing.T) {
 func TestManyTools(t *testing.T) {
 	var tools []Tool
 	for i := range 256 {
-		tools = append(tools, Tool{Name: fmt.Sprintf("%064d", i)})
+		tools = append(tools, Tool{Name: fmt.Sprintf("%s%03d", strings.Repeat(".", 125), i)})
 	}
 	for _, name := range families(t) {
 		_, triggers, err := family(t, name).ToolGrammar(tools, ToolChoice{Mode: "auto"}, true, false, nil)
@@ -331,7 +335,7 @@ func TestRelaxedKeywordAndGenericFormatAreVisible(t *testing.T) {
 func TestThoughtsEndAtTheFirstTag(t *testing.T) {
 	tpl := family(t, "r1")
 	g := forced(t, tpl, ToolChoice{Mode: "required"}, false, true)
-	call := `{"tool_calls": [{"name": "now", "arguments": {}}]}`
+	call := "<calls><call>function<sep>now\n```json\n{}\n```</call>"
 	for text, want := range map[string]bool{
 		"a</think>" + call:                   true,
 		"</think>\n\n" + call:                true,

@@ -71,7 +71,7 @@ func (f *frame) item(v, key Value) (Value, error) {
 	case *Dict:
 		norm, err := hashKey(key)
 		if err != nil {
-			return nil, err
+			break // Jinja2 turns the TypeError into an undefined value
 		}
 		if item, ok := v.get(norm); ok {
 			return item, nil
