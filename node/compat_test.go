@@ -99,6 +99,9 @@ func TestCompatLlamaServer(t *testing.T) {
 			t.Errorf("%s %s:\ngot  %swant %s", tc[0], tc[1], got, tc[2])
 		}
 	}
+	if _, list := n.Get("/models"); !strings.Contains(list, `"tool_format":"generic"`) {
+		t.Errorf("a template without tools is listed as %s", list)
+	}
 	vectors := postTo[[]struct{ Embedding [][]float32 }](t, n, "/embeddings", `{"content":["ab",[97,98],[97,"b"]]}`)
 	if len(vectors) != 3 || len(vectors[0].Embedding[0]) == 0 || !reflect.DeepEqual(vectors[:2], vectors[1:]) {
 		t.Errorf("text and its token ids differ: %v", vectors)

@@ -91,6 +91,23 @@ func tokenizeChat(vocab engine.Vocab, prompt chat.Prompt) ([]engine.Token, error
 	return tokens, err
 }
 
+var _ api.ToolFormatProvider = (*Node)(nil)
+
+// ToolFormat implements api.ToolFormatProvider. It loads nothing, so it knows only models
+// that are loaded here and use their GGUF's template.
+func (n *Node) ToolFormat(name string) string {
+	n.mu.Lock()
+	loaded := n.loadedLocked(name)
+	n.mu.Unlock()
+	if loaded == nil || loaded.reader.pooled || loaded.reader.format == nil {
+		return ""
+	}
+	if m, err := n.find(name); err != nil || goTemplate(m.Settings) != "" {
+		return ""
+	}
+	return loaded.reader.format.tools.Capabilities().ToolFormat
+}
+
 var _ api.Renderer = (*Node)(nil)
 
 // Render implements api.Renderer. The text omits a BOS token that tokenizing it would add.
@@ -168,7 +185,7 @@ func concessions(model *reader, room int, r *api.Request) (warnings []string) {
 			warnings = append(warnings, fmt.Sprintf("the model has no chat template: using the %s fallback", name))
 		}
 	}
-	return warnings
+	return append(warnings, templateWarnings(model, r)...)
 }
 
 // thinksInVain tells whether thoughts are wanted of a model that has none.

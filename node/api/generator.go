@@ -38,6 +38,11 @@ type Renderer interface {
 	Render(ctx context.Context, r *Request) (prompt string, warnings []string, err error)
 }
 
+// ToolFormatProvider is implemented by a Generator that can name a model's tool call format.
+type ToolFormatProvider interface {
+	ToolFormat(model string) string // "": unknown
+}
+
 // DefaultsProvider is implemented by a Generator whose models can carry the settings of
 // an Ollama Modelfile. It is called once per request.
 type DefaultsProvider interface {

@@ -28,14 +28,19 @@ type openAIModel struct {
 	Default       bool     `json:"default,omitempty"`
 	Digest        string   `json:"digest,omitempty"`
 	License       string   `json:"license,omitempty"`
+	ToolFormat    string   `json:"tool_format,omitempty"`
 }
 
-func openAIModelOf(m Model) openAIModel {
+func (s *Server) openAIModelOf(m Model) openAIModel {
+	toolFormat := ""
+	if p, ok := s.cfg.Generator.(ToolFormatProvider); ok {
+		toolFormat = p.ToolFormat(m.Name)
+	}
 	return openAIModel{ID: m.Name, Object: "model", Created: m.Modified.Unix(), OwnedBy: m.Source,
 		Type: "model", DisplayName: m.Name, CreatedAt: m.Modified.UTC().Format(time.RFC3339),
 		ContextLength: m.ContextLength, MaxModelLen: m.ContextLength, Parameters: m.Parameters, Quantization: m.Quantization,
 		Family: m.Family, Size: m.Size, Capabilities: notNil(m.Capabilities), Loaded: m.Loaded, MemoryBytes: m.Memory, Source: m.Source,
-		Default: m.Default, Digest: m.Digest, License: m.License}
+		Default: m.Default, Digest: m.Digest, License: m.License, ToolFormat: toolFormat}
 }
 
 // notNil makes an empty list of none, which JSON would write as null.
@@ -60,7 +65,7 @@ func (s *Server) listModels(w http.ResponseWriter, r *http.Request) {
 		LastID  *string       `json:"last_id"`
 	}{Object: "list", Data: make([]openAIModel, 0, len(models))}
 	for _, m := range models {
-		out.Data = append(out.Data, openAIModelOf(m))
+		out.Data = append(out.Data, s.openAIModelOf(m))
 	}
 	if n := len(out.Data); n > 0 {
 		out.FirstID, out.LastID = &out.Data[0].ID, &out.Data[n-1].ID
@@ -81,5 +86,5 @@ func (s *Server) getModel(w http.ResponseWriter, r *http.Request) {
 		refuseOpenAI(w, s.explain(w, err))
 		return
 	}
-	writeJSON(w, http.StatusOK, openAIModelOf(m.Model))
+	writeJSON(w, http.StatusOK, s.openAIModelOf(m.Model))
 }

@@ -317,7 +317,7 @@ def responses_json_schema():
 
 @check
 def responses_errors():
-    for name, value in {"previous_response_id": "resp_1", "store": True, "background": True, "truncation": "auto"}.items():
+    for name, value in {"previous_response_id": "resp_1", "background": True}.items():
         try:
             ai.responses.create(model=MODEL, input="hi", **{name: value})
         except openai.BadRequestError as e:
@@ -373,8 +373,23 @@ def ollama_lists():
     shown = ol.show(MODEL)
     assert shown.details.family and shown.modelinfo
     loaded = [m.model for m in ol.ps().models]  # by the node that is asked
-    elsewhere = ai.models.retrieve(MODEL).model_extra["source"].startswith("node ")
-    assert (MODEL + ":latest" in loaded) != elsewhere, (loaded, elsewhere)
+    assert MODEL + ":latest" in loaded, loaded
+
+
+@check
+def responses_hints():
+    r = ai.responses.with_raw_response.create(model=MODEL, input="hi", max_output_tokens=2, store=True, truncation="auto", reasoning={"summary": "detailed"})
+    assert "store" in r.headers["x-tandem-warning"] and r.parse().truncation == "auto", r.headers
+
+
+@check
+def ollama_truncation_and_context():
+    options = {"num_predict": 2, "num_ctx": 128, "num_thread": 4}
+    history = (HELLO + [{"role": "assistant", "content": ""}]) * 20 + HELLO
+    assert 40 < ol.chat(model=MODEL, messages=history, options=options).prompt_eval_count < 128
+    first = ol.generate(model=MODEL, prompt="Hi", options=options).context
+    second = ol.generate(model=MODEL, prompt="Bye", context=first, options=options).context
+    assert first and second[:len(first)] == first, (first, second)
 
 
 @check
