@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"tandem/node/api"
+	"tandem/node/chat"
 	"tandem/node/engine"
 	"tandem/node/models"
 )
@@ -37,6 +38,9 @@ type templateKey struct {
 	source string
 }
 
+// unsupportedTemplate stands for a TEMPLATE that could not be parsed. It never renders.
+var unsupportedTemplate = new(chat.Template)
+
 // withTemplate returns the reader for a model's requests: r, with the model's TEMPLATE if
 // it has one. Engines and vocabularies are shared by weights, but templates go with names.
 func (n *Node) withTemplate(r *reader, m target) (*reader, error) {
@@ -45,7 +49,14 @@ func (n *Node) withTemplate(r *reader, m target) (*reader, error) {
 		return r, nil
 	}
 	format, err := n.library.templates.get(templateKey{r.format, source}, func() (*answerFormat, error) {
-		return r.format.withGoTemplate(r.vocab, source)
+		format, err := r.format.withGoTemplate(r.vocab, source)
+		if err == nil || r.format.plain.Capabilities().Fallback != "" {
+			return format, err
+		}
+		n.log.Warn("the model's TEMPLATE is unsupported; using the GGUF's chat template", "model", m.Name, "error", err)
+		own := *r.format
+		own.modelfile = unsupportedTemplate
+		return &own, nil
 	})
 	if err != nil {
 		return nil, &models.BrokenError{Name: m.Name, Err: fmt.Errorf("its TEMPLATE: %w", err)}
@@ -85,7 +96,11 @@ func templateWarnings(model *reader, r *api.Request) []string {
 	if t := model.format.modelfile; t == nil || r.Messages == nil || t == model.template(r) {
 		return nil
 	}
-	return []string{"the GGUF's chat template is used instead of the model's TEMPLATE, which lacks its support for tools or reasoning"}
+	why := "lacks its support for tools or reasoning"
+	if model.format.modelfile == unsupportedTemplate {
+		why = "is unsupported; see the node's log"
+	}
+	return []string{"the GGUF's chat template is used instead of the model's TEMPLATE, which " + why}
 }
 
 // memoMax bounds the entries of a memo.

@@ -1,6 +1,7 @@
 package chat
 
 import (
+	"math/rand/v2"
 	"strings"
 	"testing"
 
@@ -81,6 +82,13 @@ func TestGoTemplateTools(t *testing.T) {
 		if err != nil || !strings.Contains(p.Text(), want) {
 			t.Errorf("no %s in %q, %v", want, p.Text(), err)
 		}
+	}
+	// Such templates show all calls in one pair of tags, but their models write a pair for each.
+	const call = "<tool_call>\n{\"name\": \"get\", \"arguments\": {\"id\": 1}}\n</tool_call>"
+	parser := tpl.NewParser(ParserOptions{Tools: tools, Parallel: true, Source: rand.NewPCG(1, 2)})
+	deltas := append(parser.Push(call+"\n"+call), parser.Close()...)
+	if parser.calls != 2 {
+		t.Errorf("parsed %+v", deltas)
 	}
 }
 
