@@ -10,15 +10,20 @@ for some seconds, when another one shall lead, to be killed. With --netns each n
 network namespace of its own, its cable is pulled, and packets of one direction are
 dropped (with nft), too; run that as `unshare -n -m python3 churn.py --netns ...`, so that
 nothing of it stays.
+
+With --models 3 --max-models 1 --parallel 2, models compete for engines and slots. Clients
+then send several prompts, several choices and embeddings, through two spared nodes.
 """
 import argparse
 import collections
+import glob
 import json
 import os
 import random
 import shutil
 import signal
 import socket
+import struct
 import subprocess
 import sys
 import tempfile
@@ -26,6 +31,7 @@ import threading
 import time
 import urllib.error
 import urllib.request
+from collections.abc import Callable
 
 WORDS = "the river runs past an old mill where two riders rest and count the stars over quiet hills".split()
 KEY = "the-key-of-the-churn-test"
@@ -55,7 +61,7 @@ class Node:
         bind = "0.0.0.0" if self.listen_anywhere else self.host
         command = [self.args.node, "serve", "--name", f"n{self.number}", "--data-dir", self.folder, "--secret", SECRET,
                    "--listen", f"{bind}:{self.port}", "--gossip", f"{bind}:{self.port + 1}", "--peer", f"{bind}:{self.port + 2}",
-                   "--model", self.args.model, "--ctx", "1024", "--kv-ram", "64MiB", "--kv-disk", "64MiB", "--threads", "1", "--parallel", "8", "--api-key", KEY, *self.args.flags]
+                   "--model", self.args.model, "--ctx", "1024", "--kv-ram", "64MiB", "--kv-disk", "64MiB", "--threads", "1", "--parallel", str(getattr(self.args, "parallel", 8)), "--api-key", KEY, *self.args.flags]
         if self.join:
             command += ["--join", self.join]
         if self.args.netns:
@@ -115,7 +121,7 @@ def stream(base, model, prompt, tokens, note, way=WAYS["greedy"]):
     """One streamed answer: its text, whole or an error; note is told the gaps."""
     body = {"model": model, "prompt": prompt, "max_tokens": tokens, "stream": True, **way}
     request = urllib.request.Request(base + "/v1/completions", json.dumps(body).encode(), HEADERS)
-    text, ids, last, done = "", set(), time.monotonic(), False
+    texts, ids, last, done = collections.defaultdict(str), set(), time.monotonic(), False
     with urllib.request.urlopen(request, timeout=LIMIT) as r:
         for line in r:
             if not line.startswith(b"data: "):
@@ -130,10 +136,11 @@ def stream(base, model, prompt, tokens, note, way=WAYS["greedy"]):
             now = time.monotonic()
             note(now - last)
             last = now
-            text += "".join(c["text"] for c in event["choices"])
+            for c in event["choices"]:
+                texts[c["index"]] += c["text"]
     if not done or len(ids) != 1:
         raise RuntimeError(f"the stream ended without its end, or had {len(ids)} ids")
-    return text
+    return "\0".join(texts[i] for i in sorted(texts))
 
 
 def show(counts):
@@ -187,6 +194,47 @@ class Clients:
         for t in self.threads:
             t.join(LIMIT)
         return sum(t.is_alive() for t in self.threads)
+
+
+class MixedClients(Clients):
+    """Clients of several models, whose requests may need the engines of several nodes."""
+
+    def __init__(self, args: argparse.Namespace, base: str, models: list[str]) -> None:
+        super().__init__(args, base)
+        self.bases, self.models = [base], models
+        kinds = ["prompts", "choices", "prompts", "embedding", "schema"]
+        self.asks = [(kinds[i // len(models) % len(kinds)], prompt, i) for _, prompt, i in self.asks]
+        self.vectors: dict[int, list[float]] = {}
+
+    def ask(self, i: int, note: Callable[[float], None]) -> str:
+        kind, prompt, seed = self.asks[i]
+        base, model = random.choice(self.bases), self.models[i % len(self.models)]
+        if kind == "embedding":
+            request = urllib.request.Request(base + "/v1/embeddings", json.dumps({"model": model, "input": prompt}).encode(), HEADERS)
+            with urllib.request.urlopen(request, timeout=LIMIT) as r:
+                vector = json.load(r)["data"][0]["embedding"]
+            return f"similarity {sum(a * b for a, b in zip(vector, self.vectors.setdefault(i, vector))):.3f}"
+        options = {"prompts": WAYS["greedy"], "choices": {**WAYS["seeded"], "n": 2}, "schema": WAYS["schema"]}[kind]
+        prompts = [prompt, "and " + prompt, "then " + prompt] if kind == "prompts" else prompt
+        return stream(base, model, prompts, self.args.tokens, note, {**options, "seed": seed})
+
+
+def add_models(first: Node, work: str) -> list[str]:
+    """Gives all nodes variants of the first node's model, and restarts that node. Their RoPE
+    base differs, so a response from the wrong model counts as wrong."""
+    args, key = first.args, b".rope.freq_base" + struct.pack("<I", 6)  # a float32 follows
+    with open(max(glob.glob(first.folder + "/models/blobs/*"), key=os.path.getsize), "rb") as source:
+        data = bytearray(source.read())
+    names = [f"variant{i}" for i in range(1, args.models)]
+    for i, name in enumerate(names):
+        struct.pack_into("<f", data, data.index(key) + len(key), 1000 * (i + 1))
+        with open(f"{work}/{name}.gguf", "wb") as variant:
+            variant.write(data)
+        args.flags += ["--model", variant.name]
+    first.end(signal.SIGTERM)
+    first.start()
+    first.wait("it is ready", lambda s: s["node"]["ready"])
+    return [args.model, *names]
 
 
 def ip(*words):
@@ -284,12 +332,20 @@ def main():
     parser.add_argument("--nodes", type=int, default=4)
     parser.add_argument("--tokens", type=int, default=80)
     parser.add_argument("--model", default="tandem-tiny")
+    parser.add_argument("--models", type=int, default=1, help="number of models; the others are variants of --model")
+    parser.add_argument("--max-models", help="engines per node")
+    parser.add_argument("--parallel", type=int, default=8, help="slots per engine")
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--netns", action="store_true")
     parser.add_argument("--keep-logs", metavar="DIR")
     parser.set_defaults(flags=[])
     args = parser.parse_args()
     args.node = os.path.abspath(args.node)
+    if args.max_models:
+        args.flags += ["--max-models", args.max_models]
+    mixed = args.models > 1
+    if mixed and args.nodes < 3:
+        parser.error("--models above 1 needs --nodes 3 or more")
     rng, counts = random.Random(args.seed), collections.Counter()
     port = free_port()
     with tempfile.TemporaryDirectory(prefix="tandem-churn-") as work:
@@ -299,21 +355,23 @@ def main():
         try:
             nodes[0].start()
             nodes[0].wait("it is ready", lambda s: s["node"]["ready"])
-            clients = Clients(args, nodes[0].base)
+            clients = MixedClients(args, nodes[0].base, add_models(nodes[0], work)) if mixed else Clients(args, nodes[0].base)
             clients.learn()
             for n in nodes[1:]:
                 n.start()
             for n in nodes:
                 n.wait("all are there", lambda s: s["node"]["ready"] and s["cluster"]["quorum"] and len(s["cluster"]["members"]) == args.nodes)
                 n.id = n.get("/admin/status")["node"]["id"]
+            if mixed:
+                clients.bases.append(nodes[1].base)
             for t in clients.threads:
                 t.start()
             end = time.monotonic() + 60 * args.minutes
             while time.monotonic() < end:
                 time.sleep(rng.uniform(0, 3))
-                fault(rng, nodes, counts)
+                fault(rng, nodes[1:] if mixed else nodes, counts)
             hung = clients.stop()
-            moved = open(nodes[0].folder + ".log").read().count("msg=request_moved")
+            moved = sum(open(n.folder + ".log").read().count("msg=request_moved") for n in nodes[:2])
         finally:
             for n in nodes:
                 if n.process and n.process.poll() is None:
