@@ -33,6 +33,7 @@ func (n *Node) Generate(ctx context.Context, r *api.Request, out api.Sink) (api.
 	}
 	if r.LoadOnly {
 		err := n.loadOnly(ctx, model, r.KeepAlive, r.Context)
+		n.stopOnPeers(ctx, r, model)
 		return api.Result{Total: time.Since(start)}, refusal(r.Model, err)
 	}
 	use, err := n.useFor(ctx, model, r)
