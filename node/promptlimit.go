@@ -24,6 +24,9 @@ const (
 	chunkBytes = 8 << 10
 	chunkSlack = 16
 
+	// sampleTokens are enough to estimate the count of a text that is known to be too long.
+	sampleTokens = 8192
+
 	// largeRequestBytes is more text than a 128k-token context usually holds.
 	largeRequestBytes = 1 << 20
 )
@@ -31,8 +34,37 @@ const (
 // estimateOverflow reports whether texts are far too long for limit tokens, and then
 // estimates their token count. It stops tokenizing at the limit. False does not mean that they fit.
 func estimateOverflow(vocab engine.Vocab, limit int, texts ...string) (tokens int, over bool) {
+	if limit > sampleTokens && totalBytes(texts) > max(largeRequestBytes, exactBytesPerToken*limit) {
+		if least := minTokens(vocab, texts); least > limit {
+			_, tokens = scanOverflow(vocab, sampleTokens, texts...)
+			return max(tokens, least), true
+		}
+	}
 	_, tokens = scanOverflow(vocab, limit, texts...)
 	return tokens, tokens > 0
+}
+
+// minTokens is a lower bound that needs no tokenizing: every word end lies inside a token
+// or right after one.
+func minTokens(vocab engine.Vocab, texts []string) int {
+	inside, ends := 0, 0
+	for t := range vocab.Size() {
+		inside = max(inside, wordEnds(vocab.Piece(engine.Token(t), true)))
+	}
+	for _, text := range texts {
+		ends += wordEnds(text)
+	}
+	return ends / (inside + 1)
+}
+
+// wordEnds counts the lower-case ASCII letters that a space follows.
+func wordEnds[T string | []byte](text T) (n int) {
+	for i := 1; i < len(text); i++ {
+		if text[i] == ' ' && 'a' <= text[i-1] && text[i-1] <= 'z' {
+			n++
+		}
+	}
+	return n
 }
 
 // scanOverflow is estimateOverflow that also returns how many leading bytes exceed the limit.

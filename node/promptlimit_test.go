@@ -20,6 +20,24 @@ func (v *wordVocab) Tokenize(text string, _ bool) ([]engine.Token, error) {
 	return make([]engine.Token, len(strings.Fields(text))), nil
 }
 
+func (*wordVocab) Size() int { return 2 }
+
+func (*wordVocab) Piece(t engine.Token, _ bool) []byte { return []byte([]string{" of", " of the"}[t]) }
+
+func TestOverflowScanOfLargeContext(t *testing.T) {
+	const words = 400_000
+	vocab, text := &wordVocab{}, strings.Repeat("lengthy ", words)
+	if got := minTokens(vocab, []string{text}); got != words/2 {
+		t.Errorf("at least %d tokens, though one may hold two of the %d words", got, words)
+	}
+	if tokens, over := estimateOverflow(vocab, 128<<10, text); !over || tokens != words || vocab.read > exactBytes {
+		t.Errorf("%d tokens, %t, after tokenizing %d bytes", tokens, over, vocab.read)
+	}
+	if _, over := estimateOverflow(vocab, words, text); over {
+		t.Error("a text that fits is refused")
+	}
+}
+
 func TestOverflowScan(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	for range 20 {
