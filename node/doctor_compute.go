@@ -46,6 +46,9 @@ func buildFlags() string {
 			}
 		}
 	}
+	if llama.UsesAVX2() { // -trimpath omits the flags
+		return "-mavx2"
+	}
 	return ""
 }
 
