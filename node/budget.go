@@ -32,10 +32,13 @@ func autoRAMBudget(contextBytes, spare int64) int64 {
 }
 
 // autoDiskBudget aims at diskContexts full contexts, within a quarter of the disk space that
-// the cache could take. It never evicts what is stored; previous is the budget under which
-// that was written, or 0 if unknown.
+// the cache could take, or half to hold two contexts. It never evicts what is stored; previous
+// is the budget under which that was written, or 0 if unknown.
 func autoDiskBudget(contextBytes, free, stored, previous int64) int64 {
-	budget := min(max(diskContexts*min(contextBytes, diskBudgetMax/diskContexts), diskBudgetBase), free/4+stored/4)
+	contextBytes = min(contextBytes, diskBudgetMax/2)
+	quarter := free/4 + stored/4
+	budget := min(max(diskContexts*contextBytes, diskBudgetBase), diskBudgetMax, quarter)
+	budget = max(budget, 2*min(contextBytes, quarter))
 	budget = max(budget/diskBudgetMin, 1) * diskBudgetMin
 	if stored == 0 {
 		return budget

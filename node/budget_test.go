@@ -11,6 +11,7 @@ func TestAutomaticBudgets(t *testing.T) {
 		{0, 60 * gib, 900 * gib, gib, 10 * gib},
 		{4 * gib, 60 * gib, 900 * gib, 4 * gib, 64 * gib},
 		{4 * gib, 12 * gib, 80 * gib, 3 * gib / 2, 20 * gib},
+		{16 * gib, 16 * gib, 72 * gib, 2 * gib, 32 * gib},
 		{4 * gib, -gib, 0, gib / 4, gib},
 		{1 << 60, 1 << 62, 1 << 62, 8 * gib, 256 * gib},
 	} {

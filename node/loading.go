@@ -508,8 +508,3 @@ func deviceName(i engine.Info) string {
 	}
 	return fmt.Sprintf("CPU, %d threads", i.Threads)
 }
-
-// memory is what a model takes if no other one is loaded.
-func (n *Node) memory(m models.Model, _ llama.Options) (engine.Memory, error) {
-	return n.plannedOffer(m).memory, nil
-}
