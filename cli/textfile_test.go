@@ -9,13 +9,14 @@ import (
 	"golang.org/x/text/encoding/unicode"
 )
 
-func TestCalcAndSimReadWindowsFiles(t *testing.T) {
+func TestCalcAndSimReadOrdinaryFiles(t *testing.T) {
 	config, err := os.ReadFile(llama8b)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, c := range []struct{ command, text, want string }{
 		{"calc --json", string(config), "131072"},
+		{"calc --json", strings.Replace(string(config), "{", `{"time_step_limit": [-Infinity, NaN], "note": "\" NaN",`, 1), "131072"},
 		{"sim --json --scenario", `{"nodes":"3xcpu","load":"chat,requests=2"}`, "3xcpu"},
 	} {
 		utf16, _ := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(c.text)

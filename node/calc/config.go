@@ -28,7 +28,7 @@ func FromConfig(data []byte) (*Model, error) {
 		return nil, refuse("config.json", "has %d bytes, at most %d are allowed", len(data), MaxConfigBytes)
 	}
 	f := &fields{}
-	dec := json.NewDecoder(bytes.NewReader(data))
+	dec := json.NewDecoder(bytes.NewReader(quoteNonFinite(data)))
 	if err := dec.Decode(&f.raw); err != nil {
 		return nil, refuse("config.json", "is not a JSON object: %v", err)
 	}

@@ -14,10 +14,10 @@ var (
 	groupedDigits = regexp.MustCompile(`^[1-9]\d{0,2}([,.' \x{a0}\x{202f}]\d{3})+$`)
 	zeroFraction  = regexp.MustCompile(`[.,]0+$`)
 	nonDigits     = regexp.MustCompile(`\D`)
-	slashDate     = regexp.MustCompile(`^\d\d?/\d\d?/`)
+	slashDate     = regexp.MustCompile(`^(\d\d?)/(\d\d?)/(\d{4})( .*)$`)
 )
 
-// parseCount reads a token count as spreadsheets write it: 1234, 1234.0 or 1,234.
+// parseCount reads a token count as spreadsheets write it: 1234, 1234.0, 1.234E+03 or 1,234.
 func parseCount(column, text string) (int, error) {
 	if n, err := strconv.Atoi(text); err == nil {
 		return n, nil
@@ -31,11 +31,16 @@ func parseCount(column, text string) (int, error) {
 	if groupedDigits.MatchString(digits) {
 		digits = nonDigits.ReplaceAllString(digits, "")
 	}
-	n, err := strconv.Atoi(digits)
-	if err != nil {
+	n, ok := wholeNumber(digits)
+	if !ok {
 		return 0, fmt.Errorf("column %s: %.40q is not a whole number of tokens; correct or delete the row", column, text)
 	}
 	return n, nil
+}
+
+func wholeNumber(text string) (int, bool) {
+	f, err := strconv.ParseFloat(text, 64)
+	return int(f), err == nil && f == math.Trunc(f) && math.Abs(f) <= math.MaxInt32
 }
 
 // counts reads the input and output tokens of a CSV row.
@@ -53,11 +58,11 @@ func (c *jsonCount) UnmarshalJSON(b []byte) error {
 	if string(b) == "null" {
 		return nil
 	}
-	f, err := strconv.ParseFloat(strings.Trim(string(b), `"`), 64)
-	if err != nil || f != math.Trunc(f) || math.Abs(f) > math.MaxInt32 {
+	n, ok := wholeNumber(strings.Trim(string(b), `"`))
+	if !ok {
 		return fmt.Errorf("%.40s is not a token count; allowed are whole numbers up to %d", b, tokensMax)
 	}
-	*c = jsonCount(f)
+	*c = jsonCount(n)
 	return nil
 }
 
@@ -89,6 +94,7 @@ var timeLayouts = func() (layouts []string) {
 type timeParser struct {
 	column string
 	layout string // matched last, and tried first
+	toISO  string // rewrites a match of slashDate; the first such date decides it
 }
 
 func (p *timeParser) parse(text string) (time.Time, error) {
@@ -103,15 +109,32 @@ func (p *timeParser) parse(text string) (time.Time, error) {
 			}
 		}
 	}
+	iso, err := p.yearFirst(text)
+	if err != nil {
+		return time.Time{}, err
+	}
 	for _, layout := range timeLayouts {
-		if t, err := time.Parse(layout, text); err == nil {
+		if t, err := time.Parse(layout, iso); err == nil {
 			p.layout = layout
 			return t, nil
 		}
 	}
-	problem := "is not a date and time"
-	if slashDate.MatchString(text) {
-		problem = "is in a format where day or month may come first"
+	return time.Time{}, fmt.Errorf("column %s: %.40q is not a date and time; use YYYY-MM-DD HH:MM:SS or Unix time", p.column, text)
+}
+
+// yearFirst rewrites 31/01/2026 and 01/31/2026 as 2026-01-31, and leaves other text unchanged.
+func (p *timeParser) yearFirst(text string) (string, error) {
+	if m := slashDate.FindStringSubmatch(text); m != nil && p.toISO == "" {
+		first, _ := strconv.Atoi(m[1]) // both are digits
+		second, _ := strconv.Atoi(m[2])
+		switch {
+		case first > 12:
+			p.toISO = "$3-$2-$1$4"
+		case second > 12:
+			p.toISO = "$3-$1-$2$4"
+		default:
+			return "", fmt.Errorf("column %s: %.40q is ambiguous, as day or month may come first; use YYYY-MM-DD", p.column, text)
+		}
 	}
-	return time.Time{}, fmt.Errorf("column %s: %.40q %s; use YYYY-MM-DD HH:MM:SS or Unix time", p.column, text, problem)
+	return slashDate.ReplaceAllString(text, p.toISO), nil
 }

@@ -27,6 +27,8 @@ var traceVariants = map[string]string{
 	"plain":         azureHeader + firstRow + secondRow,
 	"column order":  "id,GeneratedTokens,ContextTokens,TIMESTAMP\n#1,10,1200,2026-01-01 10:00:00\n# 2,4,30,2026-01-01 10:00:01.5",
 	"ISO 8601":      azureHeader + "2026-01-01T10:00:00,1200,10\n2026-01-01T15:30:01.5+05:30,30,4\n",
+	"day first":     azureHeader + "31/01/2026 23:59:59,1.2E+03,10\n01/02/2026 00:00:00.5,30,4\n",
+	"month first":   azureHeader + "1/31/2026 11:59:59 PM,1200,10\n2/1/2026 12:00:00.5 AM,30,4\n",
 	"Unix time":     azureHeader + "1767261600,1200,10\n1767261601500,30,4\n",
 	"quoted":        `"TIMESTAMP", "ContextTokens","GeneratedTokens"` + "\n" + `"2026-01-01 10:00:00","1,200",10.0` + "\n" + secondRow,
 	"German Excel":  "sep=;\nTimestamp;Context Tokens;generated_tokens\n01.01.2026 10:00;1.200;10\n;;\n01.01.2026 10:00:01,5;30;4\n",
@@ -62,7 +64,7 @@ func TestTraceVariantsGiveTheSameRequests(t *testing.T) {
 
 func TestTraceErrorsNameLineAndValue(t *testing.T) {
 	for _, c := range []struct{ text, want string }{
-		{"\n" + azureHeader + "\n01/02/2026 10:00,1,1\n", `line 4: column TIMESTAMP: "01/02/2026 10:00" is in a format where day or month`},
+		{"\n" + azureHeader + "\n01/02/2026 10:00,1,1\n", `line 4: column TIMESTAMP: "01/02/2026 10:00" is ambiguous`},
 		{azureHeader + ",1,1\n", `line 2: column TIMESTAMP: "" is not`},
 		{azureHeader + "#VALUE!,1,1\n", `line 2: column TIMESTAMP: "#VALUE!"`},
 		{azureHeader + "2026-01-01 10:00,1.5,1\n", `line 2: column ContextTokens: "1.5" is not a whole number`},
