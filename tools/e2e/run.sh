@@ -84,6 +84,9 @@ fi
 
 step "kept KV under kills and damage" python tools/e2e/kvcrash.py --node "$node" --kills "${KILLS:-12}"
 
+step "a prefix larger than --kv-ram" python tools/e2e/long_prefix.py --node "$node" --tokens 4096
+step "prefix cache hits in a conversation" python tools/e2e/conversation.py --node "$node" --model "$model" --tokens 1200
+
 step "access without a key or the secret" python tools/e2e/outsider.py --node "$node"
 
 if [ -x "$cases" ]; then
