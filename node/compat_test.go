@@ -89,7 +89,7 @@ func TestCompatLlamaServer(t *testing.T) {
 		{"/completion", `"prompt":"x","stop":["c"],"response_fields":["content","stop_type","stopping_word"]`, `{"content":"ab ","stop_type":"word","stopping_word":"c"}`},
 		{"/completion", `"prompt":["x","yz"],"n_cmpl":2,"response_fields":["tokens_evaluated"]`, `[{"tokens_evaluated":1},{"tokens_evaluated":1},{"tokens_evaluated":2},{"tokens_evaluated":2}]`},
 		{"/completion", `"prompt":"x","stream":true,"n_predict":1,"response_fields":["content","stop"]`,
-			`data: {"index":0,"content":"a","tokens":[97],"stop":false,"tokens_predicted":1}` + "\n\n" + `data: {"content":"","stop":true}`},
+			`data: {"index":0,"content":"a","tokens":[97],"stop":false,"tokens_predicted":1,"tokens_evaluated":1,"id_slot":-1}` + "\n\n" + `data: {"content":"","stop":true}`},
 		{"/infill", `"input_prefix":"a","prompt":"b","input_suffix":"","n_predict":0,"response_fields":["content","tokens_evaluated","tokens_predicted"]`,
 			`{"content":"","tokens_evaluated":5,"tokens_predicted":0}`},
 		{"/apply-template", hi, `{"prompt":"<|im_start|>user\nhi<|im_end|>\n<|im_start|>assistant\n"}`},

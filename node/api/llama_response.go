@@ -127,6 +127,8 @@ type llamaChunk struct {
 	Tokens        []int32            `json:"tokens"`
 	Stop          bool               `json:"stop"`
 	Predicted     int                `json:"tokens_predicted"`
+	Evaluated     int                `json:"tokens_evaluated"` // of all prompts
+	Slot          int                `json:"id_slot"`
 	Probabilities []llamaProbability `json:"completion_probabilities,omitempty"`
 }
 
@@ -149,7 +151,7 @@ func (s *llamaStream) delta(b []byte, index int, d *Delta) []byte {
 	out.content.WriteString(d.Content)
 	out.finish.Usage.CompletionTokens += len(d.Tokens)
 	return appendLlamaEvent(b, llamaChunk{Index: index, Content: d.Content, Tokens: append([]int32{}, d.Tokens...),
-		Predicted: out.finish.Usage.CompletionTokens, Probabilities: llamaProbabilities(d.Logprobs)})
+		Predicted: out.finish.Usage.CompletionTokens, Evaluated: s.accepted.PromptTokens, Slot: -1, Probabilities: llamaProbabilities(d.Logprobs)})
 }
 
 // finish leaves the final event to end, which knows the timings.

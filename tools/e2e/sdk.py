@@ -372,7 +372,7 @@ def ollama_lists():
     assert MODEL + ":latest" in [m.model for m in ol.list().models]
     shown = ol.show(MODEL)
     assert shown.details.family and shown.modelinfo
-    loaded = [m.model for m in ol.ps().models]  # by the node that is asked
+    loaded = [m.model for m in ol.ps().models]  # on any node
     assert MODEL + ":latest" in loaded, loaded
 
 
