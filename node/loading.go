@@ -228,12 +228,14 @@ func (n *Node) load(ctx context.Context, spec engine.Spec) (*engine.Engine, erro
 	if model.Variant() != spec.Variant {
 		return nil, fmt.Errorf("model %s was replaced while it was loading; try again", spec.Model)
 	}
-	m, hashed := &loadedModel{}, n.hashModel(spec)
+	m := &loadedModel{}
+	hashed, stopHashing := n.hashModel(spec)
 	backend, err := n.openBackend(ctx, model, spec, m)
 	if err == nil {
 		err = n.startEngine(ctx, spec, backend, hashed, m)
 	}
 	if err != nil {
+		stopHashing()
 		err = fmt.Errorf("model %s cannot be loaded: %w", spec.Name, err)
 		n.events.emit(ModelFailed{Model: spec.Name, Error: err.Error()})
 		return nil, err
@@ -340,17 +342,19 @@ func (n *Node) startEngine(ctx context.Context, spec engine.Spec, backend engine
 
 // hashModel delivers the digest of a model's file, or "" if it cannot be read. The store
 // remembers digests across restarts, so only a new or changed file is read.
-func (n *Node) hashModel(spec engine.Spec) <-chan string {
+func (n *Node) hashModel(spec engine.Spec) (<-chan string, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(n.stopping)
 	hashed := make(chan string, 1)
 	n.goFunc(func() {
-		digest, err := n.store.Digest(n.stopping, spec.Model)
-		if err != nil && n.stopping.Err() == nil {
+		defer cancel()
+		digest, err := n.store.Digest(ctx, spec.Model)
+		if err != nil && ctx.Err() == nil {
 			n.log.Warn("the digest of a model file cannot be made", "model", spec.Name, "error", err)
 		}
 		n.told.changed() // peers identify the file by its digest
 		hashed <- digest
 	})
-	return hashed
+	return hashed, cancel
 }
 
 // engineHooks turns what engines tell into events.
