@@ -102,6 +102,7 @@ func TestFlagsPage(t *testing.T) {
 // What pages and files for containers name exists.
 func TestPagesNameSettingsThatExist(t *testing.T) {
 	known := map[string]bool{"--config": true, "NODE_CONFIG": true}
+	known["--gpus"], known["--device"], known["--quantize"] = true, true, true // of docker and ollama
 	for _, f := range node.Flags() {
 		known["--"+f.Name], known[f.Env] = true, true
 	}
