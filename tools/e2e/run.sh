@@ -74,6 +74,7 @@ start builtin tandem-tiny
 step "the built-in model" python tools/builtin-model/eval.py --base "$base" --at-least 40
 
 step "a cluster under churn" python tools/e2e/churn.py --node "$node" --minutes "${CHURN:-0.7}"
+step "models compete under churn" python tools/e2e/churn.py --node "$node" --nodes 3 --models 3 --max-models 1 --parallel 2 --clients 8 --tokens 40 --minutes 0.3
 
 step "KV that moves, under faults" python tools/e2e/transfers.py --node "$node" --transfers "${TRANSFERS:-60}"
 
