@@ -21,9 +21,14 @@ func wantResponse(t *testing.T, n *nodetest.Node, path, body string, status int,
 }
 
 func TestClusterWideContext(t *testing.T) {
+	t.Run("failover times out", func(t *testing.T) { clusterWideContext(t, time.Millisecond) })
+	t.Run("the node is declared failed first", func(t *testing.T) { clusterWideContext(t, nodetest.Patience) })
+}
+
+func clusterWideContext(t *testing.T, failoverTimeout time.Duration) {
 	nodes := nodetest.StartCluster(t, 2, enginetest.Options{Batch: 4096, StepTime: 20 * time.Millisecond}, func(i int, c *node.Config) { c.Context = 512 << (2 * i) })
 	small := nodes[0]
-	small.SetFailoverTimeout(time.Millisecond)
+	small.SetFailoverTimeout(failoverTimeout)
 	input := func(n int) string { return fmt.Sprintf(`{"model":"tiny","input":%q}`, strings.Repeat("a", n)) }
 	wantResponse(t, small, "/v1/embeddings", input(1000), 200, `"prompt_tokens":100`)
 	wantResponse(t, small, "/v1/embeddings", input(3000), 400, "takes 2048")

@@ -350,6 +350,9 @@ func (r *relay) move(ctx context.Context, lost *lostError) error {
 				return nil
 			}
 			r.home.peers.ended(place.load...)
+			if long, ok := errors.AsType[*engine.PromptTooLongError](err); ok { // only this node is left
+				return errNoFailover(r.place.Decode, &scheduler.TooLongError{Tokens: long.Tokens, Max: long.Context})
+			}
 			if ctx.Err() != nil || !otherNodeMay(err) {
 				return err
 			}
