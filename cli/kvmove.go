@@ -39,7 +39,7 @@ func (a *app) kvExportCommand() *cobra.Command {
 			}
 			fmt.Fprintf(out, "exported: %d blocks, %s\n", e.Blocks, size(e.Bytes))
 			if e.Skipped > 0 {
-				fmt.Fprintf(out, "%d blocks were passed over: they are gone or damaged, or belong to models that this node has not loaded yet; load those and export again\n", e.Skipped)
+				fmt.Fprintf(out, "%d blocks were passed over: they opted out of the disk tier, are gone or damaged, or belong to models that this node has not loaded yet; load those and export again\n", e.Skipped)
 			}
 			return nil
 		}}
