@@ -49,7 +49,9 @@ func randomRun(t *testing.T, seed uint64) {
 		n := nodes[rng.IntN(size)]
 		switch rng.IntN(10) {
 		case 0:
-			if n.q != nil {
+			if n.q != nil && !damaged && rng.IntN(3) == 0 {
+				n.shutDown()
+			} else if n.q != nil {
 				n.kill()
 				if !damaged && rng.IntN(3) == 0 {
 					damaged = true // a second one could be the majority
