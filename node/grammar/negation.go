@@ -46,6 +46,8 @@ func (c *compiler) negate(k *conjunction, s *spec, i int) (string, error) {
 		return strings.Join(rules, " | "), nil
 	case n.schema == n.origin && c.omitted > omitted:
 		return "", errorAt(n.origin.parent, n.origin.key, "negating this schema is not supported")
+	case c.relaxing:
+		c.expansions[n.origin]++ // makes it a candidate for relaxation
 	}
 	return "", impossible(n.origin.parent, n.origin.key, "it excludes every value")
 }

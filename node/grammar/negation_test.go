@@ -115,3 +115,24 @@ func TestNegationIsSound(t *testing.T) {
 		t.Errorf("only %d of %d schemas were accepted", accepted, propertySchemas)
 	}
 }
+
+// FuzzArguments checks that any schema of a non-strict tool yields well-formed GBNF.
+func FuzzArguments(f *testing.F) {
+	open := map[string]string{"null": "=", "boolean": "=", "number": "=", "string": "=", "array": "=", "object": "="}
+	notations := []*Notation{nil, {Open: open, Separator: ",", Python: true}, {Open: open, Separator: ",", Quote: "<q>"},
+		{Open: open, KeyOpen: "<", Close: "</", EndTag: ">", Item: "li"}, {Open: open, KeyOpen: "<a ", Close: "</a>", CDATA: true}}
+	a := &author{rng: rand.New(rand.NewPCG(1, 1))}
+	for i := range uint8(20) {
+		f.Add(i, `{"properties":{"a":`+a.overlapping(2)+`,"b":`+a.schema(1)+`},"patternProperties":{"^c":{}},"dependencies":{"a":["b"]}}`)
+	}
+	f.Fuzz(func(t *testing.T, which uint8, schema string) {
+		b := NewBuilder()
+		rule, err := b.Arguments(json.RawMessage(schema), ArgumentOptions{Notation: notations[int(which)%len(notations)]})
+		if err == nil {
+			_, err = parseGrammar(b.text(rule))
+		}
+		if err != nil && !strings.Contains(schema, `\u0000`) { // GBNF has no verbatim NUL
+			t.Fatal(err)
+		}
+	})
+}
