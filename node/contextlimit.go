@@ -109,7 +109,7 @@ func errNoFailover(node string, placing error) *api.Error {
 }
 
 // embedContext is this node's context for embedding or reranking with a model.
-func (n *Node) embedContext(m models.Model) int { return n.engineOptions(m, embedding(m)).Context }
+func (n *Node) embedContext(m models.Model) int { return n.plannedOffer(m).embedLimit }
 
 // withSmallerEmbedContext lists the nodes, this one included, whose context for embedding
 // with a model is below the largest of any serving node.

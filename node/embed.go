@@ -73,17 +73,16 @@ func (n *Node) embedHere(ctx context.Context, m models.Model, r *api.EmbedReques
 	if m.Info.IsReranker {
 		return api.EmbedResult{}, api.BadRequest("model", "model %q ranks documents and makes no embeddings; use /v1/rerank, or another model", r.Model)
 	}
-	lease, err := n.pool.Acquire(ctx, embedding(m))
+	p, truncated := &plan{}, 0
+	lease, err := n.acquireEmbedder(ctx, m, r.KeepAlive, func(eng *engine.Engine, limit int) (_ [][]engine.Token, err error) {
+		truncated, err = fitInputs(ctx, eng.Vocab(), smallest(r.Context, limit), r, p)
+		return p.prompts, err
+	})
 	if err != nil {
 		return api.EmbedResult{}, refusal(r.Model, err)
 	}
 	defer func() { lease.Release(r.KeepAlive) }()
-	eng, p := lease.Engine(), &plan{}
-	truncated, err := fitInputs(ctx, eng, r, p)
-	if err != nil {
-		return api.EmbedResult{}, refusal(r.Model, err)
-	}
-	vectors, err := eng.Embed(ctx, p.prompts)
+	vectors, err := lease.Engine().Embed(ctx, p.prompts)
 	if err != nil {
 		return api.EmbedResult{}, refusal(r.Model, err)
 	}
@@ -97,8 +96,7 @@ func (n *Node) embedHere(ctx context.Context, m models.Model, r *api.EmbedReques
 
 // fitInputs tokenizes the inputs and ends each as the model expects. It refuses the first
 // that is too long, or truncates those and counts them if the client asked for that.
-func fitInputs(ctx context.Context, eng *engine.Engine, r *api.EmbedRequest, p *plan) (truncated int, err error) {
-	vocab, limit := eng.Vocab(), smallest(r.Context, min(eng.Info().Context, eng.Info().MicroBatch))
+func fitInputs(ctx context.Context, vocab engine.Vocab, limit int, r *api.EmbedRequest, p *plan) (truncated int, err error) {
 	end, hasEnd := vocab.TextEnd()
 	if hasEnd {
 		limit--

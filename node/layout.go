@@ -53,6 +53,7 @@ type plannedFile struct {
 type modelOffer struct {
 	context, slots int           // of the loaded engine, or as planned
 	limit          int           // the longest context, if necessary after a reload
+	embedLimit     int           // the same for embeddings and reranking
 	memory         engine.Memory // the least that loading it takes
 	fits           bool
 }
@@ -136,7 +137,9 @@ func charged(l engine.Layout, spec engine.Spec) engine.Memory {
 // withLayout applies a layout to the options of a backend.
 func withLayout(o llama.Options, l engine.Layout) llama.Options {
 	o.GPUs, o.GPULayers, o.GPUSplit = l.Offload.GPUs, l.Offload.Layers, l.Offload.Split
-	if !o.Embeddings {
+	if o.Embeddings {
+		o.Context, o.Batch, o.MicroBatch = l.Shape.Context, l.Shape.Context, l.Shape.MicroBatch
+	} else {
 		o.Context, o.Sequences, o.CompactWindow, o.CPUExperts = l.Shape.Context, l.Shape.Sequences, l.Shape.CompactWindow, l.Shape.CPUExperts
 	}
 	return o
@@ -170,6 +173,7 @@ func (n *Node) plannedOffer(m models.Model) modelOffer {
 	least, _ := engine.PlanLayout(r) // fails if the plan above does
 	o := withLayout(n.engineOptions(m, spec), l)
 	f.offer = modelOffer{context: o.Context, slots: o.Sequences, limit: max(o.Context, engine.ContextLimit(r)), memory: charged(least, spec), fits: err == nil}
+	f.offer.embedLimit = n.planEmbedLimit(m)
 	f.offered = time.Now()
 	return f.offer
 }

@@ -375,22 +375,14 @@ func (n *Node) engineHooks(model string) engine.Hooks {
 // textTokens is how long a text to embed may be at least, if --ctx allows it.
 const textTokens = 4096
 
-// engineOptions are what the file of a spec is opened with. An engine for
-// embeddings sees a whole text at once and keeps nothing. Longer texts than the model was
-// trained for say little, and the memory for one grows with its square: --ctx may be meant
-// for the agents of another model.
+// engineOptions are what the file of a spec is opened with.
 func (n *Node) engineOptions(m models.Model, spec engine.Spec) llama.Options {
 	o := n.cfg.backendOptions(spec.Path)
 	for _, path := range m.Adapters() {
 		o.Adapters = append(o.Adapters, llama.Adapter{Path: path, Scale: 1})
 	}
 	if spec.Embeddings {
-		o.Embeddings = true
-		o.Context = min(o.Context, max(m.Info.ContextLength, textTokens), llama.BatchMax)
-		o.Batch, o.MicroBatch = o.Context, o.Context
-		if !m.Info.IsEncoder && m.Info.Pooling != "mean" && m.Info.Pooling != "cls" { // its last token has seen all: it is computed in pieces
-			o.MicroBatch = min(o.Context, MicroBatch)
-		}
+		return withEmbedContext(o, m, max(o.Context, n.layouts.need(spec)))
 	}
 	return o
 }

@@ -41,27 +41,26 @@ func (n *Node) rerankHere(ctx context.Context, m models.Model, r *api.RerankRequ
 	if !m.Info.IsReranker {
 		return api.RerankResult{}, api.BadRequest("model", "model %q does not rank documents; use one whose capabilities in /v1/models have %q, or %s", r.Model, rerankCapability, getReranker)
 	}
-	lease, err := n.pool.Acquire(ctx, embedding(m))
+	p := &plan{}
+	lease, err := n.acquireEmbedder(ctx, m, r.KeepAlive, func(eng *engine.Engine, limit int) ([][]engine.Token, error) {
+		err := n.pairs(ctx, eng, limit, r, p)
+		return p.prompts, err
+	})
 	if err != nil {
 		return api.RerankResult{}, refusal(r.Model, err)
 	}
 	defer func() { lease.Release(r.KeepAlive) }()
-	eng, p := lease.Engine(), &plan{}
-	if err := n.pairs(ctx, eng, r, p); err != nil {
-		return api.RerankResult{}, refusal(r.Model, err)
-	}
-	scores, err := eng.Rank(ctx, p.prompts)
+	scores, err := lease.Engine().Rank(ctx, p.prompts)
 	return api.RerankResult{Model: m.Name, Scores: scores, PromptTokens: p.tokens()}, refusal(r.Model, err)
 }
 
 // pairs makes one prompt of the query and each document. It refuses the first one that
 // is too long, before it looks at the next.
-func (n *Node) pairs(ctx context.Context, eng *engine.Engine, r *api.RerankRequest, p *plan) error {
+func (n *Node) pairs(ctx context.Context, eng *engine.Engine, limit int, r *api.RerankRequest, p *plan) error {
 	join, err := n.joiner(eng, r.Query)
 	if err != nil {
 		return err
 	}
-	limit := min(eng.Info().Context, eng.Info().MicroBatch)
 	for i, document := range r.Documents {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
