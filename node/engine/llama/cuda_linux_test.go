@@ -146,6 +146,13 @@ func TestCUDAStandIn(t *testing.T) {
 		}
 	})
 
+	t.Run("flash attention with CPU layers", func(t *testing.T) {
+		m := loadWriter(t, g.Writer(), Options{Context: 256, Sequences: 32, GPULayers: 6, GPUs: first})
+		if got := layers(t, m)[0]; got != 6 || len(m.info.Warnings) > 0 {
+			t.Errorf("attention of %d layers is on the GPU; warnings %q", got, m.info.Warnings)
+		}
+	})
+
 	t.Run("batched copies", func(t *testing.T) {
 		// One layer on the CPU, ten on the first card, one on the second.
 		m := loadWriter(t, g.Writer(), Options{Context: 4096, Sequences: 2, GPULayers: 11, GPUs: both, GPUSplit: []int{10, 1}})

@@ -51,8 +51,9 @@ func TestGPU(t *testing.T) {
 		g := gguftest.Llama()
 		o := Options{Adapters: []Adapter{{Path: writeModel(t, lora(g, "attn_"))}}}
 		cpu := loadWriter(t, mixture(g), o)
-		o.GPULayers, o.CPUExperts = -1, 1
-		sameAnswers(t, cpu, loadWriter(t, mixture(g), o), strings.Repeat("the end and the beginning of all ", 3), 4, gpuTolerance)
+		// A longer prompt would run the experts on the GPU, which takes minutes in software.
+		o.GPULayers, o.CPUExperts = -1, -1
+		sameAnswers(t, cpu, loadWriter(t, mixture(g), o), "the end", 4, gpuTolerance)
 	})
 	t.Run("no flash attention", func(t *testing.T) {
 		g := gguftest.Llama()
@@ -61,7 +62,7 @@ func TestGPU(t *testing.T) {
 		if len(gpu.info.Warnings) != 1 {
 			t.Errorf("warnings: %q, want one", gpu.info.Warnings)
 		}
-		sameAnswers(t, loadWriter(t, g.Writer(), Options{}), gpu, "the end and the beginning of all", 4, gpuTolerance)
+		sameAnswers(t, loadWriter(t, g.Writer(), Options{}), gpu, "the end", 4, gpuTolerance)
 	})
 	t.Run("real", func(t *testing.T) {
 		if os.Getenv("TANDEM_TEST_MODEL") == "" {

@@ -2,6 +2,7 @@
 #include <memory>
 #include <cstdlib>
 #include <cstring>
+#include <utility>
 
 #include "bridge_internal.h"
 #include "stopwatch.h"
@@ -146,10 +147,14 @@ void init_context(td_model & m, const td_options & o, llama_context_params p) {
     }
     log_capture log;
     m.ctx = llama_init_from_model(m.model, p);
-    if (required && log.warned("Flash Attention was auto, set to disabled")) {
+    bool disabled = required && log.warned("Flash Attention was auto, set to disabled");
+    // AUTO also gives up when a GPU takes over the attention of a CPU layer, as with
+    // gpt-oss or many sequences, although that proves that the kernel exists.
+    if (disabled && !log.warned("is assigned to device CPU but")) {
         m.attention = m.ctx ? TD_ATTENTION_UNFUSED : TD_ATTENTION_CPU;
     }
-    if (m.attention == TD_ATTENTION_CPU) {
+    if (disabled && m.attention != TD_ATTENTION_UNFUSED) {
+        llama_free(std::exchange(m.ctx, nullptr));
         p.flash_attn_type = LLAMA_FLASH_ATTN_TYPE_ENABLED;
         m.ctx = llama_init_from_model(m.model, p);
     }

@@ -4,6 +4,7 @@
 //   - an integrated device has the type GPU,
 //   - graphs and asynchronous copies take effect only when the stream is synchronized,
 //   - a synchronous copy, or one from or to pageable memory, waits for the device,
+//   - matrix products of 32 tokens or more run on the device even with host weights,
 //   - flash attention exists only for some head sizes.
 // The description of a device holds its counters as JSON.
 
@@ -159,6 +160,7 @@ void install(card & c, ggml_backend_reg_t reg) {
     i.get_buffer_type = [](auto d) { return &of(d).memory; };
     i.get_host_buffer_type = [](auto) { return &pinned_type; };
     i.supports_buft = [](auto d, auto type) { return type == &of(d).memory; };
+    i.offload_op = [](auto, auto op) { return op->op == GGML_OP_MUL_MAT && op->ne[1] >= 32; };
     i.supports_op = [](auto, const ggml_tensor * op) {
         static const std::set<int64_t> heads{40, 64, 72, 80, 96, 112, 128, 256};
         if (op->op == GGML_OP_ARGSORT) {
