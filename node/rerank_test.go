@@ -102,7 +102,7 @@ func TestRerank(t *testing.T) {
 		"no reranker": {"/v1/rerank", `{"model":"tiny",` + query + `,` + documents + `}`, `\"tiny\" does not rank documents; use one`},
 		"too long":    {"/v1/rerank", `{"model":"bert",` + query + `,"documents":["a","` + strings.Repeat("a ", 70) + `"]}`, "document 1 and the query have 75 tokens, but the model takes 64"},
 		"embeddings":  {"/v1/embeddings", `{"model":"bert","input":"a"}`, "use /v1/rerank"},
-		"token ids":   {"/v1/embeddings", `{"model":"tiny","input":[[1,2],[3,4]]}`, "must be text"},
+		"token ids":   {"/v1/embeddings", `{"model":"tiny","input":[[1,2],[3,4000000]]}`, "vocabulary"},
 		"a chat":      {"/v1/chat/completions", strings.Replace(chat("hi", ""), "tiny", "bert", 1), "generates no text"},
 	} {
 		t.Run(name, func(t *testing.T) {
