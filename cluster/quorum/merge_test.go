@@ -98,6 +98,29 @@ func TestSplitRemedy(t *testing.T) {
 	}
 }
 
+// Both leaders admit a new node. It must stay with the first while it catches up.
+func TestNewNodeJoinsOneSideOfASplit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		defer w.stopAll()
+		w.splitClusters(2)
+		n := w.node(5, func(c *Config) {
+			c.Join = true
+			c.fault = func(op string) error {
+				if op == "snapshot" {
+					wait(500 * time.Millisecond)
+				}
+				return nil
+			}
+		}).start()
+		before := n.q.card().Incarnation
+		w.until(15*time.Second, "it votes", func() bool { return n.q.Status().Counts(n.id) })
+		if n.q.card().Incarnation != before {
+			t.Error("it changed sides")
+		}
+	})
+}
+
 func TestRecoveryReportsWhatItDropped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)

@@ -213,6 +213,9 @@ func (q *Quorum) meet(c card) {
 	}
 	p.card, p.heard = c, time.Now()
 	self := q.card()
+	if self.Cluster != c.Cluster && q.rec.beingAdmitted(self) {
+		return
+	}
 	if what, why := resolve(self, c); what == giveUp {
 		q.giveUp(why)
 	} else if abandoned(self, c) {

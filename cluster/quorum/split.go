@@ -37,6 +37,20 @@ func abandoned(self, other card) bool {
 	return slices.Contains(self.Voters, other.ID) && remaining <= len(self.Voters)/2
 }
 
+// beingAdmitted reports whether this node is still catching up with a cluster that has a
+// leader. Its list of voters is then incomplete, and would make it yield to any other.
+func (r *reconciler) beingAdmitted(self card) bool {
+	if self.MayVote {
+		return false
+	}
+	for id, p := range r.peers {
+		if here(r.members, id) && p.card.realm == self.realm && p.card.Leader != "" {
+			return true
+		}
+	}
+	return false
+}
+
 // complain updates the problems that other nodes' cards reveal: one for each foreign
 // cluster, and what their merges dropped.
 func (q *Quorum) complain() {
