@@ -184,3 +184,19 @@ func lastMarker(s string) string {
 	}
 	return ""
 }
+
+// deriveTrailingText finds out from a turn with a call and text whether the text follows
+// the call directly.
+func (f *derivedFormat) deriveTrailingText(turn string) {
+	before, _, ok := strings.Cut(turn, probeContent)
+	untagged := func(start pattern) bool { return !strings.HasPrefix(strings.TrimSpace(start.String()), "<") }
+	if !ok || !strings.Contains(before, probeValue) || strings.Contains(before, probeResult) || slices.ContainsFunc(f.starts, untagged) {
+		return
+	}
+	for n := len(f.closer); n >= 0; n-- {
+		if strings.HasSuffix(strings.TrimSpace(before), strings.TrimSpace(f.tail.String()+f.closer[:n].String())) {
+			f.beforeText = new(f.closer[:n])
+			return
+		}
+	}
+}

@@ -77,6 +77,19 @@ func TestDerivedRoundTrip(t *testing.T) {
 	}
 }
 
+func TestTextAfterCalls(t *testing.T) {
+	for _, name := range []string{"literal/bare", "python/list"} {
+		source := strings.NewReplacer("CALL", inventedCalls[name], "TEXT", "", "<|stop|>", "{{ m.content }}<|stop|>").Replace(inventedFrame)
+		tpl, err := Parse(source, Options{ControlTexts: regexp.MustCompile(`<[|｜]\w+[|｜]>`).FindAllString(source, -1)})
+		if err == nil {
+			err = roundTrip(t, tpl, inventedStop)
+		}
+		if err != nil {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
+
 // Whatever the grammar generates, the parser must read as calls that satisfy the schema.
 func TestDerivedGrammarAgreesWithParser(t *testing.T) {
 	tools := []Tool{{Name: "a.b", Strict: true, Parameters: json.RawMessage(`{"$defs":{"id":{"type":"string","pattern":"^[0-9]{3}$"}},

@@ -21,6 +21,9 @@ type derivedFormat struct {
 	closer   pattern
 	parallel bool
 	notation *grammar.Notation // nil: the arguments are a JSON object
+	// beforeText is the part of closer after which the template puts the message's text;
+	// nil if text does not follow calls.
+	beforeText *pattern
 
 	starts   []pattern // each lead with the head
 	again    pattern   // between with the head
@@ -65,7 +68,11 @@ func (f *derivedFormat) root(g *callGrammar) string {
 		leads = append(leads, `"" `+lead.gbnf(g.b, ""))
 	}
 	call := g.b.Rule("call", strings.Join(calls, " | "))
-	return fmt.Sprintf(`[ \n]{0,2} (%s) %s %s`, strings.Join(leads, " | "), g.repeated(call, f.between.gbnf(g.b, "")), f.closer.anyPrefix(g.b))
+	end := f.closer.anyPrefix(g.b)
+	if f.beforeText != nil { // the text has no tags, so it cannot hold an unconstrained call
+		end = fmt.Sprintf(`("" %s | %s [^<]+)`, end, f.beforeText.gbnf(g.b, ""))
+	}
+	return fmt.Sprintf(`[ \n]{0,2} (%s) %s %s`, strings.Join(leads, " | "), g.repeated(call, f.between.gbnf(g.b, "")), end)
 }
 
 // triggers accept any text after the marker, because a token can extend past it. If the

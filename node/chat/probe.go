@@ -144,6 +144,7 @@ func (t *Template) probeTools() {
 	t.shape.callsAlone = turn != "" && !strings.Contains(turn, probeValue)
 	if f, ok := format.(*derivedFormat); ok {
 		t.caps.Parallel = f.parallel
+		f.deriveTrailingText(turn)
 		return
 	}
 	both := variables{messages: []Message{user(probeUser), callMessage(probeTool, probeOther), resultMessage(probeTool, probeID), resultMessage(probeOther, probeOtherID)}, tools: tools}
