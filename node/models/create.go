@@ -78,10 +78,22 @@ func (s *Store) Build(ctx context.Context, name string, r Recipe) (Model, error)
 	return s.Resolve(name)
 }
 
-// IsDerived reports whether a name was made from another model of this store.
+// IsDerived reports whether a name was made from another model of this store, and its
+// weights would outlast it. After a rename (copy, then delete) they would not.
 func (s *Store) IsDerived(name string) bool {
 	e, err := s.deletable(name)
-	return err == nil && strings.HasPrefix(e.origin, copyOf)
+	if err != nil || !strings.HasPrefix(e.origin, copyOf) {
+		return false
+	}
+	own := slices.DeleteFunc(slices.Clone(shardsOf(e.parts)), func(p Part) bool { return p.Path != s.blobPath(p.Digest) })
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, other := range s.mu.index {
+		if other.name.key() != e.name.key() {
+			own = slices.DeleteFunc(own, func(p Part) bool { return slices.Contains(pathsOf(other.parts), p.Path) })
+		}
+	}
+	return len(own) == 0
 }
 
 // references lists a model's files for another manifest.
@@ -117,20 +129,32 @@ func (s *Store) uploaded(file, digest string) (string, error) {
 func (s *Store) uploadedGGUFs(files map[string]string, adapters bool) ([]Part, error) {
 	var parts []Part
 	for _, file := range slices.Sorted(maps.Keys(files)) {
-		if !isGGUF(file) && !strings.HasPrefix(file, "sha256-") { // Ollama's own Modelfiles name its blobs
+		hex, err := s.uploaded(file, files[file])
+		if err != nil {
+			return nil, err
+		}
+		if !isGGUF(file) && !hasGGUFMagic(s.blobPath(hex)) {
 			remedy := "expected a .gguf file, or safetensors with config.json and a tokenizer"
 			if adapters {
 				remedy = "an adapter must be a .gguf file; convert it with llama.cpp's convert_lora_to_gguf.py"
 			}
 			return nil, &RefError{Field: "file", Value: file, Allowed: remedy}
 		}
-		hex, err := s.uploaded(file, files[file])
-		if err != nil {
-			return nil, err
-		}
 		parts = append(parts, Part{Digest: hex, Adapter: adapters})
 	}
 	return parts, nil
+}
+
+// hasGGUFMagic recognizes a GGUF under any name, such as model.bin or a blob of Ollama.
+func hasGGUFMagic(path string) bool {
+	f, err := os.Open(path)
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	var magic [4]byte
+	_, err = f.ReadAt(magic[:], 0)
+	return err == nil && string(magic[:]) == "GGUF"
 }
 
 // uploadedShards orders weight files by their headers, since their names are arbitrary.

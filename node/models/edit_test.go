@@ -95,6 +95,33 @@ func TestCreateCopyDelete(t *testing.T) {
 	}
 }
 
+func TestCreateRecognizesGGUFByContent(t *testing.T) {
+	s, _ := newStore(t, nil)
+	for _, file := range []string{"model.bin", "model", "my model (1).gguf"} {
+		if m, err := s.Create("m", "", map[string]string{file: put(t, s, tiny())}); err != nil || m.Digest != sum(tiny()) {
+			t.Errorf("%s: %+v, %v", file, m, err)
+		}
+	}
+}
+
+// Peers may delete derived names, so the last name of some weights must not be one.
+func TestRenamedModelIsNotDerived(t *testing.T) {
+	s, _ := newStore(t, nil)
+	write(t, filepath.Join(s.cfg.Dir, "dropped.gguf"), other())
+	_, err := s.Create("base", "", map[string]string{"m.gguf": put(t, s, tiny())})
+	if err = errors.Join(err, s.Copy("base", "copy"), s.Copy("dropped", "link")); err != nil {
+		t.Fatal(err)
+	}
+	for name, want := range map[string]bool{"base": false, "copy": true, "link": true} {
+		if s.IsDerived(name) != want {
+			t.Errorf("%s: want derived=%v", name, want)
+		}
+	}
+	if err := s.Delete("base"); err != nil || s.IsDerived("copy") {
+		t.Errorf("the last name of the weights counts as derived (delete: %v)", err)
+	}
+}
+
 func TestReplacedBlobIsRemoved(t *testing.T) {
 	s, _ := newStore(t, nil)
 	first, second := put(t, s, tiny()), put(t, s, other())
@@ -123,7 +150,7 @@ func TestCreateRefuses(t *testing.T) {
 		{"no source", "p", "", nil, ErrBadName},
 		{"both sources", "p", "dropped", map[string]string{"m.gguf": digest}, ErrBadName},
 		{"two files", "p", "", map[string]string{"a.gguf": digest, "b.gguf": digest}, ErrBadName},
-		{"not a GGUF by name", "p", "", map[string]string{"m.txt": digest}, ErrBadName},
+		{"not a GGUF", "p", "", map[string]string{"m.txt": put(t, s, []byte("some text"))}, ErrBadName},
 		{"folder above", "p", "", map[string]string{"../m.gguf": digest}, ErrBadName},
 		{"absolute", "p", "", map[string]string{"/m.gguf": digest}, ErrBadName},
 		{"folders", "p", "", map[string]string{"a/b/../../../m.gguf": digest}, ErrBadName},

@@ -93,6 +93,9 @@ func (d *decoder) header() (*File, *vocab, error) {
 	if d.err == nil {
 		f.Alignment, d.err = alignment(f.Metadata)
 	}
+	if d.err == nil && f.Text("general.type") != "adapter" { // before the tensors: Ollama's gpt-oss has a type of its own
+		d.err = asError(f.packedForOllama(f.Text("general.architecture")))
+	}
 	f.Tensors = d.directory(tensors)
 	if d.err != nil {
 		return nil, nil, d.err

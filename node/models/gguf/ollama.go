@@ -27,7 +27,11 @@ func (f *File) packedForOllama(arch string) *FormatError {
 		return nil
 	}
 	layers, _ := f.Uint(arch + ".block_count")
-	remedy := "the file is packed for Ollama's own engine; pull a llama.cpp build of the model, such as hf.co/" + cmp.Or(builds[layers], builds[0])
+	const advice = "the file is packed for Ollama's own engine; pull a llama.cpp build of the model, such as hf.co/"
+	if arch == "gemma3" && f.tensorsByName()["dense.0.weight"] != nil {
+		return refuse("tensor dense.0.weight", "belongs to EmbeddingGemma: %s", advice+"ggml-org/embeddinggemma-300M-GGUF")
+	}
+	remedy := advice + cmp.Or(builds[layers], builds[0])
 	if _, known := architectures[arch]; !known {
 		return refuse("general.architecture", "is %s: %s", quote(arch), remedy)
 	}

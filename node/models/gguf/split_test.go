@@ -81,10 +81,25 @@ func TestOllamaPackedFileNamesReplacement(t *testing.T) {
 	renamed.Set("general.architecture", "gptoss")
 	renamed.Set("gptoss.block_count", uint32(36))
 	vision.Floats("v.patch.weight", gguf.F32, []uint64{1}, []float32{1})
-	for want, w := range map[string]*gguf.Writer{"hf.co/ggml-org/gpt-oss-120b": renamed, "hf.co/ggml-org/gemma-3": vision} {
+	embedding := gguftest.Gemma3().Writer()
+	embedding.Floats("dense.0.weight", gguf.F32, []uint64{1}, []float32{1})
+	for want, w := range map[string]*gguf.Writer{"hf.co/ggml-org/embeddinggemma": embedding, "hf.co/ggml-org/gpt-oss-120b": renamed, "hf.co/ggml-org/gemma-3": vision} {
 		if _, err := gguf.Open(writeShards(t, gguftest.Files(w)...)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %s", err, want)
 		}
+	}
+}
+
+// Ollama numbers its own MXFP4 layout 4, which is no type in llama.cpp.
+func TestOllamaTensorTypeNamesReplacement(t *testing.T) {
+	const name = "blk.0.experts"
+	w := gguftest.Llama().Writer()
+	w.Set("general.architecture", "gptoss")
+	w.Floats(name, gguf.F32, []uint64{32}, make([]float32, 32))
+	data := gguftest.Files(w)[0]
+	data[bytes.Index(data, []byte(name))+len(name)+4+8] = 4 // after the dimension count and the shape
+	if _, err := gguf.Read(bytes.NewReader(data), int64(len(data))); err == nil || !strings.Contains(err.Error(), "hf.co/ggml-org/gpt-oss-20b") {
+		t.Errorf("got %v", err)
 	}
 }
 
