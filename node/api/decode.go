@@ -19,7 +19,7 @@ type decoder struct {
 	// mixedBytes and mixedParts measure the prompts that mix text and token ids.
 	mixedBytes, mixedParts int
 	// lenient is set on the APIs of Ollama and llama-server, which do not check the ranges
-	// of sampling parameters.
+	// of sampling parameters, fractions in counts, or repeated tools and biases.
 	lenient bool
 }
 
@@ -270,6 +270,10 @@ func (o *object) integer(name string, into *int, low, high int) bool {
 		return false
 	}
 	v, ok := parseNumber(raw)
+	if ok && o.lenient && v != math.Trunc(v) {
+		v = math.Trunc(v)
+		o.warn("%s: %s is not a whole number, using %d", o.param(name), show(raw), int64(v))
+	}
 	switch {
 	case !ok || v != math.Trunc(v) && !math.IsInf(v, 0):
 		o.wrong(name, raw, fmt.Sprintf("a whole number from %d to %d", low, high))
@@ -288,7 +292,7 @@ func (o *object) seed(name string) *uint64 {
 	if raw == nil {
 		return nil
 	}
-	if v, err := strconv.ParseInt(string(raw), 10, 64); err == nil {
+	if v, err := strconv.ParseInt(strings.TrimSuffix(string(raw), ".0"), 10, 64); err == nil {
 		u := uint64(v)
 		return &u
 	}

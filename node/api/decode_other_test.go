@@ -228,7 +228,7 @@ func TestOllamaRefuses(t *testing.T) {
 		"think":           {`"prompt":"x","think":"very"`, "think", "one of"},
 		"options text":    {`"prompt":"x","options":"x"`, "options", "an object"},
 		"temperature":     {`"prompt":"x","options":{"temperature":"x"}`, "options.temperature", "a number"},
-		"num_ctx":         {`"prompt":"x","options":{"num_ctx":0.5}`, "options.num_ctx", "whole number"},
+		"num_ctx":         {`"prompt":"x","options":{"num_ctx":"large"}`, "options.num_ctx", "whole number"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := decodeOllamaGenerate([]byte(`{"model":"m",` + tc.fields + `}`))

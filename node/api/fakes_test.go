@@ -301,7 +301,10 @@ type testNode struct {
 func start(t *testing.T, cfg Config) *testNode {
 	t.Helper()
 	n := &testNode{t: t, generator: &fakeGenerator{}, library: &fakeLibrary{}, admin: &fakeAdmin{}, kv: &fakeKV{}, calc: &fakeCalc{}, records: make(records, 1000)}
-	cfg.Generator, cfg.Library, cfg.Admin, cfg.KV, cfg.Calc = n.generator, n.library, n.admin, n.kv, n.calc
+	cfg.Generator, cfg.Admin, cfg.KV, cfg.Calc = n.generator, n.admin, n.kv, n.calc
+	if cfg.Library == nil {
+		cfg.Library = n.library
+	}
 	cfg.Observe = func(r RequestRecord) { n.records <- r }
 	cfg.Loopback = true
 	n.Server = New(cfg)

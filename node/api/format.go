@@ -12,17 +12,20 @@ func (o *object) responseFormat() Format {
 	if format := o.child("response_format"); format != nil {
 		format.formatOf(&f)
 	}
-	if schema := o.schema("json_schema"); schema != nil {
-		if f.Schema != nil {
-			o.ignored("json_schema", "response_format has a schema")
-		} else {
-			f = Format{Schema: schema}
-		}
-	}
 	var grammar string
-	if o.text("grammar", &grammar, MaxGrammar) && grammar != "" {
+	hasGrammar := o.text("grammar", &grammar, MaxGrammar)
+	switch schema := o.schema("json_schema"); {
+	case schema == nil:
+	case f.Schema != nil:
+		o.ignored("json_schema", "response_format has a schema")
+	case grammar != "" || hasGrammar && compact(schema) == "{}": // both blank must not force JSON
+		o.ignored("json_schema", "grammar takes precedence")
+	default:
+		f = Format{Schema: schema}
+	}
+	if grammar != "" {
 		if f.JSON || f.Schema != nil {
-			o.bad("grammar", "cannot be combined with json_schema or a response_format other than text")
+			o.bad("grammar", "cannot be combined with a response_format other than text")
 		}
 		f.Grammar = grammar
 	}

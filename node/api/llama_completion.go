@@ -122,8 +122,10 @@ func (o *object) llamaHints() {
 	o.ignored("n_cache_reuse", alwaysCached, "0")
 	o.ignored("id_slot", alwaysCached, "-1")
 	o.ignored("samplers", "the sampler order is fixed", "[]")
-	for _, name := range []string{"dry_multiplier", "xtc_probability", "dynatemp_range", "top_n_sigma", "min_keep", "n_indent",
-		"t_max_prompt_ms", "t_max_predict_ms", "n_keep", "n_discard", "timings_per_token", "return_progress"} {
+	for _, name := range []string{"dry_multiplier", "xtc_probability", "dynatemp_range", "top_n_sigma"} {
+		o.ignored(name, "no such sampler, so the output differs from llama-server's", "0", "-1", "false")
+	}
+	for _, name := range []string{"min_keep", "n_indent", "t_max_prompt_ms", "t_max_predict_ms", "n_keep", "n_discard", "timings_per_token", "return_progress"} {
 		o.ignored(name, notImplemented, "0", "-1", "false")
 	}
 	// These only tune samplers that the fields above turn on.

@@ -62,6 +62,10 @@ func (o *object) addBias(s *Sampling, token, value []byte) {
 	if string(value) == "false" {
 		bias, ok = biases.Low, true
 	}
+	if ok && o.lenient && !biases.holds(bias) {
+		bias = clampBias(bias)
+		o.warn("%s: a bias is out of range, using %v", logitBiasField, bias)
+	}
 	id, err := strconv.ParseInt(string(token), 10, 32)
 	_, twice := s.LogitBias[int32(id)]
 	switch {
@@ -73,12 +77,14 @@ func (o *object) addBias(s *Sampling, token, value []byte) {
 		o.textBias = append(o.textBias, textBias{unquote(token), bias})
 	case err != nil || id < 0:
 		o.bad(logitBiasField, "%s is not a token id", show(token))
-	case twice:
+	case twice && !o.lenient:
 		o.bad(logitBiasField, "token %d is there twice", id)
 	default:
-		s.LogitBias[int32(id)] = bias
+		s.LogitBias[int32(id)] = clampBias(s.LogitBias[int32(id)] + bias)
 	}
 }
+
+func clampBias(bias float64) float64 { return max(biases.Low, min(bias, biases.High)) }
 
 // resolveTextBias adds the tokens of biased texts to the request's logit bias.
 func (s *Server) resolveTextBias(ctx context.Context, c *call) error {
@@ -88,7 +94,7 @@ func (s *Server) resolveTextBias(ctx context.Context, c *call) error {
 			return err
 		}
 		for _, t := range tokens {
-			c.Sampling.LogitBias[t.ID] = b.bias
+			c.Sampling.LogitBias[t.ID] = clampBias(c.Sampling.LogitBias[t.ID] + b.bias)
 		}
 		if len(c.Sampling.LogitBias) > MaxLogitBias {
 			return BadRequest(logitBiasField, "%s: has more than %d tokens", logitBiasField, MaxLogitBias)

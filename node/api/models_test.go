@@ -114,7 +114,7 @@ func TestManagement(t *testing.T) {
 		{"POST", "/api/create", `{"model":"x","from":"m","files":{"m.gguf":"` + digest + `1"}}`, 400, ""},
 		{"POST", "/api/show", `{"model":"m","verbose":"yes"}`, 400, ""},
 		{"POST", "/api/show", `{"model":"gone"}`, 404, ""},
-		{"POST", "/api/pull", `{"model":"m","insecure":true}`, 400, ""},
+		{"POST", "/api/pull", `{"model":"m","insecure":true}`, 200, "pull m"},
 		{"POST", "/api/pull", `{"model":"https://models.example/x.gguf"}`, 200, "pull https://models.example/x.gguf"},
 		{"POST", "/api/pull", `{"model":"https://models.example/../x.gguf"}`, 400, ""},
 		{"POST", "/api/pull", `{"model":"http://models.example/x.gguf"}`, 400, ""},

@@ -14,6 +14,7 @@ var ollamaChat = dialect{
 
 func decodeOllamaChat(body []byte) (*call, error) {
 	o := decodeBody(body)
+	o.lenient = true
 	c := &call{}
 	c.Model = o.ollamaModel()
 	c.Messages = o.ollamaMessages()

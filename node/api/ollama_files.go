@@ -2,8 +2,12 @@ package api
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"net/http"
+	"path/filepath"
 	"strings"
+	"unicode"
 )
 
 // pull serves /api/pull.
@@ -15,7 +19,7 @@ func (s *Server) pull(w http.ResponseWriter, r *http.Request) {
 	ref := o.pullRef()
 	streamed := true
 	o.flag("stream", &streamed)
-	o.unsupported("insecure", "is not supported: downloads are always verified", "false")
+	o.ignored("insecure", "downloads are always verified", "false") // Open WebUI sends it with every pull
 	o.ignored("username", "registry logins are not supported", `""`)
 	o.ignored("password", "registry logins are not supported", `""`)
 	if !s.checked(w, o) {
@@ -119,12 +123,39 @@ func (s *Server) create(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	s.withProgress(w, r, streamed, func(ctx context.Context, report func(any)) error {
-		err := s.cfg.Library.Create(ctx, c)
+		err := s.createOrPullBase(ctx, c, report)
 		if err == nil {
 			report(ollamaProgress{Status: "model created"})
 		}
 		return err
 	})
+}
+
+// createOrPullBase creates a model, and first pulls its base if no node has it. Progress
+// starts with the download, so a base that cannot be found is a 404, also for a stream.
+func (s *Server) createOrPullBase(ctx context.Context, c CreateModel, report func(any)) error {
+	err := s.cfg.Library.Create(ctx, c)
+	if err == nil || c.From == "" || asError(err).Status != http.StatusNotFound {
+		return err
+	}
+	if _, absent := s.cfg.Library.Show(ctx, c.From); absent == nil || asError(absent).Status != http.StatusNotFound {
+		return err // an adapter is missing, and a pull could replace the base
+	}
+	started := false
+	err = s.cfg.Library.Pull(ctx, c.From, func(p PullProgress) {
+		if started = started || p.Total > 0; started && p.Status != "success" {
+			report(ollamaProgress(p))
+		}
+	})
+	if err == nil {
+		return s.cfg.Library.Create(ctx, c)
+	}
+	if reason, ok := errors.AsType[*Error](err); ok && !started && ctx.Err() == nil {
+		missing := NotFound(c.From)
+		missing.Message = fmt.Sprintf("from: model %q is not in the cluster and could not be pulled: %s", c.From, reason.Message)
+		return missing
+	}
+	return err
 }
 
 // maxCreateFiles allows for all shards of a split GGUF.
@@ -144,8 +175,8 @@ func (o *object) files(field string) map[string]string {
 	for _, m := range files.members {
 		var digest string
 		files.text(m.name, &digest, MaxIdentifier)
-		if !validNamePart(m.name) || len(m.name) > MaxModelName {
-			o.bad(field, "%q is not a file name of letters, digits and . _ + -", clip(m.name, 100))
+		if !validFileName(m.name) {
+			o.bad(field, "%q is not a file name without directories", clip(m.name, 100))
 		}
 		if !validDigest(digest) {
 			o.bad(field, "the digest of %q must be sha256: and 64 hex digits", clip(m.name, 100))
@@ -153,6 +184,11 @@ func (o *object) files(field string) map[string]string {
 		digests[m.name] = digest
 	}
 	return digests
+}
+
+// validFileName allows what people name their files, such as "model (1).gguf", but no path.
+func validFileName(name string) bool {
+	return filepath.IsLocal(name) && name != "." && len(name) <= MaxModelName && !strings.ContainsAny(name, `/\`) && !strings.ContainsFunc(name, unicode.IsControl)
 }
 
 // refuseModelfile refuses the fields that would give a different model if ignored.

@@ -129,7 +129,9 @@ func (s *Server) props(w http.ResponseWriter, r *http.Request) {
 		if err != nil {
 			return nil, err
 		}
-		d, slots := llamaDefaults(), s.cfg.Slots
+		defaults := &call{Request: Request{Sampling: openAIDefaults()}, llama: &llamaOutput{}}
+		defaults.defaultParameters(m.Settings.Parameters)
+		slots := s.cfg.Slots
 		if s.cfg.ModelSlots != nil {
 			slots = cmp.Or(s.cfg.ModelSlots(m.Name), slots)
 		}
@@ -137,7 +139,7 @@ func (s *Server) props(w http.ResponseWriter, r *http.Request) {
 			"model_alias": m.Name, "model_path": m.Name, // no path of this machine is told
 			"chat_template": m.Template, "total_slots": slots, "build_info": "tandem " + s.cfg.Version, "is_sleeping": !m.Loaded,
 			"modalities":                  map[string]bool{"vision": false, "audio": false},
-			"default_generation_settings": map[string]any{"n_ctx": m.ContextLength, "params": llamaSettings(&call{Request: Request{Sampling: d}})},
+			"default_generation_settings": map[string]any{"n_ctx": m.ContextLength, "params": llamaSettings(defaults)},
 		}, nil
 	})
 }

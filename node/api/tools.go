@@ -20,6 +20,10 @@ func (o *object) tools() []chat.Tool {
 		if o.err != nil {
 			return nil
 		}
+		if names[tool.Name] && o.lenient {
+			o.warn("tool %q is defined more than once: the first definition is used", tool.Name)
+			continue
+		}
 		if names[tool.Name] {
 			t.bad("function.name", "%q is there twice", tool.Name)
 			return nil
@@ -32,7 +36,9 @@ func (o *object) tools() []chat.Tool {
 
 func (o *object) tool() chat.Tool {
 	var kind string
-	o.oneOf("type", &kind, "function")
+	if !o.lenient || string(o.take("type")) != `""` { // Ollama's Go client sends an unset type as ""
+		o.oneOf("type", &kind, "function")
+	}
 	f := o.child("function")
 	if f == nil {
 		o.bad("function", "is required")
