@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"tandem/kvstore/block"
 	"tandem/kvstore/prefix"
 )
 
@@ -94,6 +95,14 @@ func (s *Store) queueAll() {
 		if h.queued {
 			s.mu.queue.remove(h)
 		}
+	}
+	// A block is worth at least as much as those after it, which are useless without it.
+	slices.SortFunc(items, func(a, b item) int { return cmp.Compare(b.info.Start, a.info.Start) })
+	inherited := map[block.ID]float64{}
+	for i := range items {
+		info := &items[i].info
+		info.Value = max(info.Value, inherited[info.ID])
+		inherited[info.Parent] = max(inherited[info.Parent], info.Value)
 	}
 	slices.SortFunc(items, func(a, b item) int {
 		return cmp.Or(cmp.Compare(b.info.Value, a.info.Value), cmp.Compare(a.info.Start, b.info.Start),

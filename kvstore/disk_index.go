@@ -17,6 +17,7 @@ import (
 type diskIndex struct {
 	mu     sync.RWMutex
 	blocks map[block.ID]diskEntry
+	clock  uint64 // orders the uses of generations
 }
 
 type diskEntry struct {
@@ -49,6 +50,7 @@ func (x *diskIndex) add(b diskBlock, g *generation) {
 	x.blocks[b.id] = diskEntry{diskMeta: b.diskMeta, offset: b.offset, gen: g}
 	g.ids = append(g.ids, b.id)
 	g.live++
+	x.useLocked(g)
 }
 
 // move says that a block was copied to b in another generation. False: it is no
@@ -65,6 +67,7 @@ func (x *diskIndex) move(b diskBlock, from, to *generation) bool {
 	from.live--
 	to.ids = append(to.ids, b.id)
 	to.live++
+	x.useLocked(to)
 	return true
 }
 
@@ -97,15 +100,37 @@ func (x *diskIndex) removeAll(g *generation) []block.ID {
 	return lost
 }
 
+// touch marks the blocks of a chain as worth copying forward. A generation with more of
+// those than can be copied counts as used itself, that of the chain's beginning last.
 func (x *diskIndex) touch(ids []block.ID) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	for _, id := range ids {
-		if e, held := x.blocks[id]; held && !e.touched {
+	for _, id := range slices.Backward(ids) {
+		e, held := x.blocks[id]
+		if !held {
+			continue
+		}
+		if !e.touched {
 			e.touched = true
+			e.gen.touched += e.bytes()
 			x.blocks[id] = e
 		}
+		if e.gen.touched > e.gen.geo.copies {
+			x.useLocked(e.gen)
+		}
 	}
+}
+
+func (x *diskIndex) useLocked(g *generation) {
+	x.clock++
+	g.used = x.clock
+}
+
+// coldest is the least recently used of some generations.
+func (x *diskIndex) coldest(gens []*generation) *generation {
+	x.mu.RLock()
+	defer x.mu.RUnlock()
+	return slices.MinFunc(gens, func(a, b *generation) int { return cmp.Compare(a.used, b.used) })
 }
 
 func (x *diskIndex) live(g *generation) int {
@@ -176,7 +201,22 @@ func (x *diskIndex) survivors(old *generation, others []*generation, pinned func
 			return true
 		})
 	}
+	parents = slices.DeleteFunc(parents, func(id block.ID) bool { return x.orphaned(held, id) })
 	return climb(held, limit, pins, touched, parents)
+}
+
+// orphaned reports whether the part of a chain in held that ends at id follows a lost block.
+// Copying it would take room from chains that can still be found.
+func (x *diskIndex) orphaned(held map[block.ID]diskMeta, id block.ID) bool {
+	for range len(held) { // damaged parents may form a cycle
+		m := held[id]
+		if _, here := held[m.parent]; !here {
+			_, elsewhere := x.get(m.parent)
+			return m.start > 0 && !elsewhere
+		}
+		id = m.parent
+	}
+	return true
 }
 
 // all is every block of a generation, in the order and up to the limit of survivors.

@@ -55,6 +55,9 @@ type generation struct {
 	ids  []block.ID
 	live int
 
+	touched int64  // bytes of blocks that were used since they were written
+	used    uint64 // the index's clock at the last write, or use that copying would not preserve
+
 	forgetting sync.Mutex // one writer of the forgotten file
 	changes    int        // ids in it
 	gone       map[block.ID]bool

@@ -26,7 +26,7 @@ const (
 	readTimeout = 30 * time.Second
 
 	// diskStall is how long a batch may take before producers stop waiting for the disk.
-	diskStall = 10 * time.Second
+	diskStall = putWait
 	// roomWait is how long a reader waits for memory that others hold, which covers an
 	// engine step; it looks every roomPoll.
 	roomWait = 2 * time.Second

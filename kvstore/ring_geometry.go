@@ -50,8 +50,9 @@ func (g geometry) generations() int { return int(g.budget/g.generation) * 3 / 2 
 
 // usable is how much can be written to a full ring before the first of it is dropped:
 // the budget without the keeper's reserve, the generation that it drops, and the indexes.
+// Blocks of other chains that are copied forward meanwhile count against it.
 func (g geometry) usable() int64 {
-	room := g.budget - g.margin - g.spare() - g.generation/2 - g.generation - g.fixed() - 2*g.step
+	room := g.budget - g.margin - g.spare() - g.generation/2 - g.generation - g.fixed() - 2*g.step - g.copies
 	return int64(float64(room) * float64(g.capacity) / float64(g.generation))
 }
 

@@ -192,7 +192,7 @@ func (r *Ring) removed(err error) {
 	}
 }
 
-// makeRoom drops what is oldest until there is enough room for the next writes.
+// makeRoom drops the coldest generations until there is enough room for the next writes.
 func (r *Ring) makeRoom() {
 	r.room.measure()
 	for r.ctx.Err() == nil && r.room.free() < r.geo.spare()+max(r.geo.generation/2, r.wanted.Load()) {
@@ -203,7 +203,7 @@ func (r *Ring) makeRoom() {
 		if len(sealed) == 0 {
 			return
 		}
-		old := sealed[0]
+		old := r.index.coldest(sealed)
 		others := slices.DeleteFunc(r.generations(), func(g *generation) bool { return g == old })
 		r.copyForward(old, r.index.survivors(old, others, r.opt.Pinned, r.copies(old)))
 		r.dropCopied(old)

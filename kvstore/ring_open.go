@@ -173,6 +173,7 @@ func (r *Ring) loadOne(g *generation) error {
 	for _, b := range blocks {
 		r.index.add(b, g)
 	}
+	g.used = 0 // loading is no use: age decides
 	if g.live == 0 {
 		err = errEmpty
 	}

@@ -103,7 +103,7 @@ func TestBrokenDiskEndsBackpressure(t *testing.T) {
 			hs, begin := headers(1, 100), time.Now()
 			offerAll(s, hs, kvstore.AnyTier)
 			synctest.Wait()
-			if n, took := readAll(t, s, hs, 2), time.Since(begin); n != 16 || took > 11*time.Second {
+			if n, took := readAll(t, s, hs, 2), time.Since(begin); n != 16 || took > 31*time.Second {
 				t.Errorf("%s disk: %d blocks cached after %s, want the 16 that fit RAM", name, n, took)
 			}
 		})
@@ -162,30 +162,83 @@ func TestRAMOnlyBlocksStayOffDisk(t *testing.T) {
 	})
 }
 
-// A chain longer than the disk keeps its beginning, also on a ring that was full before.
-func TestChainLongerThanDisk(t *testing.T) {
-	const payload = 128 << 10
-	s, err := kvstore.Open(kvstore.Options{Dir: t.TempDir(), RAMBytes: 8 * payload, DiskBytes: 64 << 20})
+const ringPayload = 128 << 10
+
+func openRingStore(t *testing.T, dir string) *kvstore.Store {
+	s, err := kvstore.Open(kvstore.Options{Dir: dir, RAMBytes: 8 * ringPayload, DiskBytes: 512 * ringPayload})
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer closeStore(t, s)
+	t.Cleanup(func() { closeStore(t, s) })
+	return s
+}
+
+func fillRing(t *testing.T, s *kvstore.Store, hs []block.Header) {
+	for _, h := range hs {
+		h.PayloadBytes = ringPayload
+		w, retry := s.Offer(h, kvstore.AnyTier)
+		for ; retry; w, retry = s.Offer(h, kvstore.AnyTier) {
+			flush(t, s)
+		}
+		if w != nil {
+			w.Commit()
+		}
+	}
+	flush(t, s)
+}
+
+// A chain longer than the disk keeps its beginning, also on a ring that was full before.
+func TestChainLongerThanDisk(t *testing.T) {
+	s := openRingStore(t, t.TempDir())
 	for prompt := range 3 {
 		hs := headers(prompt, 600)
-		for _, h := range hs {
-			h.PayloadBytes = payload
-			w, retry := s.Offer(h, kvstore.AnyTier)
-			for ; retry; w, retry = s.Offer(h, kvstore.AnyTier) {
-				flush(t, s)
-			}
-			if w != nil {
-				w.Commit()
-			}
-		}
-		flush(t, s)
+		fillRing(t, s, hs)
 		n := slices.IndexFunc(hs, func(h block.Header) bool { return !s.Holds(h.ID) })
-		if want := int(s.Capacity(kvstore.AnyTier) / payload); n != want || want < 300 {
+		if want := int(s.Capacity(kvstore.AnyTier) / ringPayload); n != want || want < 300 {
 			t.Errorf("prompt %d: the first %d blocks are cached, capacity %d", prompt, n, want)
 		}
 	}
+}
+
+func TestLongChainInUseSurvivesWrap(t *testing.T) {
+	s, hot := openRingStore(t, t.TempDir()), headers(0, 160)
+	fillRing(t, s, hot)
+	for prompt := range 30 {
+		fillRing(t, s, headers(1+prompt, 32))
+		run := s.Lookup(idsOf(hot))
+		n := run.Len()
+		run.Close()
+		if n != len(hot) {
+			t.Fatalf("after %d other prompts, %d of %d blocks are left", prompt+1, n, len(hot))
+		}
+	}
+}
+
+func TestOldestGoesFirstAfterRestart(t *testing.T) {
+	dir := t.TempDir()
+	s, older, newer := openRingStore(t, dir), headers(0, 200), headers(1, 100)
+	fillRing(t, s, slices.Concat(older, newer))
+	closeStore(t, s)
+	s = openRingStore(t, dir)
+	fillRing(t, s, headers(2, 150))
+	lost := func(h block.Header) bool { return !s.Holds(h.ID) }
+	if a, b := slices.ContainsFunc(older, lost), slices.ContainsFunc(newer, lost); !a || b {
+		t.Errorf("blocks lost of the older chain: %t, of the newer: %t", a, b)
+	}
+}
+
+// A shutdown that runs out of time must leave a prefix, not a suffix.
+func TestCloseSavesParentsFirst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d, hs := newFakeDisk(), headers(1, 20)
+		s := open(t, kvstore.Options{Disk: d, Admission: 2})
+		for i := range hs {
+			offerAll(s, hs[i:i+1], kvstore.AnyTier)
+			time.Sleep(time.Second)
+		}
+		closeStore(t, s)
+		if !slices.Equal(d.mu.order, idsOf(hs)) {
+			t.Errorf("written in the order %v, want %v", d.mu.order, idsOf(hs))
+		}
+	})
 }

@@ -14,7 +14,7 @@ const (
 	// slot of a backlog, or one whose window rows would be overwritten.
 	backlogGrace = time.Second
 	// backlogStall ends the export of a backlog that makes no progress.
-	backlogStall = 15 * time.Second
+	backlogStall = 40 * time.Second
 	// backlogClose is how long backlogs may delay the end of the engine.
 	backlogClose = 5 * time.Second
 )
