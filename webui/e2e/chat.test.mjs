@@ -332,7 +332,8 @@ describe('a question', () => {
 
 describe('several chats', () => {
   // A real model may end its first answer before the second one begins.
-  it('keep their streams when another is looked at, and a reload shows them as they were', fakeOnly, async () => {
+  it('keep their streams when another is looked at, and a reload shows them as they were', fakeOnly, async (t) => {
+    t.after(env.fake.holdResponses());
     const page = await newPage(env);
     await ask(page, 'spell ALPHA');
     await textGrows(page, 10);
@@ -378,7 +379,9 @@ describe('several chats', () => {
     await two.clean();
   });
 
-  it('can be seen in a second tab while the first receives', fakeOnly, async () => {
+  it('can be seen in a second tab while the first receives', fakeOnly, async (t) => {
+    const finish = env.fake.holdResponses();
+    t.after(finish);
     const one = await newPage(env);
     await ask(one, 'spell X');
     await textGrows(one, 4);
@@ -386,6 +389,7 @@ describe('several chats', () => {
     await answer(two).locator('.note', { hasText: 'another tab' }).waitFor();
     await two.waitForTimeout(700);
     assert.ok(await two.getByRole('button', { name: 'Send', exact: true }).isDisabled());
+    finish();
     await idle(one);
     await until('it is complete', async () => (await answerText(two)).trim() === 'X '.repeat(60).trim());
     await until('it can be asked', async () => two.getByRole('button', { name: 'Send', exact: true }).isEnabled());

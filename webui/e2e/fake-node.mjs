@@ -125,6 +125,7 @@ export async function startFakeNode() {
   const state = {
     key: '', // asked for if set
     running: 0,
+    mayFinish: undefined, // a promise that keeps responses open, see holdResponses
     requests: [], // bodies of completions
     nodes: [own], // the first serves the page
     cluster: {}, // what status tells of it beside the members
@@ -442,7 +443,8 @@ export async function startFakeNode() {
       own.generated++;
       send({ choices: [{ index: 0, delta: piece.reasoning ? { reasoning_content: piece.reasoning } : { content: piece }, finish_reason: null }] });
     }
-    finish('stop');
+    await state.mayFinish;
+    if (open) finish('stop');
 
     function finish(reason, prompt = 612) {
       send({ choices: [{ index: 0, delta: {}, finish_reason: reason }] });
@@ -463,6 +465,12 @@ export async function startFakeNode() {
       await new Promise((resolve) => server.close(resolve));
     },
     up: () => new Promise((resolve) => server.listen(port, '127.0.0.1', resolve)),
+    /** Keeps responses open after their last token, until the returned function is called. */
+    holdResponses() {
+      let release;
+      state.mayFinish = new Promise((resolve) => (release = resolve));
+      return () => release();
+    },
     state,
     cluster,
     alone,
