@@ -104,6 +104,17 @@ def replicate(nodes: list[Node], via: Node, name: str, value: str) -> None:
     via.wait(f"{name}={value} on every node", lambda: all(state.settings(n)[name] == value for n in nodes))
 
 
+def route_only_to(target: Node, nodes: list[Node]) -> None:
+    """Drains the other nodes: the tiny model's prefill is too cheap for a cache hit to decide placement."""
+
+    def ready() -> list[str]:
+        return [m["name"] for m in target.call("/admin/status")["cluster"]["members"] if m["state"] == "ready"]
+
+    for node in nodes:
+        node.call("/admin/cluster/drain", {"on": node is not target})
+    target.wait("the other nodes to drain", lambda: ready() == [target.name])
+
+
 def blocks_on_disk(node: Node) -> set[str]:
     return {p["id"] for p in node.call("/admin/kv/prefixes")["prefixes"] if p["disk_blocks"] == p["blocks"]}
 
@@ -151,7 +162,11 @@ def main() -> None:
         nodes = start_cluster(stack, args.old)
         # Round-robin puts KV on every node and makes each forward to the others.
         replicate(nodes, nodes[0], "preset", "round-robin")
-        texts = {n: state.complete(nodes[0], n, MAX_TOKENS)[0] for n in (*LOAD_PROMPTS, *IDLE_PROMPTS)}
+        texts, holders = {}, {}
+        for n in (*LOAD_PROMPTS, *IDLE_PROMPTS):
+            with nodes[0].open("/v1/completions", state.request(n, MAX_TOKENS)) as response:
+                texts[n], holders[n] = json.load(response)["choices"][0]["text"], response.headers["X-Tandem-Node"]
+        expect("nodes that hold KV", {holders[n] for n in IDLE_PROMPTS}, {node.name for node in nodes})
         with closing(Load(nodes, texts, args.clients)) as load:
             roll(nodes, load, args.new, args.requests)
         print(f"{load.requests} requests, {len(load.failures)} failed, {load.hits} prefix cache hits")
@@ -160,11 +175,11 @@ def main() -> None:
         for direction in ("old to new", "new to old"):
             expect(f"requests were forwarded {direction}", load.forwarded[direction] > 0, True)
 
-        # This policy routes to the node that holds the prefix, however cheap the tiny model's prefill is.
-        replicate(nodes, nodes[0], "preset", "dynamo")
-        for n in IDLE_PROMPTS:
-            got = state.complete(nodes[n % len(nodes)], n, MAX_TOKENS)
-            expect(f"text and cached tokens of prompt {n}", got, (texts[n], state.CACHED_TOKENS))
+        for node in nodes:
+            route_only_to(node, nodes)
+            for n in (n for n in IDLE_PROMPTS if holders[n] == node.name):
+                got = state.complete(node, n, MAX_TOKENS)
+                expect(f"text and cached tokens of prompt {n}", got, (texts[n], state.CACHED_TOKENS))
         print(f"ok   all {len(IDLE_PROMPTS)} prompts last used before the upgrade hit the cache, with the same text")
 
 
