@@ -110,6 +110,10 @@ def route_only_to(target: Node, nodes: list[Node]) -> None:
     def ready() -> list[str]:
         return [m["name"] for m in target.call("/admin/status")["cluster"]["members"] if m["state"] == "ready"]
 
+    # A node refuses to drain while it sees no other ready node.
+    for node in nodes:
+        node.call("/admin/cluster/drain", {"on": False})
+    wait_for_cluster(nodes)
     for node in nodes:
         node.call("/admin/cluster/drain", {"on": node is not target})
     target.wait("the other nodes to drain", lambda: ready() == [target.name])
