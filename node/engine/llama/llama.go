@@ -23,49 +23,11 @@ import (
 	_ "github.com/ollama/ollama/llama/llama.cpp/src" // llama.cpp itself
 )
 
-// Options says what to load and how large its cache is. Zero values are the
-// defaults that the fields name.
-type Options struct {
-	Path       string   // of a GGUF file, or of the first part of a split one
-	Context    int      // tokens of one sequence; 0: what the model was trained on
-	Sequences  int      // sequences that are held at once, each with room for Context; 0: 1; at most SequencesMax
-	Batch      int      // tokens of one Decode; 0: 512
-	MicroBatch int      // tokens computed at once; 0: Batch, at most 512
-	KVType     string   // f16, q8_0, q4_0; "": f16
-	GPULayers  int      // layers on GPUs, -1: all; without a GPU it means nothing
-	GPUs       []string // names of devices that they are divided among; nil: all
-	Threads    int      // 0: physical cores that this process may use
-	Embeddings bool     // embed texts instead of generating; set by itself for models that can do nothing else
-
-	// Adapters are LoRA adapters that apply to every sequence.
-	Adapters []Adapter
-
-	// GPUSplit is the number of layers on each of GPUs, in order; the output layer is
-	// the last one. If nil, layers are divided in proportion to free memory.
-	GPUSplit []int
-	// CPUExperts keeps the routed experts of the first CPUExperts layers in host
-	// memory; -1: of all layers. The rest of those layers follows GPULayers.
-	CPUExperts int
-
-	// CompactWindow gives each sliding-window layer a ring of
-	// max(window, Block) + MicroBatch rows per sequence, rounded up to 256, instead
-	// of Context rows, and limits Batch to MicroBatch. It is ignored where it saves
-	// nothing. See engine.Info.WindowRows.
-	CompactWindow bool
-	// Block is the size in tokens of the blocks that are exported from a compact
-	// window; 0: 64.
-	Block int
-
-	// Progress is called with 0 ... 1 while weights are read, on the goroutine
-	// of Load. It may be nil.
-	Progress func(float32)
-}
+// Options says what to load and how large its cache is. Sequences is at most SequencesMax.
+type Options engine.LoadOptions
 
 // Adapter is a LoRA adapter in GGUF format.
-type Adapter struct {
-	Path  string
-	Scale float32 // 0: 1
-}
+type Adapter = engine.Adapter
 
 // SequencesMax is how many sequence ids llama.cpp can tell apart.
 const SequencesMax = 256
@@ -73,7 +35,7 @@ const SequencesMax = 256
 // Largest sizes that Load accepts; they keep the arithmetic on them in range.
 const (
 	contextMax = 1 << 30
-	BatchMax   = 1 << 16
+	BatchMax   = engine.BatchMax
 	layersMax  = 512 // llama.cpp's limit
 )
 

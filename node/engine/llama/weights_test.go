@@ -112,7 +112,7 @@ func TestAdapterEqualsMergedWeights(t *testing.T) {
 	}
 	path := writeModel(t, lora(gguftest.Llama(), name))
 	base := logprobs(t, loadWriter(t, merged(0), Options{}))
-	for scale, adapters := range map[float32][]Adapter{1: {{Path: path}}, -2: {{path, -2}}, 3: {{path, 1}, {path, 2}}} {
+	for scale, adapters := range map[float32][]Adapter{1: {{Path: path}}, -2: {{Path: path, Scale: -2}}, 3: {{Path: path, Scale: 1}, {Path: path, Scale: 2}}} {
 		got := logprobs(t, loadWriter(t, merged(0), Options{Adapters: adapters, Threads: 2}))
 		want := logprobs(t, loadWriter(t, merged(scale), Options{}))
 		if !(maxDifference(got, want) < 0.002) || maxDifference(got, base) < 0.02 {
@@ -126,8 +126,8 @@ func TestAdaptersOfDeepModel(t *testing.T) {
 	g := gguftest.Llama()
 	g.Layers = 28
 	path := writeModel(t, lora(g, "blk."))
-	one := logprobs(t, loadWriter(t, g.Writer(), Options{Adapters: []Adapter{{path, 0.75}}}))
-	three := logprobs(t, loadWriter(t, g.Writer(), Options{Adapters: slices.Repeat([]Adapter{{path, 0.25}}, 3)}))
+	one := logprobs(t, loadWriter(t, g.Writer(), Options{Adapters: []Adapter{{Path: path, Scale: 0.75}}}))
+	three := logprobs(t, loadWriter(t, g.Writer(), Options{Adapters: slices.Repeat([]Adapter{{Path: path, Scale: 0.25}}, 3)}))
 	if !(maxDifference(one, three) < 0.01) {
 		t.Errorf("one adapter: %v, three thirds of it: %v", one, three)
 	}
@@ -149,7 +149,7 @@ func TestAdapterRefused(t *testing.T) {
 		refused(t, Options{Path: path, Adapters: []Adapter{{Path: writeModel(t, w)}}}, want)
 	}
 	refused(t, Options{Path: path, Adapters: []Adapter{{Path: path + ".missing"}}}, "tiny.gguf.missing")
-	refused(t, Options{Path: path, Adapters: []Adapter{{path, float32(math.NaN())}}}, "finite")
+	refused(t, Options{Path: path, Adapters: []Adapter{{Path: path, Scale: float32(math.NaN())}}}, "finite")
 }
 
 // mixture turns a Llama into a mixture of four experts.

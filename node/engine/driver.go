@@ -1,0 +1,84 @@
+package engine
+
+import "context"
+
+// Driver is an inference library, such as the embedded llama.cpp. A node reaches models and
+// devices only through its driver. Implementations are safe for concurrent use.
+type Driver interface {
+	// ID is part of the fingerprint of every KV block. Drivers with the same ID must
+	// compute interchangeable rows, and a new ID invalidates all stored blocks.
+	ID() string
+	// Load opens a model.
+	Load(ctx context.Context, o LoadOptions) (Backend, error)
+	// OpenReader opens only the vocabulary of a model, for which its header is enough.
+	OpenReader(path string) (VocabReader, error)
+
+	// LoadLibraries loads the GPU libraries in a directory. Call it before Devices and Load.
+	LoadLibraries(dir string)
+	// Devices lists the compute devices with their free memory. It may be slow.
+	Devices() []Device
+	// DefaultThreads is what LoadOptions.Threads 0 stands for.
+	DefaultThreads() int
+	// UsesAVX2 reports whether the CPU code was compiled with AVX2.
+	UsesAVX2() bool
+
+	// Bare measures the library's own loop, without an Engine, in tokens per second. Each
+	// sequence prefills prompt tokens and decodes generate tokens.
+	Bare(ctx context.Context, o LoadOptions, sequences, prompt, generate int) (prefill, decode float64, err error)
+}
+
+// VocabReader is a model of which only the vocabulary is in memory.
+type VocabReader interface {
+	Vocab() Vocab
+	ChatTemplate() string
+	ContextTrain() int
+	Pooled() bool
+	Close()
+}
+
+// BatchMax is the largest LoadOptions.Batch.
+const BatchMax = 1 << 16
+
+// LoadOptions says what to load and how large its cache is. Zero values are the
+// defaults that the fields name.
+type LoadOptions struct {
+	Path       string   // of a GGUF file, or of the first part of a split one
+	Context    int      // tokens of one sequence; 0: what the model was trained on
+	Sequences  int      // sequences that are held at once, each with room for Context; 0: 1
+	Batch      int      // tokens of one Decode; 0: 512
+	MicroBatch int      // tokens computed at once; 0: Batch, at most 512
+	KVType     string   // f16, q8_0, q4_0; "": f16
+	GPULayers  int      // layers on GPUs, -1: all; without a GPU it means nothing
+	GPUs       []string // names of devices that they are divided among; nil: all
+	Threads    int      // 0: physical cores that this process may use
+	Embeddings bool     // embed texts instead of generating; set by itself for models that can do nothing else
+
+	// Adapters are LoRA adapters that apply to every sequence.
+	Adapters []Adapter
+
+	// GPUSplit is the number of layers on each of GPUs, in order; the output layer is
+	// the last one. If nil, layers are divided in proportion to free memory.
+	GPUSplit []int
+	// CPUExperts keeps the routed experts of the first CPUExperts layers in host
+	// memory; -1: of all layers. The rest of those layers follows GPULayers.
+	CPUExperts int
+
+	// CompactWindow gives each sliding-window layer a ring of
+	// max(window, Block) + MicroBatch rows per sequence, rounded up to 256, instead
+	// of Context rows, and limits Batch to MicroBatch. It is ignored where it saves
+	// nothing. See Info.WindowRows.
+	CompactWindow bool
+	// Block is the size in tokens of the blocks that are exported from a compact
+	// window; 0: 64.
+	Block int
+
+	// Progress is called with 0 ... 1 while weights are read, on the goroutine
+	// of Load. It may be nil.
+	Progress func(float32)
+}
+
+// Adapter is a LoRA adapter in GGUF format.
+type Adapter struct {
+	Path  string
+	Scale float32 // 0: 1
+}
