@@ -18,7 +18,7 @@ import (
 var mayImport = map[string][]string{
 	"tandem":                           {"tandem/cli"},
 	"tandem/cli":                       {"tandem/node", "tandem/node/api", "tandem/node/calc", "tandem/scheduler", "tandem/scheduler/sim"},
-	"tandem/node":                      {"tandem/cluster", "tandem/cluster/...", "tandem/kvstore", "tandem/kvstore/block", "tandem/kvstore/prefix", "tandem/node/...", "tandem/scheduler", "tandem/webui", "tandem/xfer", "tandem/xfer/..."},
+	"tandem/node":                      {"tandem/cluster/member", "tandem/cluster/quorum", "tandem/kvstore", "tandem/node/api", "tandem/node/calc", "tandem/node/engine", "tandem/node/internal/...", "tandem/node/models", "tandem/webui", "tandem/xfer"},
 	"tandem/node/api":                  {"tandem/node/chat", "tandem/perhost"},
 	"tandem/node/calc":                 {"tandem/node/engine", "tandem/node/models/gguf"},
 	"tandem/node/chat":                 {"tandem/node/chat/jinja", "tandem/node/grammar"},
@@ -51,6 +51,41 @@ var mayImport = map[string][]string{
 	"tandem/tools/bench/longmodel":     {"tandem/node/models/gguf", "tandem/node/models/gguf/gguftest"},
 	"tandem/xfer/fabric":               {},
 	"tandem/xfer/shm":                  {},
+
+	// The parts of a node, lowest first. None imports package node.
+	parts + "datadir":    uses("", ""),
+	parts + "config":     uses("", "cluster/identity node/api node/engine node/engine/llama scheduler"),
+	parts + "event":      uses("", "kvstore node/api"),
+	parts + "proc":       uses("config event", "node/engine"),
+	parts + "rpc":        uses("", "cluster/member cluster/quorum node/api node/chat node/engine node/grammar node/models node/models/gguf node/models/safetensors scheduler xfer"),
+	parts + "prompt":     uses("rpc", "node/api node/chat node/engine node/grammar node/models/safetensors"),
+	parts + "mesh":       uses("config event proc", "cluster cluster/identity cluster/member cluster/quorum node/api xfer"),
+	parts + "secrets":    uses("config datadir mesh proc rpc", "cluster/identity cluster/member cluster/quorum node/api xfer"),
+	parts + "kvcache":    uses("datadir event proc prompt rpc", "kvstore kvstore/block node/api node/engine node/models/gguf xfer"),
+	parts + "telemetry":  uses("event kvcache", "kvstore node/api node/engine scheduler xfer"),
+	parts + "runner":     uses("config datadir event kvcache proc prompt telemetry", "node/api node/calc node/engine node/models node/models/gguf"),
+	parts + "selfbench":  uses("datadir event kvcache proc runner", "node/engine node/models"),
+	parts + "fleet":      uses("event kvcache mesh proc rpc runner selfbench", "cluster/member cluster/quorum kvstore kvstore/block kvstore/prefix node/api node/engine node/models node/models/builtin scheduler xfer"),
+	parts + "kvtransfer": uses("config event fleet kvcache mesh proc rpc runner selfbench", "cluster/member kvstore kvstore/block node/api node/engine scheduler xfer xfer/fabric xfer/shm"),
+	parts + "kvadmin":    uses("event fleet kvcache mesh proc rpc runner", "cluster/quorum kvstore kvstore/block node/api node/models"),
+	parts + "library":    uses("config datadir event fleet kvcache mesh proc prompt rpc runner", "cluster/member cluster/quorum kvstore/block node/api node/models node/models/builtin node/models/gguf xfer"),
+	parts + "planner":    uses("event fleet kvcache mesh proc runner selfbench telemetry", "cluster/member cluster/quorum node/api node/engine node/models scheduler"),
+	parts + "dispatch":   uses("event fleet kvcache kvtransfer library mesh planner proc prompt rpc runner", "cluster/member node/api node/chat node/engine node/models scheduler xfer"),
+	parts + "admin":      uses("config datadir event fleet kvadmin kvcache kvtransfer library mesh planner proc rpc runner secrets selfbench", "cluster/member cluster/quorum kvstore node/api node/calc node/engine node/models node/models/builtin node/models/gguf xfer"),
+	parts + "doctor":     uses("admin config datadir fleet kvtransfer library mesh proc runner secrets", "cluster cluster/identity cluster/member node/engine node/models node/models/builtin xfer xfer/fabric"),
+}
+
+const parts = "tandem/node/internal/"
+
+// uses lists the import paths of some parts of a node and of some other packages of ours.
+func uses(ofNode, others string) (paths []string) {
+	for name := range strings.FieldsSeq(ofNode) {
+		paths = append(paths, parts+name)
+	}
+	for name := range strings.FieldsSeq(others) {
+		paths = append(paths, "tandem/"+name)
+	}
+	return paths
 }
 
 // sharedLeaves may be imported by every package.
@@ -63,6 +98,7 @@ var onlyIn = []struct {
 	in     []string
 	why    string
 }{
+	{"tandem/node/engine/llama", []string{"tandem/node/engine/llama", parts + "config", "tandem/node/nodetest"}, "llama.cpp is reached through engine.Driver"},
 	{"C", []string{"tandem/node/engine/llama", "tandem/xfer/fabric"}, "cgo lives where a library of C is used"},
 	{"github.com/ollama/ollama/template", []string{"tandem/node/chat"}, "templates are rendered in one place"},
 	{"github.com/ollama/ollama/api", []string{"tandem/node/chat"}, "its types are only the input of Ollama's templates"},
@@ -76,11 +112,11 @@ var onlyIn = []struct {
 	{"unsafe", []string{"tandem/kvstore", "tandem/node/engine/llama", "tandem/xfer/fabric"}, "only where memory is not Go's"},
 	{"github.com/hashicorp/raft", []string{"tandem/cluster/quorum"}, "agreement is replaceable, and nothing else waits for it"},
 	{"go.etcd.io/bbolt", []string{"tandem/cluster/quorum"}, "one package owns raft's file"},
-	{"github.com/prometheus", []string{"tandem/node"}, "metrics are a listener of the node's events"},
-	{"go.opentelemetry.io", []string{"tandem/node"}, "traces are made from the node's events"},
+	{"github.com/prometheus", []string{parts + "telemetry"}, "metrics are a listener of the node's events"},
+	{"go.opentelemetry.io", []string{parts + "telemetry"}, "traces are made from the node's events"},
 	{"google.golang.org/grpc", nil, "traces go over HTTP"},
 	{"github.com/spf13", []string{"tandem/cli"}, "only the command line parses flags"},
-	{"go.yaml.in/yaml", []string{"tandem/node"}, "settings are merged in one place"},
+	{"go.yaml.in/yaml", []string{parts + "config"}, "settings are merged in one place"},
 	{"expvar", nil, "a node owns its metrics"},
 	{"net/http/pprof", nil, "it registers itself on a global mux"},
 }
@@ -157,6 +193,8 @@ func TestImportTableRefusesPlantedViolations(t *testing.T) {
 		{"the way back up", goPackage{ImportPath: "tandem/node/engine", Imports: []string{"tandem/node"}}},
 		{"cgo outside its package", goPackage{ImportPath: "tandem/node", Imports: []string{"C"}}},
 		{"the engine's module elsewhere", goPackage{ImportPath: "tandem/node/models", Imports: []string{"github.com/ollama/ollama/fs/gguf"}}},
+		{"a part that sees the node", goPackage{ImportPath: parts + "fleet", Imports: []string{"tandem/node"}}},
+		{"llama.cpp without the driver", goPackage{ImportPath: parts + "runner", Imports: []string{"tandem/node/engine/llama"}}},
 		{"a package nobody listed", goPackage{ImportPath: "tandem/util"}},
 		{"a global registry", goPackage{ImportPath: "tandem/node", Imports: []string{"expvar"}}},
 	}

@@ -3,7 +3,9 @@ package node
 import (
 	"context"
 
-	"tandem/node/engine/llama"
+	"tandem/node/internal/config"
+	"tandem/node/internal/library"
+	"tandem/node/internal/runner"
 )
 
 // BareWork is what Bare measures: Sequences prompts of Prompt tokens, and
@@ -20,15 +22,16 @@ type BareResult struct {
 // with the same threads, batch sizes and cache. It is the yardstick for what
 // everything above the engine costs.
 func Bare(ctx context.Context, c Config, model string, w BareWork) (BareResult, error) {
-	path, err := ModelPath(c, model)
+	path, err := library.ModelPath(c, model)
 	if err != nil {
 		return BareResult{}, err
 	}
-	o := c.backendOptions(path)
-	r, err := llama.Bare(ctx, o, llama.BareWork{Prompt: w.Prompt, Generate: w.Generate, Sequences: w.Sequences})
+	o := runner.LoadOptions(c, path)
+	driver := config.Driver(c)
+	prefill, decode, err := driver.Bare(ctx, o, w.Sequences, w.Prompt, w.Generate)
 	threads := o.Threads
 	if threads == 0 {
-		threads = llama.DefaultThreads()
+		threads = driver.DefaultThreads()
 	}
-	return BareResult{Prefill: r.Prefill, Decode: r.Decode, Threads: threads}, err
+	return BareResult{Prefill: prefill, Decode: decode, Threads: threads}, err
 }

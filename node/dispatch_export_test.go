@@ -2,27 +2,28 @@ package node
 
 import (
 	"context"
+	"sync"
 	"time"
 )
 
 // HoldEngine keeps a model's engine in use, as a long request does, until release is called.
 func (n *Node) HoldEngine(ctx context.Context, name string) (release func(), err error) {
-	m, err := n.find(name)
+	m, err := n.library.Resolve(name)
 	if err != nil {
 		return nil, err
 	}
-	_, release, err = (&use{node: n, model: m}).hold(ctx, 0)
-	return release, err
+	lease, err := n.runner.Acquire(ctx, m.Model, 0)
+	return sync.OnceFunc(func() { lease.Release(nil) }), err
 }
 
 // EngineWaiters counts the callers that wait for an engine.
-func (n *Node) EngineWaiters() int { return n.pool.Waiting() }
+func (n *Node) EngineWaiters() int { return n.runner.Pool.Waiting() }
 
 // SetFailoverTimeout must be called before the first request.
-func (n *Node) SetFailoverTimeout(d time.Duration) { n.peers.failoverTimeout = d }
+func (n *Node) SetFailoverTimeout(d time.Duration) { n.dispatcher.FailoverTimeout = d }
 
 // AwaitPrefill marks the node as waiting for a remote prefill.
-func (n *Node) AwaitPrefill() (done func()) { return n.peers.awaitPrefill() }
+func (n *Node) AwaitPrefill() (done func()) { return n.transfers.AwaitPrefill() }
 
 // AdmitPrefill returns why the node would decline a remote prefill, or nil.
 func (n *Node) AdmitPrefill(ctx context.Context, name string) error {
@@ -30,8 +31,5 @@ func (n *Node) AdmitPrefill(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	u := &use{node: n}
-	defer u.release(nil)
-	_, err = n.engineForPrefill(ctx, u, call{Model: name, Digest: digest})
-	return err
+	return n.dispatcher.CheckPrefill(ctx, name, digest)
 }

@@ -1,17 +1,10 @@
 // Package node assembles one tandem node and runs requests on it.
 //
-// New opens the data folder and wires the parts by hand; Run opens the port,
-// serves until its context ends, lets running answers finish and frees
-// everything in reverse order. Generate in request.go is one request from top to
-// bottom and the place to start reading. HTTP belongs to node/api, the model's
-// owner loop to node/engine, files to node/models, text of conversations to
-// node/chat and node/grammar: this package only joins them.
+// New (wiring.go) opens the data directory and connects the parts, which are the packages
+// under node/internal. Run (node.go) opens the ports, serves until its context ends, lets
+// running requests finish and frees everything in reverse order. Generate (request.go) is one
+// request from top to bottom and the place to start reading.
 //
-// Goroutines: the HTTP server's, one that gets and loads the default model, one
-// per choice of a request with several, and those of the pool and its engines.
-// close waits for all of them.
-//
-// What happens is told as typed events (events.go); log, metrics and
-// /admin/events listen to the same ones. Errors of the parts become HTTP errors
-// in one table (refusal.go).
+// Only this package sees all parts, so it also composes the status and the load report.
+// aliases.go exports what programs need of the parts. ARCHITECTURE.md has the map.
 package node

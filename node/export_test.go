@@ -8,21 +8,23 @@ import (
 	"tandem/cluster/member"
 	"tandem/node/api"
 	"tandem/node/engine"
+	"tandem/node/internal/fleet"
+	"tandem/node/internal/rpc"
 )
 
 // StopAgreeing ends this node's part in the agreement, as if it were frozen for that
 // alone: it keeps its vote, and serves on.
-func (n *Node) StopAgreeing(ctx context.Context) error { return n.peers.quorum.Close(ctx) }
+func (n *Node) StopAgreeing(ctx context.Context) error { return n.mesh.Quorum.Close(ctx) }
 
 // Vanish takes this node off the network without a goodbye, as a crash does.
 func (n *Node) Vanish(ctx context.Context) error {
-	return errors.Join(n.peers.cluster.Close(), n.peers.quorum.Close(ctx), n.peers.link.Close(ctx))
+	return errors.Join(n.mesh.Gossip.Close(), n.mesh.Quorum.Close(ctx), n.mesh.Link.Close(ctx))
 }
 
 // LoadedOnce loads a model's name from another file for a moment, as the engine of a file
 // that a pull has replaced is there beside the new one.
 func (n *Node) LoadedOnce(ctx context.Context, name, path string) error {
-	lease, err := n.pool.Acquire(ctx, engine.Spec{Name: name, Model: name, Path: path})
+	lease, err := n.runner.Pool.Acquire(ctx, engine.Spec{Name: name, Model: name, Path: path})
 	if err != nil {
 		return err
 	}
@@ -33,36 +35,28 @@ func (n *Node) LoadedOnce(ctx context.Context, name, path string) error {
 
 // Provide is what the node does at its start for one --model.
 func (n *Node) Provide(ctx context.Context, ref string) error {
-	_, err := n.provide(ctx, ref)
+	_, err := n.library.Provide(ctx, ref)
 	return err
 }
 
 // Due is a model that the node is about to get or to delete because the nodes have agreed
 // on that, or "".
-func (n *Node) Due() string {
-	n.follow.mu.Lock()
-	defer n.follow.mu.Unlock()
-	name, _, _ := n.follow.dueLocked(time.Now().Add(time.Hour))
-	return name
-}
+func (n *Node) Due() string { return n.library.Assignments.Due(time.Now().Add(time.Hour)) }
 
 // HearOf makes this node believe that another one, which nobody can reach, has a model.
 func (n *Node) HearOf(name, digest string) {
-	n.peers.mu.Lock()
-	defer n.peers.mu.Unlock()
-	n.peers.mu.views["nowhere"] = &view{member: member.Member{ID: "nowhere", State: member.Alive}, follow: func() {},
-		cards: []api.Model{{Name: name, Digest: digest, Size: 1 << 10}}}
+	n.fleet.AddUnreachable("nowhere", fleet.LoadReport{}, api.Model{Name: name, Digest: digest, Size: 1 << 10})
 }
 
 // Blamed tells whether another node, which hears that this one cannot take a request
 // because of err, gives it none for longer each time.
 func Blamed(err error) bool {
-	part := notTaken("m", err)
+	part := rpc.Declined("m", err)
 	if part.Refused != nil {
-		return faulty(part.Refused)
+		return rpc.IsNodeFault(part.Refused)
 	}
-	return faulty(&lostError{err: saidError(part.Moved)})
+	return rpc.IsNodeFault(&rpc.LostError{Err: rpc.DeclinedError(part.Moved)})
 }
 
 // CutOff ends the connections to another node, as a router does that forgets them.
-func (n *Node) CutOff(id string) { n.peers.link.Drop(member.ID(id)) }
+func (n *Node) CutOff(id string) { n.mesh.Link.Drop(member.ID(id)) }

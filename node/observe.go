@@ -1,6 +1,9 @@
 package node
 
-import "tandem/node/api"
+import (
+	"tandem/node/api"
+	"tandem/node/internal/event"
+)
 
 // observe turns the API's record of a request into an event. The model's name
 // becomes a label, so only names of models that exist here go through.
@@ -9,9 +12,14 @@ func (n *Node) observe(r api.RequestRecord) {
 	if model == "" {
 		model = "none"
 	}
-	n.workload.finished(r)
-	n.events.emit(RequestFinished{ID: r.ID, Endpoint: r.Endpoint, Model: model, Outcome: string(r.Outcome), Status: r.Status,
+	n.planner.Workload.RecordRequest(r)
+	n.env.Events.Emit(event.RequestFinished{ID: r.ID, Endpoint: r.Endpoint, Model: model, Outcome: string(r.Outcome), Status: r.Status,
 		PromptTokens: r.PromptTokens, CachedTokens: r.CachedTokens, CompletionTokens: r.CompletionTokens,
 		TTFT: r.TTFT.Seconds(), Seconds: r.Total.Seconds(), Load: r.Load.Seconds(), Queue: r.Queue.Seconds(), Prefill: r.Prefill.Seconds(),
-		Decode: r.Decode.Seconds(), Warning: r.Warning, intervals: r.Intervals})
+		Decode: r.Decode.Seconds(), Warning: r.Warning, Intervals: r.Intervals})
+}
+
+// audit turns the API's record of a call into an event.
+func (n *Node) audit(r api.AuditRecord) {
+	n.env.Events.Emit(event.AdminCalled{ID: r.ID, Key: r.Key, From: r.From, Method: r.Method, Route: r.Route, Status: r.Status})
 }

@@ -1,6 +1,6 @@
 # Prometheus alert rules for tandem. Load with `rule_files: [alerts.yaml]`; scrape every
 # node's /metrics under the job name "tandem", with a key whose scope is metrics.
-# `go test ./node -run Dashboards` checks that all metrics named here exist.
+# `go test ./node/internal/telemetry -run Dashboards` checks that all metrics named here exist.
 groups:
   - name: tandem
     rules:

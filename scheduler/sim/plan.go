@@ -87,7 +87,7 @@ func (s *sim) plan() {
 	s.after(scheduler.PlanEvery, event{kind: plans})
 }
 
-// takeRoles has every node look at which role is the right one; see node/roles.go. It
+// takeRoles has every node look at which role is the right one; see node/internal/planner/roles.go. It
 // comes again while one finishes what it has.
 func (s *sim) takeRoles() {
 	s.leader.looks = false

@@ -1,0 +1,57 @@
+package node
+
+import (
+	"context"
+
+	"tandem/node/api"
+)
+
+// Generate is in request.go; the parts implement the rest of these interfaces.
+var _ interface {
+	api.Generator
+	api.Renderer
+	api.DefaultsProvider
+	api.ToolFormatProvider
+} = (*Node)(nil)
+
+// ModelDefaults returns what the Modelfile of a model, on any node, adds to its requests.
+func (n *Node) ModelDefaults(ctx context.Context, name string) (api.ModelDefaults, error) {
+	return n.library.ModelDefaults(ctx, name)
+}
+
+// Count implements api.Generator.
+func (n *Node) Count(ctx context.Context, r *api.Request) (int, error) {
+	return n.dispatcher.Count(ctx, r)
+}
+
+// Detokenize implements api.Generator.
+func (n *Node) Detokenize(ctx context.Context, model string, tokens []int32) (string, error) {
+	return n.dispatcher.Detokenize(ctx, model, tokens)
+}
+
+// Embed computes one vector of unit length per input, on this node if it has the
+// model, else on one that has it.
+func (n *Node) Embed(ctx context.Context, r *api.EmbedRequest) (api.EmbedResult, error) {
+	return n.dispatcher.Embed(ctx, r)
+}
+
+// Render implements api.Renderer. The text omits a BOS token that tokenizing it would add.
+func (n *Node) Render(ctx context.Context, r *api.Request) (string, []string, error) {
+	return n.dispatcher.Render(ctx, r)
+}
+
+// Rerank tells how well each document fits the query, on this node if it has the model,
+// else on one that has it. Clients of llama-server name no model: they get the first
+// reranker there is.
+func (n *Node) Rerank(ctx context.Context, r *api.RerankRequest) (api.RerankResult, error) {
+	return n.dispatcher.Rerank(ctx, r)
+}
+
+// Tokenize implements api.Generator.
+func (n *Node) Tokenize(ctx context.Context, model, text string, o api.TokenizeOptions) ([]api.TextToken, error) {
+	return n.dispatcher.Tokenize(ctx, model, text, o)
+}
+
+// ToolFormat implements api.ToolFormatProvider. It loads nothing, so it knows only models
+// that are loaded here and use their GGUF's template.
+func (n *Node) ToolFormat(name string) string { return n.dispatcher.ToolFormat(name) }

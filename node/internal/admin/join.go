@@ -1,0 +1,67 @@
+package admin
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+
+	"tandem/node/internal/datadir"
+)
+
+// Joining is what another machine needs to become a node of the cluster.
+type Joining struct {
+	Address string `json:"address"` // for --join
+	Command string `json:"command"` // what a person pastes there
+	// Secret is in Command; without it NODE_SECRET there stands for what SecretFile holds.
+	Secret     bool   `json:"secret"`
+	SecretFile string `json:"secret_file,omitempty"` // on this machine
+	Reason     string `json:"reason,omitempty"`      // why no other node can join
+}
+
+// JoinLine is what a person pastes on the next machine; "" if no other can join. A secret
+// that was given is not shown: what stands for it is too short to be one.
+func (a *Admin) JoinLine() string {
+	if !a.mesh.IsOpen() || len(a.env.Config.Join) > 0 {
+		return ""
+	}
+	secret := "the-same"
+	if now := a.keyring.Current(); a.env.Config.Secret == "" && a.env.Config.SecretFile == "" || len(now.Replaced) > 0 {
+		secret = now.Secret
+	}
+	return joinCommand(os.Args[0], secret, a.mesh.GossipAddr())
+}
+
+// joinCommand starts a node on another machine that joins the one at an address. The program
+// is called as it was here; an installed one needs no path.
+func joinCommand(program, secret, gossip string) string {
+	if filepath.IsAbs(program) && filepath.Base(program) == "tandem" {
+		program = "tandem"
+	}
+	return "NODE_SECRET=" + shellWord(secret) + " " + shellWord(program) + " --join " + shellWord(gossip)
+}
+
+// shellWord is a text as a shell takes it for one word.
+func shellWord(text string) string {
+	if !strings.ContainsAny(text, " \"'`$\\&|;<>()[]{}*?!#~") {
+		return text
+	}
+	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
+}
+
+// Join implements api.Nodes.
+func (a *Admin) Join(withSecret bool) any {
+	if !a.mesh.IsOpen() {
+		return Joining{Reason: "this node is in no cluster: its ports for other nodes are taken; --gossip and --peer choose others"}
+	}
+	j := Joining{Address: a.mesh.GossipAddr(), Secret: withSecret}
+	secret, now := "…", a.keyring.Current()
+	if withSecret {
+		secret = now.Secret
+	} else if file := filepath.Join(a.env.Config.DataDir, datadir.SecretFile); a.env.Config.SecretFile != "" && len(now.Replaced) == 0 {
+		j.SecretFile = a.env.Config.SecretFile
+	} else if _, err := os.Stat(file); err == nil {
+		j.SecretFile = file
+	}
+	j.Command = joinCommand(os.Args[0], secret, j.Address)
+	return j
+}

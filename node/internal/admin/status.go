@@ -1,0 +1,111 @@
+package admin
+
+import (
+	"time"
+
+	"tandem/kvstore"
+	"tandem/node/engine"
+	"tandem/node/internal/fleet"
+	"tandem/node/internal/kvtransfer"
+	"tandem/node/internal/planner"
+	"tandem/node/internal/runner"
+	"tandem/node/internal/selfbench"
+)
+
+// Status is what /admin/status shows. Fields are added, never renamed.
+type Status struct {
+	Node struct {
+		ID            string  `json:"id"`
+		Name          string  `json:"name"`
+		Role          string  `json:"role"`
+		Version       string  `json:"version"`
+		Ready         bool    `json:"ready"`
+		Reason        string  `json:"reason,omitempty"` // why it is not ready
+		UptimeSeconds float64 `json:"uptime_seconds"`
+	} `json:"node"`
+	Cluster struct {
+		ID       string         `json:"id"`
+		Leader   string         `json:"leader"`
+		Voters   []string       `json:"voters"`
+		Quorum   bool           `json:"quorum"`
+		Reason   string         `json:"reason,omitempty"` // why there is no quorum
+		Changes  uint64         `json:"changes"`          // rises with each change that was agreed on, settings among them
+		Members  []fleet.Member `json:"members"`
+		Problems []string       `json:"problems,omitempty"` // sentences for people
+		Links    []PeerLink     `json:"links,omitempty"`
+	} `json:"cluster"`
+	Requests struct {
+		Running int `json:"running"`
+		Queued  int `json:"queued"`
+	} `json:"requests"`
+	KV struct {
+		BlocksHeld   int                    `json:"blocks_held"` // in use by requests; kept prefixes are not counted
+		RAMBytes     int64                  `json:"ram_bytes"`
+		DiskBytes    int64                  `json:"disk_bytes"`
+		RAMReady     int64                  `json:"ram_ready_bytes"` // memory for blocks that the system has given
+		TokensSpared int64                  `json:"tokens_spared"`   // restored instead of computed, since the start
+		RAM          kvstore.TierStats      `json:"ram"`
+		Disk         kvstore.TierStats      `json:"disk"`
+		Queue        kvstore.QueueStats     `json:"queue"`
+		RDMA         *kvtransfer.RDMAStatus `json:"rdma,omitempty"` // nil: it is off
+	} `json:"kv"`
+	Planner      planner.PlannerStatus `json:"planner"`
+	Reservations int                   `json:"reservations"` // prompts that are computed, and blocks that are lent, for other nodes
+	Goroutines   int                   `json:"goroutines"`
+	OpenStreams  int                   `json:"open_streams"`
+	Models       []ModelStatus         `json:"models"`
+	Getting      []ModelGetting        `json:"getting,omitempty"`
+	Devices      []engine.Device       `json:"devices"`
+	// MemoryBytes is what all loaded models together may take on this machine.
+	MemoryBytes int64            `json:"memory_bytes"`
+	Warnings    []runner.Warning `json:"warnings,omitempty"`
+}
+
+// PeerLink is the way to another node.
+type PeerLink struct {
+	ID        string  `json:"id"`
+	Transport string  `json:"transport"` // quic, tcp
+	Addr      string  `json:"addr"`
+	RTTMs     float64 `json:"rtt_ms"`
+	// Streams are the open ones by what they are for. Those of the agreement stay open.
+	Streams map[string]int `json:"streams"`
+	Problem string         `json:"problem,omitempty"` // the last one
+	// Since is when the connection was made that new streams take.
+	Since time.Time `json:"since,omitzero"`
+	// KV are the ways on which KV blocks come from there.
+	KV []kvtransfer.BulkWay `json:"kv,omitempty"`
+}
+
+// ModelStatus is one loaded model.
+type ModelStatus struct {
+	Name        string    `json:"name"`
+	MemoryBytes int64     `json:"memory_bytes"`
+	Expires     time.Time `json:"expires,omitzero"`
+	Context     int       `json:"context"`
+	Slots       int       `json:"slots"`
+	Running     int       `json:"running"`
+	Queued      int       `json:"queued"`
+	KVTokens    int       `json:"kv_tokens"`
+	KVCells     int       `json:"kv_cells"`
+	Resident    int       `json:"resident_tokens"`
+	Computed    int64     `json:"prompt_tokens_computed"`
+	Reused      int64     `json:"prompt_tokens_reused"`
+	Restored    int64     `json:"prompt_tokens_restored"` // of those reused, from kept blocks
+	Generated   int64     `json:"tokens_generated"`
+	KVKept      bool      `json:"kv_kept"`             // blocks of this model are kept
+	KVReason    string    `json:"kv_reason,omitempty"` // why they are not
+	// Rates are how fast it is here, and what that is based on.
+	Rates selfbench.ModelRates `json:"rates"`
+	// ContextLimit is the longest context that a request can get, if necessary by a reload.
+	ContextLimit int    `json:"context_limit,omitempty"`
+	Layout       string `json:"layout,omitempty"` // slots, context and placement in one line
+}
+
+// ModelGetting is a model that a node downloads, or copies from others. Sizes are in
+// bytes; 0 is not known yet.
+type ModelGetting struct {
+	Name      string `json:"name"`
+	Status    string `json:"status"`
+	Total     int64  `json:"total,omitempty"`
+	Completed int64  `json:"completed,omitempty"`
+}

@@ -1,0 +1,127 @@
+// Package datadir manages a node's data directory: its lock, the node id, file modes, free
+// space, and the small state files in it.
+package datadir
+
+import (
+	"crypto/rand"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"tandem/atomicfile"
+)
+
+// DiskBudgetFile, in the data directory, holds the last start's --kv-disk in decimal bytes.
+const DiskBudgetFile = "kv-disk-budget"
+
+// Files of the data folder. The first is for people and for nodes that nobody gives a
+// secret at this start; the second says what is true since the cluster has changed it.
+const (
+	SecretFile        = "secret"
+	SecretChangesFile = "secret-changes"
+)
+
+const SelfBenchFile = "self-bench.json"
+
+// NearestExisting is the nearest folder above that is there.
+func NearestExisting(dir string) string {
+	for {
+		if _, err := os.Stat(dir); err == nil {
+			return dir
+		}
+		up := filepath.Dir(dir)
+		if up == dir {
+			return dir
+		}
+		dir = up
+	}
+}
+
+// Size is the size of the files of a folder.
+func Size(dir string) (sum int64) {
+	_ = filepath.WalkDir(dir, func(_ string, e fs.DirEntry, err error) error {
+		if err != nil {
+			return nil // what is not there counts nothing
+		}
+		if info, err := e.Info(); err == nil && info.Mode().IsRegular() {
+			sum += info.Size()
+		}
+		return nil
+	})
+	return sum
+}
+
+// ReadFile reads a file of at most so many bytes.
+func ReadFile(name string, most int64) ([]byte, error) {
+	f, err := os.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	return io.ReadAll(io.LimitReader(f, most))
+}
+
+// WriteFile atomically replaces a file that is private to the user.
+func WriteFile(name string, data []byte) error { return atomicfile.Write(name, data, 0o600) }
+
+// Lock makes the folder and takes its lock, which ends with the process.
+func Lock(dir string) (*os.File, error) {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return nil, fmt.Errorf("--data-dir: %w", err)
+	}
+	f, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_CREATE|os.O_RDWR, 0o600)
+	if err != nil {
+		return nil, fmt.Errorf("--data-dir: %w", err)
+	}
+	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
+		f.Close()
+		if errors.Is(err, unix.EWOULDBLOCK) {
+			return nil, fmt.Errorf("--data-dir: %s is in use by another tandem process; stop that, or give this one a folder and ports of its own: --data-dir /tmp/n2 --listen 127.0.0.1:9594 --gossip 0.0.0.0:9595 --peer 0.0.0.0:9596", dir)
+		}
+		return nil, fmt.Errorf("--data-dir: lock %s: %w", dir, err)
+	}
+	return f, nil
+}
+
+// Unlock ends the lock, also where a program that is just being started still
+// shares the descriptor.
+func Unlock(f *os.File) {
+	_ = unix.Flock(int(f.Fd()), unix.LOCK_UN)
+	f.Close()
+}
+
+// NodeID reads the identity of this node, or makes one: random, so that neither
+// a new address nor a new name is a new node.
+func NodeID(file string) (string, error) {
+	data, err := os.ReadFile(file)
+	if err == nil {
+		id := strings.TrimSpace(string(data))
+		if raw, err := hex.DecodeString(id); err != nil || len(raw) != 16 {
+			return "", fmt.Errorf("%s: %q is not 32 hexadecimal digits; delete the file to get a new identity", file, id)
+		}
+		return id, nil
+	}
+	if !errors.Is(err, os.ErrNotExist) {
+		return "", err
+	}
+	raw := make([]byte, 16)
+	rand.Read(raw)
+	id := hex.EncodeToString(raw)
+	return id, WriteFile(file, []byte(id+"\n"))
+}
+
+// FreeSpace is what may be written to the disk of a folder, in bytes.
+func FreeSpace(dir string) (int64, bool) {
+	var st unix.Statfs_t
+	if err := unix.Statfs(dir, &st); err != nil {
+		return 0, false
+	}
+	return int64(st.Bavail) * int64(st.Bsize), true
+}

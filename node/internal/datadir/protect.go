@@ -1,0 +1,69 @@
+package datadir
+
+import (
+	"errors"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// groupAndOthers are the permission bits that private files must not have.
+const groupAndOthers fs.FileMode = 0o077
+
+// privateEntries are what a node stores in its data directory, except for models:
+// those may be hard links to the user's own files, whose modes must not change.
+var privateEntries = []string{"kv", "raft", "lock", "node-id", "peers", "api-key", "revoked-keys.json", "followed.json", SecretFile, SecretChangesFile, SelfBenchFile, DiskBudgetFile}
+
+// Protect removes other users' access to a locked data directory, which may have
+// been created by hand or restored from a backup. KV blocks contain prompts. A failure
+// is only a warning, because some file systems have no modes.
+func Protect(dir string, log *slog.Logger) {
+	var errs []error
+	for _, name := range privateEntries {
+		errs = append(errs, makeTreePrivate(filepath.Join(dir, name)))
+	}
+	if err := errors.Join(errs...); err != nil {
+		log.Warn("other users may be able to read cached prompts and the cluster secret; fix the owner and modes, or choose another --data-dir", "dir", dir, "error", err)
+	}
+	if info, err := os.Stat(dir); err == nil && info.Mode()&fs.ModeSticky == 0 && !hasForeignEntries(dir) {
+		// A volume's root often belongs to another user; its entries are private anyway.
+		_ = makePrivate(dir, info.Mode())
+	}
+}
+
+// hasForeignEntries reports whether a directory also serves another purpose, as a home
+// directory does. Closing it could then break other programs.
+func hasForeignEntries(dir string) bool {
+	entries, err := os.ReadDir(dir)
+	return err != nil || slices.ContainsFunc(entries, func(e fs.DirEntry) bool {
+		name := e.Name()
+		return name != "models" && name != "lost+found" && !strings.HasSuffix(name, ".yaml") && !slices.Contains(privateEntries, name)
+	})
+}
+
+// makeTreePrivate follows no symbolic links. A missing root is no error.
+func makeTreePrivate(root string) error {
+	err := filepath.Walk(root, func(path string, info fs.FileInfo, err error) error {
+		switch {
+		case filepath.Base(path) == "lost+found":
+			return filepath.SkipDir
+		case err != nil || info.Mode()&fs.ModeSymlink != 0:
+			return err
+		}
+		return makePrivate(path, info.Mode())
+	})
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
+}
+
+func makePrivate(path string, mode fs.FileMode) error {
+	if mode&groupAndOthers == 0 {
+		return nil
+	}
+	return os.Chmod(path, mode&^groupAndOthers)
+}

@@ -1,0 +1,175 @@
+package dispatch
+
+import (
+	"context"
+	"errors"
+	"io"
+	"slices"
+
+	"tandem/node/api"
+	"tandem/node/chat"
+	"tandem/node/engine"
+	"tandem/node/internal/prompt"
+	"tandem/node/internal/rpc"
+)
+
+// answer is the tokens of one choice, as they are computed: by an engine of this
+// node, or by another node. Its methods are those of engine.Sequence; Wait waits for
+// what is held here.
+type answer interface {
+	Next(ctx context.Context) (engine.Output, error)
+	Cancel()
+	Wait()
+	Result() engine.Result
+}
+
+// choiceRun is one answer in the making.
+type choiceRun struct {
+	index    int
+	first    bool // of its prompt: the one whose prompt tokens are counted
+	answer   answer
+	text     *prompt.TextAssembler
+	parser   *chat.Parser            // nil for raw prompts
+	markers  map[engine.Token][]byte // control tokens that the parser must see as text
+	logprobs bool
+	stops    []string // the client's, of those that text looks for
+
+	returnTokens bool    // deltas carry token ids
+	tokens       []int32 // ids not yet sent
+
+	pending   []api.TokenLogprob // of tokens whose text is still held back
+	generated int                // tokens that the client was charged for
+	thoughts  int                // of them inside thoughts
+	reason    string
+}
+
+// stop cancels the choice if it still runs, and waits until it holds no engine here.
+func (c *choiceRun) stop() {
+	c.answer.Cancel()
+	c.answer.Wait()
+}
+
+// run decodes one choice to its end and releases its engine.
+func (c *choiceRun) run(ctx context.Context, out api.Sink) error {
+	defer c.stop()
+	for {
+		if ctx.Err() != nil { // another choice has failed
+			return context.Cause(ctx)
+		}
+		token, err := c.answer.Next(ctx)
+		if errors.Is(err, io.EOF) {
+			return c.finish(out, string(c.answer.Result().Reason), c.text.Flush())
+		}
+		if err != nil {
+			return rpc.EngineFailure(ctx, err)
+		}
+		c.generated++
+		if c.returnTokens {
+			c.tokens = append(c.tokens, token.Token)
+		}
+		if c.parser != nil && c.parser.InThoughts() {
+			c.thoughts++
+		}
+		if c.logprobs && token.Logprob != nil {
+			c.pending = append(c.pending, logprob(token))
+		}
+		piece := token.Piece
+		if marker, ok := c.markers[token.Token]; ok {
+			piece = marker
+		}
+		text, stopped := c.text.Push(piece)
+		if stopped {
+			c.stop()
+			return c.finish(out, string(engine.FinishStop), text)
+		}
+		if err := c.emit(out, text); err != nil {
+			return err
+		}
+	}
+}
+
+// emit sends text on, split into content, reasoning and tool calls.
+func (c *choiceRun) emit(out api.Sink, text string) error {
+	if text == "" {
+		return nil
+	}
+	if c.parser == nil {
+		return c.send(out, api.Delta{Content: text})
+	}
+	for _, d := range c.parser.Push(text) {
+		if err := c.send(out, delta(d)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// send attaches the logprobs of all tokens up to this piece.
+func (c *choiceRun) send(out api.Sink, d api.Delta) error {
+	d.Logprobs, c.pending = c.pending, nil
+	d.Tokens, c.tokens = c.tokens, nil
+	return out.Delta(c.index, d)
+}
+
+// finish sends what was held back, the reason and the usage.
+func (c *choiceRun) finish(out api.Sink, reason, rest string) error {
+	if err := c.emit(out, rest); err != nil {
+		return err
+	}
+	c.reason = reason
+	if c.parser != nil {
+		for _, d := range c.parser.Close() {
+			if err := c.send(out, delta(d)); err != nil {
+				return err
+			}
+		}
+		c.reason = c.parser.FinishReason(reason)
+	}
+	return out.Finish(c.index, api.Finish{Reason: c.reason, Stop: c.stoppedAt(), Usage: c.usage()})
+}
+
+// stoppedAt is the client's stop string at which the text ended; "": at none.
+func (c *choiceRun) stoppedAt() string {
+	if slices.Contains(c.stops, c.text.Stopped) {
+		return c.text.Stopped
+	}
+	return ""
+}
+
+func (c *choiceRun) usage() api.Usage {
+	r := c.answer.Result()
+	u := api.Usage{CompletionTokens: c.generated, ReasoningTokens: c.thoughts}
+	if c.first {
+		u.PromptTokens, u.CachedTokens = r.PromptTokens, r.CachedTokens-r.ElsewhereTokens
+	}
+	return u
+}
+
+// addTo adds the cost of the choice. Times of choices that ran side by side are
+// not summed: the longest counts.
+func (c *choiceRun) addTo(total *api.Result) {
+	u, r := c.usage(), c.answer.Result()
+	total.PromptTokens += u.PromptTokens
+	total.CachedTokens += u.CachedTokens
+	total.CompletionTokens += u.CompletionTokens
+	total.ReasoningTokens += u.ReasoningTokens
+	total.Queue = max(total.Queue, r.Queue)
+	total.Prefill = max(total.Prefill, r.Prefill)
+	total.Decode = max(total.Decode, r.Decode)
+}
+
+func logprob(o engine.Output) api.TokenLogprob {
+	out := api.TokenLogprob{ID: o.Token, Bytes: o.Piece, Logprob: float64(o.Logprob.Logprob)}
+	for _, t := range o.Logprob.Top {
+		out.Top = append(out.Top, api.TokenLogprob{ID: t.Token, Bytes: t.Piece, Logprob: float64(t.Logprob)})
+	}
+	return out
+}
+
+func delta(d chat.Delta) api.Delta {
+	out := api.Delta{Content: d.Content, Reasoning: d.Reasoning}
+	if d.Call != nil {
+		out.ToolCalls = []api.ToolCallDelta{{Index: d.Call.Index, ID: d.Call.ID, Name: d.Call.Name, Arguments: d.Call.Arguments}}
+	}
+	return out
+}

@@ -1,0 +1,149 @@
+// Package dispatch runs requests on the engine of this node or of a peer. It places each
+// prompt, holds the request's leases, streams its choices, and fails over when a node is
+// lost.
+package dispatch
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"tandem/cluster/member"
+	"tandem/node/api"
+	"tandem/node/engine"
+	"tandem/node/internal/fleet"
+	"tandem/node/internal/kvcache"
+	"tandem/node/internal/kvtransfer"
+	"tandem/node/internal/library"
+	"tandem/node/internal/mesh"
+	"tandem/node/internal/planner"
+	"tandem/node/internal/proc"
+	"tandem/node/internal/prompt"
+	"tandem/node/internal/rpc"
+	"tandem/node/internal/runner"
+	"tandem/node/models"
+	"tandem/xfer"
+)
+
+// Dispatcher places the requests of this node's clients and serves those that peers forward.
+type Dispatcher struct {
+	// FailoverTimeout bounds the search for a node that continues a response. It may be
+	// changed before the first request.
+	FailoverTimeout time.Duration
+
+	env       *proc.Env
+	mesh      *mesh.Mesh
+	fleet     *fleet.Fleet
+	store     *models.Store
+	library   *library.Library
+	runner    *runner.Runner
+	cache     *kvcache.Cache // nil: no prefix cache
+	transfers *kvtransfer.Transfers
+	prefills  *kvcache.Prefills
+	workload  *planner.Workload
+	forwarded forwardedLeases
+}
+
+// New returns a Dispatcher.
+func New(env *proc.Env, mesh *mesh.Mesh, fleet *fleet.Fleet, store *models.Store, library *library.Library,
+	runner *runner.Runner, cache *kvcache.Cache, transfers *kvtransfer.Transfers, prefills *kvcache.Prefills, workload *planner.Workload) *Dispatcher {
+	return &Dispatcher{env: env, mesh: mesh, fleet: fleet, store: store, library: library, runner: runner,
+		cache: cache, transfers: transfers, prefills: prefills, workload: workload, FailoverTimeout: moveTime}
+}
+
+// Services are the calls with which peers have this node compute.
+func (dp *Dispatcher) Services() map[string]xfer.Handler {
+	services := map[string]xfer.Handler{serviceEmbed: dp.serveEmbed, serviceRerank: dp.serveRerank, serviceLoad: dp.serveLoad}
+	for _, noDisk := range []bool{false, true} {
+		services[rpc.NoDiskService(serviceGenerate, noDisk)] = dp.serveGenerate
+		services[rpc.NoDiskService(kvtransfer.ServicePrefill, noDisk)] = dp.servePrefill
+	}
+	return services
+}
+
+// seedStride keeps the draws of the choices of one request apart.
+const seedStride = 0x9e3779b97f4a7c15
+
+// Dispatch hands every prompt to a node of its own choice. It returns the placement of the
+// first, which tells of the others. Afterwards only running choices hold an engine.
+func (dp *Dispatcher) Dispatch(ctx context.Context, u *Handle, r *api.Request, p *prompt.Plan, group *ChoiceGroup) (Placement, error) {
+	defer u.unpin()
+	var first Placement
+	for len(group.choices) < len(p.Prompts)*r.N {
+		place, err := dp.dispatchPrompt(ctx, u, r, p, group)
+		if err != nil {
+			dp.fleet.Release(first.Reservations...)
+			return Placement{}, err
+		}
+		if first.node == "" {
+			first = place
+		} else {
+			first.besides(&place)
+		}
+	}
+	return first, nil
+}
+
+// dispatchPrompt chooses a node for the next prompt and hands over as many of its choices as
+// that node takes. A node that is too busy, or gone, is left out of the next attempt; what
+// is wrong with the request itself is wrong everywhere. For want of others all are asked
+// once more if one was cut off: its connection may have been dead for long, and the node well.
+func (dp *Dispatcher) dispatchPrompt(ctx context.Context, u *Handle, r *api.Request, p *prompt.Plan, group *ChoiceGroup) (Placement, error) {
+	var refused []member.ID
+	var last error
+	admitted, again := len(group.choices), false
+	for {
+		place, err := dp.place(u, r.Tenant, p.Prompts[admitted/r.N], r.MaxTokens, refused, false)
+		if err != nil {
+			if rpc.Disconnected(last) && !again {
+				refused, again = nil, true
+				continue
+			}
+			return Placement{}, dp.unplaced(last, err)
+		}
+		err = dp.admit(ctx, &place, u, r, p, group)
+		if len(group.choices) > admitted {
+			return place, nil // seat places the remaining choices, if any
+		}
+		dp.fleet.Release(place.Reservations...)
+		if ctx.Err() != nil || !rpc.Retryable(err) {
+			return Placement{}, err
+		}
+		dp.fleet.RecordRefusal(place.node, u.model, err)
+		refused, last = append(refused, place.node), err
+	}
+}
+
+// admit hands the remaining choices of the next prompt to the chosen node, until it refuses one.
+func (dp *Dispatcher) admit(ctx context.Context, place *Placement, u *Handle, r *api.Request, p *prompt.Plan, group *ChoiceGroup) error {
+	if !place.Local {
+		u.unpin()
+	} else if _, err := u.engine(ctx); err != nil {
+		return err
+	}
+	i := len(group.choices) / r.N
+	tokens, limit := p.Prompts[i], r.MaxTokens
+	if r.Context > 0 {
+		limit = prompt.MinLimit(limit, r.Context-len(tokens))
+	}
+	var stops []string
+	if r.Messages != nil {
+		stops = u.Prompt.Template(r).Capabilities().StopTexts
+	}
+	for k := len(group.choices) % r.N; k < r.N; k++ {
+		s := p.Sampling
+		s.Seed += uint64(k) * seedStride
+		answer, err := dp.submit(ctx, place, u, engine.Request{Label: r.ID, Tokens: tokens, MaxTokens: limit, Sampling: s, Salt: r.Tenant, NoDiskCache: r.NoDiskCache})
+		if err != nil {
+			return err
+		}
+		c := &choiceRun{index: i*r.N + k, first: k == 0, answer: answer, stops: r.Stop, text: prompt.NewTextAssembler(append(slices.Clone(r.Stop), stops...)),
+			logprobs: s.TopLogprobs >= 0, returnTokens: r.ReturnTokens}
+		if r.Messages != nil {
+			c.markers = u.Prompt.Format.Markers
+			c.parser = u.Prompt.Template(r).NewParser(prompt.ParserOptions(r, p))
+		}
+		group.add(ctx, c)
+	}
+	return nil
+}

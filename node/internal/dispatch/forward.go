@@ -1,0 +1,346 @@
+package dispatch
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"tandem/cluster/member"
+	"tandem/node/engine"
+	"tandem/node/internal/event"
+	"tandem/node/internal/fleet"
+	"tandem/node/internal/kvcache"
+	"tandem/node/internal/rpc"
+	"tandem/node/internal/runner"
+	"tandem/scheduler"
+	"tandem/xfer"
+)
+
+// Services of a node for other nodes.
+const (
+	serviceGenerate = "generate"
+	serviceEmbed    = "embed"
+	serviceRerank   = "rerank"
+	serviceLoad     = "load"
+)
+
+// call asks another node for one choice.
+type call struct {
+	Model   string         `json:"model"`
+	Digest  string         `json:"digest"` // of the model's file
+	Request engine.Request `json:"request"`
+	// KeepAlive is how long the model stays loaded there; nil: as that node is configured.
+	KeepAlive *time.Duration `json:"keep_alive,omitempty"`
+	// Need is the context that the request should get, if an automatic one can grow to it.
+	Need int `json:"need,omitempty"`
+}
+
+// submit hands one choice to the chosen node. Where others could go on with it, its tokens
+// are remembered.
+func (dp *Dispatcher) submit(ctx context.Context, place *Placement, u *Handle, r engine.Request) (answer, error) {
+	first, err := dp.begin(ctx, place, u, r)
+	if err != nil || place.Local && !dp.othersServe(u.model) {
+		return first, err
+	}
+	return &relay{dispatcher: dp, use: u, request: r, place: *place, current: first, room: u.MaxContext()}, nil
+}
+
+// begin has a node compute one choice.
+func (dp *Dispatcher) begin(ctx context.Context, place *Placement, u *Handle, r engine.Request) (answer, error) {
+	if !place.Local {
+		first, err := dp.submitThere(ctx, place.node, u, r)
+		if err != nil {
+			return nil, err
+		}
+		place.told(first.prefill, first.reason)
+		place.LoadTime = max(place.LoadTime, first.load)
+		return first, nil
+	}
+	loaded, release, err := u.hold(ctx, u.needFor(r))
+	if err != nil {
+		return nil, err
+	}
+	first, err := dp.submitHere(ctx, u.model, loaded, r, true, func(b *kvcache.Sequence) { place.told(b.Describe()) })
+	if err != nil {
+		release()
+		return nil, err
+	}
+	return &localAnswer{Sequence: first, dispatcher: dp, release: release}, nil
+}
+
+// localAnswer is one choice that this node computes. It holds the engine until Wait.
+type localAnswer struct {
+	*engine.Sequence
+	dispatcher *Dispatcher
+	release    func()
+}
+
+// Wait implements answer.
+func (a *localAnswer) Wait() {
+	a.Sequence.Wait()
+	a.release()
+	a.dispatcher.fleet.AnnounceBlocks()
+}
+
+// submitHere begins a sequence on an engine of this node. What it lacks of the KV of
+// the tokens, other nodes may give, or compute if mayAsk. found is told of that, and
+// of what is kept here, if anything may be.
+func (dp *Dispatcher) submitHere(ctx context.Context, m runner.Target, loaded *runner.Model, r engine.Request, mayAsk bool, found func(*kvcache.Sequence)) (*engine.Sequence, error) {
+	if blocks := dp.transfers.OpenSequence(m, loaded, &r, mayAsk); blocks != nil {
+		found(blocks)
+	}
+	return loaded.Engine.Submit(ctx, r)
+}
+
+// submitThere hands one choice to another node and waits until it was accepted: for
+// as long as that node lives, since it may have to load the model.
+func (dp *Dispatcher) submitThere(ctx context.Context, to member.ID, u *Handle, r engine.Request) (*remoteAnswer, error) {
+	s, err := dp.mesh.Link.OpenBound(ctx, to, rpc.NoDiskService(serviceGenerate, r.NoDiskCache))
+	if err != nil {
+		return nil, rpc.LostOr(ctx, to, err)
+	}
+	a := &remoteAnswer{peer: to, stream: s, result: engine.Result{PromptTokens: len(r.Tokens)}}
+	part, err := a.begin(call{Model: u.model.Name, Digest: u.model.Digest, Request: r, KeepAlive: u.KeepAlive, Need: u.needFor(r)})
+	switch {
+	case err != nil:
+		a.Wait()
+		return nil, rpc.LostOr(ctx, to, err)
+	case part.Refused != nil:
+		a.Wait()
+		return nil, part.Refused
+	case part.Moved != "":
+		a.Wait()
+		return nil, &rpc.LostError{Node: to, Err: rpc.DeclinedError(part.Moved)}
+	}
+	a.prefill, a.reason, a.load = part.Prefill, part.Reason, part.Load
+	return a, nil
+}
+
+// remoteAnswer is one choice that another node computes, as long as it does.
+type remoteAnswer struct {
+	peer            member.ID
+	stream          *xfer.Stream
+	prefill, reason string // what it said when it accepted
+	load            time.Duration
+	result          engine.Result
+	first           time.Time // when the first token came
+}
+
+// begin sends the call and reads what the node says to it.
+func (a *remoteAnswer) begin(c call) (rpc.Response, error) {
+	data, err := json.Marshal(c)
+	if err != nil {
+		return rpc.Response{}, err
+	}
+	if err := xfer.WriteMessage(a.stream, data); err != nil {
+		return rpc.Response{}, err
+	}
+	return a.read()
+}
+
+func (a *remoteAnswer) read() (rpc.Response, error) {
+	data, err := xfer.ReadMessage(a.stream, rpc.ResponseMax)
+	if err != nil {
+		if errors.Is(err, io.EOF) {
+			err = io.ErrUnexpectedEOF // an answer ends with its result
+		}
+		return rpc.Response{}, err
+	}
+	var part rpc.Response
+	err = json.Unmarshal(data, &part)
+	return part, err
+}
+
+// Next returns the next token; io.EOF after the last one; a *LostError if the node
+// does not go on.
+func (a *remoteAnswer) Next(ctx context.Context) (engine.Output, error) {
+	part, err := a.read()
+	switch {
+	case err != nil:
+		return engine.Output{}, rpc.LostOr(ctx, a.peer, err)
+	case part.Token != nil:
+		generated := a.result.Generated + 1
+		if part.Result != nil {
+			a.result = *part.Result
+		}
+		if a.first.IsZero() {
+			a.first = time.Now()
+		}
+		a.result.Generated, a.result.Decode = generated, time.Since(a.first) // until it tells, if it does
+		return *part.Token, nil
+	case part.Moved != "":
+		return engine.Output{}, &rpc.LostError{Node: a.peer, Err: rpc.DeclinedError(part.Moved)}
+	case part.Result == nil:
+		return engine.Output{}, &rpc.LostError{Node: a.peer, Err: errors.New("it sent a message that means nothing")}
+	}
+	a.result = *part.Result
+	if part.Failed != "" {
+		return engine.Output{}, errors.New(part.Failed)
+	}
+	return engine.Output{}, io.EOF
+}
+
+func (a *remoteAnswer) Cancel() { a.stream.Cancel("the request was cancelled") }
+
+// Wait ends the use of the stream. The other node frees everything by itself.
+func (a *remoteAnswer) Wait() { a.stream.Close() } // nothing of it is held here then
+
+func (a *remoteAnswer) Result() engine.Result { return a.result }
+
+// Bounds of the search for a node that goes on with an answer.
+const (
+	moveTime  = 30 * time.Second       // as long as a restarted node takes to come back
+	movePause = 250 * time.Millisecond // between two looks at who is there
+)
+
+// relay is an answer that another node could go on with. It remembers the tokens, so that
+// the next best node does if the one that computes is lost, or its engine breaks: a draw
+// depends on seed and position alone, and the grammar is led to the end of what there is.
+// What comes out is what would have come out without the loss.
+//
+// It is used by one goroutine.
+type relay struct {
+	dispatcher *Dispatcher
+	use        *Handle
+	request    engine.Request
+	place      Placement
+	current    answer
+	room       int // the largest context at the start: losing a node must not look like a full context
+	log        []engine.Token
+	before     engine.Result // what the nodes before current have done
+	ended      *engine.Result
+	came       bool                // a token of current
+	broke      bool                // an engine did, once
+	load       []fleet.Reservation // of nodes that went on; that of the first is Generate's
+}
+
+// Next implements answer.
+func (r *relay) Next(ctx context.Context) (engine.Output, error) {
+	for {
+		if r.ended != nil {
+			return engine.Output{}, io.EOF
+		}
+		out, err := r.current.Next(ctx)
+		if err == nil {
+			if !r.came {
+				r.came = true
+				r.dispatcher.fleet.RecordSuccess(r.place.node, r.use.model.Key())
+			}
+			r.log = append(r.log, out.Token)
+			return out, nil
+		}
+		lost := r.lostBy(ctx, err)
+		if lost == nil {
+			return out, err
+		}
+		if err := r.move(ctx, lost); err != nil {
+			return engine.Output{}, err
+		}
+	}
+}
+
+// lostBy tells whether another node has to go on after an error; nil: the answer ends with
+// it. An engine that breaks is replaced once: if the next one does, too, the request is
+// likely to be the cause.
+func (r *relay) lostBy(ctx context.Context, err error) *rpc.LostError {
+	var lost *rpc.LostError
+	switch {
+	case ctx.Err() != nil, errors.Is(err, io.EOF), errors.Is(err, context.Canceled), errors.Is(err, engine.ErrClosed):
+		return nil
+	case errors.As(err, &lost):
+		return lost
+	}
+	lost = &rpc.LostError{Node: r.place.node, Err: err, EngineFailed: true}
+	if r.broke {
+		r.dispatcher.fleet.RecordRefusal(lost.Node, r.use.model, lost)
+		return nil
+	}
+	r.broke = true
+	return lost
+}
+
+// move finds a node that goes on with the answer.
+func (r *relay) move(ctx context.Context, lost *rpc.LostError) error {
+	r.before = r.Result()
+	r.current.Wait()
+	r.request.Generated = r.log
+	if full := r.full(); full {
+		r.before.Reason = engine.FinishLength
+		r.ended = &r.before
+		return nil
+	}
+	r.dispatcher.fleet.RecordRefusal(lost.Node, r.use.model, lost)
+	give := time.NewTimer(r.dispatcher.FailoverTimeout)
+	defer give.Stop()
+	refused := []member.ID{lost.Node}
+	for {
+		place, err := r.dispatcher.place(r.use, r.request.Salt, slices.Concat(r.request.Tokens, r.log), max(0, r.request.MaxTokens-len(r.log)), refused, true)
+		if err == nil {
+			var next answer
+			if next, err = r.dispatcher.begin(ctx, &place, r.use, r.request); err == nil {
+				r.dispatcher.env.Events.Emit(event.RequestMoved{ID: r.request.Label, Model: r.use.model.Name, From: r.place.Decode, To: place.Decode, Tokens: len(r.log), Reason: lost.Error()})
+				r.place, r.current, r.came = place, next, false
+				r.load = append(r.load, place.Reservations...)
+				return nil
+			}
+			r.dispatcher.fleet.Release(place.Reservations...)
+			if long, ok := errors.AsType[*engine.PromptTooLongError](err); ok { // only this node is left
+				return errNoFailover(r.place.Decode, &scheduler.TooLongError{Tokens: long.Tokens, Max: long.Context})
+			}
+			if ctx.Err() != nil || !rpc.Retryable(err) {
+				return err
+			}
+			r.dispatcher.fleet.RecordRefusal(place.node, r.use.model, err)
+			refused = append(refused, place.node)
+			continue
+		}
+		var busy *scheduler.Busy
+		if lost.EngineFailed && !errors.As(err, &busy) { // nobody is left, and what broke is no better in a moment
+			return lost.Err
+		}
+		select { // nobody is left: one that was asked may be free again, or back
+		case <-time.After(movePause):
+			refused = nil
+		case <-give.C:
+			return fmt.Errorf("%w (%w)", errNoFailover(r.place.Decode, err), lost)
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// full tells whether no token may follow: the last one came, but not the result.
+func (r *relay) full() bool {
+	total := len(r.request.Tokens) + len(r.log)
+	return r.request.MaxTokens > 0 && len(r.log) >= r.request.MaxTokens || total >= r.room
+}
+
+// Cancel implements answer.
+func (r *relay) Cancel() { r.current.Cancel() }
+
+// Wait implements answer.
+func (r *relay) Wait() {
+	r.current.Wait()
+	r.dispatcher.fleet.Release(r.load...)
+	r.load = nil
+}
+
+// Result implements answer: as if one node had done everything.
+func (r *relay) Result() engine.Result {
+	if r.ended != nil {
+		return *r.ended
+	}
+	now := r.current.Result()
+	if r.before.Generated == 0 {
+		return now
+	}
+	sum := r.before
+	sum.Reason = now.Reason
+	sum.Generated += now.Generated
+	sum.Decode += now.Prefill + now.Decode
+	return sum
+}

@@ -1,0 +1,188 @@
+package dispatch
+
+import (
+	"cmp"
+	"context"
+	"sync"
+	"time"
+
+	"tandem/node/api"
+	"tandem/node/engine"
+	"tandem/node/internal/prompt"
+	"tandem/node/internal/runner"
+)
+
+// Handle is the hold of a request on its model: on the engine if that is loaded here,
+// else on the vocabulary only, until the engine is wanted.
+//
+// To rule out deadlock between nodes, the engine is held only by the request's running
+// sequences, which finish whatever other nodes do (see ChoiceGroup), and by the pin, which
+// is dropped before the request waits for another node.
+type Handle struct {
+	dispatcher *Dispatcher
+	model      runner.Target
+	// Prompt is that of the engine if vocab is nil. Its vocabulary is there until the
+	// prompts are placed, the rest for as long as it is wanted.
+	Prompt *prompt.Model
+	vocab  *runner.Vocab
+
+	// KeepAlive is how long the model stays loaded afterwards; nil: as configured.
+	KeepAlive *time.Duration
+
+	NoDiskCache bool // only nodes that honour the disk opt-out may serve the request
+	need        int  // the context that the request should get; see Require
+
+	// The hold taken by engine. It belongs to the request's own goroutine.
+	pinned *runner.Model
+	pin    func() // releases it
+
+	own    sharedLease
+	shared *sharedLease // replaces own for a choice forwarded by another node
+}
+
+// use begins to use a model. Where another node may answer, this one neither loads
+// the model nor queues for its engine before it was chosen.
+func (dp *Dispatcher) use(ctx context.Context, m runner.Target) (*Handle, error) {
+	if !m.Local || !dp.availableNow(m) && dp.othersServe(m) {
+		return dp.useVocab(ctx, m)
+	}
+	u := &Handle{dispatcher: dp, model: m}
+	loaded, err := u.engine(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return u.reading(&loaded.Prompt)
+}
+
+// reading completes a Handle with its reader, or releases it on error.
+func (u *Handle) reading(r *prompt.Model) (*Handle, error) {
+	var err error
+	if u.Prompt, err = u.dispatcher.library.WithTemplate(r, u.model); err != nil {
+		u.Release(nil)
+		return nil, err
+	}
+	return u, nil
+}
+
+// Acquire returns the Handle of a generation request. A very large one is probably refused, which
+// should not cost a model load.
+func (dp *Dispatcher) Acquire(ctx context.Context, m runner.Target, r *api.Request) (*Handle, error) {
+	if !dp.availableNow(m) && prompt.TotalBytes(prompt.RequestTexts(r)) > prompt.LargeRequestBytes {
+		return dp.useVocab(ctx, m)
+	}
+	return dp.use(ctx, m)
+}
+
+// availableNow reports whether the model's engine can probably be leased without waiting.
+func (dp *Dispatcher) availableNow(m runner.Target) bool {
+	return dp.runner.IsLoaded(m.Name) && dp.runner.Pool.Waiting() == 0
+}
+
+// useVocab begins to use a model without its engine.
+func (dp *Dispatcher) useVocab(ctx context.Context, m runner.Target) (*Handle, error) {
+	vocab, err := dp.runner.OpenVocab(ctx, m)
+	if err != nil {
+		return nil, err
+	}
+	u := &Handle{dispatcher: dp, model: m, vocab: vocab}
+	return u.reading(&vocab.Prompt)
+}
+
+// lease is the request's lease on this node's engine.
+func (u *Handle) lease() *sharedLease {
+	return cmp.Or(u.shared, &u.own)
+}
+
+// Require sets the context that the request should get, before any choice is admitted. An
+// engine that has to be reloaded for it is released.
+func (u *Handle) Require(need int) {
+	u.need = need
+	if u.pinned != nil && u.dispatcher.runner.MustGrow(u.model.Model, u.pinned, need) {
+		u.unpin()
+	}
+}
+
+// needFor is the context for one sequence. By a failover it may have outgrown the request's.
+func (u *Handle) needFor(r engine.Request) int {
+	if length := len(r.Tokens) + len(r.Generated); len(r.Generated) > 0 && length >= u.need {
+		return runner.ContextNeed(length, 0, 0)
+	}
+	return u.need
+}
+
+// hold returns this node's engine, loaded if need be, and an idempotent release function.
+func (u *Handle) hold(ctx context.Context, need int) (*runner.Model, func(), error) {
+	shared := u.lease()
+	if need > u.need { // the engine that the other choices hold may be too small
+		shared = &sharedLease{}
+	}
+	e, err := shared.hold(ctx, func() (*engine.Lease, error) {
+		lease, err := u.dispatcher.runner.Acquire(ctx, u.model.Model, need)
+		if err == nil {
+			u.dispatcher.store.Used(u.model.Name)
+		}
+		return lease, err
+	})
+	if err != nil {
+		return nil, nil, err
+	}
+	return u.dispatcher.runner.Loaded(e), sync.OnceFunc(func() { shared.release(u.KeepAlive) }), nil
+}
+
+// engine is the engine of this node, loaded if need be and pinned until unpin or Release.
+func (u *Handle) engine(ctx context.Context) (*runner.Model, error) {
+	loaded, release, err := u.hold(ctx, u.need)
+	if err != nil {
+		return nil, err
+	}
+	u.unpin()
+	u.pinned, u.pin = loaded, release
+	return loaded, nil
+}
+
+// unpin leaves the engine to the request's running sequences, if there are any.
+func (u *Handle) unpin() {
+	if u.pin != nil {
+		u.pin()
+		u.pinned, u.pin = nil, nil
+	}
+}
+
+// MaxContext is how many tokens a request may have: as many as the node with the most takes.
+func (u *Handle) MaxContext() int {
+	others := u.dispatcher.fleet.MaxContext(u.model)
+	if u.model.Local {
+		return max(u.dispatcher.runner.Offer(u.model.Model).Limit, others)
+	}
+	return cmp.Or(others, api.MaxPromptTokens) // with no node left, placement says so
+}
+
+// LoadTime is how long the request waited for the model to be loaded.
+func (u *Handle) LoadTime() time.Duration { return u.lease().loadTime() }
+
+// Release ends the use, after its sequences; KeepAlive is how long a pinned engine stays.
+func (u *Handle) Release(keepAlive *time.Duration) {
+	u.KeepAlive = keepAlive
+	u.unpin()
+	if u.vocab != nil {
+		u.dispatcher.runner.CloseVocab(u.vocab)
+		u.vocab = nil
+	}
+}
+
+// LoadOnly loads a model without asking it anything; with a KeepAlive of 0 it unloads
+// it. need is the context that it should get; 0: any.
+func (dp *Dispatcher) LoadOnly(ctx context.Context, m runner.Target, keepAlive *time.Duration, need int) error {
+	if !m.Local {
+		return dp.loadThere(ctx, m, keepAlive, need)
+	}
+	if keepAlive != nil && *keepAlive == 0 {
+		return dp.runner.Unload(ctx, m.Name)
+	}
+	lease, err := dp.runner.Acquire(ctx, m.Model, need)
+	if err != nil {
+		return err
+	}
+	lease.Release(keepAlive)
+	return nil
+}

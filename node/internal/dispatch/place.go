@@ -1,0 +1,111 @@
+package dispatch
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"tandem/cluster/member"
+	"tandem/node/api"
+	"tandem/node/engine"
+	"tandem/node/internal/fleet"
+	"tandem/node/internal/rpc"
+	"tandem/node/internal/runner"
+	"tandem/scheduler"
+)
+
+// Placement says which node decodes and who computes the prompt.
+type Placement struct {
+	node            member.ID
+	Local           bool
+	Decode, Prefill string // names for people; Prefill is "local" where that is Decode
+	Reason          string
+
+	EstimateMs float64           // until the first token; 0: there was no choice
+	Scores     []scheduler.Score // of all nodes that were looked at; none where there was no choice
+
+	LoadTime time.Duration // for which another node loaded the model first
+
+	Reservations []fleet.Reservation // what counts as load of nodes until the request has ended
+	noted        bool                // what the node that decodes said was added
+}
+
+// besides adds the node of another prompt of the same request.
+func (p *Placement) besides(o *Placement) {
+	known := o.node == p.node || slices.ContainsFunc(p.Reservations, func(g fleet.Reservation) bool { return g.Node == o.node })
+	p.Reservations = append(p.Reservations, o.Reservations...)
+	p.LoadTime = max(p.LoadTime, o.LoadTime)
+	if known {
+		return
+	}
+	p.Reason += "; other prompts by " + o.Decode
+}
+
+// told adds what the node that decodes says of the first prompt: who computes it, if
+// another node does, and how its KV comes there.
+func (p *Placement) told(prefill, reason string) {
+	if p.noted {
+		return
+	}
+	p.noted = true
+	if prefill != "" {
+		p.Prefill = prefill
+	}
+	if reason != "" {
+		p.Reason += "; " + reason
+	}
+}
+
+// othersServe tells whether other nodes have a model, too, and could take requests.
+func (dp *Dispatcher) othersServe(m runner.Target) bool { return len(dp.fleet.Holders(m)) > 0 }
+
+// place chooses the node for a sequence of tokens behind which at most limit are
+// generated, 0: until the context is full. Excluded nodes have refused it. begun:
+// the request was accepted before, and this is to go on with its answer.
+func (dp *Dispatcher) place(u *Handle, tenant string, tokens []engine.Token, limit int, exclude []member.ID, begun bool) (Placement, error) {
+	self := member.ID(dp.env.ID)
+	if u.model.Local && !dp.othersServe(u.model) {
+		if slices.Contains(exclude, self) {
+			return Placement{}, api.Busy(http.StatusServiceUnavailable, time.Second, "model %s cannot answer now; try again", u.model.Name)
+		}
+		reason := "this is the only node"
+		if dp.fleet.Others() > 0 {
+			reason = "no other node that answers has this model"
+		}
+		return Placement{node: self, Local: true, Decode: dp.env.Config.Name, Prefill: "local", Reason: reason}, nil
+	}
+	if !u.model.Local { // it may have come meanwhile; this request has only its vocabulary
+		exclude = append(slices.Clip(exclude), self)
+	}
+	var outdated []member.ID
+	if u.NoDiskCache {
+		outdated = dp.fleet.IgnoringNoDiskCache(u.model)
+	}
+	d, load, err := dp.fleet.Place(u.model, tenant, tokens, limit, u.need, slices.Concat(exclude, outdated), begun)
+	if err != nil {
+		return Placement{}, dp.fleet.ExplainNoDiskCache(outdated, err)
+	}
+	return Placement{Reservations: []fleet.Reservation{load}, node: d.Node, Local: d.Node == self, Decode: dp.fleet.Name(d.Node), Prefill: "local", Reason: d.Reason, EstimateMs: d.EstimateMs, Scores: d.Scores}, nil
+}
+
+// unplaced chooses the error for a prompt that no node is left for: last is the latest
+// refusal by a node, if any, and err the scheduler's verdict on the remaining ones.
+func (dp *Dispatcher) unplaced(last, err error) error {
+	lost, wasLost := errors.AsType[*rpc.LostError](last)
+	if _, tooLong := errors.AsType[*scheduler.TooLongError](err); tooLong && wasLost && !rpc.IsNodeFault(last) {
+		return errNoFailover(dp.fleet.Name(lost.Node), err)
+	}
+	return cmp.Or(last, err)
+}
+
+// errNoFailover says that a request's node was lost, and why placing it again failed.
+func errNoFailover(node string, placing error) *api.Error {
+	why := "no other node could take over: " + placing.Error()
+	if long, ok := errors.AsType[*scheduler.TooLongError](placing); ok {
+		why = fmt.Sprintf("it was the only node with enough context: the request has %d tokens, and the largest remaining context is %d; bring it back, or raise --ctx on another node", long.Tokens, long.Max)
+	}
+	return api.Busy(http.StatusServiceUnavailable, fleet.RefusalBackoff, "node %s is gone, and %s", node, why)
+}

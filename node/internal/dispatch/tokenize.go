@@ -1,0 +1,111 @@
+package dispatch
+
+import (
+	"context"
+	"strings"
+
+	"tandem/node/api"
+	"tandem/node/engine"
+	"tandem/node/internal/library"
+	"tandem/node/internal/prompt"
+	"tandem/node/internal/rpc"
+)
+
+// Tokenize implements api.Generator.
+func (dp *Dispatcher) Tokenize(ctx context.Context, model, text string, o api.TokenizeOptions) ([]api.TextToken, error) {
+	var out []api.TextToken
+	err := dp.withVocab(ctx, model, func(v engine.Vocab) error {
+		tokens, err := v.Tokenize(text, o.ParseSpecial)
+		if o.AddSpecial && v.AddBOS() {
+			tokens = append([]engine.Token{v.BOS()}, tokens...)
+		}
+		for _, t := range tokens {
+			out = append(out, api.TextToken{ID: t, Piece: v.Piece(t, true)})
+		}
+		return err
+	})
+	return out, err
+}
+
+// Count implements api.Generator.
+func (dp *Dispatcher) Count(ctx context.Context, r *api.Request) (int, error) {
+	model, err := dp.library.Resolve(r.Model)
+	if err != nil {
+		return 0, rpc.Refusal(r.Model, err)
+	}
+	u, err := dp.use(ctx, model)
+	if err != nil {
+		return 0, rpc.Refusal(r.Model, err)
+	}
+	defer u.Release(nil)
+	p := &prompt.Plan{}
+	if err := prompt.CheckModel(u.Prompt, r); err != nil {
+		return 0, err
+	}
+	err = prompt.RenderChat(ctx, u.Prompt.Vocab, u.Prompt.Template(r), r, p)
+	return p.Tokens(), rpc.Refusal(r.Model, err)
+}
+
+// Detokenize implements api.Generator.
+func (dp *Dispatcher) Detokenize(ctx context.Context, model string, tokens []int32) (string, error) {
+	var text []byte
+	err := dp.withVocab(ctx, model, func(v engine.Vocab) error {
+		for i, t := range tokens {
+			if t < 0 || int(t) >= v.Size() {
+				return api.BadRequest("tokens", "tokens[%d]: %d is not in the vocabulary; allowed: 0 to %d", i, t, v.Size()-1)
+			}
+			text = append(text, v.Piece(t, true)...)
+		}
+		return nil
+	})
+	return prompt.ValidText(text), err
+}
+
+// withVocab uses the vocabulary of a model, loading it if need be.
+func (dp *Dispatcher) withVocab(ctx context.Context, model string, with func(engine.Vocab) error) error {
+	m, err := dp.library.Resolve(model)
+	if err != nil {
+		return rpc.Refusal(model, err)
+	}
+	u, err := dp.use(ctx, m)
+	if err != nil {
+		return rpc.Refusal(model, err)
+	}
+	defer u.Release(nil)
+	return rpc.Refusal(model, with(u.Prompt.Vocab))
+}
+
+// ToolFormat implements api.ToolFormatProvider. It loads nothing, so it knows only models
+// that are loaded here and use their GGUF's template.
+func (dp *Dispatcher) ToolFormat(name string) string {
+	loaded := dp.runner.LoadedByName(name)
+	if loaded == nil || loaded.Prompt.Pooled || loaded.Prompt.Format == nil {
+		return ""
+	}
+	if m, err := dp.library.Resolve(name); err != nil || library.GoTemplate(m.Settings) != "" {
+		return ""
+	}
+	return loaded.Prompt.Format.ToolFormat()
+}
+
+// Render implements api.Renderer. The text omits a BOS token that tokenizing it would add.
+func (dp *Dispatcher) Render(ctx context.Context, r *api.Request) (string, []string, error) {
+	model, err := dp.library.Resolve(r.Model)
+	if err != nil {
+		return "", nil, rpc.Refusal(r.Model, err)
+	}
+	u, err := dp.use(ctx, model)
+	if err != nil {
+		return "", nil, rpc.Refusal(r.Model, err)
+	}
+	defer u.Release(nil)
+	if err := prompt.CheckModel(u.Prompt, r); err != nil {
+		return "", nil, err
+	}
+	rendered, err := prompt.RenderMessages(ctx, u.Prompt.Template(r), r)
+	text, vocab := rendered.Text(), u.Prompt.Vocab
+	if rendered.HasBOS && vocab.AddBOS() {
+		text = strings.TrimPrefix(text, string(vocab.Piece(vocab.BOS(), true)))
+	}
+	return text, rendered.Warnings, rpc.Refusal(r.Model, err)
+}

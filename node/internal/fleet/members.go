@@ -1,0 +1,101 @@
+package fleet
+
+import (
+	"fmt"
+	"time"
+
+	"tandem/cluster/member"
+	"tandem/cluster/quorum"
+	"tandem/node/internal/mesh"
+)
+
+// Member is one node of the cluster.
+type Member struct {
+	ID      string   `json:"id"`
+	Name    string   `json:"name"`
+	Addr    string   `json:"addr"`
+	State   string   `json:"state"` // ready; alive: not ready; draining; failed; left
+	Role    string   `json:"role"`
+	Version string   `json:"version"`
+	Models  []string `json:"models"`
+	Blocks  int      `json:"blocks"` // KV blocks that it is known to hold
+}
+
+// joinTime is how long a node that joins may do without its vote before it is listed
+// all the same: there may be nobody who can give it one.
+const joinTime = 10 * time.Second
+
+// stateReady is the state of an alive member that can answer now.
+const stateReady = "ready"
+
+// AloneState is the state of a node that is a cluster of itself.
+func AloneState(ready bool) string {
+	if ready {
+		return stateReady
+	}
+	return string(member.Alive)
+}
+
+// Members are the nodes with the models that each has. One that joins is listed once
+// the agreement counts it. So whoever waits for it, say a script that restarts one node
+// after the other, may then do without another; and of two nodes that are listed, the
+// loss of one is the loss of the quorum.
+func (fl *Fleet) Members(agreed quorum.Status, ownAddr string) []Member {
+	var out []Member
+	for _, m := range fl.mesh.Gossip.Members() {
+		if m.State == member.Alive && !agreed.Counts(m.ID) && fl.joins(m.ID) {
+			continue
+		}
+		st := Member{ID: string(m.ID), Name: m.Name, State: string(m.State), Role: string(m.Role), Version: m.Version, Models: []string{}, Addr: mesh.WebURL(m)}
+		switch {
+		case st.Addr != "":
+		case m.ID == member.ID(fl.env.ID):
+			st.Addr = ownAddr
+		case len(m.Peer) > 0:
+			st.Addr = m.Peer[0]
+		}
+		fl.told(m.ID, &st)
+		out = append(out, st)
+	}
+	return out
+}
+
+// DuplicateNames says which names several nodes have, as machines that were set up alike do.
+func DuplicateNames(members []Member) (problems []string) {
+	count := map[string]int{}
+	for _, m := range members {
+		if m.State == string(member.Left) || m.State == string(member.Failed) {
+			continue
+		}
+		if count[m.Name]++; count[m.Name] == 2 {
+			problems = append(problems, fmt.Sprintf("more than one node has the name %s: start the others with --name and a name of their own", m.Name))
+		}
+	}
+	return problems
+}
+
+// joins tells whether another node came only just now.
+func (fl *Fleet) joins(id member.ID) bool {
+	fl.mu.Lock()
+	defer fl.mu.Unlock()
+	v := fl.mu.views[id]
+	return id != member.ID(fl.env.ID) && (v == nil || time.Since(v.came) < joinTime)
+}
+
+// told adds what a node has told of itself.
+func (fl *Fleet) told(id member.ID, st *Member) {
+	fl.mu.Lock()
+	defer fl.mu.Unlock()
+	v := fl.mu.views[id]
+	if v == nil {
+		return
+	}
+	st.State = string(v.member.State) // by which requests are placed
+	if st.State == string(member.Alive) && v.load.Ready {
+		st.State = stateReady
+	}
+	st.Blocks = fl.mu.index.NodeBlocks(id)
+	for _, c := range v.cards {
+		st.Models = append(st.Models, c.Name)
+	}
+}

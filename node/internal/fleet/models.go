@@ -1,0 +1,157 @@
+package fleet
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"tandem/cluster/member"
+	"tandem/node/api"
+	"tandem/node/internal/runner"
+	"tandem/node/models"
+	"tandem/node/models/builtin"
+)
+
+// Listing is a model as one peer lists it.
+type Listing struct {
+	api.Model
+	Holder member.Member
+}
+
+// Listings returns the peers' cards that match, in a stable order. Those with a definition
+// come first, since older nodes list the same model without its settings.
+func (fl *Fleet) Listings(match func(Listing) bool) []Listing {
+	fl.mu.Lock()
+	defer fl.mu.Unlock()
+	var cards []Listing
+	for id, v := range fl.mu.views {
+		for _, c := range v.cards {
+			if card := (Listing{c, v.member}); id != member.ID(fl.env.ID) && match(card) {
+				cards = append(cards, card)
+			}
+		}
+	}
+	slices.SortStableFunc(cards, func(a, b Listing) int {
+		return cmp.Or(cmp.Compare(b.DefinitionID, a.DefinitionID), cmp.Compare(a.Holder.ID, b.Holder.ID))
+	})
+	return cards
+}
+
+// ServingName returns the cards of the serving peers that have a name.
+func (fl *Fleet) ServingName(name string) []Listing {
+	return fl.Listings(func(c Listing) bool { return c.Holder.Serves() && BareName(c.Name) == BareName(name) })
+}
+
+// Find finds a model that other nodes have, by name; rather one whose digest is known,
+// so that it can be copied. failed says whether those of lost nodes count, too.
+func (fl *Fleet) Find(name string, failed bool) (t runner.Target, ok bool) {
+	fl.mu.Lock()
+	defer fl.mu.Unlock()
+	for id, v := range fl.mu.views {
+		if id == member.ID(fl.env.ID) || v.member.State == member.Failed && !failed {
+			continue
+		}
+		for _, c := range v.cards {
+			if BareName(c.Name) == BareName(name) && (!ok || t.Digest == "") {
+				t.Name, t.Digest, t.Size, t.Origin, ok = c.Name, c.Digest, c.Size, c.Origin, true
+			}
+		}
+	}
+	return t, ok
+}
+
+// Resolve is Find for a name of a client, who may use a short one.
+func (fl *Fleet) Resolve(name string, failed bool) (t runner.Target, ok bool, err error) {
+	if t, ok := fl.Find(name, failed); ok {
+		return t, ok, nil
+	}
+	var names []string
+	for _, c := range fl.RemoteModels(func(string) bool { return false }) {
+		names = append(names, c.Name)
+	}
+	full, err := models.Meant(name, names)
+	if full == "" || err != nil {
+		return runner.Target{}, false, err
+	}
+	t, ok = fl.Find(full, failed)
+	return t, ok, nil
+}
+
+// DefaultModel is the default model of other nodes, if they have several the largest that takes
+// no more memory than room, in bytes; heard is false until one of them has told what it has.
+func (fl *Fleet) DefaultModel(room int64) (m api.Model, heard bool) {
+	fl.mu.Lock()
+	defer fl.mu.Unlock()
+	for id, v := range fl.mu.views {
+		if id == member.ID(fl.env.ID) {
+			continue
+		}
+		for _, c := range v.cards {
+			heard = true
+			if c.Default && c.Name != builtin.Name && c.Size > m.Size && c.Memory <= room {
+				m = c
+			}
+		}
+	}
+	return m, heard
+}
+
+// BareName is a name without the tag that is meant where there is none.
+func BareName(name string) string { return strings.TrimSuffix(name, ":latest") }
+
+// Holders are the other nodes that serve and have a model.
+func (fl *Fleet) Holders(m runner.Target) []member.ID {
+	fl.mu.Lock()
+	defer fl.mu.Unlock()
+	var ids []member.ID
+	for id, v := range fl.mu.views {
+		has := slices.ContainsFunc(v.load.Models, func(l ModelLoad) bool { return l.same(m, false) })
+		if has && id != member.ID(fl.env.ID) && v.member.Serves() {
+			ids = append(ids, id)
+		}
+	}
+	slices.Sort(ids)
+	return ids
+}
+
+// MaxContext is the longest context that another node that serves has for a model.
+func (fl *Fleet) MaxContext(m runner.Target) int {
+	fl.mu.Lock()
+	defer fl.mu.Unlock()
+	most := 0
+	for id, v := range fl.mu.views {
+		for i := range v.load.Models {
+			if l := &v.load.Models[i]; id != member.ID(fl.env.ID) && v.member.Serves() && l.same(m, false) {
+				most = max(most, l.MaxContext())
+			}
+		}
+	}
+	return most
+}
+
+// RemoteModels are the models that only other nodes have, by name.
+func (fl *Fleet) RemoteModels(have func(name string) bool) []api.Model {
+	fl.mu.Lock()
+	defer fl.mu.Unlock()
+	byName := map[string]api.Model{}
+	for id, v := range fl.mu.views {
+		if id == member.ID(fl.env.ID) || v.member.State == member.Failed {
+			continue
+		}
+		for _, c := range v.cards {
+			if have(c.Name) {
+				continue
+			}
+			c.Default, c.Source = false, "node "+v.member.Name
+			if old, ok := byName[c.Name]; !ok || old.Source > c.Source {
+				byName[c.Name] = c
+			}
+		}
+	}
+	out := make([]api.Model, 0, len(byName))
+	for _, c := range byName {
+		out = append(out, c)
+	}
+	slices.SortFunc(out, func(a, b api.Model) int { return strings.Compare(a.Name, b.Name) })
+	return out
+}

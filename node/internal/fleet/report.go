@@ -1,0 +1,190 @@
+package fleet
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"time"
+
+	"tandem/cluster/member"
+	"tandem/kvstore/block"
+	"tandem/node/internal/kvcache"
+	"tandem/node/internal/runner"
+	"tandem/node/internal/selfbench"
+	"tandem/scheduler"
+)
+
+// LoadReport is what a node tells others of how busy it is, several times a second
+// while that changes.
+type LoadReport struct {
+	Ready  bool        `json:"ready"`
+	Models []ModelLoad `json:"models"`
+	// Fixed says that --role decides the role; Taking is the one that the node is about
+	// to take.
+	Fixed  bool        `json:"fixed,omitempty"`
+	Taking member.Role `json:"taking,omitempty"`
+	// Work is of the requests that came in here; Planner what the leader's planner says.
+	Work    []Work       `json:"work,omitempty"`
+	Planner *PlannerSays `json:"planner,omitempty"`
+	// Links are the ways on which KV comes to this node.
+	Links []LinkLoad `json:"links,omitempty"`
+	// KVCapacity bounds the prefix that the node can deliver; nil from older nodes.
+	KVCapacity *kvcache.Capacity `json:"kv_capacity,omitempty"`
+	// NoDiskCache says that the node honours engine.Request.NoDiskCache.
+	NoDiskCache bool `json:"no_disk_cache,omitempty"`
+	// KVType and Block are its --kv-type and --block; empty without a prefix cache, and from
+	// older nodes.
+	KVType string `json:"kv_type,omitempty"`
+	Block  int    `json:"block,omitempty"`
+}
+
+// LinkLoad is how fast KV comes from one other node. 0 is unknown.
+type LinkLoad struct {
+	From    member.ID `json:"from"`
+	Goodput float64   `json:"goodput,omitempty"` // bytes/s
+	RTTMs   float64   `json:"rtt_ms,omitempty"`
+}
+
+// ModelLoad is one model of a node: how busy it is, and what was measured of it. Times
+// are in milliseconds, 0 is unknown.
+type ModelLoad struct {
+	Name   string  `json:"name"`
+	Digest string  `json:"digest,omitempty"`
+	Ready  bool    `json:"ready"` // it has computed something, or can be loaded
+	Loaded bool    `json:"loaded,omitempty"`
+	LoadMs float64 `json:"load_ms,omitempty"` // until it is loaded
+	// Crowded says that it has to wait for another one that is in use before it is loaded.
+	Crowded bool `json:"crowded,omitempty"`
+
+	Fingerprint block.Fingerprint `json:"fingerprint,omitzero"` // of its KV blocks
+	BlockTokens int               `json:"block_tokens,omitempty"`
+	KVBytes     int               `json:"kv_bytes,omitempty"` // of one token
+
+	// ContextLimit is what an automatic context can grow to by a reload.
+	ContextLimit int `json:"context_limit,omitempty"`
+	// EmbedContext is the context for embeddings and reranking; 0 from older nodes.
+	EmbedContext int `json:"embed_context,omitempty"`
+
+	Context  int `json:"context"`
+	Slots    int `json:"slots"`
+	Running  int `json:"running,omitempty"`
+	Queued   int `json:"queued,omitempty"`
+	QueueMax int `json:"queue_max,omitempty"`
+	Waiting  int `json:"waiting,omitempty"` // prompt tokens to be computed
+	Active   int `json:"active,omitempty"`  // tokens in use
+
+	TokenMs float64 `json:"token_ms,omitempty"` // of the first prompt token
+	Doubles float64 `json:"doubles,omitempty"`  // position at which a token takes twice as long
+	// Decode is the time between tokens by streams; LongDoubles the context at which it
+	// is twice that.
+	Decode      []selfbench.DecodePoint `json:"decode,omitempty"`
+	LongDoubles float64                 `json:"long_doubles,omitempty"`
+	SlotMs      float64                 `json:"slot_ms,omitempty"`   // that a request keeps its slot
+	RAMRate     float64                 `json:"ram_rate,omitempty"`  // bytes/s from memory into the engine
+	DiskRate    float64                 `json:"disk_rate,omitempty"` // bytes/s from disk into memory
+}
+
+// absent tells whether a model, by what Target.Key calls it, is there and not loaded.
+func (r *LoadReport) absent(file string) bool {
+	there := func(l ModelLoad) bool { return cmp.Or(l.Digest, l.Name) == file }
+	return slices.ContainsFunc(r.Models, there) && !slices.ContainsFunc(r.Models, func(l ModelLoad) bool { return there(l) && l.Loaded })
+}
+
+// same tells whether this is the model of a request: the same file. As long as its
+// digest is not known, only this node's own report can be about it.
+func (l *ModelLoad) same(m runner.Target, own bool) bool {
+	if l.Digest != "" && m.Digest != "" {
+		return l.Digest == m.Digest
+	}
+	return own && l.Name == m.Name
+}
+
+// model is what a node says of the model of a request; nil: it has none. One file may have
+// several names, each with an engine of its own: the one that the request names counts.
+func (v *view) model(m runner.Target, own bool) (found *ModelLoad) {
+	for i := range v.load.Models {
+		if l := &v.load.Models[i]; l.same(m, own) && (found == nil || l.Name == m.Name) {
+			found = l
+		}
+	}
+	return found
+}
+
+// ForScheduler is the report in terms of the scheduler.
+func (l *ModelLoad) ForScheduler(name string, age time.Duration) scheduler.Model {
+	m := scheduler.Model{Name: name, Ready: l.Ready, LoadMs: l.LoadMs, Crowded: l.Crowded, Context: l.Context, Slots: l.Slots, Running: l.Running, Queued: l.Queued,
+		QueueMax: l.QueueMax, Waiting: l.Waiting, Active: l.Active, LoadAge: age, RAMRate: scheduler.Figure{Value: l.RAMRate, Age: age}}
+	m.SlotMs, m.DiskRate = scheduler.Figure{Value: l.SlotMs, Age: age}, scheduler.Figure{Value: l.DiskRate, Age: age}
+	if l.TokenMs > 0 {
+		m.PrefillRate = scheduler.Figure{Value: 1000 / l.TokenMs, Age: age}
+		m.PrefillContext = l.Doubles
+	}
+	for _, p := range l.Decode[:min(len(l.Decode), selfbench.PointsMax)] {
+		if p.Streams < 1 || !selfbench.Plausible(p.Ms) {
+			continue // it comes from another node
+		}
+		m.Decode, m.DecodeAge = append(m.Decode, scheduler.Pace{Streams: p.Streams, Ms: p.Ms}), age
+	}
+	m.DecodeContext, m.KV = l.LongDoubles, l.Fingerprint
+	return m
+}
+
+// SetRates are told rounded, so that a report does not change with every step.
+func (l *ModelLoad) SetRates(r selfbench.ModelRates) {
+	l.TokenMs, l.Doubles, l.RAMRate, l.DiskRate = rounded(r.PrefillMs), rounded(r.PrefillDoubles), rounded(r.Import), rounded(r.Disk)
+	l.LongDoubles = rounded(r.DecodeDoubles)
+	for _, p := range r.Decode {
+		l.Decode = append(l.Decode, selfbench.DecodePoint{Streams: p.Streams, Ms: rounded(p.Ms)})
+	}
+}
+
+// rounded keeps three digits.
+func rounded(x float64) float64 {
+	if x <= 0 || math.IsInf(x, 0) {
+		return 0
+	}
+	unit := math.Pow(10, math.Floor(math.Log10(x))-2)
+	return math.Round(x/unit) * unit
+}
+
+// loadRate is taken for how fast a model is loaded, in bytes per second, where that
+// was never measured: a SATA disk.
+const loadRate = 400 << 20
+
+func EstimatedLoadMs(size int64) float64 { return 500 + float64(size)/loadRate*1000 }
+
+// PlannerSays is what the leader's planner says, as it tells all nodes.
+type PlannerSays struct {
+	Time     time.Time          `json:"time"`
+	Leader   string             `json:"leader"`
+	Mode     string             `json:"mode"`
+	Model    string             `json:"model"` // that it plans for: the one with the most requests
+	Reasons  []string           `json:"reasons"`
+	Advice   map[string]string  `json:"advice,omitempty"` // roles by name that mode advise does not propose
+	Forecast scheduler.Forecast `json:"forecast"`
+	// Others is the forecast for the best plan of another kind.
+	Others scheduler.Forecast `json:"others"`
+}
+
+// Work is what requests that came in at a node were like, summed since its process
+// began. Planners take differences.
+type Work struct {
+	Digest   string  `json:"digest"` // of the model's file
+	Requests float64 `json:"requests"`
+	Prompt   float64 `json:"prompt"` // tokens, cached ones included
+	Cached   float64 `json:"cached"` // also of prompts that were computed here for other nodes
+	Answer   float64 `json:"answer"`
+	TTFTMs   float64 `json:"ttft_ms"`
+	TTFTs    float64 `json:"ttfts"`
+	ITLMs    float64 `json:"itl_ms"`
+	ITLs     float64 `json:"itls"`
+}
+
+// Since is what came after before; all of it, if the process began anew meanwhile.
+func (w Work) Since(before Work) scheduler.PlanLoad {
+	if w.Requests < before.Requests {
+		before = Work{}
+	}
+	return scheduler.PlanLoad{Requests: w.Requests - before.Requests, PromptTokens: w.Prompt - before.Prompt, CachedTokens: w.Cached - before.Cached, AnswerTokens: w.Answer - before.Answer,
+		TTFTMs: w.TTFTMs - before.TTFTMs, TTFTs: w.TTFTs - before.TTFTs, ITLMs: w.ITLMs - before.ITLMs, ITLs: w.ITLs - before.ITLs}
+}

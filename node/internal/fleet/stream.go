@@ -1,0 +1,283 @@
+package fleet
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"time"
+
+	"tandem/cluster/member"
+	"tandem/kvstore"
+	"tandem/kvstore/block"
+	"tandem/kvstore/prefix"
+	"tandem/node/api"
+	"tandem/scheduler"
+	"tandem/xfer"
+)
+
+// Service is the stream on which a node tells another one what it has and how
+// busy it is, for as long as the stream lives.
+const Service = "knowledge"
+
+// Kinds of its messages: the first byte.
+const (
+	tellCards = 'c' // JSON list of models, whenever it changes
+	tellLoad  = 'l' // JSON LoadReport
+	tellIndex = 'i' // a message of the scheduler: events, or a part of a snapshot
+)
+
+// Pace and limits of what nodes tell each other.
+const (
+	ReportInterval    = 200 * time.Millisecond // between two reports while something changes
+	loadSilence       = time.Second            // at most, even if nothing does
+	ModelListInterval = 3 * time.Second        // between two looks at the list of models, which reads folders
+	changesMax        = 8192                   // blocks told at once
+	tellMax           = 8 << 20                // bytes of one message: the cards of 10,000 models
+	followMin         = 100 * time.Millisecond // before a lost stream is opened anew; doubles
+	followMax         = 5 * time.Second
+)
+
+// Reporter returns this node's model list and its LoadReport, both as JSON.
+type Reporter func() (cards, load []byte, err error)
+
+// ServeReports tells another node what this one has and does.
+func (fl *Fleet) ServeReports(ctx context.Context, s *xfer.Stream, current Reporter) error {
+	t := &teller{fleet: fl, current: current, stream: s}
+	if fl.cache != nil {
+		if err := t.snapshot(ctx); err != nil {
+			return err
+		}
+	}
+	pause := time.NewTimer(0)
+	defer pause.Stop()
+	for {
+		urgent := fl.urgent.next()
+		if err := t.tell(ctx); err != nil {
+			return err
+		}
+		if fl.Others() > 0 {
+			pause.Reset(ReportInterval)
+		} else { // this node listens to itself, for its pages; while it computes alone, cores are dear
+			pause.Reset(loadSilence)
+		}
+		select {
+		case <-pause.C:
+		case <-urgent:
+		case <-fl.env.Stopping.Done():
+			return nil
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// teller is one such stream and what was told on it so far. Its origin is its own: it
+// begins with a snapshot, and nothing is missing behind it.
+type teller struct {
+	fleet   *Fleet
+	stream  *xfer.Stream
+	current Reporter
+	cards   []byte
+	load    []byte
+	told    time.Time // when load was
+	feed    *scheduler.Feed
+	last    uint64 // change of the store
+}
+
+func (t *teller) tell(ctx context.Context) error {
+	cards, load, err := t.current()
+	if err != nil {
+		return err
+	}
+	if now := time.Now(); !bytes.Equal(load, t.load) || now.Sub(t.told) >= loadSilence {
+		if err := xfer.WriteMessage(t.stream, append([]byte{tellLoad}, load...)); err != nil {
+			return err
+		}
+		t.load, t.told = load, now
+	}
+	if !bytes.Equal(cards, t.cards) { // last: who knows of a model by them knows where it is
+		if err := xfer.WriteMessage(t.stream, append([]byte{tellCards}, cards...)); err != nil {
+			return err
+		}
+		t.cards = cards
+	}
+	if t.fleet.cache == nil {
+		return nil
+	}
+	return t.changes(ctx)
+}
+
+// snapshot tells all blocks that are held.
+func (t *teller) snapshot(ctx context.Context) error {
+	held, last, err := t.fleet.cache.Store.Held(ctx)
+	if err != nil {
+		return err
+	}
+	t.feed, t.last = scheduler.NewFeed(rand.Uint64()), last
+	at := map[block.ID]int{}
+	s := scheduler.Snapshot{Origin: t.feed.Origin()}
+	for _, c := range held {
+		i, ok := at[c.ID]
+		if !ok {
+			i = len(s.Held)
+			at[c.ID] = i
+			s.Held = append(s.Held, scheduler.Held{ID: c.ID})
+		}
+		s.Held[i].Tiers |= scheduler.TiersOf(tierOf(c.Tier))
+	}
+	for part := range s.Messages() {
+		if err := xfer.WriteMessage(t.stream, append([]byte{tellIndex}, part...)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func tierOf(t prefix.Tier) scheduler.Tier {
+	if t == prefix.Disk {
+		return scheduler.Disk
+	}
+	return scheduler.RAM
+}
+
+// changes tells what came and went since.
+func (t *teller) changes(ctx context.Context) error {
+	for {
+		changes, last, ok := t.fleet.cache.Store.Changes(t.last, changesMax)
+		if !ok {
+			return t.snapshot(ctx)
+		}
+		if len(changes) == 0 {
+			return nil
+		}
+		for from := 0; from < len(changes); {
+			to := from + 1
+			for to < len(changes) && changes[to].Tier == changes[from].Tier && changes[to].Present == changes[from].Present {
+				to++
+			}
+			if err := t.events(changes[from:to]); err != nil {
+				return err
+			}
+			from = to
+		}
+		t.last = last
+	}
+}
+
+// events tells changes of one kind in one tier.
+func (t *teller) events(changes []kvstore.Change) error {
+	ids := make([]block.ID, len(changes))
+	for i, c := range changes {
+		ids[i] = c.ID
+	}
+	kind := scheduler.Removed
+	if changes[0].Present {
+		kind = scheduler.Stored
+	}
+	for _, e := range t.feed.Events(kind, tierOf(changes[0].Tier), ids) {
+		if err := xfer.WriteMessage(t.stream, scheduler.AppendEvent([]byte{tellIndex}, e)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// follow listens to what a node tells until ctx ends, whenever it can be reached.
+func (fl *Fleet) follow(ctx context.Context, id member.ID, state *viewSync) {
+	pause := followMin
+	for ctx.Err() == nil {
+		begin := time.Now()
+		err := fl.listen(ctx, id)
+		if ctx.Err() != nil {
+			return
+		}
+		fl.mu.Lock()
+		state.complete = false
+		fl.mu.Unlock()
+		if time.Since(begin) > followMax {
+			pause = followMin
+		}
+		fl.env.Log.Debug("following a node ended", "node", fl.Name(id), "error", err)
+		select {
+		case <-time.After(pause + rand.N(pause)):
+			pause = min(2*pause, followMax)
+		case <-state.reconnect:
+			pause = followMin
+		case <-ctx.Done():
+		}
+	}
+}
+
+// listen takes in what a node tells on one stream.
+func (fl *Fleet) listen(ctx context.Context, id member.ID) error {
+	s, err := fl.mesh.Link.OpenBound(ctx, id, Service)
+	if err != nil {
+		return err
+	}
+	defer s.Close()
+	var snapshot scheduler.Assembly
+	for {
+		data, err := xfer.ReadMessage(s, tellMax)
+		if err != nil {
+			return err
+		}
+		if len(data) == 0 {
+			return errors.New("an empty message")
+		}
+		if err := fl.learn(id, data[0], data[1:], &snapshot); err != nil {
+			return err
+		}
+		if data[0] == tellLoad && id == member.ID(fl.env.ID) { // at least once a second
+			fl.logMismatches()
+		}
+	}
+}
+
+// learn takes in one message.
+func (fl *Fleet) learn(id member.ID, kind byte, data []byte, snapshot *scheduler.Assembly) error {
+	now := time.Now()
+	fl.mu.Lock()
+	defer fl.mu.Unlock()
+	v := fl.mu.views[id]
+	if v == nil {
+		return fmt.Errorf("node %s is no member any more", id.Short())
+	}
+	v.good = now
+	switch kind {
+	case tellCards:
+		var cards []api.Model
+		if err := json.Unmarshal(data, &cards); err != nil {
+			return err
+		}
+		v.cards, v.sync.complete = cards, true
+	case tellLoad:
+		var load LoadReport
+		if err := json.Unmarshal(data, &load); err != nil {
+			return err
+		}
+		v.load, v.loaded = load, now
+		fl.mu.ledger.Reported(id, now.Add(-ReportInterval), load.absent)
+	case tellIndex:
+		return fl.learnIndex(id, data, snapshot)
+	}
+	return nil // what later versions tell besides
+}
+
+func (fl *Fleet) learnIndex(id member.ID, data []byte, snapshot *scheduler.Assembly) error {
+	if scheduler.IsEvent(data) {
+		e, err := scheduler.DecodeEvent(data)
+		if err != nil {
+			return err
+		}
+		return fl.mu.index.Apply(id, e)
+	}
+	s, complete, err := snapshot.Add(data)
+	if err != nil || !complete {
+		return err
+	}
+	fl.mu.views[id].sync.hasBlocks = len(s.Held) > 0
+	return fl.mu.index.Replace(id, s)
+}

@@ -1,0 +1,301 @@
+package kvcache
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	mathrand "math/rand/v2"
+	"net/http"
+	"strings"
+	"time"
+
+	"tandem/node/api"
+	"tandem/node/engine"
+	"tandem/node/internal/prompt"
+	"tandem/node/internal/rpc"
+)
+
+// KVComparison is what came of computing a prompt cold and from kept blocks.
+type KVComparison struct {
+	Model             string  `json:"model"`
+	PromptTokens      int     `json:"prompt_tokens"`
+	RestoredTokens    int     `json:"restored_tokens"`
+	Positions         int     `json:"positions"`             // whose log-probabilities were compared
+	LargestDifference float64 `json:"largest_difference"`    // of a log-probability, natural logarithm
+	DifferentAt       int     `json:"different_at"`          // first position with another token; -1: there is none
+	EqualText         bool    `json:"equal_text"`            // token for token, greedy
+	ColdText          string  `json:"cold_text"`             // that followed the computed prompt
+	RestoredText      string  `json:"restored_text"`         // that followed the restored one
+	Margin            float64 `json:"margin,omitempty"`      // by which the cold token led where the texts part
+	ColdSeconds       float64 `json:"cold_seconds"`          // to the first token
+	RestoredSeconds   float64 `json:"restored_seconds"`      // to the first token
+	BlockTokens       int     `json:"block_tokens,omitzero"` // of the model's blocks
+}
+
+const (
+	// CompareLabel names the requests of a comparison; they count for no statistics
+	// of what blocks spared.
+	CompareLabel = "verify-kv"
+
+	compareTokens = 1024 // of the prompt, unless the client says how many
+	compareTop    = 20   // alternatives of each
+
+	flushTime = 30 * time.Second
+	// differenceMax stands for a difference that is no number.
+	differenceMax = 1e9
+)
+
+// Comparison is one comparison under way.
+type Comparison struct {
+	Engine   *engine.Engine
+	Model    *Model
+	Prompt   []engine.Token
+	Generate int
+}
+
+// MakePrompt makes up a prompt of n tokens; 0: as many as are usual and fit.
+func (c *Comparison) MakePrompt(n int) error {
+	most := c.Engine.Info().Context - c.Generate
+	if n == 0 {
+		n = min(compareTokens, most)
+	}
+	if n > most {
+		return api.BadRequest("tokens", "tokens: %d and %d that follow do not fit into the context of %d; allowed: up to %d", n, c.Generate, c.Engine.Info().Context, most)
+	}
+	if n <= c.Model.BlockTokens {
+		return api.BadRequest("tokens", "tokens: %d is not more than the %d of one block, so nothing would be restored; allowed: %d to %d", n, c.Model.BlockTokens, c.Model.BlockTokens+1, most)
+	}
+	var err error
+	c.Prompt, err = SyntheticTokens(c.Engine.Vocab(), n)
+	return err
+}
+
+// madeUpText is a paragraph that nobody has sent before.
+func madeUpText() string {
+	people := []string{"the rider", "a sailor", "the baker", "our neighbour", "a teacher", "the engineer"}
+	deeds := []string{"counted", "repaired", "carried home", "painted", "sold", "forgot"}
+	things := []string{"wheels", "lamps", "letters", "apples", "maps", "bells"}
+	var b strings.Builder
+	for range 24 {
+		fmt.Fprintf(&b, "On day %d %s %s %d %s. ", mathrand.IntN(10_000), people[mathrand.IntN(len(people))], deeds[mathrand.IntN(len(deeds))],
+			mathrand.IntN(1000), things[mathrand.IntN(len(things))])
+	}
+	return b.String()
+}
+
+// Run compares with blocks that nobody else can find, and evicts them afterwards.
+func (c *Comparison) Run(ctx context.Context) (KVComparison, error) {
+	tenant := CompareLabel + " " + rand.Text()
+	defer c.Evict(tenant)
+	return c.Compare(ctx, tenant, true)
+}
+
+// Compare computes the prompt twice; fill says that the first time makes the blocks
+// for the second. Salts of their own keep resident rows out of both.
+func (c *Comparison) Compare(ctx context.Context, tenant string, fill bool) (KVComparison, error) {
+	request := engine.Request{NoReuse: true, Salt: CompareLabel + " " + rand.Text()}
+	if fill {
+		request.Blocks = c.Blocks(tenant)
+	}
+	cold, first, err := c.outputs(ctx, request)
+	if err != nil {
+		return KVComparison{}, err
+	}
+	if fill {
+		if err := c.Flush(ctx); err != nil {
+			return KVComparison{}, err
+		}
+	}
+	blocks := c.Blocks(tenant)
+	held, _ := blocks.Cached()
+	restored, second, err := c.outputs(ctx, engine.Request{Salt: CompareLabel + " " + rand.Text(), Blocks: blocks})
+	if err != nil {
+		return KVComparison{}, err
+	}
+	if second.RestoredTokens == 0 {
+		return KVComparison{}, notRestored(held, len(c.Prompt))
+	}
+	out := compareOutputs(cold, restored)
+	out.PromptTokens, out.RestoredTokens = len(c.Prompt), second.RestoredTokens
+	out.ColdText, out.RestoredText = outputText(cold), outputText(restored)
+	out.ColdSeconds, out.RestoredSeconds = (first.Queue + first.Prefill).Seconds(), (second.Queue + second.Prefill).Seconds()
+	return out, nil
+}
+
+// notRestored says why there was nothing to compare.
+func notRestored(held, tokens int) error {
+	why := fmt.Sprintf("the engine expects that computing %d tokens is faster than restoring %d of them; ask for more with tokens", tokens, held)
+	if held == 0 {
+		why = "its blocks found no room in the tiers, or are gone; give the node more --kv-ram"
+	}
+	return &api.Error{Status: http.StatusConflict, Type: "invalid_request_error", Code: "not_restored", Param: "tokens",
+		Message: "nothing was restored, so there is nothing to compare: " + why}
+}
+
+// Blocks opens the blocks of the prompt.
+func (c *Comparison) Blocks(tenant string) comparedBlocks {
+	return comparedBlocks{c.Model.open(tenant, c.Prompt, c.Model.cache.env.Go)}
+}
+
+// comparedBlocks are blocks of a comparison: they spared nobody anything.
+type comparedBlocks struct{ *Sequence }
+
+// Restored implements engine.Blocks.
+func (comparedBlocks) Restored(int) int { return 0 }
+
+// outputs runs one sequence to its end.
+func (c *Comparison) outputs(ctx context.Context, r engine.Request) ([]engine.Output, engine.Result, error) {
+	r.Label, r.Tokens, r.MaxTokens = CompareLabel, c.Prompt, c.Generate
+	r.Sampling = engine.Sampling{TopP: 1, TypicalP: 1, RepeatPenalty: 1, TopLogprobs: compareTop, IgnoreEOS: true}
+	seq, err := c.Engine.Submit(ctx, r)
+	if err != nil {
+		return nil, engine.Result{}, err
+	}
+	var out []engine.Output
+	for {
+		o, err := seq.Next(ctx)
+		switch {
+		case errors.Is(err, io.EOF):
+			return out, seq.Result(), nil
+		case err != nil:
+			return nil, engine.Result{}, rpc.EngineFailure(ctx, err)
+		}
+		out = append(out, o)
+	}
+}
+
+// Flush waits until the blocks of the first run can be found.
+func (c *Comparison) Flush(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, flushTime)
+	defer cancel()
+	return c.Model.cache.Store.Flush(ctx)
+}
+
+// Evict deletes what the comparison left in the tiers, whatever has become of it.
+func (c *Comparison) Evict(tenant string) {
+	root := c.Model.cache.Key.Root(c.Model.Fingerprint, tenant)
+	ctx, cancel := context.WithTimeout(context.Background(), flushTime)
+	defer cancel()
+	if err := c.Flush(ctx); err != nil {
+		c.Model.cache.env.Log.Warn("KV blocks of a comparison may stay", "error", err)
+	}
+	_, _ = c.Model.cache.Store.Evict(ctx, root) // nothing was kept, or it goes when room is needed
+}
+
+// compareOutputs compares what followed, up to the first token that differs: after it
+// the two texts go on from different prompts.
+func compareOutputs(cold, restored []engine.Output) KVComparison {
+	out := KVComparison{DifferentAt: -1, EqualText: len(cold) == len(restored)}
+	for i := range min(len(cold), len(restored)) {
+		a, b := cold[i], restored[i]
+		out.Positions++
+		out.LargestDifference = max(out.LargestDifference, difference(a.Logprob, b.Logprob), difference(b.Logprob, a.Logprob))
+		if a.Token != b.Token {
+			out.EqualText, out.DifferentAt, out.Margin = false, i, margin(a)
+			break
+		}
+	}
+	return out
+}
+
+// difference is the largest one between the tokens that a lists and what b says of
+// them. Of a token that b does not list, b says at most what it says of its last.
+func difference(a, b *engine.Logprob) float64 {
+	if a == nil || b == nil || len(b.Top) == 0 {
+		return differenceMax
+	}
+	said := map[engine.Token]float64{}
+	for _, t := range b.Top {
+		said[t.Token] = float64(t.Logprob)
+	}
+	least := float64(b.Top[len(b.Top)-1].Logprob)
+	largest := 0.0
+	for _, t := range a.Top {
+		value := float64(t.Logprob)
+		other, listed := said[t.Token]
+		d := math.Abs(value - other)
+		if !listed {
+			d = max(value-least, 0)
+		}
+		if value == other && listed {
+			d = 0 // also two infinities
+		}
+		if math.IsNaN(d) || d > differenceMax {
+			d = differenceMax
+		}
+		largest = max(largest, d)
+	}
+	return largest
+}
+
+// margin is by how much the chosen token led over the next.
+func margin(o engine.Output) float64 {
+	if o.Logprob == nil || len(o.Logprob.Top) < 2 {
+		return 0
+	}
+	d := float64(o.Logprob.Top[0].Logprob - o.Logprob.Top[1].Logprob)
+	if math.IsNaN(d) || d > differenceMax {
+		return differenceMax
+	}
+	return d
+}
+
+func outputText(outputs []engine.Output) string {
+	var text []byte
+	for _, o := range outputs {
+		text = append(text, o.Piece...)
+	}
+	return prompt.ValidText(text)
+}
+
+// IdlePoll is how often a model is asked whether it is idle, and idleTime how long
+// a sample waits for that.
+const IdlePoll = 100 * time.Millisecond
+
+// WhileIdle is a context that ends when a request waits for a slot of the
+// model, which goes first. The function ends it, too, and waits for its goroutine.
+func (c *Comparison) WhileIdle(ctx context.Context) (context.Context, func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		tick := time.NewTicker(IdlePoll)
+		defer tick.Stop()
+		for {
+			select {
+			case <-tick.C:
+				if c.Engine.Stats().Queued > 0 {
+					cancel()
+				}
+			case <-ctx.Done():
+				return
+			}
+		}
+	}()
+	return ctx, func() { cancel(); <-ended }
+}
+
+// BenchLabel names its sequences; they count for no statistics.
+const BenchLabel = "self-bench"
+
+// SyntheticTokens are tokens of English text that nobody has sent before.
+func SyntheticTokens(vocab engine.Vocab, n int) ([]engine.Token, error) {
+	var tokens []engine.Token
+	if vocab.AddBOS() {
+		tokens = append(tokens, vocab.BOS())
+	}
+	for len(tokens) < n {
+		part, err := vocab.Tokenize(madeUpText(), false)
+		if err != nil {
+			return nil, err
+		}
+		if len(part) == 0 {
+			return nil, errors.New("the vocabulary makes no tokens of English text")
+		}
+		tokens = append(tokens, part...)
+	}
+	return tokens[:n], nil
+}

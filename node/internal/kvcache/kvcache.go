@@ -1,0 +1,217 @@
+// Package kvcache is the prefix cache of one node. It fingerprints models, connects
+// sequences with the block store, streams restores, and leases blocks to peers. A node
+// without a prefix cache has a nil *Cache.
+package kvcache
+
+import (
+	"context"
+	"encoding/base64"
+	"encoding/hex"
+	"fmt"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"tandem/kvstore"
+	"tandem/kvstore/block"
+	"tandem/node/engine"
+	"tandem/node/internal/event"
+	"tandem/node/internal/proc"
+	"tandem/node/models/gguf"
+)
+
+// Cache keeps the KV blocks of all models of this node.
+type Cache struct {
+	env *proc.Env
+
+	Store   *kvstore.Store
+	Key     block.Key
+	models  kvModels
+	Sampler *Sampler
+	words   *kvWords // nil: they are not remembered, since tenants are to be kept apart
+	shapes  *kvShapes
+	loans   *kvLoans
+	disk    diskPace
+}
+
+// Open opens the block store in the data directory, or returns nil if --kv-ram is 0. With
+// tenants it remembers no prompt text. Background work yields while busy reports true.
+func Open(env *proc.Env, key block.Key, tenants bool, busy func() bool) (*Cache, error) {
+	cfg := &env.Config
+	dir := filepath.Join(cfg.DataDir, "kv")
+	if cfg.KVRAM == 0 {
+		kvstore.RemoveDisk(dir, env.Log)
+		return nil, nil
+	}
+	k := &Cache{env: env, Key: key, shapes: openShapes(filepath.Join(dir, shapesFile), env.Log), loans: newKVLoans(cfg.KVRAM, lendWait)}
+	k.Sampler = newSampler(cfg.KVCheck)
+	if !tenants {
+		k.words = newKVWords()
+	}
+	var err error
+	k.Store, err = kvstore.Open(kvstore.Options{Dir: dir, RAMBytes: cfg.KVRAM, DiskBytes: cfg.KVDisk, Busy: busy,
+		Admission: cfg.KVTouches, Shapes: k.shapes.of, Key: key, Log: env.Log, Events: k.kvEvent})
+	if err != nil {
+		return nil, fmt.Errorf("--kv-ram, --kv-disk: %w", err)
+	}
+	return k, nil
+}
+
+// Close writes what is only in memory and closes the store.
+func (k *Cache) Close() error {
+	if k == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), saveTime)
+	defer cancel()
+	return k.Store.Close(ctx)
+}
+
+// Model is how the blocks of one loaded model are named. A model whose rows
+// cannot be kept has a reason instead.
+type Model struct {
+	cache       *Cache
+	Fingerprint block.Fingerprint
+	Shape       block.Shape
+	BlockTokens int // tokens of a block
+	Disabled    string
+	name        string       // of the model; set by Register
+	vocab       engine.Vocab // set by Register
+}
+
+// blockBytesMax bounds one block: above it, blocks have fewer tokens than --block.
+const blockBytesMax = 64 << 20
+
+// NewModel finds out how the blocks of a model are named. digest is the SHA-256 of its
+// file, in hexadecimal: everything in the file that shapes KV is thereby said, and
+// no setting of this node changes the values that it gives.
+func (k *Cache) NewModel(info engine.Info, file gguf.Summary, metadata map[string]any, digest string, blockTokens int) *Model {
+	m := &Model{cache: k, Shape: info.KV, BlockTokens: blockTokens}
+	raw, err := hex.DecodeString(digest)
+	switch {
+	case k == nil:
+		m.Disabled = "--kv-ram is 0"
+	case info.Pooled:
+		m.Disabled = "models for embeddings keep nothing"
+	case info.Recurrent:
+		m.Disabled = "its state after a prefix cannot be taken apart by tokens (recurrent layers)"
+	case len(info.KV.Layers) == 0:
+		m.Disabled = "its KV rows cannot be read one by one"
+	case err != nil || len(raw) != len(block.Traits{}.Model):
+		m.Disabled = "the digest of its file is not known"
+	}
+	if m.Disabled != "" {
+		return m
+	}
+	for m.BlockTokens > 1 && m.BlockTokens*info.KV.Bytes() > blockBytesMax {
+		m.BlockTokens /= 2
+	}
+	traits := block.Traits{Model: [32]byte(raw), Architecture: info.Architecture, Engine: k.env.Driver.ID(), Shape: info.KV, HeadK: file.KeyLength, HeadV: file.ValueLength,
+		BlockTokens: m.BlockTokens, FlashAttention: true, Causal: true, FullWindow: info.SlidingWindow > 0, LongRope: longRope(info, metadata)}
+	if err := traits.Validate(); err != nil {
+		m.Disabled = err.Error()
+		return m
+	}
+	m.Fingerprint = traits.Fingerprint()
+	k.shapes.add(traits)
+	return m
+}
+
+// longRope tells which of two sets of rope factors the engine uses, if the file has them:
+// the context decides, however the file calls its way of scaling. A file that has them for
+// contexts above and below another length names that length. So do some without them:
+// their KV is then kept for each side, which costs a computation and never a wrong answer.
+func longRope(info engine.Info, metadata map[string]any) block.LongRope {
+	length, named := metadata[info.Architecture+".rope.scaling.original_context_length"]
+	original := info.ContextTrain
+	switch v := length.(type) {
+	case uint32:
+		original = int(v)
+	case uint64:
+		original = int(min(v, 1<<30))
+	}
+	switch {
+	case info.Context > original:
+		return block.LongRopeLong
+	case named:
+		return block.LongRopeShort
+	}
+	return block.LongRopeNone
+}
+
+// diskPace is how fast requests get kept blocks from disk.
+type diskPace struct {
+	mu             sync.Mutex
+	bytes, seconds float64 // of what was read; earlier reads count less and less
+}
+
+// read notes what one request has read.
+func (p *diskPace) read(bytes int64, took time.Duration) {
+	const before = 0.75
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.bytes, p.seconds = before*p.bytes+float64(bytes), before*p.seconds+took.Seconds()
+}
+
+// rate is in bytes/s; 0: nothing was read yet.
+func (p *diskPace) rate() float64 {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.seconds <= 0 {
+		return 0
+	}
+	return p.bytes / p.seconds
+}
+
+// kvEvent tells of the tiers.
+func (k *Cache) kvEvent(e kvstore.Event) {
+	what := ""
+	switch e.(type) {
+	case kvstore.BlockDamaged:
+		what = "damaged"
+	case kvstore.BlocksLost:
+		what = "lost"
+	case kvstore.DiskFailed:
+		what = "disk_failed"
+	case kvstore.DiskResumed:
+		what = "disk_resumed"
+	case kvstore.StoreClosed:
+		what = "closed"
+	}
+	k.env.Events.Emit(event.KVTier{What: what, Detail: e})
+}
+
+// Stats is the state of the tiers, for metrics and status.
+func (k *Cache) Stats() kvstore.Stats {
+	if k == nil {
+		return kvstore.Stats{}
+	}
+	return k.Store.Stats()
+}
+
+// DiskRate is how fast blocks are read from disk, in bytes/s; 0 if none were yet.
+func (k *Cache) DiskRate() float64 { return k.disk.rate() }
+
+// saveTime is how long KV blocks that are only in memory may be written to disk;
+// what is left is lost.
+const saveTime = 20 * time.Second
+
+// blocksNamed is how many blocks of a prompt are named: what is behind them counts as
+// shared with no other.
+const blocksNamed = 1024
+
+// BlockNames names the blocks of a request that has one prompt. Equal beginnings of the
+// prompts of a tenant have equal names on all nodes; nothing else has these names.
+func (k *Cache) BlockNames(model, tenant string, prompts [][]engine.Token) []string {
+	if k == nil || len(prompts) != 1 {
+		return nil
+	}
+	tokens := prompts[0][:min(len(prompts[0]), blocksNamed*k.env.Config.Block)]
+	root := k.Key.Root(block.Fingerprint{}, "request log\x00"+model+"\x00"+tenant)
+	ids := k.Key.Chain(root, tokens, k.env.Config.Block)
+	names := make([]string, len(ids))
+	for i := range ids {
+		names[i] = base64.RawURLEncoding.EncodeToString(ids[i][:6])
+	}
+	return names
+}

@@ -1,0 +1,283 @@
+package kvcache
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/dustin/go-humanize"
+
+	"tandem/kvstore"
+	"tandem/kvstore/block"
+	"tandem/node/engine"
+)
+
+func Retention(noDisk bool) kvstore.Retention {
+	if noDisk {
+		return kvstore.RAMOnly
+	}
+	return kvstore.AnyTier
+}
+
+// open is OpenSequence for blocks that any tier may hold.
+func (m *Model) open(tenant string, prompt []engine.Token, spawn func(func())) *Sequence {
+	return m.OpenSequence(tenant, prompt, kvstore.AnyTier, spawn)
+}
+
+// OpenSequence looks up the cached blocks of one sequence; nil if the model has no prefix
+// cache. spawn runs its goroutines.
+func (m *Model) OpenSequence(tenant string, prompt []engine.Token, r kvstore.Retention, spawn func(func())) *Sequence {
+	if m == nil || m.Disabled != "" {
+		return nil
+	}
+	b := &Sequence{Model: m, Tenant: tenant, Prompt: prompt, root: m.cache.Key.Root(m.Fingerprint, tenant), Retention: r,
+		spawn: spawn, Cost: EstimatePrefill(0, 0), closed: make(chan struct{})}
+	b.IDs = m.cache.Key.Chain(b.root, prompt, m.BlockTokens)
+	if tenant == "" && r == kvstore.AnyTier {
+		m.cache.words.note(m.vocab, b.IDs, prompt, m.BlockTokens)
+	}
+	b.lookup()
+	return b
+}
+
+// Remote supplies, from peers, the blocks of a prompt that this node lacks.
+type Remote interface {
+	// Start is called when the sequence is queued. spawn runs its goroutines.
+	Start(spawn func(func()))
+	// Run continues a stream with the blocks that follow the local ones, until it fails.
+	Run(ctx context.Context, stream *RestoreStream, ids []block.ID)
+	// Tokens is the length of the prefix once all blocks have arrived.
+	Tokens() int
+	// Prefills reports whether the peer computes the blocks for this request.
+	Prefills() bool
+	// Describe names that peer, if any, and explains the choice.
+	Describe() (prefill, reason string)
+	// Close releases what peers hold for the sequence.
+	Close()
+}
+
+// Sequence is one sequence's use of the prefix cache: engine.BlockStream. It belongs
+// to the caller of OpenSequence until Submit, and then to the engine's owner goroutine.
+type Sequence struct {
+	Model     *Model
+	Tenant    string
+	Prompt    []engine.Token // not to be changed
+	root      block.ID
+	IDs       []block.ID // of the blocks of prompt and response so far
+	Retention kvstore.Retention
+	Cost      PrefillCost
+	spawn     func(func())
+	wake      func()
+
+	// The restore; run is nil once it is over.
+	run    *kvstore.Run // the cached part of the prompt
+	Remote Remote       // the peers that supply the rest; nil: none
+	stream *RestoreStream
+	cancel context.CancelFunc // of the stream's producer
+
+	// The export.
+	writer     *kvstore.Writer
+	backlogged bool
+	awaited    atomic.Bool
+	closed     chan struct{} // closed when nothing more is exported
+	closeOnce  sync.Once
+}
+
+// lookup finds the cached part of the prompt. It holds no memory until the sequence has a
+// slot, so that queued requests cannot starve running ones.
+func (b *Sequence) lookup() {
+	b.run = b.Model.cache.Store.Lookup(b.IDs)
+	b.run.ReleaseBlocks()
+}
+
+// Cached says how much of the prompt is kept, and how many bytes of that only on
+// disk.
+func (b *Sequence) Cached() (tokens int, toLoad int64) {
+	if b == nil {
+		return 0, 0
+	}
+	return b.run.Span(b.run.Len())
+}
+
+// LocalBlocks counts the cached blocks of the prompt, and those of them in RAM.
+func (b *Sequence) LocalBlocks() (all, inRAM int) {
+	_, onDisk := b.Cached()
+	all = b.run.Len()
+	return all, all - int(onDisk/int64(b.Model.BlockTokens*b.Model.Shape.Bytes()))
+}
+
+// Describe says who computes the prompt, if another node does, and how its KV comes here,
+// in words.
+func (b *Sequence) Describe() (prefill, reason string) {
+	if tokens, toLoad := b.Cached(); tokens > 0 {
+		reason = fmt.Sprintf("of %d prompt tokens the KV of %d is kept", len(b.Prompt), tokens)
+		if toLoad > 0 {
+			reason += fmt.Sprintf(", %s of it on disk", humanize.IBytes(uint64(toLoad)))
+		}
+	}
+	if b.Remote == nil {
+		return "", reason
+	}
+	prefill, why := b.Remote.Describe()
+	if reason != "" {
+		reason += "; "
+	}
+	return prefill, reason + why
+}
+
+// Start implements engine.Blocks. A remote prefill runs while the sequence is queued.
+func (b *Sequence) Start(wake func()) {
+	b.wake = wake
+	if b.Remote != nil {
+		b.Remote.Start(b.spawn)
+	}
+}
+
+// Restorable implements engine.Blocks.
+func (b *Sequence) Restorable() (rows []engine.Rows, tokens, soon int) {
+	if b.stream != nil { // the sequence lost its slot in the middle of a restore
+		b.endRestore()
+	}
+	if b.run == nil {
+		b.lookup()
+	} else if next := b.run.Len(); next < len(b.IDs) && b.Model.cache.Store.Holds(b.IDs[next]) {
+		defer b.run.Close() // more was stored while it was queued
+		b.lookup()
+	}
+	soon, _ = b.Cached()
+	if b.Remote != nil {
+		soon = max(soon, b.Remote.Tokens())
+	}
+	return nil, 0, soon
+}
+
+// Next implements engine.BlockStream.
+func (b *Sequence) Next(from, to int) (rows []engine.Rows, more bool) {
+	if b.stream == nil {
+		b.beginRestore(from/b.Model.BlockTokens, to/b.Model.BlockTokens)
+	}
+	return b.stream.take()
+}
+
+// beginRestore streams blocks [first, end): from this node's store, then from peers.
+func (b *Sequence) beginRestore(first, end int) {
+	ctx, cancel := context.WithCancel(context.Background()) // ended by endRestore
+	stream, run, way, ids := newRestoreStream(b.Model, first, b.Cost, b.wake), b.run, b.Remote, b.IDs[:end]
+	b.stream, b.cancel = stream, cancel
+	b.spawn(func() {
+		defer stream.finish()
+		b.Model.cache.read(ctx, stream, run, ids[:min(end, run.Len())])
+		stream.local = stream.Next
+		if way != nil && ctx.Err() == nil {
+			way.Run(ctx, stream, ids)
+		}
+	})
+}
+
+// read streams blocks of a run from the store, and closes the run. The store reports its
+// own failures; whatever is missing comes from a peer or is computed.
+func (k *Cache) read(ctx context.Context, stream *RestoreStream, run *kvstore.Run, ids []block.ID) {
+	defer run.Close()
+	var took time.Duration
+	window := func(ctx context.Context, from, to int) error {
+		begin := time.Now()
+		defer func() { took += time.Since(begin) }()
+		return k.Store.Read(ctx, ids[from:to], stream.push)
+	}
+	err := stream.Fill(ctx, len(ids), restoreGrace, window)
+	if errors.Is(err, kvstore.ErrNoRoom) { // the run's own end may fill RAM, if the disk did not take it
+		run.Close()
+		_ = stream.Fill(ctx, len(ids), restoreGrace, window)
+		return
+	}
+	_, before := run.Span(stream.first)
+	if _, after := run.Span(stream.Next); after > before {
+		k.disk.read(after-before, took)
+	}
+}
+
+// Restored implements engine.Blocks.
+func (b *Sequence) Restored(tokens int) (elsewhere int) {
+	defer b.endRestore()
+	var found kvSpared
+	found[FromRAM], found[FromDisk] = b.run.Used(b.stream.first, b.stream.local)
+	if came := tokens - b.stream.local*b.Model.BlockTokens; b.Remote != nil && b.Remote.Prefills() {
+		elsewhere = came
+	} else {
+		found[FromPeer] = came
+	}
+	b.Model.cache.spared(b.Model.name, found)
+	if b.Retention == kvstore.AnyTier { // the check would store the prompt
+		b.Model.cache.Sampler.offer(Sample{Model: b.Model.name, Tenant: b.Tenant, Prompt: b.Prompt})
+	}
+	return elsewhere
+}
+
+// endRestore releases everything that the restore holds, here and on peers.
+func (b *Sequence) endRestore() {
+	if b.stream != nil {
+		b.cancel()
+		b.stream.close()
+	}
+	if b.Remote != nil {
+		b.Remote.Close()
+	}
+	if b.run != nil {
+		b.run.Close()
+	}
+	b.run, b.Remote, b.stream = nil, nil, nil
+}
+
+// Size implements engine.Blocks.
+func (b *Sequence) Size() int { return b.Model.BlockTokens }
+
+// Room implements engine.Blocks.
+func (b *Sequence) Room(tokens []engine.Token, from, to int) []byte {
+	b.endRestore()
+	i := from / b.Model.BlockTokens
+	parent := b.root
+	if i > 0 {
+		parent = b.IDs[i-1]
+	}
+	if i == len(b.IDs) {
+		b.IDs = append(b.IDs, b.Model.cache.Key.Next(parent, tokens[from:to]))
+	}
+	b.writer, b.backlogged = b.Model.cache.Store.Offer(block.Header{ID: b.IDs[i], Parent: parent, Fingerprint: b.Model.Fingerprint, Start: from, Count: to - from,
+		Tokens: tokens[from:to], PayloadBytes: (to - from) * b.Model.Shape.Bytes()}, b.Retention)
+	if b.writer == nil {
+		return nil
+	}
+	return b.writer.Bytes()
+}
+
+// Kept implements engine.Blocks.
+func (b *Sequence) Kept(ok bool) {
+	if ok {
+		b.writer.Commit()
+	} else {
+		b.writer.Abort()
+	}
+}
+
+// Backlogged implements engine.BlockStream.
+func (b *Sequence) Backlogged() bool { return b.backlogged }
+
+// Awaited implements engine.BlockStream.
+func (b *Sequence) Awaited() bool { return b.awaited.Load() }
+
+// Close implements engine.Blocks.
+func (b *Sequence) Close() {
+	b.closeOnce.Do(func() {
+		b.endRestore()
+		close(b.closed)
+	})
+}
+
+// SetAwaited says whether a peer waits for the exported blocks.
+func (b *Sequence) SetAwaited(awaited bool) { b.awaited.Store(awaited) }
+
+// Done is closed when nothing more is exported.
+func (b *Sequence) Done() <-chan struct{} { return b.closed }

@@ -1,0 +1,114 @@
+package kvtransfer
+
+import (
+	"slices"
+
+	"tandem/kvstore"
+	"tandem/node/engine"
+	"tandem/node/internal/event"
+	"tandem/node/internal/kvcache"
+	"tandem/node/internal/runner"
+	"tandem/scheduler"
+	"tandem/xfer"
+)
+
+// kvWay is how one sequence of this node gets the KV of its prompt from another one:
+// what that holds, or what it computes for this prompt.
+type kvWay struct {
+	transfers *Transfers
+	model     runner.Target
+	kept      *kvcache.Model
+	label     string
+	tenant    string
+	tokens    []engine.Token
+	fetch     scheduler.Fetch
+	others    []scheduler.Fetch // of the same, from nodes that have some of it, too
+	reason    string
+
+	retention kvstore.Retention
+	prefill   *remotePrefill // once it is ordered
+}
+
+// chooseWay decides, when a sequence is about to begin here, whether another node
+// gives, or computes, what this one lacks. Nil: this node computes it. mayAsk: another
+// node may be asked to compute; those that compute for others do not pass that on.
+func (tr *Transfers) chooseWay(m runner.Target, label string, b *kvcache.Sequence, mayAsk bool) *kvWay {
+	if !tr.mesh.IsOpen() || tr.fleet.Size() < 2 {
+		return nil
+	}
+	d, err := tr.fleet.KVSource(m, b, mayAsk)
+	if err != nil {
+		return nil // this node's own figures are not known yet
+	}
+	if mayAsk && len(d.Ways) > 1 { // else the request is another node's, which tells of its own choice
+		tr.env.Events.Emit(event.KVWayChosen{ID: label, Model: m.Name, PromptTokens: len(b.Prompt), Ways: tr.named(d.Ways), Reason: d.Reason})
+	}
+	if len(d.Fetch) == 0 {
+		return nil
+	}
+	return &kvWay{transfers: tr, model: m, kept: b.Model, label: label, tenant: b.Tenant, tokens: b.Prompt, fetch: d.Fetch[0], others: d.Fetch[1:], reason: d.Reason,
+		retention: b.Retention}
+}
+
+// Tokens is how many tokens of the prompt will be there when everything came.
+func (w *kvWay) Tokens() int {
+	return (w.fetch.First + w.fetch.Blocks) * w.kept.BlockTokens
+}
+
+// prefilled notes whether a node has computed a prompt: one that refuses is not asked each
+// time. It may answer nevertheless.
+func (w *kvWay) prefilled(err *xfer.PullError) {
+	switch {
+	case err == nil:
+		w.transfers.fleet.RecordSuccess(w.fetch.From, w.model.PrefillKey())
+	case err.Outcome == xfer.PullRefused || err.Outcome == xfer.PullMismatch:
+		w.transfers.fleet.RecordFailure(w.fetch.From, w.model.PrefillKey())
+	}
+}
+
+// named are ways with the names of nodes.
+func (tr *Transfers) named(ways []scheduler.Way) []event.KVWay {
+	out := make([]event.KVWay, len(ways))
+	for i, w := range ways {
+		out[i] = event.KVWay{Kind: string(w.Kind), Seconds: w.Ms / 1000}
+		if w.From != "" {
+			out[i].From = tr.fleet.Name(w.From)
+		}
+	}
+	return out
+}
+
+// Prefills implements kvcache.Remote.
+func (w *kvWay) Prefills() bool { return w.fetch.Made }
+
+// Describe implements kvcache.Remote.
+func (w *kvWay) Describe() (prefill, reason string) {
+	if w.fetch.Made {
+		prefill = w.transfers.fleet.Name(w.fetch.From)
+	}
+	return prefill, w.reason
+}
+
+// Close implements kvcache.Remote.
+func (w *kvWay) Close() {
+	if w.prefill != nil {
+		w.prefill.cancel(nil)
+	}
+}
+
+// OpenSequence connects a request with the prefix cache and decides where the rest of its
+// prompt's KV comes from; nil if the model has no prefix cache. mayAsk allows remote prefill.
+func (tr *Transfers) OpenSequence(m runner.Target, loaded *runner.Model, r *engine.Request, mayAsk bool) *kvcache.Sequence {
+	b := loaded.Cache.Load().OpenSequence(r.Salt, slices.Concat(r.Tokens, r.Generated), kvcache.Retention(r.NoDiskCache), tr.env.Go)
+	if b == nil {
+		return nil
+	}
+	rates := tr.bench.Rates(m.Model, loaded.Engine.Stats())
+	b.Cost = kvcache.EstimatePrefill(rates.PrefillMs, rates.PrefillDoubles)
+	if remote := tr.chooseWay(m, r.Label, b, mayAsk); remote != nil {
+		b.Remote = remote
+	}
+	r.Blocks = b
+	r.Kept, _ = b.Cached()
+	return b
+}

@@ -1,0 +1,146 @@
+package library
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"tandem/cluster/member"
+	"tandem/cluster/quorum"
+	"tandem/node/api"
+	"tandem/node/internal/fleet"
+	"tandem/node/internal/mesh"
+	"tandem/node/internal/rpc"
+	"tandem/node/internal/runner"
+	"tandem/node/models"
+)
+
+// SpreadTo tells how it went on a node that was to get a model, or to delete it.
+type SpreadTo struct {
+	ID      member.ID `json:"id"`
+	Node    string    `json:"node"`
+	Seconds float64   `json:"seconds"`
+	Error   string    `json:"error,omitempty"`
+	// Warning comes in an entry of its own, without a node: what is not agreed on.
+	Warning string `json:"warning,omitempty"`
+}
+
+// Spread implements api.Cluster. Nodes copy from this one and from each other. The nodes
+// agree on it first, so that those that are away, or fail now, get the model later.
+func (l *Library) Spread(ctx context.Context, ref string, to []string, all bool, done func(any)) (any, error) {
+	if err := l.mesh.Require(); err != nil {
+		return nil, err
+	}
+	m, err := l.store.Pulled(ref)
+	if err != nil {
+		return nil, rpc.Refusal(ref, err)
+	}
+	if m.Digest == "" {
+		return nil, api.Busy(http.StatusServiceUnavailable, runner.DigestTimeout, "model %s: %s; try again later", m.Name, runner.NoDigestYet)
+	}
+	others := l.fleet.Serving()
+	if len(to) > 0 {
+		others = nil
+		for _, id := range to {
+			others = append(others, member.ID(id))
+		}
+	}
+	notAgreed := l.assign(ctx, m, others, all || len(to) == 0)
+	out := l.onEach(others, done, func(id member.ID) error {
+		return l.order(ctx, id, serviceFetch, fetchCall{Name: m.Name, Digest: m.Digest, Size: m.Size, Origin: m.Origin})
+	})
+	if notAgreed != nil {
+		out = append(out, SpreadTo{Warning: "nodes that are away or join later do not get model " + m.Name + ": " + notAgreed.Error()})
+		done(out[len(out)-1])
+	}
+	return out, nil
+}
+
+// assign has the nodes agree on who gets a model: all, or this node and those.
+func (l *Library) assign(ctx context.Context, m models.Model, to []member.ID, all bool) error {
+	a := quorum.Assignment{Model: m.Name, Digest: m.Digest, Size: m.Size, Origin: m.Origin, All: all}
+	if !all {
+		a.Nodes = append(a.Nodes, member.ID(l.env.ID))
+		for _, id := range to {
+			if _, err := member.ParseID(string(id)); err == nil {
+				a.Nodes = append(a.Nodes, id)
+			}
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, mesh.CommitTimeout)
+	defer cancel()
+	return l.mesh.Quorum.Change(ctx, quorum.Change{Assign: &a})
+}
+
+// onEach does something on several nodes at once, and tells how it went on each.
+func (l *Library) onEach(nodes []member.ID, done func(any), do func(member.ID) error) []SpreadTo {
+	out := make([]SpreadTo, len(nodes))
+	var group sync.WaitGroup
+	var telling sync.Mutex // held while done is called
+	for i, id := range nodes {
+		group.Go(func() {
+			begin := time.Now()
+			out[i].ID, out[i].Node = id, l.fleet.Name(id)
+			if err := do(id); err != nil {
+				out[i].Error = err.Error()
+			}
+			out[i].Seconds = time.Since(begin).Seconds()
+			telling.Lock()
+			defer telling.Unlock()
+			done(out[i])
+		})
+	}
+	group.Wait()
+	return out
+}
+
+// Withdraw implements api.Cluster. Nodes that are away delete the model when they are
+// back, if it had been given to them.
+func (l *Library) Withdraw(ctx context.Context, name string) (any, error) {
+	if err := l.mesh.Require(); err != nil {
+		return nil, err
+	}
+	assigned := false
+	for given := range l.mesh.Quorum.State().Assignments {
+		if !strings.EqualFold(fleet.BareName(given), fleet.BareName(name)) {
+			continue
+		}
+		agree, cancel := context.WithTimeout(ctx, mesh.CommitTimeout)
+		defer cancel()
+		if err := l.mesh.Quorum.Change(agree, quorum.Change{Assign: &quorum.Assignment{Model: given}}); err != nil {
+			return nil, rpc.RaftRefusal(err)
+		}
+		assigned = true
+	}
+	self := member.ID(l.env.ID)
+	var lacking atomic.Int64
+	var here error // it says which model has the short name
+	out := l.onEach(append(l.fleet.Serving(), self), func(any) {}, func(id member.ID) error {
+		var err error
+		if id == self {
+			err = l.Delete(ctx, name)
+			here = err
+		} else {
+			err = l.order(ctx, id, serviceDrop, dropCall{Name: name})
+		}
+		if notHere(err) { // perhaps deleted just now, as agreed
+			lacking.Add(1)
+			return nil
+		}
+		return err
+	})
+	if int(lacking.Load()) == len(out) && !assigned {
+		return nil, here
+	}
+	return out, nil
+}
+
+// notHere tells whether an error says that there is no such model.
+func notHere(err error) bool {
+	var known *api.Error
+	return errors.As(err, &known) && known.Status == http.StatusNotFound
+}

@@ -1,0 +1,151 @@
+package library
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"tandem/node/api"
+	"tandem/node/internal/fleet"
+	"tandem/node/internal/rpc"
+	"tandem/node/internal/runner"
+	"tandem/node/models"
+)
+
+var _ api.ClusterLibrary = (*Library)(nil)
+
+// psTimeout bounds how long /api/ps waits for a peer.
+const psTimeout = 2 * time.Second
+
+// LoadedInCluster implements api.ClusterLibrary. For a peer that does not respond, or is
+// older, the last model list stands in; it has no GPU bytes or expiry.
+func (l *Library) LoadedInCluster(ctx context.Context) []api.LoadedModel {
+	if !l.onNode() {
+		return nil
+	}
+	ids := l.fleet.Serving()
+	lists := make([][]api.LoadedModel, len(ids))
+	var wg sync.WaitGroup
+	for i, id := range ids {
+		wg.Go(func() {
+			if reply, err := l.queryModels(ctx, id, modelQuery{Op: queryLoaded}, psTimeout); err == nil {
+				lists[i] = reply.Loaded
+				return
+			}
+			for _, c := range l.fleet.Listings(func(c fleet.Listing) bool { return c.Holder.ID == id && c.Loaded }) {
+				lists[i] = append(lists[i], api.LoadedModel{Model: c.Model, MemoryBytes: c.Memory, Node: c.Holder.Name})
+			}
+		})
+	}
+	wg.Wait()
+	return append(l.Loaded(), slices.Concat(lists...)...)
+}
+
+// createFromPeers derives a model from one that only peers have. They create it, so that
+// no weights move, unless it has to be on this node: then the base is copied here first.
+func (l *Library) createFromPeers(ctx context.Context, name string, r models.Recipe) error {
+	base, ok, err := l.fleet.Resolve(r.From, false)
+	if err != nil {
+		return err
+	}
+	if !ok {
+		return models.ErrNotFound
+	}
+	r.From = base.Name
+	if _, err := l.store.Resolve(name); errors.Is(err, models.ErrNotFound) && len(r.Adapters) == 0 {
+		if created, err := l.createOnHolders(ctx, name, base, r); created || err != nil {
+			return err
+		}
+	}
+	if _, err := l.copyFromPeers(ctx, base, nil); err != nil {
+		return err
+	}
+	_, err = l.store.Build(ctx, name, r)
+	return err
+}
+
+func (l *Library) createOnHolders(ctx context.Context, name string, base runner.Target, r models.Recipe) (created bool, err error) {
+	parsed, err := models.ParseName(name)
+	if err != nil {
+		return false, err
+	}
+	for _, holder := range l.fleet.ServingName(base.Name) {
+		if holder.Digest != base.Digest {
+			continue
+		}
+		reply, err := l.queryModels(ctx, holder.Holder.ID, modelQuery{Op: queryCreate, Name: name, Recipe: r}, modelEditTimeout)
+		if errors.Is(err, errOlderPeer) {
+			continue
+		}
+		if err != nil {
+			return created, err
+		}
+		created = true
+		l.awaitListing(ctx, parsed.String(), true, func(c fleet.Listing) bool {
+			return c.Holder.ID == holder.Holder.ID && c.Digest == base.Digest && c.DefinitionID == reply.Definition.ID()
+		})
+	}
+	return created, nil
+}
+
+// awaitListing waits until a change on a peer shows in its model list, so that the client's
+// next command sees it. The change has succeeded even if this times out.
+func (l *Library) awaitListing(ctx context.Context, name string, listed bool, match func(fleet.Listing) bool) {
+	ctx, cancel := context.WithTimeout(ctx, modelQueryTimeout)
+	defer cancel()
+	tick := time.NewTicker(20 * time.Millisecond)
+	defer tick.Stop()
+	for slices.ContainsFunc(l.fleet.ServingName(name), match) != listed {
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// DeleteInCluster implements api.ClusterLibrary. On peers it deletes only derived names:
+// repeating a local delete must not destroy another node's download.
+func (l *Library) DeleteInCluster(ctx context.Context, name string) error {
+	var holders []fleet.Listing
+	if _, err := l.store.Resolve(name); l.onNode() && errors.Is(err, models.ErrNotFound) {
+		holders = l.fleet.ServingName(name)
+	}
+	if len(holders) == 0 {
+		return l.Delete(ctx, name)
+	}
+	for _, h := range holders {
+		_, err := l.queryModels(ctx, h.Holder.ID, modelQuery{Op: queryDelete, Name: h.Name}, modelEditTimeout)
+		if refused, ok := errors.AsType[*api.Error](err); errors.Is(err, errOlderPeer) || ok && refused.Status == http.StatusNotFound {
+			return rpc.WithStatus(http.StatusNotFound, "model_not_found",
+				fmt.Errorf("model %q not found on this node; it is on %s: delete it there, or everywhere with `tandem rm --all`", name, h.Holder.Name))
+		}
+		if err != nil {
+			return err
+		}
+		l.awaitListing(ctx, name, false, func(c fleet.Listing) bool { return c.Holder.ID == h.Holder.ID })
+	}
+	return nil
+}
+
+// StopOnPeers extends a client's unload request to the peers that have the name, so that
+// `ollama stop` clears what `ollama ps` shows.
+func (l *Library) StopOnPeers(ctx context.Context, r *api.Request, m runner.Target) {
+	if !m.Local || r.KeepAlive == nil || *r.KeepAlive != 0 { // loadThere covers the first case
+		return
+	}
+	there, _, _ := l.fleet.Resolve(r.Model, false)
+	var wg sync.WaitGroup
+	for _, h := range l.fleet.ServingName(there.Name) {
+		wg.Go(func() {
+			if _, err := l.queryModels(ctx, h.Holder.ID, modelQuery{Op: queryUnload, Name: h.Name}, modelEditTimeout); err != nil {
+				l.env.Log.Warn("a peer did not unload a model", "node", h.Holder.Name, "model", h.Name, "error", err)
+			}
+		})
+	}
+	wg.Wait()
+}

@@ -1,0 +1,296 @@
+package library
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+
+	"tandem/cluster/member"
+	"tandem/node/api"
+	"tandem/node/internal/fleet"
+	"tandem/node/internal/rpc"
+	"tandem/node/internal/runner"
+	"tandem/node/models"
+	"tandem/xfer"
+)
+
+// serviceModel gives pieces of model files to other nodes; serviceFetch lets a node
+// get a whole one, serviceDrop delete it.
+const (
+	serviceModel = "model"
+	serviceFetch = "fetch"
+	serviceDrop  = "drop"
+)
+
+// piece asks for a part of a model file, or with N = 0 for its chunk list.
+type piece struct {
+	Digest string `json:"digest"`
+	From   int64  `json:"from,omitempty"`
+	N      int64  `json:"n,omitempty"`
+
+	Query *modelQuery `json:"query,omitempty"` // instead of the above; the response is a modelReply
+}
+
+// pieceHead comes before what was asked for.
+type pieceHead struct {
+	Refused *api.Error `json:"refused,omitempty"`
+	Size    int64      `json:"size,omitempty"` // bytes that follow
+}
+
+// serveModel gives one piece.
+func (l *Library) serveModel(ctx context.Context, s *xfer.Stream) error {
+	var p piece
+	if err := rpc.ReadJSON(s, rpc.ResponseMax, &p); err != nil {
+		return err
+	}
+	if p.Query != nil {
+		return rpc.WriteJSON(s, l.serveQuery(ctx, *p.Query))
+	}
+	if p.N == 0 {
+		m, err := l.store.Manifest(ctx, p.Digest)
+		if err != nil {
+			if several, ok := l.runner.ByDigest(p.Digest); ok && several.Parts != nil { // newer nodes ask for each file
+				err = api.BadRequest("model", "model %s is split or has an adapter; upgrade tandem on this node, or use node %s", several.Name, l.env.Config.Name)
+			}
+			return rpc.WriteJSON(s, pieceHead{Refused: rpc.AsAPIError(p.Digest, err)})
+		}
+		data := m.Encode()
+		if err := rpc.WriteJSON(s, pieceHead{Size: int64(len(data))}); err != nil {
+			return err
+		}
+		_, err = s.Write(data)
+		return err
+	}
+	r, _, err := l.store.OpenRange(p.Digest, p.From, p.N)
+	if err != nil {
+		return rpc.WriteJSON(s, pieceHead{Refused: rpc.AsAPIError(p.Digest, err)})
+	}
+	defer r.Close()
+	if err := rpc.WriteJSON(s, pieceHead{Size: p.N}); err != nil {
+		return err
+	}
+	_, err = io.Copy(s, r)
+	return err
+}
+
+// peerSource is another node as a place to copy models from: models.PeerSource.
+type peerSource struct {
+	library *Library
+	id      member.ID
+}
+
+func (p peerSource) Name() string { return p.library.fleet.Name(p.id) }
+
+func (p peerSource) open(ctx context.Context, what piece) (io.ReadCloser, int64, error) {
+	s, err := p.library.mesh.Link.OpenBound(ctx, p.id, serviceModel)
+	if err != nil {
+		return nil, 0, err
+	}
+	r := &pieceReader{Reader: s, stream: s}
+	var head pieceHead
+	if err = rpc.WriteJSON(s, what); err == nil {
+		err = rpc.ReadJSON(s, rpc.ResponseMax, &head)
+	}
+	if err == nil && head.Refused != nil {
+		err = head.Refused
+	}
+	if err != nil {
+		r.Close()
+		return nil, 0, err
+	}
+	r.Reader = io.LimitReader(s, head.Size)
+	return r, head.Size, nil
+}
+
+// Manifest implements models.PeerSource.
+func (p peerSource) Manifest(ctx context.Context, digest string) (models.Manifest, error) {
+	r, size, err := p.open(ctx, piece{Digest: digest})
+	if err != nil {
+		return models.Manifest{}, err
+	}
+	defer r.Close()
+	if size < 0 || size > int64(models.MaxManifestBytes) {
+		return models.Manifest{}, fmt.Errorf("a chunk list of %d bytes; at most %d are allowed", size, models.MaxManifestBytes)
+	}
+	data := make([]byte, size)
+	if _, err := io.ReadFull(r, data); err != nil {
+		return models.Manifest{}, err
+	}
+	return models.ParseManifest(data)
+}
+
+// Range implements models.PeerSource.
+func (p peerSource) Range(ctx context.Context, digest string, from, n int64) (io.ReadCloser, error) {
+	r, size, err := p.open(ctx, piece{Digest: digest, From: from, N: n})
+	if err == nil && size != n {
+		r.Close()
+		err = fmt.Errorf("%d bytes were sent where %d were asked for", size, n)
+	}
+	return r, err
+}
+
+// pieceReader reads what follows the head, and ends the stream when it is closed.
+type pieceReader struct {
+	io.Reader
+	stream *xfer.Stream
+}
+
+func (r *pieceReader) Close() error {
+	r.stream.Cancel("nothing more is wanted")
+	return nil
+}
+
+// sources are the nodes from which a model can be copied.
+func (l *Library) sources(m runner.Target) []models.PeerSource {
+	var out []models.PeerSource
+	for _, id := range l.fleet.Holders(m) {
+		out = append(out, peerSource{l, id})
+	}
+	return out
+}
+
+// fetchCall asks another node to get a model, which the caller has.
+type fetchCall struct {
+	Name   string `json:"name"`
+	Digest string `json:"digest"`
+	Size   int64  `json:"size"`
+	Origin string `json:"origin,omitempty"`
+}
+
+// serveFetch gets a model for the operator of another node. What of it is here
+// already is not copied.
+func (l *Library) serveFetch(ctx context.Context, s *xfer.Stream) error {
+	var c fetchCall
+	if err := rpc.ReadJSON(s, rpc.ResponseMax, &c); err != nil {
+		return err
+	}
+	m := runner.Target{Model: models.Model{Name: c.Name, Digest: c.Digest, Size: c.Size, Origin: c.Origin}}
+	sources := l.sources(m)
+	if !slices.ContainsFunc(sources, func(source models.PeerSource) bool { return source.(peerSource).id == s.Peer() }) {
+		sources = append(sources, peerSource{l, s.Peer()}) // it may not have told yet
+	}
+	d, err := l.definitionFrom(ctx, s.Peer(), m)
+	if err == nil {
+		err = l.copyDefined(ctx, m, d, sources)
+	}
+	return rpc.WriteJSON(s, rpc.Response{Accepted: err == nil, Refused: rpc.AsAPIError(c.Name, err)})
+}
+
+// copyModel gets a model from other nodes, unless it is taken back meanwhile.
+func (l *Library) copyModel(ctx context.Context, m runner.Target, sources []models.PeerSource) error {
+	d, err := l.definition(ctx, m)
+	if err != nil {
+		return err
+	}
+	return l.copyDefined(ctx, m, d, sources)
+}
+
+func (l *Library) copyDefined(ctx context.Context, m runner.Target, d *models.Definition, sources []models.PeerSource) error {
+	ctx, done := l.Assignments.untilTakenBack(ctx, m.Name)
+	defer done()
+	_, err := l.store.CopyFromPeers(ctx, peerModel(m, d), sources, nil)
+	l.reportChanged()
+	l.env.Events.Emit(pullFinished(m.Name, m.Size, err))
+	return err
+}
+
+// dropCall asks another node to delete a model.
+type dropCall struct {
+	Name string `json:"name"`
+}
+
+// serveDrop deletes a model for the operator of another node.
+func (l *Library) serveDrop(ctx context.Context, s *xfer.Stream) error {
+	var c dropCall
+	if err := rpc.ReadJSON(s, rpc.ResponseMax, &c); err != nil {
+		return err
+	}
+	err := l.Delete(ctx, c.Name)
+	return rpc.WriteJSON(s, rpc.Response{Accepted: err == nil, Refused: rpc.AsAPIError(c.Name, err)})
+}
+
+// order has another node do something for the operator of this one, and waits until it
+// has.
+func (l *Library) order(ctx context.Context, to member.ID, service string, call any) error {
+	s, err := l.mesh.Link.OpenBound(ctx, to, service)
+	if err != nil {
+		return err
+	}
+	defer s.Close()
+	if err := rpc.WriteJSON(s, call); err != nil {
+		return err
+	}
+	var a rpc.Response
+	if err := rpc.ReadJSON(s, rpc.ResponseMax, &a); err != nil {
+		return err
+	}
+	if a.Refused != nil {
+		return a.Refused
+	}
+	return nil
+}
+
+// FetchHeader gets the vocabulary of a model that only other nodes have.
+func (l *Library) FetchHeader(ctx context.Context, m runner.Target) (string, error) {
+	if m.Digest == "" {
+		return "", unreadElsewhere(m.Name)
+	}
+	d, err := l.definition(ctx, m)
+	if err != nil {
+		return "", err
+	}
+	return l.store.CopyHead(ctx, peerModel(m, d), l.sources(m))
+}
+
+// copyFromPeers copies a model that peers list, with its settings, for a client.
+func (l *Library) copyFromPeers(ctx context.Context, m runner.Target, progress func(models.Progress)) (models.Model, error) {
+	if m.Digest == "" {
+		return models.Model{}, unreadElsewhere(m.Name)
+	}
+	d, err := l.definition(ctx, m)
+	if err != nil {
+		return models.Model{}, err
+	}
+	return l.store.CopyFromPeers(ctx, peerModel(m, d), l.sources(m), progress)
+}
+
+func unreadElsewhere(name string) error {
+	return api.Busy(http.StatusServiceUnavailable, runner.DigestTimeout, "model %s is on another node, which still reads its file to know its digest; try again later", name)
+}
+
+// pull gets a model: a newer version of what is here, or the file that other nodes have
+// under the name, or else what the name means on the internet. As long as others have a
+// model that is not here, no other file gets its name.
+func (l *Library) pull(ctx context.Context, ref string, progress func(models.Progress)) (models.Model, error) {
+	if m, err := l.store.Pulled(ref); err == nil {
+		if !m.Named() && strings.EqualFold(fleet.BareName(m.Name), fleet.BareName(ref)) {
+			return m, nil // nobody has a newer one
+		}
+		return l.store.Pull(ctx, ref, progress)
+	}
+	m, ok := l.fleet.Find(ref, false)
+	switch {
+	case !ok:
+		return l.store.Pull(ctx, ref, progress)
+	case m.Digest == "":
+		return models.Model{}, unreadElsewhere(m.Name)
+	}
+	got, err := l.copyFromPeers(ctx, m, progress)
+	if err == nil || ctx.Err() != nil {
+		return got, err
+	}
+	l.env.Log.Warn("a model could not be copied from other nodes; the same file is pulled, if it can be", "model", ref, "error", err)
+	got, pullErr := l.store.PullSame(ctx, ref, m.Digest, progress)
+	if pullErr != nil && ctx.Err() == nil {
+		l.env.Log.Warn("it could not be pulled either", "model", ref, "error", pullErr)
+		return models.Model{}, err
+	}
+	return got, pullErr
+}
+
+func peerModel(m runner.Target, d *models.Definition) models.PeerModel {
+	return models.PeerModel{Name: m.Name, Digest: m.Digest, Size: m.Size, Kind: models.KindChat, Origin: m.Origin, Definition: d}
+}

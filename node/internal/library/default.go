@@ -1,0 +1,160 @@
+package library
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"tandem/node/internal/rpc"
+	"tandem/node/internal/runner"
+	"tandem/node/models"
+	"tandem/node/models/builtin"
+)
+
+// DefaultRef is pulled when there is neither --model nor a model on the machine.
+const DefaultRef = "hf.co/HuggingFaceTB/SmolLM2-135M-Instruct"
+
+// joinPatience is how long a node that joins others waits to hear what they serve.
+const joinPatience = 10 * time.Second
+
+// digestPatience is enough for 60 GB of a hard disk, three quarters of the time idle.
+const digestPatience = 30 * time.Minute
+
+// PrepareDefault makes the models of --model available, or chooses one, and loads
+// the first, so that the first request finds it warm.
+func (l *Library) PrepareDefault(ctx context.Context) {
+	name, err := l.chooseDefault(ctx)
+	if err == nil {
+		l.runner.SetDefault(name)
+		l.runner.SetReady(fmt.Errorf("model %s is loading", name))
+	}
+	l.reportChanged()
+	if err == nil {
+		err = l.warm(ctx, name)
+	}
+	if ctx.Err() == nil {
+		l.runner.SetReady(err)
+	}
+}
+
+// chooseDefault is the choice of the default model: --model, else one that is on
+// the machine, else what the cluster serves that this node joins, else a small one that
+// is pulled, else the one in the program.
+func (l *Library) chooseDefault(ctx context.Context) (string, error) {
+	for i := len(l.env.Config.Models) - 1; i > 0; i-- {
+		if _, err := l.Provide(ctx, l.env.Config.Models[i]); err != nil {
+			l.env.Log.Error("model", "ref", l.env.Config.Models[i], "error", err)
+		}
+	}
+	if len(l.env.Config.Models) > 0 {
+		return l.Provide(ctx, l.env.Config.Models[0])
+	}
+	if m, ok := l.store.Default(ctx, l.runner.Fits); ok {
+		l.env.Log.Info("no --model: serving one that is on this machine", "model", m.Name)
+		return m.Name, nil
+	}
+	if ref := l.servedByOthers(ctx); ref != "" {
+		name, err := l.Provide(ctx, ref)
+		if err == nil {
+			l.env.Log.Info("no --model: serving what the other nodes serve; --model "+builtin.Name+" copies none", "model", name)
+			return name, nil
+		}
+		l.env.Log.Warn("the model that the other nodes serve could not be copied", "model", ref, "error", err)
+	}
+	name, err := l.Provide(ctx, DefaultRef)
+	if err == nil {
+		return name, nil
+	}
+	if ctx.Err() != nil {
+		return "", ctx.Err()
+	}
+	l.env.Log.Warn("no model on this machine and none could be pulled: the small built-in one answers; `tandem pull` gets others", "tried", DefaultRef, "error", err)
+	return builtin.Name, nil
+}
+
+// servedByOthers is the default model of the nodes that this one joins that fits into
+// memory here; "" if there is none.
+func (l *Library) servedByOthers(ctx context.Context) string {
+	if len(l.env.Config.Join) == 0 {
+		return ""
+	}
+	tick := time.NewTicker(100 * time.Millisecond)
+	defer tick.Stop()
+	end := time.NewTimer(joinPatience)
+	defer end.Stop()
+	for {
+		if m, heard := l.fleet.DefaultModel(l.runner.Pool.Capacity()); heard {
+			return m.Name
+		}
+		select {
+		case <-tick.C:
+		case <-end.C:
+			return ""
+		case <-ctx.Done():
+			return ""
+		}
+	}
+}
+
+// Provide makes a reference available: a path or a name that is here as it is,
+// anything else by pulling it.
+func (l *Library) Provide(ctx context.Context, ref string) (string, error) {
+	if IsPath(ref) {
+		m, err := l.store.AddPath(ref)
+		return m.Name, err
+	}
+	if m, err := l.store.Pulled(ref); err == nil || !errors.Is(err, models.ErrNotFound) {
+		return m.Name, err
+	}
+	if m, err := l.store.Resolve(ref); err == nil { // a short name of what is here
+		return m.Name, nil
+	}
+	l.runner.SetReady(&rpc.PullingError{Ref: ref})
+	if err := l.awaitDigest(ctx, ref); err != nil {
+		return "", err
+	}
+	shown := time.Time{}
+	m, err := l.pull(ctx, ref, func(p models.Progress) {
+		if time.Since(shown) > 5*time.Second {
+			shown = time.Now()
+			l.env.Log.Info("pulling", "ref", ref, "status", p.Status, "bytes", p.Completed, "of", p.Total)
+		}
+	})
+	return m.Name, err
+}
+
+// awaitDigest waits while another node that has a model reads its file to know its
+// digest: at a start nobody is there to try again.
+func (l *Library) awaitDigest(ctx context.Context, ref string) error {
+	tick := time.NewTicker(time.Second)
+	defer tick.Stop()
+	end := time.NewTimer(digestPatience)
+	defer end.Stop()
+	for {
+		if m, ok := l.fleet.Find(ref, false); !ok || m.Digest != "" {
+			return nil
+		}
+		select {
+		case <-tick.C:
+		case <-end.C:
+			return nil // the pull says what is missing
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// warm loads a model and lets it go again; it stays resident.
+func (l *Library) warm(ctx context.Context, name string) error {
+	m, err := l.store.Resolve(name)
+	if err != nil {
+		return err
+	}
+	lease, err := l.runner.Pool.Acquire(ctx, runner.GenerateSpec(m))
+	if err != nil {
+		return err
+	}
+	lease.Release(nil)
+	return nil
+}

@@ -1,0 +1,427 @@
+package library
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"tandem/cluster/member"
+	"tandem/cluster/quorum"
+	"tandem/kvstore/block"
+	"tandem/node/api"
+	"tandem/node/internal/datadir"
+	"tandem/node/internal/mesh"
+	"tandem/node/internal/rpc"
+	"tandem/node/internal/runner"
+	"tandem/node/models"
+)
+
+// Reconciler does on this node what the nodes have agreed on for it: it gets the models
+// that were assigned to it, deletes those that were taken back, and keeps the prefixes
+// that are pinned.
+//
+// Each is done once. What somebody deletes or unpins on this machine afterwards stays so
+// until it is agreed on anew; therefore what was done is kept in the data folder.
+type Reconciler struct {
+	library *Library
+	file    string
+	wake    chan struct{} // one slot: there may be something to do
+
+	mu struct {
+		sync.Mutex
+		followed
+		wanted map[string]quorum.Assignment // to this node, by model
+		open   map[string]*errand           // those that are not done, by model
+		copies map[*modelCopy]struct{}      // that run
+	}
+}
+
+// followed is the file.
+type followed struct {
+	mesh.Revision
+	Models map[string]followedModel `json:"models"`
+	Pins   []string                 `json:"pins"`
+}
+
+// followedModel is an assignment that was carried out.
+type followedModel struct {
+	Digest string `json:"digest"`
+	Since  uint64 `json:"since"`
+	// Back says that the model was taken back and has to be deleted.
+	Back bool `json:"back,omitempty"`
+}
+
+// errand is an assignment that could not be carried out yet.
+type errand struct {
+	why   error
+	pause time.Duration
+	next  time.Time // nothing is tried before
+}
+
+// modelCopy is a model that comes from other nodes, for whomever.
+type modelCopy struct {
+	name string
+	stop context.CancelCauseFunc
+}
+
+// Pauses of the follower.
+const (
+	errandMin   = time.Second // after the first failure; doubles
+	errandMax   = 10 * time.Minute
+	holderEvery = 5 * time.Second  // between two looks for a node that has the model
+	roomEvery   = 10 * time.Second // between two looks whether the disk has room
+	// unloadTime is how long a model that was taken back may go on answering, before
+	// others get their turn.
+	unloadTime = time.Minute
+)
+
+// followedFileMax is the longest file: as many models and pins as may be agreed on.
+const followedFileMax = 2 << 20
+
+var (
+	errNoHolder  = errors.New("no node that answers has it")
+	errTakenBack = rpc.WithStatus(http.StatusConflict, "taken_back", errors.New("the model was taken back while it was copied"))
+)
+
+// openReconciler reads what was done. Without the file everything is done once more, which
+// costs little; so a damaged one stops nobody.
+func openReconciler(l *Library) *Reconciler {
+	f := &Reconciler{library: l, file: filepath.Join(l.env.Config.DataDir, "followed.json"), wake: make(chan struct{}, 1)}
+	f.mu.open, f.mu.copies = map[string]*errand{}, map[*modelCopy]struct{}{}
+	data, err := datadir.ReadFile(f.file, followedFileMax)
+	if err == nil {
+		err = json.Unmarshal(data, &f.mu.followed)
+	}
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		l.env.Log.Warn("it is not known which agreed models and pins this node had; it gets them again", "file", f.file, "error", err)
+		f.mu.followed = followed{}
+	}
+	if f.mu.Models == nil {
+		f.mu.Models = map[string]followedModel{}
+	}
+	return f
+}
+
+// Apply takes over what the nodes have agreed on. Only within one cluster and generation
+// does something that is missing mean that it was taken back: otherwise nobody said so.
+func (f *Reconciler) Apply(s quorum.State) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	now, before := mesh.RevisionOf(s), f.mu.Revision
+	if now.Cluster == "" || !now.AtLeast(before) {
+		return
+	}
+	f.mu.Revision = now
+	same := !now.Diverged(before) && now.Generation == before.Generation
+	changed := f.pinsLocked(s.Pins, same)
+	for name, done := range f.mu.Models {
+		a, there := s.Assignments[name]
+		switch {
+		case !there && same:
+			done.Back = true
+			f.mu.Models[name] = done
+		case !there, !same && a.Digest != done.Digest:
+			delete(f.mu.Models, name)
+		case !same: // Since counts anew in each cluster
+			done.Since = a.Since
+			f.mu.Models[name] = done
+		default:
+			continue
+		}
+		changed = true
+	}
+	former := f.mu.wanted
+	f.mu.wanted = map[string]quorum.Assignment{}
+	for name, a := range s.Assignments {
+		if a.To(member.ID(f.library.env.ID)) {
+			f.mu.wanted[name] = a
+		}
+	}
+	for c := range f.mu.copies {
+		_, was := former[c.name]
+		if _, there := s.Assignments[c.name]; same && was && !there {
+			c.stop(errTakenBack)
+		}
+	}
+	maps.DeleteFunc(f.mu.open, func(name string, _ *errand) bool { return !f.undoneLocked(name) })
+	if changed {
+		f.keepLocked()
+	}
+	f.poke()
+}
+
+func (f *Reconciler) poke() {
+	select {
+	case f.wake <- struct{}{}:
+	default:
+	}
+}
+
+// pinsLocked hands new pins to the store, and those that ended.
+func (f *Reconciler) pinsLocked(pins []string, same bool) (changed bool) {
+	if f.library.cache == nil || slices.Equal(pins, f.mu.Pins) {
+		return false
+	}
+	pin, unpin := without(pins, f.mu.Pins), []block.ID(nil)
+	if same {
+		unpin = without(f.mu.Pins, pins)
+	}
+	if err := f.library.cache.Store.Follow(pin, unpin); err != nil {
+		f.library.env.Log.Warn("not all KV that the nodes have pinned is kept here", "error", err)
+	}
+	f.mu.Pins = pins
+	return true
+}
+
+// without are the blocks of one list that another one lacks.
+func without(list, other []string) []block.ID {
+	var out []block.ID
+	for _, text := range list {
+		if id, err := block.ParseID(text); err == nil && !slices.Contains(other, text) {
+			out = append(out, id)
+		}
+	}
+	return out
+}
+
+// keepLocked writes the file.
+func (f *Reconciler) keepLocked() {
+	data, err := json.Marshal(f.mu.followed)
+	if err == nil {
+		err = datadir.WriteFile(f.file, data)
+	}
+	if err != nil {
+		f.library.env.Log.Warn("it could not be kept which agreed models and pins this node has; after a restart it gets them again", "file", f.file, "error", err)
+	}
+}
+
+// Run gets and deletes models until the node stops, one after the other.
+func (f *Reconciler) Run() {
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	for {
+		select {
+		case <-f.wake:
+		case <-timer.C:
+		case <-f.library.env.Stopping.Done():
+			return
+		}
+		for f.step(f.library.env.Stopping) {
+		}
+		timer.Reset(f.pause())
+	}
+}
+
+// pause is the time until something is tried again.
+func (f *Reconciler) pause() time.Duration {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	pause := errandMax
+	for _, e := range f.mu.open {
+		pause = min(pause, time.Until(e.next))
+	}
+	return max(0, pause)
+}
+
+// step does the next thing that is due. False: there is none.
+func (f *Reconciler) step(ctx context.Context) bool {
+	f.mu.Lock()
+	name, back, a := f.dueLocked(time.Now())
+	f.mu.Unlock()
+	var err error
+	switch {
+	case name == "" || ctx.Err() != nil:
+		return false
+	case back.Back:
+		err = f.remove(ctx, name, back.Digest)
+	default:
+		err = f.get(ctx, a)
+	}
+	if ctx.Err() != nil {
+		return false
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.endedLocked(name, back, a, err)
+	return true
+}
+
+// endedLocked notes how getting or deleting a model went. What is agreed on may have
+// changed meanwhile.
+func (f *Reconciler) endedLocked(name string, back followedModel, a quorum.Assignment, err error) {
+	_, wanted := f.mu.wanted[name]
+	switch {
+	case err != nil && f.undoneLocked(name):
+		f.failedLocked(name, err)
+		return
+	case err != nil: // it was taken back
+	case !back.Back:
+		f.mu.Models[name] = followedModel{Digest: a.Digest, Since: a.Since, Back: !wanted}
+	case f.mu.Models[name].Back:
+		delete(f.mu.Models, name)
+	}
+	delete(f.mu.open, name)
+	f.keepLocked()
+}
+
+// undoneLocked tells whether a model has to be got or deleted.
+func (f *Reconciler) undoneLocked(name string) bool {
+	done := f.mu.Models[name]
+	if a, wanted := f.mu.wanted[name]; wanted {
+		return done.Since != a.Since
+	}
+	return done.Back
+}
+
+// dueLocked is a model that has to be deleted, which back tells, or to be got; "": there
+// is none now.
+func (f *Reconciler) dueLocked(now time.Time) (name string, back followedModel, a quorum.Assignment) {
+	due := func(name string) bool {
+		return f.undoneLocked(name) && (f.mu.open[name] == nil || !now.Before(f.mu.open[name].next))
+	}
+	for name, a := range f.mu.wanted {
+		if due(name) {
+			return name, back, a
+		}
+	}
+	for name, done := range f.mu.Models {
+		if due(name) {
+			return name, done, a
+		}
+	}
+	return "", back, a
+}
+
+// failedLocked notes why something could not be done, and when it is tried again.
+func (f *Reconciler) failedLocked(name string, err error) {
+	e := f.mu.open[name]
+	if e == nil {
+		e = &errand{pause: errandMin}
+		f.mu.open[name] = e
+	}
+	var space *models.SpaceError
+	pause := e.pause
+	switch {
+	case errors.Is(err, errNoHolder):
+		pause = holderEvery
+	case errors.As(err, &space):
+		pause = roomEvery
+	default:
+		e.pause = min(2*e.pause, errandMax)
+	}
+	if e.why == nil || e.why.Error() != err.Error() {
+		f.library.env.Log.Warn("a model that was assigned to this node is not as agreed", "model", name, "error", err)
+	}
+	e.why, e.next = err, time.Now().Add(pause)
+}
+
+// untilTakenBack is a context for copying a model. done says that the copy has ended.
+func (f *Reconciler) untilTakenBack(ctx context.Context, name string) (_ context.Context, done func()) {
+	ctx, stop := context.WithCancelCause(ctx)
+	c := &modelCopy{name, stop}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.mu.copies[c] = struct{}{}
+	return ctx, func() {
+		stop(nil)
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		delete(f.mu.copies, c)
+	}
+}
+
+// get copies a model from the nodes that have it, if it is not here.
+func (f *Reconciler) get(ctx context.Context, a quorum.Assignment) error {
+	m, err := f.library.store.Resolve(a.Model)
+	switch {
+	case err == nil && m.Digest == a.Digest:
+		return nil
+	case err == nil && m.Digest == "":
+		return errors.New(runner.NoDigestYet) // it may be this file
+	}
+	if full := f.lacksRoom(a.Model); full != nil && !f.library.store.HasRoom(full) {
+		return full // nobody is asked for anything before there is
+	}
+	t := runner.Target{Model: models.Model{Name: a.Model, Digest: a.Digest, Size: a.Size, Origin: a.Origin}}
+	sources := f.library.sources(t)
+	if len(sources) == 0 {
+		return errNoHolder
+	}
+	return f.library.copyModel(ctx, t, sources)
+}
+
+// deleted notes that somebody deleted a model on this machine, perhaps while it was still
+// to be got: it stays deleted until it is agreed on anew.
+func (f *Reconciler) deleted(name string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	a, wanted := f.mu.wanted[name]
+	if !wanted || !f.undoneLocked(name) {
+		return
+	}
+	f.mu.Models[name] = followedModel{Digest: a.Digest, Since: a.Since}
+	delete(f.mu.open, name)
+	f.keepLocked()
+}
+
+// lacksRoom is why a model could not be got, if that was the disk.
+func (f *Reconciler) lacksRoom(name string) (full *models.SpaceError) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if e := f.mu.open[name]; e != nil {
+		errors.As(e.why, &full)
+	}
+	return full
+}
+
+// remove deletes a model that was taken back, unless its name means another file by now.
+func (f *Reconciler) remove(ctx context.Context, name, digest string) error {
+	m, err := f.library.store.Resolve(name)
+	if errors.Is(err, models.ErrNotFound) || err == nil && m.Digest != digest {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, unloadTime)
+	defer cancel()
+	err = f.library.remove(ctx, name)
+	var known *api.Error
+	if errors.As(err, &known) && known.Code == rpc.CodeReadOnly {
+		f.library.env.Log.Info("a model that was taken back from this node is read from another folder, and stays", "model", name)
+		return nil
+	}
+	if notHere(err) {
+		return nil
+	}
+	return err
+}
+
+// Problems are sentences about what this node lacks.
+func (f *Reconciler) Problems() []string {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	var out []string
+	for name, e := range f.mu.open {
+		if _, wanted := f.mu.wanted[name]; wanted {
+			out = append(out, fmt.Sprintf("%s does not have model %s, which was given to it: %v", f.library.env.Config.Name, name, e.why))
+		} else {
+			out = append(out, fmt.Sprintf("%s still has model %s, which was taken back: %v", f.library.env.Config.Name, name, e.why))
+		}
+	}
+	slices.Sort(out)
+	return out
+}
+
+// Due is a model that has to be copied or deleted by the given time, or "".
+func (f *Reconciler) Due(by time.Time) string {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	name, _, _ := f.dueLocked(by)
+	return name
+}

@@ -1,0 +1,149 @@
+package library
+
+import (
+	"errors"
+	"log/slog"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"tandem/cluster/quorum"
+	"tandem/node/api"
+	"tandem/node/internal/config"
+	"tandem/node/internal/mesh"
+	"tandem/node/internal/proc"
+	"tandem/node/internal/rpc"
+)
+
+// TestAgreedMeanwhile: what the nodes agree on while this one gets or deletes a model is
+// seen when that ends.
+func TestAgreedMeanwhile(t *testing.T) {
+	id := "0123456789abcdef0123456789abcdef"
+	given := quorum.Assignment{Model: "m", Digest: "d", All: true, Since: 1}
+	again := quorum.Assignment{Model: "m", Digest: "e", All: true, Since: 3}
+	failed := errors.New("the disk is full")
+	for _, test := range []struct {
+		name     string
+		agreed   []quorum.Assignment // meanwhile; none: it is taken back
+		err      error
+		due      string // afterwards
+		problems int
+	}{
+		{"nothing", []quorum.Assignment{given}, nil, "", 0},
+		{"nothing, and it failed", []quorum.Assignment{given}, failed, "get", 1},
+		{"taken back", nil, nil, "delete", 0},
+		{"taken back, and it failed", nil, failed, "", 0},
+		{"a newer file", []quorum.Assignment{again}, nil, "get", 0},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			f := openReconciler(&Library{env: &proc.Env{ID: id, Log: slog.New(slog.DiscardHandler), Config: config.Config{DataDir: t.TempDir()}}})
+			agree := func(changes uint64, all ...quorum.Assignment) {
+				s := quorum.State{ClusterID: "c", Changes: changes, Assignments: map[string]quorum.Assignment{}}
+				for _, a := range all {
+					s.Assignments[a.Model] = a
+				}
+				f.Apply(s)
+			}
+			agree(1, given)
+			name, back, a := f.dueLocked(time.Now())
+			if name != "m" || back.Back || a.Digest != "d" {
+				t.Fatalf("due: %q, %+v, %+v", name, back, a)
+			}
+			agree(3, test.agreed...)
+			f.endedLocked(name, back, a, test.err)
+
+			due := ""
+			if name, back, _ := f.dueLocked(time.Now().Add(time.Hour)); back.Back {
+				due = "delete"
+			} else if name != "" {
+				due = "get"
+			}
+			if got := len(f.Problems()); due != test.due || got != test.problems {
+				t.Errorf("due %q, %d problems; want %q, %d", due, got, test.due, test.problems)
+			}
+			if len(f.mu.open) > 0 && due == "" {
+				t.Error("something is open that never comes: the follower would not rest")
+			}
+		})
+	}
+}
+
+// TestDeletedBeforeItCame: a model that could not be got yet, and that somebody deletes,
+// is not got later.
+func TestDeletedBeforeItCame(t *testing.T) {
+	f := openReconciler(&Library{env: &proc.Env{ID: "0123456789abcdef0123456789abcdef", Log: slog.New(slog.DiscardHandler), Config: config.Config{DataDir: t.TempDir()}}})
+	given := quorum.Assignment{Model: "m", Digest: "d", All: true, Since: 1}
+	f.Apply(quorum.State{ClusterID: "c", Changes: 1, Assignments: map[string]quorum.Assignment{"m": given}})
+	f.endedLocked("m", followedModel{}, given, errNoHolder)
+	f.deleted("m")
+	if name, _, _ := f.dueLocked(time.Now().Add(time.Hour)); name != "" || len(f.Problems()) != 0 {
+		t.Errorf("due: %q; %q", name, f.Problems())
+	}
+}
+
+// TestAgreedInAnotherCluster: what a node did for its former cluster says nothing of a newer
+// file that the present one gives to it, though both may count it alike.
+func TestAgreedInAnotherCluster(t *testing.T) {
+	f := openReconciler(&Library{env: &proc.Env{ID: "0123456789abcdef0123456789abcdef", Log: slog.New(slog.DiscardHandler), Config: config.Config{DataDir: t.TempDir()}}})
+	given := quorum.Assignment{Model: "m", Digest: "d", All: true, Since: 3}
+	agree := func(cluster string) {
+		f.Apply(quorum.State{ClusterID: cluster, Changes: 3, Assignments: map[string]quorum.Assignment{"m": given}})
+	}
+	agree("former")
+	f.endedLocked("m", followedModel{}, given, nil)
+	agree("present")
+	if name, _, _ := f.dueLocked(time.Now()); name != "" {
+		t.Errorf("%s is here, and would be got again", name)
+	}
+	given.Digest = "e"
+	agree("third")
+	if name, _, a := f.dueLocked(time.Now()); name != "m" || a.Digest != "e" {
+		t.Errorf("due: %q, %+v", name, a)
+	}
+}
+
+// TestRecoveredTwice: of two nodes that were each made a cluster of one, one gives way. What
+// the other one lacks was not taken back there, and its revoked keys stay refused.
+func TestRecoveredTwice(t *testing.T) {
+	for _, test := range []struct {
+		name, before, now string
+		back              bool // the model was taken back
+	}{
+		{"one history", "t", "t", true},
+		{"two", "t", "u", false},
+		{"of an older version", "", "t", true},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			n := &Library{env: &proc.Env{ID: "0123456789abcdef0123456789abcdef", Log: slog.New(slog.DiscardHandler), Config: config.Config{DataDir: t.TempDir()}}}
+			f := openReconciler(n)
+			given := quorum.Assignment{Model: "m", Digest: "d", All: true, Since: 3}
+			before := quorum.State{ClusterID: "c", Generation: 2, Tag: test.before, Changes: 9, Assignments: map[string]quorum.Assignment{"m": given}}
+			f.Apply(before)
+			f.endedLocked("m", followedModel{}, given, nil)
+			now := quorum.State{ClusterID: "c", Generation: 2, Tag: test.now, Changes: 10}
+			f.Apply(now)
+			if _, back, _ := f.dueLocked(time.Now()); back.Back != test.back {
+				t.Errorf("to be deleted: %v, want %v", back.Back, test.back)
+			}
+			if now.Changes = 1; mesh.RevisionOf(now).AtLeast(mesh.RevisionOf(before)) == test.back {
+				t.Error("fewer changes count only within one history")
+			}
+		})
+	}
+}
+
+// TestModelThatComes: who asks for the model that the start is getting is told so, by
+// whatever name that finds it later.
+func TestModelThatComes(t *testing.T) {
+	coming := &rpc.PullingError{Ref: DefaultRef}
+	for name, want := range map[string]bool{DefaultRef: true, "SmolLM2-135M-Instruct": true, "smollm2-135m-instruct": true, "SmolLM2-360M-Instruct": false, "": false} {
+		if coming.Matches(name) != want {
+			t.Errorf("%q means it: %v", name, !want)
+		}
+	}
+	var said *api.Error
+	if !errors.As(rpc.Refusal("x", coming), &said) || said.Status != http.StatusServiceUnavailable || said.RetryAfter == 0 || !strings.Contains(said.Message, "is being pulled") {
+		t.Errorf("answered with %+v", said)
+	}
+}

@@ -1,0 +1,324 @@
+// Package library is the model catalog across the cluster. It resolves names, pulls, copies,
+// creates and deletes models, chooses the default one, and carries out the assignments and
+// pins in the Raft state.
+package library
+
+import (
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"tandem/node/api"
+	"tandem/node/internal/config"
+	"tandem/node/internal/event"
+	"tandem/node/internal/fleet"
+	"tandem/node/internal/kvcache"
+	"tandem/node/internal/mesh"
+	"tandem/node/internal/proc"
+	"tandem/node/internal/prompt"
+	"tandem/node/internal/rpc"
+	"tandem/node/internal/runner"
+	"tandem/node/models"
+	"tandem/node/models/builtin"
+	"tandem/node/models/gguf"
+	"tandem/xfer"
+)
+
+// OpenStore opens the model store of a configuration. Several processes may:
+// the store's own files change by rename only.
+func OpenStore(c config.Config, log *slog.Logger) (*models.Store, error) {
+	mc := models.Config{Dir: filepath.Join(c.DataDir, "models"), Builtin: builtin.GGUF, BuiltinName: builtin.Name, Logger: log, Free: c.FreeDisk}
+	home, err := os.UserHomeDir()
+	if err != nil {
+		home = ""
+	}
+	mc.KnownPlaces(os.Getenv, home)
+	return models.Open(mc)
+}
+
+// OpenLibrary opens the models of a data folder without a node.
+func OpenLibrary(c config.Config) (api.Library, error) {
+	store, err := OpenStore(c, config.NewLogger(c))
+	if err != nil {
+		return nil, err
+	}
+	return &Library{store: store, context: c.Context}, nil
+}
+
+// ModelPath is the file of a model: of a path itself, or of a name in the store.
+func ModelPath(c config.Config, ref string) (string, error) {
+	if IsPath(ref) {
+		return filepath.Abs(ref)
+	}
+	store, err := OpenStore(c, config.NewLogger(c))
+	if err != nil {
+		return "", err
+	}
+	m, err := store.Resolve(ref)
+	return m.Path, err
+}
+
+// IsPath tells whether a model reference is a file of this machine.
+func IsPath(ref string) bool { return models.IsPath(ref) }
+
+// ModelName is how a model is called in requests: a file without its folder and
+// ending, anything else as it is written.
+func ModelName(ref string) string {
+	if !IsPath(ref) {
+		return ref
+	}
+	base := filepath.Base(ref)
+	if prefix, shards := gguf.ShardNames(base); shards != nil {
+		return prefix
+	}
+	return strings.TrimSuffix(strings.TrimSuffix(base, ".gguf"), ".GGUF")
+}
+
+// Library is the store as the API sees it. Without a node nothing is loaded.
+type Library struct {
+	Assignments *Reconciler
+
+	store         *models.Store
+	env           *proc.Env
+	mesh          *mesh.Mesh
+	fleet         *fleet.Fleet
+	cache         *kvcache.Cache // nil: no prefix cache
+	runner        *runner.Runner
+	reportChanged func() // refreshes this node's report to its peers
+
+	context int // of one request
+
+	definitions memo[string, *models.Definition] // of models that peers have
+	templates   memo[templateKey, *prompt.Format]
+}
+
+// New returns the Library of a node.
+func New(env *proc.Env, mesh *mesh.Mesh, fleet *fleet.Fleet, store *models.Store, cache *kvcache.Cache,
+	runner *runner.Runner, reportChanged func()) *Library {
+	l := &Library{env: env, mesh: mesh, fleet: fleet, store: store, cache: cache, runner: runner,
+		reportChanged: reportChanged, context: env.Config.Context}
+	l.Assignments = openReconciler(l)
+	return l
+}
+
+// onNode is false after OpenLibrary, which sets only store and context.
+func (l *Library) onNode() bool { return l.env != nil }
+
+// Services are the calls with which peers query, copy and delete models.
+func (l *Library) Services() map[string]xfer.Handler {
+	return map[string]xfer.Handler{serviceModel: l.serveModel, serviceFetch: l.serveFetch, serviceDrop: l.serveDrop}
+}
+
+func (l *Library) List(ctx context.Context) ([]api.Model, error) {
+	out, err := l.here(ctx)
+	if err != nil {
+		return nil, rpc.Refusal("", err)
+	}
+	if l.onNode() {
+		have := func(name string) bool {
+			return slices.ContainsFunc(out, func(m api.Model) bool { return m.Name == name })
+		}
+		out = append(out, l.fleet.RemoteModels(have)...)
+	}
+	return out, nil
+}
+
+// here are the models on this machine.
+func (l *Library) here(ctx context.Context) ([]api.Model, error) {
+	list, err := l.store.List(ctx)
+	return l.DescribeAll(list), err
+}
+
+func (l *Library) DescribeAll(list []models.Model) []api.Model {
+	out := make([]api.Model, 0, len(list))
+	for _, m := range list {
+		out = append(out, l.describe(m))
+	}
+	return out
+}
+
+// describe is one model of a list; the context is the one enforced here.
+func (l *Library) describe(m models.Model) api.Model {
+	out := api.Model{Name: m.Name, Digest: m.Digest, Size: m.Size, Modified: m.Modified, Family: m.Info.Architecture, Parameters: m.Info.Parameters,
+		Quantization: m.Info.Quantization, ContextLength: l.context, Source: string(m.Source), License: m.License, Origin: m.Origin, DefinitionID: m.Definition().ID()}
+	switch {
+	case m.Info.IsEmbedding:
+		out.Capabilities = []string{"embedding"}
+		if m.Info.IsReranker {
+			out.Capabilities = []string{RerankCapability}
+		}
+		out.ContextLength = min(l.context, m.Info.ContextLength)
+	default:
+		out.Capabilities = []string{"completion"}
+		if m.Info.CanChat() || GoTemplate(m.Settings) != "" {
+			out.Capabilities = append(out.Capabilities, "tools")
+		}
+	}
+	if l.onNode() {
+		out.Loaded = l.runner.IsLoaded(m.Name)
+		out.Default = l.runner.IsDefault(m.Name)
+		out.Memory = l.runner.MinMemory(m)
+		if !m.Info.IsEmbedding {
+			out.ContextLength = l.runner.Offer(m).Limit
+		}
+	}
+	return out
+}
+
+func (l *Library) Loaded() []api.LoadedModel {
+	if !l.onNode() {
+		return nil
+	}
+	var out []api.LoadedModel
+	for _, p := range l.runner.Pool.Loaded() {
+		m, err := l.store.Resolve(p.Spec.Model)
+		if err != nil {
+			m = models.Model{Name: p.Spec.Model}
+		}
+		card := l.describe(m)
+		if !p.Spec.Embeddings {
+			card.ContextLength = p.Stats.Context
+		}
+		out = append(out, api.LoadedModel{Model: card, MemoryBytes: p.Memory.Total() + p.Memory.Device, GPUBytes: p.Memory.Device, Expires: p.Expires,
+			Running: p.Running, Queued: p.Queued, Node: l.env.Config.Name})
+	}
+	return out
+}
+
+func (l *Library) Pull(ctx context.Context, ref string, progress func(api.PullProgress)) error {
+	defer l.changed()
+	var bytes int64
+	pull := l.store.Pull
+	if l.onNode() {
+		pull = l.pull
+	}
+	if !l.onNode() && IsPath(ref) { // only a person at this machine may name its files
+		pull = l.store.Import
+	}
+	_, err := pull(ctx, ref, func(p models.Progress) {
+		bytes = max(bytes, p.Total)
+		progress(api.PullProgress{Status: p.Status, Digest: p.Digest, Total: p.Total, Completed: p.Completed})
+	})
+	if l.onNode() {
+		l.env.Events.Emit(pullFinished(ref, bytes, err))
+	}
+	if errors.Is(err, models.ErrNotFound) { // it says what there is where it was looked for
+		return rpc.WithStatus(http.StatusNotFound, "model_not_found", err)
+	}
+	return rpc.Refusal(ref, err)
+}
+
+func pullFinished(ref string, bytes int64, err error) event.PullFinished {
+	done := event.PullFinished{Ref: ref, Bytes: bytes}
+	if err != nil {
+		done.Error = err.Error()
+	}
+	return done
+}
+
+func (l *Library) Delete(ctx context.Context, name string) error {
+	known := name
+	if m, err := l.store.Resolve(name); err == nil {
+		known = m.Name
+	}
+	err := l.remove(ctx, name)
+	if err == nil && l.onNode() {
+		l.Assignments.deleted(known)
+	}
+	return err
+}
+
+// remove deletes a model, which may come back if the nodes have agreed on that. One that
+// stays is not unloaded.
+func (l *Library) remove(ctx context.Context, name string) error {
+	if err := l.store.MayDelete(name); errors.Is(err, models.ErrNotFound) { // it says which model has the short name
+		return rpc.WithStatus(http.StatusNotFound, "model_not_found", err)
+	} else if err != nil {
+		return rpc.Refusal(name, err)
+	}
+	if err := l.Unload(ctx, name); err != nil {
+		return err
+	}
+	defer l.changed()
+	return rpc.Refusal(name, l.store.Delete(name))
+}
+
+func (l *Library) Copy(ctx context.Context, from, to string) error {
+	return l.Create(ctx, api.CreateModel{Name: to, From: from})
+}
+
+func (l *Library) Create(ctx context.Context, c api.CreateModel) error {
+	defer l.changed()
+	r := models.Recipe{From: c.From, Files: c.Files, Adapters: c.Adapters, Settings: models.Settings(c.Settings), License: c.License}
+	if _, err := l.store.Resolve(c.From); errors.Is(err, models.ErrNotFound) && len(c.Files) == 0 {
+		if _, badName := models.ParseName(c.Name); badName != nil {
+			err = badName
+		} else if l.onNode() {
+			err = l.createFromPeers(ctx, c.Name, r)
+		}
+		return rpc.Refusal(c.From, err)
+	}
+	_, err := l.store.Build(ctx, c.Name, r)
+	if errors.Is(err, models.ErrNotFound) { // it names the blob
+		return rpc.WithStatus(http.StatusNotFound, "model_not_found", err)
+	}
+	return rpc.Refusal(c.Name, err)
+}
+
+// changed lets other nodes know soon.
+func (l *Library) changed() {
+	if l.onNode() {
+		l.reportChanged()
+	}
+}
+
+func (l *Library) HasBlob(digest string) bool { return l.store.HasBlob(digest) }
+
+func (l *Library) PutBlob(ctx context.Context, digest string, r io.Reader) error {
+	return rpc.Refusal(digest, l.store.PutBlob(ctx, digest, r))
+}
+
+func (l *Library) Unload(ctx context.Context, name string) error {
+	m, err := l.store.Resolve(name)
+	var broken *models.BrokenError
+	if errors.As(err, &broken) { // perhaps since it was loaded
+		m.Name, err = broken.Name, nil
+	}
+	if err != nil {
+		return rpc.Refusal(name, err)
+	}
+	if !l.onNode() {
+		return nil
+	}
+	return rpc.Refusal(name, l.runner.Unload(ctx, m.Name))
+}
+
+// Resolve finds a model that a request names: here, or on other nodes.
+func (l *Library) Resolve(name string) (runner.Target, error) {
+	m, err := l.store.Resolve(name)
+	if err == nil {
+		return runner.Target{Model: m, Local: true}, nil
+	}
+	if errors.Is(err, models.ErrNotFound) {
+		t, ok, several := l.fleet.Resolve(name, true)
+		if several != nil {
+			return runner.Target{}, several
+		}
+		if ok {
+			return l.peerTarget(t)
+		}
+		var pulling *rpc.PullingError
+		if errors.As(l.runner.Ready(), &pulling) && pulling.Matches(name) {
+			return runner.Target{}, pulling
+		}
+	}
+	return runner.Target{}, err
+}
+
+const RerankCapability = "rerank"

@@ -1,0 +1,158 @@
+package library
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"tandem/cluster/member"
+	"tandem/node/api"
+	"tandem/node/internal/fleet"
+	"tandem/node/internal/rpc"
+	"tandem/node/internal/runner"
+	"tandem/node/models"
+)
+
+// Operations of a modelQuery.
+const (
+	queryDefinition = "definition" // of Name, which must have Digest
+	queryLoaded     = "loaded"
+	queryUnload     = "unload" // Name
+	queryCreate     = "create" // Name, from Recipe
+	queryDelete     = "delete" // Name, if it was derived from another model
+)
+
+const (
+	modelQueryTimeout = 5 * time.Second // of a query that only reads
+	modelEditTimeout  = time.Minute
+)
+
+// modelQuery asks a peer about its model store, on serviceModel.
+type modelQuery struct {
+	Op     string        `json:"op"`
+	Name   string        `json:"name,omitempty"`
+	Digest string        `json:"digest,omitempty"`
+	Recipe models.Recipe `json:"recipe,omitzero"`
+}
+
+type modelReply struct {
+	Understood bool              `json:"understood"` // false from a node that predates the operation
+	Refused    *api.Error        `json:"refused,omitempty"`
+	Definition models.Definition `json:"definition,omitzero"`
+	Loaded     []api.LoadedModel `json:"loaded,omitempty"`
+}
+
+var errOlderPeer = errors.New("the node runs an older version of tandem")
+
+func (l *Library) serveQuery(ctx context.Context, q modelQuery) modelReply {
+	reply := modelReply{Understood: true}
+	var m models.Model
+	var err error
+	switch q.Op {
+	case queryDefinition:
+		if m, err = l.store.Resolve(q.Name); err == nil && m.Digest != q.Digest {
+			err = models.ErrNotFound
+		}
+	case queryLoaded:
+		reply.Loaded = l.Loaded()
+	case queryUnload:
+		err = l.Unload(ctx, q.Name)
+	case queryCreate:
+		m, err = l.store.Build(ctx, q.Name, q.Recipe)
+		l.changed()
+	case queryDelete:
+		if err = models.ErrNotFound; l.store.IsDerived(q.Name) {
+			err = l.Delete(ctx, q.Name)
+		}
+	default:
+		return modelReply{}
+	}
+	reply.Definition, reply.Refused = m.Definition(), rpc.AsAPIError(q.Name, err)
+	return reply
+}
+
+func (l *Library) queryModels(ctx context.Context, id member.ID, q modelQuery, timeout time.Duration) (reply modelReply, err error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	s, err := l.mesh.Link.OpenBound(ctx, id, serviceModel)
+	if err == nil {
+		defer s.Close()
+		if err = rpc.WriteJSON(s, piece{Query: &q}); err == nil {
+			err = rpc.ReadJSON(s, rpc.ResponseMax, &reply)
+		}
+	}
+	switch {
+	case err != nil:
+		return reply, api.Busy(http.StatusServiceUnavailable, time.Second, "node %s does not respond: %v; try again", l.fleet.Name(id), err)
+	case !reply.Understood:
+		return reply, errOlderPeer
+	case reply.Refused != nil:
+		return reply, reply.Refused
+	}
+	return reply, nil
+}
+
+// definitionFrom asks one peer. An older one has only single files: the result is then nil.
+func (l *Library) definitionFrom(ctx context.Context, id member.ID, m runner.Target) (*models.Definition, error) {
+	reply, err := l.queryModels(ctx, id, modelQuery{Op: queryDefinition, Name: m.Name, Digest: m.Digest}, modelQueryTimeout)
+	if errors.Is(err, errOlderPeer) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &reply.Definition, reply.Definition.Validate(m.Digest)
+}
+
+// definition returns the settings and files of a model that peers list, or nil for a
+// single file without settings. Only a peer with the same name can say: the same weights
+// under another name may have other settings. Each version is fetched once.
+func (l *Library) definition(ctx context.Context, m runner.Target) (d *models.Definition, err error) {
+	cards := l.fleet.Listings(func(c fleet.Listing) bool {
+		return fleet.BareName(c.Name) == fleet.BareName(m.Name) && c.Digest == m.Digest
+	})
+	if slices.ContainsFunc(cards, func(c fleet.Listing) bool { return c.Holder.Serves() }) {
+		cards = slices.DeleteFunc(cards, func(c fleet.Listing) bool { return !c.Holder.Serves() })
+	}
+	if len(cards) > 0 && cards[0].DefinitionID == "" {
+		return nil, nil
+	}
+	err = errors.New("no node lists it")
+	for _, c := range cards {
+		if c.DefinitionID == "" {
+			break
+		}
+		d, err = l.definitions.get(c.Digest+c.DefinitionID, func() (*models.Definition, error) {
+			d, err := l.definitionFrom(ctx, c.Holder.ID, m)
+			if err == nil && (d == nil || d.ID() != c.DefinitionID) {
+				err = fmt.Errorf("it has just changed on node %s", c.Holder.Name)
+			}
+			return d, err
+		})
+		if err == nil {
+			return d, nil
+		}
+	}
+	return nil, api.Busy(http.StatusServiceUnavailable, time.Second, "the settings of model %s are unavailable: %v", m.Name, err)
+}
+
+// peerTarget completes a model whose name only peers have.
+func (l *Library) peerTarget(t runner.Target) (runner.Target, error) {
+	if t.Digest == "" { // it cannot be used before its holder has hashed it
+		return t, nil
+	}
+	d, err := l.definition(l.env.Stopping, t)
+	if err != nil {
+		return runner.Target{}, err
+	}
+	if m, ok := l.runner.ByDigest(t.Digest); ok { // the same weights under another name
+		t = runner.Target{Model: m, Local: true}
+	}
+	if t.Settings = (models.Settings{}); d != nil {
+		t.Settings = d.Settings
+	}
+	return t, nil
+}

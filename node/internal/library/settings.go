@@ -1,0 +1,92 @@
+package library
+
+import (
+	"context"
+	"fmt"
+	"sync"
+
+	"tandem/node/api"
+	"tandem/node/internal/prompt"
+	"tandem/node/internal/rpc"
+	"tandem/node/internal/runner"
+	"tandem/node/models"
+)
+
+// ModelDefaults returns what the Modelfile of a model, on any node, adds to its requests.
+func (l *Library) ModelDefaults(_ context.Context, name string) (api.ModelDefaults, error) {
+	m, err := l.Resolve(name)
+	if err != nil {
+		return api.ModelDefaults{}, rpc.Refusal(name, err)
+	}
+	return api.ModelSettings(m.Settings).Defaults(), nil
+}
+
+// GoTemplate is the model's TEMPLATE. Beside a renderer it is only a placeholder, and the
+// GGUF's own template stands in for the renderer.
+func GoTemplate(s models.Settings) string {
+	if s.Renderer != "" {
+		return ""
+	}
+	return s.Template
+}
+
+// templateKey identifies a TEMPLATE applied to a vocabulary.
+type templateKey struct {
+	base   *prompt.Format
+	source string
+}
+
+// WithTemplate returns the reader for a model's requests: r, with the model's TEMPLATE if
+// it has one. Engines and vocabularies are shared by weights, but templates go with names.
+func (l *Library) WithTemplate(r *prompt.Model, m runner.Target) (*prompt.Model, error) {
+	source := GoTemplate(m.Settings)
+	if source == "" || r.Pooled {
+		return r, nil
+	}
+	format, err := l.templates.get(templateKey{r.Format, source}, func() (*prompt.Format, error) {
+		return r.Format.WithModelfile(r.Vocab, source, func(err error) {
+			l.env.Log.Warn("the model's TEMPLATE is unsupported; using the GGUF's chat template", "model", m.Name, "error", err)
+		})
+	})
+	if err != nil {
+		return nil, &models.BrokenError{Name: m.Name, Err: fmt.Errorf("its TEMPLATE: %w", err)}
+	}
+	with := *r
+	with.Format = format
+	return &with, nil
+}
+
+// memoMax bounds the entries of a memo.
+const memoMax = 64
+
+// memo caches successful results, and evicts an arbitrary one when it is full.
+type memo[K comparable, V any] struct {
+	mu     sync.Mutex
+	values map[K]V
+}
+
+func (m *memo[K, V]) get(key K, compute func() (V, error)) (V, error) {
+	m.mu.Lock()
+	value, ok := m.values[key]
+	m.mu.Unlock()
+	if ok {
+		return value, nil
+	}
+	value, err := compute()
+	if err != nil {
+		return value, err
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.values == nil {
+		m.values = map[K]V{}
+	}
+	for old := range m.values {
+		if len(m.values) < memoMax {
+			break
+		}
+		delete(m.values, old)
+	}
+	m.values[key] = value
+	return value, nil
+}

@@ -1,0 +1,85 @@
+package library
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"tandem/node/api"
+	"tandem/node/internal/rpc"
+	"tandem/node/internal/runner"
+	"tandem/node/models"
+	"tandem/node/models/gguf"
+)
+
+var _ api.VerboseLibrary = (*Library)(nil)
+
+func (l *Library) Show(ctx context.Context, name string) (api.ModelDetail, error) {
+	detail, _, err := l.show(ctx, name)
+	return detail, rpc.Refusal(name, err)
+}
+
+// ShowVerbose implements api.VerboseLibrary.
+func (l *Library) ShowVerbose(ctx context.Context, name string) (api.ModelDetail, error) {
+	detail, path, err := l.show(ctx, name)
+	if err != nil {
+		return detail, rpc.Refusal(name, err)
+	}
+	metadata, err := gguf.FullMetadata(path)
+	detail.Metadata = plainMetadata(metadata)
+	return detail, rpc.Refusal(name, err)
+}
+
+// show also returns the path of the model's header.
+func (l *Library) show(ctx context.Context, name string) (api.ModelDetail, string, error) {
+	m, f, err := l.store.Inspect(name)
+	if l.onNode() && errors.Is(err, models.ErrNotFound) {
+		there, ok, several := l.fleet.Resolve(name, false)
+		if ok {
+			return l.showThere(ctx, there)
+		}
+		err = cmp.Or(several, err)
+	}
+	if err != nil {
+		return api.ModelDetail{}, "", err
+	}
+	return modelDetail(l.describe(m), m.Settings, f), m.Path, nil
+}
+
+// showThere is show for a model that only peers have.
+func (l *Library) showThere(ctx context.Context, m runner.Target) (api.ModelDetail, string, error) {
+	head, err := l.FetchHeader(ctx, m)
+	if err != nil {
+		return api.ModelDetail{}, "", err
+	}
+	f, err := gguf.Open(head)
+	if err != nil {
+		return api.ModelDetail{}, "", err
+	}
+	var card api.Model
+	if cards := l.fleet.RemoteModels(func(name string) bool { return name != m.Name }); len(cards) > 0 {
+		card = cards[0]
+	}
+	m, err = l.peerTarget(m)
+	return modelDetail(card, m.Settings, f), head, err
+}
+
+func modelDetail(card api.Model, s models.Settings, f *gguf.File) api.ModelDetail {
+	detail := api.ModelDetail{Model: card, Template: cmp.Or(GoTemplate(s), f.ChatTemplate), Metadata: plainMetadata(f.Metadata), Settings: api.ModelSettings(s)}
+	for _, t := range f.Tensors {
+		detail.Tensors = append(detail.Tensors, api.Tensor{Name: t.Name, Type: t.Type.String(), Shape: t.Shape})
+	}
+	return detail
+}
+
+// plainMetadata replaces arrays by their values, in place. Those not read become null.
+func plainMetadata(metadata map[string]any) map[string]any {
+	for key, value := range metadata {
+		if a, ok := value.(gguf.Array); ok && a.Len == 0 {
+			metadata[key] = []any{}
+		} else if ok {
+			metadata[key] = a.Values
+		}
+	}
+	return metadata
+}

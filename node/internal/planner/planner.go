@@ -1,0 +1,334 @@
+// Package planner assigns prefill and decode roles. Every node records its workload, the
+// leader plans from all workloads and proposes the plan through Raft, and each node drains
+// into its own role.
+package planner
+
+import (
+	"context"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"tandem/cluster/member"
+	"tandem/cluster/quorum"
+	"tandem/node/internal/event"
+	"tandem/node/internal/fleet"
+	"tandem/node/internal/kvcache"
+	"tandem/node/internal/mesh"
+	"tandem/node/internal/proc"
+	"tandem/node/internal/runner"
+	"tandem/node/internal/selfbench"
+	"tandem/node/internal/telemetry"
+	"tandem/node/models"
+	"tandem/scheduler"
+)
+
+// Modes of the planner: what the leader's flag and the setting of all nodes allow both.
+const (
+	plannerAuto   = "auto"
+	plannerAdvise = "advise"
+	plannerOff    = "off"
+)
+
+// plannerMode is the more careful one of two.
+func plannerMode(a, b string) string {
+	switch {
+	case a == plannerOff || b == plannerOff:
+		return plannerOff
+	case a == plannerAdvise || b == plannerAdvise:
+		return plannerAdvise
+	}
+	return plannerAuto
+}
+
+// Planner runs the loops of scheduler.Planner while this node leads. What it decides is
+// proposed to the nodes; what they have agreed on, each takes by itself: roles.go.
+//
+// Its goroutine is Run's, which alone touches all but what the lock guards.
+type Planner struct {
+	Roles    *Roles
+	Workload *Workload
+
+	env           *proc.Env
+	mesh          *mesh.Mesh
+	fleet         *fleet.Fleet
+	store         *models.Store
+	runner        *runner.Runner
+	bench         *selfbench.Bench
+	prefills      *kvcache.Prefills
+	metrics       *telemetry.Metrics
+	resolve       func(model string) (runner.Target, error)
+	reportChanged func() // refreshes this node's report to its peers
+
+	override atomic.Pointer[string] // the role that an operator gave this node; nil: none
+
+	step    func(scheduler.PlanInput) scheduler.Verdict
+	leading bool
+	before  map[workKey]fleet.Work // as last seen
+	shares  map[string]float64     // of work in tokens by digest, of late: see workLeft
+
+	mu   sync.Mutex
+	last fleet.PlannerSays // while this node leads
+}
+
+// New returns a Planner. Its Run and that of its Roles need an open mesh.
+func New(env *proc.Env, mesh *mesh.Mesh, fleet *fleet.Fleet, store *models.Store, runner *runner.Runner,
+	bench *selfbench.Bench, prefills *kvcache.Prefills, metrics *telemetry.Metrics, resolve func(model string) (runner.Target, error), reportChanged func()) *Planner {
+	p := &Planner{env: env, mesh: mesh, fleet: fleet, store: store, runner: runner, bench: bench,
+		prefills: prefills, metrics: metrics, resolve: resolve, reportChanged: reportChanged}
+	p.Roles, p.Workload = newRoles(p), &Workload{}
+	return p
+}
+
+type workKey struct {
+	node   member.ID
+	digest string
+}
+
+// PlannerStatus is the planner's part of the status.
+type PlannerStatus struct {
+	Mode    string            `json:"mode"` // on this node
+	Epoch   uint64            `json:"epoch"`
+	Plan    map[string]string `json:"plan"` // roles by name; others are hybrid
+	Reason  string            `json:"reason"`
+	Role    string            `json:"role"`             // of this node
+	Taking  string            `json:"taking,omitempty"` // the role that it will have when it has finished what it does
+	Left    int               `json:"left,omitempty"`   // requests until then
+	RoleWhy string            `json:"role_why"`
+	// Says is what the leader's planner said last; nil: none has told.
+	Says      *fleet.PlannerSays `json:"says,omitempty"`
+	Reasons   []string           `json:"reasons"`
+	Forecast  scheduler.Forecast `json:"forecast"`
+	History   []PlanChange       `json:"history"`
+	Estimator EstimatorError     `json:"estimator"`
+}
+
+// Run plans until the node stops.
+func (p *Planner) Run() {
+	every := p.env.Config.PlanEvery
+	if every == 0 {
+		every = scheduler.PlanEvery
+	}
+	tick := time.NewTicker(every)
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C:
+			p.tick(p.env.Stopping)
+		case <-p.env.Stopping.Done():
+			return
+		}
+	}
+}
+
+// tick is one step, on the leader.
+func (p *Planner) tick(ctx context.Context) {
+	q := p.mesh.Quorum.Status()
+	state := p.mesh.Quorum.State()
+	mode := plannerMode(p.env.Config.Planner, state.Value("planner"))
+	if q.Leader != member.ID(p.env.ID) || !q.HasQuorum || mode == plannerOff {
+		p.leading = false
+		p.mu.Lock()
+		p.last = fleet.PlannerSays{}
+		p.mu.Unlock()
+		return
+	}
+	in, model := p.input(state)
+	if !p.leading {
+		p.leading = true
+		p.step = p.env.Config.PlanStep
+		if p.step == nil {
+			p.step = scheduler.NewPlanner(in.Now).Step
+		}
+		in.Load = scheduler.PlanLoad{} // what came before it led
+	}
+	v := p.step(in)
+	said := p.say(v, mode, model)
+	if v.Change && mode == plannerAuto {
+		p.propose(ctx, state, v, said)
+	}
+}
+
+// propose has the nodes agree on roles.
+func (p *Planner) propose(ctx context.Context, state quorum.State, v scheduler.Verdict, said fleet.PlannerSays) {
+	ctx, cancel := context.WithTimeout(ctx, mesh.CommitTimeout)
+	defer cancel()
+	plan := quorum.RolePlan{Epoch: state.RolePlan.Epoch + 1, Roles: v.Roles, Reason: firstBytes(said.Reasons, reasonMax)}
+	if err := p.mesh.Quorum.Change(ctx, quorum.Change{RolePlan: &plan}); err != nil {
+		p.env.Log.Warn("a plan could not be agreed on; the last one holds", "reason", plan.Reason, "error", err)
+		return
+	}
+	p.env.Events.Emit(event.PlanMade{Epoch: plan.Epoch, Roles: p.named(v.Roles), Rollback: v.Rollback, Reason: plan.Reason,
+		TTFTMs: v.Forecast.TTFTMs, ITLMs: v.Forecast.ITLMs})
+}
+
+// reasonMax bounds the reason of a plan, in bytes; the quorum takes some more.
+const reasonMax = 1000
+
+// firstBytes joins sentences as long as they fit.
+func firstBytes(sentences []string, limit int) (out string) {
+	for _, s := range sentences {
+		if len(out)+len(s)+2 > limit {
+			break
+		}
+		if out != "" {
+			out += "; "
+		}
+		out += s
+	}
+	return out
+}
+
+func (p *Planner) named(roles map[member.ID]member.Role) map[string]string {
+	out := map[string]string{}
+	for id, role := range roles {
+		out[p.fleet.Name(id)] = string(role)
+	}
+	return out
+}
+
+// say keeps what all nodes are told.
+func (p *Planner) say(v scheduler.Verdict, mode, model string) fleet.PlannerSays {
+	says := fleet.PlannerSays{Time: time.Now().Round(time.Second), Leader: p.env.Config.Name, Mode: mode, Model: model, Reasons: v.Reasons, Forecast: v.Forecast, Others: v.Others}
+	p.mu.Lock()
+	before := p.last
+	switch {
+	case v.Change && mode == plannerAdvise:
+		says.Advice = p.named(v.Roles)
+	case mode == plannerAdvise && len(before.Advice) > 0:
+		says.Advice = before.Advice
+	}
+	p.last = says
+	p.mu.Unlock()
+	if v.Change && mode == plannerAdvise {
+		p.env.Events.Emit(event.PlanMade{Advice: true, Roles: says.Advice, Rollback: v.Rollback, Reason: firstBytes(v.Reasons, reasonMax), TTFTMs: v.Forecast.TTFTMs, ITLMs: v.Forecast.ITLMs})
+	}
+	return says
+}
+
+// LastDecision is what this node tells as a leader; nil: it does not lead.
+func (p *Planner) LastDecision() *fleet.PlannerSays {
+	if p == nil {
+		return nil
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.last.Mode == "" {
+		return nil
+	}
+	says := p.last
+	return &says
+}
+
+// workLeft is what counts of a model's work after each step: minutes decide which model
+// is planned for, or a plan would not outlive the first answer of another one.
+const workLeft = 0.97
+
+// input is what a step goes by: what the nodes have told. The model is the one that
+// most of the work of late was for, or the one that this node prefers.
+func (p *Planner) input(state quorum.State) (in scheduler.PlanInput, model string) {
+	now := time.Now()
+	in = scheduler.PlanInput{Now: sinceMidnight(p.env.Started) + now.Sub(p.env.Started), Transfers: p.env.Config.KVRAM != 0, Roles: state.RolePlan.Roles,
+		TTFTMs: settingMs(state, "slo_ttft_ms"), ITLMs: settingMs(state, "slo_itl_ms")}
+	fallback, _ := p.store.Resolve(p.runner.OrDefault(""))
+	views := p.fleet.Snapshot()
+	loads := map[string]scheduler.PlanLoad{}
+	seen := map[workKey]fleet.Work{}
+	for id, v := range views {
+		for i, w := range v.Load.Work {
+			if i >= worksMax {
+				break
+			}
+			key := workKey{id, w.Digest}
+			before, known := p.before[key]
+			if !known {
+				before = w // what it did before is not of now
+			}
+			d := w.Since(before)
+			loads[w.Digest] = loads[w.Digest].Plus(d)
+			seen[key] = w
+		}
+	}
+	p.before = seen
+	shares := map[string]float64{}
+	for d, share := range p.shares {
+		if share *= workLeft; share >= 1 {
+			shares[d] = share
+		}
+	}
+	for d, l := range loads {
+		shares[d] += l.PromptTokens + l.AnswerTokens
+	}
+	p.shares = shares
+	digest, most := fallback.Digest, 0.0
+	for d, share := range shares {
+		if share > most || share == most && most > 0 && d < digest {
+			digest, most = d, share
+		}
+	}
+	in.Load = loads[digest]
+	for id, v := range views {
+		node := scheduler.PlanNode{ID: id, Name: v.Member.Name, State: v.Member.State, Role: v.Member.Role, Fixed: v.Load.Fixed, Age: now.Sub(v.Reported)}
+		for i := range v.Load.Models {
+			l := &v.Load.Models[i]
+			if l.Digest == "" || l.Digest != digest {
+				continue
+			}
+			node.Model, model = l.ForScheduler(l.Name, now.Sub(v.Reported)), l.Name
+			if l.BlockTokens > 0 && in.BlockTokens == 0 {
+				in.BlockTokens, in.BytesPerToken = l.BlockTokens, l.KVBytes
+			}
+			break
+		}
+		in.Nodes = append(in.Nodes, node)
+		for _, l := range v.Load.Links {
+			in.Links = append(in.Links, scheduler.Link{A: id, B: l.From, Goodput: scheduler.Figure{Value: l.Goodput}, RTTMs: scheduler.Figure{Value: l.RTTMs}})
+		}
+	}
+	return in, model
+}
+
+// sinceMidnight places a moment in its day, by this machine's clock and zone.
+func sinceMidnight(t time.Time) time.Duration {
+	y, m, d := t.Date()
+	return t.Sub(time.Date(y, m, d, 0, 0, 0, 0, t.Location()))
+}
+
+// settingMs is a setting that is a number of ms; its table allows nothing else.
+func settingMs(s quorum.State, name string) float64 {
+	ms, _ := strconv.ParseFloat(s.Value(name), 64)
+	return ms
+}
+
+// status is the planner's part of the status of this node.
+func (p *Planner) Status() PlannerStatus {
+	s := PlannerStatus{Mode: p.env.Config.Planner, Plan: map[string]string{}, Role: p.Role(), Reasons: []string{}, History: []PlanChange{}, Estimator: p.Workload.estimatorError()}
+	if !p.mesh.IsOpen() {
+		s.RoleWhy = "this node is alone"
+		return s
+	}
+	state := p.mesh.Quorum.State()
+	s.Mode = plannerMode(p.env.Config.Planner, state.Value("planner"))
+	r := p.Roles
+	r.mu.Lock()
+	s.Epoch, s.Reason, s.RoleWhy, s.History = r.plan.Epoch, r.plan.Reason, r.why, append(s.History, r.history...)
+	roles := r.plan.Roles
+	r.mu.Unlock()
+	s.Plan = p.named(roles)
+	if to := r.Pending(); to != "" {
+		s.Taking, s.Left = string(to), p.leftOf(to)
+	}
+	if s.Says = p.plannerSays(); s.Says != nil {
+		s.Reasons, s.Forecast = s.Says.Reasons, s.Says.Forecast
+	}
+	return s
+}
+
+// plannerSays is what the leader has told; nil: none.
+func (p *Planner) plannerSays() *fleet.PlannerSays {
+	if says := p.LastDecision(); says != nil {
+		return says
+	}
+	return p.fleet.Snapshot()[p.mesh.Quorum.Status().Leader].Load.Planner
+}

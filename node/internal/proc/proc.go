@@ -1,0 +1,48 @@
+// Package proc holds what would be process globals if several nodes could not share a
+// process: id, settings, log and lifetime. It refers to none of the node's parts.
+package proc
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"tandem/node/engine"
+	"tandem/node/internal/config"
+	"tandem/node/internal/event"
+)
+
+// Env is fixed once node.New has returned, except for its counters.
+type Env struct {
+	ID      string // of the node
+	Version string // of the program
+	Started time.Time
+	Config  config.Config
+	Driver  engine.Driver
+	Log     *slog.Logger
+	Events  *event.Hub
+
+	Stopping context.Context // ends when shutdown begins
+	Requests context.Context // parent of all requests; ends when the drain time is over
+	Running  atomic.Int64    // requests in flight, including those of peers
+
+	tasks sync.WaitGroup
+}
+
+// Go runs fn on a goroutine that shutdown waits for.
+func (e *Env) Go(fn func()) { e.tasks.Go(fn) }
+
+// Wait waits for the goroutines of Go.
+func (e *Env) Wait() { e.tasks.Wait() }
+
+// CloseTimeout bounds each step of shutdown after the drain: cancelled requests and models freed.
+const CloseTimeout = 15 * time.Second
+
+// ErrStopping refuses what comes after the node began to stop.
+var ErrStopping = errors.New("the node is stopping")
+
+// Milliseconds is the unit of reports and estimates.
+func Milliseconds(d time.Duration) float64 { return d.Seconds() * 1000 }

@@ -1,0 +1,103 @@
+package prompt
+
+import (
+	"slices"
+
+	"tandem/node/api"
+	"tandem/node/engine"
+)
+
+// bytesPerToken estimates the size of text that is dropped without being tokenized.
+const bytesPerToken = 4
+
+func isInfill(prompt api.Prompt) bool { return prompt.Infill || prompt.Suffix != "" }
+
+// infill builds a fill-in-the-middle prompt. One of limit tokens or more is cut to budget:
+// the last files get up to half of that, whatever the cursor position, so that they stay in
+// the prefix cache; the text before and after the cursor shares the rest 3:1.
+func infill(vocab engine.Vocab, prompt api.Prompt, limit, budget int) (tokens []engine.Token, dropped int, err error) {
+	pre, suf, mid, ok := vocab.Infill()
+	if !ok {
+		field := "suffix"
+		if prompt.Infill {
+			field = "model"
+		}
+		return nil, 0, api.BadRequest(field, "%s: this model has no tokens for filling in the middle; use a code model that has them", field)
+	}
+	b := infillBuilder{vocab: vocab}
+	head, current := b.frame(prompt.Infill)
+	prefix, suffix := b.text(prompt.Text), b.text(prompt.Suffix)
+	var files [][]engine.Token // last first
+	fileTokens := 0
+	for _, file := range slices.Backward(prompt.Files) {
+		if fileTokens >= limit {
+			dropped += len(file.Text) / bytesPerToken
+			continue
+		}
+		files = append(files, b.file(file))
+		fileTokens += len(files[len(files)-1])
+	}
+	const markers = 3
+	fixed := len(head) + len(current) + markers
+	if content := fileTokens + len(prefix) + len(suffix); fixed+content >= limit && fixed < budget {
+		for fileTokens > (budget-fixed)/2 {
+			fileTokens -= len(files[len(files)-1])
+			files = files[:len(files)-1]
+		}
+		rest := budget - fixed - fileTokens
+		suffix = suffix[:min(len(suffix), max(rest/4, rest-len(prefix)))]
+		prefix = dropOldTokens(prefix, 0, rest-len(suffix))
+		dropped += content - fileTokens - len(prefix) - len(suffix)
+	}
+	slices.Reverse(files)
+	return slices.Concat(head, slices.Concat(files...), current, []engine.Token{pre}, prefix, []engine.Token{suf}, suffix, []engine.Token{mid}), dropped, b.err
+}
+
+// infillBuilder tokenizes the parts of such a prompt and keeps the first error.
+type infillBuilder struct {
+	vocab     engine.Vocab
+	separator []engine.Token // starts a file; nil if the model has none
+	err       error
+}
+
+// frame returns what starts the prompt and what starts the current file. With project set it
+// uses the repository-level format, with llama-server's stand-in names, if the model has one.
+func (b *infillBuilder) frame(project bool) (head, current []engine.Token) {
+	if b.vocab.AddBOS() {
+		head = []engine.Token{b.vocab.BOS()}
+	}
+	if !project {
+		return head, nil
+	}
+	if repo := b.control("<|repo_name|>", "<|fim_repo|>", "<fim-repo>", "<REPO>", "<reponame>"); repo != nil {
+		head = slices.Concat(head, repo, b.text("myproject\n"))
+	}
+	if b.separator = b.control("<|file_sep|>"); b.separator != nil {
+		current = b.file(api.InfillFile{Name: "filename"})
+	}
+	return head, current
+}
+
+func (b *infillBuilder) file(f api.InfillFile) []engine.Token {
+	if b.separator == nil {
+		return slices.Concat(b.text("\n\n--- snippet ---\n\n"), b.text(f.Text))
+	}
+	return slices.Concat(b.separator, b.text(f.Name+"\n"), b.text(f.Text))
+}
+
+// control returns the first of the spellings that is a single token, or nil.
+func (b *infillBuilder) control(spellings ...string) []engine.Token {
+	for _, text := range spellings {
+		if tokens, err := b.vocab.Tokenize(text, true); err == nil && len(tokens) == 1 {
+			return tokens
+		}
+	}
+	return nil
+}
+
+func (b *infillBuilder) text(text string) (tokens []engine.Token) {
+	if b.err == nil {
+		tokens, b.err = b.vocab.Tokenize(text, false)
+	}
+	return tokens
+}

@@ -1,0 +1,97 @@
+// Package prompt converts between text and tokens for one model: it renders, tokenizes,
+// limits and truncates prompts, compiles their constraints, and assembles generated tokens
+// into text. It has no shared state.
+package prompt
+
+import (
+	"context"
+	"math/rand/v2"
+
+	"tandem/node/api"
+	"tandem/node/engine"
+)
+
+// Plan is a request in terms of the engine: one token list per prompt, and how
+// to choose what follows.
+type Plan struct {
+	Prompts   [][]engine.Token
+	Sampling  engine.Sampling
+	thinkOpen bool // the prompt ends inside thoughts
+	Warnings  []string
+	limit     int // context size that the prompts must fit; 0: none
+	Truncated int // prompt tokens dropped
+}
+
+// Tokens counts the prompts' tokens, each prompt once.
+func (p *Plan) Tokens() int {
+	total := 0
+	for _, prompt := range p.Prompts {
+		total += len(prompt)
+	}
+	return total
+}
+
+// Longest is the token count of the longest prompt.
+func (p *Plan) Longest() (n int) {
+	for _, prompt := range p.Prompts {
+		n = max(n, len(prompt))
+	}
+	return n
+}
+
+// Prepare renders and tokenises the prompts and compiles the constraints. All
+// that can be refused because of the model is refused here. A request may have as many
+// tokens as there is room for on some node.
+func Prepare(ctx context.Context, model *Model, room int, r *api.Request) (*Plan, error) {
+	if err := CheckModel(model, r); err != nil {
+		return nil, err
+	}
+	p := &Plan{Warnings: concessions(model, room, r)}
+	if r.Context > 0 {
+		room = min(room, r.Context)
+	}
+	p.limit = room
+	if err := checkRequestTokenIDs(model.Vocab, r); err != nil {
+		return nil, err
+	}
+	if err := buildBoundedPrompts(ctx, model, r, p); err != nil {
+		return nil, err
+	}
+	for _, prompt := range p.Prompts {
+		if len(prompt)+1 > room {
+			return nil, api.ContextExceeded(len(prompt), room)
+		}
+	}
+	p.Sampling = sampling(r.Sampling)
+	return p, constrain(model.Template(r), r, p)
+}
+
+// MinLimit of two limits of which 0 means none.
+func MinLimit(a, b int) int {
+	if a == 0 {
+		return b
+	}
+	return min(a, b)
+}
+
+// sampling translates the API's settings. A seed that the client did not give is
+// drawn here, so that the request can be continued elsewhere.
+func sampling(s api.Sampling) engine.Sampling {
+	out := engine.Sampling{
+		Temperature: float32(s.Temperature), TopK: int32(s.TopK), TopP: float32(s.TopP), MinP: float32(s.MinP), TypicalP: float32(s.TypicalP),
+		RepeatPenalty: float32(s.RepeatPenalty), RepeatLastN: int32(s.RepeatLastN),
+		FrequencyPenalty: float32(s.FrequencyPenalty), PresencePenalty: float32(s.PresencePenalty),
+		Mirostat: int32(s.Mirostat), MirostatTau: float32(s.MirostatTau), MirostatEta: float32(s.MirostatEta),
+		TopLogprobs: s.TopLogprobs, IgnoreEOS: s.IgnoreEOS, Seed: rand.Uint64(),
+	}
+	if s.Seed != nil {
+		out.Seed = *s.Seed
+	}
+	if len(s.LogitBias) > 0 {
+		out.LogitBias = make(map[engine.Token]float32, len(s.LogitBias))
+		for token, bias := range s.LogitBias {
+			out.LogitBias[token] = float32(bias)
+		}
+	}
+	return out
+}

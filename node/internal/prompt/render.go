@@ -1,0 +1,242 @@
+package prompt
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+
+	"tandem/node/api"
+	"tandem/node/chat"
+	"tandem/node/engine"
+	"tandem/node/grammar"
+	"tandem/node/internal/rpc"
+)
+
+// buildPrompts fills the plan with the tokens of the request's prompts, truncated to its limit
+// if the request allows that.
+func buildPrompts(ctx context.Context, model *Model, r *api.Request, p *Plan) error {
+	if r.Messages == nil {
+		if r.Truncate {
+			return truncateRaw(model.Vocab, r, p)
+		}
+		return tokenizePrompts(model.Vocab, r.Prompts, p)
+	}
+	if err := checkTokenIDs(model.Vocab, "context", r.History); err != nil {
+		return err
+	}
+	render := RenderChat
+	if r.Truncate {
+		render = truncateChat
+	}
+	if err := render(ctx, model.Vocab, model.Template(r), r, p); err != nil {
+		return err
+	}
+	prependHistory(model.Vocab, r, p)
+	return nil
+}
+
+// prependHistory puts Ollama's context before the rendered prompt.
+func prependHistory(vocab engine.Vocab, r *api.Request, p *Plan) {
+	history, turn := r.History, p.Prompts[0]
+	if len(history) == 0 {
+		return
+	}
+	var bos []engine.Token
+	if vocab.AddBOS() && len(turn) > 0 && turn[0] == vocab.BOS() {
+		bos, turn = turn[:1], turn[1:]
+		if history[0] == bos[0] {
+			history = history[1:]
+		}
+	}
+	if fixed := len(bos) + len(turn); r.Truncate && fixed+len(history) >= p.limit {
+		kept := dropOldTokens(history, r.KeepTokens, promptBudget(r, p.limit)-fixed)
+		p.noteTruncation(len(history)-len(kept), "dropped the oldest part of the context field")
+		history = kept
+	}
+	p.Prompts[0] = slices.Concat(bos, history, turn)
+}
+
+// RenderMessages applies the chat template.
+func RenderMessages(ctx context.Context, template *chat.Template, r *api.Request) (chat.Prompt, error) {
+	return template.Render(ctx, chat.Input{Messages: r.Messages, Tools: r.Tools, Choice: r.ToolChoice, Args: r.TemplateArgs, Think: r.Think,
+		Now: time.Now(), AddGenerationPrompt: true, Continue: r.Continue})
+}
+
+// RenderChat turns messages into the tokens of one prompt.
+func RenderChat(ctx context.Context, vocab engine.Vocab, template *chat.Template, r *api.Request, p *Plan) error {
+	prompt, err := RenderMessages(ctx, template, r)
+	if err != nil {
+		return err
+	}
+	tokens, err := tokenizeChat(vocab, prompt)
+	p.addChat(prompt, tokens)
+	return err
+}
+
+func (p *Plan) addChat(prompt chat.Prompt, tokens []engine.Token) {
+	p.thinkOpen, p.Warnings = prompt.ThinkOpen, append(p.Warnings, prompt.Warnings...)
+	p.Prompts = append(p.Prompts, tokens)
+}
+
+// tokenizeChat tokenizes a rendered prompt. Plain segments hold text of users that looks
+// like control tokens: they are tokenised as text.
+func tokenizeChat(vocab engine.Vocab, prompt chat.Prompt) ([]engine.Token, error) {
+	tokens, err := tokenizeSegments(vocab, prompt.Segments)
+	if vocab.AddBOS() && !prompt.HasBOS {
+		tokens = slices.Insert(tokens, 0, vocab.BOS())
+	}
+	return tokens, err
+}
+
+func tokenizeSegments(vocab engine.Vocab, segments []chat.Segment) (tokens []engine.Token, err error) {
+	for _, s := range segments {
+		part, err := vocab.Tokenize(s.Text, !s.Plain)
+		if err != nil {
+			return nil, err
+		}
+		tokens = append(tokens, part...)
+	}
+	return tokens, nil
+}
+
+// reasoningField names the field with which a request asked for reasoning.
+func reasoningField(r *api.Request) string {
+	switch {
+	case r.Endpoint == "messages":
+		return "thinking"
+	case r.Endpoint == "responses":
+		return "reasoning.effort"
+	case r.TemplateArgs["enable_thinking"] != nil:
+		return "chat_template_kwargs.enable_thinking"
+	case r.TemplateArgs["reasoning_effort"] != nil:
+		return "reasoning_effort"
+	}
+	return "think"
+}
+
+func isOllama(r *api.Request) bool { return strings.HasPrefix(r.Endpoint, "ollama_") }
+
+// CheckModel refuses what a model cannot do at all.
+func CheckModel(model *Model, r *api.Request) error {
+	if model.Pooled {
+		return rpc.ErrNoText(r.Model)
+	}
+	if isOllama(r) && thinksInVain(model, r) { // in Ollama's words, which its clients match
+		return api.BadRequest("think", "think: model %q does not support thinking; allowed: false", r.Model)
+	}
+	return nil
+}
+
+// concessions are what clients in wide use ask of every model, and do without: the answer
+// says so instead of a refusal.
+func concessions(model *Model, room int, r *api.Request) (warnings []string) {
+	if r.Context > room {
+		warnings = append(warnings, fmt.Sprintf("num_ctx: %d is more than the context of %d tokens, which holds; start a node with --ctx %d to allow that", r.Context, room, r.Context))
+	}
+	if thinksInVain(model, r) {
+		warnings = append(warnings, fmt.Sprintf("%s: model %q has no thoughts", reasoningField(r), r.Model))
+	}
+	if r.Messages != nil {
+		if name := model.Template(r).Capabilities().Fallback; name != "" {
+			warnings = append(warnings, fmt.Sprintf("the model has no chat template: using the %s fallback", name))
+		}
+	}
+	return append(warnings, TemplateWarnings(model, r)...)
+}
+
+// thinksInVain tells whether thoughts are wanted of a model that has none.
+func thinksInVain(model *Model, r *api.Request) bool {
+	if r.Messages == nil || r.Think == nil || !*r.Think {
+		return false
+	}
+	caps := model.Template(r).Capabilities()
+	return !caps.Thinking && !caps.Reasoning
+}
+
+// tokenizePrompts takes raw prompts as they are: text with its control tokens,
+// after a BOS token where the model wants one, or token ids.
+func tokenizePrompts(vocab engine.Vocab, prompts []api.Prompt, p *Plan) error {
+	for _, prompt := range prompts {
+		tokens := prompt.Tokens
+		var err error
+		switch {
+		case tokens != nil:
+		case isInfill(prompt):
+			tokens, _, err = infill(vocab, prompt, math.MaxInt, math.MaxInt)
+		default:
+			if tokens, err = vocab.Tokenize(prompt.Text, !prompt.Plain); err == nil && vocab.AddBOS() {
+				tokens = append([]engine.Token{vocab.BOS()}, tokens...)
+			}
+		}
+		if err != nil {
+			return err
+		}
+		if len(tokens) == 0 {
+			return api.BadRequest("prompt", "prompt: it is empty, and this model has no token to begin a text with; allowed: at least one token")
+		}
+		p.Prompts = append(p.Prompts, tokens)
+	}
+	return nil
+}
+
+// constrain turns the wanted format and the tools into one grammar: with tools that may
+// be called, an answer is calls or has the format.
+func constrain(template *chat.Template, r *api.Request, p *Plan) error {
+	s, text := &p.Sampling, jsonText(r.Format)
+	tools := r.Messages != nil && len(r.Tools) > 0 && r.ToolChoice.Mode != "none"
+	var err error
+	switch {
+	case tools && r.Format.Grammar != "":
+		return api.BadRequest("grammar", "grammar: it cannot be combined with tools; allowed: a JSON Schema, or tool_choice none")
+	case tools:
+		c, err := template.ToolConstraint(r.Tools, r.ToolChoice, r.ParallelToolCalls, p.thinkOpen, text)
+		if err != nil {
+			return err
+		}
+		s.Grammar, s.Triggers, p.Warnings = c.Grammar, c.Triggers, append(p.Warnings, c.Warnings...)
+	case r.Format.Grammar != "":
+		s.Grammar, err = r.Format.Grammar, grammar.Check(r.Format.Grammar)
+		if p.thinkOpen {
+			s.Triggers = []string{template.AfterThoughts()}
+		}
+	case text != nil:
+		s.Grammar, err = jsonGrammar(template, r, p, text)
+	}
+	return err
+}
+
+// jsonText adds the rule for the text of an answer in JSON; nil: any text will do.
+func jsonText(f api.Format) func(*grammar.Builder) (string, error) {
+	switch {
+	case f.JSON:
+		return func(b *grammar.Builder) (string, error) { return b.JSONObject(), nil }
+	case f.Schema != nil && !f.Strict:
+		return func(b *grammar.Builder) (string, error) { return b.RelaxedSchema(f.Schema) }
+	case f.Schema != nil:
+		return func(b *grammar.Builder) (string, error) { return b.Schema(f.Schema) }
+	}
+	return nil
+}
+
+// jsonGrammar is the grammar of an answer in JSON. A chat model may think first.
+func jsonGrammar(template *chat.Template, r *api.Request, p *Plan, text func(*grammar.Builder) (string, error)) (string, error) {
+	b, prefix := grammar.NewBuilder(), ""
+	if r.Messages != nil {
+		prefix = template.ReasoningPrefix(b, p.thinkOpen)
+	}
+	rule, err := text(b)
+	if err != nil {
+		return "", err
+	}
+	p.Warnings = append(p.Warnings, b.Warnings()...)
+	return b.Grammar(prefix + rule)
+}
+
+// ParserOptions is what the parser of answers has to know of a request.
+func ParserOptions(r *api.Request, p *Plan) chat.ParserOptions {
+	return chat.ParserOptions{Tools: r.Tools, Choice: r.ToolChoice, Parallel: r.ParallelToolCalls, ThinkOpen: p.thinkOpen, Continue: r.Continue, Source: rand.NewPCG(rand.Uint64(), rand.Uint64())}
+}

@@ -1,0 +1,158 @@
+package rpc
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"time"
+
+	"tandem/cluster/member"
+	"tandem/cluster/quorum"
+	"tandem/node/api"
+	"tandem/node/engine"
+	"tandem/node/models"
+	"tandem/xfer"
+)
+
+// LostError says that the node that computed an answer is gone, or gives it up.
+type LostError struct {
+	Node         member.ID
+	Err          error
+	EngineFailed bool // its engine failed; the node itself is there
+}
+
+// DeclinedError is why another node cannot answer, in its own words.
+type DeclinedError string
+
+// PullingError is why a node is not ready, or has no model yet: the start gets it.
+type PullingError struct{ Ref string }
+
+// MovedStopping is told to a node whose request this one gives back.
+const MovedStopping = "the node is stopping"
+
+// EngineFailure is the error of a request that had begun. The end of the caller's
+// context is told as its cause, an API error as it is, everything else as an error of the engine.
+func EngineFailure(ctx context.Context, err error) error {
+	var known *api.Error
+	switch {
+	case ctx.Err() != nil:
+		return context.Cause(ctx)
+	case errors.As(err, &known):
+		return err
+	}
+	return fmt.Errorf("the engine failed: %w", err)
+}
+
+// RaftRefusal is what a client sees of a change that did not come about.
+func RaftRefusal(err error) error {
+	var none *quorum.NoQuorumError
+	var invalid *quorum.InvalidError
+	switch {
+	case errors.As(err, &invalid):
+		return api.BadRequest(invalid.Field, "%s", invalid.Error())
+	case errors.Is(err, quorum.ErrHasQuorum):
+		return WithStatus(http.StatusConflict, "has_quorum", err)
+	case errors.As(err, &none), errors.Is(err, context.DeadlineExceeded), errors.Is(err, quorum.ErrBusy), errors.Is(err, quorum.ErrClosed), errors.Is(err, quorum.ErrUncertain):
+		return api.Busy(http.StatusServiceUnavailable, 5*time.Second, "%s", err.Error())
+	}
+	return err
+}
+
+// ExceedsContext reports whether err is a context_length_exceeded refusal.
+func ExceedsContext(err error) bool {
+	e, ok := errors.AsType[*api.Error](err)
+	return ok && e.Code == "context_length_exceeded"
+}
+
+func (e *LostError) Error() string { return fmt.Sprintf("node %s: %v", e.Node.Short(), e.Err) }
+
+func (e *LostError) Unwrap() error { return e.Err }
+
+func (e DeclinedError) Error() string { return string(e) }
+
+// Retryable tells whether a refusal is the node's and not the request's.
+func Retryable(err error) bool {
+	var lost *LostError
+	var known *api.Error
+	err = Refusal("", err)
+	switch {
+	case errors.As(err, &lost):
+		return true
+	case errors.As(err, &known):
+		return known.Status >= http.StatusInternalServerError || known.Status == http.StatusTooManyRequests
+	}
+	return false
+}
+
+// Disconnected tells whether a connection was lost, and perhaps not the node behind it.
+func Disconnected(err error) bool {
+	var lost *xfer.PeerLostError
+	return errors.As(err, &lost)
+}
+
+// LostOr is the cause of ctx if that has ended, else the loss of a node.
+func LostOr(ctx context.Context, node member.ID, err error) error {
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	return &LostError{Node: node, Err: err}
+}
+
+// MeantModel finds which models of a list a short name means; "": none. The error is
+// that there are several.
+func MeantModel(name string, list []string) (string, error) {
+	full, err := models.Meant(name, list)
+	var several *models.AmbiguousError
+	if err != nil && !errors.As(err, &several) {
+		return "", nil
+	}
+	return full, err
+}
+
+func (e *PullingError) Error() string { return fmt.Sprintf("model %s is being pulled", e.Ref) }
+
+// Matches tells whether a request names that model.
+func (e *PullingError) Matches(name string) bool {
+	full, err := MeantModel(name, []string{e.Ref})
+	return name == e.Ref || err == nil && full != ""
+}
+
+// IsNodeFault tells whether a node could not load a model, or its engine broke. Else it is gone,
+// stops, or has no place, which its reports tell.
+func IsNodeFault(err error) bool {
+	var lost *LostError
+	var said DeclinedError
+	var known *api.Error
+	var full *engine.QueueFullError
+	switch {
+	case errors.As(err, &said):
+		return said != MovedStopping
+	case errors.As(err, &lost):
+		return lost.EngineFailed
+	}
+	return !errors.As(err, &known) && !errors.As(err, &full) && !errors.Is(err, engine.ErrClosed)
+}
+
+// Declined tells why a model cannot be used here now. That too many wait for a place is no
+// fault of this node, or it would get no requests for minutes. All else is its trouble:
+// another one may be able to.
+func Declined(model string, err error) Response {
+	var full *engine.QueueFullError
+	if errors.As(err, &full) {
+		return Response{Refused: AsAPIError(model, err)}
+	}
+	return Response{Moved: err.Error()}
+}
+
+// AsAPIError is what a client would be told of an error; nil for nil.
+func AsAPIError(model string, err error) *api.Error {
+	if err == nil {
+		return nil
+	}
+	var known *api.Error
+	if errors.As(Refusal(model, err), &known) {
+		return known
+	}
+	return &api.Error{Status: 503, Type: "server_error", Code: "unavailable", Message: err.Error()}
+}

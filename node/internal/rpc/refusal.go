@@ -1,0 +1,138 @@
+package rpc
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"time"
+
+	"tandem/node/api"
+	"tandem/node/chat"
+	"tandem/node/engine"
+	"tandem/node/grammar"
+	"tandem/node/models"
+	"tandem/node/models/gguf"
+	"tandem/node/models/safetensors"
+	"tandem/scheduler"
+)
+
+// memoryRetry is what a client is told when a model does not fit beside those
+// that are in use: about as long as a chat pauses.
+const memoryRetry = 30 * time.Second
+
+// pullingRetry is what a client is told when the start is still getting the model.
+const pullingRetry = 10 * time.Second
+
+// CodeReadOnly marks models that are read from folders of other programs.
+const CodeReadOnly = "read_only"
+
+// Refusal is the one table from errors of the parts to what a client sees. It
+// returns nil for nil; what it does not know is a fault of the node, told
+// without its internals.
+func Refusal(model string, err error) error {
+	var known *api.Error
+	var (
+		name      *models.RefError
+		several   *models.AmbiguousError
+		broken    *models.BrokenError
+		readOnly  *models.ReadOnlyError
+		digest    *models.DigestError
+		space     *models.SpaceError
+		reach     *models.UnreachableError
+		status    *models.StatusError
+		format    *gguf.FormatError
+		strange   *safetensors.Error
+		full      *engine.QueueFullError
+		long      *engine.PromptTooLongError
+		memory    *engine.NoMemoryError
+		badToken  *engine.InvalidTokenError
+		badRules  *engine.GrammarError
+		schema    *grammar.Error
+		syntax    *grammar.SyntaxError
+		rendering *chat.RenderError
+		busy      *scheduler.Busy
+		notReady  *scheduler.NotReadyError
+		unknown   *scheduler.UnknownModelError
+		tooLong   *scheduler.TooLongError
+		pulling   *PullingError
+		lost      *LostError
+		said      DeclinedError
+	)
+	switch {
+	case err == nil:
+		return nil
+	case errors.As(err, &known):
+		return known
+	case errors.As(err, &busy):
+		return api.Busy(http.StatusTooManyRequests, busy.RetryAfter, "%s", busy.Error())
+	case errors.As(err, &notReady):
+		return api.Busy(http.StatusServiceUnavailable, notReady.RetryAfter, "%s", notReady.Error())
+	case errors.As(err, &pulling):
+		return api.Busy(http.StatusServiceUnavailable, pullingRetry, "%s; try again later", pulling.Error())
+	case errors.As(err, &unknown):
+		return api.NotFound(model)
+	case errors.As(err, &tooLong):
+		return api.ContextExceeded(tooLong.Tokens, tooLong.Max)
+	case errors.As(err, &said):
+		return api.Busy(http.StatusServiceUnavailable, time.Second, "the node that was to answer cannot: %s", said)
+	case errors.As(err, &lost):
+		return api.Busy(http.StatusServiceUnavailable, time.Second, "the node that was to answer is gone; try again")
+	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
+		return err
+	case errors.As(err, &name):
+		return api.BadRequest(name.Field, "%s", name.Error())
+	case errors.As(err, &several):
+		return api.BadRequest("model", "%s", several.Error())
+	case errors.As(err, &format):
+		return WithStatus(http.StatusBadRequest, "invalid_model", format)
+	case errors.As(err, &strange):
+		return WithStatus(http.StatusUnprocessableEntity, "invalid_model", err)
+	case errors.As(err, &broken):
+		return WithStatus(http.StatusUnprocessableEntity, "invalid_model", broken)
+	case errors.As(err, &readOnly):
+		return WithStatus(http.StatusForbidden, CodeReadOnly, readOnly)
+	case errors.As(err, &digest):
+		return WithStatus(http.StatusBadRequest, "digest_mismatch", digest)
+	case errors.As(err, &space):
+		return WithStatus(http.StatusInsufficientStorage, "disk_full", space)
+	case errors.As(err, &reach):
+		return WithStatus(http.StatusBadGateway, "unreachable", reach)
+	case errors.Is(err, models.ErrNotFound):
+		return api.NotFound(model)
+	case errors.As(err, &status):
+		return WithStatus(http.StatusBadGateway, "bad_answer", status)
+	case errors.As(err, &long):
+		return api.ContextExceeded(long.Tokens, long.Context)
+	case errors.As(err, &full):
+		return api.Busy(http.StatusTooManyRequests, full.RetryAfter, "%s; try again later", full.Error())
+	case errors.As(err, &memory):
+		return api.Busy(http.StatusServiceUnavailable, memoryRetry, "%s", memory.Error())
+	case errors.As(err, &badToken):
+		return api.BadRequest("prompt", "prompt: %s", badToken.Error())
+	case errors.As(err, &badRules):
+		return api.BadRequest("grammar", "%s", badRules.Error())
+	case errors.As(err, &schema):
+		return api.BadRequest("response_format", "%s", schema.Error())
+	case errors.As(err, &syntax):
+		return api.BadRequest("grammar", "%s", syntax.Error())
+	case errors.As(err, &rendering):
+		return api.BadRequest("messages", "%s", rendering.Error())
+	case errors.Is(err, engine.ErrClosed):
+		return api.Busy(http.StatusServiceUnavailable, time.Second, "the model is being unloaded; try again")
+	case errors.Is(err, engine.ErrNoGeneration):
+		return ErrNoText(model)
+	}
+	return &api.Error{Status: http.StatusInternalServerError, Type: "server_error", Code: "internal_error", Message: err.Error()}
+}
+
+func ErrNoText(model string) error {
+	return api.BadRequest("model", "model %q generates no text; use /v1/embeddings, /v1/rerank if it is a reranker, or another model", model)
+}
+
+func WithStatus(status int, code string, err error) *api.Error {
+	kind := "invalid_request_error"
+	if status >= 500 {
+		kind = "server_error"
+	}
+	return &api.Error{Status: status, Type: kind, Code: code, Message: err.Error()}
+}

@@ -1,0 +1,147 @@
+package runner
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"tandem/node/engine"
+	"tandem/node/internal/config"
+	"tandem/node/internal/datadir"
+	"tandem/node/internal/proc"
+	"tandem/node/models"
+)
+
+// Bounds of the automatic prefix cache budgets, in bytes. The base values are the fixed
+// defaults, and apply to small or unknown models.
+const (
+	ramBudgetMin, ramBudgetBase, ramBudgetMax    int64 = 256 << 20, 1 << 30, 8 << 30
+	diskBudgetMin, diskBudgetBase, diskBudgetMax int64 = 1 << 30, 10 << 30, 256 << 30
+
+	diskContexts        = 16      // full contexts that the disk tier should hold
+	diskHeadroom  int64 = 2 << 30 // covers what the disk tier keeps free within its budget
+	diskTierLimit int64 = 1 << 40 // the largest budget that the disk tier accepts
+)
+
+// autoRAMBudget aims at one full context, within an eighth of the memory that the model leaves.
+func autoRAMBudget(contextBytes, spare int64) int64 {
+	budget := min(max(contextBytes, ramBudgetBase), ramBudgetMax, spare/8)
+	return max(budget/ramBudgetMin, 1) * ramBudgetMin
+}
+
+// autoDiskBudget aims at diskContexts full contexts, within a quarter of the disk space that
+// the cache could take, or half to hold two contexts. It never evicts what is stored; previous
+// is the budget under which that was written, or 0 if unknown.
+func autoDiskBudget(contextBytes, free, stored, previous int64) int64 {
+	contextBytes = min(contextBytes, diskBudgetMax/2)
+	quarter := free/4 + stored/4
+	budget := min(max(diskContexts*contextBytes, diskBudgetBase), diskBudgetMax, quarter)
+	budget = max(budget, 2*min(contextBytes, quarter))
+	budget = max(budget/diskBudgetMin, 1) * diskBudgetMin
+	if stored == 0 {
+		return budget
+	}
+	if previous < stored {
+		previous = max(diskBudgetBase, stored+diskHeadroom)
+	}
+	return min(max(budget, previous), diskTierLimit)
+}
+
+// resolveBudgets replaces automatic KVRAM and KVDisk by numbers. It writes nothing.
+func (rn *Runner) resolveBudgets(ctx context.Context) {
+	c := &rn.env.Config
+	if !c.Auto.KVRAM && !c.Auto.KVDisk {
+		return
+	}
+	contextBytes, spare := int64(0), rn.hostMemory()
+	if m, ok := rn.localDefault(ctx); ok {
+		r := rn.requestAlone(m, GenerateSpec(m))
+		if l, err := engine.PlanLayout(r); err == nil {
+			contextBytes, spare = PrefixBytes(r.Geometry, l.Shape), spare-l.Memory.Total()
+		}
+	}
+	if c.Auto.KVRAM {
+		c.KVRAM = autoRAMBudget(contextBytes, spare)
+	}
+	if c.Auto.KVDisk {
+		text, _ := os.ReadFile(filepath.Join(c.DataDir, datadir.DiskBudgetFile))
+		previous, err := strconv.ParseInt(strings.TrimSpace(string(text)), 10, 64)
+		if err != nil {
+			previous = 0
+		}
+		c.KVDisk = autoDiskBudget(contextBytes, rn.freeDisk(), datadir.Size(filepath.Join(c.DataDir, "kv", "disk")+string(filepath.Separator)), previous)
+	}
+}
+
+// recordDiskBudget saves the budget for the next start. If that fails, the next start derives
+// it from the size of the cache.
+func (rn *Runner) recordDiskBudget() {
+	file := filepath.Join(rn.env.Config.DataDir, datadir.DiskBudgetFile)
+	if rn.cache == nil || rn.env.Config.KVDisk == 0 || datadir.WriteFile(file, []byte(strconv.FormatInt(rn.env.Config.KVDisk, 10)+"\n")) != nil {
+		os.Remove(file)
+	}
+}
+
+// freeDisk is the free space for the disk tier. If unknown, it is enough for the base budget.
+func (rn *Runner) freeDisk() int64 {
+	dir := datadir.NearestExisting(filepath.Join(rn.env.Config.DataDir, "kv", "disk"))
+	free, known := datadir.FreeSpace(dir)
+	if rn.env.Config.FreeDisk != nil {
+		given, err := rn.env.Config.FreeDisk(dir)
+		free, known = given, err == nil
+	}
+	if !known {
+		return 4 * diskBudgetBase
+	}
+	return free
+}
+
+// localDefault is the default model, if it is already on this machine.
+func (rn *Runner) localDefault(ctx context.Context) (models.Model, bool) {
+	if len(rn.env.Config.Models) == 0 {
+		return rn.store.Default(ctx, rn.Fits)
+	}
+	ref := rn.env.Config.Models[0]
+	if models.IsPath(ref) {
+		m, err := rn.store.AddPath(ref)
+		return m, err == nil
+	}
+	m, err := rn.store.Pulled(ref)
+	if err != nil {
+		m, err = rn.store.Resolve(ref)
+	}
+	return m, err == nil
+}
+
+// PrefixBytes is what one full context takes in the prefix cache, which stores all rows of
+// sliding-window layers.
+func PrefixBytes(g engine.Geometry, s engine.Shape) int64 {
+	memory, _ := engine.EstimateMemory(g, engine.Shape{Context: s.Context, Sequences: 1, KVType: s.KVType}) // s was planned, so its type is valid
+	return memory.KV
+}
+
+// Preview predicts the choices of a node that is not running. It loads and writes nothing.
+type Preview struct {
+	KVRAM, KVDisk int64 // prefix cache budgets, in bytes
+	runner        *Runner
+}
+
+// NewPreview resolves the automatic budgets of a configuration.
+func NewPreview(ctx context.Context, c config.Config, store *models.Store) Preview {
+	env := &proc.Env{Config: c, Driver: config.Driver(c)}
+	rn := &Runner{env: env, store: store}
+	rn.resolveBudgets(ctx)
+	return Preview{KVRAM: env.Config.KVRAM, KVDisk: env.Config.KVDisk, runner: rn}
+}
+
+// Fits reports whether a model could be loaded at all.
+func (p Preview) Fits(m models.Model) bool { return p.runner.Fits(m) }
+
+// LayoutRequest describes a model and the memory that is free now.
+func (p Preview) LayoutRequest(m models.Model) engine.LayoutRequest {
+	r := p.runner.layoutRequest(m, GenerateSpec(m))
+	r.Host, r.Devices = p.runner.hostMemory(), p.runner.QueryDevices()
+	return r
+}

@@ -1,0 +1,70 @@
+package runner
+
+import (
+	"cmp"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"tandem/node/calc"
+	"tandem/node/engine"
+	"tandem/node/models/gguf"
+)
+
+// layerTensor matches the name of a layer's tensor. Its groups are the layer and, for routed
+// experts, the kind.
+var layerTensor = regexp.MustCompile(`^blk\.(\d{1,6})\.(ffn_(?:up|down|gate)_(?:ch)?exps)?`)
+
+// summaryGeometry treats all layers of a model as equal.
+func summaryGeometry(s gguf.Summary) engine.Geometry {
+	return engine.Geometry{WeightBytes: s.WeightBytes, Layers: s.Layers, Embedding: s.Embedding, Vocab: s.VocabSize,
+		KVHeads: s.KVHeads, KeyLength: s.KeyLength, ValueLength: s.ValueLength}
+}
+
+// fileGeometry reads the weights, KV rows and sliding window of each layer from a header.
+// What weightBytes has beyond its tensors, such as adapters, is spread over the layers.
+func fileGeometry(f *gguf.File, weightBytes int64) engine.Geometry {
+	model := calc.FromGGUF(f)
+	// Rows differ between layers, so each value of a row counts as a head of length 1.
+	g := engine.Geometry{Layers: f.Layers, Embedding: f.Embedding, FeedForward: model.FeedForward, Vocab: f.VocabSize,
+		KeyLength: 1, KVHeads: make([]uint32, f.Layers), PerLayer: make([]engine.LayerGeometry, f.Layers)}
+	for i, l := range model.Layers {
+		g.KVHeads[i] = uint32(cmp.Or(l.Rows, l.Keys+l.Values))
+		g.StateBytes += 4 * int64(l.State)
+		if !f.IsHybrid {
+			g.PerLayer[i].Window = l.Window
+		}
+	}
+	tied := !hasTensor(f, "output.weight")
+	for _, t := range f.Tensors {
+		g.WeightBytes += t.Bytes
+		match := layerTensor.FindStringSubmatch(t.Name)
+		switch {
+		case match != nil:
+			i, _ := strconv.Atoi(match[1]) // at most six digits
+			layer := &g.PerLayer[min(i, f.Layers-1)]
+			layer.WeightBytes += t.Bytes
+			if match[2] != "" {
+				layer.ExpertBytes += t.Bytes
+			}
+		case strings.HasSuffix(t.Name, "token_embd.weight"):
+			g.InputBytes += t.Bytes
+			if tied && t.Name == "token_embd.weight" {
+				g.OutputBytes += t.Bytes
+			}
+		default:
+			g.OutputBytes += t.Bytes
+		}
+	}
+	extra := max(0, weightBytes-g.WeightBytes)
+	g.WeightBytes += extra
+	for i := range g.PerLayer {
+		g.PerLayer[i].WeightBytes += extra / int64(f.Layers)
+	}
+	return g
+}
+
+func hasTensor(f *gguf.File, suffix string) bool {
+	return slices.ContainsFunc(f.Tensors, func(t gguf.Tensor) bool { return t.Name == suffix || strings.HasSuffix(t.Name, "."+suffix) })
+}

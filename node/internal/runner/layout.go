@@ -1,0 +1,304 @@
+package runner
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math"
+	"slices"
+	"sync"
+	"time"
+
+	"tandem/node/engine"
+	"tandem/node/models"
+)
+
+const (
+	// offerTTL is how long an offer is reused before free memory is read again.
+	offerTTL = 2 * time.Second
+	// plannedFilesMax bounds the cache of geometries, each a few KiB.
+	plannedFilesMax = 1024
+	// responseReserve is the most room for a response that justifies a reload. Clients send
+	// a max_tokens far above what responses take.
+	responseReserve = 4096
+)
+
+// layouts is the state behind the choice of each model's context, slots and placement.
+type layouts struct {
+	listed  sync.Once
+	devices []engine.Device
+
+	mu    sync.Mutex
+	files map[fileVersion]*plannedFile
+	needs map[engine.Spec][]int // context lengths that waiting requests need
+}
+
+type fileVersion struct {
+	path, variant  string
+	size, modified int64
+}
+
+// plannedFile caches what was derived from one model file.
+type plannedFile struct {
+	read     sync.Once
+	geometry engine.Geometry
+
+	mu      sync.Mutex
+	offer   Offer
+	offered time.Time
+}
+
+// Offer is what this node can serve of a model.
+type Offer struct {
+	Context, Slots int           // of the loaded engine, or as planned
+	Limit          int           // the longest context, if necessary after a reload
+	embedLimit     int           // the same for embeddings and reranking
+	Memory         engine.Memory // the least that loading it takes
+	Fits           bool
+}
+
+func (rn *Runner) plannedFile(m models.Model) *plannedFile {
+	l, key := &rn.layouts, fileVersion{m.Path, m.Variant(), m.Size, m.Modified.UnixNano()}
+	l.mu.Lock()
+	f := l.files[key]
+	if f == nil {
+		if l.files == nil || len(l.files) >= plannedFilesMax {
+			l.files = map[fileVersion]*plannedFile{}
+		}
+		f = &plannedFile{}
+		l.files[key] = f
+	}
+	l.mu.Unlock()
+	f.read.Do(func() {
+		f.geometry = summaryGeometry(m.Info)
+		if now, file, err := rn.store.Inspect(m.Name); err == nil && now.Path == m.Path {
+			f.geometry = fileGeometry(file, m.Info.WeightBytes)
+		}
+	})
+	return f
+}
+
+// layoutRequest describes a model and this node's settings; the caller adds the memory.
+func (rn *Runner) layoutRequest(m models.Model, spec engine.Spec) engine.LayoutRequest {
+	o := rn.engineOptions(m, spec)
+	r := engine.LayoutRequest{Model: spec.Name, Trained: m.Info.ContextLength,
+		Shape: engine.Shape{Context: o.Context, Sequences: o.Sequences, MicroBatch: o.MicroBatch, KVType: o.KVType, GPULayers: o.GPULayers, Block: o.Block}}
+	if spec.Embeddings {
+		r.Geometry, r.Shape.Sequences = summaryGeometry(m.Info), 1 // all texts of a batch share one context
+		return r
+	}
+	r.Geometry, r.Reserved = rn.plannedFile(m).geometry, rn.env.Config.KVRAM-rn.cachedBytes()
+	if rn.env.Config.Auto.Context {
+		r.Shape.Context = 0
+	}
+	if rn.env.Config.Auto.Parallel {
+		r.Shape.Sequences = 0
+	}
+	return r
+}
+
+// requestAlone is layoutRequest with the memory that there is once other models are unloaded.
+func (rn *Runner) requestAlone(m models.Model, spec engine.Spec) engine.LayoutRequest {
+	r := rn.layoutRequest(m, spec)
+	r.Host, r.Devices = max(0, rn.hostMemory()-rn.cachedBytes()), rn.Devices()
+	return r
+}
+
+// requestNow is layoutRequest with the memory that is free beside the other models.
+func (rn *Runner) requestNow(m models.Model, spec engine.Spec) engine.LayoutRequest {
+	r := rn.layoutRequest(m, spec)
+	r.Host, r.Devices, r.Need = rn.Pool.Available(spec), rn.QueryDevices(), rn.layouts.need(spec)
+	return r
+}
+
+// estimate is the memory that the pool must free for a spec. It is that of the minimal
+// layout: optional slots and context never evict another model.
+func (rn *Runner) estimate(spec engine.Spec) (engine.Memory, error) {
+	m, err := rn.store.Resolve(spec.Model)
+	if err != nil {
+		return engine.Memory{}, err
+	}
+	r := rn.requestAlone(m, spec)
+	r.Minimal, r.Need = true, rn.layouts.need(spec)
+	l, err := engine.PlanLayout(r)
+	return charged(l, spec), err
+}
+
+// charged is what the pool counts for a layout, including the compute buffers on each GPU.
+// Those of an embedding engine are left out: their estimate is mostly logits, which it lacks.
+func charged(l engine.Layout, spec engine.Spec) engine.Memory {
+	if l.Memory.Device > 0 && !spec.Embeddings {
+		l.Memory.Device += l.Memory.Compute * int64(len(l.Offload.GPUs))
+	}
+	return l.Memory
+}
+
+// withLayout applies a layout to the options of a backend.
+func withLayout(o engine.LoadOptions, l engine.Layout) engine.LoadOptions {
+	o.GPUs, o.GPULayers, o.GPUSplit = l.Offload.GPUs, l.Offload.Layers, l.Offload.Split
+	if o.Embeddings {
+		o.Context, o.Batch, o.MicroBatch = l.Shape.Context, l.Shape.Context, l.Shape.MicroBatch
+	} else {
+		o.Context, o.Sequences, o.CompactWindow, o.CPUExperts = l.Shape.Context, l.Shape.Sequences, l.Shape.CompactWindow, l.Shape.CPUExperts
+	}
+	return o
+}
+
+// Offer is what this node can serve of a local model. The caller must not hold rn.mu.
+func (rn *Runner) Offer(m models.Model) Offer {
+	o := rn.PlannedOffer(m)
+	rn.mu.Lock()
+	loaded := rn.mu.loaded[GenerateSpec(m)]
+	rn.mu.Unlock()
+	if loaded != nil {
+		o.Context, o.Slots, o.Fits = loaded.Prompt.Context, loaded.slots, true
+		if !loaded.canGrow || o.Limit < o.Context {
+			o.Limit = o.Context
+		}
+	}
+	return o
+}
+
+func (rn *Runner) PlannedOffer(m models.Model) Offer {
+	f, spec := rn.plannedFile(m), GenerateSpec(m)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if time.Since(f.offered) < offerTTL {
+		return f.offer
+	}
+	r := rn.requestAlone(m, spec)
+	l, err := engine.PlanLayout(r)
+	r.Minimal = true
+	least, _ := engine.PlanLayout(r) // fails if the plan above does
+	o := withLayout(rn.engineOptions(m, spec), l)
+	f.offer = Offer{Context: o.Context, Slots: o.Sequences, Limit: max(o.Context, engine.ContextLimit(r)), Memory: charged(least, spec), Fits: err == nil}
+	f.offer.embedLimit = rn.planEmbedLimit(m)
+	f.offered = time.Now()
+	return f.offer
+}
+
+// Slots is the number of slots of a model, or 0 if it is not on this machine.
+func (rn *Runner) Slots(name string) int {
+	m, err := rn.store.Resolve(name)
+	if err != nil {
+		return 0
+	}
+	return rn.Offer(m).Slots
+}
+
+// DescribeLayout is the layout of a loaded engine in words.
+func (rn *Runner) DescribeLayout(spec engine.Spec) string {
+	rn.mu.Lock()
+	defer rn.mu.Unlock()
+	if m := rn.mu.loaded[spec]; m != nil {
+		return m.layout.String()
+	}
+	return ""
+}
+
+// MinMemory is the least host memory that a model takes on this machine, in bytes.
+func (rn *Runner) MinMemory(m models.Model) int64 { return rn.PlannedOffer(m).Memory.Total() }
+
+// Fits reports whether a model could be loaded on this machine at all.
+func (rn *Runner) Fits(m models.Model) bool { return rn.PlannedOffer(m).Fits }
+
+// ContextNeed is the context that a request should get; maxTokens and numCtx may be 0.
+func ContextNeed(promptTokens, maxTokens, numCtx int) int {
+	return cmp.Or(numCtx, promptTokens+min(cmp.Or(maxTokens, responseReserve), responseReserve))
+}
+
+// MustGrow reports whether Acquire would reload a model for a request that needs so many tokens.
+func (rn *Runner) MustGrow(m models.Model, loaded *Model, need int) bool {
+	return loaded.shorterThan(need) && loaded.shorterThan(rn.PlannedOffer(m).Limit)
+}
+
+func (m *Model) shorterThan(need int) bool { return m.canGrow && m.Prompt.Context < need }
+
+// Acquire leases the generating engine of a model. If its automatic context is shorter than
+// need and a longer one fits, it is reloaded once its running requests have ended, so the
+// caller must hold no lease on it.
+func (rn *Runner) Acquire(ctx context.Context, m models.Model, need int) (*engine.Lease, error) {
+	spec := GenerateSpec(m)
+	if !rn.env.Config.Auto.Context || need <= 0 {
+		return rn.Pool.Acquire(ctx, spec)
+	}
+	need = min(need, rn.PlannedOffer(m).Limit)
+	defer rn.layouts.demand(spec, need)()
+	for { // an engine that is planned from here on covers need, or cannot grow
+		lease, err := rn.Pool.Acquire(ctx, spec)
+		if err != nil || !rn.Loaded(lease.Engine()).shorterThan(need) {
+			return lease, err
+		}
+		lease.Retire(fmt.Sprintf("a request needs a context of %d tokens", need))
+	}
+}
+
+// demand makes loads of a spec cover need until withdraw is called.
+func (l *layouts) demand(spec engine.Spec, need int) (withdraw func()) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.needs == nil {
+		l.needs = map[engine.Spec][]int{}
+	}
+	l.needs[spec] = append(l.needs[spec], need)
+	return func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		i := slices.Index(l.needs[spec], need)
+		if l.needs[spec] = slices.Delete(l.needs[spec], i, i+1); len(l.needs[spec]) == 0 {
+			delete(l.needs, spec)
+		}
+	}
+}
+
+// need is the longest context that a request waits for.
+func (l *layouts) need(spec engine.Spec) (most int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, need := range l.needs[spec] {
+		most = max(most, need)
+	}
+	return most
+}
+
+// Devices are the compute devices of this machine, as if empty. Callers must not modify them.
+func (rn *Runner) Devices() []engine.Device {
+	l := &rn.layouts
+	l.listed.Do(func() {
+		for _, d := range rn.QueryDevices() {
+			d.FreeBytes = d.TotalBytes
+			l.devices = append(l.devices, d)
+		}
+	})
+	return l.devices
+}
+
+// QueryDevices asks the drivers for free memory, which is too slow for the request path.
+func (rn *Runner) QueryDevices() []engine.Device {
+	return rn.env.Driver.Devices()
+}
+
+// hostMemory is what models and the prefix cache may take together, in bytes. Where the
+// system does not report available memory, it is the physical memory.
+func (rn *Runner) hostMemory() int64 {
+	if rn.env.Config.HostMemory != nil {
+		return rn.env.Config.HostMemory()
+	}
+	have := engine.HostCapacity()
+	if have == math.MaxInt64 {
+		for _, d := range rn.Devices() {
+			if d.Kind == "cpu" && d.TotalBytes > 0 {
+				return d.TotalBytes
+			}
+		}
+	}
+	return have
+}
+
+// cachedBytes is what the prefix cache holds in RAM.
+func (rn *Runner) cachedBytes() int64 {
+	if rn.cache == nil {
+		return 0
+	}
+	return rn.cache.Store.Stats().RAM.Bytes
+}

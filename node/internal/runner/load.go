@@ -1,0 +1,280 @@
+package runner
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"tandem/node/engine"
+	"tandem/node/internal/config"
+	"tandem/node/internal/event"
+	"tandem/node/internal/kvcache"
+	"tandem/node/internal/prompt"
+	"tandem/node/models"
+)
+
+// MicroBatch is the most tokens that one pass over the layers takes, however large
+// --batch is.
+const MicroBatch = 512
+
+// LoadOptions are what a model file is opened with.
+func LoadOptions(c config.Config, path string) engine.LoadOptions {
+	return engine.LoadOptions{Path: path, Context: c.Context, Sequences: c.Parallel,
+		Batch: c.Batch, MicroBatch: min(c.Batch, MicroBatch), Block: c.Block, KVType: c.KVType, GPULayers: c.GPULayers, Threads: c.Threads}
+}
+
+// embeddingSuffix tells the two engines of one model apart: one generates, one
+// makes embeddings. llama.cpp pools embeddings per context, so they need one each.
+const embeddingSuffix = " (embeddings)"
+
+// GenerateSpec is how the pool knows a model that generates; embedding models have
+// one engine only.
+func GenerateSpec(m models.Model) engine.Spec {
+	return engine.Spec{Name: m.Name, Model: m.Name, Path: m.Path, Embeddings: m.Info.IsEmbedding, Variant: m.Variant()}
+}
+
+// EmbedSpec is how the pool knows a model that makes embeddings.
+func EmbedSpec(m models.Model) engine.Spec {
+	if m.Info.IsEmbedding {
+		return GenerateSpec(m)
+	}
+	return engine.Spec{Name: m.Name + embeddingSuffix, Model: m.Name, Path: m.Path, Embeddings: true, Variant: m.Variant()}
+}
+
+// poolConfig wires the pool to this node.
+func (rn *Runner) poolConfig() engine.PoolConfig {
+	return engine.PoolConfig{
+		MaxLoaded: rn.env.Config.MaxModels,
+		KeepAlive: rn.env.Config.KeepAlive,
+		Load:      rn.load,
+		Estimate:  rn.estimate,
+		Unloaded:  rn.unloaded,
+		GPUBudget: engine.GPUCapacity(rn.Devices()),
+		Host:      rn.hostMemory,
+		Taken:     rn.cachedBytes,
+	}
+}
+
+// load opens a model for the pool.
+func (rn *Runner) load(ctx context.Context, spec engine.Spec) (*engine.Engine, error) {
+	start := time.Now()
+	model, err := rn.store.Resolve(spec.Model)
+	if err != nil {
+		return nil, err
+	}
+	if model.Variant() != spec.Variant {
+		return nil, fmt.Errorf("model %s was replaced while it was loading; try again", spec.Model)
+	}
+	m := &Model{}
+	hashed, stopHashing := rn.hashModel(spec)
+	backend, err := rn.openBackend(ctx, model, spec, m)
+	if err == nil {
+		err = rn.startEngine(ctx, spec, backend, hashed, m)
+	}
+	if err != nil {
+		stopHashing()
+		err = fmt.Errorf("model %s cannot be loaded: %w", spec.Name, err)
+		rn.env.Events.Emit(event.ModelFailed{Model: spec.Name, Error: err.Error()})
+		return nil, err
+	}
+	rn.mu.Lock()
+	rn.mu.loaded[spec] = m
+	rn.mu.Unlock()
+	info, kept := m.Engine.Info(), m.Cache.Load()
+	rn.env.Events.Emit(event.ModelLoaded{Model: spec.Name, Seconds: time.Since(start).Seconds(), Device: deviceName(info), Context: info.Context, Slots: m.slots})
+	rn.env.Events.Emit(event.KVReady{Model: spec.Name, BlockTokens: kept.BlockTokens, BlockBytes: kept.BlockTokens * kept.Shape.Bytes(), Reason: kept.Disabled})
+	rn.logWarnings(m.warnings)
+	rn.reportChanged()
+	return m.Engine, nil
+}
+
+// openBackend plans a layout for the memory that is free now and opens the file with it. An
+// automatic layout may fill a GPU whose driver needs more than estimated, so a failed load is
+// tried once more with a quarter of each GPU's free memory left unused.
+func (rn *Runner) openBackend(ctx context.Context, model models.Model, spec engine.Spec, m *Model) (engine.Backend, error) {
+	r := rn.requestNow(model, spec)
+	layout, err := engine.PlanLayout(r)
+	automatic := r.Shape.Context == 0 || r.Shape.Sequences == 0
+	if err == nil && automatic && (layout.Memory.Device > 0 || layout.Memory.KV > r.Host/64) { // small loads need not take turns
+		defer lockLoads(ctx)()
+		r = rn.requestNow(model, spec)
+		layout, err = engine.PlanLayout(r)
+	}
+	if err != nil {
+		return nil, err
+	}
+	backend, err := rn.openLayout(ctx, model, spec, layout, m)
+	if err != nil && ctx.Err() == nil && automatic && layout.Offload.Layers > 0 {
+		r.Devices = slices.Clone(r.Devices)
+		for i := range r.Devices {
+			r.Devices[i].FreeBytes -= r.Devices[i].FreeBytes / 4
+		}
+		if smaller, refused := engine.PlanLayout(r); refused == nil && smaller.Memory != layout.Memory {
+			rn.env.Log.Warn("loading failed; retrying with less GPU memory", "model", spec.Name, "error", err)
+			backend, err = rn.openLayout(ctx, model, spec, smaller, m)
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	m.canGrow = r.Shape.Context == 0 && backend.Info().Context >= max(m.layout.Shape.Context, r.Need)
+	return backend, nil
+}
+
+// openLayout opens a model's file with a layout, and records the outcome in m.
+func (rn *Runner) openLayout(ctx context.Context, model models.Model, spec engine.Spec, layout engine.Layout, m *Model) (engine.Backend, error) {
+	rn.Pool.Charge(spec, charged(layout, spec))
+	o := withLayout(rn.engineOptions(model, spec), layout)
+	rn.env.Events.Emit(event.ModelLoading{Model: spec.Name, MemoryBytes: layout.Memory.Total(), Layers: layout.Offload.Reason,
+		Context: o.Context, ContextLimit: max(o.Context, engine.ContextLimit(rn.requestAlone(model, spec))), Slots: o.Sequences,
+		CPUExperts: o.CPUExperts, CompactWindow: o.CompactWindow, KVRAMBytes: rn.env.Config.KVRAM, KVDiskBytes: rn.env.Config.KVDisk})
+	backend, err := rn.env.Driver.Load(ctx, o)
+	if err != nil {
+		return nil, err
+	}
+	info := backend.Info()
+	m.layout, m.slots, m.warnings = layout, min(o.Sequences, info.Sequences, info.Batch), LayoutWarnings(spec.Name, layout)
+	for _, text := range info.Warnings {
+		m.warnings = append(m.warnings, Warning{Code: "backend", Message: spec.Name + ": " + text})
+	}
+	return backend, nil
+}
+
+// startEngine gives m an engine, its chat template and its prefix cache, so that the request
+// which loads a model already uses the cache. After an error the backend is closed.
+func (rn *Runner) startEngine(ctx context.Context, spec engine.Spec, backend engine.Backend, hashed <-chan string, m *Model) error {
+	info, digest := backend.Info(), ""
+	if rn.cache != nil && !info.Pooled && !info.Recurrent { // only the prefix cache needs it
+		select {
+		case digest = <-hashed:
+		case <-ctx.Done():
+			backend.Close()
+			return context.Cause(ctx)
+		}
+	}
+	var metadata map[string]any
+	model, file, err := rn.store.Inspect(spec.Model)
+	if err == nil && model.Path == spec.Path && model.Variant() == spec.Variant {
+		metadata = file.Metadata
+		// The fingerprint depends on the context for the sake of LongRoPE. Without its factors
+		// KV does not, so every automatic context shares the blocks of the fixed default.
+		if rn.env.Config.Auto.Context && !hasTensor(file, "rope_factors_long.weight") {
+			info.Context = min(info.Context, config.DefaultContext)
+		}
+	} else {
+		digest = "" // a newer file has the name, and the digest may be that file's
+	}
+	format, err := prompt.NewFormat(backend.Vocab(), info.ChatTemplate, metadata)
+	if err != nil {
+		backend.Close()
+		return err
+	}
+	e := engine.New(backend, engine.Config{Parallel: m.slots, QueueLimit: queueLimit(rn.env.Config.Queue), Hooks: rn.engineHooks(spec.Name)})
+	m.Engine, m.since, m.Prompt = e, time.Now(), prompt.Model{Vocab: e.Vocab(), Format: format, Context: e.Info().Context, Pooled: info.Pooled}
+	kept := rn.cache.NewModel(info, model.Info, metadata, digest, rn.env.Config.Block)
+	rn.cache.Register(spec.Name, kept, e.Vocab())
+	m.Cache.Store(kept)
+	return nil
+}
+
+// hashModel delivers the digest of a model's file, or "" if it cannot be read. The store
+// remembers digests across restarts, so only a new or changed file is read.
+func (rn *Runner) hashModel(spec engine.Spec) (<-chan string, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(rn.env.Stopping)
+	hashed := make(chan string, 1)
+	rn.env.Go(func() {
+		defer cancel()
+		digest, err := rn.store.Digest(ctx, spec.Model)
+		if err != nil && ctx.Err() == nil {
+			rn.env.Log.Warn("the digest of a model file cannot be made", "model", spec.Name, "error", err)
+		}
+		rn.reportChanged() // peers identify the file by its digest
+		hashed <- digest
+	})
+	return hashed, cancel
+}
+
+// engineHooks turns what engines tell into events.
+func (rn *Runner) engineHooks(model string) engine.Hooks {
+	return engine.Hooks{
+		Finished: func(id string, r engine.Result, _ error) {
+			if id != kvcache.CompareLabel && id != kvcache.BenchLabel && r.Generated > 0 {
+				rn.metrics.Served(model)
+			}
+			rn.cache.RecordSequence(model, id, r)
+		},
+		Parked: func(id string, tokens int) {
+			rn.env.Events.Emit(event.RequestParked{ID: id, Model: model, Tokens: tokens})
+		},
+		Retried: func(id string, err error) {
+			rn.env.Events.Emit(event.EngineRetried{ID: id, Model: model, Error: err.Error()})
+		},
+		KVFailed: func(id string, err error) {
+			rn.env.Events.Emit(event.KVFailed{ID: id, Model: model, Error: err.Error()})
+		},
+	}
+}
+
+// textTokens is how long a text to embed may be at least, if --ctx allows it.
+const textTokens = 4096
+
+// engineOptions are what the file of a spec is opened with.
+func (rn *Runner) engineOptions(m models.Model, spec engine.Spec) engine.LoadOptions {
+	o := LoadOptions(rn.env.Config, spec.Path)
+	for _, path := range m.Adapters() {
+		o.Adapters = append(o.Adapters, engine.Adapter{Path: path, Scale: 1})
+	}
+	if spec.Embeddings {
+		return withEmbedContext(o, m, max(o.Context, rn.layouts.need(spec)))
+	}
+	return o
+}
+
+// unloaded keeps the counters of an engine that is gone.
+func (rn *Runner) unloaded(spec engine.Spec, last engine.Stats, why string) {
+	rn.mu.Lock()
+	rn.mu.past[spec.Name] = rn.mu.past[spec.Name].Plus(spec.Name, last).Idle()
+	delete(rn.mu.loaded, spec)
+	rn.mu.Unlock()
+	rn.env.Events.Emit(event.ModelUnloaded{Model: spec.Name, Reason: why})
+}
+
+// Unload frees the engines of a model once its running requests have ended.
+func (rn *Runner) Unload(ctx context.Context, model string) error { return rn.Pool.Unload(ctx, model) }
+
+// queueLimit maps 0, "none may wait", to what the engine calls it.
+func queueLimit(n int) int {
+	if n == 0 {
+		return -1
+	}
+	return n
+}
+
+// deviceName is where most of a model runs.
+func deviceName(i engine.Info) string {
+	for _, d := range i.Devices {
+		if d.Kind != "cpu" {
+			return d.Description
+		}
+	}
+	return fmt.Sprintf("CPU, %d threads", i.Threads)
+}
+
+// LoadGPUBackends loads the ggml libraries of a folder, or of the one beside the
+// program if none is named and that is there.
+func LoadGPUBackends(driver engine.Driver, dir string) {
+	if dir == "" {
+		program, err := os.Executable()
+		if err != nil {
+			return // no place beside the program to look in
+		}
+		dir = filepath.Join(filepath.Dir(program), "backends")
+		if config.CheckDir(dir) != nil {
+			return
+		}
+	}
+	driver.LoadLibraries(dir)
+}

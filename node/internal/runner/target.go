@@ -1,0 +1,47 @@
+package runner
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"tandem/node/models"
+)
+
+// Target is a model that requests may name: on this machine, or on other nodes.
+type Target struct {
+	models.Model
+	Local bool
+}
+
+// ByDigest finds a model of this machine by the digest of its file.
+func (rn *Runner) ByDigest(digest string) (models.Model, bool) {
+	list, err := rn.store.List(rn.env.Stopping)
+	i := slices.IndexFunc(list, func(m models.Model) bool { return m.Digest == digest })
+	if err != nil || digest == "" || i < 0 {
+		return models.Model{}, false
+	}
+	return list[i], true
+}
+
+// ResolveLocal finds a model of this machine for another node: by the digest of its
+// file, since names are free and tokens of another vocabulary mean nothing.
+func (rn *Runner) ResolveLocal(name, digest string) (Target, error) {
+	m, err := rn.store.Resolve(name)
+	if err == nil && digest != "" && m.Digest == digest {
+		return Target{Model: m, Local: true}, nil
+	}
+	if m, ok := rn.ByDigest(digest); ok {
+		return Target{Model: m, Local: true}, nil
+	}
+	if err == nil {
+		return Target{}, fmt.Errorf("model %s is another file here (digest %.16s, wanted %.16s): %w", name, m.Digest, digest, models.ErrNotFound)
+	}
+	return Target{}, err
+}
+
+// Key tells models apart that nodes may call by different names.
+func (t Target) Key() string { return cmp.Or(t.Digest, t.Name) }
+
+// PrefillKey tells what is computed of a model for other nodes from what it answers.
+func (t Target) PrefillKey() string { return t.Key() + " for others" }

@@ -1,0 +1,166 @@
+package runner
+
+import (
+	"context"
+	"sync"
+
+	"tandem/node/engine"
+	"tandem/node/internal/proc"
+	"tandem/node/internal/prompt"
+	"tandem/node/models/gguf"
+)
+
+// vocabsMax is how many vocabularies of models stay in memory that are not loaded:
+// some MiB each.
+const vocabsMax = 8
+
+// vocabs are the vocabularies of models that this node has not loaded.
+type vocabs struct {
+	runner *Runner
+
+	mu struct {
+		sync.Mutex
+		open  []*Vocab // those used last at the end
+		ended bool
+	}
+}
+
+// Vocab is one vocabulary and who uses it.
+type Vocab struct {
+	key    string
+	uses   int // guarded by vocabs.mu
+	ready  chan struct{}
+	err    error // set before ready is closed
+	Prompt prompt.Model
+	source engine.VocabReader
+}
+
+// open gives the vocabulary of a model, reading it if need be; close gives it back.
+func (v *vocabs) open(ctx context.Context, m Target) (*Vocab, error) {
+	key := m.Digest + " " + m.Name
+	v.mu.Lock()
+	var o *Vocab
+	for i, have := range v.mu.open {
+		if have.key == key {
+			o = have
+			v.mu.open = append(append(v.mu.open[:i], v.mu.open[i+1:]...), o)
+			break
+		}
+	}
+	if o == nil {
+		if v.mu.ended {
+			v.mu.Unlock()
+			return nil, proc.ErrStopping
+		}
+		o = &Vocab{key: key, uses: 1, ready: make(chan struct{})} // one use is the reading
+		v.mu.open = append(v.mu.open, o)
+		v.trimLocked()
+		v.runner.env.Go(func() { v.read(o, m) })
+	}
+	o.uses++
+	v.mu.Unlock()
+	select {
+	case <-o.ready:
+		if o.err != nil {
+			v.close(o)
+			return nil, o.err
+		}
+		return o, nil
+	case <-ctx.Done():
+		v.close(o)
+		return nil, context.Cause(ctx)
+	}
+}
+
+// read loads one vocabulary, from the model's file or from its head.
+func (v *vocabs) read(o *Vocab, m Target) {
+	defer v.close(o)
+	defer close(o.ready)
+	o.err = o.load(v.runner, m)
+	if o.err != nil {
+		v.mu.Lock()
+		v.forgetLocked(o)
+		v.mu.Unlock()
+	}
+}
+
+func (o *Vocab) load(rn *Runner, m Target) error {
+	path := m.Path
+	if !m.Local {
+		var err error
+		if path, err = rn.fetchHeader(rn.env.Stopping, m); err != nil {
+			return err
+		}
+	}
+	source, err := rn.env.Driver.OpenReader(path)
+	if err != nil {
+		return err
+	}
+	var metadata map[string]any
+	if file, err := gguf.Open(path); err == nil {
+		metadata = file.Metadata
+	}
+	format, err := prompt.NewFormat(source.Vocab(), source.ChatTemplate(), metadata)
+	if err != nil {
+		source.Close()
+		return err
+	}
+	o.source, o.Prompt = source, prompt.Model{Vocab: source.Vocab(), Format: format, Pooled: source.Pooled()}
+	return nil
+}
+
+// close ends one use.
+func (v *vocabs) close(o *Vocab) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	o.uses--
+	v.trimLocked()
+}
+
+// trimLocked frees the vocabularies that are used by nobody and too many.
+func (v *vocabs) trimLocked() {
+	limit := vocabsMax
+	if v.mu.ended {
+		limit = 0
+	}
+	for i := 0; i < len(v.mu.open) && len(v.mu.open) > limit; {
+		if o := v.mu.open[i]; o.uses == 0 {
+			v.forgetLocked(o)
+		} else {
+			i++
+		}
+	}
+}
+
+// forgetLocked takes a vocabulary out of the list, and frees it if nobody uses it.
+func (v *vocabs) forgetLocked(o *Vocab) {
+	for i, have := range v.mu.open {
+		if have == o {
+			v.mu.open = append(v.mu.open[:i], v.mu.open[i+1:]...)
+			break
+		}
+	}
+	if o.uses == 0 && o.source != nil {
+		o.source.Close()
+		o.source = nil
+	}
+}
+
+// end frees all vocabularies as soon as nobody uses them.
+func (v *vocabs) end() {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.mu.ended = true
+	v.trimLocked()
+}
+
+// OpenVocab returns a model's vocabulary without loading its weights. Release it with CloseVocab.
+func (rn *Runner) OpenVocab(ctx context.Context, m Target) (*Vocab, error) {
+	return rn.vocabs.open(ctx, m)
+}
+
+// CloseVocab releases a vocabulary.
+func (rn *Runner) CloseVocab(v *Vocab) { rn.vocabs.close(v) }
+
+// CloseVocabs frees each vocabulary once it is released, and opens no more.
+func (rn *Runner) CloseVocabs() { rn.vocabs.end() }

@@ -1,0 +1,222 @@
+package secrets
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"path/filepath"
+	"strings"
+	"sync"
+	"time"
+
+	"tandem/cluster/identity"
+	"tandem/cluster/member"
+	"tandem/node/api"
+	"tandem/node/internal/datadir"
+	"tandem/node/internal/rpc"
+	"tandem/xfer"
+)
+
+// Service gives a node the new secret of the cluster, or asks whether it could take
+// one.
+const Service = "secret"
+
+// Times and limits of a change of the secret.
+const (
+	secretLook = time.Second     // between two looks at who lacks the new one
+	secretTell = 5 * time.Second // for a node to take it
+	// secretSettle is for how long all that are present must have had the new one before
+	// the old one is refused: several rounds of gossip, so that nobody uses it any more.
+	secretSettle  = 10 * time.Second
+	secretCallMax = 8 << 10 // bytes of a message: a secret in JSON
+)
+
+// secretCall is what a node is asked.
+type secretCall struct {
+	Secret string `json:"secret,omitempty"` // "": could you take one?
+	// Accept is for how long the old one must still be accepted at least.
+	Accept time.Duration `json:"accept"`
+}
+
+// secretAnswer says why a secret was not taken, or nothing.
+type secretAnswer struct {
+	Error string `json:"error,omitempty"`
+}
+
+// Serve answers one call. Who can ask is a member.
+func (s *Keyring) Serve(_ context.Context, stream *xfer.Stream) error {
+	if err := stream.SetDeadline(time.Now().Add(secretTell)); err != nil {
+		return err
+	}
+	var call secretCall
+	if err := rpc.ReadJSON(stream, secretCallMax, &call); err != nil {
+		return err
+	}
+	var answer secretAnswer
+	if call.Secret != "" {
+		err := identity.CheckSecret(call.Secret)
+		if err == nil {
+			err = s.take(call.Secret, time.Now().Add(min(call.Accept, api.MaxAcceptOld)))
+		}
+		if err != nil {
+			answer.Error = err.Error()
+		}
+	}
+	return rpc.WriteJSON(stream, answer)
+}
+
+// tell asks one node.
+func (s *Keyring) tell(ctx context.Context, to member.ID, call secretCall) error {
+	ctx, cancel := context.WithTimeout(ctx, secretTell)
+	defer cancel()
+	stream, err := s.mesh.Link.OpenBound(ctx, to, Service)
+	if err != nil {
+		return err
+	}
+	defer stream.Close()
+	var answer secretAnswer
+	if err := errors.Join(rpc.WriteJSON(stream, call), rpc.ReadJSON(stream, secretCallMax, &answer)); err != nil {
+		return err
+	}
+	if answer.Error != "" {
+		return errors.New(answer.Error)
+	}
+	return nil
+}
+
+// tellAll asks several nodes at once. What it returns names those that failed, and why.
+func (s *Keyring) tellAll(ctx context.Context, to []member.Member, call secretCall) error {
+	errs := make([]error, len(to))
+	var all sync.WaitGroup
+	for i, m := range to {
+		all.Go(func() {
+			err := s.tell(ctx, m.ID, call)
+			var remote *xfer.RemoteError
+			if errors.As(err, &remote) && remote.Code == xfer.CodeNoService {
+				err = fmt.Errorf("its version %s cannot change the secret while it runs; update it", m.Version)
+			}
+			if err != nil {
+				errs[i] = fmt.Errorf("%s: %w", m.Name, err)
+			}
+		})
+	}
+	all.Wait()
+	return errors.Join(errs...)
+}
+
+// Run sees changes of the secret through, whoever began them: it gives the new one to all
+// that are present, and when all have had it for a while, the old one is refused. Every
+// node does so, also one that was started again in between.
+func (s *Keyring) Run() {
+	ticker := time.NewTicker(secretLook)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ticker.C:
+		case <-s.env.Stopping.Done():
+			return
+		}
+		if now := s.Current(); len(now.accepted()) > 0 {
+			s.step(s.env.Stopping, now)
+		}
+	}
+}
+
+func (s *Keyring) step(ctx context.Context, now State) {
+	lacking := s.mesh.Gossip.Without(s.Identity.KeyIDs()[0])
+	err := s.tellAll(ctx, lacking, secretCall{Secret: now.Secret, Accept: time.Until(now.Until)})
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	problem := ""
+	if err != nil {
+		problem = "the cluster's secret is being changed, and the old one is accepted until all nodes have the new one: " + inOneLine(err)
+	}
+	if problem != "" && problem != s.mu.problem {
+		s.env.Log.Warn(problem)
+	}
+	s.mu.problem = problem
+	switch {
+	case len(lacking) > 0 || s.mu.Secret != now.Secret:
+		s.mu.complete = time.Time{}
+		return
+	case s.mu.complete.IsZero():
+		s.mu.complete = time.Now()
+	}
+	if time.Since(s.mu.complete) < secretSettle || time.Now().Before(s.mu.Until) {
+		return
+	}
+	if err := s.useLocked(s.mu.done()); err != nil {
+		s.mu.problem = "the cluster's old secret is still accepted: " + err.Error()
+		return
+	}
+	s.mesh.Link.Renew(s.env.Config.DrainTime)
+	s.env.Log.Info("the cluster's old secret is refused from now on", "key", s.Identity.ClusterKeyID())
+}
+
+// inOneLine is an error that joins several.
+func inOneLine(err error) string { return strings.ReplaceAll(err.Error(), "\n", "; ") }
+
+// Problems are sentences about a change that does not come to its end.
+func (s *Keyring) Problems() []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.mu.problem == "" {
+		return nil
+	}
+	return []string{s.mu.problem}
+}
+
+// SecretChanged tells of a new secret of the cluster.
+type SecretChanged struct {
+	Key       string    `json:"key"`  // its public name
+	File      string    `json:"file"` // that holds it, on the machine of this node
+	Nodes     []string  `json:"nodes"`
+	Away      []string  `json:"away"`                  // nodes that do not have it
+	OldUntil  time.Time `json:"old_until"`             // the old one is accepted at least until then
+	OldAPIKey string    `json:"old_api_key,omitempty"` // fingerprint of the API key that was made of the old one
+	APIKey    string    `json:"api_key_file,omitempty"`
+}
+
+// ChangeSecret implements api.Cluster. It returns when all nodes that are present have
+// the new one; that the old one is refused in the end, they see to by themselves.
+func (s *Keyring) ChangeSecret(ctx context.Context, acceptOld time.Duration, leaveOut bool) (any, error) {
+	if err := s.mesh.Require(); err != nil {
+		return nil, err
+	}
+	out := SecretChanged{File: filepath.Join(s.env.Config.DataDir, datadir.SecretFile), Nodes: []string{}, Away: append([]string{}, s.mesh.Gossip.Away()...)}
+	var others []member.Member
+	for _, m := range s.mesh.Gossip.Members() {
+		if m.State == member.Failed || m.State == member.Left {
+			continue
+		}
+		if m.ID != member.ID(s.env.ID) {
+			others = append(others, m)
+		}
+		out.Nodes = append(out.Nodes, m.Name)
+	}
+	if len(out.Away) > 0 && acceptOld == 0 && !leaveOut {
+		return nil, &api.Error{Status: http.StatusConflict, Type: "invalid_request_error", Code: "nodes_away", Param: "leave_out",
+			Message: fmt.Sprintf("%s would not get the new secret: start it first, or give it time to come back with accept_old_seconds (--accept-old 1h), or leave it out with leave_out (--leave-out)", strings.Join(out.Away, ", "))}
+	}
+	if err := s.tellAll(ctx, others, secretCall{}); err != nil {
+		return nil, api.Busy(http.StatusServiceUnavailable, 5*time.Second, "nothing was changed, since not all nodes can take a new secret: %s", inOneLine(err))
+	}
+	before := s.Current()
+	secret, err := identity.Successor(before.Secret)
+	if err != nil {
+		return nil, err
+	}
+	out.OldUntil = time.Now().Add(max(acceptOld, secretSettle))
+	if err := s.take(secret, time.Now().Add(acceptOld)); err != nil {
+		return nil, err
+	}
+	if err := s.tellAll(ctx, others, secretCall{Secret: secret, Accept: acceptOld}); err != nil {
+		out.Away = append(out.Away, strings.Split(err.Error(), "\n")...)
+	}
+	out.Key = s.Identity.ClusterKeyID()
+	if now := s.Current(); len(now.APIKeys) > len(before.APIKeys) {
+		out.OldAPIKey, out.APIKey = api.Key{Secret: now.APIKeys[0]}.Fingerprint(), filepath.Join(s.env.Config.DataDir, "api-key")
+	}
+	return out, nil
+}

@@ -1,0 +1,3 @@
+package selfbench
+
+var Figures, Blend, Near = figures, blend, near

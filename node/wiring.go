@@ -1,0 +1,160 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net"
+	"path/filepath"
+	"time"
+
+	"tandem/cluster/member"
+	"tandem/cluster/quorum"
+	"tandem/kvstore"
+	"tandem/node/api"
+	"tandem/node/internal/admin"
+	"tandem/node/internal/config"
+	"tandem/node/internal/datadir"
+	"tandem/node/internal/dispatch"
+	"tandem/node/internal/doctor"
+	"tandem/node/internal/event"
+	"tandem/node/internal/fleet"
+	"tandem/node/internal/kvadmin"
+	"tandem/node/internal/kvcache"
+	"tandem/node/internal/kvtransfer"
+	"tandem/node/internal/library"
+	"tandem/node/internal/mesh"
+	"tandem/node/internal/planner"
+	"tandem/node/internal/proc"
+	"tandem/node/internal/runner"
+	"tandem/node/internal/secrets"
+	"tandem/node/internal/selfbench"
+	"tandem/node/internal/telemetry"
+	"tandem/webui"
+	"tandem/xfer"
+)
+
+// New opens the data directory and wires a node, in the order in which the parts need each
+// other. Nothing runs and no port is open before Run.
+func New(cfg Config) (*Node, error) {
+	cfg.DrainTime = cmp.Or(cfg.DrainTime, drainTime)
+	env := &proc.Env{Version: Version, Started: time.Now(), Config: cfg, Driver: config.Driver(cfg), Log: config.NewLogger(cfg)}
+	n := &Node{env: env, listening: make(chan struct{}), closed: make(chan struct{}), defaultTried: make(chan struct{})}
+	env.Stopping, n.stop = context.WithCancel(context.Background())
+	env.Requests, n.cutOff = context.WithCancelCause(context.Background())
+	runner.LoadGPUBackends(env.Driver, cfg.Backends)
+
+	// Only the holder of the lock may write to the data directory.
+	var err error
+	if n.lock, err = datadir.Lock(cfg.DataDir); err != nil {
+		return nil, err
+	}
+	if err := n.openParts(); err != nil {
+		datadir.Unlock(n.lock)
+		return nil, err
+	}
+	n.openAPI()
+	return n, nil
+}
+
+// openParts builds the parts. A part reaches a later one only through a function, which it
+// does not call before Run.
+func (n *Node) openParts() (err error) {
+	env := n.env
+	datadir.Protect(env.Config.DataDir, env.Log)
+	if env.ID, err = datadir.NodeID(filepath.Join(env.Config.DataDir, "node-id")); err != nil {
+		return err
+	}
+	n.mesh = mesh.New(env)
+	if n.keyring, err = secrets.Open(env, n.mesh); err != nil {
+		return err
+	}
+	if n.store, err = library.OpenStore(env.Config, env.Log); err != nil {
+		return err
+	}
+	n.openTelemetry()
+
+	fetchHeader := func(ctx context.Context, m runner.Target) (string, error) { return n.library.FetchHeader(ctx, m) }
+	n.runner = runner.New(env, n.store, n.metrics, fetchHeader, n.reportChanged)
+	if n.cache, err = kvcache.Open(env, n.keyring.Identity.BlockKey(), len(n.keyring.InitialKeys) > 0, n.runner.Busy); err != nil {
+		return err
+	}
+	n.runner.Start(n.cache)
+	n.prefills = kvcache.NewPrefills()
+	n.bench = selfbench.New(env, n.store, n.cache, n.runner, n.reportChanged)
+
+	n.fleet = fleet.New(env, n.mesh, n.cache)
+	if n.transfers, err = kvtransfer.New(env, n.mesh, n.fleet, n.cache, n.bench); err != nil {
+		return errors.Join(err, n.runner.Pool.Close(env.Stopping), n.cache.Close())
+	}
+	n.kvAdmin = kvadmin.New(env, n.mesh, n.fleet, n.store, n.cache, n.runner, n.keyring.InitialKeys)
+	n.library = library.New(env, n.mesh, n.fleet, n.store, n.cache, n.runner, n.reportChanged)
+	n.planner = planner.New(env, n.mesh, n.fleet, n.store, n.runner, n.bench, n.prefills, n.metrics, n.library.Resolve, n.reportChanged)
+	n.dispatcher = dispatch.New(env, n.mesh, n.fleet, n.store, n.library, n.runner, n.cache, n.transfers, n.prefills, n.planner.Workload)
+	n.admin = admin.New(env, n.mesh, n.fleet, n.keyring, n.planner, n.kvAdmin, n.status)
+	return nil
+}
+
+// openTelemetry builds the event hub and its listeners. The sources of metrics do not exist
+// yet, so they are closures: a method value would bind a nil receiver.
+func (n *Node) openTelemetry() {
+	env := n.env
+	n.metrics = telemetry.NewMetrics(
+		func() []telemetry.EngineSample { return n.runner.EngineSamples() },
+		func() kvstore.Stats { return n.cache.Stats() },
+		func() [kvcache.Sources]kvcache.Savings { return n.cache.SavingsBySource() },
+		func() float64 { return float64(n.api.OpenStreams()) },
+		func() float64 { return float64(n.api.Panics()) })
+	n.tracer = telemetry.NewTracer(env.ID, env.Config.Name, env.Version, env.Log)
+	n.timelines = telemetry.NewTimelines(n.tracer)
+	env.Events = event.NewHub(env.ID, event.Log(env.Log), n.metrics.Listen, n.timelines.Listen)
+}
+
+// clusterAPI composes api.Cluster.
+type clusterAPI struct {
+	*admin.Admin     // Drain, Recover, Settings, Set
+	*library.Library // Spread, Withdraw
+	*secrets.Keyring // ChangeSecret
+}
+
+func (n *Node) openAPI() {
+	cfg := &n.env.Config
+	n.api = api.New(api.Config{
+		Generator: n, Library: n.library, Admin: n, KV: n.kvAdmin, Nodes: n.admin, KeyAdmin: n.keyring, Page: webui.Handler(),
+		Cluster: clusterAPI{n.admin, n.library, n.keyring},
+		Calc:    admin.NewCalculator(n.env, n.fleet, n.store, n.cache, n.runner, n.transfers),
+		Keys:    n.keyring.InitialKeys, Loopback: config.IsLoopback(cfg.Listen), AllowedHosts: cfg.AllowHosts, AllowedOrigins: cfg.AllowOrigins,
+		Version: Version, Slots: cfg.Parallel, ModelSlots: n.runner.Slots, Observe: n.observe, Audit: n.audit, Logger: n.env.Log,
+		Requests: func(after uint64, limit int) any { return n.timelines.Recent(after, limit) },
+	})
+	n.keyring.Attach(n.api)
+	n.server = n.api.HTTPServer()
+	n.server.BaseContext = func(net.Listener) context.Context { return n.env.Requests }
+}
+
+// openMesh offers the parts' services to peers, and subscribes the parts to membership and
+// the Raft state.
+func (n *Node) openMesh() error {
+	return n.mesh.Open(mesh.Options{
+		Identity: n.keyring.Identity, Role: n.planner.ConfiguredRole(), APIAddr: n.addr, Name: n.fleet.Name,
+		Services: []map[string]xfer.Handler{
+			n.dispatcher.Services(),
+			n.library.Services(),
+			n.admin.Services(),
+			n.transfers.Listen(n.prefills, n.metrics.BlockSent),
+			{fleet.Service: func(ctx context.Context, s *xfer.Stream) error { return n.fleet.ServeReports(ctx, s, n.currentReport) }},
+			{secrets.Service: n.keyring.Serve},
+			{doctor.Service: doctor.NewResponder(n.env, n.mesh, n.keyring.Identity).Serve},
+		},
+		MemberChanged: func(m member.Member) {
+			n.fleet.MemberChanged(m, n.transfers)
+			n.planner.Roles.Wake()
+		},
+		Committed: func(s quorum.State) {
+			n.keyring.Revocations.Apply(s)
+			n.library.Assignments.Apply(s)
+			n.fleet.Apply(s)
+			n.planner.Roles.Apply(s)
+		},
+	})
+}
