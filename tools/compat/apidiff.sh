@@ -5,11 +5,11 @@
 #   apidiff.sh [BUILD_TAGS]
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-GOBIN=$PWD/build/go go install golang.org/x/exp/cmd/apidiff@v0.0.0-20261121134650-e1094eeca1b5
+GOBIN=$PWD/build/go go -C tools/compat/apicheck install . golang.org/x/exp/cmd/apidiff
 export GOFLAGS="${GOFLAGS:-} -tags=${1:-}"
 for baseline in tools/compat/*/api.zip; do
   release=$(dirname "$baseline")
-  report=$(build/go/apidiff -m -incompatible "$baseline" tandem)
+  report=$(build/go/apicheck "$baseline")
   if [ -f "$release/allowed.txt" ]; then
     report=$(grep -vxFf "$release/allowed.txt" <<<"$report") || [ $? = 1 ]
   fi
