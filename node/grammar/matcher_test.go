@@ -6,35 +6,43 @@ import (
 	"strings"
 	"testing"
 	"unicode/utf8"
+
+	"tandem/node/engine/llama/gbnf"
 )
 
-// matcher tells which texts a grammar matches.
+// matcher tells which texts a grammar matches, with the sampler's own matcher. The machine
+// of Check only generates texts and counts stacks.
 type matcher struct {
-	machine *machine
-	heights []int // by rule: the least number of nested rules of a text
+	compiled *gbnf.Grammar
+	machine  *machine
+	heights  []int // by rule: the least number of nested rules of a text
 }
 
-func newMatcher(t testing.TB, gbnf string) *matcher {
+func newMatcher(t testing.TB, source string) *matcher {
 	t.Helper()
-	if err := Check(gbnf); err != nil {
-		t.Fatalf("Check: %v\n%s", err, gbnf)
+	if err := Check(source); err != nil {
+		t.Fatalf("Check: %v\n%s", err, source)
 	}
-	g, err := parseGrammar(gbnf)
+	g, err := parseGrammar(source)
 	if err != nil {
 		t.Fatal(err)
 	}
-	m := &matcher{machine: newMachine(g, 0)}
+	compiled, err := gbnf.Compile(source)
+	if err != nil {
+		t.Fatalf("Check accepts what Compile refuses: %v\n%s", err, source)
+	}
+	m := &matcher{compiled: compiled, machine: newMachine(g, 0)}
 	m.findHeights()
 	return m
 }
 
 func schemaMatcher(t testing.TB, schema string) *matcher {
 	t.Helper()
-	gbnf, err := FromSchema(json.RawMessage(schema))
+	source, err := FromSchema(json.RawMessage(schema))
 	if err != nil {
 		t.Fatalf("FromSchema(%s): %v", schema, err)
 	}
-	return newMatcher(t, gbnf)
+	return newMatcher(t, source)
 }
 
 // matches reports whether the whole text matches, and the most stacks on the way.
@@ -45,21 +53,15 @@ func (m *matcher) matches(text string) (ok bool, widest int) {
 		widest = max(widest, len(stacks))
 		stacks = m.machine.step(stacks, r)
 	}
-	for _, s := range stacks {
-		ok = ok || s == emptyStack
-	}
-	return ok, widest
+	s := m.compiled.Advance(m.compiled.Start(), []byte(text))
+	return s != nil && s.Complete(), widest
 }
 
 // complete reports whether a text that matches so far is complete and nothing can
 // follow it.
 func (m *matcher) final(text string) bool {
-	m.machine.work = 1 << 40
-	stacks := m.machine.start(m.machine.ids[rootName])
-	for _, r := range text {
-		stacks = m.machine.step(stacks, r)
-	}
-	return len(stacks) == 1 && stacks[0] == emptyStack
+	s := m.compiled.Advance(m.compiled.Start(), []byte(text))
+	return s != nil && s.Complete() && s.Final()
 }
 
 func (m *matcher) findHeights() {

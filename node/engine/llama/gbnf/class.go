@@ -1,41 +1,12 @@
 package gbnf
 
-import (
-	"cmp"
-	"slices"
-	"unicode/utf8"
-)
+import "unicode/utf8"
 
-// normal sorts spans and joins those that touch.
-func normal(spans []span) class {
-	spans = slices.Clone(spans)
-	slices.SortFunc(spans, func(a, b span) int { return cmp.Compare(a.lo, b.lo) })
-	var out class
-	for _, s := range spans {
-		if n := len(out); n > 0 && s.lo <= out[n-1].hi+1 {
-			out[n-1].hi = max(out[n-1].hi, s.hi)
-			continue
-		}
-		out = append(out, s)
-	}
-	return out
-}
+// span is a range of code points, both ends included.
+type span struct{ lo, hi rune }
 
-// invert is every character but NUL that is not in spans.
-func invert(spans []span) class {
-	var out class
-	next := rune(1)
-	for _, s := range normal(spans) {
-		if s.lo > next {
-			out = append(out, span{next, s.lo - 1})
-		}
-		next = max(next, s.hi+1)
-	}
-	if next <= utf8.MaxRune {
-		out = append(out, span{next, utf8.MaxRune})
-	}
-	return out
-}
+// class is one character; its spans are sorted and disjoint.
+type class []span
 
 // Values of an automaton's transitions; the others are states.
 const (

@@ -2,8 +2,45 @@ package gbnf
 
 import (
 	"fmt"
+	"slices"
+	"strings"
 	"sync"
+
+	"tandem/node/internal/gbnfparse"
 )
+
+// Limits of a grammar.
+const (
+	SourceBytesMax = 1 << 20
+	NestingMax     = 100     // parentheses within parentheses
+	RepeatMax      = 10000   // m and n of {m,n}
+	instsMax       = 1 << 18 // of the compiled program
+	classStatesMax = 1 << 14 // of all character classes together
+)
+
+// Error is a fault in the source of a grammar.
+type Error struct {
+	Line, Column int // from 1; Line 0: the grammar as a whole
+	Reason       string
+}
+
+func (e *Error) Error() string {
+	if e.Line == 0 {
+		return e.Reason
+	}
+	return fmt.Sprintf("line %d, column %d: %s", e.Line, e.Column, e.Reason)
+}
+
+// errorAt is an Error at a byte offset of src; -1 is the grammar as a whole.
+func errorAt(src string, at int, reason string) *Error {
+	if at < 0 {
+		return &Error{Reason: reason}
+	}
+	return &Error{strings.Count(src[:at], "\n") + 1, at - strings.LastIndexByte(src[:at], '\n'), reason}
+}
+
+// bad stops the compiler; compile recovers it.
+type bad struct{ err *Error }
 
 type op uint8
 
@@ -40,12 +77,12 @@ type Grammar struct {
 
 // Compile reads a grammar whose text is what the rule "root" matches.
 func Compile(src string) (*Grammar, error) {
-	p, err := parse(src)
-	if err != nil {
-		return nil, err
+	rules, fault := gbnfparse.Parse(src, gbnfparse.Options{MaxBytes: SourceBytesMax, MaxDepth: NestingMax, MaxRepeat: RepeatMax})
+	if fault != nil {
+		return nil, errorAt(src, fault.At, fault.Reason)
 	}
-	c := &compiler{parser: p, rules: map[string]int32{}, classes: map[string]int32{}}
-	if err := c.compile(); err != nil {
+	c := &compiler{src: src, rules: map[string]int32{}, classes: map[string]int32{}}
+	if err := c.compile(rules); err != nil {
 		return nil, err
 	}
 	g := &Grammar{prog: c.prog, starts: c.starts, classes: c.automata}
@@ -62,19 +99,19 @@ func Compile(src string) (*Grammar, error) {
 // compiler works from the end to the start: each node is compiled with the place
 // where the text goes on after it.
 type compiler struct {
-	*parser
+	src      string
 	prog     []inst
 	starts   []int32
 	names    []string
 	rules    map[string]int32
-	bodies   []node
+	bodies   []gbnfparse.Node
 	classes  map[string]int32
 	automata []*automaton
 
 	classStates int // of all automata
 }
 
-func (c *compiler) compile() (err error) {
+func (c *compiler) compile(rules []gbnfparse.Rule) (err error) {
 	defer func() {
 		if r := recover(); r != nil {
 			b, ok := r.(bad)
@@ -84,13 +121,14 @@ func (c *compiler) compile() (err error) {
 			err = b.err
 		}
 	}()
-	if c.parser.rules["root"] == nil {
+	root := slices.IndexFunc(rules, func(r gbnfparse.Rule) bool { return r.Name == "root" })
+	if root < 0 {
 		return &Error{Reason: `it has no rule "root"`}
 	}
-	c.declare("root", c.parser.rules["root"])
-	for _, name := range c.order {
-		if name != "root" {
-			c.declare(name, c.parser.rules[name])
+	c.declare("root", rules[root].Body)
+	for i, r := range rules {
+		if i != root {
+			c.declare(r.Name, r.Body)
 		}
 	}
 	for i := 0; i < len(c.bodies); i++ { // grows by anonymous rules
@@ -101,7 +139,7 @@ func (c *compiler) compile() (err error) {
 	return nil
 }
 
-func (c *compiler) declare(name string, body node) int32 {
+func (c *compiler) declare(name string, body gbnfparse.Node) int32 {
 	id := int32(len(c.bodies))
 	c.rules[name] = id
 	c.names = append(c.names, name)
@@ -118,80 +156,89 @@ func (c *compiler) emit(i inst) int32 {
 }
 
 // node compiles n such that the text goes on at next.
-func (c *compiler) node(n node, next int32) int32 {
+func (c *compiler) node(n gbnfparse.Node, next int32) int32 {
 	switch n := n.(type) {
-	case literal:
+	case gbnfparse.Literal:
 		for i := len(n) - 1; i >= 0; i-- {
 			next = c.emit(inst{opByte, int32(n[i]), next})
 		}
 		return next
-	case class:
+	case gbnfparse.Class:
 		return c.emit(inst{opClass, c.class(n), next})
-	case ref:
-		rule, ok := c.rules[n.name]
+	case gbnfparse.Ref:
+		rule, ok := c.rules[n.Name]
 		if !ok {
-			c.fail(n.at, "rule %s is not defined", n.name)
+			panic(bad{errorAt(c.src, n.At, "rule "+n.Name+" is not defined")})
 		}
 		return c.emit(inst{opCall, rule, next})
-	case seq:
-		for i := len(n) - 1; i >= 0; i-- {
-			next = c.node(n[i], next)
-		}
-		return next
-	case choice:
-		start := c.node(n[len(n)-1], next)
-		for i := len(n) - 2; i >= 0; i-- {
-			start = c.emit(inst{opSplit, start, c.node(n[i], next)})
+	case gbnfparse.Group:
+		last := len(n.Alternatives) - 1
+		start := c.sequence(n.Alternatives[last], next)
+		for _, items := range slices.Backward(n.Alternatives[:last]) {
+			start = c.emit(inst{opSplit, start, c.sequence(items, next)})
 		}
 		return start
-	case repeat:
+	case gbnfparse.Repeat:
 		return c.repeat(n, next)
 	}
 	panic(fmt.Sprintf("gbnf: node %T", n))
 }
 
-func (c *compiler) repeat(r repeat, next int32) int32 {
-	if copies := max(r.min, r.max); copies > 1 && !small(r.of) {
-		// One rule and many calls instead of many copies.
-		id := c.declare("("+fmt.Sprint(len(c.bodies))+")", r.of)
-		return c.repeatBody(r, next, func(next int32) int32 { return c.emit(inst{opCall, id, next}) })
+func (c *compiler) sequence(items []gbnfparse.Node, next int32) int32 {
+	for _, item := range slices.Backward(items) {
+		next = c.node(item, next)
 	}
-	return c.repeatBody(r, next, func(next int32) int32 { return c.node(r.of, next) })
+	return next
 }
 
-func (c *compiler) repeatBody(r repeat, next int32, body func(next int32) int32) int32 {
+func (c *compiler) repeat(r gbnfparse.Repeat, next int32) int32 {
+	if copies := max(r.Min, r.Max); copies > 1 && !small(r.Of) {
+		// One rule and many calls instead of many copies.
+		id := c.declare("("+fmt.Sprint(len(c.bodies))+")", r.Of)
+		return c.repeatBody(r, next, func(next int32) int32 { return c.emit(inst{opCall, id, next}) })
+	}
+	return c.repeatBody(r, next, func(next int32) int32 { return c.node(r.Of, next) })
+}
+
+func (c *compiler) repeatBody(r gbnfparse.Repeat, next int32, body func(next int32) int32) int32 {
 	out := next
-	if r.max < 0 {
+	if r.Max < 0 {
 		loop := c.emit(inst{op: opSplit, arg: out})
 		c.prog[loop].next = body(loop)
 		next = loop
 	}
-	for range r.max - r.min {
+	for range r.Max - r.Min {
 		next = c.emit(inst{opSplit, out, body(next)})
 	}
-	for range r.min {
+	for range r.Min {
 		next = body(next)
 	}
 	return next
 }
 
 // small nodes compile to one instruction.
-func small(n node) bool {
+func small(n gbnfparse.Node) bool {
 	switch n := n.(type) {
-	case literal:
+	case gbnfparse.Literal:
 		return len(n) <= 1
-	case class, ref:
+	case gbnfparse.Class, gbnfparse.Ref:
 		return true
+	case gbnfparse.Group:
+		return len(n.Alternatives) == 1 && len(n.Alternatives[0]) == 1 && small(n.Alternatives[0][0])
 	}
 	return false
 }
 
-func (c *compiler) class(n class) int32 {
+func (c *compiler) class(n gbnfparse.Class) int32 {
 	key := fmt.Sprint(n)
 	if id, ok := c.classes[key]; ok {
 		return id
 	}
-	a := newAutomaton(n, classStatesMax-c.classStates)
+	spans := make(class, len(n))
+	for i, s := range n {
+		spans[i] = span{s.Lo, s.Hi}
+	}
+	a := newAutomaton(spans, classStatesMax-c.classStates)
 	if a == nil {
 		panic(bad{&Error{Reason: "it has too many different character classes"}})
 	}
