@@ -235,7 +235,12 @@ func (c *compiler) classMembers(s *spec, p *objectPlan, x syntax) (string, error
 func (c *compiler) nameRule(t *term, x syntax) (string, error) {
 	switch x.quote {
 	case "":
-		return c.termRule(c.texts.and(t, c.texts.repeat(c.texts.class(bareNameChars()), 1, unbounded)), true)
+		first := bareNameChars()
+		if c.notation.EndTag != "" { // "</" starts an end tag
+			first = first.without(runes("/"))
+		}
+		bare := c.texts.concat(c.texts.class(first), c.texts.repeat(c.texts.class(bareNameChars()), 0, unbounded))
+		return c.termRule(c.texts.and(t, bare), true)
 	case "'":
 		t = c.texts.and(t, c.texts.without("'"))
 	}
