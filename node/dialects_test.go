@@ -111,12 +111,14 @@ func TestToolsByOtherAPIs(t *testing.T) {
 func TestRefusalsOfOtherAPIs(t *testing.T) {
 	n := nodetest.Start(t, says("ok"), nil)
 	for path, tc := range map[string]struct{ body, words string }{
-		"/v1/responses":  {`{"model":"tiny","input":"hi","reasoning":{"effort":"low"}}`, "reasoning.effort: "},
 		"/v1/responses/": {`{}`, "no such route"},
 	} {
 		if status, _, body := n.Post(path, tc.body); status/100 != 4 || !strings.Contains(body, tc.words) {
 			t.Errorf("%s: %d %s", path, status, body)
 		}
+	}
+	if status, header, body := n.Post("/v1/responses", `{"model":"tiny","input":"hi","reasoning":{"effort":"low"}}`); status != 200 || !strings.Contains(header.Get("X-Tandem-Warning"), "reasoning.effort: ") {
+		t.Errorf("reasoning of a model without any: %d %v %s", status, header, body)
 	}
 	if status, _, body := n.Post("/v1/messages", `{"model":"claude-opus","max_tokens":9,"messages":[{"role":"user","content":"hi"}]}`); status != 404 || !strings.Contains(body, "not_found_error") {
 		t.Errorf("%d %s", status, body)
