@@ -133,7 +133,8 @@ func (l *Library) DeleteInCluster(ctx context.Context, name string) error {
 }
 
 // StopOnPeers extends a client's unload request to the peers that have the name, so that
-// `ollama stop` clears what `ollama ps` shows.
+// `ollama stop` clears what `ollama ps` shows. It does not wait for a peer that is using the
+// model: that one unloads when its requests have ended.
 func (l *Library) StopOnPeers(ctx context.Context, r *api.Request, m runner.Target) {
 	if !m.Local || r.KeepAlive == nil || *r.KeepAlive != 0 { // loadThere covers the first case
 		return
@@ -141,9 +142,17 @@ func (l *Library) StopOnPeers(ctx context.Context, r *api.Request, m runner.Targ
 	there, _, _ := l.fleet.Resolve(r.Model, false)
 	var wg sync.WaitGroup
 	for _, h := range l.fleet.ServingName(there.Name) {
-		wg.Go(func() {
+		unload := func(ctx context.Context) {
 			if _, err := l.queryModels(ctx, h.Holder.ID, modelQuery{Op: queryUnload, Name: h.Name}, modelEditTimeout); err != nil {
 				l.env.Log.Warn("a peer did not unload a model", "node", h.Holder.Name, "model", h.Name, "error", err)
+			}
+		}
+		wg.Go(func() {
+			reply, _ := l.queryModels(ctx, h.Holder.ID, modelQuery{Op: queryLoaded}, psTimeout) // unload reports a failure
+			if slices.ContainsFunc(reply.Loaded, func(m api.LoadedModel) bool { return m.Name == h.Name && m.Running+m.Queued > 0 }) {
+				l.env.Go(func() { unload(l.env.Stopping) })
+			} else {
+				unload(ctx)
 			}
 		})
 	}
