@@ -455,7 +455,7 @@ func TestModelOfAnotherNode(t *testing.T) {
 	})
 	nodes[0].Until("the other model has its digest", func(node.Status) bool {
 		_, list := nodes[0].Get("/api/tags")
-		return strings.Contains(list, `"tiny`) && strings.Contains(list, `"own`) && !strings.Contains(list, `"digest":""`)
+		return strings.Contains(list, `"tiny`) && strings.Contains(list, `"own`) && !strings.Contains(list, strings.Repeat("0", 64))
 	})
 	ask(t, nodes[0], strings.Replace(chat("hi", ""), "tiny", "tiny:latest", 1), 200) // as clients of Ollama call it
 	a, head := ask(t, nodes[0], chat("hi", ""), 200)
@@ -545,7 +545,7 @@ func TestOtherName(t *testing.T) {
 	})
 	nodes[0].Until("the digests are known", func(node.Status) bool {
 		_, list := nodes[0].Get("/api/tags")
-		return strings.Contains(list, `"tiny`) && !strings.Contains(list, `"digest":""`)
+		return strings.Contains(list, `"tiny`) && !strings.Contains(list, strings.Repeat("0", 64))
 	})
 	if _, head := ask(t, nodes[0], chat("hi", ""), 200); head.Get("X-Tandem-Node") == "" {
 		t.Errorf("headers %v", head)

@@ -111,7 +111,7 @@ func TestModelsThatShareANode(t *testing.T) {
 	})
 	nodes[0].Until("the digest is known", func(node.Status) bool {
 		_, list := nodes[0].Get("/api/tags")
-		return !strings.Contains(list, `"digest":""`)
+		return !strings.Contains(list, strings.Repeat("0", 64))
 	})
 	if _, head := ask(t, nodes[0], chat("first", `,"max_tokens":2`), 200); head.Get("X-Tandem-Node") != "n1" {
 		t.Errorf("while all are idle: %s", head.Get("X-Tandem-Reason"))

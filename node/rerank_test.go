@@ -67,7 +67,7 @@ func TestRerank(t *testing.T) {
 	for _, n := range nodes {
 		n.Until("it knows all models", func(node.Status) bool {
 			_, list := n.Get("/api/tags")
-			return strings.Contains(list, `"bert`) && strings.Contains(list, `"qwen`) && !strings.Contains(list, `"digest":""`)
+			return strings.Contains(list, `"bert`) && strings.Contains(list, `"qwen`) && !strings.Contains(list, strings.Repeat("0", 64))
 		})
 	}
 	for model, tokens := range map[string]int{

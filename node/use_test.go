@@ -43,7 +43,7 @@ func TestUnloadedEverywhere(t *testing.T) {
 	})
 	nodes[0].Until("the other model has its digest", func(node.Status) bool {
 		_, list := nodes[0].Get("/api/tags")
-		return strings.Contains(list, `"tiny`) && !strings.Contains(list, `"digest":""`)
+		return strings.Contains(list, `"tiny`) && !strings.Contains(list, strings.Repeat("0", 64))
 	})
 	if status, _, data := nodes[0].Post("/api/generate", `{"model":"tiny","keep_alive":0}`); status != 200 {
 		t.Fatalf("unload: %d %s", status, data)
