@@ -197,7 +197,7 @@ func (s *Server) loadModel(w http.ResponseWriter, r *http.Request) {
 	model, loaded := o.model("model"), true
 	o.flag("loaded", &loaded)
 	s.adminAnswer(w, r, o.end(w, err), func(ctx context.Context) (any, error) {
-		load := &Request{Model: model, LoadOnly: true}
+		load := &Request{Model: model, LoadOnly: true, LocalOnly: true}
 		if !loaded {
 			load.KeepAlive = new(time.Duration)
 		}

@@ -136,7 +136,7 @@ func (l *Library) DeleteInCluster(ctx context.Context, name string) error {
 // `ollama stop` clears what `ollama ps` shows. It does not wait for a peer that is using the
 // model: that one unloads when its requests have ended.
 func (l *Library) StopOnPeers(ctx context.Context, r *api.Request, m runner.Target) {
-	if !m.Local || r.KeepAlive == nil || *r.KeepAlive != 0 { // loadThere covers the first case
+	if !m.Local || r.LocalOnly || r.KeepAlive == nil || *r.KeepAlive != 0 { // loadThere covers the first case
 		return
 	}
 	there, _, _ := l.fleet.Resolve(r.Model, false)
