@@ -111,7 +111,7 @@ func TestNegationIsSound(t *testing.T) {
 			}
 		}
 	}
-	if accepted < propertySchemas/2 {
+	if accepted < propertySchemas/3 { // about half are; the race build draws only 40
 		t.Errorf("only %d of %d schemas were accepted", accepted, propertySchemas)
 	}
 }
