@@ -15,10 +15,14 @@ import (
 )
 
 // Bounds of the automatic prefix cache budgets, in bytes. The base values are the fixed
-// defaults, and apply to small or unknown models.
+// defaults.
 const (
 	ramBudgetMin, ramBudgetBase, ramBudgetMax    int64 = 256 << 20, 1 << 30, 8 << 30
 	diskBudgetMin, diskBudgetBase, diskBudgetMax int64 = 1 << 30, 10 << 30, 256 << 30
+
+	// typicalContextBytes is the KV of 32k tokens of a 32B model. The disk budget is a limit,
+	// not an allocation, so it allows for such a model being pulled later.
+	typicalContextBytes int64 = 8 << 30
 
 	diskContexts        = 16      // full contexts that the disk tier should hold
 	diskHeadroom  int64 = 2 << 30 // covers what the disk tier keeps free within its budget
@@ -37,7 +41,7 @@ func autoRAMBudget(contextBytes, spare int64) int64 {
 func autoDiskBudget(contextBytes, free, stored, previous int64) int64 {
 	contextBytes = min(contextBytes, diskBudgetMax/2)
 	quarter := free/4 + stored/4
-	budget := min(max(diskContexts*contextBytes, diskBudgetBase), diskBudgetMax, quarter)
+	budget := min(diskContexts*max(contextBytes, typicalContextBytes), diskBudgetMax, quarter)
 	budget = max(budget, 2*min(contextBytes, quarter))
 	budget = max(budget/diskBudgetMin, 1) * diskBudgetMin
 	if stored == 0 {

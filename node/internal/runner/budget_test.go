@@ -8,8 +8,8 @@ import (
 func TestAutomaticBudgets(t *testing.T) {
 	const gib = 1 << 30
 	for _, tt := range []struct{ context, spare, free, ram, disk int64 }{
-		{0, 60 * gib, 900 * gib, gib, 10 * gib},
-		{4 * gib, 60 * gib, 900 * gib, 4 * gib, 64 * gib},
+		{0, 60 * gib, 900 * gib, gib, 128 * gib},
+		{4 * gib, 60 * gib, 900 * gib, 4 * gib, 128 * gib},
 		{4 * gib, 12 * gib, 80 * gib, 3 * gib / 2, 20 * gib},
 		{16 * gib, 16 * gib, 72 * gib, 2 * gib, 32 * gib},
 		{4 * gib, -gib, 0, gib / 4, gib},
