@@ -38,17 +38,23 @@ func automaticLayout(t *testing.T, c *node.Config, free int64) {
 	}
 }
 
+func countLoads(c *node.Config) *atomic.Int32 {
+	loads := new(atomic.Int32)
+	load := c.LoadBackend
+	c.LoadBackend = func(ctx context.Context, o llama.Options) (engine.Backend, error) {
+		loads.Add(1)
+		return load(ctx, o)
+	}
+	return loads
+}
+
 func layoutStatus(n *nodetest.Node) node.Status { return n.Status(context.Background()).(node.Status) }
 
 func TestNumCtxTradesSlotsForContext(t *testing.T) {
-	var loads atomic.Int32
+	var loads *atomic.Int32
 	n := nodetest.Start(t, enginetest.Options{}, func(c *node.Config) {
 		automaticLayout(t, c, 5000)
-		load := c.LoadBackend
-		c.LoadBackend = func(ctx context.Context, o llama.Options) (engine.Backend, error) {
-			loads.Add(1)
-			return load(ctx, o)
-		}
+		loads = countLoads(c)
 	})
 	if m := layoutStatus(n).Models[0]; m.Context != 32768 || m.Slots != 4 || m.ContextLimit != 65536 {
 		t.Fatalf("at the start: %+v", m)
@@ -82,7 +88,7 @@ func TestLongPromptGrowsContext(t *testing.T) {
 				t.Fatalf("at the start: %+v", m)
 			}
 			long, _ := ask(t, nodes[entry], essay(12400, ""), 200)
-			if m := layoutStatus(nodes[0]).Models[0]; m.Context != 32768 || long.Usage.PromptTokens < 12400 || long.Usage.Details.Cached < 2000-64 {
+			if m := layoutStatus(nodes[0]).Models[0]; m.Context != 16384 || long.Usage.PromptTokens < 12400 || long.Usage.Details.Cached < 2000-64 {
 				t.Errorf("usage %+v with %+v", long.Usage, m)
 			}
 			ask(t, nodes[entry], essay(66000, ""), 400)

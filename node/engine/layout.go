@@ -70,12 +70,14 @@ func PlanLayout(r LayoutRequest) (Layout, error) {
 		return Layout{}, err
 	}
 	longest, shortest, last := r.contexts()
-	for _, try := range []func(int) (Layout, bool){r.onGPUs, r.onHost} {
-		for context := longest; context >= shortest; context = roundUp(context, contextStep) - contextStep {
-			if l, ok := try(context); ok {
-				return r.addSlots(l), nil
-			}
-		}
+	if l, ok := r.search(longest, shortest, r.onGPUs); ok {
+		return l, nil
+	}
+	if r.Need > contextFloor && r.Shape.Context == 0 && r.smallest(shortest).Offload.Layers > 0 { // spare context would cost layers
+		longest = min(longest, roundUp(shortest, contextFloor))
+	}
+	if l, ok := r.search(longest, shortest, r.onHost); ok {
+		return l, nil
 	}
 	l := r.smallest(last)
 	switch {
@@ -86,6 +88,16 @@ func PlanLayout(r LayoutRequest) (Layout, error) {
 		return PlanLayout(r)
 	}
 	return l, &NoMemoryError{Model: r.Model, Need: l.Memory, Have: r.Host, Remedy: r.remedy(last)}
+}
+
+// search returns the layout of the longest context in a range for which try finds one.
+func (r LayoutRequest) search(longest, shortest int, try func(int) (Layout, bool)) (Layout, bool) {
+	for context := longest; context >= shortest; context = roundUp(context, contextStep) - contextStep {
+		if l, ok := try(context); ok {
+			return r.addSlots(l), true
+		}
+	}
+	return Layout{}, false
 }
 
 // ContextLimit is the largest Need that a node should accept for a model that fits.

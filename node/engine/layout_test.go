@@ -122,6 +122,7 @@ func TestLayoutFollowsFlagsAndRequests(t *testing.T) {
 		{"--kv-type", "Qwen3-32B", 24, func(r *request) { r.Shape.KVType = "q8_0" }, "1x32k 65/65"},
 		{"a long request costs slots", "Llama-3.1-8B", 24, func(r *request) { r.Need = 60000 }, "2x64k 33/33"},
 		{"then layers", "Qwen3-32B", 24, func(r *request) { r.Need = 30000 }, "1x32k 57/65"},
+		{"but few", "Qwen3-32B", 24, func(r *request) { r.Need = 16500 }, "1x24k 62/65"},
 		{"a need that cannot be met", "Llama-3.1-8B", 12, func(r *request) { r.Need, r.Host = 131072, 4<<30 }, "1x32k 33/33"},
 		{"a short training context", "Llama-3.1-8B", 24, func(r *request) { r.Trained = 2048 }, "4x4k 33/33"},
 		{"minimal", "Llama-3.1-8B", 24, func(r *request) { r.Minimal = true }, "1x8k 33/33"},

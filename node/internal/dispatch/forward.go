@@ -39,14 +39,15 @@ type call struct {
 	Need int `json:"need,omitempty"`
 }
 
-// submit hands one choice to the chosen node. Where others could go on with it, its tokens
-// are remembered.
+// submit hands one choice to the chosen node. Where another node or a longer context could
+// continue it, its tokens are remembered.
 func (dp *Dispatcher) submit(ctx context.Context, place *Placement, u *Handle, r engine.Request) (answer, error) {
 	first, err := dp.begin(ctx, place, u, r)
-	if err != nil || place.Local && !dp.othersServe(u.model) {
+	alone := place.Local && !dp.othersServe(u.model)
+	if err != nil || alone && !dp.env.Config.Auto.Context {
 		return first, err
 	}
-	return &relay{dispatcher: dp, use: u, request: r, place: *place, current: first, room: u.MaxContext()}, nil
+	return &relay{dispatcher: dp, use: u, request: r, place: *place, current: first, room: u.MaxContext(), alone: alone}, nil
 }
 
 // begin has a node compute one choice.
@@ -214,6 +215,7 @@ type relay struct {
 	before     engine.Result // what the nodes before current have done
 	ended      *engine.Result
 	came       bool                // a token of current
+	alone      bool                // no other node serves the model
 	broke      bool                // an engine did, once
 	load       []fleet.Reservation // of nodes that went on; that of the first is Generate's
 }
@@ -233,6 +235,11 @@ func (r *relay) Next(ctx context.Context) (engine.Output, error) {
 			r.log = append(r.log, out.Token)
 			return out, nil
 		}
+		if errors.Is(err, io.EOF) && r.came && r.current.Result().Reason == engine.FinishLength && !r.full() {
+			if err = r.grow(ctx); err == nil {
+				continue
+			}
+		}
 		lost := r.lostBy(ctx, err)
 		if lost == nil {
 			return out, err
@@ -243,13 +250,28 @@ func (r *relay) Next(ctx context.Context) (engine.Output, error) {
 	}
 }
 
+// grow continues a response that has filled its node's context, which an automatic context
+// answers with a reload. It returns io.EOF if that node has no longer one.
+func (r *relay) grow(ctx context.Context) error {
+	r.current.Wait()
+	r.request.Generated = r.log
+	next, err := r.dispatcher.begin(ctx, &r.place, r.use, r.request)
+	if err == nil {
+		r.before = r.Result()
+		r.current, r.came = next, false
+	} else if rpc.ExceedsContext(rpc.Refusal(r.use.model.Name, err)) {
+		return io.EOF
+	}
+	return err
+}
+
 // lostBy tells whether another node has to go on after an error; nil: the answer ends with
 // it. An engine that breaks is replaced once: if the next one does, too, the request is
 // likely to be the cause.
 func (r *relay) lostBy(ctx context.Context, err error) *rpc.LostError {
 	var lost *rpc.LostError
 	switch {
-	case ctx.Err() != nil, errors.Is(err, io.EOF), errors.Is(err, context.Canceled), errors.Is(err, engine.ErrClosed):
+	case r.alone, ctx.Err() != nil, errors.Is(err, io.EOF), errors.Is(err, context.Canceled), errors.Is(err, engine.ErrClosed):
 		return nil
 	case errors.As(err, &lost):
 		return lost

@@ -64,11 +64,15 @@ func (u *Handle) reading(r *prompt.Model) (*Handle, error) {
 	return u, nil
 }
 
-// Acquire returns the Handle of a generation request. A very large one is probably refused, which
-// should not cost a model load.
+// Acquire returns the Handle of a generation request. It loads no model for one that is
+// probably refused, or that may need a longer context than a load would choose by itself.
 func (dp *Dispatcher) Acquire(ctx context.Context, m runner.Target, r *api.Request) (*Handle, error) {
-	if !dp.availableNow(m) && prompt.TotalBytes(prompt.RequestTexts(r)) > prompt.LargeRequestBytes {
-		return dp.useVocab(ctx, m)
+	if m.Local && !dp.availableNow(m) {
+		bytes, offer := prompt.TotalBytes(prompt.RequestTexts(r)), dp.runner.Offer(m.Model)
+		need := runner.ContextNeed(bytes, r.MaxTokens, r.Context) // a token has at least one byte
+		if bytes > prompt.LargeRequestBytes || min(need, offer.Limit) > offer.Context {
+			return dp.useVocab(ctx, m)
+		}
 	}
 	return dp.use(ctx, m)
 }

@@ -79,6 +79,7 @@ func (fl *Fleet) KVSource(m runner.Target, b *kvcache.Sequence, mayAsk bool) (sc
 	}
 	r.Holdings = append(r.Holdings, scheduler.Holding{Node: self, Run: onHand, FromRAM: inRAM, FromDisk: onHand - inRAM})
 	s := fl.stateLocked(m, now)
+	fl.allowGrowthLocked(s, m, len(b.Prompt)+1)
 	for i := range s.Nodes {
 		s.Nodes[i].PrefixBytes = fl.mu.views[s.Nodes[i].ID].load.KVCapacity.PrefixBytes(b.Retention)
 		if s.Nodes[i].ID == self { // what was sent here since the last report is this request, most likely
