@@ -84,6 +84,15 @@ if [ "$(cat "$work/source" 2>/dev/null)" != "$stamp" ]; then
             }\
         }' "$work/ggml/src/ggml-vulkan/ggml-vulkan.cpp"
   grep -q 's_warptile_mmqid_int_k }' "$work/ggml/src/ggml-vulkan/ggml-vulkan.cpp" || { echo "ggml has changed where its tiles are mended: look whether that is still needed" >&2; exit 1; }
+  # ggml reuses descriptor sets, whose unused bindings may name destroyed buffers. Vulkan
+  # allows that, but Mesa 22's software device touches them and corrupts the heap.
+  sed -i '/device.updateDescriptorSets({ write_descriptor_set }, {});$/i\
+    if (ctx->device->properties.deviceType == vk::PhysicalDeviceType::eCpu) {\
+        std::vector<vk::DescriptorBufferInfo> live_bindings(MAX_PARAMETER_COUNT, *descriptor_buffer_infos.begin());\
+        vk::WriteDescriptorSet all{ descriptor_set, 0, 0, MAX_PARAMETER_COUNT, vk::DescriptorType::eStorageBuffer, nullptr, live_bindings.data() };\
+        ctx->device->device.updateDescriptorSets({ all }, {});\
+    }' "$work/ggml/src/ggml-vulkan/ggml-vulkan.cpp"
+  grep -q live_bindings "$work/ggml/src/ggml-vulkan/ggml-vulkan.cpp" || { echo "ggml has changed how it writes descriptor sets: check whether the patch is still needed" >&2; exit 1; }
   echo "$stamp" >"$work/source"
 fi
 
