@@ -105,6 +105,38 @@ func TestMixedRequestsWithOneEngine(t *testing.T) {
 	}
 }
 
+// Each node forwards reranking to the other, whose only engine the chats keep replacing.
+func TestForwardedRerankWithOneEngine(t *testing.T) {
+	nodes := nodetest.StartCluster(t, 2, enginetest.Options{Ranks: true}, func(i int, c *node.Config) {
+		c.MaxModels, c.Parallel = 1, 1
+		m := gguftest.Qwen3()
+		m.Seed = uint64(i)
+		addModel(t, c, fmt.Sprint("ranker", i), m.Reranker())
+	})
+	rerank := func(i int) (int, string) {
+		status, _, data := nodes[i].Post("/v1/rerank", fmt.Sprintf(`{"model":"ranker%d","query":"q","documents":["a","b"]}`, 1-i))
+		return status, data
+	}
+	for i, n := range nodes {
+		n.Until("the peer's reranker is known", func(node.Status) bool { status, _ := rerank(i); return status == 200 })
+	}
+	var clients sync.WaitGroup
+	for i := range 6 {
+		clients.Go(func() {
+			for range 5 {
+				if status, data := rerank(i % 2); status != 200 {
+					t.Errorf("%d %s", status, data)
+				}
+				ask(t, nodes[i%2], chat("hi", `,"n":2,"max_tokens":8`), 200)
+			}
+		})
+	}
+	clients.Wait()
+	for _, n := range nodes {
+		n.AtRest()
+	}
+}
+
 func TestRemotePrefillDeclinesInsteadOfWaiting(t *testing.T) {
 	n := nodetest.Start(t, enginetest.Options{}, func(c *node.Config) {
 		c.MaxModels, c.Parallel = 1, 1
