@@ -1,0 +1,96 @@
+package engine
+
+import "fmt"
+
+// AsyncBackend is a Backend that computes and samples a whole Step per call, and may have
+// several in flight: a pipeline of stages, or another process. An engine that generates
+// text with one never calls Decode or Sample.
+//
+// All calls take effect in the order in which they are made. While a step of a sequence is
+// in flight, the engine may submit the next chunk of its prompt, and may Export or Copy
+// rows of its completed steps. It does not change the sequence otherwise or close its
+// sampler. Close is called with nothing in flight.
+//
+// Remove is called after every rejected draft, so it should not wait for a round trip
+// where Info already determines its result.
+type AsyncBackend interface {
+	Backend
+	// Depth is the number of steps that compute at the same time, at least 1. It never
+	// changes. At most Depth+1 steps are in flight, and at most one if Depth is 1.
+	Depth() int
+	// Start begins a step. The backend owns s until it has filled in the results of
+	// s.Draws and called done: exactly once, within a bounded time, from any goroutine,
+	// possibly before Start returns. done does not block.
+	//
+	// An error means what it does for Decode. Later steps that contain a sequence of the
+	// failed one may fail too; their results for that sequence are ignored.
+	Start(s *Step, done func(error))
+}
+
+// Step is a batch and the tokens to sample from it.
+type Step struct {
+	Batch Batch
+	Draws []Draw // at most one per sequence
+}
+
+// Draw samples the next tokens of one sequence.
+type Draw struct {
+	// Entry is the batch entry of the sequence's last known token. The Drafts entries
+	// after it hold draft tokens. All of them have Logits set.
+	Entry, Drafts int
+	Sampler       Sampler
+
+	// Outputs is the result: the accepted draft tokens and one more. Only the last may
+	// be an end-of-generation token. The rows of rejected drafts stay in the KV cache.
+	Outputs []Output
+	// Err is the error of the Sample call after the last of Outputs, if it failed.
+	Err error
+}
+
+// Run decodes the batch and samples from it.
+func (s *Step) Run(b Backend) error {
+	if err := b.Decode(&s.Batch); err != nil {
+		return err
+	}
+	s.Sample(b)
+	return nil
+}
+
+// StepSampler is the part of a Backend that Step.Sample needs.
+type StepSampler interface {
+	Vocab() Vocab
+	Sample(i int, s Sampler, pos int) (Output, error)
+}
+
+// Sample fills in the results of all draws after b has decoded the batch. A draft token is
+// accepted only if the sampler draws that very token, so the sampler sees exactly the calls
+// that it would see without drafts.
+func (s *Step) Sample(b StepSampler) {
+	vocab := b.Vocab()
+	for i := range s.Draws {
+		d := &s.Draws[i]
+		d.Outputs, d.Err = d.Outputs[:0], d.check(&s.Batch)
+		for entry := d.Entry; d.Err == nil; entry++ {
+			var out Output
+			if out, d.Err = b.Sample(entry, d.Sampler, int(s.Batch.Pos[entry])+1); d.Err != nil {
+				break
+			}
+			d.Outputs = append(d.Outputs, out)
+			if entry == d.Entry+d.Drafts || out.Token != s.Batch.Tokens[entry+1] || vocab.IsEOG(out.Token) {
+				break
+			}
+		}
+	}
+}
+
+// check validates a draw, which may have come from another process.
+func (d *Draw) check(b *Batch) error {
+	n := min(len(b.Tokens), len(b.Pos))
+	if d.Entry < 0 || d.Drafts < 0 || d.Entry >= n || d.Drafts >= n-d.Entry {
+		return fmt.Errorf("engine: a draw at entry %d with %d draft tokens is outside the batch of %d", d.Entry, d.Drafts, n)
+	}
+	if d.Sampler == nil {
+		return fmt.Errorf("engine: the draw at entry %d has no sampler", d.Entry)
+	}
+	return nil
+}
