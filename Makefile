@@ -8,7 +8,7 @@
 ARCH ?= native
 export CGO_CFLAGS := -O3 -march=$(ARCH) -U__AMX_INT8__ -Wno-stringop-overflow
 export CGO_CXXFLAGS := $(CGO_CFLAGS)
-export GOFLAGS := -buildvcs=false
+export GOFLAGS := -buildvcs=false -trimpath
 
 # RDMA is compiled in where the headers of libfabric are (libfabric-dev); the library
 # itself is opened at run time, if at all.

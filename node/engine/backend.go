@@ -65,11 +65,14 @@ type Batch struct {
 	Pos    []int32
 	Seq    []SeqID
 	Logits []bool
+	// Media are the images whose placeholders are among Tokens.
+	Media []BatchMedia
 }
 
 // Reset empties the batch.
 func (b *Batch) Reset() {
 	b.Tokens, b.Pos, b.Seq, b.Logits = b.Tokens[:0], b.Pos[:0], b.Seq[:0], b.Logits[:0]
+	b.Media = nil
 }
 
 // Add appends one token and returns its index.
@@ -114,6 +117,17 @@ type Info struct {
 	// Warnings describe what makes this model slower than it could be on these
 	// devices, each with its remedy.
 	Warnings []string
+
+	// Engine identifies the library and its KV layout in block fingerprints; "": Driver.ID.
+	Engine string
+	// StateBytes is the size of one sequence's recurrent state. If it is not 0, the backend
+	// is a Checkpointer, and KV describes only the attention layers.
+	StateBytes int
+	// Rollback is how many positions of its last Decode can be removed from a sequence
+	// although CanCut is false.
+	Rollback int
+	// Vision reports that a projector is loaded, so that batches may have Media.
+	Vision bool
 }
 
 // Device is a compute device that the model's layers may run on.

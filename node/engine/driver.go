@@ -72,6 +72,15 @@ type LoadOptions struct {
 	// window; 0: 64.
 	Block int
 
+	// SplitMode divides a model among GPUs by layer, row or tensor; "": layer.
+	SplitMode string
+	// Projector is the path of a vision projector (mmproj); "": text only.
+	Projector string
+	// Rollback asks a recurrent model for Info.Rollback.
+	Rollback int
+	// Stage says which part of a pipeline the file is; the zero value is a whole model.
+	Stage StageOptions
+
 	// Progress is called with 0 ... 1 while weights are read, on the goroutine
 	// of Load. It may be nil.
 	Progress func(float32)

@@ -22,6 +22,10 @@ type Request struct {
 	// NoDiskCache keeps the sequence's KV blocks out of the disk tier. The engine does not
 	// read it; the provider of Blocks does.
 	NoDiskCache bool `json:",omitempty"`
+	// Media are the images of the prompt, in order.
+	Media []Media `json:",omitempty"`
+	// Branches are positions at which later prompts are likely to diverge, in ascending order.
+	Branches []int `json:",omitempty"`
 	// Background requests end with ErrGaveWay as soon as another one comes, and are
 	// refused with it while there is one. They count for no statistics and leave no
 	// resident rows.

@@ -73,6 +73,13 @@ type Config struct {
 	RDMAInterface string // interface name or IP address for RDMA; "": that of Advertise
 	Auto          Auto   // which of the fields above the node chooses itself
 
+	Engine      string // auto, embedded, or the directory of a stock llama.cpp
+	Stages      int    // pipeline stages of a model; 0: as many as it needs, 1: no pipeline
+	MemoryLimit int64  // bytes of host and GPU memory for loaded models; 0: no limit
+	SplitMode   string // auto, layer, row, tensor
+	Speculate   string // auto, off
+	DraftModel  string // reference of the draft model; "": n-gram drafts only
+
 	// What follows has no flag: tests put their own in, the product leaves it zero.
 
 	// LoadBackend opens a model file; nil is llama.Load.
@@ -159,6 +166,12 @@ func options() []option {
 		text("rdma-interface", "NAME", "", "network interface or local IP address for RDMA, such as ib0; default: the --advertise address", "an interface name or an IP address", anyText, func(c *Config) *string { return &c.RDMAInterface }),
 		list("api-key", "[NAME[:WHAT]=]KEY", "key that clients must show; names keep tenants apart; WHAT is scopes (infer+metrics+admin), limits (60rpm:20000tpm) and nodisk (its prompts stay out of the disk tier)", "8 to 512 printable characters without blanks, alone or after NAME= or NAME:WHAT=; WHAT is scopes (infer, metrics, admin, joined by +), 60rpm, 20000tpm, nodisk, joined by :", CheckAPIKey, func(c *Config) *[]string { return &c.APIKeys }),
 		number("gpu-layers", "-1", "layers on GPUs; -1 is as many as fit", -1, 1024, func(c *Config) *int { return &c.GPULayers }),
+		choice("split-mode", "auto", "how a model uses several GPUs; auto runs a replica per GPU if it fits on one, and splits by layer if not", []string{"auto", "layer", "row", "tensor"}, func(c *Config) *string { return &c.SplitMode }),
+		inHome(text("engine", "auto|embedded|DIR", "auto", "llama.cpp build to use; auto takes the installed engine when the model or the GPU needs it", "auto, embedded, or a directory with llama.cpp's shared libraries", checkEngine, func(c *Config) *string { return &c.Engine })),
+		size("memory-limit", "0", "host and GPU memory for loaded models; 0 is no limit", func(c *Config) *int64 { return &c.MemoryLimit }),
+		stagesOption(),
+		choice("speculate", "auto", "speculative decoding", []string{"auto", "off"}, func(c *Config) *string { return &c.Speculate }),
+		inHome(text("draft-model", "REF", "", "small model that drafts tokens for models with the same vocabulary", "a model reference", anyText, func(c *Config) *string { return &c.DraftModel })),
 		number("threads", "0", "CPU threads; 0 is one per physical core", 0, 1024, func(c *Config) *int { return &c.Threads }),
 		inHome(text("backends", "DIR", "", "folder with ggml GPU backend libraries", "a folder that is there", CheckDir, func(c *Config) *string { return &c.Backends })),
 		number("max-models", "2", "models loaded at once", 1, 64, func(c *Config) *int { return &c.MaxModels }),
@@ -433,6 +446,35 @@ func duration(flag, def, usage string, field func(*Config) *time.Duration) optio
 			return nil
 		},
 		get: func(c *Config) string { return field(c).String() }}
+}
+
+// stagesOption is --stages: a number, or a name for 0 and 1.
+func stagesOption() option {
+	names := []string{"auto", "off"}
+	o := number("stages", "auto", "nodes that a model is split across; auto splits only a model that fits on no single node", 1, scheduler.StagesMax, func(c *Config) *int { return &c.Stages })
+	set, get := o.set, o.get
+	o.arg, o.allowed = "auto|off|N", "auto, off, or "+o.allowed
+	o.set = func(c *Config, v string) error {
+		if i := slices.Index(names, v); i >= 0 {
+			c.Stages = i
+			return nil
+		}
+		return set(c, v)
+	}
+	o.get = func(c *Config) string {
+		if c.Stages < len(names) {
+			return names[c.Stages]
+		}
+		return get(c)
+	}
+	return o
+}
+
+func checkEngine(v string) error {
+	if v == "auto" || v == "embedded" {
+		return nil
+	}
+	return errors.Join(needText(v), CheckDir(v))
 }
 
 func anyText(string) error { return nil }
