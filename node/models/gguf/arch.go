@@ -8,6 +8,7 @@ import (
 // traits is what the checks and the Summary must know of an architecture.
 type traits struct {
 	refused   string // why files of this architecture are not taken
+	unlisted  bool   // not in the table: newer than the embedded engine
 	recurrent bool   // no attention at all
 	hybrid    bool   // attention in some layers, recurrent state in others
 	encoder   bool   // makes embeddings, cannot generate
@@ -95,6 +96,7 @@ var patterns = map[string]int{"gemma2": 2, "gemma3": 6, "gemma3n": 5, "gemma-emb
 func (h *hparams) effectiveWindow() uint32 {
 	_, windowed := patterns[h.arch]
 	switch {
+	case h.traits.unlisted:
 	case !windowed, h.arch == "exaone4" && h.layers != 64:
 		return 0
 	case h.arch == "llama4":

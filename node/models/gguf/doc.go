@@ -17,7 +17,8 @@
 // the vocabulary (vocab.go), hyperparameters that all architectures share
 // (params.go), what single architectures assert (arch.go), and the shapes and
 // types of tensors (tensors.go). An architecture that is not in the table of
-// arch.go is refused: nobody has looked at what it asserts.
+// arch.go gets only general checks (newer.go) and Summary.NeedsEngine: it runs in a
+// worker process, where an assertion cannot end the node.
 //
 // The package does not read weights, does not tokenise and knows nothing of the
 // model store. It starts no goroutine; Read blocks on its reader only. A refused

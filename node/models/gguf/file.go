@@ -45,6 +45,10 @@ type Summary struct {
 	IsReranker  bool // one of those, with a head that tells how well a document fits a query
 	IsRecurrent bool // has recurrent state only
 	IsHybrid    bool // has attention and recurrent layers
+
+	// NeedsEngine names what the embedded engine lacks for this file, such as
+	// `architecture "qwen35"`. Unless it is "", the embedded engine must not open the file.
+	NeedsEngine string
 }
 
 // CanChat says whether the model generates text and knows how to take turns.
@@ -73,7 +77,7 @@ func (f *File) summarise(h *hparams, v *vocab) {
 		s.Parameters += f.Tensors[i].Elements()
 		s.WeightBytes += f.Tensors[i].Bytes
 	}
-	s.Quantization = f.quantization()
+	s.Quantization, s.NeedsEngine = f.quantization(), f.needsEngine()
 }
 
 // quantization is the name of the file's mix of types; of a file that does not

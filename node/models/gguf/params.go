@@ -148,6 +148,9 @@ func (f *File) check(v *vocab) error {
 	if err := f.vocabulary(v); err != nil {
 		return err
 	}
+	if t.unlisted {
+		return f.checkUnlisted(arch, v)
+	}
 	p := &params{arch: arch, meta: f.Metadata}
 	h := p.model(t)
 	p.quirks(h, f)
@@ -170,8 +173,10 @@ func (f *File) architecture() (string, traits, error) {
 	t, known := architectures[arch]
 	switch {
 	case err != nil:
+	case !known && f.Metadata[arch+".block_count"] == nil:
+		err = refuse("general.architecture", "is %s, but the file has no block_count for it: it is not a language model", quote(arch))
 	case !known:
-		err = refuse("general.architecture", "is %s, which this engine does not know", quote(arch))
+		t.unlisted = true
 	case t.refused != "":
 		err = refuse("general.architecture", "is %s: %s", quote(arch), t.refused)
 	}

@@ -233,7 +233,7 @@ func TestRefused(t *testing.T) {
 		{"shape overflows", llama, tensor("output_norm.weight", func(t *gguf.Tensor) { t.Shape = []uint64{1 << 62, 1 << 62, 4} }), "output_norm.weight shape"},
 		{"shape over the file", llama, tensor("output_norm.weight", func(t *gguf.Tensor) { t.Shape[0] = 1 << 40 }), "output_norm.weight shape"},
 		{"half a block", gemma, tensor("blk.0.attn_q.weight", func(t *gguf.Tensor) { t.Shape = []uint64{16, 4} }), "multiples of 32"},
-		{"type unknown to ggml", llama, tensor("output_norm.weight", func(t *gguf.Tensor) { t.Type = 40 }), "type is 40"},
+		{"type unknown to ggml", llama, tensor("output_norm.weight", func(t *gguf.Tensor) { t.Type = 99 }), "type is 99"},
 		{"type of integers", llama, tensor("output_norm.weight", func(t *gguf.Tensor) { t.Type = 26 }), "type is 26"},
 		{"tensors overlap", llama, tensor("output_norm.weight", func(t *gguf.Tensor) { t.Offset = -64 }), "offset"},
 		{"gap between tensors", llama, tensor("output_norm.weight", func(t *gguf.Tensor) { t.Offset = 64 }), "offset"},

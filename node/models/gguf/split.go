@@ -51,7 +51,8 @@ func (f *File) isShard() bool {
 }
 
 // ReadPart is Read for one file of a model that has several. A shard or an adapter is
-// checked only as far as is possible in isolation, and has no Summary: it must pass
+// checked only as far as is possible in isolation, and has no Summary except for a first
+// shard's NeedsEngine: it must pass
 // OpenShards or CheckAdapter before it is loaded.
 func ReadPart(r io.ReaderAt, size int64) (*File, error) {
 	f, v, err := newDecoder(r, size).header()
@@ -60,6 +61,7 @@ func ReadPart(r io.ReaderAt, size int64) (*File, error) {
 	}
 	if index, count := f.Shard(); count > 1 && index == 0 {
 		_, _, err = f.architecture()
+		f.NeedsEngine = f.needsEngine()
 	} else if count < 2 && f.Text("general.type") != "adapter" {
 		err = f.check(v)
 	}

@@ -266,7 +266,7 @@ func onlyF32(t *Tensor, base string) bool {
 		return false // a matrix, also where it has one row
 	}
 	return len(t.Shape) == 1 || t.Elements() == int64(t.dim(0)) || strings.HasSuffix(base, ".bias") || strings.Contains(base, "norm") ||
-		strings.HasPrefix(base, "rope_f") || strings.HasPrefix(base, "ssm_a") || strings.HasPrefix(base, "ssm_d") && base != "ssm_dt.weight" || strings.HasPrefix(base, "ssm_conv1d") ||
+		strings.HasPrefix(base, "rope_f") || base == "ssm_a" || strings.HasPrefix(base, "ssm_d") && base != "ssm_dt.weight" || strings.HasPrefix(base, "ssm_conv1d") ||
 		base == "shortconv.conv.weight" || strings.HasPrefix(base, "time_mix_lerp") || base == "time_mix_first.weight" ||
 		strings.HasPrefix(base, "time_mix_decay.") || strings.HasPrefix(base, "channel_mix_lerp")
 }

@@ -22,7 +22,7 @@ const (
 const noToken = math.MaxUint32
 
 // defaultIDs are the special tokens that llama.cpp assumes of a tokenizer when
-// the file names none. A tokenizer that is not listed is refused.
+// the file names none. The embedded engine knows no other tokenizer.
 var defaultIDs = map[string]map[string]uint32{
 	"llama":  {"bos": 1, "eos": 2, "unknown": 0},
 	"gpt2":   {"bos": 11, "eos": 11},
@@ -105,9 +105,9 @@ func (f *File) vocabulary(v *vocab) *FormatError {
 	if err != nil {
 		return err
 	}
-	ids, known := defaultIDs[model]
-	if !known {
-		return refuse(keyTokenizer, "is %s, allowed are llama, gpt2, bert, t5, rwkv and plamo2", quote(model))
+	ids := defaultIDs[model]
+	if model == "" || model == "none" || model == "no_vocab" {
+		return refuse(keyTokenizer, "is %s, but a model without a tokenizer cannot be served", quote(model))
 	}
 	if err := f.arrays(model, v.tokens); err != nil {
 		return err

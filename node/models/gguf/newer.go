@@ -1,0 +1,82 @@
+package gguf
+
+import (
+	"slices"
+	"strings"
+)
+
+const keyPreTokenizer = "tokenizer.ggml.pre"
+
+// embeddedPreTokenizers are those of llama.cpp ec98e2002. The embedded engine would load a
+// file with any other and split its text wrongly.
+var embeddedPreTokenizers = strings.Fields(`default llama3 llama-v3 llama-bpe falcon3 falcon-h1 pixtral midm-2.0 lfm2
+	deepseek-llm deepseek-coder deepseek-v3 falcon mpt starcoder gpt-2 phi-2 jina-es jina-de gigachat jina-v2-es jina-v2-de
+	a.x-4.0 mellum jina-v1-en jina-v2-code roberta-bpe refact command-r qwen2 deepseek-r1-qwen kormo stablelm2 olmo dbrx
+	smaug-bpe poro-chat glm4 chatglm-bpe viking jais tekken smollm codeshell bloom gpt3-finnish exaone exaone4 chameleon
+	minerva-7b megrez gpt-4o llama4 superbpe trillion granite-docling bailingmoe bailingmoe2 llada-moe seed-coder hunyuan
+	hunyuan-dense kimi-k2 grok-2 afmoe minimax-m2`)
+
+// needsEngine computes Summary.NeedsEngine.
+func (f *File) needsEngine() string {
+	arch, tokenizer, pre := f.Text("general.architecture"), f.Text(keyTokenizer), f.Text(keyPreTokenizer)
+	if _, known := architectures[arch]; !known {
+		return "architecture " + quote(arch)
+	}
+	if _, known := defaultIDs[tokenizer]; !known {
+		return "tokenizer " + quote(tokenizer)
+	}
+	if tokenizer == "gpt2" && pre != "" && !slices.Contains(embeddedPreTokenizers, pre) {
+		return "pre-tokenizer " + quote(pre)
+	}
+	if i := slices.IndexFunc(f.Tensors, func(t Tensor) bool { return t.Type > MXFP4 }); i >= 0 {
+		return "tensor type " + f.Tensors[i].Type.String()
+	}
+	return ""
+}
+
+// checkUnlisted validates a model whose architecture is not in the table. Only a worker
+// process ever opens it, so the checks cover just the values that Go code computes with.
+func (f *File) checkUnlisted(arch string, v *vocab) error {
+	p, h := &params{arch: arch, meta: f.Metadata}, &hparams{arch: arch, traits: traits{unlisted: true}}
+	h.layers = int(p.need("block_count", 1, MaxLayers))
+	h.embedding = int(p.need("embedding_length", 1, maxEmbedding))
+	h.context = int(p.need("context_length", 1, maxContext))
+	if p.err != nil {
+		return p.err
+	}
+	zeros := make([]uint32, h.layers)
+	p.perLayer("feed_forward_length", h.layers, nil, maxFF)
+	h.heads = p.perLayer("attention.head_count", h.layers, zeros, maxHeads)
+	h.headsKV = p.perLayer("attention.head_count_kv", h.layers, h.heads, maxHeads)
+	h.experts = p.get("expert_count", 0, 0, MaxExperts)
+	used := p.perLayer("expert_used_count", h.layers, zeros, h.experts)
+	windows := p.perLayer("attention.sliding_window", h.layers, zeros, maxContext)
+	h.pooling = p.get("pooling_type", noPooling, 0, rankPooling)
+	if p.err != nil {
+		return p.err
+	}
+	h.expertsUsed, h.window = slices.Max(used), slices.Max(windows)
+	heads := slices.Max(h.heads)
+	if heads > 0 {
+		h.keyLength = p.get("attention.key_length", uint32(h.embedding)/heads, 1, maxHeadDim)
+		h.valueLength = p.get("attention.value_length", uint32(h.embedding)/heads, 1, maxHeadDim)
+	}
+	if p.err != nil {
+		return p.err
+	}
+	if len(f.Tensors) == 0 {
+		return refuse("tensor count", "is 0: the file is incomplete")
+	}
+	stateful := false
+	for _, t := range f.Tensors {
+		if other(t.Name) {
+			return refuse("tensor "+t.Name, "belongs to a vision or audio part, which llama.cpp needs as a separate file; pull a llama.cpp build of the model from hf.co")
+		}
+		_, base, _ := block(t.Name)
+		stateful = stateful || strings.HasPrefix(base, "ssm_") || strings.HasPrefix(base, "shortconv.") || strings.HasPrefix(base, "time_mix_")
+	}
+	causal, stated := f.Bool(p.key("attention.causal"))
+	h.traits.encoder, h.traits.recurrent, h.traits.hybrid = stated && !causal, stateful && heads == 0, stateful && heads > 0
+	f.summarise(h, v)
+	return nil
+}

@@ -1,0 +1,62 @@
+package gguf_test
+
+import (
+	"strings"
+	"testing"
+
+	"tandem/node/models/gguf"
+	"tandem/node/models/gguf/gguftest"
+)
+
+func unlisted(w *gguf.Writer) {
+	w.Set("general.architecture", "future")
+	for key, n := range map[string]uint32{"block_count": 2, "embedding_length": 64, "context_length": 512, "attention.head_count": 4, "attention.sliding_window": 32} {
+		w.Set("future."+key, n)
+	}
+}
+
+func openChanged(t *testing.T, changes ...func(*gguf.Writer)) (*gguf.File, error) {
+	w := gguftest.Llama().Writer()
+	for _, change := range changes {
+		change(w)
+	}
+	return gguf.Open(writeShards(t, gguftest.Files(w)...))
+}
+
+func withTensor(name string) func(*gguf.Writer) {
+	return func(w *gguf.Writer) { w.Floats(name, gguf.F16, []uint64{64, 4}, make([]float32, 256)) }
+}
+
+func TestNeedsEngine(t *testing.T) {
+	for want, change := range map[string]func(*gguf.Writer){
+		"":                       withTensor("blk.0.ssm_alpha.weight"), // a matrix, unlike ssm_a
+		`architecture "future"`:  unlisted,
+		`tokenizer "gemma4"`:     func(w *gguf.Writer) { w.Set("tokenizer.ggml.model", "gemma4") },
+		`pre-tokenizer "qwen35"`: func(w *gguf.Writer) { w.Set("tokenizer.ggml.pre", "qwen35") },
+	} {
+		if f, err := openChanged(t, change); err != nil {
+			t.Errorf("%s: %v", want, err)
+		} else if f.NeedsEngine != want {
+			t.Errorf("got %q, want %q", f.NeedsEngine, want)
+		}
+	}
+}
+
+func TestUnlistedArchitecture(t *testing.T) {
+	f, err := openChanged(t, unlisted, withTensor("blk.0.ssm_out.weight"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !f.IsHybrid || f.IsRecurrent || f.IsEmbedding || f.KeyLength != 16 || f.SlidingWindow != 32 || f.Layers != 2 {
+		t.Errorf("summary: %+v", f.Summary)
+	}
+	for want, change := range map[string]func(*gguf.Writer){
+		"separate file":               withTensor("v.patch.weight"),
+		"future.block_count":          func(w *gguf.Writer) { w.Set("future.block_count", uint32(1<<30)) },
+		"future.attention.head_count": func(w *gguf.Writer) { w.Set("future.attention.head_count", []int32{4}) },
+	} {
+		if _, err := openChanged(t, unlisted, change); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %s", err, want)
+		}
+	}
+}
