@@ -1,0 +1,33 @@
+package engine
+
+// CrashError reports that a backend is permanently lost, with all its KV. The request can
+// continue on another engine, or after the model has been loaded again.
+type CrashError struct {
+	Kind   string `json:"kind"`
+	Detail string `json:"detail,omitempty"`
+	// InFlight is set for the call that was running, which may be the cause.
+	InFlight bool `json:"in_flight,omitempty"`
+}
+
+// Values of CrashError.Kind.
+const (
+	CrashFault  = "crash"
+	CrashHang   = "hang"
+	CrashMemory = "out_of_memory"
+	CrashKilled = "killed" // from outside
+)
+
+func (e *CrashError) Error() string { return "engine failure (" + e.Kind + "): " + e.Detail }
+
+// Supervised is a Backend that can be lost as a whole.
+type Supervised interface {
+	// OnCrash registers fn, which is called at most once, before any call returns a
+	// *CrashError, or immediately if the backend is already lost. Close is no crash.
+	OnCrash(fn func(*CrashError))
+}
+
+// Discard unloads the engine of s as soon as it is idle. Later callers of Acquire wait for
+// a new one.
+func (p *Pool) Discard(s Spec, why string) {
+	p.dismiss(why, func(other Spec) bool { return other == s })
+}
