@@ -29,6 +29,8 @@ type openAIModel struct {
 	Digest        string   `json:"digest,omitempty"`
 	License       string   `json:"license,omitempty"`
 	ToolFormat    string   `json:"tool_format,omitempty"`
+
+	Pipeline *Pipeline `json:"pipeline,omitempty"`
 }
 
 func (s *Server) openAIModelOf(m Model) openAIModel {
@@ -36,11 +38,15 @@ func (s *Server) openAIModelOf(m Model) openAIModel {
 	if p, ok := s.cfg.Generator.(ToolFormatProvider); ok {
 		toolFormat = p.ToolFormat(m.Name)
 	}
+	var pipeline *Pipeline
+	if p, ok := s.cfg.Generator.(PipelineProvider); ok {
+		pipeline = p.Pipeline(m.Digest)
+	}
 	return openAIModel{ID: m.Name, Object: "model", Created: m.Modified.Unix(), OwnedBy: m.Source,
 		Type: "model", DisplayName: m.Name, CreatedAt: m.Modified.UTC().Format(time.RFC3339),
 		ContextLength: m.ContextLength, MaxModelLen: m.ContextLength, Parameters: m.Parameters, Quantization: m.Quantization,
 		Family: m.Family, Size: m.Size, Capabilities: notNil(m.Capabilities), Loaded: m.Loaded, MemoryBytes: m.Memory, Source: m.Source,
-		Default: m.Default, Digest: m.Digest, License: m.License, ToolFormat: toolFormat}
+		Default: m.Default, Digest: m.Digest, License: m.License, ToolFormat: toolFormat, Pipeline: pipeline}
 }
 
 // notNil makes an empty list of none, which JSON would write as null.

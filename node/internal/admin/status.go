@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"tandem/kvstore"
+	"tandem/node/api"
 	"tandem/node/engine"
 	"tandem/node/internal/fleet"
 	"tandem/node/internal/kvtransfer"
@@ -59,6 +60,8 @@ type Status struct {
 	// MemoryBytes is what all loaded models together may take on this machine.
 	MemoryBytes int64            `json:"memory_bytes"`
 	Warnings    []runner.Warning `json:"warnings,omitempty"`
+	// Pipelines are the split models of the whole cluster.
+	Pipelines []*api.Pipeline `json:"pipelines,omitempty"`
 }
 
 // PeerLink is the way to another node.

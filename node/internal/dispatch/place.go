@@ -23,6 +23,7 @@ type Placement struct {
 	Local           bool
 	Decode, Prefill string // names for people; Prefill is "local" where that is Decode
 	Reason          string
+	Pipeline        *api.Pipeline // nil unless the model is split across nodes
 
 	EstimateMs float64           // until the first token; 0: there was no choice
 	Scores     []scheduler.Score // of all nodes that were looked at; none where there was no choice

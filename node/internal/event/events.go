@@ -62,6 +62,8 @@ type (
 		Reason       string `json:"reason"`
 		// Scores are of all nodes that could have answered, this one included.
 		Scores []PlaceScore `json:"scores,omitempty"`
+		// Pipeline is set if the model is split across nodes.
+		Pipeline *api.Pipeline `json:"pipeline,omitempty"`
 
 		BlockTokens int      `json:"-"` // for the timeline only
 		Blocks      []string `json:"-"`
@@ -69,12 +71,13 @@ type (
 	// RequestMoved comes when the node that computed a request was lost, or gave it up,
 	// and another one goes on with it.
 	RequestMoved struct {
-		ID     string `json:"id"`
-		Model  string `json:"model"`
-		From   string `json:"from"`
-		To     string `json:"to"`
-		Tokens int    `json:"tokens"` // that had been generated
-		Reason string `json:"reason"`
+		ID       string        `json:"id"`
+		Model    string        `json:"model"`
+		From     string        `json:"from"`
+		To       string        `json:"to"`
+		Pipeline *api.Pipeline `json:"pipeline,omitempty"` // that continues it
+		Tokens   int           `json:"tokens"`             // that had been generated
+		Reason   string        `json:"reason"`
 	}
 	// KVWayChosen comes when a node that answers had a choice of how to get the KV of a
 	// prompt; the way that was chosen is the first.

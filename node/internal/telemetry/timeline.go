@@ -34,6 +34,8 @@ type RequestTimeline struct {
 	Reason  string `json:"reason,omitempty"`  // why there
 	Warning string `json:"warning,omitempty"` // the value of X-Tandem-Warning
 
+	Pipeline *api.Pipeline `json:"pipeline,omitempty"` // on which it started, if the model is split
+
 	// BlockTokens and Blocks tell which beginnings of prompts are equal, so that a simulator
 	// can play them again. Names say nothing of what they stand for.
 	BlockTokens int      `json:"block_tokens,omitempty"`
@@ -100,6 +102,7 @@ func (t *Timelines) Listen(e event.Event) {
 	case event.RequestPlaced:
 		t.note(e.ID, func(r *RequestTimeline) {
 			r.Node, r.Prefill, r.Reason, r.BlockTokens, r.Blocks = e.Decode, e.Prefill, e.Reason, e.BlockTokens, e.Blocks
+			r.Pipeline = e.Pipeline
 		})
 	case event.KVWayChosen:
 		t.note(e.ID, func(r *RequestTimeline) { r.Ways = e.Ways })

@@ -1,0 +1,32 @@
+package fleet
+
+import (
+	"tandem/cluster/member"
+	"tandem/node/api"
+)
+
+// StageReport is a node's part in pipelines. A node that sends none is never made a stage.
+type StageReport struct {
+	Protocol int `json:"protocol"`
+	// HostBytes and GPUBytes are its memory for models once all others are unloaded.
+	HostBytes int64 `json:"host_bytes"`
+	GPUBytes  int64 `json:"gpu_bytes,omitempty"`
+	// Splits are the digests of its models that it can only serve as the head of a pipeline.
+	Splits []string `json:"splits,omitempty"`
+	// Heads are the pipelines that it leads, by model digest.
+	Heads map[string]*api.Pipeline `json:"heads,omitempty"`
+}
+
+// Connected is Snapshot without the nodes whose report stream has broken, which shows a
+// failure seconds before gossip does.
+func (fl *Fleet) Connected() map[member.ID]Peer {
+	fl.mu.Lock()
+	defer fl.mu.Unlock()
+	all := make(map[member.ID]Peer, len(fl.mu.views))
+	for id, v := range fl.mu.views {
+		if v.sync.complete && v.member.State != member.Failed {
+			all[id] = Peer{Member: v.member, Load: v.load, Reported: v.loaded, RTT: v.rtt}
+		}
+	}
+	return all
+}
