@@ -1,4 +1,212 @@
 package scheduler
 
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"tandem/cluster/member"
+)
+
 // StagesMax is the most nodes that one model is split across.
 const StagesMax = 12
+
+// StageModel is the memory of a model, layer by layer, in bytes.
+type StageModel struct {
+	Weights []int64 // of each layer
+	KV      []int64 // of each layer, for all slots; nil: none
+	Input   int64   // embedding tensors, on the first stage
+	Output  int64   // output tensors, on the last stage
+	Tied    bool    // Input and Output are one tensor where both are on one node
+	Buffers int64   // compute buffers of every stage
+	// Cuts are the layers at which a stage may start, in ascending order and without 0.
+	Cuts []int
+	// Activation is what one token sends from a stage to the next.
+	Activation int
+	// Active is the fraction of the weights that one token reads; 0: all.
+	Active float64
+}
+
+// StageNode is a node that could run a stage.
+type StageNode struct {
+	ID   member.ID
+	Name string
+	GPU  bool
+	// Memory is free on the node's GPUs, or in RAM if it has none.
+	Memory int64
+	// Offload is the free RAM of a GPU node, for layers that run on its CPU.
+	Offload int64
+	// Decode and Prefill are speeds that carry over between models: measured tokens per
+	// second times the active weight bytes of the measured model. 0: typical for the device.
+	Decode, Prefill float64
+}
+
+// StageLink is the network path between two nodes. Zero values stand for 1 GbE.
+type StageLink struct {
+	RTTMs   float64
+	Goodput float64 // bytes per second
+}
+
+// StageInput is everything that PlanStages decides from.
+type StageInput struct {
+	Model StageModel
+	Nodes []StageNode
+	// Link describes the path between two of Nodes, by index; nil: 1 GbE everywhere.
+	Link func(from, to int) StageLink
+	// Count is --stages: 0 chooses, 1 forbids a pipeline, more demands so many stages.
+	Count int
+	// LeadFirst makes Nodes[0] the first stage of every plan.
+	LeadFirst bool
+	// Previous is the last pipeline of this model. It is reused while it fits and is not much
+	// slower, because new cuts invalidate the stages' weights and prefix caches.
+	Previous []Stage
+}
+
+// Stage is a node's part of a model: layers [From, To).
+type Stage struct {
+	Node      member.ID `json:"node"`
+	Name      string    `json:"name"`
+	From      int       `json:"from"`
+	To        int       `json:"to"`
+	Bytes     int64     `json:"bytes"`
+	Offloaded int64     `json:"offloaded_bytes,omitempty"` // of Bytes, in the RAM of a GPU node
+}
+
+// StagePlan says where a model runs. A single stage is the whole model on one node.
+type StagePlan struct {
+	Stages []Stage `json:"stages"`
+	// DecodeRate and PrefillRate are estimates for one request at a short context, in tokens
+	// per second.
+	DecodeRate  float64 `json:"decode_rate"`
+	PrefillRate float64 `json:"prefill_rate"`
+	Reason      string  `json:"reason"`
+}
+
+// StageMemoryError reports that the nodes cannot hold a model.
+type StageMemoryError struct {
+	Need, Free int64
+	Missing    int64 // more than Need - Free, as every stage has buffers and whole layers
+	Nodes      int
+}
+
+func (e *StageMemoryError) Error() string {
+	return fmt.Sprintf("%s of memory is missing: the model needs %s, and %s is free on %d usable node(s); add a node, raise --memory-limit, or use a smaller --ctx or quantization",
+		binarySize(e.Missing), binarySize(e.Need), binarySize(e.Free), e.Nodes)
+}
+
+// Plans are compared by the time of a typical turn of a coding agent.
+const (
+	turnPrefillTokens = 2000
+	turnDecodeTokens  = 300
+	// stagePenalty is how much faster a plan must be for each additional node that it needs.
+	stagePenalty = 0.1
+	// replanGain is how many times faster a plan must be to replace the previous one.
+	replanGain = 1.5
+)
+
+func (p *StagePlan) cost() float64 {
+	return (turnPrefillTokens/p.PrefillRate + turnDecodeTokens/p.DecodeRate) * (1 + stagePenalty*float64(len(p.Stages)-1))
+}
+
+// PlanStages places a model's layers. A model that fits on one node's GPUs stays there.
+// Otherwise the fastest of these wins, each with as few nodes as possible: GPUs only, GPU and
+// CPU nodes, and nodes that offload layers to their CPU.
+func PlanStages(in StageInput) (StagePlan, error) {
+	if err := in.check(); err != nil {
+		return StagePlan{}, err
+	}
+	s := newStageSearch(in)
+	var plans []StagePlan
+	for _, pool := range []stagePool{gpusOnly, allNodes, withOffload} {
+		if p, ok := s.fewest(pool); ok {
+			plans = append(plans, p)
+			if pool == gpusOnly && len(p.Stages) == 1 {
+				break
+			}
+		}
+	}
+	previous, reusable := s.previous()
+	if reusable && !slices.ContainsFunc(plans, func(p StagePlan) bool { return len(p.Stages) == 1 }) {
+		plans = append(plans, previous)
+	}
+	if len(plans) == 0 {
+		return StagePlan{}, s.shortage()
+	}
+	best := plans[0]
+	for _, p := range plans {
+		if p.cost() < best.cost() {
+			best = p
+		}
+	}
+	if reusable && len(best.Stages) > 1 && previous.cost() < replanGain*best.cost() {
+		best = previous
+	}
+	best.Reason = s.explain(best, plans)
+	return best, nil
+}
+
+func (in *StageInput) check() error {
+	m := &in.Model
+	switch {
+	case len(m.Weights) == 0 || m.KV != nil && len(m.KV) != len(m.Weights):
+		return fmt.Errorf("the model has weights for %d layers and KV for %d", len(m.Weights), len(m.KV))
+	case len(in.Nodes) == 0:
+		return errors.New("no node can run this model")
+	case in.Count < 0 || in.Count > min(len(in.Nodes), StagesMax):
+		return fmt.Errorf("--stages %d: only %d node(s) can run this model; add nodes or use --stages auto", in.Count, min(len(in.Nodes), StagesMax))
+	case in.Count > len(m.Cuts)+1:
+		return fmt.Errorf("--stages %d: this model has at most %d stage(s); use fewer, or --stages auto", in.Count, len(m.Cuts)+1)
+	}
+	last := 0
+	for _, cut := range m.Cuts {
+		if cut <= last || cut >= len(m.Weights) {
+			return fmt.Errorf("cuts %v: they must ascend within 1 to %d", m.Cuts, len(m.Weights)-1)
+		}
+		last = cut
+	}
+	return nil
+}
+
+// explain states the choice in one line, with the alternative of the other kind if there is one.
+func (s *stageSearch) explain(best StagePlan, plans []StagePlan) string {
+	reason := "needs " + binarySize(s.bytes(0, s.layers))
+	if s.Count > 1 {
+		reason = fmt.Sprintf("--stages %d", s.Count)
+	}
+	reason += ": " + best.describe()
+	for _, other := range plans {
+		if (len(other.Stages) == 1) != (len(best.Stages) == 1) {
+			return reason + "; not chosen: " + other.describe()
+		}
+	}
+	if len(best.Stages) > 1 && s.Count == 0 {
+		reason += "; it fits on no single node"
+	}
+	return reason
+}
+
+func (p *StagePlan) describe() string {
+	var parts []string
+	for _, st := range p.Stages {
+		part := fmt.Sprintf("%s layers %d-%d", st.Name, st.From, st.To-1)
+		if len(p.Stages) == 1 {
+			part = st.Name + " alone"
+		}
+		if st.Offloaded > 0 {
+			part += " (" + binarySize(st.Offloaded) + " on its CPU)"
+		}
+		parts = append(parts, part)
+	}
+	return fmt.Sprintf("%s, estimated %.1f tokens/s", strings.Join(parts, ", "), p.DecodeRate)
+}
+
+func binarySize(n int64) string {
+	switch {
+	case n >= 1<<30:
+		return fmt.Sprintf("%.1f GiB", float64(n)/(1<<30))
+	case n >= 1<<20:
+		return fmt.Sprintf("%.0f MiB", float64(n)/(1<<20))
+	}
+	return fmt.Sprintf("%d KiB", (n+1023)>>10)
+}

@@ -1,0 +1,274 @@
+package scheduler
+
+import (
+	"cmp"
+	"math"
+	"math/bits"
+	"slices"
+)
+
+// Assumed speeds of devices and links that were not measured, in the units of StageNode: on an
+// 8B Q4 model, a GPU decodes 60 and prefills 2,000 tokens/s, a CPU 8 and 50.
+const (
+	typicalGPUDecode, typicalGPUPrefill = 300e9, 10e12
+	typicalCPUDecode, typicalCPUPrefill = 40e9, 250e9
+	// offloadPrefill is bound by PCIe: the GPU reads offloaded weights once per 512 tokens.
+	offloadPrefill             = 512 * 8e9
+	typicalRTTMs, typicalBytes = 0.3, 117e6
+)
+
+// stagePool is the memory that a search may use.
+type stagePool int
+
+const (
+	gpusOnly stagePool = iota
+	allNodes
+	withOffload
+)
+
+// stageSearch finds nodes and cuts for PlanStages.
+type stageSearch struct {
+	StageInput
+	layers      int
+	weights, kv []int64 // prefix sums over layers
+	ends        []int   // layers at which a stage may end
+}
+
+func newStageSearch(in StageInput) *stageSearch {
+	n := len(in.Model.Weights)
+	s := &stageSearch{StageInput: in, layers: n, weights: make([]int64, n+1), kv: make([]int64, n+1), ends: append(slices.Clone(in.Model.Cuts), n)}
+	for i, w := range in.Model.Weights {
+		s.weights[i+1] = s.weights[i] + w
+	}
+	for i, kv := range in.Model.KV {
+		s.kv[i+1] = s.kv[i] + kv
+	}
+	s.Nodes = slices.Clone(in.Nodes)
+	for i := range s.Nodes {
+		node := &s.Nodes[i]
+		decode, prefill := typicalCPUDecode, typicalCPUPrefill
+		if node.GPU {
+			decode, prefill = typicalGPUDecode, typicalGPUPrefill
+		}
+		node.Decode, node.Prefill = positiveOr(node.Decode, decode), positiveOr(node.Prefill, prefill)
+		node.Memory, node.Offload = max(node.Memory, 0), max(node.Offload, 0)
+	}
+	return s
+}
+
+func positiveOr(v, fallback float64) float64 {
+	if v > 0 && !math.IsInf(v, 0) {
+		return v
+	}
+	return fallback
+}
+
+// bytes is the memory of a stage.
+func (s *stageSearch) bytes(from, to int) int64 {
+	n := s.weights[to] - s.weights[from] + s.kv[to] - s.kv[from] + s.Model.Buffers
+	if to == s.layers {
+		n += s.Model.Output
+	}
+	if from == 0 && !(s.Model.Tied && to == s.layers) {
+		n += s.Model.Input
+	}
+	return n
+}
+
+func (s *stageSearch) capacity(node int, pool stagePool) int64 {
+	n := &s.Nodes[node]
+	switch {
+	case pool == gpusOnly && !n.GPU:
+		return 0
+	case pool == withOffload:
+		return n.Memory + n.Offload
+	}
+	return n.Memory
+}
+
+// seconds is the time of one token in a stage. Prefill does not run the output tensors.
+func (s *stageSearch) seconds(node, from, to int) (decode, prefill float64) {
+	n := &s.Nodes[node]
+	onCPU := max(0, 1-float64(n.Memory)/float64(max(1, s.bytes(from, to))))
+	all := float64(max(1, s.weights[to]-s.weights[from]))
+	active := all * positiveOr(s.Model.Active, 1)
+	prefill = active/n.Prefill + onCPU*all/offloadPrefill
+	if to == s.layers {
+		active += float64(s.Model.Output)
+	}
+	return active * ((1-onCPU)/n.Decode + onCPU/min(n.Decode, typicalCPUDecode)), prefill
+}
+
+// largest lists up to StagesMax nodes of a pool by memory, after the lead node if there is one.
+func (s *stageSearch) largest(pool stagePool) []int {
+	var nodes []int
+	for i := range s.Nodes {
+		if !(s.LeadFirst && i == 0) && s.capacity(i, pool) > 0 {
+			nodes = append(nodes, i)
+		}
+	}
+	slices.SortStableFunc(nodes, func(a, b int) int {
+		return cmp.Or(cmp.Compare(s.capacity(b, pool), s.capacity(a, pool)), cmp.Compare(s.Nodes[a].Name, s.Nodes[b].Name))
+	})
+	if s.LeadFirst {
+		nodes = slices.Insert(nodes, 0, 0)
+	}
+	return nodes[:min(len(nodes), StagesMax)]
+}
+
+// orders yields the orders in which sets of count nodes with enough memory are tried: each
+// rotation, so that every node is tried with the output tensors.
+func (s *stageSearch) orders(pool stagePool, count int) func(func([]int) bool) {
+	nodes, fixed := s.largest(pool), 0
+	if s.LeadFirst {
+		fixed = 1
+	}
+	return func(yield func([]int) bool) {
+		for set := uint(1); set < 1<<len(nodes); set++ {
+			if bits.OnesCount(set) != count || s.LeadFirst && set&1 == 0 {
+				continue
+			}
+			var order []int
+			free := -int64(count-1) * s.Model.Buffers
+			for i, node := range nodes {
+				if set>>i&1 == 1 {
+					order, free = append(order, node), free+s.capacity(node, pool)
+				}
+			}
+			for turn := fixed; turn < max(count, fixed+1) && free >= s.bytes(0, s.layers); turn++ {
+				if !yield(slices.Concat(order[:fixed], order[turn:], order[fixed:turn])) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// mostStages is the largest number of stages that a plan may have.
+func (s *stageSearch) mostStages() int { return cmp.Or(s.Count, min(len(s.ends), StagesMax)) }
+
+// fewest is the fastest plan among those with the fewest nodes of a pool.
+func (s *stageSearch) fewest(pool stagePool) (best StagePlan, found bool) {
+	for count := max(1, s.Count); count <= s.mostStages() && !found; count++ {
+		for order := range s.orders(pool, count) {
+			if ends := s.balance(pool, order); ends != nil {
+				if p := s.estimate(order, ends); !found || p.cost() < best.cost()*(1-1e-9) {
+					best, found = p, true
+				}
+			}
+		}
+	}
+	return best, found
+}
+
+// balance returns the last layer + 1 of each stage such that the slowest stage is as fast as
+// memory allows; nil if the model does not fit.
+func (s *stageSearch) balance(pool stagePool, order []int) []int {
+	best, high := s.fill(pool, order, math.Inf(1))
+	for low := 0.0; best != nil && high-low > high/1000; {
+		limit := (low + high) / 2
+		if ends, slowest := s.fill(pool, order, limit); ends != nil {
+			best, high = ends, slowest
+		} else {
+			low = limit
+		}
+	}
+	return best
+}
+
+// fill gives each node in turn as many layers as fit in its memory and in a time per turn.
+func (s *stageSearch) fill(pool stagePool, order []int, limit float64) (ends []int, slowest float64) {
+	from, next := 0, 0
+	for i, node := range order {
+		to := from
+		for ; next < len(s.ends)-(len(order)-1-i); next++ {
+			end := s.ends[next]
+			decode, prefill := s.seconds(node, from, end)
+			load := turnDecodeTokens*decode + turnPrefillTokens*prefill
+			if load > limit || s.bytes(from, end) > s.capacity(node, pool) {
+				break
+			}
+			to, slowest = end, max(slowest, load)
+		}
+		if to == from {
+			return nil, 0
+		}
+		ends, from = append(ends, to), to
+	}
+	if from < s.layers {
+		return nil, 0
+	}
+	return ends, slowest
+}
+
+// estimate rates a plan. A decoded token visits the stages one after the other and returns to
+// the first; prefill chunks overlap, so the slowest stage or link sets their rate.
+func (s *stageSearch) estimate(order, ends []int) StagePlan {
+	var p StagePlan
+	var token, slowest float64
+	from := 0
+	for i, node := range order {
+		n, bytes := &s.Nodes[node], s.bytes(from, ends[i])
+		p.Stages = append(p.Stages, Stage{Node: n.ID, Name: n.Name, From: from, To: ends[i], Bytes: bytes, Offloaded: max(0, bytes-n.Memory)})
+		decode, prefill := s.seconds(node, from, ends[i])
+		token, slowest, from = token+decode, max(slowest, prefill), ends[i]
+		if len(order) == 1 {
+			break
+		}
+		var link StageLink
+		if s.Link != nil {
+			link = s.Link(node, order[(i+1)%len(order)])
+		}
+		token += positiveOr(link.RTTMs, typicalRTTMs) / 2000
+		if i < len(order)-1 {
+			send := float64(s.Model.Activation) / positiveOr(link.Goodput, typicalBytes)
+			token, slowest = token+send, max(slowest, send)
+		}
+	}
+	p.DecodeRate, p.PrefillRate = 1/token, 1/slowest
+	return p
+}
+
+// previous rates StageInput.Previous, if it is still possible.
+func (s *stageSearch) previous() (StagePlan, bool) {
+	var order, ends []int
+	from := 0
+	for _, st := range s.Previous {
+		node := slices.IndexFunc(s.Nodes, func(n StageNode) bool { return n.ID == st.Node })
+		if node < 0 || slices.Contains(order, node) || st.From != from || st.To <= from || !slices.Contains(s.ends, st.To) ||
+			s.bytes(from, st.To) > s.capacity(node, withOffload) {
+			return StagePlan{}, false
+		}
+		order, ends, from = append(order, node), append(ends, st.To), st.To
+	}
+	if from != s.layers || len(order) < 2 || s.Count != 0 && s.Count != len(order) || s.LeadFirst && order[0] != 0 {
+		return StagePlan{}, false
+	}
+	return s.estimate(order, ends), true
+}
+
+// shortage counts as missing what the largest nodes lack when each is filled in turn.
+func (s *stageSearch) shortage() error {
+	nodes := s.largest(withOffload)
+	nodes = nodes[:min(len(nodes), s.mostStages())]
+	e := &StageMemoryError{Need: s.bytes(0, s.layers), Nodes: len(nodes)}
+	for _, node := range nodes {
+		e.Free += s.capacity(node, withOffload)
+	}
+	for s.Count == 0 && len(nodes) > 1 && s.capacity(nodes[len(nodes)-1], withOffload) <= s.Model.Buffers {
+		nodes = nodes[:len(nodes)-1]
+	}
+	from, next := 0, 0
+	for i, node := range nodes {
+		free, last := s.capacity(node, withOffload), len(s.ends)-len(nodes)+i
+		for next < last && (i == len(nodes)-1 || s.bytes(from, s.ends[next+1]) <= free) {
+			next++
+		}
+		e.Missing += max(0, s.bytes(from, s.ends[next])-free)
+		from, next = s.ends[next], next+1
+	}
+	if e.Missing == 0 { // too few nodes have any free memory
+		e.Missing = max(e.Need-e.Free, s.bytes(0, s.ends[0]))
+	}
+	return e
+}
