@@ -1,0 +1,93 @@
+// Package install downloads, unpacks and locates builds of stock llama.cpp.
+package install
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+)
+
+// Location is where the files of an engine are. All paths are absolute.
+type Location struct {
+	Dir       string // what the user named, with symbolic links resolved
+	Libraries string // has libllama, libggml and libmtmd
+	Backends  string // has the libggml-* backends
+	Loader    string // the dynamic loader of a sysroot; "": the system's
+}
+
+// Locate finds llama.cpp in an unpacked release, a build directory, a prefix or a sysroot.
+func Locate(dir string) (Location, error) {
+	root, err := filepath.Abs(dir)
+	if err == nil {
+		root, err = filepath.EvalSymlinks(root)
+	}
+	if err != nil {
+		return Location{}, fmt.Errorf("engine directory: %w; run `tandem engine install`", err)
+	}
+	l := Location{Dir: root}
+	library := findFile(root, []string{".", "bin", "lib", "lib64", "lib/" + multiarch(), "usr/lib/" + multiarch(), "usr/lib64", "usr/lib", "build/bin"}, "libllama.")
+	if library == "" {
+		return Location{}, fmt.Errorf("engine directory %s has no libllama shared library; name an unpacked llama.cpp %s release, or run `tandem engine install`", dir, Version)
+	}
+	l.Libraries = filepath.Dir(library)
+	l.Backends = l.Libraries
+	if backend := findFile(l.Libraries, []string{".", "ggml/backends0", "ggml", "../bin", "../libexec"}, "libggml-cpu"); backend != "" {
+		l.Backends = filepath.Dir(backend)
+	}
+	l.Loader = findFile(l.Libraries, []string{"."}, "ld-linux")
+	return l, nil
+}
+
+// findFile returns the first shared library with a name prefix in some directories below root.
+func findFile(root string, dirs []string, prefix string) string {
+	for _, dir := range dirs {
+		entries, _ := os.ReadDir(filepath.Join(root, dir)) // most do not exist
+		for _, e := range entries {
+			if name := e.Name(); strings.HasPrefix(name, prefix) && (strings.Contains(name, ".so") || strings.HasSuffix(name, ".dylib")) {
+				return filepath.Join(root, dir, name)
+			}
+		}
+	}
+	return ""
+}
+
+func multiarch() string {
+	if runtime.GOARCH == "arm64" {
+		return "aarch64-linux-gnu"
+	}
+	return "x86_64-linux-gnu"
+}
+
+// Command returns the arguments and the additional environment with which a program can load
+// the engine's libraries. Under a sysroot's loader, os.Executable is that loader.
+func (l Location) Command(program string, args ...string) (argv, env []string) {
+	argv = append([]string{program}, args...)
+	variable := "LD_LIBRARY_PATH"
+	if runtime.GOOS == "darwin" {
+		variable = "DYLD_LIBRARY_PATH"
+	}
+	path := strings.TrimSuffix(l.Libraries+":"+filepath.Join(l.Libraries, "llama")+":"+os.Getenv(variable), ":")
+	if l.Loader != "" {
+		return slices.Concat([]string{l.Loader, "--library-path", path}, argv), nil
+	}
+	return argv, []string{variable + "=" + path}
+}
+
+// Current is the directory of the engine that was last installed in a data directory for this
+// Version; "" if there is none. The result changes when another engine is installed.
+func Current(dataDir string) string {
+	dir, err := filepath.EvalSymlinks(currentLink(dataDir))
+	if err != nil {
+		return ""
+	}
+	return dir
+}
+
+func enginesDir(dataDir string) string { return filepath.Join(dataDir, "engines") }
+
+func currentLink(dataDir string) string {
+	return filepath.Join(enginesDir(dataDir), "current-"+Version)
+}
