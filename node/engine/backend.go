@@ -65,14 +65,11 @@ type Batch struct {
 	Pos    []int32
 	Seq    []SeqID
 	Logits []bool
-	// Media are the images whose placeholders are among Tokens.
-	Media []BatchMedia
 }
 
 // Reset empties the batch.
 func (b *Batch) Reset() {
 	b.Tokens, b.Pos, b.Seq, b.Logits = b.Tokens[:0], b.Pos[:0], b.Seq[:0], b.Logits[:0]
-	b.Media = nil
 }
 
 // Add appends one token and returns its index.
@@ -126,7 +123,7 @@ type Info struct {
 	// Rollback is how many positions of its last Decode can be removed from a sequence
 	// although CanCut is false.
 	Rollback int
-	// Vision reports that a projector is loaded, so that batches may have Media.
+	// Vision reports that a projector is loaded, and the backend is a VisionBackend.
 	Vision bool
 }
 

@@ -30,6 +30,8 @@ type Request struct {
 	// refused with it while there is one. They count for no statistics and leave no
 	// resident rows.
 	Background bool `json:"-"`
+	// NoDrafts turns speculative decoding off for this request.
+	NoDrafts bool `json:"-"`
 	// Kept is how many tokens of the prompt Blocks has from the beginning, if that is known:
 	// Stats counts them as no work that waits.
 	Kept int `json:"-"`
@@ -115,6 +117,8 @@ type Result struct {
 	Queue           time.Duration // from Submit to the first prefill step
 	Prefill         time.Duration // from there to the first token
 	Decode          time.Duration // from the first to the last token
+	// Drafted counts the draft tokens that were verified, Accepted those that became output.
+	Drafted, Accepted int `json:",omitempty"`
 }
 
 // Stats is the state of one engine at one moment.
@@ -153,6 +157,10 @@ type Stats struct {
 	// Stalled is how long there has been work that a step could do without a step
 	// having ended; 0 if there is none. A watchdog may act on it.
 	Stalled time.Duration
+	// Drafted and Accepted are the sums of those of Result since the start.
+	Drafted, Accepted int64
+	// EncoderRuns counts the image tiles that the vision encoder has computed.
+	EncoderRuns int64
 }
 
 // Refusals and ends that have no numbers to tell.
