@@ -23,18 +23,18 @@ func (m Model) start() *builder {
 
 // DeepSeek2 is a DeepSeek 2 with latent attention: all heads of a token share one
 // compressed row.
-func DeepSeek2() *gguf.Writer {
+func DeepSeek2() *gguf.Writer { return deepSeek2(2) }
+
+func deepSeek2(layers int) *gguf.Writer {
 	const embedding, heads, latent, rope, plain, value, query, ff = 64, 4, 32, 32, 16, 16, 48, 128
-	m := Model{Arch: "deepseek2", Name: "tiny deepseek2", Layers: 2, Embedding: embedding, Heads: heads, KVHeads: 1, HeadDim: latent + rope, FF: ff,
+	m := Model{Arch: "deepseek2", Name: "tiny deepseek2", Layers: layers, Embedding: embedding, Heads: heads, KVHeads: 1, HeadDim: latent + rope, FF: ff,
 		Context: 4096, Template: ChatML, Type: gguf.F32, Seed: 4}
 	b := m.start()
-	for key, value := range map[string]uint32{
+	b.setCounts(map[string]int{
 		"attention.value_length": latent, "attention.key_length_mla": plain + rope, "attention.value_length_mla": value,
 		"attention.kv_lora_rank": latent, "attention.q_lora_rank": query, "rope.dimension_count": rope,
-		"leading_dense_block_count": uint32(m.Layers), "expert_feed_forward_length": ff, "expert_shared_count": 1,
-	} {
-		b.w.Set(m.Arch+"."+key, value)
-	}
+		"leading_dense_block_count": m.Layers, "expert_feed_forward_length": ff, "expert_shared_count": 1,
+	})
 	b.w.Set(m.Arch+".expert_weights_scale", float32(1))
 	for i := range m.Layers {
 		name := func(s string) string { return fmt.Sprintf("blk.%d.%s.weight", i, s) }
@@ -56,13 +56,13 @@ func DeepSeek2() *gguf.Writer {
 }
 
 // Mamba is a Mamba: no attention, and a state that has no rows of single tokens.
-func Mamba() *gguf.Writer {
+func Mamba() *gguf.Writer { return mamba(2) }
+
+func mamba(layers int) *gguf.Writer {
 	const embedding, inner, state, rank, kernel = 64, 128, 16, 4, 4
-	m := Model{Arch: "mamba", Name: "tiny mamba", Layers: 2, Embedding: embedding, Context: 4096, Template: ChatML, Type: gguf.F32, Seed: 5}
+	m := Model{Arch: "mamba", Name: "tiny mamba", Layers: layers, Embedding: embedding, Context: 4096, Template: ChatML, Type: gguf.F32, Seed: 5}
 	b := m.start()
-	for key, value := range map[string]uint32{"conv_kernel": kernel, "inner_size": inner, "state_size": state, "time_step_rank": rank} {
-		b.w.Set("mamba.ssm."+key, value)
-	}
+	b.setCounts(map[string]int{"ssm.conv_kernel": kernel, "ssm.inner_size": inner, "ssm.state_size": state, "ssm.time_step_rank": rank})
 	for i := range m.Layers {
 		name := func(s string) string { return fmt.Sprintf("blk.%d.%s", i, s) }
 		b.norm(name("attn_norm.weight"), embedding)
