@@ -13,11 +13,16 @@ type cache struct {
 	backend Backend
 	canCut  bool
 	canCopy bool
+	canMove bool // whole entries can be copied
 	evicted func(tokens int)
 	entries []*entry
 	clock   uint64 // orders the uses of entries
 
 	window, windowRows int // Info.SlidingWindow and Info.WindowRows
+
+	states     Checkpointer // nil: the model has no checkpoints
+	stateBytes int
+	spareState []byte // of a dropped snapshot
 }
 
 // entry is one sequence id: empty, in use by a running sequence, or, after its end,
@@ -31,12 +36,19 @@ type entry struct {
 
 	peak    int       // most tokens since it was empty: it decides which window rows are left
 	backlog *exporter // of a resident entry whose blocks are not all exported
+
+	snapshots []*snapshot // in ascending order, at most slotSnapshots
+	stale     bool        // a restore is incomplete: the backend lacks the state, and may hold more rows
 }
 
 func newCache(b Backend, evicted func(int)) cache {
 	info := b.Info()
 	c := cache{backend: b, canCut: info.CanCut, canCopy: info.CanCut && len(info.KV.Layers) > 0, evicted: evicted}
 	c.window, c.windowRows = info.SlidingWindow, info.WindowRows
+	if states, ok := b.(Checkpointer); ok && info.StateBytes > 0 {
+		c.states, c.stateBytes = states, info.StateBytes
+	}
+	c.canMove = c.canCopy || c.states != nil && len(info.KV.Layers) > 0
 	for id := range info.Sequences {
 		c.entries = append(c.entries, &entry{id: SeqID(id)})
 	}
@@ -159,7 +171,7 @@ func (c *cache) besideUsed(en *entry) bool {
 // each call comes nearer to the end.
 func (c *cache) tidy() error {
 	first, n, stray := c.neighbours()
-	if stray == nil || !c.canCopy {
+	if stray == nil || !c.canMove || stray.stale {
 		return nil
 	}
 	dst := c.entries[(first+n)%len(c.entries)]
@@ -167,7 +179,7 @@ func (c *cache) tidy() error {
 		dst = c.entries[first-1]
 	}
 	if len(dst.tokens) > shortTokens || dst.backlog != nil {
-		if spare := c.vacant(); spare != nil {
+		if spare := c.vacant(); spare != nil && !dst.stale {
 			return c.move(dst, spare) // the next call moves stray
 		}
 		if dst.backlog != nil || len(dst.tokens) > 2*len(stray.owner.tokens) {
@@ -189,7 +201,7 @@ func (c *cache) move(src, dst *entry) error {
 	}
 	id := dst.id
 	*dst = *src
-	dst.id, src.backlog = id, nil
+	dst.id, src.backlog, src.snapshots = id, nil, nil
 	if dst.owner != nil {
 		dst.owner.entry = dst
 	}
@@ -267,7 +279,8 @@ func (c *cache) keep(en *entry) {
 // drop gives up what an entry holds.
 func (c *cache) drop(en *entry) {
 	en.endBacklog()
-	en.owner, en.tokens, en.peak = nil, nil, 0
+	c.dropSnapshots(en, 0)
+	en.owner, en.tokens, en.peak, en.stale = nil, nil, 0, false
 	c.backend.Remove(en.id, 0)
 }
 
@@ -293,8 +306,8 @@ func commonPrefix(a, b []Token) int {
 	n := min(len(a), len(b))
 	for i := range n {
 		if a[i] != b[i] {
-			return i
+			return wholeImages(a, b, i)
 		}
 	}
-	return n
+	return wholeImages(a, b, n)
 }

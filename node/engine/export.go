@@ -29,6 +29,9 @@ type exporter struct {
 	offered    int         // tokens whose blocks were offered
 	backlogged time.Time   // since when the store has deferred the next block; zero: it has not
 	ended      time.Time   // when the sequence ended
+
+	states      CheckpointStream // blocks, if the model has checkpoints
+	checkpoints checkpointPlan
 }
 
 // awaited reports whether another node waits for the blocks.
@@ -38,29 +41,51 @@ func (x *exporter) awaited() bool { return x.stream != nil && x.stream.Awaited()
 // whether none is left.
 func (e *Engine) export(x *exporter, en *entry, all bool) (done bool) {
 	size, begin := x.blocks.Size(), e.config.Now()
-	for x.offered+size <= len(en.tokens) {
-		from, to := x.offered, x.offered+size
-		room := x.blocks.Room(en.tokens, from, to)
+	for first := true; ; first = false {
+		snap := x.dueSnapshot(en)
 		switch {
-		case room != nil:
-			x.blocks.Kept(e.cache.holdsRow(en, from) && e.exportBlock(x.label, en, from, to, room))
-		case x.stream == nil || !x.stream.Backlogged():
-		case x.backlogged.IsZero():
-			x.backlogged = e.config.Now()
+		case snap == nil && x.offered+size > len(en.tokens):
+			return true
+		case !first && !all && e.config.Now().Sub(begin) > exportTime:
 			return false
-		case begin.Sub(x.backlogged) < backlogStall:
-			return false
+		case snap == nil:
+			if !e.offerBlock(x, en, x.offered, x.offered+size) && !x.stalled(e.config.Now()) {
+				return false
+			}
+			x.offered += size
+		case !e.offerSnapshot(x, en, snap):
+			if !x.stalled(e.config.Now()) {
+				return false
+			}
+			snap.saved = len(snap.state)
 		}
-		x.offered, x.backlogged = to, time.Time{}
-		if !all && e.config.Now().Sub(begin) > exportTime {
-			break
-		}
+		x.backlogged = time.Time{}
 	}
-	return x.offered+size > len(en.tokens)
+}
+
+// stalled notes that the store has deferred an offer, and reports whether to give it up.
+func (x *exporter) stalled(now time.Time) bool {
+	if x.backlogged.IsZero() {
+		x.backlogged = now
+	}
+	return now.Sub(x.backlogged) >= backlogStall
+}
+
+// offerBlock offers the rows of positions [from, to). False: the store needs time.
+func (e *Engine) offerBlock(x *exporter, en *entry, from, to int) bool {
+	room := x.blocks.Room(en.tokens, from, to)
+	if room != nil {
+		x.blocks.Kept(e.cache.holdsRow(en, from) && e.exportBlock(x.label, en, from, to, room))
+	}
+	return room != nil || x.stream == nil || !x.stream.Backlogged()
 }
 
 func (e *Engine) exportBlock(label string, en *entry, from, to int, dst []byte) bool {
 	start := e.config.Now()
+	if e.cache.states != nil && len(e.info.KV.Layers) == 0 { // its blocks only link checkpoints to tokens
+		clear(dst)
+		return true
+	}
 	if err := e.backend.Export(en.id, from, to, dst); err != nil {
 		e.config.Hooks.KVFailed(label, err)
 		return false
@@ -74,20 +99,26 @@ func (e *Engine) exportBlock(label string, en *entry, from, to int, dst []byte) 
 // What takes too long for one step is left to the next ones, unless all is set: the
 // sequence ends, or nobody waits for a token.
 func (e *Engine) keepBlocks(s *Sequence, all bool) (done bool) {
-	if s.blocks == nil || s.retried || s.entry == nil {
+	if s.retried || s.entry == nil {
+		return true
+	}
+	if e.checkpointStep(s); s.blocks == nil {
 		return true
 	}
 	compact := e.info.WindowRows > 0
 	done = e.export(&s.exporter, s.entry, all || compact)
 	if compact {
 		e.throttle(s, !done)
+	} else if s.states != nil {
+		stops := s.checkpoints.stops
+		e.throttle(s, s.entry.snapshotsFull() && len(stops) > 0 && stops[0].pos < s.prompt)
 	}
 	return done
 }
 
-// throttle holds a sequence back while its next step would overwrite window rows that the
-// store has not taken yet. Unless another node waits for them, it gives them up before the
-// waiting exceeds the rest of its running time.
+// throttle holds a sequence back while its next step would overwrite window rows or a
+// snapshot that the store has not taken yet. Unless another node waits for them, it
+// gives them up before the waiting exceeds the rest of its running time.
 func (e *Engine) throttle(s *Sequence, behind bool) {
 	now := e.config.Now()
 	if !s.throttled.IsZero() {
@@ -103,7 +134,7 @@ func (e *Engine) throttle(s *Sequence, behind bool) {
 func (e *Engine) deferExport(s *Sequence) {
 	backlog := s.exporter
 	backlog.ended = e.config.Now()
-	s.entry.backlog, s.blocks, s.stream = &backlog, nil, nil
+	s.entry.backlog, s.blocks, s.stream, s.states = &backlog, nil, nil, nil
 }
 
 // drain continues the exports that no step drives.

@@ -12,6 +12,10 @@ const followMin = 16
 // A leader is always older than its follower, so that there are no circles, and
 // the oldest one computes: somebody always goes on.
 func (e *Engine) place(s *Sequence) {
+	if e.cache.states != nil {
+		e.placeRecurrent(s)
+		return
+	}
 	source, n := e.resident(s)
 	rows, kept, pending := s.restorable(e, n)
 	if s.fetching = pending; pending {
@@ -26,7 +30,7 @@ func (e *Engine) place(s *Sequence) {
 	case len(rows) > 0:
 		n = 0
 	case kept > 0: // a stream continues behind the resident blocks
-		n = s.blockStart(n)
+		n = cutPoint(s.tokens, n, s.blocks.Size())
 	}
 	e.begin(s, source, n)
 	s.computed = len(s.entry.tokens)
@@ -45,6 +49,7 @@ func (e *Engine) reused(s *Sequence) {
 	s.cached = min(s.cached, reused)
 	s.result.CachedTokens = s.cached
 	s.result.ElsewhereTokens = min(s.result.ElsewhereTokens, s.cached) // 0 once it began anew
+	e.scheduleCheckpoints(s)
 }
 
 // resident finds the entry that spares most of the tokens of s, and how many.
@@ -61,6 +66,11 @@ func (e *Engine) begin(s *Sequence, source *entry, n int) {
 	if err != nil {
 		e.config.Hooks.KVFailed(s.label, err)
 	}
+	e.occupy(s, en)
+}
+
+// occupy makes an adopted entry that of s.
+func (e *Engine) occupy(s *Sequence, en *entry) {
 	s.entry = en
 }
 
@@ -85,7 +95,7 @@ func (e *Engine) findLeader(s *Sequence) (leader *Sequence, shared int) {
 // ended leader had computed is resident by now.
 func (e *Engine) settle() {
 	for _, s := range e.running {
-		if l := s.leader; l != nil && (l.computed >= s.shared || !l.running) || s.fetching {
+		if l := s.leader; l != nil && (l.computed >= s.shared || !l.running) && !e.savingCheckpoint(s) || s.fetching {
 			e.place(s)
 		}
 	}

@@ -79,7 +79,7 @@ func (e *Engine) restoreLimit(s *Sequence) time.Duration {
 	if e.pace.restore == 0 {
 		return limit
 	}
-	seconds := float64((s.restoreTo-s.restoreFrom)*e.info.KV.Bytes()) / e.pace.restore
+	seconds := float64((s.restoreTo-s.restoreFrom)*e.info.KV.Bytes()+e.info.StateBytes) / e.pace.restore
 	return max(limit, min(time.Duration(seconds*float64(time.Second))/restoreSteps, e.config.StepTime))
 }
 
@@ -98,11 +98,11 @@ func (e *Engine) nextRows(s *Sequence) bool {
 // restore imports the next n blocks of s. If that fails, s starts again without them.
 func (e *Engine) restore(s *Sequence, n int) {
 	begin := e.config.Now()
-	piece, tokens := s.rows[:n], 0
+	piece, tokens, size := s.rows[:n], 0, 0
 	for _, r := range piece {
-		tokens += r.Tokens
+		tokens, size = tokens+r.Tokens, size+len(r.Data)
 	}
-	if err := e.backend.Import(s.entry.id, s.computed, piece); err != nil {
+	if err := e.importRows(s, piece); err != nil {
 		e.config.Hooks.KVFailed(s.label, err)
 		e.giveUp(s)
 		s.rows, s.restoreTo, s.noRestore = nil, 0, true
@@ -110,7 +110,7 @@ func (e *Engine) restore(s *Sequence, n int) {
 		return
 	}
 	e.stats.LastStep = e.config.Now() // a long restore is no stall
-	e.pace.restored(tokens*e.info.KV.Bytes(), e.stats.LastStep.Sub(begin))
+	e.pace.restored(size, e.stats.LastStep.Sub(begin))
 	s.rows = s.rows[n:]
 	s.computed += tokens
 	e.cache.grow(s.entry, s.tokens[:s.computed:s.computed])
@@ -118,6 +118,10 @@ func (e *Engine) restore(s *Sequence, n int) {
 
 // endRestore accounts for what was restored; prefill computes the rest.
 func (e *Engine) endRestore(s *Sequence) {
+	if s.checkpoints.arrival != nil && !e.restoreState(s) {
+		e.dirty.Store(true) // another restore may have begun
+		return
+	}
 	elsewhere := s.blocks.Restored(s.computed)
 	restored := max(0, min(s.computed, s.prompt)-s.restoreFrom)
 	s.restoreTo = 0

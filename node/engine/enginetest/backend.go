@@ -44,6 +44,12 @@ type Options struct {
 	Pooled    bool // an embedding model; vectors have 8 numbers
 	Ranks     bool // with Pooled: a reranker
 
+	// StateBytes makes a Recurrent model an engine.Checkpointer whose attention rows can be
+	// exported and imported. It is a multiple of 4, at least 32.
+	StateBytes  int
+	NoAttention bool // with StateBytes: there are no rows, and Held does not know restored tokens
+	Rollback    int  // with Recurrent: Remove drops up to so many positions
+
 	ChatTemplate string // "": ChatML
 }
 
@@ -92,9 +98,9 @@ func New(o Options) *Backend {
 		Architecture: "fake", Description: "fake 1K F16", Parameters: 1000, SizeBytes: 2000,
 		ContextTrain: o.Context, Context: o.Context, Batch: o.Batch, MicroBatch: o.MicroBatch, Sequences: o.Sequences,
 		Layers: 1, Embedding: embeddingWidth, Pooled: o.Pooled, Ranks: o.Ranks, CanCut: !o.Recurrent, Recurrent: o.Recurrent,
-		KVType: "f16", Threads: 1, ChatTemplate: o.ChatTemplate,
+		KVType: "f16", Threads: 1, ChatTemplate: o.ChatTemplate, StateBytes: o.StateBytes, Rollback: o.Rollback,
 	}
-	if !o.Recurrent && !o.Pooled {
+	if !o.Recurrent && !o.Pooled || o.StateBytes > 0 && !o.NoAttention {
 		b.info.KV = rowShape
 	}
 	for t := range vocabSize {
@@ -203,7 +209,7 @@ func (b *Backend) Embedding(seq engine.SeqID) ([]float32, error) {
 func (b *Backend) Remove(seq engine.SeqID, from int) bool {
 	b.own("Remove")
 	defer b.release()
-	if b.info.Recurrent && from > 0 && from < len(b.mu.kv.sequences[seq]) {
+	if b.info.Recurrent && from > 0 && from < len(b.mu.kv.sequences[seq])-b.info.Rollback {
 		return false
 	}
 	b.mu.kv.truncate(seq, from)
@@ -214,7 +220,7 @@ func (b *Backend) Remove(seq engine.SeqID, from int) bool {
 func (b *Backend) Copy(src, dst engine.SeqID, n int) error {
 	b.own("Copy")
 	defer b.release()
-	if len(b.info.KV.Layers) == 0 {
+	if len(b.info.KV.Layers) == 0 || b.info.Recurrent && n != len(b.mu.kv.sequences[src]) {
 		return b.faultLocked("Copy of rows that cannot be moved")
 	}
 	if err := b.mu.kv.copy(src, dst, n); err != nil {
@@ -237,17 +243,32 @@ func (b *Backend) Export(seq engine.SeqID, from, to int, dst []byte) error {
 func (b *Backend) Import(seq engine.SeqID, from int, blocks []engine.Rows) error {
 	b.own("Import")
 	defer b.release()
-	b.mu.imports++
-	if b.options.FailImport != nil {
-		if err := b.options.FailImport(b.mu.imports); err != nil {
-			b.mu.kv.truncate(seq, 0)
-			return err
-		}
+	if err := b.failImport(seq); err != nil {
+		return err
+	}
+	if b.info.StateBytes > 0 {
+		b.mu.kv.truncate(seq, from)
 	}
 	if err := b.mu.kv.restore(seq, from, blocks); err != nil || len(b.info.KV.Layers) == 0 {
 		return b.faultLocked("Import(%d, %d, %d blocks): %w", seq, from, len(blocks), errRows)
 	}
+	if b.info.Recurrent {
+		b.mu.kv.skew[seq] = skew{pos: len(b.mu.kv.sequences[seq]), by: missingState}
+	}
 	return nil
+}
+
+// failImport asks the test whether this import fails.
+func (b *Backend) failImport(seq engine.SeqID) error {
+	b.mu.imports++
+	if b.options.FailImport == nil {
+		return nil
+	}
+	err := b.options.FailImport(b.mu.imports)
+	if err != nil {
+		b.mu.kv.truncate(seq, 0)
+	}
+	return err
 }
 
 // Close ends the model. Samplers that are still open are a fault.

@@ -22,10 +22,17 @@ type kv struct {
 	context   int
 	sequences [][]row
 	added     []int // scratch of check
+	skew      []skew
+}
+
+// skew changes the hash of a sequence after so many rows.
+type skew struct {
+	pos int
+	by  uint64
 }
 
 func newKV(context, sequences int) kv {
-	return kv{context: context, sequences: make([][]row, sequences), added: make([]int, sequences)}
+	return kv{context: context, sequences: make([][]row, sequences), added: make([]int, sequences), skew: make([]skew, sequences)}
 }
 
 // mix is a 64-bit finaliser: every bit of x changes half of the result.
@@ -48,8 +55,10 @@ func rowValue(t engine.Token, pos int, state uint64) uint64 {
 // state folds every row that the sequence holds.
 func (c *kv) state(seq engine.SeqID) uint64 {
 	var s uint64
-	for _, r := range c.sequences[seq] {
-		s = fold(s, r.value)
+	for i, r := range c.sequences[seq] {
+		if s = fold(s, r.value); i+1 == c.skew[seq].pos {
+			s ^= c.skew[seq].by
+		}
 	}
 	return s
 }
@@ -104,6 +113,9 @@ func (c *kv) scramble(b *engine.Batch) {
 func (c *kv) truncate(seq engine.SeqID, n int) {
 	rows := c.sequences[seq]
 	c.sequences[seq] = rows[:min(n, len(rows))]
+	if n == 0 {
+		c.skew[seq] = skew{}
+	}
 }
 
 var errRows = errors.New("rows that are not there, or too many")
@@ -114,6 +126,7 @@ func (c *kv) copy(src, dst engine.SeqID, n int) error {
 		return errRows
 	}
 	c.sequences[dst] = append(c.sequences[dst][:0], c.sequences[src][:n]...)
+	c.skew[dst] = c.skew[src]
 	return nil
 }
 

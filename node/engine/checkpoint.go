@@ -1,0 +1,136 @@
+package engine
+
+import (
+	"slices"
+	"time"
+)
+
+// slotSnapshots is how many checkpoints a slot holds in host memory: typically those at the
+// end of its prompt and of its response.
+const slotSnapshots = 2
+
+// snapshot is a checkpoint that an entry holds. The entry can be rewound to it, and it is
+// the buffer from which the store is filled.
+type snapshot struct {
+	pos       int
+	state     []byte
+	transient bool
+	saved     int // bytes of state that were offered to the store
+	taken     time.Time
+}
+
+func (s *snapshot) unsaved() bool { return s.saved < len(s.state) }
+
+// newSnapshot returns a snapshot whose state is still to be filled.
+func (c *cache) newSnapshot(pos int) *snapshot {
+	state := c.spareState
+	if c.spareState = nil; state == nil {
+		state = make([]byte, c.stateBytes)
+	}
+	return &snapshot{pos: pos, state: state, transient: true}
+}
+
+// dropSnapshots removes the snapshots of an entry that are after a position.
+func (c *cache) dropSnapshots(en *entry, pos int) {
+	for n := len(en.snapshots); n > 0 && en.snapshots[n-1].pos > pos; n-- {
+		c.dropSnapshot(en, n-1)
+	}
+}
+
+func (c *cache) dropSnapshot(en *entry, i int) {
+	c.spareState = en.snapshots[i].state
+	en.snapshots = slices.Delete(en.snapshots, i, i+1)
+}
+
+// makeSnapshotRoom lets the entry of s take one more snapshot. The last one of the prompt
+// stays, because the next turn may not repeat the response token for token.
+func (c *cache) makeSnapshotRoom(s *Sequence) {
+	switch held := s.entry.snapshots; {
+	case len(held) < slotSnapshots:
+	case held[len(held)-1].pos >= s.prompt:
+		c.dropSnapshot(s.entry, len(held)-1)
+	default:
+		c.dropSnapshot(s.entry, 0)
+	}
+}
+
+// checkpointStep takes the checkpoint at which the last step of s has ended, if any.
+func (e *Engine) checkpointStep(s *Sequence) {
+	p, pos := &s.checkpoints, len(s.entry.tokens)
+	for ; len(p.stops) > 0 && p.stops[0].pos <= pos; p.stops = p.stops[1:] {
+		if p.stops[0].pos == pos {
+			e.takeCheckpoint(s, p.stops[0].transient)
+		}
+	}
+}
+
+// checkpointEnd takes a checkpoint of a sequence that leaves its slot, unless that would
+// displace one that the store has not taken yet. No step of s may be in flight.
+func (e *Engine) checkpointEnd(s *Sequence) {
+	s.checkpoints.arrival = nil
+	if s.states == nil || s.entry == nil || s.entry.stale || s.retried {
+		return
+	}
+	e.keepBlocks(s, true)
+	p, pos := &s.checkpoints, len(s.entry.tokens)
+	since := p.last
+	if pos >= s.prompt {
+		since = max(since, s.prompt)
+	}
+	if pos >= since+e.checkpointGap(s) && !s.entry.snapshotsFull() && !insideImage(s.tokens, pos) {
+		e.takeCheckpoint(s, true)
+	}
+}
+
+// snapshotsFull reports whether another snapshot could displace an unsaved one.
+func (en *entry) snapshotsFull() bool {
+	return len(en.snapshots) == slotSnapshots && en.snapshots[0].unsaved()
+}
+
+func (e *Engine) takeCheckpoint(s *Sequence, transient bool) {
+	en := s.entry
+	e.cache.makeSnapshotRoom(s)
+	snap := e.cache.newSnapshot(len(en.tokens))
+	if err := e.cache.states.ExportState(en.id, snap.state); err != nil {
+		e.config.Hooks.KVFailed(s.label, err)
+		return
+	}
+	snap.transient, snap.taken = transient, e.config.Now()
+	en.snapshots, s.checkpoints.last = append(en.snapshots, snap), snap.pos
+}
+
+// dueSnapshot is the first unsaved snapshot whose full blocks have all been offered, or nil.
+func (x *exporter) dueSnapshot(en *entry) *snapshot {
+	for _, snap := range en.snapshots {
+		if x.states != nil && snap.unsaved() && snap.pos < x.offered+x.blocks.Size() {
+			return snap
+		}
+	}
+	return nil
+}
+
+// offerSnapshot offers the next part of a snapshot. False: the store needs time.
+func (e *Engine) offerSnapshot(x *exporter, en *entry, snap *snapshot) bool {
+	if tail := snap.pos % x.blocks.Size(); tail > 0 && snap.saved == 0 && !e.offerBlock(x, en, snap.pos-tail, snap.pos) {
+		return false
+	}
+	before := snap.saved
+	snap.saved = x.states.SaveState(Checkpoint{Tokens: en.tokens[:snap.pos], State: snap.state, Transient: snap.transient}, before)
+	return snap.saved > before
+}
+
+// savingCheckpoint reports whether the checkpoint that s waits for is about to be stored.
+func (e *Engine) savingCheckpoint(s *Sequence) bool {
+	if s.states == nil || s.leader == nil {
+		return false
+	}
+	for _, en := range e.cache.entries {
+		exporting := en.backlog != nil || en.owner == s.leader && !en.owner.paused
+		for _, snap := range en.snapshots {
+			if exporting && snap.pos == s.shared && snap.unsaved() && e.config.Now().Sub(snap.taken) < backlogGrace {
+				return true
+			}
+		}
+	}
+	return false
+}
