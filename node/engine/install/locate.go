@@ -75,19 +75,3 @@ func (l Location) Command(program string, args ...string) (argv, env []string) {
 	}
 	return argv, []string{variable + "=" + path}
 }
-
-// Current is the directory of the engine that was last installed in a data directory for this
-// Version; "" if there is none. The result changes when another engine is installed.
-func Current(dataDir string) string {
-	dir, err := filepath.EvalSymlinks(currentLink(dataDir))
-	if err != nil {
-		return ""
-	}
-	return dir
-}
-
-func enginesDir(dataDir string) string { return filepath.Join(dataDir, "engines") }
-
-func currentLink(dataDir string) string {
-	return filepath.Join(enginesDir(dataDir), "current-"+Version)
-}

@@ -4,7 +4,37 @@ package install
 const (
 	// Version is the llama.cpp release whose ABI the stock driver is written for.
 	Version = "0.7.0"
-	// manifestSHA256 authenticates the list of the release's assets and their digests. It is
-	// the digest in yzma's download.DefaultVersion.
-	manifestSHA256 = "f8fac86089bf92657fd33fa1ea0f2ee147b4c729567a99610c64a150d7ca97d3"
+	// build is the tag under which upstream publishes the binaries of Version.
+	build = "b11669"
+	// ReleaseURL is the directory of the release's assets.
+	ReleaseURL = "https://github.com/ggml-org/llama.cpp/releases/download/" + build
 )
+
+// Asset is an archive to install.
+type Asset struct {
+	Source string // a URL or a local path
+	SHA256 string // hexadecimal; only a local archive may have none
+}
+
+// variant is one build of the release.
+type variant struct {
+	platform, backend string
+	suffix            string // of the asset's name
+	sha256            string
+	runtimeSHA256     string // of the archive with the CUDA runtime libraries
+}
+
+var variants = []variant{
+	{"linux/amd64", "cpu", "ubuntu-x64", "cf07c1c112d709bd67e522017471de57ed0ec8bea031d732c5422351c07f65ac", ""},
+	{"linux/amd64", "vulkan", "ubuntu-vulkan-x64", "e8709e5ba6c1b093dea7f3de57f4aba842f9a188fba6b465782d65d6fcfa4d9f", ""},
+	{"linux/amd64", "rocm", "ubuntu-rocm-10.0-x64", "02d36f06accd8fdcb2d41078361b21fb2df5d139f169bf4efcb8424a7dbbef01", ""},
+	// CUDA 12 is the default: it runs on newer drivers too, and CUDA 13 dropped Pascal and Volta.
+	{"linux/amd64", "cuda", "ubuntu-cuda-12.8-x64", "4703ed1a3cd6e8504affb6cb9866f501e96d634d68a002dc9a8251c9e2819b49", "ab3eda89a82096bcba00b6448218c3c11eec2016b0f38d64884dc29736549f26"},
+	{"linux/amd64", "cuda13", "ubuntu-cuda-13.4-x64", "80878473d27278dbe9c38fb7e704f292a51e889d3c28a1e863137cdee1e2ba4e", "1108bd9300a281e8eabb18d3fa028d4240ecd983f9f90dbbbc3297671016d697"},
+	{"linux/arm64", "cpu", "ubuntu-arm64", "9ac6fda2058d35677608a06f751a50122ddfa4ce0ddb7f084466b8e79b6d4a99", ""},
+	{"linux/arm64", "vulkan", "ubuntu-vulkan-arm64", "d283522e479c0d532e3a04d715dd852ffb2d95925caa6d41ef2ba53a65e46a51", ""},
+	{"linux/arm64", "cuda", "ubuntu-cuda-13.4-arm64", "19902edd0c02942ac736c2dea5e104ff219a196a5cd07f125a7adcd44c103e6b", "6c81453d16a574eef3273662a7a8ceafa3537699a5b2ffec3fc853eb1a08f67c"},
+	{"darwin/arm64", "metal", "macos-arm64", "dbed55493d72bc1ba2babc8770d669c2289b5bc4ee9fb2a4dfc158d45b7d13fd", ""},
+	{"darwin/arm64", "cpu", "macos-arm64", "dbed55493d72bc1ba2babc8770d669c2289b5bc4ee9fb2a4dfc158d45b7d13fd", ""},
+	{"darwin/amd64", "cpu", "macos-x64", "cab28238d78158109b48deb27b05d50e0dcef56275d2e76da9ca8281526c7532", ""},
+}

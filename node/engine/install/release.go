@@ -1,0 +1,76 @@
+package install
+
+import (
+	"fmt"
+	"io/fs"
+	"path"
+	"slices"
+	"strings"
+)
+
+// Detect lists the backends to try on a platform such as linux/amd64, best first and "cpu"
+// last. root is the file system of the machine.
+func Detect(root fs.FS, platform string) []string {
+	exists := func(patterns ...string) bool {
+		return slices.ContainsFunc(patterns, func(pattern string) bool {
+			found, _ := fs.Glob(root, pattern) // the patterns are valid
+			return len(found) > 0
+		})
+	}
+	nvidia := exists("dev/nvidia[0-9]*", "proc/driver/nvidia/version", "usr/lib/wsl/lib/libcuda.so.1")
+	present := map[string]bool{
+		"metal": true,
+		"cuda":  nvidia,
+		// The ROCm archive has no runtime libraries, and /dev/kfd exists with every AMD GPU.
+		"rocm":   exists("dev/kfd") && exists("opt/rocm*/lib/libamdhip64.so*", "usr/lib*/libamdhip64.so*", "usr/lib/*/libamdhip64.so*"),
+		"vulkan": nvidia || exists("dev/dri/renderD*"),
+	}
+	gpus := slices.DeleteFunc([]string{"metal", "cuda", "rocm", "vulkan"}, func(backend string) bool {
+		return !present[backend] || !slices.Contains(backendsOf(platform), backend)
+	})
+	return append(gpus, "cpu")
+}
+
+func backendsOf(platform string) (names []string) {
+	for _, v := range variants {
+		if v.platform == platform {
+			names = append(names, v.backend)
+		}
+	}
+	return names
+}
+
+// Assets are the archives of a backend, below ReleaseURL or a mirror of it.
+func Assets(base, platform, backend string) ([]Asset, error) {
+	for _, v := range variants {
+		if v.platform == platform && v.backend == backend {
+			return v.assets(strings.TrimSuffix(base, "/") + "/"), nil
+		}
+	}
+	if names := backendsOf(platform); names != nil {
+		return nil, fmt.Errorf("--backend %q: llama.cpp %s has no such build for %s; allowed: auto, %s", backend, Version, platform, strings.Join(names, ", "))
+	}
+	return nil, fmt.Errorf("llama.cpp %s has no release for %s; build it, and start the node with --engine DIR", Version, platform)
+}
+
+func (v variant) assets(base string) []Asset {
+	name := "llama-" + build + "-bin-" + v.suffix + ".tar.gz"
+	assets := []Asset{{base + name, v.sha256}}
+	if v.runtimeSHA256 != "" {
+		assets = append(assets, Asset{base + "cudart-" + name, v.runtimeSHA256})
+	}
+	return assets
+}
+
+// Identify returns the backend and the pinned digest of an archive that is named like an asset
+// of the release. Any other archive is "custom" and has no digest.
+func Identify(source string) (backend, sha256 string) {
+	for _, v := range variants {
+		for _, a := range v.assets("") {
+			if a.Source == path.Base(source) {
+				return v.backend, a.SHA256
+			}
+		}
+	}
+	return "custom", ""
+}

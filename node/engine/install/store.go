@@ -1,0 +1,242 @@
+package install
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+)
+
+// SystemDir takes the place of a data directory for engines that root installs for all users
+// and for the system service.
+const SystemDir = "/usr/local/lib/tandem"
+
+// Entries of the engines directory. An engine is VERSION-BACKEND-RANDOM, so that a new one
+// never replaces the files of a running worker.
+const (
+	downloadPrefix = ".download-"
+	stagingPrefix  = ".staging"
+)
+
+// ErrUnusable marks an engine that is complete but does not work on this machine.
+var ErrUnusable = errors.New("the engine does not work on this machine")
+
+// Store is the installed engines of a data directory.
+type Store struct {
+	DataDir  string
+	Progress func(status string, done, total int64) // may be nil
+}
+
+// Engine is an installed build of llama.cpp.
+type Engine struct {
+	Name    string `json:"name"`
+	Version string `json:"version"`
+	Backend string `json:"backend"`
+	Dir     string `json:"dir"`
+	Bytes   int64  `json:"bytes"`
+	Current bool   `json:"current"` // what --engine auto uses
+}
+
+// Current is the directory of the engine that was last installed for this Version, in a data
+// directory or else in SystemDir; "" if there is none. It changes with every installation.
+func Current(dataDir string) string {
+	for _, base := range []string{dataDir, SystemDir} {
+		if dir, err := filepath.EvalSymlinks(currentLink(base, Version)); err == nil {
+			return dir
+		}
+	}
+	return ""
+}
+
+func enginesDir(dataDir string) string { return filepath.Join(dataDir, "engines") }
+
+func currentLink(dataDir, version string) string {
+	return filepath.Join(enginesDir(dataDir), "current-"+version)
+}
+
+func (s Store) report(status string, done, total int64) {
+	if s.Progress != nil {
+		s.Progress(status, done, total)
+	}
+}
+
+// Install unpacks archives into a new engine, and makes it the current one if check accepts
+// its directory. After any failure the previous engine is still current.
+func (s Store) Install(ctx context.Context, backend string, assets []Asset, check func(dir string) error) (name string, err error) {
+	lock, err := s.lock()
+	if err != nil {
+		return "", err
+	}
+	defer lock.Close()
+	dir := enginesDir(s.DataDir)
+	s.sweep(stagingPrefix) // of an installation that was killed
+	defer func() {
+		s.sweep(stagingPrefix)
+		full := errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
+		if err == nil || full {
+			s.sweep(downloadPrefix)
+		}
+		if full {
+			err = fmt.Errorf("the disk of %s is full: %w; free some space or use another --data-dir", dir, err)
+		}
+	}()
+	staging := filepath.Join(dir, stagingPrefix)
+	if err := makeDir(staging, 0o755); err != nil {
+		return "", err
+	}
+	for _, a := range assets {
+		if err := s.add(ctx, a, staging); err != nil {
+			return "", err
+		}
+	}
+	if _, err := Locate(staging); err != nil {
+		return "", fmt.Errorf("the archive has no libllama shared library; use a binary release of llama.cpp %s (%s)", Version, build)
+	}
+	if err := check(staging); err != nil {
+		return "", fmt.Errorf("%w: %w", ErrUnusable, err)
+	}
+	name = Version + "-" + backend + "-" + strings.ToLower(rand.Text()[:6])
+	if err := os.Rename(staging, filepath.Join(dir, name)); err != nil {
+		return "", err
+	}
+	if err := s.setCurrent(name); err != nil {
+		return "", errors.Join(err, os.RemoveAll(filepath.Join(dir, name)))
+	}
+	return name, nil
+}
+
+func (s Store) add(ctx context.Context, a Asset, dir string) error {
+	file, err := s.fetch(ctx, a)
+	if err != nil {
+		return err
+	}
+	archive, err := os.Open(file)
+	if err != nil {
+		return err
+	}
+	defer archive.Close()
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	s.report("unpacking "+path.Base(a.Source), 0, 0)
+	if err := unpack(ctx, archive, root); err != nil {
+		return fmt.Errorf("unpacking %s: %w", path.Base(a.Source), err)
+	}
+	return nil
+}
+
+func (s Store) setCurrent(name string) error {
+	link := filepath.Join(enginesDir(s.DataDir), stagingPrefix+"-link")
+	if err := os.Symlink(name, link); err != nil {
+		return err
+	}
+	return os.Rename(link, currentLink(s.DataDir, Version))
+}
+
+// List returns the installed engines of all versions.
+func (s Store) List() ([]Engine, error) {
+	entries, err := os.ReadDir(enginesDir(s.DataDir))
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		return nil, err
+	}
+	current, _ := os.Readlink(currentLink(s.DataDir, Version)) // there may be none
+	var engines []Engine
+	for _, entry := range entries {
+		parts := strings.Split(entry.Name(), "-")
+		if !entry.IsDir() || len(parts) != 3 {
+			continue
+		}
+		e := Engine{Name: entry.Name(), Version: parts[0], Backend: parts[1], Dir: filepath.Join(enginesDir(s.DataDir), entry.Name()), Current: entry.Name() == current}
+		files, err := os.ReadDir(e.Dir)
+		if err != nil {
+			return nil, err
+		}
+		for _, f := range files {
+			if info, err := f.Info(); err == nil {
+				e.Bytes += info.Size()
+			}
+		}
+		engines = append(engines, e)
+	}
+	return engines, nil
+}
+
+// Remove deletes an engine. If it was current, another one of this Version takes over.
+func (s Store) Remove(name string) error {
+	lock, err := s.lock()
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+	s.sweep(stagingPrefix)
+	engines, err := s.List()
+	if err != nil {
+		return err
+	}
+	i := slices.IndexFunc(engines, func(e Engine) bool { return e.Name == name })
+	if i < 0 {
+		return fmt.Errorf("engine %q is not installed; `tandem engine list` shows the names", name)
+	}
+	link := currentLink(s.DataDir, engines[i].Version)
+	if target, _ := os.Readlink(link); target == name {
+		if err := os.Remove(link); err != nil {
+			return err
+		}
+	}
+	if err := os.RemoveAll(engines[i].Dir); err != nil {
+		return err
+	}
+	if next := slices.IndexFunc(engines, func(e Engine) bool { return e.Version == Version && !e.Current }); engines[i].Current && next >= 0 {
+		return s.setCurrent(engines[next].Name)
+	}
+	return nil
+}
+
+// lock excludes other changes of the store until the file is closed.
+func (s Store) lock() (*os.File, error) {
+	dir, mode := enginesDir(s.DataDir), os.FileMode(0o700)
+	if s.DataDir == SystemDir {
+		mode = 0o755
+	}
+	if err := errors.Join(makeDir(s.DataDir, mode), makeDir(dir, mode)); err != nil {
+		return nil, err
+	}
+	f, err := os.OpenFile(filepath.Join(dir, ".lock"), os.O_RDWR|os.O_CREATE, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
+		f.Close()
+		return nil, fmt.Errorf("another `tandem engine` command is changing %s (%w); wait for it to end", dir, err)
+	}
+	return f, nil
+}
+
+// makeDir creates a missing directory with a mode, whatever the umask.
+func makeDir(dir string, mode os.FileMode) error {
+	if _, err := os.Stat(dir); err == nil {
+		return nil
+	}
+	if err := os.MkdirAll(dir, mode); err != nil {
+		return err
+	}
+	return os.Chmod(dir, mode)
+}
+
+// sweep deletes temporary entries. What cannot be deleted is tried again next time.
+func (s Store) sweep(prefix string) {
+	entries, _ := os.ReadDir(enginesDir(s.DataDir))
+	for _, e := range entries {
+		if strings.HasPrefix(e.Name(), prefix) {
+			os.RemoveAll(filepath.Join(enginesDir(s.DataDir), e.Name()))
+		}
+	}
+}
