@@ -23,7 +23,8 @@ type AsyncBackend interface {
 	// possibly before Start returns. done does not block.
 	//
 	// An error means what it does for Decode. Later steps that contain a sequence of the
-	// failed one may fail too; their results for that sequence are ignored.
+	// failed one may fail too; their results for that sequence are ignored. Until the
+	// sequence is removed, Export and Copy of its earlier rows are either right or fail.
 	Start(s *Step, done func(error))
 }
 
@@ -91,6 +92,23 @@ func (d *Draw) check(b *Batch) error {
 	}
 	if d.Sampler == nil {
 		return fmt.Errorf("engine: the draw at entry %d has no sampler", d.Entry)
+	}
+	return nil
+}
+
+// outcome is Err, or an error if the outputs cannot be those of Step.Sample.
+func (d *Draw) outcome(b *Batch, vocab Vocab) error {
+	if d.Err != nil {
+		return d.Err
+	}
+	last := len(d.Outputs) - 1
+	if last < 0 || last > d.Drafts {
+		return fmt.Errorf("engine: the backend returned %d tokens for %d draft tokens", len(d.Outputs), d.Drafts)
+	}
+	for i, out := range d.Outputs {
+		if t := out.Token; t < 0 || int(t) >= vocab.Size() || i < last && (t != b.Tokens[d.Entry+1+i] || vocab.IsEOG(t)) {
+			return fmt.Errorf("engine: the backend returned the invalid token %d", t)
+		}
 	}
 	return nil
 }

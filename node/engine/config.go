@@ -22,7 +22,12 @@ type Config struct {
 	// StallTime is after how long without a read a sequence gives its slot to one
 	// that waits; it queues again when it is read. 0 means 2 s.
 	StallTime time.Duration
-	Hooks     Hooks
+	// Speculate turns on speculative decoding for models that can remove rejected tokens.
+	Speculate bool
+	// Draft is a smaller model that proposes tokens where n-grams do not; nil: none. It
+	// must pass CheckDraft, and its context may be short. The engine closes it.
+	Draft Backend
+	Hooks Hooks
 	// Now is the clock of durations and statistics; nil means time.Now.
 	Now func() time.Time
 

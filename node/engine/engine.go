@@ -7,6 +7,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"tandem/node/engine/draft"
 )
 
 // Engine runs one model. Its methods may be called from any goroutine.
@@ -51,6 +53,17 @@ type Engine struct {
 	rotation int  // who comes first when a budget is too small for all
 	flip     bool // the last step was that of a suspect
 	stats    Stats
+
+	async          AsyncBackend // backend, if it is one
+	depth          int          // steps that compute at the same time
+	flights, spare []*flight
+	landed         time.Time   // end of the last applied step
+	streams        []*Sequence // that decoded when the last step was planned
+	group          int         // of streams, which was planned last
+
+	draftMax int // longest draft; 0: no speculation
+	costs    draft.Costs
+	drafter  *drafter // nil: no draft model
 }
 
 // New starts an engine, which owns b from then on and closes it at its end.
@@ -67,6 +80,13 @@ func newEngine(b Backend, cfg Config) *Engine {
 		backend: b, vocab: b.Vocab(), info: info, config: cfg.withDefaults(info),
 		context: info.Context,
 		wake:    make(chan struct{}, 1), stopped: make(chan struct{}),
+	}
+	e.depth, e.draftMax = 1, draftLimit(cfg, info)
+	if async, ok := b.(AsyncBackend); ok {
+		e.async, e.depth = async, max(async.Depth(), 1)
+	}
+	if cfg.Draft != nil {
+		e.drafter = newDrafter(cfg.Draft, b)
 	}
 	e.cache = newCache(b, e.config.Hooks.Evicted)
 	e.stats = Stats{Slots: e.config.Parallel, Context: e.context, KVCells: info.Context * info.Sequences}
@@ -105,7 +125,7 @@ func (e *Engine) submit(ctx context.Context, r Request) (*Sequence, error) {
 		return nil, err
 	}
 	defer e.mu.users.Done()
-	sampler, err := e.backend.NewSampler(r.Sampling, r.Tokens, r.Generated)
+	sampler, err := e.backend.NewSampler(r.Sampling, TextTokens(r.Tokens), r.Generated)
 	if err != nil {
 		return nil, err
 	}
@@ -140,7 +160,7 @@ func (e *Engine) validate(r Request) error {
 			return err
 		}
 	}
-	return e.checkTokens(r.Tokens)
+	return e.checkPrompt(&r)
 }
 
 // checkTokens refuses token lists that are empty or not of this vocabulary.
@@ -202,13 +222,15 @@ func (e *Engine) newSequence(r Request, sampler Sampler) *Sequence {
 	}
 	s := &Sequence{
 		engine: e, exporter: exporter{label: r.Label, blocks: r.Blocks}, salt: r.Salt, prompt: len(r.Tokens), limit: limit, noReuse: r.NoReuse, background: r.Background,
-		sampling: r.Sampling, sampler: sampler, submitted: e.config.Now(), done: make(chan struct{}),
+		sampling: r.Sampling, media: r.Media, sampler: sampler, submitted: e.config.Now(), done: make(chan struct{}),
 		tokens: append(append(make([]Token, 0, min(limit, len(r.Tokens)+len(r.Generated)+answerRoom)), r.Tokens...), r.Generated...),
 		cached: len(r.Tokens), result: Result{PromptTokens: len(r.Tokens)},
 		out: outbox{limit: e.config.OutputBuffer, now: e.config.Now, wake: make(chan struct{}, 1)}, hadKept: r.Kept,
 	}
 	s.stream, _ = r.Blocks.(BlockStream)
 	s.out.mu.result = s.result
+	s.noDrafts = r.NoDrafts || r.Background
+	e.planCheckpoints(s, r)
 	return s
 }
 
@@ -249,6 +271,10 @@ func (e *Engine) wakeLocked() {
 // poke makes the owner goroutine look at what changed before its next step.
 func (e *Engine) poke() {
 	e.dirty.Store(true)
+	e.wakeUp()
+}
+
+func (e *Engine) wakeUp() {
 	select {
 	case e.wake <- struct{}{}:
 	default:

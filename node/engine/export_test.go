@@ -57,7 +57,11 @@ func (e *Engine) Check() error {
 
 func (e *Engine) checkBackend(h Holder) error {
 	for _, en := range e.cache.entries {
-		if held := h.Held(en.id); !slices.Equal(held, en.tokens) {
+		held := h.Held(en.id)
+		if en.owner != nil && en.owner.inFlight() {
+			held = held[:min(len(held), len(en.tokens))]
+		}
+		if !slices.Equal(held, en.tokens) {
 			return fmt.Errorf("id %d holds %d tokens, the entry says %d or others", en.id, len(held), len(en.tokens))
 		}
 	}

@@ -17,6 +17,7 @@ const (
 // turn is one round of the owner goroutine: see what callers want, give slots to
 // waiting requests, compute one step.
 func (e *Engine) turn() turnResult {
+	e.collect(false)
 	looked := e.dirty.Swap(false)
 	if looked {
 		e.forgetRates()
@@ -24,6 +25,7 @@ func (e *Engine) turn() turnResult {
 			e.endAll()
 			if closed {
 				e.flushBacklogs()
+				e.closeDrafter()
 				return turnClosed
 			}
 		}
@@ -50,6 +52,9 @@ func (e *Engine) turn() turnResult {
 
 // tidy keeps the ids of running sequences together, one move a turn.
 func (e *Engine) tidy() {
+	if _, _, stray := e.cache.neighbours(); stray == nil || stray.owner.inFlight() {
+		return
+	}
 	if err := e.cache.tidy(); err != nil {
 		e.config.Hooks.KVFailed("", err)
 	}
@@ -66,7 +71,9 @@ func (e *Engine) look() (stopped, closed bool) {
 	for i := len(e.running) - 1; i >= 0; i-- {
 		s := e.running[i]
 		if cause := e.cancelCause(s); cause != nil {
-			e.finish(s, FinishCancelled, cause)
+			if s.cancelled = true; !s.inFlight() {
+				e.finish(s, FinishCancelled, cause)
+			}
 		} else if s.paused {
 			s.paused = s.out.isFull()
 		}
@@ -147,6 +154,9 @@ func (e *Engine) leave(s *Sequence) {
 	e.running = slices.Delete(e.running, i, i+1)
 	s.running, s.leader, s.fetching, s.rows = false, nil, false, nil
 	s.restoreTo, s.throttled = 0, time.Time{}
+	if e.drafter != nil {
+		e.drafter.release(s)
+	}
 }
 
 // giveUp drops the rows of a sequence.
@@ -160,9 +170,12 @@ func (e *Engine) publish(idle bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.publishLocked()
-	e.mu.idle = idle
-	if !idle {
+	e.mu.idle = idle && len(e.flights) == 0
+	if !e.mu.idle {
 		e.mu.since = e.stats.LastStep
+	}
+	if len(e.flights) > 0 && e.flights[0].start.After(e.mu.since) {
+		e.mu.since = e.flights[0].start
 	}
 }
 
@@ -189,6 +202,7 @@ func (e *Engine) publishLocked() {
 // endAll ends every request with ErrClosed and waits until nobody else uses the
 // backend.
 func (e *Engine) endAll() {
+	e.collect(true)
 	for len(e.running) > 0 {
 		e.finish(e.running[0], FinishCancelled, ErrClosed)
 	}

@@ -113,6 +113,13 @@ func (o *outbox) isFull() bool {
 	return o.mu.full
 }
 
+// room is the number of outputs that fit.
+func (o *outbox) room() int {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.limit - (len(o.mu.outputs) - o.mu.head)
+}
+
 func (o *outbox) signal() {
 	select {
 	case o.wake <- struct{}{}:

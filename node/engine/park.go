@@ -20,7 +20,7 @@ func (e *Engine) park() {
 			stalled, longest = s, d
 		}
 	}
-	if stalled == nil {
+	if stalled == nil || stalled.inFlight() {
 		return
 	}
 	e.keepBlocks(stalled, true)

@@ -1,6 +1,9 @@
 package engine
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // plan fills e.work with what one step computes, and tells whether that is
 // anything: every sequence that lacks one token gets it, the others
@@ -9,25 +12,75 @@ import "time"
 func (e *Engine) plan() bool {
 	e.work = e.work[:0]
 	suspect, others := e.survey()
-	e.flip = suspect != nil && (!e.flip || others == 0)
+	group := e.nextGroup()
+	e.flip = suspect != nil && suspect.sent == 0 && (!e.flip || others == 0)
 	if e.flip {
-		e.work = append(e.work, work{s: suspect, n: min(suspect.pending(), e.budget(others))})
+		e.work = append(e.work, work{s: suspect, n: e.chunk(suspect, min(suspect.pending(), e.budget(others)))})
 		return true
 	}
-	prompts := 0
+	for _, s := range group {
+		e.work = append(e.work, work{s: s, n: 1})
+	}
+	if len(group) == 0 && len(e.streams) > 0 && len(e.flights) >= e.depth {
+		return false // streams would queue behind a further chunk
+	}
+	prompts, tokens := 0, 0
 	for _, s := range e.running {
-		switch {
-		case !s.ready() || s.suspect:
-		case s.pending() == 1:
-			e.work = append(e.work, work{s: s, n: 1})
-		default:
-			prompts++
+		if s.prefills() {
+			prompts, tokens = prompts+1, tokens+s.pending()
 		}
 	}
 	if prompts > 0 {
-		e.share(prompts, e.budget(len(e.work)))
+		e.share(prompts, e.overlapBudget(e.budget(len(e.streams)), tokens))
 	}
 	return len(e.work) > 0
+}
+
+// nextGroup lists the sequences that decode in e.streams, divides them into one group of
+// neighbouring ids per stage, and returns a group that is not in flight, if there is one.
+func (e *Engine) nextGroup() []*Sequence {
+	e.streams = e.streams[:0]
+	for _, en := range e.cache.entries {
+		if en.owner != nil && en.owner.streams() {
+			e.streams = append(e.streams, en.owner)
+		}
+	}
+	n := len(e.streams)
+	for i := range e.depth {
+		g := (e.group + 1 + i) % e.depth
+		group := e.streams[g*n/e.depth : (g+1)*n/e.depth]
+		if len(group) > 0 && !slices.ContainsFunc(group, (*Sequence).inFlight) {
+			e.group = g
+			return group
+		}
+	}
+	return nil
+}
+
+// A pipeline idles for one chunk per further stage, so prompts are cut into overlapChunks
+// chunks per stage. Chunks below overlapMin tokens would underuse a GPU.
+const (
+	overlapChunks = 4
+	overlapMin    = 128
+)
+
+// overlapBudget shrinks a budget so that the remaining prompt tokens fill a pipeline.
+func (e *Engine) overlapBudget(budget, tokens int) int {
+	for e.depth > 1 && budget/2 >= overlapMin && budget*overlapChunks*e.depth > tokens {
+		budget /= 2
+	}
+	return budget
+}
+
+// chunk is how many of the next n positions of s one step may compute.
+func (e *Engine) chunk(s *Sequence, n int) int {
+	return min(n, e.checkpointLimit(s, s.computed+s.sent))
+}
+
+// needsBarrier reports whether the next n tokens of s leave window rows or recurrent state
+// that must be exported before a further chunk overwrites them.
+func (e *Engine) needsBarrier(s *Sequence, n int) bool {
+	return e.info.WindowRows > 0 && s.blocks != nil || n >= e.checkpointLimit(s, s.computed+s.sent)
 }
 
 // survey finds the first suspect and counts the other sequences that have work.
@@ -57,20 +110,20 @@ func (e *Engine) share(prompts, budget int) {
 	for round := range 2 { // the first skip sequences come last
 		i := 0
 		for _, s := range e.running {
-			if !s.ready() || s.suspect || s.pending() == 1 {
+			if !s.prefills() {
 				continue
 			}
 			if i++; (i <= skip) != (round == 1) || budget == 0 {
 				continue
 			}
-			n := min(part, s.pending(), budget)
+			n := e.chunk(s, min(part, s.unsent(), budget))
 			e.work = append(e.work, work{s: s, n: n})
 			budget -= n
 		}
 	}
 	for i := begin; i < len(e.work) && budget > 0; i++ {
 		w := &e.work[i]
-		more := min(w.s.pending()-w.n, budget)
+		more := e.chunk(w.s, min(w.s.unsent(), w.n+budget)) - w.n
 		w.n += more
 		budget -= more
 	}

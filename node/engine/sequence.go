@@ -20,6 +20,7 @@ type Sequence struct {
 	noReuse    bool
 	background bool // see Request
 	sampling   Sampling
+	media      []Media
 	hadKept    int // tokens of the prompt that blocks had from the beginning
 	submitted  time.Time
 	detach     func() bool // stops listening to the context of Submit
@@ -49,6 +50,12 @@ type Sequence struct {
 	started   time.Time // first step that computed something of it
 	first     time.Time // first token
 
+	sent      int   // tokens after computed that are in flight, without drafts
+	barrier   bool  // no further chunk starts before those have completed
+	cancelled bool  // it ends when they have
+	failure   error // of a step that contained it, until all steps have completed
+
+	speculation
 	exporter
 	restoreFrom, restoreTo int           // positions being restored; restoreTo is 0 otherwise
 	throttled              time.Time     // when it last waited for the store; zero: it does not
@@ -75,7 +82,20 @@ func (s *Sequence) waiting() int { return max(0, len(s.tokens)-max(s.computed, s
 
 // ready tells whether a step may compute tokens of s.
 func (s *Sequence) ready() bool {
-	return s.entry != nil && !s.restoring() && !s.paused && s.throttled.IsZero()
+	return s.entry != nil && !s.restoring() && !s.paused && s.throttled.IsZero() && !s.cancelled
+}
+
+// unsent is the number of pending tokens that are not in flight.
+func (s *Sequence) unsent() int { return s.pending() - s.sent }
+
+func (s *Sequence) inFlight() bool { return s.sent > 0 }
+
+// streams reports whether s takes part in decode steps.
+func (s *Sequence) streams() bool { return s.ready() && !s.suspect && s.pending() == 1 }
+
+// prefills reports whether the next step may compute a chunk of s.
+func (s *Sequence) prefills() bool {
+	return s.ready() && !s.suspect && s.pending() > 1 && s.unsent() > 0 && !(s.barrier && s.inFlight())
 }
 
 func (s *Sequence) restoring() bool { return s.restoreTo > 0 }

@@ -9,121 +9,136 @@ import (
 
 // work is what one step computes of one sequence.
 type work struct {
-	s      *Sequence
-	n      int
-	logits int // index of the batch entry to sample from, -1: more tokens follow
+	s    *Sequence
+	n    int
+	draw int // index in Step.Draws; -1: more tokens follow
 }
 
-// step computes one batch: one token of every sequence that decodes and pieces of
-// the prompts of those that catch up. False: nobody has anything to compute.
+// step starts one batch: one token of every sequence that decodes and pieces of
+// the prompts of those that catch up. False: nothing can be started now.
 func (e *Engine) step() bool {
-	if !e.plan() {
+	if !e.mayLaunch() || !e.plan() {
 		return false
 	}
-	e.fillBatch()
-	start := e.config.Now()
-	err := e.backend.Decode(&e.batch)
-	end := e.config.Now()
-	e.stats.Steps++
-	e.stats.LastStep = end
-	if err != nil {
-		for _, w := range e.work {
-			e.retry(w.s, err)
-		}
-		return true
-	}
-	e.advance(start, end)
+	f := e.newFlight()
+	e.speculate(f)
+	e.fillBatch(f)
+	e.launch(f)
 	return true
 }
 
 // fillBatch writes the planned work into the batch, in the order of ids, which is
 // what lets the backend compute neighbours together.
-func (e *Engine) fillBatch() {
-	e.batch.Reset()
-	slices.SortFunc(e.work, func(a, b work) int { return cmp.Compare(a.s.entry.id, b.s.entry.id) })
-	for i := range e.work {
-		w := &e.work[i]
-		s := w.s
-		w.logits = -1
-		last := -1
-		for pos := s.computed; pos < s.computed+w.n; pos++ {
-			last = e.batch.Add(s.tokens[pos], pos, s.entry.id, pos == len(s.tokens)-1)
+func (e *Engine) fillBatch(f *flight) {
+	f.Batch.Reset()
+	f.Draws = slices.Grow(f.Draws[:0], len(f.work))
+	slices.SortFunc(f.work, func(a, b work) int { return cmp.Compare(a.s.entry.id, b.s.entry.id) })
+	for i := range f.work {
+		w := &f.work[i]
+		s, from := w.s, w.s.computed+w.s.sent
+		w.n = imageStep(s.media, from, w.n)
+		for pos := from; pos < from+w.n; pos++ {
+			f.Batch.Add(s.tokens[pos], pos, s.entry.id, pos == len(s.tokens)-1)
 		}
-		if w.n == s.pending() {
-			w.logits = last
+		s.barrier = e.needsBarrier(s, w.n)
+		s.sent += w.n
+		s.entry.peak = max(s.entry.peak, from+w.n+f.drafts) // rejected drafts overwrite window rows too
+		if w.draw = -1; s.unsent() > 0 {
+			continue
+		}
+		w.draw = len(f.Draws)
+		f.Draws = f.Draws[:w.draw+1]
+		f.Draws[w.draw] = Draw{Entry: f.Batch.Len() - 1, Drafts: f.drafts, Sampler: s.sampler, Outputs: f.Draws[w.draw].Outputs[:0]}
+		for j := range f.drafts {
+			f.Batch.Add(s.draftToken(j), len(s.tokens)+j, s.entry.id, true)
 		}
 	}
 }
 
-// advance takes note of a step that was computed and draws the next token of
+// advance takes note of a step that was computed and delivers the next tokens of
 // every sequence that has caught up.
-func (e *Engine) advance(start, end time.Time) {
-	prompt, positions, held, back := 0, 0.0, 0, false
-	for _, w := range e.work {
+func (e *Engine) advance(f *flight) {
+	prompt, positions, back := 0, 0.0, false
+	for _, w := range f.work {
 		s := w.s
 		if s.started.IsZero() {
-			s.started = start
-			s.result.Queue = start.Sub(s.submitted)
+			s.started = f.start
+			s.result.Queue = f.start.Sub(s.submitted)
 		}
 		back = back || s.background
 		if n := min(s.computed+w.n, s.prompt) - s.computed; n > 0 {
 			prompt += n
 			positions += float64(n) * (float64(s.computed) + float64(n)/2)
 		}
-		held += s.computed
 		s.computed += w.n
 		e.cache.grow(s.entry, s.tokens[:s.computed])
-		if w.logits >= 0 {
-			e.sample(s, w.logits, end)
+		if w.draw >= 0 {
+			e.deliver(f, s, &f.Draws[w.draw])
 		}
 	}
 	alone := !slices.ContainsFunc(e.running, (*Sequence).decodes)
-	for _, w := range e.work { // readers have their tokens first
+	for _, w := range f.work { // readers have their tokens first
 		e.keepBlocks(w.s, alone)
 	}
 	if !back {
 		e.stats.Computed += int64(prompt)
 	}
-	took := end.Sub(start)
-	switch {
-	case e.stood(prompt, took):
-	case back:
-		e.pace.observe(prompt, e.batch.Len(), took)
-	default:
-		e.observe(prompt, positions, held, took)
+	if f.Batch.HasImages() { // the encoder's time says nothing about tokens
+		e.stats.EncoderRuns = e.encoderRuns()
+		return
 	}
+	e.observe(f, prompt, positions, back)
 }
 
-// stood tells whether the process, or its machine, stood still during a step with so many
-// tokens of prompts: it took far longer than usual, and the one before did not.
-func (e *Engine) stood(prompt int, took time.Duration) bool {
-	usual := e.rates.step
+// observe learns from the time of a step with some tokens of prompts, whose positions have
+// the given sum. Decode rates are the latency of plain steps, so they do not depend on the
+// text; prefill rates are throughput, so time behind an earlier step does not count.
+func (e *Engine) observe(f *flight, prompt int, positions float64, background bool) {
+	total, took, usual := f.Batch.Len(), f.end.Sub(f.start), e.rates.step*time.Duration(1+f.drafts)
 	if prompt > 0 {
-		usual = max(usual, time.Duration(e.batch.Len())*e.pace.perToken)
+		took = min(took, max(0, f.end.Sub(e.landed)))
+		usual = max(usual, time.Duration(total)*e.pace.perToken)
 	}
-	return e.rates.stood(usual, took)
-}
-
-// observe learns from the time of a step with some tokens of prompts, at positions
-// that are so much together, of sequences that held so many tokens before it.
-func (e *Engine) observe(prompt int, positions float64, held int, took time.Duration) {
-	total := e.batch.Len()
+	if e.rates.stood(usual, took) {
+		return
+	}
 	e.pace.observe(prompt, total, took)
 	switch {
-	case prompt == 0:
-		e.rates.decoded(total, held, took)
+	case background:
 	case prompt == total:
 		e.rates.prefilled(prompt, positions/float64(prompt), took)
+	case f.drafts > 0:
+		e.costs.Observe(f.load, f.drafts, took)
+	case f.decodeOnly && !f.delayed:
+		e.costs.Observe(f.load, 0, took)
+		e.rates.decoded(f.load.Streams, f.load.Streams*f.load.Context, took)
 	}
 }
 
-// sample draws the next token of s and hands it to the reader.
-func (e *Engine) sample(s *Sequence, logits int, now time.Time) {
-	out, err := e.backend.Sample(logits, s.sampler, len(s.tokens))
-	if err != nil {
+// deliver applies the result of a draw. Afterwards the entry of s holds only accepted rows.
+func (e *Engine) deliver(f *flight, s *Sequence, d *Draw) {
+	if err := d.outcome(&f.Batch, e.vocab); err != nil {
 		e.sampleFailed(s, err)
 		return
 	}
+	if f.drafts > 0 {
+		e.acceptDrafts(f, s, len(d.Outputs)-1)
+	}
+	for i, out := range d.Outputs {
+		if i > 0 && s.entry != nil {
+			s.computed++
+			e.cache.grow(s.entry, s.tokens[:s.computed])
+		}
+		e.emit(s, out, f.end)
+	}
+	if s.running && s.entry == nil {
+		s.noReuse = true // other entries of this step still hold unverified rows
+		e.place(s)
+	}
+}
+
+// emit hands the next token of s to the reader.
+func (e *Engine) emit(s *Sequence, out Output, now time.Time) {
 	s.suspect = false
 	first := s.first.IsZero()
 	if first {
@@ -152,8 +167,8 @@ func (e *Engine) sample(s *Sequence, logits int, now time.Time) {
 // sampleFailed runs s once more with a fresh sampler: what the old one holds after
 // an error is unknown.
 func (e *Engine) sampleFailed(s *Sequence, err error) {
-	if !s.retried {
-		fresh, newErr := e.backend.NewSampler(s.sampling, s.tokens[:s.prompt], s.tokens[s.prompt:])
+	if s.mayRetry(err) {
+		fresh, newErr := e.backend.NewSampler(s.sampling, TextTokens(s.tokens[:s.prompt]), s.tokens[s.prompt:])
 		if newErr != nil {
 			e.giveUp(s)
 			e.finish(s, FinishFailed, errors.Join(err, newErr))
@@ -170,11 +185,17 @@ func (e *Engine) sampleFailed(s *Sequence, err error) {
 // break others' twice. The second error is its end.
 func (e *Engine) retry(s *Sequence, err error) {
 	e.giveUp(s)
-	if s.retried {
+	if !s.mayRetry(err) {
 		e.finish(s, FinishFailed, err)
 		return
 	}
 	s.retried, s.suspect = true, true
 	e.config.Hooks.Retried(s.label, err)
 	e.place(s)
+}
+
+// mayRetry is false after a second error, and if the backend is lost.
+func (s *Sequence) mayRetry(err error) bool {
+	var crash *CrashError
+	return !s.retried && !errors.As(err, &crash)
 }

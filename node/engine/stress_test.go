@@ -167,6 +167,11 @@ func TestStress(t *testing.T) {
 func stressOnce(t *testing.T, seed uint64) {
 	s := newStress(t, seed)
 	e, b := start(t, s.options, s.config)
+	s.run(e, b, seed)
+}
+
+func (s *stress) run(e *engine.Engine, b *enginetest.Backend, seed uint64) {
+	t := s.t
 	var clients sync.WaitGroup
 	for i := range 2 + s.rand.IntN(10) {
 		r := rand.New(rand.NewPCG(seed, uint64(100+i)))

@@ -1,0 +1,218 @@
+package engine_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"tandem/node/engine"
+	"tandem/node/engine/enginetest"
+)
+
+// staged is a pipeline in virtual time that checks the engine's side of AsyncBackend.
+type staged struct {
+	*enginetest.Backend
+	t           *testing.T
+	step, token time.Duration // of the whole model
+	free        []time.Time   // when each stage has finished its work
+	rollback    int           // not 0: the model is recurrent
+	refuse      bool          // no rollback works
+
+	steps  atomic.Int32
+	flying [16]atomic.Int32
+	broken [16]bool
+	last   [16]int // tokens in the last step
+}
+
+var errStage = errors.New("an earlier step failed")
+
+func newStaged(t *testing.T, o enginetest.Options, depth int) *staged {
+	return &staged{Backend: enginetest.New(o), t: t, step: 10 * time.Millisecond, token: 100 * time.Microsecond, free: make([]time.Time, depth)}
+}
+
+func (p *staged) engine(c engine.Config) *engine.Engine {
+	e := engine.NewChecked(p, c, func(err error) { p.t.Errorf("invariant: %v", err) })
+	p.t.Cleanup(func() {
+		if err := e.Close(context.Background()); err != nil || p.steps.Load() != 0 {
+			p.t.Errorf("Close: %v, with %d steps in flight", err, p.steps.Load())
+		}
+		checkClean(p.t, p.Backend)
+	})
+	return e
+}
+
+func (p *staged) Depth() int { return len(p.free) }
+
+func (p *staged) Info() engine.Info {
+	info := p.Backend.Info()
+	if p.rollback > 0 {
+		info.CanCut, info.Rollback = false, p.rollback
+	}
+	return info
+}
+
+func (p *staged) Start(s *engine.Step, done func(error)) {
+	if n := int(p.steps.Add(1)); n > p.Depth()+1 || p.Depth() == 1 && n > 1 {
+		p.t.Errorf("%d steps in flight", n)
+	}
+	err := errStage
+	if !slices.ContainsFunc(s.Batch.Seq, func(id engine.SeqID) bool { return p.broken[id] }) {
+		err = s.Run(p.Backend)
+	}
+	clear(p.last[:])
+	for _, id := range s.Batch.Seq {
+		p.flying[id].Add(1)
+		p.broken[id] = err != nil
+		p.last[id]++
+	}
+	at := time.Now()
+	for i, free := range p.free {
+		at = at.Add(max(0, free.Sub(at)) + (p.step+time.Duration(s.Batch.Len())*p.token)/time.Duration(p.Depth()))
+		p.free[i] = at
+	}
+	time.AfterFunc(time.Until(at), func() {
+		for _, id := range s.Batch.Seq {
+			p.flying[id].Add(-1)
+		}
+		p.steps.Add(-1)
+		done(err)
+	})
+}
+
+func (p *staged) change(id engine.SeqID) {
+	if p.flying[id].Load() > 0 {
+		p.t.Errorf("sequence %d changed while it was in flight", id)
+	}
+}
+
+func (p *staged) Remove(id engine.SeqID, from int) bool {
+	p.change(id)
+	tail := len(p.Held(id)) - from
+	switch {
+	case from == 0:
+		p.broken[id] = false
+	case p.refuse:
+		return false
+	case p.rollback > 0 && tail > max(0, min(p.rollback, p.last[id]-1)):
+		p.t.Errorf("rollback of %d tokens after a step of %d", tail, p.last[id])
+	}
+	return p.Backend.Remove(id, from)
+}
+
+func (p *staged) Copy(src, dst engine.SeqID, n int) error {
+	if p.change(dst); p.broken[src] {
+		return errStage
+	}
+	return p.Backend.Copy(src, dst, n)
+}
+
+func (p *staged) Export(id engine.SeqID, from, to int, dst []byte) error {
+	if p.broken[id] {
+		return errStage
+	}
+	return p.Backend.Export(id, from, to, dst)
+}
+
+func (p *staged) Import(id engine.SeqID, from int, rows []engine.Rows) error {
+	p.change(id)
+	return p.Backend.Import(id, from, rows)
+}
+
+// timed runs distinct requests together and returns the virtual seconds until the last ends.
+func timed(t *testing.T, e *engine.Engine, streams, promptTokens, generate int) float64 {
+	begin := time.Now()
+	var all []*engine.Sequence
+	for i := range streams {
+		all = append(all, submit(t, e, engine.Request{Tokens: words(t, fmt.Sprint(i)+prompt(promptTokens)), MaxTokens: generate}))
+	}
+	for _, s := range all {
+		read(t, s)
+	}
+	return time.Since(begin).Seconds()
+}
+
+func TestStepsOverlap(t *testing.T) {
+	for _, c := range []struct {
+		name                             string
+		depth, streams, prompt, generate int
+		want                             float64
+	}{
+		{"decode", 2, 1, 10, 100, 0.99},
+		{"prefill", 2, 1, 2000, 1, 1.7},
+		{"prefill on three stages", 3, 1, 2000, 1, 2.4},
+		{"four streams", 2, 4, 10, 100, 1.45},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				run := func(depth int) float64 {
+					p := newStaged(t, enginetest.Options{}, depth)
+					p.token = 5 * time.Millisecond
+					return timed(t, p.engine(engine.Config{}), c.streams, c.prompt, c.generate)
+				}
+				if got := run(1) / run(c.depth); got < c.want {
+					t.Errorf("%.2f × one stage, want %.2f", got, c.want)
+				}
+			})
+		})
+	}
+}
+
+func TestPipelineRates(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newStaged(t, enginetest.Options{}, 2)
+		p.token = 2 * time.Millisecond
+		e := p.engine(engine.Config{})
+		timed(t, e, 1, 4000, 20)
+		st := e.Stats()
+		if st.StepTime != 12*time.Millisecond || st.TokenTime < time.Millisecond || st.TokenTime > 1400*time.Microsecond {
+			t.Errorf("a step takes %v and a prompt token %v, want 12ms and about 1ms", st.StepTime, st.TokenTime)
+		}
+	})
+}
+
+func TestStallAndCloseInFlight(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newStaged(t, enginetest.Options{}, 2)
+		p.step = time.Hour
+		e := p.engine(engine.Config{})
+		s := submit(t, e, engine.Request{Tokens: words(t, prompt(2000))})
+		<-time.After(time.Minute)
+		if got := e.Stats().Stalled; got != time.Minute {
+			t.Errorf("stalled for %v, want 1m", got)
+		}
+		e.Stop()
+		if _, err := s.Next(t.Context()); !errors.Is(err, engine.ErrClosed) || p.Steps() != 3 {
+			t.Errorf("%v after %d steps, want ErrClosed after 3", err, p.Steps())
+		}
+	})
+}
+
+// TestStressInFlight is TestStress with pipelines, drafts and rollback.
+func TestStressInFlight(t *testing.T) {
+	for seed := range uint64(120) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := newStress(t, seed)
+				s.options.Script, s.config.Speculate = repeating(7+s.rand.IntN(30)), seed%4 > 0
+				for _, p := range s.prompts {
+					s.want[p] = alone(t, s.options, engine.Request{Tokens: words(t, p), MaxTokens: answerLength})
+				}
+				recurrent := s.options.Recurrent
+				s.options.Recurrent = false
+				p := newStaged(t, s.options, 1+s.rand.IntN(4))
+				if recurrent {
+					p.rollback = 1 + s.rand.IntN(4)
+				}
+				if seed%4 == 3 {
+					s.config.Draft = newCounter(t, seed%8 == 3)
+				}
+				s.run(p.engine(s.config), p.Backend, seed)
+			})
+		})
+	}
+}

@@ -1,0 +1,106 @@
+package engine
+
+import (
+	"errors"
+	"math"
+	"time"
+
+	"tandem/node/engine/draft"
+)
+
+// speculation is the drafting state of one sequence.
+type speculation struct {
+	noDrafts  bool
+	lookup    draft.Lookup
+	modelRate draft.Rate // acceptance of the draft model's tokens
+	guess     []Token    // the draft of the current step
+}
+
+// draftLimit is the longest draft that a model can roll back.
+func draftLimit(c Config, info Info) int {
+	switch {
+	case !c.Speculate:
+		return 0
+	case info.CanCut:
+		return draft.Max
+	}
+	return min(info.Rollback, draft.Max)
+}
+
+// speculate adds draft tokens to a step if that is expected to pay.
+//
+// All sequences of the step get the same number, padded if necessary. llama.cpp makes one
+// pass over the weights per distinct length, and recurrent state rolls back only within a pass.
+func (e *Engine) speculate(f *flight) {
+	most := e.draftRoom(f)
+	if most <= 0 {
+		return
+	}
+	for _, w := range f.work {
+		w.s.lookup.Update(w.s.tokens)
+		w.s.guess = w.s.lookup.Propose(w.s.guess, w.s.tokens, most)
+	}
+	n, gain := e.costs.Best(f.load, most, func(n int) (float64, time.Duration) {
+		return f.meanYield(func(s *Sequence) float64 { return s.lookup.Yield(min(n, len(s.guess))) }), 0
+	})
+	if m := e.draftWithModel(f, most, gain); m > 0 {
+		n, f.byModel = m, true
+	}
+	f.drafts = n
+}
+
+// meanYield is the geometric mean over all streams, so that one stream's drafts must gain a
+// larger factor than the others lose together.
+func (f *flight) meanYield(yield func(*Sequence) float64) float64 {
+	sum := 0.0
+	for _, w := range f.work {
+		sum += math.Log(yield(w.s))
+	}
+	return math.Exp(sum / float64(f.load.Streams))
+}
+
+// draftRoom is the most draft tokens that every sequence of a step can take.
+func (e *Engine) draftRoom(f *flight) int {
+	// In a pipeline, another step would come between a recurrent model's step and its rollback.
+	if e.draftMax == 0 || !f.decodeOnly || !e.info.CanCut && e.depth > 1 && len(e.running) > 1 {
+		return 0
+	}
+	width := min(e.draftMax+1, min(e.info.Batch, e.info.MicroBatch)/len(f.work))
+	for _, w := range f.work {
+		s := w.s
+		if s.noDrafts || s.retried {
+			return 0
+		}
+		width = e.chunk(s, min(width, s.limit-len(s.tokens), s.out.room()))
+	}
+	return width - 1
+}
+
+// draftToken is token i of the draft of s, or padding.
+func (s *Sequence) draftToken(i int) Token {
+	if i < len(s.guess) {
+		return s.guess[i]
+	}
+	return s.tokens[len(s.tokens)-1]
+}
+
+var errRollback = errors.New("rejected draft tokens could not be removed; speculative decoding is off until the model is reloaded")
+
+// acceptDrafts counts the accepted draft tokens of s and removes the rows of the others. If
+// that fails, s loses its rows.
+func (e *Engine) acceptDrafts(f *flight, s *Sequence, accepted int) {
+	drafted := min(f.drafts, len(s.guess))
+	hits := min(accepted, drafted)
+	s.result.Drafted += drafted
+	s.result.Accepted += hits
+	e.stats.Drafted += int64(drafted)
+	e.stats.Accepted += int64(hits)
+	if f.byModel && e.drafter != nil {
+		e.drafter.verified(s, drafted, hits)
+	}
+	if accepted < f.drafts && !e.backend.Remove(s.entry.id, s.computed+accepted) {
+		e.config.Hooks.KVFailed(s.label, errRollback)
+		e.draftMax = 0
+		e.giveUp(s)
+	}
+}
