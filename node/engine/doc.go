@@ -14,6 +14,9 @@
 // block is handed out and comes back when it is wanted. Where an architecture cannot
 // cut its state only exact continuations are reused.
 //
+// A decode step may also verify draft tokens (speculate.go), and with an AsyncBackend
+// several steps are in flight (flight.go).
+//
 // A Pool loads engines on demand, one per Spec, and hands out leases.
 //
 // Goroutines. Each Engine has one, which alone calls the Backend's computing methods

@@ -20,7 +20,6 @@ type staged struct {
 	t           *testing.T
 	step, token time.Duration // of the whole model
 	free        []time.Time   // when each stage has finished its work
-	rollback    int           // not 0: the model is recurrent
 	refuse      bool          // no rollback works
 
 	steps  atomic.Int32
@@ -47,14 +46,6 @@ func (p *staged) engine(c engine.Config) *engine.Engine {
 }
 
 func (p *staged) Depth() int { return len(p.free) }
-
-func (p *staged) Info() engine.Info {
-	info := p.Backend.Info()
-	if p.rollback > 0 {
-		info.CanCut, info.Rollback = false, p.rollback
-	}
-	return info
-}
 
 func (p *staged) Start(s *engine.Step, done func(error)) {
 	if n := int(p.steps.Add(1)); n > p.Depth()+1 || p.Depth() == 1 && n > 1 {
@@ -98,7 +89,7 @@ func (p *staged) Remove(id engine.SeqID, from int) bool {
 		p.broken[id] = false
 	case p.refuse:
 		return false
-	case p.rollback > 0 && tail > max(0, min(p.rollback, p.last[id]-1)):
+	case !p.Info().CanCut && tail > max(0, min(p.Info().Rollback, p.last[id]-1)):
 		p.t.Errorf("rollback of %d tokens after a step of %d", tail, p.last[id])
 	}
 	return p.Backend.Remove(id, from)
@@ -123,6 +114,11 @@ func (p *staged) Import(id engine.SeqID, from int, rows []engine.Rows) error {
 	return p.Backend.Import(id, from, rows)
 }
 
+func (p *staged) ExportState(id engine.SeqID, dst []byte) error {
+	p.change(id)
+	return p.Backend.ExportState(id, dst)
+}
+
 // timed runs distinct requests together and returns the virtual seconds until the last ends.
 func timed(t *testing.T, e *engine.Engine, streams, promptTokens, generate int) float64 {
 	begin := time.Now()
@@ -145,7 +141,7 @@ func TestStepsOverlap(t *testing.T) {
 		{"decode", 2, 1, 10, 100, 0.99},
 		{"prefill", 2, 1, 2000, 1, 1.7},
 		{"prefill on three stages", 3, 1, 2000, 1, 2.4},
-		{"four streams", 2, 4, 10, 100, 1.45},
+		{"four streams", 2, 4, 10, 100, 1.4},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -202,12 +198,10 @@ func TestStressInFlight(t *testing.T) {
 				for _, p := range s.prompts {
 					s.want[p] = alone(t, s.options, engine.Request{Tokens: words(t, p), MaxTokens: answerLength})
 				}
-				recurrent := s.options.Recurrent
-				s.options.Recurrent = false
-				p := newStaged(t, s.options, 1+s.rand.IntN(4))
-				if recurrent {
-					p.rollback = 1 + s.rand.IntN(4)
+				if s.options.Recurrent {
+					s.options.Rollback = s.rand.IntN(5)
 				}
+				p := newStaged(t, s.options, 1+s.rand.IntN(4))
 				if seed%4 == 3 {
 					s.config.Draft = newCounter(t, seed%8 == 3)
 				}

@@ -124,6 +124,7 @@ func (e *Engine) mayShare(s, other *Sequence) bool {
 // finish ends a running sequence. When its reader learns of it, slot and sampler
 // are free and its rows are resident or gone.
 func (e *Engine) finish(s *Sequence, reason FinishReason, err error) {
+	e.checkpointEnd(s)
 	if !e.keepBlocks(s, true) {
 		e.deferExport(s)
 	}

@@ -23,6 +23,7 @@ func (e *Engine) park() {
 	if stalled == nil || stalled.inFlight() {
 		return
 	}
+	e.checkpointEnd(stalled)
 	e.keepBlocks(stalled, true)
 	tokens := stalled.computed
 	e.leave(stalled)

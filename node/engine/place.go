@@ -71,6 +71,7 @@ func (e *Engine) begin(s *Sequence, source *entry, n int) {
 
 // occupy makes an adopted entry that of s.
 func (e *Engine) occupy(s *Sequence, en *entry) {
+	e.setMedia(en.id, s.media)
 	s.entry = en
 }
 

@@ -19,7 +19,7 @@ const (
 	// priorCost is the assumed cost of a draft token, in plain steps.
 	priorCost = 0.1
 	// optimism discounts costs that are extrapolated from another length, so they get tried.
-	optimism = 0.8
+	optimism = 0.9
 	// plainSamples plain steps make a baseline, which is refreshed after plainAge steps.
 	plainSamples, plainAge = 3, 24
 	// costAge is after how many steps an unused measurement is forgotten.
@@ -119,11 +119,22 @@ func (c *Costs) ratio(streams, i int) float64 {
 	return 1 + priorCost*float64(lengths[i])
 }
 
+// reach is the longest draft to try. It grows with the measured lengths, because a long
+// draft that does not pay wastes many steps.
+func (c *Costs) reach(streams int) int {
+	i := len(lengths) - 1
+	for i >= 0 && !(c.measured(streams, i) && c.ratios[streams][i].n > 2) {
+		i--
+	}
+	return lengths[min(i+3, len(lengths)-1)]
+}
+
 // Best returns the draft length up to most with the highest expected speed-up, and that
 // speed-up; 0 and 1 if no draft pays. For each length, offer returns the expected tokens per
 // stream and the time that drafting takes.
 func (c *Costs) Best(load Load, most int, offer func(n int) (yield float64, drafting time.Duration)) (n int, gain float64) {
 	plain, gain := c.Plain(load), 1.0
+	most = min(most, c.reach(load.Streams))
 	for i := 0; plain > 0 && i < len(lengths) && lengths[i] <= most; i++ {
 		yield, drafting := offer(lengths[i])
 		if g := yield / (c.ratio(load.Streams, i) + float64(drafting)/float64(plain)); g > max(gain, gainMin) {
