@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"tandem/node/models/gguf"
 	"tandem/node/models/safetensors"
@@ -20,42 +21,42 @@ type parts struct {
 	sources map[string]source // all, by name
 }
 
-// assemble downloads the files of a model and converts them into a blob, whose digest it
-// returns; only is the one that is wanted, "" any. The small files come first: what cannot
+// assemble downloads the files of a model and converts them into blobs, which it
+// returns; only is the digest that is wanted, "" any. The small files come first: what cannot
 // be converted is refused before any weights are downloaded. What was downloaded stays
 // until the model is made, so that the next Pull goes on there.
-func (s *Store) assemble(ctx context.Context, p *plan, only string, steps func(Progress)) (digest string, err error) {
+func (s *Store) assemble(ctx context.Context, p *plan, only string, steps func(Progress)) (made []Part, err error) {
 	release, err := s.pulls.claim(ctx, p.made.Origin)
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	defer release()
 	if have, err := s.readManifest(s.manifestPath(p.made.parsed)); err == nil && p.made.Revision != "" && have.Revision == p.made.Revision &&
-		have.Digest != "" && (only == "" || only == have.Digest) && s.intact(have.Digest, 0) {
-		return have.Digest, nil
+		(only == "" || only == identity(have.files())) && !slices.ContainsFunc(have.files(), func(p Part) bool { return p.Digest == "" || !s.intact(p.Digest, 0) }) {
+		return have.files(), nil
 	}
 	got := &gathered{store: s, parts: p.parts, files: safetensors.Files{}, steps: steps}
 	defer got.close()
 	if err := got.fetch(ctx, p.parts.small, safetensors.MaxFileBytes); err != nil {
-		return "", err
+		return nil, err
 	}
 	m, err := safetensors.Read(got.files, p.parts.kind)
 	if err != nil {
 		got.remove()
-		return "", fmt.Errorf("%s cannot be converted: %w", p.made.Origin, err)
+		return nil, fmt.Errorf("%s cannot be converted: %w", p.made.Origin, err)
 	}
 	if err := got.room(m); err != nil {
-		return "", err
+		return nil, err
 	}
 	if err := got.fetch(ctx, m.Shards, maxBlob); err != nil {
-		return "", err
+		return nil, err
 	}
-	digest, err = s.convert(ctx, m, got.files, only, steps)
+	made, err = s.convert(ctx, m, got.files, only, steps)
 	var refused *safetensors.Error
 	if err == nil || errors.As(err, &refused) {
 		got.remove()
 	}
-	return digest, err
+	return made, err
 }
 
 // gathered are the files that are here, open and locked.
@@ -90,7 +91,7 @@ func (g *gathered) fetch(ctx context.Context, names []string, most int64) error 
 // room fails if the disk cannot hold what is missing of the weights and the model that
 // is made of them.
 func (g *gathered) room(m *safetensors.Model) error {
-	need := m.Size
+	need := convertedBytes(m)
 	for _, name := range m.Shards {
 		src := g.parts.sources[name]
 		src.part = true
@@ -118,13 +119,13 @@ func (g *gathered) remove() {
 	}
 }
 
-// convertFolder makes a blob of the model in a folder.
-func (s *Store) convertFolder(ctx context.Context, dir string, steps func(Progress)) (string, error) {
+// convertFolder makes blobs of the model in a folder.
+func (s *Store) convertFolder(ctx context.Context, dir string, steps func(Progress)) ([]Part, error) {
 	names := dirNames(dir, maxManifests)
 	walkNames(dir, 2, func(parts []string) { names = append(names, parts[0]+"/"+parts[1]) })
 	small := safetensors.Small(names)
 	if small == nil {
-		return "", &RefError{Field: "file", Value: filepath.Base(dir), Allowed: "a GGUF file, or a folder with config.json and safetensors"}
+		return nil, &RefError{Field: "file", Value: filepath.Base(dir), Allowed: "a GGUF file, or a folder with config.json and safetensors"}
 	}
 	files := safetensors.Files{}
 	defer func() {
@@ -148,38 +149,57 @@ func (s *Store) convertFolder(ctx context.Context, dir string, steps func(Progre
 		return nil
 	}
 	if err := open(small); err != nil {
-		return "", err
+		return nil, err
 	}
 	m, err := safetensors.Read(files, safetensors.Types[0])
 	if err != nil {
-		return "", err
+		return nil, err
 	}
-	if err := errors.Join(s.room(m.Size), open(m.Shards)); err != nil {
-		return "", err
+	if err := errors.Join(s.room(convertedBytes(m)), open(m.Shards)); err != nil {
+		return nil, err
 	}
 	return s.convert(ctx, m, files, "", steps)
 }
 
-// convert writes a model as a GGUF, checks it like every other, and makes it a blob.
-func (s *Store) convert(ctx context.Context, m *safetensors.Model, files safetensors.Files, only string, steps func(Progress)) (string, error) {
-	temp, err := os.CreateTemp(filepath.Join(s.cfg.Dir, "partial"), "convert-*")
-	if err != nil {
-		return "", scrub(err)
+// convertedBytes is the size of the GGUF files that m becomes.
+func convertedBytes(m *safetensors.Model) int64 {
+	if m.Projector != nil {
+		return m.Size + m.Projector.Size
 	}
-	defer discard(temp)
-	w := &spaceWriter{store: s, f: temp, sum: sha256.New()}
-	to := &progressWriter{w, meter{step: Progress{Status: "converting", Total: m.Size}, progress: steps}}
-	if err := m.Write(ctx, files, to); err != nil {
-		return "", w.explain(err)
+	return m.Size
+}
+
+// convert writes a model, and its projector if it has one, as GGUF files, checks them like
+// every other, and makes them blobs.
+func (s *Store) convert(ctx context.Context, m *safetensors.Model, files safetensors.Files, only string, steps func(Progress)) ([]Part, error) {
+	var parts []Part
+	var temps []*os.File
+	to := &progressWriter{meter: meter{step: Progress{Status: "converting", Total: convertedBytes(m)}, progress: steps}}
+	for part := m; part != nil; part = part.Projector {
+		temp, err := os.CreateTemp(filepath.Join(s.cfg.Dir, "partial"), "convert-*")
+		if err != nil {
+			return nil, scrub(err)
+		}
+		defer discard(temp)
+		w := &spaceWriter{store: s, f: temp, sum: sha256.New()}
+		to.w = w
+		if err := part.Write(ctx, files, to); err != nil {
+			return nil, w.explain(err)
+		}
+		if _, err := gguf.ReadPart(temp, w.n); err != nil {
+			return nil, scrub(err)
+		}
+		parts, temps = append(parts, Part{Digest: hexSum(w.sum), Adapter: part != m}), append(temps, temp)
 	}
-	if _, err := gguf.Read(temp, w.n); err != nil {
-		return "", scrub(err)
+	if digest := identity(parts); only != "" && only != digest {
+		return nil, &DigestError{Want: only, Got: digest}
 	}
-	digest := hexSum(w.sum)
-	if only != "" && only != digest {
-		return "", &DigestError{Want: only, Got: digest}
+	for i, temp := range temps {
+		if err := s.keep(temp, parts[i].Digest); err != nil {
+			return nil, err
+		}
 	}
-	return digest, s.keep(temp, digest)
+	return parts, nil
 }
 
 // progressWriter reports what passes through it.

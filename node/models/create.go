@@ -163,6 +163,13 @@ func (s *Store) uploadedShards(files map[string]string) ([]Part, error) {
 	if err != nil || len(parts) == 1 {
 		return parts, err
 	}
+	var projectors []Part
+	if i := slices.IndexFunc(parts, func(p Part) bool { return projectorHeader(s.blobPath(p.Digest)) != nil }); i >= 0 {
+		projectors = []Part{{Digest: parts[i].Digest, Adapter: true}}
+		if parts = slices.Delete(parts, i, i+1); len(parts) == 1 {
+			return append(parts, projectors...), nil
+		}
+	}
 	ordered := make([]Part, len(parts))
 	for _, p := range parts {
 		f, err := openAlone(s.blobPath(p.Digest))
@@ -171,11 +178,11 @@ func (s *Store) uploadedShards(files map[string]string) ([]Part, error) {
 		}
 		i, count := f.Shard()
 		if count != len(parts) || i >= count || ordered[i].Digest != "" {
-			return nil, &RefError{Field: "files", Value: fmt.Sprint(len(parts)), Allowed: "expected one GGUF file, or all shards of a split one"}
+			return nil, &RefError{Field: "files", Value: fmt.Sprint(len(parts)), Allowed: "expected one GGUF file, or all shards of a split one, and at most one projector"}
 		}
 		ordered[i] = p
 	}
-	return ordered, checkRoles(ordered)
+	return append(ordered, projectors...), checkRoles(ordered)
 }
 
 // convertUploads makes a GGUF blob of uploaded safetensors.
@@ -194,6 +201,5 @@ func (s *Store) convertUploads(ctx context.Context, files map[string]string) ([]
 			return nil, scrub(err)
 		}
 	}
-	digest, err := s.convertFolder(ctx, dir, func(Progress) {})
-	return []Part{{Digest: digest}}, err
+	return s.convertFolder(ctx, dir, func(Progress) {})
 }

@@ -41,6 +41,15 @@ func (s *Store) planHub(ctx context.Context, n Name) (*plan, error) {
 			}
 			plan.files = append(plan.files, s.hubSource(n, repo, repo.files[i]))
 		}
+		var names []string
+		for _, other := range repo.files {
+			names = append(names, other.path)
+		}
+		if i := slices.Index(names, chooseProjector(siblings(f.path)[0], names, true)); i >= 0 {
+			src := s.hubSource(n, repo, repo.files[i])
+			src.adapter = true
+			plan.files, plan.projector = append(plan.files, src), true
+		}
 		if f.quant != "" && !isGGUF(n.tag) {
 			n.tag = f.quant
 		}

@@ -49,8 +49,10 @@ func revisions(root string) []string {
 // scanSnapshot adds the model files of one snapshot and of folders in it.
 func (s *Store) scanSnapshot(root, snapshot string, n Name, add func(*entry)) {
 	var files []hubFile
+	var names []string
 	visit := func(parts []string) {
 		file := filepath.Join(parts...)
+		names = append(names, file)
 		if isModelFile(file) {
 			files = append(files, hubFile{path: file, quant: quantOf(file)})
 		}
@@ -70,6 +72,12 @@ func (s *Store) scanSnapshot(root, snapshot string, n Name, add func(*entry)) {
 		}
 		files = kept
 		if e := hubEntry(root, filepath.Join(snapshot, f.path), n, f.quant); e != nil {
+			if name := chooseProjector(f.path, names, true); name != "" {
+				if part, ok := hubPart(root, filepath.Join(snapshot, name)); ok {
+					part.Adapter, part.optional = true, true
+					e.parts = append(e.parts, part)
+				}
+			}
 			add(e)
 		}
 	}

@@ -32,15 +32,19 @@ func (s *Store) Import(ctx context.Context, path string, progress func(Progress)
 	}
 	n := fileName(filepath.Base(abs))
 	made := &manifest{Name: n.String(), Shown: n.model, parsed: n, Origin: fileOrigin(abs)}
-	parts, take := partsAt(abs), s.takeIn
+	var parts []Part
 	switch {
 	case info.IsDir():
-		parts, take = []Part{{Path: path}}, s.convertFolder
 	case !info.Mode().IsRegular():
 		return Model{}, &RefError{Field: "file", Value: filepath.Base(path), Allowed: "a GGUF file, or a folder with config.json and safetensors"}
 	default:
-		if _, err := openParts(parts); err != nil {
-			return Model{}, scrub(err)
+		parts = localParts(abs)
+		if _, unfit := openParts(parts); unfit != nil {
+			parts = shardsOf(parts)
+			if _, err := openParts(parts); err != nil {
+				return Model{}, scrub(err)
+			}
+			progress(Progress{Status: "skipping the vision projector: " + scrub(unfit).Error()})
 		}
 	}
 	if err := s.mayPublish(made); err != nil {
@@ -48,7 +52,13 @@ func (s *Store) Import(ctx context.Context, path string, progress func(Progress)
 	}
 	blobs := make([]Part, len(parts))
 	for i, p := range parts {
-		if blobs[i].Digest, err = take(ctx, p.Path, progress); err != nil {
+		blobs[i].Adapter = p.Adapter
+		if blobs[i].Digest, err = s.takeIn(ctx, p.Path, progress); err != nil {
+			return Model{}, err
+		}
+	}
+	if info.IsDir() {
+		if blobs, err = s.convertFolder(ctx, path, progress); err != nil {
 			return Model{}, err
 		}
 	}

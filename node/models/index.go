@@ -36,6 +36,8 @@ type fileID struct {
 type check struct {
 	info gguf.Summary
 	err  error
+
+	projector int // index among the parts; 0: none
 }
 
 // scan reads the names of all models and replaces the index. Where two places
@@ -90,14 +92,15 @@ func (s *Store) ownEntry(m *manifest) *entry {
 // scanFiles adds the GGUF files in a folder under their base names.
 func (s *Store) scanFiles(dir, fixed string, add func(*entry)) {
 	var split []*entry // last, so that a merged file beside its shards gets the name
-	for _, base := range dirNames(dir, maxManifests) {
+	names := dirNames(dir, maxManifests)
+	for _, base := range names {
 		if !isGGUF(base) {
 			continue
 		}
 		path := filepath.Join(dir, base)
-		if _, ok := isFile(path); ok {
+		if _, ok := isFile(path); ok && (!isProjectorFile(base) || projectorHeader(path) == nil) {
 			n := fileName(base)
-			if e := (&entry{name: n, shown: n.model, parts: partsAt(path), source: File, fixed: fixed}); len(e.parts) == 1 {
+			if e := (&entry{name: n, shown: n.model, parts: withProjector(partsAt(path), names), source: File, fixed: fixed}); len(shardsOf(e.parts)) == 1 {
 				add(e)
 			} else if e.parts[0].Path == path {
 				split = append(split, e)
@@ -173,13 +176,16 @@ func (s *Store) lookup(n Name) *entry {
 	return best
 }
 
-// model checks the files of an entry, unless this version has been checked before.
-func (s *Store) model(e *entry) (Model, error) {
+// checkedModel checks the files of an entry, unless this version has been checked before.
+func (s *Store) checkedModel(e *entry) (Model, error) {
 	parts, id, err := s.statParts(e.parts)
 	m := Model{Name: e.shown, Size: id.size, Source: e.source, Origin: e.pulledFrom(), Settings: e.settings}
 	if err == nil {
 		c := s.check(id, parts)
 		m.Info, err = c.info, cmp.Or(c.err, e.err)
+		if c.projector > 0 {
+			m.Projector, m.ProjectorBytes = parts[c.projector].Path, parts[c.projector].Size
+		}
 	}
 	if err == nil {
 		m.Path, err = s.loadPath(pathsOf(shardsOf(parts)))
@@ -205,7 +211,7 @@ func (s *Store) check(id fileID, parts []Part) *check {
 	c = &check{}
 	f, err := openParts(parts)
 	if err == nil {
-		c.info = f.Summary
+		c.info, c.projector = f.Summary, projectorIndex(parts)
 	}
 	c.err = scrub(err)
 	var refused *gguf.FormatError

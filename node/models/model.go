@@ -32,24 +32,28 @@ type Model struct {
 	Info     gguf.Summary
 
 	Settings Settings
-	Parts    []Part // weight shards in order, then LoRA adapters; nil for a single file
+	Parts    []Part // weight shards in order, then LoRA adapters and the projector; nil for a single file
+
+	Projector      string // path of the vision projector; "" for a text-only model
+	ProjectorBytes int64  // its size, which Info.WeightBytes does not include
 }
 
 // Part is one file of a model.
 type Part struct {
 	Digest  string `json:"digest,omitempty"` // hex SHA-256; "" if not known yet
 	Size    int64  `json:"size,omitempty"`
-	Adapter bool   `json:"adapter,omitempty"`
-	Path    string `json:"path,omitempty"` // never sent to or accepted from a peer
+	Adapter bool   `json:"adapter,omitempty"` // a LoRA adapter or a vision projector
+	Path    string `json:"path,omitempty"`    // never sent to or accepted from a peer
 
 	modified time.Time
+	optional bool // a projector that the model is served without if it is unusable
 }
 
 // Adapters returns the paths of the model's LoRA adapters.
 func (m Model) Adapters() []string {
 	var paths []string
 	for _, p := range m.Parts {
-		if p.Adapter {
+		if p.Adapter && (m.Projector == "" || p.Path != m.Projector) {
 			paths = append(paths, p.Path)
 		}
 	}
@@ -57,8 +61,8 @@ func (m Model) Adapters() []string {
 }
 
 // Variant distinguishes models that share a Path but need separate engines. It is ""
-// without adapters and, unlike Digest, always known.
-func (m Model) Variant() string { return strings.Join(m.Adapters(), "\x00") }
+// without adapters or a projector and, unlike Digest, always known.
+func (m Model) Variant() string { return strings.Join(m.Adapters(), "\x00") + m.Projector }
 
 // Named says whether a Pull of its name asks where the model came from, and so may get
 // a newer version. The others are somebody's files, or are read in place.

@@ -22,6 +22,8 @@ const (
 	mediaPrompt   = "application/vnd.ollama.image.prompt" // an older name of the template
 	mediaParams   = "application/vnd.ollama.image.params"
 	mediaMessages = "application/vnd.ollama.image.messages"
+
+	mediaProjector = "application/vnd.ollama.image.projector"
 )
 
 const (
@@ -101,7 +103,7 @@ func parseOllamaManifest(text []byte) (*ollamaManifest, error) {
 	if hex, err := ParseDigest(raw.Config.Digest); err == nil {
 		m.texts[mediaConfig] = hex
 	}
-	var adapters []Part
+	var adapters, projector []Part
 	for _, l := range raw.Layers {
 		hex, err := ParseDigest(l.Digest)
 		switch l.MediaType {
@@ -109,6 +111,8 @@ func parseOllamaManifest(text []byte) (*ollamaManifest, error) {
 			m.parts = append(m.parts, Part{Digest: hex, Size: l.Size})
 		case mediaAdapter:
 			adapters = append(adapters, Part{Digest: hex, Size: l.Size, Adapter: true})
+		case mediaProjector:
+			projector = []Part{{Digest: hex, Size: l.Size, Adapter: true, optional: true}}
 		case mediaSystem, mediaTemplate, mediaParams, mediaMessages:
 			m.texts[l.MediaType] = hex
 		case mediaPrompt:
@@ -127,7 +131,7 @@ func parseOllamaManifest(text []byte) (*ollamaManifest, error) {
 	if len(m.parts) == 0 {
 		return nil, errNoGGUF
 	}
-	m.parts = append(m.parts, adapters...)
+	m.parts = append(append(m.parts, adapters...), projector...)
 	for _, p := range m.parts {
 		if p.Size < 1 || p.Size > maxBlob {
 			return nil, fmt.Errorf("a layer has the size %d, allowed are 1 to %d", p.Size, int64(maxBlob))

@@ -111,7 +111,7 @@ func (s *Store) statParts(parts []Part) (found []Part, id fileID, err error) {
 		if err != nil {
 			err = scrub(err)
 			if shards := len(shardsOf(parts)); p.Adapter {
-				err = fmt.Errorf("LoRA adapter: %w", err)
+				err = fmt.Errorf("LoRA adapter or projector: %w", err)
 			} else if shards > 1 && errors.Is(err, os.ErrNotExist) {
 				err = fmt.Errorf("%w (%w)", gguf.ShardError(i, shards, err), err)
 			}
@@ -138,7 +138,17 @@ func openParts(parts []Part) (*gguf.File, error) {
 	if err != nil {
 		return nil, err
 	}
+	projectors := 0
 	for _, adapter := range parts[len(shards):] {
+		if p := projectorHeader(adapter.Path); p != nil {
+			if projectors++; projectors > 1 {
+				return nil, &gguf.FormatError{Field: "projector", Reason: "is given twice; a model has at most one"}
+			}
+			if err := f.CheckProjector(p); err != nil {
+				return nil, err
+			}
+			continue
+		}
 		bytes, err := f.CheckAdapter(adapter.Path)
 		if err != nil {
 			return nil, err

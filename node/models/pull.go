@@ -101,26 +101,24 @@ func (s *Store) pull(ctx context.Context, r ref, only string, steps func(Progres
 	if err != nil {
 		return Model{}, err
 	}
+	if last := len(plan.files) - 1; plan.projector && only != "" && identity(plan.announced()[:last]) == only {
+		plan.files, plan.projector = plan.files[:last], false // the cluster has the model without it
+	}
 	if got := identity(plan.announced()); only != "" && plan.parts == nil && got != only {
 		return Model{}, &DigestError{Want: only, Got: got}
 	}
 	if err := s.mayPublish(plan.made); err != nil {
 		return Model{}, err
 	}
+	obtain := s.obtainFiles
 	if plan.parts != nil {
-		plan.made.Digest, err = s.assemble(ctx, plan, only, steps)
-	} else {
-		var parts []Part
-		parts, err = s.obtainParts(plan.announced(), func(i int) (string, error) {
-			src := plan.files[i]
-			src.several = len(plan.files) > 1
-			return s.fetch(ctx, src, steps)
-		})
-		plan.made.setFiles(parts)
+		obtain = s.assemble
 	}
+	parts, err := obtain(ctx, plan, only, steps)
 	if err != nil {
 		return Model{}, err
 	}
+	plan.made.setFiles(parts)
 	steps(Progress{Status: "writing manifest"})
 	if err := s.publish(plan.made); err != nil {
 		return Model{}, err
@@ -153,6 +151,8 @@ type plan struct {
 	files []source
 	parts *parts // nil: files are the model
 	made  *manifest
+
+	projector bool // the last of files is one
 }
 
 // announced lists the files as the server describes them.

@@ -262,7 +262,7 @@ func (s *Store) AddPath(path string) (Model, error) {
 		return Model{}, err
 	}
 	n := fileName(filepath.Base(abs))
-	e := &entry{name: n, shown: n.model, parts: partsAt(abs), source: File, fixed: "it is a file named with --model"}
+	e := &entry{name: n, shown: n.model, parts: localParts(abs), source: File, fixed: "it is a file named with --model"}
 	m, err := s.model(e)
 	if err != nil {
 		return Model{}, err

@@ -62,7 +62,7 @@ func ReadPart(r io.ReaderAt, size int64) (*File, error) {
 	if index, count := f.Shard(); count > 1 && index == 0 {
 		_, _, err = f.architecture()
 		f.NeedsEngine = f.needsEngine()
-	} else if count < 2 && f.Text("general.type") != "adapter" {
+	} else if count < 2 && f.Text("general.type") != "adapter" && !f.IsProjector() {
 		err = f.check(v)
 	}
 	if err != nil {

@@ -51,7 +51,7 @@ type rope struct {
 }
 
 // allowedArchitectures are the classes of models that can be converted.
-const allowedArchitectures = "LlamaForCausalLM, MistralForCausalLM, Qwen2ForCausalLM, Qwen3ForCausalLM, BertModel and BertForSequenceClassification"
+const allowedArchitectures = "LlamaForCausalLM, MistralForCausalLM, Qwen2ForCausalLM, Qwen3ForCausalLM, Idefics3ForConditionalGeneration, SmolVLMForConditionalGeneration, BertModel and BertForSequenceClassification"
 
 // readClass reads config.json and the name of the model's class in it. A key that the
 // class does not read changes nothing, unless the repository brings a class of its own.

@@ -15,6 +15,7 @@ type Model struct {
 	Size       int64    // bytes of the GGUF
 	Parameters int64    // weights
 	Shards     []string // names of the files with them
+	Projector  *Model   // the second GGUF of a vision model, from the same Shards; else nil
 
 	kind    gguf.TensorType // of matrices
 	tensors []tensor
@@ -38,7 +39,7 @@ var Types = []gguf.TensorType{gguf.Q8_0, gguf.F16, gguf.BF16}
 var fileTypes = map[gguf.TensorType]uint32{gguf.Q8_0: 7, gguf.F16: 1, gguf.BF16: 32}
 
 // smallNames are the files that Read wants, if there are such.
-var smallNames = []string{configName, tokenizerName, settingsName, generationName, templateName, oldTemplateName, modulesName, poolingName}
+var smallNames = []string{configName, tokenizerName, settingsName, generationName, templateName, oldTemplateName, modulesName, poolingName, preprocessorName}
 
 // Small chooses from the names of a repository's files those that Read wants; none if it
 // holds no model that Read could know.
@@ -76,6 +77,8 @@ func Read(files Files, kind gguf.TensorType) (*Model, error) {
 	}
 	if strings.HasPrefix(class, "Bert") {
 		err = m.readEncoder(files, f, class)
+	} else if slices.Contains(visionClasses, class) {
+		err = m.readVisionModel(files, f)
 	} else {
 		err = m.readGenerator(files, f, class)
 	}
@@ -85,6 +88,17 @@ func Read(files Files, kind gguf.TensorType) (*Model, error) {
 	if m.Shards, err = files.shards(); err != nil {
 		return nil, err
 	}
+	if p := m.Projector; p != nil {
+		p.Shards = m.Shards
+		if err := p.measure(); err != nil {
+			return nil, err
+		}
+	}
+	return m, m.measure()
+}
+
+// measure lists the tensors and checks the header that they give.
+func (m *Model) measure() (err error) {
 	m.tensors = m.design.tensors()
 	w := m.writer()
 	for i := range m.tensors {
@@ -93,8 +107,8 @@ func Read(files Files, kind gguf.TensorType) (*Model, error) {
 		n, _ := product(t.shape, 1) // Check refuses what is too much
 		m.Parameters += int64(n)
 	}
-	m.Size, err = w.Check()
-	return m, err
+	m.Size, err = w.CheckPart()
+	return err
 }
 
 func (m *Model) readGenerator(files Files, f fields, class string) error {
@@ -119,8 +133,10 @@ func (m *Model) writer() *gguf.Writer {
 	m.design.keys(w)
 	w.Set("general.file_type", fileTypes[m.kind])
 	w.Set("general.quantization_version", uint32(2))
-	m.words.keys(w)
-	m.settings.keys(w)
+	if m.words != nil { // a projector has no tokenizer
+		m.words.keys(w)
+		m.settings.keys(w)
+	}
 	return w
 }
 
@@ -195,8 +211,8 @@ func (m *Model) directories(weights Files) (map[string]stored, error) {
 			return nil, refuse(s.name, "tensor "+quote(key), "is not known of this architecture")
 		}
 	}
-	if s, ok := all[outputName]; ok && !used[outputName] {
-		if equal, err := s.equals(all[embeddingName]); err != nil {
+	if s, ok := all[outputName]; ok && !used[outputName] && m.words != nil {
+		if equal, err := s.equals(all[m.tensors[0].from]); err != nil {
 			return nil, err
 		} else if !equal {
 			return nil, refuse(s.name, "tensor "+outputName, "is not that of the embeddings, but tie_word_embeddings in %s is true", configName)

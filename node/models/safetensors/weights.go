@@ -98,7 +98,7 @@ func (t *tensor) write(ctx context.Context, all map[string]stored, kind gguf.Ten
 	}
 	s, rows, row := all[t.from], uint64(1), t.shape[0]
 	if len(t.shape) > 1 {
-		rows = t.shape[1]
+		rows, _ = product(t.shape[1:], 1) // Read has checked the size
 	} else if t.head > 0 { // a bias: its elements are what rows are of the weights
 		rows, row = row, 1
 	}
