@@ -320,7 +320,7 @@ const (
 	headKept   = 30 * 24 * time.Hour // a header since it was asked for the last time
 )
 
-// cleanPeers removes old chunk lists and headers. The index must be there.
+// cleanPeers removes old chunk lists, headers and slices. The index must be there.
 func (s *Store) cleanPeers() {
 	used := map[string]bool{}
 	s.mu.Lock()
@@ -335,6 +335,7 @@ func (s *Store) cleanPeers() {
 	s.mu.Unlock()
 	s.removeOld("chunks", chunksKept, used)
 	s.removeOld("heads", headKept, nil)
+	s.removeOldSlices()
 }
 
 func (s *Store) headPath(digest string) string {

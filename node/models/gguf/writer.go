@@ -31,7 +31,7 @@ type tensorData struct {
 }
 
 // Set sets a key, replacing an earlier value. The value is a number or boolean
-// of the Go type that belongs to a GGUF type, a string, or a slice of such.
+// of the Go type that belongs to a GGUF type, a string, a slice of such, or an Array with its values.
 func (w *Writer) Set(key string, value any) {
 	for i := range w.keys {
 		if w.keys[i].key == key {
@@ -121,17 +121,27 @@ func (t *tensorData) stream(out *countingWriter) error {
 // Check reads what the header will be, as Read does with a whole file, and returns the
 // size of the file. No tensor is written for it.
 func (w *Writer) Check() (size int64, err error) {
-	head, err := w.header()
+	head, _, size, err := w.Layout()
 	if err != nil {
 		return 0, err
+	}
+	_, err = Read(bytes.NewReader(head), size)
+	return size, err
+}
+
+// Layout returns the encoded header, the file offset of each tensor and the file's size, for
+// callers that write the tensors themselves.
+func (w *Writer) Layout() (head []byte, offsets []int64, size int64, err error) {
+	if head, err = w.header(); err != nil {
+		return nil, nil, 0, err
 	}
 	align := w.alignment()
 	size = padded(int64(len(head)), align)
 	for i := range w.tensors {
+		offsets = append(offsets, size)
 		size += padded(w.tensors[i].Bytes, align)
 	}
-	_, err = Read(bytes.NewReader(head), size)
-	return size, err
+	return head, offsets, size, nil
 }
 
 // Bytes is the whole file in memory.
@@ -195,6 +205,8 @@ func appendValue(b []byte, v any) ([]byte, bool) {
 		return appendScalar(appendType(b, t), v), true
 	}
 	switch v := v.(type) {
+	case Array:
+		return appendArray(b, v.Elem, v.Values), len(v.Values) == v.Len
 	case []string:
 		return appendArray(b, String, v), true
 	case []uint8:

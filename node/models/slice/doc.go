@@ -1,0 +1,15 @@
+// Package slice cuts a model into ranges of layers that llama.cpp loads as pipeline stages.
+// Describe says where a model may be cut, NewPlan which bytes make up a slice. Copying them
+// is left to the model store.
+//
+// A slice is a directory:
+//
+//	layers.gguf     the layers, renumbered from 0; in the last stage also the output head
+//	vocab.gguf      before the last stage: the tokenizer; in the first also the token embeddings
+//	adapter-N.gguf  the part of each LoRA adapter that applies to these layers
+//	slice.json      the Index, written last
+//
+// llama.cpp requires an embedding table and an output head in every model, and reserves logits
+// for every token whose output is wanted. Before the last stage, layers.gguf therefore has a
+// placeholder vocabulary of StubTokens tokens, which makes all three negligible.
+package slice

@@ -1,0 +1,104 @@
+package slice
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"tandem/node/models/gguf"
+)
+
+// StubTokens is the size of the placeholder vocabulary of stages before the last.
+const StubTokens = 32
+
+// tensor is a tensor of a slice.
+type tensor struct {
+	gguf.Tensor
+	source string // its name in the model; "": all zeros
+}
+
+func renamed(t gguf.Tensor, name string) tensor {
+	source := t.Name
+	t.Name = name
+	return tensor{t, source}
+}
+
+// zeros is a matrix that llama.cpp requires and the stage does not use.
+func (m *Model) zeros(name string, rows int) tensor {
+	const block, blockBytes = 32, 18 // of Q4_0
+	t := gguf.Tensor{Name: name, Type: gguf.F16, Shape: []uint64{uint64(m.Width), uint64(rows)}}
+	t.Bytes = 2 * t.Elements()
+	if rows > StubTokens && m.Width%block == 0 {
+		t.Type, t.Bytes = gguf.Q4_0, t.Elements()/block*blockBytes
+	}
+	return tensor{Tensor: t}
+}
+
+// renumbered selects the tensors of layers [from, to).
+func renumbered(all []gguf.Tensor, from, to int) (out []tensor) {
+	for _, t := range all {
+		if layer, rest, ok := layerOf(t.Name); ok && from <= layer && layer < to {
+			out = append(out, renamed(t, fmt.Sprintf("blk.%d.%s", layer-from, rest)))
+		}
+	}
+	return out
+}
+
+// tensors are the contents of layers.gguf.
+func (m *Model) tensors(from, to int) []tensor {
+	var out []tensor
+	norm := renamed(m.global[outputNorm], outputNorm)
+	switch {
+	case to < m.Layers:
+		norm.source = ""
+		out = append(out, m.zeros(embedding, StubTokens), m.zeros(outputHead, StubTokens))
+	case from == 0 && m.global[outputHead].Name == outputHead:
+		out = append(out, renamed(m.global[embedding], embedding), renamed(m.global[outputHead], outputHead))
+	case from > 0 && m.rules.untied:
+		out = append(out, m.zeros(embedding, m.file.VocabSize), renamed(m.global[outputHead], outputHead))
+	default: // as a tied head, it also stands in for the embedding table
+		out = append(out, renamed(m.global[outputHead], embedding))
+	}
+	out = append(out, norm)
+	for _, name := range sharedTensors {
+		if t, ok := m.global[name]; ok {
+			out = append(out, renamed(t, name))
+		}
+	}
+	return append(out, renumbered(m.file.Tensors, from, to)...)
+}
+
+// metadata rewrites the model's keys for layers [from, to).
+func (m *Model) metadata(whole map[string]any, from, to int) map[string]any {
+	out := maps.Clone(whole)
+	maps.DeleteFunc(out, func(key string, _ any) bool { return strings.HasPrefix(key, "split.") })
+	out[m.key(keyLayers)] = uint32(to - from)
+	delete(out, m.key(keyMTP))
+	if dense, ok := m.file.Uint(m.key(keyDense)); ok {
+		out[m.key(keyDense)] = uint32(max(int(min(dense, uint64(to)))-from, 0))
+	}
+	for _, name := range perLayerKeys {
+		if a, ok := out[m.key(name)].(gguf.Array); ok {
+			out[m.key(name)] = gguf.Array{Elem: a.Elem, Len: to - from, Values: a.Values[from:to]}
+		}
+	}
+	return out
+}
+
+// Header describes layers [from, to), which must exist, as a model of their own, for memory
+// estimates and KV fingerprints. VocabSize is the number of logits that the stage reserves.
+func (m *Model) Header(from, to int) *gguf.File {
+	f := &gguf.File{Summary: m.file.Summary, Version: m.file.Version, Alignment: m.file.Alignment, Metadata: m.metadata(m.file.Metadata, from, to)}
+	f.Layers, f.Heads, f.KVHeads = to-from, slices.Clone(f.Heads[from:to]), slices.Clone(f.KVHeads[from:to])
+	f.Parameters, f.WeightBytes = 0, 0
+	if to < m.Layers {
+		f.VocabSize = StubTokens
+	}
+	for _, t := range m.tensors(from, to) {
+		f.Tensors = append(f.Tensors, t.Tensor)
+		f.Parameters += t.Elements()
+		f.WeightBytes += t.Bytes
+	}
+	return f
+}

@@ -1,0 +1,274 @@
+package models
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+
+	"golang.org/x/sync/errgroup"
+
+	"tandem/node/models/slice"
+)
+
+// journalFile has a checksum for each task of an incomplete slice. A resumed copy compares it
+// with what the files hold, so neither needs to be synced while the copy runs.
+const journalFile = "journal"
+
+// sliceCopy fills the directory of one slice.
+type sliceCopy struct {
+	store    *Store
+	want     PeerModel
+	sources  []PeerSource
+	dir      string
+	progress func(Progress)
+
+	parts   []Part // as slice.Range counts them
+	index   *slice.Index
+	files   []*os.File // of index.Files
+	journal *os.File
+	inputs  []*os.File
+
+	mu struct {
+		sync.Mutex
+		total, completed int64
+	}
+}
+
+// sliceTask copies the parts of one chunk that the slice needs.
+type sliceTask struct {
+	number int
+	source chunkSource
+	chunk  int
+	spans  []sliceSpan
+}
+
+// sliceSpan is n bytes at offset from of a chunk, which belong at offset at of a file.
+type sliceSpan struct {
+	file        *os.File
+	from, n, at int64
+}
+
+func (t *sliceTask) bytes() (n int64) {
+	for _, s := range t.spans {
+		n += s.n
+	}
+	return n
+}
+
+// checksum covers the position and content of the task's spans in chunk.
+func (t *sliceTask) checksum(chunk []byte) []byte {
+	sum := crc32.New(crc32.MakeTable(crc32.Castagnoli))
+	for _, s := range t.spans {
+		fmt.Fprintln(sum, filepath.Base(s.file.Name()), s.at)
+		sum.Write(chunk[s.from : s.from+s.n])
+	}
+	return sum.Sum(nil)
+}
+
+// plan gets the headers of the model's files and lays out the slice.
+func (c *sliceCopy) plan(ctx context.Context, from, to int) (err error) {
+	shards := len(shardsOf(c.want.files()))
+	var heads []string
+	for i, part := range c.want.files() {
+		if i >= shards && !part.Adapter {
+			continue
+		}
+		path, err := c.store.copyFileHead(ctx, c.want.file(part), c.sources)
+		if err != nil {
+			return err
+		}
+		c.parts, heads = append(c.parts, part), append(heads, path)
+	}
+	c.index, err = slice.NewPlan(heads[:shards], heads[shards:], from, to)
+	return err
+}
+
+func (c *sliceCopy) otherSlices() []string {
+	return slices.DeleteFunc(c.store.sliceDirs(c.want.Digest+"-"), func(dir string) bool { return dir == c.dir })
+}
+
+func (c *sliceCopy) run(ctx context.Context) error {
+	if err := c.create(); err != nil {
+		return err
+	}
+	tasks, err := c.pending(ctx)
+	if _, full := errors.AsType[*SpaceError](err); full && len(c.otherSlices()) > 0 {
+		closeFiles(c.inputs)
+		removeDirs(c.otherSlices())
+		tasks, err = c.pending(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	c.advance(0)
+	if err := c.copyAll(ctx, tasks); err != nil {
+		return err
+	}
+	for _, f := range c.files {
+		if err := f.Sync(); err != nil {
+			return err
+		}
+	}
+	c.journal.Close()
+	return os.Remove(c.journal.Name())
+}
+
+// create opens the slice's files and writes their headers.
+func (c *sliceCopy) create() (err error) {
+	if _, resumed := isFile(filepath.Join(c.dir, journalFile)); !resumed {
+		if err := os.RemoveAll(c.dir); err != nil {
+			return err
+		}
+	}
+	if err := os.MkdirAll(c.dir, 0o755); err != nil {
+		return err
+	}
+	open := func(name string) (*os.File, error) {
+		return os.OpenFile(filepath.Join(c.dir, name), os.O_RDWR|os.O_CREATE, 0o600)
+	}
+	for _, file := range c.index.Files {
+		f, err := open(file.Name)
+		if err != nil {
+			return err
+		}
+		c.files = append(c.files, f)
+		if _, err := f.Write(file.Head); err != nil {
+			return err
+		}
+		if err := f.Truncate(file.Size); err != nil {
+			return err
+		}
+	}
+	c.journal, err = open(journalFile)
+	return err
+}
+
+// pending returns the tasks that are not done yet, if the disk has room for them.
+func (c *sliceCopy) pending(ctx context.Context) (pending []*sliceTask, err error) {
+	tasks, err := c.tasks(ctx)
+	if err != nil {
+		return nil, err
+	}
+	c.mu.total, c.mu.completed = 0, 0
+	buf := make([]byte, ChunkBytes)
+	for _, t := range tasks {
+		if ctx.Err() != nil {
+			return nil, context.Cause(ctx)
+		}
+		if c.mu.total += t.bytes(); c.isDone(t, buf) {
+			c.mu.completed += t.bytes()
+		} else {
+			pending = append(pending, t)
+		}
+	}
+	return pending, c.store.room(c.mu.total - c.mu.completed)
+}
+
+// tasks groups the slice's extents by the chunk that they come from.
+func (c *sliceCopy) tasks(ctx context.Context) (tasks []*sliceTask, err error) {
+	type chunkID struct {
+		source chunkSource
+		chunk  int64
+	}
+	byChunk, finder := map[chunkID]*sliceTask{}, c.newFinder()
+	for i, file := range c.index.Files {
+		for _, e := range file.Extents {
+			at, err := finder.find(ctx, e.Range)
+			if err != nil {
+				return nil, err
+			}
+			for done, size := int64(0), at.source.chunkBytes(); done < e.Bytes; {
+				id, from := chunkID{at.source, (at.offset + done) / size}, (at.offset+done)%size
+				if byChunk[id] == nil {
+					byChunk[id] = &sliceTask{number: len(tasks), source: at.source, chunk: int(id.chunk)}
+					tasks = append(tasks, byChunk[id])
+				}
+				n := min(size-from, e.Bytes-done)
+				byChunk[id].spans = append(byChunk[id].spans, sliceSpan{c.files[i], from, n, e.At + done})
+				done += n
+			}
+		}
+	}
+	return tasks, nil
+}
+
+func (c *sliceCopy) isDone(t *sliceTask, buf []byte) bool {
+	recorded := make([]byte, crc32.Size)
+	if _, err := c.journal.ReadAt(recorded, int64(t.number)*crc32.Size); err != nil {
+		return false
+	}
+	for _, s := range t.spans {
+		if _, err := s.file.ReadAt(buf[s.from:s.from+s.n], s.at); err != nil {
+			return false
+		}
+	}
+	return bytes.Equal(recorded, t.checksum(buf))
+}
+
+func (c *sliceCopy) copyAll(ctx context.Context, tasks []*sliceTask) error {
+	queue := make(chan *sliceTask, len(tasks))
+	for _, t := range tasks {
+		queue <- t
+	}
+	close(queue)
+	group, ctx := errgroup.WithContext(ctx)
+	for range min(len(tasks), maxFetches, perSource*(len(c.sources)+1)) {
+		group.Go(func() error {
+			buf := make([]byte, ChunkBytes)
+			for t := range queue {
+				if err := c.copy(ctx, t, buf); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+	}
+	return group.Wait()
+}
+
+func (c *sliceCopy) copy(ctx context.Context, t *sliceTask, buf []byte) error {
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	chunk, err := t.source.read(ctx, t.chunk, buf)
+	if err != nil {
+		return err
+	}
+	for _, s := range t.spans {
+		if s.from+s.n > int64(len(chunk)) {
+			return &BrokenError{Name: c.want.Name, Err: io.ErrUnexpectedEOF}
+		}
+		if _, err := s.file.WriteAt(chunk[s.from:s.from+s.n], s.at); err != nil {
+			return err
+		}
+	}
+	if _, err := c.journal.WriteAt(t.checksum(chunk), int64(t.number)*crc32.Size); err != nil {
+		return err
+	}
+	c.advance(t.bytes())
+	return nil
+}
+
+func (c *sliceCopy) advance(n int64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.mu.completed += n; c.progress != nil {
+		c.progress(Progress{Status: fmt.Sprintf("copying layers %d-%d", c.index.From, c.index.To-1), Digest: "sha256:" + c.want.Digest, Total: c.mu.total, Completed: c.mu.completed})
+	}
+}
+
+func (c *sliceCopy) close() { closeFiles(slices.Concat(c.files, c.inputs, []*os.File{c.journal})) }
+
+// closeFiles accepts files that are nil or closed.
+func closeFiles(files []*os.File) {
+	for _, f := range files {
+		f.Close()
+	}
+}

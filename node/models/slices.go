@@ -1,0 +1,105 @@
+package models
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"tandem/node/models/slice"
+)
+
+const (
+	sliceKept = 30 * 24 * time.Hour // since a slice was last loaded
+	// slicesPerModel allows for the usual cut and the one that is used while a node is away.
+	slicesPerModel = 2
+)
+
+func (s *Store) sliceDir(digest string, from, to int) string {
+	return filepath.Join(s.cfg.Dir, "slices", fmt.Sprintf("%s-%d-%d", digest, from, to))
+}
+
+// StoredSlice returns layers [from, to) of the model with a digest, if Slice has made them.
+func (s *Store) StoredSlice(digest string, from, to int) (slice.Stage, bool) {
+	if !hexPattern.MatchString(digest) {
+		return slice.Stage{}, false
+	}
+	dir := s.sliceDir(digest, from, to)
+	index, err := slice.ReadIndex(dir)
+	if err != nil || index.From != from || index.To != to {
+		return slice.Stage{}, false
+	}
+	os.Chtimes(dir, s.now(), s.now())
+	return index.Stage(dir), true
+}
+
+// Slice makes layers [from, to) of a model loadable as a pipeline stage. Tensors come from the
+// model's files or its other slices if they are here, and otherwise from sources, in chunks that
+// are verified as for CopyHead. An interrupted call is resumed by the next. progress may be nil;
+// its calls do not overlap. The error is a *slice.UnsupportedError or as for CopyFromPeers.
+func (s *Store) Slice(ctx context.Context, want PeerModel, sources []PeerSource, from, to int, progress func(Progress)) (slice.Stage, error) {
+	if err := want.copyable(); err != nil {
+		return slice.Stage{}, err
+	}
+	release, err := s.pulls.claim(ctx, "slices of "+want.Digest)
+	if err != nil {
+		return slice.Stage{}, err
+	}
+	defer release()
+	if stage, ok := s.StoredSlice(want.Digest, from, to); ok {
+		return stage, nil
+	}
+	c := &sliceCopy{store: s, want: want, sources: sources[:min(len(sources), maxSources)], dir: s.sliceDir(want.Digest, from, to), progress: progress}
+	defer c.close()
+	if err := c.plan(ctx, from, to); err != nil {
+		return slice.Stage{}, scrub(err)
+	}
+	s.removeOldSlices()
+	if err := c.run(ctx); err != nil {
+		return slice.Stage{}, s.explain(causeOf(ctx, err))
+	}
+	text, _ := json.Marshal(c.index) // numbers and strings only
+	if err := s.writeFile(filepath.Join(c.dir, slice.IndexFile), text); err != nil {
+		return slice.Stage{}, s.explain(err)
+	}
+	others := c.otherSlices()
+	removeDirs(others[min(len(others), slicesPerModel-1):])
+	return c.index.Stage(c.dir), nil
+}
+
+// RemoveSlices deletes the slices of a model. Stages that are loaded keep running.
+func (s *Store) RemoveSlices(digest string) { removeDirs(s.sliceDirs(digest + "-")) }
+
+// sliceDirs lists the slices whose names have a prefix, most recently used first.
+func (s *Store) sliceDirs(prefix string) (dirs []string) {
+	root := filepath.Join(s.cfg.Dir, "slices")
+	for _, name := range dirNames(root, maxManifests) {
+		if strings.HasPrefix(name, prefix) {
+			dirs = append(dirs, filepath.Join(root, name))
+		}
+	}
+	slices.SortFunc(dirs, func(a, b string) int { return lastUsed(b).Compare(lastUsed(a)) })
+	return dirs
+}
+
+func (s *Store) removeOldSlices() {
+	removeDirs(slices.DeleteFunc(s.sliceDirs(""), func(dir string) bool { return s.now().Sub(lastUsed(dir)) <= sliceKept }))
+}
+
+func lastUsed(dir string) time.Time {
+	info, err := os.Stat(dir)
+	if err != nil {
+		return time.Time{}
+	}
+	return info.ModTime()
+}
+
+func removeDirs(dirs []string) {
+	for _, dir := range dirs {
+		os.RemoveAll(dir)
+	}
+}
