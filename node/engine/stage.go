@@ -10,6 +10,8 @@ type StageOptions struct {
 type StageBackend interface {
 	Backend
 	// DecodeStage is Decode with activations: Info.Embedding values per batch entry. in is
-	// nil on the first stage, out on the last.
+	// nil on the first stage, out on the last. Only the first stage reads the values of
+	// b.Tokens, and only the last one b.Logits. Decode fails on every stage, and Sample on
+	// all but the last.
 	DecodeStage(b *Batch, in, out []float32) error
 }

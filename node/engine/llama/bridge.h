@@ -49,6 +49,8 @@ typedef struct { const char * path; float scale; } td_adapter;
 
 typedef struct {
     const char * path;
+    const char * vocab_path; // of a pipeline stage whose file has no tokenizer; else empty
+    uintptr_t eval, eval_data; // cb_eval of a pipeline stage; else 0
     const td_adapter * adapters;
     size_t n_adapters;
     uint32_t context;   // tokens of one sequence; 0: what the model was trained on
@@ -60,6 +62,7 @@ typedef struct {
     int32_t gpus[TD_GPUS_MAX]; // that they go to, as td_device_get counts
     int32_t n_gpus;            // negative: all
     float gpu_split[TD_GPUS_MAX]; // layers on each; all 0: by free memory
+    bool split_rows;           // divide each matrix among the GPUs, instead of the layers
     int32_t cpu_experts;       // leading layers whose experts stay on the host; negative: all
     bool compact_window;
     uint32_t block;     // tokens of an exported block
@@ -122,9 +125,11 @@ typedef struct { int64_t wall_ns, cpu_ns; } td_timing;
 
 // td_decode begins to compute the first n entries of the batch on the thread of m.
 // One byte is written to options.done when td_decoded can tell the result; until
-// then nothing else may be called with m.
-void td_decode(td_model * m, int32_t n);
+// then nothing else may be called with m. If rows is not NULL, it has the input of the
+// first layer for each entry, and the tokens are ignored.
+void td_decode(td_model * m, int32_t n, float * rows);
 int td_decoded(td_model * m, td_timing * timing, td_error * err);
+uintptr_t td_context(td_model * m);
 void td_set_threads(td_model * m, int32_t n);
 bool td_seq_remove(td_model * m, int32_t seq, int32_t from);
 

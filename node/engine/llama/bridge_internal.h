@@ -30,6 +30,7 @@ struct candidate {
 
 struct td_model {
     llama_model * model = nullptr;
+    llama_model * tokenizer = nullptr; // owns vocab, if model has only a placeholder
     llama_context * ctx = nullptr;
     llama_memory_t memory = nullptr; // NULL: an encoder without KV cache
     const llama_vocab * vocab = nullptr;
@@ -104,7 +105,7 @@ void apply_adapters(td_model & m, const td_options & o);
 
 // decode_batch computes the first n entries of m's batch to completion and returns what
 // llama_decode returns; err tells more of anything but 0 and 1.
-int decode_batch(td_model & m, int32_t n, td_error * err);
+int decode_batch(td_model & m, int32_t n, td_error * err, float * rows = nullptr);
 
 // describe_kv finds out how the rows of sequence 0, which holds some, look. It
 // throws if they cannot be moved.

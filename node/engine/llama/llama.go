@@ -19,6 +19,7 @@ import (
 	"unsafe"
 
 	"tandem/node/engine"
+	"tandem/node/engine/stageio"
 
 	_ "github.com/ollama/ollama/llama/llama.cpp/src" // llama.cpp itself
 )
@@ -98,6 +99,9 @@ func (o Options) Validate() error {
 	if _, ok := kvTypes[o.KVType]; !ok {
 		errs = append(errs, fmt.Errorf("KVType is %q, allowed are f16, q8_0, q4_0", o.KVType))
 	}
+	if o.SplitMode != "" && o.SplitMode != "layer" && o.SplitMode != "row" {
+		errs = append(errs, fmt.Errorf("SplitMode is %q, the embedded engine has layer and row; for tensor, run tandem engine install", o.SplitMode))
+	}
 	return errors.Join(errs...)
 }
 
@@ -108,7 +112,7 @@ func setFiles(co *C.td_options, o Options, pins *runtime.Pinner) {
 		pins.Pin(&text[0])
 		return (*C.char)(unsafe.Pointer(&text[0]))
 	}
-	co.path = cString(o.Path)
+	co.path, co.vocab_path = cString(o.Path), cString(stageio.VocabPath(engine.LoadOptions(o)))
 	var adapters []C.td_adapter
 	for _, a := range o.Adapters {
 		adapters = append(adapters, C.td_adapter{path: cString(a.Path), scale: C.float(cmp.Or(a.Scale, 1))})
@@ -132,6 +136,9 @@ var initOnce = sync.OnceFunc(func() { C.td_init() })
 // Load reads a model and makes its context. It blocks until both are ready; a
 // done ctx stops the reading of weights and is returned as the context's cause.
 func Load(ctx context.Context, o Options) (engine.Backend, error) {
+	if o.Stage != (engine.StageOptions{}) {
+		return loadStage(ctx, o)
+	}
 	m, err := load(ctx, o)
 	if err != nil {
 		return nil, err
@@ -139,7 +146,10 @@ func Load(ctx context.Context, o Options) (engine.Backend, error) {
 	return m, nil
 }
 
-func load(ctx context.Context, o Options) (*model, error) {
+func load(ctx context.Context, o Options) (*model, error) { return loadWith(ctx, o, 0, 0) }
+
+// loadWith is load with a C function that llama.cpp calls for each graph node, unless it is 0.
+func loadWith(ctx context.Context, o Options, eval, evalData uintptr) (*model, error) {
 	if err := o.Validate(); err != nil {
 		return nil, fmt.Errorf("llama: %w", err)
 	}
@@ -171,6 +181,7 @@ func load(ctx context.Context, o Options) (*model, error) {
 		sequences: C.uint32_t(o.Sequences), batch: C.uint32_t(o.Batch), micro_batch: C.uint32_t(o.MicroBatch),
 		kv_type: kvTypes[o.KVType], gpu_layers: C.int32_t(o.GPULayers), n_gpus: C.int32_t(len(gpus)), threads: C.int32_t(o.Threads), poll: pollLevel,
 		embeddings: C.bool(o.Embeddings), progress: C.uintptr_t(progress), done: C.int(done.fd()),
+		split_rows: o.SplitMode == "row", eval: C.uintptr_t(eval), eval_data: C.uintptr_t(evalData),
 	}
 	var pins runtime.Pinner
 	defer pins.Unpin()

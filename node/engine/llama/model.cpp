@@ -22,6 +22,9 @@ td_model::~td_model() {
     if (model) {
         llama_model_free(model);
     }
+    if (tokenizer) {
+        llama_model_free(tokenizer);
+    }
 }
 
 namespace {
@@ -115,6 +118,8 @@ llama_context_params context_params(const llama_model * m, const td_options & o)
     p.type_k = p.type_v = ggml_type(o.kv_type);
     p.kv_unified = o.embeddings;
     p.flash_attn_type = LLAMA_FLASH_ATTN_TYPE_ENABLED;
+    p.cb_eval = reinterpret_cast<ggml_backend_sched_eval_callback>(o.eval);
+    p.cb_eval_user_data = reinterpret_cast<void *>(o.eval_data);
     p.embeddings = o.embeddings;
     if (!o.embeddings) {
         compact_window(m, o, context, p);
@@ -190,8 +195,23 @@ void make_batch(td_model & m, size_t n) {
     }
 }
 
+llama_model * load_vocab(const char * path) {
+    log_capture log;
+    llama_model_params p = llama_model_default_params();
+    p.vocab_only = true;
+    p.use_mmap = false;
+    // The first part of a split model has the whole vocabulary.
+    llama_model_kv_override single[] = {{LLAMA_KV_OVERRIDE_TYPE_INT, "split.count", {1}}, {}};
+    p.kv_overrides = single;
+    llama_model * model = llama_model_load_from_file(path, p);
+    if (!model) {
+        throw std::runtime_error(log.text("the vocabulary could not be loaded"));
+    }
+    return model;
+}
+
 void index_vocab(td_model & m) {
-    m.vocab = llama_model_get_vocab(m.model);
+    m.vocab = llama_model_get_vocab(m.tokenizer ? m.tokenizer : m.model);
     if (llama_vocab_type(m.vocab) == LLAMA_VOCAB_TYPE_NONE) {
         throw std::runtime_error("the model has no vocabulary");
     }
@@ -218,10 +238,11 @@ void index_vocab(td_model & m) {
 
 } // namespace
 
-int decode_batch(td_model & m, int32_t n, td_error * err) {
+int decode_batch(td_model & m, int32_t n, td_error * err, float * rows) {
     llama_batch b{};
     b.n_tokens = n;
-    b.token = m.token.data();
+    b.token = rows ? nullptr : m.token.data();
+    b.embd = rows;
     b.pos = m.pos.data();
     b.n_seq_id = m.n_seq.data();
     b.seq_id = m.seq_ptr.data();
@@ -247,7 +268,7 @@ void warm_up(td_model & m, uint32_t block, bool compact) {
     int32_t n = m.token.size() < 2 ? 1 : 2;
     for (int32_t i = 0; i < n; i++) {
         int32_t bos = llama_vocab_bos(m.vocab);
-        m.token[i] = bos >= 0 && bos < m.n_vocab ? bos : 0;
+        m.token[i] = !m.tokenizer && bos >= 0 && bos < m.n_vocab ? bos : 0;
         m.pos[i] = i;
         m.seq[i] = 0;
         m.logits[i] = 1;
@@ -318,6 +339,9 @@ extern "C" td_model * td_load(const td_options * o, td_info * info, td_error * e
         }
         td_options options = *o;
         options.embeddings = o->embeddings || only_embeds(m->model);
+        if (o->vocab_path[0]) {
+            m->tokenizer = load_vocab(o->vocab_path);
+        }
         index_vocab(*m);
         load_adapters(*m, options);
         llama_context_params params = context_params(m->model, options);
@@ -336,18 +360,8 @@ extern "C" td_model * td_load(const td_options * o, td_info * info, td_error * e
 
 extern "C" td_model * td_load_vocab(const char * path, td_info * info, td_error * err) {
     return guarded(err, static_cast<td_model *>(nullptr), [&]() -> td_model * {
-        log_capture log;
-        llama_model_params p = llama_model_default_params();
-        p.vocab_only = true;
-        p.use_mmap = false;
-        // The first part of a split model has the whole vocabulary.
-        llama_model_kv_override single[] = {{LLAMA_KV_OVERRIDE_TYPE_INT, "split.count", {1}}, {}};
-        p.kv_overrides = single;
         auto m = std::make_unique<td_model>();
-        m->model = llama_model_load_from_file(path, p);
-        if (!m->model) {
-            throw std::runtime_error(log.text("the vocabulary could not be loaded"));
-        }
+        m->model = load_vocab(path);
         index_vocab(*m);
         std::memset(info, 0, sizeof *info);
         info->chat_template = llama_model_chat_template(m->model, nullptr);
@@ -363,12 +377,12 @@ extern "C" td_batch td_get_batch(td_model * m) {
     return td_batch{m->token.data(), m->pos.data(), m->seq.data(), m->logits.data()};
 }
 
-extern "C" void td_decode(td_model * m, int32_t n) {
-    m->thread->start([m, n] {
+extern "C" void td_decode(td_model * m, int32_t n, float * rows) {
+    m->thread->start([m, n, rows] {
         auto & d = m->decoded;
         d.rc = guarded(&d.err, int(TD_FAILED), [&]() -> int {
             stopwatch watch;
-            int rc = decode_batch(*m, n, &d.err);
+            int rc = decode_batch(*m, n, &d.err, rows);
             d.timing = watch.read();
             return rc == 0 ? TD_OK : rc == 1 ? TD_NO_ROOM : TD_FAILED;
         });
@@ -380,6 +394,8 @@ extern "C" int td_decoded(td_model * m, td_timing * timing, td_error * err) {
     *err = m->decoded.err;
     return m->decoded.rc;
 }
+
+extern "C" uintptr_t td_context(td_model * m) { return reinterpret_cast<uintptr_t>(m->ctx); }
 
 extern "C" void td_set_threads(td_model * m, int32_t n) { llama_set_n_threads(m->ctx, n, n); }
 

@@ -64,6 +64,7 @@ llama_model * load_weights(const td_options & o) {
     progress_state progress{o.progress, false};
     llama_model_params p = llama_model_default_params();
     p.n_gpu_layers = o.gpu_layers < 0 ? 999 : o.gpu_layers;
+    p.split_mode = o.split_rows ? LLAMA_SPLIT_MODE_ROW : LLAMA_SPLIT_MODE_LAYER;
     std::vector<ggml_backend_dev_t> gpus;
     for (int32_t i = 0; i < o.n_gpus; i++) {
         gpus.push_back(ggml_backend_dev_get(size_t(o.gpus[i])));
