@@ -3,6 +3,7 @@ package engine
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"sort"
 	"strings"
 )
@@ -41,6 +42,9 @@ type LayoutRequest struct {
 	Devices  []Device
 	Host     int64 // bytes of host memory that the model may take
 	Reserved int64 // of Host, bytes that automatic choices leave to the prefix cache
+	Limit    int64 // bytes of host and GPU memory together; 0: no limit
+	// AllGPUs divides the model among all GPUs even if fewer hold it, as row and tensor splits do.
+	AllGPUs bool
 }
 
 // Layout is how a model is loaded, and the memory that it then takes.
@@ -81,13 +85,40 @@ func PlanLayout(r LayoutRequest) (Layout, error) {
 	}
 	l := r.smallest(last)
 	switch {
-	case l.Memory.Total() <= r.Host:
+	case r.fits(l):
 		return l, nil
 	case r.Need > 0: // the request is too long, but the model may still serve others
 		r.Need = 0
 		return PlanLayout(r)
 	}
-	return l, &NoMemoryError{Model: r.Model, Need: l.Memory, Have: r.Host, Remedy: r.remedy(last)}
+	return l, r.refusal(l, r.remedy(last))
+}
+
+// FixedLayout places r.Shape, whose context and slots are given, without a compact window.
+func FixedLayout(r LayoutRequest) (Layout, error) {
+	r.Geometry.PerLayer = slices.Clone(r.Geometry.PerLayer)
+	for i := range r.Geometry.PerLayer {
+		r.Geometry.PerLayer[i].Window = 0
+	}
+	r.Reserved = 0
+	return PlanLayout(r)
+}
+
+func (r LayoutRequest) fits(l Layout) bool { return l.Memory.Total() <= r.Host && !r.overLimit(l) }
+
+func (r LayoutRequest) overLimit(l Layout) bool { return r.Limit > 0 && l.Memory.footprint() > r.Limit }
+
+// footprint is the host and GPU memory together.
+func (m Memory) footprint() int64 { return m.Total() + m.Device }
+
+func (r LayoutRequest) refusal(l Layout, remedy string) error {
+	if !r.overLimit(l) {
+		return &NoMemoryError{Model: r.Model, Need: l.Memory, Have: r.Host, Remedy: remedy}
+	}
+	l.Shape.GPULayers = 0
+	need, _ := EstimateMemory(r.Geometry, l.Shape) // lists weights and KV wherever they are
+	need.Weights += l.Memory.footprint() - need.Total()
+	return &NoMemoryError{Model: r.Model, Need: need, Have: r.Limit, Remedy: "raise --memory-limit; otherwise " + remedy}
 }
 
 // search returns the layout of the longest context in a range for which try finds one.
@@ -153,7 +184,7 @@ func (r LayoutRequest) smallest(context int) Layout { return r.place(r.shape(con
 // place distributes a shape, whose KV type is valid, over the devices.
 func (r LayoutRequest) place(s Shape) Layout {
 	l := Layout{Shape: s}
-	l.Offload, _ = PlaceLayers(r.Geometry, s, r.Devices)
+	l.Offload, _ = placeLayers(r.Geometry, s, r.Devices, r.AllGPUs)
 	s.GPULayers = l.Offload.Layers
 	if l.Offload.Shared {
 		s.GPULayers = 0 // unified memory counts once, as host memory
@@ -165,7 +196,7 @@ func (r LayoutRequest) place(s Shape) Layout {
 // affords reports whether a layout fits, with at most a share of the spare host memory for KV.
 func (r LayoutRequest) affords(l Layout, share float64) bool {
 	spare := max(0, r.Host-r.Reserved-l.Memory.Weights-l.Memory.Compute)
-	return !l.Offload.overfull && l.Memory.Total() <= r.Host && float64(l.Memory.KV) <= share*float64(spare)
+	return !l.Offload.overfull && r.fits(l) && float64(l.Memory.KV) <= share*float64(spare)
 }
 
 // affordsContext is affords for a layout without optional slots.
@@ -223,10 +254,10 @@ func (r LayoutRequest) addSlots(l Layout) Layout {
 func (r LayoutRequest) remedy(context int) string {
 	const shortestUseful = 512
 	var flags []string
-	fits := func(context int) bool { return r.smallest(context).Memory.Total() <= r.Host }
+	fits := func(context int) bool { return r.fits(r.smallest(context)) }
 	offloaded := r
 	offloaded.Shape.GPULayers = -1
-	if r.Shape.GPULayers >= 0 && (offloaded.smallest(context).Memory.Total() <= r.Host || !fits(shortestUseful) && GPUCapacity(r.Devices) > 0) {
+	if r.Shape.GPULayers >= 0 && (r.fits(offloaded.smallest(context)) || !fits(shortestUseful) && GPUCapacity(r.Devices) > 0) {
 		r.Shape.GPULayers, flags = -1, append(flags, "--gpu-layers -1")
 	}
 	if r.Shape.Sequences > 1 && !fits(context) {

@@ -25,9 +25,14 @@ const gpuReserve = 512 << 20
 
 // PlaceLayers chooses the fewest GPUs that hold what s wants of a model, those with
 // the most free memory first: layers on two GPUs are computed one after the other, so
-// a second one adds room, not speed, and is better left to another model or node. If
+// a second one adds room, not speed, and is better left to a replica or another model. If
 // s wants all layers and all GPUs together are too small, as many go there as fit.
 func PlaceLayers(g Geometry, s Shape, devices []Device) (Offload, error) {
+	return placeLayers(g, s, devices, false)
+}
+
+// placeLayers with spread uses every GPU that has room, in proportion to free memory.
+func placeLayers(g Geometry, s Shape, devices []Device, spread bool) (Offload, error) {
 	all := g.Layers + 1
 	whole := s
 	whole.GPULayers = all
@@ -54,7 +59,11 @@ func PlaceLayers(g Geometry, s Shape, devices []Device) (Offload, error) {
 	if costs = offloadedCosts(costs, want); !chosen.overfull {
 		used = gpus[:len(splitLayers(costs, gpus, reserve))]
 	}
-	if len(used) > 1 && !chosen.overfull { // leave the same margin on each
+	if spread && want > 0 {
+		for len(used) < len(gpus) && gpus[len(used)].FreeBytes > 2*reserve {
+			used = gpus[:len(used)+1]
+		}
+	} else if len(used) > 1 && !chosen.overfull { // leave the same margin on each
 		margin := sort.Search(int(used[0].FreeBytes>>20), func(mib int) bool { return splitLayers(costs, used, reserve+int64(mib+1)<<20) == nil })
 		chosen.Split = splitLayers(costs, used, reserve+int64(margin)<<20)
 	}

@@ -33,6 +33,8 @@ type PoolConfig struct {
 	// GPUBudget bounds the sum of what they take on GPUs, in bytes. An engine that is
 	// alone may take more: it is loaded with fewer layers there.
 	GPUBudget int64
+	// Limit bounds their host and GPU memory together, in bytes; 0: no limit.
+	Limit int64
 	// KeepAlive is how long an engine stays after its last lease if the lease does
 	// not say; negative is for ever, 0 not at all.
 	KeepAlive time.Duration
@@ -83,8 +85,8 @@ type Pool struct {
 
 // pooled is one engine of a pool.
 //
-// Invariants: engine is set iff state is not poolLoading; leases > 0 only in
-// poolReady; expires is zero while leases > 0.
+// Invariants: engine is set in poolReady and poolUnloading; leases > 0 only in
+// poolReady and poolReserved; expires is zero while leases > 0.
 type pooled struct {
 	spec    Spec
 	memory  Memory
@@ -98,6 +100,7 @@ type pooled struct {
 	keep    time.Duration // negative: for ever
 	expires time.Time     // zero: never, or in use
 	used    uint64        // clock of the last lease
+	wanted  func()        // of a reservation
 }
 
 type poolState int
@@ -106,6 +109,7 @@ const (
 	poolLoading poolState = iota
 	poolReady
 	poolUnloading
+	poolReserved // memory without an engine
 )
 
 // idle tells whether m can be unloaded now.
@@ -120,6 +124,8 @@ type waiter struct {
 	done   chan struct{} // closed when lease or err is set
 	lease  *Lease
 	err    error
+
+	reservation *pooled // set for a call of Reserve
 }
 
 // NewPool makes an empty pool and starts its goroutine, which ends with Close.
@@ -194,7 +200,11 @@ func (p *Pool) enqueue(ctx context.Context, w *waiter) error {
 	case len(p.mu.waiters) >= p.config.WaiterLimit:
 		return &QueueFullError{Limit: p.config.WaiterLimit, RetryAfter: waiterRetry}
 	}
-	p.mu.waiters = append(p.mu.waiters, w)
+	at := len(p.mu.waiters)
+	for w.reservation != nil && at > 0 && p.mu.waiters[at-1].reservation == nil {
+		at--
+	}
+	p.mu.waiters = slices.Insert(p.mu.waiters, at, w)
 	p.serveLocked()
 	return nil
 }
@@ -214,7 +224,7 @@ func (p *Pool) abandon(w *waiter) bool {
 
 func (p *Pool) findLocked(s Spec) *pooled {
 	for _, m := range p.mu.models {
-		if m.spec == s {
+		if m.spec == s && m.state != poolReserved {
 			return m
 		}
 	}
@@ -280,6 +290,19 @@ func (p *Pool) Available(s Spec) int64 {
 	return max(have, 0)
 }
 
+// Allowance is what the other engines leave of PoolConfig.Limit for that of s; 0: no limit.
+func (p *Pool) Allowance(s Spec) int64 {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	left := p.config.Limit
+	for _, m := range p.mu.models {
+		if m.spec != s && left > 0 {
+			left = max(left-m.memory.footprint(), 1)
+		}
+	}
+	return left
+}
+
 // Charge replaces the estimate of an engine. Load calls it if it takes a different amount.
 func (p *Pool) Charge(s Spec, memory Memory) {
 	p.mu.Lock()
@@ -340,7 +363,7 @@ func (p *Pool) dismiss(why string, which func(Spec) bool) []*pooled {
 	defer p.mu.Unlock()
 	var chosen []*pooled
 	for _, m := range p.mu.models {
-		if which(m.spec) {
+		if which(m.spec) && m.state != poolReserved {
 			m.leaving = why
 			chosen = append(chosen, m)
 		}

@@ -31,7 +31,7 @@ type placing struct {
 func (w *placing) serve(c *waiter) bool {
 	m := w.pool.findLocked(c.spec)
 	switch {
-	case m == nil:
+	case m == nil || c.reservation != nil:
 		return w.needsPlace(c)
 	case m.state == poolLoading:
 		c.load = m
@@ -61,24 +61,38 @@ func (w *placing) needsPlace(c *waiter) bool {
 	if w.starved {
 		return false
 	}
-	have := p.Capacity()
-	switch {
-	case p.fitsLocked(c.memory, have, func(*pooled) bool { return true }):
+	have, fits := p.Capacity(), p.fitsLocked
+	if c.reservation != nil {
+		fits = p.hasMemoryLocked
+	}
+	all := func(*pooled) bool { return true }
+	staying := func(m *pooled) bool { return m.state != poolUnloading }
+	inTheWay := func(m *pooled) bool { return c.reservation == nil || m.memory != Memory{} }
+	switch room := fits(c.memory, have, all); {
+	case room && c.reservation != nil:
+		p.mu.models = append(p.mu.models, c.reservation)
+		close(c.done)
+		return true
+	case room:
 		c.load = p.loadLocked(c.spec, c.memory)
 		return false
-	case len(p.mu.models) == 0: // what the machine has left has shrunk meanwhile
+	case !slices.ContainsFunc(p.mu.models, inTheWay): // what the machine has left has shrunk meanwhile
 		c.fail(&NoMemoryError{Model: c.spec.Name, Need: c.memory, Have: have})
 		return true
 	}
 	w.starved = true
-	if p.fitsLocked(c.memory, have, func(m *pooled) bool { return m.state != poolUnloading }) {
+	if fits(c.memory, have, staying) {
 		return false // what is being unloaded leaves a place
 	}
-	if m := w.victim((*pooled).idle); m != nil {
+	if m := w.victim(func(m *pooled) bool { return m.idle() && inTheWay(m) }); m != nil {
 		p.unloadLocked(m, "its memory is needed for "+c.spec.Name)
 		return false
 	}
-	if m := w.victim(func(m *pooled) bool { return m.state == poolReady }); m != nil {
+	if m := w.victim(func(m *pooled) bool { return m.state == poolReserved }); m != nil && !p.hasMemoryLocked(c.memory, have, staying) {
+		m.wanted()
+		return false
+	}
+	if m := w.victim(func(m *pooled) bool { return m.state == poolReady && inTheWay(m) }); m != nil {
 		w.blocked = append(w.blocked, m)
 	}
 	return false
@@ -86,15 +100,27 @@ func (w *placing) needsPlace(c *waiter) bool {
 
 // fitsLocked tells whether an engine fits beside those that count.
 func (p *Pool) fitsLocked(memory Memory, have int64, counts func(*pooled) bool) bool {
-	count, sum, gpu := 0, memory.Total(), memory.Device
+	engines := 0
 	for _, m := range p.mu.models {
-		if counts(m) {
-			count++
+		if counts(m) && m.state != poolReserved {
+			engines++
+		}
+	}
+	return engines < p.config.MaxLoaded && p.hasMemoryLocked(memory, have, counts)
+}
+
+// hasMemoryLocked is fitsLocked without the limit on the number of engines.
+func (p *Pool) hasMemoryLocked(memory Memory, have int64, counts func(*pooled) bool) bool {
+	alone, sum, gpu := true, memory.Total(), memory.Device
+	for _, m := range p.mu.models {
+		if counts(m) && m.memory != (Memory{}) {
+			alone = false
 			sum += m.memory.Total()
 			gpu += m.memory.Device
 		}
 	}
-	return count < p.config.MaxLoaded && sum <= have && (count == 0 || gpu <= p.config.GPUBudget)
+	limited := p.config.Limit > 0 && sum+gpu > p.config.Limit
+	return memory == Memory{} || sum <= have && (alone || gpu <= p.config.GPUBudget && !limited)
 }
 
 // victim chooses the engine that has to go among those that qualify: one that

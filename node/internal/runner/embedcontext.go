@@ -79,4 +79,4 @@ func (rn *Runner) AcquireEmbedder(ctx context.Context, m models.Model, keepAlive
 }
 
 // EmbedContext is this node's context for embedding or reranking with a model.
-func (rn *Runner) EmbedContext(m models.Model) int { return rn.PlannedOffer(m).embedLimit }
+func (rn *Runner) EmbedContext(m models.Model) int { return rn.LocalOffer(m).embedLimit }

@@ -81,7 +81,7 @@ func (rn *Runner) plannedFile(m models.Model) *plannedFile {
 // layoutRequest describes a model and this node's settings; the caller adds the memory.
 func (rn *Runner) layoutRequest(m models.Model, spec engine.Spec) engine.LayoutRequest {
 	o := rn.engineOptions(m, spec)
-	r := engine.LayoutRequest{Model: spec.Name, Trained: m.Info.ContextLength,
+	r := engine.LayoutRequest{Model: spec.Name, Trained: m.Info.ContextLength, Limit: rn.env.Config.MemoryLimit, AllGPUs: splitsMatrices(o),
 		Shape: engine.Shape{Context: o.Context, Sequences: o.Sequences, MicroBatch: o.MicroBatch, KVType: o.KVType, GPULayers: o.GPULayers, Block: o.Block}}
 	if spec.Embeddings {
 		r.Geometry, r.Shape.Sequences = summaryGeometry(m.Info), 1 // all texts of a batch share one context
@@ -97,6 +97,11 @@ func (rn *Runner) layoutRequest(m models.Model, spec engine.Spec) engine.LayoutR
 	return r
 }
 
+// splitsMatrices reports whether GPUs compute each layer together, so that more of them are faster.
+func splitsMatrices(o engine.LoadOptions) bool {
+	return o.SplitMode == "row" || o.SplitMode == "tensor"
+}
+
 // requestAlone is layoutRequest with the memory that there is once other models are unloaded.
 func (rn *Runner) requestAlone(m models.Model, spec engine.Spec) engine.LayoutRequest {
 	r := rn.layoutRequest(m, spec)
@@ -108,6 +113,7 @@ func (rn *Runner) requestAlone(m models.Model, spec engine.Spec) engine.LayoutRe
 func (rn *Runner) requestNow(m models.Model, spec engine.Spec) engine.LayoutRequest {
 	r := rn.layoutRequest(m, spec)
 	r.Host, r.Devices, r.Need = rn.Pool.Available(spec), rn.QueryDevices(), rn.layouts.need(spec)
+	r.Limit = rn.Pool.Allowance(spec)
 	return r
 }
 
@@ -117,6 +123,9 @@ func (rn *Runner) estimate(spec engine.Spec) (engine.Memory, error) {
 	m, err := rn.store.Resolve(spec.Model)
 	if err != nil {
 		return engine.Memory{}, err
+	}
+	if s := rn.splitOffer(m, spec); s != nil {
+		return engine.Memory{}, s.Err // stages reserve their own memory
 	}
 	r := rn.requestAlone(m, spec)
 	r.Minimal, r.Need = true, rn.layouts.need(spec)
@@ -159,7 +168,27 @@ func (rn *Runner) Offer(m models.Model) Offer {
 	return o
 }
 
+// splitOffer is nil unless the engine of a spec is a pipeline.
+func (rn *Runner) splitOffer(m models.Model, spec engine.Spec) *SplitOffer {
+	if rn.Splitter == nil || spec.Embeddings {
+		return nil
+	}
+	return rn.Splitter.Offer(m)
+}
+
+// PlannedOffer is LocalOffer, or the offer of a pipeline if the model is split.
 func (rn *Runner) PlannedOffer(m models.Model) Offer {
+	o := rn.LocalOffer(m)
+	if s := rn.splitOffer(m, GenerateSpec(m)); s != nil && s.Err == nil {
+		o.Context, o.Slots, o.Limit, o.Fits, o.Memory = s.Context, s.Slots, s.Limit, true, engine.Memory{}
+	} else if s != nil {
+		o.Fits = false
+	}
+	return o
+}
+
+// LocalOffer is what this node could serve of a model by itself.
+func (rn *Runner) LocalOffer(m models.Model) Offer {
 	f, spec := rn.plannedFile(m), GenerateSpec(m)
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -197,10 +226,10 @@ func (rn *Runner) DescribeLayout(spec engine.Spec) string {
 }
 
 // MinMemory is the least host memory that a model takes on this machine, in bytes.
-func (rn *Runner) MinMemory(m models.Model) int64 { return rn.PlannedOffer(m).Memory.Total() }
+func (rn *Runner) MinMemory(m models.Model) int64 { return rn.LocalOffer(m).Memory.Total() }
 
 // Fits reports whether a model could be loaded on this machine at all.
-func (rn *Runner) Fits(m models.Model) bool { return rn.PlannedOffer(m).Fits }
+func (rn *Runner) Fits(m models.Model) bool { return rn.LocalOffer(m).Fits }
 
 // ContextNeed is the context that a request should get; maxTokens and numCtx may be 0.
 func ContextNeed(promptTokens, maxTokens, numCtx int) int {

@@ -25,6 +25,7 @@ import (
 type Runner struct {
 	Pool             *engine.Pool
 	HardwareWarnings []Warning
+	Splitter         Splitter // nil: models are never split
 
 	env           *proc.Env
 	store         *models.Store
@@ -64,7 +65,9 @@ func New(env *proc.Env, store *models.Store, metrics *telemetry.Metrics, fetchHe
 func (rn *Runner) Start(cache *kvcache.Cache) {
 	rn.cache = cache
 	rn.recordDiskBudget()
-	rn.Pool = engine.NewPool(rn.poolConfig())
+	c := rn.poolConfig()
+	c.Limit = rn.env.Config.MemoryLimit
+	rn.Pool = engine.NewPool(c)
 }
 
 // NoDigestYet is why a model that was just loaded keeps nothing.
@@ -80,6 +83,8 @@ type Model struct {
 	since  time.Time
 	Prompt prompt.Model
 	Cache  atomic.Pointer[kvcache.Model] // set before the engine is handed out
+
+	Pipeline Pipeline // nil unless the model is split across nodes
 
 	layout   engine.Layout
 	slots    int

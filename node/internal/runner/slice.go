@@ -1,0 +1,50 @@
+package runner
+
+import (
+	"tandem/node/engine"
+	"tandem/node/models"
+	"tandem/node/models/slice"
+)
+
+// StageGeometry is the geometry of layers [from, to) as a pipeline stage.
+func StageGeometry(m *slice.Model, from, to int) engine.Geometry {
+	return fileGeometry(m.Header(from, to), 0)
+}
+
+// Capacity is the memory for models while none is loaded, in bytes. --memory-limit is spent on
+// GPUs first, except for a sixteenth that stays on the host for buffers.
+func (rn *Runner) Capacity() (host, gpu int64) {
+	host = max(0, rn.hostMemory()-rn.cachedBytes())
+	if rn.env.Config.GPULayers != 0 {
+		gpu = engine.GPUCapacity(rn.Devices())
+	}
+	if limit := rn.env.Config.MemoryLimit; limit > 0 {
+		gpu = min(gpu, limit-limit/16)
+		host = min(host, limit-gpu)
+	}
+	return host, gpu
+}
+
+// PlanStage places a stage on this machine's devices, and returns its load options and the
+// memory to reserve in the pool. Without stage.Path it plans for empty GPUs, as before the
+// reservation; with it, for the GPU memory that is free now.
+func (rn *Runner) PlanStage(name string, m *slice.Model, stage slice.Stage, context, slots int, kvType string) (engine.LoadOptions, engine.Memory, error) {
+	if err := m.Check(stage.From, stage.To); err != nil {
+		return engine.LoadOptions{}, engine.Memory{}, err
+	}
+	header := m.Header(stage.From, stage.To)
+	model := models.Model{Name: name, Info: header.Summary}
+	o := LoadOptions(rn.env.Config, stage.Path)
+	o.Batch, o.KVType, o.Stage = o.MicroBatch, kvType, engine.StageOptions{Input: stage.From > 0, Output: stage.To < m.Layers}
+	for _, path := range stage.Adapters {
+		o.Adapters = append(o.Adapters, engine.Adapter{Path: path, Scale: 1})
+	}
+	r := engine.LayoutRequest{Model: model.Name, Geometry: fileGeometry(header, 0), Devices: rn.Devices(), AllGPUs: splitsMatrices(o),
+		Host: max(0, rn.hostMemory()-rn.cachedBytes()), Limit: rn.env.Config.MemoryLimit,
+		Shape: engine.Shape{Context: context, Sequences: slots, MicroBatch: o.MicroBatch, KVType: kvType, GPULayers: o.GPULayers, Block: o.Block}}
+	if stage.Path != "" {
+		r.Devices = rn.QueryDevices()
+	}
+	l, err := engine.FixedLayout(r)
+	return withLayout(o, l), charged(l, engine.Spec{}), err
+}
