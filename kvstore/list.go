@@ -29,6 +29,8 @@ type Prefix struct {
 	RAMBytes   int64 `json:"ram_bytes"`
 	DiskBlocks int   `json:"disk_blocks"`
 	DiskBytes  int64 `json:"disk_bytes"` // of payloads
+	// StateBytes is the size of the checkpoint at its end, whose parts count as its blocks.
+	StateBytes int64 `json:"state_bytes,omitempty"`
 
 	Uses         int       `json:"uses"`          // of its most used block, since it was added
 	LastUse      time.Time `json:"last_use"`      // zero: not since the start
@@ -46,7 +48,7 @@ func (s *Store) List(ctx context.Context, limit int) ([]Prefix, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	all := prefixes(infos)
+	all := s.listPrefixes(infos)
 	slices.SortFunc(all, func(a, b Prefix) int {
 		return cmp.Or(b.LastUse.Compare(a.LastUse), cmp.Compare(a.Start, b.Start), bytes.Compare(a.ID[:], b.ID[:]))
 	})
@@ -76,8 +78,8 @@ func (s *Store) scan(ctx context.Context) ([]prefix.Info, error) {
 }
 
 // prefixes joins nodes, parents before children, into pieces that do not branch. A
-// pinned block ends its piece, so that its id is the one to unpin.
-func prefixes(infos []prefix.Info) []Prefix {
+// pinned block ends its piece, so that its id is the one to unpin, and so do those of ends.
+func prefixes(infos []prefix.Info, ends func(block.ID) bool) []Prefix {
 	type place struct {
 		piece    int // -1: a root
 		root     block.ID
@@ -107,7 +109,7 @@ func prefixes(infos []prefix.Info) []Prefix {
 		case p == nil || p.piece < 0:
 			out = append(out, Prefix{First: n.ID, Root: at.root, Start: n.Start})
 			at.piece = len(out) - 1
-		case p.children > 1 || p.pinned:
+		case p.children > 1 || p.pinned || ends(n.Parent):
 			out[p.piece].Branches++
 			out = append(out, Prefix{First: n.ID, Parent: n.Parent, Root: at.root, Start: n.Start})
 			at.piece = len(out) - 1

@@ -203,11 +203,27 @@ func (r *Ring) makeRoom() {
 		if len(sealed) == 0 {
 			return
 		}
+		if i := slices.IndexFunc(sealed, r.sparse); i >= 0 {
+			r.copyForward(sealed[i], r.index.all(sealed[i], r.opt.Pinned, r.geo.pins))
+			r.dropCopied(sealed[i])
+			continue
+		}
 		old := r.index.coldest(sealed)
 		others := slices.DeleteFunc(r.generations(), func(g *generation) bool { return g == old })
 		r.copyForward(old, r.index.survivors(old, others, r.opt.Pinned, r.copies(old)))
 		r.dropCopied(old)
 	}
+}
+
+// sparse reports whether deleted blocks, such as superseded checkpoints, take half of a
+// sealed generation. Compacting it makes room without losing anything.
+func (r *Ring) sparse(g *generation) bool {
+	dead := g.position
+	r.index.each(g, func(_ block.ID, e diskEntry) bool {
+		dead -= e.bytes()
+		return true
+	})
+	return dead >= r.geo.capacity/2 && g.position-dead <= r.geo.pins
 }
 
 // copies is the most that is copied forward from a generation: room for all that is pinned.

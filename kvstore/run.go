@@ -215,6 +215,14 @@ func (r *Run) Used(from, to int) (ram, disk int) {
 	return ram, disk
 }
 
+// UsedState is Used for the parts of a checkpoint, from a block of the run on. They stand
+// for no tokens.
+func (r *Run) UsedState(from int) {
+	r.store.mu.Lock()
+	defer r.store.mu.Unlock()
+	r.store.mu.tree.Spared(r.ids[min(from, len(r.ids)):])
+}
+
 // Close releases all blocks of the run. More than once is harmless, and so is a Load
 // that still runs: what it brings stays in RAM for others.
 func (r *Run) Close() {

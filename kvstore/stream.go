@@ -30,9 +30,9 @@ func (s *Store) Capacity(r Retention) int64 {
 }
 
 // fitsChain reports whether the chain up to h fits the store. The end of a longer one
-// would push its own beginning off the disk.
+// would push its own beginning off the disk. The producer of a checkpoint checks that itself.
 func (s *Store) fitsChain(h block.Header) bool {
-	return int64(h.Start+h.Count)*int64(h.PayloadBytes/h.Count) <= s.chainMax
+	return h.IsPart() || int64(h.Start+h.Count)*int64(h.PayloadBytes/h.Count) <= s.chainMax
 }
 
 // Offer is Reserve for a producer that can come back later. It evicts no block that a

@@ -66,11 +66,13 @@ func (s *Store) Export(ctx context.Context, w io.Writer, id block.ID) (Exported,
 }
 
 // around gives those of nodes, parents before children, that are id, lead to it or
-// follow it.
+// follow it, with their checkpoints.
 func (s *Store) around(infos []prefix.Info, id block.ID) []prefix.Info {
 	if id.IsZero() {
 		return infos
 	}
+	anchors := s.anchors(infos)
+	id = cmp.Or(anchors[id], id)
 	s.mu.Lock()
 	path := s.mu.tree.Path(id, pathMax, nil)
 	s.mu.Unlock()
@@ -80,7 +82,7 @@ func (s *Store) around(infos []prefix.Info, id block.ID) []prefix.Info {
 	}
 	out := below(infos, id)
 	for _, n := range infos {
-		if leads[n.ID] {
+		if leads[n.ID] || leads[anchors[n.ID]] {
 			out = append(out, n)
 		}
 	}

@@ -40,6 +40,19 @@ type Holding struct {
 	Uses float64
 }
 
+// Limit counts only so many of the blocks that are known to be there. A prediction still
+// reaches as far as before.
+func (h *Holding) Limit(blocks int) {
+	blocks = min(blocks, h.Run-h.Predicted)
+	if h.Predicted > 0 {
+		h.Predicted = h.Run - blocks
+	}
+	h.Run = blocks + h.Predicted
+	h.Resident, h.RAM, h.Disk = min(h.Resident, blocks), min(h.RAM, blocks), min(h.Disk, blocks)
+	h.FromRAM = min(h.FromRAM, blocks-h.Resident)
+	h.FromDisk = blocks - h.Resident - h.FromRAM
+}
+
 // prediction says that a node will soon hold all of a chain.
 type prediction struct {
 	first block.ID // of chain, by which most are passed over
@@ -71,6 +84,12 @@ func (x *Index) unpredict(node member.ID) {
 // it are left out. It counts as a use of what it finds, so call it once a request.
 func (x *Index) Match(chain []block.ID, now time.Time) []Holding {
 	return x.AppendMatch(make([]Holding, 0, len(x.order)), chain, now)
+}
+
+// Holds reports whether a node has a block in any tier.
+func (x *Index) Holds(node member.ID, id block.ID) bool {
+	n, i := x.nodes[node], x.table.find(&id)
+	return n != nil && i != none && x.table.at(i).any()&x.live&n.bit() != 0
 }
 
 // HeldBeside tells whether any node but one holds a block.

@@ -180,6 +180,7 @@ type Request struct {
 	Tokens        int // of the prompt
 	BlockTokens   int
 	BytesPerToken int // of KV
+	StateBytes    int // of recurrent state, which moves once with any prefix
 	Expected      int // tokens of the answer, as far as can be guessed; 0: 256
 	Holdings      []Holding
 	// Exclude are nodes that failed this request already.

@@ -401,6 +401,9 @@ func (c *costs) remote(s *Score, n candidate, k *known) (best plan, ok bool) {
 		goodput, rtt := c.links.between(n.place, src.place)
 		compute := src.computeMs
 		ms := s.FetchMs + src.queueMs + src.restoreMs + rtt + max(compute, bytes/goodput*1000) + size/goodput*1000 + bytes/k.ram*1000
+		if state := float64(c.r.StateBytes); state > 0 { // it cannot move before the prefill has ended
+			ms += state/goodput*1000 + state/k.ram*1000
+		}
 		if ok && ms+rest >= best.Ms {
 			continue
 		}
@@ -415,13 +418,13 @@ func (c *costs) remote(s *Score, n candidate, k *known) (best plan, ok bool) {
 // moveMs is the time to get blocks from the node at a place into the engine of n.
 func (c *costs) moveMs(n candidate, from, blocks int, k *known) float64 {
 	goodput, rtt := c.links.between(n.place, from)
-	bytes := float64(blocks * c.r.BlockTokens * c.r.BytesPerToken)
+	bytes := float64(blocks*c.r.BlockTokens*c.r.BytesPerToken + c.r.StateBytes)
 	return rtt + bytes/goodput*1000 + bytes/k.ram*1000
 }
 
 // moveMsMin is that over the best link.
 func (c *costs) moveMsMin(blocks int, k *known) float64 {
-	bytes := float64(blocks * c.r.BlockTokens * c.r.BytesPerToken)
+	bytes := float64(blocks*c.r.BlockTokens*c.r.BytesPerToken + c.r.StateBytes)
 	return c.links.rttMin() + bytes/c.links.goodputMax()*1000 + bytes/k.ram*1000
 }
 

@@ -42,6 +42,8 @@ func finite(t Type, rows []byte) bool {
 	switch t {
 	case F16:
 		return finite16(rows)
+	case F32:
+		return finite32(rows)
 	case Q8_0:
 		return finiteScales(rows, 34)
 	case Q4_0:
@@ -66,6 +68,18 @@ func finite16(b []byte) bool {
 		bad |= uint64(binary.LittleEndian.Uint16(b)&exponent16) + 0x0400
 	}
 	return bad&highest == 0
+}
+
+func finite32(b []byte) bool {
+	const exponent, one = 0x7f80_0000, 0x0080_0000
+	var bad uint64
+	for ; len(b) >= 8; b = b[8:] {
+		bad |= binary.LittleEndian.Uint64(b)&(exponent<<32|exponent) + (one<<32 | one)
+	}
+	if len(b) >= 4 {
+		bad |= uint64(binary.LittleEndian.Uint32(b)&exponent + one)
+	}
+	return bad&(1<<63|1<<31) == 0
 }
 
 // finiteScales looks at the f16 number that each group begins with.

@@ -123,7 +123,7 @@ func (h *hasher) setBlock(parent ID, tokens []Token) {
 	b = appendBytes(b, tagParent, parent[:])
 	b = appendFieldHead(b, tagTokens, 4*len(tokens))
 	for _, t := range tokens {
-		b = binary.LittleEndian.AppendUint32(b, uint32(t))
+		b = binary.LittleEndian.AppendUint32(b, uint32(storedToken(t)))
 	}
 	h.message = b
 }

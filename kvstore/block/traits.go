@@ -46,6 +46,8 @@ type Traits struct {
 
 	LongRope LongRope
 	Adapters []Adapter // in the order in which they are applied
+
+	StateBytes int `json:",omitempty"` // of the recurrent state; 0: the model has none
 }
 
 // LongRope is which of its two sets of rope factors a LongRope model uses: the
@@ -98,7 +100,8 @@ const (
 	tagYarnBetaSlow
 	tagYarnOrigContext
 	tagLongRope
-	tagAdapter // once for each
+	tagAdapter    // once for each
+	tagStateBytes // only if there is a state
 )
 
 // Tags of the fields of an adapter.
@@ -121,6 +124,9 @@ func (t Traits) Validate() error {
 	}
 	if most := PayloadBytesMax / t.Shape.Bytes(); t.BlockTokens > most {
 		return fmt.Errorf("%w: blocks of %d tokens; allowed: at most %d of %d bytes each", ErrInvalid, t.BlockTokens, most, t.Shape.Bytes())
+	}
+	if t.StateBytes < 0 || t.StateBytes > StateBytesMax || t.StateBytes%4 != 0 {
+		return fmt.Errorf("%w: a recurrent state of %d bytes; allowed: multiples of 4 up to %d", ErrInvalid, t.StateBytes, StateBytesMax)
 	}
 	numbers := []float64{t.RopeBase, t.RopeScale, t.RopeBaseWindow, t.RopeScaleWindow, t.YarnExtFactor, t.YarnAttnFactor, t.YarnBetaFast, t.YarnBetaSlow}
 	for _, a := range t.Adapters {
@@ -157,6 +163,9 @@ func (t Traits) appendFields(b []byte) []byte {
 	b = t.appendRope(b)
 	for _, a := range t.Adapters {
 		b = appendBytes(b, tagAdapter, a.appendFields(nil))
+	}
+	if t.StateBytes != 0 {
+		b = appendInts(b, tagStateBytes, t.StateBytes)
 	}
 	return b
 }

@@ -97,14 +97,20 @@ func (c *Comparison) Run(ctx context.Context) (KVComparison, error) {
 // for the second. Salts of their own keep resident rows out of both.
 func (c *Comparison) Compare(ctx context.Context, tenant string, fill bool) (KVComparison, error) {
 	request := engine.Request{NoReuse: true, Salt: CompareLabel + " " + rand.Text()}
+	var filled comparedBlocks
 	if fill {
-		request.Blocks = c.Blocks(tenant)
+		filled = c.Blocks(tenant)
+		request.Blocks = filled
 	}
 	cold, first, err := c.outputs(ctx, request)
 	if err != nil {
 		return KVComparison{}, err
 	}
 	if fill {
+		select {
+		case <-filled.Done(): // the export may lag behind
+		case <-ctx.Done():
+		}
 		if err := c.Flush(ctx); err != nil {
 			return KVComparison{}, err
 		}

@@ -4,6 +4,7 @@
 package kvcache
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"encoding/hex"
@@ -32,6 +33,7 @@ type Cache struct {
 	shapes  *kvShapes
 	loans   *kvLoans
 	disk    diskPace
+	turns   turns
 }
 
 // Open opens the block store in the data directory, or returns nil if --kv-ram is 0. With
@@ -74,6 +76,7 @@ type Model struct {
 	Fingerprint block.Fingerprint
 	Shape       block.Shape
 	BlockTokens int // tokens of a block
+	StateBytes  int // of a checkpoint; 0: the model has no recurrent state
 	Disabled    string
 	name        string       // of the model; set by Register
 	vocab       engine.Vocab // set by Register
@@ -86,16 +89,19 @@ const blockBytesMax = 64 << 20
 // file, in hexadecimal: everything in the file that shapes KV is thereby said, and
 // no setting of this node changes the values that it gives.
 func (k *Cache) NewModel(info engine.Info, file gguf.Summary, metadata map[string]any, digest string, blockTokens int) *Model {
-	m := &Model{cache: k, Shape: info.KV, BlockTokens: blockTokens}
+	m := &Model{cache: k, Shape: info.KV, BlockTokens: blockTokens, StateBytes: info.StateBytes}
+	if m.StateBytes > 0 && len(m.Shape.Layers) == 0 {
+		m.Shape = linkShape
+	}
 	raw, err := hex.DecodeString(digest)
 	switch {
 	case k == nil:
 		m.Disabled = "--kv-ram is 0"
 	case info.Pooled:
 		m.Disabled = "models for embeddings keep nothing"
-	case info.Recurrent:
-		m.Disabled = "its state after a prefix cannot be taken apart by tokens (recurrent layers)"
-	case len(info.KV.Layers) == 0:
+	case info.Recurrent && info.StateBytes == 0:
+		m.Disabled = "this engine cannot save the state of its recurrent layers; see `tandem engine install`"
+	case len(m.Shape.Layers) == 0:
 		m.Disabled = "its KV rows cannot be read one by one"
 	case err != nil || len(raw) != len(block.Traits{}.Model):
 		m.Disabled = "the digest of its file is not known"
@@ -106,7 +112,8 @@ func (k *Cache) NewModel(info engine.Info, file gguf.Summary, metadata map[strin
 	for m.BlockTokens > 1 && m.BlockTokens*info.KV.Bytes() > blockBytesMax {
 		m.BlockTokens /= 2
 	}
-	traits := block.Traits{Model: [32]byte(raw), Architecture: info.Architecture, Engine: k.env.Driver.ID(), Shape: info.KV, HeadK: file.KeyLength, HeadV: file.ValueLength,
+	traits := block.Traits{Model: [32]byte(raw), Architecture: info.Architecture, Engine: cmp.Or(info.Engine, k.env.Driver.ID()), Shape: m.Shape, StateBytes: m.StateBytes,
+		HeadK: file.KeyLength, HeadV: file.ValueLength,
 		BlockTokens: m.BlockTokens, FlashAttention: true, Causal: true, FullWindow: info.SlidingWindow > 0, LongRope: longRope(info, metadata)}
 	if err := traits.Validate(); err != nil {
 		m.Disabled = err.Error()

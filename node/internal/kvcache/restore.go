@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tandem/kvstore"
+	"tandem/kvstore/block"
 	"tandem/node/engine"
 )
 
@@ -76,7 +77,8 @@ type RestoreStream struct {
 
 func newRestoreStream(m *Model, first int, cost PrefillCost, wake func()) *RestoreStream {
 	bytes := min(m.cache.Store.Capacity(kvstore.RAMOnly)/restoreWindowShare, restoreWindowMax)
-	return &RestoreStream{blockTokens: m.BlockTokens, window: max(1, int(bytes)/(m.BlockTokens*m.Shape.Bytes())), cost: cost, wake: wake,
+	size := max(m.BlockTokens*m.Shape.Bytes(), block.StateShape(m.StateBytes).Bytes())
+	return &RestoreStream{blockTokens: m.BlockTokens, window: max(1, int(bytes)/size), cost: cost, wake: wake,
 		consumed: make(chan struct{}, 1), first: first, Next: first}
 }
 
@@ -157,7 +159,11 @@ func (s *RestoreStream) take() (rows []engine.Rows, more bool) {
 	}
 	s.borrowed, s.ready = s.ready, nil
 	for _, ref := range s.borrowed {
-		rows = append(rows, engine.Rows{Tokens: ref.Header.Count, Data: ref.Payload()})
+		r := engine.Rows{Tokens: ref.Header.Count, Data: ref.Payload()}
+		if ref.Header.IsPart() {
+			r.Tokens = 0
+		}
+		rows = append(rows, r)
 	}
 	return rows, !s.finished
 }

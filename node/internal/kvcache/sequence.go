@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -40,6 +41,9 @@ func (m *Model) OpenSequence(tenant string, prompt []engine.Token, r kvstore.Ret
 		m.cache.words.note(m.vocab, b.IDs, prompt, m.BlockTokens)
 	}
 	b.lookup()
+	if m.StateBytes > 0 {
+		b.findCheckpoint(len(prompt) - 1)
+	}
 	return b
 }
 
@@ -59,7 +63,7 @@ type Remote interface {
 	Close()
 }
 
-// Sequence is one sequence's use of the prefix cache: engine.BlockStream. It belongs
+// Sequence is one sequence's use of the prefix cache: engine.CheckpointStream. It belongs
 // to the caller of OpenSequence until Submit, and then to the engine's owner goroutine.
 type Sequence struct {
 	Model     *Model
@@ -77,6 +81,11 @@ type Sequence struct {
 	Remote Remote       // the peers that supply the rest; nil: none
 	stream *RestoreStream
 	cancel context.CancelFunc // of the stream's producer
+
+	resumeAt int          // position of the latest local checkpoint; 0: none
+	state    *kvstore.Run // its blocks after the full ones
+	savingAt int          // position of the checkpoint that is being exported
+	saving   []block.ID   // its anchor and parts
 
 	// The export.
 	writer     *kvstore.Writer
@@ -99,13 +108,17 @@ func (b *Sequence) Cached() (tokens int, toLoad int64) {
 	if b == nil {
 		return 0, 0
 	}
+	if b.Model.StateBytes > 0 {
+		_, toLoad = b.run.Span(b.resumeAt / b.Model.BlockTokens)
+		return b.resumeAt, toLoad
+	}
 	return b.run.Span(b.run.Len())
 }
 
 // LocalBlocks counts the cached blocks of the prompt, and those of them in RAM.
 func (b *Sequence) LocalBlocks() (all, inRAM int) {
-	_, onDisk := b.Cached()
-	all = b.run.Len()
+	tokens, onDisk := b.Cached()
+	all = tokens / b.Model.BlockTokens
 	return all, all - int(onDisk/int64(b.Model.BlockTokens*b.Model.Shape.Bytes()))
 }
 
@@ -157,19 +170,20 @@ func (b *Sequence) Restorable() (rows []engine.Rows, tokens, soon int) {
 // Next implements engine.BlockStream.
 func (b *Sequence) Next(from, to int) (rows []engine.Rows, more bool) {
 	if b.stream == nil {
-		b.beginRestore(from/b.Model.BlockTokens, to/b.Model.BlockTokens)
+		b.beginRestore(from/b.Model.BlockTokens, to)
 	}
 	return b.stream.take()
 }
 
-// beginRestore streams blocks [first, end): from this node's store, then from peers.
-func (b *Sequence) beginRestore(first, end int) {
+// beginRestore streams from block first to position to: from this node's store, then from peers.
+func (b *Sequence) beginRestore(first, to int) {
+	ids, local := b.restoreChain(to)
 	ctx, cancel := context.WithCancel(context.Background()) // ended by endRestore
-	stream, run, way, ids := newRestoreStream(b.Model, first, b.Cost, b.wake), b.run, b.Remote, b.IDs[:end]
+	stream, run, way := newRestoreStream(b.Model, first, b.Cost, b.wake), b.run, b.Remote
 	b.stream, b.cancel = stream, cancel
 	b.spawn(func() {
 		defer stream.finish()
-		b.Model.cache.read(ctx, stream, run, ids[:min(end, run.Len())])
+		b.Model.cache.read(ctx, stream, run, ids[:local])
 		stream.local = stream.Next
 		if way != nil && ctx.Err() == nil {
 			way.Run(ctx, stream, ids)
@@ -203,14 +217,17 @@ func (k *Cache) read(ctx context.Context, stream *RestoreStream, run *kvstore.Ru
 func (b *Sequence) Restored(tokens int) (elsewhere int) {
 	defer b.endRestore()
 	var found kvSpared
-	found[FromRAM], found[FromDisk] = b.run.Used(b.stream.first, b.stream.local)
-	if came := tokens - b.stream.local*b.Model.BlockTokens; b.Remote != nil && b.Remote.Prefills() {
+	found[FromRAM], found[FromDisk] = b.run.Used(b.stream.first, min(b.stream.local, tokens/b.Model.BlockTokens))
+	if b.Model.StateBytes > 0 {
+		b.checkpointUsed(tokens, &found)
+	}
+	if came := max(0, tokens-b.stream.local*b.Model.BlockTokens); b.Remote != nil && b.Remote.Prefills() {
 		elsewhere = came
 	} else {
 		found[FromPeer] = came
 	}
 	b.Model.cache.spared(b.Model.name, found)
-	if b.Retention == kvstore.AnyTier { // the check would store the prompt
+	if b.Retention == kvstore.AnyTier && !slices.ContainsFunc(b.Prompt, engine.IsPlaceholder) { // the check would store the prompt, and has no images
 		b.Model.cache.Sampler.offer(Sample{Model: b.Model.name, Tenant: b.Tenant, Prompt: b.Prompt})
 	}
 	return elsewhere
@@ -228,6 +245,7 @@ func (b *Sequence) endRestore() {
 	if b.run != nil {
 		b.run.Close()
 	}
+	b.releaseCheckpoint()
 	b.run, b.Remote, b.stream = nil, nil, nil
 }
 
@@ -242,11 +260,21 @@ func (b *Sequence) Room(tokens []engine.Token, from, to int) []byte {
 	if i > 0 {
 		parent = b.IDs[i-1]
 	}
-	if i == len(b.IDs) {
-		b.IDs = append(b.IDs, b.Model.cache.Key.Next(parent, tokens[from:to]))
+	var id block.ID
+	switch {
+	case to-from < b.Model.BlockTokens: // a checkpoint follows
+		id = b.Model.cache.Key.Next(parent, tokens[from:to])
+	case i == len(b.IDs):
+		id = b.Model.cache.Key.Next(parent, tokens[from:to])
+		b.IDs = append(b.IDs, id)
+	default:
+		id = b.IDs[i]
 	}
-	b.writer, b.backlogged = b.Model.cache.Store.Offer(block.Header{ID: b.IDs[i], Parent: parent, Fingerprint: b.Model.Fingerprint, Start: from, Count: to - from,
-		Tokens: tokens[from:to], PayloadBytes: (to - from) * b.Model.Shape.Bytes()}, b.Retention)
+	if b.backlogged = false; !b.fits(to) {
+		return nil
+	}
+	b.writer, b.backlogged = b.Model.cache.Store.Offer(block.Header{ID: id, Parent: parent, Fingerprint: b.Model.Fingerprint, Start: from, Count: to - from,
+		Tokens: block.StoredTokens(tokens[from:to]), PayloadBytes: (to - from) * b.Model.Shape.Bytes()}, b.Retention)
 	if b.writer == nil {
 		return nil
 	}

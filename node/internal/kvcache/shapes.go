@@ -61,9 +61,17 @@ func openShapes(file string, log *slog.Logger) *kvShapes {
 		log.Warn("it is not known what KV blocks of earlier models look like; they are used when their model is loaded", "file", file, "error", err)
 	}
 	for _, t := range s.mu.traits {
-		s.mu.shapes[t.Fingerprint()] = t.Shape
+		s.learnLocked(t)
 	}
 	return s
+}
+
+func (s *kvShapes) learnLocked(t block.Traits) {
+	f := t.Fingerprint()
+	s.mu.shapes[f] = t.Shape
+	if t.StateBytes > 0 {
+		s.mu.shapes[block.StateFingerprint(f)] = block.StateShape(t.StateBytes)
+	}
 }
 
 // decodeShapes reads what add wrote.
@@ -103,7 +111,7 @@ func (s *kvShapes) add(t block.Traits) {
 		return
 	}
 	s.mu.Lock()
-	s.mu.shapes[f] = t.Shape
+	s.learnLocked(t)
 	s.mu.traits = append(s.mu.traits, t)
 	s.mu.traits = s.mu.traits[max(len(s.mu.traits)-shapesMax, 0):]
 	data, err := json.Marshal(s.mu.traits)

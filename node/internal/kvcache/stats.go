@@ -217,7 +217,7 @@ func (k *Cache) Preview(p kvstore.Prefix) string {
 // firstWords is the text of the first tokens on one line, without control tokens.
 func firstWords(vocab engine.Vocab, tokens []engine.Token) string {
 	var text []byte
-	for _, t := range tokens[:min(wordsTokens, len(tokens))] {
+	for _, t := range engine.TextTokens(tokens[:min(wordsTokens, len(tokens))]) {
 		text = append(text, vocab.Piece(t, false)...)
 	}
 	line := strings.Join(strings.Fields(prompt.ValidText(text)), " ")

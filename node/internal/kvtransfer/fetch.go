@@ -64,11 +64,15 @@ type peerFetch struct {
 // Run continues a stream with blocks from peers. A failure only means that fewer come: the
 // engine computes the rest.
 func (w *kvWay) Run(ctx context.Context, stream *kvcache.RestoreStream, ids []block.ID) {
-	end := min(w.fetch.First+w.fetch.Blocks, len(ids))
+	plan := w.fetch
+	if w.kept.StateBytes > 0 { // ids end with the checkpoint
+		plan.Blocks = len(ids) - plan.First
+	}
+	end := min(plan.First+plan.Blocks, len(ids))
 	if stream.Next >= end {
 		return
 	}
-	f := &peerFetch{way: w, stream: stream, ids: ids, begin: time.Now(), sources: []*fetchSource{{plan: w.fetch}}}
+	f := &peerFetch{way: w, stream: stream, ids: ids, begin: time.Now(), sources: []*fetchSource{{plan: plan}}}
 	for _, other := range w.others {
 		f.sources = append(f.sources, &fetchSource{plan: other})
 	}

@@ -25,6 +25,7 @@ type kvWay struct {
 	others    []scheduler.Fetch // of the same, from nodes that have some of it, too
 	reason    string
 
+	tail      int // tokens between the last full block and the checkpoint
 	retention kvstore.Retention
 	prefill   *remotePrefill // once it is ordered
 }
@@ -46,13 +47,33 @@ func (tr *Transfers) chooseWay(m runner.Target, label string, b *kvcache.Sequenc
 	if len(d.Fetch) == 0 {
 		return nil
 	}
-	return &kvWay{transfers: tr, model: m, kept: b.Model, label: label, tenant: b.Tenant, tokens: b.Prompt, fetch: d.Fetch[0], others: d.Fetch[1:], reason: d.Reason,
+	w := &kvWay{transfers: tr, model: m, kept: b.Model, label: label, tenant: b.Tenant, tokens: b.Prompt, fetch: d.Fetch[0], others: d.Fetch[1:], reason: d.Reason,
 		retention: b.Retention}
+	if b.Model.StateBytes > 0 && !w.endAtCheckpoint(b) {
+		return nil
+	}
+	return w
+}
+
+// endAtCheckpoint makes the transfer end where the source has, or will take, a checkpoint.
+// False: this node has one as good.
+func (w *kvWay) endAtCheckpoint(b *kvcache.Sequence) bool {
+	size := w.kept.BlockTokens
+	pos := min(w.Tokens(), engine.PromptCheckpoint(len(b.Prompt), size))
+	if !w.fetch.Made {
+		pos = w.transfers.fleet.Checkpoint(w.fetch.From, b.Checkpoints(), w.Tokens()/size)
+	}
+	w.fetch.Blocks, w.tail = pos/size-w.fetch.First, pos%size
+	for i := range w.others { // they help with the rows only
+		w.others[i].Blocks = min(w.others[i].Blocks, w.fetch.Blocks)
+	}
+	local, _ := b.Cached()
+	return pos > local
 }
 
 // Tokens is how many tokens of the prompt will be there when everything came.
 func (w *kvWay) Tokens() int {
-	return (w.fetch.First + w.fetch.Blocks) * w.kept.BlockTokens
+	return (w.fetch.First+w.fetch.Blocks)*w.kept.BlockTokens + w.tail
 }
 
 // prefilled notes whether a node has computed a prompt: one that refuses is not asked each
