@@ -1,0 +1,37 @@
+#!/usr/bin/env bash
+# Makes build/engine the pinned llama.cpp: upstream's CPU release if it can be downloaded,
+# else Debian's packages in a sysroot, which needs root.
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+version=$(sed -n 's/^\tVersion = "\(.*\)"/\1/p' node/engine/install/pin.go)
+is_pinned() { [[ $(TANDEM_TEST_ENGINE=build/engine tools/engine/run.sh llama-server --version 2>&1) == *"version: $version"* ]]; }
+
+if is_pinned; then exit 0; fi
+# Go's ./... skips directories that begin with an underscore.
+store=build/_engine
+rm -rf build/engine
+if bin/node engine install --backend cpu --data-dir $store; then
+  ln -s "_engine/engines/current-$version" build/engine
+  exit 0
+fi
+
+if [ "$(id -u)" != 0 ] || ! command -v apt-get >/dev/null; then
+  echo "the release is not available, and Debian's packages need root and apt-get; unpack llama.cpp $version into build/engine" >&2
+  exit 1
+fi
+echo "using Debian's llama.cpp instead"
+export DEBIAN_FRONTEND=noninteractive
+if ! command -v debootstrap >/dev/null; then
+  apt-get update -qq
+  apt-get install -y -qq --no-install-recommends debootstrap debian-archive-keyring >/dev/null
+fi
+sysroot=$store/sid
+rm -rf --one-file-system $sysroot
+debootstrap --variant=minbase sid $sysroot ${DEBIAN_MIRROR:+"$DEBIAN_MIRROR"} | tail -1
+cp /etc/hosts /etc/resolv.conf $sysroot/etc/
+chroot $sysroot apt-get install -y -qq --no-install-recommends llama.cpp-tools llama.cpp-tools-extra libllama-dev libggml0-backend-rpc libggml0-backend-vulkan >/dev/null
+ln -s _engine/sid build/engine
+if ! is_pinned; then
+  echo "Debian sid has llama.cpp $(chroot $sysroot dpkg-query -W -f '${Version}' libllama0), not $version; set DEBIAN_MIRROR to a snapshot, or move the pin (docs/engines.md)" >&2
+  exit 1
+fi
