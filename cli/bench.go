@@ -199,7 +199,7 @@ func (a *app) startBenchNode(ctx context.Context, c node.Config, r *benchReport)
 	cmd := exec.CommandContext(ctx, program, "serve", "--data-dir", c.DataDir, "--listen", c.Listen, "--model", c.Models[0], "--log-level", "error",
 		"--ctx", strconv.Itoa(c.Context), "--parallel", strconv.Itoa(c.Parallel), "--batch", strconv.Itoa(c.Batch), "--kv-type", c.KVType,
 		"--self-bench", "auto", "--threads", strconv.Itoa(c.Threads), "--gpu-layers", strconv.Itoa(c.GPULayers), "--backends", c.Backends,
-		"--gossip", "127.0.0.1:0", "--peer", "127.0.0.1:0")
+		"--gossip", "127.0.0.1:0", "--peer", "127.0.0.1:0", "--speculate", "off") // the bare loop has no drafts
 	// It is a node alone: keys, ports and members of the user's are not its.
 	cmd.Env = slices.DeleteFunc(slices.Clone(a.env.Environ), func(v string) bool { return strings.HasPrefix(v, "NODE_") })
 	cmd.Stderr = a.env.Err

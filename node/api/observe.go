@@ -34,6 +34,8 @@ type RequestRecord struct {
 	PromptTokens     int
 	CachedTokens     int
 	CompletionTokens int
+	DraftTokens      int // see Result
+	AcceptedTokens   int
 
 	TTFT      time.Duration // from the request's arrival to its first output; 0: there was none
 	Intervals Intervals     // between outputs of one choice

@@ -24,14 +24,21 @@ const (
 
 // CheckDraft returns why a model with the vocabulary d cannot draft for a target, or nil.
 func CheckDraft(target, d Vocab) error {
-	common := min(target.Size(), d.Size())
-	if max(target.Size(), d.Size())-common > vocabPadding {
-		return fmt.Errorf("its vocabulary has %d tokens instead of %d", d.Size(), target.Size())
+	if err := CheckDraftSize(target.Size(), d.Size()); err != nil {
+		return err
 	}
-	for t := range Token(common) {
+	for t := range Token(min(target.Size(), d.Size())) {
 		if want, got := target.Piece(t, true), d.Piece(t, true); !slices.Equal(want, got) {
 			return fmt.Errorf("token %d of its vocabulary is %q instead of %q", t, got, want)
 		}
+	}
+	return nil
+}
+
+// CheckDraftSize is the part of CheckDraft that needs only the sizes of the vocabularies.
+func CheckDraftSize(target, d int) error {
+	if max(target-d, d-target) > vocabPadding {
+		return fmt.Errorf("its vocabulary has %d tokens instead of %d", d, target)
 	}
 	return nil
 }

@@ -137,6 +137,8 @@ type (
 		PromptTokens     int     `json:"prompt_tokens"`
 		CachedTokens     int     `json:"cached_tokens"`
 		CompletionTokens int     `json:"completion_tokens"`
+		DraftTokens      int     `json:"draft_tokens,omitempty"`
+		AcceptedTokens   int     `json:"draft_tokens_accepted,omitempty"`
 		TTFT             float64 `json:"ttft_seconds"`
 		Seconds          float64 `json:"seconds"`
 		// Load, Queue, Prefill and Decode are parts of Seconds, as the node that answered

@@ -44,6 +44,8 @@ type RequestTimeline struct {
 	PromptTokens     int `json:"prompt_tokens"`
 	CachedTokens     int `json:"cached_tokens"`
 	CompletionTokens int `json:"completion_tokens"`
+	DraftTokens      int `json:"draft_tokens,omitempty"`
+	AcceptedTokens   int `json:"draft_tokens_accepted,omitempty"`
 
 	Seconds     float64 `json:"seconds"`
 	TTFTSeconds float64 `json:"ttft_seconds"`
@@ -163,6 +165,7 @@ func (t *Timelines) finish(e event.RequestFinished) {
 	r.Seq, r.Endpoint, r.Model, r.Outcome, r.Status = t.mu.seq, e.Endpoint, e.Model, e.Outcome, e.Status
 	r.Began = t.now().Add(-seconds(e.Seconds))
 	r.PromptTokens, r.CachedTokens, r.CompletionTokens = e.PromptTokens, e.CachedTokens, e.CompletionTokens
+	r.DraftTokens, r.AcceptedTokens = e.DraftTokens, e.AcceptedTokens
 	r.Seconds, r.TTFTSeconds, r.Warning = e.Seconds, e.TTFT, e.Warning
 	r.LoadSeconds, r.QueueSeconds, r.PrefillSeconds, r.DecodeSeconds = e.Load, e.Queue, e.Prefill, e.Decode
 	for _, f := range r.Fetches {
