@@ -22,6 +22,7 @@ import (
 func (a *app) runCommand() *cobra.Command {
 	var system string
 	var asJSON bool
+	var images []string
 	cmd := &cobra.Command{Use: "run [MODEL] [PROMPT...]", Short: "Chat in the terminal; with a prompt, answer it and end", ValidArgsFunction: a.completeModels,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c, _, err := a.config()
@@ -39,6 +40,11 @@ func (a *app) runCommand() *cobra.Command {
 				if system != "" {
 					ch.messages = append(ch.messages, chatMessage{Role: "system", Content: system})
 				}
+				for _, path := range images {
+					if err := ch.attach(path); err != nil {
+						return fmt.Errorf("--image: %w", err)
+					}
+				}
 				if ch.model, args, err = chooseModel(ctx, cl, named, args); err != nil {
 					return err
 				}
@@ -55,13 +61,14 @@ func (a *app) runCommand() *cobra.Command {
 			})
 		}}
 	cmd.Flags().StringVar(&system, "system", "", "system prompt")
+	cmd.Flags().StringArrayVar(&images, "image", nil, "image file to send with the first prompt; repeatable")
 	return withUsage(jsonFlag(cmd, &asJSON), "json", "print the answer of the API to PROMPT as JSON")
 }
 
 // askJSON prints the whole answer of the API to one question.
 func (c *conversation) askJSON(ctx context.Context, question string) error {
 	var answer json.RawMessage
-	messages := append(c.messages, chatMessage{Role: "user", Content: question})
+	messages := append(c.messages, c.question(question))
 	if err := c.client.post(ctx, "/v1/chat/completions", map[string]any{"model": c.model, "messages": messages}, &answer); err != nil {
 		return err
 	}
@@ -160,7 +167,7 @@ func pickModel(ctx context.Context, cl *client, args []string) (string, []string
 
 type chatMessage struct {
 	Role    string `json:"role"`
-	Content string `json:"content"`
+	Content any    `json:"content"` // a string, or parts
 }
 
 // conversation is a chat with one model.
@@ -169,12 +176,13 @@ type conversation struct {
 	out      io.Writer
 	model    string
 	messages []chatMessage
+	images   []any // content parts for the next question
 }
 
 // ask sends the conversation with one more question and prints the answer as it
 // comes. A question that fails leaves the conversation as it was.
 func (c *conversation) ask(ctx context.Context, question string) error {
-	messages := append(c.messages, chatMessage{Role: "user", Content: question})
+	messages := append(c.messages, c.question(question))
 	resp, err := c.client.do(ctx, http.MethodPost, "/v1/chat/completions", map[string]any{
 		"model": c.model, "messages": messages, "stream": true, "stream_options": map[string]any{"include_usage": true}})
 	if err != nil {

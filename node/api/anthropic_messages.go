@@ -184,6 +184,10 @@ func (o *object) textBlocks(name string, lines map[string]string) (string, bool)
 	for i, block := range blocks {
 		b := o.object(o.param(at(name, i)), block)
 		kind := b.blockType()
+		if kind == "image" && lines != nil {
+			texts = append(texts, b.anthropicImage(true))
+			continue
+		}
 		if lines[kind] != "" {
 			texts = append(texts, b.placeholder(kind))
 			continue
@@ -210,8 +214,6 @@ func (o *object) foundTool() string {
 	o.rest()
 	return "There is a tool " + name + "."
 }
-
-func paragraphs(texts []string) string { return strings.Join(texts, "\n\n") }
 
 func (o *object) blockType() string {
 	var kind string
@@ -263,6 +265,8 @@ func (o *object) anthropicContent(role string) []chat.Message {
 				messages, texts = append(messages, chat.Message{Role: role, Content: paragraphs(texts)}), nil
 			}
 			messages, results = append(messages, b.toolResult()), true
+		case kind == "image" && role == "user":
+			texts = append(texts, b.anthropicImage(results))
 		case unseenBlocks[kind] != "" && results:
 			texts = append(texts, b.placeholder(kind))
 		case kind == "redacted_thinking" && role == "assistant":

@@ -16,6 +16,8 @@ type decoder struct {
 	unknown  []string // fields that nobody asked for, each named once
 	notes    []string // what was ignored, dropped or changed
 	textBias []textBias
+	images   []Image
+	pixels   int // of all images
 	// mixedBytes and mixedParts measure the prompts that mix text and token ids.
 	mixedBytes, mixedParts int
 	// lenient is set on the APIs of Ollama and llama-server, which do not check the ranges

@@ -32,7 +32,7 @@ func TestMessagesRefuses(t *testing.T) {
 		"content a number":      {messagesBody(`"messages":[{"role":"user","content":1}]`), "messages[0].content", "array"},
 		"a last call":           {messagesBody(`"messages":[` + hello + `,{"role":"assistant","content":[{"type":"tool_use","id":"c","name":"f","input":{}}]}]`), "messages", "must be the user's"},
 		"a format that began":   {messagesBody(`"messages":[` + hello + `,{"role":"assistant","content":"{"}],"output_config":{"format":{"type":"json_schema","schema":{}}}`), "messages", "the beginning of an answer"},
-		"an image":              {user(`{"type":"image","source":{}}`), "messages[0].content[0].type", "image"},
+		"an image":              {user(`{"type":"image","source":{}}`), "messages[0].content[0].source", "image"},
 		"a document":            {user(`{"type":"document","source":{}}`), "messages[0].content[0].type", "document"},
 		"thoughts of a user":    {user(`{"type":"thinking","thinking":"x"}`), "messages[0].content[0].type", "role user"},
 		"a tool of the server":  {assistant(`{"type":"server_tool_use"}`), "messages[0].content[0].type", "server_tool_use"},

@@ -61,7 +61,7 @@ func TestChatRefuses(t *testing.T) {
 		"role function":     {msgs(`{"role":"function","name":"f","content":"x"}`), "messages[0].role", "tools"},
 		"content null":      {msgs(`{"role":"user","content":null}`), "messages[0].content", "required"},
 		"content a number":  {msgs(`{"role":"user","content":1}`), "messages[0].content", "a string or an array"},
-		"image part":        {msgs(`{"role":"user","content":[{"type":"text","text":"x"},{"type":"image_url","image_url":{"url":"data:"}}]}`), "messages[0].content[1].type", "image_url"},
+		"image part":        {msgs(`{"role":"user","content":[{"type":"text","text":"x"},{"type":"image_url","image_url":{"url":"data:"}}]}`), "messages[0].content[1].image_url.url", "missing"},
 		"audio part":        {msgs(`{"role":"user","content":[{"type":"input_audio"}]}`), "messages[0].content[0].type", "input_audio"},
 		"unknown part":      {msgs(`{"role":"user","content":[{"type":"hologram"}]}`), "messages[0].content[0].type", "hologram"},
 		"part without type": {msgs(`{"role":"user","content":[{"text":"x"}]}`), "messages[0].content[0].type", "required"},

@@ -220,7 +220,7 @@ func TestOllamaDecode(t *testing.T) {
 func TestOllamaRefuses(t *testing.T) {
 	for name, tc := range map[string]struct{ fields, param, words string }{
 		"template":        {`"prompt":"x","template":"{{ .Prompt }}"`, "template", "not accepted"},
-		"images":          {`"prompt":"x","images":["AAAA"]`, "images", "not supported"},
+		"images":          {`"prompt":"x","images":["AAAA"]`, "images[0]", "not supported"},
 		"raw with system": {`"prompt":"x","raw":true,"system":"s"`, "system", "raw"},
 		"width":           {`"prompt":"x","width":64`, "width", "images"},
 		"format":          {`"prompt":"x","format":"yaml"`, "format", "json"},
@@ -238,7 +238,7 @@ func TestOllamaRefuses(t *testing.T) {
 	for name, tc := range map[string]struct{ messages, param, words string }{
 		"role":           {`{"role":"","content":"x"}`, "messages[0].role", "not one of"},
 		"parts":          {`{"role":"user","content":[]}`, "messages[0].content", "a string"},
-		"images":         {`{"role":"user","content":"x","images":["AA"]}`, "messages[0].images", "not supported"},
+		"images":         {`{"role":"user","content":"x","images":["AA"]}`, "messages[0].images[0]", "not supported"},
 		"arguments text": {`{"role":"assistant","tool_calls":[{"function":{"name":"f","arguments":"{}"}}]}`, "messages[0].tool_calls[0].function.arguments", "an object"},
 	} {
 		t.Run("message "+name, func(t *testing.T) {

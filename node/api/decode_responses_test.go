@@ -30,7 +30,7 @@ func TestResponsesRefuses(t *testing.T) {
 		"a choice not there":     {with(tool + `,"tool_choice":{"type":"function","name":"g"}`), "tool_choice", "not among"},
 		"a choice of tools":      {with(tool + `,"tool_choice":{"type":"allowed_tools"}`), "tool_choice.type", "allowed_tools"},
 		"required of none":       {with(`"tool_choice":"required"`), "tool_choice", "needs tools"},
-		"an image":               {items(`{"role":"user","content":[{"type":"input_image","image_url":"x"}]}`), "input[0].content[0].type", "input_image"},
+		"an image":               {items(`{"role":"user","content":[{"type":"input_image","image_url":"x"}]}`), "input[0].content[0].image_url", "base64"},
 		"a file":                 {items(`{"role":"user","content":[{"type":"input_file"}]}`), "input[0].content[0].type", "input_file"},
 		"a reference":            {items(`{"type":"item_reference","id":"x"}`), "input[0].type", "item_reference"},
 		"a call of a computer":   {items(`{"type":"computer_call"}`), "input[0].type", "computer_call"},

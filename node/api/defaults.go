@@ -112,6 +112,6 @@ func checkSettings(s ModelSettings) error {
 	if parameters := o.child("parameters"); parameters != nil {
 		parameters.ollamaParameters(&call{})
 	}
-	o.ollamaMessages()
+	o.modelfileMessages()
 	return o.err
 }

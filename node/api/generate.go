@@ -187,6 +187,7 @@ func (g *generation) headers(a Accepted) {
 	set("X-Tandem-Node", a.Node)
 	set("X-Tandem-Prefill", a.Prefill)
 	set("X-Tandem-Reason", a.Reason)
+	set("X-Tandem-Stages", a.Stages)
 	if a.Truncated > 0 {
 		set("X-Tandem-Truncated", strconv.Itoa(a.Truncated))
 	}

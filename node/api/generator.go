@@ -76,7 +76,8 @@ type Request struct {
 	Tenant   string // derived by the server from the credential; "" without keys
 
 	Messages          []chat.Message
-	Continue          bool // the answer goes on with the last message, which has text and is the assistant's
+	Images            []Image // whose markers are in Messages
+	Continue          bool    // the answer goes on with the last message, which has text and is the assistant's
 	Tools             []chat.Tool
 	ToolChoice        chat.ToolChoice
 	ParallelToolCalls bool
@@ -155,6 +156,7 @@ type Accepted struct {
 	Node         string // name of the node that decodes
 	Prefill      string // "local", or the name of the node that computes the prompt
 	Reason       string // why it went there, in words
+	Stages       string // nodes and layers of a split model
 	PromptTokens int
 	Created      time.Time
 	Truncated    int // tokens cut off the prompt because the request asked for that
@@ -205,6 +207,9 @@ type Result struct {
 	Prefill time.Duration
 	Decode  time.Duration
 	Total   time.Duration
+
+	// DraftTokens were verified by speculative decoding, and AcceptedTokens of them became output.
+	DraftTokens, AcceptedTokens int
 }
 
 // Usage counts tokens. CachedTokens of PromptTokens were not computed.

@@ -28,6 +28,10 @@ const (
 	MaxMessages = 4096
 	// MaxParts of one message's content.
 	MaxParts = 256
+	// MaxImages and MaxImagePixels of one request bound the time spent on decoding. Package
+	// media has the limits of each image.
+	MaxImages      = 256
+	MaxImagePixels = 1 << 30
 	// MaxToolCalls of one message.
 	MaxToolCalls = 128
 	// MaxTools of one request: all of them go into the prompt and the grammar.

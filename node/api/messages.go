@@ -96,12 +96,14 @@ func (o *object) part(role string, fromTool bool) string {
 	field := "text"
 	switch {
 	case kind == "text":
+	case kind == "image_url":
+		return o.openAIImage(fromTool)
 	case fromTool && unseenBlocks[kind] != "":
 		return o.placeholder(kind)
 	case kind == "refusal" && role == "assistant":
 		field = "refusal"
 	default:
-		o.bad("type", "a part of the type %q is not supported; only text is", clip(kind, 40))
+		o.bad("type", "a part of the type %q is not supported; only text and image_url are", clip(kind, 40))
 	}
 	if !o.text(field, &text, MaxBody) {
 		o.bad(field, "is required")
@@ -178,14 +180,7 @@ func (o *object) ollamaMessage(afterTool bool) chat.Message {
 		o.bad("role", "%q is not one of %s", clip(role, 40), anyOf([]string{"system", "user", "assistant", "tool"}))
 	}
 	o.text("content", &m.Content, MaxBody) // the Python SDK omits it when it is empty
-	images, _ := o.list("images", MaxParts)
-	switch {
-	case len(images) == 0:
-	case afterTool || m.Role == "tool":
-		m.Content += strings.Repeat(o.placeholder("image"), len(images))
-	default:
-		o.bad("images", "images are not supported")
-	}
+	m.Content = o.ollamaImages(m.Content, afterTool || m.Role == "tool")
 	if m.Role == "assistant" {
 		o.text("thinking", &m.Reasoning, MaxBody)
 		m.ToolCalls = o.ollamaToolCalls()

@@ -25,7 +25,7 @@ func (s ModelSettings) Defaults() ModelDefaults {
 	d := ModelDefaults{System: s.System, Parameters: s.Parameters}
 	if len(s.Messages) > 0 {
 		o := decodeBody(fmt.Appendf(nil, `{"messages":%s}`, s.Messages))
-		if d.Messages = o.ollamaMessages(); o.err != nil {
+		if d.Messages = o.modelfileMessages(); o.err != nil {
 			d.Messages, d.Warnings = nil, []string{"the model's MESSAGE lines are ignored: " + o.err.Error()}
 		}
 	}

@@ -16,7 +16,6 @@ func decodeOllamaGenerate(body []byte) (*call, error) {
 	c.Model = o.ollamaModel()
 	o.ollamaPrompt(c)
 	o.ollamaCommon(c)
-	o.unsupported("images", "images are not supported", "[]")
 	for _, name := range []string{"width", "height", "steps"} {
 		o.unsupported(name, "making images is not supported", "0")
 	}
@@ -36,12 +35,15 @@ func (o *object) ollamaPrompt(c *call) {
 	const noTemplate = "cannot be combined with raw or suffix, which use no template"
 	switch {
 	case raw:
+		o.unsupported("images", noTemplate, "[]")
 		o.unsupported("system", noTemplate, `""`)
 		o.unsupported("context", noTemplate, "[]")
 	case suffix != "":
+		o.unsupported("images", noTemplate, "[]")
 		o.ignored("system", "suffix uses no template", `""`)
 		o.unsupported("context", noTemplate, "[]")
 	default:
+		prompt = o.ollamaImages(prompt, false)
 		c.History, c.ReturnTokens = o.optionalTokenIDs("context"), true
 	}
 	switch {

@@ -27,7 +27,7 @@ type call struct {
 // finish ends the decoding of a generation request on any API.
 func (o *object) finish(c *call) {
 	o.rest()
-	c.Messages = o.stripBillingLines(c.Messages)
+	c.Messages, c.Images = o.stripBillingLines(c.Messages), o.images
 	c.given = append(c.given, o.fieldsSet()...)
 	c.warnings, c.notes, c.textBias = o.unknown, append(c.notes, o.notes...), o.textBias
 }

@@ -55,7 +55,7 @@ func decodeResponses(body []byte) (*call, error) {
 	o.ignored("service_tier", oneTier, `"auto"`, `"default"`)
 	o.ignored("prompt_cache_retention", alwaysCached, `"in_memory"`, `"in-memory"`)
 	o.unsupported("moderation", "moderation is not supported")
-	o.unsupported("image", "images are not supported")
+	o.unsupported("image", "making images is not supported")
 	o.ignored("access_programs", notImplemented)
 	o.unsupported("background_options", "answers are not stored, so none can be fetched later")
 	o.cacheOptions()
@@ -229,11 +229,14 @@ func (o *object) inputParts(name, role string, fromTool bool) (string, bool) {
 		switch kind := p.blockType(); {
 		case kind == "refusal" && role == "assistant":
 			field = "refusal"
+		case kind == "input_image":
+			b.WriteString(p.openAIImage(fromTool))
+			continue
 		case fromTool && unseenBlocks[kind] != "":
 			b.WriteString(p.placeholder(kind))
 			continue
 		case kind != "input_text" && kind != "output_text" && kind != "text":
-			p.bad("type", "a part of the type %q is not supported; only text is", clip(kind, 40))
+			p.bad("type", "a part of the type %q is not supported; only text and input_image are", clip(kind, 40))
 		}
 		if !p.text(field, &text, MaxBody) {
 			p.bad(field, "is required")

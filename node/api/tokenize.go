@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"net/http"
+	"slices"
 	"unicode/utf8"
 )
 
@@ -138,7 +139,7 @@ func (s *Server) props(w http.ResponseWriter, r *http.Request) {
 		return map[string]any{
 			"model_alias": m.Name, "model_path": m.Name, // no path of this machine is told
 			"chat_template": m.Template, "total_slots": slots, "build_info": "tandem " + s.cfg.Version, "is_sleeping": !m.Loaded,
-			"modalities":                  map[string]bool{"vision": false, "audio": false},
+			"modalities":                  map[string]bool{"vision": slices.Contains(m.Capabilities, VisionCapability), "audio": false},
 			"default_generation_settings": map[string]any{"n_ctx": m.ContextLength, "params": llamaSettings(defaults)},
 		}, nil
 	})

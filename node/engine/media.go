@@ -89,12 +89,6 @@ type Media struct {
 	Data     []byte   // the image file; it is decoded only if the encoder has to run
 }
 
-// BatchMedia is an image of one sequence of a batch.
-type BatchMedia struct {
-	Seq   SeqID
-	Media *Media
-}
-
 // Placeholders returns the negative tokens that stand for the image in token lists, which
 // makes its digest part of block ids and of resident matching. Each has 30 bits of it; the
 // lowest bit is clear only in the first. Marker tokens are replaced too, so a block that

@@ -159,6 +159,9 @@ func (l *Library) describe(m models.Model) api.Model {
 		if m.Info.CanChat() || GoTemplate(m.Settings) != "" {
 			out.Capabilities = append(out.Capabilities, "tools")
 		}
+		if m.Projector != "" {
+			out.Capabilities = append(out.Capabilities, api.VisionCapability)
+		}
 	}
 	if l.onNode() {
 		out.Loaded = l.runner.IsLoaded(m.Name)

@@ -35,6 +35,8 @@ type Model struct {
 	Format  *Format
 	Context int // tokens of one request in a loaded engine; see dispatch.Handle.MaxContext
 	Pooled  bool
+
+	images Images // see WithImages
 }
 
 // NewFormat parses the templates of a model: the one of its chats, and the one

@@ -15,6 +15,7 @@ import (
 // to choose what follows.
 type Plan struct {
 	Prompts   [][]engine.Token
+	Media     []engine.Media // images of a chat's prompt
 	Sampling  engine.Sampling
 	thinkOpen bool // the prompt ends inside thoughts
 	Warnings  []string
@@ -61,6 +62,9 @@ func Prepare(ctx context.Context, model *Model, room int, r *api.Request) (*Plan
 		if len(prompt)+1 > room {
 			return nil, api.ContextExceeded(len(prompt), room)
 		}
+	}
+	if err := p.locateImages(model.images); err != nil {
+		return nil, err
 	}
 	p.Sampling = sampling(r.Sampling)
 	return p, constrain(model.Template(r), r, p)

@@ -197,7 +197,7 @@ func (f *chatFitter) shortenMessages(ctx context.Context, c chatCandidate) (_ ch
 		messages := slices.Clone(original)
 		for i := range messages {
 			m := &messages[i]
-			m.Content, m.Reasoning = elideMiddle(m.Content, most), elideMiddle(m.Reasoning, most)
+			m.Content, m.Reasoning = elideText(m.Content, most, f.request.Images), elideMiddle(m.Reasoning, most)
 		}
 		return f.measure(ctx, messages)
 	}

@@ -217,6 +217,7 @@ type EngineSample struct {
 	running, queued            int
 	kvUsed, kvCells, resident  int
 	computed, generated, steps int64
+	encoderRuns                int64
 }
 
 // engineCollector reads the engines when it is scraped: gauges are true at that
@@ -224,6 +225,7 @@ type EngineSample struct {
 type engineCollector struct {
 	source                                                  func() []EngineSample
 	running, queued, usage, resident, computed, made, steps *prometheus.Desc
+	encoderRuns                                             *prometheus.Desc
 }
 
 func newEngineCollector(source func() []EngineSample) *engineCollector {
@@ -238,12 +240,14 @@ func newEngineCollector(source func() []EngineSample) *engineCollector {
 		computed: desc("tandem_prompt_tokens_computed_total", "Tokens of prompts that the engine computed."),
 		made:     desc("tandem_generated_tokens_total", "Tokens that the engine generated."),
 		steps:    desc("tandem_engine_steps_total", "Steps of the model."),
+
+		encoderRuns: desc("tandem_vision_encoder_runs_total", "Image tiles that the vision encoder computed."),
 	}
 }
 
 // Describe implements prometheus.Collector.
 func (c *engineCollector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{c.running, c.queued, c.usage, c.resident, c.computed, c.made, c.steps} {
+	for _, d := range []*prometheus.Desc{c.running, c.queued, c.usage, c.resident, c.computed, c.made, c.steps, c.encoderRuns} {
 		ch <- d
 	}
 }
@@ -264,6 +268,7 @@ func (c *engineCollector) Collect(ch chan<- prometheus.Metric) {
 		count(c.computed, s.computed)
 		count(c.made, s.generated)
 		count(c.steps, s.steps)
+		count(c.encoderRuns, s.encoderRuns)
 	}
 }
 
@@ -324,7 +329,7 @@ func (c *intervalCollector) Collect(ch chan<- prometheus.Metric) {
 // Plus adds the counters of one engine and takes its gauges.
 func (s EngineSample) Plus(model string, st engine.Stats) EngineSample {
 	return EngineSample{model: model, running: st.Running, queued: st.Queued, kvUsed: st.KVTokens, kvCells: st.KVCells, resident: st.Resident,
-		computed: s.computed + st.Computed, generated: s.generated + st.Generated, steps: s.steps + st.Steps}
+		computed: s.computed + st.Computed, generated: s.generated + st.Generated, steps: s.steps + st.Steps, encoderRuns: s.encoderRuns + st.EncoderRuns}
 }
 
 // Idle is the sample of an engine that was unloaded: its counters stay.

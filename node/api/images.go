@@ -1,0 +1,166 @@
+package api
+
+import (
+	"cmp"
+	"crypto/rand"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"tandem/node/chat"
+	"tandem/node/media"
+)
+
+// VisionCapability is listed for models that have a vision projector.
+const VisionCapability = "vision"
+
+// An Image.Marker is the prefix and random characters: it survives any chat template, and a
+// client cannot write it.
+const (
+	ImageMarkerPrefix = "TANDEMIMAGE"
+	ImageMarkerLen    = len(ImageMarkerPrefix) + 26
+)
+
+// Image is one image of a conversation.
+type Image struct {
+	*media.Image
+	Marker string // stands for it in the content of a message
+	Field  string // where the request has it, for errors
+	// FromTool images are replaced by a note if they cannot be shown: refusing one would end
+	// an agent's session.
+	FromTool bool
+}
+
+// DropImage takes an image that cannot be shown out of the request and returns a warning, or
+// refuses the request if a user attached it.
+func (r *Request) DropImage(image Image, why error) (warning string, err error) {
+	if !image.FromTool {
+		return "", BadRequest(image.Field, "%s: %v", image.Field, why)
+	}
+	r.Images = slices.DeleteFunc(slices.Clone(r.Images), func(other Image) bool { return other.Marker == image.Marker })
+	for i := range r.Messages {
+		r.Messages[i].Content = strings.Replace(r.Messages[i].Content, image.Marker, unseen, 1)
+	}
+	return fmt.Sprintf(imageReplaced, why), nil
+}
+
+const imageReplaced = "an image of a tool result was replaced by a placeholder: %v"
+
+var errImageMissing = errors.New("the image data is missing; send it in base64 (URLs and file ids are not supported)")
+
+// parseImage reads a data URL or bare base64. The declared media type is ignored, since
+// clients often get it wrong.
+func parseImage(source string) (*media.Image, error) {
+	if scheme, rest, isURL := strings.Cut(source, ":"); isURL {
+		if !strings.EqualFold(scheme, "data") {
+			return nil, fmt.Errorf("%q is not fetched: this server opens no image URL; send the image in base64", clip(source, 40))
+		}
+		_, source, _ = strings.Cut(rest, ";base64,")
+	}
+	if source = strings.TrimRight(source, "=\r\n"); source == "" {
+		return nil, errImageMissing
+	}
+	data, err := base64.RawStdEncoding.DecodeString(source)
+	if err != nil {
+		return nil, fmt.Errorf("the image is not valid base64: %w", err)
+	}
+	return media.Parse(data)
+}
+
+// image records the image in a field and returns the text that takes its place.
+func (d *decoder) image(field, source string, fromTool bool) string {
+	if d.err != nil {
+		return ""
+	}
+	m, err := parseImage(source)
+	if err == nil && (len(d.images) == MaxImages || d.pixels+m.Width*m.Height > MaxImagePixels) {
+		err = fmt.Errorf("a request may have %d images with %d pixels in all; remove older ones", MaxImages, MaxImagePixels)
+	}
+	switch {
+	case err != nil && fromTool:
+		d.warn(imageReplaced, err)
+		return unseen
+	case err != nil:
+		d.fail(field, "%v", err)
+		return ""
+	}
+	marker := (ImageMarkerPrefix + rand.Text())[:ImageMarkerLen]
+	d.images, d.pixels = append(d.images, Image{Image: m, Marker: marker, Field: field, FromTool: fromTool}), d.pixels+m.Width*m.Height
+	return marker
+}
+
+// openAIImage reads an image_url or input_image part. Its image_url is an object on the chat
+// API and a string on the Responses API; clients mix them up.
+func (o *object) openAIImage(fromTool bool) string {
+	holder, name := o, "image_url"
+	if raw := o.take(name); raw != nil && raw[0] == '{' {
+		holder, name = o.child(name), "url"
+	}
+	var source string
+	holder.text(name, &source, MaxBody)
+	holder.ignored("detail", "the model's projector sets the resolution", `"auto"`, `"high"`)
+	o.take("prompt_cache_breakpoint")
+	holder.rest()
+	o.rest()
+	return o.image(holder.param(name), source, fromTool)
+}
+
+// anthropicImage reads an image block.
+func (o *object) anthropicImage(fromTool bool) string {
+	var data, url string
+	if source := o.child("source"); source != nil {
+		source.take("type")
+		source.take("media_type")
+		source.text("data", &data, MaxBody)
+		source.text("url", &url, MaxBody)
+		source.rest()
+	}
+	o.take("cache_control")
+	o.rest()
+	return o.image(o.param("source"), cmp.Or(data, url), fromTool)
+}
+
+// ollamaImages adds the images field to a text, as Ollama does: each at the next "[img]",
+// or else in front.
+func (o *object) ollamaImages(text string, fromTool bool) string {
+	list, _ := o.list("images", MaxParts)
+	front := ""
+	for i, raw := range list {
+		if raw[0] != '"' {
+			o.wrong(at("images", i), raw, "an image in base64")
+			break
+		}
+		switch marker := o.image(o.param(at("images", i)), unquote(raw), fromTool); {
+		case strings.Contains(text, "[img]"):
+			text = strings.Replace(text, "[img]", marker, 1)
+		case fromTool:
+			text += marker
+		default:
+			front += marker
+		}
+	}
+	return front + text
+}
+
+// modelfileMessages reads the MESSAGE lines of a model, which cannot have images.
+func (o *object) modelfileMessages() []chat.Message {
+	messages := o.ollamaMessages()
+	if len(o.images) > 0 {
+		o.fail(o.images[0].Field, "images are not supported in a Modelfile; send them with the request")
+	}
+	return messages
+}
+
+// paragraphs joins blocks with blank lines, except around images, which have their own delimiters.
+func paragraphs(texts []string) string {
+	var b strings.Builder
+	for i, text := range texts {
+		if i > 0 && !strings.HasPrefix(text, ImageMarkerPrefix) && !strings.HasPrefix(texts[i-1], ImageMarkerPrefix) {
+			b.WriteString("\n\n")
+		}
+		b.WriteString(text)
+	}
+	return b.String()
+}

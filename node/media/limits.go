@@ -1,0 +1,17 @@
+package media
+
+// Limits on one image. They are checked before memory is allocated for pixels.
+const (
+	// MaxBytes is what a request body can hold in base64.
+	MaxBytes = 12 << 20
+	// MaxPixels admits the photos of a 50-megapixel camera.
+	MaxPixels = 8192 * 6144
+	// MaxSide admits full-page screenshots.
+	MaxSide = 16384
+	// MaxAspect bounds the ratio of the sides, so that none is scaled down to nothing.
+	MaxAspect = 200
+
+	// maxScans bounds the passes of a progressive JPEG, each of which costs time in
+	// proportion to the pixels. Encoders write about ten.
+	maxScans = 64
+)
