@@ -263,6 +263,7 @@ func (g *generation) record(ctx context.Context, res Result, err error) {
 		Warning:      g.w.Header().Get(warningHeader),
 		Outcome:      g.meter.outcome(ctx, g.accepted != nil, err),
 		PromptTokens: res.PromptTokens, CachedTokens: res.CachedTokens, CompletionTokens: res.CompletionTokens,
+		DraftTokens: res.DraftTokens, AcceptedTokens: res.AcceptedTokens,
 		Load: res.Load, Queue: res.Queue, Prefill: res.Prefill, Decode: res.Decode}
 	if g.accepted != nil {
 		r.Model = g.accepted.Model

@@ -31,6 +31,9 @@ func llamaResult(c *call, a Accepted, choices []choice, index int, res Result) m
 	timings := map[string]any{"cache_n": prompt.CachedTokens}
 	addTimings(timings, "prompt", prompt.PromptTokens-prompt.CachedTokens, res.Prefill)
 	addTimings(timings, "predicted", predicted, res.Decode)
+	if res.DraftTokens > 0 {
+		timings["draft_n"], timings["draft_n_accepted"] = res.DraftTokens, res.AcceptedTokens
+	}
 	result := map[string]any{
 		"index": index, "id_slot": -1, "model": a.Model, "prompt": c.echo[index/c.N],
 		"content": "", "tokens": append([]int32{}, out.tokens...), "has_new_line": strings.Contains(out.content.String(), "\n"),

@@ -153,6 +153,8 @@ func (c *choiceRun) addTo(total *api.Result) {
 	total.CachedTokens += u.CachedTokens
 	total.CompletionTokens += u.CompletionTokens
 	total.ReasoningTokens += u.ReasoningTokens
+	total.DraftTokens += r.Drafted
+	total.AcceptedTokens += r.Accepted
 	total.Queue = max(total.Queue, r.Queue)
 	total.Prefill = max(total.Prefill, r.Prefill)
 	total.Decode = max(total.Decode, r.Decode)
