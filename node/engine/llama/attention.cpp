@@ -620,6 +620,10 @@ public:
 void use_attention() {
     static attention kernel;
     static ggml_backend_buffer_type type{};
+    register_kernel(type, kernel);
+}
+
+void register_kernel(ggml_backend_buffer_type & type, ggml::cpu::extra_buffer_type & kernel) {
     for (size_t i = 0; i < ggml_backend_dev_count(); i++) {
         ggml_backend_dev_t device = ggml_backend_dev_get(i);
         ggml_backend_dev_props p;
@@ -635,6 +639,6 @@ void use_attention() {
         }
         type.device = device;
     }
-    type.context = static_cast<ggml::cpu::extra_buffer_type *>(&kernel);
+    type.context = &kernel;
     ggml_backend_cpu_get_extra_buffer_types().push_back(&type);
 }

@@ -5,6 +5,7 @@
 
 #include "attention.h"
 #include "bridge_internal.h"
+#include "matmul.h"
 
 extern "C" void goLog(int level, char * text);
 
@@ -81,6 +82,7 @@ extern "C" void td_init(void) {
     ggml_set_abort_callback(on_abort);
     llama_backend_init();
     use_attention();
+    use_matmul();
 }
 
 extern "C" void td_set_log_level(int32_t level) { min_level.store(level); }
