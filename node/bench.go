@@ -4,8 +4,10 @@ import (
 	"context"
 
 	"tandem/node/internal/config"
+	"tandem/node/internal/engines"
 	"tandem/node/internal/library"
 	"tandem/node/internal/runner"
+	"tandem/node/models/gguf"
 )
 
 // BareWork is what Bare measures: Sequences prompts of Prompt tokens, and
@@ -27,7 +29,15 @@ func Bare(ctx context.Context, c Config, model string, w BareWork) (BareResult, 
 		return BareResult{}, err
 	}
 	o := runner.LoadOptions(c, path)
-	driver := config.Driver(c)
+	file, err := gguf.Open(path)
+	if err != nil {
+		return BareResult{}, err
+	}
+	chosen, err := engines.New(c, config.Driver(c), nil).For(file.Summary, false)
+	if err != nil {
+		return BareResult{}, err
+	}
+	driver := chosen.Driver
 	prefill, decode, err := driver.Bare(ctx, o, w.Sequences, w.Prompt, w.Generate)
 	threads := o.Threads
 	if threads == 0 {

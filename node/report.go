@@ -2,6 +2,8 @@ package node
 
 import (
 	"encoding/json"
+	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -42,6 +44,7 @@ func (n *Node) currentReport() (cards, load []byte, err error) {
 		if t.list, err = n.store.List(n.env.Stopping); err != nil {
 			return nil, nil, err
 		}
+		t.list = slices.DeleteFunc(t.list, func(m models.Model) bool { return !n.runner.Supports(m) })
 		if t.cards, err = json.Marshal(n.library.DescribeAll(t.list)); err != nil {
 			return nil, nil, err
 		}
@@ -79,13 +82,17 @@ func (n *Node) report(list []models.Model, room room) fleet.LoadReport {
 	if n.cache != nil {
 		r.KVType, r.Block = n.env.Config.KVType, n.env.Config.Block
 	}
+	engines := n.runner.EngineStatus()
+	if r.Engine = engines.Default; engines.Stock != "" {
+		r.Capabilities = []string{runner.CapStock}
+	}
 	loaded, stats := map[string]fleet.ModelLoad{}, map[string]engine.Stats{}
 	for _, p := range n.runner.Pool.Loaded() {
 		st := p.Stats
 		l := fleet.ModelLoad{Ready: st.Stalled < runner.StallTimeout, Loaded: true, Context: st.Context, Slots: st.Slots, Running: st.Running, Queued: st.Queued + st.Parked,
 			QueueMax: n.env.Config.Queue, Waiting: st.Waiting, Active: st.KVTokens, SlotMs: proc.Milliseconds(st.Hold)}
 		if kept := n.runner.PrefixCache(p.Spec.Name); kept != nil && kept.Disabled == "" {
-			l.Fingerprint, l.BlockTokens, l.KVBytes = kept.Fingerprint, kept.BlockTokens, kept.Shape.Bytes()
+			l.Fingerprint, l.BlockTokens, l.KVBytes, l.StateBytes = kept.Fingerprint, kept.BlockTokens, kept.Shape.Bytes(), kept.StateBytes
 		}
 		loaded[p.Spec.Name], stats[p.Spec.Name] = l, st
 	}
@@ -99,9 +106,11 @@ func (n *Node) report(list []models.Model, room room) fleet.LoadReport {
 			l = fleet.ModelLoad{Ready: o.Fits, Crowded: o.Fits && n.runner.Pool.Crowded(o.Memory, room.have), LoadMs: fleet.EstimatedLoadMs(m.Size),
 				Context: o.Context, ContextLimit: o.Limit, Slots: o.Slots, QueueMax: n.env.Config.Queue}
 		}
+		active := n.runner.ActiveEngine(m)
+		l.Engine, l.Capabilities = active.Name, n.runner.Capabilities(m)
 		if !ok || n.runner.PrefixCache(m.Name) == nil {
-			if t, ok := n.cache.LastTraits(m.Digest); ok { // so that others find what is kept of it
-				l.Fingerprint, l.BlockTokens, l.KVBytes = t.Fingerprint(), t.BlockTokens, t.Shape.Bytes()
+			if t, ok := n.cache.LastTraits(m.Digest); ok && strings.HasPrefix(t.Engine, active.Driver.ID()) { // so that others find what is kept of it
+				l.Fingerprint, l.BlockTokens, l.KVBytes, l.StateBytes = t.Fingerprint(), t.BlockTokens, t.Shape.Bytes(), t.StateBytes
 			}
 		}
 		l.Name, l.Digest, l.EmbedContext = m.Name, m.Digest, n.runner.EmbedContext(m)

@@ -37,8 +37,9 @@ func (n *Node) status() admin.Status {
 	}
 	s.Goroutines = runtime.NumGoroutine()
 	s.OpenStreams = int(n.env.Running.Load())
-	s.Models, s.Devices, s.MemoryBytes = []admin.ModelStatus{}, n.runner.QueryDevices(), n.runner.Pool.Capacity()
-	s.Warnings = slices.Concat(n.runner.HardwareWarnings, n.runner.ModelWarnings())
+	s.Models, s.Devices, s.MemoryBytes = []admin.ModelStatus{}, n.env.Engines().Default().RecentDevices(), n.runner.Pool.Capacity()
+	s.Engine = n.runner.EngineStatus()
+	s.Warnings = slices.Concat(n.runner.EngineWarnings(), n.runner.ModelWarnings())
 	names := []string{}
 	for _, m := range n.runner.Pool.Loaded() {
 		st := m.Stats
@@ -53,6 +54,7 @@ func (n *Node) status() admin.Status {
 		}
 		last := &s.Models[len(s.Models)-1]
 		last.Rates, last.ContextLimit, last.Layout = rates, st.Context, n.runner.DescribeLayout(m.Spec)
+		last.Engine, last.Capabilities = n.runner.ActiveEngine(model).Name, n.runner.Capabilities(model)
 		if m.Spec == runner.GenerateSpec(model) {
 			last.ContextLimit = n.runner.Offer(model).Limit
 		}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"path/filepath"
 	"time"
@@ -43,6 +44,9 @@ func New(cfg Config) (*Node, error) {
 	env.Stopping, n.stop = context.WithCancel(context.Background())
 	env.Requests, n.cutOff = context.WithCancelCause(context.Background())
 	runner.LoadGPUBackends(env.Driver, cfg.Backends)
+	if err := env.Engines().Check(); err != nil {
+		return nil, fmt.Errorf("--engine: %w", err)
+	}
 
 	// Only the holder of the lock may write to the data directory.
 	var err error
@@ -91,6 +95,7 @@ func (n *Node) openParts() (err error) {
 	n.library = library.New(env, n.mesh, n.fleet, n.store, n.cache, n.runner, n.reportChanged)
 	n.planner = planner.New(env, n.mesh, n.fleet, n.store, n.runner, n.bench, n.prefills, n.metrics, n.library.Resolve, n.reportChanged)
 	n.dispatcher = dispatch.New(env, n.mesh, n.fleet, n.store, n.library, n.runner, n.cache, n.transfers, n.prefills, n.planner.Workload)
+	n.runner.SetPeerVocab(n.dispatcher.PeerVocab)
 	n.admin = admin.New(env, n.mesh, n.fleet, n.keyring, n.planner, n.kvAdmin, n.status)
 	return nil
 }
@@ -138,7 +143,7 @@ func (n *Node) openMesh() error {
 	return n.mesh.Open(mesh.Options{
 		Identity: n.keyring.Identity, Role: n.planner.ConfiguredRole(), APIAddr: n.addr, Name: n.fleet.Name,
 		Services: []map[string]xfer.Handler{
-			n.dispatcher.Services(),
+			n.dispatcher.Services(), n.dispatcher.VocabServices(),
 			n.library.Services(),
 			n.admin.Services(),
 			n.transfers.Listen(n.prefills, n.metrics.BlockSent),

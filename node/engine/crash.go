@@ -26,6 +26,13 @@ type Supervised interface {
 	OnCrash(fn func(*CrashError))
 }
 
+// SetGPUBudget replaces PoolConfig.GPUBudget, for a driver with other devices.
+func (p *Pool) SetGPUBudget(bytes int64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.config.GPUBudget = bytes
+}
+
 // Discard unloads the engine of s as soon as it is idle. Later callers of Acquire wait for
 // a new one.
 func (p *Pool) Discard(s Spec, why string) {

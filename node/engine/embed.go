@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"errors"
 	"math"
 	"slices"
 )
@@ -121,7 +122,7 @@ func (e *Engine) embedStep() bool {
 		return false
 	}
 	err := e.embed(inputs)
-	if err == nil || len(inputs) == 1 {
+	if _, lost := errors.AsType[*CrashError](err); err == nil || lost || len(inputs) == 1 {
 		e.settleInputs(inputs, err)
 		return true
 	}

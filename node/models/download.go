@@ -97,9 +97,13 @@ func (s *Store) fetch(ctx context.Context, src source, steps func(Progress)) (di
 	if digest, err = d.whole(ctx); err != nil {
 		return "", err
 	}
-	if _, err := readHeader(d.f, d.w.n, src.several); err != nil {
+	header, err := readHeader(d.f, d.w.n, src.several)
+	if err != nil {
 		d.remove()
 		return "", scrub(err)
+	}
+	if err := s.accept(header); err != nil { // a first shard may be smaller than firstLook
+		return "", err
 	}
 	os.Remove(d.statePath())
 	return digest, s.keep(d.f, digest)
@@ -389,13 +393,23 @@ func (d *download) checkHeader() error {
 		return nil
 	}
 	here := &endReader{r: d.f}
-	_, err := readHeader(here, cmp.Or(d.size(), maxBlob), d.src.several)
+	header, err := readHeader(here, cmp.Or(d.size(), maxBlob), d.src.several)
 	if err != nil && here.ended {
 		d.look = 2 * d.w.n // it may only be incomplete
 		return nil
 	}
 	d.look = math.MaxInt64
-	return scrub(err)
+	if err != nil {
+		return scrub(err)
+	}
+	return d.store.accept(header)
+}
+
+func (s *Store) accept(header *gguf.File) error {
+	if s.cfg.Accept == nil {
+		return nil
+	}
+	return s.cfg.Accept(header)
 }
 
 // endReader notes whether more was asked for than there is.

@@ -44,6 +44,9 @@ type Config struct {
 
 	Logger *slog.Logger // nil: nothing is logged
 
+	// Accept may stop a download by the model's header, before its weights; nil accepts all.
+	Accept func(header *gguf.File) error
+
 	// Free tells how many bytes are free on the disk of a folder; nil: as the system says.
 	Free func(dir string) (int64, error)
 }

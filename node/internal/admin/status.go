@@ -58,8 +58,9 @@ type Status struct {
 	Getting      []ModelGetting        `json:"getting,omitempty"`
 	Devices      []engine.Device       `json:"devices"`
 	// MemoryBytes is what all loaded models together may take on this machine.
-	MemoryBytes int64            `json:"memory_bytes"`
-	Warnings    []runner.Warning `json:"warnings,omitempty"`
+	MemoryBytes int64               `json:"memory_bytes"`
+	Warnings    []runner.Warning    `json:"warnings,omitempty"`
+	Engine      runner.EngineStatus `json:"engine"`
 	// Pipelines are the split models of the whole cluster.
 	Pipelines []*api.Pipeline `json:"pipelines,omitempty"`
 }
@@ -100,8 +101,10 @@ type ModelStatus struct {
 	// Rates are how fast it is here, and what that is based on.
 	Rates selfbench.ModelRates `json:"rates"`
 	// ContextLimit is the longest context that a request can get, if necessary by a reload.
-	ContextLimit int    `json:"context_limit,omitempty"`
-	Layout       string `json:"layout,omitempty"` // slots, context and placement in one line
+	ContextLimit int      `json:"context_limit,omitempty"`
+	Layout       string   `json:"layout,omitempty"` // slots, context and placement in one line
+	Engine       string   `json:"engine,omitempty"`
+	Capabilities []string `json:"capabilities,omitempty"`
 }
 
 // ModelGetting is a model that a node downloads, or copies from others. Sizes are in

@@ -38,7 +38,7 @@ func anywhere[Q, A any](ctx context.Context, dp *Dispatcher, model, service stri
 	}
 	run := func(r *Q, exclude []member.ID) (A, error) {
 		if m.Local && !slices.Contains(exclude, member.ID(dp.env.ID)) {
-			return here(ctx, m.Model, r)
+			return despiteCrashes(ctx, dp, func() (A, error) { return here(ctx, m.Model, r) })
 		}
 		return askNumbers[Q, A](ctx, dp, m, service, r, exclude)
 	}
@@ -87,7 +87,7 @@ func (dp *Dispatcher) embedHere(ctx context.Context, m models.Model, r *api.Embe
 	defer func() { lease.Release(r.KeepAlive) }()
 	vectors, err := lease.Engine().Embed(ctx, p.Prompts)
 	if err != nil {
-		return api.EmbedResult{}, rpc.Refusal(r.Model, err)
+		return api.EmbedResult{}, err
 	}
 	if r.Dimensions > 0 {
 		if vectors, err = shorten(vectors, r.Dimensions); err != nil {

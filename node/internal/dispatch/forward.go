@@ -1,6 +1,7 @@
 package dispatch
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -39,12 +40,12 @@ type call struct {
 	Need int `json:"need,omitempty"`
 }
 
-// submit hands one choice to the chosen node. Where another node or a longer context could
-// continue it, its tokens are remembered.
+// submit hands one choice to the chosen node. Its tokens are remembered, so that another
+// node, a restarted worker or a longer context can continue it.
 func (dp *Dispatcher) submit(ctx context.Context, place *Placement, u *Handle, r engine.Request) (answer, error) {
 	first, err := dp.begin(ctx, place, u, r)
 	alone := place.Local && !dp.othersServe(u.model)
-	if err != nil || alone && !dp.env.Config.Auto.Context {
+	if err != nil {
 		return first, err
 	}
 	return &relay{dispatcher: dp, use: u, request: r, place: *place, current: first, room: u.MaxContext(), alone: alone}, nil
@@ -91,7 +92,7 @@ func (a *localAnswer) Wait() {
 // the tokens, other nodes may give, or compute if mayAsk. found is told of that, and
 // of what is kept here, if anything may be.
 func (dp *Dispatcher) submitHere(ctx context.Context, m runner.Target, loaded *runner.Model, r engine.Request, mayAsk bool, found func(*kvcache.Sequence)) (*engine.Sequence, error) {
-	if blocks := dp.transfers.OpenSequence(m, loaded, &r, mayAsk); blocks != nil {
+	if blocks := dp.transfers.OpenSequence(m, loaded, &r, mayAsk && len(r.Media) == 0); blocks != nil {
 		found(blocks)
 	}
 	return loaded.Engine.Submit(ctx, r)
@@ -179,6 +180,9 @@ func (a *remoteAnswer) Next(ctx context.Context) (engine.Output, error) {
 		return engine.Output{}, &rpc.LostError{Node: a.peer, Err: errors.New("it sent a message that means nothing")}
 	}
 	a.result = *part.Result
+	if part.Crash != nil {
+		return engine.Output{}, part.Crash
+	}
 	if part.Failed != "" {
 		return engine.Output{}, errors.New(part.Failed)
 	}
@@ -214,6 +218,7 @@ type relay struct {
 	log        []engine.Token
 	before     engine.Result // what the nodes before current have done
 	ended      *engine.Result
+	suspicion  suspicion
 	came       bool                // a token of current
 	alone      bool                // no other node serves the model
 	broke      bool                // an engine did, once
@@ -230,6 +235,7 @@ func (r *relay) Next(ctx context.Context) (engine.Output, error) {
 		if err == nil {
 			if !r.came {
 				r.came = true
+				r.suspicion.clear()
 				r.dispatcher.fleet.RecordSuccess(r.place.node, r.use.model.Key())
 			}
 			r.log = append(r.log, out.Token)
@@ -239,6 +245,12 @@ func (r *relay) Next(ctx context.Context) (engine.Output, error) {
 			if err = r.grow(ctx); err == nil {
 				continue
 			}
+		}
+		if crash, ok := errors.AsType[*engine.CrashError](err); ok && ctx.Err() == nil {
+			if err := r.restart(ctx, crash); err != nil {
+				return engine.Output{}, err
+			}
+			continue
 		}
 		lost := r.lostBy(ctx, err)
 		if lost == nil {
@@ -295,7 +307,11 @@ func (r *relay) move(ctx context.Context, lost *rpc.LostError) error {
 		r.ended = &r.before
 		return nil
 	}
-	r.dispatcher.fleet.RecordRefusal(lost.Node, r.use.model, lost)
+	crash, crashed := errors.AsType[*engine.CrashError](lost)
+	if !crashed { // otherwise the node is well, and reports that it has to load the model
+		r.dispatcher.fleet.RecordRefusal(lost.Node, r.use.model, lost)
+	}
+	var last error
 	give := time.NewTimer(r.dispatcher.FailoverTimeout)
 	defer give.Stop()
 	refused := []member.ID{lost.Node}
@@ -317,7 +333,7 @@ func (r *relay) move(ctx context.Context, lost *rpc.LostError) error {
 				return err
 			}
 			r.dispatcher.fleet.RecordRefusal(place.node, r.use.model, err)
-			refused = append(refused, place.node)
+			refused, last = append(refused, place.node), err
 			continue
 		}
 		var busy *scheduler.Busy
@@ -328,6 +344,9 @@ func (r *relay) move(ctx context.Context, lost *rpc.LostError) error {
 		case <-time.After(movePause):
 			refused = nil
 		case <-give.C:
+			if crashed {
+				return fmt.Errorf("%s, and no engine could continue: %w", crash.Detail, cmp.Or(last, err))
+			}
 			return fmt.Errorf("%w (%w)", errNoFailover(r.place.Decode, err), lost)
 		case <-ctx.Done():
 			return context.Cause(ctx)
@@ -349,6 +368,7 @@ func (r *relay) Wait() {
 	r.current.Wait()
 	r.dispatcher.fleet.Release(r.load...)
 	r.load = nil
+	r.suspicion.clear()
 }
 
 // Result implements answer: as if one node had done everything.

@@ -32,6 +32,9 @@ type Handle struct {
 	NoDiskCache bool // only nodes that honour the disk opt-out may serve the request
 	need        int  // the context that the request should get; see Require
 
+	// Requires are the capabilities that a node must have for the model.
+	Requires []string
+
 	// The hold taken by engine. It belongs to the request's own goroutine.
 	pinned *runner.Model
 	pin    func() // releases it

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"tandem/cluster/member"
@@ -68,6 +69,10 @@ func (dp *Dispatcher) othersServe(m runner.Target) bool { return len(dp.fleet.Ho
 // the request was accepted before, and this is to go on with its answer.
 func (dp *Dispatcher) place(u *Handle, tenant string, tokens []engine.Token, limit int, exclude []member.ID, begun bool) (Placement, error) {
 	self := member.ID(dp.env.ID)
+	incapable, err := dp.incapable(u)
+	if err != nil {
+		return Placement{}, err
+	}
 	if u.model.Local && !dp.othersServe(u.model) {
 		if slices.Contains(exclude, self) {
 			return Placement{}, api.Busy(http.StatusServiceUnavailable, time.Second, "model %s cannot answer now; try again", u.model.Name)
@@ -85,11 +90,26 @@ func (dp *Dispatcher) place(u *Handle, tenant string, tokens []engine.Token, lim
 	if u.NoDiskCache {
 		outdated = dp.fleet.IgnoringNoDiskCache(u.model)
 	}
-	d, load, err := dp.fleet.Place(u.model, tenant, tokens, limit, u.need, slices.Concat(exclude, outdated), begun)
+	d, load, err := dp.fleet.Place(u.model, tenant, tokens, limit, u.need, slices.Concat(exclude, outdated, incapable), begun)
 	if err != nil {
 		return Placement{}, dp.fleet.ExplainNoDiskCache(outdated, err)
 	}
 	return Placement{Reservations: []fleet.Reservation{load}, node: d.Node, Local: d.Node == self, Decode: dp.fleet.Name(d.Node), Prefill: "local", Reason: d.Reason, EstimateMs: d.EstimateMs, Scores: d.Scores}, nil
+}
+
+// incapable lists the nodes that lack what a request requires, and fails if all do.
+func (dp *Dispatcher) incapable(u *Handle) ([]member.ID, error) {
+	if len(u.Requires) == 0 {
+		return nil, nil
+	}
+	capable, lacking := dp.fleet.ByCapability(u.model, u.Requires...)
+	switch {
+	case u.model.Local && fleet.HasAll(dp.runner.Capabilities(u.model.Model), u.Requires):
+		return lacking, nil
+	case len(capable) > 0:
+		return append(lacking, member.ID(dp.env.ID)), nil
+	}
+	return nil, api.BadRequest("model", "no node serves model %s with %s; run `tandem engine install` on a node that has it", u.model.Name, strings.Join(u.Requires, " and "))
 }
 
 // unplaced chooses the error for a prompt that no node is left for: last is the latest

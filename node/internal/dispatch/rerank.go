@@ -49,5 +49,5 @@ func (dp *Dispatcher) rerankHere(ctx context.Context, m models.Model, r *api.Rer
 	}
 	defer func() { lease.Release(r.KeepAlive) }()
 	scores, err := lease.Engine().Rank(ctx, p.Prompts)
-	return api.RerankResult{Model: m.Name, Scores: scores, PromptTokens: p.Tokens()}, rpc.Refusal(r.Model, err)
+	return api.RerankResult{Model: m.Name, Scores: scores, PromptTokens: p.Tokens()}, err
 }

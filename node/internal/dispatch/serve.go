@@ -86,7 +86,8 @@ func (dp *Dispatcher) serveGenerate(ctx context.Context, s *xfer.Stream) error {
 			return context.Cause(ctx)
 		default:
 			result := seq.Result()
-			return send(rpc.Response{Result: &result, Failed: err.Error()})
+			crash, _ := errors.AsType[*engine.CrashError](err)
+			return send(rpc.Response{Result: &result, Failed: err.Error(), Crash: crash})
 		}
 	}
 }
@@ -190,7 +191,7 @@ func serveNumbers[Q, A any](ctx context.Context, dp *Dispatcher, s *xfer.Stream,
 	var result A
 	m, err := dp.runner.ResolveLocal(model(&c.Request), c.Digest)
 	if err == nil {
-		result, err = here(ctx, m.Model, &c.Request)
+		result, err = despiteCrashes(ctx, dp, func() (A, error) { return here(ctx, m.Model, &c.Request) })
 	}
 	if err != nil {
 		a.Refused = rpc.AsAPIError(model(&c.Request), err)

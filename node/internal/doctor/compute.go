@@ -86,19 +86,24 @@ func (d *doctor) gpus() {
 	libraries := runner.BackendLibraries(dir)
 	runner.LoadGPUBackends(config.Driver(d.Config), d.Config.Backends)
 	var devices []string
-	for _, dev := range config.Driver(d.Config).Devices() {
+	all := d.engine()
+	for _, dev := range all {
 		if dev.Kind != "cpu" {
 			devices = append(devices, dev.Description+", "+humanize.IBytes(uint64(dev.FreeBytes))+" free")
 		}
 	}
-	warnings := runner.UnusedGPUs(d.Config, os.DirFS("/"), config.Driver(d.Config).Devices())
+	warnings := runner.UnusedGPUs(d.Config, os.DirFS("/"), all)
 	if d.Running != nil { // it may have other flags, and knows where its models run
 		warnings = d.Running.Warnings
 	}
 	switch {
 	case len(warnings) > 0:
 		for _, w := range warnings {
-			d.warn(name, w.Remedy, "%s", w.Message)
+			check := name
+			if w.Code == runner.EngineWarning {
+				check = "engine"
+			}
+			d.warn(check, w.Remedy, "%s", w.Message)
 		}
 	case len(devices) > 0:
 		d.ok(name, "%s", strings.Join(devices, "; "))

@@ -1,11 +1,13 @@
 package fleet
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
 
 	"tandem/cluster/member"
+	"tandem/node/internal/engines"
 )
 
 // Mismatches describes how other nodes differ from this one in ways that prevent sharing
@@ -79,6 +81,8 @@ func kvMismatches(a, b *view) (problems []string) {
 		switch {
 		case y == nil || x.Fingerprint == y.Fingerprint:
 			continue
+		case x.engine() != y.engine():
+			cause = differs("the engine", x.engine(), y.engine()) + "; select the same one on both with --engine"
 		case x.KVBytes != y.KVBytes:
 			cause = differs("the size of a token in bytes", x.KVBytes, y.KVBytes) + "; use the same --kv-type on both"
 		case x.BlockTokens != y.BlockTokens:
@@ -94,6 +98,8 @@ func kvMismatches(a, b *view) (problems []string) {
 	}
 	return problems
 }
+
+func (l *ModelLoad) engine() string { return cmp.Or(l.Engine, engines.Embedded) }
 
 // loadedFormats returns a node's loaded models that have a prefix cache, by digest.
 func loadedFormats(v *view) map[string]*ModelLoad {

@@ -71,8 +71,8 @@ func (fl *Fleet) KVSource(m runner.Target, b *kvcache.Sequence, mayAsk bool) (sc
 	onHand, inRAM := b.LocalBlocks()
 	fl.mu.Lock()
 	defer fl.mu.Unlock()
-	r := scheduler.Request{Model: m.Name, Tokens: len(b.Prompt), BlockTokens: b.Model.BlockTokens, BytesPerToken: b.Model.Shape.Bytes()}
-	for _, h := range fl.mu.index.Match(b.IDs, now) {
+	r := scheduler.Request{Model: m.Name, Tokens: len(b.Prompt), BlockTokens: b.Model.BlockTokens, BytesPerToken: b.Model.Shape.Bytes(), StateBytes: b.Model.StateBytes}
+	for _, h := range fl.restorableLocked(fl.mu.index.Match(b.IDs, now), b.Checkpoints()) {
 		if h.Node != self { // of itself this node knows better
 			r.Holdings = append(r.Holdings, h)
 		}
@@ -91,6 +91,7 @@ func (fl *Fleet) KVSource(m runner.Target, b *kvcache.Sequence, mayAsk bool) (sc
 	if !mayAsk {
 		s.Disagg = scheduler.DisaggNever
 	}
+	reserveCheckpoints(s, r)
 	d, err := scheduler.Source(s, r, self)
 	if err == nil && len(d.Fetch) > 0 && d.Fetch[0].Made {
 		fl.mu.ledger.Gave(d.Fetch[0].From, m.Key(), d.Fetch[0].Tokens, now)
@@ -125,6 +126,7 @@ func (fl *Fleet) Place(m runner.Target, tenant string, tokens []engine.Token, li
 	chain := fl.matchLocked(m, tenant, tokens, &r, now)
 	state := fl.stateLocked(m, now)
 	fl.allowGrowthLocked(state, m, need)
+	reserveCheckpoints(state, r)
 	d, err := fl.mu.policy(state, r)
 	if err != nil {
 		return d, Reservation{}, err
@@ -157,13 +159,14 @@ func (fl *Fleet) matchLocked(m runner.Target, tenant string, tokens []engine.Tok
 	key, longest := fl.cache.Key, -1
 	for _, l := range fl.kvFormatsLocked(m) {
 		chain := key.Chain(key.Root(l.Fingerprint, tenant), tokens, l.BlockTokens)
-		holdings, cached := fl.mu.index.Match(chain, now), 0
+		checkpoints := block.Checkpoints{Key: key, Tokens: tokens, Blocks: chain, BlockTokens: l.BlockTokens, StateBytes: l.StateBytes}
+		holdings, cached := fl.restorableLocked(fl.mu.index.Match(chain, now), checkpoints), 0
 		for _, h := range holdings {
 			cached = max(cached, (h.Run-h.Predicted)*l.BlockTokens)
 		}
 		if cached > longest {
 			best, longest = chain, cached
-			r.Holdings, r.BlockTokens, r.BytesPerToken = holdings, l.BlockTokens, l.KVBytes
+			r.Holdings, r.BlockTokens, r.BytesPerToken, r.StateBytes = holdings, l.BlockTokens, l.KVBytes, max(l.StateBytes, 0)
 		}
 	}
 	return best

@@ -36,6 +36,11 @@ type LoadReport struct {
 	// older nodes.
 	KVType string `json:"kv_type,omitempty"`
 	Block  int    `json:"block,omitempty"`
+	// Engine is the node's default engine; "" from older nodes, which have the embedded one.
+	Engine       string   `json:"engine,omitempty"`
+	Capabilities []string `json:"capabilities,omitempty"`
+	// Stages is nil from nodes that run no pipeline stages.
+	Stages *StageReport `json:"stages,omitempty"`
 }
 
 // LinkLoad is how fast KV comes from one other node. 0 is unknown.
@@ -56,9 +61,14 @@ type ModelLoad struct {
 	// Crowded says that it has to wait for another one that is in use before it is loaded.
 	Crowded bool `json:"crowded,omitempty"`
 
+	Engine       string   `json:"engine,omitempty"`
+	Capabilities []string `json:"capabilities,omitempty"` // runner.CapStock and so on
+
 	Fingerprint block.Fingerprint `json:"fingerprint,omitzero"` // of its KV blocks
 	BlockTokens int               `json:"block_tokens,omitempty"`
 	KVBytes     int               `json:"kv_bytes,omitempty"` // of one token
+	// StateBytes is the size of a checkpoint; 0: the model has no recurrent state.
+	StateBytes int `json:"state_bytes,omitempty"`
 
 	// ContextLimit is what an automatic context can grow to by a reload.
 	ContextLimit int `json:"context_limit,omitempty"`

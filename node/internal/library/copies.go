@@ -2,6 +2,7 @@ package library
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -10,6 +11,7 @@ import (
 
 	"tandem/cluster/member"
 	"tandem/node/api"
+	"tandem/node/internal/engines"
 	"tandem/node/internal/fleet"
 	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
@@ -191,7 +193,7 @@ func (l *Library) copyModel(ctx context.Context, m runner.Target, sources []mode
 func (l *Library) copyDefined(ctx context.Context, m runner.Target, d *models.Definition, sources []models.PeerSource) error {
 	ctx, done := l.Assignments.untilTakenBack(ctx, m.Name)
 	defer done()
-	_, err := l.store.CopyFromPeers(ctx, peerModel(m, d), sources, nil)
+	_, err := l.copyWeights(ctx, m, d, sources, nil)
 	l.reportChanged()
 	l.env.Events.Emit(pullFinished(m.Name, m.Size, err))
 	return err
@@ -254,7 +256,7 @@ func (l *Library) copyFromPeers(ctx context.Context, m runner.Target, progress f
 	if err != nil {
 		return models.Model{}, err
 	}
-	return l.store.CopyFromPeers(ctx, peerModel(m, d), l.sources(m), progress)
+	return l.copyWeights(ctx, m, d, l.sources(m), progress)
 }
 
 func unreadElsewhere(name string) error {
@@ -279,7 +281,7 @@ func (l *Library) pull(ctx context.Context, ref string, progress func(models.Pro
 		return models.Model{}, unreadElsewhere(m.Name)
 	}
 	got, err := l.copyFromPeers(ctx, m, progress)
-	if err == nil || ctx.Err() != nil {
+	if _, noEngine := errors.AsType[*engines.UnsupportedError](err); err == nil || noEngine || ctx.Err() != nil {
 		return got, err
 	}
 	l.env.Log.Warn("a model could not be copied from other nodes; the same file is pulled, if it can be", "model", ref, "error", err)

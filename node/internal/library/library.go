@@ -16,6 +16,7 @@ import (
 
 	"tandem/node/api"
 	"tandem/node/internal/config"
+	"tandem/node/internal/engines"
 	"tandem/node/internal/event"
 	"tandem/node/internal/fleet"
 	"tandem/node/internal/kvcache"
@@ -34,6 +35,7 @@ import (
 // the store's own files change by rename only.
 func OpenStore(c config.Config, log *slog.Logger) (*models.Store, error) {
 	mc := models.Config{Dir: filepath.Join(c.DataDir, "models"), Builtin: builtin.GGUF, BuiltinName: builtin.Name, Logger: log, Free: c.FreeDisk}
+	mc.Accept = func(header *gguf.File) error { return engines.Accept(c, header) }
 	home, err := os.UserHomeDir()
 	if err != nil {
 		home = ""
@@ -306,7 +308,7 @@ func (l *Library) Unload(ctx context.Context, name string) error {
 func (l *Library) Resolve(name string) (runner.Target, error) {
 	m, err := l.store.Resolve(name)
 	if err == nil {
-		return runner.Target{Model: m, Local: true}, nil
+		return l.localTarget(m), nil
 	}
 	if errors.Is(err, models.ErrNotFound) {
 		t, ok, several := l.fleet.Resolve(name, true)

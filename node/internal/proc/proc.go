@@ -12,6 +12,7 @@ import (
 
 	"tandem/node/engine"
 	"tandem/node/internal/config"
+	"tandem/node/internal/engines"
 	"tandem/node/internal/event"
 )
 
@@ -21,7 +22,7 @@ type Env struct {
 	Version string // of the program
 	Started time.Time
 	Config  config.Config
-	Driver  engine.Driver
+	Driver  engine.Driver // the embedded one
 	Log     *slog.Logger
 	Events  *event.Hub
 
@@ -29,7 +30,15 @@ type Env struct {
 	Requests context.Context // parent of all requests; ends when the drain time is over
 	Running  atomic.Int64    // requests in flight, including those of peers
 
-	tasks sync.WaitGroup
+	tasks    sync.WaitGroup
+	selected sync.Once
+	engines  *engines.Selector
+}
+
+// Engines chooses between Driver and a stock engine.
+func (e *Env) Engines() *engines.Selector {
+	e.selected.Do(func() { e.engines = engines.New(e.Config, e.Driver, e.Log) })
+	return e.engines
 }
 
 // Go runs fn on a goroutine that shutdown waits for.

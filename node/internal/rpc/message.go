@@ -31,6 +31,8 @@ type Response struct {
 	Result   *engine.Result `json:"result,omitempty"`
 	Failed   string         `json:"failed,omitempty"` // with Result: what went wrong
 	Moved    string         `json:"moved,omitempty"`
+	// Crash accompanies Failed if the node can continue after reloading the model.
+	Crash *engine.CrashError `json:"crash,omitempty"`
 }
 
 // NoDiskService names the service for a request that may have opted out of the disk tier.

@@ -10,6 +10,7 @@ import (
 	"tandem/node/chat"
 	"tandem/node/engine"
 	"tandem/node/grammar"
+	"tandem/node/internal/engines"
 	"tandem/node/models"
 	"tandem/node/models/gguf"
 	"tandem/node/models/safetensors"
@@ -56,6 +57,7 @@ func Refusal(model string, err error) error {
 		tooLong   *scheduler.TooLongError
 		pulling   *PullingError
 		lost      *LostError
+		noEngine  *engines.UnsupportedError
 		said      DeclinedError
 	)
 	switch {
@@ -83,6 +85,8 @@ func Refusal(model string, err error) error {
 		return api.BadRequest(name.Field, "%s", name.Error())
 	case errors.As(err, &several):
 		return api.BadRequest("model", "%s", several.Error())
+	case errors.As(err, &noEngine):
+		return WithStatus(http.StatusUnprocessableEntity, "engine_required", noEngine)
 	case errors.As(err, &format):
 		return WithStatus(http.StatusBadRequest, "invalid_model", format)
 	case errors.As(err, &strange):

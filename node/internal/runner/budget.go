@@ -146,6 +146,6 @@ func (p Preview) Fits(m models.Model) bool { return p.runner.Fits(m) }
 // LayoutRequest describes a model and the memory that is free now.
 func (p Preview) LayoutRequest(m models.Model) engine.LayoutRequest {
 	r := p.runner.layoutRequest(m, GenerateSpec(m))
-	r.Host, r.Devices = p.runner.hostMemory(), p.runner.QueryDevices()
+	r.Host, r.Devices = p.runner.hostMemory(), p.runner.QueryDevicesFor(m)
 	return r
 }

@@ -25,9 +25,6 @@ const (
 
 // layouts is the state behind the choice of each model's context, slots and placement.
 type layouts struct {
-	listed  sync.Once
-	devices []engine.Device
-
 	mu    sync.Mutex
 	files map[fileVersion]*plannedFile
 	needs map[engine.Spec][]int // context lengths that waiting requests need
@@ -105,14 +102,14 @@ func splitsMatrices(o engine.LoadOptions) bool {
 // requestAlone is layoutRequest with the memory that there is once other models are unloaded.
 func (rn *Runner) requestAlone(m models.Model, spec engine.Spec) engine.LayoutRequest {
 	r := rn.layoutRequest(m, spec)
-	r.Host, r.Devices = max(0, rn.hostMemory()-rn.cachedBytes()), rn.Devices()
+	r.Host, r.Devices = max(0, rn.hostMemory()-rn.cachedBytes()), rn.DevicesFor(m)
 	return r
 }
 
 // requestNow is layoutRequest with the memory that is free beside the other models.
 func (rn *Runner) requestNow(m models.Model, spec engine.Spec) engine.LayoutRequest {
 	r := rn.layoutRequest(m, spec)
-	r.Host, r.Devices, r.Need = rn.Pool.Available(spec), rn.QueryDevices(), rn.layouts.need(spec)
+	r.Host, r.Devices, r.Need = rn.Pool.Available(spec), rn.QueryDevicesFor(m), rn.layouts.need(spec)
 	r.Limit = rn.Pool.Allowance(spec)
 	return r
 }
@@ -292,19 +289,12 @@ func (l *layouts) need(spec engine.Spec) (most int) {
 
 // Devices are the compute devices of this machine, as if empty. Callers must not modify them.
 func (rn *Runner) Devices() []engine.Device {
-	l := &rn.layouts
-	l.listed.Do(func() {
-		for _, d := range rn.QueryDevices() {
-			d.FreeBytes = d.TotalBytes
-			l.devices = append(l.devices, d)
-		}
-	})
-	return l.devices
+	return rn.env.Engines().Default().Devices()
 }
 
 // QueryDevices asks the drivers for free memory, which is too slow for the request path.
 func (rn *Runner) QueryDevices() []engine.Device {
-	return rn.env.Driver.Devices()
+	return rn.env.Engines().Default().Driver.Devices()
 }
 
 // hostMemory is what models and the prefix cache may take together, in bytes. Where the

@@ -22,7 +22,10 @@ const MicroBatch = 512
 
 // LoadOptions are what a model file is opened with.
 func LoadOptions(c config.Config, path string) engine.LoadOptions {
-	return engine.LoadOptions{Path: path, Context: c.Context, Sequences: c.Parallel,
+	if c.SplitMode == "auto" {
+		c.SplitMode = ""
+	}
+	return engine.LoadOptions{Path: path, SplitMode: c.SplitMode, Context: c.Context, Sequences: c.Parallel,
 		Batch: c.Batch, MicroBatch: min(c.Batch, MicroBatch), Block: c.Block, KVType: c.KVType, GPULayers: c.GPULayers, Threads: c.Threads}
 }
 
@@ -68,6 +71,10 @@ func (rn *Runner) load(ctx context.Context, spec engine.Spec) (*engine.Engine, e
 	if model.Variant() != spec.Variant {
 		return nil, fmt.Errorf("model %s was replaced while it was loading; try again", spec.Model)
 	}
+	chosen, err := rn.EngineFor(model)
+	if err != nil {
+		return nil, fmt.Errorf("model %s cannot be loaded: %w", spec.Name, err)
+	}
 	m := &Model{}
 	hashed, stopHashing := rn.hashModel(spec)
 	backend, err := rn.openBackend(ctx, model, spec, m)
@@ -87,6 +94,7 @@ func (rn *Runner) load(ctx context.Context, spec engine.Spec) (*engine.Engine, e
 	rn.env.Events.Emit(event.ModelLoaded{Model: spec.Name, Seconds: time.Since(start).Seconds(), Device: deviceName(info), Context: info.Context, Slots: m.slots})
 	rn.env.Events.Emit(event.KVReady{Model: spec.Name, BlockTokens: kept.BlockTokens, BlockBytes: kept.BlockTokens * kept.Shape.Bytes(), Reason: kept.Disabled})
 	rn.logWarnings(m.warnings)
+	rn.supervise(spec, chosen, backend)
 	rn.reportChanged()
 	return m.Engine, nil
 }
@@ -131,7 +139,14 @@ func (rn *Runner) openLayout(ctx context.Context, model models.Model, spec engin
 	rn.env.Events.Emit(event.ModelLoading{Model: spec.Name, MemoryBytes: layout.Memory.Total(), Layers: layout.Offload.Reason,
 		Context: o.Context, ContextLimit: max(o.Context, engine.ContextLimit(rn.requestAlone(model, spec))), Slots: o.Sequences,
 		CPUExperts: o.CPUExperts, CompactWindow: o.CompactWindow, KVRAMBytes: rn.env.Config.KVRAM, KVDiskBytes: rn.env.Config.KVDisk})
-	backend, err := rn.env.Driver.Load(ctx, o)
+	driver, err := rn.DriverFor(model)
+	if err != nil {
+		return nil, err
+	}
+	if !spec.Embeddings && rn.Vision(model) {
+		o.Projector = model.Projector
+	}
+	backend, err := driver.Load(ctx, o)
 	if err != nil {
 		return nil, err
 	}
@@ -147,7 +162,7 @@ func (rn *Runner) openLayout(ctx context.Context, model models.Model, spec engin
 // which loads a model already uses the cache. After an error the backend is closed.
 func (rn *Runner) startEngine(ctx context.Context, spec engine.Spec, backend engine.Backend, hashed <-chan string, m *Model) error {
 	info, digest := backend.Info(), ""
-	if rn.cache != nil && !info.Pooled && !info.Recurrent { // only the prefix cache needs it
+	if rn.cache != nil && !info.Pooled && (!info.Recurrent || info.StateBytes > 0) { // only the prefix cache needs it
 		select {
 		case digest = <-hashed:
 		case <-ctx.Done():
@@ -239,6 +254,7 @@ func (rn *Runner) unloaded(spec engine.Spec, last engine.Stats, why string) {
 	rn.mu.past[spec.Name] = rn.mu.past[spec.Name].Plus(spec.Name, last).Idle()
 	delete(rn.mu.loaded, spec)
 	rn.mu.Unlock()
+	rn.supervision.forget(spec)
 	rn.env.Events.Emit(event.ModelUnloaded{Model: spec.Name, Reason: why})
 }
 

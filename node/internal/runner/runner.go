@@ -7,7 +7,6 @@ import (
 	"context"
 	"errors"
 	"net/http"
-	"os"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -35,6 +34,7 @@ type Runner struct {
 	fetchHeader   HeaderFetcher
 	layouts       layouts
 	vocabs        *vocabs
+	supervision   supervision
 
 	mu struct {
 		sync.Mutex
@@ -55,7 +55,7 @@ func New(env *proc.Env, store *models.Store, metrics *telemetry.Metrics, fetchHe
 	rn.vocabs = &vocabs{runner: rn}
 	rn.mu.loaded, rn.mu.past = map[engine.Spec]*Model{}, map[string]telemetry.EngineSample{}
 	rn.mu.notReady = errors.New("the node is starting")
-	rn.HardwareWarnings = UnusedGPUs(env.Config, os.DirFS("/"), rn.Devices())
+	rn.HardwareWarnings = rn.hardwareWarnings()
 	rn.logWarnings(rn.HardwareWarnings)
 	rn.resolveBudgets(env.Stopping)
 	return rn

@@ -17,6 +17,7 @@ const vocabsMax = 8
 // vocabs are the vocabularies of models that this node has not loaded.
 type vocabs struct {
 	runner *Runner
+	peers  PeerVocab
 
 	mu struct {
 		sync.Mutex
@@ -38,6 +39,9 @@ type Vocab struct {
 // open gives the vocabulary of a model, reading it if need be; close gives it back.
 func (v *vocabs) open(ctx context.Context, m Target) (*Vocab, error) {
 	key := m.Digest + " " + m.Name
+	if stock, _ := v.runner.env.Engines().Stock(); stock != nil { // not a reader from before its installation
+		key += " " + stock.Dir
+	}
 	v.mu.Lock()
 	var o *Vocab
 	for i, have := range v.mu.open {
@@ -86,19 +90,19 @@ func (v *vocabs) read(o *Vocab, m Target) {
 
 func (o *Vocab) load(rn *Runner, m Target) error {
 	path := m.Path
-	if !m.Local {
+	if !m.Local && path == "" {
 		var err error
 		if path, err = rn.fetchHeader(rn.env.Stopping, m); err != nil {
 			return err
 		}
 	}
-	source, err := rn.env.Driver.OpenReader(path)
-	if err != nil {
-		return err
-	}
 	var metadata map[string]any
 	if file, err := gguf.Open(path); err == nil {
-		metadata = file.Metadata
+		metadata, m.Info = file.Metadata, file.Summary
+	}
+	source, err := rn.openReader(m, path)
+	if err != nil {
+		return err
 	}
 	format, err := prompt.NewFormat(source.Vocab(), source.ChatTemplate(), metadata)
 	if err != nil {
@@ -108,6 +112,36 @@ func (o *Vocab) load(rn *Runner, m Target) error {
 	o.source, o.Prompt = source, prompt.Model{Vocab: source.Vocab(), Format: format, Pooled: source.Pooled()}
 	return nil
 }
+
+// PeerVocab returns a vocabulary that tokenizes on peers, or unsupported if none can.
+type PeerVocab func(m Target, unsupported error) (engine.Vocab, error)
+
+// SetPeerVocab must be called before the first request.
+func (rn *Runner) SetPeerVocab(peers PeerVocab) { rn.vocabs.peers = peers }
+
+// openReader prefers the embedded engine, which needs no process.
+func (rn *Runner) openReader(m Target, path string) (engine.VocabReader, error) {
+	if m.Info.NeedsEngine == "" {
+		return rn.env.Driver.OpenReader(path)
+	}
+	driver, err := rn.DriverFor(m.Model)
+	if err == nil {
+		return driver.OpenReader(path)
+	}
+	vocab, err := rn.vocabs.peers(m, err)
+	return peerReader{vocab, m.Info}, err
+}
+
+type peerReader struct {
+	vocab engine.Vocab
+	info  gguf.Summary
+}
+
+func (r peerReader) Vocab() engine.Vocab  { return r.vocab }
+func (r peerReader) ChatTemplate() string { return r.info.ChatTemplate }
+func (r peerReader) ContextTrain() int    { return r.info.ContextLength }
+func (r peerReader) Pooled() bool         { return r.info.IsEmbedding }
+func (r peerReader) Close()               {}
 
 // close ends one use.
 func (v *vocabs) close(o *Vocab) {

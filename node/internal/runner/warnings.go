@@ -12,11 +12,12 @@ import (
 
 	"tandem/node/engine"
 	"tandem/node/internal/config"
+	"tandem/node/internal/engines"
 )
 
 // Warning is a condition that makes a node slower than its hardware allows.
 type Warning struct {
-	Code    string `json:"code"` // gpu_unused, backend
+	Code    string `json:"code"` // gpu_unused, backend, engine
 	Message string `json:"message"`
 	Remedy  string `json:"remedy,omitempty"`
 }
@@ -86,9 +87,12 @@ func UnusedGPUs(c config.Config, root fs.FS, devices []engine.Device) []Warning 
 			continue
 		}
 		cause := "there is no GPU library in " + dir
-		remedy := fmt.Sprintf("put the %s library there, or name its directory with --backends (see docs/gpu.md)", v.backends)
+		remedy := fmt.Sprintf("run `tandem engine install`; or put the %s library there, or name its directory with --backends (see docs/gpu.md)", v.backends)
 		if len(libraries) > 0 {
 			cause, remedy = fmt.Sprintf("%s in %s does not find it", strings.Join(libraries, ", "), dir), v.check
+		}
+		if stock := engines.StockDir(c); stock != "" {
+			cause, remedy = "the engine in "+stock+" does not find it", v.check+"; `tandem engine install` selects the build for it"
 		}
 		return []Warning{{gpuUnused, fmt.Sprintf("an %s GPU is present but unused: %s", v.name, cause), remedy + "; --gpu-layers 0 selects the CPU"}}
 	}

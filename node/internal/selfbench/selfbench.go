@@ -181,16 +181,20 @@ func (b *Bench) Results(m models.Model) (SelfFigures, bool) {
 // keyLocked is what figures hold for: the file, the machine and the settings that
 // shape speed. Until the digest of the file is known it holds for this process.
 func (b *Bench) keyLocked(m models.Model) string {
+	suffix := ""
+	if e := b.runner.ActiveEngine(m); e.Stock() { // builds of one version differ in speed
+		suffix = " engine " + e.Driver.ID() + " in " + e.Dir
+	}
 	if m.Digest == "" {
-		return unnamed + m.Path
+		return unnamed + m.Path + suffix
 	}
-	key, ok := b.keys[m.Digest]
+	key, ok := b.keys[m.Digest+suffix]
 	if !ok {
-		key = b.benchKey(m)
-		b.keys[m.Digest] = key
+		key = b.benchKey(m) + suffix
+		b.keys[m.Digest+suffix] = key
 	}
-	if f, ok := b.figures[unnamed+m.Path]; ok {
-		delete(b.figures, unnamed+m.Path)
+	if f, ok := b.figures[unnamed+m.Path+suffix]; ok {
+		delete(b.figures, unnamed+m.Path+suffix)
 		b.figures[key], b.unsaved = f, true
 	}
 	return key
@@ -202,7 +206,7 @@ const unnamed = "path "
 func (b *Bench) benchKey(m models.Model) string {
 	c := &b.env.Config
 	var devices []string
-	for _, d := range b.runner.Devices() {
+	for _, d := range b.runner.ActiveEngine(m).Devices() {
 		devices = append(devices, deviceKey(d))
 	}
 	threads := c.Threads

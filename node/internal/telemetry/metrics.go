@@ -39,6 +39,7 @@ type Metrics struct {
 	enginesServed  *prometheus.CounterVec
 	placed         *prometheus.CounterVec
 	moved          *prometheus.CounterVec
+	crashes        *prometheus.CounterVec
 	refused        *prometheus.CounterVec
 	kvWays         *prometheus.CounterVec
 	kvMoves        *prometheus.CounterVec
@@ -73,6 +74,7 @@ func NewMetrics(source func() []EngineSample, kv func() kvstore.Stats, spared fu
 	m.enginesServed = counter("tandem_engine_requests_served_total", "Requests that this node's engines decoded.", "model")
 	m.placed = counter("tandem_requests_placed_total", "Requests that came in here, by who answers: here, or another node.", "node")
 	m.moved = counter("tandem_requests_moved_total", "Answers with which another node went on, because the one that computed them was lost or gave them up.")
+	m.crashes = counter("tandem_engine_crashes_total", "Lost worker processes and pipelines, by cause: crash, hang, out_of_memory, killed.", "cause")
 	m.refused = counter("tandem_placements_refused_total", "Times that a chosen node did not take a request, or lost it.")
 	m.kvWays = counter("tandem_kv_ways_total", "Prompts for whose KV there was a choice, by the way that was taken: local, fetched, remote.", "way")
 	m.kvMoves = counter("tandem_kv_moves_total", "Transfers of KV blocks from other nodes, by how they ended.", "outcome")
@@ -88,7 +90,7 @@ func NewMetrics(source func() []EngineSample, kv func() kvstore.Stats, spared fu
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "tandem_open_streams", Help: "Answers that are being streamed."}, streams),
 		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "tandem_panics_total", Help: "Requests that ended in a panic of the node."}, panics))
 	m.registry.MustRegister(m.requests, m.promptTokens, m.cachedTokens, m.answerTokens, m.ttft, m.itl, m.duration,
-		m.modelLoads, m.loadSeconds, m.pulls, m.kvChecks, m.enginesServed, m.placed, m.moved, m.refused, m.kvWays, m.kvMoves, m.kvMovedBytes, m.kvMoveSeconds, m.kvMoveError, m.engineSnapshot, newKVCollector(kv, spared),
+		m.modelLoads, m.loadSeconds, m.pulls, m.kvChecks, m.enginesServed, m.placed, m.moved, m.crashes, m.refused, m.kvWays, m.kvMoves, m.kvMovedBytes, m.kvMoveSeconds, m.kvMoveError, m.engineSnapshot, newKVCollector(kv, spared),
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return m
 }
@@ -112,6 +114,8 @@ func (m *Metrics) Listen(e event.Event) {
 		m.placed.WithLabelValues(where).Inc()
 	case event.RequestMoved:
 		m.moved.WithLabelValues().Inc()
+	case event.EngineCrashed:
+		m.crashes.WithLabelValues(e.Cause).Inc()
 	case event.KVWayChosen:
 		m.kvWays.WithLabelValues(e.Ways[0].Kind).Inc()
 	case event.KVMoved:

@@ -1,0 +1,89 @@
+package worker
+
+import (
+	"log/slog"
+	"os"
+	"regexp"
+	"strings"
+	"sync"
+	"syscall"
+
+	"tandem/node/engine"
+)
+
+const (
+	lineMax    = 400 // bytes
+	causeLines = 4
+)
+
+var (
+	// dumpStart matches the first line of the Go runtime's crash report.
+	dumpStart   = regexp.MustCompile(`^(SIG[A-Z]+: |panic: |fatal error: )`)
+	outOfMemory = regexp.MustCompile(`(?i)out ?of ?(device|host)? ?memory|bad_alloc|(failed to|cannot) allocate`)
+)
+
+// output logs what a worker prints, and remembers the last lines before its stack dump.
+type output struct {
+	log *slog.Logger
+
+	mu      sync.Mutex
+	line    []byte
+	last    []string
+	dumping bool
+}
+
+func (o *output) Write(data []byte) (int, error) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for _, c := range data {
+		if c == '\n' {
+			o.flushLocked()
+		} else if len(o.line) < lineMax {
+			o.line = append(o.line, c)
+		}
+	}
+	return len(data), nil
+}
+
+func (o *output) flushLocked() {
+	line := strings.TrimSpace(strings.ToValidUTF8(string(o.line), ""))
+	if o.line = o.line[:0]; line == "" {
+		return
+	}
+	o.log.Debug("engine worker", "output", line)
+	if !o.dumping {
+		o.last = append(o.last[max(0, len(o.last)+1-causeLines):], line)
+		o.dumping = dumpStart.MatchString(line)
+	}
+}
+
+// forget drops the messages of a start that succeeded.
+func (o *output) forget() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.last = nil
+}
+
+func (o *output) cause() string {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.flushLocked()
+	return strings.Join(o.last, "; ")
+}
+
+// classify explains the exit of a worker.
+func classify(state *os.ProcessState, output string, oomKilled bool) *engine.CrashError {
+	const remedy = "; free memory, or lower --ctx, --parallel or --gpu-layers"
+	status, _ := state.Sys().(syscall.WaitStatus)
+	killed := status.Signaled() && status.Signal() == syscall.SIGKILL
+	detail := strings.TrimSuffix("the worker ended with "+state.String()+": "+output, ": ")
+	switch {
+	case killed && oomKilled:
+		return &engine.CrashError{Kind: engine.CrashMemory, Detail: "the kernel killed the worker for lack of memory" + remedy}
+	case killed:
+		return &engine.CrashError{Kind: engine.CrashKilled, Detail: "the worker received SIGKILL"}
+	case outOfMemory.MatchString(output):
+		return &engine.CrashError{Kind: engine.CrashMemory, Detail: detail + remedy}
+	}
+	return &engine.CrashError{Kind: engine.CrashFault, Detail: detail}
+}

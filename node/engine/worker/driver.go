@@ -1,0 +1,121 @@
+package worker
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"os/exec"
+	"slices"
+	"time"
+
+	"tandem/node/engine"
+)
+
+// Config says how workers are started.
+type Config struct {
+	// Args are passed to the open function of Main.
+	Args []string
+	// Command prepares a run of this program, perhaps through a loader; nil: exec.Command.
+	Command func(program string, args ...string) *exec.Cmd
+	// StallTime is the unit of all time limits; 0: one minute.
+	StallTime time.Duration
+	// Log gets the workers' output at debug level; nil: discard it.
+	Log *slog.Logger
+}
+
+// Time limits, in units of Config.StallTime.
+const (
+	gpuCallLimit = 2
+	cpuCallLimit = 10 // a full batch of a large model on a small CPU takes minutes
+	loadLimit    = 30 // mapping a large file reports no progress
+)
+
+type driver struct {
+	config  Config
+	library *library
+}
+
+// Open starts a worker once to check its driver, and returns a proxy of that driver.
+func Open(ctx context.Context, c Config) (engine.Driver, error) {
+	c.StallTime, c.Log = cmp.Or(c.StallTime, time.Minute), cmp.Or(c.Log, slog.New(slog.DiscardHandler))
+	if c.Command == nil {
+		c.Command = exec.Command
+	}
+	l, err := probe(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	return &driver{c, l}, nil
+}
+
+func probe(ctx context.Context, c Config) (*library, error) {
+	p, r, err := launch(ctx, c, gpuCallLimit*c.StallTime, &request{Op: opProbe})
+	if err != nil {
+		return nil, err
+	}
+	p.close()
+	return r.Library, nil
+}
+
+func (d *driver) ID() string          { return d.library.ID }
+func (d *driver) DefaultThreads() int { return d.library.Threads }
+func (d *driver) UsesAVX2() bool      { return d.library.AVX2 }
+
+// LoadLibraries does nothing: a worker's driver brings its own.
+func (d *driver) LoadLibraries(string) {}
+
+// Devices asks a short-lived worker, because a process that has queried a GPU holds some
+// of its memory.
+func (d *driver) Devices() []engine.Device {
+	if slices.ContainsFunc(d.library.Devices, isGPU) {
+		l, err := probe(context.Background(), d.config)
+		if err == nil {
+			return l.Devices
+		}
+		d.config.Log.Warn("free GPU memory is unknown; using the values from the start", "error", err)
+	}
+	return slices.Clone(d.library.Devices)
+}
+
+func isGPU(d engine.Device) bool { return d.Kind == "gpu" || d.Kind == "igpu" }
+
+// portable rewrites options for gob, which turns an empty list into nil.
+func portable(o engine.LoadOptions) *engine.LoadOptions {
+	if o.GPUs != nil && len(o.GPUs) == 0 {
+		o.GPULayers = 0
+	}
+	return &o
+}
+
+func (d *driver) Load(ctx context.Context, o engine.LoadOptions) (engine.Backend, error) {
+	p, r, err := launch(ctx, d.config, loadLimit*d.config.StallTime, &request{Op: opLoad, Options: portable(o)})
+	if err != nil {
+		return nil, err
+	}
+	b := &backend{process: p, info: *r.Info, limit: cpuCallLimit * d.config.StallTime,
+		vocab: &vocab{VocabTable: r.Vocab, config: d.config, path: o.Path, first: p}}
+	b.info.Engine = cmp.Or(b.info.Engine, d.ID())
+	if slices.ContainsFunc(b.info.Devices, isGPU) && o.CPUExperts == 0 && (o.GPULayers < 0 || o.GPULayers >= b.info.Layers) {
+		b.limit = gpuCallLimit * d.config.StallTime
+	}
+	return b, nil
+}
+
+func (d *driver) OpenReader(path string) (engine.VocabReader, error) {
+	v := &vocab{config: d.config, path: path}
+	p, r, err := v.launch()
+	if err != nil {
+		return nil, err
+	}
+	v.VocabTable, v.first = r.Vocab, p
+	return reader{v, r.Info}, nil
+}
+
+func (d *driver) Bare(ctx context.Context, o engine.LoadOptions, sequences, prompt, generate int) (prefill, decode float64, err error) {
+	p, r, err := launch(ctx, d.config, loadLimit*d.config.StallTime, &request{Op: opBare, Options: portable(o), Work: []int{sequences, prompt, generate}})
+	if err != nil {
+		return 0, 0, err
+	}
+	p.close()
+	return r.Rates[0], r.Rates[1], nil
+}

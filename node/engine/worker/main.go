@@ -1,0 +1,101 @@
+package worker
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"os/signal"
+	"runtime/debug"
+	"syscall"
+	"time"
+
+	"tandem/node/engine"
+)
+
+// Main returns at once unless this process was started as a worker. A worker serves the
+// driver that open returns for Config.Args and never returns. Call it first in main or
+// TestMain, or from an init function.
+func Main(open func(args []string) (engine.Driver, error)) {
+	version := os.Getenv(envName)
+	if version == "" || len(os.Args) < 2 || os.Args[1] != argName {
+		return
+	}
+	if version != protocol {
+		fatal(fmt.Errorf("the node uses worker protocol %s and the program on disk %s; restart the node", version, protocol))
+	}
+	for fd := fdMemory; fd < fdSide+sideLanes; fd++ {
+		syscall.CloseOnExec(fd)
+	}
+	signal.Ignore(os.Interrupt, syscall.SIGTERM) // a service manager signals all processes, but the node drains first
+	attractOOMKiller()
+	lifeline := polled(fdLifeline)
+	go func() {
+		for range time.Tick(heartbeat) {
+			_, _ = lifeline.Write([]byte{0}) // the reader below notices the end
+		}
+	}()
+	go run(open)
+	_, _ = io.Copy(io.Discard, lifeline)
+	_ = syscall.Kill(os.Getpid(), syscall.SIGKILL) // a library's exit handlers might hang
+	os.Exit(1)
+}
+
+func fatal(err error) {
+	fmt.Fprintln(os.Stderr, err)
+	os.Exit(1)
+}
+
+// run answers the first call, which determines what this worker is, and then all lanes.
+func run(open func([]string) (engine.Driver, error)) {
+	s := &server{memory: memory{file: os.NewFile(fdMemory, "tandem-worker")}}
+	owner := polled(fdOwner)
+	l, q, r := newLane(owner), new(request), new(response)
+	if err := l.Decode(q); err != nil {
+		fatal(err)
+	}
+	if q.Op == opLoad {
+		q.Options.Progress = func(done float32) {
+			if done > 0 {
+				_ = l.Encode(&response{Progress: done}) // the final response fails too
+			}
+		}
+	}
+	driver, err := open(os.Args[2:])
+	if err == nil {
+		err = s.begin(driver, q, r)
+	}
+	r.Err = failed(err)
+	if err := l.Encode(r); err != nil {
+		fatal(err)
+	}
+	debug.FreeOSMemory()
+	for i := range sideLanes {
+		go s.serve(newLane(polled(fdSide + i)))
+	}
+	s.serve(newLane(owner))
+}
+
+func (s *server) begin(d engine.Driver, q *request, r *response) (err error) {
+	ctx := context.Background() // the node cancels by killing the worker
+	switch q.Op {
+	case opProbe:
+		r.Library = &library{d.ID(), d.DefaultThreads(), d.UsesAVX2(), d.Devices()}
+	case opBare:
+		r.Rates = make([]float64, 2)
+		r.Rates[0], r.Rates[1], err = d.Bare(ctx, *q.Options, q.Work[0], q.Work[1], q.Work[2])
+	case opLoad:
+		if s.backend, err = d.Load(ctx, *q.Options); err == nil {
+			s.vocab, r.Info = s.backend.Vocab(), new(s.backend.Info())
+		}
+	case opOpenReader:
+		var v engine.VocabReader
+		if v, err = d.OpenReader(q.Text); err == nil {
+			s.vocab, r.Info = v.Vocab(), &engine.Info{ChatTemplate: v.ChatTemplate(), ContextTrain: v.ContextTrain(), Pooled: v.Pooled()}
+		}
+	}
+	if s.vocab != nil {
+		r.Vocab = engine.NewVocabTable(s.vocab)
+	}
+	return err
+}

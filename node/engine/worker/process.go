@@ -1,0 +1,285 @@
+package worker
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"tandem/node/engine"
+)
+
+const (
+	heartbeat = time.Second
+	// exitTimeout bounds the wait for a killed process, which a GPU driver may hold up.
+	exitTimeout = 10 * time.Second
+)
+
+// process is the node's end of one worker.
+type process struct {
+	cmd    *exec.Cmd
+	memory memory
+	files  []*os.File // the lifeline, then the sockets of lanes
+	lanes  [1 + sideLanes]timedLane
+	side   chan *timedLane // idle side lanes
+	output output
+	tasks  sync.WaitGroup
+	exited chan struct{}
+
+	ooms atomic.Int64 // oomKills at the last heartbeat but one
+	end  sync.Once
+	lost chan struct{} // closed once crash is set and onCrash has run
+
+	mu      sync.Mutex
+	crash   *engine.CrashError // nil after close
+	onCrash []func(*engine.CrashError)
+}
+
+// timedLane is a lane that the watchdog observes.
+type timedLane struct {
+	lane
+	limit, elapsed atomic.Int64 // of the running call, in ns; limit is 0 without one
+}
+
+func start(c Config) (*process, error) {
+	program, err := executable()
+	if err != nil {
+		return nil, err
+	}
+	p := &process{side: make(chan *timedLane, sideLanes), exited: make(chan struct{}), lost: make(chan struct{})}
+	p.output.log = c.Log
+	p.ooms.Store(int64(oomKills()))
+	p.cmd = c.Command(program, append([]string{argName}, c.Args...)...)
+	p.cmd.Env = append(p.cmd.Environ(), envName+"="+protocol, "GGML_NO_BACKTRACE=1") // ggml would attach a debugger
+	p.cmd.Stdout, p.cmd.Stderr, p.cmd.SysProcAttr, p.cmd.WaitDelay = &p.output, &p.output, processAttributes(), time.Second
+	if p.memory.file, err = memoryFile(); err == nil {
+		err = p.spawn()
+	}
+	if err != nil {
+		closeAll(append(p.files, p.memory.file))
+		return nil, fmt.Errorf("starting the engine worker: %w", err)
+	}
+	for i := range p.lanes {
+		if p.lanes[i].lane = newLane(p.files[1+i]); i > 0 {
+			p.side <- &p.lanes[i]
+		}
+	}
+	p.tasks.Go(func() { p.watch(max(c.StallTime/4, 3*heartbeat)) })
+	return p, nil
+}
+
+func (p *process) spawn() error {
+	p.cmd.ExtraFiles = []*os.File{p.memory.file}
+	defer func() { closeAll(p.cmd.ExtraFiles[1:]) }()
+	for range 1 + len(p.lanes) {
+		fds, err := socketPair()
+		if err != nil {
+			return err
+		}
+		p.files = append(p.files, polled(fds[0]))
+		p.cmd.ExtraFiles = append(p.cmd.ExtraFiles, os.NewFile(uintptr(fds[1]), "worker socket"))
+	}
+	started := make(chan error)
+	go func() { // ends with the process
+		runtime.LockOSThread() // Pdeathsig fires when the starting thread ends
+		defer runtime.UnlockOSThread()
+		defer close(p.exited)
+		err := p.cmd.Start()
+		if started <- err; err == nil {
+			_ = p.cmd.Wait() // diagnose reads ProcessState
+		}
+	}()
+	return <-started
+}
+
+func socketPair() ([2]int, error) {
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
+	fds, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM, 0)
+	if err == nil {
+		syscall.CloseOnExec(fds[0])
+		syscall.CloseOnExec(fds[1])
+	}
+	return fds, err
+}
+
+func closeAll(files []*os.File) {
+	for _, f := range files {
+		f.Close()
+	}
+}
+
+// watch ends a worker that has exited, is silent, or exceeds the limit of a call. A round
+// counts for a bounded time, so that a suspended node or machine is not taken for a hang.
+func (p *process) watch(silenceMax time.Duration) {
+	const round = heartbeat * 3 / 2
+	lifeline, beats, silence, ooms := p.files[0], make([]byte, 256), time.Duration(0), p.ooms.Load()
+	for {
+		began := time.Now()
+		_ = lifeline.SetReadDeadline(began.Add(round)) // fails only if Read does
+		_, err := lifeline.Read(beats)
+		passed := min(time.Since(began), round)
+		switch {
+		case err == nil:
+			p.ooms.Store(ooms)
+			silence, ooms = 0, int64(oomKills())
+		case errors.Is(err, os.ErrDeadlineExceeded):
+			silence += passed
+		default:
+			p.finish(p.diagnose)
+			return
+		}
+		if silence >= silenceMax {
+			p.hung("the worker was frozen for %v", silence)
+		}
+		for i := range p.lanes {
+			l := &p.lanes[i]
+			if limit := l.limit.Load(); limit > 0 && l.elapsed.Add(int64(passed)) > limit+int64(round) {
+				p.hung("a call to the worker did not return within %v", time.Duration(limit))
+			}
+		}
+	}
+}
+
+func (p *process) hung(format string, d time.Duration) {
+	p.finish(func() *engine.CrashError {
+		return &engine.CrashError{Kind: engine.CrashHang, Detail: fmt.Sprintf(format, d.Round(time.Second))}
+	})
+}
+
+// diagnose explains a broken socket.
+func (p *process) diagnose() *engine.CrashError {
+	if !p.awaitExit() || p.cmd.ProcessState == nil {
+		return &engine.CrashError{Kind: engine.CrashFault, Detail: "the connection to the worker broke"}
+	}
+	return classify(p.cmd.ProcessState, p.output.cause(), int64(oomKills()) > p.ooms.Load())
+}
+
+func (p *process) awaitExit() bool {
+	select {
+	case <-p.exited:
+		return true
+	case <-time.After(exitTimeout):
+		return false
+	}
+}
+
+// finish kills the worker and fails its calls. The first caller determines the cause.
+func (p *process) finish(cause func() *engine.CrashError) {
+	p.end.Do(func() {
+		crash := cause()
+		_ = p.cmd.Process.Kill() // it may be gone
+		closeAll(p.files)
+		p.mu.Lock()
+		p.crash = crash
+		listeners := p.onCrash
+		p.mu.Unlock()
+		for _, fn := range listeners {
+			if crash != nil {
+				fn(crash)
+			}
+		}
+		close(p.lost)
+	})
+}
+
+func (p *process) kill() { p.finish(func() *engine.CrashError { return nil }) }
+
+// close ends the worker and waits until its memory is free. The owner lane must be idle.
+func (p *process) close() {
+	p.kill()
+	p.awaitExit()
+	p.tasks.Wait()
+	p.memory.unmap()
+	p.memory.file.Close()
+}
+
+func (p *process) notify(fn func(*engine.CrashError)) {
+	p.mu.Lock()
+	crash := p.crash
+	p.onCrash = append(p.onCrash, fn)
+	p.mu.Unlock()
+	if crash != nil {
+		fn(crash)
+	}
+}
+
+// err is nil while the worker runs.
+func (p *process) err(inFlight bool) error {
+	select {
+	case <-p.lost:
+	default:
+		return nil
+	}
+	if p.crash == nil {
+		return engine.ErrClosed
+	}
+	return &engine.CrashError{Kind: p.crash.Kind, Detail: p.crash.Detail, InFlight: inFlight}
+}
+
+// call makes one round trip. Progress restarts its time limit.
+func (p *process) call(l *timedLane, limit time.Duration, q *request) (*response, error) {
+	r := new(response)
+	if err := p.err(false); err != nil {
+		return r, err
+	}
+	l.elapsed.Store(0)
+	l.limit.Store(int64(limit))
+	defer l.limit.Store(0)
+	err := l.Encode(q)
+	sent := err == nil
+	for err == nil {
+		*r = response{}
+		if err = l.Decode(r); err == nil && r.Progress == 0 {
+			return r, r.Err.err()
+		}
+		if l.elapsed.Store(0); err == nil && q.Options != nil && q.Options.Progress != nil {
+			q.Options.Progress(r.Progress)
+		}
+	}
+	p.finish(p.diagnose)
+	return r, p.err(sent)
+}
+
+// callSide is call on any side lane.
+func (p *process) callSide(limit time.Duration, q *request) (*response, error) {
+	l := <-p.side
+	defer func() { p.side <- l }()
+	return p.call(l, limit, q)
+}
+
+// launchAttempts bounds the starts of a worker that is killed from outside while it starts.
+const launchAttempts = 5
+
+// launch starts a worker and makes its first call.
+func launch(ctx context.Context, c Config, limit time.Duration, q *request) (*process, *response, error) {
+	for attempt := 1; ; attempt++ {
+		p, err := start(c)
+		if err != nil {
+			return nil, nil, err
+		}
+		detach := context.AfterFunc(ctx, p.kill)
+		r, err := p.call(&p.lanes[0], limit, q)
+		if detach() && err == nil {
+			p.lanes[0].lane = newLane(p.files[1]) // frees the buffer that held the vocabulary
+			p.output.forget()
+			return p, r, nil
+		}
+		p.close()
+		err = cmp.Or(context.Cause(ctx), err)
+		crash, ok := errors.AsType[*engine.CrashError](err)
+		if !ok {
+			return nil, nil, err
+		}
+		if crash.Kind != engine.CrashKilled || attempt == launchAttempts {
+			return nil, nil, errors.New(crash.Detail) // no CrashError: there is no backend to restart
+		}
+	}
+}

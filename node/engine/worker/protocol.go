@@ -1,0 +1,160 @@
+package worker
+
+import (
+	"encoding/gob"
+	"errors"
+	"os"
+	"syscall"
+
+	"tandem/node/engine"
+)
+
+// A process is a worker if envName is set, to the protocol version of its node.
+const (
+	envName  = "TANDEM_WORKER_PROTOCOL"
+	protocol = "1"
+	argName  = "engine-worker"
+)
+
+// The descriptors that a worker inherits.
+const (
+	fdMemory = 3 + iota
+	fdLifeline
+	fdOwner
+	fdSide
+)
+
+// sideLanes is the number of concurrent Tokenize and NewSampler calls.
+const sideLanes = 4
+
+type op uint8
+
+const (
+	opProbe op = iota
+	opLoad
+	opOpenReader
+	opBare
+	opTokenize
+	opNewSampler
+	opStep
+	opStage
+	opSample
+	opEmbedding
+	opRemove
+	opCopy
+	opExport
+	opImport
+	opExportState
+	opImportState
+	opImageLayout
+	opSetMedia
+)
+
+// request holds the arguments of any call; gob omits the unused ones.
+type request struct {
+	Op       op
+	Shared   int       // size of the shared memory
+	Removals []removal // deferred Remove calls, which come first
+	Closed   []uint64  // samplers to free
+
+	Seq, Dst engine.SeqID
+	From, To int
+	In, Out  span
+	Blocks   []rows
+	Batch    *engine.Batch
+	Media    []engine.Media
+	Files    []span // the Data of each of Media
+	Draws    []draw
+
+	Options           *engine.LoadOptions
+	Work              []int // of Bare
+	Text              string
+	Special           bool
+	Sampler           uint64
+	Sampling          *engine.Sampling
+	Prompt, Generated []engine.Token
+}
+
+type removal struct {
+	Seq  engine.SeqID
+	From int
+}
+
+type rows struct {
+	Tokens int
+	Data   span
+}
+
+type draw struct {
+	Entry, Drafts int
+	Sampler       uint64
+}
+
+type response struct {
+	Progress float32 // if not 0, a load continues and another response follows
+	Err      *failure
+	OK       bool
+	Draws    []drawn
+	Tokens   []engine.Token
+	Vector   []float32
+	Rates    []float64
+	Layout   *engine.ImageLayout
+	Encoded  int64 // VisionBackend.EncoderRuns after a step
+	Library  *library
+	Info     *engine.Info
+	Vocab    *engine.VocabTable
+}
+
+type drawn struct {
+	Outputs []engine.Output
+	Err     *failure
+}
+
+// library describes the driver inside a worker.
+type library struct {
+	ID      string
+	Threads int
+	AVX2    bool
+	Devices []engine.Device
+}
+
+// failure is an error in transit.
+type failure struct {
+	Text    string
+	Grammar bool
+}
+
+func failed(err error) *failure {
+	if err == nil {
+		return nil
+	}
+	if g, ok := errors.AsType[*engine.GrammarError](err); ok {
+		return &failure{Text: g.Reason, Grammar: true}
+	}
+	return &failure{Text: err.Error()}
+}
+
+func (f *failure) err() error {
+	switch {
+	case f == nil:
+		return nil
+	case f.Grammar:
+		return &engine.GrammarError{Reason: f.Text}
+	}
+	return errors.New(f.Text)
+}
+
+// lane carries one call at a time.
+type lane struct {
+	*gob.Encoder
+	*gob.Decoder
+}
+
+func newLane(f *os.File) lane { return lane{gob.NewEncoder(f), gob.NewDecoder(f)} }
+
+// polled wraps a socket so that a reader parks in Go's poller. One that blocks in a system
+// call keeps the runtime's monitor thread awake, which disturbs the compute threads.
+func polled(fd int) *os.File {
+	_ = syscall.SetNonblock(fd, true) // a bad descriptor fails on first use
+	return os.NewFile(uintptr(fd), "worker socket")
+}

@@ -1,0 +1,139 @@
+package worker
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+
+	"tandem/node/engine"
+)
+
+// server is the worker's side of a backend or a vocabulary.
+type server struct {
+	vocab    engine.Vocab
+	backend  engine.Backend
+	samplers sync.Map // engine.Sampler by id
+	memory   memory   // belongs to the owner lane
+}
+
+func (s *server) serve(l lane) {
+	for {
+		var q request
+		var r response
+		err := l.Decode(&q)
+		if err == nil {
+			err = s.catchUp(&q)
+		}
+		if err == nil {
+			r.Err = failed(s.handle(&q, &r))
+			err = l.Encode(&r)
+		}
+		if err != nil {
+			fatal(err)
+		}
+	}
+}
+
+// catchUp does what the node has deferred. After an error their states would differ.
+func (s *server) catchUp(q *request) error {
+	for _, id := range q.Closed {
+		if sampler, ok := s.samplers.LoadAndDelete(id); ok {
+			sampler.(engine.Sampler).Close()
+		}
+	}
+	for _, r := range q.Removals {
+		if !s.backend.Remove(r.Seq, r.From) {
+			return fmt.Errorf("the engine refused to cut sequence %d at %d", r.Seq, r.From)
+		}
+	}
+	if q.Shared > 0 {
+		return s.memory.remap(q.Shared)
+	}
+	return nil
+}
+
+func (s *server) handle(q *request, r *response) (err error) {
+	b, m := s.backend, &s.memory
+	switch q.Op {
+	case opTokenize:
+		r.Tokens, err = s.vocab.Tokenize(q.Text, q.Special)
+	case opNewSampler:
+		var sampler engine.Sampler
+		if sampler, err = b.NewSampler(*q.Sampling, q.Prompt, q.Generated); err == nil {
+			s.samplers.Store(q.Sampler, sampler)
+		}
+	case opStep:
+		return s.step(q, r)
+	case opStage:
+		return optional(b, func(b engine.StageBackend) error { return b.DecodeStage(q.Batch, m.floats(q.In), m.floats(q.Out)) })
+	case opSample:
+		sampler := s.sampler(q.Sampler)
+		if sampler == nil {
+			return fmt.Errorf("worker: sampler %d is not open", q.Sampler)
+		}
+		var out engine.Output
+		out, err = b.Sample(q.From, sampler, q.To)
+		r.Draws = []drawn{{Outputs: []engine.Output{out}}}
+	case opEmbedding:
+		r.Vector, err = b.Embedding(q.Seq)
+	case opRemove:
+		r.OK = b.Remove(q.Seq, q.From)
+	case opCopy:
+		return b.Copy(q.Seq, q.Dst, q.To)
+	case opExport:
+		return b.Export(q.Seq, q.From, q.To, m.bytes(q.Out))
+	case opImport:
+		blocks := make([]engine.Rows, len(q.Blocks))
+		for i, block := range q.Blocks {
+			blocks[i] = engine.Rows{Tokens: block.Tokens, Data: m.bytes(block.Data)}
+		}
+		return b.Import(q.Seq, q.From, blocks)
+	case opExportState:
+		return optional(b, func(b engine.Checkpointer) error { return b.ExportState(q.Seq, m.bytes(q.Out)) })
+	case opImportState:
+		return optional(b, func(b engine.Checkpointer) error { return b.ImportState(q.Seq, q.To, m.bytes(q.In)) })
+	case opImageLayout:
+		return optional(b, func(b engine.VisionBackend) error {
+			layout, err := b.ImageLayout(q.From, q.To)
+			r.Layout = &layout
+			return err
+		})
+	case opSetMedia:
+		for i, file := range q.Files {
+			q.Media[i].Data = slices.Clone(m.bytes(file))
+		}
+		return optional(b, func(b engine.VisionBackend) error { b.SetMedia(q.Seq, q.Media); return nil })
+	default:
+		return fmt.Errorf("worker: unknown call %d", q.Op)
+	}
+	return err
+}
+
+// optional calls fn if v implements the interface I.
+func optional[I any](v any, fn func(I) error) error {
+	if i, ok := v.(I); ok {
+		return fn(i)
+	}
+	return fmt.Errorf("worker: the engine does not implement %T", new(I))
+}
+
+func (s *server) sampler(id uint64) engine.Sampler {
+	found, _ := s.samplers.Load(id)
+	sampler, _ := found.(engine.Sampler)
+	return sampler
+}
+
+func (s *server) step(q *request, r *response) error {
+	step := engine.Step{Batch: *q.Batch}
+	for _, d := range q.Draws {
+		step.Draws = append(step.Draws, engine.Draw{Entry: d.Entry, Drafts: d.Drafts, Sampler: s.sampler(d.Sampler)})
+	}
+	err := step.Run(s.backend)
+	if v, ok := s.backend.(engine.VisionBackend); ok && step.Batch.HasImages() {
+		r.Encoded = v.EncoderRuns()
+	}
+	for _, d := range step.Draws {
+		r.Draws = append(r.Draws, drawn{d.Outputs, failed(d.Err)})
+	}
+	return err
+}

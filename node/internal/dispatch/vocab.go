@@ -1,0 +1,113 @@
+package dispatch
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"tandem/node/api"
+	"tandem/node/engine"
+	"tandem/node/internal/rpc"
+	"tandem/node/internal/runner"
+	"tandem/xfer"
+)
+
+// serviceVocab tokenizes for a node that has no engine for a model.
+const serviceVocab = "vocab"
+
+const vocabTimeout = time.Minute
+
+// vocabCall asks for the vocabulary's table, or for the tokens of a text.
+type vocabCall struct {
+	Model   string `json:"model"`
+	Digest  string `json:"digest"`
+	Table   bool   `json:"table,omitempty"`
+	Text    []byte `json:"text,omitempty"`
+	Special bool   `json:"special,omitempty"`
+}
+
+type vocabReply struct {
+	Refused *api.Error         `json:"refused,omitempty"`
+	Table   *engine.VocabTable `json:"table,omitempty"`
+	Tokens  []engine.Token     `json:"tokens"`
+}
+
+// VocabServices are the peers' side of PeerVocab.
+func (dp *Dispatcher) VocabServices() map[string]xfer.Handler {
+	return map[string]xfer.Handler{serviceVocab: func(ctx context.Context, s *xfer.Stream) error {
+		var c vocabCall
+		if err := rpc.ReadJSON(s, rpc.RequestMax, &c); err != nil {
+			return err
+		}
+		reply, err := dp.serveVocab(ctx, c)
+		reply.Refused = rpc.AsAPIError(c.Model, err)
+		return rpc.WriteJSON(s, reply)
+	}}
+}
+
+func (dp *Dispatcher) serveVocab(ctx context.Context, c vocabCall) (reply vocabReply, err error) {
+	m, err := dp.runner.ResolveLocal(c.Model, c.Digest)
+	if err == nil {
+		_, err = dp.runner.EngineFor(m.Model) // never ask a third node
+	}
+	if err != nil {
+		return reply, err
+	}
+	v, err := dp.runner.OpenVocab(ctx, m)
+	if err != nil {
+		return reply, err
+	}
+	defer dp.runner.CloseVocab(v)
+	if c.Table {
+		reply.Table = engine.NewVocabTable(v.Prompt.Vocab)
+	} else {
+		reply.Tokens, err = v.Prompt.Vocab.Tokenize(string(c.Text), c.Special)
+	}
+	return reply, err
+}
+
+// PeerVocab is a runner.PeerVocab.
+func (dp *Dispatcher) PeerVocab(m runner.Target, unsupported error) (engine.Vocab, error) {
+	v := &peerVocab{dispatcher: dp, model: m, unsupported: unsupported}
+	reply, err := v.ask(vocabCall{Table: true})
+	if err != nil {
+		return nil, err
+	}
+	v.VocabTable = reply.Table
+	return v, v.Validate()
+}
+
+type peerVocab struct {
+	*engine.VocabTable
+	dispatcher  *Dispatcher
+	model       runner.Target
+	unsupported error
+	preferred   atomic.Int32 // index of the peer that answered last
+}
+
+func (v *peerVocab) Tokenize(text string, special bool) ([]engine.Token, error) {
+	reply, err := v.ask(vocabCall{Text: []byte(text), Special: special})
+	return reply.Tokens, err
+}
+
+// ask tries the peers that run the model on a stock engine.
+func (v *peerVocab) ask(c vocabCall) (vocabReply, error) {
+	dp, err := v.dispatcher, v.unsupported
+	ctx, cancel := context.WithTimeout(dp.env.Requests, vocabTimeout)
+	defer cancel()
+	c.Model, c.Digest = v.model.Name, v.model.Digest
+	peers, _ := dp.fleet.ByCapability(v.model, runner.CapStock)
+	first := int(v.preferred.Load())
+	for i := range peers {
+		var reply vocabReply
+		at := (first + i) % len(peers)
+		if err = dp.askNode(ctx, peers[at], serviceVocab, c, &reply, numbersMax); err == nil && reply.Refused != nil {
+			err = reply.Refused
+		}
+		if err == nil {
+			v.preferred.Store(int32(at))
+			return reply, nil
+		}
+	}
+	return vocabReply{}, err
+}

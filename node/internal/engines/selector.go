@@ -1,0 +1,174 @@
+// Package engines chooses the llama.cpp build for each model: the embedded one, or a stock
+// build in worker processes. It notices an engine that is installed while the node runs.
+package engines
+
+import (
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"tandem/node/engine"
+	"tandem/node/internal/config"
+	"tandem/node/models/gguf"
+)
+
+// Embedded is the name of the engine in the binary, and the --engine value that selects it.
+const Embedded = "embedded"
+
+const (
+	lookInterval = 200 * time.Millisecond // between looks for an installed engine
+	retryPause   = time.Minute            // after an engine has failed to start
+	recentTTL    = time.Minute
+)
+
+// Engine is a llama.cpp build that works on this machine.
+type Engine struct {
+	Name   string
+	Dir    string // "" for the embedded one
+	Driver engine.Driver
+
+	listed        sync.Once
+	devices       []engine.Device
+	architectures sync.Map // results of checkArchitecture by name
+
+	mu      sync.Mutex
+	recent  []engine.Device
+	queried time.Time
+}
+
+// Stock reports whether the engine runs in worker processes.
+func (e *Engine) Stock() bool { return e.Dir != "" }
+
+// Devices are the engine's devices, as if empty. Callers must not modify them.
+func (e *Engine) Devices() []engine.Device {
+	e.listed.Do(func() {
+		for _, d := range e.RecentDevices() {
+			d.FreeBytes = d.TotalBytes
+			e.devices = append(e.devices, d)
+		}
+	})
+	return e.devices
+}
+
+// RecentDevices is Driver.Devices for frequent callers: a stock engine starts a process to
+// read free GPU memory, so its values may be a minute old.
+func (e *Engine) RecentDevices() []engine.Device {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if !e.Stock() || time.Since(e.queried) > recentTTL {
+		e.recent, e.queried = e.Driver.Devices(), time.Now()
+	}
+	return slices.Clone(e.recent)
+}
+
+// gpuRank orders engines by their best device.
+func (e *Engine) gpuRank() (rank int) {
+	for _, d := range e.Devices() {
+		rank = max(rank, 1+slices.Index([]string{"igpu", "gpu"}, d.Kind))
+	}
+	return rank
+}
+
+// Selector applies --engine. It is safe for concurrent use.
+type Selector struct {
+	config   config.Config
+	log      *slog.Logger
+	embedded *Engine
+	open     func(dir string) (*Engine, error)
+
+	mu            sync.Mutex
+	dir           string
+	stock         *Engine
+	err           error // why dir has no working engine
+	looked, retry time.Time
+	changed       func()
+}
+
+// New returns a Selector. It starts nothing before its first use. log may be nil.
+func New(c config.Config, embedded engine.Driver, log *slog.Logger) *Selector {
+	if log == nil {
+		log = slog.New(slog.DiscardHandler)
+	}
+	s := &Selector{config: c, log: log, embedded: &Engine{Name: Embedded, Driver: embedded}}
+	s.open = s.openStock
+	return s
+}
+
+// OnChange sets a function that is called when the stock engine has been installed,
+// replaced or removed. It must not block or use the Selector.
+func (s *Selector) OnChange(fn func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.changed = fn
+}
+
+// Stock returns the stock engine, or why it does not start; both are nil if there is none.
+func (s *Selector) Stock() (*Engine, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now := time.Now()
+	if now.Sub(s.looked) < lookInterval {
+		return s.stock, s.err
+	}
+	s.looked = now
+	dir := StockDir(s.config)
+	if dir == s.dir && (s.err == nil || now.Before(s.retry)) {
+		return s.stock, s.err
+	}
+	if s.stock, s.err = nil, nil; dir != "" {
+		s.stock, s.err = s.open(dir)
+	}
+	if s.stock != nil {
+		s.log.Info("engine", "name", s.stock.Name, "dir", dir)
+	} else if s.err != nil && dir != s.dir {
+		s.log.Error(s.err.Error())
+	}
+	s.dir, s.retry = dir, now.Add(retryPause+100*time.Since(now)) // every caller waits for an attempt
+	if s.changed != nil {
+		s.changed()
+	}
+	return s.stock, s.err
+}
+
+// Check fails if --engine names a directory whose engine does not start.
+func (s *Selector) Check() error {
+	if !isDir(s.config.Engine) {
+		return nil
+	}
+	_, err := s.Stock()
+	return err
+}
+
+// Default is the engine of a model that both can serve equally well.
+func (s *Selector) Default() *Engine {
+	e, _ := s.For(gguf.Summary{}, false)
+	return e
+}
+
+// For chooses the engine of a model. If none can run it, it returns an *UnsupportedError
+// together with the embedded engine, for its devices only.
+func (s *Selector) For(model gguf.Summary, projector bool) (*Engine, error) {
+	stock, err := s.Stock()
+	switch {
+	case err != nil && (model.NeedsEngine != "" || isDir(s.config.Engine)):
+		return s.embedded, &UnsupportedError{err.Error()}
+	case stock == nil:
+		return s.embedded, missing(s.config, model.NeedsEngine)
+	case model.NeedsEngine != "":
+		if err := stock.supports(model.Architecture); err != nil {
+			return s.embedded, err
+		}
+		return stock, nil
+	case isDir(s.config.Engine), projector, s.config.SplitMode == "tensor":
+		return stock, nil
+	}
+	faster := 0
+	if s.config.GPULayers != 0 {
+		faster = stock.gpuRank() - s.embedded.gpuRank()
+	}
+	if faster > 0 || faster == 0 && (model.IsHybrid || model.IsRecurrent) { // only stock has checkpoints
+		return stock, nil
+	}
+	return s.embedded, nil
+}

@@ -1,0 +1,33 @@
+package library
+
+import (
+	"context"
+
+	"tandem/node/internal/engines"
+	"tandem/node/internal/runner"
+	"tandem/node/models"
+	"tandem/node/models/gguf"
+)
+
+// localTarget leaves a local model to the peers that serve it if this node has no engine for it.
+func (l *Library) localTarget(m models.Model) runner.Target {
+	t := runner.Target{Model: m}
+	t.Local = !l.onNode() || l.runner.Supports(m) || len(l.fleet.Holders(t)) == 0
+	return t
+}
+
+// copyWeights copies a model from peers, unless its header shows that this node cannot run it.
+func (l *Library) copyWeights(ctx context.Context, m runner.Target, d *models.Definition, sources []models.PeerSource, progress func(models.Progress)) (models.Model, error) {
+	if stock, others := l.fleet.ByCapability(m, runner.CapStock); len(stock) > 0 || len(others) == 0 {
+		if path, err := l.store.CopyHead(ctx, peerModel(m, d), sources); err == nil { // the copy reports what is wrong with peers
+			header, err := gguf.Open(path)
+			if err == nil {
+				err = engines.Accept(l.env.Config, header)
+			}
+			if err != nil {
+				return models.Model{}, err
+			}
+		}
+	}
+	return l.store.CopyFromPeers(ctx, peerModel(m, d), sources, progress)
+}
