@@ -48,6 +48,9 @@ func newCache(b Backend, evicted func(int)) cache {
 	if states, ok := b.(Checkpointer); ok && info.StateBytes > 0 {
 		c.states, c.stateBytes = states, info.StateBytes
 	}
+	if remote, ok := b.(RemoteCheckpointer); ok {
+		c.stateBytes = remote.TicketBytes()
+	}
 	c.canMove = c.canCopy || c.states != nil && len(info.KV.Layers) > 0
 	for id := range info.Sequences {
 		c.entries = append(c.entries, &entry{id: SeqID(id)})

@@ -14,6 +14,10 @@ type Checkpointer interface {
 	ImportState(seq SeqID, tokens int, state []byte) error
 }
 
+// RemoteCheckpointer is a Checkpointer whose states stay elsewhere. It exports and imports
+// references of TicketBytes instead.
+type RemoteCheckpointer interface{ TicketBytes() int }
+
 // CheckpointStream is a BlockStream for a model with recurrent state. Such a model resumes
 // only at a checkpoint: the rows of a prefix and the state after it.
 //
