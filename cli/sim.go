@@ -46,6 +46,7 @@ func (a *app) simCommand() *cobra.Command {
 	fs.StringVar(&g.Load, "load", "", "a made load instead: "+strings.Join(sim.LoadKinds(), ", ")+"; settings follow: chat,requests=500,rate=2; + joins several (default chat)")
 	fs.StringVar(&g.Nodes, "nodes", "", "[COUNTx]DEVICE[*DEVICES][@LINK][=ROLE], by comma (default "+d.Nodes+")")
 	fs.StringVar(&g.Model, "model", "", "NAME[:q4_k_m|q8_0|fp8|f16][:kv8] (default "+d.Model+")")
+	fs.StringVar(&g.Stages, "stages", "", "auto, off or a number: nodes that the model is split across (default auto)")
 	fs.StringVar(&g.Link, "link", "", "line rate of each node (default "+d.Link+")")
 	fs.StringVar(&g.RTT, "rtt", "", "round trip between nodes (default "+d.RTT+")")
 	fs.StringVar(&f.policies, "policy", "", strings.Join(scheduler.PolicyNames(), ", ")+", or several by comma (default cost)")
@@ -132,6 +133,9 @@ func (a *app) sim(ctx context.Context, f *simFlags) error {
 	}
 	if err := sim.Table(a.env.Out, results); err != nil {
 		return err
+	}
+	if p := o.Nodes[0].Pipeline; p != nil {
+		fmt.Fprintf(a.env.Out, "\nSimulated pipeline, not measured; %s\n", p.Plan.Reason)
 	}
 	if s.Plan {
 		for _, r := range results {

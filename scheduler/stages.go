@@ -28,6 +28,18 @@ type StageModel struct {
 	Active float64
 }
 
+// EvenStageModel has equal layers with these totals, and may be cut anywhere.
+func EvenStageModel(layers int, weights, kv int64) StageModel {
+	var m StageModel
+	for i := range layers {
+		m.Weights, m.KV = append(m.Weights, weights/int64(layers)), append(m.KV, kv/int64(layers))
+		if i > 0 {
+			m.Cuts = append(m.Cuts, i)
+		}
+	}
+	return m
+}
+
 // StageNode is a node that could run a stage.
 type StageNode struct {
 	ID   member.ID
@@ -59,7 +71,8 @@ type StageInput struct {
 	// LeadFirst makes Nodes[0] the first stage of every plan.
 	LeadFirst bool
 	// Previous is the last pipeline of this model. It is reused while it fits and is not much
-	// slower, because new cuts invalidate the stages' weights and prefix caches.
+	// slower, because new cuts invalidate the stages' weights and prefix caches. A spare node
+	// takes the place of one that is gone.
 	Previous []Stage
 }
 

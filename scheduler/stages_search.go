@@ -235,6 +235,9 @@ func (s *stageSearch) previous() (StagePlan, bool) {
 	from := 0
 	for _, st := range s.Previous {
 		node := slices.IndexFunc(s.Nodes, func(n StageNode) bool { return n.ID == st.Node })
+		if node < 0 {
+			node = s.spare(order)
+		}
 		if node < 0 || slices.Contains(order, node) || st.From != from || st.To <= from || !slices.Contains(s.ends, st.To) ||
 			s.bytes(from, st.To) > s.capacity(node, withOffload) {
 			return StagePlan{}, false
@@ -245,6 +248,16 @@ func (s *stageSearch) previous() (StagePlan, bool) {
 		return StagePlan{}, false
 	}
 	return s.estimate(order, ends), true
+}
+
+// spare is the largest node that is neither taken nor a previous stage; -1 if there is none.
+func (s *stageSearch) spare(taken []int) int {
+	for _, node := range slices.Concat(s.largest(gpusOnly), s.largest(allNodes)) {
+		if !slices.Contains(taken, node) && !slices.ContainsFunc(s.Previous, func(st Stage) bool { return st.Node == s.Nodes[node].ID }) {
+			return node
+		}
+	}
+	return -1
 }
 
 // shortage counts as missing what the largest nodes lack when each is filled in turn.

@@ -68,6 +68,9 @@ func TestPlanStages(t *testing.T) {
 		{"previous cuts stay", []int64{24, 24, 24}, func(in *input) {
 			in.Previous = []scheduler.Stage{{Node: in.Nodes[2].ID, To: 37}, {Node: in.Nodes[0].ID, From: 37, To: 80}}
 		}, "c:37 a:43"},
+		{"a spare replaces a lost stage", []int64{24, 24}, func(in *input) {
+			in.Previous = []scheduler.Stage{{Node: "gone", To: 37}, {Node: in.Nodes[0].ID, From: 37, To: 80}}
+		}, "b:37 a:43"},
 	} {
 		in := input{Model: fortyGiB(), Nodes: gpuNodes(c.memory...)}
 		if c.change != nil {

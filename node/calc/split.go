@@ -5,6 +5,8 @@ import (
 	"math"
 
 	"github.com/dustin/go-humanize"
+
+	"tandem/scheduler"
 )
 
 // activationBytes is the size of one number that boxes exchange: 16 bits, as the papers
@@ -25,6 +27,8 @@ type SplitReport struct {
 	// Choose is "data", "pipeline", "tensor", "expert", or "none".
 	Choose string `json:"choose"`
 	Reason string `json:"reason"`
+	// Plan is where tandem would put the layers; nil if it would not run a pipeline.
+	Plan *scheduler.StagePlan `json:"plan,omitempty"`
 }
 
 // SplitCost is one way. DecodeMs and PrefillMs are what the link alone adds.
@@ -47,6 +51,7 @@ func split(m *Model, q *Question, l Link, have *MemoryReport) SplitReport {
 	r := SplitReport{Link: l.label(), Boxes: q.Boxes, Data: SplitCost{Possible: true}, Pipeline: w.pipeline(), Tensor: w.tensor(), Expert: w.expert()}
 	w.room(&r, have)
 	w.choose(&r, have)
+	r.Plan = planStages(m, q, l, have)
 	return r
 }
 

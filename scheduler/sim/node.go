@@ -257,9 +257,17 @@ func (n *node) begin() {
 // stepsAtOnce bounds how many steps of decoding are one event.
 const stepsAtOnce = 64
 
-// stepMs is the time of a step; a prompt longer than a ubatch reads the weights for
-// each.
+// stepMs is the time of a step.
 func (n *node) stepMs(prompt, streams int, attention, context float64) float64 {
+	if p := n.spec.Pipeline; p != nil {
+		return p.stepMs(n, prompt, streams, attention, context)
+	}
+	return n.computeMs(prompt, streams, attention, context)
+}
+
+// computeMs is the time of a step in the engine; a prompt longer than a ubatch reads the
+// weights for each.
+func (n *node) computeMs(prompt, streams int, attention, context float64) float64 {
 	e := &n.spec.Engine
 	ms := 0.0
 	for ; prompt > ubatch; prompt -= ubatch {

@@ -30,6 +30,7 @@ type NodeSpec struct {
 	HostBps    float64     // bytes/s between memory and the engine
 	DiskBps    float64     // bytes/s from disk
 	LinkBps    float64     // goodput of its link, each way, bytes/s
+	Pipeline   *Pipeline   // nil: one machine
 }
 
 // Outage is a time in which a node is dead, or (Frozen) does nothing but loses nothing

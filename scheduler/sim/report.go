@@ -21,6 +21,7 @@ type Report struct {
 }
 
 var reportTemplate = template.Must(template.New("report").Funcs(template.FuncMap{
+	"anySLO":  anySLO,
 	"ms":      func(s Spread) []string { return []string{ms(s.P50), ms(s.P90), ms(s.P99), ms(s.Mean)} },
 	"percent": func(v float64) string { return fmt.Sprintf("%.1f", 100*v) },
 	"gb":      func(v float64) string { return fmt.Sprintf("%.1f", v/1e9) },

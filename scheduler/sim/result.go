@@ -64,6 +64,8 @@ type NodeResult struct {
 
 // Result is what came of a run. Shares are of 1.
 type Result struct {
+	noSLO bool // Met says nothing
+
 	Policy    string
 	Disagg    string
 	Requests  int
@@ -146,6 +148,7 @@ func (s *sim) summary() Result {
 	begin := s.records[0].at
 	r.Seconds = (last - begin).Seconds()
 	r.Rate, r.TokenRate = float64(r.Answered)/max(r.Seconds, 1e-9), float64(written)/max(r.Seconds, 1e-9)
+	r.noSLO = s.o.SLO == SLO{}
 	r.Met = float64(met) / float64(len(s.records))
 	r.Goodput = float64(met) / max((lastArrival-begin).Seconds(), 1e-9)
 	s.nodeResults(&r)
@@ -272,13 +275,23 @@ func (s *series) samples(run *sim) []Sample {
 // Table writes results, a line each.
 func Table(w io.Writer, results []Result) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
-	fmt.Fprintln(t, "policy\tdisagg\thit %\tTTFT p50\tp90\tp99\tmean\tITL p50\tp99\tE2E mean\tanswers/s\ttokens/s\tSLO met %\tlargest\tsmallest\tfetched\tremote\tanswered\t")
+	slo := func(cell string) string {
+		if !anySLO(results) {
+			return ""
+		}
+		return cell + "\t"
+	}
+	fmt.Fprintln(t, "policy\tdisagg\thit %\tTTFT p50\tp90\tp99\tmean\tITL p50\tp99\tE2E mean\tanswers/s\ttokens/s\t"+slo("SLO met %")+"largest\tsmallest\tfetched\tremote\tanswered\t")
 	for _, r := range results {
-		fmt.Fprintf(t, "%s\t%s\t%.1f\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%.2f\t%.0f\t%.1f\t%.2f\t%.2f\t%d\t%d\t%d/%d\t\n", r.Policy, r.Disagg, 100*r.Hit,
+		fmt.Fprintf(t, "%s\t%s\t%.1f\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%.2f\t%.0f\t%s%.2f\t%.2f\t%d\t%d\t%d/%d\t\n", r.Policy, r.Disagg, 100*r.Hit,
 			ms(r.TTFT.P50), ms(r.TTFT.P90), ms(r.TTFT.P99), ms(r.TTFT.Mean), ms(r.ITL.P50), ms(r.ITL.P99), ms(r.E2E.Mean),
-			r.Rate, r.TokenRate, 100*r.Met, r.Largest, r.Smallest, r.Fetched, r.Remote, r.Answered, r.Requests)
+			r.Rate, r.TokenRate, slo(fmt.Sprintf("%.1f", 100*r.Met)), r.Largest, r.Smallest, r.Fetched, r.Remote, r.Answered, r.Requests)
 	}
 	return t.Flush()
+}
+
+func anySLO(results []Result) bool {
+	return slices.ContainsFunc(results, func(r Result) bool { return !r.noSLO })
 }
 
 func ms(d time.Duration) string {

@@ -43,6 +43,7 @@ type Scenario struct {
 	Load       string   `json:"load,omitempty"`  // chat,requests=500
 	Trace      string   `json:"trace,omitempty"` // a file
 	Format     string   `json:"format,omitempty"`
+	Stages     string   `json:"stages,omitempty"` // auto, off or a number
 }
 
 // Default is what fields mean that are empty.
@@ -86,6 +87,7 @@ func (s Scenario) Over(base Scenario) Scenario {
 	text(&base.Load, s.Load)
 	text(&base.Trace, s.Trace)
 	text(&base.Format, s.Format)
+	text(&base.Stages, s.Stages)
 	if len(s.Policies) > 0 {
 		base.Policies = s.Policies
 	}
@@ -156,9 +158,11 @@ func (s Scenario) Options(arrivals []Arrival, traceBlock int) (Options, error) {
 	}
 	o.OneWay, o.Plan = s.OneWay, s.Plan
 	o.Apart = s.Steps == "apart"
+	stages, err := parseStages(s.Stages)
+	fault("stages", err)
 	if len(errs) == 0 {
-		o.Nodes, err = ParseNodes(s.Nodes, model, NodeSpec{Slots: s.Slots, Queue: s.Queue, LinkBps: link, DiskBps: diskRate,
-			RAMTokens: int(ram / float64(o.BytesPerToken)), DiskTokens: int(disk / float64(o.BytesPerToken))})
+		o.Nodes, err = o.arrange(s.Nodes, model, NodeSpec{Slots: s.Slots, Queue: s.Queue, LinkBps: link, DiskBps: diskRate,
+			RAMTokens: int(ram / float64(o.BytesPerToken)), DiskTokens: int(disk / float64(o.BytesPerToken))}, stages)
 		fault("nodes", err)
 	}
 	o.SLO, err = ParseSLO(s.SLO)
@@ -226,6 +230,11 @@ func ParseBytes(text string) (float64, error) {
 // device, *N of them together in a node, their role, and a link of their own. base has
 // what all have in common.
 func ParseNodes(text string, m Model, base NodeSpec) ([]NodeSpec, error) {
+	return parseNodes(text, m, base, false)
+}
+
+// parseNodes is ParseNodes; with asStages it also accepts nodes that cannot hold the weights.
+func parseNodes(text string, m Model, base NodeSpec, asStages bool) ([]NodeSpec, error) {
 	var out []NodeSpec
 	for part := range strings.SplitSeq(text, ",") {
 		part = strings.TrimSpace(part)
@@ -269,7 +278,7 @@ func ParseNodes(text string, m Model, base NodeSpec) ([]NodeSpec, error) {
 		spec.Engine = NewEngine(d, m, devices)
 		spec.HostBps = d.HostGBs * 1e9 * float64(devices)
 		room := d.MemoryGB*1e9*memoryUsed*float64(devices) - m.WeightBytes()
-		if spec.KVTokens = int(room / float64(m.KVBytes())); room <= 0 {
+		if spec.KVTokens = int(room / float64(m.KVBytes())); room <= 0 && !asStages {
 			return nil, bad(fmt.Sprintf("the weights of %s take %.1f GB; %d x %s have %.1f GB for them and KV", m.Name, m.WeightBytes()/1e9, devices, d.Name, d.MemoryGB*memoryUsed*float64(devices)))
 		}
 		if len(out)+count > NodesMax {
