@@ -9,6 +9,7 @@ import (
 	"syscall"
 
 	"tandem/cli"
+	_ "tandem/cpucheck" // explains an illegal instruction before it happens
 )
 
 func main() {
