@@ -48,7 +48,7 @@ RUN CUDA_ARCHITECTURES="${CUDA_ARCHITECTURES}" /backends.sh --source /ggml --out
 
 FROM debian:trixie-slim AS vulkan
 # NVIDIA's Vulkan driver, mounted from the host, needs the GLVND libraries and libXext.
-RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates libstdc++6 libvulkan1 mesa-vulkan-drivers \
+RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates libgomp1 libstdc++6 libvulkan1 mesa-vulkan-drivers \
     libglvnd0 libgl1 libglx0 libegl1 libgles2 libxext6 && rm -rf /var/lib/apt/lists/*
 COPY --from=build-vulkan /backends /usr/local/bin/backends
 COPY --from=build /out/tandem /usr/local/bin/tandem
@@ -62,7 +62,7 @@ ENTRYPOINT ["tandem"]
 
 # The driver (libcuda) comes from the host: docker run --gpus all.
 FROM nvidia/cuda:${CUDA}-base-ubuntu24.04 AS cuda
-RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates libstdc++6 libcublas-12-8 && rm -rf /var/lib/apt/lists/*
+RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates libgomp1 libstdc++6 libcublas-12-8 && rm -rf /var/lib/apt/lists/*
 COPY --from=build-cuda /backends /usr/local/bin/backends
 COPY --from=build /out/tandem /usr/local/bin/tandem
 COPY --from=build --chown=65532:65532 /out/data /data
@@ -75,7 +75,7 @@ ENTRYPOINT ["tandem"]
 
 # CPU only: the last stage is the one that is built without --target.
 FROM debian:${DEBIAN}-slim AS cpu
-RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates libstdc++6 && rm -rf /var/lib/apt/lists/*
+RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates libgomp1 libstdc++6 && rm -rf /var/lib/apt/lists/*
 COPY --from=build /out/tandem /usr/local/bin/tandem
 COPY --from=build --chown=65532:65532 /out/data /data
 ENV NODE_DATA_DIR=/data NODE_LISTEN=0.0.0.0:9494 HOME=/data

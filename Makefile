@@ -6,7 +6,9 @@
 # ARCH=x86-64-v3 makes a binary for other machines. The module leaves out ggml's
 # AMX sources, so on processors that have AMX its users must not see that.
 ARCH ?= native
-export CGO_CFLAGS := -O3 -march=$(ARCH) -U__AMX_INT8__ -Wno-stringop-overflow
+# On ARM, -march=native can miss features that -mcpu=native finds.
+CPU_FLAG := $(if $(filter native-aarch64 native-arm64,$(ARCH)-$(shell uname -m)),-mcpu,-march)
+export CGO_CFLAGS := -O3 $(CPU_FLAG)=$(ARCH) -U__AMX_INT8__ -Wno-stringop-overflow
 export CGO_CXXFLAGS := $(CGO_CFLAGS)
 export GOFLAGS := -buildvcs=false -trimpath
 
@@ -18,13 +20,15 @@ TAGS = $(shell test -e /usr/include/rdma/fabric.h && echo fabric)
 VERSION := $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
 LDFLAGS := -s -w -X tandem/node.Version=$(VERSION)
 PREFIX ?= /usr/local
+export TANDEM_TEST_ENGINE ?= $(CURDIR)/build/engine
 
-.PHONY: help run build model install test test-deps test-go test-model test-compat test-upgrade test-web test-e2e test-gpu lint lint-scripts bench bench-kv netlab fuzz soak backends release image webui clean
+.PHONY: help run build model engine install test test-deps test-go test-model test-compat test-upgrade test-install test-web test-e2e test-gpu lint lint-scripts bench bench-kv netlab fuzz soak backends release image webui clean
 
 help: ## list the targets
 	@grep -E '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | column -t -s "$$(printf '\t')"
 
-run: build model ## build, get the default model, start, print the address
+run: build model ## build, get the default model and an engine for the GPU, start, print the address
+	@bin/node engine install --if-gpu || echo 'The GPU stays unused until `bin/node engine install` succeeds.'
 	bin/node
 
 build: ## build bin/node
@@ -34,10 +38,14 @@ build: ## build bin/node
 model: build ## get SmolLM2-135M-Instruct unless it is here
 	@tools/default-model.sh bin/node
 
+engine: build ## prepare build/engine, the stock llama.cpp of tests and benchmarks
+	tools/engine/prepare.sh
+
 # It does not build: root may have no Go, and would leave files of its own.
 install: ## install bin/node, which is built, as $(PREFIX)/bin/tandem, and bin/backends beside it
 	@test -x bin/node || { echo 'there is no bin/node; run `make build` first, without sudo' >&2; exit 1; }
-	install -D -m 755 bin/node $(DESTDIR)$(PREFIX)/bin/tandem
+	mkdir -p $(DESTDIR)$(PREFIX)/bin
+	install -m 755 bin/node $(DESTDIR)$(PREFIX)/bin/tandem
 	@if [ -d bin/backends ]; then install -D -m 644 -t $(DESTDIR)$(PREFIX)/bin/backends bin/backends/*; fi
 
 test: test-deps ## everything that CI runs; ends with a list of what was skipped
@@ -51,7 +59,7 @@ gotest = go run gotest.tools/gotestsum@v1.13.0 --format standard-quiet --hide-su
 # Tests of node/engine/llama that need a trained model.
 MODEL_TESTS := ^Test(RealModel|RestoredReal)$$
 
-test-go: test-deps ## unit, transcript, fuzz-seed and in-process tests, with the race detector
+test-go: test-deps engine ## unit, transcript, fuzz-seed and in-process tests, with the race detector
 	$(call gotest,race) -race -tags '$(TAGS)' -timeout 20m -skip '$(MODEL_TESTS)' ./...
 	$(call gotest,no-rdma) ./xfer/fabric
 
@@ -67,6 +75,10 @@ OLD := build/upgrade/tandem-$(FROM)
 test-upgrade: build $(OLD) ## rolling upgrade of three nodes under load, from FROM=commit or OLD=binary; not in CI
 	python3 tools/compat/upgrade.py --old $(OLD) --new bin/node
 
+test-install: ## archive, .deb and `make install` as an ordinary user; arm64 under qemu-user; as root, not in CI
+	tools/release/release.sh x86-64-v3 arm64
+	python3 tools/e2e/installed.py --release build/release
+
 build/upgrade/tandem-%:
 	@git cat-file -e '$*^{commit}' || { echo 'this clone lacks commit $*; fetch it, or name a binary with OLD=' >&2; exit 1; }
 	source=$$(mktemp -d) && trap 'rm -rf "$$source"' EXIT && git archive '$*' | tar -x -C "$$source" && \
@@ -75,7 +87,7 @@ build/upgrade/tandem-%:
 test-web: ## unit tests of the page and a check that webui/dist is built from webui/src
 	tools/with-test-tools.sh npm --prefix webui run check
 
-test-e2e: test-deps build ## SDKs, README commands, the page in Chromium and the case files against bin/node
+test-e2e: test-deps engine ## SDKs, README commands, the page in Chromium and the case files against bin/node
 	tools/with-test-tools.sh tools/e2e/run.sh
 
 test-gpu: ## the engine on a GPU, or on Mesa's Vulkan on the CPU, against the CPU
@@ -111,7 +123,7 @@ soak: build ## ten minutes of clients that cancel, stall and send rubbish
 backends: ## build ggml's Vulkan backend into bin/backends (BACKENDS="vulkan cuda" for both)
 	tools/release/backends.sh $(or $(BACKENDS),vulkan)
 
-release: ## archives for others in build/release, with licences and bill of materials (RELEASE="x86-64-v3 arm64")
+release: ## archives and Debian packages in build/release, with licences and bill of materials (RELEASE="x86-64-v3 arm64")
 	tools/release/release.sh $(RELEASE)
 
 image: ## the container image tandem (TARGET=cpu, vulkan, cuda)

@@ -41,6 +41,9 @@ type service struct {
 // machineService is where that of the machine is.
 var machineService = service{system: true, unit: "/etc/systemd/system/" + unitName, config: "/etc/tandem/config.yaml"}
 
+// packagedService is that of the Debian package.
+var packagedService = service{system: true, unit: "/usr/lib/systemd/system/" + unitName, config: machineService.config}
+
 // installedOr is s, or another service if only that one is installed.
 func (s *service) installedOr(other *service) *service {
 	if _, err := os.Stat(s.unit); errors.Is(err, os.ErrNotExist) {
@@ -211,6 +214,12 @@ func (s *service) settle(given map[string][]string, home string) error {
 			given[name] = []string{absolute(v[0])}
 		}
 	}
+	if v := given["engine"]; len(v) > 0 && v[0] != "auto" && v[0] != "embedded" {
+		given["engine"] = []string{absolute(v[0])}
+	}
+	if v := given["draft-model"]; len(v) > 0 && node.IsPath(v[0]) {
+		given["draft-model"] = []string{absolute(v[0])}
+	}
 	if file := given["secret-file"]; s.system && len(file) > 0 && file[0] != "" {
 		secret, err := os.ReadFile(file[0])
 		if err != nil {
@@ -235,7 +244,7 @@ func (s *service) check(given map[string][]string) error {
 	if _, ok := given["data-dir"]; ok && s.system {
 		return errors.New("--data-dir: the service of the machine keeps its data in /var/lib/tandem, the only folder that it may write; allowed: --user, or none")
 	}
-	for _, path := range append([]string{s.executable}, append(given["model"], given["backends"]...)...) {
+	for _, path := range slices.Concat([]string{s.executable}, given["model"], given["draft-model"], given["backends"], given["engine"]) {
 		if s.system && (strings.HasPrefix(path, "/home/") || strings.HasPrefix(path, "/root/")) {
 			return fmt.Errorf("%s: the service of the machine does not see home folders; allowed: a place that everybody may read, such as /usr/local, or --user", path)
 		}
@@ -251,7 +260,7 @@ func (s *service) write(given map[string][]string, force bool) error {
 	settings := settingsYAML(given)
 	old, err := os.ReadFile(s.config)
 	switch {
-	case err == nil && len(given) > 0 && !bytes.Equal(old, settings) && !force:
+	case err == nil && len(given) > 0 && len(old) > 0 && !bytes.Equal(old, settings) && !force:
 		return usageError{fmt.Errorf("%s has other settings already; change them there, or replace them with --force", s.config)}
 	case err == nil && len(given) == 0: // it keeps what it has
 	case err != nil && !errors.Is(err, os.ErrNotExist):
@@ -309,6 +318,7 @@ func (s *service) text() string {
 	}
 	add("# A bad setting (status 2) does not become good by starting again.",
 		"Restart=on-failure", "RestartSec=2", "RestartPreventExitStatus=2", "WatchdogSec=60",
+		"# The node restarts an engine worker that runs out of memory.", "OOMPolicy=continue",
 		"# Answers that run get 30 s, KV blocks that are only in memory 20 s, the rest is for cancelling.",
 		"KillSignal=SIGTERM", "KillMode=mixed", "TimeoutStartSec=120", "TimeoutStopSec=120",
 		"LimitNOFILE=65536", "LimitMEMLOCK=infinity", "UMask=0077",
@@ -381,7 +391,7 @@ func (a *app) serviceStatusCommand() *cobra.Command {
 				return err
 			}
 			if !ofUser {
-				s = s.installedOr(&machineService)
+				s = s.installedOr(&machineService).installedOr(&packagedService)
 			}
 			st, err := s.state(cmd.Context())
 			if err != nil {

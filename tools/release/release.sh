@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
 # Builds what is given to others: one archive per processor with the program, its bill
-# of materials and licences, shell completion, dashboard and alerts; and SHA256SUMS.
+# of materials and licences, shell completion, manual, dashboard and alerts; the same as a
+# Debian package; and SHA256SUMS.
 #
 #   release.sh [--out DIR] [PROCESSOR...]     x86-64-v3 (default), x86-64-v2, x86-64-v4, arm64
 #
-# x86-64-v3 is any PC since about 2015 (AVX2). On one that is older the program ends with
-# "Illegal instruction": x86-64-v2 is for that, several times slower. arm64 means
+# x86-64-v3 is any PC since about 2015 (AVX2). On one that is older the program refuses
+# to start: x86-64-v2 is for that, several times slower. arm64 means
 # ARMv8.2 with dot products and half precision: Raspberry Pi 5, Apple and Ampere, not the
 # Pi 4. It is built here if this is arm64, or with aarch64-linux-gnu-g++ (Debian:
 # g++-aarch64-linux-gnu). The same commit gives the same bytes with the same compilers.
@@ -64,8 +65,13 @@ for processor in "${processors[@]}"; do
     echo "this machine cannot run it: no files for completion; \`tandem completion SHELL\` prints them there"
     rmdir "$folder/completion"
   fi
-  cp -r README.md CHANGELOG.md ship "$folder"
+  cp -r README.md CHANGELOG.md docs ship "$folder"
+  if command -v dpkg-deb >/dev/null; then
+    tools/release/deb.sh "$folder" "$GOARCH" "$out/$name.deb"
+  else
+    echo "SKIP $name.deb: dpkg-deb is not installed"
+  fi
   tar --sort=name --mtime="@$SOURCE_DATE_EPOCH" --owner=0 --group=0 --numeric-owner -C "$out" -cf - "$name" | gzip -9n >"$out/$name.tar.gz"
   rm -rf "$folder"
 done
-(cd "$out" && sha256sum tandem-"$VERSION"-*.tar.gz | tee SHA256SUMS)
+(cd "$out" && sha256sum tandem-"$VERSION"-linux-* | tee SHA256SUMS)

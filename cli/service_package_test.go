@@ -1,0 +1,21 @@
+package cli
+
+import (
+	"os"
+	"regexp"
+	"testing"
+)
+
+func TestPackagedUnitIsTheInstalledOne(t *testing.T) {
+	s := machineService
+	s.executable = "/usr/bin/tandem"
+	packaged, err := os.ReadFile("../ship/tandem.service")
+	if err != nil {
+		t.Fatal(err)
+	}
+	// The groups depend on the machine; the package creates them.
+	varying := regexp.MustCompile(`(?m)^(#|SupplementaryGroups=).*\n`)
+	if want := varying.ReplaceAllString(s.text(), ""); varying.ReplaceAllString(string(packaged), "") != want {
+		t.Errorf("ship/tandem.service differs from the unit of `tandem service install`:\n%s", want)
+	}
+}
