@@ -281,8 +281,6 @@ void llama_log_set(ggml_log_callback log_callback, void * user_data);
 ggml_abort_callback_t ggml_set_abort_callback(ggml_abort_callback_t callback);
 
 const struct ggml_type_traits * ggml_get_type_traits(enum ggml_type type);
-const char * ggml_get_name(const struct ggml_tensor * tensor);
-size_t ggml_nbytes(const struct ggml_tensor * tensor);
 int ggml_cpu_has_avx2(void);
 void ggml_cpu_fp16_to_fp32(const uint16_t * x, float * y, int64_t n);
 

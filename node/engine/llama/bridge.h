@@ -125,11 +125,9 @@ typedef struct { int64_t wall_ns, cpu_ns; } td_timing;
 
 // td_decode begins to compute the first n entries of the batch on the thread of m.
 // One byte is written to options.done when td_decoded can tell the result; until
-// then nothing else may be called with m. If rows is not NULL, it has the input of the
-// first layer for each entry, and the tokens are ignored.
-void td_decode(td_model * m, int32_t n, float * rows);
+// then nothing else may be called with m.
+void td_decode(td_model * m, int32_t n);
 int td_decoded(td_model * m, td_timing * timing, td_error * err);
-uintptr_t td_context(td_model * m);
 void td_set_threads(td_model * m, int32_t n);
 bool td_seq_remove(td_model * m, int32_t seq, int32_t from);
 

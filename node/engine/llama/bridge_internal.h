@@ -105,7 +105,7 @@ void apply_adapters(td_model & m, const td_options & o);
 
 // decode_batch computes the first n entries of m's batch to completion and returns what
 // llama_decode returns; err tells more of anything but 0 and 1.
-int decode_batch(td_model & m, int32_t n, td_error * err, float * rows = nullptr);
+int decode_batch(td_model & m, int32_t n, td_error * err);
 
 // describe_kv finds out how the rows of sequence 0, which holds some, look. It
 // throws if they cannot be moved.

@@ -238,11 +238,10 @@ void index_vocab(td_model & m) {
 
 } // namespace
 
-int decode_batch(td_model & m, int32_t n, td_error * err, float * rows) {
+int decode_batch(td_model & m, int32_t n, td_error * err) {
     llama_batch b{};
     b.n_tokens = n;
-    b.token = rows ? nullptr : m.token.data();
-    b.embd = rows;
+    b.token = m.token.data();
     b.pos = m.pos.data();
     b.n_seq_id = m.n_seq.data();
     b.seq_id = m.seq_ptr.data();
@@ -377,12 +376,12 @@ extern "C" td_batch td_get_batch(td_model * m) {
     return td_batch{m->token.data(), m->pos.data(), m->seq.data(), m->logits.data()};
 }
 
-extern "C" void td_decode(td_model * m, int32_t n, float * rows) {
-    m->thread->start([m, n, rows] {
+extern "C" void td_decode(td_model * m, int32_t n) {
+    m->thread->start([m, n] {
         auto & d = m->decoded;
         d.rc = guarded(&d.err, int(TD_FAILED), [&]() -> int {
             stopwatch watch;
-            int rc = decode_batch(*m, n, &d.err, rows);
+            int rc = decode_batch(*m, n, &d.err);
             d.timing = watch.read();
             return rc == 0 ? TD_OK : rc == 1 ? TD_NO_ROOM : TD_FAILED;
         });
@@ -394,8 +393,6 @@ extern "C" int td_decoded(td_model * m, td_timing * timing, td_error * err) {
     *err = m->decoded.err;
     return m->decoded.rc;
 }
-
-extern "C" uintptr_t td_context(td_model * m) { return reinterpret_cast<uintptr_t>(m->ctx); }
 
 extern "C" void td_set_threads(td_model * m, int32_t n) { llama_set_n_threads(m->ctx, n, n); }
 

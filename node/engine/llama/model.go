@@ -122,10 +122,7 @@ func (m *model) Vocab() engine.Vocab { return m.vocab }
 
 func (m *model) Info() engine.Info { return m.info }
 
-func (m *model) Decode(b *engine.Batch) error { return m.decode(b, nil) }
-
-// decode computes a batch from pinned rows of activations, or from its tokens if rows is nil.
-func (m *model) decode(b *engine.Batch, rows []float32) error {
+func (m *model) Decode(b *engine.Batch) error {
 	n := b.Len()
 	if n == 0 || n > len(m.token) {
 		return fmt.Errorf("llama: a batch has 1 to %d tokens, this one %d", len(m.token), n)
@@ -148,7 +145,7 @@ func (m *model) decode(b *engine.Batch, rows []float32) error {
 		}
 	}
 	m.decoded = 0
-	C.td_decode(m.c, C.int32_t(n), (*C.float)(unsafe.SliceData(rows)))
+	C.td_decode(m.c, C.int32_t(n))
 	m.done.wait()
 	switch C.td_decoded(m.c, &m.timing, &m.err) {
 	case C.TD_OK:

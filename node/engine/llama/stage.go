@@ -1,7 +1,6 @@
 package llama
 
 // #include "abi.h"
-// #include "bridge.h"
 import "C"
 
 import (
@@ -21,9 +20,8 @@ type stage struct {
 
 func loadStage(ctx context.Context, o Options) (engine.Backend, error) {
 	port, err := stageio.Open(engine.LoadOptions(o), stageio.Library{
-		GetName: uintptr(C.ggml_get_name), NBytes: uintptr(C.ggml_nbytes), TypeTraits: uintptr(C.ggml_get_type_traits),
 		TensorGet: uintptr(C.ggml_backend_tensor_get), TensorSet: uintptr(C.ggml_backend_tensor_set),
-		LogitsIth: uintptr(C.llama_get_logits_ith), Types: C.GGML_TYPE_COUNT, Inject: true,
+		TypeTraits: uintptr(C.ggml_get_type_traits), Types: C.GGML_TYPE_COUNT,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("llama: %w", err)
@@ -38,7 +36,7 @@ func loadStage(ctx context.Context, o Options) (engine.Backend, error) {
 }
 
 func (s *stage) DecodeStage(b *engine.Batch, in, out []float32) error {
-	return s.port.Step(uintptr(C.td_context(s.c)), b, in, out, s.decode)
+	return s.port.Step(b, in, out, s.model.Decode)
 }
 
 func (s *stage) Decode(*engine.Batch) error { return stageio.ErrDecode }

@@ -5,5 +5,10 @@
 // evaluation callback and stops the graph there. The callback is C, because it runs for every
 // graph node. The first stage reads embedding rows from disk; see package slice.
 //
+// Input takes the same route: the model is given placeholder tokens, and the callback overwrites
+// their embeddings. Each placeholder is its sequence's id, which reveals how llama.cpp interleaved
+// the sequences into micro-batches. llama_batch.embd would not do: the embedded build aborts on it
+// for glm4moe, and rebuilds its graph for every such step.
+//
 // A Port belongs to the goroutine that owns its model.
 package stageio

@@ -25,26 +25,21 @@ var (
 
 // Library holds the addresses of C functions in one build of llama.cpp.
 type Library struct {
-	GetName, NBytes, TypeTraits uintptr // ggml_get_name, ggml_nbytes, ggml_get_type_traits
-	TensorGet, TensorSet        uintptr // ggml_backend_tensor_get, ggml_backend_tensor_set
-	LogitsIth                   uintptr // llama_get_logits_ith
-	Types                       int     // GGML_TYPE_COUNT
-
-	// Inject is for builds that reuse their compute graph only with token input. Where it can,
-	// the Port then overwrites the embeddings of placeholder tokens.
-	Inject bool
+	TensorGet, TensorSet uintptr // ggml_backend_tensor_get, ggml_backend_tensor_set
+	TypeTraits           uintptr // ggml_get_type_traits
+	Types                int     // GGML_TYPE_COUNT
 }
 
 // Port is the input and output of one loaded stage.
 type Port struct {
-	c      *C.tap
-	index  *slice.Index
-	inject bool
-	table  *os.File // token embeddings; nil after the first stage
-	row    []byte
+	c     *C.tap
+	index *slice.Index
+	table *os.File // token embeddings; nil after the first stage
+	row   []byte
 
-	embedded, shuffled, tags []float32
-	batch                    engine.Batch
+	embedded    []float32
+	next, order []int32 // see tap.h
+	batch       engine.Batch
 }
 
 // Open prepares the stage that o describes, before its model is loaded.
@@ -59,11 +54,9 @@ func Open(o engine.LoadOptions, lib Library) (*Port, error) {
 	if o.Embeddings || o.Projector != "" {
 		return nil, errors.New("a pipeline stage supports neither embeddings nor images; run the model on one node")
 	}
-	p := &Port{c: (*C.tap)(C.malloc(C.sizeof_tap)), index: x, inject: lib.Inject}
+	p := &Port{c: (*C.tap)(C.malloc(C.sizeof_tap)), index: x}
 	clear(unsafe.Slice((*byte)(unsafe.Pointer(p.c)), C.sizeof_tap))
-	p.c.width, p.c.logits = C.size_t(x.Width), slice.StubTokens
-	p.c.lib = C.tap_library{name: C.uintptr_t(lib.GetName), nbytes: C.uintptr_t(lib.NBytes), traits: C.uintptr_t(lib.TypeTraits),
-		get: C.uintptr_t(lib.TensorGet), set: C.uintptr_t(lib.TensorSet), logits: C.uintptr_t(lib.LogitsIth)}
+	p.c.width, p.c.get, p.c.set, p.c.traits = C.size_t(x.Width), C.uintptr_t(lib.TensorGet), C.uintptr_t(lib.TensorSet), C.uintptr_t(lib.TypeTraits)
 	for i, c := range fmt.Sprint("l_out-", x.To-x.From-1) {
 		p.c.layer[i] = C.char(c)
 	}
@@ -98,9 +91,8 @@ func (p *Port) openTable(path string, types int) (err error) {
 // Callback returns cb_eval and cb_eval_user_data for the model's context.
 func (p *Port) Callback() (function, data unsafe.Pointer) { return C.tap_eval, unsafe.Pointer(p.c) }
 
-// Step implements engine.StageBackend.DecodeStage for a llama_context. decode computes a batch
-// from rows, which are pinned, or from its tokens if rows is nil.
-func (p *Port) Step(context uintptr, b *engine.Batch, in, out []float32, decode func(b *engine.Batch, rows []float32) error) (err error) {
+// Step implements engine.StageBackend.DecodeStage, given the Decode of the underlying model.
+func (p *Port) Step(b *engine.Batch, in, out []float32, decode func(*engine.Batch) error) (err error) {
 	if err := p.check(b, in, out); err != nil {
 		return err
 	}
@@ -111,35 +103,36 @@ func (p *Port) Step(context uintptr, b *engine.Batch, in, out []float32, decode 
 	}
 	var pins runtime.Pinner
 	defer pins.Unpin()
-	pin := func(values []float32) *C.float {
-		pins.Pin(&values[0])
-		return (*C.float)(&values[0])
+	c, n := p.c, b.Len()
+	c.rows, c.written, c.read, c.failed = C.size_t(n), 0, 0, false
+	c.in, c.out = (*C.float)(pin(&pins, in)), (*C.float)(pin(&pins, out))
+	c.next, c.order = (*C.int32_t)(pin(&pins, resize(&p.next, n))), (*C.int32_t)(pin(&pins, resize(&p.order, n)))
+	defer func() { c.rows, c.in, c.out, c.next, c.order = 0, nil, nil, nil, nil }()
+	for seq := range c.pending {
+		c.pending[seq] = -1
 	}
-	c, n, ordered := p.c, b.Len(), keepsOrder(b.Seq)
-	c.rows, c.injected, c.read, c.tagged, c.overrun = C.size_t(n), 0, 0, 0, false
-	defer func() { c.rows, c.in, c.out, c.tags = 0, nil, nil, nil }()
-	if rows := pin(in); p.inject && ordered {
-		c.in, in = rows, nil
-	}
-	if len(out) > 0 && ordered {
-		c.out = pin(out)
-	} else if len(out) > 0 {
-		c.out, c.tags = pin(resize(&p.shuffled, len(out))), pin(resize(&p.tags, n*slice.StubTokens))
+	for i, seq := range slices.Backward(b.Seq) {
+		p.next[i], c.pending[seq] = int32(c.pending[seq]), C.int32_t(i)
 	}
 	p.batch.Reset()
-	for i := range n {
-		p.batch.Add(0, int(b.Pos[i]), b.Seq[i], len(out) > 0 || b.Logits[i])
+	for i, seq := range b.Seq { // llama.cpp computes the last layer only for entries with logits
+		p.batch.Add(seq, int(b.Pos[i]), seq, len(out) > 0 || b.Logits[i])
 	}
-	if err := decode(&p.batch, in); err != nil {
+	if err := decode(&p.batch); err != nil {
 		return err
 	}
-	if bool(c.overrun) || c.in != nil && c.injected != c.rows || c.out != nil && c.read != c.rows {
-		return fmt.Errorf("this llama.cpp build cannot run the stage: of %d rows it took %d and returned %d", n, c.injected, c.read)
-	}
-	if c.tags != nil {
-		return p.reorder(context, n, out)
+	if bool(c.failed) || c.written != c.rows || c.out != nil && c.read != c.rows {
+		return fmt.Errorf("this llama.cpp build cannot run the stage: of %d rows it took %d and returned %d", n, c.written, c.read)
 	}
 	return nil
+}
+
+func pin[T any](pins *runtime.Pinner, values []T) *T {
+	if len(values) == 0 {
+		return nil
+	}
+	pins.Pin(&values[0])
+	return &values[0]
 }
 
 func (p *Port) check(b *engine.Batch, in, out []float32) error {
@@ -153,20 +146,12 @@ func (p *Port) check(b *engine.Batch, in, out []float32) error {
 	switch {
 	case n == 0 || len(b.Pos) != n || len(b.Seq) != n || len(b.Logits) != n:
 		return fmt.Errorf("a batch has %d tokens, %d positions, %d sequence ids and %d output flags; want equally many, at least 1", n, len(b.Pos), len(b.Seq), len(b.Logits))
+	case slices.Min(b.Seq) < 0 || slices.Max(b.Seq) >= C.TAP_SEQUENCES:
+		return fmt.Errorf("sequence ids are %d to %d, allowed are 0 to %d", slices.Min(b.Seq), slices.Max(b.Seq), C.TAP_SEQUENCES-1)
 	case len(in) != wantIn || len(out) != wantOut:
 		return fmt.Errorf("a batch of %d tokens has %d input and %d output values, want %d and %d", n, len(in), len(out), wantIn, wantOut)
 	}
 	return nil
-}
-
-// keepsOrder reports whether llama.cpp is certain to compute a batch in its given order: it has
-// one sequence, or one token each of ascending sequences.
-func keepsOrder(seq []engine.SeqID) bool {
-	single, ascending := true, true
-	for i := 1; i < len(seq); i++ {
-		single, ascending = single && seq[i] == seq[0], ascending && seq[i] > seq[i-1]
-	}
-	return single || ascending
 }
 
 // lookUp converts embedding rows with the function that llama.cpp's own lookup uses.
@@ -185,21 +170,7 @@ func (p *Port) lookUp(tokens []engine.Token) ([]float32, error) {
 	return rows, nil
 }
 
-// reorder copies n rows from the order of computation into that of the batch.
-func (p *Port) reorder(context uintptr, n int, out []float32) error {
-	width, seen := p.index.Width, make([]bool, n)
-	for i := range n {
-		row := int(C.tap_row(p.c, C.uintptr_t(context), C.int32_t(i)))
-		if row < 0 || seen[row] {
-			return fmt.Errorf("this llama.cpp build cannot run the stage: it returned no row for batch entry %d", i)
-		}
-		seen[row] = true
-		copy(out[i*width:][:width], p.shuffled[row*width:])
-	}
-	return nil
-}
-
-func resize(buffer *[]float32, n int) []float32 {
+func resize[T any](buffer *[]T, n int) []T {
 	*buffer = slices.Grow((*buffer)[:0], n)[:n]
 	return *buffer
 }

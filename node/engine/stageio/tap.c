@@ -2,7 +2,7 @@
 
 #include <string.h>
 
-enum { type_f32 = 0 };
+enum { type_f32 = 0, type_i32 = 26 };
 
 // The leading fields of ggml_type_traits.
 typedef struct {
@@ -13,50 +13,83 @@ typedef struct {
     void (*to_float)(const void *, float *, int64_t);
 } traits;
 
-typedef void (*transfer)(void * tensor, void * data, size_t offset, size_t size);
+// The leading fields of ggml_tensor.
+typedef struct tensor {
+    int32_t type;
+    void * buffer;
+    int64_t ne[4];
+    size_t nb[4];
+    int32_t op, op_params[16], flags;
+    struct tensor * src[10];
+    struct tensor * view_src;
+    size_t view_offs;
+    void * data;
+    char name[64];
+} tensor;
 
-// move transfers the rows of one micro-batch, and advances done by their number.
-static void move(tap * t, uintptr_t function, void * tensor, const float * rows, size_t width, size_t * done) {
-    size_t bytes = ((size_t (*)(void *)) t->lib.nbytes)(tensor), row = width * sizeof(float);
-    if (bytes % row != 0 || bytes / row > t->rows - *done) {
-        t->overrun = true;
-        return;
-    }
-    ((transfer) function)(tensor, (void *) (rows + *done * width), 0, bytes);
-    *done += bytes / row;
+typedef void (*transfer)(tensor *, void * data, size_t offset, size_t size);
+
+static bool is_lookup(const tensor * x) {
+    return x->src[0] && x->src[1] && x->src[1]->type == type_i32 && strcmp(x->src[0]->name, "token_embd.weight") == 0;
 }
 
-bool tap_eval(void * tensor, bool ask, void * user_data) {
-    tap * t = user_data;
-    const char * name = ((const char * (*)(void *)) t->lib.name)(tensor);
-    bool input = t->in && strcmp(name, "inp_embd") == 0;
-    bool output = t->out && strcmp(name, t->layer) == 0;
-    bool head = t->tags && strcmp(name, "result_output") == 0;
-    if (ask) {
-        return input || output || head;
-    }
-    if (input) {
-        move(t, t->lib.set, tensor, t->in, t->width, &t->injected);
-    } else if (output) {
-        move(t, t->lib.get, tensor, t->out, t->width, &t->read);
-        return t->tags != NULL;
-    } else if (head) {
-        // llama.cpp maps logits back to batch entries, so row numbers written in their place
-        // reveal how it reordered the batch.
-        for (size_t i = t->tagged; i < t->read; i++) {
-            t->tags[i * t->logits] = (float) i;
+static bool has_rows(const tap * t, const tensor * x, size_t n) {
+    return x->type == type_f32 && (size_t) x->ne[0] == t->width && (size_t) x->ne[1] == n && x->ne[2] * x->ne[3] == 1 &&
+           x->nb[1] == t->width * sizeof(float);
+}
+
+// move transfers the rows of a micro-batch, with one call per run of consecutive batch entries.
+static void move(const tap * t, uintptr_t function, tensor * x, float * rows, const int32_t * entries, size_t n) {
+    for (size_t from = 0, to = 1; to <= n; to++) {
+        if (to == n || entries[to] != entries[to - 1] + 1) {
+            ((transfer) function)(x, rows + (size_t) entries[from] * t->width, from * x->nb[1], (to - from) * x->nb[1]);
+            from = to;
         }
-        move(t, t->lib.set, tensor, t->tags, t->logits, &t->tagged);
     }
+}
+
+static bool write_input(tap * t, tensor * x) {
+    size_t n = (size_t) x->ne[1];
+    if (n > t->rows - t->written || !has_rows(t, x, n)) {
+        return false;
+    }
+    int32_t * entries = t->order + t->written;
+    ((transfer) t->get)(x->src[1], entries, 0, n * sizeof *entries);
+    for (size_t i = 0; i < n; i++) {
+        int32_t seq = entries[i];
+        if (seq < 0 || seq >= TAP_SEQUENCES || t->pending[seq] < 0) {
+            return false;
+        }
+        entries[i] = t->pending[seq];
+        t->pending[seq] = t->next[entries[i]];
+    }
+    move(t, t->set, x, t->in, entries, n);
+    t->written += n;
     return true;
 }
 
-int32_t tap_row(const tap * t, uintptr_t context, int32_t entry) {
-    const float * tag = ((const float * (*)(uintptr_t, int32_t)) t->lib.logits)(context, entry);
-    return tag && *tag >= 0 && *tag < (float) t->tagged ? (int32_t) *tag : -1;
+static bool read_output(tap * t, tensor * x) {
+    size_t n = t->written - t->read;
+    if (!has_rows(t, x, n)) {
+        return false;
+    }
+    move(t, t->get, x, t->out, t->order + t->read, n);
+    t->read += n;
+    return true;
 }
 
-static const traits * traits_of(const tap * t, int32_t type) { return ((const traits * (*)(int32_t)) t->lib.traits)(type); }
+bool tap_eval(void * node, bool ask, void * user_data) {
+    tap * t = user_data;
+    tensor * x = node;
+    bool input = t->rows > 0 && is_lookup(x);
+    if (ask) {
+        return input || (t->out && strcmp(x->name, t->layer) == 0);
+    }
+    t->failed |= !(input ? write_input(t, x) : read_output(t, x));
+    return input; // false skips the output head
+}
+
+static const traits * traits_of(const tap * t, int32_t type) { return ((const traits * (*)(int32_t)) t->traits)(type); }
 
 size_t tap_row_bytes(const tap * t, int32_t type) {
     const traits * k = traits_of(t, type);

@@ -9,8 +9,9 @@ import (
 	"tandem/node/models/gguf"
 )
 
-// StubTokens is the size of the placeholder vocabulary of stages before the last.
-const StubTokens = 32
+// StubTokens is the size of the placeholder vocabulary of stages before the last: one token
+// for each sequence id.
+const StubTokens = 256
 
 // tensor is a tensor of a slice.
 type tensor struct {
@@ -29,7 +30,7 @@ func (m *Model) zeros(name string, rows int) tensor {
 	const block, blockBytes = 32, 18 // of Q4_0
 	t := gguf.Tensor{Name: name, Type: gguf.F16, Shape: []uint64{uint64(m.Width), uint64(rows)}}
 	t.Bytes = 2 * t.Elements()
-	if rows > StubTokens && m.Width%block == 0 {
+	if m.Width%block == 0 {
 		t.Type, t.Bytes = gguf.Q4_0, t.Elements()/block*blockBytes
 	}
 	return tensor{Tensor: t}

@@ -1,0 +1,237 @@
+package stagetest
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"fmt"
+	"math"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"tandem/node/engine"
+	"tandem/node/models"
+	"tandem/node/models/gguf"
+	"tandem/node/models/gguf/gguftest"
+	"tandem/node/models/slice"
+)
+
+// publishedDepths are layer counts of released models. llama.cpp derives a model's size class
+// from that count, and for some architectures its arithmetic too.
+var publishedDepths = map[string][]int{
+	"llama": {32, 80}, "qwen2": {28, 48, 64, 80}, "qwen3": {36, 40, 64}, "qwen3moe": {48, 62, 94}, "mistral3": {26, 34, 40},
+	"gpt-oss": {24, 36}, "glm4moe": {46, 92}, "qwen35": {32, 64}, "qwen35moe": {40, 48, 60},
+}
+
+func generate(arch string, layers int) *gguf.Writer {
+	if strings.HasPrefix(arch, "qwen35") {
+		return gguftest.Named(arch, layers)
+	}
+	return gguftest.Family(arch, layers)
+}
+
+// Run tests every architecture of the allow-list, except those that the driver lacks.
+func Run(t *testing.T, driver engine.Driver, lacks ...string) {
+	for _, arch := range slice.Architectures() {
+		if publishedDepths[arch] == nil {
+			t.Errorf("%s is allowed but has no test model", arch)
+		}
+		if slices.Contains(lacks, arch) {
+			continue
+		}
+		for i, layers := range publishedDepths[arch] {
+			t.Run(fmt.Sprint(arch, "/", layers), func(t *testing.T) {
+				f := newFixture(t, driver, writeShards(t, generate(arch, layers)))
+				step := f.split.Step
+				var every []int
+				for cut := step; cut < layers; cut += step {
+					every = append(every, cut)
+				}
+				// Odd multiples of the step expose a layer pattern with a longer period.
+				f.compare(step, (layers/step/2|1)*step)
+				if i == 0 {
+					f.compare(every...)
+				}
+			})
+		}
+	}
+	for name, test := range map[string]func(*testing.T, engine.Driver){
+		"tied": testTied, "shards": testShards, "arrays": testPerLayerArrays, "adapter": testAdapter, "misuse": testMisuse,
+	} {
+		t.Run(name, func(t *testing.T) { test(t, driver) })
+	}
+}
+
+// RunFile tests three stages of a model file.
+func RunFile(t *testing.T, driver engine.Driver, path string) {
+	f := newFixture(t, driver, path)
+	third := f.split.Layers / f.split.Step / 3 * f.split.Step
+	f.compare(third, 2*third)
+}
+
+func testTied(t *testing.T, driver engine.Driver) {
+	f := newFixture(t, driver, writeShards(t, gguftest.Named("qwen3", 6)))
+	f.options.KVType = "q8_0"
+	f.compare(2, 5)
+	f.compare()
+}
+
+func testShards(t *testing.T, driver engine.Driver) {
+	f := newFixture(t, driver, writeShards(t, generate("llama", 6).Shards(5)...))
+	f.compare(1, 4)
+	f.compare()
+}
+
+func testPerLayerArrays(t *testing.T, driver engine.Driver) {
+	w := generate("llama", 4)
+	w.Set("llama.attention.head_count_kv", []int32{1, 1, 1, 1})
+	w.Set("llama.feed_forward_length", []uint32{64, 64, 64, 64})
+	newFixture(t, driver, writeShards(t, w)).compare(1)
+}
+
+func testAdapter(t *testing.T, driver engine.Driver) {
+	m := gguftest.Llama()
+	m.Layers = 5
+	f := newFixture(t, driver, writeShards(t, m.Writer()))
+	plain := f.transcribe(f.whole())
+	w := m.OutputAdapter(0.05)
+	w.Edit(func(t *gguf.Tensor) { t.Name = strings.Replace(t.Name, "blk.0.", "blk.3.", 1) })
+	data := gguftest.Files(w)[0]
+	digest := fmt.Sprintf("sha256:%x", sha256.Sum256(data))
+	check(t, f.store.PutBlob(t.Context(), digest, bytes.NewReader(data)))
+	_, err := f.store.Build(t.Context(), "tuned", models.Recipe{From: f.want.Name, Adapters: map[string]string{"lora.gguf": digest}})
+	check(t, err)
+	f.use("tuned")
+	if reflect.DeepEqual(plain.outputs, f.compare(2, 4).outputs) {
+		t.Error("the adapter has no effect")
+	}
+}
+
+func testMisuse(t *testing.T, driver engine.Driver) {
+	f := newFixture(t, driver, writeShards(t, generate("llama", 2)))
+	c, row := f.stages(1), make([]float32, f.split.Width)
+	first, last := c[0].(engine.StageBackend), c[1].(engine.StageBackend)
+	one := func(token engine.Token, pos int) *engine.Batch {
+		b := &engine.Batch{}
+		b.Add(token, pos, 0, true)
+		return b
+	}
+	check(t, first.DecodeStage(one(5, 0), nil, row))
+	_, sampled := sample(first, 0)
+	o := f.stageOptions(0, 1)
+	o.Stage.Input = true
+	_, loaded := driver.Load(t.Context(), o)
+	for name, err := range map[string]error{
+		"sampling early": sampled, "wrong role": loaded, "Decode": last.Decode(one(5, 0)),
+		"no input": last.DecodeStage(one(5, 0), nil, nil), "short output": first.DecodeStage(one(5, 1), nil, row[1:]),
+		"unknown token": first.DecodeStage(one(1<<20, 1), nil, row), "empty batch": first.DecodeStage(&engine.Batch{}, nil, nil),
+		"position beyond the context": last.DecodeStage(one(5, 1<<20), row, nil),
+	} {
+		if err == nil {
+			t.Errorf("%s: no error", name)
+		}
+	}
+	check(t, last.DecodeStage(one(5, 0), row, nil))
+}
+
+// compare requires the stages between cuts to behave as the whole model.
+func (f *fixture) compare(cuts ...int) transcript {
+	whole, stages := f.whole(), f.stages(cuts...)
+	want, got := f.transcribe(whole), f.transcribe(stages)
+	for i := range want.outputs {
+		if !reflect.DeepEqual(got.outputs[i], want.outputs[i]) {
+			f.Fatalf("cuts %v: output %d has log-probability %v, the whole model %v", cuts, i, got.outputs[i].Logprob.Logprob, want.outputs[i].Logprob.Logprob)
+		}
+	}
+	if len(want.layers) == 0 || !slices.Equal(got.layers, want.layers) {
+		f.Errorf("cuts %v: the KV rows of the stages' %d layers are not those of the model's %d", cuts, len(got.layers), len(want.layers))
+	}
+	if a, b := stages[0], whole[0]; a.Vocab().Size() != b.Vocab().Size() || a.Vocab().EOS() != b.Vocab().EOS() || a.Info().ChatTemplate != b.Info().ChatTemplate {
+		f.Errorf("cuts %v: the first stage lacks the model's vocabulary or chat template", cuts)
+	}
+	return got
+}
+
+// transcript is everything observed of a chain.
+type transcript struct {
+	outputs []engine.Output
+	layers  []string // KV rows; sorted, since sliding-window layers are exported after the others
+}
+
+const sequences = 4
+
+// span is a run of tokens of one sequence in a batch.
+type span struct {
+	seq    engine.SeqID
+	tokens int
+}
+
+func (f *fixture) transcribe(c chain) (out transcript) {
+	var length [sequences]int
+	step := func(spans ...span) {
+		var b engine.Batch
+		for _, s := range spans {
+			for i := range s.tokens {
+				b.Add(engine.Token(length[s.seq]*37%200)+s.seq+10, length[s.seq], s.seq, i >= s.tokens-2)
+				length[s.seq]++
+			}
+		}
+		check(f, c.decode(&b))
+		for i, wanted := range b.Logits {
+			if wanted {
+				o, err := sample(c[len(c)-1], i)
+				check(f, err)
+				out.outputs = append(out.outputs, o)
+			}
+		}
+	}
+	step(span{0, 21})                        // two micro-batches
+	step(span{0, 1}, span{1, 9}, span{2, 4}) // llama.cpp interleaves these
+	step(span{0, 1}, span{2, 1}, span{1, 1}) // and reorders these
+	step(span{0, 1}, span{1, 1}, span{2, 1})
+	step(span{0, 1}, span{2, 1})
+	step(span{1, 1})
+	step(span{1, 1}) // reuses the graph
+	for _, stage := range c {
+		out.layers = append(out.layers, f.restore(stage, 0, 3, length[0])...)
+	}
+	slices.Sort(out.layers)
+	length[3] = length[0]
+	step(span{3, 2})
+	return out
+}
+
+// restore exports a sequence, imports it as another, and returns its rows by layer.
+func (f *fixture) restore(b engine.Backend, from, to engine.SeqID, tokens int) (layers []string) {
+	info := b.Info()
+	rows := make([]byte, tokens*info.KV.Bytes())
+	check(f, b.Export(from, 0, tokens, rows))
+	check(f, b.Import(to, 0, []engine.Rows{{Tokens: tokens, Data: rows}}))
+	if info.StateBytes > 0 {
+		state := make([]byte, info.StateBytes)
+		check(f, b.(engine.Checkpointer).ExportState(from, state))
+		check(f, b.(engine.Checkpointer).ImportState(to, tokens, state))
+	}
+	for _, l := range info.KV.Layers {
+		n := tokens * (l.K.Bytes() + l.V.Bytes())
+		layers, rows = append(layers, string(rows[:n])), rows[n:]
+	}
+	return layers
+}
+
+func sample(b engine.Backend, entry int) (engine.Output, error) {
+	s, err := b.NewSampler(engine.Sampling{TopP: 1, TypicalP: 1, RepeatPenalty: 1, TopLogprobs: 20}, nil, nil)
+	if err != nil {
+		return engine.Output{}, err
+	}
+	defer s.Close()
+	o, err := b.Sample(entry, s, 1)
+	if err != nil {
+		return o, err
+	}
+	if top := o.Logprob.Top; math.IsNaN(float64(o.Logprob.Logprob)) || top[0].Logprob == top[len(top)-1].Logprob {
+		return o, fmt.Errorf("degenerate logits: %v", top)
+	}
+	return o, nil
+}
