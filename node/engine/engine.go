@@ -22,6 +22,8 @@ type Engine struct {
 	dirty   atomic.Bool   // set before wake: a step must be preceded by a look at mu
 	stopped chan struct{} // closed when the owner goroutine has ended
 
+	replicas replicaSet
+
 	// mu guards what callers and the owner goroutine share. It is never held while
 	// the model computes.
 	mu struct {
@@ -110,7 +112,7 @@ func (e *Engine) Vocab() Vocab { return e.vocab }
 // sequence at any time later. Submit does not wait, except for the compilation of
 // a grammar.
 func (e *Engine) Submit(ctx context.Context, r Request) (*Sequence, error) {
-	s, err := e.submit(ctx, r)
+	s, err := e.route(ctx, r)
 	if err != nil && r.Blocks != nil {
 		r.Blocks.Close()
 	}
@@ -325,9 +327,8 @@ func (e *Engine) position(s *Sequence) int {
 	return slices.Index(e.mu.queue, s) + 1
 }
 
-// Stats is a snapshot, also while a step is being computed. Its token counts are
-// those after the last step.
-func (e *Engine) Stats() Stats {
+// ownStats is Stats without replicas.
+func (e *Engine) ownStats() Stats {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	s := e.mu.stats
@@ -355,6 +356,7 @@ func (e *Engine) Stats() Stats {
 // Stop refuses new requests and ends all others with ErrClosed, without waiting
 // for that. The model stays usable for its vocabulary until Close.
 func (e *Engine) Stop() {
+	e.replicas.stop()
 	e.mu.Lock()
 	e.mu.stopped = true
 	e.mu.Unlock()

@@ -104,6 +104,24 @@ func FixedLayout(r LayoutRequest) (Layout, error) {
 	return PlanLayout(r)
 }
 
+// PlanReplica places another copy of a loaded layout on GPUs that are not taken. Both must run
+// entirely on dedicated GPUs. The copy has the same context, and the slots that fit.
+func PlanReplica(r LayoutRequest, first Layout, taken []string) (Layout, bool) {
+	dedicated := func(l Layout) bool {
+		return l.Offload.Layers > r.Geometry.Layers && !l.Offload.Shared && l.Shape.CPUExperts == 0
+	}
+	if !dedicated(first) {
+		return Layout{}, false
+	}
+	r.Devices = slices.DeleteFunc(usableGPUs(r.Devices), func(d Device) bool { return slices.Contains(taken, d.Name) })
+	r.Shape.Context = first.Shape.Context
+	l := r.place(r.shape(r.Shape.Context, first.Shape.CompactWindow))
+	if !dedicated(l) || !r.affords(l, 1) {
+		return Layout{}, false
+	}
+	return r.addSlots(l), true
+}
+
 func (r LayoutRequest) fits(l Layout) bool { return l.Memory.Total() <= r.Host && !r.overLimit(l) }
 
 func (r LayoutRequest) overLimit(l Layout) bool { return r.Limit > 0 && l.Memory.footprint() > r.Limit }

@@ -125,7 +125,7 @@ func offloadReason(o Offload, all int, need Memory, free int64, gpus []Device) s
 	}
 	text := fmt.Sprintf("%s on %s; the model takes %s there, %s are free", layers, strings.Join(o.GPUs, " and "), size(need.Device), size(free))
 	if len(o.GPUs) == 1 && len(gpus) > 1 && o.Layers == all {
-		text += "; other GPUs are left to other models and nodes"
+		text += "; other GPUs are left to replicas and other models"
 	}
 	return text
 }

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 )
@@ -16,14 +17,8 @@ func (p *Pool) Reserve(ctx context.Context, name string, memory Memory, wanted f
 	if have := p.Capacity(); memory.Total() > have {
 		return nil, &NoMemoryError{Model: name, Need: memory, Have: have}
 	}
-	m := &pooled{spec: Spec{Name: name}, memory: memory, state: poolReserved, leases: 1, wanted: wanted, gone: make(chan struct{})}
+	m, release := p.newReservation(name, memory, wanted)
 	w := &waiter{spec: m.spec, memory: memory, since: time.Now(), done: make(chan struct{}), reservation: m}
-	release = sync.OnceFunc(func() {
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		p.forgetLocked(m)
-		p.serveLocked()
-	})
 	if err := p.enqueue(ctx, w); err != nil {
 		return nil, err
 	}
@@ -39,4 +34,32 @@ func (p *Pool) Reserve(ctx context.Context, name string, memory Memory, wanted f
 		return nil, w.err
 	}
 	return release, nil
+}
+
+// ReserveSpare is Reserve for something optional, such as a replica. It takes only memory that is
+// free and that nobody waits for, and is wanted back before any engine is evicted.
+func (p *Pool) ReserveSpare(name string, memory Memory, wanted func()) (release func(), ok bool) {
+	have := p.Capacity()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	starving := slices.ContainsFunc(p.mu.waiters, func(w *waiter) bool { return w.load == nil })
+	if p.mu.closed || starving || !p.hasMemoryLocked(memory, have, func(*pooled) bool { return true }) {
+		return nil, false
+	}
+	m, release := p.newReservation(name, memory, wanted)
+	m.leases = 0
+	p.mu.models = append(p.mu.models, m)
+	return release, true
+}
+
+func (m *pooled) spare() bool { return m.state == poolReserved && m.leases == 0 }
+
+func (p *Pool) newReservation(name string, memory Memory, wanted func()) (m *pooled, release func()) {
+	m = &pooled{spec: Spec{Name: name}, memory: memory, state: poolReserved, leases: 1, wanted: wanted, gone: make(chan struct{})}
+	return m, sync.OnceFunc(func() {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.forgetLocked(m)
+		p.serveLocked()
+	})
 }

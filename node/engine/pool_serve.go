@@ -84,11 +84,16 @@ func (w *placing) needsPlace(c *waiter) bool {
 	if fits(c.memory, have, staying) {
 		return false // what is being unloaded leaves a place
 	}
+	short := !p.hasMemoryLocked(c.memory, have, staying)
+	if m := w.victim((*pooled).spare); m != nil && short {
+		m.wanted()
+		return false
+	}
 	if m := w.victim(func(m *pooled) bool { return m.idle() && inTheWay(m) }); m != nil {
 		p.unloadLocked(m, "its memory is needed for "+c.spec.Name)
 		return false
 	}
-	if m := w.victim(func(m *pooled) bool { return m.state == poolReserved }); m != nil && !p.hasMemoryLocked(c.memory, have, staying) {
+	if m := w.victim(func(m *pooled) bool { return m.state == poolReserved }); m != nil && short {
 		m.wanted()
 		return false
 	}
