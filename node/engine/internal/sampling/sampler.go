@@ -1,0 +1,229 @@
+// Package sampling chooses tokens from logits. All drivers use it, so a seed and a grammar
+// mean the same on each. It does not link llama.cpp.
+//
+// The order is bias, penalties, grammar, top-k, typical, top-p, min-p, temperature. Random
+// numbers are a function of seed and position, and ties are broken by token id, so a
+// response continues identically on another node; only Mirostat restarts its state there.
+// A grammar first checks the sampled token, and masks the vocabulary only if it rejects it.
+package sampling
+
+// #cgo CXXFLAGS: -std=c++17
+// #include "sample.h"
+import "C"
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"unsafe"
+
+	"tandem/node/engine"
+)
+
+// sampler is the engine.Sampler. Penalties and draws live in C, the grammar in
+// Go.
+type sampler struct {
+	c       *C.smp_sampler
+	result  *C.smp_result // of the last draw, in C's memory
+	grammar *constraint   // nil: none
+}
+
+// Model is what the samplers of one model share. NewSampler is safe for concurrent use.
+type Model struct {
+	c        *C.smp_scratch
+	vocab    engine.Vocab
+	context  int
+	grammars grammars
+}
+
+var errNoMemory = errors.New("sampling: out of memory")
+
+// New prepares sampling from a vocabulary, for sequences of at most context tokens.
+func New(v engine.Vocab, context int) (*Model, error) {
+	var eog []engine.Token
+	for t := range engine.Token(v.Size()) {
+		if v.IsEOG(t) {
+			eog = append(eog, t)
+		}
+	}
+	c := C.smp_scratch_new(C.int32_t(v.Size()), int32Ptr(eog), C.size_t(len(eog)))
+	if c == nil {
+		return nil, errNoMemory
+	}
+	return &Model{c: c, vocab: v, context: context}, nil
+}
+
+// Close frees the buffers that Sample needs.
+func (m *Model) Close() {
+	C.smp_scratch_free(m.c)
+	m.c = nil
+}
+
+// NewSampler implements engine.Backend.NewSampler.
+func (m *Model) NewSampler(p engine.Sampling, prompt, generated []engine.Token) (engine.Sampler, error) {
+	var grammar *constraint
+	if p.Grammar != "" {
+		var err error
+		if grammar, err = m.constraint(p, generated); err != nil {
+			return nil, err
+		}
+	}
+	cp := m.cSampling(p)
+	tokens, bias := biasArrays(p.LogitBias)
+	c := C.smp_sampler_new(&cp, int32Ptr(tokens), floatPtr(bias), C.size_t(len(bias)))
+	if c == nil {
+		return nil, errNoMemory
+	}
+	s := &sampler{c: c, result: C.smp_sampler_result(c), grammar: grammar}
+	for _, seen := range [][]engine.Token{prompt, generated} {
+		seen = seen[max(0, len(seen)-int(cp.repeat_last_n)):]
+		if !C.smp_sampler_accept(c, int32Ptr(seen), C.size_t(len(seen))) {
+			s.Close()
+			return nil, errNoMemory
+		}
+	}
+	return s, nil
+}
+
+// constraint compiles p's grammar and leads it to the end of the generated text.
+func (m *Model) constraint(p engine.Sampling, generated []engine.Token) (*constraint, error) {
+	g, err := m.grammars.compile(p.Grammar)
+	if err != nil {
+		return nil, err
+	}
+	c, err := newConstraint(g, p.Triggers)
+	if err != nil {
+		return nil, err
+	}
+	m.grammars.vocabulary(m.vocab)
+	for i, t := range generated {
+		if !m.vocab.IsEOG(t) && !c.push(m.vocab.Piece(t, true), m.vocab.IsControl(t)) {
+			return nil, &engine.GrammarError{Reason: fmt.Sprintf("it does not allow token %d of the text so far", i)}
+		}
+	}
+	return c, nil
+}
+
+func (m *Model) cSampling(p engine.Sampling) C.smp_sampling {
+	lastN := p.RepeatLastN
+	if lastN < 0 {
+		lastN = int32(m.context)
+	}
+	return C.smp_sampling{
+		temperature: C.float(p.Temperature), top_k: C.int32_t(p.TopK), top_p: C.float(p.TopP), min_p: C.float(p.MinP),
+		typical_p: C.float(p.TypicalP), repeat_penalty: C.float(p.RepeatPenalty), repeat_last_n: C.int32_t(lastN),
+		frequency_penalty: C.float(p.FrequencyPenalty), presence_penalty: C.float(p.PresencePenalty),
+		mirostat: C.int32_t(p.Mirostat), mirostat_tau: C.float(p.MirostatTau), mirostat_eta: C.float(p.MirostatEta),
+		seed: C.uint64_t(p.Seed), top_logprobs: C.int32_t(p.TopLogprobs), ignore_eos: C.bool(p.IgnoreEOS),
+	}
+}
+
+// Sample draws the token at position pos and accepts it into s. logits is modified during
+// the call and restored before it returns.
+func (m *Model) Sample(logits []float32, s engine.Sampler, pos int) (engine.Output, error) {
+	if len(logits) != m.vocab.Size() {
+		return engine.Output{}, fmt.Errorf("sampling: %d logits for a vocabulary of %d tokens", len(logits), m.vocab.Size())
+	}
+	sm := s.(*sampler)
+	if err := m.draw(sm, logits, pos, nil, 0); err != nil {
+		return engine.Output{}, err
+	}
+	if sm.grammar != nil && !m.allows(sm.grammar, engine.Token(sm.result.token)) {
+		if err := m.drawAllowed(sm, logits, pos); err != nil {
+			return engine.Output{}, err
+		}
+	}
+	out := engine.Output{Token: engine.Token(sm.result.token)}
+	out.Piece = m.vocab.Piece(out.Token, false)
+	if sm.result.n_top >= 0 {
+		out.Logprob = m.logprob(sm.result)
+	}
+	return out, nil
+}
+
+// draw chooses a token for pos; allowed is what a grammar lets follow, nil all.
+func (m *Model) draw(s *sampler, logits []float32, pos int, allowed []uint64, end C.int) error {
+	mask := (*C.uint64_t)(unsafe.SliceData(allowed))
+	if !C.smp_sample(m.c, s.c, floatPtr(logits), C.int64_t(pos), mask, end) {
+		return errors.New("sampling: no token has a finite logit")
+	}
+	return nil
+}
+
+// allows tells whether token t may follow, and appends it if so.
+func (m *Model) allows(g *constraint, t engine.Token) bool {
+	if m.vocab.IsEOG(t) {
+		return g.asleep || g.state.Complete()
+	}
+	text := m.vocab.Piece(t, true)
+	if len(text) == 0 {
+		return g.asleep
+	}
+	return g.push(text, m.vocab.IsControl(t))
+}
+
+// drawAllowed draws again, from what the grammar lets follow.
+func (m *Model) drawAllowed(s *sampler, logits []float32, pos int) error {
+	state := s.grammar.state
+	mask := s.grammar.grammar.Mask(state, m.grammars.vocabulary(m.vocab))
+	if mask == nil {
+		return &engine.GrammarError{Reason: "it is too ambiguous to find the tokens that may follow"}
+	}
+	end := C.int(0)
+	if state.Complete() {
+		end |= C.SMP_END
+	}
+	if state.Final() {
+		end |= C.SMP_ONLY_END
+	}
+	if err := m.draw(s, logits, pos, mask, end); err != nil {
+		return &engine.GrammarError{Reason: "no token of the vocabulary continues the text"}
+	}
+	if !m.allows(s.grammar, engine.Token(s.result.token)) {
+		return &engine.GrammarError{Reason: "a token that may follow was refused"}
+	}
+	return nil
+}
+
+func (m *Model) logprob(r *C.smp_result) *engine.Logprob {
+	l := &engine.Logprob{Logprob: float32(r.logprob), Top: make([]engine.TokenLogprob, int(r.n_top))}
+	for i, t := range unsafe.Slice(r.top, int(r.n_top)) {
+		tok := engine.Token(t.token)
+		l.Top[i] = engine.TokenLogprob{Token: tok, Piece: m.vocab.Piece(tok, true), Logprob: float32(t.logprob)}
+	}
+	return l
+}
+
+// Close frees the sampler, before or after its model.
+func (s *sampler) Close() {
+	if s.c != nil {
+		C.smp_sampler_free(s.c)
+		s.c, s.result = nil, nil
+	}
+}
+
+// biasArrays is in order of tokens, so that equal maps give equal arithmetic.
+func biasArrays(m map[engine.Token]float32) ([]engine.Token, []float32) {
+	if len(m) == 0 {
+		return nil, nil
+	}
+	tokens := make([]engine.Token, 0, len(m))
+	for t := range m {
+		tokens = append(tokens, t)
+	}
+	slices.Sort(tokens)
+	bias := make([]float32, len(tokens))
+	for i, t := range tokens {
+		bias[i] = m[t]
+	}
+	return tokens, bias
+}
+
+func int32Ptr(s []int32) *C.int32_t { return (*C.int32_t)(unsafe.Pointer(unsafe.SliceData(s))) }
+
+func floatPtr(s []float32) *C.float { return (*C.float)(unsafe.Pointer(unsafe.SliceData(s))) }
+
+// uniform is the number in [0, 1) that decides draw number draw at pos.
+func uniform(seed, pos uint64, draw uint32) float64 {
+	return float64(C.smp_uniform(C.uint64_t(seed), C.uint64_t(pos), C.uint32_t(draw)))
+}

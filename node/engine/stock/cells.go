@@ -1,0 +1,117 @@
+package stock
+
+// #include "shim.h"
+import "C"
+
+import (
+	"errors"
+	"fmt"
+	"sync"
+	"unsafe"
+
+	"tandem/node/engine"
+	"tandem/node/engine/internal/loading"
+)
+
+// sink is a ggml buffer that ignores writes.
+var sink = sync.OnceValues(newSink)
+
+func newSink() (uintptr, error) {
+	buffer := api.NewBuffer(api.CPUBufferType(), 4)
+	if buffer == 0 {
+		return 0, errors.New("out of memory")
+	}
+	base := api.BufferBase(buffer)
+	*base = 0
+	C.st_discard_writes(C.uintptr_t(buffer))
+	one := &tensor{C.st_ggml_tensor{buffer: C.uintptr_t(buffer), data: C.uintptr_t(uintptr(unsafe.Pointer(base))),
+		ne: [4]C.int64_t{1, 1, 1, 1}, nb: [4]C.size_t{4, 4, 4, 4}}}
+	if api.TensorSet(one, []byte{1}, 0, 1); *base != 0 {
+		return 0, errors.New("ggml's buffer interface has an unknown layout")
+	}
+	return buffer, nil
+}
+
+// withSparse lends f zeroed memory that costs only the pages it touches.
+func withSparse(size int, f func([]byte) error) error {
+	p := C.st_map(C.size_t(size))
+	if p == nil {
+		return fmt.Errorf("cannot reserve %d bytes of address space", size)
+	}
+	defer C.st_unmap(p, C.size_t(size))
+	return f(unsafe.Slice((*byte)(p), size))
+}
+
+// cacheSet selects the attention caches that declare changes.
+type cacheSet bool
+
+const (
+	allCaches cacheSet = false
+	ringOnly  cacheSet = true
+)
+
+// declareAll empties seq if it fails.
+func (m *model) declareAll(seq engine.SeqID, next int, state []byte) error {
+	api.Remove(m.memory, seq, -1, -1) // also forgets a pending rollback
+	if err := m.declare(seq, next, allCaches, state); err != nil {
+		m.clearSequence(seq)
+		return err
+	}
+	s := &m.sequences[seq]
+	s.undeclared, s.snapshots, s.linear, s.shift = false, 0, 0, s.rows-next
+	if s.shift != 0 {
+		s.linear = s.rows - 1
+	}
+	return nil
+}
+
+// declare makes llama.cpp treat the rows that are in the tensors as the positions before
+// next. Its only way to occupy cells is to load a state, which would overwrite them, so the
+// tensors point to the sink meanwhile. The cost is per cell, whatever the size of the rows.
+func (m *model) declare(seq engine.SeqID, next int, which cacheSet, state []byte) error {
+	discard, err := sink()
+	if err != nil {
+		return err
+	}
+	for _, t := range m.tensors {
+		defer func(own C.uintptr_t) { t.c.buffer = own }(t.c.buffer)
+		t.c.buffer = C.uintptr_t(discard)
+	}
+	f, rows, ring := m.format, m.sequences[seq].rows, m.info.WindowRows
+	cells := make([][]int32, len(f.caches))
+	for i := range cells {
+		if ring > 0 && i == len(cells)-1 {
+			cells[i] = cellPositions(rows, ring, next)
+		} else if which == allCaches {
+			cells[i] = cellPositions(rows, rows, next)
+		}
+	}
+	return withSparse(f.encode(nil, cells, next-1, state), func(raw []byte) error {
+		f.encode(raw, cells, next-1, state)
+		var read int
+		log, _ := logged(func() { read = api.SetState(m.ctx, raw, len(raw), seq, stateWhole) })
+		if read != len(raw) {
+			return errors.New("llama.cpp refused the restored cells: " + loading.Cause(log))
+		}
+		if ring > 0 && rows > ring {
+			api.Remove(m.memory, seq, int32(next), -1)
+		}
+		return nil
+	})
+}
+
+// cellPositions numbers the cells of a cache that holds the last of so many rows. Keys are
+// stored with RoPE applied, so positions matter only for masks: they count down from next.
+//
+// In a ring that has wrapped, the oldest cell gets next itself. Removing that position
+// moves llama.cpp's search for a free cell there.
+func cellPositions(rows, cells, next int) []int32 {
+	positions := make([]int32, min(rows, cells))
+	for row := rows - len(positions); row < rows; row++ {
+		positions[row%cells] = int32(max(0, next-(rows-row)))
+	}
+	if rows > cells {
+		positions[rows%cells] = int32(next)
+	}
+	return positions
+}

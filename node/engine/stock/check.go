@@ -1,0 +1,148 @@
+package stock
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"slices"
+
+	"tandem/kvstore/block"
+	"tandem/node/engine"
+)
+
+// warmUp computes a first batch, and enables the prefix cache if a round trip is exact.
+func (m *model) warmUp() error {
+	if err := m.probe(0, 0, min(sampleTokens, m.info.Context), 1); err != nil {
+		return fmt.Errorf("the first computation failed: %w", err)
+	}
+	if !m.info.Pooled && m.memory != 0 {
+		err := m.learnFormat()
+		if err == nil {
+			err = m.checkRoundTrip()
+		}
+		if err != nil {
+			m.format, m.info.KV, m.info.StateBytes = nil, block.Shape{}, 0
+			m.info.Warnings = append(m.info.Warnings, "the prefix cache is off for this model, so only resident prompts are reused: "+err.Error())
+		}
+	}
+	for seq := range engine.SeqID(m.info.Sequences) {
+		m.clearSequence(seq)
+	}
+	m.batch.decoded = 0
+	return nil
+}
+
+// probe decodes positions [from, to) of an arbitrary text, which differs by variant.
+func (m *model) probe(seq engine.SeqID, from, to, variant int) error {
+	var b engine.Batch
+	for pos := from; pos < to; pos++ {
+		b.Add(engine.Token((1009*variant+101*pos)%m.vocab.Size()), pos, seq, pos == to-1)
+		if pos == to-1 || b.Len() == m.info.Batch {
+			if err := m.hooks.probe(m, &b); err != nil {
+				return err
+			}
+			b.Reset()
+		}
+	}
+	return nil
+}
+
+func (m *model) learnFormat() (err error) {
+	if m.splitsTensors() {
+		return errors.New("its KV rows are divided among GPUs; use --split-mode layer or row")
+	}
+	if m.info.KV, err = m.rowShape(); err != nil {
+		return err
+	}
+	var rows []rowFormat
+	for _, t := range m.tensors {
+		rows = append(rows, rowFormat{uint32(t.row().Type), t.rowBytes()})
+	}
+	err = m.withRawState(0, stateWhole, func(raw []byte) (err error) {
+		m.format, err = parseFormat(raw, m.info.Sequences, rows)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	m.info.StateBytes = m.format.stateBytes()
+	hasRing := slices.ContainsFunc(m.tensors, func(t *tensor) bool { return t.cells() == m.info.WindowRows })
+	if !hasRing && len(m.format.caches) < 2 {
+		m.info.WindowRows = 0 // the file declares a window that its architecture ignores
+	}
+	if m.info.Recurrent != (m.info.StateBytes > 0) || !m.info.Recurrent && m.format.state != nil {
+		return errFormat
+	}
+	m.info.Engine += m.format.rotation()
+	m.openQueues()
+	return nil
+}
+
+// snapshot is everything that can be observed of a sequence.
+type snapshot struct {
+	rows   engine.Rows
+	state  []byte
+	logits []float32
+}
+
+// takeSnapshot needs seq to be the last that was decoded.
+func (m *model) takeSnapshot(seq engine.SeqID) (s snapshot, err error) {
+	n := m.sequences[seq].rows
+	s = snapshot{rows: engine.Rows{Tokens: n, Data: make([]byte, n*m.info.KV.Bytes())}, state: make([]byte, m.info.StateBytes)}
+	if len(s.rows.Data) > 0 {
+		err = m.Export(seq, 0, n, s.rows.Data)
+	}
+	if err == nil && len(s.state) > 0 {
+		err = m.ExportState(seq, s.state)
+	}
+	if err == nil && !m.options.Stage.Output {
+		s.logits, err = m.logits(m.batch.decoded - 1)
+		s.logits = slices.Clone(s.logits)
+	}
+	return s, err
+}
+
+func (m *model) restoreSnapshot(seq engine.SeqID, s snapshot) (err error) {
+	if len(s.rows.Data) > 0 {
+		err = m.Import(seq, 0, []engine.Rows{s.rows})
+	}
+	if err == nil && len(s.state) > 0 {
+		err = m.ImportState(seq, s.rows.Tokens, s.state)
+	}
+	return err
+}
+
+func (s snapshot) equal(t snapshot) bool {
+	return bytes.Equal(s.rows.Data, t.rows.Data) && bytes.Equal(s.state, t.state) && slices.Equal(s.logits, t.logits)
+}
+
+// checkRoundTrip restores sequence 0 over another text, and compares how both continue.
+func (m *model) checkRoundTrip() error {
+	advance := func(seq engine.SeqID) (snapshot, error) {
+		if err := m.probe(seq, sampleTokens, sampleTokens+1, 1); err != nil {
+			return snapshot{}, err
+		}
+		return m.takeSnapshot(seq)
+	}
+	saved, err := m.takeSnapshot(0)
+	if err != nil {
+		return err
+	}
+	want, err := advance(0)
+	if err != nil {
+		return err
+	}
+	last := engine.SeqID(m.info.Sequences - 1)
+	m.clearSequence(0)
+	if err := m.probe(last, 0, sampleTokens, 2); err != nil {
+		return err
+	}
+	if err := m.restoreSnapshot(last, saved); err != nil {
+		return err
+	}
+	got, err := advance(last)
+	if err == nil && !got.equal(want) {
+		err = errors.New("a restored sequence continues differently from the original")
+	}
+	return err
+}

@@ -1,0 +1,158 @@
+package stock
+
+// #include "shim.h"
+import "C"
+
+import (
+	"errors"
+	"fmt"
+	"runtime"
+	"slices"
+
+	"tandem/node/engine"
+	"tandem/node/engine/internal/loading"
+)
+
+// mropePlanes is the number of positions of an embedding row under M-RoPE.
+const mropePlanes = 4
+
+// inputs is what a decode takes besides its engine.Batch, whose Pos always counts rows.
+type inputs struct {
+	embd []float32 // rows that replace the tokens
+	// pos are llama.cpp's positions, if they differ from the rows: one plane, or for embd
+	// under M-RoPE four.
+	pos        []int32
+	allOutputs bool
+	nonCausal  bool
+}
+
+// batchArrays are what llama_decode reads.
+type batchArrays struct {
+	step     []C.st_step // one
+	pos, seq []int32
+	output   []bool
+	decoded  int   // entries of the last decode; 0 if it failed
+	counts   []int // its entries by sequence
+}
+
+func (m *model) allocateBatch() {
+	n := m.info.Batch
+	a := batchArrays{pos: make([]int32, mropePlanes*n), seq: make([]int32, n), output: make([]bool, n), counts: make([]int, m.info.Sequences)}
+	lists := make([]C.uintptr_t, n)
+	for i := range lists {
+		lists[i] = pinned(&m.pins, a.seq[i:])
+	}
+	a.step = []C.st_step{{decode: api.Decode, synchronize: api.Synchronize, ctx: C.uintptr_t(m.ctx), batch: C.st_llama_batch{
+		pos: pinned(&m.pins, a.pos), logits: pinned(&m.pins, a.output),
+		n_seq_id: pinned(&m.pins, slices.Repeat([]int32{1}, n)), seq_id: pinned(&m.pins, lists),
+	}}}
+	m.batch = a
+}
+
+func (m *model) Decode(b *engine.Batch) error { return m.decode(b, inputs{}) }
+
+// decode is the only caller of llama_decode.
+func (m *model) decode(b *engine.Batch, in inputs) error {
+	m.batch.decoded = 0
+	if in.pos == nil {
+		in.pos = b.Pos
+	}
+	err := m.checkBatch(b, in)
+	if err == nil {
+		err = m.prepareSequences(b, in.pos)
+	}
+	if err == nil {
+		err = m.compute(b, in)
+	}
+	if err != nil {
+		return fmt.Errorf("llama: decode: %w", err)
+	}
+	m.batch.decoded = b.Len()
+	for i, seq := range b.Seq {
+		m.sequences[seq].append(int(b.Pos[i]), int(in.pos[i]))
+	}
+	for seq, n := range m.batch.counts {
+		// Decoding may move the recurrent states of other sequences, without their snapshots.
+		m.sequences[seq].snapshots = max(0, min(n-1, m.info.Rollback))
+	}
+	return nil
+}
+
+// checkBatch rejects what would be an assertion or a read out of bounds in llama.cpp.
+func (m *model) checkBatch(b *engine.Batch, in inputs) error {
+	n := b.Len()
+	switch {
+	case n == 0 || n > m.info.Batch:
+		return fmt.Errorf("the batch has %d tokens, want 1 to %d", n, m.info.Batch)
+	case len(b.Pos) != n || len(b.Seq) != n || len(b.Logits) != n || len(in.pos) != n && len(in.pos) != mropePlanes*n:
+		return fmt.Errorf("the arrays of a batch of %d tokens differ in length", n)
+	case in.embd != nil && len(in.embd) != n*m.inputWidth:
+		return fmt.Errorf("%d rows have %d values, want %d each", n, len(in.embd), m.inputWidth)
+	case in.nonCausal && n > m.info.MicroBatch:
+		return fmt.Errorf("%d rows must be computed at once, but a micro-batch has %d; raise --batch", n, m.info.MicroBatch)
+	}
+	for i, seq := range b.Seq {
+		if err := m.checkSeq(seq); err != nil {
+			return err
+		}
+		if b.Pos[i] < 0 || int(b.Pos[i]) >= m.info.Context {
+			return fmt.Errorf("position %d is not in 0 to %d", b.Pos[i], m.info.Context-1)
+		}
+	}
+	return nil
+}
+
+// prepareSequences checks that the batch continues each sequence, and declares restored cells.
+func (m *model) prepareSequences(b *engine.Batch, pos []int32) error {
+	counts := m.batch.counts
+	clear(counts)
+	if m.memory == 0 {
+		return nil
+	}
+	for i, seq := range b.Seq {
+		if want := m.sequences[seq].rows + counts[seq]; int(b.Pos[i]) != want {
+			return fmt.Errorf("sequence %d continues at position %d, not %d", seq, want, b.Pos[i])
+		}
+		if counts[seq]++; counts[seq] == 1 {
+			if err := m.resume(seq, int(pos[i])); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (m *model) compute(b *engine.Batch, in inputs) error {
+	var pins runtime.Pinner
+	defer pins.Unpin()
+	a, n := &m.batch, b.Len()
+	copy(a.seq, b.Seq)
+	copy(a.pos, in.pos)
+	for i, wanted := range b.Logits {
+		a.output[i] = wanted || in.allOutputs || m.pools
+	}
+	step := &a.step[0]
+	step.batch.n_tokens, step.batch.token, step.batch.embd = C.int32_t(n), 0, pinned(&pins, in.embd)
+	if in.embd == nil {
+		step.batch.token = pinned(&pins, b.Tokens)
+	} else if m.mrope && len(in.pos) == n { // as llama.cpp does for text
+		copy(a.pos[n:], in.pos)
+		copy(a.pos[2*n:], in.pos)
+		clear(a.pos[3*n : 4*n])
+	}
+	if in.nonCausal {
+		api.SetCausal(m.ctx, false)
+		defer api.SetCausal(m.ctx, true)
+	}
+	wall, cpu := m.thread.Run(C.st_decode, uintptr(pinned(&pins, a.step)))
+	if m.pace != nil && m.pace.Observe(wall, cpu) {
+		api.SetThreads(m.ctx, int32(m.pace.Threads()), int32(m.pace.Threads()))
+	}
+	switch step.result {
+	case 0:
+		return nil
+	case 1:
+		return errors.New("no room in the KV cache")
+	}
+	return fmt.Errorf("status %d: %s", step.result, loading.Cause(C.GoString(&step.log.errors[0])))
+}

@@ -1,0 +1,90 @@
+package stock
+
+// #include "abi.h"
+import "C"
+
+import (
+	"cmp"
+	"fmt"
+	"runtime"
+	"slices"
+	"unsafe"
+
+	"tandem/node/engine"
+)
+
+func (driver) Devices() []engine.Device {
+	devices := make([]engine.Device, api.DeviceCount())
+	for i := range devices {
+		devices[i] = describeDevice(api.Device(i))
+	}
+	return devices
+}
+
+// describeDevice may create a context on a GPU, which takes some of its memory.
+func describeDevice(device uintptr) engine.Device {
+	var p C.st_ggml_backend_dev_props
+	api.DeviceProps(device, &p)
+	return engine.Device{
+		Name: C.GoString(p.name), Description: C.GoString(p.description), ID: C.GoString(p.device_id), Kind: deviceKind(device),
+		// Vulkan and Metal subtract usage from a budget, which wraps around when it is exceeded.
+		FreeBytes: min(max(int64(p.memory_free), 0), int64(p.memory_total)), TotalBytes: int64(p.memory_total),
+	}
+}
+
+func deviceKind(device uintptr) string {
+	kind := cmp.Or(deviceKinds[api.DeviceType(device)], "accel")
+	if kind == "gpu" && runtime.GOOS == "darwin" && runtime.GOARCH == "arm64" {
+		return "igpu" // unified memory
+	}
+	return kind
+}
+
+func devicesOfKind(kinds ...string) []uintptr {
+	var devices []uintptr
+	for i := range api.DeviceCount() {
+		if d := api.Device(i); slices.Contains(kinds, deviceKind(d)) {
+			devices = append(devices, d)
+		}
+	}
+	return devices
+}
+
+// chooseGPUs resolves o.GPUs. By default integrated GPUs are used only if there are no others.
+func chooseGPUs(o engine.LoadOptions) ([]uintptr, error) {
+	if o.GPULayers == 0 {
+		return nil, nil
+	}
+	if o.GPUs == nil {
+		if gpus := devicesOfKind("gpu"); len(gpus) > 0 {
+			return gpus, nil
+		}
+		return devicesOfKind("igpu"), nil
+	}
+	var gpus []uintptr
+	for _, name := range o.GPUs {
+		d := api.DeviceByName(name)
+		if d == 0 || deviceKind(d) == "cpu" {
+			var names []string
+			for _, d := range devicesOfKind("gpu", "igpu") {
+				names = append(names, api.DeviceName(d))
+			}
+			return nil, fmt.Errorf("there is no GPU %q; this engine has %q", name, names)
+		}
+		gpus = append(gpus, d)
+	}
+	return gpus, nil
+}
+
+func (driver) UsesAVX2() bool {
+	var features func(registry uintptr) *C.st_ggml_backend_feature
+	if !bindCPU(&features, "ggml_backend_get_features") {
+		return false
+	}
+	for f := features(library.cpu); f.name != nil; f = &unsafe.Slice(f, 2)[1] {
+		if C.GoString(f.name) == "AVX2" {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,34 @@
+package stock
+
+import (
+	"context"
+
+	"tandem/node/engine"
+	"tandem/node/engine/internal/compute"
+)
+
+type driver struct{}
+
+// ID names the release, and the version of the row layout.
+func (driver) ID() string { return "llama.cpp " + Version + " stock, rows 1" }
+
+func (driver) Load(ctx context.Context, o engine.LoadOptions) (engine.Backend, error) {
+	m, err := load(ctx, o)
+	if err != nil {
+		return nil, err
+	}
+	return m, nil
+}
+
+func (driver) OpenReader(path string) (engine.VocabReader, error) {
+	r, err := openReader(path)
+	if err != nil {
+		return nil, err
+	}
+	return r, nil
+}
+
+// LoadLibraries does nothing: Open has loaded the backends, and others have another ABI.
+func (driver) LoadLibraries(string) {}
+
+func (driver) DefaultThreads() int { return compute.DefaultThreads() }

@@ -1,0 +1,167 @@
+package stock
+
+import (
+	"errors"
+	"fmt"
+
+	"tandem/node/engine"
+)
+
+var (
+	errNoRows  = errors.New("the KV rows of this model cannot be moved")
+	errNoState = errors.New("this model has no recurrent state that can be moved")
+)
+
+// access runs an operation on the rows or the state of seq.
+func (m *model) access(name string, seq engine.SeqID, f func(*sequence) error) error {
+	err := m.checkSeq(seq)
+	if err == nil && m.format == nil {
+		err = errNoRows
+	}
+	if err == nil {
+		err = f(&m.sequences[seq])
+	}
+	if err != nil {
+		return fmt.Errorf("llama: %s: %w", name, err)
+	}
+	return nil
+}
+
+// change is access that empties seq if it fails.
+func (m *model) change(name string, seq engine.SeqID, f func(*sequence) error) error {
+	err := m.access(name, seq, f)
+	if err != nil {
+		m.Remove(seq, 0)
+	}
+	return err
+}
+
+func (m *model) overwritten(seq engine.SeqID) error {
+	return fmt.Errorf("the sliding-window rows before position %d were overwritten", m.firstIntact(seq))
+}
+
+func (m *model) Export(seq engine.SeqID, from, to int, dst []byte) error {
+	return m.access("export", seq, func(s *sequence) error {
+		switch size := m.info.KV.Bytes(); {
+		case size == 0:
+			return errNoRows
+		case from < 0 || from >= to || to > s.rows:
+			return fmt.Errorf("positions %d to %d are not among the sequence's %d", from, to, s.rows)
+		case len(dst) != (to-from)*size:
+			return fmt.Errorf("%d bytes for %d tokens, want %d each", len(dst), to-from, size)
+		case from < m.firstIntact(seq):
+			return m.overwritten(seq)
+		}
+		m.transfer(toHost, seq, from, to, []engine.Rows{{Tokens: to - from, Data: dst}})
+		return nil
+	})
+}
+
+// Import only copies rows. Their cells are declared once, by the next Decode or ImportState.
+// A hybrid model, which cannot Remove, may hold more than from rows; those are replaced.
+func (m *model) Import(seq engine.SeqID, from int, blocks []engine.Rows) error {
+	return m.change("import", seq, func(s *sequence) error {
+		size, to := m.info.KV.Bytes(), from
+		for _, b := range blocks {
+			if b.Tokens < 1 || b.Tokens > m.info.Context || len(b.Data) != b.Tokens*size {
+				return fmt.Errorf("%d bytes for %d tokens, want %d each", len(b.Data), b.Tokens, size)
+			}
+			to += b.Tokens
+		}
+		switch {
+		case size == 0:
+			return errNoRows
+		case from < 0 || to <= from || to > m.info.Context:
+			return fmt.Errorf("positions %d to %d are not within the context of %d", from, to, m.info.Context)
+		case from == 0:
+			m.clearSequence(seq)
+		case from > s.rows || from < s.rows && !m.info.Recurrent:
+			return fmt.Errorf("rows from position %d do not follow the sequence's %d", from, s.rows)
+		}
+		m.transfer(toDevice, seq, from, to, blocks)
+		*s = sequence{rows: to, lost: s.lost, undeclared: true}
+		return nil
+	})
+}
+
+// Copy includes the recurrent state if n is all of src. Otherwise ImportState must follow.
+func (m *model) Copy(src, dst engine.SeqID, n int) error {
+	if src == dst {
+		return fmt.Errorf("llama: copy: sequence %d is both source and destination", src)
+	}
+	return m.change("copy", dst, func(s *sequence) error {
+		if err := m.checkSeq(src); err != nil {
+			return err
+		}
+		source := m.sequences[src]
+		if n < 1 || n > source.rows {
+			return fmt.Errorf("%d positions of a sequence of %d", n, source.rows)
+		}
+		if !m.canResume(src, n) {
+			return m.overwritten(src)
+		}
+		for _, t := range m.tensors {
+			copyRows(t, src, dst, min(n, t.cells()))
+		}
+		*s = sequence{rows: n, lost: m.firstIntact(src), undeclared: true}
+		if !m.info.Recurrent || n < source.rows || source.undeclared {
+			return nil
+		}
+		return m.declareWithState(src, dst, n-source.shift)
+	})
+}
+
+// declareWithState declares the rows of dst with the recurrent state of src, which may be dst.
+func (m *model) declareWithState(src, dst engine.SeqID, next int) error {
+	return withSparse(m.info.StateBytes, func(state []byte) error {
+		if err := m.ExportState(src, state); err != nil {
+			return err
+		}
+		return m.declareAll(dst, next, state)
+	})
+}
+
+func (m *model) checkStateSize(state []byte) error {
+	if m.info.StateBytes == 0 {
+		return errNoState
+	}
+	if len(state) != m.info.StateBytes {
+		return fmt.Errorf("the state has %d bytes, want %d", len(state), m.info.StateBytes)
+	}
+	return nil
+}
+
+func (m *model) ExportState(seq engine.SeqID, dst []byte) error {
+	return m.access("state export", seq, func(s *sequence) error {
+		if err := m.checkStateSize(dst); err != nil {
+			return err
+		}
+		if s.rows == 0 || s.undeclared {
+			return fmt.Errorf("sequence %d has no recurrent state", seq)
+		}
+		return m.withRawState(seq, statePartial, func(raw []byte) error { return m.format.extractState(dst, raw) })
+	})
+}
+
+func (m *model) ImportState(seq engine.SeqID, tokens int, state []byte) error {
+	return m.change("state import", seq, func(s *sequence) error {
+		if err := m.checkStateSize(state); err != nil {
+			return err
+		}
+		if tokens < 1 || tokens > m.info.Context || len(m.tensors) > 0 && tokens > s.rows {
+			return fmt.Errorf("a state after %d tokens does not fit %d rows in a context of %d", tokens, s.rows, m.info.Context)
+		}
+		s.rows = tokens
+		return m.declareAll(seq, tokens, state)
+	})
+}
+
+// withRawState lends f a sequence in llama.cpp's own format.
+func (m *model) withRawState(seq engine.SeqID, flags uint32, f func([]byte) error) error {
+	return withSparse(api.StateSize(m.ctx, seq, flags), func(raw []byte) error {
+		if api.GetState(m.ctx, raw, len(raw), seq, flags) != len(raw) {
+			return errors.New("llama.cpp could not save the sequence")
+		}
+		return f(raw)
+	})
+}

@@ -1,0 +1,73 @@
+package stock
+
+import (
+	"cmp"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"tandem/node/engine"
+	"tandem/node/engine/stock/stocktest"
+	"tandem/node/models/gguf"
+	"tandem/node/models/gguf/gguftest"
+)
+
+func TestMain(m *testing.M) { stocktest.Main(m) }
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func openDriver(t testing.TB) engine.Driver {
+	t.Helper()
+	d, err := Open(stocktest.Dirs(t))
+	must(t, err)
+	return d
+}
+
+func writeModel(t testing.TB, w *gguf.Writer) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "tiny.gguf")
+	must(t, os.WriteFile(path, gguftest.Files(w)[0], 0o600))
+	return path
+}
+
+// loadTiny puts the model on a GPU if TANDEM_TEST_GPU names one.
+func loadTiny(t testing.TB, w *gguf.Writer, o engine.LoadOptions) *model {
+	t.Helper()
+	openDriver(t)
+	o.Path, o.Threads, o.Context = writeModel(t, w), 1, cmp.Or(o.Context, 1024)
+	if gpu := os.Getenv("TANDEM_TEST_GPU"); gpu != "" {
+		o.GPUs, o.GPULayers = []string{gpu}, -1
+	}
+	m, err := load(t.Context(), o)
+	must(t, err)
+	t.Cleanup(m.Close)
+	return m
+}
+
+// feed decodes a text in chunks between the cuts, and returns the logits after each.
+func feed(t testing.TB, m *model, seq engine.SeqID, text int, cuts ...int) (all []float32) {
+	t.Helper()
+	for i := range cuts[1:] {
+		must(t, m.probe(seq, cuts[i], cuts[i+1], text))
+		logits, err := m.logits(m.batch.decoded - 1)
+		must(t, err)
+		if !(slices.Min(logits) < slices.Max(logits)) {
+			t.Fatal("the logits are constant or NaN")
+		}
+		all = append(all, logits...)
+	}
+	return all
+}
+
+func sameLogits(t testing.TB, what string, got, want []float32) {
+	t.Helper()
+	if !slices.Equal(got, want) {
+		t.Fatalf("%s: the logits differ; the last is %v, want %v", what, got[len(got)-1], want[len(want)-1])
+	}
+}

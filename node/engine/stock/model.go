@@ -1,0 +1,122 @@
+package stock
+
+// #include "shim.h"
+import "C"
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"runtime"
+	"runtime/cgo"
+	"slices"
+	"unsafe"
+
+	"tandem/node/engine"
+	"tandem/node/engine/internal/compute"
+	"tandem/node/engine/internal/loading"
+	"tandem/node/engine/internal/sampling"
+	"tandem/node/engine/internal/vocab"
+)
+
+// model is the engine.Backend.
+type model struct {
+	options engine.LoadOptions
+	hooks   hooks
+	info    engine.Info
+
+	weights, ctx, memory uintptr // memory is 0 for an encoder
+	gpus, adapters       []uintptr
+	scales               []float32 // of adapters
+
+	mrope      bool // embedding rows have four positions
+	pools      bool // llama.cpp pools the rows of a batch
+	inputWidth int  // values of an embedding row
+	logitCount int
+
+	vocab      *vocab.Vocab
+	sampling   *sampling.Model
+	suppressed []engine.Token // the model file forbids sampling them
+
+	thread *compute.Thread
+	pace   *compute.Pace // nil: the number of threads is fixed
+	batch  batchArrays
+
+	sequences []sequence
+	tensors   []*tensor          // of the KV cache, in the order of a block
+	format    *stateFormat       // nil: rows and states cannot be moved
+	queues    map[uintptr]*queue // by device
+
+	pins    runtime.Pinner // Go memory that llama.cpp may use until Close
+	cleanup []func()
+}
+
+func (m *model) Vocab() engine.Vocab { return m.vocab }
+func (m *model) Info() engine.Info   { return m.info }
+
+func (m *model) NewSampler(s engine.Sampling, prompt, generated []engine.Token) (engine.Sampler, error) {
+	return m.sampling.NewSampler(s, prompt, generated)
+}
+
+func (m *model) Sample(i int, s engine.Sampler, pos int) (engine.Output, error) {
+	logits, err := m.logits(i)
+	if err != nil {
+		return engine.Output{}, err
+	}
+	for _, t := range m.suppressed {
+		logits[t] = float32(math.Inf(-1))
+	}
+	return m.sampling.Sample(logits, s, pos)
+}
+
+// logits are valid until the next decode.
+func (m *model) logits(i int) ([]float32, error) {
+	if i >= 0 && i < m.batch.decoded && m.batch.output[i] {
+		if p := api.Logits(m.ctx, int32(i)); p != nil {
+			return unsafe.Slice(p, m.logitCount), nil
+		}
+	}
+	return nil, fmt.Errorf("llama: batch entry %d has no logits", i)
+}
+
+func (m *model) Embedding(seq engine.SeqID) ([]float32, error) {
+	if !m.info.Pooled {
+		return nil, errors.New("llama: the model was not loaded for embeddings")
+	}
+	last := m.batch.decoded - 1
+	for last >= 0 && (m.batch.seq[last] != seq || !m.batch.output[last]) {
+		last--
+	}
+	var p *float32
+	if last >= 0 && m.pools {
+		p = api.PooledEmbedding(m.ctx, seq)
+	} else if last >= 0 {
+		p = api.EntryEmbedding(m.ctx, int32(last))
+	}
+	if p == nil {
+		return nil, fmt.Errorf("llama: sequence %d had no output in the last batch", seq)
+	}
+	if m.info.Ranks {
+		return []float32{loading.Probability(m.info.Architecture, *p)}, nil
+	}
+	return unsafe.Slice(p, m.info.Embedding), nil
+}
+
+// run calls f on the compute thread. OpenMP keeps a team of threads for each thread that
+// computes, so all graphs should run there. f must not decode.
+func (m *model) run(f func()) {
+	handle := cgo.NewHandle(f)
+	defer handle.Delete()
+	m.thread.Run(C.st_call_go, uintptr(handle))
+}
+
+// onClose registers a function for Close, which calls them in reverse order.
+func (m *model) onClose(f func()) { m.cleanup = append(m.cleanup, f) }
+
+func (m *model) Close() {
+	for _, f := range slices.Backward(m.cleanup) {
+		f()
+	}
+	m.cleanup = nil
+	m.pins.Unpin()
+}

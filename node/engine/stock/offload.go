@@ -1,0 +1,88 @@
+package stock
+
+// #include "abi.h"
+import "C"
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// outputPattern matches the output layer, which may be a copy of the token embeddings.
+const outputPattern = `^(output|output_norm|token_embd)\.`
+
+// offload assigns the weights to devices.
+func (m *model) offload(p *C.st_llama_model_params) (err error) {
+	o := m.options
+	mode, ok := splitModes[o.SplitMode]
+	if !ok {
+		return fmt.Errorf("SplitMode is %q; use layer, row or tensor", o.SplitMode)
+	}
+	if m.gpus, err = chooseGPUs(o); err != nil {
+		return err
+	}
+	split := make([]float32, api.MaxDevices())
+	if max(len(m.gpus), len(o.GPUSplit)) > len(split) {
+		return fmt.Errorf("a model can use at most %d GPUs; name fewer", len(split))
+	}
+	for i, layers := range o.GPUSplit {
+		split[i] = float32(layers)
+	}
+	// The model keeps these pointers.
+	p.devices, p.tensor_split = pinned(&m.pins, append(slices.Clone(m.gpus), 0)), pinned(&m.pins, split)
+	p.n_gpu_layers = C.int32_t(o.GPULayers)
+	if len(m.gpus) == 0 {
+		return nil
+	}
+	if len(m.gpus) > 1 {
+		p.split_mode = C.int32_t(mode)
+	}
+
+	var onHost []string
+	// Any override, even one that matches nothing, turns off pipeline parallelism, which
+	// costs GPU memory and gains nothing when a batch is a single micro-batch.
+	if o.CPUExperts != 0 || len(m.gpus) > 1 && o.Batch <= o.MicroBatch {
+		onHost = append(onHost, expertsPattern(o.CPUExperts))
+	}
+	// GPULayers counts the output layer last, but llama.cpp offloads it first.
+	if o.GPULayers > 0 && o.GPULayers <= layerCount(o.Path) {
+		onHost = append(onHost, outputPattern)
+		p.n_gpu_layers++
+		for i, layers := range slices.Backward(split) {
+			if layers > 0 {
+				split[i]++
+				break
+			}
+		}
+	}
+	if len(onHost) > 0 {
+		p.tensor_buft_overrides = pinned(&m.pins, []C.st_llama_model_tensor_buft_override{
+			{pattern: pinnedText(&m.pins, strings.Join(onHost, "|")), buft: C.uintptr_t(api.CPUBufferType())}, {},
+		})
+	}
+	return nil
+}
+
+// layerCount is 0 for a file that does not load.
+func layerCount(path string) int {
+	header, err := loadHeader(path)
+	if err != nil {
+		return 0
+	}
+	defer api.FreeModel(header)
+	return archNumber(header, "block_count")
+}
+
+// expertsPattern matches the routed experts of the first layers; of all if negative.
+func expertsPattern(layers int) string {
+	var numbers []string
+	if layers < 0 {
+		numbers = []string{"[0-9]+"}
+	}
+	for i := range layers {
+		numbers = append(numbers, strconv.Itoa(i))
+	}
+	return `^blk\.(` + strings.Join(numbers, "|") + `)\.ffn_(up|down|gate|gate_up)_(ch)?exps`
+}

@@ -1,0 +1,98 @@
+#include "shim.h"
+
+#include <stdio.h>
+#include <string.h>
+#include <sys/mman.h>
+
+// In callbacks.go.
+bool stockProgress(uintptr_t handle, float progress);
+void stockGraph(uintptr_t handle, uintptr_t graph);
+void stockCall(uintptr_t handle);
+
+st_llama_model_params st_model_defaults(uintptr_t function) { return ((st_llama_model_params(*)(void)) function)(); }
+
+st_llama_context_params st_context_defaults(uintptr_t function) { return ((st_llama_context_params(*)(void)) function)(); }
+
+uintptr_t st_load_model(uintptr_t function, uintptr_t path, st_llama_model_params p) {
+    return ((uintptr_t(*)(uintptr_t, st_llama_model_params)) function)(path, p);
+}
+
+uintptr_t st_new_context(uintptr_t function, uintptr_t model, st_llama_context_params p) {
+    return ((uintptr_t(*)(uintptr_t, st_llama_context_params)) function)(model, p);
+}
+
+enum { level_warn = 3, level_error = 4, level_continued = 5 }; // ggml_log_level
+
+static _Thread_local st_log thread_log;
+static _Thread_local int32_t last_level;
+
+static void append(char * dst, size_t size, const char * text) { strncat(dst, text, size - 1 - strlen(dst)); }
+
+void st_on_log(int32_t level, const char * text, void * verbose) {
+    if (level != level_continued) {
+        last_level = level;
+    }
+    if (last_level == level_warn) {
+        append(thread_log.warnings, sizeof thread_log.warnings, text);
+    }
+    if (last_level == level_error) {
+        append(thread_log.errors, sizeof thread_log.errors, text);
+    }
+    if (last_level == level_error || verbose) {
+        fputs(text, stderr);
+    }
+}
+
+st_log st_take_log(void) {
+    st_log log = thread_log;
+    thread_log.errors[0] = thread_log.warnings[0] = 0;
+    return log;
+}
+
+void st_decode(void * step) {
+    st_step * s = step;
+    s->result = ((int32_t(*)(uintptr_t, st_llama_batch)) s->decode)(s->ctx, s->batch);
+    ((void (*)(uintptr_t)) s->synchronize)(s->ctx); // on a GPU llama_decode only submits the work
+    s->log = st_take_log();
+}
+
+void st_call_go(void * handle) { stockCall((uintptr_t) handle); }
+
+bool st_on_progress(float progress, void * handle) { return stockProgress((uintptr_t) handle, progress); }
+
+static const char * observer_name(const st_llama_sampler * s) { return "graph-observer"; }
+
+static bool observer_init(st_llama_sampler * s, void * buffer_type, uint32_t outputs) { return true; }
+
+static void observer_apply(st_llama_sampler * s, void * ctx, void * graph, void * data) { stockGraph(s->ctx, (uintptr_t) graph); }
+
+uintptr_t st_graph_observer(void) {
+    static st_llama_sampler_i observer = {
+        .name = (uintptr_t) observer_name,
+        .backend_init = (uintptr_t) observer_init,
+        .backend_apply = (uintptr_t) observer_apply,
+    };
+    return (uintptr_t) &observer;
+}
+
+static void discard(void * buffer, st_ggml_tensor * tensor, const void * data, size_t offset, size_t size) {}
+
+// A buffer starts with the function table that ggml's backend plugins fill in. This is the
+// only fact used here that is not in a public header; newSink verifies it.
+void st_discard_writes(uintptr_t buffer) {
+    enum { set_tensor = 4 };
+    ((uintptr_t *) buffer)[set_tensor] = (uintptr_t) discard;
+}
+
+void * st_map(size_t size) {
+    void * p = mmap(NULL, size, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANON | MAP_NORESERVE, -1, 0);
+    if (p == MAP_FAILED) {
+        return NULL;
+    }
+#ifdef MADV_NOHUGEPAGE
+    madvise(p, size, MADV_NOHUGEPAGE);
+#endif
+    return p;
+}
+
+void st_unmap(void * p, size_t size) { munmap(p, size); }

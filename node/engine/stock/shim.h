@@ -1,0 +1,45 @@
+// What cannot be done from Go: calls that pass structs by value, and callbacks. A parameter
+// named function is the address of the llama.cpp function to call.
+#ifndef TANDEM_STOCK_SHIM_H
+#define TANDEM_STOCK_SHIM_H
+
+#include "abi.h"
+
+st_llama_model_params st_model_defaults(uintptr_t function);
+st_llama_context_params st_context_defaults(uintptr_t function);
+uintptr_t st_load_model(uintptr_t function, uintptr_t path, st_llama_model_params p);
+uintptr_t st_new_context(uintptr_t function, uintptr_t model, st_llama_context_params p);
+
+// st_log holds the first errors and warnings that one thread has logged.
+typedef struct { char errors[1024], warnings[4096]; } st_log;
+
+// st_on_log is the log callback. Errors also go to stderr, as does everything if verbose.
+void st_on_log(int32_t level, const char * text, void * verbose);
+// st_take_log returns and clears the log of the calling thread.
+st_log st_take_log(void);
+
+// st_step is the argument of st_decode.
+typedef struct {
+    uintptr_t decode, synchronize, ctx;
+    st_llama_batch batch;
+    int32_t result;
+    st_log log;
+} st_step;
+
+// Tasks for the compute thread.
+void st_decode(void * step);
+void st_call_go(void * handle);
+
+bool st_on_progress(float progress, void * handle);
+
+// st_graph_observer is a llama_sampler_i that only passes each compute graph to Go.
+uintptr_t st_graph_observer(void);
+
+// st_discard_writes makes a ggml buffer ignore ggml_backend_tensor_set.
+void st_discard_writes(uintptr_t buffer);
+
+// st_map returns zeroed memory of which only the touched pages are allocated, or NULL.
+void * st_map(size_t size);
+void st_unmap(void * p, size_t size);
+
+#endif

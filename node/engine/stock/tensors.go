@@ -1,0 +1,104 @@
+package stock
+
+// #include "shim.h"
+import "C"
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"runtime/cgo"
+	"slices"
+	"strconv"
+	"unsafe"
+
+	"tandem/kvstore/block"
+)
+
+// tensor is a ggml_tensor. One of the KV cache has the shape row × cell × stream.
+type tensor struct{ c C.st_ggml_tensor }
+
+func (t *tensor) name() string    { return C.GoString(&t.c.name[0]) }
+func (t *tensor) cells() int      { return int(t.c.ne[1]) }
+func (t *tensor) rowBytes() int   { return int(t.c.nb[1]) }
+func (t *tensor) buffer() uintptr { return uintptr(t.c.buffer) }
+
+func (t *tensor) row() block.Row {
+	return block.Row{Type: block.Type(t.c._type), Values: int(t.c.ne[0])}
+}
+
+// offset is where a row of a sequence is, in bytes.
+func (t *tensor) offset(seq int32, row int) int {
+	return int(seq)*int(t.c.nb[2]) + row%t.cells()*t.rowBytes()
+}
+
+// view describes n adjacent rows.
+func (t *tensor) view(seq int32, row, n int) *tensor {
+	v, offset, size := *t, t.offset(seq, row), C.size_t(n*t.rowBytes())
+	v.c.ne[1], v.c.ne[2], v.c.nb[2], v.c.nb[3] = C.int64_t(n), 1, size, size
+	v.c.view_src, v.c.view_offs = unsafe.Pointer(t), C.size_t(offset)
+	v.c.data += C.uintptr_t(offset)
+	return &v
+}
+
+// cacheName matches the tensors of attention caches: an optional cache name, K or V, and the layer.
+var cacheName = regexp.MustCompile(`^cache_(\w*)([kv])_l(\d+)$`)
+
+func (t *tensor) role() (layer int, cache, kind string) {
+	parts := cacheName.FindStringSubmatch(t.name())
+	layer, _ = strconv.Atoi(parts[3])
+	return layer, parts[1], parts[2]
+}
+
+// findTensors collects m.tensors while a context is created with p, until stop is called.
+// It sees the graph as a backend sampler, which can be removed again. cb_eval cannot, and
+// makes every later decode wait for the device after each split of the graph.
+func (m *model) findTensors(p *C.st_llama_context_params) (stop func()) {
+	observer := cgo.NewHandle(func(graph uintptr) {
+		for _, node := range unsafe.Slice(api.GraphNodes(graph), api.GraphSize(graph)) {
+			if t := (*tensor)(node.c.view_src); t != nil && t.buffer() != 0 && !slices.Contains(m.tensors, t) && cacheName.MatchString(t.name()) {
+				m.tensors = append(m.tensors, t)
+			}
+		}
+	})
+	chain := api.NewChain(true)
+	api.ChainAdd(chain, api.NewSampler(uintptr(C.st_graph_observer()), uintptr(observer)))
+	m.onClose(func() {
+		api.FreeSampler(chain)
+		observer.Delete()
+	})
+	p.samplers, p.n_samplers = pinned(&m.pins, []C.st_llama_sampler_seq_config{{sampler: C.uintptr_t(chain)}}), 1
+	return func() {
+		if m.ctx == 0 {
+			return
+		}
+		api.SetSampler(m.ctx, 0, 0)
+		slices.SortStableFunc(m.tensors, func(a, b *tensor) int {
+			layerA, cacheA, kindA := a.role()
+			layerB, cacheB, kindB := b.role()
+			return cmp.Or(cmp.Compare(layerA, layerB), cmp.Compare(cacheA, cacheB), cmp.Compare(kindA, kindB))
+		})
+	}
+}
+
+// rowShape describes m.tensors as the layers of a block.
+func (m *model) rowShape() (shape block.Shape, err error) {
+	if len(m.tensors) == 0 {
+		return shape, nil
+	}
+	for _, t := range m.tensors {
+		_, _, kind := t.role()
+		last := len(shape.Layers) - 1
+		switch {
+		case t.cells() != int(api.Cells(m.ctx)) && t.cells() != m.info.WindowRows, int(t.c.ne[2]) != m.info.Sequences, t.row().Bytes() != t.rowBytes():
+			return shape, fmt.Errorf("tensor %s has the unexpected shape %v", t.name(), t.c.ne)
+		case kind == "k":
+			shape.Layers = append(shape.Layers, block.Layer{K: t.row(), V: block.Row{Type: t.row().Type}})
+		case last < 0 || shape.Layers[last].V.Values != 0:
+			return shape, fmt.Errorf("tensor %s has no keys", t.name())
+		default:
+			shape.Layers[last].V = t.row()
+		}
+	}
+	return shape, shape.Validate()
+}
