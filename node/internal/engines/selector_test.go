@@ -1,0 +1,82 @@
+package engines
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"tandem/node/engine"
+	"tandem/node/engine/install"
+	"tandem/node/internal/config"
+	"tandem/node/models/gguf"
+)
+
+type deviceDriver struct {
+	engine.Driver
+	kind string
+}
+
+func (d deviceDriver) Devices() []engine.Device { return []engine.Device{{Kind: d.kind}} }
+
+func TestSelection(t *testing.T) {
+	plain, hybrid, newer := gguf.Summary{}, gguf.Summary{IsHybrid: true}, gguf.Summary{NeedsEngine: "pre-tokenizer x"}
+	for _, c := range []struct {
+		flag, embedded, stock string // the engines' devices; stock is "" if none is installed
+		model                 gguf.Summary
+		projector             bool
+		want                  string
+	}{
+		{"auto", "cpu", "", hybrid, true, Embedded},
+		{"auto", "cpu", "", newer, false, "pre-tokenizer x; run `tandem engine install`"},
+		{"auto", "cpu", "cpu", plain, false, Embedded},
+		{"auto", "cpu", "cpu", plain, true, "stock"},
+		{"auto", "cpu", "cpu", hybrid, false, "stock"},
+		{"auto", "cpu", "igpu", plain, false, "stock"},
+		{"auto", "igpu", "gpu", plain, false, "stock"},
+		{"auto", "gpu", "gpu", plain, false, Embedded},
+		{"auto", "gpu", "cpu", hybrid, false, Embedded},
+		{"auto", "gpu", "cpu", newer, false, "stock"},
+		{"auto", "cpu", "broken", plain, false, Embedded},
+		{"auto", "cpu", "broken", newer, false, "wrong ABI"},
+		{Embedded, "cpu", "gpu", hybrid, true, Embedded},
+		{Embedded, "cpu", "gpu", newer, false, "--engine auto"},
+		{"dir", "gpu", "cpu", plain, false, "stock"},
+		{"dir", "cpu", "broken", plain, false, "wrong ABI"},
+	} {
+		data := t.TempDir()
+		s := New(config.Config{Engine: c.flag, DataDir: data, GPULayers: -1}, deviceDriver{kind: c.embedded}, nil)
+		s.open = func(dir string) (*Engine, error) {
+			if c.stock == "broken" {
+				return nil, errors.New("wrong ABI")
+			}
+			return &Engine{Name: "stock", Dir: dir, Driver: deviceDriver{kind: c.stock}}, nil
+		}
+		s.Default() // the engine is installed after the first use
+		if s.looked = (time.Time{}); c.stock != "" {
+			if err := os.MkdirAll(filepath.Join(data, "engines", "current-"+install.Version), 0o755); err != nil {
+				t.Fatal(err)
+			}
+		}
+		e, err := s.For(c.model, c.projector)
+		if err == nil && e.Name != c.want || err != nil && !strings.HasSuffix(err.Error(), c.want) {
+			t.Errorf("%+v: got %s, %v", c, e.Name, err)
+		}
+	}
+}
+
+func TestRealEngine(t *testing.T) {
+	dir := os.Getenv("TANDEM_TEST_ENGINE")
+	if dir == "" {
+		t.Skip("TANDEM_TEST_ENGINE is not set; run make engine")
+	}
+	s := New(config.Config{Engine: dir}, nil, nil)
+	if e, err := s.For(gguf.Summary{Architecture: "qwen35", NeedsEngine: "x"}, false); err != nil || len(e.Devices()) == 0 {
+		t.Errorf("qwen35: %v", err)
+	}
+	if _, err := s.For(gguf.Summary{Architecture: "qwen99", NeedsEngine: "x"}, false); err == nil || !strings.Contains(err.Error(), "qwen99") {
+		t.Errorf("qwen99: %v", err)
+	}
+}
