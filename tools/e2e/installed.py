@@ -34,7 +34,7 @@ def chat(title: str, work: Path, program: Path, emulator: list[str]) -> None:
         nodes[1].start("--join", nodes[0].gossip)
         for node in nodes:
             deadline = time.monotonic() + 60
-            while len(node.call("/admin/status")["members"]) < 2:
+            while len(node.call("/admin/status")["cluster"]["members"]) < 2:
                 assert time.monotonic() < deadline, f"{title}: {node.name} has no peer"
                 time.sleep(0.2)
             request = {"messages": [{"role": "user", "content": "What is tandem?"}], "temperature": 0, "max_tokens": 16}
