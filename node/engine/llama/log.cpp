@@ -5,6 +5,7 @@
 
 #include "attention.h"
 #include "bridge_internal.h"
+#include "hugepages.h"
 #include "matmul.h"
 
 extern "C" void goLog(int level, char * text);
@@ -83,6 +84,7 @@ extern "C" void td_init(void) {
     llama_backend_init();
     use_attention();
     use_matmul();
+    use_huge_buffers();
 }
 
 extern "C" void td_set_log_level(int32_t level) { min_level.store(level); }

@@ -52,7 +52,7 @@ struct alignas(cache_line) share {
 template <int Bytes> KERNEL void prefetch(const uint8_t *& p) {
 #pragma GCC unroll 16
     for (int i = 0; i < Bytes; i += cache_line) {
-        __builtin_prefetch(p + i);
+        __builtin_prefetch(p + i, 0, 2); // into L2
     }
     p += Bytes;
 }
@@ -68,14 +68,13 @@ template <typename F, int N, int R> void narrow(const uint8_t * w, int64_t block
         const typename F::input * x = inputs;
         for (const uint8_t * p = w; p != w + stride; p += F::bytes, x += N) {
             prefetch<R * F::bytes>(ahead);
-#pragma GCC unroll 4
-            for (int r = 0; r < R; r++) {
-                F block;
-                block.unpack(p + r * stride);
-#pragma GCC unroll 4
-                for (int c = 0; c < N; c++) {
-                    block.add(sums[c][r], x[c]);
+            F block[R];
+#pragma GCC unroll 16
+            for (int i = 0; i < N * R; i++) {
+                if (i < R) {
+                    block[i].unpack(p + i * stride);
                 }
+                block[i % R].add(sums[i / R][i % R], x[i / R]);
             }
         }
 #pragma GCC unroll 16
@@ -103,6 +102,7 @@ template <typename F> void wide(const uint8_t * w, int64_t blocks, const typenam
             for (int r = 0; r < F::rows; r++) {
                 block[r].unpack(p + size_t(first + r) * stride);
             }
+#pragma GCC unroll 2
             for (int c = 0; c < n; c++) {
 #pragma GCC unroll 4
                 for (int r = 0; r < F::rows; r++) {

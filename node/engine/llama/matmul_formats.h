@@ -36,6 +36,12 @@ KERNEL ints load16_twice(const uint8_t * p) { return _mm256_broadcastsi128_si256
 KERNEL floats load_half(const uint8_t * p) { return _mm256_set1_ps(ggml_table_f32_f16[load<uint16_t>(p)]); }
 KERNEL ints masked(ints x, int mask) { return x & _mm256_set1_epi8(char(mask)); }
 
+// held makes the compiler load a vector once, instead of once for each row that uses it.
+template <typename T> KERNEL T held(T x) {
+    asm("" : "+x"(x));
+    return x;
+}
+
 // nibbles returns the low halves of 16 bytes, then the high halves.
 KERNEL ints nibbles(const uint8_t * p) { return masked(_mm256_srlv_epi64(load16_twice(p), _mm256_setr_epi64x(0, 0, 4, 4)), 15); }
 
@@ -111,7 +117,7 @@ struct q8_0 {
         magnitude = _mm256_abs_epi8(q);
     }
     KERNEL void add(sum & s, const input & x) const {
-        s.lanes = _mm256_fmadd_ps(scale * x.scale, _mm256_cvtepi32_ps(dot4(magnitude, _mm256_sign_epi8(x.q, q))), s.lanes);
+        s.lanes = _mm256_fmadd_ps(scale * held(x.scale), _mm256_cvtepi32_ps(dot4(magnitude, _mm256_sign_epi8(x.q, q))), s.lanes);
     }
 };
 
@@ -130,7 +136,7 @@ template <int Zero> struct offset32 {
 
     KERNEL void add(sum & s, const input & x) const {
         // Exact: an integer of at most 13 bits times a half-precision scale of 11.
-        floats scaled = _mm256_fmsub_ps(_mm256_cvtepi32_ps(dot4(q, x.q)), x.scale, x.offset);
+        floats scaled = _mm256_fmsub_ps(_mm256_cvtepi32_ps(dot4(q, held(x.q))), held(x.scale), held(x.offset));
         s.lanes = _mm256_fmadd_ps(scale, scaled, s.lanes);
     }
 };
@@ -262,7 +268,7 @@ template <int Bits> struct min_k {
     __m128 min_scale;
 
     KERNEL void unpack(const uint8_t * p) {
-        scale = load_half(p);
+        scale = held(load_half(p));
         min_scale = _mm256_castps256_ps128(load_half(p + 2));
         // Words 1 and 2 hold scales and minimums 0-3, and the top bits of 4-7; word 3 the rest.
         ints head = load16_twice(p);
@@ -290,7 +296,7 @@ template <int Bits> struct min_k {
         for (int i = 0; i < 4; i++) {
             dot = _mm256_add_epi32(dot, _mm256_madd_epi16(q[i].dot(x.q[i]), run_scales[i]));
         }
-        floats x_scale = _mm256_set1_ps(x.scale);
+        floats x_scale = held(_mm256_set1_ps(x.scale));
         s.lanes = _mm256_fmadd_ps(scale * x_scale, _mm256_cvtepi32_ps(dot), s.lanes);
         __m128i mins = _mm_madd_epi16(run_mins, x.run_sums);
         __m128 factor = min_scale * _mm256_castps256_ps128(x_scale);

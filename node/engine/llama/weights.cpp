@@ -3,6 +3,7 @@
 #include <mutex>
 
 #include "bridge_internal.h"
+#include "hugepages.h"
 #include "memory_abi.h"
 
 extern "C" bool goProgress(uintptr_t handle, float progress);
@@ -88,6 +89,9 @@ llama_model * load_weights(const td_options & o) {
     llama_model * m = llama_model_load_from_file(o.path, p);
     if (!m && !progress.refused) {
         throw std::runtime_error(log.text("the model could not be loaded"));
+    }
+    if (m) {
+        use_huge_weights(m);
     }
     return m;
 }
