@@ -13,7 +13,7 @@ import (
 func main() {
 	m := gguftest.Llama()
 	m.Layers, m.Heads, m.KVHeads, m.HeadDim = 8, 4, 4, 128
-	m.Context, m.Type = 131072, gguf.Q8_0 // F16 kernels round by batch size
+	m.Context, m.Type = 131072, gguf.Q8_0 // on ARM, F16 kernels round by batch size
 	if _, err := os.Stdout.Write(m.Bytes()); err != nil {
 		log.Fatal(err)
 	}

@@ -1,0 +1,236 @@
+"""tandem, llama-server and Ollama on loopback and on the CPU, behind one interface."""
+
+import json
+import os
+import re
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+import urllib.error
+import urllib.request
+from abc import ABC, abstractmethod
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, Self
+
+from peer_setup import ROOT, Setup, run
+
+sys.path.append(str(ROOT / "tools/e2e"))
+from churn import free_port
+
+SLOTS = 4
+CONTEXT = 4096  # of each slot
+TIMEOUT_SECONDS = 600
+HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+
+
+@dataclass
+class Completion:
+    begin: float
+    arrivals: list[float] = field(default_factory=list)  # of the events with text
+    end: float = 0
+    prompt_tokens: int = 0
+    tokens: int = 0
+
+
+@dataclass
+class Mode:
+    speculate: bool = False
+    ram_cache: bool = True
+
+
+class Server(ABC):
+    health = "/health"
+
+    def __init__(self, name: str, setup: Setup, models: list[str], mode: Mode) -> None:
+        self.name, self.setup, self.mode = name, setup, mode
+        self.files = {m: setup.model(m) if name == "tandem" else setup.copy(m) for m in models}
+        self.model = models[0]
+        self.directory = Path(tempfile.mkdtemp(dir=setup.work))
+        self.port = 0
+        self.process: subprocess.Popen[bytes] | None = None
+
+    def __enter__(self) -> Self:
+        try:
+            self.start()
+            self.install()
+            self.settle()
+            self.complete("one, two, three,", self.setup.warm_up_tokens)
+            self.settle()
+        except BaseException:
+            self.stop()
+            raise
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.stop()
+
+    @abstractmethod
+    def command(self) -> list[str]:
+        """The command line."""
+
+    def environment(self) -> dict[str, str]:
+        inherited = {k: v for k, v in os.environ.items() if not k.startswith(("NODE_", "OLLAMA_", "LLAMA_"))}
+        return inherited | {"HOME": str(self.directory)}
+
+    def install(self) -> None:
+        """Registers the models with a running server that needs it."""
+        return
+
+    def switch(self, model: str) -> None:
+        self.model = model
+
+    def start(self) -> None:
+        self.port = free_port()
+        command = self.command()
+        log = self.directory / "log"
+        with log.open("ab") as out:
+            self.process = subprocess.Popen(command, env=self.environment(), stdout=out, stderr=out, process_group=0)
+        deadline = time.monotonic() + TIMEOUT_SECONDS
+        while self.process.poll() is None and time.monotonic() < deadline:
+            try:
+                HTTP.open(f"http://127.0.0.1:{self.port}{self.health}", timeout=5).close()
+                return
+            except OSError:
+                time.sleep(0.05)
+        raise SystemExit(f"{self.name} did not start:\n{log.read_text(errors='replace')[-3000:]}")
+
+    def stop(self) -> None:
+        if self.process:
+            self.process.terminate()
+            try:
+                self.process.wait(60)
+            except subprocess.TimeoutExpired:
+                os.killpg(self.process.pid, signal.SIGKILL)
+                self.process.wait()
+            self.process = None
+
+    def settle(self) -> None:
+        """Waits until background work, such as hashing a model, cannot disturb the next turn."""
+        assert self.process
+        stat, last = Path(f"/proc/{self.process.pid}/stat"), None
+        for _ in range(200):
+            ticks = stat.read_text().rpartition(")")[2].split()[11:13]
+            if ticks == last:
+                return
+            last = ticks
+            time.sleep(0.05)
+
+    def post(self, path: str, body: dict[str, object]) -> Iterator[Any]:
+        """Yields the objects of a JSON, NDJSON or SSE response."""
+        data = json.dumps({"model": self.model} | body).encode()
+        request = urllib.request.Request(f"http://127.0.0.1:{self.port}{path}", data,
+                                         {"Content-Type": "application/json"})
+        try:
+            with HTTP.open(request, timeout=TIMEOUT_SECONDS) as response:
+                for line in response:
+                    if (text := line.removeprefix(b"data: ")).startswith(b"{"):
+                        event = json.loads(text)
+                        if "error" in event:
+                            raise SystemExit(f"{self.name} {path}: {event['error']}")
+                        yield event
+        except urllib.error.HTTPError as e:
+            raise SystemExit(f"{self.name} {path}: {e.code} {e.read().decode()}") from e
+
+    def complete(self, prompt: str, tokens: int, seed: int | None = None) -> Completion:
+        """Continues a raw prompt; greedily without a seed."""
+        sampling: dict[str, object] = {"temperature": 0 if seed is None else 0.8, "seed": seed or 0, "top_k": 40,
+                                       "top_p": 1, "min_p": 0, "repeat_penalty": 1}
+        result = Completion(time.monotonic())
+        for text, usage in self.generate(prompt, tokens, sampling):
+            if text:
+                result.arrivals.append(time.monotonic())
+            if usage:
+                result.prompt_tokens, result.tokens = usage
+        result.end = time.monotonic()
+        return result
+
+    def generate(self, prompt: str, tokens: int,
+                 sampling: dict[str, object]) -> Iterator[tuple[str, tuple[int, int] | None]]:
+        body = {"prompt": prompt, "max_tokens": tokens, "stream": True, "stream_options": {"include_usage": True}}
+        for event in self.post("/v1/completions", sampling | body):
+            usage = event.get("usage")
+            yield "".join(c["text"] for c in event["choices"]), usage and (usage["prompt_tokens"],
+                                                                           usage["completion_tokens"])
+
+    def rss_mib(self) -> float:
+        """Of the server and its child processes."""
+        assert self.process
+        total = 0
+        for path in Path("/proc").glob("[0-9]*/status"):
+            try:
+                fields = dict(re.findall(r"(?m)^(Pid|PPid|VmRSS):\s+(\d+)", path.read_text()))
+            except OSError:
+                continue
+            if str(self.process.pid) in (fields["Pid"], fields["PPid"]):
+                total += int(fields.get("VmRSS", 0))
+        return total / 1024
+
+
+class Tandem(Server):
+    health = "/readyz"
+
+    def command(self) -> list[str]:
+        flags = {
+            "data-dir": self.directory / "data", "listen": f"127.0.0.1:{self.port}",
+            "gossip": f"127.0.0.1:{self.port + 1}", "peer": f"127.0.0.1:{self.port + 2}",
+            "model": ",".join(map(str, self.files.values())), "max-models": 1, "threads": self.setup.threads,
+            "ctx": CONTEXT, "parallel": SLOTS, "gpu-layers": 0,
+            "engine": self.setup.engine if self.name == "stock" else "embedded",
+            "speculate": "auto" if self.mode.speculate else "off", "kv-ram": "auto" if self.mode.ram_cache else 0,
+            "self-bench": "off",  # it would run during a peer's turn
+        }
+        return [str(self.setup.node), "serve", *(f"--{k}={v}" for k, v in flags.items())]
+
+
+class LlamaServer(Server):
+    def command(self) -> list[str]:
+        command = self.setup.llama("llama-server")
+        command += ["-m", str(self.files[self.model]), "--host", "127.0.0.1", "--port", str(self.port),
+                    "-t", str(self.setup.threads), "-c", str(CONTEXT * SLOTS), "-np", str(SLOTS), "-fa", "on",
+                    "--no-kv-unified", "--device", "none", "--fit", "off"]
+        if self.mode.speculate:
+            command += ["--spec-type", "ngram-simple"]
+        if not self.mode.ram_cache:
+            command += ["--cache-ram", "0"]
+        return command
+
+    def switch(self, model: str) -> None:
+        """A process serves one model; llama-server's router also replaces the process."""
+        self.stop()
+        self.model = model
+        self.start()
+
+
+class Ollama(Server):
+    health = "/api/version"
+
+    def command(self) -> list[str]:
+        return [self.setup.ollama(), "serve"]
+
+    def environment(self) -> dict[str, str]:
+        settings = {"HOST": f"127.0.0.1:{self.port}", "MODELS": self.setup.cache / "ollama-models", "NO_CLOUD": 1,
+                    "NUM_PARALLEL": SLOTS, "MAX_LOADED_MODELS": 1, "KEEP_ALIVE": -1,
+                    "FLASH_ATTENTION": int(self.name == "ollama-fa")}
+        return super().environment() | {f"OLLAMA_{k}": str(v) for k, v in settings.items()}
+
+    def install(self) -> None:
+        for model, path in self.files.items():
+            modelfile = self.directory / "Modelfile"
+            modelfile.write_text(f"FROM {path}\n")
+            run(self.setup.ollama(), "create", model, "-f", modelfile, env=self.environment())
+
+    def generate(self, prompt: str, tokens: int,
+                 sampling: dict[str, object]) -> Iterator[tuple[str, tuple[int, int] | None]]:
+        options = sampling | {"num_predict": tokens, "num_thread": self.setup.threads, "num_ctx": CONTEXT, "num_gpu": 0}
+        for event in self.post("/api/generate", {"prompt": prompt, "raw": True, "options": options}):
+            usage = (event.get("prompt_eval_count", 0), event.get("eval_count", 0))
+            yield event["response"], usage if event["done"] else None
+
+
+SERVERS: dict[str, type[Tandem | LlamaServer | Ollama]] = {
+    "tandem": Tandem, "stock": Tandem, "llama-server": LlamaServer, "ollama": Ollama, "ollama-fa": Ollama,
+}
