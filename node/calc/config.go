@@ -2,6 +2,7 @@ package calc
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"io"
 	"math"
@@ -155,16 +156,14 @@ func (f *fields) places(name string, layers int) []int {
 // unknown are fields that change what is kept, in ways that no formula here knows.
 var unknown = map[string]string{
 	"attention_hidden_size":         "RWKV is known from a GGUF only",
-	"attention_k_eq_v":              "keys that serve as values are not known here",
 	"attn_type_list":                "its linear attention is not known here",
 	"block_configs":                 "layers that differ one by one are not known here",
 	"cla_share_factor":              "layers that share keys and values are not known here",
 	"cross_attention_layers":        "cross-attention keeps what does not depend on the text",
-	"global_head_dim":               "heads of two sizes are not known here",
 	"index_topk":                    "what its index of attention keeps is not known here",
 	"is_encoder_decoder":            "encoder-decoder models are not known here",
 	"linear_attn_config":            "its linear attention is not known here",
-	"num_global_key_value_heads":    "layers with unlike numbers of heads are not known here",
+	"per_layer_config":              "layers that differ one by one are not known here",
 	"num_key_value_heads_per_layer": "layers with unlike numbers of heads are not known here",
 }
 
@@ -246,12 +245,20 @@ func (f *fields) attention(m *Model, kinds []Kind) {
 	}
 	value := f.int("v_head_dim", dim, 1, maxHeadDim)
 	windows := f.windows(m.Architecture, kinds)
+	// Gemma 4's global layers have heads of their own. K and V are both cached even if they
+	// share a projection, because only K is rotated.
+	globalHeads, globalDim := m.KVHeads, f.int("global_head_dim", 0, 0, maxHeadDim)
+	if f.flag("attention_k_eq_v", true) {
+		globalHeads = f.int("num_global_key_value_heads", m.KVHeads, 1, maxHeads)
+	}
 	for i := range m.Layers {
 		if attends(kinds[i]) {
 			l := &m.Layers[i]
 			l.Kind, l.Keys, l.Values, l.Window = Full, m.KVHeads*dim, m.KVHeads*value, windows[i]
 			if l.Window > 0 {
 				l.Kind = Windowed
+			} else {
+				l.Keys, l.Values = globalHeads*cmp.Or(globalDim, dim), globalHeads*cmp.Or(globalDim, value)
 			}
 		}
 	}

@@ -1,7 +1,9 @@
 package calc
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 
 	"tandem/node/models/gguf"
@@ -36,12 +38,15 @@ const gemma3nOwn = 20
 // qwen3nextEach: of so many layers of a Qwen3-Next one has attention, the last.
 const qwen3nextEach = 4
 
+// countMax bounds a size from the metadata of an architecture that the validator does not list.
+const countMax = 1 << 20
+
 // FromGGUF reads the header of a checked file.
 func FromGGUF(f *gguf.File) *Model {
 	a := f.Architecture
 	count := func(name string) int {
-		n, _ := f.Uint(a + "." + name) // the file is checked, so it fits
-		return int(n)
+		n, _ := f.Uint(a + "." + name)
+		return int(min(n, countMax))
 	}
 	m := &Model{Name: f.Name, Architecture: a, Source: "gguf", Layers: make([]Layer, f.Layers), Embedding: f.Embedding, FeedForward: count("feed_forward_length"),
 		Vocab: f.VocabSize, Experts: f.Experts, ExpertsUsed: f.ExpertsUsed, Context: f.ContextLength, Parameters: f.Parameters, WeightBytes: f.WeightBytes}
@@ -55,6 +60,8 @@ func FromGGUF(f *gguf.File) *Model {
 	switch {
 	case a == "gemma3n":
 		own = min(own, gemma3nOwn)
+	case count("attention.shared_kv_layers") > 0:
+		own -= count("attention.shared_kv_layers")
 	case count("nextn_predict_layers") > 0: // they are in the file, but not computed
 		own -= count("nextn_predict_layers")
 	}
@@ -64,7 +71,7 @@ func FromGGUF(f *gguf.File) *Model {
 	for i := range m.Layers {
 		l := &m.Layers[i]
 		l.Kind = Nothing
-		if ggufRecurrent(f, i) {
+		if i < own && ggufRecurrent(f, i) {
 			l.Kind, l.State = Recurrent, state
 		}
 		kv := 0
@@ -81,8 +88,9 @@ func FromGGUF(f *gguf.File) *Model {
 		switch {
 		case absorbed:
 			l.Kind, l.Rows, l.Values = Latent, l.Keys+l.Values, 0
-		case f.SlidingWindow > 0 && interleavings[a].windowed(i):
+		case f.SlidingWindow > 0 && ggufWindowed(f, i):
 			l.Kind, l.Window = Windowed, f.SlidingWindow
+			l.Keys, l.Values = kv*cmp.Or(count("attention.key_length_swa"), f.KeyLength), kv*cmp.Or(count("attention.value_length_swa"), f.ValueLength)
 		}
 	}
 	return m
@@ -108,12 +116,28 @@ func ggufRecurrent(f *gguf.File, layer int) bool {
 	switch f.Architecture {
 	case "falcon-h1":
 		return true // beside its attention
-	case "qwen3next":
-		return (layer+1)%qwen3nextEach != 0
+	case "qwen3next", "qwen35", "qwen35moe":
+		each, _ := f.Uint(f.Architecture + ".full_attention_interval")
+		return uint64(layer+1)%cmp.Or(each, qwen3nextEach) != 0
 	case "nemotron_h", "nemotron_h_moe":
 		return f.KVHeads[layer] == 0 && !feedsForward(f, layer)
 	}
-	return f.IsRecurrent || f.IsHybrid && f.KVHeads[layer] == 0
+	return f.IsRecurrent || f.IsHybrid && (f.KVHeads[layer] == 0 || hasConvolution(f, layer))
+}
+
+// hasConvolution reports whether a layer has the convolution of a state-space model.
+func hasConvolution(f *gguf.File, layer int) bool {
+	prefix := fmt.Sprintf("blk.%d.ssm_conv1d", layer)
+	return slices.ContainsFunc(f.Tensors, func(t gguf.Tensor) bool { return strings.HasPrefix(t.Name, prefix) })
+}
+
+// ggufWindowed reports whether a layer has the sliding window. Newer files list the layers.
+func ggufWindowed(f *gguf.File, layer int) bool {
+	if p, ok := interleavings[f.Architecture]; ok {
+		return p.windowed(layer)
+	}
+	list, _ := f.Metadata[f.Architecture+".attention.sliding_window_pattern"].(gguf.Array)
+	return layer < len(list.Values) && slices.Contains([]any{true, int32(1), uint32(1)}, list.Values[layer])
 }
 
 // feedsForward tells whether a layer of a model whose layers differ has feed-forward

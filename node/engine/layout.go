@@ -69,7 +69,9 @@ func (l Layout) String() string {
 // PlanLayout chooses context, slots and placement. To keep all layers on GPUs it gives up, in
 // this order: slots, the full sliding-window cache, experts on the GPU, and context down to
 // contextFloor. If not even the smallest layout fits, it returns that with a *NoMemoryError.
-func PlanLayout(r LayoutRequest) (Layout, error) {
+func PlanLayout(r LayoutRequest) (Layout, error) { return r.refine(r.plan()) }
+
+func (r LayoutRequest) plan() (Layout, error) {
 	if _, err := KVBits(r.Shape.KVType); err != nil {
 		return Layout{}, err
 	}
@@ -89,7 +91,7 @@ func PlanLayout(r LayoutRequest) (Layout, error) {
 		return l, nil
 	case r.Need > 0: // the request is too long, but the model may still serve others
 		r.Need = 0
-		return PlanLayout(r)
+		return r.plan()
 	}
 	return l, r.refusal(l, r.remedy(last))
 }
@@ -154,6 +156,7 @@ func ContextLimit(r LayoutRequest) int {
 	if r.Shape.Context > 0 {
 		return r.Shape.Context
 	}
+	r.Shape.Rollback = 0 // it yields to context
 	steps := []int{contextStep}
 	for context := contextStep; context < r.longest(); {
 		if context += contextStep; context > contextTarget {

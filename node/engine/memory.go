@@ -18,6 +18,7 @@ type Geometry struct {
 	KeyLength   int      // values of one head's key
 	ValueLength int
 	StateBytes  int64 // of recurrent state per sequence
+	CanRollback bool  // a stock engine keeps Shape.Rollback more copies of that state
 
 	// PerLayer and KVHeads have one entry for each layer. Without PerLayer, all layers and the
 	// output layer count as equal, and the next two fields are ignored.
@@ -31,6 +32,10 @@ type LayerGeometry struct {
 	WeightBytes int64
 	ExpertBytes int64 // the part of WeightBytes that is routed experts
 	Window      int   // tokens of its sliding window; 0: full attention
+	// StateBytes is its part of Geometry.StateBytes. If no layer has any, all have an equal part.
+	StateBytes int64
+	// LatentValues are the values of a token that only the embedded engine stores: the V of MLA.
+	LatentValues int
 }
 
 // largestExperts is the most bytes of experts in one layer.
@@ -52,6 +57,9 @@ type Shape struct {
 	CPUExperts    int  // the experts of this many first layers stay in host memory
 	CompactWindow bool // sliding-window layers hold only their window and one micro-batch
 	Block         int  // tokens of a KV block, which a compact window holds at least
+
+	Stock    bool // the model runs on stock llama.cpp, not on the embedded engine
+	Rollback int  // see LoadOptions
 }
 
 // rows is how many KV rows a layer with the given window has for one sequence.
@@ -63,6 +71,22 @@ func (s Shape) rows(window int) int {
 	return roundUp(s.Context, padding)
 }
 
+// stateCopies is how often the engine holds the recurrent state of a sequence.
+func (s Shape) stateCopies(g Geometry) float64 {
+	if s.Stock && g.CanRollback {
+		return float64(1 + s.Rollback)
+	}
+	return 1
+}
+
+// snapshotBytes is the host memory of the checkpoints that slots hold, and of a spare one.
+func (s Shape) snapshotBytes(g Geometry) float64 {
+	if !s.Stock {
+		return 0
+	}
+	return float64(slotSnapshots*s.Sequences+1) * float64(g.StateBytes)
+}
+
 // layerCost is the bytes that move to a GPU with one layer.
 type layerCost struct{ weights, kv float64 }
 
@@ -70,13 +94,20 @@ type layerCost struct{ weights, kv float64 }
 func layerCosts(g Geometry, s Shape) []layerCost {
 	bits, _ := KVBits(s.KVType) // callers have checked it
 	costs := make([]layerCost, len(g.PerLayer), len(g.PerLayer)+1)
+	even := !slices.ContainsFunc(g.PerLayer, func(l LayerGeometry) bool { return l.StateBytes > 0 })
 	for i, l := range g.PerLayer {
 		if i < s.CPUExperts {
 			l.WeightBytes -= l.ExpertBytes
 		}
 		row := float64(g.KVHeads[i]) * float64(g.KeyLength+g.ValueLength) * bits / 8
-		state := float64(g.StateBytes) / float64(len(g.PerLayer))
-		costs[i] = layerCost{float64(l.WeightBytes), float64(s.Sequences) * (float64(s.rows(l.Window))*row + state)}
+		if s.Stock {
+			row -= float64(l.LatentValues) * bits / 8
+		}
+		state := float64(l.StateBytes)
+		if even {
+			state = float64(g.StateBytes) / float64(len(g.PerLayer))
+		}
+		costs[i] = layerCost{float64(l.WeightBytes), float64(s.Sequences) * (float64(s.rows(l.Window))*row + state*s.stateCopies(g))}
 	}
 	return append(costs, layerCost{weights: float64(g.OutputBytes)})
 }
@@ -131,7 +162,7 @@ const computeBase = 32 << 20
 //
 //	weights = the tensors of the file
 //	KV      = sequences × context × Σ over layers of KV heads × (key + value length) × bytes per value
-//	          + sequences × recurrent state
+//	          + sequences × recurrent state × (1 + rollback) + the checkpoints of slots
 //	compute = micro-batch × 4 × (vocabulary + 6 × embedding + 3 × feed-forward)
 //	          + micro-batch × context × 6 (the mask of the attention, as f32 and f16)
 //	          + 32 MiB
@@ -155,7 +186,7 @@ func EstimateMemory(g Geometry, s Shape) (Memory, error) {
 	}
 	// Floating point, because sizes from a file may multiply beyond 64 bits.
 	context, micro := float64(s.Context), float64(s.MicroBatch)
-	kv := float64(s.Sequences)*context*heads*float64(g.KeyLength+g.ValueLength)*bits/8 + float64(s.Sequences)*float64(g.StateBytes)
+	kv := float64(s.Sequences)*context*heads*float64(g.KeyLength+g.ValueLength)*bits/8 + float64(s.Sequences)*float64(g.StateBytes)*s.stateCopies(g)
 	compute := micro*4*float64(g.Vocab+6*g.Embedding+3*wide) + micro*context*6 + computeBase
 	if g.PerLayer != nil {
 		if s.CPUExperts > 0 { // prefill copies them to the GPU, one layer at a time
@@ -173,7 +204,7 @@ func EstimateMemory(g Geometry, s Shape) (Memory, error) {
 				host += l.ExpertBytes
 			}
 		}
-		return Memory{Weights: host, KV: bytes(sumCosts(costs).kv - device.kv), Compute: bytes(compute), Device: bytes(device.weights + device.kv)}, nil
+		return Memory{Weights: host, KV: bytes(sumCosts(costs).kv - device.kv + s.snapshotBytes(g)), Compute: bytes(compute), Device: bytes(device.weights + device.kv)}, nil
 	}
 	offloaded := 0.0
 	if total := g.Layers + 1; s.GPULayers < 0 || s.GPULayers >= total {
@@ -183,7 +214,7 @@ func EstimateMemory(g Geometry, s Shape) (Memory, error) {
 	}
 	weights := float64(g.WeightBytes)
 	return Memory{
-		Weights: bytes(weights * (1 - offloaded)), KV: bytes(kv * (1 - offloaded)), Compute: bytes(compute),
+		Weights: bytes(weights * (1 - offloaded)), KV: bytes(kv*(1-offloaded) + s.snapshotBytes(g)), Compute: bytes(compute),
 		Device: bytes((weights + kv) * offloaded),
 	}, nil
 }

@@ -14,7 +14,7 @@ import (
 
 // layerTensor matches the name of a layer's tensor. Its groups are the layer and, for routed
 // experts, the kind.
-var layerTensor = regexp.MustCompile(`^blk\.(\d{1,6})\.(ffn_(?:up|down|gate)_(?:ch)?exps)?`)
+var layerTensor = regexp.MustCompile(`^blk\.(\d{1,6})\.(ffn_(?:up|down|gate|gate_up)_(?:ch)?exps)?`)
 
 // summaryGeometry treats all layers of a model as equal.
 func summaryGeometry(s gguf.Summary) engine.Geometry {
@@ -31,11 +31,14 @@ func fileGeometry(f *gguf.File, weightBytes int64) engine.Geometry {
 		KeyLength: 1, KVHeads: make([]uint32, f.Layers), PerLayer: make([]engine.LayerGeometry, f.Layers)}
 	for i, l := range model.Layers {
 		g.KVHeads[i] = uint32(cmp.Or(l.Rows, l.Keys+l.Values))
-		g.StateBytes += 4 * int64(l.State)
+		g.PerLayer[i].LatentValues = int(g.KVHeads[i]) - l.Keys - l.Values
+		g.PerLayer[i].StateBytes = 4 * int64(l.State)
+		g.StateBytes += g.PerLayer[i].StateBytes
 		if !f.IsHybrid {
 			g.PerLayer[i].Window = l.Window
 		}
 	}
+	g.CanRollback = strings.HasPrefix(f.Architecture, "qwen35")
 	tied := !hasTensor(f, "output.weight")
 	for _, t := range f.Tensors {
 		g.WeightBytes += t.Bytes
@@ -67,4 +70,14 @@ func fileGeometry(f *gguf.File, weightBytes int64) engine.Geometry {
 
 func hasTensor(f *gguf.File, suffix string) bool {
 	return slices.ContainsFunc(f.Tensors, func(t gguf.Tensor) bool { return t.Name == suffix || strings.HasSuffix(t.Name, "."+suffix) })
+}
+
+// withProjector adds a vision projector: its weights, and as much again for its buffers. It
+// runs on a GPU if any layer does, so it counts with the layer that goes there first.
+func withProjector(g engine.Geometry, projectorBytes int64) engine.Geometry {
+	g.WeightBytes += 2 * projectorBytes
+	if g.PerLayer = slices.Clone(g.PerLayer); len(g.PerLayer) > 0 {
+		g.PerLayer[len(g.PerLayer)-1].WeightBytes += 2 * projectorBytes
+	}
+	return g
 }

@@ -85,6 +85,10 @@ func (rn *Runner) layoutRequest(m models.Model, spec engine.Spec) engine.LayoutR
 		return r
 	}
 	r.Geometry, r.Reserved = rn.plannedFile(m).geometry, rn.env.Config.KVRAM-rn.cachedBytes()
+	e, _ := rn.EngineFor(m) // loading reports an unsupported model
+	if r.Shape.Stock, r.Shape.Rollback = e.Stock(), o.Rollback; e.Stock() && m.Projector != "" {
+		r.Geometry = withProjector(r.Geometry, m.ProjectorBytes)
+	}
 	if rn.env.Config.Auto.Context {
 		r.Shape.Context = 0
 	}
@@ -146,6 +150,7 @@ func withLayout(o engine.LoadOptions, l engine.Layout) engine.LoadOptions {
 		o.Context, o.Batch, o.MicroBatch = l.Shape.Context, l.Shape.Context, l.Shape.MicroBatch
 	} else {
 		o.Context, o.Sequences, o.CompactWindow, o.CPUExperts = l.Shape.Context, l.Shape.Sequences, l.Shape.CompactWindow, l.Shape.CPUExperts
+		o.Rollback = l.Shape.Rollback
 	}
 	return o
 }
