@@ -1,0 +1,90 @@
+package node_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"tandem/node"
+	"tandem/node/engine/enginetest"
+	"tandem/node/nodetest"
+)
+
+// hybridModel has a state of two parts.
+var hybridModel = enginetest.Options{Recurrent: true, StateBytes: 1<<20 + 64, TokenTime: time.Millisecond}
+
+// completeRaw returns the greedy continuation of a raw prompt, and its cached tokens.
+func completeRaw(t *testing.T, n *nodetest.Node, prompt string, tokens int) (string, int) {
+	t.Helper()
+	r := kvPost[struct {
+		Choices []struct{ Text string }
+		Usage   struct {
+			Details struct {
+				Cached int `json:"cached_tokens"`
+			} `json:"prompt_tokens_details"`
+		}
+	}](t, n, "/v1/completions", fmt.Sprintf(`{"model":"tiny","prompt":%s,"max_tokens":%d,"temperature":0}`, quote(prompt), tokens), 200)
+	return r.Choices[0].Text, r.Usage.Details.Cached
+}
+
+func TestCheckpointsComeFromAPeer(t *testing.T) {
+	const secret = "the secret of the tests"
+	holder := nodetest.Start(t, hybridModel, func(c *node.Config) { c.Secret = secret })
+	prompt := strings.Repeat("a long story. ", 50)
+	response, _ := completeRaw(t, holder, prompt, 100)
+	stored(holder, 12+1+2*2)
+	cold := nodetest.Start(t, enginetest.Options{}, nil)
+	fresh := nodetest.Start(t, hybridModel, func(c *node.Config) {
+		c.Name, c.Secret, c.Join = "n2", secret, []string{holder.GossipAddr()}
+	})
+	fresh.Until("it knows the holder", func(node.Status) bool { return fresh.Holders(nodetest.Model) > 0 })
+	drain(t, holder, fresh)
+	for _, c := range []struct {
+		prompt      string
+		least, most int
+	}{
+		{prompt + response + " Go on.", 799, 800},
+		{prompt[:600] + " The holder has these rows, but no state.", 0, 0},
+	} {
+		want, _ := completeRaw(t, cold, c.prompt, 20)
+		if got, cached := completeRaw(t, fresh, c.prompt, 20); got != want || cached < c.least || cached > c.most {
+			t.Errorf("%q with %d tokens cached, want %q with %d", got, cached, want, c.least)
+		}
+	}
+	if missing := counted(t, fresh, `tandem_kv_moves_total{outcome="missing"}`); missing > 0 {
+		t.Errorf("%v transfers asked for a checkpoint that nobody has", missing)
+	}
+	fresh.AtRest()
+	holder.AtRest()
+}
+
+// A stream that moves to another node resumes at the checkpoint of its prefill node.
+func TestCheckpointsSurviveFailover(t *testing.T) {
+	nodes := nodetest.StartCluster(t, 3, hybridModel, func(i int, c *node.Config) {
+		c.Disagg, c.DrainTime, c.Role = "always", time.Millisecond, "decode"
+		if i == 0 {
+			c.Role = "prefill"
+		}
+	})
+	const more = `,"max_tokens":300`
+	want := read(t, openChat(t, t.Context(), nodetest.Start(t, enginetest.Options{}, nil), prompted(1), more), nil)
+	resp := openChat(t, t.Context(), nodes[0], prompted(1), more)
+	server, other := nodes[1], nodes[2]
+	if resp.Header.Get("X-Tandem-Node") == other.Name {
+		server, other = other, server
+	}
+	got := read(t, resp, func(text string) {
+		if len(text) > 20 {
+			server.Stop()
+		}
+	})
+	if got.text != want.text {
+		t.Errorf("%q, want %q", got.text, want.text)
+	}
+	if moves := counted(t, other, `tandem_kv_moves_total{outcome="complete"}`); moves != 1 {
+		t.Errorf("%v complete transfers to the node that took over", moves)
+	}
+	other.AtRest()
+	nodes[0].AtRest()
+}

@@ -1,0 +1,292 @@
+package kvcache
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"tandem/kvstore"
+	"tandem/kvstore/block"
+	"tandem/node/engine"
+	"tandem/node/engine/enginetest"
+	"tandem/node/internal/config"
+	"tandem/node/internal/proc"
+	"tandem/node/models/gguf"
+)
+
+// threeParts is a state whose last part is padded.
+const threeParts = 2<<20 + 4096
+
+// hybrid is a fake recurrent model with a real prefix cache.
+type hybrid struct {
+	t       *testing.T
+	options enginetest.Options
+	cache   *Cache
+	model   *Model
+	engine  *engine.Engine
+	tasks   sync.WaitGroup
+}
+
+func newHybrid(t *testing.T, o enginetest.Options, ram, disk int64) *hybrid {
+	o.Recurrent, o.Sequences = true, 3
+	dir, log := t.TempDir(), slog.New(slog.DiscardHandler)
+	k := &Cache{env: &proc.Env{Driver: config.Driver(config.Config{})}, Key: block.Key{1}, shapes: openShapes(dir+"/"+shapesFile, log), Sampler: newSampler(0)}
+	var err error
+	if k.Store, err = kvstore.Open(kvstore.Options{Dir: dir, RAMBytes: ram, DiskBytes: disk, Shapes: k.shapes.of, Key: k.Key, Log: log}); err != nil {
+		t.Fatal(err)
+	}
+	h := &hybrid{t: t, options: o, cache: k}
+	t.Cleanup(func() {
+		h.tasks.Wait()
+		if slices.ContainsFunc(h.prefixes(), func(p kvstore.Prefix) bool { return p.Leased }) {
+			t.Error("a lease was not released")
+		}
+		k.Close()
+	})
+	h.reload()
+	h.model = k.NewModel(h.engine.Info(), gguf.Summary{}, nil, strings.Repeat("ab", 32), 64)
+	return h
+}
+
+// reload continues with an engine in which nothing is resident.
+func (h *hybrid) reload() { h.engine = h.start(h.options) }
+
+func (h *hybrid) start(o enginetest.Options) *engine.Engine {
+	b := enginetest.New(o)
+	e := engine.New(b, engine.Config{Parallel: 3})
+	h.t.Cleanup(func() {
+		if err := errors.Join(e.Close(context.Background()), b.Faults()); err != nil {
+			h.t.Error(err)
+		}
+	})
+	return e
+}
+
+func (h *hybrid) submit(e *engine.Engine, prompt []engine.Token, n int, blocks engine.Blocks) *engine.Sequence {
+	seq, err := e.Submit(h.t.Context(), engine.Request{Tokens: prompt, MaxTokens: n, Blocks: blocks, Sampling: engine.Sampling{TopLogprobs: -1, IgnoreEOS: true}})
+	if err != nil {
+		h.t.Fatal(err)
+	}
+	return seq
+}
+
+func (h *hybrid) read(seq *engine.Sequence) (tokens []engine.Token) {
+	for {
+		out, err := seq.Next(h.t.Context())
+		if errors.Is(err, io.EOF) {
+			return tokens
+		} else if err != nil {
+			h.t.Fatal(err)
+		}
+		tokens = append(tokens, out.Token)
+	}
+}
+
+// begin starts a request. Its result waits for it, compares the response with a cold one, and
+// returns the whole conversation and the cached tokens.
+func (h *hybrid) begin(prompt []engine.Token, n int) func() ([]engine.Token, int) {
+	blocks := h.model.open("", prompt, h.tasks.Go)
+	seq := h.submit(h.engine, prompt, n, blocks)
+	return func() ([]engine.Token, int) {
+		h.t.Helper()
+		got := h.read(seq)
+		<-blocks.Done()
+		if want := h.read(h.submit(h.start(enginetest.Options{}), prompt, n, nil)); !slices.Equal(got, want) {
+			h.t.Fatalf("the response differs from a cold one: %+v", seq.Result())
+		}
+		return slices.Concat(prompt, got), seq.Result().CachedTokens
+	}
+}
+
+func (h *hybrid) expect(what string, prompt []engine.Token, n, cached int) []engine.Token {
+	h.t.Helper()
+	all, got := h.begin(prompt, n)()
+	if got != cached {
+		h.t.Errorf("%s: %d of %d tokens cached, want %d", what, got, len(prompt), cached)
+	}
+	return all
+}
+
+func (h *hybrid) prefixes() []kvstore.Prefix {
+	h.tasks.Wait()
+	err := h.cache.Store.Flush(context.Background())
+	list, _, listErr := h.cache.Store.List(context.Background(), 0)
+	if err = errors.Join(err, listErr); err != nil {
+		h.t.Fatal(err)
+	}
+	return list
+}
+
+// checkpoints lists the prefixes that end with a checkpoint, by its position.
+func (h *hybrid) checkpoints() map[int]kvstore.Prefix {
+	all := map[int]kvstore.Prefix{}
+	for _, p := range h.prefixes() {
+		if p.StateBytes > 0 {
+			all[p.Start+int(p.Tokens)] = p
+		}
+	}
+	return all
+}
+
+// turn is a message of n tokens, including the one that ends it.
+func turn(seed, n int) []engine.Token {
+	r, tokens := rand.New(rand.NewPCG(uint64(seed), 0)), make([]engine.Token, n-1)
+	for i := range tokens {
+		tokens[i] = 'a' + r.Int32N(26)
+	}
+	return append(tokens, enginetest.Vocab{}.EOS())
+}
+
+func TestCheckpointsAtBranches(t *testing.T) {
+	for _, pure := range []bool{false, true} {
+		h := newHybrid(t, enginetest.Options{StateBytes: threeParts, NoAttention: pure}, 128<<20, 0)
+		prompt := slices.Concat(turn(1, 400), turn(2, 300), turn(3, 200), turn(4, 1100))
+		answered := h.expect("cold", prompt, 100, 0)
+		for i, c := range []struct {
+			name   string
+			shared []engine.Token
+			cached int
+		}{
+			{"next turn", answered, 2099},
+			{"response rendered differently", prompt[:1995], 1984},
+			{"last turn edited", prompt[:903], 896},
+			{"same system prompt", prompt[:403], 384},
+			{"second question about a document", prompt[:1700], 896},
+			{"third question", prompt[:1700], 1664},
+		} {
+			h.reload()
+			h.expect(c.name, slices.Concat(c.shared, turn(10+i, 90)), 3, c.cached)
+		}
+	}
+}
+
+func TestSlotRewindsWithoutTheStore(t *testing.T) {
+	h := newHybrid(t, enginetest.Options{StateBytes: threeParts}, 1<<20, 0)
+	prompt := slices.Concat(turn(1, 400), turn(2, 600))
+	h.expect("cold", prompt, 200, 0)
+	h.expect("next turn", slices.Concat(prompt[:996], turn(3, 50)), 3, 960)
+	if held := h.prefixes(); len(held) > 0 {
+		t.Errorf("rows that cannot be restored were stored: %+v", held)
+	}
+}
+
+func TestCheckpointLargerThanRAM(t *testing.T) {
+	h := newHybrid(t, enginetest.Options{StateBytes: 12 << 20}, 8<<20, 256<<20)
+	h.expect("cold", turn(1, 1000), 1, 0)
+	h.reload()
+	h.expect("from disk", turn(1, 1000), 1, 960)
+}
+
+func TestConcurrentPromptsShareACheckpoint(t *testing.T) {
+	queued := make(chan struct{})
+	h := newHybrid(t, enginetest.Options{StateBytes: 64, FailDecode: func(int, *engine.Batch) error { <-queued; return nil }}, 16<<20, 0)
+	var results []func() ([]engine.Token, int)
+	for i := range 3 {
+		results = append(results, h.begin(slices.Concat(turn(1, 900), turn(2+i, 100)), 5))
+	}
+	close(queued)
+	for i, wait := range results {
+		if _, cached := wait(); cached != min(i, 1)*896 {
+			t.Errorf("request %d: %d tokens cached", i, cached)
+		}
+	}
+}
+
+func TestLaterTurnsSupersedeCheckpoints(t *testing.T) {
+	h := newHybrid(t, enginetest.Options{StateBytes: 1 << 20}, 128<<20, 0)
+	conversation := turn(0, 300)
+	for i := range 12 {
+		conversation, _ = h.begin(slices.Concat(conversation, turn(1+i, 200)), 80)()
+	}
+	if held := h.checkpoints(); len(held) != 5 || held[256].StateBytes != 1<<20 {
+		t.Errorf("%d checkpoints, want the system prompt's and two of each of the last two turns: %+v", len(held), held)
+	}
+}
+
+func TestFailedCheckpointFallsBack(t *testing.T) {
+	h := newHybrid(t, enginetest.Options{StateBytes: threeParts}, 64<<20, 0)
+	prompt := slices.Concat(turn(1, 400), turn(2, 600))
+	h.expect("cold", prompt, 1, 0)
+	if _, err := h.cache.Store.Evict(t.Context(), h.checkpoints()[960].ID); err != nil {
+		t.Fatal(err)
+	}
+	h.reload()
+	blocks := h.model.open("", prompt, h.tasks.Go)
+	blocks.Remote = lostPeer{}
+	seq := h.submit(h.engine, prompt, 5, blocks)
+	got := h.read(seq)
+	<-blocks.Done()
+	h.reload()
+	if want := h.expect("repaired", prompt, 5, 960)[len(prompt):]; !slices.Equal(got, want) || seq.Result().CachedTokens != 384 {
+		t.Errorf("%v, want %v after 384 cached tokens: %+v", got, want, seq.Result())
+	}
+}
+
+// lostPeer promises a checkpoint and delivers nothing.
+type lostPeer struct{ Remote }
+
+func (lostPeer) Start(func(func()))                              {}
+func (lostPeer) Run(context.Context, *RestoreStream, []block.ID) {}
+func (lostPeer) Tokens() int                                     { return 960 }
+func (lostPeer) Close()                                          {}
+
+func TestCheckpointsArePinnedAndExported(t *testing.T) {
+	o, prompt := enginetest.Options{StateBytes: threeParts}, slices.Concat(turn(1, 400), turn(2, 600))
+	h, other := newHybrid(t, o, 64<<20, 0), newHybrid(t, o, 64<<20, 0)
+	h.expect("cold", prompt, 1, 0)
+	held, store := h.checkpoints(), h.cache.Store
+	var file bytes.Buffer
+	_, exportErr := store.Export(t.Context(), &file, held[960].ID)
+	_, importErr := other.cache.Store.Import(t.Context(), &file)
+	pinErr := store.Pin(held[384].ID)
+	_, evictErr := store.Evict(t.Context(), block.ID{})
+	if err := errors.Join(exportErr, importErr, pinErr, evictErr); err != nil {
+		t.Fatal(err)
+	}
+	if held[960].Parent != held[384].ID || len(other.checkpoints()) != 2 {
+		t.Errorf("listed %+v, imported %+v", held, other.checkpoints())
+	}
+	other.expect("imported", prompt, 3, 960)
+	h.reload()
+	h.expect("pinned", prompt, 3, 384)
+}
+
+// Responses never change, whatever is resident, evicted, cancelled or fails to import.
+func TestRandomConversations(t *testing.T) {
+	for seed := range 6 {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			h := newHybrid(t, enginetest.Options{StateBytes: 8 << 10, NoAttention: seed%3 == 2, FailImport: func(n int) error {
+				if n%23 == 0 {
+					return errors.New("injected")
+				}
+				return nil
+			}}, 256<<10<<(seed%2*4), 0)
+			r, known, cached := rand.New(rand.NewPCG(uint64(seed), 1)), [][]engine.Token{turn(0, 200)}, 0
+			for range 40 {
+				var results []func() ([]engine.Token, int)
+				for range 1 + r.IntN(4) {
+					base := known[max(0, len(known)-1-r.IntN(8))]
+					prompt := slices.Concat(base[:min(len(base), 100+r.IntN(2500))], turn(r.IntN(4), 1+r.IntN(300)))
+					cancelled := h.submit(h.engine, base, 50, h.model.open("", base, h.tasks.Go))
+					results = append(results, h.begin(prompt, 1+r.IntN(100)))
+					cancelled.Cancel()
+				}
+				for _, wait := range results {
+					all, n := wait()
+					known, cached = append(known, all), cached+n
+				}
+			}
+			if cached == 0 {
+				t.Error("nothing was cached")
+			}
+		})
+	}
+}
