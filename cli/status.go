@@ -60,6 +60,9 @@ func printStatus(out io.Writer, s node.Status) error {
 	if err := printCluster(out, s); err != nil {
 		return err
 	}
+	if err := printPipelines(out, s); err != nil || len(s.Models) == 0 && len(s.Pipelines) > 0 {
+		return err
+	}
 	if len(s.Models) == 0 {
 		_, err := fmt.Fprintln(out, "no model is loaded; the first request loads one")
 		return err
@@ -74,4 +77,26 @@ func printStatus(out io.Writer, s node.Status) error {
 			fmt.Sprintf("%d of %d", m.KVTokens, m.KVCells), fmt.Sprint(m.Resident), strings.TrimSpace(unloads))
 	}
 	return t.flush()
+}
+
+func printPipelines(out io.Writer, s node.Status) error {
+	for _, p := range s.Pipelines {
+		fmt.Fprintf(out, "pipeline of %s: %s, led by %s, %d × %d tokens\n%s\n", p.Model, p.State, p.Head, p.Slots, p.Context, p.Reason)
+		t := newTable(out, "STAGE", "NODE", "LAYERS", "DEVICE", "WEIGHTS", "MEMORY")
+		for i, st := range p.Stages {
+			device, weights, memory := st.Device, humanize.IBytes(uint64(st.WeightBytes)), humanize.IBytes(uint64(st.MemoryBytes))
+			if st.Device == "" {
+				device, weights, memory = "-", "loading", "-"
+			}
+			if st.FetchedBytes < st.FetchBytes {
+				weights = fmt.Sprintf("fetched %s of %s", humanize.IBytes(uint64(st.FetchedBytes)), humanize.IBytes(uint64(st.FetchBytes)))
+			}
+			t.row(fmt.Sprint(i+1), st.Node, fmt.Sprintf("%d-%d", st.FirstLayer, st.LastLayer), device, weights, memory)
+		}
+		if err := t.flush(); err != nil {
+			return err
+		}
+		fmt.Fprintln(out)
+	}
+	return nil
 }

@@ -20,6 +20,7 @@ import (
 	"tandem/node/internal/kvtransfer"
 	"tandem/node/internal/library"
 	"tandem/node/internal/mesh"
+	"tandem/node/internal/pipeline"
 	"tandem/node/internal/planner"
 	"tandem/node/internal/proc"
 	"tandem/node/internal/runner"
@@ -51,6 +52,7 @@ type Node struct {
 	transfers  *kvtransfer.Transfers
 	kvAdmin    *kvadmin.Admin
 	library    *library.Library
+	pipelines  *pipeline.Manager
 	planner    *planner.Planner
 	dispatcher *dispatch.Dispatcher
 	admin      *admin.Admin
@@ -101,6 +103,7 @@ func (n *Node) Run(ctx context.Context) error {
 		n.env.Go(n.planner.Roles.Run)
 		n.env.Go(n.planner.Run)
 		n.env.Go(n.keyring.Run)
+		n.env.Go(func() { n.pipelines.Run(n.defaultTried) })
 		n.env.Go(n.library.Assignments.Run)
 	}
 	n.env.Go(func() { n.store.PrepareSharing(n.env.Stopping) })
@@ -132,6 +135,7 @@ func (n *Node) close() error {
 	n.cutOff(context.Canceled)
 	end, cancel := context.WithTimeout(context.Background(), proc.CloseTimeout)
 	defer cancel()
+	n.pipelines.Close(end)
 	err = errors.Join(err, n.mesh.Close(), n.transfers.Close(), n.runner.Pool.Close(end))
 	n.runner.CloseVocabs()
 	n.env.Wait()

@@ -117,6 +117,7 @@ func (n *Node) report(list []models.Model, room room) fleet.LoadReport {
 		l.SetRates(rates[i]) // of one that is not loaded, as measured when it was
 		r.Models = append(r.Models, l)
 	}
+	n.pipelines.Report(&r, list)
 	r.Links = n.transfers.Links()
 	return r
 }

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"tandem/node/api"
 	"tandem/node/internal/admin"
 	"tandem/node/internal/fleet"
 	"tandem/node/internal/proc"
@@ -58,6 +59,9 @@ func (n *Node) status() admin.Status {
 		if m.Spec == runner.GenerateSpec(model) {
 			last.ContextLimit = n.runner.Offer(model).Limit
 		}
+		if d, noCache := n.pipelines.Led(m.Spec.Name); d != nil {
+			last.Layout, last.KVKept, last.KVReason = fmt.Sprintf("%d × %d tokens, stages %s", d.Slots, d.Context, d.Header()), noCache == "", noCache
+		}
 		names = append(names, m.Spec.Name)
 		s.Requests.Running += st.Running
 		s.Requests.Queued += st.Queued
@@ -76,9 +80,12 @@ func (n *Node) status() admin.Status {
 		s.Reservations += n.cache.LeasedBlocks()
 	}
 	n.clusterStatus(&s, names)
-	s.Planner = n.planner.Status()
+	s.Planner, s.Pipelines = n.planner.Status(), n.pipelines.All()
 	return s
 }
+
+// Pipeline implements api.PipelineProvider.
+func (n *Node) Pipeline(digest string) *api.Pipeline { return n.pipelines.Find(digest) }
 
 // clusterStatus tells who the others are. One node is a cluster of itself: it leads,
 // and its own vote is the quorum.

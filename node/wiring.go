@@ -25,6 +25,7 @@ import (
 	"tandem/node/internal/kvtransfer"
 	"tandem/node/internal/library"
 	"tandem/node/internal/mesh"
+	"tandem/node/internal/pipeline"
 	"tandem/node/internal/planner"
 	"tandem/node/internal/proc"
 	"tandem/node/internal/runner"
@@ -93,6 +94,8 @@ func (n *Node) openParts() (err error) {
 	}
 	n.kvAdmin = kvadmin.New(env, n.mesh, n.fleet, n.store, n.cache, n.runner, n.keyring.InitialKeys)
 	n.library = library.New(env, n.mesh, n.fleet, n.store, n.cache, n.runner, n.reportChanged)
+	n.pipelines = pipeline.New(env, n.mesh, n.fleet, n.store, n.library, n.runner, n.cache, n.reportChanged)
+	n.runner.Splitter = n.pipelines
 	n.planner = planner.New(env, n.mesh, n.fleet, n.store, n.runner, n.bench, n.prefills, n.metrics, n.library.Resolve, n.reportChanged)
 	n.dispatcher = dispatch.New(env, n.mesh, n.fleet, n.store, n.library, n.runner, n.cache, n.transfers, n.prefills, n.planner.Workload)
 	n.runner.SetPeerVocab(n.dispatcher.PeerVocab)
@@ -145,6 +148,7 @@ func (n *Node) openMesh() error {
 		Services: []map[string]xfer.Handler{
 			n.dispatcher.Services(), n.dispatcher.VocabServices(),
 			n.library.Services(),
+			n.pipelines.Services(),
 			n.admin.Services(),
 			n.transfers.Listen(n.prefills, n.metrics.BlockSent),
 			{fleet.Service: func(ctx context.Context, s *xfer.Stream) error { return n.fleet.ServeReports(ctx, s, n.currentReport) }},

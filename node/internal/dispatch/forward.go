@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/node/api"
 	"tandem/node/engine"
 	"tandem/node/internal/event"
 	"tandem/node/internal/fleet"
@@ -58,6 +59,7 @@ func (dp *Dispatcher) begin(ctx context.Context, place *Placement, u *Handle, r 
 		if err != nil {
 			return nil, err
 		}
+		place.runsOn(first.pipeline)
 		place.told(first.prefill, first.reason)
 		place.LoadTime = max(place.LoadTime, first.load)
 		return first, nil
@@ -71,6 +73,7 @@ func (dp *Dispatcher) begin(ctx context.Context, place *Placement, u *Handle, r 
 		release()
 		return nil, err
 	}
+	place.runsOn(pipelineOf(loaded))
 	return &localAnswer{Sequence: first, dispatcher: dp, release: release}, nil
 }
 
@@ -92,7 +95,9 @@ func (a *localAnswer) Wait() {
 // the tokens, other nodes may give, or compute if mayAsk. found is told of that, and
 // of what is kept here, if anything may be.
 func (dp *Dispatcher) submitHere(ctx context.Context, m runner.Target, loaded *runner.Model, r engine.Request, mayAsk bool, found func(*kvcache.Sequence)) (*engine.Sequence, error) {
-	if blocks := dp.transfers.OpenSequence(m, loaded, &r, mayAsk && len(r.Media) == 0); blocks != nil {
+	if loaded.Pipeline != nil {
+		loaded.Pipeline.Attach(&r)
+	} else if blocks := dp.transfers.OpenSequence(m, loaded, &r, mayAsk && len(r.Media) == 0); blocks != nil {
 		found(blocks)
 	}
 	return loaded.Engine.Submit(ctx, r)
@@ -118,7 +123,7 @@ func (dp *Dispatcher) submitThere(ctx context.Context, to member.ID, u *Handle, 
 		a.Wait()
 		return nil, &rpc.LostError{Node: to, Err: rpc.DeclinedError(part.Moved)}
 	}
-	a.prefill, a.reason, a.load = part.Prefill, part.Reason, part.Load
+	a.prefill, a.reason, a.load, a.pipeline = part.Prefill, part.Reason, part.Load, part.Pipeline
 	return a, nil
 }
 
@@ -128,6 +133,7 @@ type remoteAnswer struct {
 	stream          *xfer.Stream
 	prefill, reason string // what it said when it accepted
 	load            time.Duration
+	pipeline        *api.Pipeline
 	result          engine.Result
 	first           time.Time // when the first token came
 }
@@ -283,7 +289,7 @@ func (r *relay) grow(ctx context.Context) error {
 func (r *relay) lostBy(ctx context.Context, err error) *rpc.LostError {
 	var lost *rpc.LostError
 	switch {
-	case r.alone, ctx.Err() != nil, errors.Is(err, io.EOF), errors.Is(err, context.Canceled), errors.Is(err, engine.ErrClosed):
+	case r.alone && r.place.Local, ctx.Err() != nil, errors.Is(err, io.EOF), errors.Is(err, context.Canceled), errors.Is(err, engine.ErrClosed):
 		return nil
 	case errors.As(err, &lost):
 		return lost
@@ -312,7 +318,7 @@ func (r *relay) move(ctx context.Context, lost *rpc.LostError) error {
 		r.dispatcher.fleet.RecordRefusal(lost.Node, r.use.model, lost)
 	}
 	var last error
-	give := time.NewTimer(r.dispatcher.FailoverTimeout)
+	give := time.NewTimer(r.failoverTimeout())
 	defer give.Stop()
 	refused := []member.ID{lost.Node}
 	for {
@@ -320,7 +326,7 @@ func (r *relay) move(ctx context.Context, lost *rpc.LostError) error {
 		if err == nil {
 			var next answer
 			if next, err = r.dispatcher.begin(ctx, &place, r.use, r.request); err == nil {
-				r.dispatcher.env.Events.Emit(event.RequestMoved{ID: r.request.Label, Model: r.use.model.Name, From: r.place.Decode, To: place.Decode, Tokens: len(r.log), Reason: lost.Error()})
+				r.dispatcher.env.Events.Emit(event.RequestMoved{ID: r.request.Label, Model: r.use.model.Name, From: r.place.Decode, To: place.Decode, Pipeline: place.Pipeline, Tokens: len(r.log), Reason: lost.Error()})
 				r.place, r.current, r.came = place, next, false
 				r.load = append(r.load, place.Reservations...)
 				return nil
@@ -344,6 +350,9 @@ func (r *relay) move(ctx context.Context, lost *rpc.LostError) error {
 		case <-time.After(movePause):
 			refused = nil
 		case <-give.C:
+			if r.place.Pipeline != nil {
+				return r.errNoPipeline(last)
+			}
 			if crashed {
 				return fmt.Errorf("%s, and no engine could continue: %w", crash.Detail, cmp.Or(last, err))
 			}

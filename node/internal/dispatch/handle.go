@@ -180,9 +180,13 @@ func (u *Handle) Release(keepAlive *time.Duration) {
 // LoadOnly loads a model without asking it anything; with a KeepAlive of 0 it unloads
 // it. need is the context that it should get; 0: any.
 func (dp *Dispatcher) LoadOnly(ctx context.Context, m runner.Target, keepAlive *time.Duration, need int) error {
-	if !m.Local {
+	if head, split := dp.head(m); !m.Local || split && string(head) != dp.env.ID {
 		return dp.loadThere(ctx, m, keepAlive, need)
 	}
+	return dp.loadHere(ctx, m, keepAlive, need)
+}
+
+func (dp *Dispatcher) loadHere(ctx context.Context, m runner.Target, keepAlive *time.Duration, need int) error {
 	if keepAlive != nil && *keepAlive == 0 {
 		return dp.runner.Unload(ctx, m.Name)
 	}

@@ -73,6 +73,9 @@ func (dp *Dispatcher) place(u *Handle, tenant string, tokens []engine.Token, lim
 	if err != nil {
 		return Placement{}, err
 	}
+	if head, split := dp.head(u.model); split {
+		return dp.placeOnHead(u.model, head, exclude)
+	}
 	if u.model.Local && !dp.othersServe(u.model) {
 		if slices.Contains(exclude, self) {
 			return Placement{}, api.Busy(http.StatusServiceUnavailable, time.Second, "model %s cannot answer now; try again", u.model.Name)

@@ -52,7 +52,7 @@ func (dp *Dispatcher) serveGenerate(ctx context.Context, s *xfer.Stream) error {
 	if err != nil {
 		return send(rpc.Declined(c.Model, err))
 	}
-	part := rpc.Response{Accepted: true, Load: u.LoadTime()}
+	part := rpc.Response{Accepted: true, Load: u.LoadTime(), Pipeline: pipelineOf(loaded)}
 	seq, err := dp.submitHere(ctx, u.model, loaded, c.Request, true, func(b *kvcache.Sequence) { part.Prefill, part.Reason = b.Describe() })
 	if err != nil {
 		return send(rpc.Response{Refused: rpc.AsAPIError(c.Model, err)})
@@ -156,7 +156,7 @@ func (dp *Dispatcher) serveLoad(ctx context.Context, s *xfer.Stream) error {
 	}
 	m, err := dp.runner.ResolveLocal(c.Model, c.Digest)
 	if err == nil {
-		err = dp.LoadOnly(ctx, m, c.KeepAlive, c.Need)
+		err = dp.loadHere(ctx, m, c.KeepAlive, c.Need)
 	}
 	return rpc.WriteJSON(s, rpc.Response{Accepted: err == nil, Refused: rpc.AsAPIError(c.Model, err)})
 }
@@ -252,6 +252,9 @@ func (dp *Dispatcher) loadThere(ctx context.Context, m runner.Target, keepAlive 
 	c, holders := loadCall{Model: m.Name, Digest: m.Digest, KeepAlive: keepAlive, Need: need}, dp.fleet.Holders(m)
 	if keepAlive == nil || *keepAlive != 0 || len(holders) == 0 {
 		var a rpc.Response
+		if head, split := dp.head(m); split {
+			return refusedOr(&a, dp.askNode(ctx, head, serviceLoad, c, &a, rpc.ResponseMax))
+		}
 		return refusedOr(&a, dp.ask(ctx, m, serviceLoad, c, &a, rpc.ResponseMax))
 	}
 	var all errgroup.Group

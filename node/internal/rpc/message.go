@@ -33,6 +33,8 @@ type Response struct {
 	Moved    string         `json:"moved,omitempty"`
 	// Crash accompanies Failed if the node can continue after reloading the model.
 	Crash *engine.CrashError `json:"crash,omitempty"`
+	// Pipeline accompanies Accepted if the model is split across nodes.
+	Pipeline *api.Pipeline `json:"pipeline,omitempty"`
 }
 
 // NoDiskService names the service for a request that may have opted out of the disk tier.

@@ -2,6 +2,7 @@ package runner
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -77,7 +78,10 @@ func (rn *Runner) load(ctx context.Context, spec engine.Spec) (*engine.Engine, e
 	}
 	m := &Model{}
 	hashed, stopHashing := rn.hashModel(spec)
-	backend, err := rn.openBackend(ctx, model, spec, m)
+	backend, err := rn.openPipeline(ctx, model, spec, m)
+	if errors.Is(err, ErrNotSplit) {
+		backend, err = rn.openBackend(ctx, model, spec, m)
+	}
 	if err == nil {
 		err = rn.startEngine(ctx, spec, backend, hashed, m)
 	}
@@ -92,7 +96,9 @@ func (rn *Runner) load(ctx context.Context, spec engine.Spec) (*engine.Engine, e
 	rn.mu.Unlock()
 	info, kept := m.Engine.Info(), m.Cache.Load()
 	rn.env.Events.Emit(event.ModelLoaded{Model: spec.Name, Seconds: time.Since(start).Seconds(), Device: deviceName(info), Context: info.Context, Slots: m.slots})
-	rn.env.Events.Emit(event.KVReady{Model: spec.Name, BlockTokens: kept.BlockTokens, BlockBytes: kept.BlockTokens * kept.Shape.Bytes(), Reason: kept.Disabled})
+	if m.Pipeline == nil {
+		rn.env.Events.Emit(event.KVReady{Model: spec.Name, BlockTokens: kept.BlockTokens, BlockBytes: kept.BlockTokens * kept.Shape.Bytes(), Reason: kept.Disabled})
+	}
 	rn.logWarnings(m.warnings)
 	rn.supervise(spec, chosen, backend)
 	rn.reportChanged()
@@ -189,7 +195,10 @@ func (rn *Runner) startEngine(ctx context.Context, spec engine.Spec, backend eng
 	}
 	e := engine.New(backend, engine.Config{Parallel: m.slots, QueueLimit: queueLimit(rn.env.Config.Queue), Hooks: rn.engineHooks(spec.Name)})
 	m.Engine, m.since, m.Prompt = e, time.Now(), prompt.Model{Vocab: e.Vocab(), Format: format, Context: e.Info().Context, Pooled: info.Pooled}
-	kept := rn.cache.NewModel(info, model.Info, metadata, digest, rn.env.Config.Block)
+	kept := &kvcache.Model{Disabled: "each pipeline stage caches its own layers"}
+	if m.Pipeline == nil {
+		kept = rn.cache.NewModel(info, model.Info, metadata, digest, rn.env.Config.Block)
+	}
 	rn.cache.Register(spec.Name, kept, e.Vocab())
 	m.Cache.Store(kept)
 	return nil

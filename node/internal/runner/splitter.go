@@ -2,7 +2,9 @@ package runner
 
 import (
 	"context"
+	"errors"
 
+	"tandem/cluster/member"
 	"tandem/node/api"
 	"tandem/node/engine"
 	"tandem/node/models"
@@ -12,8 +14,21 @@ import (
 type Splitter interface {
 	// Offer returns what a pipeline can serve of a model, or nil if the model is not split.
 	Offer(m models.Model) *SplitOffer
+	// Head returns the node to which all requests for a model go, if the model is split.
+	Head(m Target) (member.ID, bool)
 	// Load starts a pipeline whose context covers need if it can.
 	Load(ctx context.Context, m models.Model, need int) (Pipeline, error)
+}
+
+// ErrNotSplit is returned by Splitter.Load if the model should run on this node after all.
+var ErrNotSplit = errors.New("the model runs best on this node alone")
+
+// LocalRefusal is why a model does not fit on this node alone, or nil.
+func (rn *Runner) LocalRefusal(m models.Model) error {
+	r := rn.requestAlone(m, GenerateSpec(m))
+	r.Minimal = true
+	_, err := engine.PlanLayout(r)
+	return err
 }
 
 // SplitOffer is the Offer of a pipeline.
@@ -27,5 +42,21 @@ type Pipeline interface {
 	engine.Backend
 	Describe() *api.Pipeline
 	// Attach connects a request with the prefix caches of the stages.
-	Attach(ctx context.Context, r *engine.Request)
+	Attach(r *engine.Request)
+}
+
+// openPipeline is openBackend for a split model. For others it returns ErrNotSplit.
+func (rn *Runner) openPipeline(ctx context.Context, model models.Model, spec engine.Spec, m *Model) (engine.Backend, error) {
+	if rn.splitOffer(model, spec) == nil {
+		return nil, ErrNotSplit
+	}
+	rn.Pool.Charge(spec, engine.Memory{}) // the stages reserve their own
+	need := rn.layouts.need(spec)
+	p, err := rn.Splitter.Load(ctx, model, need)
+	if err != nil {
+		return nil, err
+	}
+	info := p.Info()
+	m.Pipeline, m.slots, m.canGrow = p, min(info.Sequences, info.Batch), rn.env.Config.Auto.Context && info.Context >= need
+	return p, nil
 }

@@ -1,0 +1,65 @@
+package dispatch
+
+import (
+	"net/http"
+	"slices"
+	"time"
+
+	"tandem/cluster/member"
+	"tandem/node/api"
+	"tandem/node/internal/fleet"
+	"tandem/node/internal/runner"
+)
+
+// replanTime is how long a response waits for some head to begin a new pipeline. With the 3.5 s
+// in which a silent node is noticed, a client learns within 10 s that there is none. A load
+// that has begun may take longer.
+const replanTime = 4 * time.Second
+
+// head returns the node that leads a model, if the model is split.
+func (dp *Dispatcher) head(m runner.Target) (member.ID, bool) {
+	if dp.runner.Splitter == nil {
+		return "", false
+	}
+	return dp.runner.Splitter.Head(m)
+}
+
+// placeOnHead is the only placement of a split model.
+func (dp *Dispatcher) placeOnHead(m runner.Target, head member.ID, exclude []member.ID) (Placement, error) {
+	name := dp.fleet.Name(head)
+	if slices.Contains(exclude, head) {
+		return Placement{}, api.Busy(http.StatusServiceUnavailable, time.Second, "the pipeline of %s on %s cannot answer now; try again", m.Name, name)
+	}
+	return Placement{node: head, Local: head == member.ID(dp.env.ID), Decode: name, Prefill: "local", Reason: name + " leads the pipeline of this model"}, nil
+}
+
+// runsOn records the pipeline, if any, that has admitted the request.
+func (p *Placement) runsOn(d *api.Pipeline) {
+	if d != nil && p.Pipeline == nil {
+		p.Pipeline, p.Reason = d, p.Reason+"; "+d.Reason
+	}
+}
+
+func pipelineOf(loaded *runner.Model) *api.Pipeline {
+	if loaded.Pipeline == nil {
+		return nil
+	}
+	return loaded.Pipeline.Describe()
+}
+
+// failoverTimeout bounds the search for a node that continues the response.
+func (r *relay) failoverTimeout() time.Duration {
+	if r.place.Pipeline != nil {
+		return min(replanTime, r.dispatcher.FailoverTimeout)
+	}
+	return r.dispatcher.FailoverTimeout
+}
+
+// errNoPipeline ends a response whose pipeline is lost. refusal is the last one of a head.
+func (r *relay) errNoPipeline(refusal error) error {
+	why := "no remaining node has the model's file; `tandem pull` on a second node lets that one take over"
+	if refusal != nil {
+		why = refusal.Error()
+	}
+	return api.Busy(http.StatusServiceUnavailable, fleet.RefusalBackoff, "the pipeline (%s) lost a node and cannot continue: %s", r.place.Pipeline.Header(), why)
+}

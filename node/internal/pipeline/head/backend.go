@@ -1,0 +1,154 @@
+package head
+
+import (
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"tandem/node/api"
+	"tandem/node/engine"
+	"tandem/node/internal/pipeline/wire"
+)
+
+// flushTimeout bounds the wait for the last frames of a pipeline that is unloaded.
+const flushTimeout = 5 * time.Second
+
+// Backend is an engine.AsyncBackend and engine.Supervised.
+type Backend struct {
+	*ring
+	options Options
+	session string
+	stages  []*remote
+	info    engine.Info
+	noCache string // why there is no prefix cache; "": all stages have one
+	handles atomic.Uint64
+	culprit atomic.Pointer[StageError]
+
+	describing  sync.Mutex
+	description *api.Pipeline
+
+	slots []slot // belongs to the engine's goroutine
+}
+
+// slot is what Remove needs to know of a sequence.
+type slot struct {
+	length   int
+	rollback int // the lowest position at which a recurrent sequence can be cut
+}
+
+// Describe returns the current description.
+func (b *Backend) Describe() *api.Pipeline {
+	b.describing.Lock()
+	defer b.describing.Unlock()
+	return b.description
+}
+
+// NoCache returns why the pipeline has no prefix cache, or "" if it has one.
+func (b *Backend) NoCache() string { return b.noCache }
+
+// Vocab implements engine.Backend.
+func (b *Backend) Vocab() engine.Vocab { return b.options.Vocab }
+
+// Info implements engine.Backend.
+func (b *Backend) Info() engine.Info { return b.info }
+
+// Depth implements engine.AsyncBackend.
+func (b *Backend) Depth() int { return len(b.stages) }
+
+// Start implements engine.AsyncBackend.
+func (b *Backend) Start(s *engine.Step, done func(error)) {
+	// After a failure the engine reuses the batch while the frame may still be queued.
+	f := &wire.Frame{Op: wire.OpStep, Tokens: slices.Clone(s.Batch.Tokens), Pos: slices.Clone(s.Batch.Pos), Seqs: slices.Clone(s.Batch.Seq)}
+	for i, seq := range f.Seqs {
+		slot := &b.slots[seq]
+		if slot.length = int(f.Pos[i]) + 1; i == 0 || f.Seqs[i-1] != seq {
+			slot.rollback = slot.length
+		}
+		slot.rollback = max(slot.rollback, slot.length-b.info.Rollback)
+	}
+	for _, d := range s.Draws {
+		f.Draws = append(f.Draws, wire.Draw{Entry: d.Entry, Drafts: d.Drafts, Sampler: d.Sampler.(*sampler).handle})
+	}
+	b.start(f, func(result *wire.Frame, err error) {
+		if err == nil {
+			err = collect(s.Draws, result.Draws)
+		}
+		done(err)
+	})
+}
+
+func collect(draws []engine.Draw, results []wire.Draw) error {
+	if !slices.EqualFunc(draws, results, func(d engine.Draw, r wire.Draw) bool {
+		return len(r.Outputs) <= d.Drafts+1 && (len(r.Outputs) > 0 || r.Fault != nil)
+	}) {
+		return errors.New("the last stage returned the wrong number of tokens")
+	}
+	for i, r := range results {
+		draws[i].Outputs, draws[i].Err = r.Outputs, r.Fault.Err()
+	}
+	return nil
+}
+
+var errStepsOnly = errors.New("a pipeline computes and samples only through Start")
+
+// Decode is not available, because the logits stay on the last stage.
+func (b *Backend) Decode(*engine.Batch) error { return errStepsOnly }
+
+// Sample is not available; see Decode.
+func (b *Backend) Sample(int, engine.Sampler, int) (engine.Output, error) {
+	return engine.Output{}, errStepsOnly
+}
+
+// Embedding implements engine.Backend.
+func (b *Backend) Embedding(engine.SeqID) ([]float32, error) { return nil, engine.ErrNoEmbeddings }
+
+// Remove implements engine.Backend. If it fails on a stage, so does the sequence's next step.
+func (b *Backend) Remove(seq engine.SeqID, from int) bool {
+	switch s := b.slots[seq]; {
+	case from > 0 && from >= s.length:
+		return true
+	case from > 0 && !b.info.CanCut && from < s.rollback:
+		return false
+	}
+	b.slots[seq] = slot{from, from}
+	b.post(&wire.Frame{Op: wire.OpRemove, Seq: seq, From: from})
+	return true
+}
+
+// Copy implements engine.Backend. If it fails on a stage, so does the next step of dst.
+func (b *Backend) Copy(src, dst engine.SeqID, n int) error {
+	b.slots[dst] = slot{n, n}
+	b.post(&wire.Frame{Op: wire.OpCopy, Source: src, Seq: dst, To: n})
+	return nil
+}
+
+// sampler stands for one on the last stage.
+type sampler struct {
+	ring   *ring
+	handle uint64
+}
+
+func (s *sampler) Close() { s.ring.post(&wire.Frame{Op: wire.OpRelease, Handle: s.handle}) }
+
+// NewSampler implements engine.Backend. The loss of a stage is left to the first step to
+// report, which is where requests fail over.
+func (b *Backend) NewSampler(s engine.Sampling, prompt, generated []engine.Token) (engine.Sampler, error) {
+	handle := b.handles.Add(1)
+	_, err := b.call(b.last(), wire.Call{Handle: handle, Sampler: &wire.Sampler{Sampling: s, Prompt: prompt, Generated: generated}})
+	if err != nil && b.ctx.Err() == nil {
+		return nil, err
+	}
+	return &sampler{b.ring, handle}, nil
+}
+
+// Close lets the last exports reach all stages, and ends them.
+func (b *Backend) Close() {
+	b.OnCrash(nil)
+	defer b.watch(flushTimeout, "a stage").Stop()
+	_ = b.roundTrip(&wire.Frame{Op: wire.OpFlush}) // a lost pipeline has nothing to flush
+	_ = b.fail(errors.New("the pipeline was unloaded"))
+	b.tasks.Wait()
+	b.options.Closed()
+}

@@ -1,0 +1,63 @@
+package head
+
+import (
+	"tandem/node/engine"
+	"tandem/node/internal/pipeline/wire"
+)
+
+// lookupRounds bounds the search for a checkpoint that all stages have.
+const lookupRounds = 16
+
+// TicketBytes implements engine.RemoteCheckpointer. A state's ticket names a snapshot on the
+// stages, and the request from whose prefix cache it is restored, if any.
+func (b *Backend) TicketBytes() int { return ticketBytes }
+
+// ExportState has every stage take a snapshot, and free the one whose ticket is overwritten.
+func (b *Backend) ExportState(seq engine.SeqID, dst []byte) error {
+	_, replaced, err := parseTicket(dst)
+	if err != nil {
+		return err
+	}
+	id := b.handles.Add(1)
+	copy(dst, ticket(0, id))
+	b.post(&wire.Frame{Op: wire.OpSnapshot, Seq: seq, State: id, Handle: replaced})
+	return nil
+}
+
+// ImportState implements engine.Checkpointer.
+func (b *Backend) ImportState(seq engine.SeqID, tokens int, state []byte) error {
+	handle, id, err := parseTicket(state)
+	if err == nil {
+		err = b.roundTrip(&wire.Frame{Op: wire.OpRewind, Seq: seq, To: tokens, State: id, Handle: handle})
+	}
+	if b.slots[seq] = (slot{tokens, tokens}); err != nil {
+		b.Remove(seq, 0)
+	}
+	return err
+}
+
+// Checkpoint implements engine.CheckpointStream. Each stage lowers the position to one that it
+// has, until a round changes nothing. That waits for the steps in flight, because the
+// checkpoint may be one that another request has just saved.
+func (k *blocks) Checkpoint(most int) (pos, shared int) {
+	k.stateSent = false
+	for round := 0; round < lookupRounds && most > 0; round++ {
+		f, err := k.backend.exchange(&wire.Frame{Op: wire.OpLookup, Handle: k.handle, To: most, End: most})
+		if err != nil {
+			break
+		}
+		if shared = max(shared, f.End); f.To >= most {
+			return most, shared
+		}
+		most = f.To
+	}
+	return 0, shared
+}
+
+// SaveState implements engine.CheckpointStream.
+func (k *blocks) SaveState(c engine.Checkpoint, _ int) (next int) {
+	if _, id, err := parseTicket(c.State); err == nil && k.backend.noCache == "" {
+		k.backend.post(&wire.Frame{Op: wire.OpSave, Handle: k.handle, State: id, Transient: c.Transient})
+	}
+	return len(c.State)
+}

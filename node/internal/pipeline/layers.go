@@ -1,0 +1,154 @@
+package pipeline
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"tandem/node/engine"
+	"tandem/node/internal/config"
+	"tandem/node/internal/fleet"
+	"tandem/node/internal/kvcache"
+	"tandem/node/internal/pipeline/stage"
+	"tandem/node/internal/pipeline/wire"
+	"tandem/node/internal/runner"
+	"tandem/node/models"
+	"tandem/node/models/gguf"
+	"tandem/node/models/slice"
+)
+
+const (
+	// listingTimeout bounds the wait for the report in which the head lists a new model.
+	listingTimeout   = 5 * time.Second
+	progressInterval = time.Second
+)
+
+// describe finds the model that a head names, here or on peers.
+func (p *Manager) describe(ctx context.Context, m wire.Model) (runner.Target, *slice.Model, error) {
+	var header *gguf.File
+	target, err := p.runner.ResolveLocal(m.Name, m.Digest)
+	if err == nil {
+		_, header, err = p.store.Inspect(target.Name)
+	} else {
+		target = runner.Target{Model: models.Model{Name: m.Name, Digest: m.Digest, Size: m.Size}}
+		poll(ctx, listingTimeout, func() bool {
+			return len(p.fleet.Listings(func(l fleet.Listing) bool { return l.Digest == m.Digest })) > 0
+		})
+		var path string
+		if path, err = p.library.FetchHeader(ctx, target); err == nil {
+			header, err = gguf.Open(path)
+		}
+	}
+	if err != nil {
+		return target, nil, err
+	}
+	target.Info = header.Summary
+	model, err := slice.Describe(header)
+	return target, model, err
+}
+
+// loadLayers is the stage.Loader of this node.
+func (p *Manager) loadLayers(ctx context.Context, o wire.Open, hooks stage.Hooks) (*stage.Layers, error) {
+	target, model, err := p.describe(ctx, o.Model)
+	if err != nil {
+		return nil, err
+	}
+	driver, err := p.runner.DriverFor(models.Model{Name: target.Name, Info: target.Info})
+	if err != nil {
+		return nil, err
+	}
+	name := fmt.Sprintf("%s (layers %d-%d)", target.Name, o.From, o.To-1)
+	options, memory, err := p.runner.PlanStage(name, model, slice.Stage{From: o.From, To: o.To, Layers: model.Layers}, o.Context, o.Slots, o.KVType)
+	if err != nil {
+		return nil, err
+	}
+	release, err := p.runner.Pool.Reserve(ctx, name, memory, func() { hooks.Yield("another model needs its memory") })
+	if err != nil {
+		return nil, err
+	}
+	hooks.Reserved()
+	var reporting sync.Mutex
+	var reported time.Time
+	file, err := p.library.Slice(ctx, target, o.From, o.To, func(at models.Progress) {
+		reporting.Lock()
+		defer reporting.Unlock()
+		if time.Since(reported) >= progressInterval {
+			reported = time.Now()
+			hooks.Progress(wire.Progress{Completed: at.Completed, Total: at.Total})
+		}
+	})
+	if err == nil {
+		options, _, err = p.runner.PlanStage(name, model, file, o.Context, o.Slots, o.KVType)
+	}
+	var backend engine.Backend
+	if err == nil {
+		options.Rollback = o.Rollback
+		backend, err = openStage(ctx, driver, options)
+	}
+	if err != nil {
+		release()
+		return nil, err
+	}
+	p.gpuBytes.Add(memory.Device)
+	p.history.recordPlan(o.Plan)
+
+	info, header, geometry := backend.Info(), model.Header(o.From, o.To), runner.StageGeometry(model, o.From, o.To)
+	info.Engine = cmp.Or(info.Engine, driver.ID())
+	p.env.Log.Info("stage loaded", "model", name, "engine", info.Engine, "memory_bytes", memory.Total()+memory.Device)
+	return &stage.Layers{Backend: backend, Role: options.Stage,
+		Loaded: wire.Loaded{Info: info, WeightBytes: geometry.WeightBytes, MemoryBytes: memory.Total() + memory.Device},
+		OpenCache: func(upstream []string) *kvcache.Model {
+			cache := p.stageCache(o, upstream, info, header)
+			p.cache.Register(name, cache, backend.Vocab())
+			return cache
+		},
+		Measured: func(decode, prefill float64) {
+			var output float64
+			if !options.Stage.Output {
+				output = float64(model.OutputBytes)
+			}
+			layers := activeFraction(header, geometry) * (float64(geometry.WeightBytes) - output)
+			if speed, ok := p.speed(memory, layers, decode, prefill); ok {
+				speed.Decode += decode * output // prefill does not run the output tensors
+				p.history.update(func(s *storedHistory) { s.Speed = speed })
+			}
+		},
+		Close: func() {
+			backend.Close()
+			p.gpuBytes.Add(-memory.Device)
+			release()
+			p.env.Log.Info("stage unloaded", "model", name)
+		},
+	}, nil
+}
+
+func openStage(ctx context.Context, driver engine.Driver, o engine.LoadOptions) (engine.Backend, error) {
+	backend, err := driver.Load(ctx, o)
+	if err != nil {
+		return nil, err
+	}
+	if _, ok := backend.(engine.StageBackend); ok || o.Stage == (engine.StageOptions{}) {
+		return backend, nil
+	}
+	backend.Close()
+	return nil, errors.New("this node's engine cannot run a pipeline stage")
+}
+
+// stageCache names the blocks of a stage by everything that its KV depends on.
+func (p *Manager) stageCache(o wire.Open, upstream []string, info engine.Info, header *gguf.File) *kvcache.Model {
+	if !slices.ContainsFunc(header.Tensors, func(t gguf.Tensor) bool { return strings.HasSuffix(t.Name, "rope_factors_long.weight") }) {
+		info.Context = min(info.Context, config.DefaultContext) // only LongRoPE depends on the context
+	}
+	digest := sha256.Sum256(fmt.Appendf(nil, "tandem stage 1 %s %d %d %q", o.Model.Digest, o.From, o.To, upstream))
+	cache := p.cache.NewModel(info, header.Summary, header.Metadata, fmt.Sprintf("%x", digest), o.Block)
+	if cache.BlockTokens != o.Block {
+		cache.Disabled = cmp.Or(cache.Disabled, fmt.Sprintf("blocks of %d tokens are too large; lower --block on the head", o.Block))
+	}
+	return cache
+}

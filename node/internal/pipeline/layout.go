@@ -1,0 +1,188 @@
+package pipeline
+
+import (
+	"cmp"
+	"slices"
+	"sort"
+
+	"tandem/node/engine"
+	"tandem/node/internal/runner"
+	"tandem/node/models/gguf"
+	"tandem/node/models/slice"
+	"tandem/scheduler"
+)
+
+// Automatic context lengths and slots, as engine.PlanLayout chooses them for one node.
+const (
+	contextStep   = 4096
+	contextFloor  = 8192
+	contextTarget = 32768
+	contextStride = 16384
+	contextMax    = 1 << 20
+	autoSlots     = 4
+)
+
+// stageSlack covers the small tensors that every stage has, such as RoPE factors.
+const stageSlack = 64 << 10
+
+// sizes is what planning needs of a model.
+type sizes struct {
+	whole, first engine.Geometry // of all layers, and of a stage without the output tensors
+	weights      []int64
+	output       int64
+	step         int
+	trained      int
+	active       float64
+}
+
+func newSizes(f *gguf.File, m *slice.Model) *sizes {
+	whole := runner.StageGeometry(m, 0, m.Layers)
+	return &sizes{whole: whole, first: runner.StageGeometry(m, 0, min(m.Step, m.Layers)), weights: m.LayerBytes, output: m.OutputBytes,
+		step: m.Step, trained: f.ContextLength, active: activeFraction(f, whole)}
+}
+
+// activeFraction is the share of the layers' weights that one token reads.
+func activeFraction(f *gguf.File, g engine.Geometry) float64 {
+	used, _ := f.Metadata[f.Architecture+".expert_used_count"].(uint32)
+	count, _ := f.Metadata[f.Architecture+".expert_count"].(uint32)
+	var all, experts float64
+	for _, l := range g.PerLayer {
+		all, experts = all+float64(l.WeightBytes), experts+float64(l.ExpertBytes)
+	}
+	if experts == 0 || used == 0 || used >= count {
+		return 1
+	}
+	return 1 - experts/all*(1-float64(used)/float64(count))
+}
+
+// model is the memory of each layer in a shape. The first stage reads the token embeddings from
+// disk, so they take none.
+func (z *sizes) model(s engine.Shape) scheduler.StageModel {
+	buffers := func(g engine.Geometry) int64 {
+		memory, _ := engine.EstimateMemory(g, s) // the KV type was checked with the flags
+		return memory.Compute
+	}
+	m := scheduler.StageModel{Weights: z.weights, Buffers: buffers(z.first) + stageSlack, Activation: 4 * z.whole.Embedding, Active: z.active}
+	onHost := s
+	onHost.GPULayers = 0
+	for i := range z.weights {
+		g := z.whole
+		g.Layers, g.KVHeads, g.PerLayer, g.StateBytes = 1, g.KVHeads[i:i+1], g.PerLayer[i:i+1], g.StateBytes/int64(len(z.weights))
+		memory, _ := engine.EstimateMemory(g, onHost)
+		m.KV = append(m.KV, memory.KV)
+		if i > 0 && i%z.step == 0 {
+			m.Cuts = append(m.Cuts, i)
+		}
+	}
+	m.Output = z.output
+	m.KV[len(m.KV)-1] += max(0, buffers(z.whole)-buffers(z.first)) // logits take memory but are no weights
+	return m
+}
+
+// layout is a plan with the context and slots that it has memory for.
+type layout struct {
+	scheduler.StagePlan
+	context, slots int
+}
+
+// search chooses a layout. It is pure.
+type search struct {
+	sizes *sizes
+	input scheduler.StageInput // without Model
+	shape engine.Shape         // a Context or Sequences of 0 is automatic
+}
+
+func (s search) plan(context, slots int) (layout, error) {
+	s.shape.Context, s.shape.Sequences = context, cmp.Or(s.shape.Sequences, slots)
+	s.input.Model = s.sizes.model(s.shape)
+	plan, err := scheduler.PlanStages(s.input)
+	return layout{plan, context, s.shape.Sequences}, err
+}
+
+// covering is the context that covers need, in steps and no less than least.
+func (s search) covering(need, least, step int) int {
+	rounded := (min(need, contextMax) + step - 1) / step * step
+	return cmp.Or(s.shape.Context, min(max(least, rounded), max(s.sizes.trained, contextStep)))
+}
+
+// smallest is the least layout that is worth loading. It ignores a need that cannot be met.
+func (s search) smallest(need int) (layout, error) {
+	l, err := s.plan(s.covering(need, contextFloor, contextStep), 1)
+	switch {
+	case err == nil:
+		return l, nil
+	case need > contextFloor:
+		return s.smallest(0)
+	}
+	return s.plan(s.covering(0, contextStep, contextStep), 1)
+}
+
+// choose extends the smallest layout. A context for a coding agent may cost another node but
+// no layer on a GPU. Slots cost neither, nor the cuts of the previous pipeline.
+func (s search) choose(need int) (layout, error) {
+	best, err := s.smallest(need)
+	if err != nil {
+		return best, err
+	}
+	for context := s.covering(min(need, best.context), contextTarget, contextStride); context > best.context; context -= contextStep {
+		if l, err := s.plan(context, 1); err == nil && s.layersOnCPU(l) <= s.layersOnCPU(best) {
+			best = l
+		}
+	}
+	for s.shape.Sequences == 0 && best.slots < autoSlots {
+		l, err := s.plan(best.context, best.slots+1)
+		if err != nil || len(l.Stages) > len(best.Stages) || s.layersOnCPU(l) > s.layersOnCPU(best) || s.keepsCuts(best) && !s.keepsCuts(l) {
+			break
+		}
+		best = l
+	}
+	return best, nil
+}
+
+// limit is the longest context of any layout.
+func (s search) limit() int {
+	context := func(steps int) int { return s.covering(steps*contextStep, contextStep, contextStep) }
+	return context(sort.Search(context(contextMax/contextStep)/contextStep+1, func(steps int) bool {
+		_, err := s.plan(context(steps+1), 1)
+		return err != nil
+	}))
+}
+
+func (s search) layersOnCPU(l layout) (layers float64) {
+	for _, st := range l.Stages {
+		share := 1.0
+		if slices.ContainsFunc(s.input.Nodes, func(n scheduler.StageNode) bool { return n.ID == st.Node && n.GPU }) {
+			share = float64(st.Offloaded) / float64(st.Bytes)
+		}
+		layers += share * float64(st.To-st.From)
+	}
+	return layers
+}
+
+func (s search) keepsCuts(l layout) bool {
+	return slices.EqualFunc(l.Stages, s.input.Previous, func(a, b scheduler.Stage) bool { return a.Node == b.Node && a.To == b.To })
+}
+
+// withSpares gives the stages of lost nodes to the largest unused ones. If that fits, the
+// other stages keep their weights and prefix caches.
+func withSpares(previous []scheduler.Stage, nodes []scheduler.StageNode) []scheduler.Stage {
+	spares := slices.DeleteFunc(slices.Clone(nodes), func(n scheduler.StageNode) bool {
+		return slices.ContainsFunc(previous, func(st scheduler.Stage) bool { return st.Node == n.ID })
+	})
+	gpuMemory := func(n scheduler.StageNode) int64 {
+		if n.GPU {
+			return n.Memory
+		}
+		return 0
+	}
+	slices.SortStableFunc(spares, func(a, b scheduler.StageNode) int {
+		return cmp.Or(cmp.Compare(gpuMemory(b), gpuMemory(a)), cmp.Compare(b.Memory, a.Memory))
+	})
+	stages := slices.Clone(previous)
+	for i, st := range stages {
+		if len(spares) > 0 && !slices.ContainsFunc(nodes, func(n scheduler.StageNode) bool { return n.ID == st.Node }) {
+			stages[i].Node, spares = spares[0].ID, spares[1:]
+		}
+	}
+	return stages
+}

@@ -1,0 +1,178 @@
+package pipeline
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"slices"
+	"time"
+
+	"tandem/cluster/member"
+	"tandem/node/api"
+	"tandem/node/engine"
+	"tandem/node/internal/event"
+	"tandem/node/internal/pipeline/head"
+	"tandem/node/internal/pipeline/wire"
+	"tandem/node/internal/runner"
+	"tandem/node/models"
+	"tandem/scheduler"
+)
+
+const (
+	// rejoinTime is how long after its start a head waits for the nodes of the previous plan.
+	rejoinTime = 15 * time.Second
+	// loadAttempts bounds the plans of one load.
+	loadAttempts = 6
+	// blockBytesMax keeps the prefix caches of all stages from shortening their blocks.
+	blockBytesMax = 64 << 20
+)
+
+// Load implements runner.Splitter. A stage often fails because its neighbour did, so a node is
+// left out of the next plan only when it has failed twice or does not answer.
+func (p *Manager) Load(ctx context.Context, m models.Model, need int) (_ runner.Pipeline, err error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	if m.Digest, err = p.store.Digest(ctx, m.Name); err != nil {
+		return nil, err
+	}
+	p.awaitPrevious(ctx, m.Digest)
+	suspect, failed := map[member.ID]bool{}, map[member.ID]error{}
+	for attempt := 1; ; attempt++ {
+		l, plan, err := p.plan(ctx, m, need, failed)
+		if err != nil {
+			return nil, err
+		}
+		backend, err := p.open(ctx, &led{model: m, cancelLoad: cancel}, l, plan)
+		if err == nil {
+			return backend, nil
+		}
+		failure, ok := errors.AsType[*head.StageError](err)
+		if !ok {
+			return nil, err
+		}
+		if attempt == loadAttempts {
+			return nil, p.unavailable(m, err)
+		}
+		p.env.Log.Warn("a stage did not load; planning again", "model", m.Name, "error", err)
+		id := member.ID(failure.Stage.NodeID)
+		if suspect[id] {
+			failed[id] = failure.Err
+		}
+		suspect[id] = true
+	}
+}
+
+// awaitPrevious lets the nodes of a restarting cluster join, so that a plan among the first
+// ones does not replace the cuts for which they all have cached KV.
+func (p *Manager) awaitPrevious(ctx context.Context, digest string) {
+	previous, _ := p.history.lookup(digest)
+	poll(ctx, rejoinTime-time.Since(p.env.Started), func() bool {
+		known := p.fleet.Snapshot()
+		return !slices.ContainsFunc(previous.Stages, func(s scheduler.Stage) bool { return known[s.Node].Reported.IsZero() })
+	})
+}
+
+// poll waits until done is true, for at most limit.
+func poll(ctx context.Context, limit time.Duration, done func() bool) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	for ctx.Err() == nil && !done() {
+		select {
+		case <-time.After(20 * time.Millisecond):
+		case <-ctx.Done():
+		}
+	}
+}
+
+// plan chooses a layout from the nodes that answer now, provided that this one is the head.
+func (p *Manager) plan(ctx context.Context, m models.Model, need int, failed map[member.ID]error) (layout, wire.Plan, error) {
+	z, err := p.file(m).sizes()
+	if err != nil {
+		return layout{}, wire.Plan{}, p.unavailable(m, err)
+	}
+	found := p.survey(ctx, m, failed)
+	s := p.search(z, found.nodes)
+	s.input.Link, s.input.Previous = found.link, withSpares(found.previous.Stages, found.nodes)
+	if smallest, _ := s.smallest(0); len(smallest.Stages) < 2 && p.env.Config.Stages == 0 && p.runner.Fits(m) {
+		return layout{}, wire.Plan{}, runner.ErrNotSplit
+	}
+	l, err := s.choose(need)
+	if err != nil {
+		return layout{}, wire.Plan{}, p.unavailable(m, found.explain(err))
+	}
+	found.peers[p.self()].Load.Stages.Splits = []string{m.Digest}
+	if id, _ := elect(found.peers, m.Digest); id != p.self() {
+		return l, wire.Plan{}, p.ledBy(id, m)
+	}
+	return l, wire.Plan{Digest: m.Digest, Generation: found.previous.Generation + 1, Stages: l.Stages}, nil
+}
+
+func (p *Manager) ledBy(id member.ID, m models.Model) error {
+	return api.Busy(http.StatusServiceUnavailable, time.Second, "node %s leads the pipeline of %s; try again", p.fleet.Name(id), m.Name)
+}
+
+// open starts the stages of a layout, and lists the pipeline until it is closed.
+func (p *Manager) open(ctx context.Context, entry *led, l layout, plan wire.Plan) (*head.Backend, error) {
+	m := entry.model
+	vocab, err := p.runner.OpenVocab(ctx, runner.Target{Model: m, Local: true})
+	if err != nil {
+		return nil, err
+	}
+	d := api.Pipeline{Model: m.Name, Head: p.env.Config.Name, Reason: l.Reason, Context: l.context, Slots: l.slots}
+	var bytes int64
+	for _, s := range l.Stages {
+		d.Stages = append(d.Stages, api.Stage{Node: s.Name, NodeID: string(s.Node), FirstLayer: s.From, LastLayer: s.To - 1})
+		bytes += s.Bytes
+	}
+	p.env.Events.Emit(event.ModelLoading{Model: m.Name, MemoryBytes: bytes, Layers: l.Reason, Context: l.context, Slots: l.slots,
+		ContextLimit: max(l.context, p.runner.PlannedOffer(m).Limit), KVRAMBytes: p.env.Config.KVRAM, KVDiskBytes: p.env.Config.KVDisk})
+	closed := func() {
+		p.runner.CloseVocab(vocab)
+		p.publish(func() { p.mu.led = slices.DeleteFunc(p.mu.led, func(l *led) bool { return l == entry }) })
+	}
+	backend, err := head.Open(ctx, head.Options{Link: p.mesh.Link, Self: p.self(), Model: wireModel(m), Plan: d, Vocab: vocab.Prompt.Vocab,
+		Settings: wire.Settings{Context: l.context, Slots: l.slots, KVType: p.env.Config.KVType, Block: p.blockTokens(m), Plan: plan},
+		Changed: func(d *api.Pipeline) {
+			p.publish(func() {
+				if entry.description == nil {
+					p.mu.led = append(p.mu.led, entry)
+				}
+				entry.description = d
+			})
+		},
+		Yield:  func(why string) { entry.yield(p, why) },
+		Closed: closed,
+	})
+	if err != nil {
+		closed()
+		return nil, err
+	}
+	p.history.recordPlan(plan)
+	p.publish(func() { entry.noCache = backend.NoCache() })
+	return backend, nil
+}
+
+// yield has the watcher unload a pipeline. Doing it here could discard one that is still
+// loading, before it has served the request that waits for it.
+func (l *led) yield(p *Manager, why string) { p.publish(func() { l.unwanted = why }) }
+
+// publish changes the pipelines that this node leads, and reports that to its peers.
+func (p *Manager) publish(change func()) {
+	p.mu.Lock()
+	change()
+	p.mu.Unlock()
+	p.reportChanged()
+}
+
+func (p *Manager) blockTokens(m models.Model) int {
+	const sample = 256        // tokens; KV caches are padded to this
+	z, _ := p.file(m).sizes() // the model has been planned
+	g := z.whole
+	g.StateBytes = 0
+	tokenBytes := runner.PrefixBytes(g, engine.Shape{Context: sample, KVType: p.env.Config.KVType}) / sample
+	tokens := p.env.Config.Block
+	for tokens > 1 && int64(tokens)*tokenBytes > blockBytesMax {
+		tokens /= 2
+	}
+	return tokens
+}

@@ -1,0 +1,180 @@
+package pipeline
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"tandem/cluster/member"
+	"tandem/node/api"
+	"tandem/node/engine"
+	"tandem/node/internal/fleet"
+	"tandem/node/internal/pipeline/wire"
+	"tandem/node/internal/runner"
+	"tandem/node/models"
+	"tandem/node/models/slice"
+	"tandem/scheduler"
+)
+
+const (
+	filesMax      = 1024             // models whose sizes are cached, a few KiB each
+	capacityTTL   = 2 * time.Second  // until this node's memory is read again
+	shortageRetry = 30 * time.Second // what a client is told when there can be no pipeline
+)
+
+type fileKey struct {
+	name, path     string
+	size, modified int64
+}
+
+// file caches the sizes of a model, and its layouts for the last set of nodes.
+type file struct {
+	sizes func() (*sizes, error)
+
+	mu       sync.Mutex
+	planned  bool
+	nodes    []scheduler.StageNode
+	smallest layout
+	offer    runner.SplitOffer
+}
+
+func (p *Manager) file(m models.Model) *file {
+	key := fileKey{m.Name, m.Path, m.Size, m.Modified.UnixNano()}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if f := p.mu.files[key]; f != nil {
+		return f
+	}
+	if p.mu.files == nil || len(p.mu.files) >= filesMax {
+		p.mu.files = map[fileKey]*file{}
+	}
+	p.mu.files[key] = &file{sizes: sync.OnceValues(func() (*sizes, error) {
+		_, header, err := p.store.Inspect(m.Name)
+		if err != nil {
+			return nil, err
+		}
+		model, err := slice.Describe(header)
+		if err != nil {
+			return nil, err
+		}
+		return newSizes(header, model), nil
+	})}
+	return p.mu.files[key]
+}
+
+// capacity is this node's memory for stages, in bytes.
+type capacity struct {
+	host, gpu int64
+	read      time.Time
+}
+
+// capacity ignores small changes, which would make every node plan again.
+func (p *Manager) capacity() capacity {
+	p.mu.Lock()
+	c := p.mu.capacity
+	p.mu.Unlock()
+	if time.Since(c.read) < capacityTTL {
+		return c
+	}
+	host, gpu := p.runner.Capacity()
+	if host+gpu != p.env.Config.MemoryLimit {
+		host -= host / 8 // for the prefix cache and other programs
+	}
+	if max(host-c.host, c.host-host) > host/16 {
+		c.host = host
+	}
+	c.gpu, c.read = gpu, time.Now()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.mu.capacity = c
+	return c
+}
+
+// candidates are the nodes that may be asked to run a stage, in the order of their ids.
+func candidates(peers map[member.ID]fleet.Peer) (nodes []scheduler.StageNode) {
+	for _, id := range slices.Sorted(maps.Keys(peers)) {
+		peer := peers[id]
+		if r := peer.Load.Stages; r != nil && r.Protocol == wire.Version && peer.Member.Serves() {
+			nodes = append(nodes, stageNode(id, peer.Member.Name, r.HostBytes, r.GPUBytes))
+		}
+	}
+	return nodes
+}
+
+func stageNode(id member.ID, name string, host, gpu int64) scheduler.StageNode {
+	const most = 1 << 50 // keeps sums of reported sizes from overflowing
+	if gpu > 0 {
+		return scheduler.StageNode{ID: id, Name: name, GPU: true, Memory: min(gpu, most), Offload: min(host, most)}
+	}
+	return scheduler.StageNode{ID: id, Name: name, Memory: min(host, most)}
+}
+
+func (p *Manager) search(z *sizes, nodes []scheduler.StageNode) search {
+	c := &p.env.Config
+	s := search{sizes: z, input: scheduler.StageInput{Nodes: nodes, Count: c.Stages},
+		shape: engine.Shape{MicroBatch: min(c.Batch, runner.MicroBatch), KVType: c.KVType, GPULayers: c.GPULayers, Block: c.Block}}
+	if !c.Auto.Context {
+		s.shape.Context = c.Context
+	}
+	if !c.Auto.Parallel {
+		s.shape.Sequences = c.Parallel
+	}
+	return s
+}
+
+// Offer implements runner.Splitter. It plans from reports, whereas Load asks the nodes.
+func (p *Manager) Offer(m models.Model) *runner.SplitOffer {
+	if !p.enabled() || !p.mesh.IsOpen() || m.Info.IsEmbedding || m.Source == models.BuiltIn {
+		return nil
+	}
+	peers := p.peers()
+	nodes := candidates(peers)
+	optional := p.env.Config.Stages == 0 && p.runner.Fits(m)
+	if optional && !slices.ContainsFunc(nodes, func(n scheduler.StageNode) bool { return n.GPU && n.ID != p.self() }) {
+		return nil // only a peer's GPU could beat this node
+	}
+	smallest, offer := p.plannedOffer(m, nodes)
+	single := len(smallest.Stages) == 1
+	switch {
+	case optional && (single || offer.Err != nil):
+		return nil
+	case single && smallest.Stages[0].Node != p.self() && servesWhole(peers[smallest.Stages[0].Node], m.Digest):
+		return nil
+	case offer.Err != nil:
+		offer.Err = p.unavailable(m, offer.Err)
+	}
+	return &offer
+}
+
+func (p *Manager) plannedOffer(m models.Model, nodes []scheduler.StageNode) (layout, runner.SplitOffer) {
+	f := p.file(m)
+	z, err := f.sizes()
+	if err != nil {
+		return layout{}, runner.SplitOffer{Err: err}
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.planned && slices.Equal(nodes, f.nodes) {
+		return f.smallest, f.offer
+	}
+	s := p.search(z, nodes)
+	f.planned, f.nodes, f.offer = true, nodes, runner.SplitOffer{}
+	if f.smallest, f.offer.Err = s.smallest(0); f.offer.Err == nil {
+		l, _ := s.choose(0) // fails only if smallest does
+		f.offer = runner.SplitOffer{Context: l.context, Slots: l.slots, Limit: max(l.context, s.limit())}
+	}
+	return f.smallest, f.offer
+}
+
+// unavailable says why a model has no pipeline, after why it does not fit on this node.
+func (p *Manager) unavailable(m models.Model, err error) error {
+	if alone, ok := errors.AsType[*engine.NoMemoryError](p.runner.LocalRefusal(m)); ok {
+		alone.Remedy += fmt.Sprintf(". It cannot be split across nodes: %v", err)
+		return alone
+	}
+	return api.Busy(http.StatusServiceUnavailable, shortageRetry, "model %s cannot be split across nodes: %v", m.Name, err)
+}

@@ -1,0 +1,236 @@
+// Package pipeline runs models that fit on no single node, with a range of layers on each of
+// several nodes.
+//
+// One node that has the model's file is its head. It plans the stages and runs the engine
+// loop on a backend that drives them (package head). Any node can be a stage (package stage).
+// A pipeline is never repaired: a failure discards its engine, and the next load plans anew.
+// This package decides which models are split, where, and who leads them.
+package pipeline
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"tandem/cluster/member"
+	"tandem/node/api"
+	"tandem/node/internal/fleet"
+	"tandem/node/internal/kvcache"
+	"tandem/node/internal/library"
+	"tandem/node/internal/mesh"
+	"tandem/node/internal/pipeline/stage"
+	"tandem/node/internal/pipeline/wire"
+	"tandem/node/internal/proc"
+	"tandem/node/internal/runner"
+	"tandem/node/models"
+	"tandem/xfer"
+)
+
+// Manager is this node's part in all pipelines. It implements runner.Splitter.
+type Manager struct {
+	env           *proc.Env
+	mesh          *mesh.Mesh
+	fleet         *fleet.Fleet
+	store         *models.Store
+	library       *library.Library
+	runner        *runner.Runner
+	cache         *kvcache.Cache // nil: no prefix cache
+	reportChanged func()
+	history       *history
+	gpuBytes      atomic.Int64 // held by this node's stages
+
+	mu struct {
+		sync.Mutex
+		led      []*led
+		files    map[fileKey]*file
+		capacity capacity
+	}
+}
+
+// led is a pipeline that this node leads.
+type led struct {
+	model       models.Model
+	description *api.Pipeline // guarded by Manager.mu
+	noCache     string        // likewise
+	unwanted    string        // likewise: why a stage wants it unloaded
+	cancelLoad  context.CancelCauseFunc
+}
+
+// New returns a Manager.
+func New(env *proc.Env, mesh *mesh.Mesh, fleet *fleet.Fleet, store *models.Store, library *library.Library,
+	runner *runner.Runner, cache *kvcache.Cache, reportChanged func()) *Manager {
+	return &Manager{env: env, mesh: mesh, fleet: fleet, store: store, library: library, runner: runner, cache: cache,
+		reportChanged: reportChanged, history: openHistory(env.Config.DataDir, env.Log)}
+}
+
+// enabled is false with --stages off, and with a custom backend, which cannot load slices.
+func (p *Manager) enabled() bool { return p.env.Config.Stages != 1 && p.env.Config.LoadBackend == nil }
+
+// Services are the calls with which a head makes this node a stage.
+func (p *Manager) Services() map[string]xfer.Handler {
+	if !p.enabled() {
+		return nil
+	}
+	server := stage.NewServer(p.env, p.mesh, p.loadLayers)
+	return map[string]xfer.Handler{wire.ServiceProbe: p.serveProbe, wire.ServiceControl: server.ServeControl, wire.ServiceFrames: server.ServeFrames}
+}
+
+// Close unloads the pipelines that this node leads. The peer link must still be open, so that
+// their last blocks reach the prefix caches.
+func (p *Manager) Close(ctx context.Context) {
+	for _, l := range p.leading() {
+		l.cancelLoad(proc.ErrStopping)
+		_ = p.runner.Unload(ctx, l.model.Name) // closing the pool reports what is left
+	}
+}
+
+// Report adds pipelines to a report whose Models correspond to list. A split model is ready
+// only on its head, which is how older nodes find that.
+func (p *Manager) Report(r *fleet.LoadReport, list []models.Model) {
+	if !p.enabled() {
+		return
+	}
+	r.Stages = p.ownReport()
+	for i, m := range list {
+		if m.Digest == "" || !p.splits(m) {
+			continue
+		}
+		r.Stages.Splits = append(r.Stages.Splits, m.Digest)
+		if id, _ := p.Head(runner.Target{Model: m, Local: true}); id != p.self() {
+			r.Models[i].Ready = false
+		}
+	}
+}
+
+// ownReport lacks Splits.
+func (p *Manager) ownReport() *fleet.StageReport {
+	c := p.capacity()
+	r := &fleet.StageReport{Protocol: wire.Version, HostBytes: c.host, GPUBytes: c.gpu, Heads: map[string]*api.Pipeline{}}
+	for _, l := range p.leading() {
+		r.Heads[l.model.Digest] = l.description
+	}
+	return r
+}
+
+// leading returns copies.
+func (p *Manager) leading() (all []led) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, l := range p.mu.led {
+		all = append(all, *l)
+	}
+	return all
+}
+
+func (p *Manager) self() member.ID { return member.ID(p.env.ID) }
+
+// splits reports whether this node would serve a local model with a pipeline.
+func (p *Manager) splits(m models.Model) bool {
+	if loaded := p.runner.LoadedByName(m.Name); loaded != nil {
+		return loaded.Pipeline != nil
+	}
+	return p.Offer(m) != nil
+}
+
+// peers are the connected nodes. This one is among them, with its current stage report.
+func (p *Manager) peers() map[member.ID]fleet.Peer {
+	all := p.fleet.Connected()
+	own, known := all[p.self()]
+	if !known {
+		own.Member = member.Member{ID: p.self(), Name: p.env.Config.Name, State: member.Alive}
+	}
+	if p.enabled() {
+		own.Load.Stages = p.ownReport()
+	}
+	all[p.self()] = own
+	return all
+}
+
+// Head returns the node to which all requests for a model go. It returns false if the model is
+// not split, or if some node serves it whole.
+func (p *Manager) Head(m runner.Target) (member.ID, bool) {
+	splits := m.Local && p.splits(m.Model)
+	if m.Local && !splits && p.runner.Fits(m.Model) {
+		return "", false
+	}
+	peers := p.peers()
+	forced := splits && p.env.Config.Stages > 1
+	for id, peer := range peers {
+		if !forced && id != p.self() && servesWhole(peer, m.Digest) {
+			return "", false
+		}
+	}
+	if splits {
+		peers[p.self()].Load.Stages.Splits = []string{m.Digest}
+	}
+	return elect(peers, m.Digest)
+}
+
+func servesWhole(peer fleet.Peer, digest string) bool {
+	return digest != "" && peer.Member.Serves() && !mayLead(peer, digest) &&
+		slices.ContainsFunc(peer.Load.Models, func(l fleet.ModelLoad) bool { return l.Digest == digest && l.Ready })
+}
+
+func mayLead(peer fleet.Peer, digest string) bool {
+	r := peer.Load.Stages
+	return r != nil && (r.Heads[digest] != nil || slices.Contains(r.Splits, digest))
+}
+
+// elect chooses the head of a model. Nodes with the same reports agree without a vote: one that
+// is not draining comes first, then one that already leads, then the lowest id.
+func elect(peers map[member.ID]fleet.Peer, digest string) (head member.ID, found bool) {
+	best := 0
+	for _, id := range slices.Sorted(maps.Keys(peers)) {
+		peer, rank := peers[id], 1
+		if !mayLead(peer, digest) {
+			continue
+		}
+		if peer.Member.Serves() {
+			rank += 2
+		}
+		if peer.Load.Stages.Heads[digest] != nil {
+			rank++
+		}
+		if rank > best {
+			head, best = id, rank
+		}
+	}
+	return head, best > 0
+}
+
+// Find returns the pipeline of a model, on whichever node it is led, or nil.
+func (p *Manager) Find(digest string) *api.Pipeline {
+	peers := p.peers()
+	if id, ok := elect(peers, digest); ok {
+		return peers[id].Load.Stages.Heads[digest]
+	}
+	return nil
+}
+
+// All returns the pipelines of the cluster.
+func (p *Manager) All() (all []*api.Pipeline) {
+	for _, peer := range p.peers() {
+		if peer.Load.Stages != nil {
+			all = slices.AppendSeq(all, maps.Values(peer.Load.Stages.Heads))
+		}
+	}
+	all = slices.DeleteFunc(all, func(d *api.Pipeline) bool { return d == nil })
+	slices.SortFunc(all, func(a, b *api.Pipeline) int {
+		return cmp.Or(cmp.Compare(a.Model, b.Model), cmp.Compare(a.Head, b.Head))
+	})
+	return all
+}
+
+// Led describes the pipeline that this node leads under a name, or returns nil. noCache is why
+// it has no prefix cache.
+func (p *Manager) Led(name string) (d *api.Pipeline, noCache string) {
+	for _, l := range p.leading() {
+		if l.model.Name == name {
+			return l.description, l.noCache
+		}
+	}
+	return nil, ""
+}

@@ -1,0 +1,189 @@
+package pipeline
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"tandem/cluster/member"
+	"tandem/node/engine"
+	"tandem/node/internal/fleet"
+	"tandem/node/internal/pipeline/wire"
+	"tandem/node/internal/proc"
+	"tandem/node/internal/rpc"
+	"tandem/node/models"
+	"tandem/node/models/slice"
+	"tandem/scheduler"
+	"tandem/xfer"
+)
+
+const (
+	// A node is left out of a plan if it misses a ping for pingTimeout, or needs more than
+	// probeTimeout to query its GPUs.
+	pingTimeout, probeTimeout = 2 * time.Second, 30 * time.Second
+	// The speed of fewer weight bytes is mostly overhead, and says nothing about a large model.
+	measurableOnCPU, measurableOnGPU = 64 << 20, 1 << 30
+)
+
+// serveProbe tells a head whether this node can run layers of a model, and with what.
+func (p *Manager) serveProbe(_ context.Context, s *xfer.Stream) error {
+	var probe wire.Probe
+	if err := rpc.ReadJSON(s, wire.ReplyMax, &probe); err != nil {
+		return err
+	}
+	if p.env.Stopping.Err() != nil {
+		return proc.ErrStopping
+	}
+	if err := slice.Supports(probe.Info.Architecture); err != nil {
+		return err
+	}
+	model := models.Model{Name: probe.Model.Name, Info: probe.Info}
+	if _, err := p.runner.DriverFor(model); err != nil {
+		return err
+	}
+	c := p.capacity()
+	r := wire.Resources{HostBytes: c.host}
+	if c.gpu > 0 {
+		r.GPUBytes = min(c.gpu, p.reclaimableGPU(model))
+	}
+	if r.Previous, r.Speed = p.history.lookup(probe.Model.Digest); r.Speed == (wire.Speed{}) {
+		r.Speed = p.benchmarkedSpeed()
+	}
+	return rpc.WriteJSON(s, r)
+}
+
+// reclaimableGPU is the GPU memory that other programs leave to this node.
+func (p *Manager) reclaimableGPU(m models.Model) int64 {
+	bytes := p.gpuBytes.Load()
+	for _, loaded := range p.runner.Pool.Loaded() {
+		bytes += loaded.Memory.Device
+	}
+	devices := slices.Clone(p.runner.QueryDevicesFor(m))
+	for i := range devices {
+		devices[i].TotalBytes = devices[i].FreeBytes
+	}
+	return bytes + engine.GPUCapacity(devices)
+}
+
+// speed converts token rates over so many weight bytes, unless they are not representative.
+func (p *Manager) speed(memory engine.Memory, bytes, decode, prefill float64) (wire.Speed, bool) {
+	valid := bytes >= measurableOnCPU
+	if p.capacity().gpu > 0 {
+		valid = bytes >= measurableOnGPU && memory.Device > 0 && memory.KV == 0 && memory.Weights < memory.Device/4
+	}
+	return wire.Speed{Decode: decode * bytes, Prefill: prefill * bytes}, valid && decode > 0 && prefill > 0
+}
+
+// benchmarkedSpeed is that of the largest model that this node has measured on its own.
+func (p *Manager) benchmarkedSpeed() (best wire.Speed) {
+	var largest int64
+	for _, l := range p.peers()[p.self()].Load.Models {
+		if l.TokenMs <= 0 || len(l.Decode) == 0 || l.Decode[0].Ms <= 0 {
+			continue
+		}
+		m, err := p.store.Resolve(l.Name)
+		if err != nil || m.Size <= largest || p.splits(m) {
+			continue
+		}
+		z, err := p.file(m).sizes()
+		if err != nil {
+			continue
+		}
+		if s, ok := p.speed(p.runner.LocalOffer(m).Memory, z.active*float64(z.whole.WeightBytes), 1000/l.Decode[0].Ms, 1000/l.TokenMs); ok {
+			best, largest = s, m.Size
+		}
+	}
+	return best
+}
+
+func (p *Manager) probe(ctx context.Context, id member.ID, m models.Model) (r wire.Resources, err error) {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	if id != p.self() {
+		ping, cancel := context.WithTimeout(ctx, pingTimeout)
+		defer cancel()
+		if _, err := p.mesh.Link.Probe(ping, id); err != nil {
+			return r, err
+		}
+	}
+	s, err := p.mesh.Link.OpenBound(ctx, id, wire.ServiceProbe)
+	if err != nil {
+		return r, err
+	}
+	defer s.Close()
+	if err := rpc.WriteJSON(s, wire.Probe{Model: wireModel(m), Info: m.Info}); err != nil {
+		return r, err
+	}
+	err = rpc.ReadJSON(s, wire.ReplyMax, &r)
+	return r, err
+}
+
+func wireModel(m models.Model) wire.Model {
+	return wire.Model{Name: m.Name, Digest: m.Digest, Size: m.Size}
+}
+
+// survey is what the nodes answered when they were probed for a model.
+type survey struct {
+	peers    map[member.ID]fleet.Peer // without those that did not
+	nodes    []scheduler.StageNode
+	previous wire.Plan
+	refusals []string
+}
+
+// survey probes all candidates but those that have already failed.
+func (p *Manager) survey(ctx context.Context, m models.Model, failed map[member.ID]error) survey {
+	s := survey{peers: p.peers()}
+	s.previous, _ = p.history.lookup(m.Digest)
+	asked := candidates(s.peers)
+	answers, errs := make([]wire.Resources, len(asked)), make([]error, len(asked))
+	var probes sync.WaitGroup
+	for i, n := range asked {
+		if errs[i] = failed[n.ID]; errs[i] == nil {
+			probes.Go(func() { answers[i], errs[i] = p.probe(ctx, n.ID, m) })
+		}
+	}
+	probes.Wait()
+	unmeasured := map[bool]bool{} // by StageNode.GPU
+	for i, n := range asked {
+		if errs[i] != nil {
+			if s.refusals = append(s.refusals, fmt.Sprintf("%s (%v)", n.Name, errs[i])); n.ID != p.self() {
+				delete(s.peers, n.ID)
+			}
+			continue
+		}
+		r := answers[i]
+		n = stageNode(n.ID, n.Name, r.HostBytes, r.GPUBytes)
+		n.Decode, n.Prefill = r.Speed.Decode, r.Speed.Prefill
+		s.nodes, unmeasured[n.GPU] = append(s.nodes, n), unmeasured[n.GPU] || n.Decode == 0
+		if r.Previous.Generation > s.previous.Generation {
+			s.previous = r.Previous
+		}
+	}
+	for i := range s.nodes { // an assumed speed beside a measured one would skew the cuts
+		if n := &s.nodes[i]; unmeasured[n.GPU] {
+			n.Decode, n.Prefill = 0, 0
+		}
+	}
+	return s
+}
+
+// link is the path between two nodes as the receiver has measured it.
+func (s *survey) link(from, to int) scheduler.StageLink {
+	for _, l := range s.peers[s.nodes[to].ID].Load.Links {
+		if l.From == s.nodes[from].ID {
+			return scheduler.StageLink{RTTMs: l.RTTMs, Goodput: l.Goodput}
+		}
+	}
+	return scheduler.StageLink{}
+}
+
+// explain adds the nodes that were left out to a planning error.
+func (s *survey) explain(err error) error {
+	if len(s.refusals) == 0 {
+		return err
+	}
+	return fmt.Errorf("%w; unusable nodes: %s", err, strings.Join(s.refusals, ", "))
+}

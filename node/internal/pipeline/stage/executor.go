@@ -1,0 +1,273 @@
+package stage
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"slices"
+	"sync"
+	"time"
+
+	"tandem/node/engine"
+	"tandem/node/internal/kvcache"
+	"tandem/node/internal/pipeline/wire"
+	"tandem/node/internal/proc"
+)
+
+// executor applies frames to a stage's backend, on one goroutine. newSampler and newRequest
+// may run on another.
+//
+// Invariant: the backend holds exactly the rows of held[seq]. An operation that fails empties
+// its sequences, so their next step is refused and the head recomputes them. That is why the
+// head need not wait for the outcome of a remove or copy.
+type executor struct {
+	env     *proc.Env
+	backend engine.Backend
+	role    engine.StageOptions
+	width   int
+	cache   *kvcache.Model
+
+	states     engine.Checkpointer // nil without recurrent state
+	stateBytes int
+
+	decodeRate, prefillRate float64
+
+	held      [][]engine.Token
+	snapshots [][]snapshot
+	backlog   []*request // have blocks to export
+
+	mu       sync.Mutex
+	samplers map[uint64]engine.Sampler
+	requests map[uint64]*request
+}
+
+// handlesMax bounds the samplers and requests of one session.
+const handlesMax = 1 << 16
+
+func newExecutor(env *proc.Env, b engine.Backend, role engine.StageOptions, cache *kvcache.Model) *executor {
+	info := b.Info()
+	x := &executor{env: env, backend: b, role: role, width: info.Embedding, cache: cache, held: make([][]engine.Token, info.Sequences),
+		samplers: map[uint64]engine.Sampler{}, requests: map[uint64]*request{}, snapshots: make([][]snapshot, info.Sequences)}
+	if x.stateBytes = info.StateBytes; x.stateBytes > 0 {
+		x.states, _ = b.(engine.Checkpointer)
+	}
+	return x
+}
+
+func (x *executor) limits() wire.Limits {
+	info := x.backend.Info()
+	l := wire.Limits{Batch: info.Batch, Context: info.Context, Sequences: info.Sequences, Vocab: x.backend.Vocab().Size()}
+	if x.role.Input {
+		l.Width = x.width
+	}
+	return l
+}
+
+// apply turns a frame that is within limits into the frame for the next stage.
+func (x *executor) apply(ctx context.Context, f *wire.Frame) {
+	if f.Fault == nil {
+		if err := x.run(ctx, f); err != nil {
+			f.Fail(fmt.Errorf("stage on %s: %w", x.env.Config.Name, err))
+		}
+	}
+	if f.Fault == nil {
+		return
+	}
+	if f.Op != wire.OpStep {
+		x.clear(f.Seq)
+	}
+	for i, seq := range f.Seqs {
+		if i == 0 || seq != f.Seqs[i-1] {
+			x.clear(seq)
+		}
+	}
+}
+
+func (x *executor) run(ctx context.Context, f *wire.Frame) error {
+	switch f.Op {
+	case wire.OpStep:
+		return x.step(f)
+	case wire.OpRemove:
+		x.cut(f.Seq, f.From)
+		if !x.backend.Remove(f.Seq, f.From) {
+			return fmt.Errorf("sequence %d cannot be cut at %d", f.Seq, f.From)
+		}
+	case wire.OpCopy:
+		if f.Source == f.Seq || f.To > len(x.held[f.Source]) {
+			return fmt.Errorf("sequence %d does not have %d tokens to copy", f.Source, f.To)
+		}
+		x.vacate(f.Seq, 0)
+		x.held[f.Seq] = append(x.held[f.Seq][:0], x.held[f.Source][:f.To]...)
+		x.snapshots[f.Seq] = slices.Clone(x.snapshots[f.Source])
+		x.cut(f.Seq, f.To)
+		return x.backend.Copy(f.Source, f.Seq, f.To)
+	case wire.OpExport:
+		x.queueExport(x.cached(f.Handle), f.Seq, f.From, f.To)
+	case wire.OpRestore:
+		return x.restore(ctx, f)
+	case wire.OpSnapshot:
+		return x.takeSnapshot(f)
+	case wire.OpRewind:
+		return x.rewind(ctx, f)
+	case wire.OpSave:
+		x.queueSave(f)
+	case wire.OpLookup:
+		x.lookup(f)
+	case wire.OpRelease:
+		x.release(f.Handle)
+	}
+	return nil
+}
+
+// cut forgets the positions of seq starting at from, which the backend is about to drop.
+func (x *executor) cut(seq engine.SeqID, from int) {
+	x.vacate(seq, from)
+	x.held[seq] = x.held[seq][:min(from, len(x.held[seq]))]
+	x.snapshots[seq] = slices.DeleteFunc(x.snapshots[seq], func(s snapshot) bool { return s.pos > from })
+}
+
+// clear empties a sequence whose rows are undefined.
+func (x *executor) clear(seq engine.SeqID) {
+	x.abandon(seq, 0)
+	x.cut(seq, 0)
+	x.backend.Remove(seq, 0)
+}
+
+func (x *executor) step(f *wire.Frame) error {
+	for i, seq := range f.Seqs {
+		if n := len(x.held[seq]); int(f.Pos[i]) != n {
+			return fmt.Errorf("sequence %d has %d tokens and cannot continue at position %d", seq, n, f.Pos[i])
+		}
+		x.held[seq] = append(x.held[seq], f.Tokens[i])
+	}
+	step := engine.Step{Batch: engine.Batch{Tokens: f.Tokens, Pos: f.Pos, Seq: f.Seqs, Logits: make([]bool, len(f.Tokens))}}
+	for _, d := range f.Draws {
+		for i := range d.Drafts + 1 {
+			step.Batch.Logits[d.Entry+i] = true
+		}
+	}
+	var in, out []float32
+	if x.role.Input {
+		in = f.Activations
+	}
+	if x.role.Output {
+		out = make([]float32, len(f.Tokens)*x.width)
+	}
+	start := time.Now()
+	if err := x.decode(&step.Batch, in, out); err != nil {
+		return err
+	}
+	if f.Activations = out; !x.role.Output {
+		x.sample(&step, f.Draws)
+	}
+	if x.role.Output || len(f.Draws) > 0 { // else a GPU may still be computing
+		x.measure(len(f.Tokens), time.Since(start))
+	}
+	return nil
+}
+
+func (x *executor) decode(b *engine.Batch, in, out []float32) error {
+	if x.role == (engine.StageOptions{}) {
+		return x.backend.Decode(b)
+	}
+	return x.backend.(engine.StageBackend).DecodeStage(b, in, out)
+}
+
+// measure keeps the best rates, because long contexts and other programs only slow a step.
+func (x *executor) measure(tokens int, took time.Duration) {
+	const prefillMin = 32
+	rate := float64(tokens) / max(took, time.Microsecond).Seconds()
+	if tokens == 1 {
+		x.decodeRate = max(x.decodeRate, rate)
+	} else if tokens >= prefillMin {
+		x.prefillRate = max(x.prefillRate, rate)
+	}
+}
+
+func (x *executor) sample(step *engine.Step, draws []wire.Draw) {
+	x.mu.Lock()
+	for _, d := range draws {
+		step.Draws = append(step.Draws, engine.Draw{Entry: d.Entry, Drafts: d.Drafts, Sampler: x.samplers[d.Sampler]})
+	}
+	x.mu.Unlock()
+	step.Sample(x.backend)
+	for i, d := range step.Draws {
+		draws[i].Outputs, draws[i].Fault = d.Outputs, wire.FaultOf(d.Err)
+		for _, out := range d.Outputs {
+			if l := out.Logprob; l != nil {
+				l.Logprob = finite(l.Logprob)
+				for j := range l.Top {
+					l.Top[j].Logprob = finite(l.Top[j].Logprob)
+				}
+			}
+		}
+	}
+}
+
+// finite replaces the log-probabilities that JSON cannot express.
+func finite(logprob float32) float32 {
+	if math.Abs(float64(logprob)) <= math.MaxFloat32 {
+		return logprob
+	}
+	return -math.MaxFloat32
+}
+
+// admit validates a new handle and the tokens that come with it.
+func (x *executor) admit(handle uint64, lists ...[]engine.Token) error {
+	size := x.backend.Vocab().Size()
+	for _, tokens := range lists {
+		for i, t := range tokens {
+			if t < 0 || int(t) >= size {
+				return &engine.InvalidTokenError{Index: i, Token: t, Size: size}
+			}
+		}
+	}
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if x.samplers[handle] != nil || x.requests[handle] != nil || len(x.samplers)+len(x.requests) >= handlesMax {
+		return fmt.Errorf("handle %d is in use, or more than %d are open", handle, handlesMax)
+	}
+	return nil
+}
+
+func (x *executor) newSampler(handle uint64, c *wire.Sampler) error {
+	if err := x.admit(handle, c.Prompt, c.Generated); err != nil {
+		return err
+	}
+	s, err := x.backend.NewSampler(c.Sampling, c.Prompt, c.Generated)
+	if err != nil {
+		return err
+	}
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.samplers[handle] = s
+	return nil
+}
+
+func (x *executor) release(handle uint64) {
+	x.mu.Lock()
+	s, r := x.samplers[handle], x.requests[handle]
+	delete(x.samplers, handle)
+	delete(x.requests, handle)
+	x.mu.Unlock()
+	if s != nil {
+		s.Close()
+	}
+	if r != nil {
+		x.endRequest(r)
+	}
+}
+
+// close saves what it can of the backlog and frees all handles. Nothing else may be running.
+func (x *executor) close() {
+	x.exportUntil(closeGrace, func() bool { return len(x.backlog) == 0 })
+	for seq := range x.held {
+		x.abandon(engine.SeqID(seq), 0)
+	}
+	for handle := range x.samplers {
+		x.release(handle)
+	}
+	for handle := range x.requests {
+		x.release(handle)
+	}
+}

@@ -1,0 +1,168 @@
+package stage
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"tandem/node/engine"
+	"tandem/node/internal/pipeline/wire"
+	"tandem/node/internal/rpc"
+	"tandem/xfer"
+)
+
+// queueFrames may wait before and behind a stage. Few of them are steps, which the head limits.
+const queueFrames = 64
+
+// session is one stage of one pipeline. Receiving, computing and sending have a goroutine each,
+// so that the network overlaps with the computation.
+type session struct {
+	server        *Server
+	open          wire.Open
+	control       *xfer.Stream
+	input, output chan *xfer.Stream // hand over the streams that peers attach
+
+	ctx   context.Context
+	end   context.CancelCauseFunc
+	tasks sync.WaitGroup
+}
+
+func (s *session) reply(r wire.Reply) {
+	if err := rpc.WriteJSON(s.control, r); err != nil {
+		s.end(err)
+	}
+}
+
+// spawn runs a task whose end is that of the session.
+func (s *session) spawn(task func() error) { s.tasks.Go(func() { s.end(task()) }) }
+
+func (s *session) run() error {
+	wanted, yield := context.WithCancelCause(context.Background())
+	defer yield(nil)
+	defer context.AfterFunc(s.server.env.Stopping, func() { yield(errors.New("it is stopping")) })()
+	layers, err := s.server.load(s.ctx, s.open, Hooks{
+		Reserved: func() { s.reply(wire.Reply{}) },
+		Progress: func(p wire.Progress) { s.reply(wire.Reply{Progress: &p}) },
+		Yield:    func(why string) { yield(errors.New(why)) },
+	})
+	if err != nil {
+		return err
+	}
+	defer layers.Close()
+	if b, ok := layers.Backend.(engine.Supervised); ok {
+		b.OnCrash(func(crash *engine.CrashError) { s.end(crash) })
+	}
+	defer context.AfterFunc(s.ctx, func() { s.control.Cancel(context.Cause(s.ctx).Error()) })()
+	s.reply(wire.Reply{Loaded: &layers.Loaded})
+
+	var first wire.Call
+	if err := rpc.ReadJSON(s.control, wire.CallMax, &first); err != nil || first.Link == nil {
+		return errors.Join(errors.New("the head did not link the stages"), err)
+	}
+	x := newExecutor(s.server.env, layers.Backend, layers.Role, layers.OpenCache(first.Link.Upstream))
+	defer x.close()
+	in, out := make(chan *wire.Frame, queueFrames), make(chan *wire.Frame, queueFrames)
+	s.spawn(func() error { return s.receive(x.limits(), in) })
+	s.spawn(func() error { return s.compute(x, in, out) })
+	s.spawn(func() error { return s.send(out) })
+	s.reply(wire.Reply{NoCache: x.cache.Disabled})
+	s.spawn(func() error { return s.answer(x) })
+	select {
+	case <-wanted.Done():
+		s.reply(wire.Reply{Yield: context.Cause(wanted).Error()})
+	case <-s.ctx.Done():
+	}
+	s.tasks.Wait()
+	layers.Measured(x.decodeRate, x.prefillRate)
+	return context.Cause(s.ctx)
+}
+
+// answer serves the head's calls, which need not wait behind the steps in flight.
+func (s *session) answer(x *executor) error {
+	for {
+		var c wire.Call
+		switch err := rpc.ReadJSON(s.control, wire.CallMax, &c); {
+		case err != nil:
+			return err
+		case c.Sampler != nil:
+			s.reply(wire.Reply{Fault: wire.FaultOf(x.newSampler(c.Handle, c.Sampler))})
+		case c.Request != nil:
+			s.reply(x.newRequest(c.Handle, c.Request))
+		default:
+			return errors.New("the head sent an unknown call")
+		}
+	}
+}
+
+func (s *session) receive(limits wire.Limits, in chan<- *wire.Frame) error {
+	stream, err := take(s.ctx, s.input)
+	for err == nil {
+		var f *wire.Frame
+		if f, err = wire.Read(stream, limits); err == nil {
+			err = put(s.ctx, in, f)
+		}
+	}
+	return fmt.Errorf("receiving frames: %w", err)
+}
+
+func (s *session) compute(x *executor, in <-chan *wire.Frame, out chan<- *wire.Frame) error {
+	for s.ctx.Err() == nil {
+		var poll <-chan time.Time
+		if x.export(exportTime); len(x.backlog) > 0 {
+			poll = time.After(backlogPoll)
+		}
+		select {
+		case f := <-in:
+			x.apply(s.ctx, f)
+			if s.ctx.Err() == nil && (s.open.Next != "" || f.ID != 0) { // a crash is no fault of the frame
+				_ = put(s.ctx, out, f) // fails only with ctx
+			}
+		case <-poll:
+		case <-s.ctx.Done():
+		}
+	}
+	return context.Cause(s.ctx)
+}
+
+func (s *session) send(out <-chan *wire.Frame) error {
+	stream, err := s.connect()
+	for err == nil {
+		var f *wire.Frame
+		if f, err = take(s.ctx, out); err == nil {
+			err = wire.Write(stream, f)
+		}
+	}
+	return fmt.Errorf("sending frames: %w", err)
+}
+
+// connect returns the stream to the next stage or the head. It ends with the session.
+func (s *session) connect() (*xfer.Stream, error) {
+	if s.open.Next == "" {
+		return take(s.ctx, s.output)
+	}
+	stream, err := s.server.mesh.Link.OpenBound(s.ctx, s.open.Next, wire.ServiceFrames)
+	if err != nil {
+		return nil, err
+	}
+	return stream, rpc.WriteJSON(stream, wire.Attach{Session: s.open.Session})
+}
+
+func take[T any](ctx context.Context, from <-chan T) (v T, err error) {
+	select {
+	case v = <-from:
+		return v, nil
+	case <-ctx.Done():
+		return v, context.Cause(ctx)
+	}
+}
+
+func put[T any](ctx context.Context, to chan<- T, v T) error {
+	select {
+	case to <- v:
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}

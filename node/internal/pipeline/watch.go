@@ -1,0 +1,139 @@
+package pipeline
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"tandem/cluster/member"
+	"tandem/node/internal/runner"
+)
+
+const (
+	watchInterval = 200 * time.Millisecond
+	// retryInterval separates two attempts at something that probes or loads on all nodes.
+	retryInterval = 30 * time.Second
+)
+
+// Run adapts pipelines to the cluster until the node stops. defaultTried is closed after the
+// first attempt to load the default model.
+func (p *Manager) Run(defaultTried <-chan struct{}) {
+	if !p.enabled() {
+		return
+	}
+	ctx := p.env.Stopping
+	p.env.Go(func() { every(ctx, p.retire) })
+	select {
+	case <-defaultTried:
+	case <-ctx.Done():
+		return
+	}
+	w := watcher{Manager: p, tried: map[string]attempt{}}
+	every(ctx, func() {
+		w.spread(ctx)
+		w.serveDefault(ctx)
+	})
+}
+
+func every(ctx context.Context, do func()) {
+	tick := time.NewTicker(watchInterval)
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C:
+			do()
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// retire unloads the pipelines that have to move, once their running requests have ended.
+func (p *Manager) retire() {
+	for _, l := range p.leading() {
+		peers, why := p.peers(), l.unwanted
+		for _, s := range l.description.Stages {
+			if peers[member.ID(s.NodeID)].Member.State == member.Draining {
+				why = s.Node + " is draining"
+			}
+		}
+		if id, ok := elect(peers, l.model.Digest); ok && id != p.self() {
+			why = p.fleet.Name(id) + " leads this model now"
+			l.cancelLoad(p.ledBy(id, l.model))
+		}
+		if why != "" && p.runner.IsLoaded(l.model.Name) {
+			p.runner.Pool.Discard(runner.GenerateSpec(l.model), why)
+		}
+	}
+}
+
+// watcher starts the pipelines that become possible as nodes join.
+type watcher struct {
+	*Manager
+	tried    map[string]attempt // by model name
+	deferred bool               // the default model waits for other nodes
+}
+
+type attempt struct {
+	at    time.Time
+	nodes int
+}
+
+// due allows one attempt per retryInterval, and one whenever a node has come or gone.
+func (w *watcher) due(model string) bool {
+	now := attempt{time.Now(), len(candidates(w.peers()))}
+	if last := w.tried[model]; last.nodes == now.nodes && time.Since(last.at) < retryInterval {
+		return false
+	}
+	w.tried[model] = now
+	return true
+}
+
+// spread unloads a model that runs on this node's CPU if the GPUs of peers would be faster.
+func (w *watcher) spread(ctx context.Context) {
+	for _, loaded := range w.runner.Pool.Loaded() {
+		if loaded.Memory.Total() == 0 || loaded.Spec.Embeddings || w.fleet.Others() == 0 || !w.due(loaded.Spec.Model) {
+			continue
+		}
+		m, err := w.store.Resolve(loaded.Spec.Model)
+		if err != nil || m.Digest == "" || !w.runner.Fits(m) || w.Offer(m) == nil {
+			continue
+		}
+		if l, _, _ := w.plan(ctx, m, 0, nil); len(l.Stages) > 1 {
+			w.runner.Pool.Discard(loaded.Spec, "a pipeline is faster: "+l.Reason)
+		}
+	}
+}
+
+// serveDefault makes a node ready whose default model had to wait for other nodes.
+func (w *watcher) serveDefault(ctx context.Context) {
+	if w.runner.Ready() == nil {
+		return
+	}
+	m, err := w.store.Resolve(w.runner.OrDefault(""))
+	if err != nil {
+		return
+	}
+	offer := w.Offer(m)
+	if w.deferred = w.deferred || offer != nil; !w.deferred {
+		return
+	}
+	head, split := w.Head(runner.Target{Model: m, Local: true})
+	switch d := w.Find(m.Digest); {
+	case d != nil && d.State == "ready", !split: // or a node has joined that holds it whole
+		w.runner.SetReady(nil)
+	case offer != nil && offer.Err != nil:
+		w.runner.SetReady(offer.Err)
+	case head != w.self():
+		delete(w.tried, m.Name)
+		w.runner.SetReady(fmt.Errorf("node %s is loading the pipeline of %s", w.fleet.Name(head), m.Name))
+	case w.due(m.Name):
+		w.runner.SetReady(errors.New("the pipeline of " + m.Name + " is loading"))
+		lease, err := w.runner.Pool.Acquire(ctx, runner.GenerateSpec(m))
+		if err == nil {
+			lease.Release(nil)
+		}
+		w.runner.SetReady(err)
+	}
+}

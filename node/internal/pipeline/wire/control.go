@@ -1,0 +1,170 @@
+package wire
+
+import (
+	"encoding/hex"
+	"fmt"
+
+	"tandem/cluster/member"
+	"tandem/node/engine"
+	"tandem/node/models/gguf"
+	"tandem/scheduler"
+)
+
+// Version of the protocol. All nodes of a pipeline report the same.
+const Version = 1
+
+// Services on the peer link.
+const (
+	ServiceProbe   = "stage/probe"
+	ServiceControl = "stage/control"
+	ServiceFrames  = "stage/frames"
+)
+
+// Limits of control messages.
+const (
+	CallMax  = 32 << 20 // bytes: a prompt of a million tokens with its grammar
+	ReplyMax = 4 << 20  // bytes: a model's description with its chat template
+
+	contextMax = 1 << 20
+	slotsMax   = 256
+	blockMax   = 1 << 16
+)
+
+// Model identifies a model that the head has.
+type Model struct {
+	Name   string `json:"name"`
+	Digest string `json:"digest"`
+	Size   int64  `json:"size"`
+}
+
+// Check validates a model that a peer named.
+func (m Model) Check() error {
+	if raw, err := hex.DecodeString(m.Digest); err != nil || len(raw) != 32 {
+		return fmt.Errorf("digest %.80q: it must have 64 hexadecimal digits", m.Digest)
+	}
+	return nil
+}
+
+// Probe asks a node for its Resources. One that cannot run the model ends the stream with an error.
+type Probe struct {
+	Model Model        `json:"model"`
+	Info  gguf.Summary `json:"info"`
+}
+
+// Resources are what a node can give to a stage once its other models are unloaded.
+type Resources struct {
+	HostBytes int64 `json:"host_bytes"`
+	GPUBytes  int64 `json:"gpu_bytes"`
+	Speed     Speed `json:"speed"`
+	Previous  Plan  `json:"previous"` // the last plan of the model that it took part in
+}
+
+// Speed is in the units of scheduler.StageNode.
+type Speed struct {
+	Decode  float64 `json:"decode"`
+	Prefill float64 `json:"prefill"`
+}
+
+// Plan is the stages of a model. Later plans have a higher Generation.
+type Plan struct {
+	Digest     string            `json:"digest"`
+	Generation uint64            `json:"generation"`
+	Stages     []scheduler.Stage `json:"stages"`
+}
+
+// Open is the first message of a control stream. The stage replies once when it has reserved
+// memory, and again with Loaded. It lives as long as the stream.
+type Open struct {
+	Session  string    `json:"session"`
+	Model    Model     `json:"model"`
+	From     int       `json:"from"` // layers [From, To)
+	To       int       `json:"to"`
+	Previous member.ID `json:"previous"`       // sends the frames: a stage, or the head
+	Next     member.ID `json:"next,omitempty"` // "" on the last stage
+	Settings
+}
+
+// Settings are the same on all stages.
+type Settings struct {
+	Context  int    `json:"context"`
+	Slots    int    `json:"slots"`
+	KVType   string `json:"kv_type"`
+	Block    int    `json:"block"`              // tokens of a KV block
+	Rollback int    `json:"rollback,omitempty"` // see engine.LoadOptions
+	Plan     Plan   `json:"plan"`
+}
+
+// Check validates everything but the layers, which depend on the model.
+func (o *Open) Check() error {
+	for _, f := range []struct {
+		name        string
+		value, high int
+	}{{"context", o.Context, contextMax}, {"slots", o.Slots, slotsMax}, {"block", o.Block, blockMax}, {"rollback + 1", o.Rollback + 1, 64},
+		{"the number of stages", len(o.Plan.Stages), scheduler.StagesMax}, {"session length", len(o.Session), 64}} {
+		if f.value < 1 || f.value > f.high {
+			return fmt.Errorf("%s is %d; allowed are 1 to %d", f.name, f.value, f.high)
+		}
+	}
+	if _, err := engine.KVBits(o.KVType); err != nil {
+		return err
+	}
+	return o.Model.Check()
+}
+
+// Call is a later message of the head. One of its pointers is set, and it gets one Reply.
+type Call struct {
+	Handle  uint64   `json:"handle,omitempty"` // names the new sampler or request
+	Link    *Link    `json:"link,omitempty"`
+	Sampler *Sampler `json:"sampler,omitempty"`
+	Request *Request `json:"request,omitempty"`
+}
+
+// Link makes a stage connect to the next one, once all are loaded.
+type Link struct {
+	// Upstream lists the engines of the earlier stages, on whose rounding its KV depends.
+	Upstream []string `json:"upstream"`
+}
+
+// Sampler holds the arguments of engine.Backend.NewSampler.
+type Sampler struct {
+	Sampling  engine.Sampling `json:"sampling"`
+	Prompt    []engine.Token  `json:"prompt"`
+	Generated []engine.Token  `json:"generated"`
+}
+
+// Request announces a sequence and looks it up in the prefix cache.
+type Request struct {
+	Tenant string         `json:"tenant"`
+	Tokens []engine.Token `json:"tokens"`
+	NoDisk bool           `json:"no_disk,omitempty"`
+}
+
+// Reply is a message of a stage. With Progress or Yield it is a notice and answers no call.
+type Reply struct {
+	Progress *Progress `json:"progress,omitempty"`
+	Yield    string    `json:"yield,omitempty"` // why the pipeline should be unloaded once it is idle
+
+	Fault   *Fault  `json:"fault,omitempty"`
+	Loaded  *Loaded `json:"loaded,omitempty"`
+	NoCache string  `json:"no_cache,omitempty"` // to Link: why the stage has no prefix cache
+	Cached  int     `json:"cached,omitempty"`   // to Request: tokens that it can restore
+}
+
+// Progress counts the bytes of a stage's layers while they are fetched.
+type Progress struct {
+	Completed int64 `json:"completed"`
+	Total     int64 `json:"total"`
+}
+
+// Loaded describes a stage that is ready.
+type Loaded struct {
+	Info        engine.Info `json:"info"`
+	WeightBytes int64       `json:"weight_bytes"`
+	MemoryBytes int64       `json:"memory_bytes"`
+}
+
+// Attach is the first message of a frame stream.
+type Attach struct {
+	Session string `json:"session"`
+	Output  bool   `json:"output,omitempty"` // the head asks the last stage for its frames
+}
