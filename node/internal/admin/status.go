@@ -101,8 +101,11 @@ type ModelStatus struct {
 	// Rates are how fast it is here, and what that is based on.
 	Rates selfbench.ModelRates `json:"rates"`
 	// ContextLimit is the longest context that a request can get, if necessary by a reload.
-	ContextLimit int      `json:"context_limit,omitempty"`
-	Layout       string   `json:"layout,omitempty"` // slots, context and placement in one line
+	ContextLimit int    `json:"context_limit,omitempty"`
+	Layout       string `json:"layout,omitempty"` // slots, context and placement in one line
+
+	Speculation runner.Speculation `json:"speculation,omitzero"`
+
 	Engine       string   `json:"engine,omitempty"`
 	Capabilities []string `json:"capabilities,omitempty"`
 }

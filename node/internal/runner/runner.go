@@ -34,6 +34,7 @@ type Runner struct {
 	fetchHeader   HeaderFetcher
 	layouts       layouts
 	vocabs        *vocabs
+	draftName     atomic.Pointer[string] // of --draft-model; nil: none
 	supervision   supervision
 
 	mu struct {
@@ -90,6 +91,8 @@ type Model struct {
 	slots    int
 	canGrow  bool // its context is automatic and was not cut short, so a reload may extend it
 	warnings []Warning
+
+	speculation Speculation
 }
 
 // PrefixCacheState tells whether blocks of a loaded model are kept, or why they are not.

@@ -222,6 +222,7 @@ type EngineSample struct {
 	kvUsed, kvCells, resident  int
 	computed, generated, steps int64
 	encoderRuns                int64
+	drafted, accepted          int64
 }
 
 // engineCollector reads the engines when it is scraped: gauges are true at that
@@ -229,7 +230,7 @@ type EngineSample struct {
 type engineCollector struct {
 	source                                                  func() []EngineSample
 	running, queued, usage, resident, computed, made, steps *prometheus.Desc
-	encoderRuns                                             *prometheus.Desc
+	encoderRuns, drafted, accepted                          *prometheus.Desc
 }
 
 func newEngineCollector(source func() []EngineSample) *engineCollector {
@@ -246,12 +247,14 @@ func newEngineCollector(source func() []EngineSample) *engineCollector {
 		steps:    desc("tandem_engine_steps_total", "Steps of the model."),
 
 		encoderRuns: desc("tandem_vision_encoder_runs_total", "Image tiles that the vision encoder computed."),
+		drafted:     desc("tandem_draft_tokens_total", "Draft tokens verified by speculative decoding."),
+		accepted:    desc("tandem_draft_tokens_accepted_total", "Draft tokens that became output."),
 	}
 }
 
 // Describe implements prometheus.Collector.
 func (c *engineCollector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{c.running, c.queued, c.usage, c.resident, c.computed, c.made, c.steps, c.encoderRuns} {
+	for _, d := range []*prometheus.Desc{c.running, c.queued, c.usage, c.resident, c.computed, c.made, c.steps, c.encoderRuns, c.drafted, c.accepted} {
 		ch <- d
 	}
 }
@@ -273,6 +276,8 @@ func (c *engineCollector) Collect(ch chan<- prometheus.Metric) {
 		count(c.made, s.generated)
 		count(c.steps, s.steps)
 		count(c.encoderRuns, s.encoderRuns)
+		count(c.drafted, s.drafted)
+		count(c.accepted, s.accepted)
 	}
 }
 
@@ -333,7 +338,8 @@ func (c *intervalCollector) Collect(ch chan<- prometheus.Metric) {
 // Plus adds the counters of one engine and takes its gauges.
 func (s EngineSample) Plus(model string, st engine.Stats) EngineSample {
 	return EngineSample{model: model, running: st.Running, queued: st.Queued, kvUsed: st.KVTokens, kvCells: st.KVCells, resident: st.Resident,
-		computed: s.computed + st.Computed, generated: s.generated + st.Generated, steps: s.steps + st.Steps, encoderRuns: s.encoderRuns + st.EncoderRuns}
+		computed: s.computed + st.Computed, generated: s.generated + st.Generated, steps: s.steps + st.Steps, encoderRuns: s.encoderRuns + st.EncoderRuns,
+		drafted: s.drafted + st.Drafted, accepted: s.accepted + st.Accepted}
 }
 
 // Idle is the sample of an engine that was unloaded: its counters stay.

@@ -1,0 +1,186 @@
+package runner
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"tandem/node/engine"
+	"tandem/node/internal/config"
+	"tandem/node/models"
+)
+
+// The KV cache of a draft model is small and fixed. With the target's context and slots it
+// would often be as large as the target's own.
+const (
+	draftContext = 2048
+	draftSlots   = 2
+	draftBatch   = 128
+)
+
+// rollbackTokens is the longest draft of a recurrent model. Each token takes another copy of
+// the state per slot.
+const rollbackTokens = 3
+
+// Rollback is LoadOptions.Rollback for a model that generates text.
+func Rollback(c config.Config) int {
+	if c.Speculate == "off" {
+		return 0
+	}
+	return rollbackTokens
+}
+
+// Speculation is the state of speculative decoding for a loaded model.
+type Speculation struct {
+	Enabled    bool   `json:"enabled"`
+	DraftModel string `json:"draft_model,omitempty"`
+	Reason     string `json:"reason,omitempty"` // why it is off, or why --draft-model is not used
+	Drafted    int64  `json:"draft_tokens"`
+	Accepted   int64  `json:"draft_tokens_accepted"`
+}
+
+// Speculation reports on a loaded engine.
+func (rn *Runner) Speculation(l engine.LoadedModel) (s Speculation) {
+	rn.mu.Lock()
+	defer rn.mu.Unlock()
+	if m := rn.mu.loaded[l.Spec]; m != nil {
+		s = m.speculation
+	}
+	s.Drafted, s.Accepted = l.Stats.Drafted, l.Stats.Accepted
+	return s
+}
+
+// SetDraftModel names the local model that --draft-model refers to.
+func (rn *Runner) SetDraftModel(name string) { rn.draftName.Store(&name) }
+
+// draftPlan is the draft model of one target.
+type draftPlan struct {
+	model  models.Model
+	shape  engine.Shape
+	memory engine.Memory // on the host
+}
+
+// vocabularyError refuses a draft model that can never serve its target.
+type vocabularyError struct{ error }
+
+// planDraft returns nil, nil if no draft model is meant for a target. It reads no weights.
+func (rn *Runner) planDraft(target models.Model) (*draftPlan, error) {
+	name := rn.draftName.Load()
+	if name == nil || *name == target.Name {
+		return nil, nil
+	}
+	m, err := rn.store.Resolve(*name)
+	if err != nil {
+		return nil, err
+	}
+	if err := engine.CheckDraftSize(target.Info.VocabSize, m.Info.VocabSize); err != nil {
+		return nil, vocabularyError{err}
+	}
+	p := &draftPlan{model: m, shape: engine.Shape{Context: draftContext, Sequences: draftSlots, MicroBatch: draftBatch, KVType: "f16"}}
+	p.memory, err = engine.EstimateMemory(rn.plannedFile(m).geometry, p.shape)
+	return p, err
+}
+
+// reserveDraft adds the draft model to the memory of its target. It counts as part of the
+// output layer, so it is the first thing to leave a GPU that is too small.
+func (rn *Runner) reserveDraft(target models.Model, g *engine.Geometry) {
+	if p, err := rn.planDraft(target); p != nil && err == nil {
+		g.WeightBytes += p.memory.Total()
+		g.OutputBytes += p.memory.Total()
+	}
+}
+
+// speculate sets the speculation fields of c for a backend. A draft model that cannot be
+// used leaves n-gram drafts, unless its vocabulary differs from that of the only --model.
+func (rn *Runner) speculate(ctx context.Context, spec engine.Spec, target engine.Backend, m *Model, c *engine.Config) error {
+	if m.speculation.Reason = whyNoDrafts(rn.env.Config, target.Info(), rn.env.Driver.UsesAVX2()); m.speculation.Reason != "" {
+		return nil
+	}
+	c.Speculate, m.speculation.Enabled = true, true
+	name := rn.draftName.Load()
+	if name == nil {
+		return nil
+	}
+	var err error
+	if c.Draft, err = rn.openDraft(ctx, spec, target, m); c.Draft != nil {
+		m.speculation.DraftModel = *name
+	}
+	if err == nil {
+		return nil
+	}
+	const remedy = "give --draft-model a small model of the same family, or omit it"
+	m.speculation.Reason = fmt.Sprintf("%s cannot draft for %s: %v", *name, spec.Name, err)
+	switch mismatch := errors.As(err, new(vocabularyError)); {
+	case mismatch && rn.IsDefault(spec.Model) && len(rn.env.Config.Models) == 1:
+		return fmt.Errorf("%s; %s", m.speculation.Reason, remedy)
+	case !mismatch || rn.IsDefault(spec.Model):
+		m.warnings = append(m.warnings, Warning{Code: "draft_model", Message: m.speculation.Reason, Remedy: remedy})
+	}
+	return nil
+}
+
+// whyNoDrafts returns "" if a model speculates.
+func whyNoDrafts(c config.Config, info engine.Info, avx2 bool) string {
+	floats := strings.Contains(info.Description, "F16") || strings.Contains(info.Description, "F32")
+	switch {
+	case c.Speculate == "off":
+		return "--speculate is off"
+	case info.Pooled:
+		return "the model generates no text"
+	case !info.CanCut && info.Rollback == 0:
+		return "the engine cannot roll back this model's recurrent state"
+	case floats && !avx2 && info.Engine == "" && len(info.Devices) > 0 && !slices.ContainsFunc(info.Devices, isGPU):
+		return "unquantised weights round by batch size on this CPU, so drafts could change the text"
+	}
+	return ""
+}
+
+// openDraft loads the draft model of a target, if it has one.
+func (rn *Runner) openDraft(ctx context.Context, spec engine.Spec, target engine.Backend, m *Model) (engine.Backend, error) {
+	model, err := rn.store.Resolve(spec.Model)
+	if err != nil {
+		return nil, err
+	}
+	p, err := rn.planDraft(model)
+	if p == nil || err != nil {
+		return nil, err
+	}
+	if e, err := rn.EngineFor(p.model); err != nil {
+		return nil, err
+	} else if e.Stock() && !rn.ActiveEngine(model).Stock() {
+		return nil, errors.New("it runs on the stock engine and its target on the embedded one")
+	}
+	layout := engine.Layout{Shape: p.shape}
+	if _, split := target.(Pipeline); split { // the stages have not reserved its memory
+		r := rn.requestNow(p.model, spec)
+		r.Shape, r.Shape.GPULayers = p.shape, rn.env.Config.GPULayers
+		if layout, err = engine.PlanLayout(r); err != nil {
+			return nil, err
+		}
+		rn.Pool.Charge(spec, charged(layout, spec))
+	} else if o := m.layout.Offload; o.Layers > model.Info.Layers && len(o.GPUs) > 0 {
+		layout.Offload.Layers, layout.Offload.GPUs = -1, o.GPUs[len(o.GPUs)-1:]
+	}
+	driver, err := rn.DriverFor(model) // the layout names its devices
+	if err != nil {
+		return nil, err
+	}
+	d, err := driver.Load(ctx, withLayout(engine.LoadOptions{Path: p.model.Path, Batch: draftBatch, KVType: p.shape.KVType, Threads: rn.env.Config.Threads}, layout))
+	if err != nil {
+		return nil, err
+	}
+	switch info, mismatch := d.Info(), engine.CheckDraft(target.Vocab(), d.Vocab()); {
+	case mismatch != nil:
+		err = vocabularyError{mismatch}
+	case info.Pooled:
+		err = engine.ErrNoGeneration
+	case !info.CanCut && info.StateBytes == 0:
+		err = errors.New("the engine cannot save its recurrent state")
+	default:
+		return d, nil
+	}
+	d.Close()
+	return nil, err
+}
