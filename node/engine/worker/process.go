@@ -49,6 +49,9 @@ type timedLane struct {
 }
 
 func start(c Config) (*process, error) {
+	if os.Getenv(envName) != "" { // it would start copies of itself without end
+		return nil, errors.New("this program was started as an engine worker, but does not call worker.Main")
+	}
 	program, err := executable()
 	if err != nil {
 		return nil, err

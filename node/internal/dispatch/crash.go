@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 
 	"tandem/node/engine"
 	"tandem/node/internal/rpc"
@@ -23,6 +24,11 @@ func blame(c *engine.CrashError) int {
 	return blameMax / 4
 }
 
+// errCrashed shows the cause to the client.
+func errCrashed(format string, args ...any) error {
+	return rpc.WithStatus(http.StatusInternalServerError, "engine_crashed", fmt.Errorf(format, args...))
+}
+
 // suspicion tracks the crashes since a request's last token.
 type suspicion struct {
 	crashes, blame int
@@ -34,7 +40,7 @@ type suspicion struct {
 func (s *suspicion) record(ctx context.Context, dp *Dispatcher, crash *engine.CrashError) error {
 	s.crashes++
 	if s.blame += blame(crash); s.blame >= blameMax {
-		return fmt.Errorf("giving up after %d engine failures without progress; the last: %s", s.crashes, crash.Detail)
+		return errCrashed("giving up after %d engine failures without progress; the last: %s", s.crashes, crash.Detail)
 	}
 	if s.release != nil || !crash.InFlight || crash.Kind == engine.CrashKilled {
 		return nil
