@@ -231,7 +231,7 @@ func (rn *Runner) DescribeLayout(spec engine.Spec) string {
 func (rn *Runner) MinMemory(m models.Model) int64 { return rn.LocalOffer(m).Memory.Total() }
 
 // Fits reports whether a model could be loaded on this machine at all.
-func (rn *Runner) Fits(m models.Model) bool { return rn.LocalOffer(m).Fits }
+func (rn *Runner) Fits(m models.Model) bool { return rn.Supports(m) && rn.LocalOffer(m).Fits }
 
 // ContextNeed is the context that a request should get; maxTokens and numCtx may be 0.
 func ContextNeed(promptTokens, maxTokens, numCtx int) int {
