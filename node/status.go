@@ -55,6 +55,7 @@ func (n *Node) status() admin.Status {
 		}
 		last := &s.Models[len(s.Models)-1]
 		last.Rates, last.ContextLimit, last.Layout = rates, st.Context, n.runner.DescribeLayout(m.Spec)
+		last.Speculation = n.runner.Speculation(m)
 		last.Engine, last.Capabilities = n.runner.ActiveEngine(model).Name, n.runner.Capabilities(model)
 		if m.Spec == runner.GenerateSpec(model) {
 			last.ContextLimit = n.runner.Offer(model).Limit

@@ -392,6 +392,8 @@ func (r *relay) Result() engine.Result {
 	sum := r.before
 	sum.Reason = now.Reason
 	sum.Generated += now.Generated
+	sum.Drafted += now.Drafted
+	sum.Accepted += now.Accepted
 	sum.Decode += now.Prefill + now.Decode
 	return sum
 }

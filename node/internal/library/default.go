@@ -26,6 +26,9 @@ const digestPatience = 30 * time.Minute
 func (l *Library) PrepareDefault(ctx context.Context) {
 	name, err := l.chooseDefault(ctx)
 	if err == nil {
+		err = l.provideDraft(ctx)
+	}
+	if err == nil {
 		l.runner.SetDefault(name)
 		l.runner.SetReady(fmt.Errorf("model %s is loading", name))
 	}

@@ -193,7 +193,12 @@ func (rn *Runner) startEngine(ctx context.Context, spec engine.Spec, backend eng
 		backend.Close()
 		return err
 	}
-	e := engine.New(backend, engine.Config{Parallel: m.slots, QueueLimit: queueLimit(rn.env.Config.Queue), Hooks: rn.engineHooks(spec.Name)})
+	c := engine.Config{Parallel: m.slots, QueueLimit: queueLimit(rn.env.Config.Queue), Hooks: rn.engineHooks(spec.Name)}
+	if err := rn.speculate(ctx, spec, backend, m, &c); err != nil {
+		backend.Close()
+		return err
+	}
+	e := engine.New(backend, c)
 	m.Engine, m.since, m.Prompt = e, time.Now(), prompt.Model{Vocab: e.Vocab(), Format: format, Context: e.Info().Context, Pooled: info.Pooled}
 	kept := &kvcache.Model{Disabled: "each pipeline stage caches its own layers"}
 	if m.Pipeline == nil {
@@ -254,6 +259,7 @@ func (rn *Runner) engineOptions(m models.Model, spec engine.Spec) engine.LoadOpt
 	if spec.Embeddings {
 		return withEmbedContext(o, m, max(o.Context, rn.layouts.need(spec)))
 	}
+	o.Rollback = Rollback(rn.env.Config)
 	return o
 }
 
