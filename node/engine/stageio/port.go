@@ -28,6 +28,8 @@ type Library struct {
 	TensorGet, TensorSet uintptr // ggml_backend_tensor_get, ggml_backend_tensor_set
 	TypeTraits           uintptr // ggml_get_type_traits
 	Types                int     // GGML_TYPE_COUNT
+	// Computed is GGML_TENSOR_FLAG_COMPUTE in builds whose graphs have inactive branches, else 0.
+	Computed int32
 }
 
 // Port is the input and output of one loaded stage.
@@ -57,6 +59,7 @@ func Open(o engine.LoadOptions, lib Library) (*Port, error) {
 	p := &Port{c: (*C.tap)(C.malloc(C.sizeof_tap)), index: x}
 	clear(unsafe.Slice((*byte)(unsafe.Pointer(p.c)), C.sizeof_tap))
 	p.c.width, p.c.get, p.c.set, p.c.traits = C.size_t(x.Width), C.uintptr_t(lib.TensorGet), C.uintptr_t(lib.TensorSet), C.uintptr_t(lib.TypeTraits)
+	p.c.computed = C.int32_t(lib.Computed)
 	for i, c := range fmt.Sprint("l_out-", x.To-x.From-1) {
 		p.c.layer[i] = C.char(c)
 	}

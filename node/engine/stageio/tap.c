@@ -81,7 +81,7 @@ static bool read_output(tap * t, tensor * x) {
 bool tap_eval(void * node, bool ask, void * user_data) {
     tap * t = user_data;
     tensor * x = node;
-    bool input = t->rows > 0 && is_lookup(x);
+    bool input = t->rows > 0 && (x->flags & t->computed) == t->computed && is_lookup(x);
     if (ask) {
         return input || (t->out && strcmp(x->name, t->layer) == 0);
     }

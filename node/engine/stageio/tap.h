@@ -9,6 +9,7 @@ enum { TAP_SEQUENCES = 256 };
 
 typedef struct {
     uintptr_t get, set, traits; // see Library
+    int32_t computed;
     char layer[32];             // name of the last layer's output
     size_t width;               // values of a row
 

@@ -8,10 +8,10 @@ import (
 	"tandem/node/engine"
 )
 
-// Overhead alternates decode steps of a model and of its two halves, on one thread, and reports
-// the median ratio of their times.
-func Overhead(b *testing.B, driver engine.Driver, path string) {
-	f := newFixture(b, driver, path)
+// Overhead alternates decode steps of the trained model and of its two halves, on one thread, and
+// reports the median ratio of their times.
+func Overhead(b *testing.B, driver engine.Driver) {
+	f := trained(b, driver)
 	chains := []chain{f.whole(), f.stages(f.split.Layers / f.split.Step / 2 * f.split.Step)}
 	var ratios []float64
 	for b.Loop() {

@@ -49,6 +49,14 @@ func newFixture(t testing.TB, driver engine.Driver, path string) *fixture {
 	return f
 }
 
+func trained(t testing.TB, driver engine.Driver) *fixture {
+	path := os.Getenv("TANDEM_TEST_MODEL")
+	if path == "" {
+		t.Skip("TANDEM_TEST_MODEL names no GGUF file")
+	}
+	return newFixture(t, driver, path)
+}
+
 func (f *fixture) use(name string) {
 	_, err := f.store.Digest(f.Context(), name)
 	check(f, err)

@@ -56,6 +56,9 @@ func Run(t *testing.T, driver engine.Driver, lacks ...string) {
 			})
 		}
 	}
+	if !slices.Contains(lacks, "qwen35") {
+		t.Run("mtp", func(t *testing.T) { testMTP(t, driver) })
+	}
 	for name, test := range map[string]func(*testing.T, engine.Driver){
 		"tied": testTied, "shards": testShards, "arrays": testPerLayerArrays, "adapter": testAdapter, "misuse": testMisuse,
 	} {
@@ -63,11 +66,45 @@ func Run(t *testing.T, driver engine.Driver, lacks ...string) {
 	}
 }
 
-// RunFile tests three stages of a model file.
-func RunFile(t *testing.T, driver engine.Driver, path string) {
-	f := newFixture(t, driver, path)
+// RunTrained tests three stages of the model that TANDEM_TEST_MODEL names.
+func RunTrained(t *testing.T, driver engine.Driver) {
+	f := trained(t, driver)
 	third := f.split.Layers / f.split.Step / 3 * f.split.Step
 	f.compare(third, 2*third)
+}
+
+// RunOnGPU tests a dense and an MoE model with all layers on GPUs.
+func RunOnGPU(t *testing.T, driver engine.Driver) {
+	for _, arch := range []string{"llama", "qwen3moe"} {
+		f := newFixture(t, driver, writeShards(t, generate(arch, 4)))
+		f.options.GPULayers = -1
+		f.compare(1, 3)
+	}
+}
+
+// testMTP covers what Qwen 3.5 files may add: a prediction layer, and a list of recurrent layers.
+func testMTP(t *testing.T, driver engine.Driver) {
+	w := generate("qwen35", 12)
+	var dropped []string
+	w.Edit(func(t *gguf.Tensor) {
+		if layer := strings.Split(t.Name, ".")[1]; layer == "8" || layer == "9" || layer == "10" {
+			dropped = append(dropped, t.Name)
+		}
+	})
+	for _, name := range dropped {
+		w.Remove(name)
+	}
+	w.Edit(func(t *gguf.Tensor) { t.Name = strings.Replace(t.Name, "blk.11.", "blk.8.", 1) })
+	const width = 64
+	w.Floats("blk.8.nextn.eh_proj.weight", gguf.F32, []uint64{2 * width, width}, make([]float32, 2*width*width))
+	w.Floats("blk.8.nextn.enorm.weight", gguf.F32, []uint64{width}, make([]float32, width))
+	w.Floats("blk.8.nextn.hnorm.weight", gguf.F32, []uint64{width}, make([]float32, width))
+	w.Set("qwen35.block_count", uint32(9))
+	w.Set("qwen35.nextn_predict_layers", uint32(1))
+	w.Set("qwen35.attention.recurrent_layers", []bool{true, true, true, false, true, true, true, false, false})
+	f := newFixture(t, driver, writeShards(t, w))
+	f.options.Rollback = 3
+	f.compare(4)
 }
 
 func testTied(t *testing.T, driver engine.Driver) {

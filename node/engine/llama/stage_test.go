@@ -1,0 +1,11 @@
+package llama
+
+import (
+	"testing"
+
+	"tandem/node/engine/stagetest"
+)
+
+func TestStages(t *testing.T)               { stagetest.Run(t, Driver(), "qwen35", "qwen35moe") }
+func TestStagesOfTrainedModel(t *testing.T) { stagetest.RunTrained(t, Driver()) }
+func BenchmarkStages(b *testing.B)          { stagetest.Overhead(b, Driver()) }

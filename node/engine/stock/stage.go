@@ -1,0 +1,70 @@
+package stock
+
+import (
+	"context"
+	"fmt"
+	"math"
+
+	"tandem/node/engine"
+	"tandem/node/engine/stageio"
+)
+
+const (
+	tensorTypes = 43 // GGML_TYPE_COUNT
+	flagCompute = 16 // GGML_TENSOR_FLAG_COMPUTE
+)
+
+// stage is the engine.StageBackend.
+type stage struct {
+	*model
+	port *stageio.Port
+}
+
+func loadStage(ctx context.Context, o engine.LoadOptions) (engine.Backend, error) {
+	port, err := stageio.Open(o, stageio.Library{TensorGet: symbol("ggml_backend_tensor_get"), TensorSet: symbol("ggml_backend_tensor_set"),
+		TypeTraits: symbol("ggml_get_type_traits"), Types: tensorTypes, Computed: flagCompute})
+	if err != nil {
+		return nil, fmt.Errorf("llama: %w", err)
+	}
+	h := hooks{vocabPath: stageio.VocabPath(o), probe: func(m *model, b *engine.Batch) error { return stage{m, port}.probe(b) }}
+	h.eval, h.evalData = port.Callback()
+	m, err := loadWith(ctx, o, h)
+	if err != nil {
+		port.Close()
+		return nil, err
+	}
+	return stage{m, port}, nil
+}
+
+// probe decodes activations that depend on the tokens, so that a wrong restore shows.
+func (s stage) probe(b *engine.Batch) error {
+	var in, out []float32
+	width := s.info.Embedding
+	if s.options.Stage.Input {
+		for i := range b.Len() * width {
+			in = append(in, float32(math.Sin(float64(b.Tokens[i/width]+1)*float64(i%width+1))))
+		}
+	}
+	if s.options.Stage.Output {
+		out = make([]float32, b.Len()*width)
+	}
+	return s.DecodeStage(b, in, out)
+}
+
+func (s stage) DecodeStage(b *engine.Batch, in, out []float32) error {
+	return s.port.Step(b, in, out, s.model.Decode)
+}
+
+func (s stage) Decode(*engine.Batch) error { return stageio.ErrDecode }
+
+func (s stage) Sample(i int, sampler engine.Sampler, pos int) (engine.Output, error) {
+	if s.options.Stage.Output {
+		return engine.Output{}, stageio.ErrSample
+	}
+	return s.model.Sample(i, sampler, pos)
+}
+
+func (s stage) Close() {
+	s.model.Close()
+	s.port.Close()
+}

@@ -1,0 +1,11 @@
+package stock
+
+import (
+	"testing"
+
+	"tandem/node/engine/stagetest"
+)
+
+func TestStages(t *testing.T)               { stagetest.Run(t, openDriver(t)) }
+func TestStagesOfTrainedModel(t *testing.T) { stagetest.RunTrained(t, openDriver(t)) }
+func BenchmarkStages(b *testing.B)          { stagetest.Overhead(b, openDriver(b)) }

@@ -1,0 +1,115 @@
+package slice
+
+import (
+	"bytes"
+	"errors"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"tandem/node/models/gguf"
+	"tandem/node/models/gguf/gguftest"
+)
+
+func write(t *testing.T, w *gguf.Writer) []string {
+	path := filepath.Join(t.TempDir(), "model.gguf")
+	if err := os.WriteFile(path, gguftest.Files(w)[0], 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return []string{path}
+}
+
+func describe(t *testing.T, w *gguf.Writer) *Model {
+	f, err := gguf.OpenShards(write(t, w))
+	if err != nil {
+		t.Fatal(err)
+	}
+	m, err := Describe(f)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return m
+}
+
+func TestUntestedVariantsAreRefusedByName(t *testing.T) {
+	cases := map[string]*gguf.Writer{"gemma3": gguftest.Gemma3().Writer(), "embeddings": gguftest.Qwen3().Embedder(), "extra.weight": gguftest.Llama().Writer()}
+	cases["extra.weight"].Floats("extra.weight", gguf.F32, []uint64{1}, []float32{1})
+	for key, value := range map[string]any{"embedding_scale": float32(12), "attention.sliding_window_pattern": uint32(4), "gains": []float32{1, 2}} {
+		cases[key] = gguftest.Llama().Writer()
+		cases[key].Set("llama."+key, value)
+	}
+	for name, w := range cases {
+		if _, err := NewPlan(write(t, w), nil, 0, 1); !errors.As(err, new(*UnsupportedError)) || !strings.Contains(err.Error(), name) {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
+
+func TestAdapterOfTheHeadIsRefused(t *testing.T) {
+	model, adapter := gguftest.Family("llama", 2), gguftest.Llama().OutputAdapter(1)
+	tokens := describe(t, model).file.VocabSize
+	adapter.Floats("output.weight.lora_a", gguf.F32, []uint64{64, 1}, make([]float32, 64))
+	adapter.Floats("output.weight.lora_b", gguf.F32, []uint64{1, uint64(tokens)}, make([]float32, tokens))
+	if _, err := NewPlan(write(t, model), write(t, adapter), 0, 1); !errors.As(err, new(*UnsupportedError)) {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestCutsFollowTheLayerPattern(t *testing.T) {
+	m := describe(t, gguftest.Named("qwen35", 8))
+	var allowed [][2]int
+	for from := -4; from <= 12; from++ {
+		for to := -4; to <= 12; to++ {
+			if m.Check(from, to) == nil {
+				allowed = append(allowed, [2]int{from, to})
+			}
+		}
+	}
+	if !slices.Equal(allowed, [][2]int{{0, 4}, {0, 8}, {4, 8}}) {
+		t.Errorf("allowed: %v", allowed)
+	}
+}
+
+func TestStageHoldsOnlyItsShare(t *testing.T) {
+	w, widths := gguftest.Family("glm4moe", 20), make([]uint32, 21)
+	for i := range widths {
+		widths[i] = uint32(i + 1)
+	}
+	w.Set("glm4moe.feed_forward_length", widths)
+	m, rng := describe(t, w), rand.New(rand.NewPCG(1, 2))
+	for range 100 {
+		from := 1 + rng.IntN(19)
+		to := from + 1 + rng.IntN(20-from)
+		want := m.OutputBytes
+		if to < m.Layers {
+			want = 2*m.zeros("", StubTokens).Bytes + 4*int64(m.Width)
+		}
+		for _, n := range m.LayerBytes[from:to] {
+			want += n
+		}
+		h := m.Header(from, to)
+		a := h.Metadata["glm4moe.feed_forward_length"].(gguf.Array)
+		if h.WeightBytes != want || a.Len != to-from || a.Values[0] != widths[from] {
+			t.Fatalf("[%d, %d): %d bytes, want %d; widths %v", from, to, h.WeightBytes, want, a)
+		}
+	}
+}
+
+func FuzzIndex(f *testing.F) {
+	f.Add([]byte(`{"version":1,"to":1,"layers":2,"width":64,"files":[{"name":"adapter-1.gguf","size":9,"extents":[{"bytes":4,"at":5}]}]}`))
+	f.Add([]byte(`{"version":1,"to":1,"layers":2,"width":64,"files":[{"name":"adapter-/../../x"}]}`))
+	f.Fuzz(func(t *testing.T, data []byte) {
+		x, err := decodeIndex(bytes.NewReader(data))
+		if err != nil {
+			return
+		}
+		for _, path := range x.Stage("/slice").Adapters {
+			if !strings.HasPrefix(path+"/", "/slice/") {
+				t.Errorf("%s is outside the slice", path)
+			}
+		}
+	})
+}

@@ -1,0 +1,122 @@
+package models
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"sync"
+	"testing"
+	"time"
+
+	"tandem/node/models/gguf/gguftest"
+	"tandem/node/models/slice"
+)
+
+var deepModel = sync.OnceValue(func() []byte { return gguftest.Files(gguftest.Named("llama", 12))[0] })
+
+// fetchSlice makes a slice of deepModel and compares its tensors with the model's.
+func fetchSlice(t *testing.T, s *Store, from, to int, sources ...PeerSource) slice.Stage {
+	t.Helper()
+	var last Progress
+	stage, err := s.Slice(t.Context(), offer("m", deepModel()), sources, from, to, func(p Progress) { last = p })
+	if err != nil || last.Completed != last.Total {
+		t.Fatalf("progress %+v, error %v", last, err)
+	}
+	index, err := slice.ReadIndex(filepath.Dir(stage.Path))
+	if err != nil || len(index.Files[0].Extents) < 9*(to-from) {
+		t.Fatal(index, err)
+	}
+	for _, f := range index.Files {
+		data, _ := os.ReadFile(filepath.Join(filepath.Dir(stage.Path), f.Name))
+		for _, e := range f.Extents {
+			if !bytes.Equal(data[e.At:][:e.Bytes], deepModel()[e.Offset:][:e.Bytes]) {
+				t.Fatalf("%s differs from the model at %+v", f.Name, e)
+			}
+		}
+	}
+	return stage
+}
+
+func TestSliceFetchesOnlyMissingLayers(t *testing.T) {
+	s, peer := peerStore(t), honest(t, "a", deepModel())
+	if _, err := s.CopyHead(t.Context(), offer("m", deepModel()), []PeerSource{peer}); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct{ from, to, missing int }{{4, 8, 4}, {5, 9, 1}, {4, 10, 1}} {
+		before := peer.asked()
+		fetchSlice(t, s, c.from, c.to, peer)
+		if got, most := peer.asked()-before, len(listOf(deepModel()).Chunks)*c.missing/12+2; got < 1 || got > most {
+			t.Errorf("%+v: %d chunks fetched, want 1 to %d", c, got, most)
+		}
+	}
+	if dirs := s.sliceDirs(""); len(dirs) != slicesPerModel {
+		t.Errorf("slices: %v", dirs)
+	}
+}
+
+func TestSliceSurvivesRestartUntilStale(t *testing.T) {
+	s, digest := peerStore(t), sum(deepModel())
+	stage := fetchSlice(t, s, 0, 4, honest(t, "a", deepModel()))
+	s, _ = newStore(t, func(c *Config) { c.Dir = s.cfg.Dir })
+	fetchSlice(t, s, 0, 4)
+	if err := os.Truncate(stage.Path, 100); err != nil {
+		t.Fatal(err)
+	}
+	fetchSlice(t, s, 0, 4, honest(t, "a", deepModel()))
+	s.now = func() time.Time { return time.Now().Add(sliceKept + time.Hour) }
+	s.cleanPeers()
+	if _, ok := s.StoredSlice(digest, 0, 4); ok {
+		t.Error("a stale slice remains")
+	}
+}
+
+func TestSliceResumesAndRepairs(t *testing.T) {
+	s, first, second := peerStore(t), honest(t, "a", deepModel()), honest(t, "b", deepModel())
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	_, err := s.Slice(ctx, offer("m", deepModel()), []PeerSource{first}, 1, 12, func(p Progress) {
+		if p.Completed > p.Total*2/3 {
+			cancel()
+		}
+	})
+	if _, ok := s.StoredSlice(sum(deepModel()), 1, 12); ok || !errors.Is(err, context.Canceled) {
+		t.Fatalf("stored: %v, error %v", ok, err)
+	}
+	path := filepath.Join(s.sliceDir(sum(deepModel()), 1, 12), "layers.gguf")
+	data, _ := os.ReadFile(path)
+	write(t, path, flipped(data, len(data)/4))
+	fetchSlice(t, s, 1, 12, second)
+	if all := len(listOf(deepModel()).Chunks); second.asked() > all/2 {
+		t.Errorf("%d of %d chunks were fetched on resuming", second.asked(), all)
+	}
+}
+
+func TestSliceWithBadPeers(t *testing.T) {
+	for name, vice := range vices {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s, bad := impatientStore(t), honest(t, "bad", deepModel()).with(func(n *node) { vice.spoil(n, deepModel()) })
+			fetchSlice(t, s, 8, 12, bad, honest(t, "a", deepModel()), honest(t, "b", deepModel()))
+			if name != "flips" && name != "dies" {
+				return
+			}
+			_, err := s.Slice(t.Context(), offer("m", deepModel()), []PeerSource{bad}, 0, 4, nil)
+			if _, ok := s.StoredSlice(sum(deepModel()), 0, 4); ok || !errors.Is(err, vice.want) {
+				t.Errorf("stored: %v, error %v", ok, err)
+			}
+		})
+	}
+}
+
+func TestSliceOnAFullDisk(t *testing.T) {
+	s, peer := peerStore(t), honest(t, "a", deepModel())
+	fetchSlice(t, s, 0, 4, peer)
+	s.free = func(string) (int64, error) { return (2 - int64(len(s.sliceDirs("")))) << 40, nil } // room for one
+	fetchSlice(t, s, 2, 6, peer)
+	s.free = func(string) (int64, error) { return 0, nil }
+	if _, err := s.Slice(t.Context(), offer("m", deepModel()), []PeerSource{peer}, 6, 8, nil); !errors.As(err, new(*SpaceError)) {
+		t.Errorf("got %v", err)
+	}
+}
