@@ -16,7 +16,6 @@ extern "C" {
 typedef struct { char text[1024]; } td_error;
 
 typedef struct td_model td_model;     // weights, context, KV cache
-typedef struct td_sampler td_sampler; // sampling state of one sequence
 
 enum { TD_OK = 0, TD_NO_ROOM = 1, TD_FAILED = -1, TD_CANCELLED = -2 };
 
@@ -70,7 +69,6 @@ typedef struct {
     int32_t poll;       // how eagerly idle compute threads spin, 0 ... 100
     bool embeddings;
     uintptr_t progress; // handed to goProgress
-    int done;           // the file descriptor that td_decode writes to
 } td_options;
 
 // How the layers on GPUs compute attention.
@@ -99,6 +97,7 @@ typedef struct {
     bool embeds;          // embeddings instead of text
     bool whole_batch;     // a sequence to embed must be in one batch
     bool ranks;           // one number for two texts instead of an embedding
+    int64_t warm_up_wall_ns, warm_up_cpu_ns;
 } td_info;
 
 // td_load returns NULL with err filled; err->text is empty if goProgress
@@ -119,15 +118,13 @@ typedef struct {
 
 td_batch td_get_batch(td_model * m);
 
-// td_timing is how long the computing thread was in a computation, and how much of
-// that it ran; equal where that is not known or waiting has another cause.
-typedef struct { int64_t wall_ns, cpu_ns; } td_timing;
-
-// td_decode begins to compute the first n entries of the batch on the thread of m.
-// One byte is written to options.done when td_decoded can tell the result; until
-// then nothing else may be called with m.
-void td_decode(td_model * m, int32_t n);
-int td_decoded(td_model * m, td_timing * timing, td_error * err);
+// td_decode is a task for the compute thread. It computes as many entries of the model's
+// batch as td_set_batch_size gave, and td_decoded then returns the result.
+void td_set_batch_size(td_model * m, int32_t n);
+void td_decode(void * model);
+int td_decoded(td_model * m, td_error * err);
+// td_logits is the row of batch entry i, or NULL.
+float * td_logits(td_model * m, int32_t i);
 void td_set_threads(td_model * m, int32_t n);
 bool td_seq_remove(td_model * m, int32_t seq, int32_t from);
 
@@ -159,80 +156,10 @@ int td_kv_copy(td_model * m, int32_t src, int32_t dst, int32_t n, td_error * err
 
 // ---- vocabulary --------------------------------------------------------------
 
-typedef struct {
-    int32_t size;
-    int32_t bos, eos, sep;
-    int32_t fim_prefix, fim_suffix, fim_middle;
-    bool add_bos, add_eos, add_sep;
-    bool uses_regex; // text is cut by regular expressions first
-    // What llama.cpp leaves to others: text is taken in Unicode's composed form, or without
-    // the marks on its letters.
-    bool composes, unmarked;
-} td_vocab_info;
-
-enum { TD_TOKEN_CONTROL = 1, TD_TOKEN_EOG = 2, TD_TOKEN_USER = 4 };
-
-void td_vocab(td_model * m, td_vocab_info * out);
-// td_piece writes the text of a token, also of a control token, and returns its
-// length; a negative number is the room that it needs. flags get TD_TOKEN_*.
-int32_t td_piece(td_model * m, int32_t token, char * buf, int32_t n, uint8_t * flags, td_error * err);
-// td_tokenize returns the number of tokens, or the negative number of tokens
-// that would be needed; INT32_MIN with err filled on failure. With stack not 0
-// it runs on a stack of that many bytes: the regular expressions of the C++
-// library recurse for every character that they match.
-int32_t td_tokenize(td_model * m, const char * text, int32_t len, int32_t * tokens, int32_t n, bool special, size_t stack, td_error * err);
-
-// ---- sampling ----------------------------------------------------------------
-
-typedef struct {
-    float temperature;
-    int32_t top_k;
-    float top_p;
-    float min_p;
-    float typical_p;
-    float repeat_penalty;
-    int32_t repeat_last_n;
-    float frequency_penalty;
-    float presence_penalty;
-    int32_t mirostat;
-    float mirostat_tau;
-    float mirostat_eta;
-    uint64_t seed;
-    int32_t top_logprobs;
-    bool ignore_eos;
-} td_sampling;
-
-typedef struct { int32_t token; float logprob; } td_logprob;
-
-// td_result is what the last td_sample of a sampler chose.
-typedef struct {
-    int32_t token;
-    float logprob;
-    int32_t n_top;
-    const td_logprob * top;
-} td_result;
-
-td_sampler * td_sampler_new(const td_sampling * p, const int32_t * bias_tokens, const float * bias, size_t n_bias, td_error * err);
-// td_sampler_accept tells the penalties of tokens that are already there.
-int td_sampler_accept(td_sampler * s, const int32_t * tokens, size_t n, td_error * err);
-const td_result * td_sampler_result(td_sampler * s);
-void td_sampler_free(td_sampler * s);
-
-// What else a grammar lets follow.
-enum {
-    TD_END = 1,     // end-of-generation tokens
-    TD_ONLY_END = 2 // and nothing else: ignore_eos cannot be kept
-};
-
-// td_sample draws from the logits of batch entry i. The choice counts as
-// accepted when td_sample is called for another position; for the same position
-// it is replaced. A grammar uses that: first without allowed, then, if it
-// refuses the choice, once more with the tokens that it allows, one bit each,
-// and TD_* in end.
-int td_sample(td_model * m, td_sampler * s, int32_t i, int64_t pos, const uint64_t * allowed, int end, td_error * err);
-
-// td_uniform is the number that decides draw number draw at pos.
-double td_uniform(uint64_t seed, uint64_t pos, uint32_t draw);
+// The parts of a vocab.Source.
+uintptr_t td_vocab(td_model * m);
+uintptr_t td_vocab_symbol(const char * name);
+void td_vocab_metadata(td_model * m, const char * key, char * buf, size_t n);
 
 // ---- benchmark ---------------------------------------------------------------
 

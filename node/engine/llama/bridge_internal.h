@@ -8,9 +8,9 @@
 #include <string>
 #include <vector>
 
+#include "../internal/compute/thread.h"
 #include "abi.h"
 #include "bridge.h"
-#include "runner.h"
 #include "transfer.h"
 
 class llama_kv_cache;
@@ -21,11 +21,6 @@ struct kv_cache {
     llama_kv_cache * cache;
     uint32_t cells;
     std::vector<ggml_tensor *> tensors; // K and V of each layer in turn: row × cell × stream
-};
-
-struct candidate {
-    int32_t token;
-    float logit;
 };
 
 struct td_model {
@@ -41,21 +36,18 @@ struct td_model {
     bool embeds = false;
     bool pooled = false; // by llama.cpp, over the rows of one batch
 
-    std::vector<uint8_t> flags; // TD_TOKEN_* of every token
-    std::vector<int32_t> eog;
-
     // The batch handed to llama_decode points into these.
     std::vector<int32_t> token, pos, seq, n_seq;
     std::vector<int32_t *> seq_ptr;
     std::vector<int8_t> logits;
+    int32_t batch_size = 0;
 
-    // What became of it. The thread ends before anything it uses.
+    // What became of it.
     struct {
         int rc = 0;
-        td_timing timing{};
         td_error err{};
     } decoded;
-    std::unique_ptr<runner> thread;
+    cmp_timing warm_up{};
 
     // How KV rows of one token look: K and V of each layer in turn. Empty if they
     // cannot be moved.
@@ -67,11 +59,6 @@ struct td_model {
         std::vector<uint32_t> lost;   // per sequence: positions overwritten before its last cut
         transfer copies;
     } kv;
-
-    // Scratch of the owner thread's td_sample.
-    std::vector<candidate> candidates;
-    std::vector<float> masked;
-    std::vector<float> weights;
 
     ~td_model();
 };

@@ -2,12 +2,13 @@ package llama
 
 import (
 	"errors"
-	"fmt"
 	"math"
 	"strings"
 	"testing"
 
 	"tandem/node/engine"
+	"tandem/node/engine/internal/sampling"
+	"tandem/node/engine/llama/gbnf"
 )
 
 func TestGrammar(t *testing.T) {
@@ -25,7 +26,7 @@ func TestGrammar(t *testing.T) {
 			t.Run(name+" "+tt.grammar, func(t *testing.T) {
 				p.Grammar = tt.grammar
 				s := answer(t, m, p, prompt, 100)
-				g, err := m.grammars.compile(tt.grammar)
+				g, err := gbnf.Compile(tt.grammar)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -51,7 +52,7 @@ func TestGrammarDistribution(t *testing.T) {
 	probs := distribution(t, m, entry, pos)
 	want, sum := make([]float64, len(probs)), 0.0
 	for tok := range probs {
-		if p := m.vocab.piece(tok); len(p) == 1 && p[0] >= 'a' && p[0] <= 'h' {
+		if p := m.vocab.Piece(engine.Token(tok), true); len(p) == 1 && p[0] >= 'a' && p[0] <= 'h' {
 			want[tok] = probs[tok]
 			sum += probs[tok]
 		}
@@ -124,7 +125,7 @@ func TestLazyGrammar(t *testing.T) {
 			before := tokenize(t, m, tt.before)
 			m.Remove(0, 0)
 			s := newStream(t, m, 0, p, nil, before)
-			if got := s.sampler.(*sampler).grammar.asleep; got != tt.asleep {
+			if got := sampling.AwaitsTrigger(s.sampler); got != tt.asleep {
 				t.Fatalf("asleep = %v", got)
 			}
 			s.prefill(before)
@@ -189,7 +190,7 @@ func TestGrammarStuck(t *testing.T) {
 	p := plain()
 	p.Grammar, p.LogitBias = `root ::= "a"`, map[engine.Token]float32{}
 	for tok := range m.vocab.Size() {
-		if strings.HasPrefix(string(m.vocab.piece(tok)), "a") {
+		if strings.HasPrefix(string(m.vocab.Piece(engine.Token(tok), true)), "a") {
 			p.LogitBias[engine.Token(tok)] = float32(math.Inf(-1))
 		}
 	}
@@ -201,24 +202,5 @@ func TestGrammarStuck(t *testing.T) {
 	var g *engine.GrammarError
 	if _, err := m.Sample(entry, s, pos); !errors.As(err, &g) {
 		t.Errorf("error %v", err)
-	}
-}
-
-func TestGrammarsAreKept(t *testing.T) {
-	var g grammars
-	first, err := g.compile(`root ::= "a"`)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for i := range 3 * grammarsMax {
-		if _, err := g.compile(fmt.Sprintf(`root ::= "%d"`, i)); err != nil {
-			t.Fatal(err)
-		}
-		if again, _ := g.compile(`root ::= "a"`); again != first {
-			t.Fatal("a grammar in use was forgotten")
-		}
-	}
-	if len(g.recent) != grammarsMax {
-		t.Errorf("%d grammars are kept", len(g.recent))
 	}
 }

@@ -11,6 +11,7 @@ import (
 
 	"tandem/kvstore/block"
 	"tandem/node/engine"
+	"tandem/node/engine/internal/loading"
 )
 
 // rowTypes are the formats of KV rows that blocks know; TestABI holds the numbers.
@@ -87,7 +88,7 @@ func (m *model) Import(seq engine.SeqID, from int, blocks []engine.Rows) error {
 	}
 	rc := C.td_kv_import(m.c, C.int32_t(seq), C.int32_t(from), unsafe.SliceData(list), C.size_t(len(list)), &m.err)
 	if rc != C.TD_OK {
-		return errors.New("llama: import: " + cause(errorText(&m.err)))
+		return errors.New("llama: import: " + loading.Cause(errorText(&m.err)))
 	}
 	return nil
 }
@@ -102,7 +103,7 @@ func (m *model) Copy(src, dst engine.SeqID, n int) error {
 		return fmt.Errorf("llama: copy of %d tokens from sequence %d to %d", n, src, dst)
 	}
 	if C.td_kv_copy(m.c, C.int32_t(src), C.int32_t(dst), C.int32_t(n), &m.err) != C.TD_OK {
-		return errors.New("llama: copy: " + cause(errorText(&m.err)))
+		return errors.New("llama: copy: " + loading.Cause(errorText(&m.err)))
 	}
 	return nil
 }

@@ -9,16 +9,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
-	"path/filepath"
-	"regexp"
 	"runtime"
 	"runtime/cgo"
-	"strings"
 	"sync"
 	"unsafe"
 
 	"tandem/node/engine"
+	"tandem/node/engine/internal/compute"
+	"tandem/node/engine/internal/loading"
 	"tandem/node/engine/stageio"
 
 	_ "github.com/ollama/ollama/llama/llama.cpp/src" // llama.cpp itself
@@ -31,74 +29,17 @@ type Options engine.LoadOptions
 type Adapter = engine.Adapter
 
 // SequencesMax is how many sequence ids llama.cpp can tell apart.
-const SequencesMax = 256
+const SequencesMax = loading.SequencesMax
 
-// Largest sizes that Load accepts; they keep the arithmetic on them in range.
-const (
-	contextMax = 1 << 30
-	BatchMax   = engine.BatchMax
-	layersMax  = 512 // llama.cpp's limit
-)
+// BatchMax is the largest Batch that Load accepts.
+const BatchMax = engine.BatchMax
 
-func (o Options) withDefaults() Options {
-	o.Sequences = orDefault(o.Sequences, 1)
-	o.Batch = orDefault(o.Batch, 512)
-	o.MicroBatch = orDefault(o.MicroBatch, min(o.Batch, 512))
-	o.Block = orDefault(o.Block, 64)
-	o.Threads = orDefault(o.Threads, DefaultThreads())
-	if o.KVType == "" {
-		o.KVType = "f16"
-	}
-	return o
-}
-
-func orDefault(v, def int) int {
-	if v == 0 {
-		return def
-	}
-	return v
-}
+// DefaultThreads is the number of physical cores that this process may use.
+func DefaultThreads() int { return compute.DefaultThreads() }
 
 // Validate reports all fields that Load would refuse.
 func (o Options) Validate() error {
-	o = o.withDefaults()
-	var errs []error
-	check := func(name string, v, lo, hi int) {
-		if v < lo || v > hi {
-			errs = append(errs, fmt.Errorf("%s is %d, allowed are %d to %d", name, v, lo, hi))
-		}
-	}
-	if o.Path == "" {
-		errs = append(errs, errors.New("field Path is empty"))
-	}
-	if strings.IndexByte(o.Path, 0) >= 0 {
-		errs = append(errs, errors.New("field Path is a text with a zero byte"))
-	}
-	check("Context", o.Context, 0, contextMax)
-	check("Sequences", o.Sequences, 1, SequencesMax)
-	check("Batch", o.Batch, 1, BatchMax)
-	check("MicroBatch", o.MicroBatch, 1, BatchMax)
-	check("GPULayers", o.GPULayers, -1, 1<<16)
-	check("CPUExperts", o.CPUExperts, -1, layersMax)
-	check("Block", o.Block, 1, BatchMax)
-	if len(o.GPUSplit) > 0 && len(o.GPUSplit) != len(o.GPUs) {
-		errs = append(errs, fmt.Errorf("GPUSplit has %d entries, want one for each of the %d GPUs", len(o.GPUSplit), len(o.GPUs)))
-	}
-	for _, n := range o.GPUSplit {
-		check("GPUSplit", n, 0, 1<<16)
-	}
-	for _, a := range o.Adapters {
-		if a.Path == "" || strings.IndexByte(a.Path, 0) >= 0 {
-			errs = append(errs, fmt.Errorf("the Path %q of an adapter is empty or has a zero byte", a.Path))
-		}
-		if s := float64(a.Scale); math.IsNaN(s) || math.IsInf(s, 0) {
-			errs = append(errs, fmt.Errorf("the Scale of adapter %s is %g, want a finite number", filepath.Base(a.Path), s))
-		}
-	}
-	check("Threads", o.Threads, 1, threadsMax)
-	if _, ok := kvTypes[o.KVType]; !ok {
-		errs = append(errs, fmt.Errorf("KVType is %q, allowed are f16, q8_0, q4_0", o.KVType))
-	}
+	errs := []error{loading.Validate(engine.LoadOptions(o))}
 	if o.SplitMode != "" && o.SplitMode != "layer" && o.SplitMode != "row" {
 		errs = append(errs, fmt.Errorf("SplitMode is %q, the embedded engine has layer and row; for tensor, run tandem engine install", o.SplitMode))
 	}
@@ -122,9 +63,6 @@ func setFiles(co *C.td_options, o Options, pins *runtime.Pinner) {
 		co.adapters, co.n_adapters = &adapters[0], C.size_t(len(adapters))
 	}
 }
-
-// kvTypes maps to ggml's numbers; TestABI holds them.
-var kvTypes = map[string]C.int32_t{"f16": 1, "q8_0": 8, "q4_0": 2}
 
 // pollLevel is how eagerly compute threads look for the next batch before they
 // sleep; ggml counts from 0 to 100.
@@ -156,17 +94,12 @@ func loadWith(ctx context.Context, o Options, eval, evalData uintptr) (*model, e
 	if err := context.Cause(ctx); err != nil {
 		return nil, err
 	}
-	o = o.withDefaults()
+	o = Options(loading.Defaults(engine.LoadOptions(o)))
 	initOnce()
 	setLogLevel()
 
-	done, err := newBell()
-	if err != nil {
-		return nil, fmt.Errorf("llama: %w", err)
-	}
 	gpus, err := deviceNumbers(o)
 	if err != nil {
-		done.close()
 		return nil, err
 	}
 	progress := cgo.NewHandle(progressFunc(func(p float32) bool {
@@ -179,8 +112,8 @@ func loadWith(ctx context.Context, o Options, eval, evalData uintptr) (*model, e
 	co := C.td_options{
 		context: C.uint32_t(o.Context), cpu_experts: C.int32_t(o.CPUExperts), compact_window: C.bool(o.CompactWindow), block: C.uint32_t(o.Block),
 		sequences: C.uint32_t(o.Sequences), batch: C.uint32_t(o.Batch), micro_batch: C.uint32_t(o.MicroBatch),
-		kv_type: kvTypes[o.KVType], gpu_layers: C.int32_t(o.GPULayers), n_gpus: C.int32_t(len(gpus)), threads: C.int32_t(o.Threads), poll: pollLevel,
-		embeddings: C.bool(o.Embeddings), progress: C.uintptr_t(progress), done: C.int(done.fd()),
+		kv_type: C.int32_t(loading.KVTypes[o.KVType]), gpu_layers: C.int32_t(o.GPULayers), n_gpus: C.int32_t(len(gpus)), threads: C.int32_t(o.Threads), poll: pollLevel,
+		embeddings: C.bool(o.Embeddings), progress: C.uintptr_t(progress),
 		split_rows: o.SplitMode == "row", eval: C.uintptr_t(eval), eval_data: C.uintptr_t(evalData),
 	}
 	var pins runtime.Pinner
@@ -199,40 +132,14 @@ func loadWith(ctx context.Context, o Options, eval, evalData uintptr) (*model, e
 	var cerr C.td_error
 	c := C.td_load(&co, &info, &cerr)
 	if c == nil {
-		done.close()
-		return nil, loadError(ctx, o, errorText(&cerr))
+		return nil, loading.Error(ctx, engine.LoadOptions(o), errorText(&cerr))
 	}
-	m, err := newModel(c, &info, o, done)
+	m, err := newModel(c, &info, o)
 	if err != nil {
 		C.td_free(c)
-		done.close()
 		return nil, err
 	}
 	return m, nil
-}
-
-func loadError(ctx context.Context, o Options, text string) error {
-	if err := context.Cause(ctx); err != nil {
-		return err
-	}
-	for _, a := range o.Adapters {
-		text = strings.ReplaceAll(text, a.Path, filepath.Base(a.Path))
-	}
-	name := filepath.Base(o.Path)
-	text = strings.ReplaceAll(text, o.Path, name)
-	text = strings.ReplaceAll(text, filepath.Dir(o.Path)+string(filepath.Separator), "")
-	return fmt.Errorf("llama: loading %s: %s", name, cause(text))
-}
-
-// logPrefix is the function that a line of llama.cpp's log comes from.
-var logPrefix = regexp.MustCompile(`^\w+: `)
-
-// cause is the first line of an error log, which is nearest to the cause,
-// without what llama.cpp puts before it.
-func cause(log string) string {
-	line, _, _ := strings.Cut(strings.ToValidUTF8(log, "?"), "\n")
-	line = logPrefix.ReplaceAllString(line, "")
-	return strings.TrimPrefix(line, "error loading model: ")
 }
 
 func errorText(e *C.td_error) string { return C.GoString(&e.text[0]) }

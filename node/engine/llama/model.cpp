@@ -4,11 +4,10 @@
 #include <cstring>
 #include <utility>
 
+#include "../internal/compute/stopwatch.h"
 #include "bridge_internal.h"
-#include "stopwatch.h"
 
 td_model::~td_model() {
-    thread.reset();
     kv = {};
     if (ctx) {
         llama_free(ctx);
@@ -216,24 +215,6 @@ void index_vocab(td_model & m) {
         throw std::runtime_error("the model has no vocabulary");
     }
     m.n_vocab = llama_vocab_n_tokens(m.vocab);
-    m.masked.resize(size_t(m.n_vocab));
-    m.weights.resize(size_t(m.n_vocab));
-    m.flags.resize(size_t(m.n_vocab));
-    for (int32_t t = 0; t < m.n_vocab; t++) {
-        int attr = llama_vocab_get_attr(m.vocab, t);
-        uint8_t f = 0;
-        if (attr & (LLAMA_TOKEN_ATTR_CONTROL | LLAMA_TOKEN_ATTR_UNKNOWN)) {
-            f |= TD_TOKEN_CONTROL;
-        }
-        if (attr & LLAMA_TOKEN_ATTR_USER_DEFINED) {
-            f |= TD_TOKEN_USER;
-        }
-        if (llama_vocab_is_eog(m.vocab, t)) {
-            f |= TD_TOKEN_EOG;
-            m.eog.push_back(t);
-        }
-        m.flags[size_t(t)] = f;
-    }
 }
 
 } // namespace
@@ -274,11 +255,11 @@ void warm_up(td_model & m, uint32_t block, bool compact) {
     }
     td_error err{};
     llama_set_warmup(m.ctx, true);
-    stopwatch watch;
+    compute::stopwatch watch;
     if (decode_batch(m, n, &err) != 0) {
         throw std::runtime_error(std::string("the first computation failed: ") + err.text);
     }
-    m.decoded.timing = watch.read();
+    m.warm_up = watch.read();
     llama_set_warmup(m.ctx, false);
     if (!m.memory) {
         return;
@@ -321,6 +302,8 @@ void describe(const td_model & m, td_info & info) {
     info.recurrent = llama_model_is_recurrent(m.model) || llama_model_is_hybrid(m.model);
     info.fixed_positions = fixed_positions(m.model);
     info.embeds = m.embeds;
+    info.warm_up_wall_ns = m.warm_up.wall_ns;
+    info.warm_up_cpu_ns = m.warm_up.cpu_ns;
     info.whole_batch = !m.memory || m.pooled;
     info.ranks = llama_pooling_type(m.ctx) == LLAMA_POOLING_TYPE_RANK;
 }
@@ -352,7 +335,6 @@ extern "C" td_model * td_load(const td_options * o, td_info * info, td_error * e
         make_batch(*m, compact ? std::min(o->batch, o->micro_batch) : llama_n_batch(m->ctx));
         warm_up(*m, o->block, compact);
         describe(*m, *info);
-        m->thread = std::make_unique<runner>(o->done);
         return m.release();
     });
 }
@@ -376,22 +358,28 @@ extern "C" td_batch td_get_batch(td_model * m) {
     return td_batch{m->token.data(), m->pos.data(), m->seq.data(), m->logits.data()};
 }
 
-extern "C" void td_decode(td_model * m, int32_t n) {
-    m->thread->start([m, n] {
-        auto & d = m->decoded;
-        d.rc = guarded(&d.err, int(TD_FAILED), [&]() -> int {
-            stopwatch watch;
-            int rc = decode_batch(*m, n, &d.err);
-            d.timing = watch.read();
-            return rc == 0 ? TD_OK : rc == 1 ? TD_NO_ROOM : TD_FAILED;
-        });
+extern "C" void td_set_batch_size(td_model * m, int32_t n) { m->batch_size = n; }
+
+extern "C" void td_decode(void * model) {
+    auto * m = static_cast<td_model *>(model);
+    auto & d = m->decoded;
+    d.rc = guarded(&d.err, int(TD_FAILED), [&]() -> int {
+        int rc = decode_batch(*m, m->batch_size, &d.err);
+        return rc == 0 ? TD_OK : rc == 1 ? TD_NO_ROOM : TD_FAILED;
     });
 }
 
-extern "C" int td_decoded(td_model * m, td_timing * timing, td_error * err) {
-    *timing = m->decoded.timing;
+extern "C" int td_decoded(td_model * m, td_error * err) {
     *err = m->decoded.err;
     return m->decoded.rc;
+}
+
+extern "C" float * td_logits(td_model * m, int32_t i) {
+    td_error ignored;
+    return guarded(&ignored, static_cast<float *>(nullptr), [&] {
+        log_capture log;
+        return llama_get_logits_ith(m->ctx, i);
+    });
 }
 
 extern "C" void td_set_threads(td_model * m, int32_t n) { llama_set_n_threads(m->ctx, n, n); }

@@ -12,6 +12,10 @@ import (
 	"unsafe"
 
 	"tandem/node/engine"
+	"tandem/node/engine/internal/compute"
+	"tandem/node/engine/internal/loading"
+	"tandem/node/engine/internal/sampling"
+	"tandem/node/engine/internal/vocab"
 )
 
 // model is the engine.Backend. Its C side is used by the owner's thread only,
@@ -20,29 +24,26 @@ import (
 type model struct {
 	c     *C.td_model
 	info  engine.Info
-	vocab *vocab
+	vocab *vocab.Vocab
 
 	// The C arrays that the next Decode reads, each of info.Batch entries.
 	token, pos, seq []int32
 	logits          []int8
 	decoded         int // entries of the last Decode; 0 after a failed one
 
-	grammars grammars
-	pace     *pace // nil: threads wait for a GPU, so nothing can be told
+	sampling *sampling.Model
+	thread   *compute.Thread
+	pace     *compute.Pace // nil: threads wait for a GPU, so nothing can be told
 
-	done *bell // rung by the C thread that computes
-
-	// Results of the owner's C calls.
-	err    C.td_error
-	timing C.td_timing
+	err C.td_error // of the owner's C calls
 }
 
-func newModel(c *C.td_model, info *C.td_info, o Options, done *bell) (*model, error) {
+func newModel(c *C.td_model, info *C.td_info, o Options) (*model, error) {
 	v, err := newVocab(c)
 	if err != nil {
 		return nil, err
 	}
-	m := &model{c: c, vocab: v, done: done}
+	m := &model{c: c, vocab: v}
 	m.info = engine.Info{
 		Architecture:  C.GoString(&info.architecture[0]),
 		Description:   C.GoString(&info.description[0]),
@@ -76,15 +77,21 @@ func newModel(c *C.td_model, info *C.td_info, o Options, done *bell) (*model, er
 		m.info.ChatTemplate = C.GoString(info.chat_template)
 	}
 	if !slices.ContainsFunc(m.info.Devices, func(d engine.Device) bool { return d.Kind != "cpu" }) {
-		m.pace = newPace(o.Threads)
-		C.td_decoded(c, &m.timing, &m.err) // the first computation was td_load's
-		m.keepPace()
+		m.pace = compute.NewPace(o.Threads)
+		m.keepPace(time.Duration(info.warm_up_wall_ns), time.Duration(info.warm_up_cpu_ns))
 	}
 	b, n := C.td_get_batch(c), int(info.batch)
 	m.token = unsafe.Slice((*int32)(b.token), n)
 	m.pos = unsafe.Slice((*int32)(b.pos), n)
 	m.seq = unsafe.Slice((*int32)(b.seq), n)
 	m.logits = unsafe.Slice((*int8)(b.logits), n)
+	if m.sampling, err = sampling.New(v, m.info.Context); err != nil {
+		return nil, err
+	}
+	if m.thread, err = compute.NewThread(); err != nil {
+		m.sampling.Close()
+		return nil, fmt.Errorf("llama: %w", err)
+	}
 	return m, nil
 }
 
@@ -145,24 +152,37 @@ func (m *model) Decode(b *engine.Batch) error {
 		}
 	}
 	m.decoded = 0
-	C.td_decode(m.c, C.int32_t(n))
-	m.done.wait()
-	switch C.td_decoded(m.c, &m.timing, &m.err) {
+	C.td_set_batch_size(m.c, C.int32_t(n))
+	wall, cpu := m.thread.Run(C.td_decode, uintptr(unsafe.Pointer(m.c)))
+	switch C.td_decoded(m.c, &m.err) {
 	case C.TD_OK:
 		m.decoded = n
-		m.keepPace()
+		m.keepPace(wall, cpu)
 		return nil
 	case C.TD_NO_ROOM:
 		return errors.New("llama: decode: no room in the KV cache")
 	}
-	return errors.New("llama: decode: " + cause(errorText(&m.err)))
+	return errors.New("llama: decode: " + loading.Cause(errorText(&m.err)))
 }
 
 // keepPace adapts the compute threads to what the last Decode met.
-func (m *model) keepPace() {
-	if m.pace != nil && m.pace.observe(time.Duration(m.timing.wall_ns), time.Duration(m.timing.cpu_ns)) {
-		C.td_set_threads(m.c, C.int32_t(m.pace.now))
+func (m *model) keepPace(wall, cpu time.Duration) {
+	if m.pace != nil && m.pace.Observe(wall, cpu) {
+		C.td_set_threads(m.c, C.int32_t(m.pace.Threads()))
 	}
+}
+
+func (m *model) NewSampler(p engine.Sampling, prompt, generated []engine.Token) (engine.Sampler, error) {
+	return m.sampling.NewSampler(p, prompt, generated)
+}
+
+func (m *model) Sample(i int, s engine.Sampler, pos int) (engine.Output, error) {
+	if i >= 0 && i < m.decoded && m.logits[i] != 0 {
+		if row := C.td_logits(m.c, C.int32_t(i)); row != nil {
+			return m.sampling.Sample(unsafe.Slice((*float32)(row), m.vocab.Size()), s, pos)
+		}
+	}
+	return engine.Output{}, fmt.Errorf("llama: batch entry %d has no logits", i)
 }
 
 func (m *model) Embedding(seq engine.SeqID) ([]float32, error) {
@@ -184,23 +204,9 @@ func (m *model) Embedding(seq engine.SeqID) ([]float32, error) {
 	}
 	v := unsafe.Slice((*float32)(p), m.info.Embedding)
 	if m.info.Ranks {
-		return []float32{probability(m.info.Architecture, v[0])}, nil
+		return []float32{loading.Probability(m.info.Architecture, v[0])}, nil
 	}
 	return v, nil
-}
-
-// probability is what the first output of a classification head means. llama.cpp has
-// put those of qwen3, a yes and a no, through softmax, and the only layer of
-// jina-bert-v2 through tanh; what others yield are log-odds.
-func probability(arch string, x float32) float32 {
-	odds := float64(x)
-	switch arch {
-	case "qwen3":
-		return x
-	case "jina-bert-v2":
-		odds = math.Atanh(odds)
-	}
-	return float32(1 / (1 + math.Exp(-odds)))
 }
 
 func (m *model) Remove(seq engine.SeqID, from int) bool {
@@ -216,10 +222,11 @@ func (m *model) mustBeSeq(seq engine.SeqID) {
 }
 
 func (m *model) Close() {
-	m.vocab.close()
+	m.vocab.Close()
 	if m.c != nil {
+		m.thread.Close()
+		m.sampling.Close()
 		C.td_free(m.c)
-		m.done.close()
 		m.c = nil
 	}
 }

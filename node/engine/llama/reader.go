@@ -11,13 +11,15 @@ import (
 	"unsafe"
 
 	"tandem/node/engine"
+	"tandem/node/engine/internal/loading"
+	"tandem/node/engine/internal/vocab"
 )
 
 // Reader is a model of which only the vocabulary was loaded: enough to make the
 // tokens of prompts that another node computes.
 type Reader struct {
 	c            *C.td_model
-	vocab        *vocab
+	vocab        *vocab.Vocab
 	chatTemplate string
 	contextTrain int
 	pooled       bool
@@ -34,7 +36,7 @@ func OpenReader(path string) (*Reader, error) {
 	var cerr C.td_error
 	c := C.td_load_vocab(p, &info, &cerr)
 	if c == nil {
-		return nil, fmt.Errorf("llama: reading the vocabulary of %s: %s", filepath.Base(path), cause(errorText(&cerr)))
+		return nil, fmt.Errorf("llama: reading the vocabulary of %s: %s", filepath.Base(path), loading.Cause(errorText(&cerr)))
 	}
 	v, err := newVocab(c)
 	if err != nil {
@@ -62,6 +64,6 @@ func (r *Reader) Pooled() bool { return r.pooled }
 
 // Close frees the vocabulary. It waits for a Tokenize that is going on.
 func (r *Reader) Close() {
-	r.vocab.close()
+	r.vocab.Close()
 	C.td_free(r.c)
 }

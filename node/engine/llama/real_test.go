@@ -71,11 +71,13 @@ func BenchmarkSample(b *testing.B) {
 			if err != nil {
 				b.Fatal(err)
 			}
-			defer sampler.Close()
-			constraint := kept(sampler)
+			defer func() { sampler.Close() }()
 			for b.Loop() {
-				if constraint != nil {
-					constraint.state = constraint.grammar.Start()
+				if c.p.Grammar != "" { // back to its start; the compiled grammar is cached
+					sampler.Close()
+					if sampler, err = m.NewSampler(c.p, prompt, nil); err != nil {
+						b.Fatal(err)
+					}
 				}
 				if _, err := m.Sample(s.entry, sampler, s.pos); err != nil {
 					b.Fatal(err)
@@ -84,8 +86,6 @@ func BenchmarkSample(b *testing.B) {
 		})
 	}
 }
-
-func kept(s engine.Sampler) *constraint { return s.(*sampler).grammar }
 
 // BenchmarkDecode measures tokens per second of streams that decode together
 // beside what other sequences keep in the cache.

@@ -10,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"tandem/node/engine"
+	"tandem/node/engine/internal/vocab"
 	"tandem/node/models/gguf/gguftest"
 )
 
@@ -165,34 +166,12 @@ func TestTokenizeWhileClosing(t *testing.T) {
 	m.Close()
 }
 
-func TestCutRun(t *testing.T) {
-	long := strings.Repeat("x", runMax)
-	tests := []struct {
-		name, text string
-		n, longest int
-	}{
-		{"empty", "", 0, 0},
-		{"words", "ab cde  f", 9, 3},
-		{"just fits", long + " ", runMax + 1, runMax},
-		{"too long", " " + long + "x", runMax + 1, runMax},
-		{"blanks", "a" + strings.Repeat(" ", runMax+5), runMax + 1, runMax},
-		{"whole characters", long[1:] + "é", runMax - 1, runMax - 1},
-	}
-	for _, tt := range tests {
-		t.Run(tt.name, func(t *testing.T) {
-			if n, longest := cutRun(tt.text); n != tt.n || longest != tt.longest {
-				t.Errorf("cutRun = %d, %d, want %d, %d", n, longest, tt.n, tt.longest)
-			}
-		})
-	}
-}
-
 // TestControlTextBehindALongRun has the end of a turn at each place around that of a cut.
 func TestControlTextBehindALongRun(t *testing.T) {
 	m := tiny(t, Options{})
 	const end = "<|im_end|>"
 	want := tokenize(t, m, end)[0]
-	for before := runMax - len(end) - 1; before <= runMax+1; before++ {
+	for before := vocab.RunMax - len(end) - 1; before <= vocab.RunMax+1; before++ {
 		tokens := tokenize(t, m, strings.Repeat("x", before)+end+"\n")
 		if !slices.Contains(tokens, want) {
 			t.Errorf("after %d characters there is no token %s", before, end)

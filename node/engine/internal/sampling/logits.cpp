@@ -7,10 +7,6 @@
 namespace sampling {
 namespace {
 
-// Sums of a row run in this many lanes, which lets the compiler use vectors
-// although it must not reorder floating point.
-constexpr size_t lanes = 32;
-
 double sum_of(const float * w, size_t n) {
     double s[8] = {};
     size_t i = 0;
@@ -27,30 +23,6 @@ double sum_of(const float * w, size_t n) {
 }
 
 } // namespace
-
-float max_value(const float * x, size_t n) {
-    float m[lanes];
-    std::fill(m, m + lanes, minus_infinity);
-    size_t i = 0;
-    for (; i + lanes <= n; i += lanes) {
-        for (size_t j = 0; j < lanes; j++) {
-            m[j] = x[i + j] > m[j] ? x[i + j] : m[j];
-        }
-    }
-    float best = minus_infinity;
-    for (float v : m) {
-        best = v > best ? v : best;
-    }
-    for (; i < n; i++) {
-        best = x[i] > best ? x[i] : best;
-    }
-    return best;
-}
-
-int32_t argmax(const float * x, int32_t n) {
-    float best = max_value(x, size_t(n));
-    return std::isfinite(best) ? int32_t(std::find(x, x + n, best) - x) : -1;
-}
 
 void select_top(const float * x, int32_t n, size_t k, std::vector<candidate> & out) {
     out.clear();

@@ -2,6 +2,8 @@
 #ifndef TANDEM_SAMPLING_LOGITS_H
 #define TANDEM_SAMPLING_LOGITS_H
 
+#include <algorithm>
+#include <cmath>
 #include <cstddef>
 #include <cstdint>
 #include <cstring>
@@ -50,11 +52,35 @@ inline bool likelier(const candidate & a, const candidate & b) {
     return a.logit > b.logit || (a.logit == b.logit && a.token < b.token);
 }
 
+// Sums of a row run in this many lanes, which lets the compiler use vectors
+// although it must not reorder floating point.
+constexpr size_t lanes = 32;
+
 // max_value is -inf for an empty or NaN row.
-float max_value(const float * x, size_t n);
+inline float max_value(const float * x, size_t n) {
+    float m[lanes];
+    std::fill(m, m + lanes, minus_infinity);
+    size_t i = 0;
+    for (; i + lanes <= n; i += lanes) {
+        for (size_t j = 0; j < lanes; j++) {
+            m[j] = x[i + j] > m[j] ? x[i + j] : m[j];
+        }
+    }
+    float best = minus_infinity;
+    for (float v : m) {
+        best = v > best ? v : best;
+    }
+    for (; i < n; i++) {
+        best = x[i] > best ? x[i] : best;
+    }
+    return best;
+}
 
 // argmax is the first token with the highest logit, -1 if that is not finite.
-int32_t argmax(const float * x, int32_t n);
+inline int32_t argmax(const float * x, int32_t n) {
+    float best = max_value(x, size_t(n));
+    return std::isfinite(best) ? int32_t(std::find(x, x + n, best) - x) : -1;
+}
 
 // select_top puts the k likeliest tokens into out, likeliest first, without
 // those of logit -inf.

@@ -194,6 +194,12 @@ func (m *Model) logprob(r *C.smp_result) *engine.Logprob {
 	return l
 }
 
+// AwaitsTrigger reports whether s has a lazy grammar that does not constrain it yet.
+func AwaitsTrigger(s engine.Sampler) bool {
+	g := s.(*sampler).grammar
+	return g != nil && g.asleep
+}
+
 // Close frees the sampler, before or after its model.
 func (s *sampler) Close() {
 	if s.c != nil {

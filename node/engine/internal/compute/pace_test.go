@@ -1,4 +1,4 @@
-package llama
+package compute
 
 import (
 	"testing"
@@ -7,16 +7,16 @@ import (
 
 // run lets p see computations of 5 ms in total of d, of which share ran, and
 // returns the thread count at the end.
-func (p *pace) run(d time.Duration, share float64) int {
+func (p *Pace) run(d time.Duration, share float64) int {
 	const step = 5 * time.Millisecond
 	for range d / step {
-		p.observe(step, time.Duration(share*float64(step)))
+		p.Observe(step, time.Duration(share*float64(step)))
 	}
 	return p.now
 }
 
 func TestPace(t *testing.T) {
-	p := newPace(8)
+	p := NewPace(8)
 	if n := p.run(time.Minute, 1); n != 8 {
 		t.Fatalf("%d threads on a quiet machine", n)
 	}
@@ -48,26 +48,26 @@ func TestPace(t *testing.T) {
 // TestPaceOfLongSteps: one computation that took seconds because others have the cores
 // is enough: the next one would take as long.
 func TestPaceOfLongSteps(t *testing.T) {
-	p := newPace(2)
-	if p.observe(2*paceWindow, paceWindow) || p.now != 2 {
+	p := NewPace(2)
+	if p.Observe(2*PaceWindow, paceWindow) || p.now != 2 {
 		t.Errorf("%d threads after a moment", p.now)
 	}
 	p.run(time.Second, 1)
-	if !p.observe(3*time.Second, time.Second) || p.now != 1 {
+	if !p.Observe(3*time.Second, time.Second) || p.now != 1 {
 		t.Errorf("%d threads after three seconds of disturbance", p.now)
 	}
 }
 
 // TestPacePatience: trying more threads costs less and less when it keeps failing.
 func TestPacePatience(t *testing.T) {
-	p := newPace(2)
+	p := NewPace(2)
 	tries := 0
 	for range 100 * 60 * 10 { // ten minutes in steps of 10 ms
 		share := 1.0
 		if p.now == 2 {
 			share = 0.5
 		}
-		if p.observe(10*time.Millisecond, time.Duration(share*float64(10*time.Millisecond))) && p.now == 2 {
+		if p.Observe(10*time.Millisecond, time.Duration(share*float64(10*time.Millisecond))) && p.now == 2 {
 			tries++
 		}
 	}
@@ -85,7 +85,7 @@ func TestPacePatience(t *testing.T) {
 }
 
 func TestPaceOfOne(t *testing.T) {
-	p := newPace(1)
+	p := NewPace(1)
 	if n := p.run(time.Minute, 0.1); n != 1 {
 		t.Errorf("%d threads", n)
 	}

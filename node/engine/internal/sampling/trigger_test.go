@@ -1,4 +1,4 @@
-package llama
+package sampling
 
 import (
 	"math/rand/v2"

@@ -1,4 +1,4 @@
-package llama
+package compute
 
 import (
 	"fmt"
@@ -37,7 +37,7 @@ func TestPhysicalCores(t *testing.T) {
 			}
 		})
 	}
-	if n := DefaultThreads(); n < 1 || n > threadsMax {
+	if n := DefaultThreads(); n < 1 || n > ThreadsMax {
 		t.Errorf("DefaultThreads() = %d", n)
 	}
 }
