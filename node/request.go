@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"tandem/node/api"
+	"tandem/node/engine"
 	"tandem/node/internal/dispatch"
 	"tandem/node/internal/event"
 	"tandem/node/internal/fleet"
@@ -15,7 +16,7 @@ import (
 
 // Generate runs one request, top to bottom:
 //
-//	find the model → render and tokenise → constrain → place → hand over, to this
+//	find the model → measure images → render and tokenise → constrain → place → hand over, to this
 //	node's engine or another's → (find kept blocks, fetch and restore, prefill, keep
 //	blocks, decode, all in the engine) → assemble text → split reasoning and tool
 //	calls → emit
@@ -38,13 +39,17 @@ func (n *Node) Generate(ctx context.Context, r *api.Request, out api.Sink) (api.
 		n.library.StopOnPeers(ctx, r, model)
 		return api.Result{Total: time.Since(start)}, rpc.Refusal(r.Model, err)
 	}
+	images, err := n.dispatcher.PrepareImages(ctx, model, r)
+	if err != nil {
+		return api.Result{}, rpc.Refusal(r.Model, err)
+	}
 	use, err := n.dispatcher.Acquire(ctx, model, r)
 	if err != nil {
 		return api.Result{}, rpc.Refusal(r.Model, err)
 	}
 	use.KeepAlive, use.NoDiskCache = r.KeepAlive, r.NoDiskCache
 	defer func() { use.Release(r.KeepAlive) }()
-	plan, err := prompt.Prepare(ctx, use.Prompt, use.MaxContext(), r)
+	plan, err := prompt.Prepare(ctx, use.Prompt.WithImages(images), use.MaxContext(), r)
 	if err != nil {
 		return api.Result{Load: use.LoadTime()}, n.fleet.ExplainContext(model, (*fleet.ModelLoad).MaxContext, rpc.Refusal(r.Model, err))
 	}
@@ -57,10 +62,10 @@ func (n *Node) Generate(ctx context.Context, r *api.Request, out api.Sink) (api.
 		return result, n.fleet.ExplainContext(model, (*fleet.ModelLoad).MaxContext, rpc.Refusal(r.Model, err))
 	}
 	n.env.Events.Emit(event.RequestPlaced{ID: r.ID, Model: model.Name, PromptTokens: plan.Tokens(), Choices: group.Len(),
-		Decode: place.Decode, Forwarded: !place.Local, Prefill: place.Prefill, Reason: place.Reason, Scores: n.fleet.NamedScores(place.Scores),
+		Decode: place.Decode, Forwarded: !place.Local, Prefill: place.Prefill, Reason: place.Reason, Pipeline: place.Pipeline, Scores: n.fleet.NamedScores(place.Scores),
 		BlockTokens: n.env.Config.Block, Blocks: n.cache.BlockNames(model.Name, r.Tenant, plan.Prompts)})
-	out.Accepted(api.Accepted{Model: model.Name, Node: place.Decode, Prefill: place.Prefill, Reason: place.Reason,
-		PromptTokens: plan.Tokens(), Created: start, Warnings: plan.Warnings, Truncated: plan.Truncated, Prompt: plan.Prompts[0]})
+	out.Accepted(api.Accepted{Model: model.Name, Node: place.Decode, Prefill: place.Prefill, Reason: place.Reason, Stages: place.Pipeline.Header(),
+		PromptTokens: plan.Tokens(), Created: start, Warnings: plan.Warnings, Truncated: plan.Truncated, Prompt: engine.TextTokens(plan.Prompts[0])})
 	err = group.Stream(ctx)
 	n.fleet.Release(place.Reservations...)
 	n.planner.RecordEstimate(place.EstimateMs, group.FirstResult())

@@ -85,7 +85,7 @@ func (l ImageLayout) Check() error {
 type Media struct {
 	From, To int // its placeholders are Request.Tokens[From:To]
 	Layout   ImageLayout
-	Digest   [32]byte // of Data
+	Digest   [32]byte // of Data and the tenant
 	Data     []byte   // the image file; it is decoded only if the encoder has to run
 }
 

@@ -17,7 +17,7 @@ func (driver) Load(ctx context.Context, o engine.LoadOptions) (engine.Backend, e
 	if err != nil {
 		return nil, err
 	}
-	return m, nil
+	return withVision(m), nil
 }
 
 func (driver) OpenReader(path string) (engine.VocabReader, error) {

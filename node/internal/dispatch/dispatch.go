@@ -21,6 +21,7 @@ import (
 	"tandem/node/internal/prompt"
 	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
+	"tandem/node/media"
 	"tandem/node/models"
 	"tandem/xfer"
 )
@@ -42,18 +43,20 @@ type Dispatcher struct {
 	prefills  *kvcache.Prefills
 	workload  *planner.Workload
 	forwarded forwardedLeases
+	verifier  *media.Verifier
 }
 
 // New returns a Dispatcher.
 func New(env *proc.Env, mesh *mesh.Mesh, fleet *fleet.Fleet, store *models.Store, library *library.Library,
 	runner *runner.Runner, cache *kvcache.Cache, transfers *kvtransfer.Transfers, prefills *kvcache.Prefills, workload *planner.Workload) *Dispatcher {
 	return &Dispatcher{env: env, mesh: mesh, fleet: fleet, store: store, library: library, runner: runner,
-		cache: cache, transfers: transfers, prefills: prefills, workload: workload, FailoverTimeout: moveTime}
+		cache: cache, transfers: transfers, prefills: prefills, workload: workload, verifier: media.NewVerifier(), FailoverTimeout: moveTime}
 }
 
 // Services are the calls with which peers have this node compute.
 func (dp *Dispatcher) Services() map[string]xfer.Handler {
 	services := map[string]xfer.Handler{serviceEmbed: dp.serveEmbed, serviceRerank: dp.serveRerank, serviceLoad: dp.serveLoad}
+	services[serviceImageLayout] = dp.serveImageLayout
 	for _, noDisk := range []bool{false, true} {
 		services[rpc.NoDiskService(serviceGenerate, noDisk)] = dp.serveGenerate
 		services[rpc.NoDiskService(kvtransfer.ServicePrefill, noDisk)] = dp.servePrefill
@@ -68,6 +71,9 @@ const seedStride = 0x9e3779b97f4a7c15
 // first, which tells of the others. Afterwards only running choices hold an engine.
 func (dp *Dispatcher) Dispatch(ctx context.Context, u *Handle, r *api.Request, p *prompt.Plan, group *ChoiceGroup) (Placement, error) {
 	defer u.unpin()
+	if len(p.Media) > 0 {
+		u.Requires = append(u.Requires, runner.CapVision)
+	}
 	var first Placement
 	for len(group.choices) < len(p.Prompts)*r.N {
 		place, err := dp.dispatchPrompt(ctx, u, r, p, group)
@@ -133,7 +139,7 @@ func (dp *Dispatcher) admit(ctx context.Context, place *Placement, u *Handle, r 
 	for k := len(group.choices) % r.N; k < r.N; k++ {
 		s := p.Sampling
 		s.Seed += uint64(k) * seedStride
-		answer, err := dp.submit(ctx, place, u, engine.Request{Label: r.ID, Tokens: tokens, MaxTokens: limit, Sampling: s, Salt: r.Tenant, NoDiskCache: r.NoDiskCache})
+		answer, err := dp.submit(ctx, place, u, engine.Request{Label: r.ID, Tokens: tokens, Media: p.Media, MaxTokens: limit, Sampling: s, Salt: r.Tenant, NoDiskCache: r.NoDiskCache})
 		if err != nil {
 			return err
 		}

@@ -33,6 +33,10 @@ func (dp *Dispatcher) Count(ctx context.Context, r *api.Request) (int, error) {
 	if err != nil {
 		return 0, rpc.Refusal(r.Model, err)
 	}
+	images, err := dp.PrepareImages(ctx, model, r)
+	if err != nil {
+		return 0, rpc.Refusal(r.Model, err)
+	}
 	u, err := dp.use(ctx, model)
 	if err != nil {
 		return 0, rpc.Refusal(r.Model, err)
@@ -42,7 +46,7 @@ func (dp *Dispatcher) Count(ctx context.Context, r *api.Request) (int, error) {
 	if err := prompt.CheckModel(u.Prompt, r); err != nil {
 		return 0, err
 	}
-	err = prompt.RenderChat(ctx, u.Prompt.Vocab, u.Prompt.Template(r), r, p)
+	err = prompt.RenderChat(ctx, u.Prompt.WithImages(images).Vocab, u.Prompt.Template(r), r, p)
 	return p.Tokens(), rpc.Refusal(r.Model, err)
 }
 
@@ -106,6 +110,9 @@ func (dp *Dispatcher) Render(ctx context.Context, r *api.Request) (string, []str
 	text, vocab := rendered.Text(), u.Prompt.Vocab
 	if rendered.HasBOS && vocab.AddBOS() {
 		text = strings.TrimPrefix(text, string(vocab.Piece(vocab.BOS(), true)))
+	}
+	for _, image := range r.Images {
+		text = strings.ReplaceAll(text, image.Marker, "<__media__>") // libmtmd's marker
 	}
 	return text, rendered.Warnings, rpc.Refusal(r.Model, err)
 }

@@ -1,0 +1,216 @@
+package stock
+
+import (
+	"fmt"
+	"sort"
+
+	"tandem/node/engine"
+)
+
+const (
+	// nonCausalRows caps an image that must fit one micro-batch. It does not depend on a
+	// node's flags, so that all nodes tokenize an image alike.
+	nonCausalRows = 512
+	// probeSide is the size of an image that reaches any projector's highest resolution.
+	probeSide = 4096
+)
+
+// visionModel is a model with a projector. It replaces the placeholders of a batch by marker
+// tokens and encoder rows, and rows by positions under M-RoPE.
+type visionModel struct {
+	*model
+	encoder encoder
+	spans   [][]span // by sequence, in order
+	entries []int    // the last batch's entries in the last decode, or -1; empty: the same
+}
+
+var _ engine.VisionBackend = (*visionModel)(nil)
+
+// span is one chunk of an image in a sequence.
+type span struct {
+	engine.ImageChunk
+	image     *engine.Media
+	index     int // among the image's chunks
+	from, pos int // its first row, and that row's position
+}
+
+// withVision adds the projector, if there is one. If it fails to load, the model serves text.
+func withVision(m *model) engine.Backend {
+	if m.options.Projector == "" || m.info.Pooled {
+		return m
+	}
+	p, err := fitProjector(m)
+	if err != nil {
+		m.info.Warnings = append(m.info.Warnings, "images are disabled: "+err.Error())
+		return m
+	}
+	m.info.Vision = true
+	v := &visionModel{model: m, spans: make([][]span, m.info.Sequences),
+		encoder: encoder{model: m, projector: p, active: make([]activeImage, m.info.Sequences)}}
+	m.onClose(v.encoder.close)
+	return v
+}
+
+// fitProjector opens the projector, and again with a lower resolution if its images are
+// non-causal and too large.
+func fitProjector(m *model) (projector, error) {
+	for maxRows := 0; ; maxRows = nonCausalRows {
+		p, err := openProjector(m, maxRows)
+		if err != nil {
+			return 0, fmt.Errorf("the vision projector does not load: %w; use the mmproj file published with the model", err)
+		}
+		layout, err := p.layout(probeSide, probeSide)
+		rows := 0
+		for _, c := range layout.Chunks {
+			rows = max(rows, c.Rows)
+		}
+		if err == nil && (!layout.NonCausal || rows <= min(nonCausalRows, m.info.MicroBatch)) {
+			return p, nil
+		}
+		mtmd.Free(p)
+		if err != nil {
+			return 0, err
+		}
+		if maxRows > 0 || rows <= nonCausalRows {
+			return 0, fmt.Errorf("an image needs %d tokens in one batch, but a batch has %d; raise --batch", rows, m.info.MicroBatch)
+		}
+	}
+}
+
+func (v *visionModel) ImageLayout(width, height int) (engine.ImageLayout, error) {
+	return v.encoder.projector.layout(width, height)
+}
+
+func (v *visionModel) EncoderRuns() int64 { return v.encoder.runs.Load() }
+
+func (v *visionModel) SetMedia(seq engine.SeqID, media []engine.Media) {
+	if v.checkSeq(seq) != nil {
+		return
+	}
+	v.encoder.release(seq)
+	v.spans[seq] = nil
+	shift := 0
+	for i := range media {
+		row := media[i].From
+		for index, c := range media[i].Layout.Chunks {
+			v.spans[seq] = append(v.spans[seq], span{c, &media[i], index, row, row - shift})
+			row, shift = row+c.Len(), shift+c.Rows-c.Positions
+		}
+	}
+}
+
+func (v *visionModel) Copy(src, dst engine.SeqID, n int) error {
+	err := v.model.Copy(src, dst, n)
+	if err == nil {
+		v.spans[dst] = v.spans[src]
+	}
+	return err
+}
+
+// input is a batch entry as llama.cpp gets it: a token with its position, or a row of a tile.
+type input struct {
+	token, pos int32
+	tile       *span
+}
+
+func (v *visionModel) resolve(seq engine.SeqID, row int, token engine.Token) (input, error) {
+	if err := v.checkSeq(seq); err != nil {
+		return input{}, err
+	}
+	spans, s := v.spans[seq], &noSpan
+	if i := sort.Search(len(spans), func(i int) bool { return spans[i].from > row }); i > 0 {
+		s = &spans[i-1]
+	}
+	offset := row - s.from
+	switch inside := offset >= 0 && offset < s.Len(); {
+	case inside != engine.IsPlaceholder(token):
+		return input{}, fmt.Errorf("llama: token %d at position %d does not match the images of sequence %d", token, row, seq)
+	case inside && s.Rows > 0:
+		return input{tile: s}, nil
+	case inside:
+		token = s.Tokens[offset]
+	}
+	return input{token: token, pos: int32(s.pos + offset - s.Rows + s.Positions)}, nil
+}
+
+// noSpan precedes a sequence's first image.
+var noSpan span
+
+// Decode computes each tile alone, after the text that precedes it in its sequence. All other
+// entries share the last decode, which is the one that has logits.
+func (v *visionModel) Decode(b *engine.Batch) error {
+	v.entries = v.entries[:0]
+	n := b.Len()
+	if len(b.Pos) != n || len(b.Seq) != n || len(b.Logits) != n {
+		return v.model.Decode(b) // which refuses it
+	}
+	all := make([]input, n)
+	for i := range all {
+		var err error
+		if all[i], err = v.resolve(b.Seq[i], int(b.Pos[i]), b.Tokens[i]); err != nil {
+			return err
+		}
+		v.entries = append(v.entries, -1)
+	}
+	var text []int // entries that wait
+	for i := 0; i < n; {
+		if all[i].tile == nil {
+			text, i = append(text, i), i+1
+			continue
+		}
+		start, own := i, len(text)
+		for i < n && all[i].tile == all[start].tile && b.Seq[i] == b.Seq[start] {
+			i++
+		}
+		for own > 0 && b.Seq[text[own-1]] == b.Seq[start] {
+			own--
+		}
+		if err := v.decodeText(b, all, text[own:]); err != nil {
+			return err
+		}
+		text = text[:own]
+		rows := engine.Batch{Tokens: b.Tokens[start:i], Pos: b.Pos[start:i], Seq: b.Seq[start:i], Logits: make([]bool, i-start)}
+		if err := v.decodeTile(&rows, all[start].tile); err != nil {
+			return err
+		}
+	}
+	for at, i := range text {
+		v.entries[i] = at
+	}
+	return v.decodeText(b, all, text)
+}
+
+func (v *visionModel) decodeText(b *engine.Batch, all []input, entries []int) error {
+	if len(entries) == 0 {
+		return nil
+	}
+	var text engine.Batch
+	pos := make([]int32, len(entries))
+	for _, i := range entries {
+		pos[text.Add(all[i].token, int(b.Pos[i]), b.Seq[i], b.Logits[i])] = all[i].pos
+	}
+	return v.decode(&text, inputs{pos: pos})
+}
+
+// decodeTile computes consecutive rows of a tile. A non-causal one may begin after restored
+// rows, since those have seen the whole tile, but must be completed.
+func (v *visionModel) decodeTile(b *engine.Batch, s *span) error {
+	from := int(b.Pos[0]) - s.from
+	to, nonCausal := from+b.Len(), s.image.Layout.NonCausal
+	if to > s.Rows || nonCausal && to < s.Rows {
+		return fmt.Errorf("llama: a batch ends at row %d of an image tile of %d rows", to, s.Rows)
+	}
+	in, err := v.encoder.inputs(b.Seq[0], s, from, to)
+	if err != nil {
+		return err
+	}
+	in.nonCausal = nonCausal
+	return v.decode(b, in)
+}
+
+func (v *visionModel) Sample(i int, s engine.Sampler, pos int) (engine.Output, error) {
+	if i >= 0 && i < len(v.entries) {
+		i = v.entries[i]
+	}
+	return v.model.Sample(i, s, pos)
+}

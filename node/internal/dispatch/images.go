@@ -1,0 +1,184 @@
+package dispatch
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"slices"
+
+	"tandem/cluster/member"
+	"tandem/node/api"
+	"tandem/node/engine"
+	"tandem/node/internal/fleet"
+	"tandem/node/internal/prompt"
+	"tandem/node/internal/rpc"
+	"tandem/node/internal/runner"
+	"tandem/node/media"
+	"tandem/node/models"
+	"tandem/xfer"
+)
+
+// serviceImageLayout tokenizes image sizes for a node that may lack the model or the engine.
+const serviceImageLayout = "image-layout"
+
+// typicalTokenBytes estimates a prompt's length before it is tokenized.
+const typicalTokenBytes = 3
+
+type layoutRequest struct {
+	Model string   `json:"model"`
+	Sizes [][2]int `json:"sizes"`          // width and height
+	Need  int      `json:"need,omitempty"` // as in call, should the model have to be loaded
+}
+
+type layoutResult struct {
+	Layouts  []engine.ImageLayout `json:"layouts,omitempty"`
+	NoVision bool                 `json:"no_vision,omitempty"` // the model turned out to run without its projector
+}
+
+// PrepareImages verifies the images of a request and finds out how the model tokenizes them.
+// One that cannot be shown is handled by r.DropImage. It may wait for another node, so call
+// it before Acquire.
+func (dp *Dispatcher) PrepareImages(ctx context.Context, m runner.Target, r *api.Request) (images prompt.Images, err error) {
+	if len(r.Images) == 0 {
+		return images, nil
+	}
+	keep := func(check func(api.Image) error) error {
+		for _, image := range r.Images {
+			if why := check(image); why != nil {
+				warning, err := r.DropImage(image, why)
+				if err = cmp.Or(context.Cause(ctx), err); err != nil {
+					return err
+				}
+				images.Warnings = slices.Compact(append(images.Warnings, warning))
+			}
+		}
+		return nil
+	}
+	blind := dp.whyNoVision(m)
+	if blind == nil {
+		if err := keep(func(image api.Image) error { return dp.verifier.Verify(ctx, image.Image) }); err != nil || len(r.Images) == 0 {
+			return images, err
+		}
+		if images.Media, err = dp.layOut(ctx, m, r); !errors.Is(err, engine.ErrNoVision) {
+			return images, err
+		}
+		blind = fmt.Errorf("model %q runs without its vision projector: it is split across nodes, or the projector failed to load; see `tandem status`", m.Name)
+	}
+	err = keep(func(api.Image) error { return blind })
+	return images, err
+}
+
+// whyNoVision returns nil if some node can show images to a model.
+func (dp *Dispatcher) whyNoVision(m runner.Target) error {
+	if capable, _ := dp.fleet.ByCapability(m, runner.CapVision); len(capable) > 0 || m.Local && dp.runner.Vision(m.Model) {
+		return nil
+	}
+	listed := dp.fleet.Listings(func(c fleet.Listing) bool {
+		return c.Name == m.Name && c.Digest == m.Digest && slices.Contains(c.Capabilities, api.VisionCapability)
+	})
+	switch {
+	case m.Projector == "" && len(listed) == 0:
+		return fmt.Errorf("model %q does not support images: it has no vision projector; use a model with the vision capability, or pull this one again if it has one", m.Name)
+	case !m.Local && !dp.othersServe(m):
+		return nil // placement reports that its nodes are gone
+	}
+	return fmt.Errorf("model %q needs the llama.cpp engine for images; run `tandem engine install` on a node that has the model", m.Name)
+}
+
+// layOut returns the images of a request by marker.
+func (dp *Dispatcher) layOut(ctx context.Context, m runner.Target, r *api.Request) (map[string]engine.Media, error) {
+	q := layoutRequest{Model: m.Name, Need: runner.ContextNeed(prompt.TotalBytes(prompt.RequestTexts(r))/typicalTokenBytes, r.MaxTokens, r.Context)}
+	for _, image := range r.Images {
+		if size := [2]int{image.Width, image.Height}; !slices.Contains(q.Sizes, size) {
+			q.Sizes = append(q.Sizes, size)
+		}
+	}
+	layouts, err := dp.layoutsAnywhere(ctx, m, &q)
+	if err != nil {
+		return nil, err
+	}
+	all := map[string]engine.Media{}
+	for _, image := range r.Images {
+		layout := layouts[slices.Index(q.Sizes, [2]int{image.Width, image.Height})]
+		if err := layout.Check(); err != nil {
+			return nil, err
+		}
+		digest := sha256.Sum256(append(image.Digest[:], r.Tenant...)) // tenants share no cached encodings
+		all[image.Marker] = engine.Media{Layout: layout, Digest: digest, Data: image.Data}
+	}
+	return all, nil
+}
+
+// layoutsAnywhere asks the node that placement prefers, and the next if that one cannot say.
+func (dp *Dispatcher) layoutsAnywhere(ctx context.Context, m runner.Target, q *layoutRequest) ([]engine.ImageLayout, error) {
+	u := &Handle{dispatcher: dp, model: m, Requires: []string{runner.CapVision}}
+	var asked []member.ID
+	var last error
+	for {
+		place, err := dp.place(u, "", nil, 0, asked, true)
+		if err != nil {
+			return nil, cmp.Or(last, err)
+		}
+		result, err := dp.layoutsAt(ctx, place, m, q)
+		dp.fleet.Release(place.Reservations...)
+		switch {
+		case err == nil && !result.NoVision:
+			return result.Layouts, nil
+		case err == nil:
+			err = engine.ErrNoVision
+		case ctx.Err() != nil || !rpc.Retryable(err):
+			return nil, err
+		}
+		asked, last = append(asked, place.node), err
+	}
+}
+
+func (dp *Dispatcher) layoutsAt(ctx context.Context, place Placement, m runner.Target, q *layoutRequest) (layoutResult, error) {
+	if place.Local {
+		return dp.layoutsHere(ctx, m.Model, q)
+	}
+	var a numbersAnswer[layoutResult]
+	switch err := dp.askNode(ctx, place.node, serviceImageLayout, numbersCall[layoutRequest]{Digest: m.Digest, Request: *q}, &a, rpc.ResponseMax); {
+	case err != nil:
+		return layoutResult{}, err
+	case a.Refused != nil:
+		return layoutResult{}, a.Refused
+	case a.Result == nil || !a.Result.NoVision && len(a.Result.Layouts) != len(q.Sizes):
+		return layoutResult{}, &rpc.LostError{Node: place.node, Err: errors.New("it sent an incomplete list of image layouts")}
+	}
+	return *a.Result, nil
+}
+
+func (dp *Dispatcher) serveImageLayout(ctx context.Context, s *xfer.Stream) error {
+	return serveNumbers(ctx, dp, s, func(q *layoutRequest) string { return q.Model }, dp.layoutsHere)
+}
+
+func (dp *Dispatcher) layoutsHere(ctx context.Context, m models.Model, q *layoutRequest) (layoutResult, error) {
+	return despiteCrashes(ctx, dp, func() (layoutResult, error) { return dp.engineLayouts(ctx, m, q) })
+}
+
+// engineLayouts loads the model if need be: only libmtmd knows how a projector resizes and tiles.
+func (dp *Dispatcher) engineLayouts(ctx context.Context, m models.Model, q *layoutRequest) (result layoutResult, err error) {
+	if len(q.Sizes) > api.MaxImages {
+		return result, api.BadRequest("images", "images: %d sizes, at most %d are allowed", len(q.Sizes), api.MaxImages)
+	}
+	u := &Handle{dispatcher: dp, model: runner.Target{Model: m, Local: true}, need: q.Need}
+	defer u.Release(nil)
+	loaded, err := u.engine(ctx)
+	if err != nil || !loaded.Engine.Info().Vision {
+		return layoutResult{NoVision: true}, err
+	}
+	for _, size := range q.Sizes {
+		if err := media.CheckSize(size[0], size[1]); err != nil {
+			return result, api.BadRequest("images", "images: %v", err)
+		}
+		layout, err := loaded.Engine.ImageLayout(size[0], size[1])
+		if err != nil {
+			return result, err
+		}
+		result.Layouts = append(result.Layouts, layout)
+	}
+	return result, nil
+}
