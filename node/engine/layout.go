@@ -116,7 +116,7 @@ func PlanReplica(r LayoutRequest, first Layout, taken []string) (Layout, bool) {
 		return Layout{}, false
 	}
 	r.Devices = slices.DeleteFunc(usableGPUs(r.Devices), func(d Device) bool { return slices.Contains(taken, d.Name) })
-	r.Shape.Context = first.Shape.Context
+	r.Shape.Context, r.Shape.Rollback = first.Shape.Context, first.Shape.Rollback
 	l := r.place(r.shape(r.Shape.Context, first.Shape.CompactWindow))
 	if !dedicated(l) || !r.affords(l, 1) {
 		return Layout{}, false

@@ -251,6 +251,9 @@ func (l *Library) remove(ctx context.Context, name string) error {
 		return err
 	}
 	defer l.changed()
+	if m, err := l.store.Resolve(name); err == nil && !l.store.IsDerived(name) {
+		l.store.RemoveSlices(m.Digest)
+	}
 	return rpc.Refusal(name, l.store.Delete(name))
 }
 

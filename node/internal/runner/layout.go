@@ -162,7 +162,7 @@ func (rn *Runner) Offer(m models.Model) Offer {
 	loaded := rn.mu.loaded[GenerateSpec(m)]
 	rn.mu.Unlock()
 	if loaded != nil {
-		o.Context, o.Slots, o.Fits = loaded.Prompt.Context, loaded.slots, true
+		o.Context, o.Slots, o.Fits = loaded.Prompt.Context, loaded.slots+loaded.replicas.slots(), true
 		if !loaded.canGrow || o.Limit < o.Context {
 			o.Limit = o.Context
 		}
@@ -222,7 +222,7 @@ func (rn *Runner) DescribeLayout(spec engine.Spec) string {
 	rn.mu.Lock()
 	defer rn.mu.Unlock()
 	if m := rn.mu.loaded[spec]; m != nil {
-		return m.layout.String()
+		return m.layout.String() + m.replicas.String()
 	}
 	return ""
 }

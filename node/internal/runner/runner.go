@@ -68,7 +68,7 @@ func (rn *Runner) Start(cache *kvcache.Cache) {
 	rn.recordDiskBudget()
 	c := rn.poolConfig()
 	c.Limit = rn.env.Config.MemoryLimit
-	rn.Pool = engine.NewPool(c)
+	rn.Pool = engine.NewPool(rn.withReplicas(c))
 }
 
 // NoDigestYet is why a model that was just loaded keeps nothing.
@@ -91,6 +91,7 @@ type Model struct {
 	slots    int
 	canGrow  bool // its context is automatic and was not cut short, so a reload may extend it
 	warnings []Warning
+	replicas replicas
 
 	speculation Speculation
 }

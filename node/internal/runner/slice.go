@@ -28,22 +28,27 @@ func (rn *Runner) Capacity() (host, gpu int64) {
 // PlanStage places a stage on this machine's devices, and returns its load options and the
 // memory to reserve in the pool. Without stage.Path it plans for empty GPUs, as before the
 // reservation; with it, for the GPU memory that is free now.
+//
+// Recurrent stages get no rollback, because the next of the overlapping steps would invalidate it.
 func (rn *Runner) PlanStage(name string, m *slice.Model, stage slice.Stage, context, slots int, kvType string) (engine.LoadOptions, engine.Memory, error) {
 	if err := m.Check(stage.From, stage.To); err != nil {
 		return engine.LoadOptions{}, engine.Memory{}, err
 	}
 	header := m.Header(stage.From, stage.To)
-	model := models.Model{Name: name, Info: header.Summary}
+	e, err := rn.EngineFor(models.Model{Name: name, Info: header.Summary})
+	if err != nil {
+		return engine.LoadOptions{}, engine.Memory{}, err
+	}
 	o := LoadOptions(rn.env.Config, stage.Path)
 	o.Batch, o.KVType, o.Stage = o.MicroBatch, kvType, engine.StageOptions{Input: stage.From > 0, Output: stage.To < m.Layers}
 	for _, path := range stage.Adapters {
 		o.Adapters = append(o.Adapters, engine.Adapter{Path: path, Scale: 1})
 	}
-	r := engine.LayoutRequest{Model: model.Name, Geometry: fileGeometry(header, 0), Devices: rn.Devices(), AllGPUs: splitsMatrices(o),
+	r := engine.LayoutRequest{Model: name, Geometry: fileGeometry(header, 0), Devices: e.Devices(), AllGPUs: splitsMatrices(o),
 		Host: max(0, rn.hostMemory()-rn.cachedBytes()), Limit: rn.env.Config.MemoryLimit,
-		Shape: engine.Shape{Context: context, Sequences: slots, MicroBatch: o.MicroBatch, KVType: kvType, GPULayers: o.GPULayers, Block: o.Block}}
+		Shape: engine.Shape{Context: context, Sequences: slots, MicroBatch: o.MicroBatch, KVType: kvType, GPULayers: o.GPULayers, Block: o.Block, Stock: e.Stock()}}
 	if stage.Path != "" {
-		r.Devices = rn.QueryDevices()
+		r.Devices = e.Driver.Devices()
 	}
 	l, err := engine.FixedLayout(r)
 	return withLayout(o, l), charged(l, engine.Spec{}), err

@@ -346,7 +346,7 @@ func (m *measurement) run(ctx context.Context) (SelfFigures, error) {
 	// costs little, once.
 	kept := m.loaded.Cache.Load()
 	if st.Resident == 0 || m.first && kept != nil && kept.Disabled == "" {
-		for w := 2; w <= min(st.Slots, benchWidthMax); w *= 2 {
+		for w := 2; w <= min(st.Slots, m.engine.Info().Sequences, benchWidthMax); w *= 2 { // replicas take no background requests
 			widths = append(widths, w)
 		}
 	}

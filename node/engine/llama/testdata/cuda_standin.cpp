@@ -13,6 +13,7 @@
 #include <cstring>
 #include <functional>
 #include <map>
+#include <mutex>
 #include <set>
 #include <vector>
 
@@ -43,6 +44,7 @@ using stream = std::vector<std::function<void()>>;
 
 ggml_backend_buffer_type pinned_type;
 std::map<const char *, size_t> pinned;
+std::mutex pinned_mutex; // cards may be used from different threads
 
 card & of(ggml_backend_dev_t d) { return *static_cast<card *>(d->context); }
 card & of(ggml_backend_buffer_t b) { return of(b->buft->device); }
@@ -56,12 +58,14 @@ void copy_and_wait(card & c, void * dst, const void * src, size_t n) {
 
 ggml_backend_buffer_t allocate(ggml_backend_buffer_type_t type, size_t size) {
     auto * b = new ggml_backend_buffer{{}, type, std::calloc(size, 1), size};
+    std::lock_guard lock(pinned_mutex);
     if (type == &pinned_type) {
         pinned[static_cast<char *>(b->context)] = size;
     } else {
         of(b).used += size;
     }
     b->iface.free_buffer = [](auto b) {
+        std::lock_guard lock(pinned_mutex);
         if (!pinned.erase(static_cast<char *>(b->context))) {
             of(b).used -= b->size;
         }
@@ -95,6 +99,7 @@ void copy_async(ggml_backend_t b, const ggml_tensor * t, const void * host, void
     }
     of(b->device).copies++;
     enqueue(b, [=] { std::memcpy(dst, src, n); });
+    std::lock_guard lock(pinned_mutex);
     for (auto [base, size] : pinned) {
         if (host >= base && static_cast<const char *>(host) + n <= base + size) {
             return;
