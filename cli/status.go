@@ -56,6 +56,7 @@ func printStatus(out io.Writer, s node.Status) error {
 		ready = "not ready: " + s.Node.Reason
 	}
 	fmt.Fprintf(out, "%s (%s), %s, %s, up %s\n", s.Node.Name, s.Node.Role, s.Node.Version, ready, time.Duration(s.Node.UptimeSeconds*float64(time.Second)).Round(time.Second))
+	printEngine(out, s)
 	fmt.Fprintf(out, "requests: %d running, %d queued\n\n", s.Requests.Running, s.Requests.Queued)
 	if err := printCluster(out, s); err != nil {
 		return err
@@ -77,6 +78,21 @@ func printStatus(out io.Writer, s node.Status) error {
 			fmt.Sprintf("%d of %d", m.KVTokens, m.KVCells), fmt.Sprint(m.Resident), strings.TrimSpace(unloads))
 	}
 	return t.flush()
+}
+
+// printEngine prints nothing for a node that has only the embedded engine.
+func printEngine(out io.Writer, s node.Status) {
+	if s.Engine.Stock != "" {
+		fmt.Fprintf(out, "engine: %s in %s; default: %s\n", s.Engine.Stock, s.Engine.Dir, s.Engine.Default)
+		for _, m := range s.Models {
+			if m.Engine != s.Engine.Default {
+				fmt.Fprintf(out, "engine of %s: %s\n", m.Name, m.Engine)
+			}
+		}
+	}
+	if c := s.Engine.LastCrash; c != nil {
+		fmt.Fprintf(out, "engine failures: %d; the last %s, of %s: %s\n", s.Engine.Crashes, humanize.Time(c.Time), c.Model, c.Error)
+	}
 }
 
 func printPipelines(out io.Writer, s node.Status) error {

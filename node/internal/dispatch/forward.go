@@ -354,7 +354,7 @@ func (r *relay) move(ctx context.Context, lost *rpc.LostError) error {
 				return r.errNoPipeline(last)
 			}
 			if crashed {
-				return fmt.Errorf("%s, and no engine could continue: %w", crash.Detail, cmp.Or(last, err))
+				return errCrashed("%s, and no engine could continue: %w", crash.Detail, cmp.Or(last, err))
 			}
 			return fmt.Errorf("%w (%w)", errNoFailover(r.place.Decode, err), lost)
 		case <-ctx.Done():

@@ -9,13 +9,14 @@ import (
 // engine reports whether a stock engine starts, and returns the default engine's devices.
 func (d *doctor) engine() []engine.Device {
 	const name = "engine"
-	selector := engines.New(d.Config, config.Driver(d.Config), nil)
-	stock, err := selector.Stock()
-	switch {
-	case d.Running != nil && d.Running.Engine.Stock != "":
+	if d.Running != nil && d.Running.Engine.Stock != "" {
 		e := d.Running.Engine
 		d.ok(name, "%s in %s; default: %s", e.Stock, e.Dir, e.Default)
 		return d.Running.Devices
+	}
+	selector := engines.New(d.Config, config.Driver(d.Config), nil)
+	stock, err := selector.Stock()
+	switch {
 	case err != nil:
 		d.wrong(name, "run `tandem engine install`, or use --engine embedded", "%v", err)
 	case stock != nil:

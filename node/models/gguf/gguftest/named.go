@@ -22,6 +22,8 @@ var named = map[string]struct {
 	"gemma4":        {6, func(n int) *gguf.Writer { return gemma4(n, 0, 0) }},
 	"gemma4-shared": {9, func(n int) *gguf.Writer { return gemma4(n, 32, n/3) }},
 	"mla":           {2, deepSeek2},
+	"bert":          {0, func(int) *gguf.Writer { return Bert(1) }}, // mean pooling; the layer counts are fixed
+	"reranker":      {0, func(int) *gguf.Writer { return Bert(4) }},
 	"mamba":         {2, mamba},
 }
 
