@@ -23,6 +23,8 @@ func relevant(cmd *cobra.Command) []string {
 		return []string{"ctx", "parallel", "batch", "kv-type"}
 	case " doctor":
 		return append([]string{"secret", "secret-file", "gossip", "peer", "advertise", "backends"}, asked...)
+	case " engine", " engine install", " engine list", " engine remove":
+		return []string{"data-dir", "config"}
 	case " sim", " version":
 		return []string{}
 	}

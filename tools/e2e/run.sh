@@ -7,6 +7,7 @@ set -euo pipefail
 root=$(cd "$(dirname "$0")/../.." && pwd)
 cd "$root"
 node=$root/bin/node
+engine=${TANDEM_TEST_ENGINE:-$root/build/engine}
 cases=${CASES:-$root/../shared/cases/run}
 work=$(mktemp -d)
 pids=()
@@ -87,6 +88,8 @@ step "kept KV under kills and damage" python tools/e2e/kvcrash.py --node "$node"
 
 step "a prefix larger than --kv-ram" python tools/e2e/long_prefix.py --node "$node" --tokens 4096
 step "prefix cache hits in a conversation" python tools/e2e/conversation.py --node "$node" --model "$model" --tokens 1200
+
+step "engine install" python tools/e2e/engine_install.py --node "$node" --engine "$engine"
 
 step "access without a key or the secret" python tools/e2e/outsider.py --node "$node"
 

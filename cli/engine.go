@@ -1,0 +1,209 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"runtime"
+	"slices"
+	"strings"
+
+	"github.com/dustin/go-humanize"
+	"github.com/spf13/cobra"
+
+	"tandem/node"
+	"tandem/node/api"
+	"tandem/node/engine"
+	"tandem/node/engine/install"
+)
+
+const platform = runtime.GOOS + "/" + runtime.GOARCH
+
+func (a *app) engineCommand() *cobra.Command {
+	cmd := &cobra.Command{Use: "engine", Short: "Manage llama.cpp builds for GPUs and recent models: install, list, remove", Args: noArgs,
+		Long: "Engines are installed in the data directory. As root and without --data-dir they go to\n" + install.SystemDir + ", for all users and the system service.",
+		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() }}
+	cmd.AddCommand(a.engineInstallCommand(), a.engineListCommand(), a.engineRemoveCommand())
+	return cmd
+}
+
+// engineStores returns the stores that a node looks in, in order, and the one to install to.
+func (a *app) engineStores() (all []install.Store, target install.Store, err error) {
+	c, settings, err := a.config()
+	all = []install.Store{{DataDir: c.DataDir}, {DataDir: install.SystemDir}}
+	if os.Geteuid() == 0 && slices.Contains(settings, node.Setting{Name: "data-dir", Value: c.DataDir, Origin: "default"}) {
+		return all, all[1], err
+	}
+	return all, all[0], err
+}
+
+// engineInstaller is one run of `tandem engine install`.
+type engineInstaller struct {
+	backend, mirror string
+	digests         []string
+	store           install.Store
+	probe           func(ctx context.Context, dir string) ([]engine.Device, error)
+	notes           io.Writer
+	devices         []engine.Device // of the engine that was checked last
+}
+
+func (a *app) engineInstallCommand() *cobra.Command {
+	var asJSON, ifGPU bool
+	in := engineInstaller{probe: node.ProbeEngine, notes: a.env.Err}
+	cmd := &cobra.Command{Use: "install [ARCHIVE...]", Short: "Download llama.cpp " + install.Version + " for this machine's GPU, or install local archives",
+		Args: exactArgs(0, 4, "up to 4 archives, as paths or URLs"),
+		RunE: func(cmd *cobra.Command, archives []string) (err error) {
+			if _, in.store, err = a.engineStores(); err != nil {
+				return err
+			}
+			backends := install.Detect(os.DirFS("/"), platform)
+			if ifGPU && (len(backends) == 1 || install.Current(in.store.DataDir) != "") {
+				return nil
+			}
+			bar := newProgress(a.env)
+			in.store.Progress = func(status string, done, total int64) {
+				bar.show(api.PullProgress{Status: status, Completed: done, Total: total})
+			}
+			name, err := in.run(cmd.Context(), archives, backends)
+			bar.close()
+			if err != nil {
+				return err
+			}
+			if asJSON {
+				return printJSON(a.env.Out, map[string]any{"name": name, "dir": install.Current(in.store.DataDir), "devices": in.devices})
+			}
+			fmt.Fprintf(a.env.Out, "installed %s\n", install.Current(in.store.DataDir))
+			for _, d := range in.devices {
+				fmt.Fprintf(a.env.Out, "  %s: %s, %s\n", d.Name, strings.TrimSpace(d.Description), humanize.IBytes(uint64(d.TotalBytes)))
+			}
+			return line("A running node uses it for the next model that it loads.")(a.env.Out)
+		}}
+	cmd.Flags().StringVar(&in.backend, "backend", "auto", "auto, cuda, cuda13, rocm, vulkan, metal or cpu")
+	cmd.Flags().StringVar(&in.mirror, "mirror", install.ReleaseURL, "URL or directory with the release's archives")
+	cmd.Flags().StringSliceVar(&in.digests, "sha256", nil, "digest of each archive, in order; those of the release are built in")
+	cmd.Flags().BoolVar(&ifGPU, "if-gpu", false, "do nothing if there is no GPU or an engine is installed")
+	return jsonFlag(cmd, &asJSON)
+}
+
+// run installs the archives, or --backend, or the first detected backend that finds a GPU.
+func (in *engineInstaller) run(ctx context.Context, archives, detected []string) (name string, err error) {
+	if len(archives) > 0 {
+		var assets []install.Asset
+		for _, source := range archives {
+			_, digest := install.Identify(source)
+			assets = append(assets, install.Asset{Source: source, SHA256: digest})
+		}
+		backend, _ := install.Identify(archives[0])
+		return in.install(ctx, backend, assets, false)
+	}
+	if in.backend != "auto" {
+		detected = []string{in.backend}
+	}
+	for i, backend := range detected {
+		var assets []install.Asset
+		if assets, err = install.Assets(in.mirror, platform, backend); err != nil {
+			return "", usageError{err}
+		}
+		last := i == len(detected)-1
+		if name, err = in.install(ctx, backend, assets, !last); last || !errors.Is(err, install.ErrUnusable) {
+			break
+		}
+		fmt.Fprintf(in.notes, "%s: %v; trying %s\n", backend, err, detected[i+1])
+	}
+	return name, err
+}
+
+func (in *engineInstaller) install(ctx context.Context, backend string, assets []install.Asset, needGPU bool) (string, error) {
+	if n := len(in.digests); n > 0 && n != len(assets) {
+		return "", usageError{fmt.Errorf("--sha256: %d digest(s) for %d archive(s); give one for each", n, len(assets))}
+	}
+	for i, digest := range in.digests {
+		assets[i].SHA256 = digest
+	}
+	return in.store.Install(ctx, backend, assets, func(dir string) (err error) {
+		if in.devices, err = in.probe(ctx, dir); err != nil {
+			return err
+		}
+		if backend == "cpu" || backend == "custom" || slices.ContainsFunc(in.devices, func(d engine.Device) bool { return d.Kind == "gpu" || d.Kind == "igpu" }) {
+			return nil
+		}
+		const noGPU = "it finds no GPU (check the driver, and that this user may open the device)"
+		if needGPU {
+			return errors.New(noGPU)
+		}
+		fmt.Fprintf(in.notes, "warning: the %s engine loads, but %s\n", backend, noGPU)
+		return nil
+	})
+}
+
+func (a *app) engineListCommand() *cobra.Command {
+	var asJSON bool
+	cmd := &cobra.Command{Use: "list", Aliases: []string{"ls"}, Short: "List the installed engines", Args: noArgs,
+		RunE: func(*cobra.Command, []string) error {
+			engines, _, err := a.installedEngines()
+			switch {
+			case err != nil:
+				return err
+			case asJSON:
+				return printJSON(a.env.Out, engines)
+			case len(engines) == 0:
+				return line("only the embedded engine is available; `tandem engine install` adds llama.cpp %s", install.Version)(a.env.Out)
+			}
+			t := newTable(a.env.Out, "NAME", "SIZE", "STATE", "DIRECTORY")
+			for _, e := range engines {
+				state := "unused"
+				if e.Current {
+					state = "current"
+				}
+				t.row(e.Name, humanize.IBytes(uint64(e.Bytes)), state, e.Dir)
+			}
+			return t.flush()
+		}}
+	return jsonFlag(cmd, &asJSON)
+}
+
+// installedEngines lists the engines of all stores, and the store of each.
+func (a *app) installedEngines() (engines []install.Engine, owners []install.Store, err error) {
+	stores, _, err := a.engineStores()
+	if err != nil {
+		return nil, nil, err
+	}
+	engines = []install.Engine{}
+	for _, store := range stores {
+		found, err := store.List()
+		if err != nil {
+			return nil, nil, err
+		}
+		for _, e := range found {
+			e.Current = e.Current && !slices.ContainsFunc(engines, func(earlier install.Engine) bool { return earlier.Current })
+			engines, owners = append(engines, e), append(owners, store)
+		}
+	}
+	return engines, owners, nil
+}
+
+func (a *app) engineRemoveCommand() *cobra.Command {
+	var asJSON bool
+	cmd := &cobra.Command{Use: "remove [NAME]", Aliases: []string{"rm"}, Short: "Remove an engine; without a name, the current one", Args: exactArgs(0, 1, "the name of an engine"),
+		RunE: func(_ *cobra.Command, args []string) error {
+			engines, owners, err := a.installedEngines()
+			if err != nil {
+				return err
+			}
+			name := append(args, "current")[0]
+			i := slices.IndexFunc(engines, func(e install.Engine) bool { return e.Name == name || e.Current && name == "current" })
+			if i < 0 {
+				return fmt.Errorf("there is no engine %q; `tandem engine list` shows the names", name)
+			}
+			if err := owners[i].Remove(engines[i].Name); err != nil {
+				return err
+			}
+			if asJSON {
+				return printJSON(a.env.Out, map[string]string{"removed": engines[i].Name})
+			}
+			return line("removed %s", engines[i].Dir)(a.env.Out)
+		}}
+	return jsonFlag(cmd, &asJSON)
+}
