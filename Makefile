@@ -22,7 +22,7 @@ LDFLAGS := -s -w -X tandem/node.Version=$(VERSION)
 PREFIX ?= /usr/local
 export TANDEM_TEST_ENGINE ?= $(CURDIR)/build/engine
 
-.PHONY: help run build model engine install test test-deps test-go test-model test-compat test-upgrade test-install test-web test-e2e test-gpu lint lint-scripts bench bench-kv netlab fuzz soak backends release image webui clean
+.PHONY: help run build model engine install test test-deps test-go test-model test-compat test-upgrade test-install test-web test-e2e test-gpu lint lint-scripts bench bench-kv bench-peers bench-transfer netlab fuzz soak backends release image webui clean
 
 help: ## list the targets
 	@grep -E '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | column -t -s "$$(printf '\t')"
@@ -112,6 +112,13 @@ bench-kv: build ## measure: TTFT cold, from memory and from disk; what keeping K
 
 netlab: build ## measure: what moving KV is worth on wires of 1, 2.5 and 10 Gbit/s (as root)
 	unshare -n -m python3 tools/netlab/netlab.py --node bin/node --model "$$(tools/smollm2.sh build)" $(BENCH)
+
+bench-peers: engine ## measure: tandem against llama-server and Ollama
+	python3 tools/bench/peers.py $(BENCH)
+
+bench-transfer: build ## measure: KV pulls against iperf3 and plain TLS at 10 Gbit/s (as root, with iperf3)
+	go test -run '^$$' ./xfer
+	unshare -n python3 tools/netlab/transfer.py $(BENCH)
 
 FUZZTIME ?= 60s
 fuzz: ## run every fuzz target for FUZZTIME

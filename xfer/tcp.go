@@ -9,6 +9,7 @@ import (
 	"io"
 	"log"
 	"net"
+	"runtime"
 	"sync/atomic"
 	"time"
 
@@ -127,6 +128,11 @@ func (w *wire) Read(p []byte) (int, error) {
 		w.last.Store(time.Now().UnixNano())
 	}
 	w.note(err)
+	if w.tcp.in != nil && bodyFollows(p[:n]) {
+		// yamux locks the stream while it reads a body. Let the reader take the previous one
+		// first, or the stream's buffer grows to the window and out of the CPU cache.
+		runtime.Gosched()
+	}
 	return n, err
 }
 
