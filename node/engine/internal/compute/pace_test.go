@@ -49,7 +49,7 @@ func TestPace(t *testing.T) {
 // is enough: the next one would take as long.
 func TestPaceOfLongSteps(t *testing.T) {
 	p := NewPace(2)
-	if p.Observe(2*PaceWindow, paceWindow) || p.now != 2 {
+	if p.Observe(2*paceWindow, paceWindow) || p.now != 2 {
 		t.Errorf("%d threads after a moment", p.now)
 	}
 	p.run(time.Second, 1)

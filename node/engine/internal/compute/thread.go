@@ -8,6 +8,7 @@ import "C"
 
 import (
 	"errors"
+	"runtime"
 	"sync"
 	"time"
 	"unsafe"
@@ -34,8 +35,9 @@ func NewThread() (*Thread, error) {
 	}
 	t := &Thread{c: c, done: done}
 	// Go creates the thread, because one that C created cannot call back during package
-	// initialization.
+	// initialization. It ends with the goroutine, and so does its team of OpenMP threads.
 	t.loop.Go(func() {
+		runtime.LockOSThread()
 		C.cmp_loop(c, C.int(done.fd()))
 	})
 	return t, nil

@@ -3,8 +3,8 @@ package compute
 import (
 	"fmt"
 	"io/fs"
-	"os"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -14,12 +14,10 @@ const ThreadsMax = 512
 
 // DefaultThreads is the number of physical cores that this process may use: two
 // threads of one core compute no faster than one, and a thread without a core
-// makes all others wait for it.
+// makes all others wait for it. So does one on an efficiency core; those are left out.
 func DefaultThreads() int {
-	cores := 0
-	if runtime.GOOS == "linux" {
-		cores = physicalCores(os.DirFS("/"))
-	} else if runtime.GOARCH == "amd64" {
+	cores := performanceCores()
+	if cores < 1 && runtime.GOOS != "linux" && runtime.GOARCH == "amd64" {
 		cores = runtime.NumCPU() / 2
 	}
 	if cores < 1 {
@@ -33,7 +31,7 @@ func DefaultThreads() int {
 // if the kernel does not tell.
 func physicalCores(root fs.FS) int {
 	cores := map[string]bool{}
-	for _, cpu := range allowedCPUs(root) {
+	for _, cpu := range withoutEfficiencyCores(root, allowedCPUs(root)) {
 		dir := fmt.Sprintf("sys/devices/system/cpu/cpu%d/topology/", cpu)
 		core, err1 := fs.ReadFile(root, dir+"core_id")
 		socket, err2 := fs.ReadFile(root, dir+"physical_package_id")
@@ -43,6 +41,16 @@ func physicalCores(root fs.FS) int {
 		cores[strings.TrimSpace(string(socket))+"/"+strings.TrimSpace(string(core))] = true
 	}
 	return len(cores)
+}
+
+// withoutEfficiencyCores keeps the performance cores of a hybrid Intel CPU, if cpus has any.
+func withoutEfficiencyCores(root fs.FS, cpus []int) []int {
+	list, _ := fs.ReadFile(root, "sys/devices/cpu_core/cpus") // absent on other CPUs
+	fast := slices.DeleteFunc(parseCPUList(strings.TrimSpace(string(list))), func(cpu int) bool { return !slices.Contains(cpus, cpu) })
+	if len(fast) == 0 {
+		return cpus
+	}
+	return fast
 }
 
 func allowedCPUs(root fs.FS) []int {

@@ -18,6 +18,13 @@ func TestPhysicalCores(t *testing.T) {
 		}
 		return m
 	}
+	for allowed, want := range map[string]int{"0-15": 3, "2-15": 2, "8-15": 4} {
+		hybrid := machine(16, 1, allowed)
+		hybrid["sys/devices/cpu_core/cpus"] = &fstest.MapFile{Data: []byte("0-5\n")}
+		if got := physicalCores(hybrid); got != want {
+			t.Errorf("CPUs %s with performance cores 0-5: %d cores, want %d", allowed, got, want)
+		}
+	}
 	tests := []struct {
 		name string
 		root fstest.MapFS
