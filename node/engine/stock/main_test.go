@@ -36,12 +36,12 @@ func writeModel(t testing.TB, w *gguf.Writer) string {
 	return path
 }
 
-// loadTiny puts the model on a GPU if TANDEM_TEST_GPU names one.
+// loadTiny puts the model on a GPU if TANDEM_TEST_DEVICE names one, such as Vulkan0.
 func loadTiny(t testing.TB, w *gguf.Writer, o engine.LoadOptions) *model {
 	t.Helper()
 	openDriver(t)
 	o.Path, o.Threads, o.Context = writeModel(t, w), 1, cmp.Or(o.Context, 1024)
-	if gpu := os.Getenv("TANDEM_TEST_GPU"); gpu != "" {
+	if gpu := os.Getenv("TANDEM_TEST_DEVICE"); gpu != "" {
 		o.GPUs, o.GPULayers = []string{gpu}, -1
 	}
 	m, err := load(t.Context(), o)

@@ -1,0 +1,104 @@
+package stock
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"reflect"
+	"regexp"
+	"strings"
+	"testing"
+
+	"tandem/node/engine/stock/stocktest"
+)
+
+// abiPrelude reduces a function to the sizes of its result and parameters, one digit each.
+const abiPrelude = `
+#include "llama.h"
+#include "abi.h"
+template <class T> constexpr long width = sizeof(T);
+template <> constexpr long width<void> = 0;
+template <class R, class... A> constexpr long signature(R (*)(A...)) {
+    long s = 10 + width<R>;
+    ((s = 10 * s + width<A>), ...);
+    return s;
+}
+`
+
+// TestABI compiles the structs, functions and constants of this package against the engine's headers.
+func TestABI(t *testing.T) {
+	root := stocktest.Locate(t).Dir
+	include := cmp.Or(os.Getenv("TANDEM_TEST_HEADERS"), filepath.Join(root, "usr/include"))
+	if _, err := os.Stat(filepath.Join(include, "llama.h")); err != nil {
+		t.Skip("this engine has no headers; set TANDEM_TEST_HEADERS to a directory with llama.h and ggml's headers")
+	}
+	program := abiPrelude
+	assert := func(format string, a ...any) { program += "static_assert(" + fmt.Sprintf(format, a...) + ");\n" }
+
+	header, err := os.ReadFile("abi.h")
+	must(t, err)
+	structs := regexp.MustCompile(`\{([^}]*)\} st_(\w+);`).FindAllStringSubmatch(string(header), -1)
+	if n := strings.Count(string(header), "typedef struct"); len(structs) != n {
+		t.Fatalf("parsed %d of %d structs", len(structs), n)
+	}
+	members := regexp.MustCompile(`(\w+)(?:\[\d+\])?[,;]`)
+	for _, s := range structs {
+		assert("sizeof(st_%s) == sizeof(%[1]s)", s[2])
+		for _, member := range members.FindAllStringSubmatch(s[1], -1) {
+			if member[1] != "unused" {
+				assert("offsetof(st_%s, %s) == offsetof(%[1]s, %[2]s) && sizeof(st_%[1]s::%[2]s) == sizeof(%[1]s::%[2]s)", s[2], member[1])
+			}
+		}
+	}
+	for field := range reflect.TypeOf(api).Fields() {
+		if field.Type.Kind() != reflect.Func {
+			continue
+		}
+		signature := uintptr(10)
+		for result := range field.Type.Outs() {
+			signature += min(result.Size(), 8)
+		}
+		for parameter := range field.Type.Ins() {
+			signature = 10*signature + min(parameter.Size(), 8) // slices and strings become pointers
+		}
+		assert("signature(&%s) == %d", field.Tag.Get("c"), signature)
+	}
+	for name, value := range map[string]int{
+		"LLAMA_POOLING_TYPE_NONE": poolingNone, "LLAMA_POOLING_TYPE_LAST": poolingLast, "LLAMA_POOLING_TYPE_RANK": poolingRank,
+		"LLAMA_ROPE_TYPE_MROPE": ropeMulti, "LLAMA_ROPE_TYPE_IMROPE": ropeInterleaved, "GGML_TYPE_F32": typeF32,
+		"LLAMA_STATE_SEQ_FLAGS_PARTIAL_ONLY": statePartial, "LLAMA_STATE_SEQ_VERSION": 4, "LLAMA_LOAD_MODE_NONE": 0,
+		"LLAMA_SPLIT_MODE_LAYER": splitModes["layer"], "LLAMA_SPLIT_MODE_ROW": splitModes["row"], "LLAMA_SPLIT_MODE_TENSOR": splitModes["tensor"],
+		"GGML_LOG_LEVEL_WARN": 3, "GGML_LOG_LEVEL_ERROR": 4, "GGML_LOG_LEVEL_CONT": 5,
+	} {
+		assert("%s == %d", name, value)
+	}
+	for value, kind := range deviceKinds {
+		assert("GGML_BACKEND_DEVICE_TYPE_%s == %d", strings.ToUpper(kind), value)
+	}
+	compile := exec.CommandContext(t.Context(), "c++", "-std=c++17", "-fsyntax-only", "-iquote", include, "-iquote", ".", "-x", "c++", "-")
+	compile.Stdin = strings.NewReader(program)
+	if out, err := compile.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+}
+
+func TestOtherVersionsAreRefused(t *testing.T) {
+	must(t, checkVersion(Version))
+	must(t, checkVersion(Version+"-dev"))
+	wantError(t, checkVersion(Version+"1"), "tandem engine install")
+
+	opened, handle := library.dir, library.handle
+	defer func() { library.dir, library.handle = opened, handle }()
+	for source, found := range map[string]string{
+		`const char * llama_version(void) { return "99.0.0"; }`: "llama.cpp 99.0.0",
+		`void llama_backend_init(void) {}`:                      "unnumbered",
+	} {
+		library.dir = t.TempDir()
+		compile := exec.CommandContext(t.Context(), "cc", "-shared", "-fPIC", "-o", filepath.Join(library.dir, "libllama.so"), "-x", "c", "-")
+		compile.Stdin = strings.NewReader(source)
+		must(t, compile.Run())
+		wantError(t, openLlama(library.dir), found, "llama.cpp "+Version)
+	}
+}
