@@ -85,6 +85,7 @@ func (rn *Runner) layoutRequest(m models.Model, spec engine.Spec) engine.LayoutR
 		return r
 	}
 	r.Geometry, r.Reserved = rn.plannedFile(m).geometry, rn.env.Config.KVRAM-rn.cachedBytes()
+	rn.reserveDraft(m, &r.Geometry)
 	e, _ := rn.EngineFor(m) // loading reports an unsupported model
 	if r.Shape.Stock, r.Shape.Rollback = e.Stock(), o.Rollback; e.Stock() && m.Projector != "" {
 		r.Geometry = withProjector(r.Geometry, m.ProjectorBytes)
