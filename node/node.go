@@ -94,8 +94,9 @@ func (n *Node) Run(ctx context.Context) error {
 	served := make(chan error, 1)
 	n.env.Go(func() { served <- n.server.Serve(api.Listener(listener)) })
 	n.env.Go(func() {
-		defer close(n.defaultTried)
 		n.library.PrepareDefault(n.env.Stopping)
+		close(n.defaultTried)
+		n.library.AwaitEngine(n.env.Stopping)
 	})
 	n.env.Go(n.kvAdmin.RunChecks)
 	n.env.Go(n.bench.Run)

@@ -2,12 +2,30 @@ package library
 
 import (
 	"context"
+	"errors"
+	"time"
 
 	"tandem/node/internal/engines"
 	"tandem/node/internal/runner"
 	"tandem/node/models"
 	"tandem/node/models/gguf"
 )
+
+// AwaitEngine repeats a PrepareDefault that failed for want of an engine, once one is installed.
+func (l *Library) AwaitEngine(ctx context.Context) {
+	tried, _ := l.env.Engines().Stock()
+	for errors.As(l.runner.Ready(), new(*engines.UnsupportedError)) {
+		l.env.Log.Error("the default model waits for an engine", "error", l.runner.Ready())
+		for failed := tried; tried == failed; tried, _ = l.env.Engines().Stock() {
+			select {
+			case <-time.After(time.Second):
+			case <-ctx.Done():
+				return
+			}
+		}
+		l.PrepareDefault(ctx)
+	}
+}
 
 // localTarget leaves a local model to the peers that serve it if this node has no engine for it.
 func (l *Library) localTarget(m models.Model) runner.Target {
