@@ -116,6 +116,16 @@ func (s snapshot) equal(t snapshot) bool {
 	return bytes.Equal(s.rows.Data, t.rows.Data) && bytes.Equal(s.state, t.state) && slices.Equal(s.logits, t.logits)
 }
 
+// near allows for GPU kernels that sum in a varying order: the logits may differ by a
+// thousandth of their range.
+func (s snapshot) near(t snapshot) bool {
+	if len(t.logits) == 0 {
+		return false
+	}
+	tolerance := (slices.Max(t.logits) - slices.Min(t.logits)) / 1000
+	return slices.EqualFunc(s.logits, t.logits, func(a, b float32) bool { return max(a-b, b-a) <= tolerance })
+}
+
 // checkRoundTrip restores sequence 0 over another text, and compares how both continue.
 func (m *model) checkRoundTrip() error {
 	advance := func(seq engine.SeqID) (snapshot, error) {
@@ -141,7 +151,7 @@ func (m *model) checkRoundTrip() error {
 		return err
 	}
 	got, err := advance(last)
-	if err == nil && !got.equal(want) {
+	if err == nil && !got.equal(want) && (len(m.gpus) == 0 || !got.near(want)) {
 		err = errors.New("a restored sequence continues differently from the original")
 	}
 	return err

@@ -21,9 +21,8 @@ type inputs struct {
 	embd []float32 // rows that replace the tokens
 	// pos are llama.cpp's positions, if they differ from the rows: one plane, or for embd
 	// under M-RoPE four.
-	pos        []int32
-	allOutputs bool
-	nonCausal  bool
+	pos       []int32
+	nonCausal bool
 }
 
 // batchArrays are what llama_decode reads.
@@ -129,7 +128,7 @@ func (m *model) compute(b *engine.Batch, in inputs) error {
 	copy(a.seq, b.Seq)
 	copy(a.pos, in.pos)
 	for i, wanted := range b.Logits {
-		a.output[i] = wanted || in.allOutputs || m.pools
+		a.output[i] = wanted || m.pools
 	}
 	step := &a.step[0]
 	step.batch.n_tokens, step.batch.token, step.batch.embd = C.int32_t(n), 0, pinned(&pins, in.embd)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"math"
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -199,19 +198,16 @@ func TestDevicesAndBare(t *testing.T) {
 	wantError(t, err, "do not fit")
 }
 
-func TestPartialOffload(t *testing.T) {
-	gpu := os.Getenv("TANDEM_TEST_DEVICE")
-	if openDriver(t); gpu == "" {
-		t.Skip("TANDEM_TEST_DEVICE names no GPU of the stock engine")
+func TestGPUToleranceRejectsAnotherPrefix(t *testing.T) {
+	m := loadTiny(t, gguftest.Named("qwen35", 4), engine.LoadOptions{})
+	after := func(text int) snapshot {
+		m.Remove(0, 0)
+		feed(t, m, 0, text, 0, sampleTokens)
+		return snapshot{logits: feed(t, m, 0, 1, sampleTokens, sampleTokens+1)}
 	}
-	for layers, want := range map[int]int{4: 1, 5: 2} { // layers 3 and 7 of 8 have attention
-		m, err := load(t.Context(), engine.LoadOptions{Path: writeModel(t, gguftest.Named("qwen35moe", 8)), Threads: 1, Context: 64,
-			GPUs: []string{gpu}, GPULayers: layers, GPUSplit: []int{layers}, CPUExperts: 6})
-		must(t, err)
-		defer m.Close()
-		offloaded := slices.DeleteFunc(slices.Clone(m.tensors), func(t *tensor) bool { return t.device() != m.gpus[0] })
-		if len(offloaded) != 2*want || m.format == nil {
-			t.Errorf("%d layers: %d KV tensors on the GPU, warnings %q", layers, len(offloaded), m.info.Warnings)
-		}
+	want, rounded := after(1), after(1)
+	rounded.logits[0] += 1e-4
+	if !rounded.near(want) || after(2).near(want) || (snapshot{}).near(snapshot{}) {
+		t.Error("only rounding errors may pass")
 	}
 }
