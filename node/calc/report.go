@@ -67,7 +67,7 @@ type KVReport struct {
 	Bytes              float64 `json:"bytes"`
 	EngineBytes        float64 `json:"engine_bytes"`
 	Difference         string  `json:"difference,omitempty"` // why the engine's figures are others
-	PiecewiseShareable bool    `json:"shareable"`            // a prefix can be reused: no layer is recurrent
+	PiecewiseShareable bool    `json:"shareable"`            // any prefix can be reused, without a checkpoint: no layer is recurrent
 }
 
 // Answer works out a question, after checking it.

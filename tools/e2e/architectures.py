@@ -18,7 +18,8 @@ from long_prefix import await_peer
 
 MODELS = "qwen35,qwen35moe,gemma4,gemma4-shared,mla,mamba"
 CACHED_SHARE = 0.9
-LOGPROB_TOLERANCE = 0.02  # stock kernels round by batch size
+LOGPROB_TOLERANCE = 0.002
+BATCH = "32"  # stock kernels round by batch size, so cold and restored prompts get chunks alike
 
 Messages = list[dict[str, str]]
 
@@ -41,7 +42,7 @@ def logprobs(response: Any) -> list[float]:
 def run(args: argparse.Namespace, work: str, cleanup: ExitStack) -> list[bool]:
     models: list[str] = args.models.split(",")
     flags = ["--engine", str(Path(args.engine).resolve()), "--ctx", str(2 * args.tokens), "--parallel", "2", "--threads", "1",
-             "--self-bench", "off", "--planner", "off", "--max-models", str(len(models))]
+             "--batch", BATCH, "--self-bench", "off", "--planner", "off", "--max-models", str(len(models))]
     for model in models:
         subprocess.run(["go", "run", "../tinymodel", "-arch", model, "-o", f"{work}/{model}.gguf"], cwd=Path(__file__).parent, check=True)
         flags += ["--model", f"{work}/{model}.gguf"]
