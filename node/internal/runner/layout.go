@@ -123,6 +123,9 @@ func (rn *Runner) requestNow(m models.Model, spec engine.Spec) engine.LayoutRequ
 // layout: optional slots and context never evict another model.
 func (rn *Runner) estimate(spec engine.Spec) (engine.Memory, error) {
 	m, err := rn.store.Resolve(spec.Model)
+	if err == nil {
+		_, err = rn.EngineFor(m) // before another model is evicted for it
+	}
 	if err != nil {
 		return engine.Memory{}, err
 	}
@@ -173,7 +176,7 @@ func (rn *Runner) Offer(m models.Model) Offer {
 
 // splitOffer is nil unless the engine of a spec is a pipeline.
 func (rn *Runner) splitOffer(m models.Model, spec engine.Spec) *SplitOffer {
-	if rn.Splitter == nil || spec.Embeddings {
+	if rn.Splitter == nil || spec.Embeddings || !rn.Supports(m) {
 		return nil
 	}
 	return rn.Splitter.Offer(m)
