@@ -130,7 +130,7 @@ func whyNoDrafts(c config.Config, info engine.Info, avx2 bool) string {
 	case info.Pooled:
 		return "the model generates no text"
 	case !info.CanCut && info.Rollback == 0:
-		return "the engine cannot roll back this model's recurrent state"
+		return "its recurrent state cannot be rolled back on this engine, or within the free memory"
 	case floats && !avx2 && info.Engine == "" && len(info.Devices) > 0 && !slices.ContainsFunc(info.Devices, isGPU):
 		return "unquantised weights round by batch size on this CPU, so drafts could change the text"
 	}
