@@ -2,7 +2,7 @@
 
     vision.py --node bin/node --engine build/engine [--full] [--cache build/models]
 
-By default the model is converted with one tile per image. --full pulls it as published, with 17.
+By default the model is converted with two tiles per image. --full pulls it as published, with 17.
 """
 
 import argparse
@@ -29,20 +29,19 @@ from localnode import REQUEST_SECONDS, LocalNode
 REPOSITORY = "HuggingFaceTB/SmolVLM-256M-Instruct"
 MODEL = REPOSITORY.split("/")[1]
 FILES = ["config.json", "generation_config.json", "tokenizer.json", "tokenizer_config.json", "preprocessor_config.json", "model.safetensors"]
-QUESTION = "What shape is this and what color is it?"
-SIDE = 256
+QUESTION = "Describe this image briefly."
 TOKENS = 24
 
 
-def draw(color: bytes, inside: Callable[[int, int], bool]) -> str:
+def draw(color: bytes, inside: Callable[[int, int], bool], side: int = 256) -> str:
     """A shape on a transparent background, as a PNG in base64."""
 
     def chunk(kind: bytes, data: bytes) -> bytes:
         return struct.pack(">I", len(data)) + kind + data + struct.pack(">I", zlib.crc32(kind + data))
 
-    span = range(-SIDE // 2, SIDE // 2)
+    span = range(-side // 2, side // 2)
     rows = b"".join(b"\0" + b"".join(color + b"\xff" if inside(x, y) else bytes(4) for x in span) for y in span)
-    header = struct.pack(">IIBBBBB", SIDE, SIDE, 8, 6, 0, 0, 0)
+    header = struct.pack(">IIBBBBB", side, side, 8, 6, 0, 0, 0)
     return base64.b64encode(b"\x89PNG\r\n\x1a\n" + chunk(b"IHDR", header) + chunk(b"IDAT", zlib.compress(rows)) + chunk(b"IEND", b"")).decode()
 
 
@@ -52,7 +51,7 @@ IMAGES = {
 }
 
 
-def one_tile_model(cache: Path) -> str:
+def low_resolution_model(cache: Path) -> str:
     folder = cache.resolve() / MODEL
     folder.mkdir(parents=True, exist_ok=True)
     for name in FILES:
@@ -121,7 +120,7 @@ def refused(node: LocalNode, model: str, words: str) -> None:
 
 
 def run(args: argparse.Namespace, work: str, cleanup: ExitStack) -> None:
-    source = "hf.co/" + REPOSITORY if args.full else one_tile_model(args.cache)
+    source = "hf.co/" + REPOSITORY if args.full else low_resolution_model(args.cache)
     subprocess.run([args.node, "pull", source, "--data-dir", f"{work}/a", "--listen", "127.0.0.1:0"], check=True, stdout=subprocess.DEVNULL)
     # With blocks of 16 tokens, the whole blocks of a short prompt cover its image.
     a, b = (LocalNode(args.node, work, name, "--threads", args.threads, "--ctx", "2048", "--block", "16") for name in "ab")

@@ -21,7 +21,7 @@ type visionModel struct {
 	*model
 	encoder encoder
 	spans   [][]span // by sequence, in order
-	entries []int    // the last batch's entries in the last decode, or -1; empty: the same
+	entries []int    // the last batch's entries in the last decode, or -1
 }
 
 var _ engine.VisionBackend = (*visionModel)(nil)

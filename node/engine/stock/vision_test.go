@@ -13,12 +13,18 @@ import (
 
 	"tandem/node/engine"
 	"tandem/node/media"
+	"tandem/node/models/gguf"
 	"tandem/node/models/gguf/gguftest"
 )
 
 func loadVision(t *testing.T, arch string, o engine.LoadOptions) *visionModel {
 	t.Helper()
-	m := loadTiny(t, gguftest.Named(arch, 0), o)
+	w := gguftest.Named(arch, 0)
+	if gemma := gguftest.Gemma3(); arch == gemma.Arch {
+		gemma.Type = gguf.F32 // quantised activations would amplify rounding
+		w = gemma.Writer()
+	}
+	m := loadTiny(t, w, o)
 	m.options.Projector = writeModel(t, gguftest.Projector(arch, uint64(m.info.Embedding)))
 	v, ok := withVision(m).(*visionModel)
 	if !ok {
@@ -143,7 +149,6 @@ func TestImagesAsLibmtmdDecodesThem(t *testing.T) {
 			v := loadVision(t, arch, engine.LoadOptions{Sequences: 3, Context: 2048, CompactWindow: true})
 			p := newImagePrompt(t, v, image.Pt(96, 48), image.Pt(40, 64))
 			layout := p.media[0].Layout
-			t.Logf("%+v", layout)
 			if mrope := layout.Chunks[1].Positions < layout.Chunks[1].Rows; mrope != (arch == "qwen35") || layout.NonCausal == mrope {
 				t.Fatalf("layout: %+v", layout)
 			}

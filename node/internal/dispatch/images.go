@@ -64,7 +64,7 @@ func (dp *Dispatcher) PrepareImages(ctx context.Context, m runner.Target, r *api
 		if images.Media, err = dp.layOut(ctx, m, r); !errors.Is(err, engine.ErrNoVision) {
 			return images, err
 		}
-		blind = fmt.Errorf("model %q runs without its vision projector: it is split across nodes, or the projector failed to load; see `tandem status`", m.Name)
+		blind = fmt.Errorf("model %q runs without its vision projector: it is split across nodes, or the projector failed to load, which its node's log explains", m.Name)
 	}
 	err = keep(func(api.Image) error { return blind })
 	return images, err
