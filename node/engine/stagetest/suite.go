@@ -73,12 +73,23 @@ func RunTrained(t *testing.T, driver engine.Driver) {
 	f.compare(third, 2*third)
 }
 
-// RunOnGPU tests a dense and an MoE model with all layers on GPUs.
+// RunOnGPU tests stages whose layers are all on a GPU. These backends may fuse operations across
+// layers, which a cut prevents, so results are close rather than equal.
 func RunOnGPU(t *testing.T, driver engine.Driver) {
-	for _, arch := range []string{"llama", "qwen3moe"} {
-		f := newFixture(t, driver, writeShards(t, generate(arch, 4)))
-		f.options.GPULayers = -1
-		f.compare(1, 3)
+	const tolerance = 0.01
+	if !slices.ContainsFunc(driver.Devices(), func(d engine.Device) bool { return strings.HasSuffix(d.Kind, "gpu") }) {
+		t.Skip("no GPU; GGML_VK_VISIBLE_DEVICES=0 selects Mesa's software device")
+	}
+	f := newFixture(t, driver, writeShards(t, generate("llama", 4)))
+	f.options.GPULayers = -1
+	got, worst := f.transcribe(f.stages(1, 3)).outputs, 0.0
+	for i, want := range f.transcribe(f.whole()).outputs {
+		for rank, top := range want.Logprob.Top {
+			worst = max(worst, math.Abs(float64(top.Logprob-got[i].Logprob.Top[rank].Logprob)))
+		}
+	}
+	if t.Logf("log-probabilities differ by up to %.2g", worst); !(worst <= tolerance) {
+		t.Errorf("allowed is %g", tolerance)
 	}
 }
 

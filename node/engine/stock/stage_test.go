@@ -8,4 +8,5 @@ import (
 
 func TestStages(t *testing.T)               { stagetest.Run(t, openDriver(t)) }
 func TestStagesOfTrainedModel(t *testing.T) { stagetest.RunTrained(t, openDriver(t)) }
+func TestStagesOnGPU(t *testing.T)          { stagetest.RunOnGPU(t, openDriver(t)) }
 func BenchmarkStages(b *testing.B)          { stagetest.Overhead(b, openDriver(b)) }
