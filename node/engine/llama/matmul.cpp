@@ -272,7 +272,7 @@ bool accepts(const ggml_tensor * op) {
     const format * f = format_of(w);
     // For unquantised weights ggml's batch kernel is as fast, and experts have a single kernel.
     // ggml does not use the batch kernel for F32 with permuted activations, as in MLA.
-    bool batch = op->ne[1] > narrow_columns && (w->type != GGML_TYPE_F32 || ggml_is_contiguous(x));
+    bool batch = op->ne[1] > 1 && (w->type != GGML_TYPE_F32 || ggml_is_contiguous(x));
     if (!f || (!ggml_get_type_traits(w->type)->is_quantized && (experts || batch))) {
         return false;
     }
