@@ -51,6 +51,7 @@ class Server(ABC):
         self.model = models[0]
         self.directory = Path(tempfile.mkdtemp(dir=setup.work))
         self.port = 0
+        self.accepted_drafts = 0  # tokens of the last response, if the server reports them
         self.process: subprocess.Popen[bytes] | None = None
 
     def __enter__(self) -> Self:
@@ -153,6 +154,8 @@ class Server(ABC):
         body = {"prompt": prompt, "max_tokens": tokens, "stream": True, "stream_options": {"include_usage": True}}
         for event in self.post("/v1/completions", sampling | body):
             usage = event.get("usage")
+            if "timings" in event:
+                self.accepted_drafts = event["timings"].get("draft_n_accepted", 0)
             yield "".join(c["text"] for c in event["choices"]), usage and (usage["prompt_tokens"],
                                                                            usage["completion_tokens"])
 

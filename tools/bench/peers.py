@@ -19,7 +19,7 @@ from contextlib import ExitStack
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from peer_servers import SERVERS, SLOTS, Completion, Mode, Server
+from peer_servers import SERVERS, SLOTS, Completion, LlamaServer, Mode, Server
 from peer_setup import LARGE, MEDIUM, ROOT, SMALL, Setup, run
 
 STOCK_TARGET = 0.97
@@ -29,7 +29,7 @@ OLLAMAS = ["ollama", "ollama-fa"]  # without and with flash attention
 CONTENDER_SHARE = 0.8
 WORDS = ["the", "cat", "and", "a", "dog", "sat", "in", "an", "old", "red", "car"]  # one token each in all models
 TOPICS = ["Rome", "Egypt", "China", "Peru"]
-CODE = '''def merge_intervals(intervals):
+CODE = '''def summarize(intervals, path):
     ordered = sorted(intervals, key=lambda pair: pair[0])
     merged = []
     for start, end in ordered:
@@ -37,15 +37,12 @@ CODE = '''def merge_intervals(intervals):
             merged[-1][1] = max(merged[-1][1], end)
         else:
             merged.append([start, end])
-    return merged
-
-def count_words(path):
     counts = {}
     with open(path, encoding="utf-8") as source:
         for line in source:
             for word in line.lower().split():
                 counts[word] = counts.get(word, 0) + 1
-    return sorted(counts.items(), key=lambda item: -item[1])
+    return merged, sorted(counts.items(), key=lambda item: -item[1])
 '''
 
 
@@ -85,6 +82,10 @@ def repeat(server: Server, tokens: int, turn: int) -> float:
     result = server.complete(f"# util{turn}.py\n{CODE}\n# An exact copy of util{turn}.py\n{opening}", tokens)
     if result.tokens != tokens:
         raise SystemExit(f"{server.name} repeated only {result.tokens} of {tokens} tokens")
+    if isinstance(server, LlamaServer):
+        print(f"{server.name} accepted {server.accepted_drafts} draft tokens", file=sys.stderr)
+        if not server.accepted_drafts:
+            raise SystemExit(f"{server.name} did not speculate, so the comparison would be unfair")
     return decode_rate([result])
 
 
@@ -139,7 +140,7 @@ class Row:
 
 ROWS = [
     Row(SMALL, decode, 96, 1.05), Row(SMALL, decode4, 48, 1.15), Row(SMALL, prefill, 2000, 1.76, rounds=3),
-    Row(SMALL, repeat, 128, 1.2),
+    Row(SMALL, repeat, 120, 1.2),
     Row(MEDIUM, decode, 64, 1.0), Row(MEDIUM, decode4, 32, 1.1), Row(MEDIUM, prefill, 500, 1.15, rounds=3),
     Row(LARGE, decode, 32, rounds=3), Row(LARGE, decode4, 16, rounds=3), Row(LARGE, prefill, 200, rounds=3),
     Row(SMALL, agent, 1200, rounds=1),
