@@ -95,7 +95,8 @@ def sdk(run: Run) -> str:
 
 def prefix(run: Run) -> str:
     subprocess.run([sys.executable, str(HERE / "long_prefix.py"), "--node", run.args.node, "--tokens", str(run.args.tokens)], check=True,
-                   env={**os.environ, "NODE_ENGINE": run.args.engine, "NODE_THREADS": str(run.args.threads)})
+                   env={**os.environ, "NODE_ENGINE": run.args.engine, "NODE_THREADS": str(run.args.threads),
+                        "NODE_SPECULATE": "off"})  # logprobs are bit-equal only under equal batches
     return "disaggregated pair, disk tier and peer fetch"
 
 
@@ -144,7 +145,7 @@ def install(run: Run) -> str:
         file.parent.mkdir(parents=True)
         file.write_bytes(data)
     web = run.cleanup.enter_context(http.server.HTTPServer(("127.0.0.1", 0), partial(http.server.SimpleHTTPRequestHandler, directory=run.work)))
-    web.handle_error = lambda *_: None  # type: ignore[method-assign, assignment]  # the node hangs up
+    web.handle_error = lambda *_: None  # type: ignore[method-assign]  # the node hangs up
     threading.Thread(target=web.serve_forever).start()
     run.cleanup.callback(web.shutdown)
     node = run.node("a", mamba, "--model", gemma, engine="auto")

@@ -35,7 +35,7 @@ func allMetrics(t *testing.T) map[string]metric {
 		func() float64 { return 0 }, func() float64 { return 0 })
 	// A vector shows nothing before it has a child: feed each.
 	for _, e := range []event.Event{
-		event.RequestPlaced{ID: "r"}, event.RequestMoved{}, event.KVWayChosen{Ways: []event.KVWay{{Kind: "local"}}}, event.KVMoved{Outcome: "complete", Estimate: 1, Seconds: 1},
+		event.RequestPlaced{ID: "r"}, event.EngineCrashed{Cause: "crash"}, event.RequestMoved{}, event.KVWayChosen{Ways: []event.KVWay{{Kind: "local"}}}, event.KVMoved{Outcome: "complete", Estimate: 1, Seconds: 1},
 		event.RequestRefused{}, event.RequestFinished{Endpoint: "chat", Model: "m", Outcome: "stop", PromptTokens: 1, TTFT: 1, Seconds: 1},
 		event.ModelLoaded{Seconds: 1}, event.ModelFailed{}, event.PlanMade{}, event.RoleTaken{To: "hybrid"}, event.SelfMeasured{Model: "m"}, event.KVChecked{}, event.PullFinished{},
 	} {
