@@ -24,6 +24,7 @@ from pathlib import Path
 import anthropic
 import ollama
 import openai
+
 from localnode import REQUEST_SECONDS, LocalNode
 
 REPOSITORY = "HuggingFaceTB/SmolVLM-256M-Instruct"
