@@ -88,7 +88,6 @@ func (p *Manager) loadLayers(ctx context.Context, o wire.Open, hooks stage.Hooks
 	}
 	var backend engine.Backend
 	if err == nil {
-		options.Rollback = o.Rollback
 		backend, err = openStage(ctx, driver, options)
 	}
 	if err != nil {

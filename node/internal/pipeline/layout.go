@@ -67,7 +67,7 @@ func (z *sizes) model(s engine.Shape) scheduler.StageModel {
 	onHost.GPULayers = 0
 	for i := range z.weights {
 		g := z.whole
-		g.Layers, g.KVHeads, g.PerLayer, g.StateBytes = 1, g.KVHeads[i:i+1], g.PerLayer[i:i+1], g.StateBytes/int64(len(z.weights))
+		g.Layers, g.KVHeads, g.PerLayer, g.StateBytes = 1, g.KVHeads[i:i+1], g.PerLayer[i:i+1], g.PerLayer[i].StateBytes
 		memory, _ := engine.EstimateMemory(g, onHost)
 		m.KV = append(m.KV, memory.KV)
 		if i > 0 && i%z.step == 0 {

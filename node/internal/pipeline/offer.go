@@ -117,6 +117,7 @@ func (p *Manager) search(z *sizes, nodes []scheduler.StageNode) search {
 	c := &p.env.Config
 	s := search{sizes: z, input: scheduler.StageInput{Nodes: nodes, Count: c.Stages},
 		shape: engine.Shape{MicroBatch: min(c.Batch, runner.MicroBatch), KVType: c.KVType, GPULayers: c.GPULayers, Block: c.Block}}
+	s.shape.Stock, s.shape.Rollback = z.whole.StateBytes > 0, runner.Rollback(*c) // whichever engine needs more
 	if !c.Auto.Context {
 		s.shape.Context = c.Context
 	}

@@ -86,12 +86,11 @@ type Open struct {
 
 // Settings are the same on all stages.
 type Settings struct {
-	Context  int    `json:"context"`
-	Slots    int    `json:"slots"`
-	KVType   string `json:"kv_type"`
-	Block    int    `json:"block"`              // tokens of a KV block
-	Rollback int    `json:"rollback,omitempty"` // see engine.LoadOptions
-	Plan     Plan   `json:"plan"`
+	Context int    `json:"context"`
+	Slots   int    `json:"slots"`
+	KVType  string `json:"kv_type"`
+	Block   int    `json:"block"` // tokens of a KV block
+	Plan    Plan   `json:"plan"`
 }
 
 // Check validates everything but the layers, which depend on the model.
@@ -99,7 +98,7 @@ func (o *Open) Check() error {
 	for _, f := range []struct {
 		name        string
 		value, high int
-	}{{"context", o.Context, contextMax}, {"slots", o.Slots, slotsMax}, {"block", o.Block, blockMax}, {"rollback + 1", o.Rollback + 1, 64},
+	}{{"context", o.Context, contextMax}, {"slots", o.Slots, slotsMax}, {"block", o.Block, blockMax},
 		{"the number of stages", len(o.Plan.Stages), scheduler.StagesMax}, {"session length", len(o.Session), 64}} {
 		if f.value < 1 || f.value > f.high {
 			return fmt.Errorf("%s is %d; allowed are 1 to %d", f.name, f.value, f.high)

@@ -1,0 +1,111 @@
+package pipeline
+
+import (
+	"log/slog"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"tandem/cluster/member"
+	"tandem/node/api"
+	"tandem/node/engine"
+	"tandem/node/internal/fleet"
+	"tandem/node/internal/pipeline/wire"
+)
+
+// llama70B searches layouts for a 70B Q4 model on nodes with 16 GiB of RAM and a GPU each.
+func llama70B(gpuGiB ...int64) search {
+	const layers, layerBytes = 80, 490 << 20
+	g := engine.Geometry{Layers: layers, Embedding: 8192, FeedForward: 28672, Vocab: 128256, KeyLength: 1,
+		KVHeads: slices.Repeat([]uint32{2048}, layers), PerLayer: slices.Repeat([]engine.LayerGeometry{{WeightBytes: layerBytes}}, layers)}
+	s := search{shape: engine.Shape{MicroBatch: 512, KVType: "f16", GPULayers: -1},
+		sizes: &sizes{whole: g, first: g, weights: slices.Repeat([]int64{layerBytes}, layers), output: 820 << 20, step: 1, trained: 131072, active: 1}}
+	for i, gib := range gpuGiB {
+		name := string(rune('a' + i))
+		s.input.Nodes = append(s.input.Nodes, stageNode(member.ID(name), name, 16<<30, gib<<30))
+	}
+	return s
+}
+
+func TestAutomaticContextSuitsAgents(t *testing.T) {
+	for _, c := range []struct {
+		gpus                         []int64
+		need, stages, context, slots int
+	}{
+		{[]int64{23, 23}, 0, 2, 16384, 1},
+		{[]int64{23, 23, 23}, 0, 3, 32768, 2},
+		{[]int64{23, 23, 23, 23}, 0, 3, 32768, 2},
+		{[]int64{23, 23, 23}, 60000, 3, 65536, 1},
+		{[]int64{23, 23, 23, 23}, 128000, 4, 131072, 1},
+	} {
+		s := llama70B(c.gpus...)
+		l, err := s.choose(c.need)
+		if err != nil || len(l.Stages) != c.stages || l.context != c.context || l.slots != c.slots || s.layersOnCPU(l) > 0 {
+			t.Errorf("%+v: got %d × %d, %s, %v", c, l.slots, l.context, l.Reason, err)
+		}
+	}
+}
+
+func TestLayoutsCoverTheirLimitAndKeepTheirCuts(t *testing.T) {
+	for seed := range uint64(40) {
+		random := rand.New(rand.NewPCG(seed, 0))
+		gpus := make([]int64, 3+random.IntN(3))
+		for i := range gpus {
+			gpus[i] = 8 * random.Int64N(4)
+		}
+		s := llama70B(gpus...)
+		need := 1 + random.IntN(s.limit())
+		l, err := s.choose(need)
+		if err != nil || l.context < need {
+			t.Fatalf("seed %d: a context of %d for %d tokens: %v", seed, l.context, need, err)
+		}
+		s.input.Previous = l.Stages
+		if again, _ := s.choose(need); !s.keepsCuts(again) {
+			t.Errorf("seed %d: %s became %s", seed, l.Reason, again.Reason)
+		}
+	}
+}
+
+func TestSpareTakesOverTheSameLayers(t *testing.T) {
+	before, _ := llama70B(23, 16, 23).choose(0)
+	s := llama70B(23, 16, 23, 23, 0)
+	s.input.Nodes = slices.Delete(s.input.Nodes, 1, 2)
+	s.input.Previous = withSpares(before.Stages, s.input.Nodes)
+	if after, err := s.choose(0); err != nil || !s.keepsCuts(after) {
+		t.Errorf("%s became %s: %v", before.Reason, after.Reason, err)
+	}
+}
+
+func TestElectionAndCandidates(t *testing.T) {
+	peer := func(state member.State, r *fleet.StageReport) fleet.Peer {
+		return fleet.Peer{Member: member.Member{State: state}, Load: fleet.LoadReport{Stages: r}}
+	}
+	holds := &fleet.StageReport{Protocol: wire.Version, Splits: []string{"m"}}
+	leads := &fleet.StageReport{Protocol: wire.Version, Heads: map[string]*api.Pipeline{"m": {}}}
+	peers := map[member.ID]fleet.Peer{
+		"0 older": peer(member.Alive, nil), "0 newer": peer(member.Alive, &fleet.StageReport{Protocol: wire.Version + 1}),
+		"1": peer(member.Draining, leads), "2": peer(member.Alive, holds), "3": peer(member.Alive, holds), "4": peer(member.Alive, leads),
+	}
+	if nodes := candidates(peers); len(nodes) != 3 || nodes[0].ID != "2" {
+		t.Errorf("candidates: %+v", nodes)
+	}
+	for _, want := range []member.ID{"4", "2", "3", "1", ""} {
+		if got, _ := elect(peers, "m"); got != want {
+			t.Fatalf("elected %q, want %q", got, want)
+		}
+		delete(peers, want)
+	}
+}
+
+func TestHistoryReplacesADamagedFile(t *testing.T) {
+	dir, log := t.TempDir(), slog.New(slog.DiscardHandler)
+	if err := os.WriteFile(filepath.Join(dir, historyFile), []byte(`{"version":1,"plans":[`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	openHistory(dir, log).recordPlan(wire.Plan{Digest: "m", Generation: 3})
+	if plan, _ := openHistory(dir, log).lookup("m"); plan.Generation != 3 {
+		t.Errorf("got %+v", plan)
+	}
+}

@@ -1,0 +1,234 @@
+"""A model that fits on no single node, on three nodes and a spare, against one node.
+
+    python3 tools/e2e/pipeline.py --node bin/node --model FILE.gguf [--engine DIR] [--full]
+
+Checks equal responses, resident weights, the prefix cache after a restart of all stages,
+mid-stream kills, and the error when memory runs out. --full runs 50 responses and 20 kills.
+"""
+
+import argparse
+import json
+import re
+import subprocess
+import tempfile
+import time
+import urllib.error
+import urllib.request
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from localnode import LocalNode
+
+WAIT_SECONDS = 300
+MIB = 1 << 20
+
+
+@dataclass
+class Response:
+    text: str = ""
+    error: str = ""
+    stages: str = ""
+    prompt_tokens: int = 0
+    cached_tokens: int = 0
+    longest_pause: float = 0
+
+
+class Node(LocalNode):
+    def launch(self) -> None:
+        """Does not wait: a node is not ready before enough peers have joined."""
+        with self.log.open("ab") as log:
+            self.process = subprocess.Popen(self.command, stdout=log, stderr=log)
+
+    def kill(self) -> None:
+        if self.process:
+            self.process.kill()
+            self.process.wait()
+            self.process = None
+
+    def until(self, what: str, holds: Callable[[Any], object]) -> Any:
+        deadline, status = time.monotonic() + WAIT_SECONDS, None
+        while time.monotonic() < deadline and self.process and self.process.poll() is None:
+            try:
+                status = self.call("/admin/status")
+                if holds(status):
+                    return status
+            except OSError:
+                pass  # it does not listen yet
+            time.sleep(0.1)
+        raise SystemExit(f"{self.name} waited in vain until {what}: {status and status['node']}")
+
+    def complete(self, body: dict[str, Any], on_first_token: Callable[[str], None] | None = None) -> Response:
+        data = json.dumps({**body, "stream": True, "ignore_eos": True, "stream_options": {"include_usage": True}})
+        request = urllib.request.Request(self.base + "/v1/completions", data.encode(), {"Content-Type": "application/json"})
+        try:
+            stream = urllib.request.urlopen(request, timeout=WAIT_SECONDS)
+        except urllib.error.HTTPError as e:
+            return Response(error=e.read().decode())
+        result, last = Response(stages=stream.headers.get("X-Tandem-Stages", "")), 0.0
+        with stream:
+            for line in stream:
+                if not line.startswith(b"data: {"):
+                    continue
+                event, now = json.loads(line[6:]), time.monotonic()
+                if not last and on_first_token:
+                    on_first_token(result.stages)
+                result.longest_pause, last = max(result.longest_pause, now - (last or now)), now
+                result.error += event.get("error", {}).get("message", "")
+                result.text += "".join(choice["text"] for choice in event.get("choices", []))
+                if usage := event.get("usage"):
+                    result.prompt_tokens = usage["prompt_tokens"]
+                    result.cached_tokens = usage["prompt_tokens_details"]["cached_tokens"]
+        return result
+
+    def mapped_weights(self, model: str) -> int:
+        """Resident bytes of model files in the node and its engine workers."""
+        assert self.process
+        tasks = Path(f"/proc/{self.process.pid}/task")
+        pids = [str(self.process.pid), *(pid for f in tasks.glob("*/children") for pid in f.read_text().split())]
+        maps = "".join(Path(f"/proc/{pid}/smaps").read_text() for pid in pids)
+        regions = re.findall(r"(?m)^[0-9a-f]+-[0-9a-f]+ (.*)\n(?:.*\n)*?Rss: +(\d+)", maps)
+        return sum(int(kib) << 10 for name, kib in regions if model in name or f"/{self.name}/models/" in name)
+
+
+def require(holds: object, what: str) -> None:
+    if not holds:
+        raise SystemExit("FAIL " + what)
+
+
+def stage_nodes(header: str) -> list[str]:
+    return re.findall(r"(\w+)=", header)
+
+
+class Scenario:
+    def __init__(self, args: argparse.Namespace, work: str) -> None:
+        self.args, self.work = args, work
+        self.nodes: dict[str, Node] = {}
+        self.name = Path(args.model).stem
+        count, tokens = (50, 12) if args.full else (4, 6)
+        self.requests = [self.request(f"{i + 2} facts about the sea:", tokens, i) for i in range(count)]
+        self.interrupted = [self.request(prompt, 24, i) for i, prompt in enumerate(("Once upon a time", "My best day"))]
+        self.long = self.request(list(range(10, 140)), 6, 0)
+        self.expected: dict[str, str] = {}
+
+    def request(self, prompt: object, tokens: int, seed: int) -> dict[str, Any]:
+        return {"model": self.name, "prompt": prompt, "max_tokens": tokens, "seed": seed, "temperature": seed % 2 * 0.9}
+
+    def add(self, name: str, *flags: str) -> Node:
+        common = "--threads 1 --ctx 256 --parallel 2 --batch 64 --kv-ram 64MiB --kv-disk 1GiB --self-bench off --planner off"
+        node = Node(self.args.node, self.work, name, *common.split(), "--engine", self.args.engine, *flags)
+        self.nodes[name] = node
+        node.launch()
+        node.until("it listens", bool)
+        return node
+
+    def check(self, request: dict[str, Any], response: Response) -> Response:
+        want = self.expected[str(request)]
+        require(response.text == want and not response.error, f"one node wrote {want!r}, the pipeline {response}")
+        return response
+
+    def settle(self) -> None:
+        """Waits until the running nodes are ready and have each other's reports."""
+        running = {name for name, node in self.nodes.items() if node.process}
+        for name in running:
+            self.nodes[name].until("all are ready", lambda s: s["node"]["ready"] and running <= {
+                m["name"] for m in s["cluster"]["members"] if m["state"] == "ready"})
+
+    def start(self) -> None:
+        alone = self.add("alone", "--model", self.args.model)
+        status = alone.until("it is ready", lambda s: s["node"]["ready"])
+        for request in [*self.requests, *self.interrupted, self.long]:
+            response = alone.complete(request)
+            require(response.text and not response.stages and not response.error, f"one node: {response}")
+            self.expected[str(request)] = response.text
+        self.nodes.pop("alone").stop()
+
+        # Every stage needs the buffers, so half of the whole is too little for two stages.
+        limit = self.args.memory_limit or str(status["models"][0]["memory_bytes"] * 52 // 100)
+        first = self.add("a", "--memory-limit", limit, "--model", self.args.model)
+        first.until("it names the missing memory", lambda s: "is missing" in s["node"].get("reason", ""))
+        self.add("entry", "--join", first.gossip, "--stages", "off", "--model", "tandem-tiny")
+        for name, model in (("b", self.args.model), ("c", "tandem-tiny"), ("d", "tandem-tiny")):
+            self.add(name, "--join", first.gossip, "--memory-limit", limit, "--model", model)
+        self.settle()
+
+    def equality(self) -> None:
+        entries = list(self.nodes.values())
+        plans = {self.check(r, entries[i % len(entries)].complete(r)).stages for i, r in enumerate(self.requests)}
+        require(len(plans) == 1 and len(stage_nodes(min(plans))) == 3, f"expected one pipeline of three stages: {plans}")
+        print(f"ok {len(self.requests)} greedy and seeded responses equal one node's, on {min(plans)}")
+
+    def weights(self) -> None:
+        (pipeline,) = self.nodes["entry"].call("/admin/status")["pipelines"]
+        total = sum(stage["weight_bytes"] for stage in pipeline["stages"])
+        require(total <= Path(self.args.model).stat().st_size, f"the stages hold {total} bytes, more than the file")
+        for stage in pipeline["stages"]:
+            resident, share = self.nodes[stage["node"]].mapped_weights(self.args.model), stage["weight_bytes"]
+            figures = f"{stage['node']} has {resident / MIB:.1f} MiB of weights resident for a share of {share / MIB:.1f} MiB"
+            require(0.5 * share < resident <= 1.2 * share, figures)
+            print("ok " + figures)
+
+    def restart(self) -> None:
+        before = self.check(self.long, self.nodes["entry"].complete(self.long))
+        for node in self.nodes.values():
+            node.stop()
+        for node in self.nodes.values():
+            node.launch()
+        self.settle()
+        after = self.check(self.long, self.nodes["entry"].complete(self.long))
+        require(after.stages == before.stages and after.cached_tokens >= 0.95 * after.prompt_tokens, f"{before}, then {after}")
+        print(f"ok {after.cached_tokens} of {after.prompt_tokens} tokens cached after a restart of all nodes")
+
+    def kills(self) -> None:
+        """Kills the head and each stage in turn."""
+        entry, pauses = self.nodes["entry"], list[float]()
+
+        def kill(stages: str) -> None:
+            (pipeline,) = entry.call("/admin/status")["pipelines"]
+            self.nodes[[pipeline["head"], *stage_nodes(stages)][len(pauses) % 4]].kill()
+
+        for i in range(20 if self.args.full else 2):
+            request = self.interrupted[(i + i // 4) % 2]
+            pauses.append(self.check(request, entry.complete(request, kill)).longest_pause)
+            for node in self.nodes.values():
+                if not node.process:
+                    node.launch()
+            self.settle()
+        moved = sum(bool(r.get("moves")) for r in entry.call("/admin/requests?limit=100")["requests"])
+        require(moved == len(pauses), f"only {moved} of {len(pauses)} kills interrupted a response")
+        print(f"ok {moved} mid-stream kills, same text; median pause {sorted(pauses)[moved // 2]:.1f} s, longest {max(pauses):.1f} s")
+
+    def shortage(self) -> None:
+        def kill(_: str) -> None:
+            self.nodes["c"].kill()
+            self.nodes["d"].kill()
+
+        response = self.nodes["entry"].complete(self.interrupted[0], kill)
+        require("iB of memory is missing" in response.error and response.longest_pause < 10, str(response))
+        print(f"ok an error after {response.longest_pause:.1f} s without a spare: {response.error}")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--node", required=True)
+    parser.add_argument("--model", required=True, type=lambda path: str(Path(path).absolute()))
+    parser.add_argument("--engine", default="embedded")
+    parser.add_argument("--memory-limit", help="of each node; by default enough for a third of the model, not for half")
+    parser.add_argument("--full", action="store_true")
+    with tempfile.TemporaryDirectory(prefix="tandem-pipeline-") as work:
+        s = Scenario(parser.parse_args(), work)
+        try:
+            for step in (s.start, s.equality, s.weights, s.restart, s.kills, s.shortage):
+                step()
+        except BaseException:
+            for node in s.nodes.values():
+                print(f"--- {node.name}\n{node.log.read_text()[-2500:]}")
+            raise
+        finally:
+            for node in s.nodes.values():
+                node.kill()
+
+
+if __name__ == "__main__":
+    main()
