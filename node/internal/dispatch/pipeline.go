@@ -1,6 +1,7 @@
 package dispatch
 
 import (
+	"errors"
 	"net/http"
 	"slices"
 	"time"
@@ -8,6 +9,7 @@ import (
 	"tandem/cluster/member"
 	"tandem/node/api"
 	"tandem/node/internal/fleet"
+	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
 )
 
@@ -58,7 +60,9 @@ func (r *relay) failoverTimeout() time.Duration {
 // errNoPipeline ends a response whose pipeline is lost. refusal is the last one of a head.
 func (r *relay) errNoPipeline(refusal error) error {
 	why := "no remaining node has the model's file; `tandem pull` on a second node lets that one take over"
-	if refusal != nil {
+	if said, ok := errors.AsType[rpc.DeclinedError](refusal); ok {
+		why = string(said)
+	} else if refusal != nil {
 		why = refusal.Error()
 	}
 	return api.Busy(http.StatusServiceUnavailable, fleet.RefusalBackoff, "the pipeline (%s) lost a node and cannot continue: %s", r.place.Pipeline.Header(), why)

@@ -221,6 +221,16 @@ func TestRefusalsNameTheCause(t *testing.T) {
 	}
 }
 
+func TestLongPromptLearnsOfMissingMemory(t *testing.T) {
+	m := gguftest.Llama()
+	m.Layers, m.KVHeads, m.HeadDim, m.Context = 32, 4, 128, 131072 // 64 KiB of KV per token
+	nodes := cluster(t, m.Bytes(), 2, 0, func(c *node.Config) { c.MemoryLimit, c.Auto.Context = 100<<20, true })
+	status, _, data := nodes[0].Post("/v1/completions", request(strings.Repeat("x y ", 5000), 1, ""))
+	if status != http.StatusServiceUnavailable || !strings.Contains(data, "MiB of memory is missing") {
+		t.Errorf("got %d %s", status, data)
+	}
+}
+
 func TestHybridStagesRestoreCheckpoints(t *testing.T) {
 	dir := os.Getenv("TANDEM_TEST_ENGINE")
 	if dir == "" {
@@ -229,7 +239,7 @@ func TestHybridStagesRestoreCheckpoints(t *testing.T) {
 	model := gguftest.Files(gguftest.Named("qwen35", 8))[0]
 	stock := func(c *node.Config) { c.Engine = dir }
 	head := cluster(t, model, 2, 2, stock)[0]
-	body := request(strings.Repeat("a long prompt ", 40), 80, `,"temperature":0`)
+	body := request(strings.Repeat("a long prompt ", 40), 80, `,"grammar":"root ::= (\" a long prompt\" [xy]?)+"`)
 	want := complete(t, cluster(t, model, 1, 0, stock)[0], body)
 	sameChoices(t, complete(t, head, body), want)
 	for _, source := range []string{"its slot", "the prefix cache"} {
@@ -237,6 +247,11 @@ func TestHybridStagesRestoreCheckpoints(t *testing.T) {
 		if sameChoices(t, got, want); got.Usage.Details.Cached != (got.Usage.Prompt-16)/64*64 {
 			t.Errorf("from %s: usage %+v", source, got.Usage)
 		}
+		head.Until("it speculates", func(s node.Status) bool {
+			return slices.ContainsFunc(s.Models, func(m node.ModelStatus) bool {
+				return m.Name == "big" && m.Speculation.Drafted > m.Speculation.Accepted
+			})
+		})
 		unload(head)
 	}
 }

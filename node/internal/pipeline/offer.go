@@ -140,10 +140,10 @@ func (p *Manager) Offer(m models.Model) *runner.SplitOffer {
 	}
 	smallest, offer := p.plannedOffer(m, nodes)
 	single := len(smallest.Stages) == 1
+	delete(peers, p.self())
+	elsewhere := slices.ContainsFunc(slices.Collect(maps.Values(peers)), func(peer fleet.Peer) bool { return servesWhole(peer, m.Digest) })
 	switch {
-	case optional && (single || offer.Err != nil):
-		return nil
-	case single && smallest.Stages[0].Node != p.self() && servesWhole(peers[smallest.Stages[0].Node], m.Digest):
+	case (optional || elsewhere && p.env.Config.Stages == 0) && (single || offer.Err != nil):
 		return nil
 	case offer.Err != nil:
 		offer.Err = p.unavailable(m, offer.Err)
@@ -167,13 +167,17 @@ func (p *Manager) plannedOffer(m models.Model, nodes []scheduler.StageNode) (lay
 	if f.smallest, f.offer.Err = s.smallest(0); f.offer.Err == nil {
 		l, _ := s.choose(0) // fails only if smallest does
 		f.offer = runner.SplitOffer{Context: l.context, Slots: l.slots, Limit: max(l.context, s.limit())}
+	} else { // a long prompt must learn of the missing memory, not of a short context
+		f.offer.Limit = s.covering(contextMax, contextStep, contextStep)
 	}
 	return f.smallest, f.offer
 }
 
-// unavailable says why a model has no pipeline, after why it does not fit on this node.
+// unavailable says why a model has no pipeline. Unless several nodes are too small together, it
+// starts with what would make the model fit on this one.
 func (p *Manager) unavailable(m models.Model, err error) error {
-	if alone, ok := errors.AsType[*engine.NoMemoryError](p.runner.LocalRefusal(m)); ok {
+	shortage, short := errors.AsType[*scheduler.StageMemoryError](err)
+	if alone, ok := errors.AsType[*engine.NoMemoryError](p.runner.LocalRefusal(m)); ok && (!short || shortage.Nodes < 2) {
 		alone.Remedy += fmt.Sprintf(". It cannot be split across nodes: %v", err)
 		return alone
 	}

@@ -188,7 +188,7 @@ func (rn *Runner) PlannedOffer(m models.Model) Offer {
 	if s := rn.splitOffer(m, GenerateSpec(m)); s != nil && s.Err == nil {
 		o.Context, o.Slots, o.Limit, o.Fits, o.Memory = s.Context, s.Slots, s.Limit, true, engine.Memory{}
 	} else if s != nil {
-		o.Fits = false
+		o.Fits, o.Limit = false, max(o.Limit, s.Limit)
 	}
 	return o
 }

@@ -28,8 +28,6 @@ func (rn *Runner) Capacity() (host, gpu int64) {
 // PlanStage places a stage on this machine's devices, and returns its load options and the
 // memory to reserve in the pool. Without stage.Path it plans for empty GPUs, as before the
 // reservation; with it, for the GPU memory that is free now.
-//
-// Recurrent stages get no rollback, because the next of the overlapping steps would invalidate it.
 func (rn *Runner) PlanStage(name string, m *slice.Model, stage slice.Stage, context, slots int, kvType string) (engine.LoadOptions, engine.Memory, error) {
 	if err := m.Check(stage.From, stage.To); err != nil {
 		return engine.LoadOptions{}, engine.Memory{}, err
@@ -46,7 +44,7 @@ func (rn *Runner) PlanStage(name string, m *slice.Model, stage slice.Stage, cont
 	}
 	r := engine.LayoutRequest{Model: name, Geometry: fileGeometry(header, 0), Devices: e.Devices(), AllGPUs: splitsMatrices(o),
 		Host: max(0, rn.hostMemory()-rn.cachedBytes()), Limit: rn.env.Config.MemoryLimit,
-		Shape: engine.Shape{Context: context, Sequences: slots, MicroBatch: o.MicroBatch, KVType: kvType, GPULayers: o.GPULayers, Block: o.Block, Stock: e.Stock()}}
+		Shape: engine.Shape{Context: context, Sequences: slots, MicroBatch: o.MicroBatch, KVType: kvType, GPULayers: o.GPULayers, Block: o.Block, Stock: e.Stock(), Rollback: Rollback(rn.env.Config)}}
 	if stage.Path != "" {
 		r.Devices = e.Driver.Devices()
 	}
