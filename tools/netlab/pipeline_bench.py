@@ -11,6 +11,7 @@ import argparse
 import ctypes
 import json
 import random
+import signal
 import statistics
 import subprocess
 import tempfile
@@ -66,11 +67,11 @@ def rate(port: int, streams: int, prompt: int, tokens: int) -> float:
 
 
 def start_servers(args: argparse.Namespace, work: str, stack: ExitStack) -> None:
-    log = stack.enter_context(Path(work, "log").open("ab"))
     context = (max(args.prompt, args.tokens) + 16 + 255) // 256 * 256
 
     def run(namespace: str, *command: str) -> None:
-        process = stack.enter_context(subprocess.Popen(["ip", "netns", "exec", namespace, *command], stdout=log, stderr=log))
+        with Path(work, "log").open("ab") as log:
+            process = stack.enter_context(subprocess.Popen(["ip", "netns", "exec", namespace, *command], stdout=log, stderr=log))
         stack.callback(process.kill)
 
     def node(namespace: str, port: int, *flags: str) -> None:
@@ -122,6 +123,7 @@ def main() -> None:
     for name, default in (("mbit", 1000), ("prompt", 2000), ("tokens", 32), ("rounds", 5), ("prefill-rounds", 1)):
         parser.add_argument("--" + name, type=int, default=default)
     args = parser.parse_args()
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # stop the servers too
     with tempfile.TemporaryDirectory(prefix="tandem-pipeline-") as work, ExitStack() as stack:
         lay_cable(argparse.Namespace(delay=0, loss=0), work)
         limit(args.mbit)
