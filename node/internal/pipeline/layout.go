@@ -83,6 +83,12 @@ func (z *sizes) model(s engine.Shape) scheduler.StageModel {
 type layout struct {
 	scheduler.StagePlan
 	context, slots int
+	onCPU          float64 // layers that no GPU computes
+}
+
+// replaces reports whether l is worth reloading a running pipeline for.
+func (l layout) replaces(running layout) bool {
+	return l.context >= running.context && l.onCPU <= running.onCPU-1
 }
 
 // search chooses a layout. It is pure.
@@ -96,7 +102,7 @@ func (s search) plan(context, slots int) (layout, error) {
 	s.shape.Context, s.shape.Sequences = context, cmp.Or(s.shape.Sequences, slots)
 	s.input.Model = s.sizes.model(s.shape)
 	plan, err := scheduler.PlanStages(s.input)
-	return layout{plan, context, s.shape.Sequences}, err
+	return layout{plan, context, s.shape.Sequences, s.layersOnCPU(plan)}, err
 }
 
 // covering is the context that covers need, in steps and no less than least.
@@ -125,13 +131,13 @@ func (s search) choose(need int) (layout, error) {
 		return best, err
 	}
 	for context := s.covering(min(need, best.context), contextTarget, contextStride); context > best.context; context -= contextStep {
-		if l, err := s.plan(context, 1); err == nil && s.layersOnCPU(l) <= s.layersOnCPU(best) {
+		if l, err := s.plan(context, 1); err == nil && l.onCPU <= best.onCPU {
 			best = l
 		}
 	}
 	for s.shape.Sequences == 0 && best.slots < autoSlots {
 		l, err := s.plan(best.context, best.slots+1)
-		if err != nil || len(l.Stages) > len(best.Stages) || s.layersOnCPU(l) > s.layersOnCPU(best) || s.keepsCuts(best) && !s.keepsCuts(l) {
+		if err != nil || len(l.Stages) > len(best.Stages) || l.onCPU > best.onCPU || s.keepsCuts(best) && !s.keepsCuts(l) {
 			break
 		}
 		best = l
@@ -148,7 +154,7 @@ func (s search) limit() int {
 	}))
 }
 
-func (s search) layersOnCPU(l layout) (layers float64) {
+func (s search) layersOnCPU(l scheduler.StagePlan) (layers float64) {
 	for _, st := range l.Stages {
 		share := 1.0
 		if slices.ContainsFunc(s.input.Nodes, func(n scheduler.StageNode) bool { return n.ID == st.Node && n.GPU }) {

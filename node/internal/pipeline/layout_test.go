@@ -42,7 +42,7 @@ func TestAutomaticContextSuitsAgents(t *testing.T) {
 	} {
 		s := llama70B(c.gpus...)
 		l, err := s.choose(c.need)
-		if err != nil || len(l.Stages) != c.stages || l.context != c.context || l.slots != c.slots || s.layersOnCPU(l) > 0 {
+		if err != nil || len(l.Stages) != c.stages || l.context != c.context || l.slots != c.slots || l.onCPU > 0 {
 			t.Errorf("%+v: got %d × %d, %s, %v", c, l.slots, l.context, l.Reason, err)
 		}
 	}
@@ -75,6 +75,19 @@ func TestSpareTakesOverTheSameLayers(t *testing.T) {
 	s.input.Previous = withSpares(before.Stages, s.input.Nodes)
 	if after, err := s.choose(0); err != nil || !s.keepsCuts(after) {
 		t.Errorf("%s became %s: %v", before.Reason, after.Reason, err)
+	}
+}
+
+func TestAnotherGPUReplacesOnlyAnOffloadedPipeline(t *testing.T) {
+	var running layout
+	for i, want := range []bool{false, true, false} {
+		s := llama70B(slices.Repeat([]int64{16}, i+2)...)
+		s.input.Previous = running.Stages
+		l, err := s.choose(running.context)
+		if err != nil || l.replaces(running) != want {
+			t.Errorf("%s after %s: want %v, %v", l.Reason, running.Reason, want, err)
+		}
+		running = l
 	}
 }
 

@@ -42,7 +42,7 @@ func (p *Manager) Load(ctx context.Context, m models.Model, need int) (_ runner.
 		if err != nil {
 			return nil, err
 		}
-		backend, err := p.open(ctx, &led{model: m, cancelLoad: cancel}, l, plan)
+		backend, err := p.open(ctx, &led{model: m, layout: l, cancelLoad: cancel}, plan)
 		if err == nil {
 			return backend, nil
 		}
@@ -112,8 +112,8 @@ func (p *Manager) ledBy(id member.ID, m models.Model) error {
 }
 
 // open starts the stages of a layout, and lists the pipeline until it is closed.
-func (p *Manager) open(ctx context.Context, entry *led, l layout, plan wire.Plan) (*head.Backend, error) {
-	m := entry.model
+func (p *Manager) open(ctx context.Context, entry *led, plan wire.Plan) (*head.Backend, error) {
+	m, l := entry.model, entry.layout
 	vocab, err := p.runner.OpenVocab(ctx, runner.Target{Model: m, Local: true})
 	if err != nil {
 		return nil, err

@@ -53,6 +53,7 @@ type Manager struct {
 // led is a pipeline that this node leads.
 type led struct {
 	model       models.Model
+	layout      layout
 	description *api.Pipeline // guarded by Manager.mu
 	noCache     string        // likewise
 	unwanted    string        // likewise: why a stage wants it unloaded

@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"tandem/cluster/member"
 	"tandem/node/internal/runner"
+	"tandem/scheduler"
 )
 
 const (
@@ -32,6 +34,7 @@ func (p *Manager) Run(defaultTried <-chan struct{}) {
 	w := watcher{Manager: p, tried: map[string]attempt{}}
 	every(ctx, func() {
 		w.spread(ctx)
+		w.improve(ctx)
 		w.serveDefault(ctx)
 	})
 }
@@ -102,6 +105,20 @@ func (w *watcher) spread(ctx context.Context) {
 		}
 		if l, _, _ := w.plan(ctx, m, 0, nil); len(l.Stages) > 1 {
 			w.runner.Pool.Discard(loaded.Spec, "a pipeline is faster: "+l.Reason)
+		}
+	}
+}
+
+// improve unloads a pipeline with layers on CPUs once there are GPUs for them.
+func (w *watcher) improve(ctx context.Context) {
+	for _, running := range w.leading() {
+		m := running.model
+		if running.layout.onCPU < 1 || !w.runner.IsLoaded(m.Name) ||
+			!slices.ContainsFunc(candidates(w.peers()), func(n scheduler.StageNode) bool { return n.GPU }) || !w.due(m.Name) {
+			continue
+		}
+		if l, _, err := w.plan(ctx, m, running.layout.context, nil); err == nil && l.replaces(running.layout) {
+			w.runner.Pool.Discard(runner.GenerateSpec(m), "more layers fit on GPUs now: "+l.Reason)
 		}
 	}
 }
