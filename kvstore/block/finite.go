@@ -55,6 +55,7 @@ func finite(t Type, rows []byte) bool {
 // finite16 reads 8 bytes at a time. Whether the loop may stop early does not
 // matter: nearly all rows are finite.
 func finite16(b []byte) bool {
+	b, ok := finite16Vector(b)
 	var bad uint64
 	for len(b) >= 32 {
 		x := binary.LittleEndian.Uint64(b) & exponents
@@ -67,7 +68,7 @@ func finite16(b []byte) bool {
 	for ; len(b) >= 2; b = b[2:] {
 		bad |= uint64(binary.LittleEndian.Uint16(b)&exponent16) + 0x0400
 	}
-	return bad&highest == 0
+	return ok && bad&highest == 0
 }
 
 func finite32(b []byte) bool {
