@@ -104,7 +104,7 @@ type StageMemoryError struct {
 }
 
 func (e *StageMemoryError) Error() string {
-	return fmt.Sprintf("%s of memory is missing: the model needs %s, and %s is free on %d usable node(s); add a node, raise --memory-limit, or use a smaller --ctx or quantization",
+	return fmt.Sprintf("%s of memory is missing: the model needs %s plus buffers on every further node, and %s is free on %d usable node(s); add a node, raise --memory-limit, or use a smaller --ctx or quantization",
 		binarySize(e.Missing), binarySize(e.Need), binarySize(e.Free), e.Nodes)
 }
 
