@@ -22,7 +22,7 @@ LDFLAGS := -s -w -X tandem/node.Version=$(VERSION)
 PREFIX ?= /usr/local
 export TANDEM_TEST_ENGINE ?= $(CURDIR)/build/engine
 
-.PHONY: help run build model engine install test test-deps test-go test-model test-compat test-upgrade test-install test-web test-e2e test-gpu lint lint-scripts bench bench-kv bench-peers bench-transfer netlab fuzz soak backends release image webui clean
+.PHONY: help run build model engine install test test-deps test-go test-model test-compat test-upgrade test-install test-web test-e2e test-gpu lint lint-scripts bench bench-kv bench-peers bench-pipeline bench-transfer netlab fuzz soak backends release image webui clean
 
 help: ## list the targets
 	@grep -E '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | column -t -s "$$(printf '\t')"
@@ -56,16 +56,16 @@ test-deps:
 
 # $(call gotest,NAME) is `go test` that records its results for the list of skips. lint runs vet.
 gotest = go run gotest.tools/gotestsum@v1.13.0 --format standard-quiet --hide-summary skipped --jsonfile build/test/$(1).json -- -vet=off
-# Tests of node/engine/llama that need a trained model.
-MODEL_TESTS := ^Test(RealModel|RestoredReal)$$
+# Tests of both drivers that need a trained model, or generate many deep ones.
+MODEL_TESTS := ^Test(RealModel|RestoredReal|Stages|StagesOfTrainedModel)$$
 
 test-go: test-deps engine ## unit, transcript, fuzz-seed and in-process tests, with the race detector
 	$(call gotest,race) -race -tags '$(TAGS)' -timeout 20m -skip '$(MODEL_TESTS)' ./...
 	$(call gotest,no-rdma) ./xfer/fabric
 
-test-model: build ## generation and KV restore with SmolLM2, or with TANDEM_TEST_MODEL
+test-model: engine ## generation, KV restore and pipeline stages with SmolLM2, or with TANDEM_TEST_MODEL
 	model=$${TANDEM_TEST_MODEL:-$$(tools/smollm2.sh build)} && model=$$(realpath -e "$$model") && \
-	TANDEM_TEST_MODEL=$$model $(call gotest,model) -run '$(MODEL_TESTS)' ./node/engine/llama
+	TANDEM_TEST_MODEL=$$model $(call gotest,model) -run '$(MODEL_TESTS)' ./node/engine/llama ./node/engine/stock
 
 test-compat: build ## the flags, routes, metrics and stored data of earlier releases still work
 	python3 tools/compat/release.py --node bin/node
@@ -115,6 +115,9 @@ netlab: build ## measure: what moving KV is worth on wires of 1, 2.5 and 10 Gbit
 
 bench-peers: engine ## measure: tandem against llama-server and Ollama
 	python3 tools/bench/peers.py $(BENCH)
+
+bench-pipeline: engine ## measure: two stages at 1 Gbit/s against one node and llama.cpp RPC (as root)
+	unshare -n -m python3 tools/netlab/pipeline_bench.py --node bin/node --model "$$(tools/smollm2.sh build 360M)" $(BENCH)
 
 bench-transfer: build ## measure: KV pulls against iperf3 and plain TLS at 10 Gbit/s (as root, with iperf3)
 	go test -run '^$$' ./xfer

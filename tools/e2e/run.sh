@@ -89,6 +89,14 @@ step "kept KV under kills and damage" python tools/e2e/kvcrash.py --node "$node"
 step "a prefix larger than --kv-ram" python tools/e2e/long_prefix.py --node "$node" --tokens 4096
 step "prefix cache hits in a conversation" python tools/e2e/conversation.py --node "$node" --model "$model" --tokens 1200
 
+step "speculative decoding" python tools/e2e/speculation.py --node "$node" --model "$model" --responses 7 --rounds 0
+step "two GPUs from one command" python tools/e2e/gpus.py --node "$node"
+step "pipeline stages" python tools/e2e/pipeline.py --node "$node" --engine "$engine" --model "$model"
+
+step "stock engine: SDKs, cluster features and worker kills" python tools/e2e/engine.py --node "$node" --engine "$engine" --model "$model" --kills "${WORKER_KILLS:-6}" --tokens 4096 --threads 2
+step "stock engine: recent architectures" python tools/e2e/architectures.py --node "$node" --engine "$engine" --models "${ARCHITECTURES:-qwen35,mla}"
+step "stock engine: vision" python tools/e2e/vision.py --node "$node" --engine "$engine"
+step "stock engine: images in a cluster" python tools/e2e/vision_cluster.py --node "$node" --engine "$engine" --models qwen35
 step "engine install" python tools/e2e/engine_install.py --node "$node" --engine "$engine"
 
 step "access without a key or the secret" python tools/e2e/outsider.py --node "$node"
