@@ -58,7 +58,7 @@ func parseTarget(what, text string, port uint16) (target, error) {
 		}
 		rest, ok := strings.CutPrefix(s[end+1:], ":")
 		if !ok && s[end+1:] != "" {
-			return fail("has something after the bracket that is no port; write [::1]:9495")
+			return fail("has an invalid port after the bracket; write [::1]:9495")
 		}
 		host, portText = s[1:end], rest
 		if ok && rest == "" {
@@ -74,7 +74,7 @@ func parseTarget(what, text string, port uint16) (target, error) {
 		}
 	case strings.Count(s, ":") > 1:
 		if _, err := netip.ParseAddr(s); err != nil {
-			return fail("is no IPv6 address; with a port, write [::1]:9495")
+			return fail("is not an IPv6 address; with a port, write [::1]:9495")
 		}
 	}
 	if strings.ContainsAny(host, "[]") { // netip takes anything for a zone

@@ -33,7 +33,7 @@ func TestAddressesAsPeopleWriteThem(t *testing.T) {
 		{"box:", "", "no port after the colon"},
 		{"box:http", "", `the port "http"`},
 		{"box:99999", "", `the port "99999"`},
-		{"1:2:3", "", "no IPv6 address"},
+		{"1:2:3", "", "not an IPv6 address"},
 		{"http://box:7", "", "not host:port"},
 		{"box/7", "", "not host:port"},
 		{strings.Repeat("x", 254), "", "more than 253"},

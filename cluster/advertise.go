@@ -157,7 +157,7 @@ func advertised(ctx context.Context, given string, bound netip.AddrPort, join []
 		}
 		addr, err := t.fixed(ctx, "advertised address")
 		if err == nil && addr.Addr().IsUnspecified() {
-			err = &AddressError{What: "advertised address", Text: given, Why: "means any address; others need one"}
+			err = &AddressError{What: "advertised address", Text: given, Why: "is a wildcard; other nodes need a specific address"}
 		}
 		return addr, err
 	}
@@ -184,7 +184,7 @@ func advertised(ctx context.Context, given string, bound netip.AddrPort, join []
 	}
 	addr, ok := chooseAddr(ifaces, toJoin, routes, bound.Addr().Is4())
 	if !ok {
-		return netip.AddrPort{}, errors.New("no address of this machine can be told to others; give one with --advertise")
+		return netip.AddrPort{}, errors.New("this machine has no address to advertise; set one with --advertise")
 	}
 	return netip.AddrPortFrom(addr, bound.Port()), nil
 }

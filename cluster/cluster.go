@@ -208,7 +208,7 @@ func (c *Cluster) prepare() error {
 		return errors.Join(err, c.transport.Shutdown())
 	}
 	if c.memory, err = remember(c.cfg.DataDir); err != nil {
-		c.log.Warn("cluster: the addresses of other nodes are lost", "error", err)
+		c.log.Warn("cluster: cannot load the saved peer addresses", "error", err)
 	}
 	return nil
 }
@@ -394,7 +394,7 @@ func (c *Cluster) Remove(id member.ID) error {
 	case id == c.Self().ID:
 		return errors.New("a node cannot remove itself")
 	case known && e.present():
-		return fmt.Errorf("%s is there; stop it, or drain it, instead", e.m.Name)
+		return fmt.Errorf("%s is still running; stop it, or drain it, instead", e.m.Name)
 	}
 	c.table.remove(id)
 	c.memory.drop(id)
@@ -450,7 +450,7 @@ func (c *Cluster) spreadLoop() {
 		select {
 		case <-c.spread:
 			if err := c.update(2 * c.cfg.Pace); err != nil {
-				c.log.Debug("gossip: an update goes out later", "error", err)
+				c.log.Debug("gossip: an update is delayed", "error", err)
 			}
 		case <-c.ctx.Done():
 			return

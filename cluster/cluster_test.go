@@ -505,8 +505,8 @@ func TestCutBetweenTwo(t *testing.T) {
 	all(t, 3, n1, n2, n3)
 	third := netip.MustParseAddr("127.0.0.3")
 	c.set(func(_ string, from, to netip.Addr) bool { return from != third && to != third && from != to })
-	t.Log(n1.says("n2", "does not answer this node, only others"))
-	n2.says("n1", "does not answer this node, only others")
+	t.Log(n1.says("n2", "responds to other nodes but not to this one"))
+	n2.says("n1", "responds to other nodes but not to this one")
 	if n1.alive()+n2.alive()+n3.alive() != 9 || len(n3.Problems()) != 0 {
 		t.Errorf("n1 sees %d, n2 %d, n3 %d and says %q", n1.alive(), n2.alive(), n3.alive(), n3.Problems())
 	}

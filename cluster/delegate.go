@@ -31,7 +31,7 @@ var (
 func (d delegate) NodeMeta(int) []byte {
 	b, err := d.c.meta().encode()
 	if err != nil {
-		d.c.log.Error("gossip: this node cannot be described", "error", err)
+		d.c.log.Error("gossip: cannot encode this node's metadata", "error", err)
 	}
 	return b
 }

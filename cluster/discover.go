@@ -32,7 +32,7 @@ func (c *Cluster) announce() *announcer {
 		return nil
 	}
 	if known.Addr().IsLoopback() {
-		c.problems.set("mdns", fmt.Sprintf("this node cannot be found by mDNS: its gossip address, %s, is of this machine only; bind it to an address of the network", known))
+		c.problems.set("mdns", fmt.Sprintf("this node cannot be found by mDNS: its gossip address, %s, is loopback; bind --gossip to a network address", known))
 		return nil
 	}
 	// The host is named after the id: names of people's machines need not be unique.
@@ -71,7 +71,7 @@ func (c *Cluster) discover(ctx context.Context) (ours, others []string) {
 		return nil, nil
 	}
 	if err != nil {
-		c.problems.set("no search", fmt.Sprintf("no search by mDNS is possible: %v; give the address of another node with --join", err))
+		c.problems.set("no search", fmt.Sprintf("mDNS discovery is unavailable: %v; give the address of another node with --join", err))
 		return nil, nil
 	}
 	c.problems.clear("no search")

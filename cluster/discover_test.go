@@ -45,7 +45,7 @@ func TestNodesFindEachOtherByMDNS(t *testing.T) {
 	t.Logf("found after %v", all(t, 2, n1, n2))
 	plain := run(t, 3, withSecret(secretB), func(c *Config) { c.Announce, c.Bind = true, "0.0.0.0:0" })
 	t.Logf("one that does not look for others is found after %v", all(t, 2, plain, run(t, 4, withSecret(secretB), auto)))
-	run(t, 5, func(c *Config) { c.Join = []string{Auto} }).says("cannot be found by mDNS", "is of this machine only")
+	run(t, 5, func(c *Config) { c.Join = []string{Auto} }).says("cannot be found by mDNS", "is loopback")
 	if on := run(t, 6, func(c *Config) { c.Announce = true }); len(on.Problems()) != 0 {
 		t.Errorf("a node that only its machine can reach says %q", on.Problems())
 	}

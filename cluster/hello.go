@@ -53,7 +53,7 @@ func (c *Cluster) ask(ctx context.Context, at netip.AddrPort, k kind, complaint 
 	defer cancelDial()
 	conn, err := c.transport.dialStream(dialCtx, at.String())
 	if err != nil {
-		return mine, theirs, inWords(err, "it does not answer")
+		return mine, theirs, inWords(err, "it does not respond")
 	}
 	defer func() { _ = conn.Close() }()
 	deadline, _ := ctx.Deadline()
@@ -73,17 +73,17 @@ func (c *Cluster) ask(ctx context.Context, at netip.AddrPort, k kind, complaint 
 	}
 	f, err := readFrame(conn)
 	if err != nil {
-		return mine, theirs, inWords(err, "it accepts connections and does not answer; most likely it is not the gossip port of a node")
+		return mine, theirs, inWords(err, "it accepts connections and does not respond; most likely it is not the gossip port of a node")
 	}
 	signed := request[:len(request)-macBytes*len(mine.Keys)]
 	switch f.proven(c.cfg.Identity, signed) {
 	case proofForged:
-		return mine, theirs, errors.New("its answer does not prove the secret; something between the nodes changes what they send")
+		return mine, theirs, errors.New("its response failed authentication; traffic between the nodes is being modified")
 	case proofNone:
 		f.Code = codeSecret
 	case proofGood:
 		if f.Kind != kindAnswer || f.Nonce != mine.Nonce {
-			return mine, theirs, errors.New("its answer is to another question")
+			return mine, theirs, errors.New("its response does not match the request")
 		}
 	}
 	return mine, f.hello, nil
@@ -112,11 +112,11 @@ func (c *Cluster) answer(ctx context.Context, conn net.Conn) {
 	a.Using = c.keys.using() // judge may have gone over to one that both know
 	b, err := a.encode(c.cfg.Identity.MAC, f.raw)
 	if err != nil {
-		c.log.Error("gossip: a hello could not be answered", "from", from, "error", err)
+		c.log.Error("gossip: cannot reply to a hello", "from", from, "error", err)
 		return
 	}
 	if _, err := conn.Write(b); err != nil {
-		c.log.Debug("gossip: the answer to a hello was not taken", "from", from, "error", err)
+		c.log.Debug("gossip: the reply to a hello was not accepted", "from", from, "error", err)
 	}
 	c.note(f.hello, a, proof, from)
 }
@@ -183,16 +183,16 @@ func (c *Cluster) moved(ctx context.Context, h hello) (code, string) {
 // leadsTo says what is wrong with an address at which a node says it is, or "".
 func (c *Cluster) leadsTo(ctx context.Context, at netip.AddrPort, h hello) string {
 	if !at.IsValid() || at.Addr().IsUnspecified() || at.Port() == 0 {
-		return "it is no address"
+		return "it is not a valid address"
 	}
 	_, there, err := c.ask(ctx, at, kindCheck, codeOK, "")
 	switch {
 	case err != nil:
 		return shorten(err.Error())
 	case there.ID != h.ID:
-		return shorten(fmt.Sprintf("%s answers there", who(there.Name, there.ID, at.String())))
+		return shorten(fmt.Sprintf("%s is at that address", who(there.Name, there.ID, at.String())))
 	case there.Process != h.Process:
-		return "another process of the same node answers there"
+		return "another process with the same node id is at that address"
 	}
 	return ""
 }

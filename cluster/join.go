@@ -250,7 +250,7 @@ func (c *Cluster) failedGiven(j job, a *attempt, err error) {
 	case a.id != "" && len(c.table.present()) > 0:
 		c.problems.clear(j.key) // the list of members says who is missing
 	default:
-		c.problems.keep(j.key, fmt.Sprintf("waiting to join %s: %v; it is tried again, at least every %v", j, err, most))
+		c.problems.keep(j.key, fmt.Sprintf("waiting to join %s: %v; retrying at least every %v", j, err, most))
 	}
 }
 

@@ -26,7 +26,7 @@ func (c *Cluster) Leave(ctx context.Context) {
 		return
 	}
 	if err := c.update(c.cfg.Pace); err != nil {
-		c.log.Debug("gossip: the goodbye goes out later", "error", err)
+		c.log.Debug("gossip: the leave notice is delayed", "error", err)
 	}
 	told := make(chan struct{})
 	c.wg.Go(func() {
@@ -44,7 +44,7 @@ func (c *Cluster) Leave(ctx context.Context) {
 		within = max(time.Millisecond, min(within, time.Until(deadline)))
 	}
 	if err := c.list().Leave(within); err != nil {
-		c.log.Debug("gossip: the goodbye was only said over TCP", "error", err)
+		c.log.Debug("gossip: the leave notice was sent over TCP only", "error", err)
 	}
 }
 
@@ -57,7 +57,7 @@ func (c *Cluster) sayGoodbye() {
 		wg.Go(func() {
 			to := &memberlist.Node{Name: string(e.m.ID), Addr: e.gossip.Addr().AsSlice(), Port: e.gossip.Port()}
 			if err := c.list().SendReliable(to, message); err != nil {
-				c.log.Debug("gossip: a node was not told goodbye", "node", e.m.Name, "error", err)
+				c.log.Debug("gossip: a node did not receive the leave notice", "node", e.m.Name, "error", err)
 			}
 		})
 	}

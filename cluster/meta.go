@@ -116,7 +116,7 @@ func (m meta) appendPeers(b []byte) ([]byte, error) {
 // decodeMeta reads what another node said of itself.
 func decodeMeta(b []byte) (meta, error) {
 	if len(b) > metaMax {
-		return meta{}, fmt.Errorf("what a node says of itself has %d bytes, %d at most", len(b), metaMax)
+		return meta{}, fmt.Errorf("node metadata has %d bytes, %d at most", len(b), metaMax)
 	}
 	r := &reader{rest: b}
 	if v := r.u8(); r.err == nil && v < metaVersion {
@@ -140,7 +140,7 @@ func decodeMeta(b []byte) (meta, error) {
 		m.Peer = append(m.Peer, r.text("peer address", peerMax))
 	}
 	if r.err != nil {
-		return meta{}, fmt.Errorf("what a node says of itself: %w", r.err)
+		return meta{}, fmt.Errorf("node metadata: %w", r.err)
 	}
 	return m, nil
 }

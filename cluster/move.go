@@ -94,14 +94,14 @@ func (c *Cluster) move(from, to netip.AddrPort) {
 	c.mu.Unlock()
 	if err := c.gossip(); err != nil {
 		c.transport.told.Store(&from) // the next look tries again
-		c.problems.set("address", fmt.Sprintf("this machine's address is now %s, which other nodes cannot be told: %v", to, err))
+		c.problems.set("address", fmt.Sprintf("this machine's address is now %s, which cannot be advertised: %v", to, err))
 		return
 	}
 	if c.mdns != nil {
 		c.mdns.close()
 	}
 	c.mdns = c.announce()
-	c.log.Info("cluster: this machine has another address", "before", from.String(), "now", to.String())
+	c.log.Info("cluster: this machine's address changed", "before", from.String(), "now", to.String())
 	c.changes.add(c.Self())
 	poke(c.wake)
 }
@@ -117,7 +117,7 @@ func (c *Cluster) giveUpAddress() {
 	for _, e := range c.table.present() {
 		wg.Go(func() {
 			if _, err := c.list().Join([]string{string(e.m.ID) + "/" + e.gossip.String()}); err != nil {
-				c.log.Debug("gossip: a node was not told that the old address is given up", "node", e.m.Name, "error", err)
+				c.log.Debug("gossip: a node was not notified of the address change", "node", e.m.Name, "error", err)
 			}
 		})
 	}

@@ -115,9 +115,9 @@ func (c *Cluster) askUDP(ctx context.Context, at netip.AddrPort) error {
 		}
 	}
 	if err == nil {
-		return errors.New("what answers over UDP is not the node")
+		return errors.New("the UDP response is not from the node")
 	}
-	return inWords(err, fmt.Sprintf("no answer over UDP on port %d within %v", at.Port(), udpTries*udpAnswer))
+	return inWords(err, fmt.Sprintf("no response over UDP on port %d within %v", at.Port(), udpTries*udpAnswer))
 }
 
 // answerPacket answers a question that came over UDP, if it is proven: the sender of a

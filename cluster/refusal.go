@@ -17,7 +17,7 @@ func who(name string, id member.ID, at string) string {
 }
 
 // copied is why two processes have one node id, and what to do.
-const copied = "a data folder was copied: stop one of the two nodes, delete the file node-id in its data folder, and start it again"
+const copied = "a data directory was copied: stop one of the two nodes, delete the file node-id in its data directory, and start it again"
 
 // refusedHere is the sentence of the side that refuses: mine is what this node answers,
 // theirs what was asked, from where.
@@ -25,21 +25,21 @@ func refusedHere(theirs, mine hello, from string) string {
 	peer := who(theirs.Name, theirs.ID, from)
 	switch mine.Code {
 	case codeSecret:
-		return fmt.Sprintf("refused %s: it has another cluster secret (key %s, here %s); start it with the secret of this cluster, which is in the file secret of this node's data folder", peer, theirs.Keys[0], mine.Keys[0])
+		return fmt.Sprintf("refused %s: it has another cluster secret (key %s, here %s); start it with the secret of this cluster, which is in the file secret of this node's data directory", peer, theirs.Keys[0], mine.Keys[0])
 	case codeForged:
-		return fmt.Sprintf("refused %s: it named the key of this cluster and could not prove that it has it; something between the nodes changes what they send, or somebody is trying", peer)
+		return fmt.Sprintf("refused %s: it named the key of this cluster and could not prove that it has it; traffic is being modified, or the node is an impostor", peer)
 	case codeWire:
-		return fmt.Sprintf("refused %s: it speaks protocol versions %d to %d, this node %d to %d (program %s there, %s here); update the older one", peer, theirs.WireMin, theirs.WireMax, mine.WireMin, mine.WireMax, unknown(theirs.Version), unknown(mine.Version))
+		return fmt.Sprintf("refused %s: it speaks protocol versions %d to %d, this node %d to %d (tandem %s there, %s here); upgrade the older node", peer, theirs.WireMin, theirs.WireMax, mine.WireMin, mine.WireMax, unknown(theirs.Version), unknown(mine.Version))
 	case codeCluster:
-		return fmt.Sprintf("refused %s: it belongs to another cluster with the same secret (%s, here %s); to move it here, stop it, delete the folder raft in its data folder, and start it again", peer, theirs.Cluster, mine.Cluster)
+		return fmt.Sprintf("refused %s: it belongs to another cluster with the same secret (%s, here %s); to move it here, stop it, delete raft/ in its data directory, and start it again", peer, theirs.Cluster, mine.Cluster)
 	case codeDuplicate:
 		return fmt.Sprintf("refused %s: its node id is in use by %s; %s", peer, mine.Detail, copied)
 	case codeUnreachable:
 		return fmt.Sprintf("refused %s: the address that it advertises, %s, cannot be used: %s; start it with --advertise and an address that others reach, and open port %d for TCP and UDP there", peer, theirs.Gossip, mine.Detail, theirs.Gossip.Port())
 	case codeRotating:
-		return fmt.Sprintf("refused %s: the cluster still speaks with a secret that it does not have (key %s); give every node the new secret first", peer, mine.Using)
+		return fmt.Sprintf("refused %s: the cluster still uses a secret that it does not have (key %s); give every node the new secret first", peer, mine.Using)
 	case codeBusy:
-		return fmt.Sprintf("refused %s for now: too many nodes join at a time", peer)
+		return fmt.Sprintf("refused %s for now: too many nodes are joining", peer)
 	}
 	return ""
 }
@@ -50,25 +50,25 @@ func refusedThere(mine, theirs hello, at string) string {
 	peer := who(theirs.Name, theirs.ID, at)
 	switch theirs.Code {
 	case codeSecret:
-		return fmt.Sprintf("%s refused this node: it has another cluster secret (key %s, here %s), perhaps since it was changed while this node was away; start this node with the secret of that cluster, which is in the file secret of a member's data folder", peer, theirs.Keys[0], mine.Keys[0])
+		return fmt.Sprintf("%s refused this node: it has another cluster secret (key %s, here %s), perhaps since it was changed while this node was away; start this node with the secret of that cluster, which is in the file secret of a member's data directory", peer, theirs.Keys[0], mine.Keys[0])
 	case codeForged:
-		return fmt.Sprintf("%s refused this node: what it sent was changed on the way", peer)
+		return fmt.Sprintf("%s refused this node: the handshake was modified in transit", peer)
 	case codeWire:
-		return fmt.Sprintf("%s refused this node: it speaks protocol versions %d to %d, this node %d to %d (program %s there, %s here); update the older one", peer, theirs.WireMin, theirs.WireMax, mine.WireMin, mine.WireMax, unknown(theirs.Version), unknown(mine.Version))
+		return fmt.Sprintf("%s refused this node: it speaks protocol versions %d to %d, this node %d to %d (tandem %s there, %s here); upgrade the older node", peer, theirs.WireMin, theirs.WireMax, mine.WireMin, mine.WireMax, unknown(theirs.Version), unknown(mine.Version))
 	case codeCluster:
-		return fmt.Sprintf("%s refused this node: it belongs to another cluster with the same secret (%s, here %s); to move this node there, stop it, delete the folder raft in its data folder, and start it again", peer, theirs.Cluster, mine.Cluster)
+		return fmt.Sprintf("%s refused this node: it belongs to another cluster with the same secret (%s, here %s); to move this node there, stop it, delete raft/ in its data directory, and start it again", peer, theirs.Cluster, mine.Cluster)
 	case codeDuplicate:
 		return fmt.Sprintf("%s refused this node: its id %s is in use by %s; %s", peer, mine.ID.Short(), theirs.Detail, copied)
 	case codeWait:
-		return fmt.Sprintf("%s knows this node at another address (%s), which has to be given up first; that takes some seconds", peer, theirs.Detail)
+		return fmt.Sprintf("%s knows this node at another address (%s), which must expire first; that takes a few seconds", peer, theirs.Detail)
 	case codeUnreachable:
 		return fmt.Sprintf("%s refused this node: the address that this node advertises, %s, cannot be used from there: %s; start this node with --advertise and an address that others reach, and open port %d for TCP and UDP", peer, mine.Gossip, theirs.Detail, mine.Gossip.Port())
 	case codeRotating:
-		return fmt.Sprintf("%s refused this node: that cluster still speaks with a secret that this node does not have (key %s); give every node the new secret first", peer, theirs.Using)
+		return fmt.Sprintf("%s refused this node: that cluster still uses a secret that this node does not have (key %s); give every node the new secret first", peer, theirs.Using)
 	case codeBusy:
-		return fmt.Sprintf("%s is busy with others that join", peer)
+		return fmt.Sprintf("%s is busy with other joining nodes", peer)
 	}
-	return fmt.Sprintf("%s refused this node for a reason that this version does not know (%d); update the older of the two (program %s there, %s here)", peer, theirs.Code, unknown(theirs.Version), unknown(mine.Version))
+	return fmt.Sprintf("%s refused this node for a reason that this version does not know (%d); upgrade the older node (tandem %s there, %s here)", peer, theirs.Code, unknown(theirs.Version), unknown(mine.Version))
 }
 
 // complained is the sentence of a node that another one tells about itself.
@@ -104,5 +104,5 @@ func clockWarning(theirs hello, at string, here time.Time) string {
 	if skew.Abs() < clockSkewMax {
 		return ""
 	}
-	return fmt.Sprintf("the clock of %s is %v %s this node's; it still works, but times in logs do not fit, and from three days on connections fail: set the clocks, best with NTP", who(theirs.Name, theirs.ID, at), skew.Abs(), direction)
+	return fmt.Sprintf("the clock of %s is %v %s this node's; log timestamps will disagree, and connections fail at three days of skew: synchronize the clocks with NTP", who(theirs.Name, theirs.ID, at), skew.Abs(), direction)
 }

@@ -47,12 +47,12 @@ func TestRefusalsAreToldOnBothSides(t *testing.T) {
 			[]string{"n1", "refused this node", "another cluster secret", "start this node with the secret of that cluster"},
 		}, {
 			"another protocol", []options{wire(1, 2)}, []options{wire(3, 4)},
-			[]string{"refused n2", "versions 3 to 4, this node 1 to 2", "update the older one"},
-			[]string{"n1", "refused this node", "versions 1 to 2, this node 3 to 4", "update the older one"},
+			[]string{"refused n2", "versions 3 to 4, this node 1 to 2", "upgrade the older node"},
+			[]string{"n1", "refused this node", "versions 1 to 2, this node 3 to 4", "upgrade the older node"},
 		}, {
 			"another cluster", []options{clusterID("aaaa")}, []options{clusterID("bbbb")},
-			[]string{"refused n2", "another cluster with the same secret (bbbb, here aaaa)", "delete the folder raft"},
-			[]string{"n1", "refused this node", "another cluster with the same secret (aaaa, here bbbb)", "delete the folder raft"},
+			[]string{"refused n2", "another cluster with the same secret (bbbb, here aaaa)", "delete raft/"},
+			[]string{"n1", "refused this node", "another cluster with the same secret (aaaa, here bbbb)", "delete raft/"},
 		}, {
 			"an advertised address where nothing listens", nil, []options{advertising(closed)},
 			[]string{"refused n2", closed, "connection refused", "--advertise"},
@@ -97,8 +97,8 @@ func TestVersionsThatOverlapWork(t *testing.T) {
 func TestAdvertisedAddressThatLeadsElsewhere(t *testing.T) {
 	n1 := run(t, 1)
 	n2 := run(t, 2, joining(n1), advertising(n1.Addr().String()))
-	n1.says("refused n2", "n1 (01010101, at "+n1.Addr().String()+") answers there")
-	n2.says("refused this node", "answers there", "--advertise")
+	n1.says("refused n2", "n1 (01010101, at "+n1.Addr().String()+") is at that address")
+	n2.says("refused this node", "is at that address", "--advertise")
 }
 
 // The first node of a cluster learns that nobody can use its address from the first that
@@ -227,8 +227,8 @@ func TestRotationThatIsNotDone(t *testing.T) {
 	n2 := run(t, 2, withSecret(secretB, secretA), joining(n1))
 	all(t, 2, n1, n2)
 	n3 := run(t, 3, withSecret(secretB), joining(n2))
-	t.Log(n2.says("refused n3", "still speaks with a secret that it does not have"))
-	t.Log(n3.says("n2", "refused this node", "still speaks with a secret"))
+	t.Log(n2.says("refused n3", "still uses a secret that it does not have"))
+	t.Log(n3.says("n2", "refused this node", "still uses a secret"))
 	if n2.alive() != 2 {
 		t.Errorf("n2 sees %v", n2.Members())
 	}
@@ -322,7 +322,7 @@ func TestStartRefusesWhatCannotWork(t *testing.T) {
 		"port in use":       {bound(taken.Addr().String()), "address already in use"},
 		"bind zone":         {bound("[fe80::1%lo]:0"), "zone"},
 		"bind brackets":     {bound("[[::1]]:0"), "double brackets"},
-		"advertise nothing": {advertising("0.0.0.0"), "others need one"},
+		"advertise nothing": {advertising("0.0.0.0"), "other nodes need a specific address"},
 		"advertise name":    {advertising("no-such-name.invalid"), "no-such-name.invalid"},
 		"join port 0":       {func(c *Config) { c.Join = []string{"127.0.0.1:0"} }, "other than 0"},
 		"join nonsense":     {func(c *Config) { c.Join = []string{"a b"} }, "not host:port"},
@@ -498,7 +498,7 @@ func TestProbe(t *testing.T) {
 		t.Errorf("another secret: %+v, %v", f, err)
 	}
 	c.set(func(network string, _, _ netip.Addr) bool { return network == "udp" })
-	if f, err = ask(); err != nil || f.UDP == nil || !strings.Contains(f.UDP.Error(), "no answer over UDP on port") {
+	if f, err = ask(); err != nil || f.UDP == nil || !strings.Contains(f.UDP.Error(), "no response over UDP on port") {
 		t.Errorf("UDP is cut: %+v, %v", f, err)
 	}
 	n1.kill()

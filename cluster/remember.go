@@ -56,7 +56,7 @@ func remember(dir string) (*memory, error) {
 		return m, nil
 	}
 	if err != nil {
-		return m, fmt.Errorf("read where other nodes were: %w", err)
+		return m, fmt.Errorf("read saved peer addresses: %w", err)
 	}
 	defer func() { _ = f.Close() }()
 	m.read(f)
@@ -178,7 +178,7 @@ func (m *memory) save() error {
 	}
 	m.mu.Unlock()
 	if err := atomicfile.Write(m.path, []byte(b.String()), 0o600); err != nil {
-		return fmt.Errorf("keep where other nodes are: %w", err)
+		return fmt.Errorf("save peer addresses: %w", err)
 	}
 	return nil
 }

@@ -152,9 +152,9 @@ func (u *udpWatch) loop() {
 func (c *Cluster) unheard(e entry) string {
 	peer := who(e.m.Name, e.m.ID, e.gossip.String())
 	if _, _, err := c.ask(c.ctx, e.gossip, kindCheck, codeOK, ""); err != nil {
-		return fmt.Sprintf("%s does not answer this node, only others: it stays a member, and requests from here go to other nodes; look at cables, firewalls and routes between the two", peer)
+		return fmt.Sprintf("%s responds to other nodes but not to this one: it stays a member, and requests from here go to other nodes; check cables, firewalls and routes between the two", peer)
 	}
-	return fmt.Sprintf("%s does not answer over UDP on port %d, only over TCP: it stays a member, and changes are seen later; open UDP port %d on both sides and between them", peer, e.gossip.Port(), e.gossip.Port())
+	return fmt.Sprintf("%s does not respond over UDP on port %d, only over TCP: it stays a member, but failure detection is slower; open UDP port %d on both sides and between them", peer, e.gossip.Port(), e.gossip.Port())
 }
 
 // look asks those that have been silent and tells of those that do not answer.

@@ -131,7 +131,7 @@ type frame struct {
 	macs [][macBytes]byte
 }
 
-var errNoGossip = fmt.Errorf("what answers there is not the gossip port of a node, which is %d unless its --gossip says otherwise", DefaultPort)
+var errNoGossip = fmt.Errorf("that is not the gossip port of a node, which is %d unless its --gossip says otherwise", DefaultPort)
 
 // readFrame reads a hello. It never reads or keeps more than helloHeader + helloBodyMax
 // + macBytes for each secret.

@@ -38,7 +38,7 @@ func (r *diskRoom) take(f *os.File, from, n int64) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if used := r.used.Load(); used+n+r.margin > r.budget {
-		return fmt.Errorf("%w: %d of %d bytes are used, %d are wanted", errBudget, used, r.budget, n)
+		return fmt.Errorf("%w: %d of %d bytes are used, %d are needed", errBudget, used, r.budget, n)
 	}
 	if err := r.spare(n); err != nil {
 		return err
@@ -62,7 +62,7 @@ func (r *diskRoom) spare(n int64) error {
 		return err
 	}
 	if keep := min(size/16, diskSpareMax); free < n+keep {
-		return fmt.Errorf("%w: %d bytes are free, %d of them stay so", errNoSpace, free, keep)
+		return fmt.Errorf("%w: %d bytes are free, %d of them reserved", errNoSpace, free, keep)
 	}
 	return nil
 }

@@ -9,10 +9,10 @@ import (
 
 var (
 	// ErrNotFound says that the tiers asked do not hold the block: a miss.
-	ErrNotFound = errors.New("the block is not held")
+	ErrNotFound = errors.New("the block is not cached")
 	// ErrFull says that the file system has no room, or the tier no budget: storing
 	// stops, reading goes on.
-	ErrFull = errors.New("no room for more KV blocks on disk")
+	ErrFull = errors.New("no space for more KV blocks on disk")
 )
 
 // Record is one block to be written: its header, with tokens, and its payload of

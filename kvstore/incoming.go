@@ -14,7 +14,7 @@ var (
 	// ErrNoRoom says that no memory of the RAM tier can be freed now.
 	ErrNoRoom = errors.New("the memory for KV blocks is full")
 	// ErrOrphan says that nothing held leads to a block, so that nobody could find it.
-	ErrOrphan = errors.New("the block before it is not held")
+	ErrOrphan = errors.New("the parent block is not cached")
 	// ErrUnknownShape says that it is not known what blocks of that fingerprint look like.
 	ErrUnknownShape = errors.New("no model with that fingerprint was loaded here")
 )

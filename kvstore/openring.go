@@ -40,8 +40,8 @@ func RemoveDisk(dir string, log *slog.Logger) {
 	}
 	switch {
 	case err != nil:
-		log.Warn("the KV disk tier is off, but what was in it cannot be deleted", "dir", dir, "error", err)
+		log.Warn("the KV disk tier is off, but its contents cannot be deleted", "dir", dir, "error", err)
 	case bytes > 0:
-		log.Info("the KV disk tier is off, and what was in it is deleted", "dir", dir, "bytes", bytes)
+		log.Info("the KV disk tier is off, and its contents are deleted", "dir", dir, "bytes", bytes)
 	}
 }

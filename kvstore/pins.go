@@ -15,7 +15,7 @@ import (
 )
 
 // ErrPins says that no more can be pinned.
-var ErrPins = errors.New("too much would be pinned")
+var ErrPins = errors.New("the pin limit would be exceeded")
 
 // Pin keeps a block, and all blocks before it, from eviction until Unpin, also after
 // a restart; from RAM they may go when they are on disk. A block that the disk tier loses
@@ -58,7 +58,7 @@ func (s *Store) pin(id block.ID, later bool) error {
 		return ErrClosed
 	}
 	if _, known := s.mu.pins[id]; !known && len(s.mu.pins) >= pinsMax {
-		return fmt.Errorf("%w: %d blocks are pinned, which is the most", ErrPins, pinsMax)
+		return fmt.Errorf("%w: %d blocks are pinned, which is the maximum", ErrPins, pinsMax)
 	}
 	if err := s.pinLocked(id); err != nil && !(later && errors.Is(err, ErrNotFound)) {
 		return err
@@ -169,7 +169,7 @@ func (s *Store) writePins() error {
 	}
 	slices.Sort(lines)
 	if err := atomicfile.Write(s.pinsPath(), []byte(strings.Join(lines, "")), 0o600); err != nil {
-		return fmt.Errorf("keep the pins: %w", err)
+		return fmt.Errorf("save the pins: %w", err)
 	}
 	return nil
 }

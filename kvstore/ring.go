@@ -46,8 +46,7 @@ var errNoGeneration = errors.New("no generation is open for writing")
 
 // Ring is the disk tier: a ring of generations, each a data file with a small Badger
 // as its index, written once and dropped as a whole, because one Badger with deletes
-// does not give its space back; see docs/decisions/0011-disk-tier.md and
-// 0020-data-files.md.
+// does not give its space back; see docs/decisions/kv-storage.md.
 //
 // One goroutine, the keeper, prepares, seals and drops generations, off the path
 // of writing and reading. Whoever holds the pen writes.
@@ -159,7 +158,7 @@ func (r *Ring) store(ctx context.Context, batch []Record) error {
 		case <-r.ctx.Done():
 			return errRingClosed
 		case <-ctx.Done():
-			return fmt.Errorf("waiting for room on disk: %w", context.Cause(ctx))
+			return fmt.Errorf("waiting for disk space: %w", context.Cause(ctx))
 		}
 	}
 }

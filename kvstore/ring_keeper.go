@@ -188,7 +188,7 @@ func (r *Ring) dropAside() bool {
 
 func (r *Ring) removed(err error) {
 	if err != nil {
-		r.log.Warn("the KV disk tier cannot delete a folder", "err", err)
+		r.log.Warn("the KV disk tier cannot delete a directory", "err", err)
 	}
 }
 

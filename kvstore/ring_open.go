@@ -78,11 +78,11 @@ func lockFolder(dir string) (*os.File, error) {
 	}
 	locked, err := lockFile(f)
 	if err == nil && !locked {
-		err = errors.New("another process is using it; give each node its own folder")
+		err = errors.New("another process is using it; give each node its own directory")
 	}
 	if err != nil {
 		f.Close()
-		return nil, fmt.Errorf("KV disk tier: folder %s: %w", dir, err)
+		return nil, fmt.Errorf("KV disk tier: directory %s: %w", dir, err)
 	}
 	return f, nil
 }

@@ -19,7 +19,7 @@ var (
 	// ErrClosed says that the store was closed.
 	ErrClosed = errors.New("the KV store is closed")
 	// ErrInUse says that another process has the directory open.
-	ErrInUse = errors.New("another process uses this folder of KV blocks")
+	ErrInUse = errors.New("another process uses this directory of KV blocks")
 )
 
 // Store holds KV blocks in RAM and on disk. It is safe for concurrent use.

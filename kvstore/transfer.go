@@ -157,7 +157,7 @@ func (s *Store) Import(ctx context.Context, r io.Reader) (Imported, error) {
 	in := importer{store: s, r: bufio.NewReaderSize(r, exportBuffer)}
 	magic := make([]byte, len(exportMagic))
 	if _, err := io.ReadFull(in.r, magic); err != nil || string(magic) != exportMagic {
-		return in.out, fmt.Errorf("import KV blocks: %w: this is not a file that export wrote", block.ErrInvalid)
+		return in.out, fmt.Errorf("import KV blocks: %w: this is not a KV export file", block.ErrInvalid)
 	}
 	for {
 		more, err := in.next(ctx)

@@ -108,7 +108,7 @@ func (l *Link) OpenBulk(ctx context.Context, to member.ID, service string, way T
 	case way == QUIC && l.cfg.TCPOnly:
 		return nil, fmt.Errorf("open %s: node %s does not use QUIC", service, l.cfg.Self.Short())
 	case l.cfg.Versions.Max < bulkVersion:
-		return nil, fmt.Errorf("open %s: node %s speaks %v, which has no connections for data", service, l.cfg.Self.Short(), l.cfg.Versions)
+		return nil, fmt.Errorf("open %s: node %s speaks %v, which has no data connections", service, l.cfg.Self.Short(), l.cfg.Versions)
 	}
 	return l.openLane(ctx, to, service, bulkKey{way, lane(number) + 1})
 }
@@ -168,7 +168,7 @@ func (l *Link) laneLocked(to member.ID, key bulkKey, now time.Time) (*conn, *att
 func (p *peer) bulkErrorLocked(way Transport, now time.Time) error {
 	if c := p.bestLocked(now); c != nil && c.version < bulkVersion {
 		return &RefusedError{Peer: p.id, Addr: c.sess.remote().String(), Code: CodeVersion,
-			Text: fmt.Sprintf("its program %s speaks wire version %d, which has no connections for data: update it", c.theirs.Program, c.version)}
+			Text: fmt.Sprintf("it runs tandem %s with protocol version %d, which has no data connections: upgrade it", c.theirs.Program, c.version)}
 	}
 	if f := p.bulkFailed[way]; now.Before(f.until) {
 		return f.err
@@ -247,7 +247,7 @@ func (p *peer) dialledLocked(instance uint64) (n int) {
 
 func bulkRefusal(l *Link, peer member.ID, addr string) *RefusedError {
 	return &RefusedError{Peer: peer, Addr: addr, Code: CodeBusy,
-		Text: fmt.Sprintf("node %s has %d connections for data to node %s, the most that it takes: use those", peer.Short(), bulkConnsMax, l.cfg.Self.Short())}
+		Text: fmt.Sprintf("node %s has %d data connections to node %s, which is the limit: reuse them", peer.Short(), bulkConnsMax, l.cfg.Self.Short())}
 }
 
 // placeBulkLocked puts a connection for data into its place. Those that said hello at

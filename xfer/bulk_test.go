@@ -129,8 +129,8 @@ func TestBulkVersions(t *testing.T) {
 		{"N and N", Versions{2, 3}, Versions{2, 3}, ""},
 		{"N and N-1", Versions{2, 3}, Versions{1, 2}, ""},
 		{"N-1 and N", Versions{1, 2}, Versions{2, 3}, ""},
-		{"lanes and none", Versions{1, 2}, Versions{1, 1}, "update"},
-		{"none and lanes", Versions{1, 1}, Versions{1, 2}, "has no connections for data"},
+		{"lanes and none", Versions{1, 2}, Versions{1, 1}, "upgrade"},
+		{"none and lanes", Versions{1, 1}, Versions{1, 2}, "has no data connections"},
 	}
 	for _, tt := range tests {
 		for _, way := range []Transport{QUIC, TCP} {
@@ -240,7 +240,7 @@ func TestBulkConnectionLimit(t *testing.T) {
 	}
 	for _, way := range []Transport{QUIC, TCP} {
 		_, err := dial(way, 1)
-		wantRefused(t, err, CodeBusy, "16 connections for data", "the most that it takes")
+		wantRefused(t, err, CodeBusy, "16 data connections", "which is the limit")
 	}
 	// A connection for control is none of them.
 	if _, err := a.Probe(within(t, 5*time.Second), nodeID(2)); err != nil {

@@ -115,7 +115,7 @@ func (c *conn) lostWith(err error) *PeerLostError {
 	case errors.As(err, &application) && application.Remote:
 		return c.lostBecause("it closed the connection: "+application.ErrorMessage, err)
 	case errors.As(err, &reset):
-		return c.lostBecause("it does not know the connection; it was started again", err)
+		return c.lostBecause("it does not know the connection; it was restarted", err)
 	case errors.Is(err, io.EOF):
 		return c.lostBecause("it closed the connection", err)
 	}
@@ -192,7 +192,7 @@ func (c *conn) awaitPlace(ctx context.Context, service string) error {
 	case <-c.ctx.Done():
 		return context.Cause(c.ctx)
 	case <-ctx.Done():
-		return fmt.Errorf("open %s of node %s: %d streams are open, the most that it takes: %w", service, c.peer.Short(), cap(c.places), context.Cause(ctx))
+		return fmt.Errorf("open %s of node %s: %d streams are open, which is its limit: %w", service, c.peer.Short(), cap(c.places), context.Cause(ctx))
 	}
 }
 
@@ -318,7 +318,7 @@ func (c *conn) serve(s *Stream) {
 	s.mu.Unlock()
 	handler := c.link.handler(h.Service)
 	if handler == nil {
-		text := fmt.Sprintf("node %s (program %s) has no service %q: update the older program", c.link.cfg.Self.Short(), c.link.cfg.Program, h.Service)
+		text := fmt.Sprintf("node %s (tandem %s) has no service %q: upgrade the older node", c.link.cfg.Self.Short(), c.link.cfg.Program, h.Service)
 		s.cancelWith(net.ErrClosed, CodeNoService, text)
 		return
 	}

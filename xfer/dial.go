@@ -77,7 +77,7 @@ func flat(err error) []error {
 // noteFallback remembers that a peer is reached by TCP only. That is said once, and only
 // if QUIC fails twice: a way that comes back during the first attempt shows the same.
 func (l *Link) noteFallback(p *peer, addr string, cause error) {
-	text := fmt.Sprintf("node %s at %s does not answer by QUIC, so TLS over TCP is used, which works as well but slower on bad links: let UDP with the same port number pass (%v)", p.id.Short(), addr, cause)
+	text := fmt.Sprintf("node %s at %s does not respond over QUIC, so TLS over TCP is used, which is slower on lossy links: allow UDP on the same port (%v)", p.id.Short(), addr, cause)
 	l.mu.Lock()
 	p.quicError = text
 	p.quicFails++
@@ -203,7 +203,7 @@ func (l *Link) tried(ctx context.Context, what, err error, to member.ID, addr st
 		return fmt.Errorf("%w: %w", what, errNobody)
 	}
 	if ctx.Err() != nil {
-		return fmt.Errorf("%w: no answer", what)
+		return fmt.Errorf("%w: no response", what)
 	}
 	return fmt.Errorf("%w: %w", what, err)
 }

@@ -58,7 +58,7 @@ func (l *Link) greetDialled(ctx context.Context, sess session, kind Transport, n
 		return nil, refuse(sess, control, err)
 	}
 	if f.Hello.Lane != n {
-		return nil, protocolErrorf("lane %d in answer to a hello of lane %d", f.Hello.Lane, n)
+		return nil, protocolErrorf("lane %d in response to a hello of lane %d", f.Hello.Lane, n)
 	}
 	c := newConn(l, peer, kind, n, sess, control, true, f.Hello)
 	c.version, c.stamp = version, stamp
@@ -126,13 +126,13 @@ func (l *Link) judge(h hello, n lane, peer member.ID, addr string) (version uint
 	switch {
 	case h.Node == l.cfg.Self:
 		refused.Code = CodeSameID
-		refused.Text = fmt.Sprintf("both nodes have the id %s, as a copied data folder has: delete the file node-id in one of them and start that node again", h.Node)
+		refused.Text = fmt.Sprintf("both nodes have the id %s, probably from a copied data directory: delete the file node-id in one of them and restart that node", h.Node)
 	case h.Node != peer:
 		refused.Code = CodeIdentity
 		refused.Text = fmt.Sprintf("its hello says node %s, its certificate node %s: start it again", h.Node.Short(), peer.Short())
 	case !common:
 		refused.Code = CodeVersion
-		refused.Text = fmt.Sprintf("node %s (program %s) speaks %v, node %s (program %s) %v: update the older program", self, l.cfg.Program, ours, h.Node.Short(), h.Program, h.Versions)
+		refused.Text = fmt.Sprintf("node %s (tandem %s) speaks %v, node %s (tandem %s) %v: upgrade the older node", self, l.cfg.Program, ours, h.Node.Short(), h.Program, h.Versions)
 	default:
 		return version, nil
 	}
@@ -220,5 +220,5 @@ func certificateText(err error) string {
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
 		return fmt.Sprintf("its certificate is not valid now (%v): set the clocks of both nodes", err)
 	}
-	return fmt.Sprintf("the certificates do not fit (%v): give both nodes the same --secret and set their clocks", err)
+	return fmt.Sprintf("certificate validation failed (%v): give both nodes the same --secret and set their clocks", err)
 }

@@ -43,8 +43,8 @@ func TestVersions(t *testing.T) {
 					}
 					return
 				}
-				wantRefused(t, err, CodeVersion, "7.1", "6.0", tt.a.String(), tt.b.String(), "update the older program")
-				until(t, "the reason in the log there", 2*time.Second, func() bool { return log.count("update the older program") == 1 })
+				wantRefused(t, err, CodeVersion, "7.1", "6.0", tt.a.String(), tt.b.String(), "upgrade the older node")
+				until(t, "the reason in the log there", 2*time.Second, func() bool { return log.count("upgrade the older node") == 1 })
 			})
 		}
 	}

@@ -21,9 +21,9 @@ type Versions struct{ Min, Max uint16 }
 
 func (v Versions) String() string {
 	if v.Min == v.Max {
-		return fmt.Sprintf("wire version %d", v.Min)
+		return fmt.Sprintf("protocol version %d", v.Min)
 	}
-	return fmt.Sprintf("wire versions %d to %d", v.Min, v.Max)
+	return fmt.Sprintf("protocol versions %d to %d", v.Min, v.Max)
 }
 
 // common is the highest version in both ranges.
@@ -79,7 +79,7 @@ func readHello(r *reader) hello {
 	h.Idle = time.Duration(r.uint32()) * time.Millisecond
 	h.Cluster = r.text(int(r.uint8()), clusterBytesMax, "the cluster")
 	node := r.text(int(r.uint8()), 2*16, "the node id")
-	h.Program = r.text(int(r.uint8()), programBytesMax, "the program version")
+	h.Program = r.text(int(r.uint8()), programBytesMax, "the tandem version")
 	if len(r.b) > 0 {
 		h.Lane = lane(r.uint8())
 	}
@@ -91,7 +91,7 @@ func readHello(r *reader) hello {
 	case err != nil:
 		r.fault = err.Error()
 	case h.Versions.Min == 0 || h.Versions.Min > h.Versions.Max:
-		r.fault = fmt.Sprintf("wire versions %d to %d", h.Versions.Min, h.Versions.Max)
+		r.fault = fmt.Sprintf("protocol versions %d to %d", h.Versions.Min, h.Versions.Max)
 	case h.Streams == 0:
 		r.fault = "no stream is accepted"
 	case h.Lane > lanesMax:

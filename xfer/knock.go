@@ -23,7 +23,7 @@ const (
 )
 
 // errNobody is why a connection by QUIC is lost or cannot be made.
-var errNobody = errors.New("no program listens there")
+var errNobody = errors.New("nothing listens at that address")
 
 // knock tells whether TCP is answered at an address, and whether it is refused; neither, if
 // nothing comes back in time.
@@ -78,7 +78,7 @@ func (l *Link) bury(c *conn) {
 	}
 	l.mu.Unlock()
 	for _, c := range append(conns, c) { // once is enough
-		c.fail(c.lostBecause("its program has ended", errNobody), nil)
+		c.fail(c.lostBecause("its process has exited", errNobody), nil)
 	}
 }
 

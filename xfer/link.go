@@ -329,7 +329,7 @@ func (l *Link) Drop(id member.ID) {
 // since the secrets that it knows have changed. New streams take a new connection at once;
 // those that are open have some time to end, and are then lost with their connection.
 func (l *Link) Renew(within time.Duration) {
-	const why = "the secret of the cluster was changed, and a new connection is there"
+	const why = "the connection was replaced after a secret rotation"
 	accepted := l.cfg.Identity.ServerTLS().VerifyConnection
 	l.mu.Lock()
 	var old []*conn

@@ -283,7 +283,7 @@ func TestRestartIsNoticed(t *testing.T) {
 			mustCall(t, second, a.cfg.Self)
 			_, err := toFirst.Read(make([]byte, 1))
 			var lost *PeerLostError
-			if !errors.As(err, &lost) || !strings.Contains(lost.Why, "started again") {
+			if !errors.As(err, &lost) || !strings.Contains(lost.Why, "restarted") {
 				t.Errorf("%v", err)
 			}
 			if err := WriteMessage(s, []byte("x")); err != nil {
@@ -313,12 +313,12 @@ func TestFallbackAndBack(t *testing.T) {
 	if p.Transport != TCP || !strings.Contains(p.Fallback, "UDP") || !strings.Contains(p.Fallback, r.addr()) {
 		t.Errorf("status %+v", p)
 	}
-	until(t, "a warning", 10*time.Second, func() bool { return log.count("does not answer by QUIC") == 1 })
+	until(t, "a warning", 10*time.Second, func() bool { return log.count("does not respond over QUIC") == 1 })
 	timer := time.NewTimer(quick.QUIC + 2*quick.Retry) // one more attempt
 	<-timer.C
 	a.Drop(nodeID(9)) // of a peer that nobody knows
 	mustCall(t, a, b.cfg.Self)
-	if n := log.count("does not answer by QUIC"); n != 1 {
+	if n := log.count("does not respond over QUIC"); n != 1 {
 		t.Errorf("%d warnings", n)
 	}
 	r.set(func(r *relay) { r.cutUDP = false })
@@ -573,7 +573,7 @@ func TestRenew(t *testing.T) {
 		}
 		for _, s := range []*Stream{control, data} {
 			var lost *PeerLostError
-			if _, err := ReadMessage(s, 100); !errors.As(err, &lost) || !strings.Contains(err.Error(), "the secret of the cluster was changed") {
+			if _, err := ReadMessage(s, 100); !errors.As(err, &lost) || !strings.Contains(err.Error(), "after a secret rotation") {
 				t.Errorf("an old stream ended with %v", err)
 			}
 		}

@@ -197,7 +197,7 @@ func (l *Link) adopt(c *conn) error {
 	recovered := wasDown && p.quicFails == 0
 	l.mu.Unlock()
 	for _, old := range stale {
-		old.fail(old.lostBecause("it was started again", nil), nil)
+		old.fail(old.lostBecause("it was restarted", nil), nil)
 	}
 	if refused != nil {
 		c.fail(refused, &frame{Type: frameBye, Code: refused.Code, Text: refused.Text})

@@ -112,9 +112,9 @@ type PullError struct {
 
 func (e *PullError) Error() string {
 	text := map[Outcome]string{
-		PullMissing: "the holder has no more of the blocks", PullBusy: "the holder gives as much as it can to others", PullVersion: "the versions do not fit",
-		PullMismatch: "the KV of the model is another one there", PullRefused: "it refused", PullNoRoom: "there is no memory for more blocks",
-		PullDamaged: "a block did not verify", PullUnknown: "blocks of that shape are not known here", PullLost: "the holder is gone", PullCancelled: "it was cancelled", PullLate: "others were faster",
+		PullMissing: "the source node has no more of the blocks", PullBusy: "the source node is at its transfer limit", PullVersion: "the protocol versions are incompatible",
+		PullMismatch: "the source node's KV fingerprint differs", PullRefused: "it refused", PullNoRoom: "there is no memory for more blocks",
+		PullDamaged: "a block did not verify", PullUnknown: "blocks of that shape are not known here", PullLost: "the source node is unreachable", PullCancelled: "it was cancelled", PullLate: "others were faster",
 	}[e.Outcome]
 	if e.Err != nil {
 		return text + ": " + e.Err.Error()
@@ -159,7 +159,7 @@ func decodePull(b []byte) (way PullWay, wait time.Duration, ids []block.ID, err 
 		return 0, 0, nil, fmt.Errorf("a pull of %d bytes; at least %d", len(b), pullHeadBytes)
 	}
 	if b[0] != pullVersion {
-		return 0, 0, nil, &PullError{PullVersion, fmt.Errorf("pull version %d; allowed: %d: update the older program", b[0], pullVersion)}
+		return 0, 0, nil, &PullError{PullVersion, fmt.Errorf("unsupported KV pull version %d (supported: %d); upgrade the older node", b[0], pullVersion)}
 	}
 	way = PullWay(b[1])
 	wait = time.Duration(binary.BigEndian.Uint32(b[4:])) * time.Millisecond
@@ -167,7 +167,7 @@ func decodePull(b []byte) (way PullWay, wait time.Duration, ids []block.ID, err 
 	rest := b[pullHeadBytes:]
 	switch {
 	case way >= pullWays:
-		return 0, 0, nil, &PullError{PullVersion, fmt.Errorf("a pull by way %d; the ways are 0 to %d: update the older program", way, pullWays-1)}
+		return 0, 0, nil, &PullError{PullVersion, fmt.Errorf("unsupported KV transfer mode %d (supported: 0-%d); upgrade the older node", way, pullWays-1)}
 	case wait > PullWaitMax:
 		return 0, 0, nil, fmt.Errorf("a pull that waits %v; at most %v", wait, PullWaitMax)
 	case n < 1 || n > PullBlocksMax:

@@ -565,7 +565,7 @@ func TestPullRefusesWhatIsNoPull(t *testing.T) {
 		return out
 	}
 	for name, data := range map[string][]byte{
-		"at least": good[:5], "pull version 9": change(0, 9), "a pull by way 7": change(1, 7), "a pull that waits": change(4, 0xff), "a pull of 4294967295": change(8, 0xff, 0xff, 0xff, 0xff),
+		"at least": good[:5], "pull version 9": change(0, 9), "unsupported KV transfer mode 7": change(1, 7), "a pull that waits": change(4, 0xff), "a pull of 4294967295": change(8, 0xff, 0xff, 0xff, 0xff),
 		"a pull of 0": change(8, 0, 0, 0, 0), "bytes of ids": good[:len(good)-1],
 	} {
 		if _, _, _, err := decodePull(data); err == nil || !strings.Contains(err.Error(), name) {

@@ -72,7 +72,7 @@ func servePull(h Holder, l Lender, served func(blocks int, bytes int64), lease t
 		case places <- struct{}{}:
 			defer func() { <-places }()
 		default:
-			return endPull(s, PullBusy, fmt.Sprintf("%d pulls are served, the most at once", PullsMax))
+			return endPull(s, PullBusy, fmt.Sprintf("%d pulls are in progress, which is the limit", PullsMax))
 		}
 		g := &giver{holder: h, s: s, served: served}
 		if l != nil && way != PullBytes {
@@ -232,7 +232,7 @@ func (l *lent) listen(s *Stream, lease time.Duration, served func(int, int64)) e
 		case err != nil && l.over.Load():
 			return nil
 		case isTimeout(err):
-			return fmt.Errorf("the puller did not say for %v that it still reads: its lease is over", lease)
+			return fmt.Errorf("the receiver did not renew its lease for %v, so it expired", lease)
 		case err != nil:
 			return err
 		}
@@ -245,10 +245,10 @@ func (l *lent) listen(s *Stream, lease time.Duration, served func(int, int64)) e
 				l.back(one)
 				<-l.places
 			default:
-				return errors.New("the puller has read a block that was not lent")
+				return errors.New("the receiver acknowledged a block that was not leased")
 			}
 		default:
-			return fmt.Errorf("the puller said %#x, which means nothing", word[0])
+			return fmt.Errorf("the receiver sent the unknown message %#x", word[0])
 		}
 	}
 }

@@ -226,7 +226,7 @@ func (c *collector) failure(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return &PullError{PullCancelled, context.Cause(ctx)}
 	}
-	return &PullError{PullMissing, errors.New("nobody holds them")}
+	return &PullError{PullMissing, errors.New("no node has the blocks")}
 }
 
 // dropRest gives back what cannot be used: a block before it is missing.

@@ -386,7 +386,7 @@ func readVerdict(r io.Reader) error {
 	}
 	n := binary.BigEndian.Uint16(head[1:])
 	if n > pullTextMax {
-		return &PullError{PullDamaged, fmt.Errorf("an end with %d bytes of text; at most %d", n, pullTextMax)}
+		return &PullError{PullDamaged, fmt.Errorf("an end frame with %d bytes of text; at most %d", n, pullTextMax)}
 	}
 	text := make([]byte, n)
 	if _, err := io.ReadFull(r, text); err != nil {
@@ -399,6 +399,6 @@ func readVerdict(r io.Reader) error {
 		if o.Said() {
 			return &PullError{o, errors.New(string(text))}
 		}
-		return &PullError{PullDamaged, fmt.Errorf("an end that means nothing: %d %.64q", head[0], text)}
+		return &PullError{PullDamaged, fmt.Errorf("an end frame with an unknown outcome: %d %.64q", head[0], text)}
 	}
 }

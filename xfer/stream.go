@@ -134,7 +134,7 @@ func pastErr(by time.Time) error {
 // stream and may be late.
 func (s *Stream) readVerdict() error {
 	if !s.await(s.finished) {
-		s.reject("a stream ended and nothing said why")
+		s.reject("a stream ended without a reason")
 		return s.failureNow()
 	}
 	s.mu.Lock()
@@ -227,7 +227,7 @@ func (s *Stream) writeVerdict(err error) error {
 		return os.ErrDeadlineExceeded
 	}
 	if !s.await(s.stopped) {
-		s.reject(fmt.Sprintf("a write failed and nothing said why: %v", err))
+		s.reject(fmt.Sprintf("a write failed for an unknown reason: %v", err))
 	}
 	return s.writeError()
 }

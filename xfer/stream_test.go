@@ -394,7 +394,7 @@ func TestOpenAsContextEnds(t *testing.T) {
 			s, err := c.open(&endingContext{Context: ended}, "echo", 0)
 			if err == nil {
 				s.Close()
-			} else if !errors.Is(err, context.Canceled) || strings.Contains(err.Error(), "the most that it takes") {
+			} else if !errors.Is(err, context.Canceled) || strings.Contains(err.Error(), "which is its limit") {
 				t.Fatalf("places are free: %v", err)
 			}
 		}

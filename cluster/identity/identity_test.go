@@ -164,8 +164,8 @@ func TestRefusalsSayWhy(t *testing.T) {
 	}{
 		{"secret", mustNew(t, secretB, node2), "", ErrWrongSecret, "made with another cluster secret"},
 		{"id", mustNew(t, secretA, node2), node3, ErrWrongNode, "the node there is 11111111, not 33333333"},
-		{"clock ahead", at(30, node2), "", ErrClock, "set both clocks"},
-		{"clock behind", at(-30, node2), "", ErrClock, "set both clocks"},
+		{"clock ahead", at(30, node2), "", ErrClock, "synchronize both clocks"},
+		{"clock behind", at(-30, node2), "", ErrClock, "synchronize both clocks"},
 		{"a day ahead", at(1, node2), "", nil, ""},
 		{"a day behind", at(-1, node2), "", nil, ""},
 	} {

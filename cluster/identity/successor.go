@@ -29,7 +29,7 @@ func Successor(secret string) (string, error) {
 		return "", err
 	}
 	if changes(secret) == changesMax {
-		return "", fmt.Errorf("the cluster's secret was changed %d times, which is as often as it can be", changesMax)
+		return "", fmt.Errorf("the cluster's secret was changed %d times, which is the limit", changesMax)
 	}
 	return fmt.Sprintf("%d_%s_%s", changes(secret)+1, rand.Text(), keyIDText.EncodeToString(k.block[:])), nil
 }

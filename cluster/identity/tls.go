@@ -122,7 +122,7 @@ func (i *Identity) verify(secrets ring, s tls.ConnectionState) (member.ID, error
 		return "", &refusal{fmt.Sprintf("the certificate of the other side (%s) was made with another cluster secret than the one of this node (key %s): start both with the same secret", id.Short(), secrets[0].id), ErrWrongSecret}
 	}
 	if now.Before(cert.NotBefore) || now.After(cert.NotAfter) {
-		return "", &refusal{fmt.Sprintf("the clock of %s is too far from this node's (its certificate is good from %s to %s, here it is %s): set both clocks, best with NTP",
+		return "", &refusal{fmt.Sprintf("the clock of %s is too far from this node's (its certificate is valid from %s to %s, local time is %s): synchronize both clocks with NTP",
 			id.Short(), cert.NotBefore.Format(time.RFC3339), cert.NotAfter.Format(time.RFC3339), now.UTC().Format(time.RFC3339)), ErrClock}
 	}
 	return id, i.usable(secrets, cert)

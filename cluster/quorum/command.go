@@ -76,7 +76,7 @@ func decodeCommand(data []byte) (command, error) {
 		return c, fmt.Errorf("command: %w", err)
 	}
 	if head.Version != commandVersion {
-		return c, fmt.Errorf("%w: %d; this program knows %d", errCommandVersion, head.Version, commandVersion)
+		return c, fmt.Errorf("%w: %d; this node supports %d", errCommandVersion, head.Version, commandVersion)
 	}
 	if err := decodeStrict(data, &c); err != nil {
 		return c, fmt.Errorf("command: %w", err)

@@ -20,7 +20,7 @@ func seal(body []byte) []byte {
 
 func unseal(sealed []byte) ([]byte, error) {
 	if len(sealed) < 4 || binary.BigEndian.Uint32(sealed) != crc32.Checksum(sealed[4:], castagnoli) {
-		return nil, errors.New("checksum does not fit")
+		return nil, errors.New("checksum mismatch")
 	}
 	return sealed[4:], nil
 }

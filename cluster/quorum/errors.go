@@ -9,17 +9,17 @@ import (
 )
 
 // ErrClosed is returned after Close.
-var ErrClosed = errors.New("the cluster's agreement is closed on this node")
+var ErrClosed = errors.New("Raft is stopped on this node")
 
 // ErrUncertain marks a change of which it is not known whether it was made: its
 // leader was lost after it had been asked. Look at State, or ask again.
-var ErrUncertain = errors.New("the change may or may not have been made: the leader was lost while it was under way")
+var ErrUncertain = errors.New("the change may or may not have been made: the leader was lost before confirming it")
 
 // ErrBusy is returned when too many changes wait already.
-var ErrBusy = errors.New("too many changes are under way; try again")
+var ErrBusy = errors.New("too many changes are in progress; try again")
 
 // ErrInUse is returned by Start for the folder of another node that runs.
-var ErrInUse = errors.New("a running node uses this folder")
+var ErrInUse = errors.New("a running node uses this directory")
 
 // ErrHasQuorum is returned by Quorum.Recover where a majority answers.
 var ErrHasQuorum = errors.New("this cluster has a quorum")

@@ -75,7 +75,7 @@ func TestStalledDiskOfALeaderBlocksNobody(t *testing.T) {
 			return l != "" && l != old.id
 		})
 		t.Logf("another leader after %s", took)
-		if why := old.q.Status().Why; !strings.Contains(why, "has not answered") {
+		if why := old.q.Status().Why; !strings.Contains(why, "has not responded") {
 			t.Errorf("why %q", why)
 		}
 		rest[0].change(Change{Pin: "goes on"})
@@ -393,12 +393,12 @@ func TestHelloKeepsStrangersOut(t *testing.T) {
 			want string
 		}{
 			{"of the same realm", nodes[1], good, ""},
-			{"an incarnation that is gone", nodes[1], change(good, func(h *hello) { h.To = "0000" }), "lost the folder"},
+			{"an incarnation that is gone", nodes[1], change(good, func(h *hello) { h.To = "0000" }), "lost the Raft state"},
 			{"another cluster", nodes[1], change(good, func(h *hello) { h.Cluster = "x" }), "another cluster"},
 			{"another generation", nodes[1], change(good, func(h *hello) { h.Generation++ }), "another generation"},
 			{"another version", nodes[1], change(good, func(h *hello) { h.Version = 2 }), "same version"},
-			{"a candidate that knows the old folder", waits, change(newcomer, func(h *hello) { h.To = good.To }), "lost the folder"},
-			{"no cluster", waits, change(newcomer, func(h *hello) { h.realm = realm{} }), "lost the folder"},
+			{"a candidate that knows the old folder", waits, change(newcomer, func(h *hello) { h.To = good.To }), "lost the Raft state"},
+			{"no cluster", waits, change(newcomer, func(h *hello) { h.realm = realm{} }), "lost the Raft state"},
 			{"who was told to let it in", waits, newcomer, ""},
 		} {
 			if _, got := tt.to.q.welcome(nil, tt.h); tt.want == "" && got != "" || !strings.Contains(got, tt.want) {

@@ -25,12 +25,12 @@ func openFolder(c Config, logger *slog.Logger) (*store, error) {
 	}
 	m, err := readMemo(c.Dir)
 	if err != nil {
-		logger.Warn("cannot read the second record of the cluster's state", "dir", c.Dir, "error", err)
+		logger.Warn("cannot read the backup record of the Raft state", "dir", c.Dir, "error", err)
 	}
 	path := filepath.Join(c.Dir, storeFile)
 	s, err := openStore(path, logger, c.fault)
 	if err == nil && s.who().Self != "" && s.who().Self != c.Self {
-		err = fmt.Errorf("%w of node %s: the data folder was copied, or its file node-id deleted", errForeign, s.who().Self)
+		err = fmt.Errorf("%w of node %s: the data directory was copied, or its file node-id deleted", errForeign, s.who().Self)
 		s.close()
 	}
 	if errors.Is(err, errDamaged) || errors.Is(err, errForeign) {
@@ -38,7 +38,7 @@ func openFolder(c Config, logger *slog.Logger) (*store, error) {
 		if asideErr != nil {
 			return nil, errors.Join(err, asideErr)
 		}
-		logger.Error("the store of the cluster's state cannot be used and has been set aside; this node forgets its part and is let in anew", "error", err, "where", where)
+		logger.Error("the Raft store is unusable and has been set aside; this node will rejoin the cluster", "error", err, "where", where)
 		s, err = openStore(path, logger, c.fault)
 	}
 	if err != nil {
@@ -61,7 +61,7 @@ func (s *store) settle(c Config, m memo, logger *slog.Logger) error {
 	switch others := m.others(c.Self); {
 	case others:
 		id.Lost = true
-		logger.Warn("this node lost its part of the cluster's state and waits until the others let it in", "cluster", m.Cluster)
+		logger.Warn("this node lost its Raft state and is waiting to be readmitted", "cluster", m.Cluster)
 		return s.become(id)
 	case c.Join && m.Cluster == "":
 		return s.become(id)

@@ -55,7 +55,7 @@ func (f *fsm) preload(m *machine) {
 func (f *fsm) Apply(l *raft.Log) any {
 	c, err := decodeCommand(l.Data)
 	if err != nil {
-		f.logger.Warn("ignored an entry of the cluster's log that this program does not understand; nodes of different versions may show different states", "index", l.Index, "error", err)
+		f.logger.Warn("ignored a Raft log entry that this version does not understand; nodes of different versions may show different states", "index", l.Index, "error", err)
 		return err
 	}
 	if err := f.machine.apply(c); err != nil {
@@ -115,7 +115,7 @@ func decodeMachine(data []byte) (*machine, error) {
 		return nil, fmt.Errorf("state: %w", err)
 	}
 	if f.Version != machineVersion {
-		return nil, fmt.Errorf("state of version %d; this program knows %d", f.Version, machineVersion)
+		return nil, fmt.Errorf("state of version %d; this node supports %d", f.Version, machineVersion)
 	}
 	if f.Machine == nil {
 		return nil, errors.New("state: it is empty")

@@ -71,7 +71,7 @@ func (q *Quorum) leave(ctx context.Context, temporary bool) error {
 			}
 		}
 		if !pause(ctx, q.cfg.Heartbeat/20) {
-			return fmt.Errorf("the others did not let this node go in time, so it stays a voter: %w", errors.Join(err, ctx.Err()))
+			return fmt.Errorf("this node's removal was not confirmed in time, so it stays a voter: %w", errors.Join(err, ctx.Err()))
 		}
 	}
 }

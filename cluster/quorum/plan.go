@@ -78,9 +78,9 @@ func planRemovals(in planInput) *step {
 		case in.gone[id] >= in.deadAfter:
 			return &step{action: actRemove, id: id, temporary: stopped, why: fmt.Sprintf("it has been gone for %s", in.gone[id].Round(time.Second))}
 		case in.nodes[id] == "":
-			return &step{action: actRemove, id: id, why: "it is not known which folder it has"}
+			return &step{action: actRemove, id: id, why: "the identity of its Raft store is unknown"}
 		case heard && here(in.members, id) && c.Incarnation != in.nodes[id]:
-			return &step{action: actRemove, id: id, why: "it lost its folder and is let in anew"}
+			return &step{action: actRemove, id: id, why: "it lost its Raft state and is being readmitted"}
 		}
 	}
 	return nil

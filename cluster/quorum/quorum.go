@@ -227,17 +227,17 @@ func (q *Quorum) greet(conn net.Conn) {
 func (q *Quorum) welcome(conn net.Conn, h hello) (*core, string) {
 	k, err := q.current()
 	if err != nil {
-		return nil, "the agreement of this node is closed: " + err.Error()
+		return nil, "Raft is stopped on this node: " + err.Error()
 	}
 	if p, ok := conn.(interface{ Peer() member.ID }); ok && p.Peer() != h.From {
-		return nil, "the stream comes from another node than it says"
+		return nil, "the stream's node id does not match its sender"
 	}
 	id := k.store.who()
 	switch {
 	case h.Version != helloVersion:
 		return nil, "this node speaks another version of the cluster's protocol: run the same version on all nodes"
 	case h.To != id.Incarnation || h.Cluster == "":
-		return nil, "this node lost the folder that the stream is meant for: the leader will let it in anew"
+		return nil, "this node lost the Raft state that the stream is meant for: the leader will readmit it"
 	case h.realm == id.realm:
 		return k, ""
 	case id.Cluster != "":
@@ -250,7 +250,7 @@ func (q *Quorum) welcome(conn net.Conn, h hello) (*core, string) {
 		if err := k.store.become(id); err != nil {
 			return nil, "this node cannot store which cluster it belongs to: " + err.Error()
 		}
-		q.logger.Info("this node was let into a cluster", "cluster", h.Cluster, "generation", h.Generation, "peer", h.From.Short())
+		q.logger.Info("this node was admitted to a cluster", "cluster", h.Cluster, "generation", h.Generation, "peer", h.From.Short())
 	}
 	if id = k.store.who(); id.realm != h.realm {
 		return nil, "this node belongs to another cluster, or to another generation of it"

@@ -190,7 +190,7 @@ func TestVoterLostItsFolder(t *testing.T) {
 		nodes[1].start()
 		w.until(15*time.Second, "it is told", func() bool {
 			why := nodes[0].q.Status().Why
-			return strings.Contains(why, "1 of 2 voters") && strings.Contains(why, "n02") && strings.Contains(why, "lost the folder") && strings.Contains(why, "tandem cluster recover")
+			return strings.Contains(why, "1 of 2 voters") && strings.Contains(why, "n02") && strings.Contains(why, "lost the Raft state") && strings.Contains(why, "tandem cluster recover")
 		})
 		if err := nodes[0].q.Recover(context.Background()); err != nil {
 			t.Fatal(err)

@@ -195,7 +195,7 @@ func (q *Quorum) askAround(k *core, now time.Time) {
 			ctx, cancel := context.WithTimeout(q.ctx, q.cfg.rpcLimit())
 			defer cancel()
 			if _, err := q.ask(ctx, id, request{Kind: kindWho}); err != nil && q.ctx.Err() == nil {
-				q.logger.Debug("a node did not say who it is", "peer", id.Short(), "error", err)
+				q.logger.Debug("a node did not identify itself", "peer", id.Short(), "error", err)
 			}
 		})
 	}
@@ -230,7 +230,7 @@ func (q *Quorum) giveUp(why string) {
 	if err != nil {
 		return
 	}
-	q.logger.Warn("this node gives up its own state of the cluster and joins the others'", "why", why)
+	q.logger.Warn("this node is replacing its Raft state to join another cluster", "why", why)
 	ctx, cancel := context.WithTimeout(q.ctx, 2*q.cfg.rpcLimit()+q.cfg.StallLimit)
 	defer cancel()
 	err = q.rebuild(ctx, func() error {
@@ -244,7 +244,7 @@ func (q *Quorum) giveUp(why string) {
 		if m, err := readMemo(q.cfg.Dir); err == nil {
 			_ = m.write(where) // a readable copy for the operator
 		}
-		q.logger.Info("the state that was given up has been set aside", "where", where)
+		q.logger.Info("the former Raft state has been set aside", "where", where)
 		s, err := openStore(q.cfg.Dir+"/"+storeFile, q.logger, q.cfg.fault)
 		if err != nil {
 			return err
@@ -255,7 +255,7 @@ func (q *Quorum) giveUp(why string) {
 		return s.become(id)
 	})
 	if err != nil {
-		q.logger.Error("cannot give up the state of the cluster", "error", err)
+		q.logger.Error("cannot replace the Raft state", "error", err)
 	}
 }
 
@@ -341,7 +341,7 @@ func (q *Quorum) found(k *core, now time.Time) {
 	if now.Sub(q.rec.waits) < q.cfg.FoundAfter {
 		return
 	}
-	q.logger.Info("all nodes wait to be let in; this one founds the cluster", "nodes", len(others)+1)
+	q.logger.Info("all nodes are waiting for admission; this one bootstraps the cluster", "nodes", len(others)+1)
 	ctx, cancel := context.WithTimeout(q.ctx, q.cfg.rpcLimit())
 	defer cancel()
 	err := q.rebuild(ctx, func() error {
@@ -357,7 +357,7 @@ func (q *Quorum) found(k *core, now time.Time) {
 		return s.found(id.found(realm{}), nil)
 	})
 	if err != nil {
-		q.logger.Error("cannot found a cluster", "error", err)
+		q.logger.Error("cannot bootstrap a cluster", "error", err)
 	}
 }
 
@@ -398,7 +398,7 @@ func (q *Quorum) lead(k *core, now time.Time) {
 			pause(q.ctx, q.cfg.Heartbeat)
 			return
 		}
-		q.cfg.Logger.Info("membership of the cluster's agreement: "+string(s.action), "peer", s.id.Short(), "why", s.why)
+		q.cfg.Logger.Info("Raft membership: "+string(s.action), "peer", s.id.Short(), "why", s.why)
 	})
 }
 

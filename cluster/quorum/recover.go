@@ -53,7 +53,7 @@ func (q *Quorum) Recover(ctx context.Context) error {
 	case err := <-done:
 		return err
 	case <-ctx.Done():
-		return fmt.Errorf("%w; the recovery goes on", ctx.Err())
+		return fmt.Errorf("%w; the recovery continues", ctx.Err())
 	case <-q.ctx.Done():
 		return ErrClosed
 	}

@@ -108,15 +108,15 @@ func (q *Quorum) leaderless(s Status) *NoQuorumError {
 	}
 	switch {
 	case s.ClusterID == "" || e.Voters == 0:
-		e.Why = "this node has not been let into a cluster yet; it waits for a node of it that can be reached, and if there is none any more `tandem cluster recover` makes this node a cluster of one"
+		e.Why = "this node has not been admitted to a cluster yet and is waiting for a reachable member; if none is left, `tandem cluster recover` makes this node a cluster of one"
 	case e.Voters-len(without) <= e.Voters/2: // whoever comes back
-		e.Why = fmt.Sprintf("no quorum: %d of %d voters, for %s lost the folder with the cluster's state; serving goes on, changes wait until `tandem cluster recover` makes this node a cluster of one, which the others join",
+		e.Why = fmt.Sprintf("no quorum: %d of %d voters, because %s lost the Raft state; serving continues, but changes are blocked until `tandem cluster recover` makes this node a cluster of one, which the others join",
 			e.Alive, e.Voters, names(without, members))
 	case e.Alive <= e.Voters/2:
-		e.Why = fmt.Sprintf("no quorum: %d of %d voters, missing %s; serving goes on, changes wait until they are back, and if they are gone for good `tandem cluster recover` makes this node a cluster of one",
+		e.Why = fmt.Sprintf("no quorum: %d of %d voters, missing %s; serving continues, but changes are blocked until they return. If they are permanently lost, `tandem cluster recover` makes this node a cluster of one",
 			e.Alive, e.Voters, names(e.Missing, members))
 	default:
-		e.Why = fmt.Sprintf("no leader at the moment: %d of %d voters are there and elect one", e.Alive, e.Voters)
+		e.Why = fmt.Sprintf("no leader at the moment: %d of %d voters are reachable and an election is in progress", e.Alive, e.Voters)
 	}
 	return e
 }

@@ -165,7 +165,7 @@ func (s *store) write(name string, onDisk func(*bolt.Tx) error, inMemory func())
 // trouble says in words what is wrong with the disk; "": nothing.
 func (s *store) trouble(limit time.Duration) string {
 	if d := s.disk.stalled(); d > limit {
-		return fmt.Sprintf("the disk under %s has not answered for %s", s.disk.path, d.Round(time.Second))
+		return fmt.Sprintf("the disk under %s has not responded for %s", s.disk.path, d.Round(time.Second))
 	}
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -306,7 +306,7 @@ func (s *store) DeleteRange(low, high uint64) error {
 func (s *store) Set(key, value []byte) error {
 	k, v := string(key), append([]byte{}, value...)
 	if k == keyLastVoteTerm && !s.who().MayVote {
-		return errors.New("this node was let in anew and may not vote before it has caught up")
+		return errors.New("this node was readmitted and may not vote before it has caught up")
 	}
 	return s.write("set "+k, func(tx *bolt.Tx) error {
 		return tx.Bucket(bucketStable).Put([]byte(k), seal(v))

@@ -49,7 +49,7 @@ func (q *Quorum) remember(k *core, shown *published) {
 	id.Nodes, id.Changes = shown.nodes, shown.state.Changes
 	id.MayVote = id.MayVote || let
 	if err := k.store.become(id); err != nil && q.ctx.Err() == nil {
-		q.logger.Warn("cannot store who is in the cluster", "error", err)
+		q.logger.Warn("cannot store the cluster membership", "error", err)
 	}
 	q.MembersChanged()
 }
@@ -65,7 +65,7 @@ func (q *Quorum) writeMemo(k *core) error {
 		return nil
 	}
 	if err := m.write(q.cfg.Dir); err != nil {
-		q.logger.Warn("cannot write the second record of the cluster's state", "dir", q.cfg.Dir, "error", err)
+		q.logger.Warn("cannot write the backup record of the Raft state", "dir", q.cfg.Dir, "error", err)
 		return err
 	}
 	q.memo.written = key

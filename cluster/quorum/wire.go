@@ -76,7 +76,7 @@ func decodeRequest(data []byte) (request, error) {
 		return r, fmt.Errorf("request: %w", err)
 	}
 	if r.Version != wireVersion {
-		return r, fmt.Errorf("request of version %d; this program knows %d: run the same version on all nodes", r.Version, wireVersion)
+		return r, fmt.Errorf("request of version %d; this node supports %d: run the same version on all nodes", r.Version, wireVersion)
 	}
 	return r, r.Card.check()
 }
@@ -90,7 +90,7 @@ func decodeResponse(data []byte) (response, error) {
 		return r, fmt.Errorf("response: %w", err)
 	}
 	if r.Version != wireVersion {
-		return r, fmt.Errorf("response of version %d; this program knows %d: run the same version on all nodes", r.Version, wireVersion)
+		return r, fmt.Errorf("response of version %d; this node supports %d: run the same version on all nodes", r.Version, wireVersion)
 	}
 	return r, r.Card.check()
 }
@@ -193,7 +193,7 @@ func (q *Quorum) HandleForward(ctx context.Context, from member.ID, data []byte)
 		res.fail(err)
 	}
 	if res.Card = q.card(); res.Card.Incarnation == "" {
-		return nil, errors.New("this node is changing its part in the cluster; ask again")
+		return nil, errors.New("this node's Raft membership is changing; try again")
 	}
 	return json.Marshal(res)
 }
@@ -221,7 +221,7 @@ func (q *Quorum) proposeFor(ctx context.Context, req request) error {
 func (q *Quorum) ask(ctx context.Context, to member.ID, req request) (response, error) {
 	req.Version, req.Card = wireVersion, q.card()
 	if req.Card.Incarnation == "" {
-		return response{}, errors.New("this node is changing its part in the cluster")
+		return response{}, errors.New("this node's Raft membership is changing")
 	}
 	data, err := json.Marshal(req)
 	if err != nil {
@@ -233,7 +233,7 @@ func (q *Quorum) ask(ctx context.Context, to member.ID, req request) (response, 
 	}
 	res, err := decodeResponse(answer)
 	if err == nil && res.Card.ID != to {
-		err = fmt.Errorf("node %s answered for node %s", res.Card.ID.Short(), to.Short())
+		err = fmt.Errorf("node %s responded instead of node %s", res.Card.ID.Short(), to.Short())
 	}
 	if err == nil {
 		q.hear(res.Card)

@@ -68,5 +68,5 @@ func (a *allowance) charge(now time.Time, tokens int) {
 func errRate(of string, limit int, missing float64) *Error {
 	wait := time.Duration(math.Ceil(missing/float64(limit)*60)) * time.Second
 	return &Error{Status: http.StatusTooManyRequests, Type: of, Code: "rate_limit_exceeded", RetryAfter: max(wait, time.Second),
-		Message: "this API key may use " + strconv.Itoa(limit) + " " + of + " a minute on this node, and has; try again in " + strconv.Itoa(int(max(wait, time.Second).Seconds())) + " s"}
+		Message: "this API key may use " + strconv.Itoa(limit) + " " + of + " a minute on this node and has reached that limit; try again in " + strconv.Itoa(int(max(wait, time.Second).Seconds())) + " s"}
 }

@@ -65,12 +65,12 @@ func (o *object) anthropicPrompt(c *call) {
 	o.outputFormat(c, "output_format") // its name in the beta API
 	o.outputConfig(c)
 	if c.Continue = c.unfinished(); !c.Continue && o.err == nil && c.Messages[len(c.Messages)-1].Role == "assistant" {
-		o.bad("messages", "the last one must be the user's, or the beginning of an answer: text without calls, when neither a format nor a tool is demanded")
+		o.bad("messages", "the last message must have the user role, or be assistant text to continue (no tool calls, output format or forced tool)")
 	}
 	o.take("cache_control") // granted: every prefix is cached
 	o.unsupported("container", "containers are not supported")
 	if o.take("context_management") != nil {
-		c.notes = append(c.notes, "context_management does nothing: nothing is ever cut from a conversation")
+		c.notes = append(c.notes, "context_management has no effect: conversations are never edited")
 	}
 	o.ignored("user_profile_id", notImplemented)
 	o.ignored("workspace_id", notImplemented)
@@ -96,13 +96,13 @@ func (o *object) anthropicThinking(c *call) {
 	switch kind {
 	case "enabled":
 		on = true
-		c.notes = append(c.notes, "thinking.budget_tokens is a target that is not enforced: max_tokens bounds thoughts and text together")
+		c.notes = append(c.notes, "thinking.budget_tokens is a target that is not enforced: max_tokens limits reasoning and text together")
 	case "adaptive":
 		c.Think = nil
 	}
 	display := "summarized"
 	if t.oneOf("display", &display, "summarized", "omitted"); display == "omitted" {
-		c.notes = append(c.notes, "thinking.display has no effect: thoughts come whole")
+		c.notes = append(c.notes, "thinking.display has no effect: reasoning is returned in full")
 	}
 	t.rest()
 }
@@ -283,7 +283,7 @@ func (o *object) anthropicContent(role string) []chat.Message {
 		}
 	}
 	if len(m.ToolCalls) > MaxToolCalls {
-		o.bad("content", "has more than %d calls of tools", MaxToolCalls)
+		o.bad("content", "has more than %d tool calls", MaxToolCalls)
 	}
 	m.Content = paragraphs(texts)
 	if len(texts) > 0 || role == "assistant" {
@@ -300,7 +300,7 @@ func (o *object) anthropicContent(role string) []chat.Message {
 func (o *object) toolResult() chat.Message {
 	m := chat.Message{Role: "tool"}
 	if !o.text("tool_use_id", &m.ToolCallID, MaxIdentifier) || m.ToolCallID == "" {
-		o.bad("tool_use_id", "is required: it says which call this is the result of")
+		o.bad("tool_use_id", "is required: it identifies the tool call of this result")
 	}
 	m.Content, _ = o.textBlocks("content", unseenBlocks)
 	failed := false
@@ -362,7 +362,7 @@ func (o *object) anthropicTools(c *call) []chat.Tool {
 		}
 		tool.Name = t.toolName()
 		if names[tool.Name] {
-			t.bad("name", "%q is there twice", tool.Name)
+			t.bad("name", "%q appears twice", tool.Name)
 		}
 		names[tool.Name] = true
 		t.text("description", &tool.Description, MaxSchema)

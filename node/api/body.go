@@ -33,7 +33,7 @@ func checkEncoding(r *http.Request) error {
 		return nil
 	}
 	return &Error{Status: http.StatusUnsupportedMediaType, Type: "invalid_request_error", Code: "unsupported_encoding",
-		Message: "a body with Content-Encoding is not accepted; send it as it is"}
+		Message: "a body with Content-Encoding is not accepted; send it uncompressed"}
 }
 
 // bodyError tells a body that was too long or too slow from one that broke off.

@@ -91,7 +91,7 @@ func (d *calcQuery) list(name string) []string {
 	d.known = append(d.known, name)
 	all := slices.DeleteFunc(slices.Clone(d.values[name]), func(s string) bool { return s == "" })
 	if len(all) > maxCalcList {
-		d.fail(name, strconv.Itoa(len(all))+" times", "there at most "+strconv.Itoa(maxCalcList)+" times")
+		d.fail(name, strconv.Itoa(len(all))+" times", "given at most "+strconv.Itoa(maxCalcList)+" times")
 		return nil
 	}
 	return all
@@ -104,7 +104,7 @@ func (d *calcQuery) text(name string, limit int) string {
 	case len(all) == 0:
 		return ""
 	case len(all) > 1:
-		d.fail(name, all[1], "there once")
+		d.fail(name, all[1], "given once")
 	case len(all[0]) > limit:
 		d.fail(name, all[0], "at most "+strconv.Itoa(limit)+" bytes long")
 	}

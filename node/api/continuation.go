@@ -28,6 +28,6 @@ func (o *object) goesOn(c *call) {
 		c.Continue = wanted
 	}
 	if c.Continue && !can {
-		o.bad("messages", "the answer can only go on with a last message of the assistant that has text and no calls, without a format or a demanded tool")
+		o.bad("messages", "only a final assistant message with text and no tool calls can be continued, and not with an output format or a forced tool")
 	}
 }

@@ -87,7 +87,7 @@ func (o *object) open(raw []byte) {
 			return
 		}
 		if o.find(name) != nil {
-			o.fail(o.param(clip(name, 64)), "is there twice")
+			o.fail(o.param(clip(name, 64)), "appears twice")
 			return
 		}
 		o.members = append(o.members, member{name: name, raw: value})

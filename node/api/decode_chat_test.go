@@ -47,7 +47,7 @@ func TestChatRefuses(t *testing.T) {
 		"field twice":       {chatBody(`"n":1,"n":2`), "n", "twice"},
 		"empty model":       {`{"model":"","messages":[` + hello + `]}`, "model", "required"},
 		"model is a number": {`{"model":7,"messages":[` + hello + `]}`, "model", "a string"},
-		"path as a model":   {`{"model":"../../x/y","messages":[` + hello + `]}`, "model", "not a name"},
+		"path as a model":   {`{"model":"../../x/y","messages":[` + hello + `]}`, "model", "not a valid model name"},
 
 		"messages missing":  {`{"model":"m"}`, "messages", "required"},
 		"messages empty":    {`{"model":"m","messages":[]}`, "messages", "at least one"},

@@ -231,7 +231,7 @@ func (v *Vectors) UnmarshalJSON(data []byte) error {
 	*v = make(Vectors, len(rows))
 	for i, row := range rows {
 		if len(row)%4 != 0 {
-			return fmt.Errorf("vector %d has %d bytes, which are no float32 numbers", i, len(row))
+			return fmt.Errorf("vector %d has %d bytes, which is not a float32 array", i, len(row))
 		}
 		(*v)[i] = make([]float32, len(row)/4)
 		for k := range (*v)[i] {

@@ -21,12 +21,12 @@ var (
 	errClientGone = &Error{Status: statusClientGone, Type: "server_error", Code: "cancelled", Message: "the client is gone"}
 	errStalled    = &Error{Status: statusClientGone, Type: "server_error", Code: "cancelled", Message: "the client stopped reading"}
 	errInternal   = &Error{Status: http.StatusInternalServerError, Type: "server_error", Code: "internal_error",
-		Message: "internal error; the log of the node says more under the id in X-Tandem-Request-Id"}
+		Message: "internal error; search the node's log for the id in X-Tandem-Request-Id"}
 	errTimeout  = &Error{Status: http.StatusGatewayTimeout, Type: "server_error", Code: "timeout", Message: "the request took too long"}
 	errSlowBody = &Error{Status: http.StatusRequestTimeout, Type: "invalid_request_error", Code: "timeout",
 		Message: "the body did not arrive in time"}
 	errBodyLost = &Error{Status: http.StatusBadRequest, Type: "invalid_request_error", Code: "incomplete_body",
-		Message: "the body did not arrive whole"}
+		Message: "the body is incomplete"}
 )
 
 func errTooLarge(limit int64) *Error {

@@ -34,7 +34,7 @@ func (s *Server) revokeKey(on bool) http.HandlerFunc {
 		switch {
 		case err != nil:
 		case k == nil:
-			err = BadRequest("key", "key: this node asks for no API key, so none can be revoked; allowed: start it with --api-key")
+			err = BadRequest("key", "key: this node requires no API key, so none can be revoked; start it with --api-key")
 		case on && (key == k.name || key == k.fingerprint):
 			err = BadRequest("key", "key: %q is the key of this request; allowed: any other, or this one with another administrator's key", key)
 		case s.cfg.KeyAdmin == nil:
@@ -62,7 +62,7 @@ func (s *Server) recentRequests(w http.ResponseWriter, r *http.Request) {
 		after, err = boundedQuery(query.Get("after"), "after", 0, 0, 1<<62)
 	}
 	if err == nil && s.cfg.Requests == nil {
-		err = &Error{Status: http.StatusNotFound, Type: "invalid_request_error", Code: "unknown_url", Message: "this node keeps no list of requests"}
+		err = &Error{Status: http.StatusNotFound, Type: "invalid_request_error", Code: "unknown_url", Message: "this node does not record requests"}
 	}
 	s.adminAnswer(w, r, err, func(context.Context) (any, error) { return s.cfg.Requests(after, int(limit)), nil })
 }

@@ -142,7 +142,7 @@ func (k *Key) parseTerms(what string) error {
 				return n.name == name
 			})
 			if i < 0 {
-				return fmt.Errorf("%q is no scope and no limit", clip(name, 40))
+				return fmt.Errorf("%q is neither a scope nor a limit", clip(name, 40))
 			}
 			if k.Scopes |= scopeNames[i].scope; k.Scopes&ScopeAdmin != 0 {
 				k.Scopes |= ScopeMetrics

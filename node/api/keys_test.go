@@ -36,7 +36,7 @@ func TestParseKey(t *testing.T) {
 		}
 	}
 	for text, says := range map[string]string{
-		"ci:inferr=sk-12345": "inferr", "ci:0rpm=sk-12345": "0", "ci:1e9tpm=sk-12345": "1e9", "ci:=sk-12345": "no scope",
+		"ci:inferr=sk-12345": "inferr", "ci:0rpm=sk-12345": "0", "ci:1e9tpm=sk-12345": "1e9", "ci:=sk-12345": "neither a scope",
 		"short": "5 characters", "ann=short": "5 characters", "with a blank": "blank", "ci:rpm=sk-12345": "rpm",
 	} {
 		if _, err := ParseKey(text); err == nil || !strings.Contains(err.Error(), says) || strings.Contains(err.Error(), "sk-12345") {

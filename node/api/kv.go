@@ -142,7 +142,7 @@ func (s *Server) kvExport(w http.ResponseWriter, r *http.Request) {
 	result, err := s.cfg.KV.Export(r.Context(), out, id)
 	switch {
 	case err != nil && out.begun:
-		s.cfg.Logger.Warn("an export of KV blocks broke off", "id", h.Get(requestID), "error", err)
+		s.cfg.Logger.Warn("an export of KV blocks was interrupted", "id", h.Get(requestID), "error", err)
 		panic(http.ErrAbortHandler)
 	case err != nil:
 		for _, name := range []string{"Content-Disposition", "Cache-Control", "Trailer"} {

@@ -69,7 +69,7 @@ func TestKVRefusals(t *testing.T) {
 		"limit, high":        {"GET", "/admin/kv/prefixes?limit=10001", "", 400, "limit", "from 1 to 10000"},
 		"limit, words":       {"GET", "/admin/kv/prefixes?limit=all", "", 400, "limit", `"all"`},
 		"tokens":             {"POST", "/admin/kv/compare", `{"tokens":1}`, 400, "tokens", "out of range"},
-		"model":              {"POST", "/admin/kv/compare", `{"model":"../x"}`, 400, "model", "not a name"},
+		"model":              {"POST", "/admin/kv/compare", `{"model":"../x"}`, 400, "model", "not a valid model name"},
 		"generate":           {"POST", "/admin/kv/compare", `{"generate":5000}`, 400, "generate", "from 1 to 1024"},
 		"by GET":             {"GET", "/admin/kv/evict", "", 405, "", "only POST"},
 		"by POST":            {"POST", "/admin/kv/export", "", 405, "", "only GET"},

@@ -78,7 +78,7 @@ func (o *object) addBias(s *Sampling, token, value []byte) {
 	case err != nil || id < 0:
 		o.bad(logitBiasField, "%s is not a token id", show(token))
 	case twice && !o.lenient:
-		o.bad(logitBiasField, "token %d is there twice", id)
+		o.bad(logitBiasField, "token %d appears twice", id)
 	default:
 		s.LogitBias[int32(id)] = clampBias(s.LogitBias[int32(id)] + bias)
 	}

@@ -44,7 +44,7 @@ func (o *object) message(afterTool bool) chat.Message {
 		o.assistant(&m)
 	case "tool":
 		if !o.text("tool_call_id", &m.ToolCallID, MaxIdentifier) || m.ToolCallID == "" {
-			o.bad("tool_call_id", "is required: it says which call this is the result of")
+			o.bad("tool_call_id", "is required: it identifies the tool call of this result")
 		}
 	}
 	if !given && m.Role != "assistant" && m.Role != "tool" {

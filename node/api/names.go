@@ -13,7 +13,7 @@ func (o *object) model(name string) string {
 	case !o.text(name, &model, MaxBody) || model == "":
 		o.bad(name, "is required")
 	case !validModelName(model):
-		o.bad(name, "%s is not a name that a model can have", strconv.Quote(clip(model, 100)))
+		o.bad(name, "%s is not a valid model name", strconv.Quote(clip(model, 100)))
 	}
 	return model
 }

@@ -103,7 +103,7 @@ func (s *Server) create(w http.ResponseWriter, r *http.Request) {
 	}
 	c := CreateModel{Name: o.ollamaModel()}
 	if o.text("from", &c.From, MaxBody); c.From != "" && !validModelName(c.From) {
-		o.bad("from", "%q is not a name that a model can have", clip(c.From, 100))
+		o.bad("from", "%q is not a valid model name", clip(c.From, 100))
 	}
 	c.Files, c.Adapters, c.Settings, c.License = o.files("files"), o.files("adapters"), o.modelSettings(), o.licenseText()
 	if c.From == "" && len(c.Files) == 0 {

@@ -17,7 +17,7 @@ func decodeOllamaGenerate(body []byte) (*call, error) {
 	o.ollamaPrompt(c)
 	o.ollamaCommon(c)
 	for _, name := range []string{"width", "height", "steps"} {
-		o.unsupported(name, "making images is not supported", "0")
+		o.unsupported(name, "image generation is not supported", "0")
 	}
 	o.finish(c)
 	return c, o.err

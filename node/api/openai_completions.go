@@ -48,7 +48,7 @@ func (o *object) prompts(c *call) {
 
 func (o *object) limitSequences(c *call) {
 	if n := len(c.Prompts) * max(c.N, 1); n > MaxSequences {
-		o.bad("prompt", "%d prompts with %d choices each are %d answers, at most %d are allowed", len(c.Prompts), c.N, n, MaxSequences)
+		o.bad("prompt", "%d prompts with %d choices each are %d completions, at most %d are allowed", len(c.Prompts), c.N, n, MaxSequences)
 	}
 }
 
@@ -62,7 +62,7 @@ func (o *object) bestOf(c *call) {
 	case best < c.N:
 		o.bad("best_of", "%d is less than n: %d", best, c.N)
 	case c.stream:
-		o.bad("best_of", "%d cannot be streamed: which answers are the best is known at the end", best)
+		o.bad("best_of", "%d cannot be streamed: the best completions are known only at the end", best)
 	}
 	c.N = best
 	c.Sampling.TopLogprobs = max(c.Sampling.TopLogprobs, 0)

@@ -84,7 +84,7 @@ func (s *Server) getModel(w http.ResponseWriter, r *http.Request) {
 	id := r.PathValue("id")
 	if !validModelName(id) { // not repeated: unescaped it may read as a path
 		refuseOpenAI(w, &Error{Status: http.StatusNotFound, Type: "invalid_request_error", Code: "model_not_found", Param: "model",
-			Message: "the id in the address is not a name that a model can have"})
+			Message: "the id in the URL is not a valid model name"})
 		return
 	}
 	m, err := s.cfg.Library.Show(r.Context(), id)

@@ -101,7 +101,7 @@ func (o *object) responseTool(c *call, namespace string, free bool) chat.Tool {
 	t := responseTool{namespace: namespace, name: tool.Name, free: free}
 	tool.Name = t.modelName()
 	if _, twice := c.responses.called[tool.Name]; twice {
-		o.bad("name", "%q is there twice", tool.Name)
+		o.bad("name", "%q appears twice", tool.Name)
 	}
 	c.responses.called[tool.Name] = t
 	return tool

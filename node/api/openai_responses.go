@@ -50,14 +50,14 @@ func decodeResponses(body []byte) (*call, error) {
 		o.text(name, &ignored, MaxIdentifier)
 	}
 	o.ignored("store", notStored, "false")
-	o.unsupported("background", "answers are not stored, so none can be fetched later", "false")
+	o.unsupported("background", "responses are not stored, so none can be fetched later", "false")
 	o.ignored("max_tool_calls", "there are no built-in tools")
 	o.ignored("service_tier", oneTier, `"auto"`, `"default"`)
 	o.ignored("prompt_cache_retention", alwaysCached, `"in_memory"`, `"in-memory"`)
 	o.unsupported("moderation", "moderation is not supported")
-	o.unsupported("image", "making images is not supported")
+	o.unsupported("image", "image generation is not supported")
 	o.ignored("access_programs", notImplemented)
-	o.unsupported("background_options", "answers are not stored, so none can be fetched later")
+	o.unsupported("background_options", "responses are not stored, so none can be fetched later")
 	o.cacheOptions()
 	o.metadata()
 	o.finish(c)
@@ -91,7 +91,7 @@ func (o *object) responsePrompt(c *call) {
 	c.ParallelToolCalls = o.parallelCalls(c.ToolChoice)
 	c.Format = o.responseText()
 	o.responseReasoning(c)
-	const stateless = "answers are not stored; send the whole conversation as input"
+	const stateless = "responses are not stored; send the whole conversation as input"
 	o.unsupported("previous_response_id", stateless)
 	o.unsupported("conversation", stateless)
 	o.unsupported("prompt", "stored prompts are not supported; send instructions and input")
@@ -179,7 +179,7 @@ func (o *object) inputItem(turn *responseTurns) {
 	case "function_call_output", "custom_tool_call_output":
 		m := chat.Message{Role: "tool"}
 		if !o.text("call_id", &m.ToolCallID, MaxIdentifier) || m.ToolCallID == "" {
-			o.bad("call_id", "is required: it says which call this is the result of")
+			o.bad("call_id", "is required: it identifies the tool call of this result")
 		}
 		m.Content, _ = o.inputParts("output", "tool", true)
 		turn.add(m)

@@ -24,7 +24,7 @@ var (
 	errForeignHost = &Error{Status: http.StatusForbidden, Type: "permission_error", Code: "host_not_allowed",
 		Message: "requests for this Host are not accepted without an API key; set one, or allow the host"}
 	errForeignOrigin = &Error{Status: http.StatusForbidden, Type: "permission_error", Code: "origin_not_allowed",
-		Message: "requests of pages from other sites are not accepted without an API key; set one, or allow the origin"}
+		Message: "cross-origin requests are not accepted without an API key; set one, or allow the origin"}
 )
 
 // check refuses what must not reach a node without keys. With keys it is the key

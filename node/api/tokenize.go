@@ -111,14 +111,14 @@ func (s *Server) defaultModel(ctx context.Context) (string, error) {
 			return m.Name, nil
 		}
 	}
-	return "", BadRequest("model", "model: is missing, and this node has no default model yet; /v1/models lists those there are")
+	return "", BadRequest("model", "model: is missing, and this node has no default model yet; /v1/models lists the available models")
 }
 
 // props serves GET /props?model= with what clients of llama.cpp's server look for.
 func (s *Server) props(w http.ResponseWriter, r *http.Request) {
 	name, err := r.URL.Query().Get("model"), error(nil)
 	if name != "" && !validModelName(name) {
-		err = BadRequest("model", "model: %q is not a name that a model can have", clip(name, 100))
+		err = BadRequest("model", "model: %q is not a valid model name", clip(name, 100))
 	}
 	s.adminAnswer(w, r, err, func(ctx context.Context) (any, error) {
 		if name == "" {

@@ -25,7 +25,7 @@ func (o *object) tools() []chat.Tool {
 			continue
 		}
 		if names[tool.Name] {
-			t.bad("function.name", "%q is there twice", tool.Name)
+			t.bad("function.name", "%q appears twice", tool.Name)
 			return nil
 		}
 		names[tool.Name] = true

@@ -116,7 +116,7 @@ func (c *conversation) alternate() bool {
 	}
 	if changed {
 		c.messages = out
-		c.warn("the model's template wants alternating roles: some messages were joined or given to the user")
+		c.warn("the model's template requires alternating roles: some messages were merged or given the user role")
 	}
 	return changed
 }

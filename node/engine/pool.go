@@ -354,7 +354,7 @@ func (p *Pool) Waiting() int {
 // they are freed nevertheless. New callers wait and load anew. Nothing loaded under
 // that name is no error.
 func (p *Pool) Unload(ctx context.Context, name string) error {
-	return wait(ctx, p.dismiss("somebody asked for that", func(s Spec) bool { return s.Name == name || s.Model == name }))
+	return wait(ctx, p.dismiss("unload requested", func(s Spec) bool { return s.Name == name || s.Model == name }))
 }
 
 // dismiss lets the chosen engines go as soon as they are idle.

@@ -185,7 +185,7 @@ func (p *Pool) restLocked(m *pooled, keep time.Duration) {
 	case m.leaving != "":
 		p.unloadLocked(m, m.leaving)
 	case keep == 0:
-		p.unloadLocked(m, "its last request wanted that")
+		p.unloadLocked(m, "requested by keep_alive")
 	case keep > 0:
 		m.expires = time.Now().Add(keep)
 		p.poke()
@@ -239,7 +239,7 @@ func (p *Pool) expire(now time.Time) (next time.Time, ok bool) {
 		switch {
 		case !m.idle() || m.expires.IsZero():
 		case !m.expires.After(now):
-			p.unloadLocked(m, "nobody used it for "+m.keep.String())
+			p.unloadLocked(m, "idle for "+m.keep.String())
 		case !ok || m.expires.Before(next):
 			next, ok = m.expires, true
 		}

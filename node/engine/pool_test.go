@@ -502,7 +502,7 @@ func TestPoolTellsWhyItUnloads(t *testing.T) {
 		if err := g.pool.Close(g.Context()); err != nil {
 			g.Errorf("Close: %v", err)
 		}
-		want := []string{"a: nobody used it for 1m0s", "b: its last request wanted that", "c: its memory is needed for d", "d: somebody asked for that", "e: the node is stopping"}
+		want := []string{"a: idle for 1m0s", "b: requested by keep_alive", "c: its memory is needed for d", "d: unload requested", "e: the node is stopping"}
 		if !slices.Equal(g.why, want) {
 			g.Errorf("told %q, want %q", g.why, want)
 		}

@@ -168,11 +168,11 @@ var (
 	// ErrClosed means that the engine is being unloaded.
 	ErrClosed = errors.New("engine: closed")
 	// ErrGaveWay ends a background request because another one came.
-	ErrGaveWay = errors.New("engine: a request came, which goes first")
+	ErrGaveWay = errors.New("engine: preempted by a request")
 	// ErrNoGeneration refuses a Submit to a model that only makes embeddings.
 	ErrNoGeneration = errors.New("this model generates no text")
 	// ErrNoEmbeddings refuses an Embed with a model that only generates.
-	ErrNoEmbeddings = errors.New("this model makes no embeddings")
+	ErrNoEmbeddings = errors.New("this model does not support embeddings")
 	// ErrNoRanks refuses a Rank with a model that is no reranker.
 	ErrNoRanks = errors.New("this model does not rank documents")
 )
@@ -184,7 +184,7 @@ type QueueFullError struct {
 }
 
 func (e *QueueFullError) Error() string {
-	return fmt.Sprintf("the queue of this model is full (%d requests wait)", e.Limit)
+	return fmt.Sprintf("the queue of this model is full (%d requests waiting)", e.Limit)
 }
 
 // PromptTooLongError refuses a prompt that leaves no room for one token.

@@ -137,7 +137,7 @@ func (a *analysis) checkLeft() error {
 	}
 	for i, n := range pending {
 		if n > 0 && a.returns(i, pending) {
-			return a.fail(i, "it begins with itself, or repeats something empty; let it begin with what differs and go on with itself")
+			return a.fail(i, "it begins with itself (left recursion), or repeats something empty; use right recursion or a repetition")
 		}
 	}
 	return nil

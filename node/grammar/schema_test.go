@@ -156,7 +156,7 @@ func TestSchemaErrors(t *testing.T) {
 		{"no length", `{"minLength":3,"maxLength":2}`, "", "maxLength", "below minLength"},
 		{"no array", `{"prefixItems":[true],"items":false,"minItems":2}`, "", "minItems", "1 elements only"},
 		{"required and impossible", `{"properties":{"a":false},"required":["a"]}`, "", "required", `"a" can have no value`},
-		{"wrong count", `{"maxLength":-1}`, "", "maxLength", "not a whole number"},
+		{"wrong count", `{"maxLength":-1}`, "", "maxLength", "not a non-negative whole number"},
 		{"wrong bound", `{"minimum":"1"}`, "", "minimum", "not a number"},
 		{"huge bound", `{"minimum":1e999999999}`, "", "minimum", "exponent"},
 		{"enum of nothing", `{"enum":[]}`, "", "enum", "not a list"},

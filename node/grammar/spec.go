@@ -279,7 +279,7 @@ func count(at *value, keyword string, arg *value) (int64, error) {
 	const countMax = 1 << 48
 	d, err := parseDecimal(arg.text)
 	if arg.kind != kindNumber || err != nil || d.negative || !d.isInteger() {
-		return 0, errorAt(at, keyword, "%s is not a whole number from 0 on", clip(string(arg.appendJSON(nil))))
+		return 0, errorAt(at, keyword, "%s is not a non-negative whole number", clip(string(arg.appendJSON(nil))))
 	}
 	n, err := strconv.ParseInt(d.whole, 10, 64)
 	if err != nil || n > countMax {

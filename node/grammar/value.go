@@ -255,7 +255,7 @@ func (p *valueParser) object(v *value, depth int) error {
 		}
 		key, _ := tok.(string) // the decoder accepts nothing else here
 		if v.get(key) != nil {
-			return &Error{Path: v.path(), Keyword: clip(key), Reason: "it is there twice"}
+			return &Error{Path: v.path(), Keyword: clip(key), Reason: "it appears twice"}
 		}
 		item, err := p.value(v, key, depth+1)
 		if err != nil {

@@ -125,7 +125,7 @@ func (s *Store) convertFolder(ctx context.Context, dir string, steps func(Progre
 	walkNames(dir, 2, func(parts []string) { names = append(names, parts[0]+"/"+parts[1]) })
 	small := safetensors.Small(names)
 	if small == nil {
-		return nil, &RefError{Field: "file", Value: filepath.Base(dir), Allowed: "a GGUF file, or a folder with config.json and safetensors"}
+		return nil, &RefError{Field: "file", Value: filepath.Base(dir), Allowed: "a GGUF file, or a directory with config.json and safetensors"}
 	}
 	files := safetensors.Files{}
 	defer func() {

@@ -169,7 +169,7 @@ func (d *download) readPart(ctx context.Context) error {
 	if tooLong || d.src.digest == "" && d.state.ETag == "" && !d.src.fixed {
 		return d.restart()
 	}
-	d.report("checking the part that is here")
+	d.report("verifying the partial download")
 	n, err := io.CopyBuffer(d.w.sum, &contextReader{ctx, d.f}, make([]byte, copyBuffer))
 	d.w.n = n
 	return err
@@ -223,7 +223,7 @@ func (d *download) complete(ctx context.Context) error {
 		if attempt >= maxAttempts {
 			return err
 		}
-		d.store.log.Info("a download goes on after a fault", "err", err, "bytes", d.w.n)
+		d.store.log.Info("resuming a download after an error", "err", err, "bytes", d.w.n)
 		if err := d.store.pulls.pause(ctx, attempt); err != nil {
 			return err
 		}
@@ -292,7 +292,7 @@ func (d *download) accept(resp *http.Response) error {
 	case http.StatusPartialContent:
 		start, whole, ok := contentRange(resp.Header.Get("Content-Range"))
 		if !ok || start != d.w.n {
-			return fmt.Errorf("%s sends another part than was asked for", host)
+			return fmt.Errorf("%s sent a different byte range than requested", host)
 		}
 		total = whole
 	case http.StatusRequestedRangeNotSatisfiable:
@@ -310,7 +310,7 @@ func (d *download) accept(resp *http.Response) error {
 		return fmt.Errorf("%s offers %s, allowed are %s", host, bytesText(total), bytesText(maxBlob))
 	}
 	if size := d.size(); size > 0 && total >= 0 && total != size {
-		return fmt.Errorf("%s offers %d bytes, announced were %d", host, total, size)
+		return fmt.Errorf("%s offers %d bytes, expected %d", host, total, size)
 	}
 	return d.remember(resp.Header.Get("ETag"), total)
 }

@@ -70,7 +70,7 @@ func (e *ReadOnlyError) Error() string {
 type DigestError struct{ Want, Got string }
 
 func (e *DigestError) Error() string {
-	return fmt.Sprintf("the data has the digest sha256:%s, announced was sha256:%s", e.Got, e.Want)
+	return fmt.Sprintf("the data has the digest sha256:%s, expected sha256:%s", e.Got, e.Want)
 }
 
 // SpaceError means that the disk has no room. Need includes the reserve that is
@@ -79,9 +79,9 @@ type SpaceError struct{ Need, Free int64 }
 
 func (e *SpaceError) Error() string {
 	if e.Need == 0 {
-		return fmt.Sprintf("the disk is full (%s free); make room and run the same again, it goes on where it stopped", bytesText(e.Free))
+		return fmt.Sprintf("the disk is full (%s free); free some space and run the command again to resume", bytesText(e.Free))
 	}
-	return fmt.Sprintf("not enough room on the disk: %s are needed, %s of them as a reserve, and %s are free", bytesText(e.Need), bytesText(reserveBytes), bytesText(e.Free))
+	return fmt.Sprintf("not enough disk space: %s are needed, %s of them as a reserve, and %s are free", bytesText(e.Need), bytesText(reserveBytes), bytesText(e.Free))
 }
 
 // UnreachableError means that a server did not answer.
@@ -91,7 +91,7 @@ type UnreachableError struct {
 }
 
 func (e *UnreachableError) Error() string {
-	return fmt.Sprintf("cannot reach %s: %v; an air-gapped box can use a file: tandem pull ./model.gguf", e.Host, e.Err)
+	return fmt.Sprintf("cannot reach %s: %v; an air-gapped machine can use a file: tandem pull ./model.gguf", e.Host, e.Err)
 }
 
 func (e *UnreachableError) Unwrap() error { return e.Err }
@@ -104,7 +104,7 @@ type StatusError struct {
 }
 
 func (e *StatusError) Error() string {
-	text := fmt.Sprintf("%s answered with status %d", e.Host, e.Status)
+	text := fmt.Sprintf("%s responded with status %d", e.Host, e.Status)
 	if e.Hint != "" {
 		text += ": " + e.Hint
 	}

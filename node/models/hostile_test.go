@@ -61,7 +61,7 @@ func TestPullHostile(t *testing.T) {
 		{"a shorter file that says so", weights(func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("Content-Length", strconv.Itoa(size-1))
 			w.Write(tiny()[:size-1])
-		}), says("announced were")},
+		}), says("bytes, expected")},
 		{"an endless body", weights(func(w http.ResponseWriter, r *http.Request) {
 			w.Write(tiny()[:1000])
 			endless(w)

@@ -36,7 +36,7 @@ func (s *Store) Import(ctx context.Context, path string, progress func(Progress)
 	switch {
 	case info.IsDir():
 	case !info.Mode().IsRegular():
-		return Model{}, &RefError{Field: "file", Value: filepath.Base(path), Allowed: "a GGUF file, or a folder with config.json and safetensors"}
+		return Model{}, &RefError{Field: "file", Value: filepath.Base(path), Allowed: "a GGUF file, or a directory with config.json and safetensors"}
 	default:
 		parts = localParts(abs)
 		if _, unfit := openParts(parts); unfit != nil {

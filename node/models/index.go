@@ -60,7 +60,7 @@ func (s *Store) scan() {
 	for _, m := range s.manifests(s.reportManifest) {
 		add(s.ownEntry(m))
 	}
-	s.scanFiles(s.cfg.Dir, "it is a file in the models folder; delete the file itself", add)
+	s.scanFiles(s.cfg.Dir, "it is a file in the models directory; delete the file itself", add)
 	if s.builtin != nil {
 		add(s.builtin)
 	}
@@ -71,7 +71,7 @@ func (s *Store) scan() {
 		s.scanHub(dir, add)
 	}
 	for _, dir := range s.cfg.FileDirs {
-		s.scanFiles(dir, "it is in a cache of another program", add)
+		s.scanFiles(dir, "it is in another application's cache", add)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -205,7 +205,7 @@ func dirNames(dir string, limit int) []string {
 func readNames(dir string, limit int) ([]string, error) {
 	entries, err := os.ReadDir(dir)
 	if len(entries) > limit {
-		entries, err = entries[:limit], fmt.Errorf("the folder has more than %d files", limit)
+		entries, err = entries[:limit], fmt.Errorf("the directory has more than %d files", limit)
 	}
 	names := make([]string, 0, len(entries))
 	for _, e := range entries {

@@ -27,7 +27,7 @@ const (
 )
 
 // ErrBusy means that too many ranges are being read; a little later there is room.
-var ErrBusy = errors.New("too many pieces of models are being read at once; try again in a moment")
+var ErrBusy = errors.New("too many model chunks are being read at once; try again in a moment")
 
 // The kinds of models, as nodes tell them each other.
 const (

@@ -121,7 +121,7 @@ func ParseManifest(b []byte) (Manifest, error) {
 	}
 	body, end := b[:len(b)-sha256.Size], b[len(b)-sha256.Size:]
 	if sum := sha256.Sum256(body); !bytes.Equal(sum[:], end) {
-		return Manifest{}, badManifest("check sum", "does not fit, the list is damaged")
+		return Manifest{}, badManifest("check sum", "does not match, the list is damaged")
 	}
 	rest := body[len(manifestMagic):]
 	m := Manifest{Digest: hex.EncodeToString(rest[:sha256.Size])}
@@ -273,7 +273,7 @@ func (s *Store) makeManifest(ctx context.Context, m modelFile) (Manifest, error)
 		s.saveState()
 	}
 	if err := s.keepManifest(&made); err != nil {
-		s.log.Info("a chunk list is not kept and will be made again", "model", m.Name, "err", err)
+		s.log.Info("cannot save a chunk list; it will be recomputed", "model", m.Name, "err", err)
 	}
 	return made, nil
 }

@@ -57,7 +57,7 @@ func (e *PeersError) Unwrap() []error {
 
 // ErrWrongBytes means that a node gave bytes, or a chunk list, that do not belong
 // to the file: its disk is damaged, or worse.
-var ErrWrongBytes = errors.New("what it sends does not belong to the file")
+var ErrWrongBytes = errors.New("its data does not match the file")
 
 // ErrSlow means that a node took longer for a chunk than is of any use.
 var ErrSlow = errors.New("it is too slow")
@@ -193,7 +193,7 @@ func (s *Store) copyBlob(ctx context.Context, want PeerModel, sources []PeerSour
 		return scrub(err)
 	}
 	if err := s.keepManifest(&j.made); err != nil {
-		s.log.Info("a chunk list is not kept and will be made again", "model", want.Name, "err", err)
+		s.log.Info("cannot save a chunk list; it will be recomputed", "model", want.Name, "err", err)
 	}
 	return s.keep(f, want.Digest)
 }
@@ -237,7 +237,7 @@ func (j *copyJob) adopt(ctx context.Context, made Manifest, key [sha256.Size]byt
 		return err
 	}
 	if info.Size() > 0 {
-		j.report("checking the part that is here")
+		j.report("verifying the partial download")
 	}
 	buf := make([]byte, made.ChunkBytes)
 	for i := range made.Chunks {

@@ -111,7 +111,7 @@ func askAll(ctx context.Context, want PeerModel, sources []PeerSource) ([]*peerS
 	answers := make(chan answer, len(sources))
 	states := make([]*peerState, len(sources))
 	for i, src := range sources {
-		states[i] = &peerState{src: src, name: src.Name(), err: fmt.Errorf("%w: others told their chunk lists before", ErrSlow)}
+		states[i] = &peerState{src: src, name: src.Name(), err: fmt.Errorf("%w: other nodes sent their chunk lists first", ErrSlow)}
 		wg.Go(func() {
 			made, err := askManifest(asking, src, want)
 			answers <- answer{i, made, err}

@@ -373,5 +373,5 @@ func (j *copyJob) finish(i int) {
 
 func (j *copyJob) strike(p *peerState, err error) {
 	p.strike(err, time.Now(), j.store.pulls.delay)
-	j.store.log.Info("a node is left alone in a copy", "node", p.name, "model", j.want.Name, "for_good", p.out, "err", err)
+	j.store.log.Info("a source node was dropped from a model copy", "node", p.name, "model", j.want.Name, "for_good", p.out, "err", err)
 }

@@ -28,17 +28,17 @@ func parseRef(s string) (ref, error) {
 	}
 	bad := func(allowed string) (ref, error) { return ref{}, &RefError{Field: "ref", Value: s, Allowed: allowed} }
 	if len(s) > 2048 {
-		return bad("addresses have at most 2048 bytes")
+		return bad("a URL has at most 2048 bytes")
 	}
 	u, err := url.Parse(s)
 	if err != nil || u.Host == "" || u.Opaque != "" {
-		return bad("this is not an address")
+		return bad("this is not a valid URL")
 	}
 	if u.User != nil {
-		return bad("an address holds no user and password")
+		return bad("the URL must not contain a user or password")
 	}
 	if u.Scheme != "https" && !(u.Scheme == "http" && isLoopback(u.Hostname())) {
-		return bad("addresses begin with https:// (or with http:// on this machine)")
+		return bad("the URL must begin with https:// (or with http:// on this machine)")
 	}
 	u.Fragment, u.RawFragment = "", ""
 	return fileRef(s, u)
@@ -60,7 +60,7 @@ func fileRef(s string, u *url.URL) (ref, error) {
 	}
 	base := path.Base(u.Path)
 	if !isGGUF(base) {
-		return ref{}, &RefError{Field: "ref", Value: s, Allowed: "the address is that of a .gguf file"}
+		return ref{}, &RefError{Field: "ref", Value: s, Allowed: "the URL must name a .gguf file"}
 	}
 	return ref{name: fileName(base), url: u}, nil
 }

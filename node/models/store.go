@@ -145,7 +145,7 @@ func Open(cfg Config) (*Store, error) {
 	cfg.Dir = dir
 	for _, sub := range []string{"", "blobs", "manifests", "partial", "chunks", "heads", "shards"} {
 		if err := os.MkdirAll(filepath.Join(dir, sub), 0o755); err != nil {
-			return nil, fmt.Errorf("model folder: %w", err)
+			return nil, fmt.Errorf("model directory: %w", err)
 		}
 	}
 	s := &Store{cfg: cfg, log: cfg.Logger, free: freeSpace, now: time.Now}
@@ -189,7 +189,7 @@ func (s *Store) placeBuiltin() error {
 	}
 	sum := sha256.Sum256(s.cfg.Builtin)
 	digest := hex.EncodeToString(sum[:])
-	e := &entry{name: n, shown: s.cfg.BuiltinName, parts: []Part{{Path: s.blobPath(digest), Digest: digest}}, source: BuiltIn, fixed: "it is part of the program"}
+	e := &entry{name: n, shown: s.cfg.BuiltinName, parts: []Part{{Path: s.blobPath(digest), Digest: digest}}, source: BuiltIn, fixed: "it is built into the binary"}
 	if !s.intact(digest, int64(len(s.cfg.Builtin))) {
 		if err := os.Remove(s.blobPath(digest)); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return scrub(err)

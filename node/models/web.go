@@ -260,7 +260,7 @@ func (w *web) getSmall(ctx context.Context, r request, limit int64) ([]byte, htt
 		return nil, nil, unreachable(ctx, r.url, err)
 	}
 	if int64(len(b)) > limit {
-		return nil, nil, fmt.Errorf("%s answers with more than %s", r.url.Host, bytesText(limit))
+		return nil, nil, fmt.Errorf("%s responded with more than %s", r.url.Host, bytesText(limit))
 	}
 	return b, resp.Header, nil
 }

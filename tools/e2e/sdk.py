@@ -267,7 +267,7 @@ def anthropic_errors():
         raise AssertionError(f"not refused: {kw}")
     assert refused(anthropic.NotFoundError, model="no-such-model").body["error"]["type"] == "not_found_error"
     thoughtless = an.messages.with_raw_response.create(model=MODEL, messages=HELLO, max_tokens=4, thinking={"type": "enabled", "budget_tokens": 1024})
-    assert "no thoughts" in thoughtless.headers["x-tandem-warning"], thoughtless.headers
+    assert "does not support reasoning" in thoughtless.headers["x-tandem-warning"], thoughtless.headers
     assert "bash_20250124" in str(refused(anthropic.BadRequestError, tools=[{"type": "bash_20250124", "name": "bash"}]))
     assert "image" in str(refused(anthropic.BadRequestError, messages=[{"role": "user", "content": [{"type": "image", "source": {"type": "url", "url": "http://x"}}]}]))
     assert refused(anthropic.BadRequestError, messages=[{"role": "user", "content": "word " * 200000}]).body["error"]["type"] == "invalid_request_error"

@@ -49,10 +49,10 @@ var (
 	// ErrUnfenced says that an endpoint could not be closed: data may still be
 	// written to the memory that was given to Read. That memory, and the region
 	// after Close, must not be used again or unmapped while the process lives.
-	ErrUnfenced = errors.New("what is in flight could not be ended")
+	ErrUnfenced = errors.New("in-flight reads could not be cancelled")
 	// ErrTime is the cause when ReadTimeMax was over before the context. It is a
 	// context.DeadlineExceeded, too.
-	ErrTime = fmt.Errorf("the longest time for a read is over: %w", context.DeadlineExceeded)
+	ErrTime = fmt.Errorf("the read timed out: %w", context.DeadlineExceeded)
 )
 
 // Error is what libfabric answered.

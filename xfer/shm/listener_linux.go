@@ -132,7 +132,7 @@ func (l *Listener) receive(conn *net.UnixConn) error {
 	case err != nil:
 		return err
 	case n != len(t) || !known || time.Now().After(e.until):
-		return fmt.Errorf("%w: it shows no token that holds", ErrRefused)
+		return fmt.Errorf("%w: its token is invalid", ErrRefused)
 	case len(files) != 1 || flags&unix.MSG_CTRUNC != 0:
 		return fmt.Errorf("%w: it gives %d files", ErrRefused, len(files))
 	}

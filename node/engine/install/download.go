@@ -90,7 +90,7 @@ func (s Store) resume(ctx context.Context, url string, f *os.File) (int64, error
 			return 0, err
 		}
 	default:
-		return 0, fmt.Errorf("%s answers %s", req.URL.Host, resp.Status)
+		return 0, fmt.Errorf("%s returned %s", req.URL.Host, resp.Status)
 	}
 	var total int64
 	if resp.ContentLength > 0 {

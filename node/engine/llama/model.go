@@ -160,7 +160,7 @@ func (m *model) Decode(b *engine.Batch) error {
 		m.keepPace(wall, cpu)
 		return nil
 	case C.TD_NO_ROOM:
-		return errors.New("llama: decode: no room in the KV cache")
+		return errors.New("llama: decode: the KV cache is full")
 	}
 	return errors.New("llama: decode: " + loading.Cause(errorText(&m.err)))
 }

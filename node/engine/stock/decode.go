@@ -151,7 +151,7 @@ func (m *model) compute(b *engine.Batch, in inputs) error {
 	case 0:
 		return nil
 	case 1:
-		return errors.New("no room in the KV cache")
+		return errors.New("the KV cache is full")
 	}
 	return fmt.Errorf("status %d: %s", step.result, loading.Cause(C.GoString(&step.log.errors[0])))
 }

@@ -50,7 +50,7 @@ func Open(libDir, backendDir string) (engine.Driver, error) {
 func openLlama(backendDir string) (err error) {
 	// ELF resolves a library's calls in the program first; Mach-O does not.
 	if _, err := purego.Dlsym(purego.RTLD_DEFAULT, "ggml_init"); err == nil && runtime.GOOS != "darwin" {
-		return errors.New("this program exports its embedded llama.cpp, which would replace the engine's functions; link it without -rdynamic, with binutils 2.35 or later")
+		return errors.New("this binary exports its embedded llama.cpp, which would replace the engine's functions; link it without -rdynamic, with binutils 2.35 or later")
 	}
 	if library.handle, err = openLibrary("llama"); err != nil {
 		return err

@@ -22,7 +22,7 @@ func Main(open func(args []string) (engine.Driver, error)) {
 		return
 	}
 	if version != protocol {
-		fatal(fmt.Errorf("the node uses worker protocol %s and the program on disk %s; restart the node", version, protocol))
+		fatal(fmt.Errorf("the node uses worker protocol %s and the binary on disk %s; restart the node", version, protocol))
 	}
 	for fd := fdMemory; fd < fdSide+sideLanes; fd++ {
 		syscall.CloseOnExec(fd)

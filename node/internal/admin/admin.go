@@ -184,7 +184,7 @@ func (a *Admin) known(node string) (member.ID, error) {
 func (a *Admin) Events(ctx context.Context, each func(name string, data []byte) error) error {
 	if a.watchers.Add(1) > watchersMax {
 		a.watchers.Add(-1)
-		return api.Busy(http.StatusTooManyRequests, 10*time.Second, "%d pages follow this cluster here already, as many as a node allows", watchersMax)
+		return api.Busy(http.StatusTooManyRequests, 10*time.Second, "%d clients already follow this node's events, which is the limit; close a web UI tab", watchersMax)
 	}
 	defer a.watchers.Add(-1)
 	var all sync.WaitGroup
@@ -328,7 +328,7 @@ func (a *Admin) watchOne(ctx context.Context, id member.ID, take func(string, []
 		if ctx.Err() != nil {
 			return
 		}
-		a.env.Log.Debug("following the events of a node ended", "node", a.fleet.Name(id), "error", err)
+		a.env.Log.Debug("the event stream of a node ended", "node", a.fleet.Name(id), "error", err)
 		if time.Since(begin) > rewatchMax {
 			pause = rewatchMin
 		}
@@ -371,7 +371,7 @@ func checkEvent(data []byte, from member.ID) (kind string, err error) {
 		Data json.RawMessage `json:"data"`
 	}
 	if err := json.Unmarshal(data, &e); err != nil {
-		return "", fmt.Errorf("an event that is no JSON: %w", err)
+		return "", fmt.Errorf("an event is not valid JSON: %w", err)
 	}
 	switch {
 	case e.Node != from:
@@ -417,7 +417,7 @@ func (a *Admin) Fetch(ctx context.Context, from, id string) (any, error) {
 	}
 	resp, err := a.transport.RoundTrip(r)
 	if err != nil {
-		return nil, api.Busy(http.StatusServiceUnavailable, 5*time.Second, "node %s does not answer: %v", a.fleet.Name(node), err)
+		return nil, api.Busy(http.StatusServiceUnavailable, 5*time.Second, "node %s does not respond: %v", a.fleet.Name(node), err)
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {

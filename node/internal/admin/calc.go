@@ -149,7 +149,7 @@ func CalcModel(c config.Config, ref string) (*calc.Model, error) {
 	}
 	m, file, err := store.Inspect(ref)
 	if errors.Is(err, models.ErrNotFound) {
-		return nil, fmt.Errorf("there is no model %s on this machine; `tandem pull %s` gets it, and a config.json of Hugging Face does without", ref, ref)
+		return nil, fmt.Errorf("there is no model %s on this machine; run `tandem pull %s`, or name a Hugging Face config.json", ref, ref)
 	}
 	if err != nil {
 		return nil, err

@@ -51,7 +51,7 @@ func shellWord(text string) string {
 // Join implements api.Nodes.
 func (a *Admin) Join(withSecret bool) any {
 	if !a.mesh.IsOpen() {
-		return Joining{Reason: "this node is in no cluster: its ports for other nodes are taken; --gossip and --peer choose others"}
+		return Joining{Reason: "this node is in no cluster: its cluster ports are in use; choose others with --gossip and --peer"}
 	}
 	j := Joining{Address: a.mesh.GossipAddr(), Secret: withSecret}
 	secret, now := "…", a.keyring.Current()

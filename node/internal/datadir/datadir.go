@@ -83,7 +83,7 @@ func Lock(dir string) (*os.File, error) {
 	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
 		f.Close()
 		if errors.Is(err, unix.EWOULDBLOCK) {
-			return nil, fmt.Errorf("--data-dir: %s is in use by another tandem process; stop that, or give this one a folder and ports of its own: --data-dir /tmp/n2 --listen 127.0.0.1:9594 --gossip 0.0.0.0:9595 --peer 0.0.0.0:9596", dir)
+			return nil, fmt.Errorf("--data-dir: %s is in use by another tandem process; stop it, or give this one its own directory and ports: --data-dir /tmp/n2 --listen 127.0.0.1:9594 --gossip 0.0.0.0:9595 --peer 0.0.0.0:9596", dir)
 		}
 		return nil, fmt.Errorf("--data-dir: lock %s: %w", dir, err)
 	}

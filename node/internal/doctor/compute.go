@@ -69,13 +69,13 @@ func (d *doctor) vectors(have bool, flags string) {
 	}
 	switch {
 	case !have:
-		d.warn(name, "put large models on another machine", "this CPU has none: computing is several times slower")
+		d.warn(name, "put large models on another machine", "not supported by this CPU: inference is several times slower")
 	case arch == "":
-		d.warn(name, "build it with `make build`", "this CPU has it; the program was not built for it, or does not say so: computing may be several times slower")
+		d.warn(name, "build it with `make build`", "supported by this CPU, but the binary records no build flags for it: inference may be several times slower")
 	case !built:
-		d.warn(name, "build it with `make build`, or ARCH=x86-64-v3 for several machines", "this CPU has it; the program was built with %s, perhaps without: computing may be several times slower", arch)
+		d.warn(name, "build it with `make build`, or ARCH=x86-64-v3 for several machines", "supported by this CPU, but the binary was built with %s, which may omit it: inference may be several times slower", arch)
 	default:
-		d.ok(name, "this CPU has it and the program was built for it (%s)", arch)
+		d.ok(name, "supported by this CPU and enabled in the binary (%s)", arch)
 	}
 }
 
@@ -108,11 +108,11 @@ func (d *doctor) gpus() {
 	case len(devices) > 0:
 		d.ok(name, "%s", strings.Join(devices, "; "))
 	case len(libraries) > 0:
-		d.warn(name, "see that the driver is installed and fits the library (`nvidia-smi` or `vulkaninfo` tells)", "%s is in %s, and no device was found with it", strings.Join(libraries, ", "), dir)
+		d.warn(name, "check with `nvidia-smi` or `vulkaninfo` that the driver is installed and matches the library", "%s is in %s, and no device was found with it", strings.Join(libraries, ", "), dir)
 	case d.Config.Backends != "":
 		d.warn(name, "put the ggml libraries of a GPU into it, or leave --backends out", "there is no GPU library in %s", dir)
 	default:
-		d.ok(name, "no GPU library in %s: the CPU computes", dir)
+		d.ok(name, "no GPU library in %s: models run on the CPU", dir)
 	}
 }
 
@@ -124,7 +124,7 @@ func (d *doctor) models(ctx context.Context) {
 	if _, err := os.Stat(dir); err != nil { // nothing is made that is not there
 		temporary, err := os.MkdirTemp("", "tandem-doctor-")
 		if err != nil {
-			d.wrong(name, "make the folder for temporary files writable", "%v", err)
+			d.wrong(name, "make the temporary directory writable", "%v", err)
 			return
 		}
 		defer os.RemoveAll(temporary)
@@ -138,7 +138,7 @@ func (d *doctor) models(ctx context.Context) {
 	c.KnownPlaces(os.Getenv, home)
 	store, err := models.Open(c)
 	if err != nil {
-		d.wrong(name, "make the folder models in the data folder writable", "%v", err)
+		d.wrong(name, "make models/ in the data directory writable", "%v", err)
 		return
 	}
 	list, err := store.List(ctx)
@@ -146,7 +146,7 @@ func (d *doctor) models(ctx context.Context) {
 		d.wrong(name, "", "%v", err)
 		return
 	}
-	d.ok(name, "%d on this machine, beside the one that is built in", len(list))
+	d.ok(name, "%d on this machine, plus the built-in model", len(list))
 	if d.Running != nil {
 		for _, m := range d.Running.Models {
 			d.ok("memory", "%s is loaded and takes %s", m.Name, humanize.IBytes(uint64(m.MemoryBytes)))
@@ -178,13 +178,13 @@ func (d *doctor) defaultModel(ctx context.Context, store *models.Store) {
 		return
 	case ref != "":
 		if m, err = store.Resolve(ref); errors.Is(err, models.ErrNotFound) {
-			d.ok(name, "%s is not here yet: the start pulls it, which needs the network", ref)
+			d.ok(name, "%s is not here yet: it is pulled at startup, which needs the network", ref)
 			return
 		}
 	default:
 		var ok bool
 		if m, ok = store.Default(ctx, preview.Fits); !ok {
-			d.ok(name, "none that fits is here: the start pulls %s, and without network a small built-in one answers", library.DefaultRef)
+			d.ok(name, "no suitable local model: %s is pulled at startup; offline, the small built-in model is served", library.DefaultRef)
 			return
 		}
 	}
@@ -217,7 +217,7 @@ func (d *doctor) memory(preview runner.Preview, m models.Model) {
 	}
 	d.ok("layout", "%s; requests may have up to %d tokens; --kv-ram %s, --kv-disk %s", l, max(l.Shape.Context, engine.ContextLimit(r)), size(preview.KVRAM), size(preview.KVDisk))
 	if need := l.Memory.Total(); need+preview.KVRAM > r.Host {
-		d.warn(name, "choose a smaller --kv-ram, --ctx or --parallel", "%s needs %s and kept KV may take %s, of %s that are there", m.Name, size(need), size(preview.KVRAM), size(r.Host))
+		d.warn(name, "choose a smaller --kv-ram, --ctx or --parallel", "%s needs %s and the prefix cache may take %s, but %s is available", m.Name, size(need), size(preview.KVRAM), size(r.Host))
 	} else {
 		d.ok(name, "%s needs %s of %s", m.Name, size(need), size(r.Host))
 	}

@@ -105,7 +105,7 @@ func (d *doctor) wrong(name, remedy, found string, args ...any) {
 // readSecret finds the cluster's secret without making one, and checks it.
 func (d *doctor) readSecret() {
 	const name = "secret"
-	text, where := d.Config.Secret, "given as a setting"
+	text, where := d.Config.Secret, "from the configuration"
 	if text == "" {
 		file, given := d.Config.SecretFile, true
 		if file == "" {
@@ -114,13 +114,13 @@ func (d *doctor) readSecret() {
 		data, err := os.ReadFile(file)
 		switch {
 		case errors.Is(err, os.ErrNotExist) && !given && d.Peer == "" && d.Running != nil:
-			d.warn(name, "give its --secret, --secret-file or --data-dir here, too", "that of the node that runs is not in %s", file)
+			d.warn(name, "pass the node's --secret, --secret-file or --data-dir to doctor", "the running node's secret is not in %s", file)
 			return
 		case errors.Is(err, os.ErrNotExist) && !given && d.Peer == "":
-			d.ok(name, "there is none yet: the first start makes one and keeps it in %s; to join other nodes, give their secret with --secret-file or NODE_SECRET", file)
+			d.ok(name, "none yet: the first start generates one in %s; to join other nodes, give their secret with --secret-file or NODE_SECRET", file)
 			return
 		case errors.Is(err, os.ErrNotExist) && !given:
-			d.wrong(name, "give the secret of the other node's cluster with --secret-file or NODE_SECRET; it is in the file secret of a member's data folder", "there is none in %s, so no other node talks with this one", file)
+			d.wrong(name, "give the secret of the other node's cluster with --secret-file or NODE_SECRET; it is in the file secret of a member's data directory", "there is none in %s, so other nodes refuse this one", file)
 			return
 		case err != nil:
 			d.wrong(name, "name a file that can be read with --secret-file", "%v", err)
@@ -128,7 +128,7 @@ func (d *doctor) readSecret() {
 		}
 		text, where = strings.TrimSpace(string(data)), "in "+file
 		if info, err := os.Stat(file); err == nil && info.Mode().Perm()&0o077 != 0 {
-			d.warn(name, "chmod 600 "+file, "%s has mode %04o: others on this machine can read it, and who has the secret is a member", file, info.Mode().Perm())
+			d.warn(name, "chmod 600 "+file, "%s has mode %04o: other users can read it, and anyone with the secret can join the cluster", file, info.Mode().Perm())
 		}
 	}
 	if changes, err := secrets.ReadState(d.Config.DataDir); err == nil && changes.Replaces(text) {
@@ -188,11 +188,11 @@ func (d *doctor) ask(ctx context.Context, addr string) (cluster.Found, error) {
 func (d *doctor) buffers() {
 	const name = "UDP buffers"
 	if d.small == 0 {
-		d.ok(name, "the kernel grants what QUIC wants")
+		d.ok(name, "large enough for QUIC")
 		return
 	}
-	d.warn(name, "sysctl -w net.core.rmem_max=7500000 net.core.wmem_max=7500000, and the same lines in /etc/sysctl.d/tandem.conf for the next start",
-		"QUIC wants %d KiB and the kernel grants %d KiB: fast transfers lose packets and slow down", d.wanted>>10, d.small>>10)
+	d.warn(name, "sysctl -w net.core.rmem_max=7500000 net.core.wmem_max=7500000; add both to /etc/sysctl.d/tandem.conf to persist them",
+		"QUIC needs %d KiB and the kernel grants %d KiB: fast transfers lose packets and slow down", d.wanted>>10, d.small>>10)
 }
 
 // peerAddress reads host[:port], with IPv6 addresses in brackets or bare.
@@ -208,7 +208,7 @@ func peerAddress(text string) (host string, port int, err error) {
 	}
 	port, err = strconv.Atoi(number)
 	if host == "" || len(host) > 253 || strings.ContainsAny(host, " /\\\"'<>") || err != nil || port < 1 || port > 65535 {
-		return "", 0, fmt.Errorf("%.300q is no address of a node; allowed: host, host:port or [IPv6]:port, with the gossip port", text)
+		return "", 0, fmt.Errorf("%.300q is not a node address; allowed: host, host:port or [IPv6]:port, with the gossip port", text)
 	}
 	return host, port, nil
 }

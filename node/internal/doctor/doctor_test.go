@@ -80,13 +80,13 @@ func TestDoctorOfTheDataFolder(t *testing.T) {
 		state     string
 		words     []string
 	}{
-		{"not there", filepath.Join(free, "a", "b"), nil, CheckOK, []string{"is made at the start"}},
-		{"free", free, nil, CheckOK, []string{"nobody uses it"}},
-		{"a file", file, nil, CheckWrong, []string{"is no folder", "--data-dir"}},
+		{"not there", filepath.Join(free, "a", "b"), nil, CheckOK, []string{"will be created at startup"}},
+		{"free", free, nil, CheckOK, []string{"not in use"}},
+		{"a file", file, nil, CheckWrong, []string{"is not a directory", "--data-dir"}},
 		{"below a file", filepath.Join(file, "x"), nil, CheckWrong, []string{"--data-dir"}},
 		{"used by another", used, nil, CheckWrong, []string{"is in use by", "process", "stop that process"}},
-		{"used by the node that runs", used, running, CheckOK, []string{"the node that runs has it"}},
-		{"not that of the node that runs", free, running, CheckWarning, []string{"another folder", "--data-dir"}},
+		{"used by the node that runs", used, running, CheckOK, []string{"used by the running node"}},
+		{"not that of the node that runs", free, running, CheckWarning, []string{"a directory other than", "--data-dir"}},
 		{"an id that is none", badID, nil, CheckWrong, []string{"node-id", "delete the file"}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -95,7 +95,7 @@ func TestDoctorOfTheDataFolder(t *testing.T) {
 		})
 	}
 	silent := Examination{Config: config.Config{DataDir: used, Listen: "127.0.0.1:9494"}, Silent: errors.New("a key is needed")}
-	expectCheck(t, made(silent, (*doctor).dataFolder), CheckWarning, "probably the node that answers at 127.0.0.1:9494", "--api-key")
+	expectCheck(t, made(silent, (*doctor).dataFolder), CheckWarning, "probably the node at 127.0.0.1:9494", "--api-key")
 	silent.Silent = ErrNoNode
 	expectCheck(t, made(silent, (*doctor).dataFolder), CheckWrong, "stop that process")
 	if left, _ := filepath.Glob(filepath.Join(free, "*")); len(left) > 0 {
@@ -136,8 +136,8 @@ func TestDoctorOfTheSecret(t *testing.T) {
 		{"in a file that others read", config.Config{SecretFile: open}, "", CheckWarning, []string{"0644", "chmod 600 " + open}, "a secret of many letters"},
 		{"short in a file", config.Config{SecretFile: short}, "", CheckWrong, []string{"5 characters"}, ""},
 		{"in no file", config.Config{SecretFile: filepath.Join(dir, "none")}, "", CheckWrong, []string{"--secret-file"}, ""},
-		{"none yet", config.Config{DataDir: dir}, "", CheckOK, []string{"makes one"}, ""},
-		{"none for a way", config.Config{DataDir: dir}, "box", CheckWrong, []string{"a member's data folder"}, ""},
+		{"none yet", config.Config{DataDir: dir}, "", CheckOK, []string{"generates one"}, ""},
+		{"none for a way", config.Config{DataDir: dir}, "box", CheckWrong, []string{"a member's data directory"}, ""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			var found string
@@ -186,11 +186,11 @@ func TestDoctorOfPorts(t *testing.T) {
 		state      string
 		words      []string
 	}{
-		{"any", "127.0.0.1:0", never, CheckOK, []string{"any free one"}},
-		{"held in TCP", tcp.Addr().String(), never, CheckWrong, []string{"another program", "TCP", "--gossip"}},
-		{"held in UDP", udp.LocalAddr().String(), never, CheckWrong, []string{"another program", "UDP", "--gossip"}},
-		{"its own", tcp.Addr().String(), func() bool { return true }, CheckOK, []string{"held by the node that runs"}},
-		{"not of this machine", "198.51.100.7:9495", never, CheckWrong, []string{"no address of this machine", "0.0.0.0"}},
+		{"any", "127.0.0.1:0", never, CheckOK, []string{"a free port is chosen"}},
+		{"held in TCP", tcp.Addr().String(), never, CheckWrong, []string{"another process", "TCP", "--gossip"}},
+		{"held in UDP", udp.LocalAddr().String(), never, CheckWrong, []string{"another process", "UDP", "--gossip"}},
+		{"its own", tcp.Addr().String(), func() bool { return true }, CheckOK, []string{"held by the running node"}},
+		{"not of this machine", "198.51.100.7:9495", never, CheckWrong, []string{"not an address of this machine", "0.0.0.0"}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			checks := made(Examination{}, func(d *doctor) { d.port("--gossip", tt.addr, both, tt.own) })
@@ -223,7 +223,7 @@ func TestDoctorOfTheAdvertisedAddress(t *testing.T) {
 		defer d.close()
 		d.advertised()
 	})
-	expectCheck(t, checks, CheckWrong, "means any address", "--advertise")
+	expectCheck(t, checks, CheckWrong, "is a wildcard", "--advertise")
 }
 
 func TestDoctorOfBuffers(t *testing.T) {
@@ -257,7 +257,7 @@ func TestDoctorOfModels(t *testing.T) {
 	}{
 		{"broken", broken, CheckWrong, []string{"default model", "broken", "--model"}},
 		{"not there", "./no-such.gguf", CheckWrong, []string{"default model", "no-such"}},
-		{"to be pulled", "some-model:1b", CheckOK, []string{"the start pulls it"}},
+		{"to be pulled", "some-model:1b", CheckOK, []string{"pulled at startup"}},
 		{"built in", "tandem-tiny", CheckOK, []string{"built in"}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -279,7 +279,7 @@ func TestDoctorOfTheCluster(t *testing.T) {
 	s.Cluster.Links = []admin.PeerLink{{ID: "3", Transport: "quic", Addr: "10.0.0.3:9496"}, {ID: "4", Transport: "tcp", Addr: "10.0.0.4:9496"}, {ID: "6"}}
 	checks := made(Examination{Running: s}, (*doctor).cluster)
 	expectCheck(t, checks, CheckWrong, "agreement", "n2 is missing", "cluster recover")
-	expectCheck(t, checks, CheckWarning, "node n2", "does not answer")
+	expectCheck(t, checks, CheckWarning, "node n2", "does not respond")
 	expectCheck(t, checks, CheckOK, "node n3", "QUIC")
 	expectCheck(t, checks, CheckWarning, "node n4", "TCP", "tandem doctor 10.0.0.4")
 	expectCheck(t, checks, CheckOK, "node n5", "left")
@@ -287,7 +287,7 @@ func TestDoctorOfTheCluster(t *testing.T) {
 	expectCheck(t, checks, CheckWarning, "problem", "a sentence")
 
 	s.Cluster.Voters, s.Cluster.Reason = []string{"me", "2", "3"}, "no leader at the moment"
-	expectCheck(t, made(Examination{Running: s}, (*doctor).cluster), CheckWarning, "agreement", "no leader", "look again")
+	expectCheck(t, made(Examination{Running: s}, (*doctor).cluster), CheckWarning, "agreement", "no leader", "try again")
 	s.Cluster.Voters = []string{"2", "3", "5"}
 	expectCheck(t, made(Examination{Running: s}, (*doctor).cluster), CheckWrong, "agreement", "cluster recover")
 }
@@ -304,7 +304,7 @@ func TestDoctorOfClocksAndVersions(t *testing.T) {
 	expectCheck(t, made(Examination{}, func(d *doctor) { d.versions("v0.0.1") }), CheckWarning, "v0.0.1")
 	here := &admin.Status{}
 	here.Cluster.ID = "a"
-	expectCheck(t, made(Examination{Running: here}, func(d *doctor) { d.otherCluster(tell{Cluster: "b"}) }), CheckWrong, "another cluster with the same secret", "folder raft")
+	expectCheck(t, made(Examination{Running: here}, func(d *doctor) { d.otherCluster(tell{Cluster: "b"}) }), CheckWrong, "another cluster with the same secret", "delete raft/")
 }
 
 // The port of a link is what the node that runs here knows, and only then a guess.

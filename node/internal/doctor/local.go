@@ -27,7 +27,7 @@ import (
 )
 
 // ErrNoNode is why Examination.Running is nil when another program answers at --listen.
-var ErrNoNode = errors.New("it is no node of tandem")
+var ErrNoNode = errors.New("it is not a tandem node")
 
 // lowSpace is how much should be free for a node that only serves.
 const lowSpace = 1 << 30
@@ -55,14 +55,14 @@ func (d *doctor) running() {
 	const name = "node"
 	switch {
 	case d.Silent != nil:
-		d.warn(name, "if a node runs with other settings, give the same ones here (--listen, --api-key, --data-dir)", "something answers at %s and does not tell its state: %v", d.Config.Listen, d.Silent)
+		d.warn(name, "if a node runs with other settings, pass the same ones to doctor (--listen, --api-key, --data-dir)", "a server responds at %s but does not report its status: %v", d.Config.Listen, d.Silent)
 	case d.Running == nil:
-		d.ok(name, "none runs at %s; these checks are for a start", d.Config.Listen)
+		d.ok(name, "no node is running at %s; checking whether one can start", d.Config.Listen)
 	case !d.Running.Node.Ready:
-		d.warn(name, "wait if it is loading or pulling; otherwise the sentence says what to do", "%s runs and is not ready: %s", d.Running.Node.Name, d.Running.Node.Reason)
+		d.warn(name, "wait if it is loading or pulling a model; otherwise fix the reported cause", "%s is running but not ready: %s", d.Running.Node.Name, d.Running.Node.Reason)
 	default:
 		up := time.Duration(d.Running.Node.UptimeSeconds * float64(time.Second)).Round(time.Second)
-		d.ok(name, "%s (%s) runs and is ready, %s, up %v", d.Running.Node.Name, member.ID(d.Running.Node.ID).Short(), d.Running.Node.Version, up)
+		d.ok(name, "%s (%s) is running and ready, %s, up %v", d.Running.Node.Name, member.ID(d.Running.Node.ID).Short(), d.Running.Node.Version, up)
 	}
 }
 
@@ -71,7 +71,7 @@ func (d *doctor) running() {
 func (d *doctor) untold() bool { return d.Silent != nil && !errors.Is(d.Silent, ErrNoNode) }
 
 // untoldRemedy is how the doctor gets to know that node.
-const untoldRemedy = "give its --api-key or --data-dir here; if it only was slow, look again"
+const untoldRemedy = "pass the node's --api-key or --data-dir to doctor; after a timeout, try again"
 
 // dataFolder tells whether the data folder can be used, by whom it is, and how much
 // fits into it.
@@ -83,22 +83,22 @@ func (d *doctor) dataFolder() {
 	case errors.Is(err, os.ErrNotExist):
 		parent := datadir.NearestExisting(dir)
 		if err := unix.Access(parent, unix.W_OK); err != nil {
-			d.wrong(name, "make it writable for this user, or choose another folder with --data-dir", "%s is not there and cannot be made in %s: %v", dir, parent, err)
+			d.wrong(name, "make it writable for this user, or choose another directory with --data-dir", "%s does not exist and cannot be created in %s: %v", dir, parent, err)
 			return
 		}
-		d.ok(name, "%s is made at the start", dir)
+		d.ok(name, "%s will be created at startup", dir)
 		d.space(parent)
 		return
 	case err != nil:
-		d.wrong(name, "choose another folder with --data-dir", "%v", err)
+		d.wrong(name, "choose another directory with --data-dir", "%v", err)
 		return
 	case !info.IsDir():
-		d.wrong(name, "choose another folder with --data-dir", "%s is no folder", dir)
+		d.wrong(name, "choose another directory with --data-dir", "%s is not a directory", dir)
 		return
 	}
 	f, err := os.CreateTemp(dir, "doctor-*")
 	if err != nil {
-		d.wrong(name, "make it writable for this user, or choose another folder with --data-dir", "%s cannot be written to: %v", dir, systemCause(err))
+		d.wrong(name, "make it writable for this user, or choose another directory with --data-dir", "%s cannot be written to: %v", dir, systemCause(err))
 		return
 	}
 	f.Close()
@@ -130,15 +130,15 @@ func (d *doctor) folderUse(dir string) {
 	id, _ := knownID(dir)
 	switch {
 	case held && d.Running != nil && id == d.Running.Node.ID:
-		d.ok(name, "%s can be written to; the node that runs has it (%s)", dir, process)
+		d.ok(name, "%s is writable and used by the running node (%s)", dir, process)
 	case held && d.untold():
-		d.warn(name, untoldRemedy, "%s is in use by %s, probably the node that answers at %s", dir, process, d.Config.Listen)
+		d.warn(name, untoldRemedy, "%s is in use by %s, probably the node at %s", dir, process, d.Config.Listen)
 	case held:
-		d.wrong(name, "stop that process, or choose another folder with --data-dir; if it is a node with another address, give its --listen here", "%s is in use by %s", dir, process)
+		d.wrong(name, "stop that process, or choose another directory with --data-dir; if it is a node at another address, pass its --listen to doctor", "%s is in use by %s", dir, process)
 	case d.Running != nil:
-		d.warn(name, "give its --data-dir here, too", "the node that runs has another folder than %s", dir)
+		d.warn(name, "pass the node's --data-dir to doctor", "the running node uses a directory other than %s", dir)
 	default:
-		d.ok(name, "%s can be written to and nobody uses it", dir)
+		d.ok(name, "%s is writable and not in use", dir)
 	}
 }
 
@@ -172,13 +172,13 @@ func (d *doctor) space(dir string) {
 	size := func(n int64) string { return humanize.IBytes(uint64(n)) }
 	switch {
 	case free < lowSpace:
-		d.warn(name, "make room, or choose another folder with --data-dir", "%s are free in %s: models do not fit", size(free), dir)
+		d.warn(name, "free disk space, or choose another directory with --data-dir", "%s are free in %s: models do not fit", size(free), dir)
 	case !known:
 		d.ok(name, "%s are free; --kv-disk is chosen to fit", size(free))
 	case free < left:
-		d.warn(name, "make room, or choose a smaller --kv-disk", "%s are free in %s, and kept KV may take %s more", size(free), dir, size(left))
+		d.warn(name, "free disk space, or choose a smaller --kv-disk", "%s are free in %s, and the prefix cache may take %s more", size(free), dir, size(left))
 	default:
-		d.ok(name, "%s are free, kept KV may take %s more", size(free), size(left))
+		d.ok(name, "%s are free, the prefix cache may take %s more", size(free), size(left))
 	}
 }
 
@@ -196,7 +196,7 @@ func (d *doctor) ports(ctx context.Context) {
 			return false
 		}
 		if asked = found.Refusal == ""; !asked {
-			d.warn("secret", "give its --secret or --secret-file here, too", "the node that runs has another one: %s", found.Refusal)
+			d.warn("secret", "pass the node's --secret or --secret-file to doctor", "the running node uses a different secret: %s", found.Refusal)
 		}
 		return true
 	})
@@ -219,7 +219,7 @@ func (d *doctor) ports(ctx context.Context) {
 func (d *doctor) port(flag, addr string, networks []string, own func() bool) bool {
 	name := "port of " + flag
 	if portOf(addr) == "0" {
-		d.ok(name, "%s: any free one is taken", addr)
+		d.ok(name, "%s: a free port is chosen at startup", addr)
 		return false
 	}
 	shown := strings.Join(networks, " and ")
@@ -229,25 +229,25 @@ func (d *doctor) port(flag, addr string, networks []string, own func() bool) boo
 		case err == nil:
 			continue
 		case errors.Is(err, syscall.EADDRINUSE) && own():
-			d.ok(name, "%s is held by the node that runs (%s)", addr, shown)
+			d.ok(name, "%s is held by the running node (%s)", addr, shown)
 			return true
 		case errors.Is(err, syscall.EADDRINUSE) && d.untold():
-			d.warn(name, untoldRemedy, "%s is in use (%s), probably by the node that answers at %s", addr, network, d.Config.Listen)
+			d.warn(name, untoldRemedy, "%s is in use (%s), probably by the node at %s", addr, network, d.Config.Listen)
 		case errors.Is(err, syscall.EADDRINUSE) && len(d.Config.Join) == 0 && (addr == config.DefaultGossip || addr == config.DefaultPeer):
-			d.warn(name, fmt.Sprintf("stop the program that has it, or choose another port with %s", flag), "another program has %s (%s): the node serves alone and no other can join it", addr, network)
+			d.warn(name, fmt.Sprintf("stop the process that uses it, or choose another port with %s", flag), "another process uses %s (%s): the node serves alone and no other can join it", addr, network)
 		case errors.Is(err, syscall.EADDRINUSE):
-			d.wrong(name, fmt.Sprintf("stop the program that has it, or choose another port with %s", flag), "another program has %s (%s)", addr, network)
+			d.wrong(name, fmt.Sprintf("stop the process that uses it, or choose another port with %s", flag), "another process uses %s (%s)", addr, network)
 		case errors.Is(err, syscall.EADDRNOTAVAIL):
-			d.wrong(name, fmt.Sprintf("give an address of this machine to %s, or 0.0.0.0 for all", flag), "%s is no address of this machine", addr)
+			d.wrong(name, fmt.Sprintf("give an address of this machine to %s, or 0.0.0.0 for all", flag), "%s is not an address of this machine", addr)
 		case errors.Is(err, syscall.EACCES):
-			d.wrong(name, fmt.Sprintf("choose a port of 1024 or more with %s", flag), "%s: this user may not have that port", addr)
+			d.wrong(name, fmt.Sprintf("choose a port of 1024 or more with %s", flag), "%s: this user may not bind that port", addr)
 		default:
 			d.wrong(name, fmt.Sprintf("choose another address with %s", flag), "%s: %v", addr, systemCause(err))
 		}
 		return false
 	}
 	if d.Running != nil {
-		d.warn(name, fmt.Sprintf("give its %s here, too", flag), "%s is free (%s): the node that runs has another address, or serves alone", addr, shown)
+		d.warn(name, fmt.Sprintf("pass the node's %s to doctor", flag), "%s is free (%s): the running node has another address, or serves alone", addr, shown)
 		return false
 	}
 	d.ok(name, "%s is free (%s)", addr, shown)
@@ -326,11 +326,11 @@ func (d *doctor) reachable(name string, addr netip.Addr, on string) {
 	case addr.IsLoopback():
 		d.warn(name, "to let other machines join, give --gossip and --peer 0.0.0.0 with their ports, or choose an address with --advertise", "%s: only nodes on this machine reach it", addr)
 	case addr.IsLinkLocalUnicast():
-		d.warn(name, "get an address by DHCP or set one, or give one with --advertise", "%s: it was made up for want of another, and lasts for this cable only", addr)
+		d.warn(name, "get an address by DHCP or set one, or give one with --advertise", "%s: a link-local address, reachable only on this network segment", addr)
 	case on == "":
-		d.warn(name, "forward the ports of --gossip and --peer (TCP and UDP) from there to here, or give an address of this machine", "%s is no address of this machine", addr)
+		d.warn(name, "forward the ports of --gossip and --peer (TCP and UDP) from there to here, or give an address of this machine", "%s is not an address of this machine", addr)
 	case config.IsLoopback(d.Config.Peer):
-		d.warn(name, "give --peer the host 0.0.0.0, too", "%s (%s), but --peer %s hears only this machine", addr, on, d.Config.Peer)
+		d.warn(name, "bind --peer to 0.0.0.0 too", "%s (%s), but --peer %s accepts only local connections", addr, on, d.Config.Peer)
 	default:
 		d.ok(name, "%s (%s)", addr, on)
 	}
@@ -369,9 +369,9 @@ func (d *doctor) cluster() {
 	case s.Quorum:
 		d.ok("agreement", "settings can be changed; %s", votersText(len(s.Voters)))
 	case there > len(s.Voters)/2:
-		d.warn("agreement", "look again after some seconds: an election ends by itself", "settings cannot be changed: %s", s.Reason)
+		d.warn("agreement", "try again in a few seconds, after the election", "settings cannot be changed: %s", s.Reason)
 	default:
-		d.wrong("agreement", "bring back the nodes that are missing, or, if they are lost for good, `tandem cluster recover`", "settings cannot be changed: %s", s.Reason)
+		d.wrong("agreement", "restart the missing nodes or, if they are permanently lost, run `tandem cluster recover`", "settings cannot be changed: %s", s.Reason)
 	}
 	for _, m := range s.Members {
 		if m.ID != d.Running.Node.ID {
@@ -385,9 +385,9 @@ func (d *doctor) cluster() {
 
 func votersText(n int) string {
 	if n == 1 {
-		return "this node votes alone"
+		return "this node is the only voter"
 	}
-	return strconv.Itoa(n) + " nodes vote"
+	return strconv.Itoa(n) + " voters"
 }
 
 // member tells how another node is, and the way to it.
@@ -398,7 +398,7 @@ func (d *doctor) member(m fleet.Member, links []admin.PeerLink) {
 		d.ok(name, "it has left")
 		return
 	case member.Failed:
-		d.warn(name, "start it, or see why it cannot be reached: `tandem doctor HOST`", "it does not answer")
+		d.warn(name, "start it, or see why it cannot be reached: `tandem doctor HOST`", "it does not respond")
 		return
 	}
 	for _, l := range links {
@@ -408,7 +408,7 @@ func (d *doctor) member(m fleet.Member, links []admin.PeerLink) {
 			d.ok(name, "%s, QUIC to %s, %.1f ms", m.State, l.Addr, l.RTTMs)
 			return
 		default:
-			d.warn(name, fmt.Sprintf("let UDP pass between the ports of --peer; `tandem doctor %s` tells more", hostOf(l.Addr)), "%s, TCP to %s, %.1f ms: QUIC does not connect", m.State, l.Addr, l.RTTMs)
+			d.warn(name, fmt.Sprintf("allow UDP between the --peer ports; run `tandem doctor %s` for details", hostOf(l.Addr)), "%s, TCP to %s, %.1f ms: QUIC does not connect", m.State, l.Addr, l.RTTMs)
 			return
 		}
 	}

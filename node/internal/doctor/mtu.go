@@ -66,7 +66,7 @@ func packetSize(ctx context.Context, addr string) (int, error) {
 	}
 	switch {
 	case best < 0:
-		return 0, fmt.Errorf("no answer over UDP within %v", sizeTries*sizeAnswer)
+		return 0, fmt.Errorf("no response over UDP within %v", sizeTries*sizeAnswer)
 	case !whole:
 		return packetSizes[0], nil
 	}

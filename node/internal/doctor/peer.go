@@ -66,7 +66,7 @@ func (d *doctor) way(ctx context.Context, host string, gossipPort int) {
 func (d *doctor) resolve(ctx context.Context, host string) []string {
 	const name = "name"
 	if net.ParseIP(host) != nil {
-		d.ok(name, "%s is an address, no name to look up", host)
+		d.ok(name, "%s is an IP address; no lookup needed", host)
 		return []string{host}
 	}
 	ctx, cancel := context.WithTimeout(ctx, resolveWithin)
@@ -134,7 +134,7 @@ func (d *doctor) said(name, setting string, c connection, works bool) {
 	if c.err == nil {
 		state = CheckOK
 	} else if setting == "--peer" && d.PeerPort == 0 {
-		remedy += "; if its --peer has another port, name that here with --peer-port"
+		remedy += "; if its --peer has another port, pass it with --peer-port"
 	}
 	d.Each(Check{Name: name, State: state, Found: found, Remedy: remedy})
 }
@@ -144,15 +144,15 @@ func (c connection) fault(setting string) (found, remedy string) {
 	var timeout net.Error
 	switch {
 	case c.err == nil:
-		return c.addr + " answers", ""
+		return c.addr + " responds", ""
 	case errors.Is(c.err, syscall.ECONNREFUSED):
-		return fmt.Sprintf("the machine at %s is there, and nothing listens on the port", c.addr),
-			fmt.Sprintf("start the node there, and see that its %s has this port and an address that others reach (127.0.0.1 hears only itself)", setting)
+		return fmt.Sprintf("the machine at %s is reachable, but nothing listens on the port", c.addr),
+			fmt.Sprintf("start the node there, and check that its %s has this port and a reachable address (127.0.0.1 accepts only local connections)", setting)
 	case errors.As(c.err, &timeout) && timeout.Timeout(), errors.Is(c.err, context.DeadlineExceeded), errors.Is(c.err, os.ErrDeadlineExceeded):
-		return fmt.Sprintf("%s does not answer within %v", c.addr, connectWithin),
-			fmt.Sprintf("see that the machine is on and the address is its own, and open port %s for TCP and UDP in its firewall", portOf(c.addr))
+		return fmt.Sprintf("%s does not respond within %v", c.addr, connectWithin),
+			fmt.Sprintf("check that the machine is on and the address is correct, and open port %s for TCP and UDP in its firewall", portOf(c.addr))
 	}
-	return fmt.Sprintf("%s cannot be reached: %v", c.addr, systemCause(c.err)), "see that both machines are in a network that joins them"
+	return fmt.Sprintf("%s cannot be reached: %v", c.addr, systemCause(c.err)), "check that there is a network route between the machines"
 }
 
 // systemCause is what the system said, without the addresses around it.
@@ -168,7 +168,7 @@ func systemCause(err error) error {
 func (d *doctor) hello(ctx context.Context, addr string, peerPort int) (cluster.Found, int) {
 	found, err := d.ask(ctx, addr)
 	if err != nil {
-		d.wrong("hello", "see that this is the gossip port of a node, and that the node there does not hang", "%s: %v", addr, err)
+		d.wrong("hello", "check that this is the gossip port of a node, and that the node is not frozen", "%s: %v", addr, err)
 		return found, peerPort
 	}
 	if d.PeerPort == 0 {
@@ -178,13 +178,13 @@ func (d *doctor) hello(ctx context.Context, addr string, peerPort int) (cluster.
 		d.wrong("hello", "", "%s", found.Refusal)
 		return cluster.Found{}, peerPort
 	}
-	d.ok("hello", "%s (%s) has the same secret and speaks gossip version %d to %d, this program %d", nameOf(found), found.ID.Short(), found.WireMin, found.WireMax, cluster.WireVersion)
+	d.ok("hello", "%s (%s) has the same secret and speaks gossip version %d to %d, this binary %d", nameOf(found), found.ID.Short(), found.WireMin, found.WireMax, cluster.WireVersion)
 	d.sameNode(found)
 	d.versions(found.Version)
 	if found.UDP != nil {
-		d.warn("UDP to gossip", fmt.Sprintf("let UDP port %s pass in both directions", portOf(addr)), "%v; nodes work without, by TCP, and notice later who is gone", found.UDP)
+		d.warn("UDP to gossip", fmt.Sprintf("allow UDP port %s in both directions", portOf(addr)), "%v; gossip falls back to TCP, and failure detection is slower", found.UDP)
 	} else {
-		d.ok("UDP to gossip", "%s answers", addr)
+		d.ok("UDP to gossip", "%s responds", addr)
 	}
 	return found, peerPort
 }
@@ -227,9 +227,9 @@ func (d *doctor) linkPort(id member.ID, guess int) int {
 func (d *doctor) sameNode(f cluster.Found) {
 	switch id, err := knownID(d.Config.DataDir); {
 	case d.Running != nil && string(f.ID) == d.Running.Node.ID:
-		d.ok("node", "that is the node that runs here itself")
+		d.ok("node", "that address is the local node")
 	case err == nil && d.Running == nil && string(f.ID) == id:
-		d.wrong("node", "if it is another machine, delete the file node-id in one of the two", "it has the id of the data folder %s: a folder was copied, or it runs here with another --listen", d.Config.DataDir)
+		d.wrong("node", "if it is another machine, delete the file node-id in one of the two", "it has the id of the data directory %s: a directory was copied, or it runs here with another --listen", d.Config.DataDir)
 	}
 }
 
@@ -268,12 +268,12 @@ func (d *doctor) toPeerPort(ctx context.Context, hosts []string, port int, found
 		d.wrong("peer link", "", "%v", err)
 		return
 	case quic:
-		d.ok("peer link", "QUIC connects, wire version %d", status.Version)
+		d.ok("peer link", "QUIC connects, protocol version %d", status.Version)
 	default:
 		d.warn("peer link", "", "%s", status.Fallback)
 	}
 	if rtt > slowRTT {
-		d.warn("round trip", "use a cable, turn Wi-Fi power saving off, or see that a VPN does not go by a far relay", "%.1f ms: every answer from there starts later by it", proc.Milliseconds(rtt))
+		d.warn("round trip", "use a cable, turn Wi-Fi power saving off, or check that a VPN does not use a distant relay", "%.1f ms: this latency is added to every request routed there", proc.Milliseconds(rtt))
 	} else {
 		d.ok("round trip", "%.1f ms", proc.Milliseconds(rtt))
 	}
@@ -283,18 +283,18 @@ func (d *doctor) toPeerPort(ctx context.Context, hosts []string, port int, found
 // udp tells whether UDP passes to the port of the link, and how large its packets may
 // be.
 func (d *doctor) udp(addr string, size int, err error, quic bool) {
-	remedy := fmt.Sprintf("let UDP port %s pass in both directions, also in the firewall of the machine itself", portOf(addr))
+	remedy := fmt.Sprintf("allow UDP port %s in both directions, including in the host firewall", portOf(addr))
 	switch {
 	case size >= packetSizes[len(packetSizes)-1]:
-		d.ok("UDP to peer link", "%s answers", addr)
-		d.ok("packet size", "packets of %d bytes pass whole, the largest that QUIC uses", size)
+		d.ok("UDP to peer link", "%s responds", addr)
+		d.ok("packet size", "packets of %d bytes, the largest that QUIC uses, pass unfragmented", size)
 	case size > 0:
-		d.ok("UDP to peer link", "%s answers", addr)
-		d.warn("packet size", "if both machines are in one network, give all its interfaces the same MTU, 1500 or more", "packets of %d bytes pass whole, of %d do not: a tunnel or VPN is on the way; QUIC works, somewhat slower", size, nextSize(size))
+		d.ok("UDP to peer link", "%s responds", addr)
+		d.warn("packet size", "if both machines are in one network, give all its interfaces the same MTU, 1500 or more", "packets of %d bytes pass unfragmented, of %d do not: a tunnel or VPN lowers the path MTU; QUIC works, somewhat slower", size, nextSize(size))
 	case quic:
-		d.ok("UDP to peer link", "%s answers", addr)
+		d.ok("UDP to peer link", "%s responds", addr)
 	case err != nil:
-		d.warn("UDP to peer link", remedy, "%s: %v; where TCP connects, that carries the link, slower on bad ways", addr, err)
+		d.warn("UDP to peer link", remedy, "%s: %v; the link falls back to TCP, which is slower on lossy networks", addr, err)
 	}
 }
 
@@ -323,7 +323,7 @@ func (d *doctor) service(ctx context.Context, found cluster.Found, rtt time.Dura
 	switch {
 	case errors.As(err, &remote) && remote.Code == xfer.CodeNoService:
 		d.clock(found.ClockAhead)
-		d.warn("link rate", "update the program there", "the node there cannot measure: %v", err)
+		d.warn("link rate", "upgrade tandem on that node", "the node there cannot measure: %v", err)
 		return
 	case err != nil:
 		d.clock(found.ClockAhead)
@@ -340,7 +340,7 @@ func (d *doctor) service(ctx context.Context, found cluster.Found, rtt time.Dura
 		return
 	}
 	if min(to, from) < slowBits {
-		d.warn("link rate", "look for Wi-Fi, a port at 100 Mbit/s, a bad cable, or a VPN by a far relay", "%s to it, %s from it: KV and models take long", bits(to), bits(from))
+		d.warn("link rate", "check for Wi-Fi, a port at 100 Mbit/s, a bad cable, or a VPN with a distant relay", "%s to it, %s from it: KV and model transfers will be slow", bits(to), bits(from))
 		return
 	}
 	d.ok("link rate", "%s to it, %s from it, on one stream", bits(to), bits(from))
@@ -353,23 +353,23 @@ func (d *doctor) otherCluster(t tell) {
 	case d.Running == nil || d.Running.Cluster.ID == "" || t.Cluster == "":
 		d.ok(name, "it sees %s", strings.Join(t.Members, ", "))
 	case d.Running.Cluster.ID != t.Cluster:
-		d.wrong(name, "to move one of them, stop it, delete the folder raft in its data folder and start it with --join", "it belongs to another cluster with the same secret (%.16s, here %.16s)", t.Cluster, d.Running.Cluster.ID)
+		d.wrong(name, "to move one of them, stop it, delete raft/ in its data directory and start it with --join", "it belongs to another cluster with the same secret (%.16s, here %.16s)", t.Cluster, d.Running.Cluster.ID)
 	default:
 		d.ok(name, "the same one; it sees %s", strings.Join(t.Members, ", "))
 	}
 }
 
 func (d *doctor) clock(ahead time.Duration) {
-	const remedy = "set the clocks, best with NTP"
+	const remedy = "synchronize the clocks with NTP"
 	side := "ahead"
 	if ahead < 0 {
 		side = "behind"
 	}
 	switch {
 	case ahead.Abs() >= clockFatal:
-		d.wrong("clock", remedy, "it is %v %s: certificates bear no more, connections fail", ahead.Abs().Round(time.Hour), side)
+		d.wrong("clock", remedy, "it is %v %s: certificate validation and connections fail", ahead.Abs().Round(time.Hour), side)
 	case ahead.Abs() >= clockOff:
-		d.warn("clock", remedy, "it is %v %s: that works, but times in logs do not fit", ahead.Abs().Round(time.Second), side)
+		d.warn("clock", remedy, "it is %v %s: connections work, but log timestamps will disagree", ahead.Abs().Round(time.Second), side)
 	default:
 		d.ok("clock", "%.0f ms %s", proc.Milliseconds(ahead.Abs()), side)
 	}

@@ -33,11 +33,11 @@ func (d *doctor) judgeRDMA(infos []fabric.Info, err error) {
 	_, addressErr := kvtransfer.RDMAAddress(d.Config)
 	switch {
 	case err != nil && !wanted && errors.Is(err, fabric.ErrNotBuilt):
-		d.ok(name, "this program was built without it; QUIC and TCP are used")
+		d.ok(name, "this binary was built without it; QUIC and TCP are used")
 	case err != nil && !wanted:
-		d.ok(name, "libfabric is not there; it is not needed, QUIC and TCP are used")
+		d.ok(name, "libfabric is not installed; it is not needed, QUIC and TCP are used")
 	case err != nil:
-		say(name, remedy+"do what it says", "%v", err)
+		say(name, remedy+"fix the reported error", "%v", err)
 	case !wanted && len(hardware) > 0:
 		d.ok(name, "%s: --rdma auto lets KV use it, unencrypted, on a network that you trust", strings.Join(hardware, ", "))
 	case !wanted:
@@ -45,11 +45,11 @@ func (d *doctor) judgeRDMA(infos []fabric.Info, err error) {
 	case addressErr != nil:
 		say(name, remedy+"name another interface", "%v", addressErr)
 	case provider != "" && !slices.Contains(all, provider):
-		say(name, remedy+"choose one that is there", "--rdma-provider %s is not there; there are %s", provider, strings.Join(all, ", "))
+		say(name, remedy+"choose an available provider", "--rdma-provider %s is not available; available: %s", provider, strings.Join(all, ", "))
 	case provider != "" && !slices.Contains(hardware, provider):
 		d.warn(name, "software providers are for tests: leave --rdma-provider empty", "%s copies in software, slower than TCP", provider)
 	case len(hardware) == 0:
-		say(name, remedy+"check the device with fi_info and rdma link", "libfabric drives no device here, it only has %s", strings.Join(all, ", "))
+		say(name, remedy+"check the device with fi_info and rdma link", "libfabric finds no RDMA device, only %s", strings.Join(all, ", "))
 	default:
 		d.ok(name, "%s", strings.Join(hardware, ", "))
 	}

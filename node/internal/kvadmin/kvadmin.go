@@ -154,7 +154,7 @@ func (a *Admin) State(context.Context) any {
 func (a *Admin) blockStore() (*kvstore.Store, error) {
 	if a.cache == nil {
 		return nil, &api.Error{Status: http.StatusConflict, Type: "invalid_request_error", Code: "kv_off",
-			Message: "this node keeps no KV blocks: --kv-ram is 0; start it with --kv-ram 1GiB to keep some"}
+			Message: "the prefix cache is disabled: --kv-ram is 0; start the node with --kv-ram 1GiB to enable it"}
 	}
 	return a.cache.Store, nil
 }
@@ -234,7 +234,7 @@ func (a *Admin) Pin(ctx context.Context, id string, pinned bool) (onlyHere strin
 	if err := a.mesh.Quorum.Change(ctx, change); elsewhere {
 		return "", rpc.RaftRefusal(err)
 	} else if err != nil {
-		return "this holds on " + a.env.Config.Name + " only: " + err.Error(), nil
+		return "this applies on " + a.env.Config.Name + " only: " + err.Error(), nil
 	}
 	return "", nil
 }
@@ -305,7 +305,7 @@ func kvRefusal(err error) error {
 		return err
 	case errors.Is(err, kvstore.ErrNotFound):
 		return &api.Error{Status: http.StatusNotFound, Type: "invalid_request_error", Code: "block_not_found", Param: "id",
-			Message: "no such block is held, or it is not pinned; `tandem kv ls` lists what is"}
+			Message: "no such block is cached, or it is not pinned; `tandem kv ls` lists the cached prefixes"}
 	case errors.Is(err, kvstore.ErrPins):
 		return &api.Error{Status: http.StatusConflict, Type: "invalid_request_error", Code: "too_much_pinned", Param: "id",
 			Message: err.Error() + "; unpin something else, or give the node more --kv-disk"}
@@ -313,12 +313,12 @@ func kvRefusal(err error) error {
 		return api.Busy(http.StatusServiceUnavailable, time.Second, "the node is stopping")
 	case errors.Is(err, kvstore.ErrFull):
 		return &api.Error{Status: http.StatusInsufficientStorage, Type: "server_error", Code: "disk_full",
-			Message: "there is no room for more KV blocks on disk; those before were taken. Give the node more --kv-disk, or evict some"}
+			Message: "there is no space for more KV blocks on disk; the earlier blocks were imported. Raise --kv-disk, or evict some"}
 	case errors.Is(err, block.ErrInvalid), errors.Is(err, block.ErrDamaged):
 		return rpc.WithStatus(http.StatusBadRequest, "invalid_file", err)
 	case errors.Is(err, io.ErrUnexpectedEOF):
 		return &api.Error{Status: http.StatusBadRequest, Type: "invalid_request_error", Code: "incomplete_file",
-			Message: "the file ends too early: " + err.Error() + "; the blocks before that were taken"}
+			Message: "the file ends too early: " + err.Error() + "; the earlier blocks were imported"}
 	}
 	return err
 }

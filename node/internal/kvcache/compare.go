@@ -133,9 +133,9 @@ func (c *Comparison) Compare(ctx context.Context, tenant string, fill bool) (KVC
 
 // notRestored says why there was nothing to compare.
 func notRestored(held, tokens int) error {
-	why := fmt.Sprintf("the engine expects that computing %d tokens is faster than restoring %d of them; ask for more with tokens", tokens, held)
+	why := fmt.Sprintf("the engine estimates that prefill of %d tokens is faster than restoring %d of them; increase tokens", tokens, held)
 	if held == 0 {
-		why = "its blocks found no room in the tiers, or are gone; give the node more --kv-ram"
+		why = "its blocks did not fit in the prefix cache, or were evicted; give the node more --kv-ram"
 	}
 	return &api.Error{Status: http.StatusConflict, Type: "invalid_request_error", Code: "not_restored", Param: "tokens",
 		Message: "nothing was restored, so there is nothing to compare: " + why}
@@ -186,7 +186,7 @@ func (c *Comparison) Evict(tenant string) {
 	ctx, cancel := context.WithTimeout(context.Background(), flushTime)
 	defer cancel()
 	if err := c.Flush(ctx); err != nil {
-		c.Model.cache.env.Log.Warn("KV blocks of a comparison may stay", "error", err)
+		c.Model.cache.env.Log.Warn("cannot evict the KV blocks of a comparison", "error", err)
 	}
 	_, _ = c.Model.cache.Store.Evict(ctx, root) // nothing was kept, or it goes when room is needed
 }
@@ -299,7 +299,7 @@ func SyntheticTokens(vocab engine.Vocab, n int) ([]engine.Token, error) {
 			return nil, err
 		}
 		if len(part) == 0 {
-			return nil, errors.New("the vocabulary makes no tokens of English text")
+			return nil, errors.New("the tokenizer produces no tokens for English text")
 		}
 		tokens = append(tokens, part...)
 	}

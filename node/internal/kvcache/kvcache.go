@@ -98,7 +98,7 @@ func (k *Cache) NewModel(info engine.Info, file gguf.Summary, metadata map[strin
 	case k == nil:
 		m.Disabled = "--kv-ram is 0"
 	case info.Pooled:
-		m.Disabled = "models for embeddings keep nothing"
+		m.Disabled = "embedding models have no prefix cache"
 	case info.Recurrent && info.StateBytes == 0:
 		m.Disabled = "this engine cannot save the state of its recurrent layers; see `tandem engine install`"
 	case len(m.Shape.Layers) == 0:

@@ -57,7 +57,7 @@ func (h kvHolder) Take(ctx context.Context, until time.Time, id block.ID) (xfer.
 		turn, cancel := context.WithTimeout(ctx, loans.wait)
 		defer cancel()
 		if loans.room.Acquire(turn, bytes) != nil {
-			return nil, &xfer.PullError{Outcome: xfer.PullBusy, Err: fmt.Errorf("%s are lent, the most at once", humanize.IBytes(uint64(loans.most)))}
+			return nil, &xfer.PullError{Outcome: xfer.PullBusy, Err: fmt.Errorf("outgoing transfers already lease %s, which is the limit", humanize.IBytes(uint64(loans.most)))}
 		}
 		if ref, err = h.cache.Store.Await(ctx, until, h.lends.over(), id); err != nil {
 			loans.room.Release(bytes)

@@ -58,7 +58,7 @@ func openShapes(file string, log *slog.Logger) *kvShapes {
 		}
 	}
 	if err != nil {
-		log.Warn("it is not known what KV blocks of earlier models look like; they are used when their model is loaded", "file", file, "error", err)
+		log.Warn("cannot read the saved KV layouts; cached blocks become usable when their model is loaded", "file", file, "error", err)
 	}
 	for _, t := range s.mu.traits {
 		s.learnLocked(t)
@@ -120,7 +120,7 @@ func (s *kvShapes) add(t block.Traits) {
 		err = datadir.WriteFile(s.file, data)
 	}
 	if err != nil {
-		s.log.Warn("it cannot be kept what KV blocks of a model look like: after a restart they are used when it is loaded", "error", err)
+		s.log.Warn("cannot save a model's KV layout; after a restart its cached blocks become usable when it is loaded", "error", err)
 	}
 }
 

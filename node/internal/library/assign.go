@@ -54,7 +54,7 @@ func (l *Library) Spread(ctx context.Context, ref string, to []string, all bool,
 		return l.order(ctx, id, serviceFetch, fetchCall{Name: m.Name, Digest: m.Digest, Size: m.Size, Origin: m.Origin})
 	})
 	if notAgreed != nil {
-		out = append(out, SpreadTo{Warning: "nodes that are away or join later do not get model " + m.Name + ": " + notAgreed.Error()})
+		out = append(out, SpreadTo{Warning: "nodes that are offline or join later do not get model " + m.Name + ": " + notAgreed.Error()})
 		done(out[len(out)-1])
 	}
 	return out, nil

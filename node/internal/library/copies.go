@@ -141,7 +141,7 @@ type pieceReader struct {
 }
 
 func (r *pieceReader) Close() error {
-	r.stream.Cancel("nothing more is wanted")
+	r.stream.Cancel("the transfer is no longer needed")
 	return nil
 }
 
@@ -260,7 +260,7 @@ func (l *Library) copyFromPeers(ctx context.Context, m runner.Target, progress f
 }
 
 func unreadElsewhere(name string) error {
-	return api.Busy(http.StatusServiceUnavailable, runner.DigestTimeout, "model %s is on another node, which still reads its file to know its digest; try again later", name)
+	return api.Busy(http.StatusServiceUnavailable, runner.DigestTimeout, "model %s is on another node, which is still computing its digest; try again later", name)
 }
 
 // pull gets a model: a newer version of what is here, or the file that other nodes have
@@ -284,7 +284,7 @@ func (l *Library) pull(ctx context.Context, ref string, progress func(models.Pro
 	if _, noEngine := errors.AsType[*engines.UnsupportedError](err); err == nil || noEngine || ctx.Err() != nil {
 		return got, err
 	}
-	l.env.Log.Warn("a model could not be copied from other nodes; the same file is pulled, if it can be", "model", ref, "error", err)
+	l.env.Log.Warn("a model could not be copied from other nodes; trying to pull the same file", "model", ref, "error", err)
 	got, pullErr := l.store.PullSame(ctx, ref, m.Digest, progress)
 	if pullErr != nil && ctx.Err() == nil {
 		l.env.Log.Warn("it could not be pulled either", "model", ref, "error", pullErr)

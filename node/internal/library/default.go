@@ -60,7 +60,7 @@ func (l *Library) chooseDefault(ctx context.Context) (string, error) {
 	if ref := l.servedByOthers(ctx); ref != "" {
 		name, err := l.Provide(ctx, ref)
 		if err == nil {
-			l.env.Log.Info("no --model: serving what the other nodes serve; --model "+builtin.Name+" copies none", "model", name)
+			l.env.Log.Info("no --model: serving what the other nodes serve; --model "+builtin.Name+" avoids the copy", "model", name)
 			return name, nil
 		}
 		l.env.Log.Warn("the model that the other nodes serve could not be copied", "model", ref, "error", err)
@@ -72,7 +72,7 @@ func (l *Library) chooseDefault(ctx context.Context) (string, error) {
 	if ctx.Err() != nil {
 		return "", ctx.Err()
 	}
-	l.env.Log.Warn("no model on this machine and none could be pulled: the small built-in one answers; `tandem pull` gets others", "tried", DefaultRef, "error", err)
+	l.env.Log.Warn("no model on this machine and none could be pulled: serving the small built-in model; `tandem pull` gets others", "tried", DefaultRef, "error", err)
 	return builtin.Name, nil
 }
 

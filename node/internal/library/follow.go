@@ -87,8 +87,8 @@ const (
 const followedFileMax = 2 << 20
 
 var (
-	errNoHolder  = errors.New("no node that answers has it")
-	errTakenBack = rpc.WithStatus(http.StatusConflict, "taken_back", errors.New("the model was taken back while it was copied"))
+	errNoHolder  = errors.New("no reachable node has it")
+	errTakenBack = rpc.WithStatus(http.StatusConflict, "taken_back", errors.New("the model was unassigned during the copy"))
 )
 
 // openReconciler reads what was done. Without the file everything is done once more, which
@@ -101,7 +101,7 @@ func openReconciler(l *Library) *Reconciler {
 		err = json.Unmarshal(data, &f.mu.followed)
 	}
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
-		l.env.Log.Warn("it is not known which agreed models and pins this node had; it gets them again", "file", f.file, "error", err)
+		l.env.Log.Warn("cannot read which model assignments and pins were applied; applying them again", "file", f.file, "error", err)
 		f.mu.followed = followed{}
 	}
 	if f.mu.Models == nil {
@@ -175,7 +175,7 @@ func (f *Reconciler) pinsLocked(pins []string, same bool) (changed bool) {
 		unpin = without(f.mu.Pins, pins)
 	}
 	if err := f.library.cache.Store.Follow(pin, unpin); err != nil {
-		f.library.env.Log.Warn("not all KV that the nodes have pinned is kept here", "error", err)
+		f.library.env.Log.Warn("cannot apply all of the cluster's KV pins on this node", "error", err)
 	}
 	f.mu.Pins = pins
 	return true
@@ -199,7 +199,7 @@ func (f *Reconciler) keepLocked() {
 		err = datadir.WriteFile(f.file, data)
 	}
 	if err != nil {
-		f.library.env.Log.Warn("it could not be kept which agreed models and pins this node has; after a restart it gets them again", "file", f.file, "error", err)
+		f.library.env.Log.Warn("cannot save which model assignments and pins were applied; they are applied again after a restart", "file", f.file, "error", err)
 	}
 }
 
@@ -318,7 +318,7 @@ func (f *Reconciler) failedLocked(name string, err error) {
 		e.pause = min(2*e.pause, errandMax)
 	}
 	if e.why == nil || e.why.Error() != err.Error() {
-		f.library.env.Log.Warn("a model that was assigned to this node is not as agreed", "model", name, "error", err)
+		f.library.env.Log.Warn("cannot apply a model assignment on this node", "model", name, "error", err)
 	}
 	e.why, e.next = err, time.Now().Add(pause)
 }
@@ -393,7 +393,7 @@ func (f *Reconciler) remove(ctx context.Context, name, digest string) error {
 	err = f.library.remove(ctx, name)
 	var known *api.Error
 	if errors.As(err, &known) && known.Code == rpc.CodeReadOnly {
-		f.library.env.Log.Info("a model that was taken back from this node is read from another folder, and stays", "model", name)
+		f.library.env.Log.Info("an unassigned model is in an external directory and is not deleted", "model", name)
 		return nil
 	}
 	if notHere(err) {
@@ -409,9 +409,9 @@ func (f *Reconciler) Problems() []string {
 	var out []string
 	for name, e := range f.mu.open {
 		if _, wanted := f.mu.wanted[name]; wanted {
-			out = append(out, fmt.Sprintf("%s does not have model %s, which was given to it: %v", f.library.env.Config.Name, name, e.why))
+			out = append(out, fmt.Sprintf("%s does not have model %s, which is assigned to it: %v", f.library.env.Config.Name, name, e.why))
 		} else {
-			out = append(out, fmt.Sprintf("%s still has model %s, which was taken back: %v", f.library.env.Config.Name, name, e.why))
+			out = append(out, fmt.Sprintf("%s still has model %s, which was unassigned: %v", f.library.env.Config.Name, name, e.why))
 		}
 	}
 	slices.Sort(out)

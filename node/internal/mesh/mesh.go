@@ -93,7 +93,7 @@ func (ms *Mesh) Open(o Options) error {
 	}
 	if ms.Quorum, err = quorum.Start(ms.quorumConfig()); err != nil {
 		ready() // changed waits for it, and shutdown for changed
-		return errors.Join(fmt.Errorf("the cluster's agreement: %w", err), ms.shutdown())
+		return errors.Join(fmt.Errorf("the cluster's Raft state: %w", err), ms.shutdown())
 	}
 	ms.open.Store(true)
 	ms.Quorum.Watch(o.Committed)
@@ -180,7 +180,7 @@ func RoundTrip(ctx context.Context, link *xfer.Link, id member.ID) (time.Duratio
 // Require returns the error for a cluster operation on a node that serves alone, or nil.
 func (ms *Mesh) Require() error {
 	if !ms.IsOpen() {
-		return api.Busy(http.StatusServiceUnavailable, time.Minute, "this node is in no cluster: its ports for other nodes are taken; --gossip and --peer choose others")
+		return api.Busy(http.StatusServiceUnavailable, time.Minute, "this node is in no cluster: its cluster ports are in use; choose others with --gossip and --peer")
 	}
 	return nil
 }
@@ -188,7 +188,7 @@ func (ms *Mesh) Require() error {
 func (LinkIdentity) PeerID(s tls.ConnectionState) (member.ID, error) { return identity.PeerID(s) }
 
 func (e *PortsTakenError) Error() string {
-	return fmt.Sprintf("no other node can join this one: %v; --gossip and --peer choose other ports", e.err)
+	return fmt.Sprintf("no other node can join this one: %v; choose other ports with --gossip and --peer", e.err)
 }
 
 // smallBuffers tells how to give QUIC the buffers that fast networks need.
@@ -212,7 +212,7 @@ func (ms *Mesh) Drain() {
 		return
 	}
 	if err := ms.Gossip.Update(func(m *member.Member) { m.State = member.Draining }); err != nil {
-		ms.env.Log.Info("the others could not be told that this node stops", "error", err)
+		ms.env.Log.Info("cannot notify the other nodes of this shutdown", "error", err)
 	}
 }
 
@@ -231,7 +231,7 @@ func (ms *Mesh) shutdown() error {
 	if ms.Quorum != nil {
 		leave, cancel := context.WithTimeout(ctx, leaveTime)
 		if err := ms.Quorum.Suspend(leave); err != nil {
-			ms.env.Log.Info("the others could not be asked to go on without this node's vote", "error", err)
+			ms.env.Log.Info("cannot remove this node from the Raft voters", "error", err)
 		}
 		cancel()
 	}

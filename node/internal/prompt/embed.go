@@ -18,7 +18,7 @@ func FitInputs(ctx context.Context, vocab engine.Vocab, limit int, r *api.EmbedR
 		limit--
 	}
 	if limit < 1 {
-		return 0, api.BadRequest("options.num_ctx", "options.num_ctx: %d leaves no room for the input; allowed: 2 or more", r.Context)
+		return 0, api.BadRequest("options.num_ctx", "options.num_ctx: %d is too small for any input; allowed: 2 or more", r.Context)
 	}
 	for i, input := range r.Inputs {
 		if ctx.Err() != nil {

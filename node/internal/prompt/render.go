@@ -135,10 +135,10 @@ func CheckModel(model *Model, r *api.Request) error {
 // says so instead of a refusal.
 func concessions(model *Model, room int, r *api.Request) (warnings []string) {
 	if r.Context > room {
-		warnings = append(warnings, fmt.Sprintf("num_ctx: %d is more than the context of %d tokens, which holds; start a node with --ctx %d to allow that", r.Context, room, r.Context))
+		warnings = append(warnings, fmt.Sprintf("num_ctx: %d is more than the context of %d tokens, which still applies; start a node with --ctx %d to allow that", r.Context, room, r.Context))
 	}
 	if thinksInVain(model, r) {
-		warnings = append(warnings, fmt.Sprintf("%s: model %q has no thoughts", reasoningField(r), r.Model))
+		warnings = append(warnings, fmt.Sprintf("%s: model %q does not support reasoning", reasoningField(r), r.Model))
 	}
 	if r.Messages != nil {
 		if name := model.Template(r).Capabilities().Fallback; name != "" {
@@ -176,7 +176,7 @@ func tokenizePrompts(vocab engine.Vocab, prompts []api.Prompt, p *Plan) error {
 			return err
 		}
 		if len(tokens) == 0 {
-			return api.BadRequest("prompt", "prompt: it is empty, and this model has no token to begin a text with; allowed: at least one token")
+			return api.BadRequest("prompt", "prompt: it is empty, and this model has no BOS token; allowed: at least one token")
 		}
 		p.Prompts = append(p.Prompts, tokens)
 	}

@@ -76,9 +76,9 @@ func Refusal(model string, err error) error {
 	case errors.As(err, &tooLong):
 		return api.ContextExceeded(tooLong.Tokens, tooLong.Max)
 	case errors.As(err, &said):
-		return api.Busy(http.StatusServiceUnavailable, time.Second, "the node that was to answer cannot: %s", said)
+		return api.Busy(http.StatusServiceUnavailable, time.Second, "the selected node cannot serve the request: %s", said)
 	case errors.As(err, &lost):
-		return api.Busy(http.StatusServiceUnavailable, time.Second, "the node that was to answer is gone; try again")
+		return api.Busy(http.StatusServiceUnavailable, time.Second, "the selected node is unreachable; try again")
 	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
 		return err
 	case errors.As(err, &name):

@@ -218,7 +218,7 @@ func (rn *Runner) hashModel(spec engine.Spec) (<-chan string, context.CancelFunc
 		defer cancel()
 		digest, err := rn.store.Digest(ctx, spec.Model)
 		if err != nil && ctx.Err() == nil {
-			rn.env.Log.Warn("the digest of a model file cannot be made", "model", spec.Name, "error", err)
+			rn.env.Log.Warn("cannot compute the digest of a model file", "model", spec.Name, "error", err)
 		}
 		rn.reportChanged() // peers identify the file by its digest
 		hashed <- digest

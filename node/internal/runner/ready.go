@@ -58,7 +58,7 @@ func (rn *Runner) Ready() error {
 	}
 	for _, m := range rn.Pool.Loaded() {
 		if m.Stats.Stalled > cmp.Or(rn.env.Config.StallTime, StallTimeout) {
-			return fmt.Errorf("model %s has %d requests and has made no step for %d s", m.Spec.Name, m.Running+m.Queued, int(m.Stats.Stalled.Seconds()))
+			return fmt.Errorf("model %s has %d requests and has made no progress for %d s", m.Spec.Name, m.Running+m.Queued, int(m.Stats.Stalled.Seconds()))
 		}
 	}
 	return nil

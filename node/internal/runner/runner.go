@@ -72,7 +72,7 @@ func (rn *Runner) Start(cache *kvcache.Cache) {
 }
 
 // NoDigestYet is why a model that was just loaded keeps nothing.
-const NoDigestYet = "the digest of its file is being made"
+const NoDigestYet = "the digest of its file is being computed"
 
 // DigestTimeout is how long a comparison waits for the digest of a model that was
 // just loaded, and flushTime for blocks to become visible.
@@ -126,7 +126,7 @@ func AwaitPrefixCache(ctx context.Context, name string, m *Model) (*kvcache.Mode
 	}
 	kept := m.Cache.Load()
 	if kept.Disabled != "" {
-		return nil, api.BadRequest("model", "model %s: nothing of it is kept: %s", name, kept.Disabled)
+		return nil, api.BadRequest("model", "model %s: its prefix cache is disabled: %s", name, kept.Disabled)
 	}
 	return kept, nil
 }

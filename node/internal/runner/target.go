@@ -35,7 +35,7 @@ func (rn *Runner) ResolveLocal(name, digest string) (Target, error) {
 		return Target{Model: m, Local: true}, nil
 	}
 	if err == nil {
-		return Target{}, fmt.Errorf("model %s is another file here (digest %.16s, wanted %.16s): %w", name, m.Digest, digest, models.ErrNotFound)
+		return Target{}, fmt.Errorf("model %s is a different file on this node (digest %.16s, expected %.16s): %w", name, m.Digest, digest, models.ErrNotFound)
 	}
 	return Target{}, err
 }

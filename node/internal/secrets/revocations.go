@@ -58,7 +58,7 @@ func openRevocations(s *Keyring) (*Revocations, error) {
 		err = json.Unmarshal(data, &r.mu.revokedKeys)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w; delete the file to accept keys that were revoked until the cluster has told them again", r.file, err)
+		return nil, fmt.Errorf("%s: %w; delete the file to start, but revoked keys are then accepted until this node syncs with the cluster", r.file, err)
 	}
 	return r, nil
 }
@@ -90,7 +90,7 @@ func (r *Revocations) Apply(s quorum.State) {
 		err = datadir.WriteFile(r.file, data)
 	}
 	if err != nil {
-		r.keyring.env.Log.Error("the list of revoked API keys is in force but could not be kept: after a restart without quorum they would be accepted", "file", r.file, "error", err)
+		r.keyring.env.Log.Error("the list of revoked API keys is in force but could not be saved: after a restart without quorum they would be accepted", "file", r.file, "error", err)
 	}
 }
 

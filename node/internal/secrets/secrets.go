@@ -137,7 +137,7 @@ func Open(env *proc.Env, mesh *mesh.Mesh) (*Keyring, error) {
 	switch {
 	case changes.Replaces(given):
 		if s.env.Config.Secret != "" || s.env.Config.SecretFile != "" {
-			s.env.Log.Warn("the cluster has changed the secret that the settings give; the new one is used: copy it into the settings", "new", file)
+			s.env.Log.Warn("the configured cluster secret has been rotated; the new one is used: copy it into the settings", "new", file)
 		}
 	case given != changes.Secret: // the owner has decided
 		changes = State{Secret: given}
@@ -231,7 +231,7 @@ func (s *Keyring) useLocked(next State) error {
 		err = datadir.WriteFile(filepath.Join(s.env.Config.DataDir, datadir.SecretChangesFile), append(data, '\n'))
 	}
 	if err != nil {
-		return fmt.Errorf("the cluster's secret cannot be kept: %w", err)
+		return fmt.Errorf("the cluster's secret cannot be saved: %w", err)
 	}
 	s.mu.State = next
 	if err := errors.Join(s.Identity.Use(next.Secret, next.accepted()...), s.mesh.Gossip.SecretsChanged()); err != nil {

@@ -30,7 +30,7 @@ func (b *Bench) load() {
 	f, err := os.Open(name)
 	if err != nil {
 		if !errors.Is(err, os.ErrNotExist) {
-			b.env.Log.Warn("the figures of earlier self-benchmarks cannot be read", "error", err)
+			b.env.Log.Warn("saved self-benchmark results cannot be read", "error", err)
 		}
 		return
 	}
@@ -41,7 +41,7 @@ func (b *Bench) load() {
 	}
 	if err != nil {
 		b.figures = map[string]SelfFigures{}
-		b.env.Log.Warn("the figures of earlier self-benchmarks cannot be used; models are measured anew", "file", name, "error", err)
+		b.env.Log.Warn("saved self-benchmark results cannot be used; models will be measured again", "file", name, "error", err)
 	}
 }
 
@@ -124,6 +124,6 @@ func (b *Bench) save() {
 		err = datadir.WriteFile(filepath.Join(b.env.Config.DataDir, datadir.SelfBenchFile), data)
 	}
 	if err != nil {
-		b.env.Log.Warn("the figures of the self-benchmark cannot be kept", "error", err)
+		b.env.Log.Warn("self-benchmark results cannot be saved", "error", err)
 	}
 }

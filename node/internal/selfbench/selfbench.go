@@ -252,7 +252,7 @@ func (b *Bench) measure(ctx context.Context, model models.Model, m engine.Loaded
 	one := measurement{model: m.Spec.Name, engine: lease.Engine(), loaded: b.runner.Loaded(lease.Engine()), first: !known}
 	f, err := one.run(ctx)
 	if err != nil {
-		b.env.Log.Debug("the self-benchmark did not end", "model", m.Spec.Name, "error", err)
+		b.env.Log.Debug("the self-benchmark did not finish", "model", m.Spec.Name, "error", err)
 		if !errors.Is(err, engine.ErrGaveWay) { // it will fail again
 			b.mu.Lock()
 			b.tried[model.Name] = time.Now().Add(benchEvery)

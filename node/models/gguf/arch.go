@@ -34,7 +34,7 @@ var architectures = map[string]traits{
 	"llada":            {refused: "diffusion models cannot be served"},
 	"llada-moe":        {refused: "diffusion models cannot be served"},
 	"rnd1":             {refused: "diffusion models cannot be served"},
-	"solar":            {refused: "llama.cpp reads parts of it that need not be there"},
+	"solar":            {refused: "llama.cpp reads optional parts of it without checking that they exist"},
 	"plm":              {refused: "llama.cpp cannot compute it"},
 	"chameleon":        {refused: "models that make images cannot be served"},
 

@@ -250,7 +250,7 @@ func (d *decoder) metadata(count uint64, v *vocab) map[string]any {
 			d.fail(fmt.Sprintf("key %d", i), "is %s, allowed is text without control characters", quote(key))
 		}
 		if _, twice := m[key]; twice {
-			d.fail(key, "is there twice, allowed is once")
+			d.fail(key, "appears twice, allowed is once")
 		}
 		t := ValueType(d.u32(key))
 		if t == ArrayType {
@@ -355,7 +355,7 @@ func (d *decoder) array(key string, v *vocab) Array {
 	case d.err != nil:
 		return Array{}
 	case n > MaxElements-d.elements:
-		d.fail(key, "brings the array elements of the file to more than %d, allowed are so many (it has %d)", MaxElements, n)
+		d.fail(key, "brings the array elements of the file to more than the %d allowed (it has %d)", MaxElements, n)
 	case !d.need(n*least, key):
 	case t == String:
 		return Array{t, int(n), d.strings(key, n, v)}

@@ -224,7 +224,7 @@ func TestRefused(t *testing.T) {
 		{"no tensors", llama, func(w *gguf.Writer) { *w = *withoutTensors(w) }, "tensor count is 0"},
 		{"no embeddings", llama, func(w *gguf.Writer) { w.Remove("token_embd.weight") }, "token_embd.weight is missing"},
 		{"embeddings of other tokens", llama, manyTokens(func(s []string) {}), ""},
-		{"tensor twice", llama, tensor("blk.0.attn_k.weight", func(t *gguf.Tensor) { t.Name = "blk.0.attn_v.weight" }), "is there twice"},
+		{"tensor twice", llama, tensor("blk.0.attn_k.weight", func(t *gguf.Tensor) { t.Name = "blk.0.attn_v.weight" }), "appears twice"},
 		{"tensor name too long", llama, zeros(strings.Repeat("n", 64), 1), "has 64 bytes"},
 		{"tensor name with a zero byte", llama, zeros("a\x00b", 1), "name"},
 		{"tensor without dimensions", llama, tensor("output_norm.weight", func(t *gguf.Tensor) { t.Shape = nil }), "dimensions are 0"},

@@ -43,7 +43,7 @@ func (d *decoder) directory(count uint64) []Tensor {
 	for i := uint64(0); i < count && d.err == nil; i++ {
 		t := d.tensor(i)
 		if names[t.Name] {
-			d.fail("tensor "+t.Name, "is there twice, allowed is once")
+			d.fail("tensor "+t.Name, "appears twice, allowed is once")
 		}
 		names[t.Name] = true
 		tensors = append(tensors, t)

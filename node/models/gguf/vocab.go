@@ -56,7 +56,7 @@ func (v *vocab) stringCheck(key string) func(i int, s []byte) *FormatError {
 // stand for the text, so that nothing is kept and nobody can make them collide.
 func (v *vocab) token(i int, s []byte) *FormatError {
 	if i >= MaxTokens {
-		return refuse(keyTokens, "has more than %d tokens, allowed are so many", MaxTokens)
+		return refuse(keyTokens, "has more than the %d tokens allowed", MaxTokens)
 	}
 	if len(s) > MaxTokenBytes {
 		return refuse(keyTokens, "element %d has %d bytes, allowed are %d", i, len(s), MaxTokenBytes)

@@ -84,7 +84,7 @@ func readPooling(files Files) (uint32, error) {
 	if there, err := files.decode(modulesName, &modules); err != nil {
 		return 0, err
 	} else if !there {
-		return 0, refuse(modulesName, "", "is missing: nothing says what a text's embedding is")
+		return 0, refuse(modulesName, "", "is missing: the pooling method is unknown")
 	}
 	for _, m := range modules {
 		name := m.Type[strings.LastIndexByte(m.Type, '.')+1:]
@@ -97,7 +97,7 @@ func readPooling(files Files) (uint32, error) {
 		return 0, err
 	}
 	if text == nil {
-		return 0, refuse(poolingName, "", "is missing: nothing says what a text's embedding is")
+		return 0, refuse(poolingName, "", "is missing: the pooling method is unknown")
 	}
 	f, err := newFields(poolingName, text)
 	if err != nil {

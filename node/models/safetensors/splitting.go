@@ -52,7 +52,7 @@ func (t *tokenizerFile) splitting() (pre string, composes bool, err error) {
 			return s.pre, s.normalizer == composedNF, nil
 		}
 	}
-	return "", false, refuse(tokenizerName, "pre_tokenizer", "cuts texts in a way that this engine may not know, so that the model would get other tokens than it was trained with: "+
+	return "", false, refuse(tokenizerName, "pre_tokenizer", "describes a pre-tokenizer that this engine may not support, so the tokens could differ from those in training: "+
 		"ignore_merges %v, normalizer %s, pre_tokenizer %s. A GGUF of the model may work", t.Model.IgnoreMerges, brief(normalizer), brief(cuts))
 }
 

@@ -107,7 +107,7 @@ func readVocabulary(files Files, c *config, s *settings) (*vocabulary, error) {
 		return nil, err
 	}
 	if _, ok := v.special["eos"]; !ok {
-		return nil, refuse(configName, "eos_token_id", "is missing: nothing would end an answer")
+		return nil, refuse(configName, "eos_token_id", "is missing: generation would never stop")
 	}
 	if err := v.endings(c.ends); err != nil {
 		return nil, err
@@ -142,7 +142,7 @@ func (v *vocabulary) fill(t *tokenizerFile, size uint32) error {
 	}
 	for _, a := range t.Added {
 		if a.LStrip || a.RStrip || a.SingleWord {
-			return refuse(tokenizerName, "token "+quote(a.Content), "takes in spaces beside it, or is found between words only, which the engine does not do")
+			return refuse(tokenizerName, "token "+quote(a.Content), "uses lstrip, rstrip or single_word, which the engine does not support")
 		}
 		if other, twice := v.ids[a.Content]; twice && other != a.ID {
 			return refuse(tokenizerName, "token "+quote(a.Content), "has the ids %d and %d", other, a.ID)
@@ -224,7 +224,7 @@ func (v *vocabulary) endings(ends []uint32) error {
 			continue
 		}
 		if len(free) == 0 {
-			return refuse(configName, "eos_token_id", "names more tokens that end an answer than a GGUF can")
+			return refuse(configName, "eos_token_id", "names more end-of-generation tokens than a GGUF can store")
 		}
 		v.special[free[0]], free = id, free[1:]
 	}
