@@ -36,5 +36,5 @@
 // ErrClosed, ErrInUse, ErrHasQuorum.
 //
 // Start reading in quorum.go, then reconcile.go, resolve.go and store.go; the reasons
-// are in docs/decisions/0016-agreement.md.
+// are in docs/decisions/cluster.md.
 package quorum

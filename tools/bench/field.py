@@ -1,4 +1,4 @@
-"""The tables of docs/results.md that `node sim` makes, made again: every row, and whether the
+"""The tables of docs/simulations.md that `node sim` makes, made again: every row, and whether the
 page says the same.
 
     field.py --node bin/node --mooncake conversation.jsonl --azure AzureLLMInferenceTrace_conv.csv [--only 2,8] [--keep DIR]
@@ -19,7 +19,7 @@ import subprocess
 import sys
 import tempfile
 
-PAGE = pathlib.Path(__file__).parents[2] / "docs/results.md"
+PAGE = pathlib.Path(__file__).parents[2] / "docs/simulations.md"
 LINKS = ("1gbit", "2.5gbit", "10gbit", "25gbit", "100gbit", "400gbit")
 
 
@@ -192,16 +192,16 @@ def regret(sim, args):
 def planner(sim, args):
     """9. The planner against fixed roles."""
     chats, day = "chat,requests=5400,rate=1.5,turns=6", "chat,{}requests=2700,rate=1.5,turns=6"
-    home = ["--slo", "ttft=3s,itl=40ms"], "4xRTX3090", "1xRTX3090=prefill,3xRTX3090=decode", "1 for prompts, 3 for answers"
+    home = ["--slo", "ttft=3s,itl=40ms"], "4xRTX3090", "1xRTX3090=prefill,3xRTX3090=decode", "1P+3D"
     for name, load, (flags, whole, parts, by_hand) in (
             ("chats", chats, home),
             ("chats, and 20 minutes of documents", chats + "+documents,from=1800,requests=360,rate=0.3,input=12000,output=300,turns=1", home),
             ("both all the time", chats + "+documents,requests=900,rate=0.25,input=8000,output=300,turns=1", home),
             ("both, a night of seven hours, chats", day.format("") + "+documents,requests=720,rate=0.4,input=8000,output=300,turns=1+" + day.format("from=28800,"), home),
-            ("documents to unlike boxes", "poisson,requests=1800,rate=0.5,input=6000,output=400",
-             (["--slo", "ttft=5s,itl=20ms"], "2xRTX4070Ti,2xM2Ultra", "2xRTX4070Ti=prefill,2xM2Ultra=decode", "the GPUs for prompts, the Macs for answers")),
+            ("documents to unequal nodes", "poisson,requests=1800,rate=0.5,input=6000,output=400",
+             (["--slo", "ttft=5s,itl=20ms"], "2xRTX4070Ti,2xM2Ultra", "2xRTX4070Ti=prefill,2xM2Ultra=decode", "GPUs prefill, Macs decode")),
             ("summaries in a data centre", "poisson,requests=5400,rate=3,input=8000,output=200",
-             (["--slo", "ttft=5s,itl=10ms", "--model", "llama-3.1-70b:f16", "--link", "400gbit", "--slots", 256], "4xH100*8", "3xH100*8=prefill,1xH100*8=decode", "3 for prompts, 1 for answers"))):
+             (["--slo", "ttft=5s,itl=10ms", "--model", "llama-3.1-70b:f16", "--link", "400gbit", "--slots", 256], "4xH100*8", "3xH100*8=prefill,1xH100*8=decode", "3P+1D"))):
         for roles, nodes in (("all hybrid", ["--nodes", whole]), ("planner", ["--nodes", whole, "--plan"]), (by_hand, ["--nodes", parts])):
             r, = sim.results("--load", load, *flags, *nodes)
             met, changes = f"{100 * r['Met']:.1f} %".replace("100.0", "100"), r["RoleChanges"] / r["Seconds"] * 3600

@@ -1,7 +1,7 @@
 """Compares tandem with llama-server and Ollama on the same GGUF files and CPU threads.
 
 Servers take turns in each round, and the table shows medians. The server "stock" is tandem on
-the llama.cpp build of --engine. docs/cpu.md describes the rows.
+the llama.cpp build of --engine. docs/benchmarks.md describes the rows.
 """
 
 import argparse

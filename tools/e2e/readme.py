@@ -10,6 +10,8 @@ node's, and data folders in /tmp by some of this run. A line above it may change
     <!-- until it prints: TEXT -->                       it is run again, for a minute at most
     <!-- may fail -->                                    its status says something about this machine
 
+A block that would download, install or name another host fails unless it is marked "not run".
+
 The last line is "N passed, N failed, N skipped".
 """
 import os
@@ -29,6 +31,7 @@ BLOCK = re.compile(r"(?:<!-- (?P<note>not run: .+?|run in the background until t
 HOST = BASE.removeprefix("http://")
 ENV = {**os.environ, "NODE_DATA_DIR": DATA, "NODE_LISTEN": HOST, "OLLAMA_HOST": BASE, "PATH": f"{pathlib.Path(NODE).parent}:{os.environ['PATH']}"}
 BASH = ["bash", "-euo", "pipefail", "-c"]
+EXTERNAL = re.compile(r"\bengine install\b|\b(?:pull|sudo|make|docker|pip|apt|git) |hf\.co/|https?://(?!127\.)|--join (?!127\.)")
 
 
 def pages():
@@ -37,7 +40,8 @@ def pages():
 
 def here(code, work):
     """The code with the addresses and folders of this run."""
-    code = code.replace("http://127.0.0.1:9494", BASE).replace("127.0.0.1:9494", HOST).replace("bin/node", NODE)
+    code = code.replace("http://127.0.0.1:9494", BASE).replace("127.0.0.1:9494", HOST)
+    code = re.sub(r"(?<!\S)(?:bin/node|tandem)(?= )", NODE, code)
     return re.sub(r"/tmp/(?=n\d)", f"{work}/", code)
 
 
@@ -109,7 +113,11 @@ def run_block(page, note, code, work, nodes, result):
         return
     output = ""
     try:
-        if note.startswith("run in the background"):
+        if external := EXTERNAL.search(code):
+            wrong = f'"{external[0]}" reaches outside this test; mark the block "not run"'
+        elif note.startswith("run in the background") and "--model tandem-tiny" not in code:
+            wrong = "a node without --model tandem-tiny downloads the default model"
+        elif note.startswith("run in the background"):
             nodes.append(Background(code, work))
             wrong = nodes[-1].wait()
         else:
