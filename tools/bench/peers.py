@@ -56,6 +56,13 @@ def prefill(server: Server, tokens: int, turn: int) -> float:
     return result.prompt_tokens / (result.end - result.begin)
 
 
+def prefill4(server: Server, tokens: int, turn: int) -> float:
+    prompts = [filler(tokens, 100 * turn + stream) for stream in range(SLOTS)]
+    with ThreadPoolExecutor(SLOTS) as pool:
+        results = list(pool.map(server.complete, prompts, [1] * SLOTS))
+    return sum(r.prompt_tokens for r in results) / (max(r.end for r in results) - min(r.begin for r in results))
+
+
 def decode_rate(results: list[Completion]) -> float:
     """Tokens per second from the moment that every stream has finished its prefill."""
     begin, end = max(r.arrivals[0] for r in results), max(r.arrivals[-1] for r in results)
@@ -142,6 +149,7 @@ ROWS = [
     Row(SMALL, decode, 96, 1.05), Row(SMALL, decode4, 48, 1.15), Row(SMALL, prefill, 2000, 1.76, rounds=3),
     Row(SMALL, repeat, 120, 1.2),
     Row(MEDIUM, decode, 64, 1.0), Row(MEDIUM, decode4, 32, 1.1), Row(MEDIUM, prefill, 500, 1.15, rounds=3),
+    Row(MEDIUM, prefill4, 125, rounds=3),
     Row(LARGE, decode, 32, rounds=3), Row(LARGE, decode4, 16, rounds=3), Row(LARGE, prefill, 200, rounds=3),
     Row(SMALL, agent, 1200, rounds=1),
     Row(SMALL, rss, 512, rounds=1), Row(MEDIUM, rss, 512, rounds=1), Row(LARGE, rss, 200, rounds=1),
