@@ -115,6 +115,9 @@ type Info struct {
 	// devices, each with its remedy.
 	Warnings []string
 
+	// ChunkMin is the shortest prompt chunk that is computed at full speed. Concurrent prompts
+	// take turns instead of getting shorter ones.
+	ChunkMin int
 	// Engine identifies the library and its KV layout in block fingerprints; "": Driver.ID.
 	Engine string
 	// StateBytes is the size of one sequence's recurrent state. If it is not 0, the backend

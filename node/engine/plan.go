@@ -102,9 +102,9 @@ func (e *Engine) survey() (suspect *Sequence, others int) {
 // leave goes to the oldest.
 func (e *Engine) share(prompts, budget int) {
 	part, skip := budget/prompts, 0
-	if part == 0 {
-		part, skip = 1, e.rotation%prompts
-		e.rotation += budget
+	if least := max(1, min(e.info.ChunkMin, budget)); part < least {
+		part, skip = least, e.rotation%prompts
+		e.rotation += budget / least
 	}
 	begin := len(e.work)
 	for round := range 2 { // the first skip sequences come last

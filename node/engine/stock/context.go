@@ -133,6 +133,7 @@ func (m *model) describeContext() {
 	m.memory = api.Memory(m.ctx)
 	info.Batch = min(info.Batch, int(api.Batch(m.ctx)))
 	info.MicroBatch = min(info.Batch, int(api.MicroBatch(m.ctx)))
+	info.ChunkMin = 128 // llama.cpp's attention is much slower for a few rows of each sequence
 	info.CanCut = m.memory != 0 && !info.Recurrent
 	info.Rollback = int(api.Rollback(m.ctx))
 	if info.Pooled {
