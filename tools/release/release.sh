@@ -65,7 +65,7 @@ for processor in "${processors[@]}"; do
     echo "this machine cannot run it: no files for completion; \`tandem completion SHELL\` prints them there"
     rmdir "$folder/completion"
   fi
-  cp -r README.md CHANGELOG.md docs ship "$folder"
+  cp -r README.md CHANGELOG.md ARCHITECTURE.md HACKING.md docs ship "$folder"
   if command -v dpkg-deb >/dev/null; then
     tools/release/deb.sh "$folder" "$GOARCH" "$out/$name.deb"
   else
