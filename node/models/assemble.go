@@ -32,7 +32,7 @@ func (s *Store) assemble(ctx context.Context, p *plan, only string, steps func(P
 	}
 	defer release()
 	if have, err := s.readManifest(s.manifestPath(p.made.parsed)); err == nil && p.made.Revision != "" && have.Revision == p.made.Revision &&
-		(only == "" || only == identity(have.files())) && !slices.ContainsFunc(have.files(), func(p Part) bool { return p.Digest == "" || !s.intact(p.Digest, 0) }) {
+		(only == "" || only == identity(shardsOf(have.files()))) && !slices.ContainsFunc(have.files(), func(p Part) bool { return p.Digest == "" || !s.intact(p.Digest, 0) }) {
 		return have.files(), nil
 	}
 	got := &gathered{store: s, parts: p.parts, files: safetensors.Files{}, steps: steps}
@@ -191,7 +191,7 @@ func (s *Store) convert(ctx context.Context, m *safetensors.Model, files safeten
 		}
 		parts, temps = append(parts, Part{Digest: hexSum(w.sum), Adapter: part != m}), append(temps, temp)
 	}
-	if digest := identity(parts); only != "" && only != digest {
+	if digest := identity(shardsOf(parts)); only != "" && only != digest {
 		return nil, &DigestError{Want: only, Got: digest}
 	}
 	for i, temp := range temps {

@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
+	"slices"
 )
 
 // Definition is what a peer needs, beyond name and digest, to use or copy a model. It is
@@ -11,13 +12,22 @@ import (
 type Definition struct {
 	Settings Settings `json:"settings,omitzero"`
 	Parts    []Part   `json:"parts,omitempty"`
+
+	Projector Part `json:"projector,omitzero"` // not among Parts, and not covered by ID
 }
 
 // Definition returns the model's definition, without local paths.
 func (m Model) Definition() Definition {
 	d := Definition{Settings: m.Settings}
 	for _, p := range m.Parts {
-		d.Parts = append(d.Parts, Part{Digest: p.Digest, Size: p.Size, Adapter: p.Adapter})
+		if p.projector {
+			d.Projector = Part{Digest: p.Digest, Size: p.Size}
+		} else {
+			d.Parts = append(d.Parts, Part{Digest: p.Digest, Size: p.Size, Adapter: p.Adapter})
+		}
+	}
+	if len(d.Parts) == 1 {
+		d.Parts = nil
 	}
 	return d
 }
@@ -27,19 +37,23 @@ func (d Definition) ID() string {
 	if d.Settings.IsZero() && len(d.Parts) == 0 {
 		return ""
 	}
+	d.Projector = Part{}
 	text, _ := json.Marshal(d) // settings are validated where they enter
 	return fmt.Sprintf("%x", sha256.Sum256(text))
 }
 
 // Validate checks a peer's definition of the model with a digest. The error is a *RefError.
 func (d Definition) Validate(digest string) error {
-	if err := d.Settings.validate(); err != nil || len(d.Parts) == 0 {
+	if err := d.Settings.validate(); err != nil {
 		return err
 	}
-	for _, p := range d.Parts {
+	for _, p := range slices.Concat(d.Parts, PeerModel{Definition: &d}.projector()) {
 		if !hexPattern.MatchString(p.Digest) || p.Size < 1 || p.Size > maxBlob || p.Path != "" {
 			return &RefError{Field: "parts", Value: p.Digest, Allowed: "each part has a digest and a size, and no path"}
 		}
+	}
+	if len(d.Parts) == 0 {
+		return nil
 	}
 	if identity(d.Parts) != digest {
 		return &RefError{Field: "digest", Value: digest, Allowed: "it does not match the model's parts"}
@@ -47,7 +61,7 @@ func (d Definition) Validate(digest string) error {
 	return checkRoles(d.Parts)
 }
 
-// files lists the files to copy.
+// files lists the files to copy, except the projector.
 func (p PeerModel) files() []Part {
 	if p.Definition != nil && len(p.Definition.Parts) > 0 {
 		return p.Definition.Parts

@@ -185,6 +185,7 @@ func (s *Store) checkedModel(e *entry) (Model, error) {
 		m.Info, err = c.info, cmp.Or(c.err, e.err)
 		if c.projector > 0 {
 			m.Projector, m.ProjectorBytes = parts[c.projector].Path, parts[c.projector].Size
+			parts[c.projector].projector, m.Size = true, m.Size-m.ProjectorBytes
 		}
 	}
 	if err == nil {

@@ -35,7 +35,7 @@ type Model struct {
 	Parts    []Part // weight shards in order, then LoRA adapters and the projector; nil for a single file
 
 	Projector      string // path of the vision projector; "" for a text-only model
-	ProjectorBytes int64  // its size, which Info.WeightBytes does not include
+	ProjectorBytes int64  // its size, which Size and Info.WeightBytes do not include
 }
 
 // Part is one file of a model.
@@ -45,8 +45,9 @@ type Part struct {
 	Adapter bool   `json:"adapter,omitempty"` // a LoRA adapter or a vision projector
 	Path    string `json:"path,omitempty"`    // never sent to or accepted from a peer
 
-	modified time.Time
-	optional bool // a projector that the model is served without if it is unusable
+	modified  time.Time
+	projector bool // set once the header has been read
+	optional  bool // a projector that the model is served without if it is unusable
 }
 
 // Adapters returns the paths of the model's LoRA adapters.

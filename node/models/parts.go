@@ -17,17 +17,18 @@ const maxAdapters = 16
 
 // identity is the Digest of a model: that of its only file, or else a hash over the
 // digests and roles of all. Routing and the KV fingerprint rely on it to distinguish
-// adapters, so it is a stored format. It is "" while a digest is unknown.
+// adapters, so it is a stored format. It is "" while a digest is unknown. A projector
+// does not change it.
 func identity(parts []Part) string {
-	if len(parts) == 1 {
+	if slices.ContainsFunc(parts, func(p Part) bool { return p.Digest == "" }) {
+		return ""
+	}
+	if parts = withoutProjector(parts); len(parts) == 1 {
 		return parts[0].Digest
 	}
 	sum := sha256.New()
 	fmt.Fprintln(sum, "tandem model parts 1")
 	for _, p := range parts {
-		if p.Digest == "" {
-			return ""
-		}
 		role := "weights"
 		if p.Adapter {
 			role = "adapter"

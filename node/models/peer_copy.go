@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 )
@@ -90,7 +91,7 @@ func (s *Store) CopyFromPeers(ctx context.Context, want PeerModel, sources []Pee
 	}
 	key := "copy " + want.Digest + " " + n.key()
 	if want.Definition != nil {
-		key += want.Definition.ID()
+		key += want.Definition.ID() + want.Definition.Projector.Digest
 	}
 	for {
 		var mine atomic.Bool
@@ -128,7 +129,11 @@ const fromPeer = "another node, "
 // copyModel is one copy from beginning to end.
 func (s *Store) copyModel(ctx context.Context, want PeerModel, n Name, sources []PeerSource, steps func(Progress)) (Model, error) {
 	if m, err := s.Resolve(want.Name); err == nil && want.satisfiedBy(m) && !s.damaged(m) {
-		return m, nil
+		if want.projector() == nil || m.Projector != "" || m.Source != Own {
+			return m, nil
+		}
+		want.Definition = new(*want.Definition) // only the projector is missing
+		want.Definition.Settings = m.Settings
 	}
 	release, err := s.pulls.acquire(ctx, steps)
 	if err != nil {
@@ -142,7 +147,7 @@ func (s *Store) copyModel(ctx context.Context, want PeerModel, n Name, sources [
 	if err := s.mayPublish(made); err != nil {
 		return Model{}, err
 	}
-	files := want.files()
+	files := slices.Concat(want.files(), want.projector())
 	parts, err := s.obtainParts(files, func(i int) (string, error) {
 		return files[i].Digest, s.copyBlob(ctx, want.file(files[i]), sources, steps)
 	})
@@ -188,7 +193,7 @@ func (s *Store) copyBlob(ctx context.Context, want PeerModel, sources []PeerSour
 		}
 		return s.explain(err)
 	}
-	if _, err := readHeader(f, want.Size, len(want.files()) > 1); err != nil {
+	if _, err := readHeader(f, want.Size, len(want.files())+len(want.projector()) > 1); err != nil {
 		os.Remove(f.Name())
 		return scrub(err)
 	}

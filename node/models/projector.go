@@ -14,9 +14,21 @@ import (
 	"tandem/node/models/gguf"
 )
 
-// A vision projector is stored and replicated as an adapter part, and recognised by its
-// header. Older nodes can therefore verify a vision model's digest and forward text requests
-// for it, but never load it.
+// A vision projector is stored as an adapter part, and recognised by its header. It is no
+// part of a model's digest, size or definition ID: text is computed alike with and without
+// it, and older nodes, which ignore it, must see the same model.
+
+func withoutProjector(parts []Part) []Part {
+	return slices.DeleteFunc(slices.Clone(parts), func(p Part) bool { return p.projector })
+}
+
+// projector lists the projector that is copied with a model, if there is one.
+func (p PeerModel) projector() []Part {
+	if p.Definition == nil || p.Definition.Projector == (Part{}) {
+		return nil
+	}
+	return []Part{{Digest: p.Definition.Projector.Digest, Size: p.Definition.Projector.Size, Adapter: true}}
+}
 
 func isProjectorFile(file string) bool {
 	return isGGUF(path.Base(file)) && strings.Contains(strings.ToLower(path.Base(file)), "mmproj")
@@ -114,13 +126,13 @@ func (s *Store) model(e *entry) (Model, error) {
 
 // obtainFiles downloads the files of a plan. A projector that does not fit the model, such
 // as one for audio, is left out.
-func (s *Store) obtainFiles(ctx context.Context, p *plan, only string, steps func(Progress)) ([]Part, error) {
+func (s *Store) obtainFiles(ctx context.Context, p *plan, _ string, steps func(Progress)) ([]Part, error) {
 	parts, err := s.obtainParts(p.announced(), func(i int) (string, error) {
 		src := p.files[i]
 		src.several = len(p.files) > 1
 		return s.fetch(ctx, src, steps)
 	})
-	if err != nil || !p.projector || only != "" {
+	if err != nil || !p.projector {
 		return parts, err
 	}
 	_, err = openParts(s.ownEntry(&manifest{Parts: parts}).parts)

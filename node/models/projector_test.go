@@ -62,8 +62,7 @@ func projectorSources(t *testing.T, projector []byte) (*server, map[string]func(
 
 func TestProjectorFromEverySource(t *testing.T) {
 	projector := gguftest.Files(gguftest.Projector("gemma3", uint64(gguftest.Llama().Embedding)))[0]
-	// The digest is spelled out because older nodes verify it.
-	want := sum([]byte("tandem model parts 1\nweights " + sum(tiny()) + "\nadapter " + sum(projector) + "\n"))
+	want := sum(tiny()) // as on nodes that ignore projectors
 	srv, sources := projectorSources(t, projector)
 	sources["upload"] = func(s *Store) (Model, error) {
 		return s.Create("m", "", map[string]string{"a.gguf": put(t, s, projector), "b.gguf": put(t, s, tiny())})
@@ -75,13 +74,21 @@ func TestProjectorFromEverySource(t *testing.T) {
 			t.Fatalf("%s: %+v, %v", source, m, err)
 		}
 		offers, _ := s.Offers(t.Context())
-		copied, err := peerStore(t).CopyFromPeers(t.Context(), offers[0], []PeerSource{storeNode{name: "a", Store: s}}, nil)
+		older, peer, from := offers[0], peerStore(t), []PeerSource{storeNode{name: "a", Store: s}}
+		older.Definition = &Definition{Settings: older.Definition.Settings, Parts: older.Definition.Parts}
+		if text, err := peer.CopyFromPeers(t.Context(), older, from, nil); err != nil || text.Digest != want || text.Definition().ID() != m.Definition().ID() {
+			t.Errorf("%s: an older node's copy is %+v, %v", source, text, err)
+		}
+		if stage, err := peerStore(t).Slice(t.Context(), offers[0], from, 0, 1, nil); err != nil || len(stage.Adapters) > 0 {
+			t.Errorf("%s: the pipeline stage is %+v, %v", source, stage, err)
+		}
+		copied, err := peer.CopyFromPeers(t.Context(), offers[0], from, nil)
 		if data, _ := os.ReadFile(copied.Projector); err != nil || sum(data) != sum(projector) || copied.ProjectorBytes != int64(len(data)) {
 			t.Errorf("%s: the copy is %+v, %v", source, copied, err)
 		}
 	}
-	if m, err := srv.store(t).PullSame(t.Context(), "hf.co/org/repo", sum(tiny()), nil); err != nil || m.Projector != "" {
-		t.Errorf("a model assigned without its projector: %+v, %v", m, err)
+	if m, err := srv.store(t).PullSame(t.Context(), "hf.co/org/repo", sum(tiny()), nil); err != nil || m.Projector == "" {
+		t.Errorf("an assigned model: %+v, %v", m, err)
 	}
 }
 

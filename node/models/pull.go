@@ -101,10 +101,7 @@ func (s *Store) pull(ctx context.Context, r ref, only string, steps func(Progres
 	if err != nil {
 		return Model{}, err
 	}
-	if last := len(plan.files) - 1; plan.projector && only != "" && identity(plan.announced()[:last]) == only {
-		plan.files, plan.projector = plan.files[:last], false // the cluster has the model without it
-	}
-	if got := identity(plan.announced()); only != "" && plan.parts == nil && got != only {
+	if got := identity(withoutProjector(plan.announced())); only != "" && plan.parts == nil && got != only {
 		return Model{}, &DigestError{Want: only, Got: got}
 	}
 	if err := s.mayPublish(plan.made); err != nil {
@@ -159,7 +156,7 @@ type plan struct {
 func (p *plan) announced() []Part {
 	parts := make([]Part, len(p.files))
 	for i, f := range p.files {
-		parts[i] = Part{Digest: f.digest, Size: f.size, Adapter: f.adapter}
+		parts[i] = Part{Digest: f.digest, Size: f.size, Adapter: f.adapter, projector: p.projector && i == len(p.files)-1}
 	}
 	return parts
 }

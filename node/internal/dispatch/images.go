@@ -33,8 +33,9 @@ type layoutRequest struct {
 }
 
 type layoutResult struct {
-	Layouts  []engine.ImageLayout `json:"layouts,omitempty"`
-	NoVision bool                 `json:"no_vision,omitempty"` // the model turned out to run without its projector
+	Layouts   []engine.ImageLayout `json:"layouts,omitempty"`
+	Projector string               `json:"projector,omitempty"` // its digest, which the model's does not cover
+	NoVision  bool                 `json:"no_vision,omitempty"` // the model turned out to run without its projector
 }
 
 // PrepareImages verifies the images of a request and finds out how the model tokenizes them.
@@ -95,24 +96,24 @@ func (dp *Dispatcher) layOut(ctx context.Context, m runner.Target, r *api.Reques
 			q.Sizes = append(q.Sizes, size)
 		}
 	}
-	layouts, err := dp.layoutsAnywhere(ctx, m, &q)
+	result, err := dp.layoutsAnywhere(ctx, m, &q)
 	if err != nil {
 		return nil, err
 	}
 	all := map[string]engine.Media{}
 	for _, image := range r.Images {
-		layout := layouts[slices.Index(q.Sizes, [2]int{image.Width, image.Height})]
+		layout := result.Layouts[slices.Index(q.Sizes, [2]int{image.Width, image.Height})]
 		if err := layout.Check(); err != nil {
 			return nil, err
 		}
-		digest := sha256.Sum256(append(image.Digest[:], r.Tenant...)) // tenants share no cached encodings
+		digest := sha256.Sum256(fmt.Appendf(nil, "%x %s %s", image.Digest, result.Projector, r.Tenant)) // tenants share no cached encodings
 		all[image.Marker] = engine.Media{Layout: layout, Digest: digest, Data: image.Data}
 	}
 	return all, nil
 }
 
 // layoutsAnywhere asks the node that placement prefers, and the next if that one cannot say.
-func (dp *Dispatcher) layoutsAnywhere(ctx context.Context, m runner.Target, q *layoutRequest) ([]engine.ImageLayout, error) {
+func (dp *Dispatcher) layoutsAnywhere(ctx context.Context, m runner.Target, q *layoutRequest) (*layoutResult, error) {
 	u := &Handle{dispatcher: dp, model: m, Requires: []string{runner.CapVision}}
 	var asked []member.ID
 	var last error
@@ -125,7 +126,7 @@ func (dp *Dispatcher) layoutsAnywhere(ctx context.Context, m runner.Target, q *l
 		dp.fleet.Release(place.Reservations...)
 		switch {
 		case err == nil && !result.NoVision:
-			return result.Layouts, nil
+			return &result, nil
 		case err == nil:
 			err = engine.ErrNoVision
 		case ctx.Err() != nil || !rpc.Retryable(err):
@@ -170,6 +171,7 @@ func (dp *Dispatcher) engineLayouts(ctx context.Context, m models.Model, q *layo
 	if err != nil || !loaded.Engine.Info().Vision {
 		return layoutResult{NoVision: true}, err
 	}
+	result.Projector = loaded.Projector
 	for _, size := range q.Sizes {
 		if err := media.CheckSize(size[0], size[1]); err != nil {
 			return result, api.BadRequest("images", "images: %v", err)

@@ -3,8 +3,10 @@ package library
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
+	"tandem/node/api"
 	"tandem/node/internal/engines"
 	"tandem/node/internal/runner"
 	"tandem/node/models"
@@ -47,5 +49,29 @@ func (l *Library) copyWeights(ctx context.Context, m runner.Target, d *models.De
 			}
 		}
 	}
+	d, err := l.withProjector(ctx, m, d)
+	if err != nil {
+		return models.Model{}, err
+	}
 	return l.store.CopyFromPeers(ctx, peerModel(m, d), sources, progress)
+}
+
+// withProjector completes a definition with the projector of a peer that lists one.
+func (l *Library) withProjector(ctx context.Context, m runner.Target, d *models.Definition) (_ *models.Definition, err error) {
+	if d != nil && d.Projector.Digest != "" {
+		return d, nil
+	}
+	for _, c := range l.fleet.ServingName(m.Name) {
+		if c.Digest != m.Digest || !slices.Contains(c.Capabilities, api.VisionCapability) {
+			continue
+		}
+		var theirs *models.Definition
+		if theirs, err = l.definitionFrom(ctx, c.Holder.ID, m); err == nil && theirs != nil {
+			if d != nil {
+				theirs.Settings = d.Settings
+			}
+			return theirs, nil
+		}
+	}
+	return d, err
 }

@@ -130,6 +130,9 @@ func (l *Library) definition(ctx context.Context, m runner.Target) (d *models.De
 			if err == nil && (d == nil || d.ID() != c.DefinitionID) {
 				err = fmt.Errorf("it has just changed on node %s", c.Holder.Name)
 			}
+			if err == nil {
+				d.Projector = models.Part{} // the key does not cover it
+			}
 			return d, err
 		})
 		if err == nil {

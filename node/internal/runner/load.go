@@ -179,7 +179,7 @@ func (rn *Runner) startEngine(ctx context.Context, spec engine.Spec, backend eng
 	var metadata map[string]any
 	model, file, err := rn.store.Inspect(spec.Model)
 	if err == nil && model.Path == spec.Path && model.Variant() == spec.Variant {
-		metadata = file.Metadata
+		metadata, m.Projector = file.Metadata, model.Definition().Projector.Digest
 		// The fingerprint depends on the context for the sake of LongRoPE. Without its factors
 		// KV does not, so every automatic context shares the blocks of the fixed default.
 		if rn.env.Config.Auto.Context && !hasTensor(file, "rope_factors_long.weight") {

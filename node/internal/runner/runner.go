@@ -80,6 +80,8 @@ const DigestTimeout = 30 * time.Second
 
 // Model is what the node keeps beside an engine.
 type Model struct {
+	Projector string // digest of the vision projector; known at least if the prefix cache is on
+
 	Engine *engine.Engine
 	since  time.Time
 	Prompt prompt.Model
