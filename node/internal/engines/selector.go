@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"tandem/node/engine"
@@ -19,7 +20,8 @@ const Embedded = "embedded"
 const (
 	lookInterval = 200 * time.Millisecond // between looks for an installed engine
 	retryPause   = time.Minute            // after an engine has failed to start
-	recentTTL    = time.Minute
+	recentTTL    = 15 * time.Minute       // a query wakes every GPU and takes memory there
+	recentWait   = 2 * time.Second
 )
 
 // Engine is a llama.cpp build that works on this machine.
@@ -31,10 +33,12 @@ type Engine struct {
 	listed        sync.Once
 	devices       []engine.Device
 	architectures sync.Map // results of checkArchitecture by name
+	outdated      atomic.Bool
 
-	mu      sync.Mutex
-	recent  []engine.Device
-	queried time.Time
+	mu       sync.Mutex
+	recent   []engine.Device
+	queried  time.Time
+	querying bool
 }
 
 // Stock reports whether the engine runs in worker processes.
@@ -43,7 +47,8 @@ func (e *Engine) Stock() bool { return e.Dir != "" }
 // Devices are the engine's devices, as if empty. Callers must not modify them.
 func (e *Engine) Devices() []engine.Device {
 	e.listed.Do(func() {
-		for _, d := range e.RecentDevices() {
+		e.recent, e.queried = e.Driver.Devices(), time.Now()
+		for _, d := range e.recent {
 			d.FreeBytes = d.TotalBytes
 			e.devices = append(e.devices, d)
 		}
@@ -52,15 +57,45 @@ func (e *Engine) Devices() []engine.Device {
 }
 
 // RecentDevices is Driver.Devices for frequent callers: a stock engine starts a process to
-// read free GPU memory, so its values may be a minute old.
+// read free GPU memory, so its values may be old. It does not wait for a GPU that hangs,
+// because the service manager's watchdog would end the node.
 func (e *Engine) RecentDevices() []engine.Device {
+	if !e.Stock() {
+		return e.Driver.Devices()
+	}
+	e.Devices()
+	if done := e.refresh(); done != nil {
+		select {
+		case <-done:
+		case <-time.After(recentWait):
+		}
+	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if !e.Stock() || time.Since(e.queried) > recentTTL {
-		e.recent, e.queried = e.Driver.Devices(), time.Now()
-	}
 	return slices.Clone(e.recent)
 }
+
+// refresh starts a query if one is due and none runs; otherwise it returns nil.
+func (e *Engine) refresh() <-chan struct{} {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.querying || !e.outdated.Swap(false) && time.Since(e.queried) <= recentTTL {
+		return nil
+	}
+	e.querying = true
+	done := make(chan struct{})
+	go func() { // ends within the worker's time limit
+		defer close(done)
+		devices := e.Driver.Devices()
+		e.mu.Lock()
+		defer e.mu.Unlock()
+		e.recent, e.queried, e.querying = devices, time.Now(), false
+	}()
+	return done
+}
+
+// MemoryChanged outdates RecentDevices after a model was loaded or unloaded.
+func (e *Engine) MemoryChanged() { e.outdated.Store(true) }
 
 // gpuRank orders engines by their best device.
 func (e *Engine) gpuRank() (rank int) {

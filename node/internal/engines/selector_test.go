@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"tandem/node/engine"
@@ -79,4 +80,34 @@ func TestRealEngine(t *testing.T) {
 	if _, err := s.For(gguf.Summary{Architecture: "qwen99", NeedsEngine: "x"}, false); err == nil || !strings.Contains(err.Error(), "qwen99") {
 		t.Errorf("qwen99: %v", err)
 	}
+}
+
+// slowGPU answers a query only when it is sent a value.
+type slowGPU struct {
+	engine.Driver
+	free chan int64
+}
+
+func (d slowGPU) Devices() []engine.Device { return []engine.Device{{FreeBytes: <-d.free}} }
+
+func TestStatusDoesNotWaitForAHungGPU(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		free := make(chan int64, 1)
+		e := &Engine{Dir: "stock", Driver: slowGPU{free: free}}
+		expect := func(bytes int64, wait time.Duration) {
+			t.Helper()
+			began := time.Now()
+			if got := e.RecentDevices()[0].FreeBytes; got != bytes || time.Since(began) != wait {
+				t.Errorf("%d bytes after %v, want %d after %v", got, time.Since(began), bytes, wait)
+			}
+		}
+		free <- 8
+		expect(8, 0)
+		e.MemoryChanged()
+		expect(8, recentWait)
+		expect(8, 0)
+		free <- 3
+		synctest.Wait()
+		expect(3, 0)
+	})
 }

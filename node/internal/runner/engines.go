@@ -133,6 +133,7 @@ func (rn *Runner) supervise(spec engine.Spec, e *engines.Engine, backend engine.
 		s.loaded = map[engine.Spec]*engines.Engine{}
 	}
 	s.loaded[spec] = e
+	e.MemoryChanged()
 	s.mu.Unlock()
 	rn.env.Engines().OnChange(func() { rn.env.Go(rn.followEngine) })
 	rn.followEngine()
@@ -151,6 +152,9 @@ func (rn *Runner) supervise(spec engine.Spec, e *engines.Engine, backend engine.
 func (s *supervision) forget(spec engine.Spec) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if e := s.loaded[spec]; e != nil {
+		e.MemoryChanged()
+	}
 	delete(s.loaded, spec)
 }
 
