@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"runtime"
 	"slices"
+	"strings"
 
 	"tandem/node/engine"
 	"tandem/node/engine/internal/loading"
@@ -147,11 +148,20 @@ func (m *model) compute(b *engine.Batch, in inputs) error {
 	if m.pace != nil && m.pace.Observe(wall, cpu) {
 		api.SetThreads(m.ctx, int32(m.pace.Threads()), int32(m.pace.Threads()))
 	}
-	switch step.result {
-	case 0:
+	return decodeError(int(step.result), C.GoString(&step.log.errors[0]))
+}
+
+// decodeError interprets the status and the error log of a decode. Metal only logs a failed
+// command buffer, whose logits and rows are garbage, and then refuses every later graph.
+func decodeError(status int, log string) error {
+	const computeFailed = -3
+	switch {
+	case status == computeFailed, strings.Contains(log, "command buffer"):
+		return &engine.CrashError{Kind: engine.CrashFault, Detail: "the computation failed: " + strings.Join(strings.Fields(log), " ")}
+	case status == 0:
 		return nil
-	case 1:
+	case status == 1:
 		return errors.New("the KV cache is full")
 	}
-	return fmt.Errorf("status %d: %s", step.result, loading.Cause(C.GoString(&step.log.errors[0])))
+	return fmt.Errorf("status %d: %s", status, loading.Cause(log))
 }

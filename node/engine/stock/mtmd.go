@@ -150,7 +150,11 @@ func (p projector) layout(width, height int) (engine.ImageLayout, error) {
 // encode runs the encoder on a tile, and returns rows of width values.
 func (p projector) encode(chunk uintptr, width int) ([]float32, error) {
 	var status int32
-	if log, _ := logged(func() { status = mtmd.Encode(p, chunk) }); status != 0 {
+	log, _ := logged(func() { status = mtmd.Encode(p, chunk) })
+	if err := decodeError(0, log); err != nil {
+		return nil, err
+	}
+	if status != 0 {
 		return nil, fmt.Errorf("llama: vision encoder: %s", loading.Cause(log))
 	}
 	return slices.Clone(unsafe.Slice(mtmd.Output(p), mtmd.ChunkRows(chunk)*width)), nil

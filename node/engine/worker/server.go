@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -25,7 +26,11 @@ func (s *server) serve(l lane) {
 			err = s.catchUp(&q)
 		}
 		if err == nil {
-			r.Err = failed(s.handle(&q, &r))
+			result := s.handle(&q, &r)
+			if crash, lost := errors.AsType[*engine.CrashError](result); lost { // only a new process recovers the device
+				fatal(errors.New(crash.Detail))
+			}
+			r.Err = failed(result)
 			err = l.Encode(&r)
 		}
 		if err != nil {

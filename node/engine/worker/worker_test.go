@@ -54,6 +54,8 @@ func (fakeDriver) Load(_ context.Context, o engine.LoadOptions) (engine.Backend,
 		switch o.Path {
 		case "", "bulk":
 			return nil
+		case "CommandBufferCallbackErrorOutOfMemory":
+			return &engine.CrashError{Detail: o.Path}
 		case "frozen":
 			syscall.Kill(os.Getpid(), syscall.SIGSTOP)
 		case "did not return":
@@ -197,7 +199,7 @@ func TestBulkData(t *testing.T) {
 
 func TestFaults(t *testing.T) {
 	for detail, kind := range map[string]string{"GGML_ASSERT(n > 0) failed": engine.CrashFault, "CUDA error: out of memory": engine.CrashMemory,
-		"frozen": engine.CrashHang, "did not return": engine.CrashHang} {
+		"CommandBufferCallbackErrorOutOfMemory": engine.CrashMemory, "frozen": engine.CrashHang, "did not return": engine.CrashHang} {
 		t.Run(detail, func(t *testing.T) {
 			t.Parallel()
 			b, reports := load(t, detail), 0
