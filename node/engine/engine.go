@@ -348,7 +348,7 @@ func (e *Engine) ownStats() Stats {
 		}
 	}
 	if !e.mu.idle {
-		s.Stalled = e.config.Now().Sub(e.mu.since)
+		s.Stalled = max(0, e.config.Now().Sub(e.mu.since))
 	}
 	return s
 }

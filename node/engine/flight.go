@@ -58,6 +58,7 @@ func (e *Engine) newFlight() *flight {
 func (e *Engine) launch(f *flight) {
 	e.flights = append(e.flights, f)
 	f.start = e.config.Now()
+	e.allowEncoding(f)
 	if e.async != nil {
 		e.async.Start(&f.Step, f.complete)
 	} else if f.complete(e.backend.Decode(&f.Batch)); f.err == nil {

@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sort"
+	"time"
 )
 
 // VisionBackend is a Backend whose Info.Vision is set. Positions in all calls remain indexes
@@ -85,7 +86,7 @@ func (l ImageLayout) Check() error {
 type Media struct {
 	From, To int // its placeholders are Request.Tokens[From:To]
 	Layout   ImageLayout
-	Digest   [32]byte // of Data and the tenant
+	Digest   [32]byte // of Data, the projector and the tenant
 	Data     []byte   // the image file; it is decoded only if the encoder has to run
 }
 
@@ -220,4 +221,17 @@ func (e *Engine) checkPrompt(r *Request) error {
 		}
 	}
 	return e.checkTokens(append(text, r.Tokens[end:]...))
+}
+
+// encodeGrace is how long a step with images does not count as stalled. On a CPU the encoder
+// takes minutes for a large image.
+const encodeGrace = 10 * time.Minute
+
+// allowEncoding grants encodeGrace to a step that starts. The end of the turn revokes it.
+func (e *Engine) allowEncoding(f *flight) {
+	if e.info.Vision && f.Batch.HasImages() {
+		e.mu.Lock()
+		defer e.mu.Unlock()
+		e.mu.since = f.start.Add(encodeGrace)
+	}
 }

@@ -15,14 +15,15 @@ const importBytes = 8 << 20
 // backend is the proxy of a model in a worker. It has the methods of every optional
 // interface; Info says which of them the model supports.
 type backend struct {
-	process  *process
-	info     engine.Info
-	vocab    *vocab
-	limit    time.Duration // of a call
-	slowest  time.Duration // call so far
-	removals []removal
-	encoded  atomic.Int64
-	samplers atomic.Uint64
+	process     *process
+	info        engine.Info
+	vocab       *vocab
+	limit       time.Duration // of a call
+	encodeLimit time.Duration // of a step with images, if the encoder may be on the CPU
+	slowest     time.Duration // call so far
+	removals    []removal
+	encoded     atomic.Int64
+	samplers    atomic.Uint64
 
 	mu     sync.Mutex
 	closed []uint64 // samplers that the next call frees
@@ -48,7 +49,7 @@ func (b *backend) call(q *request) (*response, error) {
 	b.removals = b.removals[:0]
 	began, limit := time.Now(), max(b.limit, 4*b.slowest)
 	if q.Batch != nil && q.Batch.HasImages() {
-		limit = max(limit, loadLimit*b.vocab.config.StallTime)
+		limit = max(limit, b.encodeLimit)
 	}
 	r, err := b.process.call(&b.process.lanes[0], limit, q)
 	b.encoded.Store(max(b.encoded.Load(), r.Encoded))
