@@ -9,7 +9,18 @@ import (
 	"path"
 	"strconv"
 	"strings"
+	"sync"
 )
+
+// workerPIDs is the set of processes that hold models of this one.
+var workerPIDs sync.Map
+
+// CountProcess makes HostCapacity treat the memory of a worker as this process's own, until
+// forget is called.
+func CountProcess(pid int) (forget func()) {
+	workerPIDs.Store(pid, nil)
+	return func() { workerPIDs.Delete(pid) }
+}
 
 // HostCapacity is the memory that the models of this process may take together,
 // with what they take already: what the machine and the control groups of the
@@ -30,6 +41,10 @@ func capacity(root fs.FS) int64 {
 		}
 	}
 	own, _ := field(root, "proc/self/status", "RssAnon:")
+	for pid := range workerPIDs.Range {
+		n, _ := field(root, fmt.Sprintf("proc/%d/status", pid), "RssAnon:")
+		own += n
+	}
 	return max(left, 0) + own*1024
 }
 

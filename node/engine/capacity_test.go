@@ -61,3 +61,13 @@ func TestCapacity(t *testing.T) {
 		})
 	}
 }
+
+func TestCapacityIncludesWorkers(t *testing.T) {
+	root := fstest.MapFS{"proc/meminfo": {Data: []byte("MemAvailable: 3 kB\n")}, "proc/7/status": {Data: []byte("RssAnon: 5 kB\n")}}
+	forget := CountProcess(7)
+	with := capacity(root)
+	forget()
+	if without := capacity(root); with != 8<<10 || without != 3<<10 {
+		t.Errorf("%d bytes with the worker and %d without, want 8 and 3 KiB", with, without)
+	}
+}

@@ -96,6 +96,7 @@ func (p *process) spawn() error {
 		defer close(p.exited)
 		err := p.cmd.Start()
 		if started <- err; err == nil {
+			defer engine.CountProcess(p.cmd.Process.Pid)()
 			_ = p.cmd.Wait() // diagnose reads ProcessState
 		}
 	}()
