@@ -40,7 +40,7 @@ describe('an answer', () => {
     await idle(page);
     const turn = answer(page);
     const stats = await turn.locator('.stats').innerText();
-    assert.match(stats, /first token [\d.]+ m?s · [\d.,]+ tokens\/s · \d+ in/);
+    assert.match(stats, /TTFT [\d.]+ m?s · [\d.,]+ tokens\/s · \d+ in/);
     assert.match(stats, /On .+: .+/);
     if (!baseURL) {
       assert.match(stats, /612 in \(576 cached\)/);
@@ -58,9 +58,9 @@ describe('an answer', () => {
   it('shows reasoning apart, open while it comes', fakeOnly, async () => {
     const page = await newPage(env);
     await ask(page, 'think about two and two');
-    await page.locator('.reasoning[open] summary', { hasText: 'Thinking' }).waitFor();
+    await page.locator('.reasoning[open] summary', { hasText: 'Reasoning' }).waitFor();
     await idle(page);
-    assert.match(await page.locator('.reasoning summary').innerText(), /Thought for [\d.]+ s/);
+    assert.match(await page.locator('.reasoning summary').innerText(), /Reasoned for [\d.]+ s/);
     assert.equal(await page.locator('.reasoning').getAttribute('open'), null);
     assert.equal(await answerText(page), 'It is four.');
     await page.locator('.reasoning summary').click();
@@ -162,7 +162,7 @@ describe('an answer', () => {
     await ask(page, 'fill the context');
     await idle(page);
     assert.match(await answerText(page), /full39/);
-    assert.match(await answer(page).locator('.note').innerText(), /context is full \(4,056 tokens of prompt, 40 of answer\)/);
+    assert.match(await answer(page).locator('.note').innerText(), /context is full \(4,056 prompt tokens, 40 generated\)/);
     await page.clean();
   });
 
@@ -197,8 +197,8 @@ describe('an answer that is wrong', () => {
     const page = await newPage(env);
     await ask(page, 'say hello');
     await idle(page);
-    await page.getByRole('button', { name: 'Edit answer' }).click();
-    await page.getByLabel('Change the answer').fill('Good *morning*.');
+    await page.getByRole('button', { name: 'Edit response' }).click();
+    await page.getByLabel('Change the response').fill('Good *morning*.');
     await page.getByRole('button', { name: 'Save' }).click();
     await answer(page).locator('em', { hasText: 'morning' }).waitFor();
     await page.reload();
@@ -213,9 +213,9 @@ describe('a question', () => {
     await ask(page, 'say one word');
     await idle(page);
     const first = await answerText(page);
-    await answer(page).getByRole('button', { name: 'Answer again' }).click();
+    await answer(page).getByRole('button', { name: 'Regenerate response' }).click();
     await answer(page).getByText('2 of 2').waitFor({ timeout: 60_000 });
-    await answer(page).getByRole('button', { name: 'Answer before' }).click();
+    await answer(page).getByRole('button', { name: 'Previous response' }).click();
     await answer(page).getByText('1 of 2').waitFor();
     assert.equal(await answerText(page), first);
     await page.clean();
@@ -272,16 +272,16 @@ describe('a question', () => {
     await until('one is found', async () => (await page.locator('.chat-item').count()) === 1);
     await page.locator('.chat-item', { hasText: 'say what is in it' }).waitFor();
     await page.getByLabel('Search in chats').fill('no such words');
-    await page.getByText('No chat has these words').waitFor();
+    await page.getByText('No chat matches').waitFor();
     await page.clean();
   });
 
   it('is sent with the parameters of the chat', fakeOnly, async () => {
     const page = await newPage(env);
-    await page.getByRole('button', { name: 'Settings of this chat' }).click();
+    await page.getByRole('button', { name: 'Chat settings' }).click();
     await page.getByLabel('System prompt').fill('Be brief.');
     await page.getByLabel('Temperature').fill('0.5');
-    await page.getByLabel('Longest answer').fill('50');
+    await page.getByLabel('Maximum response length').fill('50');
     await page.getByLabel('Seed').fill('7');
     await page.keyboard.press('Tab');
     await page.getByRole('button', { name: 'Close settings' }).click();

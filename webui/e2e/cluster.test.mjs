@@ -32,8 +32,8 @@ describe('a real cluster', { skip: binary ? false : 'needs NODE_BINARY' }, () =>
     const page = await newPage(env, { hash: '#/cluster' });
     for (const name of names) await card(page, name).getByText('ready', { exact: true }).waitFor({ timeout: 30_000 });
     // A busy machine may measure a wire as slow, which the page then says.
-    await until('they have elected a leader', async () => /All 3 nodes answer|less than half|does not work now/.test(await page.getByRole('region', { name: 'Diagnosis' }).innerText()), 30_000);
-    await page.getByRole('region', { name: 'Agreement' }).getByText('There is a quorum').waitFor({ timeout: 30_000 });
+    await until('they have elected a leader', async () => /All 3 nodes are ready|less than half|is failing/.test(await page.getByRole('region', { name: 'Diagnosis' }).innerText()), 30_000);
+    await page.getByRole('region', { name: 'Raft state' }).getByText('Quorum reached').waitFor({ timeout: 30_000 });
     await until('links are measured', async () => /Gbit\/s/.test(await page.getByRole('region', { name: 'Links' }).innerText()), 60_000);
     await page.getByText(`--join ${cluster.gossip(1)}`).waitFor();
 
@@ -41,12 +41,12 @@ describe('a real cluster', { skip: binary ? false : 'needs NODE_BINARY' }, () =>
     const earlier = await ask(2, `earlier ${long}`);
     await page.goto(`${env.url}/#/requests`);
     const request = (id) => page.locator('.card.request', { has: page.locator(`#request-${id}`) });
-    await request(earlier).getByText(/ended by/).waitFor();
+    await request(earlier).getByText(/completed|reached the token limit/).waitFor();
     const now = await ask(3, `now ${long}`);
-    await request(now).getByText(/ended by/).waitFor();
-    assert.match(await request(now).getByRole('img').getAttribute('aria-label'), /prompt computed .* answer written|answer written/);
+    await request(now).getByText(/completed|reached the token limit/).waitFor();
+    assert.match(await request(now).getByRole('img').getAttribute('aria-label'), /prefill .* decode|decode/);
     await request(now).getByRole('button', { name: /^Details/ }).click();
-    await request(now).getByText('Taken by garage').waitFor();
+    await request(now).getByText('Received by garage').waitFor();
     await page.screenshot({ path: join(outDir, 'real-requests.png') });
     await page.clean();
   });
@@ -113,22 +113,22 @@ describe('a real cluster', { skip: binary ? false : 'needs NODE_BINARY' }, () =>
     cluster.children[1].kill('SIGKILL');
     const killed = Date.now();
     const cellar = card(page, 'cellar');
-    await cellar.getByText('lost', { exact: true }).waitFor({ timeout: 30_000 });
+    await cellar.getByText('failed', { exact: true }).waitFor({ timeout: 30_000 });
     console.log(`a killed node is shown as lost after ${Date.now() - killed} ms`);
-    await page.getByText('cellar does not answer any more').waitFor();
+    await page.getByText('cellar is unreachable').waitFor();
     await page.screenshot({ path: join(outDir, 'real-lost.png') });
     await ask(1, 'are you there?');
     await cellar.getByRole('button', { name: 'Remove cellar' }).click();
     await page.getByRole('dialog').getByRole('button', { name: 'Remove' }).click();
-    await cellar.getByText('gone', { exact: true }).waitFor();
-    await until('it is not missed any more', async () => !(await page.getByRole('region', { name: 'Diagnosis' }).innerText()).includes('cellar does not answer'));
+    await cellar.getByText('left', { exact: true }).waitFor();
+    await until('it is not missed any more', async () => !(await page.getByRole('region', { name: 'Diagnosis' }).innerText()).includes('cellar is unreachable'));
     await page.clean();
   });
 
   it('sets what all nodes share', async () => {
     const page = await newPage(env, { hash: '#/planner' });
-    await page.getByText('Is the second box worth it?').waitFor();
-    await page.getByLabel('First token within, in ms', { exact: true }).fill('750');
+    await page.getByText('Benefit of more nodes').waitFor();
+    await page.getByLabel('TTFT SLO in ms', { exact: true }).fill('750');
     await page.keyboard.press('Enter');
     await until('the other node knows', async () => JSON.stringify(await (await fetch(`${cluster.url(3)}/admin/cluster/settings`)).json()).includes('"value":"750"'), 20_000);
     await page.clean();

@@ -73,16 +73,16 @@ for (const [look, options] of looks) {
     });
 
     it('settings of the chat', async () => {
-      await page.getByRole('button', { name: 'Settings of this chat' }).click();
+      await page.getByRole('button', { name: 'Chat settings' }).click();
       await page.getByLabel('System prompt').waitFor();
       await shot(page, `${look}-settings`);
       await noSideScroll(page);
       await accessible(page);
       await page.keyboard.press('Escape');
-      assert.equal(await page.evaluate(() => document.activeElement?.getAttribute('aria-label')), 'Settings of this chat');
+      assert.equal(await page.evaluate(() => document.activeElement?.getAttribute('aria-label')), 'Chat settings');
     });
 
-    for (const name of ['Cluster', 'Requests', 'KV', 'Models', 'Planner', 'Connect']) {
+    for (const name of ['Cluster', 'Requests', 'Prefix cache', 'Models', 'Planner', 'Connect']) {
       it(name, async () => {
         if (phone) await page.getByRole('button', { name: 'Menu' }).click();
         if (phone && name === 'Cluster') {
@@ -116,7 +116,7 @@ describe('Models', () => {
     await card('other-1b').getByRole('button', { name: 'Unload other-1b' }).click();
     await card('other-1b').getByText('on disk', { exact: true }).waitFor();
 
-    await page.getByLabel('Get a model').fill('smollm2:135m');
+    await page.getByLabel('Pull a model').fill('smollm2:135m');
     await page.keyboard.press('Enter');
     await until('progress', async () => Number(await page.getByRole('progressbar').getAttribute('value')) > 0);
     await shot(page, 'pull');
@@ -128,10 +128,10 @@ describe('Models', () => {
     await page.getByRole('dialog').getByRole('button', { name: 'Delete' }).click();
     await until('it is gone', async () => (await card('smollm2:135m').count()) === 0);
 
-    await page.getByLabel('Get a model').fill('missing:1b');
+    await page.getByLabel('Pull a model').fill('missing:1b');
     await page.keyboard.press('Enter');
     await page.getByRole('alert').filter({ hasText: 'not in the registry' }).waitFor();
-    await page.getByLabel('Get a model').fill('slow:1b');
+    await page.getByLabel('Pull a model').fill('slow:1b');
     await page.keyboard.press('Enter');
     await page.getByRole('button', { name: 'Cancel the download of slow:1b' }).click();
     await until('it was cancelled', async () => (await page.getByRole('progressbar').count()) === 0);
@@ -146,7 +146,7 @@ describe('Cluster', () => {
     const page = await newPage(env, { hash: '#/status' });
     await page.getByRole('heading', { name: 'Cluster', level: 1 }).waitFor();
     const figure = (name) => page.locator('.figure', { hasText: name }).locator('dd');
-    await until('a rate', async () => /^[\d.,]+$/.test(await figure('Writing').innerText()), 10_000);
+    await until('a rate', async () => /^[\d.,]+$/.test(await figure('Decode').innerText()), 10_000);
     assert.equal(await figure('Running').innerText(), '0');
     await page.locator('.events li', { hasText: 'Loaded' }).first().waitFor();
     await page.clean();
@@ -154,8 +154,8 @@ describe('Cluster', () => {
 
   it('of one node says how the next one joins', fakeOnly, async () => {
     const page = await newPage(env, { hash: '#/cluster' });
-    await page.getByText('attic answers, alone').waitFor();
-    const join = page.getByRole('region', { name: 'One more node' });
+    await page.getByText('attic is ready. Add more').waitFor();
+    const join = page.getByRole('region', { name: 'Add a node' });
     await join.getByText('--join 10.0.0.1:9495').waitFor();
     await join.getByRole('img', { name: 'The command as a QR code' }).waitFor();
     assert.equal(await page.getByRole('region', { name: 'Links' }).count(), 0);
@@ -200,21 +200,21 @@ describe('three nodes', { skip: fakeOnly.skip }, () => {
     const page = await newPage(env, { hash: '#/cluster' });
     const cellar = nodeCard(page, 'cellar');
     await cellar.getByText('ready', { exact: true }).waitFor();
-    assert.match(await cellar.innerText(), /prefill · leads · version 0\.1\.0/);
-    assert.match(await nodeCard(page, 'attic').innerText(), /serves this page · votes/);
+    assert.match(await cellar.innerText(), /prefill · leader · version 0\.1\.0/);
+    assert.match(await nodeCard(page, 'attic').innerText(), /this node · voter/);
     const links = page.getByRole('region', { name: 'Links' });
     await links.getByText('0.94 Gbit/s').first().waitFor();
-    assert.match(await links.getByRole('row').filter({ hasText: 'slower than before' }).innerText(), /attic\s+garage\s+QUIC\s+0\.4 ms\s+TCP/);
-    await page.getByText('KV comes from attic to garage at less than half').waitFor();
-    await page.getByText('There is a quorum: cellar leads. 3 nodes vote').waitFor();
+    assert.match(await links.getByRole('row').filter({ hasText: 'degraded' }).innerText(), /attic\s+garage\s+QUIC\s+0\.4 ms\s+TCP/);
+    await page.getByText('KV transfers from attic to garage run at less than half').waitFor();
+    await page.getByText('Quorum reached: cellar is the leader. 3 voters').waitFor();
 
     await cellar.getByRole('button', { name: 'Drain cellar' }).focus();
     await page.keyboard.press('Enter');
-    await page.getByRole('dialog').getByText('cellar finishes what it has').waitFor();
+    await page.getByRole('dialog').getByText('cellar finishes its running requests').waitFor();
     await page.keyboard.press('Tab'); // from Cancel, which has the focus
     await page.keyboard.press('Enter');
     await cellar.getByText('draining', { exact: true }).waitFor();
-    await page.getByText('cellar finishes what it has and gets nothing new').waitFor();
+    await page.getByText('cellar is draining and accepts no new requests').waitFor();
     await cellar.getByRole('button', { name: 'Resume cellar' }).click();
     await cellar.getByText('ready', { exact: true }).waitFor();
     // Going through the list by keyboard gives no role yet.
@@ -233,8 +233,8 @@ describe('three nodes', { skip: fakeOnly.skip }, () => {
     garage.state = 'failed';
     Object.assign(env.fake.state.cluster, { quorum: false, reason: 'no quorum: 1 of 3 voters, missing cellar and garage' });
     const lost = nodeCard(page, 'garage');
-    await lost.getByText('lost', { exact: true }).waitFor();
-    await page.getByText('garage does not answer any more').waitFor();
+    await lost.getByText('failed', { exact: true }).waitFor();
+    await page.getByText('garage is unreachable').waitFor();
     await page.getByText('1 of 3 voters, missing cellar and garage').waitFor();
     await accessible(page);
     await shot(page, 'cluster-lost');
@@ -247,7 +247,7 @@ describe('three nodes', { skip: fakeOnly.skip }, () => {
 
     // One that tells nothing is silent; it need not be lost.
     env.fake.state.nodes[1].mute = true;
-    await page.getByText('cellar has told nothing for a while').waitFor({ timeout: 20_000 });
+    await page.getByText('cellar has stopped reporting').waitFor({ timeout: 20_000 });
     env.fake.state.nodes[1].mute = false;
     await cellar.getByText('ready', { exact: true }).waitFor();
     await page.clean();
@@ -259,53 +259,53 @@ describe('three nodes', { skip: fakeOnly.skip }, () => {
     const split = card('cellar computes the prompt in 2.1 s');
     await split.waitFor();
     await until('all of history', async () => (await page.locator('.card.request').count()) === 4);
-    assert.match(await split.getByRole('img').getAttribute('aria-label'), /queued 50 ms, computed elsewhere, transferred 2\.15 s, prompt computed 150 ms, answer written 1\.95 s/);
-    assert.match(await split.innerText(), /2,400 in · 90 out · first token 2\.40 s · 45\.6 tokens\/s/);
+    assert.match(await split.getByRole('img').getAttribute('aria-label'), /queued 50 ms, remote prefill 2\.15 s, prefill 150 ms, decode 1\.95 s/);
+    assert.match(await split.innerText(), /2,400 in · 90 out · TTFT 2\.40 s · 45\.6 tokens\/s/);
     await split.getByRole('button', { name: /^Details/ }).focus();
     await page.keyboard.press('Enter');
     const text = await split.innerText();
     assert.match(text, /attic \(chosen\)/);
     assert.match(text, /2\.90 s 700 ms more/);
-    assert.match(text, /no candidate: it has not this model/);
-    assert.match(text, /computed by cellar, KV pulled meanwhile, expected to take 2\.10 s/);
-    assert.match(text, /computed on attic itself: 15\.8 s, 13\.7 s more/);
+    assert.match(text, /not eligible: it has not this model/);
+    assert.match(text, /remote prefill on cellar, estimated 2\.10 s/);
+    assert.match(text, /local prefill on attic: 15\.8 s, 13\.7 s more/);
     assert.match(text, /KV from cellar over TCP: 37 blocks \(54\.6 MB\) in 2\.15 s/);
     await card('garage is free').getByRole('button', { name: /^Details/ }).click();
-    await page.getByText('After 31 tokens it went on from garage to attic').waitFor();
+    await page.getByText('After 31 tokens it failed over from garage to attic').waitFor();
 
     await page.getByLabel('Find').fill('cellar is faster');
     await until('one is found', async () => (await page.locator('.card.request').count()) === 1);
     await page.getByText('1 of 4 requests').waitFor();
     await page.getByLabel('Find').fill('');
     await page.getByLabel('Show').selectOption('rejected');
-    await card('refused (429)').waitFor();
+    await card('rejected (429)').waitFor();
     assert.equal(await page.locator('.card.request').count(), 1);
     await page.getByLabel('Show').selectOption('');
 
     // Live: one that begins is shown as running, and then with its end; unless the list is held.
     env.fake.tell('n2', 'request_placed', { id: 'live-1', model: 'tandem-135m', prompt_tokens: 10, choices: 1, decode: 'cellar', prefill: 'local', reason: 'live' });
-    await card('Why there: live').getByText('running').waitFor();
+    await card('Routing: live').getByText('running').waitFor();
     env.fake.tell('n2', 'request_finished', { id: 'live-1', endpoint: 'chat', model: 'tandem-135m', outcome: 'stop', status: 200, prompt_tokens: 10, cached_tokens: 0, completion_tokens: 5, ttft_seconds: 0.1, seconds: 0.5, queue_seconds: 0, prefill_seconds: 0.1, decode_seconds: 0.4 });
-    await card('Why there: live').getByText('ended by the model').waitFor();
-    await page.getByRole('button', { name: 'Hold the list' }).click();
+    await card('Routing: live').getByText('completed').waitFor();
+    await page.getByRole('button', { name: 'Pause updates' }).click();
     env.fake.tell('n2', 'request_placed', { id: 'live-2', model: 'tandem-135m', prompt_tokens: 10, choices: 1, decode: 'cellar', prefill: 'local', reason: 'held back' });
     await page.waitForTimeout(700);
-    assert.equal(await card('Why there: held back').count(), 0);
-    await page.getByRole('button', { name: 'Go on live' }).click();
-    await card('Why there: held back').waitFor();
+    assert.equal(await card('Routing: held back').count(), 0);
+    await page.getByRole('button', { name: 'Resume updates' }).click();
+    await card('Routing: held back').waitFor();
     // One that runs does not grow while the list is held.
-    await page.getByRole('button', { name: 'Hold the list' }).click();
-    const took = () => card('Why there: held back').locator('.badge').innerText();
+    await page.getByRole('button', { name: 'Pause updates' }).click();
+    const took = () => card('Routing: held back').locator('.badge').innerText();
     const then = await took();
     await page.waitForTimeout(1500);
     assert.equal(await took(), then);
-    await page.getByRole('button', { name: 'Go on live' }).click();
-    await card('Why there: held back').waitFor();
+    await page.getByRole('button', { name: 'Resume updates' }).click();
+    await card('Routing: held back').waitFor();
 
     // What a lost node had under way does not run on.
     env.fake.tell('n3', 'request_placed', { id: 'live-3', model: 'tandem-135m', prompt_tokens: 10, choices: 1, decode: 'garage', prefill: 'local', reason: 'doomed' });
     env.fake.state.nodes[2].state = 'failed';
-    await card('Why there: doomed').getByText('lost: its node ended before').waitFor();
+    await card('Routing: doomed').getByText('lost: its node stopped before').waitFor();
     env.fake.cluster();
     await page.clean();
   });
@@ -322,7 +322,7 @@ describe('three nodes', { skip: fakeOnly.skip }, () => {
     assert.equal(await page.locator('.card.request').count(), 100);
     const long = await page.evaluate(() => Math.max(0, ...window.seen.longTasks));
     env.fake.state.running = 0;
-    await page.getByText('lost: its node ended before').first().waitFor();
+    await page.getByText('lost: its node stopped before').first().waitFor();
     console.log(`longest task while 1,500 requests came at once: ${Math.round(long)} ms`);
     await page.clean();
   });
@@ -347,13 +347,13 @@ describe('three nodes', { skip: fakeOnly.skip }, () => {
     const page = await newPage(env, { hash: '#/models' });
     const card = (name) => page.locator('.card.model', { has: page.getByRole('heading', { name, exact: true }) });
     await card('tandem-135m').getByText('in memory on 2 of 3 nodes').waitFor();
-    await card('other-1b').getByText('more than the 12.0 GB that models may take').first().waitFor();
+    await card('other-1b').getByText('more than the 12.0 GB memory budget').first().waitFor();
     await card('tandem-135m').getByRole('button', { name: 'Copy tandem-135m to garage' }).click();
     await page.getByRole('progressbar', { name: 'Download of tandem-135m on garage' }).waitFor();
     await card('tandem-135m').getByRole('button', { name: 'Load tandem-135m on garage' }).click();
     await card('tandem-135m').getByText('in memory on 3 of 3 nodes').waitFor();
 
-    await page.getByLabel('Get a model').fill('smollm2:135m');
+    await page.getByLabel('Pull a model').fill('smollm2:135m');
     await page.getByLabel('attic', { exact: true }).uncheck();
     await page.getByRole('button', { name: 'Pull' }).click();
     // The first one downloads it and gives it to the other.
@@ -377,19 +377,19 @@ describe('Calculator', () => {
 
   it('works out what a model takes, and says what is wrong with a question', fakeOnly, async () => {
     const page = await newPage(env, { hash: '#/calc' });
-    const takes = page.getByRole('region', { name: 'What it takes' });
+    const takes = page.getByRole('region', { name: 'Memory requirements' });
     await takes.getByText('it fits on one box').waitFor();
     await page.getByLabel('Model').selectOption('other-1b');
     await page.getByLabel('Context').fill('8192');
     await page.keyboard.press('Enter');
     await takes.getByRole('heading', { name: 'other-1b' }).waitFor();
     await takes.getByText('KV of 8,192 tokens').waitFor();
-    await page.getByRole('region', { name: 'Over several boxes' }).getByText('not possible').waitFor();
+    await page.getByRole('region', { name: 'Split across nodes' }).getByText('not possible').waitFor();
     await accessible(page);
     await noSideScroll(page);
     await shot(page, 'calc');
     const name = await page.getByRole('cell', { name: 'not possible' }).first().evaluate((cell) => cell.dataset.label);
-    assert.match(name, / apart$/); // what a phone shows in place of the head
+    assert.match(name, / parallel$/); // what a phone shows in place of the head
     await page.getByLabel('Context').fill('many');
     await page.keyboard.press('Enter');
     await page.getByRole('alert').getByText('must be a whole number').waitFor();
@@ -414,16 +414,16 @@ describe('Planner', () => {
 
   it('says whether the second box is worth it, from what was measured', fakeOnly, async () => {
     const page = await newPage(env, { hash: '#/planner' });
-    const worth = page.getByRole('region', { name: 'Is the second box worth it?' });
-    await worth.getByText('Added up, 77.0 tokens/s for requests that run at the same time: 1.6 times attic alone').waitFor();
-    await worth.getByText('attic takes 6.60 s itself. cellar computes them in 800 ms').waitFor();
-    await worth.getByRole('row', { name: /^10 Gbit\/s/ }).getByText('(pays)').waitFor();
+    const worth = page.getByRole('region', { name: 'Benefit of more nodes' });
+    await worth.getByText('In total, 77.0 tokens/s for concurrent requests: 1.6 times attic alone').waitFor();
+    await worth.getByText('attic takes 6.60 s locally. cellar prefills them in 800 ms').waitFor();
+    await worth.getByRole('row', { name: /^10 Gbit\/s/ }).getByText('(faster)').waitFor();
     await page.clean();
   });
 
   it('changes settings of the cluster, and says what is allowed', fakeOnly, async () => {
     const page = await newPage(env, { hash: '#/planner' });
-    const ttft = page.getByLabel('First token within, in ms', { exact: true });
+    const ttft = page.getByLabel('TTFT SLO in ms', { exact: true });
     await ttft.fill('soon');
     await page.keyboard.press('Enter');
     await page.getByRole('alert').filter({ hasText: 'a whole number from 1 to 3600000' }).waitFor();
@@ -465,15 +465,15 @@ describe('KV', () => {
     await card('You are a careful assistant').getByText('used 41 times').waitFor();
     assert.match(await card('You are a careful assistant').innerText(), /768 tokens · 17.7 MB in memory · 17.7 MB on disk/);
     assert.match(await card('How do I true a wheel').innerText(), /18 of 30 blocks/);
-    await page.getByText('Nothing is kept: its state after a prefix').waitFor();
-    await page.getByText('And 3 that were used longer ago').waitFor();
+    await page.getByText('Prefix cache disabled: its state after a prefix').waitFor();
+    await page.getByText('And 3 less recently used').waitFor();
     assert.ok(Number(await page.getByRole('progressbar', { name: 'Memory in use' }).getAttribute('value')) > 0);
 
     // By keyboard alone: what is pinned stays, what is not goes.
     const evict = card('You are a careful assistant').getByRole('button', { name: /^Evict/ });
     await evict.focus();
     await page.keyboard.press('Enter');
-    await page.getByRole('dialog').getByText('2 prefixes that go on from it').waitFor();
+    await page.getByRole('dialog').getByText('2 prefixes extending it').waitFor();
     await page.keyboard.press('Escape');
     await until('the dialog is gone', async () => (await page.getByRole('dialog').count()) === 0);
     assert.equal(await page.evaluate(() => document.activeElement?.getAttribute('aria-label')?.slice(0, 9)), 'Evict You');
@@ -511,7 +511,7 @@ describe('KV', () => {
     const page = await newPage(env);
     await page.route('**/admin/kv', (route) => route.fulfill({ contentType: 'application/json', body: '{"enabled":false,"reason":"--kv-ram is 0","models":[]}' }));
     await page.goto(`${env.url}/#/kv`);
-    await page.getByText('Nothing is kept on this node: --kv-ram is 0').waitFor();
+    await page.getByText('Prefix cache disabled on this node: --kv-ram is 0').waitFor();
     await page.clean();
   });
 });
@@ -521,13 +521,13 @@ describe('the shell', () => {
 
   it('keeps a choice of colours', async () => {
     const page = await newPage(env, { options: { colorScheme: 'dark' } });
-    await page.getByRole('button', { name: 'Colours of the system' }).click();
+    await page.getByRole('button', { name: 'System theme' }).click();
     const background = () => page.evaluate(() => getComputedStyle(document.documentElement).backgroundColor);
     const light = await background();
     await page.reload();
-    await page.getByRole('button', { name: 'Light colours' }).waitFor();
+    await page.getByRole('button', { name: 'Light theme' }).waitFor();
     assert.equal(await background(), light);
-    await page.getByRole('button', { name: 'Light colours' }).click();
+    await page.getByRole('button', { name: 'Light theme' }).click();
     assert.notEqual(await background(), light);
     await page.clean();
   });

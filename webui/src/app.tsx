@@ -24,7 +24,7 @@ const pages: PageRoute[] = [
   { path: 'chat', label: 'Chat', icon: 'chat', page: ChatPage },
   { path: 'cluster', label: 'Cluster', icon: 'cluster', page: lazy(async () => (await import('./pages/ClusterPage')).ClusterPage) },
   { path: 'requests', label: 'Requests', icon: 'requests', page: lazy(async () => (await import('./pages/RequestsPage')).RequestsPage) },
-  { path: 'kv', label: 'KV', icon: 'kv', page: lazy(async () => (await import('./pages/KVPage')).KVPage) },
+  { path: 'kv', label: 'Prefix cache', icon: 'kv', page: lazy(async () => (await import('./pages/KVPage')).KVPage) },
   { path: 'models', label: 'Models', icon: 'models', page: lazy(async () => (await import('./pages/ModelsPage')).ModelsPage) },
   { path: 'planner', label: 'Planner', icon: 'planner', page: lazy(async () => (await import('./pages/PlannerPage')).PlannerPage) },
   { path: 'calc', label: 'Calculator', icon: 'calc', page: lazy(async () => (await import('./pages/CalcPage')).CalcPage) },
@@ -59,7 +59,7 @@ export function App() {
       <main id="main" tabIndex={-1} inert={open}>
         {!reachable.value && (
           <p class="banner" role="alert">
-            This node does not answer. The page goes on when it does.
+            This node is unreachable. Reconnecting…
           </p>
         )}
         <current.page />
@@ -129,15 +129,15 @@ function Side({ current }: { current: PageRoute }) {
 }
 
 const themes: Record<Theme, { next: Theme; icon: IconName; label: string }> = {
-  auto: { next: 'light', icon: 'auto', label: 'Colours of the system' },
-  light: { next: 'dark', icon: 'sun', label: 'Light colours' },
-  dark: { next: 'auto', icon: 'moon', label: 'Dark colours' },
+  auto: { next: 'light', icon: 'auto', label: 'System theme' },
+  light: { next: 'dark', icon: 'sun', label: 'Light theme' },
+  dark: { next: 'auto', icon: 'moon', label: 'Dark theme' },
 };
 
 function ThemeButton() {
   const { next, icon, label } = themes[theme.value];
   return (
-    <button type="button" class="button quiet theme" title="Change colours" onClick={() => setTheme(next)}>
+    <button type="button" class="button quiet theme" title="Change theme" onClick={() => setTheme(next)}>
       <Icon name={icon} /> {label}
     </button>
   );

@@ -15,10 +15,10 @@ describe('the calculator', () => {
     } as unknown as CalcReport;
     expect(Object.fromEntries(factsOf(report))).toEqual({
       Model: 'llama, 30 layers, GQA',
-      'KV of a token': '23.0 kB (f16)',
+      'KV per token': '23.0 kB (f16)',
       'KV of 4,096 tokens': '94.4 MB',
       Memory: '427 MB for 4 × 4,096 tokens',
-      'of it': 'KV 377 MB, buffers 50.0 MB',
+      'Breakdown': 'KV 377 MB, buffers 50.0 MB',
       'In 8.0 GB': 'fits; context up to 70,000',
       'In 100 MB': 'does not fit',
     });

@@ -60,15 +60,15 @@ describe('kept prefixes', () => {
     expect(placesOf({ ...prefix, ram_blocks: 0, disk_blocks: 0 })).toEqual([]);
     expect(usesOf(prefix, 0)).toEqual(['not used yet']);
     expect(usesOf({ ...prefix, uses: 3, last_use: '2026-01-01T00:00:00Z', tokens_spared: 500, leased: true }, Date.UTC(2026, 0, 1, 0, 1, 30))).toEqual([
-      'used 3 times', 'last 1 min 30 s ago', 'spared 500 tokens', 'in use now',
+      'used 3 times', 'last 1 min 30 s ago', 'saved 500 tokens', 'in use now',
     ]);
   });
 
   it('belong to models', () => {
     const model = { name: 'm', loaded: true, kept: true, block_tokens: 64, tokens_spared: 640, seconds_per_token: 0.0066, seconds_spared: 4.2 };
-    expect(modelInWords(model)).toBe('Kept in blocks of 64 tokens · spared 640 tokens · about 4.2 s · computing takes 7 ms a token');
-    expect(modelInWords({ ...model, kept: false, reason: 'recurrent layers' })).toBe('Nothing is kept: recurrent layers.');
-    expect(modelInWords({ ...model, loaded: false, block_tokens: undefined, seconds_per_token: 0, seconds_spared: 0 })).toBe('Not in memory now · spared 640 tokens');
+    expect(modelInWords(model)).toBe('Cached in blocks of 64 tokens · saved 640 tokens · about 4.2 s · prefill takes 7 ms per token');
+    expect(modelInWords({ ...model, kept: false, reason: 'recurrent layers' })).toBe('Prefix cache disabled: recurrent layers.');
+    expect(modelInWords({ ...model, loaded: false, block_tokens: undefined, seconds_per_token: 0, seconds_spared: 0 })).toBe('Not loaded · saved 640 tokens');
   });
 
   it('are evicted, or not', () => {

@@ -169,7 +169,7 @@ describe('requests', () => {
     all.take(event('kv_moved', { id: 'a', from: 'cellar', made: true, blocks: 0, wanted: 3, seconds: 1.2, outcome: 'lost' }));
     all.take(finished('a', 4));
     expect(failedWay(all.list()[0]!)).toMatchObject({ from: 'cellar', outcome: 'lost' });
-    expect(partsOf(all.list()[0]!).find(({ kind }) => kind === 'transfer')?.label).toBe('waited for KV that did not come');
+    expect(partsOf(all.list()[0]!).find(({ kind }) => kind === 'transfer')?.label).toBe('failed KV transfer');
     expect(failedWay({ ways: [{ kind: 'remote', from: 'cellar', seconds: 1 }], moved: [{ ...all.list()[0]!.moved[0]!, blocks: 3 }] })).toBeUndefined();
   });
 
@@ -207,9 +207,9 @@ describe('requests', () => {
 
   it('say what other ways would have cost', () => {
     expect([difference(1.5), difference(-0.2), difference(0)]).toEqual(['1.50 s more', '200 ms less', 'the same']);
-    expect(wayInWords({ kind: 'remote', from: 'cellar', seconds: 1 }, 'attic')).toBe('computed by cellar, KV pulled meanwhile');
-    expect(wayInWords({ kind: 'local', seconds: 1 }, 'attic')).toBe('computed on attic itself');
-    expect(wayInWords({ kind: 'fetched', from: 'cellar', seconds: 1 }, 'attic')).toBe('KV fetched from cellar');
+    expect(wayInWords({ kind: 'remote', from: 'cellar', seconds: 1 }, 'attic')).toBe('remote prefill on cellar');
+    expect(wayInWords({ kind: 'local', seconds: 1 }, 'attic')).toBe('local prefill on attic');
+    expect(wayInWords({ kind: 'fetched', from: 'cellar', seconds: 1 }, 'attic')).toBe('prefix cache of cellar');
   });
 });
 
@@ -218,9 +218,9 @@ describe('the diagnosis', () => {
   const words = (s: NodeStatus, all: SeenNode[]) => diagnose(s, all).map(({ grade, text }) => `${grade}: ${text}`);
 
   it('has a good word when there is nothing', () => {
-    expect(words(here(), [seen('n1', 'attic')])).toEqual(['good: attic answers, alone. Another machine joins with the line below.']);
-    expect(words(here(), [seen('n1', 'attic'), seen('n2', 'cellar')])[0]).toMatch(/^good: All 2 nodes answer/);
-    expect(words(here(), [seen('n1', 'attic'), seen('n2', 'cellar'), { member: member('n3', 'garage', 'left'), look: null, silent: false }])[0]).toMatch(/^good: All 2 nodes answer/);
+    expect(words(here(), [seen('n1', 'attic')])).toEqual(['good: attic is ready. Add more nodes with the command below.']);
+    expect(words(here(), [seen('n1', 'attic'), seen('n2', 'cellar')])[0]).toMatch(/^good: All 2 nodes are ready/);
+    expect(words(here(), [seen('n1', 'attic'), seen('n2', 'cellar'), { member: member('n3', 'garage', 'left'), look: null, silent: false }])[0]).toMatch(/^good: All 2 nodes are ready/);
   });
 
   it('names what is wrong, the worst first', () => {
@@ -232,24 +232,24 @@ describe('the diagnosis', () => {
     ]);
     expect(found.map((text) => text.split(':')[0])).toEqual(['bad', 'bad', 'warn', 'warn', 'warn', 'warn']);
     const all = found.join('\n');
-    for (const part of ['cellar does not answer any more', '(1 of 2 voters)', 'garage tells nothing', 'shed finishes', 'over UDP.', '2 versions: 1 on attic, shed; 2 on garage']) expect(all).toContain(part);
+    for (const part of ['cellar is unreachable', '(1 of 2 voters)', 'garage has not reported', 'shed is draining', 'over UDP.', '2 versions: 1 on attic, shed; 2 on garage']) expect(all).toContain(part);
   });
 
   it('does not advise to give nodes up while they elect a leader', () => {
-    expect(words(here({ quorum: false, reason: 'they elect one' }), [seen('n1', 'attic'), seen('n2', 'cellar')])).toEqual(['warn: The nodes cannot agree on changes now (they elect one). Answers go on; settings and roles stay as they are.']);
+    expect(words(here({ quorum: false, reason: 'they elect one' }), [seen('n1', 'attic'), seen('n2', 'cellar')])).toEqual(['warn: No Raft quorum (they elect one). Requests are still served; settings and roles cannot change.']);
   });
 
   it('knows a wire that became slow', () => {
     const links = [{ id: 'n2', transport: 'quic', rtt_ms: 0.4, kv: [{ transport: 'tcp', goodput: 50e6, used: true, slow: true }, { transport: 'quic', goodput: 0, problem: 'refused' }] }];
     const all = [seen('n1', 'attic', { cluster: { leader: 'n1', quorum: true, members: [], links } }), seen('n2', 'cellar')];
-    expect(words(here(), all)).toEqual(['warn: KV comes from cellar to attic at less than half of the speed that was seen before: look at cable, port and switch.', 'warn: The way over QUIC from cellar to attic does not work now: refused.']);
+    expect(words(here(), all)).toEqual(['warn: KV transfers from cellar to attic run at less than half their earlier bandwidth: check the cable, port and switch.', 'warn: Transport QUIC from cellar to attic is failing: refused.']);
     expect(linksOf(all)).toEqual([{ from: 'n2', to: 'n1', transport: 'QUIC', rttMs: 0.4, kv: 'TCP', goodput: 50e6, slow: true, problem: '', others: '' }]);
   });
 
   it('has units', () => {
     expect([gigabits(117e6), gigabits(1.25e9), gigabits(125e6), wire('tcp'), wire('new')]).toEqual(['0.94 Gbit/s', '10 Gbit/s', '1.0 Gbit/s', 'TCP', 'new']);
     expect(memoryOf(status('n1', 'a'))).toBeNull();
-    expect(memoryOf(status('n1', 'a', { memory_bytes: 12e9, models: [] }))!.words).toBe('models take 0 B of 12.0 GB');
+    expect(memoryOf(status('n1', 'a', { memory_bytes: 12e9, models: [] }))!.words).toBe('models use 0 B of 12.0 GB');
   });
 });
 
@@ -259,8 +259,8 @@ describe('nodes together', () => {
     const held = (...prefixes: KVPrefix[]) => ({ state: {}, prefixes, total: 2 }) as unknown as KVLook;
     const all = together([['n1', held(prefix('a', '2026-01-01T00:00:00Z'), prefix('b', '0001-01-01T00:00:00Z'))], ['n2', held(prefix('b', '2026-01-02T00:00:00Z'))]]);
     expect(all.map(({ id, holders }) => [id, holders.map(({ node }) => node)])).toEqual([['b', ['n1', 'n2']], ['a', ['n1']]]);
-    expect(copiedInWords({ blocks: 12, held: 1, unknown: 0, no_room: 0, damaged: 0 }, 'cellar')).toBe('12 blocks copied to cellar, 1 was there already.');
-    expect(copiedInWords({ blocks: 0, held: 0, unknown: 3, no_room: 1, damaged: 0 }, 'cellar')).toBe('0 blocks copied to cellar; 3 blocks are of a model that cellar has not loaded: load it there first; 1 block found no room.');
+    expect(copiedInWords({ blocks: 12, held: 1, unknown: 0, no_room: 0, damaged: 0 }, 'cellar')).toBe('12 blocks copied to cellar, 1 was already cached.');
+    expect(copiedInWords({ blocks: 0, held: 0, unknown: 3, no_room: 1, damaged: 0 }, 'cellar')).toBe('0 blocks copied to cellar; 3 blocks are of a model that cellar has not loaded: load it there first; 1 block did not fit.');
   });
 
   it('have models', () => {
@@ -270,7 +270,7 @@ describe('nodes together', () => {
     expect(fitInWords(undefined, 1, 2)).toBeNull();
     expect(fitInWords(5e9, 6e9, 8e9)).toMatchObject({ fits: 'yes' });
     expect(fitInWords(5e9, 1e9, 8e9)).toMatchObject({ fits: 'later' });
-    expect(fitInWords(9e9, 1e9, 8e9)!.words).toBe('needs about 9.0 GB, more than the 8.0 GB that models may take');
+    expect(fitInWords(9e9, 1e9, 8e9)!.words).toBe('needs about 9.0 GB, more than the 8.0 GB memory budget');
   });
 
   it('have addresses', () => {
@@ -289,7 +289,7 @@ describe('is it worth it', () => {
   it('compares what was measured', () => {
     const speeds = speedsOf(all).get('m')!;
     expect(speeds.map(({ node, writeRate }) => [node, writeRate])).toEqual([['attic', 100], ['cellar', 50]]);
-    expect(togetherInWords(speeds)).toContain('Added up, 150 tokens/s for requests that run at the same time: 1.5 times attic alone');
+    expect(togetherInWords(speeds)).toContain('In total, 150 tokens/s for concurrent requests: 1.5 times attic alone');
     expect(togetherInWords([])).toContain('not known');
     expect(goodputBetween(all, 'n2', 'n1')).toBe(100e6);
     expect(goodputBetween(all, 'n1', 'n2')).toBe(0);
@@ -310,7 +310,7 @@ describe('is it worth it', () => {
     const speeds = speedsOf(all).get('m')!;
     const slow = splitOf(speeds[1]!, speeds[0]!, 2_000_000, 100e6)!;
     expect(slow.splitMs).toBe(20_000);
-    expect(splitInWords(slow)).toMatch(/held back by the wire, not worth it/);
+    expect(splitInWords(slow)).toMatch(/limited by the link, not worth it/);
     expect(slow.whatIf.map(({ splitMs }) => Math.round(splitMs))).toEqual([17021, 6809, 1702, 1000]);
     expect(splitInWords(splitOf(speeds[1]!, speeds[0]!, 50_000, 0)!)).toContain('was not measured');
     expect(splitOf(speeds[1]!, speeds[0]!, 0, 1)).toBeNull();
@@ -331,8 +331,8 @@ describe('the planner', () => {
       reasons: ['cellar reads faster', 'the wire carries it'], forecast: { ttft_ms: 400, utilisation: 0.25 }, estimator: { requests: 12, p50_ms: 8 },
       history: [{ time: '2026-01-01T00:00:00Z', epoch: 3, roles: {}, reason: 'at first' }, { time: '2026-01-02T00:00:00Z', epoch: 4, roles: { attic: 'decode' }, reason: 'cellar reads faster' }],
     })!;
-    expect(view).toMatchObject({ mode: 'auto', roles: [{ node: 'attic', role: 'decode' }, { node: 'cellar', role: 'prefill' }], plan: [], reasons: ['cellar reads faster', 'the wire carries it'], advice: [{ node: 'garage', role: 'prefill' }], forecast: [['time to the first token', '400 ms'], ['load of the nodes', '25 %']], others: [['time to the first token', '900 ms']] });
-    expect(view.facts).toEqual([['plan number', '4'], ['role', 'decode'], ['because', 'the plan'], ['error of expected times: requests', '12'], ['error of expected times: half are within', '8 ms']]);
+    expect(view).toMatchObject({ mode: 'auto', roles: [{ node: 'attic', role: 'decode' }, { node: 'cellar', role: 'prefill' }], plan: [], reasons: ['cellar reads faster', 'the wire carries it'], advice: [{ node: 'garage', role: 'prefill' }], forecast: [['TTFT', '400 ms'], ['utilisation', '25 %']], others: [['TTFT', '900 ms']] });
+    expect(view.facts).toEqual([['plan number', '4'], ['role', 'decode'], ['reason', 'the plan'], ['estimate error: requests', '12'], ['estimate error: p50', '8 ms']]);
     expect(view.history.map(({ text }) => text)).toEqual(['attic decode: cellar reads faster', 'at first']);
   });
 
@@ -346,7 +346,7 @@ describe('the planner', () => {
     })!;
     expect(view.roles).toEqual([{ node: 'n1', role: 'decode' }, { node: 'n2', role: 'prefill' }]);
     expect(view.plan).toEqual([['plan number', '3']]);
-    expect(view.forecast).toEqual([['requests', '1.25 /s'], ['time to the first token', '480 ms'], ['way of forecasting', 'ewma'], ['deep: load', '0.500']]);
+    expect(view.forecast).toEqual([['requests', '1.25 /s'], ['TTFT', '480 ms'], ['predictor', 'ewma'], ['deep: load', '0.500']]);
     expect(view.history).toEqual([{ time: '2026-01-02T00:00:00Z', text: 'plan number 3' }, { time: '2026-01-01T00:00:00Z', text: 'old' }]);
     expect(readPlanner({ plan: [{ name: 'attic', role: 'hybrid' }], reasons: 'one' })).toMatchObject({ roles: [{ node: 'attic', role: 'hybrid' }], reasons: ['one'] });
   });

@@ -47,13 +47,13 @@ export function noteFor(answer: Answer, context?: number): Note | null {
   const goOn: WayOn[] = answer.text === '' ? ['again'] : ['continue', 'again'];
   switch (answer.state) {
     case 'streaming':
-      return { kind: 'plain', text: 'This answer is being received in another tab.', ways: [] };
+      return { kind: 'plain', text: 'This response is being received in another tab.', ways: [] };
     case 'stopped':
       return { kind: 'plain', text: 'Stopped.', ways: answer.text === '' ? ['again'] : ['continue'] };
     case 'interrupted':
-      return { kind: 'warn', text: 'Interrupted: the page was closed or reloaded while this answer was being received.', ways: goOn };
+      return { kind: 'warn', text: 'Interrupted: the page was closed or reloaded while this response was being received.', ways: goOn };
     case 'failed':
-      return { kind: 'bad', ...failureNote(answer.failure ?? { status: 0, message: 'The answer failed.' }, goOn) };
+      return { kind: 'bad', ...failureNote(answer.failure ?? { status: 0, message: 'The response failed.' }, goOn) };
     case 'done':
       return answer.finish === 'length' ? lengthNote(answer, context) : null;
   }
@@ -73,8 +73,8 @@ function lengthNote({ stats }: Answer, context?: number): Note {
   if (context !== undefined && promptTokens > 0 && promptTokens + completionTokens < context) {
     return { kind: 'plain', text: `Stopped by the node after ${count(completionTokens)} tokens, before the context was full.`, ways: ['continue'] };
   }
-  const numbers = promptTokens > 0 ? ` (${count(promptTokens)} tokens of prompt, ${count(completionTokens)} of answer)` : '';
-  return { kind: 'warn', text: `The context is full${numbers}: the answer ends here, and nothing was cut from what the model read.`, ways: ['new'] };
+  const numbers = promptTokens > 0 ? ` (${count(promptTokens)} prompt tokens, ${count(completionTokens)} generated)` : '';
+  return { kind: 'warn', text: `The context is full${numbers}: the response ends here. The prompt was not truncated.`, ways: ['new'] };
 }
 
 function sentence(text: string): string {

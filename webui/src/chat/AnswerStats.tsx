@@ -31,7 +31,7 @@ export function AnswerStats({ stats, model }: { stats: Stats; model: string }) {
 function TimeBar({ stats: { firstMs, decodeMs } }: { stats: Stats }) {
   if (firstMs === undefined || decodeMs === undefined || firstMs + decodeMs <= 0) return null;
   const share = (100 * firstMs) / (firstMs + decodeMs);
-  const words = `${milliseconds(firstMs)} to the first token, ${milliseconds(decodeMs)} writing`;
+  const words = `TTFT ${milliseconds(firstMs)}, decode ${milliseconds(decodeMs)}`;
   return (
     <div class="time-bar" role="img" aria-label={words} title={words}>
       <span class="prefill" style={{ width: `${share}%` }} />
@@ -41,7 +41,7 @@ function TimeBar({ stats: { firstMs, decodeMs } }: { stats: Stats }) {
 }
 
 function firstToken({ firstMs }: Stats): string {
-  return firstMs === undefined ? '' : `first token ${milliseconds(firstMs)}`;
+  return firstMs === undefined ? '' : `TTFT ${milliseconds(firstMs)}`;
 }
 
 export function speed({ completionTokens, pieces, decodeMs }: Stats): string {

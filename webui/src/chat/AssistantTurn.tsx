@@ -37,14 +37,14 @@ export const AssistantTurn = memo(function AssistantTurn({ state, message, near,
   if (editing.value && !live) {
     return (
       <article class="turn assistant">
-        <h2 class="offscreen">Answer</h2>
-        <Editor label="Change the answer" done="Save" hint="The model takes it for what it said itself." text={answer.text} onDone={save} onCancel={() => (editing.value = false)} />
+        <h2 class="offscreen">Response</h2>
+        <Editor label="Change the response" done="Save" hint="The model sees the edited text as its own response." text={answer.text} onDone={save} onCancel={() => (editing.value = false)} />
       </article>
     );
   }
   return (
     <article class="turn assistant" ref={element} style={roomFor(answer.text)} aria-busy={live !== null}>
-      <h2 class="offscreen">Answer{answer.model && ` of ${answer.model}`}</h2>
+      <h2 class="offscreen">Response{answer.model && ` of ${answer.model}`}</h2>
       <AnswerBody answer={answer} live={live} drawn={seen || wasLive.current} />
       {live ? <LiveStats live={live} /> : <AnswerFoot state={state} message={message} answer={answer} last={last} onEdit={() => (editing.value = true)} />}
     </article>
@@ -74,7 +74,7 @@ function Reasoning({ text, thinking, milliseconds }: { text: string; thinking: b
   };
   return (
     <details class="reasoning" open={open}>
-      <summary onClick={toggle}>{thinking ? 'Thinking…' : milliseconds === undefined ? 'Thoughts' : `Thought for ${seconds(milliseconds / 1000)}`}</summary>
+      <summary onClick={toggle}>{thinking ? 'Reasoning…' : milliseconds === undefined ? 'Reasoning' : `Reasoned for ${seconds(milliseconds / 1000)}`}</summary>
       {open && <div class="reasoning-text">{text}</div>}
     </details>
   );
@@ -89,7 +89,7 @@ function Waiting({ since }: { since: number }) {
   const waited = (now - since) / 1000;
   return (
     <p class="waiting">
-      <span class="pulse" aria-hidden="true" /> Reading the prompt{waited >= 1 && <span class="hint"> {Math.floor(waited)} s</span>}
+      <span class="pulse" aria-hidden="true" /> Waiting for the first token{waited >= 1 && <span class="hint"> {Math.floor(waited)} s</span>}
     </p>
   );
 }
@@ -108,15 +108,15 @@ function AnswerFoot({ state, message, answer, last, onEdit }: FootProps) {
       <AnswerNote state={state} answer={answer} last={last} />
       {answer.stats && <AnswerStats stats={answer.stats} model={answer.model} />}
       <div class="actions">
-        {answer.text !== '' && <CopyButton text={answer.text} label="Copy answer" />}
+        {answer.text !== '' && <CopyButton text={answer.text} label="Copy response" />}
         {answer.text !== '' && answer.state !== 'streaming' && (
-          <button type="button" class="button quiet" aria-label="Edit answer" onClick={onEdit}>
+          <button type="button" class="button quiet" aria-label="Edit response" onClick={onEdit}>
             <Icon name="edit" /> Edit
           </button>
         )}
         {last && answer.state !== 'streaming' && (
-          <button type="button" class="button quiet" aria-label="Answer again" onClick={() => chats.again(state)}>
-            <Icon name="again" /> Again
+          <button type="button" class="button quiet" aria-label="Regenerate response" onClick={() => chats.again(state)}>
+            <Icon name="again" /> Regenerate
           </button>
         )}
         {message.answers.length > 1 && <Versions state={state} message={message} />}
@@ -128,12 +128,12 @@ function AnswerFoot({ state, message, answer, last, onEdit }: FootProps) {
 function Versions({ state, message }: { state: ChatState; message: AssistantMessage }) {
   const step = (by: number) => void chats.pick(state, message, message.pick + by);
   return (
-    <span class="versions" role="group" aria-label="Answers to this question">
-      <button type="button" class="button icon-only quiet" aria-label="Answer before" disabled={message.pick === 0} onClick={() => step(-1)}>
+    <span class="versions" role="group" aria-label="Response versions">
+      <button type="button" class="button icon-only quiet" aria-label="Previous response" disabled={message.pick === 0} onClick={() => step(-1)}>
         <Icon name="left" />
       </button>
       {message.pick + 1} of {message.answers.length}
-      <button type="button" class="button icon-only quiet" aria-label="Next answer" disabled={message.pick === message.answers.length - 1} onClick={() => step(1)}>
+      <button type="button" class="button icon-only quiet" aria-label="Next response" disabled={message.pick === message.answers.length - 1} onClick={() => step(1)}>
         <Icon name="right" />
       </button>
     </span>

@@ -43,10 +43,10 @@ export function ChatList() {
           {failure.value}
         </p>
       )}
-      {chats.notKept.value && <p class="note warn">Chats are not kept when this page is closed: {chats.notKept.value}</p>}
-      {all.length === 0 && <p class="hint">Chats are kept in this browser only.</p>}
+      {chats.notKept.value && <p class="note warn">Chats cannot be saved: {chats.notKept.value}</p>}
+      {all.length === 0 && <p class="hint">Chats are saved in this browser only.</p>}
       {all.length > 1 && <input type="search" class="find" aria-label="Search in chats" placeholder="Search" autocomplete="off" value={words.value} onInput={(event) => (words.value = event.currentTarget.value)} />}
-      {all.length > 0 && list.length === 0 && <p class="hint">No chat has these words.</p>}
+      {all.length > 0 && list.length === 0 && <p class="hint">No chat matches.</p>}
       {groups(list).map(([day, group]) => (
         <section key={day} aria-label={day}>
           <h3>{day}</h3>
@@ -90,7 +90,7 @@ function ChatItem({ chat }: { chat: Chat }) {
   return (
     <li class={current ? 'chat-item current' : 'chat-item'}>
       <a href={href('chat', chat.id)} aria-current={current ? 'page' : undefined} title={chat.title}>
-        {chats.running.value.has(chat.id) && <span class="pulse" role="img" aria-label="Answering" />}
+        {chats.running.value.has(chat.id) && <span class="pulse" role="img" aria-label="Generating" />}
         <span class="clip">{chat.title}</span>
       </a>
       <Menu label={`Actions for ${chat.title}`}>

@@ -77,7 +77,7 @@ function ChatView({ state }: { state: ChatState }) {
       <header class="chat-head">
         <h1 class="clip">{title}</h1>
         <ModelSelect state={state} />
-        <button ref={settings} type="button" class="button icon-only quiet" aria-label="Settings of this chat" title="Settings of this chat" aria-expanded={panel.value} onClick={() => (panel.value = !panel.value)}>
+        <button ref={settings} type="button" class="button icon-only quiet" aria-label="Chat settings" title="Chat settings" aria-expanded={panel.value} onClick={() => (panel.value = !panel.value)}>
           <Icon name="sliders" />
         </button>
       </header>
@@ -137,7 +137,7 @@ function Welcome() {
           There is no model on this node yet. <a href={href('models')}>Pull one</a>, then come back.
         </p>
       ) : (
-        <p>What you ask is answered on your own machines and kept in this browser.</p>
+        <p>Models run on your own machines. Chats are saved in this browser.</p>
       )}
       {modelsFailure.value && <p class="note bad">{modelsFailure.value.message}</p>}
     </div>

@@ -73,7 +73,7 @@ export function Composer({ state, ready }: { state: ChatState; ready: boolean })
   };
   return (
     <div class="composer">
-      {elsewhere && <p class="hint">Another tab is receiving an answer in this chat.</p>}
+      {elsewhere && <p class="hint">Another tab is receiving a response in this chat.</p>}
       {state.filesFault.value && (
         <p class="note bad" role="alert">
           {state.filesFault.value}
@@ -82,7 +82,7 @@ export function Composer({ state, ready }: { state: ChatState; ready: boolean })
       <Files files={files} onRemove={(file) => (state.files.value = files.filter((other) => other !== file))} />
       <TooLong tokens={aboutTokens(files)} model={state.chat.value.model} />
       <div class="composer-box">
-        <button type="button" class="button icon-only quiet" aria-label="Add text files" title="Add text files; they can also be dropped or pasted here" onClick={() => picker.current?.click()}>
+        <button type="button" class="button icon-only quiet" aria-label="Attach images or text files" title="Attach images or text files; they can also be dropped or pasted here" onClick={() => picker.current?.click()}>
           <Icon name="attach" />
         </button>
         <input
@@ -115,7 +115,7 @@ export function Composer({ state, ready }: { state: ChatState; ready: boolean })
 function TooLong({ tokens, model }: { tokens: number; model: string }) {
   const context = models.value?.find(({ name }) => name === model)?.contextLength;
   if (context === undefined || tokens < context) return null;
-  return <p class="note warn">These files are about {count(tokens)} tokens long; {model} reads at most {count(context)} at once, with the whole chat.</p>;
+  return <p class="note warn">These files are about {count(tokens)} tokens long; the context of {model} holds {count(context)}, including the chat.</p>;
 }
 
 /** fit gives the field the height of its text; the style sheet bounds it. */

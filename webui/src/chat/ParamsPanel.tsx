@@ -15,9 +15,9 @@ interface NumberField {
 
 const fields: NumberField[] = [
   { name: 'temperature', label: 'Temperature', hint: '0 always takes the most likely token', min: 0, max: 2 },
-  { name: 'top_p', label: 'Top P', hint: 'The share of likely tokens that is drawn from', min: 0, max: 1 },
-  { name: 'max_tokens', label: 'Longest answer', hint: 'In tokens', min: 1, max: 10_000_000, whole: true },
-  { name: 'seed', label: 'Seed', hint: 'The same seed gives the same answer', min: 0, max: Number.MAX_SAFE_INTEGER, whole: true },
+  { name: 'top_p', label: 'Top P', hint: 'Cumulative probability of the tokens to sample from', min: 0, max: 1 },
+  { name: 'max_tokens', label: 'Maximum response length', hint: 'In tokens', min: 1, max: 10_000_000, whole: true },
+  { name: 'seed', label: 'Seed', hint: 'The same seed gives the same response', min: 0, max: Number.MAX_SAFE_INTEGER, whole: true },
 ];
 
 /** ParamsPanel holds what is sent along with the messages of this chat. */
@@ -32,7 +32,7 @@ export function ParamsPanel({ state, onClose }: { state: ChatState; onClose: () 
     onClose();
   };
   return (
-    <aside ref={panel} class="params" aria-label="Settings of this chat" onKeyDown={onKeyDown}>
+    <aside ref={panel} class="params" aria-label="Chat settings" onKeyDown={onKeyDown}>
       <header class="row between">
         <h2>This chat</h2>
         <button type="button" class="button icon-only quiet" aria-label="Close settings" onClick={onClose}>
@@ -46,7 +46,7 @@ export function ParamsPanel({ state, onClose }: { state: ChatState; onClose: () 
       {fields.map((field) => (
         <NumberInput key={field.name} field={field} value={params[field.name]} onChange={(value) => change({ [field.name]: value })} />
       ))}
-      <p class="hint">Empty fields leave it to the model. Changes count from the next answer on.</p>
+      <p class="hint">Empty fields use the model’s defaults. Changes apply to the next response.</p>
     </aside>
   );
 }
@@ -72,7 +72,7 @@ function NumberInput({ field, value, onChange }: NumberInputProps) {
         max={field.max}
         step={field.whole ? 1 : 'any'}
         inputMode={field.whole ? 'numeric' : 'decimal'}
-        placeholder="model’s own"
+        placeholder="model default"
         aria-describedby={hint}
         value={value ?? ''}
         onChange={(event) => commit(event.currentTarget)}

@@ -47,7 +47,7 @@ export function Thread({ state }: { state: ChatState }) {
         </div>
       </div>
       {!follows.value && (
-        <button type="button" class="button icon-only to-end" aria-label="To the end" title="To the end" onClick={toEnd}>
+        <button type="button" class="button icon-only to-end" aria-label="Scroll to the end" title="Scroll to the end" onClick={toEnd}>
           <Icon name="down" />
         </button>
       )}
@@ -98,7 +98,7 @@ function useSpoken(state: ChatState): void {
   const live = state.live.value;
   const spoke = useRef(false);
   useEffect(() => {
-    if (live) announce('Answering');
+    if (live) announce('Generating');
     else if (spoke.current) announce(ending(state));
     spoke.current = live !== null;
   }, [live]);
@@ -108,6 +108,6 @@ function ending(state: ChatState): string {
   const message = state.last();
   if (message?.role !== 'assistant') return '';
   const answer = picked(message);
-  if (answer.state === 'failed') return `The answer failed: ${answer.failure?.message ?? ''}`;
-  return answer.state === 'stopped' ? 'Stopped' : 'The answer is complete';
+  if (answer.state === 'failed') return `The response failed: ${answer.failure?.message ?? ''}`;
+  return answer.state === 'stopped' ? 'Stopped' : 'The response is complete';
 }

@@ -29,7 +29,7 @@ export const UserTurn = memo(function UserTurn({ state, message, last }: Props) 
     return (
       <article class="turn user">
         <h2 class="offscreen">You</h2>
-        <Editor label="Change the question" done="Send again" hint={inPlace ? undefined : 'It is asked in a new chat, which begins like this one. This one stays as it is.'} text={message.text} files={message.files} onDone={send} onCancel={() => (editing.value = false)} />
+        <Editor label="Change the question" done="Send again" hint={inPlace ? undefined : 'The edit branches into a new chat. This one stays as it is.'} text={message.text} files={message.files} onDone={send} onCancel={() => (editing.value = false)} />
       </article>
     );
   }

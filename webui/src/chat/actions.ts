@@ -8,7 +8,7 @@ import { confirm } from '../ui/Dialog';
 import type { Chat } from './types';
 
 export async function deleteChat(chat: Chat): Promise<void> {
-  if (!(await confirm('Delete this chat?', `“${chat.title}” will be gone from this browser.`, 'Delete'))) return;
+  if (!(await confirm('Delete this chat?', `“${chat.title}” will be deleted from this browser.`, 'Delete'))) return;
   if (route.value[1] === chat.id) go('chat');
   await chats.remove(chat.id);
   announce('Chat deleted');

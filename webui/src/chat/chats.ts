@@ -294,7 +294,7 @@ export class Chats {
 
   /** insert adds chats from a file; it throws if they cannot be kept. */
   async insert(chats: ChatWithMessages[]): Promise<void> {
-    if (this.db === null) throw new Error('This browser keeps no chats.');
+    if (this.db === null) throw new Error('This browser cannot save chats.');
     await this.db.insert(chats);
     await this.readList();
     this.tabs.listChanged();

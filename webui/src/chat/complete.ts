@@ -109,5 +109,5 @@ function parseChunk(data: string): Chunk {
 }
 
 function cut(): ApiError {
-  return new ApiError({ status: 0, code: 'stream_cut', message: 'The connection ended before the answer was complete.' });
+  return new ApiError({ status: 0, code: 'stream_cut', message: 'The connection ended before the response was complete.' });
 }

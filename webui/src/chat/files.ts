@@ -20,7 +20,7 @@ export async function readTextFile(file: File): Promise<TextFile> {
   } catch {
     // Not UTF-8: told below.
   }
-  throw new Error(`${file.name} is not plain text. Pictures, PDF and Office files cannot be read here; copy their text into the question.`);
+  throw new Error(`${file.name} is not plain text or a supported image. For PDF and Office files, paste their text.`);
 }
 
 export function aboutTokens(files: readonly TextFile[]): number {
@@ -34,7 +34,7 @@ export async function addFiles(to: Signal<readonly TextFile[]>, fault: Signal<st
     try {
       const read = await readTextFile(file);
       const others = to.value.filter(({ name }) => name !== read.name);
-      if (others.length >= maxFiles) throw new Error(`${maxFiles} files can be given along with a question.`);
+      if (others.length >= maxFiles) throw new Error(`${maxFiles} files can be attached to a message.`);
       to.value = [...others, read];
     } catch (err) {
       fault.value = (err as Error).message;

@@ -116,7 +116,7 @@ function readAnswer(fields: Fields, content: string): Answer {
     model: text(fields.model) ?? '',
     finish: text(fields.finish),
     stats: readStats(fields.stats),
-    ...(state === 'failed' ? { failure: { status: 0, message: 'This answer had failed before it was exported.' } } : {}),
+    ...(state === 'failed' ? { failure: { status: 0, message: 'This response had failed before it was exported.' } } : {}),
   };
 }
 

@@ -32,10 +32,10 @@ export function calcPath(fields: Partial<Record<CalcField, string>>): string {
 export function factsOf({ model, kv, memory }: CalcReport): [name: string, value: string][] {
   const facts: [string, string][] = [
     ['Model', `${model.architecture}, ${model.layers} layers, ${model.attention}`],
-    ['KV of a token', `${bytes(kv.engine_bytes_per_token)} (${kv.type})`],
+    ['KV per token', `${bytes(kv.engine_bytes_per_token)} (${kv.type})`],
     [`KV of ${count(kv.tokens)} tokens`, bytes(kv.engine_bytes)],
     ['Memory', `${bytes(memory.total)} for ${memory.sequences} × ${count(memory.context)} tokens`],
-    ['of it', `${memory.weights > 0 ? `weights ${bytes(memory.weights)}, ` : ''}KV ${bytes(memory.kv)}, buffers ${bytes(memory.compute)}`],
+    ['Breakdown', `${memory.weights > 0 ? `weights ${bytes(memory.weights)}, ` : ''}KV ${bytes(memory.kv)}, buffers ${bytes(memory.compute)}`],
   ];
   for (const box of memory.boxes ?? []) {
     facts.push([`In ${bytes(box.memory)}`, box.fits ? `fits; context up to ${count(box.context_max)}` : 'does not fit']);

@@ -16,17 +16,17 @@ export function diagnose(status: NodeStatus, nodes: SeenNode[]): Finding[] {
   const out: Finding[] = [];
   const bad = (text: string) => out.push({ grade: 'bad', text });
   const warn = (text: string) => out.push({ grade: 'warn', text });
-  if (!node.ready) bad(`${node.name}, which serves this page, cannot answer itself: ${node.reason ?? 'it does not say why'}.`);
+  if (!node.ready) bad(`${node.name} (this node) is not ready: ${node.reason ?? 'no reason reported'}.`);
   for (const { member, look, silent } of nodes) {
     const { name, state } = member;
-    if (state === 'failed') bad(`${name} does not answer any more. Requests go to the others; what it computed goes on there. Start it again, or look at its power and cable.`);
-    else if (state === 'draining') warn(`${name} finishes what it has and gets nothing new.`);
-    else if (silent) warn(look === null ? `${name} tells nothing of itself yet: it may run an older version.` : `${name} has told nothing for a while: it or the network to it is slow.`);
-    if (member.id !== node.id && look !== null && !look.status.node.ready && state !== 'draining') warn(`${name} cannot answer yet: ${look.status.node.reason ?? 'it does not say why'}.`);
+    if (state === 'failed') bad(`${name} is unreachable. Its requests fail over to other nodes. Restart it, or check its power and network.`);
+    else if (state === 'draining') warn(`${name} is draining and accepts no new requests.`);
+    else if (silent) warn(look === null ? `${name} has not reported its status yet: it may run an older version.` : `${name} has stopped reporting: the node or its link is slow.`);
+    if (member.id !== node.id && look !== null && !look.status.node.ready && state !== 'draining') warn(`${name} is not ready: ${look.status.node.reason ?? 'no reason reported'}.`);
   }
   if (cluster && !cluster.quorum) {
     const missing = nodes.some(({ member, silent }) => member.state === 'failed' || silent);
-    const why = `The nodes cannot agree on changes now${cluster.reason ? ` (${cluster.reason})` : ''}. Answers go on; settings and roles stay as they are.`;
+    const why = `No Raft quorum${cluster.reason ? ` (${cluster.reason})` : ''}. Requests are still served; settings and roles cannot change.`;
     // The reason says what to do about missing nodes; without one they elect a leader, within a second or two.
     if (missing) bad(why);
     else warn(why);
@@ -34,19 +34,19 @@ export function diagnose(status: NodeStatus, nodes: SeenNode[]): Finding[] {
   for (const text of warningsOf(status, nodes)) warn(text);
   const versions = new Map<string, string[]>();
   for (const { member } of nodes) if (member.state !== 'failed' && member.state !== 'left') versions.set(member.version, [...(versions.get(member.version) ?? []), member.name]);
-  if (versions.size > 1) warn(`The nodes run ${versions.size} versions: ${[...versions].map(([version, names]) => `${version} on ${names.join(', ')}`).join('; ')}. They work together; bring them to one version when you can.`);
+  if (versions.size > 1) warn(`The nodes run ${versions.size} versions: ${[...versions].map(([version, names]) => `${version} on ${names.join(', ')}`).join('; ')}. They are compatible; upgrade the older nodes when you can.`);
   for (const { member, look } of nodes) {
     for (const link of look?.status.cluster?.links ?? []) {
       const from = nodes.find((other) => other.member.id === link.id);
       if (from === undefined || from.member.state === 'failed' || from.member.state === 'left') continue;
-      if (link.kv?.some(({ used, slow }) => used && slow)) warn(`KV comes from ${from.member.name} to ${member.name} at less than half of the speed that was seen before: look at cable, port and switch.`);
+      if (link.kv?.some(({ used, slow }) => used && slow)) warn(`KV transfers from ${from.member.name} to ${member.name} run at less than half their earlier bandwidth: check the cable, port and switch.`);
       const failed = link.kv?.find(({ problem }) => problem);
-      if (failed) warn(`The way over ${failed.transport.toUpperCase()} from ${from.member.name} to ${member.name} does not work now: ${failed.problem}.`);
+      if (failed) warn(`Transport ${failed.transport.toUpperCase()} from ${from.member.name} to ${member.name} is failing: ${failed.problem}.`);
     }
   }
   if (out.length > 0) return out.sort((a, b) => order[a.grade] - order[b.grade]);
   const there = nodes.filter(({ member }) => member.state !== 'left');
-  return [{ grade: 'good', text: there.length < 2 ? `${node.name} answers, alone. Another machine joins with the line below.` : `All ${plural(there.length, 'node')} answer, and the ways between them are as fast as they were.` }];
+  return [{ grade: 'good', text: there.length < 2 ? `${node.name} is ready. Add more nodes with the command below.` : `All ${plural(there.length, 'node')} are ready and no link is degraded.` }];
 }
 
 const order = { bad: 0, warn: 1, good: 2 };
@@ -98,5 +98,5 @@ export function memoryOf(status: NodeStatus): { used: number; max: number; words
   const max = status.memory_bytes ?? 0;
   if (max <= 0) return null;
   const used = (status.models ?? []).reduce((sum, model) => sum + model.memory_bytes, 0);
-  return { used, max, words: `models take ${bytes(used)} of ${bytes(max)}` };
+  return { used, max, words: `models use ${bytes(used)} of ${bytes(max)}` };
 }

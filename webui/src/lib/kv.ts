@@ -118,10 +118,10 @@ export interface Copied {
 export function copiedInWords({ blocks, held, unknown, no_room, damaged }: Copied, to: string): string {
   const left = [
     unknown > 0 && `${plural(unknown, 'block')} ${unknown === 1 ? 'is' : 'are'} of a model that ${to} has not loaded: load it there first`,
-    no_room > 0 && `${plural(no_room, 'block')} found no room`,
-    damaged > 0 && `${plural(damaged, 'block')} did not verify`,
+    no_room > 0 && `${plural(no_room, 'block')} did not fit`,
+    damaged > 0 && `${plural(damaged, 'block')} failed verification`,
   ].filter(Boolean);
-  return [`${plural(blocks, 'block')} copied to ${to}${held > 0 ? `, ${count(held)} ${held === 1 ? 'was' : 'were'} there already` : ''}`, ...left].join('; ') + '.';
+  return [`${plural(blocks, 'block')} copied to ${to}${held > 0 ? `, ${count(held)} ${held === 1 ? 'was' : 'were'} already cached` : ''}`, ...left].join('; ') + '.';
 }
 
 /** copyTo lets a node take over a prefix of another one. */
@@ -167,19 +167,19 @@ export function usesOf(prefix: KVPrefix, now: number): string[] {
   return [
     prefix.uses === 0 ? 'not used yet' : `used ${plural(prefix.uses, 'time')}`,
     last > 0 ? `last ${age(Math.max(0, (now - last) / 1000))} ago` : '',
-    prefix.tokens_spared > 0 ? `spared ${plural(prefix.tokens_spared, 'token')}` : '',
+    prefix.tokens_spared > 0 ? `saved ${plural(prefix.tokens_spared, 'token')}` : '',
     prefix.leased ? 'in use now' : '',
   ].filter((text) => text !== '');
 }
 
 /** modelInWords says whether the prompts of a model are kept, and what that spared. */
 export function modelInWords(model: KVModel): string {
-  if (!model.kept) return `Nothing is kept: ${model.reason ?? 'no reason is known'}.`;
+  if (!model.kept) return `Prefix cache disabled: ${model.reason ?? 'no reason is known'}.`;
   return [
-    model.block_tokens ? `Kept in blocks of ${plural(model.block_tokens, 'token')}` : model.loaded ? 'Kept' : 'Not in memory now',
-    `spared ${plural(model.tokens_spared, 'token')}`,
+    model.block_tokens ? `Cached in blocks of ${plural(model.block_tokens, 'token')}` : model.loaded ? 'Cached' : 'Not loaded',
+    `saved ${plural(model.tokens_spared, 'token')}`,
     model.seconds_spared > 0 ? `about ${seconds(model.seconds_spared)}` : '',
-    model.seconds_per_token > 0 ? `computing takes ${milliseconds(model.seconds_per_token * 1000)} a token` : '',
+    model.seconds_per_token > 0 ? `prefill takes ${milliseconds(model.seconds_per_token * 1000)} per token` : '',
   ]
     .filter((text) => text !== '')
     .join(' · ');

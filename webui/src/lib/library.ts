@@ -21,7 +21,7 @@ export async function pullModel(node: string, name: string, signal: AbortSignal,
     last = step.status;
     progress(step);
   }
-  if (last !== 'success') throw new Error('The download ended before it was complete. Pull again to go on where it stopped.');
+  if (last !== 'success') throw new Error('The download ended before it was complete. Pull again to resume.');
 }
 
 /** giveModel lets a node give a model that it has pulled to others, with later also to those that join some day. It reports each that has ended; without a node, what those who are not there will lack. */

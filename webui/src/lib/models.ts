@@ -103,7 +103,7 @@ export function sameModel(a: string, b: string): boolean {
   return whole(a) === whole(b);
 }
 
-const places: Record<string, string> = { ollama: 'read from Ollama', huggingface: 'read from the Hugging Face cache', file: 'read from a file', 'built-in': 'part of tandem' };
+const places: Record<string, string> = { ollama: 'read from Ollama', huggingface: 'read from the Hugging Face cache', file: 'read from a file', 'built-in': 'built in' };
 
 /** placeOf says where the file of a model is, if it is not this node's own; such a file cannot be deleted from here. */
 export function placeOf({ source }: Model): string | null {
@@ -148,7 +148,7 @@ export function modelsOnNodes(lists: [node: string, models: Model[]][]): ModelOn
 /** fitInWords says whether a model would fit into the memory of a node, as far as that is known. max is what all loaded models there may take, free what they leave. */
 export function fitInWords(needs: number | undefined, free: number | undefined, max: number | undefined): { fits: 'yes' | 'later' | 'no'; words: string } | null {
   if (!needs || !max) return null;
-  if (needs > max) return { fits: 'no', words: `needs about ${bytes(needs)}, more than the ${bytes(max)} that models may take` };
-  if (free !== undefined && needs > free) return { fits: 'later', words: `needs about ${bytes(needs)}; another model is unloaded for it` };
+  if (needs > max) return { fits: 'no', words: `needs about ${bytes(needs)}, more than the ${bytes(max)} memory budget` };
+  if (free !== undefined && needs > free) return { fits: 'later', words: `needs about ${bytes(needs)}; another model will be unloaded` };
   return { fits: 'yes', words: `needs about ${bytes(needs)}, fits` };
 }

@@ -230,13 +230,13 @@ export function partsOf({ finished, moved, at }: RequestView): Part[] {
   // The request was placed when all before the queue was done.
   const before = at > 0 && finished.at > 0 ? Math.min(left, Math.max(0, seconds - (finished.at - at) / 1000 - load)) : 0;
   const all: Part[] = [
-    { kind: 'prepare', label: 'read and placed', seconds: before },
-    { kind: 'load', label: 'model loaded', seconds: load },
+    { kind: 'prepare', label: 'routing', seconds: before },
+    { kind: 'load', label: 'model load', seconds: load },
     { kind: 'queue', label: 'queued', seconds: queue - inQueue },
-    { kind: made ? 'transfer' : 'fetch', label: vain ? 'waited for KV that did not come' : made ? 'computed elsewhere, transferred' : 'KV fetched', seconds: inQueue },
-    { kind: 'prefill', label: 'prompt computed', seconds: prefill },
-    { kind: 'decode', label: 'answer written', seconds: decode },
-    { kind: 'rest', label: 'sent', seconds: left - before },
+    { kind: made ? 'transfer' : 'fetch', label: vain ? 'failed KV transfer' : made ? 'remote prefill' : 'KV transfer', seconds: inQueue },
+    { kind: 'prefill', label: 'prefill', seconds: prefill },
+    { kind: 'decode', label: 'decode', seconds: decode },
+    { kind: 'rest', label: 'delivery', seconds: left - before },
   ];
   return all.filter((part) => part.seconds >= 0.0005);
 }
@@ -252,11 +252,11 @@ export function speedOf({ finished }: RequestView): number {
 export function wayInWords({ kind, from }: Way, decode: string): string {
   switch (kind) {
     case 'local':
-      return `computed on ${decode || 'the node that answers'} itself`;
+      return `local prefill on ${decode || 'the decode node'}`;
     case 'fetched':
-      return `KV fetched from ${from ?? 'another node'}`;
+      return `prefix cache of ${from ?? 'another node'}`;
     case 'remote':
-      return `computed by ${from ?? 'another node'}, KV pulled meanwhile`;
+      return `remote prefill on ${from ?? 'another node'}`;
     default:
       return kind;
   }

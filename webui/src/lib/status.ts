@@ -135,18 +135,18 @@ export function readEvent(json: string): NodeEvent | null {
 }
 
 const tiers: Record<string, string> = {
-  damaged: 'A damaged KV block was found on disk and deleted; it is computed anew when it is needed',
+  damaged: 'A damaged KV block was found on disk and deleted; it will be recomputed when needed',
   lost: 'KV blocks on disk were lost',
   disk_failed: 'KV blocks cannot be written to disk now; they stay in memory',
   disk_resumed: 'KV blocks are written to disk again',
-  closed: 'KV blocks on disk are closed',
+  closed: 'The disk cache is closed',
 };
 
-const states: Record<string, string> = { alive: 'is there', ready: 'can answer', failed: 'is lost', left: 'has left', draining: 'is draining' };
+const states: Record<string, string> = { alive: 'is online', ready: 'is ready', failed: 'has failed', left: 'has left', draining: 'is draining' };
 
 /** wire is how people write a transport. */
 export function wire(transport: string): string {
-  const known: Record<string, string> = { quic: 'QUIC', tcp: 'TCP', rdma: 'RDMA', shm: 'shared memory', loop: 'itself' };
+  const known: Record<string, string> = { quic: 'QUIC', tcp: 'TCP', rdma: 'RDMA', shm: 'shared memory', loop: 'loopback' };
   return known[transport] ?? transport;
 }
 
@@ -164,49 +164,49 @@ export function describe({ kind, data }: NodeEvent): string {
     case 'model_failed':
       return `Could not load ${field('model')}: ${field('error')}`;
     case 'request_placed':
-      return `Request for ${field('model')} placed on ${field('decode')}: ${field('reason')}`;
+      return `Request for ${field('model')} routed to ${field('decode')}: ${field('reason')}`;
     case 'request_moved':
-      return `Request for ${field('model')} moved from ${field('from')} to ${field('to')} after ${number('tokens')} tokens: ${field('reason')}`;
+      return `Request for ${field('model')} failed over from ${field('from')} to ${field('to')} after ${number('tokens')} tokens: ${field('reason')}`;
     case 'request_refused':
-      return `${field('node')} did not take a request: ${field('reason')}`;
+      return `${field('node')} rejected a request: ${field('reason')}`;
     case 'member_changed':
       return `${field('name')} ${states[field('state')] ?? `is ${field('state')}`} (${field('role')})`;
     case 'request_finished':
       return `Request for ${field('model') || 'no model'} ended (${field('outcome')}): ${number('prompt_tokens')} in, ${number('cached_tokens')} of them cached, ${number('completion_tokens')} out, ${number('seconds').toFixed(1)} s`;
     case 'request_parked':
-      return `A request for ${field('model')} gave up its slot after ${number('tokens')} tokens, because its client does not read`;
+      return `A request for ${field('model')} gave up its slot after ${number('tokens')} tokens, because its client stopped reading`;
     case 'kv_way_chosen':
-      return `How to get ${number('prompt_tokens')} tokens of KV: ${field('reason')}`;
+      return `KV source for ${number('prompt_tokens')} tokens: ${field('reason')}`;
     case 'kv_moved':
       return data.outcome === 'complete'
-        ? `${number('blocks')} KV blocks came from ${field('from')} in ${number('seconds').toFixed(2)} s${field('transport') && ` over ${wire(field('transport'))}`}`
-        : `KV from ${field('from')}: ${number('blocks')} of ${number('wanted')} blocks came (${field('outcome').replaceAll('_', ' ')})`;
+        ? `${number('blocks')} KV blocks received from ${field('from')} in ${number('seconds').toFixed(2)} s${field('transport') && ` over ${wire(field('transport'))}`}`
+        : `KV from ${field('from')}: ${number('blocks')} of ${number('wanted')} blocks received (${field('outcome').replaceAll('_', ' ')})`;
     case 'kv_ready':
-      return data.reason ? `KV of ${field('model')} is not kept: ${field('reason')}` : `KV of ${field('model')} is kept in blocks of ${number('block_tokens')} tokens`;
+      return data.reason ? `Prefix cache disabled for ${field('model')}: ${field('reason')}` : `Prefix cache enabled for ${field('model')}, with blocks of ${number('block_tokens')} tokens`;
     case 'kv_failed':
       return `KV of ${field('model')} could not be copied: ${field('error')}`;
     case 'kv_checked':
-      return data.equal ? `A restored prompt of ${field('model')} was computed once more: the same text` : `A restored prompt of ${field('model')} was computed once more, and the text was another one`;
+      return data.equal ? `Prefix cache check passed for ${field('model')}` : `Prefix cache check failed for ${field('model')}: recomputing gave different output`;
     case 'kv_tier':
-      return tiers[field('what')] ?? `Kept KV: ${field('what').replaceAll('_', ' ')}`;
+      return tiers[field('what')] ?? `Prefix cache: ${field('what').replaceAll('_', ' ')}`;
     case 'plan_made':
-      return `${data.advice ? 'The planner advises' : 'The nodes agreed on roles'}: ${field('reason')}`;
+      return `${data.advice ? 'The planner advises' : 'Roles assigned'}: ${field('reason')}`;
     case 'engine_retried':
-      return `A request for ${field('model')} is computed once more: ${field('error')}`;
+      return `A request for ${field('model')} is being retried: ${field('error')}`;
     case 'admin_called':
-      return `${field('key') || 'Somebody without a key'} at ${field('from')} called ${field('method')} ${field('route')} (${number('status')})`;
+      return `${field('key') || 'A client without a key'} at ${field('from')} called ${field('method')} ${field('route')} (${number('status')})`;
     case 'role_draining':
-      return `Finishes what it does as ${field('from')}, to be ${field('to')}: ${field('reason')}`;
+      return `Draining to switch from ${field('from')} to ${field('to')}: ${field('reason')}`;
     case 'role_taken':
-      return `Is ${field('to')} now: ${field('reason')}`;
+      return `Role changed to ${field('to')}: ${field('reason')}`;
     case 'self_measured':
-      return `Measured ${field('model')}: reads ${number('prefill_tokens_per_second').toFixed(0)} and writes ${number('decode_tokens_per_second').toFixed(0)} tokens/s`;
+      return `Benchmarked ${field('model')}: prefill ${number('prefill_tokens_per_second').toFixed(0)} and decode ${number('decode_tokens_per_second').toFixed(0)} tokens/s`;
     case 'leader_changed':
-      return data.quorum ? `${field('name')} leads the cluster` : `Nobody leads the cluster: ${field('reason')}`;
+      return data.quorum ? `${field('name')} is the Raft leader` : `No Raft leader: ${field('reason')}`;
     case 'pull_finished':
       return data.error ? `Could not pull ${field('ref')}: ${field('error')}` : `Pulled ${field('ref')}`;
     case 'ready':
-      return data.ready ? 'This node can answer' : `This node cannot answer: ${field('reason')}`;
+      return data.ready ? 'Ready' : `Not ready: ${field('reason')}`;
     default:
       return `${kind.replaceAll('_', ' ')} ${Object.entries(data)
         .map(([name, value]) => `${name}=${typeof value === 'object' ? JSON.stringify(value) : String(value)}`)

@@ -81,19 +81,19 @@ export function splitOf(reader: Speed, writer: Speed, kvBytes: number, goodput: 
 /** togetherInWords says what several nodes are worth for answers that run at the same time: the sum of what each measured alone, for nobody measures them together. */
 export function togetherInWords(speeds: Speed[]): string {
   const writing = speeds.filter(({ writeRate }) => writeRate > 0);
-  if (writing.length === 0) return 'No node has written an answer lately, so its speed is not known. Ask something, and look again.';
-  const one = ({ node, writeRate, width }: Speed) => `${node} ${rate(writeRate)} tokens/s with ${width < 1.5 ? 'one answer' : `${rate(width)} answers`} at a time`;
+  if (writing.length === 0) return 'Decode speed is not known yet. Send a request to measure it.';
+  const one = ({ node, writeRate, width }: Speed) => `${node} ${rate(writeRate)} tokens/s with ${width < 1.5 ? 'one stream' : `${rate(width)} streams`}`;
   const best = writing.reduce((a, b) => (b.writeRate > a.writeRate ? b : a));
-  if (writing.length === 1) return `Only ${one(best)} was measured. Give another node the model, and some requests at the same time, to compare.`;
+  if (writing.length === 1) return `Only ${one(best)} was measured. To compare, copy the model to another node and send concurrent requests.`;
   const sum = writing.reduce((total, { writeRate }) => total + writeRate, 0);
-  return `${writing.map(one).join('; ')}. Added up, ${rate(sum)} tokens/s for requests that run at the same time: ${(sum / best.writeRate).toFixed(1)} times ${best.node} alone. One single answer is not faster than on ${best.node}.`;
+  return `${writing.map(one).join('; ')}. In total, ${rate(sum)} tokens/s for concurrent requests: ${(sum / best.writeRate).toFixed(1)} times ${best.node} alone. A single response is no faster than on ${best.node}.`;
 }
 
 /** splitInWords says whether computing prompts on another node pays. */
 export function splitInWords({ reader, writer, aloneMs, computeMs, wireMs, splitMs, wire }: Split): string {
-  const each = `${exampleTokens.toLocaleString('en')} tokens that nobody has yet`;
-  if (wireMs === 0) return `For ${each}, ${writer} takes ${milliseconds(aloneMs)} and ${reader} ${milliseconds(computeMs)}; the wire from ${reader} to ${writer} was not measured.`;
+  const each = `${exampleTokens.toLocaleString('en')} uncached tokens`;
+  if (wireMs === 0) return `For ${each}, ${writer} takes ${milliseconds(aloneMs)} and ${reader} ${milliseconds(computeMs)}; the link from ${reader} to ${writer} was not measured.`;
   const verdict = splitMs < aloneMs * 0.9 ? `worth it: ${milliseconds(aloneMs - splitMs)} sooner` : splitMs > aloneMs ? 'not worth it' : 'hardly worth it';
-  const held = wireMs > computeMs ? ', held back by the wire' : '';
-  return `For ${each}, ${writer} takes ${milliseconds(aloneMs)} itself. ${reader} computes them in ${milliseconds(computeMs)}, and moving them over ${wire} takes ${milliseconds(wireMs)} beside that: ${milliseconds(splitMs)}${held}, ${verdict}.`;
+  const held = wireMs > computeMs ? ', limited by the link' : '';
+  return `For ${each}, ${writer} takes ${milliseconds(aloneMs)} locally. ${reader} prefills them in ${milliseconds(computeMs)}, and the KV transfer at ${wire} takes ${milliseconds(wireMs)} in parallel: ${milliseconds(splitMs)}${held}, ${verdict}.`;
 }

@@ -8,10 +8,10 @@ import { ResponseOrder } from '../lib/order';
 import { Page } from './Page';
 
 const numbers: { name: Exclude<CalcField, 'model'>; label: string; hint: string }[] = [
-  { name: 'ctx', label: 'Context', hint: 'tokens of a request' },
-  { name: 'parallel', label: 'Requests at once', hint: '' },
-  { name: 'tokens', label: 'Prompt', hint: 'tokens that travel over a link' },
-  { name: 'boxes', label: 'Boxes', hint: 'to spread the model over' },
+  { name: 'ctx', label: 'Context', hint: 'tokens per request' },
+  { name: 'parallel', label: 'Concurrent requests', hint: '' },
+  { name: 'tokens', label: 'Prompt', hint: 'tokens whose KV is transferred' },
+  { name: 'boxes', label: 'Nodes', hint: 'to split the model across' },
   { name: 'link', label: 'Link', hint: 'in Gbit/s' },
 ];
 
@@ -43,12 +43,12 @@ export function CalcPage() {
   };
   return (
     <Page title="Calculator">
-      <p>What a model takes, worked out from its file: nothing is loaded. Empty fields are this node's settings.</p>
-      <form class="card" aria-label="Question" onSubmit={submit}>
+      <p>Estimates a model’s memory and transfer costs without loading it. Empty fields use this node's settings.</p>
+      <form class="card" aria-label="Parameters" onSubmit={submit}>
         <div class="setting">
           <label for="calc-model">Model</label>
           <select id="calc-model" value={fields.value.model ?? ''} onChange={(event) => set('model', event.currentTarget.value)}>
-            <option value="">the node's own</option>
+            <option value="">default model</option>
             {(models.value ?? []).map(({ name }) => (
               <option key={name}>{name}</option>
             ))}
@@ -66,7 +66,7 @@ export function CalcPage() {
           </div>
         ))}
         <button type="submit" class="button primary">
-          Work it out
+          Calculate
         </button>
         {failure.value && (
           <p class="note bad" role="alert">
@@ -84,7 +84,7 @@ function Answer({ report }: { report: CalcReport }) {
   const reasons = new Map(splits.map(({ choose, reason }) => [choose, reason]));
   return (
     <>
-      <section class="card" aria-label="What it takes">
+      <section class="card" aria-label="Memory requirements">
         <h2 class="wrap">{model.name}</h2>
         <dl class="pairs">
           {factsOf(report).map(([name, value]) => (
@@ -97,50 +97,50 @@ function Answer({ report }: { report: CalcReport }) {
         <p class="reason">{memory.verdict}</p>
         {kv.difference && <p class="hint">{kv.difference}</p>}
       </section>
-      <section class="card stacked" aria-label="Over a link">
+      <section class="card stacked" aria-label="KV transfer">
         <h2>KV of {count(kv.tokens)} tokens over a link</h2>
         <table role="table" class="parts">
           <thead role="rowgroup">
             <tr role="row">
               <th role="columnheader" scope="col">Link</th>
-              <th role="columnheader" scope="col">Carries</th>
-              <th role="columnheader" scope="col">Takes</th>
-              <th role="columnheader" scope="col">Worth it where a box computes fewer than</th>
+              <th role="columnheader" scope="col">Bandwidth</th>
+              <th role="columnheader" scope="col">Transfer time</th>
+              <th role="columnheader" scope="col">Faster than prefill below</th>
             </tr>
           </thead>
           <tbody role="rowgroup">
             {links.map((link, i) => (
               <tr role="row" key={i}>
                 <th role="rowheader" scope="row">{splits[i]?.link ?? link.name}</th>
-                <td role="cell" data-label="Carries">{bytes(link.goodput)}/s</td>
-                <td role="cell" data-label="Takes">{takes(link.engine_seconds)}</td>
-                <td role="cell" data-label="Worth it where a box computes fewer than">{rate(link.prefill_rate_max)} tokens/s</td>
+                <td role="cell" data-label="Bandwidth">{bytes(link.goodput)}/s</td>
+                <td role="cell" data-label="Transfer time">{takes(link.engine_seconds)}</td>
+                <td role="cell" data-label="Faster than prefill below">{rate(link.prefill_rate_max)} tokens/s</td>
               </tr>
             ))}
           </tbody>
         </table>
       </section>
-      <section class="card stacked" aria-label="Over several boxes">
-        <h2>Spread over {splits[0]?.boxes ?? 2} boxes</h2>
+      <section class="card stacked" aria-label="Split across nodes">
+        <h2>Split across {splits[0]?.boxes ?? 2} nodes</h2>
         <table role="table" class="parts">
-          <caption>What each way adds to each token of an answer</caption>
+          <caption>Added decode latency per token</caption>
           <thead role="rowgroup">
             <tr role="row">
               <th role="columnheader" scope="col">Link</th>
-              <th role="columnheader" scope="col">Layers apart</th>
-              <th role="columnheader" scope="col">Matrices apart</th>
-              <th role="columnheader" scope="col">Experts apart</th>
-              <th role="columnheader" scope="col">Choose</th>
+              <th role="columnheader" scope="col">Pipeline parallel</th>
+              <th role="columnheader" scope="col">Tensor parallel</th>
+              <th role="columnheader" scope="col">Expert parallel</th>
+              <th role="columnheader" scope="col">Recommended</th>
             </tr>
           </thead>
           <tbody role="rowgroup">
             {splits.map(({ link, pipeline, tensor, expert, choose }, i) => (
               <tr role="row" key={i}>
                 <th role="rowheader" scope="row">{link}</th>
-                <td role="cell" data-label="Layers apart" title={pipeline.why}>{costInWords(pipeline)}</td>
-                <td role="cell" data-label="Matrices apart" title={tensor.why}>{costInWords(tensor)}</td>
-                <td role="cell" data-label="Experts apart" title={expert.why}>{costInWords(expert)}</td>
-                <td role="cell" data-label="Choose">{choose}</td>
+                <td role="cell" data-label="Pipeline parallel" title={pipeline.why}>{costInWords(pipeline)}</td>
+                <td role="cell" data-label="Tensor parallel" title={tensor.why}>{costInWords(tensor)}</td>
+                <td role="cell" data-label="Expert parallel" title={expert.why}>{costInWords(expert)}</td>
+                <td role="cell" data-label="Recommended">{choose}</td>
               </tr>
             ))}
           </tbody>

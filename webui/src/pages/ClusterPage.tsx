@@ -28,7 +28,7 @@ export function ClusterPage() {
         </p>
       )}
       {status === null ? (
-        !streamFailure.value && <p class="hint">Asking the node…</p>
+        !streamFailure.value && <p class="hint">Loading…</p>
       ) : (
         <>
           <Diagnosis findings={diagnose(status, seen)} />
@@ -76,16 +76,16 @@ function Totals({ seen }: { seen: SeenNode[] }) {
     <dl class="figures">
       <Figure name="Running" value={count(sum(({ look }) => look!.status.requests.running))} />
       <Figure name="Queued" value={count(sum(({ look }) => look!.status.requests.queued))} />
-      <Figure name="Writing, tokens/s" value={rated ? rate(sum(({ look }) => look!.rates?.generated ?? 0)) : '–'} kind="decode" />
-      <Figure name="Reading, tokens/s" value={rated ? rate(sum(({ look }) => look!.rates?.computed ?? 0)) : '–'} kind="prefill" />
+      <Figure name="Decode tokens/s" value={rated ? rate(sum(({ look }) => look!.rates?.generated ?? 0)) : '–'} kind="decode" />
+      <Figure name="Prefill tokens/s" value={rated ? rate(sum(({ look }) => look!.rates?.computed ?? 0)) : '–'} kind="prefill" />
     </dl>
   );
 }
 
 /** stateInWords is the state of a node for people. */
 function stateInWords({ member, silent }: SeenNode): string {
-  if (silent) return 'silent';
-  const words: Record<string, string> = { ready: 'ready', alive: 'not ready', draining: 'draining', failed: 'lost', left: 'gone' };
+  if (silent) return 'unresponsive';
+  const words: Record<string, string> = { ready: 'ready', alive: 'not ready', draining: 'draining', failed: 'failed', left: 'left' };
   return words[member.state] ?? member.state;
 }
 
@@ -98,9 +98,9 @@ function NodeCard({ seen, cluster, alone }: { seen: SeenNode; cluster: Cluster |
   const taking = takingOf(status?.planner);
   const facts = [
     member.role,
-    taking && `becomes ${taking} when it has finished what it has`,
-    member.id === self.value ? 'serves this page' : '',
-    member.id === cluster?.leader ? 'leads' : cluster?.voters?.includes(member.id) && !alone ? 'votes' : '',
+    taking && `switching to ${taking}`,
+    member.id === self.value ? 'this node' : '',
+    member.id === cluster?.leader ? 'leader' : cluster?.voters?.includes(member.id) && !alone ? 'voter' : '',
     `version ${member.version}`,
     status?.node.uptime_seconds !== undefined ? `up ${age(status.node.uptime_seconds)}` : '',
     member.addr,
@@ -116,18 +116,18 @@ function NodeCard({ seen, cluster, alone }: { seen: SeenNode; cluster: Cluster |
       {memory && (
         <div class="tier">
           <span class="hint">Memory: {memory.words}</span>
-          <progress aria-label={`Memory of ${member.name} that models take`} max={memory.max} value={Math.min(memory.used, memory.max)} />
+          <progress aria-label={`Model memory of ${member.name}`} max={memory.max} value={Math.min(memory.used, memory.max)} />
         </div>
       )}
       {status && (
         <>
           <div class="speeds">
             <p>
-              <span class="hint">Writing</span> <strong>{look?.rates ? rate(look.rates.generated) : '–'}</strong> <span class="hint">tokens/s</span>
+              <span class="hint">Decode</span> <strong>{look?.rates ? rate(look.rates.generated) : '–'}</strong> <span class="hint">tokens/s</span>
               <Curve values={look?.curve.map(({ generated }) => generated) ?? []} kind="decode" />
             </p>
             <p>
-              <span class="hint">Reading</span> <strong>{look?.rates ? rate(look.rates.computed) : '–'}</strong> <span class="hint">tokens/s</span>
+              <span class="hint">Prefill</span> <strong>{look?.rates ? rate(look.rates.computed) : '–'}</strong> <span class="hint">tokens/s</span>
               <Curve values={look?.curve.map(({ computed }) => computed) ?? []} kind="prefill" />
             </p>
           </div>
@@ -146,17 +146,17 @@ function NodeCard({ seen, cluster, alone }: { seen: SeenNode; cluster: Cluster |
 
 function ModelLine({ model }: { model: ModelStatus }) {
   const known = model.prompt_tokens_computed + model.prompt_tokens_reused;
-  const reused = known > 0 ? ` · ${Math.round((100 * model.prompt_tokens_reused) / known)} % of prompt tokens not computed again` : '';
+  const reused = known > 0 ? ` · ${Math.round((100 * model.prompt_tokens_reused) / known)} % cache hit rate` : '';
   return (
     <p class="hint wrap">
-      <strong>{model.name}</strong>: {model.running} of {plural(model.slots, 'slot')} busy, {model.queued} queued · KV {count(model.kv_tokens)} in use and {count(model.resident_tokens)} kept of {count(model.kv_cells)} tokens{reused}
+      <strong>{model.name}</strong>: {model.running} of {plural(model.slots, 'slot')} busy, {model.queued} queued · KV {count(model.kv_tokens)} in use and {count(model.resident_tokens)} cached of {count(model.kv_cells)} tokens{reused}
       {model.layout && ` · ${model.layout}`}
     </p>
   );
 }
 
 const roles = ['hybrid', 'prefill', 'decode', 'auto'];
-const rolesInWords = 'hybrid reads prompts and answers, prefill reads prompts for other nodes, decode writes answers; auto is as started, or as planned';
+const rolesInWords = 'hybrid runs both prefill and decode; auto follows --role or the planner';
 
 function NodeActions({ seen: { member, silent }, voter }: { seen: SeenNode; voter: boolean }) {
   const queue = useActionQueue();
@@ -173,12 +173,12 @@ function NodeActions({ seen: { member, silent }, voter }: { seen: SeenNode; vote
       }
     });
   const drain = async (on: boolean) => {
-    const question = `${member.name} finishes what it has; new requests go to the other nodes until you resume it.`;
+    const question = `${member.name} finishes its running requests; new requests go to the other nodes until you resume it.`;
     if (on && !(await confirm('Drain this node?', question, 'Drain'))) return;
-    await act(on ? `${member.name} drains` : `${member.name} takes requests again`, () => call(at(member.id, '/admin/cluster/drain'), { json: { on } }));
+    await act(on ? `${member.name} is draining` : `${member.name} accepts requests again`, () => call(at(member.id, '/admin/cluster/drain'), { json: { on } }));
   };
   const remove = async () => {
-    const question = `The others stop waiting for ${member.name} and go on without its vote. When it is there again, it joins again.`;
+    const question = `${member.name} loses its Raft vote. It rejoins if it comes back online.`;
     if (!(await confirm('Remove this node?', question, 'Remove'))) return;
     await act(`${member.name} is removed`, () => removeEverywhere(member.id));
   };
@@ -237,17 +237,17 @@ function Links({ rows }: { rows: LinkRow[] }) {
     <section aria-label="Links">
       <h2>Links</h2>
       {rows.length === 0 ? (
-        <p class="hint">No way between nodes was measured yet.</p>
+        <p class="hint">No link has been measured yet.</p>
       ) : (
         <table role="table" class="links stacked">
           <thead role="rowgroup">
             <tr role="row">
               <th role="columnheader" scope="col">From</th>
               <th role="columnheader" scope="col">To</th>
-              <th role="columnheader" scope="col">Requests over</th>
-              <th role="columnheader" scope="col">Round trip</th>
-              <th role="columnheader" scope="col">KV over</th>
-              <th role="columnheader" scope="col">KV rate</th>
+              <th role="columnheader" scope="col">Request transport</th>
+              <th role="columnheader" scope="col">Latency (RTT)</th>
+              <th role="columnheader" scope="col">KV transport</th>
+              <th role="columnheader" scope="col">KV bandwidth</th>
             </tr>
           </thead>
           <tbody role="rowgroup">
@@ -255,14 +255,14 @@ function Links({ rows }: { rows: LinkRow[] }) {
               <tr role="row" key={row.from + row.to}>
                 <td role="cell" data-label="From">{nameOfNode(row.from)}</td>
                 <td role="cell" data-label="To">{nameOfNode(row.to)}</td>
-                <td role="cell" data-label="Requests over">{row.transport || '–'}</td>
-                <td role="cell" data-label="Round trip">{row.rttMs > 0 ? `${row.rttMs.toFixed(row.rttMs < 9.95 ? 1 : 0)} ms` : '–'}</td>
-                <td role="cell" data-label="KV over">{row.kv || '–'}</td>
-                <td role="cell" data-label="KV rate">
+                <td role="cell" data-label="Request transport">{row.transport || '–'}</td>
+                <td role="cell" data-label="Latency (RTT)">{row.rttMs > 0 ? `${row.rttMs.toFixed(row.rttMs < 9.95 ? 1 : 0)} ms` : '–'}</td>
+                <td role="cell" data-label="KV transport">{row.kv || '–'}</td>
+                <td role="cell" data-label="KV bandwidth">
                   {row.goodput > 0 ? gigabits(row.goodput) : 'not measured'}
-                  {row.slow && <span class="badge off">slower than before</span>}
+                  {row.slow && <span class="badge off">degraded</span>}
                   {row.others && <span class="hint"> ({row.others})</span>}
-                  {row.problem && <span class="hint wrap"> last problem: {row.problem}</span>}
+                  {row.problem && <span class="hint wrap"> last error: {row.problem}</span>}
                 </td>
               </tr>
             ))}
@@ -275,14 +275,14 @@ function Links({ rows }: { rows: LinkRow[] }) {
 
 function Agreement({ cluster }: { cluster: Cluster }) {
   const voters = cluster.voters ?? [];
-  const leader = cluster.leader ? `${nameOfNode(cluster.leader)} leads` : 'nobody leads';
+  const leader = cluster.leader ? `${nameOfNode(cluster.leader)} is the leader` : 'no leader';
   return (
-    <section class="card" aria-label="Agreement">
-      <h2>Agreement</h2>
+    <section class="card" aria-label="Raft state">
+      <h2>Raft state</h2>
       <p>
-        {cluster.quorum ? `There is a quorum: ${leader}.` : `There is no quorum: ${leader}.`} {plural(voters.length, 'node')} {voters.length === 1 ? 'votes' : 'vote'}
+        {cluster.quorum ? `Quorum reached: ${leader}.` : `No quorum: ${leader}.`} {plural(voters.length, 'voter')}
         {voters.length > 0 && `: ${voters.map(nameOfNode).join(', ')}`}.{' '}
-        {voters.length === 2 && 'With two voters, both must be there for changes; a third node would let one be missed.'}
+        {voters.length === 2 && 'With two voters, changes need both online; three voters tolerate one failure.'}
       </p>
       {cluster.id && (
         <p class="hint wrap">
@@ -316,20 +316,20 @@ function Join() {
   const shown = joining.value;
   if (shown === null) return failure.value ? <p class="note bad">{failure.value}</p> : null;
   return (
-    <section class="card" aria-label="One more node">
-      <h2>One more node</h2>
+    <section class="card" aria-label="Add a node">
+      <h2>Add a node</h2>
       {shown.reason ? (
         <p class="note warn">{shown.reason}</p>
       ) : (
         <>
-          <p>Put the program on another machine of this network and start it there with</p>
+          <p>Install tandem on another machine in this network and run:</p>
           <div class="code">
             <div class="code-head">
               <span>sh</span>
               <CopyButton text={shown.command} label="Copy the command" />
             </div>
             {/* It scrolls, so it must be reached by keyboard. */}
-            <pre tabIndex={0} role="region" aria-label="Command that joins">
+            <pre tabIndex={0} role="region" aria-label="Join command">
               <code>{shown.command}</code>
             </pre>
           </div>
@@ -337,13 +337,13 @@ function Join() {
             <QRCode text={shown.command} label="The command as a QR code" />
             <div class="join-words">
               {shown.secret ? (
-                <p class="note warn">This shows the secret of the cluster: who has it can be a node, and read everything that nodes tell each other.</p>
+                <p class="note warn">Anyone with this secret can join the cluster and read its traffic.</p>
               ) : (
                 <p class="hint">
                   NODE_SECRET is the secret of this cluster, which the first node printed when it started
                   {shown.secret_file && (
                     <>
-                      ; on the machine of this node it is in <code class="wrap">{shown.secret_file}</code>
+                      ; this node stores it in <code class="wrap">{shown.secret_file}</code>
                     </>
                   )}
                   .

@@ -25,16 +25,16 @@ export function ConnectPage() {
   return (
     <Page title="Connect">
       <p>
-        Every node speaks the APIs of OpenAI, Ollama and Anthropic, and answers for all of them: any of their addresses will do. {keyWords[key] ?? 'The examples hold the API key that you gave this page.'}
+        Every node serves the OpenAI, Ollama and Anthropic APIs for the whole cluster, so any node’s address works. {keyWords[key] ?? 'The examples include your API key.'}
       </p>
       {isLocal(origin) && (
         <p class="note">
-          <code>{origin}</code> is reached from this machine only.{' '}
+          <code>{origin}</code> is reachable from this machine only.{' '}
           {addresses.some(({ url }) => !isLocal(url)) ? (
             'For other machines, choose another address.'
           ) : (
             <>
-              Start the node with <code>--listen 0.0.0.0:9494</code> to let others in; it then makes an API key, unless you give one with <code>--api-key</code>.
+              Start the node with <code>--listen 0.0.0.0:9494</code> for remote access; it then generates an API key, unless you set one with <code>--api-key</code>.
             </>
           )}
         </p>
@@ -86,7 +86,7 @@ export function ConnectPage() {
       <p class="hint">
         {here.value && `Version ${here.value.node.version} · `}
         <a href={`${baseURL}/ui/licenses.md`} target="_blank" rel="noopener">
-          Licences of the parts of this page
+          Third-party licences
         </a>
       </p>
     </Page>
@@ -107,8 +107,8 @@ function isLocal(url: string): boolean {
 const placeholder = 'YOUR_API_KEY';
 const unused = 'unused';
 const keyWords: Record<string, string> = {
-  [placeholder]: `Put your API key in the place of ${placeholder}.`,
-  [unused]: `This node asks for no API key; programs that want one take any word, here “${unused}”.`,
+  [placeholder]: `Replace ${placeholder} with your API key.`,
+  [unused]: `This node needs no API key; for clients that require one, use any value, such as “${unused}”.`,
 };
 
 /** keyFor is the key in the examples: the one that was given to this page, if it can stand in quotes as it is. answers: the node has answered this page. */

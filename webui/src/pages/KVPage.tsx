@@ -38,8 +38,8 @@ export function KVPage() {
   void tick.value; // times are told as how long ago
   const several = looks.value.length + failures.value.length > 1;
   return (
-    <Page title="KV">
-      <p class="hint">KV is what a model has computed of a prompt. It is kept in blocks, in memory and on disk, so that prompts that begin alike are not computed again. Nodes fetch blocks from each other.</p>
+    <Page title="Prefix cache">
+      <p class="hint">The prefix cache stores KV blocks in memory and on disk, so a repeated prompt prefix needs no prefill. Nodes fetch blocks from each other.</p>
       {failures.value.map(([node, failure]) => (
         <p key={node} class="note bad" role="alert">
           {several && `${nameOfNode(node)}: `}
@@ -62,7 +62,7 @@ function Kept({ looks, several, read }: { looks: Looks; several: boolean; read: 
     <>
       {off.map(([node, { state }]) => (
         <p key={node} class="note warn">
-          Nothing is kept on {several ? nameOfNode(node) : 'this node'}: {state.reason}.
+          Prefix cache disabled on {several ? nameOfNode(node) : 'this node'}: {state.reason}.
         </p>
       ))}
       {on.length > 0 && (
@@ -74,8 +74,8 @@ function Kept({ looks, several, read }: { looks: Looks; several: boolean; read: 
             ))}
           </div>
           <Models looks={on} several={several} />
-          <section aria-label="Kept prefixes">
-            <h2>Kept prefixes</h2>
+          <section aria-label="Cached prefixes">
+            <h2>Cached prefixes</h2>
             {said.value && (
               <p class="note" role="alert">
                 {said.value}
@@ -87,7 +87,7 @@ function Kept({ looks, several, read }: { looks: Looks; several: boolean; read: 
                 <input type="search" value={words.value} autocomplete="off" spellcheck={false} placeholder="words, model, node" onInput={(event) => (words.value = event.currentTarget.value)} />
               </label>
             )}
-            {held.length === 0 && <p>{words.value === '' ? 'No prompt has filled a block yet.' : 'No kept prefix has these words.'}</p>}
+            {held.length === 0 && <p>{words.value === '' ? 'No prompt has filled a block yet.' : 'No cached prefix matches.'}</p>}
             <ul class="cards">
               {held.slice(0, shownRows.value).map((prefix) => (
                 <PrefixCard key={prefix.id} held={prefix} several={several} read={read} said={said} />
@@ -100,7 +100,7 @@ function Kept({ looks, several, read }: { looks: Looks; several: boolean; read: 
                 </button>
               </p>
             )}
-            {more > 0 && <p class="hint">And {count(more)} that were used longer ago.</p>}
+            {more > 0 && <p class="hint">And {count(more)} less recently used.</p>}
           </section>
         </>
       )}
@@ -119,8 +119,8 @@ function Figures({ looks }: { looks: Looks }) {
   const spared = sum(({ state }) => state.seconds_spared);
   return (
     <dl class="figures">
-      <Figure name="Tokens spared" value={count(sum(sparedBy))} kind="prefill" />
-      <Figure name="Time spared, about" value={spared > 0 ? seconds(spared) : '–'} kind="prefill" />
+      <Figure name="Prefill tokens saved" value={count(sum(sparedBy))} kind="prefill" />
+      <Figure name="Estimated time saved" value={spared > 0 ? seconds(spared) : '–'} kind="prefill" />
       <Figure name={looks.length > 1 ? 'Prefixes, with copies' : 'Prefixes'} value={count(sum(({ total }) => total))} kind="prefill" />
       <Figure name="Pinned" value={count(sum(({ state }) => state.pins))} kind="prefill" />
     </dl>
@@ -144,11 +144,11 @@ function Tiers({ state, name }: { state: KVState; name: string }) {
           {plural(state.queue.blocks, 'block')} ({bytes(state.queue.bytes)}) {state.queue.blocks === 1 ? 'waits' : 'wait'} to be written to disk.
         </p>
       )}
-      {state.disk_full && <p class="note warn">The disk is full. Blocks stay in memory only until there is room again.</p>}
-      {state.disk_failing && !state.disk_full && <p class="note warn">Writing to disk fails. Blocks stay in memory only; the log of the node says why.</p>}
+      {state.disk_full && <p class="note warn">The disk is full. Blocks stay in memory only until space is available.</p>}
+      {state.disk_failing && !state.disk_full && <p class="note warn">Writing to disk fails. Blocks stay in memory only; see the node’s log.</p>}
       {state.checks !== undefined && state.checks.different > 0 && (
         <p class="note bad" role="alert">
-          {count(state.checks.different)} of {plural(state.checks.done, 'restored prompt')} went on with another text when computed once more. The log of the node says which model.
+          {count(state.checks.different)} of {plural(state.checks.done, 'restored prompt')} gave different output when recomputed. The node’s log names the model.
         </p>
       )}
     </section>
@@ -225,7 +225,7 @@ function PrefixCard({ held, several, read, said }: { held: HeldPrefix; several: 
         <h3 class="wrap">{nameOf(shown)}</h3>
         {held.holders.some(({ prefix }) => prefix.pinned) && <span class="badge on">pinned</span>}
       </div>
-      <p class="hint">{[shown.model ?? 'of a model that is not loaded', shown.key && `key ${shown.key}`, plural(shown.tokens, 'token'), ...(only ? placesOf(only.prefix) : [])].filter(Boolean).join(' · ')}</p>
+      <p class="hint">{[shown.model ?? 'model not loaded', shown.key && `key ${shown.key}`, plural(shown.tokens, 'token'), ...(only ? placesOf(only.prefix) : [])].filter(Boolean).join(' · ')}</p>
       {only && (
         <p class="hint">
           {usesOf(only.prefix, Date.now()).join(' · ')} · <code>{held.id.slice(0, 12)}</code>
@@ -281,8 +281,8 @@ function Actions({ node, prefix, on, act: { pending, run, said } }: { node: stri
       return prefix.pinned ? 'Unpinned' : 'Pinned';
     });
   const remove = async () => {
-    const after = prefix.branches > 0 ? ` So will the ${plural(prefix.branches, 'prefix', 'prefixes')} that go on from it.` : '';
-    if (!(await confirm('Evict this prefix?', `${name} will be computed again${on ? `${on}, or fetched from another node,` : ''} when it is asked for.${after}`, 'Evict'))) return;
+    const after = prefix.branches > 0 ? ` So will the ${plural(prefix.branches, 'prefix', 'prefixes')} extending it.` : '';
+    if (!(await confirm('Evict this prefix?', `${name} will be recomputed${on ? `${on}, or fetched from another node,` : ''} when it is next needed.${after}`, 'Evict'))) return;
     await run(`evict ${node}`, async () => {
       const done = await evict(node, prefix.first);
       if (done.kept > 0) said.value = evictedInWords(done);

@@ -55,7 +55,7 @@ export function ModelsPage() {
           {failure.message}
         </p>
       ))}
-      {lists.value.length > 0 && list.length === 0 && <p>No model is here yet.</p>}
+      {lists.value.length > 0 && list.length === 0 && <p>No models yet.</p>}
       <ul class="cards">
         {list.map((model) => (
           <ModelCard key={model.name} model={model} ids={ids} />
@@ -75,11 +75,11 @@ function ModelCard({ model: { name, on }, ids }: { model: ModelOnNodes; ids: str
     <li class="card model">
       <div class="row between">
         <h2 class="wrap">{name}</h2>
-        <span class={loaded > 0 ? 'badge on' : 'badge'}>{several ? (loaded > 0 ? `in memory on ${loaded} of ${plural(ids.length, 'node')}` : `on disk of ${plural(on.length, 'node')}`) : loaded > 0 ? 'in memory' : 'on disk'}</span>
+        <span class={loaded > 0 ? 'badge on' : 'badge'}>{several ? (loaded > 0 ? `in memory on ${loaded} of ${plural(ids.length, 'node')}` : `on disk on ${plural(on.length, 'node')}`) : loaded > 0 ? 'in memory' : 'on disk'}</span>
       </div>
       <p class="hint">{facts(first, alone !== null).join(' · ')}</p>
       {first.capabilities && first.capabilities.length > 0 && (
-        <ul class="tags" aria-label={`What ${name} can do`}>
+        <ul class="tags" aria-label={`Capabilities of ${name}`}>
           {first.capabilities.map((capability) => (
             <li key={capability} class="badge">
               {capabilityInWords(capability)}
@@ -108,7 +108,7 @@ function ModelCard({ model: { name, on }, ids }: { model: ModelOnNodes; ids: str
   );
 }
 
-const capabilities: Record<string, string> = { completion: 'chat and text', chat: 'chat', tools: 'tools', embedding: 'embeddings', rerank: 'ranks documents', vision: 'pictures', thinking: 'thinking', insert: 'fill in the middle' };
+const capabilities: Record<string, string> = { completion: 'chat and text', chat: 'chat', tools: 'tools', embedding: 'embeddings', rerank: 'reranking', thinking: 'reasoning', insert: 'fill in the middle' };
 
 function capabilityInWords(capability: string): string {
   return capabilities[capability] ?? capability;
@@ -171,7 +171,7 @@ function Lacking({ node, model }: { node: string; model: Model }) {
   return (
     <div class="on-node">
       <p class="wrap">
-        <strong>{nameOfNode(node)}</strong> <span class={hint?.fits === 'no' ? 'hint misfit' : 'hint'}>{['not there', hint?.words].filter(Boolean).join(' · ')}</span>
+        <strong>{nameOfNode(node)}</strong> <span class={hint?.fits === 'no' ? 'hint misfit' : 'hint'}>{['not downloaded', hint?.words].filter(Boolean).join(' · ')}</span>
       </p>
       <div class="row">
         <button type="button" class="button" disabled={under} onClick={() => void startPull([node], model.name)} aria-label={`${under ? 'Copying…' : 'Copy'} ${model.name} to ${nameOfNode(node)}`}>
@@ -276,7 +276,7 @@ function PullForm({ ids }: { ids: string[] }) {
   };
   return (
     <form class="card pull" onSubmit={submit}>
-      <label for="pull-name">Get a model</label>
+      <label for="pull-name">Pull a model</label>
       <div class="row">
         <input ref={input} id="pull-name" type="text" placeholder="qwen3:4b or hf.co/org/repo:Q4_K_M" autocomplete="off" autocapitalize="off" spellcheck={false} aria-describedby="pull-hint" />
         <button type="submit" class="button primary" disabled={ids.length > 1 && !later.value && ids.every((id) => left.value.has(id))}>
@@ -285,7 +285,7 @@ function PullForm({ ids }: { ids: string[] }) {
       </div>
       {ids.length > 1 && (
         <fieldset class="row on-nodes">
-          <legend class="offscreen">Nodes that get it</legend>
+          <legend class="offscreen">Target nodes</legend>
           {ids.map((id) => (
             <label key={id} class="check">
               <input type="checkbox" checked={later.value || !left.value.has(id)} disabled={later.value} onChange={() => toggle(id)} />
@@ -294,12 +294,12 @@ function PullForm({ ids }: { ids: string[] }) {
           ))}
           <label class="check">
             <input type="checkbox" checked={later.value} onChange={(event) => (later.value = event.currentTarget.checked)} />
-            <span>all, also nodes that join later</span>
+            <span>all, including nodes that join later</span>
           </label>
         </fieldset>
       )}
       <p id="pull-hint" class="hint">
-        A name of the Ollama registry, hf.co/org/repo with an optional quantisation, or the https address of a GGUF file. What another node has is copied from there.
+        An Ollama model name, hf.co/org/repo with an optional quantisation, or the HTTPS URL of a GGUF file. Files that another node has are copied from that node.
       </p>
     </form>
   );

@@ -36,7 +36,7 @@ function Plan({ planner: { mode, roles, plan, reasons, advice, history } }: { pl
         <h2>Plan</h2>
         {mode && <span class="badge">{mode}</span>}
       </div>
-      {roles.length === 0 && plan.length === 0 && <p>{history.length > 0 || reasons.length > 0 ? 'All nodes are hybrid: each reads prompts and writes answers.' : 'There is no plan yet: every node has the role that it was started with.'}</p>}
+      {roles.length === 0 && plan.length === 0 && <p>{history.length > 0 || reasons.length > 0 ? 'All nodes are hybrid: each runs prefill and decode.' : 'There is no plan yet: every node has the role that it was started with.'}</p>}
       {roles.length > 0 && (
         <table class="parts">
           <thead>
@@ -56,7 +56,7 @@ function Plan({ planner: { mode, roles, plan, reasons, advice, history } }: { pl
         </table>
       )}
       <Pairs pairs={plan} />
-      {advice.length > 0 && <p>It advises: {advice.map(({ node, role }) => `${nameOfNode(node)} ${role}`).join(', ')}.</p>}
+      {advice.length > 0 && <p>Recommended: {advice.map(({ node, role }) => `${nameOfNode(node)} ${role}`).join(', ')}.</p>}
       {reasons.map((reason) => (
         <p key={reason} class="reason">
           {reason}
@@ -82,7 +82,7 @@ function Grounds({ planner: { facts, forecast, others, history } }: { planner: P
           <Pairs pairs={forecast} />
           {others.length > 0 && (
             <>
-              <h3>The best other plan</h3>
+              <h3>Best alternative</h3>
               <Pairs pairs={others} />
             </>
           )}
@@ -130,10 +130,10 @@ function stamp(time: string): string {
 function Worth({ seen }: { seen: SeenNode[] }) {
   const speeds = speedsOf(seen);
   return (
-    <section aria-label="Is the second box worth it?">
-      <h2>Is the second box worth it?</h2>
-      {seen.length < 2 && <p>There is only one node. When another one has joined and both have answered requests, this compares them with the figures that they measured.</p>}
-      {seen.length > 1 && speeds.size === 0 && <p>No node has measured anything yet. Ask something on the Chat page, and look again.</p>}
+    <section aria-label="Benefit of more nodes">
+      <h2>Benefit of more nodes</h2>
+      {seen.length < 2 && <p>There is only one node. Once two nodes have served requests, their measured speeds are compared here.</p>}
+      {seen.length > 1 && speeds.size === 0 && <p>No measurements yet. Send a request from the Chat page.</p>}
       {seen.length > 1 && [...speeds].map(([model, list]) => <ModelWorth key={model} model={model} speeds={list} seen={seen} kvBytes={kvBytesOf(seen, model)} />)}
     </section>
   );
@@ -153,8 +153,8 @@ function ModelWorth({ model, speeds, seen, kvBytes }: { model: string; speeds: S
         <thead>
           <tr>
             <th scope="col">Node</th>
-            <th scope="col">Reading</th>
-            <th scope="col">Writing</th>
+            <th scope="col">Prefill</th>
+            <th scope="col">Decode</th>
           </tr>
         </thead>
         <tbody>
@@ -168,21 +168,21 @@ function ModelWorth({ model, speeds, seen, kvBytes }: { model: string; speeds: S
         </tbody>
       </table>
       <p>
-        <strong>Together:</strong> {togetherInWords(speeds)}
+        <strong>Replicated:</strong> {togetherInWords(speeds)}
       </p>
       {split ? (
         <>
           <p>
-            <strong>Split:</strong> {splitInWords(split)}
+            <strong>Disaggregated:</strong> {splitInWords(split)}
           </p>
           <table class="parts">
             <caption>
-              The same {exampleTokens.toLocaleString('en')} tokens with other wires, computed from the figures above; on {split.writer} alone {milliseconds(split.aloneMs)}
+              The same {exampleTokens.toLocaleString('en')} tokens over other links, estimated from the figures above; on {split.writer} alone {milliseconds(split.aloneMs)}
             </caption>
             <thead>
               <tr>
-                <th scope="col">Wire</th>
-                <th scope="col">Split</th>
+                <th scope="col">Link</th>
+                <th scope="col">Remote prefill</th>
               </tr>
             </thead>
             <tbody>
@@ -190,7 +190,7 @@ function ModelWorth({ model, speeds, seen, kvBytes }: { model: string; speeds: S
                 <tr key={wire}>
                   <th scope="row">{wire}</th>
                   <td>
-                    {milliseconds(splitMs)} {splitMs < split.aloneMs * 0.9 ? '(pays)' : '(does not pay)'}
+                    {milliseconds(splitMs)} {splitMs < split.aloneMs * 0.9 ? '(faster)' : '(little or no gain)'}
                   </td>
                 </tr>
               ))}
@@ -198,7 +198,7 @@ function ModelWorth({ model, speeds, seen, kvBytes }: { model: string; speeds: S
           </table>
         </>
       ) : (
-        <p class="hint">Whether one node should compute prompts for another is not known yet: that takes two nodes that have both computed prompts of this model, and keep its KV.</p>
+        <p class="hint">Estimating remote prefill needs two nodes that have run this model with the prefix cache enabled.</p>
       )}
     </div>
   );
@@ -233,10 +233,10 @@ function Settings() {
     }
   });
   return (
-    <section class="card" aria-label="Settings of the cluster">
-      <h2>Settings of the cluster</h2>
+    <section class="card" aria-label="Cluster settings">
+      <h2>Cluster settings</h2>
       {failure.value && <p class="note warn">{failure.value}</p>}
-      {!quorum.value && <p class="note warn">The nodes cannot agree now, so nothing can be changed.</p>}
+      {!quorum.value && <p class="note warn">Settings cannot change without a Raft quorum.</p>}
       {settings.value?.map((setting) => (
         <SettingForm key={setting.name} setting={setting} off={!quorum.value} done={take} />
       ))}
@@ -245,11 +245,11 @@ function Settings() {
 }
 
 const labels: Record<string, string> = {
-  slo_ttft_ms: 'First token within, in ms',
-  slo_itl_ms: 'Between two tokens at most, in ms',
-  disagg: 'Prompts computed on other nodes',
+  slo_ttft_ms: 'TTFT SLO in ms',
+  slo_itl_ms: 'Inter-token latency SLO in ms',
+  disagg: 'Remote prefill (disaggregation)',
   planner: 'Planner',
-  preset: 'How requests are placed',
+  preset: 'Routing policy',
 };
 
 function SettingForm({ setting: { name, value, default: standard, allowed }, off, done }: { setting: Setting; off: boolean; done: (answer: { settings: Setting[]; quorum: boolean }) => void }) {

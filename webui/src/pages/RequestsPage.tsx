@@ -20,14 +20,14 @@ const all = computed(() => {
 const outcomes: [value: string, label: string][] = [
   ['', 'All'],
   ['running', 'Running'],
-  ['stop', 'Ended by the model'],
-  ['length', 'Ended by their limit'],
+  ['stop', 'Completed'],
+  ['length', 'Reached the token limit'],
   ['tool_calls', 'Ended with a tool call'],
-  ['cancelled', 'Left by the client'],
+  ['cancelled', 'Cancelled by the client'],
   ['error', 'Failed'],
-  ['rejected', 'Refused'],
-  ['lost', 'Lost with their node'],
-  ['failed', 'Not answered, for any reason'],
+  ['rejected', 'Rejected'],
+  ['lost', 'Lost in a node failure'],
+  ['failed', 'All unsuccessful'],
   ['warning', 'With a warning'],
 ];
 
@@ -62,16 +62,16 @@ export function RequestsPage() {
           </select>
         </label>
         <button type="button" class="button" aria-pressed={held.value !== null} onClick={() => (held.value = held.value === null ? { list, nodes: looks.value, at: Date.now() } : null)}>
-          {held.value === null ? 'Hold the list' : 'Go on live'}
+          {held.value === null ? 'Pause updates' : 'Resume updates'}
         </button>
       </form>
       <p class="hint" role="status">
         {found.length === list.length ? plural(list.length, 'request') : `${count(found.length)} of ${plural(list.length, 'request')}`}
         {running > 0 && `, ${count(running)} running`}
-        {held.value !== null && ', held'}
-        {list.length >= requestsKept && `; older ones are not kept`}
+        {held.value !== null && ', paused'}
+        {list.length >= requestsKept && `; older ones are discarded`}
       </p>
-      {list.length === 0 ? <p>No request came yet. Ask something on the Chat page, or with a program of yours.</p> : <Legend />}
+      {list.length === 0 ? <p>No requests yet. Send one from the Chat page or through the API.</p> : <Legend />}
       <ul class="cards requests">
         {found.slice(0, shownRows.value).map((view) => (
           <RequestCard key={view.id} view={view} longest={longest} />
@@ -89,12 +89,12 @@ export function RequestsPage() {
 }
 
 const legend: [kind: Part['kind'], label: string][] = [
-  ['load', 'model loaded'],
+  ['load', 'model load'],
   ['queue', 'queued'],
-  ['fetch', 'KV fetched'],
-  ['transfer', 'prompt computed elsewhere'],
-  ['prefill', 'prompt computed'],
-  ['decode', 'answer written'],
+  ['fetch', 'KV transfer'],
+  ['transfer', 'remote prefill'],
+  ['prefill', 'prefill'],
+  ['decode', 'decode'],
 ];
 
 function Legend() {
@@ -125,15 +125,15 @@ function RequestCard({ view, longest }: { view: RequestView; longest: number }) 
   const running = finished === null && !lost;
   const length = lengthOf(view);
   const parts = partsOf(view);
-  const title = view.decode ? `${view.model} on ${view.decode}` : `${view.model || 'Unknown model'}, asked at ${nameOfNode(view.node) || 'a node'}`;
+  const title = view.decode ? `${view.model} on ${view.decode}` : `${view.model || 'Unknown model'}, received by ${nameOfNode(view.node) || 'a node'}`;
   const speed = speedOf(view);
   const facts = [
     clock(when(view)),
-    view.decode && nameOfNode(view.node) !== view.decode && `asked at ${nameOfNode(view.node)}`,
-    finished ? outcomeInWords(finished.outcome, finished.status) : lost ? 'lost: its node ended before it told how this went on' : 'running',
+    view.decode && nameOfNode(view.node) !== view.decode && `received by ${nameOfNode(view.node)}`,
+    finished ? outcomeInWords(finished.outcome, finished.status) : lost ? 'lost: its node stopped before reporting a result' : 'running',
     view.prompt > 0 && `${count(view.prompt)} in${finished && finished.cached > 0 ? ` (${count(finished.cached)} cached)` : ''}`,
     finished && finished.completion > 0 && `${count(finished.completion)} out`,
-    finished && finished.ttft > 0 && `first token ${milliseconds(finished.ttft * 1000)}`,
+    finished && finished.ttft > 0 && `TTFT ${milliseconds(finished.ttft * 1000)}`,
     speed > 0 && `${rate(speed)} tokens/s`,
   ].filter(Boolean);
   return (
@@ -152,7 +152,7 @@ function RequestCard({ view, longest }: { view: RequestView; longest: number }) 
       {finished?.warning && <p class="note warn">Warning: {finished.warning}</p>}
       {view.reason && (
         <p class="reason wrap">
-          <span class="hint">Why there:</span> {reasonOf(view.reason, view.first)}
+          <span class="hint">Routing:</span> {reasonOf(view.reason, view.first)}
         </p>
       )}
       <div id={`request-${view.id}`} class="request-details" hidden={!open.value}>
@@ -179,7 +179,7 @@ function Details({ view, parts }: { view: RequestView; parts: Part[] }) {
     <>
       {parts.length > 0 && (
         <table class="parts">
-          <caption>Where its time went</caption>
+          <caption>Latency breakdown</caption>
           <tbody>
             {parts.map(({ kind, label, seconds: s }) => (
               <tr key={kind}>
@@ -201,11 +201,11 @@ function Details({ view, parts }: { view: RequestView; parts: Part[] }) {
       ))}
       {view.moves.map((move, i) => (
         <p key={i} class="note warn">
-          After {plural(move.tokens, 'token')} it went on from {move.from} to {move.to}: {move.reason}
+          After {plural(move.tokens, 'token')} it failed over from {move.from} to {move.to}: {move.reason}
         </p>
       ))}
       <p class="hint wrap">
-        Taken by {nameOfNode(view.node) || 'a node that did not say so'} · <code>{view.id}</code>
+        Received by {nameOfNode(view.node) || 'an unknown node'} · <code>{view.id}</code>
       </p>
     </>
   );
@@ -215,14 +215,14 @@ function Scores({ scores, chosen: name }: { scores: Score[]; chosen: string }) {
   const chosen = scores.find(({ node }) => node === name);
   return (
     <table role="table" class="parts stacked">
-      <caption>What it would have cost on each node, until the first token, as expected when it was placed</caption>
+      <caption>Estimated TTFT on each node at routing time</caption>
       <thead role="rowgroup">
         <tr role="row">
           <th role="columnheader" scope="col">Node</th>
           <th role="columnheader" scope="col">Queue</th>
-          <th role="columnheader" scope="col">Fetching KV</th>
-          <th role="columnheader" scope="col">Computing the prompt</th>
-          <th role="columnheader" scope="col">In all</th>
+          <th role="columnheader" scope="col">KV transfer</th>
+          <th role="columnheader" scope="col">Prefill</th>
+          <th role="columnheader" scope="col">Total</th>
         </tr>
       </thead>
       <tbody role="rowgroup">
@@ -235,16 +235,16 @@ function Scores({ scores, chosen: name }: { scores: Score[]; chosen: string }) {
                 {score === chosen && ' (chosen)'}
               </th>
               {score.why ? (
-                <td role="cell" colSpan={4}>no candidate: {score.why}</td>
+                <td role="cell" colSpan={4}>not eligible: {score.why}</td>
               ) : (
                 <>
                   <td role="cell" data-label="Queue">{milliseconds(score.queue_seconds * 1000)}</td>
-                  <td role="cell" data-label="Fetching KV">{milliseconds(score.fetch_seconds * 1000)}</td>
-                  <td role="cell" data-label="Computing the prompt">
+                  <td role="cell" data-label="KV transfer">{milliseconds(score.fetch_seconds * 1000)}</td>
+                  <td role="cell" data-label="Prefill">
                     {milliseconds(score.prefill_seconds * 1000)}
                     {score.cached_tokens > 0 && <span class="hint"> ({count(score.cached_tokens)} cached)</span>}
                   </td>
-                  <td role="cell" data-label="In all">
+                  <td role="cell" data-label="Total">
                     {milliseconds(score.seconds * 1000)}
                     {chosen && score !== chosen && <span class="hint"> {difference(score.seconds - chosen.seconds)}</span>}
                   </td>
@@ -271,11 +271,11 @@ function Ways({ view }: { view: RequestView }) {
   return (
     <div>
       <p class="wrap">
-        The prompt was {failed && 'to be '}{wayInWords(chosen, decode)}, expected to take {milliseconds(chosen.seconds * 1000)}{view.wayReason && `: ${view.wayReason}`}.
+        {failed ? 'Planned KV source' : 'KV source'}: {wayInWords(chosen, decode)}, estimated {milliseconds(chosen.seconds * 1000)}{view.wayReason && `: ${view.wayReason}`}.
       </p>
       {failed && (
         <p class="note warn">
-          That failed: {count(failed.blocks)} of {plural(failed.wanted, 'block')} came from {failed.from}. {decode} computed the rest itself.
+          The transfer failed: {count(failed.blocks)} of {plural(failed.wanted, 'block')} arrived from {failed.from}. {decode} recomputed the rest.
         </p>
       )}
       {others.length > 0 && (
@@ -295,14 +295,14 @@ function movedInWords(moved: Moved): string {
   const came = moved.outcome === 'complete' ? `${plural(moved.blocks, 'block')} (${bytes(moved.bytes)})` : `${count(moved.blocks)} of ${plural(moved.wanted, 'block')} (${moved.outcome.replaceAll('_', ' ')}${moved.error && `: ${moved.error}`})`;
   const over = moved.transport ? ` over ${wire(moved.transport)}` : '';
   const speed = moved.seconds > 0 && moved.bytes > 0 && !moved.made ? `, ${((moved.bytes * 8) / moved.seconds / 1e9).toFixed(2)} Gbit/s` : '';
-  return `KV from ${moved.from}${over}: ${came} in ${milliseconds(moved.seconds * 1000)}, expected ${milliseconds(moved.estimate * 1000)}${speed}${moved.made ? '; it computed them meanwhile' : ''}.`;
+  return `KV from ${moved.from}${over}: ${came} in ${milliseconds(moved.seconds * 1000)}, estimated ${milliseconds(moved.estimate * 1000)}${speed}${moved.made ? ', including remote prefill' : ''}.`;
 }
 
 /** Why requests are refused, where the status alone tells. */
-const refusals: Record<number, string> = { 404: ': no node has this model', 413: ': too long', 429: ': too many at once' };
+const refusals: Record<number, string> = { 404: ': no node has this model', 413: ': too long', 429: ': too many requests' };
 
 function outcomeInWords(outcome: string, status: number): string {
-  const words: Record<string, string> = { stop: 'ended by the model', length: 'ended by its limit', tool_calls: 'ended with a tool call', cancelled: 'left by the client', error: `failed (${status})`, rejected: `refused (${status})${refusals[status] ?? ''}` };
+  const words: Record<string, string> = { stop: 'completed', length: 'reached the token limit', tool_calls: 'ended with a tool call', cancelled: 'cancelled by the client', error: `failed (${status})`, rejected: `rejected (${status})${refusals[status] ?? ''}` };
   return words[outcome] ?? outcome;
 }
 

@@ -79,7 +79,7 @@ aider --model openai/${model}`,
     },
     {
       title: 'Claude Code',
-      note: 'The same serves other agents that speak Anthropic’s API. They send long prompts with tools; a model with a context of 32k or more and a template for tools is needed.',
+      note: 'This also works for other agents that use Anthropic’s API. They send long prompts with tools; a model with a context of 32k or more and a template for tools is needed.',
       language: 'bash',
       code: `export ANTHROPIC_BASE_URL=${origin}
 export ANTHROPIC_AUTH_TOKEN=${key}

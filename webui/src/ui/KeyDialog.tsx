@@ -17,8 +17,8 @@ function KeyForm({ refused, answer }: { refused: boolean; answer: (given: boolea
     answer(true);
   };
   return (
-    <Dialog title="This node asks for an API key" onClose={() => answer(false)} onSubmit={submit}>
-      <p>{refused ? 'The key was not accepted. Check it and enter it again.' : 'It is the value that the node was started with as --api-key.'}</p>
+    <Dialog title="This node requires an API key" onClose={() => answer(false)} onSubmit={submit}>
+      <p>{refused ? 'The key was not accepted. Check it and enter it again.' : 'Enter the value of --api-key, or the key that the node printed at startup.'}</p>
       <label class="field">
         <span>API key</span>
         <input type="password" autocomplete="off" required value={key} onInput={(event) => setKey(event.currentTarget.value)} />
