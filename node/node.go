@@ -43,6 +43,7 @@ type Node struct {
 	store      *models.Store
 	metrics    *telemetry.Metrics
 	timelines  *telemetry.Timelines
+	history    telemetry.History
 	tracer     *telemetry.Tracer // nil: no traces are sent
 	runner     *runner.Runner
 	cache      *kvcache.Cache // nil: no prefix cache
@@ -181,14 +182,14 @@ func (n *Node) Welcome() string {
 	url := "http://" + strings.Replace(strings.Replace(n.addr, "[::]", "localhost", 1), "0.0.0.0", "localhost", 1)
 	var b strings.Builder
 	fmt.Fprintf(&b, "tandem %s: %s\n", Version, n.env.Config.Name)
-	fmt.Fprintf(&b, "  web page    %s\n", url)
+	fmt.Fprintf(&b, "  web UI      %s\n", url)
 	fmt.Fprintf(&b, "  OpenAI API  %s/v1\n", url)
 	fmt.Fprintf(&b, "  Ollama API  OLLAMA_HOST=%s\n", url)
 	if line := n.admin.JoinLine(); line != "" {
 		fmt.Fprintf(&b, "  next box    %s\n", line)
 	}
 	if len(n.keyring.InitialKeys) > 0 && len(n.env.Config.APIKeys) == 0 {
-		fmt.Fprintf(&b, "  API key     %s  (made because --listen is open to the network; kept in the data folder)\n", n.keyring.InitialKeys[0].Secret)
+		fmt.Fprintf(&b, "  API key     %s  (generated because --listen is open to the network; stored in the data directory)\n", n.keyring.InitialKeys[0].Secret)
 	}
 	return b.String() + runner.BannerLines(n.runner.HardwareWarnings)
 }

@@ -115,7 +115,7 @@ func (n *Node) openTelemetry() {
 		func() float64 { return float64(n.api.Panics()) })
 	n.tracer = telemetry.NewTracer(env.ID, env.Config.Name, env.Version, env.Log)
 	n.timelines = telemetry.NewTimelines(n.tracer)
-	env.Events = event.NewHub(env.ID, event.Log(env.Log), n.metrics.Listen, n.timelines.Listen)
+	env.Events = event.NewHub(env.ID, event.Log(env.Log), n.metrics.Listen, n.timelines.Listen, n.history.Listen)
 }
 
 // clusterAPI composes api.Cluster.
@@ -134,6 +134,7 @@ func (n *Node) openAPI() {
 		Keys:    n.keyring.InitialKeys, Loopback: config.IsLoopback(cfg.Listen), AllowedHosts: cfg.AllowHosts, AllowedOrigins: cfg.AllowOrigins,
 		Version: Version, Slots: cfg.Parallel, ModelSlots: n.runner.Slots, Observe: n.observe, Audit: n.audit, Logger: n.env.Log,
 		Requests: func(after uint64, limit int) any { return n.timelines.Recent(after, limit) },
+		History:  func() any { return n.history.Report(time.Now()) },
 	})
 	n.keyring.Attach(n.api)
 	n.server = n.api.HTTPServer()

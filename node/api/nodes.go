@@ -33,7 +33,7 @@ type Nodes interface {
 // a page needs of each node, and nothing that computes with a tenant's cache.
 var forwarded = map[string]string{
 	"/admin/status": http.MethodGet, "/admin/kv": http.MethodGet, "/admin/kv/prefixes": http.MethodGet, "/admin/kv/export": http.MethodGet,
-	"/v1/models": http.MethodGet, "/api/tags": http.MethodGet, "/api/ps": http.MethodGet,
+	"/v1/models": http.MethodGet, "/api/tags": http.MethodGet, "/api/ps": http.MethodGet, "/admin/history": http.MethodGet,
 	"/admin/kv/pin": http.MethodPost, "/admin/kv/unpin": http.MethodPost, "/admin/kv/evict": http.MethodPost, "/admin/kv/verify": http.MethodPost,
 	"/admin/kv/fetch": http.MethodPost, "/admin/cluster/drain": http.MethodPost, "/admin/cluster/role": http.MethodPost,
 	"/admin/cluster/remove": http.MethodPost, "/admin/cluster/spread": http.MethodPost, "/admin/models/load": http.MethodPost, "/api/pull": http.MethodPost,
@@ -103,7 +103,7 @@ func (s *Server) elsewhere(w http.ResponseWriter, r *http.Request) {
 		},
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
 			s.cfg.Logger.Debug("a request for another node failed", "node", id, "error", err)
-			refusalFor(route)(w, Busy(http.StatusServiceUnavailable, 5*time.Second, "node %s does not answer now", clip(id, 8)))
+			refusalFor(route)(w, Busy(http.StatusServiceUnavailable, 5*time.Second, "node %s does not respond", clip(id, 8)))
 		},
 	}
 	proxy.ServeHTTP(&armedWriter{w, s.cfg.WriteTimeout}, r)
@@ -154,7 +154,7 @@ func (s *Server) clusterJoin(w http.ResponseWriter, r *http.Request) {
 	}
 	if fault == nil && secret && s.guard.keyless {
 		fault = &Error{Status: http.StatusForbidden, Type: "invalid_request_error", Code: "needs_api_key", Param: "secret",
-			Message: "secret: true: this node asks for no API key, so it does not tell the secret of the cluster; start it with --api-key, or read the file that secret_file names on its machine"}
+			Message: "secret: true: this node requires no API key, so it does not reveal the cluster secret; start it with --api-key, or read the file that secret_file names on its machine"}
 	}
 	w.Header().Set("Cache-Control", "no-store")
 	s.adminAnswer(w, r, fault, func(context.Context) (any, error) { return s.cfg.Nodes.Join(secret), nil })

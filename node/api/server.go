@@ -36,6 +36,8 @@ type Config struct {
 	KeyAdmin KeyAdmin
 	// Requests lists the requests that ended lately; nil: there is no such list.
 	Requests func(after uint64, limit int) any
+	// History summarizes the requests of the last hour; nil disables its route.
+	History func() any
 	// Loopback says that only this machine can connect. Without keys the Host of a
 	// request must then name this machine.
 	Loopback bool
@@ -250,6 +252,7 @@ func (s *Server) routes() *http.ServeMux {
 		"/admin/keys/revoke":             post(s.revokeKey(true)),
 		"/admin/keys/unrevoke":           post(s.revokeKey(false)),
 		"/admin/requests":                get(s.recentRequests),
+		"/admin/history":                 get(s.adminHistory),
 
 		"/admin/kv":          get(s.kvState),
 		"/admin/kv/prefixes": get(s.kvPrefixes),
