@@ -12,6 +12,9 @@ import './styles/pages.css';
 applyTheme();
 startRouter();
 addEventListener('pagehide', () => chats.rescue());
+addEventListener('beforeunload', (event) => {
+  if (chats.unsaved().length > 0) event.preventDefault();
+});
 // An address may name a chat, so the history is opened before anything is shown.
 void chats.start().then(() => {
   const root = document.getElementById('app');

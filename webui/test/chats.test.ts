@@ -1,6 +1,7 @@
 import 'fake-indexeddb/auto';
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import { Chats, turnsFor, type ChatState } from '../src/chat/chats';
+import { Database } from '../src/chat/database';
 import { addFiles, maxFileBytes } from '../src/chat/files';
 import { exportChats, importChats } from '../src/chat/transfer';
 import { picked, type AssistantMessage, type UserMessage } from '../src/chat/types';
@@ -458,6 +459,55 @@ describe('tabs', () => {
     await vi.waitFor(() => expect(state.chat.value.params).toEqual({ seed: 7 }));
     const three = await tab();
     expect(three.list.value).toMatchObject([{ title: 'a better title', params: { seed: 7 } }]);
+  });
+});
+
+describe('images', () => {
+  const files = [{ name: 'a.png', text: '', image: 'data:image/png;base64,AAAA' }];
+  const texts = (state: ChatState | null) => state?.messages.value.map((message) => (message.role === 'user' ? message.text : picked(message).text));
+  const respond = async (sent: Promise<void>, n: number) => {
+    await node.request(n);
+    node.text(`response ${n}`, n);
+    node.finish(n);
+    await sent;
+  };
+  const fillStorage = (...methods: ('putChat' | 'append' | 'update' | 'merge')[]) => {
+    for (const method of methods) vi.spyOn(Database.prototype, method).mockRejectedValue(new DOMException('', 'QuotaExceededError'));
+  };
+  afterEach(() => void vi.restoreAllMocks());
+
+  it('are imported only from data URLs', () => {
+    const content = [files[0]!.image, 'https://example.com/a.png'].map((url) => ({ type: 'image_url', image_url: { url } }));
+    expect(importChats(JSON.stringify([{ role: 'user', content }]), 0)[0]!.messages).toMatchObject([{ files: [{ image: files[0]!.image }] }]);
+  });
+
+  it.each(['putChat', 'append', 'update'] as const)('survive a storage that is full at %s', async (method) => {
+    const chats = await tab();
+    const state = await freshChat(chats);
+    fillStorage(method, 'merge');
+    await respond(chats.send(state, 'look', files), 0);
+    expect(state.unsaved.value).toMatch('storage is full');
+    const exported = exportChats([{ chat: state.chat.value, messages: await chats.messages(state.id) }]);
+    expect(importChats(exported, 0)[0]!.messages).toMatchObject([{ files }, { answers: [{ text: 'response 0', state: 'done' }] }]);
+    vi.restoreAllMocks();
+    await chats.remove('another');
+    expect(chats.unsaved()).toEqual([]);
+    expect(texts(await (await tab()).open(state.id))).toEqual(['look', 'response 0']);
+  });
+
+  it('in an edit that does not fit leave the stored chat whole', async () => {
+    const chats = await tab();
+    const state = await freshChat(chats);
+    await respond(chats.send(state, 'first'), 0);
+    fillStorage('update', 'merge');
+    await respond(chats.edit(state, state.messages.value[0] as UserMessage, 'edited', files), 1);
+    vi.restoreAllMocks();
+    const other = await tab();
+    const copy = await other.open(state.id);
+    expect(texts(copy)).toEqual(['first', 'response 0']);
+    await respond(other.send(copy!, 'other tab'), 2);
+    await chats.remove('another');
+    expect(texts(state)?.sort()).toEqual(['edited', 'other tab', 'response 1', 'response 2']);
   });
 });
 

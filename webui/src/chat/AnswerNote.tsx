@@ -60,7 +60,7 @@ export function noteFor(answer: Answer, context?: number): Note | null {
 }
 
 function failureNote(failure: Failure, goOn: WayOn[]): Pick<Note, 'text' | 'ways'> {
-  if (failure.code === 'context_length_exceeded') return { text: `${sentence(failure.message)} Start a new chat, or send less.`, ways: ['new'] };
+  if (failure.code === 'context_length_exceeded' || failure.status === 413) return { text: `${sentence(failure.message)} Start a new chat, or send less.`, ways: ['new'] };
   const wait = failure.retryAfter ? ` Try again in ${failure.retryAfter} s.` : '';
   return { text: sentence(failure.message) + wait, ways: goOn };
 }

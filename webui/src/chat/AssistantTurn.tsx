@@ -1,7 +1,7 @@
 import { useSignal } from '@preact/signals';
 import { useEffect, useRef, useState } from 'preact/hooks';
 import { seconds } from '../lib/format';
-import { Markdown } from '../markdown/Markdown';
+import { useMarkdown } from '../markdown/deferred';
 import { chats } from '../state';
 import { CopyButton } from '../ui/CopyButton';
 import { Icon } from '../ui/Icon';
@@ -54,12 +54,13 @@ export const AssistantTurn = memo(function AssistantTurn({ state, message, near,
 function AnswerBody({ answer, live, drawn }: { answer: Answer; live: LiveAnswer | null; drawn: boolean }) {
   const text = live ? live.text.value : answer.text;
   const reasoning = live ? live.reasoning.value : answer.reasoning;
+  const Markdown = useMarkdown();
   const thinking = live?.phase.value === 'thinking';
   return (
     <>
       {reasoning !== '' && <Reasoning text={reasoning} thinking={thinking} milliseconds={answer.stats?.reasoningMs} />}
       {live?.phase.value === 'waiting' && <Waiting since={live.started} />}
-      {drawn ? <Markdown text={text} growing={live !== null} /> : <div class="md plain">{text}</div>}
+      {drawn && Markdown ? <Markdown text={text} growing={live !== null} /> : <div class="md plain">{text}</div>}
     </>
   );
 }

@@ -6,7 +6,6 @@ import { chats } from '../state';
 import { Icon, Mark } from '../ui/Icon';
 import type { ChatState } from './chats';
 import { Composer } from './Composer';
-import { addFiles } from './files';
 import { ParamsPanel } from './ParamsPanel';
 import { Thread } from './Thread';
 
@@ -66,7 +65,7 @@ function ChatView({ state }: { state: ChatState }) {
   const onDrop = (event: DragEvent) => {
     if (!event.dataTransfer?.files.length) return;
     event.preventDefault();
-    void addFiles(state.files, state.filesFault, event.dataTransfer.files);
+    void state.attach(event.dataTransfer.files);
   };
   const closePanel = () => {
     panel.value = false;

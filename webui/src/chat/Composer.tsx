@@ -4,8 +4,9 @@ import { models } from '../lib/models';
 import { read, write } from '../lib/settings';
 import { chats } from '../state';
 import { Icon } from '../ui/Icon';
+import { saveChats } from './actions';
 import type { ChatState } from './chats';
-import { aboutTokens, addFiles } from './files';
+import { aboutTokens } from './files';
 import { Files } from './Files';
 import { sends } from './keys';
 
@@ -20,6 +21,9 @@ export function Composer({ state, ready }: { state: ChatState; ready: boolean })
   const draftKey = state.saved ? `draft.${state.id}` : 'draft';
   const live = state.live.value !== null;
   const elsewhere = state.elsewhere.value;
+  const { model, title } = state.chat.value;
+  const lacksVision = files.some(({ image }) => image) && models.value?.find(({ name }) => name === model)?.capabilities?.includes('vision') === false;
+  const blocked = !ready || lacksVision || state.attaching.value > 0;
 
   useLayoutEffect(() => {
     if (!area.current) return;
@@ -45,9 +49,10 @@ export function Composer({ state, ready }: { state: ChatState; ready: boolean })
 
   const send = () => {
     const text = area.current?.value.trim() ?? '';
-    if (!area.current || (text === '' && files.length === 0) || !ready || state.busy) return;
+    if (!area.current || (text === '' && files.length === 0) || blocked || state.busy) return;
     area.current.value = '';
     state.files.value = [];
+    state.filesFault.value = null;
     write(draftKey, null, 'session');
     fit(area.current);
     void chats.send(state, text, files);
@@ -65,9 +70,11 @@ export function Composer({ state, ready }: { state: ChatState; ready: boolean })
     fit(area.current);
     write(draftKey, area.current.value || null, 'session');
   };
-  const add = (list: FileList | undefined | null) => void (list?.length && addFiles(state.files, state.filesFault, list));
+  const add = (list: FileList | undefined | null) => void (list?.length && state.attach(list));
   const onPaste = (event: ClipboardEvent) => {
     if (!event.clipboardData?.files.length) return;
+    // Office programs add a picture of the text that was copied.
+    if (event.clipboardData.types.includes('text/html') && /\s/.test(event.clipboardData.getData('text/plain').trim())) return;
     event.preventDefault();
     add(event.clipboardData.files);
   };
@@ -77,6 +84,19 @@ export function Composer({ state, ready }: { state: ChatState; ready: boolean })
       {state.filesFault.value && (
         <p class="note bad" role="alert">
           {state.filesFault.value}
+        </p>
+      )}
+      {state.unsaved.value && (
+        <p class="note warn" role="alert">
+          This chat is not saved: {state.unsaved.value}. Before closing the tab, delete other chats to free space, or export it.{' '}
+          <button type="button" class="button" onClick={() => saveChats([state.chat.value], title)}>
+            Export this chat
+          </button>
+        </p>
+      )}
+      {lacksVision && (
+        <p class="note warn" role="alert">
+          {model} does not accept images. Choose a vision model, or remove them.
         </p>
       )}
       <Files files={files} onRemove={(file) => (state.files.value = files.filter((other) => other !== file))} />
@@ -102,7 +122,7 @@ export function Composer({ state, ready }: { state: ChatState; ready: boolean })
             <Icon name="stop" />
           </button>
         ) : (
-          <button type="button" class="button icon-only primary" aria-label="Send" title="Send (Enter)" disabled={!ready || elsewhere} onClick={onSend}>
+          <button type="button" class="button icon-only primary" aria-label="Send" title="Send (Enter)" disabled={blocked || elsewhere} onClick={onSend}>
             <Icon name="send" />
           </button>
         )}

@@ -7,13 +7,19 @@ export function Files({ files, onRemove }: { files: readonly TextFile[]; onRemov
   if (files.length === 0) return null;
   return (
     <ul class="files" aria-label="Files">
-      {files.map((file) => (
-        <li key={file.name} class="file">
-          <Icon name="file" />
-          <span class="clip" title={file.name}>
-            {file.name}
-          </span>
-          <span class="hint">{bytes(file.text.length)}</span>
+      {files.map((file, i) => (
+        <li key={i} class="file">
+          {file.image ? (
+            <img src={file.image} alt={file.name} title={file.name} />
+          ) : (
+            <>
+              <Icon name="file" />
+              <span class="clip" title={file.name}>
+                {file.name}
+              </span>
+              <span class="hint">{bytes(file.text.length)}</span>
+            </>
+          )}
           {onRemove && (
             <button type="button" class="button icon-only quiet" aria-label={`Remove ${file.name}`} onClick={() => onRemove(file)}>
               <Icon name="close" />

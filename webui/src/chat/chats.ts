@@ -6,7 +6,7 @@ import { newId } from '../lib/id';
 import { read, write } from '../lib/settings';
 import { complete, type Turn } from './complete';
 import { Database, place, type ChatWithMessages } from './database';
-import { withFiles } from './files';
+import { addFiles, contentOf } from './files';
 import { LiveAnswer } from './live';
 import { Tabs } from './tabs';
 import { titleOf } from './title';
@@ -31,6 +31,12 @@ export class ChatState {
   readonly files = signal<readonly TextFile[]>([]);
   /** Why a file could not be taken. */
   readonly filesFault = signal<string | null>(null);
+  /** Batches of files that are still being read. */
+  readonly attaching = signal(0);
+  /** Why a write failed. While it is set, only this tab has the whole chat, and the stored copy is left alone. */
+  readonly unsaved = signal<string | null>(null);
+  /** Ids of messages that edits removed. */
+  readonly discarded: string[] = [];
   /** A chat is written down with its first message. */
   saved: boolean;
 
@@ -45,6 +51,12 @@ export class ChatState {
 
   get busy(): boolean {
     return this.live.value !== null || this.elsewhere.value;
+  }
+
+  async attach(files: Iterable<File>): Promise<void> {
+    this.attaching.value++;
+    await addFiles(this.files, this.filesFault, files);
+    this.attaching.value--;
   }
 
   last(): Message | undefined {
@@ -129,7 +141,9 @@ export class Chats {
   }
 
   async messages(id: string): Promise<Message[]> {
-    return (await this.attempt((db) => db.messages(id))) ?? this.states.get(id)?.messages.value ?? [];
+    const state = this.states.get(id);
+    if (state?.unsaved.value) return state.messages.value;
+    return (await this.attempt((db) => db.messages(id))) ?? state?.messages.value ?? [];
   }
 
   // Sending. An answer is live from the first moment: the chat is busy, and
@@ -187,8 +201,9 @@ export class Chats {
     const draft = answerDraft(state.chat.value.model);
     const live = this.begin(state, draft.id, draft.answers[0]);
     await this.write(state, { ...message, text, files });
+    state.discarded.push(...state.messages.value.filter(({ n }) => n > message.n).map(({ id }) => id));
     state.messages.value = state.messages.value.filter((other) => other.n <= message.n);
-    await this.attempt((db) => db.removeFrom(state.id, message.n + 1));
+    await this.save(state, (db) => db.removeFrom(state.id, message.n + 1));
     await this.append(state, [draft]);
     await this.run(state, live);
   }
@@ -234,12 +249,13 @@ export class Chats {
     if (message) await this.write(state, withPicked(message, answer));
     this.owned.delete(live.messageId);
     await this.change(state, { updated: Date.now() });
+    await this.retrySaves();
   }
 
   private async saveProgress(state: ChatState, live: LiveAnswer): Promise<void> {
     const message = currentMessage(state, live);
     if (!message || state.live.value !== live) return;
-    const kept = await this.attempt((db) => db.update(withPicked(message, live.answer('streaming'))));
+    const kept = await this.save(state, (db) => db.update(withPicked(message, live.answer('streaming'))));
     // Another tab deleted the chat or asked anew: nobody wants this answer.
     if (kept === false) live.controller.abort();
     this.tabs.chatChanged(state.id);
@@ -253,7 +269,7 @@ export class Chats {
     state.chat.value = changed;
     if (change.model) write('model', change.model);
     if (!state.saved) return;
-    const kept = await this.attempt((db) => db.changeChat(state.id, change));
+    const kept = await this.save(state, (db) => db.changeChat(state.id, change));
     if (kept === null) {
       state.saved = false;
       return;
@@ -267,7 +283,7 @@ export class Chats {
   private async keep(state: ChatState, title: string): Promise<void> {
     state.saved = true;
     state.chat.value = { ...state.chat.value, title };
-    await this.attempt((db) => db.putChat(state.chat.value));
+    await this.save(state, (db) => db.putChat(state.chat.value));
     this.listed(state.chat.value);
   }
 
@@ -290,6 +306,7 @@ export class Chats {
     this.list.value = this.list.value.filter((chat) => chat.id !== id);
     this.tabs.listChanged();
     this.tabs.chatChanged(id);
+    await this.retrySaves();
   }
 
   /** insert adds chats from a file; it throws if they cannot be kept. */
@@ -302,14 +319,14 @@ export class Chats {
 
   private async append(state: ChatState, drafts: Draft[]): Promise<void> {
     const next = (state.last()?.n ?? -1) + 1;
-    const added = (await this.attempt((db) => db.append(state.id, drafts))) ?? place(state.id, drafts, next);
+    const added = (await this.save(state, (db) => db.append(state.id, drafts))) ?? place(state.id, drafts, next);
     state.messages.value = [...state.messages.value, ...added];
     this.tabs.chatChanged(state.id);
   }
 
   private async write(state: ChatState, message: Message): Promise<void> {
     state.replace(message);
-    await this.attempt((db) => db.update(message));
+    await this.save(state, (db) => db.update(message));
     this.tabs.chatChanged(state.id);
   }
 
@@ -317,9 +334,9 @@ export class Chats {
 
   private async reload(id: string): Promise<void> {
     const state = this.states.get(id);
-    if (!state?.saved || state.live.value) return;
+    if (!state?.saved || state.live.value || state.unsaved.value) return;
     const [chat, messages] = [await this.attempt((db) => db.chat(id)), await this.attempt((db) => db.messages(id))];
-    if (state.live.value || !messages) return;
+    if (state.live.value || state.unsaved.value || !messages) return;
     if (chat) state.chat.value = chat;
     // Deleted in another tab: what is sent from here makes it a new chat.
     else state.saved = false;
@@ -343,7 +360,8 @@ export class Chats {
 
   private async readList(): Promise<void> {
     const chats = await this.attempt((db) => db.chats());
-    if (chats) this.list.value = sorted(chats);
+    const unsaved = this.unsaved().map((state) => state.chat.value);
+    if (chats) this.list.value = sorted([...unsaved, ...chats.filter(({ id }) => !unsaved.some((chat) => chat.id === id))]);
   }
 
   /** rescue keeps the last words of running answers when the page goes; the database would be too slow. */
@@ -369,6 +387,41 @@ export class Chats {
     if (runs) running.add(id);
     else running.delete(id);
     this.running.value = running;
+  }
+
+  /** unsaved lists the chats that closing this tab would damage. */
+  unsaved(): ChatState[] {
+    return [...this.states.values()].filter((state) => state.unsaved.value !== null);
+  }
+
+  /** save writes part of a chat, unless an earlier part is missing. */
+  private async save<T>(state: ChatState, work: (db: Database) => Promise<T>): Promise<T | undefined> {
+    if (this.db === null || state.unsaved.value) return undefined;
+    try {
+      return await work(this.db);
+    } catch (err) {
+      state.unsaved.value = reasonOf(err);
+      state.elsewhere.value = false;
+      return undefined;
+    }
+  }
+
+  private async retrySaves(): Promise<void> {
+    for (const state of this.unsaved()) {
+      if (this.db === null || state.busy || !state.saved) continue;
+      const [chat, messages] = [state.chat.value, state.messages.value];
+      try {
+        await this.db.merge(chat, messages, state.discarded);
+        const stored = await this.db.messages(chat.id);
+        if (state.busy || state.chat.value !== chat || state.messages.value !== messages) continue;
+        state.messages.value = keepEqual(messages, stored);
+        state.unsaved.value = null;
+        this.tabs.listChanged();
+        this.tabs.chatChanged(chat.id);
+      } catch (err) {
+        state.unsaved.value = reasonOf(err);
+      }
+    }
   }
 
   private async attempt<T>(work: (db: Database) => Promise<T>): Promise<T | undefined> {
@@ -408,7 +461,7 @@ function currentMessage(state: ChatState, live: LiveAnswer): AssistantMessage | 
 export function turnsFor(messages: Message[], base: Answer): Turn[] {
   const turns: Turn[] = [];
   for (const message of messages.slice(0, -1)) {
-    const content = message.role === 'user' ? withFiles(message.text, message.files) : picked(message).text;
+    const content = message.role === 'user' ? contentOf(message.text, message.files) : picked(message).text;
     if (content !== '') turns.push({ role: message.role, content });
   }
   if (base.text !== '') turns.push({ role: 'assistant', content: base.text }, { role: 'user', content: continuePrompt });
@@ -420,7 +473,8 @@ function sorted(chats: Chat[]): Chat[] {
 }
 
 function reasonOf(err: unknown): string {
-  return err instanceof Error ? err.message : String(err);
+  if (err instanceof DOMException && err.name === 'QuotaExceededError') return 'the browser’s storage is full';
+  return (err instanceof Error && err.message) || String(err);
 }
 
 /** throttle runs work at once and then at most once in each span, the last call not forgotten. */

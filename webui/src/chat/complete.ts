@@ -9,7 +9,7 @@ const silentSeconds = 30;
 
 export interface Turn {
   role: 'system' | 'user' | 'assistant';
-  content: string;
+  content: string | ({ type: 'text'; text: string } | { type: 'image_url'; image_url: { url: string } })[];
 }
 
 export interface CompletionRequest {

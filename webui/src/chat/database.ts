@@ -122,6 +122,16 @@ export class Database {
     await tx.done;
   }
 
+  /** merge saves a tab's copy of a chat, completely or not at all. Messages that other tabs added stay. */
+  async merge(chat: Chat, messages: Message[], discarded: string[]): Promise<void> {
+    const tx = this.db.transaction(['chats', 'messages'], 'readwrite');
+    const store = tx.objectStore('messages');
+    const stored = await store.index('order').getAll(range(chat.id));
+    const places = new Map(stored.map(({ id, n }) => [id, n]));
+    let next = (stored.at(-1)?.n ?? -1) + 1;
+    await Promise.all([tx.done, tx.objectStore('chats').put(chat), ...discarded.map((id) => store.delete(id)), ...messages.map((message) => store.put({ ...message, n: places.get(message.id) ?? next++ }))]);
+  }
+
   /** insert adds whole chats: all of them, or none if the browser refuses. */
   async insert(chats: ChatWithMessages[]): Promise<void> {
     const tx = this.db.transaction(['chats', 'messages'], 'readwrite');

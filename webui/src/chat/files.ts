@@ -1,6 +1,8 @@
-// Text files that are given along with a question.
+// Text files and images that are given along with a question.
 
 import type { Signal } from '@preact/signals';
+import type { Turn } from './complete';
+import { isImage, readImage } from './images';
 import type { TextFile } from './types';
 
 /** Longest file that is read, in bytes: some hundred thousand tokens. */
@@ -27,13 +29,14 @@ export function aboutTokens(files: readonly TextFile[]): number {
   return Math.round(files.reduce((sum, { text }) => sum + text.length, 0) / bytesPerToken);
 }
 
-/** addFiles reads files and puts them beside those that are there; one of the same name is replaced. */
+/** addFiles reads files and puts them beside those that are there; a text file of the same name is replaced. */
 export async function addFiles(to: Signal<readonly TextFile[]>, fault: Signal<string | null>, files: Iterable<File>): Promise<void> {
   fault.value = null;
   for (const file of [...files]) { // a browser empties its list when the field is cleared
     try {
-      const read = await readTextFile(file);
-      const others = to.value.filter(({ name }) => name !== read.name);
+      const read: TextFile = isImage(file) ? { name: file.name, text: '', image: await readImage(file) } : await readTextFile(file);
+      // Browsers give every pasted image the same name.
+      const others = to.value.filter(({ name, image }) => name !== read.name || image !== read.image);
       if (others.length >= maxFiles) throw new Error(`${maxFiles} files can be attached to a message.`);
       to.value = [...others, read];
     } catch (err) {
@@ -44,10 +47,18 @@ export async function addFiles(to: Signal<readonly TextFile[]>, fault: Signal<st
 
 /** withFiles is what the model reads: the files first, so that another question about them begins the same. */
 export function withFiles(text: string, files: readonly TextFile[] = []): string {
-  const blocks = files.map((file) => {
+  const blocks = files.filter(({ image }) => !image).map((file) => {
     // The fence is longer than any inside.
     const fence = '`'.repeat(Math.max(3, ...(file.text.match(/`+/g) ?? []).map((ticks) => ticks.length + 1)));
     return `File ${file.name}:\n${fence}\n${file.text.replace(/\n$/, '')}\n${fence}\n\n`;
   });
   return blocks.join('') + text;
+}
+
+/** contentOf is a user message for the API. Images come first, so that an edited question reuses their cached prefix. */
+export function contentOf(question: string, files: readonly TextFile[] = []): Turn['content'] {
+  const text = withFiles(question, files);
+  const images = files.flatMap(({ image }) => (image ? [{ type: 'image_url' as const, image_url: { url: image } }] : []));
+  if (images.length === 0) return text;
+  return text === '' ? images : [...images, { type: 'text', text }];
 }

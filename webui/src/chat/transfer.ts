@@ -7,7 +7,7 @@ import { titleOf } from './title';
 import type { Answer, AnswerState, Chat, Draft, Message, Params, Stats, TextFile } from './types';
 import { picked } from './types';
 
-export const maxFileBytes = 64 * 1024 * 1024;
+export const maxFileBytes = 500 * 1024 * 1024; // exports include images; a browser's longest string is 512 MiB
 const maxMessages = 100_000;
 const format = 'tandem-chats';
 
@@ -86,7 +86,7 @@ function readMessage(fields: Fields, where: string, params: Params): Draft | nul
       params.system ??= content;
       return null;
     case 'user':
-      return { id: newId(), role: 'user', text: content, ...readFiles(fields.files) };
+      return { id: newId(), role: 'user', text: content, ...readFiles(fields) };
     case 'assistant':
       return { id: newId(), role: 'assistant', pick: 0, answers: [readAnswer(fields, content)] };
     default:
@@ -94,8 +94,14 @@ function readMessage(fields: Fields, where: string, params: Params): Draft | nul
   }
 }
 
-function readFiles(value: unknown): { files?: TextFile[] } {
-  const files = (Array.isArray(value) ? value.map(asObject) : []).flatMap((file) => (text(file.name) && text(file.text) ? [{ name: String(file.name), text: String(file.text) }] : []));
+function readFiles(message: Fields): { files?: TextFile[] } {
+  const objects = (value: unknown): Fields[] => (Array.isArray(value) ? value.map(asObject) : []);
+  const parts = objects(message.content).map((part): Fields => ({ name: 'image', image: asObject(part.image_url).url }));
+  const files = [...objects(message.files), ...parts].flatMap((file): TextFile[] => {
+    const [name, content, image] = [text(file.name), text(file.text), text(file.image)];
+    if (name && image && /^data:image\/(png|jpeg|webp|gif|bmp);base64,/.test(image)) return [{ name, text: '', image }];
+    return name && content ? [{ name, text: content }] : [];
+  });
   return files.length > 0 ? { files } : {};
 }
 

@@ -51,10 +51,11 @@ export interface Stats {
   warning?: string;
 }
 
-/** TextFile is a file that was given along with a question; the model reads its text. */
+/** TextFile is a file that was given along with a question; the model reads its text, or sees its image. */
 export interface TextFile {
   name: string;
   text: string;
+  image?: string; // a data URL; text is then empty
 }
 
 export interface UserMessage {
