@@ -230,7 +230,7 @@ func TestWeight(t *testing.T) {
 	if sum == 0 || sum > limit {
 		t.Errorf("the scripts have %d bytes compressed, want 1 to %d", sum, limit)
 	}
-	const firstLimit = 60_000 // decision 8
+	const firstLimit = 60_000 // docs/decisions/web-ui.md
 	first, document := 0, string(files["/index.html"].body)
 	for name, f := range files {
 		if strings.HasSuffix(name, ".js") && strings.Contains(document, name) {

@@ -257,7 +257,7 @@ describe('a question', () => {
     const page = await newPage(env);
     await page.locator('.model-select select').waitFor();
     await page.locator('[data-test=attach]').setInputFiles([{ name: 'wheels.md', mimeType: 'text/markdown', buffer: Buffer.from('A rim, spokes and a hub.') }, { name: 'wheel.png', mimeType: 'image/png', buffer: Buffer.from([0x89, 0x50, 0x4e, 0x47, 0xff]) }]);
-    await page.getByRole('alert').filter({ hasText: 'wheel.png is not plain text' }).waitFor();
+    await page.getByRole('alert').filter({ hasText: 'wheel.png could not be decoded' }).waitFor();
     await page.getByRole('button', { name: 'Remove wheels.md' }).waitFor();
     await ask(page, 'say what is in it');
     await idle(page);

@@ -48,6 +48,13 @@ describe('a real cluster', { skip: binary ? false : 'needs NODE_BINARY' }, () =>
     await request(now).getByRole('button', { name: /^Details/ }).click();
     await request(now).getByText('Received by garage').waitFor();
     await page.screenshot({ path: join(outDir, 'real-requests.png') });
+
+    // A fresh page charts the requests that other nodes received before it opened.
+    await page.goto(`${env.url}/#/cluster`);
+    await page.reload();
+    await page.locator('.chart', { hasText: /TTFT[\d.]+ m?s/ }).waitFor();
+    assert.equal(await page.getByText('Excludes requests').count(), 0);
+    await until('the topology has three links', async () => (await page.locator('.topology :is(path.link, path.slow)').count()) === 3);
     await page.clean();
   });
 

@@ -6,6 +6,7 @@ import { readFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { extname, join, normalize } from 'node:path';
 import { fileURLToPath } from 'node:url';
+import { sampleHistory, homelab } from './homelab.mjs';
 
 const root = fileURLToPath(new URL('..', import.meta.url));
 const media = { '.html': 'text/html; charset=utf-8', '.js': 'text/javascript; charset=utf-8', '.css': 'text/css; charset=utf-8', '.svg': 'image/svg+xml' };
@@ -158,7 +159,15 @@ export async function startFakeNode() {
     state.history = history();
   }
 
+  /** Makes a cluster of twelve unlike nodes, four of which form a pipeline. */
+  function twelve() {
+    cluster();
+    Object.assign(state, homelab(aNode));
+    state.nodes[0] = Object.assign(own, state.nodes[0]);
+  }
+
   function alone() {
+    state.pipelines = undefined;
     state.nodes = [own];
     own.links = [];
     state.cluster = {};
@@ -213,6 +222,8 @@ export async function startFakeNode() {
       }
       case 'GET /admin/status':
         return json(response, status(node));
+      case 'GET /admin/history':
+        return node.released ? json(response, { error: { message: 'no such route' } }, 404) : json(response, sampleHistory());
       case 'GET /admin/calc': {
         const ctx = Number(searchParams.get('ctx') || 4096);
         if (!Number.isInteger(ctx)) return json(response, { error: { message: 'ctx: must be a whole number' } }, 400);
@@ -276,7 +287,7 @@ export async function startFakeNode() {
 
   function ollamaModel(name) {
     const embeds = name.startsWith('embed');
-    return { name, size: 144e6, details: { family: 'llama', parameter_size: '135M', quantization_level: 'Q8_0' }, capabilities: embeds ? ['embedding'] : ['completion'] };
+    return { name, size: 144e6, details: { family: 'llama', parameter_size: '135M', quantization_level: 'Q8_0' }, capabilities: embeds ? ['embedding'] : name === 'other-1b' ? ['completion', 'vision'] : ['completion'] };
   }
 
   function page(pathname, response) {
@@ -340,6 +351,7 @@ export async function startFakeNode() {
       prompt_tokens_computed: node.computed,
       prompt_tokens_reused: 9800,
       tokens_generated: node.generated,
+      speculation: node.speculation,
       rates: { prefill_ms: node.readMs, decode: [{ streams: 1, ms: node.stepMs }], kv_bytes_per_token: 23_040 },
     });
     const members = state.nodes.map(({ id, name, state: how, role, version, models }) => ({ id, name, addr: `http://10.0.0.${id.slice(1)}:9494`, state: how, role, version, models: models.map(plain) }));
@@ -352,8 +364,10 @@ export async function startFakeNode() {
       getting: node.getting,
       warnings: node.warnings,
       kv: kv(node),
-      devices: [{ name: 'CPU', description: '8 cores', kind: 'cpu', total_bytes: 16e9, free_bytes: 9e9 }],
-      memory_bytes: 12e9,
+      pipelines: state.pipelines,
+      engine: node.engine,
+      devices: [...(node.gpus ?? []), { name: 'CPU', description: '8 cores', kind: 'cpu', total_bytes: 16e9, free_bytes: 9e9 }],
+      memory_bytes: node.memory ?? 12e9,
       planner: state.planner,
     };
   }
@@ -405,7 +419,8 @@ export async function startFakeNode() {
 
   async function complete(request, body, response) {
     state.requests.push(body);
-    const question = body.messages.findLast(({ role }) => role === 'user')?.content ?? '';
+    const content = body.messages.findLast(({ role }) => role === 'user')?.content ?? '';
+    const question = Array.isArray(content) ? (content.at(-1).text ?? '') : content;
     const word = question.startsWith('Continue your last answer') ? 'say' : question.split(' ')[0];
     if (word === 'toolong') {
       const message = 'the prompt has 5000 tokens, but the context holds 4096, of which at least one is kept for the answer';
@@ -473,6 +488,7 @@ export async function startFakeNode() {
     },
     state,
     cluster,
+    twelve,
     alone,
     tell,
     close() {
@@ -556,9 +572,10 @@ async function readBody(request) {
   return text === '' ? {} : JSON.parse(text);
 }
 
-// Run by itself it is something to look at: node e2e/fake-node.mjs [cluster]
+// Run by itself it is something to look at: node e2e/fake-node.mjs [cluster|twelve]
 if (process.argv[1] === fileURLToPath(import.meta.url)) {
   const fake = await startFakeNode();
   if (process.argv.includes('cluster')) fake.cluster();
+  if (process.argv.includes('twelve')) fake.twelve();
   console.log(fake.url);
 }

@@ -16,6 +16,14 @@ after(async () => env.close());
 
 const shot = (page, name) => page.screenshot({ path: join(outDir, `ui-${name}.png`) });
 
+const lastParts = { cluster: ['.chart canvas', '[aria-label="Add a node"]', '.events'], requests: ['.card.request, p:text("No requests yet")'], kv: ['.tiers'], models: ['.card.model'], planner: ['.setting'], connect: ['.code [class^=hljs]'] };
+
+/** Waits for the parts of the current page that arrive last, and for the drawer to close. */
+async function loaded(page) {
+  for (const selector of lastParts[page.url().split('/').at(-1)]) await page.locator(selector).first().waitFor();
+  await page.waitForFunction(() => !document.getAnimations().some((animation) => animation instanceof CSSTransition));
+}
+
 /** A chat with all that an answer can hold. */
 async function richChat(page) {
   await ask(page, 'think about two and two');
@@ -92,7 +100,7 @@ for (const [look, options] of looks) {
         }
         await page.getByRole('link', { name, exact: true }).click();
         await page.getByRole('heading', { name, level: 1 }).waitFor();
-        await page.waitForTimeout(name === 'Cluster' ? 2500 : 700);
+        await loaded(page);
         await shot(page, `${look}-${name.toLowerCase()}`);
         await noSideScroll(page);
         await accessible(page);
@@ -185,10 +193,9 @@ describe('three nodes', { skip: fakeOnly.skip }, () => {
         await page.goto(`${env.url}/#/${path}`);
         await page.locator('.page h1').waitFor();
         if (path !== 'connect') await page.getByText('cellar').first().waitFor();
-        await page.waitForTimeout(1200);
+        await loaded(page);
         if (path === 'requests') await page.getByRole('button', { name: /^Details of the request .*attic/ }).last().click();
         await shot(page, `cluster-${look}-${path}`);
-        await page.screenshot({ path: join(outDir, `ui-cluster-${look}-${path}-whole.png`), fullPage: true });
         await noSideScroll(page);
         await accessible(page);
       }
@@ -451,6 +458,7 @@ describe('weight', () => {
       const sum = (i) => sizes.reduce((total, size) => total + size[i], 0);
       console.log(`${hash || '#/chat'}: ${sizes.length} files, ${(sum(1) / 1000).toFixed(1)} kB as sent, ${(sum(2) / 1000).toFixed(1)} kB unpacked; usable after ${ready} ms`);
       assert.ok(sizes.filter(([name]) => name.endsWith('.js')).reduce((total, size) => total + size[2], 0) < 260_000);
+      if (hash === '') assert.ok(sum(2) < 200_000, 'the first load is under 200 kB even without compression');
       await page.context().close();
     }
   });

@@ -23,11 +23,11 @@ interface PageRoute {
 const pages: PageRoute[] = [
   { path: 'chat', label: 'Chat', icon: 'chat', page: ChatPage },
   { path: 'cluster', label: 'Cluster', icon: 'cluster', page: lazy(async () => (await import('./pages/ClusterPage')).ClusterPage) },
-  { path: 'requests', label: 'Requests', icon: 'requests', page: lazy(async () => (await import('./pages/RequestsPage')).RequestsPage) },
-  { path: 'kv', label: 'Prefix cache', icon: 'kv', page: lazy(async () => (await import('./pages/KVPage')).KVPage) },
-  { path: 'models', label: 'Models', icon: 'models', page: lazy(async () => (await import('./pages/ModelsPage')).ModelsPage) },
-  { path: 'planner', label: 'Planner', icon: 'planner', page: lazy(async () => (await import('./pages/PlannerPage')).PlannerPage) },
-  { path: 'calc', label: 'Calculator', icon: 'calc', page: lazy(async () => (await import('./pages/CalcPage')).CalcPage) },
+  { path: 'requests', label: 'Requests', icon: 'requests', page: lazy(async () => (await import('./pages/admin')).RequestsPage) },
+  { path: 'kv', label: 'Prefix cache', icon: 'kv', page: lazy(async () => (await import('./pages/admin')).KVPage) },
+  { path: 'models', label: 'Models', icon: 'models', page: lazy(async () => (await import('./pages/admin')).ModelsPage) },
+  { path: 'planner', label: 'Planner', icon: 'planner', page: lazy(async () => (await import('./pages/admin')).PlannerPage) },
+  { path: 'calc', label: 'Calculator', icon: 'calc', page: lazy(async () => (await import('./pages/admin')).CalcPage) },
   { path: 'connect', label: 'Connect', icon: 'connect', page: lazy(async () => (await import('./pages/ConnectPage')).ConnectPage) },
 ];
 

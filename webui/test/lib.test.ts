@@ -109,7 +109,7 @@ describe('noteFor', () => {
   const answer = { text: 'some', reasoning: '', model: 'm' } as const;
   it('says why an answer ended and how to go on', () => {
     expect(noteFor({ ...answer, state: 'done', finish: 'stop' })).toBeNull();
-    expect(noteFor({ ...answer, state: 'done', finish: 'length', stats: { totalMs: 1, promptTokens: 100, completionTokens: 28 } })).toMatchObject({ text: expect.stringMatching(/context is full \(100 tokens/), ways: ['new'] });
+    expect(noteFor({ ...answer, state: 'done', finish: 'length', stats: { totalMs: 1, promptTokens: 100, completionTokens: 28 } })).toMatchObject({ text: expect.stringMatching(/context is full \(100 prompt tokens/), ways: ['new'] });
     expect(noteFor({ ...answer, state: 'done', finish: 'length', stats: { totalMs: 1, completionTokens: 28, maxTokens: 28 } })).toMatchObject({ text: expect.stringMatching(/limit of 28/), ways: ['continue'] });
     const short = { ...answer, state: 'done', finish: 'length', stats: { totalMs: 1, promptTokens: 100, completionTokens: 28 } } as const;
     expect(noteFor(short, 4096)).toMatchObject({ text: expect.stringMatching(/Stopped by the node after 28/), ways: ['continue'] });

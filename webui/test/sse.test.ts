@@ -1,11 +1,8 @@
 import { describe, expect, it } from 'vitest';
-import { maxEventLength, readEvents, readLines, SSEParser, type SSEEvent } from '../src/lib/sse';
+import { maxEventLength, readEvents, readLines, type SSEEvent } from '../src/lib/sse';
 
-function parse(...pieces: string[]): SSEEvent[] {
-  const events: SSEEvent[] = [];
-  const parser = new SSEParser((event) => events.push(event));
-  for (const piece of pieces) parser.push(piece);
-  return events;
+function parse(...pieces: string[]): Promise<SSEEvent[]> {
+  return all(readEvents(body(...pieces)));
 }
 
 function body(...pieces: (string | Uint8Array)[]): ReadableStream<Uint8Array> {
@@ -26,7 +23,7 @@ async function all<T>(source: AsyncIterable<T>): Promise<T[]> {
 
 const message = (data: string): SSEEvent => ({ event: 'message', data });
 
-describe('SSEParser', () => {
+describe('event parsing', () => {
   const cases: [name: string, text: string, want: SSEEvent[]][] = [
     ['one event', 'data: a\n\n', [message('a')]],
     ['two events', 'data: a\n\ndata: b\n\n', [message('a'), message('b')]],
@@ -45,19 +42,19 @@ describe('SSEParser', () => {
     ['nothing', '', []],
   ];
   for (const [name, text, want] of cases) {
-    it(name, () => {
-      expect(parse(text)).toEqual(want);
+    it(name, async () => {
+      expect(await parse(text)).toEqual(want);
     });
-    it(`${name}, cut everywhere`, () => {
-      expect(parse(...text)).toEqual(want);
-      for (let i = 0; i <= text.length; i++) expect(parse(text.slice(0, i), text.slice(i))).toEqual(want);
+    it(`${name}, cut everywhere`, async () => {
+      expect(await parse(...text)).toEqual(want);
+      for (let i = 0; i <= text.length; i++) expect(await parse(text.slice(0, i), text.slice(i))).toEqual(want);
     });
   }
 
-  it('refuses an endless line and an endless event', () => {
+  it('refuses an endless line and an endless event', async () => {
     const quarter = 'x'.repeat(maxEventLength / 4);
-    expect(() => parse('data: ', quarter, quarter, quarter, quarter)).toThrow(/longer than/);
-    expect(() => parse(...Array<string>(4).fill(`data: ${quarter}\n`))).toThrow(/longer than/);
+    await expect(parse('data: ', quarter, quarter, quarter, quarter)).rejects.toThrow(/longer than/);
+    await expect(parse(...Array<string>(4).fill(`data: ${quarter}\n`))).rejects.toThrow(/longer than/);
   });
 });
 

@@ -2,7 +2,7 @@
 // serves the page: what happens on all nodes, and every two seconds the state
 // of each.
 
-import { computed, signal } from '@preact/signals';
+import { batch, computed, signal } from '@preact/signals';
 import { useEffect } from 'preact/hooks';
 import { call, lost as nodeLost, toFailure, type Failure } from './api';
 import { self } from './nodes';
@@ -197,6 +197,13 @@ function close(): void {
   controller = null;
 }
 
+const pending: NodeEvent[] = [];
+
+/** enqueue applies events in batches, so that the reports of twelve nodes cause one render. */
+function enqueue(event: NodeEvent): void {
+  if (pending.push(event) === 1) setTimeout(() => batch(() => pending.splice(0).forEach(take)), gatherMilliseconds);
+}
+
 async function follow(signal: AbortSignal): Promise<void> {
   while (!signal.aborted) {
     // A cable that is pulled ends no connection; the silence tells.
@@ -214,7 +221,7 @@ async function follow(signal: AbortSignal): Promise<void> {
         for await (const { data } of readEvents(response.body)) {
           heard = performance.now();
           const event = readEvent(data);
-          if (event) take(event);
+          if (event) enqueue(event);
         }
       }
     } catch (err) {

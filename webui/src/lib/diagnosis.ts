@@ -2,8 +2,11 @@
 
 import type { SeenNode } from './cluster';
 import { bytes, plural } from './format';
-import { wire, type Link, type NodeStatus } from './status';
+import { describeCrash, wire, type Link, type NodeStatus } from './status';
 import { warningsOf } from './warnings';
+
+/** An older crash appears only on its node's card. */
+const recentCrashMilliseconds = 15 * 60_000;
 
 export interface Finding {
   grade: 'good' | 'warn' | 'bad';
@@ -19,6 +22,8 @@ export function diagnose(status: NodeStatus, nodes: SeenNode[]): Finding[] {
   if (!node.ready) bad(`${node.name} (this node) is not ready: ${node.reason ?? 'no reason reported'}.`);
   for (const { member, look, silent } of nodes) {
     const { name, state } = member;
+    const crash = look?.status.engine?.last_crash;
+    if (crash && look.time - Date.parse(crash.time) < recentCrashMilliseconds) warn(`${name}: ${describeCrash(crash)}.`);
     if (state === 'failed') bad(`${name} is unreachable. Its requests fail over to other nodes. Restart it, or check its power and network.`);
     else if (state === 'draining') warn(`${name} is draining and accepts no new requests.`);
     else if (silent) warn(look === null ? `${name} has not reported its status yet: it may run an older version.` : `${name} has stopped reporting: the node or its link is slow.`);
@@ -97,6 +102,7 @@ export function hardwareOf(status: NodeStatus): string {
 export function memoryOf(status: NodeStatus): { used: number; max: number; words: string } | null {
   const max = status.memory_bytes ?? 0;
   if (max <= 0) return null;
-  const used = (status.models ?? []).reduce((sum, model) => sum + model.memory_bytes, 0);
+  const stages = (status.pipelines ?? []).flatMap(({ stages }) => stages).filter(({ node_id }) => node_id === status.node.id);
+  const used = [...(status.models ?? []), ...stages].reduce((sum, { memory_bytes = 0 }) => sum + memory_bytes, 0);
   return { used, max, words: `models use ${bytes(used)} of ${bytes(max)}` };
 }

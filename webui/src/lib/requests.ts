@@ -1,5 +1,6 @@
 // Requests, put together from the events of all nodes that had a part in one.
 
+import { stagesOf, type Stage } from './pipeline';
 import type { NodeEvent } from './status';
 
 /** Most requests that the page remembers: those that came last. */
@@ -42,6 +43,8 @@ export interface Finished {
   warning?: string; // what was ignored, dropped or truncated
   cached: number;
   completion: number;
+  drafted: number;
+  accepted: number;
   ttft: number; // seconds
   seconds: number;
   load: number;
@@ -61,11 +64,12 @@ export interface RequestView {
   source: string; // name of the node that computes the prompt; "local": the same
   reason: string;
   scores: Score[];
+  stages: Stage[]; // of the pipeline on which it started
   ways: Way[]; // the chosen one first
   wayReason: string;
   wayNode: string; // id of the node that chose the way
   moved: Moved[];
-  moves: { from: string; to: string; tokens: number; reason: string }[]; // to other nodes, midway
+  moves: { from: string; to: string; tokens: number; reason: string; stages: Stage[] }[]; // to other nodes, midway
   at: number; // ms since 1970 when it was placed, by the clock of its node
   heard: number; // ms since 1970 of the first event about it that came
   finished: Finished | null;
@@ -128,7 +132,7 @@ export class Requests {
 }
 
 function blank(id: string, heard: number): RequestView {
-  return { id, node: '', model: '', prompt: 0, choices: 1, first: '', decode: '', source: '', reason: '', scores: [], ways: [], wayReason: '', wayNode: '', moved: [], moves: [], at: 0, heard, finished: null, lost: false };
+  return { id, node: '', model: '', prompt: 0, choices: 1, first: '', decode: '', source: '', reason: '', scores: [], stages: [], ways: [], wayReason: '', wayNode: '', moved: [], moves: [], at: 0, heard, finished: null, lost: false };
 }
 
 /** when a request began, in ms since 1970. */
@@ -147,6 +151,7 @@ const parts: Record<string, (known: RequestView, data: Data, event: NodeEvent) =
     lost: false,
     source: text(data, 'prefill'),
     reason: text(data, 'reason'),
+    stages: stagesOf(data.pipeline),
     scores: list(data, 'scores').map((score) => ({
       node: text(score, 'node'),
       seconds: number(score, 'seconds'),
@@ -180,7 +185,7 @@ const parts: Record<string, (known: RequestView, data: Data, event: NodeEvent) =
     return { moved: moved.some((old) => old.from === one.from && old.seconds === one.seconds) ? moved : [...moved, one].slice(-8) };
   },
   request_moved: ({ moves }, data) => {
-    const one = { from: text(data, 'from'), to: text(data, 'to'), tokens: number(data, 'tokens'), reason: text(data, 'reason') };
+    const one = { from: text(data, 'from'), to: text(data, 'to'), tokens: number(data, 'tokens'), reason: text(data, 'reason'), stages: stagesOf(data.pipeline) };
     const all = moves.some((old) => old.tokens === one.tokens && old.to === one.to) ? moves : [...moves, one].sort((a, b) => a.tokens - b.tokens).slice(-8);
     return { decode: all.at(-1)!.to, moves: all };
   },
@@ -197,6 +202,8 @@ const parts: Record<string, (known: RequestView, data: Data, event: NodeEvent) =
       warning: text(data, 'warning') || undefined,
       cached: number(data, 'cached_tokens'),
       completion: number(data, 'completion_tokens'),
+      drafted: number(data, 'draft_tokens'),
+      accepted: number(data, 'draft_tokens_accepted'),
       ttft: number(data, 'ttft_seconds'),
       seconds: number(data, 'seconds'),
       load: number(data, 'load_seconds'),
@@ -279,7 +286,7 @@ export function matches(view: RequestView, { words, outcome }: Filter, names: (n
   if (outcome === 'warning') {
     if (warning === '') return false;
   } else if (outcome === 'failed' ? !['error', 'rejected', 'cancelled', 'lost'].includes(ended) : outcome !== '' && ended !== outcome) return false;
-  const all = [view.id, view.model, view.decode, view.source, view.reason, view.wayReason, names(view.node), ended, warning, view.finished?.endpoint ?? ''].join(' ').toLowerCase();
+  const all = [view.id, view.model, view.decode, view.source, view.reason, view.wayReason, names(view.node), ...view.stages.map(({ node }) => node), ended, warning, view.finished?.endpoint ?? ''].join(' ').toLowerCase();
   return words
     .toLowerCase()
     .split(/\s+/)

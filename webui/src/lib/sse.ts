@@ -1,6 +1,8 @@
 // Server-sent events read from a fetch body. EventSource cannot be used: it
 // neither posts nor sends an Authorization header.
 
+import { createParser } from 'eventsource-parser';
+
 export interface SSEEvent {
   event: string; // "message" unless the server named it
   data: string;
@@ -8,69 +10,6 @@ export interface SSEEvent {
 
 /** Longest event that is held in memory, in UTF-16 units. */
 export const maxEventLength = 16 * 1024 * 1024;
-
-const LF = 10;
-const CR = 13;
-
-/**
- * SSEParser takes text in pieces cut anywhere and emits whole events. Comments
- * and unknown fields are skipped, as the standard asks; an event without data
- * is not emitted.
- */
-export class SSEParser {
-  private line = '';
-  private data: string[] = [];
-  private length = 0;
-  private event = '';
-  private afterCR = false;
-  private started = false;
-
-  constructor(private readonly emit: (event: SSEEvent) => void) {}
-
-  push(text: string): void {
-    if (!this.started && text !== '') {
-      this.started = true;
-      if (text.charCodeAt(0) === 0xfeff) text = text.slice(1);
-    }
-    let start = 0;
-    for (let i = 0; i < text.length; i++) {
-      const c = text.charCodeAt(i);
-      const second = c === LF && this.afterCR;
-      this.afterCR = c === CR;
-      if (c !== LF && c !== CR) continue;
-      if (!second) this.endLine(this.line + text.slice(start, i));
-      this.line = '';
-      start = i + 1;
-    }
-    this.line += text.slice(start);
-    this.checkLength(this.line.length);
-  }
-
-  private endLine(line: string): void {
-    if (line === '') return this.endEvent();
-    const colon = line.indexOf(':');
-    if (colon === 0) return;
-    const field = colon < 0 ? line : line.slice(0, colon);
-    let value = colon < 0 ? '' : line.slice(colon + 1);
-    if (value.startsWith(' ')) value = value.slice(1);
-    if (field === 'event') this.event = value;
-    if (field !== 'data') return;
-    this.checkLength(value.length);
-    this.length += value.length + 1;
-    this.data.push(value);
-  }
-
-  private endEvent(): void {
-    if (this.data.length > 0) this.emit({ event: this.event || 'message', data: this.data.join('\n') });
-    this.data = [];
-    this.length = 0;
-    this.event = '';
-  }
-
-  private checkLength(more: number): void {
-    if (this.length + more > maxEventLength) throw new Error(`The server sent an event longer than ${maxEventLength} characters.`);
-  }
-}
 
 /**
  * readText yields the decoded pieces of a body and cancels it if the reader
@@ -102,11 +41,22 @@ export async function* readText(body: ReadableStream<Uint8Array>, silentSeconds 
 /** readEvents yields the events of a body, which may be silent as in readText. What comes after the last blank line is no event. */
 export async function* readEvents(body: ReadableStream<Uint8Array>, silentSeconds?: number): AsyncGenerator<SSEEvent> {
   const ready: SSEEvent[] = [];
-  const parser = new SSEParser((event) => ready.push(event));
+  const parser = createParser({
+    maxBufferSize: maxEventLength,
+    onEvent: ({ event = 'message', data }) => ready.push({ event, data }),
+    onError: ({ type }) => {
+      if (type === 'max-buffer-size-exceeded') throw new Error(`The server sent an event longer than ${maxEventLength} characters.`);
+    },
+  });
+  let last = '';
   for await (const text of readText(body, silentSeconds)) {
-    parser.push(text);
+    parser.feed(text);
+    last = text || last;
     yield* ready.splice(0);
   }
+  // The parser holds back a final CR in case an LF follows.
+  if (last.endsWith('\r')) parser.feed('\n');
+  yield* ready;
 }
 
 /** readLines yields the JSON values of an NDJSON body. A line that is not JSON throws. */

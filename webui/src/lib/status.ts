@@ -1,5 +1,7 @@
 // What /admin/status tells, and rates that follow from two looks at it.
 
+import type { Pipeline } from './pipeline';
+
 export interface NodeStatus {
   node: { id: string; name: string; role: string; version: string; ready: boolean; reason?: string; uptime_seconds?: number };
   requests: { running: number; queued: number };
@@ -12,6 +14,20 @@ export interface NodeStatus {
   memory_bytes?: number; // that all loaded models may take together
   kv?: { ram_bytes: number; disk_bytes: number; tokens_spared?: number; ram?: { blocks: number }; disk?: { blocks: number } };
   planner?: unknown; // see planner.ts
+  pipelines?: Pipeline[]; // of the whole cluster
+  engine?: { default: string; crashes: number; last_crash?: Crash & { time: string } };
+}
+
+export interface Crash {
+  model: string;
+  cause: string;
+  error: string;
+}
+
+const crashCauses: Record<string, string> = { crash: 'crashed', hang: 'stopped responding', out_of_memory: 'ran out of memory', killed: 'was killed' };
+
+export function describeCrash({ model, cause, error }: Crash): string {
+  return `The engine of ${model} ${crashCauses[cause] ?? `failed (${cause})`}${error ? `: ${error}` : ''}`;
 }
 
 export interface Cluster {
@@ -68,6 +84,8 @@ export interface ModelStatus {
   memory_bytes: number;
   context: number;
   layout?: string; // how context, slots and layers were chosen
+  engine?: string;
+  speculation?: { enabled: boolean; draft_model?: string; reason?: string; draft_tokens: number; draft_tokens_accepted: number };
   slots: number;
   running: number;
   queued: number;
@@ -191,6 +209,8 @@ export function describe({ kind, data }: NodeEvent): string {
       return tiers[field('what')] ?? `Prefix cache: ${field('what').replaceAll('_', ' ')}`;
     case 'plan_made':
       return `${data.advice ? 'The planner advises' : 'Roles assigned'}: ${field('reason')}`;
+    case 'engine_crashed':
+      return describeCrash({ model: field('model'), cause: field('cause'), error: field('error') });
     case 'engine_retried':
       return `A request for ${field('model')} is being retried: ${field('error')}`;
     case 'admin_called':

@@ -1,12 +1,16 @@
 import { useSignal } from '@preact/signals';
 import { useEffect } from 'preact/hooks';
+import { stateOf } from '../cluster/graph';
+import { LastHour } from '../cluster/LastHour';
+import { Topology } from '../cluster/Topology';
 import { call, getJSON, toFailure } from '../lib/api';
 import { at, events, here, nameOfNode, nodes, self, streamFailure, useLive, type SeenNode } from '../lib/cluster';
 import { diagnose, gigabits, hardwareOf, linksOf, memoryOf, type Finding, type LinkRow } from '../lib/diagnosis';
 import { age, count, plural, rate } from '../lib/format';
 import { takingOf } from '../lib/planner';
 import { useActionQueue } from '../lib/queue';
-import { describe, type Cluster, type ModelStatus, type NodeEvent } from '../lib/status';
+import { runtimeOf } from '../lib/speculation';
+import { describe, describeCrash, type Cluster, type ModelStatus, type NodeEvent } from '../lib/status';
 import { CopyButton } from '../ui/CopyButton';
 import { Curve } from '../ui/Curve';
 import { confirm } from '../ui/Dialog';
@@ -14,6 +18,10 @@ import { Figure } from '../ui/Figure';
 import { QRCode } from '../ui/QRCode';
 import { announce } from '../ui/announce';
 import { Page } from './Page';
+import '../styles/cluster.css';
+
+/** In a larger cluster, node actions and the table of links are collapsed. */
+const fewNodes = 4;
 
 /** ClusterPage shows the nodes, the ways between them and what is wrong, and how one more joins. */
 export function ClusterPage() {
@@ -33,15 +41,17 @@ export function ClusterPage() {
         <>
           <Diagnosis findings={diagnose(status, seen)} />
           <Totals seen={seen} />
+          <Topology seen={seen} pipelines={status.pipelines ?? []} />
+          <LastHour seen={seen} />
           <section aria-label="Nodes">
             <h2>Nodes</h2>
             <ul class="cards nodes">
               {seen.map((node) => (
-                <NodeCard key={node.member.id} seen={node} cluster={status.cluster} alone={seen.length < 2} />
+                <NodeCard key={node.member.id} seen={node} cluster={status.cluster} alone={seen.length < 2} crowded={seen.length > fewNodes} />
               ))}
             </ul>
           </section>
-          {seen.length > 1 && <Links rows={linksOf(seen)} />}
+          {seen.length > 1 && <Links rows={linksOf(seen)} crowded={seen.length > fewNodes} />}
           {status.cluster && seen.length > 1 && <Agreement cluster={status.cluster} />}
           <Join />
         </>
@@ -82,14 +92,7 @@ function Totals({ seen }: { seen: SeenNode[] }) {
   );
 }
 
-/** stateInWords is the state of a node for people. */
-function stateInWords({ member, silent }: SeenNode): string {
-  if (silent) return 'unresponsive';
-  const words: Record<string, string> = { ready: 'ready', alive: 'not ready', draining: 'draining', failed: 'failed', left: 'left' };
-  return words[member.state] ?? member.state;
-}
-
-function NodeCard({ seen, cluster, alone }: { seen: SeenNode; cluster: Cluster | undefined; alone: boolean }) {
+function NodeCard({ seen, cluster, alone, crowded }: { seen: SeenNode; cluster: Cluster | undefined; alone: boolean; crowded: boolean }) {
   const { member, look, silent } = seen;
   const status = look?.status;
   const memory = status ? memoryOf(status) : null;
@@ -102,44 +105,57 @@ function NodeCard({ seen, cluster, alone }: { seen: SeenNode; cluster: Cluster |
     member.id === self.value ? 'this node' : '',
     member.id === cluster?.leader ? 'leader' : cluster?.voters?.includes(member.id) && !alone ? 'voter' : '',
     `version ${member.version}`,
-    status?.node.uptime_seconds !== undefined ? `up ${age(status.node.uptime_seconds)}` : '',
-    member.addr,
   ];
+  const crash = status?.engine?.last_crash;
+  const actions = !alone && <NodeActions seen={seen} voter={cluster?.voters?.includes(member.id) ?? false} />;
+  const collapsed = crowded && !lost;
   return (
     <li class={lost || silent ? 'card node lost' : 'card node'}>
       <div class="row between">
         <h3 class="wrap">{member.name}</h3>
-        <span class={member.state === 'ready' && !silent ? 'badge on' : lost || silent ? 'badge off' : 'badge'}>{stateInWords(seen)}</span>
+        <span class={member.state === 'ready' && !silent ? 'badge on' : lost || silent ? 'badge off' : 'badge'}>{stateOf(seen)}</span>
       </div>
       <p class="hint wrap">{facts.filter(Boolean).join(' · ')}</p>
-      {hardware && <p class="hint wrap">Computes on {hardware}</p>}
       {memory && (
         <div class="tier">
-          <span class="hint">Memory: {memory.words}</span>
+          <span class="hint">{memory.words}</span>
           <progress aria-label={`Model memory of ${member.name}`} max={memory.max} value={Math.min(memory.used, memory.max)} />
         </div>
       )}
       {status && (
-        <>
-          <div class="speeds">
+        <p class="hint">
+          {count(status.requests.running)} running, {count(status.requests.queued)} queued {crash && <span class="badge off">{plural(status.engine!.crashes, 'engine crash', 'engine crashes')}</span>}
+        </p>
+      )}
+      <details>
+        <summary>
+          {collapsed ? 'Details and actions' : 'Details'}
+          <span class="offscreen"> of {member.name}</span>
+        </summary>
+        <p class="hint wrap">{[member.addr, hardware, status?.node.uptime_seconds && `up ${age(status.node.uptime_seconds)}`].filter(Boolean).join(' · ')}</p>
+        {look?.rates && (
+          <div class="speeds hint">
             <p>
-              <span class="hint">Decode</span> <strong>{look?.rates ? rate(look.rates.generated) : '–'}</strong> <span class="hint">tokens/s</span>
-              <Curve values={look?.curve.map(({ generated }) => generated) ?? []} kind="decode" />
+              Decode <strong>{rate(look.rates.generated)}</strong> tok/s
+              <Curve values={look.curve.map(({ generated }) => generated)} kind="decode" />
             </p>
             <p>
-              <span class="hint">Prefill</span> <strong>{look?.rates ? rate(look.rates.computed) : '–'}</strong> <span class="hint">tokens/s</span>
-              <Curve values={look?.curve.map(({ computed }) => computed) ?? []} kind="prefill" />
+              Prefill <strong>{rate(look.rates.computed)}</strong> tok/s
+              <Curve values={look.curve.map(({ computed }) => computed)} kind="prefill" />
             </p>
           </div>
-          <p class="hint">
-            {plural(status.requests.running, 'request')} running, {count(status.requests.queued)} queued
+        )}
+        {status?.models?.map((model) => (
+          <ModelLine key={model.name} model={model} />
+        ))}
+        {crash && (
+          <p class="note bad">
+            {describeCrash(crash)} ({new Date(crash.time).toLocaleString('en-GB')})
           </p>
-          {status.models?.map((model) => (
-            <ModelLine key={model.name} model={model} />
-          ))}
-        </>
-      )}
-      {!alone && <NodeActions seen={seen} voter={cluster?.voters?.includes(member.id) ?? false} />}
+        )}
+        {collapsed && actions}
+      </details>
+      {!collapsed && actions}
     </li>
   );
 }
@@ -150,7 +166,7 @@ function ModelLine({ model }: { model: ModelStatus }) {
   return (
     <p class="hint wrap">
       <strong>{model.name}</strong>: {model.running} of {plural(model.slots, 'slot')} busy, {model.queued} queued · KV {count(model.kv_tokens)} in use and {count(model.resident_tokens)} cached of {count(model.kv_cells)} tokens{reused}
-      {model.layout && ` · ${model.layout}`}
+      {[model.layout, runtimeOf(model)].map((fact) => fact && ` · ${fact}`)}
     </p>
   );
 }
@@ -232,13 +248,21 @@ async function removeEverywhere(node: string): Promise<void> {
   if (failed) throw failed.reason as Error;
 }
 
-function Links({ rows }: { rows: LinkRow[] }) {
+function Links({ rows, crowded }: { rows: LinkRow[]; crowded: boolean }) {
+  const expanded = useSignal(false);
   return (
     <section aria-label="Links">
       <h2>Links</h2>
+      {crowded && rows.length > 0 && (
+        <p>
+          <button type="button" class="button" aria-expanded={expanded.value} onClick={() => (expanded.value = !expanded.value)}>
+            {expanded.value ? 'Hide' : 'Show'} {plural(rows.length, 'link')}
+          </button>
+        </p>
+      )}
       {rows.length === 0 ? (
         <p class="hint">No link has been measured yet.</p>
-      ) : (
+      ) : crowded && !expanded.value ? null : (
         <table role="table" class="links stacked">
           <thead role="rowgroup">
             <tr role="row">
@@ -259,7 +283,7 @@ function Links({ rows }: { rows: LinkRow[] }) {
                 <td role="cell" data-label="Latency (RTT)">{row.rttMs > 0 ? `${row.rttMs.toFixed(row.rttMs < 9.95 ? 1 : 0)} ms` : '–'}</td>
                 <td role="cell" data-label="KV transport">{row.kv || '–'}</td>
                 <td role="cell" data-label="KV bandwidth">
-                  {row.goodput > 0 ? gigabits(row.goodput) : 'not measured'}
+                  {row.goodput > 0 ? gigabits(row.goodput) : 'not measured'}{' '}
                   {row.slow && <span class="badge off">degraded</span>}
                   {row.others && <span class="hint"> ({row.others})</span>}
                   {row.problem && <span class="hint wrap"> last error: {row.problem}</span>}

@@ -1,18 +1,21 @@
 import { signal, useSignal } from '@preact/signals';
 import { useRef } from 'preact/hooks';
 import { toFailure, type Failure } from '../lib/api';
-import { answering, looks, nameOfNode, nodes, useLive } from '../lib/cluster';
+import { answering, here, looks, nameOfNode, nodes, useLive } from '../lib/cluster';
 import { memoryOf } from '../lib/diagnosis';
 import { bytes, count, plural } from '../lib/format';
 import { useFresh } from '../lib/fresh';
 import { deleteModel, giveModel, pullModel, setLoaded, type PullProgress } from '../lib/library';
 import { fitInWords, loadModels, modelsOnNodes, placeOf, readModels, sameModel, type Model, type ModelOnNodes } from '../lib/models';
 import { ResponseOrder } from '../lib/order';
+import { layersOf, type Pipeline } from '../lib/pipeline';
 import { useActionQueue } from '../lib/queue';
+import { runtimeOf } from '../lib/speculation';
 import type { Getting } from '../lib/status';
 import { announce } from '../ui/announce';
 import { confirm } from '../ui/Dialog';
 import { Icon } from '../ui/Icon';
+import { Stages } from '../ui/Stages';
 import { Page } from './Page';
 
 const lists = signal<[node: string, models: Model[]][]>([]);
@@ -65,17 +68,23 @@ export function ModelsPage() {
   );
 }
 
+function pipelinesOf(name: string): Pipeline[] {
+  return here.value?.pipelines?.filter(({ model }) => sameModel(model, name)) ?? [];
+}
+
 function ModelCard({ model: { name, on }, ids }: { model: ModelOnNodes; ids: string[] }) {
   const first = on[0]!.model;
   const loaded = on.filter(({ model }) => model.loaded).length;
   const several = ids.length > 1;
   const lacking = ids.filter((id) => !on.some(({ node }) => node === id));
+  const pipelines = pipelinesOf(name);
+  const split = pipelines[0] && `${pipelines[0].state === 'loading' ? 'loading' : 'split'} across ${plural(pipelines[0].stages.length, 'node')}`;
   const alone = several ? null : on[0]!;
   return (
     <li class="card model">
       <div class="row between">
         <h2 class="wrap">{name}</h2>
-        <span class={loaded > 0 ? 'badge on' : 'badge'}>{several ? (loaded > 0 ? `in memory on ${loaded} of ${plural(ids.length, 'node')}` : `on disk on ${plural(on.length, 'node')}`) : loaded > 0 ? 'in memory' : 'on disk'}</span>
+        <span class={loaded > 0 ? 'badge on' : 'badge'}>{split ? split : several ? (loaded > 0 ? `in memory on ${loaded} of ${plural(ids.length, 'node')}` : `on disk on ${plural(on.length, 'node')}`) : loaded > 0 ? 'in memory' : 'on disk'}</span>
       </div>
       <p class="hint">{facts(first, alone !== null).join(' · ')}</p>
       {first.capabilities && first.capabilities.length > 0 && (
@@ -88,6 +97,12 @@ function ModelCard({ model: { name, on }, ids }: { model: ModelOnNodes; ids: str
         </ul>
       )}
       {on.some(({ model }) => model.toolFormat === 'generic') && <p class="note warn">Uses the generic tool-call format, because no native one was found in its chat template. Tool calls may be less reliable.</p>}
+      {pipelines.map(({ stages, reason }, i) => (
+        <div key={i}>
+          <Stages stages={stages} detailed />
+          <p class="hint wrap">{reason}</p>
+        </div>
+      ))}
       {alone ? (
         <OnNode node={alone.node} model={alone.model} on="" />
       ) : (
@@ -116,6 +131,8 @@ function capabilityInWords(capability: string): string {
 
 /** fit is the hint whether a model would fit into the memory of a node. */
 function fit(node: string, model: Model) {
+  const stage = pipelinesOf(model.name).flatMap(({ stages }) => stages).find(({ node_id }) => node_id === node);
+  if (stage) return { fits: 'yes', words: `runs ${layersOf(stage)}` };
   const status = looks.value.get(node)?.status;
   const memory = status ? memoryOf(status) : null;
   return fitInWords(model.needsBytes, memory ? memory.max - memory.used : undefined, memory?.max);
@@ -139,7 +156,8 @@ function OnNode({ node, model, on }: { node: string; model: Model; on: string })
   };
   const hint = model.loaded ? null : fit(node, model);
   const memory = model.memoryBytes ? `${bytes(model.memoryBytes)} in memory` : on && 'in memory';
-  const words = [busy.value || (model.loaded ? memory : on && 'on disk'), on && placeOf(model), model.loaded ? unloadTime(model) : '', hint?.words].filter(Boolean);
+  const running = looks.value.get(node)?.status.models?.find(({ name }) => sameModel(name, model.name));
+  const words = [busy.value || (model.loaded ? memory : on && 'on disk'), on && placeOf(model), model.loaded ? unloadTime(model) : '', running && runtimeOf(running), hint?.words].filter(Boolean);
   return (
     <div class="on-node">
       <p class="wrap">

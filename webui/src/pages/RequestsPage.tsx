@@ -2,7 +2,9 @@ import { computed, signal, useSignal } from '@preact/signals';
 import { looks, nameOfNode, requests, requestsVersion, self, streamFailure, tick, useLive } from '../lib/cluster';
 import { bytes, count, milliseconds, plural, rate, reasonOf, seconds } from '../lib/format';
 import { failedWay, matches, partsOf, requestsKept, speedOf, wayInWords, when, type Filter, type Moved, type Part, type RequestView, type Score } from '../lib/requests';
+import { acceptance } from '../lib/speculation';
 import { wire } from '../lib/status';
+import { Stages } from '../ui/Stages';
 import { Page } from './Page';
 
 /** Rows that are drawn at first; more on demand, so that a phone stays quick. */
@@ -135,6 +137,8 @@ function RequestCard({ view, longest }: { view: RequestView; longest: number }) 
     finished && finished.completion > 0 && `${count(finished.completion)} out`,
     finished && finished.ttft > 0 && `TTFT ${milliseconds(finished.ttft * 1000)}`,
     speed > 0 && `${rate(speed)} tokens/s`,
+    finished && acceptance(finished.drafted, finished.accepted),
+    view.moves.length > 0 && plural(view.moves.length, 'failover'),
   ].filter(Boolean);
   return (
     <li class={lost || (finished && ['error', 'rejected'].includes(finished.outcome)) ? 'card request failed' : 'card request'}>
@@ -148,6 +152,7 @@ function RequestCard({ view, longest }: { view: RequestView; longest: number }) 
         </span>
       </div>
       <Waterfall parts={parts} length={length} longest={longest} running={running} />
+      <Stages stages={view.stages} />
       <p class="hint wrap">{facts.join(' · ')}</p>
       {finished?.warning && <p class="note warn">Warning: {finished.warning}</p>}
       {view.reason && (
@@ -200,9 +205,10 @@ function Details({ view, parts }: { view: RequestView; parts: Part[] }) {
         </p>
       ))}
       {view.moves.map((move, i) => (
-        <p key={i} class="note warn">
-          After {plural(move.tokens, 'token')} it failed over from {move.from} to {move.to}: {move.reason}
-        </p>
+        <div key={i} class="note warn">
+          After {plural(move.tokens, 'token')} it {move.from === move.to ? `resumed on ${move.to}` : `failed over from ${move.from} to ${move.to}`}: {move.reason}
+          <Stages stages={move.stages} />
+        </div>
       ))}
       <p class="hint wrap">
         Received by {nameOfNode(view.node) || 'an unknown node'} · <code>{view.id}</code>

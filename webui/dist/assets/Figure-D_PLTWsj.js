@@ -1,1 +1,0 @@
-import{d as e}from"./format-DfFtnTZa.js";function t({name:t,value:n,kind:r=``}){return e(`div`,{class:`figure ${r}`,children:[e(`dt`,{children:t}),e(`dd`,{children:n})]})}export{t};

@@ -1,1 +1,0 @@
-import{F as e,N as t,d as n}from"./format-DfFtnTZa.js";function r({title:r,children:i}){let a=e(null);return t(()=>{document.title=`${r} · tandem`,a.current?.focus()},[r]),n(`div`,{class:`page`,children:[n(`h1`,{ref:a,tabIndex:-1,children:r}),i]})}export{r as t};

@@ -1,1 +1,0 @@
-import{L as e,j as t}from"./format-DfFtnTZa.js";var n=class{pending=t(``);tail=Promise.resolve();run(e,t){if(this.pending.value===e)return this.tail;this.pending.value=e;let n=this.tail.then(t,t).finally(()=>{this.tail===n&&(this.pending.value=``)});return this.tail=n,n}};function r(){return e(()=>new n,[])}export{r as t};

@@ -1,0 +1,29 @@
+// Models that are split across nodes; see node/api/pipeline.go.
+
+export interface Pipeline {
+  model: string;
+  state: string; // loading, ready
+  reason: string;
+  stages: Stage[];
+}
+
+export interface Stage {
+  node: string;
+  node_id: string;
+  first_layer: number;
+  last_layer: number; // inclusive
+  device?: string;
+  memory_bytes?: number;
+  fetched_bytes?: number;
+  fetch_bytes?: number;
+}
+
+export function layersOf({ first_layer: first, last_layer: last }: Stage): string {
+  return first === last ? `layer ${first}` : `layers ${first}–${last}`;
+}
+
+/** stagesOf reads the pipeline field of an event, which is absent unless the model is split. */
+export function stagesOf(pipeline: unknown): Stage[] {
+  const stages = (pipeline as Partial<Pipeline> | null | undefined)?.stages;
+  return Array.isArray(stages) ? stages : [];
+}

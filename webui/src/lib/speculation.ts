@@ -1,0 +1,17 @@
+import { count } from './format';
+import type { ModelStatus } from './status';
+
+/** acceptance summarises speculative decoding; '' if nothing was drafted. */
+export function acceptance(drafted: number, accepted: number): string {
+  return drafted > 0 ? `draft acceptance ${Math.round((100 * accepted) / drafted)} % of ${count(drafted)}` : '';
+}
+
+/** runtimeOf names a loaded model's engine and speculation; '' for a node that reports neither. */
+export function runtimeOf({ engine, speculation }: ModelStatus): string {
+  const facts = [engine && `engine: ${engine}`];
+  if (speculation) {
+    const { enabled, draft_model, reason, draft_tokens, draft_tokens_accepted } = speculation;
+    facts.push(`speculation: ${enabled ? draft_model || 'n-grams' : 'off'}${reason ? ` (${reason})` : ''}`, acceptance(draft_tokens, draft_tokens_accepted));
+  }
+  return facts.filter(Boolean).join(' · ');
+}
