@@ -9,7 +9,7 @@ import (
 )
 
 // ErrClosed is returned after Close.
-var ErrClosed = errors.New("Raft is stopped on this node")
+var ErrClosed = errors.New("this node has stopped Raft")
 
 // ErrUncertain marks a change of which it is not known whether it was made: its
 // leader was lost after it had been asked. Look at State, or ask again.

@@ -227,7 +227,7 @@ func (q *Quorum) greet(conn net.Conn) {
 func (q *Quorum) welcome(conn net.Conn, h hello) (*core, string) {
 	k, err := q.current()
 	if err != nil {
-		return nil, "Raft is stopped on this node: " + err.Error()
+		return nil, "this node has stopped Raft: " + err.Error()
 	}
 	if p, ok := conn.(interface{ Peer() member.ID }); ok && p.Peer() != h.From {
 		return nil, "the stream's node id does not match its sender"

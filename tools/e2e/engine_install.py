@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """`tandem engine install` against a loopback mirror: failures leave the previous engine working.
 
 The archive has the libraries of build/engine, under the name and in the layout of upstream's

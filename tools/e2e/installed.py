@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Installs tandem from the archive, the Debian package and a clone; two nodes of each answer a chat.
 
 The nodes run as the user nobody, outside the checkout. Run it as root on x86-64 with qemu-user:
