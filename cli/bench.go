@@ -42,7 +42,7 @@ var benchStreams = []int{1, 4, 8}
 func (a *app) benchCommand() *cobra.Command {
 	var rounds int
 	var asJSON bool
-	cmd := &cobra.Command{Use: "bench", Short: "Measure this machine: rates through HTTP against a bare loop over the engine, TTFT, start, memory", Args: noArgs,
+	cmd := &cobra.Command{Use: "bench", Short: "Benchmark this machine: throughput over HTTP and of the bare engine, TTFT, startup time, memory", Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if rounds < 1 || rounds > 100 {
 				return usageError{fmt.Errorf("--rounds: %d: is out of range; allowed: 1 to 100", rounds)}
@@ -223,7 +223,7 @@ func (a *app) startBenchNode(ctx context.Context, c node.Config, r *benchReport)
 		}
 		select {
 		case err := <-ended:
-			return nil, errors.Join(errors.New("the node ended before it was ready"), err)
+			return nil, errors.Join(errors.New("the node exited before it was ready"), err)
 		case <-tick.C:
 		}
 	}
@@ -305,7 +305,7 @@ func (t *stream) read(conn io.Reader) error {
 		now, seen := time.Now(), buf[:kept+n]
 		if line, _, whole := bytes.Cut(seen, []byte("\r\n")); whole && !begun {
 			if begun = bytes.HasSuffix(line, []byte(" 200 OK")); !begun {
-				return fmt.Errorf("the node answered %.200q", seen)
+				return fmt.Errorf("the node returned %.200q", seen)
 			}
 		}
 		for range bytes.Count(seen, []byte(event)) {
@@ -313,7 +313,7 @@ func (t *stream) read(conn io.Reader) error {
 		}
 		switch {
 		case errors.Is(err, io.EOF) && len(t.tokens) == 0: // tokens may be parts of one character
-			return errors.New("an answer without events")
+			return errors.New("the response has no events")
 		case errors.Is(err, io.EOF):
 			return nil
 		case err != nil:
@@ -345,7 +345,7 @@ func (s *benchNode) decodeRate(ctx context.Context, streams int) (float64, error
 	var from, to time.Time
 	for _, r := range results {
 		if len(r.tokens) < 2 {
-			return 0, fmt.Errorf("an answer of %d events; a rate needs 2", len(r.tokens))
+			return 0, fmt.Errorf("the response has %d events; a rate needs 2", len(r.tokens))
 		}
 		if from.Before(r.tokens[0]) {
 			from = r.tokens[0]
@@ -445,7 +445,7 @@ func (s *benchNode) rss() (int64, error) {
 			return kb << 10, err
 		}
 	}
-	return 0, errors.New("the process has ended")
+	return 0, errors.New("the process has exited")
 }
 
 func median[T int64 | float64](v []T) T {

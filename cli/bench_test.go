@@ -35,7 +35,7 @@ func TestBenchStartsANodeOfItsOwn(t *testing.T) {
 		t.Error(err)
 	}
 	c.DataDir, c.KVType = t.TempDir(), "banana"
-	if _, err := a.startBenchNode(t.Context(), c, &benchReport{}); err == nil || !strings.Contains(err.Error(), "ended before it was ready") {
+	if _, err := a.startBenchNode(t.Context(), c, &benchReport{}); err == nil || !strings.Contains(err.Error(), "exited before it was ready") {
 		t.Error(err)
 	}
 }

@@ -29,12 +29,11 @@ type calcFlags struct {
 
 func (a *app) calcCommand() *cobra.Command {
 	var f calcFlags
-	cmd := &cobra.Command{Use: "calc [MODEL|FILE.gguf|config.json]", Short: "Work out what a model takes: KV, transfers, memory, ways to spread it over boxes",
-		Long: "calc works out, without loading anything, how many bytes of KV a token takes, how long they\n" +
-			"travel over links of several rates, from which prompt on fetching beats computing, whether the\n" +
-			"model fits, and what each way to spread it over boxes sends. It reads the header of a GGUF, or\n" +
-			"a config.json of Hugging Face. --ctx, --parallel, --batch and --kv-type say how it is to run.\n" +
-			"docs/calc.md has the formulas and where the figures are from.",
+	cmd := &cobra.Command{Use: "calc [MODEL|FILE.gguf|config.json]", Short: "Estimate a model's KV size, transfer times, memory and multi-node layouts",
+		Long: "calc estimates, without loading the model: KV bytes per token, transfer times at several link\n" +
+			"speeds, the prompt length from which fetching KV beats prefill, whether the model fits, and the\n" +
+			"traffic of pipeline, tensor and expert parallelism. It reads a GGUF header or a Hugging Face\n" +
+			"config.json. --ctx, --parallel, --batch and --kv-type apply.",
 		Args: exactArgs(0, 1, "one model name, .gguf file or config.json"),
 		RunE: func(_ *cobra.Command, args []string) error {
 			c, _, err := a.config()
@@ -55,16 +54,16 @@ func (a *app) calcCommand() *cobra.Command {
 			return printCalc(a.env.Out, r, box)
 		}}
 	fs := cmd.Flags()
-	fs.IntVar(&f.tokens, "tokens", 0, "tokens of the prompt; 0 is the context")
-	fs.Float64SliceVar(&f.links, "link", nil, "rate of a link in Gbit/s; may be repeated; without: 1, 2.5, 10, 25, 100, 400")
-	fs.StringArrayVar(&f.goodput, "goodput", nil, "bytes/s that a link of yours carries (280MB), as doctor measures; may be repeated")
-	fs.Float64Var(&f.rttMs, "rtt-ms", 0, "round trip of the links in ms; 0 is 0.2, and 0.02 above 10 Gbit/s")
-	fs.Float64Var(&f.prefillRate, "prefill-rate", 0, "prompt tokens/s that one box computes, as bench measures; 0 is not known")
-	fs.Float64Var(&f.decodeRate, "decode-rate", 0, "tokens/s of one answer on one box; 0 is not known")
-	fs.StringArrayVar(&f.memory, "memory", nil, "memory of a box (24GiB); may be repeated, once for each; one stands for all; without: this machine's")
-	fs.IntVar(&f.boxes, "boxes", 0, "boxes to spread the model over; 0 is one for each --memory, at least 2")
-	fs.StringVar(&f.weights, "weights", "", "size of the weights (4.9GB), where a config.json does not say it")
-	fs.Float64Var(&f.weightBits, "weight-bits", 0, "bits of one weight, for the size of the weights of a config.json; 0 is what the file says")
+	fs.IntVar(&f.tokens, "tokens", 0, "prompt length in tokens; 0 is the context length")
+	fs.Float64SliceVar(&f.links, "link", nil, "link speed in Gbit/s; repeatable (default 1, 2.5, 10, 25, 100, 400)")
+	fs.StringArrayVar(&f.goodput, "goodput", nil, "link throughput in bytes/s (280MB), as measured by doctor; repeatable")
+	fs.Float64Var(&f.rttMs, "rtt-ms", 0, "round-trip time in ms; 0 is 0.2, or 0.02 above 10 Gbit/s")
+	fs.Float64Var(&f.prefillRate, "prefill-rate", 0, "prefill tokens/s of one node, as measured by bench; 0 is unknown")
+	fs.Float64Var(&f.decodeRate, "decode-rate", 0, "decode tokens/s of one stream on one node; 0 is unknown")
+	fs.StringArrayVar(&f.memory, "memory", nil, "memory per node (24GiB); give it once for all nodes or once for each (default: this machine's)")
+	fs.IntVar(&f.boxes, "boxes", 0, "nodes to split the model across; 0 is one per --memory, at least 2")
+	fs.StringVar(&f.weights, "weights", "", "size of the weights (4.9GB), if config.json does not determine it")
+	fs.Float64Var(&f.weightBits, "weight-bits", 0, "bits per weight for a config.json; 0 uses the file's data type")
 	fs.BoolVar(&f.asJSON, "json", false, "print JSON")
 	return cmd
 }
@@ -164,11 +163,11 @@ func printCalc(out io.Writer, r *calc.Report, box string) error {
 	if err := printCalcModel(out, r, box); err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "\nKV of %d tokens over a link\n", r.KV.Tokens)
+	fmt.Fprintf(out, "\nKV transfer of %d tokens\n", r.KV.Tokens)
 	differs := r.KV.Bytes != r.KV.EngineBytes
-	head := []string{"LINK", "GOODPUT", "TAKES", "FETCH IF A BOX COMPUTES", "VERDICT"}
+	head := []string{"LINK", "GOODPUT", "TIME", "FETCH IF PREFILL IS", "VERDICT"}
 	if differs {
-		head = append(head[:3:3], append([]string{"TAKES HERE"}, head[3:]...)...)
+		head = append(head[:3:3], append([]string{"TIME IN TANDEM"}, head[3:]...)...)
 	}
 	t := newTable(out, head...)
 	for i, l := range r.Links {
@@ -181,7 +180,7 @@ func printCalc(out io.Writer, r *calc.Report, box string) error {
 	if err := t.flush(); err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "\nSpread over %d boxes: what one token of an answer sends and waits\n", r.Splits[0].Boxes)
+	fmt.Fprintf(out, "\nSplit across %d nodes: traffic and latency per output token\n", r.Splits[0].Boxes)
 	t = newTable(out, "LINK", "PIPELINE", "TENSOR", "EXPERT", "CHOOSE")
 	for _, s := range r.Splits {
 		t.row(s.Link, cost(s.Pipeline), cost(s.Tensor), cost(s.Expert), s.Choose)
@@ -203,7 +202,7 @@ func printCalc(out io.Writer, r *calc.Report, box string) error {
 	last = ""
 	for i, l := range r.Links {
 		if l.Basis != last {
-			fmt.Fprintf(out, "goodput from %s on: %s\n", r.Splits[i].Link, l.Basis)
+			fmt.Fprintf(out, "goodput at %s and above: %s\n", r.Splits[i].Link, l.Basis)
 		}
 		last = l.Basis
 	}
@@ -217,36 +216,36 @@ func printCalcModel(out io.Writer, r *calc.Report, box string) error {
 	t := newTable(out, "model", m.Name)
 	t.row("architecture", fmt.Sprintf("%s, attention %s, %d layers%s", m.Architecture, m.Attention, m.Layers, layerKinds(m)))
 	if m.Experts > 0 {
-		t.row("experts", fmt.Sprintf("%d of %d for a token", m.ExpertsUsed, m.Experts))
+		t.row("experts", fmt.Sprintf("%d of %d per token", m.ExpertsUsed, m.Experts))
 	}
 	if m.WeightBytes > 0 {
-		t.row("weights", fmt.Sprintf("%s, %s of %.3g bits", humanize.IBytes(uint64(m.WeightBytes)), humanize.Comma(m.Parameters), m.WeightBits))
+		t.row("weights", fmt.Sprintf("%s, %s parameters at %.3g bits", humanize.IBytes(uint64(m.WeightBytes)), humanize.Comma(m.Parameters), m.WeightBits))
 	} else {
-		t.row("weights", "not known; --weights says how large they are")
+		t.row("weights", "unknown; set --weights")
 	}
 	per := fmt.Sprintf("%s bytes of %s", humanize.Comma(int64(r.KV.BytesPerToken)), r.KV.Type)
 	if r.KV.BytesPerTokenLong != r.KV.BytesPerToken {
 		per += fmt.Sprintf(", %s beyond the window", humanize.Comma(int64(r.KV.BytesPerTokenLong)))
 	}
 	if r.KV.EngineBytesToken != r.KV.BytesPerToken || r.KV.Difference != "" {
-		per += fmt.Sprintf("; %s here", humanize.Comma(int64(r.KV.EngineBytesToken)))
+		per += fmt.Sprintf("; %s in tandem", humanize.Comma(int64(r.KV.EngineBytesToken)))
 	}
-	t.row("KV of a token", per)
+	t.row("KV per token", per)
 	if r.KV.StateBytes > 0 {
-		t.row("state", humanize.IBytes(uint64(r.KV.StateBytes))+" for each sequence, whatever its length")
+		t.row("state", humanize.IBytes(uint64(r.KV.StateBytes))+" per sequence, independent of its length")
 	}
 	if r.KV.Difference != "" {
-		t.row("here", r.KV.Difference)
+		t.row("note", r.KV.Difference)
 	}
 	n := &r.Memory
-	t.row("memory", fmt.Sprintf("%s for %d times %d tokens: weights %s, KV %s, buffers %s; %s", humanize.IBytes(uint64(n.Total)), n.Sequences, n.Context,
+	t.row("memory", fmt.Sprintf("%s for %d x %d tokens: weights %s, KV %s, buffers %s; %s", humanize.IBytes(uint64(n.Total)), n.Sequences, n.Context,
 		humanize.IBytes(uint64(n.Weights)), humanize.IBytes(uint64(n.KV)), humanize.IBytes(uint64(n.Compute)), n.Verdict))
 	for _, b := range n.Boxes {
 		fits := "does not fit"
 		if b.Fits {
 			fits = "fits"
 		}
-		t.row(cmp.Or(box, "box of ")+humanize.IBytes(uint64(b.Memory)), fmt.Sprintf("%s; context at most %d", fits, b.ContextMax))
+		t.row(cmp.Or(box, "node with ")+humanize.IBytes(uint64(b.Memory)), fmt.Sprintf("%s; context at most %d", fits, b.ContextMax))
 	}
 	return t.flush()
 }
@@ -257,7 +256,7 @@ func layerKinds(m *calc.ModelReport) string {
 	for _, k := range []struct {
 		n    int
 		what string
-	}{{m.FullLayers, "see all tokens"}, {m.WindowLayers, fmt.Sprintf("see the last %d", m.Window)}, {m.RecurrentLayers, "are recurrent"}} {
+	}{{m.FullLayers, "full attention"}, {m.WindowLayers, fmt.Sprintf("with a window of %d", m.Window)}, {m.RecurrentLayers, "recurrent"}} {
 		if k.n > 0 && k.n < m.Layers {
 			parts = append(parts, fmt.Sprintf("%d %s", k.n, k.what))
 		}
@@ -280,7 +279,7 @@ func fewer(rate float64) string {
 	if rate == 0 {
 		return ""
 	}
-	return fmt.Sprintf("fewer than %s tokens/s", humanize.Comma(int64(rate)))
+	return fmt.Sprintf("below %s tokens/s", humanize.Comma(int64(rate)))
 }
 
 func duration(seconds float64) string {

@@ -76,7 +76,7 @@ func TestCalcRefusesBadInput(t *testing.T) {
 		{[]string{"--tokens", "-1"}, []string{"--tokens", "-1", "1 to "}},
 		{[]string{"--prefill-rate", "-1"}, []string{"--prefill-rate", "-1"}},
 		{[]string{"--weight-bits", "65"}, []string{"--weight-bits", "65", "0 to 64"}},
-		{[]string{"--boxes", "3", "--memory", "1GiB", "--memory", "2GiB"}, []string{"--memory", "2 boxes", "all 3"}},
+		{[]string{"--boxes", "3", "--memory", "1GiB", "--memory", "2GiB"}, []string{"--memory", "2 nodes", "all 3"}},
 	} {
 		code, out, errs := run(t, nil, append([]string{"calc", llama8b}, tt.args...)...)
 		if code != 2 || out != "" {

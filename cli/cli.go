@@ -9,6 +9,7 @@ import (
 	"os/signal"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -68,8 +69,8 @@ func newRoot(env Env) *cobra.Command {
 	a := &app{env: env, flags: map[string][]string{}}
 	root := &cobra.Command{
 		Use:   "tandem",
-		Short: "One LLM server made of the boxes you own",
-		Long: "tandem serves GGUF models over the OpenAI, Anthropic and Ollama APIs and a web page.\n" +
+		Short: "One LLM server made of the machines you own",
+		Long: "tandem serves GGUF models over the OpenAI, Anthropic and Ollama APIs and a web UI.\n" +
 			"Without a command it starts a node, like `tandem serve`.",
 		Args:          noArgs,
 		SilenceErrors: true,
@@ -91,7 +92,7 @@ func newRoot(env Env) *cobra.Command {
 // noArgs is cobra.NoArgs with our exit status and a hint.
 func noArgs(cmd *cobra.Command, args []string) error {
 	if len(args) > 0 {
-		return usageError{fmt.Errorf("%q: unknown command or argument; `%s --help` lists what there is", args[0], cmd.CommandPath())}
+		return usageError{fmt.Errorf("%q: unknown command or argument; see `%s --help`", args[0], cmd.CommandPath())}
 	}
 	return nil
 }
@@ -173,7 +174,7 @@ func lookup(environ []string, name string) string {
 
 func (a *app) configCommand() *cobra.Command {
 	var asJSON bool
-	cmd := &cobra.Command{Use: "config", Short: "Show every setting, its value and where it came from", Args: noArgs,
+	cmd := &cobra.Command{Use: "config", Short: "Show every setting with its value and source", Args: noArgs,
 		RunE: func(*cobra.Command, []string) error {
 			_, settings, err := a.config()
 			if err != nil {
@@ -203,6 +204,25 @@ func outliveTerminal(ctx context.Context) (context.Context, context.CancelFunc) 
 	return signal.NotifyContext(ctx, syscall.SIGHUP)
 }
 
+// readyPoll is how often serve checks a node whose first attempt to load its model failed.
+const readyPoll = 250 * time.Millisecond
+
+// becomesReady waits for a node that still lacks peers or an engine; false if ctx ends first.
+func becomesReady(ctx context.Context, n *node.Node) bool {
+	tick := time.NewTicker(readyPoll)
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C:
+			if n.Ready() == nil {
+				return true
+			}
+		case <-ctx.Done():
+			return false
+		}
+	}
+}
+
 // serve runs a node until the context ends.
 func (a *app) serve(ctx context.Context) error {
 	ctx, cancel := outliveTerminal(ctx)
@@ -224,7 +244,11 @@ func (a *app) serve(ctx context.Context) error {
 		case <-ctx.Done():
 			return
 		}
-		if n.WaitReady(ctx) == nil {
+		err := n.WaitReady(ctx)
+		if err != nil && ctx.Err() == nil {
+			fmt.Fprintf(a.env.Out, "  waiting     %s\n", printable(err.Error()))
+		}
+		if err == nil || becomesReady(ctx, n) {
 			fmt.Fprint(a.env.Out, n.ReadyLine())
 		}
 	}()

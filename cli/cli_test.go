@@ -107,7 +107,7 @@ func TestModelsAreThoseOfTheNode(t *testing.T) {
 
 func TestWithoutANodeStatusSaysHowToStartOne(t *testing.T) {
 	code, _, errs := run(t, nil, "status")
-	if code != 1 || !strings.Contains(errs, "no node answers at http://127.0.0.1:1") || !strings.Contains(errs, "start one") {
+	if code != 1 || !strings.Contains(errs, "no node is reachable at http://127.0.0.1:1") || !strings.Contains(errs, "start one") {
 		t.Errorf("status %d, %q", code, errs)
 	}
 }
@@ -129,7 +129,7 @@ func TestAnotherNodeIsNotReplacedByThisMachine(t *testing.T) {
 	}
 	there := append(here, "NODE_LISTEN=box2.invalid:9494") // .invalid never resolves
 	for _, args := range [][]string{{"rm", "mine"}, {"pull", "smollm2:135m"}, {"run", "tandem-tiny", "Hello."}} {
-		if code, out, errs := run(t, there, args...); code != 1 || !strings.Contains(errs, "no node answers at http://box2.invalid:9494") {
+		if code, out, errs := run(t, there, args...); code != 1 || !strings.Contains(errs, "no node is reachable at http://box2.invalid:9494") {
 			t.Errorf("%v: status %d, %q, %q", args, code, out, errs)
 		}
 	}
@@ -245,7 +245,7 @@ func TestRefusedKeySaysWhereOneIs(t *testing.T) {
 // node, and the help of a node has them all.
 func TestHelpIsAboutTheCommand(t *testing.T) {
 	for args, want := range map[string][]string{
-		"pull --help":            {"Get a model", "tandem pull REF", "--all", "--listen ADDR", "tandem serve --help"},
+		"pull --help":            {"Download or import a model", "tandem pull REF", "--all", "--listen ADDR", "tandem serve --help"},
 		"kv ls --help":           {"--json", "--listen ADDR"},
 		"calc --help":            {"--kv-type", "--goodput"},
 		"sim --help":             {"--model", "--disagg", "--queue", "--trace"},

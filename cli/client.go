@@ -29,7 +29,7 @@ type client struct {
 type errNoNode struct{ base string }
 
 func (e errNoNode) Error() string {
-	return fmt.Sprintf("no node answers at %s; start one with `tandem`, or name another with --listen", e.base)
+	return fmt.Sprintf("no node is reachable at %s; start one with `tandem`, or select another with --listen", e.base)
 }
 
 // noNodeHere tells whether a node of this machine was asked for and none runs: only then
@@ -125,9 +125,9 @@ func answerError(resp *http.Response) error {
 		message = ollama.Error
 	}
 	if resp.StatusCode == http.StatusUnauthorized {
-		message += "; give it with --api-key or NODE_API_KEY. A key that the node made is in the file api-key of its data folder"
+		message += "; pass it with --api-key or NODE_API_KEY. A generated key is in the file api-key in the node's data directory"
 	}
-	return fmt.Errorf("the node answered %s: %s", resp.Status, message)
+	return fmt.Errorf("the node returned %s: %s", resp.Status, message)
 }
 
 // get decodes a JSON answer into v.

@@ -16,19 +16,19 @@ import (
 
 func (a *app) drainCommand() *cobra.Command {
 	var asJSON, undo bool
-	cmd := &cobra.Command{Use: "drain", Short: "Give the node no new work; what runs goes on to its end", Args: noArgs,
+	cmd := &cobra.Command{Use: "drain", Short: "Stop routing new requests to the node; running requests finish", Args: noArgs,
 		RunE: a.adminRun(&asJSON, func(ctx context.Context, c *client, _ []string) (any, func(io.Writer) error, error) {
 			var d node.Draining
 			if err := c.post(ctx, "/admin/cluster/drain", map[string]any{"on": !undo}, &d); err != nil {
 				return nil, nil, err
 			}
-			words := line("the node gets no new work; %d requests still run. `tandem drain --undo` ends this", d.Running)
+			words := line("the node is draining; %d requests are still running. Resume with `tandem drain --undo`", d.Running)
 			if undo {
-				words = line("the node gets work again")
+				words = line("the node accepts requests again")
 			}
 			return d, words, nil
 		})}
-	cmd.Flags().BoolVar(&undo, "undo", false, "give it work again")
+	cmd.Flags().BoolVar(&undo, "undo", false, "accept requests again")
 	return jsonFlag(cmd, &asJSON)
 }
 
@@ -36,7 +36,7 @@ func (a *app) drainCommand() *cobra.Command {
 // node.
 func (a *app) clusterCommand() *cobra.Command {
 	var asJSON bool
-	cmd := &cobra.Command{Use: "cluster", Short: "Show and change what the nodes have agreed on", Args: noArgs,
+	cmd := &cobra.Command{Use: "cluster", Short: "Show and change cluster-wide state", Args: noArgs,
 		RunE: a.adminRun(&asJSON, func(ctx context.Context, c *client, _ []string) (any, func(io.Writer) error, error) {
 			var agreed node.Agreed
 			if err := c.get(ctx, "/admin/cluster/settings", &agreed); err != nil {
@@ -51,8 +51,8 @@ func (a *app) clusterCommand() *cobra.Command {
 
 func (a *app) clusterSetCommand() *cobra.Command {
 	var asJSON bool
-	cmd := &cobra.Command{Use: "set NAME VALUE", Short: "Change a setting of all nodes", Args: exactArgs(2, 2, "NAME VALUE"),
-		Long: "`tandem cluster` lists the settings, their values and what is allowed.",
+	cmd := &cobra.Command{Use: "set NAME VALUE", Short: "Change a cluster-wide setting", Args: exactArgs(2, 2, "NAME VALUE"),
+		Long: "`tandem cluster` lists the settings with their current and allowed values.",
 		RunE: a.adminRun(&asJSON, func(ctx context.Context, c *client, args []string) (any, func(io.Writer) error, error) {
 			var agreed node.Agreed
 			if err := c.post(ctx, "/admin/cluster/settings", map[string]any{"name": args[0], "value": args[1]}, &agreed); err != nil {
@@ -89,9 +89,9 @@ func (a *app) clusterRemoveCommand() *cobra.Command {
 
 func (a *app) clusterRecoverCommand() *cobra.Command {
 	var asJSON, yes bool
-	cmd := &cobra.Command{Use: "recover", Short: "Make the node a cluster of one, after a majority was lost for good", Args: noArgs,
-		Long: "While most voters are gone the nodes that are left answer requests, but nothing can be agreed on.\n" +
-			"If those voters will not come back, this makes the node the only voter. Others join it anew when they return.",
+	cmd := &cobra.Command{Use: "recover", Short: "Reset the node to a single-node cluster after permanent loss of quorum", Args: noArgs,
+		Long: "Without quorum the remaining nodes serve requests, but cluster state cannot change.\n" +
+			"If the missing voters will not return, this makes the node the only voter. Nodes that do return rejoin it.",
 		RunE: a.adminRun(&asJSON, func(ctx context.Context, c *client, _ []string) (any, func(io.Writer) error, error) {
 			var agreed node.Agreed
 			if err := c.get(ctx, "/admin/cluster/settings", &agreed); err != nil {
@@ -100,25 +100,25 @@ func (a *app) clusterRecoverCommand() *cobra.Command {
 			if agreed.Reason != "" {
 				fmt.Fprintln(a.env.Err, agreed.Reason)
 			}
-			if !yes && !a.confirm(ctx, "Missing nodes that still run lose what they agree on from now on. Make this node a cluster of one?") {
-				return nil, nil, errors.New("nothing was changed; `--yes` does it without a question")
+			if !yes && !a.confirm(ctx, "Missing nodes that are still running will lose their later changes to cluster state. Reset this node to a single-node cluster?") {
+				return nil, nil, errors.New("nothing was changed; `--yes` skips the confirmation")
 			}
 			if err := c.post(ctx, "/admin/cluster/recover", map[string]any{}, &agreed); err != nil {
 				return nil, nil, err
 			}
-			return agreed, line("the node is a cluster of one; others join it when they return"), nil
+			return agreed, line("the node is now a single-node cluster; others rejoin when they return"), nil
 		})}
-	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask first")
+	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "skip the confirmation")
 	return jsonFlag(cmd, &asJSON)
 }
 
 func (a *app) clusterRotateCommand() *cobra.Command {
 	var asJSON, leaveOut bool
 	var acceptOld time.Duration
-	cmd := &cobra.Command{Use: "rotate-secret", Short: "Give all nodes a new cluster secret while they run", Args: noArgs,
-		Long: "Requests go on, and kept KV stays. The old secret is refused some seconds after all nodes have the new one.\n" +
-			"A node that is off meanwhile has to be given the new one by hand, or finds its way back within --accept-old.\n" +
-			"Settings that still name the old one (NODE_SECRET, --secret-file) go on working on nodes that were there.",
+	cmd := &cobra.Command{Use: "rotate-secret", Short: "Rotate the cluster secret without downtime", Args: noArgs,
+		Long: "Requests and the prefix cache are unaffected. The old secret is rejected a few seconds after all nodes have the new one.\n" +
+			"An offline node needs the new secret set manually, unless it returns within --accept-old.\n" +
+			"On nodes that took part, settings that still hold the old secret (NODE_SECRET, --secret-file) keep working.",
 		RunE: a.adminRun(&asJSON, func(ctx context.Context, c *client, _ []string) (any, func(io.Writer) error, error) {
 			var changed node.SecretChanged
 			if err := c.post(ctx, "/admin/cluster/secret", map[string]any{"accept_old_seconds": int(acceptOld.Seconds()), "leave_out": leaveOut}, &changed); err != nil {
@@ -126,19 +126,19 @@ func (a *app) clusterRotateCommand() *cobra.Command {
 			}
 			return changed, func(w io.Writer) error { return printSecretChanged(w, changed) }, nil
 		})}
-	cmd.Flags().DurationVar(&acceptOld, "accept-old", 0, "how long nodes with the old secret may come back and are given the new one; so may whoever else has it")
-	cmd.Flags().BoolVar(&leaveOut, "leave-out", false, "go on although nodes are away, which then need the new secret by hand")
+	cmd.Flags().DurationVar(&acceptOld, "accept-old", 0, "how long anyone with the old secret may rejoin and receive the new one")
+	cmd.Flags().BoolVar(&leaveOut, "leave-out", false, "proceed although nodes are offline; they need the new secret set manually")
 	return jsonFlag(cmd, &asJSON)
 }
 
 func printSecretChanged(w io.Writer, c node.SecretChanged) error {
 	fmt.Fprintf(w, "the cluster has a new secret (key %s): %s\n", c.Key, strings.Join(c.Nodes, ", "))
 	for _, away := range c.Away {
-		fmt.Fprintf(w, "without it: %s\n", away)
+		fmt.Fprintf(w, "not updated: %s\n", away)
 	}
-	fmt.Fprintf(w, "the old one is refused from about %s on\n", c.OldUntil.Local().Format(time.DateTime))
+	fmt.Fprintf(w, "the old secret expires at about %s\n", c.OldUntil.Local().Format(time.DateTime))
 	if c.OldAPIKey != "" {
-		fmt.Fprintf(w, "the API key is new, too: it is in %s. Programs with the old one still get answers, until `tandem keys revoke %s`\n", c.APIKey, c.OldAPIKey)
+		fmt.Fprintf(w, "the API key was also rotated and is in %s. The old key works until `tandem keys revoke %s`\n", c.APIKey, c.OldAPIKey)
 	}
 	_, err := fmt.Fprintf(w, "nodes that join from now on need the new secret; it is in %s\n", c.File)
 	return err
@@ -158,7 +158,7 @@ func printAgreed(out io.Writer, a node.Agreed) error {
 	if a.Quorum {
 		fmt.Fprintf(out, "cluster %s, led by %s\n\n", a.Cluster, a.Leader.Short())
 	} else {
-		fmt.Fprintf(out, "cluster %s cannot change anything: %s\n\n", a.Cluster, a.Reason)
+		fmt.Fprintf(out, "cluster %s is read-only: %s\n\n", a.Cluster, a.Reason)
 	}
 	t := newTable(out, "SETTING", "VALUE", "DEFAULT", "ALLOWED")
 	for _, s := range a.Settings {
@@ -170,12 +170,12 @@ func printAgreed(out io.Writer, a node.Agreed) error {
 	for _, m := range a.Models {
 		to := strings.Join(m.Nodes, ", ")
 		if m.All {
-			to = "all nodes, also those that join later"
+			to = "all nodes, including those that join later"
 		}
-		fmt.Fprintf(out, "model %s is for %s\n", m.Name, to)
+		fmt.Fprintf(out, "model %s is assigned to %s\n", m.Name, to)
 	}
 	if a.Pins > 0 {
-		fmt.Fprintf(out, "prefixes whose KV is pinned on all nodes: %d\n", a.Pins)
+		fmt.Fprintf(out, "prefixes pinned on all nodes: %d\n", a.Pins)
 	}
 	for _, p := range a.Problems {
 		fmt.Fprintln(out, p)
@@ -196,7 +196,7 @@ func printCluster(out io.Writer, s node.Status) error {
 		}
 	}
 	if !s.Cluster.Quorum {
-		fmt.Fprintf(out, "nothing can be changed: %s\n", s.Cluster.Reason)
+		fmt.Fprintf(out, "cluster state is read-only: %s\n", s.Cluster.Reason)
 	}
 	for _, p := range s.Cluster.Problems {
 		fmt.Fprintln(out, p)
@@ -210,7 +210,7 @@ func printMembers(out io.Writer, s node.Status) error {
 	for _, l := range s.Cluster.Links {
 		links[l.ID] = l
 	}
-	t := newTable(out, "NODE", "STATE", "ROLE", "ADDRESS", "LINK", "LEADS")
+	t := newTable(out, "NODE", "STATE", "ROLE", "ADDRESS", "LINK", "LEADER")
 	for _, m := range s.Cluster.Members {
 		link, leads := "", ""
 		if l, ok := links[m.ID]; ok && l.Transport != "" {

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -19,10 +20,10 @@ const statusWithin = 2 * time.Second
 func (a *app) doctorCommand() *cobra.Command {
 	var asJSON bool
 	var peerPort int
-	cmd := &cobra.Command{Use: "doctor [PEER]", Short: "Check this machine, or the way to another node, and say what to do", Args: exactArgs(0, 1, "PEER, or nothing"),
-		Long: "Without PEER, doctor checks what a node needs on this machine, and how the node is if one runs.\n" +
-			"With PEER, host[:gossip port], it checks the way to that node, joining nothing: name, ports, UDP, packet sizes, secret, versions, clocks, round trip and rate.\n" +
-			"It ends with 1 if anything is wrong. Give it the settings that the node has, above all --data-dir or --secret-file.",
+	cmd := &cobra.Command{Use: "doctor [PEER]", Short: "Diagnose this machine or the network path to another node", Args: exactArgs(0, 1, "PEER, or nothing"),
+		Long: "Without PEER, doctor checks this machine and the health of its node, if one is running.\n" +
+			"With PEER, host[:gossip port], it checks the path to that node without joining: name, ports, UDP, MTU, secret, versions, clocks, latency and throughput.\n" +
+			"It exits with status 1 if a check fails. Pass the node's settings, especially --data-dir or --secret-file.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if peerPort < 0 || peerPort > 65535 {
 				return usageError{fmt.Errorf("--peer-port: %d; allowed: 0 to 65535", peerPort)}
@@ -40,7 +41,7 @@ func (a *app) doctorCommand() *cobra.Command {
 			e.Running, e.Silent = running(cmd.Context(), c)
 			return a.examine(cmd.Context(), e, asJSON)
 		}}
-	cmd.Flags().IntVar(&peerPort, "peer-port", 0, "port of PEER's peer link; 0 is what a node that runs here knows, else one more than its gossip port")
+	cmd.Flags().IntVar(&peerPort, "peer-port", 0, "PEER's peer port; 0 uses the port known to the local node, or else its gossip port plus one")
 	return jsonFlag(cmd, &asJSON)
 }
 
@@ -87,12 +88,15 @@ func (a *app) examine(ctx context.Context, e node.Examination, asJSON bool) erro
 	case printErr != nil:
 		return printErr
 	case wrong == 1:
-		return errors.New("one thing is wrong")
+		return errors.New("1 check failed")
 	case wrong > 1:
-		return fmt.Errorf("%d things are wrong", wrong)
+		return fmt.Errorf("%d checks failed", wrong)
 	}
 	return nil
 }
+
+// checkLabels are display names for checks whose names in JSON must not change.
+var checkLabels = map[string]string{"data folder": "data directory", "kept KV": "prefix cache", "agreement": "Raft"}
 
 // printCheck is one line: how it is, what was looked at, what was found, what to do.
 // Some of the words come from other machines.
@@ -101,6 +105,6 @@ func printCheck(w io.Writer, c node.Check) error {
 	if c.Remedy != "" {
 		remedy = "; remedy: " + c.Remedy
 	}
-	_, err := fmt.Fprintf(w, "%-8s %s: %s%s\n", c.State, printable(c.Name), printable(c.Found), printable(remedy))
+	_, err := fmt.Fprintf(w, "%-8s %s: %s%s\n", c.State, printable(cmp.Or(checkLabels[c.Name], c.Name)), printable(c.Found), printable(remedy))
 	return err
 }

@@ -30,7 +30,7 @@ func TestDoctorSpeaksInLines(t *testing.T) {
 			t.Errorf("line %q", l)
 		}
 	}
-	for _, want := range []string{"node: none runs", "data folder: ", "secret: ", "port of --listen: ", "UDP buffers: ", "CPU: ", "GPU: ", "default model: tandem-tiny", "RDMA: "} {
+	for _, want := range []string{"node: no node is running", "data directory: ", "secret: ", "port of --listen: ", "UDP buffers: ", "CPU: ", "GPU: ", "default model: tandem-tiny", "RDMA: "} {
 		if !strings.Contains(out, want) {
 			t.Errorf("nothing says %q in:\n%s", want, out)
 		}
@@ -48,7 +48,7 @@ func TestDoctorFailsIfSomethingIsWrong(t *testing.T) {
 	defer held.Close()
 	taken := append(anyPorts[:2:2], "NODE_PEER="+held.Addr().String())
 	code, out, errs := run(t, taken, "doctor")
-	if code != 1 || !strings.Contains(errs, "one thing is wrong") || !strings.Contains(out, "wrong    port of --peer: another program has "+held.Addr().String()) {
+	if code != 1 || !strings.Contains(errs, "1 check failed") || !strings.Contains(out, "wrong    port of --peer: another process uses "+held.Addr().String()) {
 		t.Errorf("status %d, %q, %q", code, out, errs)
 	}
 	code, out, _ = run(t, append(anyPorts[:3:3], "NODE_SECRET=some secret of tests"), "doctor", "127.0.0.1:1")
@@ -107,10 +107,10 @@ func TestDoctorAsksTheNodeThatRuns(t *testing.T) {
 		says   []string
 	}{
 		{200, `{"node":{"id":"aabbccdd","name":"n1","ready":true,"version":"v1"},"cluster":{"quorum":false,"reason":"n2 is \u001b[31mmissing","members":[{"id":"aabbccdd"}]}}`, 1,
-			[]string{"n1 (aabbccdd) runs and is ready, v1", "held by the node that runs", "wrong    agreement: settings cannot be changed: n2 is", "tandem cluster recover"}},
-		{401, `{"error":{"message":"a key is needed"}}`, 0, []string{"warning  node: something answers at ", "a key is needed", "--api-key", "warning  port of --listen: ", "probably by the node"}},
-		{200, `{}`, 1, []string{"it is no node of tandem", "wrong    port of --listen: another program has"}},
-		{200, `<html>`, 1, []string{"something answers at "}},
+			[]string{"n1 (aabbccdd) is running and ready, v1", "held by the running node", "wrong    Raft: settings cannot be changed: n2 is", "tandem cluster recover"}},
+		{401, `{"error":{"message":"a key is needed"}}`, 0, []string{"warning  node: a server responds at ", "a key is needed", "--api-key", "warning  port of --listen: ", "probably by the node"}},
+		{200, `{}`, 1, []string{"it is not a tandem node", "wrong    port of --listen: another process uses"}},
+		{200, `<html>`, 1, []string{"a server responds at "}},
 	} {
 		answer, status = tt.answer, tt.status
 		code, out, errs := run(t, at, "doctor")

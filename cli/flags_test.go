@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -15,29 +16,31 @@ import (
 	"tandem/node"
 )
 
+var update = flag.Bool("update", false, "rewrite docs/flags.md and testdata")
+
 // flagsPage is docs/flags.md, from the commands that the program has.
 func flagsPage() string {
 	var b strings.Builder
 	b.WriteString("<!-- made by `go test ./cli -run Flags -update` -->\n# Settings and commands\n\n" +
 		"Every setting is a flag, an environment variable and a key of the YAML file that `--config` names (the flag's name). " +
-		"Flags win over the environment, that over the file. `tandem config` shows each value and where it came from. " +
-		"A bad value is reported with what is allowed, with exit status 2, and nothing is started.\n\n" +
-		"## Settings\n| flag | environment | default | |\n|---|---|---|---|\n")
+		"Flags override the environment, which overrides the file. `tandem config` shows each value and its source. " +
+		"An invalid value is reported with the allowed values and exit status 2.\n\n" +
+		"## Settings\n| flag | environment | default | description |\n|---|---|---|---|\n")
 	for _, f := range node.Flags() {
 		def := f.Default
 		switch f.Name {
 		case "name":
-			def = "the host's"
+			def = "hostname"
 		case "data-dir":
 			def = "~/.local/share/tandem"
 		}
 		usage := f.Usage
 		if f.List {
-			usage += "; may be repeated, or joined by commas"
+			usage += "; repeatable or comma-separated"
 		}
 		fmt.Fprintf(&b, "| `--%s %s` | `%s` | %s | %s |\n", f.Name, cell(f.Arg), f.Env, code(def), cell(usage))
 	}
-	b.WriteString("\n## Commands\nWithout a command, `tandem` is `tandem serve`. Exit status: 0, 1 for a failure, 2 for a command line that cannot be used.\n")
+	b.WriteString("\n## Commands\nWithout a command, `tandem` is `tandem serve`. Exit status: 0 on success, 1 on failure, 2 on a usage error.\n")
 	describeCommands(&b, newRoot(Env{}))
 	return b.String()
 }
@@ -51,7 +54,7 @@ func describeCommands(b *strings.Builder, parent *cobra.Command) {
 		if c.Long != "" {
 			fmt.Fprintf(b, "\n%s\n", c.Long)
 		}
-		head := "\n| flag | default | |\n|---|---|---|\n"
+		head := "\n| flag | default | description |\n|---|---|---|\n"
 		c.LocalNonPersistentFlags().VisitAll(func(f *pflag.Flag) {
 			if f.Name == "help" {
 				return
@@ -133,7 +136,7 @@ func TestPagesNameSettingsThatExist(t *testing.T) {
 }
 
 // settingNames are flags that begin a piece of code, and variables.
-var settingNames = regexp.MustCompile("`(--[a-z][a-z-]*)|\\b(NODE_[A-Z_]+)\\b")
+var settingNames = regexp.MustCompile("`(--[a-z][a-z0-9-]*)|\\b(NODE_[A-Z_]+)\\b")
 
 func unknownSettings(text string, known map[string]bool) []string {
 	var out []string

@@ -12,7 +12,7 @@ import (
 // keysCommand is `keys` with its subcommands, all of which talk to the running node.
 func (a *app) keysCommand() *cobra.Command {
 	var asJSON bool
-	cmd := &cobra.Command{Use: "keys", Short: "List the API keys of the node, without telling them, and revoke keys on all nodes", Args: noArgs,
+	cmd := &cobra.Command{Use: "keys", Short: "List API keys by name and fingerprint, or revoke them cluster-wide", Args: noArgs,
 		RunE: a.adminRun(&asJSON, func(ctx context.Context, c *client, _ []string) (any, func(io.Writer) error, error) {
 			var list struct {
 				Keys []api.KeyInfo `json:"keys"`
@@ -23,7 +23,7 @@ func (a *app) keysCommand() *cobra.Command {
 			return list.Keys, func(w io.Writer) error { return printKeys(w, list.Keys) }, nil
 		})}
 	jsonFlag(cmd, &asJSON)
-	cmd.AddCommand(a.revokeCommand("revoke", "Refuse a key on all nodes from now on, also after restarts", "%s is refused by all nodes; `tandem keys unrevoke %[1]s` ends that"),
+	cmd.AddCommand(a.revokeCommand("revoke", "Revoke a key on all nodes; this persists across restarts", "%s is revoked on all nodes; undo with `tandem keys unrevoke %[1]s`"),
 		a.revokeCommand("unrevoke", "Accept a revoked key again", "%s is accepted again"))
 	return cmd
 }
@@ -43,9 +43,9 @@ func (a *app) revokeCommand(name, short, done string) *cobra.Command {
 
 func printKeys(w io.Writer, keys []api.KeyInfo) error {
 	if len(keys) == 0 {
-		return line("the node asks for no API key: only this machine can reach it. --api-key sets one")(w)
+		return line("no API key is required: only this machine can reach the node. Set one with --api-key")(w)
 	}
-	t := newTable(w, "NAME", "FINGERPRINT", "FOR", "REQUESTS/MIN", "TOKENS/MIN", "STATE")
+	t := newTable(w, "NAME", "FINGERPRINT", "SCOPES", "REQUESTS/MIN", "TOKENS/MIN", "STATE")
 	for _, k := range keys {
 		state := "accepted"
 		if k.Revoked {

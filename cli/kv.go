@@ -21,12 +21,12 @@ const shownID = 12
 
 // kvCommand is `kv` with its subcommands, all of which talk to the running node.
 func (a *app) kvCommand() *cobra.Command {
-	cmd := &cobra.Command{Use: "kv", Short: "Show and change the kept KV blocks of the node", Args: noArgs,
-		Long: "A prefix of prompts that was computed once is kept as KV blocks, in memory and on disk.\n" +
-			"`kv ls` lists what is kept; the other commands take the beginning of an id from there.",
+	cmd := &cobra.Command{Use: "kv", Short: "Inspect and manage the node's prefix cache", Args: noArgs,
+		Long: "Prompt prefixes are cached as KV blocks in RAM and on disk.\n" +
+			"`kv ls` lists them; the other commands take its ids, which may be abbreviated.",
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() }}
-	cmd.AddCommand(a.kvListCommand(), a.kvPinCommand("pin", "Protect prefixes, and what leads to them, from eviction", true),
-		a.kvPinCommand("unpin", "End the protection of prefixes", false), a.kvEvictCommand(), a.kvVerifyCommand(), a.kvExportCommand(), a.kvImportCommand())
+	cmd.AddCommand(a.kvListCommand(), a.kvPinCommand("pin", "Protect prefixes and their ancestors from eviction", true),
+		a.kvPinCommand("unpin", "Allow pinned prefixes to be evicted again", false), a.kvEvictCommand(), a.kvVerifyCommand(), a.kvExportCommand(), a.kvImportCommand())
 	return cmd
 }
 
@@ -70,7 +70,7 @@ type kvListing struct {
 func (a *app) kvListCommand() *cobra.Command {
 	var asJSON bool
 	var limit int
-	cmd := &cobra.Command{Use: "ls", Aliases: []string{"list"}, Short: "List the kept prefixes, those used last first", Args: noArgs,
+	cmd := &cobra.Command{Use: "ls", Aliases: []string{"list"}, Short: "List cached prefixes, most recently used first", Args: noArgs,
 		RunE: a.adminRun(&asJSON, func(ctx context.Context, c *client, _ []string) (any, func(io.Writer) error, error) {
 			if limit < 1 || limit > api.MaxKVPrefixes {
 				return nil, nil, usageError{fmt.Errorf("--limit: %d; allowed: 1 to %d", limit, api.MaxKVPrefixes)}
@@ -86,44 +86,44 @@ func (a *app) kvListCommand() *cobra.Command {
 			}
 			return l, func(w io.Writer) error { return printKV(w, l) }, nil
 		})}
-	cmd.Flags().IntVar(&limit, "limit", 50, "most prefixes to list")
+	cmd.Flags().IntVar(&limit, "limit", 50, "maximum number of prefixes to list")
 	return jsonFlag(cmd, &asJSON)
 }
 
 func printKV(out io.Writer, l kvListing) error {
 	s := l.State
 	if !s.Enabled {
-		return line("nothing is kept: %s", s.Reason)(out)
+		return line("the prefix cache is disabled: %s", s.Reason)(out)
 	}
 	fmt.Fprintf(out, "memory: %s of %s", size(s.RAM.Bytes), size(s.RAM.Budget))
 	if s.Disk.Budget > 0 {
 		fmt.Fprintf(out, "; disk: %s of %s", size(s.Disk.Bytes), size(s.Disk.Budget))
 	}
 	if s.Queue.Blocks > 0 {
-		fmt.Fprintf(out, "; %d blocks wait to be written", s.Queue.Blocks)
+		fmt.Fprintf(out, "; %d blocks queued for writing", s.Queue.Blocks)
 	}
-	fmt.Fprintf(out, "\nspared since the start: %s tokens", humanize.Comma(s.TokensSpared))
+	fmt.Fprintf(out, "\nsaved since startup: %s tokens", humanize.Comma(s.TokensSpared))
 	if s.SecondsSpared > 0 {
-		fmt.Fprintf(out, ", about %s of computing", aboutSeconds(s.SecondsSpared))
+		fmt.Fprintf(out, ", about %s of prefill", aboutSeconds(s.SecondsSpared))
 	}
 	fmt.Fprintln(out)
 	switch {
 	case s.DiskFull:
 		fmt.Fprintln(out, "the disk is full: blocks stay in memory only")
 	case s.DiskFailing:
-		fmt.Fprintln(out, "writing to disk fails: blocks stay in memory only; the log says why")
+		fmt.Fprintln(out, "disk writes are failing: blocks stay in memory only; see the log")
 	}
 	if c := s.Checks; c.Done > 0 {
-		fmt.Fprintf(out, "computed once more: %d restored prompts, of which %d had another text; largest difference %.6f\n", c.Done, c.Different, c.LargestDifference)
+		fmt.Fprintf(out, "recomputed: %d restored prompts, %d with different output; largest difference %.6f\n", c.Done, c.Different, c.LargestDifference)
 	}
 	for _, m := range s.Models {
 		if m.Loaded && !m.Kept {
-			fmt.Fprintf(out, "nothing of %s is kept: %s\n", m.Name, m.Reason)
+			fmt.Fprintf(out, "%s is not cached: %s\n", m.Name, m.Reason)
 		}
 	}
 	fmt.Fprintln(out)
 	if len(l.Prefixes) == 0 {
-		return line("no prefix is kept yet; requests with at least one whole block of prompt fill this list")(out)
+		return line("no prefix is cached yet; a prompt must fill at least one block")(out)
 	}
 	if err := printPrefixes(out, l.Prefixes); err != nil {
 		return err
@@ -139,12 +139,12 @@ func printPrefixes(out io.Writer, prefixes []node.KVPrefix) error {
 	for _, p := range prefixes {
 		keys, words = keys || p.Key != "", words || p.Words != ""
 	}
-	head := []string{"ID", "MODEL", "FROM", "TOKENS", "MEMORY", "DISK", "USES", "SPARED", "USED", "PINNED"}
+	head := []string{"ID", "MODEL", "FROM", "TOKENS", "MEMORY", "DISK", "USES", "SAVED", "USED", "PINNED"}
 	if keys {
 		head = append(head, "KEY")
 	}
 	if words {
-		head = append(head, "WORDS")
+		head = append(head, "TEXT")
 	}
 	t := newTable(out, head...)
 	for _, p := range prefixes {
@@ -226,10 +226,10 @@ func (a *app) kvPinCommand(name, short string, pinned bool) *cobra.Command {
 
 func (a *app) kvEvictCommand() *cobra.Command {
 	var asJSON, all bool
-	cmd := &cobra.Command{Use: "evict ID... | --all", Short: "Delete prefixes and what follows them, but not what is pinned or in use", Args: exactArgs(0, 1000, "ids of prefixes, from `kv ls`"),
+	cmd := &cobra.Command{Use: "evict ID... | --all", Short: "Evict prefixes and their descendants, unless pinned or in use", Args: exactArgs(0, 1000, "ids of prefixes, from `kv ls`"),
 		RunE: a.adminRun(&asJSON, func(ctx context.Context, c *client, args []string) (any, func(io.Writer) error, error) {
 			if all == (len(args) > 0) {
-				return nil, nil, usageError{errors.New("kv evict: name ids of prefixes from `kv ls`, or say --all; not both")}
+				return nil, nil, usageError{errors.New("kv evict: pass either prefix ids from `kv ls` or --all")}
 			}
 			var total node.KVEvicted
 			evict := func(what map[string]any) error {
@@ -263,14 +263,14 @@ func (a *app) kvEvictCommand() *cobra.Command {
 func printEvicted(w io.Writer, e node.KVEvicted) error {
 	fmt.Fprintf(w, "evicted: %d blocks (%s) from memory, %d (%s) from disk\n", e.RAMBlocks, size(e.RAMBytes), e.DiskBlocks, size(e.DiskBytes))
 	if e.Kept > 0 {
-		fmt.Fprintf(w, "%d blocks stay: they are pinned or in use, or lead to such blocks; `kv unpin` ends a pin\n", e.Kept)
+		fmt.Fprintf(w, "%d blocks remain: they or their descendants are pinned or in use; see `kv unpin`\n", e.Kept)
 	}
 	return nil
 }
 
 func (a *app) kvVerifyCommand() *cobra.Command {
 	var asJSON bool
-	cmd := &cobra.Command{Use: "verify", Short: "Read and check every block; damaged ones are deleted", Args: noArgs,
+	cmd := &cobra.Command{Use: "verify", Short: "Verify every block and delete damaged ones", Args: noArgs,
 		RunE: a.adminRun(&asJSON, func(ctx context.Context, c *client, _ []string) (any, func(io.Writer) error, error) {
 			var v node.KVVerified
 			err := c.post(ctx, "/admin/kv/verify", map[string]any{}, &v)
@@ -282,7 +282,7 @@ func (a *app) kvVerifyCommand() *cobra.Command {
 func printVerified(w io.Writer, v node.KVVerified) error {
 	fmt.Fprintf(w, "verified: %d blocks in memory, %d on disk, %s; %d damaged and deleted\n", v.RAMBlocks, v.DiskBlocks, size(v.Bytes), v.Damaged)
 	if v.Missing > 0 {
-		fmt.Fprintf(w, "%d blocks were gone or could not be read\n", v.Missing)
+		fmt.Fprintf(w, "%d blocks were missing or unreadable\n", v.Missing)
 	}
 	if v.Unknown > 0 {
 		fmt.Fprintf(w, "%d blocks belong to models that this node has not loaded yet; load those and verify again\n", v.Unknown)
@@ -309,11 +309,11 @@ func (c *client) findPrefix(ctx context.Context, begin string) (foundPrefix, err
 	}
 	switch {
 	case begin == "" || len(found) == 0 && len(begin) != 2*len(node.KVPrefix{}.ID):
-		return foundPrefix{}, fmt.Errorf("%q: no kept prefix has an id that begins so; `kv ls` lists them", begin)
+		return foundPrefix{}, fmt.Errorf("%q: no cached prefix matches this id; `kv ls` lists them", begin)
 	case len(found) == 0:
 		return foundPrefix{begin, begin}, nil
 	case len(found) > 1:
-		return foundPrefix{}, fmt.Errorf("%q: %d kept prefixes have ids that begin so; give more digits", begin, len(found))
+		return foundPrefix{}, fmt.Errorf("%q: %d cached prefixes match this id; give more digits", begin, len(found))
 	}
 	return found[0], nil
 }

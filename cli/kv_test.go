@@ -99,19 +99,19 @@ func TestKVCommands(t *testing.T) {
 		asked string   // the last request
 		says  []string // on standard output
 	}{
-		{[]string{"kv", "ls"}, "GET /admin/kv/prefixes?limit=50", []string{"memory: 2.0 MiB of 1.0 GiB; disk: 1.0 MiB of 2.0 GiB; 2 blocks wait", "12,345 tokens, about 1m16s",
-			"9 restored prompts, of which 1 had another text; largest difference 0.5", "nothing of mamba is kept: recurrent layers", "aaaa99998888", "pinned", "You are a [31mhelpful", "and 1 more"}},
+		{[]string{"kv", "ls"}, "GET /admin/kv/prefixes?limit=50", []string{"memory: 2.0 MiB of 1.0 GiB; disk: 1.0 MiB of 2.0 GiB; 2 blocks queued", "12,345 tokens, about 1m16s",
+			"9 restored prompts, 1 with different output; largest difference 0.5", "mamba is not cached: recurrent layers", "aaaa99998888", "pinned", "You are a [31mhelpful", "and 1 more"}},
 		{[]string{"kv", "ls", "--limit", "5"}, "GET /admin/kv/prefixes?limit=5", nil},
 		{[]string{"kv", "pin", "aaaa9"}, `POST /admin/kv/pin {"id":"` + lastID + `"}`, []string{"pinned: " + lastID}},
 		{[]string{"kv", "unpin", "AABB"}, `POST /admin/kv/unpin {"id":"` + otherID + `"}`, []string{"unpinned: " + otherID}},
 		{[]string{"kv", "unpin", strings.Repeat("c", 32)}, `POST /admin/kv/unpin {"id":"` + strings.Repeat("c", 32) + `"}`, nil},
-		{[]string{"kv", "evict", "aaaa9"}, `POST /admin/kv/evict {"id":"` + firstID + `"}`, []string{"evicted: 4 blocks (4.0 KiB) from memory, 1 (1.0 KiB) from disk", "2 blocks stay"}},
-		{[]string{"kv", "evict", "aaaa9", "aabb"}, `POST /admin/kv/evict {"id":"` + otherID + `"}`, []string{"evicted: 8 blocks", "4 blocks stay"}},
+		{[]string{"kv", "evict", "aaaa9"}, `POST /admin/kv/evict {"id":"` + firstID + `"}`, []string{"evicted: 4 blocks (4.0 KiB) from memory, 1 (1.0 KiB) from disk", "2 blocks remain"}},
+		{[]string{"kv", "evict", "aaaa9", "aabb"}, `POST /admin/kv/evict {"id":"` + otherID + `"}`, []string{"evicted: 8 blocks", "4 blocks remain"}},
 		{[]string{"kv", "evict", "--all"}, `POST /admin/kv/evict {"all":true}`, []string{"evicted: 4 blocks"}},
 		{[]string{"kv", "verify"}, `POST /admin/kv/verify {}`, []string{"4 blocks in memory, 5 on disk, 9.0 KiB; 1 damaged", "3 blocks belong to models"}},
-		{[]string{"kv", "import", file}, `POST /admin/kv/import blocks`, []string{"imported: 4 blocks, 4.0 KiB; 1 were held", "2 blocks were passed over: they belong to models", "another --secret"}},
+		{[]string{"kv", "import", file}, `POST /admin/kv/import blocks`, []string{"imported: 4 blocks, 4.0 KiB; 1 were already cached", "2 blocks were skipped: they belong to models", "another --secret"}},
 		{[]string{"verify-kv", "--model", "m", "--tokens", "300"}, `POST /admin/kv/compare {"model":"m","tokens":300}`,
-			[]string{"300 tokens, of which 256 were restored", "1500.0 ms cold, 12.5 ms restored", "0.001250 of a log-probability", "equal, token for token"}},
+			[]string{"300 tokens, of which 256 were restored", "1500.0 ms cold, 12.5 ms restored", "0.001250 in log-probability", "equal, token for token"}},
 		{[]string{"verify-kv"}, `POST /admin/kv/compare {}`, nil},
 	} {
 		code, out, errs, asked := n.run(t, tt.args...)
@@ -144,7 +144,7 @@ func TestKVExport(t *testing.T) {
 	if info, err := os.Stat(file); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("others can read what prompts said: %v, %v", info.Mode(), err)
 	}
-	if !strings.Contains(out, "exported: 4 blocks, 4.0 KiB") || !strings.Contains(out, "1 blocks were passed over") {
+	if !strings.Contains(out, "exported: 4 blocks, 4.0 KiB") || !strings.Contains(out, "1 blocks were skipped") {
 		t.Errorf("output %q", out)
 	}
 	if code, out, errs, _ = n.run(t, "kv", "export", "-", "--json"); code != 0 || out != "the file" || !strings.Contains(errs, `"blocks": 4`) {
@@ -153,7 +153,7 @@ func TestKVExport(t *testing.T) {
 	// What broke off leaves neither a file nor a piece of one, and not the old file's end.
 	n.cut = true
 	code, _, errs, _ = n.run(t, "kv", "export", file)
-	if data, _ := os.ReadFile(file); code != 1 || string(data) != "the file" || !strings.Contains(errs, "broke off") {
+	if data, _ := os.ReadFile(file); code != 1 || string(data) != "the file" || !strings.Contains(errs, "the node aborted") {
 		t.Errorf("status %d, file %q, %s", code, data, errs)
 	}
 	if left, _ := filepath.Glob(file + "?*"); len(left) > 0 {
@@ -163,7 +163,7 @@ func TestKVExport(t *testing.T) {
 
 func TestKVFaultsSayWhatToDo(t *testing.T) {
 	n := startKVNode(t)
-	n.answers["/admin/kv/import"] = `{"error":{"message":"this is not a file that export wrote"}}`
+	n.answers["/admin/kv/import"] = `{"error":{"message":"this is not a KV export file"}}`
 	for _, tt := range []struct {
 		args []string
 		code int
@@ -172,14 +172,14 @@ func TestKVFaultsSayWhatToDo(t *testing.T) {
 		{[]string{"kv", "dance"}, 2, "--help"},
 		{[]string{"kv", "pin"}, 2, "ids of prefixes, from `kv ls`"},
 		{[]string{"kv", "evict"}, 2, "--all"},
-		{[]string{"kv", "evict", "--all", "aaaa9"}, 2, "not both"},
+		{[]string{"kv", "evict", "--all", "aaaa9"}, 2, "either prefix ids from `kv ls` or --all"},
 		{[]string{"kv", "ls", "--limit", "0"}, 2, "1 to 10000"},
 		{[]string{"kv", "pin", "ffff"}, 1, "`kv ls` lists them"},
 		{[]string{"kv", "pin", "aa"}, 1, "give more digits"},
 		{[]string{"kv", "export"}, 2, "a file"},
 		{[]string{"kv", "export", "/does/not/exist/x"}, 1, "/does/not/exist"},
 		{[]string{"kv", "import", "/does/not/exist"}, 1, "/does/not/exist"},
-		{[]string{"kv", "import", "kv_test.go"}, 1, "not a file that export wrote"},
+		{[]string{"kv", "import", "kv_test.go"}, 1, "not a KV export file"},
 		{[]string{"verify-kv", "--model", "a", "--model", "b"}, 2, "one model"},
 		{[]string{"verify-kv", "--tokens", "many"}, 2, "--tokens"},
 	} {
@@ -189,16 +189,16 @@ func TestKVFaultsSayWhatToDo(t *testing.T) {
 	}
 	n.answers["/admin/kv/import"] = `{"blocks":0,"unknown":2,"damaged":1}`
 	for _, args := range [][]string{{"kv", "import", "kv_test.go"}, {"kv", "import", "kv_test.go", "--json"}} {
-		if code, _, errs, _ := n.run(t, args...); code != 1 || !strings.Contains(errs, "none of the 3 blocks of the file was taken") {
+		if code, _, errs, _ := n.run(t, args...); code != 1 || !strings.Contains(errs, "none of the 3 blocks in the file was imported") {
 			t.Errorf("%v: status %d, %q", args, code, errs)
 		}
 	}
 	n.answers["/admin/kv"] = `{"enabled":false,"reason":"--kv-ram is 0"}`
-	if code, out, _, asked := n.run(t, "kv", "ls"); code != 0 || !strings.Contains(out, "nothing is kept: --kv-ram is 0") || asked != "GET /admin/kv" {
+	if code, out, _, asked := n.run(t, "kv", "ls"); code != 0 || !strings.Contains(out, "the prefix cache is disabled: --kv-ram is 0") || asked != "GET /admin/kv" {
 		t.Errorf("status %d, %q, asked %q", code, out, asked)
 	}
 	n.answers["/admin/kv/compare"] = `{"equal_text":false,"different_at":3,"margin":0.5,"cold_text":"a\n","restored_text":"b"}`
-	if code, out, errs, _ := n.run(t, "verify-kv"); code != 1 || !strings.Contains(out, "differs from token 4 on, where the cold one led by 0.5") || !strings.Contains(errs, "the texts differ") {
+	if code, out, errs, _ := n.run(t, "verify-kv"); code != 1 || !strings.Contains(out, "differs from token 4 on, where the cold run's margin was 0.5") || !strings.Contains(errs, "the texts differ") {
 		t.Errorf("status %d, %q, %q", code, out, errs)
 	}
 	if code, _, errs := run(t, nil, "kv", "ls"); code != 1 || !strings.Contains(errs, "start one") {

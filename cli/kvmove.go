@@ -19,8 +19,8 @@ import (
 
 func (a *app) kvExportCommand() *cobra.Command {
 	var asJSON bool
-	cmd := &cobra.Command{Use: "export FILE [ID]", Short: "Write everything that is kept, or one prefix and what follows it, to a file; - is standard output",
-		Args: exactArgs(1, 2, "a file, and the id of a prefix if not all are wanted"),
+	cmd := &cobra.Command{Use: "export FILE [ID]", Short: "Export the prefix cache, or one prefix and its descendants, to a file; - is standard output",
+		Args: exactArgs(1, 2, "a file and an optional prefix id"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c, _, err := a.config()
 			if err != nil {
@@ -39,7 +39,7 @@ func (a *app) kvExportCommand() *cobra.Command {
 			}
 			fmt.Fprintf(out, "exported: %d blocks, %s\n", e.Blocks, size(e.Bytes))
 			if e.Skipped > 0 {
-				fmt.Fprintf(out, "%d blocks were passed over: they opted out of the disk tier, are gone or damaged, or belong to models that this node has not loaded yet; load those and export again\n", e.Skipped)
+				fmt.Fprintf(out, "%d blocks were skipped: they opted out of the disk tier, are missing or damaged, or belong to models that this node has not loaded yet; load those and export again\n", e.Skipped)
 			}
 			return nil
 		}}
@@ -75,10 +75,10 @@ func (a *app) kvExport(ctx context.Context, c *client, name string, ids []string
 	p := newProgress(a.env)
 	defer p.close()
 	if _, err := io.Copy(out, p.reader(resp.Body, "exporting", c.exportSize(ctx, len(ids) == 0))); err != nil {
-		return e, fmt.Errorf("export: the node broke off: %w; its log says why", err)
+		return e, fmt.Errorf("export: the node aborted: %w; see its log", err)
 	}
 	if err := json.Unmarshal([]byte(resp.Trailer.Get("X-Tandem-KV-Result")), &e); err != nil {
-		return e, errors.New("export: the node did not say that the file is whole; try again")
+		return e, errors.New("export: the node did not confirm that the file is complete; try again")
 	}
 	if f, ok := out.(*os.File); ok && name != "-" {
 		return e, atomicfile.Commit(f, name)
@@ -106,7 +106,7 @@ func (c *client) exportSize(ctx context.Context, all bool) int64 {
 func (a *app) kvImportCommand() *cobra.Command {
 	var asJSON bool
 	var i node.KVImported
-	cmd := &cobra.Command{Use: "import FILE", Short: "Take the blocks of a file that export wrote; - is standard input", Args: exactArgs(1, 1, "a file"),
+	cmd := &cobra.Command{Use: "import FILE", Short: "Import blocks from an exported file; - is standard input", Args: exactArgs(1, 1, "a file"),
 		RunE: a.adminRun(&asJSON, func(ctx context.Context, c *client, args []string) (any, func(io.Writer) error, error) {
 			in, total := a.env.In, int64(0)
 			if args[0] != "-" {
@@ -136,7 +136,7 @@ func (a *app) kvImportCommand() *cobra.Command {
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		err := take(cmd, args)
 		if passed := i.Unknown + i.Orphans + i.Damaged + i.NoRoom; err == nil && i.Blocks+i.Held == 0 && passed > 0 {
-			err = fmt.Errorf("none of the %d blocks of the file was taken", passed)
+			err = fmt.Errorf("none of the %d blocks in the file was imported", passed)
 		}
 		return err
 	}
@@ -144,18 +144,18 @@ func (a *app) kvImportCommand() *cobra.Command {
 }
 
 func printImported(w io.Writer, i node.KVImported) error {
-	fmt.Fprintf(w, "imported: %d blocks, %s; %d were held already\n", i.Blocks, size(i.Bytes), i.Held)
+	fmt.Fprintf(w, "imported: %d blocks, %s; %d were already cached\n", i.Blocks, size(i.Bytes), i.Held)
 	for _, left := range []struct {
 		blocks int
 		why    string
 	}{
 		{i.Unknown, "belong to models that this node has not loaded yet: send a request to the model and import again"},
-		{i.Orphans, "go on from blocks that are not here: export what leads to them, too"},
+		{i.Orphans, "depend on missing blocks: export their ancestors too"},
 		{i.Damaged, "are damaged, or were made with another --secret"},
-		{i.NoRoom, "found no memory: give the node more --kv-ram"},
+		{i.NoRoom, "did not fit in memory: raise --kv-ram"},
 	} {
 		if left.blocks > 0 {
-			fmt.Fprintf(w, "%d blocks were passed over: they %s\n", left.blocks, left.why)
+			fmt.Fprintf(w, "%d blocks were skipped: they %s\n", left.blocks, left.why)
 		}
 	}
 	return nil

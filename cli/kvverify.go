@@ -16,15 +16,15 @@ func (a *app) verifyKVCommand() *cobra.Command {
 	var asJSON bool
 	var tokens int
 	var out node.KVComparison
-	cmd := &cobra.Command{Use: "verify-kv", Short: "Compute a prompt cold and from kept blocks, and compare what follows", Args: noArgs,
-		Long: "verify-kv lets the running node compute a made-up prompt twice: every token of it, and from the blocks of the first time.\n" +
-			"It prints the largest difference of a log-probability over the tokens that follow. It ends with 1 if the greedy texts differ.\n" +
-			"--model names the model; without it the node's default one is checked.",
+	cmd := &cobra.Command{Use: "verify-kv", Short: "Compare the output of a cold prefill with that from the prefix cache", Args: noArgs,
+		Long: "verify-kv runs a synthetic prompt twice on the running node: cold, then restored from the prefix cache.\n" +
+			"It prints the largest log-probability difference in the output, and exits with status 1 if the greedy texts differ.\n" +
+			"--model selects a model other than the node's default.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			err := a.adminRun(&asJSON, func(ctx context.Context, c *client, _ []string) (any, func(io.Writer) error, error) {
 				request := map[string]any{}
 				if model := a.flags["model"]; len(model) > 1 {
-					return nil, nil, usageError{errors.New("verify-kv: --model is there more than once; allowed: one model")}
+					return nil, nil, usageError{errors.New("verify-kv: --model is given more than once; allowed: one model")}
 				} else if len(model) == 1 {
 					request["model"] = model[0]
 				}
@@ -39,7 +39,7 @@ func (a *app) verifyKVCommand() *cobra.Command {
 			}
 			return err
 		}}
-	cmd.Flags().IntVar(&tokens, "tokens", 0, "tokens of the prompt; 0 is 1024, or what fits")
+	cmd.Flags().IntVar(&tokens, "tokens", 0, "prompt length in tokens; 0 is 1024, or as many as fit")
 	return jsonFlag(cmd, &asJSON)
 }
 
@@ -47,12 +47,12 @@ func printComparison(w io.Writer, c node.KVComparison) error {
 	t := newTable(w, "model", c.Model)
 	t.row("prompt", fmt.Sprintf("%d tokens, of which %d were restored", c.PromptTokens, c.RestoredTokens))
 	t.row("first token", fmt.Sprintf("%s cold, %s restored", milliseconds(c.ColdSeconds), milliseconds(c.RestoredSeconds)))
-	t.row("compared", fmt.Sprintf("%d positions, the most likely tokens of each", c.Positions))
-	t.row("largest difference", fmt.Sprintf("%.6f of a log-probability", c.LargestDifference))
+	t.row("compared", fmt.Sprintf("top tokens at %d positions", c.Positions))
+	t.row("largest difference", fmt.Sprintf("%.6f in log-probability", c.LargestDifference))
 	if c.EqualText {
 		t.row("greedy text", "equal, token for token")
 	} else {
-		t.row("greedy text", fmt.Sprintf("differs from token %d on, where the cold one led by %.6f", c.DifferentAt+1, c.Margin))
+		t.row("greedy text", fmt.Sprintf("differs from token %d on, where the cold run's margin was %.6f", c.DifferentAt+1, c.Margin))
 		t.row("  cold", fmt.Sprintf("%q", c.ColdText))
 		t.row("  restored", fmt.Sprintf("%q", c.RestoredText))
 	}

@@ -20,7 +20,7 @@ import (
 
 func (a *app) pullCommand() *cobra.Command {
 	var all, asJSON bool
-	cmd := &cobra.Command{Use: "pull REF", Short: "Get a model: name:tag, hf.co/org/repo[:quant], an https URL, a .gguf file, a folder with safetensors",
+	cmd := &cobra.Command{Use: "pull REF", Short: "Download or import a model: name:tag, hf.co/org/repo[:quant], an https URL, a .gguf file, a safetensors directory",
 		Args: exactArgs(1, 1, "one model reference"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c, _, err := a.config()
@@ -50,8 +50,8 @@ func (a *app) pullCommand() *cobra.Command {
 			}
 			return a.spread(cmd.Context(), c, node.ModelName(args[0]), asJSON)
 		}}
-	cmd.Flags().BoolVar(&all, "all", false, "give it to all nodes of the cluster, also to those that join later")
-	return withUsage(jsonFlag(cmd, &asJSON), "json", "print the progress as JSON, one object a line")
+	cmd.Flags().BoolVar(&all, "all", false, "pull on all nodes, including those that join later")
+	return withUsage(jsonFlag(cmd, &asJSON), "json", "print progress as JSON, one object per line")
 }
 
 // showJSON prints progress for programs.
@@ -70,7 +70,7 @@ func (a *app) spread(ctx context.Context, c node.Config, model string, asJSON bo
 	if err := newClient(c).post(ctx, "/admin/cluster/spread", map[string]any{"model": model}, &to); err != nil {
 		return err
 	}
-	return a.printSpread(to, asJSON, "%s has it, after %.1f s\n", "%s did not get it: %s\n")
+	return a.printSpread(to, asJSON, "%s: pulled in %.1f s\n", "%s: pull failed: %s\n")
 }
 
 // printSpread tells how it went on each node.
@@ -96,7 +96,7 @@ func (a *app) printSpread(to []node.SpreadTo, asJSON bool, well, failure string)
 		}
 	}
 	if failed > 0 {
-		return fmt.Errorf("it failed on %d of %d nodes", failed, len(to))
+		return fmt.Errorf("failed on %d of %d nodes", failed, len(to))
 	}
 	return nil
 }
@@ -161,7 +161,7 @@ func (a *app) models(ctx context.Context, c node.Config) (models []api.Model, er
 
 func (a *app) modelsCommand() *cobra.Command {
 	var asJSON, quiet bool
-	cmd := &cobra.Command{Use: "models", Aliases: []string{"list", "ls"}, Short: "List the models that the running node can use; without one, those on this machine", Args: noArgs,
+	cmd := &cobra.Command{Use: "models", Aliases: []string{"list", "ls"}, Short: "List the running node's models, or this machine's if no node is running", Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c, _, err := a.config()
 			if err != nil {
@@ -193,7 +193,7 @@ func (a *app) modelsCommand() *cobra.Command {
 
 func (a *app) removeCommand() *cobra.Command {
 	var all, asJSON bool
-	cmd := &cobra.Command{Use: "rm NAME", Short: "Delete a model from the data folder", Args: exactArgs(1, 1, "one model name"), ValidArgsFunction: a.completeModels,
+	cmd := &cobra.Command{Use: "rm NAME", Short: "Delete a model from the data directory", Args: exactArgs(1, 1, "one model name"), ValidArgsFunction: a.completeModels,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c, _, err := a.config()
 			if err != nil {
@@ -204,7 +204,7 @@ func (a *app) removeCommand() *cobra.Command {
 				if err := newClient(c).post(cmd.Context(), "/admin/cluster/withdraw", map[string]any{"model": args[0]}, &from); err != nil {
 					return err
 				}
-				return a.printSpread(from, asJSON, "%s does not have it any more, after %.1f s\n", "%s did not delete it: %s\n")
+				return a.printSpread(from, asJSON, "%s: deleted in %.1f s\n", "%s: delete failed: %s\n")
 			}
 			resp, err := newClient(c).do(cmd.Context(), http.MethodDelete, "/api/delete", map[string]any{"model": args[0]})
 			switch {
@@ -218,7 +218,7 @@ func (a *app) removeCommand() *cobra.Command {
 			}
 			return printJSON(a.env.Out, map[string]string{"removed": args[0]})
 		}}
-	cmd.Flags().BoolVar(&all, "all", false, "delete it on all nodes of the cluster; those that join later do not get it any more")
+	cmd.Flags().BoolVar(&all, "all", false, "delete on all nodes, and stop replicating to nodes that join later")
 	return jsonFlag(cmd, &asJSON)
 }
 

@@ -80,7 +80,7 @@ func (n *notifier) run(ctx context.Context, served *node.Node) {
 			s, _ := served.Status(context.Background()).(node.Status)
 			n.send("WATCHDOG=1", "STATUS="+state(s))
 		case <-stop:
-			n.send("STOPPING=1", "STATUS=finishing what runs")
+			n.send("STOPPING=1", "STATUS=finishing running requests")
 			stop = nil
 		case <-served.Closed():
 			return

@@ -17,7 +17,7 @@ import (
 // clusterPlanCommand is `cluster plan`: the roles, and why they are as they are.
 func (a *app) clusterPlanCommand() *cobra.Command {
 	var asJSON bool
-	cmd := &cobra.Command{Use: "plan", Short: "Show which node has which role, why, and what is expected of it", Args: noArgs,
+	cmd := &cobra.Command{Use: "plan", Short: "Show each node's role with the planner's reasons and forecast", Args: noArgs,
 		RunE: a.adminRun(&asJSON, func(ctx context.Context, c *client, _ []string) (any, func(io.Writer) error, error) {
 			var s node.Status
 			if err := c.get(ctx, "/admin/status", &s); err != nil {
@@ -37,7 +37,7 @@ func printPlan(out io.Writer, s node.Status) error {
 		fmt.Fprintf(out, "%s is %s: %s\n", s.Node.Name, p.Role, p.RoleWhy)
 	}
 	if says := p.Says; says != nil {
-		fmt.Fprintf(out, "\n%s, which leads, at %s:\n", says.Leader, says.Time.Local().Format(time.TimeOnly))
+		fmt.Fprintf(out, "\nleader %s at %s:\n", says.Leader, says.Time.Local().Format(time.TimeOnly))
 		for _, r := range says.Reasons {
 			fmt.Fprintf(out, "  %s\n", r)
 		}
@@ -45,12 +45,12 @@ func printPlan(out io.Writer, s node.Status) error {
 			fmt.Fprintf(out, "  advice: %s\n", planWords(says.Advice, ""))
 		}
 		if f := says.Forecast; f.RequestsPerSecond > 0 {
-			fmt.Fprintf(out, "  forecast (%s): %.2f requests/s of %.0f prompt tokens, %.0f of them kept, and %.0f answer tokens; %.0f ms to the first token, %.0f ms a token, %.0f %% busy\n",
+			fmt.Fprintf(out, "  forecast (%s): %.2f requests/s of %.0f prompt tokens (%.0f cached) and %.0f output tokens; TTFT %.0f ms, ITL %.0f ms, %.0f%% utilization\n",
 				f.Predictor, f.RequestsPerSecond, f.PromptTokens, f.CachedTokens, f.AnswerTokens, f.TTFTMs, f.ITLMs, f.Utilisation*100)
 		}
 	}
 	if e := p.Estimator; e.Requests > 0 {
-		fmt.Fprintf(out, "\nexpected times to the first token missed by %.0f ms (median), %.0f ms (p90), over %d requests placed by %s\n", e.P50Ms, e.P90Ms, e.Requests, s.Node.Name)
+		fmt.Fprintf(out, "\nTTFT estimate error: %.0f ms (median), %.0f ms (p90), over %d requests routed by %s\n", e.P50Ms, e.P90Ms, e.Requests, s.Node.Name)
 	}
 	if len(p.History) == 0 {
 		return nil
@@ -81,7 +81,7 @@ func planWords(roles map[string]string, reason string) string {
 
 // selfBench waits until the node has measured its model.
 func (s *benchNode) selfBench(ctx context.Context) (node.ModelRates, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, 5*time.Minute, fmt.Errorf("the node did not measure its model within 5 minutes"))
+	ctx, cancel := context.WithTimeoutCause(ctx, 5*time.Minute, fmt.Errorf("the self-benchmark did not finish within 5 minutes"))
 	defer cancel()
 	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()
@@ -114,8 +114,8 @@ func printRates(out io.Writer, r node.ModelRates, outlook []node.Outlook) error 
 		t.row("decode", fmt.Sprintf("%d streams", p.Streams), fmt.Sprint(p.Context), fmt.Sprintf("%.1f tokens/s", float64(p.Streams)*1000/p.Ms))
 	}
 	if r.Import > 0 {
-		t.row("import of KV", "", "", fmt.Sprintf("%.2f GB/s", r.Import/1e9))
-		t.row("export of KV", "", "", fmt.Sprintf("%.2f GB/s", r.Export/1e9))
+		t.row("KV import", "", "", fmt.Sprintf("%.2f GB/s", r.Import/1e9))
+		t.row("KV export", "", "", fmt.Sprintf("%.2f GB/s", r.Export/1e9))
 	}
 	if err := t.flush(); err != nil {
 		return err
@@ -123,8 +123,8 @@ func printRates(out io.Writer, r node.ModelRates, outlook []node.Outlook) error 
 	if len(outlook) == 0 {
 		return nil
 	}
-	fmt.Fprintf(out, "\nestimates of the cost model, nothing was measured: a prompt of %d tokens until its first token, with an equal box beside this one\n", outlook[0].Tokens)
-	t = newTable(out, "WIRE", "COMPUTED HERE", "COMPUTED THERE", "FETCHED FROM THERE", "SO IT IS")
+	fmt.Fprintf(out, "\ncost model estimates, not measured: TTFT for a prompt of %d tokens, with an identical second node\n", outlook[0].Tokens)
+	t = newTable(out, "LINK", "LOCAL PREFILL", "REMOTE PREFILL", "KV FETCH", "CHOICE")
 	ms := func(v float64) string { return fmt.Sprintf("%.0f ms", v) }
 	for _, o := range outlook {
 		t.row(o.Wire, ms(o.LocalMs), ms(o.RemoteMs), ms(o.FetchedMs), o.Choice)

@@ -23,7 +23,7 @@ func (a *app) runCommand() *cobra.Command {
 	var system string
 	var asJSON bool
 	var images []string
-	cmd := &cobra.Command{Use: "run [MODEL] [PROMPT...]", Short: "Chat in the terminal; with a prompt, answer it and end", ValidArgsFunction: a.completeModels,
+	cmd := &cobra.Command{Use: "run [MODEL] [PROMPT...]", Short: "Chat in the terminal; with a prompt, print the response and exit", ValidArgsFunction: a.completeModels,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c, _, err := a.config()
 			if err != nil {
@@ -62,7 +62,7 @@ func (a *app) runCommand() *cobra.Command {
 		}}
 	cmd.Flags().StringVar(&system, "system", "", "system prompt")
 	cmd.Flags().StringArrayVar(&images, "image", nil, "image file to send with the first prompt; repeatable")
-	return withUsage(jsonFlag(cmd, &asJSON), "json", "print the answer of the API to PROMPT as JSON")
+	return withUsage(jsonFlag(cmd, &asJSON), "json", "print the API response to PROMPT as JSON")
 }
 
 // askJSON prints the whole answer of the API to one question.
@@ -236,7 +236,7 @@ func (c *conversation) ask(ctx context.Context, question string) error {
 	}
 	c.messages = append(messages, chatMessage{Role: "assistant", Content: answer.String()})
 	if rest := time.Since(start) - first; tokens > 1 && rest > 0 {
-		fmt.Fprintf(c.out, "[%d tokens, first after %d ms, %.1f tokens/s]\n", tokens, first.Milliseconds(), float64(tokens-1)/rest.Seconds())
+		fmt.Fprintf(c.out, "[%d tokens, TTFT %d ms, %.1f tokens/s]\n", tokens, first.Milliseconds(), float64(tokens-1)/rest.Seconds())
 	}
 	return nil
 }
@@ -245,7 +245,7 @@ func (c *conversation) ask(ctx context.Context, question string) error {
 // it goes on after a question that failed; a script learns of it.
 func (a *app) converse(ctx context.Context, c *conversation) error {
 	read, terminal := a.lineReader()
-	fmt.Fprintf(c.out, "Chat with %s; /bye ends it, /clear forgets it.\n", c.model)
+	fmt.Fprintf(c.out, "Chat with %s; /bye exits, /clear resets the conversation.\n", c.model)
 	for {
 		line, err := read(ctx)
 		if err != nil || strings.TrimSpace(line) == "/bye" {

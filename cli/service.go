@@ -56,8 +56,8 @@ func (s *service) installedOr(other *service) *service {
 
 func (a *app) serviceCommand() *cobra.Command {
 	cmd := &cobra.Command{Use: "service", Short: "Run the node as a systemd service: install, status, uninstall", Args: noArgs,
-		Long: "The service starts with the machine, or with the user's session, and again when it fails. When it is stopped, answers that run get 30 s to finish.\n" +
-			"As root it is one of the machine, with a user of its own and its data in /var/lib/tandem; else, or with --user, one of the user.",
+		Long: "The service starts at boot, or with the user's session, and restarts on failure. When it stops, running requests get 30 s to finish.\n" +
+			"As root this is a system service with its own user and its data in /var/lib/tandem; otherwise, or with --user, it is a user service.",
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() }}
 	cmd.AddCommand(a.serviceInstallCommand(), a.serviceStatusCommand(), a.serviceUninstallCommand())
 	return cmd
@@ -81,7 +81,7 @@ func (a *app) newService(ofUser bool) (*service, error) {
 	if !filepath.IsAbs(s.home) {
 		home := lookup(a.env.Environ, "HOME")
 		if !filepath.IsAbs(home) {
-			return nil, errors.New("HOME is not set, so there is no place for a service of this user")
+			return nil, errors.New("HOME is not set; a user service needs it")
 		}
 		s.home = filepath.Join(home, ".config")
 	}
@@ -91,7 +91,7 @@ func (a *app) newService(ofUser bool) (*service, error) {
 
 func (a *app) serviceInstallCommand() *cobra.Command {
 	var ofUser, onlyPrint, noStart, force, asJSON bool
-	cmd := &cobra.Command{Use: "install [SETTINGS]", Short: "Install the service with the settings that are given, and start it", Args: noArgs,
+	cmd := &cobra.Command{Use: "install [SETTINGS]", Short: "Install the service with the given settings and start it", Args: noArgs,
 		Long: "Settings are taken from flags, NODE_ variables and --config, and written to a file that only the owner can read:\n" +
 			"/etc/tandem/config.yaml, or ~/.config/tandem/config.yaml. Change them there, then `systemctl restart tandem`.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -126,10 +126,10 @@ func (a *app) serviceInstallCommand() *cobra.Command {
 			}
 			return s.tell(a.env.Out, !noStart)
 		}}
-	cmd.Flags().BoolVar(&ofUser, "user", false, "a service of this user, also as root")
+	cmd.Flags().BoolVar(&ofUser, "user", false, "install a user service, even as root")
 	cmd.Flags().BoolVar(&onlyPrint, "print", false, "print the unit and change nothing")
-	cmd.Flags().BoolVar(&noStart, "no-start", false, "write the files only")
-	cmd.Flags().BoolVar(&force, "force", false, "replace settings that are there")
+	cmd.Flags().BoolVar(&noStart, "no-start", false, "write the files without starting the service")
+	cmd.Flags().BoolVar(&force, "force", false, "overwrite existing settings")
 	return jsonFlag(cmd, &asJSON)
 }
 
@@ -153,9 +153,9 @@ func (s *service) tell(w io.Writer, started bool) error {
 	if !started {
 		fmt.Fprintf(w, "start it  %s daemon-reload && %[1]s enable --now tandem\n", ctl)
 	}
-	fmt.Fprintf(w, "log       %s  (it shows the join line and, if one was made, the API key)\n", log)
+	fmt.Fprintf(w, "log       %s  (shows the join command and any generated API key)\n", log)
 	if !s.system {
-		fmt.Fprintln(w, "to let it run while you are logged out:  loginctl enable-linger")
+		fmt.Fprintln(w, "to keep it running after logout:  loginctl enable-linger")
 	}
 	return nil
 }
@@ -242,15 +242,15 @@ func (s *service) settle(given map[string][]string, home string) error {
 // check refuses settings that the unit could not keep.
 func (s *service) check(given map[string][]string) error {
 	if _, ok := given["data-dir"]; ok && s.system {
-		return errors.New("--data-dir: the service of the machine keeps its data in /var/lib/tandem, the only folder that it may write; allowed: --user, or none")
+		return errors.New("--data-dir: the system service can write only to /var/lib/tandem; omit the flag, or use --user")
 	}
 	for _, path := range slices.Concat([]string{s.executable}, given["model"], given["draft-model"], given["backends"], given["engine"]) {
 		if s.system && (strings.HasPrefix(path, "/home/") || strings.HasPrefix(path, "/root/")) {
-			return fmt.Errorf("%s: the service of the machine does not see home folders; allowed: a place that everybody may read, such as /usr/local, or --user", path)
+			return fmt.Errorf("%s: the system service cannot access home directories; use a world-readable location such as /usr/local, or --user", path)
 		}
 	}
 	if strings.ContainsAny(s.executable+s.config, " \t\n\"'\\%$") {
-		return fmt.Errorf("the path of the program or of its settings has a blank or a special character: %s, %s; install the program elsewhere, such as /usr/local/bin", s.executable, s.config)
+		return fmt.Errorf("the program or settings path contains a space or special character: %s, %s; install the program elsewhere, such as /usr/local/bin", s.executable, s.config)
 	}
 	return nil
 }
@@ -261,7 +261,7 @@ func (s *service) write(given map[string][]string, force bool) error {
 	old, err := os.ReadFile(s.config)
 	switch {
 	case err == nil && len(given) > 0 && len(old) > 0 && !bytes.Equal(old, settings) && !force:
-		return usageError{fmt.Errorf("%s has other settings already; change them there, or replace them with --force", s.config)}
+		return usageError{fmt.Errorf("%s already has different settings; edit it, or overwrite it with --force", s.config)}
 	case err == nil && len(given) == 0: // it keeps what it has
 	case err != nil && !errors.Is(err, os.ErrNotExist):
 		return err
@@ -304,7 +304,7 @@ func (s *service) text() string {
 	var b strings.Builder
 	add := func(lines ...string) { b.WriteString(strings.Join(lines, "\n") + "\n") }
 	add("# Written by `tandem service install`.",
-		"[Unit]", "Description=tandem, an LLM server made of several boxes", "Wants=network-online.target", "After=network-online.target",
+		"[Unit]", "Description=tandem, an LLM server made of several machines", "Wants=network-online.target", "After=network-online.target",
 		"StartLimitIntervalSec=300", "StartLimitBurst=10", "",
 		"[Service]", "Type=notify", "NotifyAccess=main")
 	if s.system {
@@ -316,10 +316,10 @@ func (s *service) text() string {
 	} else {
 		add("ExecStart=" + s.executable + " serve --config " + s.config)
 	}
-	add("# A bad setting (status 2) does not become good by starting again.",
+	add("# Do not restart after a configuration error (status 2).",
 		"Restart=on-failure", "RestartSec=2", "RestartPreventExitStatus=2", "WatchdogSec=60",
 		"# The node restarts an engine worker that runs out of memory.", "OOMPolicy=continue",
-		"# Answers that run get 30 s, KV blocks that are only in memory 20 s, the rest is for cancelling.",
+		"# 30 s for running requests, 20 s to flush KV blocks to disk, the rest for cancellation.",
 		"KillSignal=SIGTERM", "KillMode=mixed", "TimeoutStartSec=120", "TimeoutStopSec=120",
 		"LimitNOFILE=65536", "LimitMEMLOCK=infinity", "UMask=0077",
 		"NoNewPrivileges=yes", "LockPersonality=yes", "RestrictRealtime=yes", "RestrictSUIDSGID=yes", "SystemCallArchitectures=native",
@@ -384,7 +384,7 @@ type serviceState struct {
 
 func (a *app) serviceStatusCommand() *cobra.Command {
 	var ofUser, asJSON bool
-	cmd := &cobra.Command{Use: "status", Short: "Show whether the service is installed and runs", Args: noArgs,
+	cmd := &cobra.Command{Use: "status", Short: "Show whether the service is installed and running", Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			s, err := a.newService(ofUser)
 			if err != nil {
@@ -407,11 +407,11 @@ func (a *app) serviceStatusCommand() *cobra.Command {
 			t.row("settings", st.Config)
 			t.row("state", st.Active+" ("+st.Sub+"), "+st.Enabled)
 			t.row("since", st.Since)
-			t.row("process", fmt.Sprintf("%d, started again %d times", st.PID, st.Restarts))
+			t.row("process", fmt.Sprintf("%d, restarted %d times", st.PID, st.Restarts))
 			t.row("node", printable(st.Status))
 			return t.flush()
 		}}
-	cmd.Flags().BoolVar(&ofUser, "user", false, "the service of this user, also as root")
+	cmd.Flags().BoolVar(&ofUser, "user", false, "select the user service, even as root")
 	return jsonFlag(cmd, &asJSON)
 }
 
@@ -450,7 +450,7 @@ func (s *service) state(ctx context.Context) (serviceState, error) {
 
 func (a *app) serviceUninstallCommand() *cobra.Command {
 	var ofUser, asJSON bool
-	cmd := &cobra.Command{Use: "uninstall", Short: "Stop the service and remove its unit; settings and data stay", Args: noArgs,
+	cmd := &cobra.Command{Use: "uninstall", Short: "Stop the service and remove its unit, keeping settings and data", Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			s, err := a.newService(ofUser)
 			if err != nil {
@@ -473,8 +473,8 @@ func (a *app) serviceUninstallCommand() *cobra.Command {
 			if asJSON {
 				return printJSON(a.env.Out, map[string]string{"removed": s.unit, "kept": s.config})
 			}
-			return line("%s is removed; %s and the data folder stay", s.unit, s.config)(a.env.Out)
+			return line("removed %s; %s and the data directory remain", s.unit, s.config)(a.env.Out)
 		}}
-	cmd.Flags().BoolVar(&ofUser, "user", false, "the service of this user, also as root")
+	cmd.Flags().BoolVar(&ofUser, "user", false, "select the user service, even as root")
 	return jsonFlag(cmd, &asJSON)
 }

@@ -32,49 +32,49 @@ type simFlags struct {
 func (a *app) simCommand() *cobra.Command {
 	var f simFlags
 	d := sim.Default()
-	cmd := &cobra.Command{Use: "sim", Short: "Simulate nodes that you do not have: policies, links and roles on a trace or a made load", Args: noArgs,
-		Long: "sim runs this program's own scheduler and index over models of nodes under virtual time.\n" +
-			"One seed is one run. Figures compare ways to place requests; they promise no seconds.\n\n" +
+	cmd := &cobra.Command{Use: "sim", Short: "Simulate a cluster: compare policies, links and roles on a trace or a synthetic workload", Args: noArgs,
+		Long: "sim runs tandem's scheduler and prefix index on simulated nodes in virtual time.\n" +
+			"Runs are deterministic for a seed. Use the results to compare policies, not to predict absolute latency.\n\n" +
 			"  tandem sim --trace conversation.jsonl --nodes 8xRTX3090,2xcpu --link 10gbit --policy cost,dynamo,round-robin\n" +
 			"  tandem sim --load chat,requests=2000,rate=2 --nodes 2xRTX4090=prefill,2xRTX3090=decode --disagg always,auto --html out.html\n" +
 			"  tandem sim --tables",
 		RunE: func(cmd *cobra.Command, _ []string) error { return a.sim(cmd.Context(), &f) }}
 	fs, g := cmd.Flags(), &f.given
 	fs.SortFlags = false
-	fs.StringVar(&g.Trace, "trace", "", "a file of requests: "+strings.Join(sim.Formats(), ", "))
-	fs.StringVar(&g.Format, "format", "", "of the trace, if its first line does not show it")
-	fs.StringVar(&g.Load, "load", "", "a made load instead: "+strings.Join(sim.LoadKinds(), ", ")+"; settings follow: chat,requests=500,rate=2; + joins several (default chat)")
-	fs.StringVar(&g.Nodes, "nodes", "", "[COUNTx]DEVICE[*DEVICES][@LINK][=ROLE], by comma (default "+d.Nodes+")")
+	fs.StringVar(&g.Trace, "trace", "", "request trace file: "+strings.Join(sim.Formats(), ", "))
+	fs.StringVar(&g.Format, "format", "", "trace format, if it cannot be detected from the first line")
+	fs.StringVar(&g.Load, "load", "", "synthetic workload: "+strings.Join(sim.LoadKinds(), ", ")+"; with parameters: chat,requests=500,rate=2; + combines several (default chat)")
+	fs.StringVar(&g.Nodes, "nodes", "", "[COUNTx]DEVICE[*DEVICES][@LINK][=ROLE], comma-separated (default "+d.Nodes+")")
 	fs.StringVar(&g.Model, "model", "", "NAME[:q4_k_m|q8_0|fp8|f16][:kv8] (default "+d.Model+")")
 	fs.StringVar(&g.Stages, "stages", "", "auto, off or a number: nodes that the model is split across (default auto)")
 	fs.StringVar(&g.Link, "link", "", "line rate of each node (default "+d.Link+")")
-	fs.StringVar(&g.RTT, "rtt", "", "round trip between nodes (default "+d.RTT+")")
-	fs.StringVar(&f.policies, "policy", "", strings.Join(scheduler.PolicyNames(), ", ")+", or several by comma (default cost)")
-	fs.StringVar(&f.disagg, "disagg", "", "auto, always, never, dynamo, or several by comma (default auto)")
-	fs.StringVar(&g.Transfers, "transfers", "", "on or off: whether nodes move KV (default on)")
-	fs.IntVar(&g.Slots, "slots", 0, fmt.Sprintf("requests at once on a node (default %d)", d.Slots))
-	fs.IntVar(&g.Queue, "queue", 0, "requests that may wait on a node (default any number)")
-	fs.StringVar(&g.RAM, "ram", "", "memory of each node for kept KV (default "+d.RAM+")")
-	fs.StringVar(&g.Disk, "disk", "", "disk of each node for kept KV (default none)")
-	fs.StringVar(&g.DiskRate, "disk-rate", "", "bytes a second from that disk (default "+d.DiskRate+")")
-	fs.IntVar(&g.Entries, "entries", 0, "nodes that clients talk to (default up to 4)")
-	fs.Float64Var(&g.Speed, "speed", 0, "arrivals come so much faster (default 1)")
-	fs.IntVar(&g.Limit, "limit", 0, "only the first requests")
-	fs.Uint64Var(&g.Seed, "seed", 0, "of everything random (default 1)")
-	fs.StringVar(&g.SLO, "slo", "", "times that a request should meet: ttft=500ms,itl=50ms")
-	fs.StringVar(&g.Outages, "outages", "", "NODE:[freeze:]FROM-TO, by comma: 0:20s-60s,3:freeze:30s-45s")
-	fs.IntVar(&g.Chunk, "chunk", 0, "prompt tokens of a step beside answers (default 512)")
-	fs.BoolVar(&g.Plan, "plan", false, "the leader's planner gives roles to nodes that --nodes gives none, for the times of --slo")
-	fs.BoolVar(&g.OneWay, "one-way", false, "nodes that compute prompts for others pull nothing of them")
-	fs.StringVar(&g.Steps, "steps", "", "mixed, or apart: prompts stop the answers of a node while they are computed (default mixed)")
-	fs.IntVar(&g.BlockToken, "block-tokens", 0, "size of blocks, if the requests do not name any (default 64)")
-	fs.StringVar(&f.scenario, "scenario", "", "a file of JSON with any of these settings; flags go before")
-	fs.BoolVar(&f.goodput, "goodput", false, "search the highest rate of arrivals at which enough requests meet --slo")
-	fs.Float64Var(&f.share, "share", 0.9, "that is enough for --goodput")
-	fs.IntVar(&f.regret, "regret", 0, "for so many requests, try every node and way and tell what the choice cost")
-	fs.StringVar(&f.html, "html", "", "write a page with plots to this file")
+	fs.StringVar(&g.RTT, "rtt", "", "round-trip time between nodes (default "+d.RTT+")")
+	fs.StringVar(&f.policies, "policy", "", strings.Join(scheduler.PolicyNames(), ", ")+", or a comma-separated list (default cost)")
+	fs.StringVar(&f.disagg, "disagg", "", "auto, always, never, dynamo, or a comma-separated list (default auto)")
+	fs.StringVar(&g.Transfers, "transfers", "", "KV transfers between nodes: on or off (default on)")
+	fs.IntVar(&g.Slots, "slots", 0, fmt.Sprintf("concurrent requests per node (default %d)", d.Slots))
+	fs.IntVar(&g.Queue, "queue", 0, "maximum queued requests per node (default unlimited)")
+	fs.StringVar(&g.RAM, "ram", "", "prefix cache RAM per node (default "+d.RAM+")")
+	fs.StringVar(&g.Disk, "disk", "", "prefix cache disk space per node (default none)")
+	fs.StringVar(&g.DiskRate, "disk-rate", "", "disk read rate in bytes/s (default "+d.DiskRate+")")
+	fs.IntVar(&g.Entries, "entries", 0, "nodes that receive client requests (default up to 4)")
+	fs.Float64Var(&g.Speed, "speed", 0, "arrival rate multiplier (default 1)")
+	fs.IntVar(&g.Limit, "limit", 0, "simulate only the first N requests")
+	fs.Uint64Var(&g.Seed, "seed", 0, "random seed (default 1)")
+	fs.StringVar(&g.SLO, "slo", "", "latency targets: ttft=500ms,itl=50ms")
+	fs.StringVar(&g.Outages, "outages", "", "NODE:[freeze:]FROM-TO, comma-separated: 0:20s-60s,3:freeze:30s-45s")
+	fs.IntVar(&g.Chunk, "chunk", 0, "prefill tokens per step while other requests decode (default 512)")
+	fs.BoolVar(&g.Plan, "plan", false, "let the planner assign the roles that --nodes leaves open, aiming at --slo")
+	fs.BoolVar(&g.OneWay, "one-way", false, "prefill nodes do not fetch cached KV from other nodes")
+	fs.StringVar(&g.Steps, "steps", "", "mixed batches prefill with decode; apart pauses decode during prefill (default mixed)")
+	fs.IntVar(&g.BlockToken, "block-tokens", 0, "tokens per KV block, unless the requests specify it (default 64)")
+	fs.StringVar(&f.scenario, "scenario", "", "JSON file with any of these settings; flags take precedence")
+	fs.BoolVar(&f.goodput, "goodput", false, "find the highest arrival rate at which --share of the requests meet --slo")
+	fs.Float64Var(&f.share, "share", 0.9, "fraction of requests that must meet --slo in a --goodput search")
+	fs.IntVar(&f.regret, "regret", 0, "for N requests, try every node and KV source and report the latency lost to the scheduler's choice")
+	fs.StringVar(&f.html, "html", "", "write an HTML report with plots to this file")
 	fs.StringVar(&f.log, "write-log", "", "write the requests to this file as a request log")
-	fs.StringVar(&f.each, "each", "", "write how each request fared to this file, as CSV; of several runs the last")
+	fs.StringVar(&f.each, "each", "", "write per-request results of the last run to this CSV file")
 	fs.BoolVar(&f.json, "json", false, "print JSON")
 	fs.BoolVar(&f.tables, "tables", false, "print the tables of devices and models")
 	return cmd
@@ -120,7 +120,7 @@ func (a *app) sim(ctx context.Context, f *simFlags) error {
 		}
 	}
 	if f.html != "" {
-		report := sim.Report{Title: "node sim: " + s.Nodes + ", " + s.Model + ", " + s.Link, Command: "node " + strings.Join(a.env.Args, " "), Facts: facts(s, o), Runs: results}
+		report := sim.Report{Title: "tandem sim: " + s.Nodes + ", " + s.Model + ", " + s.Link, Command: "tandem " + strings.Join(a.env.Args, " "), Facts: facts(s, o), Runs: results}
 		if err := writeFile(f.html, report.Write); err != nil {
 			return err
 		}
@@ -142,13 +142,13 @@ func (a *app) sim(ctx context.Context, f *simFlags) error {
 			a.simPlans(r)
 		}
 	}
-	_, err = fmt.Fprintf(a.env.Err, "%d requests in %.1f s of this machine: %.0f a second%s\n", requests, took.Seconds(), float64(requests)/took.Seconds(), spent())
+	_, err = fmt.Fprintf(a.env.Err, "%d requests simulated in %.1f s: %.0f per second%s\n", requests, took.Seconds(), float64(requests)/took.Seconds(), spent())
 	return err
 }
 
 // simPlans tells when roles changed in a run, and why.
 func (a *app) simPlans(r sim.Result) {
-	fmt.Fprintf(a.env.Out, "\n%s, %s: %d plans, %d nodes changed their role, %.1f an hour\n", r.Policy, r.Disagg, len(r.Plans), r.RoleChanges, float64(r.RoleChanges)/max(r.Seconds, 1)*3600)
+	fmt.Fprintf(a.env.Out, "\n%s, %s: %d plans, %d role changes, %.1f per hour\n", r.Policy, r.Disagg, len(r.Plans), r.RoleChanges, float64(r.RoleChanges)/max(r.Seconds, 1)*3600)
 	for _, p := range r.Plans {
 		fmt.Fprintf(a.env.Out, "%9v  %s\n", time.Duration(p.At)*time.Second, p.Reason)
 	}
@@ -169,7 +169,7 @@ func spent() string {
 	user, _ := strconv.ParseFloat(fields[11], 64)
 	system, _ := strconv.ParseFloat(fields[12], 64)
 	most, _ := strconv.ParseFloat(kb[0], 64)
-	return fmt.Sprintf("; %.1f s of processors, %.0f MB of memory at most", (user+system)/ticks, most*1024/1e6)
+	return fmt.Sprintf("; %.1f s of CPU time, %.0f MB peak memory", (user+system)/ticks, most*1024/1e6)
 }
 
 // options merges flags, the file and defaults, and reads or makes the requests.
@@ -178,10 +178,10 @@ func (f *simFlags) options() (sim.Scenario, sim.Options, error) {
 	s := f.given
 	s.Policies, s.Disagg = list(f.policies), list(f.disagg)
 	if f.share <= 0 || f.share > 1 {
-		return s, none, fmt.Errorf("share: %g; allowed are more than 0, up to 1", f.share)
+		return s, none, fmt.Errorf("share: %g; allowed: more than 0, up to 1", f.share)
 	}
 	if f.regret < 0 {
-		return s, none, fmt.Errorf("regret: %d; allowed are 1 and more", f.regret)
+		return s, none, fmt.Errorf("regret: %d; allowed: 1 or more", f.regret)
 	}
 	base := sim.Default()
 	if f.scenario != "" {
@@ -201,7 +201,7 @@ func (f *simFlags) options() (sim.Scenario, sim.Options, error) {
 		s.Trace = "" // the one of the file does not count then
 	}
 	if f.given.Trace != "" && f.given.Load != "" {
-		return s, none, errors.New("trace, load: one of them; the other says where requests come from, too")
+		return s, none, errors.New("trace, load: use only one of them")
 	}
 	arrivals, blockTokens, err := requests(&s)
 	if err != nil {
@@ -272,7 +272,7 @@ func (a *app) simGoodput(ctx context.Context, f *simFlags, s sim.Scenario, o sim
 	if f.json {
 		return printJSON(a.env.Out, found)
 	}
-	t := newTable(a.env.Out, "POLICY", "DISAGG", "REQUESTS/S", "A NODE", "SLO MET %", "TTFT P90", "ITL P90", "ANSWER TOKENS/S")
+	t := newTable(a.env.Out, "POLICY", "DISAGG", "REQUESTS/S", "PER NODE", "SLO MET %", "TTFT P90", "ITL P90", "OUTPUT TOKENS/S")
 	for _, g := range found {
 		t.row(g.At.Policy, g.At.Disagg, fmt.Sprintf("%.3f", g.Rate), fmt.Sprintf("%.3f", g.Rate/float64(len(o.Nodes))), fmt.Sprintf("%.1f", 100*g.At.Met),
 			g.At.TTFT.P90.Round(time.Millisecond).String(), g.At.ITL.P90.Round(100*time.Microsecond).String(), fmt.Sprintf("%.0f", g.At.TokenRate))
@@ -293,7 +293,7 @@ func (a *app) simRegret(ctx context.Context, f *simFlags, s sim.Scenario, o sim.
 	if f.json {
 		return printJSON(a.env.Out, found)
 	}
-	t := newTable(a.env.Out, "POLICY", "DISAGG", "DECISIONS", "TRIED", "BEST MEAN MS", "REGRET MEAN MS", "P50", "P99", "MORE %", "WITHIN 1 MS", "WAY ONLY MEAN", "P99")
+	t := newTable(a.env.Out, "POLICY", "DISAGG", "DECISIONS", "TRIED", "BEST MEAN MS", "REGRET MEAN MS", "P50", "P99", "REGRET %", "WITHIN 1 MS", "KV SOURCE ONLY MEAN", "P99")
 	for _, r := range found {
 		t.row(r.Policy, r.Disagg, fmt.Sprint(r.Sampled), fmt.Sprint(r.Tried), fmt.Sprintf("%.0f", r.MeanBestMs), fmt.Sprintf("%.1f", r.MeanMs), fmt.Sprintf("%.1f", r.P50Ms), fmt.Sprintf("%.1f", r.P99Ms),
 			fmt.Sprintf("%.1f", 100*r.Share), fmt.Sprint(r.Best), fmt.Sprintf("%.1f", r.WayMeanMs), fmt.Sprintf("%.1f", r.WayP99Ms))
@@ -303,7 +303,7 @@ func (a *app) simRegret(ctx context.Context, f *simFlags, s sim.Scenario, o sim.
 
 // simTables prints what --nodes and --model may name.
 func (a *app) simTables() error {
-	t := newTable(a.env.Out, "DEVICE", "GB", "GB/S", "8B Q4 PROMPT/S", "8B Q4 ANSWER/S", "SOURCE")
+	t := newTable(a.env.Out, "DEVICE", "GB", "GB/S", "8B Q4 PREFILL/S", "8B Q4 DECODE/S", "SOURCE")
 	m, err := sim.FindModel("llama-3.1-8b")
 	if err != nil {
 		return err
@@ -336,9 +336,9 @@ func facts(s sim.Scenario, o sim.Options) [][2]string {
 	all := [][2]string{
 		{"Requests", fmt.Sprintf("%d, %s, speed %g", len(o.Arrivals), from, s.Speed)},
 		{"Nodes", fmt.Sprintf("%s, %d slots each", s.Nodes, s.Slots)},
-		{"Model", fmt.Sprintf("%s, %d bytes of KV a token, blocks of %d tokens", s.Model, o.BytesPerToken, o.BlockTokens)},
+		{"Model", fmt.Sprintf("%s, %d bytes of KV per token, blocks of %d tokens", s.Model, o.BytesPerToken, o.BlockTokens)},
 		{"Links", fmt.Sprintf("%s, RTT %s, transfers %s", s.Link, s.RTT, s.Transfers)},
-		{"Kept KV", fmt.Sprintf("memory %s, disk %s at %s/s, each node", s.RAM, s.Disk, s.DiskRate)},
+		{"Prefix cache", fmt.Sprintf("RAM %s, disk %s at %s/s, per node", s.RAM, s.Disk, s.DiskRate)},
 		{"SLO", s.SLO}, {"Outages", s.Outages}, {"Seed", fmt.Sprint(s.Seed)},
 	}
 	return slices.DeleteFunc(all, func(f [2]string) bool { return f[1] == "" })

@@ -14,10 +14,10 @@ func TestSimRuns(t *testing.T) {
 	args := []string{"sim", "--load", "chat,requests=60,rate=3", "--nodes", "2xRTX4090=prefill,2xRTX3090@2.5gbit,1xcpu", "--policy", "cost,random", "--disagg", "auto,dynamo", "--slo", "ttft=2s,itl=100ms",
 		"--outages", "3:5s-9s,2:freeze:4s-6s", "--html", page, "--write-log", log, "--each", each}
 	code, out, errs := run(t, nil, args...)
-	if code != 0 || strings.Count(out, "60/60") != 4 || !strings.Contains(errs, "240 requests in") {
+	if code != 0 || strings.Count(out, "60/60") != 4 || !strings.Contains(errs, "240 requests simulated in") {
 		t.Fatalf("status %d\n%s\n%s", code, out, errs)
 	}
-	if b, err := os.ReadFile(page); err != nil || !strings.Contains(string(b), "<svg") || !strings.Contains(string(b), "node sim --load chat") {
+	if b, err := os.ReadFile(page); err != nil || !strings.Contains(string(b), "<svg") || !strings.Contains(string(b), "tandem sim --load chat") {
 		t.Errorf("page of %d bytes, %v", len(b), err)
 	}
 	if b, err := os.ReadFile(each); err != nil || strings.Count(string(b), "\n") != 61 {
@@ -69,7 +69,7 @@ func TestSimRefuses(t *testing.T) {
 	}{
 		{[]string{"--nodes", "8xRTX9999"}, []string{"nodes", "RTX9999", "RTX3090"}},
 		{[]string{"--nodes", "2xRTX3090=boss"}, []string{"nodes", "boss", "prefill"}},
-		{[]string{"--nodes", "2xRTX3070", "--model", "llama-3.1-70b"}, []string{"nodes", "GB"}},
+		{[]string{"--nodes", "2xRTX3070", "--model", "llama-3.1-70b"}, []string{"nodes", "GiB of memory is missing"}},
 		{[]string{"--model", "gpt-9"}, []string{"model", "gpt-9", "llama-3.1-8b"}},
 		{[]string{"--link", "fast"}, []string{"link", "fast", "2.5gbit"}},
 		{[]string{"--policy", "best"}, []string{"policy", "best", "round-robin"}},

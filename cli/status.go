@@ -17,7 +17,7 @@ import (
 
 func (a *app) statusCommand() *cobra.Command {
 	var asJSON bool
-	cmd := &cobra.Command{Use: "status", Short: "Show what the node does", Args: noArgs,
+	cmd := &cobra.Command{Use: "status", Short: "Show the node's status", Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c, _, err := a.config()
 			if err != nil {
@@ -68,7 +68,7 @@ func printStatus(out io.Writer, s node.Status) error {
 		_, err := fmt.Fprintln(out, "no model is loaded; the first request loads one")
 		return err
 	}
-	t := newTable(out, "MODEL", "MEMORY", "SLOTS", "RUNNING", "QUEUED", "KV TOKENS", "KEPT", "UNLOADS")
+	t := newTable(out, "MODEL", "MEMORY", "SLOTS", "RUNNING", "QUEUED", "KV TOKENS", "RESIDENT", "UNLOADS")
 	for _, m := range s.Models {
 		unloads := "never"
 		if !m.Expires.IsZero() {

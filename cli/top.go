@@ -36,9 +36,9 @@ const (
 func (a *app) topCommand() *cobra.Command {
 	var asJSON bool
 	var every time.Duration
-	cmd := &cobra.Command{Use: "top", Short: "Watch the nodes, models and requests; Ctrl-C ends it", Args: noArgs,
-		Long: "top shows the state of the node that answers at --listen, of the others as it knows them, and the requests that came in there and ended lately.\n" +
-			"Where its output is no terminal it prints all that once.",
+	cmd := &cobra.Command{Use: "top", Short: "Watch nodes, models and requests; Ctrl-C exits", Args: noArgs,
+		Long: "top shows the node at --listen, its view of the other nodes, and its recently finished requests.\n" +
+			"If the output is not a terminal, it prints one snapshot.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if every < topFastest || every > topSlowest {
 				return usageError{fmt.Errorf("--every: %s; allowed: %s to %s", every, topFastest, topSlowest)}
@@ -63,7 +63,7 @@ func (a *app) topCommand() *cobra.Command {
 			}
 			return v.watch(cmd.Context(), out)
 		}}
-	cmd.Flags().DurationVar(&every, "every", time.Second, "time between two looks")
+	cmd.Flags().DurationVar(&every, "every", time.Second, "refresh interval")
 	return jsonFlag(cmd, &asJSON)
 }
 
@@ -154,7 +154,7 @@ func (v *topView) watch(ctx context.Context, out *os.File) error {
 func (v *topView) draw(out io.Writer, rows int, trouble error) error {
 	var text, screen bytes.Buffer
 	if trouble != nil {
-		fmt.Fprintf(&text, "NO ANSWER since %s: %v\n\n", v.asked.Format(time.TimeOnly), printable(trouble.Error()))
+		fmt.Fprintf(&text, "NO RESPONSE since %s: %v\n\n", v.asked.Format(time.TimeOnly), printable(trouble.Error()))
 	}
 	if err := v.print(&text); err != nil {
 		return err
@@ -179,7 +179,7 @@ func (v *topView) print(out io.Writer) error {
 		ready = "not ready: " + s.Node.Reason
 	}
 	fmt.Fprintf(out, "%s  %s  %s  %s  up %s\n", s.Node.Name, s.Node.Role, s.Node.Version, ready, seconds(s.Node.UptimeSeconds))
-	fmt.Fprintf(out, "requests %d running, %d queued   KV %s in memory, %s on disk   spared %s tokens\n\n", s.Requests.Running, s.Requests.Queued,
+	fmt.Fprintf(out, "requests %d running, %d queued   KV %s in memory, %s on disk   saved %s tokens\n\n", s.Requests.Running, s.Requests.Queued,
 		humanize.IBytes(uint64(s.KV.RAMBytes)), humanize.IBytes(uint64(s.KV.DiskBytes)), humanize.Comma(s.KV.TokensSpared))
 	models := newTable(out, "MODEL", "RUNNING", "QUEUED", "KV TOKENS", "PREFILL/S", "DECODE/S", "MEMORY")
 	for _, m := range s.Models {
@@ -192,7 +192,7 @@ func (v *topView) print(out io.Writer) error {
 	err := models.flush()
 	fmt.Fprintln(out)
 	err = errors.Join(err, printCluster(out, s))
-	requests := newTable(out, "ENDED", "MODEL", "OUTCOME", "PROMPT", "CACHED", "ANSWER", "FIRST", "TOTAL", "NODE", "REASON")
+	requests := newTable(out, "ENDED", "MODEL", "OUTCOME", "PROMPT", "CACHED", "OUTPUT", "TTFT", "TOTAL", "NODE", "REASON")
 	for i := len(v.recent.Requests) - 1; i >= 0; i-- {
 		r := v.recent.Requests[i]
 		requests.row(r.Began.Add(time.Duration(r.Seconds*float64(time.Second))).Local().Format(time.TimeOnly), r.Model, r.Outcome, fmt.Sprint(r.PromptTokens), fmt.Sprint(r.CachedTokens),

@@ -17,10 +17,9 @@ import (
 func (a *app) traceCommand() *cobra.Command {
 	var follow, asJSON bool
 	var limit int
-	cmd := &cobra.Command{Use: "trace", Short: "Print the requests that ended lately, one JSON object a line: parts, tokens, node and reason", Args: noArgs,
-		Long: "trace prints what the node that answers at --listen remembers of the requests that came in there: how long each waited, computed its prompt and its answer, " +
-			"which way its KV came and what the other ways would have taken, and why it was placed where it was.\n\n" +
-			"The lines are a request log, too: play them again on other machines, or with other rules:\n\n" +
+	cmd := &cobra.Command{Use: "trace", Short: "Print recent requests as JSON lines: timings, tokens, node and routing reason", Args: noArgs,
+		Long: "trace prints the recent requests received by the node at --listen: queue, prefill and decode times, the KV source and its alternatives, and the routing reason.\n\n" +
+			"The output is a request log, which sim can replay with other hardware or policies:\n\n" +
 			"  tandem trace > mine.jsonl\n" +
 			"  tandem sim --trace mine.jsonl --nodes 2xRTX3090,1xcpu --policy cost,random",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -37,9 +36,9 @@ func (a *app) traceCommand() *cobra.Command {
 			}
 			return t.follow(cmd.Context(), limit)
 		}}
-	cmd.Flags().IntVarP(&limit, "limit", "n", api.MaxRecentRequests, "how many of the last requests")
-	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "go on with those that end from now on")
-	return withUsage(jsonFlag(cmd, &asJSON), "json", "the default: one JSON object a line")
+	cmd.Flags().IntVarP(&limit, "limit", "n", api.MaxRecentRequests, "number of recent requests to print")
+	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "keep printing requests as they finish")
+	return withUsage(jsonFlag(cmd, &asJSON), "json", "print one JSON object per line (the default)")
 }
 
 // withUsage says something else about a flag.
@@ -101,7 +100,7 @@ func (t *tracePrinter) follow(ctx context.Context, limit int) error {
 	case ctx.Err() != nil:
 		return nil
 	case err == nil:
-		return fmt.Errorf("the node ended the stream of events: it stops, or was lost")
+		return fmt.Errorf("the event stream ended: the node is stopping or unreachable")
 	}
 	return err
 }

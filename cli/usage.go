@@ -57,7 +57,7 @@ func printUsage(cmd *cobra.Command) error {
 	}
 	err := printFlags(out, "Settings:", settings, func(f *pflag.Flag) bool { return names == nil || slices.Contains(names, f.Name) })
 	if len(names) > 0 {
-		fmt.Fprintln(out, "\n`tandem serve --help` lists all settings of a node; they are taken here, too.")
+		fmt.Fprintln(out, "\nNode settings also apply; `tandem serve --help` lists them.")
 	}
 	return err
 }

@@ -175,7 +175,7 @@ func TestTopShowsRatesAndTrouble(t *testing.T) {
 	if err := v.draw(&screen, 0, errNoNode{"http://x"}); err != nil {
 		t.Fatal(err)
 	}
-	if text := screen.String(); !strings.HasPrefix(text, screenHome+"NO ANSWER") || !strings.HasSuffix(text, screenRest) || strings.Count(text, "\n") != strings.Count(text, lineRest+"\r\n") {
+	if text := screen.String(); !strings.HasPrefix(text, screenHome+"NO RESPONSE") || !strings.HasSuffix(text, screenRest) || strings.Count(text, "\n") != strings.Count(text, lineRest+"\r\n") {
 		t.Errorf("%q", text)
 	}
 	screen.Reset()
@@ -196,7 +196,7 @@ func TestKeysCommand(t *testing.T) {
 	if code, _, errs := run(t, env, "keys", "revoke", "root"); code != 1 || !strings.Contains(errs, "is the key of this request") {
 		t.Errorf("%d, %s", code, errs)
 	}
-	if code, out, errs := run(t, env, "keys", "revoke", "app"); code != 0 || !strings.Contains(out, "app is refused") {
+	if code, out, errs := run(t, env, "keys", "revoke", "app"); code != 0 || !strings.Contains(out, "app is revoked") {
 		t.Errorf("%d, %s, %s", code, out, errs)
 	}
 	if code, out, errs := run(t, []string{"NODE_LISTEN=127.0.0.1:1"}, "__complete", "run", ""); code != 0 || !strings.Contains(out, "tandem-tiny") {

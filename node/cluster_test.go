@@ -266,7 +266,7 @@ func TestPromptsArePlacedOneByOne(t *testing.T) {
 			t.Errorf("answer %d is %q", i, a.Choices[i].Text)
 		}
 	}
-	if !strings.Contains(head.Get("X-Tandem-Reason"), "other prompts by n") {
+	if !strings.Contains(head.Get("X-Tandem-Reason"), "other prompts on n") {
 		t.Errorf("reason %q", head.Get("X-Tandem-Reason"))
 	}
 }

@@ -176,7 +176,7 @@ func TestDoctorWithoutASecretSaysWhereItIs(t *testing.T) {
 	c := settings(t, a, b, "")
 	c.DataDir = filepath.Join(t.TempDir(), "nothing")
 	r := examine(t, node.Examination{Config: c, Peer: b.GossipAddr(), PeerPort: portOf(t, linkAddr(t, b, a))})
-	r.expect(t, "secret", node.CheckWrong, "--secret-file", "the file secret of a member's data folder")
+	r.expect(t, "secret", node.CheckWrong, "--secret-file", "the file secret of a member's data directory")
 	r.expect(t, "TCP to gossip", node.CheckOK)
 }
 
@@ -197,7 +197,7 @@ func TestDoctorFindsNobody(t *testing.T) {
 	r := examine(t, node.Examination{Config: c, Peer: freePort(t), PeerPort: portOf(t, freePort(t))})
 	r.expect(t, "TCP to gossip", node.CheckWrong, "nothing listens", "start the node there")
 	r.expect(t, "TCP to peer link", node.CheckWrong, "nothing listens", "--peer")
-	r.expect(t, "UDP to peer link", node.CheckWarning, "let UDP port")
+	r.expect(t, "UDP to peer link", node.CheckWarning, "allow UDP port")
 }
 
 func TestDoctorOfANameThatIsUnknown(t *testing.T) {
@@ -221,7 +221,7 @@ func TestDoctorOfAPeerThatIsSilent(t *testing.T) {
 	c.Secret = theSecret
 	r := examine(t, node.Examination{Config: c, Peer: l.Addr().String(), PeerPort: portOf(t, l.Addr().String())})
 	r.expect(t, "TCP to gossip", node.CheckOK)
-	r.expect(t, "hello", node.CheckWrong, "not answer", "gossip port")
+	r.expect(t, "hello", node.CheckWrong, "not respond", "gossip port")
 }
 
 // A forwarder of TCP stands for a firewall that drops UDP.
@@ -232,8 +232,8 @@ func TestDoctorWhereUDPIsBlocked(t *testing.T) {
 	c.DataDir = t.TempDir()
 	r := examine(t, node.Examination{Config: c, Peer: gossip, PeerPort: portOf(t, link)})
 	r.expect(t, "hello", node.CheckOK, "n1")
-	r.expect(t, "UDP to gossip", node.CheckWarning, "let UDP port")
-	r.expect(t, "UDP to peer link", node.CheckWarning, "nothing listens on the port for UDP", "let UDP port")
+	r.expect(t, "UDP to gossip", node.CheckWarning, "allow UDP port")
+	r.expect(t, "UDP to peer link", node.CheckWarning, "nothing listens on the port for UDP", "allow UDP port")
 	r.expect(t, "peer link", node.CheckWarning, "TLS over TCP")
 	r.expect(t, "cluster", node.CheckOK)
 	if names := r.wrong(); len(names) > 0 {
@@ -279,15 +279,15 @@ func TestDoctorOfARunningNode(t *testing.T) {
 	a.Until("the nodes have a link", func(s node.Status) bool { return len(s.Cluster.Links) == 1 && s.Cluster.Links[0].Transport == "quic" })
 	r := examine(t, node.Examination{Config: c, Running: status(a)})
 	r.expect(t, "node", node.CheckOK, "n1", "ready")
-	r.expect(t, "data folder", node.CheckOK, "the node that runs has it")
+	r.expect(t, "data folder", node.CheckOK, "used by the running node")
 	for _, flag := range []string{"--listen", "--gossip", "--peer"} {
-		r.expect(t, "port of "+flag, node.CheckOK, "held by the node that runs")
+		r.expect(t, "port of "+flag, node.CheckOK, "held by the running node")
 	}
 	r.expect(t, "memory", node.CheckOK, nodetest.Model)
 	small := status(a)
 	small.KV.RAM.Budget = 4096
 	examine(t, node.Examination{Config: c, Running: small}).expect(t, "kept KV", node.CheckWarning, nodetest.Model, "--kv-ram", "--kv-disk")
-	r.expect(t, "agreement", node.CheckOK, "2 nodes vote")
+	r.expect(t, "agreement", node.CheckOK, "2 voters")
 	r.expect(t, "node n2", node.CheckOK, "QUIC")
 	if names := r.wrong(); len(names) > 0 {
 		t.Errorf("wrong: %v", names)
@@ -296,7 +296,7 @@ func TestDoctorOfARunningNode(t *testing.T) {
 
 	c.Secret = otherSecret
 	r = examine(t, node.Examination{Config: c, Running: status(a)})
-	r.expect(t, "port of --peer", node.CheckOK, "held by the node that runs")
+	r.expect(t, "port of --peer", node.CheckOK, "held by the running node")
 	if names := r.wrong(); len(names) > 0 {
 		t.Errorf("wrong: %v", names)
 	}
@@ -306,17 +306,17 @@ func TestDoctorOfARunningNode(t *testing.T) {
 	c.Secret, c.DataDir = "", t.TempDir()
 	r = examine(t, node.Examination{Config: c, Running: status(a)})
 	r.expect(t, "secret", node.CheckWarning, "--secret")
-	r.expect(t, "port of --peer", node.CheckOK, "held by the node that runs")
-	r.expect(t, "data folder", node.CheckWarning, "another folder")
+	r.expect(t, "port of --peer", node.CheckOK, "held by the running node")
+	r.expect(t, "data folder", node.CheckWarning, "a directory other than")
 }
 
 func TestDoctorBeforeAStart(t *testing.T) {
 	c := nodetest.Config(t, t.TempDir())
 	r := examine(t, node.Examination{Config: c})
-	r.expect(t, "node", node.CheckOK, "none runs")
-	r.expect(t, "data folder", node.CheckOK, "is made at the start")
-	r.expect(t, "secret", node.CheckOK, "the first start makes one")
-	r.expect(t, "port of --gossip", node.CheckOK, "any free one")
+	r.expect(t, "node", node.CheckOK, "no node is running")
+	r.expect(t, "data folder", node.CheckOK, "will be created at startup")
+	r.expect(t, "secret", node.CheckOK, "the first start generates one")
+	r.expect(t, "port of --gossip", node.CheckOK, "a free port is chosen")
 	r.expect(t, "advertised address", node.CheckWarning, "127.0.0.1", "--advertise")
 	r.expect(t, "default model", node.CheckOK, nodetest.Model, "valid")
 	r.expect(t, "memory", node.CheckOK)

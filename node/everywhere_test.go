@@ -136,7 +136,7 @@ func TestLoadElsewhereIsTold(t *testing.T) {
 	}
 	page := watch(t, nodes[0])
 	page.until("why it was unloaded is told", func(e told) bool {
-		return e.Kind == "model_unloaded" && strings.Contains(string(e.Data), "somebody asked for that")
+		return e.Kind == "model_unloaded" && strings.Contains(string(e.Data), "unload requested")
 	})
 	_, head := ask(t, nodes[0], chat("hi", `,"max_tokens":3`), 200)
 	end := page.until("it ends", func(e told) bool {
@@ -218,9 +218,9 @@ func TestAdministrationOfOtherNodes(t *testing.T) {
 		{"POST", there + "/admin/kv/pin", `{"id":"5"}`, 400, "32 hexadecimal digits"},
 		{"POST", "/admin/cluster/role", `{"role":"boss"}`, 400, "auto, hybrid, prefill, decode"},
 		{"POST", "/admin/cluster/role", `{}`, 400, "is needed"},
-		{"POST", "/admin/cluster/remove", `{"node":"` + two.ID() + `"}`, 409, "is there"},
+		{"POST", "/admin/cluster/remove", `{"node":"` + two.ID() + `"}`, 409, "is still running"},
 		{"POST", "/admin/cluster/remove", `{"node":"x"}`, 404, "not the id of a node"},
-		{"POST", "/admin/cluster/join", `{"secret":true}`, 403, "asks for no API key"},
+		{"POST", "/admin/cluster/join", `{"secret":true}`, 403, "requires no API key"},
 		{"POST", "/admin/models/load", `{"model":"unheard"}`, 404, "unheard"},
 		{"POST", "/admin/kv/fetch", `{"from":"x","id":"0123456789abcdef0123456789abcdef"}`, 404, "not the id of a node"},
 		{"POST", "/admin/kv/fetch", `{"from":"` + two.ID() + `","id":"0123456789abcdef0123456789abcdef"}`, 404, "no such block"},

@@ -128,7 +128,7 @@ func TestTakenBackWhileItIsCopied(t *testing.T) {
 	}
 	select {
 	case data := <-spread:
-		if !strings.Contains(data, "taken back") {
+		if !strings.Contains(data, "unassigned") {
 			t.Errorf("who gave it to all was told %s", data)
 		}
 	case <-time.After(10 * time.Second):
@@ -156,10 +156,10 @@ func TestModelWithoutRoom(t *testing.T) {
 		t.Fatalf("%d %s", status, data)
 	}
 	free.Store(0)
-	if status, _, data := nodes[0].Post("/admin/cluster/spread", fmt.Sprintf(`{"model":%q}`, hubModel)); status != 200 || !strings.Contains(data, "not enough room") {
+	if status, _, data := nodes[0].Post("/admin/cluster/spread", fmt.Sprintf(`{"model":%q}`, hubModel)); status != 200 || !strings.Contains(data, "not enough disk space") {
 		t.Errorf("%d %s", status, data)
 	}
-	saysProblem(nodes[1], "n2 does not have model "+hubModel, "not enough room")
+	saysProblem(nodes[1], "n2 does not have model "+hubModel, "not enough disk space")
 	free.Store(1 << 40)
 	untilHas(nodes[1], true)
 	nodes[1].Until("it has no problem any more", func(s node.Status) bool { return len(s.Cluster.Problems) == 0 })

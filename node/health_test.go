@@ -108,7 +108,7 @@ func TestReadyMeansThatRequestsAreAnswered(t *testing.T) {
 			answered <- resp.StatusCode
 		}()
 		n.Until("it is not ready", func(s node.Status) bool { return !s.Node.Ready })
-		health(t, n.URL, 503, "has made no step")
+		health(t, n.URL, 503, "has made no progress")
 		stuck.Store(false)
 		close(free)
 		if status := <-answered; status != 200 {

@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -53,7 +54,7 @@ func TestKVOutlivesTheModel(t *testing.T) {
 	if again.Choices[0].Message.Content != first.Choices[0].Message.Content {
 		t.Errorf("restored %q, computed %q", again.Choices[0].Message.Content, first.Choices[0].Message.Content)
 	}
-	if reason := head.Get("X-Tandem-Reason"); !strings.Contains(reason, "is kept") {
+	if reason := head.Get("X-Tandem-Reason"); !regexp.MustCompile(`^n1: \d+/\d+ tokens cached \([^)]+\); only node in the cluster$`).MatchString(reason) {
 		t.Errorf("reason %q", reason)
 	}
 	n.AtRest()

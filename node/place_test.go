@@ -39,14 +39,14 @@ func TestEngineThatBreaks(t *testing.T) {
 	}
 	for i := range 3 {
 		_, head := ask(t, nodes[0], chat(fmt.Sprintf("question %d", i), `,"max_tokens":2`), 200)
-		if reason := head.Get("X-Tandem-Reason"); head.Get("X-Tandem-Node") != "n2" || !strings.Contains(reason, "n1: it failed a request") {
+		if reason := head.Get("X-Tandem-Reason"); head.Get("X-Tandem-Node") != "n2" || !strings.Contains(reason, "n1: failed a request") {
 			t.Errorf("question %d: %s", i, reason)
 		}
 	}
 	broken.Store(false)
 	nodes[0].Until("it may have its turn again", func(node.Status) bool { // unless the other one is faster
 		_, head := ask(t, nodes[0], chat("are you well", `,"max_tokens":2`), 200)
-		return !strings.Contains(head.Get("X-Tandem-Reason"), "it failed a request")
+		return !strings.Contains(head.Get("X-Tandem-Reason"), "failed a request")
 	})
 	drain(t, nodes[1], nodes[0])
 	if _, head := ask(t, nodes[0], chat("are you well", `,"max_tokens":2`), 200); head.Get("X-Tandem-Node") != "n1" {
@@ -130,7 +130,7 @@ func TestModelsThatShareANode(t *testing.T) {
 	defer resp.Body.Close()
 	nodes[0].Until("requests go to the idle node", func(node.Status) bool {
 		_, head := ask(t, nodes[0], chat("next", `,"max_tokens":2`), 200)
-		return head.Get("X-Tandem-Node") == "n2" && strings.Contains(head.Get("X-Tandem-Reason"), "other models compute here")
+		return head.Get("X-Tandem-Node") == "n2" && strings.Contains(head.Get("X-Tandem-Reason"), "n1 is busy with other models")
 	})
 }
 

@@ -155,8 +155,8 @@ func TestKVFetched(t *testing.T) {
 	if got := head.Get("X-Tandem-Node"); got != b.Name || again.Usage.Details.Cached < 512 {
 		t.Errorf("%s answered with %d cached tokens: %s", got, again.Usage.Details.Cached, head.Get("X-Tandem-Reason"))
 	}
-	if !strings.Contains(head.Get("X-Tandem-Reason"), "tokens come from "+a.Name) {
-		t.Errorf("the reason does not name who had the KV: %s", head.Get("X-Tandem-Reason"))
+	if strings.Count(head.Get("X-Tandem-Reason"), "tokens fetched from "+a.Name) != 1 {
+		t.Errorf("the reason must name the KV source once: %s", head.Get("X-Tandem-Reason"))
 	}
 	a.AtRest()
 	b.AtRest()

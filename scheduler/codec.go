@@ -106,9 +106,9 @@ func checkHead(b []byte, kind byte, size int) error {
 	case len(b) < size:
 		return fmt.Errorf("index message of %d bytes: %w", len(b), io.ErrUnexpectedEOF)
 	case b[0] != codecVersion:
-		return invalid("version %d; this program reads %d: both nodes need the same release line", b[0], codecVersion)
+		return invalid("unsupported version %d (supported: %d); upgrade the older node", b[0], codecVersion)
 	case b[1] != kind:
-		return invalid("message of kind %q where %q belongs", b[1], kind)
+		return invalid("message of kind %q, expected %q", b[1], kind)
 	}
 	return nil
 }

@@ -103,7 +103,7 @@ func (e *GapError) Error() string {
 type NodesError struct{ Node member.ID }
 
 func (e *NodesError) Error() string {
-	return fmt.Sprintf("blocks of node %s are not indexed: there are %d other nodes, which is the most", e.Node.Short(), NodesMax)
+	return fmt.Sprintf("blocks of node %s are not indexed: the index is full at %d other nodes", e.Node.Short(), NodesMax)
 }
 
 // Feed numbers the events of this node.

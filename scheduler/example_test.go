@@ -36,5 +36,5 @@ func Example() {
 	}
 	index.Predict(d.Node, chain, now.Add(3*time.Second))
 	fmt.Println(d.Reason)
-	// Output: attic: 1,920 of 2,048 prompt tokens are kept there in memory; 198 ms against 2,276 ms here
+	// Output: attic: 1920/2048 tokens cached (RAM); estimated TTFT 198 ms, 2.3 s locally
 }

@@ -48,7 +48,8 @@ func Place(s State, r Request) (Decision, error) {
 		Fetch: scores[chosen].plans.list[0].fetches(), Ways: scores[chosen].plans.ways(), EstimateMs: scores[chosen].firstMs,
 		Cached: scores[chosen].Cached, Compute: r.Tokens - scores[chosen].Cached,
 	}
-	d.Reason = s.explain(&r, f, scores, chosen)
+	d.KVReason = s.kvSource(&r, &scores[chosen])
+	d.Reason = s.explain(&r, f, scores, chosen, d.KVReason)
 	d.Scores = merge(scores, f.refused)
 	return d, nil
 }
@@ -96,25 +97,25 @@ func candidates(s *State, r *Request) (field, error) {
 			}
 		case m.Context > 0 && r.Tokens >= m.Context:
 			longest = max(longest, m.Context)
-			why = fmt.Sprintf("the prompt does not fit its context of %s tokens", number(m.Context))
+			why = fmt.Sprintf("prompt exceeds its context of %s tokens", number(m.Context))
 		case n.left() > 0 && n.Mark.Kind != Full:
-			why = fmt.Sprintf("it %v %s ago", n.Mark.Kind, duration(n.Mark.Age))
+			why = fmt.Sprintf("%v %s ago", n.Mark.Kind, duration(n.Mark.Age))
 			marked = append(marked, c)
 		case m.full(&s.Tuning):
-			why = fmt.Sprintf("its queue is full (%d wait)", m.Queued+m.Sent)
+			why = fmt.Sprintf("queue full, %d waiting", m.Queued+m.Sent)
 			isFull(m.frees())
 		case n.left() > 0:
-			why = "it " + n.Mark.Kind.String()
+			why = n.Mark.Kind.String()
 			isFull(n.left())
 		case m.Faults.Paused():
 			why = m.Faults.String()
 			marked = append(marked, c)
 			f.paused = append(f.paused, n.ID)
 		case forOthers:
-			why = "it computes prompts for others"
+			why = "prefill only"
 			prefill = append(prefill, c)
 		case m.Context > 0 && r.Tokens+r.Expected > m.Context:
-			why = fmt.Sprintf("its context of %s tokens ends before the answer may", number(m.Context))
+			why = fmt.Sprintf("response may exceed its context of %s tokens", number(m.Context))
 			short = append(short, c)
 		default:
 			f.nodes = append(f.nodes, c)
@@ -155,15 +156,15 @@ func candidates(s *State, r *Request) (field, error) {
 func refusal(n *Node, m *Model, r *Request) string {
 	switch {
 	case n.State == member.Draining:
-		return "it takes no new requests"
+		return "draining"
 	case n.State == member.Left:
-		return "it has left"
+		return "left the cluster"
 	case n.State != member.Alive:
-		return "it does not answer"
+		return "not responding"
 	case slices.Contains(r.Exclude, n.ID):
-		return "it failed this request already"
+		return "excluded for this request"
 	case !m.Ready:
-		return "the model is not ready there yet"
+		return "model not ready"
 	}
 	return ""
 }

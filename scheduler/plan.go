@@ -270,13 +270,13 @@ func (p *Planner) decide(in *PlanInput, w *planWorld, throughput bool) Verdict {
 		v.propose(w, hybrid, kindOf(w.now) == split)
 	case p.failed(in, w):
 		was := w.rolesOf(p.before)
-		v.Reasons = []string{fmt.Sprintf("the plan before: the new one took %s ms to the first token and %s ms a token", milliseconds(p.trial.TTFTMs/max(1, p.trial.TTFTs)), milliseconds(p.trial.ITLMs/max(1, p.trial.ITLs)))}
+		v.Reasons = []string{fmt.Sprintf("rolled back: the new plan measured TTFT %s ms, ITL %s ms", milliseconds(p.trial.TTFTMs/max(1, p.trial.TTFTs)), milliseconds(p.trial.ITLMs/max(1, p.trial.ITLs)))}
 		v.propose(w, was, true)
 		v.Rollback = v.Change
 	case cooling:
-		v.Reasons = []string{w.describe(w.now) + ": the plan is " + age(in.Now-p.changed) + " old and stays " + age(p.cool)}
+		v.Reasons = []string{w.describe(w.now) + ": the plan is " + age(in.Now-p.changed) + " old; cooldown is " + age(p.cool)}
 	case !w.measured:
-		v.Reasons = []string{w.describe(w.now) + ": nothing was measured yet"}
+		v.Reasons = []string{w.describe(w.now) + ": no measurements yet"}
 	case d.rps == 0 || p.window().Requests == 0:
 		v.Reasons = []string{w.describe(w.now) + ": no requests to plan for"}
 	case throughput:

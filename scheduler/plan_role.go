@@ -10,14 +10,14 @@ import "tandem/cluster/member"
 // measured says that this node knows its own rates.
 func OwnRole(self member.ID, fixed member.Role, plan map[member.ID]member.Role, others []member.Member, measured bool) (role member.Role, why string) {
 	if fixed != "" {
-		return fixed, "--role says so"
+		return fixed, "set by --role"
 	}
 	role, planned := plan[self]
 	if !planned || role == member.Hybrid {
-		return member.Hybrid, "the plan gives it no other role"
+		return member.Hybrid, "the plan assigns no other role"
 	}
 	if !measured {
-		return member.Hybrid, "it has yet to measure how fast it is"
+		return member.Hybrid, "self-benchmark pending"
 	}
 	partner := member.Decode
 	if role == member.Decode {
@@ -25,8 +25,8 @@ func OwnRole(self member.ID, fixed member.Role, plan map[member.ID]member.Role, 
 	}
 	for _, m := range others {
 		if m.ID != self && m.State == member.Alive && (plan[m.ID] == partner || m.Role == partner && plan[m.ID] == "") {
-			return role, "the plan says so"
+			return role, "assigned by the plan"
 		}
 	}
-	return member.Hybrid, "no node is left that the plan gives the other part"
+	return member.Hybrid, "no node with the complementary role remains"
 }

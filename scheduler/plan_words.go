@@ -26,7 +26,7 @@ func (w *planWorld) describe(roles []member.Role) string {
 			hybrid = append(hybrid, name)
 		}
 	}
-	text := names(prefill) + " for prompts, " + names(decode) + " for answers"
+	text := names(prefill) + " for prefill, " + names(decode) + " for decode"
 	if len(hybrid) > 0 {
 		text += ", " + names(hybrid) + " for both"
 	}
@@ -51,7 +51,7 @@ func names(list []string) string {
 
 // why says what makes a plan better than the one that holds.
 func (w *planWorld) why(d demand, now, then Forecast, roles []member.Role) string {
-	text := fmt.Sprintf("%s ms to the first token and %s ms a token instead of %s ms and %s ms, at %s requests/s of %s prompt and %s answer tokens",
+	text := fmt.Sprintf("estimated TTFT %s ms and ITL %s ms instead of %s ms and %s ms, at %s requests/s of %s prompt and %s output tokens",
 		milliseconds(then.TTFTMs), milliseconds(then.ITLMs), milliseconds(now.TTFTMs), milliseconds(now.ITLMs), few(d.rps), number(int(d.prompt)), number(int(d.answer)))
 	if kindOf(roles) == allHybrid && kindOf(w.now) == split {
 		if slow := w.slowWire(d); slow != "" {
@@ -65,13 +65,13 @@ func (w *planWorld) why(d demand, now, then Forecast, roles []member.Role) strin
 func (w *planWorld) whyNot(d demand, now Forecast, other []member.Role, then Forecast, barred time.Duration) string {
 	switch {
 	case !w.in.Transfers:
-		return "KV cannot move between nodes (--kv-ram 0)"
+		return "KV transfers are disabled (--kv-ram 0)"
 	case w.in.BytesPerToken <= 0:
-		return "the KV of this model cannot move between nodes"
+		return "this model does not support KV transfers"
 	case other == nil:
-		return "there is no other plan"
+		return "no alternative plan"
 	case kindOf(w.now) == split:
-		return fmt.Sprintf("%s ms to the first token and %s ms a token; all hybrid would take %s ms and %s ms",
+		return fmt.Sprintf("estimated TTFT %s ms and ITL %s ms; all hybrid would give %s ms and %s ms",
 			milliseconds(now.TTFTMs), milliseconds(now.ITLMs), milliseconds(then.TTFTMs), milliseconds(then.ITLMs))
 	}
 	if slow := w.slowWire(d); slow != "" && then.costMs > now.costMs {
@@ -80,11 +80,11 @@ func (w *planWorld) whyNot(d demand, now Forecast, other []member.Role, then For
 	but := ""
 	switch {
 	case barred > 0:
-		but = ", but turned out worse and is not tried again for " + age(barred)
+		but = ", but measured worse and is not retried for " + age(barred)
 	case then.costMs < now.costMs:
-		but = ", which is not enough better"
+		but = ", too small a gain"
 	}
-	return fmt.Sprintf("%s ms to the first token and %s ms a token; %s would take %s ms and %s ms",
+	return fmt.Sprintf("estimated TTFT %s ms and ITL %s ms; %s would give %s ms and %s ms",
 		milliseconds(now.TTFTMs), milliseconds(now.ITLMs), w.describe(other), milliseconds(then.TTFTMs), milliseconds(then.ITLMs)) + but
 }
 
@@ -115,7 +115,7 @@ func (w *planWorld) slowWire(d demand) string {
 	if move <= compute {
 		return ""
 	}
-	return fmt.Sprintf("%s would add %s to %s %s-token prompt: its KV takes %s, computing it %s",
+	return fmt.Sprintf("%s would add %s to %s %s-token prompt: KV transfer %s, prefill %s",
 		wire(w.goodput), span(move-compute), article(int(d.compute+0.5)), number(int(d.compute+0.5)), span(move), span(compute))
 }
 
@@ -169,9 +169,9 @@ func (w *planWorld) broken() string {
 	case !planned[member.Prefill] || !planned[member.Decode]:
 		return ""
 	case !prefill:
-		return "no node is left that computes prompts for others"
+		return "no prefill node remains"
 	case !decode:
-		return "no node is left that answers with prompts of others"
+		return "no decode node remains"
 	}
 	return ""
 }
@@ -180,11 +180,11 @@ func (w *planWorld) broken() string {
 func (w *planWorld) tooFew() string {
 	switch {
 	case len(w.nodes) == 1 && len(w.frozen) > 0:
-		return "all hybrid: only " + w.nodes[0].name() + " answers"
+		return "all hybrid: only " + w.nodes[0].name() + " is responding"
 	case len(w.nodes) == 1:
 		return "all hybrid: only " + w.nodes[0].name() + " has the model"
 	}
-	return "all hybrid: no node can answer"
+	return "all hybrid: no node is available"
 }
 
 // remarks are about single nodes.
@@ -203,13 +203,13 @@ func (w *planWorld) remarks() (out []string) {
 		}
 	}
 	if len(silent) > 0 {
-		out = append(out, names(silent)+" does not report and counts for nothing")
+		out = append(out, names(silent)+": not reporting, excluded from the plan")
 	}
 	if len(guessed) > 0 {
-		out = append(out, "figures of "+names(guessed)+" are guessed from the others'")
+		out = append(out, "rates of "+names(guessed)+" are estimated from other nodes")
 	}
 	if len(slow) > 0 {
-		out = append(out, names(slow)+" has yet to take its role")
+		out = append(out, names(slow)+": role change pending")
 	}
 	return out
 }

@@ -44,7 +44,7 @@ func placeDynamo(s State, r Request) (Decision, error) {
 		prefill := float64(n.model.Waiting+n.model.SentTokens+r.Tokens) / block
 		credit := float64(h.Resident+h.Predicted) + dynamoHostCredit*float64(h.FromRAM) + dynamoDiskCredit*float64(h.FromDisk)
 		return max(0, prefill-credit) + float64(n.model.Active+r.Tokens)/block
-	}, "lowest count of blocks")
+	}, "lowest block count")
 }
 
 func placeLeastLoaded(s State, r Request) (Decision, error) {
@@ -59,7 +59,7 @@ func placeLeastLoaded(s State, r Request) (Decision, error) {
 }
 
 func placeRandom(s State, r Request) (Decision, error) {
-	return byScore("random", s, r, func(candidate, *Holding) float64 { return 0 }, "drawn")
+	return byScore("random", s, r, func(candidate, *Holding) float64 { return 0 }, "random choice")
 }
 
 func placeRoundRobin(s State, r Request) (Decision, error) {
@@ -68,7 +68,7 @@ func placeRoundRobin(s State, r Request) (Decision, error) {
 		return Decision{}, err
 	}
 	at := int(r.Number % uint64(len(f.nodes)))
-	return finish("round-robin", s, r, f, r.heldBy(f.nodes), make([]Score, len(f.nodes)), at, "in turn"), nil
+	return finish("round-robin", s, r, f, r.heldBy(f.nodes), make([]Score, len(f.nodes)), at, "next in rotation"), nil
 }
 
 // byScore takes the lowest score and draws among equals.
@@ -111,7 +111,7 @@ func finish(policy string, s State, r Request, f field, held []*Holding, scores 
 	c := &scores[chosen]
 	return Decision{
 		Node: c.Node, Source: c.Node, Policy: policy, Cached: c.Cached, Compute: r.Tokens - c.Cached,
-		Reason: fmt.Sprintf("%s: %s, of %d that can answer (policy %s)", s.name(c.Node), why, len(f.nodes), policy),
+		Reason: fmt.Sprintf("%s: %s, %d eligible (policy %s)", s.name(c.Node), why, len(f.nodes), policy),
 		Scores: merge(scores, f.refused),
 	}
 }

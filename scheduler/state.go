@@ -112,11 +112,11 @@ const (
 func (k MarkKind) String() string {
 	switch k {
 	case Refused:
-		return "could not be reached"
+		return "was unreachable"
 	case Failed:
 		return "failed a request"
 	case Full:
-		return "said that its queue is full"
+		return "reported a full queue"
 	}
 	return "no mark"
 }
@@ -171,7 +171,7 @@ func (f Faults) String() string {
 	if f.Count > 1 {
 		times = fmt.Sprintf("%d requests in a row", f.Count)
 	}
-	return fmt.Sprintf("it failed %s, the last one %s ago, and gets none for %s", times, duration(f.Age), duration(f.left()))
+	return fmt.Sprintf("failed %s %s ago, paused for %s", times, duration(f.Age), duration(f.left()))
 }
 
 // Request is what has to be placed.
@@ -260,6 +260,7 @@ type Decision struct {
 	// must.
 	Cached, Compute int
 	Reason          string
+	KVReason        string // the clause of Reason that names the KV source, if any
 	Policy          string
 	Scores          []Score // of every node that was looked at, by id
 }
@@ -308,7 +309,7 @@ type Score struct {
 type Busy struct{ RetryAfter time.Duration }
 
 func (e *Busy) Error() string {
-	return fmt.Sprintf("all nodes that answer have as many requests as they take: try again in %d s", seconds(e.RetryAfter))
+	return fmt.Sprintf("all eligible nodes are at capacity: try again in %d s", seconds(e.RetryAfter))
 }
 
 // NotReadyError says that the model is known but no node can answer with it now.
@@ -319,7 +320,7 @@ type NotReadyError struct {
 }
 
 func (e *NotReadyError) Error() string {
-	return fmt.Sprintf("no node can answer with model %.64q now (%s): try again in %d s", e.Model, e.Why, seconds(e.RetryAfter))
+	return fmt.Sprintf("no node can serve model %.64q now (%s): try again in %d s", e.Model, e.Why, seconds(e.RetryAfter))
 }
 
 // UnknownModelError says that no node has the model.
@@ -333,7 +334,7 @@ func (e *UnknownModelError) Error() string {
 type TooLongError struct{ Tokens, Max int }
 
 func (e *TooLongError) Error() string {
-	return fmt.Sprintf("the prompt has %s tokens; the most that a ready node takes is %s, one of them for the answer",
+	return fmt.Sprintf("the prompt has %s tokens; the largest context of a ready node is %s, including one output token",
 		number(e.Tokens), number(e.Max))
 }
 

@@ -19,7 +19,7 @@ var update = flag.Bool("update", false, "write what comes out into testdata")
 
 // TestTranscripts runs testdata/*.txt: lines that change the state, and "place" lines
 // that print a decision. What a decision prints is in the lines after it that begin
-// with a tab. README.txt there has the words.
+// with a tab. README.md there has the words.
 func TestTranscripts(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {
@@ -340,6 +340,7 @@ func (s *script) place(words []string) ([]string, error) {
 	if d.Cached+d.Compute != r.Tokens || d.Source != d.Node && (len(d.Fetch) != 1 || d.Fetch[0].From != d.Source || !d.Fetch[0].Made) {
 		return nil, fmt.Errorf("decision %+v does not add up", d)
 	}
+	var costs []string
 	for _, c := range d.Scores {
 		switch {
 		case c.Why != "":
@@ -347,7 +348,12 @@ func (s *script) place(words []string) ([]string, error) {
 		case scores:
 			out = append(out, fmt.Sprintf("%s: %.0f = queue %.0f + forward %.1f + fetch %.0f + prefill %.0f + decode %.0f + harm %.0f + copy %.0f%s, %d cached",
 				s.nameOf(c.Node), c.Cost, c.QueueMs, c.ForwardMs, c.FetchMs, c.PrefillMs, c.DecodeMs, c.HarmMs, c.CopyMs, others(c), c.Cached))
+		case d.Policy == "cost":
+			costs = append(costs, fmt.Sprintf("%s %.0f", s.nameOf(c.Node), c.Cost))
 		}
+	}
+	if len(costs) > 1 {
+		out = append(out, "costs: "+strings.Join(costs, ", "))
 	}
 	return out, nil
 }

@@ -443,7 +443,7 @@ func Source(s State, r Request, node member.ID) (Decision, error) {
 	if score.plans.list[0].Kind == Fetched {
 		d.Fetch = append(d.Fetch, c.others(at, d.Fetch[0])...)
 	}
-	d.Reason = s.explainWay(&r, &score)
+	d.KVReason, d.Reason = s.explainWay(&r, &score)
 	return d, nil
 }
 
@@ -472,34 +472,30 @@ func (c *costs) others(node int, f Fetch) (out []Fetch) {
 	return out
 }
 
-// explainWay says in words how a node gets a prompt, and what the other ways would
-// have cost; "" if there was no choice.
-func (s *State) explainWay(r *Request, score *Score) string {
+// explainWay names a node's KV source, alone and with the times of all alternatives; "" if
+// there was no choice. The times exclude the node's queue, so they are not TTFTs.
+func (s *State) explainWay(r *Request, score *Score) (source, reason string) {
 	if score.plans.n < 2 {
-		return ""
+		return "", ""
 	}
 	chosen := &score.plans.list[0]
-	var text string
-	switch chosen.Kind {
-	case Local:
-		text = fmt.Sprintf("the prompt is computed here in %s ms", milliseconds(chosen.Ms))
-	case Fetched:
-		text = fmt.Sprintf("%s tokens come from %s, %s ms with the rest", number(chosen.fetch.Blocks*r.BlockTokens), s.name(chosen.From), milliseconds(chosen.Ms))
-	case Remote:
-		text = fmt.Sprintf("%s computes %s tokens, %s ms with the rest", s.name(chosen.From), number(chosen.fetch.Blocks*r.BlockTokens), milliseconds(chosen.Ms))
+	source = "local prefill"
+	if chosen.Kind != Local {
+		source = s.kvSource(r, score)
 	}
+	if s.Disagg != "" && s.Disagg != DisaggAuto {
+		source += fmt.Sprintf(" (--disagg %s)", s.Disagg)
+	}
+	reason = fmt.Sprintf("%s; KV ready in %s ms", source, milliseconds(chosen.Ms))
 	for _, w := range score.plans.list[1:score.plans.n] {
 		switch w.Kind {
 		case Local:
-			text += fmt.Sprintf(", against %s ms here", milliseconds(w.Ms))
+			reason += fmt.Sprintf(", %s ms with local prefill", milliseconds(w.Ms))
 		case Fetched:
-			text += fmt.Sprintf(", against %s ms from %s", milliseconds(w.Ms), s.name(w.From))
+			reason += fmt.Sprintf(", %s ms with a fetch from %s", milliseconds(w.Ms), s.name(w.From))
 		case Remote:
-			text += fmt.Sprintf(", against %s ms by %s", milliseconds(w.Ms), s.name(w.From))
+			reason += fmt.Sprintf(", %s ms with prefill on %s", milliseconds(w.Ms), s.name(w.From))
 		}
 	}
-	if s.Disagg != "" && s.Disagg != DisaggAuto {
-		text += fmt.Sprintf(" (--disagg %s)", s.Disagg)
-	}
-	return text
+	return source, reason
 }

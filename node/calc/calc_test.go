@@ -354,7 +354,7 @@ func TestConfigFaults(t *testing.T) {
 	const head = `{"model_type":"llama","num_hidden_layers":2,"hidden_size":64,"num_attention_heads":4`
 	for _, tt := range []struct{ name, config, field, says string }{
 		{"no JSON", `{`, "config.json", "not a JSON object"},
-		{"two values", head + `} {}`, "config.json", "more after"},
+		{"two values", head + `} {}`, "config.json", "trailing data"},
 		{"too long", head + `,"x":"` + strings.Repeat("x", MaxConfigBytes) + `"}`, "config.json", "at most 1048576"},
 		{"no layers", `{"hidden_size":64}`, "num_hidden_layers", "missing"},
 		{"too many layers", `{"num_hidden_layers":5000,"hidden_size":64}`, "num_hidden_layers", "5000, allowed are whole numbers from 1 to 512"},
@@ -365,10 +365,10 @@ func TestConfigFaults(t *testing.T) {
 		{"kinds of too few layers", head + `,"layer_types":["full_attention"]}`, "layer_types", "1 elements, allowed are 2"},
 		{"a kind that is not known", head + `,"layer_types":["full_attention","dreaming"]}`, "layer_types", "dreaming"},
 		{"windows without a size", head + `,"layer_types":["full_attention","sliding_attention"]}`, "sliding_window", "missing"},
-		{"what nobody knows", head + `,"index_topk":2048}`, "index_topk", "not known here"},
+		{"what nobody knows", head + `,"index_topk":2048}`, "index_topk", "not supported"},
 		{"inside", `{"text_config":` + head + `,"num_key_value_heads":3}}`, "text_config.num_key_value_heads", "divisors"},
 		{"letters", head + `,"hybrid_override_pattern":"M?"}`, "hybrid_override_pattern", "?"},
-		{"RWKV", `{"model_type":"rwkv6","num_hidden_layers":2,"hidden_size":64}`, "model_type", "GGUF only"},
+		{"RWKV", `{"model_type":"rwkv6","num_hidden_layers":2,"hidden_size":64}`, "model_type", "only from a GGUF"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			_, err := FromConfig([]byte(tt.config))

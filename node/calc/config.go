@@ -34,7 +34,7 @@ func FromConfig(data []byte) (*Model, error) {
 		return nil, refuse("config.json", "is not a JSON object: %v", err)
 	}
 	if _, err := dec.Token(); err != io.EOF {
-		return nil, refuse("config.json", "there is more after the JSON object")
+		return nil, refuse("config.json", "has trailing data after the JSON object")
 	}
 	outer := f
 	for _, name := range inner {
@@ -155,16 +155,16 @@ func (f *fields) places(name string, layers int) []int {
 
 // unknown are fields that change what is kept, in ways that no formula here knows.
 var unknown = map[string]string{
-	"attention_hidden_size":         "RWKV is known from a GGUF only",
-	"attn_type_list":                "its linear attention is not known here",
-	"block_configs":                 "layers that differ one by one are not known here",
-	"cla_share_factor":              "layers that share keys and values are not known here",
-	"cross_attention_layers":        "cross-attention keeps what does not depend on the text",
-	"index_topk":                    "what its index of attention keeps is not known here",
-	"is_encoder_decoder":            "encoder-decoder models are not known here",
-	"linear_attn_config":            "its linear attention is not known here",
-	"per_layer_config":              "layers that differ one by one are not known here",
-	"num_key_value_heads_per_layer": "layers with unlike numbers of heads are not known here",
+	"attention_hidden_size":         "RWKV is supported only from a GGUF",
+	"attn_type_list":                "its linear attention is not supported",
+	"block_configs":                 "per-layer configurations are not supported",
+	"cla_share_factor":              "layers that share keys and values are not supported",
+	"cross_attention_layers":        "cross-attention is not supported",
+	"index_topk":                    "its attention index is not supported",
+	"is_encoder_decoder":            "encoder-decoder models are not supported",
+	"linear_attn_config":            "its linear attention is not supported",
+	"per_layer_config":              "per-layer configurations are not supported",
+	"num_key_value_heads_per_layer": "layers with different head counts are not supported",
 }
 
 // off are values with which an unknown field changes nothing.
@@ -186,7 +186,7 @@ func (f *fields) model() *Model {
 	}
 	m := &Model{Architecture: f.text("model_type"), Name: f.text("_name_or_path")}
 	if f.err == nil && strings.Contains(m.Architecture, "rwkv") {
-		f.fail("model_type", "is %.40q: RWKV is known from a GGUF only", m.Architecture)
+		f.fail("model_type", "is %.40q: RWKV is supported only from a GGUF", m.Architecture)
 	}
 	n := f.need(1, maxLayers, "num_hidden_layers", "n_layer", "num_layers", "n_layers")
 	m.Embedding = f.need(1, maxWidth, "hidden_size", "n_embd", "d_model")
@@ -239,7 +239,7 @@ func (f *fields) attention(m *Model, kinds []Kind) {
 	dim := f.first(0, 1, maxHeadDim, "head_dim", "attention_head_dim", "kv_channels")
 	if f.err == nil && dim == 0 {
 		if m.Embedding%m.Heads != 0 {
-			f.fail("head_dim", "is missing, and hidden_size %d is no multiple of the %d heads", m.Embedding, m.Heads)
+			f.fail("head_dim", "is missing, and hidden_size %d is not a multiple of the %d heads", m.Embedding, m.Heads)
 		}
 		dim = m.Embedding / m.Heads
 	}
@@ -323,7 +323,7 @@ func (f *fields) kinds(arch string, n int) []Kind {
 		for i, w := range words {
 			k, ok := layerKinds[w]
 			if !ok {
-				f.fail(listed, "has %.40q, which is not known here", w)
+				f.fail(listed, "has %.40q, which is not supported", w)
 			} else if f.err == nil {
 				kinds[i] = k
 			}

@@ -103,15 +103,15 @@ func (l Link) report(q *Question, s kvSize) LinkReport {
 	switch {
 	case n == 1:
 		r.BreakEvenTokens = &n
-		r.Verdict = "fetch: it is faster at any length"
+		r.Verdict = "fetch: faster at any length"
 	case n <= most:
 		r.BreakEvenTokens = &n
-		r.Verdict = fmt.Sprintf("fetch prompts of %d tokens and more", n)
+		r.Verdict = fmt.Sprintf("fetch prompts of %d tokens or more", n)
 	default:
-		r.Verdict = "compute: the link is slower than this box"
+		r.Verdict = "compute: the link is slower than local prefill"
 	}
 	if n > q.Tokens && n <= most {
-		r.Verdict += fmt.Sprintf("; %d tokens are computed in %s", q.Tokens, seconds(compute))
+		r.Verdict += fmt.Sprintf("; prefill of %d tokens takes %s", q.Tokens, seconds(compute))
 	}
 	return r
 }

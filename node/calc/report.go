@@ -134,7 +134,7 @@ func (q *Question) check() error {
 		}
 	}
 	if n := len(q.Memory); n > 1 && q.Boxes > 0 && q.Boxes != n {
-		faults = append(faults, refuse("memory", "is given for %d boxes; allowed: one size for all %d, or one for each", n, q.Boxes))
+		faults = append(faults, refuse("memory", "is given for %d nodes; allowed: one size for all %d, or one for each", n, q.Boxes))
 	}
 	for _, f := range faults {
 		if f != nil {
@@ -158,9 +158,9 @@ func (s kvSize) report(tokens int) KVReport {
 	r.BytesPerToken, r.BytesPerTokenLong, r.EngineBytesToken = s.perToken()
 	switch {
 	case m.count(Windowed) > 0:
-		r.Difference = fmt.Sprintf("%d of %d layers look back on %d tokens only; this program keeps all their rows, so that any prefix can be reused", m.count(Windowed), len(m.Layers), m.window())
+		r.Difference = fmt.Sprintf("%d of %d layers have a sliding window of %d tokens; tandem stores all their KV so that any prefix can be reused", m.count(Windowed), len(m.Layers), m.window())
 	case m.count(Latent) > 0 && r.EngineBytesToken != r.BytesPerToken:
-		r.Difference = "latent attention needs one row for keys and values; llama.cpp keeps the latent once as each"
+		r.Difference = "latent attention needs one row for keys and values; llama.cpp stores the latent twice"
 	}
 	return r
 }
@@ -221,7 +221,7 @@ func fit(m *Model, q *Question, s kvSize) (MemoryReport, error) {
 	}
 	switch {
 	case m.WeightBytes == 0:
-		r.Verdict = "the size of the weights is not known: what is said here is without them"
+		r.Verdict = "the size of the weights is unknown; these figures exclude them"
 	case len(q.Memory) == 0:
 		r.Verdict = "no memory was given to compare with"
 	case fits == len(q.Memory):
@@ -229,7 +229,7 @@ func fit(m *Model, q *Question, s kvSize) (MemoryReport, error) {
 	case len(q.Memory) == 1:
 		r.Verdict = "it does not fit"
 	default:
-		r.Verdict = fmt.Sprintf("it fits into %d of %d boxes", fits, len(q.Memory))
+		r.Verdict = fmt.Sprintf("it fits on %d of %d nodes", fits, len(q.Memory))
 	}
 	return r, nil
 }

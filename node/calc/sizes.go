@@ -63,7 +63,7 @@ func (f *fields) unseen() {
 	for name, raw := range f.raw {
 		known := strings.HasPrefix(name, "mamba_") || strings.HasPrefix(name, "ssm_") || name == "block_types" || name == "lru_width"
 		if known && !off(raw) {
-			f.fail(name, "this mix of layers is not known here; a GGUF of the model may be")
+			f.fail(name, "this mix of layers is not supported; try a GGUF of the model")
 		}
 	}
 }

@@ -88,13 +88,13 @@ func (w *wire) tensor() SplitCost {
 	c := SplitCost{Possible: w.boxes > 1, BytesPerToken: sums * 2 * (t - 1) / t * w.token(), Messages: int(sums * 2 * (t - 1))}
 	switch {
 	case w.boxes < 2:
-		c.Why = "there is one box"
+		c.Why = "only one node"
 	case w.m.count(Latent) > 0: // every box keeps the latent, heads of queries are divided
 		w.divides(&c, w.m.Heads, "heads")
 	case w.m.KVHeads > 0:
-		w.divides(&c, w.m.KVHeads, "heads of keys and values")
+		w.divides(&c, w.m.KVHeads, "KV heads")
 	default:
-		c.Possible, c.Why = false, "it has no heads to divide"
+		c.Possible, c.Why = false, "no attention heads to split"
 	}
 	c.DecodeMs = float64(c.Messages)*w.hopMs() + w.bytesMs(c.BytesPerToken)
 	c.PrefillMs = float64(w.steps)*float64(c.Messages)*w.hopMs() + w.bytesMs(c.BytesPerToken*float64(w.q.Tokens))
@@ -107,7 +107,7 @@ func (w *wire) tensor() SplitCost {
 
 func (w *wire) divides(c *SplitCost, n int, what string) {
 	if n%w.boxes != 0 {
-		c.Possible, c.Why = false, fmt.Sprintf("%d boxes do not divide %d %s", w.boxes, n, what)
+		c.Possible, c.Why = false, fmt.Sprintf("%d nodes do not divide %d %s", w.boxes, n, what)
 	}
 }
 
@@ -118,9 +118,9 @@ func (w *wire) pipeline() SplitCost {
 	p := float64(w.boxes)
 	c := SplitCost{Possible: w.boxes > 1, BytesPerToken: w.token(), Messages: w.boxes, Bubble: (p - 1) / (float64(w.steps) + p - 1)}
 	if w.boxes < 2 {
-		c.Why = "there is one box"
+		c.Why = "only one node"
 	} else if len(w.m.Layers) < w.boxes {
-		c.Possible, c.Why = false, fmt.Sprintf("there are %d layers for %d boxes", len(w.m.Layers), w.boxes)
+		c.Possible, c.Why = false, fmt.Sprintf("only %d layers for %d nodes", len(w.m.Layers), w.boxes)
 	}
 	c.DecodeMs = p*w.hopMs() + (p-1)*w.bytesMs(w.token())
 	c.PrefillMs = (p - 1) * (w.hopMs() + w.bytesMs(w.perToken(min(w.q.MicroBatch, w.q.Tokens))))
@@ -137,7 +137,7 @@ func (w *wire) expert() SplitCost {
 	case layers == 0:
 		c.Why = "it has no experts"
 	case w.boxes < 2:
-		c.Why = "there is one box"
+		c.Why = "only one node"
 	default:
 		w.divides(&c, w.m.Experts, "experts")
 	}
@@ -162,7 +162,7 @@ func (w *wire) room(r *SplitReport, have *MemoryReport) {
 	lack := func(c *SplitCost, need float64) {
 		if c.Possible && need > float64(least) {
 			c.Possible, c.PaysBelow = false, 0
-			c.Why = fmt.Sprintf("each box needs %s, one has %s", humanize.IBytes(uint64(need)), humanize.IBytes(uint64(least)))
+			c.Why = fmt.Sprintf("each node needs %s, one has %s", humanize.IBytes(uint64(need)), humanize.IBytes(uint64(least)))
 		}
 	}
 	n := float64(w.boxes)
@@ -177,7 +177,7 @@ func (w *wire) room(r *SplitReport, have *MemoryReport) {
 		lack(&r.Expert, float64(have.Weights)-experts+experts/n+float64(have.KV)+float64(have.Compute))
 	}
 	if r.Pipeline.Possible && layers < len(w.m.Layers)+1 {
-		r.Pipeline.Possible, r.Pipeline.Why = false, fmt.Sprintf("all boxes together have room for %d of %d layers", min(layers, len(w.m.Layers)), len(w.m.Layers))
+		r.Pipeline.Possible, r.Pipeline.Why = false, fmt.Sprintf("all nodes together fit %d of %d layers", min(layers, len(w.m.Layers)), len(w.m.Layers))
 	}
 	for _, b := range have.Boxes {
 		r.Data.Possible = r.Data.Possible && b.Fits
@@ -197,28 +197,28 @@ func (w *wire) choose(r *SplitReport, have *MemoryReport) {
 	}
 	switch {
 	case r.Data.Possible && w.faster(r):
-		r.Choose, r.Reason = "tensor", fmt.Sprintf("one answer would come at %.1f instead of %.1f tokens/s; for many answers at once, data sends nothing and is faster", w.tensorRate(r), w.q.DecodeRate)
+		r.Choose, r.Reason = "tensor", fmt.Sprintf("one stream would decode at %.1f instead of %.1f tokens/s; with many streams, data parallelism is faster", w.tensorRate(r), w.q.DecodeRate)
 	case r.Data.Possible:
-		r.Choose, r.Reason = "data", "each box holds the whole model: whole requests are shared out and nothing is sent for a token"
+		r.Choose, r.Reason = "data", "each node holds the whole model: requests are load-balanced with no per-token traffic"
 		if len(have.Boxes) == 0 || have.Weights == 0 {
 			r.Reason = "if " + r.Reason
 		}
 		if r.Tensor.PaysBelow > 0 {
-			r.Reason += fmt.Sprintf("; tensor would make one answer faster only on boxes below %s tokens/s", short(r.Tensor.PaysBelow))
+			r.Reason += fmt.Sprintf("; tensor parallelism speeds up one stream only on nodes below %s tokens/s", short(r.Tensor.PaysBelow))
 		}
 	case fits > 0:
-		r.Choose, r.Reason = "data", fmt.Sprintf("%d of %d boxes hold the whole model: they answer, the others serve smaller ones", fits, len(have.Boxes))
+		r.Choose, r.Reason = "data", fmt.Sprintf("%d of %d nodes hold the whole model; the others can serve smaller models", fits, len(have.Boxes))
 	case r.Pipeline.Possible && r.Tensor.Possible && r.Tensor.DecodeMs < w.gainMs(r):
-		r.Choose, r.Reason = "tensor", fmt.Sprintf("no box holds the model; dividing each matrix adds %s to a token and saves %s", ms(r.Tensor.DecodeMs), ms(w.gainMs(r)))
+		r.Choose, r.Reason = "tensor", fmt.Sprintf("the model fits on no single node; tensor parallelism adds %s per token and saves %s", ms(r.Tensor.DecodeMs), ms(w.gainMs(r)))
 	case r.Pipeline.Possible:
-		r.Choose, r.Reason = "pipeline", fmt.Sprintf("no box holds the model; handing tokens on adds %s to each, tensor %s", ms(r.Pipeline.DecodeMs), ms(r.Tensor.DecodeMs))
+		r.Choose, r.Reason = "pipeline", fmt.Sprintf("the model fits on no single node; a pipeline adds %s per token, tensor parallelism %s", ms(r.Pipeline.DecodeMs), ms(r.Tensor.DecodeMs))
 		if w.q.DecodeRate == 0 && r.Tensor.PaysBelow > 0 {
-			r.Reason += fmt.Sprintf("; tensor makes one answer faster where a whole box would be below %s tokens/s", short(r.Tensor.PaysBelow))
+			r.Reason += fmt.Sprintf("; tensor parallelism speeds up one stream on nodes below %s tokens/s", short(r.Tensor.PaysBelow))
 		}
 	case r.Tensor.Possible:
-		r.Choose, r.Reason = "tensor", "no box holds the model, and "+r.Pipeline.Why
+		r.Choose, r.Reason = "tensor", "the model fits on no single node; pipeline not possible: "+r.Pipeline.Why
 	case r.Expert.Possible:
-		r.Choose, r.Reason = "expert", "no box holds all experts, and "+r.Pipeline.Why
+		r.Choose, r.Reason = "expert", "no node holds all experts; pipeline not possible: "+r.Pipeline.Why
 	default:
 		r.Choose, r.Reason = "none", r.Pipeline.Why
 	}

@@ -70,7 +70,7 @@ func ParseLoad(text string) (Load, error) {
 			return l, err
 		}
 		if all != nil && all.Block != l.Block {
-			return l, fmt.Errorf("loads %s and %s: blocks of %d and %d tokens; they must be alike", l.Kind, all.Kind, l.Block, all.Block)
+			return l, fmt.Errorf("loads %s and %s: blocks of %d and %d tokens; the sizes must match", l.Kind, all.Kind, l.Block, all.Block)
 		}
 		l.And, all = all, &l
 	}
@@ -109,7 +109,7 @@ func parseLoad(text string) (Load, error) {
 			}
 			*f.at = v
 		} else {
-			return l, fmt.Errorf("load %s: %.32q is not known; allowed are requests, rate, input, output, vary, turns, gap, prefix, groups, burst, block and from, each with =", l.Kind, part)
+			return l, fmt.Errorf("load %s: unknown parameter %.32q; allowed are requests, rate, input, output, vary, turns, gap, prefix, groups, burst, block and from, as NAME=VALUE", l.Kind, part)
 		}
 	}
 	return l, nil

@@ -23,7 +23,7 @@ const searchSteps = 9
 // SLO. That more load is never better is taken for granted.
 func FindGoodput(ctx context.Context, o Options, share float64) (GoodputResult, error) {
 	if o.SLO == (SLO{}) {
-		return GoodputResult{}, fmt.Errorf("goodput needs times that requests should meet: an SLO")
+		return GoodputResult{}, fmt.Errorf("goodput needs an SLO; set --slo")
 	}
 	try := func(speed float64) (Result, bool, error) {
 		o.Speed = speed
@@ -136,7 +136,7 @@ func FindRegret(ctx context.Context, o Options, samples int) (Regret, error) {
 		}
 	}
 	if r.Sampled == 0 {
-		return r, fmt.Errorf("no request of the sample was answered")
+		return r, fmt.Errorf("no request in the sample completed")
 	}
 	slices.Sort(losses)
 	slices.Sort(wayLosses)

@@ -149,17 +149,17 @@ func (o Options) validate() error {
 			fault("node %d (%s): rates must be more than 0 and slots 1 to %d", i, n.Name, slotsMax)
 		}
 		if n.KVTokens < o.BlockTokens || n.RAMTokens < 0 || n.DiskTokens < 0 || n.DiskTokens > 0 && n.DiskBps <= 0 {
-			fault("node %d (%s): room for %d tokens of KV is less than one block of %d, or a tier is negative", i, n.Name, n.KVTokens, o.BlockTokens)
+			fault("node %d (%s): KV capacity of %d tokens is less than one block of %d, or a tier is negative", i, n.Name, n.KVTokens, o.BlockTokens)
 		}
 	}
 	if !decodes && len(o.Nodes) > 0 {
-		fault("nodes: all compute prompts only; one must be hybrid or decode")
+		fault("nodes: all are prefill nodes; one must be hybrid or decode")
 	}
 	if o.Entries < 1 || o.Entries > min(len(o.Nodes), entriesMax) {
 		fault("entries: %d; allowed are 1 to %d", o.Entries, min(len(o.Nodes), entriesMax))
 	}
 	if o.Speed < 0 || o.BlockTokens < 1 || o.BlockTokens > blockTokMax || o.BytesPerToken < 1 || o.ChunkAlone < 1 || o.ChunkBeside < 1 {
-		fault("speed %g, block of %d tokens, %d bytes a token, chunks of %d and %d: they must be more than 0, blocks at most %d", o.Speed, o.BlockTokens, o.BytesPerToken, o.ChunkAlone, o.ChunkBeside, blockTokMax)
+		fault("speed %g, block of %d tokens, %d bytes per token, chunks of %d and %d: all must be positive, blocks at most %d", o.Speed, o.BlockTokens, o.BytesPerToken, o.ChunkAlone, o.ChunkBeside, blockTokMax)
 	}
 	switch o.Disagg {
 	case "", scheduler.DisaggAuto, scheduler.DisaggAlways, scheduler.DisaggNever, scheduler.DisaggDynamo:

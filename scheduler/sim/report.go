@@ -80,11 +80,11 @@ func (r Report) plots() []template.HTML {
 	}
 	return []template.HTML{
 		plot{title: "Time to first token", x: "ms", y: "% of requests within", logX: true, lines: ttft}.svg(),
-		plot{title: "Time between tokens, mean of each request", x: "ms", y: "% of requests within", logX: true, lines: itl}.svg(),
+		plot{title: "Inter-token latency, mean per request", x: "ms", y: "% of requests within", logX: true, lines: itl}.svg(),
 		plot{title: "Mean time to first token over time", x: "s", y: "ms", logY: true, lines: late}.svg(),
-		plot{title: "Requests that come", x: "s", y: "1/s", lines: arrivals}.svg(),
-		plot{title: "Nodes that compute", x: "s", y: "% of their time", lines: busy}.svg(),
-		plot{title: "KV of running requests, after steps", x: "s", y: "% of the room", lines: kv}.svg(),
+		plot{title: "Request arrivals", x: "s", y: "1/s", lines: arrivals}.svg(),
+		plot{title: "Node utilization", x: "s", y: "% busy", lines: busy}.svg(),
+		plot{title: "KV usage of running requests", x: "s", y: "% of capacity", lines: kv}.svg(),
 		plot{title: "Requests by node", x: "node", y: "requests", lines: perNode}.svg(),
 	}
 }

@@ -281,7 +281,7 @@ func Table(w io.Writer, results []Result) error {
 		}
 		return cell + "\t"
 	}
-	fmt.Fprintln(t, "policy\tdisagg\thit %\tTTFT p50\tp90\tp99\tmean\tITL p50\tp99\tE2E mean\tanswers/s\ttokens/s\t"+slo("SLO met %")+"largest\tsmallest\tfetched\tremote\tanswered\t")
+	fmt.Fprintln(t, "policy\tdisagg\thit %\tTTFT p50\tp90\tp99\tmean\tITL p50\tp99\tE2E mean\trequests/s\ttokens/s\t"+slo("SLO met %")+"largest\tsmallest\tfetched\tremote\tcompleted\t")
 	for _, r := range results {
 		fmt.Fprintf(t, "%s\t%s\t%.1f\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%.2f\t%.0f\t%s%.2f\t%.2f\t%d\t%d\t%d/%d\t\n", r.Policy, r.Disagg, 100*r.Hit,
 			ms(r.TTFT.P50), ms(r.TTFT.P90), ms(r.TTFT.P99), ms(r.TTFT.Mean), ms(r.ITL.P50), ms(r.ITL.P99), ms(r.E2E.Mean),

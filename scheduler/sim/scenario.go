@@ -259,14 +259,14 @@ func parseNodes(text string, m Model, base NodeSpec, asStages bool) ([]NodeSpec,
 		if before, after, ok := strings.Cut(rest, "*"); ok {
 			n, err := strconv.Atoi(after)
 			if err != nil || n < 1 || n > 64 {
-				return nil, bad(fmt.Sprintf("%.16q devices together are not 1 to 64", after))
+				return nil, bad(fmt.Sprintf("device count %.16q is outside 1 to 64", after))
 			}
 			rest, devices = before, n
 		}
 		if before, after, ok := strings.Cut(rest, "x"); ok {
 			if n, err := strconv.Atoi(before); err == nil {
 				if n < 1 || n > NodesMax {
-					return nil, bad(fmt.Sprintf("%d nodes are not 1 to %d", n, NodesMax))
+					return nil, bad(fmt.Sprintf("node count %d is outside 1 to %d", n, NodesMax))
 				}
 				rest, count = after, n
 			}

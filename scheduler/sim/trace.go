@@ -71,7 +71,7 @@ func Read(r io.Reader, format string) (arrivals []Arrival, blockTokens int, err 
 			return nil, 0, fmt.Errorf("the trace is empty: %w", err)
 		}
 		if format = Detect(string(head)); format == "" {
-			return nil, 0, fmt.Errorf("the trace is of no known format: it begins with %.40q; known are %s", head, strings.Join(Formats(), ", "))
+			return nil, 0, fmt.Errorf("unknown trace format: it begins with %.40q; supported: %s", head, strings.Join(Formats(), ", "))
 		}
 	}
 	switch strings.ToLower(format) {
@@ -132,7 +132,7 @@ func ReadMooncake(r io.Reader) ([]Arrival, error) {
 }
 
 // logLine is a line of tandem's own request log: what `node sim` needs to play a day
-// again. docs/request-log.md describes it; what it does not know it skips, as a log may
+// again. docs/simulator.md describes it; what it does not know it skips, as a log may
 // tell more.
 type logLine struct {
 	At          *float64  `json:"at"` // s, of any clock
@@ -270,7 +270,7 @@ func check(a Arrival, requests int) error {
 	case requests > requestsMax:
 		return fmt.Errorf("more than %d requests", requestsMax)
 	case a.Input < 1 || a.Input > tokensMax || a.Output < 0 || a.Output > tokensMax:
-		return fmt.Errorf("%d tokens of prompt and %d of answer; allowed are 1 and 0 to %d", a.Input, a.Output, tokensMax)
+		return fmt.Errorf("%d prompt and %d output tokens; allowed are at least 1 and 0, at most %d", a.Input, a.Output, tokensMax)
 	case len(a.Blocks) > traceBlockCount:
 		return fmt.Errorf("%d blocks; at most %d", len(a.Blocks), traceBlockCount)
 	}

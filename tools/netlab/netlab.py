@@ -213,7 +213,7 @@ def measure(args, work, mbit, prefill):
             row["reasons"][way] = got["reason"]
             row["expected"][way] = a.expected()
             if way == "auto":
-                row["choices"].append("remote" if re.search(r"computes [\d,]+ tokens", got["reason"]) else "local")
+                row["choices"].append("remote" if re.search(r"\d+ tokens prefilled by", got["reason"]) else "local")
             if way == "fetched":
                 moved = a.last("kv_moved")
                 row["pulled"] = float(moved.get("bytes", 0)) / float(moved.get("seconds", 1))

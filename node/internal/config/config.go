@@ -137,35 +137,35 @@ func (o option) env() string {
 
 func options() []option {
 	return []option{
-		list("join", "host[:port]", "members of the cluster to join", "a host name or IP address with an optional port", checkHostPort, func(c *Config) *[]string { return &c.Join }),
-		text("secret", "TEXT", "", "secret of the cluster", fmt.Sprintf("%d to %d printable characters without blanks at the ends", identity.SecretMin, identity.SecretMax), CheckSecret, func(c *Config) *string { return &c.Secret }),
-		inHome(text("secret-file", "FILE", "", "file that holds the secret", "a readable file", anyText, func(c *Config) *string { return &c.SecretFile })),
+		list("join", "host[:port]", "cluster members to join", "a host name or IP address with an optional port", checkHostPort, func(c *Config) *[]string { return &c.Join }),
+		text("secret", "TEXT", "", "cluster secret", fmt.Sprintf("%d to %d printable characters without leading or trailing spaces", identity.SecretMin, identity.SecretMax), CheckSecret, func(c *Config) *string { return &c.Secret }),
+		inHome(text("secret-file", "FILE", "", "file containing the cluster secret", "a readable file", anyText, func(c *Config) *string { return &c.SecretFile })),
 		text("name", "NAME", defaultName(), "name of this node", "1 to 63 letters, digits, dots and hyphens", nodeName, func(c *Config) *string { return &c.Name }),
-		inHome(text("data-dir", "DIR", defaultDataDir(), "folder for models, KV blocks and identity", "a folder", needText, func(c *Config) *string { return &c.DataDir })),
-		text("listen", "ADDR", "127.0.0.1:9494", "address of API and web page", "host:port", address, func(c *Config) *string { return &c.Listen }),
+		inHome(text("data-dir", "DIR", defaultDataDir(), "directory for models, KV blocks and the node's identity", "a directory", needText, func(c *Config) *string { return &c.DataDir })),
+		text("listen", "ADDR", "127.0.0.1:9494", "address of the API and web UI", "host:port", address, func(c *Config) *string { return &c.Listen }),
 		text("gossip", "ADDR", DefaultGossip, "address for gossip (TCP and UDP)", "host:port", address, func(c *Config) *string { return &c.Gossip }),
 		text("peer", "ADDR", DefaultPeer, "address for peer links (UDP and TCP)", "host:port", address, func(c *Config) *string { return &c.Peer }),
-		text("advertise", "HOST", "", "host or IP that other nodes reach this one by", "a host name or IP address", anyText, func(c *Config) *string { return &c.Advertise }),
+		text("advertise", "HOST", "", "host or IP address that other nodes use to reach this one", "a host name or IP address", anyText, func(c *Config) *string { return &c.Advertise }),
 		inHome(list("model", "REF", "model to serve: a path, name:tag, hf.co/org/repo[:quant], an https URL", "a model reference", needText, func(c *Config) *[]string { return &c.Models })),
-		orAuto(number("ctx", strconv.Itoa(DefaultContext), "context of one request in tokens; auto starts at up to 32768 and grows when a request needs more", 16, 1<<20, func(c *Config) *int { return &c.Context }), func(c *Config) *bool { return &c.Auto.Context }),
-		orAuto(number("parallel", "4", "requests that one model answers at once; auto is as many as fit, up to 4", 1, 64, func(c *Config) *int { return &c.Parallel }), func(c *Config) *bool { return &c.Auto.Parallel }),
-		number("batch", "512", "tokens of one step of the model", 8, 8192, func(c *Config) *int { return &c.Batch }),
-		number("block", "64", "tokens of one KV block", 8, 1024, func(c *Config) *int { return &c.Block }),
-		choice("kv-type", "f16", "number format of the KV cache", []string{"f16", "q8_0", "q4_0"}, func(c *Config) *string { return &c.KVType }),
-		orAuto(size("kv-ram", "1GiB", "memory for KV blocks; 0 keeps none, also not on disk", func(c *Config) *int64 { return &c.KVRAM }), func(c *Config) *bool { return &c.Auto.KVRAM }),
-		orAuto(size("kv-disk", "10GiB", "disk space for KV blocks; 0 keeps them in memory only, and deletes what is there", func(c *Config) *int64 { return &c.KVDisk }), func(c *Config) *bool { return &c.Auto.KVDisk }),
-		number("kv-touches", "1", "uses of a KV block before it is written to disk; 2 spares the disk", 1, 100, func(c *Config) *int { return &c.KVTouches }),
-		number("kv-check", "0", "every Nth prompt that was restored is computed once more when the model is idle, and compared; 0 is never", 0, 1_000_000, func(c *Config) *int { return &c.KVCheck }),
-		choice("role", "auto", "what this node does in a cluster", []string{"auto", "hybrid", "prefill", "decode"}, func(c *Config) *string { return &c.Role }),
-		choice("planner", "auto", "when this node leads: whether roles are planned and taken, planned and only told, or not planned", []string{"auto", "advise", "off"}, func(c *Config) *string { return &c.Planner }),
-		choice("self-bench", "auto", "measure a model for some seconds when it is new here and nobody uses it", []string{"auto", "off"}, func(c *Config) *string { return &c.SelfBench }),
-		choice("disagg", "auto", "when another node may compute a prompt: when that is faster, or by a rule for comparison", []string{"auto", "always", "never", "dynamo"}, func(c *Config) *string { return &c.Disagg }),
-		choice("kv-shared", "auto", "KV blocks of nodes on the same machine go through shared memory", []string{"auto", "off"}, func(c *Config) *string { return &c.KVShared }),
-		choice("rdma", "off", "KV blocks by RDMA, which is not encrypted: off, where there is a device on a network that you trust, or no start without one", []string{"off", "auto", "require"}, func(c *Config) *string { return &c.RDMA }),
+		orAuto(number("ctx", strconv.Itoa(DefaultContext), "context length per request in tokens; auto starts at up to 32768 and grows when a request needs more", 16, 1<<20, func(c *Config) *int { return &c.Context }), func(c *Config) *bool { return &c.Auto.Context }),
+		orAuto(number("parallel", "4", "concurrent requests per model; auto is as many as fit, up to 4", 1, 64, func(c *Config) *int { return &c.Parallel }), func(c *Config) *bool { return &c.Auto.Parallel }),
+		number("batch", "512", "maximum tokens per engine step", 8, 8192, func(c *Config) *int { return &c.Batch }),
+		number("block", "64", "tokens per KV block", 8, 1024, func(c *Config) *int { return &c.Block }),
+		choice("kv-type", "f16", "data type of the KV cache", []string{"f16", "q8_0", "q4_0"}, func(c *Config) *string { return &c.KVType }),
+		orAuto(size("kv-ram", "1GiB", "RAM for the prefix cache; 0 disables the cache, including its disk tier", func(c *Config) *int64 { return &c.KVRAM }), func(c *Config) *bool { return &c.Auto.KVRAM }),
+		orAuto(size("kv-disk", "10GiB", "disk space for the prefix cache; 0 disables the disk tier and deletes its contents", func(c *Config) *int64 { return &c.KVDisk }), func(c *Config) *bool { return &c.Auto.KVDisk }),
+		number("kv-touches", "1", "uses of a KV block before it is written to disk; 2 reduces disk writes", 1, 100, func(c *Config) *int { return &c.KVTouches }),
+		number("kv-check", "0", "recompute every Nth restored prompt while idle and compare the results; 0 disables the check", 0, 1_000_000, func(c *Config) *int { return &c.KVCheck }),
+		choice("role", "auto", "this node's role in the cluster", []string{"auto", "hybrid", "prefill", "decode"}, func(c *Config) *string { return &c.Role }),
+		choice("planner", "auto", "role planning while this node is the leader: apply plans, only report them, or do not plan", []string{"auto", "advise", "off"}, func(c *Config) *string { return &c.Planner }),
+		choice("self-bench", "auto", "benchmark each new model for a few seconds while it is idle", []string{"auto", "off"}, func(c *Config) *string { return &c.SelfBench }),
+		choice("disagg", "auto", "when to prefill on another node (disaggregation); auto does so when it is faster, the others are fixed rules for comparison", []string{"auto", "always", "never", "dynamo"}, func(c *Config) *string { return &c.Disagg }),
+		choice("kv-shared", "auto", "transfer KV through shared memory between nodes on the same machine", []string{"auto", "off"}, func(c *Config) *string { return &c.KVShared }),
+		choice("rdma", "off", "KV transfers over RDMA; auto uses it if available, require fails without it. Unencrypted: trusted networks only", []string{"off", "auto", "require"}, func(c *Config) *string { return &c.RDMA }),
 		text("rdma-provider", "NAME", "", "libfabric provider for RDMA, such as verbs;ofi_rxm; software ones (tcp, shm) are for tests", "a name that fi_info lists", anyText, func(c *Config) *string { return &c.RDMAProvider }),
 		text("rdma-interface", "NAME", "", "network interface or local IP address for RDMA, such as ib0; default: the --advertise address", "an interface name or an IP address", anyText, func(c *Config) *string { return &c.RDMAInterface }),
-		list("api-key", "[NAME[:WHAT]=]KEY", "key that clients must show; names keep tenants apart; WHAT is scopes (infer+metrics+admin), limits (60rpm:20000tpm) and nodisk (its prompts stay out of the disk tier)", "8 to 512 printable characters without blanks, alone or after NAME= or NAME:WHAT=; WHAT is scopes (infer, metrics, admin, joined by +), 60rpm, 20000tpm, nodisk, joined by :", CheckAPIKey, func(c *Config) *[]string { return &c.APIKeys }),
-		number("gpu-layers", "-1", "layers on GPUs; -1 is as many as fit", -1, 1024, func(c *Config) *int { return &c.GPULayers }),
+		list("api-key", "[NAME[:WHAT]=]KEY", "API key that clients must send; each NAME is a separate tenant; WHAT is scopes (infer+metrics+admin), limits (60rpm:20000tpm) and nodisk (its prompts stay out of the disk tier)", "8 to 512 printable characters without spaces, alone or after NAME= or NAME:WHAT=; WHAT is scopes (infer, metrics, admin, joined by +), 60rpm, 20000tpm, nodisk, joined by :", CheckAPIKey, func(c *Config) *[]string { return &c.APIKeys }),
+		number("gpu-layers", "-1", "layers to offload to GPUs; -1 is as many as fit", -1, 1024, func(c *Config) *int { return &c.GPULayers }),
 		choice("split-mode", "auto", "how a model uses several GPUs; auto runs a replica per GPU if it fits on one, and splits by layer if not", []string{"auto", "layer", "row", "tensor"}, func(c *Config) *string { return &c.SplitMode }),
 		inHome(text("engine", "auto|embedded|DIR", "auto", "llama.cpp build to use; auto takes the installed engine when the model or the GPU needs it", "auto, embedded, or a directory with llama.cpp's shared libraries", checkEngine, func(c *Config) *string { return &c.Engine })),
 		size("memory-limit", "0", "host and GPU memory for loaded models; 0 is no limit", func(c *Config) *int64 { return &c.MemoryLimit }),
@@ -173,14 +173,14 @@ func options() []option {
 		choice("speculate", "auto", "speculative decoding", []string{"auto", "off"}, func(c *Config) *string { return &c.Speculate }),
 		inHome(text("draft-model", "REF", "", "small model that drafts tokens for models with the same vocabulary", "a model reference", anyText, func(c *Config) *string { return &c.DraftModel })),
 		number("threads", "0", "CPU threads; 0 is one per physical core", 0, 1024, func(c *Config) *int { return &c.Threads }),
-		inHome(text("backends", "DIR", "", "folder with ggml GPU backend libraries", "a folder that is there", CheckDir, func(c *Config) *string { return &c.Backends })),
-		number("max-models", "2", "models loaded at once", 1, 64, func(c *Config) *int { return &c.MaxModels }),
-		number("queue", "64", "requests that may wait for one model", 0, 65536, func(c *Config) *int { return &c.Queue }),
-		duration("keep-alive", "30m", "how long an unused model stays loaded; -1s is for ever", func(c *Config) *time.Duration { return &c.KeepAlive }),
-		list("allow-host", "HOST", "further host name that browsers may use for this node", "a host name", needText, func(c *Config) *[]string { return &c.AllowHosts }),
-		list("allow-origin", "ORIGIN", "further web page whose scripts may use this node", "an origin such as https://chat.example", needText, func(c *Config) *[]string { return &c.AllowOrigins }),
-		choice("log-format", "text", "format of the log", []string{"text", "json"}, func(c *Config) *string { return &c.LogFormat }),
-		choice("log-level", "info", "least level that is logged", []string{"debug", "info", "warn", "error"}, func(c *Config) *string { return &c.LogLevel }),
+		inHome(text("backends", "DIR", "", "directory with ggml GPU backend libraries", "an existing directory", CheckDir, func(c *Config) *string { return &c.Backends })),
+		number("max-models", "2", "maximum number of loaded models", 1, 64, func(c *Config) *int { return &c.MaxModels }),
+		number("queue", "64", "maximum queued requests per model", 0, 65536, func(c *Config) *int { return &c.Queue }),
+		duration("keep-alive", "30m", "how long an idle model stays loaded; -1s is forever", func(c *Config) *time.Duration { return &c.KeepAlive }),
+		list("allow-host", "HOST", "additional host name that browsers may use for this node", "a host name", needText, func(c *Config) *[]string { return &c.AllowHosts }),
+		list("allow-origin", "ORIGIN", "additional origin allowed to call this node (CORS)", "an origin such as https://chat.example", needText, func(c *Config) *[]string { return &c.AllowOrigins }),
+		choice("log-format", "text", "log format", []string{"text", "json"}, func(c *Config) *string { return &c.LogFormat }),
+		choice("log-level", "info", "minimum log level", []string{"debug", "info", "warn", "error"}, func(c *Config) *string { return &c.LogLevel }),
 	}
 }
 
@@ -250,7 +250,7 @@ func LoadConfig(s Sources) (Config, []Setting, error) {
 	}
 	for _, key := range slices.Sorted(maps.Keys(s.YAML)) {
 		if !known[key] {
-			faults = append(faults, fmt.Errorf("%s: %s: there is no such setting; `tandem config` lists them", s.YAMLName, key))
+			faults = append(faults, fmt.Errorf("%s: %s: no such setting; `tandem config` lists them", s.YAMLName, key))
 		}
 	}
 	faults = append(faults, c.cross()...)
@@ -327,7 +327,7 @@ func ReadYAML(data []byte) (map[string][]string, error) {
 		for _, item := range items {
 			switch item = aliased(item); {
 			case item.Kind != yaml.ScalarNode:
-				return nil, fmt.Errorf("%s: line %d: a list or map inside; allowed: a value or a list of values", key, item.Line)
+				return nil, fmt.Errorf("%s: line %d: nested list or map; allowed: a value or a list of values", key, item.Line)
 			case item.ShortTag() != "!!null":
 				out[key] = append(out[key], item.Value)
 			}
@@ -427,7 +427,7 @@ func choice(flag, def, usage string, values []string, field func(*Config) *strin
 	return option{flag: flag, arg: strings.Join(values, "|"), def: def, usage: usage, allowed: strings.Join(values, ", "),
 		set: func(c *Config, v string) error {
 			if !slices.Contains(values, v) {
-				return errors.New("is not known")
+				return errors.New("is not recognized")
 			}
 			*field(c) = v
 			return nil
@@ -436,11 +436,11 @@ func choice(flag, def, usage string, values []string, field func(*Config) *strin
 }
 
 func duration(flag, def, usage string, field func(*Config) *time.Duration) option {
-	return option{flag: flag, arg: "TIME", def: def, usage: usage, allowed: "a time such as 30s, 5m or 1h",
+	return option{flag: flag, arg: "TIME", def: def, usage: usage, allowed: "a duration such as 30s, 5m or 1h",
 		set: func(c *Config, v string) error {
 			d, err := time.ParseDuration(v)
 			if err != nil {
-				return errors.New("is not a time")
+				return errors.New("is not a duration")
 			}
 			*field(c) = d
 			return nil
@@ -484,7 +484,7 @@ func CheckDir(v string) error {
 		return nil
 	}
 	if info, err := os.Stat(v); err != nil || !info.IsDir() {
-		return errors.New("is no folder")
+		return errors.New("is not a directory")
 	}
 	return nil
 }

@@ -47,11 +47,11 @@ func TestLoadConfigListsAllFaults(t *testing.T) {
 		t.Fatal("no error")
 	}
 	for _, want := range []string{
-		`t.yaml: kv-type: "banana": is not known; allowed: f16, q8_0, q4_0`, `t.yaml: colour: there is no such setting`,
+		`t.yaml: kv-type: "banana": is not recognized; allowed: f16, q8_0, q4_0`, `t.yaml: colour: no such setting`,
 		`NODE_CTX: "many": is not a whole number; allowed: a whole number from 16`, `--parallel: "0": is out of range`,
 		`--listen: "here": is not host:port`, `--kv-ram: "lots": is not a size; allowed: a size such as 512MiB`,
-		`--api-key: (hidden): has 5 characters`, `--secret: (hidden): has 3 characters`, `--role: "cook": is not known; allowed: auto, hybrid, prefill, decode`, `--join: "a b:x"`, `--name: "a b": has the character ' '`,
-		`--keep-alive: "5": is not a time`, `--backends: "/does/not/exist": is no folder`,
+		`--api-key: (hidden): has 5 characters`, `--secret: (hidden): has 3 characters`, `--role: "cook": is not recognized; allowed: auto, hybrid, prefill, decode`, `--join: "a b:x"`, `--name: "a b": has the character ' '`,
+		`--keep-alive: "5": is not a duration`, `--backends: "/does/not/exist": is not a directory`,
 	} {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("no %q in:\n%v", want, err)

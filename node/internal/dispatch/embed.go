@@ -74,7 +74,7 @@ const numbersMax = 64 << 20
 func (dp *Dispatcher) embedHere(ctx context.Context, m models.Model, r *api.EmbedRequest) (api.EmbedResult, error) {
 	start := time.Now()
 	if m.Info.IsReranker {
-		return api.EmbedResult{}, api.BadRequest("model", "model %q ranks documents and makes no embeddings; use /v1/rerank, or another model", r.Model)
+		return api.EmbedResult{}, api.BadRequest("model", "model %q is a reranker and does not produce embeddings; use /v1/rerank, or another model", r.Model)
 	}
 	p, truncated := &prompt.Plan{}, 0
 	lease, err := dp.runner.AcquireEmbedder(ctx, m, r.KeepAlive, func(eng *engine.Engine, limit int) (_ [][]engine.Token, err error) {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"tandem/cluster/member"
@@ -30,15 +31,16 @@ func (dp *Dispatcher) head(m runner.Target) (member.ID, bool) {
 func (dp *Dispatcher) placeOnHead(m runner.Target, head member.ID, exclude []member.ID) (Placement, error) {
 	name := dp.fleet.Name(head)
 	if slices.Contains(exclude, head) {
-		return Placement{}, api.Busy(http.StatusServiceUnavailable, time.Second, "the pipeline of %s on %s cannot answer now; try again", m.Name, name)
+		return Placement{}, api.Busy(http.StatusServiceUnavailable, time.Second, "the pipeline of %s on %s is unavailable; try again", m.Name, name)
 	}
-	return Placement{node: head, Local: head == member.ID(dp.env.ID), Decode: name, Prefill: "local", Reason: name + " leads the pipeline of this model"}, nil
+	return Placement{node: head, Local: head == member.ID(dp.env.ID), Decode: name, Prefill: "local", Reason: name + ": pipeline head"}, nil
 }
 
 // runsOn records the pipeline, if any, that has admitted the request.
 func (p *Placement) runsOn(d *api.Pipeline) {
 	if d != nil && p.Pipeline == nil {
-		p.Pipeline, p.Reason = d, p.Reason+"; "+d.Reason
+		layout, _, _ := strings.Cut(d.Reason, "; ") // the rejected alternative is in the status
+		p.Pipeline, p.Reason = d, p.Reason+"; "+layout
 	}
 }
 

@@ -22,8 +22,8 @@ import (
 type Placement struct {
 	node            member.ID
 	Local           bool
-	Decode, Prefill string // names for people; Prefill is "local" where that is Decode
-	Reason          string
+	Decode, Prefill string        // names for people; Prefill is "local" where that is Decode
+	Reason          string        // "NODE: clause; clause"
 	Pipeline        *api.Pipeline // nil unless the model is split across nodes
 
 	EstimateMs float64           // until the first token; 0: there was no choice
@@ -33,6 +33,9 @@ type Placement struct {
 
 	Reservations []fleet.Reservation // what counts as load of nodes until the request has ended
 	noted        bool                // what the node that decodes said was added
+
+	expectedKV      string // the first clause of Reason, if that names a KV source
+	expectsTransfer bool   // that source is another node
 }
 
 // besides adds the node of another prompt of the same request.
@@ -43,11 +46,11 @@ func (p *Placement) besides(o *Placement) {
 	if known {
 		return
 	}
-	p.Reason += "; other prompts by " + o.Decode
+	p.Reason += "; other prompts on " + o.Decode
 }
 
 // told adds what the node that decodes says of the first prompt: who computes it, if
-// another node does, and how its KV comes there.
+// another node does, and its KV source, which replaces the one that the scheduler expected.
 func (p *Placement) told(prefill, reason string) {
 	if p.noted {
 		return
@@ -56,9 +59,15 @@ func (p *Placement) told(prefill, reason string) {
 	if prefill != "" {
 		p.Prefill = prefill
 	}
-	if reason != "" {
-		p.Reason += "; " + reason
+	if reason == "" && !p.expectsTransfer {
+		return // the node does not report KV that is only in its engine
 	}
+	name, rest, _ := strings.Cut(p.Reason, ": ")
+	rest = strings.TrimPrefix(rest, p.expectedKV+"; ")
+	if reason != "" {
+		rest = reason + "; " + rest
+	}
+	p.Reason = name + ": " + rest
 }
 
 // othersServe tells whether other nodes have a model, too, and could take requests.
@@ -78,13 +87,13 @@ func (dp *Dispatcher) place(u *Handle, tenant string, tokens []engine.Token, lim
 	}
 	if u.model.Local && !dp.othersServe(u.model) {
 		if slices.Contains(exclude, self) {
-			return Placement{}, api.Busy(http.StatusServiceUnavailable, time.Second, "model %s cannot answer now; try again", u.model.Name)
+			return Placement{}, api.Busy(http.StatusServiceUnavailable, time.Second, "model %s is unavailable; try again", u.model.Name)
 		}
-		reason := "this is the only node"
+		reason := "only node in the cluster"
 		if dp.fleet.Others() > 0 {
-			reason = "no other node that answers has this model"
+			reason = "only available node with the model"
 		}
-		return Placement{node: self, Local: true, Decode: dp.env.Config.Name, Prefill: "local", Reason: reason}, nil
+		return Placement{node: self, Local: true, Decode: dp.env.Config.Name, Prefill: "local", Reason: dp.env.Config.Name + ": " + reason}, nil
 	}
 	if !u.model.Local { // it may have come meanwhile; this request has only its vocabulary
 		exclude = append(slices.Clip(exclude), self)
@@ -97,7 +106,14 @@ func (dp *Dispatcher) place(u *Handle, tenant string, tokens []engine.Token, lim
 	if err != nil {
 		return Placement{}, dp.fleet.ExplainNoDiskCache(outdated, err)
 	}
-	return Placement{Reservations: []fleet.Reservation{load}, node: d.Node, Local: d.Node == self, Decode: dp.fleet.Name(d.Node), Prefill: "local", Reason: d.Reason, EstimateMs: d.EstimateMs, Scores: d.Scores}, nil
+	p := placementOf(d)
+	p.Reservations, p.Local, p.Decode = []fleet.Reservation{load}, d.Node == self, dp.fleet.Name(d.Node)
+	return p, nil
+}
+
+func placementOf(d scheduler.Decision) Placement {
+	return Placement{node: d.Node, Prefill: "local", Reason: d.Reason, EstimateMs: d.EstimateMs, Scores: d.Scores,
+		expectedKV: d.KVReason, expectsTransfer: len(d.Fetch) > 0}
 }
 
 // incapable lists the nodes that lack what a request requires, and fails if all do.

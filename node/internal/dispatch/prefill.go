@@ -150,10 +150,10 @@ func (dp *Dispatcher) beginPrefill(ctx context.Context, u *Handle, c kvtransfer.
 func decodePrefill(data []byte) (kvtransfer.PrefillRequest, error) {
 	var c kvtransfer.PrefillRequest
 	if err := json.Unmarshal(data, &c); err != nil {
-		return c, fmt.Errorf("a call for a prefill that is no JSON: %w", err)
+		return c, fmt.Errorf("invalid JSON in prefill call: %w", err)
 	}
 	if len(c.Tokens) < 1 {
-		return c, errors.New("a call for a prefill without tokens")
+		return c, errors.New("prefill call has no tokens")
 	}
 	return c, checkNames(c.Model, c.Digest, c.Label, c.Salt)
 }

@@ -78,7 +78,7 @@ func (f fault) known(now time.Time) scheduler.Faults {
 func (fl *Fleet) Apply(s quorum.State) {
 	policy, err := scheduler.PolicyByName(s.Value("preset"))
 	if err != nil {
-		fl.env.Log.Warn("the setting preset is not known to this version; it places by cost", "error", err)
+		fl.env.Log.Warn("this version does not support the cluster's preset; routing by cost", "error", err)
 		policy = scheduler.Place
 	}
 	fl.mu.Lock()

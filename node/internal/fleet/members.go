@@ -68,7 +68,7 @@ func DuplicateNames(members []Member) (problems []string) {
 			continue
 		}
 		if count[m.Name]++; count[m.Name] == 2 {
-			problems = append(problems, fmt.Sprintf("more than one node has the name %s: start the others with --name and a name of their own", m.Name))
+			problems = append(problems, fmt.Sprintf("more than one node has the name %s: give each a unique --name", m.Name))
 		}
 	}
 	return problems

@@ -47,9 +47,9 @@ func Outlooks(r selfbench.ModelRates) []Outlook {
 		if err != nil || len(d.Ways) == 0 {
 			continue
 		}
-		o.Choice = "computed here"
+		o.Choice = "local prefill"
 		if d.Ways[0].Kind == scheduler.Remote {
-			o.Choice = "computed there"
+			o.Choice = "remote prefill"
 		}
 		for _, w := range d.Ways {
 			switch w.Kind {
@@ -70,7 +70,7 @@ func Outlooks(r selfbench.ModelRates) []Outlook {
 			}
 		}
 		if o.FetchedMs > 0 {
-			o.Choice += fmt.Sprintf("; held there, %s", map[bool]string{true: "fetched", false: "computed"}[held.Ways[0].Kind != scheduler.Local])
+			o.Choice += fmt.Sprintf("; if cached remotely, %s", map[bool]string{true: "fetched", false: "computed"}[held.Ways[0].Kind != scheduler.Local])
 		}
 		out = append(out, o)
 	}

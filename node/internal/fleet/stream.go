@@ -200,7 +200,7 @@ func (fl *Fleet) follow(ctx context.Context, id member.ID, state *viewSync) {
 		if time.Since(begin) > followMax {
 			pause = followMin
 		}
-		fl.env.Log.Debug("following a node ended", "node", fl.Name(id), "error", err)
+		fl.env.Log.Debug("peer state stream ended", "node", fl.Name(id), "error", err)
 		select {
 		case <-time.After(pause + rand.N(pause)):
 			pause = min(2*pause, followMax)
@@ -243,7 +243,7 @@ func (fl *Fleet) learn(id member.ID, kind byte, data []byte, snapshot *scheduler
 	defer fl.mu.Unlock()
 	v := fl.mu.views[id]
 	if v == nil {
-		return fmt.Errorf("node %s is no member any more", id.Short())
+		return fmt.Errorf("node %s is no longer a member", id.Short())
 	}
 	v.good = now
 	switch kind {

@@ -126,17 +126,18 @@ func (b *Sequence) LocalBlocks() (all, inRAM int) {
 // in words.
 func (b *Sequence) Describe() (prefill, reason string) {
 	if tokens, toLoad := b.Cached(); tokens > 0 {
-		reason = fmt.Sprintf("of %d prompt tokens the KV of %d is kept", len(b.Prompt), tokens)
+		tier := "RAM"
 		if toLoad > 0 {
-			reason += fmt.Sprintf(", %s of it on disk", humanize.IBytes(uint64(toLoad)))
+			tier = humanize.IBytes(uint64(toLoad)) + " on disk"
 		}
+		reason = fmt.Sprintf("%d/%d tokens cached (%s)", tokens, len(b.Prompt), tier)
 	}
 	if b.Remote == nil {
 		return "", reason
 	}
 	prefill, why := b.Remote.Describe()
 	if reason != "" {
-		reason += "; "
+		reason += ", "
 	}
 	return prefill, reason + why
 }

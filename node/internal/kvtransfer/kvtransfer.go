@@ -34,7 +34,7 @@ type Transfers struct {
 func New(env *proc.Env, mesh *mesh.Mesh, fleet *fleet.Fleet, cache *kvcache.Cache, bench *selfbench.Bench) (*Transfers, error) {
 	tr := &Transfers{env: env, mesh: mesh, fleet: fleet, cache: cache, bench: bench}
 	tr.bulk = newBulkWays(func(from member.ID, goodput, best float64) {
-		env.Log.Warn("KV comes slower than before: check cable, port and switch", "from", fleet.Name(from), "megabytes_per_second", goodput/1e6, "best", best/1e6)
+		env.Log.Warn("KV transfer throughput has dropped: check cable, port and switch", "from", fleet.Name(from), "megabytes_per_second", goodput/1e6, "best", best/1e6)
 	})
 	if err := tr.openRDMA(); err != nil {
 		return nil, err

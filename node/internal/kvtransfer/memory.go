@@ -220,7 +220,7 @@ func (m *kvMemory) serveWindow(_ context.Context, s *xfer.Stream) error {
 	}
 	switch {
 	case m.listener == nil:
-		return rpc.WriteJSON(s, windowAnswer{Refused: "this node shares no memory"})
+		return rpc.WriteJSON(s, windowAnswer{Refused: "shared memory is disabled on this node"})
 	case call.Machine != m.machine:
 		return rpc.WriteJSON(s, windowAnswer{Refused: "it is another machine, network namespace or user"})
 	}
@@ -240,7 +240,7 @@ func (m *kvMemory) serveWindow(_ context.Context, s *xfer.Stream) error {
 		}
 	})
 	if token == (shm.Token{}) {
-		return rpc.WriteJSON(s, windowAnswer{Refused: "too many ask at once"})
+		return rpc.WriteJSON(s, windowAnswer{Refused: "too many concurrent requests"})
 	}
 	return rpc.WriteJSON(s, windowAnswer{Socket: m.listener.Name(), Token: token[:]})
 }
@@ -255,7 +255,7 @@ func (m *kvMemory) openWindow(ctx context.Context, id member.ID) error {
 		return errors.New(a.Refused)
 	}
 	if len(a.Socket) > shm.NameBytesMax || len(a.Token) != shm.TokenBytes {
-		return fmt.Errorf("a socket with a name of %d bytes and a token of %d", len(a.Socket), len(a.Token))
+		return fmt.Errorf("invalid socket name (%d bytes) or token (%d bytes)", len(a.Socket), len(a.Token))
 	}
 	w, err := shm.Offer(ctx, a.Socket, shm.Token(a.Token), windowBytes)
 	if err != nil {
@@ -438,7 +438,7 @@ type regionLoan struct{ rdma *rdma }
 func (l regionLoan) Place(_ context.Context, b xfer.HeldBlock) (uint64, error) {
 	given, ok := b.(*kvcache.LeasedBlock)
 	if !ok {
-		return 0, errors.New("a block that is not in the registered memory")
+		return 0, errors.New("block is outside the registered memory")
 	}
 	return given.Offset(), nil
 }

@@ -87,7 +87,7 @@ func followPrefill(r io.Reader, accepted func()) error {
 		case part.Done && begun:
 			return nil
 		default:
-			return errors.New("it sent a message that means nothing")
+			return errors.New("it sent an unexpected message")
 		}
 	}
 }

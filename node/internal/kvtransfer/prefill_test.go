@@ -25,8 +25,8 @@ func TestFollowPrefill(t *testing.T) {
 		{said: []PrefillResponse{RefusedPrefill(&xfer.PullError{Outcome: xfer.PullMismatch, Err: errors.New("q8_0")})}, problem: "q8_0", outcome: xfer.PullMismatch},
 		{said: []PrefillResponse{RefusedPrefill(errors.New("no such model"))}, problem: "no such model", outcome: xfer.PullRefused},
 		{said: []PrefillResponse{{Refused: "of old"}}, problem: "of old", outcome: xfer.PullRefused},
-		{said: []PrefillResponse{{Done: true}}, problem: "means nothing"},
-		{said: []PrefillResponse{{Accepted: true}, {Accepted: true}}, begun: 1, problem: "means nothing"},
+		{said: []PrefillResponse{{Done: true}}, problem: "unexpected message"},
+		{said: []PrefillResponse{{Accepted: true}, {Accepted: true}}, begun: 1, problem: "unexpected message"},
 		{said: []PrefillResponse{{Accepted: true}}, begun: 1, problem: "EOF"},
 	} {
 		var stream bytes.Buffer

@@ -28,7 +28,7 @@ type rdma struct {
 // openRDMA makes the memory of the store readable. Without an error n.rdma is set, or
 // n.rdmaOff says why not.
 func (tr *Transfers) openRDMA() error {
-	tr.rdmaOff = "RDMA is off there: --rdma auto says that the network is trusted"
+	tr.rdmaOff = "RDMA is off on that node: enable it with --rdma auto on a trusted network"
 	if tr.env.Config.RDMA == "off" {
 		return nil
 	}
@@ -36,17 +36,17 @@ func (tr *Transfers) openRDMA() error {
 	if err == nil {
 		return nil
 	}
-	tr.rdmaOff = "RDMA cannot be used there: " + err.Error()
+	tr.rdmaOff = "RDMA is unavailable on that node: " + err.Error()
 	if tr.env.Config.RDMA == "require" {
 		return fmt.Errorf("--rdma require: %w", err)
 	}
-	tr.env.Log.Warn("RDMA cannot be used; KV goes over QUIC and TCP", "error", err)
+	tr.env.Log.Warn("RDMA is unavailable; KV transfers use QUIC and TCP", "error", err)
 	return nil
 }
 
 func (tr *Transfers) tryRDMA() error {
 	if tr.cache == nil {
-		return errors.New("no KV blocks are kept: --kv-ram is 0")
+		return errors.New("the prefix cache is disabled: --kv-ram is 0")
 	}
 	region := tr.cache.Store.Region()
 	if region == nil {
@@ -62,7 +62,7 @@ func (tr *Transfers) tryRDMA() error {
 	}
 	tr.rdma = &rdma{endpoint: e, store: tr.cache.Store, info: e.Info(), log: tr.env.Log, complained: map[string]string{}}
 	if !tr.rdma.info.RDMA {
-		tr.env.Log.Warn("KV goes through a provider in software: that is for tests, and slower than TCP", "provider", tr.rdma.info.Provider)
+		tr.env.Log.Warn("KV transfers use a software RDMA provider, which is for tests and slower than TCP", "provider", tr.rdma.info.Provider)
 	}
 	tr.env.Log.Info("KV can be read by RDMA, without encryption", "provider", tr.rdma.info.Provider, "libfabric", tr.rdma.info.Library, "address", address)
 	return nil
@@ -84,7 +84,7 @@ func (tr *Transfers) CloseRDMA() error {
 // rotate cuts off all who read this node's memory; they ask for the new key.
 func (r *rdma) rotate() {
 	if _, err := r.endpoint.Rotate(); err != nil {
-		r.log.Warn("the memory for KV blocks cannot be read by RDMA any more", "error", err)
+		r.log.Warn("KV block memory is no longer readable by RDMA", "error", err)
 	}
 }
 
@@ -98,7 +98,7 @@ func (r *rdma) measure(ctx context.Context, p *fabric.Peer, length uint64) (floa
 		spare = r.store.Spare(bytes)
 	}
 	if spare == nil {
-		return 0, errors.New("there is no free memory to measure the way now")
+		return 0, errors.New("no free memory to probe the transport")
 	}
 	read := func() error { return p.Read(ctx, []fabric.Op{{Local: spare.Bytes()}}) }
 	err := read() // connects
@@ -121,13 +121,13 @@ func (r *rdma) complain(node string, err error) {
 	r.complained[node] = err.Error()
 	r.mu.Unlock()
 	if !again {
-		r.log.Warn("KV of a node cannot be read by RDMA; it goes over QUIC and TCP", "node", node, "provider", r.info.Provider, "error", err)
+		r.log.Warn("RDMA reads from a node failed; falling back to QUIC and TCP", "node", node, "provider", r.info.Provider, "error", err)
 	}
 }
 
 // slow warns of a provider that is there and does not do what it is for.
 func (r *rdma) slow(node string, rate, other float64) {
-	r.log.Warn("RDMA is slower than TCP and not used: check that the provider drives a device, and its link", "node", node, "provider", r.info.Provider,
+	r.log.Warn("RDMA is slower than TCP and not used: check that the provider uses a hardware device, and check its link", "node", node, "provider", r.info.Provider,
 		"megabytes_per_second", rate/1e6, "over_tcp", other/1e6)
 }
 

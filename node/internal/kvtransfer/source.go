@@ -47,7 +47,7 @@ func (tr *Transfers) chooseWay(m runner.Target, label string, b *kvcache.Sequenc
 	if len(d.Fetch) == 0 {
 		return nil
 	}
-	w := &kvWay{transfers: tr, model: m, kept: b.Model, label: label, tenant: b.Tenant, tokens: b.Prompt, fetch: d.Fetch[0], others: d.Fetch[1:], reason: d.Reason,
+	w := &kvWay{transfers: tr, model: m, kept: b.Model, label: label, tenant: b.Tenant, tokens: b.Prompt, fetch: d.Fetch[0], others: d.Fetch[1:], reason: d.KVReason,
 		retention: b.Retention}
 	if b.Model.StateBytes > 0 && !w.endAtCheckpoint(b) {
 		return nil

@@ -319,7 +319,7 @@ func probeLane(s io.ReadWriter, bytes int64) (int64, error) {
 	}
 	n, err := io.Copy(io.Discard, s)
 	if err == nil && n != bytes {
-		err = fmt.Errorf("%d bytes came where %d were asked for", n, bytes)
+		err = fmt.Errorf("received %d bytes, expected %d", n, bytes)
 	}
 	return n, err
 }

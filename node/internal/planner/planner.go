@@ -156,7 +156,7 @@ func (p *Planner) propose(ctx context.Context, state quorum.State, v scheduler.V
 	defer cancel()
 	plan := quorum.RolePlan{Epoch: state.RolePlan.Epoch + 1, Roles: v.Roles, Reason: firstBytes(said.Reasons, reasonMax)}
 	if err := p.mesh.Quorum.Change(ctx, quorum.Change{RolePlan: &plan}); err != nil {
-		p.env.Log.Warn("a plan could not be agreed on; the last one holds", "reason", plan.Reason, "error", err)
+		p.env.Log.Warn("could not commit the plan; the previous one remains", "reason", plan.Reason, "error", err)
 		return
 	}
 	p.env.Events.Emit(event.PlanMade{Epoch: plan.Epoch, Roles: p.named(v.Roles), Rollback: v.Rollback, Reason: plan.Reason,
@@ -305,7 +305,7 @@ func settingMs(s quorum.State, name string) float64 {
 func (p *Planner) Status() PlannerStatus {
 	s := PlannerStatus{Mode: p.env.Config.Planner, Plan: map[string]string{}, Role: p.Role(), Reasons: []string{}, History: []PlanChange{}, Estimator: p.Workload.estimatorError()}
 	if !p.mesh.IsOpen() {
-		s.RoleWhy = "this node is alone"
+		s.RoleWhy = "single-node cluster"
 		return s
 	}
 	state := p.mesh.Quorum.State()

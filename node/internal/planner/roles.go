@@ -147,7 +147,7 @@ func (r *Roles) step() (draining bool) {
 		return true
 	}
 	if err := r.planner.mesh.Gossip.Update(func(m *member.Member) { m.Role = role }); err != nil {
-		r.planner.env.Log.Warn("the others could not be told of a new role; it is tried again", "role", role, "error", err)
+		r.planner.env.Log.Warn("could not announce the new role; retrying", "role", role, "error", err)
 		return true
 	}
 	r.mu.Lock()

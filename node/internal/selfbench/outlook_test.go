@@ -19,7 +19,7 @@ func TestOutlooks(t *testing.T) {
 		t.Fatalf("%+v", list)
 	}
 	slow, fast := list[0], list[3]
-	if !selfbench.Near(slow.LocalMs, 1000) || slow.FetchedMs < 7000 || slow.RemoteMs < 7000 || slow.Choice != "computed here; held there, computed" {
+	if !selfbench.Near(slow.LocalMs, 1000) || slow.FetchedMs < 7000 || slow.RemoteMs < 7000 || slow.Choice != "local prefill; if cached remotely, computed" {
 		t.Errorf("1 Gbit/s: %+v", slow)
 	}
 	if fast.FetchedMs > fast.LocalMs+500 || fast.FetchedMs <= 0 {

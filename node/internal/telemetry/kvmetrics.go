@@ -27,8 +27,8 @@ type kvFigure struct {
 
 func newKVCollector(source func() kvstore.Stats, spared func() [kvcache.Sources]kvcache.Savings) *kvCollector {
 	c := &kvCollector{source: source, spared: spared,
-		sparedTokens: prometheus.NewDesc("tandem_kv_spared_tokens_total", "Prompt tokens that were restored from kept blocks instead of computed, by where those were: ram, disk, peer.", []string{"tier"}, nil),
-		seconds:      prometheus.NewDesc("tandem_kv_spared_seconds_total", "Time that computing the spared tokens would have taken, by what a token of the model took until then.", []string{"tier"}, nil)}
+		sparedTokens: prometheus.NewDesc("tandem_kv_spared_tokens_total", "Prompt tokens restored from the prefix cache, by source: ram, disk, peer.", []string{"tier"}, nil),
+		seconds:      prometheus.NewDesc("tandem_kv_spared_seconds_total", "Estimated prefill time saved by the prefix cache.", []string{"tier"}, nil)}
 	tier := func(kind prometheus.ValueType, name, help string, value func(kvstore.TierStats) float64) {
 		c.tiers = append(c.tiers, kvFigure{desc: prometheus.NewDesc("tandem_kv_"+name, help, []string{"tier"}, nil), kind: kind, tier: value})
 	}
@@ -36,19 +36,19 @@ func newKVCollector(source func() kvstore.Stats, spared func() [kvcache.Sources]
 		c.rest = append(c.rest, kvFigure{desc: prometheus.NewDesc("tandem_kv_"+name, help, nil, nil), kind: kind, all: value})
 	}
 	gauge, counter := prometheus.GaugeValue, prometheus.CounterValue
-	tier(gauge, "blocks", "KV blocks that a tier holds.", func(t kvstore.TierStats) float64 { return float64(t.Blocks) })
-	tier(gauge, "bytes", "Bytes that a tier takes; on disk, of the file system.", func(t kvstore.TierStats) float64 { return float64(t.Bytes) })
-	tier(gauge, "budget_bytes", "Bytes that a tier may take.", func(t kvstore.TierStats) float64 { return float64(t.Budget) })
-	tier(counter, "hits_total", "Blocks that requests found in a tier, and in no faster one.", func(t kvstore.TierStats) float64 { return float64(t.Hits) })
-	tier(counter, "misses_total", "Blocks that requests asked for and did not find in a tier or a faster one.", func(t kvstore.TierStats) float64 { return float64(t.Misses) })
-	tier(counter, "hit_tokens_total", "Tokens of the blocks that were found.", func(t kvstore.TierStats) float64 { return float64(t.TokensHit) })
-	tier(counter, "written_bytes_total", "Bytes of blocks that came into a tier.", func(t kvstore.TierStats) float64 { return float64(t.BytesIn) })
-	tier(counter, "read_bytes_total", "Bytes of blocks that were read from disk.", func(t kvstore.TierStats) float64 { return float64(t.BytesOut) })
-	tier(counter, "evictions_total", "Blocks that made room for others.", func(t kvstore.TierStats) float64 { return float64(t.Evictions) })
-	tier(counter, "refusals_total", "Blocks for which there was no room.", func(t kvstore.TierStats) float64 { return float64(t.Refusals) })
-	tier(counter, "corrupt_total", "Blocks that did not verify and were deleted.", func(t kvstore.TierStats) float64 { return float64(t.Corrupt) })
-	all(gauge, "queue_bytes", "Bytes of blocks that wait to be written to disk.", func(s kvstore.Stats) float64 { return float64(s.Queue.Bytes) })
-	all(counter, "queue_drops_total", "Blocks that were not written to disk, or not in time.", func(s kvstore.Stats) float64 { return float64(s.Queue.Drops) })
+	tier(gauge, "blocks", "KV blocks in the tier.", func(t kvstore.TierStats) float64 { return float64(t.Blocks) })
+	tier(gauge, "bytes", "Bytes used by the tier; for disk, as allocated by the file system.", func(t kvstore.TierStats) float64 { return float64(t.Bytes) })
+	tier(gauge, "budget_bytes", "Size limit of the tier.", func(t kvstore.TierStats) float64 { return float64(t.Budget) })
+	tier(counter, "hits_total", "Blocks found in this tier and in no faster one.", func(t kvstore.TierStats) float64 { return float64(t.Hits) })
+	tier(counter, "misses_total", "Blocks found neither in this tier nor in a faster one.", func(t kvstore.TierStats) float64 { return float64(t.Misses) })
+	tier(counter, "hit_tokens_total", "Tokens in the blocks found.", func(t kvstore.TierStats) float64 { return float64(t.TokensHit) })
+	tier(counter, "written_bytes_total", "Block bytes written to the tier.", func(t kvstore.TierStats) float64 { return float64(t.BytesIn) })
+	tier(counter, "read_bytes_total", "Block bytes read from disk.", func(t kvstore.TierStats) float64 { return float64(t.BytesOut) })
+	tier(counter, "evictions_total", "Blocks evicted.", func(t kvstore.TierStats) float64 { return float64(t.Evictions) })
+	tier(counter, "refusals_total", "Blocks rejected because the tier was full.", func(t kvstore.TierStats) float64 { return float64(t.Refusals) })
+	tier(counter, "corrupt_total", "Blocks deleted after failing verification.", func(t kvstore.TierStats) float64 { return float64(t.Corrupt) })
+	all(gauge, "queue_bytes", "Block bytes queued for writing to disk.", func(s kvstore.Stats) float64 { return float64(s.Queue.Bytes) })
+	all(counter, "queue_drops_total", "Blocks dropped from the disk write queue.", func(s kvstore.Stats) float64 { return float64(s.Queue.Drops) })
 	return c
 }
 

@@ -60,35 +60,35 @@ var latencyBuckets = []float64{.0005, .001, .0025, .005, .01, .025, .05, .1, .25
 func NewMetrics(source func() []EngineSample, kv func() kvstore.Stats, spared func() [kvcache.Sources]kvcache.Savings, streams, panics func() float64) *Metrics {
 	m := &Metrics{registry: prometheus.NewRegistry(), engineSnapshot: newEngineCollector(source)}
 	tokens := prometheus.ExponentialBuckets(1, 4, 10)
-	m.requests = counter("tandem_requests_total", "Requests that ended, by outcome; the outcomes add up to all requests.", "endpoint", "model", "outcome")
-	m.promptTokens = histogram("tandem_request_prompt_tokens", "Tokens of the prompts of answered requests, cached ones included.", tokens, "model")
-	m.cachedTokens = counter("tandem_cached_prompt_tokens_total", "Tokens of prompts that were not computed because their KV was there.", "model")
-	m.answerTokens = histogram("tandem_request_answer_tokens", "Tokens of the answers of requests.", tokens, "model")
-	m.ttft = histogram("tandem_time_to_first_token_seconds", "From the arrival of a request to its first token.", latencyBuckets, "model")
-	m.itl = newIntervalCollector("tandem_inter_token_latency_seconds", "Time between the tokens of one answer.")
-	m.duration = histogram("tandem_request_duration_seconds", "From the arrival of a request to its end.", latencyBuckets, "endpoint")
+	m.requests = counter("tandem_requests_total", "Finished requests, by outcome; each request has exactly one outcome.", "endpoint", "model", "outcome")
+	m.promptTokens = histogram("tandem_request_prompt_tokens", "Prompt tokens per completed request, including cached tokens.", tokens, "model")
+	m.cachedTokens = counter("tandem_cached_prompt_tokens_total", "Prompt tokens served from cache instead of prefilled.", "model")
+	m.answerTokens = histogram("tandem_request_answer_tokens", "Output tokens per request.", tokens, "model")
+	m.ttft = histogram("tandem_time_to_first_token_seconds", "Time from request arrival to the first token (TTFT).", latencyBuckets, "model")
+	m.itl = newIntervalCollector("tandem_inter_token_latency_seconds", "Time between consecutive output tokens (ITL).")
+	m.duration = histogram("tandem_request_duration_seconds", "End-to-end request latency.", latencyBuckets, "endpoint")
 	m.modelLoads = counter("tandem_model_loads_total", "Attempts to load a model.", "result")
 	m.loadSeconds = histogram("tandem_model_load_seconds", "Time to load a model.", latencyBuckets)
-	m.kvChecks = counter("tandem_kv_checks_total", "Restored prompts that were computed once more and compared.", "result")
-	m.pulls = counter("tandem_model_pulls_total", "Downloads of models that ended.", "result")
+	m.kvChecks = counter("tandem_kv_checks_total", "Restored prompts recomputed for verification.", "result")
+	m.pulls = counter("tandem_model_pulls_total", "Finished model downloads.", "result")
 	m.enginesServed = counter("tandem_engine_requests_served_total", "Requests that this node's engines decoded.", "model")
-	m.placed = counter("tandem_requests_placed_total", "Requests that came in here, by who answers: here, or another node.", "node")
-	m.moved = counter("tandem_requests_moved_total", "Answers with which another node went on, because the one that computed them was lost or gave them up.")
+	m.placed = counter("tandem_requests_placed_total", "Requests received by this node, by whether they were decoded locally or on another node.", "node")
+	m.moved = counter("tandem_requests_moved_total", "Responses that failed over because their node was lost or handed them off.")
 	m.crashes = counter("tandem_engine_crashes_total", "Lost worker processes and pipelines, by cause: crash, hang, out_of_memory, killed.", "cause")
-	m.refused = counter("tandem_placements_refused_total", "Times that a chosen node did not take a request, or lost it.")
-	m.kvWays = counter("tandem_kv_ways_total", "Prompts for whose KV there was a choice, by the way that was taken: local, fetched, remote.", "way")
-	m.kvMoves = counter("tandem_kv_moves_total", "Transfers of KV blocks from other nodes, by how they ended.", "outcome")
-	m.kvMovedBytes = counter("tandem_kv_moved_bytes_total", "Bytes of KV blocks, by direction: in, out.", "direction")
-	m.kvMoveSeconds = histogram("tandem_kv_move_seconds", "Time of transfers of KV blocks, with what they waited for.", latencyBuckets)
-	m.kvMoveError = histogram("tandem_kv_move_estimate_ratio", "Time of complete transfers over what was expected.", []float64{.25, .5, .67, .8, .9, 1, 1.1, 1.25, 1.5, 2, 4}, "way")
-	m.estimateError = histogram("tandem_estimate_error_seconds", "How far the expected time to the first token was from what came, of requests that were placed by cost.", latencyBuckets)
-	m.plans = counter("tandem_plans_total", "Plans of roles that this node made as the leader: agreed, advised, rolled_back.", "what")
-	m.roleChanges = counter("tandem_role_changes_total", "Roles that this node took.", "role")
-	m.selfBenches = counter("tandem_self_benchmarks_total", "Measurements of models while nobody used them.", "model")
+	m.refused = counter("tandem_placements_refused_total", "Requests refused or lost by the chosen node.")
+	m.kvWays = counter("tandem_kv_ways_total", "Prompts with a choice of KV source, by the source chosen: local, fetched, remote.", "way")
+	m.kvMoves = counter("tandem_kv_moves_total", "KV transfers from other nodes, by outcome.", "outcome")
+	m.kvMovedBytes = counter("tandem_kv_moved_bytes_total", "KV bytes transferred, by direction: in, out.", "direction")
+	m.kvMoveSeconds = histogram("tandem_kv_move_seconds", "Duration of KV transfers, including waits.", latencyBuckets)
+	m.kvMoveError = histogram("tandem_kv_move_estimate_ratio", "Actual over estimated duration of completed KV transfers.", []float64{.25, .5, .67, .8, .9, 1, 1.1, 1.25, 1.5, 2, 4}, "way")
+	m.estimateError = histogram("tandem_estimate_error_seconds", "Absolute error of the TTFT estimate, for requests routed by cost.", latencyBuckets)
+	m.plans = counter("tandem_plans_total", "Role plans made by this node as leader: agreed, advised, rolled_back.", "what")
+	m.roleChanges = counter("tandem_role_changes_total", "Role changes of this node.", "role")
+	m.selfBenches = counter("tandem_self_benchmarks_total", "Self-benchmarks run on idle models.", "model")
 	m.registry.MustRegister(m.estimateError, m.plans, m.roleChanges, m.selfBenches)
 	m.registry.MustRegister(
-		prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "tandem_open_streams", Help: "Answers that are being streamed."}, streams),
-		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "tandem_panics_total", Help: "Requests that ended in a panic of the node."}, panics))
+		prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "tandem_open_streams", Help: "Responses being streamed."}, streams),
+		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "tandem_panics_total", Help: "Requests that ended in a panic."}, panics))
 	m.registry.MustRegister(m.requests, m.promptTokens, m.cachedTokens, m.answerTokens, m.ttft, m.itl, m.duration,
 		m.modelLoads, m.loadSeconds, m.pulls, m.kvChecks, m.enginesServed, m.placed, m.moved, m.crashes, m.refused, m.kvWays, m.kvMoves, m.kvMovedBytes, m.kvMoveSeconds, m.kvMoveError, m.engineSnapshot, newKVCollector(kv, spared),
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
@@ -238,13 +238,13 @@ func newEngineCollector(source func() []EngineSample) *engineCollector {
 		return prometheus.NewDesc(name, help, []string{"model"}, nil)
 	}
 	return &engineCollector{source: source,
-		running:  desc("tandem_running_requests", "Requests that hold a slot."),
-		queued:   desc("tandem_queued_requests", "Requests that wait for a slot."),
-		usage:    desc("tandem_kv_usage_ratio", "Share of the KV cache in use by running requests."),
-		resident: desc("tandem_kv_resident_tokens", "Tokens kept in the KV cache for reuse."),
-		computed: desc("tandem_prompt_tokens_computed_total", "Tokens of prompts that the engine computed."),
-		made:     desc("tandem_generated_tokens_total", "Tokens that the engine generated."),
-		steps:    desc("tandem_engine_steps_total", "Steps of the model."),
+		running:  desc("tandem_running_requests", "Requests holding a slot."),
+		queued:   desc("tandem_queued_requests", "Requests waiting for a slot."),
+		usage:    desc("tandem_kv_usage_ratio", "Fraction of the KV cache used by running requests."),
+		resident: desc("tandem_kv_resident_tokens", "Tokens resident in the engine's KV cache for reuse."),
+		computed: desc("tandem_prompt_tokens_computed_total", "Prompt tokens prefilled by the engine."),
+		made:     desc("tandem_generated_tokens_total", "Tokens generated by the engine."),
+		steps:    desc("tandem_engine_steps_total", "Engine steps (batches) executed."),
 
 		encoderRuns: desc("tandem_vision_encoder_runs_total", "Image tiles that the vision encoder computed."),
 		drafted:     desc("tandem_draft_tokens_total", "Draft tokens verified by speculative decoding."),

@@ -69,13 +69,13 @@ func NewTracer(node, name, version string, log *slog.Logger) *Tracer {
 	wanted, why := tracesWanted(os.Getenv)
 	if !wanted {
 		if why != "" {
-			log.Warn("no traces are sent: " + why)
+			log.Warn("tracing is disabled: " + why)
 		}
 		return nil
 	}
 	exporter, err := otlptracehttp.New(context.Background()) // it connects later
 	if err != nil {
-		log.Warn("no traces are sent", "error", err)
+		log.Warn("tracing is disabled", "error", err)
 		return nil
 	}
 	return traceTo(&quietExporter{SpanExporter: exporter, log: log}, node, name, version, log)
@@ -86,7 +86,7 @@ func traceTo(exporter sdktrace.SpanExporter, node, name, version string, log *sl
 	res, err := resource.New(context.Background(), resource.WithAttributes(attribute.String("service.name", "tandem"), attribute.String("service.version", version),
 		attribute.String("service.instance.id", node), attribute.String("host.name", name)), resource.WithFromEnv())
 	if err != nil {
-		log.Warn("a part of OTEL_RESOURCE_ATTRIBUTES is not used", "error", err)
+		log.Warn("part of OTEL_RESOURCE_ATTRIBUTES is ignored", "error", err)
 	}
 	p := sdktrace.NewTracerProvider(sdktrace.WithResource(res), sdktrace.WithIDGenerator(requestIDs{}),
 		sdktrace.WithBatcher(exporter, sdktrace.WithExportTimeout(traceExportTime)))
@@ -106,7 +106,7 @@ func (e *quietExporter) ExportSpans(ctx context.Context, spans []sdktrace.ReadOn
 	err := e.SpanExporter.ExportSpans(ctx, spans)
 	now, told := time.Now().UnixNano(), e.told.Load()
 	if err != nil && now-told > int64(traceQuiet) && e.told.CompareAndSwap(told, now) {
-		e.log.Warn("traces could not be sent to the collector; the node goes on without", "spans", len(spans), "error", err)
+		e.log.Warn("could not send traces to the collector", "spans", len(spans), "error", err)
 	}
 	return nil
 }
