@@ -82,6 +82,9 @@ def run(args: argparse.Namespace, work: str, model: str, cleanup: ExitStack) -> 
     usage = list(stream)[-1].usage
     check(usage is not None and usage.completion_tokens == FAILOVER_TOKENS and encoder_runs(survivor) == before + 1,
           f"{model}: after a kill, {survivor.name} encodes the image and finishes the response")
+    entry.stop()
+    entry.start("--engine", args.engine, "--join", survivor.gossip)
+    await_peer(entry, survivor, "ready")
     entry.call("/api/pull", {"model": model, "stream": False})
     blobs = {blob.read_bytes() for blob in Path(work, entry.name).rglob("blobs/*")}
     check(Path(work, f"mmproj-{model}.gguf").read_bytes() in blobs, f"{model}: a copy from a peer includes the projector")
