@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -210,7 +211,11 @@ func printMembers(out io.Writer, s node.Status) error {
 	for _, l := range s.Cluster.Links {
 		links[l.ID] = l
 	}
-	t := newTable(out, "NODE", "STATE", "ROLE", "ADDRESS", "LINK", "LEADER")
+	head := []string{"NODE", "STATE", "ROLE", "ADDRESS", "LINK", "LEADER"}
+	if slices.ContainsFunc(s.Cluster.Members, func(m node.Member) bool { return m.Version != "" && m.Version != s.Node.Version }) {
+		head = append(head, "VERSION")
+	}
+	t := newTable(out, head...)
 	for _, m := range s.Cluster.Members {
 		link, leads := "", ""
 		if l, ok := links[m.ID]; ok && l.Transport != "" {
@@ -221,7 +226,8 @@ func printMembers(out io.Writer, s node.Status) error {
 		if m.ID == s.Cluster.Leader {
 			leads = "yes"
 		}
-		t.row(m.Name, m.State, m.Role, m.Addr, link, leads)
+		row := []string{m.Name, m.State, m.Role, m.Addr, link, leads, orDash(m.Version)}
+		t.row(row[:len(head)]...)
 	}
 	return t.flush()
 }

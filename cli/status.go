@@ -56,6 +56,7 @@ func printStatus(out io.Writer, s node.Status) error {
 		ready = "not ready: " + s.Node.Reason
 	}
 	fmt.Fprintf(out, "%s (%s), %s, %s, up %s\n", s.Node.Name, s.Node.Role, s.Node.Version, ready, time.Duration(s.Node.UptimeSeconds*float64(time.Second)).Round(time.Second))
+	printGPUs(out, s)
 	printEngine(out, s)
 	fmt.Fprintf(out, "requests: %d running, %d queued\n\n", s.Requests.Running, s.Requests.Queued)
 	if err := printCluster(out, s); err != nil {
@@ -78,6 +79,14 @@ func printStatus(out io.Writer, s node.Status) error {
 			fmt.Sprintf("%d of %d", m.KVTokens, m.KVCells), fmt.Sprint(m.Resident), strings.TrimSpace(unloads))
 	}
 	return t.flush()
+}
+
+func printGPUs(out io.Writer, s node.Status) {
+	for _, d := range s.Devices {
+		if d.Kind == "gpu" || d.Kind == "igpu" {
+			fmt.Fprintf(out, "GPU: %s (%s), %s\n", d.Description, d.Name, humanize.IBytes(uint64(d.TotalBytes)))
+		}
+	}
 }
 
 // printEngine prints nothing for a node that has only the embedded engine.
