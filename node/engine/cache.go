@@ -201,6 +201,8 @@ func (c *cache) move(src, dst *entry) error {
 		if err := c.backend.Copy(src.id, dst.id, len(src.tokens)); err != nil {
 			return err
 		}
+	} else if s := src.owner; s != nil { // Copy would have brought the images
+		s.engine.setMedia(dst.id, s.media)
 	}
 	id := dst.id
 	*dst = *src

@@ -61,8 +61,7 @@ func (f *flight) meanYield(yield func(*Sequence) float64) float64 {
 
 // draftRoom is the most draft tokens that every sequence of a step can take.
 func (e *Engine) draftRoom(f *flight) int {
-	// In a pipeline, another step would come between a recurrent model's step and its rollback.
-	if e.draftMax == 0 || !f.decodeOnly || !e.info.CanCut && e.depth > 1 && len(e.running) > 1 {
+	if e.draftMax == 0 || !f.decodeOnly || !e.info.CanCut && !e.statesStay(f) {
 		return 0
 	}
 	width := min(e.draftMax+1, min(e.info.Batch, e.info.MicroBatch)/len(f.work))
@@ -74,6 +73,24 @@ func (e *Engine) draftRoom(f *flight) int {
 		width = e.chunk(s, min(width, s.limit-len(s.tokens), s.out.room()))
 	}
 	return width - 1
+}
+
+// statesStay reports whether no recurrent state can move between a step and its rollback.
+// llama.cpp makes one pass per run of consecutive ids. A pass of several sequences may
+// displace the states of earlier passes, whose rollback then restores a wrong state.
+func (e *Engine) statesStay(f *flight) bool {
+	if e.depth > 1 { // another step would come in between
+		return len(e.running) == 1
+	}
+	gap := false
+	for i, w := range f.work[1:] { // in the order of ids
+		if w.s.entry.id != f.work[i].s.entry.id+1 {
+			gap = true
+		} else if gap {
+			return false
+		}
+	}
+	return true
 }
 
 // draftToken is token i of the draft of s, or padding.
