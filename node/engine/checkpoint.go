@@ -119,6 +119,11 @@ func (e *Engine) offerSnapshot(x *exporter, en *entry, snap *snapshot) bool {
 	return snap.saved > before
 }
 
+// checkpointAwaited reports whether another sequence waits to restore a checkpoint of s.
+func (e *Engine) checkpointAwaited(s *Sequence) bool {
+	return s.states != nil && slices.ContainsFunc(e.running, func(r *Sequence) bool { return r.leader == s })
+}
+
 // savingCheckpoint reports whether the checkpoint that s waits for is about to be stored.
 func (e *Engine) savingCheckpoint(s *Sequence) bool {
 	if s.states == nil || s.leader == nil {

@@ -106,7 +106,7 @@ func (e *Engine) keepBlocks(s *Sequence, all bool) (done bool) {
 		return true
 	}
 	compact := e.info.WindowRows > 0
-	done = e.export(&s.exporter, s.entry, all || compact)
+	done = e.export(&s.exporter, s.entry, all || compact || e.checkpointAwaited(s))
 	if compact {
 		e.throttle(s, !done)
 	} else if s.states != nil {

@@ -11,7 +11,9 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"tandem/kvstore"
 	"tandem/kvstore/block"
@@ -33,6 +35,7 @@ type hybrid struct {
 	model   *Model
 	engine  *engine.Engine
 	tasks   sync.WaitGroup
+	now     func() time.Time // of engines to come
 }
 
 func newHybrid(t *testing.T, o enginetest.Options, ram, disk int64) *hybrid {
@@ -61,7 +64,7 @@ func (h *hybrid) reload() { h.engine = h.start(h.options) }
 
 func (h *hybrid) start(o enginetest.Options) *engine.Engine {
 	b := enginetest.New(o)
-	e := engine.New(b, engine.Config{Parallel: 3})
+	e := engine.New(b, engine.Config{Parallel: 3, Now: h.now})
 	h.t.Cleanup(func() {
 		if err := errors.Join(e.Close(context.Background()), b.Faults()); err != nil {
 			h.t.Error(err)
@@ -197,6 +200,30 @@ func TestConcurrentPromptsShareACheckpoint(t *testing.T) {
 		if _, cached := wait(); cached != min(i, 1)*896 {
 			t.Errorf("request %d: %d tokens cached", i, cached)
 		}
+	}
+}
+
+// Beside a stream, a step exports one block here. That must not outlast a follower's patience.
+func TestFollowerBesideAStream(t *testing.T) {
+	var clock atomic.Int64
+	queued := make(chan struct{})
+	h := newHybrid(t, enginetest.Options{StateBytes: 64}, 16<<20, 0)
+	h.now = func() time.Time { return time.UnixMilli(clock.Add(3)) }
+	h.options.FailDecode = func(_ int, b *engine.Batch) error {
+		if <-queued; slices.Max(b.Pos) >= 3008 { // after the shared checkpoint
+			clock.Add(300)
+		}
+		return h.cache.Store.Flush(context.Background())
+	}
+	h.reload()
+	stream := h.submit(h.engine, turn(9, 5), 1000, nil)
+	defer stream.Cancel()
+	leader := h.begin(slices.Concat(turn(1, 3010), turn(2, 30)), 50)
+	follower := h.begin(slices.Concat(turn(1, 3010), turn(3, 30)), 5)
+	close(queued)
+	leader()
+	if _, cached := follower(); cached != 3008 {
+		t.Errorf("%d tokens cached, want 3008", cached)
 	}
 }
 
