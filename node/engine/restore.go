@@ -110,7 +110,10 @@ func (e *Engine) restore(s *Sequence, n int) {
 		return
 	}
 	e.stats.LastStep = e.config.Now() // a long restore is no stall
-	e.pace.restored(size, e.stats.LastStep.Sub(begin))
+	// A pipeline imports tickets, and waits for the steps in flight: that is no restore rate.
+	if _, remote := e.backend.(RemoteCheckpointer); !remote {
+		e.pace.restored(size, e.stats.LastStep.Sub(begin))
+	}
 	s.rows = s.rows[n:]
 	s.computed += tokens
 	e.cache.grow(s.entry, s.tokens[:s.computed:s.computed])

@@ -29,7 +29,9 @@ type Backend struct {
 	describing  sync.Mutex
 	description *api.Pipeline
 
-	slots []slot // belongs to the engine's goroutine
+	// These belong to the engine's goroutine.
+	slots    []slot
+	lastStep int // tokens
 }
 
 // slot is what Remove needs to know of a sequence.
@@ -61,6 +63,7 @@ func (b *Backend) Depth() int { return len(b.stages) }
 func (b *Backend) Start(s *engine.Step, done func(error)) {
 	// After a failure the engine reuses the batch while the frame may still be queued.
 	f := &wire.Frame{Op: wire.OpStep, Tokens: slices.Clone(s.Batch.Tokens), Pos: slices.Clone(s.Batch.Pos), Seqs: slices.Clone(s.Batch.Seq)}
+	b.lastStep = len(f.Tokens)
 	for i, seq := range f.Seqs {
 		slot := &b.slots[seq]
 		if slot.length = int(f.Pos[i]) + 1; i == 0 || f.Seqs[i-1] != seq {

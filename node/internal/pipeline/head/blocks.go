@@ -14,6 +14,10 @@ import (
 // for no more than that.
 const restoreBytes = 64 << 20
 
+// restoreLead enlarges that to so many prefill chunks. Frames alternate with the chunks of other
+// requests, so a smaller one would make a restore slower than prefill.
+const restoreLead = 8
+
 // blocks is the engine.BlockStream of one request. KV never reaches the head: in place of
 // rows, the engine passes a ticket between blocks and Backend, which turns it into a frame.
 type blocks struct {
@@ -67,7 +71,7 @@ func (k *blocks) Next(from, to int) (rows []engine.Rows, more bool) {
 		}
 		return rows, false
 	}
-	piece := max(1, restoreBytes/max(1, k.Size()*k.backend.info.KV.Bytes())) * k.Size()
+	piece := max(1, restoreBytes/max(1, k.Size()*k.backend.info.KV.Bytes()), restoreLead*k.backend.lastStep/k.Size()) * k.Size()
 	return []engine.Rows{{Tokens: min(piece, to-from), Data: ticket(k.handle, uint64(to))}}, true
 }
 
