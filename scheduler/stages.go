@@ -124,7 +124,8 @@ func (p *StagePlan) cost() float64 {
 
 // PlanStages places a model's layers. A model that fits on one node's GPUs stays there.
 // Otherwise the fastest of these wins, each with as few nodes as possible: GPUs only, GPU and
-// CPU nodes, and nodes that offload layers to their CPU.
+// CPU nodes, and nodes that offload layers to their CPU. If all GPUs together are too small,
+// offloading on more nodes than necessary competes too.
 func PlanStages(in StageInput) (StagePlan, error) {
 	if err := in.check(); err != nil {
 		return StagePlan{}, err
@@ -137,6 +138,8 @@ func PlanStages(in StageInput) (StagePlan, error) {
 			if pool == gpusOnly && len(p.Stages) == 1 {
 				break
 			}
+		} else if pool == gpusOnly {
+			plans = s.overflowing()
 		}
 	}
 	previous, reusable := s.previous()

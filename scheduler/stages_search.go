@@ -161,6 +161,18 @@ func (s *stageSearch) fewest(pool stagePool) (best StagePlan, found bool) {
 	return best, found
 }
 
+// overflowing returns offloading plans on the 2, 3, ... largest GPUs. One node's RAM may hold the
+// whole model, but each further GPU takes layers off the CPUs.
+func (s *stageSearch) overflowing() (plans []StagePlan) {
+	nodes := s.largest(gpusOnly)
+	for count := max(2, s.Count); count <= min(len(nodes), s.mostStages()); count++ {
+		if ends := s.balance(withOffload, nodes[:count]); ends != nil {
+			plans = append(plans, s.estimate(nodes[:count], ends))
+		}
+	}
+	return plans
+}
+
 // balance returns the last layer + 1 of each stage such that the slowest stage is as fast as
 // memory allows; nil if the model does not fit.
 func (s *stageSearch) balance(pool stagePool, order []int) []int {

@@ -122,3 +122,17 @@ func TestHistoryReplacesADamagedFile(t *testing.T) {
 		t.Errorf("got %+v", plan)
 	}
 }
+
+func TestModelLargerThanAllGPUsStillUsesThem(t *testing.T) {
+	for _, need := range []int{30000, 60000, 128000} {
+		s := llama70B(23, 15, 11)
+		for i := range s.input.Nodes {
+			s.input.Nodes[i].Offload = 64 << 30
+		}
+		l, err := s.choose(need)
+		if err != nil || len(l.Stages) != 3 || l.context < need {
+			t.Errorf("%d tokens: %s, %v", need, l.Reason, err)
+		}
+		t.Log(l.Reason)
+	}
+}
