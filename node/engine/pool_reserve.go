@@ -52,6 +52,18 @@ func (p *Pool) ReserveSpare(name string, memory Memory, wanted func()) (release 
 	return release, true
 }
 
+// SpareDeviceBytes is the GPU memory that callers of ReserveSpare hold.
+func (p *Pool) SpareDeviceBytes() (bytes int64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, m := range p.mu.models {
+		if m.spare() {
+			bytes += m.memory.Device
+		}
+	}
+	return bytes
+}
+
 func (m *pooled) spare() bool { return m.state == poolReserved && m.leases == 0 }
 
 func (p *Pool) newReservation(name string, memory Memory, wanted func()) (m *pooled, release func()) {

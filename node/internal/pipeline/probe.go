@@ -57,7 +57,7 @@ func (p *Manager) serveProbe(_ context.Context, s *xfer.Stream) error {
 
 // reclaimableGPU is the GPU memory that other programs leave to this node.
 func (p *Manager) reclaimableGPU(m models.Model) int64 {
-	bytes := p.gpuBytes.Load()
+	bytes := p.gpuBytes.Load() + p.runner.Pool.SpareDeviceBytes()
 	for _, loaded := range p.runner.Pool.Loaded() {
 		bytes += loaded.Memory.Device
 	}

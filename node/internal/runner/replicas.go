@@ -18,7 +18,7 @@ import (
 const replicaRetry = 30 * time.Second
 
 // replicas are the copies of a loaded model on other GPUs. They load in the background, and give
-// their memory back when another model needs it.
+// their memory back when another model or node needs it.
 type replicas struct {
 	stop  context.CancelFunc // nil: the model has none
 	tasks sync.WaitGroup
@@ -29,15 +29,19 @@ type replicas struct {
 
 // withReplicas ties the replicas of each engine to its lifetime in the pool.
 func (rn *Runner) withReplicas(c engine.PoolConfig) engine.PoolConfig {
-	load, unloaded := c.Load, c.Unloaded
+	load, unloaded, others := c.Load, c.Unloaded, &neighbours{}
 	c.Load = func(ctx context.Context, spec engine.Spec) (*engine.Engine, error) {
+		if rn.env.Config.GPULayers != 0 {
+			others.announce(rn.env.Stopping, rn.Devices())
+			others.awaitGPUs(ctx)
+		}
 		e, err := load(ctx, spec)
 		if err != nil || spec.Embeddings || LoadOptions(rn.env.Config, "").SplitMode != "" {
 			return e, err
 		}
 		if m := rn.Loaded(e); m.Pipeline == nil && len(m.layout.Offload.GPUs) > 0 {
 			ctx, m.replicas.stop = context.WithCancel(context.WithoutCancel(ctx)) // requests drain after the pool's context ends
-			m.replicas.tasks.Go(func() { rn.replicate(ctx, spec, m) })
+			m.replicas.tasks.Go(func() { rn.replicate(ctx, spec, m, others) })
 		}
 		return e, nil
 	}
@@ -55,7 +59,7 @@ func (rn *Runner) withReplicas(c engine.PoolConfig) engine.PoolConfig {
 }
 
 // replicate adds replicas until ctx ends or one fails to load.
-func (rn *Runner) replicate(ctx context.Context, spec engine.Spec, first *Model) {
+func (rn *Runner) replicate(ctx context.Context, spec engine.Spec, first *Model, others *neighbours) {
 	for wanted := true; ctx.Err() == nil; {
 		if !wanted {
 			select {
@@ -67,7 +71,7 @@ func (rn *Runner) replicate(ctx context.Context, spec engine.Spec, first *Model)
 			continue
 		}
 		var err error
-		if wanted, err = rn.addReplica(ctx, spec, first); err != nil {
+		if wanted, err = rn.addReplica(ctx, spec, first, others); err != nil {
 			rn.env.Log.Warn("a replica could not be loaded; the model runs on fewer GPUs", "model", spec.Name, "error", err)
 			return
 		}
@@ -75,7 +79,7 @@ func (rn *Runner) replicate(ctx context.Context, spec engine.Spec, first *Model)
 }
 
 // addReplica loads one replica if there is room for it.
-func (rn *Runner) addReplica(ctx context.Context, spec engine.Spec, first *Model) (added bool, err error) {
+func (rn *Runner) addReplica(ctx context.Context, spec engine.Spec, first *Model, others *neighbours) (added bool, err error) {
 	model, err := rn.store.Resolve(spec.Model)
 	if err != nil || GenerateSpec(model) != spec {
 		return false, nil // it was deleted or replaced
@@ -85,6 +89,15 @@ func (rn *Runner) addReplica(ctx context.Context, spec engine.Spec, first *Model
 		taken = append(taken, r.layout.Offload.GPUs...)
 	}
 	if _, ok := engine.PlanReplica(rn.requestAlone(model, spec), first.layout, taken); !ok {
+		return false, nil
+	}
+	vacate := others.holdReplica()
+	defer func() {
+		if !added {
+			vacate()
+		}
+	}()
+	if others.exist() {
 		return false, nil
 	}
 	defer lockLoads(ctx)()
@@ -123,7 +136,8 @@ func (rn *Runner) addReplica(ctx context.Context, spec engine.Spec, first *Model
 	rn.reportChanged()
 	first.replicas.tasks.Go(func() {
 		defer retire()
-		<-life.Done()
+		defer vacate()
+		pollNeighbours(life, others.exist)
 		replica.Close(ctx)
 		first.replicas.set(m, false)
 		release()
