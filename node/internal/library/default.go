@@ -57,7 +57,12 @@ func (l *Library) chooseDefault(ctx context.Context) (string, error) {
 		l.env.Log.Info("no --model: serving one that is on this machine", "model", m.Name)
 		return m.Name, nil
 	}
-	if ref := l.servedByOthers(ctx); ref != "" {
+	ref := l.servedByOthers(ctx)
+	if name := l.splitByOthers(ctx); name != "" {
+		l.env.Log.Info("no --model: the cluster splits its default model, so this node fetches only the layers that it runs", "model", name)
+		return name, nil
+	}
+	if ref != "" {
 		name, err := l.Provide(ctx, ref)
 		if err == nil {
 			l.env.Log.Info("no --model: serving what the other nodes serve; --model "+builtin.Name+" avoids the copy", "model", name)
@@ -152,6 +157,9 @@ func (l *Library) awaitDigest(ctx context.Context, ref string) error {
 func (l *Library) warm(ctx context.Context, name string) error {
 	m, err := l.store.Resolve(name)
 	if err != nil {
+		if _, elsewhere := l.fleet.Find(name, false); elsewhere && errors.Is(err, models.ErrNotFound) {
+			return nil // its head loads it
+		}
 		return err
 	}
 	lease, err := l.runner.Pool.Acquire(ctx, runner.GenerateSpec(m))

@@ -126,7 +126,10 @@ func (l *Library) List(ctx context.Context) ([]api.Model, error) {
 		have := func(name string) bool {
 			return slices.ContainsFunc(out, func(m api.Model) bool { return m.Name == name })
 		}
-		out = append(out, l.fleet.RemoteModels(have)...)
+		for _, m := range l.fleet.RemoteModels(have) {
+			m.Default = l.runner.IsDefault(m.Name)
+			out = append(out, m)
+		}
 	}
 	return out, nil
 }

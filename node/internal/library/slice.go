@@ -1,7 +1,11 @@
 package library
 
 import (
+	"cmp"
 	"context"
+	"math"
+	"slices"
+	"time"
 
 	"tandem/node/internal/runner"
 	"tandem/node/models"
@@ -33,4 +37,35 @@ func (l *Library) Slice(ctx context.Context, m runner.Target, from, to int, prog
 		return slice.Stage{}, err
 	}
 	return l.store.Slice(ctx, peerModel(m, d), l.sources(m), from, to, progress)
+}
+
+// splitByOthers is the default model of the nodes that this one joins, if it is too large for
+// this node's GPUs, or its RAM if it has none, and they run it as a pipeline.
+func (l *Library) splitByOthers(ctx context.Context) string {
+	m, _ := l.fleet.DefaultModel(math.MaxInt64)
+	host, gpu := l.runner.Capacity()
+	if l.env.Config.Stages == 1 || slice.Supports(m.Family) != nil || m.Size <= cmp.Or(gpu, host) || l.awaitDigest(ctx, m.Name) != nil {
+		return ""
+	}
+	target, _ := l.fleet.Find(m.Name, false)
+	ctx, cancel := context.WithTimeout(ctx, joinPatience)
+	defer cancel()
+	for undecided := true; undecided && ctx.Err() == nil; { // a holder may split it only because this node has joined
+		holders, peers := l.fleet.Holders(target), l.fleet.Snapshot()
+		undecided = len(holders) == 0
+		for _, id := range holders {
+			switch r := peers[id].Load.Stages; {
+			case r == nil:
+			case slices.Contains(r.Splits, target.Digest):
+				return m.Name
+			case m.Size > cmp.Or(r.GPUBytes, r.HostBytes):
+				undecided = true
+			}
+		}
+		select {
+		case <-time.After(100 * time.Millisecond):
+		case <-ctx.Done():
+		}
+	}
+	return ""
 }
