@@ -14,7 +14,8 @@ const (
 	CrashFault  = "crash"
 	CrashHang   = "hang"
 	CrashMemory = "out_of_memory"
-	CrashKilled = "killed" // from outside
+	CrashKilled = "killed"     // from outside
+	CrashStage  = "stage_lost" // of a pipeline
 )
 
 func (e *CrashError) Error() string { return "engine failure (" + e.Kind + "): " + e.Detail }

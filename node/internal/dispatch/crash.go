@@ -16,6 +16,8 @@ const blameMax = 48
 // blame is how likely a request is to have caused a crash.
 func blame(c *engine.CrashError) int {
 	switch {
+	case c.Kind == engine.CrashStage: // each attempt reloads all stages and repeats the prefill
+		return blameMax / 6
 	case !c.InFlight:
 		return 1
 	case c.Kind == engine.CrashKilled:

@@ -64,6 +64,9 @@ func (dp *Dispatcher) begin(ctx context.Context, place *Placement, u *Handle, r 
 		place.LoadTime = max(place.LoadTime, first.load)
 		return first, nil
 	}
+	if err := dp.shortage(u.model, r); err != nil {
+		return nil, err
+	}
 	loaded, release, err := u.hold(ctx, u.needFor(r))
 	if err != nil {
 		return nil, err

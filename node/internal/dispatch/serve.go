@@ -144,6 +144,9 @@ func (dp *Dispatcher) engineFor(ctx context.Context, u *Handle, c call) (*runner
 	if u.model, err = dp.runner.ResolveLocal(c.Model, c.Digest); err != nil {
 		return nil, err
 	}
+	if err := dp.shortage(u.model, c.Request); err != nil {
+		return nil, err
+	}
 	u.Require(max(c.Need, len(c.Request.Tokens)+len(c.Request.Generated)+1))
 	return u.engine(ctx)
 }

@@ -28,6 +28,15 @@ func llama() []byte {
 	return m.Bytes()
 }
 
+func start(t *testing.T, change func(*node.Config)) *nodetest.Node {
+	t.Helper()
+	return nodetest.Start(t, enginetest.Options{}, func(c *node.Config) {
+		c.Secret, c.Models = "the secret of the tests", []string{builtin.Name}
+		c.LoadBackend, c.OpenReader, c.Threads, c.Engine, c.DrainTime = nil, nil, 1, "embedded", time.Millisecond
+		change(c)
+	})
+}
+
 // cluster starts nodes with real engines. Only the first has the model, named "big".
 func cluster(t *testing.T, model []byte, nodes, stages int, change func(*node.Config)) (all []*nodetest.Node) {
 	t.Helper()
@@ -36,9 +45,8 @@ func cluster(t *testing.T, model []byte, nodes, stages int, change func(*node.Co
 		t.Fatal(err)
 	}
 	for i := range nodes {
-		all = append(all, nodetest.Start(t, enginetest.Options{}, func(c *node.Config) {
-			c.Name, c.Secret, c.Models = fmt.Sprint("n", i), "the secret of the tests", []string{builtin.Name}
-			c.LoadBackend, c.OpenReader, c.Threads, c.Stages, c.Engine, c.DrainTime = nil, nil, 1, stages, "embedded", time.Millisecond
+		all = append(all, start(t, func(c *node.Config) {
+			c.Name, c.Stages = fmt.Sprint("n", i), stages
 			if i == 0 {
 				c.Models = append(c.Models, path)
 			} else {
@@ -253,5 +261,31 @@ func TestHybridStagesRestoreCheckpoints(t *testing.T) {
 			})
 		})
 		unload(head)
+	}
+}
+
+func TestAlternatingPromptsAreRestoredEveryTime(t *testing.T) {
+	head := cluster(t, llama(), 2, 2, func(c *node.Config) { c.Parallel, c.Auto.Parallel = 1, false })[0]
+	for turn := range 6 {
+		got := complete(t, head, request(fmt.Sprint(turn%2, strings.Repeat(" a long prompt", 50)), 8, ""))
+		if turn >= 2 && got.Usage.Details.Cached != (got.Usage.Prompt-1)/64*64 {
+			t.Errorf("turn %d: usage %+v", turn, got.Usage)
+		}
+	}
+}
+
+func TestFailoverNamesTheMemoryThatALongContextLacks(t *testing.T) {
+	m := gguftest.Llama()
+	m.Layers, m.KVHeads, m.HeadDim, m.Context = 12, 4, 128, 131072 // 24 KiB of KV per token
+	nodes := cluster(t, m.Bytes(), 3, 0, func(c *node.Config) { c.MemoryLimit, c.Auto.Context, c.Parallel = 145<<20, true, 1 })
+	body := fmt.Sprintf(`{"model":"big","prompt":[%s9],"max_tokens":2000,"ignore_eos":true,"stream":true}`, strings.Repeat("9,", 5000))
+	resp, err := http.Post(nodes[0].URL+"/v1/completions", "application/json", strings.NewReader(body))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	nodes[2].Close()
+	if data, _ := io.ReadAll(resp.Body); !strings.Contains(string(data), "cannot hold 5001 tokens") || !strings.Contains(string(data), "of memory is missing") {
+		t.Errorf("got %d %.500s", resp.StatusCode, data)
 	}
 }

@@ -37,6 +37,12 @@ func (p *Manager) Load(ctx context.Context, m models.Model, need int) (_ runner.
 	}
 	p.awaitPrevious(ctx, m.Digest)
 	suspect, failed := map[member.ID]bool{}, map[member.ID]error{}
+	defer func() {
+		f := p.file(m)
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		f.failed = failed
+	}()
 	for attempt := 1; ; attempt++ {
 		l, plan, err := p.plan(ctx, m, need, failed)
 		if err != nil {
@@ -51,6 +57,12 @@ func (p *Manager) Load(ctx context.Context, m models.Model, need int) (_ runner.
 			return nil, err
 		}
 		if attempt == loadAttempts {
+			for id := range suspect {
+				failed[id] = err
+			}
+			if p.env.Config.Stages == 0 && p.runner.Fits(m) {
+				return nil, runner.ErrNotSplit
+			}
 			return nil, p.unavailable(m, err)
 		}
 		p.env.Log.Warn("a stage did not load; planning again", "model", m.Name, "error", err)

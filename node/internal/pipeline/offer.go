@@ -40,6 +40,8 @@ type file struct {
 	nodes    []scheduler.StageNode
 	smallest layout
 	offer    runner.SplitOffer
+
+	failed map[member.ID]error // nodes whose stage failed in the last load; replaced, never changed
 }
 
 func (p *Manager) file(m models.Model) *file {
@@ -138,6 +140,9 @@ func (p *Manager) Offer(m models.Model) *runner.SplitOffer {
 	if optional && !slices.ContainsFunc(nodes, func(n scheduler.StageNode) bool { return n.GPU && n.ID != p.self() }) {
 		return nil // only a peer's GPU could beat this node
 	}
+	if role := p.env.Config.Role; optional && (role == "prefill" || role == "decode") {
+		return nil // a pipeline would override the role
+	}
 	smallest, offer := p.plannedOffer(m, nodes)
 	single := len(smallest.Stages) == 1
 	delete(peers, p.self())
@@ -171,6 +176,22 @@ func (p *Manager) plannedOffer(m models.Model, nodes []scheduler.StageNode) (lay
 		f.offer.Limit = s.covering(contextMax, contextStep, contextStep)
 	}
 	return f.smallest, f.offer
+}
+
+// Shortage implements runner.Splitter.
+func (p *Manager) Shortage(m models.Model, tokens int) error {
+	if offer := p.Offer(m); offer == nil || offer.Err != nil || tokens < offer.Limit {
+		return nil // a load reports offer.Err
+	}
+	z, err := p.file(m).sizes()
+	if err == nil {
+		s := p.search(z, candidates(p.peers()))
+		_, err = s.plan(s.covering(tokens+1, contextStep, contextStep), 1)
+	}
+	if err != nil {
+		return api.Busy(http.StatusServiceUnavailable, shortageRetry, "model %s cannot hold %d tokens: %v", m.Name, tokens, err)
+	}
+	return nil
 }
 
 // unavailable says why a model has no pipeline. Unless several nodes are too small together, it

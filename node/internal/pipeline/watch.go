@@ -9,6 +9,7 @@ import (
 
 	"tandem/cluster/member"
 	"tandem/node/internal/runner"
+	"tandem/node/models"
 	"tandem/scheduler"
 )
 
@@ -93,7 +94,27 @@ func (w *watcher) due(model string) bool {
 	return true
 }
 
-// spread unloads a model that runs on this node's CPU if the GPUs of peers would be faster.
+// replan leaves out the nodes that failed in the last load. A peer with a full disk would
+// otherwise have the model reloaded every retryInterval.
+func (w *watcher) replan(ctx context.Context, m models.Model, need int) (layout, error) {
+	f := w.file(m)
+	f.mu.Lock()
+	failed := f.failed
+	f.mu.Unlock()
+	l, _, err := w.plan(ctx, m, need, failed)
+	return l, err
+}
+
+// load spares the next request the minutes in which stages fetch their layers.
+func (w *watcher) load(ctx context.Context, m models.Model, need int) error {
+	lease, err := w.runner.Acquire(ctx, m, need)
+	if err == nil {
+		lease.Release(nil)
+	}
+	return err
+}
+
+// spread reloads a model that runs on this node's CPU if the GPUs of peers would be faster.
 func (w *watcher) spread(ctx context.Context) {
 	for _, loaded := range w.runner.Pool.Loaded() {
 		if loaded.Memory.Total() == 0 || loaded.Spec.Embeddings || w.fleet.Others() == 0 || !w.due(loaded.Spec.Model) {
@@ -103,13 +124,16 @@ func (w *watcher) spread(ctx context.Context) {
 		if err != nil || m.Digest == "" || !w.runner.Fits(m) || w.Offer(m) == nil {
 			continue
 		}
-		if l, _, _ := w.plan(ctx, m, 0, nil); len(l.Stages) > 1 {
+		if l, err := w.replan(ctx, m, 0); len(l.Stages) > 1 {
 			w.runner.Pool.Discard(loaded.Spec, "a pipeline is faster: "+l.Reason)
+			if err == nil { // otherwise another node leads it
+				_ = w.load(ctx, m, 0) // the runner logs a failure
+			}
 		}
 	}
 }
 
-// improve unloads a pipeline with layers on CPUs once there are GPUs for them.
+// improve reloads a pipeline with layers on CPUs once there are GPUs for them.
 func (w *watcher) improve(ctx context.Context) {
 	for _, running := range w.leading() {
 		m := running.model
@@ -117,8 +141,9 @@ func (w *watcher) improve(ctx context.Context) {
 			!slices.ContainsFunc(candidates(w.peers()), func(n scheduler.StageNode) bool { return n.GPU }) || !w.due(m.Name) {
 			continue
 		}
-		if l, _, err := w.plan(ctx, m, running.layout.context, nil); err == nil && l.replaces(running.layout) {
+		if l, err := w.replan(ctx, m, running.layout.context); err == nil && l.replaces(running.layout) {
 			w.runner.Pool.Discard(runner.GenerateSpec(m), "more layers fit on GPUs now: "+l.Reason)
+			_ = w.load(ctx, m, running.layout.context) // the runner logs a failure
 		}
 	}
 }
@@ -147,10 +172,6 @@ func (w *watcher) serveDefault(ctx context.Context) {
 		w.runner.SetReady(fmt.Errorf("node %s is loading the pipeline of %s", w.fleet.Name(head), m.Name))
 	case w.due(m.Name):
 		w.runner.SetReady(errors.New("the pipeline of " + m.Name + " is loading"))
-		lease, err := w.runner.Pool.Acquire(ctx, runner.GenerateSpec(m))
-		if err == nil {
-			lease.Release(nil)
-		}
-		w.runner.SetReady(err)
+		w.runner.SetReady(w.load(ctx, m, 0))
 	}
 }

@@ -20,9 +20,6 @@ const (
 	queueFrames = 4096
 )
 
-// CrashStage is the engine.CrashError.Kind of a pipeline that lost a stage.
-const CrashStage = "stage_lost"
-
 // ring sends frames to the first stage and matches those that return from the last. Any
 // failure of a stream ends it, together with all stages.
 type ring struct {
@@ -62,7 +59,7 @@ func (r *ring) fail(err error) error {
 	if r.crash != nil {
 		return r.crash
 	}
-	r.crash = &engine.CrashError{Kind: CrashStage, Detail: err.Error()}
+	r.crash = &engine.CrashError{Kind: engine.CrashStage, Detail: err.Error()}
 	if r.onCrash != nil {
 		r.onCrash(r.crash)
 	}

@@ -77,6 +77,12 @@ func (sv *Server) ServeControl(ctx context.Context, stream *xfer.Stream) error {
 	}
 	s.ctx, s.end = context.WithCancelCause(ctx)
 	defer s.end(nil)
+	defer context.AfterFunc(sv.env.Requests, func() {
+		// The drain time is over. After a complete drain, the last exports may still arrive.
+		if !errors.Is(context.Cause(sv.env.Requests), context.Canceled) {
+			s.end(proc.ErrStopping)
+		}
+	})()
 	if _, taken := sv.sessions.LoadOrStore(s.open.Session, s); taken {
 		return errors.New("this node already runs a stage of that pipeline")
 	}

@@ -1,0 +1,101 @@
+package pipeline_test
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"tandem/node"
+	"tandem/node/engine"
+	"tandem/node/models/gguf/gguftest"
+	"tandem/node/nodetest"
+)
+
+// gpu is a device that plans can count on for so many bytes, but that computes nothing.
+func gpu(bytes int64, free bool) []engine.Device {
+	d := engine.Device{Name: "GPU0", Kind: "gpu", TotalBytes: bytes + 512<<20}
+	if free {
+		d.FreeBytes = d.TotalBytes
+	}
+	return []engine.Device{d}
+}
+
+// wide has 32 KiB of KV per token.
+func wide() []byte {
+	m := gguftest.Llama()
+	m.Layers, m.KVHeads, m.HeadDim, m.Embedding = 16, 4, 128, 256
+	return m.Bytes()
+}
+
+func TestJoiningNodeDoesNotCopyASplitModel(t *testing.T) {
+	c := nodetest.Config(t, t.TempDir())
+	c.Name, c.Secret, c.Engine, c.Threads, c.Stages = "holder", "the secret of the tests", "embedded", 1, 2
+	if err := os.WriteFile(c.Models[0], llama(), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	holder, err := node.New(c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	ended := make(chan error)
+	go func() { ended <- holder.Run(t.Context()) }()
+	t.Cleanup(func() { <-ended })
+	wait, cancel := context.WithTimeout(t.Context(), nodetest.Patience)
+	defer cancel()
+	if holder.WaitReady(wait) == nil {
+		t.Fatal("one node is ready with --stages 2")
+	}
+	joined := start(t, func(c *node.Config) {
+		c.Models, c.Join = nil, []string{holder.GossipAddr()}
+		c.Devices = func() []engine.Device { return gpu(1, false) }
+	})
+	joined.Until("the pipeline is ready", func(s node.Status) bool { return len(s.Pipelines) == 1 && s.Pipelines[0].State == "ready" })
+	if got := complete(t, joined, `{"prompt":"a","max_tokens":1}`); got.stages == "" {
+		t.Error("the split model is not the default")
+	}
+	if holder.Holders(nodetest.Model) != 0 {
+		t.Error("the whole model was copied")
+	}
+}
+
+func TestPeersWithFullDisksCostOneReload(t *testing.T) {
+	for role, tries := range map[string]bool{"auto": true, "decode": false} {
+		t.Run(role, func(t *testing.T) {
+			var free atomic.Bool
+			var fetches atomic.Int32
+			holder := cluster(t, wide(), 3, 0, func(c *node.Config) {
+				if c.Parallel, c.Auto.Parallel, c.Context = 1, false, 4096; c.Name == "n0" {
+					c.Role = role
+					slow := []byte(`{"version":1,"speed":{"decode":1,"prefill":1}}`) // whatever the links measure
+					if err := errors.Join(os.MkdirAll(c.DataDir, 0o700), os.WriteFile(filepath.Join(c.DataDir, "pipelines.json"), slow, 0o600)); err != nil {
+						t.Fatal(err)
+					}
+					return
+				}
+				c.MemoryLimit = 170 << 20 // too little for the whole model
+				c.Devices = func() []engine.Device { return gpu(160<<20, free.Load()) }
+				c.FreeDisk = func(string) (int64, error) {
+					if !free.Load() {
+						return 1 << 40, nil
+					}
+					fetches.Add(1)
+					return 0, nil
+				}
+			})[0]
+			free.Store(true)
+			got := complete(t, holder, request("a", 1, ""))
+			before := fetches.Load()
+			if got.stages != "" || before > 0 != tries {
+				t.Fatalf("stages %q after %d fetches", got.stages, before)
+			}
+			<-time.After(time.Second) // five rounds of the watcher
+			if complete(t, holder, request("a", 1, "")); fetches.Load() != before {
+				t.Error("the model was unloaded for the same peers")
+			}
+		})
+	}
+}
