@@ -13,7 +13,7 @@ import (
 
 func TestDiskOptOutAvoidsOlderNodes(t *testing.T) {
 	env := &proc.Env{ID: "a"}
-	p := &Dispatcher{env: env, fleet: fleet.New(env, nil, nil)}
+	p := &Dispatcher{env: env, runner: &runner.Runner{}, fleet: fleet.New(env, nil, nil)}
 	for _, id := range []member.ID{"a", "old", "new"} {
 		p.fleet.AddUnreachable(id, fleet.LoadReport{NoDiskCache: id != "old",
 			Models: []fleet.ModelLoad{{Name: "m", Digest: "d1", Ready: true, Loaded: true, Context: 4096}}})
