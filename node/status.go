@@ -61,6 +61,9 @@ func (n *Node) status() admin.Status {
 			last.ContextLimit = n.runner.Offer(model).Limit
 		}
 		if d, noCache := n.pipelines.Led(m.Spec.Name); d != nil {
+			for _, stage := range d.Stages {
+				last.MemoryBytes += stage.MemoryBytes
+			}
 			last.Layout, last.KVKept, last.KVReason = fmt.Sprintf("%d × %d tokens, stages %s", d.Slots, d.Context, d.Header()), noCache == "", noCache
 		}
 		names = append(names, m.Spec.Name)

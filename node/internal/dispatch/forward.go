@@ -186,7 +186,7 @@ func (a *remoteAnswer) Next(ctx context.Context) (engine.Output, error) {
 	case part.Moved != "":
 		return engine.Output{}, &rpc.LostError{Node: a.peer, Err: rpc.DeclinedError(part.Moved)}
 	case part.Result == nil:
-		return engine.Output{}, &rpc.LostError{Node: a.peer, Err: errors.New("it sent a message that means nothing")}
+		return engine.Output{}, &rpc.LostError{Node: a.peer, Err: errors.New("it sent an unexpected message")}
 	}
 	a.result = *part.Result
 	if part.Crash != nil {

@@ -97,7 +97,7 @@ func (dp *Dispatcher) serveGenerate(ctx context.Context, s *xfer.Stream) error {
 func decodeCall(data []byte) (call, error) {
 	var c call
 	if err := json.Unmarshal(data, &c); err != nil {
-		return c, fmt.Errorf("a call that is no JSON: %w", err)
+		return c, fmt.Errorf("invalid JSON in call: %w", err)
 	}
 	r, s := &c.Request, &c.Request.Sampling
 	if err := checkNames(c.Model, c.Digest, r.Label, r.Salt); err != nil {
@@ -113,7 +113,7 @@ func decodeCall(data []byte) (call, error) {
 		{"triggers", len(s.Triggers), 0, triggersMax},
 	} {
 		if f.value < f.low || f.value > f.high {
-			return c, fmt.Errorf("a call whose %s is %d; allowed are %d to %d", f.name, f.value, f.low, f.high)
+			return c, fmt.Errorf("call field %s is %d; allowed: %d to %d", f.name, f.value, f.low, f.high)
 		}
 	}
 	return c, nil
@@ -126,7 +126,7 @@ func checkNames(model, digest, label, salt string) error {
 		low, high   int
 	}{{"model", model, 1, api.MaxIdentifier}, {"digest", digest, 0, 64}, {"label", label, 0, api.MaxIdentifier}, {"salt", salt, 0, api.MaxIdentifier}} {
 		if n := len(f.value); n < f.low || n > f.high {
-			return fmt.Errorf("a call whose %s has %d bytes; allowed are %d to %d", f.name, n, f.low, f.high)
+			return fmt.Errorf("call field %s has %d bytes; allowed: %d to %d", f.name, n, f.low, f.high)
 		}
 	}
 	return nil

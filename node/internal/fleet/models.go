@@ -82,10 +82,12 @@ func (fl *Fleet) Resolve(name string, failed bool) (t runner.Target, ok bool, er
 func (fl *Fleet) DefaultModel(room int64) (m api.Model, heard bool) {
 	fl.mu.Lock()
 	defer fl.mu.Unlock()
+	pending := false // a node that has not reported yet may have the only default model
 	for id, v := range fl.mu.views {
 		if id == member.ID(fl.env.ID) {
 			continue
 		}
+		pending = pending || len(v.cards) == 0 && v.member.Serves()
 		for _, c := range v.cards {
 			heard = true
 			if c.Default && c.Name != builtin.Name && c.Size > m.Size && c.Memory <= room {
@@ -93,7 +95,7 @@ func (fl *Fleet) DefaultModel(room int64) (m api.Model, heard bool) {
 			}
 		}
 	}
-	return m, heard
+	return m, heard && (m.Name != "" || !pending)
 }
 
 // BareName is a name without the tag that is meant where there is none.

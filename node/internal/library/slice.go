@@ -44,7 +44,8 @@ func (l *Library) Slice(ctx context.Context, m runner.Target, from, to int, prog
 func (l *Library) splitByOthers(ctx context.Context) string {
 	m, _ := l.fleet.DefaultModel(math.MaxInt64)
 	host, gpu := l.runner.Capacity()
-	if l.env.Config.Stages == 1 || slice.Supports(m.Family) != nil || m.Size <= cmp.Or(gpu, host) || l.awaitDigest(ctx, m.Name) != nil {
+	need := max(m.Size+m.Size/8, m.Memory) // with KV and buffers
+	if l.env.Config.Stages == 1 || slice.Supports(m.Family) != nil || need <= cmp.Or(gpu, host) || l.awaitDigest(ctx, m.Name) != nil {
 		return ""
 	}
 	target, _ := l.fleet.Find(m.Name, false)
@@ -58,7 +59,7 @@ func (l *Library) splitByOthers(ctx context.Context) string {
 			case r == nil:
 			case slices.Contains(r.Splits, target.Digest):
 				return m.Name
-			case m.Size > cmp.Or(r.GPUBytes, r.HostBytes):
+			case need > cmp.Or(r.GPUBytes, r.HostBytes):
 				undecided = true
 			}
 		}

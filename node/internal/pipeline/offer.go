@@ -9,6 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/dustin/go-humanize"
+
 	"tandem/cluster/member"
 	"tandem/node/api"
 	"tandem/node/engine"
@@ -199,6 +201,9 @@ func (p *Manager) Shortage(m models.Model, tokens int) error {
 func (p *Manager) unavailable(m models.Model, err error) error {
 	shortage, short := errors.AsType[*scheduler.StageMemoryError](err)
 	if alone, ok := errors.AsType[*engine.NoMemoryError](p.runner.LocalRefusal(m)); ok && (!short || shortage.Nodes < 2) {
+		if short {
+			err = fmt.Errorf("%s of memory is missing, and each node that joins also needs its own buffers", humanize.IBytes(uint64(shortage.Missing)))
+		}
 		alone.Remedy += fmt.Sprintf(". It cannot be split across nodes: %v", err)
 		return alone
 	}
