@@ -105,7 +105,7 @@ def main(program, out):
     parts.append(component("stdlib", compiler.removeprefix("go"), licence, f"pkg:golang/stdlib@{compiler.removeprefix('go')}"))
     texts.append((f"Go standard library {compiler}", licence, found))
     page = (ROOT / "webui/dist/licenses.md").read_text()
-    for name, version, licence in re.findall(r"^## (\S+) - (\S+) \(([^)]+)\)$", page, re.M):
+    for name, version, licence in re.findall(r"^## (\S+) - (\S+) \((.+)\)$", page, re.M):
         parts.append(component(name, version, licence.replace("(", "").replace(")", ""), f"pkg:npm/{name.replace('@', '%40')}@{version}"))
     texts.append(("the web page's libraries", "see each", [("licenses.md", page)]))
 
