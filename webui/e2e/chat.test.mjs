@@ -148,7 +148,10 @@ describe('an answer', () => {
 
   it('keeps its text when the connection is lost, and sending works again', fakeOnly, async () => {
     const page = await newPage(env);
+    const cut = env.fake.holdResponses(); // a browser discards unread data when a connection breaks
     await ask(page, 'cut please');
+    await answer(page).getByText('part19').waitFor();
+    cut();
     await idle(page);
     assert.match(await answerText(page), /part0 .*part19/);
     assert.match(await answer(page).locator('.note.bad').innerText(), /connection ended/);

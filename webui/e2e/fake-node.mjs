@@ -55,7 +55,6 @@ const behaviours = {
   },
   async *cut() {
     for (let i = 0; i < 20; i++) yield `part${i} `;
-    await wait(100);
     yield { cut: true };
   },
   async *fill() {
@@ -448,7 +447,10 @@ export async function startFakeNode() {
     let tokens = 0;
     for await (const piece of (behaviours[word] ?? behaviours.say)(question)) {
       if (!open) return;
-      if (piece.cut) return response.destroy();
+      if (piece.cut) {
+        await state.mayFinish;
+        return response.destroy();
+      }
       if (piece.error) {
         send(piece);
         return response.end();

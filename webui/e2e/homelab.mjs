@@ -19,7 +19,7 @@ export function homelab(aNode) {
   const nodes = machines.map(([name, role, description, gigabytes = 0, count = gigabytes ? 1 : 0], i) =>
     aNode(`n${i + 1}`, name, {
       role,
-      gpus: Array(count).fill({ kind: 'gpu', description, total_bytes: gigabytes * 2 ** 30 }),
+      gpus: Array.from({ length: count }, () => ({ kind: 'gpu', description, total_bytes: gigabytes * 2 ** 30 })),
       memory: 12e9 + count * gigabytes * 1e9,
       links: machines.map((_, k) => ({ id: `n${k + 1}`, transport: 'quic', rtt_ms: 0.4, kv: [{ transport: 'tcp', used: true, goodput: Math.max(i, k) < 6 ? 1170e6 : 117e6 }] })).filter((_, k) => k !== i),
     }),

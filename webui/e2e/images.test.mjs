@@ -7,7 +7,7 @@ import { after, afterEach, before, describe, it } from 'node:test';
 import { accessible, answer, ask, baseURL, idle, newPage, outDir, start } from './harness.mjs';
 
 /** attach gives the composer a generated image.png by 'pick', 'paste' or 'drop'. */
-async function attach(page, method, width, height) {
+async function attach(page, ...methodAndSize) {
   const thumbnails = page.locator('.composer img');
   const count = await thumbnails.count();
   await page.getByLabel('Message', { exact: true }).evaluate(async (area, [method, width, height]) => {
@@ -19,8 +19,14 @@ async function attach(page, method, width, height) {
     if (method === 'paste') area.dispatchEvent(new ClipboardEvent('paste', { clipboardData: data }));
     else if (method === 'drop') area.dispatchEvent(new DragEvent('drop', { dataTransfer: data, bubbles: true }));
     else Object.assign(document.querySelector('[data-test=attach]'), { files: data.files }).dispatchEvent(new Event('change'));
-  }, [method, width, height]);
+  }, methodAndSize);
   await thumbnails.nth(count).waitFor();
+}
+
+async function exchange(page, n) {
+  await ask(page, 'say what this is');
+  await answer(page, n).getByText('Hello there.').waitFor();
+  await idle(page);
 }
 
 describe('images', { skip: baseURL ? 'needs the stand-in' : false }, () => {
@@ -28,12 +34,6 @@ describe('images', { skip: baseURL ? 'needs the stand-in' : false }, () => {
   before(async () => (env = await start()));
   after(() => env.close());
   afterEach(() => env.closePages());
-
-  async function exchange(page, n) {
-    await ask(page, 'say what this is');
-    await answer(page, n).getByText('Hello there.').waitFor();
-    await idle(page);
-  }
 
   it('are picked, pasted and dropped, scaled once, and sent to vision models only', async () => {
     const page = await newPage(env);

@@ -43,8 +43,8 @@ describe('twelve nodes', { skip: baseURL ? 'needs the stand-in' : false }, () =>
       await page.getByText('Show as a table').click();
       assert.equal(await page.locator('.hour tbody tr:visible').count(), 12);
 
-      await page.getByText('garage: The engine of tandem-135m ran out of memory').waitFor();
       await page.locator('.card.node', { hasText: '2 engine crashes' }).locator('summary').click();
+      await page.getByText('The engine of tandem-135m ran out of memory').waitFor();
       await page.getByRole('button', { name: 'Drain garage' }).waitFor();
       await noSideScroll(page);
       await accessible(page);

@@ -47,10 +47,11 @@ export function Chart({ metric, samples, hour }: { metric: Metric; samples: Samp
   );
 }
 
+// A sample between two gaps has no line, so it gets a dot.
+const isolated = ({ data }: uPlot): number[] => [...data[1]!].flatMap((value, i, all) => (value !== null && (all[i - 1] ?? all[i + 1] ?? null) === null ? [i] : []));
+
 function optionsFor({ colour, tick, max }: Metric, width: number, onCursor: (index: number) => void): uPlot.Options {
   const axis: uPlot.Axis = { stroke: ({ root }) => getComputedStyle(root).color, font: '11px system-ui, sans-serif', ticks: { show: false }, grid: { stroke: '#8883', width: 1 }, gap: 3 };
-  // A sample between two gaps has no line, so it gets a dot.
-  const isolated = ({ data }: uPlot): number[] => [...data[1]!].flatMap((value, i, all) => (value !== null && (all[i - 1] ?? all[i + 1] ?? null) === null ? [i] : []));
   return {
     width,
     height: 110,

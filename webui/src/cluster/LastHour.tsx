@@ -48,10 +48,10 @@ export function LastHour({ seen }: { seen: SeenNode[] }): JSX.Element {
   const { samples, rows, hour } = useMemo(() => {
     const known = Object.values(histories).filter((history) => typeof history !== 'string');
     const now = Date.now() / 1000;
-    const samples = samplesOf(known, 30, now);
+    const fine = samplesOf(known, 30, now);
     // The current interval is incomplete: its rates would look like a drop.
-    Object.assign(samples.at(-1)!, { decode: null, prefill: null });
-    return { samples, rows: samplesOf(known, 300, now).reverse(), hour: samplesOf(known, 3600, now)[0]! };
+    Object.assign(fine.at(-1)!, { decode: null, prefill: null });
+    return { samples: fine, rows: samplesOf(known, 300, now).toReversed(), hour: samplesOf(known, 3600, now)[0]! };
   }, [histories]);
   const missing = seen.flatMap(({ member: { id, state }, silent }) => {
     const reason = silent || state === 'failed' ? 'unreachable' : histories[id];

@@ -10,6 +10,8 @@ import { useWidth } from './useWidth';
 
 type Edge = { from: string; to: string };
 
+const touches = ({ from, to }: Edge, id: string): boolean => from === id || to === id;
+
 /** Topology draws nodes, links, pipelines and KV transfers. Selecting a node isolates its links. */
 export function Topology({ seen, pipelines }: { seen: SeenNode[]; pipelines: Pipeline[] }): JSX.Element {
   const frame = useRef<HTMLDivElement>(null);
@@ -20,7 +22,6 @@ export function Topology({ seen, pipelines }: { seen: SeenNode[]; pipelines: Pip
   // Stages come first and in order, which makes them neighbours.
   const ids = [...new Set([...pipelines.flatMap(({ stages }) => stages.map(({ node_id }) => node_id)), ...byID.keys()])].filter((id) => byID.has(id));
   const { tiles, height, gap } = layOut(ids.length, width);
-  const touches = ({ from, to }: Edge, id: string): boolean => from === id || to === id;
   const visible = (edge: Edge): boolean => byID.has(edge.from) && byID.has(edge.to) && (!selected || touches(edge, selected));
   const routeOf = ({ from, to }: Edge, lane?: number): ReturnType<typeof route> => route(tiles[ids.indexOf(from)]!, tiles[ids.indexOf(to)]!, gap, lane);
   const links = undirected(linksOf(seen)).filter((link) => visible(link) && byID.get(link.from)?.member.state !== 'failed');
@@ -92,7 +93,7 @@ function linkLabel({ goodput, kv, transport }: LinkRow): string {
 function TileText({ node, pipelines, link }: { node: SeenNode; pipelines: Pipeline[]; link?: LinkRow }): JSX.Element {
   const { member, look } = node;
   const state = stateOf(node);
-  const stages = pipelines.flatMap(({ model, stages }) => stages.filter(({ node_id }) => node_id === member.id).map((stage) => ({ model, layers: layersOf(stage) })));
+  const stages = pipelines.flatMap(({ model, stages: all }) => all.filter(({ node_id }) => node_id === member.id).map((stage) => ({ model, layers: layersOf(stage) })));
   const models = [...new Set([...stages.map(({ model }) => model), ...(look?.status.models ?? []).map(({ name }) => name)])].join(', ');
   const devices = look ? devicesOf(look.status) : '';
   const { generated = 0, computed = 0 } = look?.rates ?? {};

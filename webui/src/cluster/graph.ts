@@ -34,12 +34,13 @@ export function transfersOf(nodes: SeenNode[], events: readonly NodeEvent[], req
   return [...found.values()];
 }
 
+const rank = ({ slow, goodput }: LinkRow): number => (slow ? 0 : goodput || Infinity);
+
 /** undirected keeps the worse measured direction of each link. */
 export function undirected(rows: LinkRow[]): LinkRow[] {
-  const rank = ({ slow, goodput }: LinkRow): number => (slow ? 0 : goodput || Infinity);
   const pairs = new Map<string, LinkRow>();
   for (const row of rows) {
-    const key = [row.from, row.to].sort().join();
+    const key = [row.from, row.to].toSorted().join();
     const other = pairs.get(key);
     if (!other || rank(row) < rank(other)) pairs.set(key, row);
   }

@@ -25,7 +25,7 @@ export function samplesOf(histories: History[], periodSeconds: number, nowSecond
   }
   const step = histories[0]?.step_seconds ?? periodSeconds;
   const end = Math.ceil(nowSeconds / step) * step;
-  return periods.map((buckets, age) => summarise(buckets, end - (age + 1) * periodSeconds, periodSeconds)).reverse();
+  return periods.map((buckets, age) => summarise(buckets, end - (age + 1) * periodSeconds, periodSeconds)).toReversed();
 }
 
 function summarise(buckets: Bucket[], time: number, seconds: number): Sample {

@@ -2,11 +2,8 @@
 
 import type { SeenNode } from './cluster';
 import { bytes, plural } from './format';
-import { describeCrash, wire, type Link, type NodeStatus } from './status';
+import { wire, type Link, type NodeStatus } from './status';
 import { warningsOf } from './warnings';
-
-/** An older crash appears only on its node's card. */
-const recentCrashMilliseconds = 15 * 60_000;
 
 export interface Finding {
   grade: 'good' | 'warn' | 'bad';
@@ -22,8 +19,6 @@ export function diagnose(status: NodeStatus, nodes: SeenNode[]): Finding[] {
   if (!node.ready) bad(`${node.name} (this node) is not ready: ${node.reason ?? 'no reason reported'}.`);
   for (const { member, look, silent } of nodes) {
     const { name, state } = member;
-    const crash = look?.status.engine?.last_crash;
-    if (crash && look.time - Date.parse(crash.time) < recentCrashMilliseconds) warn(`${name}: ${describeCrash(crash)}.`);
     if (state === 'failed') bad(`${name} is unreachable. Its requests fail over to other nodes. Restart it, or check its power and network.`);
     else if (state === 'draining') warn(`${name} is draining and accepts no new requests.`);
     else if (silent) warn(look === null ? `${name} has not reported its status yet: it may run an older version.` : `${name} has stopped reporting: the node or its link is slow.`);

@@ -3,7 +3,7 @@ import type { ModelStatus } from './status';
 
 /** acceptance summarises speculative decoding; '' if nothing was drafted. */
 export function acceptance(drafted: number, accepted: number): string {
-  return drafted > 0 ? `draft acceptance ${Math.round((100 * accepted) / drafted)} % of ${count(drafted)}` : '';
+  return drafted > 0 ? `draft acceptance ${Math.round((100 * accepted) / drafted)}\u00a0% of ${count(drafted)}` : '';
 }
 
 /** runtimeOf names a loaded model's engine and speculation; '' for a node that reports neither. */
