@@ -89,6 +89,7 @@ func TestChainsLongerThanRAM(t *testing.T) {
 				<-done
 			}
 			flush(t, s)
+			synctest.Wait() // a loader may still be ending
 			if err := s.Idle(); err != nil {
 				t.Errorf("seed %d: %v", seed, err)
 			}
