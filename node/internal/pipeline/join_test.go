@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -59,6 +60,31 @@ func TestJoiningNodeDoesNotCopyASplitModel(t *testing.T) {
 	}
 	if holder.Holders(nodetest.Model) != 0 {
 		t.Error("the whole model was copied")
+	}
+}
+
+func TestReadyWhenTheHeadHasAnotherDefault(t *testing.T) {
+	var path string
+	identify := func(c *node.Config, digit string) { // the lowest id leads
+		if err := errors.Join(os.MkdirAll(c.DataDir, 0o700), os.WriteFile(filepath.Join(c.DataDir, "node-id"), []byte(strings.Repeat(digit, 32)), 0o600)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	head := cluster(t, llama(), 1, 2, func(c *node.Config) { identify(c, "1"); path = c.Models[1] })[0]
+	c := nodetest.Config(t, t.TempDir())
+	c.Secret, c.Engine, c.Threads, c.Stages = "the secret of the tests", "embedded", 1, 2
+	c.Models, c.Join = []string{path}, []string{head.GossipAddr()}
+	identify(&c, "f")
+	other, err := node.New(c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	ended := make(chan error)
+	go func() { ended <- other.Run(t.Context()) }()
+	t.Cleanup(func() { <-ended })
+	head.Until("the other holder is ready", func(node.Status) bool { return other.Ready() == nil })
+	if complete(t, head, request("a", 1, "")).stages == "" {
+		t.Error("the model is not split")
 	}
 }
 

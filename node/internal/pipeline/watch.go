@@ -167,6 +167,15 @@ func (w *watcher) serveDefault(ctx context.Context) {
 		w.runner.SetReady(nil)
 	case offer != nil && offer.Err != nil:
 		w.runner.SetReady(offer.Err)
+	case head != w.self() && d == nil && w.peers()[head].Load.Ready:
+		// The head has another default model, and loads this one for the first request.
+		if w.due(m.Name) {
+			l, err := w.replan(ctx, m, 0)
+			if len(l.Stages) > 0 { // the error only names the head
+				err = nil
+			}
+			w.runner.SetReady(err)
+		}
 	case head != w.self():
 		delete(w.tried, m.Name)
 		w.runner.SetReady(fmt.Errorf("node %s is loading the pipeline of %s", w.fleet.Name(head), m.Name))
