@@ -84,6 +84,9 @@ func FromGGUF(f *gguf.File) *Model {
 		if m.Heads == 0 {
 			m.Heads, m.KVHeads = int(f.Heads[i]), kv
 		}
+		if f.IsEncoder { // it sees each text whole and has no KV cache
+			continue
+		}
 		l.Kind, l.Keys, l.Values = Full, kv*f.KeyLength, kv*f.ValueLength
 		switch {
 		case absorbed:

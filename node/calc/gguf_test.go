@@ -59,6 +59,8 @@ func TestKindsOfGGUF(t *testing.T) {
 			map[Kind]int{Windowed: 16, Full: 4, Nothing: 15}, 20 * 2 * 512 * 2, 20 * 2 * 512 * 2, 0},
 		{"smallthinker", gguf.File{Summary: gguf.Summary{Architecture: "smallthinker", Layers: 8, Heads: repeat(8, 4), KVHeads: repeat(8, 2), KeyLength: 64, ValueLength: 64, SlidingWindow: 4096}},
 			map[Kind]int{Windowed: 6, Full: 2}, 8 * 2 * 128 * 2, 8 * 2 * 128 * 2, 0},
+		{"an encoder", gguf.File{Summary: gguf.Summary{Architecture: "bert", IsEncoder: true, Layers: 6, Heads: repeat(6, 12), KVHeads: repeat(6, 12), KeyLength: 32, ValueLength: 32}},
+			map[Kind]int{Nothing: 6}, 0, 0, 0},
 		{"glm4moe with a layer that is not computed", gguf.File{Summary: gguf.Summary{Architecture: "glm4moe", Layers: 4, Heads: repeat(4, 4), KVHeads: repeat(4, 2), KeyLength: 64, ValueLength: 64},
 			Metadata: meta("glm4moe", "nextn_predict_layers", uint32(1))}, map[Kind]int{Full: 3, Nothing: 1}, 3 * 2 * 128 * 2, 3 * 2 * 128 * 2, 0},
 	} {
@@ -82,6 +84,11 @@ func FuzzGGUF(f *testing.F) {
 	for _, m := range []gguftest.Model{gguftest.Llama(), gguftest.Qwen3(), gguftest.Gemma3()} {
 		f.Add(m.Bytes())
 	}
+	encoder, err := gguftest.Bert(1).Bytes()
+	if err != nil {
+		f.Fatal(err)
+	}
+	f.Add(encoder)
 	f.Fuzz(func(t *testing.T, data []byte) {
 		file, err := gguf.Read(bytes.NewReader(data), int64(len(data)))
 		if err != nil {
