@@ -59,7 +59,7 @@ func (m *model) decode(b *engine.Batch, in inputs) error {
 	}
 	err := m.checkBatch(b, in)
 	if err == nil {
-		err = m.prepareSequences(b, in.pos)
+		err = m.prepareSequences(b, in)
 	}
 	if err == nil {
 		err = m.compute(b, in)
@@ -103,7 +103,7 @@ func (m *model) checkBatch(b *engine.Batch, in inputs) error {
 }
 
 // prepareSequences checks that the batch continues each sequence, and declares restored cells.
-func (m *model) prepareSequences(b *engine.Batch, pos []int32) error {
+func (m *model) prepareSequences(b *engine.Batch, in inputs) error {
 	counts := m.batch.counts
 	clear(counts)
 	if m.memory == 0 {
@@ -114,7 +114,7 @@ func (m *model) prepareSequences(b *engine.Batch, pos []int32) error {
 			return fmt.Errorf("sequence %d continues at position %d, not %d", seq, want, b.Pos[i])
 		}
 		if counts[seq]++; counts[seq] == 1 {
-			if err := m.resume(seq, int(pos[i])); err != nil {
+			if err := m.resume(seq, int(in.pos[i]), in.embd != nil); err != nil {
 				return err
 			}
 		}

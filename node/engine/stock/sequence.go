@@ -91,13 +91,18 @@ func (m *model) Remove(seq engine.SeqID, from int) bool {
 	return true
 }
 
-// resume makes llama.cpp ready to append position next to seq.
-func (m *model) resume(seq engine.SeqID, next int) error {
+// resume makes llama.cpp ready to append position next to seq. Under M-RoPE the rows of a tile
+// share a position, so embedding rows may repeat the last one.
+func (m *model) resume(seq engine.SeqID, next int, embd bool) error {
 	s := &m.sequences[seq]
+	lowest := s.rows - s.shift
+	if embd && m.mrope {
+		lowest--
+	}
 	switch {
 	case s.undeclared && m.info.Recurrent:
 		return fmt.Errorf("sequence %d has restored rows but no recurrent state", seq)
-	case !s.undeclared && (next >= s.rows-s.shift || next <= 0 || m.format == nil):
+	case !s.undeclared && (next >= lowest || next <= 0 || m.format == nil):
 		return nil
 	case m.info.Recurrent: // the cells were declared as if the rows held no image
 		return m.declareWithState(seq, seq, next)

@@ -221,3 +221,39 @@ func TestUnusableProjectorLeavesText(t *testing.T) {
 		}
 	}
 }
+
+func TestChunksOfATileDeclareNoCells(t *testing.T) {
+	v := loadVision(t, "qwen35", engine.LoadOptions{Sequences: 2, Context: 2048})
+	p := newImagePrompt(t, v, image.Pt(96, 48))
+	tile := p.cuts[2]
+	inside := []int{tile + 1, tile + 6, tile + 13}
+	p.cuts = slices.Insert(p.cuts, 3, inside...)
+
+	v.SetMedia(0, p.media)
+	from := 0
+	var state []byte
+	for _, at := range inside {
+		p.decode(t, v, 0, from, at)
+		if from = at; state == nil {
+			state = exportState(t, v.model, 0)
+		}
+		must(t, v.declareWithState(0, 0, tile))
+	}
+	want := p.finish(t, v, 0, from)
+	v.SetMedia(1, p.media)
+	must(t, v.Import(1, 0, []engine.Rows{exportRows(t, v.model, 0, 0, inside[0])}))
+	must(t, v.ImportState(1, inside[0], state))
+	v.Remove(0, 0)
+
+	declared, setState := 0, api.SetState
+	defer func() { api.SetState = setState }()
+	api.SetState = func(ctx uintptr, raw []byte, n int, seq int32, flags uint32) int {
+		declared++
+		return setState(ctx, raw, n, seq, flags)
+	}
+	sameLogits(t, "cold", p.finish(t, v, 0, 0), want)
+	sameLogits(t, "restored", p.finish(t, v, 1, inside[0]), want)
+	if declared > 0 {
+		t.Errorf("the state was imported %d times", declared)
+	}
+}
