@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
@@ -39,10 +40,14 @@ func (a *app) engineStores() (all []install.Store, target install.Store, err err
 	return all, all[0], err
 }
 
+// chosenFile marks a CPU engine that the user asked for, as opposed to a fallback.
+const chosenFile = ".chosen"
+
 // engineInstaller is one run of `tandem engine install`.
 type engineInstaller struct {
 	backend, mirror string
 	digests         []string
+	ifGPU           bool
 	store           install.Store
 	probe           func(ctx context.Context, dir string) ([]engine.Device, error)
 	notes           io.Writer
@@ -50,7 +55,7 @@ type engineInstaller struct {
 }
 
 func (a *app) engineInstallCommand() *cobra.Command {
-	var asJSON, ifGPU bool
+	var asJSON bool
 	in := engineInstaller{probe: node.ProbeEngine, notes: a.env.Err}
 	cmd := &cobra.Command{Use: "install [ARCHIVE...]", Short: "Download llama.cpp " + install.Version + " for this machine's GPU, or install local archives",
 		Args: exactArgs(0, 4, "up to 4 archives, as paths or URLs"),
@@ -59,7 +64,7 @@ func (a *app) engineInstallCommand() *cobra.Command {
 				return err
 			}
 			backends := install.Detect(os.DirFS("/"), platform)
-			if ifGPU && (len(backends) == 1 || install.Current(in.store.DataDir) != "") {
+			if in.skips(backends) {
 				return nil
 			}
 			bar := newProgress(a.env)
@@ -83,8 +88,42 @@ func (a *app) engineInstallCommand() *cobra.Command {
 	cmd.Flags().StringVar(&in.backend, "backend", "auto", "auto, cuda, cuda13, rocm, vulkan, metal or cpu")
 	cmd.Flags().StringVar(&in.mirror, "mirror", install.ReleaseURL, "URL or directory with the release's archives")
 	cmd.Flags().StringSliceVar(&in.digests, "sha256", nil, "digest of each archive, in order; those of the release are built in")
-	cmd.Flags().BoolVar(&ifGPU, "if-gpu", false, "do nothing if there is no GPU or an engine is installed")
+	cmd.Flags().BoolVar(&in.ifGPU, "if-gpu", false, "do nothing if there is no GPU, or an engine other than the CPU fallback is installed")
 	return jsonFlag(cmd, &asJSON)
+}
+
+// skips reports whether --if-gpu leaves nothing to do.
+func (in *engineInstaller) skips(detected []string) bool {
+	if !in.ifGPU {
+		return false
+	}
+	current := install.Current(in.store.DataDir)
+	_, err := os.Stat(filepath.Join(current, chosenFile))
+	fallback := install.Backend(current) == "cpu" && err != nil
+	return len(detected) == 1 || current != "" && !fallback
+}
+
+// refuseFallback says why the CPU engine must not replace the current one unasked, if so.
+func (in *engineInstaller) refuseFallback(ctx context.Context) error {
+	current := install.Current(in.store.DataDir)
+	switch install.Backend(current) {
+	case "":
+		return nil
+	case "cpu":
+		if !in.ifGPU {
+			return nil
+		}
+		return errors.New("no backend finds a GPU, so the CPU engine stays; check the GPU's driver")
+	case "custom":
+		if devices, err := in.probe(ctx, current); err != nil || !hasGPU(devices) {
+			return nil
+		}
+	}
+	return fmt.Errorf("no backend finds a GPU, so the current engine %s stays; check the GPU's driver, or replace the engine with --backend cpu", filepath.Base(current))
+}
+
+func hasGPU(devices []engine.Device) bool {
+	return slices.ContainsFunc(devices, func(d engine.Device) bool { return d.Kind == "gpu" || d.Kind == "igpu" })
 }
 
 // run installs the archives, or --backend, or the first detected backend that finds a GPU.
@@ -96,18 +135,24 @@ func (in *engineInstaller) run(ctx context.Context, archives, detected []string)
 			assets = append(assets, install.Asset{Source: source, SHA256: digest})
 		}
 		backend, _ := install.Identify(archives[0])
-		return in.install(ctx, backend, assets, false)
+		return in.install(ctx, backend, assets, true)
 	}
-	if in.backend != "auto" {
+	chosen := in.backend != "auto"
+	if chosen {
 		detected = []string{in.backend}
 	}
 	for i, backend := range detected {
+		if backend == "cpu" && !chosen {
+			if err := in.refuseFallback(ctx); err != nil {
+				return "", err
+			}
+		}
 		var assets []install.Asset
 		if assets, err = install.Assets(in.mirror, platform, backend); err != nil {
 			return "", usageError{err}
 		}
 		last := i == len(detected)-1
-		if name, err = in.install(ctx, backend, assets, !last); last || !errors.Is(err, install.ErrUnusable) {
+		if name, err = in.install(ctx, backend, assets, chosen); last || !errors.Is(err, install.ErrUnusable) {
 			break
 		}
 		fmt.Fprintf(in.notes, "%s: %v; trying %s\n", backend, err, detected[i+1])
@@ -115,7 +160,8 @@ func (in *engineInstaller) run(ctx context.Context, archives, detected []string)
 	return name, err
 }
 
-func (in *engineInstaller) install(ctx context.Context, backend string, assets []install.Asset, needGPU bool) (string, error) {
+// install requires a GPU backend to find a GPU, unless the user has chosen it.
+func (in *engineInstaller) install(ctx context.Context, backend string, assets []install.Asset, chosen bool) (string, error) {
 	if n := len(in.digests); n > 0 && n != len(assets) {
 		return "", usageError{fmt.Errorf("--sha256: %d digest(s) for %d archive(s); give one for each", n, len(assets))}
 	}
@@ -126,11 +172,14 @@ func (in *engineInstaller) install(ctx context.Context, backend string, assets [
 		if in.devices, err = in.probe(ctx, dir); err != nil {
 			return err
 		}
-		if backend == "cpu" || backend == "custom" || slices.ContainsFunc(in.devices, func(d engine.Device) bool { return d.Kind == "gpu" || d.Kind == "igpu" }) {
+		if backend == "cpu" && chosen {
+			return os.WriteFile(filepath.Join(dir, chosenFile), nil, 0o644)
+		}
+		if backend == "cpu" || backend == "custom" || hasGPU(in.devices) {
 			return nil
 		}
 		const noGPU = "it finds no GPU (check the driver, and that this user may open the device)"
-		if needGPU {
+		if !chosen {
 			return errors.New(noGPU)
 		}
 		fmt.Fprintf(in.notes, "warning: the %s engine loads, but %s\n", backend, noGPU)

@@ -54,6 +54,14 @@ func Current(dataDir string) string {
 	return ""
 }
 
+// Backend is the backend of an installed engine's directory; "" for any other.
+func Backend(dir string) string {
+	if parts := strings.Split(filepath.Base(dir), "-"); len(parts) == 3 {
+		return parts[1]
+	}
+	return ""
+}
+
 func enginesDir(dataDir string) string { return filepath.Join(dataDir, "engines") }
 
 func currentLink(dataDir, version string) string {
