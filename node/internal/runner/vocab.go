@@ -3,6 +3,7 @@ package runner
 import (
 	"context"
 	"sync"
+	"time"
 
 	"tandem/node/engine"
 	"tandem/node/internal/proc"
@@ -13,6 +14,10 @@ import (
 // vocabsMax is how many vocabularies of models stay in memory that are not loaded:
 // some MiB each.
 const vocabsMax = 8
+
+// workerVocabIdle is how long an unused vocabulary stays if it is held by a worker, a process
+// with all backends loaded. It spans the pause between most turns of an agent.
+const workerVocabIdle = time.Minute
 
 // vocabs are the vocabularies of models that this node has not loaded.
 type vocabs struct {
@@ -34,6 +39,9 @@ type Vocab struct {
 	err    error // set before ready is closed
 	Prompt prompt.Model
 	source engine.VocabReader
+
+	inWorker bool        // source is a process; set before ready is closed
+	idle     *time.Timer // closes that process; guarded by vocabs.mu
 }
 
 // open gives the vocabulary of a model, reading it if need be; close gives it back.
@@ -62,6 +70,7 @@ func (v *vocabs) open(ctx context.Context, m Target) (*Vocab, error) {
 		v.runner.env.Go(func() { v.read(o, m) })
 	}
 	o.uses++
+	o.stopIdle()
 	v.mu.Unlock()
 	select {
 	case <-o.ready:
@@ -110,6 +119,8 @@ func (o *Vocab) load(rn *Runner, m Target) error {
 		return err
 	}
 	o.source, o.Prompt = source, prompt.Model{Vocab: source.Vocab(), Format: format, Pooled: source.Pooled()}
+	_, onPeers := source.(peerReader)
+	o.inWorker = m.Info.NeedsEngine != "" && !onPeers
 	return nil
 }
 
@@ -147,8 +158,25 @@ func (r peerReader) Close()               {}
 func (v *vocabs) close(o *Vocab) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	o.uses--
+	if o.uses--; o.uses == 0 && o.inWorker {
+		var idle *time.Timer
+		idle = time.AfterFunc(workerVocabIdle, func() {
+			v.mu.Lock()
+			defer v.mu.Unlock()
+			if o.idle == idle { // else it was stopped too late
+				v.forgetLocked(o)
+			}
+		})
+		o.idle = idle
+	}
 	v.trimLocked()
+}
+
+func (o *Vocab) stopIdle() {
+	if o.idle != nil {
+		o.idle.Stop()
+		o.idle = nil
+	}
 }
 
 // trimLocked frees the vocabularies that are used by nobody and too many.
@@ -168,6 +196,7 @@ func (v *vocabs) trimLocked() {
 
 // forgetLocked takes a vocabulary out of the list, and frees it if nobody uses it.
 func (v *vocabs) forgetLocked(o *Vocab) {
+	o.stopIdle()
 	for i, have := range v.mu.open {
 		if have == o {
 			v.mu.open = append(v.mu.open[:i], v.mu.open[i+1:]...)

@@ -1,0 +1,50 @@
+package runner
+
+import (
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"tandem/node/engine"
+	"tandem/node/internal/config"
+	"tandem/node/internal/proc"
+)
+
+type countedReader struct {
+	engine.VocabReader
+	closed atomic.Int32
+}
+
+func (r *countedReader) Close() { r.closed.Add(1) }
+
+func TestIdleVocabularyWorkerIsClosed(t *testing.T) {
+	for _, inWorker := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			v := &vocabs{runner: &Runner{env: &proc.Env{Config: config.Config{Engine: "embedded"}}}}
+			source := &countedReader{}
+			o := &Vocab{key: " ", ready: make(chan struct{}), source: source, inWorker: inWorker}
+			close(o.ready)
+			v.mu.open = []*Vocab{o}
+			after := func(d time.Duration, closed bool) {
+				t.Helper()
+				time.Sleep(d)
+				synctest.Wait()
+				if n := source.closed.Load(); n > 1 || (n == 1) != closed {
+					t.Fatalf("in a worker: %v; closed %d times", inWorker, n)
+				}
+			}
+			for range 2 {
+				if got, err := v.open(t.Context(), Target{}); got != o {
+					t.Fatal(got, err)
+				}
+				after(2*workerVocabIdle, false)
+				v.close(o)
+				after(workerVocabIdle-time.Second, false)
+			}
+			after(time.Second, inWorker)
+			v.end()
+			after(time.Hour, true)
+		})
+	}
+}
