@@ -76,6 +76,8 @@ type LoadOptions struct {
 	SplitMode string
 	// Projector is the path of a vision projector (mmproj); "": text only.
 	Projector string
+	// CPUEncoder runs the projector on the CPU even if all layers are on GPUs.
+	CPUEncoder bool
 	// Rollback asks a recurrent model for Info.Rollback.
 	Rollback int
 	// Stage says which part of a pipeline the file is; the zero value is a whole model.

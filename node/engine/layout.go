@@ -33,7 +33,7 @@ type LayoutRequest struct {
 	Model    string // its name, for errors
 	Geometry Geometry
 	// Shape holds the explicit settings. A Context or Sequences of 0 is chosen automatically;
-	// CompactWindow and CPUExperts always are.
+	// CompactWindow and CPUExperts always are, and CPUEncoder unless it is set.
 	Shape   Shape
 	Trained int  // context length that the model was trained for
 	Need    int  // tokens that a waiting request needs; an automatic context covers them if it can
@@ -63,12 +63,16 @@ func (l Layout) String() string {
 	if l.Shape.CPUExperts > 0 {
 		text += fmt.Sprintf(", experts of %d layers on the CPU", l.Shape.CPUExperts)
 	}
+	if l.Shape.CPUEncoder && l.Offload.Layers > 0 {
+		text += ", vision encoder on the CPU"
+	}
 	return text + ", " + cmp.Or(l.Offload.Reason, "on the CPU")
 }
 
 // PlanLayout chooses context, slots and placement. To keep all layers on GPUs it gives up, in
-// this order: slots, the full sliding-window cache, experts on the GPU, and context down to
-// contextFloor. If not even the smallest layout fits, it returns that with a *NoMemoryError.
+// this order: slots, the full sliding-window cache, experts on the GPU, the vision encoder on
+// the GPU, and context down to contextFloor. If not even the smallest layout fits, it returns
+// that with a *NoMemoryError.
 func PlanLayout(r LayoutRequest) (Layout, error) { return r.refine(r.plan()) }
 
 func (r LayoutRequest) plan() (Layout, error) {
@@ -116,7 +120,7 @@ func PlanReplica(r LayoutRequest, first Layout, taken []string) (Layout, bool) {
 		return Layout{}, false
 	}
 	r.Devices = slices.DeleteFunc(usableGPUs(r.Devices), func(d Device) bool { return slices.Contains(taken, d.Name) })
-	r.Shape.Context, r.Shape.Rollback = first.Shape.Context, first.Shape.Rollback
+	r.Shape.Context, r.Shape.Rollback, r.Shape.CPUEncoder = first.Shape.Context, first.Shape.Rollback, first.Shape.CPUEncoder
 	l := r.place(r.shape(r.Shape.Context, first.Shape.CompactWindow))
 	if !dedicated(l) || !r.affords(l, 1) {
 		return Layout{}, false
@@ -200,12 +204,22 @@ func (r LayoutRequest) shape(context int, compact bool) Shape {
 }
 
 // smallest is the layout of a context length that takes the least host memory.
-func (r LayoutRequest) smallest(context int) Layout { return r.place(r.shape(context, true)) }
+func (r LayoutRequest) smallest(context int) Layout {
+	l := r.place(r.shape(context, true))
+	if r.Geometry.EncoderBytes > 0 && (l.Shape.CPUEncoder || l.Offload.overfull) { // all layers may fit without it
+		l.Shape.CPUEncoder = true
+		return r.place(l.Shape)
+	}
+	return l
+}
 
 // place distributes a shape, whose KV type is valid, over the devices.
 func (r LayoutRequest) place(s Shape) Layout {
 	l := Layout{Shape: s}
 	l.Offload, _ = placeLayers(r.Geometry, s, r.Devices, r.AllGPUs)
+	if r.Geometry.EncoderBytes > 0 && l.Offload.Layers <= r.Geometry.Layers {
+		l.Shape.CPUEncoder = true
+	}
 	s.GPULayers = l.Offload.Layers
 	if l.Offload.Shared {
 		s.GPULayers = 0 // unified memory counts once, as host memory
@@ -228,8 +242,16 @@ func (r LayoutRequest) affordsContext(l Layout) bool {
 	return r.affords(l, contextShare)
 }
 
-// onGPUs looks for a layout with all layers on GPUs.
+// onGPUs looks for a layout with all layers on GPUs, and if possible the vision encoder too.
 func (r LayoutRequest) onGPUs(context int) (Layout, bool) {
+	if l, ok := r.layersOnGPUs(context); ok || r.Geometry.EncoderBytes == 0 {
+		return l, ok
+	}
+	r.Shape.CPUEncoder = true
+	return r.layersOnGPUs(context)
+}
+
+func (r LayoutRequest) layersOnGPUs(context int) (Layout, bool) {
 	layers := r.Geometry.Layers
 	for _, compact := range []bool{false, true} {
 		if l := r.place(r.shape(context, compact)); l.Offload.Layers > layers && r.affordsContext(l) {

@@ -24,9 +24,9 @@ func (r LayoutRequest) refine(l Layout, err error) (Layout, error) {
 	return r.lengthen(l), nil
 }
 
-// roomier reports whether l has a longer context than o, or more layers on GPUs.
+// roomier reports whether l has a longer context than o, or more layers or the vision encoder on GPUs.
 func (l Layout) roomier(o Layout) bool {
-	return l.Shape.Context > o.Shape.Context || l.Offload.Layers > o.Offload.Layers
+	return l.Shape.Context > o.Shape.Context || l.Offload.Layers > o.Offload.Layers || o.Shape.CPUEncoder && !l.Shape.CPUEncoder
 }
 
 // lengthen gives spare GPU memory to the automatic context of a recurrent model. Its rows are

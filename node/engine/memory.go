@@ -20,6 +20,10 @@ type Geometry struct {
 	StateBytes  int64 // of recurrent state per sequence
 	CanRollback bool  // a stock engine keeps Shape.Rollback more copies of that state
 
+	// EncoderBytes are the weights and buffers of a vision encoder, beyond WeightBytes. It is
+	// wherever the output layer is, except with Shape.CPUEncoder.
+	EncoderBytes int64
+
 	// PerLayer and KVHeads have one entry for each layer. Without PerLayer, all layers and the
 	// output layer count as equal, and the next two fields are ignored.
 	PerLayer    []LayerGeometry
@@ -57,6 +61,7 @@ type Shape struct {
 	CPUExperts    int  // the experts of this many first layers stay in host memory
 	CompactWindow bool // sliding-window layers hold only their window and one micro-batch
 	Block         int  // tokens of a KV block, which a compact window holds at least
+	CPUEncoder    bool // the vision encoder stays in host memory
 
 	Stock    bool // the model runs on stock llama.cpp, not on the embedded engine
 	Rollback int  // see LoadOptions
@@ -87,6 +92,14 @@ func (s Shape) snapshotBytes(g Geometry) float64 {
 	return float64(slotSnapshots*s.Sequences+1) * float64(g.StateBytes)
 }
 
+// gpuEncoderBytes is what the vision encoder adds to the output layer on a GPU.
+func (s Shape) gpuEncoderBytes(g Geometry) int64 {
+	if s.CPUEncoder {
+		return 0
+	}
+	return g.EncoderBytes
+}
+
 // layerCost is the bytes that move to a GPU with one layer.
 type layerCost struct{ weights, kv float64 }
 
@@ -109,7 +122,7 @@ func layerCosts(g Geometry, s Shape) []layerCost {
 		}
 		costs[i] = layerCost{float64(l.WeightBytes), float64(s.Sequences) * (float64(s.rows(l.Window))*row + state*s.stateCopies(g))}
 	}
-	return append(costs, layerCost{weights: float64(g.OutputBytes)})
+	return append(costs, layerCost{weights: float64(g.OutputBytes + s.gpuEncoderBytes(g))})
 }
 
 // offloadedCosts are those of the n layers that llama.cpp puts on GPUs: the last ones, and
@@ -160,7 +173,7 @@ const computeBase = 32 << 20
 
 // EstimateMemory tells what a model will take before it is loaded:
 //
-//	weights = the tensors of the file
+//	weights = the tensors of the file + the vision encoder
 //	KV      = sequences × context × Σ over layers of KV heads × (key + value length) × bytes per value
 //	          + sequences × recurrent state × (1 + rollback) + the checkpoints of slots
 //	compute = micro-batch × 4 × (vocabulary + 6 × embedding + 3 × feed-forward)
@@ -197,25 +210,25 @@ func EstimateMemory(g Geometry, s Shape) (Memory, error) {
 		}
 		costs := layerCosts(g, s)
 		device := sumCosts(offloadedCosts(costs, s.GPULayers))
-		host := g.WeightBytes - bytes(device.weights)
+		host := g.WeightBytes + g.EncoderBytes - bytes(device.weights)
 		if s.GPULayers < 0 || s.GPULayers > g.Layers { // tied embeddings are on both sides
-			host = g.InputBytes
+			host = g.InputBytes + g.EncoderBytes - s.gpuEncoderBytes(g)
 			for _, l := range g.PerLayer[:min(max(s.CPUExperts, 0), len(g.PerLayer))] {
 				host += l.ExpertBytes
 			}
 		}
 		return Memory{Weights: host, KV: bytes(sumCosts(costs).kv - device.kv + s.snapshotBytes(g)), Compute: bytes(compute), Device: bytes(device.weights + device.kv)}, nil
 	}
-	offloaded := 0.0
+	offloaded, gpuEncoder := 0.0, int64(0)
 	if total := g.Layers + 1; s.GPULayers < 0 || s.GPULayers >= total {
-		offloaded = 1
+		offloaded, gpuEncoder = 1, s.gpuEncoderBytes(g)
 	} else {
 		offloaded = float64(s.GPULayers) / float64(total)
 	}
 	weights := float64(g.WeightBytes)
 	return Memory{
-		Weights: bytes(weights * (1 - offloaded)), KV: bytes(kv*(1-offloaded) + s.snapshotBytes(g)), Compute: bytes(compute),
-		Device: bytes((weights + kv) * offloaded),
+		Weights: bytes(weights*(1-offloaded)) + g.EncoderBytes - gpuEncoder, KV: bytes(kv*(1-offloaded) + s.snapshotBytes(g)), Compute: bytes(compute),
+		Device: bytes((weights+kv)*offloaded) + gpuEncoder,
 	}, nil
 }
 

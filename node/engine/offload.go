@@ -45,7 +45,9 @@ func placeLayers(g Geometry, s Shape, devices []Device, spread bool) (Offload, e
 	if want < 0 {
 		want = all
 	}
-	costs := slices.Repeat([]layerCost{{weights: float64(need.Device / int64(all))}}, all)
+	encoder := s.gpuEncoderBytes(g)
+	costs := slices.Repeat([]layerCost{{weights: float64((need.Device - encoder) / int64(all))}}, all)
+	costs[all-1].weights += float64(encoder)
 	if g.PerLayer != nil {
 		costs = layerCosts(g, s)
 	}

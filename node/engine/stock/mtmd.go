@@ -80,14 +80,14 @@ var bindMtmd = sync.OnceValue(func() error {
 // projector is an mtmd_context. Only encode is not safe for concurrent use.
 type projector uintptr
 
-// openProjector puts the encoder on the device of the output layer, where the memory estimate
-// counts it. maxRows caps the resolution; 0: the projector's own cap.
+// openProjector puts the encoder on the CPU or on the device of the output layer, as the memory
+// estimate does. maxRows caps the resolution; 0: the projector's own cap.
 func openProjector(m *model, maxRows int) (p projector, err error) {
 	if err := bindMtmd(); err != nil {
 		return 0, err
 	}
 	o, params := m.options, C.st_mtmd_defaults(mtmd.Defaults)
-	onGPU := len(m.gpus) > 0 && (o.GPULayers < 0 || o.GPULayers > m.info.Layers)
+	onGPU := len(m.gpus) > 0 && !o.CPUEncoder && (o.GPULayers < 0 || o.GPULayers > m.info.Layers)
 	params.use_gpu, params.warmup, params.print_timings, params.n_threads = C.bool(onGPU), C.bool(onGPU), false, C.int(o.Threads)
 	if onGPU {
 		params.device = C.uintptr_t(m.gpus[len(m.gpus)-1])

@@ -98,7 +98,7 @@ func (d *driver) Load(ctx context.Context, o engine.LoadOptions) (engine.Backend
 	if slices.ContainsFunc(b.info.Devices, isGPU) && o.CPUExperts == 0 && (o.GPULayers < 0 || o.GPULayers >= b.info.Layers) {
 		b.limit = gpuCallLimit * d.config.StallTime
 	}
-	if !slices.ContainsFunc(b.info.Devices, isGPU) || o.GPULayers >= 0 && o.GPULayers <= b.info.Layers {
+	if !slices.ContainsFunc(b.info.Devices, isGPU) || o.CPUEncoder || o.GPULayers >= 0 && o.GPULayers <= b.info.Layers {
 		b.encodeLimit = loadLimit * d.config.StallTime
 	}
 	return b, nil

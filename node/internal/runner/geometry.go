@@ -72,12 +72,8 @@ func hasTensor(f *gguf.File, suffix string) bool {
 	return slices.ContainsFunc(f.Tensors, func(t gguf.Tensor) bool { return t.Name == suffix || strings.HasSuffix(t.Name, "."+suffix) })
 }
 
-// withProjector adds a vision projector: its weights, and as much again for its buffers. It
-// runs on a GPU if any layer does, so it counts with the layer that goes there first.
+// withProjector adds a vision projector: its weights, and as much again for its buffers.
 func withProjector(g engine.Geometry, projectorBytes int64) engine.Geometry {
-	g.WeightBytes += 2 * projectorBytes
-	if g.PerLayer = slices.Clone(g.PerLayer); len(g.PerLayer) > 0 {
-		g.PerLayer[len(g.PerLayer)-1].WeightBytes += 2 * projectorBytes
-	}
+	g.EncoderBytes = 2 * projectorBytes
 	return g
 }

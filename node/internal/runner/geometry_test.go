@@ -27,3 +27,44 @@ func TestFileGeometry(t *testing.T) {
 		t.Errorf("separate output weights: %+v", g)
 	}
 }
+
+func TestEncoderYieldsTheGPUToLayersAndContext(t *testing.T) {
+	const projector = 900 << 20
+	small, large := qwen35("qwen35", 32, 4096, 4, 4096, 9, 0), qwen35("qwen35", 64, 5120, 4, 6144, 27, 0)
+	for _, c := range []struct {
+		name         string
+		geometry     engine.Geometry
+		gib          int64
+		need, layers int
+		onCPU        bool
+	}{
+		{"context", fileGeometry(small, 0), 8, 0, -1, true},
+		{"explicit layers", fileGeometry(small, 0), 8, 0, 99, true},
+		{"long request", fileGeometry(small, 0), 12, 160 << 10, -1, true},
+		{"partial offload", fileGeometry(large, 0), 12, 0, -1, true},
+		{"equal layers", engine.Geometry{WeightBytes: 6 << 30, Layers: 32}, 8, 0, -1, true},
+		{"room for both", fileGeometry(small, 0), 12, 0, -1, false},
+	} {
+		gpu := engine.Device{Name: "GPU0", Kind: "gpu", FreeBytes: c.gib << 30}
+		r := engine.LayoutRequest{Geometry: c.geometry, Trained: 262144, Need: c.need, Host: 30 << 30, Devices: []engine.Device{gpu},
+			Shape: engine.Shape{Sequences: 1, MicroBatch: 512, GPULayers: c.layers, Block: 64, Stock: true}}
+		text, _ := engine.PlanLayout(r)
+		r.Geometry = withProjector(r.Geometry, projector)
+		l, err := engine.PlanLayout(r)
+		if err != nil || l.Offload.Layers != text.Offload.Layers || l.Shape.Context < max(c.need, 32768) {
+			t.Errorf("%s: %v, %v; without a projector %v", c.name, l, err, text)
+		}
+		want := text.Memory.Weights
+		if c.onCPU {
+			want += 2 * projector
+		}
+		if l.Memory.Weights != want || withLayout(engine.LoadOptions{}, l).CPUEncoder != c.onCPU {
+			t.Errorf("%s: %v has %d bytes of weights on the host, want %d", c.name, l, l.Memory.Weights, want)
+		}
+		gpu.Name = "GPU1"
+		r.Devices = append(r.Devices, gpu)
+		if _, ok := engine.PlanReplica(r, l, l.Offload.GPUs); ok != (l.Offload.Layers > c.geometry.Layers) {
+			t.Errorf("%s: a replica of %v: %v", c.name, l, ok)
+		}
+	}
+}

@@ -154,7 +154,7 @@ func withLayout(o engine.LoadOptions, l engine.Layout) engine.LoadOptions {
 		o.Context, o.Batch, o.MicroBatch = l.Shape.Context, l.Shape.Context, l.Shape.MicroBatch
 	} else {
 		o.Context, o.Sequences, o.CompactWindow, o.CPUExperts = l.Shape.Context, l.Shape.Sequences, l.Shape.CompactWindow, l.Shape.CPUExperts
-		o.Rollback = l.Shape.Rollback
+		o.Rollback, o.CPUEncoder = l.Shape.Rollback, l.Shape.CPUEncoder
 	}
 	return o
 }
