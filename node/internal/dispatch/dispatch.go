@@ -44,6 +44,7 @@ type Dispatcher struct {
 	workload  *planner.Workload
 	forwarded forwardedLeases
 	verifier  *media.Verifier
+	layouts   layoutCache
 }
 
 // New returns a Dispatcher.

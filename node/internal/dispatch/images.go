@@ -23,13 +23,14 @@ import (
 // serviceImageLayout tokenizes image sizes for a node that may lack the model or the engine.
 const serviceImageLayout = "image-layout"
 
-// typicalTokenBytes estimates a prompt's length before it is tokenized.
-const typicalTokenBytes = 3
+// typicalTokenBytes estimates a prompt's length before it is tokenized. A low estimate costs
+// one reload, but a high one can keep layers off the GPU until the model is unloaded.
+const typicalTokenBytes = 4
 
 type layoutRequest struct {
 	Model string   `json:"model"`
 	Sizes [][2]int `json:"sizes"`          // width and height
-	Need  int      `json:"need,omitempty"` // as in call, should the model have to be loaded
+	Need  int      `json:"need,omitempty"` // a guess at the context, should the model have to be loaded
 }
 
 type layoutResult struct {
@@ -41,7 +42,15 @@ type layoutResult struct {
 // PrepareImages verifies the images of a request and finds out how the model tokenizes them.
 // One that cannot be shown is handled by r.DropImage. It may wait for another node, so call
 // it before Acquire.
-func (dp *Dispatcher) PrepareImages(ctx context.Context, m runner.Target, r *api.Request) (images prompt.Images, err error) {
+func (dp *Dispatcher) PrepareImages(ctx context.Context, m runner.Target, r *api.Request) (prompt.Images, error) {
+	if len(r.Images) == 0 {
+		return prompt.Images{}, nil
+	}
+	return dp.prepareImages(ctx, m, r, runner.ContextNeed(prompt.TotalBytes(prompt.RequestTexts(r))/typicalTokenBytes, r.MaxTokens, r.Context))
+}
+
+// prepareImages takes the layoutRequest's Need.
+func (dp *Dispatcher) prepareImages(ctx context.Context, m runner.Target, r *api.Request, need int) (images prompt.Images, err error) {
 	if len(r.Images) == 0 {
 		return images, nil
 	}
@@ -62,7 +71,7 @@ func (dp *Dispatcher) PrepareImages(ctx context.Context, m runner.Target, r *api
 		if err := keep(func(image api.Image) error { return dp.verifier.Verify(ctx, image.Image) }); err != nil || len(r.Images) == 0 {
 			return images, err
 		}
-		if images.Media, err = dp.layOut(ctx, m, r); !errors.Is(err, engine.ErrNoVision) {
+		if images.Media, err = dp.layOut(ctx, m, r, need); !errors.Is(err, engine.ErrNoVision) {
 			return images, err
 		}
 		blind = fmt.Errorf("model %q runs without its vision projector: it is split across nodes, or the projector failed to load, which its node's log explains", m.Name)
@@ -89,8 +98,8 @@ func (dp *Dispatcher) whyNoVision(m runner.Target) error {
 }
 
 // layOut returns the images of a request by marker.
-func (dp *Dispatcher) layOut(ctx context.Context, m runner.Target, r *api.Request) (map[string]engine.Media, error) {
-	q := layoutRequest{Model: m.Name, Need: runner.ContextNeed(prompt.TotalBytes(prompt.RequestTexts(r))/typicalTokenBytes, r.MaxTokens, r.Context)}
+func (dp *Dispatcher) layOut(ctx context.Context, m runner.Target, r *api.Request, need int) (map[string]engine.Media, error) {
+	q := layoutRequest{Model: m.Name, Need: need}
 	for _, image := range r.Images {
 		if size := [2]int{image.Width, image.Height}; !slices.Contains(q.Sizes, size) {
 			q.Sizes = append(q.Sizes, size)
@@ -112,8 +121,25 @@ func (dp *Dispatcher) layOut(ctx context.Context, m runner.Target, r *api.Reques
 	return all, nil
 }
 
+// cachedLayouts returns the earlier answers of a peer that still takes images, or nil.
+func (dp *Dispatcher) cachedLayouts(m runner.Target, sizes [][2]int) *layoutResult {
+	if _, split := dp.head(m); split {
+		return nil
+	}
+	capable, _ := dp.fleet.ByCapability(m, runner.CapVision)
+	for _, node := range capable {
+		if result := dp.layouts.get(sourceOf(node, m), sizes); result != nil {
+			return result
+		}
+	}
+	return nil
+}
+
 // layoutsAnywhere asks the node that placement prefers, and the next if that one cannot say.
 func (dp *Dispatcher) layoutsAnywhere(ctx context.Context, m runner.Target, q *layoutRequest) (*layoutResult, error) {
+	if result := dp.cachedLayouts(m, q.Sizes); result != nil {
+		return result, nil
+	}
 	u := &Handle{dispatcher: dp, model: m, Requires: []string{runner.CapVision}}
 	var asked []member.ID
 	var last error
@@ -126,6 +152,9 @@ func (dp *Dispatcher) layoutsAnywhere(ctx context.Context, m runner.Target, q *l
 		dp.fleet.Release(place.Reservations...)
 		switch {
 		case err == nil && !result.NoVision:
+			if !place.Local {
+				dp.layouts.put(sourceOf(place.node, m), q.Sizes, result)
+			}
 			return &result, nil
 		case err == nil:
 			err = engine.ErrNoVision
@@ -165,11 +194,14 @@ func (dp *Dispatcher) engineLayouts(ctx context.Context, m models.Model, q *layo
 	if len(q.Sizes) > api.MaxImages {
 		return result, api.BadRequest("images", "images: %d sizes, at most %d are allowed", len(q.Sizes), api.MaxImages)
 	}
-	u := &Handle{dispatcher: dp, model: runner.Target{Model: m, Local: true}, need: q.Need}
-	defer u.Release(nil)
-	loaded, err := u.engine(ctx)
-	if err != nil || !loaded.Engine.Info().Vision {
-		return layoutResult{NoVision: true}, err
+	lease, err := dp.runner.AcquireAny(ctx, m, q.Need)
+	if err != nil {
+		return result, err
+	}
+	defer lease.Release(nil)
+	loaded := dp.runner.Loaded(lease.Engine())
+	if !loaded.Engine.Info().Vision {
+		return layoutResult{NoVision: true}, nil
 	}
 	result.Projector = loaded.Projector
 	for _, size := range q.Sizes {

@@ -33,7 +33,7 @@ func (dp *Dispatcher) Count(ctx context.Context, r *api.Request) (int, error) {
 	if err != nil {
 		return 0, rpc.Refusal(r.Model, err)
 	}
-	images, err := dp.PrepareImages(ctx, model, r)
+	images, err := dp.prepareImages(ctx, model, r, 0) // counting needs no context
 	if err != nil {
 		return 0, rpc.Refusal(r.Model, err)
 	}

@@ -268,6 +268,15 @@ func (rn *Runner) Acquire(ctx context.Context, m models.Model, need int) (*engin
 	}
 }
 
+// AcquireAny is Acquire with a need that is only a guess: it sizes a load, but reloads nothing.
+func (rn *Runner) AcquireAny(ctx context.Context, m models.Model, guess int) (*engine.Lease, error) {
+	spec := GenerateSpec(m)
+	if rn.env.Config.Auto.Context && guess > 0 && guess <= rn.PlannedOffer(m).Limit {
+		defer rn.layouts.demand(spec, guess)()
+	}
+	return rn.Pool.Acquire(ctx, spec)
+}
+
 // demand makes loads of a spec cover need until withdraw is called.
 func (l *layouts) demand(spec engine.Spec, need int) (withdraw func()) {
 	l.mu.Lock()

@@ -1,0 +1,81 @@
+package node_test
+
+import (
+	"bytes"
+	"encoding/base64"
+	"fmt"
+	"image"
+	"image/png"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"tandem/node"
+	"tandem/node/engine/enginetest"
+	"tandem/node/models/builtin"
+	"tandem/node/models/gguf"
+	"tandem/node/models/gguf/gguftest"
+	"tandem/node/nodetest"
+)
+
+// visionNode serves the model "eyes" with a projector on the stock engine.
+func visionNode(t *testing.T) *nodetest.Node {
+	engine := os.Getenv("TANDEM_TEST_ENGINE")
+	if engine == "" {
+		t.Skip("TANDEM_TEST_ENGINE is not set; run make engine")
+	}
+	dir := t.TempDir()
+	model := gguftest.Named("qwen35", 0)
+	model.Set("qwen35.context_length", uint32(65536))
+	for name, w := range map[string]*gguf.Writer{"eyes.gguf": model, "mmproj-eyes.gguf": gguftest.Projector("qwen35", 64)} {
+		if err := os.WriteFile(filepath.Join(dir, name), gguftest.Files(w)[0], 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return nodetest.Start(t, enginetest.Options{}, func(c *node.Config) {
+		c.Engine, c.Models, c.Secret = engine, []string{filepath.Join(dir, "eyes.gguf")}, "the secret of the tests"
+		c.LoadBackend, c.OpenReader, c.Auto.Context, c.Parallel, c.Threads = nil, nil, true, 1, 1
+	})
+}
+
+func countWithImage(t *testing.T, n *nodetest.Node, width int, text string) string {
+	t.Helper()
+	var file bytes.Buffer
+	if err := png.Encode(&file, image.NewGray(image.Rect(0, 0, width, 64))); err != nil {
+		t.Fatal(err)
+	}
+	status, _, body := n.Post("/v1/messages/count_tokens", fmt.Sprintf(`{"model":"eyes","messages":[{"role":"user","content":[
+		{"type":"image","source":{"type":"base64","media_type":"image/png","data":%q}},{"type":"text","text":%q}]}]}`,
+		base64.StdEncoding.EncodeToString(file.Bytes()), text))
+	if status != 200 {
+		t.Fatalf("%d %s", status, body)
+	}
+	return body
+}
+
+func TestImageLayoutReloadsNoModel(t *testing.T) {
+	n := visionNode(t)
+	before := layoutStatus(n).Models[0].Context
+	countWithImage(t, n, 64, strings.Repeat("an essay. ", 16000))
+	if after := layoutStatus(n).Models[0].Context; after != before {
+		t.Errorf("counting changed the context from %d to %d", before, after)
+	}
+}
+
+func TestImageLayoutsOfPeersAreCached(t *testing.T) {
+	holder := visionNode(t)
+	entry := nodetest.Start(t, enginetest.Options{}, func(c *node.Config) {
+		c.Name, c.Secret, c.Join = "n2", "the secret of the tests", []string{holder.GossipAddr()}
+	})
+	entry.Until("it has the holder's report", func(node.Status) bool { return entry.Holders(builtin.Name) == 1 })
+	first := countWithImage(t, entry, 64, "a")
+	holder.Post("/api/generate", `{"model":"eyes","keep_alive":0}`)
+	holder.Until("the model is unloaded", func(s node.Status) bool { return len(s.Models) == 0 })
+	if again := countWithImage(t, entry, 64, "a"); again != first || len(layoutStatus(holder).Models) > 0 {
+		t.Errorf("%s, then %s with %d models loaded", first, again, len(layoutStatus(holder).Models))
+	}
+	if wider := countWithImage(t, entry, 512, "a"); wider == first {
+		t.Errorf("a wider image also has %s", wider)
+	}
+}
