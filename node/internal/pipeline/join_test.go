@@ -5,6 +5,8 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"reflect"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -12,6 +14,7 @@ import (
 
 	"tandem/node"
 	"tandem/node/engine"
+	"tandem/node/internal/pipeline"
 	"tandem/node/models/gguf/gguftest"
 	"tandem/node/nodetest"
 )
@@ -123,5 +126,35 @@ func TestPeersWithFullDisksCostOneReload(t *testing.T) {
 				t.Error("the model was unloaded for the same peers")
 			}
 		})
+	}
+}
+
+// manager reaches into a node, so that a test need not wait for its periodic work.
+func manager(n *nodetest.Node) *pipeline.Manager {
+	return (*pipeline.Manager)(reflect.ValueOf(n.Node).Elem().FieldByName("pipelines").UnsafePointer())
+}
+
+func modelFile(t *testing.T, name string, m gguftest.Model) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), name+".gguf")
+	if err := m.WriteFile(path); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+func TestPipelineWithADraftModelStaysLoaded(t *testing.T) {
+	head := cluster(t, llama(), 2, 2, func(c *node.Config) {
+		if c.Name == "n0" {
+			c.DraftModel = modelFile(t, "small", gguftest.Llama())
+		}
+	})[0]
+	complete(t, head, request("a", 1, ""))
+	head.Until("the draft model is loaded", func(s node.Status) bool {
+		return slices.ContainsFunc(s.Models, func(m node.ModelStatus) bool { return m.Name == "big" && m.Speculation.DraftModel == "small" })
+	})
+	before := manager(head).Loaded("big")
+	if manager(head).Spread(t.Context()); manager(head).Loaded("big") != before {
+		t.Error("the pipeline was reloaded")
 	}
 }

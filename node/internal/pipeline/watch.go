@@ -117,7 +117,10 @@ func (w *watcher) load(ctx context.Context, m models.Model, need int) error {
 // spread reloads a model that runs on this node's CPU if the GPUs of peers would be faster.
 func (w *watcher) spread(ctx context.Context) {
 	for _, loaded := range w.runner.Pool.Loaded() {
-		if loaded.Memory.Total() == 0 || loaded.Spec.Embeddings || w.fleet.Others() == 0 || !w.due(loaded.Spec.Model) {
+		if running := w.runner.LoadedByName(loaded.Spec.Name); running == nil || running.Pipeline != nil {
+			continue
+		}
+		if loaded.Spec.Embeddings || w.fleet.Others() == 0 || !w.due(loaded.Spec.Model) {
 			continue
 		}
 		m, err := w.store.Resolve(loaded.Spec.Model)
