@@ -3,7 +3,9 @@ package pipeline
 import (
 	"context"
 
+	"tandem/node/internal/fleet"
 	"tandem/node/internal/runner"
+	"tandem/node/models"
 )
 
 // Spread runs one round of a watcher that has tried nothing yet.
@@ -13,3 +15,14 @@ func (p *Manager) Spread(ctx context.Context) {
 
 // Loaded identifies one load of a model.
 func (p *Manager) Loaded(name string) *runner.Model { return p.runner.LoadedByName(name) }
+
+// Reported is what Report makes of a model that could be loaded.
+func (p *Manager) Reported(name string) (fleet.ModelLoad, error) {
+	m, err := p.store.Resolve(name)
+	r := fleet.LoadReport{Models: []fleet.ModelLoad{{Ready: true}}}
+	p.Report(&r, []models.Model{m})
+	return r.Models[0], err
+}
+
+// Unload frees a model on this node.
+func (p *Manager) Unload(ctx context.Context, name string) error { return p.runner.Unload(ctx, name) }

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"tandem/kvstore/block"
 	"tandem/node"
 	"tandem/node/engine"
 	"tandem/node/internal/pipeline"
@@ -157,4 +158,57 @@ func TestPipelineWithADraftModelStaysLoaded(t *testing.T) {
 	if manager(head).Spread(t.Context()); manager(head).Loaded("big") != before {
 		t.Error("the pipeline was reloaded")
 	}
+}
+
+func TestPipelineCompetesWithANodeThatHoldsTheWholeModel(t *testing.T) {
+	var path string
+	head := cluster(t, wide(), 2, 0, func(c *node.Config) {
+		if c.Parallel, c.Auto.Parallel, c.Context, c.MemoryLimit = 1, false, 4096, 170<<20; c.Name == "n0" {
+			path = c.Models[1]
+		}
+	})[0]
+	want := complete(t, head, request("a", 1, "")).stages
+	whole := start(t, func(c *node.Config) {
+		c.Name, c.Stages, c.Models, c.Join = "whole", 1, append(c.Models, path), []string{head.GossipAddr()}
+	})
+	head.Until("the other node has the model", func(node.Status) bool { return head.Holders("big") == 1 })
+	whole.Until("it knows the head", func(node.Status) bool { return whole.Holders("big") == 1 })
+	if got := complete(t, whole, request("a", 1, "")).stages; got != want || got == "" {
+		t.Errorf("stages %q, want the loaded %q", got, want)
+	}
+	for _, state := range []string{"loaded", "unloaded"} {
+		l, err := manager(head).Reported("big")
+		if err != nil || !l.Ready || l.Fingerprint == (block.Fingerprint{}) || l.BlockTokens != 0 {
+			t.Errorf("%s: the head reports %+v, %v", state, l, err)
+		}
+		if err := manager(head).Unload(t.Context(), "big"); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+func TestDefaultModelIsSplitAlthoughANodeHeldItWholeFirst(t *testing.T) {
+	small := func(c *node.Config) { c.Parallel, c.Auto.Parallel, c.Context, c.MemoryLimit = 1, false, 4096, 170<<20 }
+	c := nodetest.Config(t, t.TempDir())
+	c.Secret, c.Engine, c.Threads = "the secret of the tests", "embedded", 1
+	if small(&c); os.WriteFile(c.Models[0], wide(), 0o600) != nil {
+		t.Fatal("cannot write the model")
+	}
+	head, err := node.New(c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	ended := make(chan error)
+	go func() { ended <- head.Run(t.Context()) }()
+	t.Cleanup(func() { <-ended })
+	wait, cancel := context.WithTimeout(t.Context(), nodetest.Patience)
+	defer cancel()
+	if head.WaitReady(wait) == nil {
+		t.Fatal("the model fits on one node")
+	}
+	join := []string{head.GossipAddr()}
+	whole := start(t, func(o *node.Config) { o.Name, o.Stages, o.Models, o.Join = "whole", 1, c.Models, join })
+	whole.Until("the head is ready", func(node.Status) bool { return head.Ready() == nil })
+	stage := start(t, func(o *node.Config) { small(o); o.Name, o.Join = "stage", join })
+	stage.Until("the pipeline is ready", func(s node.Status) bool { return len(s.Pipelines) == 1 && s.Pipelines[0].State == "ready" })
 }

@@ -26,6 +26,7 @@ import (
 	"tandem/node/internal/proc"
 	"tandem/node/internal/runner"
 	"tandem/node/models"
+	"tandem/scheduler"
 	"tandem/xfer"
 )
 
@@ -100,10 +101,30 @@ func (p *Manager) Report(r *fleet.LoadReport, list []models.Model) {
 			continue
 		}
 		r.Stages.Splits = append(r.Stages.Splits, m.Digest)
-		if id, _ := p.Head(runner.Target{Model: m, Local: true}); id != p.self() {
-			r.Models[i].Ready = false
-		}
+		l := &r.Models[i]
+		l.Ready = l.Ready && p.takesRequests(m)
+		l.Fingerprint, l.BlockTokens, l.KVBytes, l.StateBytes = stagedKV, 0, 0, 0
 	}
+}
+
+// stagedKV matches no node's KV fingerprint, so placement plans no transfer to or from a pipeline.
+var stagedKV = [32]byte{1}
+
+// takesRequests reports whether placement may choose this node for a model that it splits. Beside
+// nodes that serve the model whole, the head competes by speed, unless loading its pipeline could
+// evict the model from one of them.
+func (p *Manager) takesRequests(m models.Model) bool {
+	if id, split := p.Head(runner.Target{Model: m, Local: true}); split {
+		return id == p.self()
+	}
+	peers := p.peers()
+	own := peers[p.self()].Load.Stages
+	own.Splits = []string{m.Digest}
+	if id, _ := elect(peers, m.Digest); id != p.self() {
+		return false
+	}
+	return own.Heads[m.Digest] != nil ||
+		!slices.ContainsFunc(candidates(peers), func(n scheduler.StageNode) bool { return servesWhole(peers[n.ID], m.Digest) })
 }
 
 // ownReport lacks Splits.
@@ -151,7 +172,7 @@ func (p *Manager) peers() map[member.ID]fleet.Peer {
 }
 
 // Head returns the node to which all requests for a model go. It returns false if the model is
-// not split, or if some node serves it whole.
+// not split, or if some node serves it whole; the scheduler then chooses.
 func (p *Manager) Head(m runner.Target) (member.ID, bool) {
 	splits := m.Local && p.splits(m.Model)
 	if m.Local && !splits && p.runner.Fits(m.Model) {

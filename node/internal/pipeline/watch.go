@@ -37,6 +37,7 @@ func (p *Manager) Run(defaultTried <-chan struct{}) {
 		w.spread(ctx)
 		w.improve(ctx)
 		w.serveDefault(ctx)
+		w.compete(ctx)
 	})
 }
 
@@ -77,6 +78,7 @@ type watcher struct {
 	*Manager
 	tried    map[string]attempt // by model name
 	deferred bool               // the default model waits for other nodes
+	competed bool               // compete has loaded it
 }
 
 type attempt struct {
@@ -185,5 +187,24 @@ func (w *watcher) serveDefault(ctx context.Context) {
 	case w.due(m.Name):
 		w.runner.SetReady(errors.New("the pipeline of " + m.Name + " is loading"))
 		w.runner.SetReady(w.load(ctx, m, 0))
+	}
+}
+
+// compete loads the default model's pipeline once, although another node serves the model whole.
+// Placement would never prefer a pipeline that is neither loaded nor measured.
+func (w *watcher) compete(ctx context.Context) {
+	if w.competed || !w.due("") {
+		return
+	}
+	m, err := w.store.Resolve(w.runner.OrDefault(""))
+	if err != nil {
+		return
+	}
+	if offer := w.Offer(m); offer == nil || offer.Err != nil {
+		return
+	}
+	if _, split := w.Head(runner.Target{Model: m, Local: true}); !split && w.takesRequests(m) {
+		w.competed = true
+		_ = w.load(ctx, m, 0) // the runner logs a failure
 	}
 }
