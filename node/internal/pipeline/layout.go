@@ -111,14 +111,17 @@ func (s search) covering(need, least, step int) int {
 	return cmp.Or(s.shape.Context, min(max(least, rounded), max(s.sizes.trained, contextStep)))
 }
 
-// smallest is the least layout that is worth loading. It ignores a need that cannot be met.
+// smallest is the least layout that is worth loading. A need that cannot be met gets the
+// longest context that fits: offers count on memory that other programs may hold.
 func (s search) smallest(need int) (layout, error) {
 	l, err := s.plan(s.covering(need, contextFloor, contextStep), 1)
 	switch {
 	case err == nil:
 		return l, nil
 	case need > contextFloor:
-		return s.smallest(0)
+		if l, err := s.plan(s.limit(), 1); err == nil {
+			return l, nil
+		}
 	}
 	return s.plan(s.covering(0, contextStep, contextStep), 1)
 }

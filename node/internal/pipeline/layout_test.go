@@ -136,3 +136,14 @@ func TestModelLargerThanAllGPUsStillUsesThem(t *testing.T) {
 		t.Log(l.Reason)
 	}
 }
+
+func TestNeedBeyondTheFreeMemoryGetsTheLongestContext(t *testing.T) {
+	s := llama70B(23, 23, 23)
+	for i := range s.input.Nodes {
+		s.input.Nodes[i].Offload = 0
+	}
+	limit := s.limit()
+	if l, err := s.choose(limit + 1); err != nil || l.context != limit || limit <= contextTarget {
+		t.Errorf("a context of %d, want %d: %v", l.context, limit, err)
+	}
+}
