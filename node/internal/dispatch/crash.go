@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"sync"
 
 	"tandem/node/engine"
 	"tandem/node/internal/rpc"
@@ -58,6 +59,35 @@ func (s *suspicion) clear() {
 		s.release()
 	}
 	*s = suspicion{}
+}
+
+// forwardedCrashesMax bounds the positions that forwardedCrashes remembers.
+const forwardedCrashesMax = 1024
+
+// forwardedCrashes is suspicion on behalf of older entry nodes. They ignore Response.Crash, and
+// return to a node only after Response.Moved, but then without a limit.
+type forwardedCrashes struct {
+	mu    sync.Mutex
+	blame map[crashSite]int
+}
+
+// crashSite is a position in one choice of a request.
+type crashSite struct {
+	label    string
+	seed     uint64
+	position int
+}
+
+// mayRetry counts a crash after so many new tokens, and is false once the request is the likely cause.
+func (f *forwardedCrashes) mayRetry(r engine.Request, generated int, crash *engine.CrashError) bool {
+	site := crashSite{r.Label, r.Sampling.Seed, len(r.Tokens) + len(r.Generated) + generated}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.blame == nil || len(f.blame) >= forwardedCrashesMax {
+		f.blame = map[crashSite]int{}
+	}
+	f.blame[site] += blame(crash)
+	return f.blame[site] < blameMax
 }
 
 // restart continues a response whose backend is lost: on another node, or on the same one

@@ -43,6 +43,7 @@ type Dispatcher struct {
 	prefills  *kvcache.Prefills
 	workload  *planner.Workload
 	forwarded forwardedLeases
+	crashes   forwardedCrashes
 	verifier  *media.Verifier
 	layouts   layoutCache
 }

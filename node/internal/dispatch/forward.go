@@ -183,7 +183,7 @@ func (a *remoteAnswer) Next(ctx context.Context) (engine.Output, error) {
 		}
 		a.result.Generated, a.result.Decode = generated, time.Since(a.first) // until it tells, if it does
 		return *part.Token, nil
-	case part.Moved != "":
+	case part.Moved != "" && part.Crash == nil:
 		return engine.Output{}, &rpc.LostError{Node: a.peer, Err: rpc.DeclinedError(part.Moved)}
 	case part.Result == nil:
 		return engine.Output{}, &rpc.LostError{Node: a.peer, Err: errors.New("it sent an unexpected message")}

@@ -86,8 +86,11 @@ func (dp *Dispatcher) serveGenerate(ctx context.Context, s *xfer.Stream) error {
 			return context.Cause(ctx)
 		default:
 			result := seq.Result()
-			crash, _ := errors.AsType[*engine.CrashError](err)
-			return send(rpc.Response{Result: &result, Failed: err.Error(), Crash: crash})
+			part := rpc.Response{Result: &result, Failed: err.Error()}
+			if part.Crash, _ = errors.AsType[*engine.CrashError](err); part.Crash != nil && dp.crashes.mayRetry(c.Request, result.Generated, part.Crash) {
+				part.Moved = part.Failed
+			}
+			return send(part)
 		}
 	}
 }

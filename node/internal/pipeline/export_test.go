@@ -6,6 +6,7 @@ import (
 	"tandem/node/internal/fleet"
 	"tandem/node/internal/runner"
 	"tandem/node/models"
+	"tandem/xfer"
 )
 
 // Spread runs one round of a watcher that has tried nothing yet.
@@ -26,3 +27,8 @@ func (p *Manager) Reported(name string) (fleet.ModelLoad, error) {
 
 // Unload frees a model on this node.
 func (p *Manager) Unload(ctx context.Context, name string) error { return p.runner.Unload(ctx, name) }
+
+// Call opens a service of another node.
+func (p *Manager) Call(ctx context.Context, to *Manager, service string) (*xfer.Stream, error) {
+	return p.mesh.Link.OpenBound(ctx, to.self(), service)
+}

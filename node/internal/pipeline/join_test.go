@@ -2,7 +2,9 @@ package pipeline_test
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -16,8 +18,10 @@ import (
 	"tandem/node"
 	"tandem/node/engine"
 	"tandem/node/internal/pipeline"
+	"tandem/node/internal/rpc"
 	"tandem/node/models/gguf/gguftest"
 	"tandem/node/nodetest"
+	"tandem/xfer"
 )
 
 // gpu is a device that plans can count on for so many bytes, but that computes nothing.
@@ -211,4 +215,30 @@ func TestDefaultModelIsSplitAlthoughANodeHeldItWholeFirst(t *testing.T) {
 	whole.Until("the head is ready", func(node.Status) bool { return head.Ready() == nil })
 	stage := start(t, func(o *node.Config) { small(o); o.Name, o.Join = "stage", join })
 	stage.Until("the pipeline is ready", func(s node.Status) bool { return len(s.Pipelines) == 1 && s.Pipelines[0].State == "ready" })
+}
+
+// A node without pipelines asks the same node again only after "moved".
+func TestOlderEntryNodeIsToldToContinueAfterALostStage(t *testing.T) {
+	nodes := cluster(t, llama(), 3, 2, func(c *node.Config) { c.Context = 8192 })
+	lost := remoteStage(nodes, complete(t, nodes[0], request("a", 1, "")).stages)
+	s, err := manager(nodes[0]).Call(t.Context(), manager(nodes[0]), "generate")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close()
+	call := fmt.Sprintf(`{"model":"big","digest":"%x","request":{"Tokens":[9],"Sampling":{"IgnoreEOS":true,"TopLogprobs":-1}}}`, sha256.Sum256(llama()))
+	var part rpc.Response
+	if err := errors.Join(xfer.WriteMessage(s, []byte(call)), rpc.ReadJSON(s, rpc.ResponseMax, &part)); err != nil || !part.Accepted {
+		t.Fatal(part, err)
+	}
+	lost.Close()
+	for part.Accepted || part.Token != nil {
+		part = rpc.Response{}
+		if err := rpc.ReadJSON(s, rpc.ResponseMax, &part); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if part.Moved == "" || part.Crash == nil {
+		t.Errorf("the response ends with %+v", part)
+	}
 }

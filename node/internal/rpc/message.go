@@ -31,7 +31,8 @@ type Response struct {
 	Result   *engine.Result `json:"result,omitempty"`
 	Failed   string         `json:"failed,omitempty"` // with Result: what went wrong
 	Moved    string         `json:"moved,omitempty"`
-	// Crash accompanies Failed if the node can continue after reloading the model.
+	// Crash accompanies Failed if the node can continue after reloading the model. It overrides
+	// Moved, which is then set for older nodes.
 	Crash *engine.CrashError `json:"crash,omitempty"`
 	// Pipeline accompanies Accepted if the model is split across nodes.
 	Pipeline *api.Pipeline `json:"pipeline,omitempty"`
