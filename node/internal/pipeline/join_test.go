@@ -19,6 +19,7 @@ import (
 	"tandem/node/engine"
 	"tandem/node/internal/pipeline"
 	"tandem/node/internal/rpc"
+	"tandem/node/models/builtin"
 	"tandem/node/models/gguf/gguftest"
 	"tandem/node/nodetest"
 	"tandem/xfer"
@@ -240,5 +241,22 @@ func TestOlderEntryNodeIsToldToContinueAfterALostStage(t *testing.T) {
 	}
 	if part.Moved == "" || part.Crash == nil {
 		t.Errorf("the response ends with %+v", part)
+	}
+}
+
+func TestFallbackToALocalLoadEvictsIdleModels(t *testing.T) {
+	holder := cluster(t, wide(), 3, 0, func(c *node.Config) {
+		if c.Parallel, c.Auto.Parallel, c.Context = 1, false, 4096; c.Name == "n0" {
+			c.MemoryLimit = 230 << 20 // for either model
+			return
+		}
+		c.MemoryLimit = 170 << 20
+		c.Devices = func() []engine.Device { return gpu(160<<20, false) } // reported, but taken by another program
+	})[0]
+	if got := complete(t, holder, request("a", 1, "")); got.stages != "" {
+		t.Errorf("stages %q", got.stages)
+	}
+	if manager(holder).Loaded(builtin.Name) != nil {
+		t.Error("the idle model is still loaded")
 	}
 }

@@ -2,7 +2,6 @@ package runner
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -54,7 +53,7 @@ func (rn *Runner) poolConfig() engine.PoolConfig {
 		MaxLoaded: rn.env.Config.MaxModels,
 		KeepAlive: rn.env.Config.KeepAlive,
 		Load:      rn.load,
-		Estimate:  rn.estimate,
+		Estimate:  rn.estimateNotingSplits,
 		Unloaded:  rn.unloaded,
 		GPUBudget: engine.GPUCapacity(rn.Devices()),
 		Host:      rn.hostMemory,
@@ -78,10 +77,7 @@ func (rn *Runner) load(ctx context.Context, spec engine.Spec) (*engine.Engine, e
 	}
 	m := &Model{}
 	hashed, stopHashing := rn.hashModel(spec)
-	backend, err := rn.openPipeline(ctx, model, spec, m)
-	if errors.Is(err, ErrNotSplit) {
-		backend, err = rn.openBackend(ctx, model, spec, m)
-	}
+	backend, err := rn.open(ctx, model, spec, m)
 	if err == nil {
 		err = rn.startEngine(ctx, spec, backend, hashed, m)
 	}

@@ -37,6 +37,8 @@ type Runner struct {
 	draftName     atomic.Pointer[string] // of --draft-model; nil: none
 	supervision   supervision
 
+	expectedSplits sync.Map // keys: the engine.Specs that the pool admits without memory
+
 	mu struct {
 		sync.Mutex
 		loaded       map[engine.Spec]*Model            // while the pool holds it

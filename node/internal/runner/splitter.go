@@ -47,11 +47,53 @@ type Pipeline interface {
 	Attach(r *engine.Request)
 }
 
-// openPipeline is openBackend for a split model. For others it returns ErrNotSplit.
-func (rn *Runner) openPipeline(ctx context.Context, model models.Model, spec engine.Spec, m *Model) (engine.Backend, error) {
-	if rn.splitOffer(model, spec) == nil {
-		return nil, ErrNotSplit
+// estimateNotingSplits is estimate, and remembers that the pool frees nothing for a pipeline.
+func (rn *Runner) estimateNotingSplits(spec engine.Spec) (engine.Memory, error) {
+	memory, err := rn.estimate(spec)
+	if err == nil && memory == (engine.Memory{}) {
+		rn.expectedSplits.Store(spec, true)
 	}
+	return memory, err
+}
+
+// open starts a model's pipeline, or else its backend on this node.
+func (rn *Runner) open(ctx context.Context, model models.Model, spec engine.Spec, m *Model) (engine.Backend, error) {
+	defer rn.expectedSplits.Delete(spec)
+	_, expected := rn.expectedSplits.Load(spec)
+	split := rn.splitOffer(model, spec) != nil
+	if split {
+		if backend, err := rn.openPipeline(ctx, model, spec, m); !errors.Is(err, ErrNotSplit) {
+			return backend, err
+		}
+	}
+	if split || expected {
+		if err := rn.makeRoom(ctx, model, spec); err != nil {
+			return nil, err
+		}
+	}
+	return rn.openBackend(ctx, model, spec, m)
+}
+
+// makeRoom evicts what the pool would have evicted, had it known that a model is not split.
+func (rn *Runner) makeRoom(ctx context.Context, model models.Model, spec engine.Spec) error {
+	r := rn.requestAlone(model, spec)
+	r.Minimal, r.Need = true, rn.layouts.need(spec)
+	l, err := engine.PlanLayout(r)
+	if err != nil {
+		return err
+	}
+	rn.Pool.Charge(spec, engine.Memory{}) // or the reservation could wait for this load
+	release, err := rn.Pool.Reserve(ctx, spec.Name, charged(l, spec), func() {})
+	if err != nil {
+		return err
+	}
+	defer release()
+	rn.Pool.Charge(spec, charged(l, spec))
+	return nil
+}
+
+// openPipeline is openBackend for a split model.
+func (rn *Runner) openPipeline(ctx context.Context, model models.Model, spec engine.Spec, m *Model) (engine.Backend, error) {
 	rn.Pool.Charge(spec, engine.Memory{}) // the stages reserve their own
 	need := rn.layouts.need(spec)
 	p, err := rn.Splitter.Load(ctx, model, need)
