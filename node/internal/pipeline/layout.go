@@ -63,6 +63,9 @@ func (z *sizes) model(s engine.Shape) scheduler.StageModel {
 		return memory.Compute
 	}
 	m := scheduler.StageModel{Weights: z.weights, Buffers: buffers(z.first) + stageSlack, Activation: 4 * z.whole.Embedding, Active: z.active}
+	if z.step < len(z.weights) {
+		m.Buffers += z.first.OutputBytes // the placeholder head of stages before the last
+	}
 	onHost := s
 	onHost.GPULayers = 0
 	for i := range z.weights {

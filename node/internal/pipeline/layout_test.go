@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"tandem/cluster/member"
@@ -13,6 +14,10 @@ import (
 	"tandem/node/engine"
 	"tandem/node/internal/fleet"
 	"tandem/node/internal/pipeline/wire"
+	"tandem/node/internal/runner"
+	"tandem/node/models/gguf"
+	"tandem/node/models/gguf/gguftest"
+	"tandem/node/models/slice"
 )
 
 // llama70B searches layouts for a 70B Q4 model on nodes with 16 GiB of RAM and a GPU each.
@@ -145,5 +150,42 @@ func TestNeedBeyondTheFreeMemoryGetsTheLongestContext(t *testing.T) {
 	limit := s.limit()
 	if l, err := s.choose(limit + 1); err != nil || l.context != limit || limit <= contextTarget {
 		t.Errorf("a context of %d, want %d: %v", l.context, limit, err)
+	}
+}
+
+func TestStagesNeedNoMoreThanTheHeadPlans(t *testing.T) {
+	for _, name := range []string{"llama", "qwen3", "gpt-oss"} {
+		path := filepath.Join(t.TempDir(), "m.gguf")
+		if err := os.WriteFile(path, gguftest.Files(gguftest.Named(strings.Replace(name, "gpt-oss", "llama", 1), 6))[0], 0o600); err != nil {
+			t.Fatal(err)
+		}
+		f, err := gguf.Open(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if name == "gpt-oss" { // its last stage has an embedding table beside the output head
+			f.Architecture, f.Metadata[name+".block_count"] = name, uint32(6)
+		}
+		m, err := slice.Describe(f)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, gpuLayers := range []int{0, -1} {
+			shape := engine.Shape{Context: 4096, Sequences: 1, MicroBatch: 512, KVType: "f16", GPULayers: gpuLayers}
+			planned := newSizes(f, m).model(shape)
+			for _, st := range [][2]int{{0, 2}, {2, 4}, {4, 6}, {0, 6}} {
+				want := planned.Buffers - stageSlack + 1024 // the slack would hide the tensors of so small a model
+				for i := st[0]; i < st[1]; i++ {
+					want += planned.Weights[i] + planned.KV[i]
+				}
+				if st[1] == m.Layers {
+					want += planned.Output
+				}
+				got, err := engine.EstimateMemory(runner.StageGeometry(m, st[0], st[1]), shape)
+				if err != nil || got.Total()+got.Device > want {
+					t.Errorf("%s, layers %v, --gpu-layers %d: %d bytes, but %d planned: %v", name, st, gpuLayers, got.Total()+got.Device, want, err)
+				}
+			}
+		}
 	}
 }

@@ -6,9 +6,16 @@ import (
 	"tandem/node/models/slice"
 )
 
-// StageGeometry is the geometry of layers [from, to) as a pipeline stage.
+// StageGeometry is the geometry of layers [from, to) as a pipeline stage. Token embeddings take no
+// memory: the table is file-backed, and a stage reads one row per token or none.
 func StageGeometry(m *slice.Model, from, to int) engine.Geometry {
-	return fileGeometry(m.Header(from, to), 0)
+	header := m.Header(from, to)
+	g := fileGeometry(header, 0)
+	if hasTensor(header, "output.weight") { // otherwise the table is the output head
+		g.WeightBytes -= g.InputBytes
+	}
+	g.InputBytes = 0
+	return g
 }
 
 // Capacity is the memory for models while none is loaded, in bytes. --memory-limit is spent on
@@ -42,7 +49,7 @@ func (rn *Runner) PlanStage(name string, m *slice.Model, stage slice.Stage, cont
 	for _, path := range stage.Adapters {
 		o.Adapters = append(o.Adapters, engine.Adapter{Path: path, Scale: 1})
 	}
-	r := engine.LayoutRequest{Model: name, Geometry: fileGeometry(header, 0), Devices: e.Devices(), AllGPUs: splitsMatrices(o),
+	r := engine.LayoutRequest{Model: name, Geometry: StageGeometry(m, stage.From, stage.To), Devices: e.Devices(), AllGPUs: splitsMatrices(o),
 		Host: max(0, rn.hostMemory()-rn.cachedBytes()), Limit: rn.env.Config.MemoryLimit,
 		Shape: engine.Shape{Context: context, Sequences: slots, MicroBatch: o.MicroBatch, KVType: kvType, GPULayers: o.GPULayers, Block: o.Block, Stock: e.Stock(), Rollback: Rollback(rn.env.Config)}}
 	if stage.Path != "" {
