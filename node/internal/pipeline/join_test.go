@@ -260,3 +260,28 @@ func TestFallbackToALocalLoadEvictsIdleModels(t *testing.T) {
 		t.Error("the idle model is still loaded")
 	}
 }
+
+func TestDraftModelIsRefusedBeforeAnyStageLoads(t *testing.T) {
+	other := gguftest.Llama()
+	other.SPM = true
+	c := nodetest.Config(t, t.TempDir())
+	c.Secret, c.Engine, c.Threads, c.Stages, c.DraftModel = "the secret of the tests", "embedded", 1, 2, modelFile(t, "small", other)
+	if err := os.WriteFile(c.Models[0], llama(), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	peer := start(t, func(*node.Config) {})
+	c.Join = []string{peer.GossipAddr()}
+	head, err := node.New(c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	ended := make(chan error, 1)
+	go func() { ended <- head.Run(t.Context()) }()
+	t.Cleanup(func() { <-ended })
+	peer.Until("the head refuses the draft model", func(node.Status) bool {
+		return len(ended) > 0 || strings.Contains(fmt.Sprint(head.Ready()), "small cannot draft")
+	})
+	if _, err := os.Stat(filepath.Join(c.DataDir, "pipelines.json")); err == nil {
+		t.Error("the stages were loaded")
+	}
+}

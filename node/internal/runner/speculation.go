@@ -110,13 +110,51 @@ func (rn *Runner) speculate(ctx context.Context, spec engine.Spec, target engine
 	if err == nil {
 		return nil
 	}
-	const remedy = "give --draft-model a small model of the same family, or omit it"
 	m.speculation.Reason = fmt.Sprintf("%s cannot draft for %s: %v", *name, spec.Name, err)
 	switch mismatch := errors.As(err, new(vocabularyError)); {
-	case mismatch && rn.IsDefault(spec.Model) && len(rn.env.Config.Models) == 1:
-		return fmt.Errorf("%s; %s", m.speculation.Reason, remedy)
+	case mismatch && rn.isOnlyTarget(spec):
+		return fmt.Errorf("%s; %s", m.speculation.Reason, draftRemedy)
 	case !mismatch || rn.IsDefault(spec.Model):
-		m.warnings = append(m.warnings, Warning{Code: "draft_model", Message: m.speculation.Reason, Remedy: remedy})
+		m.warnings = append(m.warnings, Warning{Code: "draft_model", Message: m.speculation.Reason, Remedy: draftRemedy})
+	}
+	return nil
+}
+
+const draftRemedy = "give --draft-model a small model of the same family, or omit it"
+
+// isOnlyTarget reports whether --draft-model can be meant for no other model.
+func (rn *Runner) isOnlyTarget(spec engine.Spec) bool {
+	return rn.IsDefault(spec.Model) && len(rn.env.Config.Models) == 1
+}
+
+// checkDraft returns the error of speculate before a pipeline spends minutes on loading. It reads
+// only the vocabularies, and leaves all other problems to speculate.
+func (rn *Runner) checkDraft(ctx context.Context, target models.Model, spec engine.Spec) error {
+	if rn.env.Config.Speculate == "off" || !rn.isOnlyTarget(spec) {
+		return nil
+	}
+	p, err := rn.planDraft(target)
+	if p != nil && rn.Supports(p.model) {
+		err = rn.compareVocabs(ctx, target, p.model)
+	}
+	if !errors.As(err, new(vocabularyError)) {
+		return nil
+	}
+	return fmt.Errorf("%s cannot draft for %s: %w; %s", *rn.draftName.Load(), spec.Name, err, draftRemedy)
+}
+
+func (rn *Runner) compareVocabs(ctx context.Context, target, draft models.Model) error {
+	var vocabs [2]engine.Vocab
+	for i, m := range []models.Model{target, draft} {
+		v, err := rn.OpenVocab(ctx, Target{Model: m, Local: true})
+		if err != nil {
+			return err
+		}
+		defer rn.CloseVocab(v)
+		vocabs[i] = v.Prompt.Vocab
+	}
+	if err := engine.CheckDraft(vocabs[0], vocabs[1]); err != nil {
+		return vocabularyError{err}
 	}
 	return nil
 }

@@ -94,6 +94,9 @@ func (rn *Runner) makeRoom(ctx context.Context, model models.Model, spec engine.
 
 // openPipeline is openBackend for a split model.
 func (rn *Runner) openPipeline(ctx context.Context, model models.Model, spec engine.Spec, m *Model) (engine.Backend, error) {
+	if err := rn.checkDraft(ctx, model, spec); err != nil {
+		return nil, err
+	}
 	rn.Pool.Charge(spec, engine.Memory{}) // the stages reserve their own
 	need := rn.layouts.need(spec)
 	p, err := rn.Splitter.Load(ctx, model, need)
