@@ -113,10 +113,12 @@ func (e *Engine) share(prompts, budget int) {
 			if !s.prefills() {
 				continue
 			}
-			if i++; (i <= skip) != (round == 1) || budget == 0 {
+			// A remnant of the budget would cost llama.cpp another pass over the weights.
+			n := min(part, s.unsent())
+			if i++; (i <= skip) != (round == 1) || budget < n {
 				continue
 			}
-			n := e.chunk(s, min(part, s.unsent(), budget))
+			n = e.chunk(s, n)
 			e.work = append(e.work, work{s: s, n: n})
 			budget -= n
 		}

@@ -30,3 +30,18 @@ func TestPromptsTakeTurnsAtChunkMin(t *testing.T) {
 		}
 	}
 }
+
+func TestRemnantOfTheBudgetStartsNoLongerPrompt(t *testing.T) {
+	e := &Engine{info: Info{ChunkMin: 128}}
+	for _, n := range []int{120, 1000, 5, 125} {
+		e.running = append(e.running, &Sequence{tokens: make([]Token, n), prompt: n, entry: &entry{}})
+	}
+	e.share(4, 128)
+	var chunks []int
+	for _, w := range e.work {
+		chunks = append(chunks, w.n)
+	}
+	if want := []int{120, 5}; !slices.Equal(chunks, want) {
+		t.Errorf("chunks %v, want %v", chunks, want)
+	}
+}
