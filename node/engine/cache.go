@@ -18,7 +18,8 @@ type cache struct {
 	entries []*entry
 	clock   uint64 // orders the uses of entries
 
-	window, windowRows int // Info.SlidingWindow and Info.WindowRows
+	window, windowRows int            // Info.SlidingWindow and Info.WindowRows
+	refiller           WindowRefiller // nil: the window is not compact, or cannot be refilled
 
 	states     Checkpointer // nil: the model has no checkpoints
 	stateBytes int
@@ -37,6 +38,8 @@ type entry struct {
 	peak    int       // most tokens since it was empty: it decides which window rows are left
 	backlog *exporter // of a resident entry whose blocks are not all exported
 
+	refilling bool // the ring is incomplete until there are peak tokens: only full-attention rows are usable
+
 	snapshots []*snapshot // in ascending order, at most slotSnapshots
 	stale     bool        // a restore is incomplete: the backend lacks the state, and may hold more rows
 }
@@ -45,6 +48,9 @@ func newCache(b Backend, evicted func(int)) cache {
 	info := b.Info()
 	c := cache{backend: b, canCut: info.CanCut, canCopy: info.CanCut && len(info.KV.Layers) > 0, evicted: evicted}
 	c.window, c.windowRows = info.SlidingWindow, info.WindowRows
+	if refiller, ok := b.(WindowRefiller); ok && c.canCopy && c.windowRows > 0 {
+		c.refiller = refiller
+	}
 	if states, ok := b.(Checkpointer); ok && info.StateBytes > 0 {
 		c.states, c.stateBytes = states, info.StateBytes
 	}
@@ -85,7 +91,9 @@ func (c *cache) holdsRow(en *entry, pos int) bool {
 }
 
 // resumable reports whether an entry holds all rows that position n attends to.
-func (c *cache) resumable(en *entry, n int) bool { return c.holdsRow(en, max(0, n-c.window)) }
+func (c *cache) resumable(en *entry, n int) bool {
+	return !en.refilling && c.holdsRow(en, max(0, n-c.window))
+}
 
 // whole tells whether taking the first n tokens over leaves nothing behind.
 func (en *entry) whole(n int) bool { return en.owner == nil && len(en.tokens) == n }
@@ -174,7 +182,7 @@ func (c *cache) besideUsed(en *entry) bool {
 // each call comes nearer to the end.
 func (c *cache) tidy() error {
 	first, n, stray := c.neighbours()
-	if stray == nil || !c.canMove || stray.stale {
+	if stray == nil || !c.canMove || stray.stale || stray.refilling {
 		return nil
 	}
 	dst := c.entries[(first+n)%len(c.entries)]
@@ -182,7 +190,7 @@ func (c *cache) tidy() error {
 		dst = c.entries[first-1]
 	}
 	if len(dst.tokens) > shortTokens || dst.backlog != nil {
-		if spare := c.vacant(); spare != nil && !dst.stale {
+		if spare := c.vacant(); spare != nil && !dst.stale && !dst.refilling {
 			return c.move(dst, spare) // the next call moves stray
 		}
 		if dst.backlog != nil || len(dst.tokens) > 2*len(stray.owner.tokens) {
@@ -256,6 +264,7 @@ func (c *cache) cut(en *entry, n int) *entry {
 // grow says that rows of a running entry were computed: it now holds tokens.
 func (c *cache) grow(en *entry, tokens []Token) {
 	en.tokens, en.peak = tokens, max(en.peak, len(tokens))
+	en.refilling = en.refilling && len(tokens) < en.peak
 }
 
 // keep makes a running entry resident, unless nobody could want it because
@@ -285,7 +294,7 @@ func (c *cache) keep(en *entry) {
 func (c *cache) drop(en *entry) {
 	en.endBacklog()
 	c.dropSnapshots(en, 0)
-	en.owner, en.tokens, en.peak, en.stale = nil, nil, 0, false
+	en.owner, en.tokens, en.peak, en.stale, en.refilling = nil, nil, 0, false, false
 	c.backend.Remove(en.id, 0)
 }
 

@@ -21,12 +21,16 @@ func (e *Engine) place(s *Sequence) {
 	if s.fetching = pending; pending {
 		return
 	}
+	refill := e.planRefill(s, source, n)
 	s.leader, s.shared = e.findLeader(s)
-	if s.leader != nil && s.shared >= max(n, kept)+followMin {
+	if s.leader != nil && s.shared >= max(n, kept, refill.to)+followMin {
 		return
 	}
 	s.leader = nil
 	switch {
+	case refill.source != nil:
+		e.beginRefill(s, refill)
+		return
 	case len(rows) > 0:
 		n = 0
 	case kept > 0: // a stream continues behind the resident blocks

@@ -121,6 +121,10 @@ func (e *Engine) restore(s *Sequence, n int) {
 
 // endRestore accounts for what was restored; prefill computes the rest.
 func (e *Engine) endRestore(s *Sequence) {
+	if s.entry.refilling {
+		e.abandonRefill(s)
+		return
+	}
 	if s.checkpoints.arrival != nil && !e.restoreState(s) {
 		e.dirty.Store(true) // another restore may have begun
 		return

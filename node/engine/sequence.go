@@ -43,6 +43,7 @@ type Sequence struct {
 	running   bool      // in engine.running
 	paused    bool      // the outbox is full
 	noRestore bool      // kept rows could not be written
+	noRefill  bool      // a refill of the sliding window failed
 	retried   bool      // an engine error hit it before: no reuse, and the next is the end
 	suspect   bool      // runs alone until a token shows that it does no harm
 	cached    int       // prompt tokens that no placement had to compute

@@ -153,6 +153,8 @@ int td_kv_import(td_model * m, int32_t seq, int32_t from, const td_kv_block * bl
 // td_kv_copy makes dst hold the first n positions of src and nothing else. After a
 // failure dst is empty.
 int td_kv_copy(td_model * m, int32_t src, int32_t dst, int32_t n, td_error * err);
+// td_kv_keep_full is td_kv_copy without the rows of the ring; dst may be src.
+int td_kv_keep_full(td_model * m, int32_t src, int32_t dst, int32_t n, td_error * err);
 
 // ---- vocabulary --------------------------------------------------------------
 

@@ -194,3 +194,26 @@ extern "C" int td_kv_copy(td_model * m, int32_t src, int32_t dst, int32_t n, td_
         }
     });
 }
+
+// The cells of the ring are occupied too, so that imports find them as after a whole restore.
+extern "C" int td_kv_keep_full(td_model * m, int32_t src, int32_t dst, int32_t n, td_error * err) {
+    return change(*m, dst, err, [&] {
+        if (!m->kv.ring || m->kv.caches.size() < 2) {
+            throw std::runtime_error("the model has no compact sliding window");
+        }
+        if (n < 1 || uint32_t(n) > held(*m, src)) {
+            throw std::runtime_error("the sequence has fewer rows");
+        }
+        clear(*m, dst);
+        m->kv.lost[size_t(dst)] = uint32_t(n);
+        for (const kv_cache & c : m->kv.caches) {
+            occupy(c, dst, 0, uint32_t(n));
+            if (src == dst || &c == &m->kv.caches.back()) {
+                continue;
+            }
+            for (ggml_tensor * t : c.tensors) {
+                copy_rows(t, offset_of(t, src, 0), offset_of(t, dst, 0), uint32_t(n));
+            }
+        }
+    });
+}

@@ -107,3 +107,16 @@ func (m *model) Copy(src, dst engine.SeqID, n int) error {
 	}
 	return nil
 }
+
+// KeepFullAttention implements engine.WindowRefiller.
+func (m *model) KeepFullAttention(src, dst engine.SeqID, n int) error {
+	m.mustBeSeq(src)
+	m.mustBeSeq(dst)
+	if len(m.info.KV.Layers) == 0 {
+		return errNoRows
+	}
+	if C.td_kv_keep_full(m.c, C.int32_t(src), C.int32_t(dst), C.int32_t(n), &m.err) != C.TD_OK {
+		return errors.New("llama: window refill: " + loading.Cause(errorText(&m.err)))
+	}
+	return nil
+}

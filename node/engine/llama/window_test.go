@@ -185,6 +185,37 @@ func compactRestore(t *testing.T, m *model) {
 	}
 }
 
+// A refill of the ring behind resident full-attention rows equals a whole restore.
+func TestCompactWindowRefill(t *testing.T) {
+	const size, prefix, end = 40, 440, 800
+	m := loadWriter(t, windowed(64), Options{Sequences: 3, Context: 1024, Batch: 64, CompactWindow: true})
+	tokens := randomTokens(2, end)
+	blocks := (&stream{t: t, m: m}).prefillBlocks(tokens, size)[:prefix/size]
+	finish := func(seq engine.SeqID, from int) []string {
+		for at := from; at < prefix; at += size {
+			if err := m.Import(seq, at, blocks[at/size:][:1]); err != nil {
+				t.Fatal(err)
+			}
+		}
+		s := newStream(t, m, seq, telling(), tokens[:prefix+3], nil)
+		s.pos = prefix
+		s.prefill(tokens[prefix : prefix+3])
+		return s.tell(4)
+	}
+	want, from := finish(1, 0), (prefix-m.info.WindowRows)/size*size
+	for _, dst := range []engine.SeqID{2, 0} {
+		if err := m.KeepFullAttention(0, dst, from); err != nil {
+			t.Fatal(err)
+		}
+		if m.Export(dst, from-size, from, make([]byte, len(blocks[0].Data))) == nil {
+			t.Error("a block without its window rows was exported")
+		}
+		if got := finish(dst, from); !slices.Equal(got, want) {
+			t.Errorf("sequence %d: %v, restored whole: %v", dst, got, want)
+		}
+	}
+}
+
 func TestCompactWindowRestore(t *testing.T) {
 	compactRestore(t, loadWriter(t, windowed(64), Options{Sequences: 3, Batch: 64, CompactWindow: true}))
 }

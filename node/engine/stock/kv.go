@@ -111,6 +111,28 @@ func (m *model) Copy(src, dst engine.SeqID, n int) error {
 	})
 }
 
+// KeepFullAttention implements engine.WindowRefiller.
+func (m *model) KeepFullAttention(src, dst engine.SeqID, n int) error {
+	return m.change("window refill", dst, func(s *sequence) error {
+		if err := m.checkSeq(src); err != nil {
+			return err
+		}
+		if m.info.WindowRows == 0 {
+			return errors.New("the model has no compact sliding window")
+		}
+		if rows := m.sequences[src].rows; n < 1 || n > rows {
+			return fmt.Errorf("%d positions of a sequence of %d", n, rows)
+		}
+		for _, t := range m.tensors {
+			if src != dst && t.cells() > m.info.WindowRows {
+				copyRows(t, src, dst, n)
+			}
+		}
+		*s = sequence{rows: n, lost: n, undeclared: true}
+		return nil
+	})
+}
+
 // declareWithState declares the rows of dst with the recurrent state of src, which may be dst.
 func (m *model) declareWithState(src, dst engine.SeqID, next int) error {
 	return withSparse(m.info.StateBytes, func(state []byte) error {

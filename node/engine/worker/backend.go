@@ -35,6 +35,7 @@ var _ interface {
 	engine.Checkpointer
 	engine.Supervised
 	engine.VisionBackend
+	engine.WindowRefiller
 } = (*backend)(nil)
 
 func (b *backend) Vocab() engine.Vocab                 { return b.vocab }
@@ -128,6 +129,14 @@ func (b *backend) Remove(seq engine.SeqID, from int) bool {
 
 func (b *backend) Copy(src, dst engine.SeqID, n int) error {
 	_, err := b.call(&request{Op: opCopy, Seq: src, Dst: dst, To: n})
+	return err
+}
+
+func (b *backend) KeepFullAttention(src, dst engine.SeqID, n int) error {
+	_, err := b.call(&request{Op: opKeepFullAttention, Seq: src, Dst: dst, To: n})
+	if err != nil {
+		b.Remove(dst, 0)
+	}
 	return err
 }
 

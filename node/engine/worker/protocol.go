@@ -48,6 +48,7 @@ const (
 	opImportState
 	opImageLayout
 	opSetMedia
+	opKeepFullAttention
 )
 
 // request holds the arguments of any call; gob omits the unused ones.

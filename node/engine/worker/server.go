@@ -85,6 +85,8 @@ func (s *server) handle(q *request, r *response) (err error) {
 		r.OK = b.Remove(q.Seq, q.From)
 	case opCopy:
 		return b.Copy(q.Seq, q.Dst, q.To)
+	case opKeepFullAttention:
+		return optional(b, func(b engine.WindowRefiller) error { return b.KeepFullAttention(q.Seq, q.Dst, q.To) })
 	case opExport:
 		return b.Export(q.Seq, q.From, q.To, m.bytes(q.Out))
 	case opImport:

@@ -90,6 +90,11 @@ func (b *bulkBackend) ImportState(_ engine.SeqID, _ int, state []byte) error {
 	return nil
 }
 
+func (b *bulkBackend) KeepFullAttention(src, dst engine.SeqID, n int) error {
+	b.data = []byte{byte(src), byte(dst), byte(n)}
+	return nil
+}
+
 func (b *bulkBackend) ExportState(_ engine.SeqID, dst []byte) error {
 	copy(dst, b.data)
 	return nil
@@ -175,6 +180,8 @@ func TestBulkData(t *testing.T) {
 			t.Errorf("%s changed in transit", what)
 		}
 	}
+	check(t, b.KeepFullAttention(1, 2, 3))
+	holds("a refill's arguments", []byte{1, 2, 3})
 	data := bytes.Repeat([]byte("eleven byte"), 1<<20)
 	var blocks []engine.Rows
 	for block := range slices.Chunk(data, 3<<20) {

@@ -27,7 +27,7 @@ import (
 // threeParts is a state whose last part is padded.
 const threeParts = 2<<20 + 4096
 
-// hybrid is a fake recurrent model with a real prefix cache.
+// hybrid is a fake model, recurrent if it has a state, with a real prefix cache.
 type hybrid struct {
 	t       *testing.T
 	options enginetest.Options
@@ -39,7 +39,7 @@ type hybrid struct {
 }
 
 func newHybrid(t *testing.T, o enginetest.Options, ram, disk int64) *hybrid {
-	o.Recurrent, o.Sequences = true, 3
+	o.Recurrent, o.Sequences = o.StateBytes > 0, 3
 	dir, log := t.TempDir(), slog.New(slog.DiscardHandler)
 	k := &Cache{env: &proc.Env{Driver: config.Driver(config.Config{})}, Key: block.Key{1}, shapes: openShapes(dir+"/"+shapesFile, log), Sampler: newSampler(0)}
 	var err error
