@@ -22,6 +22,9 @@ type Request struct {
 	// NoDiskCache keeps the sequence's KV blocks out of the disk tier. The engine does not
 	// read it; the provider of Blocks does.
 	NoDiskCache bool `json:",omitempty"`
+	// ToolStep says that the prompt ends with a tool result, not with a user's message. Only
+	// the provider of Blocks reads it.
+	ToolStep bool `json:",omitempty"`
 	// Media are the images of the prompt, in order.
 	Media []Media `json:",omitempty"`
 	// Branches are positions at which later prompts are likely to diverge, in ascending order.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -36,6 +37,8 @@ type hybrid struct {
 	engine  *engine.Engine
 	tasks   sync.WaitGroup
 	now     func() time.Time // of engines to come
+
+	toolStep bool // of requests to come
 }
 
 func newHybrid(t *testing.T, o enginetest.Options, ram, disk int64) *hybrid {
@@ -97,6 +100,7 @@ func (h *hybrid) read(seq *engine.Sequence) (tokens []engine.Token) {
 // returns the whole conversation and the cached tokens.
 func (h *hybrid) begin(prompt []engine.Token, n int) func() ([]engine.Token, int) {
 	blocks := h.model.open("", prompt, h.tasks.Go)
+	blocks.ToolStep = h.toolStep
 	seq := h.submit(h.engine, prompt, n, blocks)
 	return func() ([]engine.Token, int) {
 		h.t.Helper()
@@ -235,6 +239,26 @@ func TestLaterTurnsSupersedeCheckpoints(t *testing.T) {
 	}
 	if held := h.checkpoints(); len(held) != 5 || held[256].StateBytes != 1<<20 {
 		t.Errorf("%d checkpoints, want the system prompt's and two of each of the last two turns: %+v", len(held), held)
+	}
+}
+
+// The next user message drops the reasoning of all tool steps, and branches after the last one.
+func TestUserCheckpointOutlivesToolSteps(t *testing.T) {
+	h := newHybrid(t, enginetest.Options{StateBytes: 1 << 20}, 128<<20, 0)
+	asked := slices.Concat(turn(0, 300), turn(1, 600))
+	conversation := h.expect("cold", asked, 80, 0)
+	h.toolStep = true
+	for i := range 8 {
+		conversation, _ = h.begin(slices.Concat(conversation, turn(2+i, 200)), 80)()
+	}
+	if held := h.checkpoints(); len(held) > 7 { // a busy store may cost the one after a response
+		t.Errorf("checkpoints at %v, want at most the system prompt's, and two of the user's turn and of each of the last two steps", slices.Sorted(maps.Keys(held)))
+	}
+	h.toolStep = false
+	conversation = h.expect("next user message", slices.Concat(asked, turn(20, 500), turn(21, 100)), 80, 832)
+	h.begin(slices.Concat(conversation, turn(22, 200)), 80)()
+	if _, held := h.checkpoints()[832]; held {
+		t.Error("the checkpoint outlives two more user messages")
 	}
 }
 

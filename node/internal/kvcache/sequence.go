@@ -72,6 +72,7 @@ type Sequence struct {
 	root      block.ID
 	IDs       []block.ID // of the blocks of prompt and response so far
 	Retention kvstore.Retention
+	ToolStep  bool // see engine.Request
 	Cost      PrefillCost
 	spawn     func(func())
 	wake      func()

@@ -20,25 +20,29 @@ const (
 
 // turns remembers the transient checkpoints of recent requests. Each turn of a conversation
 // adds far more state than rows, so only those of its last two turns stay in the store.
+//
+// A tool step supersedes only other tool steps. Templates such as Qwen's drop the reasoning of
+// all steps when the next user message arrives, so that prompt branches after the previous one.
 type turns struct {
 	mu sync.Mutex
 	// byPrompt has the anchors of a turn's checkpoints, by the last block of its prompt that
 	// later turns share.
 	byPrompt map[block.ID][]block.ID
 	chains   map[block.ID][]block.ID // what to delete, by anchor
+	byUser   map[block.ID]bool       // the turns of byPrompt that are not tool steps
 }
 
 // add records a checkpoint of the turn with the given prompt, and returns the chains of the
 // checkpoints that the turn supersedes.
-func (t *turns) add(prompt []block.ID, anchor block.ID, chain []block.ID) (superseded [][]block.ID) {
+func (t *turns) add(prompt []block.ID, toolStep bool, anchor block.ID, chain []block.ID) (superseded [][]block.ID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.byPrompt == nil {
-		t.byPrompt, t.chains = map[block.ID][]block.ID{}, map[block.ID][]block.ID{}
+		t.byPrompt, t.chains, t.byUser = map[block.ID][]block.ID{}, map[block.ID][]block.ID{}, map[block.ID]bool{}
 	}
 	own, previous := prompt[len(prompt)-1], true
 	for _, id := range slices.Backward(prompt[:len(prompt)-1]) {
-		if t.byPrompt[id] != nil && !previous {
+		if t.byPrompt[id] != nil && !previous && (!toolStep || !t.byUser[id]) {
 			superseded = append(superseded, t.removeLocked(id)...)
 		}
 		previous = previous && t.byPrompt[id] == nil
@@ -52,6 +56,9 @@ func (t *turns) add(prompt []block.ID, anchor block.ID, chain []block.ID) (super
 	if len(t.byPrompt[own]) < turnCheckpointsMax {
 		t.byPrompt[own], t.chains[anchor] = append(t.byPrompt[own], anchor), chain
 	}
+	if !toolStep {
+		t.byUser[own] = true
+	}
 	return superseded
 }
 
@@ -63,6 +70,7 @@ func (t *turns) removeLocked(turn block.ID) (chains [][]block.ID) {
 		delete(t.chains, anchor)
 	}
 	delete(t.byPrompt, turn)
+	delete(t.byUser, turn)
 	return chains
 }
 
@@ -77,7 +85,7 @@ func (t *turns) keep(anchor block.ID) {
 func (b *Sequence) noteTransient(names block.Checkpoints, pos int) {
 	k, size := b.Model.cache, b.Model.BlockTokens
 	shared := max(1, engine.PromptCheckpoint(len(b.Prompt), size)/size)
-	if superseded := k.turns.add(b.IDs[:shared], names.Anchor(pos), names.Suffix(pos)); len(superseded) > 0 {
+	if superseded := k.turns.add(b.IDs[:shared], b.ToolStep, names.Anchor(pos), names.Suffix(pos)); len(superseded) > 0 {
 		b.spawn(func() {
 			for _, chain := range superseded {
 				k.Store.Retire(chain, turnRestores)

@@ -26,6 +26,7 @@ type PrefillRequest struct {
 	Salt        string            `json:"salt,omitempty"`
 	Tokens      []engine.Token    `json:"tokens"`
 	NoDiskCache bool              `json:"no_disk_cache,omitempty"`
+	ToolStep    bool              `json:"tool_step,omitempty"`
 }
 
 // PrefillResponse is one message of the node that computes: accepted or refused, and at
@@ -61,7 +62,7 @@ func (tr *Transfers) computeThere(ctx context.Context, w *kvWay, accepted func()
 	defer s.Close()
 	tokens := w.tokens[:min(len(w.tokens), w.Tokens()+1)] // its last token is computed for the logits
 	if err := rpc.WriteJSON(s, PrefillRequest{Model: w.model.Name, Digest: w.model.Digest, Fingerprint: w.kept.Fingerprint, Label: w.label, Salt: w.tenant, Tokens: tokens,
-		NoDiskCache: w.retention == kvstore.RAMOnly}); err != nil {
+		NoDiskCache: w.retention == kvstore.RAMOnly, ToolStep: w.toolStep}); err != nil {
 		return err
 	}
 	return followPrefill(s, accepted)

@@ -27,6 +27,7 @@ type kvWay struct {
 
 	tail      int // tokens between the last full block and the checkpoint
 	retention kvstore.Retention
+	toolStep  bool
 	prefill   *remotePrefill // once it is ordered
 }
 
@@ -48,7 +49,7 @@ func (tr *Transfers) chooseWay(m runner.Target, label string, b *kvcache.Sequenc
 		return nil
 	}
 	w := &kvWay{transfers: tr, model: m, kept: b.Model, label: label, tenant: b.Tenant, tokens: b.Prompt, fetch: d.Fetch[0], others: d.Fetch[1:], reason: d.KVReason,
-		retention: b.Retention}
+		retention: b.Retention, toolStep: b.ToolStep}
 	if b.Model.StateBytes > 0 && !w.endAtCheckpoint(b) {
 		return nil
 	}
@@ -124,6 +125,7 @@ func (tr *Transfers) OpenSequence(m runner.Target, loaded *runner.Model, r *engi
 	if b == nil {
 		return nil
 	}
+	b.ToolStep = r.ToolStep
 	rates := tr.bench.Rates(m.Model, loaded.Engine.Stats())
 	b.Cost = kvcache.EstimatePrefill(rates.PrefillMs, rates.PrefillDoubles)
 	if remote := tr.chooseWay(m, r.Label, b, mayAsk); remote != nil {

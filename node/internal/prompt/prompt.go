@@ -17,6 +17,7 @@ type Plan struct {
 	Prompts   [][]engine.Token
 	Media     []engine.Media // images of a chat's prompt
 	Sampling  engine.Sampling
+	ToolStep  bool // see engine.Request
 	thinkOpen bool // the prompt ends inside thoughts
 	Warnings  []string
 	limit     int // context size that the prompts must fit; 0: none
@@ -48,6 +49,7 @@ func Prepare(ctx context.Context, model *Model, room int, r *api.Request) (*Plan
 		return nil, err
 	}
 	p := &Plan{Warnings: concessions(model, room, r)}
+	p.ToolStep = len(r.Messages) > 0 && r.Messages[len(r.Messages)-1].Role == "tool"
 	if r.Context > 0 {
 		room = min(room, r.Context)
 	}

@@ -61,3 +61,17 @@ func TestInfillBeginsWithBOS(t *testing.T) {
 		}
 	}
 }
+
+func TestToolStepEndsWithAToolResult(t *testing.T) {
+	template, err := chat.Parse("{% for m in messages %}{{ m.content }}{% endfor %}", chat.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	model := &Model{Vocab: enginetest.Vocab{}, Format: &Format{plain: template, tools: template}}
+	messages := []chat.Message{{Role: "user", Content: "a"}, {Role: "assistant", Content: "b"}, {Role: "tool", Content: "c"}, {Role: "user", Content: "d"}}
+	for n, want := range map[int]bool{1: false, 3: true, 4: false} {
+		if p, err := Prepare(t.Context(), model, 500, &api.Request{Messages: messages[:n]}); err != nil || p.ToolStep != want {
+			t.Errorf("%d messages: %+v, %v", n, p, err)
+		}
+	}
+}
