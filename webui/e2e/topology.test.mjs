@@ -54,6 +54,25 @@ describe('twelve nodes', { skip: baseURL ? 'needs the stand-in' : false }, () =>
     });
   }
 
+  it('keep the topology in view when many links fail', async () => {
+    const failing = env.fake.state.nodes.slice(0, 9).flatMap(({ links }) => links.slice(0, 3).map(({ kv }) => kv[0]));
+    for (const transport of failing) transport.problem = 'no response';
+    try {
+      const page = await newPage(env, { hash: '#/cluster', options: { viewport: { width: 1280, height: 800 } } });
+      const diagnosis = page.getByRole('region', { name: 'Diagnosis' });
+      await until('all links are reported', async () => (await diagnosis.locator('li', { hasText: 'is failing' }).count()) === failing.length);
+      assert.equal(await diagnosis.locator('li:visible').count(), 4);
+      assert.match(await diagnosis.locator('li').first().innerText(), /laptop is unreachable/);
+      assert.ok((await page.locator('.tile').first().boundingBox()).y < 800);
+      await diagnosis.getByText(/^\d+ more$/).click();
+      assert.equal(await diagnosis.locator('li:visible', { hasText: 'is failing' }).count(), failing.length);
+      await accessible(page);
+      await page.clean();
+    } finally {
+      for (const transport of failing) delete transport.problem;
+    }
+  });
+
   it('show stages and draft acceptance of models and requests', async () => {
     const page = await newPage(env, { hash: '#/models' });
     const [pipeline] = env.fake.state.pipelines;

@@ -1,11 +1,12 @@
 import { useSignal } from '@preact/signals';
 import { useEffect } from 'preact/hooks';
+import { Diagnosis } from '../cluster/Diagnosis';
 import { stateOf } from '../cluster/graph';
 import { LastHour } from '../cluster/LastHour';
 import { Topology } from '../cluster/Topology';
 import { call, getJSON, toFailure } from '../lib/api';
 import { at, events, here, nameOfNode, nodes, self, streamFailure, useLive, type SeenNode } from '../lib/cluster';
-import { diagnose, gigabits, hardwareOf, linksOf, memoryOf, type Finding, type LinkRow } from '../lib/diagnosis';
+import { diagnose, gigabits, hardwareOf, linksOf, memoryOf, type LinkRow } from '../lib/diagnosis';
 import { age, count, plural, rate } from '../lib/format';
 import { takingOf } from '../lib/planner';
 import { useActionQueue } from '../lib/queue';
@@ -23,7 +24,7 @@ import '../styles/cluster.css';
 /** In a larger cluster, node actions and the table of links are collapsed. */
 const fewNodes = 4;
 
-/** ClusterPage shows the nodes, the ways between them and what is wrong, and how one more joins. */
+/** ClusterPage shows the nodes, their links and problems, and the join command. */
 export function ClusterPage() {
   useLive();
   const status = here.value;
@@ -58,23 +59,6 @@ export function ClusterPage() {
       )}
       {events.value.length > 0 && <EventList events={events.value} several={seen.length > 1} />}
     </Page>
-  );
-}
-
-const marks: Record<Finding['grade'], string> = { good: 'Good', warn: 'Note', bad: 'Problem' };
-
-function Diagnosis({ findings }: { findings: Finding[] }) {
-  return (
-    <section aria-label="Diagnosis" class="diagnosis">
-      <ul aria-live="polite">
-        {findings.map(({ grade, text }) => (
-          <li key={text} class={grade === 'good' ? 'note good' : grade === 'bad' ? 'note bad' : 'note warn'}>
-            <span class="offscreen">{marks[grade]}: </span>
-            {text}
-          </li>
-        ))}
-      </ul>
-    </section>
   );
 }
 
