@@ -146,10 +146,10 @@ class Row:
 
 
 ROWS = [
-    Row(SMALL, decode, 96, 1.05), Row(SMALL, decode4, 48, 1.15), Row(SMALL, prefill, 2000, 1.76, rounds=3),
+    Row(SMALL, decode, 96, 1.05), Row(SMALL, decode4, 48, 1.15), Row(SMALL, prefill, 2000, 1.76),
     Row(SMALL, repeat, 120, 1.2),
-    Row(MEDIUM, decode, 64, 1.0), Row(MEDIUM, decode4, 32, 1.1), Row(MEDIUM, prefill, 500, 1.15, rounds=3),
-    Row(MEDIUM, prefill4, 125, rounds=3),
+    Row(MEDIUM, decode, 64, 1.0), Row(MEDIUM, decode4, 32, 1.1), Row(MEDIUM, prefill, 500, 1.15),
+    Row(MEDIUM, prefill4, 125),
     Row(LARGE, decode, 32, rounds=3), Row(LARGE, decode4, 16, rounds=3), Row(LARGE, prefill, 200, rounds=3),
     Row(SMALL, agent, 1200, rounds=1),
     Row(SMALL, rss, 512, rounds=1), Row(MEDIUM, rss, 512, rounds=1), Row(LARGE, rss, 200, rounds=1),

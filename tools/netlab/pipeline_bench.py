@@ -120,7 +120,7 @@ def main() -> None:
     parser.add_argument("--node", required=True)
     parser.add_argument("--model", required=True, type=lambda path: str(Path(path).resolve()))
     parser.add_argument("--engine", default="embedded")
-    for name, default in (("mbit", 1000), ("prompt", 2000), ("tokens", 32), ("rounds", 5), ("prefill-rounds", 1)):
+    for name, default in (("mbit", 1000), ("prompt", 2000), ("tokens", 32), ("rounds", 5), ("prefill-rounds", 3)):
         parser.add_argument("--" + name, type=int, default=default)
     args = parser.parse_args()
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # stop the servers too
