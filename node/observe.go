@@ -13,7 +13,7 @@ func (n *Node) observe(r api.RequestRecord) {
 		model = "none"
 	}
 	n.planner.Workload.RecordRequest(r)
-	n.env.Events.Emit(event.RequestFinished{ID: r.ID, Endpoint: r.Endpoint, Model: model, Outcome: string(r.Outcome), Status: r.Status,
+	n.env.Events.Emit(event.RequestFinished{ID: r.ID, Endpoint: r.Endpoint, Model: model, Outcome: string(r.Outcome), Status: r.Status, Error: r.Error,
 		PromptTokens: r.PromptTokens, CachedTokens: r.CachedTokens, CompletionTokens: r.CompletionTokens,
 		DraftTokens: r.DraftTokens, AcceptedTokens: r.AcceptedTokens,
 		TTFT: r.TTFT.Seconds(), Seconds: r.Total.Seconds(), Load: r.Load.Seconds(), Queue: r.Queue.Seconds(), Prefill: r.Prefill.Seconds(),

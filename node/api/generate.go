@@ -265,6 +265,7 @@ func (g *generation) record(ctx context.Context, res Result, err error) {
 		PromptTokens: res.PromptTokens, CachedTokens: res.CachedTokens, CompletionTokens: res.CompletionTokens,
 		DraftTokens: res.DraftTokens, AcceptedTokens: res.AcceptedTokens,
 		Load: res.Load, Queue: res.Queue, Prefill: res.Prefill, Decode: res.Decode}
+	r.Error = errorCode(r.Outcome, err)
 	if g.accepted != nil {
 		r.Model = g.accepted.Model
 	}

@@ -45,6 +45,7 @@ func (s *Server) compute(d *numbersDialect) http.HandlerFunc {
 		err := error(errInternal) // stands if what follows panics
 		defer func() {
 			record.Outcome = meter.outcome(r.Context(), false, err)
+			record.Error = errorCode(record.Outcome, err)
 			record.Warning = w.Header().Get(warningHeader)
 			meter.record(&record)
 			s.cfg.Observe(record)

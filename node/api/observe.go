@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"time"
@@ -29,6 +30,7 @@ type RequestRecord struct {
 	Outcome  Outcome
 	Status   int // of the HTTP answer
 	Stream   bool
+	Error    string // see errorCode
 	Warning  string // the value of X-Tandem-Warning
 
 	PromptTokens     int
@@ -138,10 +140,22 @@ func (m *meter) outcome(ctx context.Context, accepted bool, err error) Outcome {
 func failedOutcome(ctx context.Context, accepted bool, err error) Outcome {
 	e, cause := asError(err), context.Cause(ctx)
 	switch {
+	case !accepted && e.Code == contextExceeded: // Codex hangs up as soon as it reads this refusal
+		return OutcomeRejected
 	case e.Status == statusClientGone, cause != nil && asError(cause).Status == statusClientGone:
 		return OutcomeCancelled
 	case !accepted && (e.Status < 500 || e.Status == http.StatusServiceUnavailable):
 		return OutcomeRejected
 	}
 	return OutcomeError
+}
+
+// errorCode names the error of a rejected or failed request. The message is left out, because
+// it can quote the request.
+func errorCode(o Outcome, err error) string {
+	if o != OutcomeRejected && o != OutcomeError {
+		return ""
+	}
+	e := asError(err)
+	return cmp.Or(e.Code, e.Type)
 }

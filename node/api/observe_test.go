@@ -63,11 +63,23 @@ func TestOutcomesAddUp(t *testing.T) {
 			if rec.Outcome != tc.outcome || rec.Status != tc.status || rec.Model != tc.model || rec.Endpoint == "" || rec.ID == "" {
 				t.Errorf("recorded as %+v", rec)
 			}
+			if failed := tc.outcome == OutcomeRejected || tc.outcome == OutcomeError; failed != (rec.Error != "") {
+				t.Errorf("outcome %s has the error code %q", rec.Outcome, rec.Error)
+			}
 			n.do(http.MethodGet, "/v1/models", "") // no generation request: no record
 			if len(n.records) != 0 {
 				t.Errorf("recorded again: %+v", <-n.records)
 			}
 		})
+	}
+}
+
+func TestContextRefusalOutranksADisconnect(t *testing.T) {
+	gone, cancel := context.WithCancel(t.Context())
+	cancel()
+	err := ContextExceeded(12031, 8192)
+	if o := failedOutcome(gone, false, err); o != OutcomeRejected || errorCode(o, err) != "context_length_exceeded" {
+		t.Errorf("outcome %s, error code %q", o, errorCode(o, err))
 	}
 }
 

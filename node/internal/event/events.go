@@ -134,6 +134,7 @@ type (
 		Model            string  `json:"model"`
 		Outcome          string  `json:"outcome"`
 		Status           int     `json:"status"`
+		Error            string  `json:"error_code,omitempty"`
 		PromptTokens     int     `json:"prompt_tokens"`
 		CachedTokens     int     `json:"cached_tokens"`
 		CompletionTokens int     `json:"completion_tokens"`

@@ -27,6 +27,7 @@ type RequestTimeline struct {
 	Model    string    `json:"model"`
 	Outcome  string    `json:"outcome"`
 	Status   int       `json:"status"`
+	Error    string    `json:"error_code,omitempty"`
 	Began    time.Time `json:"began"`
 
 	Node    string `json:"node,omitempty"`    // that answered; "": it was refused
@@ -166,7 +167,7 @@ func (t *Timelines) finish(e event.RequestFinished) {
 	r.Began = t.now().Add(-seconds(e.Seconds))
 	r.PromptTokens, r.CachedTokens, r.CompletionTokens = e.PromptTokens, e.CachedTokens, e.CompletionTokens
 	r.DraftTokens, r.AcceptedTokens = e.DraftTokens, e.AcceptedTokens
-	r.Seconds, r.TTFTSeconds, r.Warning = e.Seconds, e.TTFT, e.Warning
+	r.Seconds, r.TTFTSeconds, r.Warning, r.Error = e.Seconds, e.TTFT, e.Warning, e.Error
 	r.LoadSeconds, r.QueueSeconds, r.PrefillSeconds, r.DecodeSeconds = e.Load, e.Queue, e.Prefill, e.Decode
 	for _, f := range r.Fetches {
 		if f.Made && 2*f.Blocks < f.Wanted { // it was to compute the prompt, and did not
