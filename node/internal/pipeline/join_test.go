@@ -285,3 +285,18 @@ func TestDraftModelIsRefusedBeforeAnyStageLoads(t *testing.T) {
 		t.Error("the stages were loaded")
 	}
 }
+
+func TestStatusNamesTheMemoryThatALostStageLeavesMissing(t *testing.T) {
+	m := gguftest.Llama()
+	m.Layers, m.KVHeads, m.HeadDim = 16, 4, 128 // 32 MiB of KV
+	nodes := cluster(t, m.Bytes(), 2, 0, func(c *node.Config) { c.MemoryLimit, c.Parallel, c.Auto.Parallel = 72<<20, 1, false })
+	if got := complete(t, nodes[0], request("a", 1, "")); strings.Count(got.stages, "=") != 2 {
+		t.Fatalf("stages %q", got.stages)
+	}
+	nodes[1].Close()
+	nodes[0].Until("it asks for more nodes", func(s node.Status) bool {
+		return slices.ContainsFunc(s.Cluster.Problems, func(p string) bool {
+			return strings.Contains(p, "join more nodes") && strings.Contains(p, "of memory is missing")
+		})
+	})
+}

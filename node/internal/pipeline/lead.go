@@ -50,6 +50,7 @@ func (p *Manager) Load(ctx context.Context, m models.Model, need int) (_ runner.
 		}
 		backend, err := p.open(ctx, &led{model: m, layout: l, cancelLoad: cancel}, plan)
 		if err == nil {
+			p.file(m).led.Store(true)
 			return backend, nil
 		}
 		failure, ok := errors.AsType[*head.StageError](err)

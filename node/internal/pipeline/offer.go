@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/dustin/go-humanize"
@@ -36,6 +37,7 @@ type fileKey struct {
 // file caches the sizes of a model, and its layouts for the last set of nodes.
 type file struct {
 	sizes func() (*sizes, error)
+	led   atomic.Bool // this node has loaded its pipeline
 
 	mu       sync.Mutex
 	planned  bool
@@ -196,15 +198,35 @@ func (p *Manager) Shortage(m models.Model, tokens int) error {
 	return nil
 }
 
+// Problems names the models whose pipeline this node has led, but that no longer fit.
+func (p *Manager) Problems() (problems []string) {
+	p.mu.Lock()
+	files := maps.Clone(p.mu.files)
+	p.mu.Unlock()
+	for key, f := range files {
+		if !f.led.Load() {
+			continue
+		}
+		if m, err := p.store.Resolve(key.name); err == nil && p.file(m) == f {
+			if offer := p.Offer(m); offer != nil && offer.Err != nil {
+				problems = append(problems, offer.Err.Error())
+			}
+		}
+	}
+	slices.Sort(problems)
+	return problems
+}
+
 // unavailable says why a model has no pipeline. Unless several nodes are too small together, it
 // starts with what would make the model fit on this one.
 func (p *Manager) unavailable(m models.Model, err error) error {
 	shortage, short := errors.AsType[*scheduler.StageMemoryError](err)
 	if alone, ok := errors.AsType[*engine.NoMemoryError](p.runner.LocalRefusal(m)); ok && (!short || shortage.Nodes < 2) {
 		if short {
-			err = fmt.Errorf("%s of memory is missing, and each node that joins also needs its own buffers", humanize.IBytes(uint64(shortage.Missing)))
+			alone.Remedy += fmt.Sprintf(". Or join more nodes, which then split the model: %s of memory is missing, plus buffers on each", humanize.IBytes(uint64(shortage.Missing)))
+		} else {
+			alone.Remedy += fmt.Sprintf(". It cannot be split across nodes: %v", err)
 		}
-		alone.Remedy += fmt.Sprintf(". It cannot be split across nodes: %v", err)
 		return alone
 	}
 	return api.Busy(http.StatusServiceUnavailable, shortageRetry, "model %s cannot be split across nodes: %v", m.Name, err)
