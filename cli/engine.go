@@ -83,7 +83,7 @@ func (a *app) engineInstallCommand() *cobra.Command {
 			for _, d := range in.devices {
 				fmt.Fprintf(a.env.Out, "  %s: %s, %s\n", d.Name, strings.TrimSpace(d.Description), humanize.IBytes(uint64(d.TotalBytes)))
 			}
-			return line("A running node uses it for the next model that it loads.")(a.env.Out)
+			return line("Nodes use it, without a restart, for a GPU, for vision and for recent architectures; `tandem status` shows each model's engine.")(a.env.Out)
 		}}
 	cmd.Flags().StringVar(&in.backend, "backend", "auto", "auto, cuda, cuda13, rocm, vulkan, metal or cpu")
 	cmd.Flags().StringVar(&in.mirror, "mirror", install.ReleaseURL, "URL or directory with the release's archives")
@@ -135,6 +135,9 @@ func (in *engineInstaller) run(ctx context.Context, archives, detected []string)
 			assets = append(assets, install.Asset{Source: source, SHA256: digest})
 		}
 		backend, _ := install.Identify(archives[0])
+		if in.backend != "auto" && in.backend != backend {
+			return "", usageError{fmt.Errorf("--backend %s: it selects a download, and %s is a %s build; omit --backend or the archives", in.backend, filepath.Base(archives[0]), backend)}
+		}
 		return in.install(ctx, backend, assets, true)
 	}
 	chosen := in.backend != "auto"

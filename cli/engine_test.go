@@ -83,3 +83,14 @@ func TestCPUFallbackIsRetriedAndReplacesNoGPUEngine(t *testing.T) {
 		}
 	}
 }
+
+func TestEngineInstallRefusesAnArchiveOfAnotherBackend(t *testing.T) {
+	cpu, err := install.Assets("", "linux/amd64", "cpu")
+	if err != nil {
+		t.Fatal(err)
+	}
+	in := engineInstaller{backend: "vulkan", store: install.Store{DataDir: t.TempDir()}}
+	if _, err := in.run(t.Context(), []string{cpu[0].Source}, nil); err == nil || !strings.Contains(err.Error(), "is a cpu build") {
+		t.Errorf("got %v", err)
+	}
+}

@@ -125,7 +125,7 @@ func verify(file string, a Asset) error {
 		return err
 	}
 	if got := hex.EncodeToString(sum.Sum(nil)); got != a.SHA256 {
-		return fmt.Errorf("%s has the SHA-256 digest %s instead of %s; download it again", path.Base(a.Source), got, a.SHA256)
+		return fmt.Errorf("%s has the SHA-256 digest %s instead of %s; download it again, or for your own build pass its digest with --sha256", path.Base(a.Source), got, a.SHA256)
 	}
 	return nil
 }
