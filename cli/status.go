@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -54,6 +55,8 @@ func printStatus(out io.Writer, s node.Status) error {
 	ready := "ready"
 	if !s.Node.Ready {
 		ready = "not ready: " + s.Node.Reason
+	} else if slices.ContainsFunc(s.Cluster.Members, func(m node.Member) bool { return m.ID == s.Node.ID && m.State == "draining" }) {
+		ready = "draining"
 	}
 	fmt.Fprintf(out, "%s (%s), %s, %s, up %s\n", s.Node.Name, s.Node.Role, s.Node.Version, ready, time.Duration(s.Node.UptimeSeconds*float64(time.Second)).Round(time.Second))
 	printGPUs(out, s)
@@ -66,8 +69,10 @@ func printStatus(out io.Writer, s node.Status) error {
 		return err
 	}
 	if len(s.Models) == 0 {
-		_, err := fmt.Fprintln(out, "no model is loaded; the first request loads one")
-		return err
+		if !s.Node.Ready {
+			return line("no model is loaded")(out)
+		}
+		return line("no model is loaded; the first request loads one")(out)
 	}
 	t := newTable(out, "MODEL", "MEMORY", "SLOTS", "RUNNING", "QUEUED", "KV TOKENS", "RESIDENT", "UNLOADS")
 	for _, m := range s.Models {
