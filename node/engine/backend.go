@@ -116,7 +116,7 @@ type Info struct {
 	Warnings []string
 
 	// ChunkMin is the shortest prompt chunk that is computed at full speed. Concurrent prompts
-	// take turns instead of getting shorter ones.
+	// take turns instead of getting shorter ones, and slow steps are not shortened below it.
 	ChunkMin int
 	// Engine identifies the library and its KV layout in block fingerprints; "": Driver.ID.
 	Engine string

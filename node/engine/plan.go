@@ -66,7 +66,7 @@ const (
 
 // overlapBudget shrinks a budget so that the remaining prompt tokens fill a pipeline.
 func (e *Engine) overlapBudget(budget, tokens int) int {
-	for e.depth > 1 && budget/2 >= overlapMin && budget*overlapChunks*e.depth > tokens {
+	for e.depth > 1 && budget/2 >= max(overlapMin, e.info.ChunkMin) && budget*overlapChunks*e.depth > tokens {
 		budget /= 2
 	}
 	return budget
@@ -134,13 +134,14 @@ func (e *Engine) share(prompts, budget int) {
 // budget is how many prompt tokens a step may compute beside streams that wait for
 // it.
 func (e *Engine) budget(streams int) int {
-	limit := aloneTime
-	if e.background() {
-		limit = backgroundTime
-	}
-	n := e.pace.fit(e.info.Batch, limit)
-	if streams > 0 {
+	var n int
+	switch {
+	case streams > 0:
 		n = e.pace.fit(e.config.StepBudget, e.config.StepTime)
+	case e.background():
+		n = e.pace.fit(e.info.Batch, backgroundTime)
+	default:
+		n = max(e.pace.fit(e.info.Batch, aloneTime), e.pace.fit(e.info.ChunkMin, chunkMinTime))
 	}
 	return max(min(n, e.info.Batch-streams), 1)
 }
@@ -150,7 +151,10 @@ const (
 	// aloneTime is what a step may last when nobody waits for a token: as long as a
 	// cancelled or a new request waits to be seen.
 	aloneTime = time.Second
-	// backgroundTime is the same while only background requests run: a request that
+	// chunkMinTime replaces aloneTime up to Info.ChunkMin. A shorter chunk costs more per token,
+	// which would halve the next one again.
+	chunkMinTime = 20 * time.Second
+	// backgroundTime is aloneTime while only background requests run: a request that
 	// comes waits for their step at most.
 	backgroundTime = 250 * time.Millisecond
 	// unknownBudget bounds a step before anything was measured.

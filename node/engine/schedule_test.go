@@ -101,6 +101,27 @@ func TestStepTime(t *testing.T) {
 	})
 }
 
+// A step that copies offloaded weights takes over a second even for a few tokens.
+func TestSlowStepsKeepChunkMin(t *testing.T) {
+	for name, c := range map[string]struct {
+		options     enginetest.Options
+		least, most int // steps
+	}{
+		"fixed cost":       {enginetest.Options{ChunkMin: 512, StepTime: 3 * time.Second, TokenTime: time.Millisecond}, 8, 10},
+		"slow attention":   {enginetest.Options{ChunkMin: 128, TokenTime: 50 * time.Millisecond}, 32, 32},
+		"bounded duration": {enginetest.Options{ChunkMin: 128, TokenTime: 500 * time.Millisecond}, 120, 128},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c.options.Context = 5000
+			e, b := start(t, c.options, engine.Config{})
+			submit(t, e, engine.Request{Tokens: words(t, prompt(4000)), MaxTokens: 1}).Wait()
+			if steps := b.Steps(); steps < c.least || steps > c.most {
+				t.Errorf("%s: 4,000 tokens took %d steps, want %d to %d", name, steps, c.least, c.most)
+			}
+		})
+	}
+}
+
 // TestShortPromptBesideLong: a short request must not wait for a long one to be
 // computed.
 func TestShortPromptBesideLong(t *testing.T) {

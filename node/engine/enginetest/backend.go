@@ -18,6 +18,7 @@ type Options struct {
 	Batch      int // 0: 512
 	MicroBatch int // 0: Batch
 	Sequences  int // 0: 16
+	ChunkMin   int // see engine.Info
 
 	// Script answers a prompt, given as text with its control tokens. If it is nil
 	// or returns false the model babbles.
@@ -98,7 +99,7 @@ func New(o Options) *Backend {
 		Architecture: "fake", Description: "fake 1K F16", Parameters: 1000, SizeBytes: 2000,
 		ContextTrain: o.Context, Context: o.Context, Batch: o.Batch, MicroBatch: o.MicroBatch, Sequences: o.Sequences,
 		Layers: 1, Embedding: embeddingWidth, Pooled: o.Pooled, Ranks: o.Ranks, CanCut: !o.Recurrent, Recurrent: o.Recurrent,
-		KVType: "f16", Threads: 1, ChatTemplate: o.ChatTemplate, StateBytes: o.StateBytes, Rollback: o.Rollback,
+		KVType: "f16", Threads: 1, ChatTemplate: o.ChatTemplate, StateBytes: o.StateBytes, Rollback: o.Rollback, ChunkMin: o.ChunkMin,
 	}
 	if !o.Recurrent && !o.Pooled || o.StateBytes > 0 && !o.NoAttention {
 		b.info.KV = rowShape

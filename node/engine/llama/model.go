@@ -73,6 +73,7 @@ func newModel(c *C.td_model, info *C.td_info, o Options) (*model, error) {
 		// A text to embed may fill a batch, in however many pieces.
 		m.info.MicroBatch = m.info.Batch
 	}
+	m.info.ChunkMin = loading.OffloadChunk(engine.LoadOptions(o), m.info)
 	if info.chat_template != nil {
 		m.info.ChatTemplate = C.GoString(info.chat_template)
 	}

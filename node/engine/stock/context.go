@@ -15,9 +15,10 @@ import (
 )
 
 const (
-	cellPadding   = 256  // llama.cpp rounds the size of a cache up to this
-	wholeBatchMin = 2048 // tokens of a text that must be embedded in one batch
-	embedPieceMax = 512  // tokens computed at once of a text that need not be
+	cellPadding    = 256  // llama.cpp rounds the size of a cache up to this
+	wholeBatchMin  = 2048 // tokens of a text that must be embedded in one batch
+	attentionChunk = 128  // llama.cpp's attention is much slower for fewer rows of a sequence
+	embedPieceMax  = 512  // tokens computed at once of a text that need not be
 )
 
 // learnedPositions are the architectures that cannot compute beyond their trained context.
@@ -133,7 +134,6 @@ func (m *model) describeContext() {
 	m.memory = api.Memory(m.ctx)
 	info.Batch = min(info.Batch, int(api.Batch(m.ctx)))
 	info.MicroBatch = min(info.Batch, int(api.MicroBatch(m.ctx)))
-	info.ChunkMin = 128 // llama.cpp's attention is much slower for a few rows of each sequence
 	info.CanCut = m.memory != 0 && !info.Recurrent
 	info.Rollback = int(api.Rollback(m.ctx))
 	if info.Pooled {

@@ -245,6 +245,7 @@ func combine(stages []engine.Info, s wire.Settings) engine.Info {
 	for _, i := range stages[1:] {
 		all.Context, all.Sequences, all.Batch = min(all.Context, i.Context), min(all.Sequences, i.Sequences), min(all.Batch, i.Batch)
 		all.CanCut, all.Recurrent, all.Rollback = all.CanCut && i.CanCut, all.Recurrent || i.Recurrent, min(all.Rollback, i.Rollback)
+		all.ChunkMin = max(all.ChunkMin, i.ChunkMin)
 		all.StateBytes += i.StateBytes
 		all.Layers += i.Layers
 		all.Parameters += i.Parameters

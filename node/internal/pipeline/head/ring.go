@@ -14,7 +14,7 @@ import (
 
 const (
 	// stallTimeout is how long a stage may be silent while it has work. The engine aims at
-	// steps of a second, and the peer link notices a dead node much sooner.
+	// steps of 1 to 20 s, and the peer link notices a dead node much sooner.
 	stallTimeout = 2 * time.Minute
 	// queueFrames may wait for the first stage before the engine blocks.
 	queueFrames = 4096
