@@ -46,7 +46,7 @@ describe('a real cluster', { skip: binary ? false : 'needs NODE_BINARY' }, () =>
     await request(now).getByText(/completed|reached the token limit/).waitFor();
     assert.match(await request(now).getByRole('img').getAttribute('aria-label'), /prefill .* decode|decode/);
     await request(now).getByRole('button', { name: /^Details/ }).click();
-    await request(now).getByText('Received by garage').waitFor();
+    await request(now).getByText(/^Received by garage/).waitFor();
     await page.screenshot({ path: join(outDir, 'real-requests.png') });
 
     // A fresh page charts the requests that other nodes received before it opened.
