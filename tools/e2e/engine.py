@@ -22,6 +22,7 @@ from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 from localnode import LocalNode
 from long_prefix import await_peer
@@ -94,9 +95,10 @@ def sdk(run: Run) -> str:
 
 
 def prefix(run: Run) -> str:
+    # Logprobs are bit-equal only under equal batches and threads, which otherwise adapt to load.
+    fixed = {"NODE_SPECULATE": "off", "NODE_BATCH": "128", "NODE_THREADS": "1"}
     subprocess.run([sys.executable, str(HERE / "long_prefix.py"), "--node", run.args.node, "--tokens", str(run.args.tokens)], check=True,
-                   env={**os.environ, "NODE_ENGINE": run.args.engine, "NODE_THREADS": str(run.args.threads),
-                        "NODE_SPECULATE": "off"})  # logprobs are bit-equal only under equal batches
+                   env={**os.environ, "NODE_ENGINE": run.args.engine, **fixed})
     return "disaggregated pair, disk tier and peer fetch"
 
 
@@ -218,7 +220,9 @@ def kills(run: Run) -> str:
 
 def process(run: Run) -> str:
     """With a model of less than 1 MiB, the worker's cost is its RSS without the program pages that the node maps too."""
-    node = run.node("a", run.tiny("llama"), "--parallel", "1", ctx=256)
+    # llama.cpp loads every installed Vulkan driver, in llama-server too; Mesa's brings LLVM.
+    with patch.dict(os.environ, VK_DRIVER_FILES=os.devnull):
+        node = run.node("a", run.tiny("llama"), "--parallel", "1", ctx=256)
     node.call("/v1/chat/completions", chat("llama"))
     [pid] = workers(node)
     rss, anonymous = (int(proc(pid, field)) / 1024 for field in ("VmRSS", "RssAnon"))
