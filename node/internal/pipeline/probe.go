@@ -24,6 +24,8 @@ const (
 	// A node is left out of a plan if it misses a ping for pingTimeout, or needs more than
 	// probeTimeout to query its GPUs.
 	pingTimeout, probeTimeout = 2 * time.Second, 30 * time.Second
+	// linkSettleTime covers the second measurement of each link after a start.
+	linkSettleTime = time.Minute
 	// The speed of fewer weight bytes is mostly overhead, and says nothing about a large model.
 	measurableOnCPU, measurableOnGPU = 64 << 20, 1 << 30
 )
@@ -168,6 +170,15 @@ func (p *Manager) survey(ctx context.Context, m models.Model, failed map[member.
 		}
 	}
 	return s
+}
+
+// links returns nil, for typical links, while a previous plan exists and the cluster may still be
+// restarting: one slow ping to a node that is loading must not cost all stages their caches.
+func (s *survey) links(uptime time.Duration) func(from, to int) scheduler.StageLink {
+	if len(s.previous.Stages) > 0 && uptime < linkSettleTime {
+		return nil
+	}
+	return s.link
 }
 
 // link is the path between two nodes as the receiver has measured it.
