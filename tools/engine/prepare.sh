@@ -20,16 +20,8 @@ if [ "$(id -u)" != 0 ] || ! command -v apt-get >/dev/null; then
   exit 1
 fi
 echo "using Debian's llama.cpp instead"
-export DEBIAN_FRONTEND=noninteractive
-if ! command -v debootstrap >/dev/null; then
-  apt-get update -qq
-  apt-get install -y -qq --no-install-recommends debootstrap debian-archive-keyring >/dev/null
-fi
 sysroot=$store/sid
-rm -rf --one-file-system $sysroot
-debootstrap --variant=minbase sid $sysroot ${DEBIAN_MIRROR:+"$DEBIAN_MIRROR"} | tail -1
-cp /etc/hosts /etc/resolv.conf $sysroot/etc/
-chroot $sysroot apt-get install -y -qq --no-install-recommends llama.cpp-tools llama.cpp-tools-extra libllama-dev libggml0-backend-rpc libggml0-backend-vulkan >/dev/null
+tools/test/sysroot.sh sid $sysroot llama.cpp-tools llama.cpp-tools-extra libllama-dev libggml0-backend-rpc libggml0-backend-vulkan
 ln -s _engine/sid build/engine
 if ! is_pinned; then
   echo "Debian sid has llama.cpp $(chroot $sysroot dpkg-query -W -f '${Version}' libllama0), not $version; set DEBIAN_MIRROR to a snapshot, or move the pin (HACKING.md)" >&2

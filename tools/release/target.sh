@@ -1,0 +1,22 @@
+# Sourced by the scripts that build for other machines, so that they share compiled packages.
+
+# use_target TARGET exports the compilers and flags of a target of release.sh.
+use_target() {
+  local march=$1 extra= package=g++
+  export GOOS=linux GOARCH=amd64 CC=gcc CXX=g++ CGO_ENABLED=1 GOFLAGS='-buildvcs=false -trimpath'
+  case $1 in
+    arm64)
+      march=armv8.2-a+dotprod+fp16 GOARCH=arm64
+      [ "$(uname -m)" = aarch64 ] || CC=aarch64-linux-gnu-gcc CXX=aarch64-linux-gnu-g++ package=g++-aarch64-linux-gnu
+      ;;
+    windows)
+      march=x86-64-v3 GOOS=windows package=g++-mingw-w64-x86-64-posix
+      CC=x86_64-w64-mingw32-gcc-posix CXX=x86_64-w64-mingw32-g++-posix
+      # GCC spills AVX registers with aligned moves, but cannot align the stack on Windows (GCC bug 54412).
+      extra=' -Wa,-muse-unaligned-vector-move'
+      ;;
+  esac
+  command -v $CXX >/dev/null || { echo "$1: $CXX is not installed (Debian: $package)" >&2; return 1; }
+  export CGO_CFLAGS="-O3 -march=$march -U__AMX_INT8__ -Wno-stringop-overflow$extra"
+  export CGO_CXXFLAGS=$CGO_CFLAGS
+}
