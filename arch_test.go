@@ -57,7 +57,7 @@ var mayImport = map[string][]string{
 	"tandem/internal/activity":             {},
 	"tandem/internal/certs":                {},
 	"tandem/internal/clip":                 {},
-	"tandem/internal/hostfs":               {},
+	"tandem/internal/platform":             {},
 	"tandem/internal/units":                {},
 	"tandem/internal/linkmodel":            {},
 	"tandem/perhost":                       {},
@@ -137,7 +137,7 @@ func uses(ofNode, others string) (paths []string) {
 }
 
 // sharedLeaves may be imported by every package.
-var sharedLeaves = uses("", "atomicfile internal/activity internal/clip internal/hostfs internal/linkmodel internal/units")
+var sharedLeaves = uses("", "atomicfile internal/activity internal/clip internal/platform internal/linkmodel internal/units")
 
 // withCgo are the packages that call C.
 var withCgo = uses("", "node/engine/llama node/engine/stock node/engine/stageio node/engine/internal/compute node/engine/internal/kernels node/engine/internal/sampling node/engine/internal/vocab xfer/fabric")
@@ -163,7 +163,7 @@ var onlyIn = []struct {
 	{"github.com/zeebo", []string{"tandem/kvstore/block"}, "names and digests of blocks are made in one place"},
 	{"github.com/hashicorp/memberlist", []string{"tandem/cluster"}, "others see members, not gossip"},
 	{"github.com/hashicorp/mdns", []string{"tandem/cluster"}, "others see members, not how they are found"},
-	{"unsafe", append(uses("", "kvstore node/engine/worker"), withCgo...), "only where memory is not Go's"},
+	{"unsafe", append(uses("", "internal/platform kvstore node/engine/worker"), withCgo...), "only where memory is not Go's"},
 	{"github.com/hashicorp/raft", []string{"tandem/cluster/quorum"}, "agreement is replaceable, and nothing else waits for it"},
 	{"go.etcd.io/bbolt", []string{"tandem/cluster/quorum"}, "one package owns raft's file"},
 	{"github.com/prometheus", []string{parts + "telemetry"}, "metrics are a listener of the node's events"},

@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"strings"
 	"syscall"
+
+	"tandem/internal/platform"
 )
 
 // tempSuffix follows the target's name in the name of a temporary file.
@@ -24,7 +26,7 @@ func Write(path string, data []byte, perm fs.FileMode) error {
 // WriteVia is Write with the temporary file in tempDir, which must be on the same
 // file system as path.
 func WriteVia(tempDir, path string, data []byte, perm fs.FileMode) error {
-	f, err := os.CreateTemp(tempDir, tempPrefix(path)+"*")
+	f, err := platform.CreateTemp(tempDir, tempPrefix(path))
 	if err != nil {
 		return err
 	}
@@ -44,7 +46,7 @@ func WriteVia(tempDir, path string, data []byte, perm fs.FileMode) error {
 // Create opens a new temporary file with mode 0600 next to path, for content that is
 // streamed. Defer Discard, write the content, then call Commit.
 func Create(path string) (*os.File, error) {
-	return os.CreateTemp(filepath.Dir(path), tempPrefix(path)+"*")
+	return platform.CreateTemp(filepath.Dir(path), tempPrefix(path))
 }
 
 // Commit syncs the complete file f and renames it to path. It leaves f open.
@@ -63,7 +65,7 @@ func Discard(f *os.File) {
 
 // Rename is os.Rename followed by a sync of the destination's directory.
 func Rename(from, to string) error {
-	if err := os.Rename(from, to); err != nil {
+	if err := platform.Rename(from, to); err != nil {
 		return err
 	}
 	return SyncDir(filepath.Dir(to))
@@ -72,11 +74,7 @@ func Rename(from, to string) error {
 // SyncDir makes the entries of a directory durable. It does nothing where that is
 // impossible: in a write-only directory, and on some network and FUSE file systems.
 func SyncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err == nil {
-		defer d.Close()
-		err = d.Sync()
-	}
+	err := platform.SyncDir(dir)
 	if errors.Is(err, fs.ErrPermission) || errors.Is(err, errors.ErrUnsupported) || errors.Is(err, syscall.EINVAL) {
 		return nil
 	}

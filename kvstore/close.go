@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"tandem/internal/hostfs"
+	"tandem/internal/platform"
 	"tandem/kvstore/block"
 	"tandem/kvstore/prefix"
 )
@@ -38,7 +38,7 @@ func (s *Store) Close(ctx context.Context) error {
 	s.releaseRAM()
 	s.arena.Close()
 	if s.lock != nil {
-		hostfs.Unlock(s.lock)
+		platform.Unlock(s.lock)
 	}
 	if err != nil {
 		return fmt.Errorf("close KV store: %w", err)

@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"tandem/internal/hostfs"
+	"tandem/internal/platform"
 	"tandem/kvstore/block"
 	"tandem/kvstore/prefix"
 )
@@ -200,7 +200,7 @@ func (s *Store) lockDir() error {
 	if err != nil {
 		return err
 	}
-	locked, err := hostfs.TryLock(f)
+	locked, err := platform.TryLock(f)
 	if err == nil && !locked {
 		err = fmt.Errorf("%s: %w", s.opts.Dir, ErrInUse)
 	}
@@ -222,7 +222,7 @@ func (s *Store) abandon() {
 		s.arena.Close()
 	}
 	if s.lock != nil {
-		hostfs.Unlock(s.lock)
+		platform.Unlock(s.lock)
 	}
 }
 

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"tandem/internal/hostfs"
+	"tandem/internal/platform"
 	"tandem/node/api"
 	"tandem/node/internal/admin"
 	"tandem/node/internal/dispatch"
@@ -81,7 +81,7 @@ type Node struct {
 // frees everything. It returns nil after an orderly end.
 func (n *Node) Run(ctx context.Context) error {
 	defer close(n.closed)
-	defer hostfs.Unlock(n.lock)
+	defer platform.Unlock(n.lock)
 	listener, err := net.Listen("tcp", n.env.Config.Listen)
 	if err != nil {
 		n.stop()

@@ -12,7 +12,7 @@ import (
 	"tandem/cluster/member"
 	"tandem/cluster/quorum"
 	"tandem/internal/activity"
-	"tandem/internal/hostfs"
+	"tandem/internal/platform"
 	"tandem/kvstore"
 	"tandem/node/api"
 	"tandem/node/internal/admin"
@@ -63,7 +63,7 @@ func New(cfg Config) (*Node, error) {
 		return nil, err
 	}
 	if err := n.openParts(); err != nil {
-		_ = hostfs.Unlock(n.lock)
+		_ = platform.Unlock(n.lock)
 		return nil, err
 	}
 	n.openAPI()

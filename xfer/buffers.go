@@ -1,6 +1,10 @@
 package xfer
 
-import "fmt"
+import (
+	"fmt"
+
+	"tandem/internal/platform"
+)
 
 // bufferWanted is what quic-go asks for in each direction, bytes. It is content with
 // half of it on Linux, where the kernel counts twice.
@@ -13,7 +17,7 @@ const (
 // checkBuffers says once how much the kernel granted, if that is little. quic-go has
 // asked for more already, by force where it may.
 func (l *Link) checkBuffers() {
-	got := granted(l.udp)
+	got := platform.SocketBuffer(l.udp)
 	if got == 0 || got >= bufferEnough {
 		return
 	}

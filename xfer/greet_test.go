@@ -13,6 +13,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"tandem/cluster/member"
+	"tandem/internal/platform"
 )
 
 func TestVersions(t *testing.T) {
@@ -324,7 +325,7 @@ func TestBufferWarning(t *testing.T) {
 	var log logs
 	got := -1
 	a := startLink(t, 1, book, func(c *Config) { c.Logger = log.logger(); c.Buffers = func(wanted, granted int) { got = granted } })
-	size := granted(a.udp)
+	size := platform.SocketBuffer(a.udp)
 	if size == 0 {
 		t.Skip("not known here")
 	}
@@ -338,7 +339,7 @@ func TestBufferWarning(t *testing.T) {
 	}
 	a.checkBuffers()
 	if log.count("granted_bytes") != before+1 || got >= bufferEnough {
-		t.Errorf("no word about a buffer of %d bytes", granted(a.udp))
+		t.Errorf("no word about a buffer of %d bytes", platform.SocketBuffer(a.udp))
 	}
 }
 

@@ -4,10 +4,10 @@ import (
 	"context"
 	"errors"
 	"net"
-	"syscall"
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/internal/platform"
 )
 
 // A program that has ended leaves QUIC silent, but its host refuses TCP at the same port.
@@ -33,7 +33,7 @@ func knock(ctx context.Context, addr string) (answered, refused bool) {
 	if err == nil {
 		c.Close()
 	}
-	return err == nil, errors.Is(err, syscall.ECONNREFUSED)
+	return err == nil, errors.Is(err, platform.ErrRefused)
 }
 
 // ended tells whether the program of a peer has, which has been silent for some time. Only

@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"tandem/atomicfile"
-	"tandem/internal/hostfs"
+	"tandem/internal/platform"
 	"tandem/node/models/gguf"
 )
 
@@ -140,7 +140,7 @@ func (s *Store) openPart(ctx context.Context, src source, steps func(Progress)) 
 		return nil, scrub(err)
 	}
 	d := &download{store: s, src: src, f: f, steps: steps, w: &spaceWriter{store: s, f: f, sum: s.newFileHash(), most: src.most}, look: firstLook}
-	locked, err := hostfs.TryLock(f)
+	locked, err := platform.TryLock(f)
 	if err == nil && !locked {
 		err = errors.New("another process is downloading the same file")
 	}

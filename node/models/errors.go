@@ -8,7 +8,8 @@ import (
 	"net/url"
 	"os"
 	"strings"
-	"syscall"
+
+	"tandem/internal/platform"
 )
 
 // ErrNotFound means that there is no model of that name, here or, for Pull, at
@@ -134,7 +135,7 @@ func scrub(err error) error {
 	switch {
 	case err == nil:
 		return nil
-	case errors.Is(err, syscall.ENOSPC):
+	case platform.NoSpace(err):
 		return &SpaceError{}
 	case errors.As(err, &path):
 		return fmt.Errorf("%s: %w", path.Op, path.Err)

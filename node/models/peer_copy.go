@@ -11,7 +11,7 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"tandem/internal/hostfs"
+	"tandem/internal/platform"
 )
 
 // maxSources is how many other nodes take part in one copy; the rest is left out.
@@ -214,7 +214,7 @@ func (s *Store) openCopy(want PeerModel) (*os.File, error) {
 	if err != nil {
 		return nil, scrub(err)
 	}
-	locked, err := hostfs.TryLock(f)
+	locked, err := platform.TryLock(f)
 	if err == nil && !locked {
 		err = errors.New("another process is copying the same file")
 	}

@@ -20,7 +20,7 @@ import (
 	"testing"
 	"time"
 
-	"tandem/internal/hostfs"
+	"tandem/internal/platform"
 	"tandem/node/models/gguf/gguftest"
 )
 
@@ -571,7 +571,7 @@ func TestPullLocked(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	if ok, err := hostfs.TryLock(f); !ok || err != nil {
+	if ok, err := platform.TryLock(f); !ok || err != nil {
 		t.Fatalf("lock: %v, %v", ok, err)
 	}
 	if _, err := s.Pull(context.Background(), "m", nil); err == nil || !strings.Contains(err.Error(), "another process") {

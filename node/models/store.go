@@ -16,7 +16,7 @@ import (
 	"sync"
 	"time"
 
-	"tandem/internal/hostfs"
+	"tandem/internal/platform"
 	"tandem/node/models/gguf"
 )
 
@@ -353,6 +353,6 @@ func (s *Store) preferred(all []Model, fits func(Model) bool) (Model, bool) {
 }
 
 func freeSpace(dir string) (int64, error) {
-	free, _, err := hostfs.Space(dir)
+	free, _, err := platform.Space(dir)
 	return free, err
 }

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"testing"
 
+	"tandem/internal/platform"
 	"tandem/kvstore/block"
 )
 
@@ -331,7 +332,7 @@ func (w *shortWriter) WriteAt(p []byte, off int64) (int, error) {
 	w.left -= n
 	n, _ = w.File.WriteAt(p[:n], off)
 	if n < len(p) {
-		return n, errNoSpace
+		return n, platform.ErrNoSpace
 	}
 	return n, nil
 }
@@ -345,7 +346,7 @@ func TestBlocksWrittenInPart(t *testing.T) {
 	defer f.Close()
 	chain := newRingMaker(1, 32).chain(3, 3)
 	for _, left := range []int{0, 10, int(diskMetaOf(chain[0].Header).bytes()) + 5} {
-		if blocks, err := writeBlocks(&shortWriter{f, left}, 0, chain); !isNoSpace(err) || blocks != nil {
+		if blocks, err := writeBlocks(&shortWriter{f, left}, 0, chain); !platform.NoSpace(err) || blocks != nil {
 			t.Errorf("with room for %d bytes: %v, %v", left, blocks, err)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"testing"
 
+	"tandem/internal/platform"
 	"tandem/kvstore/block"
 )
 
@@ -35,7 +36,7 @@ func fileBytes(t *testing.T, path string) (length, onDisk int64) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return info.Size(), diskBytes(info)
+	return info.Size(), platform.DiskBytes(info)
 }
 
 // What was reserved, or written without a key, behind the last block is given back
@@ -65,7 +66,7 @@ func TestRingGivesRoomInDataFileBack(t *testing.T) {
 	if _, err := f.WriteAt(bytes.Repeat([]byte{7}, 50_000), end); err != nil {
 		t.Fatal(err)
 	}
-	if err := allocateDisk(f, end, 2<<20); err != nil {
+	if err := platform.Preallocate(f, end, 2<<20); err != nil {
 		t.Fatal(err)
 	}
 	r := openTestRing(t, dir, Options{Bytes: 32 << 20})

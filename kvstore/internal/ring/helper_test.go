@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"tandem/internal/hostfs"
+	"tandem/internal/platform"
 	"tandem/kvstore/block"
 )
 
@@ -226,7 +226,7 @@ func ringDir(t testing.TB) string {
 	base := os.Getenv("KV_TEST_DIR")
 	if base == "" {
 		base = "/dev/shm"
-		if free, _, err := hostfs.Space(base); err != nil || free < 1<<30 {
+		if free, _, err := platform.Space(base); err != nil || free < 1<<30 {
 			return filepath.Join(t.TempDir(), "kv")
 		}
 	}

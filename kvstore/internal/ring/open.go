@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"tandem/internal/hostfs"
+	"tandem/internal/platform"
 	"tandem/kvstore/block"
 )
 
@@ -53,7 +53,7 @@ func Open(dir string, o Options) (*Ring, error) {
 	}
 	db, err := openIndexDB(o.Log)
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("KV disk tier: %w", err), hostfs.Unlock(lock))
+		return nil, errors.Join(fmt.Errorf("KV disk tier: %w", err), platform.Unlock(lock))
 	}
 	r := &Ring{
 		dir: dir, opt: o, geo: geo, log: o.Log, lock: lock, room: newDiskRoom(dir, geo),
@@ -78,7 +78,7 @@ func lockFolder(dir string) (*os.File, error) {
 	if err != nil {
 		return nil, fmt.Errorf("KV disk tier: %w", err)
 	}
-	locked, err := hostfs.TryLock(f)
+	locked, err := platform.TryLock(f)
 	if err == nil && !locked {
 		err = errors.New("another process is using it; give each node its own directory")
 	}
@@ -197,7 +197,7 @@ func (r *Ring) Close() error {
 			}
 			err = errors.Join(err, g.close())
 		}
-		err = errors.Join(err, r.index.db.close(), hostfs.Unlock(r.lock))
+		err = errors.Join(err, r.index.db.close(), platform.Unlock(r.lock))
 	})
 	return err
 }

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"tandem/internal/platform"
 	"tandem/kvstore/block"
 )
 
@@ -144,7 +145,7 @@ func (r *Ring) store(ctx context.Context, batch []Record) error {
 			r.wanted.Store(0)
 			r.evicted.Store(0)
 			return nil
-		case isNoSpace(err):
+		case platform.NoSpace(err):
 			r.noteFull(err)
 			return ErrFull
 		case !errors.Is(err, errBudget):
@@ -197,7 +198,7 @@ func (r *Ring) tryStore(ctx context.Context, batch []Record, from *generation) e
 	}
 	blocks, err := g.write(batch)
 	if err != nil {
-		if !isNoSpace(err) {
+		if !platform.NoSpace(err) {
 			r.retire()
 		}
 		return err

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"tandem/internal/hostfs"
+	"tandem/internal/platform"
 )
 
 // errBudget says that something would take the folder over its budget.
@@ -45,7 +45,7 @@ func (r *diskRoom) take(f *os.File, from, n int64, useSpare bool) error {
 	if err := r.spare(n); err != nil && !useSpare {
 		return err
 	}
-	if err := allocateDisk(f, from, n); err != nil {
+	if err := platform.Preallocate(f, from, n); err != nil {
 		return err
 	}
 	r.used.Add(n)
@@ -59,12 +59,12 @@ const diskSpareMax = 256 << 20
 // sixteenth of its size free, or 256 MiB if that is less: a cache does not take the
 // last of a disk.
 func (r *diskRoom) spare(n int64) error {
-	free, size, err := hostfs.Space(r.dir)
+	free, size, err := platform.Space(r.dir)
 	if err != nil {
 		return err
 	}
 	if keep := min(size/16, diskSpareMax); free < n+keep {
-		return fmt.Errorf("%w: %d bytes are free, %d of them reserved", errNoSpace, free, keep)
+		return fmt.Errorf("%w: %d bytes are free, %d of them reserved", platform.ErrNoSpace, free, keep)
 	}
 	return nil
 }
@@ -104,7 +104,7 @@ func folderBytes(dir string) int64 {
 			return nil
 		}
 		if info, err := d.Info(); err == nil {
-			sum += diskBytes(info)
+			sum += platform.DiskBytes(info)
 		}
 		return nil
 	})

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"syscall"
 
-	"tandem/internal/hostfs"
+	"tandem/internal/platform"
 )
 
 // SystemDir takes the place of a data directory for engines that root installs for all users
@@ -84,12 +84,12 @@ func (s Store) Install(ctx context.Context, backend string, assets []Asset, chec
 	if err != nil {
 		return "", err
 	}
-	defer hostfs.Unlock(lock)
+	defer platform.Unlock(lock)
 	dir := enginesDir(s.DataDir)
 	s.sweep(stagingPrefix) // of an installation that was killed
 	defer func() {
 		s.sweep(stagingPrefix)
-		full := errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
+		full := platform.NoSpace(err)
 		if err == nil || full {
 			s.sweep(downloadPrefix)
 		}
@@ -186,7 +186,7 @@ func (s Store) Remove(name string) error {
 	if err != nil {
 		return err
 	}
-	defer hostfs.Unlock(lock)
+	defer platform.Unlock(lock)
 	s.sweep(stagingPrefix)
 	engines, err := s.List()
 	if err != nil {
@@ -211,7 +211,7 @@ func (s Store) Remove(name string) error {
 	return nil
 }
 
-// lock excludes other changes of the store until hostfs.Unlock.
+// lock excludes other changes of the store until platform.Unlock.
 func (s Store) lock() (*os.File, error) {
 	dir, mode := enginesDir(s.DataDir), os.FileMode(0o700)
 	if s.DataDir == SystemDir {
@@ -224,7 +224,7 @@ func (s Store) lock() (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	if locked, err := hostfs.TryLock(f); !locked {
+	if locked, err := platform.TryLock(f); !locked {
 		f.Close()
 		return nil, fmt.Errorf("another `tandem engine` command is changing %s (%w); wait for it to end", dir, cmp.Or[error](err, syscall.EWOULDBLOCK))
 	}

@@ -10,9 +10,9 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"syscall"
 	"unsafe"
 
+	"tandem/internal/platform"
 	"tandem/node/engine"
 	"tandem/node/engine/internal/compute"
 	"tandem/node/models/gguf"
@@ -62,7 +62,7 @@ func (e *experts) mapFile(path string) error {
 	if err != nil {
 		return err
 	}
-	if e.mapped, err = syscall.Mmap(int(file.Fd()), 0, int(size), syscall.PROT_READ, syscall.MAP_SHARED); err != nil {
+	if e.mapped, err = platform.Map(file, int(size), false); err != nil {
 		return err
 	}
 	base := uintptr(unsafe.Pointer(&e.mapped[0]))
@@ -136,7 +136,7 @@ func (e *experts) Close() {
 		C.td_experts_free(e.c)
 	}
 	if e.mapped != nil {
-		_ = syscall.Munmap(e.mapped) // fails only for a slice that Mmap did not return
+		_ = platform.Unmap(e.mapped) // fails only for a slice that Map did not return
 	}
 	e.c, e.mapped = nil, nil
 }

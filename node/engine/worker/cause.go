@@ -6,8 +6,8 @@ import (
 	"regexp"
 	"strings"
 	"sync"
-	"syscall"
 
+	"tandem/internal/platform"
 	"tandem/node/engine"
 )
 
@@ -21,7 +21,7 @@ const (
 
 var (
 	// dumpStart matches the first line of the Go runtime's crash report.
-	dumpStart   = regexp.MustCompile(`^(SIG[A-Z]+: |panic: |fatal error: )`)
+	dumpStart   = regexp.MustCompile(`^(SIG[A-Z]+: |Exception 0x|panic: |fatal error: )`)
 	outOfMemory = regexp.MustCompile(`(?i)out ?of ?(device|host)? ?memory|bad_alloc|(failed to|unable to|cannot) allocate`)
 )
 
@@ -84,8 +84,7 @@ func Circumstantial(err error) bool {
 // classify explains the exit of a worker.
 func classify(state *os.ProcessState, output string, oomKilled bool) *engine.CrashError {
 	const remedy = "; free memory, or lower --ctx, --parallel or --gpu-layers"
-	status, _ := state.Sys().(syscall.WaitStatus)
-	killed := status.Signaled() && status.Signal() == syscall.SIGKILL
+	killed := platform.Killed(state, output == "")
 	detail := strings.TrimSuffix("the worker ended with "+state.String()+": "+output, ": ")
 	switch {
 	case killed && oomKilled:

@@ -2,12 +2,12 @@
 // assertion, a GPU fault or a hang in a library cannot end the node.
 //
 // Every Backend and VocabReader has a process of its own. A call is a gob request and
-// response on a lane, which is a socket pair: one lane belongs to the engine's owner
+// response on a lane, which is a socket or pipe: one lane belongs to the engine's owner
 // goroutine, the others serve Tokenize and NewSampler while it computes. A step, sampling
 // included, is one round trip. KV rows, states, activations and images go through shared
 // memory.
 //
-// A further socket, the lifeline, carries the worker's heartbeat. The worker kills itself
+// A further connection, the lifeline, carries the worker's heartbeat. The worker kills itself
 // when it closes, however the node ended.
 //
 // A lost backend stays lost and returns *engine.CrashError; the node loads the model again.

@@ -5,12 +5,11 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/signal"
 	"runtime/debug"
-	"syscall"
 	"time"
 
 	"tandem/internal/activity"
+	"tandem/internal/platform"
 	"tandem/node/engine"
 )
 
@@ -25,22 +24,20 @@ func Main(open func(args []string) (engine.Driver, error)) {
 	if version != protocol {
 		fatal(fmt.Errorf("the node uses worker protocol %s and the binary on disk %s; restart the node", version, protocol))
 	}
-	for fd := fdMemory; fd < fdSide+sideLanes; fd++ {
-		syscall.CloseOnExec(fd)
+	shared, conns, err := platform.JoinParent(connections)
+	if err != nil {
+		fatal(err)
 	}
-	signal.Ignore(os.Interrupt, syscall.SIGTERM) // a service manager signals all processes, but the node drains first
-	attractOOMKiller()
-	lifeline := polled(fdLifeline)
+	lifeline := conns[0]
 	go func() {
 		for {
 			<-time.After(activity.UntilNext(heartbeat)) // all workers wake the node together
 			_, _ = lifeline.Write([]byte{0})            // the reader below notices the end
 		}
 	}()
-	go run(open)
+	go run(open, shared, conns[1], conns[2:])
 	_, _ = io.Copy(io.Discard, lifeline)
-	_ = syscall.Kill(os.Getpid(), syscall.SIGKILL) // a library's exit handlers might hang
-	os.Exit(1)
+	platform.KillSelf()
 }
 
 func fatal(err error) {
@@ -49,9 +46,8 @@ func fatal(err error) {
 }
 
 // run answers the first call, which determines what this worker is, and then all lanes.
-func run(open func([]string) (engine.Driver, error)) {
-	s := &server{memory: memory{file: os.NewFile(fdMemory, "tandem-worker")}}
-	owner := polled(fdOwner)
+func run(open func([]string) (engine.Driver, error), shared, owner *os.File, side []*os.File) {
+	s := &server{memory: memory{file: shared}}
 	l, q, r := newLane(owner), new(request), new(response)
 	if err := l.Decode(q); err != nil {
 		fatal(err)
@@ -72,8 +68,8 @@ func run(open func([]string) (engine.Driver, error)) {
 		fatal(err)
 	}
 	debug.FreeOSMemory()
-	for i := range sideLanes {
-		go s.serve(newLane(polled(fdSide + i)))
+	for _, conn := range side {
+		go s.serve(newLane(conn))
 	}
 	s.serve(newLane(owner))
 }

@@ -3,8 +3,9 @@ package worker
 import (
 	"fmt"
 	"os"
-	"syscall"
 	"unsafe"
+
+	"tandem/internal/platform"
 )
 
 // memory is the buffer that both processes map. It belongs to the owner lane, holds the
@@ -32,7 +33,7 @@ func (m *memory) commit() error {
 	if m.used = 0; size <= len(m.data) {
 		return nil
 	}
-	if err := allocate(m.file, int64(size)); err != nil {
+	if err := platform.Grow(m.file, int64(size)); err != nil {
 		return fmt.Errorf("worker: allocating %d bytes of shared memory: %w", size, err)
 	}
 	return m.remap(size)
@@ -42,7 +43,7 @@ func (m *memory) remap(size int) error {
 	if size <= len(m.data) {
 		return nil
 	}
-	data, err := syscall.Mmap(int(m.file.Fd()), 0, size, syscall.PROT_READ|syscall.PROT_WRITE, syscall.MAP_SHARED)
+	data, err := platform.Map(m.file, size, true)
 	if err != nil {
 		return fmt.Errorf("worker: mapping %d bytes of shared memory: %w", size, err)
 	}
@@ -53,7 +54,7 @@ func (m *memory) remap(size int) error {
 
 func (m *memory) unmap() {
 	if m.data != nil {
-		_ = syscall.Munmap(m.data) // fails only for a slice that Mmap did not return
+		_ = platform.Unmap(m.data) // fails only for a slice that Map did not return
 		m.data = nil
 	}
 }

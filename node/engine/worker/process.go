@@ -7,12 +7,11 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"runtime"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
+	"tandem/internal/platform"
 	"tandem/node/engine"
 )
 
@@ -26,14 +25,14 @@ const (
 type process struct {
 	cmd    *exec.Cmd
 	memory memory
-	files  []*os.File // the lifeline, then the sockets of lanes
+	files  []*os.File // the lifeline, then the lanes
 	lanes  [1 + sideLanes]timedLane
 	side   chan *timedLane // idle side lanes
 	output output
 	tasks  sync.WaitGroup
-	exited chan struct{}
+	exited <-chan struct{}
 
-	ooms atomic.Int64 // oomKills at the last heartbeat but one
+	ooms atomic.Int64 // out-of-memory kills at the last heartbeat but one
 	end  sync.Once
 	lost chan struct{} // closed once crash is set and onCrash has run
 
@@ -52,23 +51,30 @@ func start(c Config) (*process, error) {
 	if os.Getenv(envName) != "" { // it would start copies of itself without end
 		return nil, errors.New("this program was started as an engine worker, but does not call worker.Main")
 	}
-	program, err := executable()
+	program, err := platform.Executable()
 	if err != nil {
 		return nil, err
 	}
-	p := &process{side: make(chan *timedLane, sideLanes), exited: make(chan struct{}), lost: make(chan struct{})}
+	p := &process{side: make(chan *timedLane, sideLanes), lost: make(chan struct{})}
 	p.output.log = c.Log
-	p.ooms.Store(int64(oomKills()))
+	p.ooms.Store(int64(platform.OOMKills()))
 	p.cmd = c.Command(program, append([]string{argName}, c.Args...)...)
 	p.cmd.Env = append(p.cmd.Environ(), envName+"="+protocol, "GGML_NO_BACKTRACE=1") // ggml would attach a debugger
-	p.cmd.Stdout, p.cmd.Stderr, p.cmd.SysProcAttr, p.cmd.WaitDelay = &p.output, &p.output, processAttributes(), time.Second
-	if p.memory.file, err = memoryFile(); err == nil {
-		err = p.spawn()
+	p.cmd.Stdout, p.cmd.Stderr, p.cmd.WaitDelay = &p.output, &p.output, time.Second
+	var child platform.Child
+	if p.memory.file, err = platform.SharedMemory(); err == nil {
+		child, err = platform.StartChild(p.cmd, p.memory.file, connections)
 	}
 	if err != nil {
-		closeAll(append(p.files, p.memory.file))
+		p.memory.file.Close()
 		return nil, fmt.Errorf("starting the engine worker: %w", err)
 	}
+	p.files, p.exited = child.Conns, child.Exited
+	forget := engine.CountProcess(p.cmd.Process.Pid)
+	go func() { // ends with the process
+		<-p.exited
+		forget()
+	}()
 	for i := range p.lanes {
 		if p.lanes[i].lane = newLane(p.files[1+i]); i > 0 {
 			p.side <- &p.lanes[i]
@@ -76,42 +82,6 @@ func start(c Config) (*process, error) {
 	}
 	p.tasks.Go(func() { p.watch(max(c.StallTime/4, 3*heartbeat)) })
 	return p, nil
-}
-
-func (p *process) spawn() error {
-	p.cmd.ExtraFiles = []*os.File{p.memory.file}
-	defer func() { closeAll(p.cmd.ExtraFiles[1:]) }()
-	for range 1 + len(p.lanes) {
-		fds, err := socketPair()
-		if err != nil {
-			return err
-		}
-		p.files = append(p.files, polled(fds[0]))
-		p.cmd.ExtraFiles = append(p.cmd.ExtraFiles, os.NewFile(uintptr(fds[1]), "worker socket"))
-	}
-	started := make(chan error)
-	go func() { // ends with the process
-		runtime.LockOSThread() // Pdeathsig fires when the starting thread ends
-		defer runtime.UnlockOSThread()
-		defer close(p.exited)
-		err := p.cmd.Start()
-		if started <- err; err == nil {
-			defer engine.CountProcess(p.cmd.Process.Pid)()
-			_ = p.cmd.Wait() // diagnose reads ProcessState
-		}
-	}()
-	return <-started
-}
-
-func socketPair() ([2]int, error) {
-	syscall.ForkLock.RLock()
-	defer syscall.ForkLock.RUnlock()
-	fds, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM, 0)
-	if err == nil {
-		syscall.CloseOnExec(fds[0])
-		syscall.CloseOnExec(fds[1])
-	}
-	return fds, err
 }
 
 func closeAll(files []*os.File) {
@@ -133,7 +103,7 @@ func (p *process) watch(silenceMax time.Duration) {
 		switch {
 		case err == nil:
 			p.ooms.Store(ooms)
-			silence, ooms = 0, int64(oomKills())
+			silence, ooms = 0, int64(platform.OOMKills())
 		case errors.Is(err, os.ErrDeadlineExceeded):
 			silence += passed
 		default:
@@ -158,12 +128,12 @@ func (p *process) hung(format string, d time.Duration) {
 	})
 }
 
-// diagnose explains a broken socket.
+// diagnose explains a broken connection.
 func (p *process) diagnose() *engine.CrashError {
 	if !p.awaitExit() || p.cmd.ProcessState == nil {
 		return &engine.CrashError{Kind: engine.CrashFault, Detail: "the connection to the worker broke"}
 	}
-	return classify(p.cmd.ProcessState, p.output.cause(), int64(oomKills()) > p.ooms.Load())
+	return classify(p.cmd.ProcessState, p.output.cause(), int64(platform.OOMKills()) > p.ooms.Load())
 }
 
 func (p *process) awaitExit() bool {

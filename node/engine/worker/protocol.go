@@ -4,7 +4,6 @@ import (
 	"encoding/gob"
 	"errors"
 	"os"
-	"syscall"
 	"time"
 
 	"tandem/node/engine"
@@ -17,16 +16,11 @@ const (
 	argName  = "engine-worker"
 )
 
-// The descriptors that a worker inherits.
-const (
-	fdMemory = 3 + iota
-	fdLifeline
-	fdOwner
-	fdSide
-)
-
 // sideLanes is the number of concurrent Tokenize and NewSampler calls.
 const sideLanes = 4
+
+// connections counts the lifeline, the owner lane and the side lanes, which come in that order.
+const connections = 2 + sideLanes
 
 type op uint8
 
@@ -182,10 +176,3 @@ type lane struct {
 }
 
 func newLane(f *os.File) lane { return lane{gob.NewEncoder(f), gob.NewDecoder(f)} }
-
-// polled wraps a socket so that a reader parks in Go's poller. One that blocks in a system
-// call keeps the runtime's monitor thread awake, which disturbs the compute threads.
-func polled(fd int) *os.File {
-	_ = syscall.SetNonblock(fd, true) // a bad descriptor fails on first use
-	return os.NewFile(uintptr(fd), "worker socket")
-}

@@ -7,12 +7,12 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"time"
 
 	"tandem/cluster/identity"
+	"tandem/internal/platform"
 	"tandem/node/engine"
 	"tandem/node/internal/loadopts"
 	"tandem/scheduler"
@@ -164,7 +164,7 @@ func options() []option {
 		text("secret", "TEXT", "", "cluster secret", fmt.Sprintf("%d to %d printable characters without leading or trailing spaces", identity.SecretMin, identity.SecretMax), CheckSecret, func(c *Config) *string { return &c.Secret }),
 		inHome(text("secret-file", "FILE", "", "file containing the cluster secret", "a readable file", anyText, func(c *Config) *string { return &c.SecretFile })),
 		text("name", "NAME", defaultName(), "name of this node", "1 to 63 letters, digits, dots and hyphens", nodeName, func(c *Config) *string { return &c.Name }),
-		inHome(text("data-dir", "DIR", defaultDataDir(), "directory for models, KV blocks and the node's identity", "a directory", needText, func(c *Config) *string { return &c.DataDir })),
+		inHome(text("data-dir", "DIR", platform.DataDir(), "directory for models, KV blocks and the node's identity", "a directory", needText, func(c *Config) *string { return &c.DataDir })),
 		spelled(withoutSlash, text("listen", "ADDR", "127.0.0.1:9494", "address of the API and web UI", "host:port", address, func(c *Config) *string { return &c.Listen })),
 		spelled(withoutSlash, text("gossip", "ADDR", DefaultGossip, "address for gossip (TCP and UDP)", "host:port", address, func(c *Config) *string { return &c.Gossip })),
 		spelled(withoutSlash, text("peer", "ADDR", DefaultPeer, "address for peer links (UDP and TCP)", "host:port", address, func(c *Config) *string { return &c.Peer })),
@@ -243,16 +243,4 @@ func defaultName() string {
 		return "node"
 	}
 	return host
-}
-
-// defaultDataDir follows the XDG base directories.
-func defaultDataDir() string {
-	if dir := os.Getenv("XDG_DATA_HOME"); filepath.IsAbs(dir) {
-		return filepath.Join(dir, "tandem")
-	}
-	home, err := os.UserHomeDir()
-	if err != nil {
-		return "tandem-data"
-	}
-	return filepath.Join(home, ".local", "share", "tandem")
 }

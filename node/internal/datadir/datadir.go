@@ -14,7 +14,7 @@ import (
 	"strings"
 
 	"tandem/atomicfile"
-	"tandem/internal/hostfs"
+	"tandem/internal/platform"
 )
 
 // DiskBudgetFile, in the data directory, holds the last start's --kv-disk in decimal bytes.
@@ -73,7 +73,7 @@ func ReadFile(name string, most int64) ([]byte, error) {
 // WriteFile atomically replaces a file that is private to the user.
 func WriteFile(name string, data []byte) error { return atomicfile.Write(name, data, 0o600) }
 
-// Lock makes the folder and takes its lock, which ends with hostfs.Unlock or the process.
+// Lock makes the folder and takes its lock, which ends with platform.Unlock or the process.
 func Lock(dir string) (*os.File, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("--data-dir: %w", err)
@@ -82,7 +82,7 @@ func Lock(dir string) (*os.File, error) {
 	if err != nil {
 		return nil, fmt.Errorf("--data-dir: %w", err)
 	}
-	if locked, err := hostfs.TryLock(f); !locked {
+	if locked, err := platform.TryLock(f); !locked {
 		f.Close()
 		if err == nil {
 			return nil, fmt.Errorf("--data-dir: %s is in use by another tandem process; stop it, or give this one its own directory and ports: --data-dir /tmp/n2 --listen 127.0.0.1:9594 --gossip 0.0.0.0:9595 --peer 0.0.0.0:9596", dir)

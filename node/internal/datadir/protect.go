@@ -8,10 +8,9 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-)
 
-// groupAndOthers are the permission bits that private files must not have.
-const groupAndOthers fs.FileMode = 0o077
+	"tandem/internal/platform"
+)
 
 // privateEntries are what a node stores in its data directory, except for models:
 // those may be hard links to the user's own files, whose modes must not change.
@@ -30,7 +29,7 @@ func Protect(dir string, log *slog.Logger) {
 	}
 	if info, err := os.Stat(dir); err == nil && info.Mode()&fs.ModeSticky == 0 && !hasForeignEntries(dir) {
 		// A volume's root often belongs to another user; its entries are private anyway.
-		_ = makePrivate(dir, info.Mode())
+		_ = platform.MakePrivate(dir, info)
 	}
 }
 
@@ -53,17 +52,10 @@ func makeTreePrivate(root string) error {
 		case err != nil || info.Mode()&fs.ModeSymlink != 0:
 			return err
 		}
-		return makePrivate(path, info.Mode())
+		return platform.MakePrivate(path, info)
 	})
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	return err
-}
-
-func makePrivate(path string, mode fs.FileMode) error {
-	if mode&groupAndOthers == 0 {
-		return nil
-	}
-	return os.Chmod(path, mode&^groupAndOthers)
 }

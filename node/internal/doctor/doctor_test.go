@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"tandem/internal/hostfs"
+	"tandem/internal/platform"
 	"tandem/node/engine/llama"
 	"tandem/node/internal/admin"
 	"tandem/node/internal/config"
@@ -66,7 +66,7 @@ func TestDoctorOfTheDataFolder(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer hostfs.Unlock(lock)
+	defer platform.Unlock(lock)
 	file := filepath.Join(t.TempDir(), "file")
 	badID := t.TempDir()
 	for name, text := range map[string]string{file: "", filepath.Join(badID, "node-id"): "me", filepath.Join(used, "node-id"): strings.Repeat("ab", 16)} {
@@ -104,7 +104,7 @@ func TestDoctorOfTheDataFolder(t *testing.T) {
 		t.Errorf("the examination left %q", left)
 	}
 	checks := made(Examination{Config: config.Config{DataDir: free, KVDisk: 1 << 50}}, (*doctor).dataFolder)
-	if _, _, err := hostfs.Space(free); err == nil {
+	if _, _, err := platform.Space(free); err == nil {
 		expectCheck(t, checks, CheckWarning, "disk", "--kv-disk")
 	}
 }

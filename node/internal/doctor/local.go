@@ -12,7 +12,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/dustin/go-humanize"
@@ -21,7 +20,7 @@ import (
 	"tandem/cluster"
 	"tandem/cluster/identity"
 	"tandem/cluster/member"
-	"tandem/internal/hostfs"
+	"tandem/internal/platform"
 	"tandem/node/internal/admin"
 	"tandem/node/internal/config"
 	"tandem/node/internal/datadir"
@@ -152,8 +151,8 @@ func lockedBy(dir string) (pid int, held bool) {
 	if err != nil {
 		return 0, false
 	}
-	defer hostfs.Unlock(f)
-	if free, _ := hostfs.TryLockShared(f); free {
+	defer platform.Unlock(f)
+	if free, _ := platform.TryLockShared(f); free {
 		return 0, false
 	}
 	return lockHolder(f), true
@@ -162,7 +161,7 @@ func lockedBy(dir string) (pid int, held bool) {
 // space tells whether what a node keeps fits on the disk.
 func (d *doctor) space(dir string) {
 	const name = "disk"
-	free, _, err := hostfs.Space(dir)
+	free, _, err := platform.Space(dir)
 	if err != nil {
 		return
 	}
@@ -230,18 +229,18 @@ func (d *doctor) port(flag, addr string, networks []string, own func() bool) boo
 		switch {
 		case err == nil:
 			continue
-		case errors.Is(err, syscall.EADDRINUSE) && own():
+		case errors.Is(err, platform.ErrAddressInUse) && own():
 			d.ok(name, "%s is held by the running node (%s)", addr, shown)
 			return true
-		case errors.Is(err, syscall.EADDRINUSE) && d.untold():
+		case errors.Is(err, platform.ErrAddressInUse) && d.untold():
 			d.warn(name, untoldRemedy, "%s is in use (%s), probably by the node at %s", addr, network, d.Config.Listen)
-		case errors.Is(err, syscall.EADDRINUSE) && len(d.Config.Join) == 0 && (addr == config.DefaultGossip || addr == config.DefaultPeer):
+		case errors.Is(err, platform.ErrAddressInUse) && len(d.Config.Join) == 0 && (addr == config.DefaultGossip || addr == config.DefaultPeer):
 			d.warn(name, fmt.Sprintf("stop the process that uses it, or choose another port with %s", flag), "another process uses %s (%s): the node serves alone and no other can join it", addr, network)
-		case errors.Is(err, syscall.EADDRINUSE):
+		case errors.Is(err, platform.ErrAddressInUse):
 			d.wrong(name, fmt.Sprintf("stop the process that uses it, or choose another port with %s", flag), "another process uses %s (%s)", addr, network)
-		case errors.Is(err, syscall.EADDRNOTAVAIL):
+		case errors.Is(err, platform.ErrAddressUnavailable):
 			d.wrong(name, fmt.Sprintf("give an address of this machine to %s, or 0.0.0.0 for all", flag), "%s is not an address of this machine", addr)
-		case errors.Is(err, syscall.EACCES):
+		case errors.Is(err, platform.ErrPortForbidden):
 			d.wrong(name, fmt.Sprintf("choose a port of 1024 or more with %s", flag), "%s: this user may not bind that port", addr)
 		default:
 			d.wrong(name, fmt.Sprintf("choose another address with %s", flag), "%s: %v", addr, systemCause(err))

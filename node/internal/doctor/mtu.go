@@ -7,8 +7,9 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"syscall"
 	"time"
+
+	"tandem/internal/platform"
 )
 
 // packetSizes are the payloads of UDP that are tried: what QUIC needs, what passes
@@ -49,7 +50,7 @@ func packetSize(ctx context.Context, addr string) (int, error) {
 		for i, size := range packetSizes {
 			// One that is larger than the interface takes is not sent.
 			if i > best && refused == nil {
-				if _, err := udp.Write(unknownVersion(id, byte(i), size)); errors.Is(err, syscall.ECONNREFUSED) {
+				if _, err := udp.Write(unknownVersion(id, byte(i), size)); errors.Is(err, platform.ErrRefused) {
 					refused = err
 				}
 			}
@@ -84,9 +85,9 @@ func readSizes(ctx context.Context, udp *net.UDPConn, id [idBytes]byte, best int
 	for best < len(packetSizes)-1 {
 		n, err := udp.Read(buf)
 		switch {
-		case errors.Is(err, syscall.ECONNREFUSED):
+		case errors.Is(err, platform.ErrRefused):
 			return best, err
-		case errors.Is(err, syscall.EMSGSIZE):
+		case errors.Is(err, platform.ErrMessageSize):
 			continue // a router has told that a packet was too large
 		case err != nil:
 			return best, nil

@@ -14,6 +14,7 @@ import (
 
 	"tandem/cluster"
 	"tandem/cluster/member"
+	"tandem/internal/platform"
 	"tandem/node/internal/mesh"
 	"tandem/node/internal/proc"
 	"tandem/xfer"
@@ -145,7 +146,7 @@ func (c connection) fault(setting string) (found, remedy string) {
 	switch {
 	case c.err == nil:
 		return c.addr + " responds", ""
-	case errors.Is(c.err, syscall.ECONNREFUSED):
+	case errors.Is(c.err, platform.ErrRefused):
 		return fmt.Sprintf("the machine at %s is reachable, but nothing listens on the port", c.addr),
 			fmt.Sprintf("start the node there, and check that its %s has this port and a reachable address (127.0.0.1 accepts only local connections)", setting)
 	case errors.As(c.err, &timeout) && timeout.Timeout(), errors.Is(c.err, context.DeadlineExceeded), errors.Is(c.err, os.ErrDeadlineExceeded):

@@ -10,6 +10,8 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+
+	"tandem/internal/platform"
 )
 
 // workerPIDs has the processes that hold models of this one, each with its unmapped weights in bytes.
@@ -29,35 +31,42 @@ func CountUnmapped(pid int, bytes int64) { workerPIDs.CompareAndSwap(pid, int64(
 // HostCapacity is the memory that the models of this process may take together,
 // with what they take already: what the machine and the control groups of the
 // process have left, plus the anonymous memory of the process itself. File pages
-// count as left, and so do weights that are mapped. Where nothing is known, which
-// is so on other systems than Linux, the answer is the largest number.
-func HostCapacity() int64 { return capacity(os.DirFS("/")) }
-
-func capacity(root fs.FS) int64 {
-	left, ok := field(root, "proc/meminfo", "MemAvailable:")
-	if !ok {
+// count as left, and so do weights that are mapped. Where nothing is known, the
+// answer is the largest number.
+func HostCapacity() int64 {
+	available, err := platform.AvailableMemory()
+	if err != nil {
 		return math.MaxInt64
 	}
-	left *= 1024
+	_, private := ownMemory(platform.ProcessMemory)
+	return withinGroups(os.DirFS("/"), available) + private
+}
+
+// withinGroups limits available memory to what the control groups of this process have left.
+func withinGroups(root fs.FS, left int64) int64 {
 	for _, g := range memoryGroups(root) {
 		if n, ok := g.left(root); ok {
 			left = min(left, n)
 		}
 	}
-	return max(left, 0) + ownMemory(root, "RssAnon:")
+	return max(left, 0)
 }
 
 // ResidentMemory is the host memory of this process and its workers, mapped weights included; 0: unknown.
-func ResidentMemory() int64 { return ownMemory(os.DirFS("/"), "VmRSS:") }
+func ResidentMemory() int64 {
+	resident, _ := ownMemory(platform.ProcessMemory)
+	return resident
+}
 
-// ownMemory adds up a field of the status of this process and its workers, in bytes.
-func ownMemory(root fs.FS, name string) int64 {
-	own, _ := field(root, "proc/self/status", name)
+// ownMemory adds up the memory of this process and its workers, in bytes.
+func ownMemory(of func(pid int) (resident, private int64)) (resident, private int64) {
+	resident, private = of(os.Getpid())
 	for pid, unmapped := range workerPIDs.Range {
-		n, _ := field(root, fmt.Sprintf("proc/%d/status", pid), name)
-		own += max(n, unmapped.(int64)/1024)
+		r, p := of(pid.(int))
+		resident += max(r, unmapped.(int64))
+		private += max(p, unmapped.(int64))
 	}
-	return own * 1024
+	return resident, private
 }
 
 // memoryGroup is a control group that may limit memory, in one of the two versions

@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"tandem/internal/hostfs"
+	"tandem/internal/platform"
 	"tandem/node/engine"
 	"tandem/node/internal/config"
 	"tandem/node/internal/datadir"
@@ -86,7 +86,7 @@ func (rn *Runner) recordDiskBudget() {
 // freeDisk is the free space for the disk tier. If unknown, it is enough for the base budget.
 func (rn *Runner) freeDisk() int64 {
 	dir := datadir.NearestExisting(filepath.Join(rn.env.Config.DataDir, "kv", "disk"))
-	free, _, err := hostfs.Space(dir)
+	free, _, err := platform.Space(dir)
 	if rn.env.Config.FreeDisk != nil {
 		free, err = rn.env.Config.FreeDisk(dir)
 	}

@@ -2,14 +2,9 @@ package runner
 
 import (
 	"context"
-	"fmt"
-	"os"
-	"path/filepath"
 	"time"
 
-	"golang.org/x/sys/unix"
-
-	"tandem/internal/hostfs"
+	"tandem/internal/platform"
 )
 
 // loadLockTimeout bounds the wait for another load, which may belong to a frozen process.
@@ -19,15 +14,14 @@ const loadLockTimeout = time.Minute
 // they do not size their models by the same free memory. It is best effort: without the lock
 // the load proceeds.
 func lockLoads(ctx context.Context) (unlock func()) {
-	name := filepath.Join(os.TempDir(), fmt.Sprintf("tandem-load-%d.lock", os.Getuid()))
-	f, err := os.OpenFile(name, os.O_CREATE|os.O_RDWR|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0o600)
+	f, err := platform.OpenUserLock("load", "")
 	if err != nil {
 		return func() {}
 	}
 	ctx, cancel := context.WithTimeout(ctx, loadLockTimeout)
 	defer cancel()
 	for ctx.Err() == nil {
-		if locked, err := hostfs.TryLock(f); locked || err != nil {
+		if locked, err := platform.TryLock(f); locked || err != nil {
 			break
 		}
 		select {
@@ -35,5 +29,5 @@ func lockLoads(ctx context.Context) (unlock func()) {
 		case <-ctx.Done():
 		}
 	}
-	return func() { _ = hostfs.Unlock(f) }
+	return func() { _ = platform.Unlock(f) }
 }

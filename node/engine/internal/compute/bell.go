@@ -1,6 +1,10 @@
 package compute
 
-import "os"
+import (
+	"os"
+
+	"tandem/internal/platform"
+)
 
 // bell lets a goroutine wait for a thread of C as it waits for a network peer. A
 // goroutine that waits in a call of C keeps a processor of the Go scheduler; its
@@ -12,7 +16,7 @@ type bell struct {
 }
 
 func newBell() (*bell, error) {
-	r, w, err := os.Pipe()
+	r, w, err := platform.Pipe()
 	return &bell{r: r, w: w}, err
 }
 

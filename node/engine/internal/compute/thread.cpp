@@ -1,6 +1,10 @@
 #include "thread.h"
 
+#if defined(_WIN32)
+#include <windows.h>
+#else
 #include <unistd.h>
+#endif
 
 #include <cerrno>
 #include <condition_variable>
@@ -9,6 +13,17 @@
 #include <utility>
 
 #include "stopwatch.h"
+
+// ring writes one byte to an empty pipe, which neither waits nor fails.
+static void ring(uintptr_t pipe) {
+#if defined(_WIN32)
+    DWORD written;
+    WriteFile(reinterpret_cast<HANDLE>(pipe), "", 1, &written, nullptr);
+#else
+    while (write(int(pipe), "", 1) < 0 && errno == EINTR) {
+    }
+#endif
+}
 
 struct cmp_thread {
     std::condition_variable changed;
@@ -19,7 +34,7 @@ struct cmp_thread {
     cmp_timing timing{};
     bool stop = false;
 
-    void loop(int done) {
+    void loop(uintptr_t done) {
         for (;;) {
             std::unique_lock<std::mutex> lock(mutex);
             changed.wait(lock, [this] { return stop || task; });
@@ -30,16 +45,14 @@ struct cmp_thread {
             std::exchange(task, nullptr)(reinterpret_cast<void *>(argument));
             timing = watch.read();
             lock.unlock();
-            // One byte in an empty pipe: this neither waits nor fails.
-            while (write(done, "", 1) < 0 && errno == EINTR) {
-            }
+            ring(done);
         }
     }
 };
 
 extern "C" cmp_thread * cmp_new(void) { return new (std::nothrow) cmp_thread; }
 
-extern "C" void cmp_loop(cmp_thread * t, int done) { t->loop(done); }
+extern "C" void cmp_loop(cmp_thread * t, uintptr_t done) { t->loop(done); }
 
 extern "C" void cmp_start(cmp_thread * t, void (*task)(void *), uintptr_t argument) {
     {

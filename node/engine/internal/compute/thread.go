@@ -38,7 +38,7 @@ func NewThread() (*Thread, error) {
 	// initialization. It ends with the goroutine, and so does its team of OpenMP threads.
 	t.loop.Go(func() {
 		runtime.LockOSThread()
-		C.cmp_loop(c, C.int(done.fd()))
+		C.cmp_loop(c, C.uintptr_t(done.fd()))
 	})
 	return t, nil
 }

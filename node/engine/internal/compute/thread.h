@@ -16,7 +16,7 @@ typedef struct cmp_thread cmp_thread;
 
 cmp_thread * cmp_new(void);
 // cmp_loop runs tasks until cmp_stop, and writes one byte to done after each.
-void cmp_loop(cmp_thread * t, int done);
+void cmp_loop(cmp_thread * t, uintptr_t done);
 // cmp_start must not be called again before that byte was read.
 void cmp_start(cmp_thread * t, void (*task)(void *), uintptr_t argument);
 cmp_timing cmp_last(cmp_thread * t);

@@ -1,14 +1,9 @@
-//go:build linux || darwin
-
-package hostfs
+package platform
 
 import (
-	"errors"
 	"os"
 	"path/filepath"
 	"testing"
-
-	"golang.org/x/sys/unix"
 )
 
 func TestLock(t *testing.T) {
@@ -28,25 +23,16 @@ func TestLock(t *testing.T) {
 	holder := lock(TryLock, true)
 	lock(TryLock, false)
 	lock(TryLockShared, false)
-	inherited, err := unix.Dup(int(holder.Fd())) // as by a child between fork and exec
-	if err != nil {
+	if _, err := holder.WriteString("x"); err != nil {
 		t.Fatal(err)
 	}
-	defer unix.Close(inherited)
+	if data, err := os.ReadFile(name); string(data) != "x" {
+		t.Errorf("reading a locked file: %q, %v", data, err)
+	}
 	if err := Unlock(holder); err != nil {
 		t.Fatal(err)
 	}
 	lock(TryLockShared, true)
 	lock(TryLockShared, true)
 	lock(TryLock, false)
-}
-
-func TestSpace(t *testing.T) {
-	dir := t.TempDir()
-	if free, size, err := Space(dir); err != nil || free <= 0 || free > size {
-		t.Errorf("%d of %d bytes free: %v", free, size, err)
-	}
-	if _, _, err := Space(filepath.Join(dir, "missing")); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("a missing directory: %v", err)
-	}
 }

@@ -1,4 +1,4 @@
-package llama
+package compute
 
 import (
 	"os"

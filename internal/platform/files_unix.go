@@ -1,0 +1,53 @@
+//go:build unix
+
+package platform
+
+import (
+	"io/fs"
+	"os"
+	"path/filepath"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+const (
+	// ErrNoSpace is the error of a full disk.
+	ErrNoSpace = unix.ENOSPC
+	errQuota   = unix.EDQUOT
+
+	untrustedName  = unix.O_NOFOLLOW | unix.O_NONBLOCK // another user may have put a link or a FIFO there
+	syncDirFlag    = os.O_RDONLY
+	groupAndOthers = 0o077
+)
+
+func openFile(name string, flag int, perm fs.FileMode) (*os.File, error) {
+	return os.OpenFile(name, flag, perm)
+}
+
+func space(dir string) (free, size int64, err error) {
+	var s unix.Statfs_t
+	err = unix.Statfs(dir, &s)
+	return int64(s.Bavail) * int64(s.Bsize), int64(s.Blocks) * int64(s.Bsize), err
+}
+
+func diskBytes(info fs.FileInfo) int64 {
+	if s, ok := info.Sys().(*syscall.Stat_t); ok {
+		return int64(s.Blocks) * 512
+	}
+	return info.Size()
+}
+
+func isPrivate(_ string, info fs.FileInfo) bool { return info.Mode()&groupAndOthers == 0 }
+
+func makePrivate(path string, info fs.FileInfo) error {
+	return os.Chmod(path, info.Mode()&^groupAndOthers)
+}
+
+func userDataDir() (string, error) {
+	if dir := os.Getenv("XDG_DATA_HOME"); filepath.IsAbs(dir) {
+		return dir, nil
+	}
+	home, err := os.UserHomeDir()
+	return filepath.Join(home, ".local", "share"), err
+}

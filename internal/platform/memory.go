@@ -1,0 +1,47 @@
+package platform
+
+import (
+	"os"
+
+	"github.com/shirou/gopsutil/v4/mem"
+	"github.com/shirou/gopsutil/v4/process"
+)
+
+// AvailableMemory is the RAM that programs can take without swapping. File pages count as available.
+func AvailableMemory() (int64, error) {
+	m, err := mem.VirtualMemory()
+	if err != nil {
+		return 0, err
+	}
+	return int64(m.Available), nil
+}
+
+// ProcessMemory returns the resident bytes of a process, and how many of them no file backs.
+// Both are 0 if the process has ended.
+func ProcessMemory(pid int) (resident, private int64) {
+	m, err := (&process.Process{Pid: int32(pid)}).MemoryInfo()
+	if err != nil {
+		return 0, 0
+	}
+	return int64(m.RSS), int64(min(m.RSS, privateMemory(pid, m)))
+}
+
+// Allocate returns zeroed memory outside the Go heap, which takes RAM only when it is used.
+// It starts at a page boundary, and Free releases it.
+func Allocate(size int) ([]byte, error) { return allocate(size) }
+
+// Free releases what Allocate returned.
+func Free(memory []byte) error { return free(memory) }
+
+// Map maps the start of a file until Unmap; f may be closed before. Writes to a writable mapping
+// are seen by all others of the file.
+func Map(f *os.File, size int, writable bool) ([]byte, error) { return mapFile(f, size, writable) }
+
+// Unmap releases what Map returned.
+func Unmap(mapping []byte) error { return unmap(mapping) }
+
+// SharedMemory returns an empty file without a name, for processes to Map after Grow.
+func SharedMemory() (*os.File, error) { return sharedMemory() }
+
+// Grow extends a file of SharedMemory, and may clear it. A lack of space is an error here, and no fault later.
+func Grow(f *os.File, size int64) error { return grow(f, size) }
