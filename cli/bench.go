@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -17,11 +18,11 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"tandem/internal/platform"
 	"tandem/node"
 	"tandem/node/api"
 )
@@ -247,7 +248,7 @@ func freePort() (string, error) {
 
 // stop ends the node. A program started in the background may not hear SIGINT.
 func (s *benchNode) stop() {
-	s.cmd.Process.Signal(syscall.SIGTERM)
+	_ = platform.Terminate(s.cmd.Process) // it may have ended
 	select {
 	case <-s.ended:
 	case <-time.After(benchStopLimit):
@@ -426,28 +427,14 @@ func (s *benchNode) calm(ctx context.Context) error {
 
 // used is the processor time of the node's process, in hundredths of a second.
 func (s *benchNode) used() (int, error) {
-	data, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", s.cmd.Process.Pid))
-	if err != nil {
-		return 0, err
-	}
-	// Behind the name, which may have spaces: the 12th and 13th field.
-	fields := strings.Fields(string(data[bytes.LastIndexByte(data, ')')+1:]))
-	user, err1 := strconv.Atoi(fields[11])
-	system, err2 := strconv.Atoi(fields[12])
-	return user + system, errors.Join(err1, err2)
+	used, err := platform.CPUTime(s.cmd.Process.Pid)
+	return int(used.Round(10*time.Millisecond).Milliseconds() / 10), err
 }
 
 // rss is the resident memory of the node's process.
 func (s *benchNode) rss() (int64, error) {
-	data, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", s.cmd.Process.Pid))
-	if err != nil {
-		return 0, err
-	}
-	for line := range strings.Lines(string(data)) {
-		if f := strings.Fields(line); len(f) > 1 && f[0] == "VmRSS:" {
-			kb, err := strconv.ParseInt(f[1], 10, 64)
-			return kb << 10, err
-		}
+	if resident, _ := platform.ProcessMemory(s.cmd.Process.Pid); resident > 0 {
+		return resident, nil
 	}
 	return 0, errors.New("the process has exited")
 }
@@ -499,13 +486,5 @@ func (r *benchReport) print(a *app) error {
 
 // machine names the processor.
 func machine() string {
-	name := runtime.GOARCH
-	data, _ := os.ReadFile("/proc/cpuinfo")
-	for line := range strings.Lines(string(data)) {
-		if k, v, ok := strings.Cut(line, ":"); ok && strings.TrimSpace(k) == "model name" {
-			name = strings.TrimSpace(v)
-			break
-		}
-	}
-	return fmt.Sprintf("%s, %d CPUs", name, runtime.NumCPU())
+	return fmt.Sprintf("%s, %d CPUs", cmp.Or(platform.ProcessorName(), runtime.GOARCH), runtime.NumCPU())
 }

@@ -7,20 +7,18 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
+	"tandem/internal/platform"
 	"tandem/node"
 	"tandem/node/api"
 	"tandem/node/engine"
 	"tandem/node/engine/install"
 )
-
-const platform = runtime.GOOS + "/" + runtime.GOARCH
 
 func (a *app) engineCommand() *cobra.Command {
 	cmd := &cobra.Command{Use: "engine", Short: "Manage llama.cpp builds for GPUs and recent models: install, list, remove", Args: noArgs,
@@ -67,7 +65,7 @@ func (a *app) engineInstallCommand() *cobra.Command {
 				return err
 			}
 			in.machine = install.Inspect(cmd.Context())
-			backends := in.machine.Backends(os.DirFS("/"), platform)
+			backends := in.machine.Backends(os.DirFS("/"), platform.Name)
 			if in.skips(backends) {
 				return nil
 			}
@@ -157,10 +155,10 @@ func (in *engineInstaller) run(ctx context.Context, archives, detected []string)
 			}
 		}
 		var assets []install.Asset
-		if assets, err = install.Assets(in.mirror, platform, backend); err != nil {
+		if assets, err = install.Assets(in.mirror, platform.Name, backend); err != nil {
 			return "", usageError{err}
 		}
-		unfit := in.machine.Check(platform, backend)
+		unfit := in.machine.Check(platform.Name, backend)
 		if ownBuild := chosen && len(in.digests) > 0; unfit != nil && !ownBuild {
 			err = unfit
 		} else if name, err = in.install(ctx, backend, assets, chosen); !errors.Is(err, install.ErrUnusable) || errors.Is(err, node.ErrInconclusive) {

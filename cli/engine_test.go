@@ -12,6 +12,7 @@ import (
 	"strings"
 	"testing"
 
+	"tandem/internal/platform"
 	"tandem/node"
 	"tandem/node/engine"
 	"tandem/node/engine/install"
@@ -19,7 +20,7 @@ import (
 
 // engineMirror serves one archive under every name.
 func engineMirror(t *testing.T) (url string, digests []string) {
-	if _, err := install.Assets("", platform, "vulkan"); err != nil {
+	if _, err := install.Assets("", platform.Name, "vulkan"); err != nil {
 		t.Skip(err)
 	}
 	var archive bytes.Buffer

@@ -147,7 +147,7 @@ func TestFirstRunOffer(t *testing.T) {
 	if name := s.answeredBy(); name != "tandem-tiny" {
 		t.Errorf("during the download, %s answers", name)
 	}
-	if mode, err := unix.IoctlGetTermios(int(s.slave.Fd()), getTermios); err != nil || mode.Lflag&unix.ECHO == 0 {
+	if mode, err := unix.IoctlGetTermios(int(s.slave.Fd()), unix.TCGETS); err != nil || mode.Lflag&unix.ECHO == 0 {
 		t.Errorf("the terminal was not restored: %v", err)
 	}
 	close(hub.release)

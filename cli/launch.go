@@ -12,10 +12,11 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"tandem/internal/platform"
 )
 
 // agentsJSON holds the settings of the coding agents. The Connect page reads the same file.
@@ -169,5 +170,5 @@ func (a *app) becomeAgent(ag agent) error {
 	}
 	// Environ keeps the last value of each name.
 	environ := (&exec.Cmd{Env: slices.Concat(a.env.Environ, ag.Env)}).Environ()
-	return syscall.Exec(path, append([]string{ag.Program}, ag.Args...), environ)
+	return platform.Exec(path, ag.Args, environ)
 }

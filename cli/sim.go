@@ -8,12 +8,12 @@ import (
 	"io"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"tandem/internal/platform"
 	"tandem/scheduler"
 	"tandem/scheduler/sim"
 )
@@ -158,20 +158,11 @@ func (a *app) simPlans(r sim.Result) {
 
 // spent is the processor time and memory of this process, where the system tells.
 func spent() string {
-	stat, _ := os.ReadFile("/proc/self/stat")
-	status, _ := os.ReadFile("/proc/self/status")
-	_, after, _ := strings.Cut(string(stat), ") ")
-	fields := strings.Fields(after)
-	_, memory, found := strings.Cut(string(status), "VmHWM:")
-	kb := strings.Fields(memory)
-	if len(fields) < 13 || !found || len(kb) == 0 {
+	used, err := platform.CPUTime(os.Getpid())
+	if err != nil {
 		return ""
 	}
-	const ticks = 100 // a second, on all that Linux runs on
-	user, _ := strconv.ParseFloat(fields[11], 64)
-	system, _ := strconv.ParseFloat(fields[12], 64)
-	most, _ := strconv.ParseFloat(kb[0], 64)
-	return fmt.Sprintf("; %.1f s of CPU time, %s peak memory", (user+system)/ticks, size(int64(most)*1024))
+	return fmt.Sprintf("; %.1f s of CPU time, %s peak memory", used.Seconds(), size(platform.PeakMemory()))
 }
 
 // options merges flags, the file and defaults, and reads or makes the requests.

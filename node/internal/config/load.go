@@ -12,8 +12,8 @@ import (
 	"strconv"
 	"strings"
 
+	"tandem/internal/platform"
 	"tandem/node/api"
-	"tandem/node/internal/hostpower"
 )
 
 // Setting is one effective value and where it came from: default, a file name,
@@ -208,7 +208,7 @@ func (o option) show(c *Config) string {
 // cross checks what one value alone cannot tell. It changes nothing.
 func (c *Config) cross() []error {
 	var faults []error
-	if c.SleepAfter > 0 && c.SleepCommand == "" && hostpower.SuspendCommand == "" {
+	if c.SleepAfter > 0 && c.SleepCommand == "" && platform.SuspendCommand == "" {
 		faults = append(faults, errors.New("--sleep-after: no suspend command is known for this system; give one with --sleep-command"))
 	}
 	if _, err := c.UpstreamServers(); err != nil {

@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 
 	"github.com/dustin/go-humanize"
 
+	"tandem/internal/platform"
 	"tandem/node/engine"
 	"tandem/node/engine/install"
 	"tandem/node/internal/engines"
@@ -94,11 +94,10 @@ func (d *doctor) hidePaths() {
 
 // system lists the versions that a bug report needs.
 func (d *doctor) system(ctx context.Context) {
-	const platform = runtime.GOOS + "/" + runtime.GOARCH
 	machine := install.Inspect(ctx)
-	facts := []string{"tandem " + d.version, platform}
-	if kernel, err := os.ReadFile("/proc/sys/kernel/osrelease"); err == nil {
-		facts = append(facts, "kernel "+strings.TrimSpace(string(kernel)))
+	facts := []string{"tandem " + d.version, platform.Name}
+	if kernel := platform.KernelVersion(); kernel != "" {
+		facts = append(facts, "kernel "+kernel)
 	}
 	if machine.Glibc != "" {
 		facts = append(facts, "glibc "+machine.Glibc)
@@ -110,8 +109,8 @@ func (d *doctor) system(ctx context.Context) {
 		facts = append(facts, card.Name+" (compute capability "+card.Capability+")")
 	}
 	d.ok("system", "%s", strings.Join(facts, ", "))
-	best := machine.Backends(os.DirFS("/"), platform)[0]
-	if err := machine.Check(platform, best); err != nil {
+	best := machine.Backends(os.DirFS("/"), platform.Name)[0]
+	if err := machine.Check(platform.Name, best); err != nil {
 		d.warn("system", "", "`tandem engine install` cannot use %s: %v", best, err)
 	}
 	if d.Running != nil && len(d.Running.Models) > 0 {

@@ -8,14 +8,12 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/dustin/go-humanize"
-	"golang.org/x/sys/unix"
 
 	"tandem/cluster"
 	"tandem/cluster/identity"
@@ -84,7 +82,7 @@ func (d *doctor) dataFolder() {
 	switch {
 	case errors.Is(err, os.ErrNotExist):
 		parent := datadir.NearestExisting(dir)
-		if err := unix.Access(parent, unix.W_OK); err != nil {
+		if err := tryWrite(parent); err != nil {
 			d.wrong(name, "make it writable for this user, or choose another directory with --data-dir", "%s does not exist and cannot be created in %s: %v", dir, parent, err)
 			return
 		}
@@ -98,18 +96,24 @@ func (d *doctor) dataFolder() {
 		d.wrong(name, "choose another directory with --data-dir", "%s is not a directory", dir)
 		return
 	}
-	f, err := os.CreateTemp(dir, "doctor-*")
-	if err != nil {
-		d.wrong(name, "make it writable for this user, or choose another directory with --data-dir", "%s cannot be written to: %v", dir, systemCause(err))
+	if err := tryWrite(dir); err != nil {
+		d.wrong(name, "make it writable for this user, or choose another directory with --data-dir", "%s cannot be written to: %v", dir, err)
 		return
 	}
-	f.Close()
-	os.Remove(f.Name())
 	if _, err := knownID(dir); err != nil && !errors.Is(err, os.ErrNotExist) {
 		d.wrong(name, "", "%v", err)
 	}
 	d.folderUse(dir)
 	d.space(dir)
+}
+
+// tryWrite makes a directory in dir and removes it.
+func tryWrite(dir string) error {
+	made, err := os.MkdirTemp(dir, "doctor-*")
+	if err == nil {
+		err = os.Remove(made)
+	}
+	return systemCause(err)
 }
 
 // knownID is the id that a data folder gives to its node, if it has one.
@@ -155,7 +159,7 @@ func lockedBy(dir string) (pid int, held bool) {
 	if free, _ := platform.TryLockShared(f); free {
 		return 0, false
 	}
-	return lockHolder(f), true
+	return platform.LockHolder(f), true
 }
 
 // space tells whether what a node keeps fits on the disk.
@@ -310,7 +314,7 @@ func (d *doctor) advertised() {
 		d.warn(name, "", "%v", err)
 	}
 	d.reachable(name, addr, interfaceOf(addr))
-	if d.Config.SleepAfter > 0 && runtime.GOOS == "linux" {
+	if d.Config.SleepAfter > 0 {
 		d.wakeOnLAN(os.DirFS("/sys/class/net"), interfaceOf(addr), runEthtool)
 	}
 }

@@ -41,7 +41,7 @@ func packetSize(ctx context.Context, addr string) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	whole := dontFragment(raw) == nil // where not, large packets may come in pieces
+	whole := platform.DontFragment(raw) == nil // where not, large packets may come in pieces
 	var id [idBytes]byte
 	rand.Read(id[:])
 	best := -1

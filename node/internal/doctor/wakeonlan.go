@@ -18,6 +18,10 @@ const (
 // /sys/class/net. ethtool returns what that program prints for a card; only root gets its Wake-on lines.
 func (d *doctor) wakeOnLAN(interfaces fs.FS, on string, ethtool func(card string) string) {
 	const name, otherwise = "wake-on-LAN", "give another node a --wake-command for this one"
+	if _, err := fs.Stat(interfaces, "."); err != nil {
+		d.warn(name, "allow a wired card to wake the machine in the system's power or device settings, or "+otherwise, "its setting cannot be read on this system")
+		return
+	}
 	cards := physicalCards(interfaces, on, lowerDepthMax)
 	if len(cards) == 0 {
 		d.warn(name, "advertise the address of a wired card, or "+otherwise, "the advertised address is not on a network card, so no magic packet can wake this node")

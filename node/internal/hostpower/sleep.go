@@ -1,4 +1,4 @@
-// Package hostpower suspends this machine, detects its users, and wakes other machines.
+// Package hostpower suspends this machine and wakes other machines.
 package hostpower
 
 import (
@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"tandem/internal/clip"
+	"tandem/internal/platform"
 )
 
 const (
@@ -19,14 +20,13 @@ const (
 	suspendGrace = 30 * time.Second
 	// commandTimeout does not count the time asleep.
 	commandTimeout = 2 * time.Minute
-	queryTimeout   = 5 * time.Second
 	outputMax      = 300 // bytes of a failed command's output that are reported
 )
 
 // Run runs a shell command. Its error includes the start of the output.
 func Run(ctx context.Context, command string) error {
 	var output head
-	cmd := exec.CommandContext(ctx, "/bin/sh", "-c", command)
+	cmd := platform.Shell(ctx, command)
 	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = &output, &output, time.Second
 	err := cmd.Run()
 	if err == nil || errors.Is(err, exec.ErrWaitDelay) { // it left a process in the background
@@ -85,12 +85,4 @@ func sleep(ctx context.Context, run func(context.Context) error, wall func() tim
 			return 0, fmt.Errorf("the machine was still running %v after it", suspendGrace)
 		}
 	}
-}
-
-// query returns the output of a program that reports on this machine; "" if it fails.
-func query(ctx context.Context, program string, args ...string) string {
-	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
-	defer cancel()
-	out, _ := exec.CommandContext(ctx, program, args...).Output()
-	return string(out)
 }

@@ -1,6 +1,4 @@
-//go:build !linux
-
-package cli
+package platform
 
 import "golang.org/x/sys/unix"
 

@@ -1,4 +1,4 @@
-package hostpower
+package platform
 
 import (
 	"context"
@@ -9,17 +9,16 @@ import (
 // SuspendCommand is the system's command to suspend; "" if none is known.
 const SuspendCommand = "systemctl suspend"
 
-// InUse says how somebody uses this machine; "" if nobody does, or the system does not tell.
-func InUse(ctx context.Context) string {
+func inUse(ctx context.Context) string {
 	show := []string{"show-session", "--property=Name", "--property=Class", "--property=State", "--property=IdleHint"}
 	sessions := ""
-	for line := range strings.Lines(query(ctx, "loginctl", "list-sessions", "--no-legend")) {
+	for line := range strings.Lines(Output(ctx, "loginctl", "list-sessions", "--no-legend")) {
 		if fields := strings.Fields(line); len(fields) > 0 {
-			sessions += query(ctx, "loginctl", append(slices.Clip(show), "--", fields[0])...) + "\n"
+			sessions += Output(ctx, "loginctl", append(slices.Clip(show), "--", fields[0])...) + "\n"
 		}
 	}
 	// Without a session, show-session describes logind itself.
-	return logindUse(sessions + query(ctx, "loginctl", "show-session", "--property=BlockInhibited"))
+	return logindUse(sessions + Output(ctx, "loginctl", "show-session", "--property=BlockInhibited"))
 }
 
 // logindUse reads groups of NAME=value lines, which are separated by empty lines.

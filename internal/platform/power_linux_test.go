@@ -1,4 +1,4 @@
-package hostpower
+package platform
 
 import "testing"
 

@@ -1,0 +1,25 @@
+package platform
+
+import (
+	"context"
+	"os/exec"
+	"time"
+)
+
+const (
+	queryTimeout = 5 * time.Second
+	// InputIdle is how long after the last key press or mouse movement the machine counts as
+	// unused, where the system leaves that judgement to programs.
+	InputIdle = 10 * time.Minute
+)
+
+// InUse says how somebody uses this machine; "" if nobody does, or the system does not tell.
+func InUse(ctx context.Context) string { return inUse(ctx) }
+
+// Output returns the output of a program that reports on this machine; "" if it fails.
+func Output(ctx context.Context, program string, args ...string) string {
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+	out, _ := exec.CommandContext(ctx, program, args...).Output()
+	return string(out)
+}

@@ -1,0 +1,22 @@
+package platform
+
+import (
+	"context"
+	"regexp"
+	"strconv"
+	"time"
+)
+
+// SuspendCommand is the system's command to suspend; "" if none is known.
+const SuspendCommand = "pmset sleepnow"
+
+var hidIdleTime = regexp.MustCompile(`"HIDIdleTime" = (\d+)`) // nanoseconds
+
+func inUse(ctx context.Context) string {
+	if m := hidIdleTime.FindStringSubmatch(Output(ctx, "ioreg", "-r", "-d", "1", "-c", "IOHIDSystem")); m != nil {
+		if ns, err := strconv.ParseInt(m[1], 10, 64); err == nil && time.Duration(ns) < InputIdle {
+			return "somebody is using the machine"
+		}
+	}
+	return ""
+}

@@ -1,0 +1,36 @@
+package platform
+
+import (
+	"context"
+	"time"
+	"unsafe"
+
+	"golang.org/x/sys/windows"
+)
+
+// SuspendCommand is empty: no command of Windows suspends both with and without Modern Standby.
+const SuspendCommand = ""
+
+var getLastInputInfo = windows.NewLazySystemDLL("user32.dll").NewProc("GetLastInputInfo")
+
+// inUse sees the input of its own session only. Any other connected session counts as use.
+func inUse(context.Context) string {
+	var own, count uint32
+	var sessions *windows.WTS_SESSION_INFO
+	if windows.ProcessIdToSessionId(windows.GetCurrentProcessId(), &own) != nil || windows.WTSEnumerateSessions(0, 0, 1, &sessions, &count) != nil {
+		return "the sessions of users cannot be listed"
+	}
+	defer windows.WTSFreeMemory(uintptr(unsafe.Pointer(sessions)))
+	for _, s := range unsafe.Slice(sessions, count) {
+		if s.State == windows.WTSActive && s.SessionID != own {
+			return "somebody is signed in"
+		}
+	}
+	last := struct{ size, tick uint32 }{size: 8}
+	if ok, _, _ := getLastInputInfo.Call(uintptr(unsafe.Pointer(&last))); ok != 0 && own != 0 { // services run in session 0
+		if idle := uint32(windows.DurationSinceBoot().Milliseconds()) - last.tick; time.Duration(idle)*time.Millisecond < InputIdle {
+			return "somebody is using the machine"
+		}
+	}
+	return ""
+}
