@@ -6,9 +6,21 @@
 # ARCH=x86-64-v3 makes a binary for other machines. The module leaves out ggml's
 # AMX sources, so on processors that have AMX its users must not see that.
 ARCH ?= native
-# On ARM, -march=native can miss features that -mcpu=native finds.
-CPU_FLAG := $(if $(filter native-aarch64 native-arm64,$(ARCH)-$(shell uname -m)),-mcpu,-march)
-export CGO_CFLAGS := -O3 $(CPU_FLAG)=$(ARCH) -U__AMX_INT8__ -Wno-stringop-overflow
+SYSTEM := $(shell uname -s)
+MACHINE := $(shell uname -m)
+# On ARM, -march=native can miss features that -mcpu=native finds. Metal computes on Apple
+# silicon, so one build serves all of those Macs.
+CPU_FLAG_native-aarch64 := -mcpu=native
+CPU_FLAG_native-arm64 := -mcpu=apple-m1
+CPU_FLAG := $(or $(CPU_FLAG_$(ARCH)-$(MACHINE)),-march=$(ARCH))
+ifeq ($(SYSTEM),Darwin)
+# macOS would bind the stock engine's calls of C++ templates to the embedded llama.cpp.
+SYSTEM_FLAGS := -fvisibility=hidden
+else
+# clang lacks this warning, and Go compiles runtime/cgo with -Werror.
+SYSTEM_FLAGS := $(if $(findstring clang,$(shell $$(go env CC 2>/dev/null) --version 2>/dev/null)),,-Wno-stringop-overflow)
+endif
+export CGO_CFLAGS := $(strip -O3 $(CPU_FLAG) -U__AMX_INT8__ $(SYSTEM_FLAGS))
 export CGO_CXXFLAGS := $(CGO_CFLAGS)
 export GOFLAGS := -buildvcs=false -trimpath
 
@@ -22,10 +34,13 @@ LDFLAGS := -s -w -X tandem/node.Version=$(VERSION)
 PREFIX ?= /usr/local
 export TANDEM_TEST_ENGINE ?= $(CURDIR)/build/engine
 
-.PHONY: help run build model engine install check check-go test test-full test-deps test-go test-go-node test-go-race test-go-plain test-long test-model test-compat test-upgrade test-install test-web test-e2e test-e2e-full test-gpu vet lint lint-scripts bench bench-kv bench-peers bench-mtp bench-pipeline bench-groups bench-start bench-transfer netlab fuzz soak backends release image webui clean
+.PHONY: help cgo-flags typecheck test-macos run build model engine install check check-go test test-full test-deps test-go test-go-node test-go-race test-go-plain test-long test-model test-compat test-upgrade test-install test-web test-e2e test-e2e-full test-gpu vet lint lint-scripts bench bench-kv bench-peers bench-mtp bench-pipeline bench-groups bench-start bench-transfer netlab fuzz soak backends release image webui clean
 
 help: ## list the targets
-	@grep -E '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | column -t -s "$$(printf '\t')"
+	@grep -E '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{ printf "%-16s%s\n", $$1, $$2 }'
+
+cgo-flags: ## print the C and C++ flags of this machine, for plain go commands
+	@echo '$(CGO_CFLAGS)'
 
 run: build model ## build, get the default model and an engine for the GPU, start, print the address
 	@bin/node engine install --if-gpu || echo 'The GPU stays unused until `bin/node engine install` succeeds.'
@@ -46,7 +61,7 @@ install: ## install bin/node, which is built, as $(PREFIX)/bin/tandem, and bin/b
 	@test -x bin/node || { echo 'there is no bin/node; run `make build` first, without sudo' >&2; exit 1; }
 	mkdir -p $(DESTDIR)$(PREFIX)/bin
 	install -m 755 bin/node $(DESTDIR)$(PREFIX)/bin/tandem
-	@if [ -d bin/backends ]; then install -D -m 644 -t $(DESTDIR)$(PREFIX)/bin/backends bin/backends/*; fi
+	@if [ -d bin/backends ]; then mkdir -p $(DESTDIR)$(PREFIX)/bin/backends && install -m 644 bin/backends/* $(DESTDIR)$(PREFIX)/bin/backends; fi
 
 check: ## the inner loop: gofmt, vet and the short Go tests
 	@tools/test/run.sh $@ vet check-go
@@ -101,7 +116,7 @@ test-long: test-deps engine ## the Go tests that test-go leaves out or runs with
 	$(call gotest,long) -race -tags '$(TAGS)' -timeout 20m -run '$(LONG_TESTS)|$(HEAVY_TESTS)' $(LONG_PACKAGES) $(HEAVY_PACKAGES)
 
 test-model: engine ## generation, KV restore and pipeline stages with SmolLM2, or with TANDEM_TEST_MODEL
-	model=$${TANDEM_TEST_MODEL:-$$(tools/smollm2.sh build)} && model=$$(realpath -e "$$model") && \
+	model=$${TANDEM_TEST_MODEL:-$$(tools/smollm2.sh build)} && model=$$(realpath "$$model") && test -e "$$model" && \
 	TANDEM_TEST_MODEL=$$model $(call gotest,model) -tags '$(TAGS)' -run '$(MODEL_TESTS)' ./node/engine/llama ./node/engine/stock
 
 test-compat: engine ## the flags, routes, metrics and stored data of earlier releases still work
@@ -121,7 +136,7 @@ build/upgrade/tandem-%: COMMIT = $(or $(shell awk '$$1 == "$*" { print $$2 }' VE
 build/upgrade/tandem-%:
 	@git cat-file -e '$(COMMIT)^{commit}' || { echo 'this clone lacks commit $(COMMIT); fetch it, or name a binary with OLD=' >&2; exit 1; }
 	source=$$(mktemp -d) && trap 'rm -rf "$$source"' EXIT && git archive '$(COMMIT)' | tar -x -C "$$source" && \
-	make -C "$$source" build VERSION='$*' && install -D "$$source/bin/node" $@
+	make -C "$$source" build VERSION='$*' && mkdir -p $(@D) && install "$$source/bin/node" $@
 
 test-web: ## unit tests of the page and a check that webui/dist is built from webui/src
 	tools/with-test-tools.sh npm --prefix webui run check

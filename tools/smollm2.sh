@@ -9,11 +9,11 @@ name=${repository#*/}
 target=$1/$name.gguf
 if [ ! -f "$target" ]; then
   mkdir -p "$1"
-  work=$(mktemp -d -p "$1")
+  work=$(mktemp -d "$1/tmp.XXXXXX")
   trap 'rm -rf "$work"' EXIT
   # No node listens on port 0, so the program gets the model itself, into that folder.
   "$node" pull "hf.co/$repository" --data-dir "$work" --listen 127.0.0.1:0 >&2
-  largest=$(find "$work/models/blobs" -type f -printf '%s %p\n' | sort -n | tail -1) # beside it is the built-in model
-  mv "${largest#* }" "$target"
+  largest=$(ls -S "$work/models/blobs" | sed -n 1p) # beside it is the built-in model
+  mv "$work/models/blobs/$largest" "$target"
 fi
 echo "$target"

@@ -3,7 +3,7 @@
 # else Debian's packages in a sysroot, which needs root.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-version=$(sed -n 's/^\tVersion = "\(.*\)"/\1/p' node/engine/install/pin.go)
+version=$(sed -n 's/^[[:space:]]Version = "\(.*\)"/\1/p' node/engine/install/pin.go)
 is_pinned() { [[ $(TANDEM_TEST_ENGINE=build/engine tools/engine/run.sh llama-server --version 2>&1) == *"version: $version"* ]]; }
 
 if is_pinned; then exit 0; fi

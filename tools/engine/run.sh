@@ -3,7 +3,7 @@
 #
 #   run.sh PROGRAM [ARGUMENT...]    paths among the arguments must be absolute
 set -euo pipefail
-engine=$(realpath "${TANDEM_TEST_ENGINE:-$(dirname "$0")/../../build/engine}")
+engine=$(cd -P "${TANDEM_TEST_ENGINE:-$(dirname "$0")/../../build/engine}" && pwd)
 program=$1
 shift
 if [ -x "$engine/$program" ]; then

@@ -37,10 +37,11 @@ for target in "$@"; do
     beside+=("${target% &}")
     continue
   fi
-  for other in "${beside[@]}"; do stage 19 "$other" >/dev/null; done &
+  # In macOS's bash 3.2, an empty array is unset.
+  for other in ${beside[@]+"${beside[@]}"}; do stage 19 "$other" >/dev/null; done &
   stage 0 "$target"
   wait $!
-  for other in "${beside[@]}"; do
+  for other in ${beside[@]+"${beside[@]}"}; do
     echo "=== make $other, beside $target"
     cat "$logs/$other.log"
   done
