@@ -58,6 +58,7 @@ var mayImport = map[string][]string{
 	"tandem/internal/certs":                {},
 	"tandem/internal/clip":                 {},
 	"tandem/internal/platform":             {},
+	"tandem/internal/platform/dynlib":      {},
 	"tandem/internal/units":                {},
 	"tandem/internal/linkmodel":            {},
 	"tandem/perhost":                       {},
@@ -137,7 +138,7 @@ func uses(ofNode, others string) (paths []string) {
 }
 
 // sharedLeaves may be imported by every package.
-var sharedLeaves = uses("", "atomicfile internal/activity internal/clip internal/platform internal/linkmodel internal/units")
+var sharedLeaves = uses("", "atomicfile internal/activity internal/clip internal/platform internal/platform/dynlib internal/linkmodel internal/units")
 
 // withCgo are the packages that call C.
 var withCgo = uses("", "node/engine/llama node/engine/stock node/engine/stageio node/engine/internal/compute node/engine/internal/kernels node/engine/internal/sampling node/engine/internal/vocab xfer/fabric")
@@ -151,7 +152,7 @@ var onlyIn = []struct {
 }{
 	{"tandem/node/engine/llama/gbnf", []string{"tandem/node/engine/internal/sampling"}, "both drivers share one sampler"},
 	{"tandem/node/engine/stock", []string{parts + "engines"}, "stock llama.cpp runs only in a worker process"},
-	{"github.com/ebitengine/purego", []string{"tandem/node/engine/stock", parts + "gpuuse"}, "one package binds stock llama.cpp, and one NVML"},
+	{"github.com/ebitengine/purego", []string{"tandem/internal/platform/dynlib", "tandem/node/engine/stock", parts + "gpuuse"}, "one package binds stock llama.cpp, and one NVML"},
 	{"tandem/node/engine/llama", []string{"tandem/node/engine/llama", "tandem/node", "tandem/node/nodetest"}, "llama.cpp is reached through engine.Driver"},
 	{"C", append(uses("", "cpucheck"), withCgo...), "cgo lives where a library of C is used"},
 	{"github.com/ollama/ollama/template", []string{"tandem/node/chat"}, "templates are rendered in one place"},
@@ -163,7 +164,7 @@ var onlyIn = []struct {
 	{"github.com/zeebo", []string{"tandem/kvstore/block"}, "names and digests of blocks are made in one place"},
 	{"github.com/hashicorp/memberlist", []string{"tandem/cluster"}, "others see members, not gossip"},
 	{"github.com/hashicorp/mdns", []string{"tandem/cluster"}, "others see members, not how they are found"},
-	{"unsafe", append(uses("", "internal/platform kvstore node/engine/worker"), withCgo...), "only where memory is not Go's"},
+	{"unsafe", append(uses("", "internal/platform internal/platform/dynlib kvstore node/engine/worker"), withCgo...), "only where memory is not Go's"},
 	{"github.com/hashicorp/raft", []string{"tandem/cluster/quorum"}, "agreement is replaceable, and nothing else waits for it"},
 	{"go.etcd.io/bbolt", []string{"tandem/cluster/quorum"}, "one package owns raft's file"},
 	{"github.com/prometheus", []string{parts + "telemetry"}, "metrics are a listener of the node's events"},

@@ -8,6 +8,8 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+
+	"tandem/internal/platform/dynlib"
 )
 
 // Location is where the files of an engine are. All paths are absolute.
@@ -28,27 +30,28 @@ func Locate(dir string) (Location, error) {
 		return Location{}, fmt.Errorf("engine directory: %w; run `tandem engine install`", err)
 	}
 	l := Location{Dir: root}
-	library := findFile(root, []string{".", "bin", "lib", "lib64", "lib/" + multiarch(), "usr/lib/" + multiarch(), "usr/lib64", "usr/lib", "build/bin"}, "libllama.")
+	library := findFile(root, []string{".", "bin", "lib", "lib64", "lib/" + multiarch(), "usr/lib/" + multiarch(), "usr/lib64", "usr/lib", "build/bin", "build/bin/Release"}, "llama")
 	if library == "" {
-		return Location{}, fmt.Errorf("engine directory %s has no libllama shared library; name an unpacked llama.cpp %s release, or run `tandem engine install`", dir, Version)
+		return Location{}, fmt.Errorf("engine directory %s has no %s; name an unpacked llama.cpp %s release, or run `tandem engine install`", dir, llamaLibrary(), Version)
 	}
 	l.Libraries = filepath.Dir(library)
 	l.Backends = l.Libraries
-	if backend := findFile(l.Libraries, []string{".", "ggml/backends0", "ggml", "../bin", "../libexec"}, "libggml-cpu"); backend != "" {
+	if backend := findFile(l.Libraries, []string{".", "ggml/backends0", "ggml", "../bin", "../libexec"}, "ggml-cpu*"); backend != "" {
 		l.Backends = filepath.Dir(backend)
 	}
-	l.Loader = findFile(l.Libraries, []string{"."}, "ld-linux")
+	l.Loader = findFile(l.Libraries, []string{"."}, "ld-linux*")
 	return l, nil
 }
 
-// findFile returns the first shared library with a name prefix in some directories below root.
-func findFile(root string, dirs []string, prefix string) string {
+func llamaLibrary() string {
+	return strings.TrimSuffix(dynlib.FileName("llama"), ".so") + " shared library"
+}
+
+// findFile returns the first shared library that matches a pattern in some directories below root.
+func findFile(root string, dirs []string, pattern string) string {
 	for _, dir := range dirs {
-		entries, _ := os.ReadDir(filepath.Join(root, dir)) // most do not exist
-		for _, e := range entries {
-			if name := e.Name(); strings.HasPrefix(name, prefix) && (strings.Contains(name, ".so") || strings.HasSuffix(name, ".dylib")) {
-				return filepath.Join(root, dir, name)
-			}
+		if file := dynlib.Find(filepath.Join(root, dir), pattern); file != "" {
+			return file
 		}
 	}
 	return ""
@@ -65,11 +68,8 @@ func multiarch() string {
 // the engine's libraries. Under a sysroot's loader, os.Executable is that loader.
 func (l Location) Command(program string, args ...string) (argv, env []string) {
 	argv = append([]string{program}, args...)
-	variable := "LD_LIBRARY_PATH"
-	if runtime.GOOS == "darwin" {
-		variable = "DYLD_LIBRARY_PATH"
-	}
-	path := strings.TrimSuffix(l.Libraries+":"+filepath.Join(l.Libraries, "llama")+":"+os.Getenv(variable), ":")
+	variable, separator := dynlib.SearchVariable(), string(filepath.ListSeparator)
+	path := strings.TrimSuffix(strings.Join([]string{l.Libraries, filepath.Join(l.Libraries, "llama"), os.Getenv(variable)}, separator), separator)
 	if l.Loader != "" {
 		return slices.Concat([]string{l.Loader, "--library-path", path}, argv), nil
 	}

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"unsafe"
 
+	"tandem/internal/platform"
 	"tandem/node/engine"
 	"tandem/node/engine/internal/loading"
 )
@@ -32,14 +33,24 @@ func newSink() (uintptr, error) {
 	return buffer, nil
 }
 
-// withSparse lends f zeroed memory that costs only the pages it touches.
-func withSparse(size int, f func([]byte) error) error {
-	p := C.st_map(C.size_t(size))
-	if p == nil {
-		return fmt.Errorf("cannot reserve %d bytes of address space", size)
+// gap is a range of bytes that nothing reads or writes.
+type gap struct{ from, to int }
+
+// withSparse lends f zeroed memory whose gaps, which are in order, cost nothing.
+func withSparse(size int, gaps []gap, f func([]byte) error) error {
+	memory, err := platform.Reserve(size)
+	if err != nil {
+		return fmt.Errorf("cannot reserve %d bytes of address space: %w", size, err)
 	}
-	defer C.st_unmap(p, C.size_t(size))
-	return f(unsafe.Slice((*byte)(p), size))
+	defer platform.Free(memory)
+	at := 0
+	for _, g := range append(gaps, gap{size, size}) {
+		if err := platform.Commit(memory[at:g.from]); err != nil {
+			return fmt.Errorf("cannot allocate %d bytes: %w", g.from-at, err)
+		}
+		at = g.to
+	}
+	return f(memory)
 }
 
 // cacheSet selects the attention caches that declare changes.
@@ -86,7 +97,8 @@ func (m *model) declare(seq engine.SeqID, next int, which cacheSet, state []byte
 			cells[i] = cellPositions(rows, rows, next)
 		}
 	}
-	return withSparse(f.encode(nil, cells, next-1, state), func(raw []byte) error {
+	size, gaps := f.encode(nil, cells, next-1, state)
+	return withSparse(size, gaps, func(raw []byte) error {
 		f.encode(raw, cells, next-1, state)
 		var read int
 		log, _ := logged(func() { read = api.SetState(m.ctx, raw, len(raw), seq, stateWhole) })

@@ -6,10 +6,10 @@ import "C"
 import (
 	"cmp"
 	"fmt"
-	"runtime"
 	"slices"
 	"unsafe"
 
+	"tandem/internal/platform"
 	"tandem/node/engine"
 )
 
@@ -34,8 +34,8 @@ func describeDevice(device uintptr) engine.Device {
 
 func deviceKind(device uintptr) string {
 	kind := cmp.Or(deviceKinds[api.DeviceType(device)], "accel")
-	if kind == "gpu" && runtime.GOOS == "darwin" && runtime.GOARCH == "arm64" {
-		return "igpu" // unified memory
+	if kind == "gpu" && platform.UnifiedMemory {
+		return "igpu"
 	}
 	return kind
 }

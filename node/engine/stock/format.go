@@ -151,8 +151,8 @@ func (w *stateWriter) words(words ...uint32) {
 
 // encode writes a state into zeroed memory and returns its size; with a nil buf only the
 // latter. cells has the positions for each cache, and last is that of the recurrent state.
-// The space for attention rows is not touched.
-func (f *stateFormat) encode(buf []byte, cells [][]int32, last int, state []byte) int {
+// The gaps are the space for attention rows.
+func (f *stateFormat) encode(buf []byte, cells [][]int32, last int, state []byte) (size int, gaps []gap) {
 	w := &stateWriter{buf: buf}
 	w.words(f.prefix...)
 	for i, s := range f.caches {
@@ -165,13 +165,15 @@ func (f *stateFormat) encode(buf []byte, cells [][]int32, last int, state []byte
 			w.words(s.header...)
 			for _, row := range s.rows {
 				w.words(row.kind, uint32(row.bytes), 0)
+				from := w.at
 				w.at += len(cells[i]) * row.bytes
+				gaps = append(gaps, gap{from, w.at})
 			}
 		}
 		w.at += 4 * (f.streams - 1)
 	}
 	if f.state == nil {
-		return w.at
+		return w.at, gaps
 	}
 	w.words(1, uint32(last), 0)
 	w.words(f.state.header...)
@@ -182,7 +184,7 @@ func (f *stateFormat) encode(buf []byte, cells [][]int32, last int, state []byte
 		}
 		w.at += row.bytes
 	}
-	return w.at
+	return w.at, gaps
 }
 
 // extractState copies the recurrent values, with which a state ends, to dst.

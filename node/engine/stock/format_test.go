@@ -11,7 +11,8 @@ func FuzzParseFormat(f *testing.F) {
 	rows := []rowFormat{{1, 64}, {1, 64}, {8, 34}}
 	sample := func(format *stateFormat) []byte {
 		cells := slices.Repeat([][]int32{{0, 1}}, len(format.caches))
-		raw := make([]byte, format.encode(nil, cells, 1, nil))
+		size, _ := format.encode(nil, cells, 1, nil)
+		raw := make([]byte, size)
 		format.encode(raw, cells, 1, make([]byte, format.stateBytes()))
 		return raw
 	}

@@ -3,8 +3,7 @@ package stock
 import (
 	"errors"
 
-	"github.com/ebitengine/purego"
-
+	"tandem/internal/platform/dynlib"
 	"tandem/node/engine/internal/kernels"
 )
 
@@ -12,16 +11,17 @@ import (
 // header. With a wrong one, ggml does not call the kernels and their check fails.
 const bufferFunctions = 8
 
-// cpuKernels is the outcome of installKernels. Both are nil if the processor has no use for them.
+// cpuKernels is the outcome of installKernels. Both are nil where they do not apply.
 var cpuKernels struct {
 	installed *kernels.Kernels
 	err       error
 }
 
 // installKernels leaves processors without AVX2 to ggml, whose repacked weights are faster there.
+// It also leaves DLLs alone: they neither export the hook nor have this program's C++ ABI.
 func installKernels() {
 	variant := kernels.Variants()[0]
-	if variant == kernels.Portable {
+	if variant == kernels.Portable || !dynlib.ExportsInternals {
 		return
 	}
 	var host kernels.Host
@@ -32,19 +32,8 @@ func installKernels() {
 
 // cpuBackend opens the library that ggml has chosen for this processor.
 func cpuBackend() (kernels.Host, error) {
-	var dl struct {
-		Address func(address uintptr, info *[4]uintptr) int32 `c:"dladdr"`
-		Open    func(path uintptr, mode int32) uintptr        `c:"dlopen"`
-	}
-	if err := bind(purego.RTLD_DEFAULT, &dl); err != nil {
-		return kernels.Host{}, err
-	}
-	var info [4]uintptr // starts with the path
-	var handle uintptr
-	if dl.Address(api.Extension(library.cpu, "ggml_threadpool_new"), &info) != 0 {
-		handle = dl.Open(info[0], purego.RTLD_NOW|purego.RTLD_LOCAL)
-	}
-	if handle == 0 {
+	backend, err := dynlib.Containing(api.Extension(library.cpu, "ggml_threadpool_new"))
+	if err != nil {
 		return kernels.Host{}, errors.New("its CPU backend is not a shared library")
 	}
 	// Loads get the list of buffer types as it is when it is first asked for, so the kernels'
@@ -53,10 +42,7 @@ func cpuBackend() (kernels.Host, error) {
 	if bindCPU(&extraTypes, "ggml_backend_dev_get_extra_bufts") {
 		extraTypes(api.DeviceByName("CPU"))
 	}
-	return kernels.Host{BufferFunctions: bufferFunctions, Recurrent: true, Symbol: func(name string) uintptr {
-		address, _ := purego.Dlsym(handle, name)
-		return address
-	}}, nil
+	return kernels.Host{BufferFunctions: bufferFunctions, Recurrent: true, Symbol: backend.Symbol}, nil
 }
 
 // kernelWarnings reports missing kernels, unless GPUs compute all layers.

@@ -135,7 +135,7 @@ func (m *model) KeepFullAttention(src, dst engine.SeqID, n int) error {
 
 // declareWithState declares the rows of dst with the recurrent state of src, which may be dst.
 func (m *model) declareWithState(src, dst engine.SeqID, next int) error {
-	return withSparse(m.info.StateBytes, func(state []byte) error {
+	return withSparse(m.info.StateBytes, nil, func(state []byte) error {
 		if err := m.ExportState(src, state); err != nil {
 			return err
 		}
@@ -180,7 +180,7 @@ func (m *model) ImportState(seq engine.SeqID, tokens int, state []byte) error {
 
 // withRawState lends f a sequence in llama.cpp's own format.
 func (m *model) withRawState(seq engine.SeqID, flags uint32, f func([]byte) error) error {
-	return withSparse(api.StateSize(m.ctx, seq, flags), func(raw []byte) error {
+	return withSparse(api.StateSize(m.ctx, seq, flags), nil, func(raw []byte) error {
 		if api.GetState(m.ctx, raw, len(raw), seq, flags) != len(raw) {
 			return errors.New("llama.cpp could not save the sequence")
 		}

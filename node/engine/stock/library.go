@@ -7,14 +7,13 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"reflect"
-	"runtime"
 	"strings"
 	"sync"
 
 	"github.com/ebitengine/purego"
 
+	"tandem/internal/platform/dynlib"
 	"tandem/node/engine"
 	"tandem/node/engine/install"
 	"tandem/node/engine/internal/compute"
@@ -28,7 +27,7 @@ var library struct {
 	once   sync.Once
 	err    error
 	dir    string
-	handle uintptr
+	handle dynlib.Library
 	cpu    uintptr // the registry of the CPU backend
 }
 
@@ -49,9 +48,11 @@ func Open(libDir, backendDir string) (engine.Driver, error) {
 }
 
 func openLlama(backendDir string) (err error) {
-	// ELF resolves a library's calls in the program first; Mach-O does not.
-	if _, err := purego.Dlsym(purego.RTLD_DEFAULT, "ggml_init"); err == nil && runtime.GOOS != "darwin" {
+	if dynlib.Interposes("ggml_init") {
 		return errors.New("this binary exports its embedded llama.cpp, which would replace the engine's functions; link it without -rdynamic, with binutils 2.35 or later")
+	}
+	if err := dynlib.SearchIn(backendDir); err != nil {
+		return err
 	}
 	if library.handle, err = openLibrary("llama"); err != nil {
 		return err
@@ -76,6 +77,11 @@ func openLlama(backendDir string) (err error) {
 	api.LogSet(C.st_on_log, verbose)
 	api.LoadBackends(backendDir)
 	if library.cpu = api.Registry("CPU"); library.cpu == 0 {
+		if plugin := dynlib.Find(backendDir, "ggml-cpu*"); plugin != "" {
+			if err := dynlib.Diagnose(plugin); err != nil {
+				return err
+			}
+		}
 		return fmt.Errorf("%s has no CPU backend that loads on this machine; run `tandem engine install`", backendDir)
 	}
 	api.BackendInit()
@@ -92,17 +98,12 @@ func checkVersion(found string) error {
 	return nil
 }
 
-func openLibrary(name string) (uintptr, error) {
-	entries, err := os.ReadDir(library.dir)
-	if err != nil {
-		return 0, err
+func openLibrary(name string) (dynlib.Library, error) {
+	path := dynlib.Find(library.dir, name)
+	if path == "" {
+		return nil, fmt.Errorf("there is no shared library %s; run `tandem engine install`", dynlib.FileName(name))
 	}
-	for _, e := range entries {
-		if suffix, ok := strings.CutPrefix(e.Name(), "lib"+name+"."); ok && (strings.HasPrefix(suffix, "so") || strings.HasSuffix(suffix, "dylib")) {
-			return purego.Dlopen(filepath.Join(library.dir, e.Name()), purego.RTLD_NOW|purego.RTLD_LOCAL)
-		}
-	}
-	return 0, fmt.Errorf("there is no shared library lib%s; run `tandem engine install`", name)
+	return dynlib.Open(path)
 }
 
 // bindLibrary binds a table to another library of the engine, such as "mtmd".
@@ -115,11 +116,15 @@ func bindLibrary(name string, table any) error {
 }
 
 // bind sets each field of a struct, a function or an address, to the symbol that its tag c names.
-func bind(handle uintptr, table any) error {
+// The tag msvc is the name of a C++ function in a build with Microsoft's ABI.
+func bind(handle dynlib.Library, table any) error {
 	for field, value := range reflect.ValueOf(table).Elem().Fields() {
 		name := field.Tag.Get("c")
-		address, err := purego.Dlsym(handle, name)
-		if err != nil {
+		address := handle.Symbol(name)
+		if other, ok := field.Tag.Lookup("msvc"); ok && address == 0 {
+			address = handle.Symbol(other)
+		}
+		if address == 0 {
 			return fmt.Errorf("the function %s of llama.cpp %s is missing; run `tandem engine install`", name, Version)
 		}
 		target := reflect.NewAt(field.Type, value.Addr().UnsafePointer()) // settable even if unexported
@@ -133,10 +138,7 @@ func bind(handle uintptr, table any) error {
 }
 
 // symbol is the address of a function of libllama or ggml; 0 if there is none.
-func symbol(name string) uintptr {
-	address, _ := purego.Dlsym(library.handle, name)
-	return address
-}
+func symbol(name string) uintptr { return library.handle.Symbol(name) }
 
 // bindCPU binds an optional function of the CPU backend.
 func bindCPU(function any, name string) bool {

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"slices"
 
+	"tandem/internal/platform/dynlib"
 	"tandem/node/engine"
 	"tandem/node/engine/draft"
 	"tandem/node/engine/internal/loading"
@@ -21,8 +22,8 @@ const contextMTP = 1 // LLAMA_CONTEXT_TYPE_MTP
 // mtpAPI is what multi-token prediction needs beyond api. An engine that lacks a part of it
 // still serves. The functions with C++ names are in no installed header.
 type mtpAPI struct {
-	KeepHidden func(ctx uintptr, on, outputsOnly bool) `c:"_Z26llama_set_embeddings_nextnP13llama_contextbb"`
-	Hidden     func(ctx uintptr, entry int32) *float32 `c:"_Z30llama_get_embeddings_nextn_ithP13llama_contexti"`
+	KeepHidden func(ctx uintptr, on, outputsOnly bool) `c:"_Z26llama_set_embeddings_nextnP13llama_contextbb" msvc:"?llama_set_embeddings_nextn@@YAXPEAUllama_context@@_N1@Z"`
+	Hidden     func(ctx uintptr, entry int32) *float32 `c:"_Z30llama_get_embeddings_nextn_ithP13llama_contexti" msvc:"?llama_get_embeddings_nextn_ith@@YAPEAMPEAUllama_context@@H@Z"`
 
 	Layers    func(model uintptr) int32 `c:"llama_model_n_layer_nextn"`
 	NewBatch  func(ctx uintptr) uintptr `c:"llama_batch_ext_init"`
@@ -54,7 +55,7 @@ func (m *model) openHead() error {
 	return nil
 }
 
-func (m *model) loadHead(libllama uintptr) error {
+func (m *model) loadHead(libllama dynlib.Library) error {
 	h := &head{width: int(api.OutputWidth(m.weights)), kept: layout.MTPWindow, history: make([]history, m.info.Sequences)}
 	if err := bind(libllama, &h.api); err != nil {
 		return err

@@ -10,8 +10,7 @@ import (
 	"testing"
 	"unsafe"
 
-	"github.com/ebitengine/purego"
-
+	"tandem/internal/platform/dynlib"
 	"tandem/node/engine"
 	"tandem/node/internal/layout"
 	"tandem/node/models/gguf"
@@ -251,7 +250,7 @@ func TestMTPIsOffWithAReason(t *testing.T) {
 	}
 	empty := filepath.Join(t.TempDir(), "libllama.so")
 	must(t, exec.CommandContext(t.Context(), "cc", "-shared", "-o", empty, "-x", "c", "-").Run())
-	handle, err := purego.Dlopen(empty, purego.RTLD_NOW|purego.RTLD_LOCAL)
+	handle, err := dynlib.Open(empty)
 	must(t, err)
 	o.MTP = ""
 	wantError(t, loadOptions(t, o).loadHead(handle), "llama_set_embeddings_nextn", "tandem engine install")

@@ -2,7 +2,6 @@
 
 #include <stdio.h>
 #include <string.h>
-#include <sys/mman.h>
 
 // In callbacks.go.
 bool stockProgress(uintptr_t handle, float progress);
@@ -83,16 +82,3 @@ void st_discard_writes(uintptr_t buffer) {
     enum { set_tensor = 4 };
     ((uintptr_t *) buffer)[set_tensor] = (uintptr_t) discard;
 }
-
-void * st_map(size_t size) {
-    void * p = mmap(NULL, size, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANON | MAP_NORESERVE, -1, 0);
-    if (p == MAP_FAILED) {
-        return NULL;
-    }
-#ifdef MADV_NOHUGEPAGE
-    madvise(p, size, MADV_NOHUGEPAGE);
-#endif
-    return p;
-}
-
-void st_unmap(void * p, size_t size) { munmap(p, size); }

@@ -38,8 +38,4 @@ uintptr_t st_graph_observer(void);
 // st_discard_writes makes a ggml buffer ignore ggml_backend_tensor_set.
 void st_discard_writes(uintptr_t buffer);
 
-// st_map returns zeroed memory of which only the touched pages are allocated, or NULL.
-void * st_map(size_t size);
-void st_unmap(void * p, size_t size);
-
 #endif

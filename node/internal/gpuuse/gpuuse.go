@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"tandem/internal/platform/dynlib"
 	"tandem/internal/units"
 )
 
@@ -42,7 +43,7 @@ type Monitor struct {
 // Open returns a Monitor, or why no GPU can be watched.
 func Open() (*Monitor, error) {
 	m := &Monitor{root: os.DirFS("/")}
-	nvidia, err := openNVML(nvmlLibrary)
+	nvidia, err := openNVML(dynlib.NVML)
 	if err == nil {
 		m.sources = append(m.sources, nvidia)
 	}

@@ -7,10 +7,12 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"tandem/internal/platform/dynlib"
 )
 
 func TestNVML(t *testing.T) {
-	library, state := filepath.Join(t.TempDir(), nvmlLibrary), filepath.Join(t.TempDir(), "processes")
+	library, state := filepath.Join(t.TempDir(), dynlib.NVML), filepath.Join(t.TempDir(), "processes")
 	if out, err := exec.Command("cc", "-shared", "-fPIC", "-o", library, "testdata/nvml_standin.c").CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}

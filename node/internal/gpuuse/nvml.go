@@ -6,10 +6,9 @@ import (
 	"slices"
 
 	"github.com/ebitengine/purego"
-)
 
-// nvmlLibrary comes with NVIDIA's driver. Unlike CUDA, it takes no memory on a GPU.
-const nvmlLibrary = "libnvidia-ml.so.1"
+	"tandem/internal/platform/dynlib"
+)
 
 // nvmlEntries is the size of the buffers for NVML's lists.
 const nvmlEntries = 1024
@@ -43,8 +42,9 @@ type nvml struct {
 	samples    [nvmlEntries]nvmlProcessSample
 }
 
+// openNVML loads a library of NVIDIA's driver that, unlike CUDA, takes no memory on a GPU.
 func openNVML(library string) (source, error) {
-	lib, err := purego.Dlopen(library, purego.RTLD_NOW|purego.RTLD_LOCAL)
+	lib, err := dynlib.Open(library)
 	if err != nil {
 		return nil, err
 	}
@@ -56,9 +56,9 @@ func openNVML(library string) (source, error) {
 		// The first versions have the same struct in all drivers.
 		"nvmlDeviceGetComputeRunningProcesses": &n.compute, "nvmlDeviceGetGraphicsRunningProcesses": &n.graphics,
 	} {
-		symbol, err := purego.Dlsym(lib, name)
-		if err != nil {
-			return nil, err
+		symbol := lib.Symbol(name)
+		if symbol == 0 {
+			return nil, fmt.Errorf("%s has no function %s", library, name)
 		}
 		purego.RegisterFunc(fn, symbol)
 	}
