@@ -35,6 +35,7 @@ export WINEPREFIX
 trap 'server --kill || true; server --wait; rm -rf "$WINEPREFIX"' EXIT
 trap 'exit 143' TERM INT
 cp -al "$store/prefix/." "$WINEPREFIX"
+cp --remove-destination "$store"/prefix/*.reg "$WINEPREFIX" # Wine writes a registry file with several links in place
 # Wine's own processes start here, or they would keep the output of the first program open.
 server --persistent
 boot
