@@ -16,7 +16,7 @@ const (
 	causeLines = 4
 
 	killedForMemory   = "the kernel killed the worker for lack of memory"
-	killedFromOutside = "the worker received SIGKILL"
+	killedFromOutside = "the worker was killed by another program"
 )
 
 var (

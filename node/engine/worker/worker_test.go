@@ -10,10 +10,10 @@ import (
 	"reflect"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
+	"tandem/internal/platform"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
 )
@@ -57,11 +57,13 @@ func (fakeDriver) Load(_ context.Context, o engine.LoadOptions) (engine.Backend,
 		case "CommandBufferCallbackErrorOutOfMemory":
 			return &engine.CrashError{Detail: o.Path}
 		case "frozen":
-			syscall.Kill(os.Getpid(), syscall.SIGSTOP)
+			freeze()
 		case "did not return":
+		case killedFromOutside:
+			platform.KillSelf()
 		default:
 			fmt.Fprintln(os.Stderr, o.Path)
-			syscall.Kill(os.Getpid(), syscall.SIGABRT)
+			abort()
 		}
 		select {}
 	}})
@@ -206,7 +208,7 @@ func TestBulkData(t *testing.T) {
 
 func TestFaults(t *testing.T) {
 	for detail, kind := range map[string]string{"GGML_ASSERT(n > 0) failed": engine.CrashFault, "CUDA error: out of memory": engine.CrashMemory,
-		"CommandBufferCallbackErrorOutOfMemory": engine.CrashMemory, "frozen": engine.CrashHang, "did not return": engine.CrashHang} {
+		"CommandBufferCallbackErrorOutOfMemory": engine.CrashMemory, killedFromOutside: engine.CrashKilled, "frozen": engine.CrashHang, "did not return": engine.CrashHang} {
 		t.Run(detail, func(t *testing.T) {
 			t.Parallel()
 			b, reports := load(t, detail), 0

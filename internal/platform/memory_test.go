@@ -1,0 +1,52 @@
+package platform
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"runtime"
+	"testing"
+)
+
+func TestUsedMemoryCountsAsPrivate(t *testing.T) {
+	const size = 64 << 20
+	memory, err := Allocate(size)
+	must(t, err)
+	for i := 0; i < size; i += 4096 {
+		memory[i]++
+	}
+	resident, private := ProcessMemory(os.Getpid())
+	available, err := AvailableMemory()
+	if private < size || resident < private || available <= 0 {
+		t.Errorf("%d bytes resident, %d private, %d available: %v", resident, private, available, err)
+	}
+	must(t, Free(memory))
+}
+
+func TestMappingOutlivesItsFile(t *testing.T) {
+	name := filepath.Join(t.TempDir(), "weights")
+	must(t, os.WriteFile(name, []byte("abcdef"), 0o600))
+	f, err := Open(name)
+	must(t, err)
+	data, err := Map(f, 4, false)
+	if must(t, errors.Join(err, f.Close())); string(data) != "abcd" {
+		t.Errorf("mapped %q", data)
+	}
+	must(t, Unmap(data))
+}
+
+func TestSpace(t *testing.T) {
+	dir := t.TempDir()
+	if free, size, err := Space(dir); err != nil || free <= 0 || free > size {
+		t.Errorf("%d of %d bytes free: %v", free, size, err)
+	}
+	if _, _, err := Space(filepath.Join(dir, "missing")); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("a missing directory: %v", err)
+	}
+}
+
+func TestPerformanceCores(t *testing.T) {
+	if n := PerformanceCores(); n < 1 || n > runtime.NumCPU() {
+		t.Errorf("%d cores of %d CPUs", n, runtime.NumCPU())
+	}
+}
