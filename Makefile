@@ -201,7 +201,7 @@ soak: build ## ten minutes of clients that cancel, stall and send rubbish
 backends: ## build ggml's Vulkan backend into bin/backends (BACKENDS="vulkan cuda" for both)
 	tools/release/backends.sh $(or $(BACKENDS),vulkan)
 
-release: ## archives and Debian packages in build/release, with licences and bill of materials (RELEASE="x86-64-v3 arm64")
+release: ## archives and Debian packages in build/release, with licences and bill of materials (RELEASE="x86-64-v3 arm64 windows")
 	tools/release/release.sh $(RELEASE)
 
 image: ## the container image tandem (TARGET=cpu, vulkan, cuda)

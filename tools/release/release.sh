@@ -3,13 +3,14 @@
 # of materials and licences, shell completion, manual, dashboard and alerts; the same as a
 # Debian package; and SHA256SUMS.
 #
-#   release.sh [--out DIR] [PROCESSOR...]     x86-64-v3 (default), x86-64-v2, x86-64-v4, arm64
+#   release.sh [--out DIR] [PROCESSOR...]     x86-64-v3 (default), x86-64-v2, x86-64-v4, arm64, windows
 #
 # x86-64-v3 is any PC since about 2015 (AVX2). On one that is older the program refuses
 # to start: x86-64-v2 is for that, several times slower. arm64 means
 # ARMv8.2 with dot products and half precision: Raspberry Pi 5, Apple and Ampere, not the
 # Pi 4. It is built here if this is arm64, or with aarch64-linux-gnu-g++ (Debian:
-# g++-aarch64-linux-gnu). The same commit gives the same bytes with the same compilers.
+# g++-aarch64-linux-gnu). windows is a zip for x86-64-v3, built with mingw-w64 (Debian:
+# g++-mingw-w64-x86-64-posix and zip). The same commit gives the same bytes with the same compilers.
 set -euo pipefail
 root=$(cd "$(dirname "$0")/../.." && pwd)
 cd "$root"
@@ -18,8 +19,8 @@ processors=()
 while [ $# -gt 0 ]; do
   case $1 in
     --out) out=$(realpath -m "$2"); shift 2 ;;
-    x86-64-v[234] | arm64) processors+=("$1"); shift ;;
-    *) echo "$1: allowed: --out DIR, x86-64-v2, x86-64-v3, x86-64-v4, arm64" >&2; exit 2 ;;
+    x86-64-v[234] | arm64 | windows) processors+=("$1"); shift ;;
+    *) echo "$1: allowed: --out DIR, x86-64-v2, x86-64-v3, x86-64-v4, arm64, windows" >&2; exit 2 ;;
   esac
 done
 [ ${#processors[@]} -gt 0 ] || processors=(x86-64-v3)
@@ -27,45 +28,48 @@ done
 VERSION=$(tools/version.sh)
 SOURCE_DATE_EPOCH=$(git log -1 --format=%ct)
 export VERSION SOURCE_DATE_EPOCH
-export GOFLAGS=-buildvcs=false CGO_ENABLED=1 GOOS=linux
 mkdir -p "$out"
+. tools/release/target.sh
 
-build() { # PROCESSOR FOLDER
-  local march=$1
-  export GOARCH=amd64 CC=gcc CXX=g++
-  if [ "$1" = arm64 ]; then
-    march=armv8.2-a+dotprod+fp16 GOARCH=arm64
-    if [ "$(uname -m)" != aarch64 ]; then
-      CC=aarch64-linux-gnu-gcc CXX=aarch64-linux-gnu-g++
-      command -v $CXX >/dev/null || { echo "arm64: $CXX is not installed (Debian: g++-aarch64-linux-gnu)" >&2; exit 1; }
-    fi
-  fi
-  export CGO_CFLAGS="-O3 -march=$march -U__AMX_INT8__ -Wno-stringop-overflow"
-  export CGO_CXXFLAGS=$CGO_CFLAGS
-  # RDMA is compiled in where the headers of libfabric are; the library is opened at run
-  # time, if at all.
-  local tags=
-  [ ! -e /usr/include/rdma/fabric.h ] || tags=fabric
-  go build -trimpath -tags "$tags" -ldflags "-s -w -X tandem/node.Version=$VERSION" -o "$2/tandem" .
-}
+# RDMA is compiled in where the headers of libfabric are; the library is opened at run
+# time, if at all.
+tags=
+[ ! -e /usr/include/rdma/fabric.h ] || tags=fabric
+
+# zip_folder NAME replaces a folder of $out with its archive. The runtime of mingw-w64 is
+# linked into the program, so its licences go with it.
+zip_folder() (
+  cd "$out"
+  cp /usr/share/doc/mingw-w64-common/copyright "$1/MINGW-W64-LICENSES.txt"
+  find "$1" -exec touch -d "@$SOURCE_DATE_EPOCH" {} +
+  rm -f "$1.zip"
+  find "$1" -type f | LC_ALL=C sort | TZ=UTC zip -q -9 -X "$1.zip" -@
+  rm -rf "$1"
+)
 
 for processor in "${processors[@]}"; do
-  name=tandem-$VERSION-linux-$processor
+  use_target "$processor"
+  name=tandem-$VERSION-$TARGET_NAME
   folder=$out/$name
   rm -rf "$folder"
-  mkdir -p "$folder/completion"
+  mkdir -p "$folder"
+  program=$folder/tandem$(go env GOEXE)
   echo "== $name"
-  build "$processor" "$folder"
-  env -u GOOS -u GOARCH -u CC -u CXX python3 tools/release/sbom.py "$folder/tandem" "$folder"
-  if "$folder/tandem" version >/dev/null 2>&1; then
+  go build -tags "$tags" -ldflags "-s -w -X tandem/node.Version=$VERSION" -o "$program" .
+  env -u GOOS -u GOARCH -u CC -u CXX python3 tools/release/sbom.py "$program" "$folder"
+  cp -r README.md CHANGELOG.md ARCHITECTURE.md HACKING.md docs ship "$folder"
+  if [ "$GOOS" = windows ]; then
+    zip_folder "$name"
+    continue
+  fi
+  if "$program" version >/dev/null 2>&1; then
+    mkdir "$folder/completion"
     for shell in bash zsh fish; do
-      "$folder/tandem" completion $shell >"$folder/completion/tandem.$shell"
+      "$program" completion $shell >"$folder/completion/tandem.$shell"
     done
   else
     echo "this machine cannot run it: no files for completion; \`tandem completion SHELL\` prints them there"
-    rmdir "$folder/completion"
   fi
-  cp -r README.md CHANGELOG.md ARCHITECTURE.md HACKING.md docs ship "$folder"
   if command -v dpkg-deb >/dev/null; then
     tools/release/deb.sh "$folder" "$GOARCH" "$out/$name.deb"
   else
@@ -74,4 +78,4 @@ for processor in "${processors[@]}"; do
   tar --sort=name --mtime="@$SOURCE_DATE_EPOCH" --owner=0 --group=0 --numeric-owner -C "$out" -cf - "$name" | gzip -9n >"$out/$name.tar.gz"
   rm -rf "$folder"
 done
-(cd "$out" && sha256sum tandem-"$VERSION"-linux-* | tee SHA256SUMS)
+(cd "$out" && sha256sum tandem-"$VERSION"-*-*.* | tee SHA256SUMS)

@@ -1,6 +1,6 @@
 # Sourced by the scripts that build for other machines, so that they share compiled packages.
 
-# use_target TARGET exports the compilers and flags of a target of release.sh.
+# use_target TARGET exports the compilers and flags of a target of release.sh, and sets TARGET_NAME.
 use_target() {
   local march=$1 extra= package=g++
   export GOOS=linux GOARCH=amd64 CC=gcc CXX=g++ CGO_ENABLED=1 GOFLAGS='-buildvcs=false -trimpath'
@@ -16,6 +16,7 @@ use_target() {
       extra=' -Wa,-muse-unaligned-vector-move'
       ;;
   esac
+  TARGET_NAME=$GOOS-${1/windows/$march}
   command -v $CXX >/dev/null || { echo "$1: $CXX is not installed (Debian: $package)" >&2; return 1; }
   export CGO_CFLAGS="-O3 -march=$march -U__AMX_INT8__ -Wno-stringop-overflow$extra"
   export CGO_CXXFLAGS=$CGO_CFLAGS
