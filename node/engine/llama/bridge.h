@@ -29,7 +29,8 @@ void td_init(void);
 uintptr_t td_ggml_function(const char * name);
 uintptr_t td_ggml_hook(void);
 void td_set_log_level(int32_t min_level);
-void td_load_backends(const char * dir);
+// log_set, unless 0, is the ggml_log_set of the backends' own copy of ggml.
+void td_load_backends(const char * dir, uintptr_t log_set);
 bool td_uses_avx2(void);
 
 typedef struct {

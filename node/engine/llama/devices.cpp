@@ -1,7 +1,3 @@
-#if !defined(_WIN32)
-#include <dlfcn.h>
-#endif
-
 #include <algorithm>
 #include <cstring>
 #include <mutex>
@@ -10,30 +6,6 @@
 #include "memory_abi.h"
 
 namespace {
-
-// quieten hands the log of a backend folder's own copy of ggml to ours: shared
-// backends do not see the copy that is linked into this program.
-void quieten(const std::string & dir) {
-#if defined(_WIN32)
-    (void) dir;
-#else
-#if defined(__APPLE__)
-    const char * name = "/libggml-base.dylib";
-#else
-    const char * name = "/libggml-base.so";
-#endif
-    void * base = dlopen((dir + name).c_str(), RTLD_NOW | RTLD_LOCAL);
-    if (!base) {
-        return;
-    }
-    void * f = dlsym(base, "ggml_log_set");
-    if (f) {
-        void (*set)(ggml_log_callback, void *);
-        std::memcpy(&set, &f, sizeof set);
-        set(on_log, nullptr);
-    }
-#endif
-}
 
 bool from_library(const ggml_backend_dev_props & p, const char * name) { return p.library && std::strcmp(p.library, name) == 0; }
 
@@ -59,8 +31,10 @@ bool unified_memory(const ggml_backend_dev_props & p) {
 
 } // namespace
 
-extern "C" void td_load_backends(const char * dir) {
-    quieten(dir);
+extern "C" void td_load_backends(const char * dir, uintptr_t log_set) {
+    if (log_set) {
+        reinterpret_cast<void (*)(ggml_log_callback, void *)>(log_set)(on_log, nullptr);
+    }
     ggml_backend_load_all_from_path(dir);
 }
 

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"unsafe"
 
+	"tandem/internal/platform/dynlib"
 	"tandem/node/engine"
 )
 
@@ -25,8 +26,22 @@ func LoadBackends(dir string) {
 		setLogLevel()
 		d := C.CString(dir)
 		defer C.free(unsafe.Pointer(d))
-		C.td_load_backends(d)
+		C.td_load_backends(d, C.uintptr_t(backendLogSetter(dir)))
 	})
+}
+
+// backendLogSetter finds ggml_log_set in a backend folder's own copy of ggml: shared backends
+// do not see the copy that is linked into this program. It is 0 if there is none.
+func backendLogSetter(dir string) uintptr {
+	file := dynlib.Find(dir, "ggml-base")
+	if file == "" {
+		return 0
+	}
+	base, err := dynlib.Open(file)
+	if err != nil {
+		return 0
+	}
+	return base.Symbol("ggml_log_set")
 }
 
 // UsesAVX2 reports whether the CPU kernels were compiled with AVX2.

@@ -16,10 +16,13 @@ std::atomic<int> min_level{GGML_LOG_LEVEL_WARN};
 
 // Depth of nested captures on this thread, and what they have collected.
 thread_local int captures = 0;
-thread_local std::string captured, warnings;
+// No std::string: mingw-w64 frees a thread's variables before it runs their destructors (GCC bug 83562).
+thread_local char captured[captured_bytes_max], warnings[captured_bytes_max];
 thread_local log_capture::what capturing = log_capture::only_text;
 // Level of the line that a CONT message continues.
 thread_local int last_level = GGML_LOG_LEVEL_INFO;
+
+void append(char (&to)[captured_bytes_max], const char * text) { std::strncat(to, text, sizeof to - 1 - std::strlen(to)); }
 
 // on_abort is called by a failed assertion, whose next step would be abort().
 // While a capture is open on this thread the failure is an exception instead.
@@ -37,13 +40,11 @@ void on_abort(const char * message) {
 void on_log(ggml_log_level level, const char * text, void *) {
     int l = level == GGML_LOG_LEVEL_CONT ? last_level : int(level);
     last_level = l;
-    if (captures > 0 && l == GGML_LOG_LEVEL_WARN && warnings.size() < captured_bytes_max) {
-        warnings += text;
+    if (captures > 0 && l == GGML_LOG_LEVEL_WARN) {
+        append(warnings, text);
     }
     if (captures > 0 && l == GGML_LOG_LEVEL_ERROR) {
-        if (captured.size() < captured_bytes_max) {
-            captured += text;
-        }
+        append(captured, text);
         l = GGML_LOG_LEVEL_DEBUG; // it comes back as the error of the call
     }
     if (l >= min_level.load(std::memory_order_relaxed)) {
@@ -54,8 +55,7 @@ void on_log(ggml_log_level level, const char * text, void *) {
 log_capture::log_capture(what w) : before_(capturing) {
     capturing = w;
     if (captures++ == 0) {
-        captured.clear();
-        warnings.clear();
+        captured[0] = warnings[0] = 0;
     }
 }
 
@@ -65,10 +65,10 @@ log_capture::~log_capture() {
 }
 
 std::string log_capture::text(const char * fallback) const {
-    return captured.empty() ? std::string(fallback) : captured;
+    return captured[0] ? captured : fallback;
 }
 
-bool log_capture::warned(const char * part) const { return warnings.find(part) != std::string::npos; }
+bool log_capture::warned(const char * part) const { return std::strstr(warnings, part) != nullptr; }
 
 void set_error(td_error * err, const std::string & text) {
     size_t n = text.size() < sizeof err->text - 1 ? text.size() : sizeof err->text - 1;
