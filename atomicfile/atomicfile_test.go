@@ -5,10 +5,13 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
+
+	"tandem/internal/platform"
 )
 
 func must(t *testing.T, err error) {
@@ -24,7 +27,11 @@ func wantFile(t *testing.T, path, content string, perm fs.FileMode) {
 	must(t, err)
 	info, err := os.Stat(path)
 	must(t, err)
-	if string(got) != content || info.Mode().Perm() != perm {
+	wrongMode := info.Mode().Perm() != perm
+	if runtime.GOOS == "windows" { // where every new file stays private
+		wrongMode = !platform.IsPrivate(path, info)
+	}
+	if string(got) != content || wrongMode {
 		t.Errorf("got %q with mode %o, want %q with mode %o", got, info.Mode().Perm(), content, perm)
 	}
 }
@@ -39,7 +46,7 @@ func wantNames(t *testing.T, dir string, want ...string) {
 }
 
 func TestWriteReplacesContentAndMode(t *testing.T) {
-	for _, name := range []string{"state", "a*b", strings.Repeat("n", 255)} {
+	for _, name := range []string{"state", "a[b", strings.Repeat("n", 255)} {
 		dir := t.TempDir()
 		path := filepath.Join(dir, name)
 		must(t, Write(path, []byte("public"), 0o644))
@@ -80,7 +87,7 @@ func TestConcurrentWritersNeverMix(t *testing.T) {
 			if err := Write(path, bytes.Repeat([]byte{i}, size), 0o600); err != nil {
 				t.Error(err)
 			}
-			if got, err := os.ReadFile(path); err != nil || len(got) != size || bytes.Count(got, got[:1]) != size {
+			if got, err := platform.ReadFile(path); err != nil || len(got) != size || bytes.Count(got, got[:1]) != size {
 				t.Errorf("read %d mixed or partial bytes, error %v", len(got), err)
 			}
 		})

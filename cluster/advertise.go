@@ -27,8 +27,10 @@ const (
 )
 
 var (
-	insidePrefixes = []string{"docker", "br-", "veth", "virbr", "vnet", "cni", "flannel", "cali", "podman", "lxcbr", "lxdbr", "vmnet", "vboxnet", "kube", "ifb", "dummy", "tap", "fwbr", "fwpr", "fwln"}
-	tunnelPrefixes = []string{"tun", "tailscale", "wg", "zt", "utun", "ppp", "nebula", "ipsec", "gre", "sit"}
+	insidePrefixes = []string{"docker", "br-", "veth", "virbr", "vnet", "cni", "flannel", "cali", "podman", "lxcbr", "lxdbr", "vmnet", "vboxnet", "kube", "ifb", "dummy", "tap", "fwbr", "fwpr", "fwln",
+		"bridge10", "vEthernet (WSL", "vEthernet (Default Switch", "vEthernet (nat", "VirtualBox", "VMware"}
+	tunnelPrefixes = []string{"tun", "tailscale", "wg", "zt", "utun", "ppp", "nebula", "ipsec", "gre", "sit",
+		"Tailscale", "ZeroTier", "OpenVPN", "NordLynx", "ProtonVPN", "Mullvad", "CloudflareWARP"}
 )
 
 func (i iface) rank() int {

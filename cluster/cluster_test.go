@@ -17,6 +17,7 @@ import (
 
 	"tandem/cluster/identity"
 	"tandem/cluster/member"
+	"tandem/internal/platform"
 )
 
 const (
@@ -413,7 +414,7 @@ func TestNobodyToJoinYet(t *testing.T) {
 	at := free.Addr().String()
 	free.kill()
 	n2 := run(t, 2, func(c *Config) { c.Join = []string{at} })
-	t.Log(n2.says("waiting to join "+at, "connection refused"))
+	t.Log(n2.says("waiting to join "+at, platform.ErrRefused.Error()))
 	n1 := run(t, 1, bound(at))
 	all(t, 2, n1, n2)
 	until(t, "n2 says no more that it waits", func() bool { return len(n2.Problems()) == 0 })

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/mdns"
+
+	"tandem/internal/platform"
 )
 
 // Limits of discovery by mDNS.
@@ -24,6 +26,20 @@ const (
 type announcer struct{ server *mdns.Server }
 
 func (a *announcer) close() { _ = a.server.Shutdown() }
+
+// multicastInterface is the card with this node's address; nil leaves the choice to the system.
+func (c *Cluster) multicastInterface() *net.Interface {
+	if platform.MulticastFollowsRoutes {
+		return nil
+	}
+	for _, i := range interfaces() {
+		if i.holds(c.transport.known().Addr()) && i.rank() == rankLAN {
+			card, _ := net.InterfaceByName(i.Name) // nil if it has just gone
+			return card
+		}
+	}
+	return nil
+}
 
 // announce lets others find this node. Who looks for others by mDNS is told why it cannot.
 func (c *Cluster) announce() *announcer {
@@ -40,7 +56,7 @@ func (c *Cluster) announce() *announcer {
 		[]net.IP{known.Addr().AsSlice()}, []string{"key=" + c.cfg.Identity.ClusterKeyID()})
 	if err == nil {
 		var server *mdns.Server
-		if server, err = mdns.NewServer(&mdns.Config{Zone: zone, Logger: log.New(io.Discard, "", 0)}); err == nil {
+		if server, err = mdns.NewServer(&mdns.Config{Zone: zone, Iface: c.multicastInterface(), Logger: log.New(io.Discard, "", 0)}); err == nil {
 			return &announcer{server}
 		}
 	}
@@ -57,7 +73,7 @@ func (c *Cluster) discover(ctx context.Context) (ours, others []string) {
 		return nil, nil // nobody that is found could reach this node
 	}
 	entries := make(chan *mdns.ServiceEntry, foundMax)
-	ask := mdns.QueryParam{Service: mdnsService, Domain: "local", Timeout: mdnsWithin, Entries: entries, Logger: log.New(io.Discard, "", 0)}
+	ask := mdns.QueryParam{Service: mdnsService, Domain: "local", Timeout: mdnsWithin, Entries: entries, Interface: c.multicastInterface(), Logger: log.New(io.Discard, "", 0)}
 	err := mdns.QueryContext(ctx, &ask)
 	if err != nil { // at once: this machine has not both families, most often no IPv6
 		ask.DisableIPv6 = true

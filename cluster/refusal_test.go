@@ -15,6 +15,7 @@ import (
 	"log/slog"
 
 	"tandem/cluster/member"
+	"tandem/internal/platform"
 )
 
 func advertising(a string) options { return func(c *Config) { c.Advertise = a } }
@@ -56,8 +57,8 @@ func TestRefusalsAreToldOnBothSides(t *testing.T) {
 			[]string{"n1", "refused this node", "another cluster with the same secret (aaaa, here bbbb)", "delete raft/"},
 		}, {
 			"an advertised address where nothing listens", nil, []options{advertising(closed)},
-			[]string{"refused n2", closed, "connection refused", "--advertise"},
-			[]string{"n1", "refused this node", closed, "connection refused", "--advertise"},
+			[]string{"refused n2", closed, platform.ErrRefused.Error(), "--advertise"},
+			[]string{"n1", "refused this node", closed, platform.ErrRefused.Error(), "--advertise"},
 		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -320,7 +321,7 @@ func TestStartRefusesWhatCannotWork(t *testing.T) {
 		change options
 		says   string
 	}{
-		"port in use":       {bound(taken.Addr().String()), "address already in use"},
+		"port in use":       {bound(taken.Addr().String()), platform.ErrAddressInUse.Error()},
 		"bind zone":         {bound("[fe80::1%lo]:0"), "zone"},
 		"bind brackets":     {bound("[[::1]]:0"), "double brackets"},
 		"advertise nothing": {advertising("0.0.0.0"), "other nodes need a specific address"},
@@ -507,7 +508,7 @@ func TestProbe(t *testing.T) {
 		t.Errorf("UDP is cut: %+v, %v", f, err)
 	}
 	n1.kill()
-	if _, err = ask(); err == nil || err.Error() != "connection refused" {
+	if _, err = ask(); err == nil || err.Error() != platform.ErrRefused.Error() {
 		t.Errorf("nobody is there: %v", err)
 	}
 }

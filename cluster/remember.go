@@ -15,6 +15,7 @@ import (
 
 	"tandem/atomicfile"
 	"tandem/cluster/member"
+	"tandem/internal/platform"
 )
 
 // Limits of the file of addresses.
@@ -51,7 +52,7 @@ func remember(dir string) (*memory, error) {
 		return m, nil
 	}
 	m.path = filepath.Join(dir, memoryFile)
-	f, err := os.Open(m.path)
+	f, err := platform.Open(m.path)
 	if errors.Is(err, os.ErrNotExist) {
 		return m, nil
 	}

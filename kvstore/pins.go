@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"tandem/atomicfile"
+	"tandem/internal/platform"
 	"tandem/kvstore/block"
 )
 
@@ -177,7 +178,7 @@ func (s *Store) writePins() error {
 // readPins reads the file of pins. What is no id is passed over: a damaged file must
 // not keep the node from starting.
 func (s *Store) readPins() error {
-	f, err := os.Open(s.pinsPath())
+	f, err := platform.Open(s.pinsPath())
 	if errors.Is(err, os.ErrNotExist) {
 		return nil
 	}

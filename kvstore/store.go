@@ -193,10 +193,10 @@ func (s *Store) addLocked(tier prefix.Tier, h block.Header) error {
 }
 
 func (s *Store) lockDir() error {
-	if err := os.MkdirAll(s.opts.Dir, 0o700); err != nil {
+	if err := platform.MkdirPrivate(s.opts.Dir); err != nil {
 		return err
 	}
-	f, err := os.OpenFile(filepath.Join(s.opts.Dir, "lock"), os.O_RDWR|os.O_CREATE, 0o600)
+	f, err := platform.OpenFile(filepath.Join(s.opts.Dir, "lock"), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return err
 	}

@@ -147,7 +147,7 @@ func (c *conn) onPong(nonce uint64) {
 		return
 	}
 	delete(c.pings, nonce)
-	rtt := time.Since(p.sent)
+	rtt := max(time.Since(p.sent), time.Microsecond) // 0 means unknown, and the clock of Windows is coarse
 	if c.rtt == 0 {
 		c.rtt = rtt
 	}

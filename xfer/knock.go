@@ -28,7 +28,7 @@ var errNobody = errors.New("nothing listens at that address")
 // knock tells whether TCP is answered at an address, and whether it is refused; neither, if
 // nothing comes back in time.
 func knock(ctx context.Context, addr string) (answered, refused bool) {
-	d := net.Dialer{Timeout: knockLimit}
+	d := net.Dialer{Timeout: knockLimit, Control: platform.FailFast}
 	c, err := d.DialContext(ctx, "tcp", addr)
 	if err == nil {
 		c.Close()

@@ -1,5 +1,3 @@
-//go:build unix
-
 package xfer
 
 import (
@@ -11,7 +9,6 @@ import (
 	"os"
 	"os/exec"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -76,6 +73,9 @@ func startPeer(t *testing.T, kind Transport, listen string) (cmd *exec.Cmd, addr
 	return cmd, addr
 }
 
+// endingSignals gets SIGSTOP where there is one.
+var endingSignals = []os.Signal{os.Kill}
+
 // A peer that is frozen or killed is noticed with the real timings, by streams that wait
 // and by streams that write. TestSilenceDeadline checks how soon.
 func TestFrozenAndKilledPeers(t *testing.T) {
@@ -84,7 +84,7 @@ func TestFrozenAndKilledPeers(t *testing.T) {
 	}
 	t.Parallel()
 	for _, kind := range []Transport{QUIC, TCP} {
-		for _, sig := range []syscall.Signal{syscall.SIGSTOP, syscall.SIGKILL} {
+		for _, sig := range endingSignals {
 			t.Run(fmt.Sprintf("%s/%v", kind, sig), func(t *testing.T) {
 				t.Parallel()
 				cmd, addr := startPeer(t, kind, "127.0.0.1:0")
@@ -118,7 +118,7 @@ func TestFrozenAndKilledPeers(t *testing.T) {
 				if err := <-wrote; !errors.As(err, &lost) {
 					t.Errorf("write: %v", err)
 				}
-				if _, idle := errors.AsType[*quic.IdleTimeoutError](err); idle || sig == syscall.SIGSTOP {
+				if _, idle := errors.AsType[*quic.IdleTimeoutError](err); idle || sig != os.Kill {
 					wantSilence(t, err)
 				}
 			})

@@ -5,9 +5,10 @@ import (
 	"io"
 	"net"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
+
+	"tandem/internal/platform"
 )
 
 // relay stands between nodes, on one UDP and one TCP port of the same number.
@@ -122,7 +123,7 @@ func (r *relay) flow(client *net.UDPAddr) *net.UDPConn {
 		buf := make([]byte, 1<<16)
 		for {
 			n, err := flow.Read(buf)
-			if errors.Is(err, syscall.ECONNREFUSED) { // the link is closed; its last words may wait behind that
+			if errors.Is(err, platform.ErrRefused) { // the link is closed; its last words may wait behind that
 				continue
 			}
 			if err != nil {

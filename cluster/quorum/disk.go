@@ -11,6 +11,8 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 	bolterrors "go.etcd.io/bbolt/errors"
+
+	"tandem/internal/platform"
 )
 
 // errDamaged marks a file that is there and does not hold what it should.
@@ -85,7 +87,7 @@ func (d *disk) open() error {
 			NoFreelistSync: false,
 			OpenFile: func(name string, flag int, mode os.FileMode) (*os.File, error) {
 				var err error
-				file, err = os.OpenFile(name, flag, mode)
+				file, err = platform.OpenFile(name, flag, mode)
 				return file, err
 			},
 		})

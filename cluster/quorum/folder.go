@@ -4,13 +4,13 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
 	"path/filepath"
 
 	"github.com/hashicorp/raft"
 	bolt "go.etcd.io/bbolt"
 
 	"tandem/cluster/member"
+	"tandem/internal/platform"
 )
 
 // errForeign marks a store that is another node's.
@@ -20,7 +20,7 @@ var errForeign = errors.New("it is the store")
 // it had, or a new one. A new one founds a cluster of this node alone, or waits for
 // others if there are any who may have the state.
 func openFolder(c Config, logger *slog.Logger) (*store, error) {
-	if err := os.MkdirAll(c.Dir, 0o700); err != nil {
+	if err := platform.MkdirPrivate(c.Dir); err != nil {
 		return nil, err
 	}
 	m, err := readMemo(c.Dir)

@@ -15,6 +15,7 @@ import (
 
 	"tandem/atomicfile"
 	"tandem/cluster/member"
+	"tandem/internal/platform"
 )
 
 // realm is a cluster at one generation of it. Raft's streams exist only within one.
@@ -105,7 +106,7 @@ const (
 // readMemo is empty if there is none or it cannot be read.
 func readMemo(dir string) (memo, error) {
 	var m memo
-	data, err := os.ReadFile(filepath.Join(dir, memoFile))
+	data, err := platform.ReadFile(filepath.Join(dir, memoFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return m, nil
 	}
@@ -152,7 +153,7 @@ func (m memo) write(dir string) error {
 // and drops what was set aside long ago. It says where they are.
 func setAside(dir string, files ...string) (string, error) {
 	parent := filepath.Join(dir, asideDir)
-	if err := os.MkdirAll(parent, 0o700); err != nil {
+	if err := platform.MkdirPrivate(parent); err != nil {
 		return "", err
 	}
 	old, err := os.ReadDir(parent)

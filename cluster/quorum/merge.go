@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -15,6 +14,7 @@ import (
 	"time"
 
 	"tandem/atomicfile"
+	"tandem/internal/platform"
 )
 
 const (
@@ -61,7 +61,7 @@ func decodeJournal(r io.Reader) ([]mergeItem, error) {
 // loadJournal reads the journal at startup. A damaged one is set aside.
 func (q *Quorum) loadJournal() error {
 	q.merges.path = filepath.Join(q.cfg.Dir, mergeFile)
-	f, err := os.Open(q.merges.path)
+	f, err := platform.Open(q.merges.path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"tandem/cluster/member"
+	"tandem/internal/platform"
 )
 
 func TestChangesAreValidated(t *testing.T) {
@@ -246,7 +247,7 @@ func TestStoreSurvivesReopening(t *testing.T) {
 	if data, _ := io.ReadAll(r); string(data) != "state" || meta[0].Index != 30 {
 		t.Errorf("snapshot %q %+v", data, meta[0])
 	}
-	if info, _ := os.Stat(path); info.Mode().Perm() != 0o600 {
+	if info, _ := os.Stat(path); !platform.IsPrivate(path, info) {
 		t.Errorf("mode %v", info.Mode())
 	}
 }

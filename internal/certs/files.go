@@ -9,6 +9,8 @@ import (
 	"os"
 	"sync"
 	"time"
+
+	"tandem/internal/platform"
 )
 
 // fileMax bounds a PEM file; a bundle of all public authorities has about 200 kB.
@@ -49,7 +51,7 @@ func ReadPEM(name string) ([]byte, error) {
 	if !info.Mode().IsRegular() || info.Size() > fileMax {
 		return nil, fmt.Errorf("%s is not a regular file of at most 1 MiB", name)
 	}
-	return os.ReadFile(name)
+	return platform.ReadFile(name)
 }
 
 func (f *files) loadLocked() error {

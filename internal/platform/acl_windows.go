@@ -1,8 +1,11 @@
 package platform
 
 import (
+	"errors"
 	"fmt"
 	"io/fs"
+	"os"
+	"path/filepath"
 	"unsafe"
 
 	"golang.org/x/sys/windows"
@@ -30,15 +33,31 @@ func privateDescriptor(directory bool) (*windows.SECURITY_DESCRIPTOR, error) {
 	return windows.SecurityDescriptorFromString(fmt.Sprintf("D:P(A;%[1]s;FA;;;%[2]s)(A;%[1]s;FA;;;SY)(A;%[1]s;FA;;;BA)", inheritance, user))
 }
 
+func mkdirPrivate(dir string) error {
+	dir = filepath.Clean(dir)
+	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) && filepath.Dir(dir) != dir {
+		descriptor, err := privateDescriptor(true)
+		if err = errors.Join(err, mkdirPrivate(filepath.Dir(dir))); err != nil {
+			return err
+		}
+		if path, err := windows.UTF16PtrFromString(dir); err == nil {
+			security := windows.SecurityAttributes{Length: uint32(unsafe.Sizeof(windows.SecurityAttributes{})), SecurityDescriptor: descriptor}
+			_ = windows.CreateDirectory(path, &security) // MkdirAll reports what is in the way
+		}
+	}
+	return os.MkdirAll(dir, 0o700)
+}
+
+// makePrivate leaves the entries of a directory as they are, unlike SetNamedSecurityInfo: models
+// may be hard links to the user's own files.
 func makePrivate(path string, info fs.FileInfo) error {
 	descriptor, err := privateDescriptor(info.IsDir())
 	if err != nil {
 		return err
 	}
-	list, _, err := descriptor.DACL()
-	if err == nil {
-		err = windows.SetNamedSecurityInfo(path, windows.SE_FILE_OBJECT, windows.DACL_SECURITY_INFORMATION|windows.PROTECTED_DACL_SECURITY_INFORMATION, nil, nil, list, nil)
-	}
+	err = inspect(path, windows.WRITE_DAC|windows.READ_CONTROL, 0, func(h windows.Handle) error {
+		return windows.SetKernelObjectSecurity(h, windows.DACL_SECURITY_INFORMATION|windows.PROTECTED_DACL_SECURITY_INFORMATION, descriptor)
+	})
 	if err != nil {
 		return &fs.PathError{Op: "set the access control list of", Path: path, Err: err}
 	}

@@ -2,13 +2,13 @@ package platform
 
 import (
 	"errors"
+	"io"
 	"io/fs"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"strconv"
-
-	"github.com/rogpeppe/go-internal/robustio"
+	"time"
 )
 
 // OpenFile is os.OpenFile with the behaviour of Unix on every system: the file can be renamed
@@ -31,13 +31,48 @@ func CreateTemp(dir, prefix string) (f *os.File, err error) {
 	return f, err
 }
 
-// Rename is os.Rename. Windows refuses to replace a file that is open, for example in a virus
-// scanner, so there it tries for up to 2 s.
-func Rename(from, to string) error {
-	if _, err := os.Lstat(from); errors.Is(err, fs.ErrNotExist) {
-		return os.Rename(from, to) // robustio would wait for the file
+// ReadFile is os.ReadFile for a file that may be replaced meanwhile.
+func ReadFile(name string) ([]byte, error) {
+	f, err := Open(name)
+	if err != nil {
+		return nil, err
 	}
-	return robustio.Rename(from, to)
+	defer f.Close()
+	return io.ReadAll(f)
+}
+
+// MkdirPrivate makes a directory and its missing parents, without access for other users.
+func MkdirPrivate(dir string) error { return mkdirPrivate(dir) }
+
+// Rename is os.Rename. Windows refuses while a file is Busy, for example by a virus scanner,
+// so there it tries for up to 2 s.
+func Rename(from, to string) error {
+	err := rename(from, to)
+	for deadline := time.Now().Add(2 * time.Second); Busy(err) && time.Now().Before(deadline); err = rename(from, to) {
+		time.Sleep(time.Millisecond + rand.N(20*time.Millisecond))
+	}
+	return err
+}
+
+// Busy reports whether removing, renaming or replacing a file may have failed only because it is
+// mapped, or open other than by OpenFile. That happens only on Windows. A mapped file can be renamed.
+func Busy(err error) bool { return busy(err) }
+
+// MakeSparse lets the parts of a file that are never written take no disk space, if its file
+// system has holes.
+func MakeSparse(f *os.File) { makeSparse(f) }
+
+// RealPath is filepath.EvalSymlinks, and also follows the junctions of Windows.
+func RealPath(path string) (string, error) { return realPath(path) }
+
+// Link gives the file at an absolute path another name: a symbolic link, or a hard link where
+// Windows allows this user none.
+func Link(target, name string) error { return link(target, name) }
+
+// Dangling reports whether the target of a Link is gone.
+func Dangling(name string) bool {
+	_, err := os.Stat(name)
+	return errors.Is(err, fs.ErrNotExist) || lastHardLink(name)
 }
 
 // SyncDir makes the entries of a directory durable.

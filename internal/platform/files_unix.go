@@ -25,6 +25,20 @@ func openFile(name string, flag int, perm fs.FileMode) (*os.File, error) {
 	return os.OpenFile(name, flag, perm)
 }
 
+func mkdirPrivate(dir string) error { return os.MkdirAll(dir, 0o700) }
+
+func rename(from, to string) error { return os.Rename(from, to) }
+
+func busy(error) bool { return false }
+
+func makeSparse(*os.File) {}
+
+func realPath(path string) (string, error) { return filepath.EvalSymlinks(path) }
+
+func link(target, name string) error { return os.Symlink(target, name) }
+
+func lastHardLink(string) bool { return false }
+
 func space(dir string) (free, size int64, err error) {
 	var s unix.Statfs_t
 	err = unix.Statfs(dir, &s)

@@ -1,8 +1,12 @@
 package platform
 
 import (
+	"errors"
+	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
+	"strings"
 	"unsafe"
 
 	"golang.org/x/sys/windows"
@@ -15,6 +19,7 @@ const (
 
 	untrustedName = 0
 	syncDirFlag   = os.O_WRONLY // FlushFileBuffers needs it
+	shareAll      = windows.FILE_SHARE_READ | windows.FILE_SHARE_WRITE | windows.FILE_SHARE_DELETE
 )
 
 func openFile(name string, flag int, perm fs.FileMode) (*os.File, error) {
@@ -57,8 +62,88 @@ func createFile(name string, flag int, perm fs.FileMode, attributes uint32) (win
 			return 0, err
 		}
 	}
-	const share = windows.FILE_SHARE_READ | windows.FILE_SHARE_WRITE | windows.FILE_SHARE_DELETE
-	return windows.CreateFile(path, access, share, &security, disposition, attributes, 0)
+	return windows.CreateFile(path, access, shareAll, &security, disposition, attributes, 0)
+}
+
+// inspect opens a file or directory without access to its content, which no other handle prevents.
+func inspect(name string, access, flags uint32, fn func(windows.Handle) error) error {
+	path, err := windows.UTF16PtrFromString(name)
+	if err != nil {
+		return err
+	}
+	h, err := windows.CreateFile(path, access, shareAll, nil, windows.OPEN_EXISTING, flags|windows.FILE_FLAG_BACKUP_SEMANTICS, 0)
+	if err != nil {
+		return err
+	}
+	defer windows.CloseHandle(h)
+	return fn(h)
+}
+
+// rename asks for POSIX semantics, which replace an open file atomically. Only NTFS is sure to have them.
+func rename(from, to string) error {
+	var info struct { // FILE_RENAME_INFO
+		flags  uint32
+		root   windows.Handle
+		length uint32
+		name   [1024]uint16
+	}
+	abs, _ := filepath.Abs(to) // os.Rename reports a bad name
+	if name, err := windows.UTF16FromString(abs); err == nil && len(name) <= len(info.name) {
+		info.flags = windows.FILE_RENAME_REPLACE_IF_EXISTS | windows.FILE_RENAME_POSIX_SEMANTICS
+		info.length = 2 * uint32(copy(info.name[:], name)-1)
+		if inspect(from, windows.DELETE, windows.FILE_FLAG_OPEN_REPARSE_POINT, func(h windows.Handle) error {
+			return windows.SetFileInformationByHandle(h, windows.FileRenameInfoEx, (*byte)(unsafe.Pointer(&info)), uint32(unsafe.Sizeof(info)))
+		}) == nil {
+			return nil
+		}
+	}
+	return os.Rename(from, to)
+}
+
+func busy(err error) bool {
+	return errors.Is(err, windows.ERROR_SHARING_VIOLATION) || errors.Is(err, windows.ERROR_ACCESS_DENIED) || errors.Is(err, windows.ERROR_USER_MAPPED_FILE)
+}
+
+func makeSparse(f *os.File) {
+	_ = withDescriptor(f, func(fd uintptr) error { // FAT has no holes
+		return windows.DeviceIoControl(windows.Handle(fd), windows.FSCTL_SET_SPARSE, nil, 0, nil, 0, new(uint32), nil)
+	})
+}
+
+// realPath asks the system, because filepath.EvalSymlinks fails for a path through a junction.
+func realPath(path string) (string, error) {
+	var name [1024]uint16
+	var n uint32
+	err := inspect(path, 0, 0, func(h windows.Handle) (err error) {
+		n, err = windows.GetFinalPathNameByHandle(h, &name[0], uint32(len(name)), 0)
+		return err
+	})
+	if err != nil || int(n) >= len(name) { // some RAM disks and cloud drives cannot tell
+		return filepath.EvalSymlinks(path)
+	}
+	real := strings.TrimPrefix(windows.UTF16ToString(name[:n]), `\\?\`)
+	if share, ok := strings.CutPrefix(real, `UNC\`); ok {
+		real = `\\` + share
+	}
+	return real, nil
+}
+
+func link(target, name string) error {
+	_ = os.Symlink(target, name) // Wine makes none, but reports success
+	if _, err := os.Lstat(name); err == nil {
+		return nil
+	}
+	err := os.Link(target, name)
+	if err != nil && !errors.Is(err, fs.ErrExist) {
+		return fmt.Errorf("%w; turn on Developer Mode, or keep the file and the data directory on one NTFS drive", errors.Unwrap(err))
+	}
+	return err
+}
+
+func lastHardLink(name string) bool {
+	var info windows.ByHandleFileInformation
+	err := inspect(name, 0, windows.FILE_FLAG_OPEN_REPARSE_POINT, func(h windows.Handle) error { return windows.GetFileInformationByHandle(h, &info) })
+	return err == nil && info.NumberOfLinks == 1 && info.FileAttributes&windows.FILE_ATTRIBUTE_REPARSE_POINT == 0
 }
 
 func space(dir string) (free, size int64, err error) {

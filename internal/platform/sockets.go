@@ -1,6 +1,9 @@
 package platform
 
-import "net"
+import (
+	"net"
+	"syscall"
+)
 
 // SocketBuffer is the smaller of a socket's two buffers, in bytes as they were requested; 0 if
 // that is unknown.
@@ -10,3 +13,7 @@ func SocketBuffer(udp *net.UDPConn) (size int) {
 	}
 	return size
 }
+
+// FailFast is a net.Dialer's Control that reports a refused TCP connection at once. Windows would
+// repeat the attempt for about 2 s; now it does not repeat a lost one either.
+func FailFast(_, _ string, c syscall.RawConn) error { return c.Control(failFast) }

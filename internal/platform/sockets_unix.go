@@ -18,3 +18,9 @@ func socketBuffer(fd uintptr) int {
 	send, _ := syscall.GetsockoptInt(int(fd), syscall.SOL_SOCKET, syscall.SO_SNDBUF)
 	return min(receive, send) / socketBufferFactor
 }
+
+func failFast(uintptr) {}
+
+// MulticastFollowsRoutes says that multicast uses the interface of the default route unless a
+// socket names one.
+const MulticastFollowsRoutes = true

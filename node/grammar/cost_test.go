@@ -6,8 +6,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"golang.org/x/sys/unix"
 )
 
 // hostileBytes bounds what one schema or grammar may allocate in all.
@@ -21,13 +19,13 @@ func bounded(t *testing.T, limit time.Duration, f func()) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	used := func() (time.Duration, uint64) {
-		var cpu unix.Timespec
-		if err := unix.ClockGettime(unix.CLOCK_THREAD_CPUTIME_ID, &cpu); err != nil {
+		cpu, err := threadTime()
+		if err != nil {
 			t.Fatal(err)
 		}
 		var memory runtime.MemStats
 		runtime.ReadMemStats(&memory)
-		return time.Duration(cpu.Nano()), memory.TotalAlloc
+		return cpu, memory.TotalAlloc
 	}
 	cpuBefore, bytesBefore := used()
 	f()

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"tandem/internal/platform"
 	"tandem/node/models/gguf"
 	"tandem/node/models/safetensors"
 )
@@ -126,6 +127,11 @@ func (s *Store) convertFolder(ctx context.Context, dir string, steps func(Progre
 	if small == nil {
 		return nil, &RefError{Field: "file", Value: filepath.Base(dir), Allowed: "a GGUF file, or a directory with config.json and safetensors"}
 	}
+	return s.convertFiles(ctx, small, func(name string) string { return filepath.Join(dir, name) }, steps)
+}
+
+// convertFiles makes blobs of a model, given its small files and where each of its files is.
+func (s *Store) convertFiles(ctx context.Context, small []string, pathOf func(name string) string, steps func(Progress)) ([]Part, error) {
 	files := safetensors.Files{}
 	defer func() {
 		for _, f := range files {
@@ -134,7 +140,7 @@ func (s *Store) convertFolder(ctx context.Context, dir string, steps func(Progre
 	}()
 	open := func(names []string) error {
 		for _, name := range names {
-			f, err := os.Open(filepath.Join(dir, name))
+			f, err := platform.Open(pathOf(name))
 			if err != nil {
 				return fmt.Errorf("%s: %w", name, scrub(err))
 			}
@@ -175,7 +181,7 @@ func (s *Store) convert(ctx context.Context, m *safetensors.Model, files safeten
 	var temps []*os.File
 	to := &progressWriter{meter: meter{step: Progress{Status: "converting", Total: convertedBytes(m)}, progress: steps}}
 	for part := m; part != nil; part = part.Projector {
-		temp, err := os.CreateTemp(filepath.Join(s.cfg.Dir, "partial"), "convert-*")
+		temp, err := platform.CreateTemp(filepath.Join(s.cfg.Dir, "partial"), "convert-")
 		if err != nil {
 			return nil, scrub(err)
 		}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"tandem/atomicfile"
+	"tandem/internal/platform"
 )
 
 // Limits of what is stored.
@@ -66,7 +67,7 @@ func (s *Store) PutBlob(ctx context.Context, digest string, r io.Reader) error {
 	if s.HasBlob(digest) {
 		return nil
 	}
-	f, err := os.CreateTemp(filepath.Join(s.cfg.Dir, "partial"), "upload-*")
+	f, err := platform.CreateTemp(filepath.Join(s.cfg.Dir, "partial"), "upload-")
 	if err != nil {
 		return scrub(err)
 	}
@@ -85,10 +86,10 @@ func (s *Store) PutBlob(ctx context.Context, digest string, r io.Reader) error {
 
 // keep makes a complete file of partial/ the blob hex.
 func (s *Store) keep(f *os.File, hex string) error {
-	if err := f.Chmod(0o644); err != nil {
+	if err := cmp.Or(f.Chmod(0o644), f.Sync()); err != nil {
 		return scrub(err)
 	}
-	return scrub(atomicfile.Commit(f, s.blobPath(hex)))
+	return s.replaceBlob(f.Name(), hex)
 }
 
 // discard closes a temporary file and removes it, if it still has its name.
@@ -185,7 +186,7 @@ func (s *Store) clean() {
 	if used, ok := s.usedBlobs(); ok {
 		s.removeOld("blobs", orphanKept, used)
 	}
-	s.removeDanglingLinks()
+	s.sweep()
 }
 
 // renew keeps a partial file that is used again from being removed as an old one.

@@ -5,11 +5,11 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 
+	"tandem/internal/platform"
 	"tandem/node/models/safetensors"
 )
 
@@ -147,7 +147,7 @@ func (s *Store) uploadedGGUFs(files map[string]string, adapters bool) ([]Part, e
 
 // hasGGUFMagic recognizes a GGUF under any name, such as model.bin or a blob of Ollama.
 func hasGGUFMagic(path string) bool {
-	f, err := os.Open(path)
+	f, err := platform.Open(path)
 	if err != nil {
 		return false
 	}
@@ -187,19 +187,14 @@ func (s *Store) uploadedShards(files map[string]string) ([]Part, error) {
 
 // convertUploads makes a GGUF blob of uploaded safetensors.
 func (s *Store) convertUploads(ctx context.Context, files map[string]string) ([]Part, error) {
-	dir, err := os.MkdirTemp(filepath.Join(s.cfg.Dir, "partial"), "create-*")
-	if err != nil {
-		return nil, scrub(err)
-	}
-	defer os.RemoveAll(dir)
+	paths := map[string]string{}
 	for file, digest := range files {
 		hex, err := s.uploaded(file, digest)
 		if err != nil {
 			return nil, err
 		}
-		if err := os.Symlink(s.blobPath(hex), filepath.Join(dir, file)); err != nil {
-			return nil, scrub(err)
-		}
+		paths[file] = s.blobPath(hex)
 	}
-	return s.convertFolder(ctx, dir, func(Progress) {})
+	small := safetensors.Small(slices.Sorted(maps.Keys(files)))
+	return s.convertFiles(ctx, small, func(name string) string { return paths[name] }, func(Progress) {})
 }

@@ -135,7 +135,7 @@ func (d *download) whole(ctx context.Context) (string, error) {
 // openPart opens or makes the partial file and reads what is in it.
 func (s *Store) openPart(ctx context.Context, src source, steps func(Progress)) (*download, error) {
 	path := filepath.Join(s.cfg.Dir, "partial", src.id())
-	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
+	f, err := platform.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, scrub(err)
 	}

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"os"
+
+	"tandem/internal/platform"
 )
 
 // Delete removes a name of the store's own, and its file if no other name means
@@ -25,12 +27,17 @@ func (s *Store) Delete(name string) error {
 // removeUnused deletes those blobs among parts that no name refers to. The caller holds edits.
 func (s *Store) removeUnused(parts []Part) error {
 	defer s.removeDanglingLinks()
+	if len(parts) == 0 {
+		return nil
+	}
 	used, ok := s.usedBlobs()
 	for _, p := range parts {
 		if !ok || p.Digest == "" || used[p.Digest] {
 			continue
 		}
-		if err := os.Remove(s.blobPath(p.Digest)); err != nil && !errors.Is(err, os.ErrNotExist) {
+		if err := s.remove(s.blobPath(p.Digest)); platform.Busy(err) {
+			s.busy = append(s.busy, p)
+		} else if err != nil {
 			return scrub(err)
 		}
 	}

@@ -4,11 +4,14 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"tandem/internal/platform"
 )
 
 // scanHub adds the GGUF files of a Hugging Face hub cache, read in place. Its
 // layout is models--ORG--REPO/snapshots/REVISION/FILE, a link to the repository's
-// blobs/SHA256, which may in turn link to blobs/XX/XETHASH of the whole cache.
+// blobs/SHA256, which may in turn link to blobs/XX/XETHASH of the whole cache. Where the
+// user may make no links, as on Windows, FILE is the file itself.
 func (s *Store) scanHub(dir string, add func(*entry)) {
 	for _, folder := range dirNames(dir, maxManifests) {
 		rest, ok := strings.CutPrefix(folder, "models--")
@@ -51,7 +54,7 @@ func (s *Store) scanSnapshot(root, snapshot string, n Name, add func(*entry)) {
 	var files []hubFile
 	var names []string
 	visit := func(parts []string) {
-		file := filepath.Join(parts...)
+		file := strings.Join(parts, "/")
 		names = append(names, file)
 		if isModelFile(file) {
 			files = append(files, hubFile{path: file, quant: quantOf(file)})
@@ -102,9 +105,9 @@ func hubEntry(root, path string, n Name, quant string) *entry {
 
 // hubPart follows a snapshot's link, which must end in its repository or in the shared blobs.
 func hubPart(root, path string) (Part, bool) {
-	real, err := filepath.EvalSymlinks(path)
+	real, err := platform.RealPath(path)
 	inside := func(dir string) bool {
-		dir, err := filepath.EvalSymlinks(dir)
+		dir, err := platform.RealPath(dir)
 		return err == nil && strings.HasPrefix(real, dir+string(filepath.Separator))
 	}
 	if _, ok := isFile(real); err != nil || !ok || !inside(root) && !inside(filepath.Join(filepath.Dir(root), "blobs")) {

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"tandem/atomicfile"
+	"tandem/internal/platform"
 )
 
 // Import takes a file of this machine into the store under its base name and
@@ -96,7 +96,7 @@ func (m *manifest) sameOrigin(previous *manifest) bool {
 
 // takeIn makes a file a blob and returns its digest.
 func (s *Store) takeIn(ctx context.Context, path string, progress func(Progress)) (string, error) {
-	f, err := os.Open(path)
+	f, err := platform.Open(path)
 	if err != nil {
 		return "", scrub(err)
 	}
@@ -106,21 +106,21 @@ func (s *Store) takeIn(ctx context.Context, path string, progress func(Progress)
 		return "", scrub(err)
 	}
 	size := info.Size()
-	temp, err := os.CreateTemp(filepath.Join(s.cfg.Dir, "partial"), "import-*")
+	temp, err := platform.CreateTemp(filepath.Join(s.cfg.Dir, "partial"), "import-")
 	if err != nil {
 		return "", scrub(err)
 	}
 	defer discard(temp)
 	from := &progressReader{&contextReader{ctx, f}, meter{step: Progress{Status: "importing", Total: size}, progress: progress}}
-	if link := temp.Name() + "-link"; linkFile(f.Name(), link) == nil {
-		// A link is as old as the file: it would be removed as a leftover meanwhile.
-		os.Remove(link)
+	// A link is as old as the file: it would be removed as a leftover meanwhile. Windows may keep
+	// its name until f is closed, and refuses to rename it while another program has the file open.
+	if trial := temp.Name() + "-trial"; linkFile(f.Name(), trial) == nil && s.remove(trial) == nil {
 		sum := s.newFileHash()
 		if _, err := io.CopyBuffer(sum, from, make([]byte, copyBuffer)); err != nil {
 			return "", scrub(err)
 		}
 		s.keepChunks(sum)
-		return sum.digest(), s.keepLink(f, link, sum.digest())
+		return sum.digest(), s.keepLink(f, temp.Name()+"-link", sum.digest())
 	}
 	if err := s.room(size); err != nil {
 		return "", err
@@ -138,7 +138,7 @@ func (s *Store) keepLink(f *os.File, link, hex string) error {
 	if err := linkFile(f.Name(), link); err != nil {
 		return scrub(err)
 	}
-	defer os.Remove(link)
+	defer s.remove(link)
 	linked, err := os.Lstat(link)
 	if err != nil {
 		return scrub(err)
@@ -146,12 +146,15 @@ func (s *Store) keepLink(f *os.File, link, hex string) error {
 	if read, err := f.Stat(); err != nil || !os.SameFile(read, linked) {
 		return errors.New("the file was replaced while it was read; import it again")
 	}
-	return scrub(atomicfile.Rename(link, s.blobPath(hex)))
+	if sameFile(link, s.blobPath(hex)) {
+		return nil
+	}
+	return s.replaceBlob(link, hex)
 }
 
 // linkFile makes a hard link to the file behind path, not to a symbolic link.
 func linkFile(path, link string) error {
-	real, err := filepath.EvalSymlinks(path)
+	real, err := platform.RealPath(path)
 	if err != nil {
 		return err
 	}

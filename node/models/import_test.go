@@ -74,10 +74,10 @@ func TestImportOfReplacedFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "m.gguf")
 	write(t, path, tiny())
 	replace := func(Progress) {
-		write(t, path+".new", other())
-		if err := os.Rename(path+".new", path); err != nil {
+		if err := os.Rename(path, filepath.Join(t.TempDir(), "old")); err != nil {
 			t.Error(err)
 		}
+		write(t, path, other())
 	}
 	if _, err := s.Import(context.Background(), path, replace); err == nil || !strings.Contains(err.Error(), "replaced") {
 		t.Errorf("got %v", err)

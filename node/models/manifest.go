@@ -12,6 +12,8 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+
+	"tandem/internal/platform"
 )
 
 const (
@@ -176,7 +178,7 @@ func (s *Store) usedBlobs() (used map[string]bool, ok bool) {
 
 // readLimited reads a regular file of at most limit bytes.
 func readLimited(path string, limit int64) ([]byte, error) {
-	f, err := os.Open(path)
+	f, err := platform.Open(path)
 	if err != nil {
 		return nil, scrub(err)
 	}
@@ -219,4 +221,11 @@ func readNames(dir string, limit int) ([]string, error) {
 func isFile(path string) (fs.FileInfo, bool) {
 	info, err := os.Stat(path)
 	return info, err == nil && info.Mode().IsRegular()
+}
+
+// sameFile reports whether two paths lead to one file.
+func sameFile(a, b string) bool {
+	first, ok := isFile(a)
+	second, ok2 := isFile(b)
+	return ok && ok2 && os.SameFile(first, second)
 }

@@ -2,6 +2,7 @@ package models
 
 import (
 	"errors"
+	"runtime"
 	"strings"
 	"testing"
 )
@@ -102,11 +103,13 @@ func TestFileName(t *testing.T) {
 }
 
 func TestIsPath(t *testing.T) {
+	const windows = runtime.GOOS == "windows"
 	for _, tc := range []struct {
 		in   string
 		path bool
 	}{
 		{"./m", true}, {"../m", true}, {"/m", true}, {"~/m", true}, {"m.gguf", true}, {"dir/m.GGUF", true},
+		{`C:\models\a.gguf`, true}, {`C:\models`, windows}, {"C:/models", windows}, {`\\nas\share\m`, windows}, {`models\m`, windows}, {`~\m`, windows}, {"c:7b", false},
 		{"smollm2", false}, {"smollm2:135m", false}, {"hf.co/org/repo", false}, {"https://host/m.gguf", false}, {".gguf", false}, {"", false},
 	} {
 		if got := IsPath(tc.in); got != tc.path {

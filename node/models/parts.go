@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"tandem/internal/platform"
 	"tandem/node/models/gguf"
 )
 
@@ -175,7 +176,7 @@ func openAlone(path string) (*gguf.File, error) {
 }
 
 // loadPath returns the path from which llama.cpp finds all shards. It derives their names
-// from the first, so shards that are stored as blobs get symbolic links in shards/.
+// from the first, so shards that are stored as blobs get links in shards/.
 func (s *Store) loadPath(shards []string) (string, error) {
 	if len(shards) == 1 || slices.Equal(shards, siblings(shards[0])) && strings.HasSuffix(shards[0], ".gguf") {
 		return shards[0], nil
@@ -188,13 +189,14 @@ func (s *Store) loadPath(shards []string) (string, error) {
 			return "", err
 		}
 		link := gguf.ShardName(prefix, i, len(shards))
-		if have, err := os.Readlink(link); err == nil && have == target {
+		_, err = os.Lstat(link)
+		if exists := err == nil; exists && sameFile(link, target) {
 			continue
-		} else if err == nil {
-			os.Remove(link)
+		} else if exists {
+			s.remove(link)
 		}
-		if err := os.Symlink(target, link); err != nil && !errors.Is(err, os.ErrExist) {
-			return "", fmt.Errorf("a split model needs symbolic links in the data directory: %w", scrub(err))
+		if err := platform.Link(target, link); err != nil && !errors.Is(err, os.ErrExist) {
+			return "", fmt.Errorf("a split model needs links in the data directory: %w", scrub(err))
 		}
 	}
 	return gguf.ShardName(prefix, 0, len(shards)), nil
@@ -204,8 +206,8 @@ func (s *Store) loadPath(shards []string) (string, error) {
 func (s *Store) removeDanglingLinks() {
 	dir := filepath.Join(s.cfg.Dir, "shards")
 	for _, name := range dirNames(dir, maxManifests) {
-		if _, err := os.Stat(filepath.Join(dir, name)); errors.Is(err, os.ErrNotExist) {
-			os.Remove(filepath.Join(dir, name))
+		if link := filepath.Join(dir, name); platform.Dangling(link) {
+			s.remove(link)
 		}
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"tandem/internal/platform"
 	"tandem/node/models/gguf"
 )
 
@@ -227,7 +228,7 @@ func (s *Store) listed(digest string) (modelFile, bool) {
 
 // openModel opens the version of a model's file that was checked, no other.
 func openModel(m modelFile) (*os.File, error) {
-	f, err := os.Open(m.Path)
+	f, err := platform.Open(m.Path)
 	if err != nil {
 		return nil, scrub(err)
 	}

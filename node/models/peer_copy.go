@@ -210,7 +210,7 @@ func (s *Store) copyBlob(ctx context.Context, want PeerModel, sources []PeerSour
 // openCopy opens or makes the partial file of a copy. Unlike that of a download
 // it may have holes, so the two have different names.
 func (s *Store) openCopy(want PeerModel) (*os.File, error) {
-	f, err := os.OpenFile(filepath.Join(s.cfg.Dir, "partial", "copy-"+want.Digest), os.O_RDWR|os.O_CREATE, 0o600)
+	f, err := platform.OpenFile(filepath.Join(s.cfg.Dir, "partial", "copy-"+want.Digest), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, scrub(err)
 	}

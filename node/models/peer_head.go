@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"tandem/atomicfile"
+	"tandem/internal/platform"
 	"tandem/node/models/gguf"
 )
 
@@ -79,11 +80,12 @@ func (s *Store) writeHead(path string, head []byte, size int64) error {
 	if err := s.room(int64(len(head))); err != nil {
 		return err
 	}
-	f, err := os.CreateTemp(filepath.Join(s.cfg.Dir, "partial"), "head-*")
+	f, err := platform.CreateTemp(filepath.Join(s.cfg.Dir, "partial"), "head-")
 	if err != nil {
 		return err
 	}
 	defer discard(f)
+	platform.MakeSparse(f)
 	if _, err := f.Write(head); err != nil {
 		return err
 	}

@@ -9,9 +9,10 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"syscall"
+	"runtime"
 	"testing"
 
+	"tandem/internal/platform"
 	"tandem/node/models/gguf"
 )
 
@@ -71,8 +72,8 @@ func TestCopyHead(t *testing.T) {
 	}
 	if info, err := file.Stat(); err != nil || info.Size() != want.Size {
 		t.Error(info, err)
-	} else if st, ok := info.Sys().(*syscall.Stat_t); ok && st.Blocks*512 > f.DataOffset+1<<20 {
-		t.Errorf("it takes %d bytes of the disk", st.Blocks*512)
+	} else if took := platform.DiskBytes(info); took > f.DataOffset+1<<20 && runtime.GOOS != "windows" { // where DiskBytes counts holes
+		t.Errorf("it takes %d bytes of the disk", took)
 	}
 	if most := int(f.DataOffset/testChunk) + 6; n.asked() > most {
 		t.Errorf("%d chunks were fetched, at most %d are needed", n.asked(), most)

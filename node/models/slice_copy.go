@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"tandem/internal/platform"
 	"tandem/node/models/slice"
 )
 
@@ -132,7 +133,7 @@ func (c *sliceCopy) run(ctx context.Context) error {
 	tasks, err := c.pending(ctx)
 	if _, full := errors.AsType[*SpaceError](err); full && len(c.otherSlices()) > 0 {
 		closeFiles(c.inputs)
-		removeDirs(c.otherSlices())
+		c.store.removeDirs(c.otherSlices())
 		tasks, err = c.pending(ctx)
 	}
 	if err != nil {
@@ -154,7 +155,7 @@ func (c *sliceCopy) run(ctx context.Context) error {
 // create opens the slice's files and writes their headers.
 func (c *sliceCopy) create() (err error) {
 	if _, resumed := isFile(filepath.Join(c.dir, journalFile)); !resumed {
-		if err := os.RemoveAll(c.dir); err != nil {
+		if err := c.store.removeDir(c.dir); err != nil {
 			return err
 		}
 	}
@@ -162,7 +163,7 @@ func (c *sliceCopy) create() (err error) {
 		return err
 	}
 	open := func(name string) (*os.File, error) {
-		return os.OpenFile(filepath.Join(c.dir, name), os.O_RDWR|os.O_CREATE, 0o600)
+		return platform.OpenFile(filepath.Join(c.dir, name), os.O_RDWR|os.O_CREATE, 0o600)
 	}
 	for _, file := range c.index.Files {
 		f, err := open(file.Name)
@@ -170,6 +171,7 @@ func (c *sliceCopy) create() (err error) {
 			return err
 		}
 		c.files = append(c.files, f)
+		platform.MakeSparse(f)
 		if _, err := f.Write(file.Head); err != nil {
 			return err
 		}

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"tandem/internal/platform"
 	"tandem/node/models/slice"
 )
 
@@ -43,7 +44,7 @@ func (c *sliceCopy) newFinder() *tensorFinder {
 			continue
 		}
 		for _, file := range index.Files {
-			f, err := os.Open(filepath.Join(dir, file.Name))
+			f, err := platform.Open(filepath.Join(dir, file.Name))
 			if err != nil {
 				continue
 			}

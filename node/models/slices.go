@@ -67,7 +67,7 @@ func (s *Store) SliceAhead(ctx context.Context, want PeerModel, sources []PeerSo
 			stale := slices.DeleteFunc(c.otherSlices(), func(dir string) bool {
 				return slices.ContainsFunc(parts, func(p slice.Part) bool { return dir == s.sliceDir(want.Digest, p) })
 			})
-			removeDirs(stale[min(len(stale), slicesPerModel-1):])
+			s.removeDirs(stale[min(len(stale), slicesPerModel-1):])
 			var need int64
 			for _, f := range c.index.Files {
 				need += f.Size
@@ -125,7 +125,8 @@ func (s *Store) makeSlice(ctx context.Context, want PeerModel, sources []PeerSou
 	}
 	if err := c.run(ctx); err != nil {
 		if err = s.explain(causeOf(ctx, err)); errors.As(err, new(*SpaceError)) {
-			os.RemoveAll(c.dir) // it could not be resumed, and keeps the disk full
+			c.close()
+			s.removeDir(c.dir) // it could not be resumed, and keeps the disk full
 		}
 		return slice.Stage{}, err
 	}
@@ -134,13 +135,13 @@ func (s *Store) makeSlice(ctx context.Context, want PeerModel, sources []PeerSou
 		return slice.Stage{}, s.explain(err)
 	}
 	if others := c.otherSlices(); admit == nil {
-		removeDirs(others[min(len(others), slicesPerModel-1):])
+		s.removeDirs(others[min(len(others), slicesPerModel-1):])
 	}
 	return c.index.Stage(c.dir), nil
 }
 
 // RemoveSlices deletes the slices of a model. Stages that are loaded keep running.
-func (s *Store) RemoveSlices(digest string) { removeDirs(s.sliceDirs(digest + "-")) }
+func (s *Store) RemoveSlices(digest string) { s.removeDirs(s.sliceDirs(digest + "-")) }
 
 // SlicedDigests lists the models of which slices are stored, whole or in part.
 func (s *Store) SlicedDigests() (digests []string) {
@@ -165,7 +166,7 @@ func (s *Store) sliceDirs(prefix string) (dirs []string) {
 }
 
 func (s *Store) removeOldSlices() {
-	removeDirs(slices.DeleteFunc(s.sliceDirs(""), func(dir string) bool { return s.now().Sub(lastUsed(dir)) <= sliceKept }))
+	s.removeDirs(slices.DeleteFunc(s.sliceDirs(""), func(dir string) bool { return s.now().Sub(lastUsed(dir)) <= sliceKept }))
 }
 
 func lastUsed(dir string) time.Time {
@@ -174,10 +175,4 @@ func lastUsed(dir string) time.Time {
 		return time.Time{}
 	}
 	return info.ModTime()
-}
-
-func removeDirs(dirs []string) {
-	for _, dir := range dirs {
-		os.RemoveAll(dir)
-	}
 }

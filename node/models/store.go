@@ -78,7 +78,7 @@ func (c *Config) KnownPlaces(getenv func(string) string, home string) {
 		c.HubDirs = notEmpty(hub, in(cache, "huggingface", "hub"))
 	}
 	if c.FileDirs == nil {
-		c.FileDirs = notEmpty(getenv("LLAMA_CACHE"), in(cache, "llama.cpp"))
+		c.FileDirs = notEmpty(getenv("LLAMA_CACHE"), in(cache, "llama.cpp"), in(home, "Library", "Caches", "llama.cpp"), in(getenv("LOCALAPPDATA"), "llama.cpp"))
 	}
 	if c.TreeDirs == nil {
 		c.TreeDirs = lmStudioDirs(home)
@@ -112,7 +112,10 @@ type Store struct {
 	free    func(dir string) (int64, error)
 	now     func() time.Time
 
-	edits sync.Mutex // held while manifests or blobs change, so that no blob in use is removed
+	edits   sync.Mutex  // held while manifests or blobs change, so that no blob in use is removed
+	busy    []Part      // guarded by edits: blobs that sweep must remove
+	closed  bool        // guarded by edits
+	sweeper *time.Timer // runs sweep
 
 	scanning sync.Mutex // held by scan, before mu
 
@@ -164,6 +167,8 @@ func Open(cfg Config) (*Store, error) {
 		return nil, err
 	}
 	s.mu.checks, s.mu.reported = map[fileID]*check{}, map[fileID]struct{}{}
+	s.sweeper = time.AfterFunc(sweepInterval, s.sweep)
+	s.sweeper.Stop() // until something is in use
 	s.pulls.init()
 	s.peers.init()
 	s.loadState()
@@ -180,6 +185,11 @@ func Open(cfg Config) (*Store, error) {
 func (s *Store) Close() error {
 	s.pulls.close()
 	s.saveState()
+	s.sweep()
+	s.edits.Lock()
+	defer s.edits.Unlock()
+	s.closed = true
+	s.sweeper.Stop()
 	return nil
 }
 
@@ -196,7 +206,7 @@ func (s *Store) placeBuiltin() error {
 	digest := hex.EncodeToString(sum[:])
 	e := &entry{name: n, shown: s.cfg.BuiltinName, parts: []Part{{Path: s.blobPath(digest), Digest: digest}}, source: BuiltIn, fixed: "it is built into the binary"}
 	if !s.intact(digest, int64(len(s.cfg.Builtin))) {
-		if err := os.Remove(s.blobPath(digest)); err != nil && !errors.Is(err, os.ErrNotExist) {
+		if err := s.remove(s.blobPath(digest)); err != nil {
 			return scrub(err)
 		}
 		if err := s.PutBlob(context.Background(), "sha256:"+digest, strings.NewReader(string(s.cfg.Builtin))); err != nil {
@@ -298,10 +308,10 @@ func IsPath(arg string) bool {
 	if n, err := ParseName(arg); err == nil && n.isHub() && isGGUF(n.tag) {
 		return false
 	}
-	if filepath.IsAbs(arg) || strings.HasPrefix(arg, "~"+string(filepath.Separator)) {
+	if filepath.IsAbs(arg) || filepath.ToSlash(arg) != arg { // no name has a backslash
 		return true
 	}
-	for _, prefix := range []string{"./", "../", `.\`, `..\`} {
+	for _, prefix := range []string{"/", "~/", "./", "../", `.\`, `..\`} {
 		if strings.HasPrefix(arg, prefix) {
 			return true
 		}

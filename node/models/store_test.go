@@ -7,6 +7,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -86,7 +87,10 @@ func link(t *testing.T, target, path string) {
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Symlink(target, path); err != nil {
+	err := os.Symlink(target, path)
+	if _, made := os.Lstat(path); made != nil && runtime.GOOS == "windows" {
+		t.Skip("symbolic links need a privilege on Windows, and Wine makes none")
+	} else if err != nil {
 		t.Fatal(err)
 	}
 }
@@ -337,12 +341,12 @@ func TestBuiltinIsRestored(t *testing.T) {
 }
 
 func TestKnownPlaces(t *testing.T) {
-	env := map[string]string{"OLLAMA_MODELS": "/o", "HF_HOME": "/h", "LLAMA_CACHE": "/l", "HF_TOKEN": "t"}
+	env := map[string]string{"OLLAMA_MODELS": "/o", "HF_HOME": "/h", "LLAMA_CACHE": "/l", "LOCALAPPDATA": "/a", "HF_TOKEN": "t"}
 	var c Config
 	c.KnownPlaces(func(k string) string { return env[k] }, "/home/x")
 	want := Config{OllamaDirs: []string{"/o", "/home/x/.ollama/models", "/usr/share/ollama/.ollama/models", "/var/lib/ollama/.ollama/models"},
-		HubDirs: []string{"/h/hub", "/home/x/.cache/huggingface/hub"}, FileDirs: []string{"/l", "/home/x/.cache/llama.cpp"}, HubToken: "t"}
-	if a, b := strings.Join(append(append(c.OllamaDirs, c.HubDirs...), c.FileDirs...), " "), strings.Join(append(append(want.OllamaDirs, want.HubDirs...), want.FileDirs...), " "); a != b || c.HubToken != "t" {
+		HubDirs: []string{"/h/hub", "/home/x/.cache/huggingface/hub"}, FileDirs: []string{"/l", "/home/x/.cache/llama.cpp", "/home/x/Library/Caches/llama.cpp", "/a/llama.cpp"}, HubToken: "t"}
+	if a, b := strings.Join(append(append(c.OllamaDirs, c.HubDirs...), c.FileDirs...), " "), strings.Join(append(append(want.OllamaDirs, want.HubDirs...), want.FileDirs...), " "); filepath.ToSlash(a) != b || c.HubToken != "t" {
 		t.Errorf("got  %s\nwant %s", a, b)
 	}
 	c = Config{}

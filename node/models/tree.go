@@ -11,6 +11,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"tandem/internal/platform"
 )
 
 // Limits of the search in one of Config.TreeDirs, which every List repeats.
@@ -53,7 +55,7 @@ func (s *Store) treeFiles(root string) (files []treeFile) {
 	for depth := 0; len(level) > 0; depth++ {
 		var next []string
 		for _, dir := range level {
-			real, err := filepath.EvalSymlinks(dir)
+			real, err := platform.RealPath(dir)
 			if err != nil || seen[real] {
 				continue
 			}

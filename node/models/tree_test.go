@@ -3,6 +3,7 @@ package models
 import (
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -26,10 +27,11 @@ func TestDirectoryIsServedInPlace(t *testing.T) {
 		write(t, filepath.Join(root, name), data)
 	}
 	write(t, filepath.Join(outside, "linked.gguf"), tiny())
-	for link, target := range map[string]string{"disk2": outside, "maker/loop": root} {
-		if err := os.Symlink(target, filepath.Join(root, link)); err != nil {
-			t.Fatal(err)
-		}
+	if runtime.GOOS == "windows" { // where a user may make no symbolic link
+		write(t, filepath.Join(root, "disk2", "linked.gguf"), tiny())
+	} else {
+		link(t, outside, filepath.Join(root, "disk2"))
+		link(t, root, filepath.Join(root, "maker", "loop"))
 	}
 	before := tree(t, root)
 	s, log := newStore(t, func(c *Config) { c.TreeDirs = []string{root, filepath.Join(root, "maker")} })
@@ -100,7 +102,7 @@ func TestDefaultOfADirectory(t *testing.T) {
 func TestLMStudioIsFound(t *testing.T) {
 	home, moved, downloads := t.TempDir(), t.TempDir(), t.TempDir()
 	write(t, filepath.Join(home, ".lmstudio-home-pointer"), []byte(moved+"\n"))
-	write(t, filepath.Join(home, ".lmstudio", "settings.json"), []byte(`{"downloadsFolder":"`+downloads+`"}`))
+	write(t, filepath.Join(home, ".lmstudio", "settings.json"), []byte(`{"downloadsFolder":"`+filepath.ToSlash(downloads)+`"}`))
 	for name, dir := range map[string]string{"a": home + "/.lmstudio/models", "b": home + "/.cache/lm-studio/models", "c": moved + "/models", "d": downloads} {
 		write(t, filepath.Join(dir, "maker", "repo", name+".gguf"), tiny())
 	}

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"tandem/internal/platform"
 )
 
 func TestNextHop(t *testing.T) {
@@ -183,7 +185,7 @@ func TestUnreachable(t *testing.T) {
 	s, _ := newStore(t, func(c *Config) { c.OllamaRegistry = srv.URL })
 	_, err := s.Pull(context.Background(), "m", nil)
 	var unreachable *UnreachableError
-	if !errors.As(err, &unreachable) || !strings.Contains(err.Error(), "tandem pull ./model.gguf") || !strings.Contains(err.Error(), "connection refused") {
+	if !errors.As(err, &unreachable) || !strings.Contains(err.Error(), "tandem pull ./model.gguf") || !strings.Contains(err.Error(), platform.ErrRefused.Error()) {
 		t.Errorf("got %v", err)
 	}
 }

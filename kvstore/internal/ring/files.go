@@ -10,6 +10,7 @@ import (
 	"os"
 	"slices"
 
+	"tandem/internal/platform"
 	"tandem/kvstore/block"
 )
 
@@ -39,10 +40,11 @@ func (g *generation) writeIndex() error {
 	}
 	body := appendEntries(g.indexHead(), blocks)
 	sum := sha256.Sum256(body)
-	f, err := os.OpenFile(g.path(indexName), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	f, err := platform.OpenFile(g.path(indexName), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return err
 	}
+	defer g.room.release(f.Name())
 	if err = g.room.take(f, 0, int64(len(sum)+len(body)), true); err == nil {
 		_, err = f.Write(append(sum[:], body...))
 	}
@@ -100,7 +102,7 @@ func fileNames(dir string) []string {
 
 // readLimited reads a file of at most limit bytes.
 func readLimited(path string, limit int64) ([]byte, error) {
-	f, err := os.Open(path)
+	f, err := platform.Open(path)
 	if err != nil {
 		return nil, err
 	}
@@ -155,7 +157,7 @@ func (g *generation) remember(id block.ID, gone bool) {
 	} else {
 		delete(g.gone, id)
 	}
-	f, err := os.OpenFile(g.path(forgottenName), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
+	f, err := platform.OpenFile(g.path(forgottenName), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 	if err != nil {
 		return // it may come back, and is verified then as any other, or be missed
 	}

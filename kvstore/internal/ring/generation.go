@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"tandem/internal/platform"
 	"tandem/kvstore/block"
 )
 
@@ -54,7 +55,7 @@ func (g *generation) create() (err error) {
 	if err := os.Mkdir(g.dir, 0o700); err != nil {
 		return err
 	}
-	if g.data, err = os.OpenFile(g.path(dataName), os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600); err != nil {
+	if g.data, err = platform.OpenFile(g.path(dataName), os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600); err != nil {
 		os.Remove(g.dir)
 	}
 	return err
@@ -99,6 +100,7 @@ func (g *generation) read(b diskBlock, dst func(n int) []byte) (block.Header, er
 // seal ends writing: it frees the reserved space and stores the index. After an error the
 // generation is read as before, and the next start seals it.
 func (g *generation) seal() error {
+	defer g.room.release(g.path(dataName))
 	if err := errors.Join(os.Truncate(g.path(dataName), g.position), g.sync(g.data)); err != nil {
 		return err
 	}
@@ -114,13 +116,14 @@ func (g *generation) close() error {
 	if data == nil {
 		return nil
 	}
+	g.room.release(data.Name())
 	return data.Close()
 }
 
 // load opens the data file and puts its blocks into Badger: from the index file if the
 // generation is sealed, and otherwise from their headers.
 func (g *generation) load() (blocks []diskBlock, sealed bool, err error) {
-	if g.data, err = os.Open(g.path(dataName)); err != nil {
+	if g.data, err = platform.OpenFile(g.path(dataName), os.O_RDWR, 0); err != nil { // seal may write
 		return nil, false, err
 	}
 	info, err := g.data.Stat()
@@ -148,7 +151,9 @@ func (g *generation) load() (blocks []diskBlock, sealed bool, err error) {
 // not take what is left for a damaged generation.
 func (g *generation) remove() error {
 	gone := filepath.Join(filepath.Dir(g.dir), gonePrefix+filepath.Base(g.dir))
-	if err := os.Rename(g.dir, gone); err != nil {
+	if err := platform.Rename(g.dir, gone); platform.Busy(err) {
+		gone = g.dir // another program has a file open; the others can go
+	} else if err != nil {
 		return err
 	}
 	return os.RemoveAll(gone)

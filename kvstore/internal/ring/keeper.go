@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"tandem/internal/platform"
 	"tandem/kvstore/block"
 )
 
@@ -135,7 +136,7 @@ func (r *Ring) putAside(g *generation) {
 		}
 	}
 	to := filepath.Join(r.dir, strings.Replace(filepath.Base(g.dir), generationPrefix, asidePrefix, 1))
-	if os.Rename(g.dir, to) != nil {
+	if platform.Rename(g.dir, to) != nil {
 		r.removed(g.remove())
 	}
 }

@@ -49,7 +49,7 @@ func wantMigrated(t *testing.T, dir string) {
 	t.Helper()
 	var want []string
 	for seq := uint64(1); seq <= 3; seq++ {
-		name := fmt.Sprintf("/%s%08d/", generationPrefix, seq)
+		name := fmt.Sprintf(filepath.FromSlash("/%s%08d/"), generationPrefix, seq)
 		want = append(want, name+dataName, name+forgottenName, name+indexName)
 		g := generation{seq: seq, dir: dir + name}
 		g.position, _ = fileBytes(t, g.path(dataName))
@@ -57,7 +57,7 @@ func wantMigrated(t *testing.T, dir string) {
 			t.Errorf("%s has no valid index", name)
 		}
 	}
-	if got := ringFiles(t, dir); !slices.Equal(got, append(want, "/"+ringLockName)) {
+	if got := ringFiles(t, dir); !slices.Equal(got, append(want, string(filepath.Separator)+ringLockName)) {
 		t.Errorf("the files are %v", got)
 	}
 }

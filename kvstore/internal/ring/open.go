@@ -44,7 +44,7 @@ func Open(dir string, o Options) (*Ring, error) {
 	if o.RetryAfter == 0 {
 		o.RetryAfter = ringRetryAfter
 	}
-	if err := os.MkdirAll(dir, 0o700); err != nil {
+	if err := platform.MkdirPrivate(dir); err != nil {
 		return nil, fmt.Errorf("KV disk tier: %w", err)
 	}
 	lock, err := lockFolder(dir)
@@ -74,7 +74,7 @@ func Open(dir string, o Options) (*Ring, error) {
 
 // lockFolder makes sure that one process uses the folder.
 func lockFolder(dir string) (*os.File, error) {
-	f, err := os.OpenFile(filepath.Join(dir, ringLockName), os.O_RDWR|os.O_CREATE, 0o600)
+	f, err := platform.OpenFile(filepath.Join(dir, ringLockName), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("KV disk tier: %w", err)
 	}

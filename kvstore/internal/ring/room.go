@@ -28,10 +28,14 @@ type diskRoom struct {
 	mu      sync.Mutex    // held during I/O
 	used    atomic.Int64  // changed with mu held, read by who must not wait without it
 	changed chan struct{} // closed when there may be more room
+
+	// taken is where the reserved part of each growing file ends. Only some file systems
+	// show that before it is written.
+	taken map[string]int64
 }
 
 func newDiskRoom(dir string, g geometry) *diskRoom {
-	return &diskRoom{dir: dir, budget: g.budget, margin: g.margin, changed: make(chan struct{})}
+	return &diskRoom{dir: dir, budget: g.budget, margin: g.margin, changed: make(chan struct{}), taken: map[string]int64{}}
 }
 
 // take reserves [from, from+n) of a file. Errors match errBudget, or ENOSPC if the
@@ -49,7 +53,15 @@ func (r *diskRoom) take(f *os.File, from, n int64, useSpare bool) error {
 		return err
 	}
 	r.used.Add(n)
+	r.taken[f.Name()] = from + n
 	return nil
+}
+
+// release says that a file grows no more.
+func (r *diskRoom) release(path string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.taken, path)
 }
 
 // diskSpareMax is the most room on the file system that stays free.
@@ -83,7 +95,7 @@ func (r *diskRoom) bytes() int64 { return r.used.Load() }
 func (r *diskRoom) measure() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.used.Store(folderBytes(r.dir))
+	r.used.Store(reservedBytes(r.dir, r.taken))
 	close(r.changed)
 	r.changed = make(chan struct{})
 }
@@ -97,14 +109,17 @@ func (r *diskRoom) change() <-chan struct{} {
 
 // folderBytes is what a folder takes with all that is in it. What goes away
 // meanwhile counts or not.
-func folderBytes(dir string) int64 {
+func folderBytes(dir string) int64 { return reservedBytes(dir, nil) }
+
+// reservedBytes is folderBytes with a lower bound for some files.
+func reservedBytes(dir string, taken map[string]int64) int64 {
 	var sum int64
-	filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
+	filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
 		if err != nil {
 			return nil
 		}
-		if info, err := d.Info(); err == nil {
-			sum += platform.DiskBytes(info)
+		if info, err := os.Lstat(path); err == nil { // Windows lists an open file with an old size
+			sum += max(platform.DiskBytes(info), taken[path])
 		}
 		return nil
 	})

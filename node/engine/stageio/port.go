@@ -15,6 +15,7 @@ import (
 	"slices"
 	"unsafe"
 
+	"tandem/internal/platform"
 	"tandem/node/engine"
 	"tandem/node/models/slice"
 )
@@ -96,7 +97,7 @@ func (p *Port) openTable(path string, types int) (err error) {
 	if len(p.row) == 0 {
 		return fmt.Errorf("this engine cannot read token embeddings of %v; use another quantisation", p.index.EmbeddingType)
 	}
-	p.table, err = os.Open(path)
+	p.table, err = platform.Open(path)
 	return err
 }
 

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"tandem/internal/platform"
 	"tandem/node/api"
 )
 
@@ -40,7 +41,7 @@ func IsLoopback(addr string) bool {
 // first that may administer, or the first if none may.
 func FirstKey(c Config) string {
 	if len(c.APIKeys) == 0 {
-		data, err := os.ReadFile(filepath.Join(c.DataDir, "api-key"))
+		data, err := platform.ReadFile(filepath.Join(c.DataDir, "api-key"))
 		if err != nil {
 			return ""
 		}

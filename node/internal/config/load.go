@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"net"
-	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -68,7 +67,7 @@ func LoadConfig(s Sources) (Config, []Setting, error) {
 // keepSecretInUse accepts a refused secret if the data directory has the same. Earlier releases took
 // quotes literally, and removing them would cut this node off from its cluster.
 func (c *Config) keepSecretInUse(secret string) bool {
-	kept, err := os.ReadFile(filepath.Join(c.DataDir, "secret"))
+	kept, err := platform.ReadFile(filepath.Join(c.DataDir, "secret"))
 	if err != nil || FileValue(kept) != secret || CheckSecret(secret) != nil {
 		return false
 	}

@@ -62,7 +62,7 @@ func Size(dir string) (sum int64) {
 
 // ReadFile reads a file of at most so many bytes.
 func ReadFile(name string, most int64) ([]byte, error) {
-	f, err := os.Open(name)
+	f, err := platform.Open(name)
 	if err != nil {
 		return nil, err
 	}
@@ -75,10 +75,10 @@ func WriteFile(name string, data []byte) error { return atomicfile.Write(name, d
 
 // Lock makes the folder and takes its lock, which ends with platform.Unlock or the process.
 func Lock(dir string) (*os.File, error) {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
+	if err := platform.MkdirPrivate(dir); err != nil {
 		return nil, fmt.Errorf("--data-dir: %w", err)
 	}
-	f, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_CREATE|os.O_RDWR, 0o600)
+	f, err := platform.OpenFile(filepath.Join(dir, "lock"), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("--data-dir: %w", err)
 	}
@@ -95,7 +95,7 @@ func Lock(dir string) (*os.File, error) {
 // NodeID reads the identity of this node, or makes one: random, so that neither
 // a new address nor a new name is a new node.
 func NodeID(file string) (string, error) {
-	data, err := os.ReadFile(file)
+	data, err := platform.ReadFile(file)
 	if err == nil {
 		id := strings.TrimSpace(string(data))
 		if raw, err := hex.DecodeString(id); err != nil || len(raw) != 16 {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/internal/platform"
 	"tandem/internal/units"
 	"tandem/kvstore/block"
 	"tandem/node/internal/contract"
@@ -86,7 +87,7 @@ func (fl *Fleet) NoteSleep(s *Sleeper, blocks []byte) {
 	id := s.Member.ID
 	s.Member.Since = time.Now()
 	path := fl.blocksPath(id)
-	err := os.MkdirAll(filepath.Dir(path), 0o700)
+	err := platform.MkdirPrivate(filepath.Dir(path))
 	if err == nil {
 		err = datadir.WriteFile(path, blocks)
 	}

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"sync"
 
+	"tandem/internal/platform"
 	"tandem/kvstore/block"
 	"tandem/node/internal/datadir"
 )
@@ -46,7 +47,7 @@ type kvShapes struct {
 func openShapes(file string, log *slog.Logger) *kvShapes {
 	s := &kvShapes{file: file, log: log}
 	s.mu.shapes = map[block.Fingerprint]block.Shape{}
-	f, err := os.Open(file)
+	f, err := platform.Open(file)
 	if errors.Is(err, os.ErrNotExist) {
 		return s
 	}

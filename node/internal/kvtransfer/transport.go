@@ -270,7 +270,7 @@ func (tr *Transfers) probeOnce(ctx context.Context, id member.ID, t xfer.Transpo
 		})
 	}
 	all.Wait()
-	rate := float64(came.Load()) / time.Since(start).Seconds()
+	rate := float64(came.Load()) / max(time.Since(start), time.Microsecond).Seconds()
 	if err := cmp.Or(errs...); err != nil && (rate == 0 || !errors.Is(context.Cause(ctx), context.DeadlineExceeded)) {
 		return 0, err
 	}

@@ -18,6 +18,7 @@ import (
 	"tandem/cluster/identity"
 	"tandem/cluster/member"
 	"tandem/cluster/quorum"
+	"tandem/internal/platform"
 	"tandem/node/internal/config"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/proc"
@@ -208,7 +209,7 @@ func (ms *Mesh) smallBuffers(wanted, granted int) {
 // orPortsTaken tells a taken port that nobody asked for from other failures.
 func (ms *Mesh) orPortsTaken(flag, addr, standard string, err error) error {
 	err = fmt.Errorf("%s: %w", flag, err)
-	if addr == standard && len(ms.env.Config.Join) == 0 && strings.Contains(err.Error(), "address already in use") {
+	if addr == standard && len(ms.env.Config.Join) == 0 && errors.Is(err, platform.ErrAddressInUse) {
 		return &PortsTakenError{err}
 	}
 	return err

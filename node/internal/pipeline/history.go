@@ -10,6 +10,7 @@ import (
 	"slices"
 	"sync"
 
+	"tandem/internal/platform"
 	"tandem/node/internal/datadir"
 	"tandem/node/internal/pipeline/wire"
 	"tandem/scheduler"
@@ -41,7 +42,7 @@ type storedHistory struct {
 
 func openHistory(dir string, log *slog.Logger) *history {
 	h := &history{path: filepath.Join(dir, historyFile), log: log}
-	f, err := os.Open(h.path)
+	f, err := platform.Open(h.path)
 	if err == nil {
 		defer f.Close()
 		err = json.NewDecoder(io.LimitReader(f, historyBytesMax)).Decode(&h.stored)

@@ -18,6 +18,7 @@ import (
 	"tandem/cluster/identity"
 	"tandem/cluster/member"
 	"tandem/internal/certs"
+	"tandem/internal/platform"
 	"tandem/node/api"
 	"tandem/node/internal/config"
 	"tandem/node/internal/datadir"
@@ -88,7 +89,7 @@ func (c State) done() State {
 func ReadState(dir string) (State, error) {
 	var c State
 	file := filepath.Join(dir, datadir.SecretChangesFile)
-	data, err := os.ReadFile(file)
+	data, err := platform.ReadFile(file)
 	if errors.Is(err, os.ErrNotExist) {
 		return c, nil
 	}
@@ -151,7 +152,7 @@ func Open(env *proc.Env, mesh *mesh.Mesh) (*Keyring, error) {
 		changes = State{Secret: given}
 	}
 	// Also one that was given is kept: the next start, or doctor, may not be told.
-	if kept, err := os.ReadFile(file); err != nil || strings.TrimSpace(string(kept)) != changes.Secret {
+	if kept, err := platform.ReadFile(file); err != nil || strings.TrimSpace(string(kept)) != changes.Secret {
 		if err := datadir.WriteFile(file, []byte(changes.Secret+"\n")); err != nil {
 			return nil, err
 		}
@@ -194,7 +195,7 @@ func givenSecret(c config.Config, known string) (string, error) {
 	if file == "" {
 		file = filepath.Join(c.DataDir, datadir.SecretFile)
 	}
-	data, err := os.ReadFile(file)
+	data, err := platform.ReadFile(file)
 	if errors.Is(err, os.ErrNotExist) && c.SecretFile == "" {
 		if known == "" {
 			known = rand.Text()
@@ -216,7 +217,7 @@ func givenSecret(c config.Config, known string) (string, error) {
 // order mark for a part of the secret, and a node that has had peers must go on doing so.
 func AsUsed(dataDir string, changes State, secret string) string {
 	marked := "\ufeff" + secret
-	kept, _ := os.ReadFile(filepath.Join(dataDir, datadir.SecretFile)) // without it, the node has not run
+	kept, _ := platform.ReadFile(filepath.Join(dataDir, datadir.SecretFile)) // without it, the node has not run
 	_, err := os.Stat(filepath.Join(dataDir, "peers"))
 	if changes.Replaces(marked) || err == nil && strings.TrimSpace(string(kept)) == marked {
 		return marked
@@ -305,7 +306,7 @@ func (s *Keyring) apiKeys(changes State) ([]api.Key, error) {
 		return keys, nil
 	}
 	file := filepath.Join(s.env.Config.DataDir, "api-key")
-	data, err := os.ReadFile(file)
+	data, err := platform.ReadFile(file)
 	key := config.FileValue(data)
 	if errors.Is(err, os.ErrNotExist) || slices.Contains(changes.APIKeys, key) {
 		key = madeKey(s.Identity)

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"tandem/internal/platform"
 	"tandem/node/internal/datadir"
 )
 
@@ -27,7 +28,7 @@ const (
 // load reads the file. One that cannot be read is as good as none: it is measured anew.
 func (b *Bench) load() {
 	name := filepath.Join(b.env.Config.DataDir, datadir.SelfBenchFile)
-	f, err := os.Open(name)
+	f, err := platform.Open(name)
 	if err != nil {
 		if !errors.Is(err, os.ErrNotExist) {
 			b.env.Log.Warn("saved self-benchmark results cannot be read", "error", err)

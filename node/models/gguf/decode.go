@@ -8,9 +8,10 @@ import (
 	"fmt"
 	"io"
 	"math"
-	"os"
 	"unicode"
 	"unicode/utf8"
+
+	"tandem/internal/platform"
 )
 
 const (
@@ -54,7 +55,7 @@ func FullMetadata(path string) (map[string]any, error) {
 }
 
 func openHeader(path string, keepAll bool) (*File, *vocab, error) {
-	f, err := os.Open(path)
+	f, err := platform.Open(path)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -6,9 +6,10 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"os"
 	"regexp"
 	"strconv"
+
+	"tandem/internal/platform"
 )
 
 // MaxShards bounds the files of a split model; published ones have up to about 50.
@@ -75,7 +76,7 @@ func ReadPart(r io.ReaderAt, size int64) (*File, error) {
 
 // OpenPart is ReadPart for a path.
 func OpenPart(path string) (*File, error) {
-	f, err := os.Open(path)
+	f, err := platform.Open(path)
 	if err != nil {
 		return nil, err
 	}

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"tandem/internal/platform"
 	"tandem/node/models/gguf"
 )
 
@@ -105,7 +106,7 @@ func VocabPath(path string) string { return filepath.Join(filepath.Dir(path), vo
 
 // ReadIndex reads the index of the slice in dir and checks that its files are complete.
 func ReadIndex(dir string) (*Index, error) {
-	file, err := os.Open(filepath.Join(dir, IndexFile))
+	file, err := platform.Open(filepath.Join(dir, IndexFile))
 	if err != nil {
 		return nil, err
 	}

@@ -3,10 +3,10 @@ package slice
 import (
 	"fmt"
 	"maps"
-	"os"
 	"slices"
 	"strings"
 
+	"tandem/internal/platform"
 	"tandem/node/models/gguf"
 )
 
@@ -137,7 +137,7 @@ func (x *Index) addAdapter(whole *gguf.File, path string, part int) error {
 
 // locate returns the tensors of one file and records where they are.
 func locate(path string, part int, sources map[string]Range) ([]gguf.Tensor, error) {
-	file, err := os.Open(path)
+	file, err := platform.Open(path)
 	if err != nil {
 		return nil, err
 	}
