@@ -106,6 +106,7 @@ func TestTheAddressThatOthersAreTold(t *testing.T) {
 		{"a VPN and nothing else", []iface{lo, tail, docker}, "", nil, false, "100.64.0.10"},
 		{"docker and nothing else", []iface{lo, docker}, "", nil, false, "172.17.0.1"},
 		{"a bridge of the LAN is a card", []iface{docker, up("br0", "192.168.1.20")}, "", nil, false, "192.168.1.20"},
+		{"adapters of Windows", []iface{up("vEthernet (WSL (Hyper-V firewall))", "172.20.0.1"), up("VMware Network Adapter VMnet8", "192.168.80.1"), up("Tailscale", "100.64.0.10"), up("vEthernet (External)", "192.168.1.20")}, "", []string{"100.64.0.10"}, false, "192.168.1.20"},
 		{"a card that is down", []iface{{Name: "eth0", Addrs: addrs("192.168.1.10")}, wifi}, "", nil, false, "192.168.2.10"},
 		{"IPv6 only", []iface{lo, up("eth0", "fe80::1", "fd00::5")}, "", nil, false, "fd00::5"},
 		{"IPv6 only, bound to IPv4", []iface{lo, up("eth0", "fd00::5")}, "", nil, true, "127.0.0.1"},

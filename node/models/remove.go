@@ -13,7 +13,7 @@ import (
 )
 
 // Windows neither removes nor replaces a file that an engine has mapped, but lets it be renamed.
-// Such a file is moved to partial/, and sweep removes it once it is unloaded. A blob that cannot
+// So a file is first moved to partial/, where sweep removes it once it is unloaded. A blob that cannot
 // even be renamed, as during its load, keeps its name until then.
 const (
 	removedPrefix = "removed-"
@@ -22,12 +22,15 @@ const (
 
 // remove deletes a file, now or later. After an error that is platform.Busy it still has its name.
 func (s *Store) remove(path string) error {
+	aside := filepath.Join(s.cfg.Dir, "partial", removedPrefix+rand.Text())
+	if os.Rename(path, aside) == nil { // Windows may keep the name of a removed file until it is closed
+		path = aside
+	}
 	err := os.Remove(path)
 	if platform.Busy(err) {
-		err = os.Rename(path, filepath.Join(s.cfg.Dir, "partial", removedPrefix+rand.Text()))
 		s.sweeper.Reset(sweepInterval)
 	}
-	if errors.Is(err, os.ErrNotExist) {
+	if path == aside || errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
 	return err
