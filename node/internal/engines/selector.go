@@ -3,8 +3,11 @@
 package engines
 
 import (
+	"context"
+	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -129,13 +132,13 @@ func New(c config.Config, embedded engine.Driver, log *slog.Logger) *Selector {
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
 	}
-	s := &Selector{config: c, log: log, embedded: &Engine{Name: Embedded, Driver: withReserved{embedded}}}
+	s := &Selector{config: c, log: log, embedded: &Engine{Name: Embedded, Driver: embeddedDriver{withReserved{embedded}}}}
 	s.open = s.openStock
 	return s
 }
 
 // EmbeddedDriver is the driver that New was given.
-func (s *Selector) EmbeddedDriver() engine.Driver { return s.embedded.Driver.(withReserved).Driver }
+func (s *Selector) EmbeddedDriver() engine.Driver { return s.embedded.Driver.(embeddedDriver).Driver }
 
 // OnChange sets a function that is called when the stock engine has been installed,
 // replaced or removed, or has lost a device. It must not block or use the Selector.
@@ -227,12 +230,26 @@ func (s *Selector) For(model gguf.Summary, projector bool) (*Engine, error) {
 	case isDir(s.config.Engine), projector, s.config.SplitMode == "tensor":
 		return stock, nil
 	}
-	faster := 0
+	var stockRank, embeddedRank int
 	if s.config.GPULayers != 0 {
-		faster = stock.gpuRank() - s.embedded.gpuRank()
+		stockRank, embeddedRank = stock.gpuRank(), s.embedded.gpuRank()
 	}
-	if faster > 0 || faster == 0 && (model.IsHybrid || model.IsRecurrent) { // only stock has checkpoints
+	// On equal GPUs, as with Metal, the stock engine is newer, self-tested and in its own process.
+	// On the CPU it wins only where its checkpoints are needed.
+	if stockRank >= embeddedRank && (stockRank > 0 || model.IsHybrid || model.IsRecurrent) {
 		return stock, nil
 	}
 	return s.embedded, nil
+}
+
+// embeddedDriver adds the remedy for shaders that do not compile, as on an M5 with macOS 26.2.
+// ggml then lists the GPU anyway, and fails each load on it.
+type embeddedDriver struct{ withReserved }
+
+func (d embeddedDriver) Load(ctx context.Context, o engine.LoadOptions) (engine.Backend, error) {
+	b, err := d.Driver.Load(ctx, o)
+	if err != nil && strings.Contains(err.Error(), "failed to initialize Metal backend") {
+		err = fmt.Errorf("%w; run `tandem engine install`, or start the node with GGML_METAL_TENSOR_DISABLE=1 or --gpu-layers 0", err)
+	}
+	return b, err
 }

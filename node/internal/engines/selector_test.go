@@ -1,6 +1,7 @@
 package engines
 
 import (
+	"context"
 	"errors"
 	"os"
 	"path/filepath"
@@ -37,7 +38,10 @@ func TestSelection(t *testing.T) {
 		{"auto", "cpu", "cpu", hybrid, false, "stock"},
 		{"auto", "cpu", "igpu", plain, false, "stock"},
 		{"auto", "igpu", "gpu", plain, false, "stock"},
-		{"auto", "gpu", "gpu", plain, false, Embedded},
+		{"auto", "gpu", "gpu", plain, false, "stock"},
+		{"auto", "igpu", "igpu", plain, false, "stock"}, // Metal
+		{"auto", "igpu", "cpu", plain, false, Embedded},
+		{"auto", "gpu", "igpu", hybrid, false, Embedded},
 		{"auto", "gpu", "cpu", hybrid, false, Embedded},
 		{"auto", "gpu", "cpu", newer, false, "stock"},
 		{"auto", "cpu", "broken", plain, false, Embedded},
@@ -64,6 +68,28 @@ func TestSelection(t *testing.T) {
 		e, err := s.For(c.model, c.projector)
 		if err == nil && e.Name != c.want || err != nil && !strings.HasSuffix(err.Error(), c.want) {
 			t.Errorf("%+v: got %s, %v", c, e.Name, err)
+		}
+	}
+}
+
+type failingDriver struct {
+	engine.Driver
+	err error
+}
+
+func (d failingDriver) Load(context.Context, engine.LoadOptions) (engine.Backend, error) {
+	return nil, d.err
+}
+
+func TestEmbeddedMetalFailureNamesTheRemedy(t *testing.T) {
+	for text, want := range map[string]bool{
+		"llama_init_from_model: failed to initialize the context: failed to initialize Metal backend": true,
+		"failed to allocate Metal buffer": false,
+	} {
+		cause := errors.New(text)
+		_, err := New(config.Config{Engine: Embedded}, failingDriver{err: cause}, nil).Default().Driver.Load(t.Context(), engine.LoadOptions{})
+		if !errors.Is(err, cause) || strings.Contains(err.Error(), "`tandem engine install`") != want {
+			t.Errorf("%s: got %v", text, err)
 		}
 	}
 }
