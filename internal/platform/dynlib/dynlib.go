@@ -30,7 +30,7 @@ func (l Library) Symbol(name string) uintptr {
 // Unix needs SearchVariable instead, which it reads when a process starts.
 func SearchIn(dir string) error { return searchIn(dir) }
 
-// Interposes reports whether a library's calls of a C function would reach this program's
+// Interposes reports whether a library's calls of a function could reach this program's
 // function of that name instead of its own.
 func Interposes(name string) bool { return interposes(name) }
 

@@ -70,10 +70,8 @@ func containing(function uintptr) (Library, error) {
 
 func searchIn(string) error { return nil }
 
-// ELF resolves a library's calls in the program first; Mach-O does so only for weak definitions.
-func interposes(name string) bool {
-	return runtime.GOOS != "darwin" && symbol(purego.RTLD_DEFAULT, name) != 0
-}
+// ELF resolves a library's calls in the program first; Mach-O does so for weak definitions.
+func interposes(name string) bool { return symbol(purego.RTLD_DEFAULT, name) != 0 }
 
 // Diagnose says why a plugin does not load, if the system's loader would not; otherwise nil.
 func Diagnose(string) error { return nil }

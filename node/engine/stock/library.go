@@ -47,9 +47,13 @@ func Open(libDir, backendDir string) (engine.Driver, error) {
 	return driver{}, nil
 }
 
+// weakSymbol is llama_model_loader::get_key<uint32_t>, a template that both versions of llama.cpp
+// define. A program for macOS exports it unless it is hidden, and then every load crashes.
+const weakSymbol = "_ZN18llama_model_loader7get_keyIjEEb6llm_kvRT_b"
+
 func openLlama(backendDir string) (err error) {
-	if dynlib.Interposes("ggml_init") {
-		return errors.New("this binary exports its embedded llama.cpp, which would replace the engine's functions; link it without -rdynamic, with binutils 2.35 or later")
+	if dynlib.Interposes("ggml_init") || dynlib.Interposes(weakSymbol) {
+		return errors.New("this binary exports its embedded llama.cpp, which would replace the engine's functions; build it with `make build`: macOS needs -fvisibility=hidden, and Linux needs binutils 2.35 or later and no -rdynamic")
 	}
 	if err := dynlib.SearchIn(backendDir); err != nil {
 		return err
