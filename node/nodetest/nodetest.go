@@ -10,10 +10,10 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -122,11 +122,14 @@ func Config(t testing.TB, dir string) node.Config {
 // host is a loopback address for one test. Nodes keep dialling lost peers, and would merge with
 // the cluster of a parallel test that was given the same port.
 func host(t testing.TB) string {
-	if runtime.GOOS != "linux" { // only 127.0.0.1 is configured
+	sum := sha256.Sum256(fmt.Append(nil, os.Getpid(), t.Name()))
+	address := fmt.Sprintf("127.%d.%d.%d", 1+sum[0]%254, sum[1], 1+sum[2]%254)
+	probe, err := net.Listen("tcp", address+":0")
+	if err != nil { // macOS configures only 127.0.0.1
 		return "127.0.0.1"
 	}
-	sum := sha256.Sum256(fmt.Append(nil, os.Getpid(), t.Name()))
-	return fmt.Sprintf("127.%d.%d.%d", 1+sum[0]%254, sum[1], 1+sum[2]%254)
+	probe.Close()
+	return address
 }
 
 // StartCluster runs nodes n1, n2, ... that have joined each other and know what the
