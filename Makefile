@@ -63,14 +63,14 @@ install: ## install bin/node, which is built, as $(PREFIX)/bin/tandem, and bin/b
 	install -m 755 bin/node $(DESTDIR)$(PREFIX)/bin/tandem
 	@if [ -d bin/backends ]; then mkdir -p $(DESTDIR)$(PREFIX)/bin/backends && install -m 644 bin/backends/* $(DESTDIR)$(PREFIX)/bin/backends; fi
 
-check: ## the inner loop: gofmt, vet and the short Go tests
-	@tools/test/run.sh $@ vet check-go
+check: ## the inner loop: gofmt, vet, types for Windows and macOS, and the short Go tests
+	@tools/test/run.sh $@ vet typecheck check-go
 
 test: ## what CI runs; ends with the time of each stage and a list of what was skipped
 	@tools/test/run.sh $@ test-deps build engine 'lint &' 'lint-scripts &' 'test-web &' test-go test-compat test-e2e
 
 test-full: ## all tests that `make test` leaves out; run both before a release (as root)
-	@tools/test/run.sh $@ test-deps engine test-long test-model test-gpu test-install test-upgrade 'test-upgrade FROM=0.1.0' test-e2e-full
+	@tools/test/run.sh $@ test-deps engine test-long test-model test-gpu test-macos test-install test-upgrade 'test-upgrade FROM=0.1.0' test-e2e-full
 
 # libfabric is for the RDMA tests, and ccache saves one compilation of llama.cpp.
 test-deps:
@@ -147,6 +147,10 @@ test-e2e: test-deps engine ## SDKs, the manual's commands, the web UI and short 
 test-e2e-full: test-deps engine ## all other end-to-end scripts
 	tools/with-test-tools.sh tools/e2e/run.sh full
 
+test-macos: engine ## on Linux: build for Apple silicon without Metal, and check the symbols that would clash
+	python3 tools/macos/build.py
+	python3 tools/macos/clash.py bin/node
+
 test-gpu: engine ## both engines on a GPU, or on Mesa's software Vulkan, against the CPU
 	tools/test-gpu.sh
 
@@ -154,7 +158,10 @@ vet:
 	@test -z "$$(gofmt -l $$(git ls-files '*.go'))" || { gofmt -l $$(git ls-files '*.go'); echo 'run gofmt -w on these'; exit 1; }
 	go vet -tags '$(TAGS)' ./...
 
-lint: vet ## gofmt, vet, staticcheck, API compatibility, known vulnerabilities
+typecheck: ## type-check all packages and tests for Windows and macOS
+	go run ./tools/typecheck windows/amd64 darwin/arm64
+
+lint: vet typecheck ## gofmt, vet, types for other systems, staticcheck, API compatibility, known vulnerabilities
 	go run honnef.co/go/tools/cmd/staticcheck@v0.8.1 -tags '$(TAGS)' ./...
 	tools/compat/apidiff.sh '$(TAGS)'
 	tools/vuln.sh
