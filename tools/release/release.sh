@@ -3,14 +3,16 @@
 # of materials and licences, shell completion, manual, dashboard and alerts; the same as a
 # Debian package; and SHA256SUMS.
 #
-#   release.sh [--out DIR] [PROCESSOR...]     x86-64-v3 (default), x86-64-v2, x86-64-v4, arm64, windows
+#   release.sh [--out DIR] [PROCESSOR...]     x86-64-v3 (default), x86-64-v2, x86-64-v4, arm64, windows,
+#                                             darwin-arm64
 #
 # x86-64-v3 is any PC since about 2015 (AVX2). On one that is older the program refuses
 # to start: x86-64-v2 is for that, several times slower. arm64 means
 # ARMv8.2 with dot products and half precision: Raspberry Pi 5, Apple and Ampere, not the
 # Pi 4. It is built here if this is arm64, or with aarch64-linux-gnu-g++ (Debian:
 # g++-aarch64-linux-gnu). windows is a zip for x86-64-v3, built with mingw-w64 (Debian:
-# g++-mingw-w64-x86-64-posix and zip). The same commit gives the same bytes with the same compilers.
+# g++-mingw-w64-x86-64-posix and zip). darwin-arm64 is for Apple silicon; only a Mac builds it, and
+# there it is the default. The same commit gives the same bytes with the same compilers.
 set -euo pipefail
 root=$(cd "$(dirname "$0")/../.." && pwd)
 cd "$root"
@@ -18,12 +20,14 @@ out=$root/build/release
 processors=()
 while [ $# -gt 0 ]; do
   case $1 in
-    --out) out=$(realpath -m "$2"); shift 2 ;;
-    x86-64-v[234] | arm64 | windows) processors+=("$1"); shift ;;
-    *) echo "$1: allowed: --out DIR, x86-64-v2, x86-64-v3, x86-64-v4, arm64, windows" >&2; exit 2 ;;
+    --out) mkdir -p "$2"; out=$(cd "$2" && pwd); shift 2 ;;
+    x86-64-v[234] | arm64 | windows | darwin-arm64) processors+=("$1"); shift ;;
+    *) echo "$1: allowed: --out DIR, x86-64-v2, x86-64-v3, x86-64-v4, arm64, windows, darwin-arm64" >&2; exit 2 ;;
   esac
 done
-[ ${#processors[@]} -gt 0 ] || processors=(x86-64-v3)
+if [ ${#processors[@]} = 0 ]; then
+  [ "$(uname -s)" = Darwin ] && processors=(darwin-arm64) || processors=(x86-64-v3)
+fi
 
 VERSION=$(tools/version.sh)
 SOURCE_DATE_EPOCH=$(git log -1 --format=%ct)
@@ -44,6 +48,15 @@ zip_folder() (
   find "$1" -exec touch -d "@$SOURCE_DATE_EPOCH" {} +
   rm -f "$1.zip"
   find "$1" -type f | LC_ALL=C sort | TZ=UTC zip -q -9 -X "$1.zip" -@
+  rm -rf "$1"
+)
+
+# bsd_tar_folder NAME does the same with macOS's tar, which can neither sort nor set times.
+bsd_tar_folder() (
+  cd "$out"
+  export TZ=UTC COPYFILE_DISABLE=1
+  find "$1" -exec touch -t "$(git -C "$root" log -1 --date=format-local:%Y%m%d%H%M.%S --format=%cd)" {} +
+  find "$1" | LC_ALL=C sort | tar -cnf - --format ustar --uid 0 --gid 0 --numeric-owner -T - | gzip -9n >"$1.tar.gz"
   rm -rf "$1"
 )
 
@@ -70,6 +83,10 @@ for processor in "${processors[@]}"; do
   else
     echo "this machine cannot run it: no files for completion; \`tandem completion SHELL\` prints them there"
   fi
+  if [ "$GOOS" = darwin ]; then
+    bsd_tar_folder "$name"
+    continue
+  fi
   if command -v dpkg-deb >/dev/null; then
     tools/release/deb.sh "$folder" "$GOARCH" "$out/$name.deb"
   else
@@ -78,4 +95,5 @@ for processor in "${processors[@]}"; do
   tar --sort=name --mtime="@$SOURCE_DATE_EPOCH" --owner=0 --group=0 --numeric-owner -C "$out" -cf - "$name" | gzip -9n >"$out/$name.tar.gz"
   rm -rf "$folder"
 done
+command -v sha256sum >/dev/null || sha256sum() { shasum -a 256 "$@"; }
 (cd "$out" && sha256sum tandem-"$VERSION"-*-*.* | tee SHA256SUMS)

@@ -101,7 +101,8 @@ def main(program, out):
                 licence, found = licence_of(inner, folder / where)
                 parts.append(component(inner, f"as in {name} {version}", licence, description="linked in through cgo; commit ec98e2002 of llama.cpp, December 2025"))
                 texts.append((f"{inner}, as in {name} {version}", licence, found))
-    licence, found = licence_of("go", goroot if (goroot / "LICENSE").exists() else cache / f"golang.org/toolchain@v0.0.1-{compiler}.linux-amd64")
+    holders = [d for d in (goroot, goroot.parent) if (d / "LICENSE").exists()]  # Homebrew moves it up
+    licence, found = licence_of("go", holders[0] if holders else cache / f"golang.org/toolchain@v0.0.1-{compiler}.linux-amd64")
     parts.append(component("stdlib", compiler.removeprefix("go"), licence, f"pkg:golang/stdlib@{compiler.removeprefix('go')}"))
     texts.append((f"Go standard library {compiler}", licence, found))
     page = (ROOT / "webui/dist/licenses.md").read_text()
