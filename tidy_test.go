@@ -83,10 +83,12 @@ func faults(name, text string) []error {
 	return out
 }
 
-// goFiles are the Go files of the work tree that git does not ignore.
-func goFiles(t *testing.T) []string {
+func goFiles(t *testing.T) []string { return sourceFiles(t, "*.go") }
+
+// sourceFiles are the matching files of the work tree that git does not ignore.
+func sourceFiles(t *testing.T, patterns ...string) []string {
 	t.Helper()
-	out, err := exec.Command("git", "ls-files", "--cached", "--others", "--exclude-standard", "*.go").Output()
+	out, err := exec.Command("git", append([]string{"ls-files", "--cached", "--others", "--exclude-standard"}, patterns...)...).Output()
 	if err != nil {
 		t.Skipf("not a git checkout: %v", err)
 	}
