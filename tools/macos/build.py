@@ -19,6 +19,8 @@ ZIG_VERSION = "0.15.2"
 # What a Mac's linker would find in libc++, libresolv, CoreFoundation, Security and the omitted file of Prometheus.
 SYSTEM_SYMBOL = re.compile(r"__Z(NK?|T[ISTV]N?|Thn\d+_N|Tv0_n\d+_N)?(S[td]|10__cxxabiv1)|__Z(n[wa]|d[la])|__ZTI\w\w?\w?$"
                            r"|___(cxa_|dynamic_cast|gxx_personality)|_res_9_|_CF|_Sec|_get_memory_info$")
+# What Go's runtime and the linker export.
+RUNTIME_SYMBOL = re.compile(r"__cgo_|_crosscall|__mh_execute_header|___dso_handle")
 # A template that both the embedded and the stock llama.cpp define.
 CLASHING_SYMBOL = "__ZN18llama_model_loader7get_keyIjEEb6llm_kvRT_b"
 
@@ -73,7 +75,7 @@ def main() -> None:
     build(program)
     table = list(symbols(program))
     faults = [f"{s.name} is defined nowhere" for s in table if s.unbound and not SYSTEM_SYMBOL.match(s.name)]
-    faults += [f"{s.name} is exported" for s in table if s.exported and re.search("llama|llm_|ggml|gguf", s.name, re.I)]
+    faults += [f"{s.name} is exported" for s in table if s.exported and not RUNTIME_SYMBOL.match(s.name)]
     if not any(s.name == CLASHING_SYMBOL and s.defined for s in table):
         faults.append(f"{CLASHING_SYMBOL} is missing, so the stock engine's check for it finds nothing")
     if faults:

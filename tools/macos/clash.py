@@ -34,7 +34,7 @@ def embedded_templates(directory: Path, flags: list[str]) -> Path:
     return library
 
 
-def run(library: Path, *command: str | Path) -> subprocess.CompletedProcess[str]:
+def run(library: Path, *command: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, env=os.environ | {"LD_PRELOAD": str(library)}, timeout=120, check=False,
                           stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, errors="replace")
 
@@ -47,7 +47,7 @@ def expect(what: str, holds: bool, result: subprocess.CompletedProcess[str]) -> 
 
 def main() -> None:
     model = next((ROOT / "node/models/builtin").glob("*.gguf"))
-    generate = [ROOT / "tools/engine/run.sh", "llama-bench", "-m", model, "-p", "0", "-n", "4", "-r", "1", "-t", "1"]
+    generate = [f"{ROOT}/tools/engine/run.sh", "llama-bench", "-m", str(model), "-p", "0", "-n", "4", "-r", "1", "-t", "1"]
     with tempfile.TemporaryDirectory() as scratch:
         exported = embedded_templates(Path(scratch, "exported"), [])
         hidden = embedded_templates(Path(scratch, "hidden"), [f for f in macos_flags() if not f.startswith("-mcpu=")])

@@ -9,10 +9,9 @@ import re
 import sys
 from collections.abc import Iterable, Iterator
 from pathlib import Path
-from typing import Optional
 
-# A test's name and its reason for skipping; None if it ran. macOS has Python 3.9, without `|`.
-Outcome = tuple[str, Optional[str]]
+# A test's name and its reason for skipping; None if it ran.
+Outcome = tuple[str, "str | None"]  # quoted for macOS's Python 3.9
 
 GO_MESSAGE = re.compile(r"\s+\w+\.go:\d+: (.*)")
 NO_REASON = "no reason given"
