@@ -93,6 +93,7 @@ var mayImport = map[string][]string{
 	parts + "pause":          uses("", ""),
 	parts + "datadir":        uses("", ""),
 	parts + "hostpower":      uses("", ""),
+	parts + "invite":         uses("contract datadir", "cluster/identity cluster/member node/engine/install perhost"),
 	parts + "config":         uses("loadopts", "cluster/identity node/api node/engine scheduler"),
 	parts + "event":          uses("contract", "kvstore"),
 	parts + "engines":        uses("config datadir layout", "node/engine node/engine/install node/engine/stock node/engine/worker node/models/builtin node/models/gguf node/models/gguf/gguftest"),

@@ -84,7 +84,7 @@ func newRoot(env Env) *cobra.Command {
 		&cobra.Command{Use: "serve", Short: "Start a node", Args: noArgs, RunE: root.RunE},
 		a.configCommand(), a.versionCommand(), a.recommendCommand(), a.pullCommand(), a.modelsCommand(), a.removeCommand(), a.runCommand(), a.statusCommand(), a.doctorCommand(), a.drainCommand(), a.clusterCommand(), a.kvCommand(), a.verifyKVCommand(), a.benchCommand(), a.calcCommand(), a.simCommand(),
 		a.topCommand(), a.traceCommand(), a.keysCommand(), a.serviceCommand(), a.engineCommand(),
-		a.launchCommand(), a.pauseCommand(), a.resumeCommand(), a.tlsCommand(),
+		a.launchCommand(), a.pauseCommand(), a.resumeCommand(), a.tlsCommand(), a.inviteCommand(), a.joinCommand(),
 	)
 	root.SetUsageFunc(printUsage)
 	completeFlags(root)

@@ -26,6 +26,10 @@ func relevant(cmd *cobra.Command) []string {
 		return append([]string{"secret", "secret-file", "gossip", "peer", "advertise", "advertise-port", "tls-cert", "tls-key", "backends"}, asked...)
 	case " engine", " engine install", " engine list", " engine remove":
 		return []string{"data-dir", "config"}
+	case " invite":
+		return append([]string{"secret-file"}, asked...)
+	case " join":
+		return []string{"name", "engine", "data-dir", "config"}
 	case " launch":
 		return append([]string{"model"}, asked...)
 	case " sim", " version":
@@ -88,7 +92,7 @@ var valueByType = map[string]string{
 
 // valueByFlag has the placeholders of flags for which TEXT says too little.
 var valueByFlag = map[string]string{
-	"config": "FILE", "each": "FILE", "html": "FILE", "image": "FILE", "scenario": "FILE", "trace": "FILE", "write-log": "FILE",
+	"config": "FILE", "each": "FILE", "html": "FILE", "image": "FILE", "install-to": "FILE", "scenario": "FILE", "trace": "FILE", "write-log": "FILE",
 	"disk": "BYTES", "disk-rate": "BYTES", "memory": "BYTES", "ram": "BYTES", "weights": "BYTES",
 	"backend": "NAME", "format": "NAME", "model": "NAME", "steps": "mixed|apart", "transfers": "on|off", "stages": "auto|off|N",
 	"disagg": "LIST", "nodes": "LIST", "outages": "LIST", "policy": "LIST",

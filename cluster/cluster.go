@@ -74,6 +74,9 @@ type Config struct {
 	ClusterID func() string
 	// Asleep reports whether a node sleeps; it is then not looked for. It must not wait.
 	Asleep func(member.ID) bool
+	// Guest serves a connection to the gossip port that begins with a TLS handshake (secure) or a
+	// GET request, and must return when ctx ends. nil: such connections are closed.
+	Guest func(ctx context.Context, conn net.Conn, secure bool)
 
 	now      func() time.Time // of the clock that others are told
 	network  network
@@ -278,6 +281,7 @@ func (c *Cluster) gossip() error {
 // start runs the goroutines of this package.
 func (c *Cluster) start() {
 	c.ctx, c.cancel = context.WithCancel(context.Background())
+	c.transport.onGuest = c.cfg.Guest
 	c.transport.start(c.answer, c.answerPacket)
 	c.mdns = c.announce()
 	c.wg.Go(c.joinLoop)

@@ -33,6 +33,9 @@ const (
 // memberlistEncrypted begins each stream of memberlist when gossip is encrypted.
 const memberlistEncrypted = 10
 
+// The first bytes of a guest's stream.
+const tlsHandshake, httpGet = 22, 'G'
+
 // network is where sockets come from. Tests put cuts into it; nil fields are the real
 // thing.
 type network struct {
@@ -65,6 +68,7 @@ type transport struct {
 	hosts   *perhost.Limit
 	onHello func(ctx context.Context, conn net.Conn)
 	onCheck func(packet []byte, from net.Addr) // must not wait
+	onGuest func(ctx context.Context, conn net.Conn, secure bool)
 
 	ctx    context.Context // ends with the transport
 	cancel context.CancelFunc
@@ -199,6 +203,10 @@ func (t *transport) recognise(s *stream) {
 		case t.streams <- s:
 			handed = true // memberlist sets its own deadline and closes
 		case <-t.ctx.Done():
+		}
+	case tlsHandshake, httpGet:
+		if t.onGuest != nil {
+			t.onGuest(t.ctx, s, s.first == tlsHandshake)
 		}
 	default:
 		t.log.Debug("gossip: a stream was refused, it is not gossip", "from", s.RemoteAddr())

@@ -15,6 +15,7 @@ import (
 	"tandem/node/internal/admin"
 	"tandem/node/internal/dispatch"
 	"tandem/node/internal/fleet"
+	"tandem/node/internal/invite"
 	"tandem/node/internal/kvadmin"
 	"tandem/node/internal/kvcache"
 	"tandem/node/internal/kvtransfer"
@@ -63,6 +64,7 @@ type Node struct {
 	sleep      *sleep.Manager
 	upstreams  *upstream.Upstreams
 	admin      *admin.Admin
+	invites    *invite.Host
 	pause      *pause.Controller
 	api        *api.Server
 	server     *http.Server
@@ -209,7 +211,7 @@ func (n *Node) Welcome() string {
 		b.WriteString("  HTTPS       clients must trust the certificate that `tandem tls export` prints\n")
 	}
 	if line := n.admin.JoinLine(); line != "" {
-		fmt.Fprintf(&b, "  next box    %s\n", line)
+		fmt.Fprintf(&b, "  next box    %s\n              or `tandem invite`, whose line also installs tandem there\n", line)
 	}
 	if len(n.keyring.InitialKeys) > 0 && len(n.env.Config.APIKeys) == 0 {
 		fmt.Fprintf(&b, "  API key     %s  (generated because --listen is open to the network; stored in the data directory)\n", n.keyring.InitialKeys[0].Secret)

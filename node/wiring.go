@@ -111,6 +111,7 @@ func (n *Node) openParts() (err error) {
 	n.sleep = sleep.New(sleep.Parts{Env: env, Mesh: n.mesh, Fleet: n.fleet, Store: n.store, Cache: n.cache, Prefills: n.prefills, Runner: n.runner,
 		Library: n.library, Pipelines: n.pipelines, Planner: n.planner, ReportChanged: n.reportChanged, Report: n.currentReport})
 	n.upstreams = upstream.New(env, n.mesh, n.fleet, n.library, n.runner.SetReady)
+	n.invites = n.newInvitations()
 	n.admin = admin.New(env, n.mesh, n.fleet, n.keyring, n.planner, n.kvAdmin, n.status)
 	return nil
 }
@@ -145,6 +146,7 @@ func (n *Node) openAPI() {
 		Generator: n, Library: n.upstreams.Catalog(), Admin: n, KV: n.kvAdmin, Nodes: n.admin, KeyAdmin: n.keyring, Page: webui.Handler(),
 		KeyStore: n.keyring.Store, TrustedNetworks: config.TrustedNetworks(*cfg), Authority: n.keyring.HTTPS.Authority,
 		Pins:    n.planner,
+		Inviter: inviter{n.invites, n.keyring, cfg.DataDir},
 		Pauser:  pauser{n.pause},
 		Advisor: recommend.New(n.env, n.fleet, n.library, n.runner, n.pipelines),
 		Cluster: clusterAPI{n.admin, n.library, n.keyring},
@@ -164,7 +166,7 @@ func (n *Node) openAPI() {
 // the Raft state.
 func (n *Node) openMesh() error {
 	return n.mesh.Open(mesh.Options{
-		Identity: n.keyring.Identity, Role: n.planner.ConfiguredRole(), APIAddr: n.addr, APIURL: n.keyring.HTTPS.URL, Name: n.fleet.Name, Wake: n.fleet.Wake,
+		Identity: n.keyring.Identity, Role: n.planner.ConfiguredRole(), APIAddr: n.addr, APIURL: n.keyring.HTTPS.URL, Name: n.fleet.Name, Wake: n.fleet.Wake, Guest: n.invites.Serve,
 		Services: []map[string]xfer.Handler{
 			n.dispatcher.Services(), n.dispatcher.VocabServices(),
 			n.library.Services(),

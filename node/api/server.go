@@ -38,6 +38,8 @@ type Config struct {
 	Pins ModelPins
 	// Pauser pauses the node; nil disables its route.
 	Pauser Pauser
+	// Inviter adds machines; nil disables its route.
+	Inviter Inviter
 	// Advisor recommends models; nil disables its routes.
 	Advisor Advisor
 	// KeyAdmin revokes keys; nil: none can be.
@@ -260,6 +262,7 @@ func (s *Server) routes() *http.ServeMux {
 
 		"/admin/cluster/events": get(s.clusterEvents),
 		"/admin/cluster/join":   {http.MethodGet: s.clusterJoin, http.MethodPost: s.clusterJoin},
+		"/admin/cluster/invite": post(s.clusterInvite),
 		"/admin/cluster/role":   post(s.clusterRole),
 		"/admin/cluster/remove": post(s.clusterRemove),
 		"/admin/models/load":    post(s.loadModel),

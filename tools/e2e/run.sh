@@ -114,6 +114,7 @@ full_small() {
   script "tensor groups and expert helpers" 900 groups.py
   script "role changes under load" 400 roles.py --minutes 0.3 --clients 4
   in_namespaces "joining and forwarding" 300 joined.py --netns --rounds 2
+  in_namespaces "adding a machine with one line" 600 invite.py --engine "$engine"
   in_namespaces "churn with link faults" 400 churn.py --netns --minutes 0.5 --clients 4
   script "two GPUs from one command" 400 gpus.py
   script "stock engine: recent architectures" 600 architectures.py --engine "$engine" --models "${ARCHITECTURES:-qwen35,mla}"

@@ -16,7 +16,7 @@ after(async () => env.close());
 
 const shot = (page, name) => page.screenshot({ path: join(outDir, `ui-${name}.png`) });
 
-const lastParts = { cluster: ['.chart svg', '[aria-label="Add a node"]', '.events'], requests: ['.card.request, p:text("No requests yet")'], kv: ['.tiers'], models: ['.card.model'], planner: ['.setting'], connect: ['.code [class^=hljs]'] };
+const lastParts = { cluster: ['.chart svg', '[aria-label="Add a machine"]', '.events'], requests: ['.card.request, p:text("No requests yet")'], kv: ['.tiers'], models: ['.card.model'], planner: ['.setting'], connect: ['.code [class^=hljs]'] };
 
 /** Waits for the parts of the current page that arrive last, and for the drawer to close. */
 async function loaded(page) {
@@ -163,14 +163,21 @@ describe('Cluster', () => {
   it('of one node says how the next one joins', fakeOnly, async () => {
     const page = await newPage(env, { hash: '#/cluster' });
     await page.getByText('attic is ready. Add more').waitFor();
-    const join = page.getByRole('region', { name: 'Add a node' });
-    await join.getByText('--join 10.0.0.1:9495').waitFor();
-    await join.getByRole('img', { name: 'The command as a QR code' }).waitFor();
+    const join = page.getByRole('region', { name: 'Add a machine' });
     assert.equal(await page.getByRole('region', { name: 'Links' }).count(), 0);
     assert.equal(await page.getByRole('button', { name: /^Drain/ }).count(), 0);
-    // Without keys the secret is not told, and the page says why.
-    await join.getByRole('button', { name: 'Show the secret' }).click();
-    await join.getByRole('alert').filter({ hasText: 'asks for no API key' }).waitFor();
+    // Without keys an invitation needs the cluster secret.
+    const create = join.getByRole('button', { name: 'Create an invitation' });
+    await create.click();
+    await join.getByLabel('Cluster secret').fill('wrong');
+    await create.click();
+    await join.getByRole('alert').filter({ hasText: 'needs the cluster secret' }).waitFor();
+    await join.getByLabel('Cluster secret').fill('correct-horse-battery');
+    await create.click();
+    await join.getByRole('region', { name: 'shell line' }).getByText('10.0.0.1:9495').waitFor();
+    await join.getByRole('button', { name: 'Copy the PowerShell line' }).waitFor();
+    await join.getByText('Not on offer: macOS.').waitFor();
+    assert.equal(await join.getByRole('alert').count(), 0);
     await page.clean();
   });
 });

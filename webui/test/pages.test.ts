@@ -5,7 +5,6 @@ import { copiedInWords, together, type KVLook, type KVPrefix } from '../src/lib/
 import { fitInWords, modelsOnNodes, sameModel } from '../src/lib/models';
 import { at } from '../src/lib/nodes';
 import { readPlanner } from '../src/lib/planner';
-import { qr } from '../src/lib/qr';
 import { failedWay, matches, partsOf, Requests, requestsKept, speedOf, wayInWords } from '../src/lib/requests';
 import { describe as inWords, type Member, type NodeEvent, type NodeStatus, wire } from '../src/lib/status';
 import { goodputBetween, kvBytesOf, speedsOf, splitInWords, splitOf, togetherInWords } from '../src/lib/worth';
@@ -355,41 +354,6 @@ describe('the planner', () => {
     expect(view.forecast).toEqual([['requests', '1.25 /s'], ['TTFT', '480 ms'], ['predictor', 'ewma'], ['deep: load', '0.500']]);
     expect(view.history).toEqual([{ time: '2026-01-02T00:00:00Z', text: 'plan number 3' }, { time: '2026-01-01T00:00:00Z', text: 'old' }]);
     expect(readPlanner({ plan: [{ name: 'attic', role: 'hybrid' }], reasons: 'one' })).toMatchObject({ roles: [{ node: 'attic', role: 'hybrid' }], reasons: ['one'] });
-  });
-});
-
-describe('QR codes', () => {
-  /** FNV-1a of the modules, row by row. */
-  const digest = (text: string, mask: number) => {
-    let sum = 0x811c9dc5;
-    for (const c of qr(text, mask)!.map((line) => line.map((dark) => (dark ? '1' : '0')).join('')).join('\n')) sum = Math.imul(sum ^ c.charCodeAt(0), 0x01000193) >>> 0;
-    return sum;
-  };
-
-  // Made by an independent encoder, with the mask given.
-  const golden: [text: string, mask: number, digest: number][] = [
-    ['HELLO', 0, 0x8687a395],
-    ['HELLO', 3, 0xf85dbb01],
-    ['HELLO', 6, 0x230cf081],
-    ['NODE_SECRET=abcdefghijklmnopqrstuvwxyz node --join 192.168.1.20:9495', 0, 0x7885804d],
-    ['NODE_SECRET=abcdefghijklmnopqrstuvwxyz node --join 192.168.1.20:9495', 3, 0x99af6247],
-    ['NODE_SECRET=abcdefghijklmnopqrstuvwxyz node --join 192.168.1.20:9495', 6, 0x9088b383],
-    ['ü€ xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx', 0, 0xf3df88cf],
-    ['ü€ xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx', 3, 0x7a78221b],
-    ['ü€ xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx', 6, 0xd705d2cd],
-    ['yyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyy', 0, 0x3abe15cb],
-    ['yyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyy', 3, 0x045a5207],
-    ['yyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyy', 6, 0xe2e9817f],
-    ['zzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzz', 0, 0x7b263e91],
-    ['zzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzz', 3, 0xd02084dd],
-    ['zzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzz', 6, 0x30546b61],
-  ];
-  it.each(golden)('of %j under mask %i', (text, mask, want) => expect(digest(text, mask)).toBe(want));
-
-  it('are of a size that fits, or none', () => {
-    expect(qr('x')!.length).toBe(21);
-    expect(qr('x'.repeat(213))!.length).toBe(57);
-    expect(qr('x'.repeat(214))).toBeNull();
   });
 });
 

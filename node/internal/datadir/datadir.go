@@ -27,6 +27,9 @@ const (
 	SecretChangesFile = "secret-changes"
 )
 
+// ReleasesDir holds the release files and engine archives that the owner offers to new machines.
+const ReleasesDir = "releases"
+
 const SelfBenchFile = "self-bench.json"
 
 // KeyUsageFile holds the requests and tokens of each API key.

@@ -39,7 +39,7 @@ func hasForeignEntries(dir string) bool {
 	entries, err := os.ReadDir(dir)
 	return err != nil || slices.ContainsFunc(entries, func(e fs.DirEntry) bool {
 		name := e.Name()
-		return name != "models" && name != "engines" && name != "lost+found" && !strings.HasSuffix(name, ".yaml") && !strings.HasSuffix(name, "-ca.crt") && !slices.Contains(privateEntries, name)
+		return name != "models" && name != "engines" && name != ReleasesDir && name != "lost+found" && !strings.HasSuffix(name, ".yaml") && !strings.HasSuffix(name, "-ca.crt") && !slices.Contains(privateEntries, name)
 	})
 }
 

@@ -61,6 +61,7 @@ type Options struct {
 	APIAddr  string
 	APIURL   func(plain string) string // the HTTPS form of an http:// URL, if the node serves HTTPS
 	Services []map[string]xfer.Handler
+	Guest    func(ctx context.Context, conn net.Conn, secure bool) // see cluster.Config
 
 	Name          func(member.ID) string // for events
 	MemberChanged func(member.Member)
@@ -95,7 +96,7 @@ func (ms *Mesh) Open(o Options) error {
 	}
 	_, port, _ := net.SplitHostPort(remapped(*cfg, "peer", ms.Link.Addr()))
 	gossip := cluster.Config{Self: member.Member{ID: self, Name: cfg.Name, Version: env.Version, Role: o.Role, State: member.Alive, Peer: []string{":" + port}, API: o.APIURL(advertisedURL(remapped(*cfg, "listen", o.APIAddr))), Started: env.Started},
-		Identity: o.Identity, Bind: cfg.Gossip, Advertise: cfg.Advertise, AdvertisePort: config.AdvertisedPort(*cfg, "gossip"), Join: cfg.Join, DataDir: cfg.DataDir, Logger: env.Log, Changed: changed, DeadAfter: cfg.DeadAfter, Announce: true, Asleep: ms.asleep}
+		Identity: o.Identity, Bind: cfg.Gossip, Advertise: cfg.Advertise, AdvertisePort: config.AdvertisedPort(*cfg, "gossip"), Join: cfg.Join, DataDir: cfg.DataDir, Logger: env.Log, Changed: changed, DeadAfter: cfg.DeadAfter, Announce: true, Asleep: ms.asleep, Guest: o.Guest}
 	if ms.Gossip, err = cluster.Start(gossip); err != nil {
 		ready()
 		return errors.Join(ms.orPortsTaken("--gossip", cfg.Gossip, config.DefaultGossip, err), ms.shutdown())

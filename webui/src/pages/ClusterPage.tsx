@@ -1,23 +1,20 @@
 import { useSignal } from '@preact/signals';
-import { useEffect } from 'preact/hooks';
 import { Diagnosis } from '../cluster/Diagnosis';
 import { stateOf } from '../cluster/graph';
+import { Invite } from '../cluster/Invite';
 import { LastHour } from '../cluster/LastHour';
 import { Topology } from '../cluster/Topology';
-import { call, getJSON, toFailure } from '../lib/api';
+import { call, toFailure } from '../lib/api';
 import { at, events, here, nameOfNode, nodes, self, streamFailure, useLive, type SeenNode } from '../lib/cluster';
 import { diagnose, hardwareOf, linksOf, memoryOf, type LinkRow } from '../lib/diagnosis';
 import { age, count, linkRate, plural, rate } from '../lib/format';
 import { takingOf } from '../lib/planner';
 import { useActionQueue } from '../lib/queue';
-import { route } from '../lib/router';
 import { runtimeOf } from '../lib/speculation';
 import { describe, describeCrash, online, type Cluster, type ModelStatus, type NodeEvent } from '../lib/status';
-import { CopyButton } from '../ui/CopyButton';
 import { Curve } from '../ui/Curve';
 import { confirm } from '../ui/Dialog';
 import { Figure } from '../ui/Figure';
-import { QRCode } from '../ui/QRCode';
 import { announce } from '../ui/announce';
 import { Page } from './Page';
 import '../styles/cluster.css';
@@ -25,7 +22,7 @@ import '../styles/cluster.css';
 /** In a larger cluster, node actions and the table of links are collapsed. */
 const fewNodes = 4;
 
-/** ClusterPage shows the nodes, their links and problems, and the join command. */
+/** ClusterPage shows the nodes, their links and problems, and how to add a machine. */
 export function ClusterPage() {
   useLive();
   const status = here.value;
@@ -55,7 +52,7 @@ export function ClusterPage() {
           </section>
           {seen.length > 1 && <Links rows={linksOf(seen)} crowded={seen.length > fewNodes} />}
           {status.cluster && seen.length > 1 && <Agreement cluster={status.cluster} />}
-          <Join />
+          <Invite />
         </>
       )}
       {events.value.length > 0 && <EventList events={events.value} several={seen.length > 1} />}
@@ -307,79 +304,6 @@ function Agreement({ cluster }: { cluster: Cluster }) {
         <p class="hint wrap">
           Cluster <code>{cluster.id}</code>
         </p>
-      )}
-    </section>
-  );
-}
-
-interface Joining {
-  address: string;
-  command: string;
-  secret: boolean;
-  secret_file?: string;
-  reason?: string;
-}
-
-function Join() {
-  const joining = useSignal<Joining | null>(null);
-  const failure = useSignal<string | null>(null);
-  const get = async (secret: boolean) => {
-    try {
-      joining.value = await getJSON<Joining>('/admin/cluster/join', secret ? { json: { secret } } : { background: true });
-      failure.value = null;
-    } catch (err) {
-      failure.value = toFailure(err).message;
-    }
-  };
-  useEffect(() => void get(false), []);
-  const shown = joining.value;
-  useEffect(() => void (route.value[1] === 'join' && document.getElementById('join')?.scrollIntoView()), [shown === null]);
-  if (shown === null) return failure.value ? <p class="note bad">{failure.value}</p> : null;
-  return (
-    <section id="join" class="card" aria-label="Add a node">
-      <h2>Add a node</h2>
-      {shown.reason ? (
-        <p class="note warn">{shown.reason}</p>
-      ) : (
-        <>
-          <p>Install tandem on another machine in this network and run:</p>
-          <div class="code">
-            <div class="code-head">
-              <span>sh</span>
-              <CopyButton text={shown.command} label="Copy the command" />
-            </div>
-            {/* It scrolls, so it must be reached by keyboard. */}
-            <pre tabIndex={0} role="region" aria-label="Join command">
-              <code>{shown.command}</code>
-            </pre>
-          </div>
-          <div class="join">
-            <QRCode text={shown.command} label="The command as a QR code" />
-            <div class="join-words">
-              {shown.secret ? (
-                <p class="note warn">Anyone with this secret can join the cluster and read its traffic.</p>
-              ) : (
-                <p class="hint">
-                  NODE_SECRET is the secret of this cluster, which the first node printed when it started
-                  {shown.secret_file && (
-                    <>
-                      ; this node stores it in <code class="wrap">{shown.secret_file}</code>
-                    </>
-                  )}
-                  .
-                </p>
-              )}
-              <button type="button" class="button" onClick={() => get(!shown.secret)}>
-                {shown.secret ? 'Hide the secret' : 'Show the secret'}
-              </button>
-              {failure.value && (
-                <p class="note bad" role="alert">
-                  {failure.value}
-                </p>
-              )}
-            </div>
-          </div>
-        </>
       )}
     </section>
   );

@@ -1,0 +1,198 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"tandem/atomicfile"
+	"tandem/internal/platform"
+	"tandem/node"
+	"tandem/node/api"
+	"tandem/node/engine/install"
+)
+
+func (a *app) inviteCommand() *cobra.Command {
+	var asJSON bool
+	var valid time.Duration
+	cmd := &cobra.Command{Use: "invite", Short: "Print the line that adds a machine to the cluster", Args: noArgs,
+		Long: "The line downloads tandem and an engine from this node, verifies them, and joins. It works once.\n" +
+			"For other platforms, put their release files in the folder releases of the data directory.",
+		RunE: a.adminRun(&asJSON, func(ctx context.Context, cl *client, _ []string) (any, func(io.Writer) error, error) {
+			if valid < time.Second || valid > api.MaxInvitationTime {
+				return nil, nil, usageError{fmt.Errorf("--valid: %v; allowed: 1s to %v", valid, api.MaxInvitationTime)}
+			}
+			body := map[string]any{"seconds": int(valid.Seconds())}
+			if c, _, _ := a.config(); onLoopback(c.Listen) { // only such a node can be without keys
+				body["secret"] = node.KnownSecret(c)
+			}
+			var inv node.Invitation
+			if err := cl.post(ctx, "/admin/cluster/invite", body, &inv); err != nil {
+				return nil, nil, err
+			}
+			return inv, func(w io.Writer) error { return printInvitation(w, inv) }, nil
+		})}
+	cmd.Flags().DurationVar(&valid, "valid", api.DefaultInvitationTime, "how long the invitation can be used, up to 1h")
+	return jsonFlag(cmd, &asJSON)
+}
+
+func onLoopback(address string) bool {
+	host, _, _ := net.SplitHostPort(address) // the settings have checked it
+	return host == "localhost" || net.ParseIP(host).IsLoopback()
+}
+
+func printInvitation(w io.Writer, inv node.Invitation) error {
+	fmt.Fprintf(w, "Run one line on the new machine. It works once, until %s, for anyone who has it.\n", inv.Expires.Local().Format(time.TimeOnly))
+	if inv.Shell != "" {
+		fmt.Fprintf(w, "\nIn a shell:\n\n%s\n", inv.Shell)
+	}
+	if inv.PowerShell != "" {
+		fmt.Fprintf(w, "\nOn Windows, in PowerShell:\n\n%s\n", inv.PowerShell)
+	}
+	_, err := fmt.Fprintf(w, "\nIf it already has tandem:\n\ntandem join %s %s\n", inv.Address, inv.Token)
+	for _, note := range inv.Notes {
+		fmt.Fprintf(w, "\n%s\n", note)
+	}
+	return err
+}
+
+func (a *app) joinCommand() *cobra.Command {
+	var asJSON bool
+	var target string
+	cmd := &cobra.Command{Use: "join ADDRESS [TOKEN]", Short: "Use an invitation: get the cluster secret and an engine", Args: exactArgs(1, 2, "ADDRESS and TOKEN, as `tandem invite` prints them"),
+		Long: "It prepares the data directory, and prints the command that starts the node.\n" +
+			"The token can also be in " + node.InvitationVariable + ", which other users cannot see.",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			address, token := args[0], append(args, lookup(a.env.Environ, node.InvitationVariable))[1]
+			if _, _, err := net.SplitHostPort(address); err != nil {
+				return usageError{fmt.Errorf("ADDRESS %.100q: allowed: host:port, as `tandem invite` prints it", address)}
+			}
+			if token == "" {
+				return usageError{errors.New("TOKEN is missing; `tandem invite` on a node of the cluster prints one")}
+			}
+			c, _, err := a.config()
+			if err != nil {
+				return err
+			}
+			engines, err := a.newJoinEngines(cmd.Context(), c)
+			if err != nil {
+				return err
+			}
+			grant, err := node.AcceptInvitation(cmd.Context(), c, address, token, engines.wantedVersion())
+			if err != nil {
+				return err
+			}
+			program := "tandem"
+			if target != "" {
+				if program, err = installSelf(target); err != nil {
+					return fmt.Errorf("--install-to: %w; the secret is stored, so any tandem on this machine can start with --join %s", err, address)
+				}
+			}
+			engines.get(cmd.Context(), a.env, grant)
+			if err := cmd.Context().Err(); err != nil {
+				return fmt.Errorf("interrupted; the secret is stored, so `%s --join %s` starts the node", program, address)
+			}
+			start := " --join " + address
+			service := " service install" + start
+			if engines.store.DataDir == install.SystemDir { // the system service has its own data directory
+				service += " --secret-file " + filepath.Join(c.DataDir, "secret")
+			}
+			if asJSON {
+				return printJSON(a.env.Out, map[string]string{"join": address, "data_dir": c.DataDir, "engine": install.Current(c.DataDir)})
+			}
+			return line("the invitation was accepted; the cluster secret is in %s\n  to start the node:       %s\n  to run it as a service:  %s  (stop the node first)\nadd any other flags that you gave here",
+				c.DataDir, program+start, program+service)(a.env.Out)
+		}}
+	cmd.Flags().StringVar(&target, "install-to", "", "also copy this program to a file")
+	return jsonFlag(cmd, &asJSON)
+}
+
+// installSelf copies the running program, and returns how a shell of this system names the copy.
+func installSelf(target string) (command string, err error) {
+	self, err := platform.Executable()
+	if err != nil {
+		return "", err
+	}
+	data, err := os.ReadFile(self)
+	if err != nil {
+		return "", err
+	}
+	if err := atomicfile.Write(target, data, 0o755); err != nil {
+		return "", err
+	}
+	if found, _ := exec.LookPath("tandem"); found == target {
+		return "tandem", nil
+	}
+	switch {
+	case !strings.ContainsAny(target, " '&()$"):
+		return target, nil
+	case strings.HasSuffix(target, ".exe"):
+		return "& '" + strings.ReplaceAll(target, "'", "''") + "'", nil
+	}
+	return "'" + strings.ReplaceAll(target, "'", `'\''`) + "'", nil
+}
+
+// joinEngines gets a new machine the best engine that works on it.
+type joinEngines struct {
+	engineInstaller
+	detected []string // none: it needs no engine
+}
+
+func (a *app) newJoinEngines(ctx context.Context, c node.Config) (j *joinEngines, err error) {
+	j = &joinEngines{engineInstaller: engineInstaller{probe: node.ProbeEngine, selfTest: node.SelfTestEngine, notes: a.env.Err, ifGPU: true}}
+	if _, j.store, err = a.engineStores(); err != nil || c.Engine != "auto" {
+		return j, err
+	}
+	j.machine = install.Inspect(ctx)
+	detected := j.machine.Backends(os.DirFS("/"), platform.Name)
+	if install.Current(j.store.DataDir) == "" || !j.skips(detected) {
+		j.detected = detected
+	}
+	return j, nil
+}
+
+func (j *joinEngines) wantedVersion() string {
+	if len(j.detected) == 0 {
+		return ""
+	}
+	return install.Version
+}
+
+// get reports failures and goes on, since a node works without a stock engine.
+func (j *joinEngines) get(ctx context.Context, env Env, grant node.InvitationGrant) {
+	if len(j.detected) == 0 {
+		return
+	}
+	// The node is reached directly, as the cluster will reach it. The internet uses HTTPS_PROXY.
+	os.Unsetenv("HTTP_PROXY")
+	os.Unsetenv("http_proxy")
+	for _, source := range grant.Engines(platform.Name, j.detected) {
+		err := j.machine.Check(platform.Name, source.Backend)
+		if err == nil {
+			bar := newProgress(env)
+			j.store.Progress = func(status string, done, total int64) {
+				bar.show(api.PullProgress{Status: status, Completed: done, Total: total})
+			}
+			_, err = j.install(ctx, source.Backend, source.Assets, false)
+			bar.close()
+		}
+		switch {
+		case err == nil:
+			fmt.Fprintf(j.notes, "installed the %s engine from %s\n", source.Backend, source.From)
+			return
+		case ctx.Err() != nil:
+			return
+		}
+		fmt.Fprintf(j.notes, "cannot use the %s engine from %s: %v\n", source.Backend, source.From, err)
+	}
+	fmt.Fprintln(j.notes, "no engine was installed; `tandem engine install` adds one for GPUs and recent models")
+}

@@ -1,0 +1,55 @@
+package api
+
+import (
+	"context"
+	"net"
+	"net/http"
+	"net/netip"
+	"time"
+)
+
+// Inviter issues invitations to new machines. Values are encoded as JSON.
+type Inviter interface {
+	Invite(ctx context.Context, valid time.Duration) (any, error)
+	// CheckSecret returns an error unless it is given the cluster secret.
+	CheckSecret(secret string) error
+}
+
+// How long an invitation is valid.
+const (
+	DefaultInvitationTime = 15 * time.Minute
+	MaxInvitationTime     = time.Hour
+)
+
+// clusterInvite serves POST /admin/cluster/invite {"seconds": 900, "secret": ...}. An invitation
+// yields the cluster secret, so a node without API keys issues one only to those who know that.
+func (s *Server) clusterInvite(w http.ResponseWriter, r *http.Request) {
+	if s.cfg.Inviter == nil {
+		notFound(w, r)
+		return
+	}
+	o, err := s.adminBody(w, r)
+	seconds, secret := int(DefaultInvitationTime/time.Second), ""
+	o.integer("seconds", &seconds, 1, int(MaxInvitationTime/time.Second))
+	o.text("secret", &secret, MaxBody)
+	w.Header().Set("Cache-Control", "no-store")
+	s.adminAnswer(w, r, o.end(w, err), func(ctx context.Context) (any, error) {
+		if !confidential(r) {
+			return nil, &Error{Status: http.StatusForbidden, Type: "invalid_request_error", Code: "needs_https",
+				Message: "an invitation is not sent to another machine over plain HTTP, where others could read it; run `tandem invite` on the node's machine, or start the node with --tls auto"}
+		}
+		if s.guard.Keyless {
+			if err := s.cfg.Inviter.CheckSecret(secret); err != nil {
+				return nil, err
+			}
+		}
+		return s.cfg.Inviter.Invite(ctx, time.Duration(seconds)*time.Second)
+	})
+}
+
+// confidential reports whether a request is encrypted or comes from this machine.
+func confidential(r *http.Request) bool {
+	from, _ := netip.ParseAddrPort(r.RemoteAddr) // the zero value matches nothing
+	local, _ := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
+	return r.TLS != nil || from.Addr().IsLoopback() || local != nil && local.AddrPort().Addr().Unmap() == from.Addr().Unmap()
+}

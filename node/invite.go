@@ -1,0 +1,76 @@
+package node
+
+import (
+	"context"
+	"crypto/subtle"
+	"errors"
+	"fmt"
+	"net/http"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"tandem/internal/platform"
+	"tandem/node/api"
+	"tandem/node/internal/config"
+	"tandem/node/internal/datadir"
+	"tandem/node/internal/invite"
+	"tandem/node/internal/secrets"
+)
+
+// Types of invitations.
+type (
+	Invitation      = invite.Invitation
+	InvitationGrant = invite.Grant
+)
+
+// InvitationVariable is the environment variable that holds the token for `tandem join`.
+const InvitationVariable = invite.TokenVariable
+
+// KnownSecret is the cluster secret of a node with these settings, or "" if this user cannot read it.
+func KnownSecret(c Config) string { return secrets.Known(c) }
+
+// AcceptInvitation redeems a token and stores the cluster secret in the data directory.
+// engineVersion is that of the llama.cpp that this machine wants, or "".
+func AcceptInvitation(ctx context.Context, c Config, address, token, engineVersion string) (InvitationGrant, error) {
+	if c.Secret != "" || c.SecretFile != "" {
+		return InvitationGrant{}, errors.New("the settings name a cluster secret, which would override the invitation's; remove --secret, --secret-file or their NODE_ variables")
+	}
+	lock, err := datadir.Lock(c.DataDir)
+	if err != nil {
+		return InvitationGrant{}, err
+	}
+	defer platform.Unlock(lock)
+	datadir.Protect(c.DataDir, config.NewLogger(c))
+	grant, err := invite.Redeem(ctx, address, token, invite.Request{Name: c.Name, Platform: platform.Name, EngineVersion: engineVersion, ClusterKey: secrets.ClusterKey(c.DataDir)})
+	if err != nil {
+		return grant, err
+	}
+	return grant, secrets.Adopt(c.DataDir, grant.Secret)
+}
+
+func (n *Node) newInvitations() *invite.Host {
+	return invite.NewHost(invite.Config{Version: Version, Platform: platform.Name, DataDir: n.env.Config.DataDir, Program: platform.Executable,
+		Address: func() (string, error) { return n.mesh.GossipAddr(), n.mesh.Require() },
+		Secret:  func() string { return n.keyring.Current().Secret }, HadKey: n.keyring.HadKey, Log: n.env.Log, Now: time.Now})
+}
+
+// inviter implements api.Inviter.
+type inviter struct {
+	host    *invite.Host
+	keyring *secrets.Keyring
+	dataDir string
+}
+
+func (i inviter) Invite(ctx context.Context, valid time.Duration) (any, error) {
+	return i.host.Invite(ctx, valid)
+}
+
+func (i inviter) CheckSecret(secret string) error {
+	if subtle.ConstantTimeCompare([]byte(secret), []byte(strings.TrimPrefix(i.keyring.Current().Secret, "\ufeff"))) == 1 {
+		return nil
+	}
+	return &api.Error{Status: http.StatusForbidden, Type: "invalid_request_error", Code: "needs_secret", Param: "secret",
+		Message: fmt.Sprintf("secret: this node requires no API key, so an invitation needs the cluster secret, which is in %s; `tandem invite --data-dir %s` reads it, if the user may",
+			filepath.Join(i.dataDir, datadir.SecretFile), i.dataDir)}
+}
