@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"tandem/internal/platform"
 	"tandem/node"
 )
 
@@ -64,10 +65,13 @@ type app struct {
 	env        Env
 	configFile string
 	flags      map[string][]string
+
+	serviceManager string    // a key of serviceManagers
+	log            io.Writer // of a node; nil: standard error
 }
 
 func newRoot(env Env) *cobra.Command {
-	a := &app{env: env, flags: map[string][]string{}}
+	a := &app{env: env, flags: map[string][]string{}, serviceManager: platform.ServiceManager}
 	root := &cobra.Command{
 		Use:   "tandem",
 		Short: "One LLM server made of the machines you own",
@@ -144,7 +148,7 @@ func (c *collector) Set(v string) error {
 // sources reads the config file, if there is one.
 func (a *app) sources() (node.Sources, error) {
 	s := node.Sources{Env: a.env.Environ, Flags: a.flags, Auto: true}
-	s.YAMLName = node.InHome(strings.TrimSpace(cmp.Or(a.configFile, lookup(a.env.Environ, "NODE_CONFIG"))), lookup(a.env.Environ, "HOME"))
+	s.YAMLName = node.InHome(strings.TrimSpace(cmp.Or(a.configFile, lookup(a.env.Environ, "NODE_CONFIG"))), a.home())
 	if s.YAMLName == "" {
 		return s, nil
 	}
@@ -169,6 +173,11 @@ func (a *app) config() (node.Config, []node.Setting, error) {
 		return c, settings, usageError{err}
 	}
 	return c, settings, nil
+}
+
+// home is the user's directory; "" if the environment names none.
+func (a *app) home() string {
+	return cmp.Or(lookup(a.env.Environ, "HOME"), lookup(a.env.Environ, "USERPROFILE"))
 }
 
 func lookup(environ []string, name string) string {
@@ -239,6 +248,7 @@ func (a *app) serve(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	c.LogOutput = a.log
 	n, err := node.New(c)
 	if err != nil {
 		return err

@@ -104,6 +104,11 @@ func (a *app) launchCommand() *cobra.Command {
 			if ag, err = a.configureAgent(cmd.Context(), ag); err != nil {
 				return err
 			}
+			if !asJSON && !printOnly { // line breaks are for readers, and cannot pass a batch file
+				for i, arg := range ag.Args {
+					ag.Args[i] = strings.ReplaceAll(arg, "\n", "")
+				}
+			}
 			ag.Args = append(ag.Args, args[1:]...)
 			if asJSON {
 				return printJSON(a.env.Out, ag)
@@ -114,7 +119,7 @@ func (a *app) launchCommand() *cobra.Command {
 			}
 			return a.becomeAgent(ag)
 		}}
-	cmd.Flags().BoolVar(&printOnly, "print", false, "print the shell command, including the key, instead of running it")
+	cmd.Flags().BoolVar(&printOnly, "print", false, "print the POSIX shell command, including the key, instead of running it")
 	return withUsage(jsonFlag(cmd, &asJSON), "json", "like --print, but as JSON")
 }
 

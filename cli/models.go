@@ -12,8 +12,8 @@ import (
 	"github.com/dustin/go-humanize"
 	"github.com/schollz/progressbar/v3"
 	"github.com/spf13/cobra"
-	"golang.org/x/term"
 
+	"tandem/internal/platform"
 	"tandem/node"
 	"tandem/node/api"
 )
@@ -239,7 +239,7 @@ type progress struct {
 
 func newProgress(env Env) *progress {
 	f, ok := env.Err.(*os.File)
-	return &progress{env: env, tty: ok && term.IsTerminal(int(f.Fd()))}
+	return &progress{env: env, tty: ok && platform.EnableANSI(f)}
 }
 
 func (p *progress) show(s api.PullProgress) {

@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
+	"tandem/internal/platform"
 	"tandem/node"
 )
 
@@ -332,6 +333,9 @@ func (a *app) lineReader() (read func(context.Context) (string, error), terminal
 			return sc.Text(), nil
 		}
 		return func(ctx context.Context) (string, error) { return readUntil(ctx, next) }, false
+	}
+	if out, ok := a.env.Out.(*os.File); ok {
+		platform.EnableANSI(out) // line editing moves the cursor
 	}
 	t := term.NewTerminal(struct {
 		io.Reader

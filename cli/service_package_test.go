@@ -7,8 +7,7 @@ import (
 )
 
 func TestPackagedUnitIsTheInstalledOne(t *testing.T) {
-	s := machineService
-	s.executable = "/usr/bin/tandem"
+	s := systemd{&service{system: true, executable: "/usr/bin/tandem", config: machineService.config}}
 	packaged, err := os.ReadFile("../ship/tandem.service")
 	if err != nil {
 		t.Fatal(err)

@@ -8,6 +8,8 @@ import (
 	"unicode"
 
 	"golang.org/x/term"
+
+	"tandem/internal/platform"
 )
 
 // statusLine is a line of a terminal that is overwritten, and erased before other output.
@@ -19,7 +21,7 @@ type statusLine struct {
 
 func newStatusLine(out io.Writer) statusLine {
 	f, ok := out.(*os.File)
-	if !ok || !term.IsTerminal(int(f.Fd())) {
+	if !ok || !platform.EnableANSI(f) {
 		return statusLine{}
 	}
 	width, _, _ := term.GetSize(int(f.Fd()))

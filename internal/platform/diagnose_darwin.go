@@ -6,6 +6,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// SocketBufferRemedy says how sockets get the buffers that QUIC asks for.
+const SocketBufferRemedy = "sudo sysctl -w kern.ipc.maxsockbuf=8441037"
+
 // LockHolder is 0 on this system.
 func LockHolder(*os.File) int { return 0 }
 

@@ -10,6 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// SocketBufferRemedy says how sockets get the buffers that QUIC asks for.
+const SocketBufferRemedy = "sysctl -w net.core.rmem_max=7500000 net.core.wmem_max=7500000; add both to /etc/sysctl.d/tandem.conf to persist them"
+
 // LockHolder is the process that holds a lock on a file, 0 if that is not known.
 func LockHolder(f *os.File) int {
 	info, err := f.Stat()

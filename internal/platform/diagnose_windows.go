@@ -9,6 +9,9 @@ import (
 	"golang.org/x/sys/windows/registry"
 )
 
+// SocketBufferRemedy says how sockets get the buffers that QUIC asks for.
+const SocketBufferRemedy = "check for a VPN or security program that limits sockets; Windows itself does not"
+
 // LockHolder is 0 on this system.
 func LockHolder(*os.File) int { return 0 }
 
@@ -38,4 +41,12 @@ func processorName() string {
 	defer key.Close()
 	name, _, _ := key.GetStringValue("ProcessorNameString")
 	return name
+}
+
+// AllowedPorts describes the ports that do not fail with ErrPortForbidden.
+const AllowedPorts = "a port outside the ranges of `netsh interface ipv4 show excludedportrange tcp`"
+
+// PrivateCommand is the command with which a user does what MakePrivate does.
+func PrivateCommand(file string) string {
+	return fmt.Sprintf(`icacls "%[1]s" /reset; icacls "%[1]s" /inheritance:r /grant:r "${env:USERNAME}:F" "*S-1-5-32-544:F" (in PowerShell)`, file)
 }

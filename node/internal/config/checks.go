@@ -90,7 +90,7 @@ func splitModels(v, home string) ([]string, error) {
 
 // asModel keeps a directory that was typed as models/ from being pulled by that name.
 func asModel(v string) string {
-	if strings.HasSuffix(v, "/") && filepath.IsLocal(v) && !strings.HasPrefix(v, "./") && CheckDir(v) == nil {
+	if slashed := filepath.ToSlash(v); strings.HasSuffix(slashed, "/") && filepath.IsLocal(v) && !strings.HasPrefix(slashed, "./") && CheckDir(v) == nil {
 		v = "./" + v
 	}
 	return withoutSlash(v)
@@ -98,7 +98,7 @@ func asModel(v string) string {
 
 // withoutSlash drops the slash that shells and address bars append.
 func withoutSlash(v string) string {
-	if rest := strings.TrimRight(v, "/"); strings.Trim(rest, ".") != "" {
+	if rest := strings.TrimRight(v, "/"); strings.Trim(rest, ".") != "" && rest != filepath.VolumeName(rest) { // D: is not D:/
 		return rest
 	}
 	return v

@@ -98,6 +98,7 @@ func (s Sources) environment() map[string]string {
 			env[trim(k)] = v // the first name of an env file may follow a byte order mark
 		}
 	}
+	env["HOME"] = cmp.Or(env["HOME"], env["USERPROFILE"]) // its name on Windows
 	return env
 }
 

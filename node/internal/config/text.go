@@ -15,7 +15,7 @@ var (
 	// path, address or key. Other dollar signs are text, as in generated passwords.
 	variable = regexp.MustCompile(`\$\{([A-Za-z_]\w*)(?::?-([^{}]*))?\}|(^|[=/:,])\$([A-Z_][A-Z0-9_]*)($|[/:,])`)
 	// foreignVariable is one in a syntax that is never expanded: a shell's other forms, Windows', a template's.
-	foreignVariable = regexp.MustCompile(`\$\{[A-Za-z_]\w*(:?[-?+=].*)?\}|(^|=)(\$\(.+\)|%[A-Z_]+%|\{\{.+\}\})($|[/\\:])`)
+	foreignVariable = regexp.MustCompile(`\$\{[A-Za-z_]\w*(:?[-?+=].*)?\}|(^|=)(\$\(.+\)|%[A-Z_]+%|\{\{.+\}\})($|[/\\:])|^(%\w+%|\$env:\w+)\\`)
 	quoted          = regexp.MustCompile(`^["'“„‘].*["'”“’]$`)
 )
 
@@ -48,7 +48,7 @@ func checkText(value string) error {
 	case quoted.MatchString(value):
 		return errors.New("has quotes that would become part of the value; remove them")
 	case strings.ContainsFunc(value, unicode.IsControl):
-		return errors.New("has a line break or another control character")
+		return errors.New("has a line break or another control character; a backslash makes one between double quotes in YAML, but not between single quotes")
 	}
 	return nil
 }

@@ -68,6 +68,9 @@ func explainYAML(text string, err error) error {
 	for _, m := range settingLine.FindAllStringSubmatch(text, -1) {
 		line := strings.TrimSpace(m[0])
 		if yaml.Unmarshal([]byte(line), new(any)) != nil && !strings.HasSuffix(line, ",") && !strings.HasSuffix(line, "[") {
+			if strings.Contains(line, `"`) && strings.Contains(line, `\`) {
+				return fmt.Errorf("%s: a backslash between double quotes is an escape in YAML; put the value in single quotes", m[1])
+			}
 			return fmt.Errorf("%s: the value is not valid YAML; put it in quotes", m[1])
 		}
 	}

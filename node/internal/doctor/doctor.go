@@ -18,6 +18,7 @@ import (
 	"tandem/cluster"
 	"tandem/cluster/identity"
 	"tandem/cluster/member"
+	"tandem/internal/platform"
 	"tandem/node/engine"
 	"tandem/node/internal/admin"
 	"tandem/node/internal/config"
@@ -136,8 +137,8 @@ func (d *doctor) readSecret() {
 			return
 		}
 		text, where = config.FileValue(data), "in "+file
-		if info, err := os.Stat(file); err == nil && info.Mode().Perm()&0o077 != 0 {
-			d.warn(name, "chmod 600 "+file, "%s has mode %04o: other users can read it, and anyone with the secret can join the cluster", file, info.Mode().Perm())
+		if info, err := os.Stat(file); err == nil && !platform.IsPrivate(file, info) {
+			d.warn(name, platform.PrivateCommand(file), "other users can read %s, and anyone with the secret can join the cluster", file)
 		}
 	}
 	changes, err := secrets.ReadState(d.Config.DataDir)
@@ -201,7 +202,7 @@ func (d *doctor) buffers() {
 		d.ok(name, "large enough for QUIC")
 		return
 	}
-	d.warn(name, "sysctl -w net.core.rmem_max=7500000 net.core.wmem_max=7500000; add both to /etc/sysctl.d/tandem.conf to persist them",
+	d.warn(name, platform.SocketBufferRemedy,
 		"QUIC needs %d KiB and the kernel grants %d KiB: fast transfers lose packets and slow down", d.wanted>>10, d.small>>10)
 }
 

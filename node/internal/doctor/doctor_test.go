@@ -135,7 +135,7 @@ func TestDoctorOfTheSecret(t *testing.T) {
 		{"given", config.Config{Secret: "a secret of many letters"}, "", CheckOK, []string{"24 characters"}, "a secret of many letters"},
 		{"given and short", config.Config{Secret: "short"}, "", CheckWrong, []string{"5 characters", "16"}, ""},
 		{"in a file", config.Config{SecretFile: good}, "", CheckOK, []string{good}, "a secret of many letters"},
-		{"in a file that others read", config.Config{SecretFile: open}, "", CheckWarning, []string{"0644", "chmod 600 " + open}, "a secret of many letters"},
+		{"in a file that others read", config.Config{SecretFile: open}, "", CheckWarning, []string{"other users can read", platform.PrivateCommand(open)}, "a secret of many letters"},
 		{"short in a file", config.Config{SecretFile: short}, "", CheckWrong, []string{"5 characters"}, ""},
 		{"in no file", config.Config{SecretFile: filepath.Join(dir, "none")}, "", CheckWrong, []string{"--secret-file"}, ""},
 		{"none yet", config.Config{DataDir: dir}, "", CheckOK, []string{"generates one"}, ""},

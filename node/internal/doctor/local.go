@@ -151,7 +151,7 @@ func (d *doctor) folderUse(dir string) {
 // lockedBy tells whether a process has the lock of a data folder, and which, if the
 // system tells that. The lock itself is left alone.
 func lockedBy(dir string) (pid int, held bool) {
-	f, err := os.Open(filepath.Join(dir, "lock"))
+	f, err := platform.Open(filepath.Join(dir, "lock"))
 	if err != nil {
 		return 0, false
 	}
@@ -245,7 +245,7 @@ func (d *doctor) port(flag, addr string, networks []string, own func() bool) boo
 		case errors.Is(err, platform.ErrAddressUnavailable):
 			d.wrong(name, fmt.Sprintf("give an address of this machine to %s, or 0.0.0.0 for all", flag), "%s is not an address of this machine", addr)
 		case errors.Is(err, platform.ErrPortForbidden):
-			d.wrong(name, fmt.Sprintf("choose a port of 1024 or more with %s", flag), "%s: this user may not bind that port", addr)
+			d.wrong(name, fmt.Sprintf("choose %s with %s", platform.AllowedPorts, flag), "%s: this user may not bind that port", addr)
 		default:
 			d.wrong(name, fmt.Sprintf("choose another address with %s", flag), "%s: %v", addr, systemCause(err))
 		}
@@ -314,6 +314,7 @@ func (d *doctor) advertised() {
 		d.warn(name, "", "%v", err)
 	}
 	d.reachable(name, addr, interfaceOf(addr))
+	d.firewall(addr)
 	if d.Config.SleepAfter > 0 {
 		d.wakeOnLAN(os.DirFS("/sys/class/net"), interfaceOf(addr), runEthtool)
 	}

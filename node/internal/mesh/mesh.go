@@ -203,7 +203,7 @@ func (e *PortsTakenError) Error() string {
 
 // smallBuffers tells how to give QUIC the buffers that fast networks need.
 func (ms *Mesh) smallBuffers(wanted, granted int) {
-	ms.env.Log.Warn("the kernel gives UDP sockets small buffers; above 1 Gbit/s packets may be lost: sysctl -w net.core.rmem_max=7500000 net.core.wmem_max=7500000",
+	ms.env.Log.Warn("the kernel gives UDP sockets small buffers; above 1 Gbit/s packets may be lost: "+platform.SocketBufferRemedy,
 		"wanted", wanted, "granted", granted)
 }
 

@@ -27,7 +27,7 @@ func TestUnitsAreValid(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, args := range map[string][]string{"system": {"verify"}, "user": {"verify", "--user"}} {
-		s := &service{system: name == "system", executable: self, config: "/etc/tandem/config.yaml"}
+		s := systemd{&service{system: name == "system", executable: self, config: "/etc/tandem/config.yaml"}}
 		file := filepath.Join(t.TempDir(), unitName)
 		if err := os.WriteFile(file, []byte(s.text()), 0o644); err != nil {
 			t.Fatal(err)
@@ -103,7 +103,7 @@ func TestServiceSettingsMeanTheSame(t *testing.T) {
 		{false, map[string][]string{"secret-file": {dir + "/key"}, "model": models, "ctx": {"8192"}}},
 		{true, map[string][]string{"secret": {"a secret of sixteen"}, "model": models, "ctx": {"8192"}}},
 	} {
-		s, got := &service{system: tt.system, executable: "/usr/bin/tandem"}, settings()
+		s, got := systemd{&service{system: tt.system, executable: "/usr/bin/tandem"}}, settings()
 		if err := s.settle(got, "/srv/me"); err != nil || !reflect.DeepEqual(got, tt.want) {
 			t.Errorf("system %v: %v, %v", tt.system, got, err)
 		}

@@ -1,0 +1,4 @@
+package platform
+
+// ServiceManager names what runs services on this system.
+const ServiceManager = "systemd"
