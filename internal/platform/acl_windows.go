@@ -82,7 +82,8 @@ func isPrivate(path string, _ fs.FileInfo) bool {
 		}
 		sid := (*windows.SID)(unsafe.Pointer(&entry.SidStart))
 		trusted := sid.Equals(user) || owner != nil && sid.Equals(owner) || sid.IsWellKnown(windows.WinLocalSystemSid) ||
-			sid.IsWellKnown(windows.WinBuiltinAdministratorsSid) || sid.IsWellKnown(windows.WinCreatorOwnerSid)
+			sid.IsWellKnown(windows.WinBuiltinAdministratorsSid) || sid.IsWellKnown(windows.WinCreatorOwnerSid) ||
+			sid.String() == serviceSID(ServiceName) // or an administrator's command would lock the service out of its data
 		if entry.Header.AceType == windows.ACCESS_ALLOWED_ACE_TYPE && !trusted {
 			return false
 		}

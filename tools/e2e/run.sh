@@ -172,7 +172,6 @@ check_tiers() {
   local file base
   for file in tools/e2e/*.py; do
     base=$(basename "$file" .py)
-    [ "$base" != windows_service ] || continue # make test-windows
     [ "$base" = installed ] || grep -qE "^[^#]*[ /]$base\.py\b" tools/e2e/run.sh tools/test-gpu.sh && continue
     ! grep -q __main__ "$file" && grep -qE "^(from|import) $base\b" tools/e2e/*.py && continue
     echo "$file belongs to no tier: add a step to $0, or delete it" >&2
