@@ -34,7 +34,7 @@ LDFLAGS := -s -w -X tandem/node.Version=$(VERSION)
 PREFIX ?= /usr/local
 export TANDEM_TEST_ENGINE ?= $(CURDIR)/build/engine
 
-.PHONY: help cgo-flags typecheck test-macos run build model engine install check check-go test test-full test-deps test-go test-go-node test-go-race test-go-plain test-long test-model test-compat test-upgrade test-install test-web test-e2e test-e2e-full test-gpu vet lint lint-scripts bench bench-kv bench-peers bench-mtp bench-pipeline bench-groups bench-start bench-transfer netlab fuzz soak backends release image webui clean
+.PHONY: help cgo-flags typecheck test-macos test-windows run build model engine install check check-go test test-full test-deps test-go test-go-node test-go-race test-go-plain test-long test-model test-compat test-upgrade test-install test-web test-e2e test-e2e-full test-gpu vet lint lint-scripts bench bench-kv bench-peers bench-mtp bench-pipeline bench-groups bench-start bench-transfer netlab fuzz soak backends release image webui clean
 
 help: ## list the targets
 	@grep -E '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{ printf "%-16s%s\n", $$1, $$2 }'
@@ -70,7 +70,7 @@ test: ## what CI runs; ends with the time of each stage and a list of what was s
 	@tools/test/run.sh $@ test-deps build engine 'lint &' 'lint-scripts &' 'test-web &' test-go test-compat test-e2e
 
 test-full: ## all tests that `make test` leaves out; run both before a release (as root)
-	@tools/test/run.sh $@ test-deps engine test-long test-model test-gpu test-macos test-install test-upgrade 'test-upgrade FROM=0.1.0' test-e2e-full
+	@tools/test/run.sh $@ test-deps engine test-long test-model test-gpu test-macos test-windows test-install test-upgrade 'test-upgrade FROM=0.1.0' test-e2e-full
 
 # libfabric is for the RDMA tests, and ccache saves one compilation of llama.cpp.
 test-deps:
@@ -146,6 +146,10 @@ test-e2e: test-deps engine ## SDKs, the manual's commands, the web UI and short 
 
 test-e2e-full: test-deps engine ## all other end-to-end scripts
 	tools/with-test-tools.sh tools/e2e/run.sh full
+
+test-windows: engine ## under Wine: the portable packages, and tandem.exe beside a Linux node; lists its skips (as root)
+	tools/test/deps.sh g++-mingw-w64-x86-64-posix=/usr/bin/x86_64-w64-mingw32-g++-posix zip=/usr/bin/zip iproute2=/sbin/ip
+	TEST_LOGS=$(TEST_LOGS)/windows tools/windows/test.sh '$(MODEL_TESTS)|$(HEAVY_TESTS)|$(LONG_TESTS)'
 
 test-macos: engine ## on Linux: build for Apple silicon without Metal, and check the symbols that would clash
 	python3 tools/macos/build.py

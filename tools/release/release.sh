@@ -26,7 +26,14 @@ while [ $# -gt 0 ]; do
   esac
 done
 if [ ${#processors[@]} = 0 ]; then
-  [ "$(uname -s)" = Darwin ] && processors=(darwin-arm64) || processors=(x86-64-v3)
+  if [ "$(uname -s)" = Darwin ]; then
+    processors=(darwin-arm64)
+  elif command -v x86_64-w64-mingw32-g++-posix >/dev/null && command -v zip >/dev/null; then
+    processors=(x86-64-v3 windows)
+  else
+    echo "SKIP the zip for Windows: install g++-mingw-w64-x86-64-posix and zip"
+    processors=(x86-64-v3)
+  fi
 fi
 
 VERSION=$(tools/version.sh)

@@ -67,7 +67,7 @@ def scripts(lines: Iterable[str]) -> Iterator[Outcome]:
 
 def skipped(logs: Path) -> dict[str, str]:
     outcomes: list[Outcome] = []
-    for path in sorted(logs.iterdir()):
+    for path in sorted(filter(Path.is_file, logs.iterdir())):
         lines = [line for line in path.read_text("utf-8", "replace").split("\n") if line]
         outcomes += go_json(lines) if path.suffix == ".json" else [*go_verbose(lines), *scripts(lines)]
     ran = {name for name, reason in outcomes if reason is None}

@@ -1,0 +1,35 @@
+#!/usr/bin/env bash
+# The stages of `make test-windows`. It continues after a failure, and ends with a list of the
+# tests that skipped themselves.
+#
+#   test.sh SKIP_PATTERN
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+logs=${TEST_LOGS:?} out=$PWD/build/_windows/out
+rm -rf "$logs" "$out"
+mkdir -p "$logs" "$out"
+
+# Wine's namespace has no network, so everything is downloaded and built first.
+model=$(tools/smollm2.sh build)
+go mod download
+GOBIN=$out go install gotest.tools/gotestsum@v1.13.0
+tools/release/release.sh --out "$out" windows
+tools/windows/go.sh build -ldflags=-s -o "$out/tandem.exe" .
+
+# The tests of these packages start the go command or a C compiler, or load Linux's stock engine.
+not_portable='^tandem$|^tandem/(tools/|node/engine/(llama|stock)$)'
+mapfile -t packages < <(GOOS=windows go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... | grep -vE "$not_portable")
+
+failed=()
+stage() {
+  echo "== Windows: $1"
+  tools/windows/with-wine.sh "${@:2}" || failed+=("$1")
+}
+stage packages "$out/gotestsum" --format standard-quiet --hide-summary skipped --jsonfile "$logs/packages.json" --raw-command -- \
+  tools/windows/go.sh test -json -short -ldflags=-s -p 3 -parallel 4 -skip "$1" "${packages[@]}"
+stage "beside a Linux node" python3 -u tools/e2e/windows.py --node bin/node --exe "$out/tandem.exe" --zip "$out"/*.zip --model "$model"
+stage "the stock engine" python3 -u tools/e2e/windows_engine.py --node "$out/tandem.exe"
+stage "the service" python3 -u tools/e2e/windows_service.py --exe "$out/tandem.exe"
+
+python3 tools/test/skips.py "$logs"
+[ ${#failed[@]} = 0 ] || { printf 'FAILED under Wine: %s\n' "${failed[@]}"; exit 1; }
