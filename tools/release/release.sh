@@ -3,8 +3,9 @@
 # of materials and licences, shell completion, manual, dashboard and alerts; the same as a
 # Debian package; and SHA256SUMS.
 #
-#   release.sh [--out DIR] [PROCESSOR...]     x86-64-v3 (default), x86-64-v2, x86-64-v4, arm64, windows,
-#                                             darwin-arm64
+#   release.sh [--out DIR] [PROCESSOR...]     x86-64-v2, x86-64-v3, x86-64-v4, arm64, windows, darwin-arm64
+#
+# The default is x86-64-v3, and windows if its tools are installed.
 #
 # x86-64-v3 is any PC since about 2015 (AVX2). On one that is older the program refuses
 # to start: x86-64-v2 is for that, several times slower. arm64 means

@@ -17,7 +17,7 @@ tools/release/release.sh --out "$out" windows
 tools/windows/go.sh build -ldflags=-s -o "$out/tandem.exe" .
 
 # The tests of these packages start the go command or a C compiler, or load Linux's stock engine.
-not_portable='^tandem$|^tandem/(tools/|node/engine/(llama|stock)$)'
+not_portable='^tandem$|^tandem/(tools/|node/engine/stock$)'
 mapfile -t packages < <(GOOS=windows go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... | grep -vE "$not_portable")
 
 failed=()
@@ -26,7 +26,7 @@ stage() {
   tools/windows/with-wine.sh "${@:2}" || failed+=("$1")
 }
 stage packages "$out/gotestsum" --format standard-quiet --hide-summary skipped --jsonfile "$logs/packages.json" --raw-command -- \
-  tools/windows/go.sh test -json -short -ldflags=-s -p 3 -parallel 4 -skip "$1" "${packages[@]}"
+  tools/windows/go.sh test -json -short -ldflags='-s -extldflags=-static' -p 3 -parallel 4 -skip "$1" "${packages[@]}"
 stage "beside a Linux node" python3 -u tools/e2e/windows.py --node bin/node --exe "$out/tandem.exe" --zip "$out"/*.zip --model "$model"
 stage "the stock engine" python3 -u tools/e2e/windows_engine.py --node "$out/tandem.exe"
 stage "the service" python3 -u tools/e2e/windows_service.py --exe "$out/tandem.exe"

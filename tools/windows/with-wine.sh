@@ -17,6 +17,11 @@ if [ -z "${WINE_NAMESPACE:-}" ]; then
   WINE_NAMESPACE=1 exec unshare -n -m "$0" "$@"
 fi
 ip link set lo up
+# A network adapter for the node to advertise. It leads nowhere.
+ip link add lan type veth peer name lan-end
+ip address add 10.78.0.2/24 dev lan
+ip link set lan up
+ip link set lan-end up
 
 server() { WINE_PROGRAM=wineserver64 "$WINE" "$@" </dev/null >/dev/null 2>&1; }
 boot() { "$WINE" wineboot "$@" </dev/null >/dev/null 2>&1; }

@@ -172,6 +172,9 @@ func TestLoadProgress(t *testing.T) {
 // TestLoadBackends: the log of a folder's own ggml comes to us, a folder without
 // backends changes nothing, and GPU layers without a GPU are no error.
 func TestLoadBackends(t *testing.T) {
+	if testing.Short() {
+		t.Skip("runs the C compiler")
+	}
 	dir := t.TempDir()
 	source, cc := filepath.Join(dir, "base.c"), goEnv(t, "CC")
 	const base = `void ggml_log_set(void (*log)(int, const char *, void *), void * data) { log(4, "hello from a backend\n", data); }`

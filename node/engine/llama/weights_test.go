@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"tandem/internal/platform"
 	"tandem/node/models/gguf"
 	"tandem/node/models/gguf/gguftest"
 )
@@ -61,7 +62,7 @@ func TestSplitModel(t *testing.T) {
 			}
 		}
 		paths = append(paths, filepath.Join(dir, fmt.Sprintf("m-%05d-of-00003.gguf", part+1)))
-		if err := os.Symlink(writeModel(t, w), paths[part]); err != nil {
+		if err := platform.Link(writeModel(t, w), paths[part]); err != nil {
 			t.Fatal(err)
 		}
 	}
