@@ -103,7 +103,7 @@ func (a *app) joinCommand() *cobra.Command {
 			}
 			start := " --join " + address
 			service := " service install" + start
-			if engines.store.DataDir == install.SystemDir { // the system service has its own data directory
+			if os.Geteuid() == 0 && engines.store.DataDir != c.DataDir { // root's service has its own data directory
 				service += " --secret-file " + filepath.Join(c.DataDir, "secret")
 			}
 			if asJSON {

@@ -69,6 +69,11 @@ describe('the first run', { skip: binary ? false : 'needs NODE_BINARY' }, () => 
       await check('first-run');
       await page.getByRole('link', { name: 'Add a machine' }).click();
       await page.waitForFunction(() => document.getElementById('join')?.getBoundingClientRect().top < innerHeight);
+      await page.getByRole('button', { name: 'Create an invitation' }).click();
+      await page.getByLabel('Cluster secret').fill(readFileSync(join(home, 'data', 'secret'), 'utf8').trim());
+      await page.keyboard.press('Enter');
+      await page.getByRole('region', { name: 'shell line' }).getByText('TANDEM_INVITATION=').waitFor();
+      await check('invitation');
       await page.goto(`${env.url}/#/models`);
       await page.locator('.recommended li', { hasText: 'Best for chat' }).getByRole('button', { name: /^Pull hf\.co\// }).waitFor();
       await check('models');
