@@ -23,9 +23,9 @@ from cluster import moves
 from localnode import LocalNode, await_peer
 from pipeline import Response, complete, stage_nodes
 
-FLAGS = "--threads 1 --ctx 1024 --parallel 2 --kv-ram 128MiB --kv-disk 1GiB --self-bench off --planner off --engine embedded".split()
+FLAGS = ["--threads=1", "--ctx=1024", "--parallel=2", "--kv-ram=128MiB", "--kv-disk=1GiB", "--self-bench=off", "--planner=off", "--engine=embedded"]
 SYSTEM_DLLS = {"kernel32.dll", "msvcrt.dll", "advapi32.dll"}
-# The systems' maths libraries round differently, so the prompts leave no near ties.
+# The systems' math libraries round differently, so the prompts leave no near ties.
 COUNTING = ", ".join(map(str, range(1, 21))) + ","
 # Long enough for fetching its KV to beat computing it.
 DOCUMENT = " ".join(f"Room {i} of the house has {i * 7 % 11} windows." for i in range(50)) + " Room"

@@ -23,7 +23,7 @@ from pathlib import Path
 
 from delay import delayed, round_trip
 from netlab import lay_cable, limit
-from pipeline_bench import HOSTS, RUN_ENGINE, request, wait
+from pipeline_bench import HOSTS, RUN_ENGINE, launch, request, wait
 
 sys.path.append(str(Path(__file__).resolve().parents[1] / "e2e"))
 import netns
@@ -56,11 +56,7 @@ def start_servers(args: argparse.Namespace, mode: str, work: str, stack: ExitSta
     model = f"{work}/{MODELS[mode]}.gguf"
     with open(model, "wb") as out:
         subprocess.run([f"{work}/q4model", "-model", MODELS[mode], "-mix", "Q4_0"], stdout=out, check=True)
-
-    def run(namespace: str, *command: str) -> None:
-        with Path(work, "log").open("ab") as log:
-            process = stack.enter_context(subprocess.Popen([*netns.prefix(namespace), *command], stdout=log, stderr=log))
-        stack.callback(process.kill)
+    run = partial(launch, work, stack)
 
     def node(namespace: str, port: int, *flags: str) -> None:
         host = HOSTS[namespace]

@@ -20,6 +20,7 @@ import urllib.request
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -69,13 +70,16 @@ def rate(port: int, streams: int, prompt: int, tokens: int) -> float:
     return streams * max(prompt, tokens) / (time.perf_counter() - start)
 
 
+def launch(work: str, stack: ExitStack, namespace: str, *command: str) -> None:
+    """Starts a process that ends with the stack."""
+    with Path(work, "log").open("ab") as log:
+        process = stack.enter_context(subprocess.Popen([*netns.prefix(namespace), *command], stdout=log, stderr=log))
+    stack.callback(process.kill)
+
+
 def start_servers(args: argparse.Namespace, work: str, stack: ExitStack) -> None:
     context = (max(args.prompt, args.tokens) + 16 + 255) // 256 * 256
-
-    def run(namespace: str, *command: str) -> None:
-        with Path(work, "log").open("ab") as log:
-            process = stack.enter_context(subprocess.Popen([*netns.prefix(namespace), *command], stdout=log, stderr=log))
-        stack.callback(process.kill)
+    run = partial(launch, work, stack)
 
     def node(namespace: str, port: int, *flags: str) -> None:
         host = HOSTS[namespace]
