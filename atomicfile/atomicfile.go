@@ -9,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 
 	"tandem/internal/platform"
 )
@@ -75,7 +74,7 @@ func Rename(from, to string) error {
 // impossible: in a write-only directory, and on some network and FUSE file systems.
 func SyncDir(dir string) error {
 	err := platform.SyncDir(dir)
-	if errors.Is(err, fs.ErrPermission) || errors.Is(err, errors.ErrUnsupported) || errors.Is(err, syscall.EINVAL) {
+	if errors.Is(err, fs.ErrPermission) || errors.Is(err, errors.ErrUnsupported) {
 		return nil
 	}
 	return err

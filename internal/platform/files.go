@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
-	"time"
 )
 
 // OpenFile is os.OpenFile with the behaviour of Unix on every system: the file can be renamed
@@ -46,13 +45,7 @@ func MkdirPrivate(dir string) error { return mkdirPrivate(dir) }
 
 // Rename is os.Rename. Windows refuses while a file is Busy, for example by a virus scanner,
 // so there it tries for up to 2 s.
-func Rename(from, to string) error {
-	err := rename(from, to)
-	for deadline := time.Now().Add(2 * time.Second); Busy(err) && time.Now().Before(deadline); err = rename(from, to) {
-		time.Sleep(time.Millisecond + rand.N(20*time.Millisecond))
-	}
-	return err
-}
+func Rename(from, to string) error { return rename(from, to) }
 
 // Busy reports whether removing, renaming or replacing a file may have failed only because it is
 // mapped, or open other than by OpenFile. That happens only on Windows. A mapped file can be renamed.
@@ -78,11 +71,14 @@ func Dangling(name string) bool {
 // SyncDir makes the entries of a directory durable.
 func SyncDir(dir string) error {
 	d, err := openFile(dir, syncDirFlag, 0)
-	if err != nil {
-		return err
+	if err == nil {
+		defer d.Close()
+		err = d.Sync()
 	}
-	defer d.Close()
-	return d.Sync()
+	if cannotSync(err) {
+		return errors.ErrUnsupported
+	}
+	return err
 }
 
 // Space returns the bytes that this user may still write in dir, and the size of its

@@ -3,6 +3,7 @@
 package platform
 
 import (
+	"errors"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -30,6 +31,8 @@ func mkdirPrivate(dir string) error { return os.MkdirAll(dir, 0o700) }
 func rename(from, to string) error { return os.Rename(from, to) }
 
 func busy(error) bool { return false }
+
+func cannotSync(err error) bool { return errors.Is(err, unix.EINVAL) }
 
 func makeSparse(*os.File) {}
 

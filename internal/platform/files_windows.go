@@ -9,6 +9,7 @@ import (
 	"strings"
 	"unsafe"
 
+	"github.com/rogpeppe/go-internal/robustio"
 	"golang.org/x/sys/windows"
 )
 
@@ -97,11 +98,19 @@ func rename(from, to string) error {
 			return nil
 		}
 	}
-	return os.Rename(from, to)
+	if err := os.Rename(from, to); !busy(err) { // robustio would also wait for a missing file
+		return err
+	}
+	return robustio.Rename(from, to)
 }
 
 func busy(err error) bool {
 	return errors.Is(err, windows.ERROR_SHARING_VIOLATION) || errors.Is(err, windows.ERROR_ACCESS_DENIED) || errors.Is(err, windows.ERROR_USER_MAPPED_FILE)
+}
+
+// Network shares and virtual drives cannot flush a directory.
+func cannotSync(err error) bool {
+	return busy(err) || errors.Is(err, windows.ERROR_INVALID_FUNCTION) || errors.Is(err, windows.ERROR_INVALID_PARAMETER)
 }
 
 func makeSparse(f *os.File) {

@@ -104,7 +104,7 @@ func (e *Engine) draftWithModel(f *flight, most int, least float64) int {
 			e.closeDrafter()
 			return 0
 		}
-		if warm { // the cap limits the effect of a call that was preempted
+		if warm && plain > 0 { // the cap limits the effect of a call that was preempted
 			took := float64(e.config.Now().Sub(begin)) / float64(n) / plain
 			d.token += (min(took, 4*max(d.token, d.size)) - d.token) / 4
 		}

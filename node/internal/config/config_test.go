@@ -1,6 +1,7 @@
 package config
 
 import (
+	"path/filepath"
 	"reflect"
 	"slices"
 	"strings"
@@ -111,11 +112,11 @@ func TestPathsMayBeginAtHome(t *testing.T) {
 		Env:   []string{"HOME=" + home, "NODE_MODEL=~/a.gguf,qwen3:4b,b~/c.gguf"},
 		Flags: map[string][]string{"data-dir": {"~/data"}, "api-key": {"~/12345678"}},
 	})
-	if err != nil || c.SecretFile != home+"/key" || c.Backends != home || c.DataDir != home+"/data" || c.APIKeys[0] != "~/12345678" ||
-		!slices.Equal(c.Models, []string{home + "/a.gguf", "qwen3:4b", "b~/c.gguf"}) {
+	if err != nil || c.SecretFile != filepath.Join(home, "key") || c.Backends != home || c.DataDir != filepath.Join(home, "data") || c.APIKeys[0] != "~/12345678" ||
+		!slices.Equal(c.Models, []string{filepath.Join(home, "a.gguf"), "qwen3:4b", "b~/c.gguf"}) {
 		t.Errorf("%+v, %v", c, err)
 	}
-	for path, want := range map[string]string{"~you/x": "~you/x", "/a/~/b": "/a/~/b", "": "", "~/": home} {
+	for path, want := range map[string]string{"~you/x": "~you/x", "/a/~/b": "/a/~/b", "": "", "~/": home, filepath.Join("~", "x"): filepath.Join(home, "x")} {
 		if got := InHome(path, home); got != want {
 			t.Errorf("%q is %q", path, got)
 		}

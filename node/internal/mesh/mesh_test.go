@@ -1,7 +1,9 @@
 package mesh
 
 import (
+	"errors"
 	"fmt"
+	"net"
 	"strings"
 	"syscall"
 	"testing"
@@ -9,6 +11,7 @@ import (
 
 	"tandem/cluster/member"
 	"tandem/node/internal/config"
+	"tandem/node/internal/proc"
 	"tandem/xfer"
 )
 
@@ -57,5 +60,19 @@ func TestLinkProblem(t *testing.T) {
 		if (got == "") != (tt.want == "") || !strings.Contains(got, tt.want) {
 			t.Errorf("%s: %q, want %q", name, got, tt.want)
 		}
+	}
+}
+
+func TestTakenDefaultPortIsRecognized(t *testing.T) {
+	taken, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer taken.Close()
+	addr := taken.Addr().String()
+	_, err = net.Listen("tcp", addr)
+	ms := &Mesh{env: &proc.Env{}}
+	if err = ms.orPortsTaken("--peer", addr, addr, err); !errors.As(err, new(*PortsTakenError)) {
+		t.Errorf("got %v", err)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 
 	"tandem/node"
@@ -72,7 +73,7 @@ func TestFailedStageIsNamed(t *testing.T) {
 		t.Fatal(err)
 	}
 	status, _, data := nodes[0].Post("/v1/completions", request("a", 1, ""))
-	if status != http.StatusServiceUnavailable || !strings.Contains(data, "n1 (") || !strings.Contains(data, "not a directory") {
+	if status != http.StatusServiceUnavailable || !strings.Contains(data, "n1 (") || !strings.Contains(data, syscall.ENOTDIR.Error()) {
 		t.Errorf("got %d %s", status, data)
 	}
 }

@@ -364,7 +364,7 @@ func (m *measurement) run(ctx context.Context) (SelfFigures, error) {
 		if err != nil {
 			return SelfFigures{}, err
 		}
-		shorts, longs, behind = append(shorts, proc.Milliseconds(s.Prefill)), append(longs, proc.Milliseconds(l.Prefill)), append(behind, tokenMs(l))
+		shorts, longs, behind = append(shorts, measuredMs(s.Prefill)), append(longs, measuredMs(l.Prefill)), append(behind, tokenMs(l))
 		for i, w := range widths {
 			ms, err := m.streams(ctx, w, tokens)
 			if err != nil {
@@ -486,8 +486,11 @@ func (m *measurement) rows(ctx context.Context, tokens int) (imported, exported 
 }
 
 func tokenMs(r engine.Result) float64 {
-	return proc.Milliseconds(r.Decode) / float64(max(1, r.Generated-1))
+	return measuredMs(r.Decode) / float64(max(1, r.Generated-1))
 }
+
+// measuredMs is never 0, although the clock of Windows may not tick during a small model's work.
+func measuredMs(d time.Duration) float64 { return proc.Milliseconds(cmp.Or(d, 100*time.Microsecond)) }
 
 // quartileOf is the value that a quarter is not above. Other programs only add to a
 // time, so of a few rounds the better ones tell what the machine can do; the very best

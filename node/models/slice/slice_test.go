@@ -130,7 +130,7 @@ func FuzzIndex(f *testing.F) {
 			return
 		}
 		for _, path := range x.Stage("/slice").Adapters {
-			if !strings.HasPrefix(path+"/", "/slice/") {
+			if !strings.HasPrefix(filepath.ToSlash(path)+"/", "/slice/") {
 				t.Errorf("%s is outside the slice", path)
 			}
 		}
