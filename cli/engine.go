@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"tandem/internal/platform"
+	"tandem/internal/platform/dynlib"
 	"tandem/node"
 	"tandem/node/api"
 	"tandem/node/engine"
@@ -22,7 +23,7 @@ import (
 
 func (a *app) engineCommand() *cobra.Command {
 	cmd := &cobra.Command{Use: "engine", Short: "Manage llama.cpp builds for GPUs and recent models: install, list, remove", Args: noArgs,
-		Long: "Engines are installed in the data directory. As root and without --data-dir they go to\n" + install.SystemDir + ", for all users and the system service.",
+		Long: "Engines are installed in the data directory. As root or administrator, and without\n--data-dir, they go to " + install.SystemDir + " or Program Files\\tandem, for all users\nand the system service.",
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() }}
 	cmd.AddCommand(a.engineInstallCommand(), a.engineListCommand(), a.engineRemoveCommand())
 	return cmd
@@ -31,8 +32,8 @@ func (a *app) engineCommand() *cobra.Command {
 // engineStores returns the stores that a node looks in, in order, and the one to install to.
 func (a *app) engineStores() (all []install.Store, target install.Store, err error) {
 	c, settings, err := a.config()
-	all = []install.Store{{DataDir: c.DataDir}, {DataDir: install.SystemDir}}
-	if os.Geteuid() == 0 && slices.Contains(settings, node.Setting{Name: "data-dir", Value: c.DataDir, Origin: "default"}) {
+	all = []install.Store{{DataDir: c.DataDir}, install.SystemStore()}
+	if platform.Privileged() && slices.Contains(settings, node.Setting{Name: "data-dir", Value: c.DataDir, Origin: "default"}) {
 		return all, all[1], err
 	}
 	return all, all[0], err
@@ -222,7 +223,10 @@ func (in *engineInstaller) install(ctx context.Context, backend string, assets [
 		if backend == "cpu" || backend == "custom" || hasGPU(in.devices) {
 			return nil
 		}
-		const noGPU = "it finds no GPU (check the driver, and that this user may open the device)"
+		noGPU := "it finds no GPU (check the driver, and that this user may open the device)"
+		if err := dynlib.Diagnose(dir, "ggml-"+strings.TrimSuffix(backend, "13")); err != nil {
+			noGPU += ": " + err.Error()
+		}
 		if !chosen {
 			return errors.New(noGPU)
 		}

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"tandem/internal/platform"
+	"tandem/internal/platform/dynlib"
 	"tandem/node"
 	"tandem/node/engine"
 	"tandem/node/engine/install"
@@ -25,7 +26,7 @@ func engineMirror(t *testing.T) (url string, digests []string) {
 	}
 	var archive bytes.Buffer
 	w := tar.NewWriter(&archive)
-	w.WriteHeader(&tar.Header{Name: "llama/libllama.so"})
+	w.WriteHeader(&tar.Header{Name: "llama/" + dynlib.FileName("llama")})
 	w.Close()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.Write(archive.Bytes()) }))
 	t.Cleanup(server.Close)
@@ -59,6 +60,9 @@ func TestEngineInstallNeedsABuildThatWorks(t *testing.T) {
 		{"a full GPU", "auto", "vulkan cpu", install.Machine{}, []node.SelfTestResult{cpu, full}, "", "run the command again"},
 		{"a bad CPU build", "cpu", "cpu", install.Machine{}, []node.SelfTestResult{{Device: cpu.Device, Err: bad.Err}}, "", "wrong values"},
 	} {
+		if c.machine.Glibc != "" && !strings.HasPrefix(platform.Name, "linux/") {
+			continue
+		}
 		var notes strings.Builder
 		in := engineInstaller{backend: c.flag, mirror: mirror, digests: digests, machine: c.machine, notes: &notes, store: install.Store{DataDir: t.TempDir()},
 			selfTest: func(context.Context, string) (results []node.SelfTestResult, _ error) {
@@ -97,7 +101,7 @@ func TestCPUFallbackIsRetriedAndReplacesNoGPUEngine(t *testing.T) {
 	mirror, digests := engineMirror(t)
 	store := install.Store{DataDir: t.TempDir()}
 	if install.Current(store.DataDir) != "" {
-		t.Skip("an engine is installed in " + install.SystemDir)
+		t.Skip("an engine is installed in " + install.SystemStore().DataDir)
 	}
 	const gpu, none = "vulkan cpu", "cpu"
 	for _, c := range []struct {

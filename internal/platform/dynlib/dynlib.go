@@ -34,6 +34,15 @@ func SearchIn(dir string) error { return searchIn(dir) }
 // function of that name instead of its own.
 func Interposes(name string) bool { return interposes(name) }
 
+// Diagnose names a missing dependency of the library that Find returns. Only Windows does, whose
+// loader gives no reason.
+func Diagnose(dir, pattern string) error {
+	if path := Find(dir, pattern); path != "" {
+		return diagnose(path)
+	}
+	return nil
+}
+
 // Find returns the file in dir of the first library whose name matches a pattern, such as
 // llama or ggml-cpu*; "" if there is none.
 func Find(dir, pattern string) string {

@@ -73,5 +73,4 @@ func searchIn(string) error { return nil }
 // ELF resolves a library's calls in the program first; Mach-O does so for weak definitions.
 func interposes(name string) bool { return symbol(purego.RTLD_DEFAULT, name) != 0 }
 
-// Diagnose says why a plugin does not load, if the system's loader would not; otherwise nil.
-func Diagnose(string) error { return nil }
+func diagnose(string) error { return nil }

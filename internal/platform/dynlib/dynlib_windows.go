@@ -2,6 +2,7 @@ package dynlib
 
 import (
 	"debug/pe"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -60,8 +61,6 @@ func open(name string) (Library, error) {
 	return library, nil
 }
 
-var visualRuntime = regexp.MustCompile(`^(msvcp|vcruntime|vcomp|concrt)1\d\d`)
-
 // withNeighbours lists a DLL and all that it needs from its directory. Unlike LoadLibrary, it
 // names an import that is missing.
 func withNeighbours(path string) ([]string, error) {
@@ -77,23 +76,47 @@ func withNeighbours(path string) ([]string, error) {
 				if !slices.Contains(files, neighbour) {
 					files = append(files, neighbour)
 				}
-			} else if !inSystem(name) {
-				remedy := ""
-				if visualRuntime.MatchString(name) {
-					remedy = "; install the Microsoft Visual C++ Redistributable from https://aka.ms/vc14/vc_redist.x64.exe"
-				}
-				return nil, fmt.Errorf("%s needs %s, which is missing%s", filepath.Base(files[i]), name, remedy)
+			} else if err := checkSystem(name); err != nil {
+				return nil, fmt.Errorf("%s needs %s, %w", filepath.Base(files[i]), name, err)
 			}
 		}
 	}
 	return files, nil
 }
 
-// inSystem accepts every API set, which is a name without a file.
-func inSystem(name string) bool {
+var visualRuntime = regexp.MustCompile(`^(msvcp|vcruntime|vcomp|concrt)1\d\d`)
+
+// checkSystem says what is wrong with a DLL of the system. API sets are names without a file.
+func checkSystem(name string) error {
+	const remedy = "install the Microsoft Visual C++ Redistributable from https://aka.ms/vc14/vc_redist.x64.exe"
 	dir, _ := windows.GetSystemDirectory() // it fails only for a short buffer
-	_, err := os.Stat(filepath.Join(dir, name))
-	return err == nil || strings.HasPrefix(name, "api-ms-") || strings.HasPrefix(name, "ext-ms-")
+	path := filepath.Join(dir, name)
+	switch _, err := os.Stat(path); {
+	case strings.HasPrefix(name, "api-ms-"), strings.HasPrefix(name, "ext-ms-"):
+	case err != nil && visualRuntime.MatchString(name):
+		return errors.New("which is missing; " + remedy)
+	case err != nil:
+		return errors.New("which is missing")
+	case name == "msvcp140.dll": // an older one crashes on the mutexes of Visual Studio 17.10 and later
+		if major, minor := fileVersion(path); major == 14 && minor < 40 {
+			return fmt.Errorf("and its version 14.%d is older than 14.40; %s", minor, remedy)
+		}
+	}
+	return nil
+}
+
+// fileVersion is 0.0 if a file states none.
+func fileVersion(path string) (major, minor uint32) {
+	size, err := windows.GetFileVersionInfoSize(path, nil)
+	if err != nil || size == 0 {
+		return 0, 0
+	}
+	data := unsafe.Pointer(&make([]byte, size)[0])
+	var info *windows.VS_FIXEDFILEINFO
+	if windows.GetFileVersionInfo(path, 0, size, data) != nil || windows.VerQueryValue(data, `\`, unsafe.Pointer(&info), &size) != nil || size == 0 {
+		return 0, 0
+	}
+	return info.FileVersionMS >> 16, info.FileVersionMS & 0xffff
 }
 
 func imports(path string) (names []string, err error) {
@@ -130,8 +153,7 @@ func searchIn(dir string) error { return windows.SetDllDirectory(dir) }
 
 func interposes(string) bool { return false }
 
-// Diagnose says why a plugin does not load, if the system's loader would not; otherwise nil.
-func Diagnose(path string) error {
+func diagnose(path string) error {
 	_, err := withNeighbours(path)
 	return err
 }

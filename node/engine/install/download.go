@@ -10,10 +10,11 @@ import (
 	"io/fs"
 	"net/http"
 	"os"
-	"path"
 	"path/filepath"
 	"strings"
 	"time"
+
+	"tandem/internal/platform"
 )
 
 const (
@@ -31,13 +32,13 @@ func (s Store) fetch(ctx context.Context, a Asset) (string, error) {
 		return a.Source, nil
 	}
 	if raw, err := hex.DecodeString(a.SHA256); err != nil || len(raw) != sha256.Size {
-		return "", fmt.Errorf("--sha256 %q: give the 64 hexadecimal digits that sha256sum prints for %s", a.SHA256, path.Base(a.Source))
+		return "", fmt.Errorf("--sha256 %q: give the 64 hexadecimal digits that sha256sum prints for %s", a.SHA256, filepath.Base(a.Source))
 	}
 	if !remote {
 		return a.Source, verify(a.Source, a)
 	}
 	file := filepath.Join(enginesDir(s.DataDir), downloadPrefix+a.SHA256)
-	f, err := os.OpenFile(file, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
+	f, err := platform.OpenFile(file, os.O_WRONLY|os.O_CREATE, 0o644)
 	if err != nil {
 		return "", err
 	}
@@ -51,7 +52,7 @@ func (s Store) fetch(ctx context.Context, a Asset) (string, error) {
 			return "", err
 		}
 		if size <= furthest || resumes == maxResumes || ctx.Err() != nil {
-			return "", fmt.Errorf("downloading %s: %w; run the command again to resume, or name a local archive", path.Base(a.Source), err)
+			return "", fmt.Errorf("downloading %s: %w; run the command again to resume, or name a local archive", filepath.Base(a.Source), err)
 		}
 		furthest = size
 	}
@@ -86,7 +87,10 @@ func (s Store) resume(ctx context.Context, url string, f *os.File) (int64, error
 	case http.StatusRequestedRangeNotSatisfiable: // complete or too long: the digest decides
 		return size, nil
 	case http.StatusOK:
-		if size, err = 0, f.Truncate(0); err != nil {
+		if size, err = f.Seek(0, io.SeekStart); err == nil {
+			err = f.Truncate(0)
+		}
+		if err != nil {
 			return 0, err
 		}
 	default:
@@ -104,7 +108,7 @@ func (s Store) resume(ctx context.Context, url string, f *os.File) (int64, error
 		}
 		size += int64(n)
 		stall.Reset(stallTimeout)
-		s.report("downloading "+path.Base(url), size, total)
+		s.report("downloading "+filepath.Base(url), size, total)
 		if readErr == io.EOF {
 			return size, nil
 		} else if readErr != nil {
@@ -125,7 +129,7 @@ func verify(file string, a Asset) error {
 		return err
 	}
 	if got := hex.EncodeToString(sum.Sum(nil)); got != a.SHA256 {
-		return fmt.Errorf("%s has the SHA-256 digest %s instead of %s; download it again, or for your own build pass its digest with --sha256", path.Base(a.Source), got, a.SHA256)
+		return fmt.Errorf("%s has the SHA-256 digest %s instead of %s; download it again, or for your own build pass its digest with --sha256", filepath.Base(a.Source), got, a.SHA256)
 	}
 	return nil
 }

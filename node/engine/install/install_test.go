@@ -2,6 +2,7 @@ package install
 
 import (
 	"archive/tar"
+	"archive/zip"
 	"bytes"
 	"compress/gzip"
 	"crypto/sha256"
@@ -19,6 +20,9 @@ import (
 	"testing"
 	"testing/fstest"
 	"time"
+
+	"tandem/internal/platform"
+	"tandem/internal/platform/dynlib"
 )
 
 // tarball has files of 64 KiB, and symbolic links written as "name>target".
@@ -35,6 +39,18 @@ func tarball(names ...string) []byte {
 		random.Read(content)
 		w.WriteHeader(&tar.Header{Name: name, Mode: 0o755, Size: int64(len(content))})
 		w.Write(content)
+	}
+	w.Close()
+	return b.Bytes()
+}
+
+// zipped has files that contain their names.
+func zipped(names ...string) []byte {
+	var b bytes.Buffer
+	w := zip.NewWriter(&b)
+	for _, name := range names {
+		f, _ := w.Create(name)
+		f.Write([]byte(name))
 	}
 	w.Close()
 	return b.Bytes()
@@ -68,7 +84,7 @@ func (w cutWriter) Write(p []byte) (int, error) {
 
 func newMirror(t *testing.T) *mirror {
 	files := map[string][]byte{
-		"llama-b11669-bin-ubuntu-cuda-12.8-x64.tar.gz":        gzipped(tarball("llama-b11669/libllama.so.0>libllama.so.0.7.0", "llama-b11669/libllama.so.0.7.0", "llama-b11669/libggml-cuda.so")),
+		"llama-b11669-bin-ubuntu-cuda-12.8-x64.tar.gz":        gzipped(tarball("llama-b11669/libllama.so.0>libllama.so.0.7.0", "llama-b11669/libllama.so.0.7.0", "llama-b11669/libggml-cuda.so", "llama-b11669/llama.dll")),
 		"cudart-llama-b11669-bin-ubuntu-cuda-12.8-x64.tar.gz": gzipped(tarball("cudart-llama-b11669-bin-ubuntu-cuda-12.8-x64/libcublas.so.12")),
 	}
 	m := &mirror{}
@@ -86,7 +102,11 @@ func newMirror(t *testing.T) *mirror {
 }
 
 func hasLibraries(dir string) error {
-	_, llama := os.Stat(filepath.Join(dir, "libllama.so.0"))
+	name := "libllama.so.0"
+	if !platform.Symlinks {
+		name = "llama.dll"
+	}
+	_, llama := os.Stat(filepath.Join(dir, name))
 	_, cublas := os.Stat(filepath.Join(dir, "libcublas.so.12"))
 	return errors.Join(llama, cublas)
 }
@@ -109,7 +129,7 @@ func TestFailedInstallKeepsPreviousEngine(t *testing.T) {
 	}
 	fails("digest", []Asset{{m.assets[0].Source, m.assets[1].SHA256}}, hasLibraries)
 	fails("--sha256", []Asset{{Source: m.assets[0].Source}}, hasLibraries)
-	fails("no libllama", m.assets[1:], hasLibraries)
+	fails("no "+llamaLibrary(), m.assets[1:], hasLibraries)
 	fails("expected a complete .tar.gz", []Asset{{Source: "install_test.go"}}, hasLibraries)
 	fails("another ABI", m.assets, func(string) error { return errors.New("another ABI") })
 
@@ -129,6 +149,104 @@ func TestFailedInstallKeepsPreviousEngine(t *testing.T) {
 	}
 }
 
+func TestZipArchives(t *testing.T) {
+	s, llama := Store{DataDir: t.TempDir()}, dynlib.FileName("llama")
+	install := func(archives ...[]byte) error {
+		var assets []Asset
+		for _, archive := range archives {
+			file := filepath.Join(t.TempDir(), "engine.zip")
+			os.WriteFile(file, archive, 0o600)
+			assets = append(assets, Asset{Source: file})
+		}
+		_, err := s.Install(t.Context(), "cuda", assets, func(string) error { return nil })
+		return err
+	}
+	whole := zipped(llama, "docs/", `bin\`, `bin\ggml.dll`, "../../outside")
+	if err := install(whole, zipped("cublas64_12.dll")); err != nil {
+		t.Fatal(err)
+	}
+	dir := Current(s.DataDir)
+	files, _ := filepath.Glob(filepath.Join(dir, "*"))
+	if text, _ := os.ReadFile(filepath.Join(dir, "ggml.dll")); string(text) != `bin\ggml.dll` || len(files) != 4 {
+		t.Errorf("installed %v, and ggml.dll has %q", files, text)
+	}
+	stating := func(size uint64, checksum uint32) []byte {
+		var b bytes.Buffer
+		w := zip.NewWriter(&b)
+		f, _ := w.CreateRaw(&zip.FileHeader{Name: llama, CompressedSize64: 2, UncompressedSize64: size, CRC32: checksum})
+		f.Write([]byte("MZ"))
+		w.Close()
+		return b.Bytes()
+	}
+	refused := map[string][]byte{
+		"complete .zip": whole[:len(whole)-30], "16 GiB": stating(1<<63, 1), "not a valid": stating(1, 1), "checksum": stating(2, 1), `"a/.."`: zipped("a/.."),
+	}
+	for _, name := range []string{"NUL", "com1", "llama.dll:stream"} {
+		if !filepath.IsLocal(name) {
+			refused[`"`+name+`" cannot be a file`] = zipped(llama, name)
+		}
+	}
+	for want, archive := range refused {
+		if err := install(archive); err == nil || !strings.Contains(err.Error(), want) || Current(s.DataDir) != dir {
+			t.Errorf("error %v; want %q", err, want)
+		}
+	}
+}
+
+func TestCurrentMayBeAFile(t *testing.T) {
+	s, name := Store{DataDir: t.TempDir()}, Version+"-cpu-abcdef"
+	os.MkdirAll(filepath.Join(enginesDir(s.DataDir), name), 0o700)
+	for text, valid := range map[string]bool{name + "\r\n": true, "": false, "..": false, "../engines/" + name: false, Version + "-cpu-absent": false} {
+		os.WriteFile(currentLink(s.DataDir, Version), []byte(text), 0o600)
+		engines, err := s.List()
+		if dir := Current(s.DataDir); err != nil || engines[0].Current != valid || (filepath.Base(dir) == name) != valid || !valid && dir != Current(t.TempDir()) {
+			t.Errorf("%q: current %q, listed %v, %v", text, dir, engines, err)
+		}
+	}
+}
+
+func TestWindowsBuilds(t *testing.T) {
+	const windows = "windows/amd64"
+	blackwell, pascal := Card{Capability: "12.0"}, Card{Capability: "6.1"}
+	for want, machines := range map[string][]Machine{
+		"vulkan cpu":             {{APIs: []string{"vulkan"}}},
+		"cuda vulkan cpu":        {{APIs: []string{"cuda"}}, {Cards: []Card{{Capability: "8.9"}}}, {Cards: []Card{blackwell, pascal}}},
+		"cuda13 cuda vulkan cpu": {{Cards: []Card{blackwell}}},
+	} {
+		for _, m := range machines {
+			if got := m.Backends(fstest.MapFS{}, windows); !slices.Equal(got, strings.Fields(want)) {
+				t.Errorf("%+v: %v; want %s", m, got, want)
+			}
+		}
+	}
+	for backend, want := range map[string]string{
+		"cpu":    "llama-b11669-bin-win-cpu-x64.zip",
+		"vulkan": "llama-b11669-bin-win-vulkan-x64.zip",
+		"cuda":   "llama-b11669-bin-win-cuda-12.4-x64.zip cudart-llama-bin-win-cuda-12.4-x64.zip",
+		"cuda13": "llama-b11669-bin-win-cuda-13.4-x64.zip cudart-llama-bin-win-cuda-13.4-x64.zip",
+	} {
+		assets, err := Assets("", windows, backend)
+		if err != nil || !slices.EqualFunc(assets, strings.Fields(want), func(a Asset, name string) bool {
+			identified, digest := Identify(filepath.Join("downloads", name))
+			return a.Source == "/"+name && identified == backend && digest == a.SHA256 && len(digest) == 64
+		}) {
+			t.Errorf("%s: %v, %v", backend, assets, err)
+		}
+	}
+}
+
+func TestDownloadRestartsIfTheServerIgnoresTheRange(t *testing.T) {
+	archive, s := zipped(dynlib.FileName("llama")), Store{DataDir: t.TempDir()}
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.Write(archive) }))
+	defer server.Close()
+	a := Asset{server.URL + "/engine.zip", fmt.Sprintf("%x", sha256.Sum256(archive))}
+	os.Mkdir(enginesDir(s.DataDir), 0o700)
+	os.WriteFile(filepath.Join(enginesDir(s.DataDir), downloadPrefix+a.SHA256), make([]byte, 1000), 0o600)
+	if _, err := s.Install(t.Context(), "cpu", []Asset{a}, func(string) error { return nil }); err != nil {
+		t.Error(err)
+	}
+}
+
 func TestDetect(t *testing.T) {
 	for _, c := range []struct{ platform, files, want string }{
 		{"linux/amd64", "", "cpu"},
@@ -139,6 +257,7 @@ func TestDetect(t *testing.T) {
 		{"linux/arm64", "dev/kfd dev/dri/renderD128 opt/rocm/lib/libamdhip64.so.7", "vulkan cpu"},
 		{"darwin/arm64", "", "metal cpu"},
 		{"darwin/amd64", "", "cpu"},
+		{"windows/amd64", "", "cpu"},
 	} {
 		root := fstest.MapFS{}
 		for file := range strings.FieldsSeq(c.files) {
@@ -163,6 +282,7 @@ func TestDetect(t *testing.T) {
 func FuzzUnpack(f *testing.F) {
 	f.Add(tarball("../outside", "a/up>..", "a/parent>../outside", "a/parent", "root>/"))
 	f.Add(gzipped(tarball("a>b", "b>a")))
+	f.Add(zipped("../outside", `..\outside`, `C:\outside`, "a/", `a\`, "a:stream", "NUL", ".."))
 	f.Fuzz(func(t *testing.T, archive []byte) {
 		parent := t.TempDir()
 		dir := filepath.Join(parent, "engine")

@@ -11,6 +11,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"tandem/internal/platform"
 )
 
 // Machine is what decides which builds can run. Empty fields are unknown, and refuse nothing.
@@ -18,6 +20,7 @@ type Machine struct {
 	Glibc  string // such as 2.35
 	Driver string // NVIDIA's, such as 535.183.01
 	Cards  []Card
+	APIs   []string // cuda and vulkan, if their drivers are installed on a system without device files
 }
 
 // Card is an NVIDIA GPU.
@@ -44,7 +47,9 @@ func Inspect(ctx context.Context) Machine {
 		smi = "/usr/lib/wsl/lib/nvidia-smi" // not on sudo's PATH
 	}
 	module, _ := os.ReadFile("/proc/driver/nvidia/version")
-	return parseMachine(output("getconf", "GNU_LIBC_VERSION"), output(smi, "--query-gpu=name,driver_version,compute_cap", "--format=csv,noheader"), string(module))
+	m := parseMachine(output("getconf", "GNU_LIBC_VERSION"), output(smi, "--query-gpu=name,driver_version,compute_cap", "--format=csv,noheader"), string(module))
+	m.APIs = platform.GPUDrivers()
+	return m
 }
 
 var (
@@ -91,7 +96,7 @@ func (m Machine) Check(platform, backend string) error {
 	if !slices.ContainsFunc(cards, func(c Card) bool { return v.checkCard(c, m.Driver) == nil }) {
 		return v.checkCard(cards[0], m.Driver)
 	}
-	if older(m.Glibc, v.glibc()) {
+	if strings.HasPrefix(platform, "linux/") && older(m.Glibc, v.glibc()) {
 		return fmt.Errorf("this build needs glibc %s, and the system has %s; upgrade to Ubuntu 24.04 or Debian 13, use tandem's container image, or build llama.cpp %s and pass its directory with --engine",
 			v.glibc(), m.Glibc, Version)
 	}
@@ -115,6 +120,8 @@ func (v variant) checkCard(c Card, driver string) error {
 		oldestCard, oldestDriver = "7.5", "580"
 	case !strings.Contains(v.suffix, "cuda-12"):
 		return nil
+	case strings.Contains(v.suffix, "cuda-12.4"): // the driver that came with it on Windows
+		oldestCard, oldestDriver = "5.0", "551.61"
 	case slices.Contains([]string{"", "8.6", "8.9"}, c.Capability): // the build has native kernels
 		oldestCard, oldestDriver = "5.0", "550"
 	default: // the driver must know the card, or compile CUDA 12.8's PTX for it

@@ -25,6 +25,9 @@ func TestMachineCheck(t *testing.T) {
 		{amd64, "vulkan", "2.35", "Tesla K80, 470.256.02, 3.7", "", ""},
 		{amd64, "cpu", "2.4", "", "", "glibc 2.34"},
 		{arm64, "cpu", "2.36", "", "", "container image"},
+		{"windows/amd64", "cuda", "2.17", "Tesla P40, 551.61, 6.1\r", "", ""},
+		{"windows/amd64", "cuda", "", "NVIDIA GeForce RTX 3090, 551.23, 8.6\r", "", "driver 551.61"},
+		{"windows/amd64", "cuda13", "", "NVIDIA GeForce RTX 5090, 576.88, 12.0\r", "", "driver 580"},
 		{"darwin/arm64", "metal", "", "", "", ""},
 	} {
 		err := parseMachine("glibc "+c.glibc+"\n", c.smi+"\n", c.module).Check(c.platform, c.backend)

@@ -37,4 +37,8 @@ var variants = []variant{
 	{"darwin/arm64", "metal", "macos-arm64", "dbed55493d72bc1ba2babc8770d669c2289b5bc4ee9fb2a4dfc158d45b7d13fd", ""},
 	{"darwin/arm64", "cpu", "macos-arm64", "dbed55493d72bc1ba2babc8770d669c2289b5bc4ee9fb2a4dfc158d45b7d13fd", ""},
 	{"darwin/amd64", "cpu", "macos-x64", "cab28238d78158109b48deb27b05d50e0dcef56275d2e76da9ca8281526c7532", ""},
+	{"windows/amd64", "cpu", "win-cpu-x64", "37b3efcf962847ca869745fd4ccf7f5e7e8dacfeff9fa3523b4ca8cdc66d632b", ""},
+	{"windows/amd64", "vulkan", "win-vulkan-x64", "2c07574e7bde71321cb785282b20cc821e951132149eeceeea32ddebdbf0598e", ""},
+	{"windows/amd64", "cuda", "win-cuda-12.4-x64", "c2da1f73ed176ae093ac5aceb978a7b167a16113f6d74c6789eeaee2135cb8dc", "8c79a9b226de4b3cacfd1f83d24f962d0773be79f1e7b75c6af4ded7e32ae1d6"},
+	{"windows/amd64", "cuda13", "win-cuda-13.4-x64", "3b92d5c064f5032e603e531d3ec8961f3bd6613e5dfad047399a92dec8e95dbc", "738f8c251ac22b70c3ae6f83a10cf222725df0395246a2cf58f32bdb85fbe668"},
 }

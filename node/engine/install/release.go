@@ -3,7 +3,7 @@ package install
 import (
 	"fmt"
 	"io/fs"
-	"path"
+	"path/filepath"
 	"slices"
 	"strings"
 )
@@ -12,7 +12,7 @@ import (
 // last. root is the file system of the machine.
 func Detect(root fs.FS, platform string) []string { return Machine{}.Backends(root, platform) }
 
-// Backends is Detect, and also counts the cards that only nvidia-smi shows.
+// Backends is Detect, and also counts the cards and drivers that no device file shows.
 func (m Machine) Backends(root fs.FS, platform string) []string {
 	exists := func(patterns ...string) bool {
 		return slices.ContainsFunc(patterns, func(pattern string) bool {
@@ -20,18 +20,25 @@ func (m Machine) Backends(root fs.FS, platform string) []string {
 			return len(found) > 0
 		})
 	}
-	nvidia := len(m.Cards) > 0 || exists("dev/nvidia[0-9]*", "proc/driver/nvidia/version", "usr/lib/wsl/lib/libcuda.so.1")
+	nvidia := len(m.Cards) > 0 || slices.Contains(m.APIs, "cuda") || exists("dev/nvidia[0-9]*", "proc/driver/nvidia/version", "usr/lib/wsl/lib/libcuda.so.1")
 	present := map[string]bool{
-		"metal": true,
-		"cuda":  nvidia,
+		"metal":  true,
+		"cuda":   nvidia,
+		"cuda13": platform == "windows/amd64" && m.wantsCUDA13(),
 		// The ROCm archive has no runtime libraries, and /dev/kfd exists with every AMD GPU.
 		"rocm":   exists("dev/kfd") && exists("opt/rocm*/lib/libamdhip64.so*", "usr/lib*/libamdhip64.so*", "usr/lib/*/libamdhip64.so*"),
-		"vulkan": nvidia || exists("dev/dri/renderD*"),
+		"vulkan": nvidia || slices.Contains(m.APIs, "vulkan") || exists("dev/dri/renderD*"),
 	}
-	gpus := slices.DeleteFunc([]string{"metal", "cuda", "rocm", "vulkan"}, func(backend string) bool {
+	gpus := slices.DeleteFunc([]string{"metal", "cuda13", "cuda", "rocm", "vulkan"}, func(backend string) bool {
 		return !present[backend] || !slices.Contains(backendsOf(platform), backend)
 	})
 	return append(gpus, "cpu")
+}
+
+// wantsCUDA13 reports whether a card is too recent for CUDA 12.4's native kernels, and none is too old for CUDA 13.
+func (m Machine) wantsCUDA13() bool {
+	return slices.ContainsFunc(m.Cards, func(c Card) bool { return older("9.0", c.Capability) }) &&
+		!slices.ContainsFunc(m.Cards, func(c Card) bool { return older(c.Capability, "7.5") })
 }
 
 func backendsOf(platform string) (names []string) {
@@ -58,9 +65,13 @@ func Assets(base, platform, backend string) ([]Asset, error) {
 
 func (v variant) assets(base string) []Asset {
 	name := "llama-" + build + "-bin-" + v.suffix + ".tar.gz"
+	runtime := "cudart-" + name
+	if strings.HasPrefix(v.platform, "windows/") {
+		name, runtime = "llama-"+build+"-bin-"+v.suffix+".zip", "cudart-llama-bin-"+v.suffix+".zip"
+	}
 	assets := []Asset{{base + name, v.sha256}}
 	if v.runtimeSHA256 != "" {
-		assets = append(assets, Asset{base + "cudart-" + name, v.runtimeSHA256})
+		assets = append(assets, Asset{base + runtime, v.runtimeSHA256})
 	}
 	return assets
 }
@@ -70,7 +81,7 @@ func (v variant) assets(base string) []Asset {
 func Identify(source string) (backend, sha256 string) {
 	for _, v := range variants {
 		for _, a := range v.assets("") {
-			if a.Source == path.Base(source) {
+			if a.Source == filepath.Base(source) {
 				return v.backend, a.SHA256
 			}
 		}

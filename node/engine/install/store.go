@@ -7,18 +7,21 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path"
 	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
 
+	"tandem/atomicfile"
 	"tandem/internal/platform"
 )
 
-// SystemDir takes the place of a data directory for engines that root installs for all users
-// and for the system service.
+// SystemDir is SystemStore's directory on Linux and macOS.
 const SystemDir = "/usr/local/lib/tandem"
+
+// SystemStore has the engines that root or an administrator installs for all users and for the
+// system service.
+func SystemStore() Store { return Store{DataDir: platform.SystemDir()} }
 
 // Entries of the engines directory. An engine is VERSION-BACKEND-RANDOM, so that a new one
 // never replaces the files of a running worker.
@@ -47,14 +50,23 @@ type Engine struct {
 }
 
 // Current is the directory of the engine that was last installed for this Version, in a data
-// directory or else in SystemDir; "" if there is none. It changes with every installation.
+// directory or else in SystemStore; "" if there is none. It changes with every installation.
 func Current(dataDir string) string {
-	for _, base := range []string{dataDir, SystemDir} {
-		if dir, err := filepath.EvalSymlinks(currentLink(base, Version)); err == nil {
+	for _, base := range []string{dataDir, platform.SystemDir()} {
+		path := currentLink(base, Version)
+		if name := nameIn(path); name != "" {
+			path = filepath.Join(enginesDir(base), name)
+		}
+		if dir, err := filepath.EvalSymlinks(path); err == nil && isDir(dir) {
 			return dir
 		}
 	}
 	return ""
+}
+
+func isDir(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.IsDir()
 }
 
 // Backend is the backend of an installed engine's directory; "" for any other.
@@ -67,8 +79,28 @@ func Backend(dir string) string {
 
 func enginesDir(dataDir string) string { return filepath.Join(dataDir, "engines") }
 
+// currentLink is a symbolic link to an engine or, where those need a privilege, a file with its name.
 func currentLink(dataDir, version string) string {
 	return filepath.Join(enginesDir(dataDir), "current-"+version)
+}
+
+// nameIn reads a currentLink that is a file; "" if it is none, or names no engine.
+func nameIn(link string) string {
+	if info, err := os.Lstat(link); err != nil || !info.Mode().IsRegular() || info.Size() > 255 {
+		return ""
+	}
+	text, _ := os.ReadFile(link) // as if there were none
+	if name := strings.TrimSpace(string(text)); name == filepath.Base(name) && Backend(name) != "" {
+		return name
+	}
+	return ""
+}
+
+// currentName is the engine of a version that is current in this store; "" if there is none.
+func (s Store) currentName(version string) string {
+	link := currentLink(s.DataDir, version)
+	target, _ := os.Readlink(link)
+	return cmp.Or(target, nameIn(link))
 }
 
 func (s Store) report(status string, done, total int64) {
@@ -107,13 +139,13 @@ func (s Store) Install(ctx context.Context, backend string, assets []Asset, chec
 		}
 	}
 	if _, err := Locate(staging); err != nil {
-		return "", fmt.Errorf("the archive has no libllama shared library; use a binary release of llama.cpp %s (%s)", Version, build)
+		return "", fmt.Errorf("the archive has no %s; use a binary release of llama.cpp %s (%s) for %s", llamaLibrary(), Version, build, platform.Name)
 	}
 	if err := check(staging); err != nil {
 		return "", fmt.Errorf("%w: %w", ErrUnusable, err)
 	}
 	name = Version + "-" + backend + "-" + strings.ToLower(rand.Text()[:6])
-	if err := os.Rename(staging, filepath.Join(dir, name)); err != nil {
+	if err := platform.Rename(staging, filepath.Join(dir, name)); err != nil {
 		return "", err
 	}
 	if err := s.setCurrent(name); err != nil {
@@ -137,14 +169,17 @@ func (s Store) add(ctx context.Context, a Asset, dir string) error {
 		return err
 	}
 	defer root.Close()
-	s.report("unpacking "+path.Base(a.Source), 0, 0)
+	s.report("unpacking "+filepath.Base(a.Source), 0, 0)
 	if err := unpack(ctx, archive, root); err != nil {
-		return fmt.Errorf("unpacking %s: %w", path.Base(a.Source), err)
+		return fmt.Errorf("unpacking %s: %w", filepath.Base(a.Source), err)
 	}
 	return nil
 }
 
 func (s Store) setCurrent(name string) error {
+	if !platform.Symlinks {
+		return atomicfile.Write(currentLink(s.DataDir, Version), []byte(name+"\n"), 0o644)
+	}
 	link := filepath.Join(enginesDir(s.DataDir), stagingPrefix+"-link")
 	if err := os.Symlink(name, link); err != nil {
 		return err
@@ -158,7 +193,7 @@ func (s Store) List() ([]Engine, error) {
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
 	}
-	current, _ := os.Readlink(currentLink(s.DataDir, Version)) // there may be none
+	current := s.currentName(Version)
 	var engines []Engine
 	for _, entry := range entries {
 		parts := strings.Split(entry.Name(), "-")
@@ -196,14 +231,15 @@ func (s Store) Remove(name string) error {
 	if i < 0 {
 		return fmt.Errorf("engine %q is not installed; `tandem engine list` shows the names", name)
 	}
-	link := currentLink(s.DataDir, engines[i].Version)
-	if target, _ := os.Readlink(link); target == name {
-		if err := os.Remove(link); err != nil {
+	// Windows cannot delete the libraries of a running worker, and must not leave half an engine.
+	if err := platform.Rename(engines[i].Dir, filepath.Join(enginesDir(s.DataDir), stagingPrefix+"."+strings.ReplaceAll(name, "-", "."))); err != nil {
+		return fmt.Errorf("%w; if a node uses this engine, stop it first", err)
+	}
+	s.sweep(stagingPrefix)
+	if version := engines[i].Version; s.currentName(version) == name {
+		if err := os.Remove(currentLink(s.DataDir, version)); err != nil {
 			return err
 		}
-	}
-	if err := os.RemoveAll(engines[i].Dir); err != nil {
-		return err
 	}
 	if next := slices.IndexFunc(engines, func(e Engine) bool { return e.Version == Version && !e.Current }); engines[i].Current && next >= 0 {
 		return s.setCurrent(engines[next].Name)
@@ -214,7 +250,7 @@ func (s Store) Remove(name string) error {
 // lock excludes other changes of the store until platform.Unlock.
 func (s Store) lock() (*os.File, error) {
 	dir, mode := enginesDir(s.DataDir), os.FileMode(0o700)
-	if s.DataDir == SystemDir {
+	if s.DataDir == platform.SystemDir() {
 		mode = 0o755
 	}
 	if err := errors.Join(makeDir(s.DataDir, mode), makeDir(dir, mode)); err != nil {
@@ -231,7 +267,7 @@ func (s Store) lock() (*os.File, error) {
 	return f, nil
 }
 
-// makeDir creates a missing directory with a mode, whatever the umask.
+// makeDir creates a missing directory with a mode, whatever the umask or the inherited access list.
 func makeDir(dir string, mode os.FileMode) error {
 	if _, err := os.Stat(dir); err == nil {
 		return nil
@@ -239,7 +275,14 @@ func makeDir(dir string, mode os.FileMode) error {
 	if err := os.MkdirAll(dir, mode); err != nil {
 		return err
 	}
-	return os.Chmod(dir, mode)
+	if err := os.Chmod(dir, mode); err != nil || mode != 0o700 {
+		return err
+	}
+	info, err := os.Stat(dir)
+	if err != nil {
+		return err
+	}
+	return platform.MakePrivate(dir, info)
 }
 
 // sweep deletes temporary entries. What cannot be deleted is tried again next time.

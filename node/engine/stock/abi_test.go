@@ -20,10 +20,10 @@ const abiPrelude = `
 #include "llama.h"
 #include "abi.h"
 #include "../internal/kernels/abi.h"
-template <class T> constexpr long width = sizeof(T);
-template <> constexpr long width<void> = 0;
-template <class R, class... A> constexpr long signature(R (*)(A...)) {
-    long s = 10 + width<R>;
+template <class T> constexpr int64_t width = sizeof(T);
+template <> constexpr int64_t width<void> = 0;
+template <class R, class... A> constexpr int64_t signature(R (*)(A...)) {
+    int64_t s = 10 + width<R>;
     ((s = 10 * s + width<A>), ...);
     return s;
 }
@@ -90,11 +90,27 @@ func TestABI(t *testing.T) {
 	for value, kind := range deviceKinds {
 		assert("GGML_BACKEND_DEVICE_TYPE_%s == %d", strings.ToUpper(kind), value)
 	}
-	compile := exec.CommandContext(t.Context(), "c++", "-std=c++17", "-fsyntax-only", "-iquote", include, "-iquote", ".", "-x", "c++", "-")
-	compile.Stdin = strings.NewReader(program)
-	if out, err := compile.CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
+	for _, compiler := range []string{"c++", "x86_64-w64-mingw32-g++-posix"} {
+		t.Run(compiler, func(t *testing.T) {
+			if _, err := exec.LookPath(compiler); err != nil {
+				t.Skip(err)
+			}
+			compile := exec.CommandContext(t.Context(), compiler, "-std=c++17", "-fsyntax-only", "-iquote", include, "-iquote", ".", "-x", "c++", "-")
+			compile.Stdin = strings.NewReader(program)
+			if out, err := compile.CombinedOutput(); err != nil {
+				t.Fatalf("%v\n%s", err, out)
+			}
+		})
 	}
+}
+
+func TestCppFunctionsBindUnderEitherName(t *testing.T) {
+	openDriver(t)
+	var table struct {
+		Version func() string `c:"_Z7missingv" msvc:"llama_version"`
+	}
+	must(t, bind(library.handle, &table))
+	must(t, checkVersion(table.Version()))
 }
 
 func TestOtherVersionsAreRefused(t *testing.T) {

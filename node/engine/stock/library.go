@@ -81,10 +81,8 @@ func openLlama(backendDir string) (err error) {
 	api.LogSet(C.st_on_log, verbose)
 	api.LoadBackends(backendDir)
 	if library.cpu = api.Registry("CPU"); library.cpu == 0 {
-		if plugin := dynlib.Find(backendDir, "ggml-cpu*"); plugin != "" {
-			if err := dynlib.Diagnose(plugin); err != nil {
-				return err
-			}
+		if err := dynlib.Diagnose(backendDir, "ggml-cpu*"); err != nil {
+			return err
 		}
 		return fmt.Errorf("%s has no CPU backend that loads on this machine; run `tandem engine install`", backendDir)
 	}

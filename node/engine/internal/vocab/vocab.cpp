@@ -6,6 +6,50 @@
 
 #include "vocab.h"
 
+// voc_run calls f(argument), and returns false if a library of Microsoft's C++ ABI throws
+// meanwhile. GCC's catch (...) does not see such exceptions, and it has no __try.
+extern "C" bool voc_run(void (*f)(void *), void * argument);
+
+#if defined(__SEH__) && defined(__x86_64__)
+asm(R"(
+    .text
+    .globl voc_run
+    .seh_proc voc_run
+voc_run:
+    subq $40, %rsp
+    .seh_stackalloc 40
+    .seh_endprologue
+    .seh_handler __C_specific_handler, @except
+    .seh_handlerdata
+    .long 1
+    .rva .Lvoc_try, .Lvoc_caught, .Lvoc_filter, .Lvoc_caught
+    .text
+.Lvoc_try:
+    movq %rcx, %rax
+    movq %rdx, %rcx
+    call *%rax
+    movl $1, %eax
+    jmp .Lvoc_return
+.Lvoc_caught:
+    xorl %eax, %eax
+.Lvoc_return:
+    addq $40, %rsp
+    ret
+    .seh_endproc
+.Lvoc_filter:
+    movq (%rcx), %rcx
+    xorl %eax, %eax
+    cmpl $0xE06D7363, (%rcx)  # the exception code of a C++ throw
+    sete %al
+    ret
+)");
+#else
+extern "C" bool voc_run(void (*f)(void *), void * argument) {
+    f(argument);
+    return true;
+}
+#endif
+
 namespace {
 
 // Bits of llama_token_attr.
@@ -16,14 +60,20 @@ template <typename R, typename... A> R call(uintptr_t function, A... args) { ret
 void set_error(voc_error * err, const char * text) { std::snprintf(err->text, sizeof err->text, "%s", text); }
 
 template <typename F> int32_t guarded(voc_error * err, F f) {
-    try {
-        return f();
-    } catch (const std::exception & e) {
-        set_error(err, e.what());
-    } catch (...) {
+    int32_t result = INT32_MIN;
+    auto run = [&] {
+        try {
+            result = f();
+        } catch (const std::exception & e) {
+            set_error(err, e.what());
+        } catch (...) {
+            set_error(err, "unknown C++ exception");
+        }
+    };
+    if (!voc_run([](void * p) { (*static_cast<decltype(run) *>(p))(); }, &run)) {
         set_error(err, "unknown C++ exception");
     }
-    return INT32_MIN;
+    return result;
 }
 
 struct tokenize_call {

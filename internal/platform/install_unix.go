@@ -1,0 +1,17 @@
+//go:build unix
+
+package platform
+
+import "os"
+
+// Symlinks is set where every user may create symbolic links.
+const Symlinks = true
+
+// SystemDir is for files that all users share and only a Privileged process may change.
+func SystemDir() string { return "/usr/local/lib/tandem" }
+
+// Privileged reports whether this process runs as root, or as an elevated administrator.
+func Privileged() bool { return os.Geteuid() == 0 }
+
+// GPUDrivers lists which of cuda and vulkan are installed, on a system without device files.
+func GPUDrivers() []string { return nil }

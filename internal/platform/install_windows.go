@@ -1,0 +1,33 @@
+package platform
+
+import (
+	"cmp"
+	"os"
+	"path/filepath"
+
+	"golang.org/x/sys/windows"
+)
+
+// Symlinks is set where every user may create symbolic links.
+const Symlinks = false
+
+// SystemDir is for files that all users share and only a Privileged process may change.
+// Under ProgramData, any user could create it first.
+func SystemDir() string {
+	dir, _ := windows.KnownFolderPath(windows.FOLDERID_ProgramFiles, 0) // every Windows has it
+	return filepath.Join(cmp.Or(dir, `C:\Program Files`), "tandem")
+}
+
+// Privileged reports whether this process runs as root, or as an elevated administrator.
+func Privileged() bool { return windows.GetCurrentProcessToken().IsElevated() }
+
+// GPUDrivers lists which of cuda and vulkan are installed, on a system without device files.
+func GPUDrivers() (names []string) {
+	dir, _ := windows.GetSystemDirectory() // it fails only for a short buffer
+	for _, d := range []struct{ name, file string }{{"cuda", "nvcuda.dll"}, {"vulkan", "vulkan-1.dll"}} {
+		if _, err := os.Stat(filepath.Join(dir, d.file)); err == nil {
+			names = append(names, d.name)
+		}
+	}
+	return names
+}
