@@ -18,6 +18,7 @@ import (
 // abiPrelude reduces a function to the sizes of its result and parameters, one digit each.
 const abiPrelude = `
 #include "llama.h"
+#include "mtmd.h"
 #include "abi.h"
 #include "../internal/kernels/abi.h"
 template <class T> constexpr int64_t width = sizeof(T);
@@ -44,6 +45,11 @@ func TestABI(t *testing.T) {
 
 	header, err := os.ReadFile("abi.h")
 	must(t, err)
+	vision, err := os.ReadFile("mtmd.go")
+	must(t, err)
+	for _, declaration := range regexp.MustCompile(`typedef struct [^}]*\} \w+;`).FindAll(vision, -1) {
+		header, program = append(header, declaration...), program+string(declaration)
+	}
 	structs := regexp.MustCompile(`\{([^}]*)\} st_(\w+);`).FindAllStringSubmatch(string(header), -1)
 	if n := strings.Count(string(header), "typedef struct"); len(structs) != n {
 		t.Fatalf("parsed %d of %d structs", len(structs), n)
