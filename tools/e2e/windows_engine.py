@@ -33,16 +33,15 @@ def expect(ok: object, failure: object) -> None:
 
 
 def compile_dll(name: str, headers: Path, out: Path, version: str = VERSION + "-dev") -> bytes:
-    """Exports what the headers mark for export, and traps for the other functions that tandem binds."""
+    """Exports the functions of the API that it defines, and traps for the others that tandem binds."""
     code, exports = out / f"{name}.o", out / f"{name}.def"
-    api = "LLAMA" if name == "llama" else "GGML"
-    subprocess.run([CC, "-c", "-Werror", f"-I{headers}", "-DDLL_" + name.replace("-", "_"), f'-DVERSION="{version}"', f"-D{api}_SHARED",
-                    f"-D{api}_BUILD", "-o", code, STOCK / "testdata/standin.c"], check=True)
+    subprocess.run([CC, "-c", "-Werror", f"-I{headers}", "-DDLL_" + name.replace("-", "_"), f'-DVERSION="{version}"',
+                    "-o", code, STOCK / "testdata/standin.c"], check=True)
     defined = subprocess.run(["x86_64-w64-mingw32-nm", "-j", "--defined-only", code], check=True, capture_output=True, text=True).stdout.split()
     prefix = {"llama": "llama_", "ggml-base": "ggml_"}.get(name)
     bound = set(re.findall(r'c:"(\w+)"', (STOCK / "api.go").read_text()))
     traps = [f"{f}=unused" for f in bound if prefix and f.startswith(prefix) and f not in defined and not re.match(REGISTRY, f)]
-    exports.write_text("\n".join([f'LIBRARY "{name}.dll"', "EXPORTS", *traps, ""]))
+    exports.write_text("\n".join([f'LIBRARY "{name}.dll"', "EXPORTS", *(f for f in defined if re.match("(llama|ggml|omp)_", f)), *traps, ""]))
     subprocess.run([CC, "-shared", "-s", "-o", out / f"{name}.dll", code, exports, *(out / f"{d}.dll" for d in DLLS[name])], check=True)
     return (out / f"{name}.dll").read_bytes()
 
@@ -66,6 +65,7 @@ def check(program: str, headers: Path, work: Path) -> None:
     node = LocalNode(program, home, "pc", "--threads=1", "--ctx=2048", "--parallel=1", "--speculate=off", "--self-bench=off", "--yield-gpu=4s",
                      env={**os.environ, "NVML_STANDIN": str(gpu)})
     node.command.insert(0, wine)
+    node.timeout = 60
 
     def engine(*args: str) -> subprocess.CompletedProcess[str]:
         return subprocess.run([wine, program, "engine", *args, "--data-dir", node.data], capture_output=True, text=True, timeout=300, check=False)
@@ -103,7 +103,8 @@ def check(program: str, headers: Path, work: Path) -> None:
     expect(installed() == current, "a refused archive changed the engine")
 
     with node:
-        node.start("--engine", current[0])
+        node.launch("--engine", current[0], "--model=tandem-tiny")
+        node.until("it is ready", lambda: node.status_of("/readyz") == 200 and node.status()["models"])
         model = node.status()["models"][0]["name"]
 
         def complete(prompt: str) -> int:

@@ -22,7 +22,7 @@ void unused(void) { abort(); }
 
 #if defined(DLL_libomp)
 
-__declspec(dllexport) int omp_get_max_threads(void) { return 1; }
+int omp_get_max_threads(void) { return 1; }
 
 #elif defined(DLL_ggml_base)
 
@@ -55,7 +55,7 @@ __declspec(dllimport) int omp_get_max_threads(void);
 static void * new_pool(struct ggml_threadpool_params * p) { return malloc(p->n_threads * omp_get_max_threads()); }
 static void * function(const char * name) { return !strcmp(name, "ggml_threadpool_new") ? (void *) new_pool : !strcmp(name, "ggml_threadpool_free") ? (void *) free : NULL; }
 
-__declspec(dllexport) ggml_backend_reg_t ggml_backend_init(void) {
+ggml_backend_reg_t ggml_backend_init(void) {
     static struct ggml_backend_reg registry = {function};
     return &registry;
 }
