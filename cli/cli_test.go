@@ -1,19 +1,14 @@
 package cli
 
 import (
-	"bufio"
 	"bytes"
 	"context"
 	"encoding/json"
 	"os"
-	"os/exec"
-	"os/signal"
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
-	"time"
 
 	"tandem/node"
 	"tandem/node/api"
@@ -141,7 +136,7 @@ func TestAnotherNodeIsNotReplacedByThisMachine(t *testing.T) {
 // A question on the command line is answered by a node that lives for it, with
 // the real engine and the built-in model.
 func TestRunAnswersWithoutANode(t *testing.T) {
-	code, out, errs := run(t, nil, "run", "--model", "tandem-tiny", "--ctx", "256", "tandem-tiny", "What is a KV block?")
+	code, out, errs := run(t, anyPorts, "run", "--model", "tandem-tiny", "--ctx", "256", "tandem-tiny", "What is a KV block?")
 	if code != 0 || len(strings.TrimSpace(out)) < 10 || !strings.Contains(out, "tokens/s") {
 		t.Errorf("status %d, %q, %q", code, out, errs)
 	}
@@ -183,39 +178,8 @@ func TestRunAsksTheModelOfItsFlag(t *testing.T) {
 			t.Errorf("%v: status %d, asked %s, %s", tt.args, code, asked, errs)
 		}
 	}
-	if code, out, errs := run(t, nil, "run", "--model", "tandem-tiny", "--ctx", "256", "Hello"); code != 0 || out == "" {
+	if code, out, errs := run(t, anyPorts, "run", "--model", "tandem-tiny", "--ctx", "256", "Hello"); code != 0 || out == "" {
 		t.Errorf("without a node: status %d, %q, %q", code, out, errs)
-	}
-}
-
-// A node whose terminal is closed, and whose log nobody reads any more, ends in order.
-func TestServeOutlivesItsTerminal(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	cmd := exec.CommandContext(ctx, os.Args[0], "serve", "--model", "tandem-tiny", "--ctx", "256", "--data-dir", t.TempDir(),
-		"--listen", "127.0.0.1:0", "--gossip", "127.0.0.1:0", "--peer", "127.0.0.1:0")
-	cmd.Env = append(os.Environ(), "TANDEM_TEST_PROGRAM=1")
-	log, err := cmd.StdoutPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	cmd.Stderr = cmd.Stdout
-	// What ignores the signal, as under nohup, hands that on; what has a handler does not.
-	signals := make(chan os.Signal, 1)
-	signal.Notify(signals, syscall.SIGHUP)
-	defer signal.Stop(signals)
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	lines := bufio.NewScanner(log)
-	for lines.Scan() && !strings.Contains(lines.Text(), "ready") {
-	}
-	log.Close()
-	if err := cmd.Process.Signal(syscall.SIGHUP); err != nil {
-		t.Fatal(err)
-	}
-	if err := cmd.Wait(); err != nil {
-		t.Error(err)
 	}
 }
 

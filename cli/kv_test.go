@@ -11,6 +11,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"tandem/internal/platform"
 )
 
 // kvNode plays the routes under /admin/kv of a node and remembers what was asked.
@@ -144,7 +146,7 @@ func TestKVExport(t *testing.T) {
 	if code != 0 || string(data) != "the file" || !strings.Contains(asked, "GET /admin/kv/export?id="+firstID) {
 		t.Errorf("status %d, file %q, asked %q, %s", code, data, asked, errs)
 	}
-	if info, err := os.Stat(file); err != nil || info.Mode().Perm() != 0o600 {
+	if info, err := os.Stat(file); err != nil || !platform.IsPrivate(file, info) {
 		t.Errorf("others can read what prompts said: %v, %v", info.Mode(), err)
 	}
 	if !strings.Contains(out, "exported: 4 blocks, 4.0 KiB") || !strings.Contains(out, "1 blocks were skipped") {
@@ -180,7 +182,7 @@ func TestKVFaultsSayWhatToDo(t *testing.T) {
 		{[]string{"kv", "pin", "ffff"}, 1, "`kv ls` lists them"},
 		{[]string{"kv", "pin", "aa"}, 1, "give more digits"},
 		{[]string{"kv", "export"}, 2, "a file"},
-		{[]string{"kv", "export", "/does/not/exist/x"}, 1, "/does/not/exist"},
+		{[]string{"kv", "export", "/does/not/exist/x"}, 1, filepath.FromSlash("/does/not/exist")},
 		{[]string{"kv", "import", "/does/not/exist"}, 1, "/does/not/exist"},
 		{[]string{"kv", "import", "kv_test.go"}, 1, "not a KV export file"},
 		{[]string{"verify-kv", "--model", "a", "--model", "b"}, 2, "one model"},

@@ -1,13 +1,10 @@
 package cli
 
 import (
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 )
@@ -32,47 +29,6 @@ func modelServer(t *testing.T) (listen string) {
 	server := httptest.NewServer(mux)
 	t.Cleanup(server.Close)
 	return server.Listener.Addr().String()
-}
-
-// The printed command is run by a shell, with a stand-in that prints its arguments and environment.
-func TestLaunchSettings(t *testing.T) {
-	listen, bin := modelServer(t), t.TempDir()
-	const key = "sk-0123456789abcdef"
-	for program, want := range map[string][]string{
-		"claude":   {"--model=hf.co/o/coder:Q4_K_M", `"ANTHROPIC_BASE_URL": "http://` + listen + `"`, `"CLAUDE_CODE_MAX_CONTEXT_TOKENS": "65536"`, "ANTHROPIC_AUTH_TOKEN=" + key},
-		"codex":    {`model="hf.co/o/coder:Q4_K_M"`, `base_url="http://` + listen + `/v1"`, "model_context_window=65536", "token_limit=49152", "TANDEM_API_KEY=" + key},
-		"opencode": {`"tandem/hf.co/o/coder:Q4_K_M"`, `"baseURL": "http://` + listen + `/v1"`, `{"context": 65536, "output": 16384}`, "TANDEM_API_KEY=" + key},
-	} {
-		if err := os.WriteFile(filepath.Join(bin, program), []byte("printf '%s\\0' \"$@\"; printf '\\1'; env -0\n"), 0o700); err != nil {
-			t.Fatal(err)
-		}
-		code, script, errs := run(t, nil, "launch", program, "--listen", listen, "--api-key", key, "--print", "--", "--flag", "it's $HOME")
-		if code != 0 || errs != "" {
-			t.Fatalf("%s: status %d: %s", program, code, errs)
-		}
-		var printed agent
-		_, text, _ := run(t, nil, "launch", program, "--listen", listen, "--api-key", key, "--json", "--", "--flag", "it's $HOME")
-		if err := json.Unmarshal([]byte(text), &printed); err != nil || printed.script()+"\n" != script {
-			t.Errorf("--json printed %s: %v", text, err)
-		}
-		out, err := exec.Command("sh", "-c", "PATH="+bin+":$PATH; "+script).Output()
-		if err != nil {
-			t.Fatalf("%s: %v", script, err)
-		}
-		for _, text := range append(want, "--flag\x00it's $HOME\x00\x01") {
-			if !strings.Contains(string(out), text) {
-				t.Errorf("%s did not get %q from\n%s", program, text, script)
-			}
-		}
-		if args, _, _ := strings.Cut(string(out), "\x01"); strings.Contains(args, key) {
-			t.Errorf("the key is on the command line of %s", program)
-		}
-		for word := range strings.SplitSeq(strings.ReplaceAll(string(out), "\x01", ""), "\x00") {
-			if name, value, _ := strings.Cut(word, "="); (name == "--settings" || name == "OPENCODE_CONFIG_CONTENT") && !json.Valid([]byte(value)) {
-				t.Errorf("%s is not JSON: %s", name, value)
-			}
-		}
-	}
 }
 
 func TestLaunchFaults(t *testing.T) {

@@ -73,11 +73,12 @@ func TestKeyIsNotSentBeforeHTTPSIsDetected(t *testing.T) {
 }
 
 func TestBadTLSSettings(t *testing.T) {
+	_, statErr := os.Stat("missing")
 	for args, says := range map[string]string{
 		"serve --tls-key a":                          "only one is given",
 		"config --tls auto --tls-cert a --tls-key b": "both are given",
 		"config --tls on":                            "off, auto",
-		"serve --tls-cert missing --tls-key missing": "--tls-cert: stat missing",
+		"serve --tls-cert missing --tls-key missing": "--tls-cert: " + statErr.Error(),
 	} {
 		if code, _, errs := run(t, nil, strings.Fields(args)...); code == 0 || !strings.Contains(errs, says) {
 			t.Errorf("%s: status %d, %s", args, code, errs)

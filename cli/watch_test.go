@@ -79,7 +79,8 @@ func TestTraceIsPlayedAgain(t *testing.T) {
 }
 
 func TestTopAndTrace(t *testing.T) {
-	n, env := startNode(t, nil)
+	n := nodetest.Start(t, enginetest.Options{StepTime: 20 * time.Millisecond}, nil) // longer than a tick of Windows's clock
+	env := []string{"NODE_LISTEN=" + n.Addr()}
 	askNode(t, n, "")
 	askNode(t, n, "")
 	_, out, errs := run(t, env, "trace")

@@ -8,7 +8,6 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"syscall"
 
@@ -28,7 +27,7 @@ func Shell(ctx context.Context, command string) *exec.Cmd {
 func Exec(path string, args, environ []string) error {
 	cmd := exec.Command(path, args...)
 	if ext := strings.ToLower(filepath.Ext(path)); ext == ".cmd" || ext == ".bat" { // npm installs such scripts
-		line, err := batchLine(append([]string{path}, args...))
+		line, err := batchLine(path, args)
 		if err != nil {
 			return err
 		}
@@ -43,21 +42,38 @@ func Exec(path string, args, environ []string) error {
 	return err
 }
 
-var backslashesAtQuote = regexp.MustCompile(`(\\+)("|$)`)
-
-// batchLine quotes words so that they pass cmd.exe, a script's %* and the C runtime unchanged.
-// A doubled quote keeps cmd.exe inside the quotation, and an empty substring of %cd% after a
-// percent sign keeps it from expanding a variable.
-func batchLine(words []string) (string, error) {
-	quoted := make([]string, len(words))
-	for i, word := range words {
-		if strings.ContainsAny(word, "\r\n") {
-			return "", fmt.Errorf("%q: %s is a batch file, whose arguments cannot contain a line break", word, words[0])
-		}
-		word = backslashesAtQuote.ReplaceAllString(word, "$1$1$2")
-		quoted[i] = `"` + strings.NewReplacer(`"`, `""`, "%", "%%cd:~,%").Replace(word) + `"`
+// batchLine quotes arguments so that they pass cmd.exe, a script's %* and a program's parser
+// unchanged. cmd.exe also counts escaped quotes, so the two disagree on what is quoted: white
+// space needs the program's quotation, and an operator that of cmd.exe. An empty substring of
+// %cd% keeps a percent sign from beginning a variable.
+func batchLine(script string, args []string) (string, error) {
+	line, forCmd, forProgram := `"`+script+`"`, false, false
+	quote := func(escape string) {
+		line += strings.Repeat(`\`, len(line)-len(strings.TrimRight(line, `\`))) + escape + `"`
+		forCmd, forProgram = !forCmd, forProgram != (escape == "")
 	}
-	return strings.Join(quoted, " "), nil
+	for _, arg := range args {
+		if strings.ContainsAny(arg, "\r\n") {
+			return "", fmt.Errorf("%q: %s is a batch file, whose arguments cannot contain a line break", arg, script)
+		}
+		if line += " "; arg == "" {
+			line += `""`
+		}
+		for _, r := range arg {
+			if r == '"' {
+				quote(`\`)
+				continue
+			}
+			if strings.ContainsRune(" \t", r) && !forProgram || strings.ContainsRune("&|<>^()", r) && !forCmd {
+				quote("")
+			}
+			line += string(r)
+		}
+		if forProgram {
+			quote("")
+		}
+	}
+	return strings.ReplaceAll(line, "%", "%%cd:~,%"), nil
 }
 
 // Terminate asks a process to end. Windows has no such request, and kills it.

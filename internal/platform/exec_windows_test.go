@@ -3,11 +3,15 @@ package platform
 import (
 	"encoding/json"
 	"flag"
+	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
+
+	"golang.org/x/sys/windows"
 )
 
 // The test binary plays both the launcher and the program behind a script like npm's.
@@ -36,10 +40,27 @@ func TestExecPassesArgumentsThroughAScript(t *testing.T) {
 }
 
 func TestBatchLine(t *testing.T) {
-	if line, err := batchLine([]string{"a.cmd", "%PATH%"}); line != `"a.cmd" "%%cd:~,%PATH%%cd:~,%"` {
+	if line, err := batchLine("a.cmd", []string{"%PATH%"}); line != `"a.cmd" %%cd:~,%PATH%%cd:~,%` {
 		t.Errorf("%s: %v", line, err)
 	}
-	if _, err := batchLine([]string{"a.cmd", "one\ntwo"}); err == nil {
+	if _, err := batchLine("a.cmd", []string{"one\ntwo"}); err == nil {
 		t.Error("a line break would end the command")
+	}
+	const letters = `a "\&|)`
+	rng := rand.New(rand.NewPCG(1, 2))
+	for range 2000 {
+		args := make([]string, 3)
+		for range 12 {
+			args[rng.IntN(len(args))] += string(letters[rng.IntN(len(letters))])
+		}
+		line, _ := batchLine("a.cmd", args)
+		if got, err := windows.DecomposeCommandLine(line); err != nil || !slices.Equal(got[1:], args) {
+			t.Fatalf("%q became %s, which is %q", args, line, got)
+		}
+		for i, part := range strings.Split(line, `"`) {
+			if i%2 == 0 && strings.ContainsAny(part, "&|)") {
+				t.Fatalf("cmd.exe sees an operator in %s", line)
+			}
+		}
 	}
 }

@@ -13,6 +13,7 @@ import tempfile
 import time
 import urllib.request
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -92,8 +93,11 @@ def main() -> None:
     headers = {"Authorization": f"Bearer {KEY}", "Content-Type": "application/json"}
     with HTTP.open(urllib.request.Request(f"http://127.0.0.1:{port}/v1/completions", json.dumps(body).encode(), headers), timeout=180) as stream:
         stream.readline()
-        wine(exe, "service", "install")
-        rest = stream.read()
+        with ThreadPoolExecutor() as pool:  # the unread response keeps the node from ending
+            restart = pool.submit(wine, exe, "service", "install")
+            until("it stops", lambda: (now := state())["active"] != "active" or now["pid"] != first["pid"])
+            rest = stream.read()
+            restart.result()
     assert b'"finish_reason":"length"' in rest and rest.rstrip().endswith(b"[DONE]"), rest[-500:]
     assert state()["pid"] != first["pid"] and (FILES / "data/node-id").read_text() == identity
 

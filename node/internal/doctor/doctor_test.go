@@ -230,7 +230,7 @@ func TestDoctorOfTheAdvertisedAddress(t *testing.T) {
 
 func TestDoctorOfBuffers(t *testing.T) {
 	expectCheck(t, made(Examination{}, (*doctor).buffers), CheckOK)
-	expectCheck(t, made(Examination{}, func(d *doctor) { d.wanted, d.small = 7<<20, 208<<10; d.buffers() }), CheckWarning, "7168 KiB", "208 KiB", "sysctl -w net.core.rmem_max=")
+	expectCheck(t, made(Examination{}, func(d *doctor) { d.wanted, d.small = 7<<20, 208<<10; d.buffers() }), CheckWarning, "7168 KiB", "208 KiB", platform.SocketBufferRemedy)
 }
 
 func TestDoctorOfVectors(t *testing.T) {

@@ -55,7 +55,8 @@ func TestRunReportsTheOutputOfAFailure(t *testing.T) {
 	if err := Run(t.Context(), "echo fine"); err != nil {
 		t.Error(err)
 	}
-	err := Run(t.Context(), "echo access denied >&2; yes | head -c 100000; exit 3")
+	// Both sh and cmd.exe understand this.
+	err := Run(t.Context(), "echo access denied 1>&2 && echo"+strings.Repeat(" y", 3000)+" && exit 3")
 	if err == nil || !strings.HasPrefix(err.Error(), "exit status 3: access denied y y") || len(err.Error()) > 2*outputMax {
 		t.Errorf("got %v", err)
 	}
