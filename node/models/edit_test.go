@@ -253,7 +253,7 @@ func TestImport(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "My Model.gguf")
 	write(t, path, tiny())
-	link(t, path, filepath.Join(dir, "link.gguf"))
+	linkOrCopy(t, path, filepath.Join(dir, "link.gguf"))
 	var steps []Progress
 	m, err := s.Import(ctx, path, func(p Progress) { steps = append(steps, p) })
 	if err != nil || m.Name != "My-Model" || m.Digest != sum(tiny()) || m.Source != Own {

@@ -161,7 +161,7 @@ func TestOllamaLayersAndVariants(t *testing.T) {
 	list := fmt.Appendf(nil, `{"manifests":[{"runner":"ggml","digest":%q},{"runner":"llamacpp","digest":%q}]}`, blob("", ggml)["digest"], blob("", llamacpp)["digest"])
 	blob("", list)
 	srv.text("/v2/library/m/manifests/latest", list)
-	link(t, "../../../../blobs/sha256-"+sum(list), filepath.Join(dir, "manifests-v2/ollama.com/library/m/latest"))
+	linkOrCopy(t, "../../../../blobs/sha256-"+sum(list), filepath.Join(dir, "manifests-v2/ollama.com/library/m/latest"))
 	write(t, filepath.Join(dir, "manifests/registry.ollama.ai/library/m/latest"), ggml)
 	write(t, filepath.Join(dir, "manifests/registry.ollama.ai/library/llamacpp", sum(llamacpp)), llamacpp)
 	inPlace, _ := newStore(t, func(c *Config) { c.OllamaDirs = []string{dir} })

@@ -28,7 +28,10 @@ func TestSourcesAndPrecedence(t *testing.T) {
 	write(t, filepath.Join(ollama, "manifests", "registry.ollama.ai", "someone", "thing", "latest"), manifest)
 	write(t, filepath.Join(ollama, "manifests", "hf.co", "org", "repo-GGUF", "Q4_0"), manifest)
 	write(t, filepath.Join(hub, "models--org--repo", "blobs", sum(tiny())), tiny())
-	link(t, filepath.Join("..", "..", "blobs", sum(tiny())), filepath.Join(hub, "models--org--repo", "snapshots", "abc", "tiny-Q8_0.gguf"))
+	hubDigest := "" // only a link names it
+	if linkOrCopy(t, filepath.Join("..", "..", "blobs", sum(tiny())), filepath.Join(hub, "models--org--repo", "snapshots", "abc", "tiny-Q8_0.gguf")) {
+		hubDigest = sum(tiny())
+	}
 	write(t, filepath.Join(cache, "org_repo_tiny.gguf"), tiny())
 	write(t, filepath.Join(cache, "dropped.gguf"), other())
 
@@ -52,8 +55,8 @@ func TestSourcesAndPrecedence(t *testing.T) {
 		{"dropped:latest", "dropped", File, "", "llama", ""},
 		{"QWEN:tiny", "qwen:tiny", Ollama, digest, "qwen3", "MIT License"},
 		{"someone/thing", "someone/thing:latest", Ollama, digest, "qwen3", "MIT License"},
-		{"hf.co/org/repo", "hf.co/org/repo:Q8_0", HuggingFace, sum(tiny()), "llama", ""},
-		{"huggingface.co/org/repo:Q8_0", "hf.co/org/repo:Q8_0", HuggingFace, sum(tiny()), "llama", ""},
+		{"hf.co/org/repo", "hf.co/org/repo:Q8_0", HuggingFace, hubDigest, "llama", ""},
+		{"huggingface.co/org/repo:Q8_0", "hf.co/org/repo:Q8_0", HuggingFace, hubDigest, "llama", ""},
 		{"org_repo_tiny", "org_repo_tiny", File, "", "llama", ""},
 		{"tandem", "tandem", BuiltIn, sum(tiny()), "llama", ""},
 	} {
@@ -95,6 +98,24 @@ func link(t *testing.T, target, path string) {
 	}
 }
 
+// linkOrCopy copies on Windows, as the programs do whose directories are read in place.
+func linkOrCopy(t *testing.T, target, path string) (linked bool) {
+	t.Helper()
+	if runtime.GOOS != "windows" {
+		link(t, target, path)
+		return true
+	}
+	if !filepath.IsAbs(target) {
+		target = filepath.Join(filepath.Dir(path), target)
+	}
+	data, err := os.ReadFile(target)
+	if err != nil {
+		t.Fatal(err)
+	}
+	write(t, path, data)
+	return false
+}
+
 type rawLayer = map[string]any
 
 func layer(media, hex string, size int) rawLayer {
@@ -123,7 +144,9 @@ func TestBrokenModelsAreSkipped(t *testing.T) {
 	write(t, at("gone"), ollamaJSON(layer(mediaModel, sum(tiny()), 5)))
 	write(t, filepath.Join(ollama, "manifests", "a b", "library", "m", "x"), ollamaJSON())
 	write(t, filepath.Join(root, "secret.gguf"), tiny())
-	link(t, filepath.Join(root, "secret.gguf"), filepath.Join(hub, "models--org--repo", "snapshots", "abc", "m-Q8_0.gguf"))
+	if runtime.GOOS != "windows" { // where a user may make no symbolic link
+		link(t, filepath.Join(root, "secret.gguf"), filepath.Join(hub, "models--org--repo", "snapshots", "abc", "m-Q8_0.gguf"))
+	}
 
 	s, log := newStore(t, func(c *Config) { c.OllamaDirs, c.HubDirs = []string{ollama}, []string{hub} })
 	var files map[string][]byte
