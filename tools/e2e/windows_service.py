@@ -78,7 +78,7 @@ def main() -> None:
     assert "not empty" in wine(exe, "service", "install", "--data-dir", r"C:\windows", status=2)
     addresses = [f"--{flag}=127.0.0.1:{port + i}" for i, flag in enumerate(("listen", "gossip", "peer"))]
     told = wine(exe, "service", "install", *addresses, "--api-key", KEY, "--secret", SECRET,
-                *"--model tandem-tiny --ctx 2048 --threads 1 --self-bench off --engine embedded".split())
+                "--model=tandem-tiny", "--ctx=2048", "--threads=1", "--self-bench=off", "--engine=embedded")
     first = state()
     assert first["active"] == "active" and first["enabled"] == "enabled" and first["log"] in told, (first, told)
     definition = wine("reg", "query", r"HKLM\SYSTEM\CurrentControlSet\Services\tandem")
