@@ -8,8 +8,8 @@ import (
 )
 
 // mapMemory takes the memory from the Go heap, which gives large pieces zeroed and
-// page by page as they are used. The race detector
-// sees only accesses to memory that it knows.
+// page by page as they are used. The race detector sees only accesses to memory
+// that it knows.
 func mapMemory(bytes int) ([]byte, func() error, error) {
 	raw := make([]byte, bytes+arenaAlign)
 	skip := -int(uintptr(unsafe.Pointer(&raw[0]))) & (arenaAlign - 1)
