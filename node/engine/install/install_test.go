@@ -193,6 +193,25 @@ func TestZipArchives(t *testing.T) {
 	}
 }
 
+func TestCurrentIsAsReadableAsItsEngine(t *testing.T) {
+	s, archive := Store{DataDir: t.TempDir()}, filepath.Join(t.TempDir(), "engine.zip")
+	os.Mkdir(enginesDir(s.DataDir), 0o755)
+	os.WriteFile(archive, zipped(dynlib.FileName("llama")), 0o600)
+	if _, err := s.Install(t.Context(), "cpu", []Asset{{Source: archive}}, func(string) error { return nil }); err != nil {
+		t.Fatal(err)
+	}
+	private := func(path string) bool {
+		info, err := os.Stat(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return platform.IsPrivate(path, info)
+	}
+	if private(currentLink(s.DataDir, Version)) && !private(Current(s.DataDir)) {
+		t.Error("other users can read the engine, but cannot find it")
+	}
+}
+
 func TestCurrentMayBeAFile(t *testing.T) {
 	s, name := Store{DataDir: t.TempDir()}, Version+"-cpu-abcdef"
 	os.MkdirAll(filepath.Join(enginesDir(s.DataDir), name), 0o700)

@@ -12,7 +12,6 @@ import (
 	"strings"
 	"syscall"
 
-	"tandem/atomicfile"
 	"tandem/internal/platform"
 )
 
@@ -177,14 +176,24 @@ func (s Store) add(ctx context.Context, a Asset, dir string) error {
 }
 
 func (s Store) setCurrent(name string) error {
-	if !platform.Symlinks {
-		return atomicfile.Write(currentLink(s.DataDir, Version), []byte(name+"\n"), 0o644)
-	}
 	link := filepath.Join(enginesDir(s.DataDir), stagingPrefix+"-link")
-	if err := os.Symlink(name, link); err != nil {
+	if err := makeLink(name, link); err != nil {
 		return err
 	}
-	return os.Rename(link, currentLink(s.DataDir, Version))
+	return platform.Rename(link, currentLink(s.DataDir, Version))
+}
+
+// makeLink avoids atomicfile, whose files are private on Windows: the service must read this one.
+func makeLink(name, link string) error {
+	if platform.Symlinks {
+		return os.Symlink(name, link)
+	}
+	f, err := os.Create(link)
+	if err != nil {
+		return err
+	}
+	_, err = fmt.Fprintln(f, name)
+	return errors.Join(err, f.Sync(), f.Close())
 }
 
 // List returns the installed engines of all versions.
