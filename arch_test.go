@@ -58,7 +58,11 @@ var mayImport = map[string][]string{
 	"tandem/internal/certs":                {},
 	"tandem/internal/clip":                 {},
 	"tandem/internal/platform":             {},
+	"tandem/internal/platform/autostart":   {},
+	"tandem/internal/platform/console":     {},
 	"tandem/internal/platform/dynlib":      {},
+	"tandem/internal/platform/firewall":    {},
+	"tandem/internal/platform/power":       {},
 	"tandem/internal/units":                {},
 	"tandem/internal/linkmodel":            {},
 	"tandem/perhost":                       {},
@@ -140,7 +144,7 @@ func uses(ofNode, others string) (paths []string) {
 }
 
 // sharedLeaves may be imported by every package.
-var sharedLeaves = uses("", "atomicfile internal/activity internal/clip internal/platform internal/platform/dynlib internal/linkmodel internal/units")
+var sharedLeaves = uses("", "atomicfile internal/activity internal/clip internal/platform internal/platform/... internal/linkmodel internal/units")
 
 // withCgo are the packages that call C.
 var withCgo = uses("", "node/engine/llama node/engine/stock node/engine/stageio node/engine/internal/compute node/engine/internal/kernels node/engine/internal/sampling node/engine/internal/vocab xfer/fabric")
@@ -166,7 +170,7 @@ var onlyIn = []struct {
 	{"github.com/zeebo", []string{"tandem/kvstore/block"}, "names and digests of blocks are made in one place"},
 	{"github.com/hashicorp/memberlist", []string{"tandem/cluster"}, "others see members, not gossip"},
 	{"github.com/hashicorp/mdns", []string{"tandem/cluster"}, "others see members, not how they are found"},
-	{"unsafe", append(uses("", "internal/platform internal/platform/dynlib kvstore node/engine/worker"), withCgo...), "only where memory is not Go's"},
+	{"unsafe", append(uses("", "internal/platform internal/platform/autostart internal/platform/console internal/platform/dynlib internal/platform/power kvstore node/engine/worker"), withCgo...), "only where memory is not Go's"},
 	{"github.com/hashicorp/raft", []string{"tandem/cluster/quorum"}, "agreement is replaceable, and nothing else waits for it"},
 	{"go.etcd.io/bbolt", []string{"tandem/cluster/quorum"}, "one package owns raft's file"},
 	{"github.com/prometheus", []string{parts + "telemetry"}, "metrics are a listener of the node's events"},

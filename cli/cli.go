@@ -15,7 +15,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"tandem/internal/platform"
+	"tandem/internal/platform/autostart"
 	"tandem/node"
 )
 
@@ -71,7 +71,7 @@ type app struct {
 }
 
 func newRoot(env Env) *cobra.Command {
-	a := &app{env: env, flags: map[string][]string{}, serviceManager: platform.ServiceManager}
+	a := &app{env: env, flags: map[string][]string{}, serviceManager: autostart.Manager}
 	root := &cobra.Command{
 		Use:   "tandem",
 		Short: "One LLM server made of the machines you own",

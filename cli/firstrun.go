@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"os"
 
-	"tandem/internal/platform"
+	"tandem/internal/platform/console"
 	"tandem/node"
 )
 
@@ -48,5 +48,5 @@ func readKey(ctx context.Context, env Env, prompt func()) byte {
 	if in == nil || out == nil {
 		return 0
 	}
-	return platform.ReadKey(ctx, in, out, prompt)
+	return console.ReadKey(ctx, in, out, prompt)
 }

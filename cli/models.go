@@ -13,7 +13,7 @@ import (
 	"github.com/schollz/progressbar/v3"
 	"github.com/spf13/cobra"
 
-	"tandem/internal/platform"
+	"tandem/internal/platform/console"
 	"tandem/node"
 	"tandem/node/api"
 )
@@ -239,7 +239,7 @@ type progress struct {
 
 func newProgress(env Env) *progress {
 	f, ok := env.Err.(*os.File)
-	return &progress{env: env, tty: ok && platform.EnableANSI(f)}
+	return &progress{env: env, tty: ok && console.EnableANSI(f)}
 }
 
 func (p *progress) show(s api.PullProgress) {

@@ -16,7 +16,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
-	"tandem/internal/platform"
+	"tandem/internal/platform/console"
 	"tandem/node"
 )
 
@@ -335,7 +335,7 @@ func (a *app) lineReader() (read func(context.Context) (string, error), terminal
 		return func(ctx context.Context) (string, error) { return readUntil(ctx, next) }, false
 	}
 	if out, ok := a.env.Out.(*os.File); ok {
-		platform.EnableANSI(out) // line editing moves the cursor
+		console.EnableANSI(out) // line editing moves the cursor
 	}
 	t := term.NewTerminal(struct {
 		io.Reader

@@ -10,6 +10,8 @@ import (
 	"strconv"
 
 	"github.com/spf13/cobra"
+
+	"tandem/internal/platform"
 )
 
 // service is where the service of this user, or of the machine, has its files.
@@ -61,7 +63,7 @@ func (a *app) newService(ofUser bool) (serviceManager, error) {
 	if s.executable, err = os.Executable(); err != nil {
 		return nil, err
 	}
-	if s.executable, err = filepath.EvalSymlinks(s.executable); err != nil {
+	if s.executable, err = platform.RealPath(s.executable); err != nil {
 		return nil, err
 	}
 	return serviceManagers[a.serviceManager](s, a.env.Environ)

@@ -15,11 +15,11 @@ import (
 	"strconv"
 	"strings"
 
-	"tandem/internal/platform"
+	"tandem/internal/platform/autostart"
 )
 
 const (
-	launchdLabel = "local." + platform.ServiceName
+	launchdLabel = "local." + autostart.Name
 	daemonPlist  = "/Library/LaunchDaemons/" + launchdLabel + ".plist"
 	// launchctlUnknownService and launchctlUnknownDomain are exit statuses; a user who is not
 	// logged in at the screen has no domain.

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"tandem/internal/platform"
+	"tandem/internal/platform/autostart"
 )
 
 // serviceLogMax bounds the log, and the earlier part of it in FILE.1.
@@ -26,7 +27,7 @@ func (s *service) runArguments(program string) []string {
 func (a *app) serviceRunCommand() *cobra.Command {
 	return &cobra.Command{Use: "run LOG", Short: "Be the service's process under launchd or Windows", Hidden: true, Args: exactArgs(1, 1, "the log file"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return platform.RunService(cmd.Context(), func(ctx context.Context) error { return a.serveLogged(ctx, args[0]) })
+			return autostart.Run(cmd.Context(), func(ctx context.Context) error { return a.serveLogged(ctx, args[0]) })
 		}}
 }
 

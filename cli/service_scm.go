@@ -11,13 +11,14 @@ import (
 	"strings"
 
 	"tandem/internal/platform"
+	"tandem/internal/platform/autostart"
 )
 
 // windowsService runs a copy of this program that only administrators can replace, under an
 // account of its own, which can write only its data and its log.
 type windowsService struct {
 	*service
-	scm     platform.ServiceControl
+	scm     autostart.Control
 	program string // the copy
 	data    string // the default data directory
 	users   string // the directory of the users' profiles
@@ -30,7 +31,7 @@ func newWindowsService(s *service, _ []string) (serviceManager, error) {
 	w := windowsService{service: s}
 	programs, data, users, err := w.scm.Places()
 	dir := filepath.Join(data, "tandem")
-	s.unit, s.config, s.log = "Windows service "+platform.ServiceName, filepath.Join(dir, "config.yaml"), filepath.Join(dir, "log", "tandem.log")
+	s.unit, s.config, s.log = "Windows service "+autostart.Name, filepath.Join(dir, "config.yaml"), filepath.Join(dir, "log", "tandem.log")
 	w.program, w.data, w.users = filepath.Join(programs, "tandem", "tandem.exe"), filepath.Join(dir, "data"), users
 	return w, err
 }
@@ -48,7 +49,7 @@ func (w windowsService) check(given map[string][]string) error {
 }
 
 func (w windowsService) text() string {
-	return fmt.Sprintf("account  NT SERVICE\\%s\ncommand  \"%s\"\n", platform.ServiceName, strings.Join(w.runArguments(w.program), `" "`))
+	return fmt.Sprintf("account  NT SERVICE\\%s\ncommand  \"%s\"\n", autostart.Name, strings.Join(w.runArguments(w.program), `" "`))
 }
 
 func (w windowsService) needAdministrator() error {
@@ -161,7 +162,7 @@ func (w windowsService) tell(out io.Writer, started bool) {
 	fmt.Fprintf(out, "data      %s  (the service has its own models and identity)\n", w.dataDir())
 	fmt.Fprintln(out, "engine    for a GPU, run this as an administrator:  tandem engine install")
 	if !started {
-		fmt.Fprintln(out, "start it  net start", platform.ServiceName)
+		fmt.Fprintln(out, "start it  net start", autostart.Name)
 	}
 	fmt.Fprintf(out, "log       %s  (shows the join command and any generated API key)\n", w.log)
 	fmt.Fprintf(out, "firewall  Windows does not ask about a service; this names the rules that it needs:  tandem doctor --config %s\n", w.config)

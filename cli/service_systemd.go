@@ -12,10 +12,10 @@ import (
 	"strconv"
 	"strings"
 
-	"tandem/internal/platform"
+	"tandem/internal/platform/autostart"
 )
 
-const unitName = platform.ServiceName + ".service"
+const unitName = autostart.Name + ".service"
 
 // systemd is the unit of this user, or of the machine.
 type systemd struct{ *service }

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/term"
 
-	"tandem/internal/platform"
+	"tandem/internal/platform/console"
 )
 
 // statusLine is a line of a terminal that is overwritten, and erased before other output.
@@ -21,7 +21,7 @@ type statusLine struct {
 
 func newStatusLine(out io.Writer) statusLine {
 	f, ok := out.(*os.File)
-	if !ok || !platform.EnableANSI(f) {
+	if !ok || !console.EnableANSI(f) {
 		return statusLine{}
 	}
 	width, _, _ := term.GetSize(int(f.Fd()))

@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
-	"tandem/internal/platform"
+	"tandem/internal/platform/console"
 	"tandem/internal/units"
 	"tandem/node"
 )
@@ -57,7 +57,7 @@ func (a *app) topCommand() *cobra.Command {
 					return err
 				}
 				return printJSON(a.env.Out, topJSON{v.status, v.recent.Requests})
-			case !isFile || !platform.EnableANSI(out):
+			case !isFile || !console.EnableANSI(out):
 				if err := v.ask(cmd.Context()); err != nil {
 					return err
 				}

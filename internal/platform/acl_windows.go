@@ -1,11 +1,15 @@
 package platform
 
 import (
+	"crypto/sha1"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
+	"unicode/utf16"
 	"unsafe"
 
 	"golang.org/x/sys/windows"
@@ -83,10 +87,22 @@ func isPrivate(path string, _ fs.FileInfo) bool {
 		sid := (*windows.SID)(unsafe.Pointer(&entry.SidStart))
 		trusted := sid.Equals(user) || owner != nil && sid.Equals(owner) || sid.IsWellKnown(windows.WinLocalSystemSid) ||
 			sid.IsWellKnown(windows.WinBuiltinAdministratorsSid) || sid.IsWellKnown(windows.WinCreatorOwnerSid) ||
-			sid.String() == serviceSID(ServiceName) // or an administrator's command would lock the service out of its data
+			sid.String() == ServiceSID() // or an administrator's command would lock the service out of its data
 		if entry.Header.AceType == windows.ACCESS_ALLOWED_ACE_TYPE && !trusted {
 			return false
 		}
 	}
 	return true
+}
+
+// ServiceSID identifies the virtual account of tandem's service, also before the service exists.
+func ServiceSID() string { return serviceSID(ServiceName) }
+
+func serviceSID(name string) string {
+	text, _ := binary.Append(nil, binary.LittleEndian, utf16.Encode([]rune(strings.ToUpper(name)))) // the size is fixed
+	sum, sid := sha1.Sum(text), "S-1-5-80"
+	for i := 0; i < len(sum); i += 4 {
+		sid += fmt.Sprint("-", binary.LittleEndian.Uint32(sum[i:]))
+	}
+	return sid
 }

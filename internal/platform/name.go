@@ -4,3 +4,6 @@ import "runtime"
 
 // Name is this program's system and architecture, such as linux/amd64.
 const Name = runtime.GOOS + "/" + runtime.GOARCH
+
+// ServiceName is the name of the service, and on Windows of its account.
+const ServiceName = "tandem"

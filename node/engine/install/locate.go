@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"tandem/internal/platform"
 	"tandem/internal/platform/dynlib"
 )
 
@@ -24,7 +25,7 @@ type Location struct {
 func Locate(dir string) (Location, error) {
 	root, err := filepath.Abs(dir)
 	if err == nil {
-		root, err = filepath.EvalSymlinks(root)
+		root, err = platform.RealPath(root)
 	}
 	if err != nil {
 		return Location{}, fmt.Errorf("engine directory: %w; run `tandem engine install`", err)

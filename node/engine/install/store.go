@@ -56,7 +56,7 @@ func Current(dataDir string) string {
 		if name := nameIn(path); name != "" {
 			path = filepath.Join(enginesDir(base), name)
 		}
-		if dir, err := filepath.EvalSymlinks(path); err == nil && isDir(dir) {
+		if dir, err := platform.RealPath(path); err == nil && isDir(dir) {
 			return dir
 		}
 	}

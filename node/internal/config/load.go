@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"tandem/internal/platform"
+	"tandem/internal/platform/power"
 	"tandem/node/api"
 )
 
@@ -208,7 +209,7 @@ func (o option) show(c *Config) string {
 // cross checks what one value alone cannot tell. It changes nothing.
 func (c *Config) cross() []error {
 	var faults []error
-	if c.SleepAfter > 0 && c.SleepCommand == "" && platform.SuspendCommand == "" {
+	if c.SleepAfter > 0 && c.SleepCommand == "" && power.SuspendCommand == "" {
 		faults = append(faults, errors.New("--sleep-after: no suspend command is known for this system; give one with --sleep-command"))
 	}
 	if _, err := c.UpstreamServers(); err != nil {

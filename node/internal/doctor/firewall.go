@@ -9,7 +9,8 @@ import (
 	"strconv"
 	"strings"
 
-	"tandem/internal/platform"
+	"tandem/internal/platform/autostart"
+	"tandem/internal/platform/firewall"
 	"tandem/node/internal/config"
 )
 
@@ -30,13 +31,13 @@ type inbound struct {
 
 // firewall checks the rules of Windows for this program, or for the service if that is installed.
 func (d *doctor) firewall(address netip.Addr) {
-	f, err := platform.ReadFirewall()
+	f, err := firewall.Read()
 	if err != nil {
 		d.warn("firewall", "allow inbound TCP and UDP for the ports of --gossip and --peer", "its rules cannot be read: %v", err)
 	} else if f != nil {
 		to := listener{address: address}
 		to.program, _ = os.Executable() // without it, only rules for ports apply
-		if state, _ := (platform.ServiceControl{}).Query(); state.Installed {
+		if state, _ := (autostart.Control{}).Query(); state.Installed {
 			to.program, to.service = state.Program, true
 		}
 		d.judgeFirewall(f, to)
@@ -61,7 +62,7 @@ func inboundPorts(c config.Config) (ports []inbound) {
 	return ports
 }
 
-func (d *doctor) judgeFirewall(f *platform.Firewall, to listener) {
+func (d *doctor) judgeFirewall(f *firewall.Config, to listener) {
 	ports := inboundPorts(d.Config)
 	if len(ports) == 0 {
 		d.ok("firewall", "no fixed port is open to the network")
@@ -78,10 +79,10 @@ func (d *doctor) judgeFirewall(f *platform.Firewall, to listener) {
 
 // judgeProfile follows the order of Windows: a block rule wins over an allow rule, and that over
 // the profile's default.
-func (d *doctor) judgeProfile(f *platform.Firewall, profile string, to listener, ports []inbound) {
+func (d *doctor) judgeProfile(f *firewall.Config, profile string, to listener, ports []inbound) {
 	const name, elevated = "firewall", "in PowerShell as an administrator: "
 	setting := func(name string, byDefault bool) bool {
-		for _, store := range []platform.FirewallStore{f.GroupPolicy, f.Local} {
+		for _, store := range []firewall.Store{f.GroupPolicy, f.Local} {
 			if value, ok := store.Settings[profile+"/"+name]; ok {
 				return value != 0
 			}
@@ -185,7 +186,7 @@ func (r firewallRule) applies(profile string, to listener, p inbound) bool {
 		case "app":
 			met = r.has(key, to.program)
 		case "svc":
-			met = to.service && (r.has(key, platform.ServiceName) || r.has(key, "*"))
+			met = to.service && (r.has(key, autostart.Name) || r.has(key, "*"))
 		case "la4", "la6":
 			met = r.has("la4", to.address.String()) || r.has("la6", to.address.String())
 		case "ra4", "ra6": // whoever opens this program or port to some addresses means the peers

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"tandem/internal/platform"
+	"tandem/internal/platform/firewall"
 	"tandem/node/internal/config"
 )
 
@@ -17,7 +17,7 @@ const (
 	addRule   = "New-NetFirewallRule -DisplayName tandem -Direction Inbound -Action Allow -Protocol "
 )
 
-func judged(f platform.Firewall, listen string) string {
+func judged(f firewall.Config, listen string) string {
 	var lines []string
 	d := &doctor{Examination: Examination{Config: config.Config{Listen: listen, Gossip: config.DefaultGossip, Peer: config.DefaultPeer},
 		Each: func(c Check) { lines = append(lines, c.State+": "+c.Found+": "+c.Remedy+"\n") }}}
@@ -25,8 +25,8 @@ func judged(f platform.Firewall, listen string) string {
 	return strings.Join(lines, "")
 }
 
-func store(settings map[string]uint64, rules ...string) platform.FirewallStore {
-	s := platform.FirewallStore{Settings: settings, Rules: map[string]string{}}
+func store(settings map[string]uint64, rules ...string) firewall.Store {
+	s := firewall.Store{Settings: settings, Rules: map[string]string{}}
 	for i, r := range rules {
 		s.Rules[fmt.Sprint("Zoë's ", i)] = r
 	}
@@ -52,7 +52,7 @@ func TestFirewallJudgement(t *testing.T) {
 	const closed = ": " + addRule + "TCP -LocalPort 9495,9496 -Profile Private; " + addRule + "UDP -LocalPort 9495,9496,5353 -Profile Private\n"
 	type settings = map[string]uint64
 	for name, c := range map[string]struct {
-		local, policy platform.FirewallStore
+		local, policy firewall.Store
 		want          string
 	}{
 		"rules of others":    {local: store(nil, otherRules...), want: closed},
@@ -69,12 +69,12 @@ func TestFirewallJudgement(t *testing.T) {
 		"own rules ignored":  {local: store(nil, allowRule), policy: store(settings{"Private/AllowLocalPolicyMerge": 0}), want: "group policy"},
 		"blocked by policy":  {local: store(nil, allowRule), policy: store(nil, blockRule), want: "group policy"},
 	} {
-		if got := judged(platform.Firewall{Local: c.local, GroupPolicy: c.policy, Active: []string{"Private"}}, "127.0.0.1:9494"); !strings.Contains(got, c.want) {
+		if got := judged(firewall.Config{Local: c.local, GroupPolicy: c.policy, Active: []string{"Private"}}, "127.0.0.1:9494"); !strings.Contains(got, c.want) {
 			t.Errorf("%s: got %swant %s", name, got, c.want)
 		}
 	}
 	// Without known networks, both profiles of a home are judged.
-	got := judged(platform.Firewall{Local: store(nil, allowRule+"Profile=Private|"+ownApp)}, "0.0.0.0:8080")
+	got := judged(firewall.Config{Local: store(nil, allowRule+"Profile=Private|"+ownApp)}, "0.0.0.0:8080")
 	if !strings.HasPrefix(got, open) || !strings.Contains(got, "TCP -LocalPort 8080,9495,9496 -Profile Public -RemoteAddress LocalSubnet;") {
 		t.Error(got)
 	}
@@ -89,7 +89,7 @@ func FuzzFirewallRule(f *testing.F) {
 		f.Add(rule)
 	}
 	f.Fuzz(func(t *testing.T, rule string) {
-		if got := judged(platform.Firewall{Local: store(nil, blockRule+ownApp, rule)}, ":9494"); strings.HasPrefix(got, CheckOK) {
+		if got := judged(firewall.Config{Local: store(nil, blockRule+ownApp, rule)}, ":9494"); strings.HasPrefix(got, CheckOK) {
 			t.Error(got)
 		}
 	})

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"tandem/cluster/member"
-	"tandem/internal/platform"
+	"tandem/internal/platform/power"
 	"tandem/internal/units"
 	"tandem/node/engine"
 	"tandem/node/internal/fleet"
@@ -167,7 +167,7 @@ func (m *Manager) inUse(ctx context.Context) error {
 		return errors.New("a peer is copying a model from it")
 	}
 	if m.Env.Config.Suspend == nil {
-		if use := platform.InUse(ctx); use != "" {
+		if use := power.InUse(ctx); use != "" {
 			return errors.New(use)
 		}
 	}
@@ -264,7 +264,7 @@ func (m *Manager) suspend(ctx context.Context) error {
 	run := m.Env.Config.Suspend
 	if run == nil {
 		run = func(ctx context.Context) (time.Duration, error) {
-			return hostpower.Sleep(ctx, cmp.Or(m.Env.Config.SleepCommand, platform.SuspendCommand))
+			return hostpower.Sleep(ctx, cmp.Or(m.Env.Config.SleepCommand, power.SuspendCommand))
 		}
 	}
 	m.Env.Log.Info("going to sleep")

@@ -1,4 +1,5 @@
-package platform
+// Package power knows how to suspend the machine, and whether somebody uses it.
+package power
 
 import (
 	"context"
@@ -16,8 +17,8 @@ const (
 // InUse says how somebody uses this machine; "" if nobody does, or the system does not tell.
 func InUse(ctx context.Context) string { return inUse(ctx) }
 
-// Output returns the output of a program that reports on this machine; "" if it fails.
-func Output(ctx context.Context, program string, args ...string) string {
+// output returns the output of a program that reports on this machine; "" if it fails.
+func output(ctx context.Context, program string, args ...string) string {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	out, _ := exec.CommandContext(ctx, program, args...).Output()

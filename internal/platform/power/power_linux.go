@@ -1,4 +1,4 @@
-package platform
+package power
 
 import (
 	"context"
@@ -12,13 +12,13 @@ const SuspendCommand = "systemctl suspend"
 func inUse(ctx context.Context) string {
 	show := []string{"show-session", "--property=Name", "--property=Class", "--property=State", "--property=IdleHint"}
 	sessions := ""
-	for line := range strings.Lines(Output(ctx, "loginctl", "list-sessions", "--no-legend")) {
+	for line := range strings.Lines(output(ctx, "loginctl", "list-sessions", "--no-legend")) {
 		if fields := strings.Fields(line); len(fields) > 0 {
-			sessions += Output(ctx, "loginctl", append(slices.Clip(show), "--", fields[0])...) + "\n"
+			sessions += output(ctx, "loginctl", append(slices.Clip(show), "--", fields[0])...) + "\n"
 		}
 	}
 	// Without a session, show-session describes logind itself.
-	return logindUse(sessions + Output(ctx, "loginctl", "show-session", "--property=BlockInhibited"))
+	return logindUse(sessions + output(ctx, "loginctl", "show-session", "--property=BlockInhibited"))
 }
 
 // logindUse reads groups of NAME=value lines, which are separated by empty lines.

@@ -1,4 +1,4 @@
-package platform
+package console
 
 import "golang.org/x/sys/unix"
 

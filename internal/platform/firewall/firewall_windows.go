@@ -1,4 +1,4 @@
-package platform
+package firewall
 
 import (
 	"errors"
@@ -9,13 +9,13 @@ import (
 	"golang.org/x/sys/windows/registry"
 )
 
-func readFirewall() (*Firewall, error) {
+func readFirewall() (*Config, error) {
 	local, err := readFirewallStore(`SYSTEM\CurrentControlSet\Services\SharedAccess\Parameters\FirewallPolicy`, "Standard")
 	policy, policyErr := readFirewallStore(`SOFTWARE\Policies\Microsoft\WindowsFirewall`, "Private")
 	if !errors.Is(policyErr, registry.ErrNotExist) {
 		err = errors.Join(err, policyErr)
 	}
-	f, active := &Firewall{Local: local, GroupPolicy: policy}, activeProfiles()
+	f, active := &Config{Local: local, GroupPolicy: policy}, activeProfiles()
 	for bit, name := range []string{"Domain", "Private", "Public"} {
 		if active&(1<<bit) != 0 {
 			f.Active = append(f.Active, name)
@@ -25,8 +25,8 @@ func readFirewall() (*Firewall, error) {
 }
 
 // readFirewallStore reads a key that has its own name for the private profile.
-func readFirewallStore(path, private string) (FirewallStore, error) {
-	s := FirewallStore{Settings: map[string]uint64{}, Rules: map[string]string{}}
+func readFirewallStore(path, private string) (Store, error) {
+	s := Store{Settings: map[string]uint64{}, Rules: map[string]string{}}
 	each := func(subkey string, read func(key registry.Key, name string)) error {
 		key, err := registry.OpenKey(registry.LOCAL_MACHINE, path+`\`+subkey, registry.QUERY_VALUE)
 		if err != nil {

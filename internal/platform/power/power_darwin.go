@@ -1,4 +1,4 @@
-package platform
+package power
 
 import (
 	"context"
@@ -13,7 +13,7 @@ const SuspendCommand = "pmset sleepnow"
 var hidIdleTime = regexp.MustCompile(`"HIDIdleTime" = (\d+)`) // nanoseconds
 
 func inUse(ctx context.Context) string {
-	if m := hidIdleTime.FindStringSubmatch(Output(ctx, "ioreg", "-r", "-d", "1", "-c", "IOHIDSystem")); m != nil {
+	if m := hidIdleTime.FindStringSubmatch(output(ctx, "ioreg", "-r", "-d", "1", "-c", "IOHIDSystem")); m != nil {
 		if ns, err := strconv.ParseInt(m[1], 10, 64); err == nil && time.Duration(ns) < InputIdle {
 			return "somebody is using the machine"
 		}

@@ -1,4 +1,4 @@
-package platform
+package autostart
 
 import (
 	"context"
@@ -8,12 +8,6 @@ import (
 
 	"golang.org/x/sys/windows/svc"
 )
-
-func TestServiceSID(t *testing.T) {
-	if got, want := serviceSID("TrustedInstaller"), "S-1-5-80-956008885-3418522649-1831038044-1853292631-2271478464"; got != want {
-		t.Errorf("got %s, want %s", got, want)
-	}
-}
 
 func TestServiceReportsProgressWhileItDrains(t *testing.T) {
 	for _, command := range []svc.Cmd{svc.Stop, svc.PreShutdown} {

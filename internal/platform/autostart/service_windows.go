@@ -1,15 +1,12 @@
-package platform
+package autostart
 
 import (
 	"context"
-	"crypto/sha1"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
 	"time"
 	"unicode/utf16"
 	"unsafe"
@@ -17,23 +14,15 @@ import (
 	"golang.org/x/sys/windows"
 	"golang.org/x/sys/windows/svc"
 	"golang.org/x/sys/windows/svc/mgr"
+
+	"tandem/internal/platform"
 )
 
-// ServiceManager names what runs services on this system.
-const ServiceManager = "scm"
-
-// serviceSID identifies the virtual account of a service, also before the service exists.
-func serviceSID(name string) string {
-	text, _ := binary.Append(nil, binary.LittleEndian, utf16.Encode([]rune(strings.ToUpper(name)))) // the size is fixed
-	sum, sid := sha1.Sum(text), "S-1-5-80"
-	for i := 0; i < len(sum); i += 4 {
-		sid += fmt.Sprint("-", binary.LittleEndian.Uint32(sum[i:]))
-	}
-	return sid
-}
+// Manager names what runs services on this system.
+const Manager = "scm"
 
 // Places returns the directories of all programs, of their data, and of the users' profiles.
-func (ServiceControl) Places() (programs, data, users string, err error) {
+func (Control) Places() (programs, data, users string, err error) {
 	programs, err1 := windows.KnownFolderPath(windows.FOLDERID_ProgramFiles, 0)
 	data, err2 := windows.KnownFolderPath(windows.FOLDERID_ProgramData, 0)
 	users, err3 := windows.KnownFolderPath(windows.FOLDERID_UserProfiles, 0)
@@ -41,7 +30,7 @@ func (ServiceControl) Places() (programs, data, users string, err error) {
 }
 
 // Allowed fails with fs.ErrPermission unless this process may change services.
-func (ServiceControl) Allowed() error {
+func (Control) Allowed() error {
 	m, err := mgr.Connect()
 	if err != nil {
 		return err
@@ -56,11 +45,11 @@ func serviceDescriptor(writable bool) (*windows.SECURITY_DESCRIPTOR, error) {
 	if writable {
 		rights = "FA"
 	}
-	return windows.SecurityDescriptorFromString(fmt.Sprintf("O:BAD:P(A;OICI;FA;;;SY)(A;OICI;FA;;;BA)(A;OICI;%s;;;%s)", rights, serviceSID(ServiceName)))
+	return windows.SecurityDescriptorFromString(fmt.Sprintf("O:BAD:P(A;OICI;FA;;;SY)(A;OICI;FA;;;BA)(A;OICI;%s;;;%s)", rights, platform.ServiceSID()))
 }
 
 // Share restricts a file or directory to administrators and the service.
-func (ServiceControl) Share(path string, writable bool) error {
+func (Control) Share(path string, writable bool) error {
 	descriptor, err := serviceDescriptor(writable)
 	if err != nil {
 		return err
@@ -79,7 +68,7 @@ func (ServiceControl) Share(path string, writable bool) error {
 
 // MakeDir makes a directory that is restricted like Share from its first moment. Every user may
 // create directories in ProgramData, so one that exists must belong to somebody trusted.
-func (c ServiceControl) MakeDir(dir string, writable bool) error {
+func (c Control) MakeDir(dir string, writable bool) error {
 	descriptor, err1 := serviceDescriptor(writable)
 	name, err2 := windows.UTF16PtrFromString(dir)
 	if err := errors.Join(err1, err2, os.MkdirAll(filepath.Dir(dir), 0o755)); err != nil {
@@ -103,8 +92,8 @@ func trustedOwner(path string) bool {
 		return false
 	}
 	owner, _, ownerErr := descriptor.Owner()
-	user, userErr := currentUser()
-	return ownerErr == nil && userErr == nil && owner != nil && (owner.Equals(user) || owner.String() == serviceSID(ServiceName) ||
+	user, userErr := windows.GetCurrentProcessToken().GetTokenUser()
+	return ownerErr == nil && userErr == nil && owner != nil && (owner.Equals(user.User.Sid) || owner.String() == platform.ServiceSID() ||
 		owner.IsWellKnown(windows.WinBuiltinAdministratorsSid) || owner.IsWellKnown(windows.WinLocalSystemSid))
 }
 
@@ -115,24 +104,24 @@ func withService(rights uint32, use func(*mgr.Service) error) error {
 		return err
 	}
 	defer windows.CloseServiceHandle(manager)
-	h, err := windows.OpenService(manager, windows.StringToUTF16Ptr(ServiceName), rights)
+	h, err := windows.OpenService(manager, windows.StringToUTF16Ptr(Name), rights)
 	if err != nil {
 		return err
 	}
 	defer windows.CloseServiceHandle(h)
-	return use(&mgr.Service{Name: ServiceName, Handle: h})
+	return use(&mgr.Service{Name: Name, Handle: h})
 }
 
 // Register creates or updates the service: it starts at boot, and again after a failure.
-func (ServiceControl) Register(argv []string) error {
+func (Control) Register(argv []string) error {
 	m, err := mgr.Connect()
 	if err != nil {
 		return err
 	}
 	defer m.Disconnect()
 	config := mgr.Config{ServiceType: windows.SERVICE_WIN32_OWN_PROCESS, StartType: mgr.StartAutomatic, ErrorControl: mgr.ErrorNormal,
-		DisplayName: ServiceName, ServiceStartName: `NT SERVICE\` + ServiceName}
-	if s, err := m.CreateService(ServiceName, argv[0], config, argv[1:]...); err == nil {
+		DisplayName: Name, ServiceStartName: `NT SERVICE\` + Name}
+	if s, err := m.CreateService(Name, argv[0], config, argv[1:]...); err == nil {
 		s.Close()
 	} else if !errors.Is(err, windows.ERROR_SERVICE_EXISTS) {
 		return err
@@ -168,12 +157,12 @@ func setServiceOptions(s *mgr.Service) error {
 }
 
 // Start returns once the service's process has connected to the manager.
-func (ServiceControl) Start() error {
+func (Control) Start() error {
 	return withService(windows.SERVICE_START, func(s *mgr.Service) error { return s.Start() })
 }
 
 // Stop asks a running service to stop, and does not wait.
-func (ServiceControl) Stop() error {
+func (Control) Stop() error {
 	return withService(windows.SERVICE_STOP, func(s *mgr.Service) error {
 		_, err := s.Control(svc.Stop)
 		if errors.Is(err, windows.ERROR_SERVICE_NOT_ACTIVE) || errors.Is(err, windows.ERROR_SERVICE_CANNOT_ACCEPT_CTRL) {
@@ -184,17 +173,17 @@ func (ServiceControl) Stop() error {
 }
 
 // Remove deletes the service.
-func (ServiceControl) Remove() error { return withService(windows.DELETE, (*mgr.Service).Delete) }
+func (Control) Remove() error { return withService(windows.DELETE, (*mgr.Service).Delete) }
 
 // Query needs no elevation.
-func (ServiceControl) Query() (state ServiceState, err error) {
+func (Control) Query() (state State, err error) {
 	err = withService(windows.SERVICE_QUERY_STATUS|windows.SERVICE_QUERY_CONFIG, func(s *mgr.Service) error {
 		status, err := s.Query()
 		var buffer [1024]uint64 // QueryServiceConfig needs up to 8 KiB
 		var needed uint32
 		config := (*windows.QUERY_SERVICE_CONFIG)(unsafe.Pointer(&buffer))
 		err = errors.Join(err, windows.QueryServiceConfig(s.Handle, config, uint32(unsafe.Sizeof(buffer)), &needed))
-		state = ServiceState{Installed: true, AtBoot: config.StartType == mgr.StartAutomatic, State: "running", PID: int(status.ProcessId)}
+		state = State{Installed: true, AtBoot: config.StartType == mgr.StartAutomatic, State: "running", PID: int(status.ProcessId)}
 		if argv, _ := windows.DecomposeCommandLine(windows.UTF16PtrToString(config.BinaryPathName)); len(argv) > 0 {
 			state.Program = argv[0]
 		}
@@ -209,13 +198,13 @@ func (ServiceControl) Query() (state ServiceState, err error) {
 		return err
 	})
 	if errors.Is(err, windows.ERROR_SERVICE_DOES_NOT_EXIST) {
-		return ServiceState{}, nil
+		return State{}, nil
 	}
 	return state, err
 }
 
 func runService(ctx context.Context, work func(context.Context) error) error {
-	err := svc.Run(ServiceName, serviceHandler{ctx, work})
+	err := svc.Run(Name, serviceHandler{ctx, work})
 	if errors.Is(err, windows.ERROR_FAILED_SERVICE_CONTROLLER_CONNECT) {
 		return errors.New("only the service control manager runs this command; use `tandem service install` or `tandem serve`")
 	}

@@ -1,0 +1,5 @@
+//go:build unix
+
+package firewall
+
+func readFirewall() (*Config, error) { return nil, nil }

@@ -1,5 +1,0 @@
-//go:build unix
-
-package platform
-
-func readFirewall() (*Firewall, error) { return nil, nil }

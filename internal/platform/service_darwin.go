@@ -1,4 +1,0 @@
-package platform
-
-// ServiceManager names what runs services on this system.
-const ServiceManager = "launchd"
