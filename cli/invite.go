@@ -33,7 +33,7 @@ func (a *app) inviteCommand() *cobra.Command {
 			}
 			body := map[string]any{"seconds": int(valid.Seconds())}
 			if c, _, _ := a.config(); onLoopback(c.Listen) { // only such a node can be without keys
-				body["secret"] = node.KnownSecret(c)
+				body["secret"] = node.RunningSecret(c)
 			}
 			var inv node.Invitation
 			if err := cl.post(ctx, "/admin/cluster/invite", body, &inv); err != nil {
@@ -100,6 +100,9 @@ func (a *app) joinCommand() *cobra.Command {
 			engines.get(cmd.Context(), a.env, grant)
 			if err := cmd.Context().Err(); err != nil {
 				return fmt.Errorf("interrupted; the secret is stored, so `%s --join %s` starts the node", program, address)
+			}
+			if os.Geteuid() == 0 && lookup(a.env.Environ, "SUDO_USER") != "" { // the data directory is root's
+				program = "sudo " + program
 			}
 			start := " --join " + address
 			service := " service install" + start

@@ -27,8 +27,14 @@ type (
 // InvitationVariable is the environment variable that holds the token for `tandem join`.
 const InvitationVariable = invite.TokenVariable
 
-// KnownSecret is the cluster secret of a node with these settings, or "" if this user cannot read it.
-func KnownSecret(c Config) string { return secrets.Known(c) }
+// RunningSecret is the cluster secret of the node that runs with these settings. It is "" if this
+// user cannot read it, or if no node runs: then its port may be another program's.
+func RunningSecret(c Config) string {
+	if _, running := datadir.LockedBy(c.DataDir); !running {
+		return ""
+	}
+	return secrets.Known(c)
+}
 
 // AcceptInvitation redeems a token and stores the cluster secret in the data directory.
 // engineVersion is that of the llama.cpp that this machine wants, or "".

@@ -161,9 +161,13 @@ def run(program: Path, engine: Path, work: Path, cleanup: ExitStack) -> None:
         games.env |= {"LOCALAPPDATA": str(games.home), "DOTNET_SYSTEM_GLOBALIZATION_INVARIANT": "1", "NO_COLOR": "1", "POWERSHELL_TELEMETRY_OPTOUT": "1", "POWERSHELL_UPDATECHECK": "Off"}
         games.refused("a changed binary, in PowerShell", for_windows["powershell"], "tandem: the download does not match its digest, and was not run.")
         assert not any((games.home / "Programs/tandem").iterdir())
+    (tools / "shasum").rename(work / "shasum")
+    cellar.refused("a machine that cannot verify", for_root["shell"], "needs sha256sum or shasum")
+    (work / "shasum").rename(tools / "shasum")
     release(b"release")
+    cellar.env["SUDO_USER"] = "owner"
     process = cellar.joins("root, with wget, shasum and a release file", for_root["shell"] + " --engine embedded", desk)
-    assert f"/usr/local/bin/tandem service install --join {address} --secret-file" in cellar.log.read_text(), cellar.log.read_text()
+    assert f"sudo /usr/local/bin/tandem service install --join {address} --secret-file" in cellar.log.read_text(), cellar.log.read_text()
     assert "running build" not in cellar.log.read_text()
     stop(process, cellar.log)
     if pwsh:

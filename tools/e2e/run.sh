@@ -114,7 +114,7 @@ full_small() {
   script "tensor groups and expert helpers" 900 groups.py
   script "role changes under load" 400 roles.py --minutes 0.3 --clients 4
   in_namespaces "joining and forwarding" 300 joined.py --netns --rounds 2
-  in_namespaces "adding a machine with one line" 600 invite.py --engine "$engine"
+  PATH=$PATH:$root/build/powershell/bin in_namespaces "adding a machine with one line" 600 invite.py --engine "$engine"
   in_namespaces "churn with link faults" 400 churn.py --netns --minutes 0.5 --clients 4
   script "two GPUs from one command" 400 gpus.py
   script "stock engine: recent architectures" 600 architectures.py --engine "$engine" --models "${ARCHITECTURES:-qwen35,mla}"
@@ -156,6 +156,9 @@ install_packages() {
   local prefix=$root/build/bench/ollama # shared with `make bench-peers`
   if [ ! -x "$prefix/bin/ollama" ] && command -v micromamba >/dev/null; then
     timeout 600 micromamba create -q -y -p "$prefix" --override-channels -c conda-forge 'ollama=0.24.*=cpu*' || true
+  fi
+  if [ ! -x build/powershell/bin/pwsh ] && command -v micromamba >/dev/null; then
+    timeout 600 micromamba create -q -y -p "$root/build/powershell" --override-channels -c conda-forge 'powershell=7.*' || true
   fi
   agents=$root/build/agents/node_modules/.bin
   [ -x "$agents/claude" ] || timeout 600 npm install --silent --no-audit --no-fund --prefix "$root/build/agents" \

@@ -6,6 +6,7 @@
 """
 
 import argparse
+import hashlib
 import os
 import re
 import signal
@@ -20,7 +21,7 @@ from typing import Any
 
 import checks
 from cluster import moves
-from localnode import LocalNode, await_peer
+from localnode import HTTP, LocalNode, await_peer
 from pipeline import Response, complete, stage_nodes
 
 FLAGS = ["--threads=1", "--ctx=1024", "--parallel=2", "--kv-ram=128MiB", "--kv-disk=1GiB", "--self-bench=off", "--planner=off", "--engine=embedded"]
@@ -38,8 +39,8 @@ def drive_z(path: Path) -> str:
 
 
 class WindowsNode(LocalNode):
-    def __init__(self, program: Path, work: Path, name: str, *flags: str) -> None:
-        super().__init__(program, work, name, *flags)
+    def __init__(self, program: Path, work: Path, name: str, *flags: str, secret: str | None = None) -> None:
+        super().__init__(program, work, name, *flags, secret=secret)
         self.command = [os.environ["WINE"], *self.command, "--data-dir", drive_z(self.data)]
 
     def stop(self, how: int = signal.SIGINT) -> int | None:
@@ -111,6 +112,29 @@ def defaults() -> str:
         assert list(Path(os.environ["WINEPREFIX"]).glob("drive_c/users/*/AppData/Local/tandem/secret")), "no data in LocalAppData"
         assert node.stop() == 0, node.logged()
     return f"it serves the web UI, answers {text!r} and ends on Ctrl-C"
+
+
+@checks.check
+def invitation() -> str:
+    """Does what the PowerShell line does, with the release file of a Linux node."""
+    with tempfile.TemporaryDirectory(prefix="tandem Jürgen ") as name, LocalNode(args.node, name, "linux", *FLAGS, key="the-key-of-the-tests") as linux:
+        work = Path(name)
+        linux.start()
+        (linux.data / "releases").mkdir()
+        with zipfile.ZipFile(linux.data / f"releases/tandem-{linux.status()['node']['version']}-windows-x86-64-v3.zip", "w") as archive:
+            archive.write(args.exe, "tandem/tandem.exe")
+        invited = linux.call("/admin/cluster/invite", {})
+        (url,) = re.findall(r"DownloadFile\('([^']+)'", invited["powershell"])
+        (work / "new.exe").write_bytes(HTTP.open(url, timeout=60).read())
+        assert hashlib.sha256((work / "new.exe").read_bytes()).hexdigest() in invited["powershell"]
+        with WindowsNode(work / "tandem.exe", work, "windows", *FLAGS, "--join", linux.gossip, secret="") as windows:
+            join = [os.environ["WINE"], work / "new.exe", "join", invited["address"], invited["token"], "--engine", "embedded"]
+            subprocess.run([*join, "--data-dir", drive_z(windows.data), "--install-to", drive_z(work / "tandem.exe")], check=True, timeout=120, stdout=subprocess.DEVNULL)
+            windows.launch()
+            await_peer(linux, windows, "ready")
+            again = subprocess.run([*join, "--data-dir", drive_z(work / "other")], capture_output=True, text=True, timeout=120, check=False)
+            assert again.returncode and "already used" in again.stderr, again
+    return "the downloaded program installed itself and joined, once"
 
 
 @checks.check

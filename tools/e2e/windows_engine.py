@@ -137,8 +137,7 @@ def main() -> None:
     parser.add_argument("--headers", type=Path, default=os.environ.get("TANDEM_TEST_HEADERS", ROOT / "build/engine/usr/include"))
     args = parser.parse_args()
     if not (args.headers / "llama.h").exists():
-        print(f"SKIP windows_engine: {args.headers} has no llama.h; set TANDEM_TEST_HEADERS")
-        sys.exit()
+        sys.exit(f"{args.headers} has no llama.h; set TANDEM_TEST_HEADERS")
     with tempfile.TemporaryDirectory() as work:
         check(args.node, args.headers, Path(work))
     print("ok")

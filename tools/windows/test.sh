@@ -12,13 +12,22 @@ mkdir -p "$logs" "$out"
 # Wine's namespace has no network, so everything is downloaded and built first.
 model=$(tools/smollm2.sh build)
 go mod download
+if [ -z "${TANDEM_TEST_HEADERS:-}" ] && [ ! -e build/engine/usr/include/llama.h ]; then # upstream's archives have no headers
+  export TANDEM_TEST_HEADERS=$PWD/build/_windows/headers/usr/include
+  [ -e "$TANDEM_TEST_HEADERS/llama.h" ] || tools/test/sysroot.sh sid build/_windows/headers libllama-dev
+fi
 GOBIN=$out go install gotest.tools/gotestsum@v1.13.0
 tools/release/release.sh --out "$out" windows
 tools/windows/go.sh build -ldflags=-s -o "$out/tandem.exe" .
 
-# The tests of these packages start the go command or a C compiler, or load Linux's stock engine.
 not_portable='^tandem$|^tandem/(tools/|node/engine/stock$)'
 mapfile -t packages < <(GOOS=windows go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... | grep -vE "$not_portable")
+
+cat >"$logs/omitted.log" <<EOF
+SKIP the root package and tools/...: they check the source, with the go command
+SKIP node/engine/stock: its tests need llama.cpp's own libraries; windows_engine.py uses stand-ins
+SKIP MODEL_TESTS, HEAVY_TESTS and LONG_TESTS of the Makefile: they take too long under Wine
+EOF
 
 failed=()
 stage() {

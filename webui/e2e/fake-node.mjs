@@ -243,6 +243,10 @@ export async function startFakeNode() {
       }
       case 'GET /admin/cluster/events':
         return clusterEvents(response);
+      case 'GET /admin/cluster/join':
+      case 'POST /admin/cluster/join':
+        if (body.secret && !state.key) return json(response, { error: { message: 'secret: true: this node asks for no API key, so it does not tell the secret of the cluster' } }, 403);
+        return json(response, { address: '10.0.0.1:9495', secret: body.secret === true, command: `NODE_SECRET=${body.secret ? 'correct-horse-battery' : '…'} ./bin/node --join 10.0.0.1:9495`, secret_file: body.secret ? undefined : '/var/lib/tandem/secret' });
       case 'POST /admin/cluster/invite':
         if (!state.key && body.secret !== 'correct-horse-battery') return json(response, { error: { code: 'needs_secret', message: 'secret: this node requires no API key, so an invitation needs the cluster secret' } }, 403);
         return json(response, { expires: new Date(Date.now() + 900_000), shell: `TANDEM_INVITATION=T sh -c 'u="http://10.0.0.1:9495/invite/i"'`, powershell: '& { }', notes: ['Not on offer: macOS.'] });

@@ -95,6 +95,20 @@ func Lock(dir string) (*os.File, error) {
 	return f, nil
 }
 
+// LockedBy tells whether a process has the lock of a data folder, and which, if the
+// system tells that. The lock itself is left alone.
+func LockedBy(dir string) (pid int, held bool) {
+	f, err := platform.Open(filepath.Join(dir, "lock"))
+	if err != nil {
+		return 0, false
+	}
+	defer platform.Unlock(f)
+	if free, _ := platform.TryLockShared(f); free {
+		return 0, false
+	}
+	return platform.LockHolder(f), true
+}
+
 // NodeID reads the identity of this node, or makes one: random, so that neither
 // a new address nor a new name is a new node.
 func NodeID(file string) (string, error) {

@@ -128,7 +128,7 @@ func knownID(dir string) (string, error) {
 // folderUse tells which process has the data folder.
 func (d *doctor) folderUse(dir string) {
 	const name = "data folder"
-	pid, held := lockedBy(dir)
+	pid, held := datadir.LockedBy(dir)
 	process := "another process"
 	if pid > 0 {
 		process = fmt.Sprintf("process %d", pid)
@@ -146,20 +146,6 @@ func (d *doctor) folderUse(dir string) {
 	default:
 		d.ok(name, "%s is writable and not in use", dir)
 	}
-}
-
-// lockedBy tells whether a process has the lock of a data folder, and which, if the
-// system tells that. The lock itself is left alone.
-func lockedBy(dir string) (pid int, held bool) {
-	f, err := platform.Open(filepath.Join(dir, "lock"))
-	if err != nil {
-		return 0, false
-	}
-	defer platform.Unlock(f)
-	if free, _ := platform.TryLockShared(f); free {
-		return 0, false
-	}
-	return platform.LockHolder(f), true
 }
 
 // space tells whether what a node keeps fits on the disk.

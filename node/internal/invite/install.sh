@@ -15,6 +15,8 @@ case $machine in
   Darwin/x86_64) platform=darwin/amd64 release= ;;
   *) platform=$machine release= ;;
 esac
+# macOS's sudo keeps HOME, and its service runs as the user.
+[ "$(uname -s)" != Darwin ] || [ "$(id -u)" != 0 ] || fail "on macOS, run this line without sudo"
 dir=$HOME/.local/bin
 [ "$(id -u)" != 0 ] || dir=/usr/local/bin
 mkdir -p "$dir" && new=$(mktemp "$dir/.tandem.XXXXXX") || fail "cannot write to $dir"

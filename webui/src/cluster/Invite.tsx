@@ -4,28 +4,14 @@ import { useEffect } from 'preact/hooks';
 import { getJSON, toFailure, type Failure } from '../lib/api';
 import { route } from '../lib/router';
 import { announce } from '../ui/announce';
-import { CopyButton } from '../ui/CopyButton';
+import { CommandLine } from './CommandLine';
+import { JoinCommand } from './JoinCommand';
 
 interface Invitation {
   expires: string;
   shell?: string;
   powershell?: string;
   notes?: string[];
-}
-
-function Line({ name, text }: { name: string; text?: string }): JSX.Element | null {
-  return text ? (
-    <div class="code">
-      <div class="code-head">
-        <span>{name}</span>
-        <CopyButton text={text} label={`Copy the ${name} line`} />
-      </div>
-      {/* It scrolls, so it must be reached by keyboard. */}
-      <pre tabIndex={0} role="region" aria-label={`${name} line`}>
-        <code>{text}</code>
-      </pre>
-    </div>
-  ) : null;
 }
 
 /** Invite creates the line that installs tandem on another machine and joins it to the cluster. */
@@ -84,8 +70,8 @@ export function Invite(): JSX.Element {
       {shown && (
         <>
           <p class="note warn">Run one line on the new machine. It works once, until {new Date(shown.expires).toLocaleTimeString()}, for anyone who has it.</p>
-          <Line name="shell" text={shown.shell} />
-          <Line name="PowerShell" text={shown.powershell} />
+          <CommandLine name="shell" text={shown.shell} />
+          <CommandLine name="PowerShell" text={shown.powershell} />
           {shown.notes?.map((note) => (
             <p key={note} class="hint wrap">
               {note}
@@ -93,6 +79,7 @@ export function Invite(): JSX.Element {
           ))}
         </>
       )}
+      <JoinCommand />
     </section>
   );
 }
