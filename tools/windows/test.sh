@@ -21,7 +21,8 @@ tools/release/release.sh --out "$out" windows
 tools/windows/go.sh build -ldflags=-s -o "$out/tandem.exe" .
 
 not_portable='^tandem$|^tandem/(tools/|node/engine/stock$)'
-mapfile -t packages < <(GOOS=windows go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... | grep -vE "$not_portable")
+tested=$(GOOS=windows CGO_ENABLED=1 go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./...)
+mapfile -t packages < <(grep -vE "$not_portable" <<<"$tested")
 
 cat >"$logs/omitted.log" <<EOF
 SKIP the root package and tools/...: they check the source, with the go command
