@@ -14,6 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	"golang.org/x/term"
 
 	"tandem/internal/platform/autostart"
 	"tandem/node"
@@ -249,6 +250,11 @@ func (a *app) serve(ctx context.Context) error {
 		return err
 	}
 	c.LogOutput = a.log
+	if a.log == nil && term.IsTerminal(int(os.Stderr.Fd())) {
+		queue := newLogQueue(os.Stderr)
+		defer queue.close()
+		c.LogOutput = queue
+	}
 	n, err := node.New(c)
 	if err != nil {
 		return err
