@@ -120,6 +120,7 @@ func (n *Node) Run(ctx context.Context) error {
 		go n.yieldGPU()
 	}
 	n.env.Go(func() { n.sleep.Run(n.defaultTried) })
+	n.env.Go(n.sleep.StayAwake)
 	n.env.Go(n.keyring.Store.Run)
 	if n.mesh.IsOpen() {
 		n.env.Go(n.planner.Roles.Run)

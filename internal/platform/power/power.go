@@ -4,6 +4,7 @@ package power
 import (
 	"context"
 	"os/exec"
+	"runtime"
 	"time"
 )
 
@@ -13,6 +14,13 @@ const (
 	// unused, where the system leaves that judgement to programs.
 	InputIdle = 10 * time.Minute
 )
+
+// SuspendsWhileBusy is set where a machine suspends after a time without input by default,
+// whatever its programs do.
+const SuspendsWhileBusy = runtime.GOOS != "linux"
+
+// KeepAwake prevents that until ctx ends, as far as the system allows. The display may turn off.
+func KeepAwake(ctx context.Context) { keepAwake(ctx) }
 
 // InUse says how somebody uses this machine; "" if nobody does, or the system does not tell.
 func InUse(ctx context.Context) string { return inUse(ctx) }

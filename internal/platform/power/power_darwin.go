@@ -2,6 +2,8 @@ package power
 
 import (
 	"context"
+	"os"
+	"os/exec"
 	"regexp"
 	"strconv"
 	"time"
@@ -19,4 +21,8 @@ func inUse(ctx context.Context) string {
 		}
 	}
 	return ""
+}
+
+func keepAwake(ctx context.Context) {
+	_ = exec.CommandContext(ctx, "caffeinate", "-i", "-w", strconv.Itoa(os.Getpid())).Run() // it ends by being killed
 }

@@ -39,3 +39,5 @@ func logindUse(text string) string {
 	}
 	return ""
 }
+
+func keepAwake(context.Context) {}

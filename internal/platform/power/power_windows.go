@@ -2,6 +2,7 @@ package power
 
 import (
 	"context"
+	"runtime"
 	"time"
 	"unsafe"
 
@@ -33,4 +34,15 @@ func inUse(context.Context) string {
 		}
 	}
 	return ""
+}
+
+var setExecutionState = windows.NewLazySystemDLL("kernel32.dll").NewProc("SetThreadExecutionState")
+
+func keepAwake(ctx context.Context) {
+	const continuous, systemRequired = 0x80000000, 1
+	runtime.LockOSThread() // the state belongs to the thread
+	defer runtime.UnlockOSThread()
+	_, _, _ = setExecutionState.Call(continuous | systemRequired)
+	<-ctx.Done()
+	_, _, _ = setExecutionState.Call(continuous)
 }

@@ -146,7 +146,7 @@ func (m *Manager) blocker() error {
 		return errWork
 	case len(m.Store.Getting()) > 0:
 		return errors.New("it is downloading a model")
-	case slices.ContainsFunc(m.Runner.Pool.Residents(), func(r engine.Resident) bool { return r.Loading }):
+	case m.loading():
 		return errors.New("it is loading a model")
 	case slices.ContainsFunc(m.Planner.Placer.Plan().Placements, pinned):
 		return errors.New("a model is pinned on it")
@@ -156,6 +156,10 @@ func (m *Manager) blocker() error {
 		return errors.New("it is drained or paused")
 	}
 	return nil
+}
+
+func (m *Manager) loading() bool {
+	return slices.ContainsFunc(m.Runner.Pool.Residents(), func(r engine.Resident) bool { return r.Loading })
 }
 
 // inUse is blocker with the checks that are made only once.
