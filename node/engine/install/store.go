@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 
 	"tandem/internal/platform"
 )
@@ -144,13 +145,25 @@ func (s Store) Install(ctx context.Context, backend string, assets []Asset, chec
 		return "", fmt.Errorf("%w: %w", ErrUnusable, err)
 	}
 	name = Version + "-" + backend + "-" + strings.ToLower(rand.Text()[:6])
-	if err := platform.Rename(staging, filepath.Join(dir, name)); err != nil {
+	if err := renameScanned(ctx, staging, filepath.Join(dir, name)); err != nil {
 		return "", err
 	}
 	if err := s.setCurrent(name); err != nil {
 		return "", errors.Join(err, os.RemoveAll(filepath.Join(dir, name)))
 	}
 	return name, nil
+}
+
+// scanTime is how long a virus scanner may keep new libraries open, which on Windows prevents
+// the renaming of their directory.
+const scanTime = time.Minute
+
+func renameScanned(ctx context.Context, from, to string) error {
+	for end := time.Now().Add(scanTime); ; { // each attempt waits a while if the directory is busy
+		if err := platform.Rename(from, to); !platform.Busy(err) || ctx.Err() != nil || time.Now().After(end) {
+			return err
+		}
+	}
 }
 
 func (s Store) add(ctx context.Context, a Asset, dir string) error {
