@@ -7,7 +7,10 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-var getProcessorInformation = windows.NewLazySystemDLL("kernel32.dll").NewProc("GetLogicalProcessorInformationEx")
+var (
+	getProcessorInformation = windows.NewLazySystemDLL("kernel32.dll").NewProc("GetLogicalProcessorInformationEx")
+	setProcessInformation   = windows.NewLazySystemDLL("kernel32.dll").NewProc("SetProcessInformation")
+)
 
 // PerformanceCores counts the physical cores of the fastest kind; 0 if that is unknown.
 func PerformanceCores() int {
@@ -31,4 +34,12 @@ func fastestCores(records []byte) int {
 		records = records[min(size, len(records)):]
 	}
 	return cores[fastest]
+}
+
+// ComputeAtFullSpeed keeps Windows from moving this process to efficiency cores while it has no
+// window in the foreground.
+func ComputeAtFullSpeed() {
+	const processPowerThrottling, executionSpeed = 4, 1
+	state := struct{ version, control, enabled uint32 }{version: 1, control: executionSpeed}
+	_, _, _ = setProcessInformation.Call(uintptr(windows.CurrentProcess()), processPowerThrottling, uintptr(unsafe.Pointer(&state)), unsafe.Sizeof(state)) // older systems do not throttle
 }

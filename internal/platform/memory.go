@@ -1,14 +1,20 @@
 package platform
 
 import (
+	"errors"
 	"os"
+	"runtime"
 
 	"github.com/shirou/gopsutil/v4/mem"
 	"github.com/shirou/gopsutil/v4/process"
 )
 
-// AvailableMemory is the RAM that programs can take without swapping. File pages count as available.
+// AvailableMemory is the RAM that programs can take without swapping. macOS has no such figure:
+// it compresses other programs' memory on demand, and its free and inactive pages are far fewer.
 func AvailableMemory() (int64, error) {
+	if runtime.GOOS == "darwin" {
+		return 0, errors.ErrUnsupported
+	}
 	m, err := mem.VirtualMemory()
 	if err != nil {
 		return 0, err
@@ -16,15 +22,19 @@ func AvailableMemory() (int64, error) {
 	return int64(m.Available), nil
 }
 
-// ProcessMemory returns the resident bytes of a process, and how many of them no file backs.
-// Both are 0 if the process has ended.
-func ProcessMemory(pid int) (resident, private int64) {
-	m, err := (&process.Process{Pid: int32(pid)}).MemoryInfo()
+// ProcessMemory returns the resident bytes of a process, and how many of them AvailableMemory
+// counts as taken: on Linux those that no file backs, elsewhere all. Both are 0 if it has ended.
+func ProcessMemory(pid int) (resident, taken int64) {
+	p := &process.Process{Pid: int32(pid)}
+	m, err := p.MemoryInfo()
 	if err != nil {
 		return 0, 0
 	}
-	return int64(m.RSS), int64(min(m.RSS, privateMemory(pid, m)))
+	return int64(m.RSS), int64(m.RSS - min(m.RSS, reclaimable(p)))
 }
+
+// UnmapsParts is set where a program can release a part of a mapped file.
+const UnmapsParts = runtime.GOOS != "windows"
 
 // Allocate returns zeroed memory outside the Go heap, which takes RAM only when it is used.
 // It starts at a page boundary, and Free releases it.

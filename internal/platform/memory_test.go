@@ -1,6 +1,7 @@
 package platform
 
 import (
+	"bytes"
 	"errors"
 	"os"
 	"path/filepath"
@@ -8,17 +9,17 @@ import (
 	"testing"
 )
 
-func TestUsedMemoryCountsAsPrivate(t *testing.T) {
+func TestUsedMemoryCountsAsTaken(t *testing.T) {
 	const size = 64 << 20
 	memory, err := Allocate(size)
 	must(t, err)
 	for i := 0; i < size; i += 4096 {
 		memory[i]++
 	}
-	resident, private := ProcessMemory(os.Getpid())
+	resident, taken := ProcessMemory(os.Getpid())
 	available, err := AvailableMemory()
-	if private < size || resident < private || available <= 0 {
-		t.Errorf("%d bytes resident, %d private, %d available: %v", resident, private, available, err)
+	if taken < size || resident < taken || available <= 0 && runtime.GOOS != "darwin" {
+		t.Errorf("%d bytes resident, %d taken, %d available: %v", resident, taken, available, err)
 	}
 	must(t, Free(memory))
 }
@@ -48,5 +49,25 @@ func TestSpace(t *testing.T) {
 func TestPerformanceCores(t *testing.T) {
 	if n := PerformanceCores(); n < 1 || n > runtime.NumCPU() {
 		t.Errorf("%d cores of %d CPUs", n, runtime.NumCPU())
+	}
+}
+
+// Otherwise a loaded model would count twice against the memory for models.
+func TestMappedWeightsAreEitherAvailableOrTaken(t *testing.T) {
+	const size = 64 << 20
+	name := filepath.Join(t.TempDir(), "weights")
+	must(t, os.WriteFile(name, make([]byte, size), 0o600))
+	f, err := Open(name)
+	must(t, err)
+	defer f.Close()
+	data, err := Map(f, size, false)
+	must(t, err)
+	defer Unmap(data)
+	if bytes.Count(data, []byte{0}) != size {
+		t.Fatal("the file is not zeros")
+	}
+	resident, taken := ProcessMemory(os.Getpid())
+	if available := resident-taken >= size; available != (runtime.GOOS == "linux") {
+		t.Errorf("%d bytes are resident, and %d taken", resident, taken)
 	}
 }

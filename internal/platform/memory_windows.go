@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// privateMemory is the commit charge, which gopsutil calls VMS. Mapped files have none.
-func privateMemory(_ int, m *process.MemoryInfoStat) uint64 { return m.VMS }
+// Windows counts the mapped pages in a working set as taken.
+func reclaimable(*process.Process) uint64 { return 0 }
 
 func bytesAt(address uintptr, size int) []byte {
 	return unsafe.Slice((*byte)(unsafe.Add(nil, address)), size)

@@ -1,11 +1,9 @@
 package platform
 
 import (
-	"encoding/binary"
 	"errors"
 	"os"
 	"syscall"
-	"unsafe"
 
 	"github.com/shirou/gopsutil/v4/process"
 	"golang.org/x/sys/unix"
@@ -22,15 +20,7 @@ func AdviseHugePages([]byte) {}
 // Populate is not supported on this system.
 func Populate([]byte) error { return errors.ErrUnsupported }
 
-// privateMemory is the physical footprint of proc_pid_rusage, which leaves out mapped files.
-func privateMemory(pid int, _ *process.MemoryInfoStat) uint64 {
-	const callPidRusage, footprintOffset = 9, 72 // PROC_INFO_CALL_PIDRUSAGE; struct rusage_info_v0
-	var usage [96]byte
-	if _, _, errno := syscall.Syscall6(unix.SYS_PROC_INFO, callPidRusage, uintptr(pid), 0, 0, uintptr(unsafe.Pointer(&usage)), 0); errno != 0 {
-		return 0
-	}
-	return binary.NativeEndian.Uint64(usage[footprintOffset:])
-}
+func reclaimable(*process.Process) uint64 { return 0 }
 
 func sharedMemory() (*os.File, error) {
 	f, err := os.CreateTemp("", sharedMemoryName+"-")

@@ -35,12 +35,12 @@ func AdviseHugePages(memory []byte) { _ = unix.Madvise(memory, unix.MADV_HUGEPAG
 // Populate faults memory in without changing it, so it may be in use meanwhile. Kernels before 5.14 refuse.
 func Populate(memory []byte) error { return unix.Madvise(memory, unix.MADV_POPULATE_WRITE) }
 
-func privateMemory(pid int, _ *process.MemoryInfoStat) uint64 {
-	detail, err := (&process.Process{Pid: int32(pid)}).MemoryInfoEx()
+func reclaimable(p *process.Process) uint64 {
+	detail, err := p.MemoryInfoEx()
 	if err != nil {
 		return 0
 	}
-	return detail.RSS - min(detail.Shared, detail.RSS)
+	return detail.Shared
 }
 
 func sharedMemory() (*os.File, error) {

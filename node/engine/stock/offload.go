@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"tandem/internal/platform"
 )
 
 // outputPattern matches the output layer, which may be a copy of the token embeddings.
@@ -39,7 +41,8 @@ func (m *model) offload(p *C.st_llama_model_params) (err error) {
 	if len(m.gpus) == 0 {
 		return nil
 	}
-	if o.UnmappedBytes > 0 {
+	// Where llama.cpp cannot unmap the weights that it has uploaded, they would stay in RAM too.
+	if o.UnmappedBytes > 0 || !platform.UnmapsParts && o.CPUExperts == 0 && (o.GPULayers < 0 || o.GPULayers >= layerCount(o.Path)) {
 		p.load_mode = loadModeNone
 	}
 	if len(m.gpus) > 1 {

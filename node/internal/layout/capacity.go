@@ -30,16 +30,15 @@ func CountUnmapped(pid int, bytes int64) { workerPIDs.CompareAndSwap(pid, int64(
 
 // HostCapacity is the memory that the models of this process may take together,
 // with what they take already: what the machine and the control groups of the
-// process have left, plus the anonymous memory of the process itself. File pages
-// count as left, and so do weights that are mapped. Where nothing is known, the
-// answer is the largest number.
+// process have left, plus what the process itself has taken. Where nothing is known, as on
+// macOS, the answer is the largest number.
 func HostCapacity() int64 {
 	available, err := platform.AvailableMemory()
 	if err != nil {
 		return math.MaxInt64
 	}
-	_, private := ownMemory(platform.ProcessMemory)
-	return withinGroups(os.DirFS("/"), available) + private
+	_, taken := ownMemory(platform.ProcessMemory)
+	return withinGroups(os.DirFS("/"), available) + taken
 }
 
 // withinGroups limits available memory to what the control groups of this process have left.
@@ -59,14 +58,14 @@ func ResidentMemory() int64 {
 }
 
 // ownMemory adds up the memory of this process and its workers, in bytes.
-func ownMemory(of func(pid int) (resident, private int64)) (resident, private int64) {
-	resident, private = of(os.Getpid())
+func ownMemory(of func(pid int) (resident, taken int64)) (resident, taken int64) {
+	resident, taken = of(os.Getpid())
 	for pid, unmapped := range workerPIDs.Range {
 		r, p := of(pid.(int))
 		resident += max(r, unmapped.(int64))
-		private += max(p, unmapped.(int64))
+		taken += max(p, unmapped.(int64))
 	}
-	return resident, private
+	return resident, taken
 }
 
 // memoryGroup is a control group that may limit memory, in one of the two versions

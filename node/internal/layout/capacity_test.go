@@ -2,6 +2,7 @@ package layout
 
 import (
 	"math"
+	"runtime"
 	"testing"
 	"testing/fstest"
 )
@@ -56,7 +57,7 @@ func TestCapacity(t *testing.T) {
 }
 
 func TestOwnMemoryIncludesWorkersAndPageLockedWeights(t *testing.T) {
-	memory := func(pid int) (resident, private int64) {
+	memory := func(pid int) (resident, taken int64) {
 		if pid == -7 {
 			return 9, 5
 		}
@@ -65,17 +66,17 @@ func TestOwnMemoryIncludesWorkersAndPageLockedWeights(t *testing.T) {
 	for unmapped, want := range map[int64][2]int64{0: {13, 8}, 4: {13, 8}, 20: {24, 23}} {
 		forget := CountProcess(-7)
 		CountUnmapped(-7, unmapped)
-		resident, private := ownMemory(memory)
+		resident, taken := ownMemory(memory)
 		forget()
 		CountUnmapped(-7, unmapped) // the worker has ended
-		if _, after := ownMemory(memory); [2]int64{resident, private} != want || after != 3 {
-			t.Errorf("%d bytes unmapped: %d resident and %d private, then %d; want %v, then 3", unmapped, resident, private, after, want)
+		if _, after := ownMemory(memory); [2]int64{resident, taken} != want || after != 3 {
+			t.Errorf("%d bytes unmapped: %d resident and %d taken, then %d; want %v, then 3", unmapped, resident, taken, after, want)
 		}
 	}
 }
 
 func TestHostCapacityIsKnown(t *testing.T) {
-	if got := HostCapacity(); got <= 0 || got == math.MaxInt64 || ResidentMemory() <= 0 {
+	if got := HostCapacity(); got <= 0 || (got == math.MaxInt64) != (runtime.GOOS == "darwin") || ResidentMemory() <= 0 {
 		t.Errorf("capacity %d, resident %d", got, ResidentMemory())
 	}
 }

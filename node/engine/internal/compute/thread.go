@@ -12,6 +12,8 @@ import (
 	"sync"
 	"time"
 	"unsafe"
+
+	"tandem/internal/platform"
 )
 
 // Thread runs one C function at a time, always on the same thread. Its caller waits without
@@ -24,6 +26,7 @@ type Thread struct {
 
 // NewThread starts a thread, which Close ends.
 func NewThread() (*Thread, error) {
+	platform.ComputeAtFullSpeed()
 	done, err := newBell()
 	if err != nil {
 		return nil, err

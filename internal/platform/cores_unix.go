@@ -1,0 +1,6 @@
+//go:build unix
+
+package platform
+
+// ComputeAtFullSpeed does nothing on this system.
+func ComputeAtFullSpeed() {}
