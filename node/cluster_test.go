@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -180,6 +181,9 @@ func TestMemberHasItsVote(t *testing.T) {
 
 // TestLineForTheNextBox: a shell takes it, whether the secret was made or given.
 func TestLineForTheNextBox(t *testing.T) {
+	if runtime.GOOS == "windows" {
+		t.Skip("checks the line with sh")
+	}
 	t.Parallel()
 	for _, secret := range []string{"", "the secret of the tests"} {
 		n := nodetest.Start(t, enginetest.Options{}, func(c *node.Config) { c.Secret = secret })

@@ -86,7 +86,8 @@ func TestReadyMeansThatRequestsAreAnswered(t *testing.T) {
 		if err := n.WaitReady(t.Context()); err == nil {
 			t.Error("it is ready")
 		}
-		health(t, "http://"+n.Addr(), 503, "no such file")
+		_, missing := os.Stat(c.Models[0])
+		health(t, "http://"+n.Addr(), 503, errors.Unwrap(missing).Error())
 	})
 	t.Run("with an engine that hangs", func(t *testing.T) {
 		var stuck atomic.Bool

@@ -19,6 +19,7 @@ import (
 	"testing"
 	"time"
 
+	"tandem/internal/platform"
 	"tandem/node"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
@@ -378,8 +379,9 @@ func TestIdentityAndKeyOutliveTheNode(t *testing.T) {
 	if id == "" || id != id2 || !strings.HasPrefix(key, "sk-tandem-") || key != key2 {
 		t.Errorf("id %q then %q, key %q then %q", id, id2, key, key2)
 	}
-	info, err := os.Stat(filepath.Join(dir, "data", "api-key"))
-	if err != nil || info.Mode().Perm() != 0o600 {
+	file := filepath.Join(dir, "data", "api-key")
+	info, err := os.Stat(file)
+	if err != nil || !platform.IsPrivate(file, info) {
 		t.Errorf("key file: %v, %v", info, err)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -140,6 +141,9 @@ func TestDamagedStoreComesBackAsFollower(t *testing.T) {
 		"gone":      func(t *testing.T, p string) { _ = os.Remove(p) },
 	} {
 		t.Run(name, func(t *testing.T) {
+			if name == "truncated" && runtime.GOOS == "windows" {
+				t.Skip("bbolt leaves this file mapped, so Windows cannot remove the test's directory")
+			}
 			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t)
 				nodes := w.cluster(3, nil)

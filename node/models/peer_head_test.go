@@ -89,6 +89,7 @@ func TestCopyHead(t *testing.T) {
 	if again, err := s.CopyHead(context.Background(), want, nil); err != nil || again != path {
 		t.Errorf("again: %s, %v", again, err)
 	}
+	file.Close()
 	write(t, path, []byte("GGUF"))
 	if _, err := s.CopyHead(context.Background(), want, []PeerSource{n}); err != nil {
 		t.Error(err)

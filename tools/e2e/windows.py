@@ -18,6 +18,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
+from urllib.request import Request
 
 import checks
 from cluster import moves
@@ -107,7 +108,8 @@ def defaults() -> str:
         body = {"messages": [{"role": "user", "content": "What is tandem?"}], "temperature": 0, "max_tokens": 16}
         text = node.call("/v1/chat/completions", body)["choices"][0]["message"]["content"]
         assert "tandem" in text.lower(), text
-        scripts = re.findall(r'src="\.?(/[^"]+\.js)"', node.fetch("/"))
+        page = HTTP.open(Request(node.base, headers={"Accept": "text/html"}), timeout=60).read().decode()
+        scripts = re.findall(r'src="\.?(/[^"]+\.js)"', page)
         assert scripts and all(node.read(script) for script in scripts), "the web UI has no script"
         assert list(Path(os.environ["WINEPREFIX"]).glob("drive_c/users/*/AppData/Local/tandem/secret")), "no data in LocalAppData"
         assert node.stop() == 0, node.logged()

@@ -5,7 +5,7 @@
 #   test.sh SKIP_PATTERN
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-logs=${TEST_LOGS:?} out=$PWD/build/_windows/out
+skip=${1:?} logs=${TEST_LOGS:?} out=$PWD/build/_windows/out
 rm -rf "$logs" "$out"
 mkdir -p "$logs" "$out"
 
@@ -22,7 +22,10 @@ tools/windows/go.sh build -ldflags=-s -o "$out/tandem.exe" .
 
 not_portable='^tandem$|^tandem/(tools/|node/engine/stock$)'
 tested=$(GOOS=windows CGO_ENABLED=1 go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./...)
-mapfile -t packages < <(grep -vE "$not_portable" <<<"$tested")
+# These packages also run their slow tests. Those of the others need a compiler or a fine clock, or take too long.
+in_full='^tandem/(atomicfile|cli|cluster|internal|kvstore|perhost|xfer|node/(api|engine/worker))(/|$)|^tandem/node/models$'
+mapfile -t full < <(grep -E "$in_full" <<<"$tested")
+mapfile -t short < <(grep -vE "$not_portable|$in_full" <<<"$tested")
 
 cat >"$logs/omitted.log" <<EOF
 SKIP the root package and tools/...: they check the source, with the go command
@@ -35,8 +38,12 @@ stage() {
   echo "== Windows: $1"
   tools/windows/with-wine.sh "${@:2}" || failed+=("$1")
 }
-stage packages "$out/gotestsum" --format standard-quiet --hide-summary skipped --jsonfile "$logs/packages.json" --raw-command -- \
-  tools/windows/go.sh test -json -short -ldflags='-s -extldflags=-static' -p 3 -parallel 4 -skip "$1" "${packages[@]}"
+go_test() { # the stock engine of other tests is for Linux
+  stage "$1" env -u TANDEM_TEST_ENGINE "$out/gotestsum" --format standard-quiet --hide-summary skipped --jsonfile "$logs/$1.json" --raw-command -- \
+    tools/windows/go.sh test -json -ldflags='-s -extldflags=-static' -p 2 -parallel 4 -skip "$skip" "${@:2}"
+}
+go_test full "${full[@]}"
+go_test short -short "${short[@]}"
 stage "beside a Linux node" python3 -u tools/e2e/windows.py --node bin/node --exe "$out/tandem.exe" --zip "$out"/*.zip --model "$model"
 stage "the stock engine" python3 -u tools/e2e/windows_engine.py --node "$out/tandem.exe"
 stage "the service" python3 -u tools/e2e/windows_service.py --exe "$out/tandem.exe"

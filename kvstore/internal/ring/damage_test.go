@@ -119,7 +119,7 @@ var damages = []struct {
 		return err
 	}},
 	{"a lost end", func(f *os.File, used int64, rnd *rand.Rand) error { return f.Truncate(rnd.Int64N(used)) }},
-	{"no file", func(f *os.File, _ int64, _ *rand.Rand) error { return os.Remove(f.Name()) }},
+	{"no file", func(f *os.File, _ int64, _ *rand.Rand) error { return errors.Join(f.Close(), os.Remove(f.Name())) }},
 }
 
 // TestRingWithDamagedFiles damages every kind of file, of a ring that was closed

@@ -3,6 +3,7 @@ package llama
 import (
 	"bytes"
 	"errors"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -11,6 +12,7 @@ import (
 
 	"tandem/node/engine"
 	"tandem/node/engine/internal/vocab"
+	"tandem/node/models/gguf"
 	"tandem/node/models/gguf/gguftest"
 )
 
@@ -115,6 +117,11 @@ func TestTokenizeHostile(t *testing.T) {
 		t.Run(pre, func(t *testing.T) {
 			w := gguftest.Llama().Writer()
 			w.Set("tokenizer.ggml.pre", pre)
+			if f, err := gguf.Open(writeModel(t, w)); err != nil || (f.NeedsEngine != "") != (pre == "deepseek-llm" && runtime.GOOS == "windows") {
+				t.Fatalf("the choice of engine is wrong: %v", err)
+			} else if f.NeedsEngine != "" {
+				return
+			}
 			m := loadWriter(t, w, Options{})
 			for _, unit := range []string{"a", " ", "1", "\x00", "\xff", "é", "!", "\n", "a1", "A", "\u00a0", "漢", "!\n"} {
 				text := strings.Repeat(unit, 40000)

@@ -70,6 +70,7 @@ func TestSplitModel(t *testing.T) {
 	if got, want := logprobs(t, split), logprobs(t, tiny(t, Options{})); !slices.Equal(got, want) {
 		t.Errorf("split: %v, in one file: %v", got, want)
 	}
+	split.Close() // Windows keeps a mapped file
 	if err := os.Remove(paths[2]); err != nil {
 		t.Fatal(err)
 	}

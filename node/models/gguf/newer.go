@@ -3,6 +3,8 @@ package gguf
 import (
 	"slices"
 	"strings"
+
+	"tandem/internal/platform"
 )
 
 const keyPreTokenizer = "tokenizer.ggml.pre"
@@ -25,7 +27,8 @@ func (f *File) needsEngine() string {
 	if _, known := defaultIDs[tokenizer]; !known {
 		return "tokenizer " + quote(tokenizer)
 	}
-	if tokenizer == "gpt2" && pre != "" && !slices.Contains(embeddedPreTokenizers, pre) {
+	tooWide := pre == "deepseek-llm" && !platform.WideRunes // its pattern has ranges beyond U+FFFF
+	if tokenizer == "gpt2" && pre != "" && (tooWide || !slices.Contains(embeddedPreTokenizers, pre)) {
 		return "pre-tokenizer " + quote(pre)
 	}
 	if i := slices.IndexFunc(f.Tensors, func(t Tensor) bool { return t.Type > MXFP4 }); i >= 0 {
