@@ -48,6 +48,11 @@ func newHybrid(t *testing.T, o enginetest.Options, ram, disk int64) *hybrid {
 	if k.Store, err = kvstore.Open(kvstore.Options{Dir: dir, RAMBytes: ram, DiskBytes: disk, Shapes: k.shapes.of, Key: k.Key, Log: log}); err != nil {
 		t.Fatal(err)
 	}
+	// Steps wait for the store, as real ones would by taking longer: while it lags, the engine leaves
+	// out the checkpoint at the end of a response.
+	if o.FailDecode == nil && disk == 0 {
+		o.FailDecode = func(int, *engine.Batch) error { return k.Store.Flush(context.Background()) }
+	}
 	// The clock counts its calls: in real time, a loaded machine uses up the export budget of a
 	// step, and the engine then leaves out checkpoints.
 	var calls atomic.Int64
