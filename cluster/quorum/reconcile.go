@@ -22,7 +22,7 @@ type reconciler struct {
 	waits   time.Time // since when all that were heard wait to be let in
 	leader  member.ID // that was last told of in the log
 	why     string    // there is no leader, as last told of
-	led     time.Time // when there was a leader, or this node began
+	vacancy vacancy
 }
 
 // peer is what was heard of a node.
@@ -35,7 +35,7 @@ type peer struct {
 }
 
 func newReconciler() *reconciler {
-	return &reconciler{gone: map[member.ID]time.Time{}, failed: map[member.ID]bool{}, peers: map[member.ID]*peer{}, waits: time.Now(), led: time.Now()}
+	return &reconciler{gone: map[member.ID]time.Time{}, failed: map[member.ID]bool{}, peers: map[member.ID]*peer{}, waits: time.Now()}
 }
 
 // reconcile makes membership follow gossip and identity follow what is met, until
@@ -149,16 +149,29 @@ func (q *Quorum) noteEmptied(k *core) {
 // electionTime is how long there may be no leader before that is worth a word.
 const electionTime = 5 * time.Second
 
+// vacancy times the want of a leader from the first round that saw it. The round before may be long
+// ago: the node was at rest, or its machine suspended.
+type vacancy struct{ since time.Time }
+
+func (v *vacancy) observe(vacant bool, now time.Time) time.Duration {
+	if !vacant {
+		v.since = time.Time{}
+		return 0
+	}
+	if v.since.IsZero() {
+		v.since = now
+	}
+	return now.Sub(v.since)
+}
+
 // report tells of a new leader, and once of the want of one.
 func (q *Quorum) report(k *core, now time.Time) {
 	leader := k.leader()
-	if leader != "" || q.rec.members[q.cfg.Self].State == member.Sleeping {
-		q.rec.led = now
-	}
+	vacant := q.rec.vacancy.observe(leader == "" && q.rec.members[q.cfg.Self].State != member.Sleeping, now)
 	if leader != q.rec.leader && leader != "" {
 		q.rec.leader, q.rec.why = leader, ""
 		q.cfg.Led(leader, "")
-	} else if leader == "" && now.Sub(q.rec.led) >= electionTime {
+	} else if vacant >= electionTime {
 		if why := q.Status().Why; why != q.rec.why {
 			q.rec.why, q.rec.leader = why, ""
 			q.cfg.Led("", why)

@@ -23,3 +23,16 @@ func TestASleeperLosesItsVoteUnlessItIsNeeded(t *testing.T) {
 		}
 	}
 }
+
+func TestASuspendIsNoTimeWithoutALeader(t *testing.T) {
+	var v vacancy
+	for _, round := range []struct {
+		at     time.Duration
+		vacant bool
+		want   time.Duration
+	}{{0, false, 0}, {time.Hour, true, 0}, {time.Hour + time.Second, true, time.Second}, {2 * time.Hour, false, 0}, {3 * time.Hour, true, 0}} {
+		if got := v.observe(round.vacant, time.Unix(0, 0).Add(round.at)); got != round.want {
+			t.Errorf("at %v: %v without a leader, want %v", round.at, got, round.want)
+		}
+	}
+}
