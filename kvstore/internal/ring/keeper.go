@@ -170,6 +170,10 @@ func (r *Ring) removed(err error) {
 func (r *Ring) makeRoom() {
 	r.room.measure()
 	for r.ctx.Err() == nil {
+		// Only sealed generations can go, and colder ones may fill up during each slow sync.
+		for range r.geo.generations() {
+			r.sealFull()
+		}
 		short := r.room.free() < r.geo.spare()+max(r.geo.generation/2, r.wanted.Load())
 		if !short && len(r.generations()) <= r.geo.generations() {
 			return
