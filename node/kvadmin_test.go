@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"tandem/node"
 	"tandem/node/engine"
@@ -47,7 +48,7 @@ func kvPost[T any](t *testing.T, n *nodetest.Node, path, body string, want int) 
 // filled is a node that keeps one prefix of 300 tokens or a little more.
 func filled(t *testing.T, change func(*node.Config)) *nodetest.Node {
 	t.Helper()
-	n := nodetest.Start(t, enginetest.Options{}, change)
+	n := nodetest.Start(t, enginetest.Options{StepTime: time.Millisecond}, change)
 	keeps(n)
 	a, _ := ask(t, n, essay(300, ""), 200)
 	stored(n, (a.Usage.PromptTokens+a.Usage.CompletionTokens-1)/64)

@@ -169,7 +169,7 @@ func (p *diskPace) read(bytes int64, took time.Duration) {
 	const before = 0.75
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.bytes, p.seconds = before*p.bytes+float64(bytes), before*p.seconds+took.Seconds()
+	p.bytes, p.seconds = before*p.bytes+float64(bytes), before*p.seconds+max(took, time.Microsecond).Seconds() // the clock of Windows is coarse
 }
 
 // rate is in bytes/s; 0: nothing was read yet.
