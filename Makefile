@@ -70,7 +70,7 @@ test: ## what CI runs; ends with the time of each stage and a list of what was s
 	@tools/test/run.sh $@ test-deps build engine 'lint &' 'lint-scripts &' 'test-web &' test-go test-compat test-e2e
 
 test-full: ## all tests that `make test` leaves out; run both before a release (as root)
-	@tools/test/run.sh $@ test-deps engine test-long test-model test-gpu test-macos test-windows test-install test-upgrade 'test-upgrade FROM=0.1.0' test-e2e-full
+	@tools/test/run.sh $@ test-deps engine test-long test-model test-gpu test-macos test-windows test-install test-upgrade 'test-upgrade FROM=0.2.0' 'test-upgrade FROM=0.1.0' test-e2e-full
 
 # libfabric is for the RDMA tests, and ccache saves one compilation of llama.cpp.
 test-deps:

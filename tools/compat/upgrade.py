@@ -18,6 +18,7 @@ from pathlib import Path
 from urllib.error import HTTPError
 
 import state
+import surface
 from harness import ROOT, LocalNode, expect, new_node, start, stop
 
 LOAD_PROMPTS = range(1, 9)
@@ -161,6 +162,7 @@ def start_cluster(stack: ExitStack, binary: Path) -> list[LocalNode]:
 
 
 def roll(nodes: list[LocalNode], load: Load, binary: Path, requests: int) -> None:
+    release_has_keys = any(surface.routes(nodes[0], ["/admin/keys/create"]))  # from 0.3.0
     load.run_for(requests)
     for i, node in enumerate(nodes):
         before, shared = blocks_on_disk(node), state.settings(node)
@@ -168,13 +170,14 @@ def roll(nodes: list[LocalNode], load: Load, binary: Path, requests: int) -> Non
         wait_for_cluster(nodes)
         expect(f"{node.name}: prefixes lost from disk", before - blocks_on_disk(node), set())
         expect(f"{node.name}: settings lost", shared.items() - state.settings(node).items(), set())
-        if i == 0:  # the others run the release, and must preserve what they cannot read
+        if i == 0:  # the others run the release, and must preserve the key even if they cannot read it
             node.call("/admin/keys/create", {"name": "mixed"})
         keys = node.call("/admin/keys")
         expect(f"{node.name}: created keys", [k["name"] for k in keys["keys"] if k["source"] == "created"], ["mixed"])
         # Each node writes, so Raft commands pass between the versions in both directions.
         for j, via in enumerate(nodes):
-            state.verify(via, pins=2 if load.version[via.name] == "old" else 1)  # a release counts the key as a pin
+            counts_key_as_pin = load.version[via.name] == "old" and not release_has_keys
+            state.verify(via, pins=2 if counts_key_as_pin else 1)
             replicate(nodes, via, "slo_itl_ms", str(100 + 10 * i + j))
         load.run_for(requests)
         version = node.call("/admin/status")["node"]["version"]
