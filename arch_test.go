@@ -56,6 +56,7 @@ var mayImport = map[string][]string{
 	"tandem/atomicfile":                    {},
 	"tandem/internal/activity":             {},
 	"tandem/internal/certs":                {},
+	"tandem/internal/chanlock":             {},
 	"tandem/internal/clip":                 {},
 	"tandem/internal/platform":             {},
 	"tandem/internal/platform/autostart":   {},
@@ -63,6 +64,8 @@ var mayImport = map[string][]string{
 	"tandem/internal/platform/dynlib":      {},
 	"tandem/internal/platform/firewall":    {},
 	"tandem/internal/platform/power":       {},
+	"tandem/internal/sockets":              {},
+	"tandem/internal/sockets/memnet":       {},
 	"tandem/internal/units":                {},
 	"tandem/internal/linkmodel":            {},
 	"tandem/perhost":                       {},
@@ -126,6 +129,7 @@ var mayImport = map[string][]string{
 	parts + "recommend":      uses("config contract engines fleet library pipeline pipeline/wire proc runner", "cluster/member node/engine node/models/builtin node/models/gguf node/models/slice scheduler"),
 	parts + "doctor":         uses("admin config datadir engines fleet kvtransfer layout library mesh proc runner secrets", "cluster cluster/identity cluster/member internal/certs node/engine node/engine/install node/models node/models/builtin xfer xfer/fabric"),
 
+	parts + "household":       uses("", "internal/sockets/memnet node node/engine node/engine/enginetest node/engine/llama node/models/gguf/gguftest node/nodetest"),
 	parts + "upstream":        uses("config contract event fair fleet library mesh proc rpc runner upstream/client", "cluster/member node/api node/chat node/models scheduler xfer"),
 	parts + "upstream/client": uses("contract prompt", "node/chat"),
 }
@@ -144,7 +148,7 @@ func uses(ofNode, others string) (paths []string) {
 }
 
 // sharedLeaves may be imported by every package.
-var sharedLeaves = uses("", "atomicfile internal/activity internal/clip internal/platform internal/platform/... internal/linkmodel internal/units")
+var sharedLeaves = uses("", "atomicfile internal/activity internal/chanlock internal/clip internal/platform internal/platform/... internal/linkmodel internal/sockets internal/units")
 
 // withCgo are the packages that call C.
 var withCgo = uses("", "node/engine/llama node/engine/stock node/engine/stageio node/engine/internal/compute node/engine/internal/kernels node/engine/internal/sampling node/engine/internal/vocab xfer/fabric")

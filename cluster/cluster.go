@@ -20,6 +20,8 @@ import (
 
 	"tandem/cluster/identity"
 	"tandem/cluster/member"
+	"tandem/internal/chanlock"
+	"tandem/internal/sockets"
 )
 
 // Auto in Config.Join stands for whoever mDNS finds.
@@ -77,8 +79,11 @@ type Config struct {
 	// Guest serves a connection to the gossip port that begins with a TLS handshake (secure) or a
 	// GET request, and must return when ctx ends. nil: such connections are closed.
 	Guest func(ctx context.Context, conn net.Conn, secure bool)
+	// Network opens the sockets; nil is the operating system. mDNS does not use it.
+	Network sockets.Network
+	// Now is the wall clock that other nodes compare with theirs; nil is time.Now.
+	Now func() time.Time
 
-	now      func() time.Time // of the clock that others are told
 	network  network
 	discover func(ctx context.Context) (ours, others []string) // by mDNS
 }
@@ -102,9 +107,10 @@ func (c *Config) setDefaults() {
 	if c.WireMax == 0 {
 		c.WireMin, c.WireMax = WireVersion, WireVersion
 	}
-	if c.now == nil {
-		c.now = time.Now
+	if c.Now == nil {
+		c.Now = time.Now
 	}
+	c.network.sockets = c.Network
 }
 
 // Cluster is this node's view of the nodes.
@@ -129,12 +135,12 @@ type Cluster struct {
 	spread    chan struct{} // this node says something new of itself
 	wake      chan struct{} // the joiner has a reason to look again
 	failed    chan struct{} // another node has failed, perhaps because this one's address changed
-	updating  sync.Mutex    // held by update
+	updating  chanlock.Lock // held by update
 
 	suspended atomic.Bool // between Suspend and Resume
 
-	moving sync.Mutex // held by move, Leave, Suspend, Resume and Close
-	mdns   *announcer // guarded by moving; nil: it cannot be, or need not
+	moving chanlock.Lock // held by move, Leave, Suspend, Resume and Close
+	mdns   *announcer    // guarded by moving; nil: it cannot be, or need not
 
 	mu      sync.Mutex
 	self    member.Member
@@ -163,6 +169,8 @@ func Start(cfg Config) (*Cluster, error) {
 		wake:      make(chan struct{}, 1),
 		failed:    make(chan struct{}, 1),
 		changes:   newChanges(),
+		updating:  chanlock.New(),
+		moving:    chanlock.New(),
 	}
 	c.newRun()
 	c.table = newTable(time.Now, c.tableChanged)

@@ -31,7 +31,7 @@ func (c *Cluster) greeting(k kind) hello {
 	c.mu.Unlock()
 	h := hello{
 		Kind: k, WireMin: c.cfg.WireMin, WireMax: c.cfg.WireMax, Keys: c.keys.known(), Using: c.keys.using(),
-		ID: c.cfg.Self.ID, Process: c.process(), Clock: c.cfg.now().UnixNano(), Gossip: c.transport.known(),
+		ID: c.cfg.Self.ID, Process: c.process(), Clock: c.cfg.Now().UnixNano(), Gossip: c.transport.known(),
 		Name: name, Version: version,
 	}
 	if c.cfg.ClusterID != nil {
@@ -232,7 +232,7 @@ func (c *Cluster) noteClock(h hello, at string) {
 	if h.ID == c.cfg.Self.ID {
 		return
 	}
-	if s := clockWarning(h, at, c.cfg.now()); s != "" {
+	if s := clockWarning(h, at, c.cfg.Now()); s != "" {
 		c.problems.set(key, s)
 		return
 	}

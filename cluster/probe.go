@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/internal/sockets"
 )
 
 // Found is what the node at an address says of itself to one that asks.
@@ -57,18 +58,18 @@ func Probe(ctx context.Context, cfg Config, address string) (Found, error) {
 		return Found{}, err
 	}
 	anywhere := netip.AddrPortFrom(netip.IPv6Unspecified(), 0)
-	c.transport = &transport{local: anywhere, ctx: ctx}
+	c.transport = &transport{net: network{sockets: cfg.Network}, local: anywhere, ctx: ctx}
 	c.transport.told.Store(&anywhere)
 	return c.probe(ctx, addrs[0])
 }
 
 func (c *Cluster) probe(ctx context.Context, at netip.AddrPort) (Found, error) {
-	begin := c.cfg.now()
+	begin := c.cfg.Now()
 	mine, theirs, err := c.ask(ctx, at, kindCheck, codeOK, "")
 	if err != nil {
 		return Found{Addr: at}, err
 	}
-	took := c.cfg.now().Sub(begin)
+	took := c.cfg.Now().Sub(begin)
 	f := Found{
 		Addr: at, ID: theirs.ID, Name: theirs.Name, Version: theirs.Version, WireMin: theirs.WireMin, WireMax: theirs.WireMax,
 		Cluster: theirs.Cluster, Gossip: theirs.Gossip, Took: took, ClockAhead: time.Unix(0, theirs.Clock).Sub(begin.Add(took / 2)),
@@ -85,7 +86,7 @@ func (c *Cluster) probe(ctx context.Context, at netip.AddrPort) (Found, error) {
 func (c *Cluster) askUDP(ctx context.Context, at netip.AddrPort) error {
 	// Not connected: a node with several addresses may answer from another one, and the
 	// answer proves itself.
-	conn, err := net.ListenUDP("udp", nil)
+	conn, err := sockets.OrSystem(c.cfg.Network).ListenUDP("udp", nil)
 	if err != nil {
 		return cause(err)
 	}
@@ -99,12 +100,12 @@ func (c *Cluster) askUDP(ctx context.Context, at netip.AddrPort) error {
 	signed := request[:len(request)-macBytes*len(mine.Keys)]
 	buf := make([]byte, packetBytesMax)
 	for range udpTries {
-		if _, err = conn.WriteToUDPAddrPort(request, at); err != nil {
+		if _, err = conn.WriteTo(request, net.UDPAddrFromAddrPort(at)); err != nil {
 			return cause(err)
 		}
 		_ = conn.SetReadDeadline(time.Now().Add(udpAnswer))
 		var n int
-		if n, _, err = conn.ReadFromUDPAddrPort(buf); err == nil {
+		if n, _, err = conn.ReadFrom(buf); err == nil {
 			f, frameErr := readFrame(bytes.NewReader(buf[:n]))
 			if frameErr == nil && f.Nonce == mine.Nonce && f.proven(c.cfg.Identity, signed) == proofGood {
 				return nil

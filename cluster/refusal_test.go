@@ -146,7 +146,7 @@ func TestTwoProcessesWithOneID(t *testing.T) {
 // Clocks that differ are told and change nothing.
 func TestClockThatIsOff(t *testing.T) {
 	n1 := run(t, 1)
-	n2 := run(t, 2, joining(n1), func(c *Config) { c.now = func() time.Time { return time.Now().Add(-20 * time.Minute) } })
+	n2 := run(t, 2, joining(n1), func(c *Config) { c.Now = func() time.Time { return time.Now().Add(-20 * time.Minute) } })
 	all(t, 2, n1, n2)
 	t.Log(n1.says("clock of n2", "20m0s behind", "NTP"))
 	t.Log(n2.says("clock of n1", "20m0s ahead of", "NTP"))

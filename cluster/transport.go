@@ -14,6 +14,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
+	"tandem/internal/sockets"
 	"tandem/perhost"
 )
 
@@ -43,6 +44,7 @@ type network struct {
 	packets func(net.PacketConn) net.PacketConn
 	dial    func(ctx context.Context, d *net.Dialer, to string) (net.Conn, error)
 	names   resolver
+	sockets sockets.Network
 }
 
 func (n network) resolver() resolver {
@@ -57,7 +59,7 @@ func (n network) resolver() resolver {
 type transport struct {
 	log   *slog.Logger
 	net   network
-	tcp   *net.TCPListener
+	tcp   net.Listener
 	udp   net.PacketConn
 	local netip.AddrPort                 // where it is bound, with the port that it got
 	told  atomic.Pointer[netip.AddrPort] // see known
@@ -94,7 +96,7 @@ func listen(bind netip.AddrPort, n network, log *slog.Logger) (*transport, error
 }
 
 func listenOnce(bind netip.AddrPort, n network, log *slog.Logger) (*transport, error) {
-	tcp, err := net.ListenTCP(family("tcp", bind), net.TCPAddrFromAddrPort(bind))
+	tcp, err := sockets.OrSystem(n.sockets).ListenTCP(family("tcp", bind), net.TCPAddrFromAddrPort(bind))
 	if err != nil {
 		return nil, fmt.Errorf("listen for gossip on %s (TCP): %w", bind, cause(err))
 	}
@@ -103,12 +105,14 @@ func listenOnce(bind netip.AddrPort, n network, log *slog.Logger) (*transport, e
 	if bind.Addr().IsValid() {
 		local = netip.AddrPortFrom(bind.Addr(), local.Port())
 	}
-	udp, err := net.ListenUDP(family("udp", bind), net.UDPAddrFromAddrPort(netip.AddrPortFrom(bind.Addr(), local.Port())))
+	udp, err := sockets.OrSystem(n.sockets).ListenUDP(family("udp", bind), net.UDPAddrFromAddrPort(netip.AddrPortFrom(bind.Addr(), local.Port())))
 	if err != nil {
 		_ = tcp.Close()
 		return nil, fmt.Errorf("listen for gossip on %s (UDP): %w", local, cause(err))
 	}
-	_ = udp.SetReadBuffer(udpBuffer) // less loses packets under load, which gossip repeats
+	if socket, ok := udp.(*net.UDPConn); ok {
+		_ = socket.SetReadBuffer(udpBuffer) // less loses packets under load, which gossip repeats
+	}
 	t := &transport{
 		log: log, net: n, tcp: tcp, udp: udp, local: local,
 		packets: make(chan *memberlist.Packet),
@@ -148,7 +152,7 @@ func (t *transport) start(onHello func(ctx context.Context, conn net.Conn), onCh
 
 func (t *transport) accept() {
 	for {
-		conn, err := t.tcp.AcceptTCP()
+		conn, err := t.tcp.Accept()
 		if t.ctx.Err() != nil {
 			if err == nil {
 				_ = conn.Close()
@@ -337,7 +341,7 @@ func (t *transport) dialStream(ctx context.Context, to string) (net.Conn, error)
 	if t.net.dial != nil {
 		return t.net.dial(ctx, d, to)
 	}
-	conn, err := d.DialContext(ctx, "tcp", to)
+	conn, err := sockets.OrSystem(t.net.sockets).DialTCP(ctx, d, to)
 	if at, parseErr := netip.ParseAddrPort(to); err != nil && parseErr == nil && t.local.Addr().IsLoopback() && !at.Addr().IsLoopback() {
 		err = fmt.Errorf("gossip that is bound to %s reaches only its own machine; bind it to an address of the network, or to all", t.local)
 	}

@@ -4,13 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"net/http"
 	"os"
 	"strings"
 	"time"
 
 	"tandem/internal/platform"
+	"tandem/internal/sockets"
 	"tandem/node/api"
 	"tandem/node/internal/admin"
 	"tandem/node/internal/dispatch"
@@ -84,7 +84,7 @@ type Node struct {
 func (n *Node) Run(ctx context.Context) error {
 	defer close(n.closed)
 	defer platform.Unlock(n.lock)
-	listener, err := net.Listen("tcp", n.env.Config.Listen)
+	listener, err := sockets.Listen(n.env.Config.Network, n.env.Config.Listen)
 	if err != nil {
 		n.stop()
 		return errors.Join(fmt.Errorf("--listen: %w", err), n.runner.Pool.Close(ctx), n.closeKV())

@@ -2,6 +2,7 @@ package xfer
 
 import (
 	"fmt"
+	"net"
 
 	"tandem/internal/platform"
 )
@@ -17,7 +18,11 @@ const (
 // checkBuffers says once how much the kernel granted, if that is little. quic-go has
 // asked for more already, by force where it may.
 func (l *Link) checkBuffers() {
-	got := platform.SocketBuffer(l.udp)
+	socket, ok := l.udp.(*net.UDPConn)
+	if !ok {
+		return
+	}
+	got := platform.SocketBuffer(socket)
 	if got == 0 || got >= bufferEnough {
 		return
 	}

@@ -34,7 +34,7 @@ func (l *Link) dial(ctx context.Context, p *peer) (*conn, error) {
 	ended, lately := p.ended, time.Since(p.endedAt) < endedTerm
 	l.mu.Unlock()
 	if lately && slices.Contains(addrs, ended) {
-		if _, refused := knock(ctx, ended); refused {
+		if _, refused := l.knock(ctx, ended); refused {
 			failed.Errs = []error{fmt.Errorf("%s: %w", ended, errNobody)}
 			return nil, failed
 		}

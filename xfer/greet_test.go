@@ -334,7 +334,7 @@ func TestBufferWarning(t *testing.T) {
 		t.Errorf("granted %d, warned %v", size, warned)
 	}
 	before := log.count("granted_bytes")
-	if err := a.udp.SetReadBuffer(100_000); err != nil {
+	if err := a.udp.(*net.UDPConn).SetReadBuffer(100_000); err != nil {
 		t.Fatal(err)
 	}
 	a.checkBuffers()

@@ -27,9 +27,9 @@ var errNobody = errors.New("nothing listens at that address")
 
 // knock tells whether TCP is answered at an address, and whether it is refused; neither, if
 // nothing comes back in time.
-func knock(ctx context.Context, addr string) (answered, refused bool) {
+func (l *Link) knock(ctx context.Context, addr string) (answered, refused bool) {
 	d := net.Dialer{Timeout: knockLimit, Control: platform.FailFast}
-	c, err := d.DialContext(ctx, "tcp", addr)
+	c, err := l.cfg.Network.DialTCP(ctx, &d, addr)
 	if err == nil {
 		c.Close()
 	}
@@ -48,7 +48,7 @@ func (c *conn) ended(now time.Time, silent time.Duration) bool {
 	}
 	c.knocked = now
 	c.mu.Unlock()
-	answered, refused := knock(c.ctx, c.sess.remote().String())
+	answered, refused := c.link.knock(c.ctx, c.sess.remote().String())
 	if known {
 		return refused
 	}
@@ -104,7 +104,7 @@ func (l *Link) whileHeard(ctx context.Context, to member.ID, addr string) (_ con
 			case <-ctx.Done():
 				return
 			}
-			if _, refused := knock(ctx, addr); !refused {
+			if _, refused := l.knock(ctx, addr); !refused {
 				return
 			}
 			if again {

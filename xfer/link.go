@@ -17,6 +17,7 @@ import (
 
 	"tandem/cluster/member"
 	"tandem/internal/activity"
+	"tandem/internal/sockets"
 	"tandem/perhost"
 )
 
@@ -55,6 +56,7 @@ type Config struct {
 	Timings  Timings                   // zero: the defaults
 	Activity *activity.Monitor         // slows pings while no node has work; may be nil
 	Buffers  func(wanted, granted int) // told if the kernel grants less than QUIC wants, in bytes; may be nil
+	Network  sockets.Network           // opens the sockets; nil: the operating system
 }
 
 // validate names everything that is wrong.
@@ -93,7 +95,7 @@ func (c Config) validate() error {
 type Link struct {
 	cfg      Config
 	log      *slog.Logger
-	udp      *net.UDPConn
+	udp      net.PacketConn
 	quic     *quic.Transport
 	tcp      net.Listener
 	instance uint64
@@ -113,7 +115,7 @@ type Link struct {
 
 // Listen opens the port, in UDP and TCP, and answers peers from then on.
 func Listen(cfg Config) (*Link, error) {
-	cfg.Timings = cfg.Timings.withDefaults()
+	cfg.Timings, cfg.Network = cfg.Timings.withDefaults(), sockets.OrSystem(cfg.Network)
 	if cfg.Versions == (Versions{}) {
 		cfg.Versions = Versions{VersionMin, VersionMax}
 	}
@@ -172,12 +174,12 @@ func (l *Link) bind() error {
 		if err != nil {
 			return err
 		}
-		udp, err := net.ListenUDP("udp", at)
+		udp, err := l.cfg.Network.ListenUDP("udp", at)
 		if err != nil {
 			return err
 		}
 		at = udp.LocalAddr().(*net.UDPAddr)
-		tcp, err := net.ListenTCP("tcp", &net.TCPAddr{IP: at.IP, Port: at.Port, Zone: at.Zone})
+		tcp, err := l.cfg.Network.ListenTCP("tcp", &net.TCPAddr{IP: at.IP, Port: at.Port, Zone: at.Zone})
 		if err == nil {
 			l.udp, l.tcp = udp, tcp
 			return nil

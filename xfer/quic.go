@@ -55,7 +55,7 @@ type quicSession struct {
 	conn   *quic.Conn
 	client bool
 	own    *quic.Transport // of this connection alone; nil: the link's
-	socket *net.UDPConn    // of own
+	socket net.PacketConn  // of own
 
 	mu      sync.Mutex
 	packets uint64    // that had come at the last look
@@ -149,7 +149,7 @@ func (l *Link) dialQUIC(ctx context.Context, addr string, n lane, tlsConfig *tls
 func (l *Link) dialOwnQUIC(ctx context.Context, to *net.UDPAddr, n lane, tlsConfig *tls.Config) (session, tls.ConnectionState, error) {
 	from := *l.udp.LocalAddr().(*net.UDPAddr)
 	from.Port = 0
-	socket, err := net.ListenUDP("udp", &from)
+	socket, err := l.cfg.Network.ListenUDP("udp", &from)
 	if err != nil {
 		return nil, tls.ConnectionState{}, err
 	}

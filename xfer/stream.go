@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/internal/chanlock"
 	"tandem/internal/clip"
 )
 
@@ -29,11 +30,11 @@ type Stream struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 
-	readMu   sync.Mutex // held while reading
-	received uint64     // bytes, the header included
+	readMu   chanlock.Lock // held while reading
+	received uint64        // bytes, the header included
 
-	writeMu sync.Mutex // held while writing
-	sent    uint64     // bytes, the header included
+	writeMu chanlock.Lock // held while writing
+	sent    uint64        // bytes, the header included
 
 	failed   chan struct{} // closed with failure
 	finished chan struct{} // closed with the first finish
@@ -52,7 +53,7 @@ type Stream struct {
 }
 
 func newStream(c *conn, raw rawStream, service string, opened bool) *Stream {
-	s := &Stream{conn: c, raw: raw, service: service, opened: opened,
+	s := &Stream{conn: c, raw: raw, service: service, opened: opened, readMu: chanlock.New(), writeMu: chanlock.New(),
 		failed: make(chan struct{}), finished: make(chan struct{}), stopped: make(chan struct{})}
 	s.ctx, s.cancel = context.WithCancelCause(c.ctx)
 	return s

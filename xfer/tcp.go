@@ -173,8 +173,7 @@ func (s tcpStream) reset()    { s.Close() }
 
 // dialTCP makes a TLS connection to one address, without a hello.
 func (l *Link) dialTCP(ctx context.Context, addr string, n lane, tlsConfig *tls.Config) (session, tls.ConnectionState, error) {
-	var dialer net.Dialer
-	raw, err := dialer.DialContext(ctx, "tcp", addr)
+	raw, err := l.cfg.Network.DialTCP(ctx, &net.Dialer{}, addr)
 	if err != nil {
 		return nil, tls.ConnectionState{}, err
 	}

@@ -86,7 +86,7 @@ func (s *Store) PutBlob(ctx context.Context, digest string, r io.Reader) error {
 
 // keep makes a complete file of partial/ the blob hex.
 func (s *Store) keep(f *os.File, hex string) error {
-	if err := cmp.Or(f.Chmod(0o644), f.Sync()); err != nil {
+	if err := cmp.Or(f.Chmod(0o644), f.Sync(), s.renew(f)); err != nil {
 		return scrub(err)
 	}
 	return s.replaceBlob(f.Name(), hex)
@@ -189,7 +189,8 @@ func (s *Store) clean() {
 	s.sweep()
 }
 
-// renew keeps a partial file that is used again from being removed as an old one.
+// renew dates a file by the store's clock. That also keeps a partial file that is used again from
+// being removed as an old one.
 func (s *Store) renew(f *os.File) error {
 	now := s.now()
 	return os.Chtimes(f.Name(), now, now)

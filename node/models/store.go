@@ -51,6 +51,8 @@ type Config struct {
 
 	// Free tells how many bytes are free on the disk of a folder; nil: as the system says.
 	Free func(dir string) (int64, error)
+	// Now is the clock that dates stored files; nil is time.Now.
+	Now func() time.Time
 }
 
 // KnownPlaces fills the folders and the Hugging Face settings of c that are not
@@ -159,6 +161,9 @@ func Open(cfg Config) (*Store, error) {
 	s := &Store{cfg: cfg, log: cfg.Logger, free: freeSpace, now: time.Now}
 	if cfg.Free != nil {
 		s.free = cfg.Free
+	}
+	if cfg.Now != nil {
+		s.now = cfg.Now
 	}
 	if s.log == nil {
 		s.log = slog.New(slog.DiscardHandler)

@@ -20,6 +20,7 @@ import (
 	"testing"
 	"time"
 
+	"tandem/internal/sockets"
 	"tandem/node"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
@@ -43,6 +44,7 @@ type Node struct {
 
 	model   string // that it serves
 	t       testing.TB
+	client  *http.Client
 	stop    context.CancelFunc
 	ended   chan error
 	mu      sync.Mutex
@@ -53,7 +55,7 @@ type Node struct {
 // nil, alters the configuration.
 func Start(t testing.TB, o enginetest.Options, change func(*node.Config)) *Node {
 	t.Helper()
-	n := &Node{t: t, Dir: t.TempDir(), ended: make(chan error, 1)}
+	n := &Node{Dir: t.TempDir()}
 	c, template := Config(t, n.Dir), cmp.Or(o.ChatTemplate, gguftest.ChatML)
 	c.LoadBackend = func(_ context.Context, lo llama.Options) (engine.Backend, error) {
 		with := o
@@ -70,7 +72,31 @@ func Start(t testing.TB, o enginetest.Options, change func(*node.Config)) *Node 
 	if change != nil {
 		change(&c)
 	}
-	n.Name = c.Name
+	n.launch(t, c)
+	t.Cleanup(n.Close)
+	wait, cancel := context.WithTimeout(context.Background(), Patience)
+	defer cancel()
+	if err := n.WaitReady(wait); err != nil {
+		t.Fatal(err)
+	}
+	return n
+}
+
+// Launch runs a node with exactly this configuration, and returns when its ports are open. The
+// caller stops it.
+func Launch(t testing.TB, c node.Config) *Node {
+	t.Helper()
+	n := &Node{}
+	n.launch(t, c)
+	return n
+}
+
+func (n *Node) launch(t testing.TB, c node.Config) {
+	t.Helper()
+	n.t, n.Name, n.ended, n.client = t, c.Name, make(chan error, 1), http.DefaultClient
+	if c.Network != nil {
+		n.client = &http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: sockets.DialContext(c.Network, &net.Dialer{})}}
+	}
 	if len(c.Models) > 0 {
 		n.model = node.ModelName(c.Models[0])
 	}
@@ -82,20 +108,12 @@ func Start(t testing.TB, o enginetest.Options, change func(*node.Config)) *Node 
 	ctx, stop := context.WithCancel(context.Background())
 	n.stop = stop
 	go func() { n.ended <- built.Run(ctx) }()
-	t.Cleanup(n.Close)
 	select {
 	case <-built.Listening():
 	case err := <-n.ended:
-		n.ended <- err
 		t.Fatal(err)
 	}
 	n.URL = "http://" + built.Addr()
-	wait, cancel := context.WithTimeout(ctx, Patience)
-	defer cancel()
-	if err := built.WaitReady(wait); err != nil {
-		t.Fatal(err)
-	}
-	return n
 }
 
 // Config is the configuration of a test node: the defaults, a small model file and
@@ -255,7 +273,7 @@ func (n *Node) do(method, path, key, body string) (int, http.Header, string) {
 	if key != "" {
 		req.Header.Set("Authorization", "Bearer "+key)
 	}
-	resp, err := http.DefaultClient.Do(req)
+	resp, err := n.client.Do(req)
 	if err != nil {
 		n.t.Fatal(err)
 	}

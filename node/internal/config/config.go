@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"net/http"
 	"os"
 	"strconv"
 	"strings"
@@ -13,6 +14,7 @@ import (
 
 	"tandem/cluster/identity"
 	"tandem/internal/platform"
+	"tandem/internal/sockets"
 	"tandem/node/engine"
 	"tandem/node/internal/loadopts"
 	"tandem/scheduler"
@@ -119,6 +121,20 @@ type Config struct {
 	// WakePeer replaces the wake-on-LAN packet.
 	Suspend  func(context.Context) (time.Duration, error)
 	WakePeer func(name string)
+
+	Network   sockets.Network   // for the API, gossip, peer links and upstreams; nil: the operating system
+	Downloads http.RoundTripper // for pulls from registries and hubs; nil: the internet
+	// WallClock dates what other nodes compare: the start of the node, its certificates and its model
+	// files. nil is time.Now.
+	WallClock func() time.Time
+}
+
+// Clock is the WallClock of a configuration, or time.Now.
+func Clock(c Config) func() time.Time {
+	if c.WallClock == nil {
+		return time.Now
+	}
+	return c.WallClock
 }
 
 // Auto marks the settings that a node derives from the model, free memory and free disk.

@@ -8,12 +8,12 @@ import (
 	"fmt"
 	"io"
 	"math"
-	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"tandem/cluster/member"
+	"tandem/internal/chanlock"
 	"tandem/node/engine"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/kvcache"
@@ -35,7 +35,7 @@ func (dp *Dispatcher) serveGenerate(ctx context.Context, s *xfer.Stream) error {
 	}
 	dp.env.Running.Add(1)
 	defer dp.env.Running.Add(-1)
-	var sending sync.Mutex
+	sending := chanlock.New()
 	send := func(p rpc.Response) error {
 		sending.Lock()
 		defer sending.Unlock()

@@ -4,10 +4,10 @@
 package kvtransfer
 
 import (
-	"sync"
 	"sync/atomic"
 
 	"tandem/cluster/member"
+	"tandem/internal/chanlock"
 	"tandem/node/internal/fleet"
 	"tandem/node/internal/kvcache"
 	"tandem/node/internal/mesh"
@@ -25,16 +25,16 @@ type Transfers struct {
 	bench *selfbench.Bench
 
 	bulk         *bulkWays
-	probing      sync.Mutex   // held by a probe that can wait
-	memory       *kvMemory    // set by Listen
-	rdma         *rdma        // nil: rdmaOff says why
-	rdmaOff      string       // for other nodes
-	prefillWaits atomic.Int32 // remote prefills that this node is waiting for
+	probing      chanlock.Lock // held by a probe that can wait
+	memory       *kvMemory     // set by Listen
+	rdma         *rdma         // nil: rdmaOff says why
+	rdmaOff      string        // for other nodes
+	prefillWaits atomic.Int32  // remote prefills that this node is waiting for
 }
 
 // New opens the RDMA endpoint if the settings ask for it; CloseRDMA closes it.
 func New(env *proc.Env, mesh *mesh.Mesh, fleet *fleet.Fleet, cache *kvcache.Cache, bench *selfbench.Bench) (*Transfers, error) {
-	tr := &Transfers{env: env, mesh: mesh, fleet: fleet, cache: cache, bench: bench}
+	tr := &Transfers{env: env, mesh: mesh, fleet: fleet, cache: cache, bench: bench, probing: chanlock.New()}
 	tr.bulk = newBulkWays(func(from member.ID, goodput, best float64) {
 		env.Log.Warn("KV transfer throughput has dropped: check cable, port and switch", "from", fleet.Name(from), "megabytes_per_second", goodput/1e6, "best", best/1e6)
 	})

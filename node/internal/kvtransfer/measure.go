@@ -92,7 +92,9 @@ func (tr *Transfers) probeAll(ctx context.Context, id member.ID, kind probeKind)
 	case probeFirst:
 		defer tr.env.Activity.Hold()()
 	default: // probes of several peers would share this node's link
-		tr.probing.Lock()
+		if tr.probing.LockContext(ctx) != nil {
+			return false
+		}
 		defer tr.probing.Unlock()
 	}
 	for _, t := range []xfer.Transport{xfer.TCP, xfer.QUIC} {

@@ -10,6 +10,7 @@ import (
 
 	"tandem/cluster/member"
 	"tandem/cluster/quorum"
+	"tandem/internal/chanlock"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/fleet"
 	"tandem/node/internal/rpc"
@@ -78,7 +79,7 @@ func (l *Library) assign(ctx context.Context, m models.Model, to []member.ID, al
 func (l *Library) onEach(nodes []member.ID, done func(any), do func(member.ID) error) []SpreadTo {
 	out := make([]SpreadTo, len(nodes))
 	var group sync.WaitGroup
-	var telling sync.Mutex // held while done is called
+	telling := chanlock.New() // held while done is called
 	for i, id := range nodes {
 		group.Go(func() {
 			begin := time.Now()

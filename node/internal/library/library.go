@@ -39,7 +39,10 @@ import (
 // OpenStore opens the model store of a configuration. Several processes may:
 // the store's own files change by rename only.
 func OpenStore(c config.Config, log *slog.Logger) (*models.Store, error) {
-	mc := models.Config{Dir: filepath.Join(c.DataDir, "models"), Builtin: builtin.GGUF, BuiltinName: builtin.Name, Logger: log, Free: c.FreeDisk}
+	mc := models.Config{Dir: filepath.Join(c.DataDir, "models"), Builtin: builtin.GGUF, BuiltinName: builtin.Name, Logger: log, Free: c.FreeDisk, Now: c.WallClock}
+	if c.Downloads != nil {
+		mc.Client = &http.Client{Transport: c.Downloads}
+	}
 	mc.Accept = func(header *gguf.File) error { return engines.Accept(c, header) }
 	AddPlaces(&mc, c)
 	return models.Open(mc)

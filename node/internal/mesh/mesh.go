@@ -86,7 +86,7 @@ func (ms *Mesh) Open(o Options) error {
 	var err error
 	reset := o.Identity.Derive("tandem reset key 1 " + env.ID)
 	link := xfer.Config{Self: self, Identity: LinkIdentity{o.Identity}, Listen: cfg.Peer, Address: ms.addresses, Logger: env.Log, Cluster: o.Identity.ClusterKeyID, Program: env.Version,
-		ResetKey: &reset, Handlers: handlers, Buffers: ms.smallBuffers, Activity: env.Activity}
+		ResetKey: &reset, Handlers: handlers, Buffers: ms.smallBuffers, Activity: env.Activity, Network: cfg.Network}
 	if ms.Link, err = xfer.Listen(link); err != nil {
 		return ms.orPortsTaken("--peer", cfg.Peer, config.DefaultPeer, err)
 	}
@@ -95,8 +95,9 @@ func (ms *Mesh) Open(o Options) error {
 		o.MemberChanged(m)
 	}
 	_, port, _ := net.SplitHostPort(remapped(*cfg, "peer", ms.Link.Addr()))
-	gossip := cluster.Config{Self: member.Member{ID: self, Name: cfg.Name, Version: env.Version, Role: o.Role, State: member.Alive, Peer: []string{":" + port}, API: o.APIURL(advertisedURL(remapped(*cfg, "listen", o.APIAddr))), Started: env.Started},
-		Identity: o.Identity, Bind: cfg.Gossip, Advertise: cfg.Advertise, AdvertisePort: config.AdvertisedPort(*cfg, "gossip"), Join: cfg.Join, DataDir: cfg.DataDir, Logger: env.Log, Changed: changed, DeadAfter: cfg.DeadAfter, Announce: true, Asleep: ms.asleep, Guest: o.Guest}
+	gossip := cluster.Config{Self: member.Member{ID: self, Name: cfg.Name, Version: env.Version, Role: o.Role, State: member.Alive, Peer: []string{":" + port}, API: o.APIURL(advertisedURL(remapped(*cfg, "listen", o.APIAddr))), Started: config.Clock(*cfg)()},
+		Identity: o.Identity, Bind: cfg.Gossip, Advertise: cfg.Advertise, AdvertisePort: config.AdvertisedPort(*cfg, "gossip"), Join: cfg.Join, DataDir: cfg.DataDir, Logger: env.Log, Changed: changed, DeadAfter: cfg.DeadAfter, Announce: true, Asleep: ms.asleep, Guest: o.Guest,
+		Network: cfg.Network, Now: cfg.WallClock}
 	if ms.Gossip, err = cluster.Start(gossip); err != nil {
 		ready()
 		return errors.Join(ms.orPortsTaken("--gossip", cfg.Gossip, config.DefaultGossip, err), ms.shutdown())

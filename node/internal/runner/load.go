@@ -114,7 +114,7 @@ func (rn *Runner) openBackend(ctx context.Context, model models.Model, spec engi
 	layout, err := engine.PlanLayout(r)
 	automatic := r.Shape.Context == 0 || r.Shape.Sequences == 0
 	if err == nil && automatic && (layout.Memory.Device > 0 || layout.Memory.KV > r.Host/64) { // small loads need not take turns
-		defer lockLoads(ctx)()
+		defer rn.lockLoads(ctx)()
 		r = rn.requestNow(model, spec)
 		layout, err = engine.PlanLayout(r)
 	}

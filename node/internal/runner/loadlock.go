@@ -13,7 +13,10 @@ const loadLockTimeout = time.Minute
 // lockLoads makes one user's nodes on a machine plan and allocate one after the other, so that
 // they do not size their models by the same free memory. It is best effort: without the lock
 // the load proceeds.
-func lockLoads(ctx context.Context) (unlock func()) {
+func (rn *Runner) lockLoads(ctx context.Context) (unlock func()) {
+	if rn.env.Config.HostMemory != nil { // it is not the machine's, so no other node shares it
+		return func() {}
+	}
 	f, err := platform.OpenUserLock("load", "")
 	if err != nil {
 		return func() {}

@@ -100,7 +100,7 @@ func (rn *Runner) addReplica(ctx context.Context, spec engine.Spec, first *Model
 	if others.exist() {
 		return false, nil
 	}
-	defer lockLoads(ctx)()
+	defer rn.lockLoads(ctx)()
 	r := rn.requestNow(model, spec)
 	r.Host, r.Limit = rn.Pool.Available(engine.Spec{}), rn.Pool.Allowance(engine.Spec{}) // beside the first engine too
 	layout, ok := engine.PlanReplica(r, first.layout, taken)

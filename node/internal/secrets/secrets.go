@@ -158,7 +158,7 @@ func Open(env *proc.Env, mesh *mesh.Mesh) (*Keyring, error) {
 		}
 	}
 	s.mu.State = changes
-	if s.Identity, err = identity.New(changes.Secret, member.ID(env.ID), changes.accepted()...); err != nil {
+	if s.Identity, err = identity.NewAt(config.Clock(env.Config), changes.Secret, member.ID(env.ID), changes.accepted()...); err != nil {
 		return nil, fmt.Errorf("--secret: %w", err)
 	}
 	if s.InitialKeys, err = s.apiKeys(changes); err != nil {

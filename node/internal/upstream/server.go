@@ -64,7 +64,7 @@ type server struct {
 
 func newServer(env *proc.Env, settings config.Upstream, changed func()) *server {
 	s := &server{env: env, settings: settings, id: serverID(env.ID, settings.URL), changed: changed, timer: time.NewTimer(0),
-		client: client.New(settings.Name, settings.URL, settings.Key, viaPrefix+env.ID)}
+		client: client.New(env.Config.Network, settings.Name, settings.URL, settings.Key, viaPrefix+env.ID)}
 	s.list = s.client.Models
 	s.mu.problem, s.mu.since = "upstream "+settings.Name+" has not responded yet", time.Now()
 	s.mu.queues, s.mu.done = map[string]*queue{}, make(chan struct{})

@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"tandem/internal/clip"
+	"tandem/internal/sockets"
 	"tandem/node/internal/contract"
 )
 
@@ -60,12 +61,12 @@ type Client struct {
 
 // New returns the client of the server at url, which lacks /v1. Each request carries via as its
 // Via header and key as its only credential.
-func New(name, url, key, via string) *Client {
+func New(network sockets.Network, name, url, key, via string) *Client {
 	dialer := &net.Dialer{Timeout: connectTimeout,
 		KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: 15 * time.Second, Interval: 5 * time.Second, Count: 3}}
 	return &Client{name: name, url: url, key: key, via: via, salt: rand.Text(), http: &http.Client{
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
-		Transport: &http.Transport{DialContext: dialer.DialContext, TLSHandshakeTimeout: connectTimeout, DisableCompression: true,
+		Transport: &http.Transport{DialContext: sockets.DialContext(network, dialer), TLSHandshakeTimeout: connectTimeout, DisableCompression: true,
 			MaxResponseHeaderBytes: headerMax, MaxIdleConnsPerHost: 64, IdleConnTimeout: 10 * time.Second},
 	}}
 }

@@ -272,7 +272,7 @@ func FuzzStream(f *testing.F) {
 	f.Add(`{"message":{"thinking":"a","tool_calls":[{"function":{"name":"a","arguments":null}}]},"done":true}`+"\n"+`{"error":"x"}`, false)
 	f.Add(`error: {"error":{"error":{"code":"x"}}}`, true)
 	f.Fuzz(func(t *testing.T, stream string, openAI bool) {
-		client, out := New("up", "", mockKey, ""), &output{}
+		client, out := New(nil, "up", "", mockKey, ""), &output{}
 		parse := client.parseOllama
 		if openAI {
 			parse = client.parseOpenAI

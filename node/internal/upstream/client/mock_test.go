@@ -57,7 +57,7 @@ func start(t *testing.T, handlers routes) *mock {
 		}
 	}))
 	t.Cleanup(server.Close)
-	m.Client = New("up", server.URL, mockKey, "1.1 test")
+	m.Client = New(nil, "up", server.URL, mockKey, "1.1 test")
 	t.Cleanup(m.Close)
 	var err error
 	if _, m.models, err = m.Models(t.Context()); err != nil {

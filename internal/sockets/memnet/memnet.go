@@ -1,0 +1,180 @@
+// Package memnet is an in-memory IP network for tests. Goroutines wait only on channels and
+// timers, so it runs under testing/synctest.
+//
+// A Network has Hosts, each with one address and one Link to a common switch. A Process owns
+// sockets on a host, and implements sockets.Network. Names are not resolved.
+package memnet
+
+import (
+	"net/netip"
+	"sync"
+	"time"
+)
+
+// Network is a switch with its hosts. The zero value is ready to use.
+type Network struct {
+	mu    sync.Mutex // guards all hosts, processes and sockets
+	hosts map[netip.Addr]*Host
+}
+
+// Link is the connection of a host to the switch.
+type Link struct {
+	BitsPerSecond float64 // 0: no limit
+	Latency       time.Duration
+	Unplugged     bool
+	DropsUDP      bool // as behind a firewall; TCP passes
+}
+
+// Host is a machine on the network.
+type Host struct {
+	net  *Network
+	addr netip.Addr
+
+	link      Link
+	unplugged time.Time // since when
+	frozen    bool
+	idleAt    time.Time // when the link has carried all that was sent
+	listeners map[uint16]*listener
+	packets   map[uint16]*packetConn
+	conns     map[*conn]struct{}
+	lastPort  uint16
+	thawed    signal
+}
+
+// AddHost connects a new host.
+func (n *Network) AddHost(addr netip.Addr, link Link) *Host {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.hosts == nil {
+		n.hosts = map[netip.Addr]*Host{}
+	}
+	h := &Host{net: n, addr: addr, link: link, unplugged: time.Now(),
+		listeners: map[uint16]*listener{}, packets: map[uint16]*packetConn{}, conns: map[*conn]struct{}{}}
+	n.hosts[addr] = h
+	return h
+}
+
+// Addr is the address of the host.
+func (h *Host) Addr() netip.Addr { return h.addr }
+
+// SetLink replaces the link. Without a path, packets are lost and TCP waits; a connection that
+// has had none for keepAliveLimit is broken.
+func (h *Host) SetLink(link Link) {
+	h.net.mu.Lock()
+	defer h.net.mu.Unlock()
+	for c := range h.conns {
+		c.expire()
+	}
+	if link.Unplugged && !h.link.Unplugged {
+		h.unplugged = time.Now()
+	}
+	h.link = link
+	h.notify()
+}
+
+// SetFrozen stops or resumes all I/O of the host's processes, as SIGSTOP does. The kernel still
+// accepts connections and queues data.
+func (h *Host) SetFrozen(frozen bool) {
+	h.net.mu.Lock()
+	defer h.net.mu.Unlock()
+	h.frozen = frozen
+	h.notify()
+}
+
+// notify makes everything that waits on the host, or for it, check its condition again.
+func (h *Host) notify() {
+	h.thawed.broadcast()
+	for _, l := range h.listeners {
+		l.changed.broadcast()
+	}
+	for _, p := range h.packets {
+		p.changed.broadcast()
+	}
+	for c := range h.conns {
+		c.notify()
+	}
+}
+
+func (h *Host) reaches(to *Host) bool {
+	return h == to || to != nil && !h.link.Unplugged && !to.link.Unplugged
+}
+
+func (h *Host) latency(to *Host) time.Duration {
+	if h == to {
+		return 0
+	}
+	return h.link.Latency + to.link.Latency
+}
+
+// transmit queues bytes on the host's link, at the rate of the slower of both links, and returns
+// when they arrive.
+func (h *Host) transmit(to *Host, bytes int) time.Time {
+	now := time.Now()
+	if h == to {
+		return now
+	}
+	if h.idleAt.Before(now) {
+		h.idleAt = now
+	}
+	h.idleAt = h.idleAt.Add(max(h.link.duration(bytes), to.link.duration(bytes)))
+	return h.idleAt.Add(h.latency(to))
+}
+
+func (l Link) duration(bytes int) time.Duration {
+	if l.BitsPerSecond == 0 {
+		return 0
+	}
+	return time.Duration(float64(8*bytes) / l.BitsPerSecond * float64(time.Second))
+}
+
+// freePort returns an ephemeral port that is free in TCP and UDP.
+func (h *Host) freePort() uint16 {
+	const first = 32768
+	for {
+		h.lastPort = max(h.lastPort+1, first)
+		if h.listeners[h.lastPort] == nil && h.packets[h.lastPort] == nil {
+			return h.lastPort
+		}
+	}
+}
+
+// signal is a condition variable with timeouts, on the mutex of the Network.
+type signal struct{ waiters chan struct{} }
+
+func (s *signal) broadcast() {
+	if s.waiters != nil {
+		close(s.waiters)
+		s.waiters = nil
+	}
+}
+
+// wait releases the mutex until a broadcast, the end of cancel, or the earliest of the times that
+// are not zero.
+func (n *Network) wait(s *signal, cancel <-chan struct{}, times ...time.Time) {
+	if s.waiters == nil {
+		s.waiters = make(chan struct{})
+	}
+	changed := s.waiters
+	n.mu.Unlock()
+	defer n.mu.Lock()
+	var earliest time.Time
+	for _, t := range times {
+		if !t.IsZero() && (earliest.IsZero() || t.Before(earliest)) {
+			earliest = t
+		}
+	}
+	var due <-chan time.Time
+	if !earliest.IsZero() {
+		timer := time.NewTimer(time.Until(earliest))
+		defer timer.Stop()
+		due = timer.C
+	}
+	select {
+	case <-changed:
+	case <-due:
+	case <-cancel:
+	}
+}
+
+// passed reports whether a time is set and has come.
+func passed(t time.Time) bool { return !t.IsZero() && !time.Now().Before(t) }
