@@ -1,0 +1,79 @@
+package household
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"tandem/node/engine"
+	"tandem/node/engine/enginetest"
+	"tandem/node/engine/llama"
+	"tandem/node/models/gguf/gguftest"
+)
+
+const (
+	defaultStepTime  = 20 * time.Millisecond
+	defaultTokenTime = 500 * time.Microsecond
+	defaultLoadTime  = time.Second
+	gpuSpeedup       = 5
+)
+
+// Load is one load of a model, or of a part of one.
+type Load struct {
+	At      time.Time
+	Options engine.LoadOptions
+}
+
+func (p *process) devices() []engine.Device {
+	spec := &p.machine.Spec
+	memory := cmp.Or(spec.Memory, defaultMemory)
+	devices := []engine.Device{{Name: "CPU", Description: "fake CPU", Kind: "cpu", FreeBytes: memory, TotalBytes: memory}}
+	if spec.GPU > 0 {
+		devices = append(devices, engine.Device{Name: "GPU0", Description: "fake GPU", Kind: "gpu", FreeBytes: spec.GPU, TotalBytes: spec.GPU})
+	}
+	return devices
+}
+
+func (p *process) load(ctx context.Context, options llama.Options) (engine.Backend, error) {
+	m := p.machine
+	if !p.killed.Load() {
+		m.mu.Lock()
+		m.loads = append(m.loads, Load{time.Now(), engine.LoadOptions(options)})
+		m.mu.Unlock()
+	}
+	select {
+	case <-time.After(cmp.Or(m.Spec.LoadTime, defaultLoadTime)):
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+	o := m.Spec.Engine
+	o.ChatTemplate = p.template()
+	if o.StepTime == 0 && o.TokenTime == 0 {
+		o.StepTime, o.TokenTime = defaultStepTime, defaultTokenTime
+	}
+	if len(options.GPUs) > 0 && options.GPULayers != 0 {
+		o.StepTime /= gpuSpeedup
+		o.TokenTime /= gpuSpeedup
+	}
+	o.Context, o.Sequences, o.Pooled = options.Context, options.Sequences, options.Embeddings
+	b := enginetest.New(o)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.engines = append(p.engines, b)
+	return b, nil
+}
+
+func (p *process) template() string {
+	return cmp.Or(p.machine.Spec.Engine.ChatTemplate, gguftest.ChatML)
+}
+
+func (p *process) openReader(string) (engine.VocabReader, error) { return reader{p.template()}, nil }
+
+// reader is the vocabulary of the fake engine.
+type reader struct{ template string }
+
+func (reader) Vocab() engine.Vocab    { return enginetest.Vocab{} }
+func (r reader) ChatTemplate() string { return r.template }
+func (reader) ContextTrain() int      { return 0 }
+func (reader) Pooled() bool           { return false }
+func (reader) Close()                 {}
