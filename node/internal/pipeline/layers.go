@@ -89,7 +89,9 @@ func (p *Manager) loadLayers(ctx context.Context, o wire.Open, hooks stage.Hooks
 	var reporting sync.Mutex
 	var reported time.Time
 	file, err := p.library.Slice(ctx, target, slice.Part{From: o.From, To: o.To, Rank: rank}, func(at models.Progress) {
-		reporting.Lock()
+		if !reporting.TryLock() { // a report is on its way to the head
+			return
+		}
 		defer reporting.Unlock()
 		if time.Since(reported) >= progressInterval {
 			reported = time.Now()

@@ -9,7 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"tandem/cluster/member"
@@ -64,7 +63,7 @@ type remote struct {
 	replies chan wire.Reply
 	active  chan struct{} // one slot: it has reported progress
 	lingers bool
-	calling sync.Mutex // held from a call to its reply
+	calling chan struct{} // one slot, taken from a call to its reply
 }
 
 // Open loads all stages and connects them. ctx bounds only the opening. If a stage is at
@@ -72,7 +71,7 @@ type remote struct {
 func Open(ctx context.Context, o Options) (*Backend, error) {
 	b := &Backend{ring: newRing(), options: o, session: rand.Text(), description: &o.Plan}
 	for i, s := range o.Plan.Stages {
-		b.stages = append(b.stages, &remote{Stage: s, index: i, replies: make(chan wire.Reply, 2), active: make(chan struct{}, 1)})
+		b.stages = append(b.stages, &remote{Stage: s, index: i, replies: make(chan wire.Reply, 2), active: make(chan struct{}, 1), calling: make(chan struct{}, 1)})
 	}
 	if o.Settings.Plan.Mode == scheduler.ModeExperts {
 		b.helpers = len(b.stages) - 1
@@ -248,8 +247,12 @@ func (b *Backend) await(s *remote, limit time.Duration) (wire.Reply, error) {
 }
 
 func (b *Backend) call(s *remote, c wire.Call) (wire.Reply, error) {
-	s.calling.Lock()
-	defer s.calling.Unlock()
+	select {
+	case s.calling <- struct{}{}:
+		defer func() { <-s.calling }()
+	case <-b.ctx.Done():
+		return wire.Reply{}, context.Cause(b.ctx)
+	}
 	defer b.watch(stallTimeout, s.Node).Stop()
 	if err := rpc.WriteJSON(s.stream, c); err != nil {
 		return wire.Reply{}, b.lose(s, err)
