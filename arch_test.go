@@ -35,7 +35,7 @@ var mayImport = map[string][]string{
 	"tandem/node/engine/llama/gbnf":        {"tandem/node/internal/gbnfparse"},
 	"tandem/node/engine/modeltest":         {},
 	"tandem/node/nodetest":                 {"tandem/node", "tandem/node/engine", "tandem/node/engine/enginetest", "tandem/node/engine/llama", "tandem/node/models/gguf/gguftest"},
-	"tandem/node/engine/enginetest":        {"tandem/kvstore/block", "tandem/node/engine", "tandem/node/engine/internal/thinking"},
+	"tandem/node/engine/enginetest":        {"tandem/kvstore/block", "tandem/node/engine", "tandem/node/engine/internal/thinking", "tandem/node/models/gguf", "tandem/node/models/slice"},
 	"tandem/node/models":                   {"tandem/node/models/gguf", "tandem/node/models/safetensors", "tandem/node/models/slice"},
 	"tandem/node/models/gguf":              {},
 	"tandem/node/models/safetensors":       {"tandem/node/models/gguf"},

@@ -8,7 +8,7 @@ import (
 )
 
 // driverOf is the engine driver of a configuration: the embedded llama.cpp, except for what
-// LoadBackend, OpenReader and Devices replace.
+// LoadBackend, LoadExperts, OpenReader and Devices replace.
 func driverOf(c Config) engine.Driver { return hookedDriver{llama.Driver(), &c} }
 
 type hookedDriver struct {
@@ -32,6 +32,9 @@ func (d hookedDriver) OpenReader(path string) (engine.VocabReader, error) {
 
 // LoadExperts implements engine.ExpertDriver.
 func (d hookedDriver) LoadExperts(path string, threads int) (engine.Experts, error) {
+	if d.hooks.LoadExperts != nil {
+		return d.hooks.LoadExperts(path)
+	}
 	return d.Driver.(engine.ExpertDriver).LoadExperts(path, threads)
 }
 

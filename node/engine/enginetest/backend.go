@@ -20,6 +20,10 @@ type Options struct {
 	Sequences  int // 0: 16
 	ChunkMin   int // see engine.Info
 
+	// Weights identifies the model. Fakes that differ in it babble differently, and each finds
+	// the KV of the other wrong.
+	Weights uint64
+
 	// Script answers a prompt, given as text with its control tokens. If it is nil
 	// or returns false the model babbles.
 	Script func(prompt string) (answer string, ok bool)
@@ -54,6 +58,10 @@ type Options struct {
 	ChatTemplate string // "": ChatML
 }
 
+func (o Options) stepTime(tokens int) time.Duration {
+	return o.StepTime + time.Duration(tokens)*o.TokenTime
+}
+
 // chatML is the template that a fake model has by default.
 const chatML = `{% for message in messages %}<|im_start|>{{ message['role'] }}
 {{ message['content'] }}<|im_end|>
@@ -66,9 +74,10 @@ const embeddingWidth = 8
 // maxFaults bounds the list of faults: the first ones tell what went wrong.
 const maxFaults = 20
 
-// Backend is a fake model. Make one with New.
+// Backend is a fake model. Make one with New or Load.
 type Backend struct {
 	options  Options
+	part     part
 	info     engine.Info
 	pieces   [vocabSize][]byte
 	samplers atomic.Int64
@@ -108,6 +117,7 @@ func New(o Options) *Backend {
 		b.pieces[t] = Vocab{}.Piece(t, false)
 	}
 	b.mu.kv = newKV(o.Context, o.Sequences)
+	b.mu.kv.origin = mix(o.Weights)
 	return b
 }
 
@@ -154,11 +164,19 @@ func (b *Backend) faultLocked(format string, args ...any) error {
 func (b *Backend) Decode(batch *engine.Batch) error {
 	b.own("Decode")
 	defer b.release()
+	if !b.part.isWhole() {
+		return b.faultLocked("Decode of a part of a model")
+	}
+	return b.decode(batch)
+}
+
+// decode is called between own and release.
+func (b *Backend) decode(batch *engine.Batch) error {
 	b.mu.steps++
 	if n := batch.Len(); n == 0 || n > b.info.Batch {
 		return b.faultLocked("batch of %d tokens, allowed 1 ... %d", n, b.info.Batch)
 	}
-	if d := b.options.StepTime + time.Duration(batch.Len())*b.options.TokenTime; d > 0 {
+	if d := b.options.stepTime(batch.Len()); d > 0 {
 		b.mu.Unlock() // inspecting a step in progress must not block
 		time.Sleep(d)
 		b.mu.Lock()

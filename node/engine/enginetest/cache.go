@@ -23,6 +23,8 @@ type kv struct {
 	sequences [][]row
 	added     []int // scratch of check
 	skew      []skew
+	origin    uint64 // the hash of no rows
+	mask      uint64 // of exported hashes
 }
 
 // skew changes the hash of a sequence after so many rows.
@@ -54,7 +56,7 @@ func rowValue(t engine.Token, pos int, state uint64) uint64 {
 
 // state folds every row that the sequence holds.
 func (c *kv) state(seq engine.SeqID) uint64 {
-	var s uint64
+	s := c.origin
 	for i, r := range c.sequences[seq] {
 		if s = fold(s, r.value); i+1 == c.skew[seq].pos {
 			s ^= c.skew[seq].by
@@ -157,7 +159,7 @@ func (c *kv) export(seq engine.SeqID, from, to int, dst []byte) error {
 	v := dst[len(dst)/2:]
 	for i, r := range c.sequences[seq][from:to] {
 		putRow(dst[2*rowValues*i:], uint64(uint32(r.token))<<32|uint64(r.pos))
-		putRow(v[2*rowValues*i:], r.value)
+		putRow(v[2*rowValues*i:], r.value^c.mask)
 	}
 	return nil
 }
@@ -178,7 +180,7 @@ func (c *kv) restore(seq engine.SeqID, from int, blocks []engine.Rows) error {
 		v := b.Data[len(b.Data)/2:]
 		for i := range b.Tokens {
 			k := getRow(b.Data[2*rowValues*i:])
-			rows = append(rows, row{token: engine.Token(k >> 32), pos: int(uint32(k)), value: getRow(v[2*rowValues*i:])})
+			rows = append(rows, row{token: engine.Token(k >> 32), pos: int(uint32(k)), value: getRow(v[2*rowValues*i:]) ^ c.mask})
 		}
 	}
 	c.sequences[seq] = rows

@@ -32,7 +32,7 @@ func (b *Backend) NewSampler(s engine.Sampling, prompt, generated []engine.Token
 	if err != nil {
 		return nil, err
 	}
-	out := &sampler{b: b, sampling: s, prompt: prompt, budget: budget}
+	out := &sampler{b: b, sampling: s, prompt: prompt, budget: budget, state: mix(b.options.Weights)}
 	for _, t := range prompt {
 		out.accept(t)
 	}
@@ -76,6 +76,8 @@ func (b *Backend) Sample(i int, es engine.Sampler, pos int) (engine.Output, erro
 	defer b.release()
 	s := es.(*sampler)
 	switch {
+	case b.part.role.Output:
+		return engine.Output{}, b.faultLocked("Sample of a part without the output head")
 	case s.closed:
 		return engine.Output{}, b.faultLocked("Sample with a closed sampler")
 	case i < 0 || i >= len(b.mu.logits) || !b.mu.logits[i]:

@@ -45,7 +45,7 @@ func (b *Backend) ExportState(seq engine.SeqID, dst []byte) error {
 	if len(dst) != b.info.StateBytes || len(b.mu.kv.sequences[seq]) == 0 {
 		return b.faultLocked("ExportState(%d, %d bytes): %w", seq, len(dst), errRows)
 	}
-	encodeState(dst, b.mu.kv.state(seq))
+	encodeState(dst, b.mu.kv.state(seq)^b.mu.kv.mask)
 	return nil
 }
 
@@ -66,7 +66,7 @@ func (b *Backend) ImportState(seq engine.SeqID, tokens int, state []byte) error 
 	}
 	c.truncate(seq, tokens)
 	c.skew[seq] = skew{}
-	c.skew[seq] = skew{pos: tokens, by: c.state(seq) ^ decodeState(state)}
+	c.skew[seq] = skew{pos: tokens, by: c.state(seq) ^ decodeState(state) ^ c.mask}
 	if !b.options.NoAttention { // a right state must not make up for wrong rows
 		c.skew[seq].by = mix(c.skew[seq].by)
 	}

@@ -99,6 +99,9 @@ type Config struct {
 
 	// LoadBackend opens a model file; nil is llama.Load.
 	LoadBackend func(ctx context.Context, o loadopts.Embedded) (engine.Backend, error)
+	// LoadExperts opens the slice of an expert helper. A node with LoadBackend splits models only if
+	// it has this too, and LoadBackend must then load stages and ranks.
+	LoadExperts func(path string) (engine.Experts, error)
 	// OpenReader opens the vocabulary of a model file; nil is llama.OpenReader.
 	OpenReader func(path string) (engine.VocabReader, error)
 	// PlanStep decides about roles while this node leads; nil is a scheduler.Planner.

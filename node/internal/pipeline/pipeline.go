@@ -73,8 +73,12 @@ func New(env *proc.Env, mesh *mesh.Mesh, fleet *fleet.Fleet, store *models.Store
 	return p
 }
 
-// enabled is false with --stages off, and with a custom backend, which cannot load slices.
-func (p *Manager) enabled() bool { return p.env.Config.Stages != 1 && p.env.Config.LoadBackend == nil }
+// enabled is false with --stages off, and with a custom backend that cannot load slices.
+func (p *Manager) enabled() bool {
+	c := &p.env.Config
+	loadsSlices := c.LoadBackend == nil || c.LoadExperts != nil
+	return c.Stages != 1 && loadsSlices
+}
 
 // Services are the calls with which a head makes this node a stage.
 func (p *Manager) Services() map[string]xfer.Handler {

@@ -1,0 +1,87 @@
+package enginetest
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+
+	"tandem/node/engine"
+	"tandem/node/models/gguf"
+	"tandem/node/models/slice"
+)
+
+// WeightsKey is the GGUF key, of type uint64, from which Load takes Options.Weights. Slices keep it.
+const WeightsKey = "enginetest.weights"
+
+// Load makes the fake of the file that a node loads: a whole model, a pipeline stage or a rank.
+// It reads only headers. Context, Sequences, Pooled and Ranks follow lo and the file, and so do
+// Batch, MicroBatch, ChatTemplate and Weights unless o sets them. The times in o are those of the
+// whole model.
+func Load(lo engine.LoadOptions, o Options) (*Backend, error) {
+	p, err := readPart(lo.Path)
+	if err != nil {
+		return nil, err
+	}
+	if lo.Stage != p.role || p.isHelper() {
+		return nil, fmt.Errorf("enginetest: %s cannot be loaded as %+v", lo.Path, lo.Stage)
+	}
+	header, err := readHeader(lo)
+	if err != nil {
+		return nil, err
+	}
+	weights, _ := header.Uint(WeightsKey)
+	o.Weights, o.ChatTemplate = cmp.Or(o.Weights, weights), cmp.Or(o.ChatTemplate, header.ChatTemplate)
+	o.Context, o.Sequences = cmp.Or(lo.Context, header.ContextLength), max(lo.Sequences, 1)
+	o.Batch = cmp.Or(o.Batch, lo.Batch)
+	o.MicroBatch = cmp.Or(o.MicroBatch, min(lo.MicroBatch, o.Batch))
+	o.Pooled, o.Ranks = lo.Embeddings || header.IsEmbedding, header.IsReranker
+	b := New(p.scale(o))
+	b.part, b.info.Layers, b.mu.kv.mask = p, header.Layers, p.mask()
+	return b, nil
+}
+
+// LoadExperts makes the fake of an expert helper from its slice. Of o it uses only the times.
+func LoadExperts(path string, o Options) (engine.Experts, error) {
+	p, err := readPart(path)
+	if err != nil {
+		return nil, err
+	}
+	if !p.isHelper() {
+		return nil, fmt.Errorf("enginetest: %s is not the slice of an expert helper", path)
+	}
+	return helper{index: p.rank.Index, options: p.scale(o)}, nil
+}
+
+// readHeader reads a part without the output head unchecked, because it has no tokenizer.
+func readHeader(lo engine.LoadOptions) (*gguf.File, error) {
+	if !lo.Stage.Output {
+		return gguf.Open(lo.Path)
+	}
+	metadata, err := gguf.FullMetadata(lo.Path)
+	if err != nil {
+		return nil, err
+	}
+	f := &gguf.File{Metadata: metadata}
+	layers, _ := f.Uint(f.Text("general.architecture") + ".block_count")
+	f.Layers, f.ChatTemplate = int(layers), f.Text("tokenizer.chat_template")
+	return f, nil
+}
+
+// readPart describes the slice to which a file belongs, or returns the zero part.
+func readPart(path string) (part, error) {
+	x, err := slice.ReadIndex(filepath.Dir(path))
+	if errors.Is(err, fs.ErrNotExist) {
+		return part{}, nil
+	}
+	if err != nil {
+		return part{}, err
+	}
+	p := part{from: x.From, to: x.To, layers: x.Layers, rank: x.Rank}
+	p.role = engine.StageOptions{Input: x.From > 0, Output: x.To < x.Layers, Rank: x.Rank != nil}
+	if x.Rank != nil {
+		p.role.Output = !x.Rank.Last()
+	}
+	return p, nil
+}
