@@ -35,7 +35,7 @@ func (m *Machine) kill(powerless bool) {
 	if err := copyTree(m.dataDir, snapshot); err != nil {
 		m.house.t.Fatal(err)
 	}
-	m.dataDir = snapshot
+	m.moveDataDir(snapshot)
 	p := m.current()
 	p.killed.Store(true)
 	m.change(func(s *machineState) {

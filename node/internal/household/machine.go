@@ -111,7 +111,17 @@ func (m *Machine) now() machineState {
 }
 
 // DataDir is the data directory. Kill and CutPower move it.
-func (m *Machine) DataDir() string { return m.dataDir }
+func (m *Machine) DataDir() string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.dataDir
+}
+
+func (m *Machine) moveDataDir(dir string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.dataDir = dir
+}
 
 // Running reports whether the node has a process, even a frozen or sleeping one.
 func (m *Machine) Running() bool { return m.now().running }
@@ -157,7 +167,7 @@ func (m *Machine) Restart() {
 // Erase empties the data directory of a stopped node, which then starts with a new id.
 func (m *Machine) Erase() {
 	m.house.Notef("%s is erased", m.Spec.Name)
-	m.dataDir = m.house.newDir(m.Spec.Name)
+	m.moveDataDir(m.house.newDir(m.Spec.Name))
 }
 
 func (m *Machine) current() *process { return m.processes[len(m.processes)-1] }
