@@ -46,21 +46,32 @@ func (p *process) load(ctx context.Context, options llama.Options) (engine.Backe
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
 	}
-	o := m.Spec.Engine
-	o.ChatTemplate = p.template()
-	if o.StepTime == 0 && o.TokenTime == 0 {
-		o.StepTime, o.TokenTime = defaultStepTime, defaultTokenTime
-	}
+	o := p.onCPU()
 	if len(options.GPUs) > 0 && options.GPULayers != 0 {
 		o.StepTime /= gpuSpeedup
 		o.TokenTime /= gpuSpeedup
 	}
-	o.Context, o.Sequences, o.Pooled = options.Context, options.Sequences, options.Embeddings
-	b := enginetest.New(o)
+	b, err := enginetest.Load(engine.LoadOptions(options), o)
+	if err != nil {
+		return nil, err
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.engines = append(p.engines, b)
 	return b, nil
+}
+
+func (p *process) loadExperts(path string) (engine.Experts, error) {
+	return enginetest.LoadExperts(path, p.onCPU())
+}
+
+func (p *process) onCPU() enginetest.Options {
+	o := p.machine.Spec.Engine
+	o.ChatTemplate = p.template()
+	if o.StepTime == 0 && o.TokenTime == 0 {
+		o.StepTime, o.TokenTime = defaultStepTime, defaultTokenTime
+	}
+	return o
 }
 
 func (p *process) template() string {

@@ -55,7 +55,7 @@ func (p *process) config() node.Config {
 		t.Fatal(err)
 	}
 	c.Network, c.Downloads, c.ProbeSize = p.sockets, m.house.registry.transport(p.sockets), probeSize
-	c.LoadBackend, c.OpenReader, c.Devices = p.load, p.openReader, p.devices
+	c.LoadBackend, c.LoadExperts, c.OpenReader, c.Devices = p.load, p.loadExperts, p.openReader, p.devices
 	c.Suspend, c.WakePeer, c.LogOutput = p.sleep, p.wakePeer, logWriter{p}
 	c.HostMemory = func() int64 { return cmp.Or(m.Spec.Memory, defaultMemory) }
 	c.WallClock = func() time.Time { return time.Now().Add(m.now().clockOffset) }
