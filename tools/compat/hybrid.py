@@ -29,9 +29,9 @@ ALIGNMENT = 32  # of tensors in a GGUF file
 MESSAGES = [{"role": "user", "content": " ".join(f"word{i}" for i in range(60))}]
 
 
-def generate_model(work: Path) -> Path:
-    path = work / "hybrid.gguf"
-    subprocess.run(["go", "run", "./tools/tinymodel", "-arch", "qwen35", "-o", path], cwd=ROOT, check=True, timeout=600)
+def generate_model(work: Path, name: str = "hybrid", architecture: str = "qwen35") -> Path:
+    path = work / f"{name}.gguf"
+    subprocess.run(["go", "run", "./tools/tinymodel", "-arch", architecture, "-o", path], cwd=ROOT, check=True, timeout=600)
     return path
 
 
@@ -55,8 +55,25 @@ def restore_weights(file: Path, known: list[bytes]) -> None:
     file.write_bytes(b"".join(bytes.fromhex(p) if isinstance(p, str) else known[i + p] for i, p in enumerate(items)))
 
 
-def known_pieces(model: Path) -> list[bytes]:
-    return pieces(model.read_bytes()) + pieces((ROOT / "node/models/builtin/tandem-tiny.gguf").read_bytes())
+def known_pieces(models: list[Path]) -> list[bytes]:
+    return [piece for model in (*models, ROOT / "node/models/builtin/tandem-tiny.gguf") for piece in pieces(model.read_bytes())]
+
+
+def write_archive(path: Path, data: Path, models: list[Path]) -> None:
+    """Archives the data directories without weights and logs."""
+    index = {piece: i for i, piece in enumerate(known_pieces(models))}
+    for file in model_files(data):
+        strip_weights(file, index)
+    with tarfile.open(path, "w:xz") as archive:
+        archive.add(data, "data", filter=lambda member: None if member.name.endswith((".log", ".out")) else member)
+
+
+def restore_models(data: Path, models: list[Path]) -> None:
+    """Restores the weights of an unpacked archive. A modification time of 0 reveals later writes."""
+    known = known_pieces(models)
+    for file in model_files(data):
+        restore_weights(file, known)
+        os.utime(file, (0, 0))
 
 
 def command(binary: Path, data: Path, *words: str | Path) -> str:
@@ -115,13 +132,9 @@ def record(binary: Path, release: Path) -> None:
         (data / "expected.json").write_text(json.dumps({"model": hashlib.sha256(model.read_bytes()).hexdigest(), "seen": seen}))
 
         # The archive holds no weights and no third-party library.
-        index = {piece: i for i, piece in enumerate(known_pieces(model))}
-        for file in model_files(data):
-            strip_weights(file, index)
         for file in data.glob("installed/engines/*/**/*.so*"):
             file.write_bytes(b"")
-        with tarfile.open(release / ARCHIVE, "w:xz") as archive:
-            archive.add(data, "data", filter=lambda member: None if member.name.endswith((".log", ".out")) else member)
+        write_archive(release / ARCHIVE, data, [model])
 
 
 def check(binary: Path, release: Path) -> None:
@@ -130,10 +143,7 @@ def check(binary: Path, release: Path) -> None:
         shutil.unpack_archive(release / ARCHIVE, work)
         model, expected = generate_model(work), json.loads((data / "expected.json").read_text())
         expect("digest of tinymodel's qwen35, which must not change", hashlib.sha256(model.read_bytes()).hexdigest(), expected["model"])
-        known = known_pieces(model)
-        for file in model_files(data):
-            restore_weights(file, known)
-            os.utime(file, (0, 0))
+        restore_models(data, [model])
         files, budget = model_files(data), expected["seen"].pop("disk budget")
 
         for start in ("first", "second"):

@@ -7,12 +7,16 @@ import argparse
 import shutil
 import tarfile
 import tempfile
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import household
 import hybrid
 import state
 import surface
 from harness import ROOT, LocalNode, expect, new_node, start, stop
+
+WITHOUT_HOUSEHOLD = ("0.1.0", "0.2.0")  # these releases had none of its formats
 
 
 def without_weights(member: tarfile.TarInfo) -> tarfile.TarInfo:
@@ -36,6 +40,7 @@ def record(binary: Path, source: Path, release: Path) -> None:
             archive.add(node.data, "data", filter=without_weights)
             archive.add(export, export.name)
     hybrid.record(binary, release)
+    household.record(binary, release)
 
 
 def check_surface(binary: Path, node: LocalNode, release: Path) -> None:
@@ -88,8 +93,11 @@ def main() -> None:
         return
     releases = sorted(path.parent for path in here.glob("*/surface.txt"))
     expect("a release is recorded", bool(releases), True)
-    for release in releases:
-        check(args.node, release)
+    with ThreadPoolExecutor() as pool:  # the checks mostly wait for nodes
+        checks = [pool.submit(check, args.node, release) for release in releases]
+        checks += [pool.submit(household.check, args.node, release) for release in releases if release.name not in WITHOUT_HOUSEHOLD]
+    for finished in checks:
+        finished.result()
 
 
 if __name__ == "__main__":
