@@ -42,13 +42,15 @@ func (p *Manager) Load(ctx context.Context, m models.Model, need int) (_ runner.
 	p.awaitPrevious(ctx, m.Digest)
 	suspect, failed := map[member.ID]bool{}, map[member.ID]error{}
 	defer func() {
+		f := p.file(m)
 		if err != nil && !errors.Is(err, runner.ErrNotSplit) && ctx.Err() == nil && len(failed) > 0 && p.runner.IsDefault(m.Name) {
 			p.runner.SetReady(err) // serveDefault tries again
 		}
 		if errors.Is(err, runner.ErrNotSplit) {
 			p.ungroup(m)
+		} else if err != nil {
+			f.refused.Store(true)
 		}
-		f := p.file(m)
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		f.failed = failed

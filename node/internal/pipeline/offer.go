@@ -37,8 +37,9 @@ type fileKey struct {
 
 // file caches the sizes of a model, and its layouts for the last set of nodes.
 type file struct {
-	sizes func() (*sizes, error)
-	led   atomic.Bool // this node has loaded its pipeline
+	sizes   func() (*sizes, error)
+	led     atomic.Bool // this node has loaded its pipeline
+	refused atomic.Bool // its pipeline could not be planned or loaded at some time
 
 	mu       sync.Mutex
 	planned  bool
@@ -170,6 +171,7 @@ func (p *Manager) Offer(m models.Model) *runner.SplitOffer {
 	case (optional || elsewhere && p.env.Config.Stages == 0) && (single || offer.Err != nil):
 		return nil
 	case offer.Err != nil:
+		p.file(m).refused.Store(true)
 		offer.Err = p.unavailable(m, offer.Err)
 	}
 	return &offer

@@ -187,7 +187,9 @@ func (w *watcher) serveDefault(ctx context.Context) {
 		return
 	}
 	offer := w.Offer(m)
-	if w.deferred = w.deferred || offer != nil; !w.deferred {
+	// A node that holds the model whole may have ended the offer before the first round.
+	w.deferred = w.deferred || offer != nil || w.file(m).refused.Load()
+	if !w.deferred {
 		return
 	}
 	head, split := w.Head(runner.Target{Model: m, Local: true})
