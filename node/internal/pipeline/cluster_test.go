@@ -87,7 +87,13 @@ type completion struct {
 	stages string
 }
 
-func complete(t *testing.T, n *nodetest.Node, body string) (c completion) {
+// api is a node with real sockets, or a machine in virtual time.
+type api interface {
+	Post(path, body string) (int, http.Header, string)
+	Until(what string, holds func(node.Status) bool)
+}
+
+func complete(t *testing.T, n api, body string) (c completion) {
 	t.Helper()
 	status, header, data := n.Post("/v1/completions", body)
 	if err := json.Unmarshal([]byte(data), &c); err != nil || status != http.StatusOK {
@@ -104,23 +110,37 @@ func sameChoices(t *testing.T, got, want completion) {
 	}
 }
 
-func unload(n *nodetest.Node) {
+func unload(n api) {
 	n.Post("/api/generate", `{"model":"big","keep_alive":0}`)
 	n.Until("no pipeline is loaded", func(s node.Status) bool { return len(s.Pipelines) == 0 })
 }
 
-// remoteStage is a node of the pipeline that is not its head.
-func remoteStage(nodes []*nodetest.Node, stages string) *nodetest.Node {
-	return nodes[1+slices.IndexFunc(nodes[1:], func(n *nodetest.Node) bool { return strings.Contains(stages, n.Name) })]
+// remoteStage is a node of the pipeline other than the first, among nodes named n0, n1, ...
+func remoteStage[N api](nodes []N, stages string) N {
+	for i := 1; i < len(nodes); i++ {
+		if strings.Contains(stages, fmt.Sprint("n", i, "=")) {
+			return nodes[i]
+		}
+	}
+	panic("no remote stage in " + stages)
 }
 
 func stream(t *testing.T, n *nodetest.Node, tokens int) *http.Response {
 	t.Helper()
-	resp, err := http.Post(n.URL+"/v1/completions", "application/json", strings.NewReader(request("story", tokens, `,"stream":true`)))
-	if err != nil || resp.StatusCode != http.StatusOK {
-		t.Fatal(resp, err)
+	return openStream(t, http.DefaultClient, n.URL, request("story", tokens, `,"stream":true`))
+}
+
+func openStream(t *testing.T, client *http.Client, url, body string) *http.Response {
+	t.Helper()
+	resp, err := client.Post(url+"/v1/completions", "application/json", strings.NewReader(body))
+	if err != nil {
+		t.Fatal(err)
 	}
 	t.Cleanup(func() { resp.Body.Close() })
+	if resp.StatusCode != http.StatusOK {
+		data, _ := io.ReadAll(resp.Body)
+		t.Fatalf("%s %s", resp.Status, data)
+	}
 	return resp
 }
 
@@ -190,73 +210,6 @@ func TestStagesRestoreTheirOwnKV(t *testing.T) {
 	}
 }
 
-func TestDrainFinishesStreamsAndMovesTheStage(t *testing.T) {
-	nodes := cluster(t, llama(), 3, 2, nil)
-	want := streamedText(stream(t, nodes[0], 200).Body)
-	running := stream(t, nodes[0], 200)
-	drained := remoteStage(nodes, running.Header.Get("X-Tandem-Stages"))
-	drained.Post("/admin/cluster/drain", `{"on":true}`)
-	if got := streamedText(running.Body); got != want || got == "" {
-		t.Errorf("got %q, want %q", got, want)
-	}
-	nodes[0].Until("the pipeline is unloaded", func(s node.Status) bool { return len(s.Pipelines) == 0 })
-	if next := complete(t, nodes[0], request("a", 1, "")); next.stages == "" || strings.Contains(next.stages, drained.Name) {
-		t.Errorf("stages %q while %s drains", next.stages, drained.Name)
-	}
-}
-
-func TestStageYieldsItsMemory(t *testing.T) {
-	slow(t)
-	nodes := cluster(t, llama(), 2, 2, func(c *node.Config) { c.MemoryLimit, c.Parallel, c.Auto.Parallel, c.MaxModels = 64<<20, 1, false, 1 })
-	for _, n := range nodes {
-		complete(t, nodes[0], request("a", 1, ""))
-		n.Until("the stage has displaced its model", func(s node.Status) bool { return len(s.Models) == 0 || s.Models[0].Name == "big" })
-		if status, _, data := n.Post("/api/generate", fmt.Sprintf(`{"model":%q}`, builtin.Name)); status != http.StatusOK {
-			t.Fatal(status, data)
-		}
-		n.Until("the pipeline is unloaded", func(s node.Status) bool { return len(s.Pipelines) == 0 })
-	}
-}
-
-func TestModelRunsOnALargerPeerWithoutTheFile(t *testing.T) {
-	slow(t)
-	m := gguftest.Llama()
-	m.Layers, m.KVHeads, m.HeadDim = 16, 4, 128 // 32 MiB of KV
-	nodes := cluster(t, m.Bytes(), 2, 0, func(c *node.Config) {
-		if c.Parallel, c.Auto.Parallel = 1, false; c.Name == "n0" {
-			c.MemoryLimit = 64 << 20
-		}
-	})
-	if got := complete(t, nodes[0], request("a", 4, "")); got.stages != "n1=0-15" {
-		t.Errorf("stages %q", got.stages)
-	}
-}
-
-func TestRefusalsNameTheCause(t *testing.T) {
-	slow(t)
-	for want, model := range map[string][]byte{"mamba": gguftest.Files(gguftest.Mamba())[0], "only 1 node": llama()} {
-		nodes := cluster(t, model, 2, 2, func(c *node.Config) {
-			if c.Name == "n1" {
-				c.Stages = 1 // it reports what a node without pipelines does
-			}
-		})
-		if status, _, data := nodes[0].Post("/v1/completions", request("a", 1, "")); status != http.StatusServiceUnavailable || !strings.Contains(data, want) {
-			t.Errorf("got %d %s, want %q", status, data, want)
-		}
-	}
-}
-
-func TestLongPromptLearnsOfMissingMemory(t *testing.T) {
-	slow(t)
-	m := gguftest.Llama()
-	m.Layers, m.KVHeads, m.HeadDim, m.Context = 32, 4, 128, 131072 // 64 KiB of KV per token
-	nodes := cluster(t, m.Bytes(), 2, 0, func(c *node.Config) { c.MemoryLimit, c.Auto.Context = 100<<20, true })
-	status, _, data := nodes[0].Post("/v1/completions", request(strings.Repeat("x y ", 5000), 1, ""))
-	if status != http.StatusServiceUnavailable || !strings.Contains(data, "MiB of memory is missing") {
-		t.Errorf("got %d %s", status, data)
-	}
-}
-
 func TestHybridStagesRestoreCheckpoints(t *testing.T) {
 	slow(t)
 	dir := os.Getenv("TANDEM_TEST_ENGINE")
@@ -283,30 +236,37 @@ func TestHybridStagesRestoreCheckpoints(t *testing.T) {
 	}
 }
 
-func TestAlternatingPromptsAreRestoredEveryTime(t *testing.T) {
-	slow(t)
-	head := cluster(t, llama(), 2, 2, func(c *node.Config) { c.Parallel, c.Auto.Parallel = 1, false })[0]
-	for turn := range 6 {
-		got := complete(t, head, request(fmt.Sprint(turn%2, strings.Repeat(" a long prompt", 50)), 8, ""))
-		if turn >= 2 && got.Usage.Details.Cached != (got.Usage.Prompt-1)/64*64 {
-			t.Errorf("turn %d: usage %+v", turn, got.Usage)
-		}
+func modelFile(t *testing.T, name string, m gguftest.Model) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), name+".gguf")
+	if err := m.WriteFile(path); err != nil {
+		t.Fatal(err)
 	}
+	return path
 }
 
-func TestFailoverNamesTheMemoryThatALongContextLacks(t *testing.T) {
+func TestDraftModelIsRefusedBeforeAnyStageLoads(t *testing.T) {
 	slow(t)
-	m := gguftest.Llama()
-	m.Layers, m.KVHeads, m.HeadDim, m.Context = 12, 4, 128, 131072 // 24 KiB of KV per token
-	nodes := cluster(t, m.Bytes(), 3, 0, func(c *node.Config) { c.MemoryLimit, c.Auto.Context, c.Parallel = 145<<20, true, 1 })
-	body := fmt.Sprintf(`{"model":"big","prompt":[%s9],"max_tokens":2000,"ignore_eos":true,"stream":true}`, strings.Repeat("9,", 5000))
-	resp, err := http.Post(nodes[0].URL+"/v1/completions", "application/json", strings.NewReader(body))
+	other := gguftest.Llama()
+	other.SPM = true
+	c := nodetest.Config(t, t.TempDir())
+	c.Secret, c.Engine, c.Threads, c.Stages, c.DraftModel = "the secret of the tests", "embedded", 1, 2, modelFile(t, "small", other)
+	if err := os.WriteFile(c.Models[0], llama(), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	peer := start(t, func(*node.Config) {})
+	c.Join = []string{peer.GossipAddr()}
+	head, err := node.New(c)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer resp.Body.Close()
-	nodes[2].Close()
-	if data, _ := io.ReadAll(resp.Body); !strings.Contains(string(data), "cannot hold 5001 tokens") || !strings.Contains(string(data), "of memory is missing") {
-		t.Errorf("got %d %.500s", resp.StatusCode, data)
+	ended := make(chan error, 1)
+	go func() { ended <- head.Run(t.Context()) }()
+	t.Cleanup(func() { <-ended })
+	peer.Until("the head refuses the draft model", func(node.Status) bool {
+		return len(ended) > 0 || strings.Contains(fmt.Sprint(head.Ready()), "small cannot draft")
+	})
+	if _, err := os.Stat(filepath.Join(c.DataDir, "pipelines.json")); err == nil {
+		t.Error("the stages were loaded")
 	}
 }

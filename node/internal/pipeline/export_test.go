@@ -2,7 +2,6 @@ package pipeline
 
 import (
 	"context"
-	"time"
 
 	"tandem/node/internal/fleet"
 	"tandem/node/internal/runner"
@@ -10,13 +9,8 @@ import (
 	"tandem/xfer"
 )
 
-// Spread runs one round of a watcher that has tried nothing yet.
-func (p *Manager) Spread(ctx context.Context) {
-	(&watcher{Manager: p, tried: map[string]attempt{}}).spread(ctx)
-}
-
-// FetchAhead does what a node does when the cluster comes to rest.
-func (p *Manager) FetchAhead(ctx context.Context) { p.fetchAhead(ctx, map[string]time.Time{}) }
+// RetryInterval is how often a node plans its models again.
+const RetryInterval = retryInterval
 
 // Loaded identifies one load of a model.
 func (p *Manager) Loaded(name string) *runner.Model { return p.runner.LoadedByName(name) }

@@ -81,28 +81,3 @@ func TestGroupEqualsOneNode(t *testing.T) {
 		})
 	}
 }
-
-func TestGroupDrainsAndFallsBack(t *testing.T) {
-	slow(t)
-	tensor := func(c *node.Config) { c.StageMode = "tensor" }
-	nodes := cluster(t, divisible("llama"), 3, 2, tensor)
-	want := streamedText(stream(t, nodes[0], 100).Body)
-	running := stream(t, nodes[0], 100)
-	drained := remoteStage(nodes, running.Header.Get("X-Tandem-Stages"))
-	drained.Post("/admin/cluster/drain", `{"on":true}`)
-	if got := streamedText(running.Body); got != want || got == "" {
-		t.Errorf("got %q, want %q", got, want)
-	}
-	nodes[0].Until("the group is unloaded", func(s node.Status) bool { return len(s.Pipelines) == 0 })
-	if next := complete(t, nodes[0], request("a", 1, "")); !strings.Contains(next.stages, "tensor") || strings.Contains(next.stages, drained.Name) {
-		t.Errorf("stages %q while %s drains", next.stages, drained.Name)
-	}
-
-	head := cluster(t, gguftest.Files(gguftest.Family("qwen2", 2))[0], 2, 2, tensor)[0]
-	if got := complete(t, head, request("a", 1, "")); got.stages == "" || strings.Contains(got.stages, "tensor") {
-		t.Errorf("stages %q for an architecture without groups", got.stages)
-	}
-	head.Until("it says why", func(s node.Status) bool {
-		return len(s.Pipelines) == 1 && strings.Contains(s.Pipelines[0].Reason, "--stage-mode tensor does not fit")
-	})
-}

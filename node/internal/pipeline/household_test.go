@@ -1,51 +1,44 @@
 package pipeline_test
 
 import (
-	"bytes"
 	"fmt"
-	"io"
 	"math/rand/v2"
 	"net/http"
-	"os"
-	"path/filepath"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"tandem/node"
+	"tandem/node/internal/household"
 	"tandem/node/models/gguf"
 	"tandem/node/models/gguf/gguftest"
-	"tandem/node/nodetest"
 )
 
-// layered has 2 MiB of KV per layer. Every engine and stage takes about 36 MiB besides.
-func layered(layers int, seed uint64) *gguf.Writer {
+// turnPause is between two requests of a household, and lets the periodic work of nodes run.
+const turnPause = 5 * time.Second
+
+// layered has 2 MiB of KV per layer and 1,024 tokens. Every engine and stage takes about 36 MiB besides.
+func layered(layers int, seed uint64) []byte {
 	m := gguftest.Llama()
 	m.Layers, m.KVHeads, m.HeadDim, m.Seed, m.Type = layers, 4, 128, seed, gguf.Q8_0
-	return m.Writer()
+	return m.Bytes()
 }
 
-// household starts four nodes of 128 MiB that have all the models, and load the first. It
-// counts the loads after those.
-func household(t *testing.T, names []string, writers ...*gguf.Writer) ([]*nodetest.Node, *logCounter) {
+// fourNodes starts four nodes of 128 MiB that have all the models, and load the first. It counts
+// the loads after those.
+func fourNodes(t *testing.T, h house, names []string, files ...[]byte) (nodes []machine, loads *logCounter) {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("it runs four nodes with real engines")
+	flags := "--memory-limit 128MiB" + oneSlot
+	for i, file := range files {
+		flags += " --model " + h.WriteModel(names[i], file)
 	}
-	var paths []string
-	for i, data := range gguftest.Files(writers...) {
-		paths = append(paths, filepath.Join(t.TempDir(), names[i]+".gguf"))
-		if err := os.WriteFile(paths[i], data, 0o600); err != nil {
-			t.Fatal(err)
-		}
+	loads = &logCounter{text: "msg=model_loaded "}
+	for i := range 4 {
+		s := spec{Name: fmt.Sprint("n", i), Flags: flags}
+		loads.watch(&s)
+		nodes = append(nodes, h.Start(s))
 	}
-	loads := &logCounter{text: "msg=model_loaded "}
-	nodes := cluster(t, nil, 4, 0, func(c *node.Config) {
-		c.Models, c.MemoryLimit, c.Parallel, c.Auto.Parallel = paths, 128<<20, 1, false
-		c.Planner, c.PlanEvery = "auto", 250*time.Millisecond
-		c.MaxModels, c.LogOutput = 64, io.MultiWriter(c.LogOutput, loads)
-	})
+	h.Settle()
 	for _, n := range nodes {
 		for _, name := range names {
 			n.Until("it knows where "+name+" is", func(node.Status) bool { return n.Holders(name) == len(nodes)-1 })
@@ -58,7 +51,7 @@ func household(t *testing.T, names []string, writers ...*gguf.Writer) ([]*nodete
 }
 
 // use returns the stages that served a model.
-func use(t *testing.T, n *nodetest.Node, model string) string {
+func use(t *testing.T, n machine, model string) string {
 	t.Helper()
 	path, body := "/v1/completions", fmt.Sprintf(`{"model":%q,"prompt":"a","max_tokens":1}`, model)
 	if model == "embedder" {
@@ -71,52 +64,48 @@ func use(t *testing.T, n *nodetest.Node, model string) string {
 	return header.Get("X-Tandem-Stages")
 }
 
-// logCounter counts a text in the logs of nodes.
-type logCounter struct {
-	atomic.Int32
-	text string
-}
-
-func (c *logCounter) Write(line []byte) (int, error) {
-	c.Add(int32(bytes.Count(line, []byte(c.text))))
-	return len(line), nil
-}
-
 // Only the task model is loaded at the start, so three loads are the fewest. The large model takes
 // two nodes, or three beside small models.
 func TestHouseholdSettles(t *testing.T) {
 	for _, entries := range []string{"random nodes", "one stage node"} {
 		t.Run(entries, func(t *testing.T) {
-			nodes, loads := household(t, []string{"task", "large", "coder", "embedder"}, layered(2, 1), layered(64, 2), layered(30, 3), gguftest.Qwen3().Embedder())
-			seed := rand.Uint64()
-			random := rand.New(rand.NewPCG(seed, 0))
-			entry := func() *nodetest.Node { return nodes[random.IntN(len(nodes))] }
-			if entries == "one stage node" {
-				stage := remoteStage(nodes, use(t, nodes[0], "large"))
-				entry = func() *nodetest.Node { return stage }
-			}
-			for range 10 {
-				for _, model := range []string{"embedder", "large", "task", "coder"} {
-					if stages := use(t, entry(), model); model == "large" && strings.Count(stages, "=") < 2 {
-						t.Fatalf("stages %q", stages)
-					}
+			household.Run(t, func(t *testing.T, h house) {
+				embedder := gguftest.Files(gguftest.Qwen3().Embedder())[0]
+				nodes, loads := fourNodes(t, h, []string{"task", "large", "coder", "embedder"}, layered(2, 1), layered(64, 2), layered(30, 3), embedder)
+				seed := rand.Uint64()
+				random := rand.New(rand.NewPCG(seed, 0))
+				entry := func() machine { return nodes[random.IntN(len(nodes))] }
+				if entries == "one stage node" {
+					stage := remoteStage(nodes, use(t, nodes[0], "large"))
+					entry = func() machine { return stage }
 				}
-			}
-			t.Logf("seed %d: %d loads", seed, loads.Load())
-			if n := loads.Load(); n < 3 || n > 5 {
-				t.Errorf("%d loads for 40 requests, want 3 to 5", n)
-			}
+				for range 10 {
+					for _, model := range []string{"embedder", "large", "task", "coder"} {
+						if stages := use(t, entry(), model); model == "large" && strings.Count(stages, "=") < 2 {
+							t.Fatalf("stages %q", stages)
+						}
+					}
+					time.Sleep(turnPause)
+				}
+				t.Logf("seed %d: %d loads", seed, loads.Load())
+				if n := loads.Load(); n < 3 || n > 5 {
+					t.Errorf("%d loads for 40 requests, want 3 to 5", n)
+				}
+			})
 		})
 	}
 }
 
 func TestTwoPipelinesTakeDifferentNodes(t *testing.T) {
-	nodes, loads := household(t, []string{"task", "talk", "coder"}, layered(2, 1), layered(64, 2), layered(64, 3))
-	for range 3 {
-		use(t, nodes[0], "talk")
-		use(t, nodes[0], "coder")
-	}
-	if n := loads.Load(); n != 2 {
-		t.Errorf("%d loads", n)
-	}
+	household.Run(t, func(t *testing.T, h house) {
+		nodes, loads := fourNodes(t, h, []string{"task", "talk", "coder"}, layered(2, 1), layered(64, 2), layered(64, 3))
+		for range 3 {
+			use(t, nodes[0], "talk")
+			use(t, nodes[0], "coder")
+			time.Sleep(turnPause)
+		}
+		if n := loads.Load(); n != 2 {
+			t.Errorf("%d loads", n)
+		}
+	})
 }
