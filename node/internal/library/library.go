@@ -383,11 +383,18 @@ func (l *Library) Unload(ctx context.Context, name string) error {
 }
 
 // Resolve finds the file that a request's name means: here, or on other nodes.
-func (l *Library) Resolve(name string) (runner.Target, error) {
+func (l *Library) Resolve(name string) (runner.Target, error) { return l.resolve(name, l.peerTarget) }
+
+// ResolveWeights is Resolve without the settings of a peer's model, so it never waits for a peer.
+func (l *Library) ResolveWeights(name string) (runner.Target, error) {
+	return l.resolve(name, func(t runner.Target) (runner.Target, error) { return l.preferLocal(t), nil })
+}
+
+func (l *Library) resolve(name string, ofPeer func(runner.Target) (runner.Target, error)) (runner.Target, error) {
 	m, err := l.store.Resolve(name)
 	if err == nil {
 		if t, ok := l.superseding(m); ok {
-			return l.peerTarget(t)
+			return ofPeer(t)
 		}
 		return l.localTarget(m), nil
 	}
@@ -399,7 +406,7 @@ func (l *Library) Resolve(name string) (runner.Target, error) {
 		return runner.Target{}, several
 	}
 	if ok {
-		return l.peerTarget(t)
+		return ofPeer(t)
 	}
 	var pulling *rpc.PullingError
 	if errors.As(l.runner.Ready(), &pulling) && pulling.Matches(name) {

@@ -146,6 +146,17 @@ func (l *Library) definition(ctx context.Context, m runner.Target) (d *models.De
 	return nil, contract.Busy(http.StatusServiceUnavailable, time.Second, "the settings of model %s are unavailable: %v", m.Name, err)
 }
 
+// preferLocal replaces a peer's model by the same weights under a local name, if there is one.
+func (l *Library) preferLocal(t runner.Target) runner.Target {
+	if t.Digest == "" {
+		return t
+	}
+	if m, ok := l.runner.ByDigest(t.Digest); ok {
+		return runner.Target{Model: m, Local: true}
+	}
+	return t
+}
+
 // peerTarget completes a model whose name only peers have.
 func (l *Library) peerTarget(t runner.Target) (runner.Target, error) {
 	if t.Digest == "" { // it cannot be used before its holder has hashed it
@@ -155,9 +166,7 @@ func (l *Library) peerTarget(t runner.Target) (runner.Target, error) {
 	if err != nil {
 		return runner.Target{}, err
 	}
-	if m, ok := l.runner.ByDigest(t.Digest); ok { // the same weights under another name
-		t = runner.Target{Model: m, Local: true}
-	}
+	t = l.preferLocal(t)
 	if t.Settings = (models.Settings{}); d != nil {
 		t.Settings = d.Settings
 	}
