@@ -13,11 +13,13 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"tandem/cluster/identity"
 	"tandem/cluster/member"
 	"tandem/internal/platform"
+	"tandem/internal/sockets/memnet"
 )
 
 const (
@@ -469,20 +471,23 @@ func (p cutPackets) WriteTo(b []byte, to net.Addr) (int, error) {
 }
 
 func TestBlockedUDPIsToldAndBorne(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for real timeouts")
+	synctest.Test(t, blockedUDP)
+}
+
+func blockedUDP(t *testing.T) {
+	t.Cleanup(func() { time.Sleep(patience) }) // memberlist's goroutines end by timeouts
+	var lan memnet.Network
+	var hosts []*memnet.Host
+	start := func(n int, more ...options) *node {
+		host := lan.AddHost(netip.AddrFrom4([4]byte{127, 0, 0, byte(n)}), memnet.Link{})
+		hosts = append(hosts, host)
+		return run(t, n, append(more, func(c *Config) { c.Network, c.Pace = host.NewProcess(), DefaultPace })...)
 	}
-	t.Parallel()
-	var c cuts
-	slowly := func(c *Config) { c.Pace = DefaultPace } // a TCP answer has a part of it
-	n1 := run(t, 1, c.of(1), slowly)
-	n2 := run(t, 2, c.of(2), slowly, joining(n1))
-	n3 := run(t, 3, c.of(3), slowly, joining(n1))
+	n1 := start(1)
+	n2 := start(2, joining(n1))
+	n3 := start(3, joining(n1))
 	all(t, 3, n1, n2, n3)
-	third := netip.MustParseAddr("127.0.0.3")
-	c.set(func(network string, from, to netip.Addr) bool {
-		return network == "udp" && (from == third) != (to == third)
-	})
+	hosts[2].SetLink(memnet.Link{DropsUDP: true})
 	port := fmt.Sprint(n3.Addr().Port())
 	t.Log(n1.says("n3", "UDP", "port "+port))
 	n2.says("n3", "UDP")
@@ -496,9 +501,11 @@ func TestBlockedUDPIsToldAndBorne(t *testing.T) {
 	}
 	took := until(t, "n1 sees the role", func() bool { m, _ := n1.Member(testID(3)); return m.Role == member.Prefill })
 	t.Logf("an update takes %v", took)
-	c.set(nil)
+	hosts[2].SetLink(memnet.Link{})
 	until(t, "nothing is wrong any more", func() bool { return len(n1.Problems())+len(n2.Problems())+len(n3.Problems()) == 0 })
-	c.set(func(network string, _, _ netip.Addr) bool { return network == "udp" })
+	for _, host := range hosts {
+		host.SetLink(memnet.Link{DropsUDP: true})
+	}
 	n3.leave()
 	if s := n1.state(testID(3)); s != member.Left {
 		t.Errorf("n3 left, n1 sees %q", s)

@@ -8,6 +8,7 @@ import (
 
 	"tandem/node"
 	"tandem/node/engine/enginetest"
+	"tandem/node/internal/household"
 	"tandem/node/nodetest"
 )
 
@@ -15,7 +16,7 @@ import (
 var hybridModel = enginetest.Options{Recurrent: true, StateBytes: 1<<20 + 64, TokenTime: time.Millisecond}
 
 // completeRaw returns the greedy continuation of a raw prompt, and its cached tokens.
-func completeRaw(t *testing.T, n *nodetest.Node, prompt string, tokens int) (string, int) {
+func completeRaw(t *testing.T, n testNode, prompt string, tokens int) (string, int) {
 	t.Helper()
 	r := kvPost[struct {
 		Choices []struct{ Text string }
@@ -29,66 +30,60 @@ func completeRaw(t *testing.T, n *nodetest.Node, prompt string, tokens int) (str
 }
 
 func TestCheckpointsComeFromAPeer(t *testing.T) {
-	skipShort(t, "starts and stops a cluster")
-	t.Parallel()
-	const secret = "the secret of the tests"
-	holder := nodetest.Start(t, hybridModel, func(c *node.Config) { c.Secret = secret })
-	prompt := strings.Repeat("a long story. ", 50)
-	response, _ := completeRaw(t, holder, prompt, 100)
-	stored(holder, 12+1+2*2)
-	cold := nodetest.Start(t, enginetest.Options{}, nil)
-	fresh := nodetest.Start(t, hybridModel, func(c *node.Config) {
-		c.Name, c.Secret, c.Join = "n2", secret, []string{holder.GossipAddr()}
-	})
-	fresh.Until("it knows the holder", func(node.Status) bool { return fresh.Holders(nodetest.Model) > 0 })
-	drain(t, holder, fresh)
-	for _, c := range []struct {
-		prompt      string
-		least, most int
-	}{
-		{prompt + response + " Go on.", 799, 800},
-		{prompt[:600] + " The holder has these rows, but no state.", 0, 0},
-	} {
-		want, _ := completeRaw(t, cold, c.prompt, 20)
-		if got, cached := completeRaw(t, fresh, c.prompt, 20); got != want || cached < c.least || cached > c.most {
-			t.Errorf("%q with %d tokens cached, want %q with %d", got, cached, want, c.least)
+	household.Run(t, func(t *testing.T, h *household.House) {
+		holder := h.Start(tinySpec(h, hybridModel, "--kv-ram 16MiB"))
+		prompt := strings.Repeat("a long story. ", 50)
+		response, _ := completeRaw(t, holder, prompt, 100)
+		stored(holder, 12+1+2*2)
+		cold := startReference(h)
+		fresh := startNamed(h, "n2", holder.Spec)
+		fresh.Until("it knows the holder", func(node.Status) bool { return fresh.Holders(nodetest.Model) > 0 })
+		drain(t, holder, fresh)
+		for _, c := range []struct {
+			prompt      string
+			least, most int
+		}{
+			{prompt + response + " Go on.", 799, 800},
+			{prompt[:600] + " The holder has these rows, but no state.", 0, 0},
+		} {
+			want, _ := completeRaw(t, cold, c.prompt, 20)
+			if got, cached := completeRaw(t, fresh, c.prompt, 20); got != want || cached < c.least || cached > c.most {
+				t.Errorf("%q with %d tokens cached, want %q with %d", got, cached, want, c.least)
+			}
 		}
-	}
-	if missing := counted(t, fresh, `tandem_kv_moves_total{outcome="missing"}`); missing > 0 {
-		t.Errorf("%v transfers asked for a checkpoint that nobody has", missing)
-	}
-	fresh.AtRest()
-	holder.AtRest()
+		if missing := counted(t, fresh, `tandem_kv_moves_total{outcome="missing"}`); missing > 0 {
+			t.Errorf("%v transfers asked for a checkpoint that nobody has", missing)
+		}
+		fresh.AtRest()
+		holder.AtRest()
+	})
 }
 
 // A stream that moves to another node resumes at the checkpoint of its prefill node.
 func TestCheckpointsSurviveFailover(t *testing.T) {
-	skipShort(t, "starts and stops a cluster")
-	t.Parallel()
-	nodes := nodetest.StartCluster(t, 3, hybridModel, func(i int, c *node.Config) {
-		c.Disagg, c.DrainTime, c.Role = "always", time.Millisecond, "decode"
-		if i == 0 {
-			c.Role = "prefill"
+	household.Run(t, func(t *testing.T, h *household.House) {
+		const flags = "--kv-ram 16MiB --disagg always --role "
+		decoder := tinySpec(h, hybridModel, flags+"decode")
+		nodes := startMachines(h, tinySpec(h, hybridModel, flags+"prefill"), decoder, decoder)
+		const more = `,"max_tokens":300`
+		want := referenceStream(t, h, prompted(1), more)
+		resp := openChat(t, t.Context(), nodes[0], prompted(1), more)
+		server, other := nodes[1], nodes[2]
+		if resp.Header.Get("X-Tandem-Node") == other.Name {
+			server, other = other, server
 		}
-	})
-	const more = `,"max_tokens":300`
-	want := read(t, openChat(t, t.Context(), nodetest.Start(t, enginetest.Options{}, nil), prompted(1), more), nil)
-	resp := openChat(t, t.Context(), nodes[0], prompted(1), more)
-	server, other := nodes[1], nodes[2]
-	if resp.Header.Get("X-Tandem-Node") == other.Name {
-		server, other = other, server
-	}
-	got := read(t, resp, func(text string) {
-		if len(text) > 20 {
-			server.Stop()
+		got := read(t, resp, func(text string) {
+			if len(text) > 20 && server.Running() {
+				server.Kill()
+			}
+		})
+		if got.text != want.text {
+			t.Errorf("%q, want %q", got.text, want.text)
 		}
+		if moves := counted(t, other, `tandem_kv_moves_total{outcome="complete"}`); moves != 1 {
+			t.Errorf("%v complete transfers to the node that took over", moves)
+		}
+		other.AtRest()
+		nodes[0].AtRest()
 	})
-	if got.text != want.text {
-		t.Errorf("%q, want %q", got.text, want.text)
-	}
-	if moves := counted(t, other, `tandem_kv_moves_total{outcome="complete"}`); moves != 1 {
-		t.Errorf("%v complete transfers to the node that took over", moves)
-	}
-	other.AtRest()
-	nodes[0].AtRest()
 }

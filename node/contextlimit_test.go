@@ -10,10 +10,11 @@ import (
 
 	"tandem/node"
 	"tandem/node/engine/enginetest"
+	"tandem/node/internal/household"
 	"tandem/node/nodetest"
 )
 
-func wantResponse(t *testing.T, n *nodetest.Node, path, body string, status int, text string) {
+func wantResponse(t *testing.T, n testNode, path, body string, status int, text string) {
 	t.Helper()
 	if got, _, data := n.Post(path, body); got != status || !strings.Contains(data, text) {
 		t.Errorf("%s %.80s: %d %.400s; want %d with %q", path, body, got, data, status, text)
@@ -21,38 +22,36 @@ func wantResponse(t *testing.T, n *nodetest.Node, path, body string, status int,
 }
 
 func TestClusterWideContext(t *testing.T) {
-	skipShort(t, "starts and stops a cluster")
-	t.Parallel()
 	t.Run("failover times out", func(t *testing.T) { clusterWideContext(t, time.Millisecond) })
 	t.Run("the node is declared failed first", func(t *testing.T) { clusterWideContext(t, nodetest.Patience) })
 }
 
 func clusterWideContext(t *testing.T, failoverTimeout time.Duration) {
-	t.Parallel()
-	nodes := nodetest.StartCluster(t, 2, enginetest.Options{Batch: 4096, StepTime: 20 * time.Millisecond}, func(i int, c *node.Config) { c.Context = 512 << (2 * i) })
-	small := nodes[0]
-	small.SetFailoverTimeout(failoverTimeout)
-	input := func(n int) string { return fmt.Sprintf(`{"model":"tiny","input":%q}`, strings.Repeat("a", n)) }
-	wantResponse(t, small, "/v1/embeddings", input(1000), 200, `"prompt_tokens":100`)
-	wantResponse(t, small, "/v1/embeddings", input(3000), 400, "takes 2048")
-	wantResponse(t, small, "/api/embed", `{"truncate":true,`+input(1000)[1:], 200, `"prompt_eval_count":100`)
-	wantResponse(t, small, "/api/embed", `{"truncate":true,`+input(300_000)[1:], 200, `"prompt_eval_count":2048`)
+	household.Run(t, func(t *testing.T, h *household.House) {
+		o := enginetest.Options{Batch: 4096, MicroBatch: 4096, StepTime: 20 * time.Millisecond}
+		nodes := startMachines(h, tinySpec(h, o, "--ctx 512"), tinySpec(h, o, "--ctx 2048"))
+		small := nodes[0]
+		small.SetFailoverTimeout(failoverTimeout)
+		input := func(n int) string { return fmt.Sprintf(`{"model":"tiny","input":%q}`, strings.Repeat("a", n)) }
+		wantResponse(t, small, "/v1/embeddings", input(1000), 200, `"prompt_tokens":100`)
+		wantResponse(t, small, "/v1/embeddings", input(3000), 400, "takes 2048")
+		wantResponse(t, small, "/api/embed", `{"truncate":true,`+input(1000)[1:], 200, `"prompt_eval_count":100`)
+		wantResponse(t, small, "/api/embed", `{"truncate":true,`+input(300_000)[1:], 200, `"prompt_eval_count":2048`)
 
-	long := strings.Repeat("a", 600)
-	stream := openChat(t, t.Context(), small, long, "")
-	defer stream.Body.Close()
-	if err := nodes[1].Vanish(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	if data, err := io.ReadAll(stream.Body); err != nil || !strings.Contains(string(data), "node n2 is gone, and it was the only node with enough context") {
-		t.Errorf("%v: %s", err, data)
-	}
-	small.Until("the large node has failed", func(s node.Status) bool {
-		return slices.ContainsFunc(s.Cluster.Members, func(m node.Member) bool { return m.State == "failed" })
+		long := strings.Repeat("a", 600)
+		stream := openChat(t, t.Context(), small, long, "")
+		defer stream.Body.Close()
+		nodes[1].Kill()
+		if data, err := io.ReadAll(stream.Body); err != nil || !strings.Contains(string(data), "node n2 is gone, and it was the only node with enough context") {
+			t.Errorf("%v: %s", err, data)
+		}
+		small.Until("the large node has failed", func(s node.Status) bool {
+			return slices.ContainsFunc(s.Cluster.Members, func(m node.Member) bool { return m.State == "failed" })
+		})
+		const explained = "Node n2 has a context of 2048 tokens but is unavailable"
+		wantResponse(t, small, "/v1/chat/completions", chat(long, ""), 400, explained)
+		wantResponse(t, small, "/v1/embeddings", input(1000), 400, explained)
 	})
-	const explained = "Node n2 has a context of 2048 tokens but is unavailable"
-	wantResponse(t, small, "/v1/chat/completions", chat(long, ""), 400, explained)
-	wantResponse(t, small, "/v1/embeddings", input(1000), 400, explained)
 }
 
 func TestInputLimits(t *testing.T) {

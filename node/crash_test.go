@@ -13,6 +13,7 @@ import (
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
 	"tandem/node/engine/llama"
+	"tandem/node/internal/household"
 	"tandem/node/nodetest"
 )
 
@@ -50,28 +51,31 @@ func mortalEngines(kind string, dies func(*engine.Batch) bool) func(*node.Config
 }
 
 func TestCrashesDoNotChangeResponse(t *testing.T) {
-	skipShort(t, "starts and stops a cluster")
-	t.Parallel()
 	body := chat("hello", `,"max_tokens":40,"n":2,"seed":3`)
-	want, _ := ask(t, nodetest.Start(t, enginetest.Options{}, nil), body, http.StatusOK)
 	for _, nodes := range []int{1, 2} {
-		var steps atomic.Int64
-		change := mortalEngines(engine.CrashFault, func(*engine.Batch) bool { return steps.Add(1)%9 == 0 })
-		all := nodetest.StartCluster(t, nodes, enginetest.Options{}, func(_ int, c *node.Config) { change(c) })
-		got, _ := ask(t, all[0], body, http.StatusOK)
-		for i, c := range want.Choices {
-			if got.Choices[i].Message.Content != c.Message.Content {
-				t.Errorf("%d nodes: got %+v, want %+v", nodes, got.Choices[i], c)
-			}
-		}
-		for _, n := range all { // each has taken over from the other
-			for path, shown := range map[string]string{"/admin/status": "GGML_ASSERT failed", "/metrics": `tandem_engine_crashes_total{cause="crash"}`} {
-				if _, text := n.Get(path); !strings.Contains(text, shown) {
-					t.Errorf("%s of %s lacks %s", path, n.Name, shown)
+		household.Run(t, func(t *testing.T, h *household.House) {
+			want, _ := ask(t, startReference(h), body, http.StatusOK)
+			var armed atomic.Bool
+			var steps atomic.Int64
+			spec := tinySpec(h, enginetest.Options{}, "")
+			spec.Configure = mortalEngines(engine.CrashFault, func(*engine.Batch) bool { return armed.Load() && steps.Add(1)%9 == 0 })
+			all := h.StartCluster(nodes, spec)
+			armed.Store(true)
+			got, _ := ask(t, all[0], body, http.StatusOK)
+			for i, c := range want.Choices {
+				if got.Choices[i].Message.Content != c.Message.Content {
+					t.Errorf("%d nodes: got %+v, want %+v", nodes, got.Choices[i], c)
 				}
 			}
-			n.AtRest()
-		}
+			for _, n := range all { // each has taken over from the other
+				for path, shown := range map[string]string{"/admin/status": "GGML_ASSERT failed", "/metrics": `tandem_engine_crashes_total{cause="crash"}`} {
+					if _, text := n.Get(path); !strings.Contains(text, shown) {
+						t.Errorf("%s of %s lacks %s", path, n.Name, shown)
+					}
+				}
+				n.AtRest()
+			}
+		})
 	}
 }
 

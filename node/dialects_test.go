@@ -24,7 +24,7 @@ type claude struct {
 	}
 }
 
-func postTo[T any](t *testing.T, n *nodetest.Node, path, body string) (v T) {
+func postTo[T any](t *testing.T, n testNode, path, body string) (v T) {
 	t.Helper()
 	status, _, text := n.Post(path, body)
 	if status != 200 {

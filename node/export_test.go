@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"tandem/cluster/member"
@@ -15,11 +14,6 @@ import (
 // StopAgreeing ends this node's part in the agreement, as if it were frozen for that
 // alone: it keeps its vote, and serves on.
 func (n *Node) StopAgreeing(ctx context.Context) error { return n.mesh.Quorum.Close(ctx) }
-
-// Vanish takes this node off the network without a goodbye, as a crash does.
-func (n *Node) Vanish(ctx context.Context) error {
-	return errors.Join(n.mesh.Gossip.Close(), n.mesh.Quorum.Close(ctx), n.mesh.Link.Close(ctx))
-}
 
 // LoadedOnce loads a model's name from another file for a moment, as the engine of a file
 // that a pull has replaced is there beside the new one.

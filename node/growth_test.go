@@ -5,45 +5,38 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"tandem/node"
 	"tandem/node/engine/enginetest"
+	"tandem/node/internal/household"
 	"tandem/node/nodetest"
 )
 
 // These nodes start with a context of 12,288 tokens and can grow to 65,536.
 
 func TestResponseOutgrowsContext(t *testing.T) {
-	skipShort(t, "starts and stops a cluster")
-	t.Parallel()
 	for name, entry := range map[string]int{"local": 0, "forwarded": 1} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			nodes := nodetest.StartCluster(t, entry+1, enginetest.Options{}, func(i int, c *node.Config) {
-				automaticLayout(t, c, 1000)
-				c.Auto.Context = i == 0
+			household.Run(t, func(t *testing.T, h *household.House) {
+				nodes := startGrowing(t, h, entry)
+				a, _ := ask(t, nodes[entry], chat(strings.Repeat("a", 8100), `,"max_tokens":4300`), 200)
+				if n := len(a.Choices[0].Message.Content); n != 4300 || a.Usage.Details.Cached != 0 {
+					t.Errorf("%d of 4300 tokens, usage %+v", n, a.Usage)
+				}
+				nodes[0].AtRest()
 			})
-			a, _ := ask(t, nodes[entry], chat(strings.Repeat("a", 8100), `,"max_tokens":4300`), 200)
-			if n := len(a.Choices[0].Message.Content); n != 4300 || a.Usage.Details.Cached != 0 {
-				t.Errorf("%d of 4300 tokens, usage %+v", n, a.Usage)
-			}
-			nodes[0].AtRest()
 		})
 	}
 }
 
 func TestPrefillNodeGrowsContext(t *testing.T) {
-	skipShort(t, "starts and stops a cluster")
-	t.Parallel()
-	nodes := nodetest.StartCluster(t, 2, enginetest.Options{TokenTime: 20 * time.Microsecond}, func(i int, c *node.Config) {
-		automaticLayout(t, c, 1000)
-		c.Disagg, c.Role = "always", []string{"decode", "prefill"}[i]
+	household.Run(t, func(t *testing.T, h *household.House) {
+		nodes := startMachines(h, longModelSpec(t, h, "--disagg always --role decode"), longModelSpec(t, h, "--disagg always --role prefill"))
+		_, head := ask(t, nodes[0], essay(12400, ""), 200)
+		if counted(t, nodes[0], `tandem_kv_moves_total{outcome="complete"}`) != 1 {
+			t.Errorf("no remote prefill: %s", head.Get("X-Tandem-Reason"))
+		}
 	})
-	_, head := ask(t, nodes[0], essay(12400, ""), 200)
-	if counted(t, nodes[0], `tandem_kv_moves_total{outcome="complete"}`) != 1 {
-		t.Errorf("no remote prefill: %s", head.Get("X-Tandem-Reason"))
-	}
 }
 
 func TestColdLongRequestLoadsOnce(t *testing.T) {

@@ -14,6 +14,7 @@ import (
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
 	"tandem/node/engine/llama"
+	"tandem/node/internal/household"
 	"tandem/node/nodetest"
 )
 
@@ -134,12 +135,12 @@ func TestFullNodesAreNotBroken(t *testing.T) {
 // TestConnectionLostBeforeTheAnswer: when the only node that can answer loses the
 // connection, and not its life, the client does not notice.
 func TestConnectionLostBeforeTheAnswer(t *testing.T) {
-	skipShort(t, "starts and stops a cluster")
-	t.Parallel()
-	loading, goOn := make(chan struct{}, 1), make(chan struct{})
-	var again atomic.Bool
-	nodes := nodetest.StartCluster(t, 2, says("here I am"), func(i int, c *node.Config) {
-		if load := c.LoadBackend; i == 1 {
+	household.Run(t, func(t *testing.T, h *household.House) {
+		loading, goOn := make(chan struct{}, 1), make(chan struct{})
+		var again atomic.Bool
+		held := tinySpec(h, says("here I am"), "")
+		held.Configure = func(c *node.Config) {
+			load := c.LoadBackend
 			c.LoadBackend = func(ctx context.Context, o llama.Options) (engine.Backend, error) {
 				if again.Load() {
 					loading <- struct{}{}
@@ -148,18 +149,19 @@ func TestConnectionLostBeforeTheAnswer(t *testing.T) {
 				return load(ctx, o)
 			}
 		}
+		nodes := startMachines(h, tinySpec(h, held.Engine, ""), held)
+		drain(t, nodes[0], nodes[1])
+		again.Store(true)
+		if status, _, data := nodes[1].Post("/api/generate", `{"model":"tiny","keep_alive":0}`); status != 200 {
+			t.Fatalf("%d %s", status, data)
+		}
+		go func() {
+			<-loading
+			nodes[0].CutOff(nodes[1].ID())
+			close(goOn)
+		}()
+		if a, head := ask(t, nodes[0], chat("hi", ""), 200); a.Choices[0].Message.Content != "here I am" || head.Get("X-Tandem-Node") != "n2" {
+			t.Errorf("%+v of %s", a, head.Get("X-Tandem-Node"))
+		}
 	})
-	drain(t, nodes[0], nodes[1])
-	again.Store(true)
-	if status, _, data := nodes[1].Post("/api/generate", `{"model":"tiny","keep_alive":0}`); status != 200 {
-		t.Fatalf("%d %s", status, data)
-	}
-	go func() {
-		<-loading
-		nodes[0].CutOff(nodes[1].ID())
-		close(goOn)
-	}()
-	if a, head := ask(t, nodes[0], chat("hi", ""), 200); a.Choices[0].Message.Content != "here I am" || head.Get("X-Tandem-Node") != "n2" {
-		t.Errorf("%+v of %s", a, head.Get("X-Tandem-Node"))
-	}
 }

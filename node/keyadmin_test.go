@@ -11,18 +11,21 @@ import (
 
 	"tandem/node"
 	"tandem/node/engine/enginetest"
+	"tandem/node/internal/household"
 	"tandem/node/nodetest"
 )
 
+const appAndRootKeys = "--api-key app:infer=secret-of-app --api-key root=secret-of-root"
+
 // call sends a request with a key and returns the status.
-func callWithKey(t *testing.T, n *nodetest.Node, key, method, path, body string) int {
+func callWithKey(t *testing.T, n testNode, key, method, path, body string) int {
 	t.Helper()
-	req, err := http.NewRequest(method, n.URL+path, strings.NewReader(body))
+	req, err := http.NewRequest(method, "http://"+n.Addr()+path, strings.NewReader(body))
 	if err != nil {
 		t.Fatal(err)
 	}
 	req.Header.Set("Authorization", "Bearer "+key)
-	resp, err := http.DefaultClient.Do(req)
+	resp, err := clientOf(n).Do(req)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -33,68 +36,61 @@ func callWithKey(t *testing.T, n *nodetest.Node, key, method, path, body string)
 // A key that is revoked at one node is refused by all, also by one that starts again
 // while there is nobody to agree with.
 func TestRevokedKeysAreRefusedEverywhere(t *testing.T) {
-	skipShort(t, "starts and stops a cluster")
-	t.Parallel()
-	keys := []string{"app:infer=secret-of-app", "root=secret-of-root"}
-	nodes := nodetest.StartCluster(t, 2, enginetest.Options{}, func(_ int, c *node.Config) { c.APIKeys = keys })
-	models := func(n *nodetest.Node) int { return callWithKey(t, n, "secret-of-app", "GET", "/v1/models", "") }
-	for _, n := range nodes {
-		if status := models(n); status != 200 {
-			t.Fatalf("before: %d", status)
+	household.Run(t, func(t *testing.T, h *household.House) {
+		nodes := h.StartCluster(2, tinySpec(h, enginetest.Options{}, appAndRootKeys))
+		models := func(n *household.Machine) int { return callWithKey(t, n, "secret-of-app", "GET", "/v1/models", "") }
+		for _, n := range nodes {
+			if status := models(n); status != 200 {
+				t.Fatalf("before: %d", status)
+			}
 		}
-	}
-	nodes[0].Until("the revocation is agreed on", func(node.Status) bool {
-		return callWithKey(t, nodes[0], "secret-of-root", "POST", "/admin/keys/revoke", `{"key":"app"}`) == 200
-	})
-	for _, n := range nodes {
-		n.Until("the key is refused", func(node.Status) bool { return models(n) == 401 })
-	}
-	nodes[0].Close()
-	nodes[1].Close()
+		nodes[0].Until("the revocation is agreed on", func(node.Status) bool {
+			return callWithKey(t, nodes[0], "secret-of-root", "POST", "/admin/keys/revoke", `{"key":"app"}`) == 200
+		})
+		for _, n := range nodes {
+			n.Until("the key is refused", func(node.Status) bool { return models(n) == 401 })
+		}
+		nodes[0].Shutdown()
+		nodes[1].Shutdown()
 
-	dir := nodes[1].Dir
-	if _, err := os.Stat(filepath.Join(dir, "data", "revoked-keys.json")); err != nil {
-		t.Fatal(err)
-	}
-	again := nodetest.Start(t, enginetest.Options{}, func(c *node.Config) {
-		c.APIKeys, c.DataDir, c.Secret, c.Join = keys, filepath.Join(dir, "data"), "the secret of the tests", []string{"127.0.0.1:1"}
+		again := nodes[1]
+		if _, err := os.Stat(filepath.Join(again.DataDir(), "revoked-keys.json")); err != nil {
+			t.Fatal(err)
+		}
+		startAgain(again)
+		if status := models(again); status != 401 {
+			t.Errorf("after a restart alone: %d", status)
+		}
+		if status := callWithKey(t, again, "secret-of-root", "GET", "/v1/models", ""); status != 200 {
+			t.Errorf("the other key: %d", status)
+		}
 	})
-	if status := models(again); status != 401 {
-		t.Errorf("after a restart alone: %d", status)
-	}
-	if status := callWithKey(t, again, "secret-of-root", "GET", "/v1/models", ""); status != 200 {
-		t.Errorf("the other key: %d", status)
-	}
 }
 
 // A node that gives up what it had agreed on alone, because the cluster that it joins has
 // more of it, takes its revoked keys along.
 func TestRevokedKeysOutliveTheirCluster(t *testing.T) {
-	skipShort(t, "starts and stops a cluster")
-	t.Parallel()
-	keys := []string{"app:infer=secret-of-app", "root=secret-of-root"}
-	dir := t.TempDir()
-	start := func(data string, join ...string) *nodetest.Node {
-		return nodetest.Start(t, enginetest.Options{}, func(c *node.Config) {
-			c.APIKeys, c.DataDir, c.Secret, c.Join = keys, filepath.Join(dir, data), "the secret of the tests", join
-		})
-	}
-	agree := func(n *nodetest.Node, path, body string) {
-		n.Until(body, func(node.Status) bool { return callWithKey(t, n, "secret-of-root", "POST", path, body) == 200 })
-	}
-	first := start("first")
-	agree(first, "/admin/keys/revoke", `{"key":"app"}`)
-	first.Close()
-	second := start("second")
-	for _, preset := range []string{"random", "round-robin", "random"} {
-		agree(second, "/admin/cluster/settings", `{"name":"preset","value":"`+preset+`"}`)
-	}
-	again := start("first", second.GossipAddr())
-	second.Until("the key is refused in its new cluster", func(node.Status) bool {
-		if status := callWithKey(t, again, "secret-of-app", "GET", "/v1/models", ""); status != 401 {
-			t.Fatalf("where it was revoked: %d", status)
+	household.Run(t, func(t *testing.T, h *household.House) {
+		spec := tinySpec(h, enginetest.Options{}, appAndRootKeys)
+		spec.Alone = true
+		agree := func(n *household.Machine, path, body string) {
+			n.Until(body, func(node.Status) bool { return callWithKey(t, n, "secret-of-root", "POST", path, body) == 200 })
 		}
-		return callWithKey(t, second, "secret-of-app", "GET", "/v1/models", "") == 401
+		first := h.Start(spec)
+		agree(first, "/admin/keys/revoke", `{"key":"app"}`)
+		first.Shutdown()
+		second := h.Start(spec)
+		for _, preset := range []string{"random", "round-robin", "random"} {
+			agree(second, "/admin/cluster/settings", `{"name":"preset","value":"`+preset+`"}`)
+		}
+		first.Spec.Flags += " --join " + second.GossipAddr()
+		startAgain(first)
+		second.Until("the key is refused in its new cluster", func(node.Status) bool {
+			if status := callWithKey(t, first, "secret-of-app", "GET", "/v1/models", ""); status != 401 {
+				t.Fatalf("where it was revoked: %d", status)
+			}
+			return callWithKey(t, second, "secret-of-app", "GET", "/v1/models", "") == 401
+		})
 	})
 }
 

@@ -19,12 +19,12 @@ import (
 )
 
 // keeps waits until the blocks of the test model are kept.
-func keeps(n *nodetest.Node) {
+func keeps(n testNode) {
 	n.Until("blocks are kept", func(s node.Status) bool { return len(s.Models) > 0 && s.Models[0].KVKept })
 }
 
 // stored waits until the tier in memory has so many blocks.
-func stored(n *nodetest.Node, blocks int) {
+func stored(n testNode, blocks int) {
 	n.Until(fmt.Sprintf("%d blocks in memory", blocks), func(s node.Status) bool { return s.KV.RAM.Blocks >= blocks })
 }
 

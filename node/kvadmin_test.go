@@ -20,7 +20,7 @@ import (
 )
 
 // kvGet fetches and decodes what a route under /admin/kv answers.
-func kvGet[T any](t *testing.T, n *nodetest.Node, path string) (v T) {
+func kvGet[T any](t *testing.T, n testNode, path string) (v T) {
 	t.Helper()
 	status, body := n.Get(path)
 	if status != 200 {
@@ -33,7 +33,7 @@ func kvGet[T any](t *testing.T, n *nodetest.Node, path string) (v T) {
 }
 
 // kvPost sends a body and decodes the answer, whose status must be as wanted.
-func kvPost[T any](t *testing.T, n *nodetest.Node, path, body string, want int) (v T) {
+func kvPost[T any](t *testing.T, n testNode, path, body string, want int) (v T) {
 	t.Helper()
 	status, _, data := n.Post(path, body)
 	if status != want {

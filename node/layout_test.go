@@ -18,16 +18,36 @@ import (
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
 	"tandem/node/engine/llama"
+	"tandem/node/internal/household"
 	"tandem/node/models/gguf/gguftest"
 	"tandem/node/nodetest"
 )
 
-// automaticLayout gives a node a model that was trained for 64k tokens and has 32 KiB of KV
-// per token, and a GPU of the given free MiB. With 1,000 it holds 12k tokens.
-func automaticLayout(t *testing.T, c *node.Config, free int64) {
+// longModel was trained for 64k tokens and has 32 KiB of KV per token. A GPU of 1,000 MiB holds 12k.
+func longModel() gguftest.Model {
 	m := gguftest.Llama()
 	m.Context, m.Layers, m.Embedding, m.Heads, m.KVHeads, m.HeadDim = 65536, 8, 32, 8, 8, 128
-	if err := m.WriteFile(c.Models[0]); err != nil {
+	return m
+}
+
+// longModelSpec is a machine with longModel and a GPU of 1,000 MiB.
+func longModelSpec(t *testing.T, h *household.House, flags string) household.Spec {
+	return household.Spec{
+		Flags:  modelFlag(t, h, nodetest.Model, longModel().Writer()) + flags,
+		GPU:    1000 << 20,
+		Engine: enginetest.Options{TokenTime: 100 * time.Microsecond},
+	}
+}
+
+// startGrowing starts a node whose context grows and, if entry is 1, one whose context is small.
+func startGrowing(t *testing.T, h *household.House, entry int) []*household.Machine {
+	specs := []household.Spec{longModelSpec(t, h, ""), longModelSpec(t, h, "--ctx 1024")}
+	return startMachines(h, specs[:entry+1]...)
+}
+
+// automaticLayout gives a node longModel and a GPU of the given free MiB.
+func automaticLayout(t *testing.T, c *node.Config, free int64) {
+	if err := longModel().WriteFile(c.Models[0]); err != nil {
 		t.Fatal(err)
 	}
 	c.Auto.Context, c.Auto.Parallel = true, true
@@ -47,7 +67,7 @@ func countLoads(c *node.Config) *atomic.Int32 {
 	return loads
 }
 
-func layoutStatus(n *nodetest.Node) node.Status { return n.Status(context.Background()).(node.Status) }
+func layoutStatus(n testNode) node.Status { return n.Status(context.Background()).(node.Status) }
 
 func TestNumCtxTradesSlotsForContext(t *testing.T) {
 	t.Parallel()
@@ -76,25 +96,21 @@ func TestNumCtxTradesSlotsForContext(t *testing.T) {
 }
 
 func TestLongPromptGrowsContext(t *testing.T) {
-	skipShort(t, "starts and stops a cluster")
-	t.Parallel()
 	for name, entry := range map[string]int{"local": 0, "forwarded": 1} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			nodes := nodetest.StartCluster(t, entry+1, enginetest.Options{TokenTime: 20 * time.Microsecond}, func(i int, c *node.Config) {
-				automaticLayout(t, c, 1000)
-				c.Auto.Context = i == 0
+			household.Run(t, func(t *testing.T, h *household.House) {
+				nodes := startGrowing(t, h, entry)
+				first, _ := ask(t, nodes[entry], essay(2000, ""), 200)
+				stored(nodes[0], first.Usage.PromptTokens/64)
+				if m := layoutStatus(nodes[0]).Models[0]; m.Context != 12288 || !strings.Contains(m.Layout, "all 9 layers") {
+					t.Fatalf("at the start: %+v", m)
+				}
+				long, _ := ask(t, nodes[entry], essay(12400, ""), 200)
+				if m := layoutStatus(nodes[0]).Models[0]; m.Context != 16384 || long.Usage.PromptTokens < 12400 || long.Usage.Details.Cached < 2000-64 {
+					t.Errorf("usage %+v with %+v", long.Usage, m)
+				}
+				ask(t, nodes[entry], essay(66000, ""), 400)
 			})
-			first, _ := ask(t, nodes[entry], essay(2000, ""), 200)
-			stored(nodes[0], first.Usage.PromptTokens/64)
-			if m := layoutStatus(nodes[0]).Models[0]; m.Context != 12288 || !strings.Contains(m.Layout, "all 9 layers") {
-				t.Fatalf("at the start: %+v", m)
-			}
-			long, _ := ask(t, nodes[entry], essay(12400, ""), 200)
-			if m := layoutStatus(nodes[0]).Models[0]; m.Context != 16384 || long.Usage.PromptTokens < 12400 || long.Usage.Details.Cached < 2000-64 {
-				t.Errorf("usage %+v with %+v", long.Usage, m)
-			}
-			ask(t, nodes[entry], essay(66000, ""), 400)
 		})
 	}
 }

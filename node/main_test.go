@@ -3,6 +3,7 @@ package node_test
 import (
 	"errors"
 	"log"
+	"net/http/httptest"
 	"os"
 	"testing"
 
@@ -17,14 +18,14 @@ func skipShort(t *testing.T, reason string) {
 }
 
 // TestMain sets the environment that parallel tests share: a load lock of their own, and a hub
-// whose hubModel is a Qwen3. A test that changes the hub or counts downloads calls startHub.
+// whose hubModel is a Qwen3. A test that changes the hub or counts downloads attaches its own.
 func TestMain(m *testing.M) {
 	dir, err := os.MkdirTemp("", "node")
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer os.RemoveAll(dir)
-	h := newHub(gguftest.Qwen3().Bytes())
+	h := httptest.NewServer(newHub(gguftest.Qwen3().Bytes()))
 	defer h.Close()
 	if err := errors.Join(os.Setenv("TMPDIR", dir), os.Setenv("HF_ENDPOINT", h.URL)); err != nil {
 		log.Fatal(err)

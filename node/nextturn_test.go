@@ -1,6 +1,7 @@
 package node_test
 
 import (
+	"path/filepath"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -9,6 +10,7 @@ import (
 	"tandem/node"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
+	"tandem/node/internal/household"
 	"tandem/node/models/gguf/gguftest"
 	"tandem/node/nodetest"
 )
@@ -37,7 +39,7 @@ func agentModel(hybrid bool) enginetest.Options {
 
 func inBackground(c *node.Config) { c.BackgroundPrefill, c.Context = "auto", 4096 }
 
-func untilNoTurns(n *nodetest.Node) {
+func untilNoTurns(n testNode) {
 	n.Until("no conversation is pending", func(node.Status) bool { return n.PendingTurns() == 0 })
 }
 
@@ -115,7 +117,7 @@ func TestBackgroundPrefillKeepsTenantAndDiskOptOut(t *testing.T) {
 	if own := n.Chat("key-of-tenant-a", secret.Add("assistant", finalAnswer).Add("user", followUp).Body("tiny", `,"max_tokens":1`)); own.Prefilled > followUpMost {
 		t.Errorf("the same tenant: %+v", own)
 	}
-	if n.Close(); storesRunOf(t, n, "s") {
+	if n.Close(); storesRunOf(t, filepath.Join(n.Dir, "data"), "s") {
 		t.Error("the conversation is on disk")
 	}
 }
@@ -159,24 +161,21 @@ func TestBackgroundPrefillYieldsAndResumes(t *testing.T) {
 
 // The node that answered lacks the capability, as one of 0.2.0 does, so another one prefills.
 func TestAnIdleNodeStandsIn(t *testing.T) {
-	skipShort(t, "waits for the node that answered")
-	t.Parallel()
-	nodes := nodetest.StartCluster(t, 3, agentModel(false), func(i int, c *node.Config) {
-		if c.Context = 4096; i > 0 {
-			inBackground(c)
+	household.Run(t, func(t *testing.T, h *household.House) {
+		capable := tinySpec(h, agentModel(false), "")
+		nodes := startMachines(h, tinySpec(h, agentModel(false), "--background-prefill off"), capable, capable)
+		entry, incapable, spare := nodes[1], nodes[0], nodes[2]
+		drain(t, entry, incapable, spare)
+		drain(t, spare, entry, incapable)
+		entry.Chat("", nodetest.ToolLoop().Body("tiny", ""))
+		if status, _, data := spare.Post("/admin/cluster/drain", `{"on":false}`); status != 200 {
+			t.Fatal(status, data)
+		}
+		untilNoTurns(entry)
+		if spare.Metric(backgroundTokens) < 800 || incapable.Metric(backgroundRuns)+entry.Metric(backgroundRuns) > 0 {
+			t.Errorf("the idle node prefilled %d tokens, or another one ran", spare.Metric(backgroundTokens))
 		}
 	})
-	entry, incapable, spare := nodes[1], nodes[0], nodes[2]
-	drain(t, entry, incapable, spare)
-	drain(t, spare, entry, incapable)
-	entry.Chat("", nodetest.ToolLoop().Body("tiny", ""))
-	if status, _, data := spare.Post("/admin/cluster/drain", `{"on":false}`); status != 200 {
-		t.Fatal(status, data)
-	}
-	untilNoTurns(entry)
-	if spare.Metric(backgroundTokens) < 800 || incapable.Metric(backgroundRuns)+entry.Metric(backgroundRuns) > 0 {
-		t.Errorf("the idle node prefilled %d tokens, or another one ran", spare.Metric(backgroundTokens))
-	}
 }
 
 func TestTraceSaysWhereAPromptDiverged(t *testing.T) {

@@ -65,7 +65,7 @@ type answer struct {
 	Error struct{ Message, Code, Param string }
 }
 
-func ask(t *testing.T, n *nodetest.Node, body string, status int) (answer, http.Header) {
+func ask(t *testing.T, n testNode, body string, status int) (answer, http.Header) {
 	t.Helper()
 	got, head, data := n.Post("/v1/chat/completions", body)
 	if got != status {

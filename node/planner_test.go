@@ -2,10 +2,10 @@ package node_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -14,6 +14,7 @@ import (
 	"tandem/cluster/member"
 	"tandem/node"
 	"tandem/node/engine/enginetest"
+	"tandem/node/internal/household"
 	"tandem/node/nodetest"
 	"tandem/scheduler"
 )
@@ -51,23 +52,24 @@ func TestSelfBenchmark(t *testing.T) {
 // TestMeasuredWhileOthersAnswer: a node whose callers are answered by another one is idle.
 // Were it not measured, they would go on being answered there for want of figures.
 func TestMeasuredWhileOthersAnswer(t *testing.T) {
-	skipShort(t, "starts and stops a cluster")
-	t.Parallel()
-	slow := enginetest.Options{StepTime: 20 * time.Millisecond}
-	nodes := nodetest.StartUnlike(t, []enginetest.Options{slow, slow}, func(i int, c *node.Config) {
-		if i == 0 {
-			c.SelfBench = "auto"
+	household.Run(t, func(t *testing.T, h *household.House) {
+		slow := enginetest.Options{StepTime: 20 * time.Millisecond}
+		nodes := []*household.Machine{h.Start(tinySpec(h, slow, "--self-bench off"))}
+		nodes = slices.Insert(nodes, 0, h.Start(tinySpec(h, slow, "")))
+		nodes[0].Until("it knows the other one", func(node.Status) bool { return nodes[0].Holders(nodetest.Model) == 1 })
+		drain(t, nodes[0], nodes[1])
+		ctx, leave := context.WithCancel(t.Context())
+		resp := openChat(t, ctx, nodes[0], "go on", `,"max_tokens":900`)
+		defer resp.Body.Close()
+		defer leave()
+		if layoutStatus(nodes[0]).Models[0].Rates.Measured != nil {
+			t.Fatal("it was measured before the request")
+		}
+		nodes[0].Until("it is measured", func(s node.Status) bool { return s.Models[0].Rates.Measured != nil })
+		if s := nodes[1].Status(t.Context()).(node.Status); s.Models[0].Running != 1 {
+			t.Errorf("%d answers run on the other one, want the one that its caller still reads", s.Models[0].Running)
 		}
 	})
-	drain(t, nodes[0], nodes[1])
-	ctx, leave := context.WithCancel(t.Context())
-	resp := openChat(t, ctx, nodes[0], "go on", `,"max_tokens":900`)
-	defer resp.Body.Close()
-	defer leave()
-	nodes[0].Until("it is measured", func(s node.Status) bool { return s.Models[0].Rates.Measured != nil })
-	if s := nodes[1].Status(t.Context()).(node.Status); s.Models[0].Running != 1 {
-		t.Errorf("%d answers run on the other one, want the one that its caller still reads", s.Models[0].Running)
-	}
 }
 
 // TestBadFiguresAreMeasuredAnew: a damaged file stops nothing.
@@ -109,19 +111,15 @@ func (p *fixedPlans) step(in scheduler.PlanInput) scheduler.Verdict {
 	return v
 }
 
-// planned is a cluster whose leader follows p.
-func planned(t *testing.T, nodes int, p *fixedPlans, change func(i int, c *node.Config)) []*nodetest.Node {
-	t.Helper()
-	return nodetest.StartCluster(t, nodes, babble(), func(i int, c *node.Config) {
-		c.Planner, c.SelfBench, c.PlanStep, c.PlanEvery = "auto", "auto", p.step, 20*time.Millisecond
-		if change != nil {
-			change(i, c)
-		}
-	})
+// planned is a machine that follows p while it leads.
+func planned(h *household.House, p *fixedPlans, flags string) household.Spec {
+	spec := tinySpec(h, enginetest.Options{StepTime: 50 * time.Millisecond}, flags)
+	spec.Configure = func(c *node.Config) { c.PlanStep = p.step }
+	return spec
 }
 
 // haveRoles waits until every node sees the roles, by name.
-func haveRoles(t *testing.T, nodes []*nodetest.Node, roles map[string]member.Role) {
+func haveRoles(t *testing.T, nodes []*household.Machine, roles map[string]member.Role) {
 	t.Helper()
 	for _, n := range nodes {
 		n.Until(fmt.Sprintf("the nodes have roles %v", roles), func(s node.Status) bool {
@@ -142,63 +140,63 @@ func haveRoles(t *testing.T, nodes []*nodetest.Node, roles map[string]member.Rol
 // TestRolesChangeUnderLoad: nodes change roles again and again while requests run, and
 // each request is answered whole.
 func TestRolesChangeUnderLoad(t *testing.T) {
-	skipShort(t, "starts and stops a cluster")
-	t.Parallel()
-	plans := &fixedPlans{}
-	nodes := planned(t, 4, plans, nil)
-	want := map[string]string{}
-	for i := range 4 {
-		q := fmt.Sprintf("question %d", i)
-		want[q] = read(t, openChat(t, t.Context(), nodes[0], q, `,"max_tokens":120`), nil).text
-	}
-	ctx, stop := context.WithCancel(t.Context())
-	var wg sync.WaitGroup
-	var mu sync.Mutex
-	answers := 0
-	for c := range 8 {
-		wg.Go(func() {
-			for i := c; ctx.Err() == nil; i++ {
-				q := fmt.Sprintf("question %d", i%4)
-				got := read(t, openChat(t, t.Context(), nodes[i%4], q, `,"max_tokens":120`), nil)
-				if got.text != want[q] || got.completion != 120 {
-					t.Errorf("%s: %d tokens, %q; want %q", q, got.completion, got.text, want[q])
+	household.Run(t, func(t *testing.T, h *household.House) {
+		plans := &fixedPlans{}
+		nodes := h.StartCluster(4, planned(h, plans, ""))
+		want := map[string]string{}
+		for i := range 4 {
+			q := fmt.Sprintf("question %d", i)
+			want[q] = read(t, openChat(t, t.Context(), nodes[0], q, `,"max_tokens":120`), nil).text
+		}
+		ctx, stop := context.WithCancel(t.Context())
+		var wg sync.WaitGroup
+		var mu sync.Mutex
+		answers := 0
+		for c := range 8 {
+			wg.Go(func() {
+				for i := c; ctx.Err() == nil; i++ {
+					q := fmt.Sprintf("question %d", i%4)
+					got := read(t, openChat(t, t.Context(), nodes[i%4], q, `,"max_tokens":120`), nil)
+					if got.text != want[q] || got.completion != 120 {
+						t.Errorf("%s: %d tokens, %q; want %q", q, got.completion, got.text, want[q])
+					}
+					mu.Lock()
+					answers++
+					mu.Unlock()
 				}
-				mu.Lock()
-				answers++
-				mu.Unlock()
-			}
+			})
+		}
+		for _, roles := range []map[string]member.Role{
+			{"n1": member.Prefill, "n2": member.Decode, "n3": member.Decode, "n4": member.Decode},
+			{"n1": member.Decode, "n2": member.Prefill, "n3": member.Prefill, "n4": member.Decode},
+			{},
+			{"n4": member.Prefill, "n1": member.Decode},
+			{},
+		} {
+			plans.want(roles)
+			haveRoles(t, nodes, roles)
+		}
+		stop()
+		wg.Wait()
+		if answers < 16 {
+			t.Errorf("%d answers: the test shows little", answers)
+		}
+		status, page := nodes[0].Get("/metrics")
+		if status != 200 || !strings.Contains(page, "tandem_role_changes_total") || !strings.Contains(page, "tandem_estimate_error_seconds_count") {
+			t.Errorf("metrics: %d", status)
+		}
+		nodes[0].Until("the leader's planner has told", func(s node.Status) bool {
+			return len(s.Planner.History) >= 4 && s.Planner.Mode == "auto" && s.Planner.Reason == "the test says so" && s.Planner.Says != nil
 		})
-	}
-	for _, roles := range []map[string]member.Role{
-		{"n1": member.Prefill, "n2": member.Decode, "n3": member.Decode, "n4": member.Decode},
-		{"n1": member.Decode, "n2": member.Prefill, "n3": member.Prefill, "n4": member.Decode},
-		{},
-		{"n4": member.Prefill, "n1": member.Decode},
-		{},
-	} {
-		plans.want(roles)
-		haveRoles(t, nodes, roles)
-	}
-	stop()
-	wg.Wait()
-	if answers < 16 {
-		t.Errorf("%d answers: the test shows little", answers)
-	}
-	status, page := nodes[0].Get("/metrics")
-	if status != 200 || !strings.Contains(page, "tandem_role_changes_total") || !strings.Contains(page, "tandem_estimate_error_seconds_count") {
-		t.Errorf("metrics: %d", status)
-	}
-	nodes[0].Until("the leader's planner has told", func(s node.Status) bool {
-		return len(s.Planner.History) >= 4 && s.Planner.Mode == "auto" && s.Planner.Reason == "the test says so" && s.Planner.Says != nil
+		estimates := 0
+		for _, n := range nodes {
+			estimates += n.Status(context.Background()).(node.Status).Planner.Estimator.Requests
+			n.AtRest()
+		}
+		if estimates < answers/2 {
+			t.Errorf("%d estimates of %d answers", estimates, answers)
+		}
 	})
-	estimates := 0
-	for _, n := range nodes {
-		estimates += n.Status(context.Background()).(node.Status).Planner.Estimator.Requests
-		n.AtRest()
-	}
-	if estimates < answers/2 {
-		t.Errorf("%d estimates of %d answers", estimates, answers)
-	}
 }
 
 // planSpeed is how much faster time passes for a hurried planner than for the machine.
@@ -228,175 +226,165 @@ type asked struct{ question, text string }
 // write fast, and the real planner gives each its part; when nobody asks any more, all are hybrid again. Each
 // answer is whole, and the one that a quiet node gives.
 func TestPlannerSplitsNodes(t *testing.T) {
-	skipShort(t, "starts and stops a cluster")
-	t.Parallel()
-	// 10,000 prompt tokens a second and 20 ms a token, beside 1,000 and 8 ms.
-	strong, quick := enginetest.Options{StepTime: 20 * time.Millisecond, TokenTime: 100 * time.Microsecond}, enginetest.Options{StepTime: 8 * time.Millisecond, TokenTime: time.Millisecond}
-	nodes := nodetest.StartUnlike(t, []enginetest.Options{strong, quick, strong, quick}, func(_ int, c *node.Config) {
-		c.Planner, c.SelfBench, c.Context = "auto", "auto", 4096
-		c.PlanStep, c.PlanEvery = hurried(), scheduler.PlanEvery/planSpeed
-	})
-	for _, n := range nodes {
-		n.Until("the model is measured", func(s node.Status) bool { return len(s.Models) == 1 && s.Models[0].Rates.Measured != nil })
-	}
-	ctx, stop := context.WithCancel(t.Context())
-	defer stop()
-	var wg sync.WaitGroup
-	var mu sync.Mutex
-	var answers []asked
-	for c := range 6 {
-		wg.Go(func() {
-			for i := 0; ctx.Err() == nil; i++ {
-				q := fmt.Sprintf("%d.%d ", c, i) + strings.Repeat(fmt.Sprintf("line %d of client %d. ", i, c), 70)
-				got := read(t, openChat(t, t.Context(), nodes[(c+i)%4], q, `,"max_tokens":150`), nil)
-				if got.completion != 150 {
-					t.Errorf("%d tokens", got.completion)
+	household.Run(t, func(t *testing.T, h *household.House) {
+		// 10,000 prompt tokens a second and 20 ms a token, beside 1,000 and 8 ms.
+		strong, quick := enginetest.Options{StepTime: 20 * time.Millisecond, TokenTime: 100 * time.Microsecond}, enginetest.Options{StepTime: 8 * time.Millisecond, TokenTime: time.Millisecond}
+		// The default intervals add up to a quarter of an hour, which costs too much CPU time.
+		spec := func(o enginetest.Options) household.Spec {
+			s := tinySpec(h, o, "")
+			s.Configure = func(c *node.Config) { c.PlanStep, c.PlanEvery = hurried(), scheduler.PlanEvery/planSpeed }
+			return s
+		}
+		nodes := startMachines(h, spec(strong), spec(quick), spec(strong), spec(quick))
+		for _, n := range nodes {
+			n.Until("the model is measured", func(s node.Status) bool { return len(s.Models) == 1 && s.Models[0].Rates.Measured != nil })
+		}
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		var wg sync.WaitGroup
+		var mu sync.Mutex
+		var answers []asked
+		for c := range 6 {
+			wg.Go(func() {
+				for i := 0; ctx.Err() == nil; i++ {
+					q := fmt.Sprintf("%d.%d ", c, i) + strings.Repeat(fmt.Sprintf("line %d of client %d. ", i, c), 70)
+					got := read(t, openChat(t, t.Context(), nodes[(c+i)%4], q, `,"max_tokens":150`), nil)
+					if got.completion != 150 {
+						t.Errorf("%d tokens", got.completion)
+					}
+					mu.Lock()
+					answers = append(answers, asked{q, got.text})
+					mu.Unlock()
 				}
-				mu.Lock()
-				answers = append(answers, asked{q, got.text})
-				mu.Unlock()
+			})
+		}
+		roles := func(s node.Status) map[string]int {
+			count := map[string]int{}
+			for _, m := range s.Cluster.Members {
+				count[m.Role]++
 			}
+			return count
+		}
+		nodes[0].Until("the planner has split the nodes", func(s node.Status) bool {
+			count := roles(s)
+			return count["prefill"] > 0 && count["decode"] > 0
 		})
-	}
-	roles := func(s node.Status) map[string]int {
-		count := map[string]int{}
-		for _, m := range s.Cluster.Members {
-			count[m.Role]++
+		count := func() int {
+			mu.Lock()
+			defer mu.Unlock()
+			return len(answers)
 		}
-		return count
-	}
-	nodes[0].Until("the planner has split the nodes", func(s node.Status) bool {
-		count := roles(s)
-		return count["prefill"] > 0 && count["decode"] > 0
+		split := count()
+		nodes[0].Until("requests went on", func(node.Status) bool { return count() > split+40 })
+		stop()
+		wg.Wait()
+		nodes[0].Until("all are hybrid again", func(s node.Status) bool { return roles(s)["hybrid"] == 4 })
+		s := nodes[0].Status(context.Background()).(node.Status)
+		for _, c := range s.Planner.History {
+			t.Logf("plan %d: %s", c.Epoch, c.Reason)
+		}
+		quiet := startReference(h)
+		for _, a := range answers {
+			if want := read(t, openChat(t, t.Context(), quiet, a.question, `,"max_tokens":150`), nil).text; a.text != want {
+				t.Errorf("%.20q: %q, want %q", a.question, a.text, want)
+			}
+		}
+		for _, n := range nodes {
+			n.AtRest()
+		}
 	})
-	count := func() int {
-		mu.Lock()
-		defer mu.Unlock()
-		return len(answers)
-	}
-	split := count()
-	nodes[0].Until("requests went on", func(node.Status) bool { return count() > split+40 })
-	stop()
-	wg.Wait()
-	nodes[0].Until("all are hybrid again", func(s node.Status) bool { return roles(s)["hybrid"] == 4 })
-	s := nodes[0].Status(context.Background()).(node.Status)
-	for _, c := range s.Planner.History {
-		t.Logf("plan %d: %s", c.Epoch, c.Reason)
-	}
-	quiet := nodetest.Start(t, enginetest.Options{}, func(c *node.Config) { c.Context = 4096 })
-	for _, a := range answers {
-		if want := read(t, openChat(t, t.Context(), quiet, a.question, `,"max_tokens":150`), nil).text; a.text != want {
-			t.Errorf("%.20q: %q, want %q", a.question, a.text, want)
-		}
-	}
-	for _, n := range nodes {
-		n.AtRest()
-	}
 }
 
 // TestPlanOutlivesLeader: the leader goes in mid-plan; the plan holds, the next leader
 // goes on, and without a majority what was planned last holds.
 func TestPlanOutlivesLeader(t *testing.T) {
-	skipShort(t, "starts and stops a cluster")
-	t.Parallel()
-	plans := &fixedPlans{}
-	nodes := planned(t, 4, plans, func(_ int, c *node.Config) { c.DrainTime = time.Millisecond })
-	roles := map[string]member.Role{"n1": member.Prefill, "n2": member.Decode, "n3": member.Prefill, "n4": member.Decode}
-	plans.want(roles)
-	nodes[0].Until("a plan is agreed on", func(s node.Status) bool { return s.Planner.Epoch > 0 })
-	byID := map[string]*nodetest.Node{}
-	for _, n := range nodes {
-		byID[n.ID()] = n
-	}
-	var leader *nodetest.Node
-	nodes[0].Until("somebody leads", func(s node.Status) bool {
-		leader = byID[s.Cluster.Leader]
-		return leader != nil
-	})
-	var left []*nodetest.Node
-	for _, n := range nodes {
-		if n != leader {
-			left = append(left, n)
+	household.Run(t, func(t *testing.T, h *household.House) {
+		plans := &fixedPlans{}
+		nodes := h.StartCluster(4, planned(h, plans, ""))
+		roles := map[string]member.Role{"n1": member.Prefill, "n2": member.Decode, "n3": member.Prefill, "n4": member.Decode}
+		plans.want(roles)
+		nodes[0].Until("a plan is agreed on", func(s node.Status) bool { return s.Planner.Epoch > 0 })
+		byID := map[string]*household.Machine{}
+		for _, n := range nodes {
+			byID[n.ID()] = n
 		}
-	}
-	stopNode(t, leader)
-	haveRoles(t, left, roles)
-	left[0].Until("another one leads", func(s node.Status) bool {
-		return s.Cluster.Quorum && s.Cluster.Leader != leader.ID()
+		var leader *household.Machine
+		nodes[0].Until("somebody leads", func(s node.Status) bool {
+			leader = byID[s.Cluster.Leader]
+			return leader != nil
+		})
+		var left []*household.Machine
+		for _, n := range nodes {
+			if n != leader {
+				left = append(left, n)
+			}
+		}
+		leader.Shutdown()
+		haveRoles(t, left, roles)
+		left[0].Until("another one leads", func(s node.Status) bool {
+			return s.Cluster.Quorum && s.Cluster.Leader != leader.ID()
+		})
+		next := map[string]member.Role{left[0].Name: member.Decode, left[1].Name: member.Prefill, left[2].Name: member.Decode}
+		plans.want(next)
+		haveRoles(t, left, next)
+		// A node that comes to be alone answers everything: nobody is left for the other part.
+		left[1].Shutdown()
+		haveRoles(t, []*household.Machine{left[0], left[2]}, map[string]member.Role{left[1].Name: member.Prefill})
+		if _, head := ask(t, left[0], chat("who are you", `,"max_tokens":10`), 200); head.Get("X-Tandem-Node") == "" {
+			t.Errorf("headers %v", head)
+		}
 	})
-	next := map[string]member.Role{left[0].Name: member.Decode, left[1].Name: member.Prefill, left[2].Name: member.Decode}
-	plans.want(next)
-	haveRoles(t, left, next)
-	// A node that comes to be alone answers everything: nobody is left for the other part.
-	stopNode(t, left[1])
-	haveRoles(t, []*nodetest.Node{left[0], left[2]}, map[string]member.Role{left[1].Name: member.Prefill})
-	if _, head := ask(t, left[0], chat("who are you", `,"max_tokens":10`), 200); head.Get("X-Tandem-Node") == "" {
-		t.Errorf("headers %v", head)
-	}
-}
-
-func stopNode(t *testing.T, n *nodetest.Node) {
-	t.Helper()
-	n.Stop()
-	if err := n.Wait(); err != nil && !errors.Is(err, context.Canceled) {
-		t.Fatal(err)
-	}
 }
 
 // TestPlanWithoutLeader: without a majority there is no leader, and what was planned last
 // holds, until a node has nobody left for the other part.
 func TestPlanWithoutLeader(t *testing.T) {
-	skipShort(t, "starts and stops a cluster")
-	t.Parallel()
-	plans := &fixedPlans{}
-	nodes := planned(t, 3, plans, nil)
-	roles := map[string]member.Role{"n1": member.Prefill, "n2": member.Decode, "n3": member.Decode}
-	plans.want(roles)
-	haveRoles(t, nodes, roles)
-	for _, n := range nodes[1:] {
-		if err := n.StopAgreeing(t.Context()); err != nil {
-			t.Fatal(err)
+	household.Run(t, func(t *testing.T, h *household.House) {
+		plans := &fixedPlans{}
+		nodes := h.StartCluster(3, planned(h, plans, ""))
+		roles := map[string]member.Role{"n1": member.Prefill, "n2": member.Decode, "n3": member.Decode}
+		plans.want(roles)
+		haveRoles(t, nodes, roles)
+		for _, n := range nodes[1:] {
+			if err := n.StopAgreeing(t.Context()); err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
-	nodes[0].Until("there is no leader", func(s node.Status) bool { return !s.Cluster.Quorum })
-	plans.want(nil)
-	looks := 0
-	nodes[0].Until("it was looked at often", func(s node.Status) bool {
-		if s.Node.Role != string(member.Prefill) || s.Planner.Taking != "" {
-			t.Fatalf("without a leader the role is %s, then %q: %s", s.Node.Role, s.Planner.Taking, s.Planner.RoleWhy)
+		nodes[0].Until("there is no leader", func(s node.Status) bool { return !s.Cluster.Quorum })
+		plans.want(nil)
+		began := time.Now()
+		nodes[0].Until("it was looked at often", func(s node.Status) bool {
+			if s.Node.Role != string(member.Prefill) || s.Planner.Taking != "" {
+				t.Fatalf("without a leader the role is %s, then %q: %s", s.Node.Role, s.Planner.Taking, s.Planner.RoleWhy)
+			}
+			return time.Since(began) > 4*scheduler.PlanEvery
+		})
+		for _, n := range nodes {
+			ask(t, n, chat("who are you", `,"max_tokens":10`), 200)
 		}
-		looks++
-		return looks > 100
+		nodes[1].Shutdown()
+		nodes[2].Shutdown()
+		nodes[0].Until("it is hybrid again", func(s node.Status) bool { return s.Node.Role == string(member.Hybrid) })
+		if _, head := ask(t, nodes[0], chat("who are you", `,"max_tokens":10`), 200); head.Get("X-Tandem-Node") != "n1" {
+			t.Errorf("headers %v", head)
+		}
 	})
-	for _, n := range nodes {
-		ask(t, n, chat("who are you", `,"max_tokens":10`), 200)
-	}
-	stopNode(t, nodes[1])
-	stopNode(t, nodes[2])
-	nodes[0].Until("it is hybrid again", func(s node.Status) bool { return s.Node.Role == string(member.Hybrid) })
-	if _, head := ask(t, nodes[0], chat("who are you", `,"max_tokens":10`), 200); head.Get("X-Tandem-Node") != "n1" {
-		t.Errorf("headers %v", head)
-	}
 }
 
 // TestRoleOfItsOwner: --role holds against every plan, and advice changes nothing.
 func TestRoleOfItsOwner(t *testing.T) {
-	skipShort(t, "starts and stops a cluster")
-	t.Parallel()
-	plans := &fixedPlans{}
-	nodes := planned(t, 3, plans, func(i int, c *node.Config) {
-		if i == 0 {
-			c.Role = "decode"
-		}
-	})
-	plans.want(map[string]member.Role{"n1": member.Prefill, "n2": member.Prefill, "n3": member.Decode})
-	haveRoles(t, nodes, map[string]member.Role{"n1": member.Decode, "n2": member.Prefill, "n3": member.Decode})
-	nodes[1].Until("the setting is made", func(node.Status) bool { // a busy machine may be electing a leader
-		status, _, _ := nodes[1].Post("/admin/cluster/settings", `{"name":"planner","value":"advise"}`)
-		return status == 200
-	})
-	haveRoles(t, nodes, map[string]member.Role{"n1": member.Decode})
-	nodes[2].Until("the advice is told", func(s node.Status) bool {
-		return s.Planner.Mode == "advise" && s.Planner.Says != nil && s.Planner.Says.Mode == "advise"
+	household.Run(t, func(t *testing.T, h *household.House) {
+		plans := &fixedPlans{}
+		nodes := startMachines(h, planned(h, plans, "--role decode"), planned(h, plans, ""), planned(h, plans, ""))
+		plans.want(map[string]member.Role{"n1": member.Prefill, "n2": member.Prefill, "n3": member.Decode})
+		haveRoles(t, nodes, map[string]member.Role{"n1": member.Decode, "n2": member.Prefill, "n3": member.Decode})
+		nodes[1].Until("the setting is made", func(node.Status) bool {
+			status, _, _ := nodes[1].Post("/admin/cluster/settings", `{"name":"planner","value":"advise"}`)
+			return status == 200
+		})
+		haveRoles(t, nodes, map[string]member.Role{"n1": member.Decode})
+		nodes[2].Until("the advice is told", func(s node.Status) bool {
+			return s.Planner.Mode == "advise" && s.Planner.Says != nil && s.Planner.Says.Mode == "advise"
+		})
 	})
 }

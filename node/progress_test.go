@@ -14,6 +14,7 @@ import (
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
 	"tandem/node/engine/llama"
+	"tandem/node/internal/household"
 	"tandem/node/nodetest"
 )
 
@@ -102,71 +103,75 @@ func TestStreamedToolArguments(t *testing.T) {
 
 // The load and the second prefill step each wait until the client has been told of them.
 func TestProgressReachesTheClient(t *testing.T) {
-	t.Parallel()
 	for _, nodes := range []int{1, 2} {
-		var armed atomic.Bool
-		var steps atomic.Int32
-		loading, prefilling := make(chan struct{}), make(chan struct{})
-		load, prefill := sync.OnceFunc(func() { close(loading) }), sync.OnceFunc(func() { close(prefilling) })
-		defer load()
-		defer prefill()
-		o := says("ok")
-		o.Batch, o.FailDecode = 64, func(int, *engine.Batch) error {
-			if steps.Load() > 0 && steps.Add(1) == 3 {
-				<-prefilling
-			}
-			return nil
-		}
-		all := nodetest.StartCluster(t, nodes, o, func(_ int, c *node.Config) {
-			backend := c.LoadBackend
-			c.LoadBackend = func(ctx context.Context, o llama.Options) (engine.Backend, error) {
-				if armed.Load() {
-					<-loading
-					steps.Store(1)
+		household.Run(t, func(t *testing.T, h *household.House) {
+
+			var armed atomic.Bool
+			var steps atomic.Int32
+			loading, prefilling := make(chan struct{}), make(chan struct{})
+			load, prefill := sync.OnceFunc(func() { close(loading) }), sync.OnceFunc(func() { close(prefilling) })
+			defer load()
+			defer prefill()
+			o := says("ok")
+			o.Batch, o.FailDecode = 64, func(int, *engine.Batch) error {
+				if steps.Load() > 0 && steps.Add(1) == 3 {
+					<-prefilling
 				}
-				return backend(ctx, o)
+				return nil
+			}
+			spec := tinySpec(h, o, "")
+			spec.Configure = func(c *node.Config) {
+				backend := c.LoadBackend
+				c.LoadBackend = func(ctx context.Context, o llama.Options) (engine.Backend, error) {
+					if armed.Load() {
+						<-loading
+						steps.Store(1)
+					}
+					return backend(ctx, o)
+				}
+			}
+			all := h.StartCluster(nodes, spec)
+			entry, runs := all[0], all[nodes-1]
+			if nodes > 1 {
+				drain(t, entry, runs)
+			}
+			if status, _, body := runs.Post("/api/generate", `{"model":"tiny","keep_alive":0}`); status != 200 {
+				t.Fatal(status, body)
+			}
+			armed.Store(true)
+			if status, _, body := entry.Post("/v1/chat/completions", chat(strings.Repeat("x", 5000), `,"stream":true`)); status != 400 {
+				t.Errorf("a prompt that is too long, for a model that is not loaded: %d %s", status, body)
+			}
+
+			ctx, cancel := context.WithTimeout(t.Context(), nodetest.Patience)
+			defer cancel()
+			response := openChat(t, ctx, entry, strings.Repeat("x", 300), `,"return_progress":true`)
+			defer response.Body.Close()
+			var loaded, partial, complete bool
+			var placed string
+			for lines := bufio.NewScanner(response.Body); lines.Scan(); {
+				for _, e := range eventData[struct {
+					Status  string
+					Headers map[string]string
+					Prompt  struct{ Total, Processed int } `json:"prompt_progress"`
+				}](t, lines.Text()) {
+					switch p := e.Prompt; {
+					case e.Status == "Loading tiny on "+runs.Name:
+						loaded = true
+						load()
+					case 0 < p.Processed && p.Processed < p.Total:
+						partial = true
+						prefill()
+					case p.Total > 300 && p.Processed == p.Total:
+						complete = true
+					case e.Headers != nil:
+						placed = e.Headers["X-Tandem-Node"]
+					}
+				}
+			}
+			if !loaded || !partial || !complete || placed != runs.Name || response.Trailer.Get("X-Tandem-Node") != runs.Name {
+				t.Errorf("%d nodes: loading %v, partial %v, complete %v, on %q, trailers %v", nodes, loaded, partial, complete, placed, response.Trailer)
 			}
 		})
-		entry, runs := all[0], all[nodes-1]
-		if nodes > 1 {
-			drain(t, entry, runs)
-		}
-		if status, _, body := runs.Post("/api/generate", `{"model":"tiny","keep_alive":0}`); status != 200 {
-			t.Fatal(status, body)
-		}
-		armed.Store(true)
-		if status, _, body := entry.Post("/v1/chat/completions", chat(strings.Repeat("x", 2000), `,"stream":true`)); status != 400 {
-			t.Errorf("a prompt that is too long, for a model that is not loaded: %d %s", status, body)
-		}
-
-		ctx, cancel := context.WithTimeout(t.Context(), nodetest.Patience)
-		defer cancel()
-		response := openChat(t, ctx, entry, strings.Repeat("x", 300), `,"return_progress":true`)
-		defer response.Body.Close()
-		var loaded, partial, complete bool
-		var placed string
-		for lines := bufio.NewScanner(response.Body); lines.Scan(); {
-			for _, e := range eventData[struct {
-				Status  string
-				Headers map[string]string
-				Prompt  struct{ Total, Processed int } `json:"prompt_progress"`
-			}](t, lines.Text()) {
-				switch p := e.Prompt; {
-				case e.Status == "Loading tiny on "+runs.Name:
-					loaded = true
-					load()
-				case 0 < p.Processed && p.Processed < p.Total:
-					partial = true
-					prefill()
-				case p.Total > 300 && p.Processed == p.Total:
-					complete = true
-				case e.Headers != nil:
-					placed = e.Headers["X-Tandem-Node"]
-				}
-			}
-		}
-		if !loaded || !partial || !complete || placed != runs.Name || response.Trailer.Get("X-Tandem-Node") != runs.Name {
-			t.Errorf("%d nodes: loading %v, partial %v, complete %v, on %q, trailers %v", nodes, loaded, partial, complete, placed, response.Trailer)
-		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"tandem/node"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
+	"tandem/node/internal/household"
 	"tandem/node/models/gguf/gguftest"
 	"tandem/node/nodetest"
 )
@@ -49,27 +50,29 @@ func TestReasoningBudgetOnEveryAPI(t *testing.T) {
 
 // The engine that gets the request breaks at a fixed position, so the other node continues there.
 func TestReasoningBudgetSurvivesFailover(t *testing.T) {
-	skipShort(t, "starts clusters")
-	t.Parallel()
 	for name, at := range map[string]string{"while reasoning": "ok", "within the closing markup": "-----answer"} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			var broken atomic.Int32
-			engines := []enginetest.Options{says(rambling), says(rambling)}
-			for i := range engines {
-				engines[i].FailSample = func(prompt []engine.Token, pos int) error {
-					if pos-len(prompt) == strings.Index(rambling, at) && (broken.CompareAndSwap(0, int32(i+1)) || broken.Load() == int32(i+1)) {
-						return errors.New("broken")
+			household.Run(t, func(t *testing.T, h *household.House) {
+				var broken atomic.Int32 // the number of the engine that breaks
+				broken.Store(-1)        // none, during the self-benchmark
+				engines := []enginetest.Options{says(rambling), says(rambling)}
+				for i := range engines {
+					engines[i].FailSample = func(prompt []engine.Token, pos int) error {
+						if pos-len(prompt) == strings.Index(rambling, at) && (broken.CompareAndSwap(0, int32(i+1)) || broken.Load() == int32(i+1)) {
+							return errors.New("broken")
+						}
+						return nil
 					}
-					return nil
 				}
-			}
-			nodes := nodetest.StartUnlike(t, engines, nil)
-			a, _ := ask(t, nodes[0], chat("hi", `,"thinking_budget_tokens":20`), 200)
-			if c := a.Choices[0]; c.Message.Content != "answer" || c.FinishReason != "stop" || a.Usage.Completion.Reasoning != 20+len("\n</think>") {
-				t.Errorf("%+v", a)
-			}
-			nodes[0].Until("the request has moved once", func(node.Status) bool { return counted(t, nodes[0], "tandem_requests_moved_total") == 1 })
+				nodes := startMachines(h, tinySpec(h, engines[0], ""), tinySpec(h, engines[1], ""))
+				untilBenchmarked(nodes...)
+				broken.Store(0)
+				a, _ := ask(t, nodes[0], chat("hi", `,"thinking_budget_tokens":20`), 200)
+				if c := a.Choices[0]; c.Message.Content != "answer" || c.FinishReason != "stop" || a.Usage.Completion.Reasoning != 20+len("\n</think>") {
+					t.Errorf("%+v", a)
+				}
+				nodes[0].Until("the request has moved once", func(node.Status) bool { return counted(t, nodes[0], "tandem_requests_moved_total") == 1 })
+			})
 		})
 	}
 }

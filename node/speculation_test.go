@@ -12,34 +12,35 @@ import (
 
 	"tandem/node"
 	"tandem/node/engine/enginetest"
+	"tandem/node/internal/household"
 	"tandem/node/models/builtin"
 	"tandem/node/models/gguf/gguftest"
 	"tandem/node/nodetest"
 )
 
 func TestSpeculationSurvivesFailover(t *testing.T) {
-	skipShort(t, "starts and stops a cluster")
-	t.Parallel()
-	want := strings.Repeat("count += 1; ", 35) + strings.Repeat("count -= 2; ", 35) + "done"
-	o := enginetest.Options{StepTime: 10 * time.Millisecond, Script: func(string) (string, bool) { return want, true }}
-	nodes := nodetest.StartCluster(t, 3, o, func(_ int, c *node.Config) { c.DrainTime = time.Millisecond })
-	drain(t, nodes[0], nodes[1:]...)
-	resp := openChat(t, t.Context(), nodes[0], "count", "")
-	lost, spare := nodes[1], nodes[2]
-	if resp.Header.Get("X-Tandem-Node") == spare.Name {
-		lost, spare = spare, lost
-	}
-	got := read(t, resp, func(text string) {
-		if len(text) > 80 {
-			lost.Stop()
+	household.Run(t, func(t *testing.T, h *household.House) {
+		want := strings.Repeat("count += 1; ", 35) + strings.Repeat("count -= 2; ", 35) + "done"
+		o := enginetest.Options{StepTime: 10 * time.Millisecond, Script: func(string) (string, bool) { return want, true }}
+		nodes := h.StartCluster(3, tinySpec(h, o, ""))
+		drain(t, nodes[0], nodes[1], nodes[2])
+		resp := openChat(t, t.Context(), nodes[0], "count", "")
+		lost, spare := nodes[1], nodes[2]
+		if resp.Header.Get("X-Tandem-Node") == spare.Name {
+			lost, spare = spare, lost
+		}
+		got := read(t, resp, func(text string) {
+			if len(text) > 80 && lost.Running() {
+				lost.Kill()
+			}
+		})
+		if got.text != want || got.completion != len(want) {
+			t.Errorf("%d tokens: %q", got.completion, got.text)
+		}
+		if s := layoutStatus(spare).Models[0].Speculation; !s.Enabled || s.Accepted == 0 {
+			t.Errorf("the node that took over reports %+v", s)
 		}
 	})
-	if got.text != want || got.completion != len(want) {
-		t.Errorf("%d tokens: %q", got.completion, got.text)
-	}
-	if s := layoutStatus(spare).Models[0].Speculation; !s.Enabled || s.Accepted == 0 {
-		t.Errorf("the node that took over reports %+v", s)
-	}
 }
 
 // withDraft selects the real engine and a draft model for nodetest.Model.

@@ -13,9 +13,10 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
+	"tandem/internal/sockets"
 	"tandem/node"
+	"tandem/node/internal/household"
 	"tandem/node/nodetest"
 )
 
@@ -30,16 +31,26 @@ type upstreamMock struct {
 	headers []http.Header
 }
 
-func startUpstream(t *testing.T, breakAfter *atomic.Int32) *upstreamMock {
+// startUpstream listens on the network, where nil is the operating system.
+func startUpstream(t *testing.T, network sockets.Network, address string, breakAfter *atomic.Int32) *upstreamMock {
 	m := &upstreamMock{breakAfter: breakAfter}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /v1/models", func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = io.WriteString(w, `{"object":"list","data":[{"id":"m","owned_by":"vllm","max_model_len":4096}]}`)
 	})
 	mux.HandleFunc("POST /v1/chat/completions", m.chat)
-	m.Server = httptest.NewServer(mux)
+	listener, err := sockets.Listen(network, address)
+	if err != nil {
+		t.Fatal(err)
+	}
+	m.Server = &httptest.Server{Listener: listener, Config: &http.Server{Handler: mux}}
+	m.Start()
 	t.Cleanup(m.Close)
 	return m
+}
+
+func startUpstreamIn(t *testing.T, h *household.House, breakAfter *atomic.Int32) *upstreamMock {
+	return startUpstream(t, h.NewHost().NewProcess(), ":8000", breakAfter)
 }
 
 func (m *upstreamMock) chat(w http.ResponseWriter, r *http.Request) {
@@ -71,7 +82,7 @@ func (m *upstreamMock) chat(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprintf(w, "data: {\"choices\":[{\"delta\":{},\"finish_reason\":\"stop\"}],\"usage\":{\"prompt_tokens\":%d,\"completion_tokens\":%d}}\n\n", 10+said, len(words)-said)
 }
 
-func untilUpstreams(n *nodetest.Node, up ...bool) {
+func untilUpstreams(n testNode, up ...bool) {
 	n.Until("the upstreams are known", func(s node.Status) bool {
 		var states []bool
 		for _, u := range s.Upstreams {
@@ -86,77 +97,74 @@ func chatWith(model, content, more string) string {
 }
 
 func TestUpstreamsServeTheCluster(t *testing.T) {
-	skipShort(t, "starts and stops a cluster")
-	t.Parallel()
-	var breakAfter atomic.Int32
-	a, b := startUpstream(t, &breakAfter), startUpstream(t, &breakAfter)
-	nodes := nodetest.StartCluster(t, 2, says("native"), func(i int, c *node.Config) {
-		if i == 0 {
-			c.Upstreams, c.UpstreamReplicas = []string{"a=" + a.URL, "b=" + b.URL + "/v1"}, []string{"a=shared", "b/m=shared"}
+	household.Run(t, func(t *testing.T, h *household.House) {
+		var breakAfter atomic.Int32
+		a, b := startUpstreamIn(t, h, &breakAfter), startUpstreamIn(t, h, &breakAfter)
+		flags := fmt.Sprintf("--upstream a=%s --upstream b=%s/v1 --upstream-replica a=shared --upstream-replica b/m=shared", a.URL, b.URL)
+		nodes := startMachines(h, tinySpec(h, says("native"), flags), tinySpec(h, says("native"), ""))
+		owner, entry := nodes[0], nodes[1]
+		untilUpstreams(entry, true, true)
+
+		if _, list := entry.Get("/api/tags"); !strings.Contains(list, `"a/m:latest"`) || strings.Count(list, `"name":"shared:latest"`) != 1 {
+			t.Errorf("models: %s", list)
 		}
+		for _, m := range entry.Status(t.Context()).(node.Status).Cluster.Members { // what the planner and older nodes go by
+			if slices.Contains(m.Models, "a/m") || slices.Contains(m.Models, "shared") {
+				t.Errorf("%s reports an upstream's model as a file: %v", m.Name, m.Models)
+			}
+		}
+		for path, body := range map[string]string{
+			"/v1/chat/completions": chatWith("a/m", "Count.", `,"tools":[{"type":"function","function":{"name":"f"}}]`), "/api/chat": chatWith("a/m", "Count.", `,"stream":false`),
+			"/v1/messages": chatWith("a/m", "Count.", `,"max_tokens":9`), "/v1/responses": `{"model":"a/m","input":"Count."}`,
+		} {
+			if status, head, data := entry.Post(path, body); status != 200 || !strings.Contains(data, "one two three") || head.Get("X-Tandem-Node") != "a@n1" {
+				t.Errorf("%s: %d, %v, %s", path, status, head, data)
+			}
+		}
+		wantResponse(t, entry, "/v1/chat/completions", chatWith("m", "Count.", ""), 400, "a/m, b/m") // nothing is merged by name
+		wantResponse(t, entry, "/v1/chat/completions", chatWith("a/none", "Count.", ""), 404, "upstream a has no model")
+		wantResponse(t, entry, "/api/pull", `{"model":"a/m","stream":false}`, 400, "upstream server")
+		wantResponse(t, entry, "/v1/chat/completions", chat("Count.", ""), 200, "native")
+
+		for i := range 4 {
+			text := strings.Repeat("an essay. ", 300)
+			_, first := ask(t, entry, chatWith("shared", fmt.Sprint(i)+text, `,"max_tokens":3`), 200)
+			_, next := ask(t, entry, chatWith("shared", fmt.Sprint(i)+text+" More.", `,"max_tokens":3`), 200)
+			if reason := next.Get("X-Tandem-Reason"); next.Get("X-Tandem-Node") != first.Get("X-Tandem-Node") || !strings.Contains(reason, "(predicted)") {
+				t.Errorf("after %s: %s", first.Get("X-Tandem-Node"), reason)
+			}
+		}
+
+		for words := range int32(3) {
+			breakAfter.Store(words + 1)
+			if got, _ := ask(t, entry, chatWith("shared", "Count.", ""), 200); got.Choices[0].Message.Content != "one two three" || got.Usage.PromptTokens != 10 || got.Usage.CompletionTokens != 3 {
+				t.Errorf("a break after %d words: %+v", words, got)
+			}
+		}
+		breakAfter.Store(2)
+		wantResponse(t, entry, "/v1/chat/completions", chatWith("shared", "Count.", `,"stream":true,"response_format":{"type":"json_object"}`), 200, `"code":"upstream_unreachable"`)
+		if moved := `tandem_requests_moved_total 2`; !strings.Contains(metricsOf(entry), moved) || !strings.Contains(metricsOf(owner), `tandem_upstream_up{upstream="a"} 1`) {
+			t.Errorf("the metrics lack %s, or the health of a", moved)
+		}
+
+		a.Close()
+		wantResponse(t, entry, "/v1/chat/completions", chatWith("a/m", "Count.", ""), 503, "upstream a is unreachable")
+		untilUpstreams(entry, false, true)
+		if _, head := ask(t, entry, chatWith("shared", "Count.", ""), 200); head.Get("X-Tandem-Node") != "b@n1" {
+			t.Errorf("%v", head)
+		}
+		owner.AtRest()
 	})
-	owner, entry := nodes[0], nodes[1]
-	untilUpstreams(entry, true, true)
-
-	if _, list := entry.Get("/api/tags"); !strings.Contains(list, `"a/m:latest"`) || strings.Count(list, `"name":"shared:latest"`) != 1 {
-		t.Errorf("models: %s", list)
-	}
-	for _, m := range entry.Status(t.Context()).(node.Status).Cluster.Members { // what the planner and older nodes go by
-		if slices.Contains(m.Models, "a/m") || slices.Contains(m.Models, "shared") {
-			t.Errorf("%s reports an upstream's model as a file: %v", m.Name, m.Models)
-		}
-	}
-	for path, body := range map[string]string{
-		"/v1/chat/completions": chatWith("a/m", "Count.", `,"tools":[{"type":"function","function":{"name":"f"}}]`), "/api/chat": chatWith("a/m", "Count.", `,"stream":false`),
-		"/v1/messages": chatWith("a/m", "Count.", `,"max_tokens":9`), "/v1/responses": `{"model":"a/m","input":"Count."}`,
-	} {
-		if status, head, data := entry.Post(path, body); status != 200 || !strings.Contains(data, "one two three") || head.Get("X-Tandem-Node") != "a@n1" {
-			t.Errorf("%s: %d, %v, %s", path, status, head, data)
-		}
-	}
-	wantResponse(t, entry, "/v1/chat/completions", chatWith("m", "Count.", ""), 400, "a/m, b/m") // nothing is merged by name
-	wantResponse(t, entry, "/v1/chat/completions", chatWith("a/none", "Count.", ""), 404, "upstream a has no model")
-	wantResponse(t, entry, "/api/pull", `{"model":"a/m","stream":false}`, 400, "upstream server")
-	wantResponse(t, entry, "/v1/chat/completions", chat("Count.", ""), 200, "native")
-
-	for i := range 4 {
-		text := strings.Repeat("an essay. ", 300)
-		_, first := ask(t, entry, chatWith("shared", fmt.Sprint(i)+text, `,"max_tokens":3`), 200)
-		_, next := ask(t, entry, chatWith("shared", fmt.Sprint(i)+text+" More.", `,"max_tokens":3`), 200)
-		if reason := next.Get("X-Tandem-Reason"); next.Get("X-Tandem-Node") != first.Get("X-Tandem-Node") || !strings.Contains(reason, "(predicted)") {
-			t.Errorf("after %s: %s", first.Get("X-Tandem-Node"), reason)
-		}
-	}
-
-	for words := range int32(3) {
-		breakAfter.Store(words + 1)
-		if got, _ := ask(t, entry, chatWith("shared", "Count.", ""), 200); got.Choices[0].Message.Content != "one two three" || got.Usage.PromptTokens != 10 || got.Usage.CompletionTokens != 3 {
-			t.Errorf("a break after %d words: %+v", words, got)
-		}
-	}
-	breakAfter.Store(2)
-	wantResponse(t, entry, "/v1/chat/completions", chatWith("shared", "Count.", `,"stream":true,"response_format":{"type":"json_object"}`), 200, `"code":"upstream_unreachable"`)
-	if moved := `tandem_requests_moved_total 2`; !strings.Contains(metricsOf(entry), moved) || !strings.Contains(metricsOf(owner), `tandem_upstream_up{upstream="a"} 1`) {
-		t.Errorf("the metrics lack %s, or the health of a", moved)
-	}
-
-	a.Close()
-	wantResponse(t, entry, "/v1/chat/completions", chatWith("a/m", "Count.", ""), 503, "upstream a is unreachable")
-	untilUpstreams(entry, false, true)
-	if _, head := ask(t, entry, chatWith("shared", "Count.", ""), 200); head.Get("X-Tandem-Node") != "b@n1" {
-		t.Errorf("%v", head)
-	}
-	owner.AtRest()
 }
 
-func metricsOf(n *nodetest.Node) string {
+func metricsOf(n testNode) string {
 	_, text := n.Get("/metrics")
 	return text
 }
 
 func TestUpstreamAsReplicaOfOwnModel(t *testing.T) {
 	t.Parallel()
-	up := startUpstream(t, nil)
+	up := startUpstream(t, nil, "127.0.0.1:0", nil)
 	n := nodetest.Start(t, says("native"), func(c *node.Config) {
 		c.Upstreams, c.UpstreamReplicas = []string{"up=" + up.URL}, []string{"up=" + nodetest.Model}
 	})
@@ -183,7 +191,7 @@ func TestUpstreamKeysAndLoops(t *testing.T) {
 		httputil.NewSingleHostReverseProxy(self.Load()).ServeHTTP(w, r)
 	}))
 	t.Cleanup(proxy.Close)
-	up, open := startUpstream(t, nil), startUpstream(t, nil)
+	up, open := startUpstream(t, nil, "127.0.0.1:0", nil), startUpstream(t, nil, "127.0.0.1:0", nil)
 	n := nodetest.Start(t, says("native"), func(c *node.Config) {
 		c.Models, c.APIKeys = nil, []string{clientKey}
 		c.Upstreams, c.UpstreamKeys = []string{"up=" + up.URL, "open=" + open.URL, "loop=" + proxy.URL}, []string{"up=" + upstreamKey}
@@ -223,24 +231,18 @@ func TestUpstreamKeysAndLoops(t *testing.T) {
 }
 
 func TestRequestForAnUpstreamWakesItsNode(t *testing.T) {
-	skipShort(t, "starts and stops a cluster")
-	t.Parallel()
-	var host sleepyHost
-	up := startUpstream(t, nil)
-	entry := nodetest.Start(t, says("native"), func(c *node.Config) {
-		c.Secret, c.WakePeer, c.WakeTimeout = "the secret of the tests", host.packet, nodetest.Patience
+	household.Run(t, func(t *testing.T, h *household.House) {
+		up := startUpstreamIn(t, h, nil)
+		entry := h.Start(tinySpec(h, says("native"), ""))
+		gpu := h.Start(household.Spec{Name: "gpu", Flags: "--sleep-after 10s --upstream up=" + up.URL})
+		untilAsleep(gpu, entry)
+		wantResponse(t, entry, "/api/show", `{"model":"up/m"}`, 200, "completion")
+		if _, wakes := untilAsleep(gpu, entry); wakes != 0 {
+			t.Errorf("showing the model woke the node %d times", wakes)
+		}
+		wantResponse(t, entry, "/v1/chat/completions", chatWith("up/m", "Count.", ""), 200, "one two three")
+		if _, wakes := untilAsleep(gpu, entry); wakes == 0 {
+			t.Error("the node was not woken")
+		}
 	})
-	nodetest.Start(t, says("native"), func(c *node.Config) {
-		c.Name, c.Secret, c.Join = "gpu", "the secret of the tests", []string{entry.GossipAddr()}
-		c.Models, c.Upstreams, c.SleepAfter, c.Suspend = nil, []string{"up=" + up.URL}, time.Second, host.suspend
-	})
-	host.await(entry)
-	wantResponse(t, entry, "/api/show", `{"model":"up/m"}`, 200, "completion")
-	if _, wakes := host.await(entry); wakes != 0 {
-		t.Errorf("showing the model woke the node %d times", wakes)
-	}
-	wantResponse(t, entry, "/v1/chat/completions", chatWith("up/m", "Count.", ""), 200, "one two three")
-	if _, wakes := host.await(entry); wakes == 0 {
-		t.Error("the node was not woken")
-	}
 }
