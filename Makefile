@@ -90,7 +90,7 @@ SEQUENTIAL = $(foreach p,$(COMPUTING),$(if $(shell grep -lE '^[[:space:]]*go |\.
 HEAVY_TESTS := ^Test(Stress|StressInFlight|DraftLengthFollowsBenefit|Households|RandomYielding|RandomConversations.*|TruncationKeepsThePrefixStable)$$
 HEAVY_PACKAGES := ./node/engine ./node/internal/kvcache ./node/internal/prompt
 # Tests that take 20 s or more each, mostly of whole clusters. Only test-long runs them.
-LONG_TESTS := ^Test(TheBuiltInModelKnowsTandem|HotModelReachesAllNodes|NextTurnOnTheStockEngine|HouseholdSettles|TwoPipelinesTakeDifferentNodes|ReadinessFollowsTheStagesOfTheDefaultModel|IndexCompactsAfterWrites|APausedStageIsReplacedDuringAStream|ASpareReplacesOnlyTheLostStage|SplitModelSeesImages)$$
+LONG_TESTS := ^Test(TheBuiltInModelKnowsTandem|NextTurnOnTheStockEngine|HouseholdSettles|TwoPipelinesTakeDifferentNodes|ReadinessFollowsTheStagesOfTheDefaultModel|IndexCompactsAfterWrites|APausedStageIsReplacedDuringAStream|ASpareReplacesOnlyTheLostStage|SplitModelSeesImages)$$
 LONG_PACKAGES := ./node/internal/pipeline ./kvstore/internal/ring
 
 # Many tests mostly wait, so more of them run at once than two cores would by default.

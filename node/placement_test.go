@@ -51,7 +51,8 @@ func TestHotModelReachesAllNodes(t *testing.T) {
 		var clients sync.WaitGroup
 		defer clients.Wait()
 		defer stop()
-		for i := range 6 {
+		const moreThanTwoNodesSlots = 10
+		for i := range moreThanTwoNodesSlots {
 			clients.Go(func() {
 				for turn := 0; ctx.Err() == nil; turn++ {
 					body := fmt.Sprintf(`{"model":"hot","prompt":"%d %d","max_tokens":300,"ignore_eos":true}`, i, turn)
