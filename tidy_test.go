@@ -46,7 +46,8 @@ func excused(name, text, line string) bool {
 	switch {
 	case strings.Contains(line, "time.Sleep"):
 		// Sleeping is how virtual time passes; the fake engine plays a slow one.
-		return strings.Contains(text, `"testing/synctest"`) || strings.HasPrefix(name, "node/engine/enginetest/")
+		virtual := strings.Contains(text, `"testing/synctest"`) || strings.Contains(text, `"tandem/node/internal/household"`)
+		return virtual || strings.HasPrefix(name, "node/engine/enginetest/")
 	case strings.Contains(line, "slog."):
 		return name == "node/engine/llama/log.go" // llama.cpp has one log a process
 	}
