@@ -53,8 +53,11 @@ func (n *Node) currentReport() (_ fleet.Report, err error) {
 		t.room = n.roomFor(t.list)
 		t.carded, t.loaded = now, time.Time{}
 	}
-	if idle := n.env.Activity.State().Idle; now.Sub(t.loaded) >= fleet.ReportInterval/2 || idle != t.idle {
+	expired := now.Sub(t.loaded) >= fleet.ReportInterval/2 || n.fleet.ReportOutdated()
+	if idle := n.env.Activity.State().Idle; expired || idle != t.idle {
+		tickets := n.fleet.OwnTickets()
 		r := n.report(t.list, t.room)
+		r.SetTickets(tickets)
 		if r.Working() {
 			n.env.Activity.Touch()
 			idle = false

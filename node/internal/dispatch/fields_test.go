@@ -43,6 +43,8 @@ var unguarded = map[string]string{
 	"dispatch.call.Need":                    "its context is fixed, and placement knows it",
 	"dispatch.call.Progress":                "it sends no progress",
 	"dispatch.call.Stay":                    "it never pauses, so it gets no sequence back",
+	"dispatch.call.Ticket":                  "its reports list no requests, so the ledger goes by their times",
+	"kvtransfer.PrefillRequest.Ticket":      "its reports list no requests, so the ledger goes by their times",
 	"dispatch.loadCall.Need":                "its context is fixed",
 	"engine.Request.ToolStep":               "it keeps no checkpoints",
 	"engine.Request.Branches":               "it keeps no checkpoints",

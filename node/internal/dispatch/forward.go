@@ -43,6 +43,8 @@ type call struct {
 	Progress bool `json:"progress,omitempty"`
 	// Stay returns a sequence to the paused node that handed it over, since no other can continue it.
 	Stay bool `json:"stay,omitempty"`
+	// Ticket names the sequence in that node's load reports.
+	Ticket uint64 `json:"ticket,omitempty"`
 }
 
 // submit hands one choice to the chosen node. Its tokens are remembered, so that another
@@ -59,7 +61,7 @@ func (dp *Dispatcher) submit(ctx context.Context, place *Placement, u *Handle, r
 // begin has a node compute one choice.
 func (dp *Dispatcher) begin(ctx context.Context, place *Placement, u *Handle, r engine.Request) (answer, error) {
 	if !place.Local {
-		first, err := dp.submitThere(ctx, place.node, u, r)
+		first, err := dp.submitThere(ctx, place.node, place.ticket(), u, r)
 		if err != nil {
 			return nil, err
 		}
@@ -75,7 +77,7 @@ func (dp *Dispatcher) begin(ctx context.Context, place *Placement, u *Handle, r 
 	if err != nil {
 		return nil, err
 	}
-	first, err := dp.submitHere(ctx, u.model, loaded, r, true, func(b *kvcache.Sequence) { place.told(b.Describe()) })
+	first, err := dp.submitHere(ctx, u.model, loaded, r, place.ticket(), func(b *kvcache.Sequence) { place.told(b.Describe()) })
 	if err != nil {
 		release()
 		return nil, err
@@ -98,12 +100,12 @@ func (a *localAnswer) Wait() {
 }
 
 // submitHere begins a sequence on an engine of this node. What it lacks of the KV of
-// the tokens, other nodes may give, or compute if mayAsk. found is told of that, and
+// the tokens, other nodes may give, or compute. found is told of that, and
 // of what is kept here, if anything may be.
-func (dp *Dispatcher) submitHere(ctx context.Context, m runner.Target, loaded *runner.Model, r engine.Request, mayAsk bool, found func(*kvcache.Sequence)) (*movable, error) {
+func (dp *Dispatcher) submitHere(ctx context.Context, m runner.Target, loaded *runner.Model, r engine.Request, ticket uint64, found func(*kvcache.Sequence)) (*movable, error) {
 	if loaded.Pipeline != nil {
 		loaded.Pipeline.Attach(&r)
-	} else if blocks := dp.transfers.OpenSequence(m, loaded, &r, mayAsk && len(r.Media) == 0); blocks != nil {
+	} else if blocks := dp.transfers.OpenSequence(m, loaded, &r, len(r.Media) == 0); blocks != nil {
 		found(blocks)
 	}
 	seq, err := loaded.Engine.Submit(ctx, r)
@@ -111,12 +113,12 @@ func (dp *Dispatcher) submitHere(ctx context.Context, m runner.Target, loaded *r
 		return nil, err
 	}
 	contract.ProgressOf(ctx).Follow(dp.sequenceProgress(seq))
-	return dp.makeMovable(ctx, seq, m, r, pipelineOf(loaded)), nil
+	return dp.makeMovable(ctx, seq, m, r, ticket, pipelineOf(loaded)), nil
 }
 
 // submitThere hands one choice to another node and waits until it was accepted: for
 // as long as that node lives, since it may have to load the model.
-func (dp *Dispatcher) submitThere(ctx context.Context, to member.ID, u *Handle, r engine.Request) (*remoteAnswer, error) {
+func (dp *Dispatcher) submitThere(ctx context.Context, to member.ID, ticket uint64, u *Handle, r engine.Request) (*remoteAnswer, error) {
 	if outdated, err := dp.fleet.Outdated(u.model, requires(r)); slices.Contains(outdated, to) {
 		return nil, err // it heads a pipeline, or its report arrived during placement
 	}
@@ -129,7 +131,7 @@ func (dp *Dispatcher) submitThere(ctx context.Context, to member.ID, u *Handle, 
 	}
 	a := &remoteAnswer{peer: to, stream: s, result: engine.Result{PromptTokens: len(r.Tokens)}, watch: contract.ProgressOf(ctx)}
 	a.watch.Follow(nil)
-	part, err := a.begin(call{Model: u.model.Name, Digest: u.model.Digest, Request: r, KeepAlive: u.KeepAlive, Need: u.needFor(r), Progress: a.watch != nil, Stay: stays(ctx)})
+	part, err := a.begin(call{Model: u.model.Name, Digest: u.model.Digest, Request: r, KeepAlive: u.KeepAlive, Need: u.needFor(r), Progress: a.watch != nil, Stay: stays(ctx), Ticket: ticket})
 	switch {
 	case err != nil:
 		a.Wait()

@@ -49,11 +49,12 @@ type movable struct {
 	request    engine.Request
 	read       atomic.Int64 // tokens
 	watcher    sync.WaitGroup
+	untrack    func()
 }
 
 // makeMovable watches a sequence until it ends. pipeline is nil unless the model is split.
-func (dp *Dispatcher) makeMovable(ctx context.Context, seq *engine.Sequence, m runner.Target, r engine.Request, pipeline *contract.Pipeline) *movable {
-	s := &movable{Sequence: seq, dispatcher: dp, model: m, request: r}
+func (dp *Dispatcher) makeMovable(ctx context.Context, seq *engine.Sequence, m runner.Target, r engine.Request, ticket uint64, pipeline *contract.Pipeline) *movable {
+	s := &movable{Sequence: seq, dispatcher: dp, model: m, request: r, untrack: dp.fleet.Track(m, ticket, seq.Done())}
 	if !stays(ctx) {
 		s.watcher.Go(func() { s.watch(pipeline) })
 	}
@@ -118,6 +119,7 @@ func (s *movable) Next(ctx context.Context) (engine.Output, error) {
 // Wait implements answer.
 func (s *movable) Wait() {
 	s.Sequence.Wait()
+	s.untrack()
 	s.watcher.Wait()
 }
 

@@ -38,6 +38,14 @@ type Placement struct {
 	expectsTransfer bool   // that source is another node
 }
 
+// ticket names the prompt in its node's load reports; 0: there was no choice of node.
+func (p *Placement) ticket() uint64 {
+	if len(p.Reservations) == 0 {
+		return 0
+	}
+	return p.Reservations[0].Ticket
+}
+
 // besides adds the node of another prompt of the same request.
 func (p *Placement) besides(o *Placement) {
 	known := o.node == p.node || slices.ContainsFunc(p.Reservations, func(g fleet.Reservation) bool { return g.Node == o.node })

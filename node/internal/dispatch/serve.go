@@ -67,7 +67,7 @@ func (dp *Dispatcher) serveGenerate(ctx context.Context, s *xfer.Stream) error {
 		return send(rpc.Declined(c.Model, err))
 	}
 	part := rpc.Response{Accepted: true, Load: u.LoadTime(), Pipeline: pipelineOf(loaded)}
-	seq, err := dp.submitHere(ctx, u.model, loaded, c.Request, true, func(b *kvcache.Sequence) { part.Prefill, part.Reason = b.Describe() })
+	seq, err := dp.submitHere(ctx, u.model, loaded, c.Request, c.Ticket, func(b *kvcache.Sequence) { part.Prefill, part.Reason = b.Describe() })
 	if err != nil {
 		return send(rpc.Response{Refused: rpc.AsAPIError(c.Model, err)})
 	}

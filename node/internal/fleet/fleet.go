@@ -27,6 +27,8 @@ type Fleet struct {
 	cache  *kvcache.Cache // nil: no prefix cache
 	urgent broadcast      // ends the pause between two reports
 
+	sequences sequences
+
 	// remembers is false for a node that was removed, or replaced by a new installation.
 	remembers func(member.ID) bool
 	stored    struct { // the catalog's file; locked before mu

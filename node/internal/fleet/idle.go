@@ -3,6 +3,7 @@ package fleet
 import (
 	"cmp"
 	"slices"
+	"time"
 
 	"tandem/cluster/member"
 	"tandem/kvstore/block"
@@ -40,7 +41,7 @@ func (fl *Fleet) IdleNodes(m runner.Target, home member.ID, tokens int, required
 	for id, v := range fl.mu.views {
 		switch l := loads[id]; {
 		case l == nil || !l.Loaded || l.Context <= tokens || !v.takesBackground():
-		case slices.ContainsFunc(v.load.Models, func(o ModelLoad) bool { return o.Running+o.Queued > 0 }):
+		case len(fl.computingLocked(v, nil, time.Now())) > 0:
 		case slices.ContainsFunc(required, func(c string) bool { return !v.load.has(l, c) }):
 		case id == home || at != nil && l.standsInFor(at):
 			idle = append(idle, id)

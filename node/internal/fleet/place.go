@@ -20,11 +20,7 @@ import (
 )
 
 // Reservation is a prompt that was given to a node at a time.
-type Reservation struct {
-	Node  member.ID
-	model string // its file
-	at    time.Time
-}
+type Reservation = scheduler.Reservation
 
 // Terms of marks: how long a node gets nothing after it refused, unless it gives a
 // sign that it is well before.
@@ -65,8 +61,9 @@ func (fl *Fleet) CanPin(b block.ID, pinned bool) bool {
 	return fl.mu.index.HeldBeside(member.ID(fl.env.ID), b)
 }
 
-// KVSource asks the scheduler how this node should get a prompt.
-func (fl *Fleet) KVSource(m runner.Target, b *kvcache.Sequence, mayAsk bool) (scheduler.Decision, error) {
+// KVSource asks the scheduler how this node should get a prompt. If that is a remote prefill,
+// release the reservation when it has ended.
+func (fl *Fleet) KVSource(m runner.Target, b *kvcache.Sequence, mayAsk bool) (scheduler.Decision, Reservation, error) {
 	now, self := time.Now(), member.ID(fl.env.ID)
 	onHand, inRAM := b.LocalBlocks()
 	fl.mu.Lock()
@@ -94,9 +91,9 @@ func (fl *Fleet) KVSource(m runner.Target, b *kvcache.Sequence, mayAsk bool) (sc
 	reserveCheckpoints(s, r)
 	d, err := scheduler.Source(s, r, self)
 	if err == nil && len(d.Fetch) > 0 && d.Fetch[0].Made {
-		fl.mu.ledger.Gave(d.Fetch[0].From, m.Key(), d.Fetch[0].Tokens, now)
+		return d, fl.reserveLocked(d.Fetch[0].From, m.Key(), d.Fetch[0].Tokens, now), nil
 	}
-	return d, err
+	return d, Reservation{}, err
 }
 
 // RecordRefusal notes that a node did not take a request for a model, or lost it.
@@ -133,9 +130,8 @@ func (fl *Fleet) Place(m runner.Target, tenant string, tokens []engine.Token, li
 	if err != nil {
 		return d, Reservation{}, fl.explainUnknownLocked(m, err)
 	}
-	fl.mu.ledger.Gave(d.Node, m.Key(), d.Compute, now)
 	fl.mu.index.Predict(d.Node, chain, now.Add(predictTime))
-	return d, Reservation{d.Node, m.Key(), now}, nil
+	return d, fl.reserveLocked(d.Node, m.Key(), d.Compute, now), nil
 }
 
 // explainUnknownLocked names the node of a model that has left since the request found it.
@@ -157,7 +153,7 @@ func (fl *Fleet) Release(load ...Reservation) {
 	fl.mu.Lock()
 	defer fl.mu.Unlock()
 	for _, g := range load {
-		fl.mu.ledger.Ended(g.Node, g.model, g.at)
+		fl.mu.ledger.Release(g, time.Now())
 	}
 }
 
@@ -229,16 +225,14 @@ func (fl *Fleet) stateLocked(m runner.Target, now time.Time) scheduler.State {
 			fl.asleepLocked(v, &node, now)
 		}
 		if l := v.model(m, id == s.Entry); l != nil {
-			known := l.ForScheduler(m.Name, now.Sub(v.reported(now)))
+			known := fl.currentLocked(v, l, m.Name, m.Key(), now)
 			if id == s.Entry { // it may have grown for this request since the report
 				known.Context = l.MaxContext()
 			}
 			known.Evicts = v.evicts(l, node.Memory)
-			known.Sent, known.SentTokens = fl.mu.ledger.Sent(id, m.Key())
 			expectLoad(&known, l)
-			known.Running = max(0, known.Running-fl.mu.ledger.Over(id, m.Key()))
 			known.Faults, known.PromptFaults = v.faults[m.Key()].known(now), v.faults[m.PrefillKey()].known(now)
-			node.Models = append(v.computing(l, now), known)
+			node.Models = append(fl.computingLocked(v, l, now), known)
 		}
 		s.Nodes = append(s.Nodes, node)
 		for _, l := range v.load.Links {
@@ -274,14 +268,4 @@ func shareSlope(nodes []scheduler.Node, model string) {
 	for _, m := range unknown {
 		m.PrefillContext = known[len(known)/2]
 	}
-}
-
-// computing are the models of a node, besides that of a request, that compute there.
-func (v *view) computing(besides *ModelLoad, now time.Time) (out []scheduler.Model) {
-	for i := range v.load.Models {
-		if l := &v.load.Models[i]; l != besides && l.Running+l.Queued > 0 {
-			out = append(out, l.ForScheduler("another: "+l.Name, now.Sub(v.reported(now))))
-		}
-	}
-	return out
 }

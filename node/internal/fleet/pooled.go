@@ -11,7 +11,7 @@ import (
 
 // PlacePooled is Place for inputs to embed or rerank. r needs only Tokens, Exclude and Job.
 func (fl *Fleet) PlacePooled(m runner.Target, r scheduler.Request) (scheduler.Decision, Reservation, error) {
-	now, key := time.Now(), m.Key()+" pooled"
+	now, key := time.Now(), pooledKey(m.Key())
 	fl.mu.Lock()
 	defer fl.mu.Unlock()
 	fl.mu.placed++
@@ -38,9 +38,11 @@ func (fl *Fleet) PlacePooled(m runner.Target, r scheduler.Request) (scheduler.De
 	if err != nil {
 		return d, Reservation{}, fl.explainUnknownLocked(m, err)
 	}
-	fl.mu.ledger.Gave(d.Node, key, r.Tokens, now)
-	return d, Reservation{d.Node, key, now}, nil
+	return d, fl.reserveLocked(d.Node, key, r.Tokens, now), nil
 }
+
+// pooledKey is the ledger's name for the embedding and reranking requests of a model.
+func pooledKey(model string) string { return model + " pooled" }
 
 // embeddingEngine describes the second engine with which a generating model embeds. Reports show
 // it only as a resident.

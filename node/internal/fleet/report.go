@@ -1,7 +1,6 @@
 package fleet
 
 import (
-	"cmp"
 	"math"
 	"reflect"
 	"slices"
@@ -103,6 +102,9 @@ type ModelLoad struct {
 	QueueMax int `json:"queue_max,omitempty"`
 	Waiting  int `json:"waiting,omitempty"` // prompt tokens to be computed
 	Active   int `json:"active,omitempty"`  // tokens in use
+	// Tickets names the sequences that Running and Queued count, with 0 for one without a
+	// reservation. It lacks embedding jobs and all beyond ticketsMax; nil from older nodes.
+	Tickets []uint64 `json:"tickets,omitempty"`
 
 	TokenMs float64 `json:"token_ms,omitempty"` // of the first prompt token
 	Doubles float64 `json:"doubles,omitempty"`  // position at which a token takes twice as long
@@ -122,7 +124,7 @@ func (l *ModelLoad) SetKV(m *kvcache.Model) {
 
 // absent tells whether a model, by what Target.Key calls it, is there and not loaded.
 func (r *LoadReport) absent(file string) bool {
-	there := func(l ModelLoad) bool { return cmp.Or(l.Digest, l.Name) == file }
+	there := func(l ModelLoad) bool { return l.key() == file }
 	return slices.ContainsFunc(r.Models, there) && !slices.ContainsFunc(r.Models, func(l ModelLoad) bool { return there(l) && l.Loaded })
 }
 

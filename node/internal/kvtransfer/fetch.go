@@ -37,6 +37,7 @@ func (w *kvWay) Start(spawn func(func())) {
 	done := w.transfers.AwaitPrefill()
 	spawn(func() {
 		defer done()
+		defer w.transfers.fleet.Release(w.reserved)
 		if err := w.transfers.computeThere(p.ctx, w, func() { close(p.accepted) }); err != nil {
 			p.cancel(xfer.PullFailure(err))
 		}

@@ -28,6 +28,7 @@ type PrefillRequest struct {
 	Tokens      []engine.Token    `json:"tokens"`
 	NoDiskCache bool              `json:"no_disk_cache,omitempty"`
 	ToolStep    bool              `json:"tool_step,omitempty"`
+	Ticket      uint64            `json:"ticket,omitempty"` // names the sequence in load reports
 }
 
 // PrefillResponse is one message of the node that computes: accepted or refused, and at
@@ -63,7 +64,7 @@ func (tr *Transfers) computeThere(ctx context.Context, w *kvWay, accepted func()
 	defer s.Close()
 	tokens := w.tokens[:min(len(w.tokens), w.Tokens()+1)] // its last token is computed for the logits
 	if err := rpc.WriteJSON(s, PrefillRequest{Model: w.model.Name, Digest: w.model.Digest, Fingerprint: w.kept.Fingerprint, Label: w.label, Salt: w.tenant, Tokens: tokens,
-		NoDiskCache: w.retention == kvstore.RAMOnly, ToolStep: w.toolStep, Priority: w.priority}); err != nil {
+		NoDiskCache: w.retention == kvstore.RAMOnly, ToolStep: w.toolStep, Priority: w.priority, Ticket: w.reserved.Ticket}); err != nil {
 		return err
 	}
 	return followPrefill(s, accepted)

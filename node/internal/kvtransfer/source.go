@@ -6,6 +6,7 @@ import (
 	"tandem/kvstore"
 	"tandem/node/engine"
 	"tandem/node/internal/event"
+	"tandem/node/internal/fleet"
 	"tandem/node/internal/kvcache"
 	"tandem/node/internal/runner"
 	"tandem/scheduler"
@@ -30,6 +31,8 @@ type kvWay struct {
 	toolStep  bool
 	priority  int
 	prefill   *remotePrefill // once it is ordered
+
+	reserved fleet.Reservation // of the prefill node, if fetch.Made
 }
 
 // chooseWay decides, when a sequence is about to begin here, whether another node
@@ -39,7 +42,7 @@ func (tr *Transfers) chooseWay(m runner.Target, label string, b *kvcache.Sequenc
 	if !tr.mesh.IsOpen() || tr.fleet.Size() < 2 {
 		return nil
 	}
-	d, err := tr.fleet.KVSource(m, b, mayAsk)
+	d, reserved, err := tr.fleet.KVSource(m, b, mayAsk)
 	if err != nil {
 		return nil // this node's own figures are not known yet
 	}
@@ -50,8 +53,9 @@ func (tr *Transfers) chooseWay(m runner.Target, label string, b *kvcache.Sequenc
 		return nil
 	}
 	w := &kvWay{transfers: tr, model: m, kept: b.Model, label: label, tenant: b.Tenant, tokens: b.Prompt, fetch: d.Fetch[0], others: d.Fetch[1:], reason: d.KVReason,
-		retention: b.Retention, toolStep: b.ToolStep}
+		retention: b.Retention, toolStep: b.ToolStep, reserved: reserved}
 	if b.Model.StateBytes > 0 && !w.endAtCheckpoint(b) {
+		w.Close()
 		return nil
 	}
 	return w
@@ -116,6 +120,8 @@ func (w *kvWay) Describe() (prefill, reason string) {
 func (w *kvWay) Close() {
 	if w.prefill != nil {
 		w.prefill.cancel(nil)
+	} else if w.fetch.Made {
+		w.transfers.fleet.Release(w.reserved)
 	}
 }
 

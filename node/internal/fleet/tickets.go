@@ -1,0 +1,127 @@
+package fleet
+
+import (
+	"cmp"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+
+	"tandem/cluster/member"
+	"tandem/node/internal/runner"
+	"tandem/scheduler"
+)
+
+// ticketsMax bounds the tickets that a report lists for one model.
+const ticketsMax = 128
+
+// sequences are those that the engines of this node have accepted, oldest first.
+type sequences struct {
+	mu       sync.Mutex
+	all      []*sequence
+	outdated bool // one that the last report counts has ended
+}
+
+type sequence struct {
+	model  string // runner.Target.Key
+	ticket uint64
+	done   <-chan struct{}
+	listed bool
+}
+
+// Tickets names the sequences of this node, by runner.Target.Key.
+type Tickets map[string][]uint64
+
+// Track lists a sequence in this node's reports until done is closed. ticket is that of its
+// Reservation, or 0. Call untrack afterwards: it replaces a report that counts the sequence.
+func (fl *Fleet) Track(m runner.Target, ticket uint64, done <-chan struct{}) (untrack func()) {
+	own, s := &fl.sequences, &sequence{model: m.Key(), ticket: ticket, done: done}
+	own.mu.Lock()
+	defer own.mu.Unlock()
+	own.all = append(own.all, s)
+	return sync.OnceFunc(func() {
+		if own.remove(s) && fl.Others() > 0 {
+			fl.ReportNow()
+		}
+	})
+}
+
+// remove returns whether the last report counts s.
+func (q *sequences) remove(s *sequence) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.all = slices.DeleteFunc(q.all, func(other *sequence) bool { return other == s })
+	q.outdated = q.outdated || s.listed
+	return s.listed
+}
+
+// ReportOutdated reports whether a sequence has ended that the last call of OwnTickets saw running.
+func (fl *Fleet) ReportOutdated() bool {
+	fl.sequences.mu.Lock()
+	defer fl.sequences.mu.Unlock()
+	return fl.sequences.outdated
+}
+
+// OwnTickets is for a new report. Call it before reading the engines' statistics, so that those
+// count no sequence that it takes for ended.
+func (fl *Fleet) OwnTickets() Tickets {
+	own, tickets := &fl.sequences, Tickets{}
+	own.mu.Lock()
+	defer own.mu.Unlock()
+	own.outdated = false
+	for _, s := range own.all {
+		select {
+		case <-s.done:
+			s.listed = false
+		default:
+			s.listed = true
+			tickets[s.model] = append(tickets[s.model], s.ticket)
+		}
+	}
+	return tickets
+}
+
+// SetTickets says which requests the report counts.
+func (r *LoadReport) SetTickets(tickets Tickets) {
+	for i := range r.Models {
+		if l := &r.Models[i]; l.Running+l.Queued > 0 {
+			own := tickets[l.key()]
+			l.Tickets = own[:min(len(own), ticketsMax)]
+		}
+	}
+}
+
+// key is runner.Target.Key of the model.
+func (l *ModelLoad) key() string { return cmp.Or(l.Digest, l.Name) }
+
+// reserveLocked counts a request as load of a node until Release.
+func (fl *Fleet) reserveLocked(node member.ID, model string, tokens int, now time.Time) Reservation {
+	r := Reservation{Node: node, Model: model, At: now, Ticket: rand.Uint64()}
+	fl.mu.ledger.Reserve(r, tokens)
+	return r
+}
+
+// currentLocked is the reported load of a model, corrected by the requests of this node that have
+// begun or ended since. model is its key in the ledger.
+func (fl *Fleet) currentLocked(v *view, l *ModelLoad, name, model string, now time.Time) scheduler.Model {
+	m := l.ForScheduler(name, now.Sub(v.reported(now)))
+	if capabilities := v.card(l.Name).Capabilities; len(capabilities) > 0 && !slices.Contains(capabilities, "completion") {
+		model = pooledKey(model)
+	}
+	fl.mu.ledger.Correct(v.member.ID, model, &m, l.Tickets[:min(len(l.Tickets), ticketsMax)])
+	return m
+}
+
+// computingLocked are the models of a node, besides that of a request, that compute there.
+func (fl *Fleet) computingLocked(v *view, besides *ModelLoad, now time.Time) (out []scheduler.Model) {
+	for i := range v.load.Models {
+		l := &v.load.Models[i]
+		if l == besides || l.Running+l.Queued == 0 {
+			continue
+		}
+		if m := fl.currentLocked(v, l, "another: "+l.Name, l.key(), now); m.Running+m.Queued+m.Sent > 0 {
+			out = append(out, m)
+		}
+	}
+	return out
+}
