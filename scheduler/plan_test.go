@@ -87,6 +87,8 @@ func (s *planScript) do(verb string, words []string) ([]string, error) {
 		var err error
 		s.in.BytesPerToken, err = strconv.Atoi(words[0])
 		return nil, err
+	case "transfers":
+		s.in.Transfers = words[0] == "on"
 	case "slo":
 		_, err := fmt.Sscanf(strings.Join(words, " "), "%g %g", &s.in.TTFTMs, &s.in.ITLMs)
 		return nil, err

@@ -61,11 +61,13 @@ func (w *planWorld) why(d demand, now, then Forecast, roles []member.Role) strin
 	return text
 }
 
+const transfersDisabled = "KV transfers are disabled (--kv-ram 0, or the setting disagg is never)"
+
 // whyNot says why the plan that holds stays.
 func (w *planWorld) whyNot(d demand, now Forecast, other []member.Role, then Forecast, barred time.Duration) string {
 	switch {
 	case !w.in.Transfers:
-		return "KV transfers are disabled (--kv-ram 0)"
+		return transfersDisabled
 	case w.in.BytesPerToken <= 0:
 		return "this model does not support KV transfers"
 	case other == nil:
@@ -168,6 +170,8 @@ func (w *planWorld) broken() string {
 	switch {
 	case !planned[member.Prefill] || !planned[member.Decode]:
 		return ""
+	case !w.in.Transfers:
+		return transfersDisabled
 	case !prefill:
 		return "no prefill node remains"
 	case !decode:

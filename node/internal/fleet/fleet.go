@@ -39,6 +39,7 @@ type Fleet struct {
 	mu struct {
 		sync.Mutex
 		policy   scheduler.Policy
+		settings routingSettings
 		index    *scheduler.Index
 		ledger   *scheduler.Ledger
 		placed   uint64
@@ -58,7 +59,7 @@ type Fleet struct {
 // New returns a Fleet that learns of nodes through MemberChanged.
 func New(env *proc.Env, mesh *mesh.Mesh, cache *kvcache.Cache) *Fleet {
 	fl := &Fleet{env: env, mesh: mesh, cache: cache}
-	fl.mu.policy = scheduler.Place
+	fl.Apply(quorum.State{}) // the defaults
 	fl.mu.index, fl.mu.ledger, fl.mu.views = scheduler.NewIndex(scheduler.Limits{}), scheduler.NewLedger(), map[member.ID]*view{}
 	fl.remembers = func(id member.ID) bool { return mesh.IsOpen() && mesh.Gossip.Remembered(id) != "" }
 	fl.readCatalog()
@@ -115,18 +116,6 @@ type fault struct {
 
 func (f fault) known(now time.Time) scheduler.Faults {
 	return scheduler.Faults{Count: f.count, Age: now.Sub(f.at)}
-}
-
-// Apply takes the placement policy from the Raft state.
-func (fl *Fleet) Apply(s quorum.State) {
-	policy, err := scheduler.PolicyByName(s.Value("preset"))
-	if err != nil {
-		fl.env.Log.Warn("this version does not support the cluster's preset; routing by cost", "error", err)
-		policy = scheduler.Place
-	}
-	fl.mu.Lock()
-	fl.mu.policy = policy
-	fl.mu.Unlock()
 }
 
 // Transports is the per-peer state of KV transfers, which follows membership.

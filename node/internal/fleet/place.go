@@ -209,7 +209,7 @@ func (fl *Fleet) kvFormatsLocked(m runner.Target) (formats []*ModelLoad) {
 
 // stateLocked is what is known of all nodes about one model.
 func (fl *Fleet) stateLocked(m runner.Target, now time.Time) scheduler.State {
-	s := scheduler.State{Entry: member.ID(fl.env.ID), Transfers: fl.cache != nil, Disagg: scheduler.Disagg(fl.env.Config.Disagg)}
+	s := fl.emptyStateLocked()
 	for id, v := range fl.mu.views {
 		node := scheduler.Node{ID: id, Name: v.member.Name, State: v.member.State, Role: v.member.Role, Fixed: v.load.Fixed, GoodAge: now.Sub(v.good)}
 		node.PrefixBytes = v.load.KVCapacity.PrefixBytes(kvstore.AnyTier)

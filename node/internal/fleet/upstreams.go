@@ -65,7 +65,7 @@ func (fl *Fleet) Upstreams() (all []NodeUpstreams) {
 func (fl *Fleet) PlaceUpstream(servers []scheduler.Node, m *runner.Target, cached scheduler.Holding, r scheduler.Request) (scheduler.Decision, error) {
 	fl.mu.Lock()
 	defer fl.mu.Unlock()
-	var s scheduler.State
+	s := fl.emptyStateLocked()
 	if m != nil {
 		s = fl.stateLocked(*m, time.Now())
 		fl.allowGrowthLocked(s, *m, r.Tokens+r.Expected)
@@ -74,7 +74,7 @@ func (fl *Fleet) PlaceUpstream(servers []scheduler.Node, m *runner.Target, cache
 			r.Holdings = append(r.Holdings, cached)
 		}
 	}
-	s.Entry, s.Transfers, s.Nodes = member.ID(fl.env.ID), false, append(s.Nodes, servers...)
+	s.Transfers, s.Nodes = false, append(s.Nodes, servers...)
 	fl.mu.placed++
 	r.Number, r.Seed = fl.mu.placed, rand.Uint64()
 	return fl.mu.policy(s, r)

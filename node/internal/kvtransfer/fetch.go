@@ -82,7 +82,7 @@ func (w *kvWay) Run(ctx context.Context, stream *kvcache.RestoreStream, ids []bl
 	defer cancel(nil)
 	if p := w.prefill; p != nil {
 		defer context.AfterFunc(p.ctx, func() { cancel(context.Cause(p.ctx)) })()
-		if rule := scheduler.Disagg(w.transfers.env.Config.Disagg); rule == scheduler.DisaggAlways || rule == scheduler.DisaggDynamo {
+		if rule := w.transfers.fleet.Disagg(); rule == scheduler.DisaggAlways || rule == scheduler.DisaggDynamo {
 			stream.IdleTimeout = grace // these rules ignore cost
 		}
 	}

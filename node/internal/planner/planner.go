@@ -278,7 +278,8 @@ const workLeft = 0.97
 // most of the work of late was for, or the one that this node prefers.
 func (p *Planner) input(state quorum.State) (in scheduler.PlanInput, model, digest string) {
 	now := time.Now()
-	in = scheduler.PlanInput{Now: sinceMidnight(p.env.Started) + now.Sub(p.env.Started), Transfers: p.env.Config.KVRAM != 0, Roles: state.RolePlan.Roles,
+	remotePrefill := p.env.Config.KVRAM != 0 && state.Value("disagg") != string(scheduler.DisaggNever)
+	in = scheduler.PlanInput{Now: sinceMidnight(p.env.Started) + now.Sub(p.env.Started), Transfers: remotePrefill, Roles: state.RolePlan.Roles,
 		TTFTMs: settingMs(state, "slo_ttft_ms"), ITLMs: settingMs(state, "slo_itl_ms")}
 	fallback, _ := p.store.Resolve(p.runner.OrDefault(""))
 	views := p.fleet.Snapshot()
