@@ -36,6 +36,22 @@ func (c turn) load() scheduler.Model {
 	return m
 }
 
+// nextTurn places a turn whose history is on node 0. Node 1 is idle, has a fast link to it, and
+// differs only in its prefill rate.
+func nextTurn(t *testing.T, home scheduler.Model, otherRate float64) scheduler.Decision {
+	t.Helper()
+	other := scheduler.Model{Name: "m", Ready: true, Slots: 4, PrefillRate: scheduler.Figure{Value: otherRate}, Decode: home.Decode}
+	s := scheduler.State{Entry: nodeID(0), Transfers: true,
+		Nodes: []scheduler.Node{{ID: nodeID(0), State: member.Alive, Models: []scheduler.Model{home}}, {ID: nodeID(1), State: member.Alive, Models: []scheduler.Model{other}}},
+		Links: []scheduler.Link{{A: nodeID(0), B: nodeID(1), Goodput: scheduler.Figure{Value: 1e9}, RTTMs: scheduler.Figure{Value: 0.2}}}}
+	d, err := scheduler.Place(s, scheduler.Request{Model: "m", Tokens: 1100, BlockTokens: 64, BytesPerToken: 1000, Expected: 16,
+		Holdings: []scheduler.Holding{{Node: nodeID(0), Run: 14, FromRAM: 14}}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return d
+}
+
 func TestAConversationStaysAfterItsTurnHasEnded(t *testing.T) {
 	const ms = time.Millisecond
 	for name, c := range map[string]turn{
@@ -52,14 +68,8 @@ func TestAConversationStaysAfterItsTurnHasEnded(t *testing.T) {
 		if home.Running+home.Queued+home.Sent+home.Waiting+home.Active != 0 {
 			t.Errorf("%s: the idle node has the load %+v", name, home)
 		}
-		equal := scheduler.Model{Name: "m", Ready: true, Slots: 4, PrefillRate: home.PrefillRate, Decode: home.Decode}
-		s := scheduler.State{Entry: nodeID(0), Transfers: true,
-			Nodes: []scheduler.Node{{ID: nodeID(0), State: member.Alive, Models: []scheduler.Model{home}}, {ID: nodeID(1), State: member.Alive, Models: []scheduler.Model{equal}}},
-			Links: []scheduler.Link{{A: nodeID(0), B: nodeID(1), Goodput: scheduler.Figure{Value: 1e9}, RTTMs: scheduler.Figure{Value: 0.2}}}}
-		d, err := scheduler.Place(s, scheduler.Request{Model: "m", Tokens: 1100, BlockTokens: 64, BytesPerToken: 1000, Expected: 16,
-			Holdings: []scheduler.Holding{{Node: nodeID(0), Run: 14, FromRAM: 14}}})
-		if err != nil || d.Node != nodeID(0) {
-			t.Errorf("%s: the next turn moved: %s, %v", name, d.Reason, err)
+		if d := nextTurn(t, home, home.PrefillRate.Value); d.Node != nodeID(0) {
+			t.Errorf("%s: the next turn moved: %s", name, d.Reason)
 		}
 	}
 }
@@ -100,5 +110,14 @@ func TestLedgerTrustsALaterReportOfAnOlderNode(t *testing.T) {
 	m := scheduler.Model{Running: 1}
 	if l.Correct(r.Node, r.Model, &m, nil); m.Running != 1 {
 		t.Error("a request that was reported a second after the end was taken for the ended one")
+	}
+}
+
+func TestAConversationMovesOnlyForClearlyFasterPrefill(t *testing.T) {
+	for rate, want := range map[float64]member.ID{300: nodeID(0), 345: nodeID(0), 375: nodeID(0), 450: nodeID(1)} {
+		home := scheduler.Model{Name: "m", Ready: true, Slots: 4, PrefillRate: scheduler.Figure{Value: 300}, Decode: []scheduler.Pace{{Streams: 1, Ms: 28}}}
+		if d := nextTurn(t, home, rate); d.Node != want {
+			t.Errorf("300 against %g tokens/s: %s", rate, d.Reason)
+		}
 	}
 }

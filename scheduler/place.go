@@ -24,7 +24,7 @@ const (
 
 // Place decides by cost; see cost.go. Another node than this one is chosen only if it
 // is better by Tuning.Hysteresis and beyond noise, and a conversation stays on its node
-// unless answers are faster elsewhere by Tuning.Stay; of equals, the seed decides, but a
+// unless prefill or decode is faster elsewhere by Tuning.Stay; of equals, the seed decides, but a
 // node of which a figure is unknown stands back. Of more than NodesCompared candidates
 // it compares those that a rough estimate puts first; see shorten.
 func Place(s State, r Request) (Decision, error) {
@@ -279,7 +279,9 @@ func (s *State) choose(scores []Score, seed uint64) int {
 	evictsMore := func(i int) bool { return scores[i].EvictMs > evicted*(1+t.Hysteresis)+t.NoiseMs }
 	home := -1
 	for i := range scores {
-		if !scores[i].home || evictsMore(i) || s.handicapped(&scores[i], floor)-min(scores[i].DecodeMs-floor, floor*t.Stay) > low*(1+t.Hysteresis)+t.NoiseMs {
+		excused := t.excess(scores[i].DecodeMs, floor) + t.excess(scores[i].PrefillMs, scores[best].PrefillMs)
+		clearlyWorse := s.handicapped(&scores[i], floor)-excused > low*(1+t.Hysteresis)+t.NoiseMs
+		if !scores[i].home || evictsMore(i) || clearlyWorse {
 			continue
 		}
 		if home < 0 || scores[i].Node == s.Entry || scores[home].Node != s.Entry && scores[i].Cost < scores[home].Cost {
@@ -304,6 +306,9 @@ func (s *State) choose(scores []Score, seed uint64) int {
 	}
 	return best
 }
+
+// excess is the part of a time above a better one that may be an error of measured rates.
+func (t *Tuning) excess(ms, better float64) float64 { return min(max(0, ms-better), better*t.Stay) }
 
 // decodeFloor is what the answer costs wherever it goes.
 func decodeFloor(scores []Score) float64 {

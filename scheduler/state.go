@@ -227,7 +227,7 @@ func (j *Job) mayUse(m *Model) bool {
 type Tuning struct {
 	Hysteresis float64 // another node must be better than this one by this share; 0.1
 	NoiseMs    float64 // and by this much; 2
-	// Stay is by what share answers must be faster elsewhere for a conversation to leave
+	// Stay is by what share prefill or decode must be faster elsewhere for a conversation to leave
 	// the node that keeps it. Estimates of two equal nodes may differ by as much. 0.25
 	Stay      float64
 	LoadStale time.Duration // load reports older than this count as unknown; 5 s
