@@ -16,6 +16,7 @@ func TestTheBuiltInModelKnowsTandem(t *testing.T) {
 	t.Parallel()
 	const wanted = 40
 	n := nodetest.Start(t, enginetest.Options{}, func(c *node.Config) {
+		withoutSelfBench(c)
 		c.LoadBackend, c.Models, c.Context = nil, []string{builtin.Name}, 512
 	})
 	questions, err := builtin.Questions()

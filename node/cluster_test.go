@@ -117,7 +117,7 @@ func TestClusterAnswersAsOne(t *testing.T) {
 	skipShort(t, "starts and stops a cluster")
 	t.Parallel()
 	// Measured while they are idle: the first few steps on a busy machine say little.
-	nodes := nodetest.StartCluster(t, 3, babble(), func(_ int, c *node.Config) { c.SelfBench = "auto" })
+	nodes := nodetest.StartCluster(t, 3, babble(), nil)
 	for _, n := range nodes {
 		n.Until("the model is measured", func(s node.Status) bool { return len(s.Models) == 1 && s.Models[0].Rates.Measured != nil })
 	}
@@ -330,6 +330,7 @@ func TestStreamWithASchemaOutlivesItsNode(t *testing.T) {
 	const colours = `,"response_format":{"type":"json_schema","json_schema":{"name":"c","schema":{"type":"array","minItems":60,"maxItems":60,"items":{"enum":["red","green","blue"]}}}}`
 	const more = `,"max_tokens":400,"logprobs":true` + seeded + colours
 	nodes := nodetest.StartCluster(t, 3, enginetest.Options{}, func(_ int, c *node.Config) {
+		withoutSelfBench(c)
 		c.DrainTime, c.LoadBackend, c.OpenReader = time.Millisecond, nil, nil
 		if err := os.WriteFile(c.Models[0], builtin.GGUF, 0o600); err != nil {
 			t.Fatal(err)

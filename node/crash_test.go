@@ -42,6 +42,7 @@ func (b *mortalBackend) Decode(batch *engine.Batch) error {
 
 func mortalEngines(kind string, dies func(*engine.Batch) bool) func(*node.Config) {
 	return func(c *node.Config) {
+		withoutSelfBench(c)
 		load := c.LoadBackend
 		c.LoadBackend = func(ctx context.Context, o llama.Options) (engine.Backend, error) {
 			b, err := load(ctx, o)
@@ -55,12 +56,10 @@ func TestCrashesDoNotChangeResponse(t *testing.T) {
 	for _, nodes := range []int{1, 2} {
 		household.Run(t, func(t *testing.T, h *household.House) {
 			want, _ := ask(t, startReference(h), body, http.StatusOK)
-			var armed atomic.Bool
 			var steps atomic.Int64
 			spec := tinySpec(h, enginetest.Options{}, "")
-			spec.Configure = mortalEngines(engine.CrashFault, func(*engine.Batch) bool { return armed.Load() && steps.Add(1)%9 == 0 })
+			spec.Configure = mortalEngines(engine.CrashFault, func(*engine.Batch) bool { return steps.Add(1)%9 == 0 })
 			all := h.StartCluster(nodes, spec)
-			armed.Store(true)
 			got, _ := ask(t, all[0], body, http.StatusOK)
 			for i, c := range want.Choices {
 				if got.Choices[i].Message.Content != c.Message.Content {

@@ -291,7 +291,7 @@ func TestDoctorOfARunningNode(t *testing.T) {
 	}
 	r.expect(t, "memory", node.CheckOK, nodetest.Model)
 	small := status(a)
-	small.KV.RAM.Budget = 4096
+	small.KV.RAM.Budget, small.KV.Disk.Budget = 4096, 0
 	examine(t, node.Examination{Config: c, Running: small}).expect(t, "kept KV", node.CheckWarning, nodetest.Model, "--kv-ram", "--kv-disk")
 	r.expect(t, "agreement", node.CheckOK, "2 voters")
 	r.expect(t, "node n2", node.CheckOK, "QUIC")
@@ -333,7 +333,7 @@ func TestDoctorBeforeAStart(t *testing.T) {
 	if _, err := os.Stat(c.DataDir); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the examination has made the data folder: %v", err)
 	}
-	c.KVRAM = 4096
+	c.KVRAM, c.KVDisk = 4096, 0
 	examine(t, node.Examination{Config: c}).expect(t, "kept KV", node.CheckWarning, nodetest.Model, "--kv-ram")
 }
 

@@ -98,7 +98,10 @@ func TestReadyMeansThatRequestsAreAnswered(t *testing.T) {
 				<-free
 			}
 			return nil
-		}}, func(c *node.Config) { c.StallTime = 20 * time.Millisecond })
+		}}, func(c *node.Config) {
+			withoutSelfBench(c)
+			c.StallTime = 20 * time.Millisecond
+		})
 		stuck.Store(true)
 		answered := make(chan int, 1)
 		go func() {

@@ -35,6 +35,7 @@ func visionNode(t *testing.T) *nodetest.Node {
 	}
 	return nodetest.Start(t, enginetest.Options{}, func(c *node.Config) {
 		c.Engine, c.Models, c.Secret = engine, []string{filepath.Join(dir, "eyes.gguf")}, "the secret of the tests"
+		withoutSelfBench(c)
 		c.LoadBackend, c.OpenReader, c.Auto.Context, c.Parallel, c.Threads = nil, nil, true, 1, 1
 	})
 }

@@ -151,6 +151,7 @@ func TestKVByArchitecture(t *testing.T) {
 	}{"latent attention": {gguftest.DeepSeek2(), ""}, "recurrent": {gguftest.Mamba(), "recurrent layers"}} {
 		t.Run(name, func(t *testing.T) {
 			n := nodetest.Start(t, enginetest.Options{}, func(c *node.Config) {
+				withoutSelfBench(c)
 				c.LoadBackend, c.Models, c.Parallel = nil, nil, 1
 				addModel(t, c, nodetest.Model, model.file)
 			})

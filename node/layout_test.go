@@ -128,6 +128,7 @@ func TestReloadOfRealEngineKeepsPrefix(t *testing.T) {
 		if err = errors.Join(err, os.WriteFile(c.Models[0], file.Bytes(), 0o600)); err != nil {
 			t.Fatal(err)
 		}
+		withoutSelfBench(c)
 		c.LoadBackend, c.Auto.Context, c.Parallel, c.Threads = nil, true, 1, 1
 	})
 	var answers [2]struct{ Response string }

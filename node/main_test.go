@@ -7,6 +7,7 @@ import (
 	"os"
 	"testing"
 
+	"tandem/node"
 	"tandem/node/models/gguf/gguftest"
 )
 
@@ -16,6 +17,10 @@ func skipShort(t *testing.T, reason string) {
 		t.Skip(reason)
 	}
 }
+
+// withoutSelfBench is for tests that count or break the steps of an engine, and for real engines,
+// whose benchmark takes seconds of CPU time.
+func withoutSelfBench(c *node.Config) { c.SelfBench = "off" }
 
 // TestMain sets the environment that parallel tests share: a load lock of their own, and a hub
 // whose hubModel is a Qwen3. A test that changes the hub or counts downloads attaches its own.

@@ -37,7 +37,7 @@ func agentModel(hybrid bool) enginetest.Options {
 	return o
 }
 
-func inBackground(c *node.Config) { c.BackgroundPrefill, c.Context = "auto", 4096 }
+func agentContext(c *node.Config) { c.Context = 4096 }
 
 func untilNoTurns(n testNode) {
 	n.Until("no conversation is pending", func(node.Status) bool { return n.PendingTurns() == 0 })
@@ -53,14 +53,14 @@ func TestNextTurnIsPrefilled(t *testing.T) {
 		for client, returned := range map[string]string{"returned": finalAnswer, "replaced": "Two."} {
 			t.Run(name+"/"+client, func(t *testing.T) {
 				t.Parallel()
-				off := nodetest.Start(t, agentModel(hybrid), func(c *node.Config) { c.Context = 4096 })
+				off := nodetest.Start(t, agentModel(hybrid), func(c *node.Config) { c.BackgroundPrefill, c.Context = "off", 4096 })
 				off.Chat("", nodetest.ToolLoop().Body("tiny", ""))
 				if off.PendingTurns() > 0 {
 					t.Error("the flag does not turn it off")
 				}
 				want := askFollowUp(off, "", returned)
 
-				n := nodetest.Start(t, agentModel(hybrid), inBackground)
+				n := nodetest.Start(t, agentModel(hybrid), agentContext)
 				last := n.Chat("", nodetest.ToolLoop().Body("tiny", ""))
 				untilNoTurns(n)
 				if computed, served := n.Metric("tandem_prompt_tokens_computed_total"), n.Metric("tandem_engine_requests_served_total"); computed != last.Prompt || served != 1 {
@@ -92,7 +92,7 @@ func TestNoBackgroundPrefillWithoutNeed(t *testing.T) {
 			t.Parallel()
 			o := says(c.response)
 			o.ChatTemplate = c.template
-			n := nodetest.Start(t, o, inBackground)
+			n := nodetest.Start(t, o, agentContext)
 			n.Chat("", loop.Body("tiny", c.more))
 			if untilNoTurns(n); n.Metric(backgroundRuns) > 0 {
 				t.Errorf("%d tokens were prefilled", n.Metric(backgroundTokens))
@@ -104,7 +104,7 @@ func TestNoBackgroundPrefillWithoutNeed(t *testing.T) {
 func TestBackgroundPrefillKeepsTenantAndDiskOptOut(t *testing.T) {
 	t.Parallel()
 	n := nodetest.Start(t, agentModel(false), func(c *node.Config) {
-		inBackground(c)
+		agentContext(c)
 		c.APIKeys, c.KVDisk, c.KVTouches = []string{"a:nodisk=key-of-tenant-a", "b=key-of-tenant-b"}, 64<<20, 1
 	})
 	secret := nodetest.ToolLoop().Add("tool", strings.Repeat("s", 200))
@@ -138,7 +138,8 @@ func TestBackgroundPrefillYieldsAndResumes(t *testing.T) {
 		return nil
 	}
 	n := nodetest.Start(t, o, func(c *node.Config) {
-		inBackground(c)
+		withoutSelfBench(c)
+		agentContext(c)
 		addModel(t, c, "other", gguftest.Qwen3().Writer())
 	})
 	open := sync.OnceFunc(func() { close(proceed) })
@@ -180,7 +181,7 @@ func TestAnIdleNodeStandsIn(t *testing.T) {
 
 func TestTraceSaysWhereAPromptDiverged(t *testing.T) {
 	t.Parallel()
-	n := nodetest.Start(t, agentModel(false), func(c *node.Config) { c.Context = 4096 })
+	n := nodetest.Start(t, agentModel(false), agentContext)
 	events := watch(t, n)
 	n.Chat("", nodetest.ToolLoop().Body("tiny", ""))
 	n.Chat("", nodetest.ToolLoop().Body("tiny", `,"tools":[{"type":"function","function":{"name":"look"}}]`))

@@ -248,7 +248,7 @@ func TestAnEngineFaultIsRetriedOnceAndThenTold(t *testing.T) {
 		faults--
 		return fmt.Errorf("a planted fault")
 	}
-	n := nodetest.Start(t, o, nil)
+	n := nodetest.Start(t, o, withoutSelfBench)
 	if a, _ := ask(t, n, chat("x", ""), 200); a.Choices[0].Message.Content != "fine" {
 		t.Errorf("after one fault: %+v", a)
 	}

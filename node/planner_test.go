@@ -24,7 +24,7 @@ import (
 func TestSelfBenchmark(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	n := nodetest.Start(t, babble(), func(c *node.Config) { c.SelfBench, c.DataDir = "auto", dir })
+	n := nodetest.Start(t, babble(), func(c *node.Config) { c.DataDir = dir })
 	measured := func(s node.Status) bool { return len(s.Models) == 1 && s.Models[0].Rates.Measured != nil }
 	n.Until("the model is measured", func(s node.Status) bool {
 		return measured(s) && s.Models[0].KVKept
@@ -41,7 +41,7 @@ func TestSelfBenchmark(t *testing.T) {
 	n.Until("the figures are written", func(node.Status) bool { _, err := os.Stat(file); return err == nil })
 	n.Close()
 	again := nodetest.Start(t, babble(), func(c *node.Config) {
-		c.SelfBench, c.DataDir = "auto", dir
+		c.DataDir = dir
 	})
 	again.Until("the figures are read", measured)
 	if at := again.Status(context.Background()).(node.Status).Models[0].Rates.Measured.At; !at.Equal(r.Measured.At) {
@@ -79,7 +79,7 @@ func TestBadFiguresAreMeasuredAnew(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "self-bench.json"), []byte(`{"x":{"prefill":[]}}`), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	n := nodetest.Start(t, babble(), func(c *node.Config) { c.SelfBench, c.DataDir = "auto", dir })
+	n := nodetest.Start(t, babble(), func(c *node.Config) { c.DataDir = dir })
 	n.Until("the model is measured", func(s node.Status) bool { return len(s.Models) == 1 && s.Models[0].Rates.Measured != nil })
 }
 

@@ -58,6 +58,7 @@ func TestRerank(t *testing.T) {
 	skipShort(t, "starts and stops a cluster")
 	t.Parallel()
 	nodes := nodetest.StartCluster(t, 2, enginetest.Options{}, func(i int, c *node.Config) {
+		withoutSelfBench(c)
 		c.LoadBackend, c.OpenReader = nil, nil
 		if i == 0 {
 			addModel(t, c, "bert", gguftest.Bert(gguftest.PoolRank))
@@ -164,6 +165,7 @@ func TestRerankConverted(t *testing.T) {
 		t.Fatal(err)
 	}
 	n := nodetest.Start(t, enginetest.Options{}, func(c *node.Config) {
+		withoutSelfBench(c)
 		c.LoadBackend, c.OpenReader, c.Models = nil, nil, []string{path}
 	})
 	body, _ := json.Marshal(map[string]any{"model": "reranker", "query": want.Query, "documents": want.Documents})

@@ -45,6 +45,7 @@ func TestSpeculationSurvivesFailover(t *testing.T) {
 
 // withDraft selects the real engine and a draft model for nodetest.Model.
 func withDraft(t *testing.T, c *node.Config) {
+	withoutSelfBench(c)
 	c.LoadBackend, c.OpenReader, c.Threads = nil, nil, 1
 	m := gguftest.Llama()
 	m.Layers, c.DraftModel = 1, filepath.Join(t.TempDir(), "small.gguf")

@@ -116,8 +116,8 @@ func (n *Node) launch(t testing.TB, c node.Config) {
 	n.URL = "http://" + built.Addr()
 }
 
-// Config is the configuration of a test node: the defaults, a small model file and
-// free ports.
+// Config is the configuration of a test node: the defaults, a small model file, free ports, a
+// context of 1,024 tokens and 16 MiB for the prefix cache. No feature is turned off.
 func Config(t testing.TB, dir string) node.Config {
 	t.Helper()
 	model := filepath.Join(dir, Model+".gguf")
@@ -126,7 +126,7 @@ func Config(t testing.TB, dir string) node.Config {
 	}
 	c, _, err := node.LoadConfig(node.Sources{Flags: map[string][]string{
 		"data-dir": {filepath.Join(dir, "data")}, "listen": {"127.0.0.1:0"}, "gossip": {host(t) + ":0"}, "peer": {host(t) + ":0"},
-		"model": {model}, "ctx": {"1024"}, "kv-ram": {"16MiB"}, "kv-disk": {"0"}, "self-bench": {"off"}, "background-prefill": {"off"}, "planner": {"off"}, "name": {"n1"}, "log-level": {"info"}}})
+		"model": {model}, "ctx": {"1024"}, "kv-ram": {"16MiB"}, "name": {"n1"}, "log-level": {"info"}}})
 	if err != nil {
 		t.Fatal(err)
 	}
