@@ -60,7 +60,16 @@ func (l *Workload) ofLocked(model string) *fleet.Work {
 		w = &fleet.Work{}
 		l.byModel[model] = w
 	}
+	if w != nil {
+		w.Digest = "" // the name may mean another file by now
+	}
 	return w
+}
+
+func (l *Workload) setDigest(model, digest string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.byModel[model].Digest = digest
 }
 
 // RecordPrefill counts what of a prompt that was computed for another node was there: the node
@@ -84,8 +93,13 @@ func (p *Planner) Work() []fleet.Work {
 	l.mu.Unlock()
 	var out []fleet.Work
 	for name, w := range names {
-		if t, err := p.resolve(name); err == nil && t.Digest != "" {
+		// Resolving a name reads the model directories, and a report is made ten times a second.
+		if w.Digest == "" {
+			t, _ := p.resolve(name) // without a digest, the next report tries again
 			w.Digest = t.Digest
+			l.setDigest(name, t.Digest)
+		}
+		if w.Digest != "" {
 			out = append(out, w)
 		}
 	}
