@@ -46,7 +46,7 @@ func excused(name, text, line string) bool {
 	switch {
 	case strings.Contains(line, "time.Sleep"):
 		// Sleeping is how virtual time passes; the fake engine plays a slow one.
-		virtual := strings.Contains(text, `"testing/synctest"`) || strings.Contains(text, `"tandem/node/internal/household"`)
+		virtual := strings.Contains(text, `"testing/synctest"`) || strings.Contains(text, `"tandem/internal/household"`)
 		return virtual || strings.HasPrefix(name, "node/engine/enginetest/")
 	case strings.Contains(line, "slog."):
 		return name == "node/engine/llama/log.go" // llama.cpp has one log a process

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"tandem/internal/household"
 	"tandem/node"
-	"tandem/node/internal/household"
 )
 
 // Three nodes stop in turn. The first returns with its settings, the second restores

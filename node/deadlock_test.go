@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"tandem/internal/household"
 	"tandem/node"
 	"tandem/node/engine/enginetest"
-	"tandem/node/internal/household"
 	"tandem/node/models/gguf/gguftest"
 	"tandem/node/nodetest"
 )

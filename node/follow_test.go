@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
+	"tandem/internal/household"
 	"tandem/internal/sockets/memnet"
 	"tandem/node"
-	"tandem/node/internal/household"
 	"tandem/node/models/gguf/gguftest"
 	"tandem/node/nodetest"
 )

@@ -9,9 +9,9 @@ import (
 	"strings"
 	"testing"
 
+	"tandem/internal/household"
 	"tandem/node"
 	"tandem/node/engine/enginetest"
-	"tandem/node/internal/household"
 	"tandem/node/nodetest"
 )
 

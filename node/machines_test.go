@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"tandem/internal/household"
 	"tandem/node"
 	"tandem/node/engine/enginetest"
-	"tandem/node/internal/household"
 	"tandem/node/models/gguf"
 )
 
@@ -102,4 +102,3 @@ func untilWithin(n testNode, limit time.Duration, what string, holds func(node.S
 	}
 	n.Until(what, holds)
 }
-

@@ -7,10 +7,10 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"tandem/internal/household"
 	"tandem/node"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
-	"tandem/node/internal/household"
 	"tandem/node/models/gguf/gguftest"
 	"tandem/node/nodetest"
 )

@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"tandem/internal/household"
 	"tandem/node"
 	"tandem/node/engine/enginetest"
-	"tandem/node/internal/household"
 )
 
 // storesRunOf reports whether a node's KV files hold the token ids of a repeated letter.

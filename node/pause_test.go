@@ -9,10 +9,10 @@ import (
 	"testing"
 	"time"
 
+	"tandem/internal/household"
 	"tandem/node"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
-	"tandem/node/internal/household"
 	"tandem/node/internal/loadopts"
 )
 

@@ -11,10 +11,10 @@ import (
 	"testing"
 	"time"
 
+	"tandem/internal/household"
 	"tandem/node"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
-	"tandem/node/internal/household"
 	"tandem/node/models/gguf/gguftest"
 )
 

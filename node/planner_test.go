@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/internal/household"
 	"tandem/node"
 	"tandem/node/engine/enginetest"
-	"tandem/node/internal/household"
 	"tandem/node/nodetest"
 	"tandem/scheduler"
 )

@@ -10,11 +10,11 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"tandem/internal/household"
 	"tandem/node"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
 	"tandem/node/engine/llama"
-	"tandem/node/internal/household"
 	"tandem/node/nodetest"
 )
 

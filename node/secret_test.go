@@ -17,9 +17,9 @@ import (
 	"time"
 
 	"tandem/cluster/identity"
+	"tandem/internal/household"
 	"tandem/node"
 	"tandem/node/engine/enginetest"
-	"tandem/node/internal/household"
 )
 
 // testSecret is the secret with which clusters start.

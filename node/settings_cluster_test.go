@@ -18,12 +18,12 @@ import (
 	"testing"
 	"time"
 
+	"tandem/internal/household"
 	"tandem/internal/sockets"
 	"tandem/node"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
 	"tandem/node/engine/llama"
-	"tandem/node/internal/household"
 	"tandem/node/models/gguf/gguftest"
 	"tandem/node/nodetest"
 )

@@ -20,11 +20,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"tandem/internal/household"
 	"tandem/internal/sockets"
 	"tandem/node"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
-	"tandem/node/internal/household"
 	"tandem/node/models/gguf/gguftest"
 	"tandem/node/nodetest"
 )
@@ -127,7 +127,9 @@ func generationScenario(t *testing.T, c change) facts {
 		statuses := make([]string, 3)
 		var clients sync.WaitGroup
 		for i := range statuses {
-			clients.Go(func() { statuses[i] = fmt.Sprint(statusOfPost(m, "/v1/completions", promptOf(nodetest.Model, i, 10, 20))) })
+			clients.Go(func() {
+				statuses[i] = fmt.Sprint(statusOfPost(m, "/v1/completions", promptOf(nodetest.Model, i, 10, 20)))
+			})
 			elapse(10 * time.Millisecond)
 		}
 		clients.Wait()

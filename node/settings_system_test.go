@@ -27,10 +27,10 @@ import (
 	"time"
 
 	"tandem/cli"
+	"tandem/internal/household"
 	"tandem/internal/platform/dynlib"
 	"tandem/node"
 	"tandem/node/engine/enginetest"
-	"tandem/node/internal/household"
 	"tandem/node/nodetest"
 	"tandem/xfer"
 	"tandem/xfer/fabric"

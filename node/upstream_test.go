@@ -14,9 +14,9 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"tandem/internal/household"
 	"tandem/internal/sockets"
 	"tandem/node"
-	"tandem/node/internal/household"
 	"tandem/node/nodetest"
 )
 

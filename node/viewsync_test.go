@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"tandem/internal/household"
 	"tandem/node/engine/enginetest"
-	"tandem/node/internal/household"
 )
 
 // A prompt that one node has cached hits the cache through the other node, right after both

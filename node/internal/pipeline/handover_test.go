@@ -8,8 +8,8 @@ import (
 	"sync"
 	"testing"
 
+	"tandem/internal/household"
 	"tandem/node"
-	"tandem/node/internal/household"
 	"tandem/node/models/gguf/gguftest"
 	"tandem/scheduler"
 )

@@ -14,10 +14,10 @@ import (
 	"testing"
 	"time"
 
+	"tandem/internal/household"
 	"tandem/kvstore/block"
 	"tandem/node"
 	"tandem/node/engine"
-	"tandem/node/internal/household"
 	"tandem/node/internal/pipeline"
 	"tandem/node/internal/rpc"
 	"tandem/node/models/builtin"

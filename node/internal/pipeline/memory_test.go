@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"tandem/internal/household"
 	"tandem/node"
-	"tandem/node/internal/household"
 	"tandem/node/models/builtin"
 	"tandem/node/models/gguf/gguftest"
 )

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"tandem/internal/household"
 	"tandem/node"
-	"tandem/node/internal/household"
 )
 
 func TestPinLoadsAndMovesAPipeline(t *testing.T) {

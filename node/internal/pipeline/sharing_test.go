@@ -10,8 +10,8 @@ import (
 	"syscall"
 	"testing"
 
+	"tandem/internal/household"
 	"tandem/node"
-	"tandem/node/internal/household"
 	"tandem/node/models/builtin"
 	"tandem/node/models/gguf/gguftest"
 )

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"tandem/internal/household"
 	"tandem/node"
-	"tandem/node/internal/household"
 )
 
 // modes has an architecture for each --stage-mode.

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"tandem/internal/household"
 	"tandem/node"
-	"tandem/node/internal/household"
 )
 
 // A low-priority stream holds the only slot of a pipeline. It yields to another key, whose request

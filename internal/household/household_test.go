@@ -5,8 +5,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"tandem/internal/household"
 	"tandem/node"
-	"tandem/node/internal/household"
 	"tandem/node/models/gguf/gguftest"
 	"tandem/node/nodetest"
 )

@@ -8,6 +8,9 @@ import (
 const (
 	resumeTime = 5 * time.Second // from a wake-on-LAN packet until the machine runs
 	rejoinTime = time.Minute     // after which all peers must know that it is back
+	// A node that has announced its sleep rightly gets packets until it reports again, which takes
+	// less than seriesMax. A series ends with a gap of seriesGap.
+	seriesMax, seriesGap = 15 * time.Second, 2 * time.Second
 )
 
 // power is the sleep state of a machine.
@@ -16,6 +19,8 @@ type power struct {
 	waking   bool
 	wakes    []time.Time // when a packet began to wake it
 	needless int         // packets that came while it had long been running
+
+	firstPacket, lastPacket time.Time // of the latest series
 }
 
 func (p *power) asleep() bool { return p.resumed != nil }
@@ -37,7 +42,7 @@ func (m *Machine) Asleep() bool {
 func (m *Machine) Wakes() []time.Time { return m.now().power.wakes }
 
 // NeedlessWakePackets counts the wake-on-LAN packets that the machine got after its node had been
-// running undisturbed for rejoinTime.
+// running undisturbed for rejoinTime, in a series of more than seriesMax.
 func (m *Machine) NeedlessWakePackets() int { return m.now().power.needless }
 
 // Suspend puts the machine to sleep as its owner would, without telling the node.
@@ -100,7 +105,11 @@ func (m *Machine) receiveWakePacket(from string) {
 	}
 	power := &m.state.power
 	undisturbed := m.state.running && !m.state.frozen && !power.asleep() && time.Since(m.state.changed) > rejoinTime
-	if undisturbed {
+	if time.Since(power.lastPacket) > seriesGap {
+		power.firstPacket = time.Now()
+	}
+	power.lastPacket = time.Now()
+	if undisturbed && time.Since(power.firstPacket) > seriesMax {
 		power.needless++
 	}
 	if !power.asleep() || power.waking {

@@ -68,6 +68,11 @@ func (p *process) config() node.Config {
 	if m.Spec.Configure != nil {
 		m.Spec.Configure(&c)
 	}
+	// With any other address a node would use mDNS and wake-on-LAN, on the real network.
+	staysOnLoopback := strings.HasPrefix(c.Gossip, "127.") && (c.Advertise == "" || strings.HasPrefix(c.Advertise, "127."))
+	if !staysOnLoopback || slices.Contains(c.Join, "auto") {
+		t.Fatalf("%s has --gossip %q, --advertise %q and --join %q; use addresses in 127.0.0.0/8", m.Spec.Name, c.Gossip, c.Advertise, c.Join)
+	}
 	return c
 }
 
