@@ -34,7 +34,7 @@ LDFLAGS := -s -w -X tandem/node.Version=$(VERSION)
 PREFIX ?= /usr/local
 export TANDEM_TEST_ENGINE ?= $(CURDIR)/build/engine
 
-.PHONY: help cgo-flags typecheck test-macos test-windows run build model engine install check check-go test test-full test-deps test-go test-go-node test-go-race test-go-plain test-long test-model test-compat test-upgrade test-install test-web test-e2e test-e2e-full test-gpu vet lint lint-scripts bench bench-kv bench-peers bench-mtp bench-pipeline bench-groups bench-start bench-transfer netlab fuzz soak backends release image webui clean
+.PHONY: help cgo-flags typecheck test-macos test-windows run build model engine install check check-go test test-full test-deps test-go test-go-node test-go-race test-go-plain test-virtual simulate test-long test-model test-compat test-upgrade test-install test-web test-e2e test-e2e-full test-gpu vet lint lint-scripts bench bench-kv bench-peers bench-mtp bench-pipeline bench-groups bench-start bench-transfer netlab fuzz soak backends release image webui clean
 
 help: ## list the targets
 	@grep -E '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{ printf "%-16s%s\n", $$1, $$2 }'
@@ -67,7 +67,7 @@ check: ## the inner loop: gofmt, vet, types for Windows and macOS, and the short
 	@tools/test/run.sh $@ vet typecheck check-go
 
 test: ## what CI runs; ends with the time of each stage and a list of what was skipped
-	@tools/test/run.sh $@ test-deps build engine 'lint &' 'lint-scripts &' 'test-web &' test-go test-compat test-e2e
+	@tools/test/run.sh $@ test-deps build engine 'lint &' 'lint-scripts &' 'test-web &' test-go test-virtual test-compat test-e2e
 
 test-full: ## all tests that `make test` leaves out; run both before a release (as root)
 	@tools/test/run.sh $@ test-deps engine test-long test-model test-gpu test-macos test-windows test-install test-upgrade 'test-upgrade FROM=0.2.0' 'test-upgrade FROM=0.1.0' test-e2e-full
@@ -87,33 +87,44 @@ COMPUTING := . ./node/calc ./node/chat ./node/chat/jinja ./node/grammar ./node/m
 SEQUENTIAL = $(foreach p,$(COMPUTING),$(if $(shell grep -lE '^[[:space:]]*go |\.Go\b|t\.Parallel' $(p)/*.go),,$(p)))
 
 # Randomized tests that the race detector slows tenfold. test-go runs them without it.
-HEAVY_TESTS := ^Test(Stress|StressInFlight|DraftLengthFollowsBenefit|Households|RandomYielding|RandomConversations.*|TruncationKeepsThePrefixStable)$$
+HEAVY_TESTS := ^Test(Stress|StressInFlight|DraftLengthFollowsBenefit|RandomYielding|RandomConversations.*|TruncationKeepsThePrefixStable)$$
 HEAVY_PACKAGES := ./node/engine ./node/internal/kvcache ./node/internal/prompt
-# Tests that take 20 s or more each, mostly of whole clusters. Only test-long runs them.
-LONG_TESTS := ^Test(TheBuiltInModelKnowsTandem|NextTurnOnTheStockEngine|HouseholdSettles|TwoPipelinesTakeDifferentNodes|ReadinessFollowsTheStagesOfTheDefaultModel|IndexCompactsAfterWrites|APausedStageIsReplacedDuringAStream|ASpareReplacesOnlyTheLostStage|SplitModelSeesImages)$$
+# Tests that take 20 s or more each, mostly with real engines. Only test-long runs them.
+LONG_TESTS := ^Test(TheBuiltInModelKnowsTandem|NextTurnOnTheStockEngine|IndexCompactsAfterWrites|RealStagesOutliveTheirPipeline|SplitModelSeesImages)$$
 LONG_PACKAGES := ./node/internal/pipeline ./kvstore/internal/ring
+# Clusters in virtual time are bound by the CPU too. test-virtual runs them without the race detector.
+VIRTUAL_PACKAGES := ./node ./node/internal/pipeline
+VIRTUAL_TESTS = $(shell tools/test/virtual-tests.sh $(VIRTUAL_PACKAGES))
 
 # Many tests mostly wait, so more of them run at once than two cores would by default.
 check-go: engine
-	$(call gotest,short) -p 3 -parallel 4 -short -tags '$(TAGS)' -skip '$(MODEL_TESTS)' ./...
+	$(call gotest,short) -p 3 -parallel 4 -short -tags '$(TAGS)' -skip '$(MODEL_TESTS)|$(VIRTUAL_TESTS)' ./...
 
 test-go: test-go-node test-go-race test-go-plain ## unit, transcript, fuzz-seed and in-process tests, with the race detector
 
 # Package node runs alone: its clusters miss Raft heartbeats beside other packages' tests.
 test-go-node: test-deps engine
-	$(call gotest,race-node) -race -tags '$(TAGS)' -timeout 20m -skip '$(LONG_TESTS)' ./node
+	$(call gotest,race-node) -race -tags '$(TAGS)' -timeout 20m -skip '$(LONG_TESTS)|$(VIRTUAL_TESTS)' ./node
 
 test-go-race: test-deps engine
-	$(call gotest,race) -race -tags '$(TAGS)' -timeout 20m -skip '$(MODEL_TESTS)|$(HEAVY_TESTS)|$(LONG_TESTS)' $$(go list ./... | grep -vxF "$$(go list ./node $(SEQUENTIAL))")
+	$(call gotest,race) -race -tags '$(TAGS)' -timeout 20m -skip '$(MODEL_TESTS)|$(HEAVY_TESTS)|$(LONG_TESTS)|$(VIRTUAL_TESTS)' $$(go list ./... | grep -vxF "$$(go list ./node ./internal/simulation $(SEQUENTIAL))")
 
 test-go-plain: test-deps engine
 	$(call gotest,sequential) -tags '$(TAGS)' $(SEQUENTIAL)
 	$(call gotest,heavy) -tags '$(TAGS)' -run '$(HEAVY_TESTS)' $(HEAVY_PACKAGES)
 	$(call gotest,no-rdma) ./xfer/fabric
 
+test-virtual: test-deps ## the cluster tests in virtual time, and five simulated hours of random households
+	$(call gotest,virtual) -tags '$(TAGS)' -timeout 40m -run '^Test(Seeds|Saved|ASeedRepeatsItsSchedule)$$|$(VIRTUAL_TESTS)' ./internal/simulation $(VIRTUAL_PACKAGES)
+
+SEEDS ?= 100
+simulate: ## random households under random faults, in virtual time (SEEDS=100; SIMULATE='-first 42' passes flags)
+	TANDEM_TEST_TIMELINES=$(CURDIR)/build/simulate go test -tags '$(TAGS)' -timeout 0 -count 1 -v -run TestSeeds ./internal/simulation -seeds $(SEEDS) $(SIMULATE)
+
 test-long: test-deps engine ## the Go tests that test-go leaves out or runs without the race detector
 	$(call gotest,long-node) -race -tags '$(TAGS)' -timeout 20m -run '$(LONG_TESTS)' ./node
 	$(call gotest,long) -race -tags '$(TAGS)' -timeout 20m -run '$(LONG_TESTS)|$(HEAVY_TESTS)' $(LONG_PACKAGES) $(HEAVY_PACKAGES)
+	$(call gotest,virtual-race) -race -tags '$(TAGS)' -timeout 90m -run '$(VIRTUAL_TESTS)' $(VIRTUAL_PACKAGES)
 
 test-model: engine ## generation, KV restore and pipeline stages with SmolLM2, or with TANDEM_TEST_MODEL
 	model=$${TANDEM_TEST_MODEL:-$$(tools/smollm2.sh build)} && model=$$(realpath "$$model") && test -e "$$model" && \
@@ -149,7 +160,7 @@ test-e2e-full: test-deps engine ## all other end-to-end scripts
 
 test-windows: engine ## under Wine: the portable packages, and tandem.exe beside a Linux node; lists its skips (as root)
 	tools/test/deps.sh g++-mingw-w64-x86-64-posix=/usr/bin/x86_64-w64-mingw32-g++-posix zip=/usr/bin/zip iproute2=/sbin/ip
-	TEST_LOGS=$(TEST_LOGS)/windows tools/windows/test.sh '$(MODEL_TESTS)|$(HEAVY_TESTS)|$(LONG_TESTS)'
+	TEST_LOGS=$(TEST_LOGS)/windows tools/windows/test.sh '$(MODEL_TESTS)|$(HEAVY_TESTS)|$(LONG_TESTS)|$(VIRTUAL_TESTS)|^Test(Seeds|Saved)$$'
 
 test-macos: engine ## on Linux: build for Apple silicon without Metal, and check the symbols that would clash
 	python3 tools/macos/build.py

@@ -57,6 +57,8 @@ var mayImport = map[string][]string{
 	"tandem/internal/activity":             {},
 	"tandem/internal/certs":                {},
 	"tandem/internal/chanlock":             {},
+	"tandem/internal/household":            uses("", "internal/sockets/memnet node node/engine node/engine/enginetest node/engine/llama node/models/gguf/gguftest node/nodetest"),
+	"tandem/internal/simulation":           uses("", "internal/household internal/sockets/memnet node node/engine node/engine/enginetest node/models/gguf node/models/gguf/gguftest"),
 	"tandem/internal/clip":                 {},
 	"tandem/internal/platform":             {},
 	"tandem/internal/platform/autostart":   {},
@@ -129,7 +131,6 @@ var mayImport = map[string][]string{
 	parts + "recommend":      uses("config contract engines fleet library pipeline pipeline/wire proc runner", "cluster/member node/engine node/models/builtin node/models/gguf node/models/slice scheduler"),
 	parts + "doctor":         uses("admin config datadir engines fleet kvtransfer layout library mesh proc runner secrets", "cluster cluster/identity cluster/member internal/certs node/engine node/engine/install node/models node/models/builtin xfer xfer/fabric"),
 
-	parts + "household":       uses("", "internal/sockets/memnet node node/engine node/engine/enginetest node/engine/llama node/models/gguf/gguftest node/nodetest"),
 	parts + "upstream":        uses("config contract event fair fleet library mesh proc rpc runner upstream/client", "cluster/member node/api node/chat node/models scheduler xfer"),
 	parts + "upstream/client": uses("contract prompt", "node/chat"),
 }
@@ -163,7 +164,7 @@ var onlyIn = []struct {
 	{"tandem/node/engine/llama/gbnf", []string{"tandem/node/engine/internal/sampling"}, "both drivers share one sampler"},
 	{"tandem/node/engine/stock", []string{parts + "engines"}, "stock llama.cpp runs only in a worker process"},
 	{"github.com/ebitengine/purego", []string{"tandem/internal/platform/dynlib", "tandem/node/engine/stock", parts + "gpuuse"}, "one package binds stock llama.cpp, and one NVML"},
-	{"tandem/node/engine/llama", []string{"tandem/node/engine/llama", "tandem/node", "tandem/node/nodetest"}, "llama.cpp is reached through engine.Driver"},
+	{"tandem/node/engine/llama", []string{"tandem/node/engine/llama", "tandem/node", "tandem/node/nodetest", "tandem/internal/household"}, "llama.cpp is reached through engine.Driver"},
 	{"C", append(uses("", "cpucheck"), withCgo...), "cgo lives where a library of C is used"},
 	{"github.com/ollama/ollama/template", []string{"tandem/node/chat"}, "templates are rendered in one place"},
 	{"github.com/ollama/ollama/api", []string{"tandem/node/chat"}, "its types are only the input of Ollama's templates"},

@@ -30,7 +30,7 @@ mapfile -t short < <(grep -vE "$not_portable|$in_full" <<<"$tested")
 cat >"$logs/omitted.log" <<EOF
 SKIP the root package and tools/...: they check the source, with the go command
 SKIP node/engine/stock: its tests need llama.cpp's own libraries; windows_engine.py uses stand-ins
-SKIP MODEL_TESTS, HEAVY_TESTS and LONG_TESTS of the Makefile: they take too long under Wine
+SKIP MODEL_TESTS, HEAVY_TESTS, LONG_TESTS and VIRTUAL_TESTS of the Makefile, and the simulation: they take too long under Wine
 EOF
 
 failed=()

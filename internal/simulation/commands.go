@@ -1,0 +1,209 @@
+package simulation
+
+import (
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"time"
+)
+
+// key is a created API key.
+type key struct {
+	name, secret string
+	deleted      time.Time // zero while it is valid
+	doubtful     bool      // its deletion has failed, perhaps halfway
+}
+
+// command returns what the owner does for a step.
+func (w *world) command(n *host, s Step) func() {
+	var m *model
+	if s.Model != "" {
+		m = w.model(s.Model)
+	}
+	commands := map[Action]func() bool{
+		Pause:   func() bool { return w.switchTrouble(n, Pause, true, "/admin/cluster/pause", object{"on": true}) },
+		Unpause: func() bool { return w.switchTrouble(n, Pause, false, "/admin/cluster/pause", object{"on": false}) },
+		Drain:   func() bool { return w.switchTrouble(n, Drain, true, "/admin/cluster/drain", object{"on": true}) },
+		Undrain: func() bool { return w.switchTrouble(n, Drain, false, "/admin/cluster/drain", object{"on": false}) },
+		SetRole: func() bool {
+			return w.switchTrouble(n, SetRole, s.Value != 0, "/admin/cluster/role", object{"role": roles[s.Value]})
+		},
+		Pin:       func() bool { return w.pin(n, m, s.Value) },
+		Unpin:     func() bool { return w.pin(n, m, 0) },
+		Unload:    func() bool { return w.admin(n, "/api/generate", object{"model": m.Name, "keep_alive": 0}).ok() },
+		Pull:      func() bool { return w.pull(n, m) },
+		PullAll:   func() bool { return w.pull(n, m) && w.spread(n, m) },
+		Update:    func() bool { w.publish(m); return w.pull(n, m) },
+		Delete:    func() bool { return w.withdraw(n, m) },
+		CreateKey: func() bool { return w.createKey(n) },
+		DeleteKey: func() bool { return w.deleteKey(n) },
+		Rotate:    func() bool { return w.rotate(n) },
+	}
+	run := commands[s.Do]
+	if run == nil {
+		w.t.Fatalf("the scenario has the unknown action %q", s.Do)
+	}
+	return func() {
+		if w.attend(n) && run() {
+			w.record(s.Do)
+		}
+	}
+}
+
+// attend wakes a machine that has gone to sleep, and reports whether its node responds.
+func (w *world) attend(n *host) bool {
+	if n.Asleep() && !w.has(n, Suspend) {
+		n.Resume()
+		const rejoin = 5 * time.Second
+		<-time.After(rejoin)
+	}
+	return w.responsive(n)
+}
+
+func (w *world) admin(n *host, path string, body object) response {
+	defer w.beginDemand(false)()
+	r := w.request(n, ownerKey, path, body)
+	w.house.Notef("%s %s %v: %v", n.plan.Name, path, body, r)
+	return r
+}
+
+// switchTrouble begins or ends a state in which a node takes no requests, or not all.
+func (w *world) switchTrouble(n *host, trouble Action, on bool, path string, body object) bool {
+	if on {
+		w.setTrouble(n, trouble, true)
+	}
+	ok := w.admin(n, path, body).ok()
+	if ok && !on {
+		w.setTrouble(n, trouble, false)
+	}
+	return ok
+}
+
+func (w *world) pin(n *host, m *model, replicas int64) bool {
+	if replicas == 0 {
+		ok := w.admin(n, "/admin/models/unpin", object{"model": m.Name}).ok()
+		if ok {
+			w.locked(func() { m.pinned = 0 })
+		}
+		return ok
+	}
+	r := w.admin(n, "/admin/models/pin", object{"model": m.Name, "replicas": replicas})
+	if refused := r.status >= 400 && r.status < 500; !refused { // after a timeout, it may still be committed
+		w.locked(func() { m.pinned = max(m.pinned, replicas) })
+	}
+	return r.ok()
+}
+
+func (w *world) publish(m *model) {
+	file, err := m.file(len(m.digests) + 1)
+	if err != nil {
+		w.t.Error(err)
+	}
+	w.locked(func() { m.digests = append(m.digests, fmt.Sprintf("%x", sha256.Sum256(file))) })
+	w.house.Publish(m.Name, file)
+}
+
+// changeModel runs a command during which requests for the model are not judged. If it succeeds,
+// apply is called with the lock held.
+func (w *world) changeModel(m *model, command func() bool, apply func()) bool {
+	began := time.Now()
+	w.locked(func() { m.busy = true })
+	ok := command()
+	w.locked(func() {
+		m.busy, m.changed = false, time.Now()
+		if ok {
+			m.cause = w.absence(began)
+			apply()
+		} else {
+			m.doubtful = true
+		}
+	})
+	return ok
+}
+
+func (w *world) pull(n *host, m *model) bool {
+	began := time.Now()
+	pull := func() bool { return w.admin(n, "/api/pull", object{"model": m.Name, "stream": false}).ok() }
+	return w.changeModel(m, pull, func() {
+		if m.newest != len(m.digests) {
+			clear(m.holders)
+		}
+		m.newest, m.deleted = len(m.digests), false
+		m.holders[n] = true
+		m.doubtful = n.installed.After(began)
+	})
+}
+
+func (w *world) spread(n *host, m *model) bool {
+	return w.admin(n, "/admin/cluster/spread", object{"model": m.Name, "all": true}).ok()
+}
+
+func (w *world) withdraw(n *host, m *model) bool {
+	withdraw := func() bool {
+		r := w.admin(n, "/admin/cluster/withdraw", object{"model": m.Name})
+		return r.ok() && !strings.Contains(string(r.body), `"error"`)
+	}
+	return w.changeModel(m, withdraw, func() {
+		m.deleted, m.doubtful, m.pinned = true, false, 0
+		clear(m.holders)
+	})
+}
+
+func (w *world) createKey(n *host) bool {
+	k := &key{name: fmt.Sprint("key", time.Now().UnixMilli())}
+	r := w.admin(n, "/admin/keys/create", object{"name": k.name})
+	var created struct{ Key string }
+	if !r.ok() || json.Unmarshal(r.body, &created) != nil {
+		return false
+	}
+	k.secret = created.Key
+	w.locked(func() { w.keys = append(w.keys, k) })
+	return true
+}
+
+func (w *world) deleteKey(n *host) bool {
+	var k *key
+	w.locked(func() {
+		if i := slices.IndexFunc(w.keys, func(k *key) bool { return k.deleted.IsZero() }); i >= 0 {
+			k = w.keys[i]
+			k.doubtful = true
+		}
+	})
+	if k == nil || !w.admin(n, "/admin/keys/delete", object{"key": k.name}).ok() {
+		return false
+	}
+	w.locked(func() { k.deleted, k.doubtful = time.Now(), false })
+	w.pending.Go(func() {
+		const spreads = 10 * time.Second
+		<-time.After(spreads)
+		w.checkKey(k)
+	})
+	return true
+}
+
+// rotate changes the secret. The command refuses that while it knows of a node that is away.
+func (w *world) rotate(n *host) bool {
+	began := time.Now()
+	r := w.admin(n, "/admin/cluster/secret", object{})
+	var changed struct{ File string }
+	if !r.ok() || json.Unmarshal(r.body, &changed) != nil {
+		return false
+	}
+	secret, err := os.ReadFile(changed.File)
+	if err != nil {
+		w.t.Error(err)
+	}
+	w.house.SetSecret(strings.TrimSpace(string(secret)))
+	var cause Cause
+	w.locked(func() { cause = w.absence(began) })
+	if cause == NodeAway {
+		w.record(rotatedInAbsence)
+	}
+	return true
+}
+
+// rotatedInAbsence is recorded besides Rotate.
+const rotatedInAbsence Action = "rotate-in-absence"

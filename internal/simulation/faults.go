@@ -1,0 +1,159 @@
+package simulation
+
+import (
+	"time"
+
+	"tandem/internal/sockets/memnet"
+)
+
+// do carries out a step. Requests and commands run in the background.
+func (w *world) do(s Step) {
+	n := w.host(s.Node)
+	switch s.Do {
+	case Ask, Abandon:
+		m := w.model(s.Model)
+		if entry := w.entry(n); entry != nil {
+			w.pending.Go(func() { w.ask(entry, m, s.Value, s.Do == Abandon) })
+		}
+	case Kill, CutPower, Shutdown, Start, Reinstall:
+		w.changeProcess(n, s.Do)
+	case Freeze, Thaw, Unplug, SlowLink, MendLink, FillDisk, FreeDisk, SetClock, Suspend, Resume:
+		w.changeHardware(n, s)
+	default:
+		run := w.command(n, s)
+		w.pending.Add(1)
+		w.commands <- run
+	}
+}
+
+// entry is the node to which a client sends: the wanted one or the next that responds. Clients are
+// not pointed at machines that sleep.
+func (w *world) entry(wanted *host) *host {
+	for _, n := range append([]*host{wanted}, w.nodes...) {
+		if n.plan.SleepMinutes == 0 && w.responsive(n) {
+			return n
+		}
+	}
+	return nil
+}
+
+func (w *world) changeProcess(n *host, do Action) {
+	switch {
+	case do == Start && !n.Running():
+		w.start(n)
+	case do == Kill && n.Running() && !n.Asleep():
+		w.setTrouble(n, Shutdown, true)
+		n.Kill()
+	case do == CutPower && n.Running():
+		w.setTrouble(n, Shutdown, true)
+		n.CutPower()
+	case do == Shutdown && w.responsive(n):
+		w.setTrouble(n, Shutdown, true)
+		n.Shutdown()
+	case do == Reinstall && n.Node != nil:
+		w.reinstall(n)
+	default:
+		return
+	}
+	w.record(do)
+}
+
+func (w *world) start(n *host) {
+	if n.Node == nil {
+		w.locked(func() { n.installed = time.Now() })
+	}
+	n.Start()
+	for _, endsWithProcess := range []Action{Shutdown, Freeze, Suspend, Pause, Drain, SetRole} {
+		w.setTrouble(n, endsWithProcess, false)
+	}
+}
+
+func (w *world) reinstall(n *host) {
+	w.setTrouble(n, Shutdown, true)
+	if n.Asleep() {
+		w.record(reinstalledAsleep)
+	}
+	if n.Running() {
+		n.CutPower()
+	}
+	n.Erase()
+	w.locked(func() {
+		n.installed = time.Now()
+		for _, m := range w.models {
+			if m.holders[n] {
+				delete(m.holders, n)
+				m.doubtful = m.doubtful || len(m.holders) == 0 // the newest file may be lost
+			}
+		}
+	})
+	const installation = 20 * time.Second
+	<-time.After(installation)
+	w.start(n)
+}
+
+// reinstalledAsleep is recorded besides Reinstall.
+const reinstalledAsleep Action = "reinstall-asleep"
+
+func (w *world) changeHardware(n *host, s Step) {
+	switch s.Do {
+	case Freeze, Suspend:
+		if !w.responsive(n) {
+			return
+		}
+		w.setTrouble(n, s.Do, true)
+		if s.Do == Freeze {
+			n.SetFrozen(true)
+		} else {
+			n.Suspend()
+		}
+	case Thaw:
+		if w.has(n, Freeze) {
+			n.SetFrozen(false)
+		}
+		w.setTrouble(n, Freeze, false)
+	case Resume:
+		n.Resume()
+		w.setTrouble(n, Suspend, false)
+	case Unplug:
+		w.setTrouble(n, Unplug, true)
+		n.SetUnplugged(true)
+	case SlowLink:
+		w.setTrouble(n, Unplug, true)
+		n.SetLink(memnet.Link{BitsPerSecond: float64(s.Value) * 1e6, Latency: 30 * time.Millisecond})
+	case MendLink:
+		if w.has(n, Unplug) {
+			n.SetLink(memnet.Link{})
+		}
+		w.setTrouble(n, Unplug, false)
+	case FillDisk, FreeDisk:
+		if full := s.Do == FillDisk; full != w.has(n, FillDisk) {
+			w.setTrouble(n, FillDisk, full)
+			n.SetDiskFull(full)
+		}
+	case SetClock: // no excuse for anything, so not a trouble
+		n.SetClockOffset(time.Duration(s.Value) * time.Second)
+	}
+	w.record(s.Do)
+}
+
+// heal ends every fault, and waits for all requests and commands.
+func (w *world) heal() {
+	w.house.Notef("healing")
+	for _, n := range w.nodes {
+		n.SetClockOffset(0)
+		for begin, end := range map[Action]Action{Freeze: Thaw, Unplug: MendLink, FillDisk: FreeDisk, Suspend: Resume, Shutdown: Start} {
+			if w.has(n, begin) {
+				w.do(Step{Do: end, Node: n.plan.Name})
+			}
+		}
+	}
+	w.pending.Wait()
+	for _, n := range w.nodes {
+		for begin, end := range map[Action]Action{Pause: Unpause, Drain: Undrain, SetRole: SetRole} {
+			if w.has(n, begin) {
+				w.do(Step{Do: end, Node: n.plan.Name})
+			}
+		}
+	}
+	w.pending.Wait()
+}

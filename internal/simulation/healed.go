@@ -1,0 +1,300 @@
+package simulation
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"strings"
+	"time"
+
+	"tandem/node"
+)
+
+const (
+	warmUpRounds, countedRounds = 3, 3
+	roundPause                  = 10 * time.Second
+	rushPause                   = 200 * time.Millisecond
+	// sleepSlack is how long after its --sleep-after a node must be asleep.
+	sleepSlack = 3 * time.Minute
+)
+
+// Counts of the checks that apply only to some households.
+const (
+	loadsChecked = "loads-checked"
+	sleepChecked = "sleep-checked"
+	woken        = "woken"
+)
+
+// checkHealed checks what must hold once all faults have ended.
+func (w *world) checkHealed() {
+	<-time.After(grace)
+	w.rush()
+	w.checkLoadsStop()
+	w.checkSleep()
+	for _, n := range w.nodes {
+		n.Resume()
+	}
+	const rejoin = 30 * time.Second // less than any --sleep-after
+	<-time.After(rejoin)
+	w.checkMembers()
+	w.checkListings()
+	for _, k := range w.keys {
+		w.checkKey(k)
+	}
+	w.checkWakes()
+	w.checkRest()
+	w.checkLoadCount()
+}
+
+func (n *host) status() node.Status { return n.Status(context.Background()).(node.Status) }
+
+func (w *world) loads() (count int) {
+	for _, n := range w.nodes {
+		count += len(n.Loads())
+	}
+	return count
+}
+
+// rush asks for all models at nearly the same time, so that each request arrives while others
+// load. The model that may have to be split comes last.
+func (w *world) rush() {
+	for _, m := range w.models {
+		w.admin(w.nodes[0], "/api/generate", object{"model": m.Name, "keep_alive": 0})
+	}
+	for i, m := range slices.Backward(w.models) {
+		<-time.After(rushPause)
+		w.pending.Go(func() {
+			began := time.Now()
+			w.ask(w.nodes[0], m, int64(i), false)
+			w.checkLoadedOnce(m, began)
+		})
+	}
+	w.pending.Wait()
+}
+
+// checkLoadedOnce finds a model that was evicted before it had served the request that waited for it.
+func (w *world) checkLoadedOnce(m *model, since time.Time) {
+	for _, n := range w.nodes {
+		loads := 0
+		for _, l := range n.Loads() {
+			if !l.At.Before(since) && strings.HasSuffix(l.Options.Path, m.digests[m.newest-1]) {
+				loads++
+			}
+		}
+		if loads > 1 {
+			w.violate(LoadsStop, "", "%s loaded %s %d times for one request", n.plan.Name, m.Name, loads)
+		}
+	}
+}
+
+// checkLoadsStop asks for all models in turn, through all entry nodes.
+func (w *world) checkLoadsStop() {
+	var models []Model
+	machines := map[string][]Machine{}
+	certain := true
+	for _, m := range w.models {
+		certain = certain && !m.doubtful && m.pinned <= 1
+		if !m.deleted {
+			models = append(models, m.Model)
+		}
+		for n := range m.holders {
+			machines[m.Name] = append(machines[m.Name], n.plan)
+		}
+	}
+	roomy := certain && fitTogether(models, machines, map[string]int64{})
+	rounds, before := 1, 0
+	if roomy {
+		rounds = warmUpRounds + countedRounds
+	}
+	for round := range rounds {
+		if round == warmUpRounds {
+			w.house.Notef("loads are counted from here")
+			before = w.loads()
+		}
+		for i, m := range w.models {
+			w.ask(w.entry(w.nodes[(round+i)%len(w.nodes)]), m, int64(round*len(w.models)+i), false)
+		}
+		<-time.After(roundPause)
+	}
+	if !roomy {
+		return
+	}
+	w.count(loadsChecked)
+	// A model may still move to a better node, or get a replica. Swapping loads in every round.
+	if loads := w.loads() - before; loads >= countedRounds {
+		w.violate(LoadsStop, w.whyLoads(), "%d loads in the last %d of %d rounds over all models", loads, countedRounds, rounds)
+	}
+}
+
+// checkLoadCount finds loads that nothing has asked for. The factor allows for a model that
+// returns after it has made way.
+func (w *world) checkLoadCount() {
+	loads := 0
+	for _, n := range w.nodes {
+		for _, l := range n.Loads() {
+			if !l.Options.Stage.Input && !l.Options.Stage.Rank {
+				loads++
+			}
+		}
+	}
+	w.locked(func() {
+		if reasons := len(w.demands) + len(w.history) + len(w.nodes); loads > 2*reasons {
+			w.violateLocked(LoadsStop, "", "%d loads for %d requests, commands and faults", loads, reasons)
+		}
+	})
+}
+
+func (w *world) whyLoads() (cause Cause) {
+	var allMiB int64
+	for _, m := range w.models {
+		allMiB += m.needMiB()
+	}
+	for _, n := range w.nodes {
+		switch {
+		case !n.plan.decodes(), strings.Contains(n.plan.Flags, "--planner off"):
+			return UnplannedNode
+		case n.plan.GPUMiB > 0 && n.plan.GPUMiB < allMiB:
+			cause = SmallGPU
+		}
+	}
+	return cause
+}
+
+func (w *world) checkMembers() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, n := range w.nodes {
+		cluster := n.status().Cluster
+		if !cluster.Quorum {
+			w.violateLocked(QuorumReturns, w.whyNoQuorum(), "%s has no quorum: %s", n.plan.Name, cluster.Reason)
+		}
+		states := map[string]string{}
+		for _, m := range cluster.Members {
+			states[m.ID] = m.State
+		}
+		for _, other := range w.nodes {
+			if state := states[other.ID()]; state != "ready" && state != "alive" {
+				w.violateLocked(MembersRight, w.aftermath(), "%s sees %s as %q", n.plan.Name, other.plan.Name, state)
+			}
+			delete(states, other.ID())
+		}
+		for id, state := range states {
+			if state != "failed" && state != "left" {
+				w.violateLocked(MembersRight, w.aftermath(), "%s sees %s, which no longer exists, as %q", n.plan.Name, id, state)
+			}
+		}
+	}
+}
+
+// whyNoQuorum must be called with the lock held.
+func (w *world) whyNoQuorum() Cause {
+	if slices.Contains(w.history, Reinstall) {
+		return Reinstalled
+	}
+	return w.aftermath()
+}
+
+// listing is an entry of /api/tags.
+type listing struct {
+	Name, Digest string
+	Modified     time.Time `json:"modified_at"`
+}
+
+func (w *world) checkListings() {
+	for _, n := range w.nodes {
+		r := w.request(n, ownerKey, "/api/tags", nil)
+		var tags struct{ Models []listing }
+		if !r.ok() || json.Unmarshal(r.body, &tags) != nil {
+			w.violate(TrueReason, "", "%s does not list its models: %v", n.plan.Name, r)
+		}
+		for _, m := range w.models {
+			listed := slices.ContainsFunc(tags.Models, func(l listing) bool { return strings.TrimSuffix(l.Name, ":latest") == m.Name })
+			if listed && m.deleted && !m.doubtful {
+				w.violate(DeletedStays, m.cause, "%s lists %s", n.plan.Name, m.Name)
+			}
+		}
+	}
+}
+
+// checkSleep lets the household idle.
+func (w *world) checkSleep() {
+	var longest int
+	var stayOn []Machine
+	for _, n := range w.nodes {
+		longest = max(longest, n.plan.SleepMinutes)
+		if n.plan.SleepMinutes == 0 {
+			stayOn = append(stayOn, n.plan)
+		}
+	}
+	if longest == 0 {
+		return
+	}
+	<-time.After(time.Duration(longest)*time.Minute + sleepSlack)
+	var pinned []Model
+	machines, single := map[string][]Machine{}, true
+	for _, m := range w.models {
+		if m.pinned > 0 {
+			pinned, machines[m.Name] = append(pinned, m.Model), stayOn
+			single = single && m.pinned == 1
+		}
+	}
+	pinsNeedNoSleeper := single && fitTogether(pinned, machines, map[string]int64{})
+	for _, n := range w.nodes {
+		if n.plan.SleepMinutes == 0 {
+			continue
+		}
+		w.count(sleepChecked)
+		if n.Asleep() {
+			continue
+		}
+		members := n.status().Cluster.Members
+		reason := members[slices.IndexFunc(members, func(m node.Member) bool { return m.ID == n.ID() })].Detail
+		w.locked(func() {
+			switch {
+			case len(pinned) == 0 || !strings.Contains(reason, "pinned"):
+				w.violateLocked(SleepersSleep, w.aftermath(), "%s is awake: %s", n.plan.Name, reason)
+			case pinsNeedNoSleeper:
+				w.violateLocked(SleepersSleep, PinOnSleeper, "%s is awake: %s", n.plan.Name, reason)
+			}
+		})
+	}
+}
+
+// checkWakes looks for a reason for each wake.
+func (w *world) checkWakes() {
+	// The packets for a request go on after its client has left, until --wake-timeout.
+	const wakeTimeout = 90 * time.Second
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, n := range w.nodes {
+		for _, at := range n.Wakes() {
+			w.result.Counts[woken]++
+			var wanted, useful bool
+			for _, d := range w.demands {
+				if !d.began.After(at) && !at.After(d.ended.Add(wakeTimeout)) {
+					wanted, useful = true, useful || !d.hopeless
+				}
+			}
+			switch {
+			case !wanted:
+				w.violateLocked(NoVainWake, w.aftermath(), "%s was woken at %s, without a request", n.plan.Name, at.Format(time.TimeOnly))
+			case !useful:
+				w.violateLocked(NoVainWake, HopelessModel, "%s was woken at %s", n.plan.Name, at.Format(time.TimeOnly))
+			}
+		}
+		if needless := n.NeedlessWakePackets(); needless > 0 {
+			w.violateLocked(NoVainWake, w.aftermath(), "%s got %d wake packets while it had long been running", n.plan.Name, needless)
+		}
+	}
+}
+
+func (w *world) checkRest() {
+	for _, n := range w.nodes {
+		s := n.status()
+		held := s.Requests.Running + s.Requests.Queued + s.OpenStreams + s.KV.BlocksHeld + s.Reservations
+		if held > 0 {
+			w.violate(NothingIsLeftOver, "", "%s has requests %+v, %d streams, %d blocks in use and %d reservations",
+				n.plan.Name, s.Requests, s.OpenStreams, s.KV.BlocksHeld, s.Reservations)
+		}
+	}
+}

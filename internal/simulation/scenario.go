@@ -1,0 +1,120 @@
+// Package simulation runs random households of real nodes through random faults, in virtual time,
+// and checks invariants during the run and after healing. docs/testing-clusters.md describes it.
+package simulation
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"strings"
+)
+
+// Scenario is a household and what happens to it. It repeats the schedule of a run, but not the
+// interleaving of its goroutines.
+type Scenario struct {
+	Keys     bool      `json:"keys,omitempty"` // the API needs a key
+	Machines []Machine `json:"machines"`       // the first one never sleeps by itself
+	Models   []Model   `json:"models"`
+	Steps    []Step    `json:"steps"`
+}
+
+// Machine is one computer. Sizes are scaled down: see layerMiB.
+type Machine struct {
+	Name         string  `json:"name"`
+	MemoryMiB    int64   `json:"memory_mib"`
+	GPUMiB       int64   `json:"gpu_mib,omitempty"` // beyond what its driver keeps free
+	StepMs       int     `json:"step_ms"`           // of decoding on the CPU
+	LoadSeconds  int     `json:"load_seconds"`
+	Gigabits     float64 `json:"gigabits"`
+	SleepMinutes int     `json:"sleep_minutes,omitempty"` // --sleep-after
+	Flags        string  `json:"flags,omitempty"`
+	Late         bool    `json:"late,omitempty"` // it joins with a step, not at the beginning
+}
+
+// Model is a name in the registry.
+type Model struct {
+	Name     string   `json:"name"`
+	Layers   int      `json:"layers"`
+	Embedder bool     `json:"embedder,omitempty"`
+	On       []string `json:"on"` // the machines that pull it at the beginning
+}
+
+// Step is one event.
+type Step struct {
+	AfterMs int64  `json:"after_ms"` // since the step before
+	Do      Action `json:"do"`
+	Node    string `json:"node,omitempty"` // the machine that it happens to, or that gets the request
+	Model   string `json:"model,omitempty"`
+	Value   int64  `json:"value,omitempty"` // see the Action
+}
+
+// Action is what a Step does. One that is not possible when its time comes is skipped.
+type Action string
+
+// Requests. Value seeds the prompt.
+const (
+	Ask     Action = "ask"
+	Abandon Action = "abandon" // the client leaves early
+)
+
+// Faults of machines, and their ends.
+const (
+	Kill      Action = "kill"
+	CutPower  Action = "cut-power"
+	Shutdown  Action = "shutdown"
+	Start     Action = "start"     // also the first start of a late machine
+	Reinstall Action = "reinstall" // loses power if it runs, and starts with an empty data directory
+	Freeze    Action = "freeze"
+	Thaw      Action = "thaw"
+	Unplug    Action = "unplug"
+	SlowLink  Action = "slow-link" // Value is in Mbit/s
+	MendLink  Action = "mend-link"
+	FillDisk  Action = "fill-disk"
+	FreeDisk  Action = "free-disk"
+	SetClock  Action = "set-clock" // Value is the offset in seconds
+	Suspend   Action = "suspend"   // unannounced; nodes with SleepMinutes also sleep by themselves
+	Resume    Action = "resume"
+)
+
+// Commands of the owner.
+const (
+	Pause     Action = "pause"
+	Unpause   Action = "unpause"
+	Drain     Action = "drain"
+	Undrain   Action = "undrain"
+	SetRole   Action = "set-role" // Value indexes roles
+	Pin       Action = "pin"      // Value is the number of replicas
+	Unpin     Action = "unpin"
+	Unload    Action = "unload"
+	Pull      Action = "pull"
+	PullAll   Action = "pull-all"
+	Update    Action = "update" // publishes a new file under the name, and pulls it
+	Delete    Action = "delete" // on all nodes
+	CreateKey Action = "create-key"
+	DeleteKey Action = "delete-key" // the oldest one
+	Rotate    Action = "rotate-secret"
+)
+
+var roles = []string{"auto", "hybrid", "prefill", "decode"}
+
+// Parse reads a saved scenario.
+func Parse(data []byte) (s Scenario, err error) {
+	decoder := json.NewDecoder(bytes.NewReader(data))
+	decoder.DisallowUnknownFields()
+	err = decoder.Decode(&s)
+	return s, err
+}
+
+// String is the JSON that Parse reads, with one line for each machine, model and step.
+func (s Scenario) String() string {
+	return fmt.Sprintf("{\n\"keys\": %v,\n\"machines\": %s,\n\"models\": %s,\n\"steps\": %s\n}\n", s.Keys, lines(s.Machines), lines(s.Models), lines(s.Steps))
+}
+
+func lines[T any](items []T) string {
+	var all []string
+	for _, item := range items {
+		text, _ := json.Marshal(item) // plain structs always encode
+		all = append(all, "  "+string(text))
+	}
+	return "[\n" + strings.Join(all, ",\n") + "\n]"
+}

@@ -1,0 +1,181 @@
+package simulation
+
+import (
+	"flag"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"reflect"
+	"runtime"
+	"runtime/debug"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"tandem/internal/household"
+	"tandem/internal/platform"
+)
+
+var (
+	firstSeed = flag.Uint64("first", 1, "the first seed")
+	seeds     = flag.Int("seeds", 0, "how many seeds to run; 0: as many as five simulated hours take")
+	machines  = flag.Int("machines", 8, "skip households with more machines, which take much longer")
+	strict    = flag.Bool("strict", false, "fail on known faults too")
+)
+
+// TestMain saves CPU time: nodes mostly hand work to each other, which a second processor only
+// makes dearer.
+func TestMain(m *testing.M) {
+	runtime.GOMAXPROCS(1)
+	debug.SetGCPercent(400)
+	m.Run()
+}
+
+// judge fails the test for each violation that is not a known fault.
+func judge(t *testing.T, r Result) {
+	t.Helper()
+	shown := map[fault]bool{}
+	for _, v := range r.Violations {
+		switch f := (fault{v.Invariant, v.Cause}); {
+		case *strict || !isKnown(f):
+			t.Error(v)
+		case !shown[f]:
+			shown[f] = true
+			t.Log("known fault:", v)
+		}
+	}
+}
+
+func TestSeeds(t *testing.T) {
+	if testing.Short() {
+		t.Skip("simulates five hours")
+	}
+	var simulated time.Duration
+	var households int
+	counts, cpu := map[string]int{}, cpuTime(t)
+	enough := func() bool {
+		if *seeds > 0 {
+			return households == *seeds
+		}
+		return simulated >= 5*time.Hour || t.Failed()
+	}
+	for seed := *firstSeed; !enough(); seed++ {
+		s := Generate(seed)
+		if len(s.Machines) > max(*machines, 2) {
+			continue
+		}
+		households++
+		ran := false
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			ran = true
+			defer saveIfFailed(t, s, seed)
+			Run(t, s, func(t *testing.T, r Result) {
+				simulated += r.Simulated
+				for what, n := range r.Counts {
+					counts[what] += n
+				}
+				t.Logf("%d machines, %v, %d of %d requests answered", len(s.Machines), r.Simulated.Round(time.Second), r.Counts[answered], r.Counts[string(Ask)])
+				judge(t, r)
+			})
+		})
+		if !ran {
+			t.Fatal("choose seeds with -first and -seeds, not with -run")
+		}
+	}
+	cpu = cpuTime(t) - cpu
+	fmt.Printf("simulated %v in %d households, in %v of CPU time: %.0f s per CPU second\n", simulated.Round(time.Minute), households, cpu.Round(time.Second), simulated.Seconds()/cpu.Seconds())
+	for _, what := range slices.Sorted(maps.Keys(counts)) {
+		t.Logf("%5d %s", counts[what], what)
+	}
+	if *seeds > 0 {
+		return
+	}
+	for _, what := range []string{answered, answeredInStages, woken, loadsChecked, sleepChecked, keysChecked} {
+		if counts[what] == 0 {
+			t.Errorf("the seeds cover too little: nothing counts as %s", what)
+		}
+	}
+}
+
+func cpuTime(t *testing.T) time.Duration {
+	used, err := platform.CPUTime(os.Getpid())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return used
+}
+
+func saveIfFailed(t *testing.T, s Scenario, seed uint64) {
+	if !t.Failed() {
+		return
+	}
+	dir := os.Getenv(household.LogsVariable)
+	if dir == "" {
+		t.Logf("to keep this schedule as a test, save it in testdata:\n%s", s)
+		return
+	}
+	path := filepath.Join(dir, fmt.Sprintf("seed-%d.json", seed))
+	if err := os.WriteFile(path, []byte(s.String()), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	t.Logf("to keep this schedule as a test, copy %s to testdata", path)
+}
+
+// TestSaved runs the schedules in testdata. One that shows a known fault must still show it.
+func TestSaved(t *testing.T) {
+	if testing.Short() {
+		t.Skip("simulates whole households")
+	}
+	paths, err := filepath.Glob("testdata/*.json")
+	if err != nil || len(paths) == 0 {
+		t.Fatalf("no saved schedules: %v", err)
+	}
+	for _, path := range paths {
+		name := strings.TrimSuffix(filepath.Base(path), ".json")
+		t.Run(name, func(t *testing.T) {
+			data, err := os.ReadFile(path)
+			if err != nil {
+				t.Fatal(err)
+			}
+			s, err := Parse(data)
+			if err != nil {
+				t.Fatal(err)
+			}
+			Run(t, s, func(t *testing.T, r Result) {
+				judge(t, r)
+				for _, k := range knownFaults {
+					shows := func(v Violation) bool { return k.fault == fault{v.Invariant, v.Cause} }
+					if k.schedule == name && !slices.ContainsFunc(r.Violations, shows) {
+						t.Errorf("%q now holds although %s; remove it from knownFaults", k.invariant, k.cause)
+					}
+				}
+			})
+		})
+	}
+}
+
+func TestASeedRepeatsItsSchedule(t *testing.T) {
+	sizes, actions := map[int]bool{}, map[Action]bool{}
+	for seed := range uint64(200) {
+		s := Generate(seed)
+		saved, err := Parse([]byte(s.String()))
+		if err != nil || !reflect.DeepEqual(saved, Generate(seed)) {
+			t.Fatalf("seed %d differs after saving and generating again (%v):\n%s", seed, err, s)
+		}
+		sizes[len(s.Machines)] = true
+		for _, step := range s.Steps {
+			actions[step.Do] = true
+		}
+	}
+	if got := slices.Sorted(maps.Keys(sizes)); !slices.Equal(got, []int{2, 3, 4, 5, 6, 7, 8}) {
+		t.Errorf("households have %v machines, want 2 to 8", got)
+	}
+	for _, do := range []Action{Ask, Abandon, Kill, CutPower, Shutdown, Start, Reinstall, Freeze, Unplug, SlowLink, FillDisk, SetClock, Suspend,
+		Pause, Drain, SetRole, Pin, Unpin, Unload, Pull, PullAll, Update, Delete, CreateKey, DeleteKey, Rotate} {
+		if !actions[do] {
+			t.Errorf("no schedule has %s", do)
+		}
+	}
+}

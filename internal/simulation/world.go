@@ -1,0 +1,205 @@
+package simulation
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"tandem/internal/household"
+	"tandem/internal/sockets/memnet"
+	"tandem/node/engine/enginetest"
+)
+
+// grace is how long nodes may take to notice a change. It covers failure detection, the pauses
+// after a failed attempt, and a start with the slowest load.
+const grace = time.Minute
+
+// Result is the outcome of a scenario.
+type Result struct {
+	Violations []Violation
+	Simulated  time.Duration
+	Counts     map[string]int // of steps that were carried out, and of what they led to
+}
+
+// world is a running scenario, and the truth against which its nodes are judged.
+type world struct {
+	t      *testing.T
+	house  *household.House
+	keyed  bool
+	nodes  []*host
+	models []*model
+
+	commands chan func() // the owner runs one at a time
+	pending  sync.WaitGroup
+
+	mu      sync.Mutex // guards the rest, and the changing fields of hosts and models
+	result  Result
+	demands []*demand
+	keys    []*key
+	history []Action // that were carried out
+}
+
+// host is a machine with what the scenario has done to it.
+type host struct {
+	*household.Machine
+	plan Machine
+
+	troubles  map[Action]bool // by the action that began each
+	changed   time.Time       // when one last began or ended
+	installed time.Time
+}
+
+// model is what the owner has done with a name.
+type model struct {
+	Model
+	digests        []string       // of the versions in the registry, from 1 on
+	newest         int            // that a node has pulled
+	holders        map[*host]bool // that have pulled it; other nodes may have copies
+	deleted        bool
+	pinned         int64 // replicas
+	busy           bool  // a command is changing it
+	doubtful       bool  // one has failed, perhaps halfway
+	setUp, changed time.Time
+	// cause is what was amiss when it was last updated or deleted.
+	cause Cause
+}
+
+// Run carries out a scenario. It fails the test only for what household.Run checks; judge gets
+// the result while a failure still prints the timeline.
+func Run(t *testing.T, s Scenario, judge func(*testing.T, Result)) {
+	household.Run(t, func(t *testing.T, h *household.House) {
+		began := time.Now()
+		w := &world{t: t, house: h, keyed: s.Keys, commands: make(chan func(), 1024), result: Result{Counts: map[string]int{}}}
+		defer close(w.commands)
+		go func() {
+			for run := range w.commands {
+				run()
+				w.pending.Done()
+			}
+		}()
+		w.setUp(s)
+		for _, step := range s.Steps {
+			<-time.After(time.Duration(step.AfterMs) * time.Millisecond)
+			w.do(step)
+		}
+		w.heal()
+		w.checkHealed()
+		w.result.Simulated = time.Since(began)
+		judge(t, w.result)
+	})
+}
+
+func (w *world) setUp(s Scenario) {
+	for _, m := range s.Machines {
+		n := &host{Machine: w.house.Add(w.spec(m)), plan: m, troubles: map[Action]bool{Shutdown: true}}
+		w.nodes = append(w.nodes, n)
+		if !m.Late {
+			w.start(n)
+		}
+	}
+	w.house.Settle()
+	for _, plan := range s.Models {
+		m := &model{Model: plan, holders: map[*host]bool{}}
+		w.models = append(w.models, m)
+		w.publish(m)
+		for _, name := range plan.On {
+			if !w.pull(w.host(name), m) {
+				w.t.Fatalf("%s cannot pull %s", name, m.Name)
+			}
+		}
+	}
+	const reportsArrive = 10 * time.Second
+	<-time.After(reportsArrive)
+	w.locked(func() { // the first steps are judged too
+		for _, n := range w.nodes {
+			n.changed = n.changed.Add(-grace)
+		}
+		for _, m := range w.models {
+			m.setUp, m.changed = time.Now(), m.changed.Add(-grace)
+		}
+	})
+}
+
+func (w *world) spec(m Machine) household.Spec {
+	step := time.Duration(m.StepMs) * time.Millisecond
+	s := household.Spec{Name: m.Name, Flags: m.Flags, Memory: m.MemoryMiB << 20, LoadTime: time.Duration(m.LoadSeconds) * time.Second,
+		Engine: enginetest.Options{StepTime: step, TokenTime: step / 25},
+		Link:   memnet.Link{BitsPerSecond: m.Gigabits * 1e9, Latency: household.Gigabit.Latency}}
+	if m.GPUMiB > 0 {
+		s.GPU = (gpuReserveMiB + m.GPUMiB) << 20
+	}
+	if m.SleepMinutes > 0 {
+		s.Flags += fmt.Sprintf(" --sleep-after %dm", m.SleepMinutes)
+	}
+	if w.keyed {
+		s.Flags += " --api-key owner:infer+admin=" + ownerKey
+	}
+	return s
+}
+
+func (w *world) host(name string) *host {
+	i := slices.IndexFunc(w.nodes, func(n *host) bool { return n.plan.Name == name })
+	if i < 0 {
+		w.t.Fatalf("the scenario has no machine %q", name)
+	}
+	return w.nodes[i]
+}
+
+func (w *world) model(name string) *model {
+	i := slices.IndexFunc(w.models, func(m *model) bool { return m.Name == name })
+	if i < 0 {
+		w.t.Fatalf("the scenario has no model %q", name)
+	}
+	return w.models[i]
+}
+
+func (w *world) locked(do func()) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	do()
+}
+
+func (w *world) count(what string) { w.locked(func() { w.result.Counts[what]++ }) }
+
+func (w *world) record(do Action) {
+	w.locked(func() {
+		w.result.Counts[string(do)]++
+		w.history = append(w.history, do)
+	})
+}
+
+// setTrouble notes that something abnormal begins or ends on a host.
+func (w *world) setTrouble(n *host, began Action, on bool) {
+	w.locked(func() {
+		if on != n.troubles[began] {
+			n.changed = time.Now()
+		}
+		if on {
+			n.troubles[began] = true
+		} else {
+			delete(n.troubles, began)
+		}
+	})
+}
+
+func (w *world) has(n *host, trouble Action) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return n.troubles[trouble]
+}
+
+// steady reports whether nothing has been wrong with a host since well before a time. A node that
+// sleeps by its own decision is steady. The caller holds the lock.
+func (n *host) steady(since time.Time) bool {
+	return len(n.troubles) == 0 && !n.changed.Add(grace).After(since)
+}
+
+// settled is steady for a model.
+func (m *model) settled(since time.Time) bool {
+	return !m.busy && !m.doubtful && !m.changed.Add(grace).After(since)
+}
+
+// responsive reports whether a user at the machine would get a response from its node.
+func (w *world) responsive(n *host) bool { return n.Running() && !n.Asleep() && !w.has(n, Freeze) }
