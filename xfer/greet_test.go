@@ -325,7 +325,7 @@ func TestBufferWarning(t *testing.T) {
 	var log logs
 	got := -1
 	a := startLink(t, 1, book, func(c *Config) { c.Logger = log.logger(); c.Buffers = func(wanted, granted int) { got = granted } })
-	size := platform.SocketBuffer(a.udp)
+	size := platform.SocketBuffer(a.udp.(*net.UDPConn))
 	if size == 0 {
 		t.Skip("not known here")
 	}
@@ -339,7 +339,7 @@ func TestBufferWarning(t *testing.T) {
 	}
 	a.checkBuffers()
 	if log.count("granted_bytes") != before+1 || got >= bufferEnough {
-		t.Errorf("no word about a buffer of %d bytes", platform.SocketBuffer(a.udp))
+		t.Errorf("no word about a buffer of %d bytes", platform.SocketBuffer(a.udp.(*net.UDPConn)))
 	}
 }
 
