@@ -69,12 +69,9 @@ func (rn *Runner) poolConfig() engine.PoolConfig {
 // load opens a model for the pool.
 func (rn *Runner) load(ctx context.Context, spec engine.Spec) (*engine.Engine, error) {
 	start := time.Now()
-	model, err := rn.store.Resolve(spec.Model)
+	model, err := rn.resolveUnchanged(spec)
 	if err != nil {
 		return nil, err
-	}
-	if model.Variant() != spec.Variant {
-		return nil, fmt.Errorf("model %s was replaced while it was loading; try again", spec.Model)
 	}
 	if _, err := rn.EngineFor(model); err != nil {
 		return nil, fmt.Errorf("model %s cannot be loaded: %w", spec.Name, err)
@@ -87,6 +84,9 @@ func (rn *Runner) load(ctx context.Context, spec engine.Spec) (*engine.Engine, e
 	}
 	if err != nil {
 		stopHashing()
+		if _, changed := rn.resolveUnchanged(spec); changed != nil {
+			return nil, changed
+		}
 		err = fmt.Errorf("model %s cannot be loaded: %w", spec.Name, err)
 		rn.env.Events.Emit(event.ModelFailed{Model: spec.Name, Error: err.Error()})
 		return nil, err

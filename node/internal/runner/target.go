@@ -2,9 +2,14 @@ package runner
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
+	"net/http"
 	"slices"
+	"time"
 
+	"tandem/node/engine"
+	"tandem/node/internal/contract"
 	"tandem/node/models"
 )
 
@@ -38,6 +43,18 @@ func (rn *Runner) ResolveLocal(name, digest string) (Target, error) {
 		return Target{}, fmt.Errorf("model %s is a different file on this node (digest %.16s, expected %.16s): %w", name, m.Digest, digest, models.ErrNotFound)
 	}
 	return Target{}, err
+}
+
+// resolveUnchanged finds the local model that a request has resolved earlier. If that has been
+// deleted or replaced since, the refusal lets the request go to another node.
+func (rn *Runner) resolveUnchanged(spec engine.Spec) (models.Model, error) {
+	m, err := rn.store.Resolve(spec.Model)
+	deleted := errors.Is(err, models.ErrNotFound)
+	replaced := err == nil && (m.Path != spec.Path || m.Variant() != spec.Variant)
+	if deleted || replaced {
+		return m, contract.Busy(http.StatusServiceUnavailable, time.Second, "model %s was deleted or replaced on node %s while it was loading; try again", spec.Model, rn.env.Config.Name)
+	}
+	return m, err
 }
 
 // Key tells models apart that nodes may call by different names.

@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"time"
@@ -110,6 +111,10 @@ func (o *Vocab) load(rn *Runner, m Target) error {
 		metadata, m.Info = file.Metadata, file.Summary
 	}
 	source, err := rn.openReader(m, path)
+	if err != nil && m.Local {
+		_, changed := rn.resolveUnchanged(GenerateSpec(m.Model))
+		return cmp.Or(changed, err)
+	}
 	if err != nil {
 		return err
 	}
