@@ -122,7 +122,7 @@ func (w *world) checkLoadsStop() {
 	w.count(loadsChecked)
 	// A model may still move to a better node, or get a replica. Swapping loads in every round.
 	if loads := w.loads() - before; loads >= countedRounds {
-		w.violate(LoadsStop, w.whyLoads(), "%d loads in the last %d of %d rounds over all models", loads, countedRounds, rounds)
+		w.violate(LoadsStop, w.whyLoads(models, machines), "%d loads in the last %d of %d rounds over all models", loads, countedRounds, rounds)
 	}
 }
 
@@ -144,7 +144,14 @@ func (w *world) checkLoadCount() {
 	})
 }
 
-func (w *world) whyLoads() (cause Cause) {
+func (w *world) whyLoads(models []Model, holders map[string][]Machine) (cause Cause) {
+	stayOn := map[string][]Machine{}
+	for name, all := range holders {
+		stayOn[name] = slices.DeleteFunc(slices.Clone(all), func(m Machine) bool { return m.SleepMinutes > 0 })
+	}
+	if !fitTogether(models, stayOn, map[string]int64{}) {
+		cause = NeedsSleeper
+	}
 	var allMiB int64
 	for _, m := range w.models {
 		allMiB += m.needMiB()

@@ -27,6 +27,7 @@ var knownFaults = []knownFault{
 	{fault{NoOlderFile, NewestAway}, "newest-file-away"},
 	{fault{TrueReason, EntryDiskFull}, "entry-disk-full"},
 	{fault{LoadsStop, SmallGPU}, "small-gpu"},
+	{fault{LoadsStop, NeedsSleeper}, "swapping-beside-sleeper"},
 	{fault{QuorumReturns, RotatedInAbsence}, "rotation-forgets-sleeper"},
 	{fault{MembersRight, RotatedInAbsence}, "rotation-forgets-sleeper"},
 }
