@@ -21,6 +21,7 @@ import (
 	"path/filepath"
 	"reflect"
 	"runtime"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"testing"
@@ -181,6 +182,9 @@ func needLinux(t *testing.T, why string) {
 
 // overSockets returns the flags for RDMA in software, whose provider depends on libfabric's version.
 func overSockets(t *testing.T) string {
+	if info, ok := debug.ReadBuildInfo(); ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
+		t.Skip("under the race detector, KV blocks are in the Go heap, which RDMA cannot read")
+	}
 	providers, err := fabric.Providers()
 	i := slices.IndexFunc(providers, func(p fabric.Info) bool { return p.Provider == "tcp" || p.Provider == "net" })
 	if i < 0 {
