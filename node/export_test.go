@@ -18,7 +18,7 @@ func (n *Node) StopAgreeing(ctx context.Context) error { return n.mesh.Quorum.Cl
 // LoadedOnce loads a model's name from another file for a moment, as the engine of a file
 // that a pull has replaced is there beside the new one.
 func (n *Node) LoadedOnce(ctx context.Context, name, path string) error {
-	lease, err := n.runner.Pool.Acquire(ctx, engine.Spec{Name: name, Model: name, Path: path})
+	lease, err := n.runner.Pool.Acquire(ctx, engine.Spec{Name: name, Model: ModelName(path), Path: path})
 	if err != nil {
 		return err
 	}

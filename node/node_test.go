@@ -410,17 +410,17 @@ func TestEmbeddingsOfAGeneratingModel(t *testing.T) {
 // file that has the name now answers on.
 func TestTwoFilesOfOneName(t *testing.T) {
 	t.Parallel()
-	n := nodetest.Start(t, says("x"), func(c *node.Config) { c.MaxModels = 2 })
+	other := filepath.Join(t.TempDir(), "other.gguf")
+	if err := gguftest.Llama().WriteFile(other); err != nil {
+		t.Fatal(err)
+	}
+	n := nodetest.Start(t, says("x"), func(c *node.Config) { c.MaxModels, c.Models = 2, append(c.Models, other) })
 	ask := func(when string) {
 		if status, _, data := n.Post("/v1/chat/completions", chat("hi", `,"max_tokens":1`)); status != 200 {
 			t.Errorf("%s: %d %s", when, status, data)
 		}
 	}
 	ask("before")
-	other := filepath.Join(t.TempDir(), "other.gguf")
-	if err := gguftest.Llama().WriteFile(other); err != nil {
-		t.Fatal(err)
-	}
 	if err := n.LoadedOnce(t.Context(), "tiny", other); err != nil {
 		t.Fatal(err)
 	}
