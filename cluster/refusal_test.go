@@ -486,8 +486,8 @@ func TestClustersWithACommonIDMeet(t *testing.T) {
 	n1 := run(t, 1, bound(first))
 	n2 := run(t, 2, joining(n1))
 	until(t, "the clusters meet", func() bool { return n1.state(testID(3)) == member.Alive && n3.state(testID(1)) == member.Alive })
-	t.Log(n2.says("node id", "delete the file node-id"))
-	t.Log(twin.says("node id", "delete the file node-id"))
+	t.Log(n2.says("a data directory was copied", "delete the file node-id"))
+	t.Log(twin.says("a data directory was copied", "delete the file node-id"))
 }
 
 func TestProbe(t *testing.T) {
