@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	syspower "tandem/internal/platform/power"
 	"tandem/internal/sockets/memnet"
 	"tandem/node"
 	"tandem/node/engine/enginetest"
@@ -24,6 +25,8 @@ var baseFlags = map[string][]string{
 	// A node faults all of this memory in at its start, and the automatic size is at least 256 MiB.
 	// A token of the fake engine has 32 bytes of KV, so this holds 131,072.
 	"kv-ram": {"4MiB"},
+	// Config.Suspend runs in its place. Windows has no default, and would refuse --sleep-after.
+	"sleep-command": {cmp.Or(syspower.SuspendCommand, "suspend")},
 }
 
 const (
