@@ -272,7 +272,8 @@ func (c *Cluster) gossip() error {
 	// more seconds (of the default pace), or four where others cannot confirm.
 	m.ProbeInterval, m.ProbeTimeout = pace, pace*4/10 // the rest is for TCP
 	m.SuspicionMult, m.SuspicionMaxTimeoutMult, m.AwarenessMaxMultiplier = 4, 2, 3
-	m.GossipInterval, m.GossipToTheDeadTime = pace*4/10, min(60*pace, c.cfg.DeadAfter)
+	// Every second round of gossip coincides with a probe, which spares an idle node a wake-up.
+	m.GossipInterval, m.GossipToTheDeadTime = pace/2, min(60*pace, c.cfg.DeadAfter)
 	// The whole state is small; exchanged often it reaches nodes whose UDP is blocked.
 	m.PushPullInterval = 10 * pace
 	m.EnableCompression = false // what little there is costs more to compress than to send

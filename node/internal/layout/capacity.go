@@ -105,11 +105,14 @@ func memoryGroups(root fs.FS) []memoryGroup {
 	return groups
 }
 
+// noLimit is below the number that version 1 of control groups shows for no limit.
+const noLimit = 1 << 62
+
 // left is what the group may still take. False: it has no limit, or does not exist
 // under this name.
 func (g memoryGroup) left(root fs.FS) (int64, bool) {
 	limit, ok := number(root, path.Join(g.dir, g.limit))
-	if !ok {
+	if !ok || limit >= noLimit {
 		return 0, false
 	}
 	usage, ok := number(root, path.Join(g.dir, g.usage))
