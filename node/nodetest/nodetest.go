@@ -69,6 +69,10 @@ func Start(t testing.TB, o enginetest.Options, change func(*node.Config)) *Node 
 		return b, nil
 	}
 	c.OpenReader = func(string) (node.VocabReader, error) { return reader{template}, nil }
+	// An engine that takes no time would measure as faster than any restore of cached blocks.
+	if o.StepTime == 0 && o.TokenTime == 0 {
+		c.SelfBench = "off"
+	}
 	if change != nil {
 		change(&c)
 	}
