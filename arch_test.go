@@ -66,6 +66,7 @@ var mayImport = map[string][]string{
 	"tandem/internal/platform/dynlib":      {},
 	"tandem/internal/platform/firewall":    {},
 	"tandem/internal/platform/power":       {},
+	"tandem/internal/presence":             {"tandem/cluster/member"},
 	"tandem/internal/sockets":              {},
 	"tandem/internal/sockets/memnet":       {},
 	"tandem/internal/units":                {},
@@ -110,28 +111,32 @@ var mayImport = map[string][]string{
 	parts + "rpc":            uses("contract engines", "cluster/member cluster/quorum node/chat node/engine node/grammar node/models node/models/gguf node/models/safetensors scheduler xfer"),
 	parts + "prompt":         uses("contract rpc", "node/chat node/engine node/grammar node/models/safetensors"),
 	parts + "mesh":           uses("config contract event proc", "cluster cluster/identity cluster/member cluster/quorum xfer"),
-	parts + "secrets":        uses("config contract datadir mesh proc rpc", "cluster/identity cluster/member cluster/quorum internal/certs node/api xfer"),
+	parts + "secrets":        uses("catalog config contract datadir mesh proc rpc", "cluster/identity cluster/member cluster/quorum internal/certs node/api xfer"),
 	parts + "kvcache":        uses("contract datadir event proc prompt rpc", "kvstore kvstore/block node/engine node/models/gguf xfer"),
 	parts + "telemetry":      uses("contract event kvcache", "kvstore node/engine scheduler xfer"),
 	parts + "runner":         uses("config contract datadir engines event kvcache layout proc prompt telemetry", "cluster/member node/calc node/engine node/models node/models/gguf node/models/slice"),
 	parts + "selfbench":      uses("datadir event kvcache proc runner", "node/engine node/models"),
-	parts + "fleet":          uses("contract datadir engines event hostpower kvcache mesh proc rpc runner selfbench", "cluster/member cluster/quorum kvstore kvstore/block kvstore/prefix node/engine node/models node/models/builtin scheduler xfer"),
-	parts + "kvtransfer":     uses("config contract event fleet kvcache mesh proc rpc runner selfbench", "cluster/member kvstore kvstore/block node/engine scheduler xfer xfer/fabric xfer/shm"),
+	parts + "jobs":           uses("proc", ""),
+	parts + "reports":        uses("contract engines event hostpower kvcache proc runner selfbench", "cluster/member kvstore/block node/engine node/models scheduler"),
+	parts + "catalog":        uses("contract datadir reports rpc runner", "cluster/member node/models node/models/builtin"),
+	parts + "wake":           uses("catalog contract hostpower mesh proc reports rpc runner", "cluster/member node/models scheduler xfer"),
+	parts + "fleet":          uses("catalog config contract datadir engines event hostpower kvcache mesh proc reports rpc runner selfbench wake", "cluster/member cluster/quorum kvstore kvstore/block kvstore/prefix node/engine node/models node/models/builtin scheduler xfer"),
+	parts + "kvtransfer":     uses("config contract event fleet kvcache mesh proc reports rpc runner selfbench", "cluster/member kvstore kvstore/block node/engine scheduler xfer xfer/fabric xfer/shm"),
 	parts + "kvadmin":        uses("contract event fleet kvcache mesh proc rpc runner", "cluster/quorum kvstore kvstore/block node/api node/models"),
-	parts + "library":        uses("config contract datadir engines event fleet kvcache mesh proc prompt rpc runner", "cluster/member cluster/quorum kvstore/block node/api node/models node/models/builtin node/models/gguf node/models/slice xfer"),
-	parts + "pipeline":       uses("config contract datadir event fleet kvcache layout library mesh pipeline/head pipeline/stage pipeline/wire proc rpc runner", "cluster/member node/engine node/models node/models/gguf node/models/slice scheduler xfer"),
+	parts + "library":        uses("catalog config contract datadir engines event fleet jobs kvcache mesh proc prompt reports rpc runner wake", "cluster/member cluster/quorum kvstore/block node/api node/models node/models/builtin node/models/gguf node/models/slice xfer"),
+	parts + "pipeline":       uses("catalog config contract datadir event fleet kvcache layout library mesh pipeline/head pipeline/stage pipeline/wire proc reports rpc runner", "cluster/member node/engine node/models node/models/gguf node/models/slice scheduler xfer"),
 	parts + "pipeline/group": uses("pipeline/wire", "node/engine"),
 	parts + "pipeline/head":  uses("contract pipeline/wire rpc", "cluster/member node/engine scheduler xfer"),
 	parts + "pipeline/stage": uses("kvcache mesh pipeline/group pipeline/wire proc rpc", "cluster/member node/engine scheduler xfer"),
 	parts + "pipeline/wire":  uses("", "cluster/member node/engine node/models/gguf scheduler xfer"),
-	parts + "planner":        uses("contract event fleet kvcache library mesh pipeline proc rpc runner selfbench telemetry", "cluster/member cluster/quorum node/engine node/models scheduler"),
-	parts + "dispatch":       uses("contract event fleet kvcache kvtransfer library mesh planner proc prompt rpc runner", "cluster/member node/chat node/engine node/media node/models scheduler xfer"),
-	parts + "sleep":          uses("fleet hostpower kvcache library mesh pipeline planner proc rpc runner", "cluster/member kvstore/block kvstore/prefix node/engine node/models scheduler xfer"),
-	parts + "admin":          uses("config contract datadir event fleet kvadmin kvcache kvtransfer library mesh planner proc rpc runner secrets selfbench upstream", "cluster/member cluster/quorum kvstore node/api node/calc node/engine node/models node/models/builtin node/models/gguf xfer"),
+	parts + "planner":        uses("catalog contract event fleet jobs kvcache library mesh pipeline proc reports rpc runner selfbench telemetry", "cluster/member cluster/quorum node/engine node/models scheduler"),
+	parts + "dispatch":       uses("contract event fleet kvcache kvtransfer library mesh planner proc prompt reports rpc runner", "cluster/member node/chat node/engine node/media node/models scheduler xfer"),
+	parts + "sleep":          uses("catalog fleet hostpower kvcache library mesh pipeline planner proc reports rpc runner", "cluster/member kvstore/block kvstore/prefix node/engine node/models scheduler xfer"),
+	parts + "admin":          uses("catalog config contract datadir event fleet kvadmin kvcache kvtransfer library mesh planner proc rpc runner secrets selfbench upstream", "cluster/member cluster/quorum kvstore node/api node/calc node/engine node/models node/models/builtin node/models/gguf xfer"),
 	parts + "recommend":      uses("config contract engines fleet library pipeline pipeline/wire proc runner", "cluster/member node/engine node/models/builtin node/models/gguf node/models/slice scheduler"),
-	parts + "doctor":         uses("admin config datadir engines fleet kvtransfer layout library mesh proc runner secrets", "cluster cluster/identity cluster/member internal/certs node/engine node/engine/install node/models node/models/builtin xfer xfer/fabric"),
+	parts + "doctor":         uses("admin config datadir engines fleet kvtransfer layout library mesh proc reports runner secrets", "cluster cluster/identity cluster/member internal/certs node/engine node/engine/install node/models node/models/builtin xfer xfer/fabric"),
 
-	parts + "upstream":        uses("config contract event fair fleet library mesh proc rpc runner upstream/client", "cluster/member node/api node/chat node/models scheduler xfer"),
+	parts + "upstream":        uses("catalog config contract event fair fleet library mesh proc rpc runner upstream/client", "cluster/member node/api node/chat node/models scheduler xfer"),
 	parts + "upstream/client": uses("contract prompt", "node/chat"),
 }
 
@@ -149,7 +154,7 @@ func uses(ofNode, others string) (paths []string) {
 }
 
 // sharedLeaves may be imported by every package.
-var sharedLeaves = uses("", "atomicfile internal/activity internal/chanlock internal/clip internal/platform internal/platform/... internal/linkmodel internal/sockets internal/units")
+var sharedLeaves = uses("", "atomicfile internal/activity internal/chanlock internal/clip internal/platform internal/platform/... internal/linkmodel internal/presence internal/sockets internal/units")
 
 // withCgo are the packages that call C.
 var withCgo = uses("", "node/engine/llama node/engine/stock node/engine/stageio node/engine/internal/compute node/engine/internal/kernels node/engine/internal/sampling node/engine/internal/vocab xfer/fabric")

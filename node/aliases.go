@@ -16,6 +16,7 @@ import (
 	"tandem/node/internal/kvtransfer"
 	"tandem/node/internal/library"
 	"tandem/node/internal/planner"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
 	"tandem/node/internal/secrets"
@@ -84,9 +85,9 @@ type (
 	PrefillPoint    = selfbench.PrefillPoint
 	SelfFigures     = selfbench.SelfFigures
 	Member          = fleet.Member
-	MemoryChange    = fleet.MemoryChange
+	MemoryChange    = reports.MemoryChange
 	Outlook         = fleet.Outlook
-	PlannerSays     = fleet.PlannerSays
+	PlannerSays     = reports.PlannerSays
 	BulkWay         = kvtransfer.BulkWay
 	RDMAStatus      = kvtransfer.RDMAStatus
 	KVEvicted       = kvadmin.KVEvicted

@@ -154,7 +154,7 @@ func TestClusterAnswersAsOne(t *testing.T) {
 func TestMemberHasItsVote(t *testing.T) {
 	household.Run(t, func(t *testing.T, h *household.House) {
 		var first *household.Machine
-		for range 3 {
+		for i := range 3 {
 			n := h.Add(tinySpec(h, says("x"), ""))
 			n.Start()
 			if first == nil {
@@ -162,7 +162,7 @@ func TestMemberHasItsVote(t *testing.T) {
 			}
 			first.Until("it is listed", func(s node.Status) bool {
 				listed := slices.ContainsFunc(s.Cluster.Members, func(m node.Member) bool { return m.ID == n.ID() })
-				if listed && n != first && !slices.Contains(s.Cluster.Voters, n.ID()) {
+				if listed && i == 2 && !slices.Contains(s.Cluster.Voters, n.ID()) {
 					t.Errorf("a member without a vote; voters %v", s.Cluster.Voters)
 				}
 				return listed
@@ -195,10 +195,10 @@ func TestLineForTheNextBox(t *testing.T) {
 func TestMissingNodeHasItsName(t *testing.T) {
 	household.Run(t, func(t *testing.T, h *household.House) {
 		nodes := h.StartCluster(2, tinySpec(h, says("x"), ""))
-		nodes[1].Kill()
-		nodes[0].Restart()
-		nodes[0].Until("the other one is missing", func(s node.Status) bool {
-			return strings.Contains(s.Cluster.Reason, "1 of 2 voters, missing n2 (")
+		nodes[0].Kill()
+		nodes[1].Restart()
+		nodes[1].Until("the other one is missing", func(s node.Status) bool {
+			return strings.Contains(s.Cluster.Reason, "0 of 1 voters, missing n1 (")
 		})
 	})
 }

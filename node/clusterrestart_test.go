@@ -35,7 +35,7 @@ func TestTwoOfThreeReturn(t *testing.T) {
 		if status, _, data := first.Post("/admin/cluster/remove", `{"node":"n3"}`); status != 200 || strings.Contains(data, "warning") {
 			t.Fatalf("%d %s", status, data)
 		}
-		first.Until("two voters", func(s node.Status) bool { return len(s.Cluster.Voters) == 2 })
+		first.Until("one voter", func(s node.Status) bool { return len(s.Cluster.Voters) == 1 })
 	})
 }
 
@@ -51,7 +51,7 @@ func TestStatusShowsASplitCluster(t *testing.T) {
 			first := start("")
 			join := " --join " + first.GossipAddr()
 			start(join)
-			first.Until("the pair has formed", func(s node.Status) bool { return s.Cluster.Quorum && len(s.Cluster.Voters) == 2 })
+			first.Until("the pair has formed", func(s node.Status) bool { return s.Cluster.Quorum && len(s.Cluster.Members) == 2 })
 			both += join
 		}
 		bridge := start(both)

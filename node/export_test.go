@@ -7,7 +7,7 @@ import (
 	"tandem/cluster/member"
 	"tandem/node/api"
 	"tandem/node/engine"
-	"tandem/node/internal/fleet"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/rpc"
 )
 
@@ -35,14 +35,14 @@ func (n *Node) Provide(ctx context.Context, ref string) error {
 
 // Due is a model that the node is about to get or to delete because the nodes have agreed
 // on that, or "".
-func (n *Node) Due() string { return n.library.Assignments.Due(time.Now().Add(time.Hour)) }
+func (n *Node) Due() string { return n.library.Assignments.Due() }
 
 // Copies is the number of model copies that run or wait on this node.
 func (n *Node) Copies() int { return n.library.Assignments.Copies() }
 
 // HearOf makes this node believe that another one, which nobody can reach, has a model.
 func (n *Node) HearOf(name, digest string) {
-	n.fleet.AddUnreachable("nowhere", fleet.LoadReport{}, api.Model{Name: name, Digest: digest, Size: 1 << 10})
+	n.fleet.AddUnreachable("nowhere", reports.LoadReport{}, api.Model{Name: name, Digest: digest, Size: 1 << 10})
 }
 
 // Blamed tells whether another node, which hears that this one cannot take a request

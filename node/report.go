@@ -10,8 +10,10 @@ import (
 	"tandem/node/engine"
 	"tandem/node/internal/fleet"
 	"tandem/node/internal/proc"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/runner"
 	"tandem/node/models"
+	"tandem/scheduler"
 )
 
 // reportCache is what this node tells all others, made once for all of them.
@@ -20,6 +22,7 @@ type reportCache struct {
 	list   []models.Model
 	room   room   // for those of the list
 	cards  []byte // JSON
+	wake   *reports.Sleeper
 	carded time.Time
 	load   []byte // JSON
 	gist   []byte
@@ -50,12 +53,12 @@ func (n *Node) currentReport() (_ fleet.Report, err error) {
 		if t.cards, err = json.Marshal(n.library.Publish(t.list)); err != nil {
 			return fleet.Report{}, err
 		}
-		t.room = n.roomFor(t.list)
+		t.room, t.wake = n.roomFor(t.list), n.sleep.WakeData(t.list)
 		t.carded, t.loaded = now, time.Time{}
 	}
-	expired := now.Sub(t.loaded) >= fleet.ReportInterval/2 || n.fleet.ReportOutdated()
+	expired := now.Sub(t.loaded) >= fleet.ReportInterval/2 || n.fleet.Router.ReportOutdated()
 	if idle := n.env.Activity.State().Idle; expired || idle != t.idle {
-		tickets := n.fleet.OwnTickets()
+		tickets := n.fleet.Router.OwnTickets()
 		r := n.report(t.list, t.room)
 		r.SetTickets(tickets)
 		if r.Working() {
@@ -73,7 +76,7 @@ func (n *Node) currentReport() (_ fleet.Report, err error) {
 		}
 		t.loaded, t.idle = now, idle
 	}
-	return fleet.Report{Cards: t.cards, Load: t.load, Gist: t.gist, Changes: fleet.OwnChanges(n.runner.Pool)}, nil
+	return fleet.Report{Cards: t.cards, Load: t.load, Gist: t.gist, Wake: t.wake, Changes: reports.OwnChanges(n.runner.Pool)}, nil
 }
 
 // room is the memory that there is for all engines, and the planned layout of each model, by
@@ -95,25 +98,25 @@ func (n *Node) roomFor(list []models.Model) room {
 
 // report is the state of this node for others, and for its own placement, with its
 // models, and the room for them, as they were listed lately.
-func (n *Node) report(list []models.Model, room room) fleet.LoadReport {
-	r := fleet.LoadReport{Ready: n.runner.Ready() == nil, Fixed: n.planner.FixedRole(), Taking: n.planner.Roles.Pending(), Work: n.planner.Work(), Planner: n.planner.LastDecision(), KVCapacity: n.cache.Capacity(), NoDiskCache: true}
+func (n *Node) report(list []models.Model, room room) reports.LoadReport {
+	r := reports.LoadReport{Ready: n.runner.Ready() == nil, Fixed: n.planner.FixedRole(), Taking: n.planner.Roles.Pending(), Work: n.planner.Work(), Planner: n.planner.LastDecision(), KVCapacity: n.cache.Capacity(), NoDiskCache: true}
 	r.Paused = n.pauseDetail()
 	if n.cache != nil {
 		r.KVType, r.Block = n.env.Config.KVType, n.env.Config.Block
 	}
-	r.Capabilities = append(slices.Sorted(maps.Keys(fleet.Features)), fleet.CapSleep)
-	r.Power = n.sleep.Power()
+	r.Capabilities = append(slices.Sorted(maps.Keys(reports.Features)), reports.CapSleep, reports.CapRecords)
+	r.Power, r.Pulls = n.sleep.Power(), n.library.Pulls()
 	if n.env.Config.BackgroundPrefill != "off" {
-		r.Capabilities = append(r.Capabilities, fleet.CapBackground)
+		r.Capabilities = append(r.Capabilities, reports.CapBackground)
 	}
 	engines := n.runner.EngineStatus()
 	if r.Engine = engines.Default; engines.Stock != "" {
 		r.Capabilities = append(r.Capabilities, runner.CapStock)
 	}
-	loaded, stats := map[string]fleet.ModelLoad{}, map[string]engine.Stats{}
+	loaded, stats := map[string]reports.ModelLoad{}, map[string]engine.Stats{}
 	for _, p := range n.runner.Pool.Loaded() {
 		st := p.Stats
-		l := fleet.ModelLoad{Ready: st.Stalled < runner.StallTimeout, Loaded: true, Context: st.Context, Slots: st.Slots, Running: st.Running, Queued: st.Queued + st.Parked,
+		l := reports.ModelLoad{Ready: st.Stalled < runner.StallTimeout, Loaded: true, Context: st.Context, Slots: st.Slots, Running: st.Running, Queued: st.Queued + st.Parked,
 			QueueMax: n.env.Config.Queue, Waiting: st.Waiting, Active: st.KVTokens, SlotMs: proc.Milliseconds(st.Hold)}
 		if kept := n.runner.PrefixCache(p.Spec); kept != nil && kept.Disabled == "" {
 			l.SetKV(kept)
@@ -121,14 +124,14 @@ func (n *Node) report(list []models.Model, room room) fleet.LoadReport {
 		for _, m := range list { // all names of these weights
 			if p.Latest.SameWeights(runner.GenerateSpec(m)) {
 				if p.Draining {
-					l.LoadMs, l.Crowded = fleet.EstimatedLoadMs(m.Size), true
+					l.LoadMs, l.Crowded = scheduler.EstimatedLoadMs(m.Size), true
 				}
 				loaded[m.Name], stats[m.Name] = l, st
 			}
 		}
 	}
 	residents := n.runner.Pool.Residents()
-	r.Memory = fleet.OwnMemory(residents, room.host, room.gpu)
+	r.Memory = reports.OwnMemory(residents, room.host, room.gpu)
 	rates := n.bench.AllRates(list, stats)
 	for i, m := range list {
 		l, ok := loaded[m.Name]
@@ -136,12 +139,12 @@ func (n *Node) report(list []models.Model, room room) fleet.LoadReport {
 			l.ContextLimit = n.runner.Offer(m).Limit
 		} else {
 			o := room.offers[m.Name]
-			l = fleet.ModelLoad{Ready: o.Fits, Crowded: o.Fits && n.runner.Pool.Crowded(o.Memory, room.have), LoadMs: fleet.EstimatedLoadMs(m.Size),
+			l = reports.ModelLoad{Ready: o.Fits, Crowded: o.Fits && n.runner.Pool.Crowded(o.Memory, room.have), LoadMs: scheduler.EstimatedLoadMs(m.Size),
 				Context: o.Context, ContextLimit: o.Limit, Slots: o.Slots, QueueMax: n.env.Config.Queue}
 			victims, _ := n.runner.Pool.Victims(o.Memory, room.have)
 			l.SetLoadCost(runner.GenerateSpec(m), residents, victims)
 			if l.Loading && !r.Ready { // a start that takes long is likely to take as long again
-				l.LoadMs = max(fleet.EstimatedLoadMs(m.Size), proc.Milliseconds(time.Since(n.env.Started)))
+				l.LoadMs = max(scheduler.EstimatedLoadMs(m.Size), proc.Milliseconds(time.Since(n.env.Started)))
 			}
 		}
 		active := n.runner.ActiveEngine(m)

@@ -8,8 +8,8 @@ import (
 	"tandem/node/engine"
 	"tandem/node/internal/dispatch"
 	"tandem/node/internal/event"
-	"tandem/node/internal/fleet"
 	"tandem/node/internal/prompt"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
 )
@@ -60,9 +60,9 @@ func (n *Node) generate(ctx context.Context, r *api.Request, out api.Sink) (api.
 	defer func() { use.Release(r.KeepAlive) }()
 	plan, err := prompt.Prepare(ctx, use.Prompt.WithImages(images), use.MaxContext(), r)
 	if err != nil {
-		return api.Result{Load: use.LoadTime()}, n.fleet.ExplainContext(model, (*fleet.ModelLoad).MaxContext, rpc.Refusal(r.Model, err))
+		return api.Result{Load: use.LoadTime()}, n.fleet.ExplainContext(model, (*reports.ModelLoad).MaxContext, rpc.Refusal(r.Model, err))
 	}
-	if conflict := n.fleet.Conflict(model.Name); conflict != "" {
+	if conflict := n.fleet.Catalog.Conflict(model.Name); conflict != "" {
 		plan.Warnings = append(plan.Warnings, conflict)
 	}
 	use.Require(runner.ContextNeed(plan.Longest(), r.MaxTokens, r.Context))
@@ -71,15 +71,15 @@ func (n *Node) generate(ctx context.Context, r *api.Request, out api.Sink) (api.
 	place, err := n.dispatcher.Dispatch(ctx, use, r, plan, group)
 	result := api.Result{Load: use.LoadTime() + place.LoadTime}
 	if err != nil {
-		return result, n.fleet.ExplainContext(model, (*fleet.ModelLoad).MaxContext, rpc.Refusal(r.Model, err))
+		return result, n.fleet.ExplainContext(model, (*reports.ModelLoad).MaxContext, rpc.Refusal(r.Model, err))
 	}
 	n.env.Events.Emit(event.RequestPlaced{ID: r.ID, Model: model.Name, PromptTokens: plan.Tokens(), Choices: group.Len(),
-		Decode: place.Decode, Forwarded: !place.Local, Prefill: place.Prefill, Reason: place.Reason, Pipeline: place.Pipeline, Scores: n.fleet.NamedScores(place.Scores),
+		Decode: place.Decode, Forwarded: !place.Local, Prefill: place.Prefill, Reason: place.Reason, Pipeline: place.Pipeline, Scores: n.fleet.Router.NamedScores(place.Scores),
 		BlockTokens: n.env.Config.Block, Blocks: n.cache.BlockNames(model.Name, r.Tenant, plan.Prompts)})
 	out.Accepted(api.Accepted{Model: model.Name, Node: place.Decode, Prefill: place.Prefill, Reason: place.Reason, Stages: place.Pipeline.Header(),
 		PromptTokens: plan.Tokens(), Created: start, Warnings: plan.Warnings, Truncated: plan.Truncated, Prompt: engine.TextTokens(plan.Prompts[0])})
 	err = group.Stream(ctx)
-	n.fleet.Release(place.Reservations...)
+	n.fleet.Router.Release(place.Reservations...)
 	n.planner.RecordEstimate(place.EstimateMs, group.FirstResult())
 	group.AddTo(&result)
 	if err == nil || result.CompletionTokens > 0 { // the prompt was prefilled

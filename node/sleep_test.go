@@ -41,7 +41,9 @@ func TestSleepAndWake(t *testing.T) {
 		spec.Configure = func(c *node.Config) { c.WakePeer = func(string) {} }
 		entry := startNamed(h, "entry", spec)
 		untilAsleep(gpu, entry)
-		entry.Until("the others have a quorum", func(s node.Status) bool { return s.Cluster.Quorum && slices.Contains(s.Cluster.Voters, entry.ID()) })
+		entry.Until("the others have a quorum", func(s node.Status) bool {
+			return s.Cluster.Quorum && slices.Equal(s.Cluster.Voters, []string{waker.ID()})
+		})
 		if _, list := entry.Get("/v1/models"); !strings.Contains(list, `"big`) {
 			t.Errorf("models: %s", list)
 		}

@@ -12,6 +12,7 @@ import (
 	"tandem/node/internal/admin"
 	"tandem/node/internal/fleet"
 	"tandem/node/internal/proc"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/runner"
 )
 
@@ -90,7 +91,7 @@ func (n *Node) status() admin.Status {
 	s.TLS, s.Cluster.Problems = n.keyring.HTTPS.Mode(), append(s.Cluster.Problems, n.keyring.HTTPS.Problems(time.Now())...)
 	upstreams, problems := n.upstreams.Status()
 	s.Upstreams, s.Cluster.Problems = upstreams, append(s.Cluster.Problems, problems...)
-	s.Away, s.Conflicts = n.fleet.Unavailable(), n.fleet.Conflicts()
+	s.Away, s.Conflicts = n.fleet.Catalog.Unavailable(), n.fleet.Catalog.Conflicts()
 	s.Planner, s.Pins, s.Pipelines = n.planner.Status(), n.planner.Pins(), n.pipelines.All()
 	return s
 }
@@ -105,10 +106,10 @@ func (n *Node) clusterStatus(s *admin.Status, names []string) {
 		s.Cluster.ID, s.Cluster.Leader, s.Cluster.Voters, s.Cluster.Quorum = n.env.ID, n.env.ID, []string{n.env.ID}, true
 		s.Cluster.Members = []fleet.Member{{ID: n.env.ID, Name: n.env.Config.Name, Addr: n.addr, State: fleet.AloneState(s.Node.Ready), Role: s.Node.Role, Version: Version, Models: names}}
 		if detail := n.pauseDetail(); detail != "" {
-			s.Cluster.Members[0].State, s.Cluster.Members[0].Detail = fleet.StatePaused, detail
+			s.Cluster.Members[0].State, s.Cluster.Members[0].Detail = reports.StatePaused, detail
 		}
 		host, gpu := n.runner.Capacity()
-		s.Cluster.Members[0].Memory, s.Cluster.Members[0].Changes = fleet.OwnMemory(n.runner.Pool.Residents(), host, gpu), fleet.OwnChanges(n.runner.Pool)
+		s.Cluster.Members[0].Memory, s.Cluster.Members[0].Changes = reports.OwnMemory(n.runner.Pool.Residents(), host, gpu), reports.OwnChanges(n.runner.Pool)
 		return
 	}
 	q := n.mesh.Quorum.Status()
@@ -120,7 +121,7 @@ func (n *Node) clusterStatus(s *admin.Status, names []string) {
 	s.Cluster.Changes = n.mesh.Quorum.State().Changes
 	s.Cluster.Members = n.fleet.Members(q, n.addr)
 	s.Cluster.Problems = slices.Concat(q.Problems, n.mesh.Gossip.Problems(), n.mesh.LinkProblems(), n.keyring.Problems(), n.library.Assignments.Problems(), n.pipelines.Problems(), n.planner.PinProblems(),
-		n.fleet.Mismatches(), n.fleet.WakeProblems(), fleet.DuplicateNames(s.Cluster.Members))
+		n.fleet.Mismatches(), n.fleet.Sleepers.Problems(), fleet.DuplicateNames(s.Cluster.Members))
 	for _, p := range n.mesh.Link.Peers() {
 		s.Cluster.Links = append(s.Cluster.Links, admin.PeerLink{ID: string(p.ID), Transport: string(p.Transport), Addr: p.Addr, RTTMs: proc.Milliseconds(p.RTT), Streams: p.Streams, Problem: p.LastError, Since: p.Since, KV: n.transfers.Transports(p.ID)})
 	}

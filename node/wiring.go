@@ -16,6 +16,7 @@ import (
 	"tandem/kvstore"
 	"tandem/node/api"
 	"tandem/node/internal/admin"
+	"tandem/node/internal/catalog"
 	"tandem/node/internal/config"
 	"tandem/node/internal/datadir"
 	"tandem/node/internal/dispatch"
@@ -38,6 +39,7 @@ import (
 	"tandem/node/internal/sleep"
 	"tandem/node/internal/telemetry"
 	"tandem/node/internal/upstream"
+	"tandem/node/internal/wake"
 	"tandem/webui"
 	"tandem/xfer"
 )
@@ -82,7 +84,8 @@ func (n *Node) openParts() (err error) {
 	if n.keyring, err = secrets.Open(env, n.mesh); err != nil {
 		return err
 	}
-	if n.store, err = library.OpenStore(env.Config, env.Log); err != nil {
+	newest := func(name string) time.Time { return n.fleet.Catalog.Newest(name) }
+	if n.store, err = library.OpenStore(env.Config, env.Log, newest); err != nil {
 		return err
 	}
 	n.openTelemetry()
@@ -96,7 +99,8 @@ func (n *Node) openParts() (err error) {
 	n.prefills = kvcache.NewPrefills()
 	n.bench = selfbench.New(env, n.store, n.cache, n.runner, n.reportChanged)
 
-	n.fleet = fleet.New(env, n.mesh, n.cache)
+	n.fleet = fleet.New(env, n.mesh, n.cache, catalog.Options{Cluster: n.keyring.Identity.ClusterKeyID(), SameCluster: n.keyring.HadKey})
+	n.keyring.Catalog = n.fleet.Catalog
 	if n.transfers, err = kvtransfer.New(env, n.mesh, n.fleet, n.cache, n.bench); err != nil {
 		return errors.Join(err, n.runner.Pool.Close(env.Stopping), n.cache.Close())
 	}
@@ -166,7 +170,7 @@ func (n *Node) openAPI() {
 // the Raft state.
 func (n *Node) openMesh() error {
 	return n.mesh.Open(mesh.Options{
-		Identity: n.keyring.Identity, Role: n.planner.ConfiguredRole(), APIAddr: n.addr, APIURL: n.keyring.HTTPS.URL, Name: n.fleet.Name, Wake: n.fleet.Wake, Guest: n.invites.Serve,
+		Identity: n.keyring.Identity, Role: n.planner.ConfiguredRole(), APIAddr: n.addr, APIURL: n.keyring.HTTPS.URL, Name: n.fleet.Name, Wake: n.fleet.Sleepers.Wake, Guest: n.invites.Serve, Gone: n.fleet.Catalog.Departed,
 		Services: []map[string]xfer.Handler{
 			n.dispatcher.Services(), n.dispatcher.VocabServices(),
 			n.library.Services(),
@@ -175,9 +179,9 @@ func (n *Node) openMesh() error {
 			n.transfers.Listen(n.prefills, n.metrics.BlockSent),
 			{fleet.Service: func(ctx context.Context, s *xfer.Stream) error { return n.fleet.ServeReports(ctx, s, n.currentReport) }},
 			{fleet.ServiceAwaitBlocks: n.fleet.ServeAwaitBlocks},
-			{sleep.Service: n.sleep.Serve, fleet.ServiceWake: n.fleet.ServeWake},
+			{sleep.Service: n.sleep.Serve, wake.Service: n.fleet.Sleepers.Serve},
 			{upstream.Service: n.upstreams.Serve},
-			{secrets.Service: n.keyring.Serve, secrets.UsageService: n.keyring.Store.Serve},
+			{secrets.Service: n.keyring.Serve, secrets.RevokeService: n.keyring.Revocations.Serve, secrets.UsageService: n.keyring.Store.Serve},
 			{doctor.Service: doctor.NewResponder(n.env, n.mesh, n.keyring.Identity).Serve},
 		},
 		MemberChanged: func(m member.Member) {
@@ -188,7 +192,7 @@ func (n *Node) openMesh() error {
 			n.keyring.Revocations.Apply(s)
 			n.keyring.Store.Sync()
 			n.library.Assignments.Apply(s)
-			n.fleet.Apply(s)
+			n.fleet.Router.Apply(s)
 			n.planner.Roles.Apply(s)
 		},
 	})

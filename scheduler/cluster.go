@@ -15,6 +15,8 @@ type ClusterInput struct {
 	// Asleep are the digests of the models that sleeping nodes have. Routing wakes those nodes, so
 	// these models are copied only for pins.
 	Asleep []string
+	// Sleeping are those nodes. A model gets its home there only if it fits nowhere else.
+	Sleeping []ClusterNode
 	// PinsOnly leaves all other models to routing.
 	PinsOnly bool
 	// Previous is the last plan, and Elapsed the time since. A plan that went through JSON has
@@ -36,8 +38,11 @@ type ClusterNode struct {
 	// Legacy is a node of an earlier release, which carries out no plan. Manual is one that takes
 	// only pins.
 	Legacy, Manual bool
-	Memory         Memory
-	MaxModels      int // 0: no limit
+	// MaySleep is a node that a pin or a home would keep awake. PrefillOnly is one that decodes
+	// only as a last resort, and so is no model's home.
+	MaySleep, PrefillOnly bool
+	Memory                Memory
+	MaxModels             int // 0: no limit
 	// Disk is the free space for files, and Budget what automatic copies may still take of it.
 	Disk, Budget int64
 	Files        []ClusterFile
@@ -148,6 +153,7 @@ func PlanCluster(in ClusterInput) ClusterPlan {
 type cluster struct {
 	in     *ClusterInput
 	nodes  []*site         // by id
+	hosts  []*site         // of homes: nodes, then those that sleep
 	models []*clusterModel // the largest first
 	plan   ClusterPlan
 }
@@ -170,6 +176,13 @@ func newCluster(in *ClusterInput) *cluster {
 		c.nodes = append(c.nodes, newSite(&in.Nodes[i]))
 	}
 	slices.SortFunc(c.nodes, func(a, b *site) int { return compareIDs(a.ID, b.ID) })
+	for i := range in.Sleeping {
+		n := newSite(&in.Sleeping[i])
+		n.asleep = true
+		c.hosts = append(c.hosts, n)
+	}
+	slices.SortFunc(c.hosts, func(a, b *site) int { return compareIDs(a.ID, b.ID) })
+	c.hosts = slices.Concat(c.nodes, c.hosts)
 	byDigest, estimated := map[string]*clusterModel{}, map[string]int64{}
 	for _, n := range c.nodes {
 		for _, f := range n.Files {
@@ -209,6 +222,10 @@ func (c *cluster) model(digest string) *clusterModel {
 
 func (c *cluster) node(id member.ID) *site {
 	return find(c.nodes, func(n *site) bool { return n.ID == id })
+}
+
+func (c *cluster) host(id member.ID) *site {
+	return find(c.hosts, func(n *site) bool { return n.ID == id })
 }
 
 func find[T any](list []*T, match func(*T) bool) *T {

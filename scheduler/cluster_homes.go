@@ -127,8 +127,8 @@ type lodger struct {
 
 // placeHomes finds homes for all models, or else for those in demand.
 func (c *cluster) placeHomes() {
-	if len(c.nodes) < 2 || slices.ContainsFunc(c.nodes, func(n *site) bool { return n.Legacy || n.Manual }) {
-		return // there is no choice, or a node would not follow
+	if len(c.hosts) < 2 {
+		return
 	}
 	var all []*lodger
 	for _, m := range c.models {
@@ -148,10 +148,13 @@ func (c *cluster) lodger(m *clusterModel) *lodger {
 	l := &lodger{clusterModel: m, before: c.in.Previous.Homes.Of(m.digest)}
 	var stages []HomePart
 	head, count := member.ID(""), 0
-	gpu := slices.ContainsFunc(c.nodes, func(n *site) bool { f := n.file(m.digest); return f != nil && f.GPUBytes > f.HostBytes })
-	for _, n := range c.nodes {
+	gpu := slices.ContainsFunc(c.nodes, func(n *site) bool {
 		f := n.file(m.digest)
-		suits := f != nil && (m.split != nil || f.HostBytes+f.GPUBytes > 0 && (f.GPUBytes > f.HostBytes) == gpu)
+		return f != nil && f.GPUBytes > f.HostBytes && n.mayBeHome()
+	})
+	for _, n := range c.hosts {
+		f := n.file(m.digest)
+		suits := f != nil && n.suits(m, f, gpu)
 		if suits {
 			l.options = append(l.options, Home{Digest: m.digest, Parts: []HomePart{{Node: n.ID, HostBytes: f.HostBytes, GPUBytes: f.GPUBytes}}})
 		}
@@ -178,13 +181,44 @@ func (c *cluster) lodger(m *clusterModel) *lodger {
 	if l.before != nil {
 		engine := l.before.Parts[0].Node
 		slices.SortStableFunc(l.options, func(a, b Home) int { return prefer(a.Parts[0].Node == engine, b.Parts[0].Node == engine) })
-		if slices.ContainsFunc(l.before.Parts, func(p HomePart) bool { return c.node(p.Node) == nil }) || c.node(engine).file(m.digest) == nil {
+		if slices.ContainsFunc(l.before.Parts, func(p HomePart) bool { return c.host(p.Node) == nil }) || c.host(engine).file(m.digest) == nil {
 			l.before = nil
 		} else if m.split != nil && len(l.before.Parts) > 1 { // other cuts need other slices
 			l.options = slices.Insert(l.options, 0, Home{Digest: m.digest, Parts: l.before.Parts})
 		}
 	}
+	if m.split == nil {
+		slices.SortStableFunc(l.options, func(a, b Home) int { return cmp.Compare(c.unrest(a), c.unrest(b)) })
+	}
 	return l
+}
+
+func (n *site) mayBeHome() bool { return !n.Legacy && !n.PrefillOnly }
+
+// suits reports whether a node that has a model's file could be its home. gpu says that some node
+// that is awake would run it on a GPU.
+func (n *site) suits(m *clusterModel, f *ClusterFile, gpu bool) bool {
+	if m.split != nil {
+		return !n.Legacy && !n.asleep
+	}
+	onGPU := f.GPUBytes > f.HostBytes
+	return n.mayBeHome() && f.HostBytes+f.GPUBytes > 0 && (onGPU || !gpu)
+}
+
+// unrest is what a home costs in waking: 0 on a node that stays on, and 2 on one that sleeps now.
+func (c *cluster) unrest(h Home) int {
+	switch n := c.host(h.Parts[0].Node); {
+	case n.asleep:
+		return 2
+	case n.MaySleep:
+		return 1
+	}
+	return 0
+}
+
+// hasCalmer reports whether a model could also live on a node that needs less waking than a home.
+func (c *cluster) hasCalmer(l *lodger, h Home) bool {
+	return l.split == nil && len(l.options) > 0 && c.unrest(l.options[0]) < c.unrest(h)
 }
 
 // settle keeps the homes that models are at or on their way to, and then moves the home of each
@@ -195,7 +229,8 @@ func (c *cluster) settle(all []*lodger) Homes {
 		switch h := l.before; {
 		case l.held:
 			held[l], fixed[l] = l.resident[0], l.resident[0]
-		case h != nil && (h.Due || slices.ContainsFunc(l.resident, h.covers) || len(l.resident) == 0 && l.demand >= expectedDemand):
+		case h == nil || c.hasCalmer(l, *h):
+		case h.Due, slices.ContainsFunc(l.resident, h.covers), len(l.resident) == 0 && l.demand >= expectedDemand:
 			fixed[l] = *h
 		}
 	}
@@ -206,7 +241,7 @@ func (c *cluster) settle(all []*lodger) Homes {
 	if homes == nil {
 		return nil
 	}
-	for _, l := range all {
+	for i, l := range all {
 		resident := l.resident
 		if h, ok := fixed[l]; ok && slices.ContainsFunc(resident, h.covers) {
 			resident = resident[slices.IndexFunc(resident, h.covers):][:1]
@@ -215,6 +250,9 @@ func (c *cluster) settle(all []*lodger) Homes {
 			}
 		}
 		for _, at := range resident {
+			if l.split == nil && !l.held && c.unrest(at) > c.unrest(homes[i]) {
+				continue
+			}
 			staying := maps.Clone(fixed)
 			staying[l] = at
 			if adopted := c.pack(all, staying); adopted != nil {
@@ -253,9 +291,9 @@ type packing struct {
 
 // pack returns a home for each model, some of which are given, or nil. Pipelines come last in all.
 func (c *cluster) pack(all []*lodger, fixed map[*lodger]Home) Homes {
-	p := &packing{nodes: c.nodes, all: all, homes: make(Homes, len(all))}
+	p := &packing{nodes: c.hosts, all: all, homes: make(Homes, len(all))}
 	var spare int64
-	for _, n := range c.nodes {
+	for _, n := range c.hosts {
 		p.free, spare = append(p.free, n.unpinned), spare+n.unpinned.bytes()
 	}
 	for i, l := range all {
@@ -328,10 +366,14 @@ func (p *packing) search(i int) bool {
 
 // stages fills the nodes with a model's layers, GPUs and large gaps first. nil: they do not fit.
 func (p *packing) stages(m StageModel) (parts []HomePart) {
-	rooms := make([]HomePart, len(p.nodes))
+	var rooms []HomePart
 	for i, n := range p.nodes {
-		if rooms[i] = (HomePart{Node: n.ID, HostBytes: p.free[i].host}); n.Memory.GPUBytes > 0 {
-			rooms[i] = HomePart{Node: n.ID, GPUBytes: p.free[i].gpu}
+		switch {
+		case n.asleep || n.Legacy:
+		case n.Memory.GPUBytes > 0:
+			rooms = append(rooms, HomePart{Node: n.ID, GPUBytes: p.free[i].gpu})
+		default:
+			rooms = append(rooms, HomePart{Node: n.ID, HostBytes: p.free[i].host})
 		}
 	}
 	slices.SortStableFunc(rooms, func(a, b HomePart) int {

@@ -63,8 +63,17 @@ func (c *cluster) wasPinned(p Placement) *Placement {
 // displaced reports whether a pin lost its memory to models that are still in use. Loading it
 // again would make them swap.
 func (c *cluster) displaced(p Placement) bool {
-	n, before := c.node(p.Node), c.wasPinned(p)
-	if p.Loaded || before == nil || before.Copy || before.Load && !c.wasLoaded(*before) {
+	before := c.wasPinned(p)
+	if before == nil || before.Copy || before.Load && !c.wasLoaded(*before) {
+		return false
+	}
+	return c.contested(p)
+}
+
+// contested reports whether models that are in use need the memory of a placement.
+func (c *cluster) contested(p Placement) bool {
+	n := c.node(p.Node)
+	if p.Loaded {
 		return false
 	}
 	if slices.ContainsFunc(n.Files, func(f ClusterFile) bool { // it swaps with others there, and will be back
@@ -116,7 +125,10 @@ func (c *cluster) pinWhole(m *clusterModel, pin Pin, stay bool) (lacks int, why 
 		wasA, wasB := c.wasPinned(a) != nil, c.wasPinned(b) != nil
 		settledA, settledB := wasA && !a.Copy, wasB && !b.Copy // a node that returns with the file ends a copy
 		calmA, calmB := !c.displaced(a), !c.displaced(b)
-		return cmp.Or(prefer(settledA && calmA, settledB && calmB), prefer(a.Loaded, b.Loaded), prefer(calmA && x.free.holds(a), calmB && y.free.holds(b)),
+		gpuA, gpuB := a.onGPU() && !c.contested(a), b.onGPU() && !c.contested(b)
+		// A pin returns to a better node: one that stays on, or else one with room on its GPU.
+		better := cmp.Or(prefer(!x.MaySleep, !y.MaySleep), prefer(gpuA, gpuB))
+		return cmp.Or(better, prefer(settledA && calmA, settledB && calmB), prefer(a.Loaded, b.Loaded), prefer(calmA && x.free.holds(a), calmB && y.free.holds(b)),
 			prefer(settledA, settledB), prefer(a.onGPU(), b.onGPU()), prefer(!a.Copy, !b.Copy), prefer(wasA, wasB), tightest)
 	})
 	for _, p := range options[:max(0, min(lacks, len(options)))] {

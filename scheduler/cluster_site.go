@@ -12,6 +12,7 @@ type site struct {
 	unpinned     space // beside pins
 	disk, budget int64
 	busy         bool // it serves requests, or is about to
+	asleep       bool
 }
 
 // space is capacity for models.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/internal/presence"
 	"tandem/kvstore/block"
 )
 
@@ -179,7 +180,7 @@ func (f *field) preferResident() {
 // preferAwake leaves only the nodes that are awake, if there are any. It is for policies that do not
 // count the wake time.
 func (f *field) preferAwake() {
-	asleep := func(c candidate) bool { return c.node.State == member.Sleeping }
+	asleep := func(c candidate) bool { return presence.Of(c.node.State).CanBeWoken }
 	if slices.ContainsFunc(f.nodes, func(c candidate) bool { return !asleep(c) }) {
 		f.nodes = slices.DeleteFunc(f.nodes, asleep)
 	}
@@ -187,6 +188,7 @@ func (f *field) preferAwake() {
 
 // refusal says why a node cannot answer at all; "": it can.
 func refusal(n *Node, m *Model, r *Request) string {
+	can := presence.Of(n.State)
 	switch {
 	case n.State == member.Draining && n.Paused != "":
 		return "paused (" + n.Paused + ")"
@@ -194,9 +196,9 @@ func refusal(n *Node, m *Model, r *Request) string {
 		return "draining"
 	case n.State == member.Left:
 		return "left the cluster"
-	case n.State == member.Sleeping && r.Job != nil:
+	case can.CanBeWoken && r.Job != nil:
 		return "asleep"
-	case n.State != member.Alive && n.State != member.Sleeping:
+	case !can.TakesRequests && !can.CanBeWoken:
 		return "not responding"
 	case slices.Contains(r.Exclude, n.ID):
 		return "excluded for this request"

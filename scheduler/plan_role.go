@@ -24,7 +24,7 @@ func OwnRole(self member.ID, fixed member.Role, plan map[member.ID]member.Role, 
 		partner = member.Prefill
 	}
 	for _, m := range others {
-		if m.ID != self && m.State == member.Alive && (plan[m.ID] == partner || m.Role == partner && plan[m.ID] == "") {
+		if m.ID != self && m.Serves() && (plan[m.ID] == partner || m.Role == partner && plan[m.ID] == "") {
 			return role, "assigned by the plan"
 		}
 	}

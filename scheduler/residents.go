@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"tandem/cluster/member"
+	"tandem/internal/presence"
 )
 
 // Memory is a node's memory for models, and what it holds.
@@ -215,7 +215,7 @@ func (c *costs) eviction(n candidate) Eviction {
 func (s *State) residency() Residency {
 	all := make(Residency, 0, len(s.Nodes))
 	for i := range s.Nodes {
-		if s.Nodes[i].State == member.Alive {
+		if presence.Of(s.Nodes[i].State).TakesRequests {
 			all = append(all, s.Nodes[i].Memory)
 		}
 	}

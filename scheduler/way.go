@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"tandem/cluster/member"
+	"tandem/internal/presence"
 )
 
 // Disagg says when a prompt may be computed on another node than its answer.
@@ -189,7 +190,7 @@ func (c *costs) list() {
 	for i := range c.s.Nodes {
 		n := &c.s.Nodes[i]
 		m := n.model(c.r.Model)
-		if m == nil || n.State == member.Sleeping || refusal(n, m, c.r) != "" || n.Role == member.Decode && n.Fixed || n.left() > 0 || m.Faults.Paused() || m.PromptFaults.Paused() || m.full(&c.s.Tuning) || m.Context > 0 && c.r.Tokens >= m.Context {
+		if m == nil || !presence.Of(n.State).TakesRequests || refusal(n, m, c.r) != "" || n.Role == member.Decode && n.Fixed || n.left() > 0 || m.Faults.Paused() || m.PromptFaults.Paused() || m.full(&c.s.Tuning) || m.Context > 0 && c.r.Tokens >= m.Context {
 			continue
 		}
 		if t := &c.s.Tuning; c.byCost() && (m.LoadAge > t.LoadStale || !m.PrefillRate.fresh(t.RateStale)) {
@@ -300,7 +301,7 @@ func (c *costs) usualStreams() float64 {
 	if c.usual < 0 {
 		sum, nodes := 0, 0
 		for i := range c.s.Nodes {
-			if m := c.s.Nodes[i].model(c.r.Model); m != nil && c.s.Nodes[i].State == member.Alive && c.s.Nodes[i].Role != member.Prefill {
+			if m := c.s.Nodes[i].model(c.r.Model); m != nil && presence.Of(c.s.Nodes[i].State).TakesRequests && c.s.Nodes[i].Role != member.Prefill {
 				sum, nodes = sum+m.Running, nodes+1
 			}
 		}
@@ -356,7 +357,7 @@ func (c *costs) fetched(s *Score, n candidate, k *known) (best plan, ok bool) {
 			continue
 		}
 		at++
-		if h.place == n.place || from.State != member.Alive && from.State != member.Draining || from.left() > 0 || from.model(c.r.Model).strange(n.model) {
+		if h.place == n.place || !presence.Of(from.State).LendsKV || from.left() > 0 || from.model(c.r.Model).strange(n.model) {
 			continue
 		}
 		ms := s.FetchMs + c.moveMs(n, h.place, blocks, k)
@@ -464,7 +465,7 @@ func (c *costs) others(node int, f Fetch) (out []Fetch) {
 			break // all that follow hold less
 		}
 		goodput, _ := c.links.between(node, h.place)
-		if h.place == node || from.ID == f.From || from.State != member.Alive && from.State != member.Draining || from.left() > 0 || goodput < best*otherShare {
+		if h.place == node || from.ID == f.From || !presence.Of(from.State).LendsKV || from.left() > 0 || goodput < best*otherShare {
 			continue
 		}
 		out = append(out, Fetch{From: from.ID, First: f.First, Blocks: blocks})

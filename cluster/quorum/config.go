@@ -43,6 +43,12 @@ type Config struct {
 	// block. nil: none is remembered.
 	Remembered func(member.ID) string
 
+	// Gone reports whether a node was removed or reinstalled, and so will not return. It must not
+	// block. nil: none is.
+	Gone func(member.ID) bool
+	// Steadiness ranks this node as a voter: the higher, the more likely it is to stay on. Nodes of
+	// older releases have 0.
+	Steadiness int
 	// Led is called when another node leads, and with "" and the reason when none has for
 	// some seconds. It must not block. nil: nobody wants to know.
 	Led func(leader member.ID, why string)
@@ -85,6 +91,9 @@ type Config struct {
 }
 
 func (c Config) withDefaults() Config {
+	if c.Gone == nil {
+		c.Gone = func(member.ID) bool { return false }
+	}
 	if c.Led == nil {
 		c.Led = func(member.ID, string) {}
 	}

@@ -103,6 +103,18 @@ func (k *core) lists(id member.ID) bool {
 
 func (k *core) voters() []member.ID { return votersOf(k.servers()) }
 
+// weight lists the nodes by which a cluster counts when it meets another: its voters, and the
+// followers of a sole voter. All releases let a cluster with one voter on its card give way.
+func (k *core) weight() []member.ID {
+	ids := k.voters()
+	if len(ids) == 1 {
+		for _, s := range k.servers() {
+			ids = append(ids, member.ID(s.ID))
+		}
+	}
+	return sortedSet(ids)
+}
+
 func votersOf(servers []raft.Server) []member.ID {
 	var out []member.ID
 	for _, s := range servers {

@@ -399,7 +399,7 @@ func (w *world) cluster(n int, cfg func(*Config)) []*node {
 	return nodes
 }
 
-// settled tells whether nodes agree on a leader and on so many voters.
+// settled tells whether nodes agree on a leader, and on the voters that so many nodes should have.
 func (w *world) settled(nodes []*node, voters int) bool {
 	var first Status
 	for i, n := range nodes {
@@ -407,7 +407,7 @@ func (w *world) settled(nodes []*node, voters int) bool {
 		if i == 0 {
 			first = s
 		}
-		if !s.HasQuorum || len(s.Voters) != voters || len(s.Voters)+len(s.Others) != len(nodes) || s.Leader != first.Leader || s.ClusterID != first.ClusterID || n.q.State().ClusterID != s.ClusterID {
+		if !s.HasQuorum || len(s.Voters) != votersFor(voters) || len(s.Voters)+len(s.Others) != len(nodes) || s.Leader != first.Leader || s.ClusterID != first.ClusterID || n.q.State().ClusterID != s.ClusterID {
 			return false
 		}
 	}

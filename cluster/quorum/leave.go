@@ -35,6 +35,8 @@ func (q *Quorum) Suspend(ctx context.Context) error { return q.leave(ctx, true) 
 func (q *Quorum) Leave(ctx context.Context) error { return q.leave(ctx, false) }
 
 func (q *Quorum) leave(ctx context.Context, temporary bool) error {
+	q.leaving.Store(true)
+	defer q.leaving.Store(false)
 	var handed time.Time
 	for {
 		k, err := q.current()
@@ -56,6 +58,13 @@ func (q *Quorum) leave(ctx context.Context, temporary bool) error {
 				return err
 			}
 		case q.cfg.Self:
+			if len(k.voters()) < retainedVoters {
+				if !q.hasSuccessor(k) {
+					return nil
+				}
+				q.MembersChanged() // the reconciler promotes one, and hands over to it
+				break
+			}
 			// Who gets it back at once has it from one that leaves, too, and that asks to
 			// be let go: without a leader that stays a moment neither could.
 			if time.Since(handed) > q.cfg.Heartbeat {
@@ -84,10 +93,12 @@ func (q *Quorum) AwaitRemoval(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if voters := k.voters(); len(voters) < 2 || !slices.Contains(voters, q.cfg.Self) {
+		voters := k.voters()
+		alone := len(voters) == 1 && !q.hasSuccessor(k)
+		if alone || !slices.Contains(voters, q.cfg.Self) {
 			return nil
 		}
-		if k.leader() == q.cfg.Self {
+		if k.leader() == q.cfg.Self && len(voters) > 1 {
 			err = q.handOver(ctx, k)
 		}
 		if !pause(ctx, q.cfg.Heartbeat/20) {

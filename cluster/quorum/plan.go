@@ -1,7 +1,6 @@
 package quorum
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -22,6 +21,7 @@ type planInput struct {
 	gone    map[member.ID]time.Duration // how long a node has not been here
 	failed  map[member.ID]bool          // of those, the ones that were seen to fail
 	leaving map[member.ID]time.Time
+	forGood map[member.ID]bool // of those, the ones that were removed or reinstalled
 	commit  uint64
 
 	deadAfter, replaceAfter time.Duration
@@ -30,11 +30,12 @@ type planInput struct {
 type action string
 
 const (
-	actRemove  action = "remove"
-	actLetIn   action = "let in"
-	actAdd     action = "add"
-	actPromote action = "give a vote to"
-	actDemote  action = "take the vote of"
+	actRemove   action = "remove"
+	actLetIn    action = "let in"
+	actAdd      action = "add"
+	actPromote  action = "give a vote to"
+	actDemote   action = "take the vote of"
+	actHandOver action = "hand the leadership to"
 )
 
 // step is one change of membership.
@@ -42,6 +43,7 @@ type step struct {
 	action      action
 	id          member.ID
 	incarnation string // of actLetIn
+	voters      int    // of actDemote: how many there were
 	temporary   bool   // of actRemove: the node was stopped and may return
 	why         string
 }
@@ -71,6 +73,8 @@ func planRemovals(in planInput) *step {
 		c, heard := in.cards[id]
 		stopped := !here(in.members, id) && !in.failed[id]
 		switch {
+		case in.forGood[id]:
+			return &step{action: actRemove, id: id, why: "it was removed or reinstalled"}
 		case m.State == member.Sleeping && dispensable(in, id):
 			return &step{action: actRemove, id: id, why: "it sleeps"}
 		case m.State == member.Sleeping: // a change wakes it
@@ -122,35 +126,6 @@ func planAdditions(in planInput) *step {
 			return &step{action: actLetIn, id: id, incarnation: c.Incarnation, why: "it joined"}
 		}
 		return &step{action: actAdd, id: id, why: "it joined"}
-	}
-	return nil
-}
-
-func planVotes(in planInput) *step {
-	voters, lost := 0, member.ID("")
-	for _, s := range in.servers {
-		if s.Suffrage != raft.Voter {
-			continue
-		}
-		voters++
-		if id := member.ID(s.ID); in.gone[id] >= in.replaceAfter && in.gone[id] > 0 && id != in.self {
-			lost = id
-		}
-	}
-	ready := slices.DeleteFunc(slices.Clone(in.servers), func(s raft.Server) bool {
-		id := member.ID(s.ID)
-		c := in.cards[id]
-		return s.Suffrage == raft.Voter || !here(in.members, id) || !c.MayVote || c.realm != in.realm || c.Incarnation != in.nodes[id] || c.Applied+lagMax < in.commit
-	})
-	if len(ready) == 0 {
-		return nil
-	}
-	slices.SortFunc(ready, func(a, b raft.Server) int { return cmp.Compare(a.ID, b.ID) })
-	switch {
-	case voters < VotersMax:
-		return &step{action: actPromote, id: member.ID(ready[0].ID), why: fmt.Sprintf("there are %d voters", voters)}
-	case lost != "":
-		return &step{action: actDemote, id: lost, why: "it has been gone for " + in.gone[lost].Round(time.Second).String() + " and another can vote"}
 	}
 	return nil
 }

@@ -53,6 +53,7 @@ type Quorum struct {
 	}
 	adopting sync.Mutex    // one stream at a time may bring this node into a cluster
 	acting   atomic.Bool   // the leader's change of membership is under way
+	leaving  atomic.Bool   // see card
 	replayed atomic.Uint64 // the term in which this leader has replayed everything
 	rec      *reconciler   // the reconciler's own
 }

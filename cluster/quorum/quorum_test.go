@@ -36,7 +36,7 @@ func TestClusterOfOneWorksAtOnce(t *testing.T) {
 }
 
 func TestClustersOfMany(t *testing.T) {
-	for _, size := range []int{2, 3, 5, 7} {
+	for size, want := range map[int]int{2: 1, 3: 3, 4: 3, 5: 5, 7: 5} {
 		t.Run(string(rune('0'+size)), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t)
@@ -46,7 +46,7 @@ func TestClustersOfMany(t *testing.T) {
 					n.change(Change{Pin: "from " + string(n.id[31]), Set: map[string]string{"slo_itl_ms": string(rune('1' + i))}})
 				}
 				w.until(10*time.Second, "all have all changes", func() bool { return w.equal(nodes) && len(nodes[0].q.State().Pins) == size })
-				if s := nodes[0].q.Status(); len(s.Voters) != min(size, VotersMax) || len(s.Others) != max(0, size-VotersMax) {
+				if s := nodes[0].q.Status(); len(s.Voters) != want || len(s.Others) != size-want {
 					t.Errorf("status %+v", s)
 				}
 			})
@@ -74,19 +74,19 @@ func (w *world) equal(nodes []*node) bool {
 func TestTwoNodesOneDies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
-		nodes := w.cluster(2, nil)
+		nodes := w.followerAndVoter()
 		defer w.stopAll()
 		nodes[0].change(Change{Pin: "before"})
 		nodes[1].kill()
 		w.until(5*time.Second, "no quorum is noticed", func() bool { return !nodes[0].q.Status().HasQuorum })
 		s := nodes[0].q.Status()
-		if s.Leader != "" || !strings.Contains(s.Why, "1 of 2 voters") || !strings.Contains(s.Why, "n02") || !strings.Contains(s.Why, "tandem cluster recover") {
+		if s.Leader != "" || !strings.Contains(s.Why, "0 of 1 voters") || !strings.Contains(s.Why, "n01") || !strings.Contains(s.Why, "tandem cluster recover") {
 			t.Errorf("status %+v", s)
 		}
 		begin := time.Now()
 		err := nodes[0].q.Change(context.Background(), Change{Pin: "now"})
 		var none *NoQuorumError
-		if !errors.As(err, &none) || none.Voters != 2 || none.Alive != 1 || len(none.Missing) != 1 || none.Missing[0] != nodes[1].id {
+		if !errors.As(err, &none) || none.Voters != 1 || none.Alive != 0 || len(none.Missing) != 1 || none.Missing[0] != nodes[1].id {
 			t.Errorf("error %v", err)
 		}
 		if took := time.Since(begin); took > 100*time.Millisecond {
@@ -150,7 +150,7 @@ func TestChangeOutlivesAnElection(t *testing.T) {
 func TestRecoverMakesAClusterOfOneAndTheLostNodeJoins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
-		nodes := w.cluster(2, nil)
+		nodes := w.followerAndVoter()
 		defer w.stopAll()
 		nodes[0].change(Change{Pin: "before"})
 		w.until(5*time.Second, "equal", func() bool { return w.equal(nodes) })
@@ -180,7 +180,7 @@ func TestRecoverMakesAClusterOfOneAndTheLostNodeJoins(t *testing.T) {
 func TestVoterLostItsFolder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
-		nodes := w.cluster(2, nil)
+		nodes := w.followerAndVoter()
 		defer w.stopAll()
 		nodes[1].kill()
 		w.until(5*time.Second, "no quorum", func() bool { return !nodes[0].q.Status().HasQuorum })
@@ -190,7 +190,7 @@ func TestVoterLostItsFolder(t *testing.T) {
 		nodes[1].start()
 		w.until(15*time.Second, "it is told", func() bool {
 			why := nodes[0].q.Status().Why
-			return strings.Contains(why, "1 of 2 voters") && strings.Contains(why, "n02") && strings.Contains(why, "lost the Raft state") && strings.Contains(why, "tandem cluster recover")
+			return strings.Contains(why, "0 of 1 voters") && strings.Contains(why, "n01") && strings.Contains(why, "lost the Raft state") && strings.Contains(why, "tandem cluster recover")
 		})
 		if err := nodes[0].q.Recover(context.Background()); err != nil {
 			t.Fatal(err)
@@ -204,7 +204,7 @@ func TestVoterLostItsFolder(t *testing.T) {
 func TestRecoveredApart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
-		nodes := w.cluster(2, nil)
+		nodes := w.followerAndVoter()
 		defer w.stopAll()
 		var states []State
 		nodes[1].kill()
@@ -232,20 +232,16 @@ func TestRecoveredApart(t *testing.T) {
 
 // Whoever pulls a plug and then recovers does not wait until the loss shows.
 func TestRecoverRightAfterTheLoss(t *testing.T) {
-	for lost := range 2 {
-		synctest.Test(t, func(t *testing.T) {
-			w := newWorld(t)
-			nodes := w.cluster(2, nil)
-			defer w.stopAll()
-			nodes[lost].kill()
-			begin := time.Now()
-			if err := nodes[1-lost].q.Recover(context.Background()); err != nil {
-				t.Errorf("node %d lost: %v", lost, err)
-			}
-			t.Logf("after %s", time.Since(begin))
-			nodes[1-lost].change(Change{Pin: "alone"})
-		})
-	}
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		nodes := w.followerAndVoter()
+		defer w.stopAll()
+		nodes[1].kill()
+		if err := nodes[0].q.Recover(context.Background()); err != nil {
+			t.Error(err)
+		}
+		nodes[0].change(Change{Pin: "alone"})
+	})
 }
 
 func TestLeaderLossIsNoticed(t *testing.T) {

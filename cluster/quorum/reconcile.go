@@ -85,6 +85,8 @@ func (q *Quorum) look() {
 	q.found(k, now)
 	if k.leader() == q.cfg.Self {
 		q.lead(k, now)
+	} else {
+		q.recoverIfAbandoned(k)
 	}
 }
 
@@ -193,7 +195,7 @@ func (q *Quorum) askAround(k *core, now time.Time) {
 			q.rec.peers[id] = p
 		}
 		settled := p.card.realm == mine && slices.ContainsFunc(servers, func(s raft.Server) bool {
-			return s.ID == raft.ServerID(id) && (s.Suffrage == raft.Voter || !leads)
+			return s.ID == raft.ServerID(id) && (s.Suffrage == raft.Voter || !leads || p.card.caughtUp(k.raft.CommitIndex()))
 		})
 		every := q.cfg.Heartbeat
 		switch {
@@ -401,10 +403,15 @@ func (q *Quorum) lead(k *core, now time.Time) {
 	q.mu.RLock()
 	leaving := maps.Clone(q.mu.leaving)
 	q.mu.RUnlock()
-	servers := k.servers()
+	servers, forGood := k.servers(), map[member.ID]bool{}
+	cards[q.cfg.Self] = q.card()
+	for _, s := range servers {
+		id := member.ID(s.ID)
+		forGood[id] = !here(q.rec.members, id) && q.cfg.Gone(id)
+	}
 	s := plan(planInput{
 		self: q.cfg.Self, realm: k.store.who().realm, servers: servers, nodes: k.fsm.shown.Load().nodes,
-		members: q.rec.members, cards: cards, gone: q.rec.missing(servers, now), failed: q.rec.failed, leaving: leaving, commit: k.raft.CommitIndex(),
+		members: q.rec.members, cards: cards, gone: q.rec.missing(servers, now), failed: q.rec.failed, forGood: forGood, leaving: leaving, commit: k.raft.CommitIndex(),
 		deadAfter: q.cfg.DeadAfter, replaceAfter: q.cfg.ReplaceAfter,
 	})
 	if s == nil || !q.acting.CompareAndSwap(false, true) {
@@ -454,9 +461,18 @@ func (q *Quorum) act(ctx context.Context, k *core, s step) error {
 		return q.propose(ctx, k, command{Version: commandVersion, ID: token(), Node: &nodeCommand{ID: s.id, Incarnation: s.incarnation}})
 	case actAdd:
 		return k.await(ctx, func() raft.Future { return k.raft.AddNonvoter(id, addr, 0, limit) })
+	case actHandOver:
+		// With an outdated card of this node, the successor might hand the leadership back.
+		if _, err := q.ask(ctx, s.id, request{Kind: kindWho}); err != nil {
+			return err
+		}
+		if !pause(ctx, q.cfg.tick()) { // Raft never answers a transfer that it gets while it shuts down
+			return ctx.Err()
+		}
+		return k.await(ctx, func() raft.Future { return k.raft.LeadershipTransferToServer(id, addr) })
 	case actPromote:
 		return k.await(ctx, func() raft.Future { return k.raft.AddVoter(id, addr, 0, limit) })
 	default:
-		return k.await(ctx, func() raft.Future { return k.raft.DemoteVoter(id, 0, limit) })
+		return q.demote(ctx, k, s)
 	}
 }

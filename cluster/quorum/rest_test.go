@@ -79,9 +79,14 @@ func TestQuorumLostAtRestUnseenByGossip(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		defer w.stopAll()
-		nodes, _ := restingCluster(w, 2)
+		nodes, _ := restingCluster(w, 3)
 		leader := w.leader(nodes)
-		w.change(func() { w.blind, w.frozen[nodes[1-slices.Index(nodes, leader)].id] = true, true })
+		w.change(func() {
+			w.blind = true
+			for _, n := range nodes {
+				w.frozen[n.id] = n != leader
+			}
+		})
 		w.until((restBeat+5)*time.Second, "the leader steps down", func() bool { return !leader.q.Status().HasQuorum })
 	})
 }

@@ -66,15 +66,16 @@ func TestAnyTwoOfThreeRegainQuorum(t *testing.T) {
 func TestCommittedStateAppliesWithoutQuorum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
-		nodes := w.cluster(2, nil)
+		nodes := w.cluster(3, nil)
 		defer w.stopAll()
 		leader := w.leader(nodes)
 		leader.change(oneOfEach)
 		if m, err := readMemo(leader.dir); err != nil || !hasOneOfEach(m.Machine.State) {
 			t.Errorf("acknowledged before the commit was recorded: %v", err)
 		}
+		w.until(5*time.Second, "equal", func() bool { return w.equal(nodes) })
 		want := leader.q.State()
-		w.split([]int{1}, []int{2})
+		w.split([]int{1}, []int{2}, []int{3})
 		if err := leader.q.Change(t.Context(), Change{Unpin: "p"}); !errors.Is(err, ErrUncertain) {
 			t.Fatalf("wanted an uncommitted entry in the log, got %v", err)
 		}
@@ -134,7 +135,7 @@ func TestStoppedVoterIsRemovedOrReplaced(t *testing.T) {
 			}
 			nodes[2].shutDown()
 			must(t, asker.q.Remove(t.Context(), nodes[2].id))
-			w.until(time.Second, "two voters", func() bool { return w.settled(nodes[:2], 2) })
+			w.until(time.Second, "two nodes", func() bool { return w.settled(nodes[:2], 2) })
 			nodes[2].start()
 			w.until(20*time.Second, "it is admitted again", func() bool { return w.settled(nodes, 3) })
 		}

@@ -7,6 +7,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"tandem/cluster/member"
+	"tandem/internal/presence"
 )
 
 // Status is how agreement stands, as seen from this node.
@@ -25,7 +26,7 @@ type Status struct {
 // Counts tells whether the agreement reckons with a node: it votes, or follows because
 // enough others do.
 func (s Status) Counts(id member.ID) bool {
-	return slices.Contains(s.Voters, id) || len(s.Voters) >= VotersMax && slices.Contains(s.Others, id)
+	return slices.Contains(s.Voters, id) || len(s.Voters) >= votersFor(len(s.Voters)+len(s.Others)) && slices.Contains(s.Others, id)
 }
 
 // Status waits for no disk, no peer and no leader.
@@ -129,6 +130,5 @@ func (q *Quorum) leaderless(s Status) *NoQuorumError {
 
 // here tells whether a node is seen to answer.
 func here(members map[member.ID]member.Member, id member.ID) bool {
-	m, ok := members[id]
-	return ok && (m.State == member.Alive || m.State == member.Draining)
+	return presence.Of(members[id].State).Votes
 }

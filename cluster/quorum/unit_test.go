@@ -361,7 +361,7 @@ func TestPlanIsBoundedAndOrdered(t *testing.T) {
 		t.Errorf("the one that has caught up: %+v", s)
 	}
 	delete(in.cards, nodeID(6))
-	if s := plan(in); s != nil {
-		t.Errorf("nobody has caught up: %+v", s)
+	if s := plan(in); s == nil || s.action != actDemote || s.id == in.self {
+		t.Errorf("nobody has caught up, so one of four voters is too many: %+v", s)
 	}
 }

@@ -15,8 +15,10 @@ type card struct {
 	realm                 // where it is
 	Incarnation string    `json:"incarnation"`
 	MayVote     bool      `json:"may_vote"`
+	Steadiness  int       `json:"steadiness,omitempty"`
+	Leaving     bool      `json:"leaving,omitempty"` // it is stopping, and passes its vote on
 
-	Voters  []member.ID `json:"voters"`           // of its cluster, as it knows them
+	Voters  []member.ID `json:"voters"`           // of its cluster, as it knows them; see core.weight
 	Leader  member.ID   `json:"leader,omitempty"` // of its cluster, ""; nobody
 	Changes uint64      `json:"changes"`          // State.Changes
 	Applied uint64      `json:"applied"`          // the last entry in its state machine
@@ -249,8 +251,8 @@ func (q *Quorum) card() card {
 	}
 	id, shown := k.store.who(), k.fsm.shown.Load()
 	return card{
-		ID: q.cfg.Self, realm: id.realm, Incarnation: id.Incarnation, MayVote: id.MayVote,
-		Voters: k.voters(), Leader: k.leader(), Changes: max(id.Changes, shown.state.Changes), Applied: k.raft.AppliedIndex(), Command: commandVersion,
+		ID: q.cfg.Self, realm: id.realm, Incarnation: id.Incarnation, MayVote: id.MayVote, Steadiness: q.cfg.Steadiness, Leaving: q.leaving.Load(),
+		Voters: k.weight(), Leader: k.leader(), Changes: max(id.Changes, shown.state.Changes), Applied: k.raft.AppliedIndex(), Command: commandVersion,
 		Dropped: q.merges.dropped(),
 	}
 }

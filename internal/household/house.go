@@ -74,6 +74,13 @@ func (h *House) newDir(prefix string) string {
 // Publish offers a file as the latest version of a name, which nodes can pull.
 func (h *House) Publish(name string, file []byte) { h.registry.publish(name, file) }
 
+// Downloads counts the requests for files that the registry has had.
+func (h *House) Downloads() int {
+	h.registry.mu.Lock()
+	defer h.registry.mu.Unlock()
+	return h.registry.downloads
+}
+
 // SetSecret replaces the secret of machines that start with an empty data directory.
 func (h *House) SetSecret(secret string) {
 	h.mu.Lock()
@@ -116,6 +123,7 @@ func (h *House) StartCluster(count int, spec Spec) []*Machine {
 func (h *House) Settle() {
 	h.t.Helper()
 	running := slices.DeleteFunc(h.Machines(), func(m *Machine) bool { return !m.Running() || m.Spec.Alone })
+	voters := min((len(running)-1)|1, 5) // odd
 	for _, m := range running {
 		m.Until("the cluster has formed", func(s node.Status) bool {
 			ready := 0
@@ -124,7 +132,7 @@ func (h *House) Settle() {
 					ready++
 				}
 			}
-			return ready == len(running) && s.Cluster.Quorum && len(s.Cluster.Voters) >= min(len(running), 5)
+			return ready == len(running) && s.Cluster.Quorum && len(s.Cluster.Voters) >= voters
 		})
 	}
 	const digestsAndLinks = 5 * time.Second // until files are hashed and links are measured

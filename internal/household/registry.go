@@ -21,9 +21,10 @@ type registry struct {
 	server *http.Server
 	served chan struct{}
 
-	mu     sync.Mutex
-	latest map[string]string // digests by name
-	blobs  map[string][]byte
+	mu        sync.Mutex
+	latest    map[string]string // digests by name
+	blobs     map[string][]byte
+	downloads int // requests for blobs
 }
 
 func newRegistry(t *testing.T, host *memnet.Host) *registry {
@@ -65,6 +66,7 @@ func (r *registry) serveManifest(w http.ResponseWriter, req *http.Request) {
 func (r *registry) serveBlob(w http.ResponseWriter, req *http.Request) {
 	r.mu.Lock()
 	file := r.blobs[req.PathValue("digest")]
+	r.downloads++
 	r.mu.Unlock()
 	if file == nil {
 		http.NotFound(w, req)

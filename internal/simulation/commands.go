@@ -4,7 +4,9 @@ import (
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -108,14 +110,14 @@ func (w *world) publish(m *model) {
 
 // changeModel runs a command during which requests for the model are not judged. If it succeeds,
 // apply is called with the lock held.
-func (w *world) changeModel(m *model, command func() bool, apply func()) bool {
+func (w *world) changeModel(n *host, m *model, command func() bool, apply func()) bool {
 	began := time.Now()
 	w.locked(func() { m.busy = true })
 	ok := command()
 	w.locked(func() {
 		m.busy, m.changed = false, time.Now()
 		if ok {
-			m.cause = w.absence(began)
+			m.cause, m.news = w.absence(began), w.newsFrom(n)
 			apply()
 		} else {
 			m.doubtful = true
@@ -127,14 +129,26 @@ func (w *world) changeModel(m *model, command func() bool, apply func()) bool {
 func (w *world) pull(n *host, m *model) bool {
 	began := time.Now()
 	pull := func() bool { return w.admin(n, "/api/pull", object{"model": m.Name, "stream": false}).ok() }
-	return w.changeModel(m, pull, func() {
-		if m.newest != len(m.digests) {
+	return w.changeModel(n, m, pull, func() {
+		version := m.storedOn(n) // a node that lacks the model copies it from a peer, if it can
+		if version > m.newest || m.deleted {
+			m.newest, m.deleted = max(version, 1), false
 			clear(m.holders)
 		}
-		m.newest, m.deleted = len(m.digests), false
-		m.holders[n] = true
-		m.doubtful = n.installed.After(began)
+		m.holders[n] = version == m.newest
+		maps.DeleteFunc(m.holders, func(_ *host, has bool) bool { return !has })
+		m.doubtful = version == 0 || n.installed.After(began)
 	})
+}
+
+// storedOn is the newest version whose file a machine has; 0 if there is none.
+func (m *model) storedOn(n *host) int {
+	for i, digest := range slices.Backward(m.digests) {
+		if _, err := os.Stat(filepath.Join(n.DataDir(), "models", "blobs", "sha256-"+digest)); err == nil {
+			return i + 1
+		}
+	}
+	return 0
 }
 
 func (w *world) spread(n *host, m *model) bool {
@@ -146,7 +160,7 @@ func (w *world) withdraw(n *host, m *model) bool {
 		r := w.admin(n, "/admin/cluster/withdraw", object{"model": m.Name})
 		return r.ok() && !strings.Contains(string(r.body), `"error"`)
 	}
-	return w.changeModel(m, withdraw, func() {
+	return w.changeModel(n, m, withdraw, func() {
 		m.deleted, m.doubtful, m.pinned = true, false, 0
 		clear(m.holders)
 	})

@@ -80,6 +80,7 @@ func (w *world) reinstall(n *host) {
 	w.locked(func() {
 		n.installed = time.Now()
 		for _, m := range w.models {
+			delete(m.news, n)
 			if m.holders[n] {
 				delete(m.holders, n)
 				m.doubtful = m.doubtful || len(m.holders) == 0 // the newest file may be lost

@@ -216,7 +216,9 @@ func (w *world) checkListings() {
 		}
 		for _, m := range w.models {
 			listed := slices.ContainsFunc(tags.Models, func(l listing) bool { return strings.TrimSuffix(l.Name, ":latest") == m.Name })
-			if listed && m.deleted && !m.doubtful {
+			var told bool
+			w.locked(func() { told = len(m.news) > 0 }) // or the only node that knew was reinstalled
+			if listed && m.deleted && !m.doubtful && told {
 				w.violate(DeletedStays, m.cause, "%s lists %s", n.plan.Name, m.Name)
 			}
 		}

@@ -62,6 +62,7 @@ type model struct {
 	busy           bool  // a command is changing it
 	doubtful       bool  // one has failed, perhaps halfway
 	setUp, changed time.Time
+	news           news // of its last update or deletion
 	// cause is what was amiss when it was last updated or deleted.
 	cause Cause
 }
@@ -173,6 +174,7 @@ func (w *world) record(do Action) {
 // setTrouble notes that something abnormal begins or ends on a host.
 func (w *world) setTrouble(n *host, began Action, on bool) {
 	w.locked(func() {
+		w.spreadNews()
 		if on != n.troubles[began] {
 			n.changed = time.Now()
 		}

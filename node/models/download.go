@@ -22,8 +22,9 @@ import (
 	"tandem/node/models/gguf"
 )
 
-// maxAttempts is how often a download is tried without getting a byte further.
-const maxAttempts = 5
+// maxAttempts is how often a download is tried without getting a byte further: for about
+// 15 minutes, which covers a restart of the router or the server.
+const maxAttempts = 60
 
 // source is a file to download.
 type source struct {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"time"
 
 	"tandem/internal/platform"
 )
@@ -102,6 +103,9 @@ func (s *Store) publish(m *manifest) error {
 		return err
 	}
 	m.Created = s.now().UTC()
+	if m.Modified.IsZero() {
+		m.Modified = s.nextVersion(m)
+	}
 	previous, _ := s.readManifest(s.manifestPath(m.parsed))
 	if err := s.writeManifest(m); err != nil {
 		return err
@@ -112,4 +116,24 @@ func (s *Store) publish(m *manifest) error {
 		_ = s.removeUnused(previous.files()) // clean retries at a later start
 	}
 	return nil
+}
+
+// nextVersion is later than every version of a name, unless its latest file stays the same.
+func (s *Store) nextVersion(m *manifest) time.Time {
+	var newest time.Time
+	if s.cfg.Newest != nil {
+		newest = s.cfg.Newest(m.shown())
+	}
+	if e := s.lookup(m.parsed); e != nil {
+		if before, err := s.model(e); err == nil && !before.Modified.Before(newest) {
+			if before.Digest != "" && before.Digest == identity(m.files()) {
+				return before.Modified
+			}
+			newest = before.Modified
+		}
+	}
+	if m.Created.After(newest) {
+		return m.Created
+	}
+	return newest.Add(time.Millisecond)
 }

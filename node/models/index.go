@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"tandem/node/models/gguf"
 )
@@ -23,7 +24,8 @@ type entry struct {
 	license  string
 	origin   string // as its manifest has it; "" of models that are read in place
 	replica  bool
-	fixed    string // why it cannot be changed or deleted; "" if it can
+	version  time.Time // see manifest.Modified
+	fixed    string    // why it cannot be changed or deleted; "" if it can
 }
 
 // fileID is a version of a file.
@@ -84,7 +86,7 @@ func (s *Store) scan() {
 }
 
 func (s *Store) ownEntry(m *manifest) *entry {
-	e := &entry{name: m.parsed, shown: m.shown(), parts: slices.Clone(m.files()), settings: m.Settings, source: Own, license: m.License, origin: m.Origin, replica: m.Replica}
+	e := &entry{name: m.parsed, shown: m.shown(), parts: slices.Clone(m.files()), settings: m.Settings, source: Own, license: m.License, origin: m.Origin, replica: m.Replica, version: m.Modified}
 	for i, p := range e.parts {
 		if p.Digest != "" {
 			e.parts[i].Path = s.blobPath(p.Digest)
@@ -203,7 +205,12 @@ func (s *Store) checkedModel(e *entry) (Model, error) {
 		s.report(id, "model", e.shown, err)
 		return Model{}, &BrokenError{Name: e.shown, Err: err}
 	}
-	m.Digest, m.Modified, m.License = identity(parts), parts[0].modified, cmp.Or(e.license, m.Info.License)
+	m.Digest, m.License = identity(parts), cmp.Or(e.license, m.Info.License)
+	m.Modified, m.written = e.version, parts[0].modified
+	changedInPlace := e.parts[0].Digest == "" && m.written.After(e.version)
+	if e.version.IsZero() || changedInPlace {
+		m.Modified = m.written
+	}
 	if len(parts) > 1 {
 		m.Parts = parts
 	}

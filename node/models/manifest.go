@@ -35,8 +35,9 @@ type manifest struct {
 	License string    `json:"license,omitempty"`
 	Created time.Time `json:"created"`
 
-	Revision string `json:"revision,omitempty"` // of the repository whose weights were converted
-	Replica  bool   `json:"replica,omitempty"`
+	Modified time.Time `json:"modified,omitzero"`  // the model's version; zero: the time of its file
+	Revision string    `json:"revision,omitempty"` // of the repository whose weights were converted
+	Replica  bool      `json:"replica,omitempty"`
 
 	Parts    []Part   `json:"parts,omitempty"` // instead of Digest and Path; each has one of the two
 	Settings Settings `json:"settings,omitzero"`

@@ -21,11 +21,11 @@ const (
 
 // Model is a model file on this machine whose header has been checked.
 type Model struct {
-	Name     string // as it is shown; Resolve takes it
-	Path     string // of a split model: the first shard, with the others beside it as llama.cpp expects
-	Digest   string // hex SHA-256 of the file, or of the list of Parts; "" if it is not known yet, see Store.Digest
-	Size     int64  // bytes, of all files
-	Modified time.Time
+	Name     string    // as it is shown; Resolve takes it
+	Path     string    // of a split model: the first shard, with the others beside it as llama.cpp expects
+	Digest   string    // hex SHA-256 of the file, or of the list of Parts; "" if it is not known yet, see Store.Digest
+	Size     int64     // bytes, of all files
+	Modified time.Time // orders the files that a name has had; a copy keeps that of its source
 	Source   Source
 	License  string
 	Origin   string // where Pull got it, here or on the node that gave it; "" if no Pull did
@@ -40,6 +40,8 @@ type Model struct {
 
 	MTP      string // path of a separate file with its multi-token prediction head; "": none
 	MTPBytes int64  // likewise
+
+	written time.Time // of its first file
 }
 
 // Part is one file of a model.

@@ -86,7 +86,7 @@ func (m *Model) files() []Part {
 	if m.Parts != nil {
 		return m.Parts
 	}
-	return []Part{{Digest: m.Digest, Size: m.Size, Path: m.Path, modified: m.Modified}}
+	return []Part{{Digest: m.Digest, Size: m.Size, Path: m.Path, modified: m.written}}
 }
 
 // version identifies the state of the file that was checked.

@@ -51,6 +51,10 @@ type PeerModel struct {
 
 	// Replica makes the copy a replica, which never replaces another model.
 	Replica bool `json:"-"`
+	// Modified is the version that the copy gets; zero: a new one.
+	Modified time.Time `json:"modified,omitzero"`
+	// Update lets the copy replace a model of another origin.
+	Update bool `json:"-"`
 }
 
 // Validate checks what another node says, before anything is done with it. The

@@ -146,11 +146,11 @@ func (s *Store) copyModel(ctx context.Context, want PeerModel, n Name, sources [
 		return Model{}, err
 	}
 	defer release()
-	made := &manifest{Name: n.String(), Shown: want.Name, parsed: n, Origin: want.Origin, License: want.License, Replica: want.Replica}
+	made := &manifest{Name: n.String(), Shown: want.Name, parsed: n, Origin: want.Origin, License: want.License, Replica: want.Replica, Modified: want.Modified}
 	if made.Origin == "" {
 		made.Origin = fromPeer + "sha256:" + want.Digest[:12] // unlike any other version's
 	}
-	if err := s.mayPublish(made); err != nil {
+	if err := s.mayPublish(made); err != nil && !want.Update { // publish still refuses what is read-only
 		return Model{}, err
 	}
 	files := slices.Concat(want.files(), want.companions())

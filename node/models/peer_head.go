@@ -75,11 +75,8 @@ func (s *Store) copyFileHead(ctx context.Context, want PeerModel, sources []Peer
 	return path, nil
 }
 
-// writeHead makes the file of a header.
+// writeHead makes the file of a header. It may use the reserve of the disk: a request needs it.
 func (s *Store) writeHead(path string, head []byte, size int64) error {
-	if err := s.room(int64(len(head))); err != nil {
-		return err
-	}
 	f, err := platform.CreateTemp(filepath.Join(s.cfg.Dir, "partial"), "head-")
 	if err != nil {
 		return err

@@ -53,6 +53,9 @@ type Config struct {
 	Free func(dir string) (int64, error)
 	// Now is the clock that dates stored files; nil is time.Now.
 	Now func() time.Time
+	// Newest is the latest Model.Modified that a name has had elsewhere. A new file gets a later
+	// one, whatever the clock says. nil: none is known.
+	Newest func(name string) time.Time
 }
 
 // KnownPlaces fills the folders and the Hugging Face settings of c that are not

@@ -193,7 +193,7 @@ func StartUnlike(t testing.TB, engines []enginetest.Options, change func(i int, 
 					known++
 				}
 			}
-			return known == len(all) && s.Cluster.Quorum && len(s.Cluster.Voters) == min(len(all), 5)
+			return known == len(all) && s.Cluster.Quorum && len(s.Cluster.Voters) == min((len(all)-1)|1, 5)
 		})
 	}
 	return all

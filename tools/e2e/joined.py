@@ -4,7 +4,7 @@
 
 First a third node, each round with an empty data folder, joins two on 127.0.0.1 and
 127.0.0.2: the time from the start of its process to the end of the first request that it
-answers, whoever computes it, and to its vote. Then the same streams are asked by turns
+answers, whoever computes it, and to its admission. Then the same streams are asked by turns
 at the node that computes them and at another one. What is printed are medians, and the
 lowest and highest. With --netns as churn.py has it, each node has a network namespace.
 """
@@ -25,12 +25,12 @@ def spread(values, unit, digits=0):
 
 
 def third(node, model):
-    """Starts a node; seconds to its first answer and to its vote."""
+    """Starts a node; seconds to its first answer and to its admission."""
     begin = time.monotonic()
     node.launch()
     node.until("it answers", lambda: node.open("/v1/completions", {"model": model, "prompt": "Say hello.", "max_tokens": 1}).read(), 60, 0.01)
     answered = time.monotonic() - begin
-    node.wait("it has its vote", lambda s: s["cluster"]["quorum"] and s["node"]["id"] in s["cluster"]["voters"])
+    node.wait("it is admitted", lambda s: s["cluster"]["quorum"])
     return answered, time.monotonic() - begin
 
 
@@ -67,7 +67,7 @@ def main():
         for n in nodes[:2]:
             n.launch()
         for n in nodes[:2]:
-            n.wait("both are there", lambda s: s["node"]["ready"] and len(s["cluster"]["voters"]) == 2 and sum(len(m["models"]) > 0 for m in s["cluster"]["members"]) == 2)
+            n.wait("both are there", lambda s: s["node"]["ready"] and s["cluster"]["quorum"] and sum(len(m["models"]) > 0 for m in s["cluster"]["members"]) == 2)
         answered, voted = [], []
         for _ in range(args.rounds):
             a, v = third(nodes[2], model)

@@ -232,14 +232,14 @@ def needed_voter() -> None:
     for machine in gpu, attic:
         (machine.dir / "user").touch()
     split.turn()
-    until("all vote", lambda: len((c := hub.status()["cluster"])["voters"]) == len(c["members"]) and c["quorum"])
+    until("three vote", lambda: len((c := hub.status()["cluster"])["voters"]) == 3 and c["quorum"])
     attic.node.stop()
     for machine in gpu, attic:
         (machine.dir / "user").unlink()
     until("gpu sleeps", lambda: gpu.state == "asleep")
     before = gpu.wakes
     hub.call("/admin/cluster/settings", {"name": "slo_ttft_ms", "value": "2345"})
-    assert gpu.wakes == before + (not args.older)  # of four voters, the stopped one loses its vote
+    assert gpu.wakes == before + (not args.older)  # of four nodes, the fourth takes the vote
     attic.node.launch()
     await_sleep()
 
@@ -287,7 +287,8 @@ def start(cleanup: ExitStack) -> None:
                           host=hub.host, namespace="hub")
         cleanup.enter_context(older).start()
     until("all are ready", lambda: all(member(name)["state"] == "ready" for name in HOSTS))
-    until("gpu leads all", lambda: (c := hub.status()["cluster"])["leader"] == member("gpu")["id"] and len(c["voters"]) == len(c["members"]))
+    until("gpu leads, unless a node that stays on has its vote",
+          lambda: len((c := hub.status()["cluster"])["voters"]) == 3 and (args.older or c["leader"] == member("gpu")["id"]))
     solo.turn()
     split.turn()
     assert not solo.stages and sorted(re.findall(r"(\w+)=", split.stages)) == ["attic", "gpu"], split.stages

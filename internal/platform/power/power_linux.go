@@ -10,7 +10,7 @@ import (
 const SuspendCommand = "systemctl suspend"
 
 func inUse(ctx context.Context) string {
-	show := []string{"show-session", "--property=Name", "--property=Class", "--property=State", "--property=IdleHint"}
+	show := []string{"show-session", "--property=Name", "--property=Class", "--property=State", "--property=IdleHint", "--property=LockedHint"}
 	sessions := ""
 	for line := range strings.Lines(output(ctx, "loginctl", "list-sessions", "--no-legend")) {
 		if fields := strings.Fields(line); len(fields) > 0 {
@@ -30,7 +30,9 @@ func logindUse(text string) string {
 			p[name] = value
 		}
 		// Login screens and service managers have other classes. A closing session has logged out.
-		if (p["Class"] == "user" || p["Class"] == "user-early") && p["State"] != "closing" && p["IdleHint"] == "no" {
+		loggedIn := (p["Class"] == "user" || p["Class"] == "user-early") && p["State"] != "closing"
+		attended := p["IdleHint"] == "no" && p["LockedHint"] != "yes"
+		if loggedIn && attended {
 			return p["Name"] + " is using the machine"
 		}
 		if locks := strings.Split(p["BlockInhibited"], ":"); slices.Contains(locks, "sleep") || slices.Contains(locks, "idle") {

@@ -8,6 +8,7 @@ var logindCases = map[string]string{
 	"Name=ann\nClass=user\nState=active\nIdleHint=yes\n\nName=bob\nClass=user\nState=online\nIdleHint=no\n": "bob is using the machine",
 	"Name=ann\nClass=user\nState=closing\nIdleHint=no\n":                                                    "",
 	"Name=sddm\nClass=greeter\nState=active\nIdleHint=no\n\nName=ann\nClass=manager\nIdleHint=no\n":         "",
+	"Name=ann\nClass=user\nState=active\nIdleHint=no\nLockedHint=yes\n":                                     "",
 	"BlockInhibited=handle-power-key:handle-suspend-key\n":                                                  "",
 	"BlockInhibited=shutdown:sleep\n":                                                                       "a program inhibits sleep",
 }

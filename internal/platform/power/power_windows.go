@@ -23,17 +23,35 @@ func inUse(context.Context) string {
 	}
 	defer windows.WTSFreeMemory(uintptr(unsafe.Pointer(sessions)))
 	for _, s := range unsafe.Slice(sessions, count) {
-		if s.State == windows.WTSActive && s.SessionID != own {
+		if s.State == windows.WTSActive && s.SessionID != own && !locked(s.SessionID) {
 			return "somebody is signed in"
 		}
 	}
 	last := struct{ size, tick uint32 }{size: 8}
-	if ok, _, _ := getLastInputInfo.Call(uintptr(unsafe.Pointer(&last))); ok != 0 && own != 0 { // services run in session 0
+	if ok, _, _ := getLastInputInfo.Call(uintptr(unsafe.Pointer(&last))); ok != 0 && own != 0 && !locked(own) { // services run in session 0
 		if idle := uint32(windows.DurationSinceBoot().Milliseconds()) - last.tick; time.Duration(idle)*time.Millisecond < InputIdle {
 			return "somebody is using the machine"
 		}
 	}
 	return ""
+}
+
+var querySession = windows.NewLazySystemDLL("wtsapi32.dll").NewProc("WTSQuerySessionInformationW")
+
+// locked reports whether a session shows its lock screen.
+func locked(session uint32) bool {
+	const sessionInfoEx, stateLock = 25, 0
+	var size uint32
+	var info *struct { // the start of WTSINFOEXW
+		level, _, id, state uint32
+		flags               int32
+	}
+	ok, _, _ := querySession.Call(0, uintptr(session), sessionInfoEx, uintptr(unsafe.Pointer(&info)), uintptr(unsafe.Pointer(&size)))
+	if ok == 0 {
+		return false
+	}
+	defer windows.WTSFreeMemory(uintptr(unsafe.Pointer(info)))
+	return uintptr(size) >= unsafe.Sizeof(*info) && info.level == 1 && info.flags == stateLock
 }
 
 var setExecutionState = windows.NewLazySystemDLL("kernel32.dll").NewProc("SetThreadExecutionState")

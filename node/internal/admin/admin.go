@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/internal/presence"
 	"tandem/node/api"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/event"
@@ -295,7 +296,7 @@ func (a *Admin) watchOthers(ctx context.Context, take func(string, []byte) error
 	for {
 		present := map[member.ID]bool{}
 		for _, m := range a.mesh.Gossip.Members() {
-			if m.ID == member.ID(a.env.ID) || m.State == member.Failed || m.State == member.Left {
+			if m.ID == member.ID(a.env.ID) || !presence.Of(m.State).Responds {
 				continue
 			}
 			present[m.ID] = true

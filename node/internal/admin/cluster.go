@@ -107,7 +107,9 @@ func (a *Admin) assigned(s quorum.State) []AgreedModel {
 	for name, given := range s.Assignments {
 		m := AgreedModel{Name: name, All: given.All}
 		for _, id := range given.Nodes {
-			m.Nodes = append(m.Nodes, a.fleet.Name(id))
+			if !a.fleet.Catalog.Departed(id) {
+				m.Nodes = append(m.Nodes, a.fleet.Name(id))
+			}
 		}
 		out = append(out, m)
 	}

@@ -36,7 +36,7 @@ func (a *Admin) Remove(node string) (any, error) {
 	if err := a.mesh.Gossip.Remove(out.ID); err != nil {
 		return nil, &contract.Error{Status: http.StatusConflict, Type: "invalid_request_error", Code: "node_present", Param: "node", Message: "node: " + err.Error()}
 	}
-	a.fleet.ForgetNode(out.ID)
+	a.fleet.Catalog.Remove(out.ID)
 	if err := a.mesh.Quorum.Remove(a.env.Stopping, out.ID); err != nil {
 		out.Warning = fmt.Sprintf("node %s may still have its vote: %v", out.ID.Short(), err)
 	}
@@ -58,10 +58,13 @@ func (a *Admin) nodesCalled(text string) []Removed {
 			nodes = append(nodes, Removed{id, a.mesh.Gossip.Remembered(id)})
 		}
 	}
-	for id, name := range a.fleet.AbsentNodes() {
-		if !slices.ContainsFunc(nodes, func(n Removed) bool { return n.ID == id }) {
-			nodes = append(nodes, Removed{id, name})
+	for _, absent := range a.fleet.Catalog.Absent() {
+		if !slices.ContainsFunc(nodes, func(n Removed) bool { return n.ID == absent.ID }) {
+			nodes = append(nodes, Removed{absent.ID, absent.Name})
 		}
 	}
-	return slices.DeleteFunc(nodes, func(n Removed) bool { return text != string(n.ID) && text != n.ID.Short() && text != n.Name })
+	return slices.DeleteFunc(nodes, func(n Removed) bool {
+		named := text == n.Name && !a.fleet.Catalog.Departed(n.ID)
+		return !named && text != string(n.ID) && text != n.ID.Short()
+	})
 }

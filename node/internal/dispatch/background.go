@@ -28,7 +28,7 @@ func (dp *Dispatcher) prefillInBackground(ctx context.Context, node member.ID, m
 		return dp.backgroundHere(ctx, m, r)
 	}
 	var a rpc.Response
-	switch err := dp.askAwake(ctx, node, serviceBackground, call{Model: m.Name, Digest: m.Digest, Request: r}, &a, rpc.ResponseMax); {
+	switch err := rpc.Call(ctx, dp.mesh.Link, node, serviceBackground, call{Model: m.Name, Digest: m.Digest, Request: r}, &a, rpc.ResponseMax); {
 	case err != nil || a.Moved != "":
 		return errNotIdle
 	case a.Failed != "":
@@ -108,5 +108,5 @@ func (dp *Dispatcher) backgroundHere(ctx context.Context, m runner.Target, r eng
 }
 
 func (dp *Dispatcher) refusesBackground(s contract.Stage) bool {
-	return s.NodeID != dp.env.ID && !dp.fleet.TakesBackground(member.ID(s.NodeID))
+	return s.NodeID != dp.env.ID && !dp.fleet.Router.TakesBackground(member.ID(s.NodeID))
 }

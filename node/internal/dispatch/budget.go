@@ -4,8 +4,8 @@ import (
 	"slices"
 
 	"tandem/cluster/member"
-	"tandem/node/internal/fleet"
 	"tandem/node/internal/prompt"
+	"tandem/node/internal/reports"
 )
 
 // prefers lists the capabilities that a request gives up only if no node with them can serve
@@ -14,7 +14,7 @@ func prefers(p *prompt.Plan) []string {
 	if p.Sampling.ReasoningBudget == nil {
 		return nil
 	}
-	return []string{fleet.CapBudget}
+	return []string{reports.CapBudget}
 }
 
 // warnOfBudget adds a warning to the plan if the node that samples ignores its reasoning budget.
@@ -28,7 +28,7 @@ func (dp *Dispatcher) warnOfBudget(place *Placement, p *prompt.Plan) {
 	}
 	for _, id := range nodes {
 		warning := "the reasoning budget is not enforced: upgrade node " + dp.fleet.Name(id)
-		if dp.fleet.Lacks(id, fleet.CapBudget) && !slices.Contains(p.Warnings, warning) {
+		if dp.fleet.Lacks(id, reports.CapBudget) && !slices.Contains(p.Warnings, warning) {
 			p.Warnings = append(p.Warnings, warning)
 		}
 	}

@@ -19,6 +19,7 @@ import (
 	"tandem/node/internal/planner"
 	"tandem/node/internal/proc"
 	"tandem/node/internal/prompt"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
 	"tandem/node/media"
@@ -81,7 +82,7 @@ func requires(r engine.Request) (capabilities []string) {
 		capabilities = append(capabilities, runner.CapVision)
 	}
 	if r.NoDiskCache {
-		capabilities = append(capabilities, fleet.CapNoDisk)
+		capabilities = append(capabilities, reports.CapNoDisk)
 	}
 	return capabilities
 }
@@ -100,7 +101,7 @@ func (dp *Dispatcher) Dispatch(ctx context.Context, u *Handle, r *contract.Reque
 			return err
 		})
 		if err != nil {
-			dp.fleet.Release(first.Reservations...)
+			dp.fleet.Router.Release(first.Reservations...)
 			return Placement{}, err
 		}
 		dp.warnOfBudget(&place, p)
@@ -122,7 +123,9 @@ func (dp *Dispatcher) dispatchPrompt(ctx context.Context, u *Handle, r *contract
 	var last error
 	admitted, again, pauses := len(group.choices), false, replanTime/movePause
 	for {
-		place, err := dp.place(u, r.Tenant, p.Prompts[admitted/r.N], r.MaxTokens, refused, false)
+		place, err := dp.placeAwake(ctx, func() (Placement, error) {
+			return dp.place(u, r.Tenant, p.Prompts[admitted/r.N], r.MaxTokens, refused, false)
+		})
 		if err != nil {
 			if rpc.Disconnected(last) && !again {
 				refused, again = nil, true
@@ -143,11 +146,11 @@ func (dp *Dispatcher) dispatchPrompt(ctx context.Context, u *Handle, r *contract
 		if len(group.choices) > admitted {
 			return place, nil // seat places the remaining choices, if any
 		}
-		dp.fleet.Release(place.Reservations...)
+		dp.fleet.Router.Release(place.Reservations...)
 		if ctx.Err() != nil || !rpc.Retryable(err) {
 			return Placement{}, err
 		}
-		dp.fleet.RecordRefusal(place.node, u.model, err)
+		dp.fleet.Router.RecordRefusal(place.node, u.model, err)
 		refused, last = append(refused, place.node), err
 	}
 }

@@ -8,9 +8,9 @@ import (
 
 	"tandem/node/engine"
 	"tandem/node/internal/contract"
-	"tandem/node/internal/fleet"
 	"tandem/node/internal/kvtransfer"
 	"tandem/node/internal/pipeline/wire"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/runner"
 )
 
@@ -35,7 +35,7 @@ var guarded = map[string]struct {
 	request    engine.Request
 }{
 	"engine.Request.Media":       {runner.CapVision, engine.Request{Media: []engine.Media{{}}}},
-	"engine.Request.NoDiskCache": {fleet.CapNoDisk, engine.Request{NoDiskCache: true}},
+	"engine.Request.NoDiskCache": {reports.CapNoDisk, engine.Request{NoDiskCache: true}},
 }
 
 // unguarded are the other fields, with what happens on a peer that does not know them.

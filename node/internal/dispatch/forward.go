@@ -122,7 +122,7 @@ func (dp *Dispatcher) submitThere(ctx context.Context, to member.ID, ticket uint
 	if outdated, err := dp.fleet.Outdated(u.model, requires(r)); slices.Contains(outdated, to) {
 		return nil, err // it heads a pipeline, or its report arrived during placement
 	}
-	if err := dp.fleet.Wake(ctx, to); err != nil {
+	if err := dp.fleet.Sleepers.Wake(ctx, to); err != nil {
 		return nil, err
 	}
 	s, err := dp.mesh.Link.OpenBound(ctx, to, rpc.NoDiskService(serviceGenerate, r.NoDiskCache))
@@ -141,7 +141,7 @@ func (dp *Dispatcher) submitThere(ctx context.Context, to member.ID, ticket uint
 		return nil, part.Refused
 	case part.Moved != "":
 		a.Wait()
-		return nil, &rpc.LostError{Node: to, Err: rpc.DeclinedError(part.Moved)}
+		return nil, part.Lost(to)
 	}
 	a.prefill, a.reason, a.load, a.pipeline = part.Prefill, part.Reason, part.Load, part.Pipeline
 	return a, nil
@@ -207,7 +207,7 @@ func (a *remoteAnswer) Next(ctx context.Context) (engine.Output, error) {
 	case part.Paused:
 		return engine.Output{}, handedOver(a.peer)
 	case part.Moved != "" && part.Crash == nil:
-		return engine.Output{}, &rpc.LostError{Node: a.peer, Err: rpc.DeclinedError(part.Moved)}
+		return engine.Output{}, part.Lost(a.peer)
 	case part.Result == nil:
 		return engine.Output{}, &rpc.LostError{Node: a.peer, Err: errors.New("it sent an unexpected message")}
 	}
@@ -268,7 +268,7 @@ func (r *relay) Next(ctx context.Context) (engine.Output, error) {
 			if !r.came {
 				r.came = true
 				r.suspicion.clear()
-				r.dispatcher.fleet.RecordSuccess(r.place.node, r.use.model.Key())
+				r.dispatcher.fleet.Router.RecordSuccess(r.place.node, r.use.model.Key())
 			}
 			r.log = append(r.log, out.Token)
 			return out, nil
@@ -324,7 +324,7 @@ func (r *relay) lostBy(ctx context.Context, err error) *rpc.LostError {
 	}
 	lost = &rpc.LostError{Node: r.place.node, Err: err, EngineFailed: true}
 	if r.broke {
-		r.dispatcher.fleet.RecordRefusal(lost.Node, r.use.model, lost)
+		r.dispatcher.fleet.Router.RecordRefusal(lost.Node, r.use.model, lost)
 		return nil
 	}
 	r.broke = true
@@ -344,18 +344,20 @@ func (r *relay) move(ctx context.Context, lost *rpc.LostError) error {
 	crash, crashed := errors.AsType[*engine.CrashError](lost)
 	paused := errors.Is(lost, engine.ErrHandedOver)
 	if !crashed && !paused { // otherwise the node is well, and still a source of KV
-		r.dispatcher.fleet.RecordRefusal(lost.Node, r.use.model, lost)
+		r.dispatcher.fleet.Router.RecordRefusal(lost.Node, r.use.model, lost)
 	}
 	var last error
 	give := time.NewTimer(r.failoverTimeout())
 	defer give.Stop()
 	refused, handovers := []member.ID{lost.Node}, handoversMax
 	for {
-		if stages := r.dispatcher.fleet.SleepingStages(r.use.model); len(stages) > 0 && r.dispatcher.fleet.Wake(ctx, stages...) == nil {
+		if stages := r.dispatcher.fleet.SleepingStages(r.use.model); len(stages) > 0 && r.dispatcher.fleet.Sleepers.Wake(ctx, stages...) == nil {
 			refused = nil
 			give.Reset(r.failoverTimeout())
 		}
-		place, err := r.dispatcher.place(r.use, r.request.Salt, slices.Concat(r.request.Tokens, r.log), max(0, r.request.MaxTokens-len(r.log)), refused, true)
+		place, err := r.dispatcher.placeAwake(ctx, func() (Placement, error) {
+			return r.dispatcher.place(r.use, r.request.Salt, slices.Concat(r.request.Tokens, r.log), max(0, r.request.MaxTokens-len(r.log)), refused, true)
+		})
 		if err == nil {
 			var next answer
 			if next, err = r.dispatcher.begin(ctx, &place, r.use, r.request); err == nil {
@@ -364,14 +366,14 @@ func (r *relay) move(ctx context.Context, lost *rpc.LostError) error {
 				r.load = append(r.load, place.Reservations...)
 				return nil
 			}
-			r.dispatcher.fleet.Release(place.Reservations...)
+			r.dispatcher.fleet.Router.Release(place.Reservations...)
 			if long, ok := errors.AsType[*engine.PromptTooLongError](err); ok { // only this node is left
 				return errNoFailover(r.place.Decode, &scheduler.TooLongError{Tokens: long.Tokens, Max: long.Context})
 			}
 			if ctx.Err() != nil || !rpc.Retryable(err) {
 				return err
 			}
-			r.dispatcher.fleet.RecordRefusal(place.node, r.use.model, err)
+			r.dispatcher.fleet.Router.RecordRefusal(place.node, r.use.model, err)
 			if refused, last = append(refused, place.node), err; handovers > 0 && r.dispatcher.headMoved(r.use.model, err) {
 				handovers--
 				give.Reset(r.failoverTimeout()) // the request may have waited there for most of the time
@@ -414,7 +416,7 @@ func (r *relay) Cancel() { r.current.Cancel() }
 // Wait implements answer.
 func (r *relay) Wait() {
 	r.current.Wait()
-	r.dispatcher.fleet.Release(r.load...)
+	r.dispatcher.fleet.Router.Release(r.load...)
 	r.load = nil
 	r.suspicion.clear()
 }

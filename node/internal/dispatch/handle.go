@@ -219,14 +219,14 @@ func (dp *Dispatcher) load(ctx context.Context, m runner.Target, r *contract.Req
 // betterElsewhere reports whether a load that was asked of this node would evict a model in use
 // or be refused, and the scheduler prefers another node.
 func (dp *Dispatcher) betterElsewhere(m runner.Target) bool {
-	if dp.runner.Pool.Suspended() == nil && !dp.fleet.EvictsWanted(m) {
+	if dp.runner.Pool.Suspended() == nil && !dp.fleet.Router.EvictsWanted(m) {
 		return false
 	}
-	d, load, err := dp.fleet.Place(m, "", nil, 0, 0, nil, true)
+	d, load, err := dp.fleet.Router.Place(m, "", nil, 0, 0, nil, true)
 	if err != nil {
 		return false
 	}
-	dp.fleet.Release(load)
+	dp.fleet.Router.Release(load)
 	return string(d.Node) != dp.env.ID
 }
 

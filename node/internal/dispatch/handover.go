@@ -54,7 +54,7 @@ type movable struct {
 
 // makeMovable watches a sequence until it ends. pipeline is nil unless the model is split.
 func (dp *Dispatcher) makeMovable(ctx context.Context, seq *engine.Sequence, m runner.Target, r engine.Request, ticket uint64, pipeline *contract.Pipeline) *movable {
-	s := &movable{Sequence: seq, dispatcher: dp, model: m, request: r, untrack: dp.fleet.Track(m, ticket, seq.Done())}
+	s := &movable{Sequence: seq, dispatcher: dp, model: m, request: r, untrack: dp.fleet.Router.Track(m, ticket, seq.Done())}
 	if !stays(ctx) {
 		s.watcher.Go(func() { s.watch(pipeline) })
 	}
@@ -99,7 +99,7 @@ func (s *movable) canMove() bool {
 	}
 	u := &Handle{dispatcher: dp, model: s.model, Requires: requires(r), need: length + 1}
 	place, err := dp.place(u, r.Salt, slices.Concat(r.Tokens, r.Generated), r.MaxTokens, []member.ID{member.ID(dp.env.ID)}, true)
-	dp.fleet.Release(place.Reservations...)
+	dp.fleet.Router.Release(place.Reservations...)
 	return err == nil
 }
 

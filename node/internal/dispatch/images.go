@@ -10,8 +10,8 @@ import (
 
 	"tandem/cluster/member"
 	"tandem/node/engine"
+	"tandem/node/internal/catalog"
 	"tandem/node/internal/contract"
-	"tandem/node/internal/fleet"
 	"tandem/node/internal/prompt"
 	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
@@ -92,7 +92,7 @@ func (dp *Dispatcher) whyNoVision(m runner.Target) error {
 	if capable, _ := dp.fleet.ByCapability(m, runner.CapVision); len(capable) > 0 || m.Local && dp.runner.Vision(m.Model) {
 		return nil
 	}
-	listed := dp.fleet.Listings(func(c fleet.Listing) bool {
+	listed := dp.fleet.Catalog.Listings(func(c catalog.Listing) bool {
 		return c.Name == m.Name && c.Digest == m.Digest && slices.Contains(c.Capabilities, contract.VisionCapability)
 	})
 	switch {
@@ -156,7 +156,7 @@ func (dp *Dispatcher) layoutsAnywhere(ctx context.Context, m runner.Target, q *l
 			return nil, cmp.Or(last, err)
 		}
 		result, err := dp.layoutsAt(ctx, place, m, q)
-		dp.fleet.Release(place.Reservations...)
+		dp.fleet.Router.Release(place.Reservations...)
 		switch {
 		case err == nil && !result.NoVision:
 			if !place.Local {
@@ -177,7 +177,7 @@ func (dp *Dispatcher) layoutsAt(ctx context.Context, place Placement, m runner.T
 		return dp.layoutsHere(ctx, m.Model, q)
 	}
 	var a numbersAnswer[layoutResult]
-	switch err := dp.askNode(ctx, place.node, serviceImageLayout, numbersCall[layoutRequest]{Digest: m.Digest, Request: *q}, &a, rpc.ResponseMax); {
+	switch err := dp.fleet.Sleepers.Call(ctx, place.node, serviceImageLayout, numbersCall[layoutRequest]{Digest: m.Digest, Request: *q}, &a, rpc.ResponseMax); {
 	case err != nil:
 		return layoutResult{}, err
 	case a.Refused != nil:

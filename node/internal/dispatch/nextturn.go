@@ -153,7 +153,7 @@ func (dp *Dispatcher) runNextTurn(ctx context.Context, t *nextTurn) error {
 // idleNode prefers the node that answered, which has the conversation in its engine.
 func (dp *Dispatcher) idleNode(t *nextTurn, tokens int, required []string, anyNode bool) (member.ID, bool) {
 	self := member.ID(dp.env.ID)
-	idle := dp.fleet.IdleNodes(t.model, t.home, tokens, required)
+	idle := dp.fleet.Router.IdleNodes(t.model, t.home, tokens, required)
 	if !t.model.Local || !dp.runner.Pool.Idle(runner.GenerateSpec(t.model.Model)) {
 		idle = slices.DeleteFunc(idle, func(id member.ID) bool { return id == self })
 	} else if t.home == self { // a node on its own has no reports

@@ -37,7 +37,7 @@ func (dp *Dispatcher) headMoved(m runner.Target, refusal error) bool {
 		return false
 	}
 	_, lost := errors.AsType[*rpc.LostError](refusal)
-	return lost && !rpc.IsNodeFault(refusal) || strings.Contains(refusal.Error(), rpc.LeadsPipeline)
+	return lost && !rpc.IsNodeFault(refusal) || rpc.IsNotHead(refusal)
 }
 
 // placeOnHead is the only placement of a split model.

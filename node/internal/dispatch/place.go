@@ -13,6 +13,7 @@ import (
 	"tandem/node/engine"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/fleet"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
 	"tandem/scheduler"
@@ -80,7 +81,7 @@ func (p *Placement) told(prefill, reason string) {
 
 // othersServe tells whether other nodes have a model, too, and could take requests, if need be after waking.
 func (dp *Dispatcher) othersServe(m runner.Target) bool {
-	return len(dp.fleet.SleepingHolders(m))+len(dp.fleet.Holders(m)) > 0
+	return len(dp.fleet.Sleepers.Holding(m))+len(dp.fleet.Holders(m)) > 0
 }
 
 // place chooses the node for a sequence of tokens behind which at most limit are
@@ -107,9 +108,9 @@ func (dp *Dispatcher) place(u *Handle, tenant string, tokens []engine.Token, lim
 	outdated, upgrade := dp.fleet.Outdated(u.model, u.Requires)
 	lastResort, _ := dp.fleet.Outdated(u.model, u.prefers)
 	exclude = slices.Concat(exclude, outdated, incapable)
-	d, load, err := dp.fleet.Place(u.model, tenant, tokens, limit, u.need, slices.Concat(exclude, lastResort), begun)
+	d, load, err := dp.fleet.Router.Place(u.model, tenant, tokens, limit, u.need, slices.Concat(exclude, lastResort), begun)
 	if err != nil && lastResort != nil {
-		d, load, err = dp.fleet.Place(u.model, tenant, tokens, limit, u.need, exclude, begun)
+		d, load, err = dp.fleet.Router.Place(u.model, tenant, tokens, limit, u.need, exclude, begun)
 	}
 	if _, busy := errors.AsType[*scheduler.Busy](err); busy {
 		return Placement{}, err
@@ -137,7 +138,7 @@ func placementOf(d scheduler.Decision) Placement {
 
 // incapable lists the nodes that lack what a request requires of its model, and fails if all do.
 func (dp *Dispatcher) incapable(u *Handle) ([]member.ID, error) {
-	required := slices.DeleteFunc(slices.Clone(u.Requires), func(c string) bool { return fleet.Features[c] != "" })
+	required := slices.DeleteFunc(slices.Clone(u.Requires), func(c string) bool { return reports.Features[c] != "" })
 	if len(required) == 0 {
 		return nil, nil
 	}

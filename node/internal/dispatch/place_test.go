@@ -6,38 +6,40 @@ import (
 
 	"tandem/cluster/member"
 	"tandem/node/engine"
+	"tandem/node/internal/catalog"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/fleet"
 	"tandem/node/internal/proc"
 	"tandem/node/internal/prompt"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/runner"
 	"tandem/node/models"
 )
 
 func TestDiskOptOutAvoidsOlderNodes(t *testing.T) {
-	t.Run("report of 0.2.0", func(t *testing.T) { testDiskOptOut(t, fleet.LoadReport{NoDiskCache: true}) })
-	t.Run("capability", func(t *testing.T) { testDiskOptOut(t, fleet.LoadReport{Capabilities: []string{fleet.CapNoDisk}}) })
+	t.Run("report of 0.2.0", func(t *testing.T) { testDiskOptOut(t, reports.LoadReport{NoDiskCache: true}) })
+	t.Run("capability", func(t *testing.T) { testDiskOptOut(t, reports.LoadReport{Capabilities: []string{reports.CapNoDisk}}) })
 }
 
 func TestRerankTruncationAvoidsOlderNodes(t *testing.T) {
-	env, features := &proc.Env{ID: "a"}, []string{fleet.CapRerankTruncate}
-	p := &Dispatcher{env: env, fleet: fleet.New(env, nil, nil)}
-	m, has := runner.Target{Model: models.Model{Name: "m", Digest: "d1"}}, []fleet.ModelLoad{{Name: "m", Digest: "d1", Ready: true}}
-	p.fleet.AddUnreachable("old", fleet.LoadReport{Models: has})
+	env, features := &proc.Env{ID: "a"}, []string{reports.CapRerankTruncate}
+	p := &Dispatcher{env: env, fleet: fleet.New(env, nil, nil, catalog.Options{})}
+	m, has := runner.Target{Model: models.Model{Name: "m", Digest: "d1"}}, []reports.ModelLoad{{Name: "m", Digest: "d1", Ready: true}}
+	p.fleet.AddUnreachable("old", reports.LoadReport{Models: has})
 	if avoid, warning := p.avoidOutdated(m, features); avoid != nil || !strings.Contains(warning, "truncation of documents is ignored") {
 		t.Errorf("with only an older node: %v, %q", avoid, warning)
 	}
-	p.fleet.AddUnreachable("new", fleet.LoadReport{Models: has, Capabilities: features})
+	p.fleet.AddUnreachable("new", reports.LoadReport{Models: has, Capabilities: features})
 	if avoid, warning := p.avoidOutdated(m, features); len(avoid) != 1 || avoid[0] != "old" || warning != "" {
 		t.Errorf("with a newer node: %v, %q", avoid, warning)
 	}
 }
 
-func testDiskOptOut(t *testing.T, capable fleet.LoadReport) {
+func testDiskOptOut(t *testing.T, capable reports.LoadReport) {
 	env := &proc.Env{ID: "a"}
-	p := &Dispatcher{env: env, runner: &runner.Runner{}, fleet: fleet.New(env, nil, nil)}
-	for id, report := range map[member.ID]fleet.LoadReport{"a": capable, "old": {}, "new": capable} {
-		report.Models = []fleet.ModelLoad{{Name: "m", Digest: "d1", Ready: true, Loaded: true, Context: 4096}}
+	p := &Dispatcher{env: env, runner: &runner.Runner{}, fleet: fleet.New(env, nil, nil, catalog.Options{})}
+	for id, report := range map[member.ID]reports.LoadReport{"a": capable, "old": {}, "new": capable} {
+		report.Models = []reports.ModelLoad{{Name: "m", Digest: "d1", Ready: true, Loaded: true, Context: 4096}}
 		p.fleet.AddUnreachable(id, report)
 	}
 	u := &Handle{dispatcher: p, model: runner.Target{Model: models.Model{Name: "m", Digest: "d1"}}}
@@ -62,9 +64,9 @@ func testDiskOptOut(t *testing.T, capable fleet.LoadReport) {
 
 func TestReasoningBudgetPrefersNodesThatEnforceIt(t *testing.T) {
 	env := &proc.Env{ID: "a"}
-	p := &Dispatcher{env: env, runner: &runner.Runner{}, fleet: fleet.New(env, nil, nil)}
-	for id, capabilities := range map[member.ID][]string{"old": nil, "young": {fleet.CapBudget}} {
-		p.fleet.AddUnreachable(id, fleet.LoadReport{Capabilities: capabilities, Models: []fleet.ModelLoad{{Name: "m", Digest: "d1", Ready: true, Loaded: true, Context: 4096}}})
+	p := &Dispatcher{env: env, runner: &runner.Runner{}, fleet: fleet.New(env, nil, nil, catalog.Options{})}
+	for id, capabilities := range map[member.ID][]string{"old": nil, "young": {reports.CapBudget}} {
+		p.fleet.AddUnreachable(id, reports.LoadReport{Capabilities: capabilities, Models: []reports.ModelLoad{{Name: "m", Digest: "d1", Ready: true, Loaded: true, Context: 4096}}})
 	}
 	plan := &prompt.Plan{Sampling: engine.Sampling{ReasoningBudget: &engine.ReasoningBudget{}}}
 	u := &Handle{dispatcher: p, model: runner.Target{Model: models.Model{Name: "m", Digest: "d1"}}, prefers: prefers(plan)}

@@ -7,9 +7,9 @@ import (
 
 	"tandem/node/engine"
 	"tandem/node/internal/contract"
-	"tandem/node/internal/fleet"
 	"tandem/node/internal/library"
 	"tandem/node/internal/prompt"
+	"tandem/node/internal/reports"
 	"tandem/node/models"
 )
 
@@ -34,7 +34,7 @@ func (dp *Dispatcher) Rerank(ctx context.Context, r *contract.RerankRequest) (co
 	}
 	var features []string
 	if r.Truncate || r.DocumentTokens > 0 {
-		features = []string{fleet.CapRerankTruncate}
+		features = []string{reports.CapRerankTruncate}
 	}
 	parts, placed, err := spread(ctx, dp, pooledCall[contract.RerankRequest, contract.RerankResult]{
 		model: r.Model, service: serviceRerank, tokens: tokens, keepAlive: r.KeepAlive, features: features, here: dp.rerankHere,

@@ -16,6 +16,7 @@ import (
 	"tandem/internal/chanlock"
 	"tandem/node/engine"
 	"tandem/node/internal/contract"
+	"tandem/node/internal/fleet"
 	"tandem/node/internal/kvcache"
 	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
@@ -42,7 +43,7 @@ func (dp *Dispatcher) serveGenerate(ctx context.Context, s *xfer.Stream) error {
 		return rpc.WriteJSON(s, p)
 	}
 	if dp.env.Stopping.Err() != nil {
-		return send(rpc.Response{Moved: rpc.MovedStopping})
+		return send(rpc.Stopping())
 	}
 	// What this node gives up at its end, the other one takes back.
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -98,7 +99,7 @@ func (dp *Dispatcher) serveGenerate(ctx context.Context, s *xfer.Stream) error {
 		case errors.Is(err, engine.ErrHandedOver):
 			return send(rpc.Response{Moved: rpc.MovedStopping, Paused: true})
 		case errors.Is(err, errMoved), errors.Is(err, engine.ErrClosed):
-			return send(rpc.Response{Moved: rpc.MovedStopping})
+			return send(rpc.Stopping())
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
 		default:
@@ -243,43 +244,21 @@ type numbersAnswer[A any] struct {
 func (dp *Dispatcher) ask(ctx context.Context, to runner.Target, service string, question, answer any, limit int) error {
 	var lost error
 	for exclude := []member.ID{member.ID(dp.env.ID)}; ; {
-		d, load, err := dp.fleet.Place(to, "", nil, 0, 0, exclude, true)
+		p, err := dp.placeAwake(ctx, func() (Placement, error) {
+			d, load, err := dp.fleet.Router.Place(to, "", nil, 0, 0, exclude, true)
+			return Placement{node: d.Node, Reservations: []fleet.Reservation{load}}, err
+		})
 		if err != nil {
 			return dp.named(cmp.Or(lost, err))
 		}
-		lost = dp.askNode(ctx, d.Node, service, question, answer, limit)
-		dp.fleet.Release(load)
+		lost = dp.fleet.Sleepers.Call(ctx, p.node, service, question, answer, limit)
+		dp.fleet.Router.Release(p.Reservations...)
 		if lost == nil || ctx.Err() != nil {
 			return lost
 		}
-		dp.fleet.RecordRefusal(d.Node, to, lost)
-		exclude = append(exclude, d.Node)
+		dp.fleet.Router.RecordRefusal(p.node, to, lost)
+		exclude = append(exclude, p.node)
 	}
-}
-
-// askNode wakes the node if it sleeps.
-func (dp *Dispatcher) askNode(ctx context.Context, place member.ID, service string, question, answer any, limit int) error {
-	return dp.fleet.DespiteSleep(ctx, func() error {
-		if err := dp.fleet.Wake(ctx, place); err != nil {
-			return err
-		}
-		return dp.askAwake(ctx, place, service, question, answer, limit)
-	})
-}
-
-func (dp *Dispatcher) askAwake(ctx context.Context, place member.ID, service string, question, answer any, limit int) error {
-	s, err := dp.mesh.Link.OpenBound(ctx, place, service)
-	if err != nil {
-		return rpc.LostOr(ctx, place, err)
-	}
-	defer s.Close()
-	if err := rpc.WriteJSON(s, question); err != nil {
-		return rpc.LostOr(ctx, place, err)
-	}
-	if err := rpc.ReadJSON(s, limit, answer); err != nil {
-		return rpc.LostOr(ctx, place, err)
-	}
-	return nil
 }
 
 // loadThere loads a model on a node that has it, or unloads it on all that have it.
@@ -288,7 +267,7 @@ func (dp *Dispatcher) loadThere(ctx context.Context, m runner.Target, keepAlive 
 	if keepAlive == nil || *keepAlive != 0 || !dp.othersServe(m) { // a sleeping node has nothing to unload
 		var a rpc.Response
 		if head, split := dp.head(m); split {
-			return refusedOr(&a, dp.askNode(ctx, head, serviceLoad, c, &a, rpc.ResponseMax))
+			return refusedOr(&a, dp.fleet.Sleepers.Call(ctx, head, serviceLoad, c, &a, rpc.ResponseMax))
 		}
 		return refusedOr(&a, dp.ask(ctx, m, serviceLoad, c, &a, rpc.ResponseMax))
 	}
@@ -296,7 +275,10 @@ func (dp *Dispatcher) loadThere(ctx context.Context, m runner.Target, keepAlive 
 	for _, node := range holders {
 		all.Go(func() error {
 			var a rpc.Response
-			return refusedOr(&a, dp.askAwake(ctx, node, serviceLoad, c, &a, rpc.ResponseMax))
+			if err := rpc.Call(ctx, dp.mesh.Link, node, serviceLoad, c, &a, rpc.ResponseMax); err != nil {
+				return rpc.LostOr(ctx, node, err)
+			}
+			return refusedOr(&a, nil)
 		})
 	}
 	return all.Wait()

@@ -14,6 +14,7 @@ import (
 	"tandem/cluster/member"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/fleet"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
 	"tandem/node/models"
@@ -25,7 +26,7 @@ type pooledCall[Q, A any] struct {
 	model, service string
 	tokens         []int // of each input, estimated
 	keepAlive      *time.Duration
-	features       []string // of fleet.Features that the request uses
+	features       []string // of reports.Features that the request uses
 	// slice is the request for some of the inputs. Unless it may truncate, it must not.
 	slice func(p part, mayTruncate bool) *Q
 	here  func(context.Context, models.Model, *Q) (A, error)
@@ -59,14 +60,14 @@ func spread[Q, A any](ctx context.Context, dp *Dispatcher, c pooledCall[Q, A]) (
 	j := job[A]{parts: cut(c.tokens, split)}
 	j.place = func(r scheduler.Request) (member.ID, func(), error) {
 		r.Exclude = slices.Concat(r.Exclude, outdated)
-		p, err := dp.placePooled(m, r)
+		p, err := dp.placeAwake(ctx, func() (Placement, error) { return dp.placePooled(m, r) })
 		if err == nil && len(nodes) == 0 {
 			place = p
 		}
 		if err == nil && !slices.Contains(nodes, p.node) {
 			nodes = append(nodes, p.node)
 		}
-		return p.node, func() { dp.fleet.Release(p.Reservations...) }, err
+		return p.node, func() { dp.fleet.Router.Release(p.Reservations...) }, err
 	}
 	j.compute = func(ctx context.Context, node member.ID, p part) (A, time.Duration, error) {
 		result, err := c.computeOn(ctx, dp, m, node, c.slice(p, !slices.Contains(smaller, node)))
@@ -74,7 +75,7 @@ func spread[Q, A any](ctx context.Context, dp *Dispatcher, c pooledCall[Q, A]) (
 		if err == nil && inputs != p.to-p.from {
 			err = &rpc.LostError{Node: node, Err: rpc.DeclinedError(fmt.Sprintf("it sent %d results for %d inputs", inputs, p.to-p.from))}
 		} else if err == nil {
-			dp.fleet.RecordSuccess(node, m.Key())
+			dp.fleet.Router.RecordSuccess(node, m.Key())
 		}
 		return result, load, renumber(err, p.from)
 	}
@@ -82,7 +83,7 @@ func spread[Q, A any](ctx context.Context, dp *Dispatcher, c pooledCall[Q, A]) (
 		if rpc.ExceedsContext(err) && slices.Contains(smaller, node) {
 			blamed = smaller
 		} else if anotherNodeMay(err) {
-			dp.fleet.RecordRefusal(node, m, err)
+			dp.fleet.Router.RecordRefusal(node, m, err)
 			blamed = []member.ID{node}
 		}
 		if len(blamed) > 0 && len(j.parts) == 1 {
@@ -92,12 +93,12 @@ func spread[Q, A any](ctx context.Context, dp *Dispatcher, c pooledCall[Q, A]) (
 	}
 	results, err := j.run(ctx)
 	if err != nil {
-		return nil, contract.Placed{}, dp.fleet.ExplainContext(m, (*fleet.ModelLoad).MaxEmbedContext, rpc.Refusal(c.model, dp.named(err)))
+		return nil, contract.Placed{}, dp.fleet.ExplainContext(m, func(l *reports.ModelLoad) int { return l.EmbedContext }, rpc.Refusal(c.model, dp.named(err)))
 	}
 	for _, other := range nodes[1:] {
 		place.Reason += "; other inputs on " + dp.fleet.Name(other)
 	}
-	return results, contract.Placed{Node: place.Decode, Reason: place.Reason, Warning: cmp.Or(dp.fleet.Conflict(m.Name), warning)}, nil
+	return results, contract.Placed{Node: place.Decode, Reason: place.Reason, Warning: cmp.Or(dp.fleet.Catalog.Conflict(m.Name), warning)}, nil
 }
 
 // avoidOutdated returns the peers that lack a feature. If only those have the model, they serve
@@ -108,7 +109,7 @@ func (dp *Dispatcher) avoidOutdated(m runner.Target, features []string) (avoid [
 		return outdated, ""
 	}
 	if capable, _ := dp.fleet.ByCapability(m, features...); len(capable) == 0 {
-		return nil, fmt.Sprintf("%s is ignored: upgrade %s, which has the model", fleet.Features[features[0]], dp.fleet.Name(outdated[0]))
+		return nil, fmt.Sprintf("%s is ignored: upgrade %s, which has the model", reports.Features[features[0]], dp.fleet.Name(outdated[0]))
 	}
 	return outdated, ""
 }
@@ -120,7 +121,7 @@ func (dp *Dispatcher) placePooled(m runner.Target, r scheduler.Request) (Placeme
 	if !m.Local {
 		r.Exclude = append(r.Exclude, self)
 	}
-	d, load, err := dp.fleet.PlacePooled(m, r)
+	d, load, err := dp.fleet.Router.PlacePooled(m, r)
 	if mayHere := r.Job == nil && !slices.Contains(r.Exclude, self); mayHere && (err != nil || d.Node == self && !dp.othersServe(m)) {
 		p := dp.placeAlone()
 		if err == nil {
@@ -142,7 +143,7 @@ func (c *pooledCall[Q, A]) computeOn(ctx context.Context, dp *Dispatcher, m runn
 		return despiteCrashes(ctx, dp, func() (A, error) { return c.here(ctx, m.Model, r) })
 	}
 	var a numbersAnswer[A]
-	switch err := dp.askNode(ctx, node, c.service, numbersCall[Q]{Digest: m.Digest, Request: *r}, &a, numbersMax); {
+	switch err := dp.fleet.Sleepers.Call(ctx, node, c.service, numbersCall[Q]{Digest: m.Digest, Request: *r}, &a, numbersMax); {
 	case err != nil:
 		return result, err
 	case a.Refused != nil && a.Refused.Status == http.StatusNotFound: // since its last report

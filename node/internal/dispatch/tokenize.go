@@ -11,6 +11,7 @@ import (
 	"tandem/node/internal/library"
 	"tandem/node/internal/prompt"
 	"tandem/node/internal/rpc"
+	"tandem/node/internal/runner"
 )
 
 // Tokens implements api.TokenIterator. A vocabulary's pieces are Go memory, so they outlive its lease.
@@ -42,7 +43,7 @@ func (dp *Dispatcher) Count(ctx context.Context, r *contract.Request) (int, erro
 	if err != nil {
 		return 0, rpc.Refusal(r.Model, err)
 	}
-	u, err := dp.use(ctx, model)
+	u, err := dp.useText(ctx, model)
 	if err != nil {
 		return 0, rpc.Refusal(r.Model, err)
 	}
@@ -88,7 +89,7 @@ func (dp *Dispatcher) withVocab(ctx context.Context, model string, with func(eng
 	if err != nil {
 		return rpc.Refusal(model, err)
 	}
-	u, err := dp.use(ctx, m)
+	u, err := dp.useText(ctx, m)
 	if err != nil {
 		return rpc.Refusal(model, err)
 	}
@@ -115,7 +116,7 @@ func (dp *Dispatcher) Render(ctx context.Context, r *contract.Request) (string, 
 	if err != nil {
 		return "", nil, rpc.Refusal(r.Model, err)
 	}
-	u, err := dp.use(ctx, model)
+	u, err := dp.useText(ctx, model)
 	if err != nil {
 		return "", nil, rpc.Refusal(r.Model, err)
 	}
@@ -132,4 +133,13 @@ func (dp *Dispatcher) Render(ctx context.Context, r *contract.Request) (string, 
 		text = strings.ReplaceAll(text, image.Marker, "<__media__>") // libmtmd's marker
 	}
 	return text, rendered.Warnings, rpc.Refusal(r.Model, err)
+}
+
+// useText is use for work that needs only the vocabulary. That is no reason to load a pipeline, or
+// to wake its nodes.
+func (dp *Dispatcher) useText(ctx context.Context, m runner.Target) (*Handle, error) {
+	if m.Local && !dp.availableNow(m) && dp.runner.Splitter != nil && dp.runner.Splitter.Offer(m.Model) != nil {
+		return dp.useVocab(ctx, m)
+	}
+	return dp.use(ctx, m)
 }

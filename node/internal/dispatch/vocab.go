@@ -99,14 +99,14 @@ func (v *peerVocab) ask(c vocabCall) (vocabReply, error) {
 	defer cancel()
 	c.Model, c.Digest = v.model.Name, v.model.Digest
 	peers, _ := dp.fleet.ByCapability(v.model, runner.CapStock)
-	if awake := slices.DeleteFunc(slices.Clone(peers), dp.fleet.Asleep); len(awake) > 0 {
+	if awake := slices.DeleteFunc(slices.Clone(peers), dp.fleet.Sleepers.Asleep); len(awake) > 0 {
 		peers = awake
 	}
 	first := int(v.preferred.Load())
 	for i := range peers {
 		var reply vocabReply
 		at := (first + i) % len(peers)
-		if err = dp.askNode(ctx, peers[at], serviceVocab, c, &reply, numbersMax); err == nil && reply.Refused != nil {
+		if err = dp.fleet.Sleepers.Call(ctx, peers[at], serviceVocab, c, &reply, numbersMax); err == nil && reply.Refused != nil {
 			err = reply.Refused
 		}
 		if err == nil {

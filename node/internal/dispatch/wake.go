@@ -2,6 +2,8 @@ package dispatch
 
 import (
 	"context"
+	"errors"
+	"time"
 
 	"tandem/node/engine"
 	"tandem/node/internal/contract"
@@ -12,8 +14,8 @@ import (
 // withStages does something with a model after waking the nodes of its pipeline, if it has one. It
 // goes on if one does not wake, since the others may be enough, and names that node if they are not.
 func (dp *Dispatcher) withStages(ctx context.Context, m runner.Target, do func() error) error {
-	return dp.fleet.DespiteSleep(ctx, func() error {
-		asleep := dp.fleet.Wake(ctx, dp.fleet.SleepingStages(m)...)
+	return dp.fleet.Sleepers.DespiteSleep(ctx, func() error {
+		asleep := dp.fleet.Sleepers.Wake(ctx, dp.fleet.SleepingStages(m)...)
 		err := do()
 		if asleep != nil && rpc.Retryable(err) {
 			return asleep
@@ -23,7 +25,7 @@ func (dp *Dispatcher) withStages(ctx context.Context, m runner.Target, do func()
 }
 
 // leaseAwake leases this node's engine. If the nodes of a pipeline's last plan are not enough, or
-// there was none, it wakes all others.
+// there was none, it wakes others that would be.
 func (dp *Dispatcher) leaseAwake(ctx context.Context, m runner.Target, need int) (lease *engine.Lease, err error) {
 	watch := contract.ProgressOf(ctx)
 	defer watch.Follow(nil)
@@ -40,12 +42,29 @@ func (dp *Dispatcher) leaseAwake(ctx context.Context, m runner.Target, need int)
 		dp.fleet.AwaitViews(ctx)
 	}
 	err = dp.withStages(ctx, m, func() error {
-		if spares := dp.fleet.SleepingSpares(); len(spares) > 0 {
-			if offer := dp.runner.Splitter.Offer(m.Model); offer != nil && offer.Err != nil {
-				_ = dp.fleet.Wake(ctx, spares...) // the load names the memory that is missing
-			}
-		}
+		_ = dp.fleet.Sleepers.Wake(ctx, dp.runner.Splitter.Helpers(m.Model)...) // the load names the memory that is missing
 		return acquire()
 	})
 	return lease, err
+}
+
+// wakePoll is how often a request that waits for a sleeping node is placed again.
+const wakePoll = time.Second
+
+// placeAwake repeats a placement for as long as it chooses a node that is still waking. The request
+// thus goes to any node that could serve it sooner. A failed wake shows when the node is called.
+func (dp *Dispatcher) placeAwake(ctx context.Context, place func() (Placement, error)) (Placement, error) {
+	for {
+		p, err := place()
+		if err != nil || !dp.fleet.Sleepers.Asleep(p.node) {
+			return p, err
+		}
+		round, cancel := context.WithTimeout(ctx, wakePoll)
+		err = dp.fleet.Sleepers.Wake(round, p.node)
+		cancel()
+		if !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil {
+			return p, nil
+		}
+		dp.fleet.Router.Release(p.Reservations...)
+	}
 }

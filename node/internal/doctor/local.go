@@ -23,6 +23,7 @@ import (
 	"tandem/node/internal/config"
 	"tandem/node/internal/datadir"
 	"tandem/node/internal/fleet"
+	"tandem/node/internal/reports"
 )
 
 // ErrNoNode is why Examination.Running is nil when another program answers at --listen.
@@ -394,7 +395,7 @@ func (d *doctor) member(m fleet.Member, links []admin.PeerLink) {
 	case member.Left:
 		d.ok(name, "it has left")
 		return
-	case fleet.StateSleeping, fleet.StateWaking:
+	case reports.StateSleeping, reports.StateWaking:
 		d.ok(name, "%s", m.Detail)
 		return
 	case member.Failed:

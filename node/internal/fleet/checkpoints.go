@@ -9,27 +9,27 @@ import (
 
 // restorableLocked cuts each holding at the node's last checkpoint, if the model has
 // recurrent state: rows after it save no prefill.
-func (fl *Fleet) restorableLocked(holdings []scheduler.Holding, c block.Checkpoints) []scheduler.Holding {
+func (rt *Router) restorableLocked(holdings []scheduler.Holding, c block.Checkpoints) []scheduler.Holding {
 	if c.StateBytes <= 0 {
 		return holdings
 	}
 	for i := range holdings {
 		h := &holdings[i]
-		h.Limit(fl.checkpointLocked(h.Node, c, h.Run-h.Predicted) / c.BlockTokens)
+		h.Limit(rt.checkpointLocked(h.Node, c, h.Run-h.Predicted) / c.BlockTokens)
 	}
 	return holdings
 }
 
-func (fl *Fleet) checkpointLocked(node member.ID, c block.Checkpoints, run int) int {
-	return c.Latest(run, len(c.Tokens)-1, func(id block.ID) bool { return fl.mu.index.Holds(node, id) })
+func (rt *Router) checkpointLocked(node member.ID, c block.Checkpoints, run int) int {
+	return c.Latest(run, len(c.Tokens)-1, func(id block.ID) bool { return rt.mu.index.Holds(node, id) })
 }
 
 // Checkpoint is the position of the last checkpoint that a node has reported for a prompt
 // with at most run full blocks before it, or 0.
-func (fl *Fleet) Checkpoint(node member.ID, c block.Checkpoints, run int) int {
-	fl.mu.Lock()
-	defer fl.mu.Unlock()
-	return fl.checkpointLocked(node, c, run)
+func (rt *Router) Checkpoint(node member.ID, c block.Checkpoints, run int) int {
+	rt.mu.Lock()
+	defer rt.mu.Unlock()
+	return rt.checkpointLocked(node, c, run)
 }
 
 // reserveCheckpoints takes the room for a prompt's checkpoints from what nodes can deliver.

@@ -1,41 +1,15 @@
 package fleet
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 
 	"tandem/cluster/member"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
 	"tandem/node/models"
-	"tandem/scheduler"
 )
-
-// MaxContext is the longest context that a node offers, if necessary after a reload.
-func (l *ModelLoad) MaxContext() int { return max(l.Context, l.ContextLimit) }
-
-func (l *ModelLoad) MaxEmbedContext() int { return cmp.Or(l.EmbedContext, l.Context) }
-
-// allowGrowthLocked offers the scheduler each node's longest context, at the cost of a reload
-// where the loaded one is shorter than need.
-func (fl *Fleet) allowGrowthLocked(s scheduler.State, m runner.Target, need int) {
-	for _, node := range s.Nodes {
-		l := fl.mu.views[node.ID].model(m, node.ID == s.Entry)
-		i := slices.IndexFunc(node.Models, func(known scheduler.Model) bool { return known.Name == m.Name })
-		if l == nil || i < 0 || l.ContextLimit <= l.Context {
-			continue
-		}
-		known := &node.Models[i]
-		known.Context = l.ContextLimit
-		if l.Loaded && l.Context < need {
-			known.LoadMs = EstimatedLoadMs(m.Size)
-			if known.Running > 0 { // they have to finish first
-				known.LoadMs += l.SlotMs
-			}
-		}
-	}
-}
 
 // departedMax is how many nodes that left are remembered, to explain a smaller context limit.
 const departedMax = 8
@@ -51,7 +25,7 @@ func (fl *Fleet) departedLocked(v *view) {
 
 // ExplainContext adds to a context_length_exceeded refusal that the node with the largest
 // context is unavailable, if it is. Other errors pass unchanged.
-func (fl *Fleet) ExplainContext(m runner.Target, context func(*ModelLoad) int, err error) error {
+func (fl *Fleet) ExplainContext(m runner.Target, context func(*reports.ModelLoad) int, err error) error {
 	if !rpc.ExceedsContext(err) {
 		return err
 	}
@@ -97,7 +71,7 @@ func (fl *Fleet) WithSmallerEmbedContext(m runner.Target, own func(models.Model)
 	defer fl.mu.Unlock()
 	for id, v := range fl.mu.views {
 		if l := v.model(m, false); l != nil && l.Ready && v.member.Available() && id != member.ID(fl.env.ID) {
-			sizes[id] = l.MaxEmbedContext()
+			sizes[id] = l.EmbedContext
 			largest = max(largest, sizes[id])
 		}
 	}

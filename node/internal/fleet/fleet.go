@@ -4,6 +4,7 @@
 package fleet
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -11,70 +12,70 @@ import (
 
 	"tandem/cluster/member"
 	"tandem/cluster/quorum"
+	"tandem/internal/presence"
+	"tandem/node/internal/catalog"
+	"tandem/node/internal/config"
 	"tandem/node/internal/contract"
-	"tandem/node/internal/event"
 	"tandem/node/internal/kvcache"
 	"tandem/node/internal/mesh"
 	"tandem/node/internal/proc"
+	"tandem/node/internal/reports"
+	"tandem/node/internal/wake"
 	"tandem/scheduler"
 )
 
 // Fleet is this node's view of all nodes; it is empty while the mesh is not open. For each node
 // one goroutine follows its reports, until that node leaves or this one stops.
 type Fleet struct {
+	Catalog  *catalog.Catalog // may be called with mu held, except for what calls Options.Changed
+	Sleepers *wake.Sleepers   // may be called with mu held
+	Router   *Router
+
 	env    *proc.Env
 	mesh   *mesh.Mesh
 	cache  *kvcache.Cache // nil: no prefix cache
 	urgent broadcast      // ends the pause between two reports
-
-	sequences sequences
-
-	// remembers is false for a node that was removed, or replaced by a new installation.
-	remembers func(member.ID) bool
-	stored    struct { // the catalog's file; locked before mu
-		sync.Mutex
-		data []byte
-	}
-
-	mu struct {
-		sync.Mutex
-		policy   scheduler.Policy
-		settings routingSettings
-		index    *scheduler.Index
-		ledger   *scheduler.Ledger
-		placed   uint64
-		homes    scheduler.Homes
-		views    map[member.ID]*view
-		catalog  catalog
-		departed []*view  // the last nodes that left, oldest first
-		warned   []string // mismatches already logged
-		unheard  int      // peers without a report stream, each of which holds env.Activity
-
-		sleeps    uint64              // counts the nodes that fell asleep
-		sleepNews uint64              // counts the changes of catalog.Sleep
-		upstreams []contract.Upstream // of this node
-	}
+	mu     *state
 }
 
-// New returns a Fleet that learns of nodes through MemberChanged.
-func New(env *proc.Env, mesh *mesh.Mesh, cache *kvcache.Cache) *Fleet {
+// state is shared with the Router.
+type state struct {
+	sync.Mutex
+	index    *scheduler.Index
+	ledger   *scheduler.Ledger
+	views    map[member.ID]*view
+	departed []*view  // the last nodes that left, oldest first
+	warned   []string // mismatches already logged
+	unheard  int      // peers without a report stream, each of which holds env.Activity
+
+	sleep     map[member.ID]reports.SleepRecord
+	sleepNews uint64              // counts the changes of sleep
+	upstreams []contract.Upstream // of this node
+}
+
+// New returns a Fleet that learns of nodes through MemberChanged. o needs only the fields that
+// identify the cluster.
+func New(env *proc.Env, mesh *mesh.Mesh, cache *kvcache.Cache, o catalog.Options) *Fleet {
 	fl := &Fleet{env: env, mesh: mesh, cache: cache}
-	fl.Apply(quorum.State{}) // the defaults
-	fl.mu.index, fl.mu.ledger, fl.mu.views = scheduler.NewIndex(scheduler.Limits{}), scheduler.NewLedger(), map[member.ID]*view{}
-	fl.remembers = func(id member.ID) bool { return mesh.IsOpen() && mesh.Gossip.Remembered(id) != "" }
-	fl.readCatalog()
+	fl.mu = &state{index: scheduler.NewIndex(scheduler.Limits{}), ledger: scheduler.NewLedger(), views: map[member.ID]*view{}}
+	o.Self, o.Changed = member.Member{ID: member.ID(env.ID), Name: env.Config.Name}, fl.catalogChanged
+	o.Dir, o.Log, o.Now = env.Config.DataDir, env.Log, config.Clock(env.Config)
+	fl.Catalog = catalog.Open(o)
+	fl.Sleepers = wake.New(wake.Options{Env: env, Mesh: mesh, Relays: fl.Wakers})
+	fl.Router = &Router{fleet: fl, env: env, cache: cache, mu: fl.mu}
+	fl.Router.Apply(quorum.State{}) // the defaults
 	fl.restoreSleepers()
 	return fl
 }
 
 // view is what is known of one node. This node has a view of itself.
 type view struct {
-	member member.Member
+	member member.Member      // with its status; see deriveLocked
 	came   time.Time          // when it was first heard of
 	follow context.CancelFunc // ends its follower; nil for a sleeper that gossip has not seen
 	cards  []contract.Model
 	notes  notes
-	load   LoadReport
+	load   reports.LoadReport
 	loaded time.Time // when load came
 	good   time.Time // its last good sign
 	mark   scheduler.Mark
@@ -84,38 +85,60 @@ type view struct {
 	probed time.Time
 	sync   viewSync
 
-	heard      member.Member // as gossip sees it; differs from member only while it sleeps
-	waking     *wakeAttempt
-	wakeFailed time.Time // in this sleep
+	heard member.Member // as gossip sees it; differs from member only while it sleeps
 }
 
 // viewLocked finds or makes the view of a node.
 func (fl *Fleet) viewLocked(id member.ID) *view {
 	if fl.mu.views[id] == nil {
-		fl.mu.views[id] = &view{came: time.Now(), good: time.Now(), faults: map[string]fault{}, sync: viewSync{reconnect: make(chan struct{}, 1)}}
+		fl.mu.views[id] = &view{came: time.Now(), good: time.Now(), faults: map[string]fault{},
+			load: reports.LoadReport{Memory: &scheduler.Memory{}, Inferred: true}, sync: viewSync{reconnect: make(chan struct{}, 1)}}
 	}
 	return fl.mu.views[id]
 }
 
-// dropLocked forgets a node that has left.
-func (fl *Fleet) dropLocked(v *view) {
-	fl.departedLocked(v)
-	if v.follow != nil {
-		v.follow()
+// deriveLocked sets the status of a node from what is known of it, and forgets a node that has left.
+// Nothing else sets a status.
+func (fl *Fleet) deriveLocked(v *view) {
+	id := cmp.Or(v.heard.ID, v.member.ID)
+	evidence := presence.Evidence{Gossip: v.heard.State}
+	if s := fl.sleeperLocked(id); s != nil {
+		evidence.Announced, evidence.Presumed = !s.Presumed, s.Presumed
+	} else if v.heard.ID != "" {
+		v.member = v.heard
 	}
-	delete(fl.mu.views, v.member.ID)
-	fl.mu.index.Forget(v.member.ID)
-	fl.mu.ledger.Forget(v.member.ID)
+	v.member.State = evidence.Status()
+	fl.Catalog.SetStatus(v.member)
+	if !presence.Of(v.member.State).ListsModels {
+		fl.mu.index.Forget(id)
+	}
+	if v.member.State == member.Left {
+		fl.departedLocked(v)
+		if v.follow != nil {
+			v.follow()
+		}
+		delete(fl.mu.views, id)
+		fl.mu.ledger.Forget(id)
+	}
+	fl.notePeersLocked()
 }
 
-// fault is how often in a row a node failed to do something, and when last.
-type fault struct {
-	count int
-	at    time.Time
-}
-
-func (f fault) known(now time.Time) scheduler.Faults {
-	return scheduler.Faults{Count: f.count, Age: now.Sub(f.at)}
+// catalogChanged passes news on, and forgets the nodes that were removed or reinstalled.
+func (fl *Fleet) catalogChanged(gone []member.ID) {
+	fl.ReportNow()
+	for _, id := range gone {
+		_ = fl.mesh.Gossip.Remove(id) // it fails only for a node that has just returned
+		fl.mu.Lock()
+		r := fl.mu.sleep[id]
+		if r.Asleep == nil {
+			fl.mu.Unlock()
+			continue
+		}
+		r.Epoch.Wakes++ // outdates the records of the other nodes
+		m := fl.endSleepLocked(r)
+		fl.mu.Unlock()
+		fl.powerChanged(m)
+	}
 }
 
 // Transports is the per-peer state of KV transfers, which follows membership.
@@ -131,94 +154,60 @@ type Transports interface {
 // MemberChanged takes note of a node that came, went or told something new of itself.
 func (fl *Fleet) MemberChanged(m member.Member, transports Transports) {
 	fl.env.Activity.Touch()
-	self := member.ID(fl.env.ID)
-	_, remembered := fl.mesh.Gossip.Member(m.ID)
+	_, inGossip := fl.mesh.Gossip.Member(m.ID)
 	fl.mu.Lock()
 	v := fl.viewLocked(m.ID)
-	known, asleep := v.follow != nil, fl.sleeperLocked(m.ID) != nil
+	known, before := v.follow != nil, v.heard
 	if !known {
 		ctx, cancel := context.WithCancel(fl.env.Stopping)
 		v.follow = cancel
 		fl.env.Go(func() { fl.follow(ctx, m.ID, &v.sync) })
 		fl.env.Go(func() { transports.Measure(ctx, m.ID) })
 	}
-	before := v.heard
-	if v.heard = m; !asleep {
-		v.member = m
-	}
-	if !remembered {
+	v.heard = m
+	if !inGossip {
 		v.heard.State = member.Left
 	}
-	if _, slept := fl.mu.catalog.Sleep[m.ID]; slept && !v.gossiping() {
+	if _, slept := fl.mu.sleep[m.ID]; slept && !v.gossiping() {
 		fl.mu.sleepNews++
 	}
-	if !m.Started.Equal(before.Started) {
+	restarted := !m.Started.Equal(before.Started)
+	if restarted {
 		clear(v.faults)
 	}
-	if m.State == member.Alive && (!m.Started.Equal(before.Started) || before.State == member.Failed || !m.Since.Equal(before.Since)) {
+	if m.Serves() && (restarted || before.State == member.Failed || !m.Since.Equal(before.Since)) {
 		v.sync.expect()
 	}
-	fl.catalogLocked(v)
-	for _, other := range fl.mu.views { // they may have noticed its absence first
-		for _, t := range other.notes.Tombstones {
-			fl.buryLocked(t)
-		}
+	asleep := fl.sleeperLocked(m.ID) != nil
+	justFailed := m.State == member.Failed && presence.Of(before.State).Responds
+	presumed := justFailed && !asleep && fl.presumeSleepLocked(v)
+	fl.deriveLocked(v)
+	status := v.member
+	var news []catalog.Tombstone // older nodes may have noticed its absence first
+	for _, other := range fl.mu.views {
+		news = append(news, other.notes.Tombstones...)
 	}
-	switch {
-	case asleep:
-	case v.heard.State == member.Left:
-		fl.dropLocked(v)
-		transports.Forget(m.ID)
-	case m.State == member.Failed:
-		fl.mu.index.Forget(m.ID)
-	}
-	fl.notePeersLocked()
 	fl.mu.Unlock()
-	if m.ID != self && (m.State == member.Failed || m.State == member.Left) {
+
+	if status.State == member.Left {
+		transports.Forget(m.ID)
+	}
+	if m.ID != member.ID(fl.env.ID) && !presence.Of(m.State).Responds {
 		fl.mesh.Link.Drop(m.ID)
 		transports.Disconnect(m.ID)
 	}
+	fl.Catalog.Merge(catalog.News{Records: catalog.Records{Tombstones: news}})
+	fl.Catalog.Settle(func(id member.ID) bool { return fl.mesh.Gossip.Remembered(id) != "" })
 	if fl.mesh.Quorum != nil {
 		fl.mesh.Quorum.MembersChanged()
 	}
-	if asleep {
+	switch {
+	case presumed:
+		fl.powerChanged(status)
+	case asleep:
 		fl.noteAwake(m.ID)
-	} else if !known || before.State != m.State || before.Role != m.Role || before.Name != m.Name {
-		fl.env.Events.Emit(memberEvent(m, string(m.State)))
-	}
-}
-
-func memberEvent(m member.Member, state string) event.MemberChanged {
-	return event.MemberChanged{ID: string(m.ID), Name: m.Name, State: state, Role: string(m.Role)}
-}
-
-// mark keeps requests from a node for a term.
-func (fl *Fleet) mark(id member.ID, m scheduler.Mark) {
-	fl.mu.Lock()
-	defer fl.mu.Unlock()
-	if v := fl.mu.views[id]; v != nil {
-		v.mark, v.marked = m, time.Now()
-	}
-}
-
-// RecordFailure counts that a node could not do something, which Target.Key or PrefillKey
-// names. What fails while it is asked for nothing had begun before, and counts once.
-func (fl *Fleet) RecordFailure(id member.ID, what string) {
-	fl.mu.Lock()
-	defer fl.mu.Unlock()
-	v, now := fl.mu.views[id], time.Now()
-	if v == nil || v.faults[what].known(now).Paused() {
-		return
-	}
-	v.faults[what] = fault{v.faults[what].count + 1, now}
-}
-
-// RecordSuccess ends that count.
-func (fl *Fleet) RecordSuccess(id member.ID, what string) {
-	fl.mu.Lock()
-	defer fl.mu.Unlock()
-	if v := fl.mu.views[id]; v != nil {
-		delete(v.faults, what)
+	case !known || before.State != m.State || before.Role != m.Role || before.Name != m.Name:
+		fl.env.Events.Emit(reports.MemberEvent(m, string(m.State)))
 	}
 }
 
@@ -235,8 +224,17 @@ func (fl *Fleet) Name(id member.ID) string {
 	return id.Short()
 }
 
-// Others counts the other nodes that serve.
-func (fl *Fleet) Others() int { return len(fl.Serving()) }
+// Others counts the other nodes that take requests.
+func (fl *Fleet) Others() (count int) {
+	fl.mu.Lock()
+	defer fl.mu.Unlock()
+	for id, v := range fl.mu.views {
+		if id != member.ID(fl.env.ID) && v.member.Serves() {
+			count++
+		}
+	}
+	return count
+}
 
 // Size counts the nodes of which something is known, with this one.
 func (fl *Fleet) Size() int {
@@ -245,13 +243,10 @@ func (fl *Fleet) Size() int {
 	return len(fl.mu.views)
 }
 
-// Serving are the other nodes that serve.
-func (fl *Fleet) Serving() []member.ID {
-	fl.mu.Lock()
-	defer fl.mu.Unlock()
-	var ids []member.ID
-	for id, v := range fl.mu.views {
-		if id != member.ID(fl.env.ID) && v.member.Serves() {
+// Responding are the other nodes that can be called, also those that are paused or drained.
+func (fl *Fleet) Responding() (ids []member.ID) {
+	for id, p := range fl.Snapshot() {
+		if id != member.ID(fl.env.ID) && presence.Of(p.Member.State).Responds {
 			ids = append(ids, id)
 		}
 	}
@@ -259,10 +254,20 @@ func (fl *Fleet) Serving() []member.ID {
 	return ids
 }
 
+// Wakers are the peers that are awake and take announcements of sleep.
+func (fl *Fleet) Wakers() (ids []member.ID) {
+	for id, p := range fl.Connected() {
+		if id != member.ID(fl.env.ID) && slices.Contains(p.Load.Capabilities, reports.CapSleep) {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
 // Peer is a copy of the view of one node. Its slices must not be modified.
 type Peer struct {
 	Member   member.Member
-	Load     LoadReport
+	Load     reports.LoadReport
 	Reported time.Time     // when Load was last known to hold
 	RTT      time.Duration // 0: not measured
 }
@@ -288,9 +293,11 @@ func (fl *Fleet) SetRTT(id member.ID, rtt time.Duration) {
 }
 
 // AddUnreachable adds a node that has reported but is not in the gossip, for tests.
-func (fl *Fleet) AddUnreachable(id member.ID, load LoadReport, cards ...contract.Model) {
+func (fl *Fleet) AddUnreachable(id member.ID, load reports.LoadReport, cards ...contract.Model) {
 	fl.mu.Lock()
 	defer fl.mu.Unlock()
 	fl.mu.views[id] = &view{member: member.Member{ID: id, Name: string(id), State: member.Alive}, follow: func() {},
 		load: load, loaded: time.Now(), cards: cards}
+	fl.Catalog.SetStatus(fl.mu.views[id].member)
+	fl.cardsChangedLocked(fl.mu.views[id])
 }

@@ -7,43 +7,42 @@ import (
 
 	"tandem/cluster/member"
 	"tandem/kvstore/block"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/runner"
+	"tandem/scheduler"
 )
-
-// CapBackground is the capability of a node that runs background prefills, as an engine or a stage.
-const CapBackground = "background-prefill"
 
 // standInSlowdown is how much slower than a busy node another one may be to prefill in its place.
 const standInSlowdown = 4
 
 // TakesBackground reports whether a peer runs background prefills.
-func (fl *Fleet) TakesBackground(id member.ID) bool {
-	fl.mu.Lock()
-	defer fl.mu.Unlock()
-	v := fl.mu.views[id]
+func (rt *Router) TakesBackground(id member.ID) bool {
+	rt.mu.Lock()
+	defer rt.mu.Unlock()
+	v := rt.mu.views[id]
 	return v != nil && v.takesBackground()
 }
 
 func (v *view) takesBackground() bool {
-	return v.member.Serves() && slices.Contains(v.load.Capabilities, CapBackground)
+	return v.member.Serves() && slices.Contains(v.load.Capabilities, reports.CapBackground)
 }
 
 // IdleNodes lists the nodes that could prefill so many tokens in the background now, fastest first.
 // home holds the conversation; the others must be able to share KV blocks with it.
-func (fl *Fleet) IdleNodes(m runner.Target, home member.ID, tokens int, required []string) (idle []member.ID) {
-	fl.mu.Lock()
-	defer fl.mu.Unlock()
-	loads := map[member.ID]*ModelLoad{}
-	for id, v := range fl.mu.views {
-		loads[id] = v.model(m, id == member.ID(fl.env.ID))
+func (rt *Router) IdleNodes(m runner.Target, home member.ID, tokens int, required []string) (idle []member.ID) {
+	rt.mu.Lock()
+	defer rt.mu.Unlock()
+	loads := map[member.ID]*reports.ModelLoad{}
+	for id, v := range rt.mu.views {
+		loads[id] = v.model(m, id == member.ID(rt.env.ID))
 	}
 	at := loads[home]
-	for id, v := range fl.mu.views {
+	for id, v := range rt.mu.views {
 		switch l := loads[id]; {
 		case l == nil || !l.Loaded || l.Context <= tokens || !v.takesBackground():
-		case len(fl.computingLocked(v, nil, time.Now())) > 0:
-		case slices.ContainsFunc(required, func(c string) bool { return !v.load.has(l, c) }):
-		case id == home || at != nil && l.standsInFor(at):
+		case len(rt.computingLocked(v, nil, time.Now())) > 0:
+		case !v.load.HasAll(l, required):
+		case id == home || at != nil && standsIn(l, at):
 			idle = append(idle, id)
 		}
 	}
@@ -53,6 +52,23 @@ func (fl *Fleet) IdleNodes(m runner.Target, home member.ID, tokens int, required
 	return idle
 }
 
-func (l *ModelLoad) standsInFor(home *ModelLoad) bool {
+func standsIn(l, home *reports.ModelLoad) bool {
 	return l.Fingerprint != block.Fingerprint{} && l.Fingerprint == home.Fingerprint && (home.TokenMs == 0 || l.TokenMs <= standInSlowdown*home.TokenMs)
+}
+
+// EvictsWanted reports whether loading a model on this node would displace one that is held, or
+// the last copy of one in demand.
+func (rt *Router) EvictsWanted(m runner.Target) bool {
+	var all scheduler.Residency
+	for _, memory := range rt.fleet.Memories() {
+		all = append(all, memory)
+	}
+	rt.mu.Lock()
+	defer rt.mu.Unlock()
+	v := rt.mu.views[member.ID(rt.env.ID)]
+	if v == nil {
+		return false
+	}
+	l := v.model(m, true)
+	return l != nil && all.Evicting(v.load.Victims(l)).WantedMs > 0
 }

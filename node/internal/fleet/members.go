@@ -6,7 +6,9 @@ import (
 
 	"tandem/cluster/member"
 	"tandem/cluster/quorum"
+	"tandem/internal/presence"
 	"tandem/node/internal/mesh"
+	"tandem/node/internal/reports"
 	"tandem/scheduler"
 )
 
@@ -23,8 +25,8 @@ type Member struct {
 	Blocks  int      `json:"blocks"` // KV blocks that it is known to hold
 	// Memory is nil for a node that is away or older. Changes are its last loads and unloads,
 	// oldest first.
-	Memory  *scheduler.Memory `json:"memory,omitempty"`
-	Changes []MemoryChange    `json:"memory_changes,omitempty"`
+	Memory  *scheduler.Memory      `json:"memory,omitempty"`
+	Changes []reports.MemoryChange `json:"memory_changes,omitempty"`
 	// Detail explains the state in a few words, such as "asleep for 3.2 h".
 	Detail string `json:"detail,omitempty"`
 	// AsleepSeconds is the length of the current sleep, and SleptSeconds that of all sleeps since
@@ -33,13 +35,6 @@ type Member struct {
 	SleptSeconds  float64 `json:"slept_seconds,omitempty"`
 	WakeSeconds   float64 `json:"wake_seconds,omitempty"`
 }
-
-// The power states of a Member.
-const (
-	StateSleeping = "sleeping"
-	StateWaking   = "waking"
-	StatePaused   = "paused"
-)
 
 // joinTime is how long a node that joins may do without its vote before it is listed
 // all the same: there may be nobody who can give it one.
@@ -58,12 +53,11 @@ func AloneState(ready bool) string {
 
 // Members are the nodes with the models that each has. One that joins is listed once
 // the agreement counts it. So whoever waits for it, say a script that restarts one node
-// after the other, may then do without another; and of two nodes that are listed, the
-// loss of one is the loss of the quorum.
+// after the other, may then do without another.
 func (fl *Fleet) Members(agreed quorum.Status, ownAddr string) []Member {
 	var out []Member
 	for _, m := range fl.mesh.Members() {
-		if m.State == member.Alive && !agreed.Counts(m.ID) && fl.joins(m.ID) {
+		if m.Serves() && !agreed.Counts(m.ID) && fl.joins(m.ID) {
 			continue
 		}
 		st := Member{ID: string(m.ID), Name: m.Name, State: string(m.State), Role: string(m.Role), Version: m.Version, Models: []string{}, Addr: mesh.WebURL(m)}
@@ -118,9 +112,9 @@ func (fl *Fleet) told(id member.ID, st *Member) {
 		st.State = stateReady
 	}
 	if v.paused() {
-		st.State, st.Detail = StatePaused, v.load.Paused
+		st.State, st.Detail = reports.StatePaused, v.load.Paused
 	}
-	if v.member.State != member.Failed {
+	if presence.Of(v.member.State).Responds && !v.load.Inferred {
 		st.Memory, st.Changes = v.load.Memory, v.notes.Changes
 	}
 	fl.describePowerLocked(v, st)

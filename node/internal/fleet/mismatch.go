@@ -1,14 +1,14 @@
 package fleet
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
 
 	"tandem/cluster/member"
+	"tandem/internal/presence"
 	"tandem/kvstore/block"
-	"tandem/node/internal/engines"
+	"tandem/node/internal/reports"
 )
 
 // Mismatches describes how other nodes differ from this one in ways that prevent sharing
@@ -20,11 +20,11 @@ func (fl *Fleet) Mismatches() (problems []string) {
 	if own == nil {
 		return nil
 	}
-	for _, c := range fl.conflictsLocked() {
+	for _, c := range fl.Catalog.Conflicts() {
 		problems = append(problems, c.Message)
 	}
 	for _, v := range fl.mu.views {
-		if v != own && v.member.State != member.Failed { // a failed node may return with other settings
+		if v != own && presence.Of(v.member.State).ListsModels { // a failed node may return with other settings
 			problems = append(problems, kvMismatches(own, v)...)
 		}
 	}
@@ -70,8 +70,8 @@ func kvMismatches(a, b *view) (problems []string) {
 		switch {
 		case y == nil || x.Fingerprint == y.Fingerprint:
 			continue
-		case x.engine() != y.engine():
-			cause = differs("the engine", x.engine(), y.engine()) + "; select the same one on both with --engine"
+		case x.Engine != y.Engine:
+			cause = differs("the engine", x.Engine, y.Engine) + "; select the same one on both with --engine"
 		case x.KVBytes != y.KVBytes:
 			cause = differs("the size of a token in bytes", x.KVBytes, y.KVBytes) + "; use the same --kv-type on both"
 		case x.BlockTokens != y.BlockTokens:
@@ -96,18 +96,16 @@ func (fl *Fleet) CrossesEngines(f block.Fingerprint) bool {
 	for _, v := range fl.mu.views {
 		for i := range v.load.Models {
 			if l := &v.load.Models[i]; l.Fingerprint == f {
-				used[l.engine()] = true
+				used[l.Engine] = true
 			}
 		}
 	}
 	return len(used) > 1
 }
 
-func (l *ModelLoad) engine() string { return cmp.Or(l.Engine, engines.Embedded) }
-
 // loadedFormats returns a node's loaded models that have a prefix cache, by digest.
-func loadedFormats(v *view) map[string]*ModelLoad {
-	loaded := map[string]*ModelLoad{}
+func loadedFormats(v *view) map[string]*reports.ModelLoad {
+	loaded := map[string]*reports.ModelLoad{}
 	for i := range v.load.Models {
 		if l := &v.load.Models[i]; l.Loaded && l.BlockTokens > 0 && l.Digest != "" {
 			loaded[l.Digest] = l

@@ -5,6 +5,7 @@ import (
 
 	"tandem/cluster/member"
 	"tandem/internal/linkmodel"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/selfbench"
 	"tandem/scheduler"
 )
@@ -31,7 +32,7 @@ func Outlooks(r selfbench.ModelRates) []Outlook {
 	}
 	const blockTokens = 64
 	here, there := member.ID("here"), member.ID("there")
-	load := ModelLoad{Name: "m", Ready: true, Loaded: true, Slots: 4}
+	load := reports.ModelLoad{Name: "m", Ready: true, Loaded: true, Slots: 4}
 	load.SetRates(r)
 	var out []Outlook
 	for _, gbit := range []float64{1, 2.5, 10, 100} {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/internal/presence"
 	"tandem/kvstore/block"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/rpc"
@@ -48,14 +49,7 @@ func (fl *Fleet) PublishBlocks(ctx context.Context, m runner.Target, ids []block
 	defer calls.Wait()
 	for _, peer := range fl.Holders(m) {
 		calls.Go(func() {
-			s, err := fl.mesh.Link.OpenBound(ctx, peer, ServiceAwaitBlocks)
-			if err != nil {
-				return
-			}
-			defer s.Close()
-			if rpc.WriteJSON(s, ids) == nil {
-				_ = rpc.ReadJSON(s, awaitBlocksBytes, new(bool)) // a failure costs only recomputation
-			}
+			_ = rpc.Call(ctx, fl.mesh.Link, peer, ServiceAwaitBlocks, ids, new(bool), awaitBlocksBytes) // a failure costs only recomputation
 		})
 	}
 }
@@ -91,7 +85,7 @@ func (fl *Fleet) OnlyPaused(m runner.Target) (refusal error) {
 	defer fl.mu.Unlock()
 	for _, id := range slices.Sorted(maps.Keys(fl.mu.views)) {
 		switch v := fl.mu.views[id]; {
-		case v.model(m, false) == nil || v.member.State == member.Failed:
+		case v.model(m, false) == nil || !presence.Of(v.member.State).ListsModels:
 		case !v.paused():
 			return nil
 		case refusal == nil:
@@ -101,15 +95,16 @@ func (fl *Fleet) OnlyPaused(m runner.Target) (refusal error) {
 	return refusal
 }
 
-// FileHolders are the peers to read a model's file from: those that serve it, or else those that
-// drain. A paused node may have the only copy, from which the stages of a pipeline need their layers.
-func (fl *Fleet) FileHolders(m runner.Target) []member.ID {
-	ids := fl.Holders(m)
-	if len(ids) == 0 {
-		for _, c := range fl.Listings(func(c Listing) bool { return c.Holder.State == member.Draining && c.Digest == m.Digest }) {
-			ids = append(ids, c.Holder.ID)
-		}
-		slices.Sort(ids)
+// CanPin tells whether a block that is not here can be pinned, as another node has it,
+// or unpinned, as the nodes have agreed on its pin.
+func (fl *Fleet) CanPin(b block.ID, pinned bool) bool {
+	if !fl.mesh.IsOpen() {
+		return false
 	}
-	return slices.Compact(ids)
+	if !pinned {
+		return slices.Contains(fl.mesh.Quorum.State().Pins, b.String())
+	}
+	fl.mu.Lock()
+	defer fl.mu.Unlock()
+	return fl.mu.index.HeldBeside(member.ID(fl.env.ID), b)
 }

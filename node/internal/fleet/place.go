@@ -3,21 +3,37 @@ package fleet
 import (
 	"errors"
 	"math/rand/v2"
-	"net/http"
 	"slices"
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/internal/presence"
 	"tandem/kvstore"
 	"tandem/kvstore/block"
 	"tandem/node/engine"
-	"tandem/node/internal/contract"
+	"tandem/node/internal/catalog"
 	"tandem/node/internal/event"
 	"tandem/node/internal/kvcache"
-	"tandem/node/internal/rpc"
+	"tandem/node/internal/proc"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/runner"
 	"tandem/scheduler"
 )
+
+// Router places requests. The prefix match, the decision and its reservation happen under the lock
+// of the views.
+type Router struct {
+	fleet     *Fleet
+	env       *proc.Env
+	cache     *kvcache.Cache // nil: no prefix cache
+	sequences sequences
+
+	mu       *state // also guards the rest
+	policy   scheduler.Policy
+	settings routingSettings
+	placed   uint64
+	homes    scheduler.Homes
+}
 
 // Reservation is a prompt that was given to a node at a time.
 type Reservation = scheduler.Reservation
@@ -36,49 +52,35 @@ const expectedMax = 256
 const predictTime = 4 * time.Second
 
 // NamedScores are scores with the names of nodes.
-func (fl *Fleet) NamedScores(scores []scheduler.Score) []event.PlaceScore {
+func (rt *Router) NamedScores(scores []scheduler.Score) []event.PlaceScore {
 	if len(scores) == 0 {
 		return nil
 	}
 	out := make([]event.PlaceScore, len(scores))
 	for i, s := range scores {
-		out[i] = event.PlaceScore{Node: fl.Name(s.Node), Seconds: (s.QueueMs + s.ForwardMs + s.FetchMs + s.PrefillMs) / 1000, Queue: s.QueueMs / 1000, Fetch: s.FetchMs / 1000, Prefill: s.PrefillMs / 1000, Cached: s.Cached, Why: s.Why}
+		out[i] = event.PlaceScore{Node: rt.fleet.Name(s.Node), Seconds: (s.QueueMs + s.ForwardMs + s.FetchMs + s.PrefillMs) / 1000, Queue: s.QueueMs / 1000, Fetch: s.FetchMs / 1000, Prefill: s.PrefillMs / 1000, Cached: s.Cached, Why: s.Why}
 	}
 	return out
 }
 
-// CanPin tells whether a block that is not here can be pinned, as another node has it,
-// or unpinned, as the nodes have agreed on its pin.
-func (fl *Fleet) CanPin(b block.ID, pinned bool) bool {
-	if !fl.mesh.IsOpen() {
-		return false
-	}
-	if !pinned {
-		return slices.Contains(fl.mesh.Quorum.State().Pins, b.String())
-	}
-	fl.mu.Lock()
-	defer fl.mu.Unlock()
-	return fl.mu.index.HeldBeside(member.ID(fl.env.ID), b)
-}
-
 // KVSource asks the scheduler how this node should get a prompt. If that is a remote prefill,
 // release the reservation when it has ended.
-func (fl *Fleet) KVSource(m runner.Target, b *kvcache.Sequence, mayAsk bool) (scheduler.Decision, Reservation, error) {
-	now, self := time.Now(), member.ID(fl.env.ID)
+func (rt *Router) KVSource(m runner.Target, b *kvcache.Sequence, mayAsk bool) (scheduler.Decision, Reservation, error) {
+	now, self := time.Now(), member.ID(rt.env.ID)
 	onHand, inRAM := b.LocalBlocks()
-	fl.mu.Lock()
-	defer fl.mu.Unlock()
+	rt.mu.Lock()
+	defer rt.mu.Unlock()
 	r := scheduler.Request{Model: m.Name, Tokens: len(b.Prompt), BlockTokens: b.Model.BlockTokens, BytesPerToken: b.Model.Shape.Bytes(), StateBytes: b.Model.StateBytes}
-	for _, h := range fl.restorableLocked(fl.mu.index.Match(b.IDs, now), b.Checkpoints()) {
+	for _, h := range rt.restorableLocked(rt.mu.index.Match(b.IDs, now), b.Checkpoints()) {
 		if h.Node != self { // of itself this node knows better
 			r.Holdings = append(r.Holdings, h)
 		}
 	}
 	r.Holdings = append(r.Holdings, scheduler.Holding{Node: self, Run: onHand, FromRAM: inRAM, FromDisk: onHand - inRAM})
-	s := fl.stateLocked(m, now)
-	fl.allowGrowthLocked(s, m, len(b.Prompt)+1)
+	s := rt.stateLocked(m, now)
+	rt.allowGrowthLocked(s, m, len(b.Prompt)+1)
 	for i := range s.Nodes {
-		s.Nodes[i].PrefixBytes = fl.mu.views[s.Nodes[i].ID].load.KVCapacity.PrefixBytes(b.Retention)
+		s.Nodes[i].PrefixBytes = rt.mu.views[s.Nodes[i].ID].load.KVCapacity.PrefixBytes(b.Retention)
 		if s.Nodes[i].ID == self { // what was sent here since the last report is this request, most likely
 			for j := range s.Nodes[i].Models {
 				s.Nodes[i].Models[j].Sent, s.Nodes[i].Models[j].SentTokens = 0, 0
@@ -91,54 +93,38 @@ func (fl *Fleet) KVSource(m runner.Target, b *kvcache.Sequence, mayAsk bool) (sc
 	reserveCheckpoints(s, r)
 	d, err := scheduler.Source(s, r, self)
 	if err == nil && len(d.Fetch) > 0 && d.Fetch[0].Made {
-		return d, fl.reserveLocked(d.Fetch[0].From, m.Key(), d.Fetch[0].Tokens, now), nil
+		return d, rt.reserveLocked(d.Fetch[0].From, m.Key(), d.Fetch[0].Tokens, now), nil
 	}
 	return d, Reservation{}, err
 }
 
-// RecordRefusal notes that a node did not take a request for a model, or lost it.
-func (fl *Fleet) RecordRefusal(node member.ID, m runner.Target, err error) {
-	if !fl.mesh.IsOpen() {
-		return
-	}
-	var known *contract.Error
-	switch {
-	case rpc.IsPaused(err): // a mark would also keep others from fetching its KV
-	case rpc.IsNodeFault(err):
-		fl.RecordFailure(node, m.Key())
-	case errors.As(rpc.Refusal("", err), &known) && known.Status == http.StatusTooManyRequests:
-		fl.mark(node, scheduler.Mark{Kind: scheduler.Full, Term: fullTerm})
-	default:
-		fl.mark(node, scheduler.Mark{Kind: scheduler.Refused, Term: RefusalBackoff})
-	}
-	fl.env.Events.Emit(event.RequestRefused{Node: fl.Name(node), Reason: err.Error()})
-}
-
 // Place asks the scheduler. Release the reservation when the request has ended.
-func (fl *Fleet) Place(m runner.Target, tenant string, tokens []engine.Token, limit, need int, exclude []member.ID, begun bool) (scheduler.Decision, Reservation, error) {
+func (rt *Router) Place(m runner.Target, tenant string, tokens []engine.Token, limit, need int, exclude []member.ID, begun bool) (scheduler.Decision, Reservation, error) {
 	now := time.Now()
-	fl.mu.Lock()
-	defer fl.mu.Unlock()
-	fl.mu.placed++
-	r := scheduler.Request{Model: m.Name, Tokens: len(tokens), Expected: min(limit, expectedMax), Exclude: exclude, Begun: begun, Keyed: tenant != "", Number: fl.mu.placed, Seed: rand.Uint64()}
-	r.Home = fl.mu.homes.Of(m.Digest)
-	chain := fl.matchLocked(m, tenant, tokens, &r, now)
-	state := fl.stateLocked(m, now)
-	fl.allowGrowthLocked(state, m, need)
+	rt.mu.Lock()
+	defer rt.mu.Unlock()
+	rt.placed++
+	r := scheduler.Request{Model: m.Name, Tokens: len(tokens), Expected: min(limit, expectedMax), Exclude: exclude, Begun: begun, Keyed: tenant != "", Number: rt.placed, Seed: rand.Uint64()}
+	r.Home = rt.homes.Of(m.Digest)
+	chain := rt.matchLocked(m, tenant, tokens, &r, now)
+	state := rt.stateLocked(m, now)
+	rt.allowGrowthLocked(state, m, need)
 	reserveCheckpoints(state, r)
-	d, err := fl.mu.policy(state, r)
+	d, err := rt.policy(state, r)
 	if err != nil {
-		return d, Reservation{}, fl.explainUnknownLocked(m, err)
+		return d, Reservation{}, rt.explainUnknownLocked(m, err)
 	}
-	fl.mu.index.Predict(d.Node, chain, now.Add(predictTime))
-	return d, fl.reserveLocked(d.Node, m.Key(), d.Compute, now), nil
+	if rt.mu.views[d.Node].member.Serves() { // a request that waits for a sleeper may yet go elsewhere
+		rt.mu.index.Predict(d.Node, chain, now.Add(predictTime))
+	}
+	return d, rt.reserveLocked(d.Node, m.Key(), d.Compute, now), nil
 }
 
 // explainUnknownLocked names the node of a model that has left since the request found it.
-func (fl *Fleet) explainUnknownLocked(m runner.Target, err error) error {
+func (rt *Router) explainUnknownLocked(m runner.Target, err error) error {
 	if _, unknown := errors.AsType[*scheduler.UnknownModelError](err); unknown {
-		if copies := fl.awayLocked(m.Name); len(copies) > 0 {
-			return AwayError(copies)
+		if copies := rt.fleet.Catalog.Away(m.Name); len(copies) > 0 {
+			return catalog.AwayError(copies)
 		}
 	}
 	return err
@@ -146,29 +132,29 @@ func (fl *Fleet) explainUnknownLocked(m runner.Target, err error) error {
 
 // Release says that what was given to nodes is no more load of theirs. Many short ones
 // between two of its reports would look like a full queue.
-func (fl *Fleet) Release(load ...Reservation) {
+func (rt *Router) Release(load ...Reservation) {
 	if len(load) == 0 {
 		return // there was no choice
 	}
-	fl.mu.Lock()
-	defer fl.mu.Unlock()
+	rt.mu.Lock()
+	defer rt.mu.Unlock()
 	for _, g := range load {
-		fl.mu.ledger.Release(g, time.Now())
+		rt.mu.ledger.Release(g, time.Now())
 	}
 }
 
 // matchLocked fills in which nodes have cached a prefix of the prompt, and returns the
 // prompt's block ids. Where nodes use different KV formats, the one with the longest cached
 // prefix counts.
-func (fl *Fleet) matchLocked(m runner.Target, tenant string, tokens []engine.Token, r *scheduler.Request, now time.Time) (best []block.ID) {
-	if fl.cache == nil {
+func (rt *Router) matchLocked(m runner.Target, tenant string, tokens []engine.Token, r *scheduler.Request, now time.Time) (best []block.ID) {
+	if rt.cache == nil {
 		return nil
 	}
-	key, longest := fl.cache.Key, -1
-	for _, l := range fl.kvFormatsLocked(m) {
+	key, longest := rt.cache.Key, -1
+	for _, l := range rt.kvFormatsLocked(m) {
 		chain := key.Chain(key.Root(l.Fingerprint, tenant), tokens, l.BlockTokens)
 		checkpoints := block.Checkpoints{Key: key, Tokens: tokens, Blocks: chain, BlockTokens: l.BlockTokens, StateBytes: l.StateBytes}
-		holdings, cached := fl.restorableLocked(fl.mu.index.Match(chain, now), checkpoints), 0
+		holdings, cached := rt.restorableLocked(rt.mu.index.Match(chain, now), checkpoints), 0
 		for _, h := range holdings {
 			cached = max(cached, (h.Run-h.Predicted)*l.BlockTokens)
 		}
@@ -183,21 +169,21 @@ func (fl *Fleet) matchLocked(m runner.Target, tenant string, tokens []engine.Tok
 // kvFormatsLocked returns one report for each KV fingerprint of a model. Those of nodes that
 // have it loaded come first: the others report their settings at the time they last had.
 // Legacy fingerprints come last.
-func (fl *Fleet) kvFormatsLocked(m runner.Target) (formats []*ModelLoad) {
-	var legacy []*ModelLoad
-	add := func(l *ModelLoad) {
-		if !slices.ContainsFunc(formats, func(o *ModelLoad) bool { return o.Fingerprint == l.Fingerprint }) {
+func (rt *Router) kvFormatsLocked(m runner.Target) (formats []*reports.ModelLoad) {
+	var legacy []*reports.ModelLoad
+	add := func(l *reports.ModelLoad) {
+		if !slices.ContainsFunc(formats, func(o *reports.ModelLoad) bool { return o.Fingerprint == l.Fingerprint }) {
 			formats = append(formats, l)
 		}
 	}
 	for _, loaded := range []bool{true, false} {
-		for id, v := range fl.mu.views {
-			l := v.model(m, id == member.ID(fl.env.ID))
+		for id, v := range rt.mu.views {
+			l := v.model(m, id == member.ID(rt.env.ID))
 			if l == nil || l.Loaded != loaded || l.BlockTokens <= 0 || l.Fingerprint == (block.Fingerprint{}) {
 				continue
 			}
 			if add(l); l.LegacyFingerprint != (block.Fingerprint{}) {
-				legacy = append(legacy, &ModelLoad{Fingerprint: l.LegacyFingerprint, BlockTokens: l.BlockTokens, KVBytes: l.KVBytes})
+				legacy = append(legacy, &reports.ModelLoad{Fingerprint: l.LegacyFingerprint, BlockTokens: l.BlockTokens, KVBytes: l.KVBytes})
 			}
 		}
 	}
@@ -208,12 +194,12 @@ func (fl *Fleet) kvFormatsLocked(m runner.Target) (formats []*ModelLoad) {
 }
 
 // stateLocked is what is known of all nodes about one model.
-func (fl *Fleet) stateLocked(m runner.Target, now time.Time) scheduler.State {
-	s := fl.emptyStateLocked()
-	for id, v := range fl.mu.views {
+func (rt *Router) stateLocked(m runner.Target, now time.Time) scheduler.State {
+	s := rt.emptyStateLocked()
+	for id, v := range rt.mu.views {
 		node := scheduler.Node{ID: id, Name: v.member.Name, State: v.member.State, Role: v.member.Role, Fixed: v.load.Fixed, GoodAge: now.Sub(v.good)}
 		node.PrefixBytes = v.load.KVCapacity.PrefixBytes(kvstore.AnyTier)
-		node.Memory, node.Paused = fl.memoryLocked(v), v.load.Paused
+		node.Memory, node.Paused = *v.load.Memory, v.load.Paused
 		if v.load.Taking != "" { // it finishes what it has of its old part
 			node.Role, node.Fixed = v.load.Taking, true
 		}
@@ -221,18 +207,18 @@ func (fl *Fleet) stateLocked(m runner.Target, now time.Time) scheduler.State {
 			node.Mark = v.mark
 			node.Mark.Age = now.Sub(v.marked)
 		}
-		if node.State == member.Sleeping {
-			fl.asleepLocked(v, &node, now)
+		if presence.Of(node.State).CanBeWoken {
+			rt.fleet.Sleepers.Describe(&node)
 		}
 		if l := v.model(m, id == s.Entry); l != nil {
-			known := fl.currentLocked(v, l, m.Name, m.Key(), now)
+			known := rt.currentLocked(v, l, m.Name, m.Key(), now)
 			if id == s.Entry { // it may have grown for this request since the report
 				known.Context = l.MaxContext()
 			}
-			known.Evicts = v.evicts(l, node.Memory)
+			known.Evicts = v.load.Victims(l)
 			expectLoad(&known, l)
 			known.Faults, known.PromptFaults = v.faults[m.Key()].known(now), v.faults[m.PrefillKey()].known(now)
-			node.Models = append(fl.computingLocked(v, l, now), known)
+			node.Models = append(rt.computingLocked(v, l, now), known)
 		}
 		s.Nodes = append(s.Nodes, node)
 		for _, l := range v.load.Links {
@@ -267,5 +253,25 @@ func shareSlope(nodes []scheduler.Node, model string) {
 	slices.Sort(known)
 	for _, m := range unknown {
 		m.PrefillContext = known[len(known)/2]
+	}
+}
+
+// allowGrowthLocked offers the scheduler each node's longest context, at the cost of a reload
+// where the loaded one is shorter than need.
+func (rt *Router) allowGrowthLocked(s scheduler.State, m runner.Target, need int) {
+	for _, node := range s.Nodes {
+		l := rt.mu.views[node.ID].model(m, node.ID == s.Entry)
+		i := slices.IndexFunc(node.Models, func(known scheduler.Model) bool { return known.Name == m.Name })
+		if l == nil || i < 0 || l.ContextLimit <= l.Context {
+			continue
+		}
+		known := &node.Models[i]
+		known.Context = l.ContextLimit
+		if l.Loaded && l.Context < need {
+			known.LoadMs = scheduler.EstimatedLoadMs(m.Size)
+			if known.Running > 0 { // they have to finish first
+				known.LoadMs += l.SlotMs
+			}
+		}
 	}
 }

@@ -5,40 +5,41 @@ import (
 	"slices"
 	"time"
 
+	"tandem/node/internal/reports"
 	"tandem/node/internal/runner"
 	"tandem/scheduler"
 )
 
 // PlacePooled is Place for inputs to embed or rerank. r needs only Tokens, Exclude and Job.
-func (fl *Fleet) PlacePooled(m runner.Target, r scheduler.Request) (scheduler.Decision, Reservation, error) {
+func (rt *Router) PlacePooled(m runner.Target, r scheduler.Request) (scheduler.Decision, Reservation, error) {
 	now, key := time.Now(), pooledKey(m.Key())
-	fl.mu.Lock()
-	defer fl.mu.Unlock()
-	fl.mu.placed++
-	r.Model, r.Pooled, r.Begun, r.Number, r.Seed = m.Name, true, true, fl.mu.placed, rand.Uint64()
+	rt.mu.Lock()
+	defer rt.mu.Unlock()
+	rt.placed++
+	r.Model, r.Pooled, r.Begun, r.Number, r.Seed = m.Name, true, true, rt.placed, rand.Uint64()
 	r.Keyed = r.Job == nil // a full engine decides whether a short job may pass
-	r.Home = fl.mu.homes.Of(m.Digest)
-	state := fl.stateLocked(m, now)
+	r.Home = rt.homes.Of(m.Digest)
+	state := rt.stateLocked(m, now)
 	state.Transfers = false
 	for _, node := range state.Nodes {
-		v := fl.mu.views[node.ID]
+		v := rt.mu.views[node.ID]
 		l := v.model(m, node.ID == state.Entry)
 		if l == nil {
 			continue
 		}
 		known := &node.Models[len(node.Models)-1]
-		if card := v.card(l.Name); slices.Contains(card.Capabilities, "completion") {
+		if card := reports.CardOf(v.cards, l.Name); slices.Contains(card.Capabilities, "completion") {
 			r.Home = nil // it is that of the engine that generates
 			*known = embeddingEngine(*known, l.Digest, max(card.Memory, card.Size), node.Memory)
 		}
-		known.Sent, known.SentTokens = fl.mu.ledger.Sent(node.ID, key)
+		known.Sent, known.SentTokens = rt.mu.ledger.Sent(node.ID, key)
 		expectLoad(known, l)
 	}
-	d, err := fl.mu.policy(state, r)
+	d, err := rt.policy(state, r)
 	if err != nil {
-		return d, Reservation{}, fl.explainUnknownLocked(m, err)
+		return d, Reservation{}, rt.explainUnknownLocked(m, err)
 	}
-	return d, fl.reserveLocked(d.Node, key, r.Tokens, now), nil
+	return d, rt.reserveLocked(d.Node, key, r.Tokens, now), nil
 }
 
 // pooledKey is the ledger's name for the embedding and reranking requests of a model.
@@ -62,8 +63,29 @@ func embeddingEngine(chat scheduler.Model, digest string, bytes int64, memory sc
 
 // expectLoad counts a model as loading once a request for it is on its way, before a report shows it.
 // That does not hold for an engine that is about to be unloaded.
-func expectLoad(m *scheduler.Model, reported *ModelLoad) {
+func expectLoad(m *scheduler.Model, reported *reports.ModelLoad) {
 	if m.LoadMs > 0 && m.Sent > 0 && !(reported.Loaded && reported.LoadMs > 0) {
 		m.Loading, m.Evicts = true, nil
 	}
+}
+
+// PlaceUpstream asks the scheduler to choose among upstream servers and, unless m is nil, the
+// nodes that have m. Each of those is taken to hold cached, since they share their KV. It reserves
+// nothing: a request for which a node wins is placed anew, by its tokens.
+func (rt *Router) PlaceUpstream(servers []scheduler.Node, m *runner.Target, cached scheduler.Holding, r scheduler.Request) (scheduler.Decision, error) {
+	rt.mu.Lock()
+	defer rt.mu.Unlock()
+	s := rt.emptyStateLocked()
+	if m != nil {
+		s = rt.stateLocked(*m, time.Now())
+		rt.allowGrowthLocked(s, *m, r.Tokens+r.Expected)
+		for _, node := range s.Nodes {
+			cached.Node = node.ID
+			r.Holdings = append(r.Holdings, cached)
+		}
+	}
+	s.Transfers, s.Nodes = false, append(s.Nodes, servers...)
+	rt.placed++
+	r.Number, r.Seed = rt.placed, rand.Uint64()
+	return rt.policy(s, r)
 }

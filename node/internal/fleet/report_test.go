@@ -6,7 +6,9 @@ import (
 	"tandem/cluster/member"
 	"tandem/kvstore/block"
 	"tandem/node/api"
+	"tandem/node/internal/catalog"
 	"tandem/node/internal/proc"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/runner"
 	"tandem/node/models"
 	"tandem/scheduler"
@@ -15,7 +17,7 @@ import (
 // TestTwoNamesOfOneFile: each name has an engine of its own, and a request goes by the
 // load of the one that will answer it.
 func TestTwoNamesOfOneFile(t *testing.T) {
-	v := &view{load: LoadReport{Models: []ModelLoad{{Name: "m:3b", Digest: "d"}, {Name: "m:latest", Digest: "d", Running: 3}, {Name: "other", Digest: "e"}}}}
+	v := &view{load: reports.LoadReport{Models: []reports.ModelLoad{{Name: "m:3b", Digest: "d"}, {Name: "m:latest", Digest: "d", Running: 3}, {Name: "other", Digest: "e"}}}}
 	for name, want := range map[string]string{"m:latest": "m:latest", "m:3b": "m:3b", "m:unknown-here": "m:3b"} {
 		if got := v.model(runner.Target{Model: models.Model{Name: name, Digest: "d"}}, false); got == nil || got.Name != want {
 			t.Errorf("%s: %+v", name, got)
@@ -30,12 +32,12 @@ func TestTwoNamesOfOneFile(t *testing.T) {
 func TestNamesOfBlocks(t *testing.T) {
 	m := runner.Target{Model: models.Model{Name: "m", Digest: "d"}}
 	report := func(loaded bool, f byte) *view {
-		return &view{load: LoadReport{Models: []ModelLoad{{Name: "m", Digest: "d", Loaded: loaded, BlockTokens: 64, Fingerprint: block.Fingerprint{f}}}}}
+		return &view{load: reports.LoadReport{Models: []reports.ModelLoad{{Name: "m", Digest: "d", Loaded: loaded, BlockTokens: 64, Fingerprint: block.Fingerprint{f}}}}}
 	}
-	p := &Fleet{env: &proc.Env{}}
+	p := New(&proc.Env{}, nil, nil, catalog.Options{})
 	for range 50 { // a map has no order
 		p.mu.views = map[member.ID]*view{"a": report(false, 1), "b": report(true, 2), "c": report(false, 3)}
-		if l := p.kvFormatsLocked(m); len(l) != 3 || l[0].Fingerprint != (block.Fingerprint{2}) {
+		if l := p.Router.kvFormatsLocked(m); len(l) != 3 || l[0].Fingerprint != (block.Fingerprint{2}) {
 			t.Fatalf("%+v", l)
 		}
 	}
@@ -44,11 +46,11 @@ func TestNamesOfBlocks(t *testing.T) {
 func TestSharedAndLegacyFingerprints(t *testing.T) {
 	m, shared, legacy := runner.Target{Model: models.Model{Name: "m", Digest: "d"}}, block.Fingerprint{1}, block.Fingerprint{2}
 	report := func(engine string, legacy block.Fingerprint) *view {
-		return &view{load: LoadReport{Models: []ModelLoad{{Name: "m", Digest: "d", Engine: engine, BlockTokens: 64, Fingerprint: shared, LegacyFingerprint: legacy}}}}
+		return &view{load: reports.LoadReport{Models: []reports.ModelLoad{{Name: "m", Digest: "d", Engine: engine, BlockTokens: 64, Fingerprint: shared, LegacyFingerprint: legacy}}}}
 	}
-	p := &Fleet{env: &proc.Env{}}
+	p := New(&proc.Env{}, nil, nil, catalog.Options{})
 	p.mu.views = map[member.ID]*view{"a": report("llama.cpp", legacy), "b": report("llama.cpp", legacy)}
-	if l := p.kvFormatsLocked(m); len(l) != 2 || l[0].Fingerprint != shared || l[1].Fingerprint != legacy || l[1].BlockTokens != 64 {
+	if l := p.Router.kvFormatsLocked(m); len(l) != 2 || l[0].Fingerprint != shared || l[1].Fingerprint != legacy || l[1].BlockTokens != 64 {
 		t.Errorf("placement looks for %+v", l)
 	}
 	if p.CrossesEngines(shared) {
@@ -62,7 +64,7 @@ func TestSharedAndLegacyFingerprints(t *testing.T) {
 // TestServedThatFits: a small machine that joins copies the small model of one node, not
 // nothing because another node serves a large one.
 func TestServedThatFits(t *testing.T) {
-	p := &Fleet{env: &proc.Env{}}
+	p := New(&proc.Env{}, nil, nil, catalog.Options{})
 	if _, heard := p.DefaultModel(1); heard {
 		t.Error("heard of models without other nodes")
 	}

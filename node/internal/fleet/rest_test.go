@@ -7,8 +7,7 @@ import (
 	"time"
 
 	"tandem/cluster/member"
-	"tandem/internal/activity"
-	"tandem/node/internal/proc"
+	"tandem/node/internal/reports"
 	"tandem/scheduler"
 )
 
@@ -27,8 +26,7 @@ func TestRestFollowsThePeers(t *testing.T) {
 		"failed":        {member.Failed, `{"ready":true}`, false, true, true, time.Hour},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			fl := &Fleet{env: &proc.Env{ID: "a", Activity: activity.New()}}
-			fl.mu.ledger = scheduler.NewLedger()
+			fl := reportingPeers()
 			fl.mu.views = map[member.ID]*view{"b": {member: member.Member{State: c.state}, sync: viewSync{complete: c.complete}}}
 			if err := fl.learn("b", tellLoad, []byte(c.load), nil); err != nil {
 				t.Fatal(err)
@@ -44,9 +42,9 @@ func TestRestFollowsThePeers(t *testing.T) {
 
 func TestWhenTheLoadIsSent(t *testing.T) {
 	report := func(ready bool, drift int) Report {
-		r := LoadReport{Ready: ready, Idle: true, Models: []ModelLoad{{Facts: ModelFacts{Demand: float64(drift)}}},
+		r := reports.LoadReport{Ready: ready, Idle: true, Models: []reports.ModelLoad{{Facts: reports.ModelFacts{Demand: float64(drift)}}},
 			Memory:  &scheduler.Memory{HostBytes: int64(drift), Residents: []scheduler.Occupant{{Demand: float64(drift)}}},
-			Planner: &PlannerSays{Time: time.Unix(int64(drift), 0)}, Placing: &PlacingReport{DiskBytes: int64(drift)}}
+			Planner: &reports.PlannerSays{Time: time.Unix(int64(drift), 0)}, Placing: &reports.PlacingReport{DiskBytes: int64(drift)}}
 		gist, err := r.Gist()
 		if err != nil || r.Models[0].Facts.Demand == 0 || r.Memory.Residents[0].Demand == 0 || r.Placing.DiskBytes == 0 {
 			t.Fatalf("Gist left %+v, %v", r, err)

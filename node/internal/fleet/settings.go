@@ -15,34 +15,48 @@ type routingSettings struct {
 }
 
 // Apply takes the settings of routing from the Raft state.
-func (fl *Fleet) Apply(s quorum.State) {
+func (rt *Router) Apply(s quorum.State) {
 	policy, err := scheduler.PolicyByName(s.Value("preset"))
 	if err != nil {
-		fl.env.Log.Warn("this version does not support the cluster's preset; routing by cost", "error", err)
+		rt.env.Log.Warn("this version does not support the cluster's preset; routing by cost", "error", err)
 		policy = scheduler.Place
 	}
 	itlMs, _ := strconv.ParseFloat(s.Value("slo_itl_ms"), 64) // validated when it was set
-	fl.mu.Lock()
-	defer fl.mu.Unlock()
-	fl.mu.policy = policy
-	fl.mu.settings = routingSettings{scheduler.Disagg(s.Value("disagg")), scheduler.Tuning{ITLMs: itlMs}}
+	rt.mu.Lock()
+	defer rt.mu.Unlock()
+	rt.policy = policy
+	rt.settings = routingSettings{scheduler.Disagg(s.Value("disagg")), scheduler.Tuning{ITLMs: itlMs}}
 }
 
 // Disagg is this node's rule for remote prefill: --disagg, or the cluster's if that is auto.
-func (fl *Fleet) Disagg() scheduler.Disagg {
-	fl.mu.Lock()
-	defer fl.mu.Unlock()
-	return fl.disaggLocked()
+func (rt *Router) Disagg() scheduler.Disagg {
+	rt.mu.Lock()
+	defer rt.mu.Unlock()
+	return rt.disaggLocked()
 }
 
-func (fl *Fleet) disaggLocked() scheduler.Disagg {
-	if own := scheduler.Disagg(fl.env.Config.Disagg); own != "" && own != scheduler.DisaggAuto {
+func (rt *Router) disaggLocked() scheduler.Disagg {
+	if own := scheduler.Disagg(rt.env.Config.Disagg); own != "" && own != scheduler.DisaggAuto {
 		return own
 	}
-	return fl.mu.settings.disagg
+	return rt.settings.disagg
 }
 
 // emptyStateLocked is the scheduler's input with the settings, but without nodes.
-func (fl *Fleet) emptyStateLocked() scheduler.State {
-	return scheduler.State{Entry: member.ID(fl.env.ID), Transfers: fl.cache != nil, Disagg: fl.disaggLocked(), Tuning: fl.mu.settings.tuning}
+func (rt *Router) emptyStateLocked() scheduler.State {
+	return scheduler.State{Entry: member.ID(rt.env.ID), Transfers: rt.cache != nil, Disagg: rt.disaggLocked(), Tuning: rt.settings.tuning}
+}
+
+// SetHomes replaces the homes that placement follows.
+func (rt *Router) SetHomes(homes scheduler.Homes) {
+	rt.mu.Lock()
+	defer rt.mu.Unlock()
+	rt.homes = homes
+}
+
+// Home is where a model fits beside the others, or nil.
+func (rt *Router) Home(digest string) *scheduler.Home {
+	rt.mu.Lock()
+	defer rt.mu.Unlock()
+	return rt.homes.Of(digest)
 }

@@ -6,28 +6,25 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
-	"slices"
 	"time"
 
 	"tandem/cluster/member"
 	"tandem/internal/platform"
+	"tandem/internal/presence"
 	"tandem/internal/units"
 	"tandem/kvstore/block"
-	"tandem/node/internal/contract"
 	"tandem/node/internal/datadir"
-	"tandem/node/internal/hostpower"
-	"tandem/node/internal/runner"
-	"tandem/node/models"
+	"tandem/node/internal/mesh"
+	"tandem/node/internal/proc"
+	"tandem/node/internal/reports"
 	"tandem/scheduler"
 	"tandem/xfer"
 )
 
 // A node announces its sleep to the peers that are awake. They keep its view as it was then, store
 // it in the catalog, and pass it on to nodes that missed the announcement. The node counts as
-// sleeping until it reports from a later epoch.
-
-// CapSleep is the capability of a node that takes announcements of sleep, and wakes others.
-const CapSleep = "sleep"
+// sleeping until it reports from a later epoch. One with --sleep-after that stops responding is
+// presumed to sleep, until it reports at all.
 
 const (
 	// SleeperBytesMax bounds a Sleeper as JSON, so that it fits in a report message.
@@ -38,52 +35,11 @@ const (
 	blockIDBytes     = len(block.ID{})
 )
 
-// Power is reported by a node with --sleep-after.
-type Power struct {
-	Wakes        int     `json:"wakes"` // since its start, counting announcements that it took back
-	SleptSeconds float64 `json:"slept_seconds,omitempty"`
-	Blocker      string  `json:"blocker,omitempty"` // why it is idle but awake
-}
-
-// Sleeper is what a node announces.
-type Sleeper struct {
-	Member member.Member    `json:"member"`
-	Cards  []contract.Model `json:"cards"`
-	Load   LoadReport       `json:"load"`
-	NICs   []hostpower.NIC  `json:"nics,omitempty"`
-	// Stages are the digests of the pipelines in whose last plan it has a stage.
-	Stages      []string                     `json:"stages,omitempty"`
-	Definitions map[string]models.Definition `json:"definitions,omitempty"` // by model name
-	Upstreams   []contract.Upstream          `json:"upstreams,omitempty"`
-}
-
-// epoch orders the waking periods of one node, by that node's clock alone.
-type epoch struct {
-	Started time.Time `json:"started"`
-	Wakes   int       `json:"wakes"`
-}
-
-func epochOf(m member.Member, load *LoadReport) epoch {
-	return epoch{m.Started, cmp.Or(load.Power, &Power{}).Wakes}
-}
-
-func (e epoch) compare(o epoch) int {
-	return cmp.Or(e.Started.Compare(o.Started), cmp.Compare(e.Wakes, o.Wakes))
-}
-
-// sleepRecord is the last news of a node that has slept.
-type sleepRecord struct {
-	ID     member.ID `json:"id"`
-	Epoch  epoch     `json:"epoch"`
-	Asleep *Sleeper  `json:"asleep,omitempty"` // nil: it has woken, or was removed
-	WakeMs float64   `json:"wake_ms,omitempty"`
-}
-
 // sleeperLocked is nil unless the node sleeps.
-func (fl *Fleet) sleeperLocked(id member.ID) *Sleeper { return fl.mu.catalog.Sleep[id].Asleep }
+func (fl *Fleet) sleeperLocked(id member.ID) *reports.Sleeper { return fl.mu.sleep[id].Asleep }
 
 // NoteSleep takes a node's announcement. blocks are the concatenated ids of its disk tier.
-func (fl *Fleet) NoteSleep(s *Sleeper, blocks []byte) {
+func (fl *Fleet) NoteSleep(s *reports.Sleeper, blocks []byte) {
 	id := s.Member.ID
 	s.Member.Since = time.Now()
 	path := fl.blocksPath(id)
@@ -95,8 +51,7 @@ func (fl *Fleet) NoteSleep(s *Sleeper, blocks []byte) {
 		fl.env.Log.Warn("cannot save the block index of a sleeping node; placement will not know its cache after a restart", "node", s.Member.Name, "error", err)
 	}
 	fl.mu.Lock()
-	fl.sleepLocked(sleepRecord{ID: id, Epoch: epochOf(s.Member, &s.Load), Asleep: s, WakeMs: fl.mu.catalog.Sleep[id].WakeMs})
-	fl.catalogLocked(fl.mu.views[id])
+	fl.sleepLocked(reports.SleepRecord{ID: id, Epoch: reports.EpochOf(s.Member, &s.Load), Asleep: s, WakeMs: fl.mu.sleep[id].WakeMs})
 	fl.mu.Unlock()
 	fl.powerChanged(s.Member)
 }
@@ -106,32 +61,42 @@ func (fl *Fleet) blocksPath(id member.ID) string {
 }
 
 // sleepLocked makes the announcement the node's view.
-func (fl *Fleet) sleepLocked(r sleepRecord) {
+func (fl *Fleet) sleepLocked(r reports.SleepRecord) {
 	s, v := r.Asleep, fl.viewLocked(r.ID)
 	s.Member.ID, s.Member.State = r.ID, member.Sleeping
-	v.member, v.cards, v.load, v.loaded, v.wakeFailed = s.Member, s.Cards, s.Load, time.Now(), time.Time{}
+	v.member, v.cards, v.load, v.loaded = s.Member, s.Cards, s.Load, time.Now()
 	v.notes.Upstreams = s.Upstreams
-	fl.mu.sleeps++
+	fl.Sleepers.Add(s, r.WakeMs)
 	fl.recordLocked(r)
+	fl.deriveLocked(v)
+	fl.cardsChangedLocked(v)
+}
+
+// presumeSleepLocked treats a node that has just failed as asleep, if it may sleep and can be woken.
+func (fl *Fleet) presumeSleepLocked(v *view) bool {
+	if v.notes.Wake == nil || !fl.Sleepers.CanWake(v.heard.Name, v.notes.Wake.NICs) {
+		return false
+	}
+	s := *v.notes.Wake
+	s.Member, s.Cards, s.Load, s.Presumed = v.heard, v.cards, v.load.AtRest(), true
+	fl.sleepLocked(reports.SleepRecord{ID: v.heard.ID, Epoch: reports.EpochOf(v.heard, &v.load), Asleep: &s, WakeMs: fl.mu.sleep[v.heard.ID].WakeMs})
+	return true
 }
 
 // recordLocked replaces the record of a node.
-func (fl *Fleet) recordLocked(r sleepRecord) {
-	if fl.mu.catalog.Sleep == nil {
-		fl.mu.catalog.Sleep = map[member.ID]sleepRecord{}
-	}
-	fl.mu.catalog.Sleep[r.ID] = r
+func (fl *Fleet) recordLocked(r reports.SleepRecord) {
+	fl.mu.sleep[r.ID] = r
 	fl.mu.sleepNews++
-	sleepers := map[member.ID]member.Member{}
-	for id, r := range fl.mu.catalog.Sleep {
+	sleepers := map[member.ID]mesh.Sleeper{}
+	for id, r := range fl.mu.sleep {
 		if r.Asleep != nil {
-			sleepers[id] = r.Asleep.Member
-		} else if fl.mu.views[id] == nil && !fl.remembers(id) && len(fl.mu.catalog.Sleep) > scheduler.NodesMax {
-			delete(fl.mu.catalog.Sleep, id)
+			sleepers[id] = mesh.Sleeper{Member: r.Asleep.Member, Announced: !r.Asleep.Presumed}
+		} else if fl.mu.views[id] == nil && len(fl.mu.sleep) > scheduler.NodesMax {
+			delete(fl.mu.sleep, id)
 		}
 	}
+	fl.Catalog.SetSleepRecords(fl.mu.sleep)
 	fl.mesh.SetSleepers(sleepers)
-	fl.notePeersLocked()
 }
 
 // powerChanged follows the start and the end of a sleep.
@@ -139,14 +104,16 @@ func (fl *Fleet) powerChanged(m member.Member) {
 	if m.State != member.Sleeping {
 		_ = os.Remove(fl.blocksPath(m.ID)) // a node that missed the announcement has none
 	}
-	fl.saveCatalog()
+	fl.Catalog.Save()
 	fl.ReportNow()
-	fl.env.Events.Emit(memberEvent(m, string(m.State)))
+	fl.env.Events.Emit(reports.MemberEvent(m, string(m.State)))
 }
 
 // restoreSleepers makes views of the catalog's sleeping nodes, at the start.
 func (fl *Fleet) restoreSleepers() {
-	for id, r := range fl.mu.catalog.Sleep {
+	fl.mu.sleep = map[member.ID]reports.SleepRecord{}
+	for id, r := range fl.Catalog.SleepRecords() {
+		fl.mu.sleep[id] = r
 		if _, err := member.ParseID(string(id)); err != nil || r.Asleep == nil {
 			continue
 		}
@@ -166,64 +133,45 @@ func (fl *Fleet) restoreSleepers() {
 // noteAwake ends the sleep of a node once gossip has it back and its new reports have arrived.
 func (fl *Fleet) noteAwake(id member.ID) {
 	fl.mu.Lock()
-	r, v := fl.mu.catalog.Sleep[id], fl.mu.views[id]
-	if r.Asleep == nil || !v.gossiping() || !v.sync.complete || epochOf(v.heard, &v.load).compare(r.Epoch) == 0 {
+	r, v := fl.mu.sleep[id], fl.mu.views[id]
+	reporting := r.Asleep != nil && v.gossiping() && v.sync.complete
+	stillFalling := reporting && !r.Asleep.Presumed && v.epoch().Compare(r.Epoch) == 0
+	if !reporting || stillFalling {
 		fl.mu.Unlock()
 		return
 	}
-	r.WakeMs = v.measureWake(r)
-	r.Epoch = epochOf(v.heard, &v.load)
+	slept := v.load.Power == nil || r.Asleep.Load.Power == nil || v.load.Power.SleptSeconds != r.Asleep.Load.Power.SleptSeconds
+	restarted := !v.heard.Started.Equal(r.Epoch.Started)
+	if ms := proc.Milliseconds(fl.Sleepers.Remove(id, true)); ms > 0 && (slept || restarted) {
+		r.WakeMs = (ms + cmp.Or(r.WakeMs, ms)) / 2
+	}
+	r.Epoch = v.epoch()
 	m := fl.endSleepLocked(r)
 	fl.mu.Unlock()
 	fl.powerChanged(m)
 }
 
-func (v *view) gossiping() bool {
-	return v.heard.State == member.Alive || v.heard.State == member.Draining
-}
+func (v *view) gossiping() bool { return presence.Of(v.heard.State).Responds }
 
-// endSleepLocked gives a sleeping node the state that gossip sees, and returns it.
-func (fl *Fleet) endSleepLocked(r sleepRecord) member.Member {
+func (v *view) epoch() reports.Epoch { return reports.EpochOf(v.heard, &v.load) }
+
+// endSleepLocked gives a sleeping node the status that gossip sees, and returns it.
+func (fl *Fleet) endSleepLocked(r reports.SleepRecord) member.Member {
 	v := fl.mu.views[r.ID]
-	if v.member = v.heard; v.heard.State == "" {
-		v.member = fl.sleeperLocked(r.ID).Member
-		v.member.State = member.Left
-	}
-	r.Asleep, v.wakeFailed, v.mark = nil, time.Time{}, scheduler.Mark{}
+	r.Asleep, v.mark = nil, scheduler.Mark{}
+	fl.Sleepers.Remove(r.ID, v.gossiping())
 	fl.recordLocked(r)
-	fl.catalogLocked(v)
-	if v.gossiping() {
-		v.endWake(nil)
-		return v.member
-	}
-	v.endWake(errNotWoken(v.member.Name, "is no longer in the cluster"))
-	if fl.mu.index.Forget(r.ID); v.member.State == member.Left {
-		fl.dropLocked(v)
-	}
+	fl.deriveLocked(v)
 	return v.member
-}
-
-// forgetSleep ends the sleep of a node that was removed.
-func (fl *Fleet) forgetSleep(id member.ID) {
-	fl.mu.Lock()
-	r := fl.mu.catalog.Sleep[id]
-	if r.Asleep == nil {
-		fl.mu.Unlock()
-		return
-	}
-	r.Epoch.Wakes++ // outdates the records of the other nodes
-	m := fl.endSleepLocked(r)
-	fl.mu.Unlock()
-	fl.powerChanged(m)
 }
 
 // sleepers passes on the records of absent nodes, if they have changed. Others speak for themselves.
 func (t *teller) sleepers() error {
 	fl := t.fleet
-	var records []sleepRecord
+	var records []reports.SleepRecord
 	fl.mu.Lock()
 	if t.sleepNews != fl.mu.sleepNews {
-		for id, r := range fl.mu.catalog.Sleep {
+		for id, r := range fl.mu.sleep {
 			if v := fl.mu.views[id]; r.Asleep != nil || v == nil || !v.gossiping() {
 				records = append(records, r)
 			}
@@ -233,8 +181,12 @@ func (t *teller) sleepers() error {
 	fl.mu.Unlock()
 	for _, r := range records {
 		data, err := json.Marshal(r)
+		kind := byte(tellSleeper)
+		if r.Asleep != nil && r.Asleep.Presumed { // older nodes would wait for a later epoch
+			kind = tellPresumed
+		}
 		if err == nil {
-			err = xfer.WriteMessage(t.stream, append([]byte{tellSleeper}, data...))
+			err = xfer.WriteMessage(t.stream, append([]byte{kind}, data...))
 		}
 		if err != nil {
 			return err
@@ -245,7 +197,7 @@ func (t *teller) sleepers() error {
 
 // learnSleeper takes a record that a peer has passed on, unless this node knows better.
 func (fl *Fleet) learnSleeper(data []byte) error {
-	var r sleepRecord
+	var r reports.SleepRecord
 	if err := json.Unmarshal(data, &r); err != nil {
 		return err
 	}
@@ -254,15 +206,19 @@ func (fl *Fleet) learnSleeper(data []byte) error {
 	}
 	var changed member.Member
 	fl.mu.Lock()
-	own, v := fl.mu.catalog.Sleep[r.ID], fl.mu.views[r.ID]
-	order := r.Epoch.compare(own.Epoch)
+	own, v := fl.mu.sleep[r.ID], fl.mu.views[r.ID]
+	order := r.Epoch.Compare(own.Epoch)
 	r.WakeMs = cmp.Or(own.WakeMs, r.WakeMs)
+	announced := r.Asleep != nil && !r.Asleep.Presumed
+	stoppedSince := v == nil && own.ID != "" && order == 0
+	seenAwake := v != nil && v.gossiping() || stoppedSince
 	switch {
-	case order < 0 || order == 0 && own.Asleep != nil:
-	case v != nil && v.gossiping() && epochOf(v.heard, &v.load).compare(r.Epoch) > 0:
+	case order < 0, order == 0 && own.Asleep != nil && !(announced && own.Asleep.Presumed):
+	case v != nil && v.gossiping() && v.epoch().Compare(r.Epoch) > 0:
+	case r.Asleep != nil && fl.Catalog.Departed(r.ID):
+	case r.Asleep != nil && !announced && seenAwake:
 	case r.Asleep != nil:
 		fl.sleepLocked(r)
-		fl.catalogLocked(fl.mu.views[r.ID])
 		changed = r.Asleep.Member
 	case own.Asleep != nil:
 		changed = fl.endSleepLocked(r)
@@ -274,53 +230,9 @@ func (fl *Fleet) learnSleeper(data []byte) error {
 	return nil
 }
 
-// SleepingHolders are the sleeping nodes that have a model, or without a digest its name. Those that
-// should wake soonest come first.
-func (fl *Fleet) SleepingHolders(m runner.Target) []member.ID {
-	fl.mu.Lock()
-	defer fl.mu.Unlock()
-	return fl.sleepersLocked(func(s *Sleeper) bool { return s.has(m) })
-}
-
-func (s *Sleeper) has(m runner.Target) bool {
-	return slices.ContainsFunc(s.Cards, func(c contract.Model) bool {
-		return m.Digest != "" && c.Digest == m.Digest || m.Digest == "" && !m.Local && SameName(c.Name, m.Name)
-	})
-}
-
-func (fl *Fleet) sleepersLocked(match func(*Sleeper) bool) (ids []member.ID) {
-	for id, r := range fl.mu.catalog.Sleep {
-		if r.Asleep != nil && match(r.Asleep) {
-			ids = append(ids, id)
-		}
-	}
-	slices.SortFunc(ids, func(a, b member.ID) int {
-		return cmp.Or(fl.mu.views[a].wakeFailed.Compare(fl.mu.views[b].wakeFailed), cmp.Compare(fl.wakeMsLocked(a), fl.wakeMsLocked(b)), cmp.Compare(a, b))
-	})
-	return ids
-}
-
-// Asleep reports whether a node sleeps.
-func (fl *Fleet) Asleep(id member.ID) bool {
-	fl.mu.Lock()
-	defer fl.mu.Unlock()
-	return fl.sleeperLocked(id) != nil
-}
-
-// SleepingDefinition is the definition of a model as its node announced it.
-func (fl *Fleet) SleepingDefinition(id member.ID, name string) (d models.Definition, asleep bool) {
-	fl.mu.Lock()
-	defer fl.mu.Unlock()
-	s := fl.sleeperLocked(id)
-	if s == nil {
-		return d, false
-	}
-	return s.Definitions[BareName(name)], true
-}
-
 // describePowerLocked adds what is known of a node's sleep to its status.
 func (fl *Fleet) describePowerLocked(v *view, st *Member) {
-	r, power := fl.mu.catalog.Sleep[v.member.ID], cmp.Or(v.load.Power, &Power{})
+	r, power := fl.mu.sleep[v.member.ID], cmp.Or(v.load.Power, &reports.Power{})
 	st.SleptSeconds, st.WakeSeconds = power.SleptSeconds, r.WakeMs/1000
 	if r.Asleep != nil {
 		st.Memory, st.AsleepSeconds = nil, max(0, time.Since(v.member.Since).Seconds())
@@ -329,8 +241,11 @@ func (fl *Fleet) describePowerLocked(v *view, st *Member) {
 	} else if power.Blocker != "" && v.member.Serves() {
 		st.Detail = cmp.Or(st.Detail, "stays awake: "+power.Blocker)
 	}
-	if v.waking != nil {
-		st.State = StateWaking
+	if r.Asleep != nil && r.Asleep.Presumed {
+		st.Detail = "silent for " + units.Seconds(st.AsleepSeconds) + ", so probably asleep"
+	}
+	if fl.Sleepers.Describe(&scheduler.Node{ID: v.member.ID}) {
+		st.State = reports.StateWaking
 	}
 }
 

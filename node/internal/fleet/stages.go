@@ -1,24 +1,16 @@
 package fleet
 
 import (
+	"cmp"
+	"slices"
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/internal/presence"
 	"tandem/node/internal/contract"
+	"tandem/node/internal/reports"
+	"tandem/node/internal/runner"
 )
-
-// StageReport is a node's part in pipelines. A node that sends none is never made a stage.
-type StageReport struct {
-	Protocol int `json:"protocol"`
-	// HostBytes and GPUBytes are its memory for models once all others are unloaded.
-	HostBytes int64 `json:"host_bytes"`
-	GPUBytes  int64 `json:"gpu_bytes,omitempty"`
-	Groups    bool  `json:"groups,omitempty"` // it can be a rank of a tensor group, or an expert helper
-	// Splits are the digests of its models that it can only serve as the head of a pipeline.
-	Splits []string `json:"splits,omitempty"`
-	// Heads are the pipelines that it leads, by model digest.
-	Heads map[string]*contract.Pipeline `json:"heads,omitempty"`
-}
 
 // Connected is Snapshot without the nodes whose report stream has broken, which shows a
 // failure seconds before gossip does.
@@ -27,9 +19,75 @@ func (fl *Fleet) Connected() map[member.ID]Peer {
 	defer fl.mu.Unlock()
 	all := make(map[member.ID]Peer, len(fl.mu.views))
 	for id, v := range fl.mu.views {
-		if v.sync.complete && v.member.State != member.Failed && v.member.State != member.Sleeping {
+		if v.sync.complete && presence.Of(v.member.State).Responds {
 			all[id] = Peer{Member: v.member, Load: v.load, Reported: v.reported(time.Now()), RTT: v.rtt}
 		}
 	}
 	return all
+}
+
+func (v *view) splits(digest string) bool {
+	return v.load.Stages != nil && slices.Contains(v.load.Stages.Splits, digest)
+}
+
+// IsSplit reports whether a model runs as a pipeline, or did before some of its stages fell asleep.
+func (fl *Fleet) IsSplit(digest string) bool {
+	fl.mu.Lock()
+	defer fl.mu.Unlock()
+	for id, v := range fl.mu.views {
+		if s := fl.sleeperLocked(id); v.splits(digest) || s != nil && slices.Contains(s.Stages, digest) {
+			return true
+		}
+	}
+	return false
+}
+
+// SleepingStages are the sleeping nodes that the pipeline of a model needs: the stages of its last
+// plan, and a head if no other node has the file. There are none while the model is loaded, or if it
+// exceeds the memory of all nodes together.
+func (fl *Fleet) SleepingStages(m runner.Target) []member.ID {
+	holders := fl.Sleepers.Holding(m)
+	stages := fl.Sleepers.Matching(func(s *reports.Sleeper) bool { return slices.Contains(s.Stages, m.Digest) })
+	if len(holders)+len(stages) == 0 || m.Digest == "" {
+		return nil
+	}
+	fl.mu.Lock()
+	defer fl.mu.Unlock()
+	hasHead, whole := m.Local, false
+	var memory, need int64
+	for id, v := range fl.mu.views {
+		if !v.member.Available() {
+			continue
+		}
+		if s := v.load.Stages; s != nil {
+			memory += s.HostBytes + s.GPUBytes
+		}
+		l := v.model(m, false)
+		if l == nil {
+			continue
+		}
+		if l.Loaded && v.member.Serves() && !fl.lostStageLocked(v, m.Digest) {
+			return nil
+		}
+		if sizes := l.Facts.Split; len(sizes) > 0 {
+			least := sizes[len(sizes)-1]
+			need = least.Weights + least.KV + least.Output + 2*least.Buffers
+		}
+		hasHead = hasHead || v.member.Serves() || slices.Contains(stages, id)
+		whole = whole || !v.splits(m.Digest)
+	}
+	placementWakes := whole && len(stages) == 0
+	switch {
+	case need > memory:
+		return nil
+	case hasHead || placementWakes || len(holders) == 0:
+		return stages
+	}
+	return append(stages, holders[0])
+}
+
+// lostStageLocked reports whether a head's report predates the sleep of one of its stages.
+func (fl *Fleet) lostStageLocked(head *view, digest string) bool {
+	p := cmp.Or(head.load.Stages, &reports.StageReport{}).Heads[digest]
+	return p != nil && slices.ContainsFunc(p.Stages, func(s contract.Stage) bool { return fl.sleeperLocked(member.ID(s.NodeID)) != nil })
 }

@@ -7,13 +7,16 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"tandem/cluster/member"
 	"tandem/kvstore"
 	"tandem/kvstore/block"
 	"tandem/kvstore/prefix"
+	"tandem/node/internal/catalog"
 	"tandem/node/internal/contract"
+	"tandem/node/internal/reports"
 	"tandem/scheduler"
 	"tandem/xfer"
 )
@@ -29,7 +32,9 @@ const (
 	tellNotes = 'n' // JSON notes, whenever they change
 	tellIndex = 'i' // a message of the scheduler: events, or a part of a snapshot
 
-	tellSleeper = 's' // JSON sleepRecord of another node, whenever one changes
+	tellSleeper  = 's' // JSON SleepRecord of another node, whenever one changes
+	tellPresumed = 'p' // the same, of a node that did not announce its sleep
+	tellNews     = 'k' // JSON catalog.News, whenever it changes
 )
 
 // Pace and limits of what nodes tell each other.
@@ -47,7 +52,8 @@ const (
 type Report struct {
 	Cards, Load []byte // its model list and its LoadReport, as JSON
 	Gist        []byte // of the LoadReport of an idle node
-	Changes     []MemoryChange
+	Changes     []reports.MemoryChange
+	Wake        *reports.Sleeper // see notes
 }
 
 // Reporter returns this node's Report.
@@ -55,23 +61,12 @@ type Reporter func() (Report, error)
 
 // notes is the part of a report that rarely changes. Older nodes neither send nor read it.
 type notes struct {
-	Changes    []MemoryChange   `json:"changes,omitempty"`
-	Missing    []contract.Model `json:"missing,omitempty"` // models whose disk is absent
-	Tombstones []tombstone      `json:"tombstones,omitempty"`
+	Changes    []reports.MemoryChange `json:"changes,omitempty"`
+	Missing    []contract.Model       `json:"missing,omitempty"` // models whose disk is absent
+	Wake       *reports.Sleeper       `json:"wake,omitempty"`    // what it takes to wake a node with --sleep-after
+	Tombstones []catalog.Tombstone    `json:"tombstones,omitempty"`
 
 	Upstreams []contract.Upstream `json:"upstreams,omitempty"`
-}
-
-func (fl *Fleet) ownNotes(changes []MemoryChange) ([]byte, error) {
-	fl.mu.Lock()
-	defer fl.mu.Unlock()
-	n := notes{Changes: changes, Tombstones: fl.mu.catalog.Tombstones, Upstreams: fl.mu.upstreams}
-	for _, own := range fl.mu.catalog.Own {
-		if own.Missing {
-			n.Missing = append(n.Missing, own.Card)
-		}
-	}
-	return json.Marshal(n)
 }
 
 // ServeReports tells another node what this one has and does.
@@ -126,6 +121,9 @@ type teller struct {
 	last    uint64 // change of the store
 
 	sleepNews uint64
+
+	revision *uint64 // of the catalog; nil: nothing was told
+	stored   notes   // the part of the notes that comes from the catalog
 }
 
 // due reports whether the load is to be sent.
@@ -146,7 +144,11 @@ func (t *teller) tell(ctx context.Context, resting bool) error {
 		return err
 	}
 	cards, load := report.Cards, report.Load
-	notes, err := t.fleet.ownNotes(report.Changes)
+	if err := t.news(); err != nil {
+		return err
+	}
+	t.stored.Changes, t.stored.Wake, t.stored.Upstreams = report.Changes, report.Wake, t.fleet.OwnUpstreams()
+	notes, err := json.Marshal(t.stored)
 	if err != nil {
 		return err
 	}
@@ -295,17 +297,20 @@ func (fl *Fleet) listen(ctx context.Context, id member.ID) error {
 		if len(data) == 0 {
 			return errors.New("an empty message")
 		}
-		if data[0] == tellSleeper {
+		switch data[0] {
+		case tellSleeper, tellPresumed:
 			err = fl.learnSleeper(data[1:])
-		} else {
+		case tellNews, tellNotes:
+			err = fl.learnNews(id, data[0], data[1:])
+		default:
 			err = fl.learn(id, data[0], data[1:], &snapshot)
 		}
 		if err != nil {
 			return err
 		}
 		fl.noteAwake(id)
-		if data[0] == tellCards || data[0] == tellNotes {
-			fl.saveCatalog()
+		if data[0] == tellCards {
+			fl.Catalog.Save()
 		}
 		if data[0] == tellLoad && id == member.ID(fl.env.ID) { // at least once a second, except at rest
 			fl.logMismatches()
@@ -331,24 +336,15 @@ func (fl *Fleet) learn(id member.ID, kind byte, data []byte, snapshot *scheduler
 			return err
 		}
 		v.cards, v.sync.complete = cards, true
-		fl.catalogLocked(v)
-	case tellNotes:
-		var n notes
-		if err := json.Unmarshal(data, &n); err != nil {
-			return err
-		}
-		v.notes = n
-		fl.catalogLocked(v)
-		for _, t := range n.Tombstones {
-			fl.buryLocked(t)
-		}
+		fl.cardsChangedLocked(v)
 	case tellLoad:
-		var load LoadReport
+		var load reports.LoadReport
 		if err := json.Unmarshal(data, &load); err != nil {
 			return err
 		}
 		v.load, v.loaded = load, now
-		fl.mu.ledger.Reported(id, now.Add(-ReportInterval), load.absent)
+		fl.fillGapsLocked()
+		fl.mu.ledger.Reported(id, now.Add(-ReportInterval), load.Absent)
 	case tellIndex:
 		return fl.learnIndex(id, data, snapshot)
 	}
@@ -369,4 +365,42 @@ func (fl *Fleet) learnIndex(id member.ID, data []byte, snapshot *scheduler.Assem
 	}
 	fl.mu.views[id].sync.hasBlocks = len(s.Held) > 0
 	return fl.mu.index.Replace(id, s)
+}
+
+// news tells what has changed in the catalog. It precedes the cards, so that a peer never takes a
+// file for current that this node knows to be obsolete.
+func (t *teller) news() error {
+	revision := t.fleet.Catalog.Revision()
+	if t.revision != nil && *t.revision == revision {
+		return nil
+	}
+	news, missing := t.fleet.Catalog.News()
+	t.revision, t.stored.Missing, t.stored.Tombstones = &revision, missing, news.Tombstones
+	data, err := json.Marshal(news)
+	if err != nil {
+		return err
+	}
+	return xfer.WriteMessage(t.stream, append([]byte{tellNews}, data...))
+}
+
+// learnNews takes news or notes. Both name their tombstones alike.
+func (fl *Fleet) learnNews(id member.ID, kind byte, data []byte) error {
+	var news catalog.News
+	var n notes
+	if err := errors.Join(json.Unmarshal(data, &news), json.Unmarshal(data, &n)); err != nil {
+		return err
+	}
+	fl.mu.Lock()
+	if v := fl.mu.views[id]; v != nil && kind == tellNotes {
+		v.notes = n
+		fl.cardsChangedLocked(v)
+	}
+	fl.mu.Unlock()
+	fl.Catalog.Merge(news)
+	return nil
+}
+
+func (fl *Fleet) cardsChangedLocked(v *view) {
+	fl.fillGapsLocked()
+	fl.Catalog.SetCards(v.member.ID, v.cards, v.notes.Missing, slices.Contains(v.load.Capabilities, reports.CapRecords))
 }

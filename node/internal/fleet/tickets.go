@@ -1,19 +1,16 @@
 package fleet
 
 import (
-	"cmp"
 	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/runner"
 	"tandem/scheduler"
 )
-
-// ticketsMax bounds the tickets that a report lists for one model.
-const ticketsMax = 128
 
 // sequences are those that the engines of this node have accepted, oldest first.
 type sequences struct {
@@ -29,19 +26,16 @@ type sequence struct {
 	listed bool
 }
 
-// Tickets names the sequences of this node, by runner.Target.Key.
-type Tickets map[string][]uint64
-
 // Track lists a sequence in this node's reports until done is closed. ticket is that of its
 // Reservation, or 0. Call untrack afterwards: it replaces a report that counts the sequence.
-func (fl *Fleet) Track(m runner.Target, ticket uint64, done <-chan struct{}) (untrack func()) {
-	own, s := &fl.sequences, &sequence{model: m.Key(), ticket: ticket, done: done}
+func (rt *Router) Track(m runner.Target, ticket uint64, done <-chan struct{}) (untrack func()) {
+	own, s := &rt.sequences, &sequence{model: m.Key(), ticket: ticket, done: done}
 	own.mu.Lock()
 	defer own.mu.Unlock()
 	own.all = append(own.all, s)
 	return sync.OnceFunc(func() {
-		if own.remove(s) && fl.Others() > 0 {
-			fl.ReportNow()
+		if own.remove(s) && rt.fleet.Others() > 0 {
+			rt.fleet.ReportNow()
 		}
 	})
 }
@@ -56,16 +50,16 @@ func (q *sequences) remove(s *sequence) bool {
 }
 
 // ReportOutdated reports whether a sequence has ended that the last call of OwnTickets saw running.
-func (fl *Fleet) ReportOutdated() bool {
-	fl.sequences.mu.Lock()
-	defer fl.sequences.mu.Unlock()
-	return fl.sequences.outdated
+func (rt *Router) ReportOutdated() bool {
+	rt.sequences.mu.Lock()
+	defer rt.sequences.mu.Unlock()
+	return rt.sequences.outdated
 }
 
 // OwnTickets is for a new report. Call it before reading the engines' statistics, so that those
 // count no sequence that it takes for ended.
-func (fl *Fleet) OwnTickets() Tickets {
-	own, tickets := &fl.sequences, Tickets{}
+func (rt *Router) OwnTickets() reports.Tickets {
+	own, tickets := &rt.sequences, reports.Tickets{}
 	own.mu.Lock()
 	defer own.mu.Unlock()
 	own.outdated = false
@@ -81,45 +75,32 @@ func (fl *Fleet) OwnTickets() Tickets {
 	return tickets
 }
 
-// SetTickets says which requests the report counts.
-func (r *LoadReport) SetTickets(tickets Tickets) {
-	for i := range r.Models {
-		if l := &r.Models[i]; l.Running+l.Queued > 0 {
-			own := tickets[l.key()]
-			l.Tickets = own[:min(len(own), ticketsMax)]
-		}
-	}
-}
-
-// key is runner.Target.Key of the model.
-func (l *ModelLoad) key() string { return cmp.Or(l.Digest, l.Name) }
-
 // reserveLocked counts a request as load of a node until Release.
-func (fl *Fleet) reserveLocked(node member.ID, model string, tokens int, now time.Time) Reservation {
+func (rt *Router) reserveLocked(node member.ID, model string, tokens int, now time.Time) Reservation {
 	r := Reservation{Node: node, Model: model, At: now, Ticket: rand.Uint64()}
-	fl.mu.ledger.Reserve(r, tokens)
+	rt.mu.ledger.Reserve(r, tokens)
 	return r
 }
 
 // currentLocked is the reported load of a model, corrected by the requests of this node that have
 // begun or ended since. model is its key in the ledger.
-func (fl *Fleet) currentLocked(v *view, l *ModelLoad, name, model string, now time.Time) scheduler.Model {
+func (rt *Router) currentLocked(v *view, l *reports.ModelLoad, name, model string, now time.Time) scheduler.Model {
 	m := l.ForScheduler(name, now.Sub(v.reported(now)))
-	if capabilities := v.card(l.Name).Capabilities; len(capabilities) > 0 && !slices.Contains(capabilities, "completion") {
+	if capabilities := reports.CardOf(v.cards, l.Name).Capabilities; len(capabilities) > 0 && !slices.Contains(capabilities, "completion") {
 		model = pooledKey(model)
 	}
-	fl.mu.ledger.Correct(v.member.ID, model, &m, l.Tickets[:min(len(l.Tickets), ticketsMax)])
+	rt.mu.ledger.Correct(v.member.ID, model, &m, l.Tickets[:min(len(l.Tickets), reports.TicketsMax)])
 	return m
 }
 
 // computingLocked are the models of a node, besides that of a request, that compute there.
-func (fl *Fleet) computingLocked(v *view, besides *ModelLoad, now time.Time) (out []scheduler.Model) {
+func (rt *Router) computingLocked(v *view, besides *reports.ModelLoad, now time.Time) (out []scheduler.Model) {
 	for i := range v.load.Models {
 		l := &v.load.Models[i]
 		if l == besides || l.Running+l.Queued == 0 {
 			continue
 		}
-		if m := fl.currentLocked(v, l, "another: "+l.Name, l.key(), now); m.Running+m.Queued+m.Sent > 0 {
+		if m := rt.currentLocked(v, l, "another: "+l.Name, l.Key(), now); m.Running+m.Queued+m.Sent > 0 {
 			out = append(out, m)
 		}
 	}

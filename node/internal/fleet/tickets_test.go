@@ -7,8 +7,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"tandem/internal/activity"
 	"tandem/node/internal/contract"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/runner"
 	"tandem/node/models"
 	"tandem/scheduler"
@@ -18,12 +18,11 @@ import (
 func TestAnEndedRequestForAnotherModelIsNoLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fl := reportingPeers("b")
-		fl.env.Activity = activity.New()
 		chat, embedder := runner.Target{Model: models.Model{Name: "m", Digest: "d1"}}, runner.Target{Model: models.Model{Name: "e", Digest: "d2"}}
 		b := fl.mu.views["b"]
 		b.cards = []contract.Model{{Name: "e", Capabilities: []string{"embedding"}}}
-		b.load.Models = append(b.load.Models, ModelLoad{Name: "e", Digest: "d2", Ready: true, Loaded: true})
-		_, job, err := fl.PlacePooled(embedder, scheduler.Request{Tokens: 10})
+		b.load.Models = append(b.load.Models, reports.ModelLoad{Name: "e", Digest: "d2", Ready: true, Loaded: true})
+		_, job, err := fl.Router.PlacePooled(embedder, scheduler.Request{Tokens: 10})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -34,12 +33,12 @@ func TestAnEndedRequestForAnotherModelIsNoLoad(t *testing.T) {
 			if err := fl.learn("b", tellLoad, report, nil); err != nil {
 				t.Fatal(err)
 			}
-			return len(fl.computingLocked(b, b.model(chat, false), time.Now()))
+			return len(fl.Router.computingLocked(b, b.model(chat, false), time.Now()))
 		}
 		if n := others(); n != 1 {
 			t.Errorf("%d other models compute during the job, want 1", n)
 		}
-		fl.Release(job)
+		fl.Router.Release(job)
 		if n := others(); n != 0 {
 			t.Errorf("%d other models compute after the job", n)
 		}
@@ -48,14 +47,13 @@ func TestAnEndedRequestForAnotherModelIsNoLoad(t *testing.T) {
 
 func TestTheEndOfAListedSequenceOutdatesTheReport(t *testing.T) {
 	fl, m := reportingPeers("b"), runner.Target{Model: models.Model{Digest: "d1"}}
-	fl.env.Activity = activity.New()
 	finished, running := make(chan struct{}), make(chan struct{})
 	close(finished)
-	untrackFinished, untrackRunning := fl.Track(m, 1, finished), fl.Track(m, 2, running)
-	if got := fl.OwnTickets()["d1"]; !slices.Equal(got, []uint64{2}) {
+	untrackFinished, untrackRunning := fl.Router.Track(m, 1, finished), fl.Router.Track(m, 2, running)
+	if got := fl.Router.OwnTickets()["d1"]; !slices.Equal(got, []uint64{2}) {
 		t.Errorf("the report lists %v, want only the running sequence", got)
 	}
-	if untrackFinished(); fl.ReportOutdated() {
+	if untrackFinished(); fl.Router.ReportOutdated() {
 		t.Error("a sequence that was not listed outdated the report")
 	}
 	urgent := fl.urgent.next()
@@ -65,7 +63,7 @@ func TestTheEndOfAListedSequenceOutdatesTheReport(t *testing.T) {
 	default:
 		t.Error("the next report waits for its tick")
 	}
-	if !fl.ReportOutdated() {
+	if !fl.Router.ReportOutdated() {
 		t.Error("the report that lists the sequence is still current")
 	}
 }

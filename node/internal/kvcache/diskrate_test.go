@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
-	"tandem/node/internal/fleet"
 	"tandem/node/internal/kvcache"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/selfbench"
 )
 
@@ -19,7 +19,7 @@ func TestDiskRate(t *testing.T) {
 	for range 20 {
 		p.RecordDiskRead(2e9, time.Second)
 	}
-	var l fleet.ModelLoad
+	var l reports.ModelLoad
 	l.SetRates(selfbench.ModelRates{Disk: p.DiskRate()})
 	if got := l.ForScheduler("m", time.Minute).DiskRate; got.Value < 1.9e9 || got.Value > 2e9 || got.Age != time.Minute {
 		t.Errorf("%+v", got)

@@ -37,7 +37,7 @@ func (w *kvWay) Start(spawn func(func())) {
 	done := w.transfers.AwaitPrefill()
 	spawn(func() {
 		defer done()
-		defer w.transfers.fleet.Release(w.reserved)
+		defer w.transfers.fleet.Router.Release(w.reserved)
 		if err := w.transfers.computeThere(p.ctx, w, func() { close(p.accepted) }); err != nil {
 			p.cancel(xfer.PullFailure(err))
 		}
@@ -82,7 +82,7 @@ func (w *kvWay) Run(ctx context.Context, stream *kvcache.RestoreStream, ids []bl
 	defer cancel(nil)
 	if p := w.prefill; p != nil {
 		defer context.AfterFunc(p.ctx, func() { cancel(context.Cause(p.ctx)) })()
-		if rule := w.transfers.fleet.Disagg(); rule == scheduler.DisaggAlways || rule == scheduler.DisaggDynamo {
+		if rule := w.transfers.fleet.Router.Disagg(); rule == scheduler.DisaggAlways || rule == scheduler.DisaggDynamo {
 			stream.IdleTimeout = grace // these rules ignore cost
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/internal/presence"
 	"tandem/node/internal/mesh"
 	"tandem/xfer"
 )
@@ -63,7 +64,7 @@ func (tr *Transfers) Measure(ctx context.Context, id member.ID) {
 		m, _ := tr.mesh.Gossip.Member(id)
 		path, resting := fmt.Sprint(m.Started.UnixNano(), m.Peer, tr.mesh.Gossip.Addr()), tr.env.Activity.State().Resting
 		kind := plan.due(path, resting)
-		absent := m.State != member.Alive && m.State != member.Draining
+		absent := !presence.Of(m.State).LendsKV
 		if resting && (absent || kind == probeNone && m.Since.Equal(since)) {
 			continue
 		}

@@ -42,7 +42,7 @@ func (tr *Transfers) chooseWay(m runner.Target, label string, b *kvcache.Sequenc
 	if !tr.mesh.IsOpen() || tr.fleet.Size() < 2 {
 		return nil
 	}
-	d, reserved, err := tr.fleet.KVSource(m, b, mayAsk)
+	d, reserved, err := tr.fleet.Router.KVSource(m, b, mayAsk)
 	if err != nil {
 		return nil // this node's own figures are not known yet
 	}
@@ -67,7 +67,7 @@ func (w *kvWay) endAtCheckpoint(b *kvcache.Sequence) bool {
 	size := w.kept.BlockTokens
 	pos := min(w.Tokens(), engine.PromptCheckpoint(len(b.Prompt), size))
 	if !w.fetch.Made {
-		pos = w.transfers.fleet.Checkpoint(w.fetch.From, b.Checkpoints(), w.Tokens()/size)
+		pos = w.transfers.fleet.Router.Checkpoint(w.fetch.From, b.Checkpoints(), w.Tokens()/size)
 	}
 	w.fetch.Blocks, w.tail = pos/size-w.fetch.First, pos%size
 	for i := range w.others { // they help with the rows only
@@ -87,9 +87,9 @@ func (w *kvWay) Tokens() int {
 func (w *kvWay) prefilled(err *xfer.PullError) {
 	switch {
 	case err == nil:
-		w.transfers.fleet.RecordSuccess(w.fetch.From, w.model.PrefillKey())
+		w.transfers.fleet.Router.RecordSuccess(w.fetch.From, w.model.PrefillKey())
 	case err.Outcome == xfer.PullRefused || err.Outcome == xfer.PullMismatch:
-		w.transfers.fleet.RecordFailure(w.fetch.From, w.model.PrefillKey())
+		w.transfers.fleet.Router.RecordFailure(w.fetch.From, w.model.PrefillKey())
 	}
 }
 
@@ -121,7 +121,7 @@ func (w *kvWay) Close() {
 	if w.prefill != nil {
 		w.prefill.cancel(nil)
 	} else if w.fetch.Made {
-		w.transfers.fleet.Release(w.reserved)
+		w.transfers.fleet.Router.Release(w.reserved)
 	}
 }
 

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"tandem/cluster/member"
-	"tandem/node/internal/fleet"
+	"tandem/node/internal/reports"
 	"tandem/xfer"
 )
 
@@ -315,13 +315,13 @@ func (tr *Transfers) serveProbe(ctx context.Context, s *xfer.Stream) error {
 func (tr *Transfers) Transports(id member.ID) []BulkWay { return tr.bulk.list(id) }
 
 // Links are the ways to this node that were measured.
-func (tr *Transfers) Links() []fleet.LinkLoad {
-	var out []fleet.LinkLoad
+func (tr *Transfers) Links() []reports.LinkLoad {
+	var out []reports.LinkLoad
 	for id, v := range tr.fleet.Snapshot() {
 		if goodput := tr.bulk.goodput(id); goodput > 0 || v.RTT > 0 {
-			out = append(out, fleet.LinkLoad{From: id, Goodput: math.Round(goodput/1e5) * 1e5, RTTMs: math.Round(v.RTT.Seconds()*1e5) / 100})
+			out = append(out, reports.LinkLoad{From: id, Goodput: math.Round(goodput/1e5) * 1e5, RTTMs: math.Round(v.RTT.Seconds()*1e5) / 100})
 		}
 	}
-	slices.SortFunc(out, func(a, b fleet.LinkLoad) int { return cmp.Compare(a.From, b.From) })
+	slices.SortFunc(out, func(a, b reports.LinkLoad) int { return cmp.Compare(a.From, b.From) })
 	return out
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -11,8 +12,8 @@ import (
 	"tandem/cluster/member"
 	"tandem/cluster/quorum"
 	"tandem/internal/chanlock"
+	"tandem/node/internal/catalog"
 	"tandem/node/internal/contract"
-	"tandem/node/internal/fleet"
 	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
 	"tandem/node/models"
@@ -24,7 +25,9 @@ type SpreadTo struct {
 	Node    string    `json:"node"`
 	Seconds float64   `json:"seconds"`
 	Error   string    `json:"error,omitempty"`
-	// Warning comes in an entry of its own, without a node: what is not agreed on.
+	// Pending marks an absent node, which does its part when it returns.
+	Pending bool `json:"pending,omitempty"`
+	// Warning explains a pending node. In an entry without a node, it says what is not agreed on.
 	Warning string `json:"warning,omitempty"`
 }
 
@@ -41,7 +44,7 @@ func (l *Library) Spread(ctx context.Context, ref string, to []string, all bool,
 	if m.Digest == "" {
 		return nil, contract.Busy(http.StatusServiceUnavailable, runner.DigestTimeout, "model %s: %s; try again later", m.Name, runner.NoDigestYet)
 	}
-	others := l.fleet.Serving()
+	others := l.fleet.Responding()
 	if len(to) > 0 {
 		others = nil
 		for _, id := range to {
@@ -50,11 +53,18 @@ func (l *Library) Spread(ctx context.Context, ref string, to []string, all bool,
 	}
 	notAgreed := l.assign(ctx, m, others, all || len(to) == 0)
 	out := l.onEach(others, done, func(id member.ID) error {
-		return l.order(ctx, id, serviceFetch, fetchCall{Name: m.Name, Digest: m.Digest, Size: m.Size, Origin: m.Origin})
+		return l.order(ctx, id, serviceFetch, fetchCall{Name: m.Name, Digest: m.Digest, Size: m.Size, Origin: m.Origin, Modified: m.Modified})
 	})
 	if notAgreed != nil {
 		out = append(out, SpreadTo{Warning: "nodes that are offline or join later do not get model " + m.Name + ": " + notAgreed.Error()})
 		done(out[len(out)-1])
+		return out, nil
+	}
+	for _, node := range l.fleet.Catalog.Absent() {
+		if len(to) == 0 {
+			out = append(out, SpreadTo{ID: node.ID, Node: node.Name, Pending: true, Warning: node.Name + " is away, and copies the model when it returns"})
+			done(out[len(out)-1])
+		}
 	}
 	return out, nil
 }
@@ -97,25 +107,30 @@ func (l *Library) onEach(nodes []member.ID, done func(any), do func(member.ID) e
 	return out
 }
 
-// Withdraw implements api.Cluster, and ends the model's pin. Nodes that are away delete it when they are
-// back, if it had been given to them.
+// Withdraw implements api.Cluster, and ends the model's pin. Nodes that are away delete it when they
+// return.
 func (l *Library) Withdraw(ctx context.Context, name string) (any, error) {
 	if err := l.mesh.Require(); err != nil {
 		return nil, err
 	}
-	if err := l.wakeAllWith(ctx, name); err != nil {
-		return nil, err
+	for _, node := range l.fleet.Catalog.Absent() {
+		if !node.Follows && slices.Contains(l.fleet.Sleepers.Holding(runner.Target{Model: models.Model{Name: name}}), node.ID) {
+			if err := l.fleet.Sleepers.Wake(ctx, node.ID); err != nil {
+				return nil, err
+			}
+		}
 	}
-	assigned := false
+	l.publishNow(ctx)
+	known := len(l.fleet.Catalog.Holders(name)) > 0
 	state := l.mesh.Quorum.State()
 	var changes []quorum.Change
 	for _, pin := range state.ModelPins() {
-		if fleet.SameName(pin.Model, name) {
+		if catalog.SameName(pin.Model, name) {
 			changes = append(changes, state.UnpinModel(pin.Model)...)
 		}
 	}
 	for given := range state.Assignments {
-		if fleet.SameName(given, name) {
+		if catalog.SameName(given, name) {
 			changes = append(changes, quorum.Change{Assign: &quorum.Assignment{Model: given}})
 		}
 	}
@@ -125,15 +140,19 @@ func (l *Library) Withdraw(ctx context.Context, name string) (any, error) {
 		if err := l.mesh.Quorum.Change(agree, change); err != nil {
 			return nil, rpc.RaftRefusal(err)
 		}
-		assigned = true
+		known = true
+	}
+	var absent []catalog.Absent
+	if known {
+		absent = l.fleet.Catalog.Delete(name, true)
 	}
 	self := member.ID(l.env.ID)
 	var lacking atomic.Int64
 	var here error // it says which model has the short name
-	out := l.onEach(append(l.fleet.Serving(), self), func(any) {}, func(id member.ID) error {
+	out := l.onEach(append(l.fleet.Responding(), self), func(any) {}, func(id member.ID) error {
 		var err error
 		if id == self {
-			err = l.withdrawHere(ctx, name)
+			err = l.dropHere(ctx, name)
 			here = err
 		} else {
 			err = l.order(ctx, id, serviceDrop, dropCall{Name: name})
@@ -144,8 +163,11 @@ func (l *Library) Withdraw(ctx context.Context, name string) (any, error) {
 		}
 		return err
 	})
-	if int(lacking.Load()) == len(out) && !assigned {
+	if int(lacking.Load()) == len(out) && !known {
 		return nil, here
+	}
+	for _, node := range absent {
+		out = append(out, SpreadTo{ID: node.ID, Node: node.Name, Pending: true, Warning: pending(node, "deletes the model")})
 	}
 	return out, nil
 }

@@ -10,9 +10,9 @@ import (
 	"slices"
 	"strings"
 
+	"tandem/node/internal/catalog"
 	"tandem/node/internal/config"
 	"tandem/node/internal/contract"
-	"tandem/node/internal/fleet"
 	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
 	"tandem/node/models"
@@ -24,19 +24,19 @@ func (l *Library) Publish(list []models.Model) []contract.Model {
 	l.publishing.Lock()
 	defer l.publishing.Unlock()
 	cards := l.DescribeAll(list)
-	var own []fleet.OwnModel
+	var own []catalog.OwnModel
 	known := map[string]bool{}
 	for i, m := range list {
 		if known[m.Name] = true; m.Source != models.BuiltIn && l.runner.Supports(m) {
-			own = append(own, fleet.OwnModel{Card: cards[i], Path: m.FirstFile()})
+			own = append(own, catalog.OwnModel{Card: cards[i], Path: m.FirstFile()})
 		}
 	}
 	flagged := l.flaggedFiles()
-	for _, m := range slices.Concat(l.fleet.OwnModels(), flagged) {
+	for _, m := range slices.Concat(l.fleet.Catalog.OwnModels(), flagged) {
 		if known[m.Card.Name] {
 			continue
 		}
-		if slices.ContainsFunc(flagged, func(f fleet.OwnModel) bool { return f.Path == m.Path }) {
+		if slices.ContainsFunc(flagged, func(f catalog.OwnModel) bool { return f.Path == m.Path }) {
 			_, err := os.Stat(m.Path)
 			m.Missing = err != nil || !l.provided.Load()
 		} else {
@@ -46,17 +46,17 @@ func (l *Library) Publish(list []models.Model) []contract.Model {
 			own, known[m.Card.Name] = append(own, m), true
 		}
 	}
-	l.fleet.SetOwnModels(own)
+	l.fleet.Catalog.SetOwnModels(own)
 	return cards
 }
 
 // flaggedFiles are the files of --model, without its directories, present or absent.
-func (l *Library) flaggedFiles() (files []fleet.OwnModel) {
+func (l *Library) flaggedFiles() (files []catalog.OwnModel) {
 	for _, ref := range l.env.Config.Models {
 		path, err := filepath.Abs(ref)
-		inside := func(m fleet.OwnModel) bool { return strings.HasPrefix(m.Path, path+string(filepath.Separator)) }
-		if err == nil && IsPath(ref) && config.CheckDir(path) != nil && !slices.ContainsFunc(l.fleet.OwnModels(), inside) {
-			files = append(files, fleet.OwnModel{Card: contract.Model{Name: ModelName(ref), Source: string(models.File)}, Path: path})
+		inside := func(m catalog.OwnModel) bool { return strings.HasPrefix(m.Path, path+string(filepath.Separator)) }
+		if err == nil && IsPath(ref) && config.CheckDir(path) != nil && !slices.ContainsFunc(l.fleet.Catalog.OwnModels(), inside) {
+			files = append(files, catalog.OwnModel{Card: contract.Model{Name: ModelName(ref), Source: string(models.File)}, Path: path})
 		}
 	}
 	return files
@@ -65,20 +65,18 @@ func (l *Library) flaggedFiles() (files []fleet.OwnModel) {
 // refreshMissing calls Publish if a name that the store lacks was this node's.
 func (l *Library) refreshMissing(ctx context.Context, name string) {
 	var names []string
-	for _, m := range slices.Concat(l.fleet.OwnModels(), l.flaggedFiles()) {
+	for _, m := range slices.Concat(l.fleet.Catalog.OwnModels(), l.flaggedFiles()) {
 		names = append(names, m.Card.Name)
 	}
 	if meantAmong(name, names) == "" {
 		return
 	}
-	if list, err := l.store.List(ctx); err == nil {
-		l.Publish(list)
-	}
+	l.publishNow(ctx)
 }
 
 // meantAmong finds a client's name in a list; "" if it is not there, or ambiguous.
 func meantAmong(name string, names []string) string {
-	if i := slices.IndexFunc(names, func(n string) bool { return fleet.SameName(n, name) }); i >= 0 {
+	if i := slices.IndexFunc(names, func(n string) bool { return catalog.SameName(n, name) }); i >= 0 {
 		return names[i]
 	}
 	full, _ := models.Meant(name, names)
@@ -86,14 +84,14 @@ func meantAmong(name string, names []string) string {
 }
 
 // absentCopies finds a client's name among the models that are away.
-func (l *Library) absentCopies(name string) []fleet.Away {
+func (l *Library) absentCopies(name string) []catalog.Away {
 	l.refreshMissing(l.env.Stopping, name)
 	var names []string
-	for _, a := range l.fleet.Away("") {
+	for _, a := range l.fleet.Catalog.Away("") {
 		names = append(names, a.Name)
 	}
 	if full := meantAmong(name, names); full != "" {
-		return l.fleet.Away(full)
+		return l.fleet.Catalog.Away(full)
 	}
 	return nil
 }
@@ -115,14 +113,19 @@ func (l *Library) resolveAway(name string, notFound error) (runner.Target, error
 			return t, nil
 		}
 	}
-	return runner.Target{}, fleet.AwayError(copies)
+	return runner.Target{}, catalog.AwayError(copies)
 }
 
 // withAway adds the models that are away to a list.
 func (l *Library) withAway(list []contract.Model) []contract.Model {
-	for _, a := range l.fleet.Away("") {
-		if !slices.ContainsFunc(list, func(m contract.Model) bool { return fleet.BareName(m.Name) == fleet.BareName(a.Name) }) {
-			a.Source, a.Default = "node "+a.Node+" (away)", l.runner.IsDefault(a.Name)
+	listed := map[string]bool{}
+	for _, m := range list {
+		listed[catalog.BareName(m.Name)] = true
+	}
+	for _, a := range l.fleet.Catalog.Away("") {
+		if !listed[catalog.BareName(a.Name)] {
+			listed[catalog.BareName(a.Name)] = true
+			a.Source, a.Default = "node "+a.Holder.Name+" (away)", l.runner.IsDefault(a.Name)
 			list = append(list, a.Model)
 		}
 	}
@@ -134,18 +137,18 @@ func (l *Library) withAway(list []contract.Model) []contract.Model {
 func (l *Library) forgetMissing(name string, notFound error) error {
 	l.publishing.Lock()
 	defer l.publishing.Unlock()
-	is := func(m fleet.OwnModel) bool {
-		return fleet.SameName(m.Card.Name, name)
+	is := func(m catalog.OwnModel) bool {
+		return catalog.SameName(m.Card.Name, name)
 	}
 	if slices.ContainsFunc(l.flaggedFiles(), is) {
 		return rpc.Refusal(name, &models.ReadOnlyError{Name: name, Reason: "it is a file named with --model"})
 	}
-	own := l.fleet.OwnModels()
-	i := slices.IndexFunc(own, func(m fleet.OwnModel) bool { return m.Missing && is(m) })
+	own := l.fleet.Catalog.OwnModels()
+	i := slices.IndexFunc(own, func(m catalog.OwnModel) bool { return m.Missing && is(m) })
 	if i < 0 {
 		return notFound
 	}
-	l.fleet.SetOwnModels(slices.Delete(own, i, i+1))
+	l.fleet.Catalog.SetOwnModels(slices.Delete(own, i, i+1))
 	l.fleet.ReportNow()
 	return nil
 }
@@ -155,9 +158,9 @@ func (l *Library) explainAway(name string, err error) error {
 	if !notHere(err) || !l.onNode() {
 		return err
 	}
-	if copies := l.fleet.Away(name); len(copies) > 0 {
+	if copies := l.fleet.Catalog.Away(name); len(copies) > 0 {
 		return rpc.WithStatus(http.StatusNotFound, "model_not_found",
-			fmt.Errorf("model %q not found on this node; it was last on %s: `tandem rm --all` forgets it", name, copies[0].Node))
+			fmt.Errorf("model %q not found on this node; it was last on %s: `tandem rm --all` deletes it there", name, copies[0].Holder.Name))
 	}
 	return err
 }

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"tandem/node/api"
+	"tandem/node/internal/catalog"
 	"tandem/node/internal/contract"
-	"tandem/node/internal/fleet"
 	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
 	"tandem/node/models"
@@ -28,7 +28,7 @@ func (l *Library) LoadedInCluster(ctx context.Context) []api.LoadedModel {
 	if !l.onNode() {
 		return nil
 	}
-	ids := l.fleet.Serving()
+	ids := l.fleet.Responding()
 	lists := make([][]api.LoadedModel, len(ids))
 	var wg sync.WaitGroup
 	for i, id := range ids {
@@ -37,7 +37,7 @@ func (l *Library) LoadedInCluster(ctx context.Context) []api.LoadedModel {
 				lists[i] = reply.Loaded
 				return
 			}
-			for _, c := range l.fleet.Listings(func(c fleet.Listing) bool { return c.Holder.ID == id && c.Loaded }) {
+			for _, c := range l.fleet.Catalog.Listings(func(c catalog.Listing) bool { return c.Holder.ID == id && c.Loaded }) {
 				lists[i] = append(lists[i], api.LoadedModel{Model: c.Model, MemoryBytes: c.Memory, Node: c.Holder.Name})
 			}
 		})
@@ -49,7 +49,7 @@ func (l *Library) LoadedInCluster(ctx context.Context) []api.LoadedModel {
 // createFromPeers derives a model from one that only peers have. They create it, so that
 // no weights move, unless it has to be on this node: then the base is copied here first.
 func (l *Library) createFromPeers(ctx context.Context, name string, r models.Recipe) error {
-	base, ok, err := l.fleet.Resolve(r.From)
+	base, ok, err := l.fleet.Catalog.Resolve(r.From)
 	if err != nil {
 		return err
 	}
@@ -77,7 +77,7 @@ func (l *Library) createOnHolders(ctx context.Context, name string, base runner.
 	if err != nil {
 		return false, err
 	}
-	for _, holder := range l.fleet.ServingName(base.Name) {
+	for _, holder := range l.fleet.Catalog.ServingName(base.Name) {
 		if holder.Digest != base.Digest {
 			continue
 		}
@@ -89,7 +89,7 @@ func (l *Library) createOnHolders(ctx context.Context, name string, base runner.
 			return created, err
 		}
 		created = true
-		l.awaitListing(ctx, parsed.String(), true, func(c fleet.Listing) bool {
+		l.awaitListing(ctx, parsed.String(), true, func(c catalog.Listing) bool {
 			return c.Holder.ID == holder.Holder.ID && c.Digest == base.Digest && c.DefinitionID == reply.Definition.ID()
 		})
 	}
@@ -98,12 +98,12 @@ func (l *Library) createOnHolders(ctx context.Context, name string, base runner.
 
 // awaitListing waits until a change on a peer shows in its model list, so that the client's
 // next command sees it. The change has succeeded even if this times out.
-func (l *Library) awaitListing(ctx context.Context, name string, listed bool, match func(fleet.Listing) bool) {
+func (l *Library) awaitListing(ctx context.Context, name string, listed bool, match func(catalog.Listing) bool) {
 	ctx, cancel := context.WithTimeout(ctx, modelQueryTimeout)
 	defer cancel()
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
-	for slices.ContainsFunc(l.fleet.ServingName(name), match) != listed {
+	for slices.ContainsFunc(l.fleet.Catalog.ServingName(name), match) != listed {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
@@ -112,15 +112,41 @@ func (l *Library) awaitListing(ctx context.Context, name string, listed bool, ma
 	}
 }
 
-// DeleteInCluster implements api.ClusterLibrary. On peers it deletes only derived names:
-// repeating a local delete must not destroy another node's download.
+// DeleteInCluster implements api.ClusterLibrary. A node that lacks the model deletes it where it is stored.
 func (l *Library) DeleteInCluster(ctx context.Context, name string) error {
-	var holders []fleet.Listing
+	_, err := l.store.Resolve(name)
+	if !errors.Is(err, models.ErrNotFound) || len(l.StoredElsewhere(name)) == 0 {
+		return l.Delete(ctx, name)
+	}
+	results, err := l.Withdraw(ctx, name)
+	if err != nil {
+		return err
+	}
+	for _, r := range results.([]SpreadTo) {
+		if r.Error != "" {
+			return rpc.WithStatus(http.StatusConflict, "not_deleted", fmt.Errorf("model %q stays on %s: %s", name, r.Node, r.Error))
+		}
+	}
+	return nil
+}
+
+// StoredElsewhere names the other nodes that have a model.
+func (l *Library) StoredElsewhere(name string) []string {
+	if !l.onNode() {
+		return nil
+	}
+	return slices.DeleteFunc(l.fleet.Catalog.Holders(name), func(node string) bool { return node == l.env.Config.Name })
+}
+
+// DeleteLocal is Delete that also removes a name that this node has derived on peers. It never
+// destroys another node's download.
+func (l *Library) DeleteLocal(ctx context.Context, name string) error {
+	var holders []catalog.Listing
 	if _, err := l.store.Resolve(name); l.onNode() && errors.Is(err, models.ErrNotFound) {
 		if err := l.wakeAllWith(ctx, name); err != nil {
 			return err
 		}
-		holders = l.fleet.ServingName(name)
+		holders = l.fleet.Catalog.ServingName(name)
 	}
 	if len(holders) == 0 {
 		return l.explainAway(name, l.Delete(ctx, name))
@@ -134,7 +160,7 @@ func (l *Library) DeleteInCluster(ctx context.Context, name string) error {
 		if err != nil {
 			return err
 		}
-		l.awaitListing(ctx, name, false, func(c fleet.Listing) bool { return c.Holder.ID == h.Holder.ID })
+		l.awaitListing(ctx, name, false, func(c catalog.Listing) bool { return c.Holder.ID == h.Holder.ID })
 	}
 	return nil
 }
@@ -146,9 +172,9 @@ func (l *Library) StopOnPeers(ctx context.Context, r *contract.Request, m runner
 	if !m.Local || r.LocalOnly || r.KeepAlive == nil || *r.KeepAlive != 0 { // loadThere covers the first case
 		return
 	}
-	there, _, _ := l.fleet.Resolve(r.Model)
+	there, _, _ := l.fleet.Catalog.Resolve(r.Model)
 	var wg sync.WaitGroup
-	for _, h := range l.fleet.ServingName(there.Name) {
+	for _, h := range l.fleet.Catalog.ServingName(there.Name) {
 		unload := func(ctx context.Context) {
 			if _, err := l.queryModels(ctx, h.Holder.ID, modelQuery{Op: queryUnload, Name: h.Name}, modelEditTimeout); err != nil {
 				l.env.Log.Warn("a peer did not unload a model", "node", h.Holder.Name, "model", h.Name, "error", err)

@@ -9,10 +9,11 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"tandem/cluster/member"
+	"tandem/node/internal/catalog"
 	"tandem/node/internal/contract"
-	"tandem/node/internal/engines"
 	"tandem/node/internal/fleet"
 	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
@@ -171,7 +172,7 @@ func (r *pieceReader) Close() error {
 // sources are the nodes from which a model can be copied.
 func (l *Library) sources(m runner.Target) []models.PeerSource {
 	var out []models.PeerSource
-	for _, id := range l.fleet.FileHolders(m) {
+	for _, id := range l.fleet.Catalog.FileHolders(m.Digest) {
 		out = append(out, l.source(id))
 	}
 	return out
@@ -179,10 +180,11 @@ func (l *Library) sources(m runner.Target) []models.PeerSource {
 
 // fetchCall asks another node to get a model, which the caller has.
 type fetchCall struct {
-	Name   string `json:"name"`
-	Digest string `json:"digest"`
-	Size   int64  `json:"size"`
-	Origin string `json:"origin,omitempty"`
+	Name     string    `json:"name"`
+	Digest   string    `json:"digest"`
+	Size     int64     `json:"size"`
+	Origin   string    `json:"origin,omitempty"`
+	Modified time.Time `json:"modified,omitzero"`
 }
 
 // serveFetch gets a model for the operator of another node. What of it is here
@@ -192,7 +194,7 @@ func (l *Library) serveFetch(ctx context.Context, s *xfer.Stream) error {
 	if err := rpc.ReadJSON(s, rpc.ResponseMax, &c); err != nil {
 		return err
 	}
-	m := runner.Target{Model: models.Model{Name: c.Name, Digest: c.Digest, Size: c.Size, Origin: c.Origin}}
+	m := runner.Target{Model: models.Model{Name: c.Name, Digest: c.Digest, Size: c.Size, Origin: c.Origin, Modified: c.Modified}}
 	sources := l.sources(m)
 	if !slices.ContainsFunc(sources, func(source models.PeerSource) bool { return source.(peerSource).id == s.Peer() }) {
 		sources = append(sources, l.source(s.Peer())) // it may not have told yet
@@ -234,23 +236,15 @@ func (l *Library) serveDrop(ctx context.Context, s *xfer.Stream) error {
 	if err := rpc.ReadJSON(s, rpc.ResponseMax, &c); err != nil {
 		return err
 	}
-	err := l.withdrawHere(ctx, c.Name)
+	err := l.dropHere(ctx, c.Name)
 	return rpc.WriteJSON(s, rpc.Response{Accepted: err == nil, Refused: rpc.AsAPIError(c.Name, err)})
 }
 
 // order has another node do something for the operator of this one, and waits until it
 // has.
 func (l *Library) order(ctx context.Context, to member.ID, service string, call any) error {
-	s, err := l.mesh.Link.OpenBound(ctx, to, service)
-	if err != nil {
-		return err
-	}
-	defer s.Close()
-	if err := rpc.WriteJSON(s, call); err != nil {
-		return err
-	}
 	var a rpc.Response
-	if err := rpc.ReadJSON(s, rpc.ResponseMax, &a); err != nil {
+	if err := rpc.Call(ctx, l.mesh.Link, to, service, call, &a, rpc.ResponseMax); err != nil {
 		return err
 	}
 	if a.Refused != nil {
@@ -272,11 +266,11 @@ func (l *Library) peekHeader(ctx context.Context, m runner.Target) (string, erro
 	if err == nil || ctx.Err() != nil || rpc.AsAPIError(m.Name, err).Status != http.StatusInternalServerError {
 		return path, err
 	}
-	if asleep := l.fleet.SleepingHolders(m); len(asleep) > 0 && len(l.fleet.Holders(m)) == 0 {
+	if asleep := l.fleet.Sleepers.Holding(m); len(asleep) > 0 && len(l.fleet.Holders(m)) == 0 {
 		err = errors.New("it is asleep, and a request for the model wakes it")
 	}
 	var holders []string
-	for _, c := range l.fleet.Listings(func(c fleet.Listing) bool { return c.Digest == m.Digest }) {
+	for _, c := range l.fleet.Catalog.Listings(func(c catalog.Listing) bool { return c.Digest == m.Digest }) {
 		holders = append(holders, c.Holder.Name)
 	}
 	return "", contract.Busy(http.StatusServiceUnavailable, fleet.RefusalBackoff, "model %s cannot be read from node %s: %v", m.Name, strings.Join(slices.Compact(holders), " or "), err)
@@ -287,7 +281,7 @@ func (l *Library) copyFromPeers(ctx context.Context, m runner.Target, progress f
 	if m.Digest == "" {
 		return models.Model{}, unreadElsewhere(m.Name)
 	}
-	if err := l.fleet.WakeHolder(ctx, m); err != nil {
+	if err := l.wakeHolder(ctx, m); err != nil {
 		return models.Model{}, err
 	}
 	d, err := l.definition(ctx, m)
@@ -299,40 +293,6 @@ func (l *Library) copyFromPeers(ctx context.Context, m runner.Target, progress f
 
 func unreadElsewhere(name string) error {
 	return contract.Busy(http.StatusServiceUnavailable, runner.DigestTimeout, "model %s is on another node, which is still computing its digest; try again later", name)
-}
-
-// pull gets a model: a newer version of what is here, or the file that other nodes have
-// under the name, or else what the name means on the internet. As long as others have a
-// model that is not here, no other file gets its name.
-func (l *Library) pull(ctx context.Context, ref string, progress func(models.Progress)) (models.Model, error) {
-	defer l.env.Activity.Hold()()
-	if m, err := l.store.Pulled(ref); err == nil {
-		if m.Replica { // as if it had been copied from peers now
-			return m, l.store.Keep(m.Name)
-		}
-		if !m.Named() && strings.EqualFold(fleet.BareName(m.Name), fleet.BareName(ref)) {
-			return m, nil // nobody has a newer one
-		}
-		return l.store.Pull(ctx, ref, progress)
-	}
-	m, ok := l.fleet.Find(ref)
-	switch {
-	case !ok:
-		return l.store.Pull(ctx, ref, progress)
-	case m.Digest == "":
-		return models.Model{}, unreadElsewhere(m.Name)
-	}
-	got, err := l.copyFromPeers(ctx, m, progress)
-	if _, noEngine := errors.AsType[*engines.UnsupportedError](err); err == nil || noEngine || ctx.Err() != nil {
-		return got, err
-	}
-	l.env.Log.Warn("a model could not be copied from other nodes; trying to pull the same file", "model", ref, "error", err)
-	got, pullErr := l.store.PullSame(ctx, ref, m.Digest, progress)
-	if pullErr != nil && ctx.Err() == nil {
-		l.env.Log.Warn("it could not be pulled either", "model", ref, "error", pullErr)
-		return models.Model{}, err
-	}
-	return got, pullErr
 }
 
 func peerModel(m runner.Target, d *models.Definition) models.PeerModel {

@@ -153,7 +153,7 @@ func (l *Library) awaitPeers(ctx context.Context, ref string) string {
 	defer tick.Stop()
 	for {
 		heard := l.fleet.HeardPeers() || time.Since(l.mesh.Opened) > joinPatience
-		if m, ok, _ := l.fleet.Resolve(ref); ok { // an ambiguous short name is one of a registry
+		if m, ok, _ := l.fleet.Catalog.Resolve(ref); ok { // an ambiguous short name is one of a registry
 			return m.Name
 		}
 		if heard {
@@ -175,7 +175,7 @@ func (l *Library) awaitDigest(ctx context.Context, ref string) error {
 	end := time.NewTimer(digestPatience)
 	defer end.Stop()
 	for {
-		if m, ok := l.fleet.Find(ref); !ok || m.Digest != "" {
+		if m, ok := l.fleet.Catalog.Find(ref); !ok || m.Digest != "" {
 			return nil
 		}
 		select {
@@ -192,7 +192,7 @@ func (l *Library) awaitDigest(ctx context.Context, ref string) error {
 func (l *Library) warm(ctx context.Context, name string) error {
 	m, err := l.store.Resolve(name)
 	if err != nil {
-		if _, elsewhere := l.fleet.Find(name); elsewhere && errors.Is(err, models.ErrNotFound) {
+		if _, elsewhere := l.fleet.Catalog.Find(name); elsewhere && errors.Is(err, models.ErrNotFound) {
 			return nil // its head loads it
 		}
 		return err

@@ -33,14 +33,19 @@ func (l *Library) awaitEngine(ctx context.Context) {
 // localTarget leaves a local model to the peers that serve it if this node has no engine for it.
 func (l *Library) localTarget(m models.Model) runner.Target {
 	t := runner.Target{Model: m}
-	t.Local = !l.onNode() || l.runner.Supports(m) || len(l.fleet.SleepingHolders(t))+len(l.fleet.Holders(t)) == 0
+	t.Local = !l.onNode() || l.runner.Supports(m) || len(l.fleet.Sleepers.Holding(t))+len(l.fleet.Holders(t)) == 0
 	return t
 }
 
 // copyWeights copies a model from peers, unless its header shows that this node cannot run it.
 func (l *Library) copyWeights(ctx context.Context, m runner.Target, d *models.Definition, sources []models.PeerSource, progress func(models.Progress)) (models.Model, error) {
+	want := peerModel(m, d)
+	want.Modified = l.fleet.Catalog.VersionOfCopy(m.Name, m.Digest, m.Modified)
+	if old, err := l.store.Resolve(m.Name); err == nil {
+		want.Update = l.fate(old).Obsolete()
+	}
 	if stock, others := l.fleet.ByCapability(m, runner.CapStock); len(stock) > 0 || len(others) == 0 {
-		if path, err := l.store.CopyHead(ctx, peerModel(m, d), sources); err == nil { // the copy reports what is wrong with peers
+		if path, err := l.store.CopyHead(ctx, want, sources); err == nil { // the copy reports what is wrong with peers
 			header, err := gguf.Open(path)
 			if err == nil {
 				err = engines.Accept(l.env.Config, header)
@@ -54,12 +59,13 @@ func (l *Library) copyWeights(ctx context.Context, m runner.Target, d *models.De
 	if err != nil {
 		return models.Model{}, err
 	}
-	return l.store.CopyFromPeers(ctx, peerModel(m, d), sources, progress)
+	want.Definition = d
+	return l.store.CopyFromPeers(ctx, want, sources, progress)
 }
 
 // withCompanions completes a definition with the projector and the MTP head of peers that list them.
 func (l *Library) withCompanions(ctx context.Context, m runner.Target, d *models.Definition) (_ *models.Definition, err error) {
-	for _, c := range l.fleet.ServingName(m.Name) {
+	for _, c := range l.fleet.Catalog.ServingName(m.Name) {
 		projector := slices.Contains(c.Capabilities, contract.VisionCapability) && (d == nil || d.Projector.Digest == "")
 		head := c.MTPFile && (d == nil || d.MTP.Digest == "")
 		if c.Digest != m.Digest || !projector && !head {

@@ -1,6 +1,7 @@
 package library
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -16,8 +17,10 @@ import (
 	"tandem/cluster/member"
 	"tandem/cluster/quorum"
 	"tandem/kvstore/block"
+	"tandem/node/internal/catalog"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/datadir"
+	"tandem/node/internal/jobs"
 	"tandem/node/internal/mesh"
 	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
@@ -26,20 +29,20 @@ import (
 
 // Reconciler does on this node what the nodes have agreed on for it: it gets the models
 // that were assigned to it, deletes those that were taken back, and keeps the prefixes
-// that are pinned.
+// that are pinned. It also applies the updates and deletions of other nodes.
 //
 // Each is done once. What somebody deletes or unpins on this machine afterwards stays so
 // until it is agreed on anew; therefore what was done is kept in the data folder.
 type Reconciler struct {
 	library *Library
 	file    string
-	wake    chan struct{} // one slot: there may be something to do
+	jobs    *jobs.Runner[string] // by model; amendJob
+	wake    chan struct{}        // one slot: there may be something to do
 
 	mu struct {
 		sync.Mutex
 		followed
 		wanted map[string]quorum.Assignment // to this node, by model
-		open   map[string]*errand           // those that are not done, by model
 		copies map[*modelCopy]struct{}      // that run
 	}
 }
@@ -57,13 +60,6 @@ type followedModel struct {
 	Since  uint64 `json:"since"`
 	// Back says that the model was taken back and has to be deleted.
 	Back bool `json:"back,omitempty"`
-}
-
-// errand is an assignment that could not be carried out yet.
-type errand struct {
-	why   error
-	pause time.Duration
-	next  time.Time // nothing is tried before
 }
 
 // modelCopy is a model that comes from other nodes, for whomever.
@@ -95,7 +91,10 @@ var (
 // costs little; so a damaged one stops nobody.
 func openReconciler(l *Library) *Reconciler {
 	f := &Reconciler{library: l, file: filepath.Join(l.env.Config.DataDir, "followed.json"), wake: make(chan struct{}, 1)}
-	f.mu.open, f.mu.copies = map[string]*errand{}, map[*modelCopy]struct{}{}
+	f.mu.copies = map[*modelCopy]struct{}{}
+	f.jobs = jobs.New(l.env, jobs.Pauses{Min: errandMin, Max: errandMax, Of: passingPause}, func(name string, err error) {
+		l.env.Log.Warn("cannot apply a change of the cluster's models on this node", "model", name, "error", err)
+	})
 	data, err := datadir.ReadFile(f.file, followedFileMax)
 	if err == nil {
 		err = json.Unmarshal(data, &f.mu.followed)
@@ -151,7 +150,6 @@ func (f *Reconciler) Apply(s quorum.State) {
 			c.stop(errTakenBack)
 		}
 	}
-	maps.DeleteFunc(f.mu.open, func(name string, _ *errand) bool { return !f.undoneLocked(name) })
 	if changed {
 		f.keepLocked()
 	}
@@ -203,73 +201,101 @@ func (f *Reconciler) keepLocked() {
 	}
 }
 
-// Run gets and deletes models until the node stops, one after the other.
+// amendJob is the leader's job that is about no single model.
+const amendJob = ""
+
+// Run gets and deletes models until the node stops.
 func (f *Reconciler) Run() {
-	timer := time.NewTimer(0)
-	defer timer.Stop()
+	tick := f.library.env.Activity.NewTicker(errandMin)
+	defer tick.Stop()
 	for {
+		f.jobs.Want(f.wanted())
 		select {
 		case <-f.wake:
-		case <-timer.C:
+		case <-tick.C:
 		case <-f.library.env.Stopping.Done():
 			return
 		}
-		for f.step(f.library.env.Stopping) {
-		}
-		timer.Reset(f.pause())
 	}
 }
 
-// pause is the time until something is tried again.
-func (f *Reconciler) pause() time.Duration {
+// passingPause is the pause after a failure whose cause may end at any moment, or 0.
+func passingPause(err error) time.Duration {
+	if errors.Is(err, errNoHolder) {
+		return holderEvery
+	}
+	if _, full := errors.AsType[*models.SpaceError](err); full {
+		return roomEvery
+	}
+	return 0
+}
+
+// wanted is what there is to do, by model.
+func (f *Reconciler) wanted() map[string]jobs.Job {
+	l, all := f.library, map[string]jobs.Job{}
+	for _, name := range f.undone() {
+		all[name] = jobs.Job{Run: func(ctx context.Context) error { return f.carryOut(ctx, name) }}
+	}
+	for _, own := range l.fleet.Catalog.OwnModels() {
+		fate, name := l.fleet.Catalog.FateOf(own.Card), own.Card.Name
+		if fate.Deleted || fate.Obsolete() && own.Card.Source != catalog.SourceReplica {
+			all[name] = jobs.Job{Run: func(ctx context.Context) error { return l.catchUp(ctx, name) }}
+		}
+	}
+	if len(l.amendments(l.mesh.Quorum.State())) > 0 && string(l.mesh.Quorum.Status().Leader) == l.env.ID {
+		all[amendJob] = jobs.Job{Run: l.amend}
+	}
+	return all
+}
+
+// undone lists the assigned models that have to be got or deleted.
+func (f *Reconciler) undone() []string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	pause := errandMax
-	for _, e := range f.mu.open {
-		pause = min(pause, time.Until(e.next))
-	}
-	return max(0, pause)
+	names := slices.AppendSeq(slices.Collect(maps.Keys(f.mu.wanted)), maps.Keys(f.mu.Models))
+	return slices.DeleteFunc(names, func(name string) bool { return !f.undoneLocked(name) })
 }
 
-// step does the next thing that is due. False: there is none.
-func (f *Reconciler) step(ctx context.Context) bool {
+// task returns the assignment of a model, or else what it was before it was taken back.
+func (f *Reconciler) task(name string) (back followedModel, a quorum.Assignment) {
 	f.mu.Lock()
-	name, back, a := f.dueLocked(time.Now())
-	f.mu.Unlock()
-	var err error
+	defer f.mu.Unlock()
+	if a, wanted := f.mu.wanted[name]; wanted {
+		return back, a
+	}
+	return f.mu.Models[name], a
+}
+
+func (f *Reconciler) carryOut(ctx context.Context, name string) (err error) {
+	back, a := f.task(name)
 	switch {
-	case name == "" || ctx.Err() != nil:
-		return false
 	case back.Back:
 		err = f.remove(ctx, name, back.Digest)
-	default:
+	case a.Model != "":
 		err = f.get(ctx, a)
+	default:
+		return nil
 	}
-	if ctx.Err() != nil {
-		return false
-	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.endedLocked(name, back, a, err)
-	return true
+	return f.ended(name, back, a, cmp.Or(ctx.Err(), err))
 }
 
-// endedLocked notes how getting or deleting a model went. What is agreed on may have
-// changed meanwhile.
-func (f *Reconciler) endedLocked(name string, back followedModel, a quorum.Assignment, err error) {
+// ended notes how getting or deleting a model went, and returns the error if that still matters.
+// What is agreed on may have changed meanwhile.
+func (f *Reconciler) ended(name string, back followedModel, a quorum.Assignment, err error) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	_, wanted := f.mu.wanted[name]
 	switch {
 	case err != nil && f.undoneLocked(name):
-		f.failedLocked(name, err)
-		return
+		return err
 	case err != nil: // it was taken back
 	case !back.Back:
 		f.mu.Models[name] = followedModel{Digest: a.Digest, Since: a.Since, Back: !wanted}
 	case f.mu.Models[name].Back:
 		delete(f.mu.Models, name)
 	}
-	delete(f.mu.open, name)
 	f.keepLocked()
+	return nil
 }
 
 // undoneLocked tells whether a model has to be got or deleted.
@@ -279,48 +305,6 @@ func (f *Reconciler) undoneLocked(name string) bool {
 		return done.Since != a.Since
 	}
 	return done.Back
-}
-
-// dueLocked is a model that has to be deleted, which back tells, or to be got; "": there
-// is none now.
-func (f *Reconciler) dueLocked(now time.Time) (name string, back followedModel, a quorum.Assignment) {
-	due := func(name string) bool {
-		return f.undoneLocked(name) && (f.mu.open[name] == nil || !now.Before(f.mu.open[name].next))
-	}
-	for name, a := range f.mu.wanted {
-		if due(name) {
-			return name, back, a
-		}
-	}
-	for name, done := range f.mu.Models {
-		if due(name) {
-			return name, done, a
-		}
-	}
-	return "", back, a
-}
-
-// failedLocked notes why something could not be done, and when it is tried again.
-func (f *Reconciler) failedLocked(name string, err error) {
-	e := f.mu.open[name]
-	if e == nil {
-		e = &errand{pause: errandMin}
-		f.mu.open[name] = e
-	}
-	var space *models.SpaceError
-	pause := e.pause
-	switch {
-	case errors.Is(err, errNoHolder):
-		pause = holderEvery
-	case errors.As(err, &space):
-		pause = roomEvery
-	default:
-		e.pause = min(2*e.pause, errandMax)
-	}
-	if e.why == nil || e.why.Error() != err.Error() {
-		f.library.env.Log.Warn("cannot apply a model assignment on this node", "model", name, "error", err)
-	}
-	e.why, e.next = err, time.Now().Add(pause)
 }
 
 // untilTakenBack is a context for copying a model. done says that the copy has ended.
@@ -340,14 +324,17 @@ func (f *Reconciler) untilTakenBack(ctx context.Context, name string) (_ context
 
 // get copies a model from the nodes that have it, if it is not here.
 func (f *Reconciler) get(ctx context.Context, a quorum.Assignment) error {
-	m, err := f.library.store.Resolve(a.Model)
+	m, err := f.library.current(a.Model)
+	if _, replaced := f.library.fleet.Catalog.Replacement(a.Model, a.Digest); replaced {
+		return nil // the leader assigns the new file
+	}
 	switch {
 	case err == nil && m.Digest == a.Digest:
 		return f.library.store.Keep(m.Name)
 	case err == nil && m.Digest == "":
 		return errors.New(runner.NoDigestYet) // it may be this file
 	}
-	if full := f.lacksRoom(a.Model); full != nil && !f.library.store.HasRoom(full) {
+	if full, ok := errors.AsType[*models.SpaceError](f.jobs.Failures()[a.Model].Err); ok && !f.library.store.HasRoom(full) {
 		return full // nobody is asked for anything before there is
 	}
 	t := runner.Target{Model: models.Model{Name: a.Model, Digest: a.Digest, Size: a.Size, Origin: a.Origin}}
@@ -368,18 +355,7 @@ func (f *Reconciler) deleted(name string) {
 		return
 	}
 	f.mu.Models[name] = followedModel{Digest: a.Digest, Since: a.Since}
-	delete(f.mu.open, name)
 	f.keepLocked()
-}
-
-// lacksRoom is why a model could not be got, if that was the disk.
-func (f *Reconciler) lacksRoom(name string) (full *models.SpaceError) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if e := f.mu.open[name]; e != nil {
-		errors.As(e.why, &full)
-	}
-	return full
 }
 
 // remove deletes a model that was taken back, unless its name means another file by now.
@@ -403,28 +379,32 @@ func (f *Reconciler) remove(ctx context.Context, name, digest string) error {
 }
 
 // Problems are sentences about what this node lacks.
-func (f *Reconciler) Problems() []string {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	var out []string
-	for name, e := range f.mu.open {
-		if _, wanted := f.mu.wanted[name]; wanted {
-			out = append(out, fmt.Sprintf("%s does not have model %s, which is assigned to it: %v", f.library.env.Config.Name, name, e.why))
-		} else {
-			out = append(out, fmt.Sprintf("%s still has model %s, which was unassigned: %v", f.library.env.Config.Name, name, e.why))
+func (f *Reconciler) Problems() (out []string) {
+	failures := f.jobs.Failures()
+	if len(failures) == 0 {
+		return nil
+	}
+	wanted, undone := f.wanted(), f.undone()
+	for name, failure := range failures {
+		_, stillWanted := wanted[name]
+		back, _ := f.task(name)
+		format := "%s does not have model %s, which is assigned to it: %v"
+		switch {
+		case !stillWanted || name == amendJob:
+			continue
+		case !slices.Contains(undone, name):
+			format = "%s has not applied the update or deletion of model %s: %v"
+		case back.Back:
+			format = "%s still has model %s, which was unassigned: %v"
 		}
+		out = append(out, fmt.Sprintf(format, f.library.env.Config.Name, name, failure.Err))
 	}
 	slices.Sort(out)
 	return out
 }
 
-// Due is a model that has to be copied or deleted by the given time, or "".
-func (f *Reconciler) Due(by time.Time) string {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	name, _, _ := f.dueLocked(by)
-	return name
-}
+// Due is an assigned model that has to be copied or deleted, or "".
+func (f *Reconciler) Due() string { return cmp.Or(f.undone()...) }
 
 // Copies is the number of model copies that run or wait for another copy of the same file.
 func (f *Reconciler) Copies() int {

@@ -6,7 +6,6 @@ import (
 	"net/http"
 	"strings"
 	"testing"
-	"time"
 
 	"tandem/cluster/quorum"
 	"tandem/node/api"
@@ -46,24 +45,21 @@ func TestAgreedMeanwhile(t *testing.T) {
 				f.Apply(s)
 			}
 			agree(1, given)
-			name, back, a := f.dueLocked(time.Now())
+			name, back, a := f.next()
 			if name != "m" || back.Back || a.Digest != "d" {
 				t.Fatalf("due: %q, %+v, %+v", name, back, a)
 			}
 			agree(3, test.agreed...)
-			f.endedLocked(name, back, a, test.err)
+			problem := f.ended(name, back, a, test.err)
 
 			due := ""
-			if name, back, _ := f.dueLocked(time.Now().Add(time.Hour)); back.Back {
+			if name, back, _ := f.next(); back.Back {
 				due = "delete"
 			} else if name != "" {
 				due = "get"
 			}
-			if got := len(f.Problems()); due != test.due || got != test.problems {
-				t.Errorf("due %q, %d problems; want %q, %d", due, got, test.due, test.problems)
-			}
-			if len(f.mu.open) > 0 && due == "" {
-				t.Error("something is open that never comes: the follower would not rest")
+			if due != test.due || (problem != nil) != (test.problems > 0) {
+				t.Errorf("due %q, problem %v; want %q, %d", due, problem, test.due, test.problems)
 			}
 		})
 	}
@@ -75,9 +71,9 @@ func TestDeletedBeforeItCame(t *testing.T) {
 	f := openReconciler(&Library{env: &proc.Env{ID: "0123456789abcdef0123456789abcdef", Log: slog.New(slog.DiscardHandler), Config: config.Config{DataDir: t.TempDir()}}})
 	given := quorum.Assignment{Model: "m", Digest: "d", All: true, Since: 1}
 	f.Apply(quorum.State{ClusterID: "c", Changes: 1, Assignments: map[string]quorum.Assignment{"m": given}})
-	f.endedLocked("m", followedModel{}, given, errNoHolder)
+	f.ended("m", followedModel{}, given, errNoHolder)
 	f.deleted("m")
-	if name, _, _ := f.dueLocked(time.Now().Add(time.Hour)); name != "" || len(f.Problems()) != 0 {
+	if name, _, _ := f.next(); name != "" || len(f.Problems()) != 0 {
 		t.Errorf("due: %q; %q", name, f.Problems())
 	}
 }
@@ -91,14 +87,14 @@ func TestAgreedInAnotherCluster(t *testing.T) {
 		f.Apply(quorum.State{ClusterID: cluster, Changes: 3, Assignments: map[string]quorum.Assignment{"m": given}})
 	}
 	agree("former")
-	f.endedLocked("m", followedModel{}, given, nil)
+	f.ended("m", followedModel{}, given, nil)
 	agree("present")
-	if name, _, _ := f.dueLocked(time.Now()); name != "" {
+	if name, _, _ := f.next(); name != "" {
 		t.Errorf("%s is here, and would be got again", name)
 	}
 	given.Digest = "e"
 	agree("third")
-	if name, _, a := f.dueLocked(time.Now()); name != "m" || a.Digest != "e" {
+	if name, _, a := f.next(); name != "m" || a.Digest != "e" {
 		t.Errorf("due: %q, %+v", name, a)
 	}
 }
@@ -120,10 +116,10 @@ func TestRecoveredTwice(t *testing.T) {
 			given := quorum.Assignment{Model: "m", Digest: "d", All: true, Since: 3}
 			before := quorum.State{ClusterID: "c", Generation: 2, Tag: test.before, Changes: 9, Assignments: map[string]quorum.Assignment{"m": given}}
 			f.Apply(before)
-			f.endedLocked("m", followedModel{}, given, nil)
+			f.ended("m", followedModel{}, given, nil)
 			now := quorum.State{ClusterID: "c", Generation: 2, Tag: test.now, Changes: 10}
 			f.Apply(now)
-			if _, back, _ := f.dueLocked(time.Now()); back.Back != test.back {
+			if _, back, _ := f.next(); back.Back != test.back {
 				t.Errorf("to be deleted: %v, want %v", back.Back, test.back)
 			}
 			if now.Changes = 1; mesh.RevisionOf(now).AtLeast(mesh.RevisionOf(before)) == test.back {
@@ -146,4 +142,10 @@ func TestModelThatComes(t *testing.T) {
 	if !errors.As(rpc.Refusal("x", coming), &said) || said.Status != http.StatusServiceUnavailable || said.RetryAfter == 0 || !strings.Contains(said.Message, "is being pulled") {
 		t.Errorf("answered with %+v", said)
 	}
+}
+
+// next is the first thing that is left to do.
+func (f *Reconciler) next() (name string, back followedModel, a quorum.Assignment) {
+	back, a = f.task(f.Due())
+	return f.Due(), back, a
 }

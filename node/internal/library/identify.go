@@ -12,7 +12,7 @@ import (
 func (l *Library) ResolveForRequest(ctx context.Context, name string) (runner.Target, error) {
 	l.fleet.AwaitViews(ctx)
 	m, err := l.Resolve(name)
-	if err != nil || !m.Local || m.Digest != "" || l.runner.IsLoaded(m.Name) || len(l.fleet.ServingName(m.Name)) == 0 {
+	if err != nil || !m.Local || m.Digest != "" || l.runner.IsLoaded(m.Name) || len(l.fleet.Catalog.ServingName(m.Name)) == 0 {
 		return m, err
 	}
 	hashed := l.hashing.DoChan(m.Path, func() (any, error) {

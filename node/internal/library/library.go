@@ -15,6 +15,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"golang.org/x/sync/singleflight"
 
@@ -22,7 +23,6 @@ import (
 	"tandem/node/internal/config"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/engines"
-	"tandem/node/internal/event"
 	"tandem/node/internal/fleet"
 	"tandem/node/internal/kvcache"
 	"tandem/node/internal/mesh"
@@ -37,9 +37,9 @@ import (
 )
 
 // OpenStore opens the model store of a configuration. Several processes may:
-// the store's own files change by rename only.
-func OpenStore(c config.Config, log *slog.Logger) (*models.Store, error) {
-	mc := models.Config{Dir: filepath.Join(c.DataDir, "models"), Builtin: builtin.GGUF, BuiltinName: builtin.Name, Logger: log, Free: c.FreeDisk, Now: c.WallClock}
+// the store's own files change by rename only. newest may be nil; see models.Config.
+func OpenStore(c config.Config, log *slog.Logger, newest func(name string) time.Time) (*models.Store, error) {
+	mc := models.Config{Dir: filepath.Join(c.DataDir, "models"), Builtin: builtin.GGUF, BuiltinName: builtin.Name, Logger: log, Free: c.FreeDisk, Now: c.WallClock, Newest: newest}
 	if c.Downloads != nil {
 		mc.Client = &http.Client{Transport: c.Downloads}
 	}
@@ -67,7 +67,7 @@ func ResolveDirectory(c config.Config, ref string) (string, error) {
 		return ref, nil
 	}
 	c.Models = append(slices.Clip(c.Models), ref)
-	store, err := OpenStore(c, config.NewLogger(c))
+	store, err := OpenStore(c, config.NewLogger(c), nil)
 	if err != nil {
 		return "", err
 	}
@@ -86,7 +86,7 @@ func OpenLibrary(c config.Config) (api.Library, error) {
 
 // Open is OpenLibrary for the other parts.
 func Open(c config.Config) (*Library, error) {
-	store, err := OpenStore(c, config.NewLogger(c))
+	store, err := OpenStore(c, config.NewLogger(c), nil)
 	if err != nil {
 		return nil, err
 	}
@@ -102,7 +102,7 @@ func ModelPath(c config.Config, ref string) (string, error) {
 	if IsPath(ref) {
 		return filepath.Abs(ref)
 	}
-	store, err := OpenStore(c, config.NewLogger(c))
+	store, err := OpenStore(c, config.NewLogger(c), nil)
 	if err != nil {
 		return "", err
 	}
@@ -141,9 +141,10 @@ type Library struct {
 
 	context int // of one request
 
-	publishing sync.Mutex    // held while the record of this node's models is replaced
-	pending    []*pendingRef // of the goroutine of PrepareDefault
-	provided   atomic.Bool   // every --model has been tried once
+	publishing sync.Mutex // held while the record of this node's models is replaced
+	pending    sync.Map   // the flags' references that could not be had; true once a retry has got one
+	pulls      pulls
+	provided   atomic.Bool // every --model has been tried once
 
 	hashing     singleflight.Group               // of files that requests wait for, by path
 	definitions memo[string, *models.Definition] // of models that peers have
@@ -158,6 +159,7 @@ func New(env *proc.Env, mesh *mesh.Mesh, fleet *fleet.Fleet, store *models.Store
 	runner *runner.Runner, reportChanged func()) *Library {
 	l := &Library{env: env, mesh: mesh, fleet: fleet, store: store, cache: cache, runner: runner,
 		reportChanged: reportChanged, context: env.Config.Context}
+	l.pulls.jobs, l.pulls.claims = map[*pullJob]bool{}, map[*pullClaim]bool{}
 	l.Assignments = openReconciler(l)
 	return l
 }
@@ -178,15 +180,13 @@ func (l *Library) List(ctx context.Context) ([]contract.Model, error) {
 		return l.DescribeAll(list), rpc.Refusal("", err)
 	}
 	var out []contract.Model
+	have := map[string]bool{}
 	for i, card := range l.Publish(list) {
-		if _, superseded := l.fleet.Superseding(list[i]); !superseded {
-			out = append(out, card)
+		if _, superseded := l.fleet.Catalog.Superseding(list[i]); !superseded && !l.fate(list[i]).Obsolete() {
+			out, have[card.Name] = append(out, card), true
 		}
 	}
-	have := func(name string) bool {
-		return slices.ContainsFunc(out, func(m contract.Model) bool { return m.Name == name })
-	}
-	for _, m := range l.fleet.RemoteModels(have) {
+	for _, m := range l.fleet.Catalog.RemoteModels(func(name string) bool { return have[name] }) {
 		m.Default = l.runner.IsDefault(m.Name)
 		out = append(out, m)
 	}
@@ -204,11 +204,8 @@ func (l *Library) DescribeAll(list []models.Model) []contract.Model {
 // describe is one model of a list; the context is the one enforced here.
 func (l *Library) describe(m models.Model) contract.Model {
 	out := contract.Model{Name: m.Name, Digest: m.Digest, Size: m.Size, Modified: m.Modified, Family: m.Info.Architecture, Parameters: m.Info.Parameters,
-		Quantization: m.Info.Quantization, ContextLength: l.context, Source: string(m.Source), License: m.License, Origin: m.Origin, DefinitionID: m.Definition().ID(),
+		Quantization: m.Info.Quantization, ContextLength: l.context, Source: sourceOf(m), License: m.License, Origin: m.Origin, DefinitionID: m.Definition().ID(),
 		MTPFile: m.MTP != ""}
-	if m.Replica {
-		out.Source = sourceReplica
-	}
 	switch {
 	case m.Info.IsEmbedding:
 		out.Capabilities = []string{"embedding"}
@@ -253,41 +250,20 @@ func (l *Library) Loaded() []api.LoadedModel {
 	return out
 }
 
-func (l *Library) Pull(ctx context.Context, ref string, progress func(api.PullProgress)) error {
-	defer l.changed()
-	var bytes int64
-	pull := l.store.Pull
-	if l.onNode() {
-		pull = l.pull
-	}
-	if !l.onNode() && IsPath(ref) { // only a person at this machine may name its files
-		pull = l.store.Import
-	}
-	m, err := pull(ctx, ref, func(p models.Progress) {
-		bytes = max(bytes, p.Total)
-		progress(api.PullProgress{Status: p.Status, Digest: p.Digest, Total: p.Total, Completed: p.Completed})
-	})
-	if l.onNode() {
-		if err == nil {
-			l.replaceStarter(m)
-		}
-		l.env.Events.Emit(pullFinished(ref, bytes, err))
-	}
-	if errors.Is(err, models.ErrNotFound) { // it says what there is where it was looked for
-		return rpc.WithStatus(http.StatusNotFound, "model_not_found", err)
-	}
-	return rpc.Refusal(ref, err)
-}
-
-func pullFinished(ref string, bytes int64, err error) event.PullFinished {
-	done := event.PullFinished{Ref: ref, Bytes: bytes}
-	if err != nil {
-		done.Error = err.Error()
-	}
-	return done
-}
-
+// Delete removes a model from this node, and the planner's copies of it from all.
 func (l *Library) Delete(ctx context.Context, name string) error {
+	m, err := l.store.Resolve(name)
+	owned := err == nil && !m.Replica
+	if err := l.deleteHere(ctx, name); err != nil {
+		return err
+	}
+	if owned && l.onNode() {
+		l.fleet.Catalog.Delete(m.Name, false)
+	}
+	return nil
+}
+
+func (l *Library) deleteHere(ctx context.Context, name string) error {
 	known := name
 	if m, err := l.store.Resolve(name); err == nil {
 		known = m.Name
@@ -391,7 +367,7 @@ func (l *Library) ResolveWeights(name string) (runner.Target, error) {
 }
 
 func (l *Library) resolve(name string, ofPeer func(runner.Target) (runner.Target, error)) (runner.Target, error) {
-	m, err := l.store.Resolve(name)
+	m, err := l.current(name)
 	if err == nil {
 		if t, ok := l.superseding(m); ok {
 			return ofPeer(t)
@@ -401,7 +377,7 @@ func (l *Library) resolve(name string, ofPeer func(runner.Target) (runner.Target
 	if !lacksFile(err) {
 		return runner.Target{}, err
 	}
-	t, ok, several := l.fleet.Resolve(name)
+	t, ok, several := l.fleet.Catalog.Resolve(name)
 	if several != nil {
 		return runner.Target{}, several
 	}
@@ -420,7 +396,7 @@ func (l *Library) superseding(m models.Model) (runner.Target, bool) {
 	if !l.onNode() {
 		return runner.Target{}, false
 	}
-	return l.fleet.Superseding(m)
+	return l.fleet.Catalog.Superseding(m)
 }
 
 const RerankCapability = "rerank"

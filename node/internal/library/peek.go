@@ -18,7 +18,7 @@ func (l *Library) Peek(ctx context.Context, ref string, registry bool) (p models
 		return models.Peeked{Name: m.Name, Header: header, Bytes: m.Size + m.ProjectorBytes + m.MTPBytes, ProjectorBytes: m.ProjectorBytes}, true, rpc.Refusal(ref, err)
 	}
 	if l.onNode() {
-		if m, ok := l.fleet.Find(ref); ok {
+		if m, ok := l.fleet.Catalog.Find(ref); ok {
 			p = models.Peeked{Name: m.Name, Bytes: m.Size}
 			path, err := l.peekHeader(ctx, m)
 			if err == nil {

@@ -10,8 +10,8 @@ import (
 
 	"tandem/cluster/member"
 	"tandem/node/api"
+	"tandem/node/internal/catalog"
 	"tandem/node/internal/contract"
-	"tandem/node/internal/fleet"
 	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
 	"tandem/node/models"
@@ -78,13 +78,7 @@ func (l *Library) serveQuery(ctx context.Context, q modelQuery) modelReply {
 func (l *Library) queryModels(ctx context.Context, id member.ID, q modelQuery, timeout time.Duration) (reply modelReply, err error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	s, err := l.mesh.Link.OpenBound(ctx, id, serviceModel)
-	if err == nil {
-		defer s.Close()
-		if err = rpc.WriteJSON(s, piece{Query: &q}); err == nil {
-			err = rpc.ReadJSON(s, rpc.ResponseMax, &reply)
-		}
-	}
+	err = rpc.Call(ctx, l.mesh.Link, id, serviceModel, piece{Query: &q}, &reply, rpc.ResponseMax)
 	switch {
 	case err != nil:
 		return reply, contract.Busy(http.StatusServiceUnavailable, time.Second, "node %s does not respond: %v; try again", l.fleet.Name(id), err)
@@ -98,7 +92,7 @@ func (l *Library) queryModels(ctx context.Context, id member.ID, q modelQuery, t
 
 // definitionFrom asks one peer. An older one has only single files: the result is then nil.
 func (l *Library) definitionFrom(ctx context.Context, id member.ID, m runner.Target) (*models.Definition, error) {
-	if d, asleep := l.fleet.SleepingDefinition(id, m.Name); asleep {
+	if d, asleep := l.fleet.Sleepers.Definition(id, m.Name); asleep {
 		return &d, d.Validate(m.Digest)
 	}
 	reply, err := l.queryModels(ctx, id, modelQuery{Op: queryDefinition, Name: m.Name, Digest: m.Digest}, modelQueryTimeout)
@@ -115,11 +109,11 @@ func (l *Library) definitionFrom(ctx context.Context, id member.ID, m runner.Tar
 // single file without settings. Only a peer with the same name can say: the same weights
 // under another name may have other settings. Each version is fetched once.
 func (l *Library) definition(ctx context.Context, m runner.Target) (d *models.Definition, err error) {
-	cards := l.fleet.Listings(func(c fleet.Listing) bool {
-		return fleet.BareName(c.Name) == fleet.BareName(m.Name) && c.Digest == m.Digest
+	cards := l.fleet.Catalog.Listings(func(c catalog.Listing) bool {
+		return catalog.BareName(c.Name) == catalog.BareName(m.Name) && c.Digest == m.Digest
 	})
-	if slices.ContainsFunc(cards, func(c fleet.Listing) bool { return c.Holder.Available() }) {
-		cards = slices.DeleteFunc(cards, func(c fleet.Listing) bool { return !c.Holder.Available() })
+	if slices.ContainsFunc(cards, func(c catalog.Listing) bool { return c.Holder.Available() }) {
+		cards = slices.DeleteFunc(cards, func(c catalog.Listing) bool { return !c.Holder.Available() })
 	}
 	if len(cards) > 0 && cards[0].DefinitionID == "" {
 		return nil, nil

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"tandem/node/internal/fleet"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/runner"
 	"tandem/node/models"
 )
@@ -56,12 +56,12 @@ func (l *Library) defaultProblem() error {
 
 // readyOnPeer counts the nodes that a request would wake.
 func (l *Library) readyOnPeer(m runner.Target) bool {
-	if len(l.fleet.SleepingHolders(m))+len(l.fleet.SleepingStages(m)) > 0 {
+	if len(l.fleet.Sleepers.Holding(m))+len(l.fleet.SleepingStages(m)) > 0 {
 		return true
 	}
 	for id, peer := range l.fleet.Connected() {
 		if string(id) != l.env.ID && peer.Member.Serves() &&
-			slices.ContainsFunc(peer.Load.Models, func(o fleet.ModelLoad) bool { return o.Ready && o.Digest == m.Digest }) {
+			slices.ContainsFunc(peer.Load.Models, func(o reports.ModelLoad) bool { return o.Ready && o.Digest == m.Digest }) {
 			return true
 		}
 	}

@@ -4,13 +4,11 @@ import (
 	"context"
 	"slices"
 
-	"tandem/node/internal/fleet"
+	"tandem/internal/presence"
+	"tandem/node/internal/catalog"
 	"tandem/node/internal/runner"
 	"tandem/node/models"
 )
-
-// sourceReplica is how lists show a copy that the planner made.
-const sourceReplica = "replica"
 
 // Replicate copies a model from peers for the planner. The copy is a replica until the owner
 // pulls, assigns or creates its name here.
@@ -18,16 +16,18 @@ func (l *Library) Replicate(ctx context.Context, name, digest string) error {
 	if _, here := l.runner.ByDigest(digest); here {
 		return nil
 	}
-	cards := l.fleet.Listings(func(c fleet.Listing) bool { return c.Digest == digest && c.Holder.Serves() })
+	cards := l.fleet.Catalog.Listings(func(c catalog.Listing) bool { return c.Digest == digest && presence.Of(c.Holder.State).LendsFiles })
 	if len(cards) == 0 {
 		return errNoHolder
 	}
-	m := replicaOf(cards[max(0, slices.IndexFunc(cards, func(c fleet.Listing) bool { return c.Name == name }))])
+	m := replicaOf(cards[max(0, slices.IndexFunc(cards, func(c catalog.Listing) bool { return c.Name == name }))])
 	return l.copyModel(ctx, m, l.sources(m))
 }
 
-func replicaOf(c fleet.Listing) runner.Target {
-	return runner.Target{Model: models.Model{Name: c.Name, Digest: c.Digest, Size: c.Size, Origin: c.Origin, Replica: true}}
+func replicaOf(c catalog.Listing) runner.Target {
+	t := c.Target()
+	t.Replica = true
+	return t
 }
 
 // DeleteReplica deletes a model if it is still a replica, once its running requests have ended.
@@ -51,13 +51,13 @@ func (l *Library) DeleteReplica(ctx context.Context, name, why string) error {
 // RefreshReplica makes a replica follow the owner's model of its name. It takes over new settings,
 // and is deleted when the name means another file.
 func (l *Library) RefreshReplica(ctx context.Context, m models.Model) error {
-	owned := slices.DeleteFunc(l.fleet.ServingName(m.Name), func(c fleet.Listing) bool { return c.Source == sourceReplica })
-	if len(owned) == 0 || slices.ContainsFunc(owned, func(c fleet.Listing) bool {
+	owned := slices.DeleteFunc(l.fleet.Catalog.ServingName(m.Name), func(c catalog.Listing) bool { return c.Source == catalog.SourceReplica })
+	if len(owned) == 0 || slices.ContainsFunc(owned, func(c catalog.Listing) bool {
 		return c.Digest == "" || c.Digest == m.Digest && c.DefinitionID == m.Definition().ID()
 	}) {
 		return nil
 	}
-	i := slices.IndexFunc(owned, func(c fleet.Listing) bool { return c.Digest == m.Digest })
+	i := slices.IndexFunc(owned, func(c catalog.Listing) bool { return c.Digest == m.Digest })
 	if i < 0 {
 		return l.DeleteReplica(ctx, m.Name, "the name means another file on "+owned[0].Holder.Name)
 	}
@@ -67,6 +67,6 @@ func (l *Library) RefreshReplica(ctx context.Context, m models.Model) error {
 		return err
 	}
 	defer l.changed()
-	_, err = l.store.CopyFromPeers(ctx, peerModel(target, d), l.sources(target), nil)
+	_, err = l.copyWeights(ctx, target, d, l.sources(target), nil)
 	return err
 }

@@ -8,10 +8,10 @@ import (
 
 	"tandem/node/api"
 	"tandem/node/internal/contract"
-	"tandem/node/internal/fleet"
 	"tandem/node/internal/prompt"
 	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
+	"tandem/node/internal/wake"
 	"tandem/node/models"
 	"tandem/node/models/gguf"
 )
@@ -24,7 +24,7 @@ func (l *Library) ModelDefaults(ctx context.Context, name string) (api.ModelDefa
 	}
 	d := api.ModelSettings(m.Settings).Defaults()
 	sampling, err := l.fileSampling(ctx, m)
-	if refusal, ok := errors.AsType[*contract.Error](err); ok && refusal.Code == fleet.CodeNotWoken {
+	if refusal, ok := errors.AsType[*contract.Error](err); ok && refusal.Code == wake.CodeNotWoken {
 		return api.ModelDefaults{}, err
 	}
 	if err != nil { // if the request needs the header too, it fails with the cause

@@ -4,9 +4,10 @@ import (
 	"cmp"
 	"context"
 
+	"tandem/internal/presence"
 	"tandem/node/api"
+	"tandem/node/internal/catalog"
 	"tandem/node/internal/contract"
-	"tandem/node/internal/fleet"
 	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
 	"tandem/node/models"
@@ -23,7 +24,7 @@ func (l *Library) Show(ctx context.Context, name string) (api.ModelDetail, error
 // ShowVerbose implements api.VerboseLibrary.
 func (l *Library) ShowVerbose(ctx context.Context, name string) (api.ModelDetail, error) {
 	detail, path, err := l.show(ctx, name)
-	if err != nil {
+	if err != nil || path == "" {
 		return detail, rpc.Refusal(name, err)
 	}
 	metadata, err := gguf.FullMetadata(path)
@@ -34,17 +35,20 @@ func (l *Library) ShowVerbose(ctx context.Context, name string) (api.ModelDetail
 // show also returns the path of the model's header.
 func (l *Library) show(ctx context.Context, name string) (api.ModelDetail, string, error) {
 	m, f, err := l.store.Inspect(name)
+	if err == nil && l.fate(m).Obsolete() {
+		m, err = models.Model{}, models.ErrNotFound
+	}
 	if there, ok := l.superseding(m); ok {
 		return l.showThere(ctx, there)
 	}
 	if l.onNode() && lacksFile(err) {
-		there, ok, several := l.fleet.Resolve(name)
+		there, ok, several := l.fleet.Catalog.Resolve(name)
 		if ok {
 			return l.showThere(ctx, there)
 		}
 		if err = cmp.Or(several, err); several == nil {
 			if copies := l.absentCopies(name); len(copies) > 0 {
-				err = fleet.AwayError(copies)
+				return l.showAway(ctx, copies[0].Listing)
 			}
 		}
 	}
@@ -57,6 +61,10 @@ func (l *Library) show(ctx context.Context, name string) (api.ModelDetail, strin
 // showThere is show for a model that only peers have.
 func (l *Library) showThere(ctx context.Context, m runner.Target) (api.ModelDetail, string, error) {
 	head, err := l.peekHeader(ctx, m)
+	asleep := l.fleet.Catalog.Listings(func(c catalog.Listing) bool { return c.Name == m.Name && presence.Of(c.Holder.State).CanBeWoken })
+	if err != nil && len(asleep) > 0 {
+		return l.showAway(ctx, asleep[0])
+	}
 	if err != nil {
 		return api.ModelDetail{}, "", err
 	}
@@ -65,7 +73,7 @@ func (l *Library) showThere(ctx context.Context, m runner.Target) (api.ModelDeta
 		return api.ModelDetail{}, "", err
 	}
 	var card contract.Model
-	if cards := l.fleet.RemoteModels(func(name string) bool { return name != m.Name }); len(cards) > 0 {
+	if cards := l.fleet.Catalog.RemoteModels(func(name string) bool { return name != m.Name }); len(cards) > 0 {
 		card = cards[0]
 	}
 	m, err = l.peerTarget(m)
@@ -91,4 +99,15 @@ func plainMetadata(metadata map[string]any) map[string]any {
 		}
 	}
 	return metadata
+}
+
+// showAway shows a model whose file cannot be read now: from its header if that is stored here, and
+// else from its card. Some editors show no model at all if one that is listed fails.
+func (l *Library) showAway(ctx context.Context, c catalog.Listing) (api.ModelDetail, string, error) {
+	if head, err := l.store.CopyHead(ctx, peerModel(c.Target(), nil), nil); err == nil {
+		if f, err := gguf.Open(head); err == nil {
+			return modelDetail(c.Model, models.Settings{}, f), head, nil
+		}
+	}
+	return api.ModelDetail{Model: c.Model, Metadata: map[string]any{"general.architecture": c.Family}}, "", nil
 }

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"tandem/node/internal/fleet"
+	"tandem/node/internal/catalog"
 	"tandem/node/internal/runner"
 	"tandem/node/models"
 	"tandem/node/models/slice"
@@ -75,8 +75,8 @@ func (l *Library) removeOrphanSlices(ctx context.Context, deleted string, digest
 		return
 	}
 	for _, digest := range digests {
-		listed := l.fleet.Listings(func(c fleet.Listing) bool {
-			return c.Digest == digest && !fleet.SameName(c.Name, deleted)
+		listed := l.fleet.Catalog.Listings(func(c catalog.Listing) bool {
+			return c.Digest == digest && !catalog.SameName(c.Name, deleted)
 		})
 		if len(listed) == 0 && !slices.ContainsFunc(local, func(m models.Model) bool { return m.Digest == digest }) {
 			l.store.RemoveSlices(digest)
@@ -84,12 +84,9 @@ func (l *Library) removeOrphanSlices(ctx context.Context, deleted string, digest
 	}
 }
 
-// withdrawHere is this node's part of Withdraw. A stage has slices of the model, but not its name.
-func (l *Library) withdrawHere(ctx context.Context, name string) error {
-	err := l.Delete(ctx, name)
-	if l.fleet.ForgetModel(name) && notHere(err) {
-		err = nil
-	}
+// dropHere is this node's part of Withdraw. A stage has slices of the model, but not its name.
+func (l *Library) dropHere(ctx context.Context, name string) error {
+	err := l.deleteHere(ctx, name)
 	if err == nil || notHere(err) {
 		l.removeOrphanSlices(ctx, name, l.store.SlicedDigests()...)
 	}
@@ -105,7 +102,7 @@ func (l *Library) splitByOthers(ctx context.Context) string {
 	if l.env.Config.Stages == 1 || slice.Supports(m.Family) != nil || need <= cmp.Or(gpu, host) || l.awaitDigest(ctx, m.Name) != nil {
 		return ""
 	}
-	target, _ := l.fleet.Find(m.Name)
+	target, _ := l.fleet.Catalog.Find(m.Name)
 	ctx, cancel := context.WithTimeout(ctx, joinPatience)
 	defer cancel()
 	for undecided := true; undecided && ctx.Err() == nil; { // a holder may split it only because this node has joined

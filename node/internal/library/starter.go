@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"tandem/node/internal/fleet"
+	"tandem/node/internal/catalog"
 	"tandem/node/models"
 	"tandem/node/models/builtin"
 )
@@ -33,7 +33,7 @@ func (l *Library) HasOnlyStarter(ctx context.Context) bool {
 	if _, ok := l.store.Default(ctx, l.betterThanStarter); ok {
 		return false
 	}
-	return len(l.fleet.Listings(func(m fleet.Listing) bool {
+	return len(l.fleet.Catalog.Listings(func(m catalog.Listing) bool {
 		return !isStarter(m.Name) && slices.Contains(m.Capabilities, "tools")
 	})) == 0
 }

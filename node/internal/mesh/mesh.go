@@ -19,6 +19,7 @@ import (
 	"tandem/cluster/member"
 	"tandem/cluster/quorum"
 	"tandem/internal/platform"
+	"tandem/internal/presence"
 	"tandem/node/internal/config"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/proc"
@@ -42,7 +43,8 @@ type Mesh struct {
 	over     chan struct{} // closed when no more of them are accepted
 	overOnce sync.Once
 
-	sleepers atomic.Pointer[map[member.ID]member.Member]
+	sleepers atomic.Pointer[map[member.ID]Sleeper]
+	gone     func(member.ID) bool
 	wake     func(context.Context, ...member.ID) error
 	retired  atomic.Bool // this node has announced its sleep
 	offline  atomic.Bool // and has disconnected
@@ -64,6 +66,7 @@ type Options struct {
 	Guest    func(ctx context.Context, conn net.Conn, secure bool) // see cluster.Config
 
 	Name          func(member.ID) string // for events
+	Gone          func(member.ID) bool   // see quorum.Config
 	MemberChanged func(member.Member)
 	Committed     func(quorum.State)
 	Wake          func(context.Context, ...member.ID) error // nodes that sleep
@@ -73,7 +76,7 @@ type Options struct {
 // can serve alone.
 func (ms *Mesh) Open(o Options) error {
 	env, cfg, self := ms.env, &ms.env.Config, member.ID(ms.env.ID)
-	ms.Opened, ms.name, ms.wake = time.Now(), o.Name, o.Wake
+	ms.Opened, ms.name, ms.wake, ms.gone = time.Now(), o.Name, o.Wake, o.Gone
 	ready := sync.OnceFunc(func() { close(ms.ready) })
 	defer ready()
 
@@ -96,7 +99,7 @@ func (ms *Mesh) Open(o Options) error {
 	}
 	_, port, _ := net.SplitHostPort(remapped(*cfg, "peer", ms.Link.Addr()))
 	gossip := cluster.Config{Self: member.Member{ID: self, Name: cfg.Name, Version: env.Version, Role: o.Role, State: member.Alive, Peer: []string{":" + port}, API: o.APIURL(advertisedURL(remapped(*cfg, "listen", o.APIAddr))), Started: config.Clock(*cfg)()},
-		Identity: o.Identity, Bind: cfg.Gossip, Advertise: cfg.Advertise, AdvertisePort: config.AdvertisedPort(*cfg, "gossip"), Join: cfg.Join, DataDir: cfg.DataDir, Logger: env.Log, Changed: changed, DeadAfter: cfg.DeadAfter, Announce: true, Asleep: ms.asleep, Guest: o.Guest,
+		Identity: o.Identity, Bind: cfg.Gossip, Advertise: cfg.Advertise, AdvertisePort: config.AdvertisedPort(*cfg, "gossip"), Join: cfg.Join, DataDir: cfg.DataDir, Logger: env.Log, Changed: changed, DeadAfter: cfg.DeadAfter, Announce: true, Asleep: ms.announced, Guest: o.Guest,
 		Network: cfg.Network, Now: cfg.WallClock}
 	if ms.Gossip, err = cluster.Start(gossip); err != nil {
 		ready()
@@ -265,7 +268,7 @@ func (ms *Mesh) addresses(id member.ID) []string {
 		return nil
 	}
 	m, _ := ms.Gossip.Member(id)
-	if (m.State == member.Left || m.State == member.Failed) && ms.asleep(id) {
+	if !presence.Of(m.State).Responds && ms.announced(id) {
 		return nil
 	}
 	return m.Peer

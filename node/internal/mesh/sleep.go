@@ -8,21 +8,30 @@ import (
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/internal/presence"
 )
 
 // retireTime bounds the wait for the leader to take this node's vote.
 const retireTime = 5 * time.Second
 
+// Sleeper is a peer that sleeps.
+type Sleeper struct {
+	member.Member
+	// Announced is false if it is only presumed to sleep. It is then still looked for and dialled,
+	// or two nodes that presume it of each other would never meet again.
+	Announced bool
+}
+
 // SetSleepers replaces the peers that sleep. The map must not be modified afterwards. It may be
 // called before Open.
-func (ms *Mesh) SetSleepers(sleepers map[member.ID]member.Member) {
+func (ms *Mesh) SetSleepers(sleepers map[member.ID]Sleeper) {
 	ms.sleepers.Store(&sleepers)
 	if ms.IsOpen() {
 		ms.Quorum.MembersChanged()
 	}
 }
 
-func (ms *Mesh) sleeping() map[member.ID]member.Member {
+func (ms *Mesh) sleeping() map[member.ID]Sleeper {
 	if sleepers := ms.sleepers.Load(); sleepers != nil {
 		return *sleepers
 	}
@@ -34,10 +43,14 @@ func (ms *Mesh) asleep(id member.ID) bool {
 	return asleep
 }
 
+func (ms *Mesh) announced(id member.ID) bool { return ms.sleeping()[id].Announced }
+
 // Members is Gossip.Members with the nodes that sleep, which gossip sees as left and later forgets.
 func (ms *Mesh) Members() []member.Member {
 	all := slices.DeleteFunc(ms.Gossip.Members(), func(m member.Member) bool { return ms.asleep(m.ID) })
-	all = slices.AppendSeq(all, maps.Values(ms.sleeping()))
+	for _, s := range ms.sleeping() {
+		all = append(all, s.Member)
+	}
 	for i := range all {
 		if all[i].ID == member.ID(ms.env.ID) && ms.retired.Load() {
 			all[i].State = member.Sleeping
@@ -86,7 +99,7 @@ func (ms *Mesh) CommitContext(ctx context.Context) (context.Context, context.Can
 	for _, id := range voters {
 		if m, _ := ms.Gossip.Member(id); ms.asleep(id) {
 			asleep = append(asleep, id)
-		} else if m.State == member.Alive || m.State == member.Draining {
+		} else if presence.Of(m.State).Votes {
 			awake++
 		}
 	}

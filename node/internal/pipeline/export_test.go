@@ -3,7 +3,7 @@ package pipeline
 import (
 	"context"
 
-	"tandem/node/internal/fleet"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/runner"
 	"tandem/node/models"
 	"tandem/xfer"
@@ -16,9 +16,9 @@ const RetryInterval = retryInterval
 func (p *Manager) Loaded(name string) *runner.Model { return p.runner.LoadedByName(name) }
 
 // Reported is what Report makes of a model that could be loaded.
-func (p *Manager) Reported(name string) (fleet.ModelLoad, error) {
+func (p *Manager) Reported(name string) (reports.ModelLoad, error) {
 	m, err := p.store.Resolve(name)
-	r := fleet.LoadReport{Models: []fleet.ModelLoad{{Ready: true}}}
+	r := reports.LoadReport{Models: []reports.ModelLoad{{Ready: true}}}
 	p.Report(&r, []models.Model{m})
 	return r.Models[0], err
 }

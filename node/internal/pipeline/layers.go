@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"tandem/node/engine"
+	"tandem/node/internal/catalog"
 	"tandem/node/internal/config"
-	"tandem/node/internal/fleet"
 	"tandem/node/internal/kvcache"
 	"tandem/node/internal/pipeline/stage"
 	"tandem/node/internal/pipeline/wire"
@@ -38,7 +38,7 @@ func (p *Manager) describe(ctx context.Context, m wire.Model) (runner.Target, *s
 	} else {
 		target = runner.Target{Model: models.Model{Name: m.Name, Digest: m.Digest, Size: m.Size}}
 		poll(ctx, listingTimeout, func() bool {
-			return len(p.fleet.Listings(func(l fleet.Listing) bool { return l.Digest == m.Digest })) > 0
+			return len(p.fleet.Catalog.Listings(func(l catalog.Listing) bool { return l.Digest == m.Digest })) > 0
 		})
 		var path string
 		if path, err = p.library.FetchHeader(ctx, target); err == nil {

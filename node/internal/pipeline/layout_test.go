@@ -14,6 +14,7 @@ import (
 	"tandem/node/engine"
 	"tandem/node/internal/fleet"
 	"tandem/node/internal/pipeline/wire"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/runner"
 	"tandem/node/models/gguf"
 	"tandem/node/models/gguf/gguftest"
@@ -97,13 +98,13 @@ func TestAnotherGPUReplacesOnlyAnOffloadedPipeline(t *testing.T) {
 }
 
 func TestElectionAndCandidates(t *testing.T) {
-	peer := func(state member.State, r *fleet.StageReport) fleet.Peer {
-		return fleet.Peer{Member: member.Member{State: state}, Load: fleet.LoadReport{Stages: r}}
+	peer := func(state member.State, r *reports.StageReport) fleet.Peer {
+		return fleet.Peer{Member: member.Member{State: state}, Load: reports.LoadReport{Stages: r}}
 	}
-	holds := &fleet.StageReport{Protocol: wire.Version, Splits: []string{"m"}}
-	leads := &fleet.StageReport{Protocol: wire.Version, Heads: map[string]*api.Pipeline{"m": {}}}
+	holds := &reports.StageReport{Protocol: wire.Version, Splits: []string{"m"}}
+	leads := &reports.StageReport{Protocol: wire.Version, Heads: map[string]*api.Pipeline{"m": {}}}
 	peers := map[member.ID]fleet.Peer{
-		"0 older": peer(member.Alive, nil), "0 newer": peer(member.Alive, &fleet.StageReport{Protocol: wire.Version + 1}),
+		"0 older": peer(member.Alive, nil), "0 newer": peer(member.Alive, &reports.StageReport{Protocol: wire.Version + 1}),
 		"1": peer(member.Draining, leads), "2": peer(member.Alive, holds), "3": peer(member.Alive, holds), "4": peer(member.Alive, leads),
 	}
 	if nodes := candidates(peers); len(nodes) != 3 || nodes[0].ID != "2" {

@@ -131,7 +131,7 @@ func (p *Manager) plan(ctx context.Context, m models.Model, need int, failed map
 	if err != nil {
 		return layout{}, wire.Plan{}, p.unavailable(m, err)
 	}
-	if s.input.Nodes = p.fleet.Home(m.Digest).Confine(l.StagePlan, found.nodes); s.input.Nodes != nil {
+	if s.input.Nodes = p.fleet.Router.Home(m.Digest).Confine(l.StagePlan, found.nodes); s.input.Nodes != nil {
 		if home, err := s.choose(need); err == nil && home.context >= min(need, l.context) && home.onCPU <= l.onCPU {
 			l = home
 		}
@@ -147,7 +147,9 @@ func (p *Manager) plan(ctx context.Context, m models.Model, need int, failed map
 }
 
 func (p *Manager) ledBy(id member.ID, m models.Model) error {
-	return contract.Busy(http.StatusServiceUnavailable, time.Second, "node %s %s %s; try again", p.fleet.Name(id), rpc.LeadsPipeline, m.Name)
+	err := contract.Busy(http.StatusServiceUnavailable, time.Second, "node %s %s %s; try again", p.fleet.Name(id), rpc.LeadsPipeline, m.Name)
+	err.Code = rpc.CodeNotHead
+	return err
 }
 
 // open starts the stages of a layout, and lists the pipeline until it is closed.

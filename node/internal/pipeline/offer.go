@@ -13,11 +13,13 @@ import (
 	"github.com/dustin/go-humanize"
 
 	"tandem/cluster/member"
+	"tandem/internal/presence"
 	"tandem/node/engine"
 	"tandem/node/internal/config"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/fleet"
 	"tandem/node/internal/pipeline/wire"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/runner"
 	"tandem/node/models"
 	"tandem/node/models/slice"
@@ -46,7 +48,7 @@ type file struct {
 	nodes    []scheduler.StageNode
 	smallest layout
 	offer    runner.SplitOffer
-	split    []fleet.SplitSize
+	split    []reports.SplitSize
 
 	failed map[member.ID]error // nodes whose stage failed in the last load; replaced, never changed
 
@@ -197,6 +199,33 @@ func (p *Manager) plannedOffer(m models.Model, nodes []scheduler.StageNode) (lay
 		f.offer.Limit = s.covering(contextMax, contextStep, contextStep)
 	}
 	return f.smallest, f.offer
+}
+
+// Helpers implements runner.Splitter. It plans with the memory that the sleepers had, and takes the
+// largest first.
+func (p *Manager) Helpers(m models.Model) (ids []member.ID) {
+	sleeping := map[member.ID]fleet.Peer{}
+	for id, peer := range p.fleet.Snapshot() {
+		if presence.Of(peer.Member.State).CanBeWoken {
+			peer.Member.State = member.Alive
+			sleeping[id] = peer
+		}
+	}
+	if len(sleeping) == 0 {
+		return nil
+	}
+	z, err := p.file(m).sizes()
+	if offer := p.Offer(m); err != nil || offer == nil || offer.Err == nil {
+		return nil
+	}
+	nodes := candidates(p.peers())
+	for _, spare := range sparesOf(nil, candidates(sleeping)) {
+		nodes, ids = append(nodes, spare), append(ids, spare.ID)
+		if _, err := p.search(m, z, nodes).smallest(0); err == nil {
+			return ids
+		}
+	}
+	return nil
 }
 
 // Shortage implements runner.Splitter.

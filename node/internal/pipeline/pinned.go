@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"tandem/cluster/member"
-	"tandem/node/internal/fleet"
+	"tandem/node/internal/reports"
 	"tandem/node/models"
 	"tandem/scheduler"
 )
@@ -67,7 +67,7 @@ func (pin Pinned) limit(s search, need int) search {
 }
 
 // Sizes are the memory of a split model in its preferred layout and in its smallest.
-func (p *Manager) Sizes(m models.Model) []fleet.SplitSize {
+func (p *Manager) Sizes(m models.Model) []reports.SplitSize {
 	f := p.file(m)
 	z, err := f.sizes()
 	if err != nil {
@@ -81,7 +81,7 @@ func (p *Manager) Sizes(m models.Model) []fleet.SplitSize {
 		for _, context := range []int{s.covering(0, contextTarget, contextStride), s.covering(0, contextStep, contextStep)} {
 			shape := s.shape
 			shape.Context = context
-			f.split = append(f.split, fleet.NewSplitSize(z.model(shape)))
+			f.split = append(f.split, reports.NewSplitSize(z.model(shape)))
 		}
 	}
 	return f.split

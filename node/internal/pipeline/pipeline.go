@@ -26,6 +26,7 @@ import (
 	"tandem/node/internal/pipeline/stage"
 	"tandem/node/internal/pipeline/wire"
 	"tandem/node/internal/proc"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/runner"
 	"tandem/node/models"
 	"tandem/scheduler"
@@ -100,7 +101,7 @@ func (p *Manager) Close(ctx context.Context) {
 
 // Report adds pipelines to a report whose Models correspond to list. A split model is ready
 // only on its head, which is how older nodes find that.
-func (p *Manager) Report(r *fleet.LoadReport, list []models.Model) {
+func (p *Manager) Report(r *reports.LoadReport, list []models.Model) {
 	if !p.enabled() {
 		return
 	}
@@ -137,9 +138,9 @@ func (p *Manager) takesRequests(m models.Model) bool {
 }
 
 // ownReport lacks Splits.
-func (p *Manager) ownReport() *fleet.StageReport {
+func (p *Manager) ownReport() *reports.StageReport {
 	c := p.capacity()
-	r := &fleet.StageReport{Protocol: wire.Version, Groups: true, HostBytes: c.host, GPUBytes: c.gpu, Heads: map[string]*contract.Pipeline{}}
+	r := &reports.StageReport{Protocol: wire.Version, Groups: true, HostBytes: c.host, GPUBytes: c.gpu, Heads: map[string]*contract.Pipeline{}}
 	for _, l := range p.leading() {
 		r.Heads[l.model.Digest] = l.description
 	}
@@ -202,7 +203,7 @@ func (p *Manager) Head(m runner.Target) (member.ID, bool) {
 
 func servesWhole(peer fleet.Peer, digest string) bool {
 	return digest != "" && peer.Member.Serves() && !mayLead(peer, digest) &&
-		slices.ContainsFunc(peer.Load.Models, func(l fleet.ModelLoad) bool { return l.Digest == digest && l.Ready })
+		slices.ContainsFunc(peer.Load.Models, func(l reports.ModelLoad) bool { return l.Digest == digest && l.Ready })
 }
 
 func mayLead(peer fleet.Peer, digest string) bool {

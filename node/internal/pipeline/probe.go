@@ -13,6 +13,7 @@ import (
 	"tandem/node/internal/fleet"
 	"tandem/node/internal/pipeline/wire"
 	"tandem/node/internal/proc"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/rpc"
 	"tandem/node/models"
 	"tandem/node/models/slice"
@@ -54,7 +55,7 @@ func (p *Manager) serveProbe(_ context.Context, s *xfer.Stream) error {
 		r.GPUBytes = min(c.gpu, p.reclaimableGPU(model))
 	}
 	host, gpu := p.runner.Capacity()
-	r.Memory = fleet.OwnMemory(p.runner.Pool.Residents(), host, min(gpu, r.GPUBytes))
+	r.Memory = reports.OwnMemory(p.runner.Pool.Residents(), host, min(gpu, r.GPUBytes))
 	r.Previous, _ = p.history.lookup(probe.Model.Digest)
 	r.Speed = p.OwnSpeed()
 	return rpc.WriteJSON(s, r)
@@ -127,15 +128,7 @@ func (p *Manager) probe(ctx context.Context, id member.ID, m models.Model) (r an
 			}
 		}
 	}
-	s, err := p.mesh.Link.OpenBound(ctx, id, wire.ServiceProbe)
-	if err != nil {
-		return r, err
-	}
-	defer s.Close()
-	if err := rpc.WriteJSON(s, wire.Probe{Model: p.wireModel(m), Info: m.Info}); err != nil {
-		return r, err
-	}
-	err = rpc.ReadJSON(s, wire.ReplyMax, &r.Resources)
+	err = rpc.Call(ctx, p.mesh.Link, id, wire.ServiceProbe, wire.Probe{Model: p.wireModel(m), Info: m.Info}, &r.Resources, wire.ReplyMax)
 	return r, err
 }
 

@@ -6,6 +6,7 @@ import (
 
 	"tandem/cluster/member"
 	"tandem/node/internal/fleet"
+	"tandem/node/internal/reports"
 	"tandem/scheduler"
 )
 
@@ -15,7 +16,7 @@ func TestSlowPingAfterARestartKeepsThePlan(t *testing.T) {
 		found.nodes = append(found.nodes, scheduler.StageNode{ID: id, Name: string(id), Memory: 250 << 20})
 	}
 	var loading fleet.Peer
-	loading.Load.Links = append(loading.Load.Links, fleet.LinkLoad{From: "a", RTTMs: 80})
+	loading.Load.Links = append(loading.Load.Links, reports.LinkLoad{From: "a", RTTMs: 80})
 	found.peers["b"] = loading
 	found.previous.Stages = []scheduler.Stage{{Node: "a", From: 0, To: 16}, {Node: "b", From: 16, To: 32}}
 	for uptime, same := range map[time.Duration]bool{3 * time.Second: true, linkSettleTime: false} {

@@ -9,9 +9,11 @@ import (
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/node/internal/catalog"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/fleet"
 	"tandem/node/internal/pipeline/wire"
+	"tandem/node/internal/reports"
 	"tandem/node/models"
 	"tandem/node/models/slice"
 	"tandem/scheduler"
@@ -99,7 +101,7 @@ func (p *Manager) isSpare(head member.ID, digest string, d *contract.Pipeline) b
 // hasRequests reports whether any node serves or loads a model.
 func (p *Manager) hasRequests() bool {
 	return p.env.Running.Load() > 0 || slices.ContainsFunc(slices.Collect(maps.Values(p.peers())), func(peer fleet.Peer) bool {
-		return slices.ContainsFunc(peer.Load.Models, func(l fleet.ModelLoad) bool { return l.Loading || l.Running+l.Queued > 0 })
+		return slices.ContainsFunc(peer.Load.Models, func(l reports.ModelLoad) bool { return l.Loading || l.Running+l.Queued > 0 })
 	})
 }
 
@@ -126,7 +128,7 @@ func (p *Manager) whileSpare(ctx context.Context, head member.ID, digest string,
 
 // fetchStages stores the slices of those stages of a head's plan that this node could take over.
 func (p *Manager) fetchStages(ctx context.Context, head member.ID, digest string) error {
-	listings := p.fleet.Listings(func(l fleet.Listing) bool { return l.Digest == digest })
+	listings := p.fleet.Catalog.Listings(func(l catalog.Listing) bool { return l.Digest == digest })
 	if len(listings) == 0 {
 		return models.ErrNotFound
 	}
@@ -145,7 +147,7 @@ func (p *Manager) fetchStages(ctx context.Context, head member.ID, digest string
 	plan, c := answer.Previous, p.capacity()
 	for i, s := range plan.Stages {
 		// If the only node with the file is lost, the model has no head.
-		replaceable := slices.ContainsFunc(listings, func(l fleet.Listing) bool { return l.Holder.ID != s.Node })
+		replaceable := slices.ContainsFunc(listings, func(l catalog.Listing) bool { return l.Holder.ID != s.Node })
 		if replaceable && s.Bytes <= c.host+c.gpu {
 			parts = append(parts, slice.Part{From: s.From, To: s.To, Rank: RankIn(plan.Mode, plan.Stages, i)})
 		}

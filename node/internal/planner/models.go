@@ -8,7 +8,9 @@ import (
 
 	"tandem/cluster/member"
 	"tandem/cluster/quorum"
+	"tandem/internal/presence"
 	"tandem/node/internal/fleet"
+	"tandem/node/internal/reports"
 	"tandem/scheduler"
 )
 
@@ -20,7 +22,7 @@ const settleTime = 15 * time.Second
 // hold without a leader, and under one of an older release.
 func coordinator(views map[member.ID]fleet.Peer, leader member.ID) member.ID {
 	for _, id := range slices.Concat([]member.ID{leader}, slices.Sorted(maps.Keys(views))) {
-		if v := views[id]; v.Load.Placing != nil && v.Member.State != member.Failed && v.Member.State != member.Sleeping {
+		if v := views[id]; v.Load.Placing != nil && presence.Of(v.Member.State).Responds {
 			return id
 		}
 	}
@@ -50,14 +52,16 @@ func (p *Planner) placingMode(q quorum.Status, state quorum.State, views map[mem
 // clusterInput is what the nodes have reported, with the last plan that this node has seen.
 func (p *Planner) clusterInput(views map[member.ID]fleet.Peer, pins []quorum.ModelPin) scheduler.ClusterInput {
 	in := scheduler.ClusterInput{Previous: p.Placer.Plan().ClusterPlan}
-	for id, memory := range p.fleet.Memories() {
-		if v := views[id]; !v.Reported.IsZero() {
-			in.Nodes = append(in.Nodes, p.clusterNode(v, memory))
-		}
-	}
 	for _, v := range views {
-		for i := 0; v.Member.State == member.Sleeping && i < len(v.Load.Models); i++ {
-			in.Asleep = append(in.Asleep, v.Load.Models[i].Digest)
+		if v.Member.Serves() && !v.Reported.IsZero() {
+			in.Nodes = append(in.Nodes, clusterNode(v))
+		}
+		if !presence.Of(v.Member.State).CanBeWoken {
+			continue
+		}
+		in.Sleeping = append(in.Sleeping, clusterNode(v))
+		for _, l := range v.Load.Models {
+			in.Asleep = append(in.Asleep, l.Digest)
 		}
 	}
 	for _, pin := range pins {
@@ -74,22 +78,13 @@ func (p *Planner) clusterInput(views map[member.ID]fleet.Peer, pins []quorum.Mod
 	return in
 }
 
-// olderFacts estimates what a node of an earlier release does not report of a model.
-func (p *Planner) olderFacts(v fleet.Peer, l fleet.ModelLoad) (f fleet.ModelFacts) {
-	for _, card := range p.fleet.Listings(func(c fleet.Listing) bool { return c.Holder.ID == v.Member.ID && c.Name == l.Name }) {
-		f.Size, f.HostBytes = card.Size, card.Memory
-	}
-	return f
-}
-
-func (p *Planner) clusterNode(v fleet.Peer, memory scheduler.Memory) scheduler.ClusterNode {
-	r := cmp.Or(v.Load.Placing, &fleet.PlacingReport{})
+func clusterNode(v fleet.Peer) scheduler.ClusterNode {
+	memory := *v.Load.Memory
+	r := cmp.Or(v.Load.Placing, &reports.PlacingReport{})
 	n := scheduler.ClusterNode{ID: v.Member.ID, Name: v.Member.Name, Legacy: v.Load.Placing == nil, Manual: r.Manual, Memory: memory,
-		MaxModels: r.MaxModels, Disk: r.DiskBytes, Budget: r.BudgetBytes, Failed: r.Failed}
+		MaxModels: r.MaxModels, Disk: r.DiskBytes, Budget: r.BudgetBytes, Failed: r.Failed,
+		MaySleep: v.Load.Power != nil, PrefillOnly: v.Load.Fixed && v.Member.Role == member.Prefill}
 	for _, l := range v.Load.Models {
-		if n.Legacy {
-			l.Facts = p.olderFacts(v, l)
-		}
 		f := scheduler.ClusterFile{Name: l.Name, Digest: l.Digest, Size: l.Facts.Size, Copy: l.Facts.Copy, HostBytes: l.Facts.HostBytes, GPUBytes: l.Facts.GPUBytes,
 			LoadMs: l.LoadMs, Demand: l.Facts.Demand, Loads: l.Facts.Loads}
 		if s := v.Load.Stages; s != nil && s.Heads[l.Digest] != nil {

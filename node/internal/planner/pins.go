@@ -12,8 +12,8 @@ import (
 
 	"tandem/cluster/member"
 	"tandem/cluster/quorum"
+	"tandem/node/internal/catalog"
 	"tandem/node/internal/contract"
-	"tandem/node/internal/fleet"
 	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
 	"tandem/scheduler"
@@ -55,7 +55,7 @@ func (p *Planner) Pin(ctx context.Context, model string, replicas int, nodes []s
 	if err != nil {
 		return nil, rpc.RaftRefusal(err)
 	}
-	asleep := p.fleet.Wake(ctx, p.neededFor(pin, target)...)
+	asleep := p.fleet.Sleepers.Wake(ctx, p.neededFor(pin, target)...)
 	plan, err := p.tryPin(state.ModelPins(), pin)
 	if err != nil {
 		return nil, cmp.Or(asleep, err)
@@ -75,7 +75,7 @@ func (p *Planner) neededFor(pin quorum.ModelPin, m runner.Target) (ids []member.
 		}
 	}
 	if len(pin.Nodes) == 0 || !m.Local && len(p.fleet.Holders(m)) == 0 {
-		ids = slices.Concat(ids, p.fleet.SleepingHolders(m), p.fleet.SleepingStages(m))
+		ids = slices.Concat(ids, p.fleet.Sleepers.Holding(m), p.fleet.SleepingStages(m))
 	}
 	return ids
 }
@@ -122,7 +122,7 @@ func (p *Planner) Unpin(ctx context.Context, model string) (any, error) {
 // pinnedAs is the spelling under which a name is pinned, or "".
 func pinnedAs(s quorum.State, name string) string {
 	for _, pin := range s.ModelPins() {
-		if fleet.SameName(pin.Model, name) {
+		if catalog.SameName(pin.Model, name) {
 			return pin.Model
 		}
 	}

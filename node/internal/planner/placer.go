@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -13,9 +12,10 @@ import (
 	"tandem/cluster/member"
 	"tandem/cluster/quorum"
 	"tandem/node/engine"
-	"tandem/node/internal/fleet"
+	"tandem/node/internal/jobs"
 	"tandem/node/internal/library"
 	"tandem/node/internal/pipeline"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
 	"tandem/node/models"
@@ -35,13 +35,12 @@ type Placer struct {
 	planner   *Planner
 	library   *library.Library
 	pipelines *pipeline.Manager
-	jobs      map[order]*job // belongs to the planner's goroutine
+	jobs      *jobs.Runner[order]
 
 	mu       sync.Mutex
-	plan     fleet.ModelPlan // the last one, whoever made it
-	own      bool            // this node made it, and still plans
-	failures map[string]failure
-	replicas []models.Model // as last reported
+	plan     reports.ModelPlan // the last one, whoever made it
+	own      bool              // this node made it, and still plans
+	replicas []models.Model    // as last reported
 }
 
 // order is something to do with a model.
@@ -60,25 +59,14 @@ const (
 	actRefresh = "refresh"
 )
 
-type job struct {
-	cancel context.CancelFunc
-	ended  time.Time // guarded by Placer.mu
-}
-
-type failure struct {
-	why   string
-	pause time.Duration
-	until time.Time
-}
-
 // Plan is the last plan. Its slices and maps must not be modified.
-func (pl *Placer) Plan() fleet.ModelPlan {
+func (pl *Placer) Plan() reports.ModelPlan {
 	pl.mu.Lock()
 	defer pl.mu.Unlock()
 	return pl.plan
 }
 
-func (pl *Placer) setPlan(plan fleet.ModelPlan, own bool) {
+func (pl *Placer) setPlan(plan reports.ModelPlan, own bool) {
 	pl.mu.Lock()
 	defer pl.mu.Unlock()
 	pl.plan, pl.own = plan, own
@@ -92,7 +80,7 @@ func (pl *Placer) follow(pins []quorum.ModelPin, current bool) {
 	if !auto {
 		plan.Homes = nil
 	}
-	p.fleet.SetHomes(plan.Homes)
+	p.fleet.Router.SetHomes(plan.Homes)
 	for _, digest := range plan.Homes.HeldOn(self) {
 		holds[digest] = engine.HoldPlan
 	}
@@ -144,49 +132,40 @@ func (pl *Placer) leads(digest string) bool {
 	return head == member.ID(pl.planner.env.ID)
 }
 
-// start begins the orders that are new, given with their reasons, and cancels those that are gone.
-func (pl *Placer) start(orders map[order]string) {
-	env := pl.planner.env
-	repeatAfter := 2 * cmp.Or(env.Config.PlanEvery, scheduler.PlanEvery) // by then the plan has seen the result
-	pl.mu.Lock()
-	defer pl.mu.Unlock()
-	maps.DeleteFunc(pl.failures, func(_ string, f failure) bool { return time.Since(f.until) > failedMax })
-	maps.DeleteFunc(pl.jobs, func(o order, j *job) bool {
-		_, wanted := orders[o]
-		if !wanted && o.action == actCopy {
-			j.cancel()
-		}
-		return !j.ended.IsZero() && (!wanted || time.Since(j.ended) > repeatAfter)
-	})
-	for o, why := range orders {
-		if pl.jobs[o] != nil || time.Now().Before(pl.failures[o.digest].until) {
-			continue
-		}
-		ctx, cancel := context.WithCancel(env.Stopping)
-		j := &job{cancel: cancel}
-		pl.jobs[o] = j
-		env.Go(func() {
-			defer cancel()
-			err := pl.do(ctx, o, why)
-			if ctx.Err() != nil || rpc.IsPaused(err) {
-				err = nil
-			}
-			pl.finish(o, j, err)
-		})
+func newPlacer(p *Planner, library *library.Library, pipelines *pipeline.Manager) *Placer {
+	resultSeen := 2 * cmp.Or(p.env.Config.PlanEvery, scheduler.PlanEvery)
+	warn := func(o order, err error) {
+		p.env.Log.Warn("cannot carry out the model plan", "action", o.action, "model", o.name, "error", err)
 	}
+	return &Placer{planner: p, library: library, pipelines: pipelines, jobs: jobs.New(p.env, jobs.Pauses{Done: resultSeen, Min: failedMin, Max: failedMax}, warn)}
 }
 
-func (pl *Placer) finish(o order, j *job, err error) {
-	pl.mu.Lock()
-	j.ended = time.Now()
-	if err != nil {
-		pause := min(max(2*pl.failures[o.digest].pause, failedMin), failedMax)
-		pl.failures[o.digest] = failure{fmt.Sprintf("%.*s", failureBytesMax, err), pause, j.ended.Add(pause)}
+// start begins the orders that are new, given with their reasons, and cancels the copies that are gone.
+func (pl *Placer) start(orders map[order]string) {
+	wanted, failed := map[order]jobs.Job{}, pl.failed()
+	for o, why := range orders {
+		run := func(ctx context.Context) error {
+			if err := pl.do(ctx, o, why); !rpc.IsPaused(err) {
+				return err
+			}
+			return nil
+		}
+		if failed[o.digest] == "" {
+			wanted[o] = jobs.Job{Run: run, Cancel: o.action == actCopy}
+		}
 	}
-	pl.mu.Unlock()
-	if err != nil {
-		pl.planner.env.Log.Warn("cannot carry out the model plan", "action", o.action, "model", o.name, "error", err)
+	pl.jobs.Want(wanted)
+}
+
+// failed says, by digest, why a model is not tried at the moment.
+func (pl *Placer) failed() map[string]string {
+	reasons := map[string]string{}
+	for o, f := range pl.jobs.Failures() {
+		if time.Now().Before(f.Until) {
+			reasons[o.digest] = fmt.Sprintf("%.*s", failureBytesMax, f.Err)
+		}
 	}
+	return reasons
 }
 
 func (pl *Placer) do(ctx context.Context, o order, why string) error {

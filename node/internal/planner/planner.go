@@ -20,6 +20,7 @@ import (
 	"tandem/node/internal/mesh"
 	"tandem/node/internal/pipeline"
 	"tandem/node/internal/proc"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/runner"
 	"tandem/node/internal/selfbench"
 	"tandem/node/internal/telemetry"
@@ -70,12 +71,12 @@ type Planner struct {
 	step    func(scheduler.PlanInput) scheduler.Verdict
 	leading bool
 	stepped time.Time
-	led     time.Time              // when the cluster last had a leader
-	before  map[workKey]fleet.Work // as last seen
-	shares  map[string]float64     // of work in tokens by digest, of late: see workLeft
+	led     time.Time                // when the cluster last had a leader
+	before  map[workKey]reports.Work // as last seen
+	shares  map[string]float64       // of work in tokens by digest, of late: see workLeft
 
 	mu   sync.Mutex
-	last fleet.PlannerSays // while this node leads
+	last reports.PlannerSays // while this node leads
 }
 
 // New returns a Planner. Its Run and that of its Roles need an open mesh.
@@ -84,7 +85,7 @@ func New(env *proc.Env, mesh *mesh.Mesh, fleet *fleet.Fleet, store *models.Store
 	p := &Planner{env: env, mesh: mesh, fleet: fleet, store: store, runner: runner, bench: bench,
 		prefills: prefills, metrics: metrics, resolve: library.ResolveWeights, reportChanged: reportChanged}
 	p.Roles, p.Workload = newRoles(p), &Workload{}
-	p.Placer = &Placer{planner: p, library: library, pipelines: pipelines, jobs: map[order]*job{}, failures: map[string]failure{}}
+	p.Placer = newPlacer(p, library, pipelines)
 	return p
 }
 
@@ -104,11 +105,11 @@ type PlannerStatus struct {
 	Left    int               `json:"left,omitempty"`   // requests until then
 	RoleWhy string            `json:"role_why"`
 	// Says is what the leader's planner said last; nil: none has told.
-	Says      *fleet.PlannerSays `json:"says,omitempty"`
-	Reasons   []string           `json:"reasons"`
-	Forecast  scheduler.Forecast `json:"forecast"`
-	History   []PlanChange       `json:"history"`
-	Estimator EstimatorError     `json:"estimator"`
+	Says      *reports.PlannerSays `json:"says,omitempty"`
+	Reasons   []string             `json:"reasons"`
+	Forecast  scheduler.Forecast   `json:"forecast"`
+	History   []PlanChange         `json:"history"`
+	Estimator EstimatorError       `json:"estimator"`
 	// Models is where the models of the cluster are, or are going.
 	Models []PlacementStatus `json:"models,omitempty"`
 }
@@ -147,7 +148,7 @@ func (p *Planner) tick(ctx context.Context, withRoles bool) {
 	if !leads {
 		p.leading = false
 		p.mu.Lock()
-		p.last = fleet.PlannerSays{}
+		p.last = reports.PlannerSays{}
 		p.mu.Unlock()
 	}
 	if mode == "" {
@@ -165,7 +166,7 @@ func (p *Planner) tick(ctx context.Context, withRoles bool) {
 		model = p.addRoles(&in, state)
 	}
 	plan := scheduler.PlanCluster(in)
-	p.Placer.setPlan(fleet.ModelPlan{ClusterPlan: plan, Mode: mode}, true)
+	p.Placer.setPlan(reports.ModelPlan{ClusterPlan: plan, Mode: mode}, true)
 	p.Placer.follow(pins, true)
 	if in.PlanRoles == nil {
 		return
@@ -200,7 +201,7 @@ func (p *Planner) addRoles(in *scheduler.ClusterInput, state quorum.State) (mode
 }
 
 // propose has the nodes agree on roles.
-func (p *Planner) propose(ctx context.Context, state quorum.State, v scheduler.Verdict, said fleet.PlannerSays) {
+func (p *Planner) propose(ctx context.Context, state quorum.State, v scheduler.Verdict, said reports.PlannerSays) {
 	ctx, cancel := context.WithTimeout(ctx, mesh.CommitTimeout)
 	defer cancel()
 	plan := quorum.RolePlan{Epoch: state.RolePlan.Epoch + 1, Roles: v.Roles, Reason: firstBytes(said.Reasons, reasonMax)}
@@ -238,8 +239,8 @@ func (p *Planner) named(roles map[member.ID]member.Role) map[string]string {
 }
 
 // say keeps what all nodes are told.
-func (p *Planner) say(v scheduler.Verdict, mode, model string) fleet.PlannerSays {
-	says := fleet.PlannerSays{Time: time.Now().Round(time.Second), Leader: p.env.Config.Name, Mode: mode, Model: model, Reasons: v.Reasons, Forecast: v.Forecast, Others: v.Others}
+func (p *Planner) say(v scheduler.Verdict, mode, model string) reports.PlannerSays {
+	says := reports.PlannerSays{Time: time.Now().Round(time.Second), Leader: p.env.Config.Name, Mode: mode, Model: model, Reasons: v.Reasons, Forecast: v.Forecast, Others: v.Others}
 	p.mu.Lock()
 	before := p.last
 	switch {
@@ -257,7 +258,7 @@ func (p *Planner) say(v scheduler.Verdict, mode, model string) fleet.PlannerSays
 }
 
 // LastDecision is what this node tells as a leader; nil: it does not lead.
-func (p *Planner) LastDecision() *fleet.PlannerSays {
+func (p *Planner) LastDecision() *reports.PlannerSays {
 	if p == nil {
 		return nil
 	}
@@ -284,7 +285,7 @@ func (p *Planner) input(state quorum.State) (in scheduler.PlanInput, model, dige
 	fallback, _ := p.store.Resolve(p.runner.OrDefault(""))
 	views := p.fleet.Snapshot()
 	loads := map[string]scheduler.PlanLoad{}
-	seen := map[workKey]fleet.Work{}
+	seen := map[workKey]reports.Work{}
 	for id, v := range views {
 		for i, w := range v.Load.Work {
 			if i >= worksMax {
@@ -376,7 +377,7 @@ func (p *Planner) Status() PlannerStatus {
 }
 
 // plannerSays is what the leader has told; nil: none.
-func (p *Planner) plannerSays() *fleet.PlannerSays {
+func (p *Planner) plannerSays() *reports.PlannerSays {
 	if says := p.LastDecision(); says != nil {
 		return says
 	}

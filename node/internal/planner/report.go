@@ -7,7 +7,7 @@ import (
 
 	"tandem/cluster/member"
 	"tandem/node/engine"
-	"tandem/node/internal/fleet"
+	"tandem/node/internal/reports"
 	"tandem/node/models"
 )
 
@@ -15,13 +15,13 @@ import (
 const loadsWindow = time.Hour
 
 // Report adds what the planner needs to a report whose Models correspond to list.
-func (pl *Placer) Report(r *fleet.LoadReport, list []models.Model) {
+func (pl *Placer) Report(r *reports.LoadReport, list []models.Model) {
 	p := pl.planner
 	demands, changes := p.runner.Pool.Demands(), p.runner.Pool.Changes()
 	var replicas []models.Model
 	var copied int64
 	for i, m := range list {
-		f := fleet.ModelFacts{Size: m.Size + m.ProjectorBytes + m.MTPBytes, Copy: m.Replica && !p.runner.IsDefault(m.Name)}
+		f := reports.ModelFacts{Size: m.Size + m.ProjectorBytes + m.MTPBytes, Copy: m.Replica && !p.runner.IsDefault(m.Name)}
 		if r.Stages != nil && slices.Contains(r.Stages.Splits, m.Digest) {
 			f.Split = pl.pipelines.Sizes(m)
 		} else if offer := p.runner.LocalOffer(m); offer.Fits {
@@ -49,15 +49,10 @@ func (pl *Placer) Report(r *fleet.LoadReport, list []models.Model) {
 	if budget < 0 {
 		budget = (free + copied) / 4
 	}
-	r.Placing = &fleet.PlacingReport{Manual: c.Planner != plannerAuto || p.ConfiguredRole() == member.Prefill, MaxModels: c.MaxModels,
-		DiskBytes: free, BudgetBytes: budget - copied, Failed: map[string]string{}}
+	r.Placing = &reports.PlacingReport{Manual: c.Planner != plannerAuto || p.ConfiguredRole() == member.Prefill, MaxModels: c.MaxModels,
+		DiskBytes: free, BudgetBytes: budget - copied, Failed: pl.failed()}
 	pl.mu.Lock()
 	defer pl.mu.Unlock()
-	for digest, f := range pl.failures {
-		if time.Now().Before(f.until) {
-			r.Placing.Failed[digest] = f.why
-		}
-	}
 	if pl.replicas = replicas; pl.own {
 		r.Placing.Plan = new(pl.plan)
 	}

@@ -8,8 +8,8 @@ import (
 
 	"tandem/node/engine"
 	"tandem/node/internal/contract"
-	"tandem/node/internal/fleet"
 	"tandem/node/internal/proc"
+	"tandem/node/internal/reports"
 )
 
 // worksMax bounds the models that a node tells of.
@@ -18,7 +18,7 @@ const worksMax = 64
 // Workload counts requests, and how far estimates were from what came.
 type Workload struct {
 	mu      sync.Mutex
-	byModel map[string]*fleet.Work // by name
+	byModel map[string]*reports.Work // by name
 	missed  [estimatesKept]float64
 	shares  [estimatesKept]float64
 	count   int
@@ -51,13 +51,13 @@ func (l *Workload) RecordRequest(r contract.RequestRecord) {
 }
 
 // ofLocked are the counters of a model; nil: there are too many.
-func (l *Workload) ofLocked(model string) *fleet.Work {
+func (l *Workload) ofLocked(model string) *reports.Work {
 	if l.byModel == nil {
-		l.byModel = map[string]*fleet.Work{}
+		l.byModel = map[string]*reports.Work{}
 	}
 	w := l.byModel[model]
 	if w == nil && len(l.byModel) < worksMax {
-		w = &fleet.Work{}
+		w = &reports.Work{}
 		l.byModel[model] = w
 	}
 	if w != nil {
@@ -83,15 +83,15 @@ func (l *Workload) RecordPrefill(model string, r engine.Result) {
 }
 
 // Work are the counters by digest; models whose digest is not known yet come later.
-func (p *Planner) Work() []fleet.Work {
+func (p *Planner) Work() []reports.Work {
 	l := p.Workload
 	l.mu.Lock()
-	names := map[string]fleet.Work{}
+	names := map[string]reports.Work{}
 	for name, w := range l.byModel {
 		names[name] = *w
 	}
 	l.mu.Unlock()
-	var out []fleet.Work
+	var out []reports.Work
 	for name, w := range names {
 		// Resolving a name reads the model directories, and a report is made ten times a second.
 		if w.Digest == "" {
@@ -103,7 +103,7 @@ func (p *Planner) Work() []fleet.Work {
 			out = append(out, w)
 		}
 	}
-	slices.SortFunc(out, func(a, b fleet.Work) int { return cmp.Compare(a.Digest, b.Digest) })
+	slices.SortFunc(out, func(a, b reports.Work) int { return cmp.Compare(a.Digest, b.Digest) })
 	return out
 }
 

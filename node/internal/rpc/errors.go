@@ -20,7 +20,8 @@ import (
 type LostError struct {
 	Node         member.ID
 	Err          error
-	EngineFailed bool // its engine failed; the node itself is there
+	Code         string // of its Response.Moved
+	EngineFailed bool   // its engine failed; the node itself is there
 }
 
 // DeclinedError is why another node cannot answer, in its own words.
@@ -119,9 +120,35 @@ func (e *PullingError) Matches(name string) bool {
 	return name == e.Ref || err == nil && full != ""
 }
 
-// LeadsPipeline is in the refusal of a node that is not, or no longer, the head of a pipeline.
-// Peers send only the text of a refusal.
+// The codes of refusals that are no fault of their node.
+const (
+	CodeNotHead  = "not_pipeline_head" // it is not, or no longer, the head of the pipeline
+	codeStopping = "stopping"
+)
+
+// LeadsPipeline is in the text of CodeNotHead, by which older nodes recognize it.
 const LeadsPipeline = "leads the pipeline of"
+
+// Stopping is the Response of a node that gives a request back.
+func Stopping() Response { return Response{Moved: MovedStopping, Code: codeStopping} }
+
+// Lost is the error for a Response with Moved. Older nodes send no code, so their text stands in.
+func (r Response) Lost(node member.ID) *LostError {
+	switch {
+	case r.Code != "":
+	case r.Moved == MovedStopping:
+		r.Code = codeStopping
+	case strings.Contains(r.Moved, LeadsPipeline):
+		r.Code = CodeNotHead
+	}
+	return &LostError{Node: node, Err: DeclinedError(r.Moved), Code: r.Code}
+}
+
+// IsNotHead reports whether err is a refusal with CodeNotHead.
+func IsNotHead(err error) bool {
+	e, ok := errors.AsType[*contract.Error](err)
+	return ok && e.Code == CodeNotHead
+}
 
 // IsNodeFault tells whether a node could not load a model, or its engine broke. Else it is gone,
 // stops, or has no place, which its reports tell.
@@ -131,8 +158,10 @@ func IsNodeFault(err error) bool {
 	var known *contract.Error
 	var full *engine.QueueFullError
 	switch {
+	case errors.As(err, &lost) && lost.Code != "":
+		return false
 	case errors.As(err, &said):
-		return said != MovedStopping && !strings.Contains(string(said), LeadsPipeline)
+		return true
 	case errors.As(err, &lost):
 		return lost.EngineFailed
 	}
@@ -146,6 +175,9 @@ func Declined(model string, err error) Response {
 	var full *engine.QueueFullError
 	if errors.As(err, &full) || IsPaused(err) {
 		return Response{Refused: AsAPIError(model, err)}
+	}
+	if IsNotHead(err) {
+		return Response{Moved: err.Error(), Code: CodeNotHead}
 	}
 	return Response{Moved: err.Error()}
 }

@@ -31,6 +31,7 @@ type Response struct {
 	Result   *engine.Result  `json:"result,omitempty"`
 	Failed   string          `json:"failed,omitempty"` // with Result: what went wrong
 	Moved    string          `json:"moved,omitempty"`
+	Code     string          `json:"code,omitempty"` // with Moved, unless the node is at fault
 	// Paused accompanies Moved if the node hands the sequence over. It still has the KV, and takes
 	// the sequence back if need be.
 	Paused bool `json:"paused,omitempty"`

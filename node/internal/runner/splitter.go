@@ -16,6 +16,8 @@ type Splitter interface {
 	Offer(m models.Model) *SplitOffer
 	// Head returns the node to which all requests for a model go, if the model is split.
 	Head(m Target) (member.ID, bool)
+	// Helpers are the sleeping nodes to wake so that a model fits; none if it does, or never would.
+	Helpers(m models.Model) []member.ID
 	// Shortage names the memory that a split model lacks to continue after so many tokens, if any.
 	Shortage(m models.Model, tokens int) error
 	// Load starts a pipeline whose context covers need if it can.

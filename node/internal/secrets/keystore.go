@@ -7,6 +7,7 @@ import (
 
 	"tandem/cluster/quorum"
 	"tandem/node/api"
+	"tandem/node/internal/mesh"
 	"tandem/node/internal/rpc"
 )
 
@@ -33,7 +34,7 @@ func openKeyStore(s *Keyring) *KeyStore {
 func (k *KeyStore) Sync() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if records := k.keyring.mesh.Quorum.State().APIKeys(); !slices.Equal(records, k.mu.records) {
+	if records := k.keyring.Revocations.withoutDeleted(k.keyring.mesh.Quorum.State().APIKeys()); !slices.Equal(records, k.mu.records) {
 		k.keyring.api.SetStoredKeys(records)
 		close(k.mu.changed)
 		k.mu.records, k.mu.changed = records, make(chan struct{})
@@ -42,35 +43,44 @@ func (k *KeyStore) Sync() {
 
 // StoreKey implements api.KeyStore.
 func (k *KeyStore) StoreKey(ctx context.Context, record string) error {
-	return k.commit(ctx, quorum.AddAPIKey(record), record, true)
-}
-
-// DeleteKey implements api.KeyStore.
-func (k *KeyStore) DeleteKey(ctx context.Context, record, fingerprint string) error {
-	return k.commit(ctx, quorum.DeleteAPIKey(record, fingerprint), record, false)
-}
-
-// commit makes a change, and waits until it applies here: a follower learns of it after the leader.
-func (k *KeyStore) commit(ctx context.Context, change quorum.Change, record string, present bool) error {
 	if err := k.keyring.mesh.Require(); err != nil {
 		return err
 	}
 	ctx, cancel := k.keyring.mesh.CommitContext(ctx)
 	defer cancel()
-	if err := k.keyring.mesh.Quorum.Change(ctx, change); err != nil {
+	if err := k.keyring.mesh.Quorum.Change(ctx, quorum.AddAPIKey(record)); err != nil {
 		return rpc.RaftRefusal(err)
 	}
-	for {
+	k.await(ctx, record, true)
+	return nil
+}
+
+// DeleteKey implements api.KeyStore. It needs no quorum.
+func (k *KeyStore) DeleteKey(ctx context.Context, record, fingerprint string) error {
+	if err := k.keyring.mesh.Require(); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, mesh.CommitTimeout)
+	defer cancel()
+	if err := k.keyring.Revocations.enforce(ctx, quorum.DeleteAPIKey(record, fingerprint), uncommitted{[]string{fingerprint}, []string{record}}); err != nil {
+		return err
+	}
+	k.await(ctx, record, false)
+	return nil
+}
+
+// await waits until a committed change applies here: a follower learns of it after the leader.
+func (k *KeyStore) await(ctx context.Context, record string, present bool) {
+	for ctx.Err() == nil {
 		k.mu.Lock()
 		applied, changed := slices.Contains(k.mu.records, record) == present, k.mu.changed
 		k.mu.Unlock()
 		if applied {
-			return nil
+			return
 		}
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return nil // it is committed, and will apply
 		}
 	}
 }

@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
-	"time"
 
 	"tandem/cluster/quorum"
 	"tandem/node/internal/datadir"
@@ -35,9 +34,11 @@ type Revocations struct {
 type revokedKeys struct {
 	mesh.Revision
 	Keys []string `json:"keys"` // names and fingerprints
-	// Former are those of another cluster, which this node gave up for the present one,
-	// until its nodes have agreed on them, too.
+	// Former are in force here, but not committed: they were made without quorum, or in a cluster
+	// that this node gave up for the present one.
 	Former []string `json:"former,omitempty"`
+	// Deleted are the records of keys whose deletion is not committed.
+	Deleted []string `json:"deleted,omitempty"`
 }
 
 func (k revokedKeys) all() []string { return slices.Concat(k.Keys, k.Former) }
@@ -67,21 +68,29 @@ func openRevocations(s *Keyring) (*Revocations, error) {
 func (r *Revocations) Apply(s quorum.State) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	before := r.mu.revokedKeys
-	now := revokedKeys{Revision: mesh.RevisionOf(s), Keys: s.Revocations, Former: before.Former}
+	now, before := r.mu.revokedKeys, r.mu.revokedKeys
+	now.Revision, now.Keys = mesh.RevisionOf(s), s.Revocations
 	if before.Cluster != "" && now.Diverged(before.Revision) {
 		now.Former = before.all()
 	}
 	if now.Cluster == "" || !now.AtLeast(before.Revision) {
-		return
+		now = before
+	} else {
+		now.Deleted = slices.DeleteFunc(slices.Clone(now.Deleted), func(record string) bool { return !slices.Contains(s.APIKeys(), record) })
 	}
+	r.useLocked(now)
+}
+
+// useLocked enforces and stores a list, and sees to what it has that is not committed.
+func (r *Revocations) useLocked(now revokedKeys) {
+	before := r.mu.revokedKeys
 	now.Former = slices.DeleteFunc(slices.Clone(now.Former), func(key string) bool { return slices.Contains(now.Keys, key) })
 	r.mu.revokedKeys = now
-	if len(now.Former) > 0 && !r.mu.proposing {
+	if len(now.Former)+len(now.Deleted) > 0 && !r.mu.proposing {
 		r.mu.proposing = true
 		r.keyring.env.Go(r.propose)
 	}
-	if slices.Equal(now.Keys, before.Keys) && slices.Equal(now.Former, before.Former) {
+	if slices.Equal(now.Keys, before.Keys) && slices.Equal(now.Former, before.Former) && slices.Equal(now.Deleted, before.Deleted) {
 		return
 	}
 	r.keyring.api.SetRevoked(now.all())
@@ -94,46 +103,15 @@ func (r *Revocations) Apply(s quorum.State) {
 	}
 }
 
-// proposeEach is between two attempts to have the nodes agree on a key.
-const proposeEach = 2 * time.Second
-
-// propose has the nodes agree on the keys that were revoked in a cluster that this one
-// was before.
-func (r *Revocations) propose() {
-	tick := time.NewTicker(proposeEach)
-	defer tick.Stop()
-	for {
-		r.mu.Lock()
-		former := r.mu.Former
-		r.mu.proposing = len(former) > 0
-		r.mu.Unlock()
-		if len(former) == 0 {
-			return
-		}
-		for _, key := range former {
-			if err := r.keyring.Revoke(r.keyring.env.Stopping, key, true); err != nil {
-				r.keyring.env.Log.Info("an API key that was revoked before this node joined is refused here; the other nodes are asked again", "key", key, "error", err)
-				break
-			}
-		}
-		select {
-		case <-tick.C:
-		case <-r.keyring.env.Stopping.Done():
-			return
-		}
-	}
-}
-
-// Revoke implements api.KeyAdmin.
+// Revoke implements api.KeyAdmin. Only taking a revocation back needs quorum.
 func (s *Keyring) Revoke(ctx context.Context, key string, on bool) error {
 	if err := s.mesh.Require(); err != nil {
 		return err
 	}
-	change := quorum.Change{Revoke: key}
-	if !on {
-		change = quorum.Change{Unrevoke: key}
+	if on {
+		return s.Revocations.enforce(ctx, quorum.Change{Revoke: key}, uncommitted{Keys: []string{key}})
 	}
 	ctx, cancel := s.mesh.CommitContext(ctx)
 	defer cancel()
-	return rpc.RaftRefusal(s.mesh.Quorum.Change(ctx, change))
+	return rpc.RaftRefusal(s.mesh.Quorum.Change(ctx, quorum.Change{Unrevoke: key}))
 }

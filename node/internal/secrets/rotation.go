@@ -6,13 +6,16 @@ import (
 	"fmt"
 	"net/http"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"tandem/cluster/identity"
 	"tandem/cluster/member"
+	"tandem/internal/presence"
 	"tandem/node/api"
+	"tandem/node/internal/catalog"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/datadir"
 	"tandem/node/internal/rpc"
@@ -37,7 +40,8 @@ const (
 type secretCall struct {
 	Secret string `json:"secret,omitempty"` // "": could you take one?
 	// Accept is for how long the old one must still be accepted at least.
-	Accept time.Duration `json:"accept"`
+	Accept  time.Duration `json:"accept"`
+	Pending []member.ID   `json:"pending,omitempty"` // see State
 }
 
 // secretAnswer says why a secret was not taken, or nothing.
@@ -58,7 +62,7 @@ func (s *Keyring) Serve(_ context.Context, stream *xfer.Stream) error {
 	if call.Secret != "" {
 		err := identity.CheckSecret(call.Secret)
 		if err == nil {
-			err = s.take(call.Secret, time.Now().Add(min(call.Accept, api.MaxAcceptOld)))
+			err = s.take(call.Secret, time.Now().Add(min(call.Accept, api.MaxAcceptOld)), call.Pending)
 		}
 		if err != nil {
 			answer.Error = err.Error()
@@ -71,13 +75,8 @@ func (s *Keyring) Serve(_ context.Context, stream *xfer.Stream) error {
 func (s *Keyring) tell(ctx context.Context, to member.ID, call secretCall) error {
 	ctx, cancel := context.WithTimeout(ctx, secretTell)
 	defer cancel()
-	stream, err := s.mesh.Link.OpenBound(ctx, to, Service)
-	if err != nil {
-		return err
-	}
-	defer stream.Close()
 	var answer secretAnswer
-	if err := errors.Join(rpc.WriteJSON(stream, call), rpc.ReadJSON(stream, secretCallMax, &answer)); err != nil {
+	if err := rpc.Call(ctx, s.mesh.Link, to, Service, call, &answer, secretCallMax); err != nil {
 		return err
 	}
 	if answer.Error != "" {
@@ -126,7 +125,7 @@ func (s *Keyring) Run() {
 
 func (s *Keyring) step(ctx context.Context, now State) {
 	lacking := s.mesh.Gossip.Without(s.Identity.KeyIDs()[0])
-	err := s.tellAll(ctx, lacking, secretCall{Secret: now.Secret, Accept: time.Until(now.Until)})
+	err := s.tellAll(ctx, lacking, secretCall{Secret: now.Secret, Accept: time.Until(now.Until), Pending: now.Pending})
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	problem := ""
@@ -137,8 +136,11 @@ func (s *Keyring) step(ctx context.Context, now State) {
 		s.env.Log.Warn(problem)
 	}
 	s.mu.problem = problem
+	if away := s.stillPendingLocked(lacking); len(away) > 0 && problem == "" {
+		s.mu.problem = fmt.Sprintf("the cluster's old secret is still accepted, because %s has not returned to get the new one; `tandem cluster remove` ends that", strings.Join(away, ", "))
+	}
 	switch {
-	case len(lacking) > 0 || s.mu.Secret != now.Secret:
+	case len(lacking) > 0 || len(s.mu.Pending) > 0 || s.mu.Secret != now.Secret:
 		s.mu.complete = time.Time{}
 		return
 	case s.mu.complete.IsZero():
@@ -153,6 +155,21 @@ func (s *Keyring) step(ctx context.Context, now State) {
 	}
 	s.mesh.Link.Renew(s.env.Config.DrainTime)
 	s.env.Log.Info("the cluster's old secret is refused from now on", "key", s.Identity.ClusterKeyID())
+}
+
+// stillPendingLocked drops the pending nodes that have returned, were removed or took too long, and
+// names the absent ones that remain.
+func (s *Keyring) stillPendingLocked(lacking []member.Member) (names []string) {
+	absent, expired := s.Catalog.Absent(), time.Since(s.mu.Until) > api.MaxAcceptOld
+	s.mu.Pending = slices.DeleteFunc(slices.Clone(s.mu.Pending), func(id member.ID) bool {
+		i := slices.IndexFunc(absent, func(node catalog.Absent) bool { return node.ID == id })
+		if i >= 0 && !expired {
+			names = append(names, absent[i].Name)
+		}
+		returning := slices.ContainsFunc(lacking, func(m member.Member) bool { return m.ID == id })
+		return expired || i < 0 && !returning
+	})
+	return names
 }
 
 // inOneLine is an error that joins several.
@@ -174,6 +191,7 @@ type SecretChanged struct {
 	File      string    `json:"file"` // that holds it, on the machine of this node
 	Nodes     []string  `json:"nodes"`
 	Away      []string  `json:"away"`                  // nodes that do not have it
+	Pending   bool      `json:"pending,omitempty"`     // the old one is accepted until they have returned, for at most api.MaxAcceptOld
 	OldUntil  time.Time `json:"old_until"`             // the old one is accepted at least until then
 	OldAPIKey string    `json:"old_api_key,omitempty"` // fingerprint of the API key that was made of the old one
 	APIKey    string    `json:"api_key_file,omitempty"`
@@ -189,10 +207,16 @@ func (s *Keyring) ChangeSecret(ctx context.Context, acceptOld time.Duration, lea
 	if !leaveOut {
 		_ = s.mesh.WakeAll(ctx) // one that does not wake counts as away
 	}
-	out := SecretChanged{File: filepath.Join(s.env.Config.DataDir, datadir.SecretFile), Nodes: []string{}, Away: append([]string{}, s.mesh.Gossip.Away()...)}
+	out := SecretChanged{File: filepath.Join(s.env.Config.DataDir, datadir.SecretFile), Nodes: []string{}, Away: []string{}}
+	var pending []member.ID
+	for _, node := range s.Catalog.Absent() {
+		out.Away, pending = append(out.Away, node.Name), append(pending, node.ID)
+	}
+	untracked := slices.DeleteFunc(s.mesh.Gossip.Away(), func(name string) bool { return slices.Contains(out.Away, name) })
+	out.Away = append(out.Away, untracked...)
 	var others []member.Member
 	for _, m := range s.mesh.Gossip.Members() {
-		if m.State == member.Failed || m.State == member.Left {
+		if !presence.Of(m.State).Responds {
 			continue
 		}
 		if m.ID != member.ID(s.env.ID) {
@@ -201,7 +225,12 @@ func (s *Keyring) ChangeSecret(ctx context.Context, acceptOld time.Duration, lea
 		out.Nodes = append(out.Nodes, m.Name)
 		out.HTTPS = out.HTTPS || s.HTTPS.Mode() == "auto" || m.ID != member.ID(s.env.ID) && strings.HasPrefix(m.API, "https:")
 	}
-	if len(out.Away) > 0 && acceptOld == 0 && !leaveOut {
+	if acceptOld > 0 || leaveOut {
+		pending = nil
+	}
+	oldestIsDropped := len(s.Current().accepted()) >= identity.SecretsMax-1
+	wouldLockOut := len(untracked) > 0 || len(pending) > 0 && oldestIsDropped
+	if wouldLockOut && acceptOld == 0 && !leaveOut {
 		return nil, &contract.Error{Status: http.StatusConflict, Type: "invalid_request_error", Code: "nodes_away", Param: "leave_out",
 			Message: fmt.Sprintf("%s would not get the new secret: start it first, or give it time to come back with accept_old_seconds (--accept-old 1h), or leave it out with leave_out (--leave-out)", strings.Join(out.Away, ", "))}
 	}
@@ -214,10 +243,11 @@ func (s *Keyring) ChangeSecret(ctx context.Context, acceptOld time.Duration, lea
 		return nil, err
 	}
 	out.OldUntil = time.Now().Add(max(acceptOld, secretSettle))
-	if err := s.take(secret, time.Now().Add(acceptOld)); err != nil {
+	out.Pending = len(pending) > 0
+	if err := s.take(secret, time.Now().Add(acceptOld), pending); err != nil {
 		return nil, err
 	}
-	if err := s.tellAll(ctx, others, secretCall{Secret: secret, Accept: acceptOld}); err != nil {
+	if err := s.tellAll(ctx, others, secretCall{Secret: secret, Accept: acceptOld, Pending: pending}); err != nil {
 		out.Away = append(out.Away, strings.Split(err.Error(), "\n")...)
 	}
 	out.Key = s.Identity.ClusterKeyID()

@@ -20,6 +20,7 @@ import (
 	"tandem/internal/certs"
 	"tandem/internal/platform"
 	"tandem/node/api"
+	"tandem/node/internal/catalog"
 	"tandem/node/internal/config"
 	"tandem/node/internal/datadir"
 	"tandem/node/internal/mesh"
@@ -38,6 +39,9 @@ type State struct {
 	Until    time.Time        `json:"until,omitzero"`     // replaced ones are accepted at least until then
 	Replaced []replacedSecret `json:"replaced,omitempty"` // the last one first
 	APIKeys  []string         `json:"api_keys,omitempty"` // that were made of replaced secrets, and used
+	// Pending are the absent nodes for which replaced secrets stay accepted, for at most api.MaxAcceptOld
+	// from Until on.
+	Pending []member.ID `json:"pending,omitempty"`
 }
 
 type replacedSecret struct {
@@ -79,7 +83,7 @@ func (c State) by(secret string, until time.Time) (State, error) {
 
 // done is what holds when no replaced secret is accepted any more.
 func (c State) done() State {
-	c.Replaced = slices.Clone(c.Replaced)
+	c.Replaced, c.Pending = slices.Clone(c.Replaced), nil
 	for i := range c.Replaced {
 		c.Replaced[i].Secret = ""
 	}
@@ -111,7 +115,8 @@ type Keyring struct {
 	InitialKeys []api.Key // the API keys at the start
 	Revocations *Revocations
 	Store       *KeyStore
-	HTTPS       *certs.Server // nil: plain HTTP
+	HTTPS       *certs.Server    // nil: plain HTTP
+	Catalog     *catalog.Catalog // set before the mesh opens
 
 	env  *proc.Env
 	mesh *mesh.Mesh
@@ -234,7 +239,7 @@ func (s *Keyring) Current() State {
 
 // take goes over to a later secret, unless this node has an even later one. What it
 // replaces is accepted at least until a time.
-func (s *Keyring) take(secret string, until time.Time) error {
+func (s *Keyring) take(secret string, until time.Time, pending []member.ID) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !identity.Later(secret, s.mu.Secret) {
@@ -248,7 +253,7 @@ func (s *Keyring) take(secret string, until time.Time) error {
 		next.APIKeys = append([]string{made}, next.APIKeys...)
 		next.APIKeys = next.APIKeys[:min(len(next.APIKeys), replacedMax)]
 	}
-	s.mu.complete = time.Time{}
+	next.Pending, s.mu.complete = pending, time.Time{}
 	return s.useLocked(next)
 }
 

@@ -11,7 +11,10 @@ import (
 	"tandem/cluster/member"
 	"tandem/kvstore/block"
 	"tandem/kvstore/prefix"
+	"tandem/node/internal/catalog"
 	"tandem/node/internal/fleet"
+	"tandem/node/internal/hostpower"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/rpc"
 	"tandem/node/models"
 	"tandem/xfer"
@@ -30,12 +33,12 @@ const (
 // call announces a sleep. With Prepare it only asks the peer to fetch what it needs in order to
 // place requests for the caller's models.
 type call struct {
-	Prepare bool          `json:"prepare,omitempty"`
-	Sleeper fleet.Sleeper `json:"sleeper"`
+	Prepare bool            `json:"prepare,omitempty"`
+	Sleeper reports.Sleeper `json:"sleeper"`
 }
 
 // describe completes an announcement, and returns the ids of the blocks on disk.
-func (m *Manager) describe(ctx context.Context, s *fleet.Sleeper) (blocks []byte, err error) {
+func (m *Manager) describe(ctx context.Context, s *reports.Sleeper) (blocks []byte, err error) {
 	m.ReportChanged()
 	report, err := m.Report()
 	if err != nil {
@@ -45,10 +48,7 @@ func (m *Manager) describe(ctx context.Context, s *fleet.Sleeper) (blocks []byte
 	if err = errors.Join(err, json.Unmarshal(report.Cards, &s.Cards), json.Unmarshal(report.Load, &s.Load)); err != nil {
 		return nil, err
 	}
-	s.Definitions = map[string]models.Definition{}
-	for _, model := range list {
-		s.Definitions[fleet.BareName(model.Name)] = model.Definition()
-	}
+	s.Definitions = definitions(list)
 	if m.Cache == nil {
 		return nil, nil
 	}
@@ -110,7 +110,7 @@ func (m *Manager) Serve(ctx context.Context, s *xfer.Stream) error {
 		return err
 	}
 	c.Sleeper.Member.ID = s.Peer()
-	canWake := m.Fleet.CanWake(c.Sleeper.Member.Name, c.Sleeper.NICs)
+	canWake := m.Fleet.Sleepers.CanWake(c.Sleeper.Member.Name, c.Sleeper.NICs)
 	if c.Prepare {
 		ctx, cancel := context.WithTimeout(ctx, prepareTime)
 		defer cancel()
@@ -119,4 +119,22 @@ func (m *Manager) Serve(ctx context.Context, s *xfer.Stream) error {
 		m.Fleet.NoteSleep(&c.Sleeper, blocks)
 	}
 	return rpc.WriteJSON(s, canWake && !m.falling.Load() && m.Env.Stopping.Err() == nil)
+}
+
+func definitions(list []models.Model) map[string]models.Definition {
+	all := map[string]models.Definition{}
+	for _, model := range list {
+		all[catalog.BareName(model.Name)] = model.Definition()
+	}
+	return all
+}
+
+// WakeData is what peers need to wake this node and to place requests on it, however it falls
+// asleep; nil if it never sleeps.
+func (m *Manager) WakeData(list []models.Model) *reports.Sleeper {
+	if m.Env.Config.SleepAfter <= 0 || !m.Mesh.IsOpen() {
+		return nil
+	}
+	return &reports.Sleeper{NICs: hostpower.WakeNICs(hostpower.LocalNICs(), m.Mesh.Gossip.Addr().Addr()), Stages: m.Pipelines.OwnStages(),
+		Definitions: definitions(list), Upstreams: m.Fleet.OwnUpstreams()}
 }

@@ -25,6 +25,7 @@ import (
 	"tandem/node/internal/pipeline"
 	"tandem/node/internal/planner"
 	"tandem/node/internal/proc"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/runner"
 	"tandem/node/models"
 	"tandem/scheduler"
@@ -67,14 +68,14 @@ type Manager struct {
 	falling atomic.Bool // from the announcement until the node is awake again
 
 	mu    sync.Mutex
-	power fleet.Power
+	power reports.Power
 }
 
 // New returns a Manager.
 func New(p Parts) *Manager { return &Manager{Parts: p} }
 
 // Power is this node's part of its report; nil if it never sleeps.
-func (m *Manager) Power() *fleet.Power {
+func (m *Manager) Power() *reports.Power {
 	if m.Env.Config.SleepAfter <= 0 {
 		return nil
 	}
@@ -84,7 +85,7 @@ func (m *Manager) Power() *fleet.Power {
 }
 
 // update changes Power, and reports whether it differs now.
-func (m *Manager) update(change func(*fleet.Power)) bool {
+func (m *Manager) update(change func(*reports.Power)) bool {
 	m.mu.Lock()
 	before := m.power
 	change(&m.power)
@@ -127,7 +128,7 @@ func (m *Manager) Run(started <-chan struct{}) {
 		default: // two nodes that each rely on the other must not try in step
 			blocker, pause = err.Error(), pause/2+rand.N(pause)
 		}
-		if m.update(func(p *fleet.Power) { p.Blocker = blocker }) && blocker != "" && !failed {
+		if m.update(func(p *reports.Power) { p.Blocker = blocker }) && blocker != "" && !failed {
 			m.Env.Log.Info("staying awake", "reason", blocker)
 		}
 	}
@@ -186,10 +187,10 @@ func (m *Manager) sleep(ctx context.Context) error {
 	}
 	// A node that has never had a peer is woken by other means.
 	alone := !m.Mesh.IsOpen() || len(m.Mesh.Members()) < 2 && len(m.Mesh.Gossip.Away())+len(m.Env.Config.Join) == 0
-	var s fleet.Sleeper
+	var s reports.Sleeper
 	if !alone {
-		s = fleet.Sleeper{Member: m.Mesh.Gossip.Self(), NICs: hostpower.WakeNICs(hostpower.LocalNICs(), m.Mesh.Gossip.Addr().Addr()), Stages: m.Pipelines.OwnStages(),
-			Upstreams: m.Fleet.OwnUpstreams()}
+		s = *m.WakeData(nil)
+		s.Member = m.Mesh.Gossip.Self()
 		if err := m.tell(ctx, call{Prepare: true, Sleeper: s}, nil); err != nil {
 			return err
 		}
@@ -233,7 +234,7 @@ func (m *Manager) disturbed() error {
 }
 
 // leave announces the sleep, gives up the vote and disconnects.
-func (m *Manager) leave(ctx context.Context, s fleet.Sleeper) error {
+func (m *Manager) leave(ctx context.Context, s reports.Sleeper) error {
 	m.falling.Store(true)
 	blocks, err := m.describe(ctx, &s)
 	if err != nil {
@@ -256,7 +257,7 @@ func (m *Manager) resume() {
 	if m.Env.Stopping.Err() != nil {
 		return
 	}
-	m.update(func(p *fleet.Power) { p.Wakes++ })
+	m.update(func(p *reports.Power) { p.Wakes++ })
 	if err := m.Mesh.Resume(); err != nil {
 		m.Env.Log.Error("cannot rejoin the cluster after a sleep; restart this node", "error", err)
 	}
@@ -274,7 +275,7 @@ func (m *Manager) suspend(ctx context.Context) error {
 	m.Env.Log.Info("going to sleep")
 	asleep, err := run(ctx)
 	m.Env.Running.Touch()
-	m.update(func(p *fleet.Power) { p.SleptSeconds, p.Blocker = p.SleptSeconds+asleep.Seconds(), "" })
+	m.update(func(p *reports.Power) { p.SleptSeconds, p.Blocker = p.SleptSeconds+asleep.Seconds(), "" })
 	if err != nil {
 		return commandError{fmt.Errorf("the sleep command failed: %w", err)}
 	}

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"tandem/node/api"
+	"tandem/node/internal/catalog"
 	"tandem/node/internal/contract"
-	"tandem/node/internal/fleet"
 	"tandem/node/internal/library"
 )
 
@@ -54,13 +54,13 @@ func (c Catalog) List(ctx context.Context) ([]contract.Model, error) {
 	}
 	for _, o := range c.upstreams.offers(ctx) {
 		for _, name := range []string{o.replicaOf(o.model.Name), o.prefix + o.model.Name} {
-			if name != "" && !slices.ContainsFunc(list, func(m contract.Model) bool { return fleet.SameName(m.Name, name) }) {
+			if name != "" && !slices.ContainsFunc(list, func(m contract.Model) bool { return catalog.SameName(m.Name, name) }) {
 				list = append(list, o.card(name))
 			}
 		}
 	}
 	name := c.upstreams.Default()
-	if i := slices.IndexFunc(list, func(m contract.Model) bool { return fleet.SameName(m.Name, name) }); i >= 0 {
+	if i := slices.IndexFunc(list, func(m contract.Model) bool { return catalog.SameName(m.Name, name) }); i >= 0 {
 		list[i].Default = true
 	}
 	return list, nil
@@ -147,7 +147,7 @@ func (c Catalog) Pull(ctx context.Context, ref string, progress func(api.PullPro
 // files too.
 func (c Catalog) fullName(ctx context.Context, name string) *Route {
 	rt := c.upstreams.Only(ctx, name)
-	if rt == nil || !slices.ContainsFunc(rt.offers, func(o offer) bool { return o.listed && fleet.SameName(o.prefix+o.model.Name, name) }) {
+	if rt == nil || !slices.ContainsFunc(rt.offers, func(o offer) bool { return o.listed && catalog.SameName(o.prefix+o.model.Name, name) }) {
 		return nil
 	}
 	return rt

@@ -82,11 +82,11 @@ func (rt *Route) place(j *job) (*placement, error) {
 		p.history = u.historyLocked(member.ID(rt.name), time.Time{})
 		prefix = p.history.prefixes.longest(j.marks, nil)
 	}
-	d, err := u.fleet.PlaceUpstream(servers, rt.native, holding("", prefix), r)
+	d, err := u.fleet.Router.PlaceUpstream(servers, rt.native, holding("", prefix), r)
 	if err != nil && rt.native == nil { // else the request's own tokens decide
 		return nil, rpc.Refusal(rt.name, err)
 	}
-	p.reason, p.scores = d.Reason, u.fleet.NamedScores(d.Scores)
+	p.reason, p.scores = d.Reason, u.fleet.Router.NamedScores(d.Scores)
 	for i, o := range rt.offers {
 		if k := slices.IndexFunc(d.Scores, func(s scheduler.Score) bool { return s.Node == o.id() }); k >= 0 {
 			p.scores[k].Node = o.label()

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"tandem/cluster/member"
+	"tandem/node/internal/catalog"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/fleet"
 	"tandem/node/internal/rpc"
@@ -61,7 +62,7 @@ func (s *site) problem() string {
 // find returns the model with a name, or for "" the only one.
 func (s *site) find(name string) (contract.UpstreamModel, bool) {
 	for _, m := range s.Models {
-		if fleet.SameName(m.Name, name) || name == "" && len(s.Models) == 1 {
+		if catalog.SameName(m.Name, name) || name == "" && len(s.Models) == 1 {
 			return m, true
 		}
 	}
@@ -71,7 +72,7 @@ func (s *site) find(name string) (contract.UpstreamModel, bool) {
 // replicaOf is the model that one of its models is a declared replica of, or "".
 func (s *site) replicaOf(model string) string {
 	for name, target := range s.Replicas {
-		if fleet.SameName(name, model) {
+		if catalog.SameName(name, model) {
 			return target
 		}
 	}
@@ -149,20 +150,20 @@ func (u *Upstreams) route(name string) *Route {
 	}
 	rt := u.match(sites, name)
 	hasReplicas := slices.ContainsFunc(sites, func(s *site) bool { return len(s.Replicas) > 0 })
-	if rt == nil && !hasReplicas || rt != nil && fleet.SameName(rt.name, name) && u.mesh.IsOpen() && !u.fleet.Lists(name) {
+	if rt == nil && !hasReplicas || rt != nil && catalog.SameName(rt.name, name) && u.mesh.IsOpen() && !u.fleet.Catalog.Lists(name) {
 		return rt // without a look at the model store, where a miss reads directories
 	}
 	native, err := u.library.Resolve(name)
 	if _, malformed := errors.AsType[*models.RefError](err); malformed || errors.Is(err, models.ErrNotFound) {
 		return rt
 	}
-	rt = &Route{upstreams: u, name: fleet.BareName(name)}
+	rt = &Route{upstreams: u, name: catalog.BareName(name)}
 	if err == nil { // else it is away or broken, and only its replicas can answer
 		rt.name, rt.native = native.Name, &native
 	}
 	rt.offers = replicas(sites, func(target string) bool {
 		full, _ := rpc.MeantModel(target, []string{rt.name})
-		return full != "" || fleet.SameName(target, rt.name) || fleet.SameName(target, name)
+		return full != "" || catalog.SameName(target, rt.name) || catalog.SameName(target, name)
 	})
 	if len(rt.offers) == 0 {
 		return nil
@@ -207,8 +208,8 @@ func (u *Upstreams) match(sites []*site, name string) *Route {
 	}
 	rt := &Route{upstreams: u, offers: full}
 	if len(full) == 0 {
-		if rt.offers = replicas(sites, func(target string) bool { return fleet.SameName(target, name) }); len(rt.offers) > 0 {
-			rt.name = fleet.BareName(cmp.Or(rt.offers[0].replicaOf(rt.offers[0].model.Name), name))
+		if rt.offers = replicas(sites, func(target string) bool { return catalog.SameName(target, name) }); len(rt.offers) > 0 {
+			rt.name = catalog.BareName(cmp.Or(rt.offers[0].replicaOf(rt.offers[0].model.Name), name))
 			return rt
 		}
 		if rt.offers = short; len(short) == 0 {
@@ -219,7 +220,7 @@ func (u *Upstreams) match(sites []*site, name string) *Route {
 		return nil
 	}
 	first := rt.offers[0]
-	rt.name = first.prefix + fleet.BareName(first.model.Name)
+	rt.name = first.prefix + catalog.BareName(first.model.Name)
 	if slices.ContainsFunc(rt.offers, func(o offer) bool { return o.Server != first.Server }) {
 		var names []string
 		for _, o := range rt.offers {
@@ -227,7 +228,7 @@ func (u *Upstreams) match(sites []*site, name string) *Route {
 		}
 		rt.err = contract.BadRequest("model", "model: %q is on different upstream servers; allowed: %s. --upstream-replica gives them one name", name, strings.Join(names, ", "))
 	}
-	for _, o := range replicas(sites, func(target string) bool { return fleet.SameName(target, rt.name) }) {
+	for _, o := range replicas(sites, func(target string) bool { return catalog.SameName(target, rt.name) }) {
 		if !slices.ContainsFunc(rt.offers, func(have offer) bool { return have.id() == o.id() }) {
 			rt.offers = append(rt.offers, o)
 		}

@@ -71,7 +71,7 @@ func (u *Upstreams) send(ctx context.Context, owner member.Member, c *call, out 
 	if string(owner.ID) == u.env.ID {
 		return u.run(ctx, u.env.ID, c, out)
 	}
-	if err := u.fleet.Wake(ctx, owner.ID); err != nil {
+	if err := u.fleet.Sleepers.Wake(ctx, owner.ID); err != nil {
 		return result{}, err
 	}
 	s, err := u.mesh.Link.OpenBound(ctx, owner.ID, Service)

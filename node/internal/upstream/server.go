@@ -12,10 +12,10 @@ import (
 	"sync"
 	"time"
 
+	"tandem/node/internal/catalog"
 	"tandem/node/internal/config"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/event"
-	"tandem/node/internal/fleet"
 	"tandem/node/internal/proc"
 	"tandem/node/internal/upstream/client"
 )
@@ -207,7 +207,7 @@ func (s *server) downLocked() error {
 // findLocked returns the model with a name, or for "" the only one.
 func (s *server) findLocked(name string) *client.Model {
 	for i := range s.mu.models {
-		if fleet.SameName(s.mu.models[i].Name, name) || name == "" && len(s.mu.models) == 1 {
+		if catalog.SameName(s.mu.models[i].Name, name) || name == "" && len(s.mu.models) == 1 {
 			return &s.mu.models[i]
 		}
 	}

@@ -74,7 +74,7 @@ type Plan struct {
 	Digest     string              `json:"digest"`
 	Generation uint64              `json:"generation"`
 	Stages     []scheduler.Stage   `json:"stages"`
-	Mode       scheduler.StageMode `json:"mode,omitempty"` // set for a group, which only nodes with fleet.StageReport.Groups join
+	Mode       scheduler.StageMode `json:"mode,omitempty"` // set for a group, which only nodes with reports.StageReport.Groups join
 }
 
 // Open is the first message of a control stream. The stage replies once when it has reserved

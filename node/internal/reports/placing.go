@@ -1,13 +1,8 @@
-package fleet
+package reports
 
 import (
-	"strings"
-
 	"tandem/scheduler"
 )
-
-// SameName reports whether two spellings name one model.
-func SameName(a, b string) bool { return strings.EqualFold(BareName(a), BareName(b)) }
 
 // PlacingReport is a node's part in the placement of models. Older nodes send none.
 type PlacingReport struct {
@@ -68,18 +63,4 @@ func (s SplitSize) StageModel() scheduler.StageModel {
 	m := scheduler.EvenStageModel(min(s.Layers, splitLayersMax), s.Weights, s.KV)
 	m.Output, m.Buffers = s.Output, s.Buffers
 	return m
-}
-
-// SetHomes replaces the homes that placement follows.
-func (fl *Fleet) SetHomes(homes scheduler.Homes) {
-	fl.mu.Lock()
-	defer fl.mu.Unlock()
-	fl.mu.homes = homes
-}
-
-// Home is where a model fits beside the others, or nil.
-func (fl *Fleet) Home(digest string) *scheduler.Home {
-	fl.mu.Lock()
-	defer fl.mu.Unlock()
-	return fl.mu.homes.Of(digest)
 }

@@ -1,6 +1,10 @@
-package fleet
+// Package reports has the types in which nodes tell each other what they have and do, and their
+// conversions. It keeps no state.
+package reports
 
 import (
+	"cmp"
+	"encoding/json"
 	"math"
 	"reflect"
 	"slices"
@@ -49,8 +53,11 @@ type LoadReport struct {
 	Upstreams []contract.UpstreamLoad `json:"upstreams,omitempty"`
 	// Stages is nil from nodes that run no pipeline stages.
 	Stages *StageReport `json:"stages,omitempty"`
-	// Memory is nil from older nodes; Fleet.Memories infers theirs.
-	Memory *scheduler.Memory `json:"memory,omitempty"`
+	// Memory is nil from older nodes, for which FillGaps infers it.
+	Memory   *scheduler.Memory `json:"memory,omitempty"`
+	Inferred bool              `json:"-"`
+	// Pulls are the names that it downloads (true), or is about to (false).
+	Pulls map[string]bool `json:"pulls,omitempty"`
 	// Power is nil from a node that never sleeps.
 	Power *Power `json:"power,omitempty"`
 }
@@ -103,7 +110,7 @@ type ModelLoad struct {
 	Waiting  int `json:"waiting,omitempty"` // prompt tokens to be computed
 	Active   int `json:"active,omitempty"`  // tokens in use
 	// Tickets names the sequences that Running and Queued count, with 0 for one without a
-	// reservation. It lacks embedding jobs and all beyond ticketsMax; nil from older nodes.
+	// reservation. It lacks embedding jobs and all beyond TicketsMax; nil from older nodes.
 	Tickets []uint64 `json:"tickets,omitempty"`
 
 	TokenMs float64 `json:"token_ms,omitempty"` // of the first prompt token
@@ -122,9 +129,9 @@ func (l *ModelLoad) SetKV(m *kvcache.Model) {
 	l.Fingerprint, l.LegacyFingerprint, l.BlockTokens, l.KVBytes, l.StateBytes = m.Fingerprint, m.Legacy, m.BlockTokens, m.Shape.Bytes(), m.StateBytes
 }
 
-// absent tells whether a model, by what Target.Key calls it, is there and not loaded.
-func (r *LoadReport) absent(file string) bool {
-	there := func(l ModelLoad) bool { return l.key() == file }
+// Absent tells whether a model, by what Target.Key calls it, is there and not loaded.
+func (r *LoadReport) Absent(file string) bool {
+	there := func(l ModelLoad) bool { return l.Key() == file }
 	return slices.ContainsFunc(r.Models, there) && !slices.ContainsFunc(r.Models, func(l ModelLoad) bool { return there(l) && l.Loaded })
 }
 
@@ -142,24 +149,13 @@ func (r *LoadReport) DropAliases() {
 	})
 }
 
-// same tells whether this is the model of a request: the same file. As long as its
+// Same tells whether this is the model of a request: the same file. As long as its
 // digest is not known, only this node's own report can be about it.
-func (l *ModelLoad) same(m runner.Target, own bool) bool {
+func (l *ModelLoad) Same(m runner.Target, own bool) bool {
 	if l.Digest != "" && m.Digest != "" {
 		return l.Digest == m.Digest
 	}
 	return own && l.Name == m.Name
-}
-
-// model is what a node says of the model of a request; nil: it has none. One file may have
-// several entries, if its names have separate engines: the one that the request names counts.
-func (v *view) model(m runner.Target, own bool) (found *ModelLoad) {
-	for i := range v.load.Models {
-		if l := &v.load.Models[i]; l.same(m, own) && (found == nil || l.Name == m.Name) {
-			found = l
-		}
-	}
-	return found
 }
 
 // ForScheduler is the report in terms of the scheduler.
@@ -199,9 +195,6 @@ func rounded(x float64) float64 {
 	return math.Round(x/unit) * unit
 }
 
-// EstimatedLoadMs is the time to load a file, where that was never measured.
-func EstimatedLoadMs(size int64) float64 { return scheduler.EstimatedLoadMs(size) }
-
 // PlannerSays is what the leader's planner says, as it tells all nodes.
 type PlannerSays struct {
 	Time     time.Time          `json:"time"`
@@ -237,3 +230,64 @@ func (w Work) Since(before Work) scheduler.PlanLoad {
 	return scheduler.PlanLoad{Requests: w.Requests - before.Requests, PromptTokens: w.Prompt - before.Prompt, CachedTokens: w.Cached - before.Cached, AnswerTokens: w.Answer - before.Answer,
 		TTFTMs: w.TTFTMs - before.TTFTMs, TTFTs: w.TTFTs - before.TTFTs, ITLMs: w.ITLMs - before.ITLMs, ITLs: w.ITLs - before.ITLs}
 }
+
+// MaxContext is the longest context that a node offers, if necessary after a reload.
+func (l *ModelLoad) MaxContext() int { return max(l.Context, l.ContextLimit) }
+
+// Gist encodes the report without the figures that change although nothing happens. At rest, only a
+// change of the gist is reported at the next tick.
+func (r LoadReport) Gist() ([]byte, error) {
+	r.Planner, r.Links, r.Models = nil, nil, slices.Clone(r.Models)
+	for i := range r.Models {
+		r.Models[i].Facts.Demand = 0
+	}
+	if r.Memory != nil {
+		r.Memory = new(*r.Memory)
+		r.Memory.HostBytes, r.Memory.GPUBytes, r.Memory.Residents = 0, 0, slices.Clone(r.Memory.Residents)
+		for i := range r.Memory.Residents {
+			r.Memory.Residents[i].Demand = 0
+		}
+	}
+	if r.Placing != nil {
+		r.Placing = new(*r.Placing)
+		r.Placing.DiskBytes, r.Placing.BudgetBytes = 0, 0
+	}
+	return json.Marshal(r)
+}
+
+// Working reports whether any model loads or computes, also without a request.
+func (r *LoadReport) Working() bool {
+	return slices.ContainsFunc(r.Models, func(l ModelLoad) bool { return l.Loading || l.Running+l.Queued > 0 })
+}
+
+// StageReport is a node's part in pipelines. A node that sends none is never made a stage.
+type StageReport struct {
+	Protocol int `json:"protocol"`
+	// HostBytes and GPUBytes are its memory for models once all others are unloaded.
+	HostBytes int64 `json:"host_bytes"`
+	GPUBytes  int64 `json:"gpu_bytes,omitempty"`
+	Groups    bool  `json:"groups,omitempty"` // it can be a rank of a tensor group, or an expert helper
+	// Splits are the digests of its models that it can only serve as the head of a pipeline.
+	Splits []string `json:"splits,omitempty"`
+	// Heads are the pipelines that it leads, by model digest.
+	Heads map[string]*contract.Pipeline `json:"heads,omitempty"`
+}
+
+// TicketsMax bounds the tickets that a report lists for one model.
+const TicketsMax = 128
+
+// Tickets names the sequences of this node, by runner.Target.Key.
+type Tickets map[string][]uint64
+
+// SetTickets says which requests the report counts.
+func (r *LoadReport) SetTickets(tickets Tickets) {
+	for i := range r.Models {
+		if l := &r.Models[i]; l.Running+l.Queued > 0 {
+			own := tickets[l.Key()]
+			l.Tickets = own[:min(len(own), TicketsMax)]
+		}
+	}
+}
+
+// Key is runner.Target.Key of the model.
+func (l *ModelLoad) Key() string { return cmp.Or(l.Digest, l.Name) }

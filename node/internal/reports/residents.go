@@ -1,12 +1,23 @@
-package fleet
+package reports
 
 import (
 	"slices"
+	"time"
 
 	"tandem/node/engine"
 	"tandem/node/internal/proc"
 	"tandem/scheduler"
 )
+
+// MemoryChange is a load or an unload on a node.
+type MemoryChange struct {
+	Time   time.Time              `json:"time"`
+	Loaded bool                   `json:"loaded"` // false: unloaded or evicted
+	Name   string                 `json:"name"`
+	Kind   scheduler.OccupantKind `json:"kind"`
+	Bytes  int64                  `json:"bytes"` // host and GPU
+	Reason string                 `json:"reason,omitempty"`
+}
 
 // OwnMemory describes the residents of this node's pool, with its capacity in bytes.
 func OwnMemory(residents []engine.Resident, host, gpu int64) *scheduler.Memory {

@@ -1,0 +1,261 @@
+package library
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"sync"
+	"time"
+
+	"tandem/node/api"
+	"tandem/node/internal/catalog"
+	"tandem/node/internal/contract"
+	"tandem/node/internal/engines"
+	"tandem/node/internal/event"
+	"tandem/node/internal/fleet"
+	"tandem/node/internal/rpc"
+	"tandem/node/models"
+)
+
+const (
+	pullsMax = 64 // that run or wait on one node
+	// claimTime lets peers hear that this node is about to download a model, and it of them.
+	claimTime = 3 * fleet.ReportInterval
+)
+
+var errPullCancelled = rpc.WithStatus(http.StatusConflict, "pull_cancelled", errors.New("the pull was cancelled"))
+
+// pulls are the downloads of this node.
+type pulls struct {
+	mu     sync.Mutex
+	jobs   map[*pullJob]bool
+	claims map[*pullClaim]bool // true once it downloads
+}
+
+type pullJob struct {
+	name   string
+	cancel context.CancelCauseFunc
+}
+
+type pullClaim struct{ name string }
+
+func pullKey(ref string) string { return strings.ToLower(catalog.BareName(ref)) }
+
+// Pull implements api.Library. On a node it goes on after ctx has ended, until CancelPull.
+func (l *Library) Pull(ctx context.Context, ref string, progress func(api.PullProgress)) error {
+	if !l.onNode() {
+		return l.pullToEnd(ctx, ref, progress)
+	}
+	running, cancel := context.WithCancelCause(l.env.Stopping)
+	job := &pullJob{pullKey(ref), cancel}
+	if !l.pulls.add(job) {
+		cancel(nil)
+		return contract.Busy(http.StatusTooManyRequests, time.Minute, "%d pulls are running or waiting on this node; try again when one has ended", pullsMax)
+	}
+	steps, done := make(chan api.PullProgress), make(chan error, 1)
+	l.env.Go(func() {
+		defer l.pulls.remove(job)
+		done <- l.pullToEnd(running, ref, func(p api.PullProgress) {
+			select {
+			case steps <- p:
+			case <-ctx.Done():
+			}
+		})
+	})
+	for {
+		select {
+		case p := <-steps:
+			progress(p)
+		case err := <-done:
+			return err
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+}
+
+func (p *pulls) add(job *pullJob) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.jobs) == pullsMax {
+		return false
+	}
+	p.jobs[job] = true
+	return true
+}
+
+func (p *pulls) remove(job *pullJob) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	job.cancel(nil)
+	delete(p.jobs, job)
+}
+
+// CancelPull ends the pulls of a name on this node, and reports whether there were any. What they
+// have downloaded stays for the next one.
+func (l *Library) CancelPull(ref string) (found bool) {
+	l.pulls.mu.Lock()
+	defer l.pulls.mu.Unlock()
+	for job := range l.pulls.jobs {
+		if job.name == pullKey(ref) {
+			job.cancel(errPullCancelled)
+			found = true
+		}
+	}
+	return found
+}
+
+func (l *Library) pullToEnd(ctx context.Context, ref string, progress func(api.PullProgress)) error {
+	pull := l.pull
+	switch {
+	case l.onNode():
+	case IsPath(ref): // only a person at this machine may name its files
+		pull = l.store.Import
+	default:
+		pull = l.store.Pull
+	}
+	var bytes int64
+	m, err := pull(ctx, ref, func(p models.Progress) {
+		bytes = max(bytes, p.Total)
+		if p.Status == "success" && l.onNode() {
+			l.reportPending(ctx, ref, progress)
+		}
+		progress(api.PullProgress{Status: p.Status, Digest: p.Digest, Total: p.Total, Completed: p.Completed})
+	})
+	if l.onNode() {
+		l.reportChanged()
+		if err == nil {
+			l.replaceStarter(m)
+		}
+		l.env.Events.Emit(pullFinished(ref, bytes, err))
+	}
+	if errors.Is(err, models.ErrNotFound) { // it says what there is where it was looked for
+		return rpc.WithStatus(http.StatusNotFound, "model_not_found", err)
+	}
+	return rpc.Refusal(ref, err)
+}
+
+// reportPending names the absent nodes whose file a pull has just replaced.
+func (l *Library) reportPending(ctx context.Context, ref string, progress func(api.PullProgress)) {
+	l.publishNow(ctx)
+	m, _ := l.store.Pulled(ref) // without a name, no node is pending
+	for _, node := range l.fleet.Catalog.Outdated(m.Name) {
+		progress(api.PullProgress{Status: pending(node, "takes the new file")})
+	}
+}
+
+// pending says what an absent node does when it returns.
+func pending(node catalog.Absent, action string) string {
+	if !node.Follows {
+		return node.Name + " is away, and cannot change its copy by itself; repeat the command when it has returned"
+	}
+	return fmt.Sprintf("%s is away, and %s when it returns", node.Name, action)
+}
+
+// download pulls a model that no peer has. If one is downloading it too, this node waits and
+// copies it from there, so that the file crosses the internet line once.
+func (l *Library) download(ctx context.Context, ref string, progress func(models.Progress)) (models.Model, error) {
+	claim := &pullClaim{pullKey(ref)}
+	l.setClaim(func(claims map[*pullClaim]bool) { claims[claim] = false })
+	defer l.setClaim(func(claims map[*pullClaim]bool) { delete(claims, claim) })
+	// A peer's claim ends a moment before its model is listed, so it takes two rounds without one.
+	for waited, rounds := false, min(1, len(l.fleet.Responding())); rounds > 0; rounds-- {
+		select {
+		case <-time.After(claimTime):
+		case <-ctx.Done():
+			return models.Model{}, context.Cause(ctx)
+		}
+		m, listed := l.fleet.Catalog.Find(ref)
+		if waited { // it is listed under its full name
+			m, listed, _ = l.fleet.Catalog.Resolve(ref)
+		}
+		if listed {
+			return l.pull(ctx, m.Name, progress)
+		}
+		if rival := l.rivalFor(claim.name); rival != "" {
+			if !waited {
+				progress(models.Progress{Status: "waiting for " + rival + ", which is downloading it"})
+			}
+			waited, rounds = true, 3
+		}
+	}
+	l.setClaim(func(claims map[*pullClaim]bool) { claims[claim] = true })
+	return l.store.Pull(ctx, ref, progress)
+}
+
+// rivalFor names a peer that downloads a model, or is about to and has a lower id.
+func (l *Library) rivalFor(name string) string {
+	for id, peer := range l.fleet.Connected() {
+		downloads, claimed := peer.Load.Pulls[name]
+		if string(id) != l.env.ID && (downloads || claimed && string(id) < l.env.ID) {
+			return peer.Member.Name
+		}
+	}
+	return ""
+}
+
+func (l *Library) setClaim(change func(map[*pullClaim]bool)) {
+	l.pulls.mu.Lock()
+	change(l.pulls.claims)
+	l.pulls.mu.Unlock()
+	l.reportChanged()
+}
+
+// Pulls is this node's part of its report.
+func (l *Library) Pulls() map[string]bool {
+	l.pulls.mu.Lock()
+	defer l.pulls.mu.Unlock()
+	names := map[string]bool{}
+	for claim, downloads := range l.pulls.claims {
+		names[claim.name] = names[claim.name] || downloads
+	}
+	return names
+}
+
+func pullFinished(ref string, bytes int64, err error) event.PullFinished {
+	done := event.PullFinished{Ref: ref, Bytes: bytes}
+	if err != nil {
+		done.Error = err.Error()
+	}
+	return done
+}
+
+// pull gets a model: a newer version of what is here, or the file that other nodes have
+// under the name, or else what the name means on the internet. As long as others have a
+// model that is not here, no other file gets its name.
+func (l *Library) pull(ctx context.Context, ref string, progress func(models.Progress)) (models.Model, error) {
+	defer l.env.Activity.Hold()()
+	if m, err := l.store.Pulled(ref); err == nil && l.fate(m).Deleted {
+		if err := l.catchUp(ctx, m.Name); err != nil {
+			return m, err
+		}
+	} else if err == nil {
+		if m.Replica { // as if it had been copied from peers now
+			return m, l.store.Keep(m.Name)
+		}
+		if !m.Named() && strings.EqualFold(catalog.BareName(m.Name), catalog.BareName(ref)) {
+			return m, nil // nobody has a newer one
+		}
+		return l.store.Pull(ctx, ref, progress)
+	}
+	m, ok := l.fleet.Catalog.Find(ref)
+	switch {
+	case !ok:
+		return l.download(ctx, ref, progress)
+	case m.Digest == "":
+		return models.Model{}, unreadElsewhere(m.Name)
+	}
+	got, err := l.copyFromPeers(ctx, m, progress)
+	if _, noEngine := errors.AsType[*engines.UnsupportedError](err); err == nil || noEngine || ctx.Err() != nil {
+		return got, err
+	}
+	l.env.Log.Warn("a model could not be copied from other nodes; trying to pull the same file", "model", ref, "error", err)
+	got, pullErr := l.store.PullSame(ctx, ref, m.Digest, progress)
+	if pullErr != nil && ctx.Err() == nil {
+		l.env.Log.Warn("it could not be pulled either", "model", ref, "error", pullErr)
+		return models.Model{}, err
+	}
+	return got, pullErr
+}

@@ -1,0 +1,40 @@
+package reports
+
+import (
+	"slices"
+)
+
+// CapNoDisk is the capability of a node that honours engine.Request.NoDiskCache.
+const CapNoDisk = "nodisk"
+
+// CapBudget is the capability of a node that honours engine.Sampling.ReasoningBudget.
+const CapBudget = "reasoning_budget"
+
+// CapRerankTruncate is the capability of a node that truncates the documents of a reranking.
+const CapRerankTruncate = "rerank_truncate"
+
+// Features are the capabilities that depend only on a node's release, with their names for
+// people. Each guards a request field that older nodes would drop. This node has them all.
+var Features = map[string]string{CapNoDisk: "the disk cache opt-out", CapBudget: "a reasoning budget", CapRerankTruncate: "truncation of documents"}
+
+// CapBackground is the capability of a node that runs background prefills, as an engine or a stage.
+const CapBackground = "background-prefill"
+
+// CapSleep is the capability of a node that takes announcements of sleep, and wakes others.
+const CapSleep = "sleep"
+
+// CapRecords is the capability of a node that applies the updates and deletions that it has missed.
+const CapRecords = "records"
+
+// Has reports whether a node has a capability for one of its models.
+func (r *LoadReport) Has(l *ModelLoad, capability string) bool {
+	if Features[capability] == "" {
+		return slices.Contains(l.Capabilities, capability)
+	}
+	return slices.Contains(r.Capabilities, capability)
+}
+
+// HasAll is Has for several capabilities.
+func (r *LoadReport) HasAll(l *ModelLoad, capabilities []string) bool {
+	return !slices.ContainsFunc(capabilities, func(c string) bool { return !r.Has(l, c) })
+}
