@@ -61,7 +61,7 @@ func TestANodeThatItsOwnerSuspendsIsWoken(t *testing.T) {
 		desk.Suspend()
 		untilAsleep(desk, hub)
 		hub.Restart()
-		late := h.Start(household.Spec{Name: "late"})
+		late := h.Start(household.Spec{Name: "late", Flags: "--model " + h.Tiny})
 		untilAsleep(desk, hub, late)
 		mustPost(t, late, "/v1/chat/completions", helloCoder)
 		if wakes := len(desk.Wakes()); wakes != 1 {

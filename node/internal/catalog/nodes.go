@@ -40,6 +40,11 @@ func (c *Catalog) Departed(id member.ID) bool {
 	return slices.ContainsFunc(c.Departures(), func(d Departure) bool { return d.Node == id })
 }
 
+// Reinstalled reports whether a new installation has taken a node's place.
+func (c *Catalog) Reinstalled(id member.ID) bool {
+	return slices.ContainsFunc(c.Departures(), func(d Departure) bool { return d.Node == id && d.Successor != "" })
+}
+
 // Departures lists the nodes that were removed or reinstalled, oldest first.
 func (c *Catalog) Departures() []Departure {
 	c.mu.Lock()

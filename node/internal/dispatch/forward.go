@@ -380,7 +380,8 @@ func (r *relay) move(ctx context.Context, lost *rpc.LostError) error {
 			}
 			continue
 		}
-		if paused && r.place.Pipeline == nil && r.takeBack(ctx) {
+		nobodyElse := r.place.Pipeline == nil || last != nil // a head has to try the other nodes first
+		if paused && nobodyElse && r.takeBack(ctx) {
 			return nil
 		}
 		var busy *scheduler.Busy

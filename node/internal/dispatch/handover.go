@@ -123,11 +123,16 @@ func (s *movable) Wait() {
 	s.watcher.Wait()
 }
 
-// takeBack continues a response on the paused node that handed it over.
+// takeBack continues a response on the paused node that handed it over, or on a pipeline with
+// paused nodes.
 func (r *relay) takeBack(ctx context.Context) bool {
-	next, err := r.dispatcher.begin(staying(ctx), &r.place, r.use, r.request)
+	place := r.place
+	if head, split := r.dispatcher.head(r.use.model); split {
+		place, _ = r.dispatcher.placeOnHead(r.use.model, head, nil) // it fails only for an excluded node
+	}
+	next, err := r.dispatcher.begin(staying(ctx), &place, r.use, r.request)
 	if err == nil {
-		r.current, r.came = next, false
+		r.place, r.current, r.came = place, next, false
 	}
 	return err == nil
 }

@@ -38,6 +38,9 @@ func (dp *Dispatcher) leaseAwake(ctx context.Context, m runner.Target, need int)
 		err = acquire()
 		return lease, err
 	}
+	if stays(ctx) {
+		defer dp.runner.Splitter.AllowPaused(m.Model)()
+	}
 	if dp.env.Config.SleepAfter > 0 { // this node may have just woken
 		dp.fleet.AwaitViews(ctx)
 	}

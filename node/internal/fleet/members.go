@@ -57,7 +57,8 @@ func AloneState(ready bool) string {
 func (fl *Fleet) Members(agreed quorum.Status, ownAddr string) []Member {
 	var out []Member
 	for _, m := range fl.mesh.Members() {
-		if m.Serves() && !agreed.Counts(m.ID) && fl.joins(m.ID) {
+		joining := m.Serves() && !agreed.Counts(m.ID) && fl.joins(m.ID)
+		if joining || fl.Catalog.Reinstalled(m.ID) {
 			continue
 		}
 		st := Member{ID: string(m.ID), Name: m.Name, State: string(m.State), Role: string(m.Role), Version: m.Version, Models: []string{}, Addr: mesh.WebURL(m)}

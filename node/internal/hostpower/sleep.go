@@ -67,8 +67,8 @@ func sleep(ctx context.Context, run func(context.Context) error, wall func() tim
 		case <-tick.C:
 		}
 		now := wall()
-		if gap := now.Sub(last); gap >= suspendGap {
-			asleep += gap
+		if gap := now.Sub(last); gap.Abs() >= suspendGap { // the clock may have been set back during the sleep
+			asleep += max(gap, suspendGap)
 		}
 		last = now
 		switch {

@@ -127,3 +127,28 @@ func TestAPausedStageIsReplacedDuringAStream(t *testing.T) {
 		})
 	}
 }
+
+// The first pause hands the stream over to nodes that then pause too.
+func TestPausingAllNodesLosesNoStream(t *testing.T) {
+	inEachMode(t, func(t *testing.T, h house, model []byte, flags string) {
+		nodes := machines(h, model, 3, flags)
+		want := streamedText(story(t, nodes[0], 200).Body)
+		for _, gap := range []time.Duration{300 * time.Millisecond, time.Second} {
+			running := story(t, nodes[0], 200)
+			first := remoteStage(nodes, running.Header.Get("X-Tandem-Stages"))
+			post(t, first, "/admin/cluster/pause", `{}`)
+			time.Sleep(gap)
+			for _, n := range nodes {
+				post(t, n, "/admin/cluster/pause", `{}`)
+			}
+			if got := streamedText(running.Body); got != want || got == "" {
+				t.Errorf("with pauses %v apart: got %q, want %q", gap, got, want)
+			}
+			nodes[0].Until("the pipeline is unloaded", noPipeline)
+			for _, n := range nodes {
+				post(t, n, "/admin/cluster/pause", `{"on":false}`)
+			}
+			untilReady(nodes, len(nodes))
+		}
+	})
+}

@@ -80,6 +80,9 @@ func (p *Manager) loadLayers(ctx context.Context, o wire.Open, hooks stage.Hooks
 			return nil, err
 		}
 	}
+	if o.Finishing {
+		ctx = engine.Continuing(ctx)
+	}
 	reserved, err := p.runner.Pool.ReserveStage(ctx, engine.Spec{Name: name, Model: target.Name, Digest: o.Model.Digest}, p.withEncoder(memory, o.Model),
 		purpose, func() { hooks.Yield("another model needs its memory") })
 	if err != nil {

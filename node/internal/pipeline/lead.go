@@ -175,7 +175,8 @@ func (p *Manager) open(ctx context.Context, entry *led, plan wire.Plan) (*head.B
 		p.publish(func() { p.mu.led = slices.DeleteFunc(p.mu.led, func(l *led) bool { return l == entry }) })
 	}
 	backend, err := head.Open(ctx, head.Options{Link: p.mesh.Link, Self: p.self(), Model: p.wireModel(m), Plan: d, Vocab: vocab.Prompt.Vocab,
-		Settings: wire.Settings{Context: l.context, Slots: l.slots, KVType: p.env.Config.KVType, Block: p.blockTokens(m), Plan: plan, Batch: l.batch},
+		Settings: wire.Settings{Context: l.context, Slots: l.slots, KVType: p.env.Config.KVType, Block: p.blockTokens(m), Plan: plan, Batch: l.batch,
+			Finishing: p.file(m).finishing.Load() > 0},
 		Changed: func(d *contract.Pipeline) {
 			p.publish(func() {
 				if entry.description == nil {

@@ -42,6 +42,8 @@ type file struct {
 	sizes   func() (*sizes, error)
 	led     atomic.Bool // this node has loaded its pipeline
 	refused atomic.Bool // its pipeline could not be planned or loaded at some time
+	// finishing counts the responses that wait for a pipeline and may use paused nodes.
+	finishing atomic.Int32
 
 	mu       sync.Mutex
 	planned  bool
@@ -121,6 +123,33 @@ func candidates(peers map[member.ID]fleet.Peer) (nodes []scheduler.StageNode) {
 	return nodes
 }
 
+// AllowPaused implements runner.Splitter.
+func (p *Manager) AllowPaused(m models.Model) (done func()) {
+	f := p.file(m)
+	f.finishing.Add(1)
+	return func() { f.finishing.Add(-1) }
+}
+
+// candidatesFor adds the paused nodes if a response cannot finish without them. It was handed over
+// when the first of them paused, and the others could still have continued it.
+func (p *Manager) candidatesFor(m models.Model, peers map[member.ID]fleet.Peer) []scheduler.StageNode {
+	nodes := candidates(peers)
+	if p.file(m).finishing.Load() == 0 {
+		return nodes
+	}
+	if _, offer := p.plannedOffer(m, nodes); offer.Err == nil {
+		return nodes
+	}
+	resumed := maps.Clone(peers)
+	for id, peer := range resumed {
+		if peer.Load.Paused != "" {
+			peer.Member.State = member.Alive
+			resumed[id] = peer
+		}
+	}
+	return candidates(resumed)
+}
+
 func stageNode(id member.ID, name string, host, gpu int64) scheduler.StageNode {
 	const most = 1 << 50 // keeps sums of reported sizes from overflowing
 	if gpu > 0 {
@@ -157,7 +186,7 @@ func (p *Manager) Offer(m models.Model) *runner.SplitOffer {
 		return nil
 	}
 	peers := p.peers()
-	nodes := candidates(peers)
+	nodes := p.candidatesFor(m, peers)
 	optional, grouped := p.env.Config.Stages == 0 && p.runner.Fits(m), p.grouped(m)
 	if optional && !grouped && !slices.ContainsFunc(nodes, func(n scheduler.StageNode) bool { return n.GPU && n.ID != p.self() }) {
 		return nil // only a peer's GPU could beat this node
@@ -235,7 +264,7 @@ func (p *Manager) Shortage(m models.Model, tokens int) error {
 	}
 	z, err := p.file(m).sizes()
 	if err == nil {
-		s := p.search(m, z, candidates(p.peers()))
+		s := p.search(m, z, p.candidatesFor(m, p.peers()))
 		_, err = s.plan(s.covering(tokens+1, contextStep, contextStep), 1)
 	}
 	if err != nil {

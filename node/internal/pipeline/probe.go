@@ -150,7 +150,7 @@ type survey struct {
 func (p *Manager) survey(ctx context.Context, m models.Model, failed map[member.ID]error) survey {
 	s := survey{peers: p.peers()}
 	s.previous, _ = p.history.lookup(m.Digest)
-	asked := candidates(s.peers)
+	asked := p.candidatesFor(m, s.peers)
 	answers, errs := make([]answer, len(asked)), make([]error, len(asked))
 	var probes sync.WaitGroup
 	for i, n := range asked {

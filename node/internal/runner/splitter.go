@@ -18,6 +18,8 @@ type Splitter interface {
 	Head(m Target) (member.ID, bool)
 	// Helpers are the sleeping nodes to wake so that a model fits; none if it does, or never would.
 	Helpers(m models.Model) []member.ID
+	// AllowPaused lets plans for a model use paused nodes, if it fits no others, until done is called.
+	AllowPaused(m models.Model) (done func())
 	// Shortage names the memory that a split model lacks to continue after so many tokens, if any.
 	Shortage(m models.Model, tokens int) error
 	// Load starts a pipeline whose context covers need if it can.

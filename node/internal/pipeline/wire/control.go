@@ -101,6 +101,8 @@ type Settings struct {
 	Plan    Plan   `json:"plan"`
 	// Batch asks for a larger micro-batch than usual. The pipeline gets the least that a stage grants.
 	Batch int `json:"batch,omitempty"`
+	// Finishing asks a paused node to run the stage, for a response that has begun.
+	Finishing bool `json:"finishing,omitempty"`
 }
 
 // Check validates everything but the layers, which depend on the model.
