@@ -51,6 +51,22 @@ func TestSleepReturnsAfterTheResume(t *testing.T) {
 	}
 }
 
+func TestSleepNoticesAResumeWithAnEarlierClock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		start := time.Now()
+		wall := func() time.Time {
+			if time.Since(start) >= time.Second {
+				return time.Now().Add(-time.Hour)
+			}
+			return time.Now()
+		}
+		_, err := sleep(t.Context(), func(context.Context) error { return nil }, wall)
+		if took := time.Since(start); err != nil || took > 2*time.Second {
+			t.Errorf("returned %v after %v, want nil at the resume", err, took)
+		}
+	})
+}
+
 func TestRunReportsTheOutputOfAFailure(t *testing.T) {
 	if err := Run(t.Context(), "echo fine"); err != nil {
 		t.Error(err)
