@@ -309,15 +309,15 @@ func TestSecretIsToldToHoldersOfAKey(t *testing.T) {
 func TestPagesSeeWhoLeads(t *testing.T) {
 	household.Run(t, func(t *testing.T, h *household.House) {
 		nodes := h.StartCluster(2, tinySpec(h, enginetest.Options{}, ""))
-		page := watch(t, nodes[0])
+		page := watch(t, nodes[1])
 		led := func(quorum bool) func(told) bool {
 			return func(e told) bool {
 				var d node.LeaderChanged
-				return e.Kind == "leader_changed" && e.Node == nodes[0].ID() && json.Unmarshal(e.Data, &d) == nil && d.Quorum == quorum && (d.Name != "") == quorum && (d.Reason == "") == quorum
+				return e.Kind == "leader_changed" && e.Node == nodes[1].ID() && json.Unmarshal(e.Data, &d) == nil && d.Quorum == quorum && (d.Name != "") == quorum && (d.Reason == "") == quorum
 			}
 		}
 		page.until("a node leads", led(true))
-		if err := nodes[1].StopAgreeing(context.Background()); err != nil {
+		if err := nodes[0].StopAgreeing(context.Background()); err != nil {
 			t.Fatal(err)
 		}
 		page.until("nobody leads", led(false))

@@ -180,12 +180,12 @@ func TestPinOfAllNodes(t *testing.T) {
 		kvPost[map[string]any](t, second, "/admin/kv/unpin", id, 200)
 		first.Until("the pin ended", func(node.Status) bool { return !prefixOf(first).Pinned })
 
-		if err := second.StopAgreeing(t.Context()); err != nil {
+		if err := first.StopAgreeing(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		first.Until("there is no majority", func(s node.Status) bool { return !s.Cluster.Quorum })
-		out := kvPost[map[string]any](t, first, "/admin/kv/pin", id, 200)
-		if why, _ := out["only_here"].(string); !strings.Contains(why, "n1 only") || !prefixOf(first).Pinned {
+		second.Until("there is no majority", func(s node.Status) bool { return !s.Cluster.Quorum })
+		out := kvPost[map[string]any](t, second, "/admin/kv/pin", id, 200)
+		if why, _ := out["only_here"].(string); !strings.Contains(why, "n2 only") || !prefixOf(second).Pinned {
 			t.Errorf("without a majority: %v", out)
 		}
 	})

@@ -91,9 +91,6 @@ func TestModelfileAcrossNodes(t *testing.T) {
 		if status, data := front.Delete("/api/delete", `{"model":"cook"}`); status != 200 || front.lists("/api/tags", "cook") {
 			t.Errorf("deleting a derived name: %d %s", status, data)
 		}
-		if status, data := front.Delete("/api/delete", `{"model":"baker"}`); status != 404 || !strings.Contains(data, back.Name) {
-			t.Errorf("deleting another node's weights: %d %s", status, data)
-		}
 
 		front.post("/api/pull", `{"model":"baker"}`)
 		back.renders("baker", "[bake]")

@@ -153,7 +153,7 @@ func TestModelOfAnAbsentNodeIsAway(t *testing.T) {
 		nodes[1].Restart()
 		for _, n := range nodes[:2] {
 			wantResponse(t, n, "/v1/embeddings", `{"model":"talk","input":"a"}`, 503, "node n3 is away")
-			wantResponse(t, n, "/api/show", `{"model":"talk"}`, 503, "node n3 is away")
+			wantResponse(t, n, "/api/show", `{"model":"talk"}`, 200, `"completion"`)
 			n.Until("its status has both", func(s node.Status) bool {
 				return len(s.Away) == 2 && s.Away[1].Model == "talk" && s.Away[1].Node == "n3"
 			})

@@ -170,10 +170,11 @@ func answers(n testNode, body, want string) (from string, err error) {
 	return resp.Header.Get("X-Tandem-Node"), nil
 }
 
-// TestSecretWhileANodeIsAway: nobody is left out by accident. Who was, is refused, and
-// joins with the new secret; who may come back finds it by himself.
+// A node that is away gets the new secret when it returns, unless it was left out. Then it is
+// refused, and joins with the new one.
 func TestSecretWhileANodeIsAway(t *testing.T) {
-	for name, back := range map[string]bool{"left out": false, "comes back": true} {
+	const leaveOut = `{"leave_out":true}`
+	for name, request := range map[string]string{"left out": leaveOut, "given an hour": `{"accept_old_seconds":3600}`, "pending": `{}`} {
 		t.Run(name, func(t *testing.T) {
 			household.Run(t, func(t *testing.T, h *household.House) {
 				nodes := h.StartCluster(3, tinySpec(h, says("x"), ""))
@@ -182,19 +183,18 @@ func TestSecretWhileANodeIsAway(t *testing.T) {
 				nodes[0].Until("it knows that n3 is gone", func(s node.Status) bool {
 					return !slices.ContainsFunc(s.Cluster.Members, func(m node.Member) bool { return m.Name == "n3" && m.State != "left" && m.State != "failed" })
 				})
-				status, _, data := nodes[0].Post("/admin/cluster/secret", `{}`)
-				if status != http.StatusConflict || !strings.Contains(data, "n3 would not get the new secret") {
-					t.Errorf("%d %s", status, data)
+				if changed := rotate(t, nodes[0], request); !slices.Equal(changed.Away, []string{"n3"}) || changed.Pending != (name == "pending") {
+					t.Errorf("%+v", changed)
 				}
-				if back {
-					rotate(t, nodes[0], `{"accept_old_seconds":3600}`)
+				if request != leaveOut {
+					time.Sleep(time.Minute)
 					startAgain(n3)
 					seesAll(n3, 3)
 					n3.Until("it has the new secret", func(node.Status) bool { return newSecret(t, n3) == newSecret(t, nodes[0]) })
+					if name == "pending" {
+						refusesOld(t, nodes...)
+					}
 					return
-				}
-				if changed := rotate(t, nodes[0], `{"leave_out":true}`); !slices.Equal(changed.Away, []string{"n3"}) {
-					t.Errorf("%+v", changed)
 				}
 				refusesOld(t, nodes[:2]...)
 				startAgain(n3)
@@ -208,16 +208,18 @@ func TestSecretWhileANodeIsAway(t *testing.T) {
 	}
 }
 
-// TestSecretWhileANodeIsForgotten: a node that has been off for so long that the list of
-// members lacks it would be locked out as well.
+// A node that gossip has forgotten is waited for too, until it is removed.
 func TestSecretWhileANodeIsForgotten(t *testing.T) {
 	household.Run(t, func(t *testing.T, h *household.House) {
 		nodes := h.StartCluster(2, tinySpec(h, says("x"), ""))
 		nodes[1].Shutdown()
 		untilWithin(nodes[0], 10*time.Minute, "it has forgotten n2", func(s node.Status) bool { return len(s.Cluster.Members) == 1 })
-		if status, _, data := nodes[0].Post("/admin/cluster/secret", `{}`); status != http.StatusConflict || !strings.Contains(data, "n2 would not get the new secret") {
-			t.Errorf("%d %s", status, data)
+		if changed := rotate(t, nodes[0], `{}`); !changed.Pending || !slices.Equal(changed.Away, []string{"n2"}) {
+			t.Errorf("%+v", changed)
 		}
+		saysProblem(nodes[0], "old secret is still accepted", "n2")
+		mustPost(t, nodes[0], "/admin/cluster/remove", `{"node":"n2"}`)
+		refusesOld(t, nodes[0])
 	})
 }
 

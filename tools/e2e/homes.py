@@ -401,39 +401,46 @@ def dead():
     return f"failed after {failed:.1f} s, forgotten after {gone:.0f} s; all well {home.well(60):.1f} s after it came back"
 
 
-def own(command, *words):
-    """Runs a command of tandem on the first node's machine: its exit status and all that it said."""
-    out = subprocess.run(["ip", "netns", "exec", "n1", home.program, command, *words, "--listen", f"{home.first.host}:{home.first.port}", "--api-key", KEY],
+def own(command, *words, on=None):
+    """Runs a command of tandem on a node's machine, by default the first: its exit status and all that it said."""
+    on = on or home.first
+    out = subprocess.run(["ip", "netns", "exec", on.name, home.program, command, *words, "--listen", f"{on.host}:{on.port}", "--api-key", KEY],
                          capture_output=True, text=True, timeout=60)
     return out.returncode, out.stdout + out.stderr
 
 
 @checks.check
 def survivor():
-    """Two nodes; one dies, comes back, dies for good, and the other goes on as a cluster of one. Then the dead one is back."""
+    """Two nodes. The voter does without the other. Then it dies, comes back, dies for good, and the other goes on alone."""
     first, second, third = home.nodes
     third.stop()
     until(lambda: not own("cluster", "remove", "n3")[0], PATIENCE, lambda: f"n3 cannot be removed: {own('cluster', 'remove', 'n3')}")
-    until(lambda: len(seen(first)[1]) == 2, PATIENCE, lambda: f"n3 was removed, and is seen as {seen(first)}")
+    voter = [inside(first, "/admin/status")["node"]["id"]]
+    pair = lambda: all(ready(n) and seen(n)[0] and seen(n)[1] == voter for n in (first, second))
+    until(pair, PATIENCE, lambda: f"n3 was removed, and is seen as {seen(first)}")
     second.kill()
-    until(lambda: not inside(first, "/admin/status")["cluster"]["quorum"], PATIENCE, lambda: f"n1 alone sees {seen(first)}")
-    _, answered = answer(first)
-    begin = time.monotonic()
-    status, told = own("cluster", "set", "disagg", "never")
-    assert status and "1 of 2" in told and time.monotonic() < begin + 5, f"after {time.monotonic() - begin:.1f} s: {status} {told}"
+    status, told = own("cluster", "set", "disagg", "always")
+    assert not status, f"without n2: {told}"
     second.launch()
-    pair = lambda: all(ready(n) and seen(n)[0] and len(seen(n)[1]) == 2 for n in (first, second))
-    begin = time.monotonic()
     until(pair, 15, lambda: f"n2 is back: {seen(first)}")
+    first.kill()
+    until(lambda: not inside(second, "/admin/status")["cluster"]["quorum"], PATIENCE, lambda: f"n2 alone sees {seen(second)}")
+    _, answered = answer(second)
+    begin = time.monotonic()
+    status, told = own("cluster", "set", "disagg", "never", on=second)
+    assert status and "0 of 1" in told and time.monotonic() < begin + 5, f"after {time.monotonic() - begin:.1f} s: {status} {told}"
+    first.launch()
+    begin = time.monotonic()
+    until(pair, 15, lambda: f"n1 is back: {seen(second)}")
     healed = time.monotonic() - begin
-    second.kill()
-    until(lambda: not inside(first, "/admin/status")["cluster"]["quorum"], PATIENCE, lambda: f"n1 alone sees {seen(first)}")
-    status, said = own("cluster", "recover", "--yes")
+    first.kill()
+    until(lambda: not inside(second, "/admin/status")["cluster"]["quorum"], PATIENCE, lambda: f"n2 alone sees {seen(second)}")
+    status, said = own("cluster", "recover", "--yes", on=second)
     assert not status, said
-    until(lambda: seen(first)[0] and len(seen(first)[1]) == 1, 15, lambda: f"n1 leads nobody: {seen(first)}")
-    second.launch()
+    until(lambda: seen(second)[0] and seen(second)[1] != voter, 15, lambda: f"n2 leads nobody: {seen(second)}")
+    first.launch()
     third.launch()
-    return f"alone, answered in {answered:.1f} s and said: {told.strip()}; healed {healed:.1f} s after the start of n2; as one: {said.strip()}; all well {home.well(30):.1f} s after the others came back"
+    return f"alone, answered in {answered:.1f} s and said: {told.strip()}; healed {healed:.1f} s after the start of n1; as one: {said.strip()}; all well {home.well(30):.1f} s after the others came back"
 
 
 @checks.check
