@@ -71,6 +71,7 @@ const pollLevel = 0
 
 // initOnce prepares the process: log, assertion handler, CPU backend.
 var initOnce = sync.OnceFunc(func() {
+	compute.BoundHeap()
 	C.td_init()
 	_, kernelsError = kernels.Install(kernels.Host{Symbol: ggmlFunction, BufferFunctions: bufferFunctions}, kernels.Variants()[0])
 })
@@ -152,10 +153,16 @@ func loadWith(ctx context.Context, o Options, eval, evalData uintptr) (*model, e
 	}
 	m, err := newModel(c, &info, o)
 	if err != nil {
-		C.td_free(c)
+		free(c)
 		return nil, err
 	}
 	return m, nil
+}
+
+// free releases a model, and returns its memory to the system.
+func free(c *C.td_model) {
+	C.td_free(c)
+	compute.TrimHeap()
 }
 
 func errorText(e *C.td_error) string { return C.GoString(&e.text[0]) }

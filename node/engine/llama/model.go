@@ -228,7 +228,7 @@ func (m *model) Close() {
 	if m.c != nil {
 		m.thread.Close()
 		m.sampling.Close()
-		C.td_free(m.c)
+		free(m.c)
 		m.c = nil
 	}
 }

@@ -40,7 +40,7 @@ func OpenReader(path string) (*Reader, error) {
 	}
 	v, err := newVocab(c)
 	if err != nil {
-		C.td_free(c)
+		free(c)
 		return nil, errors.Join(errors.New("llama: vocabulary"), err)
 	}
 	r := &Reader{c: c, vocab: v, contextTrain: int(info.context_train), pooled: bool(info.embeds)}
@@ -65,5 +65,5 @@ func (r *Reader) Pooled() bool { return r.pooled }
 // Close frees the vocabulary. It waits for a Tokenize that is going on.
 func (r *Reader) Close() {
 	r.vocab.Close()
-	C.td_free(r.c)
+	free(r.c)
 }
