@@ -14,6 +14,7 @@ import (
 
 	"tandem/internal/units"
 	"tandem/node"
+	"tandem/node/api"
 )
 
 func (a *app) drainCommand() *cobra.Command {
@@ -151,7 +152,8 @@ func (a *app) clusterRotateCommand() *cobra.Command {
 	var acceptOld time.Duration
 	cmd := &cobra.Command{Use: "rotate-secret", Short: "Rotate the cluster secret without downtime", Args: noArgs,
 		Long: "Requests and the prefix cache are unaffected. The old secret is rejected a few seconds after all nodes have the new one.\n" +
-			"An offline node needs the new secret set manually, unless it returns within --accept-old.\n" +
+			"Nodes that are away are named as pending, and get it when they return; until then the old one is accepted too.\n" +
+			"If the old secret has leaked, use --leave-out, or limit the wait with --accept-old.\n" +
 			"On nodes that took part, settings that still hold the old secret (NODE_SECRET, --secret-file) keep working.",
 		RunE: a.adminRun(&asJSON, func(ctx context.Context, c *client, _ []string) (any, func(io.Writer) error, error) {
 			var changed node.SecretChanged
@@ -161,16 +163,22 @@ func (a *app) clusterRotateCommand() *cobra.Command {
 			return changed, func(w io.Writer) error { return printSecretChanged(w, changed) }, nil
 		})}
 	cmd.Flags().DurationVar(&acceptOld, "accept-old", 0, "how long anyone with the old secret may rejoin and receive the new one")
-	cmd.Flags().BoolVar(&leaveOut, "leave-out", false, "proceed although nodes are offline; they need the new secret set manually")
+	cmd.Flags().BoolVar(&leaveOut, "leave-out", false, "do not wait for nodes that are away; they need the new secret set manually")
 	return jsonFlag(cmd, &asJSON)
 }
 
 func printSecretChanged(w io.Writer, c node.SecretChanged) error {
 	fmt.Fprintf(w, "the cluster has a new secret (key %s): %s\n", c.Key, strings.Join(c.Nodes, ", "))
-	for _, away := range c.Away {
-		fmt.Fprintf(w, "not updated: %s\n", away)
+	state, expiry := "not updated", "the old secret expires at about "+c.OldUntil.Local().Format(time.DateTime)
+	if c.Pending {
+		state = "pending"
+		expiry = fmt.Sprintf("the old secret is accepted until the pending nodes have returned and got the new one, for at most %d days; `tandem cluster remove NODE` ends the wait",
+			api.MaxAcceptOld/(24*time.Hour))
 	}
-	fmt.Fprintf(w, "the old secret expires at about %s\n", c.OldUntil.Local().Format(time.DateTime))
+	for _, away := range c.Away {
+		fmt.Fprintf(w, "%s: %s\n", state, away)
+	}
+	fmt.Fprintln(w, expiry)
 	if c.OldAPIKey != "" {
 		fmt.Fprintf(w, "the API key was also rotated and is in %s. The old key works until `tandem keys revoke %s`\n", c.APIKey, c.OldAPIKey)
 	}

@@ -28,7 +28,7 @@ func (a *app) offerModel(ctx context.Context, c node.Config, addr string) {
 	}
 	fmt.Fprintln(out, "  pulling     the small model answers meanwhile")
 	p := newProgress(a.env)
-	err := a.pullThroughNode(ctx, c, ref, p.show)
+	err := followPull(ctx, newClient(c), ref, false, p.show)
 	p.close()
 	switch {
 	case ctx.Err() != nil:

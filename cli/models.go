@@ -5,8 +5,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
+	"net/url"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/dustin/go-humanize"
@@ -18,9 +21,14 @@ import (
 	"tandem/node/api"
 )
 
+// cancelTimeout bounds how long Ctrl-C waits for the node.
+const cancelTimeout = 3 * time.Second
+
 func (a *app) pullCommand() *cobra.Command {
 	var all, asJSON bool
 	cmd := &cobra.Command{Use: "pull REF", Short: "Download or import a model: name:tag, hf.co/org/repo[:quant], an https URL, a .gguf file, a safetensors directory",
+		Long: "A running node does the download, and finishes it if the terminal is closed. Ctrl-C cancels it; the next pull resumes.\n" +
+			"Pulling a model again updates it on all nodes. Those that are away are named, and follow when they return.",
 		Args: exactArgs(1, 1, "one model reference"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c, _, err := a.config()
@@ -38,7 +46,7 @@ func (a *app) pullCommand() *cobra.Command {
 				a.printFit(cmd.Context(), c, args[0])
 			}
 			if !here {
-				err = a.pullThroughNode(cmd.Context(), c, args[0], show)
+				err = a.pullThroughNode(cmd.Context(), c, args[0], all, show)
 				here = noNodeHere(err)
 			}
 			if here {
@@ -107,8 +115,35 @@ func (a *app) printSpread(to []node.SpreadTo, asJSON bool, well, failure string)
 
 // pullThroughNode lets the running node download, so that it can serve the model
 // at once. A path means a file of this machine, which only this process can read.
-func (a *app) pullThroughNode(ctx context.Context, c node.Config, ref string, show func(api.PullProgress)) error {
-	resp, err := newClient(c).do(ctx, http.MethodPost, "/api/pull", map[string]any{"model": ref})
+func (a *app) pullThroughNode(ctx context.Context, c node.Config, ref string, all bool, show func(api.PullProgress)) error {
+	client := newClient(c)
+	err := followPull(ctx, client, ref, all, show)
+	if err != nil && ctx.Err() != nil {
+		a.cancelPull(ctx, client, ref)
+	}
+	return err
+}
+
+// cancelPull ends an interrupted pull. A node refuses that if the pull has ended already, as it has
+// with the connection to an older node.
+func (a *app) cancelPull(ctx context.Context, c *client, ref string) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cancelTimeout)
+	defer cancel()
+	resp, err := c.do(ctx, http.MethodDelete, "/api/pull", map[string]any{"model": ref})
+	if err == nil {
+		resp.Body.Close()
+	}
+	if _, unanswered := errors.AsType[*url.Error](err); unanswered {
+		fmt.Fprintf(a.env.Err, "the node may still be pulling: %v\n", err)
+	}
+}
+
+func followPull(ctx context.Context, c *client, ref string, all bool, show func(api.PullProgress)) error {
+	body := map[string]any{"model": ref}
+	if all {
+		body["all"] = true
+	}
+	resp, err := c.do(ctx, http.MethodPost, "/api/pull", body)
 	if err != nil {
 		return err
 	}
@@ -211,20 +246,41 @@ func (a *app) removeCommand() *cobra.Command {
 				}
 				return a.printSpread(from, asJSON, "%s: deleted in %.1f s\n", "%s: delete failed: %s\n")
 			}
-			resp, err := newClient(c).do(cmd.Context(), http.MethodDelete, "/api/delete", map[string]any{"model": args[0]})
-			switch {
-			case noNodeHere(err):
+			done, err := removeOnNode(cmd.Context(), newClient(c), args[0])
+			if noNodeHere(err) {
 				err = a.withLibrary(c, func(l api.Library) error { return l.Delete(cmd.Context(), args[0]) })
-			case err == nil:
-				err = resp.Body.Close()
 			}
-			if err != nil || !asJSON {
+			switch {
+			case err != nil:
 				return err
+			case asJSON:
+				return printJSON(a.env.Out, done)
+			case len(done.RemainsOn) > 0:
+				fmt.Fprintf(a.env.Err, "%s remains on %s; `tandem rm --all` deletes it everywhere\n", args[0], strings.Join(done.RemainsOn, ", "))
 			}
-			return printJSON(a.env.Out, map[string]string{"removed": args[0]})
+			return nil
 		}}
-	cmd.Flags().BoolVar(&all, "all", false, "delete on all nodes, and stop replicating to nodes that join later")
+	cmd.Flags().BoolVar(&all, "all", false, "delete on all nodes, also those that are away, and stop replicating to nodes that join later")
 	return jsonFlag(cmd, &asJSON)
+}
+
+// removal is the result of `tandem rm`.
+type removal struct {
+	Removed   string   `json:"removed"`
+	RemainsOn []string `json:"remains_on,omitempty"`
+}
+
+func removeOnNode(ctx context.Context, c *client, name string) (removal, error) {
+	done := removal{Removed: name}
+	resp, err := c.do(ctx, http.MethodDelete, "/api/delete?local", map[string]any{"model": name})
+	if err != nil {
+		return done, err
+	}
+	defer resp.Body.Close()
+	if err := json.NewDecoder(resp.Body).Decode(&done); !errors.Is(err, io.EOF) { // empty if no copy is left
+		return done, err
+	}
+	return done, nil
 }
 
 // progress shows a download: a bar on a terminal, a line for every change of

@@ -73,8 +73,8 @@ func (n *Node) status() admin.Status {
 		s.KV.BlocksHeld += (st.KVTokens + n.env.Config.Block - 1) / n.env.Config.Block
 	}
 	s.Requests.Queued += n.runner.Pool.Waiting()
-	for _, g := range n.store.Getting() {
-		s.Getting = append(s.Getting, admin.ModelGetting{Name: g.Name, Status: g.Status, Total: g.Total, Completed: g.Completed})
+	for _, g := range n.library.Getting() {
+		s.Getting = append(s.Getting, admin.ModelGetting{Name: g.Name, Status: g.Status, Total: g.Total, Completed: g.Completed, Pull: g.Pull})
 	}
 	kv := n.cache.Stats()
 	s.KV.RAMBytes, s.KV.DiskBytes = kv.RAM.Bytes, kv.Disk.Bytes

@@ -4,6 +4,8 @@ import (
 	"context"
 	"io"
 	"time"
+
+	"tandem/node/internal/contract"
 )
 
 // Library is the model store as the API sees it.
@@ -27,8 +29,18 @@ type Library interface {
 type ClusterLibrary interface {
 	// LoadedInCluster is Loaded for all nodes, this one first.
 	LoadedInCluster(ctx context.Context) []LoadedModel
-	// DeleteInCluster is Delete that also removes a name that Copy or Create made on peers.
+	// DeleteInCluster is Delete that also reaches a model that only peers have.
 	DeleteInCluster(ctx context.Context, name string) error
+}
+
+// jobLibrary is the Library of a node, whose pulls and deletions are jobs of the cluster.
+type jobLibrary interface {
+	// PullFor is Pull that outlives ctx. If ctx has ended, it then gives the model to some or all nodes.
+	PullFor(ctx context.Context, ref string, to []string, all bool, progress func(PullProgress)) error
+	// CancelPull reports whether a pull was running.
+	CancelPull(ref string) bool
+	// Remove is DeleteInCluster, or with local a deletion that destroys no file of another node.
+	Remove(ctx context.Context, name string, local bool) (contract.Removal, error)
 }
 
 // VerboseLibrary is a Library that can show large metadata arrays, such as the vocabulary.

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/http/httputil"
 	"net/url"
+	"slices"
 	"time"
 
 	"tandem/internal/clip"
@@ -33,13 +34,11 @@ type Nodes interface {
 
 // forwarded are the routes that one node serves for another, below /admin/nodes/: what
 // a page needs of each node, and nothing that computes with a tenant's cache.
-var forwarded = map[string]string{
-	"/admin/status": http.MethodGet, "/admin/kv": http.MethodGet, "/admin/kv/prefixes": http.MethodGet, "/admin/kv/export": http.MethodGet,
-	"/v1/models": http.MethodGet, "/api/tags": http.MethodGet, "/api/ps": http.MethodGet, "/admin/history": http.MethodGet,
-	"/admin/kv/pin": http.MethodPost, "/admin/kv/unpin": http.MethodPost, "/admin/kv/evict": http.MethodPost, "/admin/kv/verify": http.MethodPost,
-	"/admin/kv/fetch": http.MethodPost, "/admin/cluster/drain": http.MethodPost, "/admin/cluster/role": http.MethodPost,
-	"/admin/cluster/remove": http.MethodPost, "/admin/cluster/spread": http.MethodPost, "/admin/models/load": http.MethodPost, "/api/pull": http.MethodPost,
-	"/api/delete": http.MethodDelete, "/admin/cluster/pause": http.MethodPost,
+var forwarded = map[string][]string{
+	http.MethodGet: {"/admin/status", "/admin/kv", "/admin/kv/prefixes", "/admin/kv/export", "/v1/models", "/api/tags", "/api/ps", "/admin/history"},
+	http.MethodPost: {"/admin/kv/pin", "/admin/kv/unpin", "/admin/kv/evict", "/admin/kv/verify", "/admin/kv/fetch", "/admin/cluster/drain",
+		"/admin/cluster/role", "/admin/cluster/remove", "/admin/cluster/spread", "/admin/cluster/pause", "/admin/models/load", "/api/pull"},
+	http.MethodDelete: {"/api/delete", "/api/pull"},
 }
 
 // Inner is a server for other nodes of the cluster, which have proven who they are: it
@@ -52,7 +51,7 @@ func (s *Server) Inner() *http.Server {
 		armWrite(w, s.cfg.WriteTimeout)
 		s.boundBody(w, r)
 		dropInner(r.Header)
-		if forwarded[r.URL.Path] != r.Method {
+		if !slices.Contains(forwarded[r.Method], r.URL.Path) {
 			notFound(tracked, r)
 			return
 		}
@@ -64,7 +63,7 @@ func (s *Server) Inner() *http.Server {
 // elsewhere serves /admin/nodes/{node}/...: a route of another node, or of this one.
 func (s *Server) elsewhere(w http.ResponseWriter, r *http.Request) {
 	route := "/" + r.PathValue("route")
-	if forwarded[route] != r.Method {
+	if !slices.Contains(forwarded[r.Method], route) {
 		notFound(w, r)
 		return
 	}

@@ -19,8 +19,9 @@ func (s *Server) pull(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	ref := o.pullRef()
-	streamed := true
+	streamed, to, all := true, o.nodes("nodes"), false
 	o.flag("stream", &streamed)
+	o.flag("all", &all)
 	o.ignored("insecure", "downloads are always verified", "false") // Open WebUI sends it with every pull
 	o.ignored("username", "registry logins are not supported", `""`)
 	o.ignored("password", "registry logins are not supported", `""`)
@@ -28,8 +29,29 @@ func (s *Server) pull(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	s.withProgress(w, r, streamed, func(ctx context.Context, report func(any)) error {
-		return s.cfg.Library.Pull(ctx, ref, func(p PullProgress) { report(ollamaProgress(p)) })
+		progress := func(p PullProgress) { report(ollamaProgress(p)) }
+		if jobs, ok := s.cfg.Library.(jobLibrary); ok {
+			return jobs.PullFor(ctx, ref, to, all, progress)
+		}
+		return s.cfg.Library.Pull(ctx, ref, progress)
 	})
+}
+
+// cancelPull serves DELETE /api/pull.
+func (s *Server) cancelPull(w http.ResponseWriter, r *http.Request) {
+	o, ok := s.readObject(w, r)
+	if !ok {
+		return
+	}
+	ref := o.pullRef()
+	if !s.checked(w, o) {
+		return
+	}
+	var err error
+	if jobs, ok := s.cfg.Library.(jobLibrary); !ok || !jobs.CancelPull(ref) {
+		err = &Error{Status: http.StatusNotFound, Message: fmt.Sprintf("no pull of %q is running on this node", clip.Text(ref, 100))}
+	}
+	s.done(w, err, http.StatusOK)
 }
 
 // pullRef reads what to download: a name or an https address. Paths of this

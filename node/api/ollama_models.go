@@ -2,12 +2,16 @@ package api
 
 import (
 	"cmp"
+	"context"
 	"encoding/json"
 	"fmt"
 	"maps"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
+
+	"tandem/node/internal/contract"
 )
 
 type ollamaDetails struct {
@@ -189,7 +193,7 @@ func modelInfo(m ModelDetail) map[string]any {
 	return info
 }
 
-// remove serves /api/delete.
+// remove serves /api/delete. As with Ollama the response is empty, unless copies of the model are left.
 func (s *Server) remove(w http.ResponseWriter, r *http.Request) {
 	o, ok := s.readObject(w, r)
 	if !ok {
@@ -199,11 +203,28 @@ func (s *Server) remove(w http.ResponseWriter, r *http.Request) {
 	if !s.checked(w, o) {
 		return
 	}
-	remove := s.cfg.Library.Delete
-	if cluster, ok := s.cfg.Library.(ClusterLibrary); ok {
-		remove = cluster.DeleteInCluster
+	left, err := s.removeModel(r.Context(), name, r.URL.Query().Has("local"))
+	notes := left.Pending
+	if len(left.RemainsOn) > 0 {
+		notes = append(slices.Clip(notes), "the model remains on "+strings.Join(left.RemainsOn, ", "))
 	}
-	s.done(w, remove(r.Context(), name), http.StatusOK)
+	if err != nil || len(notes) == 0 {
+		s.done(w, err, http.StatusOK)
+		return
+	}
+	armWrite(w, s.cfg.WriteTimeout)
+	setWarning(w, o.unknown, slices.Concat(notes, o.notes))
+	writeJSON(w, http.StatusOK, left)
+}
+
+func (s *Server) removeModel(ctx context.Context, name string, local bool) (contract.Removal, error) {
+	if jobs, ok := s.cfg.Library.(jobLibrary); ok {
+		return jobs.Remove(ctx, name, local)
+	}
+	if cluster, ok := s.cfg.Library.(ClusterLibrary); ok && !local {
+		return contract.Removal{}, cluster.DeleteInCluster(ctx, name)
+	}
+	return contract.Removal{}, s.cfg.Library.Delete(ctx, name)
 }
 
 // duplicate serves /api/copy.

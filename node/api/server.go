@@ -216,7 +216,7 @@ func (s *Server) routes() *http.ServeMux {
 		"/api/ps":             get(s.loaded),
 		"/api/version":        get(s.version),
 		"/api/show":           post(s.show),
-		"/api/pull":           post(s.pull),
+		"/api/pull":           {http.MethodPost: s.pull, http.MethodDelete: s.cancelPull},
 		"/api/push":           post(s.push),
 		"/api/copy":           post(s.duplicate),
 		"/api/create":         post(s.create),

@@ -69,6 +69,15 @@ func (s *Store) Getting() []Getting {
 	return out
 }
 
+// PullName is the name under which Getting lists a Pull of what; "" if that is no valid reference.
+func PullName(what string) string {
+	r, err := parseRef(what)
+	if err != nil {
+		return ""
+	}
+	return r.name.String()
+}
+
 // Pulled finds the model that a Pull of what brings, if it is here. It fails as Resolve
 // does, but a short name of another model is none: for Pull it is one of a registry.
 func (s *Store) Pulled(what string) (Model, error) {

@@ -212,6 +212,9 @@ export async function startFakeNode() {
         return json(response, { models: [...node.loaded].map((name) => ({ ...ollamaModel(name), size: 220e6, expires_at: new Date(Date.now() + 240e3).toISOString() })) });
       case 'POST /api/pull':
         return pull(node, body, response);
+      case 'DELETE /api/pull':
+        node.getting = node.getting.filter(({ name }) => name !== body.model);
+        return response.end();
       case 'POST /admin/cluster/spread':
         return spread(body, response);
       case 'DELETE /api/delete':
@@ -323,17 +326,21 @@ export async function startFakeNode() {
     return response.end(content);
   }
 
+  /** As on a node, a pull goes on without its client. */
   async function pull(node, { model }, response) {
     response.writeHead(200, { 'Content-Type': 'application/x-ndjson' });
     const line = (value) => response.write(JSON.stringify(value) + '\n');
     line({ status: 'pulling manifest' });
     if (model.includes('missing')) return response.end(JSON.stringify({ error: `model "${model}" is not in the registry` }) + '\n');
     const total = 144e6;
-    for (let completed = 0; completed <= total && !response.destroyed; completed += total / 20) {
-      line({ status: 'downloading', digest: 'sha256:1', total, completed });
+    const job = { name: model, status: 'downloading', total, completed: 0, pull: true };
+    node.getting.push(job);
+    for (; job.completed <= total; job.completed += total / (model.includes('slow') ? 2000 : 20)) {
+      if (!node.getting.includes(job)) return response.end(JSON.stringify({ error: 'the pull was cancelled' }) + '\n');
+      line({ status: job.status, digest: 'sha256:1', total, completed: job.completed });
       await wait(60);
     }
-    if (response.destroyed) return;
+    node.getting = node.getting.filter((other) => other !== job);
     node.models.push(model);
     line({ status: 'success' });
     response.end();

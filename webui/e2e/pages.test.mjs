@@ -139,10 +139,15 @@ describe('Models', () => {
     await page.getByLabel('Pull a model').fill('missing:1b');
     await page.keyboard.press('Enter');
     await page.getByRole('alert').filter({ hasText: 'not in the registry' }).waitFor();
-    await page.getByLabel('Pull a model').fill('slow:1b');
-    await page.keyboard.press('Enter');
-    await page.getByRole('button', { name: 'Cancel the download of slow:1b' }).click();
-    await until('it was cancelled', async () => (await page.getByRole('progressbar').count()) === 0);
+    const running = () => env.fake.state.nodes[0].getting.length > 0;
+    for (const reload of [false, true]) {
+      await page.getByLabel('Pull a model').fill('slow:1b');
+      await page.keyboard.press('Enter');
+      await until('it has begun', running);
+      if (reload) await page.reload();
+      await page.getByRole('button', { name: 'Cancel the download of slow:1b' }).click();
+      await until('it was cancelled', async () => !running() && (await page.getByRole('progressbar').count()) === 0);
+    }
     await page.clean();
   });
 });

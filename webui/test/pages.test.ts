@@ -380,14 +380,14 @@ describe('a pull to several nodes', () => {
     const give = '/admin/nodes/a/admin/cluster/spread';
     const asked = asks({ [pullAt('a')]: [{ status: 'success' }], [give]: [{ status: 'copying' }, { id: 'c', error: 'the disk is full' }, { id: 'b' }, { status: 'success' }] });
     await startPull(['a', 'b', 'c'], 'm');
-    expect(asked).toEqual([`${pullAt('a')} ""`, `${give} ["b","c"]`]);
+    expect(asked).toEqual([`${pullAt('a')} ["b","c"]`, `${give} ["b","c"]`]);
     expect(pulls.value).toMatchObject([{ nodes: ['c'], failure: 'the disk is full' }]);
   });
 
   it('goes on with the next one after a failure', async () => {
     const asked = asks({ [pullAt('a')]: [{ error: 'the disk is full' }], [pullAt('b')]: [{ status: 'success' }] });
     await startPull(['a', 'b'], 'm');
-    expect(asked).toEqual([`${pullAt('a')} ""`, `${pullAt('b')} ""`]);
+    expect(asked).toEqual([`${pullAt('a')} ["b"]`, `${pullAt('b')} ""`]);
     expect(pulls.value).toMatchObject([{ nodes: ['a'], failure: 'the disk is full' }]);
   });
 });

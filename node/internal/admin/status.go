@@ -129,4 +129,5 @@ type ModelGetting struct {
 	Status    string `json:"status"`
 	Total     int64  `json:"total,omitempty"`
 	Completed int64  `json:"completed,omitempty"`
+	Pull      bool   `json:"pull,omitempty"` // a client has asked for it, and DELETE /api/pull cancels it
 }

@@ -74,3 +74,9 @@ func (p *Pipeline) Header() string {
 	}
 	return strings.Join(parts, ", ")
 }
+
+// Removal says what is left of a model after a deletion.
+type Removal struct {
+	RemainsOn []string `json:"remains_on,omitempty"` // names of nodes
+	Pending   []string `json:"pending,omitempty"`    // a sentence for each absent node that has yet to delete it
+}

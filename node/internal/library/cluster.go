@@ -112,35 +112,56 @@ func (l *Library) awaitListing(ctx context.Context, name string, listed bool, ma
 	}
 }
 
-// DeleteInCluster implements api.ClusterLibrary. A node that lacks the model deletes it where it is stored.
+// DeleteInCluster implements api.ClusterLibrary.
 func (l *Library) DeleteInCluster(ctx context.Context, name string) error {
-	_, err := l.store.Resolve(name)
-	if !errors.Is(err, models.ErrNotFound) || len(l.StoredElsewhere(name)) == 0 {
-		return l.Delete(ctx, name)
+	_, err := l.Remove(ctx, name, false)
+	return err
+}
+
+// Remove deletes a model on this node. A node that lacks it deletes it where it is stored, unless local is set.
+func (l *Library) Remove(ctx context.Context, name string, local bool) (r contract.Removal, err error) {
+	_, err = l.store.Resolve(name)
+	switch onlyElsewhere := errors.Is(err, models.ErrNotFound) && len(l.storedElsewhere(name)) > 0; {
+	case local:
+		err = l.deleteLocal(ctx, name)
+	case onlyElsewhere:
+		r.Pending, err = l.deleteElsewhere(ctx, name)
+		return r, err
+	default:
+		err = l.Delete(ctx, name)
 	}
+	r.RemainsOn = l.storedElsewhere(name)
+	return r, err
+}
+
+// deleteElsewhere returns the warnings about the nodes that are away.
+func (l *Library) deleteElsewhere(ctx context.Context, name string) (pending []string, _ error) {
 	results, err := l.Withdraw(ctx, name)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	for _, r := range results.([]SpreadTo) {
 		if r.Error != "" {
-			return rpc.WithStatus(http.StatusConflict, "not_deleted", fmt.Errorf("model %q stays on %s: %s", name, r.Node, r.Error))
+			return nil, rpc.WithStatus(http.StatusConflict, "not_deleted", fmt.Errorf("model %q stays on %s: %s", name, r.Node, r.Error))
+		}
+		if r.Pending {
+			pending = append(pending, r.Warning)
 		}
 	}
-	return nil
+	return pending, nil
 }
 
-// StoredElsewhere names the other nodes that have a model.
-func (l *Library) StoredElsewhere(name string) []string {
+// storedElsewhere names the other nodes that have a model.
+func (l *Library) storedElsewhere(name string) []string {
 	if !l.onNode() {
 		return nil
 	}
 	return slices.DeleteFunc(l.fleet.Catalog.Holders(name), func(node string) bool { return node == l.env.Config.Name })
 }
 
-// DeleteLocal is Delete that also removes a name that this node has derived on peers. It never
+// deleteLocal is Delete that also removes a name that this node has derived on peers. It never
 // destroys another node's download.
-func (l *Library) DeleteLocal(ctx context.Context, name string) error {
+func (l *Library) deleteLocal(ctx context.Context, name string) error {
 	var holders []catalog.Listing
 	if _, err := l.store.Resolve(name); l.onNode() && errors.Is(err, models.ErrNotFound) {
 		if err := l.wakeAllWith(ctx, name); err != nil {

@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"tandem/node/api"
@@ -35,8 +37,9 @@ type pulls struct {
 }
 
 type pullJob struct {
-	name   string
+	name   string // see models.PullName
 	cancel context.CancelCauseFunc
+	status atomic.Value // a string
 }
 
 type pullClaim struct{ name string }
@@ -45,24 +48,37 @@ func pullKey(ref string) string { return strings.ToLower(catalog.BareName(ref)) 
 
 // Pull implements api.Library. On a node it goes on after ctx has ended, until CancelPull.
 func (l *Library) Pull(ctx context.Context, ref string, progress func(api.PullProgress)) error {
+	return l.PullFor(ctx, ref, nil, false, progress)
+}
+
+// PullFor is Pull for a client that calls Spread afterwards. If it has left by then, the node does that.
+func (l *Library) PullFor(ctx context.Context, ref string, to []string, all bool, progress func(api.PullProgress)) error {
 	if !l.onNode() {
 		return l.pullToEnd(ctx, ref, progress)
 	}
 	running, cancel := context.WithCancelCause(l.env.Stopping)
-	job := &pullJob{pullKey(ref), cancel}
+	job := &pullJob{name: models.PullName(ref), cancel: cancel}
+	job.status.Store("starting")
 	if !l.pulls.add(job) {
 		cancel(nil)
 		return contract.Busy(http.StatusTooManyRequests, time.Minute, "%d pulls are running or waiting on this node; try again when one has ended", pullsMax)
 	}
 	steps, done := make(chan api.PullProgress), make(chan error, 1)
 	l.env.Go(func() {
-		defer l.pulls.remove(job)
-		done <- l.pullToEnd(running, ref, func(p api.PullProgress) {
+		err := l.pullToEnd(running, ref, func(p api.PullProgress) {
+			job.status.Store(p.Status)
 			select {
 			case steps <- p:
 			case <-ctx.Done():
 			}
 		})
+		l.pulls.remove(job)
+		done <- err
+		if forOthers := all || len(to) > 0; forOthers && err == nil && ctx.Err() != nil {
+			if _, err := l.Spread(l.env.Stopping, ref, to, all, func(any) {}); err != nil {
+				l.env.Log.Warn("a pulled model was not given to the other nodes", "model", job.name, "error", err)
+			}
+		}
 	})
 	for {
 		select {
@@ -99,12 +115,37 @@ func (l *Library) CancelPull(ref string) (found bool) {
 	l.pulls.mu.Lock()
 	defer l.pulls.mu.Unlock()
 	for job := range l.pulls.jobs {
-		if job.name == pullKey(ref) {
+		if catalog.SameName(job.name, models.PullName(ref)) {
 			job.cancel(errPullCancelled)
 			found = true
 		}
 	}
 	return found
+}
+
+// Getting is a download or a copy. Pull marks one that CancelPull ends.
+type Getting struct {
+	models.Getting
+	Pull bool
+}
+
+// Getting lists the transfers of the store, and the pulls that are waiting for something else.
+func (l *Library) Getting() (all []Getting) {
+	for _, transfer := range l.store.Getting() {
+		all = append(all, Getting{Getting: transfer})
+	}
+	l.pulls.mu.Lock()
+	defer l.pulls.mu.Unlock()
+	for job := range l.pulls.jobs {
+		i := slices.IndexFunc(all, func(g Getting) bool { return catalog.SameName(g.Name, job.name) })
+		if i < 0 {
+			i, all = len(all), append(all, Getting{})
+			all[i].Name, all[i].Status = job.name, job.status.Load().(string)
+		}
+		all[i].Pull = true
+	}
+	slices.SortFunc(all, func(a, b Getting) int { return strings.Compare(a.Name, b.Name) })
+	return all
 }
 
 func (l *Library) pullToEnd(ctx context.Context, ref string, progress func(api.PullProgress)) error {

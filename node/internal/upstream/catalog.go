@@ -114,12 +114,12 @@ func (rt *Route) show(ctx context.Context) (api.ModelDetail, error) {
 	return api.ModelDetail{Model: o.card(rt.name), Template: res.Text, Metadata: map[string]any{"general.architecture": o.model.Family}}, nil
 }
 
-// DeleteInCluster implements api.ClusterLibrary.
-func (c Catalog) DeleteInCluster(ctx context.Context, name string) error {
+// Remove refuses the models of upstreams.
+func (c Catalog) Remove(ctx context.Context, name string, local bool) (contract.Removal, error) {
 	if rt := c.fullName(ctx, name); rt != nil {
-		return rt.Refuse("delete it")
+		return contract.Removal{}, rt.Refuse("delete it")
 	}
-	return c.Library.DeleteInCluster(ctx, name)
+	return c.Library.Remove(ctx, name, local)
 }
 
 // Copy implements api.Library.
@@ -135,12 +135,17 @@ func (c Catalog) Create(ctx context.Context, m api.CreateModel) error {
 	return c.Library.Create(ctx, m)
 }
 
-// Pull implements api.Library. A registry must not be asked for an upstream's name.
+// Pull implements api.Library.
 func (c Catalog) Pull(ctx context.Context, ref string, progress func(api.PullProgress)) error {
+	return c.PullFor(ctx, ref, nil, false, progress)
+}
+
+// PullFor does not ask a registry for an upstream's name.
+func (c Catalog) PullFor(ctx context.Context, ref string, to []string, all bool, progress func(api.PullProgress)) error {
 	if rt := c.fullName(ctx, ref); rt != nil {
 		return rt.Refuse("pull it")
 	}
-	return c.Library.Pull(ctx, ref, progress)
+	return c.Library.PullFor(ctx, ref, to, all, progress)
 }
 
 // fullName is Only for a listed model that is named with its upstream. Other names may be those of

@@ -1,6 +1,6 @@
 // Requests that change a node's models. Only the Models page loads this module.
 
-import { call } from './api';
+import { call, toFailure } from './api';
 import { at } from './nodes';
 import { readLines } from './sse';
 
@@ -10,9 +10,10 @@ export interface PullProgress {
   completed?: number;
 }
 
-/** pullModel lets a node download a model, or copy it from another node, and reports each step; it throws ApiError, or the abort of signal. */
-export async function pullModel(node: string, name: string, signal: AbortSignal, progress: (step: PullProgress) => void): Promise<void> {
-  const response = await call(at(node, '/api/pull'), { json: { model: name, stream: true }, signal });
+/** pullModel lets a node download a model, or copy it from another node, and reports each step; it throws ApiError, or the abort of signal. If the page is closed, the node goes on, and then does giveModel with others and later. */
+export async function pullModel(node: string, name: string, others: readonly string[], later: boolean, signal: AbortSignal, progress: (step: PullProgress) => void): Promise<void> {
+  const spread = others.length > 0 || later ? { nodes: others, all: later } : {};
+  const response = await call(at(node, '/api/pull'), { json: { model: name, stream: true, ...spread }, signal });
   if (response.body === null) return;
   let last = '';
   for await (const line of readLines(response.body)) {
@@ -22,6 +23,14 @@ export async function pullModel(node: string, name: string, signal: AbortSignal,
     progress(step);
   }
   if (last !== 'success') throw new Error('The download ended before it was complete. Pull again to resume.');
+}
+
+/** cancelPull ends a node's pull. It is no failure if none is running, or if an older node, whose pulls end with their request, lacks the route. */
+export async function cancelPull(node: string, name: string): Promise<void> {
+  await call(at(node, '/api/pull'), { method: 'DELETE', json: { model: name } }).catch((err: unknown) => {
+    const ended = [404, 405].includes(toFailure(err).status);
+    if (!ended) throw err;
+  });
 }
 
 /** giveModel lets a node give a model that it has pulled to others, with later also to those that join some day. It reports each that has ended; without a node, what those who are not there will lack. */
@@ -37,7 +46,7 @@ export async function giveModel(from: string, name: string, nodes: readonly stri
 }
 
 export async function deleteModel(node: string, name: string): Promise<void> {
-  await call(at(node, '/api/delete'), { method: 'DELETE', json: { model: name } });
+  await call(at(node, '/api/delete?local'), { method: 'DELETE', json: { model: name } });
 }
 
 export async function setLoaded(node: string, name: string, loaded: boolean): Promise<void> {

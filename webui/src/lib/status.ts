@@ -135,6 +135,7 @@ export interface Getting {
   status: string;
   total?: number; // bytes
   completed?: number;
+  pull?: boolean; // a client has asked for it, so it can be cancelled
 }
 
 export interface ModelStatus {

@@ -6,7 +6,7 @@ import { answering, here, looks, nameOfNode, nodes, self, useLive } from '../lib
 import { memoryOf } from '../lib/diagnosis';
 import { bytes, count, plural } from '../lib/format';
 import { useFresh } from '../lib/fresh';
-import { deleteModel, giveModel, pullModel, setLoaded, type PullProgress } from '../lib/library';
+import { cancelPull, deleteModel, giveModel, pullModel, setLoaded, type PullProgress } from '../lib/library';
 import { awayInWords } from '../lib/memory';
 import { fitInWords, loadModels, modelsOnNodes, placeOf, readModels, sameModel, type Model, type ModelOnNodes } from '../lib/models';
 import { ResponseOrder } from '../lib/order';
@@ -296,7 +296,7 @@ function gettingOf(node: string, name: string): Getting | undefined {
   return looks.value.get(node)?.status.getting?.find((getting) => sameModel(getting.name, name));
 }
 
-/** comingElsewhere are the models that nodes get because somebody else asked for them: on another page, or on a command line. */
+/** comingElsewhere are the models that nodes get because somebody else asked for them: before a reload, on another page, or on a command line. */
 function comingElsewhere(): [node: string, getting: Getting][] {
   return nodes.value.flatMap(({ member: { id }, look, silent }) => (silent ? [] : (look?.status.getting ?? [])).filter(({ name }) => !isUnderWay(id, name)).map((getting): [string, Getting] => [id, getting]));
 }
@@ -320,17 +320,29 @@ export async function startPull(nodes: readonly string[], name: string, later = 
   while (left.length > 0 && !signal.aborted) {
     const first = left[0]!;
     try {
-      await pullModel(first, name, signal, (step) => update({ step }));
+      await pullModel(first, name, left.slice(1), later, signal, (step) => update({ step }));
       ended(first);
       update({ step: { status: `copying from ${nameOfNode(first)}` } });
       if (left.length > 0) await giveModel(first, name, left, later, signal, ended);
     } catch (err) {
       // If it was giving that failed, the next one pulls by itself.
-      if (!signal.aborted && left[0] === first) ended(first, toFailure(err).message);
+      if (left[0] !== first) continue;
+      if (signal.aborted) await cancel(first, name);
+      else ended(first, toFailure(err).message);
     }
   }
   pulls.value = pulls.value.filter((pull) => pull.id !== id);
   await Promise.all([readAll(), loadModels()]);
+}
+
+/** cancel ends a node's pull, or shows why it could not. */
+async function cancel(node: string, name: string): Promise<void> {
+  try {
+    await cancelPull(node, name);
+  } catch (err) {
+    const failure = `The download could not be cancelled: ${toFailure(err).message}`;
+    pulls.value = [...pulls.value, { id: ++lastPull, nodes: [node], name, step: { status: 'failed' }, failure, controller: new AbortController() }];
+  }
 }
 
 function PullForm({ ids }: { ids: string[] }) {
@@ -400,15 +412,22 @@ function sumOf(copies: Getting[]): { total: number; completed: number } {
   return copies.reduce((sum, { total = 0, completed = 0 }) => ({ total: sum.total + total, completed: sum.completed + completed }), { total: 0, completed: 0 });
 }
 
-/** Coming is a download that was begun elsewhere, and can be ended there only. */
-function Coming({ node, getting: { name, status, total, completed = 0 } }: { node: string; getting: Getting }) {
+/** Coming is a download that this page has not begun. Copies that the cluster has decided on cannot be cancelled. */
+function Coming({ node, getting: { name, status, total, completed = 0, pull } }: { node: string; getting: Getting }) {
   return (
     <div class="pull-status">
       <progress aria-label={`Download of ${name} on ${nameOfNode(node)}`} max={total || 1} value={total ? completed : undefined} />
-      <span class="hint wrap">
-        {name} on {nameOfNode(node)}: {status}
-        {total ? ` · ${bytes(completed)} of ${bytes(total)}` : ''}
-      </span>
+      <div class="row between">
+        <span class="hint wrap">
+          {name} on {nameOfNode(node)}: {status}
+          {total ? ` · ${bytes(completed)} of ${bytes(total)}` : ''}
+        </span>
+        {pull && (
+          <button type="button" class="button quiet" aria-label={`Cancel the download of ${name} on ${nameOfNode(node)}`} onClick={() => void cancel(node, name)}>
+            Cancel
+          </button>
+        )}
+      </div>
     </div>
   );
 }
