@@ -34,7 +34,7 @@ LDFLAGS := -s -w -X tandem/node.Version=$(VERSION)
 PREFIX ?= /usr/local
 export TANDEM_TEST_ENGINE ?= $(CURDIR)/build/engine
 
-.PHONY: help cgo-flags typecheck test-macos test-windows run build model engine install check check-go test test-full test-deps test-go test-go-node test-go-race test-go-plain test-virtual simulate test-long test-model test-compat test-upgrade test-install test-web test-e2e test-e2e-full test-gpu vet lint lint-scripts bench bench-kv bench-peers bench-mtp bench-pipeline bench-groups bench-start bench-transfer netlab fuzz soak backends release image webui clean
+.PHONY: help cgo-flags typecheck test-macos test-windows run build model engine install check check-go test test-full test-deps test-go test-go-node test-go-race test-go-plain test-virtual simulate test-long test-model test-compat test-upgrade test-install test-web test-e2e test-e2e-full test-gpu vet lint lint-scripts bench bench-kv bench-peers bench-mtp bench-pipeline bench-groups bench-start bench-transfer netlab fuzz soak soak-cluster backends release image webui clean
 
 help: ## list the targets
 	@grep -E '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{ printf "%-16s%s\n", $$1, $$2 }'
@@ -219,6 +219,9 @@ fuzz: ## run every fuzz target for FUZZTIME
 
 soak: build ## ten minutes of clients that cancel, stall and send rubbish
 	python3 tools/e2e/soak.py --node bin/node --minutes $(or $(MINUTES),10)
+
+soak-cluster: build ## an hour of light load and faults on four nodes, whose memory must level off
+	python3 tools/e2e/soak_cluster.py --node bin/node --model "$$(tools/smollm2.sh build)" --minutes $(or $(MINUTES),60)
 
 backends: ## build ggml's Vulkan backend into bin/backends (BACKENDS="vulkan cuda" for both)
 	tools/release/backends.sh $(or $(BACKENDS),vulkan)

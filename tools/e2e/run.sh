@@ -70,6 +70,7 @@ full() {
   script "disaggregation: overload and a silent worker" 600 disagg.py --model "$model" --seconds 30
   script "routing: bursts, kills, freezes and slow starts" 1200 routes.py --model "$model" --only "^$ci_routes"
   in_namespaces "idle cost" 900 idle.py --engine "$engine" --model "$model"
+  script "ten times the models" 900 many_models.py --seconds 30
   script "TTFT estimates" 400 estimates.py --model "$model" --requests 12 --words 100
   unless=$([ -n "$ollama" ] || echo "install ollama, or micromamba to get it from conda-forge") \
     in_namespaces "llama-server and Ollama as upstreams" 1500 upstreams.py --engine "$engine" --ollama "$ollama" --model "$model"
@@ -87,6 +88,7 @@ full_web() {
   browser "web UI: chat and cluster, with a stand-in node" 1500 "${files[@]}"
   script "models compete under churn" 400 churn.py --nodes 3 --models 3 --max-models 1 --parallel 2 --clients 8 --tokens 40 --minutes 0.3
   script soak 400 soak.py --model tandem-tiny --minutes 1
+  script "soak of a cluster: memory levels off" 900 soak_cluster.py --model "$model" --minutes 4 --interval 1
 }
 
 full_dead_node() {

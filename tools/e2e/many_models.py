@@ -1,0 +1,100 @@
+"""Ten times the models may cost at most ten times the CPU time, and nothing much at rest.
+
+    many_models.py --node bin/node [--seconds 60]
+
+Measures a node with 20 and with 200 models, pulled or in a directory of --model, and its one peer.
+"""
+
+import argparse
+import re
+import struct
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+from localnode import LocalNode, await_peer, offline
+
+ROOT = Path(__file__).resolve().parents[2]
+FEW, MANY = 20, 200
+FLAGS = ["--threads", "1", "--kv-ram", "64MiB", "--kv-disk", "64MiB", "--self-bench", "off"]
+LISTINGS = 50
+REST_SECONDS = 12  # after the last request, until the cluster rests
+IDLE_PERCENT = 1
+
+
+def cpu_ms(node: LocalNode) -> float:
+    """Of the whole process, including threads that have ended."""
+    cpu_clock = (~node.pid << 3) | 2  # as clock_getcpuclockid returns it
+    return 1000 * time.clock_gettime(cpu_clock)
+
+
+def generate(directory: Path, model: bytes, count: int) -> list[Path]:
+    """Variants of a model with different digests."""
+    data, key = bytearray(model), b".rope.freq_base" + struct.pack("<I", 6)  # a float32 follows
+    directory.mkdir()
+    for i in range(count):
+        struct.pack_into("<f", data, data.index(key) + len(key), 1000 + i)
+        (directory / f"model{i}.gguf").write_bytes(data)
+    return sorted(directory.iterdir())
+
+
+def hashed(node: LocalNode) -> int:
+    return sum(bool(re.match(r"model\d", m["name"]) and m["digest"].strip("0")) for m in node.call("/api/tags")["models"])
+
+
+def listing_ms(node: LocalNode) -> float:
+    before = cpu_ms(node)
+    for _ in range(LISTINGS):
+        node.call("/api/tags")
+    return (cpu_ms(node) - before) / LISTINGS
+
+
+def measure(args: argparse.Namespace, model: bytes, count: int, pulled: bool) -> tuple[dict[str, float], list[float]]:
+    """Returns milliseconds of CPU time by activity, and the percent of a core that each node takes at rest."""
+    with tempfile.TemporaryDirectory(prefix="tandem-models-") as work:
+        env = {**offline(), "HOME": work}
+        holder, peer = (LocalNode(args.node, work, name, *FLAGS, env=env) for name in ("holder", "peer"))
+        files = generate(Path(work, "files"), model, count)
+        for file in files if pulled else []:
+            subprocess.run([args.node, "pull", file, "--json", "--data-dir", holder.data], env=env, check=True,
+                           stdout=subprocess.DEVNULL)
+        with holder, peer:
+            holder.start(*([] if pulled else ["--model", str(files[0].parent)]))
+            holder.until("all files are hashed", lambda: hashed(holder) == count, interval=2)
+            costs = {"start": cpu_ms(holder)}
+            peer.start("--join", holder.gossip, "--model", "tandem-tiny")
+            await_peer(holder, peer, "ready")
+            peer.until("the peer lists all models", lambda: hashed(peer) == count, interval=1)
+            time.sleep(REST_SECONDS)  # links are measured after a start
+            before = cpu_ms(holder), cpu_ms(peer)
+            time.sleep(args.seconds)
+            idle = [(cpu_ms(node) - ms) / args.seconds / 10 for node, ms in zip((holder, peer), before, strict=True)]
+            costs |= {"list": listing_ms(holder), "list on the peer": listing_ms(peer)}
+        return costs, idle
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser.add_argument("--node", required=True)
+    parser.add_argument("--seconds", type=float, default=60, help="for which the nodes are measured at rest")
+    args = parser.parse_args()
+    with tempfile.NamedTemporaryFile() as file:
+        subprocess.run(["go", "run", "./tools/tinymodel", "-arch", "llama", "-o", file.name], cwd=ROOT, check=True)
+        model = Path(file.name).read_bytes()
+    results: list[tuple[bool, str]] = []
+    for title, pulled in ("pulled", True), ("in a directory", False):
+        (few, idle_few), (many, idle_many) = (measure(args, model, count, pulled) for count in (FEW, MANY))
+        results += [(many[what] <= few[what] * MANY / FEW, f"{title}, {what}: {few[what]:.1f} ms, {many[what]:.1f} ms")
+                    for what in few]
+        results += [(b < IDLE_PERCENT, f"{title}, {who} at rest: {a:.2f} %, {b:.2f} % of a core")
+                    for who, a, b in zip(("holder", "peer"), idle_few, idle_many, strict=True)]
+    print(f"CPU time with {FEW} and with {MANY} models")
+    for ok, figures in results:
+        print("ok" if ok else "FAIL", figures)
+    return 0 if all(ok for ok, _ in results) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())
