@@ -74,6 +74,7 @@ func serve(t *testing.T, s *Server) (dial func(caFile string) (*x509.Certificate
 func TestAuthorityFollowsTheSeed(t *testing.T) {
 	var rotations atomic.Int32
 	s := Auto(func() [32]byte { return seedOf(fmt.Sprint(rotations.Load()))() }, nil)
+	s.SetPeerNames([]string{"other"})
 	dial, other := serve(t, s), export(t, Auto(seedOf("0"), []string{"other"}))
 	if !bytes.Equal(other, export(t, s)) {
 		t.Error("two nodes export different certificates")
@@ -114,7 +115,7 @@ func TestIssuedNamesAndRenewal(t *testing.T) {
 	const day = 24 * time.Hour
 	for _, step := range []time.Duration{0, day, 29 * day, 400 * day, -800 * day} {
 		now = now.Add(step)
-		c, err := a.certificate(local)
+		c, err := a.certificate(local, "")
 		if err != nil {
 			t.Fatal(err)
 		}

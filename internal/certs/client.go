@@ -51,9 +51,12 @@ func sameMachine(local, remote netip.Addr) bool {
 }
 
 func withRemedy(err error) error {
+	var invalid x509.CertificateInvalidError
 	switch {
 	case errors.As(err, new(x509.UnknownAuthorityError)):
 		return fmt.Errorf("%w; pass the authority's certificate with --tls-ca. For --tls auto, `tandem tls export` on the node's machine prints it; it changes with the cluster secret", err)
+	case errors.As(err, &invalid) && invalid.Reason == x509.CANotAuthorizedForThisName:
+		return fmt.Errorf("%w; with --tls auto, add this name to the node's --allow-host if it is not there, and run `tandem tls export` again", err)
 	case errors.As(err, new(x509.HostnameError)):
 		return fmt.Errorf("%w; use a name of the certificate in --listen, or with --tls auto add this one to the node's --allow-host", err)
 	case errors.As(err, new(tls.RecordHeaderError)):

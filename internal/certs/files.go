@@ -42,7 +42,7 @@ func FromFiles(certFile, keyFile string, names []string, log *slog.Logger) (*Ser
 	return &Server{files: f, names: names}, nil
 }
 
-// ReadPEM reads a regular file of bounded size. Opening a pipe would block.
+// ReadPEM reads the blocks of a regular file of bounded size. Opening a pipe would block.
 func ReadPEM(name string) ([]byte, error) {
 	info, err := os.Stat(name)
 	if err != nil {
@@ -51,7 +51,14 @@ func ReadPEM(name string) ([]byte, error) {
 	if !info.Mode().IsRegular() || info.Size() > fileMax {
 		return nil, fmt.Errorf("%s is not a regular file of at most 1 MiB", name)
 	}
-	return platform.ReadFile(name)
+	data, err := platform.ReadFile(name)
+	if err != nil {
+		return nil, err
+	}
+	if data, err = normalizePEM(data); err != nil {
+		return nil, fmt.Errorf("%s: %w", name, err)
+	}
+	return data, nil
 }
 
 func (f *files) loadLocked() error {

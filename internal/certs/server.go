@@ -21,16 +21,17 @@ type Server struct {
 }
 
 // Listener wraps l in TLS. It offers only HTTP/1.1, because the API's limits are per connection.
+// Browsers that speak plain HTTP are redirected.
 func (s *Server) Listener(l net.Listener) net.Listener {
 	if s == nil {
 		return l
 	}
-	return tls.NewListener(l, &tls.Config{MinVersion: tls.VersionTLS12, NextProtos: []string{"http/1.1"},
+	return tls.NewListener(redirectListener{l}, &tls.Config{MinVersion: tls.VersionTLS12, NextProtos: []string{"http/1.1"},
 		GetCertificate: func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 			if s.files != nil {
 				return s.files.current(), nil
 			}
-			return s.authority.certificate(addressOf(hello.Conn.LocalAddr()))
+			return s.authority.certificate(addressOf(hello.Conn.LocalAddr()), strings.ToLower(hello.ServerName))
 		}})
 }
 
