@@ -166,6 +166,7 @@ type option struct {
 	allowed string                                 // what a valid value looks like, for errors
 	list    bool                                   // may be repeated; a comma parts values
 	anyCase bool                                   // set gets the value in lower case
+	shell   bool                                   // a shell command: it may have variables and passwords
 	inHome  bool                                   // a path that may begin with ~/
 	split   func(v, home string) ([]string, error) // of a list; nil: at every comma
 	normal  func(string) string                    // the usual spelling of a value; nil: as it is
@@ -209,7 +210,7 @@ func options() []option {
 		choice("rdma", "off", "KV transfers over RDMA; auto uses it if available, require fails without it. Unencrypted: trusted networks only", []string{"off", "auto", "require"}, func(c *Config) *string { return &c.RDMA }),
 		text("rdma-provider", "NAME", "", "libfabric provider for RDMA, such as verbs;ofi_rxm; software ones (tcp, shm) are for tests", "a name that fi_info lists", anyText, func(c *Config) *string { return &c.RDMAProvider }),
 		text("rdma-interface", "NAME", "", "network interface or local IP address for RDMA, such as ib0; default: the --advertise address", "an interface name or an IP address", anyText, func(c *Config) *string { return &c.RDMAInterface }),
-		list("api-key", "[NAME[:WHAT]=]KEY", "API key that clients must send; each NAME is a separate tenant; WHAT is scopes (infer+metrics+admin), limits (60rpm:20000tpm), a queue priority (high or low) and nodisk (its prompts stay out of the disk tier)", "8 to 512 printable characters without spaces, alone or after NAME= or NAME:WHAT=; WHAT is scopes (infer, metrics, admin, joined by +), 60rpm, 20000tpm, high, low, nodisk, joined by :", CheckAPIKey, func(c *Config) *[]string { return &c.APIKeys }),
+		list("api-key", "[NAME[:WHAT]=]KEY", "API key that clients must send; each NAME is a separate tenant; WHAT is scopes (infer+models+metrics+admin), limits (60rpm:20000tpm), a queue priority (high or low) and nodisk (its prompts stay out of the disk tier)", "8 to 512 printable characters without spaces, alone or after NAME= or NAME:WHAT=; WHAT is scopes (infer, models, metrics, admin, joined by +), 60rpm, 20000tpm, high, low, nodisk, joined by :", CheckAPIKey, func(c *Config) *[]string { return &c.APIKeys }),
 		list("trust-network", "CIDR", "network whose clients may use models without an API key; a proxy in it passes that on to all its clients", "a network such as 192.168.1.0/24, or one IP address", checkNetwork, func(c *Config) *[]string { return &c.TrustNetworks }),
 		choice("tls", "off", "auto serves HTTPS with certificates from the cluster's own authority, which tandem tls export prints", []string{"off", "auto"}, func(c *Config) *string { return &c.TLS }),
 		inHome(text("tls-cert", "FILE", "", "serve HTTPS with this PEM certificate chain, which is reloaded when it changes", "a PEM file", anyText, func(c *Config) *string { return &c.TLSCert })),
@@ -231,7 +232,7 @@ func options() []option {
 		number("queue", "64", "maximum queued requests per model", 0, 65536, func(c *Config) *int { return &c.Queue }),
 		duration("keep-alive", "30m", "how long an idle model stays loaded; -1 is forever", func(c *Config) *time.Duration { return &c.KeepAlive }),
 		sleepAfterOption(),
-		text("sleep-command", "COMMAND", "", "shell command that puts the machine to sleep; default: the system's suspend", "a shell command", anyText, func(c *Config) *string { return &c.SleepCommand }),
+		sleepCommandOption(),
 		wakeCommandOption(),
 		wakeTimeoutOption(),
 		spelled(asHost, list("allow-host", "HOST", "additional host name that browsers may use for this node; --tls auto adds it to the certificate", "a host name in ASCII, or * alone for all", checkAllowedHost, func(c *Config) *[]string { return &c.AllowHosts })),

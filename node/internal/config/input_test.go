@@ -76,7 +76,7 @@ func sample(t *testing.T, o option) string {
 		return "up=http://box.lan"
 	case strings.HasPrefix(o.flag, "upstream-"):
 		return "up=correct-horse"
-	case o.secret():
+	case o.secret() && o.arg != "NODE=COMMAND":
 		return "correct-horse-battery"
 	case o.flag == "draft-model":
 		return "/models/small.gguf"
@@ -109,8 +109,11 @@ func TestEverySettingIsReadAsMeantOrRefused(t *testing.T) {
 		for _, typed := range []string{" " + v + "\t", v + "\r", "\ufeff" + v, v + "\u200b", v + "\u00a0"} {
 			wantRead(t, o, typed, v)
 		}
-		wantRefused(t, o, "${NOT_SET_ANYWHERE}", "$NOT_SET_ANYWHERE", "${NOT_SET_ANYWHERE:?}", "$HOME_OF_NOBODY/models", "$(cat the-key-file)",
-			"%NOT_SET_ANYWHERE%", "{{ not_set_anywhere }}", `"`+v+`"`, "'"+v+"'", "“"+v+"”", v+"\n"+v)
+		wantRefused(t, o, `"`+v+`"`, "'"+v+"'", "“"+v+"”", v+"\n"+v)
+		if !o.shell { // the shell expands variables
+			wantRefused(t, o, "${NOT_SET_ANYWHERE}", "$NOT_SET_ANYWHERE", "${NOT_SET_ANYWHERE:?}", "$HOME_OF_NOBODY/models", "$(cat the-key-file)",
+				"%NOT_SET_ANYWHERE%", "{{ not_set_anywhere }}")
+		}
 
 		want := mustLoad(t, o, v)
 		for _, s := range []Sources{
@@ -123,7 +126,7 @@ func TestEverySettingIsReadAsMeantOrRefused(t *testing.T) {
 				t.Errorf("%+v is read as %q and given as %q, %v", s, o.get(&c), s.Given(), err)
 			}
 		}
-		if _, _, err := LoadConfig(Sources{YAML: map[string][]string{o.flag: {"${VALUE}"}}, Env: []string{"VALUE="}}); err == nil {
+		if _, _, err := LoadConfig(Sources{YAML: map[string][]string{o.flag: {"${VALUE}"}}, Env: []string{"VALUE="}}); err == nil && !o.shell {
 			t.Errorf("%s: an empty variable is accepted", o.flag)
 		}
 		if _, _, err := LoadConfig(o.with(Sources{YAML: map[string][]string{o.flag: {v, v}}})); (err == nil) != o.list {

@@ -159,7 +159,7 @@ func (o option) apply(c *Config, name, origin string, values []string, home stri
 	}
 	for _, v := range values {
 		items, err := o.items(v, home)
-		if whole := trim(v); quoted.MatchString(whole) { // also around a list
+		if whole := trim(v); quoted.MatchString(whole) && !o.shell { // also around a list
 			err = cmp.Or(err, checkText(whole))
 		}
 		if err != nil {
@@ -187,6 +187,9 @@ func (o option) apply(c *Config, name, origin string, values []string, home stri
 }
 
 func (o option) check(item string) error {
+	if o.shell {
+		return checkCommand(item)
+	}
 	if o.inHome && strings.HasPrefix(item, "~") {
 		return errors.New("begins with ~, which is expanded only as ~/ and if HOME is set")
 	}
@@ -194,7 +197,7 @@ func (o option) check(item string) error {
 }
 
 func (o option) secret() bool {
-	return o.flag == "secret" || o.flag == "api-key" || o.flag == "upstream-key"
+	return o.flag == "secret" || o.flag == "api-key" || o.flag == "upstream-key" || o.shell
 }
 
 // show is the effective value; secrets are not printed.

@@ -2,6 +2,8 @@ package config
 
 import (
 	"errors"
+	"os"
+	"slices"
 	"strings"
 	"time"
 )
@@ -30,6 +32,20 @@ func checked(o option, allowed string, inRange func(*Config) bool) option {
 	return o
 }
 
+func sleepCommandOption() option {
+	o := text("sleep-command", "COMMAND", "", "shell command that puts the machine to sleep; default: the system's suspend", "a shell command", anyText, func(c *Config) *string { return &c.SleepCommand })
+	o.shell = true
+	return o
+}
+
+// CommandEnvironment is the environment of the sleep and wake commands: this process's, without its
+// credentials and the tokens for downloads.
+func (c *Config) CommandEnvironment() []string {
+	return slices.DeleteFunc(WithoutCredentials(*c, os.Environ()), func(v string) bool {
+		return strings.HasPrefix(v, "HF_TOKEN=") || strings.HasPrefix(v, "HUGGING_FACE_HUB_TOKEN=")
+	})
+}
+
 // wakeCommandOption is a list whose values may contain commas.
 func wakeCommandOption() option {
 	check := func(v string) error {
@@ -40,6 +56,7 @@ func wakeCommandOption() option {
 	}
 	o := list("wake-command", "NODE=COMMAND", "shell command with which this node wakes another one, instead of wake-on-LAN", "NODE=COMMAND, such as gpu=/usr/local/bin/plug-on",
 		check, func(c *Config) *[]string { return &c.WakeCommands })
+	o.shell = true
 	o.split = func(v, _ string) ([]string, error) { return []string{v}, nil }
 	return o
 }

@@ -12,7 +12,11 @@ func TestSleepSettings(t *testing.T) {
 	}
 	for _, bad := range [][2]string{{"sleep-after", "-1"}, {"sleep-after", "5ms"}, {"sleep-after", "20"}, {"wake-timeout", "0"}, {"wake-command", "plug on"}, {"wake-command", "gpu="}} {
 		_, _, err := LoadConfig(Sources{Flags: map[string][]string{bad[0]: {bad[1]}}})
-		if err == nil || !strings.Contains(err.Error(), "--"+bad[0]+`: "`+bad[1]) || !strings.Contains(err.Error(), "allowed: ") {
+		shown := `"` + bad[1]
+		if bad[0] == "wake-command" {
+			shown = "(hidden)"
+		}
+		if err == nil || !strings.Contains(err.Error(), "--"+bad[0]+": "+shown) || !strings.Contains(err.Error(), "allowed: ") {
 			t.Errorf("%v: %v", bad, err)
 		}
 	}

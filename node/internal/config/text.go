@@ -17,6 +17,7 @@ var (
 	// foreignVariable is one in a syntax that is never expanded: a shell's other forms, Windows', a template's.
 	foreignVariable = regexp.MustCompile(`\$\{[A-Za-z_]\w*(:?[-?+=].*)?\}|(^|=)(\$\(.+\)|%[A-Z_]+%|\{\{.+\}\})($|[/\\:])|^(%\w+%|\$env:\w+)\\`)
 	quoted          = regexp.MustCompile(`^["'“„‘].*["'”“’]$`)
+	quotedWord      = regexp.MustCompile(`^("[^"]*"|'[^']*'|[“„‘].*[”“’])$`)
 )
 
 // expand replaces the variables in a value of the config file. It leaves those that are unset or
@@ -40,15 +41,32 @@ func trim(value string) string {
 	return strings.TrimFunc(value, func(r rune) bool { return unicode.IsSpace(r) || unicode.Is(unicode.Cf, r) })
 }
 
+var (
+	errQuotes  = errors.New("has quotes that would become part of the value; remove them")
+	errControl = errors.New("has a line break or another control character; a backslash makes one between double quotes in YAML, but not between single quotes")
+)
+
 // checkText refuses what no setting means literally.
 func checkText(value string) error {
 	switch {
 	case strings.ContainsAny(value, "$%{") && (variable.MatchString(value) || foreignVariable.MatchString(value)):
 		return errors.New("has a variable that was not expanded; the config file expands ${NAME} if NAME is set")
 	case quoted.MatchString(value):
-		return errors.New("has quotes that would become part of the value; remove them")
+		return errQuotes
 	case strings.ContainsFunc(value, unicode.IsControl):
-		return errors.New("has a line break or another control character; a backslash makes one between double quotes in YAML, but not between single quotes")
+		return errControl
+	}
+	return nil
+}
+
+// checkCommand is checkText for a shell command, whose shell expands variables and removes quotes.
+// One pair around everything would make it the name of a program.
+func checkCommand(value string) error {
+	switch {
+	case quotedWord.MatchString(value):
+		return errQuotes
+	case strings.ContainsFunc(value, unicode.IsControl):
+		return errControl
 	}
 	return nil
 }
