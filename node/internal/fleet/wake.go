@@ -187,7 +187,7 @@ func (fl *Fleet) failWake(v *view, s *Sleeper, a *wakeAttempt) {
 func (fl *Fleet) runWakeCommand(node, command string) {
 	ctx, cancel := context.WithTimeout(fl.env.Requests, fl.env.Config.WakeTimeout)
 	defer cancel()
-	if err := hostpower.Run(ctx, command); err != nil {
+	if err := hostpower.Run(ctx, command, fl.env.Config.CommandEnvironment()); err != nil {
 		fl.env.Log.Warn("--wake-command failed", "node", node, "error", err)
 	}
 }

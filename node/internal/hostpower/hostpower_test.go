@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/hex"
 	"errors"
+	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
@@ -52,11 +53,16 @@ func TestSleepReturnsAfterTheResume(t *testing.T) {
 }
 
 func TestRunReportsTheOutputOfAFailure(t *testing.T) {
-	if err := Run(t.Context(), "echo fine"); err != nil {
+	t.Setenv("OF_THE_NODE", "inherited")
+	shown := fmt.Sprint(Run(t.Context(), "echo ${GIVEN} %GIVEN% ${OF_THE_NODE} %OF_THE_NODE% && exit 1", []string{"GIVEN=expanded"}))
+	if !strings.Contains(shown, "expanded") || strings.Contains(shown, "inherited") {
+		t.Errorf("the command's environment: %s", shown)
+	}
+	if err := Run(t.Context(), "echo fine", nil); err != nil {
 		t.Error(err)
 	}
 	// Both sh and cmd.exe understand this.
-	err := Run(t.Context(), "echo access denied 1>&2 && echo"+strings.Repeat(" y", 3000)+" && exit 3")
+	err := Run(t.Context(), "echo access denied 1>&2 && echo"+strings.Repeat(" y", 3000)+" && exit 3", nil)
 	if err == nil || !strings.HasPrefix(err.Error(), "exit status 3: access denied y y") || len(err.Error()) > 2*outputMax {
 		t.Errorf("got %v", err)
 	}

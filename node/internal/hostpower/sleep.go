@@ -23,10 +23,11 @@ const (
 	outputMax      = 300 // bytes of a failed command's output that are reported
 )
 
-// Run runs a shell command. Its error includes the start of the output.
-func Run(ctx context.Context, command string) error {
+// Run runs a shell command in an environment. Its error includes the start of the output.
+func Run(ctx context.Context, command string, environ []string) error {
 	var output head
 	cmd := platform.Shell(ctx, command)
+	cmd.Env = environ
 	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = &output, &output, time.Second
 	err := cmd.Run()
 	if err == nil || errors.Is(err, exec.ErrWaitDelay) { // it left a process in the background
@@ -48,9 +49,9 @@ func (h *head) Write(p []byte) (int, error) {
 
 // Sleep runs a command that suspends the machine, and returns the time asleep once the machine has
 // resumed. The command may return before the suspend or after it.
-func Sleep(ctx context.Context, command string) (time.Duration, error) {
+func Sleep(ctx context.Context, command string, environ []string) (time.Duration, error) {
 	// The monotonic clock stands still during a suspend.
-	return sleep(ctx, func(ctx context.Context) error { return Run(ctx, command) }, func() time.Time { return time.Now().Round(0) })
+	return sleep(ctx, func(ctx context.Context) error { return Run(ctx, command, environ) }, func() time.Time { return time.Now().Round(0) })
 }
 
 func sleep(ctx context.Context, run func(context.Context) error, wall func() time.Time) (asleep time.Duration, err error) {

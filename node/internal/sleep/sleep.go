@@ -268,7 +268,7 @@ func (m *Manager) suspend(ctx context.Context) error {
 	run := m.Env.Config.Suspend
 	if run == nil {
 		run = func(ctx context.Context) (time.Duration, error) {
-			return hostpower.Sleep(ctx, cmp.Or(m.Env.Config.SleepCommand, power.SuspendCommand))
+			return hostpower.Sleep(ctx, cmp.Or(m.Env.Config.SleepCommand, power.SuspendCommand), m.Env.Config.CommandEnvironment())
 		}
 	}
 	m.Env.Log.Info("going to sleep")
