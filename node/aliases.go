@@ -114,6 +114,7 @@ type (
 	Removed         = admin.Removed
 	Status          = admin.Status
 	Taken           = admin.Taken
+	NodeLocked      = secrets.NodeLocked
 )
 
 // Values of Check.State.
@@ -122,6 +123,9 @@ const (
 	CheckWarning = doctor.CheckWarning
 	CheckWrong   = doctor.CheckWrong
 )
+
+// AccessWarning is the code of the warnings in Status that concern access.
+const AccessWarning = secrets.WarningCode
 
 // MicroBatch is the most tokens that one pass over the layers takes.
 const MicroBatch = runner.MicroBatch
@@ -132,6 +136,11 @@ var ErrNoNode = doctor.ErrNoNode
 // FirstKey is the key that a client of a node with this configuration uses, or "": the
 // first that may administer, or the first if none may.
 func FirstKey(c Config) string { return config.FirstKey(c) }
+
+// WithoutCredentials returns an environment that lacks the secret and the keys of a configuration.
+func WithoutCredentials(c Config, environ []string) []string {
+	return config.WithoutCredentials(c, environ)
+}
 
 // Flags lists all options in the order of the documentation.
 func Flags() []Flag { return config.Flags() }

@@ -126,6 +126,7 @@ func (n *Node) Run(ctx context.Context) error {
 		n.env.Go(n.planner.Roles.Run)
 		n.env.Go(n.planner.Run)
 		n.env.Go(n.keyring.Run)
+		n.env.Go(n.keyring.Access.Run)
 		n.env.Go(func() { n.pipelines.Run(n.defaultTried) })
 		n.env.Go(n.library.Assignments.Run)
 	}
@@ -212,12 +213,9 @@ func (n *Node) Welcome() string {
 		b.WriteString("  HTTPS       clients must trust the certificate that `tandem tls export` prints\n")
 	}
 	if line := n.admin.JoinLine(); line != "" {
-		fmt.Fprintf(&b, "  next box    %s\n              or `tandem invite`, whose line also installs tandem there\n", line)
+		fmt.Fprintf(&b, "  add a box   `tandem invite` prints a line that works once; or, with the lasting secret:\n  next box    %s\n", line)
 	}
-	if len(n.keyring.InitialKeys) > 0 && len(n.env.Config.APIKeys) == 0 {
-		fmt.Fprintf(&b, "  API key     %s  (generated because --listen is open to the network; stored in the data directory)\n", n.keyring.InitialKeys[0].Secret)
-	}
-	return b.String() + runner.BannerLines(n.runner.HardwareWarnings)
+	return b.String() + n.keyring.Access.BannerLines() + runner.BannerLines(n.runner.HardwareWarnings)
 }
 
 // ReadyLine goes on with Welcome when the default model can answer.

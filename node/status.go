@@ -41,6 +41,9 @@ func (n *Node) status() admin.Status {
 	s.Models, s.Devices, s.MemoryBytes = []admin.ModelStatus{}, n.env.Engines().Default().RecentDevices(), n.runner.Pool.Capacity()
 	s.Engine = n.runner.EngineStatus()
 	s.Warnings = slices.Concat(n.runner.EngineWarnings(), n.runner.ModelWarnings())
+	for _, w := range n.keyring.Access.Warnings() {
+		s.Warnings = append(s.Warnings, runner.Warning(w))
+	}
 	names := []string{}
 	for _, m := range n.runner.Pool.Loaded() {
 		st := m.Stats

@@ -145,6 +145,7 @@ func (n *Node) openAPI() {
 	n.api = api.New(api.Config{
 		Generator: n, Library: n.upstreams.Catalog(), Admin: n, KV: n.kvAdmin, Nodes: n.admin, KeyAdmin: n.keyring, Page: webui.Handler(),
 		KeyStore: n.keyring.Store, TrustedNetworks: config.TrustedNetworks(*cfg), Authority: n.keyring.HTTPS.Authority,
+		Access: n.keyring.Access, ClientKeySeed: n.keyring.ClientKeySeed(),
 		Pins:    n.planner,
 		Inviter: inviter{n.invites, n.keyring, cfg.DataDir},
 		Pauser:  pauser{n.pause},
@@ -178,11 +179,13 @@ func (n *Node) openMesh() error {
 			{sleep.Service: n.sleep.Serve, fleet.ServiceWake: n.fleet.ServeWake},
 			{upstream.Service: n.upstreams.Serve},
 			{secrets.Service: n.keyring.Serve, secrets.UsageService: n.keyring.Store.Serve},
+			{secrets.AccessService: n.keyring.Access.Serve},
 			{doctor.Service: doctor.NewResponder(n.env, n.mesh, n.keyring.Identity).Serve},
 		},
 		MemberChanged: func(m member.Member) {
 			n.fleet.MemberChanged(m, n.transfers)
 			n.planner.Roles.Wake()
+			n.keyring.Access.Wake()
 		},
 		Committed: func(s quorum.State) {
 			n.keyring.Revocations.Apply(s)
@@ -190,6 +193,7 @@ func (n *Node) openMesh() error {
 			n.library.Assignments.Apply(s)
 			n.fleet.Apply(s)
 			n.planner.Roles.Apply(s)
+			n.keyring.Access.Wake()
 		},
 	})
 }

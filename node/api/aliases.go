@@ -86,6 +86,7 @@ const (
 	ScopeInfer   = auth.ScopeInfer
 	ScopeMetrics = auth.ScopeMetrics
 	ScopeAdmin   = auth.ScopeAdmin
+	ScopeModels  = auth.ScopeModels
 )
 
 // The values of KeyInfo.Source, and the name of the key that nodes generate.

@@ -19,10 +19,16 @@ type AuditRecord struct {
 	Status int
 }
 
+// administrative says whether a route needs the scope admin or models.
+func administrative(r *http.Request) bool {
+	need := auth.ScopeOf(r.URL.Path)
+	return need == ScopeAdmin || need == ScopeModels
+}
+
 // audited says whether a request goes into the audit: all that may change something
-// and needs an administrator, and what copies kept KV out.
+// and needs the scope admin or models, and what copies kept KV out.
 func audited(r *http.Request) bool {
-	if auth.ScopeOf(r.URL.Path) != ScopeAdmin {
+	if !administrative(r) {
 		return false
 	}
 	switch r.Method {

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"io"
@@ -8,10 +9,12 @@ import (
 	"os"
 	"strings"
 	"time"
+
+	"tandem/node/api/internal/auth"
 )
 
 // readBody reads a JSON body within MaxBody and the time that BodyGrace and
-// BodyRate allow.
+// BodyRate allow. A large one first waits for its part of the memory for all bodies.
 func (s *Server) readBody(w http.ResponseWriter, r *http.Request) ([]byte, error) {
 	if r.ContentLength > MaxBody {
 		return nil, errTooLarge(MaxBody)
@@ -21,8 +24,36 @@ func (s *Server) readBody(w http.ResponseWriter, r *http.Request) ([]byte, error
 	}
 	body := s.pace(w, http.MaxBytesReader(w, r.Body, MaxBody))
 	defer body.done()
-	data, err := io.ReadAll(body)
-	return data, bodyError(r.Context(), err)
+	var start []byte
+	if r.ContentLength <= smallBody { // or unknown
+		var err error
+		if start, err = io.ReadAll(io.LimitReader(body, smallBody+1)); err != nil || len(start) <= smallBody {
+			return start, bodyError(r.Context(), err)
+		}
+	}
+	return s.readLargeBody(w, r, start, body)
+}
+
+// readLargeBody reads the rest of a body. One of unknown length counts as the largest until it ends.
+func (s *Server) readLargeBody(w http.ResponseWriter, r *http.Request, start []byte, rest *pacedReader) ([]byte, error) {
+	size := r.ContentLength
+	if size < 0 {
+		size = MaxBody
+	}
+	claim, waitBegan := bodyClaimOf(r.Context()), time.Now()
+	err := s.bodies.acquire(r.Context(), claim, auth.Tenant(r.Context()), size)
+	rest.start = rest.start.Add(time.Since(waitBegan))
+	armWrite(w, s.cfg.WriteTimeout) // for 100 Continue
+	defer armWrite(w, s.cfg.WriteTimeout)
+	if err != nil {
+		_, _ = io.Copy(io.Discard, rest) // a client that is still sending would see a reset instead of the refusal
+		return nil, err
+	}
+	data := bytes.NewBuffer(start)
+	data.Grow(int(max(r.ContentLength, 0)) + bytes.MinRead)
+	_, err = data.ReadFrom(rest)
+	claim.shrinkTo(int64(data.Len()))
+	return data.Bytes(), bodyError(r.Context(), err)
 }
 
 // checkEncoding refuses packed bodies: what they unpack to is not bounded by what

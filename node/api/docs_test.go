@@ -28,6 +28,9 @@ func TestManualMatchesTheServer(t *testing.T) {
 		s.mux.ServeHTTP(w, httptest.NewRequest("TRACE", path, nil)) // the 405 lists the methods
 		for method := range strings.SplitSeq(w.Header().Get("Allow"), ", ") {
 			served[method+" "+path] = auth.ScopeOf(path).String()
+			if auth.ScopeOf(path) == auth.ScopeAny {
+				served[method+" "+path] = "any"
+			}
 			if auth.Public(httptest.NewRequest(method, path, nil)) {
 				served[method+" "+path] = "none"
 			}

@@ -64,7 +64,7 @@ func (s *Server) generate(d *dialect) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := context.WithCancelCause(r.Context())
 		defer cancel(nil)
-		g := &generation{server: s, dialect: d, w: w, cancel: cancel, meter: newMeter(s.cfg.Now), call: &call{}}
+		g := &generation{server: s, dialect: d, w: w, cancel: cancel, meter: newMeter(s.cfg.Now), call: &call{}, body: bodyClaimOf(ctx)}
 		var res Result
 		end := error(errInternal) // stands if what follows panics
 		defer func() { g.record(ctx, res, end) }()
@@ -88,6 +88,7 @@ type generation struct {
 	cancel  context.CancelCauseFunc
 	meter   *meter
 	call    *call
+	body    *bodyClaim
 
 	progress *contract.ProgressWatch // nil: not asked for
 
@@ -181,6 +182,7 @@ func (g *generation) Accepted(a Accepted) {
 		a.Model = g.call.Model
 	}
 	g.accepted = &a
+	g.body.prepared()
 	g.headers(a)
 	switch {
 	case !g.call.stream:

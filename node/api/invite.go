@@ -6,6 +6,8 @@ import (
 	"net/http"
 	"net/netip"
 	"time"
+
+	"tandem/node/api/internal/auth"
 )
 
 // Inviter issues invitations to new machines. Values are encoded as JSON.
@@ -35,10 +37,9 @@ func (s *Server) clusterInvite(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store")
 	s.adminAnswer(w, r, o.end(w, err), func(ctx context.Context) (any, error) {
 		if !confidential(r) {
-			return nil, &Error{Status: http.StatusForbidden, Type: "invalid_request_error", Code: "needs_https",
-				Message: "an invitation is not sent to another machine over plain HTTP, where others could read it; run `tandem invite` on the node's machine, or start the node with --tls auto"}
+			return nil, errNeedsHTTPS
 		}
-		if s.guard.Keyless {
+		if auth.CallerOf(ctx) == nil {
 			if err := s.cfg.Inviter.CheckSecret(secret); err != nil {
 				return nil, err
 			}
@@ -46,6 +47,9 @@ func (s *Server) clusterInvite(w http.ResponseWriter, r *http.Request) {
 		return s.cfg.Inviter.Invite(ctx, time.Duration(seconds)*time.Second)
 	})
 }
+
+var errNeedsHTTPS = &Error{Status: http.StatusForbidden, Type: "invalid_request_error", Code: "needs_https",
+	Message: "neither an invitation nor the cluster secret is sent to another machine over plain HTTP, where others could read it; run `tandem invite` on the node's machine, or start the node with --tls auto"}
 
 // confidential reports whether a request is encrypted or comes from this machine.
 func confidential(r *http.Request) bool {

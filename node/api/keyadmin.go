@@ -1,9 +1,13 @@
 package api
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"net/http"
+	"slices"
 	"strconv"
+	"strings"
 
 	"tandem/internal/clip"
 	"tandem/node/api/internal/auth"
@@ -19,46 +23,86 @@ type KeyAdmin interface {
 // Keys lists the keys of the node.
 func (s *Server) Keys() []KeyInfo { return s.keys.Keys() }
 
-// SetKeys replaces the keys and restarts their limits. New decides whether any is required.
+// SetKeys replaces the keys and restarts their limits. New and RequireKey decide whether any is required.
 func (s *Server) SetKeys(keys []Key) { s.keys.SetKeys(keys) }
 
 // SetRevoked replaces the names and fingerprints of revoked keys. Running requests continue.
 func (s *Server) SetRevoked(keys []string) { s.keys.SetRevoked(keys) }
 
-// keyName reads the field that names a key.
-func (o *object) keyName() (key string) {
-	if !o.text("key", &key, MaxKeyName) || !auth.ValidName(key) {
-		o.bad("key", "must be the name or the fingerprint of a key, from /admin/keys")
+// PastedKeys lists the revocations that are keys instead of names or fingerprints. Releases up to
+// 0.3.0 stored whatever they were given, and such an entry refuses nothing.
+func (s *Server) PastedKeys() []string { return s.keys.Pasted() }
+
+// keyText reads the field that identifies a key. It may be the key itself, which must be neither
+// stored nor repeated.
+func (o *object) keyText() (text string) {
+	o.text("key", &text, 2*MaxKey)
+	if text = strings.TrimSpace(text); text == "" {
+		o.bad("key", "is needed: the name or fingerprint of a key, from /admin/keys, or the key itself")
 	}
-	return key
+	return text
+}
+
+func errKeyNotFound(format string, args ...any) *Error {
+	return &Error{Status: http.StatusNotFound, Type: "invalid_request_error", Code: "key_not_found", Param: "key", Message: "key: " + fmt.Sprintf(format, args...)}
+}
+
+// errNoMatch shows only the start of a text that is long enough to be a key.
+func (s *Server) errNoMatch(text string) *Error {
+	shown := strconv.Quote(text)
+	if len(text) >= MinKey {
+		shown = fmt.Sprintf("%q (%d characters)", clip.Text(text, 3), len(text))
+	}
+	var names []string
+	for _, k := range s.Keys() {
+		names = append(names, cmp.Or(k.Name, k.Fingerprint))
+	}
+	known := clip.Text(strings.Join(slices.Compact(slices.Sorted(slices.Values(names))), ", "), 300)
+	return errKeyNotFound("%s is not a known name, fingerprint or key, so nothing was changed. This node has: %s. For a key in the settings of a node that is off or of an older version, send the request to that node",
+		shown, cmp.Or(known, "none"))
 }
 
 // revokeKey serves POST /admin/keys/revoke and /admin/keys/unrevoke {"key": ...}.
-//
-// A key cannot revoke itself, so that one that administers is always left. A name or
-// fingerprint that this node does not know is taken all the same: another node may.
 func (s *Server) revokeKey(on bool) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		o, err := s.adminBody(w, r)
-		key := o.keyName()
-		err = o.end(w, err)
-		k := auth.CallerOf(r.Context())
-		switch {
-		case err != nil:
-		case k == nil:
-			err = BadRequest("key", "key: this node requires no API key, so none can be revoked; start it with --api-key")
-		case on && (key == k.Name || key == k.Fingerprint):
-			err = BadRequest("key", "key: %q is the key of this request; allowed: any other, or this one with another administrator's key", key)
-		case s.cfg.KeyAdmin == nil:
-			err = Busy(http.StatusServiceUnavailable, 0, "this node cannot revoke keys")
-		}
-		s.adminAnswer(w, r, err, func(ctx context.Context) (any, error) {
-			if err := s.cfg.KeyAdmin.Revoke(ctx, key, on); err != nil {
+		text := o.keyText()
+		s.adminAnswer(w, r, o.end(w, err), func(ctx context.Context) (any, error) {
+			match, err := s.revocable(text, on, auth.CallerOf(ctx))
+			if err != nil {
 				return nil, err
 			}
-			return map[string]any{"key": key, "revoked": on}, nil
+			if err := s.cfg.KeyAdmin.Revoke(ctx, match.ID, on); err != nil {
+				return nil, err
+			}
+			matched, others := s.keys.After(match, on)
+			if len(others) > 0 {
+				return nil, &Error{Status: http.StatusConflict, Type: "invalid_request_error", Code: "key_still_revoked", Param: "key",
+					Message: fmt.Sprintf("key: %s is no longer on the list, but the key is still refused as %s; run `tandem keys unrevoke %[2]s`", match.ID, others[0])}
+			}
+			return map[string]any{"key": match.ID, "revoked": on, "matched": matched}, nil
 		})
 	}
+}
+
+// revocable finds what a text identifies, if the caller may revoke or restore it. A key cannot
+// revoke itself, so that one that administers is always left.
+func (s *Server) revocable(text string, on bool, caller *auth.Caller) (auth.Match, error) {
+	match := s.keys.Match(text)
+	if !on && match.ID != text && s.keys.Revoked(text) { // its key is gone, or it was pasted
+		match = auth.Match{ID: text}
+	}
+	switch {
+	case caller == nil:
+		return match, BadRequest("key", "key: this node requires no API key, so none can be revoked; run `tandem keys lock` first, or start it with --api-key")
+	case match.ID == "":
+		return match, s.errNoMatch(text)
+	case on && (match.ID == caller.Name || match.ID == caller.Fingerprint):
+		return match, BadRequest("key", "key: %q is the key of this request; revoke it with another administrator's key, or replace a generated one with `tandem cluster rotate-secret`", match.ID)
+	case s.cfg.KeyAdmin == nil:
+		return match, Busy(http.StatusServiceUnavailable, 0, "this node cannot revoke keys")
+	}
+	return match, nil
 }
 
 // recentRequests serves GET /admin/requests?after=&limit=: those that ended lately,

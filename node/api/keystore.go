@@ -51,8 +51,8 @@ func (s *Server) keyUsage(ctx context.Context) (usage map[string]KeyUsage, notes
 	if s.cfg.KeyStore != nil {
 		usage, notes = s.cfg.KeyStore.TotalUsage(ctx)
 	}
-	if s.guard.Keyless && len(s.keys.Stored()) > 0 {
-		notes = append(notes, "This node listens on loopback and requires no key. Created keys apply on nodes that listen on the network or have --api-key.")
+	if !s.RequiresKey() && len(s.keys.Stored()) > 0 {
+		notes = append(notes, "This node listens on loopback and requires no key. Created keys apply on nodes that require one, and here after `tandem keys lock`.")
 	}
 	return usage, notes
 }
@@ -61,7 +61,7 @@ var (
 	errNoKeyStore = Busy(http.StatusServiceUnavailable, 0, "this node cannot store keys")
 	// An admin key reveals the cluster secret on other nodes, which a node without keys withholds.
 	errAdminKeyless = &Error{Status: http.StatusForbidden, Type: "invalid_request_error", Code: "needs_api_key",
-		Message: "this node requires no API key, so it cannot create or delete a key with the scope admin; use a node that requires one, or start this one with --api-key"}
+		Message: "this node requires no API key, so it cannot create or delete a key with the scope admin; use a node that requires one, or run `tandem keys lock` first"}
 )
 
 // createKey serves POST /admin/keys/create {"name": ..., "options": "infer:60rpm"}. Its response
@@ -75,10 +75,10 @@ func (s *Server) createKey(w http.ResponseWriter, r *http.Request) {
 	o.text("options", &options, MaxIdentifier)
 	key, bad := auth.NewKey(name, options)
 	if bad != nil {
-		o.bad("options", "%v; allowed: scopes (infer, metrics, admin, joined by +), 60rpm, 20000tpm, high, low, nodisk, joined by :", bad)
+		o.bad("options", "%v; allowed: scopes (infer, models, metrics, admin, joined by +), 60rpm, 20000tpm, high, low, nodisk, joined by :", bad)
 	}
 	if err = o.end(w, err); err == nil {
-		err = s.mayCreate(key)
+		err = s.mayCreate(key, auth.CallerOf(r.Context()))
 	}
 	w.Header().Set("Cache-Control", "no-store")
 	s.adminAnswer(w, r, err, func(ctx context.Context) (any, error) {
@@ -99,12 +99,14 @@ type CreatedKey struct {
 	Notes       []string `json:"notes,omitempty"`
 }
 
-func (s *Server) mayCreate(key Key) error {
+func (s *Server) mayCreate(key Key, caller *auth.Caller) error {
 	switch {
 	case s.cfg.KeyStore == nil:
 		return errNoKeyStore
-	case s.guard.Keyless && key.Scopes&ScopeAdmin != 0:
+	case caller == nil && key.Scopes&ScopeAdmin != 0:
 		return errAdminKeyless
+	case s.keys.IsKey(key.Name):
+		return BadRequest("name", "name: it is an API key, and names are stored and shown; choose one such as laptop")
 	case key.Name == auth.TrustedName || key.Name == auth.GeneratedName || slices.ContainsFunc(s.Keys(), func(k KeyInfo) bool { return k.Name == key.Name }):
 		return BadRequest("name", "name: %q is in use, and keys of one name share their prefix cache; choose another, or delete that key first", key.Name)
 	case s.keys.Revoked(key.Name):
@@ -115,44 +117,45 @@ func (s *Server) mayCreate(key Key) error {
 	return nil
 }
 
-// deleteKey serves POST /admin/keys/delete {"key": name or fingerprint}. Concurrent creations and
-// cluster merges can leave several keys under one name.
+// deleteKey serves POST /admin/keys/delete {"key": ...}. Concurrent creations and cluster merges can
+// leave several keys under one name.
 func (s *Server) deleteKey(w http.ResponseWriter, r *http.Request) {
 	o, err := s.adminBody(w, r)
-	name := o.keyName()
+	text := o.keyText()
 	s.adminAnswer(w, r, o.end(w, err), func(ctx context.Context) (any, error) {
-		keys, err := s.deletable(name, auth.CallerOf(ctx))
+		match, err := s.deletable(text, auth.CallerOf(ctx))
 		if err != nil {
 			return nil, err
 		}
-		for _, k := range keys {
+		for _, k := range match.Keys {
 			if err := s.cfg.KeyStore.DeleteKey(ctx, k.Record, k.Fingerprint); err != nil {
 				return nil, err
 			}
 		}
-		return map[string]any{"key": name, "deleted": true}, nil
+		matched, _ := s.keys.After(match, true)
+		return map[string]any{"key": match.ID, "deleted": true, "matched": matched}, nil
 	})
 }
 
-// deletable finds the created keys with a name or fingerprint, if the caller may delete them.
-func (s *Server) deletable(name string, caller *auth.Caller) (keys []auth.Caller, err error) {
-	if s.cfg.KeyStore == nil {
-		return nil, errNoKeyStore
+// deletable finds the created keys that a text identifies, if the caller may delete them.
+func (s *Server) deletable(text string, caller *auth.Caller) (auth.Match, error) {
+	match := s.keys.Match(text)
+	match.Keys = slices.DeleteFunc(match.Keys, func(k auth.Caller) bool { return !k.Created() })
+	switch {
+	case s.cfg.KeyStore == nil:
+		return match, errNoKeyStore
+	case match.ID == "":
+		return match, s.errNoMatch(text)
+	case len(match.Keys) == 0:
+		return match, errKeyNotFound("%s is not a created key, so nothing was deleted; it can be revoked instead: `tandem keys revoke %[1]s`", match.ID)
 	}
-	for _, k := range s.keys.Stored() {
+	for _, k := range match.Keys {
 		switch {
-		case k.Name != name && k.Fingerprint != name:
-		case caller == nil && k.Administers():
-			return nil, errAdminKeyless
+		case caller == nil && k.Has(ScopeAdmin):
+			return match, errAdminKeyless
 		case caller != nil && caller.Fingerprint == k.Fingerprint:
-			return nil, BadRequest("key", "key: %q is the key of this request; delete it with another administrator's key", name)
-		default:
-			keys = append(keys, k)
+			return match, BadRequest("key", "key: %q is the key of this request; delete it with another administrator's key", match.ID)
 		}
 	}
-	if len(keys) == 0 {
-		return nil, &Error{Status: http.StatusNotFound, Type: "invalid_request_error", Code: "key_not_found", Param: "key",
-			Message: "key: no created key is called " + name + "; a key from a node's settings can be revoked instead"}
-	}
-	return keys, nil
+	return match, nil
 }

@@ -208,6 +208,9 @@ func (s *Server) kvImport(w http.ResponseWriter, r *http.Request) {
 // adminAnswer runs work unless there is a fault already, and answers with its value.
 func (s *Server) adminAnswer(w http.ResponseWriter, r *http.Request, fault error, work func(context.Context) (any, error)) {
 	var value any
+	if fault == nil && s.lockedSince(r.Context()) {
+		fault = errNowLocked
+	}
 	if fault == nil {
 		value, fault = work(r.Context())
 	}

@@ -121,6 +121,23 @@ const (
 	maxNotes = 64
 )
 
+// Limits on all bodies in flight together, which bodyBudget enforces.
+const (
+	// smallBody is the longest body that never waits. MaxConnections bounds those: 64 MiB.
+	smallBody = 32 << 10
+	// mediumBody is the longest body that does not wait behind larger ones: a prompt of 128k tokens.
+	mediumBody = 1 << 20
+	// Each class has a capacity in bytes of bodies, of which one tenant may hold a share. The rest
+	// fits the largest body of the class, so that one tenant cannot keep another one waiting.
+	mediumCapacity, mediumShare = 16 << 20, 12 << 20
+	largeCapacity, largeShare   = 40 << 20, 24 << 20
+	// preparedDivisor lowers the claim of an accepted request: what rendering and tokenizing took is
+	// free again, and its messages remain.
+	preparedDivisor = 4
+	// bodyWait is how long a body may wait; the official SDKs give up after ten minutes.
+	bodyWait = 5 * time.Minute
+)
+
 // Limits on time and on buffers of a connection.
 const (
 	// HeaderTimeout is how long the head of a request may take.

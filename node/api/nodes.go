@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"tandem/internal/clip"
+	"tandem/node/api/internal/auth"
 )
 
 // Nodes is the cluster as a page sees it that any node serves: what happens everywhere,
@@ -52,6 +53,8 @@ func (s *Server) Inner() *http.Server {
 		armWrite(w, s.cfg.WriteTimeout)
 		s.boundBody(w, r)
 		dropInner(r.Header)
+		r, release := withBodyClaim(r)
+		defer release()
 		if forwarded[r.URL.Path] != r.Method {
 			notFound(tracked, r)
 			return
@@ -154,12 +157,23 @@ func (s *Server) clusterJoin(w http.ResponseWriter, r *http.Request) {
 		o.flag("secret", &secret)
 		fault = o.end(w, err)
 	}
-	if fault == nil && secret && s.guard.Keyless {
-		fault = &Error{Status: http.StatusForbidden, Type: "invalid_request_error", Code: "needs_api_key", Param: "secret",
-			Message: "secret: true: this node requires no API key, so it does not reveal the cluster secret; start it with --api-key, or read the file that secret_file names on its machine"}
+	if fault == nil && secret {
+		fault = s.mayRevealSecret(r)
 	}
 	w.Header().Set("Cache-Control", "no-store")
 	s.adminAnswer(w, r, fault, func(context.Context) (any, error) { return s.cfg.Nodes.Join(secret), nil })
+}
+
+func (s *Server) mayRevealSecret(r *http.Request) error {
+	inTheClear := s.cfg.Access == nil || s.cfg.Access.SendsSecretInTheClear()
+	switch {
+	case auth.CallerOf(r.Context()) == nil:
+		return &Error{Status: http.StatusForbidden, Type: "invalid_request_error", Code: "needs_api_key", Param: "secret",
+			Message: "secret: true: this node requires no API key, so it does not reveal the cluster secret; start it with --api-key, or read the file that secret_file names on its machine"}
+	case !confidential(r) && !inTheClear:
+		return errNeedsHTTPS
+	}
+	return nil
 }
 
 // clusterRole serves POST /admin/cluster/role {"role": ...}.

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"context"
 	"crypto/rand"
 	"log/slog"
 	"net"
@@ -34,6 +35,11 @@ type Config struct {
 	// Keys are the API keys. None: no key is asked for, and Host and Origin are checked
 	// instead.
 	Keys []Key
+	// ClientKeySeed is a secret from which, for each key, a client key with only the scope infer is
+	// derived; nil: there are none.
+	ClientKeySeed []byte
+	// Access lets the cluster decide whether a key is required; nil: only Keys do.
+	Access Access
 	// Pins keeps models loaded; nil disables its routes.
 	Pins ModelPins
 	// Pauser pauses the node; nil disables its route.
@@ -88,6 +94,9 @@ type Server struct {
 	mux         *http.ServeMux
 	keys        auth.Keyring
 	guard       auth.Guard
+	locked      context.Context // done once a key is required
+	lock        context.CancelFunc
+	bodies      bodyBudget
 	fingerprint string
 	bodyGrace   time.Duration // BodyGrace; less in tests
 	panics      atomic.Uint64
@@ -111,11 +120,13 @@ func New(cfg Config) *Server {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
-	s := &Server{cfg: cfg, bodyGrace: BodyGrace, fingerprint: "fp_tandem_" + headerText(cfg.Version, MaxIdentifier)}
-	s.guard = auth.Guard{Keyless: len(cfg.Keys) == 0, Loopback: cfg.Loopback, Hosts: cfg.AllowedHosts, Origins: cfg.AllowedOrigins}
+	s := &Server{cfg: cfg, bodies: newBodyBudget(), bodyGrace: BodyGrace, fingerprint: "fp_tandem_" + headerText(cfg.Version, MaxIdentifier)}
+	s.guard = auth.Guard{Loopback: cfg.Loopback, Hosts: cfg.AllowedHosts, Origins: cfg.AllowedOrigins}
+	s.locked, s.lock = context.WithCancel(context.Background())
+	s.keys.ClientSeed = cfg.ClientKeySeed
 	s.SetKeys(cfg.Keys)
-	if !s.guard.Keyless {
-		s.keys.Trust(cfg.TrustedNetworks)
+	if len(cfg.Keys) > 0 {
+		s.RequireKey()
 	}
 	s.mux = s.routes()
 	return s
@@ -248,6 +259,7 @@ func (s *Server) routes() *http.ServeMux {
 		"/readyz":       get(s.ready),
 		"/metrics":      get(s.metrics),
 		"/tls/ca.crt":   get(s.authority),
+		"/auth/key":     get(s.ownKey),
 		"/admin/status": get(s.adminStatus),
 		"/admin/events": get(s.adminEvents),
 		"/admin/calc":   get(s.calc),
@@ -274,6 +286,7 @@ func (s *Server) routes() *http.ServeMux {
 		"/admin/keys":                    get(s.listKeys),
 		"/admin/keys/create":             post(s.createKey),
 		"/admin/keys/delete":             post(s.deleteKey),
+		"/admin/keys/lock":               post(s.lockNode),
 		"/admin/keys/revoke":             post(s.revokeKey(true)),
 		"/admin/keys/unrevoke":           post(s.revokeKey(false)),
 		"/admin/requests":                get(s.recentRequests),
@@ -373,14 +386,23 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set(requestID, "req-"+rand.Text()) // generations put their own there
 	refuse := refusalFor(r.URL.Path)
 
-	if err := s.guard.Check(r); err != nil {
+	r, release := withBodyClaim(r)
+	defer release()
+
+	keyless, err := s.checkKeyless(r)
+	if err != nil {
 		refuse(tracked, err)
 		return
 	}
 	if s.cors(tracked, r) {
 		return
 	}
-	if !s.guard.Keyless && !auth.Public(r) {
+	if keyless && administrative(r) {
+		ctx, stop := s.untilLocked(r.Context())
+		defer stop()
+		r = r.WithContext(ctx)
+	}
+	if !keyless && !auth.Public(r) {
 		k, err := s.keys.Admit(r, &s.guard)
 		if k != nil {
 			defer s.auditLater(tracked, r, k, err)()

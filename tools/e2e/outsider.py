@@ -32,6 +32,7 @@ OWNER, CHAT, PROM, CI = "owner-key-1", "chat-key-22", "prom-key-33", "ci-key-444
 OPEN = {"/", "/ui", "/ui/", "/healthz", "/readyz", "/health", "/v1/health", "/livez", "/tls/ca.crt"}
 INFER = re.compile(r"/v1/|/(tokenize|detokenize|props|v2/rerank|rerank|reranking|models|completions?|embeddings?|infill|apply-template)$"
                    r"|/(chat/completions|responses)(/input_tokens)?$|/api/(chat|generate|embed|embeddings|tags|ps|show|version)$")
+ANY_KEY = "/auth/key"
 REFUSALS = {501, 503}  # not offered here, not now
 # The file and the address that bad requests name are this script's own; the port refuses connections.
 FILE, CLOSED = tempfile.NamedTemporaryFile(), socket.socket()
@@ -73,7 +74,7 @@ def basic(password: str, user: str = "anyone") -> str:
 
 
 def scope_of(method: str, path: str) -> str:
-    return "open" if path in OPEN and method == "GET" else "metrics" if path == "/metrics" else "infer" if INFER.match(path) else "admin"
+    return "open" if path in OPEN and method == "GET" else "metrics" if path == "/metrics" else "infer" if INFER.match(path) or path == ANY_KEY else "admin"
 
 
 def routes():
@@ -109,7 +110,7 @@ class Attack:
             if path == "/" and method == "GET":
                 continue
             for key, may in ((None, {"open"}), ("wrong-key-0", {"open"}), (CHAT, {"open", "infer"}), (PROM, {"open", "metrics"})):
-                if scope in may:
+                if scope in may or (path, key) == (ANY_KEY, PROM):
                     continue
                 status = ask(n, method, path, b"{}" if method != "GET" else None, key)[0]
                 self.expect(f"{method} {path} with the key {key}", status == (403 if key in (CHAT, PROM) else 401), status)

@@ -120,6 +120,7 @@ full_small() {
   script "stock engine: recent architectures" 600 architectures.py --engine "$engine" --models "${ARCHITECTURES:-qwen35,mla}"
   script "stock engine: images in a cluster" 400 vision_cluster.py --engine "$engine" --models qwen35
   script "memory of request bodies" 900 bodies.py --engine "$engine"
+  script "200 large bodies at once" 1200 flood.py
   script "engine install" 400 engine_install.py --engine "$engine"
   script "experts on the CPU" 900 experts.py --engine "$engine"
   script "GPU faults" 600 gpu_faults.py --engine "$engine"

@@ -27,6 +27,18 @@ const (
 	SecretChangesFile = "secret-changes"
 )
 
+// APIKeyFile holds the generated admin key, and AccessFile whether the node requires a key.
+const (
+	APIKeyFile = "api-key"
+	AccessFile = "access.json"
+)
+
+// RaftDir holds the Raft state, and RaftAloneDir the one that a node had before it joined a cluster.
+const (
+	RaftDir      = "raft"
+	RaftAloneDir = "raft-alone"
+)
+
 // ReleasesDir holds the release files and engine archives that the owner offers to new machines.
 const ReleasesDir = "releases"
 

@@ -18,6 +18,7 @@ import (
 	"tandem/node/internal/layout"
 	"tandem/node/internal/library"
 	"tandem/node/internal/runner"
+	"tandem/node/internal/secrets"
 	"tandem/node/models"
 	"tandem/node/models/builtin"
 )
@@ -97,7 +98,7 @@ func (d *doctor) gpus() {
 		warnings = runner.UnusedGPUs(d.Config, os.DirFS("/"), all)
 	}
 	if d.Running != nil { // it may have other flags, and knows where its models run
-		warnings = d.Running.Warnings
+		warnings = slices.DeleteFunc(slices.Clone(d.Running.Warnings), func(w runner.Warning) bool { return w.Code == secrets.WarningCode })
 	}
 	switch {
 	case len(warnings) > 0:

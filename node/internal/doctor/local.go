@@ -37,6 +37,7 @@ func (d *doctor) here(ctx context.Context) {
 	d.dataFolder()
 	d.readSecret()
 	d.https()
+	d.access()
 	if err := d.open(); err != nil {
 		d.wrong("peer link", "", "%v", err)
 	} else {

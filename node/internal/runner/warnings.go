@@ -15,9 +15,9 @@ import (
 	"tandem/node/internal/engines"
 )
 
-// Warning is a condition that makes a node slower than its hardware allows.
+// Warning is a condition that makes a node slower than its hardware allows, or more open than a new one.
 type Warning struct {
-	Code    string `json:"code"` // gpu_unused, backend, engine
+	Code    string `json:"code"` // gpu_unused, backend, engine, access
 	Message string `json:"message"`
 	Remedy  string `json:"remedy,omitempty"`
 }

@@ -31,14 +31,18 @@ func Known(c config.Config) string {
 // ClusterKey is the key id of a data directory's secret, if its node has had peers; else "".
 func ClusterKey(dataDir string) string {
 	key, err := identity.KeyOf(Known(config.Config{DataDir: dataDir}))
-	if _, alone := os.Stat(filepath.Join(dataDir, "peers")); err != nil || alone != nil {
+	if err != nil || !hasHadPeers(dataDir) {
 		return ""
 	}
 	return key.String()
 }
 
-// Adopt makes a secret that of a locked data directory.
+// Adopt makes a secret that of a locked data directory. The first start with --join then drops the
+// keys of the former secret.
 func Adopt(dataDir, secret string) error {
+	if _, err := loadAccess(config.Config{DataDir: dataDir}); err != nil {
+		return err
+	}
 	if changes, _ := ReadState(dataDir); changes.Secret != secret {
 		if err := os.Remove(filepath.Join(dataDir, datadir.SecretChangesFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err

@@ -4,6 +4,7 @@ package secrets
 
 import (
 	"crypto/rand"
+	"crypto/sha256"
 	"encoding/base32"
 	"encoding/json"
 	"errors"
@@ -13,6 +14,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"tandem/cluster/identity"
@@ -111,11 +113,14 @@ type Keyring struct {
 	InitialKeys []api.Key // the API keys at the start
 	Revocations *Revocations
 	Store       *KeyStore
+	Access      *Access
 	HTTPS       *certs.Server // nil: plain HTTP
 
 	env  *proc.Env
 	mesh *mesh.Mesh
 	api  *api.Server // set by Attach
+
+	locked atomic.Bool // accessState.Locked
 
 	mu struct {
 		sync.Mutex
@@ -130,6 +135,10 @@ type Keyring struct {
 func Open(env *proc.Env, mesh *mesh.Mesh) (*Keyring, error) {
 	s := &Keyring{env: env, mesh: mesh}
 	changes, err := ReadState(s.env.Config.DataDir)
+	if err != nil {
+		return nil, err
+	}
+	access, err := loadAccess(s.env.Config)
 	if err != nil {
 		return nil, err
 	}
@@ -161,6 +170,10 @@ func Open(env *proc.Env, mesh *mesh.Mesh) (*Keyring, error) {
 	if s.Identity, err = identity.NewAt(config.Clock(env.Config), changes.Secret, member.ID(env.ID), changes.accepted()...); err != nil {
 		return nil, fmt.Errorf("--secret: %w", err)
 	}
+	if access, err = s.settleAccess(access); err != nil {
+		return nil, err
+	}
+	s.Access = newAccess(s, access)
 	if s.InitialKeys, err = s.apiKeys(changes); err != nil {
 		return nil, err
 	}
@@ -171,7 +184,7 @@ func Open(env *proc.Env, mesh *mesh.Mesh) (*Keyring, error) {
 		return nil, err
 	}
 	s.Store = openKeyStore(s)
-	if len(s.InitialKeys) == 0 && len(env.Config.TrustNetworks) > 0 {
+	if len(s.InitialKeys) == 0 && !access.Inherits && len(env.Config.TrustNetworks) > 0 {
 		env.Log.Warn("--trust-network has no effect, because only this machine can reach the node; add --listen 0.0.0.0:9494")
 	}
 	return s, nil
@@ -268,15 +281,28 @@ func (s *Keyring) useLocked(next State) error {
 	if err := datadir.WriteFile(filepath.Join(s.env.Config.DataDir, datadir.SecretFile), []byte(next.Secret+"\n")); err != nil {
 		return err
 	}
+	return s.refreshKeysLocked()
+}
+
+// refreshKeysLocked gives the API the generated keys of the present secrets.
+func (s *Keyring) refreshKeysLocked() error {
+	defer s.Access.Wake()
 	if len(s.env.Config.APIKeys) > 0 {
 		return nil
 	}
-	keys, err := s.apiKeys(next)
+	keys, err := s.apiKeys(s.mu.State)
 	if err != nil {
 		return err
 	}
 	s.api.SetKeys(keys)
 	return nil
+}
+
+// ClientKeySeed derives client keys. It is the same on all nodes, and outlasts a rotation.
+func (s *Keyring) ClientKeySeed() []byte {
+	block := s.Identity.BlockKey()
+	seed := sha256.Sum256(append([]byte("tandem client keys\x00"), block[:]...))
+	return seed[:]
 }
 
 // madeKeyName is the name of the API key that nodes make, and so its tenant: KV that was
@@ -289,7 +315,7 @@ func madeKey(id *identity.Identity) string {
 	return "sk-tandem-" + base32.StdEncoding.EncodeToString(key[:])[:26]
 }
 
-// apiKeys are the configured keys. A node that listens beyond loopback always has one:
+// apiKeys are the configured keys. A node that is locked or listens beyond loopback has one:
 // without --api-key it makes one of the cluster's secret, so that it is the same on all
 // nodes, and keeps it. Who knew a secret that was replaced could make its key, too: that
 // is then good for answers only.
@@ -302,10 +328,10 @@ func (s *Keyring) apiKeys(changes State) ([]api.Key, error) {
 		}
 		keys = append(keys, k)
 	}
-	if len(keys) > 0 || config.IsLoopback(s.env.Config.Listen) {
+	if !s.usesGeneratedKey() {
 		return keys, nil
 	}
-	file := filepath.Join(s.env.Config.DataDir, "api-key")
+	file := filepath.Join(s.env.Config.DataDir, datadir.APIKeyFile)
 	data, err := platform.ReadFile(file)
 	key := config.FileValue(data)
 	if errors.Is(err, os.ErrNotExist) || slices.Contains(changes.APIKeys, key) {

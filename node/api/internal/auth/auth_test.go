@@ -105,8 +105,8 @@ func TestHosts(t *testing.T) {
 		{"host.docker.internal:9494", true, true}, {"host.containers.internal:9494", true, true}, {"box.internal", false, true}, {"x.host.docker.internal", false, true},
 		{"ai.example", true, true}, {"ai.example:9494", true, true}, {"ai.example.evil", false, false},
 	} {
-		near := Guard{Keyless: true, Loopback: true, Hosts: []string{"ai.example"}}
-		far := Guard{Keyless: true, Hosts: []string{"ai.example"}}
+		near := Guard{Loopback: true, Hosts: []string{"ai.example"}}
+		far := Guard{Hosts: []string{"ai.example"}}
 		if got := near.hostAllowed(tc.host); got != tc.loopback {
 			t.Errorf("on loopback %q: %v", tc.host, got)
 		}

@@ -16,7 +16,6 @@ import (
 // localhost (its Origin tells), or have its own name resolve to 127.0.0.1 (the
 // Host tells).
 type Guard struct {
-	Keyless  bool
 	Loopback bool     // only this machine can connect
 	Hosts    []string // further names of this node; "*" allows any
 	Origins  []string // further pages; "*" allows any
@@ -29,17 +28,9 @@ var (
 		Message: "cross-origin requests are not accepted without an API key; set one, or allow the origin"}
 )
 
-// Check refuses what must not reach a node without keys. With keys it is the key
-// that protects: a foreign page does not have it.
+// Check refuses what a foreign page can have a browser send. A request with a key needs no check:
+// such a page does not have it.
 func (g *Guard) Check(r *http.Request) *contract.Error {
-	if !g.Keyless {
-		return nil
-	}
-	return g.checkBrowser(r)
-}
-
-// checkBrowser refuses what a foreign page can have a browser send.
-func (g *Guard) checkBrowser(r *http.Request) *contract.Error {
 	if !g.hostAllowed(r.Host) {
 		return errForeignHost
 	}

@@ -6,7 +6,7 @@ import (
 	"crypto/subtle"
 	"encoding/hex"
 	"net/http"
-	"net/netip"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -17,12 +17,14 @@ import (
 // Keyring compares keys by their hashes, so that neither length nor content of a key shows
 // in the time a comparison takes. SetKeys must be called first.
 type Keyring struct {
+	// ClientSeed derives the client keys; nil: there are none. Set it before any key.
+	ClientSeed []byte
+
 	keys    atomic.Pointer[[]Caller]
 	revoked atomic.Pointer[map[string]bool] // names and fingerprints of keys
 	stored  atomic.Pointer[[]Caller]
-
-	networks []netip.Prefix
-	trusted  *Caller // of requests from networks; nil if there are none
+	peers   atomic.Pointer[peerKeys]
+	trust   atomic.Pointer[trust] // nil: no network is trusted
 }
 
 // Caller is a key without its secret.
@@ -37,12 +39,16 @@ type Caller struct {
 	NoDiskCache bool
 	priority    int
 	Label       string // see Key.Label
-	Record      string // see Key.Record; "" unless the cluster stores the key
+	Record      string // see Key.Record; "" for a key of this node's settings
+	source      string
+
+	client   *derivedKey // nil: it has no client key
+	isClient bool        // the request carried the client key
 }
 
 func newCaller(k Key) Caller {
 	return Caller{hash: sha256.Sum256([]byte(k.Secret)), tenant: k.Tenant(), Name: k.Name, Fingerprint: k.Fingerprint(), Label: k.Label(),
-		scopes: k.scopes(), limits: k.Limits, allowance: newAllowance(k.Limits), NoDiskCache: k.NoDiskCache, priority: k.Priority}
+		scopes: k.scopes(), limits: k.Limits, allowance: newAllowance(k.Limits), NoDiskCache: k.NoDiskCache, priority: k.Priority, source: KeyFromSettings}
 }
 
 // Tenant is Request.Tenant of the key's requests, and the salt of what is cached for them.
@@ -59,17 +65,26 @@ func (k Key) Tenant() string {
 // find finds the key that a request carries; nil: it carries none that is known.
 func (s *Keyring) find(r *http.Request) *Caller {
 	secret, given := credential(r)
-	hash := sha256.Sum256([]byte(secret))
-	var found *Caller
-	for _, ring := range [][]Caller{s.Stored(), *s.keys.Load()} {
-		for i := range ring { // all of them: how long it takes tells nothing
-			if subtle.ConstantTimeCompare(hash[:], ring[i].hash[:]) == 1 {
-				found = &ring[i]
-			}
-		}
-	}
+	found := withSecret(secret, s.inherited(), s.Stored(), *s.keys.Load())
 	if !given {
 		return nil
+	}
+	return found
+}
+
+// withSecret finds a key or a client key. Of equal ones it returns the last.
+func withSecret(secret string, rings ...[]Caller) (found *Caller) {
+	hash := sha256.Sum256([]byte(secret))
+	for _, ring := range rings {
+		for i := range ring { // all of them: how long it takes tells nothing
+			k := &ring[i]
+			if subtle.ConstantTimeCompare(hash[:], k.hash[:]) == 1 {
+				found = k
+			}
+			if k.client != nil && subtle.ConstantTimeCompare(hash[:], k.client.hash[:]) == 1 {
+				found = k.asClient()
+			}
+		}
 	}
 	return found
 }
@@ -81,11 +96,11 @@ func (s *Keyring) find(r *http.Request) *Caller {
 // open, so the guard checks those requests.
 func (s *Keyring) Admit(r *http.Request, guard *Guard) (*Caller, *contract.Error) {
 	k, need := s.find(r), ScopeOf(r.URL.Path)
-	if k == nil && need == ScopeInfer && s.fromTrustedNetwork(r) && !s.isRevoked(s.trusted) {
-		if err := guard.checkBrowser(r); err != nil {
+	if trusted := s.trusted(r); k == nil && trusted != nil && trusted.Has(need) {
+		if err := guard.Check(r); err != nil {
 			return nil, err
 		}
-		return s.trusted, nil
+		return trusted, nil
 	}
 	_, _, basic := r.BasicAuth()
 	switch {
@@ -95,7 +110,7 @@ func (s *Keyring) Admit(r *http.Request, guard *Guard) (*Caller, *contract.Error
 		return k, errRevoked
 	case basic && guard.checkOrigin(r) != nil:
 		return k, errBasicOrigin
-	case k.scopes&need == 0:
+	case !k.Has(need):
 		return k, errScope(k, need)
 	}
 	return k, nil
@@ -210,21 +225,27 @@ func CleanPath(path string) bool {
 	return true
 }
 
-// Keys lists the keys of the node.
+// Keys lists the keys that the node accepts, or would if they were not revoked.
 func (s *Keyring) Keys() []KeyInfo {
 	out := []KeyInfo{}
-	list := func(source string, ring ...Caller) {
-		for _, k := range ring {
-			out = append(out, KeyInfo{Name: k.Name, Fingerprint: k.Fingerprint, Scopes: k.scopes.String(), RequestsMinute: k.limits.Requests,
-				TokensMinute: k.limits.Tokens, Revoked: s.isRevoked(&k), NoDiskCache: k.NoDiskCache, Priority: k.priority, Source: source})
+	for _, k := range slices.Concat(*s.keys.Load(), s.Stored(), s.inherited(), s.trustedRing()) {
+		alsoOwn := k.source == keyOfPeer && slices.ContainsFunc(out, func(own KeyInfo) bool { return own.Fingerprint == k.Fingerprint })
+		if !alsoOwn {
+			out = append(out, s.info(&k))
 		}
 	}
-	list(KeyFromSettings, *s.keys.Load()...)
-	list(KeyCreated, s.Stored()...)
-	if s.trusted != nil {
-		list(KeyOfNetwork, *s.trusted)
-	}
 	return out
+}
+
+func (s *Keyring) info(k *Caller) KeyInfo {
+	info := KeyInfo{Name: k.Name, Fingerprint: k.Fingerprint, Scopes: k.scopes.String(), RequestsMinute: k.limits.Requests, TokensMinute: k.limits.Tokens,
+		Revoked: s.isRevoked(k), NoDiskCache: k.NoDiskCache, Priority: k.priority, Source: k.source}
+	if k.isClient {
+		info.Name, info.Fingerprint = k.Label, k.client.fingerprint
+	} else if k.client != nil {
+		info.ClientRevoked = s.Revoked(k.client.fingerprint)
+	}
+	return info
 }
 
 // SetKeys replaces the keys, for requests that come in from then on. Their limits begin
@@ -232,7 +253,7 @@ func (s *Keyring) Keys() []KeyInfo {
 func (s *Keyring) SetKeys(keys []Key) {
 	ring := make([]Caller, 0, len(keys))
 	for _, k := range keys {
-		ring = append(ring, newCaller(k))
+		ring = append(ring, s.withClientKey(newCaller(k)))
 	}
 	s.keys.Store(&ring)
 }
@@ -253,4 +274,18 @@ func (s *Keyring) Revoked(key string) bool {
 	return revoked != nil && key != "" && (*revoked)[key]
 }
 
-func (s *Keyring) isRevoked(k *Caller) bool { return s.Revoked(k.Fingerprint) || s.Revoked(k.Name) }
+func (s *Keyring) isRevoked(k *Caller) bool { return slices.ContainsFunc(k.ids(), s.Revoked) }
+
+// ids are the entries of the list of revocations that refuse the key.
+func (c *Caller) ids() []string {
+	if c.isClient {
+		return []string{c.client.fingerprint, c.Fingerprint, c.Name}
+	}
+	return []string{c.Fingerprint, c.Name}
+}
+
+// Has reports whether the key has one of some scopes.
+func (c *Caller) Has(scopes Scope) bool { return c.scopes.effective()&scopes != 0 }
+
+// Scopes are those that the key was given.
+func (c *Caller) Scopes() Scope { return c.scopes }

@@ -34,13 +34,18 @@ const (
 // Scope is a set of what a key may be used for.
 type Scope uint8
 
-// The scopes. ScopeAdmin has ScopeMetrics in it.
+// The scopes. ScopeAdmin has ScopeMetrics and ScopeModels in it.
 const (
 	ScopeInfer   Scope = 1 << iota // generate, embed, rank, tokenise, list models
 	ScopeMetrics                   // read /metrics
-	ScopeAdmin                     // everything else: state, events, KV, models on disk, the cluster
+	ScopeAdmin                     // everything else: state, events, KV, keys, the cluster
+	ScopeModels                    // pull, create, copy, delete, load and pin models
 
 	scopeAll = ScopeInfer | ScopeMetrics | ScopeAdmin
+	// ScopeAny is what a route needs that every key may call.
+	ScopeAny = scopeAll | ScopeModels
+
+	withinAdmin = ScopeMetrics | ScopeModels
 )
 
 type namedScope struct {
@@ -48,17 +53,35 @@ type namedScope struct {
 	scope Scope
 }
 
-var scopeNames = []namedScope{{"infer", ScopeInfer}, {"metrics", ScopeMetrics}, {"admin", ScopeAdmin}}
+var scopeNames = []namedScope{{"infer", ScopeInfer}, {"models", ScopeModels}, {"metrics", ScopeMetrics}, {"admin", ScopeAdmin}}
 
-// String is the scopes by name, as ParseKey reads them: without metrics beside admin.
+// String is the scopes by name, as ParseKey reads them: without those that admin includes.
 func (s Scope) String() string {
 	var out []string
 	for _, n := range scopeNames {
-		if s&n.scope != 0 && !(n.scope == ScopeMetrics && s&ScopeAdmin != 0) {
+		if s&n.scope != 0 && !(n.scope&withinAdmin != 0 && s&ScopeAdmin != 0) {
 			out = append(out, n.name)
 		}
 	}
 	return strings.Join(out, "+")
+}
+
+// effective adds the scopes that admin includes.
+func (s Scope) effective() Scope {
+	if s&ScopeAdmin != 0 {
+		return s | withinAdmin
+	}
+	return s
+}
+
+// Names lists the scopes, with those that admin includes.
+func (s Scope) Names() (names []string) {
+	for _, n := range scopeNames {
+		if s.effective()&n.scope != 0 {
+			names = append(names, n.name)
+		}
+	}
+	return names
 }
 
 // ScopeOf is what a request needs. A route that is not named here needs ScopeAdmin, so
@@ -67,6 +90,11 @@ func ScopeOf(path string) Scope {
 	switch path {
 	case "/metrics":
 		return ScopeMetrics
+	case "/auth/key":
+		return ScopeAny
+	case "/api/pull", "/api/push", "/api/copy", "/api/create", "/api/delete",
+		"/admin/models/fit", "/admin/models/load", "/admin/models/pin", "/admin/models/unpin", "/admin/cluster/spread", "/admin/cluster/withdraw":
+		return ScopeModels
 	case "/v2/rerank", "/rerank", "/reranking", "/tokenize", "/detokenize", "/props", "/api/chat", "/api/generate", "/api/embed", "/api/embeddings",
 		"/api/tags", "/api/ps", "/api/show", "/api/version",
 		"/chat/completions", "/chat/completions/input_tokens", "/responses", "/responses/input_tokens", "/models",
@@ -75,6 +103,9 @@ func ScopeOf(path string) Scope {
 	}
 	if strings.HasPrefix(path, "/v1/") {
 		return ScopeInfer
+	}
+	if strings.HasPrefix(path, "/api/blobs/") {
+		return ScopeModels
 	}
 	return ScopeAdmin
 }
@@ -225,8 +256,10 @@ type KeyInfo struct {
 	Revoked        bool   `json:"revoked"`
 	NoDiskCache    bool   `json:"no_disk_cache,omitempty"`
 	Priority       int    `json:"priority,omitempty"` // -1: low; 1: high
+	// ClientRevoked says that the client key derived from this one is revoked by its own fingerprint.
+	ClientRevoked bool `json:"client_key_revoked,omitempty"`
 
-	Source string   `json:"source"` // KeyFromSettings, KeyCreated or KeyOfNetwork
+	Source string   `json:"source"` // KeyFromSettings, KeyCreated, KeyOfNetwork or "peer"
 	Usage  KeyUsage `json:"usage"`  // of all nodes; only in GET /admin/keys
 }
 
@@ -235,6 +268,7 @@ const (
 	KeyFromSettings = "settings" // --api-key, or generated from the cluster secret
 	KeyCreated      = "created"  // stored by the cluster
 	KeyOfNetwork    = "network"  // no key, but --trust-network
+	keyOfPeer       = "peer"     // from the settings of another node
 )
 
 // GeneratedName is the name of the key that nodes generate if they are given none.

@@ -1,6 +1,7 @@
 package auth
 
 import (
+	"cmp"
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/hex"
@@ -9,9 +10,12 @@ import (
 	"strings"
 )
 
+// generatedPrefix begins every key that a node generates.
+const generatedPrefix = "sk-tandem-"
+
 // NewKey generates a key with the options of ParseKey. Without a scope among them it gets infer.
 func NewKey(name, options string) (Key, error) {
-	k := Key{Name: name, Secret: "sk-tandem-" + rand.Text()}
+	k := Key{Name: name, Secret: generatedPrefix + rand.Text()}
 	if options != "" {
 		if err := k.parseTerms(options); err != nil {
 			return Key{}, err
@@ -26,26 +30,38 @@ func NewKey(name, options string) (Key, error) {
 // Record is the stored form of a named key: "NAME:OPTIONS FINGERPRINT SHA256". The keys of NewKey
 // have 130 random bits, so a slow hash would add nothing.
 func (k Key) Record() string {
-	terms := []string{k.Name, k.scopes().String()}
-	if k.Limits.Requests > 0 {
-		terms = append(terms, fmt.Sprintf("%drpm", k.Limits.Requests))
+	c := newCaller(k)
+	return c.record()
+}
+
+func (c *Caller) record() string {
+	terms := []string{c.Name, c.scopes.String()}
+	if c.limits.Requests > 0 {
+		terms = append(terms, fmt.Sprintf("%drpm", c.limits.Requests))
 	}
-	if k.Limits.Tokens > 0 {
-		terms = append(terms, fmt.Sprintf("%dtpm", k.Limits.Tokens))
+	if c.limits.Tokens > 0 {
+		terms = append(terms, fmt.Sprintf("%dtpm", c.limits.Tokens))
 	}
 	for name, priority := range priorities {
-		if k.Priority == priority {
+		if c.priority == priority {
 			terms = append(terms, name)
 		}
 	}
-	if k.NoDiskCache {
+	if c.NoDiskCache {
 		terms = append(terms, "nodisk")
 	}
-	return fmt.Sprintf("%s %s %x", strings.Join(terms, ":"), k.Fingerprint(), sha256.Sum256([]byte(k.Secret)))
+	return fmt.Sprintf("%s %s %x", strings.Join(terms, ":"), c.Fingerprint, c.hash)
 }
 
 // parseRecord refuses an option that it does not know: that may be a later version's restriction.
 func parseRecord(record string) (Caller, bool) {
+	c, ok := parseAnyRecord(record)
+	c.source = KeyCreated
+	return c, ok && c.Name != ""
+}
+
+// parseAnyRecord also reads the record of a key without a name, whose tenant it cannot know.
+func parseAnyRecord(record string) (Caller, bool) {
 	fields := strings.Split(record, " ")
 	if len(fields) != 3 {
 		return Caller{}, false
@@ -53,11 +69,12 @@ func parseRecord(record string) (Caller, bool) {
 	name, options, _ := strings.Cut(fields[0], ":")
 	k := Key{Name: name}
 	hash, err := hex.DecodeString(fields[2])
-	if err != nil || len(hash) != sha256.Size || !ValidName(name) || !ValidName(fields[1]) || k.parseTerms(options) != nil || k.Scopes == 0 {
+	identified := (name == "" || ValidName(name)) && ValidName(fields[1])
+	if err != nil || len(hash) != sha256.Size || !identified || k.parseTerms(options) != nil || k.Scopes == 0 {
 		return Caller{}, false
 	}
 	c := newCaller(k)
-	c.hash, c.Fingerprint, c.Record = [sha256.Size]byte(hash), fields[1], record
+	c.hash, c.Fingerprint, c.Label, c.Record = [sha256.Size]byte(hash), fields[1], cmp.Or(name, fields[1]), record
 	return c, true
 }
 
@@ -70,7 +87,7 @@ func (s *Keyring) SetStored(records []string) {
 		if i := slices.IndexFunc(before, func(c Caller) bool { return c.Record == record }); i >= 0 {
 			ring = append(ring, before[i])
 		} else if c, ok := parseRecord(record); ok {
-			ring = append(ring, c)
+			ring = append(ring, s.withClientKey(c))
 		}
 	}
 	s.stored.Store(&ring)
@@ -83,6 +100,3 @@ func (s *Keyring) Stored() []Caller {
 	}
 	return nil
 }
-
-// Administers reports whether the key has the scope admin.
-func (c *Caller) Administers() bool { return c.scopes&ScopeAdmin != 0 }

@@ -27,7 +27,7 @@ func TestRecordRoundTrip(t *testing.T) {
 		record := k.Record()
 		got, ok := parseRecord(record)
 		want := newCaller(k)
-		want.Record, want.allowance = record, got.allowance
+		want.Record, want.source, want.allowance = record, KeyCreated, got.allowance
 		if !ok || got != want || len(record) > entryBytes || strings.Contains(record, k.Secret[len("sk-tandem-"):]) {
 			t.Fatalf("%v: %q became %+v; want %+v", terms, record, got, want)
 		}
@@ -40,7 +40,7 @@ func FuzzParseRecord(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, record string) {
-		if c, ok := parseRecord(record); ok && (!ValidName(c.Name) || c.Administers() && !strings.Contains(record, "admin")) {
+		if c, ok := parseRecord(record); ok && (!ValidName(c.Name) || c.Has(ScopeAdmin) && !strings.Contains(record, "admin")) {
 			t.Errorf("%q became %+v", record, c)
 		}
 	})
