@@ -77,10 +77,10 @@ func (k *KeyStore) commit(ctx context.Context, change quorum.Change, record stri
 
 // Tenants returns a key for each tenant that this node knows; none if it requires no key.
 func (s *Keyring) Tenants() []api.Key {
-	if len(s.InitialKeys) == 0 {
+	if !s.api.RequiresKey() {
 		return nil
 	}
-	keys := slices.Clone(s.InitialKeys)
+	keys := s.ownTenants()
 	for _, k := range s.api.Keys() {
 		if k.Source != api.KeyFromSettings {
 			keys = append(keys, api.Key{Name: k.Name})
