@@ -207,7 +207,7 @@ func (a *app) startBenchNode(ctx context.Context, c node.Config, r *benchReport)
 		"--gossip", "127.0.0.1:0", "--peer", "127.0.0.1:0", "--speculate", "off") // the bare loop has no drafts
 	// It is a node alone: keys, ports and members of the user's are not its.
 	cmd.Env = slices.DeleteFunc(slices.Clone(a.env.Environ), func(v string) bool { return strings.HasPrefix(v, "NODE_") })
-	cmd.Stderr = a.env.Err
+	cmd.Stderr = rawOutput(a.env.Err)
 	start := time.Now()
 	if err := cmd.Start(); err != nil {
 		return nil, err

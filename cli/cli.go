@@ -37,6 +37,7 @@ func (e usageError) Unwrap() error { return e.error }
 // Run executes one command line and returns the exit status: 0, 1 for a failure,
 // 2 for a command line or setting that cannot be used.
 func Run(ctx context.Context, env Env) int {
+	env.Out, env.Err = safeWriter{env.Out}, safeWriter{env.Err}
 	root := newRoot(env)
 	root.SetArgs(env.Args)
 	root.SetIn(env.In)
@@ -253,7 +254,7 @@ func (a *app) serve(ctx context.Context) error {
 	if a.log == nil && term.IsTerminal(int(os.Stderr.Fd())) {
 		queue := newLogQueue(os.Stderr)
 		defer queue.close()
-		c.LogOutput = queue
+		c.LogOutput = safeWriter{queue}
 	}
 	n, err := node.New(c)
 	if err != nil {

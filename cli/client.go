@@ -147,8 +147,16 @@ func answerError(resp *http.Response) error {
 	if resp.StatusCode == http.StatusUnauthorized {
 		message += "; pass it with --api-key or NODE_API_KEY. A generated key is in the file api-key in the node's data directory"
 	}
-	return fmt.Errorf("the node returned %s: %s", resp.Status, message)
+	return statusError{resp.StatusCode, fmt.Sprintf("the node returned %s: %s", resp.Status, message)}
 }
+
+// statusError is a response other than 2xx.
+type statusError struct {
+	status  int
+	message string
+}
+
+func (e statusError) Error() string { return e.message }
 
 // get decodes a JSON answer into v.
 func (c *client) get(ctx context.Context, path string, v any) error {

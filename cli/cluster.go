@@ -172,7 +172,7 @@ func printSecretChanged(w io.Writer, c node.SecretChanged) error {
 	}
 	fmt.Fprintf(w, "the old secret expires at about %s\n", c.OldUntil.Local().Format(time.DateTime))
 	if c.OldAPIKey != "" {
-		fmt.Fprintf(w, "the API key was also rotated and is in %s. The old key works until `tandem keys revoke %s`\n", c.APIKey, c.OldAPIKey)
+		fmt.Fprintf(w, "the API key was also rotated and is in %s. The old key and its client key can use models until `tandem keys revoke %s`\n", c.APIKey, c.OldAPIKey)
 	}
 	if c.HTTPS {
 		fmt.Fprintln(w, "nodes with --tls auto now have a new certificate authority: run `tandem tls export` on one of them, and replace the old certificate on each client")

@@ -44,7 +44,7 @@ func (a *app) offerModel(ctx context.Context, c node.Config, addr string) {
 // readKey calls prompt and returns the next key; 0 if nobody can press one, or ctx ends.
 func readKey(ctx context.Context, env Env, prompt func()) byte {
 	in, _ := env.In.(*os.File)
-	out, _ := env.Out.(*os.File)
+	out, _ := rawOutput(env.Out).(*os.File)
 	if in == nil || out == nil {
 		return 0
 	}

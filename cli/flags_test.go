@@ -37,7 +37,9 @@ func flagsPage() string {
 			def = "~/.local/share/tandem"
 		}
 		usage := f.Usage
-		if f.List {
+		if f.Name == "wake-command" { // a command may have commas
+			usage += "; repeatable"
+		} else if f.List {
 			usage += "; repeatable or comma-separated"
 		}
 		fmt.Fprintf(&b, "| `--%s %s` | `%s` | %s | %s |\n", f.Name, cell(f.Arg), f.Env, code(def), cell(usage))

@@ -1,13 +1,19 @@
 package cli
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
+	"net/http"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"tandem/node"
 	"tandem/node/api"
 )
 
@@ -27,16 +33,15 @@ func (a *app) keysCommand() *cobra.Command {
 			return list.Keys, func(w io.Writer) error { return printKeys(w, list.Keys) }, nil
 		})}
 	jsonFlag(cmd, &asJSON)
-	cmd.AddCommand(a.createKeyCommand(), a.revokeCommand("delete", "Delete a created key on all nodes", "%s is deleted on all nodes"),
-		a.revokeCommand("revoke", "Revoke a key on all nodes; this persists across restarts", "%s is revoked on all nodes; undo with `tandem keys unrevoke %[1]s`"),
-		a.revokeCommand("unrevoke", "Accept a revoked key again", "%s is accepted again"))
+	cmd.AddCommand(a.createKeyCommand(), a.lockCommand(), a.revokeCommand("delete", "Delete a created key on all nodes"),
+		a.revokeCommand("revoke", "Revoke a key on all nodes; this persists across restarts"), a.revokeCommand("unrevoke", "Accept a revoked key again"))
 	return cmd
 }
 
 func (a *app) createKeyCommand() *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{Use: "create NAME[:OPTIONS]", Short: "Create a key for the whole cluster, and print it once", Args: exactArgs(1, 1, "a name, such as laptop or ci:infer:30rpm"),
-		Long: "OPTIONS are those of --api-key: scopes (infer+metrics+admin), limits (60rpm:20000tpm), high or low, and nodisk. The default scope is infer.\n" +
+		Long: "OPTIONS are those of --api-key: scopes (infer+models+metrics+admin), limits (60rpm:20000tpm), high or low, and nodisk. The default scope is infer.\n" +
 			"Only the key goes to standard output. The cluster stores its hash, so it cannot be shown again.",
 		RunE: a.adminRun(&asJSON, func(ctx context.Context, c *client, args []string) (any, func(io.Writer) error, error) {
 			name, options, _ := strings.Cut(args[0], ":")
@@ -56,28 +61,105 @@ func (a *app) printNotes(notes []string) {
 	}
 }
 
-func (a *app) revokeCommand(name, short, done string) *cobra.Command {
+func (a *app) lockCommand() *cobra.Command {
 	var asJSON bool
-	cmd := &cobra.Command{Use: name + " NAME|FINGERPRINT", Short: short, ValidArgsFunction: a.completeKeys, Args: exactArgs(1, 1, "the name or fingerprint of a key, from `tandem keys`"),
-		RunE: a.adminRun(&asJSON, func(ctx context.Context, c *client, args []string) (any, func(io.Writer) error, error) {
-			var answer map[string]any
-			if err := c.post(ctx, "/admin/keys/"+name, map[string]any{"key": args[0]}, &answer); err != nil {
+	cmd := &cobra.Command{Use: "lock", Short: "Make the node require an API key, and use the cluster's keys", Args: noArgs,
+		Long: "A node that joins a cluster with keys does this by itself. Commands on its machine keep working, because they read the key from the data directory.\n" +
+			"Other local clients then need a key, or --trust-network 127.0.0.1. The node also stops sending the cluster secret over plain HTTP.",
+		RunE: a.adminRun(&asJSON, func(ctx context.Context, c *client, _ []string) (any, func(io.Writer) error, error) {
+			var locked node.NodeLocked
+			if err := c.post(ctx, "/admin/keys/lock", map[string]any{}, &locked); err != nil {
 				return nil, nil, err
 			}
-			return answer, line(done, args[0]), nil
+			text := "the node requires an API key, also after a restart"
+			if locked.KeyFile != "" {
+				text += fmt.Sprintf("\nthe admin key is in %s; `tandem keys create NAME` makes one for a client", locked.KeyFile)
+			}
+			if locked.Replaced != "" {
+				text += fmt.Sprintf("\nthe key %s, which the node generated before it joined, is no longer accepted", locked.Replaced)
+			}
+			return locked, line("%s", text), nil
 		})}
 	return jsonFlag(cmd, &asJSON)
 }
 
+// keyChange is the response of the routes that delete, revoke and unrevoke.
+type keyChange struct {
+	Key     string        `json:"key"`     // a name or a fingerprint
+	Matched []api.KeyInfo `json:"matched"` // nil from a node up to 0.3.0
+}
+
+func (a *app) revokeCommand(action, short string) *cobra.Command {
+	var asJSON bool
+	cmd := &cobra.Command{Use: action + " NAME|FINGERPRINT|KEY", Short: short, ValidArgsFunction: a.completeKeys, Args: exactArgs(1, 1, "the name or fingerprint of a key, from `tandem keys`, or the key itself"),
+		Long: "It prints the keys that it matched, and fails if there are none. A key that you paste is not stored.",
+		RunE: a.adminRun(&asJSON, func(ctx context.Context, c *client, args []string) (any, func(io.Writer) error, error) {
+			text, err := keyForOlderNode(ctx, c, args[0])
+			if err != nil {
+				return nil, nil, err
+			}
+			var response json.RawMessage
+			if err := c.post(ctx, "/admin/keys/"+action, map[string]any{"key": text}, &response); err != nil {
+				return nil, nil, err
+			}
+			var change keyChange
+			if err := json.Unmarshal(response, &change); err != nil {
+				return nil, nil, err
+			}
+			return response, func(w io.Writer) error { return printKeyChange(w, action, change) }, nil
+		})}
+	return jsonFlag(cmd, &asJSON)
+}
+
+// keyForOlderNode matches a text against the keys of a node up to 0.3.0, which would store it and
+// report success whatever it is. Later nodes get the text as it is.
+func keyForOlderNode(ctx context.Context, c *client, text string) (string, error) {
+	if refusal, _ := errors.AsType[statusError](c.get(ctx, "/auth/key", new(any))); refusal.status != http.StatusNotFound {
+		return text, nil
+	}
+	var list struct{ Keys []api.KeyInfo }
+	if err := c.get(ctx, "/admin/keys", &list); err != nil {
+		return "", err
+	}
+	for _, id := range []string{api.Key{Secret: strings.TrimSpace(text)}.Fingerprint(), text} {
+		if slices.ContainsFunc(list.Keys, func(k api.KeyInfo) bool { return k.Name == id || k.Fingerprint == id }) {
+			return id, nil
+		}
+	}
+	return "", errors.New("that is not a name, fingerprint or key that this node knows, so nothing was changed; `tandem keys` lists them")
+}
+
+func printKeyChange(w io.Writer, action string, change keyChange) error {
+	for _, k := range change.Matched {
+		note := ""
+		if action == "unrevoke" && k.Revoked {
+			note = ", which stays revoked by another entry"
+		}
+		fmt.Fprintf(w, "matched %s (fingerprint %s, scope %s)%s\n", cmp.Or(k.Name, "a key without a name"), k.Fingerprint, k.Scopes, note)
+	}
+	matchedNothing := change.Matched != nil && len(change.Matched) == 0
+	switch {
+	case action == "delete":
+		return line("%s is deleted on all nodes", change.Key)(w)
+	case action == "revoke":
+		return line("%s is revoked on all nodes; undo with `tandem keys unrevoke %[1]s`", change.Key)(w)
+	case matchedNothing:
+		return line("%s is no longer on the list of revocations; it matches no key", change.Key)(w)
+	}
+	return line("%s is accepted again", change.Key)(w)
+}
+
 func printKeys(w io.Writer, keys []api.KeyInfo) error {
 	if len(keys) == 0 {
-		return line("no API key is required: only this machine can reach the node. Set one with --api-key")(w)
+		return line("no API key is required: only this machine can reach the node. Require one with `tandem keys lock` or --api-key")(w)
 	}
 	t := newTable(w, "NAME", "FINGERPRINT", "SCOPES", "REQUESTS/MIN", "TOKENS/MIN", "STATE", "PRIORITY", "SOURCE", "REQUESTS", "PROMPT", "COMPLETION", "LAST USED")
 	for _, k := range keys {
 		state := "accepted"
 		if k.Revoked {
 			state = "revoked"
+		} else if k.ClientRevoked {
+			state = "client key revoked"
 		}
 		used := "never"
 		if !k.Usage.LastUsed.IsZero() {

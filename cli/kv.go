@@ -161,7 +161,7 @@ func printPrefixes(out io.Writer, prefixes []node.KVPrefix) error {
 			row = append(row, orDash(p.Key))
 		}
 		if words {
-			row = append(row, printable(p.Words))
+			row = append(row, p.Words)
 		}
 		t.row(row...)
 	}

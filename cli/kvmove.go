@@ -62,7 +62,7 @@ func (a *app) kvExport(ctx context.Context, c *client, name string, ids []string
 		return e, err
 	}
 	defer resp.Body.Close()
-	out := a.env.Out
+	out := rawOutput(a.env.Out)
 	if name != "-" {
 		// The blocks tell what prompts said: they are for the owner only.
 		f, err := atomicfile.Create(name)

@@ -1,11 +1,13 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	_ "embed"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/http"
 	"net/url"
 	"os/exec"
 	"regexp"
@@ -17,6 +19,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"tandem/internal/platform"
+	"tandem/node"
 )
 
 // agentsJSON holds the settings of the coding agents. The Connect page reads the same file.
@@ -90,7 +93,7 @@ func (a agent) script() string {
 func (a *app) launchCommand() *cobra.Command {
 	var printOnly, asJSON bool
 	cmd := &cobra.Command{Use: "launch claude|codex|opencode [-- ARGUMENT...]", Short: "Start an installed coding agent on this cluster",
-		Long: "The agent gets the address, key, model, context size and timeouts for this run only; its configuration files stay as they are.\n" +
+		Long: "The agent gets the address, model, context size, timeouts and a key that can only use models, for this run only; its configuration files stay as they are.\n" +
 			"--model selects a model other than the default. Arguments after -- go to the agent.",
 		ValidArgs: []string{"claude", "codex", "opencode"},
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -156,9 +159,9 @@ func (a *app) configureAgent(ctx context.Context, ag agent) (agent, error) {
 	case model.Context < agentContextMin:
 		fmt.Fprintf(a.env.Err, "tandem: model %s has a context of %d tokens, and %s needs %d; %s\n", name, model.Context, ag.Title, agentContextMin, remedy)
 	}
-	key := cl.key
-	if key == "" {
-		key = "unused" // the agents ask for a login without one
+	key, err := a.agentKey(ctx, cl)
+	if err != nil {
+		return ag, err
 	}
 	base, err := a.agentURL(ctx, c, cl, &ag)
 	if err != nil {
@@ -167,13 +170,48 @@ func (a *app) configureAgent(ctx context.Context, ag agent) (agent, error) {
 	return ag.fill(base, key, name, model.Context), nil
 }
 
+// agentKey returns a key that can only use models: an agent runs commands that a model chooses.
+func (a *app) agentKey(ctx context.Context, cl *client) (string, error) {
+	const placeholder = "unused" // the agents ask for a login without a key
+	const remedy = "run `tandem keys create agent`, and pass that key with --api-key"
+	var own struct {
+		Required  bool     `json:"key_required"`
+		Scopes    []string `json:"scopes"`
+		ClientKey string   `json:"client_key"`
+	}
+	err := cl.get(ctx, "/auth/key", &own)
+	refusal, _ := errors.AsType[statusError](err)
+	olderNode := refusal.status == http.StatusNotFound // after it has admitted the key as an administrator's
+	olderNodeAndLimitedKey := refusal.status == http.StatusForbidden || refusal.status == http.StatusUnauthorized
+	switch {
+	case olderNode && cl.key != "":
+		fmt.Fprintf(a.env.Err, "tandem: the node is too old to derive a client key, so the agent gets this key with all its scopes; upgrade the node, or %s\n", remedy)
+		return cl.key, nil
+	case olderNode, olderNodeAndLimitedKey:
+		return cmp.Or(cl.key, placeholder), nil
+	case err != nil:
+		return "", err
+	case !own.Required:
+		return placeholder, nil
+	case slices.Equal(own.Scopes, []string{"infer"}):
+		return cmp.Or(cl.key, placeholder), nil
+	case own.ClientKey == "":
+		return "", fmt.Errorf("this key can do more than use models, and its client key is revoked; %s", remedy)
+	}
+	return own.ClientKey, nil
+}
+
 // becomeAgent replaces this process, so that the agent has the terminal, the signals and the exit status.
 func (a *app) becomeAgent(ag agent) error {
 	path, err := exec.LookPath(ag.Program)
 	if err != nil {
 		return fmt.Errorf("%s is not installed: %w", ag.Title, err)
 	}
+	c, _, err := a.config()
+	if err != nil {
+		return err
+	}
 	// Environ keeps the last value of each name.
-	environ := (&exec.Cmd{Env: slices.Concat(a.env.Environ, ag.Env)}).Environ()
+	environ := (&exec.Cmd{Env: slices.Concat(node.WithoutCredentials(c, a.env.Environ), ag.Env)}).Environ()
 	return platform.Exec(path, ag.Args, environ)
 }

@@ -238,7 +238,7 @@ type progress struct {
 }
 
 func newProgress(env Env) *progress {
-	f, ok := env.Err.(*os.File)
+	f, ok := rawOutput(env.Err).(*os.File)
 	return &progress{env: env, tty: ok && console.EnableANSI(f)}
 }
 
@@ -253,7 +253,7 @@ func (p *progress) show(s api.PullProgress) {
 	if s.Total > 0 && p.tty {
 		if p.bar == nil || p.total != s.Total {
 			p.total = s.Total
-			p.bar = progressbar.NewOptions64(s.Total, progressbar.OptionSetWriter(p.env.Err), progressbar.OptionSetDescription(s.Status),
+			p.bar = progressbar.NewOptions64(s.Total, progressbar.OptionSetWriter(rawOutput(p.env.Err)), progressbar.OptionSetDescription(printable(s.Status)),
 				progressbar.OptionShowBytes(true), progressbar.OptionThrottle(100*time.Millisecond), progressbar.OptionClearOnFinish(), progressbar.OptionFullWidth())
 		}
 		p.bar.Set64(s.Completed)

@@ -20,7 +20,11 @@ func newTable(out io.Writer, head ...string) *table {
 }
 
 func (t *table) row(cells ...string) {
-	io.WriteString(t.w, strings.Join(cells, "\t")+"\n")
+	shown := make([]string, len(cells))
+	for i, cell := range cells {
+		shown[i] = printable(cell) // a tab or a line end would forge cells
+	}
+	io.WriteString(t.w, strings.Join(shown, "\t")+"\n")
 }
 
 func (t *table) flush() error { return t.w.Flush() }

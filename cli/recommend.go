@@ -71,7 +71,7 @@ func printRecommendations(out io.Writer, r node.Recommendations) error {
 		if m.Mode != "" {
 			mode = ", " + splitName(m.Mode)
 		}
-		t.row(use, m.Model, size, humanize.Comma(int64(m.Context)), rate(m.PrefillRate), rate(m.DecodeRate), printable(strings.Join(m.Nodes, " + ")+" ("+m.Devices+mode+")"))
+		t.row(use, m.Model, size, humanize.Comma(int64(m.Context)), rate(m.PrefillRate), rate(m.DecodeRate), strings.Join(m.Nodes, " + ")+" ("+m.Devices+mode+")")
 	}
 	if err := t.flush(); err != nil {
 		return err

@@ -334,13 +334,13 @@ func (a *app) lineReader() (read func(context.Context) (string, error), terminal
 		}
 		return func(ctx context.Context) (string, error) { return readUntil(ctx, next) }, false
 	}
-	if out, ok := a.env.Out.(*os.File); ok {
+	if out, ok := rawOutput(a.env.Out).(*os.File); ok {
 		console.EnableANSI(out) // line editing moves the cursor
 	}
 	t := term.NewTerminal(struct {
 		io.Reader
 		io.Writer
-	}{in, a.env.Out}, ">>> ")
+	}{in, rawOutput(a.env.Out)}, ">>> ")
 	return func(ctx context.Context) (string, error) {
 		// Raw mode only while a line is read: the answer is printed with the
 		// terminal's own line ends, and Ctrl-C stops it.

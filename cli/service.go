@@ -173,7 +173,7 @@ func (a *app) serviceStatusCommand() *cobra.Command {
 			}
 			t.row("since", st.Since)
 			t.row("process", fmt.Sprintf("%d, restarted %d times", st.PID, st.Restarts))
-			t.row("node", printable(st.Status))
+			t.row("node", st.Status)
 			return t.flush()
 		}}
 	cmd.Flags().BoolVar(&ofUser, "user", false, "select the user service, even as root")

@@ -64,6 +64,11 @@ func printStatus(out io.Writer, s node.Status) error {
 	fmt.Fprintf(out, "%s (%s), %s, %s, up %s\n", s.Node.Name, s.Node.Role, s.Node.Version, ready, units.Seconds(s.Node.UptimeSeconds))
 	printGPUs(out, s)
 	printEngine(out, s)
+	for _, w := range s.Warnings {
+		if w.Code == node.AccessWarning {
+			fmt.Fprintf(out, "warning: %s; %s\n", w.Message, w.Remedy)
+		}
+	}
 	fmt.Fprintf(out, "requests: %d running, %d queued\n\n", s.Requests.Running, s.Requests.Queued)
 	if err := printCluster(out, s); err != nil {
 		return err

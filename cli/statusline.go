@@ -20,12 +20,12 @@ type statusLine struct {
 }
 
 func newStatusLine(out io.Writer) statusLine {
-	f, ok := out.(*os.File)
+	f, ok := rawOutput(out).(*os.File)
 	if !ok || !console.EnableANSI(f) {
 		return statusLine{}
 	}
 	width, _, _ := term.GetSize(int(f.Fd()))
-	return statusLine{out: out, width: width}
+	return statusLine{out: f, width: width}
 }
 
 // show replaces the line; "" erases it.

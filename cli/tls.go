@@ -20,7 +20,7 @@ import (
 func (a *app) tlsCommand() *cobra.Command {
 	var asJSON bool
 	export := &cobra.Command{Use: "export", Short: "Print the certificate that clients of --tls auto must trust", Args: noArgs,
-		Long: "Run it on the machine of a running node. The certificate is the same on all nodes, holds no secret, and changes when the cluster secret does.",
+		Long: "Run it on the machine of a running node. The certificate serves for all nodes and holds no secret. It is valid only for private addresses and the cluster's present names, and changes when the cluster secret does.",
 		RunE: a.adminRun(&asJSON, func(ctx context.Context, c *client, _ []string) (any, func(io.Writer) error, error) {
 			resp, err := c.do(ctx, http.MethodGet, "/tls/ca.crt", nil)
 			if err != nil {

@@ -50,7 +50,7 @@ func (a *app) topCommand() *cobra.Command {
 				return err
 			}
 			v := &topView{client: newClient(c), every: every}
-			out, isFile := a.env.Out.(*os.File)
+			out, isFile := rawOutput(a.env.Out).(*os.File)
 			switch {
 			case asJSON:
 				if err := v.ask(cmd.Context()); err != nil {
@@ -162,7 +162,7 @@ func (v *topView) draw(out io.Writer, rows int, trouble error) error {
 		return err
 	}
 	screen.WriteString(screenHome)
-	for line := range bytes.Lines(text.Bytes()) {
+	for line := range bytes.Lines(escapeControls(text.Bytes())) {
 		if rows--; rows == 0 {
 			break // the last row stays empty: a line's end there would scroll
 		}
@@ -198,7 +198,7 @@ func (v *topView) print(out io.Writer) error {
 	for i := len(v.recent.Requests) - 1; i >= 0; i-- {
 		r := v.recent.Requests[i]
 		requests.row(r.Began.Add(time.Duration(r.Seconds*float64(time.Second))).Local().Format(time.TimeOnly), r.Model, r.Outcome, fmt.Sprint(r.PromptTokens), fmt.Sprint(r.CachedTokens),
-			fmt.Sprint(r.CompletionTokens), brief(r.TTFTSeconds), brief(r.Seconds), printable(r.Node), printable(clipped(r.Reason, 60)))
+			fmt.Sprint(r.CompletionTokens), brief(r.TTFTSeconds), brief(r.Seconds), r.Node, clipped(r.Reason, 60))
 	}
 	return errors.Join(err, requests.flush())
 }
