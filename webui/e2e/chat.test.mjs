@@ -481,10 +481,10 @@ describe('an API key', () => {
       await page.reload();
       await page.locator('.model-select select').waitFor();
       assert.equal(await page.getByRole('dialog').count(), 0);
-      // Who gave it gets examples with it.
+      // Who gave it gets examples with its client key.
       await page.goto(`${env.url}/#/connect`);
-      await page.getByText('Authorization: Bearer secret').first().waitFor();
-      await page.getByLabel('With my API key').uncheck();
+      await page.getByText('Authorization: Bearer client-of-secret').first().waitFor();
+      await page.getByLabel('With the key').uncheck();
       await page.getByText('Authorization: Bearer YOUR_API_KEY').first().waitFor();
       await page.clean();
     } finally {

@@ -204,6 +204,8 @@ export async function startFakeNode() {
       response.on('finish', () => tell('n1', 'admin_called', { key: '', from: '10.0.0.7', method: 'POST', route: pathname, status: response.statusCode }));
     }
     switch (`${request.method} ${pathname}`) {
+      case 'GET /auth/key':
+        return json(response, { key_required: Boolean(state.key), scopes: ['infer', 'models', 'metrics', 'admin'], client_key: state.key ? `client-of-${state.key}` : undefined });
       case 'GET /v1/models':
         return json(response, { object: 'list', data: node.models.map((name) => ({ id: plain(name), object: 'model', context_length: 4096, tool_format: name === 'other-1b' ? 'generic' : undefined, source: name === 'other-1b' ? 'ollama' : 'tandem', memory_bytes: name === 'other-1b' ? 40e9 : 220e6, capabilities: ollamaModel(name).capabilities })) });
       case 'GET /api/tags':

@@ -1,5 +1,6 @@
 // The API keys page, against real nodes: a key that the page creates must open another node.
 
+import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { after, before, describe, it } from 'node:test';
 import { accessible, newPage, noSideScroll, outDir, start, until } from './harness.mjs';
@@ -58,6 +59,37 @@ describe('API keys', { skip: binary ? false : 'needs NODE_BINARY' }, () => {
     await page.getByRole('dialog').getByRole('button', { name: 'Delete' }).click();
     await row.waitFor({ state: 'detached' });
     await until('another node refuses the key', async () => (await status('/tokenize', { content: 'Hello' })) === 401, 60_000);
+    await page.clean();
+  });
+
+  it('open only the pages of their scope, and the Connect page hands out no admin key', async () => {
+    const page = await newPage(env, { hash: '#/connect' });
+    const signIn = async (key) => {
+      await page.getByRole('dialog').getByLabel('API key').fill(key);
+      await page.getByRole('button', { name: 'Use key' }).click();
+      await page.getByText('The key in the examples can only use models').waitFor();
+    };
+    const pages = async () => (await page.getByRole('navigation', { name: 'Pages' }).getByRole('link').allInnerTexts()).map((text) => text.trim());
+    await signIn(owner);
+    assert.equal((await pages()).length, 9);
+    const examples = await page.locator('#main').innerText();
+    assert.ok(!examples.includes(owner));
+    const [, client] = /Bearer (sk-[\w-]+)/.exec(examples);
+
+    await page.getByRole('button', { name: 'Sign out' }).click();
+    await page.getByRole('dialog').waitFor();
+    const refused = [];
+    page.on('response', (response) => response.status() === 403 && refused.push(response.url()));
+    await signIn(client);
+    assert.deepEqual(await pages(), ['Chat', 'Connect']);
+    await page.getByText(`Bearer ${client}`).first().waitFor();
+    await page.getByRole('link', { name: 'Chat', exact: true }).click();
+    await page.locator('.model-select select').waitFor();
+    assert.equal(await page.getByRole('link', { name: 'Add a machine' }).count(), 0);
+    await page.goto(`${env.url}/#/keys`);
+    await page.getByText('needs a key with the scope admin').waitFor();
+    await accessible(page);
+    assert.deepEqual(refused, []);
     await page.clean();
   });
 });

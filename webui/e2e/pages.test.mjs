@@ -179,6 +179,7 @@ describe('Cluster', () => {
     await join.getByText('Not on offer: macOS.').waitFor();
     assert.equal(await join.getByRole('alert').count(), 0);
     // Without keys the secret is not told, and the page says why.
+    await join.getByText('Join with the cluster secret instead').click();
     await join.getByRole('region', { name: 'join line' }).getByText('--join 10.0.0.1:9495').waitFor();
     await join.getByRole('button', { name: 'Show the secret' }).click();
     await join.getByRole('alert').filter({ hasText: 'asks for no API key' }).waitFor();

@@ -3,7 +3,8 @@ import { useLayoutEffect } from 'preact/hooks';
 import type { FunctionComponent } from 'preact';
 import { ChatList } from './chat/ChatList';
 import { ChatPage } from './chat/ChatPage';
-import { reachable } from './lib/api';
+import { access, may, signOut, type Scope } from './lib/access';
+import { apiKey, askKey, reachable } from './lib/api';
 import { href, route } from './lib/router';
 import { setTheme, theme, type Theme } from './lib/settings';
 import { Announcer } from './ui/announce';
@@ -16,20 +17,21 @@ interface PageRoute {
   path: string; // first part of the address behind #/
   label: string;
   icon: IconName;
+  scope: Scope; // that a key needs for it
   page: FunctionComponent;
 }
 
 /** Every page of the shell, in the order of the navigation. The first is the start page. */
 const pages: PageRoute[] = [
-  { path: 'chat', label: 'Chat', icon: 'chat', page: ChatPage },
-  { path: 'cluster', label: 'Cluster', icon: 'cluster', page: lazy(async () => (await import('./pages/ClusterPage')).ClusterPage) },
-  { path: 'requests', label: 'Requests', icon: 'requests', page: lazy(async () => (await import('./pages/admin')).RequestsPage) },
-  { path: 'kv', label: 'Prefix cache', icon: 'kv', page: lazy(async () => (await import('./pages/admin')).KVPage) },
-  { path: 'models', label: 'Models', icon: 'models', page: lazy(async () => (await import('./pages/admin')).ModelsPage) },
-  { path: 'planner', label: 'Planner', icon: 'planner', page: lazy(async () => (await import('./pages/admin')).PlannerPage) },
-  { path: 'calc', label: 'Calculator', icon: 'calc', page: lazy(async () => (await import('./pages/admin')).CalcPage) },
-  { path: 'connect', label: 'Connect', icon: 'connect', page: lazy(async () => (await import('./pages/ConnectPage')).ConnectPage) },
-  { path: 'keys', label: 'API keys', icon: 'key', page: lazy(async () => (await import('./pages/admin')).KeysPage) },
+  { path: 'chat', label: 'Chat', icon: 'chat', scope: 'infer', page: ChatPage },
+  { path: 'cluster', label: 'Cluster', icon: 'cluster', scope: 'admin', page: lazy(async () => (await import('./pages/ClusterPage')).ClusterPage) },
+  { path: 'requests', label: 'Requests', icon: 'requests', scope: 'admin', page: lazy(async () => (await import('./pages/admin')).RequestsPage) },
+  { path: 'kv', label: 'Prefix cache', icon: 'kv', scope: 'admin', page: lazy(async () => (await import('./pages/admin')).KVPage) },
+  { path: 'models', label: 'Models', icon: 'models', scope: 'admin', page: lazy(async () => (await import('./pages/admin')).ModelsPage) },
+  { path: 'planner', label: 'Planner', icon: 'planner', scope: 'admin', page: lazy(async () => (await import('./pages/admin')).PlannerPage) },
+  { path: 'calc', label: 'Calculator', icon: 'calc', scope: 'admin', page: lazy(async () => (await import('./pages/admin')).CalcPage) },
+  { path: 'connect', label: 'Connect', icon: 'connect', scope: 'infer', page: lazy(async () => (await import('./pages/ConnectPage')).ConnectPage) },
+  { path: 'keys', label: 'API keys', icon: 'key', scope: 'admin', page: lazy(async () => (await import('./pages/admin')).KeysPage) },
 ];
 
 /** Addresses of pages that have another one now. */
@@ -63,12 +65,44 @@ export function App() {
             This node is unreachable. Reconnecting…
           </p>
         )}
-        <current.page />
+        {shown(current) ? <current.page /> : access.value && <Closed page={current} />}
       </main>
       <Announcer />
       <ConfirmDialog />
       <KeyDialog />
     </div>
+  );
+}
+
+/** shown reports whether the key may use a page. Saved chats need no key, and no wait for the node. */
+function shown({ path, scope }: PageRoute): boolean {
+  return path === 'chat' || may(scope);
+}
+
+function Closed({ page }: { page: PageRoute }) {
+  return (
+    <div class="page">
+      <h1>{page.label}</h1>
+      <p>
+        This page needs a key with the scope {page.scope}.{page.scope === 'admin' && ' The generated admin key is in the file api-key in the node’s data directory.'}
+      </p>
+      <p>
+        <button type="button" class="button primary" onClick={() => void askKey(false)}>
+          Enter a key
+        </button>
+      </p>
+    </div>
+  );
+}
+
+/** KeyButton signs in or out, if the node requires a key. */
+function KeyButton() {
+  if (!access.value?.key_required) return null;
+  const signedIn = apiKey() !== '';
+  return (
+    <button type="button" class="button quiet theme" title={access.value.name} onClick={() => (signedIn ? signOut() : void askKey(false))}>
+      <Icon name="key" /> {signedIn ? 'Sign out' : 'Sign in'}
+    </button>
   );
 }
 
@@ -114,7 +148,7 @@ function Side({ current }: { current: PageRoute }) {
       </a>
       <nav aria-label="Pages">
         <ul class="pages">
-          {pages.map(({ path, label, icon }) => (
+          {pages.filter(shown).map(({ path, label, icon }) => (
             <li key={path}>
               <a href={path === 'chat' ? href(...lastChat.value) : href(path)} aria-current={path === current.path ? 'page' : undefined}>
                 <Icon name={icon} /> {label}
@@ -124,6 +158,7 @@ function Side({ current }: { current: PageRoute }) {
         </ul>
       </nav>
       <ChatList />
+      <KeyButton />
       <ThemeButton />
     </aside>
   );

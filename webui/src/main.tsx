@@ -1,5 +1,6 @@
 import { render } from 'preact';
 import { App } from './app';
+import { followAccess } from './lib/access';
 import { startRouter } from './lib/router';
 import { applyTheme } from './lib/settings';
 import { chats } from './state';
@@ -11,6 +12,7 @@ import './styles/pages.css';
 
 applyTheme();
 startRouter();
+followAccess();
 addEventListener('pagehide', () => chats.rescue());
 addEventListener('beforeunload', (event) => {
   if (chats.unsaved().length > 0) event.preventDefault();

@@ -1,5 +1,6 @@
 import { useSignal } from '@preact/signals';
 import { useEffect, useLayoutEffect, useRef } from 'preact/hooks';
+import { may } from '../lib/access';
 import { canChat, loadModels, models, modelsFailure } from '../lib/models';
 import { offer, readOffer } from '../lib/recommend';
 import { href, replace, route } from '../lib/router';
@@ -140,20 +141,19 @@ const FirstModel = lazy(async () => (await import('../pages/admin')).FirstModel)
 
 function Welcome() {
   const size = models.value?.find(({ isDefault }) => isDefault)?.bytes;
-  useEffect(() => void readOffer(size ?? Infinity), [models.value]);
+  const admin = may('admin');
+  useEffect(() => void (admin && readOffer(size ?? Infinity)), [models.value, admin]);
   const none = models.value !== null && models.value.filter(canChat).length === 0;
   return (
     <div class="welcome">
       <Mark />
       {none ? (
-        <p>
-          There is no model on this node yet. <a href={href('models')}>Pull one</a>, then come back.
-        </p>
+        <p>There is no model on this node yet. {admin ? <a href={href('models')}>Pull one</a> : 'Ask its owner for one'}, then come back.</p>
       ) : (
         <p>Models run on your own machines. Chats are saved in this browser.</p>
       )}
       {offer.value && <FirstModel />}
-      <a href={href('cluster', 'join')}>Add a machine</a>
+      {admin && <a href={href('cluster', 'join')}>Add a machine</a>}
       {modelsFailure.value && <p class="note bad">{modelsFailure.value.message}</p>}
     </div>
   );

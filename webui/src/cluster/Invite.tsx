@@ -60,7 +60,7 @@ export function Invite(): JSX.Element {
           </button>
         </form>
       ) : (
-        <p class="note warn">This page uses plain HTTP, where others could read the line. Run the command on a node, or open the page there at localhost.</p>
+        <p class="note warn">This page uses plain HTTP, where others could read an invitation or the secret. Run the command on a node, or open the page there at localhost.</p>
       )}
       {failure.value && (
         <p class="note bad" role="alert">

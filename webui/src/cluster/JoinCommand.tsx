@@ -29,8 +29,9 @@ export function JoinCommand(): JSX.Element {
     <>
       {shown?.reason && <p class="note warn">{shown.reason}</p>}
       {shown && !shown.reason && (
-        <>
-          <p>A machine or container that already has tandem can also join with the cluster secret:</p>
+        <details>
+          <summary>Join with the cluster secret instead</summary>
+          <p>This suits containers and scripts. Unlike an invitation, the secret works until you rotate it.</p>
           <CommandLine name="join" text={shown.command} />
           {shown.secret && <p class="note warn">Anyone with this secret can join the cluster and read its traffic.</p>}
           {shown.secret_file && (
@@ -38,12 +39,14 @@ export function JoinCommand(): JSX.Element {
               This node stores the secret in <code class="wrap">{shown.secret_file}</code>.
             </p>
           )}
-          <p>
-            <button type="button" class="button" onClick={() => get(!shown.secret)}>
-              {shown.secret ? 'Hide the secret' : 'Show the secret'}
-            </button>
-          </p>
-        </>
+          {isSecureContext && (
+            <p>
+              <button type="button" class="button" onClick={() => get(!shown.secret)}>
+                {shown.secret ? 'Hide the secret' : 'Show the secret'}
+              </button>
+            </p>
+          )}
+        </details>
       )}
       {failure.value && (
         <p class="note bad" role="alert">

@@ -70,10 +70,14 @@ export function apiKey(): string {
   return read('key', 'session') ?? read('key', 'local') ?? '';
 }
 
+/** keyChanges counts the calls of setApiKey. */
+export const keyChanges = signal(0);
+
 export function setApiKey(key: string, remember: boolean): void {
   write('key', null, 'local');
   write('key', null, 'session');
   if (key !== '') write('key', key, remember ? 'local' : 'session');
+  keyChanges.value++;
 }
 
 interface KeyQuestion {

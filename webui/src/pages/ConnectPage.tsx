@@ -1,4 +1,6 @@
 import { useSignal } from '@preact/signals';
+import { useEffect } from 'preact/hooks';
+import { access, clientKey, may } from '../lib/access';
 import { apiKey } from '../lib/api';
 import { baseURL } from '../lib/base';
 import { here, nodes, useLive } from '../lib/cluster';
@@ -10,24 +12,25 @@ import { snippets, trustSnippet } from './snippets';
 
 /** ConnectPage shows how other programs reach the cluster. */
 export function ConnectPage() {
-  useLive();
   useFresh(loadModels);
   const chosen = useSignal('');
   const address = useSignal('');
   const names = models.value?.filter(canChat).map(({ name }) => name) ?? [];
-  const model = chosen.value || names[0] || 'MODEL';
+  const model = chosen.value || models.value?.find((one) => one.isDefault && canChat(one))?.name || names[0] || 'MODEL';
   const addresses = addressesOf(baseURL, nodes.value.map(({ member }) => member));
   const origin = addresses.some(({ url }) => url === address.value) ? address.value : baseURL;
   const withKey = useSignal(true);
-  const given = apiKey();
-  const key = keyFor(given, withKey.value, models.value !== null);
+  const given = clientKey(access.value);
+  const needsNoKey = models.value !== null && (!access.value?.key_required || apiKey() === '');
+  const key = keyFor(given, withKey.value, needsNoKey);
   const examples = snippets(origin, model, key, models.value?.find(({ name }) => name === model)?.contextLength || undefined);
-  const ownAuthority = here.value?.tls === 'auto';
+  const ownAuthority = useOwnAuthority();
   if (ownAuthority) examples.unshift(trustSnippet);
   return (
     <Page title="Connect">
+      {may('admin') && <Live />}
       <p>
-        Every node serves the OpenAI, Ollama and Anthropic APIs for the whole cluster, so any node’s address works. {keyWords[key] ?? 'The examples include your API key.'}
+        Every node serves the OpenAI, Ollama and Anthropic APIs for the whole cluster. {keyWords[key] ?? 'The key in the examples can only use models.'}
       </p>
       {ownAuthority && (
         <p class="note">
@@ -35,7 +38,7 @@ export function ConnectPage() {
           <a href={`${baseURL}/tls/ca.crt`} download="tandem-ca.crt">
             Download the authority’s certificate
           </a>
-          , and import it in your browser or give it to a program as shown below.
+          , and import it in your browser or give it to a program as shown below. It can vouch only for private addresses and names, and for the cluster’s own.
         </p>
       )}
       {isLocal(origin) && (
@@ -76,7 +79,7 @@ export function ConnectPage() {
         {given !== '' && (
           <label class="check">
             <input type="checkbox" checked={withKey.value} onChange={(event) => (withKey.value = event.currentTarget.checked)} />
-            <span>With my API key</span>
+            <span>With the key</span>
           </label>
         )}
       </div>
@@ -104,6 +107,22 @@ export function ConnectPage() {
   );
 }
 
+/** Live follows the cluster for the addresses of the other nodes, which takes an admin key. */
+function Live(): null {
+  useLive();
+  return null;
+}
+
+/** useOwnAuthority reports whether the node's certificate is from the cluster's authority. That needs no key. */
+function useOwnAuthority(): boolean {
+  const offered = useSignal(false);
+  useEffect(() => {
+    if (location.protocol !== 'https:') return;
+    fetch(`${baseURL}/tls/ca.crt`, { method: 'HEAD' }).then(({ ok }) => (offered.value = ok), () => undefined);
+  }, []);
+  return offered.value || here.value?.tls === 'auto';
+}
+
 /** show goes to an example, by keyboard too. */
 function show(i: number): void {
   const section = document.getElementById(`example-${i}`);
@@ -118,11 +137,11 @@ function isLocal(url: string): boolean {
 const placeholder = 'YOUR_API_KEY';
 const unused = 'unused';
 const keyWords: Record<string, string> = {
-  [placeholder]: `Replace ${placeholder} with your API key.`,
+  [placeholder]: `Replace ${placeholder} with a key that can only use models; the API keys page creates one.`,
   [unused]: `This node needs no API key; for clients that require one, use any value, such as “${unused}”.`,
 };
 
-/** keyFor is the key in the examples: the one that was given to this page, if it can stand in quotes as it is. answers: the node has answered this page. */
+/** keyFor is the key in the examples: the given one, if it can stand in quotes as it is. answers: the node answers this page without a key. */
 export function keyFor(given: string, show: boolean, answers: boolean): string {
   if (given === '') return answers ? unused : placeholder;
   return show && /^[\w.~+/=:-]+$/.test(given) ? given : placeholder;

@@ -22,7 +22,7 @@ interface Key {
   usage: { requests: number; prompt_tokens: number; completion_tokens: number; last_used?: string };
 }
 
-const sources: Record<string, string> = { settings: 'From the settings', network: 'From --trust-network' };
+const sources: Record<string, string> = { settings: 'From the settings', network: 'From --trust-network', peer: 'From another node’s settings' };
 
 /** A key's scopes and options, as --api-key takes them. */
 function optionsOf({ scopes, requests_per_minute: rpm, tokens_per_minute: tpm, priority, no_disk_cache }: Key): string {
@@ -87,6 +87,7 @@ export function KeysPage(): JSX.Element {
           <span>Access</span>
           <select name="scope">
             <option value="infer">Use models</option>
+            <option value="infer+models">Use and manage models</option>
             <option value="metrics">Read metrics</option>
             <option value="infer+admin">Everything</option>
           </select>

@@ -62,7 +62,7 @@ ollama run ${model} "Hello"`,
     },
     {
       title: 'Open WebUI',
-      note: 'From a container, localhost is the container: use an address of this machine in your network.',
+      note: 'From a container, localhost is the container: use an address of this machine in your network. To pull and delete models from Open WebUI, add the address as an Ollama connection, with a key for infer+models.',
       language: 'bash',
       code: `docker run -d -p 3000:8080 \\
   -e OPENAI_API_BASE_URL=${origin}/v1 \\

@@ -17,8 +17,8 @@ function KeyForm({ refused, answer }: { refused: boolean; answer: (given: boolea
     answer(true);
   };
   return (
-    <Dialog title="This node requires an API key" onClose={() => answer(false)} onSubmit={submit}>
-      <p>{refused ? 'The key was not accepted. Check it and enter it again.' : 'Enter the value of --api-key, or the key that the node printed at startup.'}</p>
+    <Dialog title="Enter an API key" onClose={() => answer(false)} onSubmit={submit}>
+      <p>{refused ? 'The key was not accepted. Check it and enter it again.' : 'The key that the node printed at startup opens the chat. The other pages need the admin key: the value of --api-key, or the file api-key in the node’s data directory.'}</p>
       <label class="field">
         <span>API key</span>
         <input type="password" autocomplete="off" required value={key} onInput={(event) => setKey(event.currentTarget.value)} />
