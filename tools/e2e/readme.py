@@ -132,6 +132,10 @@ def run_page(page, result):
         for m in BLOCK.finditer(page.read_text()):
             shell.machine = m["machine"] or ("desk" if IN_TUTORIAL else "")
             run_block(page.relative_to(ROOT), m["note"] or "", m["code"], m["expected"] or "", shell, nodes, result)
+        if IN_TUTORIAL and not result["failed"]:
+            faults = tutorial.access_faults(shell.pasted["key"], shell.machines)
+            result["failed" if faults else "passed"] += 1
+            print("FAIL" if faults else "ok  ", "the tutorial's key yields no secret, prompt or key on either node", *faults, sep="\n" if faults else " ")
     finally:
         for n in reversed(nodes):
             n.end()

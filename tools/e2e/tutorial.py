@@ -1,10 +1,12 @@
 """The home network of docs/tutorial.md, on which readme.py runs that page's commands unchanged."""
 
+import http.client
 import json
 import os
 import re
+import subprocess
 import threading
-from contextlib import suppress
+from contextlib import closing, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
@@ -37,25 +39,50 @@ class Hub(BaseHTTPRequestHandler):
 def create_home(work: Path) -> dict[str, dict[str, str]]:
     """Creates a network namespace for each machine, and returns their environments."""
     netns.switch(HOSTS)
+    subprocess.run(["mount", "-t", "tmpfs", "none", "/usr/local/bin"], check=True)  # where root's invitation installs tandem
     with netns.inside("desk"):
         hub = ThreadingHTTPServer(("127.0.0.1", 0), Hub)
     threading.Thread(target=hub.serve_forever, daemon=True).start()
     # The settings keep the nodes light beside other tests, and routing independent of benchmarks.
     common = {"PATH": os.environ["PATH"], "HF_ENDPOINT": f"http://127.0.0.1:{hub.server_port}",
-              "NODE_THREADS": "1", "NODE_KV_RAM": "64MiB", "NODE_SELF_BENCH": "off"}
+              "NODE_THREADS": "1", "NODE_KV_RAM": "64MiB", "NODE_SELF_BENCH": "off", "NODE_ENGINE": "embedded"}
     return {name: {**common, "NODE_NAME": name, "HOME": str(work / name)} for name in HOSTS}
+
+
+def access_faults(key: str, machines: dict[str, dict[str, str]]) -> list[str]:
+    """What the tutorial's key for clients, or no key, yields on its two nodes beyond the use of models."""
+    def status(name: str, method: str, path: str, body: object, key: str) -> int:
+        with netns.inside(name):
+            connection = http.client.HTTPConnection("127.0.0.1", 9494, timeout=60)
+            connection.request(method, path, body and json.dumps(body), {"Authorization": f"Bearer {key}"} if key else {})
+        with closing(connection):
+            return connection.getresponse().status
+
+    data = {name: Path(machines[name]["HOME"], ".local/share/tandem") for name in ("desk", "attic")}
+    powers: list[tuple[str, str, object]] = [
+        ("POST", "/admin/cluster/join", {"secret": True}), ("POST", "/admin/cluster/invite", {"seconds": 1}), ("POST", "/admin/keys/create", {"name": "mine"}),
+        ("GET", "/admin/kv/export", None), *(("GET", f"/admin/nodes/{(d / 'node-id').read_text().strip()}/admin/kv/export", None) for d in data.values())]
+    faults = []
+    for name, directory in data.items():
+        owner = (directory / "api-key").read_text()
+        checks = [(*power, who, wanted) for power in powers for who, wanted in ((key, 403), ("", 401))]
+        checks += [("GET", "/v1/models", None, key, 200), *((*power, owner, 200) for power in powers if "keys" not in power[1])]
+        for method, path, body, who, wanted in checks:
+            if (got := status(name, method, path, body, who)) != wanted:
+                faults.append(f"{name}: {method} {path} with {who[:17] or 'no key'}: {got}, want {wanted}")
+    return faults
 
 
 def missing_line(expected: str, output: str, pasted: dict[str, str]) -> str:
     """Returns the first expected line that the output lacks, in order; "" if it has all.
 
-    Spacing does not count, … is any text, and NNN a number from 100. <name> is one word, which is stored in pasted.
+    Spacing does not count, … is any text, and NNN a number from 100. <name> is text that is stored in pasted.
     """
     lines = (" ".join(line.split()) for line in output.splitlines())
     for want in filter(str.strip, expected.splitlines()):
         if want.strip() == "…":
             continue
-        pattern = re.sub(r"<(\w+)>", r"(?P<\1>\\S+)", re.escape(" ".join(want.split())))
+        pattern = re.sub(r"<(\w+)>", r"(?P<\1>.+?)", re.escape(" ".join(want.split())))
         pattern = pattern.replace("…", ".*").replace("NNN", r"[\d,]{3,}")
         found = next((m for line in lines if (m := re.fullmatch(pattern, line))), None)
         if not found:
