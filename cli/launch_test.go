@@ -26,7 +26,9 @@ func modelServer(t *testing.T) (listen string) {
 		}
 		fmt.Fprintf(w, `{"data": [%s]}`, strings.Join(cards, ","))
 	})
-	mux.HandleFunc("/auth/key", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, `{"key_required": true, "scopes": ["infer"]}`) })
+	mux.HandleFunc("/auth/key", func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprint(w, `{"key_required": true, "scopes": ["infer"]}`)
+	})
 	server := httptest.NewServer(mux)
 	t.Cleanup(server.Close)
 	return server.Listener.Addr().String()

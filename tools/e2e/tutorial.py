@@ -54,7 +54,7 @@ def access_faults(key: str, machines: dict[str, dict[str, str]]) -> list[str]:
     def status(name: str, method: str, path: str, body: object, key: str) -> int:
         with netns.inside(name):
             connection = http.client.HTTPConnection("127.0.0.1", 9494, timeout=60)
-            connection.request(method, path, body and json.dumps(body), {"Authorization": f"Bearer {key}"} if key else {})
+            connection.request(method, path, json.dumps(body) if body else None, {"Authorization": f"Bearer {key}"} if key else {})
         with closing(connection):
             return connection.getresponse().status
 
