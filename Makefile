@@ -34,7 +34,7 @@ LDFLAGS := -s -w -X tandem/node.Version=$(VERSION)
 PREFIX ?= /usr/local
 export TANDEM_TEST_ENGINE ?= $(CURDIR)/build/engine
 
-.PHONY: help cgo-flags typecheck test-macos test-windows run build model engine install check check-go test test-full test-deps test-go test-go-node test-go-race test-go-plain test-virtual simulate test-long test-model test-compat test-upgrade test-install test-web test-e2e test-e2e-full test-gpu vet lint lint-scripts bench bench-kv bench-peers bench-mtp bench-pipeline bench-groups bench-start bench-transfer netlab fuzz soak backends release image webui clean
+.PHONY: help cgo-flags typecheck test-macos test-windows run build model engine install check check-go test test-full test-deps test-go test-go-node test-go-race test-go-plain test-virtual simulate test-long test-model test-compat test-upgrade test-upgrade-access test-install test-web test-e2e test-e2e-full test-gpu vet lint lint-scripts bench bench-kv bench-peers bench-mtp bench-pipeline bench-groups bench-start bench-transfer netlab fuzz soak backends release image webui clean
 
 help: ## list the targets
 	@grep -E '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{ printf "%-16s%s\n", $$1, $$2 }'
@@ -70,7 +70,7 @@ test: ## what CI runs; ends with the time of each stage and a list of what was s
 	@tools/test/run.sh $@ test-deps build engine 'lint &' 'lint-scripts &' 'test-web &' test-go test-virtual test-compat test-e2e
 
 test-full: ## all tests that `make test` leaves out; run both before a release (as root)
-	@tools/test/run.sh $@ test-deps engine test-long test-model test-gpu test-macos test-windows test-install test-upgrade 'test-upgrade FROM=0.2.0' 'test-upgrade FROM=0.1.0' test-e2e-full
+	@tools/test/run.sh $@ test-deps engine test-long test-model test-gpu test-macos test-windows test-install test-upgrade 'test-upgrade FROM=0.2.0' 'test-upgrade FROM=0.1.0' test-upgrade-access test-e2e-full
 
 # libfabric is for the RDMA tests, and ccache saves one compilation of llama.cpp.
 test-deps:
@@ -137,6 +137,9 @@ FROM := $(shell awk '$$2 { print $$1; exit }' VERSIONS)
 OLD := build/upgrade/tandem-$(FROM)
 test-upgrade: build $(OLD) ## rolling upgrade of three nodes under load, from the last release, FROM=version or OLD=binary
 	python3 tools/compat/upgrade.py --old $(OLD) --new bin/node
+
+test-upgrade-access: build build/upgrade/tandem-0.3.0 ## the scripts and keys of 0.3.0 on upgraded nodes, and their warnings (as root)
+	unshare -n -m python3 tools/compat/access.py --old build/upgrade/tandem-0.3.0 --new bin/node
 
 test-install: ## archive, .deb and `make install` as an ordinary user; arm64 under qemu-user; as root
 	tools/test/deps.sh g++-aarch64-linux-gnu=/usr/bin/aarch64-linux-gnu-g++ qemu-user=/usr/bin/qemu-aarch64 systemd=/usr/bin/systemd-analyze

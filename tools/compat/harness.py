@@ -6,9 +6,10 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 sys.path.append(str(ROOT / "tools/e2e"))
+import netns
 from localnode import LocalNode
 
-__all__ = ["GUEST_KEY", "MODEL", "ROOT", "LocalNode", "expect", "new_node", "start", "stop"]
+__all__ = ["GUEST_KEY", "MODEL", "ROOT", "LocalNode", "expect", "netns", "new_node", "start", "stop"]
 
 MODEL = "tandem-tiny"
 KEY = "compat-test-owner-key"
