@@ -83,7 +83,7 @@ def populate_hub(nodes: Nodes) -> dict[str, str]:
     chat(hub, MODEL, keys["kept"])
     hub.call("/admin/models/pin", {"model": "dense", "nodes": ["hub"]})
 
-    away = nodes.start("away", "--model", MODEL, "--join", hub.gossip)
+    away = nodes.start("away", "--model", MODEL, "--join", hub.gossip, key=KEY)
     await_state(hub, "away", "ready")
     away.fetch("/api/copy", {"source": MODEL, "destination": "elsewhere"})
     hub.until("it lists the copy", lambda: "elsewhere" in hub.fetch("/api/tags"))

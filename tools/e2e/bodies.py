@@ -176,7 +176,8 @@ class Bench:
 
     def send(self, method: str, path: str, body: bytes) -> tuple[int, str]:
         if not self.node:
-            self.node = LocalNode(self.program, f"{self.work}/{next(self.starts)}", "n", "--kv-ram", "0", "--self-bench", "off", "--ctx", "512", *self.flags, env=offline())
+            self.node = LocalNode(self.program, f"{self.work}/{next(self.starts)}", "n", "--kv-ram", "0", "--self-bench", "off", "--ctx", "512", *self.flags,
+                                  key="the-key-of-the-tests", env=offline())  # or /admin/keys/lock would refuse the next body unread
             self.node.log.parent.mkdir()
             self.node.start()
         try:
