@@ -1,6 +1,8 @@
 # Three nodes in containers on one machine: NODE_SECRET=choose-a-long-secret docker compose up
-# The page and the API are at http://localhost:9494, 9594 and 9694. The key is made from
-# the secret, so it is the same on all: docker compose logs n1 | grep 'API key'
+# The page and the API are at http://localhost:9494, 9594 and 9694. The keys are made from
+# the secret, so they are the same on all.
+#   for clients:       docker compose logs n1 | grep 'API key'
+#   for the cluster:   docker compose exec n1 cat /data/api-key
 #
 # On three machines run one service on each, with `network_mode: host` in place of `ports`,
 # NODE_ADVERTISE set to the machine's own address, and NODE_JOIN to that of the first one:

@@ -64,7 +64,7 @@ func (a *app) printNotes(notes []string) {
 func (a *app) lockCommand() *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{Use: "lock", Short: "Make the node require an API key, and use the cluster's keys", Args: noArgs,
-		Long: "A node that joins a cluster with keys does this by itself, so those that have joined follow this one. Commands on its machine keep working, because they read the key from the data directory.\n" +
+		Long: "Nodes that have joined the cluster then lock themselves too. Commands on its machine keep working, because they read the key from the data directory.\n" +
 			"Other local clients then need a key, or --trust-network 127.0.0.1. The node also stops sending the cluster secret over plain HTTP.",
 		RunE: a.adminRun(&asJSON, func(ctx context.Context, c *client, _ []string) (any, func(io.Writer) error, error) {
 			var locked node.NodeLocked
