@@ -166,7 +166,7 @@ func (ss *Sleepers) fail(m member.Member, a *attempt) {
 func (ss *Sleepers) runCommand(node, command string) {
 	ctx, cancel := context.WithTimeout(ss.Env.Requests, ss.Env.Config.WakeTimeout)
 	defer cancel()
-	if err := hostpower.Run(ctx, command); err != nil {
+	if err := hostpower.Run(ctx, command, ss.Env.Config.CommandEnvironment()); err != nil {
 		ss.Env.Log.Warn("--wake-command failed", "node", node, "error", err)
 	}
 }
