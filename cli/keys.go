@@ -85,6 +85,7 @@ func (a *app) lockCommand() *cobra.Command {
 
 // keyChange is the response of the routes that delete, revoke and unrevoke.
 type keyChange struct {
+	Pending []string      `json:"pending"` // nodes that are away
 	Key     string        `json:"key"`     // a name or a fingerprint
 	Matched []api.KeyInfo `json:"matched"` // nil from a node up to 0.3.0
 }
@@ -138,11 +139,15 @@ func printKeyChange(w io.Writer, action string, change keyChange) error {
 		fmt.Fprintf(w, "matched %s (fingerprint %s, scope %s)%s\n", cmp.Or(k.Name, "a key without a name"), k.Fingerprint, k.Scopes, note)
 	}
 	matchedNothing := change.Matched != nil && len(change.Matched) == 0
+	where := "on all nodes"
+	if len(change.Pending) > 0 {
+		where += " but " + printable(strings.Join(change.Pending, ", ")) + ", which will follow on returning"
+	}
 	switch {
 	case action == "delete":
-		return line("%s is deleted on all nodes", change.Key)(w)
+		return line("%s is deleted %s", change.Key, where)(w)
 	case action == "revoke":
-		return line("%s is revoked on all nodes; undo with `tandem keys unrevoke %[1]s`", change.Key)(w)
+		return line("%s is revoked %s; undo with `tandem keys unrevoke %[1]s`", change.Key, where)(w)
 	case matchedNothing:
 		return line("%s is no longer on the list of revocations; it matches no key", change.Key)(w)
 	}

@@ -202,8 +202,9 @@ func TestAKeyIsDeletedWithoutQuorum(t *testing.T) {
 		for _, n := range nodes[:3] {
 			n.CutPower()
 		}
+		time.Sleep(time.Minute)
 		nodes[3].Until("quorum is lost", func(s node.Status) bool { return !s.Cluster.Quorum })
-		if status, data := nodes[3].PostAs(owner, "/admin/keys/delete", `{"key":"guest"}`); status != http.StatusOK {
+		if status, data := nodes[3].PostAs(owner, "/admin/keys/delete", `{"key":"guest"}`); status != http.StatusOK || !strings.Contains(data, `"pending":["n1","n2","n3"]`) {
 			t.Fatalf("%d %s", status, data)
 		}
 		refused := func(n *household.Machine) {

@@ -16,8 +16,16 @@ import (
 // KeyAdmin has the nodes agree on which keys are revoked.
 type KeyAdmin interface {
 	// Revoke revokes a key on all nodes, or takes that back. key is a name or a
-	// fingerprint. It fails at once, with the reason, while the nodes cannot agree.
+	// fingerprint. Taking it back fails at once, with the reason, while the nodes cannot agree.
 	Revoke(ctx context.Context, key string, on bool) error
+}
+
+// pendingNodes names the nodes that learn of a change of keys only when they return.
+func (s *Server) pendingNodes() []string {
+	if cluster, ok := s.cfg.KeyAdmin.(interface{ AbsentNodes() []string }); ok {
+		return cluster.AbsentNodes()
+	}
+	return []string{}
 }
 
 // Keys lists the keys of the node.
@@ -80,7 +88,7 @@ func (s *Server) revokeKey(on bool) http.HandlerFunc {
 				return nil, &Error{Status: http.StatusConflict, Type: "invalid_request_error", Code: "key_still_revoked", Param: "key",
 					Message: fmt.Sprintf("key: %s is no longer on the list, but the key is still refused as %s; run `tandem keys unrevoke %[2]s`", match.ID, others[0])}
 			}
-			return map[string]any{"key": match.ID, "revoked": on, "matched": matched}, nil
+			return map[string]any{"key": match.ID, "revoked": on, "matched": matched, "pending": s.pendingNodes()}, nil
 		})
 	}
 }

@@ -133,7 +133,7 @@ func (s *Server) deleteKey(w http.ResponseWriter, r *http.Request) {
 			}
 		}
 		matched, _ := s.keys.After(match, true)
-		return map[string]any{"key": match.ID, "deleted": true, "matched": matched}, nil
+		return map[string]any{"key": match.ID, "deleted": true, "matched": matched, "pending": s.pendingNodes()}, nil
 	})
 }
 

@@ -149,3 +149,12 @@ func (r *Revocations) withoutDeleted(records []string) []string {
 	defer r.mu.Unlock()
 	return slices.DeleteFunc(records, func(record string) bool { return slices.Contains(r.mu.Deleted, record) })
 }
+
+// AbsentNodes names the nodes that do not respond now.
+func (s *Keyring) AbsentNodes() []string {
+	names := []string{}
+	for _, node := range s.Catalog.Absent() {
+		names = append(names, node.Name)
+	}
+	return names
+}
