@@ -23,13 +23,14 @@ var mayImport = map[string][]string{
 	"tandem/node/api":                      {"tandem/node/api/internal/...", "tandem/node/chat", parts + "contract", "tandem/node/media", "tandem/perhost"},
 	"tandem/node/api/internal/auth":        {parts + "contract"},
 	"tandem/node/api/internal/rawjson":     {},
-	"tandem/node/calc":                     {"tandem/cluster/member", parts + "layout", "tandem/node/models/gguf", "tandem/node/models/slice", "tandem/scheduler"},
+	"tandem/node/calc":                     {"tandem/cluster/member", parts + "layout", parts + "stageplan", "tandem/node/models/gguf", "tandem/node/models/slice", "tandem/scheduler"},
 	"tandem/node/chat":                     {"tandem/node/chat/jinja", "tandem/node/grammar"},
 	"tandem/node/chat/jinja":               {},
 	"tandem/node/grammar":                  {"tandem/node/internal/gbnfparse"},
 	"tandem/node/internal/gbnfparse":       {},
 	"tandem/node/internal/loadopts":        {"tandem/kvstore/block", "tandem/node/engine"},
 	"tandem/node/internal/layout":          {},
+	"tandem/node/internal/stageplan":       uses("layout", "cluster/member node/models/gguf node/models/slice scheduler"),
 	"tandem/node/engine":                   {parts + "layout", "tandem/kvstore/block", "tandem/node/engine/draft", "tandem/node/internal/fair"},
 	"tandem/node/engine/llama":             {parts + "loadopts", "tandem/kvstore/block", "tandem/node/engine", "tandem/node/engine/internal/compute", "tandem/node/engine/internal/kernels", "tandem/node/engine/internal/loading", "tandem/node/engine/internal/sampling", "tandem/node/engine/internal/vocab", "tandem/node/engine/llama/gbnf", "tandem/node/engine/stageio", "tandem/node/models/gguf", "tandem/node/models/slice"},
 	"tandem/node/engine/llama/gbnf":        {"tandem/node/internal/gbnfparse"},
@@ -55,6 +56,7 @@ var mayImport = map[string][]string{
 	"tandem/xfer":                          {"tandem/cluster/member", "tandem/kvstore/block", "tandem/perhost"},
 	"tandem/atomicfile":                    {},
 	"tandem/internal/activity":             {},
+	"tandem/internal/capacity":             {},
 	"tandem/internal/certs":                {},
 	"tandem/internal/chanlock":             {},
 	"tandem/internal/household":            uses("", "internal/platform/power internal/sockets/memnet node node/engine node/engine/enginetest node/engine/llama node/models/gguf/gguftest node/nodetest"),
@@ -114,7 +116,7 @@ var mayImport = map[string][]string{
 	parts + "secrets":        uses("catalog config contract datadir mesh proc rpc", "cluster/identity cluster/member cluster/quorum internal/certs node/api xfer"),
 	parts + "kvcache":        uses("contract datadir event proc prompt rpc", "kvstore kvstore/block node/engine node/models/gguf xfer"),
 	parts + "telemetry":      uses("contract event kvcache", "kvstore node/engine scheduler xfer"),
-	parts + "runner":         uses("config contract datadir engines event kvcache layout proc prompt telemetry", "cluster/member node/calc node/engine node/models node/models/gguf node/models/slice"),
+	parts + "runner":         uses("config contract datadir engines event kvcache layout proc prompt stageplan telemetry", "cluster/member node/calc node/engine node/models node/models/gguf node/models/slice"),
 	parts + "selfbench":      uses("datadir event kvcache proc runner", "node/engine node/models"),
 	parts + "jobs":           uses("proc", ""),
 	parts + "reports":        uses("contract engines event hostpower kvcache proc runner selfbench", "cluster/member kvstore/block node/engine node/models scheduler"),
@@ -124,7 +126,7 @@ var mayImport = map[string][]string{
 	parts + "kvtransfer":     uses("config contract event fleet kvcache mesh proc reports rpc runner selfbench", "cluster/member kvstore kvstore/block node/engine scheduler xfer xfer/fabric xfer/shm"),
 	parts + "kvadmin":        uses("contract event fleet kvcache mesh proc rpc runner", "cluster/quorum kvstore kvstore/block node/api node/models"),
 	parts + "library":        uses("catalog config contract datadir engines event fleet jobs kvcache mesh proc prompt reports rpc runner wake", "cluster/member cluster/quorum kvstore/block node/api node/models node/models/builtin node/models/gguf node/models/slice xfer"),
-	parts + "pipeline":       uses("catalog config contract datadir event fleet kvcache layout library mesh pipeline/head pipeline/stage pipeline/wire proc reports rpc runner", "cluster/member node/engine node/models node/models/gguf node/models/slice scheduler xfer"),
+	parts + "pipeline":       uses("catalog config contract datadir event fleet kvcache layout library mesh pipeline/head pipeline/stage pipeline/wire proc reports rpc runner stageplan", "cluster/member node/engine node/models node/models/gguf node/models/slice scheduler xfer"),
 	parts + "pipeline/group": uses("pipeline/wire", "node/engine"),
 	parts + "pipeline/head":  uses("contract pipeline/wire rpc", "cluster/member node/engine scheduler xfer"),
 	parts + "pipeline/stage": uses("kvcache mesh pipeline/group pipeline/wire proc rpc", "cluster/member node/engine scheduler xfer"),
@@ -133,7 +135,7 @@ var mayImport = map[string][]string{
 	parts + "dispatch":       uses("catalog contract event fleet kvcache kvtransfer library mesh planner proc prompt reports rpc runner", "cluster/member node/chat node/engine node/media node/models scheduler xfer"),
 	parts + "sleep":          uses("catalog fleet hostpower kvcache library mesh pipeline planner proc reports rpc runner", "cluster/member kvstore/block kvstore/prefix node/engine node/models scheduler xfer"),
 	parts + "admin":          uses("catalog config contract datadir event fleet kvadmin kvcache kvtransfer library mesh planner proc rpc runner secrets selfbench upstream", "cluster/member cluster/quorum kvstore node/api node/calc node/engine node/models node/models/builtin node/models/gguf xfer"),
-	parts + "recommend":      uses("config contract engines fleet library pipeline pipeline/wire proc runner", "cluster/member node/engine node/models/builtin node/models/gguf node/models/slice scheduler"),
+	parts + "recommend":      uses("config contract engines fleet library pipeline pipeline/wire proc runner stageplan", "cluster/member node/engine node/models/builtin node/models/gguf node/models/slice scheduler"),
 	parts + "doctor":         uses("admin config datadir engines fleet kvtransfer layout library mesh proc reports runner secrets", "cluster cluster/identity cluster/member internal/certs node/engine node/engine/install node/models node/models/builtin xfer xfer/fabric"),
 
 	parts + "upstream":        uses("catalog config contract event fair fleet library mesh proc rpc runner upstream/client", "cluster/member node/api node/chat node/models scheduler xfer"),
@@ -154,7 +156,7 @@ func uses(ofNode, others string) (paths []string) {
 }
 
 // sharedLeaves may be imported by every package.
-var sharedLeaves = uses("", "atomicfile internal/activity internal/chanlock internal/clip internal/platform internal/platform/... internal/linkmodel internal/presence internal/sockets internal/units")
+var sharedLeaves = uses("", "atomicfile internal/activity internal/capacity internal/chanlock internal/clip internal/platform internal/platform/... internal/linkmodel internal/presence internal/sockets internal/units")
 
 // withCgo are the packages that call C.
 var withCgo = uses("", "node/engine/llama node/engine/stock node/engine/stageio node/engine/internal/compute node/engine/internal/kernels node/engine/internal/sampling node/engine/internal/vocab xfer/fabric")

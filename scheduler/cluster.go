@@ -303,7 +303,7 @@ func (c *cluster) roleInput() PlanInput {
 		if m == nil || m.split != nil || n == nil || n.Legacy || role.Fixed || c.plan.On(n.ID, m.digest) != nil {
 			continue
 		}
-		if !n.free.holds(n.placement(m, PlacedReserved)) {
+		if !n.free.Holds(n.placement(m, PlacedReserved).takes()) {
 			in.Nodes[i].Model = Model{}
 		}
 	}

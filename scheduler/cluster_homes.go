@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"tandem/cluster/member"
+	"tandem/internal/capacity"
 )
 
 // Routing chooses the node of one load at a time, so models that fit together can still end up
@@ -34,8 +35,8 @@ type HomePart struct {
 	GPUBytes  int64     `json:"gpu_bytes,omitempty"`
 }
 
-func (p HomePart) placement() Placement {
-	return Placement{Stage: p.Stage, HostBytes: p.HostBytes, GPUBytes: p.GPUBytes}
+func (p HomePart) takes() capacity.Space {
+	return Placement{Stage: p.Stage, HostBytes: p.HostBytes, GPUBytes: p.GPUBytes}.takes()
 }
 
 // Homes is empty if the models do not fit together.
@@ -139,7 +140,7 @@ func (c *cluster) placeHomes() {
 	}
 	slices.SortStableFunc(all, func(a, b *lodger) int { return prefer(a.split == nil, b.split == nil) })
 	if c.plan.Homes = c.settle(all); c.plan.Homes == nil {
-		c.plan.Homes = c.settle(slices.DeleteFunc(all, func(l *lodger) bool { return l.demand < expectedDemand && !l.held }))
+		c.plan.Homes = c.settle(slices.DeleteFunc(all, func(l *lodger) bool { return l.demand < capacity.ExpectedDemand && !l.held }))
 	}
 }
 
@@ -230,7 +231,7 @@ func (c *cluster) settle(all []*lodger) Homes {
 		case l.held:
 			held[l], fixed[l] = l.resident[0], l.resident[0]
 		case h == nil || c.hasCalmer(l, *h):
-		case h.Due, slices.ContainsFunc(l.resident, h.covers), len(l.resident) == 0 && l.demand >= expectedDemand:
+		case h.Due, slices.ContainsFunc(l.resident, h.covers), len(l.resident) == 0 && l.demand >= capacity.ExpectedDemand:
 			fixed[l] = *h
 		}
 	}
@@ -283,7 +284,7 @@ func (c *cluster) settle(all []*lodger) Homes {
 // packing is a search for homes.
 type packing struct {
 	nodes []*site
-	free  []space // of nodes
+	free  []capacity.Space // of nodes
 	all   []*lodger
 	homes Homes // of all; without Parts: not chosen yet
 	steps int
@@ -294,7 +295,7 @@ func (c *cluster) pack(all []*lodger, fixed map[*lodger]Home) Homes {
 	p := &packing{nodes: c.hosts, all: all, homes: make(Homes, len(all))}
 	var spare int64
 	for _, n := range c.hosts {
-		p.free, spare = append(p.free, n.unpinned), spare+n.unpinned.bytes()
+		p.free, spare = append(p.free, n.unpinned), spare+n.unpinned.Bytes()
 	}
 	for i, l := range all {
 		h, ok := fixed[l]
@@ -313,15 +314,15 @@ func (c *cluster) pack(all []*lodger, fixed map[*lodger]Home) Homes {
 		for k, part := range p.homes[i].Parts {
 			if part.Stage {
 				free := p.at(part.Node)
-				p.homes[i].Parts[k].HostBytes, p.homes[i].Parts[k].GPUBytes = part.HostBytes+max(0, free.host), part.GPUBytes+max(0, free.gpu)
-				free.host, free.gpu = 0, 0
+				p.homes[i].Parts[k].HostBytes, p.homes[i].Parts[k].GPUBytes = part.HostBytes+max(0, free.Host), part.GPUBytes+max(0, free.GPU)
+				free.Host, free.GPU = 0, 0
 			}
 		}
 	}
 	return p.homes
 }
 
-func (p *packing) at(id member.ID) *space {
+func (p *packing) at(id member.ID) *capacity.Space {
 	return &p.free[slices.IndexFunc(p.nodes, func(n *site) bool { return n.ID == id })]
 }
 
@@ -329,10 +330,10 @@ func (p *packing) at(id member.ID) *space {
 func (p *packing) take(parts []HomePart) bool {
 	for _, part := range parts {
 		free := p.at(part.Node)
-		if !free.holds(part.placement()) {
+		if !free.Holds(part.takes()) {
 			return false
 		}
-		free.take(part.placement())
+		*free = free.Minus(part.takes())
 	}
 	return true
 }
@@ -352,7 +353,7 @@ func (p *packing) search(i int) bool {
 		}
 		fits := true
 		if split := p.all[i].split; split != nil && len(h.Parts) == 1 {
-			stages := p.stages(split[len(split)-1])
+			stages := p.stages(split[len(split)-1].layers())
 			h.Parts, fits = slices.Concat(h.Parts, stages), stages != nil
 		}
 		if p.homes[i] = h; fits && p.take(h.Parts) && p.search(i+1) {
@@ -365,41 +366,24 @@ func (p *packing) search(i int) bool {
 }
 
 // stages fills the nodes with a model's layers, GPUs and large gaps first. nil: they do not fit.
-func (p *packing) stages(m StageModel) (parts []HomePart) {
-	var rooms []HomePart
-	for i, n := range p.nodes {
-		switch {
-		case n.asleep || n.Legacy:
-		case n.Memory.GPUBytes > 0:
-			rooms = append(rooms, HomePart{Node: n.ID, GPUBytes: p.free[i].gpu})
-		default:
-			rooms = append(rooms, HomePart{Node: n.ID, HostBytes: p.free[i].host})
-		}
-	}
-	slices.SortStableFunc(rooms, func(a, b HomePart) int {
-		return cmp.Or(cmp.Compare(b.GPUBytes, a.GPUBytes), cmp.Compare(b.HostBytes, a.HostBytes))
+func (p *packing) stages(m *capacity.Layers) (parts []HomePart) {
+	nodes := slices.DeleteFunc(slices.Clone(p.nodes), func(n *site) bool {
+		gpuFull := n.Memory.GPUBytes > 0 && p.at(n.ID).GPU <= 0
+		return n.asleep || n.Legacy || gpuFull
 	})
-	layer := 0
-	for _, room := range rooms {
-		first, bytes := layer, m.Buffers
-		for ; layer < len(m.Weights); layer++ {
-			more := m.Weights[layer]
-			if m.KV != nil {
-				more += m.KV[layer]
-			}
-			if layer == len(m.Weights)-1 {
-				more += m.Output
-			}
-			if bytes+more > room.HostBytes+room.GPUBytes {
-				break
-			}
-			bytes += more
-		}
-		if layer > first {
-			parts = append(parts, HomePart{Node: room.Node, Stage: true, HostBytes: min(bytes, room.HostBytes), GPUBytes: min(bytes, room.GPUBytes)})
+	slices.SortStableFunc(nodes, func(a, b *site) int {
+		x, y := p.at(a.ID), p.at(b.ID)
+		return cmp.Or(cmp.Compare(y.GPU, x.GPU), cmp.Compare(y.Host, x.Host))
+	})
+	from := 0
+	for _, n := range nodes {
+		free := *p.at(n.ID)
+		if to := m.Fill(from, free); to > from {
+			takes := m.Takes(from, to, free.GPU)
+			parts, from = append(parts, HomePart{n.ID, true, takes.Host, takes.GPU}), to
 		}
 	}
-	if layer < len(m.Weights) {
+	if from < m.Count() {
 		return nil
 	}
 	return parts

@@ -97,3 +97,22 @@ func TestPlacementKeepsHomes(t *testing.T) {
 		}
 	}
 }
+
+func TestHomeOfAPipelineHasLegalCutsAndBuffers(t *testing.T) {
+	for name, c := range map[string]struct {
+		cuts []int
+		ram  int64 // of the GPU node
+		fits bool
+	}{"a cut that fits": {[]int{6}, 1, true}, "none that fits": {[]int{2, 10}, 1, false}, "no RAM for buffers": {[]int{6}, 0, false}} {
+		m := scheduler.EvenStageModel(12, 12, 0)
+		m.Cuts, m.Buffers, m.Host = c.cuts, 1, make([]int64, 12)
+		file := scheduler.ClusterFile{Name: "m", Digest: "m", Size: 12, Split: []scheduler.StageModel{m}}
+		homes := scheduler.PlanCluster(scheduler.ClusterInput{Nodes: []scheduler.ClusterNode{
+			{ID: "a", Files: []scheduler.ClusterFile{file}, Memory: scheduler.Memory{HostBytes: 8}},
+			{ID: "b", Memory: scheduler.Memory{HostBytes: c.ram, GPUBytes: 8}},
+		}}).Homes
+		if (homes.Of("m") != nil) != c.fits {
+			t.Errorf("%s: %+v", name, homes)
+		}
+	}
+}

@@ -5,11 +5,9 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-)
 
-// expectedDemand is the demand from which a model is expected back. One request exceeds it for
-// three and a half minutes.
-const expectedDemand = 0.5 / DemandSeconds
+	"tandem/internal/capacity"
+)
 
 // placePins begins a plan. Pins stay where they are, unless packing them anew meets more of them.
 func placePins(in *ClusterInput) *cluster {
@@ -78,20 +76,16 @@ func (c *cluster) contested(p Placement) bool {
 	}
 	if slices.ContainsFunc(n.Files, func(f ClusterFile) bool { // it swaps with others there, and will be back
 		pinned := slices.ContainsFunc(c.in.Pins, func(pin Pin) bool { return pin.Digest == f.Digest })
-		return !pinned && f.Demand >= expectedDemand && f.HostBytes+f.GPUBytes > n.unpinned.bytes()-p.HostBytes-p.GPUBytes && !c.loadedAnywhere(f.Digest)
+		return !pinned && f.Demand >= capacity.ExpectedDemand && f.HostBytes+f.GPUBytes > n.unpinned.Bytes()-p.HostBytes-p.GPUBytes && !c.loadedAnywhere(f.Digest)
 	}) {
 		return true
 	}
-	if n.free.holds(p) {
+	if n.free.Holds(p.takes()) {
 		return false
 	}
-	victims := n.Memory.Displaced(p.HostBytes, p.GPUBytes)
-	if len(victims) == 0 { // it lacks one of MaxModels
-		victims = n.Memory.Residents
-	}
-	return slices.ContainsFunc(victims, func(r Occupant) bool {
+	return slices.ContainsFunc(n.Memory.victims(p.takes(), n.MaxModels), func(r Occupant) bool {
 		m := c.model(r.Digest)
-		inUse := r.Busy || r.Loading || r.Demand >= expectedDemand || r.Kind == OccupantStage && m != nil && m.demand >= expectedDemand
+		inUse := r.Busy || r.Loading || r.Demand >= capacity.ExpectedDemand || r.Kind == OccupantStage && m != nil && m.demand >= capacity.ExpectedDemand
 		return inUse && !r.Pinned
 	})
 }
@@ -118,7 +112,7 @@ func (c *cluster) pinWhole(m *clusterModel, pin Pin, stay bool) (lacks int, why 
 	}
 	slices.SortStableFunc(options, func(a, b Placement) int {
 		x, y := c.node(a.Node), c.node(b.Node)
-		tightest := cmp.Compare(x.unpinned.bytes(), y.unpinned.bytes())
+		tightest := cmp.Compare(x.unpinned.Bytes(), y.unpinned.Bytes())
 		if !stay {
 			return tightest
 		}
@@ -128,7 +122,7 @@ func (c *cluster) pinWhole(m *clusterModel, pin Pin, stay bool) (lacks int, why 
 		gpuA, gpuB := a.onGPU() && !c.contested(a), b.onGPU() && !c.contested(b)
 		// A pin returns to a better node: one that stays on, or else one with room on its GPU.
 		better := cmp.Or(prefer(!x.MaySleep, !y.MaySleep), prefer(gpuA, gpuB))
-		return cmp.Or(better, prefer(settledA && calmA, settledB && calmB), prefer(a.Loaded, b.Loaded), prefer(calmA && x.free.holds(a), calmB && y.free.holds(b)),
+		return cmp.Or(better, prefer(settledA && calmA, settledB && calmB), prefer(a.Loaded, b.Loaded), prefer(calmA && x.free.Holds(a.takes()), calmB && y.free.Holds(b.takes())),
 			prefer(settledA, settledB), prefer(a.onGPU(), b.onGPU()), prefer(!a.Copy, !b.Copy), prefer(wasA, wasB), tightest)
 	})
 	for _, p := range options[:max(0, min(lacks, len(options)))] {
@@ -153,14 +147,14 @@ func (c *cluster) refusal(n *site, m *clusterModel, p Placement) string {
 		return "failed: " + n.Failed[m.digest]
 	case !n.accepts(p):
 		return "cannot load the model whole"
-	case n.unpinned.engines <= 0:
+	case n.unpinned.Engines <= 0:
 		return fmt.Sprintf("has --max-models %d, all pinned", n.MaxModels)
-	case p.Loaded && n.unpinned.bytes() == n.Memory.HostBytes+n.Memory.GPUBytes:
+	case p.Loaded && n.unpinned.Bytes() == n.Memory.HostBytes+n.Memory.GPUBytes:
 		return "" // even if other programs have taken memory since
-	case !n.unpinned.holds(p):
-		need, have, where := p.HostBytes, n.unpinned.host, "memory"
-		if p.GPUBytes > max(0, n.unpinned.gpu) {
-			need, have, where = p.GPUBytes, n.unpinned.gpu, "GPU memory"
+	case !n.unpinned.Holds(p.takes()):
+		need, have, where := p.HostBytes, n.unpinned.Host, "memory"
+		if p.GPUBytes > max(0, n.unpinned.GPU) {
+			need, have, where = p.GPUBytes, n.unpinned.GPU, "GPU memory"
 		}
 		return fmt.Sprintf("needs %s of %s and has %s that is not pinned", binarySize(need), where, binarySize(max(0, have)))
 	case p.Copy && m.size > n.disk && c.wasPinned(p) == nil: // a copy that has begun holds some of the space
@@ -191,7 +185,7 @@ func (c *cluster) pinPipeline(m *clusterModel, pin Pin) (lacks int, why string) 
 	possible := func(stages []Placement) bool {
 		return len(stages) > 0 && !slices.ContainsFunc(stages, func(p Placement) bool {
 			n := c.node(p.Node)
-			return n == nil || p.Kind != PlacedPin || !p.Stage || !pin.allows(n) || !n.unpinned.holds(p)
+			return n == nil || p.Kind != PlacedPin || !p.Stage || !pin.allows(n) || !n.unpinned.Holds(p.takes())
 		})
 	}
 	stages := running
@@ -201,7 +195,7 @@ func (c *cluster) pinPipeline(m *clusterModel, pin Pin) (lacks int, why string) 
 	if !possible(stages) {
 		var err error
 		nodes := c.sites(func(n *site) bool { return pin.allows(n) && !n.Legacy })
-		if stages, err = c.pipeline(m, PlacedPin, nodes, func(n *site) space { return n.unpinned }); err != nil {
+		if stages, err = c.pipeline(m, PlacedPin, nodes, func(n *site) capacity.Space { return n.unpinned }); err != nil {
 			return lacks + 1, err.Error()
 		}
 	}

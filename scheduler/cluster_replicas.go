@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"tandem/internal/capacity"
 )
 
 const (
@@ -57,9 +59,9 @@ func (c *cluster) placeDisplaced() {
 	}
 	for _, m := range c.models {
 		switch {
-		case m.demand < expectedDemand || len(c.plan.Of(m.digest)) > 0 || c.onLegacyNode(m):
+		case m.demand < capacity.ExpectedDemand || len(c.plan.Of(m.digest)) > 0 || c.onLegacyNode(m):
 		case m.split != nil:
-			stages, _ := c.pipeline(m, PlacedReserved, c.nodes, func(n *site) space { return n.free }) // none if it does not fit
+			stages, _ := c.pipeline(m, PlacedReserved, c.nodes, func(n *site) capacity.Space { return n.free }) // none if it does not fit
 			for _, p := range stages {
 				c.place(p)
 			}
@@ -100,17 +102,17 @@ func (c *cluster) swapEnds(m *clusterModel) bool {
 			}
 			_, movable := c.choose(c.model(p.Digest), PlacedReserved, func(_ *site, p Placement) bool { return !p.Copy })
 			if movable || slices.ContainsFunc(c.plan.Of(p.Digest), func(o Placement) bool { return o.Node != n.ID }) {
-				left.host, left.gpu, left.engines = left.host+p.HostBytes, left.gpu+p.GPUBytes, left.engines+1
+				left = left.Plus(p.takes())
 			}
 		}
 		p := n.placement(m, PlacedReserved)
-		return !p.Copy && n.accepts(p) && left.holds(p)
+		return !p.Copy && n.accepts(p) && left.Holds(p.takes())
 	})
 }
 
 // hasRoom reports whether the planner may add a placement, which then evicts nothing.
 func (c *cluster) hasRoom(n *site, p Placement) bool {
-	return !n.Manual && n.accepts(p) && n.free.holds(p) && c.plan.On(n.ID, p.Digest) == nil
+	return !n.Manual && n.accepts(p) && n.free.Holds(p.takes()) && c.plan.On(n.ID, p.Digest) == nil
 }
 
 // choose finds the node for a further placement. The tightest fit leaves the large gaps to large models.
@@ -126,7 +128,7 @@ func (c *cluster) choose(m *clusterModel, kind PlacementKind, qualifies func(*si
 		return Placement{}, false
 	}
 	return slices.MinFunc(options, func(a, b Placement) int {
-		return cmp.Or(prefer(a.onGPU(), b.onGPU()), prefer(!a.Copy, !b.Copy), cmp.Compare(c.node(a.Node).free.bytes(), c.node(b.Node).free.bytes()))
+		return cmp.Or(prefer(a.onGPU(), b.onGPU()), prefer(!a.Copy, !b.Copy), cmp.Compare(c.node(a.Node).free.Bytes(), c.node(b.Node).free.Bytes()))
 	}), true
 }
 
@@ -234,7 +236,7 @@ func (c *cluster) keepReplica(m *clusterModel, before Placement, set *replicaSet
 		if p.Kind != PlacedResident {
 			return true
 		}
-		last, used := set.replicas == 0, f.Requests > 0 || f.Demand >= max(expectedDemand, replicaShare*m.demand)
+		last, used := set.replicas == 0, f.Requests > 0 || f.Demand >= max(capacity.ExpectedDemand, replicaShare*m.demand)
 		used = used || slices.ContainsFunc(n.Memory.Residents, func(r Occupant) bool { return r.Digest == m.digest && r.Held })
 		set.add(cmp.Or(f.Slots, set.perReplica))
 		switch {
@@ -262,7 +264,7 @@ func (c *cluster) keepReplica(m *clusterModel, before Placement, set *replicaSet
 func (c *cluster) spareCopies(n *site, unused time.Duration) (spare []ClusterFile) {
 	since := func(f ClusterFile) time.Duration { return c.in.Previous.unused[NodeFile{n.ID, f.Digest}] }
 	for _, f := range n.Files {
-		if f.Copy && !n.Manual && since(f) >= unused && f.Demand < expectedDemand && c.model(f.Digest).owned && c.plan.On(n.ID, f.Digest) == nil &&
+		if f.Copy && !n.Manual && since(f) >= unused && f.Demand < capacity.ExpectedDemand && c.model(f.Digest).owned && c.plan.On(n.ID, f.Digest) == nil &&
 			!slices.Contains(c.plan.Delete, NodeFile{n.ID, f.Digest}) {
 			spare = append(spare, f)
 		}
@@ -297,7 +299,7 @@ func (c *cluster) retireCopies() {
 		for _, f := range n.Files {
 			if key := (NodeFile{n.ID, f.Digest}); slices.Contains(c.plan.Delete, key) {
 				c.plan.unused[key] = copyKeep
-			} else if f.Copy && f.Demand < expectedDemand && c.plan.On(n.ID, f.Digest) == nil {
+			} else if f.Copy && f.Demand < capacity.ExpectedDemand && c.plan.On(n.ID, f.Digest) == nil {
 				c.plan.unused[key] = c.in.Previous.unused[key] + c.in.Elapsed
 			}
 		}

@@ -1,48 +1,35 @@
 package scheduler
 
 import (
-	"math"
 	"slices"
+
+	"tandem/internal/capacity"
 )
 
 // site is a node with what a plan in the making has left of it.
 type site struct {
 	*ClusterNode
-	free         space // beside all placements
-	unpinned     space // beside pins
+	free         capacity.Space // beside all placements
+	unpinned     capacity.Space // beside pins
 	disk, budget int64
 	busy         bool // it serves requests, or is about to
 	asleep       bool
 }
 
-// space is capacity for models.
-type space struct {
-	host, gpu int64
-	engines   int
-}
-
-func (s space) holds(p Placement) bool {
-	return p.HostBytes <= max(0, s.host) && p.GPUBytes <= max(0, s.gpu) && (p.Stage || s.engines > 0)
-}
-
-func (s *space) take(p Placement) {
-	s.host, s.gpu = s.host-p.HostBytes, s.gpu-p.GPUBytes
+func (p Placement) takes() capacity.Space {
+	s := capacity.Space{Host: p.HostBytes, GPU: p.GPUBytes}
 	if !p.Stage {
-		s.engines--
+		s.Engines = 1
 	}
+	return s
 }
-
-func (s space) bytes() int64 { return max(0, s.host) + max(0, s.gpu) }
 
 func newSite(node *ClusterNode) *site {
-	n := &site{ClusterNode: node, disk: node.Disk, budget: node.Budget, unpinned: space{node.Memory.HostBytes, node.Memory.GPUBytes, node.MaxModels}}
-	if node.MaxModels <= 0 {
-		n.unpinned.engines = math.MaxInt
-	}
-	n.free = n.unpinned
+	empty := node.Memory.space(node.MaxModels)
+	n := &site{ClusterNode: node, disk: node.Disk, budget: node.Budget, free: empty, unpinned: empty}
 	for _, r := range node.Memory.Residents {
 		if r.Kind != OccupantReplica { // spare memory, which any load gets
-			n.free.take(Placement{HostBytes: r.HostBytes, GPUBytes: r.GPUBytes, Stage: r.Kind == OccupantStage})
+			n.free = n.free.Minus(r.takes())
 		}
 		n.busy = n.busy || r.Busy || r.Loading
 	}
@@ -51,10 +38,10 @@ func newSite(node *ClusterNode) *site {
 
 func (n *site) charge(p Placement) {
 	if p.Kind == PlacedPin {
-		n.unpinned.take(p)
+		n.unpinned = n.unpinned.Minus(p.takes())
 	}
 	if !p.Loaded {
-		n.free.take(p)
+		n.free = n.free.Minus(p.takes())
 	}
 }
 
@@ -107,13 +94,13 @@ func prefer(a, b bool) int {
 }
 
 // pipeline plans the stages of a split model in some space of some nodes.
-func (c *cluster) pipeline(m *clusterModel, kind PlacementKind, nodes []*site, in func(*site) space) (stages []Placement, err error) {
+func (c *cluster) pipeline(m *clusterModel, kind PlacementKind, nodes []*site, in func(*site) capacity.Space) (stages []Placement, err error) {
 	var input StageInput
 	for _, n := range nodes {
 		s := in(n)
-		node := StageNode{ID: n.ID, Name: n.Name, Memory: s.host}
+		node := StageNode{ID: n.ID, Name: n.Name, Memory: s.Host}
 		if n.Memory.GPUBytes > 0 {
-			node.GPU, node.Memory, node.Offload = true, s.gpu, s.host
+			node.GPU, node.Memory, node.Offload = true, s.GPU, s.Host
 		}
 		input.Nodes, input.Residency = append(input.Nodes, node), append(input.Residency, n.Memory)
 	}
@@ -124,11 +111,8 @@ func (c *cluster) pipeline(m *clusterModel, kind PlacementKind, nodes []*site, i
 		}
 	}
 	for _, st := range plan.Stages {
-		p := Placement{Model: m.name, Digest: m.digest, Node: st.Node, Kind: kind, Stage: true, HostBytes: st.Bytes}
-		if c.node(st.Node).Memory.GPUBytes > 0 {
-			p.HostBytes, p.GPUBytes = st.Offloaded, st.Bytes-st.Offloaded
-		}
-		stages = append(stages, p)
+		takes := st.takes(input.Model.layers(), c.node(st.Node).Memory.GPUBytes > 0)
+		stages = append(stages, Placement{Model: m.name, Digest: m.digest, Node: st.Node, Kind: kind, Stage: true, HostBytes: takes.Host, GPUBytes: takes.GPU})
 	}
 	return stages, err
 }

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"tandem/internal/capacity"
 )
 
 // StageMode is how a model is split across nodes.
@@ -57,7 +59,7 @@ type groupSearch struct {
 }
 
 func (s *stageSearch) groups(mode StageMode) groupSearch {
-	g := groupSearch{stageSearch: s, mode: mode, units: s.Model.Group.TensorUnits, all: float64(s.weights[s.layers])}
+	g := groupSearch{stageSearch: s, mode: mode, units: s.Model.Group.TensorUnits, all: float64(s.sizes.Weights.Of(0, s.layers))}
 	g.active = g.all * positiveOr(s.Model.Active, 1)
 	g.divided, g.activeDivided = g.all, g.active
 	if mode == ModeExperts {
@@ -71,7 +73,7 @@ func (s *stageSearch) groups(mode StageMode) groupSearch {
 func (g groupSearch) node(i int, last bool) StageNode {
 	n := g.Nodes[i]
 	if g.mode == ModeExperts && !last && n.GPU {
-		n.GPU, n.Memory, n.Offload, n.Decode, n.Prefill = false, n.Offload, 0, typicalCPUDecode, typicalCPUPrefill
+		n.GPU, n.Memory, n.Offload, n.Decode, n.Prefill = false, n.Offload, 0, capacity.CPUDecode, capacity.CPUPrefill
 	}
 	return n
 }
@@ -79,7 +81,7 @@ func (g groupSearch) node(i int, last bool) StageNode {
 // stage is a node's memory for some units; false if that does not fit. Only experts are offloaded.
 func (g groupSearch) stage(i, units int, last bool) (Stage, bool) {
 	n, share := g.node(i, last), float64(units)/float64(g.units)
-	own, kv := int64(share*g.divided), float64(g.kv[g.layers])
+	own, kv := int64(share*g.divided), float64(g.sizes.KV.Of(0, g.layers))
 	st := Stage{Node: n.ID, Name: n.Name, To: g.layers, Share: units, Bytes: own + g.Model.Buffers}
 	var offloadable int64
 	switch heads := float64(max(1, g.Model.Group.KVHeads)); {
@@ -93,6 +95,9 @@ func (g groupSearch) stage(i, units int, last bool) (Stage, bool) {
 		st.Bytes += g.Model.Output
 	}
 	st.Offloaded = max(0, st.Bytes-n.Memory)
+	if n.GPU {
+		n.Offload -= g.sizes.HostBuffers(0, g.layers)
+	}
 	fits := st.Offloaded <= min(n.Offload, offloadable)
 	if n.GPU != g.Nodes[i].GPU {
 		st.Offloaded = st.Bytes
@@ -123,7 +128,7 @@ func (g groupSearch) seconds(i, units int, last bool) (decode, prefill float64) 
 	}
 	experts := max(1, float64(g.Model.Group.ExpertBytes))
 	onCPU := offloaded * max(0, g.active-g.all+experts) / experts
-	return (share*g.activeDivided-onCPU)/n.Decode + onCPU/min(n.Decode, typicalCPUDecode), products*g.activeDivided/n.Prefill + offloaded/offloadPrefill
+	return (share*g.activeDivided-onCPU)/n.Decode + onCPU/min(n.Decode, capacity.CPUDecode), products*g.activeDivided/n.Prefill + offloaded/offloadPrefill
 }
 
 // divide hands out the units one by one, each to the node that then finishes first; nil if the
@@ -242,12 +247,12 @@ func (g groupSearch) previous() (StagePlan, bool) {
 }
 
 func (s *stageSearch) promptRatio() float64 {
-	return positiveOr(s.PromptRatio, float64(turnPrefillTokens)/turnDecodeTokens)
+	return positiveOr(s.PromptRatio, float64(capacity.TurnPrefill)/capacity.TurnDecode)
 }
 
 // groupCost is totalCost for the measured workload.
 func (s *stageSearch) groupCost(p *StagePlan) float64 {
-	turn := turnDecodeTokens * (s.promptRatio()/p.PrefillRate + 1/p.DecodeRate) * (1 + stagePenalty*float64(len(p.Stages)-1))
+	turn := capacity.TurnDecode * (s.promptRatio()/p.PrefillRate + 1/p.DecodeRate) * (1 + stagePenalty*float64(len(p.Stages)-1))
 	return turn + p.totalCost() - p.cost()
 }
 
@@ -257,7 +262,7 @@ func (s *stageSearch) withGroups(plain StagePlan, err error, measured bool) (Sta
 	forced, single := s.Mode.IsGroup(), len(plain.Stages) == 1
 	modes := []StageMode{s.Mode}
 	if !forced {
-		large := float64(s.weights[s.layers])*positiveOr(s.Model.Active, 1) >= GroupBytesMin
+		large := float64(s.sizes.Weights.Of(0, s.layers))*positiveOr(s.Model.Active, 1) >= GroupBytesMin
 		if modes = []StageMode{ModeTensor, ModeExperts}; s.Mode == ModePipeline || s.Count != 0 || !large || single && !measured || err != nil {
 			return plain, err
 		}

@@ -1,10 +1,10 @@
 package scheduler
 
 import (
-	"math"
 	"slices"
 	"strings"
 
+	"tandem/internal/capacity"
 	"tandem/internal/presence"
 )
 
@@ -45,17 +45,14 @@ type Occupant struct {
 	Reason    string       `json:"reason,omitempty"` // why it was loaded
 }
 
-// loadRate is the assumed speed of loading, in bytes per second: a SATA disk.
-const loadRate = 400 << 20
-
 // EstimatedLoadMs is the time to load so many bytes, where that was never measured.
-func EstimatedLoadMs(bytes int64) float64 { return 500 + float64(bytes)/loadRate*1000 }
+func EstimatedLoadMs(bytes int64) float64 { return capacity.LoadMs(0, bytes) }
 
 // DemandSeconds is the time constant with which demand decays.
-const DemandSeconds = 300
+const DemandSeconds = capacity.DemandSeconds
 
-// An eviction costs the reload of what it displaces, times a weight: log2(1 + the requests of
-// the last DemandSeconds), or idleWeight if that is more, plus the weights of its holds.
+// An eviction costs the reload of what it displaces, times a weight: capacity.Weight, or idleWeight
+// if that is more, plus the weights of its holds.
 const (
 	idleWeight    = 0.1
 	plannedWeight = 1
@@ -142,11 +139,10 @@ func (all Residency) reload(v Occupant, going ...Occupant) (ms, weight float64) 
 			}
 		}
 	}
-	requests := max(0, v.Demand) * DemandSeconds
 	if v.Busy || v.Loading {
-		requests = max(requests, 1)
+		v.Demand = max(v.Demand, 1.0/DemandSeconds)
 	}
-	if weight = math.Log2(1 + requests); copies > 0 && !v.ofPipeline() {
+	if weight = capacity.Weight(v.Demand); copies > 0 && !v.ofPipeline() {
 		weight = min(weight*sparedShare, wantedWeight*0.9)
 	}
 	weight = max(weight, idleWeight)
@@ -161,9 +157,10 @@ func (all Residency) reload(v Occupant, going ...Occupant) (ms, weight float64) 
 	return ms, weight
 }
 
-// loadMs is never below the estimate: the last load may have found the file in the page cache.
-func (r Occupant) loadMs() float64 {
-	return max(r.LoadMs, EstimatedLoadMs(max(0, r.HostBytes)+max(0, r.GPUBytes)))
+func (r Occupant) loadMs() float64 { return capacity.LoadMs(r.LoadMs, r.takes().Bytes()) }
+
+func (r Occupant) takes() capacity.Space {
+	return Placement{HostBytes: r.HostBytes, GPUBytes: r.GPUBytes, Stage: r.Kind == OccupantStage}.takes()
 }
 
 func (r Occupant) ofPipeline() bool { return r.Kind == OccupantStage || r.Kind == OccupantPipeline }
@@ -183,18 +180,20 @@ func (m Memory) Free() (host, gpu int64) {
 
 // Displaced are the residents that have to go for a load of so many bytes.
 func (m Memory) Displaced(host, gpu int64) (victims []Occupant) {
-	freeHost, freeGPU := m.Free()
-	for _, r := range m.Residents {
-		if host > max(0, freeHost) && r.HostBytes > 0 || gpu > max(0, freeGPU) && r.GPUBytes > 0 {
-			victims, freeHost, freeGPU = append(victims, r), freeHost+r.HostBytes, freeGPU+r.GPUBytes
-		}
-	}
-	for i := len(victims) - 2; i >= 0; i-- { // a small one need not go beside a large one
-		if r := victims[i]; host <= max(0, freeHost-r.HostBytes) && gpu <= max(0, freeGPU-r.GPUBytes) {
-			victims, freeHost, freeGPU = slices.Delete(victims, i, i+1), freeHost-r.HostBytes, freeGPU-r.GPUBytes
-		}
-	}
+	return m.victims(capacity.Space{Host: host, GPU: gpu}, 0)
+}
+
+func (m Memory) victims(need capacity.Space, maxModels int) []Occupant {
+	victims, _ := capacity.Victims(capacity.Node{Space: m.space(maxModels)}, need, m.Residents, Occupant.takes)
 	return victims
+}
+
+// space is that of the empty node. A maxModels of 0 is no limit.
+func (m Memory) space(maxModels int) capacity.Space {
+	if maxModels <= 0 {
+		maxModels = capacity.Unlimited
+	}
+	return capacity.Space{Host: m.HostBytes, GPU: m.GPUBytes, Engines: maxModels}
 }
 
 // eviction is what loading the request's model costs the other models of a node.

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"tandem/cluster/member"
+	"tandem/internal/capacity"
 )
 
 // StagesMax is the most nodes that one model is split across.
@@ -20,6 +21,9 @@ type StageModel struct {
 	Output  int64   // output tensors, on the last stage
 	Tied    bool    // Input and Output are one tensor where both are on one node
 	Buffers int64   // compute buffers of every stage
+	// Host is the RAM that each layer takes even on a GPU, such as for logits. Unless it is nil, a
+	// GPU stage needs that and its Buffers of StageNode.Offload.
+	Host []int64
 	// Cuts are the layers at which a stage may start, in ascending order and without 0.
 	Cuts []int
 	// Activation is what one token sends from a stage to the next.
@@ -29,6 +33,11 @@ type StageModel struct {
 	// OffloadBatch is the number of tokens for which a GPU reads offloaded weights once; 0: 512.
 	OffloadBatch int
 	Group        GroupModel
+}
+
+func (m *StageModel) layers() *capacity.Layers {
+	return &capacity.Layers{Weights: capacity.Sum(m.Weights), KV: capacity.Sum(m.KV), Host: capacity.Sum(m.Host),
+		Input: m.Input, Output: m.Output, Buffers: m.Buffers, Tied: m.Tied, Ends: append(slices.Clip(m.Cuts), len(m.Weights))}
 }
 
 // EvenStageModel has equal layers with these totals, and may be cut anywhere.
@@ -101,6 +110,18 @@ type Stage struct {
 	Share     int       `json:"share,omitempty"`           // in a group: its units of each layer
 }
 
+// takes is the memory of a stage on a node with GPUs, or without.
+func (st Stage) takes(model *capacity.Layers, gpu bool) capacity.Space {
+	onGPU := st.Bytes - st.Offloaded
+	switch {
+	case !gpu || onGPU == 0:
+		return capacity.Space{Host: st.Bytes}
+	case st.Share > 0:
+		return capacity.Space{Host: st.Offloaded + model.HostBuffers(st.From, st.To), GPU: onGPU}
+	}
+	return model.Takes(st.From, st.To, onGPU)
+}
+
 // StagePlan says where a model runs. A single stage is the whole model on one node.
 type StagePlan struct {
 	Stages []Stage   `json:"stages"`
@@ -129,10 +150,7 @@ func (e *StageMemoryError) Error() string {
 		binarySize(e.Missing), binarySize(e.Need), binarySize(e.Free), e.Nodes)
 }
 
-// Plans are compared by the time of a typical turn of a coding agent.
 const (
-	turnPrefillTokens = 2000
-	turnDecodeTokens  = 300
 	// stagePenalty is how much faster a plan must be for each additional node that it needs.
 	stagePenalty = 0.1
 	// replanGain is how many times faster a plan must be to replace the previous one.
@@ -140,7 +158,7 @@ const (
 )
 
 func (p *StagePlan) cost() float64 {
-	return (turnPrefillTokens/p.PrefillRate + turnDecodeTokens/p.DecodeRate) * (1 + stagePenalty*float64(len(p.Stages)-1))
+	return (capacity.TurnPrefill/p.PrefillRate + capacity.TurnDecode/p.DecodeRate) * (1 + stagePenalty*float64(len(p.Stages)-1))
 }
 
 // PlanStages places a model's layers. A model that fits on one node's GPUs stays there.
@@ -199,6 +217,8 @@ func (in *StageInput) check() error {
 	switch {
 	case len(m.Weights) == 0 || m.KV != nil && len(m.KV) != len(m.Weights):
 		return fmt.Errorf("the model has weights for %d layers and KV for %d", len(m.Weights), len(m.KV))
+	case m.Host != nil && len(m.Host) != len(m.Weights):
+		return fmt.Errorf("the model has weights for %d layers and host memory for %d", len(m.Weights), len(m.Host))
 	case len(in.Nodes) == 0:
 		return errors.New("no node can run this model")
 	case in.Count < 0 || in.Count > min(len(in.Nodes), StagesMax):
@@ -216,7 +236,7 @@ func (in *StageInput) check() error {
 
 // explain states the choice in one line, with the alternative of the other kind if there is one.
 func (s *stageSearch) explain(best StagePlan, plans []StagePlan) string {
-	reason := "needs " + binarySize(s.bytes(0, s.layers))
+	reason := "needs " + binarySize(s.sizes.Bytes(0, s.layers))
 	if s.Count > 1 {
 		reason = fmt.Sprintf("--stages %d", s.Count)
 	}

@@ -64,15 +64,8 @@ func (s *stageSearch) charge(p *StagePlan) {
 	var victims []Occupant
 	for _, st := range p.Stages {
 		node := slices.IndexFunc(s.Nodes, func(n StageNode) bool { return n.ID == st.Node })
-		host, gpu := st.Bytes, int64(0)
-		if s.Nodes[node].GPU {
-			host, gpu = st.Offloaded, st.Bytes-st.Offloaded
-		}
-		if st.Offloaded > 0 {
-			host += s.Model.Buffers
-		}
 		if node < len(s.Residency) {
-			victims = append(victims, s.Residency[node].Displaced(host, gpu)...)
+			victims = append(victims, s.Residency[node].victims(st.takes(s.sizes, s.Nodes[node].GPU), 0)...)
 		}
 	}
 	p.Evicts = s.Residency.Evicting(victims)
@@ -92,7 +85,7 @@ func (s *stageSearch) beside(weight float64) *stageSearch {
 		if host, gpu := staying.Free(); n.GPU {
 			n.Memory, n.Offload = max(0, min(n.Memory, gpu)), max(0, min(n.Offload, host))
 			if n.Memory < s.Nodes[i].Memory { // a stage fills the GPU before it offloads
-				n.Offload = 0
+				n.Offload = min(n.Offload, s.sizes.HostBuffers(0, s.layers))
 			}
 		} else {
 			n.Memory = max(0, min(n.Memory, host))

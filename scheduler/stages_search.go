@@ -5,13 +5,12 @@ import (
 	"math"
 	"math/bits"
 	"slices"
+
+	"tandem/internal/capacity"
 )
 
-// Assumed speeds of devices and links that were not measured, in the units of StageNode: on an
-// 8B Q4 model, a GPU decodes 60 and prefills 2,000 tokens/s, a CPU 8 and 50.
+// Assumed speeds of links that were not measured.
 const (
-	typicalGPUDecode, typicalGPUPrefill = 300e9, 10e12
-	typicalCPUDecode, typicalCPUPrefill = 40e9, 250e9
 	// offloadPrefill is bound by PCIe: the GPU reads offloaded weights once per 512 tokens.
 	offloadPrefill             = 512 * 8e9
 	typicalRTTMs, typicalBytes = 0.3, 117e6
@@ -29,26 +28,18 @@ const (
 // stageSearch finds nodes and cuts for PlanStages.
 type stageSearch struct {
 	StageInput
-	layers      int
-	weights, kv []int64 // prefix sums over layers
-	ends        []int   // layers at which a stage may end
+	sizes  *capacity.Layers
+	layers int
 }
 
 func newStageSearch(in StageInput) *stageSearch {
-	n := len(in.Model.Weights)
-	s := &stageSearch{StageInput: in, layers: n, weights: make([]int64, n+1), kv: make([]int64, n+1), ends: append(slices.Clone(in.Model.Cuts), n)}
-	for i, w := range in.Model.Weights {
-		s.weights[i+1] = s.weights[i] + w
-	}
-	for i, kv := range in.Model.KV {
-		s.kv[i+1] = s.kv[i] + kv
-	}
+	s := &stageSearch{StageInput: in, sizes: in.Model.layers(), layers: len(in.Model.Weights)}
 	s.Nodes = slices.Clone(in.Nodes)
 	for i := range s.Nodes {
 		node := &s.Nodes[i]
-		decode, prefill := typicalCPUDecode, typicalCPUPrefill
+		decode, prefill := capacity.CPUDecode, capacity.CPUPrefill
 		if node.GPU {
-			decode, prefill = typicalGPUDecode, typicalGPUPrefill
+			decode, prefill = capacity.GPUDecode, capacity.GPUPrefill
 		}
 		node.Decode, node.Prefill = positiveOr(node.Decode, decode), positiveOr(node.Prefill, prefill)
 		node.Memory, node.Offload = max(node.Memory, 0), max(node.Offload, 0)
@@ -63,22 +54,19 @@ func positiveOr(v, fallback float64) float64 {
 	return fallback
 }
 
-// bytes is the memory of a stage.
-func (s *stageSearch) bytes(from, to int) int64 {
-	n := s.weights[to] - s.weights[from] + s.kv[to] - s.kv[from] + s.Model.Buffers
-	if to == s.layers {
-		n += s.Model.Output
+// fits reports whether a node holds layers [from, to) in the memory of a pool.
+func (s *stageSearch) fits(node int, pool stagePool, from, to int) bool {
+	n := &s.Nodes[node]
+	if s.sizes.Bytes(from, to) > s.capacity(node, pool) {
+		return false
 	}
-	if from == 0 && !(s.Model.Tied && to == s.layers) {
-		n += s.Model.Input
-	}
-	return n
+	return !n.GPU || s.sizes.Takes(from, to, n.Memory).Host <= n.Offload
 }
 
 func (s *stageSearch) capacity(node int, pool stagePool) int64 {
 	n := &s.Nodes[node]
 	switch {
-	case pool == gpusOnly && !n.GPU:
+	case pool == gpusOnly && !n.GPU, n.GPU && n.Offload < s.sizes.HostBuffers(0, 0):
 		return 0
 	case pool == withOffload: // a GPU stage has buffers in RAM too
 		return n.Memory + max(0, n.Offload-s.Model.Buffers)
@@ -89,14 +77,14 @@ func (s *stageSearch) capacity(node int, pool stagePool) int64 {
 // seconds is the time of one token in a stage. Prefill does not run the output tensors.
 func (s *stageSearch) seconds(node, from, to int) (decode, prefill float64) {
 	n := &s.Nodes[node]
-	onCPU := max(0, 1-float64(n.Memory)/float64(max(1, s.bytes(from, to))))
-	all := float64(max(1, s.weights[to]-s.weights[from]))
+	onCPU := max(0, 1-float64(n.Memory)/float64(max(1, s.sizes.Bytes(from, to))))
+	all := float64(max(1, s.sizes.Weights.Of(from, to)))
 	active := all * positiveOr(s.Model.Active, 1)
 	prefill = active/n.Prefill + onCPU*all/offloadPrefill/positiveOr(float64(s.Model.OffloadBatch)/512, 1)
 	if to == s.layers {
 		active += float64(s.Model.Output)
 	}
-	return active * ((1-onCPU)/n.Decode + onCPU/min(n.Decode, typicalCPUDecode)), prefill
+	return active * ((1-onCPU)/n.Decode + onCPU/min(n.Decode, capacity.CPUDecode)), prefill
 }
 
 // largest lists up to StagesMax nodes of a pool by memory, after the lead node if there is one.
@@ -135,7 +123,7 @@ func (s *stageSearch) orders(pool stagePool, count int) func(func([]int) bool) {
 					order, free = append(order, node), free+s.capacity(node, pool)
 				}
 			}
-			for turn := fixed; turn < max(count, fixed+1) && free >= s.bytes(0, s.layers); turn++ {
+			for turn := fixed; turn < max(count, fixed+1) && free >= s.sizes.Bytes(0, s.layers); turn++ {
 				if !yield(slices.Concat(order[:fixed], order[turn:], order[fixed:turn])) {
 					return
 				}
@@ -145,7 +133,7 @@ func (s *stageSearch) orders(pool stagePool, count int) func(func([]int) bool) {
 }
 
 // mostStages is the largest number of stages that a plan may have.
-func (s *stageSearch) mostStages() int { return cmp.Or(s.Count, min(len(s.ends), StagesMax)) }
+func (s *stageSearch) mostStages() int { return cmp.Or(s.Count, min(len(s.sizes.Ends), StagesMax)) }
 
 // fewest is the fastest plan among those with the fewest nodes of a pool.
 func (s *stageSearch) fewest(pool stagePool) (best StagePlan, found bool) {
@@ -193,11 +181,11 @@ func (s *stageSearch) fill(pool stagePool, order []int, limit float64) (ends []i
 	from, next := 0, 0
 	for i, node := range order {
 		to := from
-		for ; next < len(s.ends)-(len(order)-1-i); next++ {
-			end := s.ends[next]
+		for ; next < len(s.sizes.Ends)-(len(order)-1-i); next++ {
+			end := s.sizes.Ends[next]
 			decode, prefill := s.seconds(node, from, end)
-			load := turnDecodeTokens*decode + turnPrefillTokens*prefill
-			if load > limit || s.bytes(from, end) > s.capacity(node, pool) {
+			load := capacity.TurnDecode*decode + capacity.TurnPrefill*prefill
+			if load > limit || !s.fits(node, pool, from, end) {
 				break
 			}
 			to, slowest = end, max(slowest, load)
@@ -220,7 +208,7 @@ func (s *stageSearch) estimate(order, ends []int) StagePlan {
 	var token, slowest float64
 	from := 0
 	for i, node := range order {
-		n, bytes := &s.Nodes[node], s.bytes(from, ends[i])
+		n, bytes := &s.Nodes[node], s.sizes.Bytes(from, ends[i])
 		p.Stages = append(p.Stages, Stage{Node: n.ID, Name: n.Name, From: from, To: ends[i], Bytes: bytes, Offloaded: max(0, bytes-n.Memory)})
 		decode, prefill := s.seconds(node, from, ends[i])
 		token, slowest, from = token+decode, max(slowest, prefill), ends[i]
@@ -250,8 +238,8 @@ func (s *stageSearch) previous() (StagePlan, bool) {
 		if node < 0 {
 			node = s.spare(order)
 		}
-		if node < 0 || slices.Contains(order, node) || st.From != from || st.To <= from || !slices.Contains(s.ends, st.To) ||
-			s.bytes(from, st.To) > s.capacity(node, withOffload) {
+		if node < 0 || slices.Contains(order, node) || st.From != from || st.To <= from || !slices.Contains(s.sizes.Ends, st.To) ||
+			!s.fits(node, withOffload, from, st.To) {
 			return StagePlan{}, false
 		}
 		order, ends, from = append(order, node), append(ends, st.To), st.To
@@ -276,7 +264,7 @@ func (s *stageSearch) spare(taken []int) int {
 func (s *stageSearch) shortage() error {
 	nodes := s.largest(withOffload)
 	nodes = nodes[:min(len(nodes), s.mostStages())]
-	e := &StageMemoryError{Need: s.bytes(0, s.layers), Nodes: len(nodes)}
+	e := &StageMemoryError{Need: s.sizes.Bytes(0, s.layers), Nodes: len(nodes)}
 	for _, node := range nodes {
 		e.Free += s.capacity(node, withOffload)
 	}
@@ -285,15 +273,15 @@ func (s *stageSearch) shortage() error {
 	}
 	from, next := 0, 0
 	for i, node := range nodes {
-		free, last := s.capacity(node, withOffload), len(s.ends)-len(nodes)+i
-		for next < last && (i == len(nodes)-1 || s.bytes(from, s.ends[next+1]) <= free) {
+		free, last := s.capacity(node, withOffload), len(s.sizes.Ends)-len(nodes)+i
+		for next < last && (i == len(nodes)-1 || s.sizes.Bytes(from, s.sizes.Ends[next+1]) <= free) {
 			next++
 		}
-		e.Missing += max(0, s.bytes(from, s.ends[next])-free)
-		from, next = s.ends[next], next+1
+		e.Missing += max(0, s.sizes.Bytes(from, s.sizes.Ends[next])-free)
+		from, next = s.sizes.Ends[next], next+1
 	}
 	if e.Missing == 0 { // too few nodes have any free memory
-		e.Missing = max(e.Need-e.Free, s.bytes(0, s.ends[0]))
+		e.Missing = max(e.Need-e.Free, s.sizes.Bytes(0, s.sizes.Ends[0]))
 	}
 	return e
 }

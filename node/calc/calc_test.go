@@ -271,10 +271,12 @@ func TestChoice(t *testing.T) {
 		{"fits everywhere", "llama-3.1-8b", Question{Memory: []int64{24 * gib}}, "data"},
 		{"fits into one", "llama-3.1-8b", Question{Memory: []int64{24 * gib, 8 * gib}}, "data"},
 		{"fits into none, fast boxes, slow wire", "llama-3.1-70b", Question{Memory: []int64{96 * gib}, DecodeRate: 20, Links: []Link{{Gbit: 1}}}, "pipeline"},
-		{"fits into none, fast wire, slow boxes", "llama-3.1-70b", Question{Memory: []int64{96 * gib}, DecodeRate: 2, Links: []Link{{Gbit: 400}}}, "tensor"},
+		{"fits into none, fast wire, slow boxes", "llama-3.1-70b", Question{Memory: []int64{96 * gib}, DecodeRate: 2, PrefillRate: 40, Links: []Link{{Gbit: 400}}}, "tensor"},
+		{"the same, with prefill as slow as on a typical CPU", "llama-3.1-70b", Question{Memory: []int64{96 * gib}, DecodeRate: 2, Links: []Link{{Gbit: 400}}}, "pipeline"},
 		{"fits nowhere", "deepseek-v3", Question{Memory: []int64{24 * gib}}, "none"},
 		{"one answer on a slow box, fast wire", "llama-3.1-8b", Question{Memory: []int64{24 * gib}, DecodeRate: 3, Links: []Link{{Gbit: 400}}, Sequences: 1}, "tensor"},
-		{"unlike boxes", "llama-3.1-70b", Question{Memory: []int64{128 * gib, 24 * gib}, Context: 2048}, "pipeline"},
+		{"unlike boxes", "llama-3.1-70b", Question{Memory: []int64{128 * gib, 32 * gib}, Context: 2048}, "pipeline"},
+		{"stages leave an eighth of the RAM", "llama-3.1-70b", Question{Memory: []int64{128 * gib, 24 * gib}, Context: 2048}, "none"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			q := tt.q

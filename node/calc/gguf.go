@@ -49,7 +49,7 @@ func FromGGUF(f *gguf.File) *Model {
 		return int(min(n, countMax))
 	}
 	m := &Model{Name: f.Name, Architecture: a, Source: "gguf", Layers: make([]Layer, f.Layers), Embedding: f.Embedding, FeedForward: count("feed_forward_length"),
-		Vocab: f.VocabSize, Experts: f.Experts, ExpertsUsed: f.ExpertsUsed, Context: f.ContextLength, Parameters: f.Parameters, WeightBytes: f.WeightBytes, hybrid: f.IsHybrid}
+		Vocab: f.VocabSize, Experts: f.Experts, ExpertsUsed: f.ExpertsUsed, Context: f.ContextLength, Parameters: f.Parameters, WeightBytes: f.WeightBytes, hybrid: f.IsHybrid, header: f}
 	if m.FeedForward == 0 {
 		m.FeedForward = widest(f.Metadata[a+".feed_forward_length"])
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 
 	"tandem/node/internal/layout"
+	"tandem/node/models/gguf"
 )
 
 // Kind is what a layer remembers of the tokens before.
@@ -56,7 +57,8 @@ type Model struct {
 	WeightBytes      int64   // 0: not known
 	WeightBits       float64 // of one weight, on average; 0: not known
 
-	hybrid bool // it has recurrent layers, and so no compact window
+	hybrid bool       // it has recurrent layers, and so no compact window
+	header *gguf.File // nil for a config.json
 }
 
 // Attention names how heads share what is kept: "MHA", "GQA", "MQA", "MLA", or "none".

@@ -90,6 +90,7 @@ func Answer(m *Model, q Question) (*Report, error) {
 		q.Boxes = max(2, len(q.Memory))
 	}
 	memory := fit(m, &q)
+	planner := newPlanner(m, &q, &memory)
 	q.Context, q.Sequences, q.Tokens = memory.Context, memory.Sequences, cmp.Or(q.Tokens, memory.Context)
 	r := &Report{Model: m.report(), KV: size.report(q.Tokens), Memory: memory, PrefillRate: q.PrefillRate, DecodeRate: q.DecodeRate}
 	r.KV.Type = q.KVType
@@ -102,7 +103,7 @@ func Answer(m *Model, q Question) (*Report, error) {
 		have.Boxes = append(have.Boxes[:len(have.Boxes):len(have.Boxes)], have.Boxes[0])
 	}
 	for _, l := range q.Links {
-		r.Splits = append(r.Splits, split(m, &q, l.resolve(), &have))
+		r.Splits = append(r.Splits, split(m, &q, l.resolve(), &have, planner))
 	}
 	return r, nil
 }
@@ -199,6 +200,7 @@ type BoxReport struct {
 func fit(m *Model, q *Question) MemoryReport {
 	request := layout.LayoutRequest{Geometry: m.Geometry(), Trained: m.Context, Reserved: q.CacheRAM,
 		Shape: layout.Shape{Context: q.Context, Sequences: q.Sequences, MicroBatch: q.MicroBatch, KVType: q.KVType}}
+	request.Shape.Stock = m.header != nil && m.header.NeedsEngine != ""
 	plan := func(host int64) layout.Layout {
 		request.Host = host
 		l, _ := layout.PlanLayout(request) // if nothing fits, the smallest layout

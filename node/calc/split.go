@@ -24,7 +24,7 @@ type SplitReport struct {
 	Tensor   SplitCost `json:"tensor"`   // each box has a part of every matrix
 	Expert   SplitCost `json:"expert"`   // each box has some experts of every layer
 
-	// Choose is "data", "pipeline", "tensor", "expert", or "none".
+	// Choose is what tandem would do: "data", "pipeline", "tensor", "expert", or "none".
 	Choose string `json:"choose"`
 	Reason string `json:"reason"`
 	// Plan is where tandem would put the layers; nil if it would run neither a pipeline nor a group.
@@ -46,12 +46,11 @@ type SplitCost struct {
 }
 
 // split works out one link.
-func split(m *Model, q *Question, l Link, have *MemoryReport) SplitReport {
+func split(m *Model, q *Question, l Link, have *MemoryReport, p planner) SplitReport {
 	w := wire{m: m, q: q, link: l, boxes: q.Boxes, steps: (q.Tokens + q.MicroBatch - 1) / q.MicroBatch}
 	r := SplitReport{Link: l.label(), Boxes: q.Boxes, Data: SplitCost{Possible: true}, Pipeline: w.pipeline(), Tensor: w.tensor(), Expert: w.expert()}
 	w.room(&r, have)
-	w.choose(&r, have)
-	r.Plan = planStages(m, q, l, have)
+	p.choose(&r, l)
 	return r
 }
 
@@ -151,13 +150,9 @@ func (w *wire) room(r *SplitReport, have *MemoryReport) {
 	if len(have.Boxes) == 0 || have.Weights == 0 {
 		return
 	}
-	least, layers := int64(math.MaxInt64), 0
-	each := float64(have.Weights+have.KV) / float64(len(w.m.Layers)+1) // the output counts as a layer, as in the engine's formula
+	least := int64(math.MaxInt64)
 	for _, b := range have.Boxes {
 		least = min(least, b.Memory)
-		if left := float64(b.Memory - have.Compute); left > 0 {
-			layers += int(min(left/each, float64(len(w.m.Layers)+1)))
-		}
 	}
 	lack := func(c *SplitCost, need float64) {
 		if c.Possible && need > float64(least) {
@@ -176,81 +171,10 @@ func (w *wire) room(r *SplitReport, have *MemoryReport) {
 		experts := float64(have.Weights) * float64(w.m.ExpertParameters) / float64(w.m.Parameters)
 		lack(&r.Expert, float64(have.Weights)-experts+experts/n+float64(have.KV)+float64(have.Compute))
 	}
-	if r.Pipeline.Possible && layers < len(w.m.Layers)+1 {
-		r.Pipeline.Possible, r.Pipeline.Why = false, fmt.Sprintf("all nodes together fit %d of %d layers", min(layers, len(w.m.Layers)), len(w.m.Layers))
-	}
 	for _, b := range have.Boxes {
 		r.Data.Possible = r.Data.Possible && b.Fits
 	}
 	if !r.Data.Possible {
 		r.Data.Why = have.Verdict
 	}
-}
-
-// choose prefers what sends nothing, and then what makes an answer fastest.
-func (w *wire) choose(r *SplitReport, have *MemoryReport) {
-	fits := 0
-	for _, b := range have.Boxes {
-		if b.Fits {
-			fits++
-		}
-	}
-	switch {
-	case r.Data.Possible && w.faster(r):
-		r.Choose, r.Reason = "tensor", fmt.Sprintf("one stream would decode at %.1f instead of %.1f tokens/s; with many streams, data parallelism is faster", w.tensorRate(r), w.q.DecodeRate)
-	case r.Data.Possible:
-		r.Choose, r.Reason = "data", "each node holds the whole model: requests are load-balanced with no per-token traffic"
-		if len(have.Boxes) == 0 || have.Weights == 0 {
-			r.Reason = "if " + r.Reason
-		}
-		if r.Tensor.PaysBelow > 0 {
-			r.Reason += fmt.Sprintf("; tensor parallelism speeds up one stream only on nodes below %s tokens/s", short(r.Tensor.PaysBelow))
-		}
-	case fits > 0:
-		r.Choose, r.Reason = "data", fmt.Sprintf("%d of %d nodes hold the whole model; the others can serve smaller models", fits, len(have.Boxes))
-	case r.Pipeline.Possible && r.Tensor.Possible && r.Tensor.DecodeMs < w.gainMs(r):
-		r.Choose, r.Reason = "tensor", fmt.Sprintf("the model fits on no single node; tensor parallelism adds %s per token and saves %s", ms(r.Tensor.DecodeMs), ms(w.gainMs(r)))
-	case r.Pipeline.Possible:
-		r.Choose, r.Reason = "pipeline", fmt.Sprintf("the model fits on no single node; a pipeline adds %s per token, tensor parallelism %s", ms(r.Pipeline.DecodeMs), ms(r.Tensor.DecodeMs))
-		if w.q.DecodeRate == 0 && r.Tensor.PaysBelow > 0 {
-			r.Reason += fmt.Sprintf("; tensor parallelism speeds up one stream on nodes below %s tokens/s", short(r.Tensor.PaysBelow))
-		}
-	case r.Tensor.Possible:
-		r.Choose, r.Reason = "tensor", "the model fits on no single node; pipeline not possible: "+r.Pipeline.Why
-	case r.Expert.Possible:
-		r.Choose, r.Reason = "expert", "no node holds all experts; pipeline not possible: "+r.Pipeline.Why
-	default:
-		r.Choose, r.Reason = "none", r.Pipeline.Why
-	}
-}
-
-// gainMs is what tensor saves of a token against pipeline, by the rate of one box.
-func (w *wire) gainMs(r *SplitReport) float64 {
-	if w.q.DecodeRate == 0 {
-		return 0
-	}
-	return 1000/w.q.DecodeRate*(1-1/float64(w.boxes)) + r.Pipeline.DecodeMs
-}
-
-// tensorRate is the rate of one answer whose matrices are divided.
-func (w *wire) tensorRate(r *SplitReport) float64 {
-	return 1000 / (1000/w.q.DecodeRate/float64(w.boxes) + r.Tensor.DecodeMs)
-}
-
-// fasterBy is how much faster one answer must be for tensor to be chosen where every
-// box could answer alone: what is sent is never quite hidden.
-const fasterBy = 1.1
-
-func (w *wire) faster(r *SplitReport) bool {
-	return w.q.DecodeRate > 0 && r.Tensor.Possible && w.q.Sequences == 1 && w.tensorRate(r) > fasterBy*w.q.DecodeRate
-}
-
-func ms(v float64) string { return seconds(v / 1000) }
-
-// short writes a rate for people.
-func short(v float64) string {
-	if v >= 100 {
-		return humanize.Comma(int64(v))
-	}
-	return fmt.Sprintf("%.3g", v)
 }

@@ -534,7 +534,7 @@ func (p *Pool) stopAll() {
 func (p *Pool) Crowded(memory Memory, have int64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return !p.fitsLocked(memory, have, func(m *pooled) bool { return m.state == poolLoading || m.leases > m.borrowed })
+	return !p.fitsLocked(space(memory, true), have, func(m *pooled) bool { return m.state == poolLoading || m.leases > m.borrowed })
 }
 
 // Capacity is the memory that all engines of the pool may take together, in bytes.

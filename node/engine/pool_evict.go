@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 	"time"
+
+	"tandem/internal/capacity"
 )
 
 // stageIdle is how long after its last step a stage counts as idle.
@@ -20,10 +22,10 @@ func (m *pooled) busy() bool {
 // loading includes a stage that has its memory, but not yet its layers.
 func (m *pooled) loading() bool { return m.state == poolLoading || m.stage && m.rested.IsZero() }
 
-// reloadCost is the time per second that requests would spend waiting for m to load again. A burst
-// that has ended counts as one request in the time since, and a load as at least a second.
+// reloadCost is what evicting m costs. A burst that has ended counts as one request in the time since.
 func (m *pooled) reloadCost(now time.Time) float64 {
-	return min(m.usage.demand(now), 1/now.Sub(m.usage.at).Seconds()) * max(m.took, time.Second).Seconds()
+	demand := min(m.usage.demand(now), 1/now.Sub(m.usage.at).Seconds())
+	return capacity.Weight(demand) * max(m.took, time.Second).Seconds()
 }
 
 // evictionOrderLocked sorts the residents by how readily they go for a waiter: what goes anyway,
@@ -53,53 +55,36 @@ func (p *Pool) evictionOrderLocked(c *waiter) []*pooled {
 
 // victimsLocked returns the residents that have to go for a waiter, and whether that is enough.
 func (p *Pool) victimsLocked(c *waiter, have int64) (victims []*pooled, enough bool) {
-	fits := p.fitsLocked
-	if c.reservation != nil {
-		fits = p.hasMemoryLocked
-	}
-	suffice := func(gone []*pooled) bool {
-		return fits(c.memory, have, func(m *pooled) bool { return !slices.Contains(gone, m) })
-	}
-	if suffice(nil) {
+	need := space(c.memory, c.reservation == nil)
+	if p.fitsLocked(need, have, func(*pooled) bool { return true }) { // saves sorting
 		return nil, true
 	}
-	for _, m := range p.evictionOrderLocked(c) {
-		if victims = append(victims, m); suffice(victims) {
-			for i := len(victims) - 2; i >= 0; i-- { // a small one need not go beside a large one
-				if fewer := slices.Delete(slices.Clone(victims), i, i+1); suffice(fewer) {
-					victims = fewer
-				}
-			}
-			return victims, true
-		}
-	}
-	return slices.DeleteFunc(victims, func(m *pooled) bool { return m.memory == Memory{} }), false
+	return capacity.Victims(p.node(have), need, p.evictionOrderLocked(c), (*pooled).takes)
 }
 
-// fitsLocked tells whether an engine fits beside those that count.
-func (p *Pool) fitsLocked(memory Memory, have int64, counts func(*pooled) bool) bool {
-	engines := 0
+// fitsLocked reports whether a load fits beside the residents that count.
+func (p *Pool) fitsLocked(need capacity.Space, have int64, counts func(*pooled) bool) bool {
+	var used capacity.Space
 	for _, m := range p.mu.models {
-		if counts(m) && m.state != poolReserved {
-			engines++
+		if counts(m) {
+			used = used.Plus(m.takes())
 		}
 	}
-	return engines < p.config.MaxLoaded && p.hasMemoryLocked(memory, have, counts)
+	return p.node(have).Fits(need, used)
 }
 
-// hasMemoryLocked is fitsLocked without the limit on the number of engines.
-func (p *Pool) hasMemoryLocked(memory Memory, have int64, counts func(*pooled) bool) bool {
-	alone, sum, gpu := true, memory.Total(), memory.Device
-	for _, m := range p.mu.models {
-		if counts(m) && m.memory != (Memory{}) {
-			alone = false
-			sum += m.memory.Total()
-			gpu += m.memory.Device
-		}
+func (p *Pool) node(host int64) capacity.Node {
+	c := &p.config
+	return capacity.Node{Space: capacity.Space{Host: host, GPU: c.GPUBudget, Engines: c.MaxLoaded}, Limit: c.Limit, GPUOverflows: c.GPUOverflows}
+}
+
+func (m *pooled) takes() capacity.Space { return space(m.memory, m.state != poolReserved) }
+
+// space is what an engine or a reservation takes.
+func space(m Memory, isEngine bool) capacity.Space {
+	s := capacity.Space{Host: m.Total(), GPU: m.Device}
+	if isEngine {
+		s.Engines = 1
 	}
-	if over := gpu - p.config.GPUBudget; over > 0 && p.config.GPUOverflows {
-		sum, gpu = sum+over, gpu-over
-	}
-	limited := p.config.Limit > 0 && sum+gpu > p.config.Limit
-	return memory == Memory{} || sum <= have && (alone || gpu <= p.config.GPUBudget && !limited)
+	return s
 }

@@ -119,7 +119,7 @@ func (p *Pool) ReserveSpare(name string, memory Memory, wanted func()) (release 
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	starving := slices.ContainsFunc(p.mu.waiters, func(w *waiter) bool { return w.load == nil })
-	if p.mu.closed || p.suspendedLocked() || starving || !p.hasMemoryLocked(memory, have, func(*pooled) bool { return true }) {
+	if p.mu.closed || p.suspendedLocked() || starving || !p.fitsLocked(space(memory, false), have, func(*pooled) bool { return true }) {
 		return nil, false
 	}
 	r := p.newReservation(Spec{Name: name}, memory, wanted)

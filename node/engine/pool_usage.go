@@ -6,11 +6,13 @@ import (
 	"math"
 	"slices"
 	"time"
+
+	"tandem/internal/capacity"
 )
 
 // DemandWindow is the time constant of demand, which is in requests per second: each request adds
 // 1/DemandWindow, and the sum decays by a factor of e per DemandWindow.
-const DemandWindow = 5 * time.Minute
+const DemandWindow = capacity.DemandSeconds * time.Second
 
 // usageMax bounds the models that a pool remembers beside its residents.
 const usageMax = 256

@@ -7,11 +7,9 @@ import (
 	"strconv"
 	"time"
 
+	"tandem/internal/capacity"
 	"tandem/scheduler"
 )
-
-// pipelineContext is the least context that a pipeline is planned for, as with --ctx auto.
-const pipelineContext = 32768
 
 // Pipeline makes a NodeSpec stand for several machines that each run some layers, or a share of all.
 type Pipeline struct {
@@ -39,7 +37,7 @@ func (o *Options) arrange(text string, m Model, base NodeSpec, stages int, mode 
 	if err != nil || stages == 1 || stages == 0 && (len(nodes) == 1 || slices.ContainsFunc(nodes, func(n NodeSpec) bool { return n.KVTokens >= o.BlockTokens })) {
 		return ParseNodes(text, m, base)
 	}
-	context := pipelineContext
+	context := capacity.ContextTarget
 	for _, a := range o.Arrivals {
 		context = max(context, a.Input+a.Output)
 	}

@@ -8,19 +8,9 @@ import (
 	"slices"
 	"sort"
 	"strings"
-)
 
-// Automatic context lengths, in tokens.
-const (
-	contextStep   = 4096    // granularity, and the minimum
-	contextFloor  = 8192    // layers leave the GPU before the context falls below this
-	contextTarget = 32768   // a coding agent's first prompts
-	contextStride = 16384   // granularity above the target: each increase costs a reload
-	contextMax    = 1 << 20 // the maximum of --ctx
+	"tandem/internal/capacity"
 )
-
-// autoSlots is the most slots that an automatic layout has.
-const autoSlots = 4
 
 // Shares of the spare host memory that an automatically sized KV cache may take. The rest is
 // left to other programs, including other nodes on this machine.
@@ -81,7 +71,7 @@ func (l Layout) String() string {
 
 // PlanLayout chooses context, slots and placement. To keep all layers on GPUs it gives up, in
 // this order: slots, the full sliding-window cache, experts on the GPU, the vision encoder on
-// the GPU, and context down to contextFloor. If not even the smallest layout fits, it returns
+// the GPU, and context down to capacity.ContextFloor. If not even the smallest layout fits, it returns
 // that with a *NoMemoryError.
 func PlanLayout(r LayoutRequest) (Layout, error) { return r.refine(r.plan()) }
 
@@ -93,8 +83,8 @@ func (r LayoutRequest) plan() (Layout, error) {
 	if l, ok := r.search(longest, shortest, r.onGPUs); ok {
 		return l, nil
 	}
-	if r.Need > contextFloor && r.Shape.Context == 0 && r.smallest(shortest).Offload.Layers > 0 { // spare context would cost layers
-		longest = min(longest, RoundUp(shortest, contextFloor))
+	if r.Need > capacity.ContextFloor && r.Shape.Context == 0 && r.smallest(shortest).Offload.Layers > 0 { // spare context would cost layers
+		longest = min(longest, RoundUp(shortest, capacity.ContextFloor))
 	}
 	if l, ok := r.search(longest, shortest, r.onHost); ok {
 		return l, nil
@@ -158,7 +148,7 @@ func (r LayoutRequest) refusal(l Layout, remedy string) error {
 
 // search returns the layout of the longest context in a range for which try finds one.
 func (r LayoutRequest) search(longest, shortest int, try func(int) (Layout, bool)) (Layout, bool) {
-	for context := longest; context >= shortest; context = RoundUp(context, contextStep) - contextStep {
+	for context := longest; context >= shortest; context = RoundUp(context, capacity.ContextStep) - capacity.ContextStep {
 		if l, ok := try(context); ok {
 			return r.addSlots(l), true
 		}
@@ -172,10 +162,10 @@ func ContextLimit(r LayoutRequest) int {
 		return r.Shape.Context
 	}
 	r.Shape.Rollback, r.Shape.MTP = 0, false // they yield to context
-	steps := []int{contextStep}
-	for context := contextStep; context < r.longest(); {
-		if context += contextStep; context > contextTarget {
-			context = RoundUp(context, contextStride)
+	steps := []int{capacity.ContextStep}
+	for context := capacity.ContextStep; context < r.longest(); {
+		if context += capacity.ContextStep; context > capacity.ContextTarget {
+			context = RoundUp(context, capacity.ContextStride)
 		}
 		steps = append(steps, min(context, r.longest()))
 	}
@@ -183,21 +173,17 @@ func ContextLimit(r LayoutRequest) int {
 }
 
 // longest is the upper bound of an automatic context.
-func (r LayoutRequest) longest() int { return min(max(r.Trained, contextStep), contextMax) }
+func (r LayoutRequest) longest() int {
+	return capacity.ContextsFor(0, r.Trained, capacity.ContextMax).Least
+}
 
 // contexts returns the range of context lengths to try, and the one of last resort.
 func (r LayoutRequest) contexts() (longest, shortest, last int) {
-	if c := r.Shape.Context; c > 0 {
-		return c, c, c
-	}
-	covering := func(least, step int) int {
-		return min(max(least, RoundUp(min(r.Need, contextMax), step)), r.longest())
-	}
-	longest, shortest = covering(contextTarget, contextStride), covering(contextFloor, contextStep)
+	c := capacity.ContextsFor(r.Shape.Context, r.Trained, r.Need)
 	if r.Minimal {
-		longest = shortest
+		return c.Floor, c.Floor, c.Least
 	}
-	return longest, shortest, covering(contextStep, contextStep)
+	return c.Target, c.Floor, c.Least
 }
 
 // shape has the fewest slots allowed. It is compact only if that saves memory.
@@ -288,7 +274,7 @@ func (r LayoutRequest) onHost(context int) (Layout, bool) {
 
 // addSlots adds the slots that cost neither a layer on the GPU nor another GPU.
 func (r LayoutRequest) addSlots(l Layout) Layout {
-	for r.Shape.Sequences == 0 && !r.Minimal && l.Shape.Sequences < autoSlots {
+	for r.Shape.Sequences == 0 && !r.Minimal && l.Shape.Sequences < capacity.AutoSlots {
 		s := l.Shape
 		s.Sequences++
 		more := r.place(s)

@@ -1,11 +1,15 @@
 package layout
 
-import "slices"
+import (
+	"slices"
+
+	"tandem/internal/capacity"
+)
 
 const (
 	// contextLong covers a long session of a coding agent.
 	contextLong = 131072
-	// cheapSlotBytes is the KV of contextTarget tokens of an 8B model with full attention.
+	// cheapSlotBytes is the KV of capacity.ContextTarget tokens of an 8B model with full attention.
 	cheapSlotBytes = 4 << 30
 )
 
@@ -49,7 +53,7 @@ func (r LayoutRequest) lengthen(l Layout) Layout {
 		less.Devices[i].FreeBytes -= less.Devices[i].FreeBytes / 5
 	}
 	for s := l.Shape; s.Context < min(contextLong, r.longest()); {
-		s.Context = min(RoundUp(s.Context+1, contextStride), r.longest())
+		s.Context = min(RoundUp(s.Context+1, capacity.ContextStride), r.longest())
 		rows := r.Geometry
 		rows.StateBytes, rows.PerLayer = 0, nil
 		slot, _ := EstimateMemory(rows, Shape{Context: s.Context, Sequences: 1, KVType: s.KVType}) // s was planned, so its type is valid

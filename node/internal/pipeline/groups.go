@@ -13,6 +13,7 @@ import (
 	"tandem/node/internal/fleet"
 	"tandem/node/internal/pipeline/wire"
 	"tandem/node/internal/runner"
+	"tandem/node/internal/stageplan"
 	"tandem/node/models"
 	"tandem/node/models/slice"
 	"tandem/scheduler"
@@ -107,7 +108,7 @@ func (p *Manager) mayGroup(m models.Model) bool {
 	}
 	peers := p.peers()
 	delete(peers, p.self())
-	return z.group.TensorUnits+z.group.ExpertUnits > 0 && z.active*float64(z.whole.WeightBytes) >= scheduler.GroupBytesMin &&
+	return z.Group.TensorUnits+z.Group.ExpertUnits > 0 && z.Active*float64(z.Whole.WeightBytes) >= scheduler.GroupBytesMin &&
 		slices.ContainsFunc(candidates(peers), func(n scheduler.StageNode) bool { return n.Groups }) &&
 		!slices.ContainsFunc(slices.Collect(maps.Values(peers)), func(peer fleet.Peer) bool { return servesWhole(peer, m.Digest) })
 }
@@ -130,14 +131,14 @@ func (p *Manager) promptRatio(m models.Model) float64 {
 
 // verifyGain returns the observer of a group's decode steps, which gives the group up if it is no
 // faster than the plan that it replaced; nil if there is nothing to go back to.
-func (p *Manager) verifyGain(m models.Model, l layout) func(took time.Duration, context int) {
+func (p *Manager) verifyGain(m models.Model, l stageplan.Layout) func(took time.Duration, context int) {
 	z, err := p.file(m).sizes()
 	if l.Rival == nil || err != nil {
 		return nil
 	}
 	// Attention reads its KV at about the rate at which the rival reads weights.
 	step := float64(time.Second) / l.Rival.DecodeRate
-	check := scheduler.GainCheck{Step: time.Duration(step), PerToken: time.Duration(step * float64(p.tokenBytes(z)) / (z.active * float64(z.whole.WeightBytes)))}
+	check := scheduler.GainCheck{Step: time.Duration(step), PerToken: time.Duration(step * float64(p.tokenBytes(z)) / (z.Active * float64(z.Whole.WeightBytes)))}
 	giveUp := sync.OnceFunc(func() {
 		f := p.file(m)
 		f.mu.Lock()
@@ -164,9 +165,9 @@ func (w *watcher) regroup(ctx context.Context) {
 		if running.layout.Mode.IsGroup() || !w.runner.IsLoaded(m.Name) || !w.mayGroup(m) || !w.due("group "+m.Name) {
 			continue
 		}
-		if l, _, err := w.replan(ctx, m, running.layout.context); err == nil && l.Mode.IsGroup() && l.context >= running.layout.context {
+		if l, _, err := w.replan(ctx, m, running.layout.Context); err == nil && l.Mode.IsGroup() && l.Context >= running.layout.Context {
 			w.runner.Pool.Discard(runner.GenerateSpec(m), "a group is faster: "+l.Reason)
-			_ = w.runner.Preload(ctx, m, running.layout.context, "a group is faster") // the runner logs a failure
+			_ = w.runner.Preload(ctx, m, running.layout.Context, "a group is faster") // the runner logs a failure
 		}
 	}
 }

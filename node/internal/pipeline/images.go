@@ -11,7 +11,6 @@ import (
 	"tandem/node/internal/runner"
 	"tandem/node/models"
 	"tandem/node/models/gguf"
-	"tandem/scheduler"
 )
 
 // stageModel is what selects the engine of a stage.
@@ -38,21 +37,6 @@ func (p *Manager) withEncoder(memory engine.Memory, m wire.Model) engine.Memory 
 		memory.Weights += p.encoderBytes(all[i].model)
 	}
 	return memory
-}
-
-// besideEncoder is the nodes with the memory that the encoder leaves.
-func (s search) besideEncoder() []scheduler.StageNode {
-	i := slices.IndexFunc(s.input.Nodes, func(n scheduler.StageNode) bool { return n.ID == s.head })
-	if i < 0 || s.encoder == 0 {
-		return s.input.Nodes
-	}
-	nodes := slices.Clone(s.input.Nodes)
-	if n := &nodes[i]; n.Offload >= 2*s.encoder {
-		n.Offload -= s.encoder
-	} else { // a CPU node, or --memory-limit is spent on the GPUs
-		n.Memory = max(0, n.Memory-s.encoder)
-	}
-	return nodes
 }
 
 // addEncoder loads a model's projector for its pipeline. If that fails, the model serves text.

@@ -18,6 +18,7 @@ import (
 	"tandem/node/internal/pipeline/stage"
 	"tandem/node/internal/pipeline/wire"
 	"tandem/node/internal/runner"
+	"tandem/node/internal/stageplan"
 	"tandem/node/models"
 	"tandem/node/models/gguf"
 	"tandem/node/models/slice"
@@ -136,7 +137,7 @@ func (p *Manager) loadLayers(ctx context.Context, o wire.Open, hooks stage.Hooks
 			Loaded: wire.Loaded{WeightBytes: memory.Weights, MemoryBytes: memory.Total()}}, nil
 	}
 
-	info, header, geometry := backend.Info(), model.Header(o.From, o.To), runner.StageGeometry(model, o.From, o.To)
+	info, header, geometry := backend.Info(), model.Header(o.From, o.To), runner.Headers.Stage(model, o.From, o.To)
 	info.Engine = cmp.Or(info.Engine, driver.ID())
 	if model.MTPHeader() != nil && o.To == model.Layers {
 		info.NoMTP = p.whyNoMTP(runAs, file, info)
@@ -158,7 +159,7 @@ func (p *Manager) loadLayers(ctx context.Context, o wire.Open, hooks stage.Hooks
 			if !options.Stage.Output {
 				output = float64(model.OutputBytes)
 			}
-			layers := activeFraction(header, geometry) * (float64(geometry.WeightBytes) - output)
+			layers := stageplan.ActiveFraction(header, geometry) * (float64(geometry.WeightBytes) - output)
 			if speed, ok := p.speed(memory, layers, decode, prefill); ok {
 				speed.Decode += decode * output // prefill does not run the output tensors
 				p.history.update(func(s *storedHistory) { s.Speed = speed })

@@ -13,11 +13,12 @@ import (
 	"tandem/node/engine"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/event"
-	sizing "tandem/node/internal/layout"
+	"tandem/node/internal/layout"
 	"tandem/node/internal/pipeline/head"
 	"tandem/node/internal/pipeline/wire"
 	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
+	"tandem/node/internal/stageplan"
 	"tandem/node/models"
 	"tandem/scheduler"
 )
@@ -110,34 +111,34 @@ func poll(ctx context.Context, limit time.Duration, done func() bool) {
 }
 
 // plan chooses a layout from the nodes that answer now, provided that this one is the head.
-func (p *Manager) plan(ctx context.Context, m models.Model, need int, failed map[member.ID]error) (layout, wire.Plan, error) {
+func (p *Manager) plan(ctx context.Context, m models.Model, need int, failed map[member.ID]error) (stageplan.Layout, wire.Plan, error) {
 	z, err := p.file(m).sizes()
 	if err != nil {
-		return layout{}, wire.Plan{}, p.unavailable(m, err)
+		return stageplan.Layout{}, wire.Plan{}, p.unavailable(m, err)
 	}
 	found := p.survey(ctx, m, failed)
 	s := p.search(m, z, found.nodes)
-	s.input.Link, s.input.Previous = found.links(time.Since(p.env.Started)), withSpares(found.previous.Stages, found.nodes)
-	s.input.Residency, s.input.PreviousMode = found.residency, found.previous.Mode
-	s.input.Mode, s.input.PromptRatio = p.mode(m), p.promptRatio(m)
-	if smallest, _ := s.smallest(0); len(smallest.Stages) < 2 && p.env.Config.Stages == 0 && p.runner.Fits(m) {
-		return layout{}, wire.Plan{}, runner.ErrNotSplit
+	s.Input.Link, s.Input.Previous = found.links(time.Since(p.env.Started)), stageplan.WithSpares(found.previous.Stages, found.nodes)
+	s.Input.Residency, s.Input.PreviousMode = found.residency, found.previous.Mode
+	s.Input.Mode, s.Input.PromptRatio = p.mode(m), p.promptRatio(m)
+	if smallest, _ := s.Smallest(0); len(smallest.Stages) < 2 && p.env.Config.Stages == 0 && p.runner.Fits(m) {
+		return stageplan.Layout{}, wire.Plan{}, runner.ErrNotSplit
 	}
-	l, err := p.pinned(m.Digest).limit(s, need).choose(need)
+	l, err := p.pinned(m.Digest).limit(s, need).Choose(need)
 	if err != nil && len(found.refusals) > 0 { // the memory is missing because these nodes are
 		err = fmt.Errorf("%s cannot run a stage; without that, %v", strings.Join(found.refusals, ", "), err)
-		return layout{}, wire.Plan{}, p.cannotSplit(m, err)
+		return stageplan.Layout{}, wire.Plan{}, p.cannotSplit(m, err)
 	}
 	if err != nil {
-		return layout{}, wire.Plan{}, p.unavailable(m, err)
+		return stageplan.Layout{}, wire.Plan{}, p.unavailable(m, err)
 	}
-	if s.input.Nodes = p.fleet.Router.Home(m.Digest).Confine(l.StagePlan, found.nodes); s.input.Nodes != nil {
-		if home, err := s.choose(need); err == nil && home.context >= min(need, l.context) && home.onCPU <= l.onCPU {
+	if s.Input.Nodes = p.fleet.Router.Home(m.Digest).Confine(l.StagePlan, found.nodes); s.Input.Nodes != nil {
+		if home, err := s.Choose(need); err == nil && home.Context >= min(need, l.Context) && home.OnCPU <= l.OnCPU {
 			l = home
 		}
 	}
 	if len(l.Stages) < 2 && p.grouped(m) && p.runner.Fits(m) {
-		return layout{}, wire.Plan{}, runner.ErrNotSplit
+		return stageplan.Layout{}, wire.Plan{}, runner.ErrNotSplit
 	}
 	found.peers[p.self()].Load.Stages.Splits = []string{m.Digest}
 	if id, _ := elect(found.peers, m.Digest); id != p.self() {
@@ -159,7 +160,7 @@ func (p *Manager) open(ctx context.Context, entry *led, plan wire.Plan) (*head.B
 	if err != nil {
 		return nil, err
 	}
-	d := contract.Pipeline{Model: m.Name, Head: p.env.Config.Name, Mode: string(l.Mode), Reason: l.Reason, Context: l.context, Slots: l.slots}
+	d := contract.Pipeline{Model: m.Name, Head: p.env.Config.Name, Mode: string(l.Mode), Reason: l.Reason, Context: l.Context, Slots: l.Slots}
 	var bytes int64
 	for i, s := range l.Stages {
 		d.Stages = append(d.Stages, contract.Stage{Node: s.Name, NodeID: string(s.Node), FirstLayer: s.From, LastLayer: s.To - 1})
@@ -168,14 +169,14 @@ func (p *Manager) open(ctx context.Context, entry *led, plan wire.Plan) (*head.B
 		}
 		bytes += s.Bytes
 	}
-	p.env.Events.Emit(event.ModelLoading{Model: m.Name, MemoryBytes: bytes, Layers: l.Reason, Context: l.context, Slots: l.slots,
-		ContextLimit: max(l.context, p.runner.PlannedOffer(m).Limit), KVRAMBytes: p.env.Config.KVRAM, KVDiskBytes: p.env.Config.KVDisk})
+	p.env.Events.Emit(event.ModelLoading{Model: m.Name, MemoryBytes: bytes, Layers: l.Reason, Context: l.Context, Slots: l.Slots,
+		ContextLimit: max(l.Context, p.runner.PlannedOffer(m).Limit), KVRAMBytes: p.env.Config.KVRAM, KVDiskBytes: p.env.Config.KVDisk})
 	closed := func() {
 		p.runner.CloseVocab(vocab)
 		p.publish(func() { p.mu.led = slices.DeleteFunc(p.mu.led, func(l *led) bool { return l == entry }) })
 	}
 	backend, err := head.Open(ctx, head.Options{Link: p.mesh.Link, Self: p.self(), Model: p.wireModel(m), Plan: d, Vocab: vocab.Prompt.Vocab,
-		Settings: wire.Settings{Context: l.context, Slots: l.slots, KVType: p.env.Config.KVType, Block: p.blockTokens(m), Plan: plan, Batch: l.batch,
+		Settings: wire.Settings{Context: l.Context, Slots: l.Slots, KVType: p.env.Config.KVType, Block: p.blockTokens(m), Plan: plan, Batch: l.Batch,
 			Finishing: p.file(m).finishing.Load() > 0},
 		Changed: func(d *contract.Pipeline) {
 			p.publish(func() {
@@ -209,11 +210,11 @@ func (p *Manager) publish(change func()) {
 }
 
 // tokenBytes is the KV of one token.
-func (p *Manager) tokenBytes(z *sizes) int64 {
+func (p *Manager) tokenBytes(z *stageplan.Sizes) int64 {
 	const sample = 256 // tokens; KV caches are padded to this
-	g := z.whole
+	g := z.Whole
 	g.StateBytes = 0
-	return sizing.PrefixBytes(g, engine.Shape{Context: sample, KVType: p.env.Config.KVType}) / sample
+	return layout.PrefixBytes(g, engine.Shape{Context: sample, KVType: p.env.Config.KVType}) / sample
 }
 
 func (p *Manager) blockTokens(m models.Model) int {

@@ -13,6 +13,7 @@ import (
 	"github.com/dustin/go-humanize"
 
 	"tandem/cluster/member"
+	"tandem/internal/capacity"
 	"tandem/internal/presence"
 	"tandem/node/engine"
 	"tandem/node/internal/config"
@@ -21,8 +22,8 @@ import (
 	"tandem/node/internal/pipeline/wire"
 	"tandem/node/internal/reports"
 	"tandem/node/internal/runner"
+	"tandem/node/internal/stageplan"
 	"tandem/node/models"
-	"tandem/node/models/slice"
 	"tandem/scheduler"
 )
 
@@ -39,7 +40,7 @@ type fileKey struct {
 
 // file caches the sizes of a model, and its layouts for the last set of nodes.
 type file struct {
-	sizes   func() (*sizes, error)
+	sizes   func() (*stageplan.Sizes, error)
 	led     atomic.Bool // this node has loaded its pipeline
 	refused atomic.Bool // its pipeline could not be planned or loaded at some time
 	// finishing counts the responses that wait for a pipeline and may use paused nodes.
@@ -48,7 +49,7 @@ type file struct {
 	mu       sync.Mutex
 	planned  bool
 	nodes    []scheduler.StageNode
-	smallest layout
+	smallest stageplan.Layout
 	offer    runner.SplitOffer
 	split    []reports.SplitSize
 
@@ -68,28 +69,24 @@ func (p *Manager) file(m models.Model) *file {
 	if p.mu.files == nil || len(p.mu.files) >= filesMax {
 		p.mu.files = map[fileKey]*file{}
 	}
-	p.mu.files[key] = &file{sizes: sync.OnceValues(func() (*sizes, error) {
+	p.mu.files[key] = &file{sizes: sync.OnceValues(func() (*stageplan.Sizes, error) {
 		_, header, err := p.store.Inspect(m.Name)
 		if err != nil {
 			return nil, err
 		}
-		model, err := slice.Describe(header)
-		if err != nil {
-			return nil, err
-		}
-		return newSizes(header, model), nil
+		return runner.Headers.Sizes(header)
 	})}
 	return p.mu.files[key]
 }
 
-// capacity is this node's memory for stages, in bytes.
-type capacity struct {
+// memory is this node's memory for stages, in bytes.
+type memory struct {
 	host, gpu int64
 	read      time.Time
 }
 
 // capacity ignores small changes, which would make every node plan again.
-func (p *Manager) capacity() capacity {
+func (p *Manager) capacity() memory {
 	p.mu.Lock()
 	c := p.mu.capacity
 	p.mu.Unlock()
@@ -97,9 +94,7 @@ func (p *Manager) capacity() capacity {
 		return c
 	}
 	host, gpu := p.runner.Capacity()
-	if host+gpu != p.env.Config.MemoryLimit {
-		host -= host / 8 // for the prefix cache and other programs
-	}
+	host = capacity.Space{Host: host, GPU: gpu}.ForStages(p.env.Config.MemoryLimit).Host
 	if max(host-c.host, c.host-host) > host/16 {
 		c.host = host
 	}
@@ -115,7 +110,7 @@ func candidates(peers map[member.ID]fleet.Peer) (nodes []scheduler.StageNode) {
 	for _, id := range slices.Sorted(maps.Keys(peers)) {
 		peer := peers[id]
 		if r := peer.Load.Stages; r != nil && r.Protocol == wire.Version && peer.Member.Serves() {
-			n := stageNode(id, peer.Member.Name, r.HostBytes, r.GPUBytes)
+			n := stageplan.Node(id, peer.Member.Name, capacity.Space{Host: r.HostBytes, GPU: r.GPUBytes})
 			n.Groups = r.Groups
 			nodes = append(nodes, n)
 		}
@@ -150,32 +145,25 @@ func (p *Manager) candidatesFor(m models.Model, peers map[member.ID]fleet.Peer) 
 	return candidates(resumed)
 }
 
-func stageNode(id member.ID, name string, host, gpu int64) scheduler.StageNode {
-	const most = 1 << 50 // keeps sums of reported sizes from overflowing
-	if gpu > 0 {
-		return scheduler.StageNode{ID: id, Name: name, GPU: true, Memory: min(gpu, most), Offload: min(host, most)}
-	}
-	return scheduler.StageNode{ID: id, Name: name, Memory: min(host, most)}
-}
-
-func (p *Manager) search(m models.Model, z *sizes, nodes []scheduler.StageNode) search {
-	s := newSearch(&p.env.Config, z, nodes)
-	s.head, s.encoder = p.self(), p.encoderBytes(m)
+func (p *Manager) search(m models.Model, z *stageplan.Sizes, nodes []scheduler.StageNode) stageplan.Search {
+	s := NewSearch(&p.env.Config, z, nodes)
+	s.Head, s.Encoder = p.self(), p.encoderBytes(m)
 	return s
 }
 
-func newSearch(c *config.Config, z *sizes, nodes []scheduler.StageNode) search {
-	s := search{sizes: z, input: scheduler.StageInput{Nodes: nodes, Count: c.Stages, Mode: scheduler.StageMode(c.StageMode)},
-		shape: engine.Shape{MicroBatch: min(c.Batch, runner.MicroBatch), KVType: c.KVType, GPULayers: c.GPULayers, Block: c.Block}}
-	s.shape.Stock, s.shape.Rollback = z.whole.StateBytes > 0, runner.Rollback(*c) // whichever engine needs more
-	if slices.ContainsFunc(z.whole.PerLayer, func(l engine.LayerGeometry) bool { return l.ExpertBytes > 0 }) {
-		s.expertBatch = runner.ExpertBatch(*c)
+// NewSearch applies the settings of a head.
+func NewSearch(c *config.Config, z *stageplan.Sizes, nodes []scheduler.StageNode) stageplan.Search {
+	s := stageplan.Search{Sizes: z, Input: scheduler.StageInput{Nodes: nodes, Count: c.Stages, Mode: scheduler.StageMode(c.StageMode)},
+		Shape: engine.Shape{MicroBatch: min(c.Batch, runner.MicroBatch), KVType: c.KVType, GPULayers: c.GPULayers, Block: c.Block}}
+	s.Shape.Stock, s.Shape.Rollback = z.Whole.StateBytes > 0, runner.Rollback(*c) // whichever engine needs more
+	if slices.ContainsFunc(z.Whole.PerLayer, func(l engine.LayerGeometry) bool { return l.ExpertBytes > 0 }) {
+		s.ExpertBatch = runner.ExpertBatch(*c)
 	}
 	if !c.Auto.Context {
-		s.shape.Context = c.Context
+		s.Shape.Context = c.Context
 	}
 	if !c.Auto.Parallel {
-		s.shape.Sequences = c.Parallel
+		s.Shape.Sequences = c.Parallel
 	}
 	return s
 }
@@ -208,11 +196,11 @@ func (p *Manager) Offer(m models.Model) *runner.SplitOffer {
 	return &offer
 }
 
-func (p *Manager) plannedOffer(m models.Model, nodes []scheduler.StageNode) (layout, runner.SplitOffer) {
+func (p *Manager) plannedOffer(m models.Model, nodes []scheduler.StageNode) (stageplan.Layout, runner.SplitOffer) {
 	f := p.file(m)
 	z, err := f.sizes()
 	if err != nil {
-		return layout{}, runner.SplitOffer{Err: err}
+		return stageplan.Layout{}, runner.SplitOffer{Err: err}
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -221,11 +209,11 @@ func (p *Manager) plannedOffer(m models.Model, nodes []scheduler.StageNode) (lay
 	}
 	s := p.search(m, z, nodes)
 	f.planned, f.nodes, f.offer = true, nodes, runner.SplitOffer{}
-	if f.smallest, f.offer.Err = s.smallest(0); f.offer.Err == nil {
-		l, _ := s.choose(0) // fails only if smallest does
-		f.offer = runner.SplitOffer{Context: l.context, Slots: l.slots, Limit: max(l.context, s.limit())}
+	if f.smallest, f.offer.Err = s.Smallest(0); f.offer.Err == nil {
+		l, _ := s.Choose(0) // fails only if smallest does
+		f.offer = runner.SplitOffer{Context: l.Context, Slots: l.Slots, Limit: max(l.Context, s.Limit())}
 	} else { // a long prompt must learn of the missing memory, not of a short context
-		f.offer.Limit = s.covering(contextMax, contextStep, contextStep)
+		f.offer.Limit = s.Contexts(capacity.ContextMax).Least
 	}
 	return f.smallest, f.offer
 }
@@ -248,9 +236,9 @@ func (p *Manager) Helpers(m models.Model) (ids []member.ID) {
 		return nil
 	}
 	nodes := candidates(p.peers())
-	for _, spare := range sparesOf(nil, candidates(sleeping)) {
+	for _, spare := range stageplan.Spares(nil, candidates(sleeping)) {
 		nodes, ids = append(nodes, spare), append(ids, spare.ID)
-		if _, err := p.search(m, z, nodes).smallest(0); err == nil {
+		if _, err := p.search(m, z, nodes).Smallest(0); err == nil {
 			return ids
 		}
 	}
@@ -265,7 +253,7 @@ func (p *Manager) Shortage(m models.Model, tokens int) error {
 	z, err := p.file(m).sizes()
 	if err == nil {
 		s := p.search(m, z, p.candidatesFor(m, p.peers()))
-		_, err = s.plan(s.covering(tokens+1, contextStep, contextStep), 1)
+		_, err = s.Plan(s.Contexts(tokens+1).Least, 1)
 	}
 	if err != nil {
 		return contract.Busy(http.StatusServiceUnavailable, shortageRetry, "model %s cannot hold %d tokens: %v", m.Name, tokens, err)

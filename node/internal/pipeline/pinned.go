@@ -5,6 +5,7 @@ import (
 
 	"tandem/cluster/member"
 	"tandem/node/internal/reports"
+	"tandem/node/internal/stageplan"
 	"tandem/node/models"
 	"tandem/scheduler"
 )
@@ -45,21 +46,21 @@ func (p *Manager) pinned(digest string) Pinned {
 
 // limit leaves a search only the memory of the planned nodes, or else of the allowed ones, provided
 // that it covers need. A pin never keeps a request from being served.
-func (pin Pinned) limit(s search, need int) search {
+func (pin Pinned) limit(s stageplan.Search, need int) stageplan.Search {
 	if len(pin.Planned) == 0 {
 		return s
 	}
-	all, _ := s.smallest(need)
+	all, _ := s.Smallest(need)
 	planned := func(id member.ID) bool { return slices.Contains(pin.Planned, id) && pin.allows(id) }
 	for _, wanted := range []func(member.ID) bool{planned, pin.allows} {
 		limited := s
-		limited.input.Nodes = slices.Clone(s.input.Nodes)
-		for i, n := range s.input.Nodes {
+		limited.Input.Nodes = slices.Clone(s.Input.Nodes)
+		for i, n := range s.Input.Nodes {
 			if !wanted(n.ID) {
-				limited.input.Nodes[i].Memory, limited.input.Nodes[i].Offload = 0, 0
+				limited.Input.Nodes[i].Memory, limited.Input.Nodes[i].Offload = 0, 0
 			}
 		}
-		if l, err := limited.smallest(need); err == nil && l.context >= min(need, all.context) {
+		if l, err := limited.Smallest(need); err == nil && l.Context >= min(need, all.Context) {
 			return limited
 		}
 	}
@@ -77,11 +78,11 @@ func (p *Manager) Sizes(m models.Model) []reports.SplitSize {
 	defer f.mu.Unlock()
 	if f.split == nil {
 		s := p.search(m, z, nil)
-		s.shape.Sequences = max(s.shape.Sequences, 1)
-		for _, context := range []int{s.covering(0, contextTarget, contextStride), s.covering(0, contextStep, contextStep)} {
-			shape := s.shape
+		s.Shape.Sequences = max(s.Shape.Sequences, 1)
+		for _, context := range []int{s.Contexts(0).Target, s.Contexts(0).Least} {
+			shape := s.Shape
 			shape.Context = context
-			f.split = append(f.split, reports.NewSplitSize(z.model(shape)))
+			f.split = append(f.split, reports.NewSplitSize(z.Model(shape)))
 		}
 	}
 	return f.split

@@ -28,6 +28,7 @@ import (
 	"tandem/node/internal/proc"
 	"tandem/node/internal/reports"
 	"tandem/node/internal/runner"
+	"tandem/node/internal/stageplan"
 	"tandem/node/models"
 	"tandem/scheduler"
 	"tandem/xfer"
@@ -52,14 +53,14 @@ type Manager struct {
 		led      []*led
 		stages   map[*engine.Reservation]string // of this node, with their digests
 		files    map[fileKey]*file
-		capacity capacity
+		capacity memory
 	}
 }
 
 // led is a pipeline that this node leads.
 type led struct {
 	model       models.Model
-	layout      layout
+	layout      stageplan.Layout
 	description *contract.Pipeline // guarded by Manager.mu
 	noCache     string             // likewise
 	cancelLoad  context.CancelCauseFunc

@@ -6,36 +6,18 @@ import (
 
 	"tandem/cluster/member"
 	"tandem/node/engine"
-	"tandem/node/internal/config"
 	"tandem/node/internal/pipeline/wire"
 	"tandem/node/internal/runner"
+	"tandem/node/internal/stageplan"
 	"tandem/node/models"
 	"tandem/node/models/gguf"
-	"tandem/node/models/slice"
 	"tandem/scheduler"
 )
-
-// StageNode describes a node with so many bytes for models in RAM and on GPUs.
-func StageNode(id member.ID, name string, host, gpu int64) scheduler.StageNode {
-	return stageNode(id, name, host, gpu)
-}
-
-// Predict is the plan and context that a load for need tokens would choose on empty nodes.
-func Predict(c config.Config, f *gguf.File, nodes []scheduler.StageNode, need int) (scheduler.StagePlan, int, error) {
-	m, err := slice.Describe(f)
-	if err != nil {
-		return scheduler.StagePlan{}, 0, err
-	}
-	s := newSearch(&c, newSizes(f, m), nodes)
-	s.shape.Sequences = max(s.shape.Sequences, 1) // automatic slots change neither nodes nor context
-	l, err := s.choose(need)
-	return l.StagePlan, l.context, err
-}
 
 // PredictAlone estimates the rates of a layout on one node, as the stage planner would.
 func PredictAlone(f *gguf.File, l engine.Layout, n scheduler.StageNode) scheduler.StagePlan {
 	g := runner.HeaderGeometry(f)
-	m := scheduler.StageModel{Weights: []int64{1}, Active: activeFraction(f, g)}
+	m := scheduler.StageModel{Weights: []int64{1}, Active: stageplan.ActiveFraction(f, g)}
 	if !f.IsEmbedding {
 		m.Output = g.OutputBytes
 	}

@@ -9,12 +9,14 @@ import (
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/internal/capacity"
 	"tandem/node/engine"
 	"tandem/node/internal/fleet"
 	"tandem/node/internal/pipeline/wire"
 	"tandem/node/internal/proc"
 	"tandem/node/internal/reports"
 	"tandem/node/internal/rpc"
+	"tandem/node/internal/stageplan"
 	"tandem/node/models"
 	"tandem/node/models/slice"
 	"tandem/scheduler"
@@ -100,7 +102,7 @@ func (p *Manager) benchmarkedSpeed() (best wire.Speed) {
 		if err != nil {
 			continue
 		}
-		if s, ok := p.speed(p.runner.LocalOffer(m).Memory, z.active*float64(z.whole.WeightBytes), 1000/l.Decode[0].Ms, 1000/l.TokenMs); ok {
+		if s, ok := p.speed(p.runner.LocalOffer(m).Memory, z.Active*float64(z.Whole.WeightBytes), 1000/l.Decode[0].Ms, 1000/l.TokenMs); ok {
 			best, largest = s, m.Size
 		}
 	}
@@ -172,7 +174,7 @@ func (p *Manager) survey(ctx context.Context, m models.Model, failed map[member.
 		if r.Memory != nil {
 			memories[n.ID] = *r.Memory
 		}
-		n = stageNode(n.ID, n.Name, r.HostBytes, r.GPUBytes)
+		n = stageplan.Node(n.ID, n.Name, capacity.Space{Host: r.HostBytes, GPU: r.GPUBytes})
 		n.Decode, n.Prefill, n.Groups, n.Engine = r.Speed.Decode, r.Speed.Prefill, asked[i].Groups, r.Engine
 		s.rtts = append(s.rtts, r.rtt)
 		s.nodes, unmeasured[n.GPU] = append(s.nodes, n), unmeasured[n.GPU] || n.Decode == 0

@@ -14,6 +14,7 @@ import (
 	"tandem/node/internal/fleet"
 	"tandem/node/internal/pipeline/wire"
 	"tandem/node/internal/reports"
+	"tandem/node/internal/stageplan"
 	"tandem/node/models"
 	"tandem/node/models/slice"
 	"tandem/scheduler"
@@ -94,7 +95,7 @@ func (p *Manager) isSpare(head member.ID, digest string, d *contract.Pipeline) b
 	for _, s := range d.Stages {
 		stages = append(stages, scheduler.Stage{Node: member.ID(s.NodeID)})
 	}
-	spares := sparesOf(stages, candidates(peers))
+	spares := stageplan.Spares(stages, candidates(peers))
 	return len(spares) > 0 && spares[0].ID == p.self()
 }
 

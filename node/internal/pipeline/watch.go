@@ -11,6 +11,7 @@ import (
 	"tandem/cluster/member"
 	"tandem/node/internal/pipeline/wire"
 	"tandem/node/internal/runner"
+	"tandem/node/internal/stageplan"
 	"tandem/node/models"
 	"tandem/scheduler"
 )
@@ -128,7 +129,7 @@ func (w *watcher) due(model string) bool {
 
 // replan leaves out the nodes that failed in the last load. A peer with a full disk would
 // otherwise have the model reloaded every retryInterval.
-func (w *watcher) replan(ctx context.Context, m models.Model, need int) (layout, wire.Plan, error) {
+func (w *watcher) replan(ctx context.Context, m models.Model, need int) (stageplan.Layout, wire.Plan, error) {
 	f := w.file(m)
 	f.mu.Lock()
 	failed := f.failed
@@ -166,13 +167,13 @@ func (w *watcher) spread(ctx context.Context) {
 func (w *watcher) improve(ctx context.Context) {
 	for _, running := range w.leading() {
 		m := running.model
-		if running.layout.onCPU < 1 || !w.runner.IsLoaded(m.Name) ||
+		if running.layout.OnCPU < 1 || !w.runner.IsLoaded(m.Name) ||
 			!slices.ContainsFunc(candidates(w.peers()), func(n scheduler.StageNode) bool { return n.GPU }) || !w.due(m.Name) {
 			continue
 		}
-		if l, _, err := w.replan(ctx, m, running.layout.context); err == nil && l.replaces(running.layout) {
+		if l, _, err := w.replan(ctx, m, running.layout.Context); err == nil && l.Replaces(running.layout) {
 			w.runner.Pool.Discard(runner.GenerateSpec(m), "more layers fit on GPUs now: "+l.Reason)
-			_ = w.runner.Preload(ctx, m, running.layout.context, "more layers fit on GPUs now") // the runner logs a failure
+			_ = w.runner.Preload(ctx, m, running.layout.Context, "more layers fit on GPUs now") // the runner logs a failure
 		}
 	}
 }

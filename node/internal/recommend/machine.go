@@ -7,9 +7,10 @@ import (
 	"github.com/dustin/go-humanize"
 
 	"tandem/cluster/member"
+	"tandem/internal/capacity"
 	"tandem/node/engine"
 	"tandem/node/internal/engines"
-	"tandem/node/internal/pipeline"
+	"tandem/node/internal/stageplan"
 	"tandem/scheduler"
 )
 
@@ -44,18 +45,11 @@ func (mc *machine) engineFor(m model) (devices []engine.Device, stock bool, err 
 }
 
 func (mc *machine) stageNode() scheduler.StageNode {
-	host, gpu := mc.host, engine.GPUCapacity(mc.devices)
+	s := capacity.Space{Host: mc.host, GPU: engine.GPUCapacity(mc.devices)}
 	if !mc.peer {
-		host -= host / 8
+		s = s.ForStages(mc.limit)
 	}
-	if mc.limit > 0 {
-		gpu = min(gpu, mc.limit)
-		host = min(host, mc.limit-gpu)
-	}
-	if mc.gpuOnly {
-		host = 0
-	}
-	n := pipeline.StageNode(mc.id, mc.name, host, gpu)
+	n := stageplan.Node(mc.id, mc.name, s)
 	n.Decode, n.Prefill = mc.decode, mc.prefill
 	return n
 }

@@ -10,12 +10,12 @@ import (
 
 	"github.com/dustin/go-humanize"
 
+	"tandem/cluster/member"
 	"tandem/internal/units"
 	"tandem/node/engine"
 	"tandem/node/internal/config"
 	"tandem/node/internal/pipeline"
 	"tandem/node/internal/runner"
-	"tandem/node/models/slice"
 	"tandem/scheduler"
 )
 
@@ -127,28 +127,35 @@ func (c *cluster) alone(mc *machine, m model, u use) (Estimate, error) {
 	return e, nil
 }
 
-// split places a model on several machines, if the stage planner would. As on a node, a model
-// that fits on one is split only to reach a GPU, or for a group on machines of known speed.
+// split places a model on several machines, if the stage planner would.
 func (c *cluster) split(m model, u use, fitsAlone bool) (Estimate, bool) {
 	var nodes []scheduler.StageNode
+	noOffload := map[member.ID]bool{}
 	for i := range c.machines {
 		mc := &c.machines[i]
 		if _, stock, err := mc.engineFor(m); err == nil && mc.stages {
 			n := mc.stageNode()
 			n.Groups, n.Engine = !mc.noGroups, fmt.Sprint(stock && (n.GPU || m.header.NeedsEngine != ""))
-			nodes = append(nodes, n)
+			nodes, noOffload[n.ID] = append(nodes, n), mc.gpuOnly
 		} else if i == 0 { // it would be the head
 			return Estimate{}, false
 		}
 	}
-	if len(nodes) < 2 || fitsAlone && !slices.ContainsFunc(nodes, func(n scheduler.StageNode) bool { return n.GPU || n.Decode > 0 }) {
+	sizes, err := runner.Headers.Sizes(m.header)
+	if err != nil || len(nodes) < 2 {
 		return Estimate{}, false
 	}
-	plan, context, err := pipeline.Predict(c.config, m.header, nodes, u.context)
-	if err != nil || len(plan.Stages) < 2 || c.loadStages(m, plan, context) != nil {
+	search := pipeline.NewSearch(&c.config, sizes, nodes)
+	search.NoOffload, search.Head = noOffload, nodes[0].ID
+	if c.machines[0].stock {
+		search.Encoder = runner.EncoderBytes(m.projectorBytes)
+	}
+	plan, split, _ := search.Split(u.context, fitsAlone) // the refusal of a single machine says more
+	betterPulledThere := c.pullHere && len(plan.Stages) == 1
+	if !split || betterPulledThere {
 		return Estimate{}, false
 	}
-	e := Estimate{Context: context, Mode: string(plan.Mode), DecodeRate: rounded(plan.DecodeRate), PrefillRate: rounded(plan.PrefillRate), Measured: true}
+	e := Estimate{Context: plan.Context, Mode: string(plan.Mode), DecodeRate: rounded(plan.DecodeRate), PrefillRate: rounded(plan.PrefillRate), Measured: true}
 	var gpu, cpu bool
 	for _, stage := range plan.Stages {
 		n := nodes[slices.IndexFunc(nodes, func(n scheduler.StageNode) bool { return n.ID == stage.Node })]
@@ -157,34 +164,6 @@ func (c *cluster) split(m model, u use, fitsAlone bool) (Estimate, bool) {
 	}
 	e.Devices = devices(gpu, cpu)
 	return e, true
-}
-
-// loadStages asks the layout planner of each stage's node, as a load does. Unlike the stage
-// planner, it counts the RAM that a GPU's stage needs for buffers.
-func (c *cluster) loadStages(m model, plan scheduler.StagePlan, context int) error {
-	sliced, err := slice.Describe(m.header)
-	if err != nil {
-		return err
-	}
-	for i, stage := range plan.Stages {
-		part := sliced
-		if rank := pipeline.RankIn(plan.Mode, plan.Stages, i); rank != nil && rank.Helper() {
-			continue
-		} else if rank != nil {
-			if part, err = sliced.ForRank(*rank); err != nil {
-				return err
-			}
-		}
-		r, err := c.request(&c.machines[slices.IndexFunc(c.machines, func(mc machine) bool { return mc.id == stage.Node })], m, chat)
-		r.Geometry, r.Shape.Context, r.Shape.Sequences = runner.StageGeometry(part, stage.From, stage.To), context, max(r.Shape.Sequences, 1)
-		if err == nil {
-			_, err = engine.FixedLayout(r)
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 func devices(gpu, cpu bool) string {

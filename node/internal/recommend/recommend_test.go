@@ -18,9 +18,11 @@ import (
 	"tandem/node/internal/config"
 	"tandem/node/internal/pipeline"
 	"tandem/node/internal/runner"
+	"tandem/node/internal/stageplan"
 	"tandem/node/models"
 	"tandem/node/models/gguf"
 	"tandem/node/models/gguf/gguftest"
+	"tandem/node/models/slice"
 	"tandem/scheduler"
 )
 
@@ -66,6 +68,16 @@ func best(r Report, use string) Suggestion {
 	return Suggestion{}
 }
 
+func (c *cluster) named(name string) *machine {
+	return &c.machines[slices.IndexFunc(c.machines, func(mc machine) bool { return mc.name == name })]
+}
+
+// runsWhole is false for a pipeline, even of one stage.
+func (c *cluster) runsWhole(m model, e Estimate) bool {
+	_, refusal := c.alone(c.named(e.Nodes[0]), m, chat)
+	return len(e.Nodes) == 1 && refusal == nil
+}
+
 // checkAccepted plans every suggestion again, with its context as an explicit setting.
 func checkAccepted(t *testing.T, c *cluster, r Report) {
 	t.Helper()
@@ -74,11 +86,11 @@ func checkAccepted(t *testing.T, c *cluster, r Report) {
 		if !s.Fits || s.rate() <= 0 || s.Context > max(m.header.ContextLength, 4096) {
 			t.Errorf("%+v", s)
 		}
-		if len(s.Nodes) > 1 {
+		if !c.runsWhole(m, s.Estimate) {
 			checkStages(t, c, m, s)
 			continue
 		}
-		mc := &c.machines[slices.IndexFunc(c.machines, func(mc machine) bool { return mc.name == s.Nodes[0] })]
+		mc := c.named(s.Nodes[0])
 		request, err := c.request(mc, m, chat)
 		if request.Shape.Context = s.Context; err == nil {
 			_, err = engine.PlanLayout(request)
@@ -97,16 +109,47 @@ func checkStages(t *testing.T, c *cluster, m model, s Suggestion) {
 	}
 	fixed := c.config
 	fixed.Auto.Context, fixed.Context = false, s.Context
-	plan, _, err := pipeline.Predict(fixed, m.header, nodes, 0)
+	sizes, err := runner.Headers.Sizes(m.header)
 	if err != nil {
-		t.Fatalf("%s with %d tokens: %v", s.Model, s.Context, err)
+		t.Fatal(err)
 	}
-	if err := c.loadStages(m, plan, s.Context); err != nil {
-		t.Errorf("%s: %v", s.Model, err)
+	plan, err := pipeline.NewSearch(&fixed, sizes, nodes).Plan(s.Context, 1)
+	if err == nil {
+		err = c.loadStages(m, plan)
+	}
+	if err != nil {
+		t.Errorf("%s with %d tokens: %v", s.Model, s.Context, err)
 	}
 }
 
-// The stage planner accepts this pipeline, but n1 lacks the RAM for its stage's buffers.
+// loadStages asks the layout planner of each stage's node, as a load does.
+func (c *cluster) loadStages(m model, plan stageplan.Layout) error {
+	sliced, err := slice.Describe(m.header)
+	if err != nil {
+		return err
+	}
+	for i, stage := range plan.Stages {
+		part := sliced
+		if rank := pipeline.RankIn(plan.Mode, plan.Stages, i); rank != nil && rank.Helper() {
+			continue
+		} else if rank != nil {
+			if part, err = sliced.ForRank(*rank); err != nil {
+				return err
+			}
+		}
+		r, err := c.request(&c.machines[slices.IndexFunc(c.machines, func(mc machine) bool { return mc.id == stage.Node })], m, chat)
+		r.Geometry, r.Shape.Context, r.Shape.Sequences = runner.Headers.Stage(part, stage.From, stage.To), plan.Context, plan.Slots
+		if err == nil {
+			_, err = engine.FixedLayout(r)
+		}
+		if err != nil {
+			return fmt.Errorf("stage %+v: %w", stage, err)
+		}
+	}
+	return nil
+}
+
+// n1 lacks the RAM for the buffers of some stages that its GPU would hold.
 func TestStageWithoutRAM(t *testing.T) {
 	c := clusterOf(t, "gpu=20GiB,ram=2GiB", "unified=8GiB", "unified=8GiB")
 	checkAccepted(t, c, c.report(catalog(), nothingInstalled))

@@ -1,6 +1,8 @@
 package reports
 
 import (
+	"slices"
+
 	"tandem/scheduler"
 )
 
@@ -44,6 +46,9 @@ type SplitSize struct {
 	KV      int64 `json:"kv"`
 	Output  int64 `json:"output"`
 	Buffers int64 `json:"buffers"`
+	// Cuts are the layers at which a stage may start; nil: all. Older nodes report neither these nor Host.
+	Cuts []int `json:"cuts,omitzero"`
+	Host int64 `json:"host,omitempty"`
 }
 
 // NewSplitSize sums up a model.
@@ -51,6 +56,12 @@ func NewSplitSize(m scheduler.StageModel) SplitSize {
 	s := SplitSize{Layers: len(m.Weights), Output: m.Output, Buffers: m.Buffers}
 	for i := range m.Weights {
 		s.Weights, s.KV = s.Weights+m.Weights[i], s.KV+m.KV[i]
+	}
+	for _, bytes := range m.Host {
+		s.Host += bytes
+	}
+	if len(m.Cuts) < s.Layers-1 {
+		s.Cuts = append([]int{}, m.Cuts...)
 	}
 	return s
 }
@@ -62,5 +73,9 @@ const splitLayersMax = 1024
 func (s SplitSize) StageModel() scheduler.StageModel {
 	m := scheduler.EvenStageModel(min(s.Layers, splitLayersMax), s.Weights, s.KV)
 	m.Output, m.Buffers = s.Output, s.Buffers
+	m.Host = append(make([]int64, len(m.Cuts)), s.Host) // mostly the logits of the last layer
+	if s.Cuts != nil {
+		m.Cuts = slices.DeleteFunc(m.Cuts, func(cut int) bool { return !slices.Contains(s.Cuts, cut) })
+	}
 	return m
 }

@@ -15,7 +15,7 @@ func TestFileGeometry(t *testing.T) {
 		Tensors: []gguf.Tensor{{Name: "token_embd.weight", Bytes: 1000}, {Name: "output_norm.weight", Bytes: 1}, {Name: "blk.0.attn_output.weight", Bytes: 10},
 			{Name: "blk.1.ffn_up_exps.weight", Bytes: 300}, {Name: "blk.1.ffn_up_shexp.weight", Bytes: 20}},
 	}
-	g := fileGeometry(f, 1331+4) // with an adapter
+	g := Headers.File(f, 1331+4) // with an adapter
 	want := []engine.LayerGeometry{{WeightBytes: 12, Window: 128}, {WeightBytes: 322, ExpertBytes: 300}}
 	if !slices.Equal(g.PerLayer, want) || g.WeightBytes != 1335 || g.InputBytes != 1000 || g.OutputBytes != 1001 {
 		t.Errorf("tied embeddings: %+v", g)
@@ -24,7 +24,7 @@ func TestFileGeometry(t *testing.T) {
 		t.Errorf("a prefix takes %d bytes", got)
 	}
 	f.Tensors = append(f.Tensors, gguf.Tensor{Name: "output.weight", Bytes: 2000})
-	if g := fileGeometry(f, 0); g.OutputBytes != 2001 {
+	if g := Headers.File(f, 0); g.OutputBytes != 2001 {
 		t.Errorf("separate output weights: %+v", g)
 	}
 }
@@ -39,12 +39,12 @@ func TestEncoderYieldsTheGPUToLayersAndContext(t *testing.T) {
 		need, layers int
 		onCPU        bool
 	}{
-		{"context", fileGeometry(small, 0), 8, 0, -1, true},
-		{"explicit layers", fileGeometry(small, 0), 8, 0, 99, true},
-		{"long request", fileGeometry(small, 0), 12, 160 << 10, -1, true},
-		{"partial offload", fileGeometry(large, 0), 12, 0, -1, true},
+		{"context", Headers.File(small, 0), 8, 0, -1, true},
+		{"explicit layers", Headers.File(small, 0), 8, 0, 99, true},
+		{"long request", Headers.File(small, 0), 12, 160 << 10, -1, true},
+		{"partial offload", Headers.File(large, 0), 12, 0, -1, true},
 		{"equal layers", engine.Geometry{WeightBytes: 6 << 30, Layers: 32}, 8, 0, -1, true},
-		{"room for both", fileGeometry(small, 0), 12, 0, -1, false},
+		{"room for both", Headers.File(small, 0), 12, 0, -1, false},
 	} {
 		gpu := engine.Device{Name: "GPU0", Kind: "gpu", FreeBytes: c.gib << 30}
 		r := engine.LayoutRequest{Geometry: c.geometry, Trained: 262144, Need: c.need, Host: 30 << 30, Devices: []engine.Device{gpu},

@@ -15,7 +15,7 @@ func Idle(env *proc.Env) *Runner { return &Runner{env: env} }
 func (rn *Runner) HostBytes() int64 { return max(0, rn.hostMemory()-rn.cachedBytes()) }
 
 // HeaderGeometry is the geometry of a model that need not be in the store.
-func HeaderGeometry(f *gguf.File) engine.Geometry { return fileGeometry(f, f.WeightBytes) }
+func HeaderGeometry(f *gguf.File) engine.Geometry { return Headers.File(f, f.WeightBytes) }
 
 // HeaderRequest is layoutRequest for such a model. The caller adds the memory.
 func HeaderRequest(c config.Config, name string, f *gguf.File, projectorBytes int64, stock bool) engine.LayoutRequest {

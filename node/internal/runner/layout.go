@@ -77,7 +77,7 @@ func (rn *Runner) plannedFile(m models.Model) *plannedFile {
 	f.read.Do(func() {
 		f.geometry = summaryGeometry(m.Info)
 		if now, file, err := rn.store.Inspect(m.Name); err == nil && now.Path == m.Path {
-			f.geometry = fileGeometry(file, m.Info.WeightBytes)
+			f.geometry = Headers.File(file, m.Info.WeightBytes)
 			f.mtp, f.geometry.MTP = findMTP(m, file)
 		}
 	})

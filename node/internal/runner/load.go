@@ -16,6 +16,7 @@ import (
 	"tandem/node/internal/kvcache"
 	"tandem/node/internal/layout"
 	"tandem/node/internal/prompt"
+	"tandem/node/internal/stageplan"
 	"tandem/node/models"
 )
 
@@ -187,7 +188,7 @@ func (rn *Runner) startEngine(ctx context.Context, spec engine.Spec, backend eng
 		metadata, m.Projector = file.Metadata, model.Definition().Projector.Digest
 		// The fingerprint depends on the context for the sake of LongRoPE. Without its factors
 		// KV does not, so every automatic context shares the blocks of the fixed default.
-		if rn.env.Config.Auto.Context && !hasTensor(file, "rope_factors_long.weight") {
+		if rn.env.Config.Auto.Context && !stageplan.HasTensor(file, "rope_factors_long.weight") {
 			info.Context = min(info.Context, config.DefaultContext)
 		}
 	} else {

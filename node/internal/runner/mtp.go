@@ -4,11 +4,11 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"slices"
 
 	"tandem/node/engine"
 	"tandem/node/internal/engines"
 	"tandem/node/internal/layout"
+	"tandem/node/internal/stageplan"
 	"tandem/node/models"
 	"tandem/node/models/gguf"
 )
@@ -17,30 +17,14 @@ import (
 // head comes first, since it shares the output layer.
 func findMTP(m models.Model, f *gguf.File) (string, layout.MTPGeometry) {
 	if f.HasMTP() {
-		return m.Path, mtpGeometry(f, nil)
+		return m.Path, stageplan.MTPGeometry(f, nil)
 	}
 	if m.MTP != "" {
 		if head, err := gguf.OpenPart(m.MTP); err == nil {
-			return m.MTP, mtpGeometry(f, head)
+			return m.MTP, stageplan.MTPGeometry(f, head)
 		}
 	}
 	return "", layout.MTPGeometry{}
-}
-
-// mtpGeometry describes the head of the model f, which may be a separate file. Its embedding
-// table is file-backed and read one row per token, unless it is also its output layer.
-func mtpGeometry(f, separate *gguf.File) (g layout.MTPGeometry) {
-	if separate == nil || separate.HasMTP() {
-		g.RowValues = int(slices.Max(f.KVHeads)) * (f.KeyLength + f.ValueLength)
-	}
-	if separate != nil {
-		for _, t := range separate.Tensors {
-			if t.Name != "token_embd.weight" || !hasTensor(separate, "output.weight") {
-				g.WeightBytes += t.Bytes
-			}
-		}
-	}
-	return g
 }
 
 // WhyNoMTP says why a model that has a head was loaded without it; "" if it was loaded.

@@ -65,7 +65,7 @@ func TestLayoutsOfRecentModels(t *testing.T) {
 		{"Gemma 4 with shared KV", gemma4(42, 2560, 2, 2, 18, 4.5, 0), 56 << 10, 0, [4]int{32, 32, 32, 32}},
 		{"GLM-4.7-Flash", mla, 47 * 576 * 2, 0, [4]int{32, 32, 32, 32}},
 	} {
-		g := fileGeometry(c.file, 0)
+		g := Headers.File(c.file, 0)
 		m, _ := engine.EstimateMemory(g, engine.Shape{Context: 1024, Sequences: 2, Stock: true, Rollback: 3})
 		if want := 2*1024*c.token + (2*4+5)*c.state; g.StateBytes != c.state || m.KV != want {
 			t.Errorf("%s: state %d, KV %d; want %d and %d", c.name, g.StateBytes, m.KV, c.state, want)

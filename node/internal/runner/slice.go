@@ -1,39 +1,21 @@
 package runner
 
 import (
+	"tandem/internal/capacity"
 	"tandem/node/engine"
 	"tandem/node/internal/layout"
 	"tandem/node/models"
 	"tandem/node/models/slice"
 )
 
-// StageGeometry is the geometry of layers [from, to) as a pipeline stage. Token embeddings take no
-// memory: the table is file-backed, and a stage reads one row per token or none.
-func StageGeometry(m *slice.Model, from, to int) engine.Geometry {
-	header := m.Header(from, to)
-	g := fileGeometry(header, 0)
-	if hasTensor(header, "output.weight") { // otherwise the table is the output head
-		g.WeightBytes -= g.InputBytes
-	}
-	g.InputBytes = 0
-	if head := m.MTPHeader(); head != nil && to == m.Layers {
-		g.MTP = mtpGeometry(header, head)
-	}
-	return g
-}
-
-// Capacity is the memory for models while none is loaded, in bytes. --memory-limit is spent on
-// GPUs first, except for a sixteenth that stays on the host for buffers.
+// Capacity is the memory for models while none is loaded, in bytes.
 func (rn *Runner) Capacity() (host, gpu int64) {
-	host = max(0, rn.hostMemory()-rn.cachedBytes())
+	s := capacity.Space{Host: rn.HostBytes()}
 	if rn.env.Config.GPULayers != 0 {
-		gpu = engine.GPUCapacity(rn.Devices())
+		s.GPU = engine.GPUCapacity(rn.Devices())
 	}
-	if limit := rn.env.Config.MemoryLimit; limit > 0 {
-		gpu = min(gpu, limit-limit/16)
-		host = min(host, limit-gpu)
-	}
-	return host, gpu
+	s = s.Within(rn.env.Config.MemoryLimit)
+	return s.Host, s.GPU
 }
 
 // PlanStage places a stage on this machine's devices, and returns its load options and the
@@ -53,7 +35,7 @@ func (rn *Runner) PlanStage(name string, whole models.Model, m *slice.Model, sta
 	for _, path := range stage.Adapters {
 		o.Adapters = append(o.Adapters, engine.Adapter{Path: path, Scale: 1})
 	}
-	r := engine.LayoutRequest{Model: name, Geometry: StageGeometry(m, stage.From, stage.To), Devices: e.Devices(), AllGPUs: splitsMatrices(o),
+	r := engine.LayoutRequest{Model: name, Geometry: Headers.Stage(m, stage.From, stage.To), Devices: e.Devices(), AllGPUs: splitsMatrices(o),
 		Host: max(0, rn.hostMemory()-rn.cachedBytes()), Limit: rn.env.Config.MemoryLimit,
 		Shape: engine.Shape{Context: context, Sequences: slots, MicroBatch: o.MicroBatch, KVType: kvType, GPULayers: o.GPULayers, Block: o.Block, Stock: e.Stock(), Rollback: Rollback(rn.env.Config)}}
 	o.MTP = stage.MTP
