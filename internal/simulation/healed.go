@@ -152,16 +152,9 @@ func (w *world) whyLoads(models []Model, holders map[string][]Machine) (cause Ca
 	if !fitTogether(models, stayOn, map[string]int64{}) {
 		cause = NeedsSleeper
 	}
-	var allMiB int64
-	for _, m := range w.models {
-		allMiB += m.needMiB()
-	}
 	for _, n := range w.nodes {
-		switch {
-		case !n.plan.decodes(), strings.Contains(n.plan.Flags, "--planner off"):
+		if !n.plan.decodes() || strings.Contains(n.plan.Flags, "--planner off") {
 			return UnplannedNode
-		case n.plan.GPUMiB > 0 && n.plan.GPUMiB < allMiB:
-			cause = SmallGPU
 		}
 	}
 	return cause

@@ -44,7 +44,6 @@ const (
 	PinOnSleeper       Cause = "a pin stays on a sleeper, although other nodes have room"
 	EntryDiskFull      Cause = "the entry node's disk was full"
 	UnplannedNode      Cause = "a node has --role prefill or --planner off"
-	SmallGPU           Cause = "a GPU is too small for the models of its machine"
 	NeedsSleeper       Cause = "the models fit together only with a node that sleeps"
 	HopelessModel      Cause = "the model fits not even all machines together"
 )

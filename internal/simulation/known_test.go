@@ -14,9 +14,7 @@ type knownFault struct {
 }
 
 // knownFaults are the violations that the product still has.
-var knownFaults = []knownFault{
-	{fault{LoadsStop, SmallGPU}, "small-gpu"},
-}
+var knownFaults []knownFault
 
 func isKnown(f fault) bool {
 	return slices.ContainsFunc(knownFaults, func(k knownFault) bool { return k.fault == f })

@@ -24,3 +24,29 @@ func TestLoadLeavesRoomForEvictedModels(t *testing.T) {
 		t.Errorf("of 16 GiB it takes %d bytes alone, %d beside 7 GiB and %d beside 12 GiB", alone, beside, tooLarge)
 	}
 }
+
+func TestModelStaysOffTheGPUOnlyIfThatIsCheaperThanSwapping(t *testing.T) {
+	const mib = 1 << 20
+	other := func(device int64) []engine.Resident {
+		return []engine.Resident{{Memory: engine.Memory{Device: device}}}
+	}
+	for name, c := range map[string]struct {
+		weights, host   int64
+		inUse           []engine.Resident
+		contended, pays bool
+	}{
+		"a small model beside a large one": {600 * mib, 32 << 30, other(7000 * mib), true, true},
+		"two large models":                 {5000 * mib, 32 << 30, other(7000 * mib), true, false},
+		"a large model beside a small one": {6500 * mib, 32 << 30, other(1500 * mib), true, false},
+		"no RAM":                           {600 * mib, 500 * mib, other(7000 * mib), true, false},
+		"room for both":                    {600 * mib, 32 << 30, other(2000 * mib), false, false},
+	} {
+		r := engine.LayoutRequest{Trained: 131072, Host: c.host, Minimal: true, Shape: engine.Shape{MicroBatch: 512, KVType: "f16", GPULayers: -1},
+			Devices: []engine.Device{{Name: "GPU0", Kind: "gpu", FreeBytes: 8 << 30, TotalBytes: 8 << 30}},
+			Geometry: engine.Geometry{Layers: 32, Embedding: 2048, Vocab: 32000, KeyLength: 128, ValueLength: 128,
+				KVHeads: slices.Repeat([]uint32{2}, 32), WeightBytes: c.weights}}
+		if s := shareGPU(r, engine.Spec{}, c.inUse); s.contended != c.contended || s.pays != c.pays {
+			t.Errorf("%s: contended %v, pays %v", name, s.contended, s.pays)
+		}
+	}
+}

@@ -122,11 +122,25 @@ func (rn *Runner) requestAlone(m models.Model, spec engine.Spec) engine.LayoutRe
 	return r
 }
 
+// requestMinimal is requestAlone for the least layout that covers the waiting requests.
+func (rn *Runner) requestMinimal(m models.Model, spec engine.Spec) engine.LayoutRequest {
+	r := rn.requestAlone(m, spec)
+	r.Minimal, r.Need = true, rn.layouts.need(spec)
+	return r
+}
+
 // requestNow is layoutRequest with the memory that is free beside the other models.
 func (rn *Runner) requestNow(m models.Model, spec engine.Spec) engine.LayoutRequest {
 	r := rn.layoutRequest(m, spec)
 	r.Host, r.Devices, r.Need = rn.Pool.Available(spec), rn.QueryDevicesFor(m), rn.layouts.need(spec)
 	r.Limit = rn.Pool.Allowance(spec)
+	if rest, sharing := rn.besideOthers(m, spec); sharing {
+		r.Minimal, r.Devices = true, slices.Clone(r.Devices)
+		for i := range min(len(r.Devices), len(rest.Devices)) {
+			r.Devices[i].FreeBytes = min(r.Devices[i].FreeBytes, rest.Devices[i].FreeBytes)
+		}
+		return r
+	}
 	return leavingRoom(r, rn.Pool.Displaced())
 }
 
@@ -143,8 +157,10 @@ func (rn *Runner) estimate(spec engine.Spec) (engine.Memory, error) {
 	if s := rn.splitOffer(m, spec); s != nil {
 		return engine.Memory{}, s.Err // stages reserve their own memory
 	}
-	r := rn.requestAlone(m, spec)
-	r.Minimal, r.Need = true, rn.layouts.need(spec)
+	r, sharing := rn.besideOthers(m, spec)
+	if !sharing {
+		r = rn.requestMinimal(m, spec)
+	}
 	l, err := engine.PlanLayout(r)
 	return charged(l, spec), err
 }
@@ -292,6 +308,7 @@ func (rn *Runner) preloading(why string) acquirer {
 
 func (rn *Runner) acquire(ctx context.Context, m models.Model, need int, take acquirer) (*engine.Lease, error) {
 	spec := GenerateSpec(m)
+	rn.reclaimGPU(m, spec)
 	if !rn.env.Config.Auto.Context || need <= 0 {
 		return take(ctx, spec)
 	}
@@ -311,6 +328,7 @@ func (rn *Runner) acquire(ctx context.Context, m models.Model, need int, take ac
 // AcquireAny is Acquire with a need that is only a guess: it sizes a load, but reloads nothing.
 func (rn *Runner) AcquireAny(ctx context.Context, m models.Model, guess int) (*engine.Lease, error) {
 	spec := GenerateSpec(m)
+	rn.reclaimGPU(m, spec)
 	if rn.env.Config.Auto.Context && guess > 0 && guess <= rn.PlannedOffer(m).Limit {
 		defer rn.layouts.demand(spec, guess)()
 	}

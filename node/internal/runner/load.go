@@ -139,6 +139,7 @@ func (rn *Runner) openBackend(ctx context.Context, model models.Model, spec engi
 	if err != nil {
 		return nil, err
 	}
+	m.sharesGPU = r.Minimal
 	m.canGrow = r.Shape.Context == 0 && backend.Info().Context >= max(m.layout.Shape.Context, r.Need)
 	return backend, nil
 }

@@ -97,11 +97,12 @@ type Model struct {
 	Since       time.Time // when it was loaded
 	ExpertCache ExpertCacheState
 
-	layout   engine.Layout
-	slots    int
-	canGrow  bool // its context is automatic and was not cut short, so a reload may extend it
-	warnings []Warning
-	replicas replicas
+	layout    engine.Layout
+	slots     int
+	canGrow   bool // its context is automatic and was not cut short, so a reload may extend it
+	sharesGPU bool // it has fewer layers there than it could, so that other models stay
+	warnings  []Warning
+	replicas  replicas
 
 	speculation Speculation
 }

@@ -83,9 +83,7 @@ func (rn *Runner) open(ctx context.Context, model models.Model, spec engine.Spec
 
 // makeRoom evicts what the pool would have evicted, had it known that a model is not split.
 func (rn *Runner) makeRoom(ctx context.Context, model models.Model, spec engine.Spec) error {
-	r := rn.requestAlone(model, spec)
-	r.Minimal, r.Need = true, rn.layouts.need(spec)
-	l, err := engine.PlanLayout(r)
+	l, err := engine.PlanLayout(rn.requestMinimal(model, spec))
 	if err != nil {
 		return err
 	}

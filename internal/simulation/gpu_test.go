@@ -1,0 +1,39 @@
+package simulation
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"tandem/internal/household"
+)
+
+// The GPU holds either model, and the RAM both.
+func TestModelsShareASmallGPUOnlyWhileBothAreInUse(t *testing.T) {
+	household.Run(t, func(t *testing.T, h *household.House) {
+		w := &world{t: t, house: h, result: Result{Counts: map[string]int{}}}
+		w.setUp(Scenario{
+			Machines: []Machine{{Name: "n1", MemoryMiB: 512, GPUMiB: 96, StepMs: 40, LoadSeconds: 1, Gigabits: 1}},
+			Models:   []Model{{Name: "a", Layers: 3, On: []string{"n1"}}, {Name: "b", Layers: 3, On: []string{"n1"}}},
+		})
+		n, before := w.nodes[0], w.loads()
+		expect := func(models string, onGPU ...bool) {
+			t.Helper()
+			for _, name := range models {
+				w.ask(n, w.model(string(name)), 1, false)
+			}
+			var got []bool
+			for _, l := range n.Loads()[before:] {
+				got = append(got, l.Options.GPULayers > 3)
+			}
+			if before = w.loads(); !slices.Equal(got, onGPU) {
+				t.Errorf("%s: loaded wholly on the GPU: %v, want %v", models, got, onGPU)
+			}
+		}
+		expect("ab", true) // a is the default model, and loaded
+		expect("ababab", false)
+		time.Sleep(15 * time.Minute)
+		expect("aa", true)
+		judge(t, w.result)
+	})
+}

@@ -1,0 +1,74 @@
+package runner
+
+import (
+	"slices"
+	"time"
+
+	"tandem/internal/capacity"
+	"tandem/node/engine"
+	"tandem/node/models"
+)
+
+// gpuShare is what the models in use leave of the GPUs to another.
+type gpuShare struct {
+	rest      engine.LayoutRequest // for the minimal layout beside them
+	contended bool                 // its usual layout would evict some of them from a GPU
+	pays      bool                 // the layers on the CPU cost a turn less than reloading those would
+}
+
+// shareGPU weighs the minimal layout of a request for an empty node against one beside residents.
+func shareGPU(r engine.LayoutRequest, spec engine.Spec, inUse []engine.Resident) gpuShare {
+	alone, err := engine.PlanLayout(r)
+	if err != nil || alone.Memory.Device == 0 {
+		return gpuShare{}
+	}
+	s := gpuShare{rest: r}
+	for _, other := range inUse {
+		s.rest = without(s.rest, other.Memory)
+	}
+	gpus := capacity.Node{Space: capacity.Space{GPU: engine.GPUCapacity(r.Devices)}}
+	victims, _ := capacity.Victims(gpus, capacity.Space{GPU: charged(alone, spec).Device}, inUse,
+		func(o engine.Resident) capacity.Space { return capacity.Space{GPU: o.Memory.Device} })
+	var reloadMs float64
+	for _, v := range victims {
+		reloadMs += capacity.LoadMs(v.LoadTime.Seconds()*1000, v.Memory.Total()+v.Memory.Device)
+	}
+	beside, err := engine.PlanLayout(s.rest)
+	possible := err == nil && beside.Memory.Device < alone.Memory.Device && beside.Shape.Context >= alone.Shape.Context
+	s.contended = len(victims) > 0
+	s.pays = s.contended && possible && capacity.OffloadMs(beside.Memory.Weights-alone.Memory.Weights) < reloadMs
+	return s
+}
+
+func (rn *Runner) gpuShare(m models.Model, spec engine.Spec) gpuShare {
+	inUse := slices.DeleteFunc(rn.Pool.Residents(), func(r engine.Resident) bool {
+		wanted := r.Demand >= capacity.ExpectedDemand || r.Hold >= engine.HoldKeepAlive
+		return !wanted || r.Leaving || isEngineOf(r, spec)
+	})
+	return shareGPU(rn.requestMinimal(m, spec), spec, inUse)
+}
+
+func isEngineOf(r engine.Resident, spec engine.Spec) bool {
+	sameModel := r.Name == spec.Model || r.Digest != "" && r.Digest == spec.Digest
+	return r.Kind == engine.KindEngine && r.Embeddings == spec.Embeddings && sameModel
+}
+
+// besideOthers returns the request with which a model leaves the GPU to those in use, if it should.
+// Only one that was unloaded lately does: after a plain change of models, the new one gets the GPU.
+func (rn *Runner) besideOthers(m models.Model, spec engine.Spec) (engine.LayoutRequest, bool) {
+	returns := slices.ContainsFunc(rn.Pool.Changes(), func(c engine.Change) bool {
+		return !c.Loaded && isEngineOf(c.Resident, spec) && time.Since(c.Time) < engine.DemandWindow
+	})
+	if !returns {
+		return engine.LayoutRequest{}, false
+	}
+	s := rn.gpuShare(m, spec)
+	return s.rest, s.pays
+}
+
+// reclaimGPU unloads an engine that left the GPU to others once those are no longer in use.
+func (rn *Runner) reclaimGPU(m models.Model, spec engine.Spec) {
+	if loaded := rn.Serving(spec); loaded != nil && loaded.sharesGPU && !rn.gpuShare(m, spec).contended {
+		rn.Pool.Discard(spec, "there is room for it on the GPU now")
+	}
+}
