@@ -107,9 +107,6 @@ func (a *app) revokeCommand(action, short string) *cobra.Command {
 			if err := json.Unmarshal(response, &change); err != nil {
 				return nil, nil, err
 			}
-			for _, name := range change.Pending {
-				a.printNotes([]string{name + " is away, and applies this when it returns. Until then its own clients are not affected."})
-			}
 			return response, func(w io.Writer) error { return printKeyChange(w, action, change) }, nil
 		})}
 	return jsonFlag(cmd, &asJSON)
