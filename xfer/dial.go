@@ -108,6 +108,9 @@ func (l *Link) upgrade(p *peer) {
 // race tries all addresses, the better ones first, and takes the first connection.
 // The error joins those of the addresses; a refusal comes alone.
 func (l *Link) race(ctx context.Context, to member.ID, kind Transport, n lane, addrs []string) (*conn, error) {
+	if len(addrs) == 0 { // gossip has forgotten the peer meanwhile
+		return nil, &UnreachableError{Peer: to}
+	}
 	limit, dial := l.cfg.Timings.QUIC, dialler(l.dialQUIC)
 	if kind == TCP {
 		limit, dial = l.cfg.Timings.TCP, l.dialTCP
