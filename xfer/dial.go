@@ -100,7 +100,8 @@ func (l *Link) upgrade(p *peer) {
 	used := p.bestLocked(time.Now())
 	l.mu.Unlock()
 	var refused *RefusedError
-	if used != nil && used.kind == TCP && l.ctx.Err() == nil && !errors.As(err, &refused) { // else it is not for UDP alone
+	onlyUDPFails := len(addrs) > 0 && l.ctx.Err() == nil && !errors.As(err, &refused)
+	if used != nil && used.kind == TCP && onlyUDPFails {
 		l.noteFallback(p, used.sess.remote().String(), err)
 	}
 }

@@ -94,3 +94,15 @@ func TestFailureAtAnOldAddressIsNotRemembered(t *testing.T) {
 	}
 	s.Close()
 }
+
+// A node that goes to sleep forgets its peers' addresses, while it may be about to try QUIC again.
+func TestUpgradeWithoutAnAddress(t *testing.T) {
+	a, gone := startLink(t, 1, &addressBook{}, nil), nodeID(2)
+	a.mu.Lock()
+	p := a.peerLocked(gone)
+	a.mu.Unlock()
+	a.upgrade(p)
+	if c, err := a.race(t.Context(), gone, QUIC, controlLane, nil); c != nil || err == nil {
+		t.Errorf("connection %v, error %v", c, err)
+	}
+}
