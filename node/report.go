@@ -39,13 +39,27 @@ func (n *Node) reportChanged() {
 	n.fleet.ReportNow()
 }
 
+// At rest, a long list of models is read less often, so that its share of a core stays the same.
+const (
+	restingListPerModel = 100 * time.Millisecond
+	restingListMax      = time.Minute
+)
+
+// listInterval is how soon peers hear of files that other programs have added or removed.
+func (n *Node) listInterval(models int) time.Duration {
+	if !n.env.Activity.State().Resting {
+		return fleet.ModelListInterval
+	}
+	return min(max(fleet.ModelListInterval, time.Duration(models)*restingListPerModel), restingListMax)
+}
+
 // currentReport is a fleet.Reporter.
 func (n *Node) currentReport() (_ fleet.Report, err error) {
 	t := &n.reports
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	now := time.Now()
-	if now.Sub(t.carded) >= fleet.ModelListInterval {
+	if now.Sub(t.carded) >= n.listInterval(len(t.list)) {
 		if t.list, err = n.store.List(n.env.Stopping); err != nil {
 			return fleet.Report{}, err
 		}

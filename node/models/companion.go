@@ -78,11 +78,27 @@ func chooseMTP(model string, files []string, repository bool) (best string) {
 	return best
 }
 
-// withCompanions adds those that lie beside a model's files, among names.
-func withCompanions(parts []Part, names []string) []Part {
+// neighbours are the names in a directory, sorted once for all its models by what they may be.
+type neighbours struct{ all, projectors, heads []string }
+
+func neighboursOf(names []string) neighbours {
+	n := neighbours{all: names}
+	for _, name := range names {
+		if isProjectorFile(name) {
+			n.projectors = append(n.projectors, name)
+		}
+		if isMTPFile(name) {
+			n.heads = append(n.heads, name)
+		}
+	}
+	return n
+}
+
+// withCompanions adds those that lie beside a model's files.
+func withCompanions(parts []Part, beside neighbours) []Part {
 	dir, model := filepath.Split(parts[0].Path)
-	parts = withProjector(parts, names)
-	if name := chooseMTP(model, names, false); name != "" {
+	parts = withProjector(parts, beside)
+	if name := chooseMTP(model, beside.heads, false); name != "" {
 		parts = append(parts, Part{Path: filepath.Join(dir, name), Adapter: true, optional: true, mtp: true})
 	}
 	return parts
@@ -90,7 +106,7 @@ func withCompanions(parts []Part, names []string) []Part {
 
 // localParts lists the shards and the companions of the model file at path.
 func localParts(path string) []Part {
-	return withCompanions(partsAt(path), dirNames(filepath.Dir(path), maxManifests))
+	return withCompanions(partsAt(path), neighboursOf(dirNames(filepath.Dir(path), maxManifests)))
 }
 
 // mtpHeader returns the header of a file if it is only an MTP head.

@@ -99,6 +99,7 @@ func (s *Store) ownEntry(m *manifest) *entry {
 func (s *Store) scanFiles(dir, fixed string, add func(*entry)) {
 	var split []*entry // last, so that a merged file beside its shards gets the name
 	names := dirNames(dir, maxManifests)
+	beside := neighboursOf(names)
 	for _, base := range names {
 		if !isGGUF(base) {
 			continue
@@ -106,7 +107,7 @@ func (s *Store) scanFiles(dir, fixed string, add func(*entry)) {
 		path := filepath.Join(dir, base)
 		if _, ok := isFile(path); ok && (!isProjectorFile(base) || projectorHeader(path) == nil) && (!isMTPFile(base) || mtpHeader(path) == nil) {
 			n := fileName(base)
-			if e := (&entry{name: n, shown: n.model, parts: withCompanions(partsAt(path), names), source: File, fixed: fixed}); len(shardsOf(e.parts)) == 1 {
+			if e := (&entry{name: n, shown: n.model, parts: withCompanions(partsAt(path), beside), source: File, fixed: fixed}); len(shardsOf(e.parts)) == 1 {
 				add(e)
 			} else if e.parts[0].Path == path {
 				split = append(split, e)

@@ -213,6 +213,7 @@ func (s *Store) prepareAll(ctx context.Context) {
 	if err != nil {
 		return
 	}
+	defer s.saveDigests()
 	var files []modelFile
 	for _, m := range all {
 		for _, p := range m.files() {
@@ -269,10 +270,7 @@ func (s *Store) makeManifest(ctx context.Context, m modelFile) (Manifest, error)
 		return Manifest{}, err
 	}
 	if m.Digest == "" {
-		s.mu.Lock()
-		s.mu.digests[m.version()] = made.Digest
-		s.mu.Unlock()
-		s.saveState()
+		s.noteDigest(m.version(), made.Digest)
 	}
 	s.keepManifest(&made)
 	return made, nil

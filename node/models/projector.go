@@ -36,7 +36,11 @@ var projectorPreference = []string{"F32", "BF16", "Q8_0", "FP16", "F16"}
 // model's projector may load and give nonsense, so the names must leave no doubt, unless the
 // files are one repository with one family of projectors.
 func chooseProjector(model string, files []string, repository bool) string {
-	all := slices.DeleteFunc(slices.Clone(files), func(f string) bool { return !isProjectorFile(f) })
+	return neighboursOf(files).projector(model, repository)
+}
+
+func (n neighbours) projector(model string, repository bool) string {
+	all, files := n.projectors, n.all
 	if len(all) == 0 || !isModelFile(model) {
 		return ""
 	}
@@ -60,11 +64,11 @@ func chooseProjector(model string, files []string, repository bool) string {
 	})
 }
 
-// withProjector adds the projector that lies beside a model's files, among names. Repositories
+// withProjector adds the projector that lies beside a model's files. Repositories
 // put a split model into a directory named after its quantisation, and the projector beside that.
-func withProjector(parts []Part, names []string) []Part {
+func withProjector(parts []Part, beside neighbours) []Part {
 	dir, model := filepath.Split(parts[0].Path)
-	name := chooseProjector(model, names, false)
+	name := beside.projector(model, false)
 	if quant := quantOf(model); name == "" && quant != "" && strings.EqualFold(filepath.Base(dir), quant) {
 		dir = filepath.Dir(filepath.Clean(dir))
 		name = chooseProjector(model, dirNames(dir, maxManifests), false)

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"os"
 	"path/filepath"
+	"time"
 )
 
 // state is what the store remembers in its folder besides models. It may be lost.
@@ -47,7 +48,7 @@ func (s *Store) loadState() {
 func (s *Store) saveState() {
 	s.mu.Lock()
 	st := state{Used: s.mu.used}
-	s.mu.saved = s.now()
+	s.mu.saved, s.mu.unsaved = s.now(), false
 	for id, digest := range s.mu.digests {
 		if info, err := os.Stat(id.path); err == nil && info.Size() == id.size && info.ModTime().UnixNano() == id.modified {
 			st.Digests = append(st.Digests, knownDigest{id.path, id.size, id.modified, digest})
@@ -61,6 +62,29 @@ func (s *Store) saveState() {
 	_ = s.writeFile(s.statePath(), text)
 }
 
+// digestInterval bounds how often the state is written while many files are hashed.
+const digestInterval = 10 * time.Second
+
+// noteDigest remembers the digest of a file. Call saveDigests after the last one.
+func (s *Store) noteDigest(id fileID, digest string) {
+	s.mu.Lock()
+	s.mu.digests[id], s.mu.unsaved = digest, true
+	due := s.now().Sub(s.mu.saved) >= digestInterval
+	s.mu.Unlock()
+	if due {
+		s.saveState()
+	}
+}
+
+func (s *Store) saveDigests() {
+	s.mu.Lock()
+	unsaved := s.mu.unsaved
+	s.mu.Unlock()
+	if unsaved {
+		s.saveState()
+	}
+}
+
 // Digest is a model's Digest. Where it is not known the files are
 // read, which takes a second for some hundred megabytes, and it is remembered. That pass also makes
 // their chunk lists, and is shared with other callers and with PrepareSharing.
@@ -71,6 +95,7 @@ func (s *Store) Digest(ctx context.Context, name string) (string, error) {
 	}
 	s.peers.hurry.Add(1)
 	defer s.peers.hurry.Add(-1)
+	defer s.saveDigests()
 	parts := m.files()
 	for i, p := range parts {
 		if p.Digest != "" {

@@ -134,6 +134,7 @@ type Store struct {
 		digests  map[fileID]string
 		used     string    // name that was used last
 		saved    time.Time // when that was written
+		unsaved  bool      // digests were noted since
 	}
 	pulls pulls
 	peers peers

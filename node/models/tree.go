@@ -72,6 +72,7 @@ func (s *Store) treeFiles(root string) (files []treeFile) {
 					names = append(names, e.Name())
 				}
 			}
+			beside := neighboursOf(names)
 			for _, e := range entries {
 				path := filepath.Join(dir, e.Name())
 				if strings.ContainsAny(e.Name()[:1], ".$#@") || e.Type().IsRegular() && !isModelFile(e.Name()) {
@@ -82,7 +83,7 @@ func (s *Store) treeFiles(root string) (files []treeFile) {
 				case info.IsDir():
 					next = append(next, path)
 				case info.Mode().IsRegular() && isModelFile(e.Name()):
-					files = append(files, treeFile{withCompanions(partsAt(path), names), info})
+					files = append(files, treeFile{withCompanions(partsAt(path), beside), info})
 				}
 			}
 		}

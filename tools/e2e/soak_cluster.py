@@ -11,6 +11,7 @@ without the RAM tier of the prefix cache.
 import argparse
 import os
 import random
+import re
 import sys
 import time
 from collections import Counter
@@ -136,6 +137,10 @@ def main() -> int:
             for node, own in samples.items():
                 own.append(unloaded(node))
         passed += [levels_off(node.name, own) for node, own in samples.items()]
+        for node in nodes:
+            if crash := re.search(r"(?ms)^(panic:|fatal error:|SIGSEGV).{,2000}", node.logged()):
+                print(f"FAIL {node.name} has crashed:\n{crash[0]}")
+                passed.append(False)
         loads = sum(node.logged().count("msg=model_loaded") for node in nodes)
         print(f"{args.minutes:g} min, {loads} loads; faults: {show(counts)}")
     return 0 if all(passed) else 1

@@ -29,6 +29,8 @@ type layouts struct {
 	mu    sync.Mutex
 	files map[fileVersion]*plannedFile
 	needs []contextNeed
+
+	capacity capacityReading
 }
 
 // contextNeed is the context length that a waiting request needs.
@@ -377,7 +379,7 @@ func (rn *Runner) hostMemory() int64 {
 	if rn.env.Config.HostMemory != nil {
 		return rn.env.Config.HostMemory()
 	}
-	have := engine.HostCapacity()
+	have := rn.layouts.capacity.recent()
 	if have == math.MaxInt64 {
 		for _, d := range rn.Devices() {
 			if d.Kind == "cpu" && d.TotalBytes > 0 {

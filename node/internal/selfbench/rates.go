@@ -65,16 +65,19 @@ func (b *Bench) AllRates(list []models.Model, stats map[string]engine.Stats) []M
 
 func withGuesses(list []models.Model, known []ModelRates) []ModelRates {
 	out := slices.Clone(known)
+	var measured []int
+	for k, m := range list {
+		if m.Size > 0 && known[k].PrefillMs != 0 && len(known[k].Decode) > 0 {
+			measured = append(measured, k)
+		}
+	}
 	for i, m := range list {
 		if known[i].PrefillMs > 0 || len(known[i].Decode) > 0 || m.Size == 0 {
 			continue
 		}
 		nearest := float64(likeMax)
-		for k, other := range list {
-			if other.Size == 0 || known[k].PrefillMs == 0 || len(known[k].Decode) == 0 {
-				continue
-			}
-			ratio := float64(m.Size) / float64(other.Size)
+		for _, k := range measured {
+			ratio := float64(m.Size) / float64(list[k].Size)
 			if apart := max(ratio, 1/ratio); apart < nearest {
 				nearest = apart
 				out[i] = known[k].scaled(ratio)
