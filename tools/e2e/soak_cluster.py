@@ -4,8 +4,9 @@
 
 Four nodes serve five models, which do not all stay loaded. One is split, and one is stored only on
 a node that sleeps. One node is killed, frozen, drained and restarted. The two that run throughout
-are measured at the start and after each quarter, with no model loaded: their anonymous memory
-without the RAM tier of the prefix cache.
+are measured at the start and after each quarter, with no model loaded. "MiB" is their anonymous
+memory without the RAM tier of the prefix cache and the Go heap. That heap swings by 100 MiB between
+collections, so its figure is the least that was live during the quarter.
 """
 
 import argparse
@@ -25,8 +26,8 @@ from localnode import LocalNode
 MIB = 1 << 20
 FAULT_SECONDS = 20  # between two faults, on average
 PARTS = 4  # of a run. The first fills pools and buffers.
-GROWTH_LIMITS = {"MiB": 16, "threads": 6, "descriptors": 12, "goroutines": 40}  # after the first part
-RETAINED_MIB = 48  # since the start
+GROWTH_LIMITS = {"MiB": 24, "MiB of Go heap": 12, "threads": 6, "descriptors": 12, "goroutines": 40}  # after the first part
+RETAINED_MIB = 40  # since the start
 
 Sample = dict[str, float]
 
@@ -47,19 +48,26 @@ class PacedClients(Clients):
         return stream(node, self.kind(i), self.prompts[i], self.tokens, self.note, GREEDY)
 
 
-def sample(node: LocalNode) -> Sample:
+def live_heap_mib(node: LocalNode) -> float:
+    """The next collection starts at twice what the last one has kept."""
+    return node.metric("go_memstats_next_gc_bytes") / 2 / MIB
+
+
+def sample(node: LocalNode, heaps: list[float]) -> Sample:
     status = node.status()
-    return {"MiB": node.rss_mib("RssAnon") - status["kv"]["ram_ready_bytes"] / MIB,
+    heap = node.metric("go_memstats_heap_sys_bytes") - node.metric("go_memstats_heap_released_bytes")
+    return {"MiB": node.rss_mib("RssAnon") - (status["kv"]["ram_ready_bytes"] + heap) / MIB,
+            "MiB of Go heap": min([live_heap_mib(node), *heaps]),
             "threads": len(os.listdir(f"/proc/{node.pid}/task")),
             "descriptors": len(os.listdir(f"/proc/{node.pid}/fd")), "goroutines": status["goroutines"]}
 
 
-def unloaded(node: LocalNode) -> Sample:
+def unloaded(node: LocalNode, heaps: list[float]) -> Sample:
     """Pausing unloads engines and stages, and keeps the planner from loading others."""
     node.call("/admin/cluster/pause", {"on": True})
     node.wait("nothing is loaded", lambda s: not s["models"], LIMIT)
     time.sleep(3)
-    figures = sample(node)
+    figures = sample(node, heaps)
     node.call("/admin/cluster/pause", {"on": False})
     node.wait("it serves again", lambda s: all(m["state"] != "paused" for m in s["cluster"]["members"]), LIMIT)
     print(f"{node.name}: " + ", ".join(f"{value:.0f} {unit}" for unit, value in figures.items()), flush=True)
@@ -125,17 +133,21 @@ def main() -> int:
         pid_file = let_sleep(sleeper, awake)
         assemble(nodes)
         pid_file.write_text(str(sleeper.pid))
-        samples, passed = {node: [unloaded(node)] for node in nodes[:2]}, list[bool]()
+        samples, passed = {node: [unloaded(node, [])] for node in nodes[:2]}, list[bool]()
         began = time.monotonic()
         for part in range(1, PARTS + 1):
+            heaps = {node: list[float]() for node in samples}
             clients.over.clear()
             clients.start(nodes[:2], 2)
             while time.monotonic() - began < 60 * args.minutes * part / PARTS:
-                time.sleep(rng.uniform(0, 2 * FAULT_SECONDS))
+                for _ in range(rng.randrange(FAULT_SECONDS)):
+                    time.sleep(2)
+                    for node, seen in heaps.items():
+                        seen.append(live_heap_mib(node))
                 disturb(rng, nodes, counts)
             passed.append(clients.finish(LIMIT))
             for node, own in samples.items():
-                own.append(unloaded(node))
+                own.append(unloaded(node, heaps[node]))
         passed += [levels_off(node.name, own) for node, own in samples.items()]
         for node in nodes:
             if crash := re.search(r"(?ms)^(panic:|fatal error:|SIGSEGV).{,2000}", node.logged()):
