@@ -271,3 +271,19 @@ func TestNodesThatStartTogetherDownloadOnce(t *testing.T) {
 		}
 	})
 }
+
+func TestANodeStaysAwakeForItsCommand(t *testing.T) {
+	household.Run(t, func(t *testing.T, h *household.House) {
+		h.Publish("coder", coderFile(t, 1))
+		hub := h.Start(household.Spec{Name: "hub"})
+		desk, attic := h.Start(household.Spec{Name: "desk", Flags: "--sleep-after 2m"}), h.Start(household.Spec{Name: "attic", Flags: "--sleep-after 1m"})
+		h.Settle()
+		pullCoder(t, attic)
+		untilAsleep(attic, hub, desk)
+		attic.SetUnplugged(true)
+		if status, _, data := desk.Post("/admin/models/pin", `{"model":"coder"}`); status != http.StatusServiceUnavailable || desk.Asleep() {
+			t.Errorf("%d %s; asleep: %v", status, data, desk.Asleep())
+		}
+		untilAsleep(desk, hub)
+	})
+}

@@ -103,7 +103,9 @@ func (n *Node) Run(ctx context.Context) error {
 	if n.mesh.IsOpen() {
 		n.keyring.Store.Sync() // before the first request
 	}
-	n.admin.Serve(n.api.Inner())
+	inner := n.api.Inner()
+	inner.Handler = n.sleep.AwakeFor(inner.Handler)
+	n.admin.Serve(inner)
 	served := make(chan error, 1)
 	n.env.Go(func() { served <- n.server.Serve(n.keyring.HTTPS.Listener(api.Listener(listener))) })
 	checked := n.upstreams.Start()

@@ -163,7 +163,7 @@ func (n *Node) openAPI() {
 	})
 	n.keyring.Attach(n.api)
 	n.server = n.api.HTTPServer()
-	n.server.Handler = n.upstreams.Guard(n.server.Handler)
+	n.server.Handler = n.sleep.AwakeFor(n.upstreams.Guard(n.server.Handler))
 	n.server.BaseContext = func(net.Listener) context.Context { return n.env.Requests }
 }
 

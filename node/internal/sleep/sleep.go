@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"net/http"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -65,7 +66,8 @@ type Parts struct {
 // Manager decides when this node sleeps.
 type Manager struct {
 	Parts
-	falling atomic.Bool // from the announcement until the node is awake again
+	falling atomic.Bool  // from the announcement until the node is awake again
+	calls   atomic.Int32 // HTTP requests in flight that change something
 
 	mu    sync.Mutex
 	power reports.Power
@@ -134,6 +136,18 @@ func (m *Manager) Run(started <-chan struct{}) {
 	}
 }
 
+// AwakeFor keeps the node awake while a handler changes something. Reading does not, or an open
+// page with its stream of events would.
+func (m *Manager) AwakeFor(h http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method != http.MethodGet {
+			m.calls.Add(1)
+			defer m.calls.Add(-1)
+		}
+		h.ServeHTTP(w, r)
+	})
+}
+
 type commandError struct{ error }
 
 // blocker is why the node must not sleep now, or nil. It is checked again after every step.
@@ -145,6 +159,8 @@ func (m *Manager) blocker() error {
 		return proc.ErrStopping
 	case m.Env.Running.Idle() < m.Env.Config.SleepAfter, m.Prefills.Count() > 0:
 		return errWork
+	case m.calls.Load() > 0:
+		return errors.New("it is running a command")
 	case len(m.Store.Getting()) > 0:
 		return errors.New("it is downloading a model")
 	case m.loading():
