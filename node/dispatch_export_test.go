@@ -8,7 +8,7 @@ import (
 
 // HoldEngine keeps a model's engine in use, as a long request does, until release is called.
 func (n *Node) HoldEngine(ctx context.Context, name string) (release func(), err error) {
-	m, err := n.library.Resolve(name)
+	m, err := n.library.Names.Resolve(name)
 	if err != nil {
 		return nil, err
 	}
@@ -35,4 +35,4 @@ func (n *Node) AdmitPrefill(ctx context.Context, name string) error {
 }
 
 // PendingTurns counts the conversations whose background prefill has not ended.
-func (n *Node) PendingTurns() int { return n.dispatcher.PendingTurns() }
+func (n *Node) PendingTurns() int { return n.dispatcher.Background.PendingTurns() }

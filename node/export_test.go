@@ -29,7 +29,7 @@ func (n *Node) LoadedOnce(ctx context.Context, name, path string) error {
 
 // Provide is what the node does at its start for one --model.
 func (n *Node) Provide(ctx context.Context, ref string) error {
-	_, err := n.library.Provide(ctx, ref)
+	_, err := n.library.Provider.Provide(ctx, ref)
 	return err
 }
 

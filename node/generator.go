@@ -30,7 +30,7 @@ func (n *Node) Count(ctx context.Context, r *api.Request) (int, error) {
 	if route := n.upstreams.Only(ctx, r.Model); route != nil {
 		return route.Count(ctx, r)
 	}
-	return n.dispatcher.Count(ctx, r)
+	return n.dispatcher.Tokenizer.Count(ctx, r)
 }
 
 // Detokenize implements api.Generator.
@@ -38,7 +38,7 @@ func (n *Node) Detokenize(ctx context.Context, model string, tokens []int32) (st
 	if route := n.upstreams.Only(ctx, model); route != nil {
 		return route.Detokenize(ctx, tokens)
 	}
-	return n.dispatcher.Detokenize(ctx, model, tokens)
+	return n.dispatcher.Tokenizer.Detokenize(ctx, model, tokens)
 }
 
 // Embed computes one vector of unit length per input, on this node if it has the
@@ -55,7 +55,7 @@ func (n *Node) Render(ctx context.Context, r *api.Request) (string, []string, er
 	if route := n.upstreams.Only(ctx, r.Model); route != nil {
 		return "", nil, route.Refuse("render a prompt")
 	}
-	return n.dispatcher.Render(ctx, r)
+	return n.dispatcher.Tokenizer.Render(ctx, r)
 }
 
 // Rerank tells how well each document fits the query, on this node if it has the model,
@@ -83,9 +83,9 @@ func (n *Node) Tokens(ctx context.Context, model, text string, o api.TokenizeOpt
 		tokens, err := route.Tokenize(ctx, text, o)
 		return slices.Values(tokens), err
 	}
-	return n.dispatcher.Tokens(ctx, model, text, o)
+	return n.dispatcher.Tokenizer.Tokens(ctx, model, text, o)
 }
 
 // ToolFormat implements api.ToolFormatProvider. It loads nothing, so it knows only models
 // that are loaded here and use their GGUF's template.
-func (n *Node) ToolFormat(name string) string { return n.dispatcher.ToolFormat(name) }
+func (n *Node) ToolFormat(name string) string { return n.dispatcher.Tokenizer.ToolFormat(name) }

@@ -110,12 +110,12 @@ func (n *Node) Run(ctx context.Context) error {
 	n.env.Go(func() { served <- n.server.Serve(n.keyring.HTTPS.Listener(api.Listener(listener))) })
 	checked := n.upstreams.Start()
 	n.env.Go(func() {
-		n.library.PrepareDefault(n.env.Stopping)
+		n.library.Provider.PrepareDefault(n.env.Stopping)
 		checked()
 		close(n.defaultTried)
-		n.library.KeepProviding(n.env.Stopping)
+		n.library.Provider.KeepProviding(n.env.Stopping)
 	})
-	n.env.Go(func() { n.library.FollowDefault(n.env.Stopping) })
+	n.env.Go(func() { n.library.Provider.FollowDefault(n.env.Stopping) })
 	n.env.Go(n.kvAdmin.RunChecks)
 	n.env.Go(n.bench.Run)
 	if n.env.Config.YieldGPU > 0 {

@@ -39,7 +39,7 @@ func (n *Node) Generate(ctx context.Context, r *api.Request, out api.Sink) (api.
 func (n *Node) generate(ctx context.Context, r *api.Request, out api.Sink) (api.Result, error) {
 	start := time.Now()
 	ctx = engine.WithClient(ctx, r.Tenant, r.Priority)
-	model, err := n.library.ResolveForRequest(ctx, r.Model)
+	model, err := n.library.Names.ResolveForRequest(ctx, r.Model)
 	if err != nil {
 		return api.Result{}, rpc.Refusal(r.Model, err)
 	}
@@ -48,7 +48,7 @@ func (n *Node) generate(ctx context.Context, r *api.Request, out api.Sink) (api.
 		n.library.StopOnPeers(ctx, r, model)
 		return api.Result{Total: time.Since(start)}, rpc.Refusal(r.Model, err)
 	}
-	images, err := n.dispatcher.PrepareImages(ctx, model, r)
+	images, err := n.dispatcher.Images.PrepareImages(ctx, model, r)
 	if err != nil {
 		return api.Result{}, rpc.Refusal(r.Model, err)
 	}
@@ -86,7 +86,7 @@ func (n *Node) generate(ctx context.Context, r *api.Request, out api.Sink) (api.
 		n.explainMiss(r, model.Name, plan.Prompts[0], result.CachedTokens)
 	}
 	if err == nil {
-		n.dispatcher.PrefillNextTurn(use, r, plan, images, group)
+		n.dispatcher.Background.PrefillNextTurn(use, r, plan, images, group)
 	}
 	result.Total = time.Since(start)
 	return result, err

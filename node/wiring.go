@@ -90,7 +90,9 @@ func (n *Node) openParts() (err error) {
 	}
 	n.openTelemetry()
 
-	fetchHeader := func(ctx context.Context, m runner.Target) (string, error) { return n.library.FetchHeader(ctx, m) }
+	fetchHeader := func(ctx context.Context, m runner.Target) (string, error) {
+		return n.library.Copier.FetchHeader(ctx, m)
+	}
 	n.runner = runner.New(env, n.store, n.metrics, fetchHeader, n.reportChanged)
 	if n.cache, err = kvcache.Open(env, n.keyring.Identity.BlockKey(), len(n.keyring.InitialKeys) > 0, n.runner.Busy); err != nil {
 		return err
@@ -110,7 +112,7 @@ func (n *Node) openParts() (err error) {
 	n.runner.Splitter, n.runner.WantsExpertCache = n.pipelines, n.bench.WantsExpertCache
 	n.planner = planner.New(env, n.mesh, n.fleet, n.store, n.runner, n.bench, n.prefills, n.metrics, n.library, n.pipelines, n.reportChanged)
 	n.dispatcher = dispatch.New(env, n.mesh, n.fleet, n.store, n.library, n.runner, n.cache, n.transfers, n.prefills, n.planner.Workload)
-	n.runner.SetPeerVocab(n.dispatcher.PeerVocab)
+	n.runner.SetPeerVocab(n.dispatcher.Tokenizer.PeerVocab)
 	n.pause = pause.New(n.applyPause)
 	n.sleep = sleep.New(sleep.Parts{Env: env, Mesh: n.mesh, Fleet: n.fleet, Store: n.store, Cache: n.cache, Prefills: n.prefills, Runner: n.runner,
 		Library: n.library, Pipelines: n.pipelines, Planner: n.planner, ReportChanged: n.reportChanged, Report: n.currentReport})
@@ -130,7 +132,7 @@ func (n *Node) openTelemetry() {
 		func() [kvcache.Sources]kvcache.Savings { return n.cache.SavingsBySource() },
 		func() float64 { return float64(n.api.OpenStreams()) },
 		func() float64 { return float64(n.api.Panics()) },
-		func() float64 { return float64(n.dispatcher.PendingTurns()) })
+		func() float64 { return float64(n.dispatcher.Background.PendingTurns()) })
 	n.tracer = telemetry.NewTracer(env.ID, env.Config.Name, env.Version, env.Log)
 	n.timelines, n.misses = telemetry.NewTimelines(n.tracer), telemetry.NewMisses(env.Config.Block)
 	env.Events = event.NewHub(env.ID, event.Log(env.Log), n.metrics.Listen, n.timelines.Listen, n.history.Listen,
@@ -173,7 +175,7 @@ func (n *Node) openMesh() error {
 	return n.mesh.Open(mesh.Options{
 		Identity: n.keyring.Identity, Role: n.planner.ConfiguredRole(), APIAddr: n.addr, APIURL: n.keyring.HTTPS.URL, Name: n.fleet.Name, Wake: n.fleet.Sleepers.Wake, Guest: n.invites.Serve, Gone: n.fleet.Catalog.Departed,
 		Services: []map[string]xfer.Handler{
-			n.dispatcher.Services(), n.dispatcher.VocabServices(),
+			n.dispatcher.Services(), n.dispatcher.Tokenizer.VocabServices(),
 			n.library.Services(),
 			n.pipelines.Services(),
 			n.admin.Services(),

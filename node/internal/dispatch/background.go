@@ -10,7 +10,12 @@ import (
 	"tandem/node/engine"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/event"
+	"tandem/node/internal/fleet"
 	"tandem/node/internal/kvcache"
+	"tandem/node/internal/kvtransfer"
+	"tandem/node/internal/library"
+	"tandem/node/internal/mesh"
+	"tandem/node/internal/proc"
 	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
 	"tandem/xfer"
@@ -22,13 +27,25 @@ const serviceBackground = "prefill/background"
 // errNotIdle declines or interrupts a background prefill, which may be tried again.
 var errNotIdle = errors.New("the node is not idle")
 
+// Background prefills the next turns of conversations on idle nodes.
+type Background struct {
+	env       *proc.Env
+	mesh      *mesh.Mesh
+	fleet     *fleet.Fleet
+	library   *library.Library
+	runner    *runner.Runner
+	transfers *kvtransfer.Transfers
+
+	turns nextTurns
+}
+
 // prefillInBackground has a node put the tokens of r into its prefix cache.
-func (dp *Dispatcher) prefillInBackground(ctx context.Context, node member.ID, m runner.Target, r engine.Request) error {
-	if string(node) == dp.env.ID {
-		return dp.backgroundHere(ctx, m, r)
+func (bg *Background) prefillInBackground(ctx context.Context, node member.ID, m runner.Target, r engine.Request) error {
+	if string(node) == bg.env.ID {
+		return bg.backgroundHere(ctx, m, r)
 	}
 	var a rpc.Response
-	switch err := rpc.Call(ctx, dp.mesh.Link, node, serviceBackground, call{Model: m.Name, Digest: m.Digest, Request: r}, &a, rpc.ResponseMax); {
+	switch err := rpc.Call(ctx, bg.mesh.Link, node, serviceBackground, call{Model: m.Name, Digest: m.Digest, Request: r}, &a, rpc.ResponseMax); {
 	case err != nil || a.Moved != "":
 		return errNotIdle
 	case a.Failed != "":
@@ -38,7 +55,7 @@ func (dp *Dispatcher) prefillInBackground(ctx context.Context, node member.ID, m
 }
 
 // serveBackground runs a background prefill for another node. It ends with the stream.
-func (dp *Dispatcher) serveBackground(ctx context.Context, s *xfer.Stream) error {
+func (bg *Background) serveBackground(ctx context.Context, s *xfer.Stream) error {
 	data, err := xfer.ReadMessage(s, rpc.RequestMax)
 	if err != nil {
 		return err
@@ -47,9 +64,9 @@ func (dp *Dispatcher) serveBackground(ctx context.Context, s *xfer.Stream) error
 	if err != nil {
 		return err
 	}
-	m, err := dp.runner.ResolveLocal(c.Model, c.Digest)
+	m, err := bg.runner.ResolveLocal(c.Model, c.Digest)
 	if err == nil {
-		err = dp.backgroundHere(ctx, m, c.Request)
+		err = bg.backgroundHere(ctx, m, c.Request)
 	}
 	a := rpc.Response{Accepted: err == nil}
 	if errors.Is(err, errNotIdle) {
@@ -62,24 +79,24 @@ func (dp *Dispatcher) serveBackground(ctx context.Context, s *xfer.Stream) error
 
 // backgroundHere prefills on an engine that is loaded, for as long as this node is idle. It is no
 // request: it adds no demand, and neither a drain nor an unload waits for it.
-func (dp *Dispatcher) backgroundHere(ctx context.Context, m runner.Target, r engine.Request) error {
+func (bg *Background) backgroundHere(ctx context.Context, m runner.Target, r engine.Request) error {
 	ctx, recall := context.WithCancel(ctx)
 	defer recall()
-	defer context.AfterFunc(dp.env.Stopping, recall)()
-	if dp.env.Config.BackgroundPrefill == "off" {
+	defer context.AfterFunc(bg.env.Stopping, recall)()
+	if bg.env.Config.BackgroundPrefill == "off" {
 		return errNotIdle
 	}
-	lease := dp.runner.Pool.BorrowIdle(runner.GenerateSpec(m.Model), recall)
+	lease := bg.runner.Pool.BorrowIdle(runner.GenerateSpec(m.Model), recall)
 	if lease == nil {
 		return errNotIdle
 	}
 	defer lease.Release(nil)
-	loaded := dp.runner.Loaded(lease.Engine())
+	loaded := bg.runner.Loaded(lease.Engine())
 	r = engine.Request{Label: kvcache.BackgroundLabel, Tokens: r.Tokens, Media: r.Media, Branches: r.Branches, Salt: r.Salt, NoDiskCache: r.NoDiskCache,
 		MaxTokens: 1, Sampling: engine.Greedy(), Background: true, Keep: true, ToolStep: true} // like a tool step, it supersedes no checkpoint of a user's message
 	if loaded.Pipeline == nil {
-		dp.transfers.OpenSequence(m, loaded, &r, false)
-	} else if slices.ContainsFunc(loaded.Pipeline.Describe().Stages, dp.refusesBackground) {
+		bg.transfers.OpenSequence(m, loaded, &r, false)
+	} else if slices.ContainsFunc(loaded.Pipeline.Describe().Stages, bg.refusesBackground) {
 		return errors.New("a stage of the pipeline runs no background prefill")
 	} else {
 		loaded.Pipeline.AttachBackground(&r, recall)
@@ -101,12 +118,12 @@ func (dp *Dispatcher) backgroundHere(ctx context.Context, m runner.Target, r eng
 	}
 	if seq != nil {
 		done.Tokens = seq.Result().KeptTokens
-		dp.env.Events.Emit(done)
-		dp.fleet.AnnounceBlocks()
+		bg.env.Events.Emit(done)
+		bg.fleet.AnnounceBlocks()
 	}
 	return err
 }
 
-func (dp *Dispatcher) refusesBackground(s contract.Stage) bool {
-	return s.NodeID != dp.env.ID && !dp.fleet.Router.TakesBackground(member.ID(s.NodeID))
+func (bg *Background) refusesBackground(s contract.Stage) bool {
+	return s.NodeID != bg.env.ID && !bg.fleet.Router.TakesBackground(member.ID(s.NodeID))
 }

@@ -29,6 +29,9 @@ import (
 
 // Dispatcher places the requests of this node's clients and serves those that peers forward.
 type Dispatcher struct {
+	Background *Background
+	Tokenizer  *Tokenizer
+	Images     *Images
 	// FailoverTimeout bounds the search for a node that continues a response. It may be
 	// changed before the first request.
 	FailoverTimeout time.Duration
@@ -45,22 +48,23 @@ type Dispatcher struct {
 	workload  *planner.Workload
 	forwarded forwardedLeases
 	crashes   forwardedCrashes
-	verifier  *media.Verifier
-	layouts   layoutCache
-	turns     nextTurns
 }
 
 // New returns a Dispatcher.
 func New(env *proc.Env, mesh *mesh.Mesh, fleet *fleet.Fleet, store *models.Store, library *library.Library,
 	runner *runner.Runner, cache *kvcache.Cache, transfers *kvtransfer.Transfers, prefills *kvcache.Prefills, workload *planner.Workload) *Dispatcher {
-	return &Dispatcher{env: env, mesh: mesh, fleet: fleet, store: store, library: library, runner: runner,
-		cache: cache, transfers: transfers, prefills: prefills, workload: workload, verifier: media.NewVerifier(), FailoverTimeout: moveTime}
+	dp := &Dispatcher{env: env, mesh: mesh, fleet: fleet, store: store, library: library, runner: runner,
+		cache: cache, transfers: transfers, prefills: prefills, workload: workload, FailoverTimeout: moveTime}
+	dp.Images = &Images{dispatcher: dp, fleet: fleet, runner: runner, verifier: media.NewVerifier()}
+	dp.Tokenizer = &Tokenizer{dispatcher: dp, env: env, library: library, runner: runner}
+	dp.Background = &Background{env: env, mesh: mesh, fleet: fleet, library: library, runner: runner, transfers: transfers}
+	return dp
 }
 
 // Services are the calls with which peers have this node compute.
 func (dp *Dispatcher) Services() map[string]xfer.Handler {
 	services := map[string]xfer.Handler{serviceEmbed: dp.serveEmbed, serviceRerank: dp.serveRerank, serviceLoad: dp.serveLoad}
-	services[serviceImageLayout], services[serviceBackground] = dp.serveImageLayout, dp.serveBackground
+	services[serviceImageLayout], services[serviceBackground] = dp.Images.serveImageLayout, dp.Background.serveBackground
 	for _, noDisk := range []bool{false, true} {
 		services[rpc.NoDiskService(serviceGenerate, noDisk)] = dp.serveGenerate
 		services[rpc.NoDiskService(kvtransfer.ServicePrefill, noDisk)] = dp.servePrefill
@@ -92,7 +96,7 @@ func requires(r engine.Request) (capabilities []string) {
 func (dp *Dispatcher) Dispatch(ctx context.Context, u *Handle, r *contract.Request, p *prompt.Plan, group *ChoiceGroup) (Placement, error) {
 	defer u.unpin()
 	u.Requires, u.prefers = requires(engineRequest(r, p)), prefers(p)
-	dp.turns.supersede(r)
+	dp.Background.turns.supersede(r)
 	var first Placement
 	for len(group.choices) < len(p.Prompts)*r.N {
 		var place Placement

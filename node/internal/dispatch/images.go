@@ -12,6 +12,7 @@ import (
 	"tandem/node/engine"
 	"tandem/node/internal/catalog"
 	"tandem/node/internal/contract"
+	"tandem/node/internal/fleet"
 	"tandem/node/internal/prompt"
 	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
@@ -43,21 +44,31 @@ type layoutResult struct {
 // noVisionError is engine.ErrNoVision with its reason.
 type noVisionError string
 
+// Images verifies the images of requests, and finds out how they tokenize.
+type Images struct {
+	dispatcher *Dispatcher
+	fleet      *fleet.Fleet
+	runner     *runner.Runner
+
+	verifier *media.Verifier
+	layouts  layoutCache
+}
+
 func (e noVisionError) Error() string { return string(e) }
 func (noVisionError) Unwrap() error   { return engine.ErrNoVision }
 
 // PrepareImages verifies the images of a request and finds out how the model tokenizes them.
 // One that cannot be shown is handled by r.DropImage. It may wait for another node, so call
 // it before Acquire.
-func (dp *Dispatcher) PrepareImages(ctx context.Context, m runner.Target, r *contract.Request) (prompt.Images, error) {
+func (im *Images) PrepareImages(ctx context.Context, m runner.Target, r *contract.Request) (prompt.Images, error) {
 	if len(r.Images) == 0 {
 		return prompt.Images{}, nil
 	}
-	return dp.prepareImages(ctx, m, r, runner.ContextNeed(prompt.TotalBytes(prompt.RequestTexts(r))/typicalTokenBytes, r.MaxTokens, r.Context))
+	return im.prepareImages(ctx, m, r, runner.ContextNeed(prompt.TotalBytes(prompt.RequestTexts(r))/typicalTokenBytes, r.MaxTokens, r.Context))
 }
 
 // prepareImages takes the layoutRequest's Need.
-func (dp *Dispatcher) prepareImages(ctx context.Context, m runner.Target, r *contract.Request, need int) (images prompt.Images, err error) {
+func (im *Images) prepareImages(ctx context.Context, m runner.Target, r *contract.Request, need int) (images prompt.Images, err error) {
 	if len(r.Images) == 0 {
 		return images, nil
 	}
@@ -73,12 +84,12 @@ func (dp *Dispatcher) prepareImages(ctx context.Context, m runner.Target, r *con
 		}
 		return nil
 	}
-	blind := dp.whyNoVision(m)
+	blind := im.whyNoVision(m)
 	if blind == nil {
-		if err := keep(func(image contract.Image) error { return dp.verifier.Verify(ctx, image.Image) }); err != nil || len(r.Images) == 0 {
+		if err := keep(func(image contract.Image) error { return im.verifier.Verify(ctx, image.Image) }); err != nil || len(r.Images) == 0 {
 			return images, err
 		}
-		if images.Media, err = dp.layOut(ctx, m, r, need); !errors.Is(err, engine.ErrNoVision) {
+		if images.Media, err = im.layOut(ctx, m, r, need); !errors.Is(err, engine.ErrNoVision) {
 			return images, err
 		}
 		blind = fmt.Errorf("model %q runs without its vision projector: %v", m.Name, err)
@@ -88,31 +99,31 @@ func (dp *Dispatcher) prepareImages(ctx context.Context, m runner.Target, r *con
 }
 
 // whyNoVision returns nil if some node can show images to a model.
-func (dp *Dispatcher) whyNoVision(m runner.Target) error {
-	if capable, _ := dp.fleet.ByCapability(m, runner.CapVision); len(capable) > 0 || m.Local && dp.runner.Vision(m.Model) {
+func (im *Images) whyNoVision(m runner.Target) error {
+	if capable, _ := im.fleet.ByCapability(m, runner.CapVision); len(capable) > 0 || m.Local && im.runner.Vision(m.Model) {
 		return nil
 	}
-	listed := dp.fleet.Catalog.Listings(func(c catalog.Listing) bool {
+	listed := im.fleet.Catalog.Listings(func(c catalog.Listing) bool {
 		return c.Name == m.Name && c.Digest == m.Digest && slices.Contains(c.Capabilities, contract.VisionCapability)
 	})
 	switch {
 	case m.Projector == "" && len(listed) == 0:
 		return fmt.Errorf("model %q does not support images: it has no vision projector; use a model with the vision capability, or pull this one again if it has one", m.Name)
-	case !m.Local && !dp.othersServe(m):
+	case !m.Local && !im.dispatcher.othersServe(m):
 		return nil // placement reports that its nodes are gone
 	}
 	return fmt.Errorf("model %q needs the llama.cpp engine for images; run `tandem engine install` on a node that has the model", m.Name)
 }
 
 // layOut returns the images of a request by marker.
-func (dp *Dispatcher) layOut(ctx context.Context, m runner.Target, r *contract.Request, need int) (map[string]engine.Media, error) {
+func (im *Images) layOut(ctx context.Context, m runner.Target, r *contract.Request, need int) (map[string]engine.Media, error) {
 	q := layoutRequest{Model: m.Name, Need: need}
 	for _, image := range r.Images {
 		if size := [2]int{image.Width, image.Height}; !slices.Contains(q.Sizes, size) {
 			q.Sizes = append(q.Sizes, size)
 		}
 	}
-	result, err := dp.layoutsAnywhere(ctx, m, &q)
+	result, err := im.layoutsAnywhere(ctx, m, &q)
 	if err != nil {
 		return nil, err
 	}
@@ -129,13 +140,13 @@ func (dp *Dispatcher) layOut(ctx context.Context, m runner.Target, r *contract.R
 }
 
 // cachedLayouts returns the earlier answers of a peer that still takes images, or nil.
-func (dp *Dispatcher) cachedLayouts(m runner.Target, sizes [][2]int) *layoutResult {
-	if _, split := dp.head(m); split {
+func (im *Images) cachedLayouts(m runner.Target, sizes [][2]int) *layoutResult {
+	if _, split := im.dispatcher.head(m); split {
 		return nil
 	}
-	capable, _ := dp.fleet.ByCapability(m, runner.CapVision)
+	capable, _ := im.fleet.ByCapability(m, runner.CapVision)
 	for _, node := range capable {
-		if result := dp.layouts.get(sourceOf(node, m), sizes); result != nil {
+		if result := im.layouts.get(sourceOf(node, m), sizes); result != nil {
 			return result
 		}
 	}
@@ -143,24 +154,24 @@ func (dp *Dispatcher) cachedLayouts(m runner.Target, sizes [][2]int) *layoutResu
 }
 
 // layoutsAnywhere asks the node that placement prefers, and the next if that one cannot say.
-func (dp *Dispatcher) layoutsAnywhere(ctx context.Context, m runner.Target, q *layoutRequest) (*layoutResult, error) {
-	if result := dp.cachedLayouts(m, q.Sizes); result != nil {
+func (im *Images) layoutsAnywhere(ctx context.Context, m runner.Target, q *layoutRequest) (*layoutResult, error) {
+	if result := im.cachedLayouts(m, q.Sizes); result != nil {
 		return result, nil
 	}
-	u := &Handle{dispatcher: dp, model: m, Requires: []string{runner.CapVision}}
+	u := &Handle{dispatcher: im.dispatcher, model: m, Requires: []string{runner.CapVision}}
 	var asked []member.ID
 	var last error
 	for {
-		place, err := dp.place(u, "", nil, 0, asked, true)
+		place, err := im.dispatcher.place(u, "", nil, 0, asked, true)
 		if err != nil {
 			return nil, cmp.Or(last, err)
 		}
-		result, err := dp.layoutsAt(ctx, place, m, q)
-		dp.fleet.Router.Release(place.Reservations...)
+		result, err := im.layoutsAt(ctx, place, m, q)
+		im.fleet.Router.Release(place.Reservations...)
 		switch {
 		case err == nil && !result.NoVision:
 			if !place.Local {
-				dp.layouts.put(sourceOf(place.node, m), q.Sizes, result)
+				im.layouts.put(sourceOf(place.node, m), q.Sizes, result)
 			}
 			return &result, nil
 		case err == nil:
@@ -172,12 +183,12 @@ func (dp *Dispatcher) layoutsAnywhere(ctx context.Context, m runner.Target, q *l
 	}
 }
 
-func (dp *Dispatcher) layoutsAt(ctx context.Context, place Placement, m runner.Target, q *layoutRequest) (layoutResult, error) {
+func (im *Images) layoutsAt(ctx context.Context, place Placement, m runner.Target, q *layoutRequest) (layoutResult, error) {
 	if place.Local {
-		return dp.layoutsHere(ctx, m.Model, q)
+		return im.layoutsHere(ctx, m.Model, q)
 	}
 	var a numbersAnswer[layoutResult]
-	switch err := dp.fleet.Sleepers.Call(ctx, place.node, serviceImageLayout, numbersCall[layoutRequest]{Digest: m.Digest, Request: *q}, &a, rpc.ResponseMax); {
+	switch err := im.fleet.Sleepers.Call(ctx, place.node, serviceImageLayout, numbersCall[layoutRequest]{Digest: m.Digest, Request: *q}, &a, rpc.ResponseMax); {
 	case err != nil:
 		return layoutResult{}, err
 	case a.Refused != nil:
@@ -188,25 +199,25 @@ func (dp *Dispatcher) layoutsAt(ctx context.Context, place Placement, m runner.T
 	return *a.Result, nil
 }
 
-func (dp *Dispatcher) serveImageLayout(ctx context.Context, s *xfer.Stream) error {
-	return serveNumbers(ctx, dp, s, func(q *layoutRequest) string { return q.Model }, dp.layoutsHere)
+func (im *Images) serveImageLayout(ctx context.Context, s *xfer.Stream) error {
+	return serveNumbers(ctx, im.dispatcher, s, func(q *layoutRequest) string { return q.Model }, im.layoutsHere)
 }
 
-func (dp *Dispatcher) layoutsHere(ctx context.Context, m models.Model, q *layoutRequest) (layoutResult, error) {
-	return despiteCrashes(ctx, dp, func() (layoutResult, error) { return dp.engineLayouts(ctx, m, q) })
+func (im *Images) layoutsHere(ctx context.Context, m models.Model, q *layoutRequest) (layoutResult, error) {
+	return despiteCrashes(ctx, im.dispatcher, func() (layoutResult, error) { return im.engineLayouts(ctx, m, q) })
 }
 
 // engineLayouts loads the model if need be: only libmtmd knows how a projector resizes and tiles.
-func (dp *Dispatcher) engineLayouts(ctx context.Context, m models.Model, q *layoutRequest) (result layoutResult, err error) {
+func (im *Images) engineLayouts(ctx context.Context, m models.Model, q *layoutRequest) (result layoutResult, err error) {
 	if len(q.Sizes) > contract.MaxImages {
 		return result, contract.BadRequest("images", "images: %d sizes, at most %d are allowed", len(q.Sizes), contract.MaxImages)
 	}
-	lease, err := dp.runner.AcquireAny(ctx, m, q.Need)
+	lease, err := im.runner.AcquireAny(ctx, m, q.Need)
 	if err != nil {
 		return result, err
 	}
 	defer lease.Release(nil)
-	loaded := dp.runner.Loaded(lease.Engine())
+	loaded := im.runner.Loaded(lease.Engine())
 	if !loaded.Engine.Info().Vision {
 		return layoutResult{NoVision: true, Why: loaded.Engine.Info().NoVision}, nil
 	}

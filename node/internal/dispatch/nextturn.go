@@ -88,39 +88,39 @@ func (n *nextTurns) supersede(r *contract.Request) {
 }
 
 // PendingTurns counts the conversations whose background prefill has not ended.
-func (dp *Dispatcher) PendingTurns() int {
-	dp.turns.mu.Lock()
-	defer dp.turns.mu.Unlock()
-	return len(dp.turns.pending)
+func (bg *Background) PendingTurns() int {
+	bg.turns.mu.Lock()
+	defer bg.turns.mu.Unlock()
+	return len(bg.turns.pending)
 }
 
 // PrefillNextTurn caches the prompt that will follow a final answer, once a node is idle. Templates
 // drop old reasoning at the next user message, which would have a whole tool loop prefilled again
 // while the user waits. It returns at once.
-func (dp *Dispatcher) PrefillNextTurn(u *Handle, r *contract.Request, p *prompt.Plan, images prompt.Images, group *ChoiceGroup) {
+func (bg *Background) PrefillNextTurn(u *Handle, r *contract.Request, p *prompt.Plan, images prompt.Images, group *ChoiceGroup) {
 	c := group.choices[0]
 	relayed, ok := c.answer.(*relay)
 	unloads := r.KeepAlive != nil && *r.KeepAlive == 0
-	if !ok || dp.env.Config.BackgroundPrefill == "off" || r.Messages == nil || len(r.History) > 0 || !group.single || c.called || unloads {
+	if !ok || bg.env.Config.BackgroundPrefill == "off" || r.Messages == nil || len(r.History) > 0 || !group.single || c.called || unloads {
 		return
 	}
 	t := &nextTurn{model: u.model, request: r, plan: p, images: images, vocab: u.vocab != nil, home: relayed.place.node,
 		answer:    chat.Message{Role: "assistant", Content: c.content.String(), Reasoning: c.reasoning.String()},
 		generated: relayed.log, cutOff: c.reason == string(engine.FinishLength)}
-	ctx, cancel := context.WithTimeout(dp.env.Stopping, nextTurnTime)
+	ctx, cancel := context.WithTimeout(bg.env.Stopping, nextTurnTime)
 	t.cancel = cancel
-	dp.turns.add(t)
-	dp.env.Go(func() {
-		defer dp.turns.drop(func(other *nextTurn) bool { return other == t })
-		if err := dp.runNextTurn(ctx, t); err != nil && ctx.Err() == nil {
-			dp.env.Log.Debug("background prefill was given up", "id", r.ID, "error", err)
+	bg.turns.add(t)
+	bg.env.Go(func() {
+		defer bg.turns.drop(func(other *nextTurn) bool { return other == t })
+		if err := bg.runNextTurn(ctx, t); err != nil && ctx.Err() == nil {
+			bg.env.Log.Debug("background prefill was given up", "id", r.ID, "error", err)
 		}
 	})
 }
 
 // runNextTurn offers the prompt to idle nodes until one has finished it. Each attempt continues
 // from what the earlier ones have cached.
-func (dp *Dispatcher) runNextTurn(ctx context.Context, t *nextTurn) error {
+func (bg *Background) runNextTurn(ctx context.Context, t *nextTurn) error {
 	r := engineRequest(t.request, t.plan)
 	required := requires(r)
 	for look, pause := 1, idlePoll; ; look++ {
@@ -129,21 +129,21 @@ func (dp *Dispatcher) runNextTurn(ctx context.Context, t *nextTurn) error {
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
-		node, ok := dp.idleNode(t, len(r.Tokens), required, look > homeLooks)
+		node, ok := bg.idleNode(t, len(r.Tokens), required, look > homeLooks)
 		if !ok {
 			continue
 		}
 		if r.Tokens == nil {
-			next, err := dp.renderNextTurn(ctx, t)
+			next, err := bg.renderNextTurn(ctx, t)
 			if errors.Is(err, errNotIdle) {
 				continue
 			}
-			if err != nil || !t.worthPrefilling(next.Tokens, dp.env.Config.Block) {
+			if err != nil || !t.worthPrefilling(next.Tokens, bg.env.Config.Block) {
 				return err
 			}
 			r = engine.Request{Label: kvcache.BackgroundLabel, Tokens: next.Tokens, Media: next.Media, Branches: []int{next.Answer}, Salt: r.Salt, NoDiskCache: r.NoDiskCache}
 		}
-		if err := dp.prefillInBackground(ctx, node, t.model, r); !errors.Is(err, errNotIdle) {
+		if err := bg.prefillInBackground(ctx, node, t.model, r); !errors.Is(err, errNotIdle) {
 			return err
 		}
 		pause = min(2*pause, idlePollMax)
@@ -151,10 +151,10 @@ func (dp *Dispatcher) runNextTurn(ctx context.Context, t *nextTurn) error {
 }
 
 // idleNode prefers the node that answered, which has the conversation in its engine.
-func (dp *Dispatcher) idleNode(t *nextTurn, tokens int, required []string, anyNode bool) (member.ID, bool) {
-	self := member.ID(dp.env.ID)
-	idle := dp.fleet.Router.IdleNodes(t.model, t.home, tokens, required)
-	if !t.model.Local || !dp.runner.Pool.Idle(runner.GenerateSpec(t.model.Model)) {
+func (bg *Background) idleNode(t *nextTurn, tokens int, required []string, anyNode bool) (member.ID, bool) {
+	self := member.ID(bg.env.ID)
+	idle := bg.fleet.Router.IdleNodes(t.model, t.home, tokens, required)
+	if !t.model.Local || !bg.runner.Pool.Idle(runner.GenerateSpec(t.model.Model)) {
 		idle = slices.DeleteFunc(idle, func(id member.ID) bool { return id == self })
 	} else if t.home == self { // a node on its own has no reports
 		return self, true
@@ -169,27 +169,27 @@ func (dp *Dispatcher) idleNode(t *nextTurn, tokens int, required []string, anyNo
 }
 
 // renderNextTurn uses the vocabulary of the loaded engine, or else the one that the request used.
-func (dp *Dispatcher) renderNextTurn(ctx context.Context, t *nextTurn) (prompt.NextTurn, error) {
+func (bg *Background) renderNextTurn(ctx context.Context, t *nextTurn) (prompt.NextTurn, error) {
 	var lease *engine.Lease
 	if t.model.Local {
-		lease = dp.runner.Pool.Borrow(runner.GenerateSpec(t.model.Model))
+		lease = bg.runner.Pool.Borrow(runner.GenerateSpec(t.model.Model))
 	}
 	var model *prompt.Model
 	switch {
 	case lease != nil:
 		defer lease.Release(nil)
-		model = &dp.runner.Loaded(lease.Engine()).Prompt
-	case t.vocab || member.ID(dp.env.ID) != t.home:
-		vocab, err := dp.runner.OpenVocab(ctx, t.model)
+		model = &bg.runner.Loaded(lease.Engine()).Prompt
+	case t.vocab || member.ID(bg.env.ID) != t.home:
+		vocab, err := bg.runner.OpenVocab(ctx, t.model)
 		if err != nil {
 			return prompt.NextTurn{}, err
 		}
-		defer dp.runner.CloseVocab(vocab)
+		defer bg.runner.CloseVocab(vocab)
 		model = &vocab.Prompt
 	default:
 		return prompt.NextTurn{}, errNotIdle
 	}
-	model, err := dp.library.WithTemplate(model, t.model)
+	model, err := bg.library.WithTemplate(model, t.model)
 	if err != nil {
 		return prompt.NextTurn{}, err
 	}

@@ -47,7 +47,7 @@ const splitKeepAlive = 10 * time.Second
 func spread[Q, A any](ctx context.Context, dp *Dispatcher, c pooledCall[Q, A]) ([]A, contract.Placed, error) {
 	dp.env.Running.Add(1)
 	defer dp.env.Running.Add(-1)
-	m, err := dp.library.ResolveForRequest(ctx, c.model)
+	m, err := dp.library.Names.ResolveForRequest(ctx, c.model)
 	if err != nil {
 		return nil, contract.Placed{}, rpc.Refusal(c.model, err)
 	}

@@ -9,14 +9,23 @@ import (
 	"tandem/node/engine"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/library"
+	"tandem/node/internal/proc"
 	"tandem/node/internal/prompt"
 	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
 )
 
+// Tokenizer serves the calls that need only the vocabulary and the template of a model.
+type Tokenizer struct {
+	dispatcher *Dispatcher
+	env        *proc.Env
+	library    *library.Library
+	runner     *runner.Runner
+}
+
 // Tokens implements api.TokenIterator. A vocabulary's pieces are Go memory, so they outlive its lease.
-func (dp *Dispatcher) Tokens(ctx context.Context, model, text string, o contract.TokenizeOptions) (seq iter.Seq[contract.TextToken], err error) {
-	err = dp.withVocab(ctx, model, func(v engine.Vocab) error {
+func (tk *Tokenizer) Tokens(ctx context.Context, model, text string, o contract.TokenizeOptions) (seq iter.Seq[contract.TextToken], err error) {
+	err = tk.withVocab(ctx, model, func(v engine.Vocab) error {
 		tokens, err := v.Tokenize(text, o.ParseSpecial)
 		if o.AddSpecial && v.AddBOS() {
 			tokens = slices.Insert(tokens, 0, v.BOS())
@@ -34,16 +43,16 @@ func (dp *Dispatcher) Tokens(ctx context.Context, model, text string, o contract
 }
 
 // Count implements api.Generator.
-func (dp *Dispatcher) Count(ctx context.Context, r *contract.Request) (int, error) {
-	model, err := dp.library.Resolve(r.Model)
+func (tk *Tokenizer) Count(ctx context.Context, r *contract.Request) (int, error) {
+	model, err := tk.library.Names.Resolve(r.Model)
 	if err != nil {
 		return 0, rpc.Refusal(r.Model, err)
 	}
-	images, err := dp.prepareImages(ctx, model, r, 0) // counting needs no context
+	images, err := tk.dispatcher.Images.prepareImages(ctx, model, r, 0) // counting needs no context
 	if err != nil {
 		return 0, rpc.Refusal(r.Model, err)
 	}
-	u, err := dp.useText(ctx, model)
+	u, err := tk.useText(ctx, model)
 	if err != nil {
 		return 0, rpc.Refusal(r.Model, err)
 	}
@@ -61,9 +70,9 @@ func (dp *Dispatcher) Count(ctx context.Context, r *contract.Request) (int, erro
 const maxDetokenized = 8 * contract.MaxPromptTokens
 
 // Detokenize implements api.Generator.
-func (dp *Dispatcher) Detokenize(ctx context.Context, model string, tokens []int32) (string, error) {
+func (tk *Tokenizer) Detokenize(ctx context.Context, model string, tokens []int32) (string, error) {
 	var text []byte
-	err := dp.withVocab(ctx, model, func(v engine.Vocab) error {
+	err := tk.withVocab(ctx, model, func(v engine.Vocab) error {
 		size := 0
 		for i, t := range tokens {
 			if t < 0 || int(t) >= v.Size() {
@@ -84,12 +93,12 @@ func (dp *Dispatcher) Detokenize(ctx context.Context, model string, tokens []int
 }
 
 // withVocab uses the vocabulary of a model, loading it if need be.
-func (dp *Dispatcher) withVocab(ctx context.Context, model string, with func(engine.Vocab) error) error {
-	m, err := dp.library.Resolve(model)
+func (tk *Tokenizer) withVocab(ctx context.Context, model string, with func(engine.Vocab) error) error {
+	m, err := tk.library.Names.Resolve(model)
 	if err != nil {
 		return rpc.Refusal(model, err)
 	}
-	u, err := dp.useText(ctx, m)
+	u, err := tk.useText(ctx, m)
 	if err != nil {
 		return rpc.Refusal(model, err)
 	}
@@ -99,24 +108,24 @@ func (dp *Dispatcher) withVocab(ctx context.Context, model string, with func(eng
 
 // ToolFormat implements api.ToolFormatProvider. It loads nothing, so it knows only models
 // that are loaded here and use their GGUF's template.
-func (dp *Dispatcher) ToolFormat(name string) string {
-	loaded := dp.runner.LoadedByName(name)
+func (tk *Tokenizer) ToolFormat(name string) string {
+	loaded := tk.runner.LoadedByName(name)
 	if loaded == nil || loaded.Prompt.Pooled || loaded.Prompt.Format == nil {
 		return ""
 	}
-	if m, err := dp.library.Resolve(name); err != nil || library.GoTemplate(m.Settings) != "" {
+	if m, err := tk.library.Names.Resolve(name); err != nil || library.GoTemplate(m.Settings) != "" {
 		return ""
 	}
 	return loaded.Prompt.Format.ToolFormat()
 }
 
 // Render implements api.Renderer. The text omits a BOS token that tokenizing it would add.
-func (dp *Dispatcher) Render(ctx context.Context, r *contract.Request) (string, []string, error) {
-	model, err := dp.library.Resolve(r.Model)
+func (tk *Tokenizer) Render(ctx context.Context, r *contract.Request) (string, []string, error) {
+	model, err := tk.library.Names.Resolve(r.Model)
 	if err != nil {
 		return "", nil, rpc.Refusal(r.Model, err)
 	}
-	u, err := dp.useText(ctx, model)
+	u, err := tk.useText(ctx, model)
 	if err != nil {
 		return "", nil, rpc.Refusal(r.Model, err)
 	}
@@ -137,9 +146,9 @@ func (dp *Dispatcher) Render(ctx context.Context, r *contract.Request) (string, 
 
 // useText is use for work that needs only the vocabulary. That is no reason to load a pipeline, or
 // to wake its nodes.
-func (dp *Dispatcher) useText(ctx context.Context, m runner.Target) (*Handle, error) {
-	if m.Local && !dp.availableNow(m) && dp.runner.Splitter != nil && dp.runner.Splitter.Offer(m.Model) != nil {
-		return dp.useVocab(ctx, m)
+func (tk *Tokenizer) useText(ctx context.Context, m runner.Target) (*Handle, error) {
+	if m.Local && !tk.dispatcher.availableNow(m) && tk.runner.Splitter != nil && tk.runner.Splitter.Offer(m.Model) != nil {
+		return tk.dispatcher.useVocab(ctx, m)
 	}
-	return dp.use(ctx, m)
+	return tk.dispatcher.use(ctx, m)
 }

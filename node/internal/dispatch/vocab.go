@@ -34,32 +34,32 @@ type vocabReply struct {
 }
 
 // VocabServices are the peers' side of PeerVocab.
-func (dp *Dispatcher) VocabServices() map[string]xfer.Handler {
+func (tk *Tokenizer) VocabServices() map[string]xfer.Handler {
 	return map[string]xfer.Handler{serviceVocab: func(ctx context.Context, s *xfer.Stream) error {
 		var c vocabCall
 		if err := rpc.ReadJSON(s, rpc.RequestMax, &c); err != nil {
 			return err
 		}
-		reply, err := dp.serveVocab(ctx, c)
+		reply, err := tk.serveVocab(ctx, c)
 		reply.Refused = rpc.AsAPIError(c.Model, err)
 		return rpc.WriteJSON(s, reply)
 	}}
 }
 
-func (dp *Dispatcher) serveVocab(ctx context.Context, c vocabCall) (reply vocabReply, err error) {
-	dp.env.Running.Touch() // a request is likely to follow
-	m, err := dp.runner.ResolveLocal(c.Model, c.Digest)
+func (tk *Tokenizer) serveVocab(ctx context.Context, c vocabCall) (reply vocabReply, err error) {
+	tk.env.Running.Touch() // a request is likely to follow
+	m, err := tk.runner.ResolveLocal(c.Model, c.Digest)
 	if err == nil {
-		_, err = dp.runner.EngineFor(m.Model) // never ask a third node
+		_, err = tk.runner.EngineFor(m.Model) // never ask a third node
 	}
 	if err != nil {
 		return reply, err
 	}
-	v, err := dp.runner.OpenVocab(ctx, m)
+	v, err := tk.runner.OpenVocab(ctx, m)
 	if err != nil {
 		return reply, err
 	}
-	defer dp.runner.CloseVocab(v)
+	defer tk.runner.CloseVocab(v)
 	if c.Table {
 		reply.Table = engine.NewVocabTable(v.Prompt.Vocab)
 	} else {
@@ -69,8 +69,8 @@ func (dp *Dispatcher) serveVocab(ctx context.Context, c vocabCall) (reply vocabR
 }
 
 // PeerVocab is a runner.PeerVocab.
-func (dp *Dispatcher) PeerVocab(m runner.Target, unsupported error) (engine.Vocab, error) {
-	v := &peerVocab{dispatcher: dp, model: m, unsupported: unsupported}
+func (tk *Tokenizer) PeerVocab(m runner.Target, unsupported error) (engine.Vocab, error) {
+	v := &peerVocab{dispatcher: tk.dispatcher, model: m, unsupported: unsupported}
 	reply, err := v.ask(vocabCall{Table: true})
 	if err != nil {
 		return nil, err

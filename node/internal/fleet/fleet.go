@@ -27,6 +27,7 @@ import (
 // Fleet is this node's view of all nodes; it is empty while the mesh is not open. For each node
 // one goroutine follows its reports, until that node leaves or this one stops.
 type Fleet struct {
+	Power    *Power
 	Catalog  *catalog.Catalog // may be called with mu held, except for what calls Options.Changed
 	Sleepers *wake.Sleepers   // may be called with mu held
 	Router   *Router
@@ -62,9 +63,10 @@ func New(env *proc.Env, mesh *mesh.Mesh, cache *kvcache.Cache, o catalog.Options
 	o.Dir, o.Log, o.Now = env.Config.DataDir, env.Log, config.Clock(env.Config)
 	fl.Catalog = catalog.Open(o)
 	fl.Sleepers = wake.New(wake.Options{Env: env, Mesh: mesh, Relays: fl.Wakers})
+	fl.Power = &Power{fleet: fl, env: env, mesh: mesh, mu: fl.mu}
 	fl.Router = &Router{fleet: fl, env: env, cache: cache, mu: fl.mu}
 	fl.Router.Apply(quorum.State{}) // the defaults
-	fl.restoreSleepers()
+	fl.Power.restoreSleepers()
 	return fl
 }
 
@@ -102,7 +104,7 @@ func (fl *Fleet) viewLocked(id member.ID) *view {
 func (fl *Fleet) deriveLocked(v *view) {
 	id := cmp.Or(v.heard.ID, v.member.ID)
 	evidence := presence.Evidence{Gossip: v.heard.State}
-	if s := fl.sleeperLocked(id); s != nil {
+	if s := fl.Power.sleeperLocked(id); s != nil {
 		evidence.Announced, evidence.Presumed = !s.Presumed, s.Presumed
 	} else if v.heard.ID != "" {
 		v.member = v.heard
@@ -135,9 +137,9 @@ func (fl *Fleet) catalogChanged(gone []member.ID) {
 			continue
 		}
 		r.Epoch.Wakes++ // outdates the records of the other nodes
-		m := fl.endSleepLocked(r)
+		m := fl.Power.endSleepLocked(r)
 		fl.mu.Unlock()
-		fl.powerChanged(m)
+		fl.Power.powerChanged(m)
 	}
 }
 
@@ -178,9 +180,9 @@ func (fl *Fleet) MemberChanged(m member.Member, transports Transports) {
 	if m.Serves() && (restarted || before.State == member.Failed || !m.Since.Equal(before.Since)) {
 		v.sync.expect()
 	}
-	asleep := fl.sleeperLocked(m.ID) != nil
+	asleep := fl.Power.sleeperLocked(m.ID) != nil
 	justFailed := m.State == member.Failed && presence.Of(before.State).Responds
-	presumed := justFailed && !asleep && fl.presumeSleepLocked(v)
+	presumed := justFailed && !asleep && fl.Power.presumeSleepLocked(v)
 	fl.deriveLocked(v)
 	status := v.member
 	var news []catalog.Tombstone // older nodes may have noticed its absence first
@@ -203,9 +205,9 @@ func (fl *Fleet) MemberChanged(m member.Member, transports Transports) {
 	}
 	switch {
 	case presumed:
-		fl.powerChanged(status)
+		fl.Power.powerChanged(status)
 	case asleep:
-		fl.noteAwake(m.ID)
+		fl.Power.noteAwake(m.ID)
 	case !known || before.State != m.State || before.Role != m.Role || before.Name != m.Name:
 		fl.env.Events.Emit(reports.MemberEvent(m, string(m.State)))
 	}

@@ -118,7 +118,7 @@ func (fl *Fleet) told(id member.ID, st *Member) {
 	if presence.Of(v.member.State).Responds && !v.load.Inferred {
 		st.Memory, st.Changes = v.load.Memory, v.notes.Changes
 	}
-	fl.describePowerLocked(v, st)
+	fl.Power.describePowerLocked(v, st)
 	st.Blocks = fl.mu.index.NodeBlocks(id)
 	for _, c := range v.cards {
 		st.Models = append(st.Models, c.Name)

@@ -35,120 +35,128 @@ const (
 	blockIDBytes     = len(block.ID{})
 )
 
+// Power keeps the records of which nodes sleep, and passes them on. It shares the lock of Fleet.
+type Power struct {
+	fleet *Fleet
+	env   *proc.Env
+	mesh  *mesh.Mesh
+	mu    *state
+}
+
 // sleeperLocked is nil unless the node sleeps.
-func (fl *Fleet) sleeperLocked(id member.ID) *reports.Sleeper { return fl.mu.sleep[id].Asleep }
+func (pw *Power) sleeperLocked(id member.ID) *reports.Sleeper { return pw.mu.sleep[id].Asleep }
 
 // NoteSleep takes a node's announcement. blocks are the concatenated ids of its disk tier.
-func (fl *Fleet) NoteSleep(s *reports.Sleeper, blocks []byte) {
+func (pw *Power) NoteSleep(s *reports.Sleeper, blocks []byte) {
 	id := s.Member.ID
 	s.Member.Since = time.Now()
-	path := fl.blocksPath(id)
+	path := pw.blocksPath(id)
 	err := platform.MkdirPrivate(filepath.Dir(path))
 	if err == nil {
 		err = datadir.WriteFile(path, blocks)
 	}
 	if err != nil {
-		fl.env.Log.Warn("cannot save the block index of a sleeping node; placement will not know its cache after a restart", "node", s.Member.Name, "error", err)
+		pw.env.Log.Warn("cannot save the block index of a sleeping node; placement will not know its cache after a restart", "node", s.Member.Name, "error", err)
 	}
-	fl.mu.Lock()
-	fl.sleepLocked(reports.SleepRecord{ID: id, Epoch: reports.EpochOf(s.Member, &s.Load), Asleep: s, WakeMs: fl.mu.sleep[id].WakeMs})
-	fl.mu.Unlock()
-	fl.powerChanged(s.Member)
+	pw.mu.Lock()
+	pw.sleepLocked(reports.SleepRecord{ID: id, Epoch: reports.EpochOf(s.Member, &s.Load), Asleep: s, WakeMs: pw.mu.sleep[id].WakeMs})
+	pw.mu.Unlock()
+	pw.powerChanged(s.Member)
 }
 
-func (fl *Fleet) blocksPath(id member.ID) string {
-	return filepath.Join(fl.env.Config.DataDir, sleeperBlocksDir, string(id))
+func (pw *Power) blocksPath(id member.ID) string {
+	return filepath.Join(pw.env.Config.DataDir, sleeperBlocksDir, string(id))
 }
 
 // sleepLocked makes the announcement the node's view.
-func (fl *Fleet) sleepLocked(r reports.SleepRecord) {
-	s, v := r.Asleep, fl.viewLocked(r.ID)
+func (pw *Power) sleepLocked(r reports.SleepRecord) {
+	s, v := r.Asleep, pw.fleet.viewLocked(r.ID)
 	s.Member.ID, s.Member.State = r.ID, member.Sleeping
 	v.member, v.cards, v.load, v.loaded = s.Member, s.Cards, s.Load, time.Now()
 	v.notes.Upstreams = s.Upstreams
-	fl.Sleepers.Add(s, r.WakeMs)
-	fl.recordLocked(r)
-	fl.deriveLocked(v)
-	fl.cardsChangedLocked(v)
+	pw.fleet.Sleepers.Add(s, r.WakeMs)
+	pw.recordLocked(r)
+	pw.fleet.deriveLocked(v)
+	pw.fleet.cardsChangedLocked(v)
 }
 
 // presumeSleepLocked treats a node that has just failed as asleep, if it may sleep and can be woken.
-func (fl *Fleet) presumeSleepLocked(v *view) bool {
-	if v.notes.Wake == nil || !fl.Sleepers.CanWake(v.heard.Name, v.notes.Wake.NICs) {
+func (pw *Power) presumeSleepLocked(v *view) bool {
+	if v.notes.Wake == nil || !pw.fleet.Sleepers.CanWake(v.heard.Name, v.notes.Wake.NICs) {
 		return false
 	}
 	s := *v.notes.Wake
 	s.Member, s.Cards, s.Load, s.Presumed = v.heard, v.cards, v.load.AtRest(), true
-	fl.sleepLocked(reports.SleepRecord{ID: v.heard.ID, Epoch: reports.EpochOf(v.heard, &v.load), Asleep: &s, WakeMs: fl.mu.sleep[v.heard.ID].WakeMs})
+	pw.sleepLocked(reports.SleepRecord{ID: v.heard.ID, Epoch: reports.EpochOf(v.heard, &v.load), Asleep: &s, WakeMs: pw.mu.sleep[v.heard.ID].WakeMs})
 	return true
 }
 
 // recordLocked replaces the record of a node.
-func (fl *Fleet) recordLocked(r reports.SleepRecord) {
-	fl.mu.sleep[r.ID] = r
-	fl.mu.sleepNews++
+func (pw *Power) recordLocked(r reports.SleepRecord) {
+	pw.mu.sleep[r.ID] = r
+	pw.mu.sleepNews++
 	sleepers := map[member.ID]mesh.Sleeper{}
-	for id, r := range fl.mu.sleep {
+	for id, r := range pw.mu.sleep {
 		if r.Asleep != nil {
 			sleepers[id] = mesh.Sleeper{Member: r.Asleep.Member, Announced: !r.Asleep.Presumed}
-		} else if fl.mu.views[id] == nil && len(fl.mu.sleep) > scheduler.NodesMax {
-			delete(fl.mu.sleep, id)
+		} else if pw.mu.views[id] == nil && len(pw.mu.sleep) > scheduler.NodesMax {
+			delete(pw.mu.sleep, id)
 		}
 	}
-	fl.Catalog.SetSleepRecords(fl.mu.sleep)
-	fl.mesh.SetSleepers(sleepers)
+	pw.fleet.Catalog.SetSleepRecords(pw.mu.sleep)
+	pw.mesh.SetSleepers(sleepers)
 }
 
 // powerChanged follows the start and the end of a sleep.
-func (fl *Fleet) powerChanged(m member.Member) {
+func (pw *Power) powerChanged(m member.Member) {
 	if m.State != member.Sleeping {
-		_ = os.Remove(fl.blocksPath(m.ID)) // a node that missed the announcement has none
+		_ = os.Remove(pw.blocksPath(m.ID)) // a node that missed the announcement has none
 	}
-	fl.Catalog.Save()
-	fl.ReportNow()
-	fl.env.Events.Emit(reports.MemberEvent(m, string(m.State)))
+	pw.fleet.Catalog.Save()
+	pw.fleet.ReportNow()
+	pw.env.Events.Emit(reports.MemberEvent(m, string(m.State)))
 }
 
 // restoreSleepers makes views of the catalog's sleeping nodes, at the start.
-func (fl *Fleet) restoreSleepers() {
-	fl.mu.sleep = map[member.ID]reports.SleepRecord{}
-	for id, r := range fl.Catalog.SleepRecords() {
-		fl.mu.sleep[id] = r
+func (pw *Power) restoreSleepers() {
+	pw.mu.sleep = map[member.ID]reports.SleepRecord{}
+	for id, r := range pw.fleet.Catalog.SleepRecords() {
+		pw.mu.sleep[id] = r
 		if _, err := member.ParseID(string(id)); err != nil || r.Asleep == nil {
 			continue
 		}
 		r.ID = id
-		fl.sleepLocked(r)
-		data, err := datadir.ReadFile(fl.blocksPath(id), SleeperBlocksMax*int64(blockIDBytes))
+		pw.sleepLocked(r)
+		data, err := datadir.ReadFile(pw.blocksPath(id), SleeperBlocksMax*int64(blockIDBytes))
 		var s scheduler.Snapshot
 		for ; len(data) >= blockIDBytes; data = data[blockIDBytes:] {
 			s.Held = append(s.Held, scheduler.Held{ID: block.ID(data), Tiers: scheduler.TiersOf(scheduler.Disk)})
 		}
-		if err = cmp.Or(err, fl.mu.index.Replace(id, s)); err != nil && !errors.Is(err, os.ErrNotExist) {
-			fl.env.Log.Warn("cannot read the block index of a sleeping node", "node", r.Asleep.Member.Name, "error", err)
+		if err = cmp.Or(err, pw.mu.index.Replace(id, s)); err != nil && !errors.Is(err, os.ErrNotExist) {
+			pw.env.Log.Warn("cannot read the block index of a sleeping node", "node", r.Asleep.Member.Name, "error", err)
 		}
 	}
 }
 
 // noteAwake ends the sleep of a node once gossip has it back and its new reports have arrived.
-func (fl *Fleet) noteAwake(id member.ID) {
-	fl.mu.Lock()
-	r, v := fl.mu.sleep[id], fl.mu.views[id]
+func (pw *Power) noteAwake(id member.ID) {
+	pw.mu.Lock()
+	r, v := pw.mu.sleep[id], pw.mu.views[id]
 	reporting := r.Asleep != nil && v.gossiping() && v.sync.complete
 	stillFalling := reporting && !r.Asleep.Presumed && v.epoch().Compare(r.Epoch) == 0
 	if !reporting || stillFalling {
-		fl.mu.Unlock()
+		pw.mu.Unlock()
 		return
 	}
 	slept := v.load.Power == nil || r.Asleep.Load.Power == nil || v.load.Power.SleptSeconds != r.Asleep.Load.Power.SleptSeconds
 	restarted := !v.heard.Started.Equal(r.Epoch.Started)
-	if ms := proc.Milliseconds(fl.Sleepers.Remove(id, true)); ms > 0 && (slept || restarted) {
+	if ms := proc.Milliseconds(pw.fleet.Sleepers.Remove(id, true)); ms > 0 && (slept || restarted) {
 		r.WakeMs = (ms + cmp.Or(r.WakeMs, ms)) / 2
 	}
 	r.Epoch = v.epoch()
-	m := fl.endSleepLocked(r)
-	fl.mu.Unlock()
-	fl.powerChanged(m)
+	m := pw.endSleepLocked(r)
+	pw.mu.Unlock()
+	pw.powerChanged(m)
 }
 
 func (v *view) gossiping() bool { return presence.Of(v.heard.State).Responds }
@@ -156,12 +164,12 @@ func (v *view) gossiping() bool { return presence.Of(v.heard.State).Responds }
 func (v *view) epoch() reports.Epoch { return reports.EpochOf(v.heard, &v.load) }
 
 // endSleepLocked gives a sleeping node the status that gossip sees, and returns it.
-func (fl *Fleet) endSleepLocked(r reports.SleepRecord) member.Member {
-	v := fl.mu.views[r.ID]
+func (pw *Power) endSleepLocked(r reports.SleepRecord) member.Member {
+	v := pw.mu.views[r.ID]
 	r.Asleep, v.mark = nil, scheduler.Mark{}
-	fl.Sleepers.Remove(r.ID, v.gossiping())
-	fl.recordLocked(r)
-	fl.deriveLocked(v)
+	pw.fleet.Sleepers.Remove(r.ID, v.gossiping())
+	pw.recordLocked(r)
+	pw.fleet.deriveLocked(v)
 	return v.member
 }
 
@@ -196,17 +204,17 @@ func (t *teller) sleepers() error {
 }
 
 // learnSleeper takes a record that a peer has passed on, unless this node knows better.
-func (fl *Fleet) learnSleeper(data []byte) error {
+func (pw *Power) learnSleeper(data []byte) error {
 	var r reports.SleepRecord
 	if err := json.Unmarshal(data, &r); err != nil {
 		return err
 	}
-	if _, err := member.ParseID(string(r.ID)); err != nil || r.ID == member.ID(fl.env.ID) {
+	if _, err := member.ParseID(string(r.ID)); err != nil || r.ID == member.ID(pw.env.ID) {
 		return err
 	}
 	var changed member.Member
-	fl.mu.Lock()
-	own, v := fl.mu.sleep[r.ID], fl.mu.views[r.ID]
+	pw.mu.Lock()
+	own, v := pw.mu.sleep[r.ID], pw.mu.views[r.ID]
 	order := r.Epoch.Compare(own.Epoch)
 	r.WakeMs = cmp.Or(own.WakeMs, r.WakeMs)
 	announced := r.Asleep != nil && !r.Asleep.Presumed
@@ -215,24 +223,24 @@ func (fl *Fleet) learnSleeper(data []byte) error {
 	switch {
 	case order < 0, order == 0 && own.Asleep != nil && !(announced && own.Asleep.Presumed):
 	case v != nil && v.gossiping() && v.epoch().Compare(r.Epoch) > 0:
-	case r.Asleep != nil && fl.Catalog.Departed(r.ID):
+	case r.Asleep != nil && pw.fleet.Catalog.Departed(r.ID):
 	case r.Asleep != nil && !announced && seenAwake:
 	case r.Asleep != nil:
-		fl.sleepLocked(r)
+		pw.sleepLocked(r)
 		changed = r.Asleep.Member
 	case own.Asleep != nil:
-		changed = fl.endSleepLocked(r)
+		changed = pw.endSleepLocked(r)
 	}
-	fl.mu.Unlock()
+	pw.mu.Unlock()
 	if changed.ID != "" {
-		fl.powerChanged(changed)
+		pw.powerChanged(changed)
 	}
 	return nil
 }
 
 // describePowerLocked adds what is known of a node's sleep to its status.
-func (fl *Fleet) describePowerLocked(v *view, st *Member) {
-	r, power := fl.mu.sleep[v.member.ID], cmp.Or(v.load.Power, &reports.Power{})
+func (pw *Power) describePowerLocked(v *view, st *Member) {
+	r, power := pw.mu.sleep[v.member.ID], cmp.Or(v.load.Power, &reports.Power{})
 	st.SleptSeconds, st.WakeSeconds = power.SleptSeconds, r.WakeMs/1000
 	if r.Asleep != nil {
 		st.Memory, st.AsleepSeconds = nil, max(0, time.Since(v.member.Since).Seconds())
@@ -244,25 +252,25 @@ func (fl *Fleet) describePowerLocked(v *view, st *Member) {
 	if r.Asleep != nil && r.Asleep.Presumed {
 		st.Detail = "silent for " + units.Seconds(st.AsleepSeconds) + ", so probably asleep"
 	}
-	if fl.Sleepers.Describe(&scheduler.Node{ID: v.member.ID}) {
+	if pw.fleet.Sleepers.Describe(&scheduler.Node{ID: v.member.ID}) {
 		st.State = reports.StateWaking
 	}
 }
 
 // resync reconnects to a peer that has just connected to this node, unless its reports arrive.
-func (fl *Fleet) resync(id member.ID) {
-	fl.mu.Lock()
-	defer fl.mu.Unlock()
-	if v := fl.mu.views[id]; v != nil && !v.sync.complete && fl.env.Config.SleepAfter > 0 {
+func (pw *Power) resync(id member.ID) {
+	pw.mu.Lock()
+	defer pw.mu.Unlock()
+	if v := pw.mu.views[id]; v != nil && !v.sync.complete && pw.env.Config.SleepAfter > 0 {
 		v.sync.expect()
 	}
 }
 
 // Resync reconnects all report streams at once, after this node has woken.
-func (fl *Fleet) Resync() {
-	fl.mu.Lock()
-	defer fl.mu.Unlock()
-	for _, v := range fl.mu.views {
+func (pw *Power) Resync() {
+	pw.mu.Lock()
+	defer pw.mu.Unlock()
+	for _, v := range pw.mu.views {
 		v.sync.expect()
 	}
 }

@@ -35,7 +35,7 @@ func (fl *Fleet) IsSplit(digest string) bool {
 	fl.mu.Lock()
 	defer fl.mu.Unlock()
 	for id, v := range fl.mu.views {
-		if s := fl.sleeperLocked(id); v.splits(digest) || s != nil && slices.Contains(s.Stages, digest) {
+		if s := fl.Power.sleeperLocked(id); v.splits(digest) || s != nil && slices.Contains(s.Stages, digest) {
 			return true
 		}
 	}
@@ -89,5 +89,5 @@ func (fl *Fleet) SleepingStages(m runner.Target) []member.ID {
 // lostStageLocked reports whether a head's report predates the sleep of one of its stages.
 func (fl *Fleet) lostStageLocked(head *view, digest string) bool {
 	p := cmp.Or(head.load.Stages, &reports.StageReport{}).Heads[digest]
-	return p != nil && slices.ContainsFunc(p.Stages, func(s contract.Stage) bool { return fl.sleeperLocked(member.ID(s.NodeID)) != nil })
+	return p != nil && slices.ContainsFunc(p.Stages, func(s contract.Stage) bool { return fl.Power.sleeperLocked(member.ID(s.NodeID)) != nil })
 }

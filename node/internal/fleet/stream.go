@@ -72,7 +72,7 @@ type notes struct {
 // ServeReports tells another node what this one has and does.
 func (fl *Fleet) ServeReports(ctx context.Context, s *xfer.Stream, current Reporter) error {
 	fl.env.Activity.Touch() // the peer may have replaced a connection that only pings find dead
-	fl.resync(s.Peer())
+	fl.Power.resync(s.Peer())
 	t := &teller{fleet: fl, current: current, stream: s}
 	if fl.cache != nil {
 		if err := t.snapshot(ctx); err != nil {
@@ -299,7 +299,7 @@ func (fl *Fleet) listen(ctx context.Context, id member.ID) error {
 		}
 		switch data[0] {
 		case tellSleeper, tellPresumed:
-			err = fl.learnSleeper(data[1:])
+			err = fl.Power.learnSleeper(data[1:])
 		case tellNews, tellNotes:
 			err = fl.learnNews(id, data[0], data[1:])
 		default:
@@ -308,7 +308,7 @@ func (fl *Fleet) listen(ctx context.Context, id member.ID) error {
 		if err != nil {
 			return err
 		}
-		fl.noteAwake(id)
+		fl.Power.noteAwake(id)
 		if data[0] == tellCards {
 			fl.Catalog.Save()
 		}

@@ -38,7 +38,7 @@ func (l *Library) Publish(list []models.Model) []contract.Model {
 		}
 		if slices.ContainsFunc(flagged, func(f catalog.OwnModel) bool { return f.Path == m.Path }) {
 			_, err := os.Stat(m.Path)
-			m.Missing = err != nil || !l.provided.Load()
+			m.Missing = err != nil || !l.Provider.provided.Load()
 		} else {
 			m.Missing = l.store.Unmounted(m.Path)
 		}
@@ -84,32 +84,32 @@ func meantAmong(name string, names []string) string {
 }
 
 // absentCopies finds a client's name among the models that are away.
-func (l *Library) absentCopies(name string) []catalog.Away {
-	l.refreshMissing(l.env.Stopping, name)
+func (rs *Resolver) absentCopies(name string) []catalog.Away {
+	rs.library.refreshMissing(rs.env.Stopping, name)
 	var names []string
-	for _, a := range l.fleet.Catalog.Away("") {
+	for _, a := range rs.fleet.Catalog.Away("") {
 		names = append(names, a.Name)
 	}
 	if full := meantAmong(name, names); full != "" {
-		return l.fleet.Catalog.Away(full)
+		return rs.fleet.Catalog.Away(full)
 	}
 	return nil
 }
 
 // resolveAway refuses a model that is away, unless its weights are available under another name
 // and its settings are known. notFound is returned for any other name.
-func (l *Library) resolveAway(name string, notFound error) (runner.Target, error) {
-	copies := l.absentCopies(name)
+func (rs *Resolver) resolveAway(name string, notFound error) (runner.Target, error) {
+	copies := rs.absentCopies(name)
 	if len(copies) == 0 {
 		return runner.Target{}, notFound
 	}
 	t := copies[0].Target()
 	if t.Digest != "" && copies[0].DefinitionID == "" {
-		if m, ok := l.runner.ByDigest(t.Digest); ok {
+		if m, ok := rs.runner.ByDigest(t.Digest); ok {
 			m.Settings = models.Settings{}
 			return runner.Target{Model: m, Local: true}, nil
 		}
-		if !copies[0].Disk && len(l.fleet.Holders(t)) > 0 {
+		if !copies[0].Disk && len(rs.fleet.Holders(t)) > 0 {
 			return t, nil
 		}
 	}
@@ -154,11 +154,11 @@ func (l *Library) forgetMissing(name string, notFound error) error {
 }
 
 // explainAway adds to the refusal to delete a model that it is on an absent node, if it is.
-func (l *Library) explainAway(name string, err error) error {
-	if !notHere(err) || !l.onNode() {
+func (rs *Resolver) explainAway(name string, err error) error {
+	if !notHere(err) || !rs.library.onNode() {
 		return err
 	}
-	if copies := l.fleet.Catalog.Away(name); len(copies) > 0 {
+	if copies := rs.fleet.Catalog.Away(name); len(copies) > 0 {
 		return rpc.WithStatus(http.StatusNotFound, "model_not_found",
 			fmt.Errorf("model %q not found on this node; it was last on %s: `tandem rm --all` deletes it there", name, copies[0].Holder.Name))
 	}

@@ -12,11 +12,11 @@ import (
 )
 
 // fate says whether a local model was deleted or replaced in the cluster.
-func (l *Library) fate(m models.Model) catalog.Fate {
-	if !l.onNode() {
+func (rs *Resolver) fate(m models.Model) catalog.Fate {
+	if !rs.library.onNode() {
 		return catalog.Fate{}
 	}
-	return l.fleet.Catalog.FateOf(contract.Model{Name: m.Name, Digest: m.Digest, Modified: m.Modified, Source: sourceOf(m)})
+	return rs.fleet.Catalog.FateOf(contract.Model{Name: m.Name, Digest: m.Digest, Modified: m.Modified, Source: sourceOf(m)})
 }
 
 func sourceOf(m models.Model) string {
@@ -27,9 +27,9 @@ func sourceOf(m models.Model) string {
 }
 
 // current is Store.Resolve without the models that are about to be deleted or replaced.
-func (l *Library) current(name string) (models.Model, error) {
-	m, err := l.store.Resolve(name)
-	if err == nil && l.fate(m).Obsolete() {
+func (rs *Resolver) current(name string) (models.Model, error) {
+	m, err := rs.store.Resolve(name)
+	if err == nil && rs.fate(m).Obsolete() {
 		return models.Model{}, fmt.Errorf("%w: %s", models.ErrNotFound, m.Name)
 	}
 	return m, err
@@ -49,7 +49,7 @@ func (l *Library) catchUp(ctx context.Context, name string) error {
 	if err != nil {
 		return nil // it is gone already
 	}
-	switch fate := l.fate(m); {
+	switch fate := l.Names.fate(m); {
 	case fate.Deleted:
 		l.env.Log.Info("deleting a model that was deleted in the cluster", "model", name)
 		if err := l.dropHere(ctx, name); !notHere(err) {
@@ -57,12 +57,12 @@ func (l *Library) catchUp(ctx context.Context, name string) error {
 		}
 	case fate.Replacement != nil && !m.Replica:
 		t := catalog.Listing{Model: *fate.Replacement}.Target()
-		sources := l.sources(t)
+		sources := l.Copier.sources(t)
 		if len(sources) == 0 {
 			return errNoHolder
 		}
 		l.env.Log.Info("copying a model that was updated in the cluster", "model", name)
-		return l.copyModel(ctx, t, sources)
+		return l.Copier.copyModel(ctx, t, sources)
 	}
 	return nil
 }

@@ -65,7 +65,7 @@ func (l *Library) createFromPeers(ctx context.Context, name string, r models.Rec
 			return err
 		}
 	}
-	if _, err := l.copyFromPeers(ctx, base, nil); err != nil {
+	if _, err := l.Copier.copyFromPeers(ctx, base, nil); err != nil {
 		return err
 	}
 	_, err = l.store.Build(ctx, name, r)
@@ -170,7 +170,7 @@ func (l *Library) deleteLocal(ctx context.Context, name string) error {
 		holders = l.fleet.Catalog.ServingName(name)
 	}
 	if len(holders) == 0 {
-		return l.explainAway(name, l.Delete(ctx, name))
+		return l.Names.explainAway(name, l.Delete(ctx, name))
 	}
 	for _, h := range holders {
 		_, err := l.queryModels(ctx, h.Holder.ID, modelQuery{Op: queryDelete, Name: h.Name}, modelEditTimeout)

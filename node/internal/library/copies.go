@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"tandem/node/internal/catalog"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/fleet"
+	"tandem/node/internal/proc"
 	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
 	"tandem/node/models"
@@ -47,22 +49,35 @@ type pieceHead struct {
 	Size    int64           `json:"size,omitempty"` // bytes that follow
 }
 
+// Copier copies files, slices and headers of models from peers, and serves those of this node.
+type Copier struct {
+	library       *Library
+	store         *models.Store
+	env           *proc.Env
+	fleet         *fleet.Fleet
+	runner        *runner.Runner
+	reportChanged func() // refreshes this node's report to its peers
+
+	sliced      sync.Map                         // the digest of the last slice of each name
+	definitions memo[string, *models.Definition] // of models that peers have
+}
+
 // serveModel gives one piece.
-func (l *Library) serveModel(ctx context.Context, s *xfer.Stream) error {
+func (cp *Copier) serveModel(ctx context.Context, s *xfer.Stream) error {
 	var p piece
 	if err := rpc.ReadJSON(s, rpc.ResponseMax, &p); err != nil {
 		return err
 	}
 	if p.Query != nil {
-		return rpc.WriteJSON(s, l.serveQuery(ctx, *p.Query))
+		return rpc.WriteJSON(s, cp.library.serveQuery(ctx, *p.Query))
 	}
-	l.Copying.Add(1)
-	defer l.Copying.Add(-1)
+	cp.library.Copying.Add(1)
+	defer cp.library.Copying.Add(-1)
 	if p.N == 0 {
-		m, err := l.store.Manifest(ctx, p.Digest)
+		m, err := cp.store.Manifest(ctx, p.Digest)
 		if err != nil {
-			if several, ok := l.runner.ByDigest(p.Digest); ok && several.Parts != nil { // newer nodes ask for each file
-				err = contract.BadRequest("model", "model %s is split or has an adapter; upgrade tandem on this node, or use node %s", several.Name, l.env.Config.Name)
+			if several, ok := cp.runner.ByDigest(p.Digest); ok && several.Parts != nil { // newer nodes ask for each file
+				err = contract.BadRequest("model", "model %s is split or has an adapter; upgrade tandem on this node, or use node %s", several.Name, cp.env.Config.Name)
 			}
 			return rpc.WriteJSON(s, pieceHead{Refused: rpc.AsAPIError(p.Digest, err)})
 		}
@@ -73,7 +88,7 @@ func (l *Library) serveModel(ctx context.Context, s *xfer.Stream) error {
 		_, err = s.Write(data)
 		return err
 	}
-	r, _, err := l.store.OpenRange(p.Digest, p.From, p.N)
+	r, _, err := cp.store.OpenRange(p.Digest, p.From, p.N)
 	if err != nil {
 		return rpc.WriteJSON(s, pieceHead{Refused: rpc.AsAPIError(p.Digest, err)})
 	}
@@ -92,7 +107,9 @@ type peerSource struct {
 	noBulk  *atomic.Bool // TCP has failed, and is not waited for again
 }
 
-func (l *Library) source(id member.ID) peerSource { return peerSource{l, id, new(atomic.Bool)} }
+func (cp *Copier) source(id member.ID) peerSource {
+	return peerSource{cp.library, id, new(atomic.Bool)}
+}
 
 // dial prefers a bulk connection over TCP, which takes a fraction of QUIC's CPU time and delays no
 // tokens. The start of a file does not wait for one, because a request may need that header.
@@ -170,10 +187,10 @@ func (r *pieceReader) Close() error {
 }
 
 // sources are the nodes from which a model can be copied.
-func (l *Library) sources(m runner.Target) []models.PeerSource {
+func (cp *Copier) sources(m runner.Target) []models.PeerSource {
 	var out []models.PeerSource
-	for _, id := range l.fleet.Catalog.FileHolders(m.Digest) {
-		out = append(out, l.source(id))
+	for _, id := range cp.fleet.Catalog.FileHolders(m.Digest) {
+		out = append(out, cp.source(id))
 	}
 	return out
 }
@@ -189,39 +206,39 @@ type fetchCall struct {
 
 // serveFetch gets a model for the operator of another node. What of it is here
 // already is not copied.
-func (l *Library) serveFetch(ctx context.Context, s *xfer.Stream) error {
+func (cp *Copier) serveFetch(ctx context.Context, s *xfer.Stream) error {
 	var c fetchCall
 	if err := rpc.ReadJSON(s, rpc.ResponseMax, &c); err != nil {
 		return err
 	}
 	m := runner.Target{Model: models.Model{Name: c.Name, Digest: c.Digest, Size: c.Size, Origin: c.Origin, Modified: c.Modified}}
-	sources := l.sources(m)
+	sources := cp.sources(m)
 	if !slices.ContainsFunc(sources, func(source models.PeerSource) bool { return source.(peerSource).id == s.Peer() }) {
-		sources = append(sources, l.source(s.Peer())) // it may not have told yet
+		sources = append(sources, cp.source(s.Peer())) // it may not have told yet
 	}
-	d, err := l.definitionFrom(ctx, s.Peer(), m)
+	d, err := cp.definitionFrom(ctx, s.Peer(), m)
 	if err == nil {
-		err = l.copyDefined(ctx, m, d, sources)
+		err = cp.copyDefined(ctx, m, d, sources)
 	}
 	return rpc.WriteJSON(s, rpc.Response{Accepted: err == nil, Refused: rpc.AsAPIError(c.Name, err)})
 }
 
 // copyModel gets a model from other nodes, unless it is taken back meanwhile.
-func (l *Library) copyModel(ctx context.Context, m runner.Target, sources []models.PeerSource) error {
-	defer l.env.Activity.Hold()()
-	d, err := l.definition(ctx, m)
+func (cp *Copier) copyModel(ctx context.Context, m runner.Target, sources []models.PeerSource) error {
+	defer cp.env.Activity.Hold()()
+	d, err := cp.definition(ctx, m)
 	if err != nil {
 		return err
 	}
-	return l.copyDefined(ctx, m, d, sources)
+	return cp.copyDefined(ctx, m, d, sources)
 }
 
-func (l *Library) copyDefined(ctx context.Context, m runner.Target, d *models.Definition, sources []models.PeerSource) error {
-	ctx, done := l.Assignments.untilTakenBack(ctx, m.Name)
+func (cp *Copier) copyDefined(ctx context.Context, m runner.Target, d *models.Definition, sources []models.PeerSource) error {
+	ctx, done := cp.library.Assignments.untilTakenBack(ctx, m.Name)
 	defer done()
-	_, err := l.copyWeights(ctx, m, d, sources, nil)
-	l.reportChanged()
-	l.env.Events.Emit(pullFinished(m.Name, m.Size, err))
+	_, err := cp.copyWeights(ctx, m, d, sources, nil)
+	cp.reportChanged()
+	cp.env.Events.Emit(pullFinished(m.Name, m.Size, err))
 	return err
 }
 
@@ -254,41 +271,41 @@ func (l *Library) order(ctx context.Context, to member.ID, service string, call 
 }
 
 // peekHeader is FetchHeader without waking a node.
-func (l *Library) peekHeader(ctx context.Context, m runner.Target) (string, error) {
+func (cp *Copier) peekHeader(ctx context.Context, m runner.Target) (string, error) {
 	if m.Digest == "" {
 		return "", unreadElsewhere(m.Name)
 	}
-	d, err := l.definition(ctx, m)
+	d, err := cp.definition(ctx, m)
 	if err != nil {
 		return "", err
 	}
-	path, err := l.store.CopyHead(ctx, peerModel(m, d), l.sources(m))
+	path, err := cp.store.CopyHead(ctx, peerModel(m, d), cp.sources(m))
 	if err == nil || ctx.Err() != nil || rpc.AsAPIError(m.Name, err).Status != http.StatusInternalServerError {
 		return path, err
 	}
-	if asleep := l.fleet.Sleepers.Holding(m); len(asleep) > 0 && len(l.fleet.Holders(m)) == 0 {
+	if asleep := cp.fleet.Sleepers.Holding(m); len(asleep) > 0 && len(cp.fleet.Holders(m)) == 0 {
 		err = errors.New("it is asleep, and a request for the model wakes it")
 	}
 	var holders []string
-	for _, c := range l.fleet.Catalog.Listings(func(c catalog.Listing) bool { return c.Digest == m.Digest }) {
+	for _, c := range cp.fleet.Catalog.Listings(func(c catalog.Listing) bool { return c.Digest == m.Digest }) {
 		holders = append(holders, c.Holder.Name)
 	}
 	return "", contract.Busy(http.StatusServiceUnavailable, fleet.RefusalBackoff, "model %s cannot be read from node %s: %v", m.Name, strings.Join(slices.Compact(holders), " or "), err)
 }
 
 // copyFromPeers copies a model that peers list, with its settings, for a client.
-func (l *Library) copyFromPeers(ctx context.Context, m runner.Target, progress func(models.Progress)) (models.Model, error) {
+func (cp *Copier) copyFromPeers(ctx context.Context, m runner.Target, progress func(models.Progress)) (models.Model, error) {
 	if m.Digest == "" {
 		return models.Model{}, unreadElsewhere(m.Name)
 	}
-	if err := l.wakeHolder(ctx, m); err != nil {
+	if err := cp.wakeHolder(ctx, m); err != nil {
 		return models.Model{}, err
 	}
-	d, err := l.definition(ctx, m)
+	d, err := cp.definition(ctx, m)
 	if err != nil {
 		return models.Model{}, err
 	}
-	return l.copyWeights(ctx, m, d, l.sources(m), progress)
+	return cp.copyWeights(ctx, m, d, cp.sources(m), progress)
 }
 
 func unreadElsewhere(name string) error {

@@ -15,64 +15,64 @@ import (
 )
 
 // awaitEngine repeats a PrepareDefault that failed for want of an engine, once one is installed.
-func (l *Library) awaitEngine(ctx context.Context) {
-	tried, _ := l.env.Engines().Stock()
-	for errors.As(l.runner.Ready(), new(*engines.UnsupportedError)) {
-		l.env.Log.Error("the default model waits for an engine", "error", l.runner.Ready())
-		for failed := tried; tried == failed; tried, _ = l.env.Engines().Stock() {
+func (pv *Provider) awaitEngine(ctx context.Context) {
+	tried, _ := pv.env.Engines().Stock()
+	for errors.As(pv.runner.Ready(), new(*engines.UnsupportedError)) {
+		pv.env.Log.Error("the default model waits for an engine", "error", pv.runner.Ready())
+		for failed := tried; tried == failed; tried, _ = pv.env.Engines().Stock() {
 			select {
 			case <-time.After(time.Second):
 			case <-ctx.Done():
 				return
 			}
 		}
-		l.PrepareDefault(ctx)
+		pv.PrepareDefault(ctx)
 	}
 }
 
 // localTarget leaves a local model to the peers that serve it if this node has no engine for it.
-func (l *Library) localTarget(m models.Model) runner.Target {
+func (rs *Resolver) localTarget(m models.Model) runner.Target {
 	t := runner.Target{Model: m}
-	t.Local = !l.onNode() || l.runner.Supports(m) || len(l.fleet.Sleepers.Holding(t))+len(l.fleet.Holders(t)) == 0
+	t.Local = !rs.library.onNode() || rs.runner.Supports(m) || len(rs.fleet.Sleepers.Holding(t))+len(rs.fleet.Holders(t)) == 0
 	return t
 }
 
 // copyWeights copies a model from peers, unless its header shows that this node cannot run it.
-func (l *Library) copyWeights(ctx context.Context, m runner.Target, d *models.Definition, sources []models.PeerSource, progress func(models.Progress)) (models.Model, error) {
+func (cp *Copier) copyWeights(ctx context.Context, m runner.Target, d *models.Definition, sources []models.PeerSource, progress func(models.Progress)) (models.Model, error) {
 	want := peerModel(m, d)
-	want.Modified = l.fleet.Catalog.VersionOfCopy(m.Name, m.Digest, m.Modified)
-	if old, err := l.store.Resolve(m.Name); err == nil {
-		want.Update = l.fate(old).Obsolete()
+	want.Modified = cp.fleet.Catalog.VersionOfCopy(m.Name, m.Digest, m.Modified)
+	if old, err := cp.store.Resolve(m.Name); err == nil {
+		want.Update = cp.library.Names.fate(old).Obsolete()
 	}
-	if stock, others := l.fleet.ByCapability(m, runner.CapStock); len(stock) > 0 || len(others) == 0 {
-		if path, err := l.store.CopyHead(ctx, want, sources); err == nil { // the copy reports what is wrong with peers
+	if stock, others := cp.fleet.ByCapability(m, runner.CapStock); len(stock) > 0 || len(others) == 0 {
+		if path, err := cp.store.CopyHead(ctx, want, sources); err == nil { // the copy reports what is wrong with peers
 			header, err := gguf.Open(path)
 			if err == nil {
-				err = engines.Accept(l.env.Config, header)
+				err = engines.Accept(cp.env.Config, header)
 			}
 			if err != nil {
 				return models.Model{}, err
 			}
 		}
 	}
-	d, err := l.withCompanions(ctx, m, d)
+	d, err := cp.withCompanions(ctx, m, d)
 	if err != nil {
 		return models.Model{}, err
 	}
 	want.Definition = d
-	return l.store.CopyFromPeers(ctx, want, sources, progress)
+	return cp.store.CopyFromPeers(ctx, want, sources, progress)
 }
 
 // withCompanions completes a definition with the projector and the MTP head of peers that list them.
-func (l *Library) withCompanions(ctx context.Context, m runner.Target, d *models.Definition) (_ *models.Definition, err error) {
-	for _, c := range l.fleet.Catalog.ServingName(m.Name) {
+func (cp *Copier) withCompanions(ctx context.Context, m runner.Target, d *models.Definition) (_ *models.Definition, err error) {
+	for _, c := range cp.fleet.Catalog.ServingName(m.Name) {
 		projector := slices.Contains(c.Capabilities, contract.VisionCapability) && (d == nil || d.Projector.Digest == "")
 		head := c.MTPFile && (d == nil || d.MTP.Digest == "")
 		if c.Digest != m.Digest || !projector && !head {
 			continue
 		}
 		var theirs *models.Definition
-		if theirs, err = l.definitionFrom(ctx, c.Holder.ID, m); err == nil && theirs != nil {
+		if theirs, err = cp.definitionFrom(ctx, c.Holder.ID, m); err == nil && theirs != nil {
 			d = new(cmp.Or(d, theirs).WithCompanionsOf(*theirs))
 		}
 	}

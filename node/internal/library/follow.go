@@ -324,7 +324,7 @@ func (f *Reconciler) untilTakenBack(ctx context.Context, name string) (_ context
 
 // get copies a model from the nodes that have it, if it is not here.
 func (f *Reconciler) get(ctx context.Context, a quorum.Assignment) error {
-	m, err := f.library.current(a.Model)
+	m, err := f.library.Names.current(a.Model)
 	if _, replaced := f.library.fleet.Catalog.Replacement(a.Model, a.Digest); replaced {
 		return nil // the leader assigns the new file
 	}
@@ -338,11 +338,11 @@ func (f *Reconciler) get(ctx context.Context, a quorum.Assignment) error {
 		return full // nobody is asked for anything before there is
 	}
 	t := runner.Target{Model: models.Model{Name: a.Model, Digest: a.Digest, Size: a.Size, Origin: a.Origin}}
-	sources := f.library.sources(t)
+	sources := f.library.Copier.sources(t)
 	if len(sources) == 0 {
 		return errNoHolder
 	}
-	return f.library.copyModel(ctx, t, sources)
+	return f.library.Copier.copyModel(ctx, t, sources)
 }
 
 // deleted notes that somebody deleted a model on this machine, perhaps while it was still

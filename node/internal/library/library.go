@@ -14,10 +14,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
-
-	"golang.org/x/sync/singleflight"
 
 	"tandem/node/api"
 	"tandem/node/internal/config"
@@ -90,7 +87,9 @@ func Open(c config.Config) (*Library, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Library{store: store, context: c.Context}, nil
+	l := &Library{store: store, context: c.Context}
+	l.wire()
+	return l, nil
 }
 
 // ModelPath is the file of a model: of a path itself, or of a name in the store.
@@ -128,6 +127,10 @@ func ModelName(ref string) string {
 
 // Library is the store as the API sees it. Without a node nothing is loaded.
 type Library struct {
+	Puller      *Puller
+	Names       *Resolver
+	Provider    *Provider
+	Copier      *Copier
 	Assignments *Reconciler
 	Copying     proc.Counter // pieces of models that are being sent to peers
 
@@ -142,16 +145,10 @@ type Library struct {
 	context int // of one request
 
 	publishing sync.Mutex // held while the record of this node's models is replaced
-	pending    sync.Map   // the flags' references that could not be had; true once a retry has got one
-	pulls      pulls
-	provided   atomic.Bool // every --model has been tried once
 
-	hashing     singleflight.Group               // of files that requests wait for, by path
-	definitions memo[string, *models.Definition] // of models that peers have
-	samplings   memo[string, string]             // their sampling defaults, by digest
-	sliced      sync.Map                         // the digest of the last slice of each name
-	templates   memo[templateKey, *prompt.Format]
-	thinks      memo[[2]string, bool] // by the GGUF's template and the Modelfile's
+	samplings memo[string, string] // their sampling defaults, by digest
+	templates memo[templateKey, *prompt.Format]
+	thinks    memo[[2]string, bool] // by the GGUF's template and the Modelfile's
 }
 
 // New returns the Library of a node.
@@ -159,9 +156,18 @@ func New(env *proc.Env, mesh *mesh.Mesh, fleet *fleet.Fleet, store *models.Store
 	runner *runner.Runner, reportChanged func()) *Library {
 	l := &Library{env: env, mesh: mesh, fleet: fleet, store: store, cache: cache, runner: runner,
 		reportChanged: reportChanged, context: env.Config.Context}
-	l.pulls.jobs, l.pulls.claims = map[*pullJob]bool{}, map[*pullClaim]bool{}
+	l.wire()
+	l.Puller.pulls.jobs, l.Puller.pulls.claims = map[*pullJob]bool{}, map[*pullClaim]bool{}
 	l.Assignments = openReconciler(l)
 	return l
+}
+
+// wire gives the parts of a Library what it has.
+func (l *Library) wire() {
+	l.Copier = &Copier{library: l, store: l.store, env: l.env, fleet: l.fleet, runner: l.runner, reportChanged: l.reportChanged}
+	l.Provider = &Provider{library: l, store: l.store, env: l.env, mesh: l.mesh, fleet: l.fleet, runner: l.runner, reportChanged: l.reportChanged}
+	l.Names = &Resolver{library: l, store: l.store, env: l.env, fleet: l.fleet, runner: l.runner, reportChanged: l.reportChanged}
+	l.Puller = &Puller{library: l, store: l.store, env: l.env, fleet: l.fleet, reportChanged: l.reportChanged}
 }
 
 // onNode is false after OpenLibrary, which sets only store and context.
@@ -169,7 +175,7 @@ func (l *Library) onNode() bool { return l.env != nil }
 
 // Services are the calls with which peers query, copy and delete models.
 func (l *Library) Services() map[string]xfer.Handler {
-	return map[string]xfer.Handler{serviceModel: l.serveModel, serviceFetch: l.serveFetch, serviceDrop: l.serveDrop}
+	return map[string]xfer.Handler{serviceModel: l.Copier.serveModel, serviceFetch: l.Copier.serveFetch, serviceDrop: l.serveDrop}
 }
 
 // List is the models of this machine, then those of peers, then those that are away. Where a
@@ -182,7 +188,7 @@ func (l *Library) List(ctx context.Context) ([]contract.Model, error) {
 	var out []contract.Model
 	have := map[string]bool{}
 	for i, card := range l.Publish(list) {
-		if _, superseded := l.fleet.Catalog.Superseding(list[i]); !superseded && !l.fate(list[i]).Obsolete() {
+		if _, superseded := l.fleet.Catalog.Superseding(list[i]); !superseded && !l.Names.fate(list[i]).Obsolete() {
 			out, have[card.Name] = append(out, card), true
 		}
 	}
@@ -359,25 +365,27 @@ func (l *Library) Unload(ctx context.Context, name string) error {
 }
 
 // Resolve finds the file that a request's name means: here, or on other nodes.
-func (l *Library) Resolve(name string) (runner.Target, error) { return l.resolve(name, l.peerTarget) }
-
-// ResolveWeights is Resolve without the settings of a peer's model, so it never waits for a peer.
-func (l *Library) ResolveWeights(name string) (runner.Target, error) {
-	return l.resolve(name, func(t runner.Target) (runner.Target, error) { return l.preferLocal(t), nil })
+func (rs *Resolver) Resolve(name string) (runner.Target, error) {
+	return rs.resolve(name, rs.peerTarget)
 }
 
-func (l *Library) resolve(name string, ofPeer func(runner.Target) (runner.Target, error)) (runner.Target, error) {
-	m, err := l.current(name)
+// ResolveWeights is Resolve without the settings of a peer's model, so it never waits for a peer.
+func (rs *Resolver) ResolveWeights(name string) (runner.Target, error) {
+	return rs.resolve(name, func(t runner.Target) (runner.Target, error) { return rs.preferLocal(t), nil })
+}
+
+func (rs *Resolver) resolve(name string, ofPeer func(runner.Target) (runner.Target, error)) (runner.Target, error) {
+	m, err := rs.current(name)
 	if err == nil {
-		if t, ok := l.superseding(m); ok {
+		if t, ok := rs.superseding(m); ok {
 			return ofPeer(t)
 		}
-		return l.localTarget(m), nil
+		return rs.localTarget(m), nil
 	}
 	if !lacksFile(err) {
 		return runner.Target{}, err
 	}
-	t, ok, several := l.fleet.Catalog.Resolve(name)
+	t, ok, several := rs.fleet.Catalog.Resolve(name)
 	if several != nil {
 		return runner.Target{}, several
 	}
@@ -385,18 +393,18 @@ func (l *Library) resolve(name string, ofPeer func(runner.Target) (runner.Target
 		return ofPeer(t)
 	}
 	var pulling *rpc.PullingError
-	if errors.As(l.runner.Ready(), &pulling) && pulling.Matches(name) {
+	if errors.As(rs.runner.Ready(), &pulling) && pulling.Matches(name) {
 		return runner.Target{}, pulling
 	}
-	return l.resolveAway(name, err)
+	return rs.resolveAway(name, err)
 }
 
 // superseding returns a peer's file that requests for the name of a local model use instead.
-func (l *Library) superseding(m models.Model) (runner.Target, bool) {
-	if !l.onNode() {
+func (rs *Resolver) superseding(m models.Model) (runner.Target, bool) {
+	if !rs.library.onNode() {
 		return runner.Target{}, false
 	}
-	return l.fleet.Catalog.Superseding(m)
+	return rs.fleet.Catalog.Superseding(m)
 }
 
 const RerankCapability = "rerank"

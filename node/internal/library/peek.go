@@ -20,7 +20,7 @@ func (l *Library) Peek(ctx context.Context, ref string, registry bool) (p models
 	if l.onNode() {
 		if m, ok := l.fleet.Catalog.Find(ref); ok {
 			p = models.Peeked{Name: m.Name, Bytes: m.Size}
-			path, err := l.peekHeader(ctx, m)
+			path, err := l.Copier.peekHeader(ctx, m)
 			if err == nil {
 				p.Header, err = gguf.Open(path)
 			}

@@ -17,6 +17,7 @@ import (
 	"tandem/node/internal/engines"
 	"tandem/node/internal/event"
 	"tandem/node/internal/fleet"
+	"tandem/node/internal/proc"
 	"tandem/node/internal/rpc"
 	"tandem/node/models"
 )
@@ -44,6 +45,17 @@ type pullJob struct {
 
 type pullClaim struct{ name string }
 
+// Puller runs pulls, which outlive their clients, and downloads what no peer has.
+type Puller struct {
+	library       *Library
+	store         *models.Store
+	env           *proc.Env
+	fleet         *fleet.Fleet
+	reportChanged func() // refreshes this node's report to its peers
+
+	pulls pulls
+}
+
 func pullKey(ref string) string { return strings.ToLower(catalog.BareName(ref)) }
 
 // Pull implements api.Library. On a node it goes on after ctx has ended, until CancelPull.
@@ -53,30 +65,35 @@ func (l *Library) Pull(ctx context.Context, ref string, progress func(api.PullPr
 
 // PullFor is Pull for a client that calls Spread afterwards. If it has left by then, the node does that.
 func (l *Library) PullFor(ctx context.Context, ref string, to []string, all bool, progress func(api.PullProgress)) error {
-	if !l.onNode() {
-		return l.pullToEnd(ctx, ref, progress)
+	return l.Puller.start(ctx, ref, to, all, progress)
+}
+
+// start runs a pull as a job of the node, and follows it for as long as ctx lasts.
+func (pl *Puller) start(ctx context.Context, ref string, to []string, all bool, progress func(api.PullProgress)) error {
+	if !pl.library.onNode() {
+		return pl.pullToEnd(ctx, ref, progress)
 	}
-	running, cancel := context.WithCancelCause(l.env.Stopping)
+	running, cancel := context.WithCancelCause(pl.env.Stopping)
 	job := &pullJob{name: models.PullName(ref), cancel: cancel}
 	job.status.Store("starting")
-	if !l.pulls.add(job) {
+	if !pl.pulls.add(job) {
 		cancel(nil)
 		return contract.Busy(http.StatusTooManyRequests, time.Minute, "%d pulls are running or waiting on this node; try again when one has ended", pullsMax)
 	}
 	steps, done := make(chan api.PullProgress), make(chan error, 1)
-	l.env.Go(func() {
-		err := l.pullToEnd(running, ref, func(p api.PullProgress) {
+	pl.env.Go(func() {
+		err := pl.pullToEnd(running, ref, func(p api.PullProgress) {
 			job.status.Store(p.Status)
 			select {
 			case steps <- p:
 			case <-ctx.Done():
 			}
 		})
-		l.pulls.remove(job)
+		pl.pulls.remove(job)
 		done <- err
 		if forOthers := all || len(to) > 0; forOthers && err == nil && ctx.Err() != nil {
-			if _, err := l.Spread(l.env.Stopping, ref, to, all, func(any) {}); err != nil {
-				l.env.Log.Warn("a pulled model was not given to the other nodes", "model", job.name, "error", err)
+			if _, err := pl.library.Spread(pl.env.Stopping, ref, to, all, func(any) {}); err != nil {
+				pl.env.Log.Warn("a pulled model was not given to the other nodes", "model", job.name, "error", err)
 			}
 		}
 	})
@@ -112,9 +129,9 @@ func (p *pulls) remove(job *pullJob) {
 // CancelPull ends the pulls of a name on this node, and reports whether there were any. What they
 // have downloaded stays for the next one.
 func (l *Library) CancelPull(ref string) (found bool) {
-	l.pulls.mu.Lock()
-	defer l.pulls.mu.Unlock()
-	for job := range l.pulls.jobs {
+	l.Puller.pulls.mu.Lock()
+	defer l.Puller.pulls.mu.Unlock()
+	for job := range l.Puller.pulls.jobs {
 		if catalog.SameName(job.name, models.PullName(ref)) {
 			job.cancel(errPullCancelled)
 			found = true
@@ -130,13 +147,13 @@ type Getting struct {
 }
 
 // Getting lists the transfers of the store, and the pulls that are waiting for something else.
-func (l *Library) Getting() (all []Getting) {
-	for _, transfer := range l.store.Getting() {
+func (pl *Puller) Getting() (all []Getting) {
+	for _, transfer := range pl.store.Getting() {
 		all = append(all, Getting{Getting: transfer})
 	}
-	l.pulls.mu.Lock()
-	defer l.pulls.mu.Unlock()
-	for job := range l.pulls.jobs {
+	pl.pulls.mu.Lock()
+	defer pl.pulls.mu.Unlock()
+	for job := range pl.pulls.jobs {
 		i := slices.IndexFunc(all, func(g Getting) bool { return catalog.SameName(g.Name, job.name) })
 		if i < 0 {
 			i, all = len(all), append(all, Getting{})
@@ -148,29 +165,29 @@ func (l *Library) Getting() (all []Getting) {
 	return all
 }
 
-func (l *Library) pullToEnd(ctx context.Context, ref string, progress func(api.PullProgress)) error {
-	pull := l.pull
+func (pl *Puller) pullToEnd(ctx context.Context, ref string, progress func(api.PullProgress)) error {
+	pull := pl.pull
 	switch {
-	case l.onNode():
+	case pl.library.onNode():
 	case IsPath(ref): // only a person at this machine may name its files
-		pull = l.store.Import
+		pull = pl.store.Import
 	default:
-		pull = l.store.Pull
+		pull = pl.store.Pull
 	}
 	var bytes int64
 	m, err := pull(ctx, ref, func(p models.Progress) {
 		bytes = max(bytes, p.Total)
-		if p.Status == "success" && l.onNode() {
-			l.reportPending(ctx, ref, progress)
+		if p.Status == "success" && pl.library.onNode() {
+			pl.reportPending(ctx, ref, progress)
 		}
 		progress(api.PullProgress{Status: p.Status, Digest: p.Digest, Total: p.Total, Completed: p.Completed})
 	})
-	if l.onNode() {
-		l.reportChanged()
+	if pl.library.onNode() {
+		pl.reportChanged()
 		if err == nil {
-			l.replaceStarter(m)
+			pl.library.Provider.replaceStarter(m)
 		}
-		l.env.Events.Emit(pullFinished(ref, bytes, err))
+		pl.env.Events.Emit(pullFinished(ref, bytes, err))
 	}
 	if errors.Is(err, models.ErrNotFound) { // it says what there is where it was looked for
 		return rpc.WithStatus(http.StatusNotFound, "model_not_found", err)
@@ -179,10 +196,10 @@ func (l *Library) pullToEnd(ctx context.Context, ref string, progress func(api.P
 }
 
 // reportPending names the absent nodes whose file a pull has just replaced.
-func (l *Library) reportPending(ctx context.Context, ref string, progress func(api.PullProgress)) {
-	l.publishNow(ctx)
-	m, _ := l.store.Pulled(ref) // without a name, no node is pending
-	for _, node := range l.fleet.Catalog.Outdated(m.Name) {
+func (pl *Puller) reportPending(ctx context.Context, ref string, progress func(api.PullProgress)) {
+	pl.library.publishNow(ctx)
+	m, _ := pl.store.Pulled(ref) // without a name, no node is pending
+	for _, node := range pl.fleet.Catalog.Outdated(m.Name) {
 		progress(api.PullProgress{Status: pending(node, "takes the new file")})
 	}
 }
@@ -197,59 +214,59 @@ func pending(node catalog.Absent, action string) string {
 
 // download pulls a model that no peer has. If one is downloading it too, this node waits and
 // copies it from there, so that the file crosses the internet line once.
-func (l *Library) download(ctx context.Context, ref string, progress func(models.Progress)) (models.Model, error) {
+func (pl *Puller) download(ctx context.Context, ref string, progress func(models.Progress)) (models.Model, error) {
 	claim := &pullClaim{pullKey(ref)}
-	l.setClaim(func(claims map[*pullClaim]bool) { claims[claim] = false })
-	defer l.setClaim(func(claims map[*pullClaim]bool) { delete(claims, claim) })
+	pl.setClaim(func(claims map[*pullClaim]bool) { claims[claim] = false })
+	defer pl.setClaim(func(claims map[*pullClaim]bool) { delete(claims, claim) })
 	// A peer's claim ends a moment before its model is listed, so it takes two rounds without one.
-	for waited, rounds := false, min(1, len(l.fleet.Responding())); rounds > 0; rounds-- {
+	for waited, rounds := false, min(1, len(pl.fleet.Responding())); rounds > 0; rounds-- {
 		select {
 		case <-time.After(claimTime):
 		case <-ctx.Done():
 			return models.Model{}, context.Cause(ctx)
 		}
-		m, listed := l.fleet.Catalog.Find(ref)
+		m, listed := pl.fleet.Catalog.Find(ref)
 		if waited { // it is listed under its full name
-			m, listed, _ = l.fleet.Catalog.Resolve(ref)
+			m, listed, _ = pl.fleet.Catalog.Resolve(ref)
 		}
 		if listed {
-			return l.pull(ctx, m.Name, progress)
+			return pl.pull(ctx, m.Name, progress)
 		}
-		if rival := l.rivalFor(claim.name); rival != "" {
+		if rival := pl.rivalFor(claim.name); rival != "" {
 			if !waited {
 				progress(models.Progress{Status: "waiting for " + rival + ", which is downloading it"})
 			}
 			waited, rounds = true, 3
 		}
 	}
-	l.setClaim(func(claims map[*pullClaim]bool) { claims[claim] = true })
-	return l.store.Pull(ctx, ref, progress)
+	pl.setClaim(func(claims map[*pullClaim]bool) { claims[claim] = true })
+	return pl.store.Pull(ctx, ref, progress)
 }
 
 // rivalFor names a peer that downloads a model, or is about to and has a lower id.
-func (l *Library) rivalFor(name string) string {
-	for id, peer := range l.fleet.Connected() {
+func (pl *Puller) rivalFor(name string) string {
+	for id, peer := range pl.fleet.Connected() {
 		downloads, claimed := peer.Load.Pulls[name]
-		if string(id) != l.env.ID && (downloads || claimed && string(id) < l.env.ID) {
+		if string(id) != pl.env.ID && (downloads || claimed && string(id) < pl.env.ID) {
 			return peer.Member.Name
 		}
 	}
 	return ""
 }
 
-func (l *Library) setClaim(change func(map[*pullClaim]bool)) {
-	l.pulls.mu.Lock()
-	change(l.pulls.claims)
-	l.pulls.mu.Unlock()
-	l.reportChanged()
+func (pl *Puller) setClaim(change func(map[*pullClaim]bool)) {
+	pl.pulls.mu.Lock()
+	change(pl.pulls.claims)
+	pl.pulls.mu.Unlock()
+	pl.reportChanged()
 }
 
 // Pulls is this node's part of its report.
-func (l *Library) Pulls() map[string]bool {
-	l.pulls.mu.Lock()
-	defer l.pulls.mu.Unlock()
+func (pl *Puller) Pulls() map[string]bool {
+	pl.pulls.mu.Lock()
+	defer pl.pulls.mu.Unlock()
 	names := map[string]bool{}
-	for claim, downloads := range l.pulls.claims {
+	for claim, downloads := range pl.pulls.claims {
 		names[claim.name] = names[claim.name] || downloads
 	}
 	return names
@@ -266,36 +283,36 @@ func pullFinished(ref string, bytes int64, err error) event.PullFinished {
 // pull gets a model: a newer version of what is here, or the file that other nodes have
 // under the name, or else what the name means on the internet. As long as others have a
 // model that is not here, no other file gets its name.
-func (l *Library) pull(ctx context.Context, ref string, progress func(models.Progress)) (models.Model, error) {
-	defer l.env.Activity.Hold()()
-	if m, err := l.store.Pulled(ref); err == nil && l.fate(m).Deleted {
-		if err := l.catchUp(ctx, m.Name); err != nil {
+func (pl *Puller) pull(ctx context.Context, ref string, progress func(models.Progress)) (models.Model, error) {
+	defer pl.env.Activity.Hold()()
+	if m, err := pl.store.Pulled(ref); err == nil && pl.library.Names.fate(m).Deleted {
+		if err := pl.library.catchUp(ctx, m.Name); err != nil {
 			return m, err
 		}
 	} else if err == nil {
 		if m.Replica { // as if it had been copied from peers now
-			return m, l.store.Keep(m.Name)
+			return m, pl.store.Keep(m.Name)
 		}
 		if !m.Named() && strings.EqualFold(catalog.BareName(m.Name), catalog.BareName(ref)) {
 			return m, nil // nobody has a newer one
 		}
-		return l.store.Pull(ctx, ref, progress)
+		return pl.store.Pull(ctx, ref, progress)
 	}
-	m, ok := l.fleet.Catalog.Find(ref)
+	m, ok := pl.fleet.Catalog.Find(ref)
 	switch {
 	case !ok:
-		return l.download(ctx, ref, progress)
+		return pl.download(ctx, ref, progress)
 	case m.Digest == "":
 		return models.Model{}, unreadElsewhere(m.Name)
 	}
-	got, err := l.copyFromPeers(ctx, m, progress)
+	got, err := pl.library.Copier.copyFromPeers(ctx, m, progress)
 	if _, noEngine := errors.AsType[*engines.UnsupportedError](err); err == nil || noEngine || ctx.Err() != nil {
 		return got, err
 	}
-	l.env.Log.Warn("a model could not be copied from other nodes; trying to pull the same file", "model", ref, "error", err)
-	got, pullErr := l.store.PullSame(ctx, ref, m.Digest, progress)
+	pl.env.Log.Warn("a model could not be copied from other nodes; trying to pull the same file", "model", ref, "error", err)
+	got, pullErr := pl.store.PullSame(ctx, ref, m.Digest, progress)
 	if pullErr != nil && ctx.Err() == nil {
-		l.env.Log.Warn("it could not be pulled either", "model", ref, "error", pullErr)
+		pl.env.Log.Warn("it could not be pulled either", "model", ref, "error", pullErr)
 		return models.Model{}, err
 	}
 	return got, pullErr

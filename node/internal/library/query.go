@@ -91,11 +91,11 @@ func (l *Library) queryModels(ctx context.Context, id member.ID, q modelQuery, t
 }
 
 // definitionFrom asks one peer. An older one has only single files: the result is then nil.
-func (l *Library) definitionFrom(ctx context.Context, id member.ID, m runner.Target) (*models.Definition, error) {
-	if d, asleep := l.fleet.Sleepers.Definition(id, m.Name); asleep {
+func (cp *Copier) definitionFrom(ctx context.Context, id member.ID, m runner.Target) (*models.Definition, error) {
+	if d, asleep := cp.fleet.Sleepers.Definition(id, m.Name); asleep {
 		return &d, d.Validate(m.Digest)
 	}
-	reply, err := l.queryModels(ctx, id, modelQuery{Op: queryDefinition, Name: m.Name, Digest: m.Digest}, modelQueryTimeout)
+	reply, err := cp.library.queryModels(ctx, id, modelQuery{Op: queryDefinition, Name: m.Name, Digest: m.Digest}, modelQueryTimeout)
 	if errors.Is(err, errOlderPeer) {
 		return nil, nil
 	}
@@ -108,8 +108,8 @@ func (l *Library) definitionFrom(ctx context.Context, id member.ID, m runner.Tar
 // definition returns the settings and files of a model that peers list, or nil for a
 // single file without settings. Only a peer with the same name can say: the same weights
 // under another name may have other settings. Each version is fetched once.
-func (l *Library) definition(ctx context.Context, m runner.Target) (d *models.Definition, err error) {
-	cards := l.fleet.Catalog.Listings(func(c catalog.Listing) bool {
+func (cp *Copier) definition(ctx context.Context, m runner.Target) (d *models.Definition, err error) {
+	cards := cp.fleet.Catalog.Listings(func(c catalog.Listing) bool {
 		return catalog.BareName(c.Name) == catalog.BareName(m.Name) && c.Digest == m.Digest
 	})
 	if slices.ContainsFunc(cards, func(c catalog.Listing) bool { return c.Holder.Available() }) {
@@ -123,8 +123,8 @@ func (l *Library) definition(ctx context.Context, m runner.Target) (d *models.De
 		if c.DefinitionID == "" {
 			break
 		}
-		d, err = l.definitions.get(c.Digest+c.DefinitionID, func() (*models.Definition, error) {
-			d, err := l.definitionFrom(ctx, c.Holder.ID, m)
+		d, err = cp.definitions.get(c.Digest+c.DefinitionID, func() (*models.Definition, error) {
+			d, err := cp.definitionFrom(ctx, c.Holder.ID, m)
 			if err == nil && (d == nil || d.ID() != c.DefinitionID) {
 				err = fmt.Errorf("it has just changed on node %s", c.Holder.Name)
 			}
@@ -141,26 +141,26 @@ func (l *Library) definition(ctx context.Context, m runner.Target) (d *models.De
 }
 
 // preferLocal replaces a peer's model by the same weights under a local name, if there is one.
-func (l *Library) preferLocal(t runner.Target) runner.Target {
+func (rs *Resolver) preferLocal(t runner.Target) runner.Target {
 	if t.Digest == "" {
 		return t
 	}
-	if m, ok := l.runner.ByDigest(t.Digest); ok {
+	if m, ok := rs.runner.ByDigest(t.Digest); ok {
 		return runner.Target{Model: m, Local: true}
 	}
 	return t
 }
 
 // peerTarget completes a model whose name only peers have.
-func (l *Library) peerTarget(t runner.Target) (runner.Target, error) {
+func (rs *Resolver) peerTarget(t runner.Target) (runner.Target, error) {
 	if t.Digest == "" { // it cannot be used before its holder has hashed it
 		return t, nil
 	}
-	d, err := l.definition(l.env.Stopping, t)
+	d, err := rs.library.Copier.definition(rs.env.Stopping, t)
 	if err != nil {
 		return runner.Target{}, err
 	}
-	t = l.preferLocal(t)
+	t = rs.preferLocal(t)
 	if t.Settings = (models.Settings{}); d != nil {
 		t.Settings = d.Settings
 	}

@@ -16,13 +16,13 @@ import (
 const readinessInterval = 2 * time.Second
 
 // FollowDefault keeps the node's readiness in step with its default model until ctx ends.
-func (l *Library) FollowDefault(ctx context.Context) {
-	tick := l.env.Activity.NewTicker(readinessInterval)
+func (pv *Provider) FollowDefault(ctx context.Context) {
+	tick := pv.env.Activity.NewTicker(readinessInterval)
 	defer tick.Stop()
 	for {
 		select {
 		case <-tick.C:
-			l.runner.SetUnavailable(l.defaultProblem())
+			pv.runner.SetUnavailable(pv.defaultProblem())
 		case <-ctx.Done():
 			return
 		}
@@ -31,36 +31,36 @@ func (l *Library) FollowDefault(ctx context.Context) {
 
 // defaultProblem is why a request for the default model would be refused. A model that was
 // deleted is no problem: the node serves the others.
-func (l *Library) defaultProblem() error {
-	name := l.runner.OrDefault("")
+func (pv *Provider) defaultProblem() error {
+	name := pv.runner.OrDefault("")
 	if name == "" {
 		return nil
 	}
-	m, err := l.Resolve(name)
+	m, err := pv.library.Names.Resolve(name)
 	switch {
 	case errors.Is(err, models.ErrNotFound):
 		return nil
 	case err != nil:
 		return err
-	case m.Local && l.runner.Serving(runner.GenerateSpec(m.Model)) != nil, l.readyOnPeer(m):
+	case m.Local && pv.runner.Serving(runner.GenerateSpec(m.Model)) != nil, pv.readyOnPeer(m):
 		return nil
 	case !m.Local:
 		return fmt.Errorf("no node can serve model %s now", m.Name)
-	case l.runner.Splitter != nil:
-		if offer := l.runner.Splitter.Offer(m.Model); offer != nil {
+	case pv.runner.Splitter != nil:
+		if offer := pv.runner.Splitter.Offer(m.Model); offer != nil {
 			return offer.Err
 		}
 	}
-	return l.runner.Pool.Suspended()
+	return pv.runner.Pool.Suspended()
 }
 
 // readyOnPeer counts the nodes that a request would wake.
-func (l *Library) readyOnPeer(m runner.Target) bool {
-	if len(l.fleet.Sleepers.Holding(m))+len(l.fleet.SleepingStages(m)) > 0 {
+func (pv *Provider) readyOnPeer(m runner.Target) bool {
+	if len(pv.fleet.Sleepers.Holding(m))+len(pv.fleet.SleepingStages(m)) > 0 {
 		return true
 	}
-	for id, peer := range l.fleet.Connected() {
-		if string(id) != l.env.ID && peer.Member.Serves() &&
+	for id, peer := range pv.fleet.Connected() {
+		if string(id) != pv.env.ID && peer.Member.Serves() &&
 			slices.ContainsFunc(peer.Load.Models, func(o reports.ModelLoad) bool { return o.Ready && o.Digest == m.Digest }) {
 			return true
 		}

@@ -12,16 +12,16 @@ import (
 
 // Replicate copies a model from peers for the planner. The copy is a replica until the owner
 // pulls, assigns or creates its name here.
-func (l *Library) Replicate(ctx context.Context, name, digest string) error {
-	if _, here := l.runner.ByDigest(digest); here {
+func (cp *Copier) Replicate(ctx context.Context, name, digest string) error {
+	if _, here := cp.runner.ByDigest(digest); here {
 		return nil
 	}
-	cards := l.fleet.Catalog.Listings(func(c catalog.Listing) bool { return c.Digest == digest && presence.Of(c.Holder.State).LendsFiles })
+	cards := cp.fleet.Catalog.Listings(func(c catalog.Listing) bool { return c.Digest == digest && presence.Of(c.Holder.State).LendsFiles })
 	if len(cards) == 0 {
 		return errNoHolder
 	}
 	m := replicaOf(cards[max(0, slices.IndexFunc(cards, func(c catalog.Listing) bool { return c.Name == name }))])
-	return l.copyModel(ctx, m, l.sources(m))
+	return cp.copyModel(ctx, m, cp.sources(m))
 }
 
 func replicaOf(c catalog.Listing) runner.Target {
@@ -31,27 +31,27 @@ func replicaOf(c catalog.Listing) runner.Target {
 }
 
 // DeleteReplica deletes a model if it is still a replica, once its running requests have ended.
-func (l *Library) DeleteReplica(ctx context.Context, name, why string) error {
-	if m, err := l.store.Resolve(name); err != nil || !m.Replica {
+func (cp *Copier) DeleteReplica(ctx context.Context, name, why string) error {
+	if m, err := cp.store.Resolve(name); err != nil || !m.Replica {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, unloadTime)
 	defer cancel()
-	if err := l.Unload(ctx, name); err != nil {
+	if err := cp.library.Unload(ctx, name); err != nil {
 		return err
 	}
-	deleted, err := l.store.DeleteReplica(name)
+	deleted, err := cp.store.DeleteReplica(name)
 	if deleted {
-		l.env.Log.Info("deleted a replica's file", "model", name, "reason", why)
-		l.changed()
+		cp.env.Log.Info("deleted a replica's file", "model", name, "reason", why)
+		cp.library.changed()
 	}
 	return err
 }
 
 // RefreshReplica makes a replica follow the owner's model of its name. It takes over new settings,
 // and is deleted when the name means another file.
-func (l *Library) RefreshReplica(ctx context.Context, m models.Model) error {
-	owned := slices.DeleteFunc(l.fleet.Catalog.ServingName(m.Name), func(c catalog.Listing) bool { return c.Source == catalog.SourceReplica })
+func (cp *Copier) RefreshReplica(ctx context.Context, m models.Model) error {
+	owned := slices.DeleteFunc(cp.fleet.Catalog.ServingName(m.Name), func(c catalog.Listing) bool { return c.Source == catalog.SourceReplica })
 	if len(owned) == 0 || slices.ContainsFunc(owned, func(c catalog.Listing) bool {
 		return c.Digest == "" || c.Digest == m.Digest && c.DefinitionID == m.Definition().ID()
 	}) {
@@ -59,14 +59,14 @@ func (l *Library) RefreshReplica(ctx context.Context, m models.Model) error {
 	}
 	i := slices.IndexFunc(owned, func(c catalog.Listing) bool { return c.Digest == m.Digest })
 	if i < 0 {
-		return l.DeleteReplica(ctx, m.Name, "the name means another file on "+owned[0].Holder.Name)
+		return cp.DeleteReplica(ctx, m.Name, "the name means another file on "+owned[0].Holder.Name)
 	}
 	target := replicaOf(owned[i])
-	d, err := l.definitionFrom(ctx, owned[i].Holder.ID, target)
+	d, err := cp.definitionFrom(ctx, owned[i].Holder.ID, target)
 	if err != nil || d == nil {
 		return err
 	}
-	defer l.changed()
-	_, err = l.copyWeights(ctx, target, d, l.sources(target), nil)
+	defer cp.library.changed()
+	_, err = cp.copyWeights(ctx, target, d, cp.sources(target), nil)
 	return err
 }

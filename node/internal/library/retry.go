@@ -17,20 +17,20 @@ const (
 )
 
 // provideFlagged is Provide for a flag, whose failure KeepProviding repeats.
-func (l *Library) provideFlagged(ctx context.Context, ref string) (string, error) {
-	name, err := l.Provide(ctx, ref)
-	l.pending.Delete(ref)
+func (pv *Provider) provideFlagged(ctx context.Context, ref string) (string, error) {
+	name, err := pv.Provide(ctx, ref)
+	pv.pending.Delete(ref)
 	if _, noEngine := errors.AsType[*engines.UnsupportedError](err); err != nil && !noEngine && ctx.Err() == nil {
-		l.env.Log.Error("a model is unavailable; trying again later", "ref", ref, "error", err)
-		l.pending.Store(ref, false)
+		pv.env.Log.Error("a model is unavailable; trying again later", "ref", ref, "error", err)
+		pv.pending.Store(ref, false)
 	}
 	return name, err
 }
 
 // listed reports whether a name can be had without a registry.
-func (l *Library) listed(ref string) bool {
-	_, err := l.store.Resolve(ref)
-	_, onPeer, _ := l.fleet.Catalog.Resolve(ref)
+func (pv *Provider) listed(ref string) bool {
+	_, err := pv.store.Resolve(ref)
+	_, onPeer, _ := pv.fleet.Catalog.Resolve(ref)
 	return err == nil || onPeer
 }
 
@@ -43,33 +43,33 @@ type flagJob struct {
 
 // KeepProviding follows PrepareDefault, on its goroutine, until all models of the flags are
 // available and the default one has an engine.
-func (l *Library) KeepProviding(ctx context.Context) {
-	c := &l.env.Config
+func (pv *Provider) KeepProviding(ctx context.Context) {
+	c := &pv.env.Config
 	warn := func(job flagJob, err error) {
-		l.env.Log.Warn("a model is still unavailable", "ref", job.ref, "error", err)
+		pv.env.Log.Warn("a model is still unavailable", "ref", job.ref, "error", err)
 	}
-	names := jobs.New(l.env, jobs.Pauses{Done: retryMin, Min: retryMin, Max: retryMax}, warn)
-	files := jobs.New(l.env, jobs.Pauses{Done: retryMin}, warn)
+	names := jobs.New(pv.env, jobs.Pauses{Done: retryMin, Min: retryMin, Max: retryMax}, warn)
+	files := jobs.New(pv.env, jobs.Pauses{Done: retryMin}, warn)
 	tick := time.NewTicker(retryTick)
 	defer tick.Stop()
-	for l.awaitEngine(ctx); l.hasPending(); l.awaitEngine(ctx) {
+	for pv.awaitEngine(ctx); pv.hasPending(); pv.awaitEngine(ctx) {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
 			return
 		}
 		wanted := map[bool]map[flagJob]jobs.Job{false: {}, true: {}} // by IsPath
-		for key, got := range l.pending.Range {
+		for key, got := range pv.pending.Range {
 			ref := key.(string)
 			isDefault := len(c.Models) > 0 && ref == c.Models[0]
 			if !got.(bool) {
-				job := flagJob{ref, !IsPath(ref) && l.listed(ref)}
-				wanted[IsPath(ref)][job] = jobs.Job{Run: func(ctx context.Context) error { return l.retry(ctx, ref, isDefault) }}
+				job := flagJob{ref, !IsPath(ref) && pv.listed(ref)}
+				wanted[IsPath(ref)][job] = jobs.Job{Run: func(ctx context.Context) error { return pv.retry(ctx, ref, isDefault) }}
 				continue
 			}
-			l.pending.Delete(ref)
+			pv.pending.Delete(ref)
 			if isDefault || ref == c.DraftModel {
-				l.serveDefault(ctx)
+				pv.serveDefault(ctx)
 			}
 		}
 		names.Want(wanted[false])
@@ -77,23 +77,23 @@ func (l *Library) KeepProviding(ctx context.Context) {
 	}
 }
 
-func (l *Library) hasPending() bool {
-	for range l.pending.Range {
+func (pv *Provider) hasPending() bool {
+	for range pv.pending.Range {
 		return true
 	}
 	return false
 }
 
 // retry makes one attempt. Only the default model concerns the node's readiness.
-func (l *Library) retry(ctx context.Context, ref string, isDefault bool) (err error) {
+func (pv *Provider) retry(ctx context.Context, ref string, isDefault bool) (err error) {
 	if !isDefault {
-		_, err = l.provide(ctx, ref, func() {})
-	} else if _, err = l.Provide(ctx, ref); err != nil {
-		l.runner.SetReady(err)
+		_, err = pv.provide(ctx, ref, func() {})
+	} else if _, err = pv.Provide(ctx, ref); err != nil {
+		pv.runner.SetReady(err)
 	}
-	if err == nil && l.pending.CompareAndSwap(ref, false, true) {
-		l.env.Log.Info("a model has become available", "ref", ref)
-		l.reportChanged()
+	if err == nil && pv.pending.CompareAndSwap(ref, false, true) {
+		pv.env.Log.Info("a model has become available", "ref", ref)
+		pv.reportChanged()
 	}
 	return err
 }

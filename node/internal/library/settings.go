@@ -18,7 +18,7 @@ import (
 
 // ModelDefaults returns what the Modelfile and the GGUF of a model, on any node, add to its requests.
 func (l *Library) ModelDefaults(ctx context.Context, name string) (api.ModelDefaults, error) {
-	m, err := l.Resolve(name)
+	m, err := l.Names.Resolve(name)
 	if err != nil {
 		return api.ModelDefaults{}, rpc.Refusal(name, err)
 	}
@@ -41,7 +41,7 @@ func (l *Library) fileSampling(ctx context.Context, m runner.Target) (string, er
 		return m.Info.Sampling, nil
 	}
 	return l.samplings.get(m.Digest, func() (string, error) {
-		path, err := l.FetchHeader(ctx, m)
+		path, err := l.Copier.FetchHeader(ctx, m)
 		if err != nil {
 			return "", err
 		}

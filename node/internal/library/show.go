@@ -35,10 +35,10 @@ func (l *Library) ShowVerbose(ctx context.Context, name string) (api.ModelDetail
 // show also returns the path of the model's header.
 func (l *Library) show(ctx context.Context, name string) (api.ModelDetail, string, error) {
 	m, f, err := l.store.Inspect(name)
-	if err == nil && l.fate(m).Obsolete() {
+	if err == nil && l.Names.fate(m).Obsolete() {
 		m, err = models.Model{}, models.ErrNotFound
 	}
-	if there, ok := l.superseding(m); ok {
+	if there, ok := l.Names.superseding(m); ok {
 		return l.showThere(ctx, there)
 	}
 	if l.onNode() && lacksFile(err) {
@@ -47,7 +47,7 @@ func (l *Library) show(ctx context.Context, name string) (api.ModelDetail, strin
 			return l.showThere(ctx, there)
 		}
 		if err = cmp.Or(several, err); several == nil {
-			if copies := l.absentCopies(name); len(copies) > 0 {
+			if copies := l.Names.absentCopies(name); len(copies) > 0 {
 				return l.showAway(ctx, copies[0].Listing)
 			}
 		}
@@ -60,7 +60,7 @@ func (l *Library) show(ctx context.Context, name string) (api.ModelDetail, strin
 
 // showThere is show for a model that only peers have.
 func (l *Library) showThere(ctx context.Context, m runner.Target) (api.ModelDetail, string, error) {
-	head, err := l.peekHeader(ctx, m)
+	head, err := l.Copier.peekHeader(ctx, m)
 	asleep := l.fleet.Catalog.Listings(func(c catalog.Listing) bool { return c.Name == m.Name && presence.Of(c.Holder.State).CanBeWoken })
 	if err != nil && len(asleep) > 0 {
 		return l.showAway(ctx, asleep[0])
@@ -76,7 +76,7 @@ func (l *Library) showThere(ctx context.Context, m runner.Target) (api.ModelDeta
 	if cards := l.fleet.Catalog.RemoteModels(func(name string) bool { return name != m.Name }); len(cards) > 0 {
 		card = cards[0]
 	}
-	m, err = l.peerTarget(m)
+	m, err = l.Names.peerTarget(m)
 	card.Capabilities = l.withDerived(card.Capabilities, f.Summary, m.Settings) // older peers do not list them
 	return modelDetail(card, m.Settings, f), head, err
 }

@@ -11,25 +11,25 @@ import (
 
 // FetchHeadersOf stores the headers of a peer's models before it sleeps. This node can then show
 // them, and tokenize a prompt to find its cache, without waking anybody.
-func (l *Library) FetchHeadersOf(ctx context.Context, id member.ID) {
-	for _, c := range l.fleet.Catalog.Listings(func(c catalog.Listing) bool { return c.Holder.ID == id && c.Digest != "" }) {
-		if _, here := l.runner.ByDigest(c.Digest); here {
+func (cp *Copier) FetchHeadersOf(ctx context.Context, id member.ID) {
+	for _, c := range cp.fleet.Catalog.Listings(func(c catalog.Listing) bool { return c.Holder.ID == id && c.Digest != "" }) {
+		if _, here := cp.runner.ByDigest(c.Digest); here {
 			continue
 		}
-		if _, err := l.peekHeader(ctx, c.Target()); err != nil {
-			l.env.Log.Info("cannot fetch a header before its node sleeps", "model", c.Name, "error", err)
+		if _, err := cp.peekHeader(ctx, c.Target()); err != nil {
+			cp.env.Log.Info("cannot fetch a header before its node sleeps", "model", c.Name, "error", err)
 		}
 	}
 }
 
 // FetchHeader returns the path of the header of a peer's model. It wakes a node if only that has it.
-func (l *Library) FetchHeader(ctx context.Context, m runner.Target) (path string, err error) {
-	err = l.fleet.Sleepers.DespiteSleep(ctx, func() error {
-		if path, err = l.peekHeader(ctx, m); err == nil || len(l.fleet.Sleepers.Holding(m)) == 0 {
+func (cp *Copier) FetchHeader(ctx context.Context, m runner.Target) (path string, err error) {
+	err = cp.fleet.Sleepers.DespiteSleep(ctx, func() error {
+		if path, err = cp.peekHeader(ctx, m); err == nil || len(cp.fleet.Sleepers.Holding(m)) == 0 {
 			return err
 		}
-		if err = l.wakeHolder(ctx, m); err == nil {
-			path, err = l.peekHeader(ctx, m)
+		if err = cp.wakeHolder(ctx, m); err == nil {
+			path, err = cp.peekHeader(ctx, m)
 		}
 		return err
 	})
@@ -42,12 +42,12 @@ func (l *Library) wakeAllWith(ctx context.Context, name string) error {
 }
 
 // wakeHolder wakes a node that has a file, unless one is awake.
-func (l *Library) wakeHolder(ctx context.Context, m runner.Target) (err error) {
-	for _, id := range l.fleet.Sleepers.Holding(m) {
-		if len(l.fleet.Catalog.FileHolders(m.Digest)) > 0 {
+func (cp *Copier) wakeHolder(ctx context.Context, m runner.Target) (err error) {
+	for _, id := range cp.fleet.Sleepers.Holding(m) {
+		if len(cp.fleet.Catalog.FileHolders(m.Digest)) > 0 {
 			return nil
 		}
-		if err = l.fleet.Sleepers.Wake(ctx, id); err == nil || ctx.Err() != nil {
+		if err = cp.fleet.Sleepers.Wake(ctx, id); err == nil || ctx.Err() != nil {
 			break
 		}
 	}

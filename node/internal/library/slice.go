@@ -15,38 +15,38 @@ import (
 
 // Slice returns layers [from, to) of a model as a pipeline stage. Unless they are stored already,
 // it copies them from the local model or from the peers that have it. progress may be nil.
-func (l *Library) Slice(ctx context.Context, m runner.Target, part slice.Part, progress func(models.Progress)) (slice.Stage, error) {
+func (cp *Copier) Slice(ctx context.Context, m runner.Target, part slice.Part, progress func(models.Progress)) (slice.Stage, error) {
 	if m.Digest == "" {
 		if !m.Local {
 			return slice.Stage{}, unreadElsewhere(m.Name)
 		}
-		digest, err := l.store.Digest(ctx, m.Name)
+		digest, err := cp.store.Digest(ctx, m.Name)
 		if err != nil {
 			return slice.Stage{}, err
 		}
 		m.Digest = digest
 	}
-	if replaced, ok := l.sliced.Swap(m.Name, m.Digest); ok && replaced != m.Digest {
-		l.removeOrphanSlices(ctx, "", replaced.(string))
+	if replaced, ok := cp.sliced.Swap(m.Name, m.Digest); ok && replaced != m.Digest {
+		cp.removeOrphanSlices(ctx, "", replaced.(string))
 	}
-	if stage, ok := l.store.StoredPart(m.Digest, part); ok {
+	if stage, ok := cp.store.StoredPart(m.Digest, part); ok {
 		return stage, nil
 	}
-	if local, ok := l.runner.ByDigest(m.Digest); ok {
+	if local, ok := cp.runner.ByDigest(m.Digest); ok {
 		d := local.Definition()
-		return l.store.SlicePart(ctx, peerModel(runner.Target{Model: local}, &d), l.sources(m), part, progress)
+		return cp.store.SlicePart(ctx, peerModel(runner.Target{Model: local}, &d), cp.sources(m), part, progress)
 	}
-	d, err := l.definition(ctx, m)
+	d, err := cp.definition(ctx, m)
 	if err != nil {
 		return slice.Stage{}, err
 	}
-	return l.store.SlicePart(ctx, peerModel(m, d), l.sources(m), part, progress)
+	return cp.store.SlicePart(ctx, peerModel(m, d), cp.sources(m), part, progress)
 }
 
 // SliceAhead fetches slices of a model that only peers have, for as long as this node's slices and
 // replicas together stay within --replica-disk.
-func (l *Library) SliceAhead(ctx context.Context, m runner.Target, parts []slice.Part) error {
-	local, err := l.store.List(ctx)
+func (cp *Copier) SliceAhead(ctx context.Context, m runner.Target, parts []slice.Part) error {
+	local, err := cp.store.List(ctx)
 	if err != nil {
 		return err
 	}
@@ -56,30 +56,30 @@ func (l *Library) SliceAhead(ctx context.Context, m runner.Target, parts []slice
 			replicas += m.Size
 		}
 	}
-	budget := l.env.Config.ReplicaDisk
+	budget := cp.env.Config.ReplicaDisk
 	if budget < 0 {
-		budget = (l.store.FreeBytes() + replicas + l.store.SliceBytes()) / 4
+		budget = (cp.store.FreeBytes() + replicas + cp.store.SliceBytes()) / 4
 	}
-	d, err := l.definition(ctx, m)
+	d, err := cp.definition(ctx, m)
 	if err != nil {
 		return err
 	}
-	return l.store.SliceAhead(ctx, peerModel(m, d), l.sources(m), parts, budget-replicas)
+	return cp.store.SliceAhead(ctx, peerModel(m, d), cp.sources(m), parts, budget-replicas)
 }
 
 // removeOrphanSlices deletes the slices of those digests that no node lists, unless as deleted,
 // a name that is being deleted everywhere.
-func (l *Library) removeOrphanSlices(ctx context.Context, deleted string, digests ...string) {
-	local, err := l.store.List(ctx)
+func (cp *Copier) removeOrphanSlices(ctx context.Context, deleted string, digests ...string) {
+	local, err := cp.store.List(ctx)
 	if err != nil {
 		return
 	}
 	for _, digest := range digests {
-		listed := l.fleet.Catalog.Listings(func(c catalog.Listing) bool {
+		listed := cp.fleet.Catalog.Listings(func(c catalog.Listing) bool {
 			return c.Digest == digest && !catalog.SameName(c.Name, deleted)
 		})
 		if len(listed) == 0 && !slices.ContainsFunc(local, func(m models.Model) bool { return m.Digest == digest }) {
-			l.store.RemoveSlices(digest)
+			cp.store.RemoveSlices(digest)
 		}
 	}
 }
@@ -88,25 +88,25 @@ func (l *Library) removeOrphanSlices(ctx context.Context, deleted string, digest
 func (l *Library) dropHere(ctx context.Context, name string) error {
 	err := l.deleteHere(ctx, name)
 	if err == nil || notHere(err) {
-		l.removeOrphanSlices(ctx, name, l.store.SlicedDigests()...)
+		l.Copier.removeOrphanSlices(ctx, name, l.store.SlicedDigests()...)
 	}
 	return err
 }
 
 // splitByOthers is the default model of the nodes that this one joins, if it is too large for
 // this node's GPUs, or its RAM if it has none, and they run it as a pipeline.
-func (l *Library) splitByOthers(ctx context.Context) string {
-	m, _ := l.fleet.DefaultModel(math.MaxInt64)
-	host, gpu := l.runner.Capacity()
+func (cp *Copier) splitByOthers(ctx context.Context) string {
+	m, _ := cp.fleet.DefaultModel(math.MaxInt64)
+	host, gpu := cp.runner.Capacity()
 	need := max(m.Size+m.Size/8, m.Memory) // with KV and buffers
-	if l.env.Config.Stages == 1 || slice.Supports(m.Family) != nil || need <= cmp.Or(gpu, host) || l.awaitDigest(ctx, m.Name) != nil {
+	if cp.env.Config.Stages == 1 || slice.Supports(m.Family) != nil || need <= cmp.Or(gpu, host) || cp.library.awaitDigest(ctx, m.Name) != nil {
 		return ""
 	}
-	target, _ := l.fleet.Catalog.Find(m.Name)
+	target, _ := cp.fleet.Catalog.Find(m.Name)
 	ctx, cancel := context.WithTimeout(ctx, joinPatience)
 	defer cancel()
 	for undecided := true; undecided && ctx.Err() == nil; { // a holder may split it only because this node has joined
-		holders, peers := l.fleet.Holders(target), l.fleet.Snapshot()
+		holders, peers := cp.fleet.Holders(target), cp.fleet.Snapshot()
 		undecided = len(holders) == 0
 		for _, id := range holders {
 			switch r := peers[id].Load.Stages; {

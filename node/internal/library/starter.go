@@ -17,43 +17,43 @@ func isStarter(name string) bool {
 }
 
 // servesStarter reports whether the default model is a starter that no --model asked for.
-func (l *Library) servesStarter() bool {
-	return len(l.env.Config.Models) == 0 && isStarter(l.runner.OrDefault(""))
+func (pv *Provider) servesStarter() bool {
+	return len(pv.env.Config.Models) == 0 && isStarter(pv.runner.OrDefault(""))
 }
 
-func (l *Library) betterThanStarter(m models.Model) bool {
-	return !isStarter(m.Name) && m.Info.CanChat() && l.runner.Supports(m) && l.runner.PlannedOffer(m).Fits
+func (pv *Provider) betterThanStarter(m models.Model) bool {
+	return !isStarter(m.Name) && m.Info.CanChat() && pv.runner.Supports(m) && pv.runner.PlannedOffer(m).Fits
 }
 
 // HasOnlyStarter reports whether this node serves a starter, and the cluster has no other chat model.
-func (l *Library) HasOnlyStarter(ctx context.Context) bool {
-	if !l.onNode() || !l.servesStarter() {
+func (pv *Provider) HasOnlyStarter(ctx context.Context) bool {
+	if !pv.library.onNode() || !pv.servesStarter() {
 		return false
 	}
-	if _, ok := l.store.Default(ctx, l.betterThanStarter); ok {
+	if _, ok := pv.store.Default(ctx, pv.betterThanStarter); ok {
 		return false
 	}
-	return len(l.fleet.Catalog.Listings(func(m catalog.Listing) bool {
+	return len(pv.fleet.Catalog.Listings(func(m catalog.Listing) bool {
 		return !isStarter(m.Name) && slices.Contains(m.Capabilities, "tools")
 	})) == 0
 }
 
 // replaceStarter makes a chat model that was just pulled the default, in place of a starter. If
 // it fails to load, the starter returns.
-func (l *Library) replaceStarter(m models.Model) {
-	starter := l.runner.OrDefault("")
-	if !l.servesStarter() || !l.betterThanStarter(m) {
+func (pv *Provider) replaceStarter(m models.Model) {
+	starter := pv.runner.OrDefault("")
+	if !pv.servesStarter() || !pv.betterThanStarter(m) {
 		return
 	}
-	l.runner.SetDefault(m.Name)
-	l.store.Used(m.Name) // for the next start
-	l.env.Log.Info("no --model: the pulled model becomes the default", "model", m.Name)
-	l.env.Go(func() {
-		if err := l.warm(l.env.Stopping, m.Name); err != nil && l.env.Stopping.Err() == nil {
-			l.env.Log.Warn("the pulled model cannot be loaded; the default stays", "model", m.Name, "default", starter, "error", err)
-			l.runner.SetDefault(starter)
-			l.store.Used(starter)
-			l.reportChanged()
+	pv.runner.SetDefault(m.Name)
+	pv.store.Used(m.Name) // for the next start
+	pv.env.Log.Info("no --model: the pulled model becomes the default", "model", m.Name)
+	pv.env.Go(func() {
+		if err := pv.warm(pv.env.Stopping, m.Name); err != nil && pv.env.Stopping.Err() == nil {
+			pv.env.Log.Warn("the pulled model cannot be loaded; the default stays", "model", m.Name, "default", starter, "error", err)
+			pv.runner.SetDefault(starter)
+			pv.store.Used(starter)
+			pv.reportChanged()
 		}
 	})
 }

@@ -49,12 +49,12 @@ func helperMemory(m *slice.Model) engine.Memory {
 }
 
 // loadExperts loads the slice of an expert helper, which always computes on the embedded engine's CPU.
-func (p *Manager) loadExperts(file slice.Stage, reserved *engine.Reservation) (engine.Experts, error) {
-	driver, ok := p.env.Engines().EmbeddedDriver().(engine.ExpertDriver)
+func (sh *stageHost) loadExperts(file slice.Stage, reserved *engine.Reservation) (engine.Experts, error) {
+	driver, ok := sh.env.Engines().EmbeddedDriver().(engine.ExpertDriver)
 	if !ok {
 		return nil, errors.New("this node's engine cannot help with experts")
 	}
-	experts, err := driver.LoadExperts(file.Path, p.env.Config.Threads)
+	experts, err := driver.LoadExperts(file.Path, sh.env.Config.Threads)
 	return steppedExperts{experts, reserved}, err
 }
 

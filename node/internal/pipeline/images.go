@@ -31,10 +31,10 @@ func (p *Manager) encoderBytes(m models.Model) int64 {
 }
 
 // withEncoder adds the encoder to the memory of a stage that runs on its head.
-func (p *Manager) withEncoder(memory engine.Memory, m wire.Model) engine.Memory {
-	all := p.leading()
+func (sh *stageHost) withEncoder(memory engine.Memory, m wire.Model) engine.Memory {
+	all := sh.manager.leading()
 	if i := slices.IndexFunc(all, func(l led) bool { return l.model.Digest == m.Digest }); i >= 0 && m.Vision {
-		memory.Weights += p.encoderBytes(all[i].model)
+		memory.Weights += sh.manager.encoderBytes(all[i].model)
 	}
 	return memory
 }

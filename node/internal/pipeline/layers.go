@@ -9,14 +9,18 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"tandem/node/engine"
 	"tandem/node/internal/catalog"
 	"tandem/node/internal/config"
+	"tandem/node/internal/fleet"
 	"tandem/node/internal/kvcache"
+	"tandem/node/internal/library"
 	"tandem/node/internal/pipeline/stage"
 	"tandem/node/internal/pipeline/wire"
+	"tandem/node/internal/proc"
 	"tandem/node/internal/runner"
 	"tandem/node/internal/stageplan"
 	"tandem/node/models"
@@ -30,19 +34,33 @@ const (
 	progressInterval = time.Second
 )
 
+// stageHost runs the stages that heads place on this node.
+type stageHost struct {
+	manager *Manager
+	env     *proc.Env
+	fleet   *fleet.Fleet
+	store   *models.Store
+	library *library.Library
+	runner  *runner.Runner
+	cache   *kvcache.Cache // nil: no prefix cache
+	history *history
+
+	gpuBytes atomic.Int64 // held by this node's stages
+}
+
 // describe finds the model that a head names, here or on peers.
-func (p *Manager) describe(ctx context.Context, m wire.Model) (runner.Target, *slice.Model, error) {
+func (sh *stageHost) describe(ctx context.Context, m wire.Model) (runner.Target, *slice.Model, error) {
 	var header *gguf.File
-	target, err := p.runner.ResolveLocal(m.Name, m.Digest)
+	target, err := sh.runner.ResolveLocal(m.Name, m.Digest)
 	if err == nil {
-		_, header, err = p.store.Inspect(target.Name)
+		_, header, err = sh.store.Inspect(target.Name)
 	} else {
 		target = runner.Target{Model: models.Model{Name: m.Name, Digest: m.Digest, Size: m.Size}}
 		poll(ctx, listingTimeout, func() bool {
-			return len(p.fleet.Catalog.Listings(func(l catalog.Listing) bool { return l.Digest == m.Digest })) > 0
+			return len(sh.fleet.Catalog.Listings(func(l catalog.Listing) bool { return l.Digest == m.Digest })) > 0
 		})
 		var path string
-		if path, err = p.library.FetchHeader(ctx, target); err == nil {
+		if path, err = sh.library.Copier.FetchHeader(ctx, target); err == nil {
 			header, err = gguf.Open(path)
 		}
 	}
@@ -55,13 +73,13 @@ func (p *Manager) describe(ctx context.Context, m wire.Model) (runner.Target, *s
 }
 
 // loadLayers is the stage.Loader of this node.
-func (p *Manager) loadLayers(ctx context.Context, o wire.Open, hooks stage.Hooks) (*stage.Layers, error) {
-	target, model, err := p.describe(ctx, o.Model)
+func (sh *stageHost) loadLayers(ctx context.Context, o wire.Open, hooks stage.Hooks) (*stage.Layers, error) {
+	target, model, err := sh.describe(ctx, o.Model)
 	if err != nil {
 		return nil, err
 	}
 	runAs := stageModel(o.Model, target.Info)
-	driver, err := p.runner.DriverFor(runAs)
+	driver, err := sh.runner.DriverFor(runAs)
 	if err != nil {
 		return nil, err
 	}
@@ -77,14 +95,14 @@ func (p *Manager) loadLayers(ctx context.Context, o wire.Open, hooks stage.Hooks
 	var options engine.LoadOptions
 	memory := helperMemory(model)
 	if !helper {
-		if _, memory, err = p.runner.PlanStage(name, runAs, model, slice.Stage{From: o.From, To: o.To, Layers: model.Layers}, o.Context, o.Slots, o.Batch, o.KVType); err != nil {
+		if _, memory, err = sh.runner.PlanStage(name, runAs, model, slice.Stage{From: o.From, To: o.To, Layers: model.Layers}, o.Context, o.Slots, o.Batch, o.KVType); err != nil {
 			return nil, err
 		}
 	}
 	if o.Finishing {
 		ctx = engine.Continuing(ctx)
 	}
-	reserved, err := p.runner.Pool.ReserveStage(ctx, engine.Spec{Name: name, Model: target.Name, Digest: o.Model.Digest}, p.withEncoder(memory, o.Model),
+	reserved, err := sh.runner.Pool.ReserveStage(ctx, engine.Spec{Name: name, Model: target.Name, Digest: o.Model.Digest}, sh.withEncoder(memory, o.Model),
 		purpose, func() { hooks.Yield("another model needs its memory") })
 	if err != nil {
 		return nil, err
@@ -92,7 +110,7 @@ func (p *Manager) loadLayers(ctx context.Context, o wire.Open, hooks stage.Hooks
 	hooks.Reserved()
 	var reporting sync.Mutex
 	var reported time.Time
-	file, err := p.library.Slice(ctx, target, slice.Part{From: o.From, To: o.To, Rank: rank}, func(at models.Progress) {
+	file, err := sh.library.Copier.Slice(ctx, target, slice.Part{From: o.From, To: o.To, Rank: rank}, func(at models.Progress) {
 		if !reporting.TryLock() { // a report is on its way to the head
 			return
 		}
@@ -108,9 +126,9 @@ func (p *Manager) loadLayers(ctx context.Context, o wire.Open, hooks stage.Hooks
 	case err != nil:
 		err = fmt.Errorf("copying its layers to disk: %w", err)
 	case helper:
-		experts, err = p.loadExperts(file, reserved)
+		experts, err = sh.loadExperts(file, reserved)
 	default:
-		if options, _, err = p.runner.PlanStage(name, runAs, model, file, o.Context, o.Slots, o.Batch, o.KVType); err == nil {
+		if options, _, err = sh.runner.PlanStage(name, runAs, model, file, o.Context, o.Slots, o.Batch, o.KVType); err == nil {
 			backend, err = openStage(ctx, driver, options)
 		}
 	}
@@ -119,39 +137,39 @@ func (p *Manager) loadLayers(ctx context.Context, o wire.Open, hooks stage.Hooks
 		return nil, err
 	}
 	reserved.Loaded()
-	p.publish(func() { p.mu.stages[reserved] = o.Model.Digest })
-	p.gpuBytes.Add(memory.Device)
+	sh.manager.publish(func() { sh.manager.mu.stages[reserved] = o.Model.Digest })
+	sh.gpuBytes.Add(memory.Device)
 	release := func(unload func()) func() {
 		return func() {
 			unload()
-			p.gpuBytes.Add(-memory.Device)
+			sh.gpuBytes.Add(-memory.Device)
 			reserved.Release()
-			p.publish(func() { delete(p.mu.stages, reserved) })
-			p.env.Log.Info("stage unloaded", "model", name)
+			sh.manager.publish(func() { delete(sh.manager.mu.stages, reserved) })
+			sh.env.Log.Info("stage unloaded", "model", name)
 		}
 	}
 	sums := wire.Sums{Wide: whole.Unquantized()}
 	if helper {
-		p.env.Log.Info("stage loaded", "model", name, "memory_bytes", memory.Total())
-		return &stage.Layers{Experts: experts, Sums: sums, Planned: p.history.recordPlan, Requested: reserved.Requested, Close: release(experts.Close),
+		sh.env.Log.Info("stage loaded", "model", name, "memory_bytes", memory.Total())
+		return &stage.Layers{Experts: experts, Sums: sums, Planned: sh.history.recordPlan, Requested: reserved.Requested, Close: release(experts.Close),
 			Loaded: wire.Loaded{WeightBytes: memory.Weights, MemoryBytes: memory.Total()}}, nil
 	}
 
 	info, header, geometry := backend.Info(), model.Header(o.From, o.To), runner.Headers.Stage(model, o.From, o.To)
 	info.Engine = cmp.Or(info.Engine, driver.ID())
 	if model.MTPHeader() != nil && o.To == model.Layers {
-		info.NoMTP = p.whyNoMTP(runAs, file, info)
+		info.NoMTP = sh.whyNoMTP(runAs, file, info)
 	}
 	if rank != nil && whole.MTPHeader() != nil {
 		info.NoMTP = "a group does not run the head; --stage-mode pipeline does"
 	}
-	p.env.Log.Info("stage loaded", "model", name, "engine", info.Engine, "memory_bytes", memory.Total()+memory.Device,
+	sh.env.Log.Info("stage loaded", "model", name, "engine", info.Engine, "memory_bytes", memory.Total()+memory.Device,
 		"micro_batch", info.MicroBatch, "cpu_experts", options.CPUExperts)
-	return &stage.Layers{Backend: backend, Role: options.Stage, Sums: sums, Planned: p.history.recordPlan, Requested: reserved.Requested, Stepped: reserved.Stepped, BorrowIdle: reserved.BorrowIdle,
+	return &stage.Layers{Backend: backend, Role: options.Stage, Sums: sums, Planned: sh.history.recordPlan, Requested: reserved.Requested, Stepped: reserved.Stepped, BorrowIdle: reserved.BorrowIdle,
 		Loaded: wire.Loaded{Info: info, WeightBytes: geometry.WeightBytes, MemoryBytes: memory.Total() + memory.Device, PassesPredict: true},
 		OpenCache: func(upstream []string) *kvcache.Model {
-			cache := p.stageCache(o, upstream, info, header)
-			p.cache.Register(name, cache, backend.Vocab())
+			cache := sh.stageCache(o, upstream, info, header)
+			sh.cache.Register(name, cache, backend.Vocab())
 			return cache
 		},
 		Measured: func(decode, prefill float64) {
@@ -160,9 +178,9 @@ func (p *Manager) loadLayers(ctx context.Context, o wire.Open, hooks stage.Hooks
 				output = float64(model.OutputBytes)
 			}
 			layers := stageplan.ActiveFraction(header, geometry) * (float64(geometry.WeightBytes) - output)
-			if speed, ok := p.speed(memory, layers, decode, prefill); ok {
+			if speed, ok := sh.manager.speed(memory, layers, decode, prefill); ok {
 				speed.Decode += decode * output // prefill does not run the output tensors
-				p.history.update(func(s *storedHistory) { s.Speed = speed })
+				sh.history.update(func(s *storedHistory) { s.Speed = speed })
 			}
 		},
 		Close: release(backend.Close),
@@ -170,18 +188,18 @@ func (p *Manager) loadLayers(ctx context.Context, o wire.Open, hooks stage.Hooks
 }
 
 // whyNoMTP explains why a last stage has not loaded the model's head; "" if it has.
-func (p *Manager) whyNoMTP(m models.Model, file slice.Stage, info engine.Info) string {
-	e, _ := p.runner.EngineFor(m) // it has loaded the stage
+func (sh *stageHost) whyNoMTP(m models.Model, file slice.Stage, info engine.Info) string {
+	e, _ := sh.runner.EngineFor(m) // it has loaded the stage
 	why := runner.WhyNoMTP(info, e.Stock())
 	switch {
 	case why == "":
 		return ""
-	case p.env.Config.Speculate == "off":
+	case sh.env.Config.Speculate == "off":
 		why = "--speculate is off"
 	case file.MTP == "":
 		why = "an older release has stored its layers without the head; stop the node and delete models/slices in its data directory"
 	}
-	return fmt.Sprintf("on %s, %s", p.env.Config.Name, why)
+	return fmt.Sprintf("on %s, %s", sh.env.Config.Name, why)
 }
 
 func openStage(ctx context.Context, driver engine.Driver, o engine.LoadOptions) (engine.Backend, error) {
@@ -197,7 +215,7 @@ func openStage(ctx context.Context, driver engine.Driver, o engine.LoadOptions) 
 }
 
 // stageCache names the blocks of a stage by everything that its KV depends on.
-func (p *Manager) stageCache(o wire.Open, upstream []string, info engine.Info, header *gguf.File) *kvcache.Model {
+func (sh *stageHost) stageCache(o wire.Open, upstream []string, info engine.Info, header *gguf.File) *kvcache.Model {
 	if !slices.ContainsFunc(header.Tensors, func(t gguf.Tensor) bool { return strings.HasSuffix(t.Name, "rope_factors_long.weight") }) {
 		info.Context = min(info.Context, config.DefaultContext) // only LongRoPE depends on the context
 	}
@@ -206,7 +224,7 @@ func (p *Manager) stageCache(o wire.Open, upstream []string, info engine.Info, h
 		identity = fmt.Appendf(identity, " %v", rank)
 	}
 	digest := sha256.Sum256(identity)
-	cache := p.cache.NewModel(info, header.Summary, header.Metadata, fmt.Sprintf("%x", digest), o.Block)
+	cache := sh.cache.NewModel(info, header.Summary, header.Metadata, fmt.Sprintf("%x", digest), o.Block)
 	if cache.BlockTokens != o.Block {
 		cache.Disabled = cmp.Or(cache.Disabled, fmt.Sprintf("blocks of %d tokens are too large; lower --block on the head", o.Block))
 	}

@@ -45,7 +45,6 @@ type Manager struct {
 	cache         *kvcache.Cache // nil: no prefix cache
 	reportChanged func()
 	history       *history
-	gpuBytes      atomic.Int64 // held by this node's stages
 	pins          atomic.Pointer[map[string]Pinned]
 
 	mu struct {
@@ -55,6 +54,8 @@ type Manager struct {
 		files    map[fileKey]*file
 		capacity memory
 	}
+	standby *standby
+	host    *stageHost
 }
 
 // led is a pipeline that this node leads.
@@ -71,6 +72,8 @@ func New(env *proc.Env, mesh *mesh.Mesh, fleet *fleet.Fleet, store *models.Store
 	runner *runner.Runner, cache *kvcache.Cache, reportChanged func()) *Manager {
 	p := &Manager{env: env, mesh: mesh, fleet: fleet, store: store, library: library, runner: runner, cache: cache,
 		reportChanged: reportChanged, history: openHistory(env.Config.DataDir, env.Log)}
+	p.standby = &standby{manager: p, env: env, fleet: fleet, library: library, runner: runner}
+	p.host = &stageHost{manager: p, env: env, fleet: fleet, store: store, library: library, runner: runner, cache: cache, history: p.history}
 	p.mu.stages = map[*engine.Reservation]string{}
 	return p
 }
@@ -87,8 +90,8 @@ func (p *Manager) Services() map[string]xfer.Handler {
 	if !p.enabled() {
 		return nil
 	}
-	server := stage.NewServer(p.env, p.mesh, p.loadLayers)
-	return map[string]xfer.Handler{wire.ServiceProbe: p.serveProbe, wire.ServiceControl: server.ServeControl, wire.ServiceFrames: server.ServeFrames}
+	server := stage.NewServer(p.env, p.mesh, p.host.loadLayers)
+	return map[string]xfer.Handler{wire.ServiceProbe: p.host.serveProbe, wire.ServiceControl: server.ServeControl, wire.ServiceFrames: server.ServeFrames}
 }
 
 // Close unloads the pipelines that this node leads. The peer link must still be open, so that

@@ -35,41 +35,41 @@ const (
 )
 
 // serveProbe tells a head whether this node can run layers of a model, and with what.
-func (p *Manager) serveProbe(_ context.Context, s *xfer.Stream) error {
+func (sh *stageHost) serveProbe(_ context.Context, s *xfer.Stream) error {
 	var probe wire.Probe
 	if err := rpc.ReadJSON(s, wire.ReplyMax, &probe); err != nil {
 		return err
 	}
-	if p.env.Stopping.Err() != nil {
+	if sh.env.Stopping.Err() != nil {
 		return proc.ErrStopping
 	}
 	if err := slice.Supports(probe.Info.Architecture); err != nil {
 		return err
 	}
 	model := stageModel(probe.Model, probe.Info)
-	driver, err := p.runner.DriverFor(model)
+	driver, err := sh.runner.DriverFor(model)
 	if err != nil {
 		return err
 	}
-	c := p.capacity()
+	c := sh.manager.capacity()
 	r := wire.Resources{HostBytes: c.host, Engine: driver.ID()}
 	if c.gpu > 0 {
-		r.GPUBytes = min(c.gpu, p.reclaimableGPU(model))
+		r.GPUBytes = min(c.gpu, sh.reclaimableGPU(model))
 	}
-	host, gpu := p.runner.Capacity()
-	r.Memory = reports.OwnMemory(p.runner.Pool.Residents(), host, min(gpu, r.GPUBytes))
-	r.Previous, _ = p.history.lookup(probe.Model.Digest)
-	r.Speed = p.OwnSpeed()
+	host, gpu := sh.runner.Capacity()
+	r.Memory = reports.OwnMemory(sh.runner.Pool.Residents(), host, min(gpu, r.GPUBytes))
+	r.Previous, _ = sh.history.lookup(probe.Model.Digest)
+	r.Speed = sh.manager.OwnSpeed()
 	return rpc.WriteJSON(s, r)
 }
 
 // reclaimableGPU is the GPU memory that other programs leave to this node.
-func (p *Manager) reclaimableGPU(m models.Model) int64 {
-	bytes := p.gpuBytes.Load() + p.runner.Pool.SpareDeviceBytes()
-	for _, loaded := range p.runner.Pool.Loaded() {
+func (sh *stageHost) reclaimableGPU(m models.Model) int64 {
+	bytes := sh.gpuBytes.Load() + sh.runner.Pool.SpareDeviceBytes()
+	for _, loaded := range sh.runner.Pool.Loaded() {
 		bytes += loaded.Memory.Device
 	}
-	devices := slices.Clone(p.runner.QueryDevicesFor(m))
+	devices := slices.Clone(sh.runner.QueryDevicesFor(m))
 	for i := range devices {
 		devices[i].TotalBytes, devices[i].ReservedBytes = devices[i].FreeBytes, devices[i].FreeReserved()
 	}

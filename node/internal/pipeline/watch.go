@@ -32,10 +32,10 @@ func (p *Manager) Run(defaultTried <-chan struct{}) {
 	p.env.Go(func() {
 		p.every(ctx, func() {
 			p.retire()
-			p.holdStages()
+			p.host.holdStages()
 		})
 	})
-	p.env.Go(func() { p.standBy(ctx) })
+	p.env.Go(func() { p.standby.standBy(ctx) })
 	select {
 	case <-defaultTried:
 	case <-ctx.Done():
@@ -84,15 +84,15 @@ func (p *Manager) retire() {
 }
 
 // holdStages extends the hold on a pipeline, which only its head knows, to this node's stages.
-func (p *Manager) holdStages() {
-	p.mu.Lock()
-	stages := maps.Clone(p.mu.stages)
-	p.mu.Unlock()
+func (sh *stageHost) holdStages() {
+	sh.manager.mu.Lock()
+	stages := maps.Clone(sh.manager.mu.stages)
+	sh.manager.mu.Unlock()
 	if len(stages) == 0 {
 		return
 	}
 	held := map[string]bool{}
-	for _, memory := range p.fleet.Memories() {
+	for _, memory := range sh.fleet.Memories() {
 		for _, r := range memory.Residents {
 			if r.Kind == scheduler.OccupantPipeline && (r.Held || r.Pinned) {
 				held[r.Digest] = true

@@ -176,12 +176,12 @@ func (pl *Placer) do(ctx context.Context, o order, why string) error {
 	switch o.action {
 	case actCopy:
 		p.env.Log.Info("copying a model for the plan", "model", o.name, "reason", why)
-		return pl.library.Replicate(ctx, o.name, o.digest)
+		return pl.library.Copier.Replicate(ctx, o.name, o.digest)
 	case actUnload:
 		p.runner.Pool.DiscardDigest(o.digest, "the planner retired this replica: "+why)
 		return nil
 	case actDelete:
-		return pl.library.DeleteReplica(ctx, o.name, why)
+		return pl.library.Copier.DeleteReplica(ctx, o.name, why)
 	}
 	m, err := p.runner.ResolveLocal(o.name, o.digest)
 	switch {
@@ -189,7 +189,7 @@ func (pl *Placer) do(ctx context.Context, o order, why string) error {
 		if err != nil || !m.Replica {
 			return nil // the owner has deleted or adopted it
 		}
-		return pl.library.RefreshReplica(ctx, m.Model)
+		return pl.library.Copier.RefreshReplica(ctx, m.Model)
 	case err != nil:
 		return err
 	case o.action == actAdd:

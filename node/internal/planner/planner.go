@@ -83,7 +83,7 @@ type Planner struct {
 func New(env *proc.Env, mesh *mesh.Mesh, fleet *fleet.Fleet, store *models.Store, runner *runner.Runner,
 	bench *selfbench.Bench, prefills *kvcache.Prefills, metrics *telemetry.Metrics, library *library.Library, pipelines *pipeline.Manager, reportChanged func()) *Planner {
 	p := &Planner{env: env, mesh: mesh, fleet: fleet, store: store, runner: runner, bench: bench,
-		prefills: prefills, metrics: metrics, resolve: library.ResolveWeights, reportChanged: reportChanged}
+		prefills: prefills, metrics: metrics, resolve: library.Names.ResolveWeights, reportChanged: reportChanged}
 	p.Roles, p.Workload = newRoles(p), &Workload{}
 	p.Placer = newPlacer(p, library, pipelines)
 	return p

@@ -140,7 +140,7 @@ type FirstRun struct {
 
 // Offer returns a FirstRun.
 func (a *Advisor) Offer(ctx context.Context) (any, error) {
-	if !a.library.HasOnlyStarter(ctx) {
+	if !a.library.Provider.HasOnlyStarter(ctx) {
 		return FirstRun{}, nil
 	}
 	a.awaitBenchmark(ctx)

@@ -114,9 +114,9 @@ func (m *Manager) Serve(ctx context.Context, s *xfer.Stream) error {
 	if c.Prepare {
 		ctx, cancel := context.WithTimeout(ctx, prepareTime)
 		defer cancel()
-		m.Library.FetchHeadersOf(ctx, s.Peer())
+		m.Library.Copier.FetchHeadersOf(ctx, s.Peer())
 	} else {
-		m.Fleet.NoteSleep(&c.Sleeper, blocks)
+		m.Fleet.Power.NoteSleep(&c.Sleeper, blocks)
 	}
 	return rpc.WriteJSON(s, canWake && !m.falling.Load() && m.Env.Stopping.Err() == nil)
 }

@@ -277,7 +277,7 @@ func (m *Manager) resume() {
 	if err := m.Mesh.Resume(); err != nil {
 		m.Env.Log.Error("cannot rejoin the cluster after a sleep; restart this node", "error", err)
 	}
-	m.Fleet.Resync()
+	m.Fleet.Power.Resync()
 	m.falling.Store(false)
 }
 

@@ -153,7 +153,7 @@ func (u *Upstreams) route(name string) *Route {
 	if rt == nil && !hasReplicas || rt != nil && catalog.SameName(rt.name, name) && u.mesh.IsOpen() && !u.fleet.Catalog.Lists(name) {
 		return rt // without a look at the model store, where a miss reads directories
 	}
-	native, err := u.library.Resolve(name)
+	native, err := u.library.Names.Resolve(name)
 	if _, malformed := errors.AsType[*models.RefError](err); malformed || errors.Is(err, models.ErrNotFound) {
 		return rt
 	}
