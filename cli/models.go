@@ -27,7 +27,8 @@ const cancelTimeout = 3 * time.Second
 func (a *app) pullCommand() *cobra.Command {
 	var all, asJSON bool
 	cmd := &cobra.Command{Use: "pull REF", Short: "Download or import a model: name:tag, hf.co/org/repo[:quant], an https URL, a .gguf file, a safetensors directory",
-		Long: "A running node does the download, and finishes it if the terminal is closed. Ctrl-C cancels it; the next pull resumes.\n" +
+		Long: "Download or import a model: name:tag, hf.co/org/repo[:quant], an https URL, a .gguf file, a safetensors directory.\n" +
+			"A running node does the download, and finishes it if the terminal is closed. Ctrl-C cancels it; the next pull resumes.\n" +
 			"Pulling a model again updates it on all nodes. Those that are away are named, and follow when they return.",
 		Args: exactArgs(1, 1, "one model reference"),
 		RunE: func(cmd *cobra.Command, args []string) error {
