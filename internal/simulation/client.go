@@ -67,7 +67,7 @@ func (w *world) request(n *host, key, path string, body object) response {
 	defer cancel()
 	r := n.call(ctx, key, path, body)
 	if ctx.Err() != nil {
-		w.violate(RequestsEnd, "", "%s on %s has not ended after %v", path, n.plan.Name, requestLimit)
+		w.violate(RequestsEnd, "%s on %s has not ended after %v", path, n.plan.Name, requestLimit)
 	}
 	return r
 }

@@ -111,13 +111,12 @@ func (w *world) publish(m *model) {
 // changeModel runs a command during which requests for the model are not judged. If it succeeds,
 // apply is called with the lock held.
 func (w *world) changeModel(n *host, m *model, command func() bool, apply func()) bool {
-	began := time.Now()
 	w.locked(func() { m.busy = true })
 	ok := command()
 	w.locked(func() {
 		m.busy, m.changed = false, time.Now()
 		if ok {
-			m.cause, m.news = w.absence(began), w.newsFrom(n)
+			m.news = w.newsFrom(n)
 			apply()
 		} else {
 			m.doubtful = true
@@ -198,9 +197,7 @@ func (w *world) deleteKey(n *host) bool {
 	return true
 }
 
-// rotate changes the secret. The command refuses that while it knows of a node that is away.
 func (w *world) rotate(n *host) bool {
-	began := time.Now()
 	r := w.admin(n, "/admin/cluster/secret", object{})
 	var changed struct{ File string }
 	if !r.ok() || json.Unmarshal(r.body, &changed) != nil {
@@ -211,13 +208,5 @@ func (w *world) rotate(n *host) bool {
 		w.t.Error(err)
 	}
 	w.house.SetSecret(strings.TrimSpace(string(secret)))
-	var cause Cause
-	w.locked(func() { cause = w.absence(began) })
-	if cause == NodeAway {
-		w.record(rotatedInAbsence)
-	}
 	return true
 }
-
-// rotatedInAbsence is recorded besides Rotate.
-const rotatedInAbsence Action = "rotate-in-absence"

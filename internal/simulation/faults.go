@@ -70,9 +70,6 @@ func (w *world) start(n *host) {
 
 func (w *world) reinstall(n *host) {
 	w.setTrouble(n, Shutdown, true)
-	if n.Asleep() {
-		w.record(reinstalledAsleep)
-	}
 	if n.Running() {
 		n.CutPower()
 	}
@@ -91,9 +88,6 @@ func (w *world) reinstall(n *host) {
 	<-time.After(installation)
 	w.start(n)
 }
-
-// reinstalledAsleep is recorded besides Reinstall.
-const reinstalledAsleep Action = "reinstall-asleep"
 
 func (w *world) changeHardware(n *host, s Step) {
 	switch s.Do {

@@ -82,7 +82,7 @@ func (w *world) checkLoadedOnce(m *model, since time.Time) {
 			}
 		}
 		if loads > 1 {
-			w.violate(LoadsStop, "", "%s loaded %s %d times for one request", n.plan.Name, m.Name, loads)
+			w.violate(LoadsStop, "%s loaded %s %d times for one request", n.plan.Name, m.Name, loads)
 		}
 	}
 }
@@ -122,7 +122,7 @@ func (w *world) checkLoadsStop() {
 	w.count(loadsChecked)
 	// A model may still move to a better node, or get a replica. Swapping loads in every round.
 	if loads := w.loads() - before; loads >= countedRounds {
-		w.violate(LoadsStop, w.whyLoads(models, machines), "%d loads in the last %d of %d rounds over all models", loads, countedRounds, rounds)
+		w.violate(LoadsStop, "%d loads in the last %d of %d rounds over all models", loads, countedRounds, rounds)
 	}
 }
 
@@ -139,25 +139,9 @@ func (w *world) checkLoadCount() {
 	}
 	w.locked(func() {
 		if reasons := len(w.demands) + len(w.history) + len(w.nodes); loads > 2*reasons {
-			w.violateLocked(LoadsStop, "", "%d loads for %d requests, commands and faults", loads, reasons)
+			w.violateLocked(LoadsStop, "%d loads for %d requests, commands and faults", loads, reasons)
 		}
 	})
-}
-
-func (w *world) whyLoads(models []Model, holders map[string][]Machine) (cause Cause) {
-	stayOn := map[string][]Machine{}
-	for name, all := range holders {
-		stayOn[name] = slices.DeleteFunc(slices.Clone(all), func(m Machine) bool { return m.SleepMinutes > 0 })
-	}
-	if !fitTogether(models, stayOn, map[string]int64{}) {
-		cause = NeedsSleeper
-	}
-	for _, n := range w.nodes {
-		if !n.plan.decodes() || strings.Contains(n.plan.Flags, "--planner off") {
-			return UnplannedNode
-		}
-	}
-	return cause
 }
 
 func (w *world) checkMembers() {
@@ -166,7 +150,7 @@ func (w *world) checkMembers() {
 	for _, n := range w.nodes {
 		cluster := n.status().Cluster
 		if !cluster.Quorum {
-			w.violateLocked(QuorumReturns, w.whyNoQuorum(), "%s has no quorum: %s", n.plan.Name, cluster.Reason)
+			w.violateLocked(QuorumReturns, "%s has no quorum: %s", n.plan.Name, cluster.Reason)
 		}
 		states := map[string]string{}
 		for _, m := range cluster.Members {
@@ -174,24 +158,16 @@ func (w *world) checkMembers() {
 		}
 		for _, other := range w.nodes {
 			if state := states[other.ID()]; state != "ready" && state != "alive" {
-				w.violateLocked(MembersRight, w.aftermath(), "%s sees %s as %q", n.plan.Name, other.plan.Name, state)
+				w.violateLocked(MembersRight, "%s sees %s as %q", n.plan.Name, other.plan.Name, state)
 			}
 			delete(states, other.ID())
 		}
 		for id, state := range states {
 			if state != "failed" && state != "left" {
-				w.violateLocked(MembersRight, w.aftermath(), "%s sees %s, which no longer exists, as %q", n.plan.Name, id, state)
+				w.violateLocked(MembersRight, "%s sees %s, which no longer exists, as %q", n.plan.Name, id, state)
 			}
 		}
 	}
-}
-
-// whyNoQuorum must be called with the lock held.
-func (w *world) whyNoQuorum() Cause {
-	if slices.Contains(w.history, Reinstall) {
-		return Reinstalled
-	}
-	return w.aftermath()
 }
 
 // listing is an entry of /api/tags.
@@ -205,14 +181,14 @@ func (w *world) checkListings() {
 		r := w.request(n, ownerKey, "/api/tags", nil)
 		var tags struct{ Models []listing }
 		if !r.ok() || json.Unmarshal(r.body, &tags) != nil {
-			w.violate(TrueReason, "", "%s does not list its models: %v", n.plan.Name, r)
+			w.violate(TrueReason, "%s does not list its models: %v", n.plan.Name, r)
 		}
 		for _, m := range w.models {
 			listed := slices.ContainsFunc(tags.Models, func(l listing) bool { return strings.TrimSuffix(l.Name, ":latest") == m.Name })
 			var told bool
 			w.locked(func() { told = len(m.news) > 0 }) // or the only node that knew was reinstalled
 			if listed && m.deleted && !m.doubtful && told {
-				w.violate(DeletedStays, m.cause, "%s lists %s", n.plan.Name, m.Name)
+				w.violate(DeletedStays, "%s lists %s", n.plan.Name, m.Name)
 			}
 		}
 	}
@@ -252,11 +228,9 @@ func (w *world) checkSleep() {
 		members := n.status().Cluster.Members
 		reason := members[slices.IndexFunc(members, func(m node.Member) bool { return m.ID == n.ID() })].Detail
 		w.locked(func() {
-			switch {
-			case len(pinned) == 0 || !strings.Contains(reason, "pinned"):
-				w.violateLocked(SleepersSleep, w.aftermath(), "%s is awake: %s", n.plan.Name, reason)
-			case pinsNeedNoSleeper:
-				w.violateLocked(SleepersSleep, PinOnSleeper, "%s is awake: %s", n.plan.Name, reason)
+			neededForPin := !pinsNeedNoSleeper && len(pinned) > 0 && strings.Contains(reason, "pinned")
+			if !neededForPin {
+				w.violateLocked(SleepersSleep, "%s is awake: %s", n.plan.Name, reason)
 			}
 		})
 	}
@@ -279,13 +253,13 @@ func (w *world) checkWakes() {
 			}
 			switch {
 			case !wanted:
-				w.violateLocked(NoVainWake, w.aftermath(), "%s was woken at %s, without a request", n.plan.Name, at.Format(time.TimeOnly))
+				w.violateLocked(NoVainWake, "%s was woken at %s, without a request", n.plan.Name, at.Format(time.TimeOnly))
 			case !useful:
-				w.violateLocked(NoVainWake, HopelessModel, "%s was woken at %s", n.plan.Name, at.Format(time.TimeOnly))
+				w.violateLocked(NoVainWake, "%s was woken at %s, for a model that fits nowhere", n.plan.Name, at.Format(time.TimeOnly))
 			}
 		}
 		if needless := n.NeedlessWakePackets(); needless > 0 {
-			w.violateLocked(NoVainWake, w.aftermath(), "%s got %d wake packets while it had long been running", n.plan.Name, needless)
+			w.violateLocked(NoVainWake, "%s got %d wake packets while it had long been running", n.plan.Name, needless)
 		}
 	}
 }
@@ -295,7 +269,7 @@ func (w *world) checkRest() {
 		s := n.status()
 		held := s.Requests.Running + s.Requests.Queued + s.OpenStreams + s.KV.BlocksHeld + s.Reservations
 		if held > 0 {
-			w.violate(NothingIsLeftOver, "", "%s has requests %+v, %d streams, %d blocks in use and %d reservations",
+			w.violate(NothingIsLeftOver, "%s has requests %+v, %d streams, %d blocks in use and %d reservations",
 				n.plan.Name, s.Requests, s.OpenStreams, s.KV.BlocksHeld, s.Reservations)
 		}
 	}

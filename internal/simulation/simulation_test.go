@@ -22,7 +22,6 @@ var (
 	firstSeed = flag.Uint64("first", 1, "the first seed")
 	seeds     = flag.Int("seeds", 0, "how many seeds to run; 0: as many as five simulated hours take")
 	machines  = flag.Int("machines", 8, "skip households with more machines, which take much longer")
-	strict    = flag.Bool("strict", false, "fail on known faults too")
 )
 
 // TestMain saves CPU time: nodes mostly hand work to each other, which a second processor only
@@ -33,18 +32,10 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// judge fails the test for each violation that is not a known fault.
 func judge(t *testing.T, r Result) {
 	t.Helper()
-	shown := map[fault]bool{}
 	for _, v := range r.Violations {
-		switch f := (fault{v.Invariant, v.Cause}); {
-		case *strict || !isKnown(f):
-			t.Error(v)
-		case !shown[f]:
-			shown[f] = true
-			t.Log("known fault:", v)
-		}
+		t.Error(v)
 	}
 }
 
@@ -123,7 +114,7 @@ func saveIfFailed(t *testing.T, s Scenario, seed uint64) {
 	t.Logf("to keep this schedule as a test, copy %s to testdata", path)
 }
 
-// TestSaved runs the schedules in testdata. One that shows a known fault must still show it.
+// TestSaved runs the schedules in testdata.
 func TestSaved(t *testing.T) {
 	if testing.Short() {
 		t.Skip("simulates whole households")
@@ -143,15 +134,7 @@ func TestSaved(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			Run(t, s, func(t *testing.T, r Result) {
-				judge(t, r)
-				for _, k := range knownFaults {
-					shows := func(v Violation) bool { return k.fault == fault{v.Invariant, v.Cause} }
-					if k.schedule == name && !slices.ContainsFunc(r.Violations, shows) {
-						t.Errorf("%q now holds although %s; remove it from knownFaults", k.invariant, k.cause)
-					}
-				}
-			})
+			Run(t, s, judge)
 		})
 	}
 }

@@ -63,8 +63,6 @@ type model struct {
 	doubtful       bool  // one has failed, perhaps halfway
 	setUp, changed time.Time
 	news           news // of its last update or deletion
-	// cause is what was amiss when it was last updated or deleted.
-	cause Cause
 }
 
 // Run carries out a scenario. It fails the test only for what household.Run checks; judge gets
