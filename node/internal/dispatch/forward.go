@@ -347,6 +347,7 @@ func (r *relay) move(ctx context.Context, lost *rpc.LostError) error {
 		r.dispatcher.fleet.Router.RecordRefusal(lost.Node, r.use.model, lost)
 	}
 	var last error
+	var lastRound bool
 	give := time.NewTimer(r.failoverTimeout())
 	defer give.Stop()
 	refused, handovers := []member.ID{lost.Node}, handoversMax
@@ -392,8 +393,13 @@ func (r *relay) move(ctx context.Context, lost *rpc.LostError) error {
 		case <-time.After(movePause):
 			refused = nil
 		case <-give.C:
+			if !lastRound { // this process may have been frozen for all of the time
+				refused, lastRound = nil, true
+				give.Reset(0)
+				continue
+			}
 			if r.place.Pipeline != nil {
-				return r.errNoPipeline(last)
+				return r.errNoPipeline(last, err)
 			}
 			if crashed {
 				return errCrashed("%s, and no engine could continue: %w", crash.Detail, cmp.Or(last, err))

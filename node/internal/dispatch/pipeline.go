@@ -1,6 +1,7 @@
 package dispatch
 
 import (
+	"cmp"
 	"errors"
 	"net/http"
 	"slices"
@@ -72,13 +73,15 @@ func (r *relay) failoverTimeout() time.Duration {
 	return r.dispatcher.FailoverTimeout
 }
 
-// errNoPipeline ends a response whose pipeline is lost. refusal is the last one of a head.
-func (r *relay) errNoPipeline(refusal error) error {
-	why := "no remaining node has the model's file; `tandem pull` on a second node lets that one take over"
+// errNoPipeline ends a response whose pipeline is lost. refusal is the last one of a head, if any
+// was found, and unplaced why none is found now.
+func (r *relay) errNoPipeline(refusal, unplaced error) error {
+	why := cmp.Or(refusal, unplaced).Error()
+	fileRemains := r.use.model.Local || len(r.dispatcher.fleet.Holders(r.use.model)) > 0
 	if said, ok := errors.AsType[rpc.DeclinedError](refusal); ok {
 		why = string(said)
-	} else if refusal != nil {
-		why = refusal.Error()
+	} else if refusal == nil && !fileRemains {
+		why = "no remaining node has the model's file; `tandem pull` on a second node lets that one take over"
 	}
 	return contract.Busy(http.StatusServiceUnavailable, fleet.RefusalBackoff, "the pipeline (%s) lost a node and cannot continue: %s", r.place.Pipeline.Header(), why)
 }
