@@ -94,7 +94,7 @@ func (n *Node) status() admin.Status {
 	s.TLS, s.Cluster.Problems = n.keyring.HTTPS.Mode(), append(s.Cluster.Problems, n.keyring.HTTPS.Problems(time.Now())...)
 	upstreams, problems := n.upstreams.Status()
 	s.Upstreams, s.Cluster.Problems = upstreams, append(s.Cluster.Problems, problems...)
-	s.Away, s.Conflicts = n.fleet.Catalog.Unavailable(), n.fleet.Catalog.Conflicts()
+	s.Away, s.Conflicts = n.fleet.ModelProblems()
 	s.Planner, s.Pins, s.Pipelines = n.planner.Status(), n.planner.Pins(), n.pipelines.All()
 	return s
 }

@@ -5,7 +5,6 @@ import (
 
 	"tandem/kvstore"
 	"tandem/node/engine"
-	"tandem/node/internal/catalog"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/fleet"
 	"tandem/node/internal/kvtransfer"
@@ -70,9 +69,9 @@ type Status struct {
 	// Upstreams are the other inference servers of the whole cluster.
 	Upstreams []upstream.Status `json:"upstreams,omitempty"`
 	// Away are the copies of models that no node can serve now.
-	Away []catalog.AwayStatus `json:"away,omitempty"`
+	Away []fleet.AwayStatus `json:"away,omitempty"`
 	// Conflicts are the names that stand for different files. Cluster.Problems has them too.
-	Conflicts []catalog.ConflictStatus `json:"conflicts,omitempty"`
+	Conflicts []fleet.ConflictStatus `json:"conflicts,omitempty"`
 	// TLS is where the HTTPS certificate comes from: "auto" or "files"; "" for plain HTTP.
 	TLS string `json:"tls,omitempty"`
 }

@@ -56,22 +56,15 @@ func (c *Catalog) awayLocked(name string) (all []Away) {
 }
 
 // Unavailable lists the absent copies of the models that no present node has.
-func (c *Catalog) Unavailable() (all []AwayStatus) {
+func (c *Catalog) Unavailable() (all []Away) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, a := range c.awayLocked("") {
 		if len(c.namedLocked(a.Name, true)) == 0 {
-			all = append(all, AwayStatus{a.Name, a.Holder.Name, a.Disk})
+			all = append(all, a)
 		}
 	}
 	return all
-}
-
-// AwayStatus is an absent copy of a model that no present node has.
-type AwayStatus struct {
-	Model string `json:"model"`
-	Node  string `json:"node"`           // its name
-	Disk  bool   `json:"disk,omitempty"` // the node is there, but its disk is not
 }
 
 // AwayError is the refusal for a model of which there are only these copies, at least one.

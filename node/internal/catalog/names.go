@@ -3,7 +3,6 @@ package catalog
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
@@ -74,14 +73,8 @@ func (c *Catalog) conflictLocked(name string) string {
 		BareName(name), strings.Join(files, " and "), chosen.Holder.Name)
 }
 
-// ConflictStatus is a name that stands for different files.
-type ConflictStatus struct {
-	Model   string `json:"model"`
-	Message string `json:"message"`
-}
-
-// Conflicts is Conflict for all names, in order.
-func (c *Catalog) Conflicts() (conflicts []ConflictStatus) {
+// Conflicts is Conflict for all names that have one.
+func (c *Catalog) Conflicts() map[string]string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	digests, differing := map[string]string{}, map[string]bool{}
@@ -100,9 +93,10 @@ func (c *Catalog) Conflicts() (conflicts []ConflictStatus) {
 			note(&h.Models[i])
 		}
 	}
-	for _, name := range slices.Sorted(maps.Keys(differing)) {
+	conflicts := map[string]string{}
+	for name := range differing {
 		if problem := c.conflictLocked(name); problem != "" {
-			conflicts = append(conflicts, ConflictStatus{name, problem})
+			conflicts[name] = problem
 		}
 	}
 	return conflicts

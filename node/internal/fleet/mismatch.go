@@ -20,7 +20,7 @@ func (fl *Fleet) Mismatches() (problems []string) {
 	if own == nil {
 		return nil
 	}
-	for _, c := range fl.Catalog.Conflicts() {
+	for _, c := range fl.conflicts() {
 		problems = append(problems, c.Message)
 	}
 	for _, v := range fl.mu.views {

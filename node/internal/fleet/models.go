@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"maps"
 	"slices"
 
 	"tandem/cluster/member"
@@ -70,4 +71,33 @@ func (v *view) model(m runner.Target, own bool) (found *reports.ModelLoad) {
 		}
 	}
 	return found
+}
+
+// AwayStatus is an absent copy of a model that no present node has.
+type AwayStatus struct {
+	Model string `json:"model"`
+	Node  string `json:"node"`           // its name
+	Disk  bool   `json:"disk,omitempty"` // the node is there, but its disk is not
+}
+
+// ConflictStatus is a name that stands for different files.
+type ConflictStatus struct {
+	Model   string `json:"model"`
+	Message string `json:"message"`
+}
+
+// ModelProblems lists the models that no present node has, and the names with several files.
+func (fl *Fleet) ModelProblems() (away []AwayStatus, conflicts []ConflictStatus) {
+	for _, a := range fl.Catalog.Unavailable() {
+		away = append(away, AwayStatus{a.Name, a.Holder.Name, a.Disk})
+	}
+	return away, fl.conflicts()
+}
+
+func (fl *Fleet) conflicts() (all []ConflictStatus) {
+	messages := fl.Catalog.Conflicts()
+	for _, name := range slices.Sorted(maps.Keys(messages)) {
+		all = append(all, ConflictStatus{name, messages[name]})
+	}
+	return all
 }
