@@ -87,8 +87,8 @@ COMPUTING := . ./node/calc ./node/chat ./node/chat/jinja ./node/grammar ./node/m
 SEQUENTIAL = $(foreach p,$(COMPUTING),$(if $(shell grep -lE '^[[:space:]]*go |\.Go\b|t\.Parallel' $(p)/*.go),,$(p)))
 
 # Randomized tests that the race detector slows tenfold. test-go runs them without it.
-HEAVY_TESTS := ^Test(Stress|StressInFlight|DraftLengthFollowsBenefit|RandomYielding|RandomConversations.*|TruncationKeepsThePrefixStable)$$
-HEAVY_PACKAGES := ./node/engine ./node/internal/kvcache ./node/internal/prompt
+HEAVY_TESTS := ^Test(Stress|StressInFlight|DraftLengthFollowsBenefit|RandomYielding|RandomConversations.*|TruncationKeepsThePrefixStable|CalcRecommendAndPlannerAgree)$$
+HEAVY_PACKAGES := ./node/engine ./node/internal/kvcache ./node/internal/prompt ./node/internal/recommend
 # Tests that take 20 s or more each, mostly with real engines. Only test-long runs them.
 LONG_TESTS := ^Test(TheBuiltInModelKnowsTandem|NextTurnOnTheStockEngine|IndexCompactsAfterWrites|RealStagesOutliveTheirPipeline|SplitModelSeesImages)$$
 LONG_PACKAGES := ./node/internal/pipeline ./kvstore/internal/ring
