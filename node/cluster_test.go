@@ -438,7 +438,7 @@ func TestSevenNodes(t *testing.T) {
 			}
 		}
 		vanish(two...)
-		settled(4)
+		settled(3)
 
 		for _, n := range append(two, leader) {
 			id, host := n.ID(), strings.TrimSuffix(n.GossipAddr(), ":9495")

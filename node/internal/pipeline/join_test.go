@@ -112,7 +112,7 @@ func TestPeersWithFullDisksCostOneReload(t *testing.T) {
 						withFile(t, "pipelines.json", `{"version":1,"speed":{"decode":1,"prefill":1}}`)(s) // slow, whatever the links measure
 						return
 					}
-					s.Flags += halfWide
+					s.Flags += " --memory-limit 256MiB" // for half of the model and its buffers in RAM
 					s.Configure = func(c *node.Config) { c.Devices = func() []engine.Device { return gpu(160<<20, free.Load()) } }
 				})
 				free.Store(true)
