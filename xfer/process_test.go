@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"os/exec"
 	"strings"
@@ -152,6 +153,27 @@ func TestEndedProgramIsNoticed(t *testing.T) {
 	}
 }
 
+// awaitPort waits until a killed process's sockets are closed. Wine does that after Wait returns.
+func awaitPort(t *testing.T, addr string) {
+	t.Helper()
+	ctx := within(t, 20*time.Second)
+	for {
+		udp, err := net.ListenPacket("udp", addr)
+		if err == nil {
+			udp.Close()
+			var tcp net.Listener
+			if tcp, err = net.Listen("tcp", addr); err == nil {
+				tcp.Close()
+				return
+			}
+		}
+		if ctx.Err() != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(10 * time.Millisecond)
+	}
+}
+
 // A peer that was killed and started again at the same address is noticed with the
 // first packet, as it says that it does not know the connection.
 func TestKilledAndStartedAgain(t *testing.T) {
@@ -168,6 +190,7 @@ func TestKilledAndStartedAgain(t *testing.T) {
 			s := open(t, a, &Link{cfg: Config{Self: nodeID(2)}}, "wait")
 			cmd.Process.Kill()
 			cmd.Wait()
+			awaitPort(t, addr)
 			startPeer(t, kind, addr)
 			start := time.Now()
 			_, err := s.Read(make([]byte, 1))
