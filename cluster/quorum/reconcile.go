@@ -423,7 +423,9 @@ func (q *Quorum) lead(k *core, now time.Time) {
 		ctx, cancel := context.WithTimeout(q.ctx, q.cfg.ChangeLimit)
 		defer cancel()
 		if err := q.act(ctx, k, *s); err != nil {
-			q.logger.Warn("cannot "+string(s.action)+" a node", "peer", s.id.Short(), "error", err)
+			if !errors.Is(err, raft.ErrNotLeader) { // else the new leader plans again
+				q.logger.Warn("cannot "+string(s.action)+" a node", "peer", s.id.Short(), "error", err)
+			}
 			pause(q.ctx, q.cfg.Heartbeat)
 			return
 		}

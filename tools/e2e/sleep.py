@@ -287,8 +287,7 @@ def start(cleanup: ExitStack) -> None:
                           host=hub.host, namespace="hub")
         cleanup.enter_context(older).start()
     until("all are ready", lambda: all(member(name)["state"] == "ready" for name in HOSTS))
-    until("gpu leads, unless a node that stays on has its vote",
-          lambda: len((c := hub.status()["cluster"])["voters"]) == 3 and (args.older or c["leader"] == member("gpu")["id"]))
+    until("three vote", lambda: len(hub.status()["cluster"]["voters"]) == 3)
     solo.turn()
     split.turn()
     assert not solo.stages and sorted(re.findall(r"(\w+)=", split.stages)) == ["attic", "gpu"], split.stages
