@@ -192,10 +192,11 @@ func droppedReport(items []mergeItem, state State) string {
 	var listed []string
 	room, more := reasonBytesMax-200, 0
 	for _, it := range items {
-		if it.Dropped.IsZero() {
+		text := it.describe(state)
+		if it.Dropped.IsZero() || slices.Contains(listed, text) { // two former clusters may have had it
 			continue
 		}
-		if text := it.describe(state); len(text)+2 <= room {
+		if len(text)+2 <= room {
 			listed, room = append(listed, text), room-len(text)-2
 		} else {
 			more++
