@@ -221,7 +221,7 @@ def user_and_pin() -> None:
     until("it stays awake for its user", lambda: member("gpu").get("detail") == "stays awake: ann is using the machine")
     (gpu.dir / "user").unlink()
     await_sleep()
-    hub.call("/admin/models/pin", {"model": "solo"})
+    hub.call("/admin/models/pin", {"model": "solo", "nodes": ["gpu"]})
     until("it stays awake for the pin", lambda: member("gpu").get("detail") == "stays awake: a model is pinned on it")
     hub.call("/admin/models/unpin", {"model": "solo"})
     await_sleep()
