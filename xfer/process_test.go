@@ -167,10 +167,11 @@ func awaitPort(t *testing.T, addr string) {
 				return
 			}
 		}
-		if ctx.Err() != nil {
+		select {
+		case <-time.After(10 * time.Millisecond):
+		case <-ctx.Done():
 			t.Fatal(err)
 		}
-		time.Sleep(10 * time.Millisecond)
 	}
 }
 
