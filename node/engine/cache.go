@@ -21,9 +21,9 @@ type cache struct {
 	window, windowRows int            // Info.SlidingWindow and Info.WindowRows
 	refiller           WindowRefiller // nil: the window is not compact, or cannot be refilled
 
-	states     Checkpointer // nil: the model has no checkpoints
-	stateBytes int
-	spareState []byte // of a dropped snapshot
+	states      Checkpointer // nil: the model has no checkpoints
+	stateBytes  int
+	spareStates [][]byte // of dropped snapshots; fresh memory takes longer to fault in than to fill
 }
 
 // entry is one sequence id: empty, in use by a running sequence, or, after its end,

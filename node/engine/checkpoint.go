@@ -22,10 +22,12 @@ func (s *snapshot) unsaved() bool { return s.saved < len(s.state) }
 
 // newSnapshot returns a snapshot whose state is still to be filled.
 func (c *cache) newSnapshot(pos int) *snapshot {
-	state := c.spareState
-	if c.spareState = nil; state == nil {
-		state = make([]byte, c.stateBytes)
+	last := len(c.spareStates) - 1
+	if last < 0 {
+		return &snapshot{pos: pos, state: make([]byte, c.stateBytes), transient: true}
 	}
+	state := c.spareStates[last]
+	c.spareStates = slices.Delete(c.spareStates, last, last+1)
 	return &snapshot{pos: pos, state: state, transient: true}
 }
 
@@ -37,7 +39,7 @@ func (c *cache) dropSnapshots(en *entry, pos int) {
 }
 
 func (c *cache) dropSnapshot(en *entry, i int) {
-	c.spareState = en.snapshots[i].state
+	c.spareStates = append(c.spareStates, en.snapshots[i].state)
 	en.snapshots = slices.Delete(en.snapshots, i, i+1)
 }
 

@@ -172,7 +172,7 @@ func (e *Engine) restoreState(s *Sequence) bool {
 		en.snapshots, en.stale = append(en.snapshots, snap), false
 		return true
 	}
-	e.cache.spareState = snap.state
+	e.cache.spareStates = append(e.cache.spareStates, snap.state)
 	p.failed, s.restoreTo = append(p.failed, snap.pos), 0
 	e.place(s)
 	return false

@@ -88,6 +88,7 @@ var api struct {
 	NewBuffer     func(bufferType uintptr, n int) uintptr `c:"ggml_backend_buft_alloc_buffer"`
 	BufferBase    func(buffer uintptr) *byte              `c:"ggml_backend_buffer_get_base"`
 	BufferName    func(buffer uintptr) string             `c:"ggml_backend_buffer_name"`
+	BufferIsHost  func(buffer uintptr) bool               `c:"ggml_backend_buffer_is_host"`
 	FreeBuffer    func(buffer uintptr)                    `c:"ggml_backend_buffer_free"`
 	NewBackend    func(device, params uintptr) uintptr    `c:"ggml_backend_dev_init"`
 	WaitBackend   func(backend uintptr)                   `c:"ggml_backend_synchronize"`

@@ -6,6 +6,8 @@ import "C"
 import (
 	"errors"
 	"fmt"
+	"runtime"
+	"slices"
 	"sync"
 	"unsafe"
 
@@ -14,7 +16,8 @@ import (
 	"tandem/node/engine/internal/loading"
 )
 
-// sink is a ggml buffer that ignores writes.
+// sink is a ggml buffer that copies nothing. It notes each access in the st_access that is
+// the data of the tensor.
 var sink = sync.OnceValues(newSink)
 
 func newSink() (uintptr, error) {
@@ -22,13 +25,17 @@ func newSink() (uintptr, error) {
 	if buffer == 0 {
 		return 0, errors.New("out of memory")
 	}
-	base := api.BufferBase(buffer)
-	*base = 0
-	C.st_discard_writes(C.uintptr_t(buffer))
-	one := &tensor{C.st_ggml_tensor{buffer: C.uintptr_t(buffer), data: C.uintptr_t(uintptr(unsafe.Pointer(base))),
+	C.st_note_accesses(C.uintptr_t(buffer))
+	var pins runtime.Pinner
+	defer pins.Unpin()
+	note := new(C.st_access)
+	pins.Pin(note)
+	four := &tensor{C.st_ggml_tensor{buffer: C.uintptr_t(buffer), data: C.uintptr_t(uintptr(unsafe.Pointer(note))),
 		ne: [4]C.int64_t{1, 1, 1, 1}, nb: [4]C.size_t{4, 4, 4, 4}}}
-	if api.TensorSet(one, []byte{1}, 0, 1); *base != 0 {
-		return 0, errors.New("ggml's buffer interface has an unknown layout")
+	for i, access := range []func(*tensor, []byte, int, int){api.TensorSet, api.TensorGet} {
+		if access(four, make([]byte, 2), 0, i+1); note.size != C.size_t(i+1) {
+			return 0, errors.New("ggml's buffer interface has an unknown layout")
+		}
 	}
 	return buffer, nil
 }
@@ -80,14 +87,6 @@ func (m *model) declareAll(seq engine.SeqID, next int, state []byte) error {
 // next. Its only way to occupy cells is to load a state, which would overwrite them, so the
 // tensors point to the sink meanwhile. The cost is per cell, whatever the size of the rows.
 func (m *model) declare(seq engine.SeqID, next int, which cacheSet, state []byte) error {
-	discard, err := sink()
-	if err != nil {
-		return err
-	}
-	for _, t := range m.tensors {
-		defer func(own C.uintptr_t) { t.c.buffer = own }(t.c.buffer)
-		t.c.buffer = C.uintptr_t(discard)
-	}
 	f, rows, ring := m.format, m.sequences[seq].rows, m.info.WindowRows
 	cells := make([][]int32, len(f.caches))
 	for i := range cells {
@@ -97,17 +96,29 @@ func (m *model) declare(seq engine.SeqID, next int, which cacheSet, state []byte
 			cells[i] = cellPositions(rows, rows, next)
 		}
 	}
-	size, gaps := f.encode(nil, cells, next-1, state)
+	size, gaps := f.encode(nil, cells, next-1)
 	return withSparse(size, gaps, func(raw []byte) error {
-		f.encode(raw, cells, next-1, state)
+		f.encode(raw, cells, next-1)
 		var read int
-		log, _ := logged(func() { read = api.SetState(m.ctx, raw, len(raw), seq, stateWhole) })
+		var accesses []access
+		var err error
+		log, _ := logged(func() {
+			accesses, err = divert(slices.Concat(m.tensors, m.recurrent), raw, func() { read = api.SetState(m.ctx, raw, len(raw), seq, stateWhole) })
+		})
+		if err != nil {
+			return err
+		}
 		if read != len(raw) {
 			return errors.New("llama.cpp refused the restored cells: " + loading.Cause(log))
 		}
 		if ring > 0 && rows > ring {
 			api.Remove(m.memory, seq, int32(next), -1)
 		}
+		places, err := f.stateRows(raw)
+		if err != nil {
+			return err
+		}
+		copyState(toDevice, state, raw, places, accesses)
 		return nil
 	})
 }

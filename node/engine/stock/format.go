@@ -151,8 +151,8 @@ func (w *stateWriter) words(words ...uint32) {
 
 // encode writes a state into zeroed memory and returns its size; with a nil buf only the
 // latter. cells has the positions for each cache, and last is that of the recurrent state.
-// The gaps are the space for attention rows.
-func (f *stateFormat) encode(buf []byte, cells [][]int32, last int, state []byte) (size int, gaps []gap) {
+// The gaps are the space for attention rows. The recurrent values stay zero.
+func (f *stateFormat) encode(buf []byte, cells [][]int32, last int) (size int, gaps []gap) {
 	w := &stateWriter{buf: buf}
 	w.words(f.prefix...)
 	for i, s := range f.caches {
@@ -179,27 +179,28 @@ func (f *stateFormat) encode(buf []byte, cells [][]int32, last int, state []byte
 	w.words(f.state.header...)
 	for _, row := range f.state.rows {
 		w.words(row.kind, uint32(row.bytes), 0)
-		if buf != nil {
-			state = state[copy(buf[w.at:], state[:row.bytes]):]
-		}
 		w.at += row.bytes
 	}
 	return w.at, gaps
 }
 
-// extractState copies the recurrent values, with which a state ends, to dst.
-func (f *stateFormat) extractState(dst, raw []byte) error {
+// stateRows returns the places of the recurrent values, with which a state ends.
+func (f *stateFormat) stateRows(raw []byte) (rows []gap, err error) {
+	if f.state == nil {
+		return nil, nil
+	}
 	size := len(f.state.rows)*rowFormatBytes + f.stateBytes()
 	if len(raw) < stateHeadBytes+size {
-		return errFormat
+		return nil, errFormat
 	}
 	r := &stateReader{data: raw[len(raw)-size:]}
 	for _, row := range f.state.rows {
 		if !r.accept(row.kind, uint32(row.bytes), 0) {
-			return errFormat
+			return nil, errFormat
 		}
-		dst = dst[copy(dst, r.data[:row.bytes]):]
+		from := len(raw) - len(r.data)
+		rows = append(rows, gap{from, from + row.bytes})
 		r.skip(row.bytes)
 	}
-	return nil
+	return rows, nil
 }

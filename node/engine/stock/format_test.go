@@ -11,9 +11,9 @@ func FuzzParseFormat(f *testing.F) {
 	rows := []rowFormat{{1, 64}, {1, 64}, {8, 34}}
 	sample := func(format *stateFormat) []byte {
 		cells := slices.Repeat([][]int32{{0, 1}}, len(format.caches))
-		size, _ := format.encode(nil, cells, 1, nil)
+		size, _ := format.encode(nil, cells, 1)
 		raw := make([]byte, size)
-		format.encode(raw, cells, 1, make([]byte, format.stateBytes()))
+		format.encode(raw, cells, 1)
 		return raw
 	}
 	seed := &stateFormat{

@@ -10,6 +10,8 @@ import (
 var (
 	errNoRows  = errors.New("the KV rows of this model cannot be moved")
 	errNoState = errors.New("this model has no recurrent state that can be moved")
+
+	errNotSaved = errors.New("llama.cpp could not save the sequence")
 )
 
 // access runs an operation on the rows or the state of seq.
@@ -161,7 +163,7 @@ func (m *model) ExportState(seq engine.SeqID, dst []byte) error {
 		if s.rows == 0 || s.undeclared {
 			return fmt.Errorf("sequence %d has no recurrent state", seq)
 		}
-		return m.withRawState(seq, statePartial, func(raw []byte) error { return m.format.extractState(dst, raw) })
+		return m.saveState(seq, dst)
 	})
 }
 
@@ -182,7 +184,7 @@ func (m *model) ImportState(seq engine.SeqID, tokens int, state []byte) error {
 func (m *model) withRawState(seq engine.SeqID, flags uint32, f func([]byte) error) error {
 	return withSparse(api.StateSize(m.ctx, seq, flags), nil, func(raw []byte) error {
 		if api.GetState(m.ctx, raw, len(raw), seq, flags) != len(raw) {
-			return errors.New("llama.cpp could not save the sequence")
+			return errNotSaved
 		}
 		return f(raw)
 	})

@@ -9,11 +9,15 @@ import (
 
 	"tandem/node/engine"
 	"tandem/node/engine/stock/stocktest"
+	"tandem/node/engine/worker"
 	"tandem/node/models/gguf"
 	"tandem/node/models/gguf/gguftest"
 )
 
-func TestMain(m *testing.M) { stocktest.Main(m) }
+func TestMain(m *testing.M) {
+	worker.Main(func(args []string) (engine.Driver, error) { return Open(args[0], args[1]) })
+	stocktest.Main(m)
+}
 
 func must(t testing.TB, err error) {
 	t.Helper()

@@ -46,6 +46,7 @@ type model struct {
 	head      *head // nil: no multi-token prediction
 	sequences []sequence
 	tensors   []*tensor          // of the KV cache, in the order of a block
+	recurrent []*tensor          // of the recurrent state
 	format    *stateFormat       // nil: rows and states cannot be moved
 	queues    map[uintptr]*queue // by device
 

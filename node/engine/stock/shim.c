@@ -74,11 +74,19 @@ uintptr_t st_graph_observer(void) {
     return (uintptr_t) &observer;
 }
 
-static void discard(void * buffer, st_ggml_tensor * tensor, const void * data, size_t offset, size_t size) {}
+static void note(void * buffer, st_ggml_tensor * tensor, const void * host, size_t offset, size_t size) {
+    const st_ggml_tensor * base = tensor->view_src ? tensor->view_src : tensor;
+    *(st_access *) base->data = (st_access){(uintptr_t) host, tensor->view_offs + offset, size};
+}
+
+static void keep(void * buffer, st_ggml_tensor * tensor, uint8_t value, size_t offset, size_t size) {}
 
 // A buffer starts with the function table that ggml's backend plugins fill in. This is the
 // only fact used here that is not in a public header; newSink verifies it.
-void st_discard_writes(uintptr_t buffer) {
-    enum { set_tensor = 4 };
-    ((uintptr_t *) buffer)[set_tensor] = (uintptr_t) discard;
+void st_note_accesses(uintptr_t buffer) {
+    enum { memset_tensor = 3, set_tensor, get_tensor };
+    uintptr_t * functions = (uintptr_t *) buffer;
+    functions[memset_tensor] = (uintptr_t) keep;
+    functions[set_tensor] = (uintptr_t) note;
+    functions[get_tensor] = (uintptr_t) note;
 }

@@ -35,7 +35,11 @@ bool st_on_progress(float progress, void * handle);
 // st_graph_observer is a llama_sampler_i that only passes each compute graph to Go.
 uintptr_t st_graph_observer(void);
 
-// st_discard_writes makes a ggml buffer ignore ggml_backend_tensor_set.
-void st_discard_writes(uintptr_t buffer);
+// st_access is the arguments of ggml_backend_tensor_set or ggml_backend_tensor_get.
+typedef struct { uintptr_t host; size_t offset, size; } st_access;
+
+// st_note_accesses makes a ggml buffer copy nothing, and write an st_access to the data of
+// the tensor, or of the one that it is a view of.
+void st_note_accesses(uintptr_t buffer);
 
 #endif

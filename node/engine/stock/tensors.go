@@ -29,6 +29,11 @@ func (t *tensor) row() block.Row {
 	return block.Row{Type: block.Type(t.c._type), Values: int(t.c.ne[0])}
 }
 
+// hostBytes is the data of a contiguous tensor in host memory.
+func (t *tensor) hostBytes() []byte {
+	return unsafe.Slice(*(**byte)(unsafe.Pointer(&t.c.data)), int(t.c.nb[3])*int(t.c.ne[3]))
+}
+
 // offset is where a row of a sequence is, in bytes.
 func (t *tensor) offset(seq int32, row int) int {
 	return int(seq)*int(t.c.nb[2]) + row%t.cells()*t.rowBytes()
@@ -52,7 +57,17 @@ func (t *tensor) role() (layer int, cache, kind string) {
 	return layer, parts[1], parts[2]
 }
 
-// findTensors collects m.tensors while a context is created with p, until stop is called,
+func (m *model) addCacheTensor(t *tensor) {
+	list := &m.recurrent
+	if cacheName.MatchString(t.name()) {
+		list = &m.tensors
+	}
+	if !slices.Contains(*list, t) {
+		*list = append(*list, t)
+	}
+}
+
+// findTensors collects m.tensors and m.recurrent while a context is created with p, until stop is called,
 // which also moves the mapped weights to huge pages.
 // It sees the graph as a backend sampler, which can be removed again. cb_eval cannot, and
 // makes every later decode wait for the device after each split of the graph.
@@ -65,8 +80,8 @@ func (m *model) findTensors(p *C.st_llama_context_params) (stop func()) {
 					weights[t] = true
 				}
 			}
-			if t := (*tensor)(node.c.view_src); t != nil && t.buffer() != 0 && !slices.Contains(m.tensors, t) && cacheName.MatchString(t.name()) {
-				m.tensors = append(m.tensors, t)
+			if t := (*tensor)(node.c.view_src); t != nil && t.buffer() != 0 && strings.HasPrefix(t.name(), "cache_") {
+				m.addCacheTensor(t)
 			}
 		}
 	})

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tandem/node/engine"
+	"tandem/node/engine/internal/bulk"
 )
 
 // importBytes bounds the rows of one import call, and with them the shared memory.
@@ -178,10 +179,10 @@ func (b *backend) transfer(q *request, in, out []byte) error {
 	if err := m.commit(); err != nil {
 		return err
 	}
-	copy(m.bytes(q.In), in)
+	bulk.Copy(bulk.Pair{Dst: m.bytes(q.In), Src: in})
 	_, err := b.call(q)
 	if err == nil {
-		copy(out, m.bytes(q.Out))
+		bulk.Copy(bulk.Pair{Dst: out, Src: m.bytes(q.Out)})
 	}
 	return err
 }

@@ -34,6 +34,10 @@ var benchmarks = map[string]func(Model, mix) *gguf.Writer{
 		b.matrix("output.weight", shape[0], shape[1])
 		return b.qwen35(qwen35Sizes{state: 128, groups: 16, heads: 32, experts: 256, used: 8, rope: []int32{11, 11, 10, 0}})
 	},
+	"qwen35-state": func(m Model, types mix) *gguf.Writer { // the recurrent state of Qwen3.5-27B, with narrow layers
+		m.Arch, m.Layers, m.Embedding, m.FF, m.Heads, m.KVHeads, m.HeadDim = "qwen35", 64, 256, 256, 2, 1, 256
+		return m.startTied(types, 1024).qwen35(qwen35Sizes{state: 128, groups: 16, heads: 48, rope: []int32{11, 11, 10, 0}})
+	},
 	"gemma4": func(m Model, types mix) *gguf.Writer { // 6 of the 48 layers of Gemma 4 12B
 		const global = "blk.5."
 		m.Layers, m.Embedding, m.FF, m.Heads, m.KVHeads, m.HeadDim = 6, 3840, 15360, 16, 8, 256
