@@ -163,7 +163,7 @@ func (n *Node) close() error {
 	defer cancel()
 	n.pipelines.Close(end)
 	err = errors.Join(err, n.mesh.Close(), n.transfers.Close(), n.runner.Pool.Close(end))
-	n.runner.CloseVocabs()
+	n.runner.Vocabs.Close()
 	n.env.Wait()
 	n.keyring.Store.Save()
 	n.upstreams.Close()
@@ -222,7 +222,7 @@ func (n *Node) Welcome() string {
 
 // ReadyLine goes on with Welcome when the default model can answer.
 func (n *Node) ReadyLine() string {
-	return runner.BannerLines(n.runner.ModelWarnings()) + fmt.Sprintf("  ready       %s answers\n", n.runner.OrDefault(n.upstreams.Default()))
+	return runner.BannerLines(n.runner.ModelWarnings()) + fmt.Sprintf("  ready       %s answers\n", n.runner.Readiness.OrDefault(n.upstreams.Default()))
 }
 
 // GossipAddr is where other nodes join this one, after Listening; "" if they cannot.

@@ -63,7 +63,7 @@ func (n *Node) currentReport() (_ fleet.Report, err error) {
 		if t.list, err = n.store.List(n.env.Stopping); err != nil {
 			return fleet.Report{}, err
 		}
-		t.list = slices.DeleteFunc(t.list, func(m models.Model) bool { return !n.runner.Supports(m) })
+		t.list = slices.DeleteFunc(t.list, func(m models.Model) bool { return !n.runner.Drivers.Supports(m) })
 		if t.cards, err = json.Marshal(n.library.Publish(t.list)); err != nil {
 			return fleet.Report{}, err
 		}
@@ -103,9 +103,9 @@ type room struct {
 
 func (n *Node) roomFor(list []models.Model) room {
 	r := room{have: n.runner.Pool.Capacity(), offers: make(map[string]runner.Offer, len(list))}
-	r.host, r.gpu = n.runner.Capacity()
+	r.host, r.gpu = n.runner.Layouts.Capacity()
 	for _, m := range list {
-		r.offers[m.Name] = n.runner.PlannedOffer(m)
+		r.offers[m.Name] = n.runner.Layouts.PlannedOffer(m)
 	}
 	return r
 }
@@ -113,7 +113,7 @@ func (n *Node) roomFor(list []models.Model) room {
 // report is the state of this node for others, and for its own placement, with its
 // models, and the room for them, as they were listed lately.
 func (n *Node) report(list []models.Model, room room) reports.LoadReport {
-	r := reports.LoadReport{Ready: n.runner.Ready() == nil, Fixed: n.planner.FixedRole(), Taking: n.planner.Roles.Pending(), Work: n.planner.Work(), Planner: n.planner.LastDecision(), KVCapacity: n.cache.Capacity(), NoDiskCache: true}
+	r := reports.LoadReport{Ready: n.runner.Readiness.Ready() == nil, Fixed: n.planner.FixedRole(), Taking: n.planner.Roles.Pending(), Work: n.planner.Work(), Planner: n.planner.LastDecision(), KVCapacity: n.cache.Capacity(), NoDiskCache: true}
 	r.Paused = n.pauseDetail()
 	if n.cache != nil {
 		r.KVType, r.Block = n.env.Config.KVType, n.env.Config.Block
@@ -123,7 +123,7 @@ func (n *Node) report(list []models.Model, room room) reports.LoadReport {
 	if n.env.Config.BackgroundPrefill != "off" {
 		r.Capabilities = append(r.Capabilities, reports.CapBackground)
 	}
-	engines := n.runner.EngineStatus()
+	engines := n.runner.Supervisor.EngineStatus()
 	if r.Engine = engines.Default; engines.Stock != "" {
 		r.Capabilities = append(r.Capabilities, runner.CapStock)
 	}
@@ -150,7 +150,7 @@ func (n *Node) report(list []models.Model, room room) reports.LoadReport {
 	for i, m := range list {
 		l, ok := loaded[m.Name]
 		if ok {
-			l.ContextLimit = n.runner.Offer(m).Limit
+			l.ContextLimit = n.runner.Layouts.Offer(m).Limit
 		} else {
 			o := room.offers[m.Name]
 			l = reports.ModelLoad{Ready: o.Fits, Crowded: o.Fits && n.runner.Pool.Crowded(o.Memory, room.have), LoadMs: scheduler.EstimatedLoadMs(m.Size),
@@ -161,14 +161,14 @@ func (n *Node) report(list []models.Model, room room) reports.LoadReport {
 				l.LoadMs = max(scheduler.EstimatedLoadMs(m.Size), proc.Milliseconds(time.Since(n.env.Started)))
 			}
 		}
-		active := n.runner.ActiveEngine(m)
-		l.Engine, l.Capabilities = active.Name, n.runner.Capabilities(m)
+		active := n.runner.Supervisor.ActiveEngine(m)
+		l.Engine, l.Capabilities = active.Name, n.runner.Drivers.Capabilities(m)
 		if !ok {
 			if kept := n.cache.LastModel(m.Digest, active.Driver.ID()); kept != nil { // so that others find what is kept of it
 				l.SetKV(kept)
 			}
 		}
-		l.Name, l.Digest, l.EmbedContext = m.Name, m.Digest, n.runner.EmbedContext(m)
+		l.Name, l.Digest, l.EmbedContext = m.Name, m.Digest, n.runner.Layouts.EmbedContext(m)
 		l.SetRates(rates[i]) // of one that is not loaded, as measured when it was
 		r.Models = append(r.Models, l)
 	}

@@ -32,7 +32,7 @@ func (n *Node) status() admin.Status {
 	s.Node.ID, s.Node.Name, s.Node.Role, s.Node.Version = n.env.ID, n.env.Config.Name, n.planner.Role(), Version
 	s.KV.RDMA = n.transfers.RDMAStatus()
 	s.Node.UptimeSeconds = time.Since(n.env.Started).Seconds()
-	if err := n.runner.Ready(); err != nil {
+	if err := n.runner.Readiness.Ready(); err != nil {
 		s.Node.Reason = err.Error()
 	} else {
 		s.Node.Ready = true
@@ -40,8 +40,8 @@ func (n *Node) status() admin.Status {
 	s.Goroutines = runtime.NumGoroutine()
 	s.OpenStreams = int(n.env.Running.Load())
 	s.Models, s.Devices, s.MemoryBytes = []admin.ModelStatus{}, n.env.Engines().Default().RecentDevices(), n.runner.Pool.Capacity()
-	s.Engine = n.runner.EngineStatus()
-	s.Warnings = slices.Concat(n.runner.EngineWarnings(), n.runner.ModelWarnings())
+	s.Engine = n.runner.Supervisor.EngineStatus()
+	s.Warnings = slices.Concat(n.runner.Supervisor.EngineWarnings(), n.runner.ModelWarnings())
 	for _, w := range n.keyring.Access.Warnings() {
 		s.Warnings = append(s.Warnings, runner.Warning(w))
 	}
@@ -60,9 +60,9 @@ func (n *Node) status() admin.Status {
 		last := &s.Models[len(s.Models)-1]
 		last.Rates, last.ContextLimit, last.Layout = rates, st.Context, n.runner.DescribeLayout(m.Spec)
 		last.Speculation = n.runner.Speculation(m)
-		last.Engine, last.Capabilities = n.runner.ActiveEngine(model).Name, n.runner.Capabilities(model)
+		last.Engine, last.Capabilities = n.runner.Supervisor.ActiveEngine(model).Name, n.runner.Drivers.Capabilities(model)
 		if m.Latest.SameWeights(runner.GenerateSpec(model)) {
-			last.ContextLimit = n.runner.Offer(model).Limit
+			last.ContextLimit = n.runner.Layouts.Offer(model).Limit
 		}
 		if d, noCache := n.pipelines.Led(m.Spec.Name); d != nil {
 			for _, stage := range d.Stages {
@@ -111,7 +111,7 @@ func (n *Node) clusterStatus(s *admin.Status, names []string) {
 		if detail := n.pauseDetail(); detail != "" {
 			s.Cluster.Members[0].State, s.Cluster.Members[0].Detail = reports.StatePaused, detail
 		}
-		host, gpu := n.runner.Capacity()
+		host, gpu := n.runner.Layouts.Capacity()
 		s.Cluster.Members[0].Memory, s.Cluster.Members[0].Changes = reports.OwnMemory(n.runner.Pool.Residents(), host, gpu), reports.OwnChanges(n.runner.Pool)
 		return
 	}
@@ -135,13 +135,13 @@ func (n *Node) clusterStatus(s *admin.Status, names []string) {
 
 // Ready implements api.Admin: nil when a request for the default model would be
 // answered now.
-func (n *Node) Ready() error { return n.runner.Ready() }
+func (n *Node) Ready() error { return n.runner.Readiness.Ready() }
 
 // WaitReady waits until the default model can answer or cannot be had.
 func (n *Node) WaitReady(ctx context.Context) error {
 	select {
 	case <-n.defaultTried:
-		return n.runner.Ready()
+		return n.runner.Readiness.Ready()
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}

@@ -94,7 +94,7 @@ func (n *Node) openParts() (err error) {
 		return n.library.Copier.FetchHeader(ctx, m)
 	}
 	n.runner = runner.New(env, n.store, n.metrics, fetchHeader, n.reportChanged)
-	if n.cache, err = kvcache.Open(env, n.keyring.Identity.BlockKey(), len(n.keyring.InitialKeys) > 0, n.runner.Busy); err != nil {
+	if n.cache, err = kvcache.Open(env, n.keyring.Identity.BlockKey(), len(n.keyring.InitialKeys) > 0, n.runner.Readiness.Busy); err != nil {
 		return err
 	}
 	n.runner.Start(n.cache)
@@ -112,11 +112,11 @@ func (n *Node) openParts() (err error) {
 	n.runner.Splitter, n.runner.WantsExpertCache = n.pipelines, n.bench.WantsExpertCache
 	n.planner = planner.New(env, n.mesh, n.fleet, n.store, n.runner, n.bench, n.prefills, n.metrics, n.library, n.pipelines, n.reportChanged)
 	n.dispatcher = dispatch.New(env, n.mesh, n.fleet, n.store, n.library, n.runner, n.cache, n.transfers, n.prefills, n.planner.Workload)
-	n.runner.SetPeerVocab(n.dispatcher.Tokenizer.PeerVocab)
+	n.runner.Vocabs.SetPeers(n.dispatcher.Tokenizer.PeerVocab)
 	n.pause = pause.New(n.applyPause)
 	n.sleep = sleep.New(sleep.Parts{Env: env, Mesh: n.mesh, Fleet: n.fleet, Store: n.store, Cache: n.cache, Prefills: n.prefills, Runner: n.runner,
 		Library: n.library, Pipelines: n.pipelines, Planner: n.planner, ReportChanged: n.reportChanged, Report: n.currentReport})
-	n.upstreams = upstream.New(env, n.mesh, n.fleet, n.library, n.runner.SetReady)
+	n.upstreams = upstream.New(env, n.mesh, n.fleet, n.library, n.runner.Readiness.SetReady)
 	n.invites = n.newInvitations()
 	n.admin = admin.New(env, n.mesh, n.fleet, n.keyring, n.planner, n.kvAdmin, n.status)
 	return nil
@@ -159,7 +159,7 @@ func (n *Node) openAPI() {
 		Cluster: clusterAPI{n.admin, n.library, n.keyring},
 		Calc:    admin.NewCalculator(n.env, n.fleet, n.store, n.cache, n.runner, n.transfers),
 		Keys:    n.keyring.InitialKeys, Loopback: config.IsLoopback(cfg.Listen), AllowedHosts: cfg.AllowHosts, AllowedOrigins: cfg.AllowOrigins,
-		Version: Version, Slots: cfg.Parallel, ModelSlots: n.runner.Slots, Observe: n.observe, Audit: n.audit, Logger: n.env.Log,
+		Version: Version, Slots: cfg.Parallel, ModelSlots: n.runner.Layouts.Slots, Observe: n.observe, Audit: n.audit, Logger: n.env.Log,
 		Requests: func(after uint64, limit int) any { return n.timelines.Recent(after, limit) },
 		History:  func() any { return n.history.Report(time.Now()) },
 	})

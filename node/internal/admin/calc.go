@@ -43,7 +43,7 @@ func NewCalculator(env *proc.Env, fleet *fleet.Fleet, store *models.Store, cache
 // what the query leaves out, and the measured ways from other nodes come after the
 // links that are asked for.
 func (c *Calculator) Calc(_ context.Context, q api.CalcQuery) (any, error) {
-	name := c.runner.OrDefault(q.Model)
+	name := c.runner.Readiness.OrDefault(q.Model)
 	if name == "" {
 		return nil, contract.BadRequest("model", "model: is missing, and this node has no default model yet; allowed: a name that /v1/models lists")
 	}
@@ -55,7 +55,7 @@ func (c *Calculator) Calc(_ context.Context, q api.CalcQuery) (any, error) {
 	model.Name = m.Name
 	settings := &c.env.Config
 	if settings.Auto.Context || settings.Auto.Parallel {
-		offer := c.runner.Offer(m)
+		offer := c.runner.Layouts.Offer(m)
 		q.Context, q.Parallel = cmp.Or(q.Context, offer.Context), cmp.Or(q.Parallel, offer.Slots)
 	}
 	q.Context = cmp.Or(q.Context, settings.Context)

@@ -51,7 +51,7 @@ func (s *suspicion) record(ctx context.Context, dp *Dispatcher, crash *engine.Cr
 		return nil
 	}
 	var err error
-	s.release, err = dp.runner.Quarantine(ctx)
+	s.release, err = dp.runner.Supervisor.Quarantine(ctx)
 	return err
 }
 

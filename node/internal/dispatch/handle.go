@@ -81,7 +81,7 @@ func (u *Handle) reading(r *prompt.Model) (*Handle, error) {
 // probably refused, or that may need a longer context than a load would choose by itself.
 func (dp *Dispatcher) Acquire(ctx context.Context, m runner.Target, r *contract.Request) (*Handle, error) {
 	if m.Local && !dp.availableNow(m) {
-		bytes, offer := prompt.TotalBytes(prompt.RequestTexts(r)), dp.runner.Offer(m.Model)
+		bytes, offer := prompt.TotalBytes(prompt.RequestTexts(r)), dp.runner.Layouts.Offer(m.Model)
 		need := runner.ContextNeed(bytes, r.MaxTokens, r.Context) // a token has at least one byte
 		// A prompt that may be too long is counted first: after a long load, a stream has sent its status.
 		if bytes > min(prompt.LargeRequestBytes, offer.Limit/2) || min(need, offer.Limit) > offer.Context {
@@ -98,7 +98,7 @@ func (dp *Dispatcher) availableNow(m runner.Target) bool {
 
 // useVocab begins to use a model without its engine.
 func (dp *Dispatcher) useVocab(ctx context.Context, m runner.Target) (*Handle, error) {
-	vocab, err := dp.runner.OpenVocab(ctx, m)
+	vocab, err := dp.runner.Vocabs.Open(ctx, m)
 	if err != nil {
 		return nil, err
 	}
@@ -170,7 +170,7 @@ func (u *Handle) unpin() {
 func (u *Handle) MaxContext() int {
 	others := u.dispatcher.fleet.MaxContext(u.model)
 	if u.model.Local {
-		return max(u.dispatcher.runner.Offer(u.model.Model).Limit, others)
+		return max(u.dispatcher.runner.Layouts.Offer(u.model.Model).Limit, others)
 	}
 	return cmp.Or(others, contract.MaxPromptTokens) // with no node left, placement says so
 }
@@ -183,7 +183,7 @@ func (u *Handle) Release(keepAlive *time.Duration) {
 	u.KeepAlive = keepAlive
 	u.unpin()
 	if u.vocab != nil {
-		u.dispatcher.runner.CloseVocab(u.vocab)
+		u.dispatcher.runner.Vocabs.Release(u.vocab)
 		u.vocab = nil
 	}
 }

@@ -95,7 +95,7 @@ func (s *movable) canMove() bool {
 		return offer != nil && offer.Err == nil && length < offer.Limit
 	}
 	if !dp.othersServe(s.model) {
-		return dp.runner.Pool.Suspended() == nil && dp.runner.Fits(s.model.Model) // a stage has paused, and this node can do without
+		return dp.runner.Pool.Suspended() == nil && dp.runner.Layouts.Fits(s.model.Model) // a stage has paused, and this node can do without
 	}
 	u := &Handle{dispatcher: dp, model: s.model, Requires: requires(r), need: length + 1}
 	place, err := dp.place(u, r.Salt, slices.Concat(r.Tokens, r.Generated), r.MaxTokens, []member.ID{member.ID(dp.env.ID)}, true)

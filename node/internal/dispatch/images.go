@@ -100,7 +100,7 @@ func (im *Images) prepareImages(ctx context.Context, m runner.Target, r *contrac
 
 // whyNoVision returns nil if some node can show images to a model.
 func (im *Images) whyNoVision(m runner.Target) error {
-	if capable, _ := im.fleet.ByCapability(m, runner.CapVision); len(capable) > 0 || m.Local && im.runner.Vision(m.Model) {
+	if capable, _ := im.fleet.ByCapability(m, runner.CapVision); len(capable) > 0 || m.Local && im.runner.Drivers.Vision(m.Model) {
 		return nil
 	}
 	listed := im.fleet.Catalog.Listings(func(c catalog.Listing) bool {

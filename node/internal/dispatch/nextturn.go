@@ -180,11 +180,11 @@ func (bg *Background) renderNextTurn(ctx context.Context, t *nextTurn) (prompt.N
 		defer lease.Release(nil)
 		model = &bg.runner.Loaded(lease.Engine()).Prompt
 	case t.vocab || member.ID(bg.env.ID) != t.home:
-		vocab, err := bg.runner.OpenVocab(ctx, t.model)
+		vocab, err := bg.runner.Vocabs.Open(ctx, t.model)
 		if err != nil {
 			return prompt.NextTurn{}, err
 		}
-		defer bg.runner.CloseVocab(vocab)
+		defer bg.runner.Vocabs.Release(vocab)
 		model = &vocab.Prompt
 	default:
 		return prompt.NextTurn{}, errNotIdle

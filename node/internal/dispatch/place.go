@@ -144,7 +144,7 @@ func (dp *Dispatcher) incapable(u *Handle) ([]member.ID, error) {
 	}
 	capable, lacking := dp.fleet.ByCapability(u.model, required...)
 	switch {
-	case u.model.Local && !slices.ContainsFunc(required, func(c string) bool { return !slices.Contains(dp.runner.Capabilities(u.model.Model), c) }):
+	case u.model.Local && !slices.ContainsFunc(required, func(c string) bool { return !slices.Contains(dp.runner.Drivers.Capabilities(u.model.Model), c) }):
 		return lacking, nil
 	case len(capable) > 0:
 		return append(lacking, member.ID(dp.env.ID)), nil

@@ -37,7 +37,7 @@ func TestRerankTruncationAvoidsOlderNodes(t *testing.T) {
 
 func testDiskOptOut(t *testing.T, capable reports.LoadReport) {
 	env := &proc.Env{ID: "a"}
-	p := &Dispatcher{env: env, runner: &runner.Runner{}, fleet: fleet.New(env, nil, nil, catalog.Options{})}
+	p := &Dispatcher{env: env, runner: runner.Idle(env), fleet: fleet.New(env, nil, nil, catalog.Options{})}
 	for id, report := range map[member.ID]reports.LoadReport{"a": capable, "old": {}, "new": capable} {
 		report.Models = []reports.ModelLoad{{Name: "m", Digest: "d1", Ready: true, Loaded: true, Context: 4096}}
 		p.fleet.AddUnreachable(id, report)
@@ -64,7 +64,7 @@ func testDiskOptOut(t *testing.T, capable reports.LoadReport) {
 
 func TestReasoningBudgetPrefersNodesThatEnforceIt(t *testing.T) {
 	env := &proc.Env{ID: "a"}
-	p := &Dispatcher{env: env, runner: &runner.Runner{}, fleet: fleet.New(env, nil, nil, catalog.Options{})}
+	p := &Dispatcher{env: env, runner: runner.Idle(env), fleet: fleet.New(env, nil, nil, catalog.Options{})}
 	for id, capabilities := range map[member.ID][]string{"old": nil, "young": {reports.CapBudget}} {
 		p.fleet.AddUnreachable(id, reports.LoadReport{Capabilities: capabilities, Models: []reports.ModelLoad{{Name: "m", Digest: "d1", Ready: true, Loaded: true, Context: 4096}}})
 	}

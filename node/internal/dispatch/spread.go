@@ -53,7 +53,7 @@ func spread[Q, A any](ctx context.Context, dp *Dispatcher, c pooledCall[Q, A]) (
 	}
 	holders := len(dp.fleet.Holders(m))
 	split := (holders > 1 || holders == 1 && m.Local) && (c.keepAlive == nil || *c.keepAlive < 0 || *c.keepAlive >= splitKeepAlive)
-	smaller := dp.fleet.WithSmallerEmbedContext(m, dp.runner.EmbedContext)
+	smaller := dp.fleet.WithSmallerEmbedContext(m, dp.runner.Layouts.EmbedContext)
 	outdated, warning := dp.avoidOutdated(m, c.features)
 	var place Placement
 	var nodes []member.ID

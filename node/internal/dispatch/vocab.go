@@ -50,16 +50,16 @@ func (tk *Tokenizer) serveVocab(ctx context.Context, c vocabCall) (reply vocabRe
 	tk.env.Running.Touch() // a request is likely to follow
 	m, err := tk.runner.ResolveLocal(c.Model, c.Digest)
 	if err == nil {
-		_, err = tk.runner.EngineFor(m.Model) // never ask a third node
+		_, err = tk.runner.Drivers.EngineFor(m.Model) // never ask a third node
 	}
 	if err != nil {
 		return reply, err
 	}
-	v, err := tk.runner.OpenVocab(ctx, m)
+	v, err := tk.runner.Vocabs.Open(ctx, m)
 	if err != nil {
 		return reply, err
 	}
-	defer tk.runner.CloseVocab(v)
+	defer tk.runner.Vocabs.Release(v)
 	if c.Table {
 		reply.Table = engine.NewVocabTable(v.Prompt.Vocab)
 	} else {

@@ -115,7 +115,7 @@ func (a *Admin) Compare(ctx context.Context, r api.CompareKV) (any, error) {
 }
 
 func (a *Admin) compare(ctx context.Context, r api.CompareKV) (kvcache.KVComparison, error) {
-	model, err := a.store.Resolve(a.runner.OrDefault(r.Model))
+	model, err := a.store.Resolve(a.runner.Readiness.OrDefault(r.Model))
 	if err != nil {
 		return kvcache.KVComparison{}, err
 	}

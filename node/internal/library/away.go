@@ -27,7 +27,7 @@ func (l *Library) Publish(list []models.Model) []contract.Model {
 	var own []catalog.OwnModel
 	known := map[string]bool{}
 	for i, m := range list {
-		if known[m.Name] = true; m.Source != models.BuiltIn && l.runner.Supports(m) {
+		if known[m.Name] = true; m.Source != models.BuiltIn && l.runner.Drivers.Supports(m) {
 			own = append(own, catalog.OwnModel{Card: cards[i], Path: m.FirstFile()})
 		}
 	}
@@ -125,7 +125,7 @@ func (l *Library) withAway(list []contract.Model) []contract.Model {
 	for _, a := range l.fleet.Catalog.Away("") {
 		if !listed[catalog.BareName(a.Name)] {
 			listed[catalog.BareName(a.Name)] = true
-			a.Source, a.Default = "node "+a.Holder.Name+" (away)", l.runner.IsDefault(a.Name)
+			a.Source, a.Default = "node "+a.Holder.Name+" (away)", l.runner.Readiness.IsDefault(a.Name)
 			list = append(list, a.Model)
 		}
 	}

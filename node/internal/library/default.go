@@ -62,15 +62,15 @@ func (pv *Provider) serveDefault(ctx context.Context) {
 		err = pv.provideDraft(ctx)
 	}
 	if err == nil {
-		pv.runner.SetDefault(name)
-		pv.runner.SetReady(fmt.Errorf("model %s is loading", name))
+		pv.runner.Readiness.SetDefault(name)
+		pv.runner.Readiness.SetReady(fmt.Errorf("model %s is loading", name))
 	}
 	pv.reportChanged()
 	if err == nil {
 		err = pv.warm(ctx, name)
 	}
 	if ctx.Err() == nil {
-		pv.runner.SetReady(err)
+		pv.runner.Readiness.SetReady(err)
 	}
 }
 
@@ -81,7 +81,7 @@ func (pv *Provider) chooseDefault(ctx context.Context) (string, error) {
 	if len(pv.env.Config.Models) > 0 {
 		return pv.provideFlagged(ctx, pv.env.Config.Models[0])
 	}
-	if m, ok := pv.store.Default(ctx, pv.runner.Fits); ok {
+	if m, ok := pv.store.Default(ctx, pv.runner.Layouts.Fits); ok {
 		pv.env.Log.Info("no --model: serving one that is on this machine", "model", m.Name)
 		return m.Name, nil
 	}
@@ -136,13 +136,13 @@ func (pv *Provider) servedByOthers(ctx context.Context) string {
 // Provide makes a reference available: a path or a name that is here as it is,
 // anything else by copying it from peers or pulling it. Meanwhile the node is not ready.
 func (pv *Provider) Provide(ctx context.Context, ref string) (string, error) {
-	return pv.provide(ctx, ref, func() { pv.runner.SetReady(&rpc.PullingError{Ref: ref}) })
+	return pv.provide(ctx, ref, func() { pv.runner.Readiness.SetReady(&rpc.PullingError{Ref: ref}) })
 }
 
 // provide calls fetching if the model is not on this machine.
 func (pv *Provider) provide(ctx context.Context, ref string, fetching func()) (string, error) {
 	if IsPath(ref) {
-		m, err := pv.store.FromPath(ctx, ref, pv.runner.Fits)
+		m, err := pv.store.FromPath(ctx, ref, pv.runner.Layouts.Fits)
 		return m.Name, err
 	}
 	if m, err := pv.store.Pulled(ref); err == nil || !errors.Is(err, models.ErrNotFound) {

@@ -17,8 +17,8 @@ import (
 // awaitEngine repeats a PrepareDefault that failed for want of an engine, once one is installed.
 func (pv *Provider) awaitEngine(ctx context.Context) {
 	tried, _ := pv.env.Engines().Stock()
-	for errors.As(pv.runner.Ready(), new(*engines.UnsupportedError)) {
-		pv.env.Log.Error("the default model waits for an engine", "error", pv.runner.Ready())
+	for errors.As(pv.runner.Readiness.Ready(), new(*engines.UnsupportedError)) {
+		pv.env.Log.Error("the default model waits for an engine", "error", pv.runner.Readiness.Ready())
 		for failed := tried; tried == failed; tried, _ = pv.env.Engines().Stock() {
 			select {
 			case <-time.After(time.Second):
@@ -33,7 +33,7 @@ func (pv *Provider) awaitEngine(ctx context.Context) {
 // localTarget leaves a local model to the peers that serve it if this node has no engine for it.
 func (rs *Resolver) localTarget(m models.Model) runner.Target {
 	t := runner.Target{Model: m}
-	t.Local = !rs.library.onNode() || rs.runner.Supports(m) || len(rs.fleet.Sleepers.Holding(t))+len(rs.fleet.Holders(t)) == 0
+	t.Local = !rs.library.onNode() || rs.runner.Drivers.Supports(m) || len(rs.fleet.Sleepers.Holding(t))+len(rs.fleet.Holders(t)) == 0
 	return t
 }
 

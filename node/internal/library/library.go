@@ -193,7 +193,7 @@ func (l *Library) List(ctx context.Context) ([]contract.Model, error) {
 		}
 	}
 	for _, m := range l.fleet.Catalog.RemoteModels(func(name string) bool { return have[name] }) {
-		m.Default = l.runner.IsDefault(m.Name)
+		m.Default = l.runner.Readiness.IsDefault(m.Name)
 		out = append(out, m)
 	}
 	return l.withAway(out), nil
@@ -231,10 +231,10 @@ func (l *Library) describe(m models.Model) contract.Model {
 	}
 	if l.onNode() {
 		out.Loaded = l.runner.Serving(runner.GenerateSpec(m)) != nil
-		out.Default = l.runner.IsDefault(m.Name)
-		out.Memory = l.runner.MinMemory(m)
+		out.Default = l.runner.Readiness.IsDefault(m.Name)
+		out.Memory = l.runner.Layouts.MinMemory(m)
 		if !m.Info.IsEmbedding {
-			out.ContextLength = l.runner.Offer(m).Limit
+			out.ContextLength = l.runner.Layouts.Offer(m).Limit
 		}
 	}
 	return out
@@ -393,7 +393,7 @@ func (rs *Resolver) resolve(name string, ofPeer func(runner.Target) (runner.Targ
 		return ofPeer(t)
 	}
 	var pulling *rpc.PullingError
-	if errors.As(rs.runner.Ready(), &pulling) && pulling.Matches(name) {
+	if errors.As(rs.runner.Readiness.Ready(), &pulling) && pulling.Matches(name) {
 		return runner.Target{}, pulling
 	}
 	return rs.resolveAway(name, err)

@@ -22,7 +22,7 @@ func (pv *Provider) FollowDefault(ctx context.Context) {
 	for {
 		select {
 		case <-tick.C:
-			pv.runner.SetUnavailable(pv.defaultProblem())
+			pv.runner.Readiness.SetUnavailable(pv.defaultProblem())
 		case <-ctx.Done():
 			return
 		}
@@ -32,7 +32,7 @@ func (pv *Provider) FollowDefault(ctx context.Context) {
 // defaultProblem is why a request for the default model would be refused. A model that was
 // deleted is no problem: the node serves the others.
 func (pv *Provider) defaultProblem() error {
-	name := pv.runner.OrDefault("")
+	name := pv.runner.Readiness.OrDefault("")
 	if name == "" {
 		return nil
 	}

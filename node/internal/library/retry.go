@@ -89,7 +89,7 @@ func (pv *Provider) retry(ctx context.Context, ref string, isDefault bool) (err 
 	if !isDefault {
 		_, err = pv.provide(ctx, ref, func() {})
 	} else if _, err = pv.Provide(ctx, ref); err != nil {
-		pv.runner.SetReady(err)
+		pv.runner.Readiness.SetReady(err)
 	}
 	if err == nil && pv.pending.CompareAndSwap(ref, false, true) {
 		pv.env.Log.Info("a model has become available", "ref", ref)

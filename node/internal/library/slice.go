@@ -97,7 +97,7 @@ func (l *Library) dropHere(ctx context.Context, name string) error {
 // this node's GPUs, or its RAM if it has none, and they run it as a pipeline.
 func (cp *Copier) splitByOthers(ctx context.Context) string {
 	m, _ := cp.fleet.DefaultModel(math.MaxInt64)
-	host, gpu := cp.runner.Capacity()
+	host, gpu := cp.runner.Layouts.Capacity()
 	need := max(m.Size+m.Size/8, m.Memory) // with KV and buffers
 	if cp.env.Config.Stages == 1 || slice.Supports(m.Family) != nil || need <= cmp.Or(gpu, host) || cp.library.awaitDigest(ctx, m.Name) != nil {
 		return ""

@@ -18,11 +18,11 @@ func isStarter(name string) bool {
 
 // servesStarter reports whether the default model is a starter that no --model asked for.
 func (pv *Provider) servesStarter() bool {
-	return len(pv.env.Config.Models) == 0 && isStarter(pv.runner.OrDefault(""))
+	return len(pv.env.Config.Models) == 0 && isStarter(pv.runner.Readiness.OrDefault(""))
 }
 
 func (pv *Provider) betterThanStarter(m models.Model) bool {
-	return !isStarter(m.Name) && m.Info.CanChat() && pv.runner.Supports(m) && pv.runner.PlannedOffer(m).Fits
+	return !isStarter(m.Name) && m.Info.CanChat() && pv.runner.Drivers.Supports(m) && pv.runner.Layouts.PlannedOffer(m).Fits
 }
 
 // HasOnlyStarter reports whether this node serves a starter, and the cluster has no other chat model.
@@ -41,17 +41,17 @@ func (pv *Provider) HasOnlyStarter(ctx context.Context) bool {
 // replaceStarter makes a chat model that was just pulled the default, in place of a starter. If
 // it fails to load, the starter returns.
 func (pv *Provider) replaceStarter(m models.Model) {
-	starter := pv.runner.OrDefault("")
+	starter := pv.runner.Readiness.OrDefault("")
 	if !pv.servesStarter() || !pv.betterThanStarter(m) {
 		return
 	}
-	pv.runner.SetDefault(m.Name)
+	pv.runner.Readiness.SetDefault(m.Name)
 	pv.store.Used(m.Name) // for the next start
 	pv.env.Log.Info("no --model: the pulled model becomes the default", "model", m.Name)
 	pv.env.Go(func() {
 		if err := pv.warm(pv.env.Stopping, m.Name); err != nil && pv.env.Stopping.Err() == nil {
 			pv.env.Log.Warn("the pulled model cannot be loaded; the default stays", "model", m.Name, "default", starter, "error", err)
-			pv.runner.SetDefault(starter)
+			pv.runner.Readiness.SetDefault(starter)
 			pv.store.Used(starter)
 			pv.reportChanged()
 		}

@@ -32,4 +32,4 @@ func (p *Manager) Call(ctx context.Context, to *Manager, service string) (*xfer.
 }
 
 // SetDefault changes the default model of this node.
-func (p *Manager) SetDefault(name string) { p.runner.SetDefault(name) }
+func (p *Manager) SetDefault(name string) { p.runner.Readiness.SetDefault(name) }

@@ -24,7 +24,7 @@ func stageModel(m wire.Model, info gguf.Summary) models.Model {
 
 // encoderBytes is the host memory that the head needs for a model's projector.
 func (p *Manager) encoderBytes(m models.Model) int64 {
-	if !p.runner.Vision(m) {
+	if !p.runner.Drivers.Vision(m) {
 		return 0
 	}
 	return runner.EncoderBytes(m.ProjectorBytes)
@@ -41,11 +41,11 @@ func (sh *stageHost) withEncoder(memory engine.Memory, m wire.Model) engine.Memo
 
 // addEncoder loads a model's projector for its pipeline. If that fails, the model serves text.
 func (p *Manager) addEncoder(ctx context.Context, m models.Model, backend *head.Backend) {
-	if !p.runner.Vision(m) {
+	if !p.runner.Drivers.Vision(m) {
 		return
 	}
 	backend.TakeImages(func() (engine.ImageEncoder, error) {
-		driver, err := p.runner.DriverFor(m)
+		driver, err := p.runner.Drivers.DriverFor(m)
 		if err != nil {
 			return nil, err
 		}

@@ -79,7 +79,7 @@ func (sh *stageHost) loadLayers(ctx context.Context, o wire.Open, hooks stage.Ho
 		return nil, err
 	}
 	runAs := stageModel(o.Model, target.Info)
-	driver, err := sh.runner.DriverFor(runAs)
+	driver, err := sh.runner.Drivers.DriverFor(runAs)
 	if err != nil {
 		return nil, err
 	}
@@ -95,7 +95,7 @@ func (sh *stageHost) loadLayers(ctx context.Context, o wire.Open, hooks stage.Ho
 	var options engine.LoadOptions
 	memory := helperMemory(model)
 	if !helper {
-		if _, memory, err = sh.runner.PlanStage(name, runAs, model, slice.Stage{From: o.From, To: o.To, Layers: model.Layers}, o.Context, o.Slots, o.Batch, o.KVType); err != nil {
+		if _, memory, err = sh.runner.Layouts.PlanStage(name, runAs, model, slice.Stage{From: o.From, To: o.To, Layers: model.Layers}, o.Context, o.Slots, o.Batch, o.KVType); err != nil {
 			return nil, err
 		}
 	}
@@ -128,7 +128,7 @@ func (sh *stageHost) loadLayers(ctx context.Context, o wire.Open, hooks stage.Ho
 	case helper:
 		experts, err = sh.loadExperts(file, reserved)
 	default:
-		if options, _, err = sh.runner.PlanStage(name, runAs, model, file, o.Context, o.Slots, o.Batch, o.KVType); err == nil {
+		if options, _, err = sh.runner.Layouts.PlanStage(name, runAs, model, file, o.Context, o.Slots, o.Batch, o.KVType); err == nil {
 			backend, err = openStage(ctx, driver, options)
 		}
 	}
@@ -189,7 +189,7 @@ func (sh *stageHost) loadLayers(ctx context.Context, o wire.Open, hooks stage.Ho
 
 // whyNoMTP explains why a last stage has not loaded the model's head; "" if it has.
 func (sh *stageHost) whyNoMTP(m models.Model, file slice.Stage, info engine.Info) string {
-	e, _ := sh.runner.EngineFor(m) // it has loaded the stage
+	e, _ := sh.runner.Drivers.EngineFor(m) // it has loaded the stage
 	why := runner.WhyNoMTP(info, e.Stock())
 	switch {
 	case why == "":

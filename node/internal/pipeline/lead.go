@@ -44,8 +44,8 @@ func (p *Manager) Load(ctx context.Context, m models.Model, need int) (_ runner.
 	suspect, failed := map[member.ID]bool{}, map[member.ID]error{}
 	defer func() {
 		f := p.file(m)
-		if err != nil && !errors.Is(err, runner.ErrNotSplit) && ctx.Err() == nil && len(failed) > 0 && p.runner.IsDefault(m.Name) {
-			p.runner.SetReady(err) // serveDefault tries again
+		if err != nil && !errors.Is(err, runner.ErrNotSplit) && ctx.Err() == nil && len(failed) > 0 && p.runner.Readiness.IsDefault(m.Name) {
+			p.runner.Readiness.SetReady(err) // serveDefault tries again
 		}
 		if errors.Is(err, runner.ErrNotSplit) {
 			p.ungroup(m)
@@ -74,7 +74,7 @@ func (p *Manager) Load(ctx context.Context, m models.Model, need int) (_ runner.
 			for id := range suspect {
 				failed[id] = err
 			}
-			if p.env.Config.Stages == 0 && p.runner.Fits(m) {
+			if p.env.Config.Stages == 0 && p.runner.Layouts.Fits(m) {
 				return nil, runner.ErrNotSplit
 			}
 			return nil, p.cannotSplit(m, err)
@@ -121,7 +121,7 @@ func (p *Manager) plan(ctx context.Context, m models.Model, need int, failed map
 	s.Input.Link, s.Input.Previous = found.links(time.Since(p.env.Started)), stageplan.WithSpares(found.previous.Stages, found.nodes)
 	s.Input.Residency, s.Input.PreviousMode = found.residency, found.previous.Mode
 	s.Input.Mode, s.Input.PromptRatio = p.mode(m), p.promptRatio(m)
-	if smallest, _ := s.Smallest(0); len(smallest.Stages) < 2 && p.env.Config.Stages == 0 && p.runner.Fits(m) {
+	if smallest, _ := s.Smallest(0); len(smallest.Stages) < 2 && p.env.Config.Stages == 0 && p.runner.Layouts.Fits(m) {
 		return stageplan.Layout{}, wire.Plan{}, runner.ErrNotSplit
 	}
 	l, err := p.pinned(m.Digest).limit(s, need).Choose(need)
@@ -137,7 +137,7 @@ func (p *Manager) plan(ctx context.Context, m models.Model, need int, failed map
 			l = home
 		}
 	}
-	if len(l.Stages) < 2 && p.grouped(m) && p.runner.Fits(m) {
+	if len(l.Stages) < 2 && p.grouped(m) && p.runner.Layouts.Fits(m) {
 		return stageplan.Layout{}, wire.Plan{}, runner.ErrNotSplit
 	}
 	found.peers[p.self()].Load.Stages.Splits = []string{m.Digest}
@@ -156,7 +156,7 @@ func (p *Manager) ledBy(id member.ID, m models.Model) error {
 // open starts the stages of a layout, and lists the pipeline until it is closed.
 func (p *Manager) open(ctx context.Context, entry *led, plan wire.Plan) (*head.Backend, error) {
 	m, l := entry.model, entry.layout
-	vocab, err := p.runner.OpenVocab(ctx, runner.Target{Model: m, Local: true})
+	vocab, err := p.runner.Vocabs.Open(ctx, runner.Target{Model: m, Local: true})
 	if err != nil {
 		return nil, err
 	}
@@ -170,9 +170,9 @@ func (p *Manager) open(ctx context.Context, entry *led, plan wire.Plan) (*head.B
 		bytes += s.Bytes
 	}
 	p.env.Events.Emit(event.ModelLoading{Model: m.Name, MemoryBytes: bytes, Layers: l.Reason, Context: l.Context, Slots: l.Slots,
-		ContextLimit: max(l.Context, p.runner.PlannedOffer(m).Limit), KVRAMBytes: p.env.Config.KVRAM, KVDiskBytes: p.env.Config.KVDisk})
+		ContextLimit: max(l.Context, p.runner.Layouts.PlannedOffer(m).Limit), KVRAMBytes: p.env.Config.KVRAM, KVDiskBytes: p.env.Config.KVDisk})
 	closed := func() {
-		p.runner.CloseVocab(vocab)
+		p.runner.Vocabs.Release(vocab)
 		p.publish(func() { p.mu.led = slices.DeleteFunc(p.mu.led, func(l *led) bool { return l == entry }) })
 	}
 	backend, err := head.Open(ctx, head.Options{Link: p.mesh.Link, Self: p.self(), Model: p.wireModel(m), Plan: d, Vocab: vocab.Prompt.Vocab,

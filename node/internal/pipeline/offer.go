@@ -93,7 +93,7 @@ func (p *Manager) capacity() memory {
 	if time.Since(c.read) < capacityTTL {
 		return c
 	}
-	host, gpu := p.runner.Capacity()
+	host, gpu := p.runner.Layouts.Capacity()
 	host = capacity.Space{Host: host, GPU: gpu}.ForStages(p.env.Config.MemoryLimit).Host
 	if max(host-c.host, c.host-host) > host/16 {
 		c.host = host
@@ -175,7 +175,7 @@ func (p *Manager) Offer(m models.Model) *runner.SplitOffer {
 	}
 	peers := p.peers()
 	nodes := p.candidatesFor(m, peers)
-	optional, grouped := p.env.Config.Stages == 0 && p.runner.Fits(m), p.grouped(m)
+	optional, grouped := p.env.Config.Stages == 0 && p.runner.Layouts.Fits(m), p.grouped(m)
 	if optional && !grouped && !slices.ContainsFunc(nodes, func(n scheduler.StageNode) bool { return n.GPU && n.ID != p.self() }) {
 		return nil // only a peer's GPU could beat this node
 	}
@@ -289,7 +289,7 @@ func (p *Manager) sleeps(m models.Model) bool {
 // starts with what would make the model fit on this one.
 func (p *Manager) unavailable(m models.Model, err error) error {
 	shortage, short := errors.AsType[*scheduler.StageMemoryError](err)
-	if alone, ok := errors.AsType[*engine.NoMemoryError](p.runner.LocalRefusal(m)); ok && (!short || shortage.Nodes < 2) {
+	if alone, ok := errors.AsType[*engine.NoMemoryError](p.runner.Layouts.LocalRefusal(m)); ok && (!short || shortage.Nodes < 2) {
 		if short {
 			alone.Remedy += fmt.Sprintf(". Or join more nodes, which then split the model: %s of memory is missing, plus buffers on each", humanize.IBytes(uint64(shortage.Missing)))
 		} else {

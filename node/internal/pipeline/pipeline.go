@@ -189,7 +189,7 @@ func (p *Manager) peers() map[member.ID]fleet.Peer {
 // not split, or if some node serves it whole; the scheduler then chooses.
 func (p *Manager) Head(m runner.Target) (member.ID, bool) {
 	splits := m.Local && p.splits(m.Model)
-	if m.Local && !splits && p.runner.Fits(m.Model) {
+	if m.Local && !splits && p.runner.Layouts.Fits(m.Model) {
 		return "", false
 	}
 	peers := p.peers()

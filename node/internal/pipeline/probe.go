@@ -47,7 +47,7 @@ func (sh *stageHost) serveProbe(_ context.Context, s *xfer.Stream) error {
 		return err
 	}
 	model := stageModel(probe.Model, probe.Info)
-	driver, err := sh.runner.DriverFor(model)
+	driver, err := sh.runner.Drivers.DriverFor(model)
 	if err != nil {
 		return err
 	}
@@ -56,7 +56,7 @@ func (sh *stageHost) serveProbe(_ context.Context, s *xfer.Stream) error {
 	if c.gpu > 0 {
 		r.GPUBytes = min(c.gpu, sh.reclaimableGPU(model))
 	}
-	host, gpu := sh.runner.Capacity()
+	host, gpu := sh.runner.Layouts.Capacity()
 	r.Memory = reports.OwnMemory(sh.runner.Pool.Residents(), host, min(gpu, r.GPUBytes))
 	r.Previous, _ = sh.history.lookup(probe.Model.Digest)
 	r.Speed = sh.manager.OwnSpeed()
@@ -69,7 +69,7 @@ func (sh *stageHost) reclaimableGPU(m models.Model) int64 {
 	for _, loaded := range sh.runner.Pool.Loaded() {
 		bytes += loaded.Memory.Device
 	}
-	devices := slices.Clone(sh.runner.QueryDevicesFor(m))
+	devices := slices.Clone(sh.runner.Drivers.QueryDevicesFor(m))
 	for i := range devices {
 		devices[i].TotalBytes, devices[i].ReservedBytes = devices[i].FreeBytes, devices[i].FreeReserved()
 	}
@@ -81,7 +81,7 @@ func (p *Manager) speed(memory engine.Memory, bytes, decode, prefill float64) (w
 	valid := bytes >= measurableOnCPU
 	if p.capacity().gpu > 0 {
 		valid = bytes >= measurableOnGPU && memory.Device > 0 && memory.KV == 0 && memory.Weights < memory.Device/4
-	} else if p.env.Config.GPULayers != 0 && slices.ContainsFunc(p.runner.Devices(), func(d engine.Device) bool { return d.Kind == "igpu" }) {
+	} else if p.env.Config.GPULayers != 0 && slices.ContainsFunc(p.runner.Drivers.Devices(), func(d engine.Device) bool { return d.Kind == "igpu" }) {
 		valid = bytes >= measurableOnGPU
 	}
 	return wire.Speed{Decode: decode * bytes, Prefill: prefill * bytes}, valid && decode > 0 && prefill > 0
@@ -102,7 +102,7 @@ func (p *Manager) benchmarkedSpeed() (best wire.Speed) {
 		if err != nil {
 			continue
 		}
-		if s, ok := p.speed(p.runner.LocalOffer(m).Memory, z.Active*float64(z.Whole.WeightBytes), 1000/l.Decode[0].Ms, 1000/l.TokenMs); ok {
+		if s, ok := p.speed(p.runner.Layouts.LocalOffer(m).Memory, z.Active*float64(z.Whole.WeightBytes), 1000/l.Decode[0].Ms, 1000/l.TokenMs); ok {
 			best, largest = s, m.Size
 		}
 	}
@@ -135,7 +135,7 @@ func (p *Manager) probe(ctx context.Context, id member.ID, m models.Model) (r an
 }
 
 func (p *Manager) wireModel(m models.Model) wire.Model {
-	return wire.Model{Name: m.Name, Digest: m.Digest, Size: m.Size, Vision: p.runner.Vision(m)}
+	return wire.Model{Name: m.Name, Digest: m.Digest, Size: m.Size, Vision: p.runner.Drivers.Vision(m)}
 }
 
 // survey is what the nodes answered when they were probed for a model.

@@ -149,7 +149,7 @@ func (sb *standby) fetchStages(ctx context.Context, head member.ID, digest strin
 	if err != nil {
 		return err
 	}
-	if _, err := sb.runner.DriverFor(models.Model{Name: target.Name, Info: target.Info}); err != nil {
+	if _, err := sb.runner.Drivers.DriverFor(models.Model{Name: target.Name, Info: target.Info}); err != nil {
 		return err
 	}
 	answer, err := sb.manager.probe(ctx, head, target.Model)

@@ -148,7 +148,7 @@ func (w *watcher) spread(ctx context.Context) {
 		if err != nil || m.Digest == "" {
 			continue
 		}
-		if w.noteWorkload(m, loaded.Stats); running.Pipeline != nil || !w.runner.Fits(m) || w.Offer(m) == nil && !w.mayGroup(m) {
+		if w.noteWorkload(m, loaded.Stats); running.Pipeline != nil || !w.runner.Layouts.Fits(m) || w.Offer(m) == nil && !w.mayGroup(m) {
 			continue
 		}
 		if l, plan, err := w.replan(ctx, m, 0); len(l.Stages) > 1 && (w.Offer(m) != nil || plan.Mode.IsGroup()) {
@@ -180,10 +180,10 @@ func (w *watcher) improve(ctx context.Context) {
 
 // serveDefault makes a node ready whose default model had to wait for other nodes.
 func (w *watcher) serveDefault(ctx context.Context) {
-	if w.runner.Ready() == nil {
+	if w.runner.Readiness.Ready() == nil {
 		return
 	}
-	m, err := w.store.Resolve(w.runner.OrDefault(""))
+	m, err := w.store.Resolve(w.runner.Readiness.OrDefault(""))
 	if err != nil {
 		return
 	}
@@ -196,9 +196,9 @@ func (w *watcher) serveDefault(ctx context.Context) {
 	head, split := w.Head(runner.Target{Model: m, Local: true})
 	switch d := w.Find(m.Digest); {
 	case d != nil && d.State == "ready", w.sleeps(m), !split: // or a node has joined that holds it whole
-		w.runner.SetReady(nil)
+		w.runner.Readiness.SetReady(nil)
 	case offer != nil && offer.Err != nil:
-		w.runner.SetReady(offer.Err)
+		w.runner.Readiness.SetReady(offer.Err)
 	case head != w.self() && d == nil && w.peers()[head].Load.Ready:
 		// The head has another default model, and loads this one for the first request.
 		if w.due(m.Name) {
@@ -206,14 +206,14 @@ func (w *watcher) serveDefault(ctx context.Context) {
 			if len(l.Stages) > 0 { // the error only names the head
 				err = nil
 			}
-			w.runner.SetReady(err)
+			w.runner.Readiness.SetReady(err)
 		}
 	case head != w.self():
 		delete(w.tried, m.Name)
-		w.runner.SetReady(fmt.Errorf("node %s is loading the pipeline of %s", w.fleet.Name(head), m.Name))
+		w.runner.Readiness.SetReady(fmt.Errorf("node %s is loading the pipeline of %s", w.fleet.Name(head), m.Name))
 	case w.due(m.Name):
-		w.runner.SetReady(errors.New("the pipeline of " + m.Name + " is loading"))
-		w.runner.SetReady(w.runner.Preload(ctx, m, 0, "the default model"))
+		w.runner.Readiness.SetReady(errors.New("the pipeline of " + m.Name + " is loading"))
+		w.runner.Readiness.SetReady(w.runner.Preload(ctx, m, 0, "the default model"))
 	}
 }
 
@@ -223,7 +223,7 @@ func (w *watcher) compete(ctx context.Context) {
 	if w.competed || !w.due("") {
 		return
 	}
-	m, err := w.store.Resolve(w.runner.OrDefault(""))
+	m, err := w.store.Resolve(w.runner.Readiness.OrDefault(""))
 	if err != nil {
 		return
 	}

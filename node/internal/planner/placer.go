@@ -194,7 +194,7 @@ func (pl *Placer) do(ctx context.Context, o order, why string) error {
 		return err
 	case o.action == actAdd:
 		why = "the planner added a replica: " + why
-		victims, fits := p.runner.Pool.Victims(p.runner.LocalOffer(m.Model).Memory, p.runner.Pool.Capacity())
+		victims, fits := p.runner.Pool.Victims(p.runner.Layouts.LocalOffer(m.Model).Memory, p.runner.Pool.Capacity())
 		if !p.runner.IsLoaded(m.Name) && (!fits || slices.ContainsFunc(victims, func(r engine.Resident) bool { return r.Kind != engine.KindReplica })) {
 			return errors.New("another model has taken the memory")
 		}

@@ -282,7 +282,7 @@ func (p *Planner) input(state quorum.State) (in scheduler.PlanInput, model, dige
 	remotePrefill := p.env.Config.KVRAM != 0 && state.Value("disagg") != string(scheduler.DisaggNever)
 	in = scheduler.PlanInput{Now: sinceMidnight(p.env.Started) + now.Sub(p.env.Started), Transfers: remotePrefill, Roles: state.RolePlan.Roles,
 		TTFTMs: settingMs(state, "slo_ttft_ms"), ITLMs: settingMs(state, "slo_itl_ms")}
-	fallback, _ := p.store.Resolve(p.runner.OrDefault(""))
+	fallback, _ := p.store.Resolve(p.runner.Readiness.OrDefault(""))
 	views := p.fleet.Snapshot()
 	loads := map[string]scheduler.PlanLoad{}
 	seen := map[workKey]reports.Work{}

@@ -21,10 +21,10 @@ func (pl *Placer) Report(r *reports.LoadReport, list []models.Model) {
 	var replicas []models.Model
 	var copied int64
 	for i, m := range list {
-		f := reports.ModelFacts{Size: m.Size + m.ProjectorBytes + m.MTPBytes, Copy: m.Replica && !p.runner.IsDefault(m.Name)}
+		f := reports.ModelFacts{Size: m.Size + m.ProjectorBytes + m.MTPBytes, Copy: m.Replica && !p.runner.Readiness.IsDefault(m.Name)}
 		if r.Stages != nil && slices.Contains(r.Stages.Splits, m.Digest) {
 			f.Split = pl.pipelines.Sizes(m)
-		} else if offer := p.runner.LocalOffer(m); offer.Fits {
+		} else if offer := p.runner.Layouts.LocalOffer(m); offer.Fits {
 			f.HostBytes, f.GPUBytes = offer.Memory.Total(), offer.Memory.Device
 		}
 		for _, d := range demands {

@@ -63,10 +63,10 @@ func Open(c config.Config, driver engine.Driver) (*Advisor, error) {
 // cluster describes this node and the peers that report their memory.
 func (a *Advisor) cluster(ctx context.Context) *cluster {
 	c := &a.env.Config
-	self := machine{id: member.ID(a.env.ID), name: c.Name, host: a.runner.HostBytes(), limit: c.MemoryLimit,
-		stock: a.runner.EngineStatus().Stock != "", stages: c.Stages != 1, selector: a.env.Engines()}
+	self := machine{id: member.ID(a.env.ID), name: c.Name, host: a.runner.Layouts.HostBytes(), limit: c.MemoryLimit,
+		stock: a.runner.Supervisor.EngineStatus().Stock != "", stages: c.Stages != 1, selector: a.env.Engines()}
 	if c.GPULayers != 0 {
-		self.devices = a.runner.Devices()
+		self.devices = a.runner.Drivers.Devices()
 	}
 	cl := &cluster{config: *c, machines: []machine{self}}
 	if a.fleet == nil {
@@ -158,8 +158,8 @@ func (a *Advisor) Offer(ctx context.Context) (any, error) {
 // far slower than a typical one. No starter is large enough to measure a GPU, nor the built-in
 // one a CPU.
 func (a *Advisor) awaitBenchmark(ctx context.Context) {
-	gpu := a.env.Config.GPULayers != 0 && slices.ContainsFunc(a.runner.Devices(), func(d engine.Device) bool { return d.Kind == "gpu" || d.Kind == "igpu" })
-	if gpu || a.env.Config.SelfBench == "off" || a.runner.IsDefault(builtin.Name) {
+	gpu := a.env.Config.GPULayers != 0 && slices.ContainsFunc(a.runner.Drivers.Devices(), func(d engine.Device) bool { return d.Kind == "gpu" || d.Kind == "igpu" })
+	if gpu || a.env.Config.SelfBench == "off" || a.runner.Readiness.IsDefault(builtin.Name) {
 		return
 	}
 	a.asked.Do(func() { a.firstAsked = time.Now() })

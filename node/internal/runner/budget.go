@@ -54,9 +54,9 @@ func (rn *Runner) resolveBudgets(ctx context.Context) {
 	if !c.Auto.KVRAM && !c.Auto.KVDisk {
 		return
 	}
-	contextBytes, spare := int64(0), rn.hostMemory()
+	contextBytes, spare := int64(0), rn.Layouts.hostMemory()
 	if m, ok := rn.localDefault(ctx); ok {
-		r := rn.requestAlone(m, GenerateSpec(m))
+		r := rn.Layouts.requestAlone(m, GenerateSpec(m))
 		if l, err := engine.PlanLayout(r); err == nil {
 			contextBytes, spare = layout.PrefixBytes(r.Geometry, l.Shape), spare-l.Memory.Total()
 		}
@@ -99,11 +99,11 @@ func (rn *Runner) freeDisk() int64 {
 // localDefault is the default model, if it is already on this machine.
 func (rn *Runner) localDefault(ctx context.Context) (models.Model, bool) {
 	if len(rn.env.Config.Models) == 0 {
-		return rn.store.Default(ctx, rn.Fits)
+		return rn.store.Default(ctx, rn.Layouts.Fits)
 	}
 	ref := rn.env.Config.Models[0]
 	if models.IsPath(ref) {
-		m, err := rn.store.FromPath(ctx, ref, rn.Fits)
+		m, err := rn.store.FromPath(ctx, ref, rn.Layouts.Fits)
 		return m, err == nil
 	}
 	m, err := rn.store.Pulled(ref)
@@ -122,18 +122,18 @@ type Preview struct {
 // NewPreview resolves the automatic budgets of a configuration.
 func NewPreview(ctx context.Context, c config.Config, driver engine.Driver, store *models.Store) Preview {
 	env := &proc.Env{Config: c, Driver: driver}
-	rn := &Runner{env: env, store: store}
+	rn := newRunner(env, store)
 	rn.resolveBudgets(ctx)
 	return Preview{KVRAM: env.Config.KVRAM, KVDisk: env.Config.KVDisk, runner: rn}
 }
 
 // Fits reports whether a model could be loaded at all.
-func (p Preview) Fits(m models.Model) bool { return p.runner.Fits(m) }
+func (p Preview) Fits(m models.Model) bool { return p.runner.Layouts.Fits(m) }
 
 // LayoutRequest describes a model and the memory that is free now.
 func (p Preview) LayoutRequest(m models.Model) engine.LayoutRequest {
-	r := p.runner.layoutRequest(m, GenerateSpec(m))
-	r.Host, r.Devices = p.runner.hostMemory(), p.runner.QueryDevicesFor(m)
+	r := p.runner.Layouts.layoutRequest(m, GenerateSpec(m))
+	r.Host, r.Devices = p.runner.Layouts.hostMemory(), p.runner.Drivers.QueryDevicesFor(m)
 	return r
 }
 
@@ -150,14 +150,14 @@ type Plan struct {
 
 // Plan lays a model out in the memory that is free now.
 func (p Preview) Plan(m models.Model) (Plan, error) {
-	e, err := p.runner.EngineFor(m)
+	e, err := p.runner.Drivers.EngineFor(m)
 	if err != nil {
 		return Plan{}, err
 	}
 	spec := GenerateSpec(m)
 	l, err := engine.PlanLayout(p.LayoutRequest(m))
-	o := withLayout(p.runner.engineOptions(m, spec), l)
-	if p.runner.Vision(m) {
+	o := withLayout(p.runner.Layouts.engineOptions(m, spec), l)
+	if p.runner.Drivers.Vision(m) {
 		o.Projector = m.Projector
 	}
 	return Plan{e, l, charged(l, spec), o}, err

@@ -27,10 +27,10 @@ func withEmbedContext(o engine.LoadOptions, m models.Model, tokens int) engine.L
 
 // planEmbedLimit is the longest input that this node embeds or reranks. An automatic context
 // doubles for as long as its buffers take at most half of the memory beside the weights.
-func (rn *Runner) planEmbedLimit(m models.Model) int {
-	r := rn.requestAlone(m, EmbedSpec(m))
-	limit := withEmbedContext(engine.LoadOptions{}, m, rn.env.Config.Context).Context
-	for rn.env.Config.Auto.Context {
+func (ls *Layouts) planEmbedLimit(m models.Model) int {
+	r := ls.requestAlone(m, EmbedSpec(m))
+	limit := withEmbedContext(engine.LoadOptions{}, m, ls.env.Config.Context).Context
+	for ls.env.Config.Auto.Context {
 		o := withEmbedContext(engine.LoadOptions{}, m, 2*limit)
 		r.Shape.Context, r.Shape.MicroBatch = o.Context, o.MicroBatch
 		l, err := engine.PlanLayout(r)
@@ -54,7 +54,7 @@ func (rn *Runner) AcquireEmbedder(ctx context.Context, m models.Model, keepAlive
 	}
 	info := lease.Engine().Info()
 	limit := min(info.Context, info.MicroBatch)
-	if most := rn.EmbedContext(m); most > rn.env.Config.Context {
+	if most := rn.Layouts.EmbedContext(m); most > rn.env.Config.Context {
 		limit = max(limit, most)
 	}
 	inputs, err := tokenize(lease.Engine(), limit)
@@ -69,7 +69,7 @@ func (rn *Runner) AcquireEmbedder(ctx context.Context, m models.Model, keepAlive
 		}
 	}
 	need = min(need, limit)
-	defer rn.layouts.demand(spec, need)()
+	defer rn.Layouts.demand(spec, need)()
 	for range 2 { // a load that is under way may not have seen the demand
 		if lease.Engine().Info().Context >= need {
 			break
@@ -84,4 +84,4 @@ func (rn *Runner) AcquireEmbedder(ctx context.Context, m models.Model, keepAlive
 }
 
 // EmbedContext is this node's context for embedding or reranking with a model.
-func (rn *Runner) EmbedContext(m models.Model) int { return rn.LocalOffer(m).embedLimit }
+func (ls *Layouts) EmbedContext(m models.Model) int { return ls.LocalOffer(m).embedLimit }

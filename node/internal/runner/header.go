@@ -9,10 +9,10 @@ import (
 )
 
 // Idle returns a Runner that can only describe this machine's memory and engines.
-func Idle(env *proc.Env) *Runner { return &Runner{env: env} }
+func Idle(env *proc.Env) *Runner { return newRunner(env, nil) }
 
 // HostBytes is the RAM for models while none is loaded, before --memory-limit.
-func (rn *Runner) HostBytes() int64 { return max(0, rn.hostMemory()-rn.cachedBytes()) }
+func (ls *Layouts) HostBytes() int64 { return max(0, ls.hostMemory()-ls.cachedBytes()) }
 
 // HeaderGeometry is the geometry of a model that need not be in the store.
 func HeaderGeometry(f *gguf.File) engine.Geometry { return Headers.File(f, f.WeightBytes) }

@@ -11,6 +11,7 @@ import (
 
 	"tandem/node/engine"
 	"tandem/node/internal/layout"
+	"tandem/node/internal/proc"
 	"tandem/node/models"
 )
 
@@ -24,8 +25,12 @@ const (
 	responseReserve = 4096
 )
 
-// layouts is the state behind the choice of each model's context, slots and placement.
-type layouts struct {
+// Layouts chooses each model's context, slots and placement.
+type Layouts struct {
+	runner *Runner
+	env    *proc.Env
+	store  *models.Store
+
 	mu    sync.Mutex
 	files map[fileVersion]*plannedFile
 	needs []contextNeed
@@ -64,21 +69,21 @@ type Offer struct {
 	Fits           bool
 }
 
-func (rn *Runner) plannedFile(m models.Model) *plannedFile {
-	l, key := &rn.layouts, fileVersion{m.Path, m.Variant(), m.Size, m.Modified.UnixNano()}
-	l.mu.Lock()
-	f := l.files[key]
+func (ls *Layouts) plannedFile(m models.Model) *plannedFile {
+	key := fileVersion{m.Path, m.Variant(), m.Size, m.Modified.UnixNano()}
+	ls.mu.Lock()
+	f := ls.files[key]
 	if f == nil {
-		if l.files == nil || len(l.files) >= plannedFilesMax {
-			l.files = map[fileVersion]*plannedFile{}
+		if ls.files == nil || len(ls.files) >= plannedFilesMax {
+			ls.files = map[fileVersion]*plannedFile{}
 		}
 		f = &plannedFile{}
-		l.files[key] = f
+		ls.files[key] = f
 	}
-	l.mu.Unlock()
+	ls.mu.Unlock()
 	f.read.Do(func() {
 		f.geometry = summaryGeometry(m.Info)
-		if now, file, err := rn.store.Inspect(m.Name); err == nil && now.Path == m.Path {
+		if now, file, err := ls.store.Inspect(m.Name); err == nil && now.Path == m.Path {
 			f.geometry = Headers.File(file, m.Info.WeightBytes)
 			f.mtp, f.geometry.MTP = findMTP(m, file)
 		}
@@ -87,26 +92,26 @@ func (rn *Runner) plannedFile(m models.Model) *plannedFile {
 }
 
 // layoutRequest describes a model and this node's settings; the caller adds the memory.
-func (rn *Runner) layoutRequest(m models.Model, spec engine.Spec) engine.LayoutRequest {
-	o := rn.engineOptions(m, spec)
-	r := engine.LayoutRequest{Model: spec.Name, Trained: m.Info.ContextLength, Limit: rn.env.Config.MemoryLimit, AllGPUs: splitsMatrices(o),
+func (ls *Layouts) layoutRequest(m models.Model, spec engine.Spec) engine.LayoutRequest {
+	o := ls.engineOptions(m, spec)
+	r := engine.LayoutRequest{Model: spec.Name, Trained: m.Info.ContextLength, Limit: ls.env.Config.MemoryLimit, AllGPUs: splitsMatrices(o),
 		Shape: engine.Shape{Context: o.Context, Sequences: o.Sequences, MicroBatch: o.MicroBatch, KVType: o.KVType, GPULayers: o.GPULayers, Block: o.Block}}
 	if spec.Embeddings {
 		r.Geometry, r.Shape.Sequences = summaryGeometry(m.Info), 1 // all texts of a batch share one context
 		return r
 	}
-	r.Geometry, r.Reserved = rn.plannedFile(m).geometry, rn.env.Config.KVRAM-rn.cachedBytes()
-	r.ExpertBatch = ExpertBatch(rn.env.Config)
-	rn.reserveDraft(m, &r.Geometry)
-	e, _ := rn.EngineFor(m) // loading reports an unsupported model
+	r.Geometry, r.Reserved = ls.plannedFile(m).geometry, ls.env.Config.KVRAM-ls.cachedBytes()
+	r.ExpertBatch = ExpertBatch(ls.env.Config)
+	ls.runner.reserveDraft(m, &r.Geometry)
+	e, _ := ls.runner.Drivers.EngineFor(m) // loading reports an unsupported model
 	r.Shape.MTP = e.Stock() && o.MTP != ""
 	if r.Shape.Stock, r.Shape.Rollback = e.Stock(), o.Rollback; e.Stock() && m.Projector != "" {
 		r.Geometry = withProjector(r.Geometry, m.ProjectorBytes)
 	}
-	if rn.env.Config.Auto.Context {
+	if ls.env.Config.Auto.Context {
 		r.Shape.Context = 0
 	}
-	if rn.env.Config.Auto.Parallel {
+	if ls.env.Config.Auto.Parallel {
 		r.Shape.Sequences = 0
 	}
 	return r
@@ -118,50 +123,50 @@ func splitsMatrices(o engine.LoadOptions) bool {
 }
 
 // requestAlone is layoutRequest with the memory that there is once other models are unloaded.
-func (rn *Runner) requestAlone(m models.Model, spec engine.Spec) engine.LayoutRequest {
-	r := rn.layoutRequest(m, spec)
-	r.Host, r.Devices = max(0, rn.hostMemory()-rn.cachedBytes()), rn.DevicesFor(m)
+func (ls *Layouts) requestAlone(m models.Model, spec engine.Spec) engine.LayoutRequest {
+	r := ls.layoutRequest(m, spec)
+	r.Host, r.Devices = max(0, ls.hostMemory()-ls.cachedBytes()), ls.runner.Drivers.DevicesFor(m)
 	return r
 }
 
 // requestMinimal is requestAlone for the least layout that covers the waiting requests.
-func (rn *Runner) requestMinimal(m models.Model, spec engine.Spec) engine.LayoutRequest {
-	r := rn.requestAlone(m, spec)
-	r.Minimal, r.Need = true, rn.layouts.need(spec)
+func (ls *Layouts) requestMinimal(m models.Model, spec engine.Spec) engine.LayoutRequest {
+	r := ls.requestAlone(m, spec)
+	r.Minimal, r.Need = true, ls.need(spec)
 	return r
 }
 
 // requestNow is layoutRequest with the memory that is free beside the other models.
-func (rn *Runner) requestNow(m models.Model, spec engine.Spec) engine.LayoutRequest {
-	r := rn.layoutRequest(m, spec)
-	r.Host, r.Devices, r.Need = rn.Pool.Available(spec), rn.QueryDevicesFor(m), rn.layouts.need(spec)
-	r.Limit = rn.Pool.Allowance(spec)
-	if rest, sharing := rn.besideOthers(m, spec); sharing {
+func (ls *Layouts) requestNow(m models.Model, spec engine.Spec) engine.LayoutRequest {
+	r := ls.layoutRequest(m, spec)
+	r.Host, r.Devices, r.Need = ls.runner.Pool.Available(spec), ls.runner.Drivers.QueryDevicesFor(m), ls.need(spec)
+	r.Limit = ls.runner.Pool.Allowance(spec)
+	if rest, sharing := ls.besideOthers(m, spec); sharing {
 		r.Minimal, r.Devices = true, slices.Clone(r.Devices)
 		for i := range min(len(r.Devices), len(rest.Devices)) {
 			r.Devices[i].FreeBytes = min(r.Devices[i].FreeBytes, rest.Devices[i].FreeBytes)
 		}
 		return r
 	}
-	return leavingRoom(r, rn.Pool.Displaced())
+	return leavingRoom(r, ls.runner.Pool.Displaced())
 }
 
 // estimate is the memory that the pool must free for a spec. It is that of the minimal
 // layout: optional slots and context never evict another model.
-func (rn *Runner) estimate(spec engine.Spec) (engine.Memory, error) {
-	m, err := rn.store.Resolve(spec.Model)
+func (ls *Layouts) estimate(spec engine.Spec) (engine.Memory, error) {
+	m, err := ls.store.Resolve(spec.Model)
 	if err == nil {
-		_, err = rn.EngineFor(m) // before another model is evicted for it
+		_, err = ls.runner.Drivers.EngineFor(m) // before another model is evicted for it
 	}
 	if err != nil {
 		return engine.Memory{}, err
 	}
-	if s := rn.splitOffer(m, spec); s != nil {
+	if s := ls.splitOffer(m, spec); s != nil {
 		return engine.Memory{}, s.Err // stages reserve their own memory
 	}
-	r, sharing := rn.besideOthers(m, spec)
+	r, sharing := ls.besideOthers(m, spec)
 	if !sharing {
-		r = rn.requestMinimal(m, spec)
+		r = ls.requestMinimal(m, spec)
 	}
 	l, err := engine.PlanLayout(r)
 	return charged(l, spec), err
@@ -199,9 +204,9 @@ func withLayout(o engine.LoadOptions, l engine.Layout) engine.LoadOptions {
 }
 
 // Offer is what this node can serve of a local model. The caller must not hold rn.mu.
-func (rn *Runner) Offer(m models.Model) Offer {
-	o := rn.PlannedOffer(m)
-	if loaded := rn.Serving(GenerateSpec(m)); loaded != nil {
+func (ls *Layouts) Offer(m models.Model) Offer {
+	o := ls.PlannedOffer(m)
+	if loaded := ls.runner.Serving(GenerateSpec(m)); loaded != nil {
 		o.Context, o.Slots, o.Fits = loaded.Prompt.Context, loaded.slots+loaded.replicas.slots(), true
 		if !loaded.canGrow || o.Limit < o.Context {
 			o.Limit = o.Context
@@ -211,17 +216,17 @@ func (rn *Runner) Offer(m models.Model) Offer {
 }
 
 // splitOffer is nil unless the engine of a spec is a pipeline.
-func (rn *Runner) splitOffer(m models.Model, spec engine.Spec) *SplitOffer {
-	if rn.Splitter == nil || spec.Embeddings || !rn.Supports(m) {
+func (ls *Layouts) splitOffer(m models.Model, spec engine.Spec) *SplitOffer {
+	if ls.runner.Splitter == nil || spec.Embeddings || !ls.runner.Drivers.Supports(m) {
 		return nil
 	}
-	return rn.Splitter.Offer(m)
+	return ls.runner.Splitter.Offer(m)
 }
 
 // PlannedOffer is LocalOffer, or the offer of a pipeline if the model is split.
-func (rn *Runner) PlannedOffer(m models.Model) Offer {
-	o := rn.LocalOffer(m)
-	if s := rn.splitOffer(m, GenerateSpec(m)); s != nil && s.Err == nil {
+func (ls *Layouts) PlannedOffer(m models.Model) Offer {
+	o := ls.LocalOffer(m)
+	if s := ls.splitOffer(m, GenerateSpec(m)); s != nil && s.Err == nil {
 		o.Context, o.Slots, o.Limit, o.Fits, o.Memory = s.Context, s.Slots, s.Limit, true, engine.Memory{}
 	} else if s != nil {
 		o.Fits, o.Limit = false, max(o.Limit, s.Limit)
@@ -230,31 +235,31 @@ func (rn *Runner) PlannedOffer(m models.Model) Offer {
 }
 
 // LocalOffer is what this node could serve of a model by itself.
-func (rn *Runner) LocalOffer(m models.Model) Offer {
-	f, spec := rn.plannedFile(m), GenerateSpec(m)
+func (ls *Layouts) LocalOffer(m models.Model) Offer {
+	f, spec := ls.plannedFile(m), GenerateSpec(m)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if time.Since(f.offered) < offerTTL {
 		return f.offer
 	}
-	r := rn.requestAlone(m, spec)
+	r := ls.requestAlone(m, spec)
 	l, err := engine.PlanLayout(r)
 	r.Minimal = true
 	least, _ := engine.PlanLayout(r) // fails if the plan above does
-	o := withLayout(rn.engineOptions(m, spec), l)
+	o := withLayout(ls.engineOptions(m, spec), l)
 	f.offer = Offer{Context: o.Context, Slots: o.Sequences, Limit: max(o.Context, engine.ContextLimit(r)), Memory: charged(least, spec), Fits: err == nil}
-	f.offer.embedLimit = rn.planEmbedLimit(m)
+	f.offer.embedLimit = ls.planEmbedLimit(m)
 	f.offered = time.Now()
 	return f.offer
 }
 
 // Slots is the number of slots of a model, or 0 if it is not on this machine.
-func (rn *Runner) Slots(name string) int {
-	m, err := rn.store.Resolve(name)
+func (ls *Layouts) Slots(name string) int {
+	m, err := ls.store.Resolve(name)
 	if err != nil {
 		return 0
 	}
-	return rn.Offer(m).Slots
+	return ls.Offer(m).Slots
 }
 
 // DescribeLayout is the layout of a loaded engine in words.
@@ -268,10 +273,12 @@ func (rn *Runner) DescribeLayout(spec engine.Spec) string {
 }
 
 // MinMemory is the least host memory that a model takes on this machine, in bytes.
-func (rn *Runner) MinMemory(m models.Model) int64 { return rn.LocalOffer(m).Memory.Total() }
+func (ls *Layouts) MinMemory(m models.Model) int64 { return ls.LocalOffer(m).Memory.Total() }
 
 // Fits reports whether a model could be loaded on this machine at all.
-func (rn *Runner) Fits(m models.Model) bool { return rn.Supports(m) && rn.LocalOffer(m).Fits }
+func (ls *Layouts) Fits(m models.Model) bool {
+	return ls.runner.Drivers.Supports(m) && ls.LocalOffer(m).Fits
+}
 
 // ContextNeed is the context that a request should get; maxTokens and numCtx may be 0.
 func ContextNeed(promptTokens, maxTokens, numCtx int) int {
@@ -280,7 +287,7 @@ func ContextNeed(promptTokens, maxTokens, numCtx int) int {
 
 // MustGrow reports whether Acquire would reload a model for a request that needs so many tokens.
 func (rn *Runner) MustGrow(m models.Model, loaded *Model, need int) bool {
-	return loaded.shorterThan(need) && loaded.shorterThan(rn.PlannedOffer(m).Limit)
+	return loaded.shorterThan(need) && loaded.shorterThan(rn.Layouts.PlannedOffer(m).Limit)
 }
 
 func (m *Model) shorterThan(need int) bool { return m.canGrow && m.Prompt.Context < need }
@@ -314,8 +321,8 @@ func (rn *Runner) acquire(ctx context.Context, m models.Model, need int, take ac
 	if !rn.env.Config.Auto.Context || need <= 0 {
 		return take(ctx, spec)
 	}
-	need = min(need, rn.PlannedOffer(m).Limit)
-	defer rn.layouts.demand(spec, need)()
+	need = min(need, rn.Layouts.PlannedOffer(m).Limit)
+	defer rn.Layouts.demand(spec, need)()
 	for { // an engine that is planned from here on covers need, or cannot grow
 		lease, err := take(ctx, spec)
 		if err != nil || !rn.Loaded(lease.Engine()).shorterThan(need) {
@@ -331,31 +338,31 @@ func (rn *Runner) acquire(ctx context.Context, m models.Model, need int, take ac
 func (rn *Runner) AcquireAny(ctx context.Context, m models.Model, guess int) (*engine.Lease, error) {
 	spec := GenerateSpec(m)
 	rn.reclaimGPU(m, spec)
-	if rn.env.Config.Auto.Context && guess > 0 && guess <= rn.PlannedOffer(m).Limit {
-		defer rn.layouts.demand(spec, guess)()
+	if rn.env.Config.Auto.Context && guess > 0 && guess <= rn.Layouts.PlannedOffer(m).Limit {
+		defer rn.Layouts.demand(spec, guess)()
 	}
 	return rn.Pool.Acquire(ctx, spec)
 }
 
 // demand makes loads of a spec cover need until withdraw is called.
-func (l *layouts) demand(spec engine.Spec, need int) (withdraw func()) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+func (ls *Layouts) demand(spec engine.Spec, need int) (withdraw func()) {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
 	n := contextNeed{spec, need}
-	l.needs = append(l.needs, n)
+	ls.needs = append(ls.needs, n)
 	return func() {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		i := slices.Index(l.needs, n)
-		l.needs = slices.Delete(l.needs, i, i+1)
+		ls.mu.Lock()
+		defer ls.mu.Unlock()
+		i := slices.Index(ls.needs, n)
+		ls.needs = slices.Delete(ls.needs, i, i+1)
 	}
 }
 
 // need is the longest context that a request waits for.
-func (l *layouts) need(spec engine.Spec) (most int) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for _, n := range l.needs {
+func (ls *Layouts) need(spec engine.Spec) (most int) {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	for _, n := range ls.needs {
 		if n.spec.SameWeights(spec) {
 			most = max(most, n.tokens)
 		}
@@ -363,25 +370,15 @@ func (l *layouts) need(spec engine.Spec) (most int) {
 	return most
 }
 
-// Devices are the compute devices of this machine, as if empty. Callers must not modify them.
-func (rn *Runner) Devices() []engine.Device {
-	return rn.env.Engines().Default().Devices()
-}
-
-// QueryDevices asks the drivers for free memory, which is too slow for the request path.
-func (rn *Runner) QueryDevices() []engine.Device {
-	return rn.env.Engines().Default().Driver.Devices()
-}
-
 // hostMemory is what models and the prefix cache may take together, in bytes. Where the
 // system does not report available memory, it is the physical memory.
-func (rn *Runner) hostMemory() int64 {
-	if rn.env.Config.HostMemory != nil {
-		return rn.env.Config.HostMemory()
+func (ls *Layouts) hostMemory() int64 {
+	if ls.env.Config.HostMemory != nil {
+		return ls.env.Config.HostMemory()
 	}
-	have := rn.layouts.capacity.recent()
+	have := ls.capacity.recent()
 	if have == math.MaxInt64 {
-		for _, d := range rn.Devices() {
+		for _, d := range ls.runner.Drivers.Devices() {
 			if d.Kind == "cpu" && d.TotalBytes > 0 {
 				return d.TotalBytes
 			}
@@ -391,9 +388,9 @@ func (rn *Runner) hostMemory() int64 {
 }
 
 // cachedBytes is what the prefix cache holds in RAM.
-func (rn *Runner) cachedBytes() int64 {
-	if rn.cache == nil {
+func (ls *Layouts) cachedBytes() int64 {
+	if ls.runner.cache == nil {
 		return 0
 	}
-	return rn.cache.Store.Stats().RAM.Bytes
+	return ls.runner.cache.Store.Stats().RAM.Bytes
 }

@@ -60,10 +60,10 @@ func (rn *Runner) poolConfig() engine.PoolConfig {
 		Load:         rn.load,
 		Estimate:     rn.estimateNotingSplits,
 		Unloaded:     rn.unloaded,
-		GPUBudget:    engine.GPUCapacity(rn.Devices()),
-		GPUOverflows: layout.GPUOverflows(rn.Devices()),
-		Host:         rn.hostMemory,
-		Taken:        rn.cachedBytes,
+		GPUBudget:    engine.GPUCapacity(rn.Drivers.Devices()),
+		GPUOverflows: layout.GPUOverflows(rn.Drivers.Devices()),
+		Host:         rn.Layouts.hostMemory,
+		Taken:        rn.Layouts.cachedBytes,
 	}
 }
 
@@ -74,7 +74,7 @@ func (rn *Runner) load(ctx context.Context, spec engine.Spec) (*engine.Engine, e
 	if err != nil {
 		return nil, err
 	}
-	if _, err := rn.EngineFor(model); err != nil {
+	if _, err := rn.Drivers.EngineFor(model); err != nil {
 		return nil, fmt.Errorf("model %s cannot be loaded: %w", spec.Name, err)
 	}
 	m := &Model{}
@@ -102,7 +102,7 @@ func (rn *Runner) load(ctx context.Context, spec engine.Spec) (*engine.Engine, e
 		rn.env.Events.Emit(event.KVReady{Model: spec.Name, BlockTokens: kept.BlockTokens, BlockBytes: kept.BlockTokens * kept.Shape.Bytes(), Reason: kept.Disabled})
 	}
 	rn.logWarnings(m.warnings)
-	rn.supervise(spec, chosen, backend)
+	rn.Supervisor.supervise(spec, chosen, backend)
 	rn.reportChanged()
 	return m.Engine, nil
 }
@@ -111,12 +111,12 @@ func (rn *Runner) load(ctx context.Context, spec engine.Spec) (*engine.Engine, e
 // automatic layout may fill a GPU whose driver needs more than estimated, so a failed load is
 // tried once more with a quarter of each GPU's free memory left unused.
 func (rn *Runner) openBackend(ctx context.Context, model models.Model, spec engine.Spec, m *Model) (engine.Backend, error) {
-	r := rn.requestNow(model, spec)
+	r := rn.Layouts.requestNow(model, spec)
 	layout, err := engine.PlanLayout(r)
 	automatic := r.Shape.Context == 0 || r.Shape.Sequences == 0
 	if err == nil && automatic && (layout.Memory.Device > 0 || layout.Memory.KV > r.Host/64) { // small loads need not take turns
 		defer rn.lockLoads(ctx)()
-		r = rn.requestNow(model, spec)
+		r = rn.Layouts.requestNow(model, spec)
 		layout, err = engine.PlanLayout(r)
 	}
 	if err != nil {
@@ -147,16 +147,16 @@ func (rn *Runner) openBackend(ctx context.Context, model models.Model, spec engi
 // openLayout opens a model's file with a layout, and records the outcome in m.
 func (rn *Runner) openLayout(ctx context.Context, model models.Model, spec engine.Spec, layout engine.Layout, m *Model) (engine.Backend, error) {
 	rn.Pool.Charge(spec, charged(layout, spec))
-	o := withLayout(rn.engineOptions(model, spec), layout)
+	o := withLayout(rn.Layouts.engineOptions(model, spec), layout)
 	rn.env.Events.Emit(event.ModelLoading{Model: spec.Name, MemoryBytes: layout.Memory.Total(), Layers: layout.Offload.Reason,
-		Context: o.Context, ContextLimit: max(o.Context, engine.ContextLimit(rn.requestAlone(model, spec))), Slots: o.Sequences,
+		Context: o.Context, ContextLimit: max(o.Context, engine.ContextLimit(rn.Layouts.requestAlone(model, spec))), Slots: o.Sequences,
 		CPUExperts: o.CPUExperts, MicroBatch: o.MicroBatch, Unmapped: layout.Unmapped, ExpertCache: layout.ExpertCache,
 		CompactWindow: o.CompactWindow, KVRAMBytes: rn.env.Config.KVRAM, KVDiskBytes: rn.env.Config.KVDisk})
-	driver, err := rn.DriverFor(model)
+	driver, err := rn.Drivers.DriverFor(model)
 	if err != nil {
 		return nil, err
 	}
-	if !spec.Embeddings && rn.Vision(model) {
+	if !spec.Embeddings && rn.Drivers.Vision(model) {
 		o.Projector = model.Projector
 	}
 	backend, err := loadBackend(ctx, driver, o, m)
@@ -264,16 +264,16 @@ func (rn *Runner) engineHooks(model string) engine.Hooks {
 const textTokens = 4096
 
 // engineOptions are what the file of a spec is opened with.
-func (rn *Runner) engineOptions(m models.Model, spec engine.Spec) engine.LoadOptions {
-	o := LoadOptions(rn.env.Config, spec.Path)
+func (ls *Layouts) engineOptions(m models.Model, spec engine.Spec) engine.LoadOptions {
+	o := LoadOptions(ls.env.Config, spec.Path)
 	for _, path := range m.Adapters() {
 		o.Adapters = append(o.Adapters, engine.Adapter{Path: path, Scale: 1})
 	}
 	if spec.Embeddings {
-		return withEmbedContext(o, m, max(o.Context, rn.layouts.need(spec)))
+		return withEmbedContext(o, m, max(o.Context, ls.need(spec)))
 	}
-	if o.Rollback = Rollback(rn.env.Config); o.Rollback > 0 {
-		o.MTP = rn.plannedFile(m).mtp
+	if o.Rollback = Rollback(ls.env.Config); o.Rollback > 0 {
+		o.MTP = ls.plannedFile(m).mtp
 	}
 	return o
 }
@@ -284,7 +284,7 @@ func (rn *Runner) unloaded(spec engine.Spec, last engine.Stats, why string) {
 	rn.mu.past[spec.Name] = rn.mu.past[spec.Name].Plus(spec.Name, last).Idle()
 	delete(rn.mu.loaded, spec)
 	rn.mu.Unlock()
-	rn.supervision.forget(spec)
+	rn.Supervisor.forget(spec)
 	rn.env.Events.Emit(event.ModelUnloaded{Model: spec.Name, Reason: why})
 	rn.reportChanged()
 }

@@ -15,7 +15,7 @@ import (
 // TestMemoryForEmbeddings: a long --ctx is for chats; an embedding model that was trained on
 // 512 tokens needs no memory for texts of 32,768.
 func TestMemoryForEmbeddings(t *testing.T) {
-	n := &Runner{env: &proc.Env{Config: config.Config{Context: 1 << 17, Parallel: 4, Batch: 2048, KVType: "f16"}}}
+	n := Idle(&proc.Env{Config: config.Config{Context: 1 << 17, Parallel: 4, Batch: 2048, KVType: "f16"}})
 	geometry := gguf.Summary{Layers: 12, Embedding: 384, VocabSize: 150_000, WeightBytes: 40 << 20, KVHeads: slices.Repeat([]uint32{12}, 12), KeyLength: 32, ValueLength: 32}
 	for name, test := range map[string]struct {
 		encoder bool
@@ -31,11 +31,11 @@ func TestMemoryForEmbeddings(t *testing.T) {
 	} {
 		m := models.Model{Info: geometry}
 		m.Info.IsEncoder, m.Info.Pooling, m.Info.ContextLength = test.encoder, test.pooling, test.trained
-		o := n.engineOptions(m, engine.Spec{Path: "x.gguf", Embeddings: true})
+		o := n.Layouts.engineOptions(m, engine.Spec{Path: "x.gguf", Embeddings: true})
 		if err := loadopts.Embedded(o).Validate(); err != nil || o.Context != test.context {
 			t.Errorf("%s: %d tokens, %v", name, o.Context, err)
 		}
-		r := n.layoutRequest(m, engine.Spec{Path: "x.gguf", Embeddings: true})
+		r := n.Layouts.layoutRequest(m, engine.Spec{Path: "x.gguf", Embeddings: true})
 		r.Host = test.most
 		if _, err := engine.PlanLayout(r); err != nil {
 			t.Errorf("%s: %v", name, err)

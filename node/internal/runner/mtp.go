@@ -57,7 +57,7 @@ func loadBackend(ctx context.Context, driver engine.Driver, o engine.LoadOptions
 func (rn *Runner) describeMTP(spec engine.Spec, target engine.Backend, m *Model) {
 	s, info := &m.speculation, target.Info()
 	model, err := rn.store.Resolve(spec.Model)
-	if s.MTP = info.MTP; s.MTP || err != nil || rn.plannedFile(model).mtp == "" {
+	if s.MTP = info.MTP; s.MTP || err != nil || rn.Layouts.plannedFile(model).mtp == "" {
 		return
 	}
 	if _, split := target.(Pipeline); split {
@@ -67,5 +67,5 @@ func (rn *Runner) describeMTP(spec engine.Spec, target engine.Backend, m *Model)
 	if fault := cmp.Or(s.MTPReason, info.NoMTP); fault != "" {
 		m.warnings = append(m.warnings, Warning{Code: "backend", Message: spec.Name + ": multi-token prediction is off: " + fault})
 	}
-	s.MTPReason = cmp.Or(s.MTPReason, WhyNoMTP(info, rn.ActiveEngine(model).Stock()))
+	s.MTPReason = cmp.Or(s.MTPReason, WhyNoMTP(info, rn.Supervisor.ActiveEngine(model).Stock()))
 }

@@ -4,60 +4,75 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"tandem/node/internal/event"
+	"tandem/node/internal/proc"
 )
 
 // StallTimeout is the default of Config.StallTime: far above the slowest step (a full
 // batch of a large model on a small box), below what a person waits for.
 const StallTimeout = 60 * time.Second
 
+// Readiness knows the default model, and whether the node can answer for it.
+type Readiness struct {
+	runner *Runner
+	env    *proc.Env
+
+	mu struct {
+		sync.Mutex
+		defaultModel string
+		notReady     error // nil: the default model can answer
+		unavailable  error // likewise, for what goes wrong after its first load
+	}
+}
+
 // Busy tells that somebody waits for this node: for an answer, or its start.
-func (rn *Runner) Busy() bool {
-	rn.mu.Lock()
-	defer rn.mu.Unlock()
-	return rn.env.Running.Load() > 0 || rn.mu.notReady != nil
+func (r *Readiness) Busy() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.env.Running.Load() > 0 || r.mu.notReady != nil
 }
 
 // OrDefault is a model's name, or that of the default model.
-func (rn *Runner) OrDefault(name string) string {
+func (r *Readiness) OrDefault(name string) string {
 	if name != "" {
 		return name
 	}
-	rn.mu.Lock()
-	defer rn.mu.Unlock()
-	return rn.mu.defaultModel
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.mu.defaultModel
 }
 
 // IsDefault tells whether a model is the one that the node prefers.
-func (rn *Runner) IsDefault(model string) bool {
-	rn.mu.Lock()
-	defer rn.mu.Unlock()
-	return model == rn.mu.defaultModel
+func (r *Readiness) IsDefault(model string) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return model == r.mu.defaultModel
 }
 
 // SetDefault sets the model that answers requests which name none.
-func (rn *Runner) SetDefault(model string) {
-	rn.mu.Lock()
-	defer rn.mu.Unlock()
-	rn.mu.defaultModel = model
+func (r *Readiness) SetDefault(model string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.mu.defaultModel = model
 }
 
 // Ready implements api.Admin: nil when a request for the default model would be
 // answered now.
-func (rn *Runner) Ready() error {
-	if rn.env.Stopping.Err() != nil {
+func (r *Readiness) Ready() error {
+	if r.env.Stopping.Err() != nil {
 		return errors.New("the node is stopping")
 	}
-	rn.mu.Lock()
-	err := cmp.Or(rn.mu.notReady, rn.mu.unavailable)
-	rn.mu.Unlock()
+	r.mu.Lock()
+	err := cmp.Or(r.mu.notReady, r.mu.unavailable)
+	r.mu.Unlock()
 	if err != nil {
 		return err
 	}
-	for _, m := range rn.Pool.Loaded() {
-		if m.Stats.Stalled > cmp.Or(rn.env.Config.StallTime, StallTimeout) {
+	for _, m := range r.runner.Pool.Loaded() {
+		if m.Stats.Stalled > cmp.Or(r.env.Config.StallTime, StallTimeout) {
 			return fmt.Errorf("model %s has %d requests and has made no progress for %d s", m.Spec.Name, m.Running+m.Queued, int(m.Stats.Stalled.Seconds()))
 		}
 	}
@@ -65,22 +80,22 @@ func (rn *Runner) Ready() error {
 }
 
 // SetReady records why the node cannot answer, or nil, and tells it once.
-func (rn *Runner) SetReady(err error) { rn.setProblem(&rn.mu.notReady, err) }
+func (r *Readiness) SetReady(err error) { r.setProblem(&r.mu.notReady, err) }
 
 // SetUnavailable records why the cluster cannot serve the default model at present, or nil.
-func (rn *Runner) SetUnavailable(err error) { rn.setProblem(&rn.mu.unavailable, err) }
+func (r *Readiness) SetUnavailable(err error) { r.setProblem(&r.mu.unavailable, err) }
 
-func (rn *Runner) setProblem(problem *error, err error) {
-	rn.mu.Lock()
-	before := cmp.Or(rn.mu.notReady, rn.mu.unavailable)
+func (r *Readiness) setProblem(problem *error, err error) {
+	r.mu.Lock()
+	before := cmp.Or(r.mu.notReady, r.mu.unavailable)
 	*problem = err
-	err = cmp.Or(rn.mu.notReady, rn.mu.unavailable)
-	rn.mu.Unlock()
+	err = cmp.Or(r.mu.notReady, r.mu.unavailable)
+	r.mu.Unlock()
 	if (before == nil) != (err == nil) {
 		e := event.Ready{Ready: err == nil}
 		if err != nil {
 			e.Reason = err.Error()
 		}
-		rn.env.Events.Emit(e)
+		r.env.Events.Emit(e)
 	}
 }

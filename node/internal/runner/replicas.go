@@ -32,7 +32,7 @@ func (rn *Runner) withReplicas(c engine.PoolConfig) engine.PoolConfig {
 	load, unloaded, others := c.Load, c.Unloaded, &neighbours{}
 	c.Load = func(ctx context.Context, spec engine.Spec) (*engine.Engine, error) {
 		if rn.env.Config.GPULayers != 0 {
-			others.announce(rn.env.Stopping, rn.Devices())
+			others.announce(rn.env.Stopping, rn.Drivers.Devices())
 			others.awaitGPUs(ctx)
 		}
 		e, err := load(ctx, spec)
@@ -88,7 +88,7 @@ func (rn *Runner) addReplica(ctx context.Context, spec engine.Spec, first *Model
 	for _, r := range first.replicas.list() {
 		taken = append(taken, r.layout.Offload.GPUs...)
 	}
-	if _, ok := engine.PlanReplica(rn.requestAlone(model, spec), first.layout, taken); !ok {
+	if _, ok := engine.PlanReplica(rn.Layouts.requestAlone(model, spec), first.layout, taken); !ok {
 		return false, nil
 	}
 	vacate := others.holdReplica()
@@ -101,7 +101,7 @@ func (rn *Runner) addReplica(ctx context.Context, spec engine.Spec, first *Model
 		return false, nil
 	}
 	defer rn.lockLoads(ctx)()
-	r := rn.requestNow(model, spec)
+	r := rn.Layouts.requestNow(model, spec)
 	r.Host, r.Limit = rn.Pool.Available(engine.Spec{}), rn.Pool.Allowance(engine.Spec{}) // beside the first engine too
 	layout, ok := engine.PlanReplica(r, first.layout, taken)
 	if !ok {
@@ -149,11 +149,11 @@ func (rn *Runner) addReplica(ctx context.Context, spec engine.Spec, first *Model
 
 // openReplica starts an engine with m's layout that can stand in for the one that first describes.
 func (rn *Runner) openReplica(ctx context.Context, model models.Model, spec engine.Spec, first engine.Info, m *Model) (engine.Backend, error) {
-	o := withLayout(rn.engineOptions(model, spec), m.layout)
+	o := withLayout(rn.Layouts.engineOptions(model, spec), m.layout)
 	if first.Vision {
 		o.Projector = model.Projector
 	}
-	backend, err := loadBackend(ctx, rn.ActiveEngine(model).Driver, o, m)
+	backend, err := loadBackend(ctx, rn.Supervisor.ActiveEngine(model).Driver, o, m)
 	if err != nil {
 		return nil, err
 	}

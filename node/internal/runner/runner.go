@@ -22,6 +22,12 @@ import (
 
 // Runner owns the engines of this node.
 type Runner struct {
+	Drivers    Drivers
+	Layouts    Layouts
+	Supervisor Supervisor
+	Readiness  Readiness
+	Vocabs     Vocabs
+
 	Pool             *engine.Pool
 	HardwareWarnings []Warning
 	Splitter         Splitter // nil: models are never split
@@ -34,20 +40,14 @@ type Runner struct {
 	metrics       *telemetry.Metrics
 	reportChanged func() // refreshes this node's report to its peers
 	fetchHeader   HeaderFetcher
-	layouts       layouts
-	vocabs        *vocabs
 	draftName     atomic.Pointer[string] // of --draft-model; nil: none
-	supervision   supervision
 
 	expectedSplits sync.Map // keys: the engine.Specs that the pool admits without memory
 
 	mu struct {
 		sync.Mutex
-		loaded       map[engine.Spec]*Model            // while the pool holds it
-		past         map[string]telemetry.EngineSample // counters of engines that are gone
-		defaultModel string
-		notReady     error // nil: the default model can answer
-		unavailable  error // likewise, for what goes wrong after its first load
+		loaded map[engine.Spec]*Model            // while the pool holds it
+		past   map[string]telemetry.EngineSample // counters of engines that are gone
 	}
 }
 
@@ -57,13 +57,23 @@ type HeaderFetcher func(context.Context, Target) (string, error)
 // New returns a Runner that can plan layouts. It replaces the automatic prefix cache budgets
 // in env.Config, so the cache is opened between New and Start.
 func New(env *proc.Env, store *models.Store, metrics *telemetry.Metrics, fetchHeader HeaderFetcher, reportChanged func()) *Runner {
-	rn := &Runner{env: env, store: store, metrics: metrics, fetchHeader: fetchHeader, reportChanged: reportChanged}
-	rn.vocabs = &vocabs{runner: rn}
+	rn := newRunner(env, store)
+	rn.metrics, rn.fetchHeader, rn.reportChanged = metrics, fetchHeader, reportChanged
 	rn.mu.loaded, rn.mu.past = map[engine.Spec]*Model{}, map[string]telemetry.EngineSample{}
-	rn.mu.notReady = errors.New("the node is starting")
-	rn.HardwareWarnings = rn.hardwareWarnings()
+	rn.Readiness.mu.notReady = errors.New("the node is starting")
+	rn.HardwareWarnings = rn.Supervisor.hardwareWarnings()
 	rn.logWarnings(rn.HardwareWarnings)
 	rn.resolveBudgets(env.Stopping)
+	return rn
+}
+
+func newRunner(env *proc.Env, store *models.Store) *Runner {
+	rn := &Runner{env: env, store: store}
+	rn.Drivers = Drivers{env: env}
+	rn.Layouts = Layouts{runner: rn, env: env, store: store}
+	rn.Supervisor = Supervisor{runner: rn, env: env}
+	rn.Readiness = Readiness{runner: rn, env: env}
+	rn.Vocabs = Vocabs{runner: rn}
 	return rn
 }
 

@@ -40,12 +40,12 @@ func shareGPU(r engine.LayoutRequest, spec engine.Spec, inUse []engine.Resident)
 	return s
 }
 
-func (rn *Runner) gpuShare(m models.Model, spec engine.Spec) gpuShare {
-	inUse := slices.DeleteFunc(rn.Pool.Residents(), func(r engine.Resident) bool {
+func (ls *Layouts) gpuShare(m models.Model, spec engine.Spec) gpuShare {
+	inUse := slices.DeleteFunc(ls.runner.Pool.Residents(), func(r engine.Resident) bool {
 		wanted := r.Demand >= capacity.ExpectedDemand || r.Hold >= engine.HoldKeepAlive
 		return !wanted || r.Leaving || isEngineOf(r, spec)
 	})
-	return shareGPU(rn.requestMinimal(m, spec), spec, inUse)
+	return shareGPU(ls.requestMinimal(m, spec), spec, inUse)
 }
 
 func isEngineOf(r engine.Resident, spec engine.Spec) bool {
@@ -55,20 +55,20 @@ func isEngineOf(r engine.Resident, spec engine.Spec) bool {
 
 // besideOthers returns the request with which a model leaves the GPU to those in use, if it should.
 // Only one that was unloaded lately does: after a plain change of models, the new one gets the GPU.
-func (rn *Runner) besideOthers(m models.Model, spec engine.Spec) (engine.LayoutRequest, bool) {
-	returns := slices.ContainsFunc(rn.Pool.Changes(), func(c engine.Change) bool {
+func (ls *Layouts) besideOthers(m models.Model, spec engine.Spec) (engine.LayoutRequest, bool) {
+	returns := slices.ContainsFunc(ls.runner.Pool.Changes(), func(c engine.Change) bool {
 		return !c.Loaded && isEngineOf(c.Resident, spec) && time.Since(c.Time) < engine.DemandWindow
 	})
 	if !returns {
 		return engine.LayoutRequest{}, false
 	}
-	s := rn.gpuShare(m, spec)
+	s := ls.gpuShare(m, spec)
 	return s.rest, s.pays
 }
 
 // reclaimGPU unloads an engine that left the GPU to others once those are no longer in use.
 func (rn *Runner) reclaimGPU(m models.Model, spec engine.Spec) {
-	if loaded := rn.Serving(spec); loaded != nil && loaded.sharesGPU && !rn.gpuShare(m, spec).contended {
+	if loaded := rn.Serving(spec); loaded != nil && loaded.sharesGPU && !rn.Layouts.gpuShare(m, spec).contended {
 		rn.Pool.Discard(spec, "there is room for it on the GPU now")
 	}
 }

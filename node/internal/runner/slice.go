@@ -9,12 +9,12 @@ import (
 )
 
 // Capacity is the memory for models while none is loaded, in bytes.
-func (rn *Runner) Capacity() (host, gpu int64) {
-	s := capacity.Space{Host: rn.HostBytes()}
-	if rn.env.Config.GPULayers != 0 {
-		s.GPU = engine.GPUCapacity(rn.Devices())
+func (ls *Layouts) Capacity() (host, gpu int64) {
+	s := capacity.Space{Host: ls.HostBytes()}
+	if ls.env.Config.GPULayers != 0 {
+		s.GPU = engine.GPUCapacity(ls.runner.Drivers.Devices())
 	}
-	s = s.Within(rn.env.Config.MemoryLimit)
+	s = s.Within(ls.env.Config.MemoryLimit)
 	return s.Host, s.GPU
 }
 
@@ -22,29 +22,29 @@ func (rn *Runner) Capacity() (host, gpu int64) {
 // memory to reserve in the pool. Without stage.Path it plans for empty GPUs, as before the
 // reservation; with it, for the GPU memory that is free now. It takes a batch above MicroBatch
 // if --batch allows it and it costs no layer on a GPU.
-func (rn *Runner) PlanStage(name string, whole models.Model, m *slice.Model, stage slice.Stage, context, slots, batch int, kvType string) (engine.LoadOptions, engine.Memory, error) {
+func (ls *Layouts) PlanStage(name string, whole models.Model, m *slice.Model, stage slice.Stage, context, slots, batch int, kvType string) (engine.LoadOptions, engine.Memory, error) {
 	if err := m.Check(stage.From, stage.To); err != nil {
 		return engine.LoadOptions{}, engine.Memory{}, err
 	}
-	e, err := rn.EngineFor(whole)
+	e, err := ls.runner.Drivers.EngineFor(whole)
 	if err != nil {
 		return engine.LoadOptions{}, engine.Memory{}, err
 	}
-	o := LoadOptions(rn.env.Config, stage.Path)
+	o := LoadOptions(ls.env.Config, stage.Path)
 	o.Batch, o.KVType, o.Stage = o.MicroBatch, kvType, engine.StageOptions{Input: stage.From > 0, Output: !m.HasOutput(stage.To), Rank: m.Rank != nil}
 	for _, path := range stage.Adapters {
 		o.Adapters = append(o.Adapters, engine.Adapter{Path: path, Scale: 1})
 	}
 	r := engine.LayoutRequest{Model: name, Geometry: Headers.Stage(m, stage.From, stage.To), Devices: e.Devices(), AllGPUs: splitsMatrices(o),
-		Host: max(0, rn.hostMemory()-rn.cachedBytes()), Limit: rn.env.Config.MemoryLimit,
-		Shape: engine.Shape{Context: context, Sequences: slots, MicroBatch: o.MicroBatch, KVType: kvType, GPULayers: o.GPULayers, Block: o.Block, Stock: e.Stock(), Rollback: Rollback(rn.env.Config)}}
+		Host: max(0, ls.hostMemory()-ls.cachedBytes()), Limit: ls.env.Config.MemoryLimit,
+		Shape: engine.Shape{Context: context, Sequences: slots, MicroBatch: o.MicroBatch, KVType: kvType, GPULayers: o.GPULayers, Block: o.Block, Stock: e.Stock(), Rollback: Rollback(ls.env.Config)}}
 	o.MTP = stage.MTP
 	r.Shape.MTP = e.Stock() && r.Shape.Rollback > 0 && r.Geometry.MTP != (layout.MTPGeometry{})
 	if stage.Path != "" {
 		r.Devices = e.Driver.Devices()
 	}
 	l, err := engine.FixedLayout(r)
-	if batch = min(batch, ExpertBatch(rn.env.Config)); err == nil && batch > o.MicroBatch {
+	if batch = min(batch, ExpertBatch(ls.env.Config)); err == nil && batch > o.MicroBatch {
 		r.Shape.MicroBatch = batch
 		if wide, err := engine.FixedLayout(r); err == nil && wide.Offload.Layers >= l.Offload.Layers {
 			l = wide

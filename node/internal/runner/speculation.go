@@ -86,7 +86,7 @@ func (rn *Runner) planDraft(target models.Model) (*draftPlan, error) {
 		return nil, vocabularyError{err}
 	}
 	p := &draftPlan{model: m, shape: engine.Shape{Context: draftContext, Sequences: draftSlots, MicroBatch: draftBatch, KVType: "f16"}}
-	p.memory, err = engine.EstimateMemory(rn.plannedFile(m).geometry, p.shape)
+	p.memory, err = engine.EstimateMemory(rn.Layouts.plannedFile(m).geometry, p.shape)
 	return p, err
 }
 
@@ -122,7 +122,7 @@ func (rn *Runner) speculate(ctx context.Context, spec engine.Spec, target engine
 	switch mismatch := errors.As(err, new(vocabularyError)); {
 	case mismatch && rn.isOnlyTarget(spec):
 		return fmt.Errorf("%s; %s", m.speculation.Reason, draftRemedy)
-	case !mismatch || rn.IsDefault(spec.Model):
+	case !mismatch || rn.Readiness.IsDefault(spec.Model):
 		m.warnings = append(m.warnings, Warning{Code: "draft_model", Message: m.speculation.Reason, Remedy: draftRemedy})
 	}
 	return nil
@@ -132,7 +132,7 @@ const draftRemedy = "give --draft-model a small model of the same family, or omi
 
 // isOnlyTarget reports whether --draft-model can be meant for no other model.
 func (rn *Runner) isOnlyTarget(spec engine.Spec) bool {
-	return rn.IsDefault(spec.Model) && len(rn.env.Config.Models) == 1 && config.CheckDir(rn.env.Config.Models[0]) != nil
+	return rn.Readiness.IsDefault(spec.Model) && len(rn.env.Config.Models) == 1 && config.CheckDir(rn.env.Config.Models[0]) != nil
 }
 
 // checkDraft returns the error of speculate before a pipeline spends minutes on loading. It reads
@@ -142,7 +142,7 @@ func (rn *Runner) checkDraft(ctx context.Context, target models.Model, spec engi
 		return nil
 	}
 	p, err := rn.planDraft(target)
-	if p != nil && rn.Supports(p.model) {
+	if p != nil && rn.Drivers.Supports(p.model) {
 		err = rn.compareVocabs(ctx, target, p.model)
 	}
 	if !errors.As(err, new(vocabularyError)) {
@@ -154,11 +154,11 @@ func (rn *Runner) checkDraft(ctx context.Context, target models.Model, spec engi
 func (rn *Runner) compareVocabs(ctx context.Context, target, draft models.Model) error {
 	var vocabs [2]engine.Vocab
 	for i, m := range []models.Model{target, draft} {
-		v, err := rn.OpenVocab(ctx, Target{Model: m, Local: true})
+		v, err := rn.Vocabs.Open(ctx, Target{Model: m, Local: true})
 		if err != nil {
 			return err
 		}
-		defer rn.CloseVocab(v)
+		defer rn.Vocabs.Release(v)
 		vocabs[i] = v.Prompt.Vocab
 	}
 	if err := engine.CheckDraft(vocabs[0], vocabs[1]); err != nil {
@@ -193,14 +193,14 @@ func (rn *Runner) openDraft(ctx context.Context, spec engine.Spec, target engine
 	if p == nil || err != nil {
 		return nil, err
 	}
-	if e, err := rn.EngineFor(p.model); err != nil {
+	if e, err := rn.Drivers.EngineFor(p.model); err != nil {
 		return nil, err
-	} else if e.Stock() && !rn.ActiveEngine(model).Stock() {
+	} else if e.Stock() && !rn.Supervisor.ActiveEngine(model).Stock() {
 		return nil, errors.New("it runs on the stock engine and its target on the embedded one")
 	}
 	layout := engine.Layout{Shape: p.shape}
 	if _, split := target.(Pipeline); split { // the stages have not reserved its memory
-		r := rn.requestNow(p.model, spec)
+		r := rn.Layouts.requestNow(p.model, spec)
 		r.Shape, r.Shape.GPULayers = p.shape, rn.env.Config.GPULayers
 		if layout, err = engine.PlanLayout(r); err != nil {
 			return nil, err
@@ -209,7 +209,7 @@ func (rn *Runner) openDraft(ctx context.Context, spec engine.Spec, target engine
 	} else if o := m.layout.Offload; o.Layers > model.Info.Layers && len(o.GPUs) > 0 {
 		layout.Offload.Layers, layout.Offload.GPUs = -1, o.GPUs[len(o.GPUs)-1:]
 	}
-	driver, err := rn.DriverFor(model) // the layout names its devices
+	driver, err := rn.Drivers.DriverFor(model) // the layout names its devices
 	if err != nil {
 		return nil, err
 	}

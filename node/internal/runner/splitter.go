@@ -30,8 +30,8 @@ type Splitter interface {
 var ErrNotSplit = errors.New("the model runs best on this node alone")
 
 // LocalRefusal is why a model does not fit on this node alone, or nil.
-func (rn *Runner) LocalRefusal(m models.Model) error {
-	r := rn.requestAlone(m, GenerateSpec(m))
+func (ls *Layouts) LocalRefusal(m models.Model) error {
+	r := ls.requestAlone(m, GenerateSpec(m))
 	r.Minimal = true
 	_, err := engine.PlanLayout(r)
 	return err
@@ -56,7 +56,7 @@ type Pipeline interface {
 
 // estimateNotingSplits is estimate, and remembers that the pool frees nothing for a pipeline.
 func (rn *Runner) estimateNotingSplits(spec engine.Spec) (engine.Memory, error) {
-	memory, err := rn.estimate(spec)
+	memory, err := rn.Layouts.estimate(spec)
 	if err == nil && memory == (engine.Memory{}) {
 		rn.expectedSplits.Store(spec, true)
 	}
@@ -67,7 +67,7 @@ func (rn *Runner) estimateNotingSplits(spec engine.Spec) (engine.Memory, error) 
 func (rn *Runner) open(ctx context.Context, model models.Model, spec engine.Spec, m *Model) (engine.Backend, error) {
 	defer rn.expectedSplits.Delete(spec)
 	_, expected := rn.expectedSplits.Load(spec)
-	split := rn.splitOffer(model, spec) != nil
+	split := rn.Layouts.splitOffer(model, spec) != nil
 	if split {
 		if backend, err := rn.openPipeline(ctx, model, spec, m); !errors.Is(err, ErrNotSplit) {
 			return backend, err
@@ -83,7 +83,7 @@ func (rn *Runner) open(ctx context.Context, model models.Model, spec engine.Spec
 
 // makeRoom evicts what the pool would have evicted, had it known that a model is not split.
 func (rn *Runner) makeRoom(ctx context.Context, model models.Model, spec engine.Spec) error {
-	l, err := engine.PlanLayout(rn.requestMinimal(model, spec))
+	l, err := engine.PlanLayout(rn.Layouts.requestMinimal(model, spec))
 	if err != nil {
 		return err
 	}
@@ -103,7 +103,7 @@ func (rn *Runner) openPipeline(ctx context.Context, model models.Model, spec eng
 		return nil, err
 	}
 	rn.Pool.Charge(spec, engine.Memory{}) // the stages reserve their own
-	need := rn.layouts.need(spec)
+	need := rn.Layouts.need(spec)
 	p, err := rn.Splitter.Load(ctx, model, need)
 	if err != nil {
 		return nil, err

@@ -20,8 +20,8 @@ const vocabsMax = 8
 // with all backends loaded. It spans the pause between most turns of an agent.
 const workerVocabIdle = time.Minute
 
-// vocabs are the vocabularies of models that this node has not loaded.
-type vocabs struct {
+// Vocabs are the vocabularies of models that this node has not loaded.
+type Vocabs struct {
 	runner *Runner
 	peers  PeerVocab
 
@@ -35,18 +35,18 @@ type vocabs struct {
 // Vocab is one vocabulary and who uses it.
 type Vocab struct {
 	key    string
-	uses   int // guarded by vocabs.mu
+	uses   int // guarded by Vocabs.mu
 	ready  chan struct{}
 	err    error // set before ready is closed
 	Prompt prompt.Model
 	source engine.VocabReader
 
 	inWorker bool        // source is a process; set before ready is closed
-	idle     *time.Timer // closes that process; guarded by vocabs.mu
+	idle     *time.Timer // closes that process; guarded by Vocabs.mu
 }
 
-// open gives the vocabulary of a model, reading it if need be; close gives it back.
-func (v *vocabs) open(ctx context.Context, m Target) (*Vocab, error) {
+// Open returns a model's vocabulary without loading its weights. The caller must Release it.
+func (v *Vocabs) Open(ctx context.Context, m Target) (*Vocab, error) {
 	key := m.Digest + " " + m.Name
 	if stock, _ := v.runner.env.Engines().Stock(); stock != nil { // not a reader from before its installation
 		key += " " + stock.Dir
@@ -76,19 +76,19 @@ func (v *vocabs) open(ctx context.Context, m Target) (*Vocab, error) {
 	select {
 	case <-o.ready:
 		if o.err != nil {
-			v.close(o)
+			v.Release(o)
 			return nil, o.err
 		}
 		return o, nil
 	case <-ctx.Done():
-		v.close(o)
+		v.Release(o)
 		return nil, context.Cause(ctx)
 	}
 }
 
 // read loads one vocabulary, from the model's file or from its head.
-func (v *vocabs) read(o *Vocab, m Target) {
-	defer v.close(o)
+func (v *Vocabs) read(o *Vocab, m Target) {
+	defer v.Release(o)
 	defer close(o.ready)
 	o.err = o.load(v.runner, m)
 	if o.err != nil {
@@ -132,19 +132,19 @@ func (o *Vocab) load(rn *Runner, m Target) error {
 // PeerVocab returns a vocabulary that tokenizes on peers, or unsupported if none can.
 type PeerVocab func(m Target, unsupported error) (engine.Vocab, error)
 
-// SetPeerVocab must be called before the first request.
-func (rn *Runner) SetPeerVocab(peers PeerVocab) { rn.vocabs.peers = peers }
+// SetPeers must be called before the first request.
+func (v *Vocabs) SetPeers(peers PeerVocab) { v.peers = peers }
 
 // openReader prefers the embedded engine, which needs no process.
 func (rn *Runner) openReader(m Target, path string) (engine.VocabReader, error) {
 	if m.Info.NeedsEngine == "" {
 		return rn.env.Driver.OpenReader(path)
 	}
-	driver, err := rn.DriverFor(m.Model)
+	driver, err := rn.Drivers.DriverFor(m.Model)
 	if err == nil {
 		return driver.OpenReader(path)
 	}
-	vocab, err := rn.vocabs.peers(m, err)
+	vocab, err := rn.Vocabs.peers(m, err)
 	return peerReader{vocab, m.Info}, err
 }
 
@@ -159,8 +159,8 @@ func (r peerReader) ContextTrain() int    { return r.info.ContextLength }
 func (r peerReader) Pooled() bool         { return r.info.IsEmbedding }
 func (r peerReader) Close()               {}
 
-// close ends one use.
-func (v *vocabs) close(o *Vocab) {
+// Release ends one use.
+func (v *Vocabs) Release(o *Vocab) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if o.uses--; o.uses == 0 && o.inWorker {
@@ -185,7 +185,7 @@ func (o *Vocab) stopIdle() {
 }
 
 // trimLocked frees the vocabularies that are used by nobody and too many.
-func (v *vocabs) trimLocked() {
+func (v *Vocabs) trimLocked() {
 	limit := vocabsMax
 	if v.mu.ended {
 		limit = 0
@@ -200,7 +200,7 @@ func (v *vocabs) trimLocked() {
 }
 
 // forgetLocked takes a vocabulary out of the list, and frees it if nobody uses it.
-func (v *vocabs) forgetLocked(o *Vocab) {
+func (v *Vocabs) forgetLocked(o *Vocab) {
 	o.stopIdle()
 	for i, have := range v.mu.open {
 		if have == o {
@@ -214,21 +214,10 @@ func (v *vocabs) forgetLocked(o *Vocab) {
 	}
 }
 
-// end frees all vocabularies as soon as nobody uses them.
-func (v *vocabs) end() {
+// Close frees each vocabulary once it is released, and opens no more.
+func (v *Vocabs) Close() {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.mu.ended = true
 	v.trimLocked()
 }
-
-// OpenVocab returns a model's vocabulary without loading its weights. Release it with CloseVocab.
-func (rn *Runner) OpenVocab(ctx context.Context, m Target) (*Vocab, error) {
-	return rn.vocabs.open(ctx, m)
-}
-
-// CloseVocab releases a vocabulary.
-func (rn *Runner) CloseVocab(v *Vocab) { rn.vocabs.close(v) }
-
-// CloseVocabs frees each vocabulary once it is released, and opens no more.
-func (rn *Runner) CloseVocabs() { rn.vocabs.end() }

@@ -21,7 +21,7 @@ func (r *countedReader) Close() { r.closed.Add(1) }
 func TestIdleVocabularyWorkerIsClosed(t *testing.T) {
 	for _, inWorker := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
-			v := &vocabs{runner: &Runner{env: &proc.Env{Config: config.Config{Engine: "embedded"}}}}
+			v := &Idle(&proc.Env{Config: config.Config{Engine: "embedded"}}).Vocabs
 			source := &countedReader{}
 			o := &Vocab{key: " ", ready: make(chan struct{}), source: source, inWorker: inWorker}
 			close(o.ready)
@@ -35,15 +35,15 @@ func TestIdleVocabularyWorkerIsClosed(t *testing.T) {
 				}
 			}
 			for range 2 {
-				if got, err := v.open(t.Context(), Target{}); got != o {
+				if got, err := v.Open(t.Context(), Target{}); got != o {
 					t.Fatal(got, err)
 				}
 				after(2*workerVocabIdle, false)
-				v.close(o)
+				v.Release(o)
 				after(workerVocabIdle-time.Second, false)
 			}
 			after(time.Second, inWorker)
-			v.end()
+			v.Close()
 			after(time.Hour, true)
 		})
 	}

@@ -189,7 +189,7 @@ func (b *Bench) Results(m models.Model) (SelfFigures, bool) {
 // shape speed. Until the digest of the file is known it holds for this process.
 func (b *Bench) keyLocked(m models.Model) string {
 	suffix := ""
-	if e := b.runner.ActiveEngine(m); e.Stock() { // builds of one version differ in speed
+	if e := b.runner.Supervisor.ActiveEngine(m); e.Stock() { // builds of one version differ in speed
 		suffix = " engine " + e.Driver.ID() + " in " + e.Dir
 	}
 	if m.Digest == "" {
@@ -213,7 +213,7 @@ const unnamed = "path "
 func (b *Bench) benchKey(m models.Model) string {
 	c := &b.env.Config
 	var devices []string
-	for _, d := range b.runner.ActiveEngine(m).Devices() {
+	for _, d := range b.runner.Supervisor.ActiveEngine(m).Devices() {
 		devices = append(devices, deviceKey(d))
 	}
 	threads := c.Threads
