@@ -63,7 +63,7 @@ func (r *taggedReader) read(text string) (string, int, verdict) {
 			}
 		default:
 			if v = r.format.tail.match(text[r.at:], []string{r.tool.Name}, false).verdict; v == yes {
-				return string(r.open[0].appendObject(nil, newSchemaView(r.tool.schema()), r.format.notation.Item)), r.at, yes
+				return r.arguments(), r.at, yes
 			} else if v == no {
 				v = r.beginElement(text)
 			}
@@ -72,6 +72,21 @@ func (r *taggedReader) read(text string) (string, int, verdict) {
 			return "", r.at, v
 		}
 	}
+}
+
+// readUnclosed is read for a response that the model ended within the tail. The tail's first
+// closing tag shows that no argument is missing.
+func (r *taggedReader) readUnclosed(text string) (string, int, verdict) {
+	rest := text[r.at:]
+	n := r.format.tail.match(rest, []string{r.tool.Name}, true).n
+	if closed := len(r.open) == 1 && strings.Contains(rest[:n], "</") && isBlank(rest[n:]); !closed {
+		return "", r.at, more
+	}
+	return r.arguments(), r.at, yes
+}
+
+func (r *taggedReader) arguments() string {
+	return string(r.open[0].appendObject(nil, newSchemaView(r.tool.schema()), r.format.notation.Item))
 }
 
 // keyBefore returns the length of the key that s begins with and that end follows.
@@ -138,12 +153,32 @@ func (r *taggedReader) inValue(text string) verdict {
 		return more
 	}
 	r.at += i
+	switch r.endsValue(text) {
+	case more:
+		return more
+	case no:
+		r.at += len(delimiter)
+		return yes
+	}
 	value := strings.TrimSuffix(strings.TrimPrefix(text[r.value:r.at], tags.padLeft), tags.padRight)
 	if n.CDATA && strings.HasPrefix(value, cdataOpen) && strings.HasSuffix(value, cdataEnd) {
 		value = value[len(cdataOpen) : len(value)-len(cdataEnd)]
 	}
 	r.open[len(r.open)-1].text, r.value = value, -1
 	return yes
+}
+
+// endsValue reports whether the delimiter at r.at ends the value: as part of the template's whole
+// closer, or because the next argument or the end of the call follows it.
+func (r *taggedReader) endsValue(text string) verdict {
+	f := r.format
+	delimiter := f.notation.Delimiter()
+	before, after, _ := strings.Cut(f.notation.Closer(), delimiter)
+	rest, whole := text[r.at+len(delimiter):], no
+	if strings.HasSuffix(text[r.value:r.at], before) {
+		whole = literalAt(rest, after)
+	}
+	return best(whole, f.tags.nextKey.match(rest, nil, false).verdict, f.tail.match(rest, []string{r.tool.Name}, false).verdict)
 }
 
 func (r *taggedReader) endElement(text string) verdict {

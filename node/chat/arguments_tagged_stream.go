@@ -71,7 +71,11 @@ func (r *taggedReader) certainText(text string) string {
 	if literalAt(s, tags.padLeft) == more || n.Item != "" && literalAt(s, n.KeyOpen) == more {
 		return ""
 	}
-	s = strings.TrimPrefix(s[:len(s)-partial(s, n.Delimiter())], tags.padLeft)
+	end := len(s) - partial(s, n.Delimiter())
+	if strings.HasPrefix(text[r.at:], n.Delimiter()) { // what follows it decides
+		end = r.at - r.value
+	}
+	s = strings.TrimPrefix(s[:end], tags.padLeft)
 	held := len(tags.padRight)
 	if v := literalAt(s, cdataOpen); n.CDATA && v != no {
 		s, held = s[min(len(s), len(cdataOpen)):], held+len(cdataEnd)

@@ -73,6 +73,9 @@ func (t *Template) deriveCalls() *derivedFormat {
 		f.between, f.parallel = atoms(between[len(tail):]), true
 	}
 	f.head, f.tail, f.closer = atoms(head), atoms(tail), t.closer(after[len(tail):])
+	if f.notation != nil && !strings.ContainsAny(tail, holes) {
+		f.notation.Tail = tail
+	}
 	f.again = slices.Concat(f.between, f.head)
 	for _, lead := range t.leads(f, lead, head+arguments) {
 		p := atoms(strings.TrimLeft(lead, blanks))

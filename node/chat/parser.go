@@ -59,6 +59,9 @@ type Parser struct {
 	current    currentCall
 	streamed   streamedCall
 	unfinished string
+
+	watch callWatch
+	cut   bool // a limit ended the response
 }
 
 // NewParser returns a parser for one answer.
@@ -90,6 +93,13 @@ func (p *Parser) Push(text string) []Delta {
 // Close ends the answer. What was held back is given as what it is then: a call
 // that is not complete is content, as it was written, unless it is Unfinished.
 func (p *Parser) Close() []Delta { return p.run(true) }
+
+// Cut is Close for a response that a token limit or a stop string ended. A call at the end of
+// its reasoning stays reasoning, because the model might have gone on to reject it.
+func (p *Parser) Cut() []Delta {
+	p.cut = true
+	return p.Close()
+}
 
 // InThoughts reports whether what comes next is reasoning, or the end of it.
 func (p *Parser) InThoughts() bool { return p.thinking }
@@ -180,30 +190,9 @@ func (p *Parser) beginThoughts(last bool) bool {
 		}
 	}
 	p.held.keep(rest)
+	p.watchCalls()
 	p.step = (*Parser).thoughts
 	return true
-}
-
-func (p *Parser) thoughts(last bool) bool {
-	held := p.held.rest()
-	if i := strings.Index(held, p.tags.end); i >= 0 {
-		p.reasoning(strings.TrimRight(held[:i], blanks))
-		p.held.drop(i + len(p.tags.end))
-		p.step, p.thinking = (*Parser).begin, false
-		return true
-	}
-	sure := held
-	if !last {
-		sure = held[:len(held)-partial(held, p.tags.end)]
-	}
-	// Blanks at the end are dropped, so they wait for a word.
-	sure = strings.TrimRight(sure, blanks)
-	p.reasoning(sure)
-	p.held.drop(len(sure))
-	if last {
-		p.held.keep("")
-	}
-	return false
 }
 
 // text is content up to the next call.

@@ -118,6 +118,9 @@ func (p *Parser) inArguments(last bool) bool {
 	c := &p.current
 	var v verdict
 	c.arguments, c.end, v = c.reader.read(p.held.rest())
+	if r, tagged := c.reader.(*taggedReader); tagged && v == more && last && !p.cut {
+		c.arguments, c.end, v = r.readUnclosed(p.held.rest())
+	}
 	p.stream(c.name, c.reader, p.held.rest())
 	switch {
 	case v == yes:

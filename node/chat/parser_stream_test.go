@@ -180,7 +180,7 @@ func TestCallThatFailsWhileStreamed(t *testing.T) {
 		{"harmony", `<|channel|>commentary to=functions.fs.write<|message|>{} x<|call|>`, `calls 0:fs.write({)`, "fs.write"},
 		{"python/list", `<|do|>[fs.write(body=open("f"))]`, `calls 0:fs.write({"body":)`, "fs.write"},
 		{"tagged/xml", "<act><run=fs.write><in=edits>[1, oops]</in></run></act>", `calls 0:fs.write({"edits":[1,)`, "fs.write"},
-		{"tagged/xml", "<act><run=fs.write><in=body>a</in>oops", `calls 0:fs.write({"body":"a")`, "fs.write"},
+		{"tagged/xml", "<act><run=fs.write><in=body>a\n</in>\noops", `calls 0:fs.write({"body":"a")`, "fs.write"},
 
 		// Nothing has been sent, so these are as without streaming.
 		{"qwen", `<tool_call>{"name": "rm", "arguments": {}}`, `says "<tool_call>{\"name\": \"rm\", \"arguments\": {}}"`, ""},

@@ -16,6 +16,7 @@ type Notation struct {
 	Open      map[string]string // by type: null, boolean, number, string, array, object
 	Close     string
 	Separator string // between arguments
+	Tail      string // after the last argument
 
 	EndTag string // if not empty, Close is followed by the name again, and then by this
 	Item   string // if not empty, nested values are tagged too, and array elements have this name
@@ -25,13 +26,29 @@ type Notation struct {
 	Python bool   // values may be Python literals
 }
 
-// Delimiter is the text that ends a verbatim string, which therefore cannot contain it.
+// Delimiter is the tag or quote that ends a verbatim string.
 func (n *Notation) Delimiter() string {
 	if n.Close == "" {
 		return n.Quote
 	}
 	return strings.TrimSpace(n.Close)
 }
+
+// Closer is the Delimiter with the whitespace that the template always writes around it. If there
+// is any, a string may contain the bare Delimiter, except before the next argument or the Tail.
+func (n *Notation) Closer() string {
+	nested := n.EndTag != "" || n.Item != ""
+	if n.Close == "" || nested || strings.TrimSpace(n.Tail) == "" {
+		return n.Delimiter()
+	}
+	if strings.HasPrefix(n.Separator+n.KeyOpen, "\n") && strings.HasPrefix(n.Tail, "\n") {
+		return n.Close + "\n"
+	}
+	return n.Close
+}
+
+// padded reports whether a string may contain the bare Delimiter.
+func (n *Notation) padded() bool { return n.Closer() != n.Delimiter() }
 
 // position is where a value stands in a Notation.
 type position uint8
@@ -70,6 +87,14 @@ func literal(text string) string {
 	return quote(text)
 }
 
+// optionalBreak is literal, except that a leading line break may be left out.
+func optionalBreak(text string) string {
+	if rest, ok := strings.CutPrefix(text, "\n"); ok {
+		return join(`"\n"?`, literal(rest))
+	}
+	return literal(text)
+}
+
 func (x syntax) wrap(members string) string {
 	if expr := join(x.open, x.blank, members, x.end); expr != "" {
 		return expr
@@ -96,6 +121,9 @@ func (c *compiler) syntaxes(open, end string) []syntax {
 		x := syntax{keyOpen: literal(n.KeyOpen), comma: literal(n.Separator)}
 		if strings.TrimSpace(n.Separator) == "," {
 			x.comma = c.comma()
+		}
+		if n.padded() { // without its line break, a closer would pass for a part of the string
+			x.keyOpen, x.comma = optionalBreak(n.KeyOpen), optionalBreak(n.Separator)
 		}
 		return []syntax{x}
 	}
@@ -274,7 +302,31 @@ func (c *compiler) spelledString(s *spec) (string, error) {
 	return c.string(s)
 }
 
-// verbatim is the rule for an unescaped string, which must not contain its delimiter.
+// unclosed matches the strings in which the parser finds no end. Those with a pattern or counted
+// characters exclude the Delimiter altogether, which takes far fewer states.
+func (c *compiler) unclosed(t *textSpec) *term {
+	n, ts := c.notation, c.texts
+	counted := t.min > 1 || t.max != unbounded
+	if !n.padded() || t.patterned() || counted {
+		return ts.without(n.Delimiter())
+	}
+	text := func(s string) *term { return ts.oneOf([]string{s}) }
+	ends := []*term{text(n.Closer())}
+	for _, next := range []string{n.Separator + n.KeyOpen, n.Tail} {
+		end := text(n.Delimiter())
+		for _, word := range strings.Fields(next) {
+			end = ts.concat(end, ts.repeat(ts.class(runes(" \t\r\n")), 0, unbounded), text(word))
+		}
+		ends = append(ends, end)
+	}
+	closed := ts.concat(ts.all, ts.or(ends...), ts.all)
+	if n.Close != n.Delimiter() { // the padding of the real closer would complete this one
+		closed = ts.or(closed, ts.concat(ts.all, text(n.Close)))
+	}
+	return ts.not(closed)
+}
+
+// verbatim is the rule for an unescaped string.
 func (c *compiler) verbatim(s *spec) (string, error) {
 	delimiter := c.notation.Delimiter()
 	key := "verbatim:" + delimiter + s.text.key()
@@ -300,7 +352,7 @@ func (c *compiler) verbatim(s *spec) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	rule, err := c.termRule(c.texts.and(t, c.texts.without(delimiter)), true)
+	rule, err := c.termRule(c.texts.and(t, c.unclosed(&short.text)), true)
 	if err != nil {
 		return "", errorAt(s.holder(s.text.keyword()), s.text.keyword(), "%s: %v", s.text.describe(), err)
 	}

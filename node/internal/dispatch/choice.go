@@ -141,13 +141,17 @@ func (c *choiceRun) finish(out contract.Sink, reason, rest string) error {
 	}
 	c.reason = reason
 	if c.parser != nil {
-		for _, d := range c.parser.Close() {
+		end, endedByModel := c.parser.Cut, reason == string(engine.FinishStop) && c.stoppedAt() == ""
+		if endedByModel {
+			end = c.parser.Close
+		}
+		for _, d := range end() {
 			if err := c.send(out, delta(d)); err != nil {
 				return err
 			}
 		}
-		if err := c.malformedCall(); err != nil && reason == string(engine.FinishStop) && c.stoppedAt() == "" {
-			return err // no limit of the client's cut it off
+		if err := c.malformedCall(); err != nil && endedByModel {
+			return err
 		}
 		c.reason = c.parser.FinishReason(reason)
 	}
