@@ -17,6 +17,9 @@ type effortLevels struct {
 	source  string            // of the template, which may name levels of its own
 }
 
+// Effort returns the template's reasoning effort that is nearest to a client's, or "" for its default.
+func (t *Template) Effort(asked string) string { return t.efforts.nearest(asked) }
+
 // nearest returns the level to pass to the template, or "" for its default.
 func (e effortLevels) nearest(asked string) string {
 	if level, ok := e.replace[strings.ToLower(asked)]; ok {

@@ -30,6 +30,8 @@ type generation struct {
 	accepted bool
 	output   int // bytes
 	result   contract.Result
+
+	askedEffort string // the client's level of reasoning
 }
 
 // Generate runs a request. It calls out.Accepted only just before the first output, so that every
@@ -79,8 +81,11 @@ func (g *generation) choose(ctx context.Context, index int) error {
 		limit = g.model.ContextLength
 	}
 	for {
-		c := newChoice(g, index)
-		err := g.stream(ctx, index, limit, c.add)
+		var c *choice
+		err := g.withAcceptedEffort(func() error {
+			c = newChoice(g, index)
+			return g.stream(ctx, index, limit, c.add)
+		})
 		if err == nil || errors.Is(err, errStopped) {
 			return c.finish(ctx)
 		}
@@ -189,6 +194,7 @@ func (c *Client) adapt(m *Model, r *contract.Request) (*generation, error) {
 		}
 		g.Think, g.ThinkBudget = nil, nil
 	}
+	g.adaptEffort()
 	if g.Continue && !m.Kind.CanContinue() {
 		g.warn("upstream %s (%s) may start a new message instead of continuing the last one", c.name, m.Kind)
 	}
@@ -271,6 +277,7 @@ func (g *generation) accept(promptTokens int) {
 	if g.accepted = true; g.dropped > 0 {
 		g.warn("the prompt was truncated to fit the context: dropped the %d oldest messages", g.dropped)
 	}
+	g.warnOfEffort()
 	g.out.Accepted(contract.Accepted{PromptTokens: promptTokens, Warnings: g.warnings})
 }
 
@@ -283,8 +290,16 @@ func (c *Client) Count(ctx context.Context, m *Model, r *contract.Request) (int,
 	return g.count(ctx, 0)
 }
 
-// count asks the server's tokenizer, or else generates one token and reads the usage.
 func (g *generation) count(ctx context.Context, choice int) (tokens int, err error) {
+	err = g.withAcceptedEffort(func() (err error) {
+		tokens, err = g.countOnce(ctx, choice)
+		return err
+	})
+	return tokens, err
+}
+
+// countOnce asks the server's tokenizer, or else generates one token and reads the usage.
+func (g *generation) countOnce(ctx context.Context, choice int) (tokens int, err error) {
 	path := map[Kind]string{Llama: "/v1/chat/completions/input_tokens", VLLM: "/tokenize"}[g.model.Kind]
 	if path != "" && len(g.Messages) > 0 {
 		var counted struct {

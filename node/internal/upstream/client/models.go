@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"tandem/internal/clip"
+	"tandem/node/chat"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/prompt"
 )
@@ -60,6 +61,8 @@ type Model struct {
 	id        string   // what the server calls it, which may be a path
 	lacks     []string // capabilities that it is known not to have; others are tried
 	describes string   // the version that Client.details has it for
+
+	parsed *chat.Template // Template, if it reads a reasoning effort
 }
 
 func (m *Model) set(capability string, has bool) {
@@ -199,8 +202,13 @@ func (c *Client) describeLlama(ctx context.Context, m *Model, e listed) error {
 	}
 	m.describes = fmt.Sprint(m.id, m.Size, len(props.Template))
 	if known, ok := c.details[m.describes]; ok {
-		m.Capabilities, m.lacks = known.Capabilities, known.lacks
+		m.Capabilities, m.lacks, m.parsed = known.Capabilities, known.lacks, known.parsed
 	} else {
+		if len(props.Template) <= templateMax && strings.Contains(props.Template, effortArg) {
+			if parsed, err := chat.Parse(props.Template, chat.Options{}); err == nil {
+				m.parsed = parsed
+			}
+		}
 		if len(props.Template) <= templateMax && prompt.Thinks(props.Template, "") {
 			m.set(capThinking, true)
 		} else if !strings.Contains(props.Template, "think") && !strings.Contains(props.Template, "reasoning") {

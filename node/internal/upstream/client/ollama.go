@@ -62,7 +62,7 @@ func (g *generation) ollamaBody(choice, maxTokens int) (string, object) {
 		body["prompt"], body["suffix"], body["raw"] = p.Text, p.Suffix, p.Suffix == ""
 		return "/api/generate", body
 	}
-	if level := g.effort(); level != "" && g.Think != nil && g.model.Family == "gptoss" { // older versions refuse a level for others
+	if level := commonEfforts[g.effort()]; level != "" && g.Think != nil && g.model.Family == "gptoss" { // older versions refuse a level for others
 		body["think"] = level
 	} else if g.Think != nil {
 		body["think"] = *g.Think

@@ -86,16 +86,10 @@ func (g *generation) openAIFormat(body object) {
 	}
 }
 
-// effort is the request's level of reasoning, if it is one that every server knows.
-func (g *generation) effort() string {
-	level, _ := g.TemplateArgs["reasoning_effort"].(string)
-	return map[string]string{"minimal": "low", "low": "low", "medium": "medium", "high": "high", "xhigh": "high", "max": "high"}[level]
-}
-
 func (g *generation) openAIReasoning(body object) {
 	args := object{}
 	maps.Copy(args, g.TemplateArgs)
-	if level := g.effort(); level != "" {
+	if level := g.effort(); commonEfforts[level] != "" {
 		body["reasoning_effort"] = level
 		delete(args, "reasoning_effort")
 	}
