@@ -4,6 +4,8 @@ import (
 	"errors"
 	"os"
 	"runtime"
+	"strconv"
+	"strings"
 
 	"github.com/shirou/gopsutil/v4/mem"
 	"github.com/shirou/gopsutil/v4/process"
@@ -19,7 +21,42 @@ func AvailableMemory() (int64, error) {
 	if err != nil {
 		return 0, err
 	}
-	return int64(m.Available), nil
+	return min(int64(m.Available)+reclaimableARC(), int64(m.Total)), nil
+}
+
+// TotalMemory is the machine's RAM, or 0 if it is not known.
+func TotalMemory() int64 {
+	m, err := mem.VirtualMemory()
+	if err != nil {
+		return 0
+	}
+	return int64(m.Total)
+}
+
+// reclaimableARC is the cache that ZFS frees on demand. Linux does not count it as available.
+func reclaimableARC() int64 {
+	if runtime.GOOS != "linux" {
+		return 0
+	}
+	stats, _ := os.ReadFile("/proc/spl/kstat/zfs/arcstats") // absent without ZFS
+	return arcAboveMinimum(string(stats))
+}
+
+// arcAboveMinimum reads lines of a name, a type and a value.
+func arcAboveMinimum(stats string) int64 {
+	values := map[string]int64{}
+	for line := range strings.Lines(stats) {
+		if fields := strings.Fields(line); len(fields) == 3 {
+			if n, err := strconv.ParseUint(fields[2], 10, 62); err == nil {
+				values[fields[0]] = int64(n)
+			}
+		}
+	}
+	minimum, known := values["c_min"]
+	if !known {
+		return 0
+	}
+	return max(values["size"]-minimum, 0)
 }
 
 // ProcessMemory returns the resident bytes of a process, and how many of them AvailableMemory

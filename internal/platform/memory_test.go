@@ -71,3 +71,23 @@ func TestMappedWeightsAreEitherAvailableOrTaken(t *testing.T) {
 		t.Errorf("%d bytes are resident, and %d taken", resident, taken)
 	}
 }
+
+func FuzzARC(f *testing.F) {
+	const head = "9 1 0x01 147 39984 5051 7203\nname type data\n"
+	for stats, want := range map[string]int64{
+		head + "c_min   4    100\nsize   4    900\ndata_size 4 700\n": 800,
+		head + "c_min   4    100\nsize   4    50\n":                   0,
+		head + "size 4 900\n":                                         0,
+		"":                                                            0,
+	} {
+		if got := arcAboveMinimum(stats); got != want {
+			f.Errorf("%q: %d, want %d", stats, got, want)
+		}
+		f.Add(stats)
+	}
+	f.Fuzz(func(t *testing.T, stats string) {
+		if n := arcAboveMinimum(stats); n < 0 || n >= 1<<62 {
+			t.Fatal(n)
+		}
+	})
+}

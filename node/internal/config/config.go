@@ -220,7 +220,7 @@ func options() []option {
 		yieldGPUOption(),
 		choice("split-mode", "auto", "how a model uses several GPUs; auto runs a replica per GPU if it fits on one, and splits by layer if not", []string{"auto", "layer", "row", "tensor"}, func(c *Config) *string { return &c.SplitMode }),
 		inHome(text("engine", "auto|embedded|DIR", "auto", "llama.cpp build to use; auto takes the installed engine when the model or the GPU needs it", "auto, embedded, or a directory with llama.cpp's shared libraries", checkEngine, func(c *Config) *string { return &c.Engine })),
-		size("memory-limit", "0", "host and GPU memory for loaded models; 0 is no limit", func(c *Config) *int64 { return &c.MemoryLimit }),
+		size("memory-limit", "0", "host and GPU memory for loaded models, even if the system reports less as available; 0 is no limit", func(c *Config) *int64 { return &c.MemoryLimit }),
 		stagesOption(),
 		choice("stage-mode", "auto", "how a model is split across nodes; auto takes a tensor group or expert helpers where they are clearly faster, and a pipeline with --stages N", []string{"auto", "pipeline", "tensor", "experts"}, func(c *Config) *string { return &c.StageMode }),
 		choice("background-prefill", "auto", "prefill a conversation's next turn while the node is idle", []string{"auto", "off"}, func(c *Config) *string { return &c.BackgroundPrefill }),

@@ -384,6 +384,9 @@ func (ls *Layouts) hostMemory() int64 {
 			}
 		}
 	}
+	if limit := ls.env.Config.MemoryLimit; limit > have { // the system may hide memory that it would free
+		return max(have, layout.GrantedHost(limit, engine.GPUCapacity(ls.runner.Drivers.Devices())))
+	}
 	return have
 }
 
