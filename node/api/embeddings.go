@@ -80,7 +80,7 @@ func decodeLlamaEmbeddings(body []byte) (*embedding, error) {
 
 const tokenInputWarning = "token ids must come from this model's tokenizer (LangChain's OpenAIEmbeddings sends text with check_embedding_ctx_length=False)"
 
-// embedInputs reads texts or token ids. Ids of another tokenizer cannot be detected and give
+// embedInputs reads texts or token ids. Ids of another tokenizer are not always detected, and give
 // plausible but wrong vectors, hence the warning.
 func (o *object) embedInputs(e *embedding, name string) {
 	e.Inputs = o.inputs(name, MaxEmbedInputs, o.lenient)

@@ -14,6 +14,7 @@ import (
 // FitInputs tokenizes the inputs and ends each as the model expects. It refuses the first
 // that is too long, or truncates those and counts them if the client asked for that.
 func FitInputs(ctx context.Context, vocab engine.Vocab, limit int, r *contract.EmbedRequest, p *Plan) (truncated int, err error) {
+	const remedy = "; shorten it, or use /api/embed, which truncates by default (in Open WebUI: the embedding engine Ollama, or a smaller chunk size)"
 	end, hasEnd := vocab.TextEnd()
 	if hasEnd {
 		limit--
@@ -28,9 +29,12 @@ func FitInputs(ctx context.Context, vocab engine.Vocab, limit int, r *contract.E
 		if err := checkTokenIDs(vocab, "input", input.Tokens); err != nil {
 			return 0, err
 		}
+		if foreignTokens(vocab, input.Tokens) {
+			return 0, contract.BadRequest("input", "input %d has token ids that this model's tokenizer does not produce; send text", i)
+		}
 		if read, estimate := scanOverflow(vocab, limit, input.Text); estimate > 0 {
 			if !r.Truncate {
-				return 0, errInputTooLong("input", "input %d has about %d tokens, but the model takes %d", i, estimate, limit)
+				return 0, errInputTooLong("input", "input %d has about %d tokens, but the model takes %d"+remedy, i, estimate, limit)
 			}
 			input.Text = input.Text[:read]
 		}
@@ -39,7 +43,7 @@ func FitInputs(ctx context.Context, vocab engine.Vocab, limit int, r *contract.E
 		}
 		if tokens := p.Prompts[i]; len(tokens) > limit {
 			if !r.Truncate {
-				return 0, errInputTooLong("input", "input %d has %d tokens, but the model takes %d", i, len(tokens), limit)
+				return 0, errInputTooLong("input", "input %d has %d tokens, but the model takes %d"+remedy, i, len(tokens), limit)
 			}
 			p.Prompts[i] = tokens[:limit]
 			truncated++
@@ -61,7 +65,7 @@ func errInputTooLong(field, format string, args ...any) error {
 // RerankPairs makes one prompt of the query and each document. It refuses the first that is too
 // long, or truncates those and counts them if the client asked for that.
 func RerankPairs(ctx context.Context, vocab engine.Vocab, format *Format, limit int, r *contract.RerankRequest, p *Plan) (truncated int, err error) {
-	const remedy = "; shorten it, or set max_tokens_per_doc"
+	const remedy = "; shorten it, set max_tokens_per_doc, or use /v2/rerank, which truncates by default (in Open WebUI: the URL of the external reranker)"
 	join, err := joiner(vocab, format, r.Query)
 	if err != nil {
 		return 0, err
