@@ -2,6 +2,7 @@ package api
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -86,7 +87,7 @@ type pacedReader struct {
 	start time.Time
 	grace time.Duration
 	bytes int64
-	whole bool
+	end   error // the first error of a read
 }
 
 func (s *Server) pace(w http.ResponseWriter, r io.Reader) *pacedReader {
@@ -98,20 +99,23 @@ func (p *pacedReader) Read(b []byte) (int, error) {
 	_ = p.rc.SetReadDeadline(p.start.Add(p.grace + earned))
 	n, err := p.Reader.Read(b)
 	p.bytes += int64(n)
-	p.whole = p.whole || err == io.EOF
+	p.end = cmp.Or(p.end, err)
 	return n, err
 }
 
 // done must be called after the last read. After a whole body the deadline is
 // lifted: net/http now reads ahead to notice a client that leaves, and a deadline
-// would look like one. After a part it is set to the past: net/http would otherwise
-// wait for the rest, without any deadline, before it sends the answer.
+// would look like one. After a failed read it is set to the past, so that net/http does not
+// wait for the rest. A body that the handler abandoned keeps its deadline: net/http then
+// lingers, and a client that is still sending gets the response instead of a reset.
 func (p *pacedReader) done() {
-	deadline := time.Unix(1, 0)
-	if p.whole {
-		deadline = time.Time{}
+	switch p.end {
+	case nil:
+	case io.EOF:
+		_ = p.rc.SetReadDeadline(time.Time{})
+	default:
+		_ = p.rc.SetReadDeadline(time.Unix(1, 0))
 	}
-	_ = p.rc.SetReadDeadline(deadline)
 }
 
 // boundBody sets the deadline for a body that no handler may come to read, as when

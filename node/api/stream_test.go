@@ -394,7 +394,7 @@ func TestBodyEarnsTime(t *testing.T) {
 		t.Errorf("after %d bytes the deadline is %v after the start", 2*BodyRate, got)
 	}
 	p.done()
-	if w.deadline.After(time.Now()) || w.deadline.IsZero() {
+	if got := w.deadline.Sub(p.start); got < BodyGrace || got > BodyGrace+2*time.Second {
 		t.Errorf("after a part of the body the deadline is %v", w.deadline)
 	}
 	_, _ = io.ReadAll(p)
