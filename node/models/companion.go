@@ -53,7 +53,30 @@ func (d Definition) WithCompanionsOf(other Definition) Definition {
 
 func isMTPFile(file string) bool {
 	base := strings.ToLower(path.Base(file))
-	return strings.HasPrefix(base, "mtp") && draftPattern.MatchString(base) && isGGUF(base) && !isSplit(base)
+	named := strings.HasPrefix(base, "mtp") && draftPattern.MatchString(base)
+	return (named || inMTPFolder(file)) && isGGUF(base) && !isSplit(base)
+}
+
+// inMTPFolder reports whether a repository keeps a file among its heads. The word in a file's
+// own name is no such sign: whole models that include a head have it too.
+func inMTPFolder(file string) bool { return strings.EqualFold(path.Base(path.Dir(file)), "mtp") }
+
+// hasOwnHead reports whether the downloaded shards among parts include an MTP head.
+func (s *Store) hasOwnHead(parts []Part) bool {
+	var paths []string
+	for _, p := range shardsOf(parts) {
+		paths = append(paths, cmp.Or(s.elsewhere(p.Digest), s.blobPath(p.Digest)))
+	}
+	f, err := gguf.OpenShards(paths)
+	return err == nil && f.HasMTP()
+}
+
+// checkNotDraft refuses a file that only drafts tokens for another model.
+func checkNotDraft(f *gguf.File) error {
+	if architecture := f.Text("general.architecture"); f.IsMTP() || architecture == "eagle3" || architecture == "dflash" {
+		return &gguf.FormatError{Field: "the file", Reason: "is only a draft head for another model, and cannot answer alone; choose the model's own file"}
+	}
+	return nil
 }
 
 // chooseMTP returns the head among files that belongs to a model, or "". Its name is mtp- and
@@ -161,7 +184,11 @@ func (s *Store) obtainFiles(ctx context.Context, p *plan, _ string, steps func(P
 	parts, err := s.obtainParts(announced, func(i int) (string, error) {
 		src := p.files[i]
 		src.several = len(p.files) > 1
+		if src.mtp && s.hasOwnHead(announced) {
+			return "", nil
+		}
 		digest, err := s.fetch(ctx, src, steps)
+		announced[i].Digest = digest // a server may announce none
 		if src.mtp && onlyUnfit(err) != nil {
 			skipping(steps)(announced[i], err)
 			return "", nil

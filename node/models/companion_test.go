@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"tandem/node/models/gguf"
 	"tandem/node/models/gguf/gguftest"
 )
 
@@ -73,6 +74,40 @@ func TestMTPFileFromEverySource(t *testing.T) {
 			if data, _ := os.ReadFile(copied.MTP); err != nil || sum(data) != sum(head) || copied.Projector == "" {
 				t.Errorf("%s: the copy is %+v, %v", source, copied, err)
 			}
+		}
+	}
+}
+
+func TestDraftHeadIsNeverTheModel(t *testing.T) {
+	gemma, assistant := gguftest.Assisted(1)
+	files, srv := gguftest.Files(gemma, assistant), newServer(t)
+	srv.repository("org/folder", revision, false, map[string][]byte{"g-Q8_0.gguf": files[0], "MTP/g-Q4_0-MTP.gguf": files[1]})
+	srv.repository("org/flat", revision, false, map[string][]byte{"g-Q8_0.gguf": files[0], "g-assistant-Q4_0.gguf": files[1]})
+	s := srv.store(t)
+	for ref, want := range map[string]string{"folder:Q4_0": "but Q8_0", "folder:g-Q4_0-MTP.gguf": "only a draft head", "flat:Q4_0": "only a draft head"} {
+		if m, err := s.Pull(t.Context(), "hf.co/org/"+ref, nil); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %s, %v", ref, m.Name, err)
+		}
+	}
+	if m, err := s.Pull(t.Context(), "hf.co/org/folder", nil); err != nil || m.Size != int64(len(files[0])) || m.MTPBytes != int64(len(files[1])) {
+		t.Errorf("%+v, %v", m, err)
+	}
+}
+
+func TestSeparateHeadIsFetchedOnlyIfTheModelLacksOne(t *testing.T) {
+	model := func() *gguf.Writer { return gguftest.Predicting("qwen35", 4, 1) }
+	files := gguftest.Files(model(), gguftest.Headless(model(), 4), gguftest.HeadOnly(model(), 4))
+	head := files[2]
+	for i, headBytes := range []int{0, len(head)} {
+		srv := newServer(t)
+		srv.repository("org/repo", revision, false, map[string][]byte{"m-F32.gguf": files[i], "mtp-m.gguf": head})
+		s := srv.store(t)
+		if p, err := s.Peek(t.Context(), "hf.co/org/repo"); err != nil || p.Bytes != int64(len(files[i])+headBytes) {
+			t.Errorf("file %d: a download of %d bytes, %v", i, p.Bytes, err)
+		}
+		m, err := s.Pull(t.Context(), "hf.co/org/repo", nil)
+		if err != nil || m.MTPBytes != int64(headBytes) || s.HasBlob("sha256:"+sum(head)) != (headBytes > 0) {
+			t.Errorf("file %d: %+v, %v", i, m, err)
 		}
 	}
 }

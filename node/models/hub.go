@@ -175,7 +175,10 @@ func parseListing(text []byte) (*repository, error) {
 
 // models are the GGUF files of a repository that can be models, or that tag names.
 func (r *repository) models(tag string) []hubFile {
-	return slices.DeleteFunc(slices.Clone(r.files), func(f hubFile) bool { return !isModelFile(f.path) && !f.namedBy(tag) })
+	return slices.DeleteFunc(slices.Clone(r.files), func(f hubFile) bool {
+		isModel := isModelFile(f.path) && !inMTPFolder(f.path)
+		return !isModel && !f.namedBy(tag)
+	})
 }
 
 // cleanPath says whether a path of a listing stays what it is in an address.

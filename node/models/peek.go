@@ -34,9 +34,13 @@ func (s *Store) Peek(ctx context.Context, what string) (Peeked, error) {
 		return s.peekParts(ctx, plan)
 	}
 	p, shards := Peeked{Name: plan.made.Name}, 0
+	var headBytes int64
 	for i, part := range plan.announced() {
 		if part.projector {
 			p.ProjectorBytes = part.Size
+		}
+		if part.mtp {
+			headBytes = part.Size
 		}
 		if part.Adapter {
 			p.Bytes += part.Size
@@ -60,6 +64,9 @@ func (s *Store) Peek(ctx context.Context, what string) (Peeked, error) {
 	})
 	if err != nil {
 		return Peeked{}, scrub(err)
+	}
+	if p.Header.HasMTP() { // a separate head is not downloaded
+		p.Bytes -= headBytes
 	}
 	p.Bytes = max(p.Bytes, p.Header.WeightBytes+p.ProjectorBytes) // a server may announce no size
 	return p, nil

@@ -18,6 +18,7 @@ type entry struct {
 	Ref            string   `json:"ref"`
 	Uses           []string `json:"uses"`
 	Bytes          int64    `json:"bytes"`
+	HeadBytes      int64    `json:"head_bytes"` // what an MTP head adds to the file; a plain step does not read it
 	ProjectorBytes int64    `json:"projector_bytes"`
 	NeedsStock     bool     `json:"needs_stock"`
 	Shape          shape    `json:"shape"`
@@ -85,7 +86,7 @@ var catalog = sync.OnceValue(func() (all []model) {
 		panic(fmt.Sprintf("the embedded model catalog: %v", err))
 	}
 	for _, e := range entries {
-		all = append(all, model{e.Ref, e.Uses, e.header(), e.Bytes + e.ProjectorBytes, e.ProjectorBytes})
+		all = append(all, model{e.Ref, e.Uses, e.header(), e.Bytes + e.HeadBytes + e.ProjectorBytes, e.ProjectorBytes})
 	}
 	return all
 })
