@@ -21,9 +21,11 @@ if [ "$(id -u)" != 0 ] || ! command -v apt-get >/dev/null; then
 fi
 echo "using Debian's llama.cpp instead"
 sysroot=$store/sid
-tools/test/sysroot.sh sid $sysroot llama.cpp-tools llama.cpp-tools-extra libllama-dev libggml0-backend-rpc libggml0-backend-vulkan
+tools/test/deps.sh curl=/usr/bin/curl xz-utils=/usr/bin/xz
+source=$(tools/engine/debian-source.sh "$version")
+DEBIAN_MIRROR=${source#* } tools/test/sysroot.sh "${source%% *}" $sysroot llama.cpp-tools llama.cpp-tools-extra libllama-dev libggml0-backend-rpc libggml0-backend-vulkan
 ln -s _engine/sid build/engine
 if ! is_pinned; then
-  echo "Debian sid has llama.cpp $(chroot $sysroot dpkg-query -W -f '${Version}' libllama0), not $version; set DEBIAN_MIRROR to a snapshot, or move the pin (HACKING.md)" >&2
+  echo "llama-server of $source does not run, or is not of llama.cpp $version" >&2
   exit 1
 fi

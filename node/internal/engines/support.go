@@ -76,5 +76,5 @@ func checkArchitecture(dir, name string) error {
 			return nil
 		}
 	}
-	return &UnsupportedError{fmt.Sprintf("llama.cpp %s does not support this model's architecture %.64q; use a GGUF that was made for llama.cpp, or upgrade tandem", install.Version, name)}
+	return &UnsupportedError{fmt.Sprintf("llama.cpp %s does not support this model's architecture %.64q; if a newer llama.cpp does, serve the model with its llama-server and add that with --upstream NAME=URL; otherwise use a GGUF that was made for llama.cpp", install.Version, name)}
 }
