@@ -197,8 +197,8 @@ bench-kv: build ## measure: TTFT cold, from memory and from disk; what keeping K
 netlab: build ## measure: what moving KV is worth on wires of 1, 2.5 and 10 Gbit/s (as root)
 	unshare -n -m python3 tools/netlab/netlab.py --node bin/node --model "$$(tools/smollm2.sh build)" $(BENCH)
 
-bench-peers: engine ## measure: tandem against llama-server, ik_llama.cpp and Ollama
-	python3 tools/bench/peers.py $(BENCH)
+bench-peers: engine $(OLD) ## measure: each variant of the CPU kernels against llama-server, the last release, ik_llama.cpp and Ollama
+	python3 tools/bench/peers.py --release $(OLD) $(BENCH)
 
 bench-mtp: engine ## measure: multi-token prediction against llama-server and against none
 	python3 tools/bench/mtp.py $(BENCH)

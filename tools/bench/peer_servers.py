@@ -179,17 +179,21 @@ class Server(ABC):
 class Tandem(Server):
     health = "/readyz"
 
+    def environment(self) -> dict[str, str]:
+        return super().environment() | {"TANDEM_TEST_KERNELS": self.setup.kernels}
+
     def command(self) -> list[str]:
         flags = {
             "data-dir": self.directory / "data", "listen": f"127.0.0.1:{self.port}",
             "gossip": f"127.0.0.1:{self.port + 1}", "peer": f"127.0.0.1:{self.port + 2}",
             "model": ",".join(map(str, self.files.values())), "max-models": 1, "threads": self.setup.threads,
             "ctx": CONTEXT, "parallel": SLOTS, "gpu-layers": 0,
-            "engine": self.setup.engine if self.name == "stock" else "embedded",
+            "engine": self.setup.engine if self.name.endswith("stock") else "embedded",
             "speculate": "auto" if self.mode.speculate else "off", "kv-ram": "auto" if self.mode.ram_cache else 0,
             "self-bench": "off",  # it would run during a peer's turn
         }
-        return [str(self.setup.node), "serve", *(f"--{k}={v}" for k, v in flags.items())]
+        program = self.setup.release if self.name.startswith("release") else self.setup.node
+        return [str(program), "serve", *(f"--{k}={v}" for k, v in flags.items())]
 
 
 class LlamaServer(Server):
@@ -248,5 +252,5 @@ class Ollama(Server):
 
 SERVERS: dict[str, type[Tandem | LlamaServer | Ik | Ollama]] = {
     "embedded": Tandem, "stock": Tandem, "llama-server": LlamaServer, "llama-server-nofa": LlamaServer, "ik": Ik,
-    "ollama": Ollama, "ollama-fa": Ollama,
+    "ollama": Ollama, "ollama-fa": Ollama, "release": Tandem, "release-stock": Tandem,
 }

@@ -1,6 +1,7 @@
 """Gets the programs and models of peers.py, once, into a cache directory."""
 
 import os
+import re
 import shutil
 import subprocess
 import tempfile
@@ -11,6 +12,44 @@ ROOT = Path(__file__).resolve().parents[2]
 SMALL, MEDIUM, LARGE = "SmolLM2-135M-Q8_0", "SmolLM2-360M-Q4_0", "SmolLM2-1.7B-Q4_K_M"
 HYBRID, MOE, ONE_LAYER = "random-qwen35-Q4_K_M", "random-qwen35moe-Q4_K_M", "random-one-layer-Q8_0"
 SETUP_SECONDS = 3600
+
+
+@dataclass(frozen=True)
+class Variant:
+    """A build of tandem's kernels, and the CPU backend of llama.cpp with the same instructions."""
+    name: str
+    backend: str
+    flags: str  # as in /proc/cpuinfo
+
+
+VARIANTS = [Variant("AVX2", "haswell", "avx2 fma"), Variant("AVX-VNNI", "alderlake", "avx2 fma avx_vnni"),
+            Variant("AVX-512 VNNI", "icelake", "avx2 fma avx512_vnni avx512bw avx512dq avx512vl")]
+
+
+def cpu_flags() -> set[str]:
+    found = re.search(r"(?m)^flags\s*:(.*)", Path("/proc/cpuinfo").read_text())
+    return set(found[1].split()) if found else set()
+
+
+def runnable_variants() -> list[Variant]:
+    """Slowest first."""
+    return [v for v in VARIANTS if cpu_flags().issuperset(v.flags.split())]
+
+
+def hold_engine(engine: Path, backend: str, view: Path) -> Path:
+    """Makes a view of an engine, out of links, that has only one CPU backend."""
+    wanted = next(engine.glob(f"**/libggml-cpu-{backend}.so"), None)
+    if not wanted:
+        raise SystemExit(f"{engine} has no CPU backend for {backend}; use the engine of `make engine`")
+    for directory in reversed(wanted.relative_to(engine).parents):
+        (view / directory).mkdir()
+        for entry in (engine / directory).iterdir():
+            other_backend = entry.name.startswith("libggml-cpu-") and entry != wanted
+            if entry.name == "llama-server":  # it looks for backends beside its real file
+                shutil.copy(entry, view / directory)
+            elif not other_backend and entry not in wanted.parents:
+                (view / directory / entry.name).symlink_to(entry)
+    return view
 
 
 def run(*command: str | Path, env: dict[str, str] | None = None) -> str:
@@ -30,6 +69,8 @@ class Setup:
     threads: int
     warm_up_tokens: int
     ik: Path | None  # the llama-server of ik_llama.cpp
+    release: Path | None = None  # an earlier tandem
+    kernels: str = ""  # the variant that tandem must use
 
     def llama(self, program: str) -> list[str]:
         """The command of a llama.cpp program."""
@@ -83,5 +124,6 @@ class Setup:
     def bandwidth(self) -> float:
         """Bytes per second that the compute threads can read from memory."""
         program = self.work / "bandwidth"
-        run("cc", "-O2", "-pthread", "-o", program, "tools/bench/bandwidth.c")
+        if not program.exists():
+            run("cc", "-O2", "-pthread", "-o", program, "tools/bench/bandwidth.c")
         return float(run(program, str(self.threads)))

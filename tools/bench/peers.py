@@ -2,9 +2,11 @@
 
 Servers take turns in each round, and the table shows medians. The servers "embedded" and "stock" are
 tandem on its two engines; the stock engine is --engine. docs/benchmarks.md describes the rows.
+There is one table for each variant of the kernels that this processor runs.
 """
 
 import argparse
+import copy
 import itertools
 import os
 import re
@@ -21,14 +23,30 @@ from pathlib import Path
 
 from peer_gguf import bytes_per_token
 from peer_servers import SERVERS, SLOTS, Completion, LlamaServer, Mode, Server
-from peer_setup import HYBRID, LARGE, MEDIUM, MOE, ONE_LAYER, ROOT, SMALL, Setup, run
+from peer_setup import (
+    HYBRID,
+    LARGE,
+    MEDIUM,
+    MOE,
+    ONE_LAYER,
+    ROOT,
+    SMALL,
+    Setup,
+    Variant,
+    hold_engine,
+    run,
+    runnable_variants,
+)
 
 RSS_ALLOWANCE_MIB = 100
 ATTEMPTS = 8
 # Each peer has variants, with and without flash attention; its best one counts.
 LLAMA, IK, OLLAMA = ("llama-server", "llama-server-nofa"), ("ik",), ("ollama", "ollama-fa")
 PEERS = {"llama-server": LLAMA, "ik_llama.cpp": IK, "Ollama": OLLAMA}
+RELEASE = {"embedded": "release", "stock": "release-stock"}  # the earlier tandem on each engine
 CONTENDER_SHARE = 0.9
+LONG_PROMPT = 3000
+SMOKE_TOKENS = 8
 WORDS = ["the", "cat", "and", "a", "dog", "sat", "in", "an", "old", "red", "car"]  # one token each in all models
 TOPICS = ["Rome", "Egypt", "China", "Peru"]
 CODE = '''def summarize(intervals, path):
@@ -86,6 +104,14 @@ def decode4(server: Server, tokens: int, turn: int) -> float:
     return decode(server, tokens, turn, SLOTS)
 
 
+def decode_long(server: Server, tokens: int, _turn: int) -> float:
+    """After a long prompt, which is the same in every round so that it is prefilled once."""
+    result = server.complete(filler(LONG_PROMPT if tokens > SMOKE_TOKENS else tokens, 0), tokens)
+    if result.tokens != tokens:
+        raise SystemExit(f"{server.name} stopped after {result.tokens} of {tokens} tokens")
+    return decode_rate([result])
+
+
 def host(server: Server, tokens: int, turn: int) -> float:
     """Microseconds per token of a model so small that sampling and streaming take much of them."""
     return 1e6 / decode(server, tokens, turn)
@@ -141,16 +167,18 @@ class Row:
     target: float | None = None  # least ratio to the best peer
     rounds: int = 5
     samples: dict[str, list[float]] = field(default_factory=dict)
+    bandwidths: list[float] = field(default_factory=list)  # of memory, one for each round
 
     @property
     def name(self) -> str:
-        return f"{self.engine}/{self.model.partition('-')[2]}/{self.measure.__name__}" + "/ik" * (self.peers == IK)
+        return f"{self.engine}/{self.model.partition('-')[2]}/{self.measure.__name__}"
 
     def deployment(self) -> tuple[list[str], Mode, list[str]]:
         """Models, mode and servers. Consecutive rows that agree on them share the processes."""
         mode = Mode(speculate=self.measure in (repeat, agent), ram_cache=self.measure is not rss,
                     reuse=self.measure is agent)
-        return [SMALL, MEDIUM] if self.measure is agent else [self.model], mode, [self.engine, *self.peers]
+        models = [SMALL, MEDIUM] if self.measure is agent else [self.model]
+        return models, mode, [self.engine, *self.peers, RELEASE[self.engine]]
 
     def best(self, servers: Iterable[str]) -> float | None:
         """The best median among the servers that ran."""
@@ -159,19 +187,22 @@ class Row:
 
 
 HEADLINE = [
-    Row("stock", LARGE, prefill, 500, LLAMA, 1.5, rounds=3), Row("stock", LARGE, decode, 32, LLAMA, 1.25),
-    Row("stock", LARGE, decode4, 24, LLAMA, 1.2, rounds=3),
-    Row("embedded", MEDIUM, prefill, 500, IK, 1.0), Row("embedded", LARGE, prefill, 500, IK, 1.2, rounds=3),
+    Row("stock", LARGE, prefill, 500, LLAMA, 1.5, rounds=3), Row("stock", LARGE, decode, 32, LLAMA, 1.4),
+    Row("stock", LARGE, decode4, 24, LLAMA, 1.9, rounds=3),
+    Row("embedded", LARGE, prefill, 500, IK, 1.2, rounds=3), Row("embedded", LARGE, decode, 32, IK, 1.0),
+    Row("embedded", LARGE, decode4, 24, IK, rounds=3),
     Row("stock", HYBRID, prefill, 500, LLAMA, 1.25, rounds=3), Row("stock", HYBRID, decode, 32, LLAMA, 1.25),
     Row("stock", MOE, prefill, 500, LLAMA, 1.25), Row("stock", MOE, decode, 96, LLAMA, 1.25),
     Row("stock", ONE_LAYER, host, 500, LLAMA, 0.97),
 ]
+ALL_PEERS = LLAMA + IK + OLLAMA
 ROWS = [
     *HEADLINE,
     Row("embedded", SMALL, decode, 96, LLAMA + OLLAMA, 1.05), Row("embedded", SMALL, decode4, 48, LLAMA + OLLAMA, 1.15),
     Row("embedded", SMALL, prefill, 2000, LLAMA + OLLAMA, 1.76), Row("embedded", SMALL, repeat, 120, LLAMA, 1.2),
-    Row("embedded", MEDIUM, decode, 64, LLAMA + OLLAMA, 1.0), Row("embedded", MEDIUM, decode4, 32, LLAMA + OLLAMA, 1.1),
-    Row("embedded", MEDIUM, prefill, 500, LLAMA + OLLAMA, 1.15), Row("embedded", MEDIUM, prefill4, 125, LLAMA + OLLAMA),
+    Row("embedded", MEDIUM, decode, 64, ALL_PEERS, 1.0), Row("embedded", MEDIUM, decode4, 32, ALL_PEERS, 1.1),
+    Row("embedded", MEDIUM, prefill, 500, ALL_PEERS, 1.15), Row("embedded", MEDIUM, prefill4, 125, ALL_PEERS),
+    Row("embedded", MEDIUM, decode_long, 24, ALL_PEERS),
     Row("embedded", SMALL, agent, 1200, LLAMA + OLLAMA, rounds=1),
     Row("embedded", SMALL, rss, 512, LLAMA, rounds=1), Row("embedded", MEDIUM, rss, 512, LLAMA, rounds=1),
 ]
@@ -191,10 +222,13 @@ def measure(rows: list[Row], setup: Setup, wanted: list[str], prune: bool) -> No
             for row in group:
                 for turn in range(1, row.rounds + 1):
                     for server in servers if turn % 2 else reversed(servers):
-                        if prune and outclassed(row, server.name):
+                        lacks_slots = server.name in IK and row.measure in (decode4, prefill4)
+                        if lacks_slots or (prune and outclassed(row, server.name)):
                             continue
                         row.samples.setdefault(server.name, []).append(row.measure(server, row.tokens, turn))
                         server.settle()
+                    if row.measure is decode:
+                        row.bandwidths.append(setup.bandwidth())
                 for name, values in row.samples.items():
                     print(row.name, name, *(f"{v:.1f}" for v in values), file=sys.stderr, flush=True)
 
@@ -212,20 +246,42 @@ def compare(row: Row, ours: float) -> tuple[str, str]:
 
 
 def report(rows: list[Row], setup: Setup) -> None:
-    def line(title: str, values: list[float | None], verdict: tuple[str, str] = ("", "")) -> None:
-        print("|", " | ".join([title, *("" if v is None else f"{v:.1f}" for v in values), *verdict]), "|")
+    def line(title: str, values: list[float | None], verdict: tuple[str, str, str] = ("", "", "")) -> None:
+        print("|", " | ".join([title, *("" if v is None else f"{v:.1f}" for v in values), *verdict]), "|", flush=True)
 
-    print(f"\n| Work | tandem | {' | '.join(PEERS)} | Ratio to the best | Target |\n" + "|---" * (4 + len(PEERS)) + "|")
-    bandwidth = setup.bandwidth()
+    titles = ["Work", "tandem", *PEERS, "Release", "Ratio to the best peer", "Target", "Ratio to the release"]
+    print(f"\n| {' | '.join(titles)} |\n" + "|---" * len(titles) + "|")
     for row in rows:
-        ours = row.best([row.engine])
-        values = [ours, *map(row.best, PEERS.values())]
+        ours, release = row.best([row.engine]), row.best([RELEASE[row.engine]])
+        values = [ours, *map(row.best, PEERS.values()), release]
+        gain = f"{release / ours if row.measure in COSTS else ours / release:.2f}" if ours and release else ""
         line(f"{row.name}, {row.tokens} tokens ({COSTS.get(row.measure, 'tokens/s')})", values,
-             compare(row, ours) if ours else ("", ""))
+             (*compare(row, ours), gain) if ours else ("", "", ""))
         if row.measure is decode:
-            read = bytes_per_token(setup.model(row.model))
+            read, bandwidth = bytes_per_token(setup.model(row.model)), statistics.median(row.bandwidths)
             line(f"{row.name}, {read / 1e6:.0f} MB per token (% of {bandwidth / 1e9:.1f} GB/s)",
                  [v and 100 * v * read / bandwidth for v in values])
+
+
+def run_variant(args: argparse.Namespace, rows: list[Row], variant: Variant | None) -> None:
+    """Only llama.cpp and this tandem can be held to a variant, so the others run beside the fastest."""
+    servers = [name for name in args.servers if (args.ik or name not in IK)
+               and (args.release or name not in RELEASE.values())]
+    is_fastest = not variant or variant == runnable_variants()[-1]
+    if not is_fastest:
+        servers = [name for name in servers if name in (*RELEASE, *LLAMA)]
+    with tempfile.TemporaryDirectory(prefix="run-", dir=args.cache.resolve()) as work:
+        engine = args.engine.resolve()
+        if variant:
+            engine = hold_engine(engine, variant.backend, Path(work, "engine"))
+        setup = Setup(args.node.resolve(), engine, args.cache.resolve(), Path(work), args.threads,
+                      warm_up_tokens=1 if args.smoke else 16, ik=args.ik and args.ik.resolve(),
+                      release=args.release and args.release.resolve(), kernels=variant.name if variant else "")
+        version = " ".join(re.findall(r"version: (.*)", run(*setup.llama("llama-server"), "--version")))
+        held = f"{variant.name}{'' if is_fastest else ' (forced)'} against {variant.backend}, " if variant else ""
+        print(f"\n{held}{args.threads} threads, llama.cpp {version}, load average {os.getloadavg()[0]:.1f}", flush=True)
+        measure(rows, setup, servers, prune=not args.rounds)
+        report(rows, setup)
 
 
 def physical_cores() -> int:
@@ -239,8 +295,10 @@ def main() -> None:
     parser.add_argument("--engine", type=Path, default=ROOT / "build/engine", help="llama.cpp, from `make engine`")
     parser.add_argument("--cache", type=Path, default=ROOT / "build/bench", help="holds the models and Ollama")
     parser.add_argument("--rows", nargs="+", default=[""], metavar="TEXT", help="rows whose name contains any TEXT")
-    parser.add_argument("--headline", action="store_true", help="only the rows of the stock engine and of ik_llama.cpp")
-    parser.add_argument("--ik", type=Path, metavar="FILE", help="llama-server of ik_llama.cpp; without it, no such rows")
+    parser.add_argument("--headline", action="store_true", help="only the rows of the stock engine and the 1.7B model")
+    parser.add_argument("--ik", type=Path, metavar="FILE", help="llama-server of ik_llama.cpp; it needs a build of its own")
+    parser.add_argument("--release", type=Path, metavar="FILE", help="an earlier tandem to compare with")
+    parser.add_argument("--variants", nargs="+", choices=[v.name for v in runnable_variants()], help="default: all")
     parser.add_argument("--servers", nargs="+", choices=list(SERVERS), default=list(SERVERS))
     parser.add_argument("--rounds", type=int, help="for every row and server; default: 5, fewer for slow ones")
     parser.add_argument("--threads", type=int, default=physical_cores())
@@ -260,21 +318,18 @@ def main() -> None:
     if args.ik and not args.ik.is_file():
         parser.error(f"--ik {args.ik}: no such file; name the llama-server of an ik_llama.cpp build")
     rows = [row for row in rows if any(text in row.name for text in args.rows)]
-    for row in [row for row in rows if row.peers == IK and not args.ik]:
-        print(f"SKIP {row.name}: --ik names no llama-server of ik_llama.cpp")
-        rows.remove(row)
+    if args.release and not args.release.is_file():
+        parser.error(f"--release {args.release}: no such file; `make bench-peers` builds the last release")
+    if not args.ik:
+        print("SKIP the column of ik_llama.cpp: --ik names no llama-server of it")
     for row in rows:
         row.rounds = args.rounds or (1 if args.smoke else row.rounds)
-        row.tokens = max(8, row.tokens // 30) if args.smoke else row.tokens
+        row.tokens = max(SMOKE_TOKENS, row.tokens // 30) if args.smoke else row.tokens
     args.cache.mkdir(parents=True, exist_ok=True)
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the servers are stopped
-    with tempfile.TemporaryDirectory(prefix="run-", dir=args.cache.resolve()) as work:
-        setup = Setup(args.node.resolve(), args.engine.resolve(), args.cache.resolve(), Path(work), args.threads,
-                      warm_up_tokens=1 if args.smoke else 16, ik=args.ik and args.ik.resolve())
-        version = " ".join(re.findall(r"version: (.*)", run(*setup.llama("llama-server"), "--version")))
-        print(f"{args.threads} threads, llama.cpp {version}, load average {os.getloadavg()[0]:.1f}", flush=True)
-        measure(rows, setup, args.servers, prune=not args.rounds)
-        report(rows, setup)
+    variants: list[Variant | None] = [v for v in runnable_variants() if not args.variants or v.name in args.variants]
+    for variant in variants or [None]:
+        run_variant(args, copy.deepcopy(rows), variant)
 
 
 if __name__ == "__main__":

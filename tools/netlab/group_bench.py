@@ -3,7 +3,7 @@
 
     unshare -n -m python3 tools/netlab/group_bench.py --node bin/node [--engine DIR]
 
-The models are generated. Servers take turns; rates are medians over the rounds, and ratios are
+Without --model, the models are generated. Servers take turns; rates are medians over the rounds, and ratios are
 medians of each round's ratio. It needs two idle cores and `make engine`.
 """
 
@@ -52,10 +52,15 @@ def accepts(host: str, port: int) -> bool:
         return True
 
 
-def start_servers(args: argparse.Namespace, mode: str, work: str, stack: ExitStack) -> list[int]:
+def generate(mode: str, work: str) -> str:
     model = f"{work}/{MODELS[mode]}.gguf"
     with open(model, "wb") as out:
         subprocess.run([f"{work}/q4model", "-model", MODELS[mode], "-mix", "Q4_0"], stdout=out, check=True)
+    return model
+
+
+def start_servers(args: argparse.Namespace, mode: str, work: str, stack: ExitStack) -> list[int]:
+    model = str(args.model.resolve()) if args.model else generate(mode, work)
     run = partial(launch, work, stack)
 
     def node(namespace: str, port: int, *flags: str) -> None:
@@ -71,7 +76,7 @@ def start_servers(args: argparse.Namespace, mode: str, work: str, stack: ExitSta
     for port in ALONE, GROUP:
         wait(f"the node on port {port}", partial(request, port, "/readyz"))
     print(json.load(request(GROUP, "/admin/status"))["pipelines"][0]["reason"], file=sys.stderr)
-    if mode != "tensor":
+    if mode != "tensor" or args.no_rpc:
         return [GROUP, ALONE]
     for namespace, host in HOSTS.items():
         run(namespace, "taskset", "-c", CORES[namespace], RUN_ENGINE, "ggml-rpc-server", "-H", host, "-p", "50052", "-t", "1", "-d", "CPU")
@@ -103,6 +108,8 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--node", required=True)
     parser.add_argument("--engine", default="embedded")
+    parser.add_argument("--model", type=Path, help="a GGUF file instead of the generated models; choose --modes to fit")
+    parser.add_argument("--no-rpc", action="store_true", help="without llama.cpp, whose prefill takes most of the time")
     parser.add_argument("--modes", nargs="+", choices=list(MODELS), default=list(MODELS))
     parser.add_argument("--links", nargs="+", choices=LINKS, default=LINKS)
     for name, default in (("prompt", 256), ("tokens", 24), ("rounds", 5)):
@@ -110,7 +117,8 @@ def main() -> None:
     args = parser.parse_args()
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # stop the servers too
     with tempfile.TemporaryDirectory(prefix="tandem-groups-") as work, ExitStack() as stack:
-        subprocess.run(["go", "build", "-o", f"{work}/q4model", "./tools/bench/q4model"], cwd=ROOT, check=True)
+        if not args.model:
+            subprocess.run(["go", "build", "-o", f"{work}/q4model", "./tools/bench/q4model"], cwd=ROOT, check=True)
         lay_cable(argparse.Namespace(delay=0, loss=0), work)
         stack.enter_context(netns.inside("a"))
         print("| tokens/s | group | one node | llama.cpp RPC | against one node | against RPC | target |\n" + "|---" * 7 + "|")

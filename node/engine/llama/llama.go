@@ -73,7 +73,7 @@ const pollLevel = 0
 var initOnce = sync.OnceFunc(func() {
 	compute.BoundHeap()
 	C.td_init()
-	_, kernelsError = kernels.Install(kernels.Host{Symbol: ggmlFunction, BufferFunctions: bufferFunctions}, kernels.Variants()[0])
+	_, kernelsError = kernels.Install(kernels.Host{Symbol: ggmlFunction, BufferFunctions: bufferFunctions}, kernels.Preferred())
 })
 
 // bufferFunctions is the number of entries of ggml_backend_buffer_type_i.

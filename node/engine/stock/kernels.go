@@ -20,7 +20,7 @@ var cpuKernels struct {
 // installKernels leaves processors without AVX2 to ggml, whose repacked weights are faster there.
 // It also leaves DLLs alone: they neither export the hook nor have this program's C++ ABI.
 func installKernels() {
-	variant := kernels.Variants()[0]
+	variant := kernels.Preferred()
 	if variant == kernels.Portable || !dynlib.ExportsInternals {
 		return
 	}

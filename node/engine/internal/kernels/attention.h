@@ -54,7 +54,7 @@ struct sums {
 
 struct job {
     const host & h;
-    const tensor * q, * k, * v, * mask;
+    const tensor * q, * k, * v, * mask, * sinks;
     char * out;
     size_t out_row; // bytes
     float scale;
@@ -64,7 +64,7 @@ struct job {
     int64_t tiles, pieces;           // tiles: of one head of K
 
     job(const host & h, const tensor * op)
-        : h(h), q(op->src[0]), k(op->src[1]), v(op->src[2]), mask(op->src[3]), out(static_cast<char *>(op->data)), out_row(op->nb[1]) {
+        : h(h), q(op->src[0]), k(op->src[1]), v(op->src[2]), mask(op->src[3]), sinks(op->src[4]), out(static_cast<char *>(op->data)), out_row(op->nb[1]) {
         std::memcpy(&scale, op->op_params, sizeof scale);
         dk = q->ne[0];
         dv = v->ne[0];
@@ -509,6 +509,13 @@ __attribute__((noinline)) void merge(const job & j, const tile & t, sums & to, c
     }
 }
 
+// share_beside_sink is the factor of a row's sums if the softmax has one more score, whose value is zero.
+float share_beside_sink(float sink, float most, float sum) {
+    float top = std::max(sink, most);
+    vec fade = exp_of(all(most - top));
+    return fade[0] / multiply_add(all(sum), fade, exp_of(all(sink - top)))[0];
+}
+
 void finish(const job & j, const tile & t, const sums & s) {
     for (int first = 0; first < t.vectors; first += set_vectors) {
         int n = std::min(set_vectors, t.vectors - first);
@@ -518,6 +525,9 @@ void finish(const job & j, const tile & t, const sums & s) {
             float sum = reinterpret_cast<const float *>(s.sum + first)[i];
             float share = sum > 0 ? 1 / sum : 0;
             int64_t token = row / j.group, head = t.head * j.group + row % j.group;
+            if (j.sinks && sum > 0) {
+                share = share_beside_sink(static_cast<const float *>(j.sinks->data)[head], reinterpret_cast<const float *>(s.most + first)[i], sum);
+            }
             float * to = reinterpret_cast<float *>(j.out + size_t((t.stream * j.q->ne[1] + token) * j.q->ne[2] + head) * j.out_row);
             for (int64_t d = 0; d < j.dv; d++) {
                 to[d] = from[d * n * width + i] * share;
@@ -580,9 +590,11 @@ bool readable(const host & h, const tensor * x) {
 }
 
 // known tells whether an operation is one that this kernel computes. ggml's own takes the
-// others: positions by slope (ALiBi), a cap on scores, and sinks.
+// others: positions by slope (ALiBi), and a cap on scores.
 bool known(const host & h, const tensor * op) {
-    if (op->src[4] || op->src[5]) {
+    const tensor * sinks = op->src[4];
+    bool odd_sinks = sinks && (sinks->type != TYPE_F32 || sinks->nb[0] != sizeof(float));
+    if (odd_sinks || op->src[5]) {
         return false;
     }
     float slope, cap;

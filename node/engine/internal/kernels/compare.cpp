@@ -37,7 +37,7 @@ struct comparison {
             tensor * experts = g.empty(TYPE_I32, 2, 2);
             const int32_t chosen[] = {2, 0, 1, 2};
             std::memcpy(experts->data, chosen, sizeof chosen);
-            check(g, name + " of experts", numbers.mul_mat_id, g.op(h.symbols.ggml_mul_mat_id, g.weights(f.type, width, 4, 3, 5), g.activations(width, 1, 2), experts));
+            check(g, name + " of experts", numbers.mul_mat_id, g.op(h.symbols.ggml_mul_mat_id, g.weights(f.type, width, 20, 3, 5), g.activations(width, 1, 2), experts));
         }
     }
 
@@ -51,6 +51,9 @@ struct comparison {
             }
             tensor * q = g.uniform(-1, 1, width, tokens, 2 * heads), * k = g.weights(TYPE_F16, width, positions, heads), * v = g.weights(TYPE_F16, width, positions, heads, 67);
             check(g, "attention", numbers.attention, g.op(h.symbols.ggml_flash_attn_ext, q, k, v, mask, 0.2f, 0.0f, 0.0f), half_rounding);
+            tensor * with_sinks = g.op(h.symbols.ggml_flash_attn_ext, q, k, v, mask, 0.2f, 0.0f, 0.0f);
+            with_sinks->src[4] = g.uniform(0, 6, 2 * heads, 1);
+            check(g, "attention with sinks", numbers.attention, with_sinks, half_rounding);
         }
     }
 

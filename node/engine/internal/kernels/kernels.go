@@ -8,8 +8,10 @@ package kernels
 import "C"
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"os"
 	"reflect"
 	"slices"
 	"unsafe"
@@ -42,6 +44,12 @@ func Variants() []string {
 	}
 	return names
 }
+
+// variantVariable names a variant to use instead of the fastest, for benchmarks.
+const variantVariable = "TANDEM_TEST_KERNELS"
+
+// Preferred is the variant that an engine should install.
+func Preferred() string { return cmp.Or(os.Getenv(variantVariable), Variants()[0]) }
 
 // Kernels are installed in a ggml until the process ends.
 type Kernels struct{ handle unsafe.Pointer }

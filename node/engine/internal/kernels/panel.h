@@ -1,5 +1,7 @@
 // Matrix products on x86. Weights stay in the mapped file. A panel of rows is unpacked tile by
 // tile into the L1 cache, with one lane for each row, and multiplied by all columns of a group.
+// For a few columns that detour costs more than the products, so the direct path multiplies
+// the weights as it unpacks them. Both paths round the same sums in the same order.
 //
 // A kernel K has:
 //   type, block, step        as in struct format; a tile is `step` weights wide
@@ -7,13 +9,17 @@
 //   tile, input              unpacked weights, and a column's converted activations for them
 //   columns                  how many columns have their sums in registers
 //   convert, unpack, add<C>  for a tile of n weights, which is less than `step` at the end of a row
+//   add_directly<C>          unpack and add for one vector of rows, without a tile; n covers up to
+//   direct_steps             this many steps
 
 constexpr int panel_vectors = 2, panel_rows = panel_vectors * lanes;
-constexpr int chunk_bytes = 16; // of a row, transposed at once
+constexpr int direct_columns = 4; // the most that have their sums in registers beside the weights
+constexpr size_t prefetch_margin = 2048; // beyond the next rows, which may be short
 
 using panel_sums = floats[panel_vectors];
 
-#define EACH_SUM _Pragma("GCC unroll 16") for (int c = 0; c < C; c++) _Pragma("GCC unroll 2") for (int v = 0; v < panel_vectors; v++)
+#define EACH_COLUMN _Pragma("GCC unroll 16") for (int c = 0; c < C; c++)
+#define EACH_SUM EACH_COLUMN _Pragma("GCC unroll 2") for (int v = 0; v < panel_vectors; v++)
 
 // held keeps the compiler from reordering a chain of sums, which would spill registers.
 template <typename T> KERNEL T held(T x) {
@@ -39,6 +45,16 @@ struct prefetcher {
     }
 };
 
+// prefetch_bytes loads the cache lines at p + i, for the multiples i of their size in [from, to).
+// The requests stay after the computation of `after`. The compiler would issue those of a whole
+// block at once, and the processor would stall on them.
+template <typename T> KERNEL void prefetch_bytes(const uint8_t * p, int from, int to, T & after) {
+#pragma GCC unroll 16
+    for (size_t i = (size_t(from) + cache_line - 1) / cache_line * cache_line; i < size_t(to); i += cache_line) {
+        asm volatile("prefetcht1 %1" : "+v"(after) : "m"(p[i]));
+    }
+}
+
 template <typename K> KERNEL int width_at(const group & g, int64_t step) { return int(std::min<int64_t>(K::step, g.width - step * K::step)); }
 
 template <typename K> void convert(const group & g, int64_t step, int64_t end) {
@@ -59,9 +75,7 @@ KERNEL void add_columns(const typename K::tile & t, int n, const typename K::inp
     }
 }
 
-constexpr size_t whole_chunks(size_t bytes) { return (bytes + chunk_bytes - 1) / chunk_bytes * chunk_bytes; }
-
-template <typename K> void multiply(const host & h, const group & g, int64_t row, int64_t end) {
+template <typename K> void multiply_tiles(const host & h, const group & g, int64_t row, int64_t end) {
     typename K::tile t;
     panel_sums totals[group_columns];
     for (; row < end; row += panel_rows) {
@@ -74,9 +88,9 @@ template <typename K> void multiply(const host & h, const group & g, int64_t row
             int n = width_at<K>(g, int64_t(step));
             const uint8_t * p = panel + at;
             size_t stride = g.stride, bytes = K::bytes(n);
-            // Where rows or chunks would reach beyond the matrix, a padded copy is read.
-            uint8_t padded[panel_rows][whole_chunks(K::bytes(K::step))];
-            if (rows < panel_rows || (row + panel_rows == g.rows && at + whole_chunks(bytes) > stride)) {
+            // Where rows would reach beyond the matrix, a padded copy is read.
+            uint8_t padded[panel_rows][K::bytes(K::step)];
+            if (rows < panel_rows) {
                 std::memset(padded, 0, sizeof padded);
                 for (size_t r = 0; r < rows; r++) {
                     std::memcpy(padded[r], p + r * stride, bytes);
@@ -103,6 +117,34 @@ template <typename K> void multiply(const host & h, const group & g, int64_t row
                 store(out + lanes, totals[c][1]);
             }
         }
+    }
+}
+
+// multiply_directly computes whole vectors of rows for a group of C columns.
+template <typename K, int C> __attribute__((noinline)) void multiply_directly(const host & h, const group & g, int64_t row, int64_t end) {
+    constexpr int n = K::step * K::direct_steps;
+    const size_t stride = g.stride;
+    for (; row < end; row += lanes) {
+        const uint8_t * p = g.weights + size_t(row) * stride, * ahead = p + lanes * stride + prefetch_margin;
+        auto * x = static_cast<const typename K::input *>(g.inputs);
+        floats totals[C] = {};
+#pragma GCC unroll 1
+        for (int64_t left = g.width; left > 0; left -= n, x += C * K::direct_steps, p += K::bytes(n), ahead += lanes * K::bytes(n)) {
+            K::template add_directly<C>(h, p, stride, int(std::min<int64_t>(left, n)), x, totals, ahead);
+        }
+        EACH_COLUMN store(g.columns[c].out + row, totals[c]);
+    }
+}
+
+template <typename K> void multiply(const host & h, const group & g, int64_t row, int64_t end) {
+    if (g.count <= direct_columns) {
+        constexpr decltype(&multiply_directly<K, 1>) direct[direct_columns] = {multiply_directly<K, 1>, multiply_directly<K, 2>, multiply_directly<K, 3>, multiply_directly<K, 4>};
+        int64_t whole = end - (end - row) % lanes;
+        direct[g.count - 1](h, g, row, whole);
+        row = whole;
+    }
+    if (row < end) {
+        multiply_tiles<K>(h, g, row, end);
     }
 }
 

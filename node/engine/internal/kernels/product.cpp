@@ -89,10 +89,17 @@ private:
     }
 
     // list_columns sorts the columns by matrix and splits them into groups of similar size.
+    // An expert of index -1 is skipped, and its result is zero.
     void list_columns() {
         int64_t most = std::clamp<int64_t>(int64_t(group_bytes / column_bytes_), group_columns_min, group_columns);
         std::fill_n(cursors_, w_->ne[2], 0);
-        each_column([this](int64_t matrix, column) { cursors_[matrix]++; });
+        each_column([this](int64_t matrix, column c) {
+            if (matrix >= 0) {
+                cursors_[matrix]++;
+            } else if (thread_ == 0) {
+                std::fill_n(c.out, op_->ne[0], 0.0f);
+            }
+        });
         for (int64_t matrix = 0, first = 0; matrix < w_->ne[2]; matrix++) {
             int64_t left = std::exchange(cursors_[matrix], first);
             for (int64_t parts = left > 0 ? (left + most - 1) / most : 0; parts > 0; parts--) {
@@ -102,7 +109,11 @@ private:
                 left -= count;
             }
         }
-        each_column([this](int64_t matrix, column c) { columns_[cursors_[matrix]++] = c; });
+        each_column([this](int64_t matrix, column c) {
+            if (matrix >= 0) {
+                columns_[cursors_[matrix]++] = c;
+            }
+        });
     }
 
     void convert_inputs() {

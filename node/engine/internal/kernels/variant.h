@@ -25,7 +25,7 @@ namespace {
 template <typename F> constexpr format of = format_for<quantised<F>>;
 
 constexpr format all_formats[] = {
-    of<q4_0>, of<q5_0>, of<q8_0>, of<iq4_nl>, of<mxfp4>, of<q2_k>, of<q3_k>, of<min_k<TYPE_Q4_K, 4>>, of<min_k<TYPE_Q5_K, 5>>, of<q6_k>, of<iq4_xs>, of<iq3_xxs>, of<iq3_s>,
+    of<q4_0>, of<q5_0>, of<q8_0>, of<iq4_nl>, of<mxfp4>, of<q2_k>, of<q3_k>, of<q4_k>, of<q5_k>, of<q6_k>, of<iq4_xs>, of<iq3_xxs>, of<iq3_s>,
     format_for<unquantised<TYPE_F32>>, format_for<unquantised<TYPE_F16>>, format_for<unquantised<TYPE_BF16>>,
 };
 

@@ -11,6 +11,15 @@
 #include <sys/mman.h>
 #endif
 
+extern "C" {
+int ggml_cpu_has_avx512(void);
+void * ggml_backend_buft_alloc_buffer(void * type, size_t size);
+void * ggml_backend_buffer_get_base(void * buffer);
+int ggml_backend_tensor_alloc(void * buffer, kernels::tensor * t, void * address);
+void ggml_backend_tensor_set(kernels::tensor * t, const void * data, size_t offset, size_t size);
+}
+void * ggml_backend_cpu_repack_buffer_type();
+
 namespace {
 
 using namespace kernels;
@@ -119,12 +128,30 @@ void check_experts(int32_t type, int variant) {
     }
 }
 
+// check_skipped_experts compares with the same product without the index -1, which this ggml lacks.
+void check_skipped_experts(int32_t type, int variant) {
+    constexpr int width = 256, rows = 40, used = 2, tokens = 3;
+    graphs g(h, memory_bytes);
+    tensor * ids = g.empty(TYPE_I32, used, tokens);
+    auto * chosen = static_cast<int32_t *>(ids->data);
+    std::fill_n(chosen, used * tokens, 1);
+    tensor * op = g.op(h.symbols.ggml_mul_mat_id, g.weights(type, width, rows, 2), g.activations(width, 1, tokens), ids);
+    values want = result(g, op, variant);
+    for (int skipped : {0, 4, 5, 1, 2, 3}) {
+        chosen[skipped] = -1;
+        std::fill_n(want.begin() + skipped * rows, rows, 0.0f);
+        expect(result(g, op, variant, 1 + skipped % 2) == want, variant, op, "does not skip an expert of index -1");
+    }
+}
+
 // text is the attention of `length` tokens, each to a window of those before it.
 struct text {
     int32_t type;
     int64_t dk, dv, heads, group, positions, streams, length, window;
+    bool has_sinks = false;
     graphs g{h, memory_bytes};
     tensor * q = g.uniform(-1, 1, dk, length, heads * group, streams), * k = cache(dk), * v = cache(dv);
+    tensor * sinks = has_sinks ? g.uniform(-3, 6, heads * group, 1) : nullptr;
 
     // The rows of all heads of a position are adjacent.
     tensor * cache(int64_t n) {
@@ -144,14 +171,16 @@ struct text {
                 row_of<uint16_t>(mask, t - from, 0)[p] = p <= t && p > t - window ? 0 : 0xfc00;
             }
         }
-        return g.op(h.symbols.ggml_flash_attn_ext, some, k, v, mask, 1 / std::sqrt(float(dk)), 0.0f, 0.0f);
+        tensor * attention = g.op(h.symbols.ggml_flash_attn_ext, some, k, v, mask, 1 / std::sqrt(float(dk)), 0.0f, 0.0f);
+        attention->src[4] = sinks;
+        return attention;
     }
 
     // error compares one row with softmax(Q K^T / √dk) V in double precision.
     double error(const float * got, int64_t stream, int64_t token, int64_t head) const {
         values row(size_t(std::max(dk, dv)));
         std::vector<double> want(row.size());
-        double sum = 0, worst = 0;
+        double sum = sinks ? std::exp(double(graphs::begin(sinks)[head])) : 0, worst = 0;
         for (int64_t p = std::max<int64_t>(0, token - window + 1); p <= token; p++) {
             h.traits(type).to_float(row_of<char>(k, p, head / group, stream), row.data(), dk);
             double score = 0;
@@ -199,6 +228,20 @@ struct text {
     }
 };
 
+// repacked copies weights into the layout that llama-server uses, for the types that have one on x86-64.
+tensor * repacked(graphs & g, tensor * w) {
+    bool has_layout = w->type == TYPE_Q4_0 || w->type == TYPE_Q4_K || w->type == TYPE_IQ4_NL || (w->type == TYPE_Q2_K && ggml_cpu_has_avx512());
+    if (!has_layout) {
+        return w;
+    }
+    tensor * copy = g.empty(w->type, w->ne[0], w->ne[1]);
+    copy->data = nullptr;
+    void * buffer = ggml_backend_buft_alloc_buffer(ggml_backend_cpu_repack_buffer_type(), copy->nb[3]); // lives until the program ends
+    ggml_backend_tensor_alloc(buffer, copy, ggml_backend_buffer_get_base(buffer));
+    ggml_backend_tensor_set(copy, w->data, 0, copy->nb[3]);
+    return copy;
+}
+
 double cpu_seconds(graphs & g, tensor * op, int variant) {
     tk_select(installed, variant);
     std::clock_t from = std::clock();
@@ -219,6 +262,7 @@ extern "C" int check_kernels() {
                 check_batches(type, 11 * block, 32, variant);
                 check_batches(type, block, 1, variant);
                 check_experts(type, variant);
+                check_skipped_experts(type, variant);
             }
         }
         constexpr int64_t always = 1 << 20;
@@ -227,6 +271,7 @@ extern "C" int check_kernels() {
         text{TYPE_F16, 32, 64, 1, 7, 768, 1, 700, 100}.check(variant);
         text{TYPE_F16, 128, 128, 1, 8, 320, 2, 300, always}.check(variant);
         text{TYPE_F16, 64, 64, 2, 1, 40, 3, 39, always}.check(variant);
+        text{TYPE_F16, 64, 64, 2, 8, 320, 1, 300, 128, true}.check(variant);
         text{TYPE_Q8_0, 64, 32, 2, 2, 288, 1, 280, always}.check(variant);
     }
     std::fflush(stdout);
@@ -235,20 +280,20 @@ extern "C" int check_kernels() {
 
 extern "C" void bench_products(int variant, int width) {
     install(variant);
-    std::printf("%s; columns: billions of multiply-adds per second on one thread (ratio to ggml); best of 3\n", tk_variant(variant));
+    std::printf("%s; columns: billions of multiply-adds per second on one thread (ratio to ggml with repacking); best of 3\n", tk_variant(variant));
     for (int32_t type : types) {
         graphs g(h, memory_bytes);
         const type_traits & traits = h.traits(type);
         // Larger than the processor's caches; wide batches use only its first rows.
         int64_t rows = (96 << 20) / (width / traits.blck_size * int64_t(traits.type_size));
-        tensor * w = g.weights(type, width, rows);
+        tensor * w = g.weights(type, width, rows / 32 * 32), * packed = repacked(g, w);
         std::printf("%-8s", traits.type_name);
-        for (int n : {1, 4, 16, 128}) {
-            w->ne[1] = (n <= 4 ? rows : std::min(rows, std::max<int64_t>(2048, 2 * rows / n))) / 32 * 32;
-            tensor * op = g.op(h.symbols.ggml_mul_mat, w, g.activations(width, n));
+        for (int n : {1, 2, 3, 4, 8, 16, 128}) {
+            w->ne[1] = packed->ne[1] = (n <= 4 ? rows : std::min(rows, std::max<int64_t>(1024, 2 * rows / n))) / 32 * 32;
+            tensor * x = g.activations(width, n), * op = g.op(h.symbols.ggml_mul_mat, w, x), * their_op = g.op(h.symbols.ggml_mul_mat, packed, x);
             double ours = INFINITY, theirs = INFINITY;
             for (int i = 0; i < 3; i++) {
-                theirs = std::min(theirs, cpu_seconds(g, op, by_ggml));
+                theirs = std::min(theirs, cpu_seconds(g, their_op, by_ggml));
                 ours = std::min(ours, cpu_seconds(g, op, variant));
             }
             std::printf("  %d: %5.1f (%.2f)", n, double(w->ne[1]) * width * n / ours * 1e-9, theirs / ours);
