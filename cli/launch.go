@@ -145,6 +145,8 @@ func (a *app) configureAgent(ctx context.Context, ag agent) (agent, error) {
 	}
 	var model struct {
 		Context      int      `json:"context_length"`
+		Fast         int      `json:"fast_context_length"`
+		FastQ8       int      `json:"fast_context_length_q8_0"`
 		Capabilities []string `json:"capabilities"`
 	}
 	if err := cl.get(ctx, "/v1/models/"+url.PathEscape(name), &model); err != nil {
@@ -159,6 +161,10 @@ func (a *app) configureAgent(ctx context.Context, ag agent) (agent, error) {
 	case model.Context < agentContextMin:
 		fmt.Fprintf(a.env.Err, "tandem: model %s has a context of %d tokens, and %s needs %d; %s\n", name, model.Context, ag.Title, agentContextMin, remedy)
 	}
+	tokens, note := agentContext(model.Context, model.Fast, model.FastQ8)
+	if note != "" {
+		fmt.Fprintf(a.env.Err, "tandem: model %s %s\n", name, note)
+	}
 	key, err := a.agentKey(ctx, cl)
 	if err != nil {
 		return ag, err
@@ -167,7 +173,21 @@ func (a *app) configureAgent(ctx context.Context, ag agent) (agent, error) {
 	if err != nil {
 		return ag, err
 	}
-	return ag.fill(base, key, name, model.Context), nil
+	return ag.fill(base, key, name, tokens), nil
+}
+
+// agentContext is the context that an agent is told of, at which it compacts its conversation. That
+// is the longest one at full speed, unless an agent cannot work with so little. fast and fastQ8 may be 0.
+func agentContext(limit, fast, fastQ8 int) (tokens int, note string) {
+	if fast == 0 {
+		return limit, ""
+	}
+	tokens = max(fast, min(limit, agentContextMin))
+	note = fmt.Sprintf("runs at full speed up to %d tokens, and the agent gets %d", fast, tokens)
+	if fastQ8 > 0 {
+		note += fmt.Sprintf("; a node with --kv-type q8_0 keeps that speed up to %d", fastQ8)
+	}
+	return tokens, note
 }
 
 // agentKey returns a key that can only use models: an agent runs commands that a model chooses.

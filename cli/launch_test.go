@@ -75,3 +75,14 @@ func TestManualHasTheLaunchSettings(t *testing.T) {
 		}
 	}
 }
+
+func TestAgentGetsTheFastContext(t *testing.T) {
+	for _, c := range []struct {
+		limit, fast, q8, want int
+		note                  string
+	}{{65536, 0, 0, 65536, ""}, {262144, 98304, 180224, 98304, "q8_0 keeps that speed up to 180224"}, {40960, 16384, 0, 32768, "up to 16384"}} {
+		if got, note := agentContext(c.limit, c.fast, c.q8); got != c.want || !strings.Contains(note, c.note) || (note == "") != (c.note == "") {
+			t.Errorf("%+v: %d, %q", c, got, note)
+		}
+	}
+}

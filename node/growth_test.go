@@ -1,10 +1,13 @@
 package node_test
 
 import (
+	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"tandem/internal/household"
 	"tandem/node"
@@ -50,4 +53,45 @@ func TestColdLongRequestLoadsOnce(t *testing.T) {
 	if ask(t, n, essay(12400, ""), 200); loads.Load() != 2 {
 		t.Errorf("%d loads, want one at the start and one for the request", loads.Load())
 	}
+}
+
+// The model has 128 KiB of KV per token, so its trained context exceeds the GPU.
+func TestConversationKeepsItsLayoutOnA24GiBGPU(t *testing.T) {
+	household.Run(t, func(t *testing.T, h *household.House) {
+		model := longModel()
+		model.Context, model.Layers = 262144, 32
+		nodes := startMachines(h, household.Spec{Flags: modelFlag(t, h, nodetest.Model, model.Writer()), GPU: 24 << 30, Memory: 64 << 30},
+			household.Spec{Flags: "--model tandem-tiny"})
+		gpu, entry := nodes[0], nodes[1]
+		var card struct {
+			Limit  int `json:"context_length"`
+			Fast   int `json:"fast_context_length"`
+			FastQ8 int `json:"fast_context_length_q8_0"`
+		}
+		_, body := entry.Get("/v1/models/" + nodetest.Model)
+		if err := json.Unmarshal([]byte(body), &card); err != nil || card.Fast < 160<<10 || card.Fast >= card.FastQ8 || card.Limit != 262144 {
+			t.Fatalf("%s: %v", body, err)
+		}
+		turn := func(tokens int, wantWarning, wantOnGPU bool) {
+			t.Helper()
+			status, head, body := entry.Post("/api/generate", fmt.Sprintf(`{"model":%q,"prompt":"a","stream":false,"options":{"num_ctx":%d,"num_predict":2}}`, nodetest.Model, tokens))
+			warned, s := strings.Contains(head.Get("X-Tandem-Warning"), "full speed"), layoutStatus(gpu)
+			onGPU := strings.Contains(s.Models[0].Layout, "all 33 layers")
+			explained := slices.ContainsFunc(s.Warnings, func(w node.Warning) bool { return w.Code == "context" })
+			if status != 200 || warned != wantWarning || onGPU != wantOnGPU || explained == onGPU {
+				t.Fatalf("%d tokens: %d %s; warning %q; %s; %v", tokens, status, body, head.Get("X-Tandem-Warning"), s.Models[0].Layout, s.Warnings)
+			}
+		}
+		for tokens := 4096; tokens <= card.Fast; tokens += 4096 {
+			turn(tokens, false, true)
+		}
+		if reloads := len(gpu.Loads()) - 1; reloads > 2 {
+			t.Errorf("%d reloads on the way to %d tokens", reloads, card.Fast)
+		}
+		turn(card.Fast+20000, true, false)
+		time.Sleep(time.Minute)
+		turn(2048, false, false) // between two long turns
+		time.Sleep(90 * time.Second)
+		turn(2048, false, true)
+	})
 }

@@ -140,7 +140,7 @@ func TestReloadOfRealEngineKeepsPrefix(t *testing.T) {
 		}
 		stored(n, 2)
 	}
-	if m := layoutStatus(n).Models[0]; m.Context != 49152 || m.Restored < 128 || answers[0] != answers[1] {
+	if m := layoutStatus(n).Models[0]; m.Context != 65536 || m.Restored < 128 || answers[0] != answers[1] {
 		t.Errorf("%q from %+v", answers, m)
 	}
 }

@@ -150,11 +150,12 @@ func (n *Node) report(list []models.Model, room room) reports.LoadReport {
 	for i, m := range list {
 		l, ok := loaded[m.Name]
 		if ok {
-			l.ContextLimit = n.runner.Layouts.Offer(m).Limit
+			o := n.runner.Layouts.Offer(m)
+			l.ContextLimit, l.FastContext = o.Limit, o.Fast.Context
 		} else {
 			o := room.offers[m.Name]
 			l = reports.ModelLoad{Ready: o.Fits, Crowded: o.Fits && n.runner.Pool.Crowded(o.Memory, room.have), LoadMs: scheduler.EstimatedLoadMs(m.Size),
-				Context: o.Context, ContextLimit: o.Limit, Slots: o.Slots, QueueMax: n.env.Config.Queue}
+				Context: o.Context, ContextLimit: o.Limit, FastContext: o.Fast.Context, Slots: o.Slots, QueueMax: n.env.Config.Queue}
 			victims, _ := n.runner.Pool.Victims(o.Memory, room.have)
 			l.SetLoadCost(runner.GenerateSpec(m), residents, victims)
 			if l.Loading && !r.Ready { // a start that takes long is likely to take as long again

@@ -66,6 +66,9 @@ func (n *Node) generate(ctx context.Context, r *api.Request, out api.Sink) (api.
 		plan.Warnings = append(plan.Warnings, conflict)
 	}
 	use.Require(runner.ContextNeed(plan.Longest(), r.MaxTokens, r.Context))
+	if slow := use.SlowContextWarning(); slow != "" {
+		plan.Warnings = append(plan.Warnings, slow)
+	}
 	group, ctx := dispatch.NewChoiceGroup(ctx, out, len(plan.Prompts)*r.N)
 	defer group.Stop()
 	place, err := n.dispatcher.Dispatch(ctx, use, r, plan, group)

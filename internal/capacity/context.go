@@ -1,5 +1,7 @@
 package capacity
 
+import "math"
+
 // Automatic context lengths, in tokens.
 const (
 	ContextStep   = 4096    // granularity, and the minimum
@@ -30,4 +32,19 @@ func ContextsFor(explicit, trained, need int) Contexts {
 		return min(max(least, rounded), max(trained, ContextStep))
 	}
 	return Contexts{covering(ContextTarget, ContextStride), covering(ContextFloor, ContextStep), covering(ContextStep, ContextStep)}
+}
+
+// NextContext is the context to load for a need beyond the usual one. A conversation reaches fast,
+// the longest context at full speed, in at most two reloads: the first multiplies the context by as
+// much as the second. Beyond fast, spare context costs speed, so it is only a quarter.
+func NextContext(usual, fast, need int) int {
+	steps := func(tokens float64, step int) int { return int(math.Ceil(tokens/float64(step))) * step }
+	middle := steps(math.Sqrt(float64(usual)*float64(fast)), ContextStride)
+	switch {
+	case need > fast:
+		return steps(1.25*float64(need), ContextStep)
+	case need <= middle && fast > 2*usual:
+		return min(middle, fast)
+	}
+	return fast
 }

@@ -30,6 +30,9 @@ type openAIModel struct {
 	License       string   `json:"license,omitempty"`
 	ToolFormat    string   `json:"tool_format,omitempty"`
 
+	FastContext   int `json:"fast_context_length,omitempty"`
+	FastContextQ8 int `json:"fast_context_length_q8_0,omitempty"`
+
 	Pipeline *Pipeline `json:"pipeline,omitempty"`
 }
 
@@ -46,7 +49,8 @@ func (s *Server) openAIModelOf(m Model) openAIModel {
 		Type: "model", DisplayName: m.Name, CreatedAt: m.Modified.UTC().Format(time.RFC3339),
 		ContextLength: m.ContextLength, MaxModelLen: m.ContextLength, Parameters: m.Parameters, Quantization: m.Quantization,
 		Family: m.Family, Size: m.Size, Capabilities: notNil(m.Capabilities), Loaded: m.Loaded, MemoryBytes: m.Memory, Source: m.Source,
-		Default: m.Default, Digest: m.Digest, License: m.License, ToolFormat: toolFormat, Pipeline: pipeline}
+		Default: m.Default, Digest: m.Digest, License: m.License, ToolFormat: toolFormat, Pipeline: pipeline,
+		FastContext: m.FastContext, FastContextQ8: m.FastContextQ8}
 }
 
 // notNil makes an empty list of none, which JSON would write as null.

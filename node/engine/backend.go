@@ -130,6 +130,9 @@ type Info struct {
 	// StateBytes is the size of one sequence's recurrent state. If it is not 0, the backend
 	// is a Checkpointer, and KV describes only the attention layers.
 	StateBytes int
+	// OpaqueState reports a recurrent model without StateBytes whose backend is an
+	// OpaqueCheckpointer.
+	OpaqueState bool `json:",omitempty"`
 	// Rollback is how many positions of its last Decode can be removed from a sequence
 	// although CanCut is false.
 	Rollback int

@@ -24,6 +24,8 @@ type cache struct {
 	states      Checkpointer // nil: the model has no checkpoints
 	stateBytes  int
 	spareStates [][]byte // of dropped snapshots; fresh memory takes longer to fault in than to fill
+
+	opaque OpaqueCheckpointer // nil: every state has stateBytes
 }
 
 // entry is one sequence id: empty, in use by a running sequence, or, after its end,
@@ -51,8 +53,11 @@ func newCache(b Backend, evicted func(int)) cache {
 	if refiller, ok := b.(WindowRefiller); ok && c.canCopy && c.windowRows > 0 {
 		c.refiller = refiller
 	}
-	if states, ok := b.(Checkpointer); ok && info.StateBytes > 0 {
+	if states, ok := b.(Checkpointer); ok && (info.StateBytes > 0 || info.OpaqueState) {
 		c.states, c.stateBytes = states, info.StateBytes
+	}
+	if info.OpaqueState {
+		c.opaque, _ = b.(OpaqueCheckpointer)
 	}
 	if remote, ok := b.(RemoteCheckpointer); ok {
 		c.stateBytes = remote.TicketBytes()

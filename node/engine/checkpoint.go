@@ -93,12 +93,24 @@ func (e *Engine) takeCheckpoint(s *Sequence, transient bool) {
 	en := s.entry
 	e.cache.makeSnapshotRoom(s)
 	snap := e.cache.newSnapshot(len(en.tokens))
-	if err := e.cache.states.ExportState(en.id, snap.state); err != nil {
+	if err := e.cache.fillSnapshot(en, snap); err != nil {
 		e.config.Hooks.KVFailed(s.label, err)
 		return
 	}
 	snap.transient, snap.taken = transient, e.config.Now()
 	en.snapshots, s.checkpoints.last = append(en.snapshots, snap), snap.pos
+}
+
+// fillSnapshot exports the state of an entry.
+func (c *cache) fillSnapshot(en *entry, snap *snapshot) error {
+	if c.opaque != nil {
+		size, err := c.opaque.StateSize(en.id)
+		if err != nil {
+			return err
+		}
+		snap.state = slices.Grow(snap.state[:0], size)[:size]
+	}
+	return c.states.ExportState(en.id, snap.state)
 }
 
 // dueSnapshot is the first unsaved snapshot whose full blocks have all been offered, or nil.

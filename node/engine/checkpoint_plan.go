@@ -14,6 +14,9 @@ const (
 	// promptTail is the end of a prompt that the next turn may render differently, such as
 	// an opening <think>.
 	promptTail = 16
+	// opaqueTail is the distance of a last checkpoint from the end of a prompt, as in llama-server.
+	// Only opaque states take it: they need no block boundary, and have none after the response.
+	opaqueTail = 4
 	// forkGap is the least that a checkpoint must save where a prompt left a cached one.
 	forkGap = 256
 
@@ -92,6 +95,9 @@ func (e *Engine) planCheckpoints(s *Sequence, r Request) {
 		end.pos, end.required = s.blockStart(s.prompt-1), true
 	}
 	p.wanted = append(p.wanted, end)
+	if last := s.prompt - opaqueTail; e.info.OpaqueState && last > 0 && !insideImage(s.tokens, last) {
+		p.wanted = append(p.wanted, stop{pos: last, transient: true, required: true})
+	}
 }
 
 // turnBranches returns the end of a prompt's first turn, usually the system prompt, and the

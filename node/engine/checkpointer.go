@@ -14,6 +14,13 @@ type Checkpointer interface {
 	ImportState(seq SeqID, tokens int, state []byte) error
 }
 
+// OpaqueCheckpointer is a Checkpointer whose states have an unknown layout and a varying size. A
+// state can only rewind the sequence that it came from, so it never enters the prefix cache.
+type OpaqueCheckpointer interface {
+	// StateSize is the size of what ExportState would write now, in bytes.
+	StateSize(seq SeqID) (int, error)
+}
+
 // RemoteCheckpointer is a Checkpointer whose states stay elsewhere. It exports and imports
 // references of TicketBytes instead.
 type RemoteCheckpointer interface{ TicketBytes() int }

@@ -7,6 +7,8 @@ type CrashError struct {
 	Detail string `json:"detail,omitempty"`
 	// InFlight is set for the call that was running, which may be the cause.
 	InFlight bool `json:"in_flight,omitempty"`
+	// Drafting tells Supervised.OnCrash that the running step verified or predicted draft tokens.
+	Drafting bool `json:"-"`
 }
 
 // Values of CrashError.Kind.

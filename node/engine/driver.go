@@ -65,6 +65,8 @@ type LoadOptions struct {
 	// UnmappedBytes, unless 0, makes the stock engine read the weights instead of mapping them.
 	// It is the size of those that stay in host memory.
 	UnmappedBytes int64
+	// KeepMapped says that the file has tensors which the stock engine reads on demand.
+	KeepMapped bool
 	// ExpertCacheBytes of GPU memory cache the most used of CPUExperts, on the stock engine.
 	ExpertCacheBytes int64
 	// Outputs is the most entries of one Decode with logits, so that the stock engine reserves

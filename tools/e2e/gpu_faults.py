@@ -136,7 +136,7 @@ def one_kernel(m: Machine) -> str:
     m.node.start("--model", m.hybrid_model())
     m.hybrid_answers()
     assert {model["name"].removesuffix(":latest"): model["size_vram"] > 0 for model in m.node.call("/api/ps")["models"]} == {"tandem-tiny": True, "qwen35": False}
-    return m.warns_once("qwen35 runs on the CPU")
+    return m.warns_once("for models with recurrent layers")
 
 
 def slow_integrated_gpu(m: Machine) -> str:

@@ -23,6 +23,7 @@ func (m *model) warmUp() error {
 		if err != nil {
 			m.format, m.info.KV, m.info.StateBytes, m.info.SharedOrder = nil, block.Shape{}, 0, nil
 			m.info.Warnings = append(m.info.Warnings, "the prefix cache is off for this model, so only resident prompts are reused: "+err.Error())
+			m.enableOpaque()
 		}
 	}
 	for seq := range engine.SeqID(m.info.Sequences) {

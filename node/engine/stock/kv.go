@@ -156,6 +156,9 @@ func (m *model) checkStateSize(state []byte) error {
 }
 
 func (m *model) ExportState(seq engine.SeqID, dst []byte) error {
+	if m.info.OpaqueState {
+		return m.exportOpaque(seq, dst)
+	}
 	return m.access("state export", seq, func(s *sequence) error {
 		if err := m.checkStateSize(dst); err != nil {
 			return err
@@ -168,6 +171,9 @@ func (m *model) ExportState(seq engine.SeqID, dst []byte) error {
 }
 
 func (m *model) ImportState(seq engine.SeqID, tokens int, state []byte) error {
+	if m.info.OpaqueState {
+		return m.importOpaque(seq, tokens, state)
+	}
 	return m.change("state import", seq, func(s *sequence) error {
 		if err := m.checkStateSize(state); err != nil {
 			return err

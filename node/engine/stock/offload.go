@@ -42,7 +42,7 @@ func (m *model) offload(p *C.st_llama_model_params) (err error) {
 		return nil
 	}
 	// Where llama.cpp cannot unmap the weights that it has uploaded, they would stay in RAM too.
-	if o.UnmappedBytes > 0 || !platform.UnmapsParts && o.CPUExperts == 0 && (o.GPULayers < 0 || o.GPULayers >= layerCount(o.Path)) {
+	if o.UnmappedBytes > 0 || !platform.UnmapsParts && !o.KeepMapped && o.CPUExperts == 0 && (o.GPULayers < 0 || o.GPULayers >= layerCount(o.Path)) {
 		p.load_mode = loadModeNone
 	}
 	if len(m.gpus) > 1 {

@@ -15,6 +15,7 @@ import (
 
 	"tandem/kvstore/block"
 	"tandem/node/engine/internal/compute"
+	"tandem/node/internal/layout"
 )
 
 // tensor is a ggml_tensor. One of the KV cache has the shape row × cell × stream.
@@ -76,7 +77,7 @@ func (m *model) findTensors(p *C.st_llama_context_params) (stop func()) {
 	observer := cgo.NewHandle(func(graph uintptr) {
 		for _, node := range unsafe.Slice(api.GraphNodes(graph), api.GraphSize(graph)) {
 			for _, t := range (*[2]*tensor)(unsafe.Pointer(&node.c.src)) {
-				if t != nil && t.buffer() != 0 && t.c.view_src == nil && api.BufferName(t.buffer()) == "CPU_Mapped" {
+				if t != nil && t.buffer() != 0 && t.c.view_src == nil && api.BufferName(t.buffer()) == "CPU_Mapped" && !m.isLazy(t) {
 					weights[t] = true
 				}
 			}
@@ -104,6 +105,10 @@ func (m *model) findTensors(p *C.st_llama_context_params) (stop func()) {
 			return cmp.Or(cmp.Compare(layerA, layerB), cmp.Compare(cacheA, cacheB), cmp.Compare(kindA, kindB))
 		})
 	}
+}
+
+func (m *model) isLazy(t *tensor) bool {
+	return layout.IsLazy(m.info.Architecture, t.name(), int64(t.c.nb[3])*int64(t.c.ne[3]))
 }
 
 // useHugePages does nothing for a model that has no layer among its mapped weights.

@@ -3,6 +3,7 @@ package worker
 import (
 	"cmp"
 	"errors"
+	"math/bits"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -22,6 +23,8 @@ type backend struct {
 	vocab       *vocab
 	limit       time.Duration // of a call
 	encodeLimit time.Duration // of a step with images, if the encoder may be on the CPU
+	firstLimit  time.Duration // of the first step of each size, for which a GPU driver may compile kernels
+	sizes       uint64        // a bit for each size class that has been computed
 	slowest     time.Duration // call so far
 	removals    []removal
 	encoded     atomic.Int64
@@ -36,6 +39,7 @@ var _ interface {
 	engine.StageBackend
 	engine.RankBackend
 	engine.Checkpointer
+	engine.OpaqueCheckpointer
 	engine.Predictor
 	engine.Supervised
 	engine.ImageEncoder
@@ -56,10 +60,23 @@ func (b *backend) call(q *request) (*response, error) {
 	if q.Batch != nil && q.Batch.HasImages() {
 		limit = max(limit, b.encodeLimit)
 	}
+	if q.Batch != nil && b.firstOfSize(q.Batch.Len()) {
+		limit = max(limit, b.firstLimit)
+	}
+	b.process.drafting.Store(q.drafts())
 	r, err := b.process.call(&b.process.lanes[0], limit, q)
+	b.process.drafting.Store(false)
 	b.encoded.Store(max(b.encoded.Load(), r.Encoded))
 	b.slowest = max(b.slowest, min(time.Since(began), b.limit))
 	return r, err
+}
+
+// firstOfSize records a batch, and reports whether it is the first within its power of two.
+func (b *backend) firstOfSize(tokens int) bool {
+	class := uint64(1) << bits.Len(uint(tokens))
+	first := b.sizes&class == 0
+	b.sizes |= class
+	return first
 }
 
 func (b *backend) takeClosed() (ids []uint64) {
@@ -193,6 +210,11 @@ func (b *backend) Export(seq engine.SeqID, from, to int, dst []byte) error {
 
 func (b *backend) ExportState(seq engine.SeqID, dst []byte) error {
 	return b.transfer(&request{Op: opExportState, Seq: seq}, nil, dst)
+}
+
+func (b *backend) StateSize(seq engine.SeqID) (int, error) {
+	r, err := b.call(&request{Op: opStateSize, Seq: seq})
+	return r.Size, err
 }
 
 func (b *backend) ImportState(seq engine.SeqID, tokens int, state []byte) error {

@@ -93,7 +93,7 @@ func (d *driver) Load(ctx context.Context, o engine.LoadOptions) (engine.Backend
 	if err != nil {
 		return nil, err
 	}
-	b := &backend{process: p, info: *r.Info, limit: cpuCallLimit * d.config.StallTime,
+	b := &backend{process: p, info: *r.Info, limit: cpuCallLimit * d.config.StallTime, firstLimit: cpuCallLimit * d.config.StallTime,
 		vocab: &vocab{VocabTable: r.Vocab, config: d.config, path: o.Path, first: p}}
 	b.info.Engine = cmp.Or(b.info.Engine, d.ID())
 	layout.CountUnmapped(p.cmd.Process.Pid, o.UnmappedBytes)

@@ -32,6 +32,8 @@ type process struct {
 	tasks  sync.WaitGroup
 	exited <-chan struct{}
 
+	drafting atomic.Bool // the running call has drafts
+
 	ooms atomic.Int64 // out-of-memory kills at the last heartbeat but one
 	end  sync.Once
 	lost chan struct{} // closed once crash is set and onCrash has run
@@ -149,6 +151,9 @@ func (p *process) awaitExit() bool {
 func (p *process) finish(cause func() *engine.CrashError) {
 	p.end.Do(func() {
 		crash := cause()
+		if crash != nil {
+			crash.Drafting = p.drafting.Load()
+		}
 		_ = p.cmd.Process.Kill() // it may be gone
 		closeAll(p.files)
 		p.mu.Lock()

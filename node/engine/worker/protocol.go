@@ -4,6 +4,7 @@ import (
 	"encoding/gob"
 	"errors"
 	"os"
+	"slices"
 	"time"
 
 	"tandem/node/engine"
@@ -48,6 +49,7 @@ const (
 	opRank
 	opExchanged // the answer to a response with Exchange
 	opResolve
+	opStateSize
 )
 
 // request holds the arguments of any call; gob omits the unused ones.
@@ -78,6 +80,11 @@ type request struct {
 
 	Failed   bool                  // of opExchanged
 	exchange func(*exchange) error // of opRank; it stays in the node
+}
+
+// drafts reports whether a call verifies or predicts draft tokens.
+func (q *request) drafts() bool {
+	return q.Predict > 0 || slices.ContainsFunc(q.Draws, func(d draw) bool { return d.Drafts > 0 })
 }
 
 // exchange is an engine.Partial in the shared memory.
@@ -114,6 +121,7 @@ type response struct {
 	Exchange *exchange // if set, the step waits for opExchanged
 	Err      *failure
 	OK       bool
+	Size     int
 	Draws    []drawn
 	Tokens   []engine.Token
 	Vector   []float32

@@ -103,6 +103,11 @@ func (s *server) handle(l lane, q *request, r *response) (err error) {
 		return b.Import(q.Seq, q.From, blocks)
 	case opExportState:
 		return optional(b, func(b engine.Checkpointer) error { return b.ExportState(q.Seq, m.bytes(q.Out)) })
+	case opStateSize:
+		return optional(b, func(b engine.OpaqueCheckpointer) (err error) {
+			r.Size, err = b.StateSize(q.Seq)
+			return err
+		})
 	case opImportState:
 		return optional(b, func(b engine.Checkpointer) error { return b.ImportState(q.Seq, q.To, m.bytes(q.In)) })
 	case opImageLayout:

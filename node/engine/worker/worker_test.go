@@ -213,7 +213,7 @@ func TestFaults(t *testing.T) {
 			t.Parallel()
 			b, reports := load(t, detail), 0
 			if detail == "did not return" {
-				b.limit = time.Millisecond
+				b.limit, b.firstLimit = time.Millisecond, time.Millisecond
 			}
 			b.OnCrash(func(*engine.CrashError) { reports++ })
 			for _, first := range []bool{true, false} {
@@ -264,5 +264,26 @@ func BenchmarkStep(b *testing.B) {
 	for b.Loop() {
 		worker.Remove(0, 0)
 		worker.Start(step, func(err error) { check(b, err) })
+	}
+}
+
+func TestCrashSaysWhetherItsStepHadDrafts(t *testing.T) {
+	d, err := Open(t.Context(), Config{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, step := range []*engine.Step{{}, {Predict: 1}, {Draws: []engine.Draw{{Drafts: 1}}}} {
+		b, err := d.Load(t.Context(), engine.LoadOptions{Path: "illegal memory access"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		var crash *engine.CrashError
+		b.(engine.Supervised).OnCrash(func(c *engine.CrashError) { crash = c })
+		step.Batch.Add(1, 0, 0, true)
+		step.Batch.Add(1, 1, 0, true)
+		b.(engine.AsyncBackend).Start(step, func(error) {})
+		if b.Close(); crash == nil || crash.Drafting != (step.Predict+len(step.Draws) > 0) {
+			t.Errorf("%+v: %+v", step, crash)
+		}
 	}
 }

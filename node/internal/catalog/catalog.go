@@ -233,6 +233,7 @@ func (c *Catalog) rememberLocked(n *listed) {
 // remembered is a card without what changes while the file stays the same.
 func remembered(c contract.Model) contract.Model {
 	c.Loaded, c.Default, c.Memory, c.ContextLength = false, false, 0, 0
+	c.FastContext, c.FastContextQ8 = 0, 0
 	return c
 }
 

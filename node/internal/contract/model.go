@@ -28,6 +28,10 @@ type Model struct {
 	Origin        string // where a pull got it; "" if none did
 	DefinitionID  string `json:",omitempty"` // hash of its settings and file list; "" for one file without settings
 	MTPFile       bool   `json:",omitempty"` // it has a separate multi-token prediction head
+
+	// FastContext is the longest context at full speed, if that is less than ContextLength.
+	// FastContextQ8 is the same with --kv-type q8_0, if that is more.
+	FastContext, FastContextQ8 int `json:",omitempty"`
 }
 
 // Pipeline is a model whose layers run on several nodes. It is immutable once published.

@@ -3,6 +3,7 @@ package dispatch
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"sync"
 	"time"
 
@@ -115,7 +116,7 @@ func (u *Handle) lease() *sharedLease {
 // engine that has to be reloaded for it is released.
 func (u *Handle) Require(need int) {
 	u.need = need
-	if u.pinned != nil && u.dispatcher.runner.MustGrow(u.model.Model, u.pinned, need) {
+	if u.pinned != nil && u.dispatcher.runner.MustReload(u.model.Model, u.pinned, need) {
 		u.unpin()
 	}
 }
@@ -173,6 +174,19 @@ func (u *Handle) MaxContext() int {
 		return max(u.dispatcher.runner.Layouts.Offer(u.model.Model).Limit, others)
 	}
 	return cmp.Or(others, contract.MaxPromptTokens) // with no node left, placement says so
+}
+
+// SlowContextWarning is "" unless every node would need a slower layout for the request's context.
+func (u *Handle) SlowContextWarning() string {
+	fast := u.dispatcher.fleet.FastContext(u.model)
+	if u.model.Local {
+		offer := u.dispatcher.runner.Layouts.Offer(u.model.Model)
+		fast = max(fast, cmp.Or(offer.Fast.Context, offer.Limit))
+	}
+	if fast == 0 || min(u.need, u.MaxContext()) <= fast {
+		return ""
+	}
+	return fmt.Sprintf("this request needs a context of %d tokens, and the model runs at full speed only up to %d; shorten it, or start the node with --kv-type q8_0", u.need, fast)
 }
 
 // LoadTime is how long the request waited for the model to be loaded.

@@ -147,7 +147,7 @@ func (d *doctor) selfTest(ctx context.Context, selector *engines.Selector) bool 
 	report := e.SelfTest(ctx)
 	for _, r := range report.Results {
 		switch c, compared := report.Speeds[r.Device.Description]; {
-		case r.Failed() && r.Device.Kind != "cpu":
+		case r.Failed() && r.Device.Kind != "cpu", r.Limited():
 			d.wrong(name, engines.DriverRemedy, "%v", r)
 		case r.Err != nil:
 			d.wrong(name, "", "%v", r)

@@ -20,11 +20,15 @@ var ErrReplaced = errors.New("the self-test has changed the devices of the engin
 // DriverRemedy is the advice for a GPU that fails the self-test.
 const DriverRemedy = "update the GPU's driver, or try another build with `tandem engine install --backend`"
 
+const retestRemedy = DriverRemedy + "; restart the node to test it again"
+
 // Exclusion is a GPU that an engine sees and does not use.
 type Exclusion struct {
 	Device         engine.Device
 	Failed         time.Time // when it failed the self-test; zero if it is only slower than the CPU
 	Reason, Remedy string
+
+	kinds kindSet // of the models that it applies to; none: to all
 }
 
 // guard keeps models off the devices of a stock engine that do not work. It runs the self-test
@@ -55,11 +59,22 @@ func (s *Selector) guarded(opened *Engine) *Engine {
 
 // exclude makes the successor of an engine, without some more GPUs.
 func (g *guard) exclude(old *Engine, more []Exclusion) *Engine {
-	e := &Engine{Name: old.Name, Dir: old.Dir, Excluded: slices.Concat(old.Excluded, more), guard: g}
-	e.Driver = guardedDriver{withReserved{g.driver}, e}
+	e := g.without(old, nil)
 	for _, x := range more {
 		g.selector.log.Warn(x.Reason, "remedy", x.Remedy)
+		if x.kinds != 0 {
+			e.limitations = append(e.limitations, x)
+		} else {
+			e.Excluded = append(e.Excluded, x)
+		}
 	}
+	return e
+}
+
+// without copies an engine, and takes GPUs out of the copy for all of its models.
+func (g *guard) without(old *Engine, gpus []Exclusion) *Engine {
+	e := &Engine{Name: old.Name, Dir: old.Dir, Excluded: slices.Concat(old.Excluded, gpus), limitations: slices.Clone(old.limitations), guard: g}
+	e.Driver, e.whole = guardedDriver{withReserved{g.driver}, e}, e
 	return e
 }
 
@@ -116,10 +131,15 @@ func (g *guard) verify(ctx context.Context) (report Report) {
 	report.Speeds, excluded = g.compareSpeeds(ctx, old.Dir, report.Results)
 	for _, r := range report.Results {
 		if r.Failed() {
-			excluded = append(excluded, Exclusion{r.Device, time.Now(), fmt.Sprintf("%v; models now run without this GPU", r), DriverRemedy + "; restart the node to test it again"})
-		} else if r.Err != nil {
+			excluded = append(excluded, Exclusion{Device: r.Device, Failed: time.Now(), Reason: fmt.Sprintf("%v; models now run without this GPU", r), Remedy: retestRemedy})
+			continue
+		}
+		if x, found := r.limitation(old.limitations); found {
+			excluded = append(excluded, x)
+		}
+		if r.Err != nil {
 			g.trusted.Store(false)
-			s.log.Warn(r.String())
+			s.log.Warn(Result{Device: r.Device, Err: r.Err}.String())
 		}
 	}
 	if len(excluded) > 0 {
@@ -191,12 +211,12 @@ func (d guardedDriver) Load(ctx context.Context, o engine.LoadOptions) (engine.B
 	if o.GPULayers != 0 && slices.ContainsFunc(d.engine.Devices(), isGPU) {
 		g.verify(ctx)
 	}
-	if g.current.Load() != d.engine || slices.ContainsFunc(o.GPUs, d.excludes) {
+	if g.current.Load() != d.engine.whole || slices.ContainsFunc(o.GPUs, d.excludes) {
 		return nil, ErrReplaced
 	}
 	b, err := d.Driver.Load(ctx, d.restrict(o))
 	if err != nil && ctx.Err() == nil && !worker.Circumstantial(err) { // the fault is the model's or the engine's
-		if d.engine.SelfTest(ctx); g.current.Load() != d.engine {
+		if d.engine.SelfTest(ctx); g.current.Load() != d.engine.whole {
 			return nil, ErrReplaced
 		}
 	}

@@ -30,6 +30,11 @@ func (d *faultyDriver) Devices() []engine.Device { return slices.Clone(d.devices
 func (d *faultyDriver) Load(_ context.Context, o engine.LoadOptions) (engine.Backend, error) {
 	d.loads++
 	fault := d.faults[strings.Join(o.GPUs, "")]
+	if arch, only := strings.CutPrefix(fault, "wrong for "); only {
+		if f, err := gguf.Open(o.Path); err == nil && f.Name == "probe "+arch {
+			fault = "wrong"
+		}
+	}
 	switch {
 	case fault == "aborts":
 		return nil, errors.New("the worker ended: no kernel image")
@@ -72,6 +77,9 @@ func (b *faultyBackend) NewSampler(engine.Sampling, []engine.Token, []engine.Tok
 func (b *faultyBackend) Decode(batch *engine.Batch) error {
 	if milliseconds := map[string]int{"slow": 20, "timed": 10, "fast": 5}[b.fault]; milliseconds > 0 {
 		time.Sleep(time.Duration(milliseconds) * time.Millisecond)
+	}
+	if b.fault == "compiles" {
+		return &engine.CrashError{Kind: engine.CrashHang}
 	}
 	for _, token := range batch.Tokens {
 		b.kv = append(b.kv, byte(token))
@@ -133,7 +141,7 @@ func loadOnA(t *testing.T, s *Selector, path string) (engine.Backend, error) {
 }
 
 func TestFirstLoadTestsEveryGPU(t *testing.T) {
-	for fault, reason := range map[string]string{"": "", "rounds": "", "full": "", "aborts": "no kernel image",
+	for fault, reason := range map[string]string{"": "", "rounds": "", "full": "", "compiles": "", "aborts": "no kernel image",
 		"wrong": "wrong values", "wrong decode": "wrong values", "NaN": "failed the self-test", "forgets": "restoring KV"} {
 		s, _ := machine(installed(t), "gpu", 2, map[string]string{"B": fault})
 		_, err := loadOnA(t, s, "")
@@ -149,6 +157,30 @@ func TestFirstLoadTestsEveryGPU(t *testing.T) {
 		}
 		if _, err := loadOnA(t, s, ""); err != nil || len(s.Default().Devices()) != 2 {
 			t.Errorf("%q: %v on %v", fault, err, s.Default().Devices())
+		}
+	}
+}
+
+func TestGPUIsExcludedOnlyForTheKindThatFails(t *testing.T) {
+	byProbe := map[string]gguf.Summary{"qwen35": {IsHybrid: true}, "qwen3moe": {Experts: 8}, "gemma4": {SlidingWindow: 512}, "llama": {Quantization: "Q4_K_M"}}
+	for faulty := range byProbe {
+		s, _ := machine(installed(t), "gpu", 2, map[string]string{"B": "wrong for " + faulty})
+		if _, err := loadOnA(t, s, ""); !errors.Is(err, ErrReplaced) {
+			t.Fatalf("%s: %v", faulty, err)
+		}
+		tested := s.Default()
+		tested.SelfTest(t.Context()) // finds nothing new
+		if x := s.Excluded(); s.Default() != tested || len(x) != 1 || !strings.Contains(x[0].Reason, "B (card B) failed the self-test for models with") {
+			t.Fatalf("%s: %+v", faulty, x)
+		}
+		for probe, model := range byProbe {
+			e, _ := s.For(model, false)
+			again, _ := s.For(model, false)
+			_, onA := e.Driver.Load(t.Context(), engine.LoadOptions{GPULayers: -1, GPUs: []string{"A"}})
+			hasB := slices.ContainsFunc(e.Devices(), func(d engine.Device) bool { return d.Name == "B" })
+			if e != again || onA != nil || hasB == (probe == faulty) {
+				t.Errorf("B is wrong for %s: %s gets %v, and on A %v", faulty, probe, e.Devices(), onA)
+			}
 		}
 	}
 }

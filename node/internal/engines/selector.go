@@ -35,6 +35,10 @@ type Engine struct {
 	// Excluded are the GPUs that the self-test has taken out of Driver and Devices.
 	Excluded []Exclusion
 
+	limitations []Exclusion // of GPUs for some kinds of models
+	views       sync.Map    // results of forModel
+	whole       *Engine     // of which this is a view, or itself
+
 	guard         *guard // nil for the embedded one
 	listed        sync.Once
 	devices       []engine.Device
@@ -190,10 +194,10 @@ func (s *Selector) replace(old, successor *Engine, err error) {
 	}
 }
 
-// Excluded are the GPUs that the stock engine must not use.
+// Excluded are the GPUs that the stock engine must not use, for all models or for some kinds.
 func (s *Selector) Excluded() []Exclusion {
 	if stock, _ := s.Stock(); stock != nil && s.config.GPULayers != 0 {
-		return stock.Excluded
+		return slices.Concat(stock.Excluded, stock.limitations)
 	}
 	return nil
 }
@@ -217,6 +221,9 @@ func (s *Selector) Default() *Engine {
 // together with the embedded engine, for its devices only.
 func (s *Selector) For(model gguf.Summary, projector bool) (*Engine, error) {
 	stock, err := s.Stock()
+	if stock != nil {
+		stock = stock.forModel(model)
+	}
 	switch {
 	case err != nil && (model.NeedsEngine != "" || isDir(s.config.Engine)):
 		return s.embedded, &UnsupportedError{err.Error()}

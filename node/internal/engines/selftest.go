@@ -22,7 +22,7 @@ const (
 	// the measurements behind it.
 	Tolerance = 0.1
 
-	// testTimeout bounds the test of one device, whose driver may first compile its kernels.
+	// testTimeout bounds the load of one model, for which a GPU driver may first compile its kernels.
 	testTimeout = 10 * time.Minute
 
 	testText = "What is tandem? It turns the machines that you own into one server for language models. " +
@@ -38,13 +38,18 @@ var ErrInconclusive = errors.New("the self-test could not run")
 type Result struct {
 	Device    engine.Device
 	Deviation float64 // from the CPU
-	Err       error   // nil: it passed
+	Err       error   // nil: it passed, at least with the built-in model
+
+	kinds   kindSet // of models for which it failed
+	kindErr error   // of the first
 }
 
 // String is the outcome in one sentence.
 func (r Result) String() string {
 	name := fmt.Sprintf("%s (%s)", r.Device.Name, strings.TrimSpace(r.Device.Description))
 	switch {
+	case r.Limited() && !r.Failed():
+		return fmt.Sprintf("%s failed the self-test for models with %v: %v", name, r.kinds, r.kindErr)
 	case errors.Is(r.Err, ErrInconclusive):
 		return fmt.Sprintf("%s: %v", name, r.Err)
 	case r.Err != nil:
@@ -61,7 +66,7 @@ func (r Result) Failed() bool { return r.Err != nil && !errors.Is(r.Err, ErrInco
 func isGPU(d engine.Device) bool { return d.Kind == "gpu" || d.Kind == "igpu" }
 
 // selfTest runs the built-in model on the CPU, whose result is the first. If that passes, the
-// results of all GPUs among devices follow.
+// results of all GPUs among devices follow, which also run a model of each kind.
 func selfTest(ctx context.Context, d engine.Driver, devices []engine.Device) []Result {
 	results := []Result{{Device: engine.Device{Name: "CPU", Description: "unknown model", Kind: "cpu"}}}
 	if i := slices.IndexFunc(devices, func(d engine.Device) bool { return d.Kind == "cpu" }); i >= 0 {
@@ -77,25 +82,38 @@ func selfTest(ctx context.Context, d engine.Driver, devices []engine.Device) []R
 	}
 	defer remove()
 	var reference Trace
-	results[0].Err = withModel(ctx, d, engine.LoadOptions{Path: path, Threads: 1}, func(b engine.Backend) (err error) {
-		reference, err = recordRestorable(b)
-		return err
-	})
+	reference, results[0].Err = recordOn(ctx, d, engine.LoadOptions{Path: path}, recordRestorable)
 	for _, gpu := range devices {
 		if !isGPU(gpu) || results[0].Err != nil {
 			continue
 		}
 		r := Result{Device: gpu}
-		r.Err = withModel(ctx, d, engine.LoadOptions{Path: path, Threads: 1, GPULayers: -1, GPUs: []string{gpu.Name}}, func(b engine.Backend) error {
-			trace, err := recordRestorable(b)
-			if err == nil {
-				r.Deviation, err = trace.Compare(reference)
-			}
-			return err
-		})
+		r.Deviation, r.Err = compareOn(ctx, d, path, gpu, recordRestorable, reference)
 		results = append(results, r)
 	}
+	testKinds(ctx, d, results)
 	return results
+}
+
+type recorder func(engine.Backend) (Trace, error)
+
+// recordOn loads a test model and records its trace.
+func recordOn(ctx context.Context, d engine.Driver, o engine.LoadOptions, record recorder) (t Trace, err error) {
+	o.Threads = 1
+	err = withModel(ctx, d, o, func(b engine.Backend) (err error) {
+		t, err = record(b)
+		return err
+	})
+	return t, err
+}
+
+// compareOn returns how far a test model on a GPU is from its trace on the CPU.
+func compareOn(ctx context.Context, d engine.Driver, path string, gpu engine.Device, record recorder, cpu Trace) (float64, error) {
+	t, err := recordOn(ctx, d, engine.LoadOptions{Path: path, GPULayers: -1, GPUs: []string{gpu.Name}}, record)
+	if err != nil {
+		return 0, err
+	}
+	return t.Compare(cpu)
 }
 
 func temporaryModel(write func(*os.File) error) (path string, remove func(), err error) {
@@ -120,10 +138,12 @@ func withModel(ctx context.Context, d engine.Driver, o engine.LoadOptions, use f
 		err = use(b)
 		b.Close()
 	}
-	if err != nil && (ctx.Err() != nil || worker.Circumstantial(err)) {
+	crash, crashed := errors.AsType[*engine.CrashError](err)
+	late := limited.Err() != nil && b == nil || crashed && crash.Kind == engine.CrashHang // its driver may be compiling kernels
+	if err != nil && (ctx.Err() != nil || late || worker.Circumstantial(err)) {
 		return fmt.Errorf("%w: %w", ErrInconclusive, err)
 	}
-	if crash, ok := errors.AsType[*engine.CrashError](err); ok {
+	if crashed {
 		return errors.New(crash.Detail) // no request was running
 	}
 	return err

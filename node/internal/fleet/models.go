@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 
@@ -49,13 +50,22 @@ func (fl *Fleet) Holders(m runner.Target) []member.ID {
 
 // MaxContext is the longest context that another node that serves has for a model.
 func (fl *Fleet) MaxContext(m runner.Target) int {
+	return fl.longest(m, (*reports.ModelLoad).MaxContext)
+}
+
+// FastContext is MaxContext for contexts that run at full speed.
+func (fl *Fleet) FastContext(m runner.Target) int {
+	return fl.longest(m, func(l *reports.ModelLoad) int { return cmp.Or(l.FastContext, l.MaxContext()) })
+}
+
+func (fl *Fleet) longest(m runner.Target, context func(*reports.ModelLoad) int) int {
 	fl.mu.Lock()
 	defer fl.mu.Unlock()
 	most := 0
 	for id, v := range fl.mu.views {
 		for i := range v.load.Models {
 			if l := &v.load.Models[i]; id != member.ID(fl.env.ID) && v.member.Available() && l.Same(m, false) {
-				most = max(most, l.MaxContext())
+				most = max(most, context(l))
 			}
 		}
 	}

@@ -101,6 +101,8 @@ func (k *Cache) NewModel(info engine.Info, file gguf.Summary, metadata map[strin
 		m.Disabled = "--kv-ram is 0"
 	case info.Pooled:
 		m.Disabled = "embedding models have no prefix cache"
+	case info.OpaqueState:
+		m.Disabled = "its state has an unknown layout, so its checkpoints stay in its slots"
 	case info.Recurrent && info.StateBytes == 0:
 		m.Disabled = "this engine cannot save the state of its recurrent layers; see `tandem engine install`"
 	case len(m.Shape.Layers) == 0:

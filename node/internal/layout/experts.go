@@ -31,7 +31,7 @@ func (r LayoutRequest) expertsOnCPU(context int) (Layout, bool) {
 // unmaps reports whether the experts on the CPU should be read into page-locked memory, from which
 // a dedicated GPU copies faster than from a mapped file.
 func (r LayoutRequest) unmaps(l Layout) bool {
-	return l.Shape.Stock && l.Shape.CPUExperts > 0 && !l.Offload.Shared &&
+	return l.Shape.Stock && l.Shape.CPUExperts > 0 && !l.Offload.Shared && r.Geometry.LazyBytes == 0 &&
 		float64(l.Memory.Total()) <= unmappedShare*float64(r.Host-r.Reserved)
 }
 

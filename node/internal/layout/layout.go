@@ -30,6 +30,8 @@ type LayoutRequest struct {
 	Trained int  // context length that the model was trained for
 	Need    int  // tokens that a waiting request needs; an automatic context covers them if it can
 	Minimal bool // plan the least that is worth loading: a short context, one slot
+	// Ahead, unless 0, is the context to aim for instead of the usual one for Need; see Growing.
+	Ahead int
 	// ExpertBatch is the micro-batch to aim for with experts on the CPU, if above Shape.MicroBatch.
 	ExpertBatch int
 
@@ -83,7 +85,7 @@ func (r LayoutRequest) plan() (Layout, error) {
 	if l, ok := r.search(longest, shortest, r.onGPUs); ok {
 		return l, nil
 	}
-	if r.Need > capacity.ContextFloor && r.Shape.Context == 0 && r.smallest(shortest).Offload.Layers > 0 { // spare context would cost layers
+	if r.Need > capacity.ContextFloor && r.Shape.Context == 0 && r.Ahead == 0 && r.smallest(shortest).Offload.Layers > 0 { // spare context would cost layers
 		longest = min(longest, RoundUp(shortest, capacity.ContextFloor))
 	}
 	if l, ok := r.search(longest, shortest, r.onHost); ok {
@@ -94,7 +96,7 @@ func (r LayoutRequest) plan() (Layout, error) {
 	case r.fits(l):
 		return l, nil
 	case r.Need > 0: // the request is too long, but the model may still serve others
-		r.Need = 0
+		r.Need, r.Ahead = 0, 0
 		return r.plan()
 	}
 	return l, r.refusal(l, r.remedy(last))
@@ -182,6 +184,9 @@ func (r LayoutRequest) contexts() (longest, shortest, last int) {
 	c := capacity.ContextsFor(r.Shape.Context, r.Trained, r.Need)
 	if r.Minimal {
 		return c.Floor, c.Floor, c.Least
+	}
+	if r.Ahead > 0 {
+		return max(r.Ahead, c.Floor), c.Floor, c.Least
 	}
 	return c.Target, c.Floor, c.Least
 }

@@ -20,6 +20,13 @@ type Geometry struct {
 	StateBytes  int64 // of recurrent state per sequence
 	CanRollback bool  // a stock engine keeps Shape.Rollback more copies of that state
 
+	// LazyBytes stay on disk, and are no part of WeightBytes. The file must then be mapped.
+	LazyBytes int64
+
+	// ScoreBytes are held for each token of a micro-batch and each position of the context, by an
+	// indexer or by attention without flash attention.
+	ScoreBytes int
+
 	// ExpertValues are the activations of one token in the routed experts of a layer.
 	ExpertValues int
 
@@ -187,7 +194,7 @@ const computeBase = 32 << 20
 //	KV      = sequences × context × Σ over layers of KV heads × (key + value length) × bytes per value
 //	          + sequences × recurrent state × (1 + rollback) + the checkpoints of slots
 //	compute = micro-batch × 4 × (vocabulary + 6 × embedding + 3 × feed-forward)
-//	          + micro-batch × context × 6 (the mask of the attention, as f32 and f16)
+//	          + micro-batch × context × (6 for the mask of the attention, as f32 and f16, + scores)
 //	          + 32 MiB
 //
 // The compute part is the largest set of tensors of one step that live at the same
@@ -210,7 +217,7 @@ func EstimateMemory(g Geometry, s Shape) (Memory, error) {
 	// Floating point, because sizes from a file may multiply beyond 64 bits.
 	context, micro := float64(s.Context), float64(s.MicroBatch)
 	kv := float64(s.Sequences)*context*heads*float64(g.KeyLength+g.ValueLength)*bits/8 + float64(s.Sequences)*float64(g.StateBytes)*s.stateCopies(g)
-	compute := micro*4*float64(g.Vocab+6*g.Embedding+3*wide) + micro*context*6 + computeBase
+	compute := micro*4*float64(g.Vocab+6*g.Embedding+3*wide) + micro*context*float64(6+g.ScoreBytes) + computeBase
 	if g.PerLayer != nil {
 		if s.MicroBatch > OutputsMax { // smaller ones have room for the experts' activations in that of the logits
 			compute += micro * 4 * float64(g.ExpertValues)

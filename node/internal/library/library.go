@@ -234,7 +234,8 @@ func (l *Library) describe(m models.Model) contract.Model {
 		out.Default = l.runner.Readiness.IsDefault(m.Name)
 		out.Memory = l.runner.Layouts.MinMemory(m)
 		if !m.Info.IsEmbedding {
-			out.ContextLength = l.runner.Layouts.Offer(m).Limit
+			offer := l.runner.Layouts.Offer(m)
+			out.ContextLength, out.FastContext, out.FastContextQ8 = offer.Limit, offer.Fast.Context, offer.Fast.WithQ8
 		}
 	}
 	return out

@@ -38,6 +38,11 @@ type Estimate struct {
 	Measured    bool    `json:"measured"` // they are scaled from the nodes' benchmarks, not from typical devices
 	Summary     string  `json:"summary"`  // all this in words
 
+	// FastContext is the longest context that keeps these rates, if a longer one is possible.
+	// FastContextQ8 is the same with --kv-type q8_0, if that is more.
+	FastContext   int `json:"fast_context,omitempty"`
+	FastContextQ8 int `json:"fast_context_q8_0,omitempty"`
+
 	crowds bool // it leaves less than a fifth of a node's RAM
 }
 
@@ -123,6 +128,8 @@ func (c *cluster) alone(mc *machine, m model, u use) (Estimate, error) {
 		DecodeRate: rounded(plan.DecodeRate), PrefillRate: rounded(plan.PrefillRate), crowds: l.Memory.Weights+l.Memory.Compute > mc.host-mc.host/5}
 	if m.header.IsEmbedding {
 		e.DecodeRate = 0
+	} else if fast := runner.FastContexts(r); e.Context <= fast.Context && fast.Context < engine.ContextLimit(r) {
+		e.FastContext, e.FastContextQ8 = fast.Context, fast.WithQ8
 	}
 	return e, nil
 }
@@ -200,7 +207,14 @@ func (e *Estimate) describe() string {
 	if e.Mode != "" {
 		devices += ", " + e.Mode + " group"
 	}
-	return fmt.Sprintf("%s, context %s, about %s tokens/s on %s (%s)", size, humanize.Comma(int64(e.Context)), humanize.Commaf(e.rate()), inWords(e.Nodes), devices)
+	text := fmt.Sprintf("%s, context %s, about %s tokens/s on %s (%s)", size, humanize.Comma(int64(e.Context)), humanize.Commaf(e.rate()), inWords(e.Nodes), devices)
+	if e.FastContext > 0 {
+		text += "; full speed up to " + humanize.Comma(int64(e.FastContext)) + " tokens"
+	}
+	if e.FastContextQ8 > 0 {
+		text += ", or " + humanize.Comma(int64(e.FastContextQ8)) + " with --kv-type q8_0"
+	}
+	return text
 }
 
 // inWords lists names as "a, b and c".

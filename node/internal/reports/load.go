@@ -99,6 +99,8 @@ type ModelLoad struct {
 
 	// ContextLimit is what an automatic context can grow to by a reload.
 	ContextLimit int `json:"context_limit,omitempty"`
+	// FastContext is the longest context at full speed; 0: any, or the node is older.
+	FastContext int `json:"fast_context,omitempty"`
 	// EmbedContext is the context for embeddings and reranking; 0 from older nodes.
 	EmbedContext int `json:"embed_context,omitempty"`
 

@@ -4,6 +4,7 @@ import (
 	"tandem/node/engine"
 	"tandem/node/internal/config"
 	"tandem/node/internal/proc"
+	"tandem/node/internal/stageplan"
 	"tandem/node/models"
 	"tandem/node/models/gguf"
 )
@@ -30,6 +31,9 @@ func HeaderRequest(c config.Config, name string, f *gguf.File, projectorBytes in
 		return r
 	}
 	r.Geometry, r.Reserved, r.Shape.Stock, r.Shape.Rollback = HeaderGeometry(f), c.KVRAM, stock, Rollback(c)
+	if stock && r.Shape.Rollback > 0 && f.HasMTP() {
+		r.Shape.MTP, r.Geometry.MTP = true, stageplan.MTPGeometry(f, nil)
+	}
 	if r.ExpertBatch = ExpertBatch(c); stock {
 		r.Geometry = withProjector(r.Geometry, projectorBytes)
 	}

@@ -3,7 +3,6 @@ package runner
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"math"
 	"slices"
 	"sync"
@@ -36,6 +35,7 @@ type Layouts struct {
 	needs []contextNeed
 
 	capacity capacityReading
+	foreign  foreignUse
 }
 
 // contextNeed is the context length that a waiting request needs.
@@ -54,6 +54,7 @@ type plannedFile struct {
 	read     sync.Once
 	geometry engine.Geometry
 	mtp      string // the file with its multi-token prediction head
+	faults   draftFaults
 
 	mu      sync.Mutex
 	offer   Offer
@@ -64,6 +65,7 @@ type plannedFile struct {
 type Offer struct {
 	Context, Slots int           // of the loaded engine, or as planned
 	Limit          int           // the longest context, if necessary after a reload
+	Fast           Fast          // zero unless its Context is below Limit
 	embedLimit     int           // the same for embeddings and reranking
 	Memory         engine.Memory // the least that loading it takes
 	Fits           bool
@@ -141,6 +143,7 @@ func (ls *Layouts) requestNow(m models.Model, spec engine.Spec) engine.LayoutReq
 	r := ls.layoutRequest(m, spec)
 	r.Host, r.Devices, r.Need = ls.runner.Pool.Available(spec), ls.runner.Drivers.QueryDevicesFor(m), ls.need(spec)
 	r.Limit = ls.runner.Pool.Allowance(spec)
+	ls.foreign.observe(r.Devices, ls.runner.Pool.Residents(), spec)
 	if rest, sharing := ls.besideOthers(m, spec); sharing {
 		r.Minimal, r.Devices = true, slices.Clone(r.Devices)
 		for i := range min(len(r.Devices), len(rest.Devices)) {
@@ -211,6 +214,9 @@ func (ls *Layouts) Offer(m models.Model) Offer {
 		if !loaded.canGrow || o.Limit < o.Context {
 			o.Limit = o.Context
 		}
+		if o.Fast.Context >= o.Limit {
+			o.Fast = Fast{}
+		}
 	}
 	return o
 }
@@ -228,6 +234,7 @@ func (ls *Layouts) PlannedOffer(m models.Model) Offer {
 	o := ls.LocalOffer(m)
 	if s := ls.splitOffer(m, GenerateSpec(m)); s != nil && s.Err == nil {
 		o.Context, o.Slots, o.Limit, o.Fits, o.Memory = s.Context, s.Slots, s.Limit, true, engine.Memory{}
+		o.Fast = Fast{}
 	} else if s != nil {
 		o.Fits, o.Limit = false, max(o.Limit, s.Limit)
 	}
@@ -248,6 +255,11 @@ func (ls *Layouts) LocalOffer(m models.Model) Offer {
 	least, _ := engine.PlanLayout(r) // fails if the plan above does
 	o := withLayout(ls.engineOptions(m, spec), l)
 	f.offer = Offer{Context: o.Context, Slots: o.Sequences, Limit: max(o.Context, engine.ContextLimit(r)), Memory: charged(least, spec), Fits: err == nil}
+	if growsOnGPU := err == nil && l.Offload.Layers > 0 && !spec.Embeddings && f.offer.Limit > o.Context; growsOnGPU {
+		if fast := FastContexts(ls.foreign.subtract(r)); fast.Context < f.offer.Limit {
+			f.offer.Fast = fast
+		}
+	}
 	f.offer.embedLimit = ls.planEmbedLimit(m)
 	f.offered = time.Now()
 	return f.offer
@@ -285,16 +297,17 @@ func ContextNeed(promptTokens, maxTokens, numCtx int) int {
 	return cmp.Or(numCtx, promptTokens+min(cmp.Or(maxTokens, responseReserve), responseReserve))
 }
 
-// MustGrow reports whether Acquire would reload a model for a request that needs so many tokens.
-func (rn *Runner) MustGrow(m models.Model, loaded *Model, need int) bool {
-	return loaded.shorterThan(need) && loaded.shorterThan(rn.Layouts.PlannedOffer(m).Limit)
+// MustReload reports whether Acquire would reload a model for a request that needs so many tokens.
+func (rn *Runner) MustReload(m models.Model, loaded *Model, need int) bool {
+	loaded.stretch.note(need)
+	return loaded.outlived(need) || loaded.shorterThan(need) && loaded.shorterThan(rn.Layouts.PlannedOffer(m).Limit)
 }
 
 func (m *Model) shorterThan(need int) bool { return m.canGrow && m.Prompt.Context < need }
 
 // Acquire leases the generating engine of a model. If its automatic context is shorter than
-// need and a longer one fits, it is reloaded once its running requests have ended, so the
-// caller must hold no lease on it.
+// need and a longer one fits, or has cost speed that no request needs any more, it is reloaded
+// once its running requests have ended, so the caller must hold no lease on it.
 func (rn *Runner) Acquire(ctx context.Context, m models.Model, need int) (*engine.Lease, error) {
 	return rn.acquire(ctx, m, need, rn.Pool.Acquire)
 }
@@ -325,10 +338,15 @@ func (rn *Runner) acquire(ctx context.Context, m models.Model, need int, take ac
 	defer rn.Layouts.demand(spec, need)()
 	for { // an engine that is planned from here on covers need, or cannot grow
 		lease, err := take(ctx, spec)
-		if err != nil || !rn.Loaded(lease.Engine()).shorterThan(need) {
-			return lease, err
+		if err != nil {
+			return nil, err
 		}
-		why := fmt.Sprintf("a request needs a context of %d tokens", need)
+		loaded := rn.Loaded(lease.Engine())
+		loaded.stretch.note(need)
+		why := loaded.reloadReason(need)
+		if why == "" {
+			return lease, nil
+		}
 		lease.Retire(why)
 		take = rn.preloading(why)
 	}

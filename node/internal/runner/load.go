@@ -111,29 +111,29 @@ func (rn *Runner) load(ctx context.Context, spec engine.Spec) (*engine.Engine, e
 // automatic layout may fill a GPU whose driver needs more than estimated, so a failed load is
 // tried once more with a quarter of each GPU's free memory left unused.
 func (rn *Runner) openBackend(ctx context.Context, model models.Model, spec engine.Spec, m *Model) (engine.Backend, error) {
-	r := rn.Layouts.requestNow(model, spec)
-	layout, err := engine.PlanLayout(r)
+	r, exceeded := layout.Growing(rn.Layouts.requestNow(model, spec))
+	planned, err := engine.PlanLayout(r)
 	automatic := r.Shape.Context == 0 || r.Shape.Sequences == 0
-	if err == nil && automatic && (layout.Memory.Device > 0 || layout.Memory.KV > r.Host/64) { // small loads need not take turns
+	if err == nil && automatic && (planned.Memory.Device > 0 || planned.Memory.KV > r.Host/64) { // small loads need not take turns
 		defer rn.lockLoads(ctx)()
-		r = rn.Layouts.requestNow(model, spec)
-		layout, err = engine.PlanLayout(r)
+		r, exceeded = layout.Growing(rn.Layouts.requestNow(model, spec))
+		planned, err = engine.PlanLayout(r)
 	}
 	if err != nil {
 		return nil, err
 	}
-	backend, err := rn.openPlanned(ctx, model, spec, r, layout, m)
-	if err != nil && ctx.Err() == nil && !errors.Is(err, engines.ErrReplaced) && automatic && layout.Offload.Layers > 0 {
+	backend, err := rn.openPlanned(ctx, model, spec, r, planned, m)
+	if err != nil && ctx.Err() == nil && !errors.Is(err, engines.ErrReplaced) && automatic && planned.Offload.Layers > 0 {
 		r.Devices = slices.Clone(r.Devices)
 		for i := range r.Devices {
 			r.Devices[i].FreeBytes -= r.Devices[i].FreeBytes / 4
 		}
-		if smaller, refused := engine.PlanLayout(r); refused == nil && smaller.Memory != layout.Memory {
+		if smaller, refused := engine.PlanLayout(r); refused == nil && smaller.Memory != planned.Memory {
 			rn.env.Log.Warn("loading failed; retrying with less GPU memory", "model", spec.Name, "error", err)
 			backend, err = rn.openLayout(ctx, model, spec, smaller, m)
 		}
 	}
-	if err != nil && layout.Offload.Layers > 0 {
+	if err != nil && planned.Offload.Layers > 0 {
 		backend, err = rn.openOnCPU(ctx, model, spec, r, m, err)
 	}
 	if err != nil {
@@ -141,6 +141,9 @@ func (rn *Runner) openBackend(ctx context.Context, model models.Model, spec engi
 	}
 	m.sharesGPU = r.Minimal
 	m.canGrow = r.Shape.Context == 0 && backend.Info().Context >= max(m.layout.Shape.Context, r.Need)
+	if exceeded > 0 {
+		m.markStretched(spec.Name, exceeded)
+	}
 	return backend, nil
 }
 
@@ -164,6 +167,7 @@ func (rn *Runner) openLayout(ctx context.Context, model models.Model, spec engin
 		return nil, err
 	}
 	info := backend.Info()
+	rn.Layouts.plannedFile(model).faults.watch(backend)
 	m.layout, m.slots, m.warnings = layout, min(o.Sequences, info.Sequences, info.Batch), LayoutWarnings(spec.Name, layout)
 	for _, text := range info.Warnings {
 		m.warnings = append(m.warnings, Warning{Code: "backend", Message: spec.Name + ": " + text})
@@ -200,7 +204,7 @@ func (rn *Runner) startEngine(ctx context.Context, spec engine.Spec, backend eng
 		backend.Close()
 		return err
 	}
-	c := engine.Config{Parallel: m.slots, QueueLimit: queueLimit(rn.env.Config.Queue), Hooks: rn.engineHooks(spec.Name)}
+	c := engine.Config{Parallel: m.slots, QueueLimit: queueLimit(rn.env.Config.Queue), Hooks: rn.engineHooks(spec.Name, m)}
 	if err := rn.speculate(ctx, spec, backend, m, &c); err != nil {
 		backend.Close()
 		return err
@@ -237,12 +241,13 @@ func (rn *Runner) hashModel(spec engine.Spec) (<-chan string, context.CancelFunc
 }
 
 // engineHooks turns what engines tell into events.
-func (rn *Runner) engineHooks(model string) engine.Hooks {
+func (rn *Runner) engineHooks(model string, m *Model) engine.Hooks {
 	return engine.Hooks{
 		Finished: func(id string, r engine.Result, _ error) {
 			if !kvcache.Internal(id) && r.Generated > 0 {
 				rn.metrics.Served(model)
 			}
+			m.stretch.note(ContextNeed(r.PromptTokens, 0, 0)) // its conversation may go on
 			rn.cache.RecordSequence(model, id, r)
 		},
 		Parked: func(id string, tokens int) {
@@ -272,10 +277,12 @@ func (ls *Layouts) engineOptions(m models.Model, spec engine.Spec) engine.LoadOp
 	if spec.Embeddings {
 		return withEmbedContext(o, m, max(o.Context, ls.need(spec)))
 	}
+	f := ls.plannedFile(m)
 	if o.Rollback = Rollback(ls.env.Config); o.Rollback > 0 {
-		o.MTP = ls.plannedFile(m).mtp
+		o.MTP = f.mtp
 	}
-	return o
+	o.KeepMapped = f.geometry.LazyBytes > 0
+	return f.faults.restrict(o)
 }
 
 // unloaded keeps the counters of an engine that is gone.

@@ -82,6 +82,7 @@ func (rn *Runner) Start(cache *kvcache.Cache) {
 	rn.cache = cache
 	rn.recordDiskBudget()
 	rn.env.Engines().SaveSpeeds()
+	rn.Layouts.foreign.observe(rn.env.Engines().Default().RecentDevices(), nil, engine.Spec{})
 	c := rn.poolConfig()
 	c.Limit = rn.env.Config.MemoryLimit
 	rn.Pool = engine.NewPool(rn.withReplicas(c))
@@ -113,6 +114,7 @@ type Model struct {
 	sharesGPU bool // it has fewer layers there than it could, so that other models stay
 	warnings  []Warning
 	replicas  replicas
+	stretch   stretch
 
 	speculation Speculation
 }

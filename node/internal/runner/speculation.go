@@ -102,6 +102,9 @@ func (rn *Runner) reserveDraft(target models.Model, g *engine.Geometry) {
 // speculate sets the speculation fields of c for a backend. A draft model that cannot be
 // used leaves n-gram drafts, unless its vocabulary differs from that of the only --model.
 func (rn *Runner) speculate(ctx context.Context, spec engine.Spec, target engine.Backend, m *Model, c *engine.Config) error {
+	if model, err := rn.store.Resolve(spec.Model); err == nil && !rn.Layouts.plannedFile(model).faults.explain(spec.Name, m) {
+		return nil
+	}
 	if m.speculation.Reason = whyNoDrafts(rn.env.Config, target.Info(), rn.env.Driver.UsesAVX2()); m.speculation.Reason != "" {
 		return nil
 	}

@@ -17,7 +17,7 @@ import (
 
 // Warning is a condition that makes a node slower than its hardware allows, or more open than a new one.
 type Warning struct {
-	Code    string `json:"code"` // gpu_unused, backend, engine, access
+	Code    string `json:"code"` // gpu_unused, backend, engine, context, access
 	Message string `json:"message"`
 	Remedy  string `json:"remedy,omitempty"`
 }

@@ -25,11 +25,15 @@ var layerTensor = regexp.MustCompile(`^blk\.(\d{1,6})\.(ffn_(?:up|down|gate|gate
 // What weightBytes has beyond its tensors, such as adapters, is spread over the layers.
 func (read Reader) File(f *gguf.File, weightBytes int64) layout.Geometry {
 	g := read(f)
-	g.WeightBytes, g.CanRollback = 0, strings.HasPrefix(f.Architecture, "qwen35")
+	g.WeightBytes, g.CanRollback = 0, g.StateBytes > 0
 	width, _ := f.Metadata[f.Architecture+".expert_feed_forward_length"].(uint32)
 	g.ExpertValues = f.ExpertsUsed * (3*cmp.Or(int(width), g.FeedForward) + 2*g.Embedding)
 	tied := !HasTensor(f, "output.weight")
 	for _, t := range f.Tensors {
+		if layout.IsLazy(f.Architecture, t.Name, t.Bytes) {
+			g.LazyBytes += t.Bytes
+			continue
+		}
 		g.WeightBytes += t.Bytes
 		match := layerTensor.FindStringSubmatch(t.Name)
 		switch {
@@ -49,7 +53,7 @@ func (read Reader) File(f *gguf.File, weightBytes int64) layout.Geometry {
 			g.OutputBytes += t.Bytes
 		}
 	}
-	extra := max(0, weightBytes-g.WeightBytes)
+	extra := max(0, weightBytes-g.WeightBytes-g.LazyBytes)
 	g.WeightBytes += extra
 	for i := range g.PerLayer {
 		g.PerLayer[i].WeightBytes += extra / int64(f.Layers)

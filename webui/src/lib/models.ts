@@ -13,6 +13,9 @@ export interface Model {
   quantization?: string;
   family?: string;
   contextLength?: number;
+  /** fastContext is the longest context at full speed, if that is less; fastContextQ8 is the same with --kv-type q8_0. */
+  fastContext?: number;
+  fastContextQ8?: number;
   capabilities?: string[];
   source?: string; // "tandem", "ollama", "huggingface", "file", "built-in"
   toolFormat?: string; // "generic" unless the chat template has a native one
@@ -24,7 +27,7 @@ export interface Model {
 }
 
 interface ListAnswer {
-  data: { id: string; context_length?: number; capabilities?: string[]; source?: string; tool_format?: string; memory_bytes?: number; default?: boolean }[];
+  data: { id: string; context_length?: number; fast_context_length?: number; fast_context_length_q8_0?: number; capabilities?: string[]; source?: string; tool_format?: string; memory_bytes?: number; default?: boolean }[];
 }
 
 interface OllamaModel {
@@ -77,6 +80,8 @@ export function merge(list: ListAnswer, tags: OllamaAnswer, running: OllamaAnswe
       quantization: tag?.details?.quantization_level,
       family: tag?.details?.family,
       contextLength: entry.context_length,
+      fastContext: entry.fast_context_length,
+      fastContextQ8: entry.fast_context_length_q8_0,
       capabilities: entry.capabilities ?? tag?.capabilities,
       source: entry.source,
       toolFormat: entry.tool_format,

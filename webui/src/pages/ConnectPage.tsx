@@ -3,12 +3,13 @@ import { useEffect } from 'preact/hooks';
 import { access, clientKey, may } from '../lib/access';
 import { apiKey } from '../lib/api';
 import { baseURL } from '../lib/base';
+import { count } from '../lib/format';
 import { here, nodes, useLive } from '../lib/cluster';
 import { useFresh } from '../lib/fresh';
 import { canChat, loadModels, models } from '../lib/models';
 import { CodeBlock } from '../markdown/Markdown';
 import { Page } from './Page';
-import { snippets, trustSnippet } from './snippets';
+import { agentContext, snippets, trustSnippet } from './snippets';
 
 /** ConnectPage shows how other programs reach the cluster. */
 export function ConnectPage() {
@@ -23,7 +24,9 @@ export function ConnectPage() {
   const given = clientKey(access.value);
   const needsNoKey = models.value !== null && (!access.value?.key_required || apiKey() === '');
   const key = keyFor(given, withKey.value, needsNoKey);
-  const examples = snippets(origin, model, key, models.value?.find(({ name }) => name === model)?.contextLength || undefined);
+  const { contextLength, fastContext, fastContextQ8 } = models.value?.find(({ name }) => name === model) ?? {};
+  const context = agentContext(contextLength, fastContext);
+  const examples = snippets(origin, model, key, context);
   const ownAuthority = useOwnAuthority();
   if (ownAuthority) examples.unshift(trustSnippet);
   return (
@@ -39,6 +42,17 @@ export function ConnectPage() {
             Download the authority’s certificate
           </a>
           , and import it in your browser or give it to a program as shown below. It can vouch only for private addresses and names, and for the cluster’s own.
+        </p>
+      )}
+      {fastContext !== undefined && (
+        <p class="note">
+          {model} runs at full speed up to {count(fastContext)} tokens, and the coding agents below get {count(context ?? fastContext)}.
+          {fastContextQ8 !== undefined && (
+            <>
+              {' '}
+              A node with <code>--kv-type q8_0</code> keeps that speed up to {count(fastContextQ8)}.
+            </>
+          )}
         </p>
       )}
       {isLocal(origin) && (

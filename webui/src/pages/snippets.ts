@@ -17,6 +17,12 @@ export CODEX_CA_CERTIFICATE=$PWD/tandem-ca.crt  # Codex
 export SSL_CERT_FILE=$PWD/tandem-ca.crt         # curl, Python, ollama; hides the system’s authorities`,
 };
 
+/** agentContext is the context that `tandem launch` gives an agent: the longest at full speed, unless that is too short for one. */
+export function agentContext(limit?: number, fast?: number): number | undefined {
+  if (!limit) return undefined;
+  return fast ? Math.max(fast, Math.min(limit, 32768)) : limit;
+}
+
 /** snippets are ready to be pasted, with the address of a node, a model and a key. */
 export function snippets(origin: string, model: string, key: string, context = 32768): Snippet[] {
   return [

@@ -1,0 +1,120 @@
+package stock
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+
+	"tandem/node/engine"
+	"tandem/node/engine/internal/loading"
+)
+
+// An opaque state is sequence.linear and sequence.shift as 32-bit numbers, followed by what
+// llama.cpp saves of the memory that it cannot cut. The attention rows stay in the sequence.
+const opaqueHeadBytes = 8
+
+// StateSize implements engine.OpaqueCheckpointer.
+func (m *model) StateSize(seq engine.SeqID) (int, error) {
+	if err := m.checkSeq(seq); err != nil {
+		return 0, err
+	}
+	return opaqueHeadBytes + api.StateSize(m.ctx, seq, statePartial), nil
+}
+
+func (m *model) exportOpaque(seq engine.SeqID, dst []byte) error {
+	if size, err := m.StateSize(seq); err != nil {
+		return err
+	} else if len(dst) != size {
+		return fmt.Errorf("llama: state export: %d bytes, want %d", len(dst), size)
+	}
+	s, raw := &m.sequences[seq], dst[opaqueHeadBytes:]
+	binary.LittleEndian.PutUint32(dst, uint32(s.linear))
+	binary.LittleEndian.PutUint32(dst[4:], uint32(s.shift))
+	if api.GetState(m.ctx, raw, len(raw), seq, statePartial) != len(raw) {
+		return errors.New("llama: state export: llama.cpp could not save the sequence")
+	}
+	return nil
+}
+
+// importOpaque empties seq if it fails.
+func (m *model) importOpaque(seq engine.SeqID, tokens int, state []byte) error {
+	if err := m.checkSeq(seq); err != nil {
+		return err
+	}
+	if err := m.rewind(seq, tokens, state); err != nil {
+		m.clearSequence(seq)
+		return fmt.Errorf("llama: state import: %w", err)
+	}
+	return nil
+}
+
+func (m *model) rewind(seq engine.SeqID, tokens int, state []byte) error {
+	s := &m.sequences[seq]
+	if len(state) <= opaqueHeadBytes || tokens < 1 || tokens > s.rows {
+		return fmt.Errorf("a state of %d bytes after %d tokens does not fit %d rows", len(state), tokens, s.rows)
+	}
+	linear, shift := int32(binary.LittleEndian.Uint32(state)), int32(binary.LittleEndian.Uint32(state[4:]))
+	raw, read := state[opaqueHeadBytes:], 0
+	log, _ := logged(func() { read = api.SetState(m.ctx, raw, len(raw), seq, statePartial) })
+	if read != len(raw) {
+		return errors.New("llama.cpp refused the state: " + loading.Cause(log))
+	}
+	if !api.Remove(m.memory, seq, int32(tokens)-shift, -1) {
+		return errors.New("llama.cpp could not drop the rows after the state")
+	}
+	s.rows, s.linear, s.shift, s.snapshots = tokens, int(linear), int(shift), 0
+	return nil
+}
+
+// checkRewind rewinds sequence 0 over another text, and compares how it continues with a
+// sequence that was never rewound.
+func (m *model) checkRewind() error {
+	const other = 9 // tokens; more than llama.cpp could roll back without the state
+	if m.info.Context < sampleTokens+other {
+		return errors.New("the context is too short")
+	}
+	advance := func() (snapshot, error) {
+		if err := m.probe(0, sampleTokens, sampleTokens+1, 1); err != nil {
+			return snapshot{}, err
+		}
+		logits, err := m.logits(m.batch.decoded - 1)
+		return snapshot{logits: slices.Clone(logits)}, err
+	}
+	m.clearSequence(0)
+	if err := m.probe(0, 0, sampleTokens, 1); err != nil {
+		return err
+	}
+	size, _ := m.StateSize(0) // every model has this sequence
+	state := make([]byte, size)
+	if err := m.exportOpaque(0, state); err != nil {
+		return err
+	}
+	want, err := advance()
+	if err != nil {
+		return err
+	}
+	if err := m.probe(0, sampleTokens+1, sampleTokens+other, 2); err != nil {
+		return err
+	}
+	if err := m.importOpaque(0, sampleTokens, state); err != nil {
+		return err
+	}
+	got, err := advance()
+	if err == nil && !got.near(want) {
+		err = errors.New("a rewound sequence continues differently from the original")
+	}
+	return err
+}
+
+// enableOpaque gives a whole recurrent model whose state cannot be parsed checkpoints in its slots.
+func (m *model) enableOpaque() {
+	if !m.info.Recurrent || m.options.Stage != (engine.StageOptions{}) {
+		return
+	}
+	if err := m.checkRewind(); err != nil {
+		m.info.Warnings = append(m.info.Warnings, "it has no checkpoints either, so a prompt must repeat a whole earlier response: "+err.Error())
+		return
+	}
+	m.info.OpaqueState = true
+}
