@@ -34,7 +34,7 @@ LDFLAGS := -s -w -X tandem/node.Version=$(VERSION)
 PREFIX ?= /usr/local
 export TANDEM_TEST_ENGINE ?= $(CURDIR)/build/engine
 
-.PHONY: help cgo-flags typecheck test-macos test-windows run build model engine install check check-go test test-full test-deps test-go test-go-node test-go-race test-go-plain test-virtual simulate test-long test-model test-compat test-upgrade test-upgrade-access test-install test-web test-e2e test-e2e-full test-gpu vet lint lint-scripts bench bench-kv bench-peers bench-mtp bench-pipeline bench-groups bench-start bench-transfer netlab fuzz soak soak-cluster backends release image webui clean
+.PHONY: help cgo-flags typecheck test-macos test-windows run build model engine install check check-go test test-full test-deps test-go test-go-node test-go-race test-go-plain test-virtual simulate test-long test-model test-compat test-upgrade test-upgrade-access test-install test-web test-e2e test-e2e-full test-gpu test-architectures vet lint lint-scripts bench bench-kv bench-peers bench-mtp bench-pipeline bench-groups bench-start bench-transfer netlab fuzz soak soak-cluster backends release image webui clean
 
 help: ## list the targets
 	@grep -E '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{ printf "%-16s%s\n", $$1, $$2 }'
@@ -70,7 +70,7 @@ test: ## what CI runs; ends with the time of each stage and a list of what was s
 	@tools/test/run.sh $@ test-deps build engine 'lint &' 'lint-scripts &' 'test-web &' test-go test-virtual test-compat test-e2e
 
 test-full: ## all tests that `make test` leaves out; run both before a release (as root)
-	@tools/test/run.sh $@ test-deps engine test-long test-model test-gpu test-macos test-windows test-install test-upgrade 'test-upgrade FROM=0.2.0' 'test-upgrade FROM=0.1.0' test-upgrade-access test-e2e-full
+	@tools/test/run.sh $@ test-deps engine test-long test-model test-gpu test-architectures test-macos test-windows test-install test-upgrade 'test-upgrade FROM=0.2.0' 'test-upgrade FROM=0.1.0' test-upgrade-access test-e2e-full
 
 # libfabric is for the RDMA tests, and ccache saves one compilation of llama.cpp.
 test-deps:
@@ -171,6 +171,9 @@ test-macos: engine ## on Linux: build for Apple silicon without Metal, and check
 
 test-gpu: engine ## both engines on a GPU, or on Mesa's software Vulkan, against the CPU
 	tools/test-gpu.sh
+
+test-architectures: engine ## every architecture of llama.cpp: memory against the estimate, reuse against llama-server (as root)
+	sysroot=$$(tools/engine/test-sysroot.sh) && python3 tools/e2e/sweep.py --node bin/node --engine "$$sysroot"
 
 vet:
 	@test -z "$$(gofmt -l $$(git ls-files '*.go'))" || { gofmt -l $$(git ls-files '*.go'); echo 'run gofmt -w on these'; exit 1; }

@@ -1,14 +1,16 @@
 #!/usr/bin/env bash
 # Compares both engines on a GPU with the CPU: on Mesa's software Vulkan device, unless
-# GGML_VK_VISIBLE_DEVICES names another. A skipped test is a failure. The embedded engine's
+# GGML_VK_VISIBLE_DEVICES names another. The stock engine gets Debian sid's Mesa. A skipped test is a failure. The embedded engine's
 # backend is not put beside bin/node, which would then use the GPU of this machine.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+sysroot=
 if [ -z "${GGML_VK_VISIBLE_DEVICES:-}" ]; then
   tools/test/deps.sh "mesa-vulkan-drivers=/usr/lib/$(uname -m)-linux-gnu/libvulkan_lvp.so"
   VK_DRIVER_FILES=$(ls /usr/share/vulkan/icd.d/lvp_icd*.json | tail -n 1)
   # Optimizing the shaders takes longer than running these models.
   export VK_DRIVER_FILES VK_ICD_FILENAMES=$VK_DRIVER_FILES GGML_VK_VISIBLE_DEVICES=0 GALLIVM_PERF=nopt
+  sysroot=$(tools/engine/test-sysroot.sh)
 fi
 log=$(mktemp)
 trap 'rm -f "$log"' EXIT
@@ -19,9 +21,15 @@ passes() {
   grep -q -- "^--- PASS: $2 " "$log"
 }
 
-TANDEM_TEST_DEVICE=Vulkan0 passes ./node/engine/stock TestGPUBuffers
-passes ./node/engine/stock TestStagesOnGPU
-python3 tools/e2e/stock_gpu.py --node bin/node --engine "$TANDEM_TEST_ENGINE"
+(
+  if [ -n "$sysroot" ]; then
+    VK_DRIVER_FILES=$(ls "$sysroot"/usr/share/vulkan/icd.d/lvp_icd*.json | tail -n 1)
+    export TANDEM_TEST_ENGINE=$sysroot VK_ICD_FILENAMES=$VK_DRIVER_FILES
+  fi
+  TANDEM_TEST_DEVICE=Vulkan0 passes ./node/engine/stock TestGPUBuffers
+  passes ./node/engine/stock TestStagesOnGPU
+  python3 tools/e2e/stock_gpu.py --node bin/node --engine "$TANDEM_TEST_ENGINE"
+)
 
 backends=$PWD/build/test-gpu
 tools/release/backends.sh --out "$backends" vulkan

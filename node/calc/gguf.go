@@ -67,7 +67,8 @@ func FromGGUF(f *gguf.File) *Model {
 	}
 	state := ggufState(f, count)
 	m.readExperts(f)
-	absorbed := f.Metadata[a+".attention.key_length_mla"] != nil
+	absorbed := count("attention.key_length_mla") > 0
+	indexKeys := m.readScores(f, count)
 	for i := range m.Layers {
 		l := &m.Layers[i]
 		l.Kind = Nothing
@@ -95,8 +96,30 @@ func FromGGUF(f *gguf.File) *Model {
 			l.Kind, l.Window = Windowed, f.SlidingWindow
 			l.Keys, l.Values = kv*cmp.Or(count("attention.key_length_swa"), f.KeyLength), kv*cmp.Or(count("attention.value_length_swa"), f.ValueLength)
 		}
+		if l.Keys += indexKeys; l.Rows > 0 {
+			l.Rows += indexKeys
+		}
 	}
 	return m
+}
+
+// readScores notes the attention scores that llama.cpp holds in its compute buffer, as measured
+// for each kind of sparse attention. It returns the values of a token in a layer's indexer cache.
+func (m *Model) readScores(f *gguf.File, count func(string) int) (indexKeys int) {
+	const indexerBytes, pooledIndexerBytes, pooledRows = 20, 48, 3
+	keys := count("attention.indexer.key_length")
+	switch {
+	case f.Architecture == "grok" && len(f.Heads) > 0: // it has no flash attention
+		m.scoreBytes = 4 * int(slices.Max(f.Heads))
+	case keys == 0, f.Architecture == "deepseek4": // its compressed caches are smaller than the rows that are counted
+	case count("attention.indexer.kpool") > 0, f.Architecture == "qwen4exp":
+		m.scoreBytes = pooledIndexerBytes
+		return pooledRows * keys
+	default:
+		m.scoreBytes = indexerBytes
+		return keys
+	}
+	return 0
 }
 
 // widest is the largest number of a list in metadata.
@@ -169,6 +192,9 @@ func ggufState(f *gguf.File, count func(string) int) int {
 			shift = n
 		}
 		return f.Embedding * (shift + count("wkv.head_size"))
+	case count("kda.head_dim") > 0 && len(f.Heads) > 0: // Kimi's delta attention
+		heads, size := int(slices.Max(f.Heads)), min(count("kda.head_dim"), maxHeadDim)
+		return ssmState(count("ssm.conv_kernel"), heads*size, heads, size)
 	case count("shortconv.l_cache") > 0:
 		return f.Embedding * (count("shortconv.l_cache") - 1)
 	}

@@ -57,6 +57,8 @@ type Model struct {
 	WeightBytes      int64   // 0: not known
 	WeightBits       float64 // of one weight, on average; 0: not known
 
+	scoreBytes int // see layout.Geometry
+
 	hybrid bool       // it has recurrent layers, and so no compact window
 	header *gguf.File // nil for a config.json
 }
@@ -192,7 +194,7 @@ func (s kvSize) perToken() (short, beyond, inEngine float64) {
 // Rows differ between layers, so each value of a row counts as a head of length 1.
 func (m *Model) Geometry() layout.Geometry {
 	g := layout.Geometry{WeightBytes: m.WeightBytes, Layers: len(m.Layers), Embedding: m.Embedding, FeedForward: m.FeedForward, Vocab: m.Vocab,
-		KeyLength: 1, StateBytes: m.stateBytes()}
+		KeyLength: 1, StateBytes: m.stateBytes(), ScoreBytes: m.scoreBytes}
 	for _, l := range m.Layers {
 		if m.hybrid {
 			l.Window = 0

@@ -12,5 +12,6 @@ fi
 lib=$engine/usr/lib/$(uname -m)-linux-gnu
 file=$engine/usr/bin/$program
 [ -e "$file" ] || file=$engine/usr/libexec/$(uname -m)-linux-gnu/llama/bin/$program
+[ -e "$file" ] || file=$engine/usr/libexec/$(uname -m)-linux-gnu/llama.cpp-tests/$program
 cd "$lib/ggml/backends0" # ggml looks for its backends in the working directory
 exec "$lib"/ld-linux-*.so.? --library-path "$lib:$lib/llama" "$file" "$@"

@@ -151,6 +151,16 @@ func (f *File) check(v *vocab) error {
 	if t.unlisted {
 		return f.checkUnlisted(arch, v)
 	}
+	refusal := f.checkListed(arch, t, v)
+	// The table's rules are those of the embedded engine. A newer llama.cpp accepts more.
+	if refusal != nil && f.needsEngine() != "" && f.checkUnlisted(arch, v) == nil {
+		return nil
+	}
+	return refusal
+}
+
+// checkListed validates a model whose architecture is in the table.
+func (f *File) checkListed(arch string, t traits, v *vocab) error {
 	p := &params{arch: arch, meta: f.Metadata}
 	h := p.model(t)
 	p.quirks(h, f)
