@@ -13,11 +13,13 @@ if [ ! -e "$sysroot/complete" ] || [ "$(version_of "$sysroot")" != "$(version_of
     mkdir -p "$(dirname "$sysroot")"
     cp -a "$engine" "$sysroot"
   else
-    tools/test/sysroot.sh sid "$sysroot" llama.cpp-tools llama.cpp-tools-extra libllama-dev libggml0-backend-vulkan >&2
+    version=$(version_of "$engine")
+    source=$(tools/engine/debian-source.sh "${version#* }")
+    DEBIAN_MIRROR=${source#* } tools/test/sysroot.sh "${source%% *}" "$sysroot" llama.cpp-tools llama.cpp-tools-extra libllama-dev libggml0-backend-vulkan >&2
   fi
   DEBIAN_FRONTEND=noninteractive chroot "$sysroot" apt-get install -y -qq --no-install-recommends llama.cpp-tests mesa-vulkan-drivers >/dev/null
   if [ "$(version_of "$sysroot")" != "$(version_of "$engine")" ]; then
-    echo "Debian sid no longer has the pinned llama.cpp; set DEBIAN_MIRROR to a snapshot, or move the pin (HACKING.md)" >&2
+    echo "the llama.cpp in $sysroot is not that of build/engine; run make engine" >&2
     exit 1
   fi
   touch "$sysroot/complete"
