@@ -34,7 +34,7 @@ LDFLAGS := -s -w -X tandem/node.Version=$(VERSION)
 PREFIX ?= /usr/local
 export TANDEM_TEST_ENGINE ?= $(CURDIR)/build/engine
 
-.PHONY: help cgo-flags typecheck test-macos test-windows run build model engine install check check-go test test-full test-deps test-go test-go-node test-go-race test-go-plain test-virtual simulate test-long test-model test-compat test-upgrade test-upgrade-access test-install test-web test-e2e test-e2e-full test-gpu test-architectures vet lint lint-scripts bench bench-kv bench-peers bench-mtp bench-pipeline bench-groups bench-start bench-transfer netlab fuzz soak soak-cluster backends release image webui clean
+.PHONY: help cgo-flags typecheck test-macos test-windows run build model engine install check check-go test test-full test-deps test-go test-go-node test-go-race test-go-plain test-virtual simulate test-long test-model test-compat test-upgrade test-upgrade-access test-install lint-workflow test-web test-e2e test-e2e-full test-gpu test-architectures vet lint lint-scripts bench bench-kv bench-peers bench-mtp bench-pipeline bench-groups bench-start bench-transfer netlab fuzz soak soak-cluster backends release image webui clean
 
 help: ## list the targets
 	@grep -E '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{ printf "%-16s%s\n", $$1, $$2 }'
@@ -49,6 +49,7 @@ run: build model ## build, get the default model and an engine for the GPU, star
 build: ## build bin/node
 	@mkdir -p bin
 	go build -tags '$(TAGS)' -ldflags '$(LDFLAGS)' -o bin/node .
+	@test '$(SYSTEM)' != Linux -o -n '$(TAGS)' || echo 'This build has no RDMA. To add it, install libfabric-dev and build again.'
 
 model: build ## get SmolLM2-135M-Instruct unless it is here
 	@tools/default-model.sh bin/node
@@ -70,7 +71,7 @@ test: ## what CI runs; ends with the time of each stage and a list of what was s
 	@tools/test/run.sh $@ test-deps build engine 'lint &' 'lint-scripts &' 'test-web &' test-go test-virtual test-compat test-e2e
 
 test-full: ## all tests that `make test` leaves out; run both before a release (as root)
-	@tools/test/run.sh $@ test-deps engine test-long test-model test-gpu test-architectures test-macos test-windows test-install test-upgrade 'test-upgrade FROM=0.2.0' 'test-upgrade FROM=0.1.0' test-upgrade-access test-e2e-full
+	@tools/test/run.sh $@ test-deps engine test-long test-model test-gpu test-architectures test-macos test-windows test-install lint-workflow test-upgrade 'test-upgrade FROM=0.2.0' 'test-upgrade FROM=0.1.0' test-upgrade-access test-e2e-full
 
 # libfabric is for the RDMA tests, and ccache saves one compilation of llama.cpp.
 test-deps:
@@ -145,6 +146,9 @@ test-install: ## archive, .deb and `make install` as an ordinary user; arm64 und
 	tools/test/deps.sh g++-aarch64-linux-gnu=/usr/bin/aarch64-linux-gnu-g++ qemu-user=/usr/bin/qemu-aarch64 systemd=/usr/bin/systemd-analyze
 	tools/release/release.sh x86-64-v3 arm64
 	python3 tools/e2e/installed.py --release build/release
+
+lint-workflow: ## check the release workflow with actionlint
+	go run github.com/rhysd/actionlint/cmd/actionlint@v1.7.7 .github/workflows/release.yaml
 
 build/upgrade/tandem-%: COMMIT = $(or $(shell awk '$$1 == "$*" { print $$2 }' VERSIONS),$*)
 build/upgrade/tandem-%:

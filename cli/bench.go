@@ -48,7 +48,7 @@ func (a *app) benchCommand() *cobra.Command {
 			if rounds < 1 || rounds > 100 {
 				return usageError{fmt.Errorf("--rounds: %d: is out of range; allowed: 1 to 100", rounds)}
 			}
-			c, _, err := a.config()
+			c, _, err := a.ownConfig()
 			if err != nil {
 				return err
 			}

@@ -164,8 +164,8 @@ func (a *app) sources() (node.Sources, error) {
 	return s, nil
 }
 
-// config merges the sources.
-func (a *app) config() (node.Config, []node.Setting, error) {
+// ownConfig merges the sources.
+func (a *app) ownConfig() (node.Config, []node.Setting, error) {
 	s, err := a.sources()
 	if err != nil {
 		return node.Config{}, nil, err
@@ -195,7 +195,7 @@ func (a *app) configCommand() *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{Use: "config", Short: "Show every setting with its value and source", Args: noArgs,
 		RunE: func(*cobra.Command, []string) error {
-			_, settings, err := a.config()
+			_, settings, err := a.ownConfig()
 			if err != nil {
 				return err
 			}
@@ -246,7 +246,7 @@ func becomesReady(ctx context.Context, n *node.Node) bool {
 func (a *app) serve(ctx context.Context) error {
 	ctx, cancel := outliveTerminal(ctx)
 	defer cancel()
-	c, _, err := a.config()
+	c, _, err := a.ownConfig()
 	if err != nil {
 		return err
 	}
@@ -281,6 +281,13 @@ func (a *app) serve(ctx context.Context) error {
 	told := make(chan struct{})
 	go func() {
 		defer close(told)
+		select {
+		case <-n.Listening():
+			if err := a.publishAddress(n.Addr()); err != nil {
+				fmt.Fprintf(a.env.Err, "commands will need --listen to find this node: %v\n", err)
+			}
+		case <-n.Closed():
+		}
 		newNotifier(a.env.Environ, os.Getpid()).run(ctx, n)
 	}()
 	err = n.Run(ctx)

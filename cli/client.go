@@ -145,7 +145,7 @@ func answerError(resp *http.Response) error {
 		message = ollama.Error
 	}
 	if resp.StatusCode == http.StatusUnauthorized {
-		message += "; pass it with --api-key or NODE_API_KEY. A generated key is in the file api-key in the node's data directory"
+		message += "; pass it with --api-key or NODE_API_KEY. A generated key is in the file api-key in the node's data directory, where commands with sudo find that of the system service"
 	}
 	return statusError{resp.StatusCode, fmt.Sprintf("the node returned %s: %s", resp.Status, message)}
 }

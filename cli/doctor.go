@@ -24,14 +24,23 @@ func (a *app) doctorCommand() *cobra.Command {
 		Long: "Without PEER, doctor checks this machine and the health of its node, if one is running.\n" +
 			"With PEER, host[:gossip port], it checks the path to that node without joining: name, ports, UDP, MTU, secret, versions, clocks, latency and throughput.\n" +
 			"With --gpu it tests the engine on every GPU, and measures the speed and memory of MODEL. That report has no secrets, and suits a bug tracker.\n" +
+			"As root, it runs with the account, limits and settings of the system service, if that is enabled.\n" +
 			"It exits with status 1 if a check fails. Pass the node's settings, especially --data-dir or --secret-file.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if peerPort < 0 || peerPort > 65535 {
 				return usageError{fmt.Errorf("--peer-port: %d; allowed: 0 to 65535", peerPort)}
 			}
+			if s := a.serviceToExamine(cmd.Context()); s != nil {
+				return s.runConfined(cmd.Context(), a.env)
+			}
 			c, _, err := a.config()
 			if err != nil {
 				return err
+			}
+			if found := a.findService(); found != nil && found.system {
+				fmt.Fprintln(a.env.Err, "these checks are for your account; `sudo tandem doctor` makes them for the running system service")
+			} else if found != nil {
+				c = found.Config
 			}
 			e := node.Examination{Config: c, PeerPort: peerPort, GPU: gpu}
 			if len(args) == 1 && gpu {

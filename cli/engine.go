@@ -34,6 +34,9 @@ func (a *app) engineStores() (all []install.Store, target install.Store, err err
 	c, settings, err := a.config()
 	all = []install.Store{{DataDir: c.DataDir}, install.SystemStore()}
 	if platform.Privileged() && slices.Contains(settings, node.Setting{Name: "data-dir", Value: c.DataDir, Origin: "default"}) {
+		if hasNode(serviceDataDir) { // engines that the service has taken over
+			return []install.Store{{DataDir: serviceDataDir}, all[0], all[1]}, all[1], err
+		}
 		return all, all[1], err
 	}
 	return all, all[0], err
@@ -65,6 +68,9 @@ func (a *app) engineInstallCommand() *cobra.Command {
 			if _, in.store, err = a.engineStores(); err != nil {
 				return err
 			}
+			if a.besideSystemService() && !platform.Privileged() {
+				return errors.New("the system service would not find this engine; run the command with sudo, or name a node of your own with --data-dir")
+			}
 			in.machine = install.Inspect(cmd.Context())
 			backends := in.machine.Backends(os.DirFS("/"), platform.Name)
 			if in.skips(backends) {
@@ -78,6 +84,12 @@ func (a *app) engineInstallCommand() *cobra.Command {
 			bar.close()
 			if err != nil {
 				return err
+			}
+			if in.store.DataDir == platform.SystemDir() {
+				// An engine that the service has taken over would take precedence.
+				if err := os.Remove(filepath.Join(serviceDataDir, "engines", "current-"+install.Version)); err != nil && !errors.Is(err, os.ErrNotExist) {
+					return err
+				}
 			}
 			if asJSON {
 				return printJSON(a.env.Out, map[string]any{"name": name, "dir": install.Current(in.store.DataDir), "devices": in.devices})

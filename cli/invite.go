@@ -22,7 +22,7 @@ import (
 )
 
 func (a *app) inviteCommand() *cobra.Command {
-	var asJSON bool
+	var asJSON, asService bool
 	var valid time.Duration
 	cmd := &cobra.Command{Use: "invite", Short: "Print the line that adds a machine to the cluster", Args: noArgs,
 		Long: "The line downloads tandem and an engine from this node, verifies them, and joins. It works once.\n" +
@@ -32,15 +32,24 @@ func (a *app) inviteCommand() *cobra.Command {
 				return nil, nil, usageError{fmt.Errorf("--valid: %v; allowed: 1s to %v", valid, api.MaxInvitationTime)}
 			}
 			body := map[string]any{"seconds": int(valid.Seconds())}
-			if c, _, _ := a.config(); onLoopback(c.Listen) { // only such a node can be without keys
+			c, _, _ := a.config() // adminRun has checked it
+			if found := a.findService(); found != nil {
+				c = found.Config
+			}
+			if onLoopback(c.Listen) { // only such a node can be without keys
 				body["secret"] = node.RunningSecret(c)
 			}
 			var inv node.Invitation
 			if err := cl.post(ctx, "/admin/cluster/invite", body, &inv); err != nil {
 				return nil, nil, err
 			}
+			if asService && inv.Shell != "" {
+				inv.Shell += " --service"
+				inv.Notes = append(inv.Notes, "The shell line installs a user service. On Linux, put sudo before it for a system service, which starts at boot.")
+			}
 			return inv, func(w io.Writer) error { return printInvitation(w, inv) }, nil
 		})}
+	cmd.Flags().BoolVar(&asService, "service", false, "make the shell line install a service, instead of running the node in the terminal")
 	cmd.Flags().DurationVar(&valid, "valid", api.DefaultInvitationTime, "how long the invitation can be used, up to 1h")
 	return jsonFlag(cmd, &asJSON)
 }
@@ -79,7 +88,7 @@ func (a *app) joinCommand() *cobra.Command {
 			if token == "" {
 				return usageError{errors.New("TOKEN is missing; `tandem invite` on a node of the cluster prints one")}
 			}
-			c, _, err := a.config()
+			c, _, err := a.ownConfig()
 			if err != nil {
 				return err
 			}

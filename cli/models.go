@@ -46,7 +46,10 @@ func (a *app) pullCommand() *cobra.Command {
 			if !here && !asJSON {
 				a.printFit(cmd.Context(), c, args[0])
 			}
-			if !here {
+			if here && a.besideSystemService() {
+				here = false
+				err = uploadModel(cmd.Context(), newClient(c), args[0], show)
+			} else if !here {
 				err = a.pullThroughNode(cmd.Context(), c, args[0], all, show)
 				here = noNodeHere(err)
 			}

@@ -6,8 +6,10 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"os/user"
 	"path/filepath"
 	"strconv"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -81,7 +83,7 @@ func userConfigDir(environ []string) (string, error) {
 }
 
 func (a *app) serviceInstallCommand() *cobra.Command {
-	var ofUser, onlyPrint, noStart, force, asJSON bool
+	var ofUser, onlyPrint, noStart, force, takeOver, asJSON bool
 	cmd := &cobra.Command{Use: "install [SETTINGS]", Short: "Install the service with the given settings and start it", Args: noArgs,
 		Long: "Settings are taken from flags, NODE_ variables and --config, and written to a file that other users cannot read:\n" +
 			"/etc/tandem/config.yaml, or ~/.config/tandem/config.yaml, or on Windows %ProgramData%\\tandem\\config.yaml.\n" +
@@ -99,6 +101,16 @@ func (a *app) serviceInstallCommand() *cobra.Command {
 			if err := s.settle(given, a.home()); err != nil {
 				return err
 			}
+			var moving *takeover
+			if _, ok := m.(systemd); ok && s.system && !onlyPrint {
+				var choice *bool
+				if cmd.Flags().Changed("take-over") {
+					choice = &takeOver
+				}
+				if moving, err = a.planTakeover(cmd.Context(), given, choice); err != nil {
+					return err
+				}
+			}
 			if err := m.check(given); err != nil {
 				return usageError{err}
 			}
@@ -108,6 +120,16 @@ func (a *app) serviceInstallCommand() *cobra.Command {
 			}
 			if err := m.write(given, force); err != nil {
 				return err
+			}
+			if moving != nil {
+				account, err := user.Lookup(serviceUser)
+				if err != nil {
+					return err
+				}
+				if err := moving.run(cmd.Context(), account); err != nil {
+					return err
+				}
+				fmt.Fprintf(a.env.Err, "moved %s to %s\n", moving.from, moving.to)
 			}
 			if !noStart {
 				if err := m.start(cmd.Context()); err != nil {
@@ -124,6 +146,7 @@ func (a *app) serviceInstallCommand() *cobra.Command {
 	cmd.Flags().BoolVar(&onlyPrint, "print", false, "print the service's definition and change nothing")
 	cmd.Flags().BoolVar(&noStart, "no-start", false, "write the files without starting the service")
 	cmd.Flags().BoolVar(&force, "force", false, "overwrite existing settings")
+	cmd.Flags().BoolVar(&takeOver, "take-over", false, "move your node, or the one in --data-dir, to the system service of Linux; without the flag, a terminal asks")
 	return jsonFlag(cmd, &asJSON)
 }
 
@@ -181,12 +204,15 @@ func (a *app) serviceStatusCommand() *cobra.Command {
 }
 
 func (a *app) serviceUninstallCommand() *cobra.Command {
-	var ofUser, asJSON bool
+	var ofUser, purge, asJSON bool
 	cmd := &cobra.Command{Use: "uninstall", Short: "Stop the service and remove its definition, keeping settings and data", Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			m, err := a.newService(ofUser)
 			if err != nil {
 				return err
+			}
+			if purge {
+				return a.purgeService(cmd.Context(), m, asJSON)
 			}
 			if err := m.remove(cmd.Context()); err != nil {
 				return err
@@ -195,8 +221,35 @@ func (a *app) serviceUninstallCommand() *cobra.Command {
 			if asJSON {
 				return printJSON(a.env.Out, map[string]string{"removed": s.unit, "kept": s.config})
 			}
+			if s.unit == packagedService.unit {
+				return line("stopped and disabled the service; the package, %s and the data directory remain", s.config)(a.env.Out)
+			}
 			return line("removed %s; %s and the data directory remain", s.unit, s.config)(a.env.Out)
 		}}
 	cmd.Flags().BoolVar(&ofUser, "user", false, "select the user service, even as root")
+	cmd.Flags().BoolVar(&purge, "purge", false, "also delete its settings, identity, models and prefix cache; Linux only")
 	return jsonFlag(cmd, &asJSON)
+}
+
+// purgeService also deletes what an earlier uninstall has kept.
+func (a *app) purgeService(ctx context.Context, m serviceManager, asJSON bool) error {
+	s, ok := m.(systemd)
+	if !ok {
+		return usageError{errors.New("--purge: only for systemd; uninstall without it, and delete the settings and the data directory")}
+	}
+	if exists(s.unit) {
+		if err := s.remove(ctx); err != nil {
+			return err
+		}
+	}
+	deleted, err := s.purge(ctx, platform.DataDir())
+	switch {
+	case err != nil:
+		return err
+	case len(deleted) == 0:
+		return s.notInstalled()
+	case asJSON:
+		return printJSON(a.env.Out, map[string]any{"removed": s.unit, "deleted": deleted})
+	}
+	return line("removed the service, and deleted %s", strings.Join(deleted, ", "))(a.env.Out)
 }

@@ -18,7 +18,7 @@ import (
 
 // givenSettings are all settings but the defaults, by name.
 func (a *app) givenSettings() (map[string][]string, error) {
-	if _, _, err := a.config(); err != nil { // it checks them
+	if _, _, err := a.ownConfig(); err != nil { // it checks them
 		return nil, err
 	}
 	s, err := a.sources()

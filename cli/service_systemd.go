@@ -26,6 +26,8 @@ var machineService = service{system: true, unit: "/etc/systemd/system/" + unitNa
 // packagedService is that of the Debian package.
 var packagedService = service{system: true, unit: "/usr/lib/systemd/system/" + unitName, config: machineService.config}
 
+const packagedProgram = "/usr/bin/tandem"
+
 // installedOr is s, or another service if only that one is installed.
 func (s *service) installedOr(other *service) *service {
 	if _, err := os.Stat(s.unit); errors.Is(err, os.ErrNotExist) {
@@ -39,6 +41,9 @@ func (s *service) installedOr(other *service) *service {
 func newSystemd(s *service, environ []string) (serviceManager, error) {
 	if s.system {
 		s.unit, s.config = machineService.unit, machineService.config
+		if s.executable == packagedProgram && exists(packagedService.unit) {
+			s.unit = packagedService.unit
+		}
 		return systemd{s}, nil
 	}
 	dir, err := userConfigDir(environ)
@@ -54,7 +59,7 @@ func (s systemd) anyInstalled() serviceManager {
 // check refuses settings that the unit could not keep.
 func (s systemd) check(given map[string][]string) error {
 	if _, ok := given["data-dir"]; ok && s.system {
-		return errors.New("--data-dir: the system service can write only to /var/lib/tandem; omit the flag, or use --user")
+		return errors.New("--data-dir: the system service can write only to /var/lib/tandem; omit the flag, move that directory there with --take-over, or use --user")
 	}
 	for _, path := range append([]string{s.executable}, givenFiles(given)...) {
 		if s.system && (strings.HasPrefix(path, "/home/") || strings.HasPrefix(path, "/root/")) {
@@ -70,6 +75,14 @@ func (s systemd) check(given map[string][]string) error {
 func (s systemd) write(given map[string][]string, force bool) error {
 	if err := s.writeSettings(given, force); err != nil {
 		return err
+	}
+	if s.system {
+		if err := errors.Join(s.createUser(context.Background()), s.grantSuspend()); err != nil {
+			return err
+		}
+	}
+	if s.unit == packagedService.unit {
+		return removeGenerated(machineService.unit) // it would hide the package's
 	}
 	return writeWithDir(s.unit, []byte(s.text()), 0o644)
 }
@@ -100,41 +113,54 @@ func (s systemd) tell(w io.Writer, started bool) {
 	}
 }
 
-// text is the unit. What is left open has a reason: device files (GPUs, InfiniBand),
-// memory that is both writable and executable (drivers of GPUs compile), locked memory
-// (RDMA), and the network. ProtectClock is not there because it closes device files.
+// loadNVIDIA creates the devices that CUDA would create through a setuid program, which the service
+// may not run. The prefixes run it as root, and ignore its failure.
+const loadNVIDIA = `ExecStartPre=-+/bin/sh -c "exec 2>/dev/null; nvidia-modprobe -u -c0 || { modprobe nvidia_uvm && nvidia-smi -L; } || true"`
+
+// text is the unit.
 func (s systemd) text() string {
 	var b strings.Builder
 	add := func(lines ...string) { b.WriteString(strings.Join(lines, "\n") + "\n") }
-	add("# Written by `tandem service install`.",
+	add("# "+generatedMark,
 		"[Unit]", "Description=tandem, an LLM server made of several machines", "Wants=network-online.target", "After=network-online.target",
 		"StartLimitIntervalSec=300", "StartLimitBurst=10", "",
 		"[Service]", "Type=notify", "NotifyAccess=main")
+	target := "default.target"
 	if s.system {
-		add("ExecStart="+s.executable+" serve --config ${CREDENTIALS_DIRECTORY}/config.yaml --data-dir /var/lib/tandem",
-			"LoadCredential=config.yaml:"+s.config, "DynamicUser=yes", "User=tandem", "StateDirectory=tandem", "StateDirectoryMode=0700")
-		if groups := deviceGroups(); len(groups) > 0 {
-			add("SupplementaryGroups=" + strings.Join(groups, " "))
-		}
+		target = "multi-user.target"
+		add(loadNVIDIA, "ExecStart="+s.executable+" serve --config ${CREDENTIALS_DIRECTORY}/config.yaml --data-dir "+serviceDataDir)
 	} else {
 		add("ExecStart=" + s.executable + " serve --config " + s.config)
 	}
-	add("# Do not restart after a configuration error (status 2).",
+	add("RuntimeDirectory=tandem",
+		"# Do not restart after a configuration error (status 2).",
 		"Restart=on-failure", "RestartSec=2", "RestartPreventExitStatus=2", "WatchdogSec=60",
 		"# The node restarts an engine worker that runs out of memory.", "OOMPolicy=continue",
 		"# 30 s for running requests, 20 s to flush KV blocks to disk, the rest for cancellation.",
-		"KillSignal=SIGTERM", "KillMode=mixed", "TimeoutStartSec=120", "TimeoutStopSec=120",
-		"LimitNOFILE=65536", "LimitMEMLOCK=infinity", "UMask=0077",
-		"NoNewPrivileges=yes", "LockPersonality=yes", "RestrictRealtime=yes", "RestrictSUIDSGID=yes", "SystemCallArchitectures=native",
-		"RestrictAddressFamilies=AF_INET AF_INET6 AF_UNIX AF_NETLINK", "RestrictNamespaces=yes")
-	if s.system {
-		add("CapabilityBoundingSet=", "AmbientCapabilities=", "ProtectSystem=strict", "ProtectHome=yes", "PrivateTmp=yes",
-			"ProtectKernelTunables=yes", "ProtectKernelModules=yes", "ProtectKernelLogs=yes", "ProtectControlGroups=yes", "ProtectHostname=yes", "ProtectProc=invisible",
-			"RemoveIPC=yes", "SystemCallFilter=@system-service", "SystemCallErrorNumber=EPERM", "", "[Install]", "WantedBy=multi-user.target")
-	} else {
-		add("", "[Install]", "WantedBy=default.target")
-	}
+		"KillSignal=SIGTERM", "KillMode=mixed", "TimeoutStartSec=120", "TimeoutStopSec=120")
+	add(s.confinement()...)
+	add("", "[Install]", "WantedBy="+target)
 	return b.String()
+}
+
+// confinement is the account, limits and sandbox of the unit. What is left open has a reason: device
+// files (GPUs, InfiniBand), memory that is both writable and executable (drivers of GPUs compile),
+// locked memory (RDMA), and the network. ProtectClock is not there because it closes device files.
+func (s systemd) confinement() []string {
+	lines := []string{"LimitNOFILE=65536", "LimitMEMLOCK=infinity", "UMask=0077",
+		"NoNewPrivileges=yes", "LockPersonality=yes", "RestrictRealtime=yes", "RestrictSUIDSGID=yes", "SystemCallArchitectures=native",
+		"RestrictAddressFamilies=AF_INET AF_INET6 AF_UNIX AF_NETLINK", "RestrictNamespaces=yes"}
+	if !s.system {
+		return lines
+	}
+	lines = append(lines, "User="+serviceUser, "LoadCredential=config.yaml:"+s.config, "StateDirectory=tandem", "StateDirectoryMode=0700",
+		"CacheDirectory=tandem", "CacheDirectoryMode=0700", "Environment=XDG_CACHE_HOME="+serviceCacheDir+" CUDA_CACHE_PATH="+serviceCacheDir+"/cuda")
+	if groups := deviceGroups(); len(groups) > 0 {
+		lines = append(lines, "SupplementaryGroups="+strings.Join(groups, " "))
+	}
+	return append(lines, "CapabilityBoundingSet=", "AmbientCapabilities=", "ProtectSystem=strict", "ProtectHome=yes", "PrivateTmp=yes",
+		"ProtectKernelTunables=yes", "ProtectKernelModules=yes", "ProtectKernelLogs=yes", "ProtectControlGroups=yes", "ProtectHostname=yes", "ProtectProc=invisible",
+		"RemoveIPC=yes", "SystemCallFilter=@system-service", "SystemCallErrorNumber=EPERM")
 }
 
 // deviceGroups are the groups of this machine that may use GPUs. A unit that names one
@@ -198,7 +224,19 @@ func (s systemd) state(ctx context.Context) (serviceState, error) {
 }
 
 func (s systemd) remove(ctx context.Context) error {
-	if err := s.removeUnit(func() error { return s.systemctl(ctx, "disable", "--now", unitName) }); err != nil {
+	stop := func() error { return s.systemctl(ctx, "disable", "--now", unitName) }
+	if s.system {
+		if err := removeGenerated(suspendRule); err != nil {
+			return err
+		}
+	}
+	var err error
+	if s.unit == packagedService.unit { // the package removes its unit
+		err = errors.Join(stop(), removeGenerated(machineService.unit))
+	} else {
+		err = s.removeUnit(stop)
+	}
+	if err != nil {
 		return err
 	}
 	return s.systemctl(ctx, "daemon-reload")

@@ -123,6 +123,9 @@ func (n *Node) report(list []models.Model, room room) reports.LoadReport {
 	if n.env.Config.BackgroundPrefill != "off" {
 		r.Capabilities = append(r.Capabilities, reports.CapBackground)
 	}
+	if n.transfers.HasRDMADevice {
+		r.Capabilities = append(r.Capabilities, reports.CapRDMADevice)
+	}
 	engines := n.runner.Supervisor.EngineStatus()
 	if r.Engine = engines.Default; engines.Stock != "" {
 		r.Capabilities = append(r.Capabilities, runner.CapStock)

@@ -162,16 +162,20 @@ func observeTransports(t *testing.T, line string) facts {
 		c.Name, c.Secret, c.Join = "n2", household.Secret, []string{first.GossipAddr()}
 	})
 	works := map[xfer.Transport]bool{}
+	usesQUIC := false
 	first.Until("it has tried all transports", func(s node.Status) bool {
 		for _, link := range s.Cluster.Links {
 			for _, way := range link.KV {
 				works[xfer.Transport(way.Transport)] = way.Goodput > 0
+				if way.Used {
+					usesQUIC = way.Transport == string(xfer.QUIC)
+				}
 			}
 		}
-		_, tried := works[xfer.TCP]
+		_, tried := works[xfer.QUIC] // the last one
 		return tried
 	})
-	return facts{"shm works": works[xfer.Shared], "rdma works": works[xfer.RDMA]}
+	return facts{"shm works": works[xfer.Shared], "rdma works": works[xfer.RDMA], "uses quic": usesQUIC}
 }
 
 func needLinux(t *testing.T, why string) {

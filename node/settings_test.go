@@ -138,6 +138,7 @@ var scenarios = []scenario{
 	}},
 	{"shared memory", sharedMemoryScenario, []effect{
 		{byFlag("kv-shared", "off"), "shm works", "true", "false"},
+		{byFlag("kv-transport", "quic"), "uses quic", "false", "true"},
 	}},
 	{"RDMA", rdmaScenario, []effect{
 		{byFlag("rdma", "auto"), "rdma works", "false", "true"},

@@ -2,7 +2,10 @@
 
 package platform
 
-import "os"
+import (
+	"os"
+	"syscall"
+)
 
 // Symlinks is set where every user may create symbolic links.
 const Symlinks = true
@@ -15,3 +18,6 @@ func Privileged() bool { return os.Geteuid() == 0 }
 
 // GPUDrivers lists which of cuda and vulkan are installed, on a system without device files.
 func GPUDrivers() []string { return nil }
+
+// HardLinks is the number of names that a file has.
+func HardLinks(info os.FileInfo) int { return int(info.Sys().(*syscall.Stat_t).Nlink) }

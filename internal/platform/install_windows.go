@@ -31,3 +31,6 @@ func GPUDrivers() (names []string) {
 	}
 	return names
 }
+
+// HardLinks is 1, because a FileInfo of Windows does not tell.
+func HardLinks(os.FileInfo) int { return 1 }

@@ -31,7 +31,7 @@ Maintainer: ${DEB_MAINTAINER:-tandem project}
 Installed-Size: $(du -sk --apparent-size "$tree/usr" | cut -f1)
 Depends: libc6 (>= ${glibc#GLIBC_}), libstdc++6 (>= $("${CXX:-g++}" -dumpversion | cut -d. -f1)), ca-certificates, passwd
 Recommends: libgomp1, libvulkan1
-Suggests: mesa-vulkan-drivers, libfabric1
+Suggests: mesa-vulkan-drivers, libfabric1, polkitd
 Section: net
 Priority: optional
 Description: LLM server that spans the machines you own

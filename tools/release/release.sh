@@ -76,6 +76,7 @@ for processor in "${processors[@]}"; do
   mkdir -p "$folder"
   program=$folder/tandem$(go env GOEXE)
   echo "== $name"
+  [ "$GOOS" != linux ] || [ -n "$tags" ] || echo "SKIP RDMA in $name: install libfabric-dev"
   go build -tags "$tags" -ldflags "-s -w -X tandem/node.Version=$VERSION" -o "$program" .
   env -u GOOS -u GOARCH -u CC -u CXX python3 tools/release/sbom.py "$program" "$folder"
   cp -r README.md CHANGELOG.md ARCHITECTURE.md HACKING.md docs ship "$folder"

@@ -5,6 +5,7 @@ package fabric
 import (
 	"io/fs"
 	"os"
+	"strconv"
 	"strings"
 )
 
@@ -25,3 +26,13 @@ func hasIWARP(devices fs.FS) bool {
 	}
 	return false
 }
+
+// rxm sizes a completion queue for FI_UNIVERSE_SIZE peers, at 256 entries each. Its default of
+// 1024 peers exceeds the limit of some devices: Soft-RoCE allows 32767 entries.
+func init() {
+	if os.Getenv(universeVariable) == "" {
+		_ = os.Setenv(universeVariable, strconv.Itoa(PeersMax))
+	}
+}
+
+const universeVariable = "FI_UNIVERSE_SIZE"

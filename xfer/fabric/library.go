@@ -13,6 +13,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"os"
 	"sync"
 	"syscall"
 	"unsafe"
@@ -167,7 +168,7 @@ func crashFault(provider string) error {
 // openFault says why a provider could not be opened. instead is another that came.
 func openFault(o Options, err *Error, instead string) error {
 	if err.Code != codeNoData {
-		return fmt.Errorf("fabric: open %s for %d MiB: %w%s", o.Provider, len(o.Region)>>20, err, memlockRemedy(err, o.Provider, len(o.Region)))
+		return fmt.Errorf("fabric: open %s for %d MiB: %w%s", o.Provider, len(o.Region)>>20, err, memlockRemedy(err, o.Provider, len(o.Region))+queueRemedy(err, o.Provider))
 	}
 	where := ""
 	if o.Address != "" {
@@ -193,6 +194,15 @@ func (d *domain) close() error {
 		return fmt.Errorf("fabric: %w: %w", ErrUnfenced, asError(&fault))
 	}
 	return nil
+}
+
+// queueRemedy is what to do if a device refused the size of a queue, else "".
+func queueRemedy(err *Error, provider string) string {
+	refused := err.Call == "fi_enable" && err.Code == int(syscall.EINVAL)
+	if !refused || !isRDMA(provider) {
+		return ""
+	}
+	return fmt.Sprintf("; the queues for %s peers probably exceed the device's max_cqe (see ibv_devinfo -v): lower %s, at most to the number of nodes", os.Getenv(universeVariable), universeVariable)
 }
 
 // memlockRemedy is what to do if hardware could not pin the region or its own queues,

@@ -5,11 +5,13 @@ import (
 	"context"
 	"os/exec"
 	"runtime"
+	"strings"
 	"time"
 )
 
 const (
-	queryTimeout = 5 * time.Second
+	queryTimeout  = 5 * time.Second
+	polkitTimeout = 30 * time.Second // polkitd starts on demand
 	// InputIdle is how long after the last key press or mouse movement the machine counts as
 	// unused, where the system leaves that judgement to programs.
 	InputIdle = 10 * time.Minute
@@ -24,6 +26,18 @@ func KeepAwake(ctx context.Context) { keepAwake(ctx) }
 
 // InUse says how somebody uses this machine; "" if nobody does, or the system does not tell.
 func InUse(ctx context.Context) string { return inUse(ctx) }
+
+// UsesLogind is set where SuspendCommand goes through systemd-logind.
+const UsesLogind = runtime.GOOS == "linux"
+
+// CanSuspend asks systemd-logind whether this process may suspend the machine, without doing so:
+// yes, no, challenge (with a password) or na. It is "" if logind does not respond.
+func CanSuspend(ctx context.Context) string {
+	ctx, cancel := context.WithTimeout(ctx, polkitTimeout)
+	defer cancel()
+	out, _ := exec.CommandContext(ctx, "busctl", "call", "org.freedesktop.login1", "/org/freedesktop/login1", "org.freedesktop.login1.Manager", "CanSuspend").Output()
+	return strings.Trim(strings.TrimPrefix(string(out), "s "), "\"\n")
+}
 
 // output returns the output of a program that reports on this machine; "" if it fails.
 func output(ctx context.Context, program string, args ...string) string {

@@ -89,6 +89,8 @@ type PeerLink struct {
 	Since time.Time `json:"since,omitzero"`
 	// KV are the ways on which KV blocks come from there.
 	KV []kvtransfer.BulkWay `json:"kv,omitempty"`
+	// RDMADevice says that the peer has one, whether or not it uses it.
+	RDMADevice bool `json:"rdma_device,omitempty"`
 }
 
 // ModelStatus is one loaded model.

@@ -65,6 +65,7 @@ type Config struct {
 	LogFormat    string   // text, json
 	LogLevel     string   // debug, info, warn, error
 
+	KVTransport   string // auto, tcp, quic, shm, rdma
 	RDMAInterface string // interface name or IP address for RDMA; "": that of Advertise
 	Auto          Auto   // which of the fields above the node chooses itself
 
@@ -207,6 +208,7 @@ func options() []option {
 		choice("self-bench", "auto", "benchmark each new model for a few seconds while it is idle", []string{"auto", "off"}, func(c *Config) *string { return &c.SelfBench }),
 		choice("disagg", "auto", "when to prefill on another node (disaggregation); auto does so when it is faster, the others are fixed rules for comparison", []string{"auto", "always", "never", "dynamo"}, func(c *Config) *string { return &c.Disagg }),
 		choice("kv-shared", "auto", "transfer KV through shared memory between nodes on the same machine", []string{"auto", "off"}, func(c *Config) *string { return &c.KVShared }),
+		choice("kv-transport", "auto", "transport on which this node fetches KV; auto is the fastest measured. The others are for tests and comparisons, and apply whenever they work", []string{"auto", "tcp", "quic", "shm", "rdma"}, func(c *Config) *string { return &c.KVTransport }),
 		choice("rdma", "off", "KV transfers over RDMA; auto uses it if available, require fails without it. Unencrypted: trusted networks only", []string{"off", "auto", "require"}, func(c *Config) *string { return &c.RDMA }),
 		text("rdma-provider", "NAME", "", "libfabric provider for RDMA, such as verbs;ofi_rxm; software ones (tcp, shm) are for tests", "a name that fi_info lists", anyText, func(c *Config) *string { return &c.RDMAProvider }),
 		text("rdma-interface", "NAME", "", "network interface or local IP address for RDMA, such as ib0; default: the --advertise address", "an interface name or an IP address", anyText, func(c *Config) *string { return &c.RDMAInterface }),

@@ -218,6 +218,12 @@ func (c *Config) cross() []error {
 	if _, err := c.UpstreamServers(); err != nil {
 		faults = append(faults, err)
 	}
+	if c.KVTransport == "rdma" && c.RDMA == "off" {
+		faults = append(faults, errors.New("--kv-transport rdma: RDMA is off; add --rdma auto or --rdma require"))
+	}
+	if c.KVTransport == "shm" && c.KVShared == "off" {
+		faults = append(faults, errors.New("--kv-transport shm: shared memory is off; remove --kv-shared off"))
+	}
 	if c.Secret != "" && c.SecretFile != "" {
 		faults = append(faults, errors.New("--secret and --secret-file: both are given; allowed: one of them"))
 	}

@@ -19,6 +19,7 @@ import (
 	"tandem/cluster/identity"
 	"tandem/cluster/member"
 	"tandem/internal/platform"
+	"tandem/internal/platform/power"
 	"tandem/node/internal/admin"
 	"tandem/node/internal/config"
 	"tandem/node/internal/datadir"
@@ -45,6 +46,9 @@ func (d *doctor) here(ctx context.Context) {
 		d.ports(ctx)
 		d.buffers()
 		d.advertised()
+	}
+	if d.Config.SleepAfter > 0 && d.Config.SleepCommand == "" && power.UsesLogind {
+		d.suspend(power.CanSuspend(ctx))
 	}
 	d.computing()
 	d.models(ctx)

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"tandem/internal/platform"
+	"tandem/node/internal/admin"
 	"tandem/node/internal/kvtransfer"
 	"tandem/xfer/fabric"
 )
@@ -12,7 +14,32 @@ import (
 // rdma tells whether KV can move by RDMA here.
 func (d *doctor) rdma() {
 	infos, err := fabric.Providers()
-	d.judgeRDMA(infos, err)
+	if !d.suggestRDMA(platform.RDMADevices(), err) {
+		d.judgeRDMA(infos, err)
+	}
+}
+
+// suggestRDMA warns if RDMA is off although this node and a peer have devices. unavailable is why
+// libfabric cannot be used, if so.
+func (d *doctor) suggestRDMA(devices []string, unavailable error) (warned bool) {
+	if d.Running == nil || d.Running.KV.RDMA != nil || len(devices) == 0 {
+		return false
+	}
+	var peers []string
+	for _, m := range d.Running.Cluster.Members {
+		if slices.ContainsFunc(d.Running.Cluster.Links, func(l admin.PeerLink) bool { return l.ID == m.ID && l.RDMADevice }) {
+			peers = append(peers, m.Name)
+		}
+	}
+	if len(peers) == 0 {
+		return false
+	}
+	remedy := "if you trust that network, start these nodes with --rdma auto; it is not encrypted"
+	if unavailable != nil {
+		remedy = unavailable.Error() + "; then, " + remedy
+	}
+	d.warn("RDMA", remedy, "it is off, but this node (%s) and %s have devices", strings.Join(devices, ", "), strings.Join(peers, ", "))
+	return true
 }
 
 // judgeRDMA compares what there is with what was asked for.

@@ -4,7 +4,9 @@ import (
 	"fmt"
 	"testing"
 
+	"tandem/node/internal/admin"
 	"tandem/node/internal/config"
+	"tandem/node/internal/fleet"
 	"tandem/xfer/fabric"
 )
 
@@ -34,5 +36,27 @@ func TestDoctorJudgesRDMA(t *testing.T) {
 			e := Examination{Config: config.Config{RDMA: tt.mode, RDMAProvider: tt.provider}}
 			expectCheck(t, made(e, func(d *doctor) { d.judgeRDMA(tt.infos, tt.err) }), tt.state, tt.words...)
 		})
+	}
+}
+
+func TestDoctorSuggestsRDMAForTwoDevices(t *testing.T) {
+	var s admin.Status
+	s.Cluster.Members = []fleet.Member{{ID: "a", Name: "attic"}}
+	suggest := func(devices ...string) []Check {
+		return made(Examination{Running: &s}, func(d *doctor) { d.suggestRDMA(devices, fabric.ErrNotBuilt) })
+	}
+	if checks := suggest("mlx5_0"); checks != nil {
+		t.Errorf("the peer has no device: %v", checks)
+	}
+	s.Cluster.Links = []admin.PeerLink{{ID: "a", RDMADevice: true}}
+	if checks := suggest(); checks != nil {
+		t.Errorf("this node has no device: %v", checks)
+	}
+	expectCheck(t, suggest("mlx5_0"), CheckWarning, "mlx5_0", "attic", "--rdma auto", "libfabric-dev")
+}
+
+func TestDoctorJudgesTheRightToSuspend(t *testing.T) {
+	for answer, state := range map[string]string{"yes": CheckOK, "challenge": CheckWrong, "no": CheckWrong, "na": CheckWrong, "": CheckWrong} {
+		expectCheck(t, made(Examination{}, func(d *doctor) { d.suspend(answer) }), state, "suspend")
 	}
 }

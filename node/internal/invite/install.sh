@@ -47,7 +47,11 @@ if [ -z "$found" ]; then
   fail "with a tandem built on this machine, this invitation still works: tandem join @ADDRESS@ TOKEN"
 fi
 
+service=
+[ "${1-}" != --service ] || { service=yes; shift; }
 "$new" join '@ADDRESS@' --install-to "$dir/tandem" "$@" || exit
 rm -f "$new"
 unset TANDEM_INVITATION
+# The secret is in this account's data directory, also under sudo.
+[ -z "$service" ] || SUDO_USER= exec "$dir/tandem" service install --take-over --join '@ADDRESS@' "$@"
 exec "$dir/tandem" --join '@ADDRESS@' "$@"

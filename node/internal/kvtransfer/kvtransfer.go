@@ -8,6 +8,7 @@ import (
 
 	"tandem/cluster/member"
 	"tandem/internal/chanlock"
+	"tandem/internal/platform"
 	"tandem/node/internal/fleet"
 	"tandem/node/internal/kvcache"
 	"tandem/node/internal/mesh"
@@ -18,6 +19,8 @@ import (
 
 // Transfers owns the transports for KV blocks and their measurements.
 type Transfers struct {
+	HasRDMADevice bool // at the start, whether or not it is used
+
 	env   *proc.Env
 	mesh  *mesh.Mesh
 	fleet *fleet.Fleet
@@ -38,6 +41,8 @@ func New(env *proc.Env, mesh *mesh.Mesh, fleet *fleet.Fleet, cache *kvcache.Cach
 	tr.bulk = newBulkWays(func(from member.ID, goodput, best float64) {
 		env.Log.Warn("KV transfer throughput has dropped: check cable, port and switch", "from", fleet.Name(from), "megabytes_per_second", goodput/1e6, "best", best/1e6)
 	})
+	tr.bulk.forced = xfer.Transport(env.Config.KVTransport)
+	tr.HasRDMADevice = len(platform.RDMADevices()) > 0
 	if err := tr.openRDMA(); err != nil {
 		return nil, err
 	}

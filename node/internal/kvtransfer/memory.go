@@ -416,7 +416,7 @@ func (m *kvMemory) openRegion(ctx context.Context, id member.ID) error {
 		return cmp.Or(err, proc.ErrStopping, region.Close())
 	}
 	m.transfers.bulk.opened(id, xfer.RDMA, rate)
-	if other := m.transfers.bulk.networkGoodput(id); other > rate {
+	if other := m.transfers.bulk.networkGoodput(id); other > rate && m.transfers.bulk.forced != xfer.RDMA {
 		m.rdma.slow(m.transfers.fleet.Name(id), rate, other)
 	}
 	return nil

@@ -5,10 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
+	"tandem/cluster/member"
 	"tandem/kvstore"
+	"tandem/node/internal/reports"
 	"tandem/xfer/fabric"
 )
 
@@ -100,18 +103,33 @@ func (r *rdma) measure(ctx context.Context, p *fabric.Peer, length uint64) (floa
 	if spare == nil {
 		return 0, errors.New("no free memory to probe the transport")
 	}
-	read := func() error { return p.Read(ctx, []fabric.Op{{Local: spare.Bytes()}}) }
-	err := read() // connects
-	start := time.Now()
-	if err == nil {
-		err = read()
-	}
-	took := time.Since(start)
+	rate, err := readRate(bytes, func(n int) error { return p.Read(ctx, []fabric.Op{{Local: spare.Bytes()[:n]}}) })
 	if errors.Is(err, fabric.ErrUnfenced) {
 		return 0, err // that memory is lost
 	}
 	spare.Release()
-	return float64(bytes) / max(took, time.Microsecond).Seconds(), err
+	return rate, err
+}
+
+// firstReadBytes take half a second at 1 Mbit/s.
+const firstReadBytes = 64 << 10
+
+// readRate returns the bytes/s of reads that grow up to limit bytes. It stops once a read takes
+// probeEnough, so a slow link gets a rate and no timeout.
+func readRate(limit int, read func(bytes int) error) (float64, error) {
+	bytes := min(firstReadBytes, limit)
+	if err := read(bytes); err != nil { // connects
+		return 0, err
+	}
+	for ; ; bytes = min(4*bytes, limit) {
+		start := time.Now()
+		if err := read(bytes); err != nil {
+			return 0, err
+		}
+		if took := time.Since(start); bytes == limit || took >= probeEnough {
+			return float64(bytes) / max(took, time.Microsecond).Seconds(), nil
+		}
+	}
 }
 
 // complain logs why a node cannot be read, once for each reason.
@@ -121,7 +139,8 @@ func (r *rdma) complain(node string, err error) {
 	r.complained[node] = err.Error()
 	r.mu.Unlock()
 	if !again {
-		r.log.Warn("RDMA reads from a node failed; falling back to QUIC and TCP", "node", node, "provider", r.info.Provider, "error", err)
+		r.log.Warn("RDMA reads from a node failed; falling back to QUIC and TCP", "node", node, "provider", r.info.Provider, "error", err,
+			"remedy", "run `tandem doctor` on both nodes, and check that their --rdma-interface addresses reach each other")
 	}
 }
 
@@ -147,4 +166,9 @@ func (tr *Transfers) RDMAStatus() *RDMAStatus {
 		return &RDMAStatus{Off: tr.rdmaOff}
 	}
 	return &RDMAStatus{Provider: tr.rdma.info.Provider, Hardware: tr.rdma.info.RDMA, Library: tr.rdma.info.Library}
+}
+
+// PeerHasRDMADevice reports whether a peer has an RDMA device.
+func (tr *Transfers) PeerHasRDMADevice(id member.ID) bool {
+	return slices.Contains(tr.fleet.Snapshot()[id].Load.Capabilities, reports.CapRDMADevice)
 }

@@ -48,6 +48,8 @@ const (
 // bulkWays are the measured ways on which KV blocks come from other nodes.
 type bulkWays struct {
 	warn func(peer member.ID, goodput, best float64)
+	// forced is taken whenever it works, whatever the others measure; "auto" matches none.
+	forced xfer.Transport
 
 	mu   sync.Mutex
 	ways map[member.ID]map[xfer.Transport]*bulkWay
@@ -96,6 +98,9 @@ func (b *bulkWays) network(peer member.ID) xfer.Transport {
 func (b *bulkWays) fastest(peer member.ID, all ...xfer.Transport) xfer.Transport {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	if slices.Contains(all, b.forced) && b.rateLocked(peer, b.forced) >= 0 {
+		return b.forced
+	}
 	best, rate := all[0], 0.0
 	for i, t := range all {
 		if r := b.rateLocked(peer, t); i == 0 || r > rate {

@@ -26,6 +26,9 @@ const CapSleep = "sleep"
 // CapRecords is the capability of a node that applies the updates and deletions that it has missed.
 const CapRecords = "records"
 
+// CapRDMADevice says that a node has an RDMA device, whether or not it uses it.
+const CapRDMADevice = "rdma-device"
+
 // Has reports whether a node has a capability for one of its models.
 func (r *LoadReport) Has(l *ModelLoad, capability string) bool {
 	if Features[capability] == "" {
