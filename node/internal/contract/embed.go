@@ -18,6 +18,8 @@ type EmbedRequest struct {
 	Truncate   bool
 	Context    int // Ollama's num_ctx: a lower limit for each input; 0: the model's
 	KeepAlive  *time.Duration
+
+	First int `json:",omitempty"` // of a part of a larger request: the position of Inputs[0] there
 }
 
 // EmbedResult holds unit-length vectors in the order of the inputs.
@@ -47,6 +49,7 @@ type RerankRequest struct {
 
 	Truncate       bool `json:",omitempty"` // cut a document that is too long for the model
 	DocumentTokens int  `json:",omitempty"` // cut each document to so many tokens; 0: no limit
+	First          int  `json:",omitempty"` // as in EmbedRequest
 }
 
 // RerankResult holds a score from 0 to 1 for each document.

@@ -22,6 +22,7 @@ func (dp *Dispatcher) Embed(ctx context.Context, r *contract.EmbedRequest) (cont
 		slice: func(p part, mayTruncate bool) *contract.EmbedRequest {
 			some := *r
 			some.Inputs, some.Truncate = r.Inputs[p.from:p.to], r.Truncate && mayTruncate
+			some.First = p.from
 			return &some
 		},
 		inspect: func(a contract.EmbedResult) (int, time.Duration) { return len(a.Vectors), a.Load },

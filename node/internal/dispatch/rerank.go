@@ -41,6 +41,7 @@ func (dp *Dispatcher) Rerank(ctx context.Context, r *contract.RerankRequest) (co
 		slice: func(p part, mayTruncate bool) *contract.RerankRequest {
 			some := *r
 			some.Documents, some.Truncate = r.Documents[p.from:p.to], r.Truncate && mayTruncate
+			some.First = p.from
 			return &some
 		},
 		inspect: func(a contract.RerankResult) (int, time.Duration) { return len(a.Scores), a.Load },

@@ -77,7 +77,10 @@ func spread[Q, A any](ctx context.Context, dp *Dispatcher, c pooledCall[Q, A]) (
 		} else if err == nil {
 			dp.fleet.Router.RecordSuccess(node, m.Key())
 		}
-		return result, load, renumber(err, p.from)
+		if err != nil && dp.fleet.Lacks(node, reports.CapFirstInput) {
+			err = renumber(err, p.from)
+		}
+		return result, load, err
 	}
 	j.blame = func(node member.ID, err error) (blamed []member.ID) {
 		if rpc.ExceedsContext(err) && slices.Contains(smaller, node) {
@@ -163,8 +166,8 @@ func anotherNodeMay(err error) bool {
 	return rpc.Retryable(err) && !(known && e.Code == codeCrashed)
 }
 
-// renumber makes the refusal of an input in a part, such as "input 3 has ...", name its position
-// in the whole request. It reads the message, since that is all that a peer sends.
+// renumber corrects the position in a refusal such as "input 3 has ...". Releases up to 0.3.0
+// count from the start of the part, and send only this message.
 func renumber(err error, first int) error {
 	e, ok := errors.AsType[*contract.Error](err)
 	if !ok || !rpc.ExceedsContext(err) {

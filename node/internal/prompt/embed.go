@@ -30,11 +30,11 @@ func FitInputs(ctx context.Context, vocab engine.Vocab, limit int, r *contract.E
 			return 0, err
 		}
 		if foreignTokens(vocab, input.Tokens) {
-			return 0, contract.BadRequest("input", "input %d has token ids that this model's tokenizer does not produce; send text", i)
+			return 0, contract.BadRequest("input", "input %d has token ids that this model's tokenizer does not produce; send text", r.First+i)
 		}
 		if read, estimate := scanOverflow(vocab, limit, input.Text); estimate > 0 {
 			if !r.Truncate {
-				return 0, errInputTooLong("input", "input %d has about %d tokens, but the model takes %d"+remedy, i, estimate, limit)
+				return 0, errInputTooLong("input", "input %d has about %d tokens, but the model takes %d"+remedy, r.First+i, estimate, limit)
 			}
 			input.Text = input.Text[:read]
 		}
@@ -43,7 +43,7 @@ func FitInputs(ctx context.Context, vocab engine.Vocab, limit int, r *contract.E
 		}
 		if tokens := p.Prompts[i]; len(tokens) > limit {
 			if !r.Truncate {
-				return 0, errInputTooLong("input", "input %d has %d tokens, but the model takes %d"+remedy, i, len(tokens), limit)
+				return 0, errInputTooLong("input", "input %d has %d tokens, but the model takes %d"+remedy, r.First+i, len(tokens), limit)
 			}
 			p.Prompts[i] = tokens[:limit]
 			truncated++
@@ -90,7 +90,7 @@ func RerankPairs(ctx context.Context, vocab engine.Vocab, format *Format, limit 
 		}
 		if read, estimate := scanOverflow(vocab, limit, document); estimate > 0 {
 			if cutAt == 0 {
-				return 0, errInputTooLong("documents", "document %d has about %d tokens, but the model takes %d"+remedy, i, estimate, limit)
+				return 0, errInputTooLong("documents", "document %d has about %d tokens, but the model takes %d"+remedy, r.First+i, estimate, limit)
 			}
 			document = document[:read]
 		}
@@ -102,7 +102,7 @@ func RerankPairs(ctx context.Context, vocab engine.Vocab, format *Format, limit 
 			tokens = slices.Concat(tokens[:cutAt-len(tail)], tail)
 			truncated++
 		case len(tokens) > limit:
-			return 0, errInputTooLong("documents", "document %d and the query have %d tokens, but the model takes %d"+remedy, i, len(tokens), limit)
+			return 0, errInputTooLong("documents", "document %d and the query have %d tokens, but the model takes %d"+remedy, r.First+i, len(tokens), limit)
 		}
 		p.Prompts = append(p.Prompts, tokens)
 	}

@@ -13,9 +13,18 @@ const CapBudget = "reasoning_budget"
 // CapRerankTruncate is the capability of a node that truncates the documents of a reranking.
 const CapRerankTruncate = "rerank_truncate"
 
+// CapFirstInput is the capability of a node whose errors number the inputs of a part by their
+// position in the whole request.
+const CapFirstInput = "first_input"
+
 // Features are the capabilities that depend only on a node's release, with their names for
 // people. Each guards a request field that older nodes would drop. This node has them all.
-var Features = map[string]string{CapNoDisk: "the disk cache opt-out", CapBudget: "a reasoning budget", CapRerankTruncate: "truncation of documents"}
+var Features = map[string]string{
+	CapNoDisk:         "the disk cache opt-out",
+	CapBudget:         "a reasoning budget",
+	CapRerankTruncate: "truncation of documents",
+	CapFirstInput:     "the position of a part",
+}
 
 // CapBackground is the capability of a node that runs background prefills, as an engine or a stage.
 const CapBackground = "background-prefill"
