@@ -59,6 +59,8 @@ var unguarded = map[string]string{
 	"contract.RerankRequest.Truncate":       "it is asked only if no newer node has the model, and the response warns",
 	"contract.RerankRequest.DocumentTokens": "it is asked only if no newer node has the model, and the response warns",
 	"wire.Request.Background":               "a pipeline with such a stage runs no background prefill",
+	"contract.EmbedRequest.First":           "its refusals count from the start of the part, and are renumbered",
+	"contract.RerankRequest.First":          "its refusals count from the start of the part, and are renumbered",
 	"contract.Prompt.Infill":                "never set for embeddings",
 	"contract.Prompt.Files":                 "never set for embeddings",
 }
