@@ -93,13 +93,10 @@ type Pool struct {
 
 	mu struct {
 		sync.Mutex
+		inventory
 		closed  bool
-		models  []*pooled
 		waiters []*waiter // in order
 		clock   uint64    // orders leases
-		usage   []*usage
-		holds   map[string]Hold // by digest
-		changes []Change
 
 		suspension suspension
 	}
@@ -183,6 +180,7 @@ func NewPool(c PoolConfig) *Pool {
 		c.Unloaded = func(Spec, Stats, string) {}
 	}
 	p := &Pool{config: c, wake: make(chan struct{}, 1)}
+	p.mu.inventory = inventory{config: &p.config}
 	p.mu.suspension = newSuspension()
 	p.life, p.end = context.WithCancel(context.Background())
 	p.tasks.Go(p.watchExpiries)
@@ -195,7 +193,7 @@ func NewPool(c PoolConfig) *Pool {
 // return.
 func (p *Pool) Acquire(ctx context.Context, s Spec) (*Lease, error) {
 	p.mu.Lock()
-	p.usageLocked(s).count(s)
+	p.mu.usageOf(s).count(s)
 	p.mu.Unlock()
 	return p.Preload(ctx, s, "a request")
 }
@@ -231,8 +229,8 @@ func (p *Pool) Preload(ctx context.Context, s Spec, why string) (*Lease, error) 
 func (p *Pool) acquireLoaded(s Spec) *Lease {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	m := p.findLocked(s)
-	if p.mu.closed || p.suspendedLocked() || len(p.mu.waiters) > 0 || m == nil || !m.admits() {
+	m := p.mu.find(s)
+	if p.mu.closed || p.mu.suspension.active() || len(p.mu.waiters) > 0 || m == nil || !m.admits() {
 		return nil
 	}
 	return p.leaseLocked(m, 0)
@@ -243,8 +241,8 @@ func (p *Pool) acquireLoaded(s Spec) *Lease {
 func (p *Pool) Borrow(s Spec) *Lease {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	m := p.findLocked(s)
-	if p.suspendedLocked() || len(p.mu.waiters) > 0 || m == nil || !m.admits() {
+	m := p.mu.find(s)
+	if p.mu.suspension.active() || len(p.mu.waiters) > 0 || m == nil || !m.admits() {
 		return nil
 	}
 	m.leases, m.borrowed = m.leases+1, m.borrowed+1
@@ -260,13 +258,13 @@ func (p *Pool) enqueue(ctx context.Context, w *waiter) error {
 		return context.Cause(ctx)
 	case p.mu.closed:
 		return ErrClosed
-	case p.refusesLocked(w):
+	case p.mu.suspension.refuses(w):
 		return p.mu.suspension.refusal
 	case p.fullLocked(w.tenant):
 		return &QueueFullError{Limit: p.config.WaiterLimit, RetryAfter: waiterRetry}
 	}
 	p.mu.waiters = append(p.mu.waiters, w)
-	p.recallLocked()
+	p.mu.recall()
 	p.serveLocked()
 	return nil
 }
@@ -284,24 +282,8 @@ func (p *Pool) abandon(w *waiter) bool {
 	return true
 }
 
-func (p *Pool) same(a, b Spec) bool { return a == b || p.config.ShareWeights && a.SameWeights(b) }
-
-// findLocked returns the engine that was loaded with s, or else one that s may share.
-func (p *Pool) findLocked(s Spec) (found *pooled) {
-	for _, m := range p.mu.models {
-		switch {
-		case m.state == poolReserved:
-		case m.spec == s:
-			return m
-		case p.same(m.usage.spec, s):
-			found = m
-		}
-	}
-	return found
-}
-
 func (p *Pool) leaseLocked(m *pooled, waited time.Duration) *Lease {
-	p.recallLocked()
+	p.mu.recall()
 	p.mu.clock++
 	m.leases, m.used = m.leases+1, p.mu.clock
 	return &Lease{pool: p, model: m, loadTime: waited}
@@ -386,7 +368,7 @@ func (p *Pool) Allowance(s Spec) int64 {
 func (p *Pool) Charge(s Spec, memory Memory) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if m := p.findLocked(s); m != nil {
+	if m := p.mu.find(s); m != nil {
 		shrunk := memory.Total()+memory.Device < m.memory.Total()+m.memory.Device
 		if m.memory = memory; shrunk {
 			p.serveLocked()
@@ -413,7 +395,7 @@ func (p *Pool) Unload(ctx context.Context, name string) error {
 // spec that an engine was loaded with, with its digest if known. It must not call the pool.
 func (p *Pool) UnloadIf(ctx context.Context, which func(Spec) bool) error {
 	p.mu.Lock()
-	for _, u := range p.absentLocked() {
+	for _, u := range p.mu.absent() {
 		if !u.stage && which(u.spec) {
 			u.keep, u.least = 0, Memory{}
 		}
@@ -446,7 +428,7 @@ func (p *Pool) Vacate(ctx context.Context, why string) error {
 // Discard unloads the engine of s as soon as it is idle. Later callers of Acquire wait for
 // a new one.
 func (p *Pool) Discard(s Spec, why string) {
-	p.dismiss(why, func(m *pooled) bool { return m == p.findLocked(s) })
+	p.dismiss(why, func(m *pooled) bool { return m == p.mu.find(s) })
 }
 
 // DiscardDigest is Discard for all engines of a model. A pipeline is discarded on its head.
@@ -458,7 +440,7 @@ func (p *Pool) DiscardDigest(digest, why string) {
 func (p *Pool) Yield(s Spec, why string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if m := p.findLocked(s); m != nil && m.leaving == "" {
+	if m := p.mu.find(s); m != nil && m.leaving == "" {
 		m.leaving, m.closing = why, time.Now().Add(m.passTime())
 		p.restLocked(m)
 	}
@@ -534,7 +516,7 @@ func (p *Pool) stopAll() {
 func (p *Pool) Crowded(memory Memory, have int64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return !p.fitsLocked(space(memory, true), have, func(m *pooled) bool { return m.state == poolLoading || m.leases > m.borrowed })
+	return !p.mu.fits(space(memory, true), have, func(m *pooled) bool { return m.state == poolLoading || m.leases > m.borrowed })
 }
 
 // Capacity is the memory that all engines of the pool may take together, in bytes.

@@ -29,7 +29,7 @@ func (l *Lease) wantedAfter(begin time.Time, mayPause bool) func() bool {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		return time.Since(begin) >= m.passTime() && slices.ContainsFunc(p.mu.waiters, func(w *waiter) bool {
-			if w.reservation == nil && p.findLocked(w.spec) == m {
+			if w.reservation == nil && p.mu.find(w.spec) == m {
 				return !m.admits() // it needs a reload, such as with a longer context
 			}
 			return w.load == nil && slices.Contains(w.victims, m) && time.Since(w.since) >= m.passTime()

@@ -28,21 +28,21 @@ func (m *pooled) reloadCost(now time.Time) float64 {
 	return capacity.Weight(demand) * max(m.took, time.Second).Seconds()
 }
 
-// evictionOrderLocked sorts the residents by how readily they go for a waiter: what goes anyway,
+// evictionOrder sorts the residents by how readily they go for a waiter: what goes anyway,
 // spare memory, and then by Hold. Among equals, idle ones precede busy and loading ones, and the
 // cheapest to reload goes first.
-func (p *Pool) evictionOrderLocked(c *waiter) []*pooled {
-	now, rank := time.Now(), make(map[*pooled][]float64, len(p.mu.models))
+func (v *inventory) evictionOrder(c *waiter) []*pooled {
+	now, rank := time.Now(), make(map[*pooled][]float64, len(v.models))
 	last := func(b bool) float64 {
 		if b {
 			return 1
 		}
 		return 0
 	}
-	for _, m := range p.mu.models {
+	for _, m := range v.models {
 		replaced := m.stage && c.reservation != nil && c.spec.Digest == m.spec.Digest // by a new plan
 		going := m.state == poolUnloading || m.state == poolReserved && m.leaving != "" || replaced
-		hold := p.holdLocked(m)
+		hold := v.hold(m)
 		if m.leaving != "" {
 			hold = HoldNone
 		}
@@ -50,31 +50,31 @@ func (p *Pool) evictionOrderLocked(c *waiter) []*pooled {
 		chosen := m.leaving != "" || slices.Contains(c.victims, m)
 		rank[m] = []float64{last(!going), last(!m.spare), float64(hold), last(m.loading()), last(m.busy()), last(!chosen), m.reloadCost(now), float64(m.used)}
 	}
-	return slices.SortedStableFunc(slices.Values(p.mu.models), func(a, b *pooled) int { return slices.CompareFunc(rank[a], rank[b], cmp.Compare) })
+	return slices.SortedStableFunc(slices.Values(v.models), func(a, b *pooled) int { return slices.CompareFunc(rank[a], rank[b], cmp.Compare) })
 }
 
-// victimsLocked returns the residents that have to go for a waiter, and whether that is enough.
-func (p *Pool) victimsLocked(c *waiter, have int64) (victims []*pooled, enough bool) {
+// victims returns the residents that have to go for a waiter, and whether that is enough.
+func (v *inventory) victims(c *waiter, have int64) (victims []*pooled, enough bool) {
 	need := space(c.memory, c.reservation == nil)
-	if p.fitsLocked(need, have, func(*pooled) bool { return true }) { // saves sorting
+	if v.fits(need, have, func(*pooled) bool { return true }) { // saves sorting
 		return nil, true
 	}
-	return capacity.Victims(p.node(have), need, p.evictionOrderLocked(c), (*pooled).takes)
+	return capacity.Victims(v.node(have), need, v.evictionOrder(c), (*pooled).takes)
 }
 
-// fitsLocked reports whether a load fits beside the residents that count.
-func (p *Pool) fitsLocked(need capacity.Space, have int64, counts func(*pooled) bool) bool {
+// fits reports whether a load fits beside the residents that count.
+func (v *inventory) fits(need capacity.Space, have int64, counts func(*pooled) bool) bool {
 	var used capacity.Space
-	for _, m := range p.mu.models {
+	for _, m := range v.models {
 		if counts(m) {
 			used = used.Plus(m.takes())
 		}
 	}
-	return p.node(have).Fits(need, used)
+	return v.node(have).Fits(need, used)
 }
 
-func (p *Pool) node(host int64) capacity.Node {
-	c := &p.config
+func (v *inventory) node(host int64) capacity.Node {
+	c := v.config
 	return capacity.Node{Space: capacity.Space{Host: host, GPU: c.GPUBudget, Engines: c.MaxLoaded}, Limit: c.Limit, GPUOverflows: c.GPUOverflows}
 }
 

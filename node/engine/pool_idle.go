@@ -54,7 +54,7 @@ func (p *Pool) Borrowed() bool {
 }
 
 func (p *Pool) idleEngineLocked(s Spec) *pooled {
-	m := p.findLocked(s)
+	m := p.mu.find(s)
 	if m == nil || !m.idle() || time.Since(m.rested) < IdleAfter || !p.quietLocked(m) {
 		return nil
 	}
@@ -65,7 +65,7 @@ func (p *Pool) idleEngineLocked(s Spec) *pooled {
 // of one pipeline do not count against each other.
 func (p *Pool) quietLocked(own *pooled) bool {
 	digest := own.usage.spec.Digest
-	return len(p.mu.waiters) == 0 && !p.suspendedLocked() && own.leaving == "" && !slices.ContainsFunc(p.mu.models, func(m *pooled) bool {
+	return len(p.mu.waiters) == 0 && !p.mu.suspension.active() && own.leaving == "" && !slices.ContainsFunc(p.mu.models, func(m *pooled) bool {
 		if m == own || m.stage != own.stage && digest != "" && m.usage.spec.Digest == digest {
 			return m.leases > m.borrowed
 		}
@@ -73,9 +73,9 @@ func (p *Pool) quietLocked(own *pooled) bool {
 	})
 }
 
-// recallLocked ends the work of all callers of BorrowIdle.
-func (p *Pool) recallLocked() {
-	for _, m := range p.mu.models {
+// recall ends the work of all callers of BorrowIdle.
+func (v *inventory) recall() {
+	for _, m := range v.models {
 		if m.recall != nil {
 			m.recall()
 		}

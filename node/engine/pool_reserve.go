@@ -37,7 +37,7 @@ func (p *Pool) ReserveStage(ctx context.Context, s Spec, memory Memory, why stri
 	m := r.model
 	m.stage, m.usage.stage, m.reason = true, true, why
 	p.mu.Lock()
-	m.usage = p.rememberLocked(m.usage, func(u *usage) bool { return u.stage && u.spec.Digest == s.Digest })
+	m.usage = p.mu.remember(m.usage, func(u *usage) bool { return u.stage && u.spec.Digest == s.Digest })
 	m.usage.least = memory
 	p.mu.Unlock()
 	if err := r.await(ctx); err != nil {
@@ -75,7 +75,7 @@ func (r *Reservation) await(ctx context.Context) error {
 func (r *Reservation) Loaded() {
 	r.pool.mu.Lock()
 	defer r.pool.mu.Unlock()
-	r.pool.loadedLocked(r.model)
+	r.pool.mu.loaded(r.model)
 }
 
 // Requested counts a request towards the demand of the stage.
@@ -83,7 +83,7 @@ func (r *Reservation) Requested() {
 	r.pool.mu.Lock()
 	defer r.pool.mu.Unlock()
 	r.model.usage.count(r.model.spec)
-	r.pool.recallLocked()
+	r.pool.mu.recall()
 }
 
 // Stepped records that the stage is computing. It takes no lock.
@@ -105,9 +105,9 @@ func (r *Reservation) Release() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		if m.stage && !m.loading() {
-			p.recordLocked(m, false, cmp.Or(m.leaving, "its pipeline was unloaded"))
+			p.mu.record(m, false, cmp.Or(m.leaving, "its pipeline was unloaded"))
 		}
-		p.forgetLocked(m)
+		p.mu.forget(m)
 		p.serveLocked()
 	})
 }
@@ -119,12 +119,12 @@ func (p *Pool) ReserveSpare(name string, memory Memory, wanted func()) (release 
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	starving := slices.ContainsFunc(p.mu.waiters, func(w *waiter) bool { return w.load == nil })
-	if p.mu.closed || p.suspendedLocked() || starving || !p.fitsLocked(space(memory, false), have, func(*pooled) bool { return true }) {
+	if p.mu.closed || p.mu.suspension.active() || starving || !p.mu.fits(space(memory, false), have, func(*pooled) bool { return true }) {
 		return nil, false
 	}
 	r := p.newReservation(Spec{Name: name}, memory, wanted)
 	r.model.spare, r.model.reason = true, "the memory was free"
-	p.admitLocked(r.model)
+	p.mu.admit(r.model)
 	return r.Release, true
 }
 

@@ -44,10 +44,10 @@ type Change struct {
 // changesMax is how many changes a pool remembers.
 const changesMax = 32
 
-func (p *Pool) describeLocked(m *pooled) Resident {
+func (v *inventory) describe(m *pooled) Resident {
 	r := Resident{Name: m.usage.spec.Model, Digest: m.usage.spec.Digest, Kind: KindEngine, Embeddings: m.spec.Embeddings, Memory: m.memory,
 		Loading: m.loading(), Busy: m.busy(), Leaving: m.leaving != "" || m.state == poolUnloading,
-		Since: m.began, LoadTime: m.took, Demand: m.usage.demand(time.Now()), Hold: p.holdLocked(m), Reason: m.reason}
+		Since: m.began, LoadTime: m.took, Demand: m.usage.demand(time.Now()), Hold: v.hold(m), Reason: m.reason}
 	if r.Name == "" {
 		r.Name = m.spec.Name
 	}
@@ -62,26 +62,26 @@ func (p *Pool) describeLocked(m *pooled) Resident {
 	return r
 }
 
-func (p *Pool) describeAllLocked(models []*pooled) (all []Resident) {
+func (v *inventory) describeAll(models []*pooled) (all []Resident) {
 	for _, m := range models {
 		if m.state != poolUnloading {
-			all = append(all, p.describeLocked(m))
+			all = append(all, v.describe(m))
 		}
 	}
 	return all
 }
 
-func (p *Pool) recordLocked(m *pooled, loaded bool, why string) {
-	c := Change{Resident: p.describeLocked(m), Time: time.Now(), Loaded: loaded}
+func (v *inventory) record(m *pooled, loaded bool, why string) {
+	c := Change{Resident: v.describe(m), Time: time.Now(), Loaded: loaded}
 	c.Reason = why
-	p.mu.changes = append(p.mu.changes[max(0, len(p.mu.changes)+1-changesMax):], c)
+	v.changes = append(v.changes[max(0, len(v.changes)+1-changesMax):], c)
 }
 
 // Residents lists the engines and reservations in the order in which they would be evicted.
 func (p *Pool) Residents() []Resident {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.describeAllLocked(p.evictionOrderLocked(&waiter{}))
+	return p.mu.describeAll(p.mu.evictionOrder(&waiter{}))
 }
 
 // Victims lists the residents that loading an engine would evict now. fits is false if not even
@@ -89,8 +89,8 @@ func (p *Pool) Residents() []Resident {
 func (p *Pool) Victims(memory Memory, have int64) (victims []Resident, fits bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	chosen, fits := p.victimsLocked(&waiter{memory: memory}, have)
-	return p.describeAllLocked(chosen), fits
+	chosen, fits := p.mu.victims(&waiter{memory: memory}, have)
+	return p.mu.describeAll(chosen), fits
 }
 
 // Changes lists the last loads and unloads, oldest first.
@@ -121,7 +121,7 @@ func (p *Pool) Loaded() []LoadedModel {
 	for _, m := range p.mu.models {
 		if m.state == poolReady {
 			s := m.engine.Stats()
-			out = append(out, LoadedModel{Spec: m.spec, Latest: m.usage.spec, Memory: m.memory, Expires: p.expiresLocked(m), Leases: m.leases,
+			out = append(out, LoadedModel{Spec: m.spec, Latest: m.usage.spec, Memory: m.memory, Expires: p.mu.expires(m), Leases: m.leases,
 				Draining: p.drainingLocked(m), Stats: s, Running: s.Running, Queued: s.Queued})
 		}
 	}
@@ -136,7 +136,7 @@ func (p *Pool) drainingLocked(m *pooled) bool {
 func (p *Pool) Find(s Spec) (Spec, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if m := p.findLocked(s); m != nil {
+	if m := p.mu.find(s); m != nil {
 		return m.spec, true
 	}
 	return Spec{}, false

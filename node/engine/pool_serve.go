@@ -48,7 +48,7 @@ type placing struct {
 
 // serve tells whether the waiter is done: it has a lease or an error.
 func (w *placing) serve(c *waiter) bool {
-	m := w.pool.findLocked(c.spec)
+	m := w.pool.mu.find(c.spec)
 	switch {
 	case m == nil || c.reservation != nil:
 		return w.needsPlace(c)
@@ -79,7 +79,7 @@ func (w *placing) needsPlace(c *waiter) bool {
 		return false
 	}
 	have := p.Capacity()
-	victims, fits := p.victimsLocked(c, have)
+	victims, fits := p.mu.victims(c, have)
 	switch c.victims = victims; {
 	case len(victims) > 0:
 		w.makeWay(c)
@@ -88,7 +88,7 @@ func (w *placing) needsPlace(c *waiter) bool {
 		c.fail(&NoMemoryError{Model: c.spec.Name, Need: c.memory, Have: have})
 		return true
 	case c.reservation != nil:
-		p.admitLocked(c.reservation)
+		p.mu.admit(c.reservation)
 		close(c.done)
 		return true
 	}
@@ -117,18 +117,18 @@ func (w *placing) makeWay(c *waiter) {
 
 // loadLocked begins to load the engine of a waiter.
 func (p *Pool) loadLocked(c *waiter) *pooled {
-	m := &pooled{spec: c.spec, usage: p.usageLocked(c.spec), memory: c.memory, reason: c.reason, gone: make(chan struct{})}
+	m := &pooled{spec: c.spec, usage: p.mu.usageOf(c.spec), memory: c.memory, reason: c.reason, gone: make(chan struct{})}
 	m.keep, m.usage.least = m.usage.keepAtLeast(p.config.KeepAlive), c.memory
-	p.admitLocked(m)
+	p.mu.admit(m)
 	p.tasks.Go(func() {
 		e, err := p.config.Load(p.life, m.spec)
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		if err != nil {
-			p.forgetLocked(m)
+			p.mu.forget(m)
 		} else {
 			m.engine, m.state = e, poolReady
-			p.loadedLocked(m)
+			p.mu.loaded(m)
 		}
 		p.finishLoadLocked(m, err)
 		p.serveLocked()
@@ -137,19 +137,6 @@ func (p *Pool) loadLocked(c *waiter) *pooled {
 		}
 	})
 	return m
-}
-
-// admitLocked begins to count an engine or a reservation.
-func (p *Pool) admitLocked(m *pooled) {
-	m.began = time.Now()
-	p.mu.models = append(p.mu.models, m)
-}
-
-// loadedLocked records the end of a load.
-func (p *Pool) loadedLocked(m *pooled) {
-	m.took, m.rested = time.Since(m.began), time.Now()
-	m.usage.took = m.took
-	p.recordLocked(m, true, m.reason)
 }
 
 // finishLoadLocked gives all who waited for a load their lease or its error, wherever they are in
@@ -170,13 +157,13 @@ func (p *Pool) finishLoadLocked(m *pooled, err error) {
 // restLocked decides what becomes of an engine that may be idle now: nothing if it
 // is not, else it goes at once or stays until it expires.
 func (p *Pool) restLocked(m *pooled) {
-	switch keep := p.keepLocked(m); {
+	switch keep := p.mu.keep(m); {
 	case m.recall != nil && m.leaving != "":
 		m.recall()
 	case !m.idle():
 	case m.leaving != "":
 		p.unloadLocked(m, m.leaving)
-	case p.suspendedLocked() && m.memory != Memory{}:
+	case p.mu.suspension.active() && m.memory != Memory{}:
 		p.unloadLocked(m, suspendedReason)
 	case keep == 0:
 		p.unloadLocked(m, "requested by keep_alive")
@@ -189,23 +176,16 @@ func (p *Pool) restLocked(m *pooled) {
 // unloadLocked begins to free an idle engine. why is told to people.
 func (p *Pool) unloadLocked(m *pooled, why string) {
 	m.state = poolUnloading
-	p.recordLocked(m, false, why)
+	p.mu.record(m, false, why)
 	p.tasks.Go(func() {
 		last := m.engine.Stats()
 		m.engine.Close(context.Background()) // cannot fail: its context does not end
 		p.config.Unloaded(m.spec, last, why)
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		p.forgetLocked(m)
+		p.mu.forget(m)
 		p.serveLocked()
 	})
-}
-
-// forgetLocked removes an engine that is freed or was never loaded.
-func (p *Pool) forgetLocked(m *pooled) {
-	i := slices.Index(p.mu.models, m)
-	p.mu.models = slices.Delete(p.mu.models, i, i+1)
-	close(m.gone)
 }
 
 // watchExpiries unloads engines whose time has come.
@@ -231,7 +211,7 @@ func (p *Pool) expire(now time.Time) (next time.Time, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, m := range p.mu.models {
-		switch expires := p.expiresLocked(m); {
+		switch expires := p.mu.expires(m); {
 		case expires.IsZero() || !m.idle() && m.recall == nil || m.state != poolReady:
 		case !expires.After(now) && m.recall != nil:
 			m.recall()
@@ -243,18 +223,6 @@ func (p *Pool) expire(now time.Time) (next time.Time, ok bool) {
 		}
 	}
 	return next, ok
-}
-
-// expiresLocked is zero for never. While m is leased, it is as if that ended now.
-func (p *Pool) expiresLocked(m *pooled) time.Time {
-	switch keep := p.keepLocked(m); {
-	case keep < 0:
-		return time.Time{}
-	case m.leases > m.borrowed:
-		return time.Now().Add(keep)
-	default:
-		return m.rested.Add(keep)
-	}
 }
 
 func (p *Pool) poke() {

@@ -37,13 +37,13 @@ func (p *Pool) Suspend(refusal error) {
 	p.mu.suspension.refusal = refusal
 	p.mu.suspension.begin()
 	p.mu.waiters = slices.DeleteFunc(p.mu.waiters, func(w *waiter) bool {
-		refused := p.refusesLocked(w)
+		refused := p.mu.suspension.refuses(w)
 		if refused {
 			w.fail(refusal)
 		}
 		return refused
 	})
-	p.recallLocked()
+	p.mu.recall()
 	for _, m := range p.mu.models {
 		if m.state == poolReserved {
 			m.leaving = suspendedReason
@@ -59,7 +59,7 @@ func (p *Pool) Suspend(refusal error) {
 func (p *Pool) Resume() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.suspendedLocked() {
+	if p.mu.suspension.active() {
 		p.mu.suspension = newSuspension()
 	}
 }
@@ -78,10 +78,10 @@ func (p *Pool) UntilSuspended() context.Context {
 	return p.mu.suspension.begun
 }
 
-func (p *Pool) suspendedLocked() bool { return p.mu.suspension.refusal != nil }
+func (s *suspension) active() bool { return s.refusal != nil }
 
-func (p *Pool) refusesLocked(w *waiter) bool {
-	return p.suspendedLocked() && !w.continuing && w.memory != Memory{}
+func (s *suspension) refuses(w *waiter) bool {
+	return s.active() && !w.continuing && w.memory != Memory{}
 }
 
 // DeviceUse reports whether the pool holds GPU memory, and whether anything loads or computes,

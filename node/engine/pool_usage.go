@@ -64,31 +64,31 @@ func (u *usage) keepAtLeast(keep time.Duration) time.Duration {
 	return max(keep, u.keep)
 }
 
-// usageLocked finds or adds the record of an engine.
-func (p *Pool) usageLocked(s Spec) *usage {
-	if m := p.findLocked(s); m != nil {
+// usageOf finds or adds the record of an engine.
+func (v *inventory) usageOf(s Spec) *usage {
+	if m := v.find(s); m != nil {
 		return m.usage
 	}
-	return p.rememberLocked(&usage{spec: s}, func(u *usage) bool { return !u.stage && p.same(u.spec, s) })
+	return v.remember(&usage{spec: s}, func(u *usage) bool { return !u.stage && v.same(u.spec, s) })
 }
 
-// rememberLocked returns the record that matches, or else adds fresh.
-func (p *Pool) rememberLocked(fresh *usage, matches func(*usage) bool) *usage {
-	if i := slices.IndexFunc(p.mu.usage, matches); i >= 0 {
-		return p.mu.usage[i]
+// remember returns the record that matches, or else adds fresh.
+func (v *inventory) remember(fresh *usage, matches func(*usage) bool) *usage {
+	if i := slices.IndexFunc(v.usage, matches); i >= 0 {
+		return v.usage[i]
 	}
-	if absent := p.absentLocked(); len(absent) >= usageMax {
+	if absent := v.absent(); len(absent) >= usageMax {
 		oldest := slices.MinFunc(absent, func(a, b *usage) int { return a.at.Compare(b.at) })
-		p.mu.usage = slices.DeleteFunc(p.mu.usage, func(u *usage) bool { return u == oldest })
+		v.usage = slices.DeleteFunc(v.usage, func(u *usage) bool { return u == oldest })
 	}
-	p.mu.usage = append(p.mu.usage, fresh)
+	v.usage = append(v.usage, fresh)
 	return fresh
 }
 
-// absentLocked returns the records of models that are not resident.
-func (p *Pool) absentLocked() []*usage {
-	return slices.DeleteFunc(slices.Clone(p.mu.usage), func(u *usage) bool {
-		return slices.ContainsFunc(p.mu.models, func(m *pooled) bool { return m.usage == u })
+// absent returns the records of models that are not resident.
+func (v *inventory) absent() []*usage {
+	return slices.DeleteFunc(slices.Clone(v.usage), func(u *usage) bool {
+		return slices.ContainsFunc(v.models, func(m *pooled) bool { return m.usage == u })
 	})
 }
 
@@ -96,7 +96,7 @@ func (p *Pool) absentLocked() []*usage {
 func (p *Pool) Identify(s Spec, digest string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if m := p.findLocked(s); m != nil {
+	if m := p.mu.find(s); m != nil {
 		m.usage.spec.Digest = digest
 	}
 }
@@ -113,16 +113,16 @@ func (p *Pool) SetHolds(holds map[string]Hold) {
 	}
 }
 
-func (p *Pool) holdLocked(m *pooled) Hold {
+func (v *inventory) hold(m *pooled) Hold {
 	if m.usage.keep < 0 {
-		return max(p.mu.holds[m.usage.spec.Digest], HoldKeepAlive)
+		return max(v.holds[m.usage.spec.Digest], HoldKeepAlive)
 	}
-	return p.mu.holds[m.usage.spec.Digest]
+	return v.holds[m.usage.spec.Digest]
 }
 
-// keepLocked is how long m stays idle; negative: for ever.
-func (p *Pool) keepLocked(m *pooled) time.Duration {
-	if p.holdLocked(m) == HoldPin {
+// keep is how long m stays idle; negative: for ever.
+func (v *inventory) keep(m *pooled) time.Duration {
+	if v.hold(m) == HoldPin {
 		return -1
 	}
 	return m.keep
@@ -153,7 +153,7 @@ func (p *Pool) Demands() (all []ModelDemand) {
 func (p *Pool) Displaced() (all []Memory) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	absent := p.absentLocked()
+	absent := p.mu.absent()
 	slices.SortFunc(absent, func(a, b *usage) int { return b.at.Compare(a.at) })
 	for _, u := range absent {
 		if u.least != (Memory{}) && time.Since(u.at) < DemandWindow {
