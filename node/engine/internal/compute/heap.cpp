@@ -13,6 +13,17 @@ namespace {
 constexpr int mapped_from = 2 << 20;
 constexpr int trimmed_from = 2 * mapped_from;
 
+// Each arena keeps up to trimmed_from at its top, which malloc_trim releases only in the main one.
+// By default, glibc makes up to eight arenas per core.
+constexpr int arenas_max = 4;
+
+// This must precede Go's threads, each of which takes an arena when it starts.
+__attribute__((constructor)) void limit_arenas() {
+    if (std::getenv("MALLOC_ARENA_MAX") == nullptr) {
+        mallopt(M_ARENA_MAX, arenas_max);
+    }
+}
+
 } // namespace
 
 void cmp_bound_heap() {
