@@ -175,6 +175,16 @@ func awaitPort(t *testing.T, addr string) {
 	}
 }
 
+// awaitLull waits until the peer has read all that was sent, and is between two pings. If a process
+// is killed while it handles data, Wine's server can keep its TCP connection open.
+func awaitLull(t *testing.T, c *conn) {
+	t.Helper()
+	if _, err := c.probe(within(t, 20*time.Second)); err != nil {
+		t.Fatal(err)
+	}
+	until(t, "the peer is idle", func() bool { return time.Since(c.sess.heard()) > c.keepAlive/4 })
+}
+
 // A peer that was killed and started again at the same address is noticed with the
 // first packet, as it says that it does not know the connection.
 func TestKilledAndStartedAgain(t *testing.T) {
@@ -189,6 +199,9 @@ func TestKilledAndStartedAgain(t *testing.T) {
 			book.set(nodeID(2), addr)
 			mustCall(t, a, nodeID(2))
 			s := open(t, a, &Link{cfg: Config{Self: nodeID(2)}}, "wait")
+			if kind == TCP {
+				awaitLull(t, s.conn)
+			}
 			cmd.Process.Kill()
 			cmd.Wait()
 			awaitPort(t, addr)
