@@ -9,6 +9,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"unicode"
 
 	"github.com/dustin/go-humanize"
 
@@ -108,13 +109,17 @@ func printGroups(out io.Writer, r node.UsageReport, by string) error {
 	return t.flush()
 }
 
-// printWrapped begins a line for each text, and indents its further lines. It keeps a `command` whole.
+// printWrapped begins a line for each text, and indents its further lines. It keeps a `command` whole,
+// and a number with its unit.
 func printWrapped(out io.Writer, texts []string) {
 	for _, text := range texts {
 		var line, word string
-		for field := range strings.FieldsSeq(printable(text)) {
+		fields := strings.Fields(printable(text))
+		for i, field := range fields {
 			word += " " + field
-			if strings.Count(word, "`")%2 == 1 {
+			inCommand := strings.Count(word, "`")%2 == 1
+			beforeUnit := unicode.IsDigit(rune(field[len(field)-1])) && i+1 < len(fields)
+			if inCommand || beforeUnit {
 				continue
 			}
 			if line != "" && len(line)+len(word) > usageWidth+1 {

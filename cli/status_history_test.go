@@ -72,3 +72,12 @@ func TestAHitInASlotIsCountedAndReplayed(t *testing.T) {
 		}
 	}
 }
+
+func TestWrappingKeepsANumberWithItsUnit(t *testing.T) {
+	start := strings.Repeat("x", usageWidth-len(" 4.0"))
+	var out strings.Builder
+	printWrapped(&out, []string{start + " 4.0 s.", start + " node2"})
+	if want := start + "\n  4.0 s.\n" + start + "\n  node2\n"; out.String() != want {
+		t.Errorf("got\n%swant\n%s", &out, want)
+	}
+}
