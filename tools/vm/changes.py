@@ -16,6 +16,9 @@ import urllib.request
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+from typing import Any
+
+BLOCK_TOKENS = 64
 
 
 class Registry(BaseHTTPRequestHandler):
@@ -40,12 +43,14 @@ class Registry(BaseHTTPRequestHandler):
         pass
 
 
-def post(path: str, **body: object) -> None:
+def post(path: str, **body: object) -> Any:
     key = Path("/var/lib/tandem/api-key").read_text().strip()
     headers = {"Authorization": f"Bearer {key}", "Content-Type": "application/json"}
     request = urllib.request.Request(f"http://127.0.0.1:9494{path}", json.dumps(body).encode(), headers)
     with urllib.request.urlopen(request, timeout=400) as response:
-        assert "error" not in json.load(response)
+        result = json.load(response)
+    assert "error" not in result, result
+    return result
 
 
 def report(kind: str, name: str) -> None:
@@ -76,7 +81,8 @@ def replace_keys() -> None:
 
 def prefill() -> None:
     for name in names("prompt"):
-        post("/v1/completions", model="story", prompt=f"{name} " + "x y " * 20, max_tokens=1)
+        result = post("/v1/completions", model="story", prompt=f"{name} " + "x y " * 32, max_tokens=1)
+        assert result["usage"]["prompt_tokens"] > BLOCK_TOKENS, result
         report("prompt", name)
 
 

@@ -10,6 +10,9 @@ from node import BUILTIN, MODEL, QUIET, SECRET
 CYCLES = 10
 KINDS = ("model", "key", "deletion", "prompt")  # of changes.py
 WATCHDOG = 60  # seconds
+# The prefix cache does not sync each block, and by default the kernel would write none before the
+# cut. Only every second round has this, because it could hide a missing sync of other data.
+EARLY_WRITEBACK = "sysctl vm.dirty_expire_centisecs=10 vm.dirty_writeback_centisecs=10"
 LOG_IN = "systemd-run --unit login --uid ann -p PAMName=login -p TTYPath=/dev/tty2 -p StandardInput=tty sleep infinity"
 
 
@@ -83,6 +86,8 @@ def power_cuts(desk: Guest, _attic: Guest, _cable: Cable) -> str:
     node.await_ready(desk)
     rounds = []
     for cut in range(1, CYCLES + 1):
+        if cut % 2 == 0:
+            desk.run(EARLY_WRITEBACK)
         desk.run(f"python3 /share/changes.py {cut} >/dev/ttyS0 2>&1 &")
         until("changes of all kinds", lambda: all(acknowledged(desk).values()))
         pause(random.uniform(0, 2))
