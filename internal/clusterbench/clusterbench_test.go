@@ -114,3 +114,14 @@ func FuzzReadTrial(f *testing.F) {
 		}
 	})
 }
+
+func TestSummaryShowsWhereRoundRobinWins(t *testing.T) {
+	r := Report{Routing: []*RoutingRow{
+		{Policy: policyCost, Median: RoutingSample{FirstTTFT: 3.19, LaterTTFT: 0.309}},
+		{Policy: policyPlain, Median: RoutingSample{FirstTTFT: 1.88, LaterTTFT: 0.889}},
+	}}
+	const want = "Later turns of a conversation start after 309 ms with tandem's routing, and after 889 ms with round robin; first turns after 3.19 s and 1.88 s."
+	if got := r.findings(); len(got) != 1 || got[0] != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}

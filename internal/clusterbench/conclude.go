@@ -225,8 +225,9 @@ func (r *Report) findings() (out []string) {
 		return slices.IndexFunc(r.Routing, func(row *RoutingRow) bool { return row.Policy == name })
 	}
 	if ours, plain := policy(policyCost), policy(policyPlain); ours >= 0 && plain >= 0 {
-		out = append(out, fmt.Sprintf("Later turns of a conversation start after %s with tandem's routing, and after %s with round robin.",
-			units.Latency(r.Routing[ours].Median.LaterTTFT), units.Latency(r.Routing[plain].Median.LaterTTFT)))
+		routed, inTurn := r.Routing[ours].Median, r.Routing[plain].Median
+		out = append(out, fmt.Sprintf("Later turns of a conversation start after %s with tandem's routing, and after %s with round robin; first turns after %s and %s.",
+			units.Latency(routed.LaterTTFT), units.Latency(inTurn.LaterTTFT), units.Latency(routed.FirstTTFT), units.Latency(inTurn.FirstTTFT)))
 	}
 	judged, good := 0, 0
 	for _, c := range r.Choices {

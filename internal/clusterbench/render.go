@@ -116,7 +116,7 @@ func (r *Report) breakEvenSection() section {
 	s := section{Title: "Break-even", Head: []string{"Node", "KV from", "Beats local prefill", "Speed-up", "Link", "Link needed"},
 		Intro: "Lengths between the measured ones are interpolated. Below the needed link rate, moving the KV takes longer than local prefill."}
 	for _, e := range r.BreakEven {
-		verdict := map[string]string{"always": "at every length", "never": "at no length"}[e.Verdict]
+		verdict := map[string]string{"always": "at every measured length", "never": "at no measured length"}[e.Verdict]
 		var goodput float64
 		for _, l := range r.Links {
 			if l.From == e.From && l.To == e.Node && l.Transport == e.Transport {
