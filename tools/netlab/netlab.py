@@ -5,8 +5,9 @@
 
 For each rate it prints the goodput of iperf3 (if installed) and of both KV transports, which is
 all with --goodput, and then the benchmark's report. With --prefill fast, node a has one thread and
-node b all of them; with slow it is the other way round. Rate 0 is no limit. --delay and --loss apply
-to each direction, and need Debian's vde-switch and vde-wirefilter, as many kernels have no netem.
+node b the other cores; with slow it is the other way round. So on two cores the nodes are equal.
+Rate 0 is no limit. --delay and --loss apply to each direction, and need
+Debian's vde-switch and vde-wirefilter, as many kernels have no netem.
 --only drops the packets of the other transport (nftables).
 """
 import argparse
@@ -110,6 +111,11 @@ def bench(args: argparse.Namespace, node: LocalNode, out: Path) -> None:
     print(max(out.glob("*.md")).read_text(), flush=True)
 
 
+def physical_cores() -> int:
+    siblings = (Path(f"/sys/devices/system/cpu/cpu{cpu}/topology/thread_siblings_list") for cpu in os.sched_getaffinity(0))
+    return len({file.read_text() for file in siblings})
+
+
 def measure(args: argparse.Namespace, work: str, mbit: int, prefill: str) -> None:
     print(f"=== {mbit} Mbit/s, {args.delay:g} ms and {args.loss:g} % loss each way, b is the {prefill} node", flush=True)
     limit(mbit)
@@ -118,9 +124,11 @@ def measure(args: argparse.Namespace, work: str, mbit: int, prefill: str) -> Non
     a, b = (LocalNode(args.node, work, name, *flags, host=host, namespace=name, key="netlab-key") for name, host in (("a", "10.78.0.1"), ("b", "10.78.0.2")))
     for node in (a, b) if args.only else ():
         close(node, {"quic": "tcp", "tcp": "udp"}[args.only])
+    # A node that competes for a core gives up threads for a while, which would slow its later samples.
+    other_cores = str(max(1, physical_cores() - 1))
     with a, b:
-        b.start("--threads", "0" if prefill == "fast" else "1")
-        a.start("--threads", "1" if prefill == "fast" else "0", "--join", b.gossip)
+        b.start("--threads", other_cores if prefill == "fast" else "1")
+        a.start("--threads", "1" if prefill == "fast" else other_cores, "--join", b.gossip)
         print_goodput(a, 1 if args.only else 2, reference)
         if not args.goodput:
             bench(args, a, Path(args.out or work, f"{mbit}-{prefill}").absolute())
