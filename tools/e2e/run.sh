@@ -71,6 +71,8 @@ full() {
   script "routing: bursts, kills, freezes and slow starts" 1200 routes.py --model "$model" --only "^$ci_routes"
   in_namespaces "idle cost" 900 idle.py --engine "$engine" --model "$model"
   script "ten times the models" 900 many_models.py --seconds 40
+  script "the history of a day" 900 gains.py --model "$model" \
+    --embedder "$(tools/smollm2.sh build sentence-transformers/all-MiniLM-L6-v2)"
   script "TTFT estimates" 400 estimates.py --model "$model" --requests 12 --words 100
   unless=$([ -n "$ollama" ] || echo "install ollama, or micromamba to get it from conda-forge") \
     in_namespaces "llama-server and Ollama as upstreams" 1500 upstreams.py --engine "$engine" --ollama "$ollama" --model "$model"
