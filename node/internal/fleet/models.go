@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"tandem/cluster/member"
+	"tandem/internal/presence"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/reports"
 	"tandem/node/internal/runner"
@@ -14,23 +15,32 @@ import (
 
 // DefaultModel is the default model of other nodes, if they have several the largest that takes
 // no more memory than room, in bytes; heard is false until one of them has told what it has.
+// That of a sleeping node is the last choice, because copying it would wake the node.
 func (fl *Fleet) DefaultModel(room int64) (m contract.Model, heard bool) {
 	fl.mu.Lock()
 	defer fl.mu.Unlock()
 	pending := false // a node that has not reported yet may have the only default model
+	var ofSleeper contract.Model
 	for id, v := range fl.mu.views {
 		if id == member.ID(fl.env.ID) {
 			continue
 		}
 		pending = pending || len(v.cards) == 0 && v.member.Serves()
+		best := &m
+		if presence.Of(v.member.State).CanBeWoken {
+			best = &ofSleeper
+		}
 		for _, c := range v.cards {
 			heard = true
-			if c.Default && c.Name != builtin.Name && c.Size > m.Size && c.Memory <= room {
-				m = c
+			if c.Default && c.Name != builtin.Name && c.Size > best.Size && c.Memory <= room {
+				*best = c
 			}
 		}
 	}
-	return m, heard && (m.Name != "" || !pending)
+	if m.Name != "" {
+		return m, true
+	}
+	return ofSleeper, heard && !pending
 }
 
 // Holders are the other nodes that serve and have a model.
