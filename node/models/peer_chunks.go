@@ -216,6 +216,9 @@ func (s *Store) prepareAll(ctx context.Context) {
 	defer s.saveDigests()
 	var files []modelFile
 	for _, m := range all {
+		if m.Source == BuiltIn { // every node has it
+			continue
+		}
 		for _, p := range m.files() {
 			files = append(files, modelFile{p, m.Name})
 		}
