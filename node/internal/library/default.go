@@ -89,6 +89,10 @@ func (pv *Provider) chooseDefault(ctx context.Context) (string, error) {
 		return m.Name, nil
 	}
 	ref := pv.servedByOthers(ctx)
+	if pv.onlyOnSleepers(ref) {
+		pv.env.Log.Info("no --model: serving the default model of a sleeping node from there; `tandem pull` copies it", "model", ref)
+		return ref, nil
+	}
 	if name := pv.library.Copier.splitByOthers(ctx); name != "" {
 		pv.env.Log.Info("no --model: the cluster splits its default model, so this node fetches only the layers that it runs", "model", name)
 		return name, nil
@@ -110,6 +114,12 @@ func (pv *Provider) chooseDefault(ctx context.Context) (string, error) {
 	}
 	pv.env.Log.Warn("no model on this machine and none could be pulled: serving the small built-in model; `tandem pull` gets others", "tried", DefaultRef, "error", err)
 	return builtin.Name, nil
+}
+
+// onlyOnSleepers reports whether copying a model would have to wake a node.
+func (pv *Provider) onlyOnSleepers(name string) bool {
+	m, listed := pv.fleet.Catalog.Find(name)
+	return listed && len(pv.fleet.Holders(m)) == 0 && len(pv.fleet.Sleepers.Holding(m)) > 0
 }
 
 // servedByOthers is the default model of the nodes that this one joins that fits into
