@@ -54,11 +54,12 @@ func (m Machine) mightHold(model Model) bool {
 	return baseMiB+int64(model.Layers)*layerMiB <= m.MemoryMiB+m.GPUMiB
 }
 
-// stageLayers is how many layers machines surely hold as the stages of a pipeline.
+// stageLayers is how many layers machines surely hold as the stages of a pipeline, to which a node
+// offers seven eighths of its RAM.
 func stageLayers(machines []Machine) (layers int) {
 	for _, m := range machines {
 		if m.decodes() {
-			layers += int((m.MemoryMiB - baseMiB - marginMiB) / (layerMiB + 1))
+			layers += int((m.MemoryMiB*7/8 - baseMiB) / (layerMiB + 1))
 		}
 	}
 	return layers
