@@ -198,6 +198,9 @@ func (w *world) deleteKey(n *host) bool {
 }
 
 func (w *world) rotate(n *host) bool {
+	if w.has(n, stranded) { // it would lock out the nodes that it cannot know
+		return false
+	}
 	r := w.admin(n, "/admin/cluster/secret", object{})
 	var changed struct{ File string }
 	if !r.ok() || json.Unmarshal(r.body, &changed) != nil {

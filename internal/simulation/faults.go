@@ -39,6 +39,9 @@ func (w *world) entry(wanted *host) *host {
 
 func (w *world) changeProcess(n *host, do Action) {
 	switch {
+	case do == Start && n.Node == nil:
+		w.start(n)
+		w.watchNewcomer(n)
 	case do == Start && !n.Running():
 		w.start(n)
 	case do == Kill && n.Running() && !n.Asleep():
@@ -87,6 +90,7 @@ func (w *world) reinstall(n *host) {
 	const installation = 20 * time.Second
 	<-time.After(installation)
 	w.start(n)
+	w.watchNewcomer(n)
 }
 
 func (w *world) changeHardware(n *host, s Step) {
@@ -142,6 +146,7 @@ func (w *world) heal() {
 			}
 		}
 	}
+	w.introduceNewcomers()
 	w.pending.Wait()
 	for _, n := range w.nodes {
 		for begin, end := range map[Action]Action{Pause: Unpause, Drain: Undrain, SetRole: SetRole} {

@@ -31,8 +31,9 @@ type world struct {
 	nodes  []*host
 	models []*model
 
-	commands chan func() // the owner runs one at a time
-	pending  sync.WaitGroup
+	commands  chan func() // the owner runs one at a time
+	pending   sync.WaitGroup
+	newcomers sync.WaitGroup // see watchNewcomer
 
 	mu      sync.Mutex // guards the rest, and the changing fields of hosts and models
 	result  Result
