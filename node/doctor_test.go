@@ -246,13 +246,30 @@ func TestDoctorWhereUDPIsBlocked(t *testing.T) {
 	}
 }
 
+// listenWithoutUDP opens a TCP port whose UDP twin refuses packets. A connected socket holds the
+// twin, so that no other test can get it.
+func listenWithoutUDP(t *testing.T) net.Listener {
+	t.Helper()
+	for range 10 {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		twin := net.UDPAddrFromAddrPort(l.Addr().(*net.TCPAddr).AddrPort())
+		if holder, err := net.DialUDP("udp", twin, twin); err == nil {
+			t.Cleanup(func() { holder.Close() })
+			return l
+		}
+		l.Close()
+	}
+	t.Fatal("no port is free for both TCP and UDP")
+	return nil
+}
+
 // forwardTCP passes connections on until the test ends.
 func forwardTCP(t *testing.T, to string) string {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	l := listenWithoutUDP(t)
 	ctx, cancel := context.WithCancel(context.Background())
 	var all sync.WaitGroup
 	all.Go(func() {
