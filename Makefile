@@ -34,7 +34,7 @@ LDFLAGS := -s -w -X tandem/node.Version=$(VERSION)
 PREFIX ?= /usr/local
 export TANDEM_TEST_ENGINE ?= $(CURDIR)/build/engine
 
-.PHONY: help cgo-flags typecheck test-macos test-windows run build model engine install uninstall check check-go test test-full test-deps test-go test-go-node test-go-race test-go-plain test-virtual simulate test-long test-model test-compat test-upgrade test-upgrade-access test-install test-vm test-open-webui lint-workflow test-web test-e2e test-e2e-full test-gpu test-architectures vet lint lint-scripts bench bench-kv bench-peers bench-mtp bench-pipeline bench-groups bench-start bench-transfer netlab fuzz soak soak-cluster backends release image webui clean
+.PHONY: help cgo-flags typecheck test-macos test-windows run build model engine install uninstall check check-go test test-full test-deps test-go test-race test-virtual test-simulation simulate test-long test-model test-compat test-upgrade test-upgrade-access test-install test-vm test-open-webui lint-workflow test-web test-e2e test-e2e-full test-gpu test-architectures vet lint lint-scripts bench bench-kv bench-peers bench-mtp bench-pipeline bench-groups bench-start bench-transfer netlab fuzz soak soak-cluster backends release image webui clean
 
 help: ## list the targets
 	@grep -E '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{ printf "%-20s%s\n", $$1, $$2 }'
@@ -72,14 +72,14 @@ check: ## the inner loop: gofmt, vet, types for Windows and macOS, and the short
 	@tools/test/run.sh $@ vet typecheck check-go
 
 test: ## what CI runs; ends with the time of each stage and a list of what was skipped
-	@tools/test/run.sh $@ test-deps build engine 'lint &' 'lint-scripts &' 'test-web &' test-go test-virtual test-compat test-e2e
+	@tools/test/run.sh $@ test-deps 'lint-scripts test-web &' build 'test-simulation &' engine test-go 'lint &' 'test-virtual &' test-compat test-e2e
 
 test-full: ## all tests that `make test` leaves out; run both before a release (as root)
-	@tools/test/run.sh $@ test-deps engine test-long test-model test-gpu test-architectures test-macos test-windows test-install test-vm lint-workflow test-upgrade 'test-upgrade FROM=0.2.0' 'test-upgrade FROM=0.1.0' test-upgrade-access test-e2e-full test-open-webui
+	@tools/test/run.sh $@ test-deps engine test-race test-long test-model test-gpu test-architectures test-macos test-windows test-install test-vm lint-workflow test-upgrade 'test-upgrade FROM=0.2.0' 'test-upgrade FROM=0.1.0' test-upgrade-access test-e2e-full test-open-webui
 
-# libfabric is for the RDMA tests, and ccache saves one compilation of llama.cpp.
+# libfabric is for the RDMA tests.
 test-deps:
-	@tools/test/deps.sh libfabric-dev=/usr/include/rdma/fabric.h ccache=/usr/bin/ccache iproute2=/sbin/ip
+	@tools/test/deps.sh libfabric-dev=/usr/include/rdma/fabric.h iproute2=/sbin/ip
 
 TEST_LOGS ?= build/logs
 # $(call gotest,NAME) is `go test` that records its results for the list of skips. lint runs vet.
@@ -91,13 +91,13 @@ MODEL_TESTS := ^Test(RealModel|KernelsOnTrainedModel|RestoredReal|Stages|StagesO
 COMPUTING := . ./node/calc ./node/chat ./node/chat/jinja ./node/grammar ./node/models/gguf ./node/models/safetensors ./node/models/slice ./scheduler ./scheduler/sim
 SEQUENTIAL = $(foreach p,$(COMPUTING),$(if $(shell grep -lE '^[[:space:]]*go |\.Go\b|t\.Parallel' $(p)/*.go),,$(p)))
 
-# Randomized tests that the race detector slows tenfold. test-go runs them without it.
+# Randomized tests that are bound by the CPU. Wine skips them, and only test-long runs them with the race detector.
 HEAVY_TESTS := ^Test(Stress|StressInFlight|DraftLengthFollowsBenefit|RandomYielding|RandomConversations.*|TruncationKeepsThePrefixStable|CalcRecommendAndPlannerAgree)$$
 HEAVY_PACKAGES := ./node/engine ./node/internal/kvcache ./node/internal/prompt ./node/internal/recommend
 # Tests that take 20 s or more each, mostly with real engines. Only test-long runs them.
 LONG_TESTS := ^Test(TheBuiltInModelKnowsTandem|NextTurnOnTheStockEngine|IndexCompactsAfterWrites|RealStagesOutliveTheirPipeline|SplitModelSeesImages)$$
 LONG_PACKAGES := ./node/internal/pipeline ./kvstore/internal/ring
-# Clusters in virtual time are bound by the CPU too. test-virtual runs them without the race detector.
+# Clusters in virtual time use no real timers, so they can run beside any other work.
 VIRTUAL_PACKAGES := ./node ./node/internal/pipeline
 VIRTUAL_TESTS = $(shell tools/test/virtual-tests.sh $(VIRTUAL_PACKAGES))
 
@@ -105,28 +105,26 @@ VIRTUAL_TESTS = $(shell tools/test/virtual-tests.sh $(VIRTUAL_PACKAGES))
 check-go: engine
 	$(call gotest,short) -p 3 -parallel 4 -short -tags '$(TAGS)' -skip '$(MODEL_TESTS)|$(VIRTUAL_TESTS)' ./...
 
-test-go: test-go-node test-go-race test-go-plain ## unit, transcript, fuzz-seed and in-process tests, with the race detector
-
-# Package node runs alone: its clusters miss Raft heartbeats beside other packages' tests.
-test-go-node: test-deps engine
-	$(call gotest,race-node) -race -tags '$(TAGS)' -timeout 20m -skip '$(LONG_TESTS)|$(VIRTUAL_TESTS)' ./node
-
-test-go-race: test-deps engine
-	$(call gotest,race) -race -tags '$(TAGS)' -timeout 20m -skip '$(MODEL_TESTS)|$(HEAVY_TESTS)|$(LONG_TESTS)|$(VIRTUAL_TESTS)' $$(go list ./... | grep -vxF "$$(go list ./node ./internal/simulation $(SEQUENTIAL))")
-
-test-go-plain: test-deps engine
-	$(call gotest,sequential) -tags '$(TAGS)' $(SEQUENTIAL)
-	$(call gotest,heavy) -tags '$(TAGS)' -run '$(HEAVY_TESTS)' $(HEAVY_PACKAGES)
+test-go: test-deps engine ## unit, transcript, fuzz-seed and in-process tests
+	$(call gotest,go) -p 4 -tags '$(TAGS)' -timeout 20m -skip '$(MODEL_TESTS)|$(LONG_TESTS)|$(VIRTUAL_TESTS)' $$(go list ./... | grep -vx tandem/internal/simulation)
 	$(call gotest,no-rdma) ./xfer/fabric
 
-test-virtual: test-deps ## the cluster tests in virtual time, and five simulated hours of random households
-	$(call gotest,virtual) -tags '$(TAGS)' -timeout 40m -run '^Test(Seeds|Saved|ASeedRepeatsItsSchedule)$$|$(VIRTUAL_TESTS)' ./internal/simulation $(VIRTUAL_PACKAGES)
+# Package node runs alone: its slowed clusters miss Raft heartbeats beside other packages' tests.
+test-race: test-deps engine ## test-go with the race detector; run it after a change to concurrent code
+	$(call gotest,race-node) -race -tags '$(TAGS)' -timeout 30m -skip '$(LONG_TESTS)|$(VIRTUAL_TESTS)' ./node
+	$(call gotest,race) -race -tags '$(TAGS)' -timeout 20m -skip '$(MODEL_TESTS)|$(HEAVY_TESTS)|$(LONG_TESTS)|$(VIRTUAL_TESTS)' $$(go list ./... | grep -vxF "$$(go list ./node ./internal/simulation $(SEQUENTIAL))")
+
+test-virtual: test-deps ## the cluster tests in virtual time
+	$(call gotest,virtual) -tags '$(TAGS)' -timeout 40m -run '$(VIRTUAL_TESTS)' $(VIRTUAL_PACKAGES)
+
+test-simulation: ## five simulated hours of random households, and the saved schedules
+	$(call gotest,simulation) -tags '$(TAGS)' -timeout 60m ./internal/simulation
 
 SEEDS ?= 100
 simulate: ## random households under random faults, in virtual time (SEEDS=100; SIMULATE='-first 42' passes flags)
 	TANDEM_TEST_TIMELINES=$(CURDIR)/build/simulate go test -tags '$(TAGS)' -timeout 0 -count 1 -v -run TestSeeds ./internal/simulation -seeds $(SEEDS) $(SIMULATE)
 
-test-long: test-deps engine ## the Go tests that test-go leaves out or runs without the race detector
+test-long: test-deps engine ## the long, heavy and virtual-time Go tests, with the race detector
 	$(call gotest,long-node) -race -tags '$(TAGS)' -timeout 20m -run '$(LONG_TESTS)' ./node
 	$(call gotest,long) -race -tags '$(TAGS)' -timeout 20m -run '$(LONG_TESTS)|$(HEAVY_TESTS)' $(LONG_PACKAGES) $(HEAVY_PACKAGES)
 	$(call gotest,virtual-race) -race -tags '$(TAGS)' -timeout 90m -run '$(VIRTUAL_TESTS)' $(VIRTUAL_PACKAGES)

@@ -8,6 +8,10 @@ set -euo pipefail
 root=$(cd "$(dirname "$0")/.." && pwd)
 venv=$root/build/venv
 
+# Stages that run side by side set the tools up once. macOS has no flock.
+exec 9<"$0"
+! command -v flock >/dev/null || flock 9
+
 if ! cmp -s "$root/tools/e2e/requirements.txt" "$venv/requirements.txt"; then
   echo "making $venv with the SDKs and linters"
   python3 -m venv "$venv"
@@ -17,15 +21,11 @@ fi
 if [ "$root/webui/package-lock.json" -nt "$root/webui/node_modules/.package-lock.json" ]; then
   npm --prefix "$root/webui" ci --no-audit --no-fund --loglevel=error
 fi
+command -v chromium >/dev/null || "$root/tools/test/deps.sh" chromium=/usr/bin/chromium
 if ! command -v chromium >/dev/null; then
-  if [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then
-    echo "installing Chromium"
-    apt-get update -qq
-    apt-get install -y -qq chromium >/dev/null
-  else
-    echo "chromium is not installed and this is no root shell: install it, then run again" >&2
-    exit 1
-  fi
+  echo "chromium is not installed and this is no root shell: install it, then run again" >&2
+  exit 1
 fi
+exec 9<&-
 export PATH=$venv/bin:$PATH
 exec "$@"

@@ -2,10 +2,9 @@
 # Runs make targets in order, continuing after a failure, and ends with a summary of their
 # results and times and of everything that was skipped. Logs are in build/logs/TIER.
 #
-#   run.sh TIER 'TARGET [VARIABLE=VALUE] [&]'...
+#   run.sh TIER 'TARGET... [VARIABLE=VALUE] [&]'...
 #
-# Targets with & run one after the other beside the next target without it, in the CPU time that
-# this one leaves idle.
+# A stage with & runs in the background, in the CPU time that the following ones leave idle.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 logs=build/logs/$1
@@ -14,38 +13,35 @@ export TEST_LOGS=$logs
 rm -rf "$logs"
 mkdir -p "$logs"
 
-# Go compiles llama.cpp again for -race, with the same C flags except for the random seed.
-# test-deps installs ccache.
-export PATH=/usr/lib/ccache:$PATH CCACHE_DIR=${CCACHE_DIR:-$PWD/build/ccache}
-export CCACHE_NOHASHDIR=1 CCACHE_NODIRECT=1 CCACHE_IGNOREOPTIONS='-frandom-seed=*'
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+results=$work/results
 
-results=$(mktemp)
-trap 'rm -f "$results"' EXIT
-
-# stage NICENESS TARGET
-stage() {
-  local result=ok began=$SECONDS words
+# stage NICENESS STAGE
+stage() (
+  result=ok began=$SECONDS
   echo "=== make $2"
   read -ra words <<<"$2"
   nice -n "$1" make --keep-going --no-print-directory "${words[@]}" 2>&1 | tee "$logs/$2.log" || result=FAILED
-  printf '%-7s %-24s %5d s\n' $result "$2" $((SECONDS - began)) >>"$results"
-}
+  times >"$work/$2" # its second line has the user and system time of the children, as in 1m2.500s
+  cpu=$(awk -F '[ms ]+' 'NR == 2 { print int(60 * ($1 + $3) + $2 + $4) }' "$work/$2")
+  printf '%-7s %-24s %5d s %5d s of CPU\n' $result "$2" $((SECONDS - began)) "$cpu" >>"$results"
+)
 
-beside=()
+background=()
 for target in "$@"; do
   if [[ $target == *' &' ]]; then
-    beside+=("${target% &}")
-    continue
+    background+=("${target% &}")
+    stage 19 "${target% &}" >/dev/null &
+  else
+    stage 0 "$target"
   fi
-  # In macOS's bash 3.2, an empty array is unset.
-  for other in ${beside[@]+"${beside[@]}"}; do stage 19 "$other" >/dev/null; done &
-  stage 0 "$target"
-  wait $!
-  for other in ${beside[@]+"${beside[@]}"}; do
-    echo "=== make $other, beside $target"
-    cat "$logs/$other.log"
-  done
-  beside=()
+done
+wait
+# In macOS's bash 3.2, an empty array is unset.
+for target in ${background[@]+"${background[@]}"}; do
+  echo "=== make $target, in the background"
+  cat "$logs/$target.log"
 done
 printf '\n'
 python3 tools/test/skips.py "$logs"

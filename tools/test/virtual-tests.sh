@@ -6,4 +6,4 @@ set -euo pipefail
 find "$@" -maxdepth 1 -name '*_test.go' -exec awk '
   /^func / { name = $2; sub(/\(.*/, "", name) }
   name ~ /^Test/ && /household\.(Run|House)|h house[,)]/ { print substr(name, 5); name = "" }' {} + |
-  sort | paste -s -d '|' - | sed 's/.*/^Test(&|EverySettingHasAnEffect)$/'
+  sort | paste -s -d '|' - | sed 's/.*/^Test(&)$/'
