@@ -2,9 +2,10 @@
 # Runs make targets in order, continuing after a failure, and ends with a summary of their
 # results and times and of everything that was skipped. Logs are in build/logs/TIER.
 #
-#   run.sh TIER 'TARGET... [VARIABLE=VALUE] [&]'...
+#   run.sh TIER 'TARGET [VARIABLE=VALUE] [&]'...
 #
 # A stage with & runs in the background, in the CPU time that the following ones leave idle.
+# It can starve for minutes, so it must have no real-time limits.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 logs=build/logs/$1
