@@ -158,6 +158,14 @@ func TestKVAdminShowsNoWordsOfTenants(t *testing.T) {
 	}
 }
 
+// evictAll empties the prefix cache. An eviction keeps blocks that are still in use.
+func evictAll(t *testing.T, n *nodetest.Node) {
+	t.Helper()
+	n.Until("an eviction keeps no block", func(node.Status) bool {
+		return kvPost[node.KVEvicted](t, n, "/admin/kv/evict", `{"all":true}`, 200).Kept == 0
+	})
+}
+
 func TestKVAdminMovesBlocksBetweenStores(t *testing.T) {
 	t.Parallel()
 	n := filled(t, nil)
@@ -181,7 +189,7 @@ func TestKVAdminMovesBlocksBetweenStores(t *testing.T) {
 	if again := kvPost[node.KVImported](t, n, "/admin/kv/import", string(file), 200); again.Held != exported.Blocks {
 		t.Errorf("what is held was imported: %+v", again)
 	}
-	kvPost[node.KVEvicted](t, n, "/admin/kv/evict", `{"all":true}`, 200)
+	evictAll(t, n)
 	if in := kvPost[node.KVImported](t, n, "/admin/kv/import", string(file), 200); in.Blocks != exported.Blocks || in.Damaged+in.Orphans+in.Unknown > 0 {
 		t.Errorf("imported %+v", in)
 	}
@@ -189,7 +197,7 @@ func TestKVAdminMovesBlocksBetweenStores(t *testing.T) {
 		t.Errorf("prefixes %+v", list)
 	}
 	for name, bad := range map[string]string{"rubbish": "no file of blocks", "cut": string(file[:len(file)/2]), "empty": "", "turned": string(file[:100]) + "!" + string(file[101:])} {
-		kvPost[node.KVEvicted](t, n, "/admin/kv/evict", `{"all":true}`, 200)
+		evictAll(t, n)
 		status, _, body := n.Post("/admin/kv/import", bad)
 		if name == "turned" && status == 200 {
 			continue // one byte of a payload or a header: the block did not verify
