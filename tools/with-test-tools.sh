@@ -21,10 +21,16 @@ fi
 if [ "$root/webui/package-lock.json" -nt "$root/webui/node_modules/.package-lock.json" ]; then
   npm --prefix "$root/webui" ci --no-audit --no-fund --loglevel=error
 fi
-command -v chromium >/dev/null || "$root/tools/test/deps.sh" chromium=/usr/bin/chromium
 if ! command -v chromium >/dev/null; then
-  echo "chromium is not installed and this is no root shell: install it, then run again" >&2
-  exit 1
+  if [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then
+    echo "installing Chromium"
+    apt_lock=$root/tools/test/deps.sh # which takes it too
+    flock "$apt_lock" apt-get update -qq
+    flock "$apt_lock" apt-get install -y -qq chromium >/dev/null
+  else
+    echo "chromium is not installed and this is no root shell: install it, then run again" >&2
+    exit 1
+  fi
 fi
 exec 9<&-
 export PATH=$venv/bin:$PATH

@@ -13,6 +13,7 @@ if [ "$(id -u)" != 0 ] || ! command -v apt-get >/dev/null; then
   exit 0
 fi
 echo "installing ${missing[*]}"
-exec 9<"$0" && flock 9 # stages run side by side, and apt refuses a second caller
+exec 9<"$0"
+flock 9 # stages run side by side, and apt refuses a second caller
 apt-get update -qq
 DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}" >/dev/null
