@@ -293,7 +293,7 @@ func (c *Cluster) start() {
 	c.transport.onGuest = c.cfg.Guest
 	c.transport.start(c.answer, c.answerPacket)
 	c.mdns = c.announce()
-	c.wg.Go(c.joinLoop)
+	c.wg.Go(newJoiner(c).loop)
 	c.wg.Go(c.watchLoop)
 	c.wg.Go(c.addressLoop)
 	c.wg.Go(c.nameLoop)

@@ -27,13 +27,13 @@ type announcer struct{ server *mdns.Server }
 
 func (a *announcer) close() { _ = a.server.Shutdown() }
 
-// multicastInterface is the card with this node's address; nil leaves the choice to the system.
-func (c *Cluster) multicastInterface() *net.Interface {
+// multicastInterface is the card with an address; nil leaves the choice to the system.
+func multicastInterface(addr netip.Addr) *net.Interface {
 	if platform.MulticastFollowsRoutes {
 		return nil
 	}
 	for _, i := range interfaces() {
-		if i.holds(c.transport.known().Addr()) && i.rank() == rankLAN {
+		if i.holds(addr) && i.rank() == rankLAN {
 			card, _ := net.InterfaceByName(i.Name) // nil if it has just gone
 			return card
 		}
@@ -56,7 +56,7 @@ func (c *Cluster) announce() *announcer {
 		[]net.IP{known.Addr().AsSlice()}, []string{"key=" + c.cfg.Identity.ClusterKeyID()})
 	if err == nil {
 		var server *mdns.Server
-		if server, err = mdns.NewServer(&mdns.Config{Zone: zone, Iface: c.multicastInterface(), Logger: log.New(io.Discard, "", 0)}); err == nil {
+		if server, err = mdns.NewServer(&mdns.Config{Zone: zone, Iface: multicastInterface(known.Addr()), Logger: log.New(io.Discard, "", 0)}); err == nil {
 			return &announcer{server}
 		}
 	}
@@ -68,12 +68,14 @@ func (c *Cluster) announce() *announcer {
 
 // discover looks for other nodes on the network and returns their gossip addresses: of
 // those with this node's secret, and of others.
-func (c *Cluster) discover(ctx context.Context) (ours, others []string) {
-	if !c.auto && c.transport.known().Addr().IsLoopback() {
+func (jn *joiner) discover(ctx context.Context) (ours, others []string) {
+	c := jn.cluster
+	own := c.transport.known().Addr()
+	if !c.auto && own.IsLoopback() {
 		return nil, nil // nobody that is found could reach this node
 	}
 	entries := make(chan *mdns.ServiceEntry, foundMax)
-	ask := mdns.QueryParam{Service: mdnsService, Domain: "local", Timeout: mdnsWithin, Entries: entries, Interface: c.multicastInterface(), Logger: log.New(io.Discard, "", 0)}
+	ask := mdns.QueryParam{Service: mdnsService, Domain: "local", Timeout: mdnsWithin, Entries: entries, Interface: multicastInterface(own), Logger: log.New(io.Discard, "", 0)}
 	err := mdns.QueryContext(ctx, &ask)
 	if err != nil { // at once: this machine has not both families, most often no IPv6
 		ask.DisableIPv6 = true

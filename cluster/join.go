@@ -68,13 +68,21 @@ func (j job) String() string {
 	return j.target.String()
 }
 
-// joinLoop tries whatever is not joined, for ever.
-func (c *Cluster) joinLoop() {
-	history := map[string]*attempt{}
+// joiner connects to the given addresses, to lost nodes and to those that mDNS finds.
+type joiner struct {
+	cluster *Cluster
+	history map[string]*attempt // by job key
+}
+
+func newJoiner(c *Cluster) *joiner { return &joiner{cluster: c, history: map[string]*attempt{}} }
+
+// loop tries whatever is not joined, until the cluster is closed.
+func (jn *joiner) loop() {
+	c := jn.cluster
 	for {
-		due, next := c.plan(history, time.Now())
+		due, next := jn.plan(time.Now())
 		if len(due) > 0 {
-			c.tryAll(history, due)
+			jn.tryAll(due)
 			continue
 		}
 		timer := time.NewTimer(time.Until(next))
@@ -91,7 +99,8 @@ func (c *Cluster) joinLoop() {
 }
 
 // plan says what is due and when to look again. It keeps the history to what is wanted.
-func (c *Cluster) plan(history map[string]*attempt, now time.Time) (due []job, next time.Time) {
+func (jn *joiner) plan(now time.Time) (due []job, next time.Time) {
+	c, history := jn.cluster, jn.history
 	pace := c.cfg.Pace
 	next = now.Add(retryMost * pace)
 	if c.stopped() {
@@ -137,7 +146,7 @@ func (c *Cluster) plan(history map[string]*attempt, now time.Time) (due []job, n
 		}
 		consider(job{key: "lost/" + string(id), lost: id, place: places[id]}, firstWait)
 	}
-	if c.auto || c.cfg.Announce && c.misses(history, wanted) {
+	if c.auto || c.cfg.Announce && jn.misses(wanted) {
 		consider(job{key: Auto}, 0)
 	}
 	for key := range history {
@@ -150,9 +159,9 @@ func (c *Cluster) plan(history map[string]*attempt, now time.Time) (due []job, n
 
 // misses tells whether something that is wanted has not been found for a while. A new
 // router may have given all nodes new addresses: then none is where others look for it.
-func (c *Cluster) misses(history map[string]*attempt, wanted map[string]bool) bool {
+func (jn *joiner) misses(wanted map[string]bool) bool {
 	for key := range wanted {
-		if key != Auto && history[key].fails >= searchFrom {
+		if key != Auto && jn.history[key].fails >= searchFrom {
 			return true
 		}
 	}
@@ -178,21 +187,21 @@ func (c *Cluster) isPresent(id member.ID) bool {
 }
 
 // tryAll does what is due, some at a time, and waits for all.
-func (c *Cluster) tryAll(history map[string]*attempt, due []job) {
+func (jn *joiner) tryAll(due []job) {
 	var wg sync.WaitGroup
 	slots := make(chan struct{}, roundsMost)
 	for _, j := range due {
 		slots <- struct{}{}
-		a := history[j.key]
+		a := jn.history[j.key]
 		wg.Go(func() {
 			defer func() { <-slots }()
 			switch {
 			case j.key == Auto:
-				c.tryAuto(a)
+				jn.tryAuto(a)
 			case j.lost != "":
-				c.tryLost(j, a)
+				jn.tryLost(j, a)
 			default:
-				c.tryGiven(j, a)
+				jn.tryGiven(j, a)
 			}
 		})
 	}
@@ -202,10 +211,11 @@ func (c *Cluster) tryAll(history map[string]*attempt, due []job) {
 // tryGiven joins through an address that was given. A name may stand for all nodes, as a
 // headless service of Kubernetes does. So all its addresses are joined, and it is resolved again
 // with backoff: nodes that start together would otherwise pair off into separate clusters.
-func (c *Cluster) tryGiven(j job, a *attempt) {
+func (jn *joiner) tryGiven(j job, a *attempt) {
+	c := jn.cluster
 	pace := c.cfg.Pace
 	addrs, err := j.target.resolve(c.ctx, c.cfg.network.resolver())
-	ids, errs := c.joinAll(addrs)
+	ids, errs := jn.joinAll(addrs)
 	var other member.ID
 	var refusal error
 	for i, id := range ids {
@@ -235,7 +245,7 @@ func (c *Cluster) tryGiven(j job, a *attempt) {
 	case a.standing: // the node that it led to before is still there
 		a.next, a.looks = again, a.looks+1
 	case refusal != nil:
-		c.failedGiven(j, a, refusal)
+		jn.failedGiven(j, a, refusal)
 	case slices.Contains(ids, c.cfg.Self.ID): // the same list of addresses is given to all nodes, often
 		c.problems.clear(j.key)
 		if !j.target.isName() {
@@ -243,13 +253,14 @@ func (c *Cluster) tryGiven(j job, a *attempt) {
 		}
 		*a = attempt{next: again, looks: a.looks + 1}
 	default:
-		c.failedGiven(j, a, cmp.Or(err, errors.New("the name has no address")))
+		jn.failedGiven(j, a, cmp.Or(err, errors.New("the name has no address")))
 	}
 }
 
 // joinAll joins at all addresses at once, and returns who is at each. It skips those of sleeping
 // nodes and, of several addresses, those of known members.
-func (c *Cluster) joinAll(addrs []netip.AddrPort) ([]member.ID, []error) {
+func (jn *joiner) joinAll(addrs []netip.AddrPort) ([]member.ID, []error) {
+	c := jn.cluster
 	ids, errs := make([]member.ID, len(addrs)), make([]error, len(addrs))
 	known := map[netip.AddrPort]member.ID{c.transport.known(): c.cfg.Self.ID}
 	for _, e := range c.table.present() {
@@ -268,7 +279,8 @@ func (c *Cluster) joinAll(addrs []netip.AddrPort) ([]member.ID, []error) {
 	return ids, errs
 }
 
-func (c *Cluster) failedGiven(j job, a *attempt, err error) {
+func (jn *joiner) failedGiven(j job, a *attempt, err error) {
+	c := jn.cluster
 	pace := c.cfg.Pace
 	refused, ok := errors.AsType[*joinError](err)
 	if ok && (refused.code == codeWait || refused.code == codeBusy) {
@@ -293,7 +305,8 @@ func (c *Cluster) failedGiven(j job, a *attempt, err error) {
 
 // tryLost looks for a node where it was last. Nobody asked for that, so only what is
 // worth knowing is told: that something there refuses this node.
-func (c *Cluster) tryLost(j job, a *attempt) {
+func (jn *joiner) tryLost(j job, a *attempt) {
+	c := jn.cluster
 	pace := c.cfg.Pace
 	id, err := c.joinAt(c.ctx, j.place.addr)
 	now := time.Now()
@@ -323,11 +336,12 @@ func (c *Cluster) tryLost(j job, a *attempt) {
 // tryAuto joins whom mDNS finds. While others are there it goes on, seldom: two halves
 // of a cluster may have found each other apart. If nobody asked for that, because it only
 // looks for those that are missing, strangers are left alone.
-func (c *Cluster) tryAuto(a *attempt) {
+func (jn *joiner) tryAuto(a *attempt) {
+	c := jn.cluster
 	pace := c.cfg.Pace
 	discover := c.cfg.discover
 	if discover == nil {
-		discover = c.discover
+		discover = jn.discover
 	}
 	found, strangers := discover(c.ctx)
 	if c.auto {
@@ -335,7 +349,7 @@ func (c *Cluster) tryAuto(a *attempt) {
 	}
 	for _, text := range found {
 		at, err := netip.ParseAddrPort(text)
-		if err != nil || at == c.transport.known() || c.knownAt(at) {
+		if err != nil || at == c.transport.known() || jn.knownAt(at) {
 			continue
 		}
 		id, err := c.joinAt(c.ctx, at)
@@ -359,8 +373,8 @@ func (c *Cluster) tryAuto(a *attempt) {
 	c.problems.keep(Auto, "waiting to find another node on this network by mDNS; if there is one, give its address with --join")
 }
 
-func (c *Cluster) knownAt(at netip.AddrPort) bool {
-	return slices.ContainsFunc(c.table.present(), func(e entry) bool { return e.gossip == at })
+func (jn *joiner) knownAt(at netip.AddrPort) bool {
+	return slices.ContainsFunc(jn.cluster.table.present(), func(e entry) bool { return e.gossip == at })
 }
 
 // conflict is an id that gossip knows at two addresses.
