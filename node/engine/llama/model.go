@@ -155,6 +155,9 @@ func (m *model) Decode(b *engine.Batch) error {
 	}
 	m.decoded = 0
 	C.td_set_batch_size(m.c, C.int32_t(n))
+	if m.pace != nil && m.pace.Begin(time.Now()) {
+		C.td_set_threads(m.c, C.int32_t(m.pace.Threads()))
+	}
 	wall, cpu := m.thread.Run(C.td_decode, uintptr(unsafe.Pointer(m.c)))
 	switch C.td_decoded(m.c, &m.err) {
 	case C.TD_OK:

@@ -9,6 +9,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"time"
 
 	"tandem/node/engine"
 	"tandem/node/engine/internal/loading"
@@ -158,6 +159,9 @@ func (m *model) compute(b *engine.Batch, in inputs) error {
 	if in.nonCausal {
 		api.SetCausal(m.ctx, false)
 		defer api.SetCausal(m.ctx, true)
+	}
+	if m.pace != nil && m.pace.Begin(time.Now()) {
+		api.SetThreads(m.ctx, int32(m.pace.Threads()), int32(m.pace.Threads()))
 	}
 	wall, cpu := m.thread.Run(C.st_decode, uintptr(pinned(&pins, a.step)))
 	if m.pace != nil && m.pace.Observe(wall, cpu) {

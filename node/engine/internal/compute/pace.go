@@ -19,6 +19,7 @@ type Pace struct {
 	strikes   int           // windows in turn that were disturbed
 	calm      time.Duration // without disturbance
 	patience  time.Duration // the calm that more threads need
+	idleSince time.Time
 }
 
 const (
@@ -38,12 +39,23 @@ func NewPace(threads int) *Pace { return &Pace{most: threads, now: threads, pati
 // Threads is the number to compute with now.
 func (p *Pace) Threads() int { return p.now }
 
+// Begin precedes a computation, and reports whether the number has changed. Idle time counts as
+// calm. Otherwise a request would be slowed by contention that ended hours ago.
+func (p *Pace) Begin(now time.Time) (changed bool) {
+	for idle := now.Sub(p.idleSince); idle >= p.patience && p.now < p.most; idle -= p.patience {
+		changed = p.faster()
+	}
+	p.idleSince = now
+	return changed
+}
+
 // Observe takes what one computation took, and tells whether the number has
 // changed.
 func (p *Pace) Observe(wall, cpu time.Duration) bool {
 	if p.most == 1 {
 		return false
 	}
+	p.idleSince = p.idleSince.Add(wall)
 	p.wall += wall
 	p.cpu += cpu
 	if p.wall < paceWindow {

@@ -101,6 +101,29 @@ func TestPacePatience(t *testing.T) {
 	}
 }
 
+func TestPaceRecoversWhileIdle(t *testing.T) {
+	p, now := NewPace(16), time.Unix(0, 0)
+	const longStep = time.Minute
+	for p.Threads() > 1 {
+		if p.Begin(now) {
+			t.Fatalf("%d threads: the previous step was counted as idle time", p.Threads())
+		}
+		p.Observe(longStep, longStep/2)
+		now = now.Add(longStep)
+	}
+	for _, pause := range []struct {
+		idle    time.Duration
+		threads int
+	}{{time.Second, 1}, {patienceMax, 2}, {2 * patienceMax, 4}, {5 * time.Minute, 16}, {time.Hour, 16}} {
+		before := p.Threads()
+		now = now.Add(pause.idle)
+		changed := p.Begin(now)
+		if p.Threads() != pause.threads || changed != (before != pause.threads) {
+			t.Errorf("after %v idle: %d threads (changed: %v), want %d", pause.idle, p.Threads(), changed, pause.threads)
+		}
+	}
+}
+
 func TestPaceOfOne(t *testing.T) {
 	p := NewPace(1)
 	if n := p.run(time.Minute, 0.1); n != 1 {
