@@ -395,7 +395,8 @@ def dead():
             time.sleep(1)
     time.sleep(begin + 590 - time.monotonic())
     assert [seen(n) for n in others] == before, f"too soon: {[seen(n) for n in others]}, not {before}"
-    until(lambda: all(len(v) == len(m) == 2 for _, v, m in map(seen, others)), 40, lambda: f"n3 is not forgotten: {[seen(n) for n in others]}")
+    # The number of voters is odd.
+    until(lambda: all(len(v) == 1 and len(m) == 2 for _, v, m in map(seen, others)), 40, lambda: f"n3 is not forgotten: {[seen(n) for n in others]}")
     gone = time.monotonic() - begin
     home.third.launch()
     return f"failed after {failed:.1f} s, forgotten after {gone:.0f} s; all well {home.well(60):.1f} s after it came back"

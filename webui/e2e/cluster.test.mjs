@@ -36,6 +36,7 @@ describe('a real cluster', { skip: binary ? false : 'needs NODE_BINARY' }, () =>
     await page.getByText('Links and Raft state').click();
     await page.getByRole('region', { name: 'Raft state' }).getByText('Quorum reached').waitFor({ timeout: 30_000 });
     await until('links are measured', async () => /Gbit\/s/.test(await page.getByRole('region', { name: 'Links' }).innerText()), 60_000);
+    await page.getByText('Join with the cluster secret instead').click();
     await page.getByText(`--join ${cluster.gossip(1)}`).waitFor();
 
     // Requests that other nodes take are seen here, those of before and those of now.
