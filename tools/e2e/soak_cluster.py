@@ -16,6 +16,8 @@ import re
 import sys
 import time
 from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from churn import add_variants
@@ -72,6 +74,19 @@ def unloaded(node: LocalNode, heaps: list[float]) -> Sample:
     node.wait("it serves again", lambda s: all(m["state"] != "paused" for m in s["cluster"]["members"]), LIMIT)
     print(f"{node.name}: " + ", ".join(f"{value:.0f} {unit}" for unit, value in figures.items()), flush=True)
     return figures
+
+
+@contextmanager
+def as_a_pair(nodes: list[LocalNode]) -> Iterator[None]:
+    """Stops the third node, and waits for the fourth to sleep. Each connected peer costs some 60
+    goroutines, so samples are comparable only with the same peers."""
+    third = nodes[2]
+    third.stop()
+    for node in nodes[:2]:
+        node.wait("it has one peer", lambda s: sum(bool(link.get("transport")) for link in s["cluster"]["links"]) == 1, LIMIT)
+    yield
+    third.launch()
+    third.wait("it is ready again", lambda s: s["node"]["ready"], LIMIT)
 
 
 def let_sleep(sleeper: LocalNode, others: list[LocalNode]) -> Path:
@@ -133,21 +148,24 @@ def main() -> int:
         pid_file = let_sleep(sleeper, awake)
         assemble(nodes)
         pid_file.write_text(str(sleeper.pid))
-        samples, passed = {node: [unloaded(node, [])] for node in nodes[:2]}, list[bool]()
-        began = time.monotonic()
-        for part in range(1, PARTS + 1):
+        with as_a_pair(nodes):
+            samples = {node: [unloaded(node, [])] for node in nodes[:2]}
+        passed = list[bool]()
+        for _ in range(PARTS):
+            began = time.monotonic()
             heaps = {node: list[float]() for node in samples}
             clients.over.clear()
             clients.start(nodes[:2], 2)
-            while time.monotonic() - began < 60 * args.minutes * part / PARTS:
+            while time.monotonic() - began < 60 * args.minutes / PARTS:
                 for _ in range(rng.randrange(FAULT_SECONDS)):
                     time.sleep(2)
                     for node, seen in heaps.items():
                         seen.append(live_heap_mib(node))
                 disturb(rng, nodes, counts)
             passed.append(clients.finish(LIMIT))
-            for node, own in samples.items():
-                own.append(unloaded(node, heaps[node]))
+            with as_a_pair(nodes):
+                for node, own in samples.items():
+                    own.append(unloaded(node, heaps[node]))
         passed += [levels_off(node.name, own) for node, own in samples.items()]
         for node in nodes:
             if crash := re.search(r"(?ms)^(panic:|fatal error:|SIGSEGV).{,2000}", node.logged()):
