@@ -22,6 +22,7 @@ from cluster import assemble, cluster, rest
 from load import model_name, show
 
 BLOCK = 64  # tokens
+SLOTS, QUEUE = 8, 16  # of the decode node without room
 TINY = os.path.join(os.path.dirname(__file__), "../../node/models/builtin/tandem-tiny.gguf")
 args = None  # of the command line
 
@@ -65,6 +66,12 @@ class Load:
             t.join()
         return begin
 
+    def time_one(self) -> float:
+        """The seconds of a single request, which must succeed."""
+        self.run(1, 1)
+        assert self.done[-1]["status"] == 200, self.done[-1]
+        return self.done[-1]["seconds"]
+
     def ended(self, since=0.0, status=None, by=None):
         return [d for d in self.done if d["at"] >= since and status in (None, d["status"]) and by in (None, d["by"])]
 
@@ -78,24 +85,28 @@ def judged(*steps):
 
 @checks.check
 def without_room():
-    """pd-06: the decode node has memory for 64 blocks, 16 may wait there, and more comes than both can do."""
+    """pd-06: the decode node has memory for 64 blocks, 16 may wait there, and more comes than both can do.
+    Time limits are multiples of what the idle cluster takes."""
     size = f"{1474560 * 64}"  # bytes of as many blocks of SmolLM2
     with cluster(args.node, 2, "--model", args.model, "--ctx", "4096") as nodes:
         nodes[0].launch("--role", "prefill")
-        nodes[1].launch("--role", "decode", "--disagg", "always", "--kv-ram", size, "--queue", "16")
+        nodes[1].launch("--role", "decode", "--disagg", "always", "--kv-ram", size, "--parallel", str(SLOTS), "--queue", str(QUEUE))
         assemble(nodes)
         name = model_name(args.model)
+        single = Load(nodes[1], name, 6 * BLOCK, 64, "single").time_one()
+        before = Load(nodes[1], name, 20 * BLOCK, 16, "before").time_one()
+        seconds = max(args.seconds, 2 * SLOTS * single)  # the first requests in the slots end together
         load = Load(nodes[1], name, 6 * BLOCK, 64, "room")
-        begin = load.run(6, args.seconds)
+        begin = load.run(6, seconds)
         rest(nodes, 30)
-        after = Load(nodes[1], name, 20 * BLOCK, 16, "after")
-        after.run(1, 1)
-    counts, late, longest = load.counts(), len(load.ended(begin + args.seconds / 2, 200)), max(d["seconds"] for d in load.done)
+        after = Load(nodes[1], name, 20 * BLOCK, 16, "after").time_one()
+    counts, late, longest = load.counts(), len(load.ended(begin + seconds / 2, 200)), max(d["seconds"] for d in load.done)
+    in_turn = (SLOTS + QUEUE) * single
     return judged(
         (set(counts) <= {200, 429, 503} and all(d["retry"] for d in load.done if d["status"] != 200), f"{len(load.done)} requests, 6 a second: {show(counts)}; a refusal says when to come again"),
         (late > 0, f"{late} of the second half were answered"),
-        (longest < 60, f"the longest waited {longest:.1f} s"),
-        (after.done[0]["status"] == 200 and after.done[0]["seconds"] < 10, f"then nothing is held, and 20 blocks take {after.done[0]['seconds']:.1f} s"))
+        (longest < 1.5 * in_turn, f"the longest waited {longest:.1f} s, and all that are admitted take {in_turn:.1f} s in turn"),
+        (after < 1.5 * before, f"then nothing is held, and 20 blocks take {after:.1f} s ({before:.1f} s before)"))
 
 
 @checks.check
