@@ -180,8 +180,8 @@ test-web: ## unit tests of the page and a check that webui/dist is built from we
 test-e2e: test-deps engine ## SDKs, the manual's commands, the web UI and short fault runs against bin/node
 	tools/with-test-tools.sh tools/e2e/run.sh ci
 
-test-e2e-full: test-deps engine ## all other end-to-end scripts
-	tools/with-test-tools.sh tools/e2e/run.sh full
+test-e2e-full: test-deps engine $(OLD) ## all other end-to-end scripts
+	LAST_RELEASE=$(OLD) tools/with-test-tools.sh tools/e2e/run.sh full
 
 test-open-webui: build ## real Open WebUI, set up from the Connect page, chats and answers from a document (as root)
 	tools/test/deps.sh iproute2=/sbin/ip

@@ -75,7 +75,8 @@ full() {
     --embedder "$(tools/smollm2.sh build sentence-transformers/all-MiniLM-L6-v2)"
   script "TTFT estimates" 400 estimates.py --model "$model" --requests 12 --words 100
   unless=$([ -n "$ollama" ] || echo "install ollama, or micromamba to get it from conda-forge") \
-    in_namespaces "llama-server and Ollama as upstreams" 1500 upstreams.py --engine "$engine" --ollama "$ollama" --model "$model"
+    in_namespaces "llama-server and Ollama as upstreams" 1500 upstreams.py --engine "$engine" --ollama "$ollama" --model "$model" \
+    --release "${LAST_RELEASE:?make test-e2e-full sets it}"
   # The runner starts a node for each case. Left out: cases of clusters and the browser, and
   # hos-06, which needs a vocabulary that spells </s> in three tokens.
   unless=$([ -x "${CASES:-}" ] || echo "they are not in this repository; CASES names their runner") \

@@ -1,6 +1,6 @@
 """Real llama-server and Ollama as upstreams: the SDKs, reasoning, images, replicas and the cost of forwarding.
 
-    unshare -n -m upstreams.py --node bin/node --engine build/engine --ollama PATH --model CHAT_MODEL.gguf
+    unshare -n -m upstreams.py --node bin/node --release OLD_NODE --engine build/engine --ollama PATH --model CHAT_MODEL.gguf
 
 Requests enter at a node without a model, which reaches the servers through another node.
 """
@@ -32,6 +32,7 @@ from vision import IMAGES
 
 ROOT = Path(__file__).resolve().parents[2]
 KEY = "key-of-the-upstream"
+NOISE = 1.15  # between two medians of one run
 HELLO: Any = [{"role": "user", "content": "Say hello."}]
 # Ollama reports no cached tokens and has no route to its tokenizer. ollama_sdks checks the rest of these three.
 NOT_IN_OLLAMA = "openai_cached_tokens,anthropic_message_and_count,llama_server_routes"
@@ -44,7 +45,7 @@ THOUGHTS{{ .Content }}{{ range .ToolCalls }}<tool_call>{"name": "{{ .Function.Na
 THINKING_TEMPLATE = TEMPLATE.replace("THOUGHTS", "{{ if .Thinking }}<think>{{ .Thinking }}</think>{{ end }}") + "{{ if .Think }}<think>{{ end }}"
 
 parser = argparse.ArgumentParser(description=__doc__)
-for flag in "node", "engine", "ollama", "model":
+for flag in "node", "release", "engine", "ollama", "model":
     parser.add_argument(f"--{flag}", required=True, type=os.path.abspath)
 parser.add_argument("--only", help="checks to run, or with ^ to omit")
 args = parser.parse_args()
@@ -94,11 +95,11 @@ def scratch() -> Iterator[tuple[ExitStack, str]]:
         yield stack, work
 
 
-def cluster(stack: ExitStack, work: str, servers: dict[str, Server], *flags: str) -> tuple[LocalNode, LocalNode]:
+def cluster(stack: ExitStack, work: str, servers: dict[str, Server], *flags: str, program: str = args.node) -> tuple[LocalNode, LocalNode]:
     """The node that has the upstreams, and one that only knows of them."""
     settings = [f"--upstream={name}={s.url} --upstream-key={name}={KEY}" for name, s in servers.items()]
-    owner = stack.enter_context(LocalNode(args.node, work, "owner", *" ".join(settings).split(), *flags, env=os.environ | {"HOME": work + "/empty"}))
-    entry = stack.enter_context(LocalNode(args.node, work, "entry", "--model", "tandem-tiny", "--self-bench", "off", "--join", owner.gossip,
+    owner = stack.enter_context(LocalNode(program, work, "owner", *" ".join(settings).split(), *flags, env=os.environ | {"HOME": work + "/empty"}))
+    entry = stack.enter_context(LocalNode(program, work, "entry", "--model", "tandem-tiny", "--self-bench", "off", "--join", owner.gossip,
                                           env=os.environ | {"HOME": work + "/empty"}))
     owner.start()
     entry.start()
@@ -233,12 +234,14 @@ def replicas() -> str:
 
 
 def forwarding() -> str:
-    """A tiny model, so that the server's own variation does not hide the difference."""
-    with scratch() as (stack, work):
+    """A tiny model, so that the server's own variation does not hide the difference.
+    Forwarding may add 2 ms. Where the last release is too slow for that, it sets the limit."""
+    with scratch() as (stack, work), scratch() as (old_stack, old_work):
         server = llama_server(stack, work, str(ROOT / "node/models/builtin/tandem-tiny.gguf"), "--alias", "m")
-        owner, entry = cluster(stack, work, {"box": server})
+        nodes = cluster(stack, work, {"box": server})
+        old_nodes = cluster(old_stack, old_work, {"box": server}, program=args.release)
         body = json.dumps({"model": "box/m", "messages": [{"role": "user", "content": "What is tandem? " * 10}], "max_tokens": 2, "temperature": 0, "stream": True})
-        connections = [http.client.HTTPConnection("127.0.0.1", s.port) for s in (server, owner, entry)]
+        connections = [http.client.HTTPConnection("127.0.0.1", port) for port in (server.port, *(n.port for n in nodes + old_nodes))]
 
         def ttft_ms(connection: http.client.HTTPConnection) -> float:
             if connection.port == server.port:  # llama-server drops a connection after a stream, so every client connects anew
@@ -252,9 +255,12 @@ def forwarding() -> str:
             return (first - began) * 1000
 
         rounds = [[ttft_ms(c) for c in connections] for _ in range(600)][300:]  # new nodes first measure their link
-        direct, here, peer = (statistics.median(column) for column in zip(*rounds, strict=True))
-        note = f"median TTFT {direct:.2f} ms direct, {here - direct:+.2f} ms through its node, {peer - direct:+.2f} ms through a peer too"
-        assert max(here, peer) - direct < 2, note
+        direct, *forwarded = (statistics.median(column) for column in zip(*rounds, strict=True))
+        here, peer, old_here, old_peer = (ms - direct for ms in forwarded)
+        note = (f"median TTFT {direct:.2f} ms direct, {here:+.2f} ms through its node, {peer:+.2f} ms through a peer too; "
+                f"the last release: {old_here:+.2f} and {old_peer:+.2f} ms")
+        assert here < max(2, NOISE * old_here), note
+        assert peer < max(2, NOISE * old_peer), note
         return note
 
 
