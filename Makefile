@@ -207,7 +207,7 @@ test-architectures: engine ## every architecture of llama.cpp: memory against th
 
 vet:
 	@test -z "$$(gofmt -l $$(git ls-files '*.go'))" || { gofmt -l $$(git ls-files '*.go'); echo 'run gofmt -w on these'; exit 1; }
-	go vet -tags '$(TAGS)' ./...
+	tools/test/vet.sh '$(TAGS)'
 
 typecheck: ## type-check all packages and tests for Windows and macOS
 	go run ./tools/typecheck windows/amd64 darwin/arm64
