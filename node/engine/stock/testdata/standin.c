@@ -14,6 +14,7 @@ struct ggml_backend_reg { void * (*function)(const char * name); };
 struct ggml_backend_buffer {
     void * other_functions[4];
     void (*set_tensor)(ggml_backend_buffer_t, struct ggml_tensor *, const void *, size_t, size_t);
+    void (*get_tensor)(ggml_backend_buffer_t, const struct ggml_tensor *, void *, size_t, size_t);
     char * base;
 };
 
@@ -27,10 +28,11 @@ int omp_get_max_threads(void) { return 1; }
 #elif defined(DLL_ggml_base)
 
 static void set_tensor(ggml_backend_buffer_t b, struct ggml_tensor * t, const void * data, size_t at, size_t n) { memcpy((char *) t->data + at, data, n); }
+static void get_tensor(ggml_backend_buffer_t b, const struct ggml_tensor * t, void * data, size_t at, size_t n) { memcpy(data, (char *) t->data + at, n); }
 
 ggml_backend_buffer_t ggml_backend_buft_alloc_buffer(ggml_backend_buffer_type_t type, size_t n) {
     ggml_backend_buffer_t b = malloc(sizeof *b);
-    *b = (struct ggml_backend_buffer){.set_tensor = set_tensor, .base = calloc(n, 1)};
+    *b = (struct ggml_backend_buffer){.set_tensor = set_tensor, .get_tensor = get_tensor, .base = calloc(n, 1)};
     return b;
 }
 void * ggml_backend_buffer_get_base(ggml_backend_buffer_t b) { return b->base; }
@@ -38,7 +40,7 @@ ggml_backend_buffer_type_t ggml_backend_cpu_buffer_type(void) { return NULL; }
 ggml_backend_buffer_type_t ggml_backend_buffer_get_type(ggml_backend_buffer_t b) { return NULL; }
 ggml_backend_dev_t ggml_backend_buft_get_device(ggml_backend_buffer_type_t type) { return NULL; }
 void ggml_backend_tensor_set(struct ggml_tensor * t, const void * data, size_t at, size_t n) { t->buffer->set_tensor(t->buffer, t, data, at, n); }
-void ggml_backend_tensor_get(const struct ggml_tensor * t, void * data, size_t at, size_t n) { memcpy(data, (char *) t->data + at, n); }
+void ggml_backend_tensor_get(const struct ggml_tensor * t, void * data, size_t at, size_t n) { t->buffer->get_tensor(t->buffer, t, data, at, n); }
 void ggml_backend_tensor_copy(const struct ggml_tensor * from, struct ggml_tensor * to) { memcpy(to->data, from->data, from->nb[3]); }
 void * ggml_backend_reg_get_proc_address(ggml_backend_reg_t r, const char * name) { return r->function(name); }
 enum ggml_backend_dev_type ggml_backend_dev_type(ggml_backend_dev_t d) { return GGML_BACKEND_DEVICE_TYPE_CPU; }
