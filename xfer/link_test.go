@@ -318,7 +318,11 @@ func TestFallbackAndBack(t *testing.T) {
 	a := startLink(t, 1, book, func(c *Config) { c.Logger = log.logger() })
 	book.set(nodeID(2), r.addr())
 	r.set(func(r *relay) { r.cutUDP = true })
-	once := startLink(t, 3, book, func(c *Config) { c.Timings.Retry = time.Hour; countDials(t, c) })
+	once := startLink(t, 3, book, func(c *Config) {
+		// The shorter of the two sets the period of the background attempts at QUIC.
+		c.Timings.Retry, c.Timings.Retire = time.Hour, time.Hour
+		countDials(t, c)
+	})
 	if mustCall(t, once, nodeID(2)); dials(once) != 2 {
 		t.Errorf("connected after %d attempts, want one of each transport", dials(once))
 	}

@@ -298,7 +298,7 @@ type testNode struct {
 }
 
 // start serves with cfg, whose missing parts are fakes.
-func start(t *testing.T, cfg Config) *testNode {
+func start(t *testing.T, cfg Config, options ...func(*http.Server)) *testNode {
 	t.Helper()
 	n := &testNode{t: t, generator: &fakeGenerator{}, library: &fakeLibrary{}, admin: &fakeAdmin{}, kv: &fakeKV{}, calc: &fakeCalc{}, records: make(records, 1000)}
 	cfg.Generator, cfg.Admin, cfg.KV, cfg.Calc = n.generator, n.admin, n.kv, n.calc
@@ -313,6 +313,9 @@ func start(t *testing.T, cfg Config) *testNode {
 		t.Fatal(err)
 	}
 	server := n.HTTPServer()
+	for _, option := range options {
+		option(server)
+	}
 	ended := make(chan error, 1)
 	go func() { ended <- server.Serve(Listener(listener)) }()
 	t.Cleanup(func() {

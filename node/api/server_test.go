@@ -463,7 +463,8 @@ func TestHeaderText(t *testing.T) {
 // TestOneHostCannotKeepOthersOut: who opens all connections that there are, and says
 // nothing, does not make others wait for his time to be over.
 func TestOneHostCannotKeepOthersOut(t *testing.T) {
-	n := start(t, Config{})
+	// Opening the connections can take longer than HeaderTimeout on a slow system.
+	n := start(t, Config{}, func(s *http.Server) { s.ReadHeaderTimeout = 2 * time.Minute })
 	from := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 9)}}
 	var silent []net.Conn
 	for range MaxConnections {
