@@ -284,6 +284,7 @@ func TestANodeStaysAwakeForItsCommand(t *testing.T) {
 		if status, _, data := desk.Post("/admin/models/pin", `{"model":"coder"}`); status != http.StatusServiceUnavailable || desk.Asleep() {
 			t.Errorf("%d %s; asleep: %v", status, data, desk.Asleep())
 		}
+		time.Sleep(time.Minute) // a blocked attempt is repeated after up to 90 s
 		untilAsleep(desk, hub)
 	})
 }

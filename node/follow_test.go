@@ -152,8 +152,10 @@ func TestPinOfAllNodes(t *testing.T) {
 			keeps(n)
 		}
 		prefixOf := func(n *household.Machine) (p node.KVPrefix) {
-			if list := kvGet[node.KVPrefixes](t, n, "/admin/kv/prefixes"); len(list.Prefixes) > 0 {
-				p = list.Prefixes[0]
+			for _, listed := range kvGet[node.KVPrefixes](t, n, "/admin/kv/prefixes").Prefixes {
+				if listed.Model != "" { // the self-benchmark's prefix has none
+					return listed
+				}
 			}
 			return p
 		}
