@@ -8,13 +8,12 @@ import (
 	"time"
 )
 
-const (
-	// episodes is how many faults and commands a scenario has.
-	episodes = 10
-	// The cost of a simulated minute grows with the square of the machines. So a household with
-	// more than smallHousehold has half the episodes, and not the longest ones.
-	smallHousehold = 4
-)
+// The cost of a simulated minute grows with the square of the machines. So a household with more
+// than smallHousehold has half the episodes, and not the longest ones.
+const smallHousehold = 4
+
+// joinWindow is how much later a machine may join, for each episode of the scenario.
+const joinWindow = 90 * time.Second
 
 // The longest fault outlasts the ten minutes after which a failed node is forgotten, and the
 // longest idle time the 30 minutes after which a model is unloaded.
@@ -37,15 +36,16 @@ type event struct {
 	Step
 }
 
-// Generate makes the scenario of a seed.
-func Generate(seed uint64) Scenario {
+// Generate makes the scenario of a seed. An episode is a fault or command with some requests;
+// there must be at least one.
+func Generate(seed uint64, episodes int) Scenario {
 	g := &generator{Rand: rand.New(rand.NewPCG(seed, 46))}
 	g.Keys = g.oneIn(2)
 	g.addMachines()
 	g.addModels()
 	for _, m := range g.Machines {
 		if m.Late {
-			g.at(g.between(time.Minute, 15*time.Minute), Step{Do: Start, Node: m.Name})
+			g.at(g.between(time.Minute, time.Duration(episodes)*joinWindow), Step{Do: Start, Node: m.Name})
 		}
 	}
 	// Each scenario draws from a few kinds of episodes, so that these meet more often than they
@@ -53,11 +53,10 @@ func Generate(seed uint64) Scenario {
 	kinds := g.kinds()
 	g.Shuffle(len(kinds), func(i, j int) { kinds[i], kinds[j] = kinds[j], kinds[i] })
 	kinds = kinds[:3+g.IntN(6)]
-	count := episodes
 	if len(g.Machines) > smallHousehold {
-		count /= 2
+		episodes = (episodes + 1) / 2
 	}
-	for range count {
+	for range episodes {
 		g.night = false
 		if g.oneIn(5) {
 			g.idle()

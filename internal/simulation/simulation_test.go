@@ -21,6 +21,7 @@ import (
 var (
 	firstSeed = flag.Uint64("first", 1, "the first seed")
 	seeds     = flag.Int("seeds", 0, "how many seeds to run; 0: as many as five simulated hours take")
+	episodes  = flag.Int("episodes", 10, "faults and commands in a schedule; with fewer, a run covers more households")
 	machines  = flag.Int("machines", 8, "skip households with more machines, which take much longer")
 )
 
@@ -43,6 +44,9 @@ func TestSeeds(t *testing.T) {
 	if testing.Short() {
 		t.Skip("simulates five hours")
 	}
+	if *episodes < 1 {
+		t.Fatalf("-episodes is %d, want at least 1", *episodes)
+	}
 	var simulated time.Duration
 	var households int
 	counts, cpu := map[string]int{}, cpuTime(t)
@@ -53,7 +57,7 @@ func TestSeeds(t *testing.T) {
 		return simulated >= 5*time.Hour || t.Failed()
 	}
 	for seed := *firstSeed; !enough(); seed++ {
-		s := Generate(seed)
+		s := Generate(seed, *episodes)
 		if len(s.Machines) > max(*machines, 2) {
 			continue
 		}
@@ -142,9 +146,9 @@ func TestSaved(t *testing.T) {
 func TestASeedRepeatsItsSchedule(t *testing.T) {
 	sizes, actions := map[int]bool{}, map[Action]bool{}
 	for seed := range uint64(200) {
-		s := Generate(seed)
+		s := Generate(seed, *episodes)
 		saved, err := Parse([]byte(s.String()))
-		if err != nil || !reflect.DeepEqual(saved, Generate(seed)) {
+		if err != nil || !reflect.DeepEqual(saved, Generate(seed, *episodes)) {
 			t.Fatalf("seed %d differs after saving and generating again (%v):\n%s", seed, err, s)
 		}
 		sizes[len(s.Machines)] = true
