@@ -72,6 +72,9 @@ func computedElsewhere(t *testing.T, shared string, prompts, want []string) {
 	// Computing takes a while: what is computed in no time is not waited for.
 	nodes := nodetest.StartCluster(t, 2, enginetest.Options{TokenTime: 500 * time.Microsecond}, func(_ int, c *node.Config) {
 		c.Disagg, c.KVShared, c.ProbeSize = "always", shared, 0 // with probes of the default size
+		if shared == "auto" {
+			c.KVTransport = "shm" // on a busy machine, TCP may measure faster
+		}
 	})
 	if shared == "auto" && runtime.GOOS == "linux" {
 		for _, n := range nodes {

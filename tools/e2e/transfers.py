@@ -133,6 +133,8 @@ def main():
         args.way = "network"
     way, _, provider = args.way.partition(":")
     flags = ["--model", args.model, "--disagg", "always", "--kv-type", args.kv_type, "--kv-shared", "auto" if way == "shm" else "off"]
+    if way != "network":  # on a busy machine, TCP may measure faster
+        flags += ["--kv-transport", way]
     if way == "rdma":
         flags += ["--rdma", "require", "--rdma-provider", provider]
     rng, counts = random.Random(args.seed), collections.Counter()

@@ -2,6 +2,7 @@ package kvtransfer
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -110,7 +111,23 @@ func (tr *Transfers) probeAll(ctx context.Context, id member.ID, kind probeKind)
 			failed = true
 		}
 	}
+	tr.probeMemory(ctx, id, kind)
 	return failed
+}
+
+// probeMemory measures shared memory and RDMA again. Their first figures are from when they were
+// opened, and no transfer corrects a figure that is too low to be chosen.
+func (tr *Transfers) probeMemory(ctx context.Context, id member.ID, kind probeKind) {
+	for t, sample := range tr.memory.samplers(id) {
+		due := kind == probeSecond || kind == probeDoubts && tr.bulk.inDoubt(id, t)
+		if !due {
+			continue
+		}
+		err := tr.bulk.probe(ctx, id, t, sample)
+		if err != nil && !errors.Is(err, errNoSpare) {
+			tr.memory.failed(id, t)
+		}
+	}
 }
 
 // keepOpen sends an empty probe, because the link closes connections that are not used.

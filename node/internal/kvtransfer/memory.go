@@ -46,11 +46,17 @@ type kvMemory struct {
 	mu struct {
 		sync.Mutex
 		closed  bool
-		from    map[member.ID]*shm.Window  // that this node reads
-		to      map[member.ID]*shm.Window  // that it writes for others
-		regions map[member.ID]*fabric.Peer // that this node reads
-		again   map[memoryWay]time.Time    // when a node that refused is asked again
+		from    map[member.ID]*shm.Window   // that this node reads
+		to      map[member.ID]*shm.Window   // that it writes for others
+		regions map[member.ID]*remoteRegion // that this node reads
+		again   map[memoryWay]time.Time     // when a node that refused is asked again
 	}
+}
+
+// remoteRegion is the memory of another node, read by RDMA.
+type remoteRegion struct {
+	*fabric.Peer
+	length uint64
 }
 
 // memoryWay is one of the ways through memory from a node.
@@ -61,7 +67,7 @@ type memoryWay struct {
 
 func newKVMemory(tr *Transfers) *kvMemory {
 	m := &kvMemory{transfers: tr}
-	m.mu.from, m.mu.to, m.mu.regions, m.mu.again = map[member.ID]*shm.Window{}, map[member.ID]*shm.Window{}, map[member.ID]*fabric.Peer{}, map[memoryWay]time.Time{}
+	m.mu.from, m.mu.to, m.mu.regions, m.mu.again = map[member.ID]*shm.Window{}, map[member.ID]*shm.Window{}, map[member.ID]*remoteRegion{}, map[memoryWay]time.Time{}
 	if tr.cache == nil {
 		return m
 	}
@@ -182,9 +188,23 @@ func (m *kvMemory) of(id member.ID, way xfer.Transport) xfer.Memory {
 		return windowMemory{w}
 	}
 	if r := m.mu.regions[id]; way == xfer.RDMA && r != nil {
-		return regionMemory{r}
+		return regionMemory{r.Peer}
 	}
 	return nil
+}
+
+// samplers returns a function for each open transport from a node that measures it once.
+func (m *kvMemory) samplers(id member.ID) map[xfer.Transport]sampler {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	all := map[xfer.Transport]sampler{}
+	if w := m.mu.from[id]; w != nil {
+		all[xfer.Shared] = func(context.Context) (float64, error) { return windowRate(w) }
+	}
+	if r := m.mu.regions[id]; r != nil {
+		all[xfer.RDMA] = func(ctx context.Context) (float64, error) { return m.rdma.measure(ctx, r.Peer, r.length) }
+	}
+	return all
 }
 
 // failed ends memory that could not be read: it is made anew.
@@ -409,7 +429,7 @@ func (m *kvMemory) openRegion(ctx context.Context, id member.ID) error {
 	m.mu.Lock()
 	keep := err == nil && !m.mu.closed
 	if keep {
-		m.mu.regions[id] = region
+		m.mu.regions[id] = &remoteRegion{region, local.Length}
 	}
 	m.mu.Unlock()
 	if !keep {
@@ -422,7 +442,7 @@ func (m *kvMemory) openRegion(ctx context.Context, id member.ID) error {
 	return nil
 }
 
-func (m *kvMemory) endRegion(id member.ID, r *fabric.Peer) {
+func (m *kvMemory) endRegion(id member.ID, r *remoteRegion) {
 	m.mu.Lock()
 	if m.mu.regions[id] == r {
 		delete(m.mu.regions, id)

@@ -101,7 +101,7 @@ func (r *rdma) measure(ctx context.Context, p *fabric.Peer, length uint64) (floa
 		spare = r.store.Spare(bytes)
 	}
 	if spare == nil {
-		return 0, errors.New("no free memory to probe the transport")
+		return 0, errNoSpare
 	}
 	rate, err := readRate(bytes, func(n int) error { return p.Read(ctx, []fabric.Op{{Local: spare.Bytes()[:n]}}) })
 	if errors.Is(err, fabric.ErrUnfenced) {
@@ -110,6 +110,8 @@ func (r *rdma) measure(ctx context.Context, p *fabric.Peer, length uint64) (floa
 	spare.Release()
 	return rate, err
 }
+
+var errNoSpare = errors.New("no free memory to probe the transport")
 
 // firstReadBytes take half a second at 1 Mbit/s.
 const firstReadBytes = 64 << 10

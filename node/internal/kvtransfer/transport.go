@@ -227,20 +227,30 @@ func (b *bulkWays) list(peer member.ID) []BulkWay {
 	return out
 }
 
-// probe measures one way. It moves bytes several times where that is over soon: any other
-// work on either machine then takes much of a single time.
+// probe measures a network transport.
 func (tr *Transfers) probe(ctx context.Context, id member.ID, t xfer.Transport) error {
+	return tr.bulk.probe(ctx, id, t, func(ctx context.Context) (float64, error) {
+		return tr.probeOnce(ctx, id, t, cmp.Or(tr.env.Config.ProbeSize, probeBytes))
+	})
+}
+
+// sampler measures a transport once, in bytes/s.
+type sampler func(context.Context) (float64, error)
+
+// probe records the best of several samples, because other work on either machine distorts a short
+// one.
+func (b *bulkWays) probe(ctx context.Context, id member.ID, t xfer.Transport, sample sampler) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTime)
 	defer cancel()
 	start, best := time.Now(), 0.0
 	for round := 0; round < probeRounds && time.Since(start) < probeEnough; round++ {
-		rate, err := tr.probeOnce(ctx, id, t, cmp.Or(tr.env.Config.ProbeSize, probeBytes))
+		rate, err := sample(ctx)
 		if err != nil {
 			return err
 		}
 		best = max(best, rate)
 	}
-	tr.bulk.measured(id, t, best, true)
+	b.measured(id, t, best, true)
 	return nil
 }
 
