@@ -39,7 +39,12 @@ type Deletion struct {
 	Name    string      `json:"name"`
 	Version time.Time   `json:"version"`
 	Nodes   []member.ID `json:"nodes"`
+	// Files are the versions that were deleted everywhere. Their copies are deleted on other nodes
+	// too: a machine may join and copy a file before its source has heard of the deletion.
+	Files []time.Time `json:"files,omitempty"`
 }
+
+func (d Deletion) hasFile(version time.Time) bool { return slices.ContainsFunc(d.Files, version.Equal) }
 
 // Tombstone says that one run of an absent node no longer counts as having a model.
 type Tombstone struct {
@@ -183,8 +188,12 @@ func (c *Catalog) deleteLocked(d Deletion) (changed bool) {
 
 // includes reports whether d deletes all that another deletion does.
 func (d Deletion) includes(other Deletion) bool {
-	spared := func(id member.ID) bool { return !slices.Contains(d.Nodes, id) }
-	return SameName(d.Name, other.Name) && !d.Version.Before(other.Version) && !slices.ContainsFunc(other.Nodes, spared)
+	if !SameName(d.Name, other.Name) || d.Version.Before(other.Version) {
+		return false
+	}
+	sparesNode := slices.ContainsFunc(other.Nodes, func(id member.ID) bool { return !slices.Contains(d.Nodes, id) })
+	sparesFile := slices.ContainsFunc(other.Files, func(version time.Time) bool { return !d.hasFile(version) })
+	return !sparesNode && !sparesFile
 }
 
 // Delete records that a name is deleted on this node, or on all that belong to the cluster now. A
@@ -196,6 +205,9 @@ func (c *Catalog) Delete(name string, everywhere bool) (pending []Absent) {
 			d.Nodes = slices.AppendSeq(d.Nodes, maps.Keys(c.Nodes))
 		}
 		for _, l := range c.copiesLocked(name) {
+			if everywhere && changeable(l.Model) && !d.hasFile(l.Modified) {
+				d.Files = append(d.Files, l.Modified)
+			}
 			h, id := c.Nodes[l.Holder.ID], l.Holder.ID
 			concerned := everywhere || l.Source == SourceReplica
 			if concerned && id != c.o.Self.ID && !c.live[id].responds() && !c.deletedLocked(l) {
@@ -217,7 +229,7 @@ func changeable(card contract.Model) bool {
 
 func (c *Catalog) deletedLocked(l Listing) bool {
 	return changeable(l.Model) && slices.ContainsFunc(c.Deletions, func(d Deletion) bool {
-		concerned := l.Source == SourceReplica || slices.Contains(d.Nodes, l.Holder.ID)
+		concerned := l.Source == SourceReplica || slices.Contains(d.Nodes, l.Holder.ID) || d.hasFile(l.Modified)
 		return concerned && !l.Modified.After(d.Version) && SameName(d.Name, l.Name)
 	})
 }

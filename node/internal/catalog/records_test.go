@@ -47,7 +47,7 @@ func TestTheOrderOfNewsDoesNotMatter(t *testing.T) {
 		for range 1 + r.IntN(8) {
 			name, version := names[r.IntN(2)], 1+r.IntN(4)
 			update := Update{file(name, version), []string{file(name, r.IntN(version)).Digest}}
-			deletion := Deletion{name, file(name, version).Modified, []member.ID{node(1+r.IntN(2), "").ID}}
+			deletion := Deletion{name, file(name, version).Modified, []member.ID{node(1+r.IntN(2), "").ID}, []time.Time{file(name, r.IntN(version)).Modified}}
 			all = append(all, []News{{Records: Records{Updates: []Update{update}}}, {Records: Records{Deletions: []Deletion{deletion}}}}[r.IntN(2)])
 		}
 		fates := func() (fates []Fate) {
@@ -92,8 +92,13 @@ func TestADeletionWaitsForItsNodeAcrossARestart(t *testing.T) {
 	if laptop.FateOf(file("a", 2)).Deleted {
 		t.Error("a later pull is deleted too")
 	}
-	if newcomer.FateOf(file("a", 1)).Deleted {
+	own := file("a", 1)
+	own.Modified = own.Modified.Add(-time.Minute) // it pulled the same weights by itself
+	if newcomer.FateOf(own).Deleted {
 		t.Error("a node that joined later loses its own file")
+	}
+	if !newcomer.FateOf(file("a", 1)).Deleted {
+		t.Error("a node that joined later keeps a copy of the deleted file")
 	}
 }
 
