@@ -59,7 +59,7 @@ var mayImport = map[string][]string{
 	"tandem/internal/capacity":             {},
 	"tandem/internal/certs":                {},
 	"tandem/internal/chanlock":             {},
-	"tandem/internal/household":            uses("", "internal/platform/power internal/sockets/memnet node node/engine node/engine/enginetest node/engine/llama node/models/gguf/gguftest node/nodetest"),
+	"tandem/internal/household":            uses("", "internal/platform/power internal/sockets/memnet node node/engine node/engine/enginetest node/engine/llama node/models/gguf node/models/gguf/gguftest node/nodetest"),
 	"tandem/internal/simulation":           uses("", "internal/household internal/sockets/memnet node node/engine node/engine/enginetest node/models/gguf node/models/gguf/gguftest"),
 	"tandem/internal/clusterbench":         {},
 	"tandem/internal/trial":                {},

@@ -29,7 +29,7 @@ func (p *process) devices() []engine.Device {
 	memory := cmp.Or(spec.Memory, defaultMemory)
 	devices := []engine.Device{{Name: "CPU", Description: "fake CPU", Kind: "cpu", FreeBytes: memory, TotalBytes: memory}}
 	if spec.GPU > 0 {
-		devices = append(devices, engine.Device{Name: "GPU0", Description: "fake GPU", Kind: "gpu", FreeBytes: spec.GPU, TotalBytes: spec.GPU})
+		devices = append(devices, engine.Device{Name: "GPU0", Description: "fake GPU", Kind: "gpu", FreeBytes: p.gpu.free(spec.GPU), TotalBytes: spec.GPU})
 	}
 	return devices
 }
@@ -41,19 +41,27 @@ func (p *process) load(ctx context.Context, options llama.Options) (engine.Backe
 		m.loads = append(m.loads, Load{time.Now(), engine.LoadOptions(options)})
 		m.mu.Unlock()
 	}
-	select {
-	case <-time.After(cmp.Or(m.Spec.LoadTime, defaultLoadTime)):
-	case <-ctx.Done():
-		return nil, context.Cause(ctx)
-	}
 	o := p.onCPU()
-	if len(options.GPUs) > 0 && options.GPULayers != 0 {
+	onGPU := len(options.GPUs) > 0 && options.GPULayers != 0
+	if onGPU {
 		o.StepTime /= gpuSpeedup
 		o.TokenTime /= gpuSpeedup
 	}
 	b, err := enginetest.Load(engine.LoadOptions(options), o)
 	if err != nil {
 		return nil, err
+	}
+	if onGPU {
+		if err := p.gpu.allocate(m.Spec.GPU, b, engine.LoadOptions(options)); err != nil {
+			b.Close()
+			return nil, err
+		}
+	}
+	select {
+	case <-time.After(cmp.Or(m.Spec.LoadTime, defaultLoadTime)):
+	case <-ctx.Done():
+		b.Close()
+		return nil, context.Cause(ctx)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -45,6 +45,7 @@ type process struct {
 	sockets *memnet.Process
 	killed  atomic.Bool
 	ended   sync.Once
+	gpu     gpuMemory
 
 	mu      sync.Mutex
 	engines []*enginetest.Backend
