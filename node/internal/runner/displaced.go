@@ -5,12 +5,13 @@ import (
 	"slices"
 
 	"tandem/node/engine"
+	"tandem/node/internal/layout"
 )
 
 // leavingRoom takes the memory of recently evicted models out of a request, as far as that costs
 // only optional context and slots. Otherwise two models that fit together would each fill the
 // node, and keep evicting each other.
-func leavingRoom(r engine.LayoutRequest, displaced []engine.Memory) engine.LayoutRequest {
+func leavingRoom(r engine.LayoutRequest, displaced []engine.Memory, residents []engine.Resident) engine.LayoutRequest {
 	if len(displaced) == 0 {
 		return r
 	}
@@ -20,7 +21,7 @@ func leavingRoom(r engine.LayoutRequest, displaced []engine.Memory) engine.Layou
 	if err != nil {
 		return r
 	}
-	for _, other := range displaced {
+	for _, other := range slices.Concat([]engine.Memory{unusedCharge(r.Devices, residents)}, displaced) {
 		rest := without(r, other)
 		l, err := engine.PlanLayout(rest)
 		if err == nil && l.Shape.Context >= least.Shape.Context && l.Offload.Layers >= least.Offload.Layers && l.Shape.CPUExperts <= least.Shape.CPUExperts &&
@@ -29,6 +30,19 @@ func leavingRoom(r engine.LayoutRequest, displaced []engine.Memory) engine.Layou
 		}
 	}
 	return r
+}
+
+// unusedCharge is the GPU memory that the pool counts for residents and the driver reports as free.
+// Estimates are upper bounds, and the pool evicts by them.
+func unusedCharge(devices []engine.Device, residents []engine.Resident) engine.Memory {
+	var unused int64
+	for _, r := range residents {
+		unused += r.Memory.Device
+	}
+	for _, d := range layout.UsableGPUs(devices) {
+		unused -= d.TotalBytes - d.FreeBytes
+	}
+	return engine.Memory{Device: max(0, unused)}
 }
 
 // without is a request with less memory. GPU memory comes from the GPU that has the most.

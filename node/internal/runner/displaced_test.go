@@ -13,7 +13,7 @@ func TestLoadLeavesRoomForEvictedModels(t *testing.T) {
 		Geometry: engine.Geometry{Layers: 32, Embedding: 4096, FeedForward: 14336, Vocab: 32000, KeyLength: 128, ValueLength: 128,
 			KVHeads: slices.Repeat([]uint32{8}, 32), WeightBytes: 5 * gib}}
 	takes := func(displaced ...engine.Memory) int64 {
-		l, err := engine.PlanLayout(leavingRoom(r, displaced))
+		l, err := engine.PlanLayout(leavingRoom(r, displaced, nil))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -22,6 +22,25 @@ func TestLoadLeavesRoomForEvictedModels(t *testing.T) {
 	alone, beside, tooLarge := takes(), takes(engine.Memory{Weights: 7 * gib}), takes(engine.Memory{Weights: 12 * gib})
 	if alone <= 9*gib || beside > 9*gib || tooLarge != alone {
 		t.Errorf("of 16 GiB it takes %d bytes alone, %d beside 7 GiB and %d beside 12 GiB", alone, beside, tooLarge)
+	}
+}
+
+// TestRoomOnAGPUIsCountedAsThePoolCountsIt: a resident takes less than its estimate, so the driver
+// reports memory as free that the pool would not give to the evicted model.
+func TestRoomOnAGPUIsCountedAsThePoolCountsIt(t *testing.T) {
+	const gib = 1 << 30
+	resident, evicted := engine.Memory{Device: 6 * gib}, engine.Memory{Device: 7 * gib}
+	r := engine.LayoutRequest{Trained: 131072, Host: 200 * gib, Shape: engine.Shape{MicroBatch: 512, KVType: "f16", GPULayers: -1},
+		Devices: []engine.Device{{Name: "GPU0", Kind: "gpu", FreeBytes: 21 * gib, TotalBytes: 24 * gib}},
+		Geometry: engine.Geometry{Layers: 32, Embedding: 4096, FeedForward: 14336, Vocab: 32000, KeyLength: 128, ValueLength: 128,
+			KVHeads: slices.Repeat([]uint32{8}, 32), WeightBytes: 5 * gib}}
+	l, err := engine.PlanLayout(leavingRoom(r, []engine.Memory{evicted}, []engine.Resident{{Memory: resident}}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	all := charged(l, engine.Spec{}).Device + resident.Device + evicted.Device
+	if limit := engine.GPUCapacity(r.Devices); all > limit || l.Offload.Layers <= r.Geometry.Layers {
+		t.Errorf("with %d layers on the GPU, the three models count as %d bytes of %d", l.Offload.Layers, all, limit)
 	}
 }
 
