@@ -13,6 +13,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"tandem/cluster/member"
+	"tandem/internal/chanlock"
 )
 
 // conn is a connection after both hellos. It has four goroutines, which its link
@@ -42,6 +43,7 @@ type conn struct {
 	places  chan struct{} // one for each stream that is open from here
 	opening chan struct{} // held by who opens a stream, so that ids ascend
 	awake   chan struct{} // there is work
+	writing chanlock.Lock // held while a control frame is written
 
 	mu sync.Mutex
 	// streams are those that control frames may be about.
@@ -79,7 +81,7 @@ func newConn(l *Link, peer member.ID, kind Transport, n lane, sess session, cont
 	now := time.Now()
 	c := &conn{link: l, peer: peer, kind: kind, lane: n, sess: sess, control: control, dialled: dialled, theirs: theirs, since: now, idleSince: now, floor: now,
 		places: make(chan struct{}, min(int(min(theirs.Streams, StreamsMax)), n.streamsMax())), opening: make(chan struct{}, 1), awake: make(chan struct{}, 1),
-		streams: map[uint64]*Stream{}, early: map[uint64][]frame{}, pings: map[uint64]*ping{}}
+		writing: chanlock.New(), streams: map[uint64]*Stream{}, early: map[uint64][]frame{}, pings: map[uint64]*ping{}}
 	c.deadAfter = n.patience(min(l.cfg.Timings.DeadAfter, theirs.Idle))
 	c.keepAlive = min(n.patience(l.cfg.Timings.KeepAlive), c.deadAfter/3)
 	c.ctx, c.cancel = context.WithCancelCause(l.ctx)
@@ -141,6 +143,21 @@ func (c *conn) fail(err error, goodbye *frame) {
 	c.link.forget(c, err)
 	for _, s := range streams {
 		s.fail(err)
+	}
+	c.closeSession(goodbye)
+}
+
+// closeSession gives up the goodbye if a stalled write holds the control stream, which carries it
+// over TCP.
+func (c *conn) closeSession(goodbye *frame) {
+	if goodbye != nil && c.kind == TCP {
+		ctx, cancel := context.WithTimeout(context.Background(), byeTimeout)
+		defer cancel()
+		if c.writing.LockContext(ctx) != nil {
+			c.sess.close(nil, nil)
+			return
+		}
+		defer c.writing.Unlock()
 	}
 	c.sess.close(goodbye, c.control)
 }
@@ -453,6 +470,8 @@ func (c *conn) speak() {
 
 // write writes a control frame; only speak may.
 func (c *conn) write(f frame) error {
+	c.writing.Lock()
+	defer c.writing.Unlock()
 	_, err := c.control.Write(appendFrame(nil, f))
 	return err
 }

@@ -93,7 +93,9 @@ func (s *tcpSession) ours(id uint64) bool {
 
 func (s *tcpSession) close(goodbye *frame, bye rawStream) {
 	if goodbye != nil && bye != nil {
-		s.wire.tcp.SetWriteDeadline(time.Now().Add(byeTimeout))
+		deadline := time.Now().Add(byeTimeout)
+		s.wire.tcp.SetWriteDeadline(deadline)
+		bye.SetWriteDeadline(deadline) // its window may be full
 		bye.Write(appendFrame(nil, *goodbye))
 	}
 	s.mux.Close()
