@@ -257,9 +257,10 @@ func TestNodesThatStartTogetherDownloadOnce(t *testing.T) {
 	household.Run(t, func(t *testing.T, h *household.House) {
 		file := coderFile(t, 1)
 		h.Publish("coder", file)
+		h.SetInternet(memnet.Link{BitsPerSecond: 2 * float64(len(file))}) // a download takes 4 s
 		var nodes []*household.Machine
 		for range 3 {
-			n := h.Add(household.Spec{Flags: "--model coder", Link: memnet.Link{BitsPerSecond: 2 * float64(len(file)), Latency: time.Millisecond}})
+			n := h.Add(household.Spec{Flags: "--model coder"})
 			n.Start()
 			nodes = append(nodes, n)
 		}

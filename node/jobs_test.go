@@ -26,7 +26,8 @@ func slowPair(t *testing.T, h *household.House) (a, b *household.Machine) {
 		t.Fatal(err)
 	}
 	h.Publish("coder", file)
-	nodes := h.StartCluster(2, household.Spec{Link: memnet.Link{BitsPerSecond: float64(8 * len(file) / seconds), Latency: time.Millisecond}})
+	h.SetInternet(memnet.Link{BitsPerSecond: float64(8 * len(file) / seconds)})
+	nodes := h.StartCluster(2, household.Spec{})
 	return nodes[0], nodes[1]
 }
 

@@ -74,6 +74,9 @@ func (h *House) newDir(prefix string) string {
 // Publish offers a file as the latest version of a name, which nodes can pull.
 func (h *House) Publish(name string, file []byte) { h.registry.publish(name, file) }
 
+// SetInternet sets the link to the registry. The links between machines stay as they are.
+func (h *House) SetInternet(link memnet.Link) { h.registry.host.SetLink(link) }
+
 // Downloads counts the requests for files that the registry has had.
 func (h *House) Downloads() int {
 	h.registry.mu.Lock()

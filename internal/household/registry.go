@@ -17,6 +17,7 @@ import (
 
 // registry stands in for Ollama's registry: a manifest for each name, and blobs by digest.
 type registry struct {
+	host   *memnet.Host
 	addr   string
 	server *http.Server
 	served chan struct{}
@@ -32,7 +33,7 @@ func newRegistry(t *testing.T, host *memnet.Host) *registry {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := &registry{addr: listener.Addr().String(), served: make(chan struct{}), latest: map[string]string{}, blobs: map[string][]byte{}}
+	r := &registry{host: host, addr: listener.Addr().String(), served: make(chan struct{}), latest: map[string]string{}, blobs: map[string][]byte{}}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /v2/library/{name}/manifests/latest", r.serveManifest)
 	mux.HandleFunc("GET /v2/library/{name}/blobs/{digest}", r.serveBlob)
