@@ -49,6 +49,8 @@ type state struct {
 	warned   []string // mismatches already logged
 	unheard  int      // peers without a report stream, each of which holds env.Activity
 
+	reconnected time.Time // when a peer last found this node, which may have been asleep
+
 	sleep     map[member.ID]reports.SleepRecord
 	sleepNews uint64              // counts the changes of sleep
 	upstreams []contract.Upstream // of this node

@@ -263,6 +263,7 @@ func (pw *Power) resync(id member.ID) {
 	defer pw.mu.Unlock()
 	if v := pw.mu.views[id]; v != nil && !v.sync.complete && pw.env.Config.SleepAfter > 0 {
 		v.sync.expect()
+		pw.mu.reconnected = time.Now()
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/internal/presence"
 	"tandem/node/internal/contract"
 )
 
@@ -15,6 +16,8 @@ import (
 const (
 	viewSyncTimeout = 2 * time.Second
 	viewSyncPoll    = 5 * time.Millisecond
+	// gossipLag is how much later than a peer's first call a woken node may learn the states of its peers.
+	gossipLag = 250 * time.Millisecond
 )
 
 // viewSync is the state of the report stream from one node, guarded by Fleet.mu.
@@ -57,7 +60,12 @@ func (fl *Fleet) syncing() bool {
 		return false
 	}
 	for _, v := range fl.mu.views {
-		if !v.member.Serves() || now.After(v.sync.deadline) {
+		can := presence.Of(v.member.State)
+		mayHaveReturned := !can.TakesRequests && !can.CanBeWoken && now.Sub(fl.mu.reconnected) < gossipLag
+		if mayHaveReturned {
+			return true
+		}
+		if !can.TakesRequests || now.After(v.sync.deadline) {
 			continue
 		}
 		if !v.sync.complete || v.sync.hasBlocks && !v.listed() {
