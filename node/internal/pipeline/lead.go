@@ -55,6 +55,11 @@ func (p *Manager) Load(ctx context.Context, m models.Model, need int) (_ runner.
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		f.failed = failed
+		if err == nil {
+			f.failures = 0
+		} else if len(failed) > 0 {
+			f.failures++
+		}
 	}()
 	for attempt := 1; ; attempt++ {
 		l, plan, err := p.plan(ctx, m, need, failed)

@@ -53,7 +53,8 @@ type file struct {
 	offer    runner.SplitOffer
 	split    []reports.SplitSize
 
-	failed map[member.ID]error // nodes whose stage failed in the last load; replaced, never changed
+	failed   map[member.ID]error // nodes whose stage failed in the last load; replaced, never changed
+	failures int                 // loads in a row that ended with such nodes
 
 	promptRatio  float64 // see scheduler.StageInput
 	noGroupUntil time.Time

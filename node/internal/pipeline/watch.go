@@ -20,6 +20,8 @@ const (
 	watchInterval = 200 * time.Millisecond
 	// retryInterval separates two attempts at something that probes or loads on all nodes.
 	retryInterval = 30 * time.Second
+	// retryDoublings is how often that pause doubles while stages keep failing to load.
+	retryDoublings = 4
 )
 
 // Run adapts pipelines to the cluster until the node stops. defaultTried is closed after the
@@ -118,13 +120,24 @@ type attempt struct {
 }
 
 // due allows one attempt per retryInterval, and one whenever a node has come or gone.
-func (w *watcher) due(model string) bool {
+func (w *watcher) due(model string) bool { return w.dueAfter(model, retryInterval) }
+
+func (w *watcher) dueAfter(model string, pause time.Duration) bool {
 	now := attempt{time.Now(), len(candidates(w.peers()))}
-	if last := w.tried[model]; last.nodes == now.nodes && time.Since(last.at) < retryInterval {
+	if last := w.tried[model]; last.nodes == now.nodes && time.Since(last.at) < pause {
 		return false
 	}
 	w.tried[model] = now
 	return true
+}
+
+// reloadPause separates two loads of a model that no request waits for. A load that fails on one
+// node has already evicted models and read layers on the others.
+func (w *watcher) reloadPause(m models.Model) time.Duration {
+	f := w.file(m)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return retryInterval << min(max(f.failures-1, 0), retryDoublings)
 }
 
 // replan leaves out the nodes that failed in the last load. A peer with a full disk would
@@ -211,7 +224,7 @@ func (w *watcher) serveDefault(ctx context.Context) {
 	case head != w.self():
 		delete(w.tried, m.Name)
 		w.runner.Readiness.SetReady(fmt.Errorf("node %s is loading the pipeline of %s", w.fleet.Name(head), m.Name))
-	case w.due(m.Name):
+	case w.dueAfter(m.Name, w.reloadPause(m)):
 		w.runner.Readiness.SetReady(errors.New("the pipeline of " + m.Name + " is loading"))
 		w.runner.Readiness.SetReady(w.runner.Preload(ctx, m, 0, runner.DefaultReason))
 	}
