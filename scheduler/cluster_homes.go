@@ -105,6 +105,8 @@ func (f *field) keepHomes(h *Home, optional bool) {
 	})
 }
 
+func (h Home) onGPU() bool { return h.Parts[0].GPUBytes > h.Parts[0].HostBytes }
+
 // covers reports whether a model that is resident in some way is at this home.
 func (h Home) covers(resident Home) bool {
 	return !slices.ContainsFunc(resident.Parts, func(r HomePart) bool {
@@ -126,33 +128,51 @@ type lodger struct {
 	before   *Home // its last home, if its nodes still serve
 }
 
-// placeHomes finds homes for all models, or else for those in demand.
+// placeHomes finds homes for all models, or else for those in demand. If the GPUs are too small
+// even for those, models may live on a CPU where that costs a turn less than a swap does.
 func (c *cluster) placeHomes() {
 	if len(c.hosts) < 2 {
 		return
 	}
-	var all []*lodger
-	for _, m := range c.models {
+	all := c.lodgers(c.models, 0)
+	if c.plan.Homes = c.settle(all); c.plan.Homes != nil {
+		return
+	}
+	all = slices.DeleteFunc(all, func(l *lodger) bool { return l.demand < capacity.ExpectedDemand && !l.held })
+	if c.plan.Homes = c.settle(all); c.plan.Homes != nil {
+		return
+	}
+	var wanted []*clusterModel
+	var swapMs float64
+	for _, l := range all {
+		wanted = append(wanted, l.clusterModel)
+		swapMs = max(swapMs, l.loadMs)
+	}
+	c.plan.Homes = c.settle(c.lodgers(wanted, swapMs))
+}
+
+// lodgers are those of the models that are not pinned and fit somewhere, pipelines last.
+func (c *cluster) lodgers(models []*clusterModel, swapMs float64) (all []*lodger) {
+	for _, m := range models {
 		pinned := slices.ContainsFunc(c.plan.Of(m.digest), func(p Placement) bool { return p.Kind == PlacedPin })
-		if l := c.lodger(m); !pinned && c.pack([]*lodger{l}, nil) != nil {
+		if l := c.lodger(m, swapMs); !pinned && c.pack([]*lodger{l}, nil) != nil {
 			all = append(all, l)
 		}
 	}
 	slices.SortStableFunc(all, func(a, b *lodger) int { return prefer(a.split == nil, b.split == nil) })
-	if c.plan.Homes = c.settle(all); c.plan.Homes == nil {
-		c.plan.Homes = c.settle(slices.DeleteFunc(all, func(l *lodger) bool { return l.demand < capacity.ExpectedDemand && !l.held }))
-	}
+	return all
 }
 
-// lodger keeps a model off CPUs if it fits on a GPU, where swapping it may well be faster.
-func (c *cluster) lodger(m *clusterModel) *lodger {
+// lodger keeps a model that fits on a GPU off CPUs, unless a turn there loses less than swapMs.
+func (c *cluster) lodger(m *clusterModel, swapMs float64) *lodger {
 	l := &lodger{clusterModel: m, before: c.in.Previous.Homes.Of(m.digest)}
 	var stages []HomePart
 	head, count := member.ID(""), 0
-	gpu := slices.ContainsFunc(c.nodes, func(n *site) bool {
+	hasGPU := slices.ContainsFunc(c.nodes, func(n *site) bool {
 		f := n.file(m.digest)
 		return f != nil && f.GPUBytes > f.HostBytes && n.mayBeHome()
 	})
+	gpu := hasGPU && capacity.OffloadMs(m.size) >= swapMs
 	for _, n := range c.hosts {
 		f := n.file(m.digest)
 		suits := f != nil && n.suits(m, f, gpu)
@@ -191,13 +211,16 @@ func (c *cluster) lodger(m *clusterModel) *lodger {
 	if m.split == nil {
 		slices.SortStableFunc(l.options, func(a, b Home) int { return cmp.Compare(c.unrest(a), c.unrest(b)) })
 	}
+	if m.split == nil && hasGPU {
+		slices.SortStableFunc(l.options, func(a, b Home) int { return prefer(a.onGPU(), b.onGPU()) })
+	}
 	return l
 }
 
 func (n *site) mayBeHome() bool { return !n.Legacy && !n.PrefillOnly }
 
-// suits reports whether a node that has a model's file could be its home. gpu says that some node
-// that is awake would run it on a GPU.
+// suits reports whether a node that has a model's file could be its home. gpu says that the model
+// has to live on a GPU.
 func (n *site) suits(m *clusterModel, f *ClusterFile, gpu bool) bool {
 	if m.split != nil {
 		return !n.Legacy && !n.asleep

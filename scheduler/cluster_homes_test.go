@@ -79,6 +79,39 @@ func TestNoHomes(t *testing.T) {
 	}
 }
 
+func TestOnlyASmallModelGetsAHomeOnACPU(t *testing.T) {
+	const mib, gib = 1 << 20, 1 << 30
+	for name, c := range map[string]struct {
+		size, gpu int64
+		want      member.ID // "": no homes
+	}{
+		"both fit on the GPU":        {300 * mib, 24 * gib, "gpu"},
+		"the CPU beats a swap":       {300 * mib, 20 * gib, "cpu"},
+		"a swap beats a turn on CPU": {8 * gib, 20 * gib, ""},
+	} {
+		onGPU := func(name string, size int64) scheduler.ClusterFile {
+			return scheduler.ClusterFile{Name: name, Digest: name, Size: size, GPUBytes: size, Demand: 0.01}
+		}
+		onCPU := func(name string, size int64) scheduler.ClusterFile {
+			return scheduler.ClusterFile{Name: name, Digest: name, Size: size, HostBytes: size}
+		}
+		homes := scheduler.PlanCluster(scheduler.ClusterInput{Nodes: []scheduler.ClusterNode{
+			{ID: "cpu", Files: []scheduler.ClusterFile{onCPU("large", 20*gib), onCPU("other", c.size)}, Memory: scheduler.Memory{HostBytes: 64 * gib}},
+			{ID: "gpu", Files: []scheduler.ClusterFile{onGPU("large", 20*gib), onGPU("other", c.size)}, Memory: scheduler.Memory{HostBytes: 64 * gib, GPUBytes: c.gpu}},
+		}}).Homes
+		if c.want == "" {
+			if len(homes) > 0 {
+				t.Errorf("%s: %+v", name, homes)
+			}
+			continue
+		}
+		large, other := homes.Of("large"), homes.Of("other")
+		if large == nil || other == nil || large.Parts[0].Node != "gpu" || other.Parts[0].Node != c.want {
+			t.Errorf("%s: %+v", name, homes)
+		}
+	}
+}
+
 func TestPlacementKeepsHomes(t *testing.T) {
 	victim := []scheduler.Occupant{{Name: "other", Kind: scheduler.OccupantModel}}
 	for _, tt := range []struct {
