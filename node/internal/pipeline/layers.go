@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"tandem/node/engine"
@@ -44,8 +43,6 @@ type stageHost struct {
 	runner  *runner.Runner
 	cache   *kvcache.Cache // nil: no prefix cache
 	history *history
-
-	gpuBytes atomic.Int64 // held by this node's stages
 }
 
 // describe finds the model that a head names, here or on peers.
@@ -138,11 +135,9 @@ func (sh *stageHost) loadLayers(ctx context.Context, o wire.Open, hooks stage.Ho
 	}
 	reserved.Loaded()
 	sh.manager.publish(func() { sh.manager.mu.stages[reserved] = o.Model.Digest })
-	sh.gpuBytes.Add(memory.Device)
 	release := func(unload func()) func() {
 		return func() {
 			unload()
-			sh.gpuBytes.Add(-memory.Device)
 			reserved.Release()
 			sh.manager.publish(func() { delete(sh.manager.mu.stages, reserved) })
 			sh.env.Log.Info("stage unloaded", "model", name)

@@ -63,11 +63,12 @@ func (sh *stageHost) serveProbe(_ context.Context, s *xfer.Stream) error {
 	return rpc.WriteJSON(s, r)
 }
 
-// reclaimableGPU is the GPU memory that other programs leave to this node.
+// reclaimableGPU is the GPU memory that other programs leave to this node. Residents that are still
+// loading or unloading count too, since the driver already, or still, reports their memory as taken.
 func (sh *stageHost) reclaimableGPU(m models.Model) int64 {
-	bytes := sh.gpuBytes.Load() + sh.runner.Pool.SpareDeviceBytes()
-	for _, loaded := range sh.runner.Pool.Loaded() {
-		bytes += loaded.Memory.Device
+	var bytes int64
+	for _, r := range sh.runner.Pool.Residents() {
+		bytes += r.Memory.Device
 	}
 	devices := slices.Clone(sh.runner.Drivers.QueryDevicesFor(m))
 	for i := range devices {
