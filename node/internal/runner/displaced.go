@@ -10,9 +10,11 @@ import (
 
 // leavingRoom takes the memory of recently evicted models out of a request, as far as that costs
 // only optional context and slots. Otherwise two models that fit together would each fill the
-// node, and keep evicting each other.
+// node, and keep evicting each other. It likewise spares the GPU memory that the pool has promised
+// to residents that are loading, which the driver may still report as free.
 func leavingRoom(r engine.LayoutRequest, displaced []engine.Memory, residents []engine.Resident) engine.LayoutRequest {
-	if len(displaced) == 0 {
+	promised := slices.ContainsFunc(residents, func(o engine.Resident) bool { return o.Loading && o.Memory.Device > 0 })
+	if len(displaced) == 0 && !promised {
 		return r
 	}
 	minimal := r

@@ -26,21 +26,27 @@ func TestLoadLeavesRoomForEvictedModels(t *testing.T) {
 }
 
 // TestRoomOnAGPUIsCountedAsThePoolCountsIt: a resident takes less than its estimate, so the driver
-// reports memory as free that the pool would not give to the evicted model.
+// reports memory as free that the pool would not give to the evicted model. It also reports the
+// memory of a load that has just been admitted as free.
 func TestRoomOnAGPUIsCountedAsThePoolCountsIt(t *testing.T) {
 	const gib = 1 << 30
-	resident, evicted := engine.Memory{Device: 6 * gib}, engine.Memory{Device: 7 * gib}
+	resident, third := engine.Memory{Device: 6 * gib}, engine.Memory{Device: 7 * gib}
 	r := engine.LayoutRequest{Trained: 131072, Host: 200 * gib, Shape: engine.Shape{MicroBatch: 512, KVType: "f16", GPULayers: -1},
 		Devices: []engine.Device{{Name: "GPU0", Kind: "gpu", FreeBytes: 21 * gib, TotalBytes: 24 * gib}},
 		Geometry: engine.Geometry{Layers: 32, Embedding: 4096, FeedForward: 14336, Vocab: 32000, KeyLength: 128, ValueLength: 128,
 			KVHeads: slices.Repeat([]uint32{8}, 32), WeightBytes: 5 * gib}}
-	l, err := engine.PlanLayout(leavingRoom(r, []engine.Memory{evicted}, []engine.Resident{{Memory: resident}}))
-	if err != nil {
-		t.Fatal(err)
-	}
-	all := charged(l, engine.Spec{}).Device + resident.Device + evicted.Device
-	if limit := engine.GPUCapacity(r.Devices); all > limit || l.Offload.Layers <= r.Geometry.Layers {
-		t.Errorf("with %d layers on the GPU, the three models count as %d bytes of %d", l.Offload.Layers, all, limit)
+	for name, rest := range map[string]engine.LayoutRequest{
+		"evicted": leavingRoom(r, []engine.Memory{third}, []engine.Resident{{Memory: resident}}),
+		"loading": leavingRoom(r, nil, []engine.Resident{{Memory: resident}, {Memory: third, Loading: true}}),
+	} {
+		l, err := engine.PlanLayout(rest)
+		if err != nil {
+			t.Fatal(err)
+		}
+		all := charged(l, engine.Spec{}).Device + resident.Device + third.Device
+		if limit := engine.GPUCapacity(r.Devices); all > limit || l.Offload.Layers <= r.Geometry.Layers {
+			t.Errorf("%s: with %d layers on the GPU, the three models count as %d bytes of %d", name, l.Offload.Layers, all, limit)
+		}
 	}
 }
 
