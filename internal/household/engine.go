@@ -29,7 +29,7 @@ func (p *process) devices() []engine.Device {
 	memory := cmp.Or(spec.Memory, defaultMemory)
 	devices := []engine.Device{{Name: "CPU", Description: "fake CPU", Kind: "cpu", FreeBytes: memory, TotalBytes: memory}}
 	if spec.GPU > 0 {
-		devices = append(devices, engine.Device{Name: "GPU0", Description: "fake GPU", Kind: "gpu", FreeBytes: p.gpu.free(spec.GPU), TotalBytes: spec.GPU})
+		devices = append(devices, engine.Device{Name: "GPU0", Description: "fake GPU", Kind: "gpu", FreeBytes: max(0, p.gpu.free(spec.GPU-p.machine.now().gpuTaken)), TotalBytes: spec.GPU})
 	}
 	return devices
 }
@@ -52,7 +52,7 @@ func (p *process) load(ctx context.Context, options llama.Options) (engine.Backe
 		return nil, err
 	}
 	if onGPU {
-		if err := p.gpu.allocate(m.Spec.GPU, b, engine.LoadOptions(options)); err != nil {
+		if err := p.gpu.allocate(m.Spec.GPU-m.now().gpuTaken, b, engine.LoadOptions(options)); err != nil {
 			b.Close()
 			return nil, err
 		}

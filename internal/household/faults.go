@@ -99,6 +99,12 @@ func (m *Machine) SetDiskFull(full bool) {
 	m.change(func(s *machineState) { s.diskFull = full })
 }
 
+// SetGPUTaken sets how many bytes of the GPU other programs hold.
+func (m *Machine) SetGPUTaken(bytes int64) {
+	m.house.Notef("other programs hold %d MiB on the GPU of %s", bytes>>20, m.Spec.Name)
+	m.change(func(s *machineState) { s.gpuTaken = bytes })
+}
+
 // SetClockOffset sets how far the wall clock is ahead of the true time.
 func (m *Machine) SetClockOffset(offset time.Duration) {
 	m.house.Notef("%s has a clock offset of %v", m.Spec.Name, offset)

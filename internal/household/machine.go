@@ -69,6 +69,7 @@ type machineState struct {
 	powerless   bool
 	frozen      bool
 	diskFull    bool
+	gpuTaken    int64 // by other programs
 	link        memnet.Link
 	clockOffset time.Duration
 	power       power

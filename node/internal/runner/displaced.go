@@ -23,7 +23,8 @@ func leavingRoom(r engine.LayoutRequest, displaced []engine.Memory, residents []
 	if err != nil {
 		return r
 	}
-	for _, other := range slices.Concat([]engine.Memory{unusedCharge(r.Devices, residents)}, displaced) {
+	unused := engine.Memory{Device: max(0, unusedCharge(r.Devices, residents))}
+	for _, other := range slices.Concat([]engine.Memory{unused}, displaced) {
 		rest := without(r, other)
 		l, err := engine.PlanLayout(rest)
 		if err == nil && l.Shape.Context >= least.Shape.Context && l.Offload.Layers >= least.Offload.Layers && l.Shape.CPUExperts <= least.Shape.CPUExperts &&
@@ -35,16 +36,20 @@ func leavingRoom(r engine.LayoutRequest, displaced []engine.Memory, residents []
 }
 
 // unusedCharge is the GPU memory that the pool counts for residents and the driver reports as free.
-// Estimates are upper bounds, and the pool evicts by them.
-func unusedCharge(devices []engine.Device, residents []engine.Resident) engine.Memory {
-	var unused int64
+// Estimates are upper bounds, and the pool evicts by them. It is negative if other programs take more.
+func unusedCharge(devices []engine.Device, residents []engine.Resident) (unused int64) {
 	for _, r := range residents {
 		unused += r.Memory.Device
 	}
 	for _, d := range layout.UsableGPUs(devices) {
 		unused -= d.TotalBytes - d.FreeBytes
 	}
-	return engine.Memory{Device: max(0, unused)}
+	return unused
+}
+
+// otherResidents are those of the pool without the engine of a spec.
+func (rn *Runner) otherResidents(spec engine.Spec) []engine.Resident {
+	return slices.DeleteFunc(rn.Pool.Residents(), func(o engine.Resident) bool { return isEngineOf(o, spec) })
 }
 
 // without is a request with less memory. GPU memory comes from the GPU that has the most.

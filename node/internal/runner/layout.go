@@ -143,8 +143,7 @@ func (ls *Layouts) requestNow(m models.Model, spec engine.Spec) engine.LayoutReq
 	r := ls.layoutRequest(m, spec)
 	r.Host, r.Devices, r.Need = ls.runner.Pool.Available(spec), ls.runner.Drivers.QueryDevicesFor(m), ls.need(spec)
 	r.Limit = ls.runner.Pool.Allowance(spec)
-	residents := ls.runner.Pool.Residents()
-	ls.foreign.observe(r.Devices, residents, spec)
+	ls.foreign.observe(r.Devices, ls.runner.Pool.Residents(), spec)
 	if rest, sharing := ls.besideOthers(m, spec); sharing {
 		r.Minimal, r.Devices = true, slices.Clone(r.Devices)
 		for i := range min(len(r.Devices), len(rest.Devices)) {
@@ -152,8 +151,7 @@ func (ls *Layouts) requestNow(m models.Model, spec engine.Spec) engine.LayoutReq
 		}
 		return r
 	}
-	others := slices.DeleteFunc(residents, func(o engine.Resident) bool { return isEngineOf(o, spec) })
-	return leavingRoom(r, ls.runner.Pool.Displaced(), others)
+	return leavingRoom(r, ls.runner.Pool.Displaced(), ls.runner.otherResidents(spec))
 }
 
 // estimate is the memory that the pool must free for a spec. It is that of the minimal

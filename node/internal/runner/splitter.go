@@ -74,21 +74,34 @@ func (rn *Runner) open(ctx context.Context, model models.Model, spec engine.Spec
 		}
 	}
 	if split || expected {
-		if err := rn.makeRoom(ctx, model, spec); err != nil {
+		if err := rn.makeRoom(ctx, model, spec, 0); err != nil {
 			return nil, err
 		}
+	}
+	backend, err := rn.openBackend(ctx, model, spec, m)
+	if _, short := errors.AsType[*engine.NoMemoryError](err); !short {
+		return backend, err
+	}
+	uncharged := -unusedCharge(rn.Drivers.QueryDevicesFor(model), rn.otherResidents(spec))
+	if err := rn.makeRoom(ctx, model, spec, max(0, uncharged)); err != nil {
+		return nil, err
 	}
 	return rn.openBackend(ctx, model, spec, m)
 }
 
-// makeRoom evicts what the pool would have evicted, had it known that a model is not split.
-func (rn *Runner) makeRoom(ctx context.Context, model models.Model, spec engine.Spec) error {
-	l, err := engine.PlanLayout(rn.Layouts.requestMinimal(model, spec))
+// makeRoom evicts what the pool would have evicted, had it known that a model is not split, or that
+// so many bytes of the GPUs are taken without being charged, as by a game.
+func (rn *Runner) makeRoom(ctx context.Context, model models.Model, spec engine.Spec, uncharged int64) error {
+	l, err := engine.PlanLayout(without(rn.Layouts.requestMinimal(model, spec), engine.Memory{Device: uncharged}))
 	if err != nil {
 		return err
 	}
+	need := charged(l, spec)
+	if need.Device > 0 {
+		need.Device += uncharged
+	}
 	rn.Pool.Charge(spec, engine.Memory{}) // or the reservation could wait for this load
-	release, err := rn.Pool.Reserve(ctx, spec.Name, charged(l, spec), func() {})
+	release, err := rn.Pool.Reserve(ctx, spec.Name, need, func() {})
 	if err != nil {
 		return err
 	}
