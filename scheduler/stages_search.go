@@ -68,8 +68,8 @@ func (s *stageSearch) capacity(node int, pool stagePool) int64 {
 	switch {
 	case pool == gpusOnly && !n.GPU, n.GPU && n.Offload < s.sizes.HostBuffers(0, 0):
 		return 0
-	case pool == withOffload: // a GPU stage has buffers in RAM too
-		return n.Memory + max(0, n.Offload-s.Model.Buffers)
+	case pool == withOffload: // a GPU stage has buffers in RAM too, and a GPU without room for them is left out
+		return max(n.Memory+max(0, n.Offload-s.Model.Buffers), n.Offload)
 	}
 	return n.Memory
 }

@@ -144,3 +144,14 @@ func TestGPUStageHasBuffersInRAMToo(t *testing.T) {
 		}
 	}
 }
+
+func TestANearlyFullGPUCostsANodeNoLayer(t *testing.T) {
+	m := scheduler.EvenStageModel(10, 100, 0)
+	m.Buffers, m.Host = 30, make([]int64, 10)
+	for gpu := range int64(60) {
+		nodes := []scheduler.StageNode{{ID: "a", Memory: 80}, {ID: "b", GPU: true, Memory: gpu, Offload: 80}}
+		if _, err := scheduler.PlanStages(scheduler.StageInput{Model: m, Nodes: nodes}); err != nil {
+			t.Errorf("with %d bytes free on the GPU: %v", gpu, err)
+		}
+	}
+}
