@@ -149,3 +149,21 @@ func TestHomeOfAPipelineHasLegalCutsAndBuffers(t *testing.T) {
 		}
 	}
 }
+
+func TestPinsDoNotTradeNodes(t *testing.T) {
+	pin := func(name string, node member.ID) scheduler.Placement {
+		return scheduler.Placement{Model: name, Digest: name, Node: node, Kind: scheduler.PlacedPin, Loaded: true}
+	}
+	plan := scheduler.PlanCluster(scheduler.ClusterInput{
+		Pins:     []scheduler.Pin{{Model: "large", Digest: "large"}, {Model: "small", Digest: "small"}},
+		Previous: scheduler.ClusterPlan{Placements: []scheduler.Placement{pin("large", "cpu"), pin("small", "gpu")}},
+		Nodes: []scheduler.ClusterNode{
+			{ID: "cpu", Files: []scheduler.ClusterFile{{Digest: "large", Size: 8, HostBytes: 8}, {Digest: "small", Size: 6, HostBytes: 6}},
+				Memory: scheduler.Memory{HostBytes: 10, Residents: []scheduler.Occupant{{Digest: "large", Kind: scheduler.OccupantModel, HostBytes: 8, Pinned: true}}}},
+			{ID: "gpu", Files: []scheduler.ClusterFile{{Digest: "large", Size: 8, GPUBytes: 8}, {Digest: "small", Size: 6, GPUBytes: 6}},
+				Memory: scheduler.Memory{GPUBytes: 10, Residents: []scheduler.Occupant{{Digest: "small", Kind: scheduler.OccupantModel, GPUBytes: 6, Pinned: true}}}},
+		}})
+	if plan.On("cpu", "large") == nil || plan.On("gpu", "small") == nil {
+		t.Errorf("%+v", plan.Placements)
+	}
+}

@@ -90,6 +90,13 @@ func (c *cluster) contested(p Placement) bool {
 	})
 }
 
+// roomOnGPU reports whether a pin would run on a GPU that neither a model in use nor another pin needs.
+func (c *cluster) roomOnGPU(p Placement) bool {
+	n := c.node(p.Node)
+	evictsPin := !p.Loaded && slices.ContainsFunc(n.Memory.victims(p.takes(), n.MaxModels), func(r Occupant) bool { return r.Pinned })
+	return p.onGPU() && !evictsPin && !c.contested(p)
+}
+
 func (c *cluster) loadedAnywhere(digest string) bool {
 	return slices.ContainsFunc(c.nodes, func(n *site) bool { return n.placement(c.model(digest), PlacedResident).Loaded })
 }
@@ -119,7 +126,7 @@ func (c *cluster) pinWhole(m *clusterModel, pin Pin, stay bool) (lacks int, why 
 		wasA, wasB := c.wasPinned(a) != nil, c.wasPinned(b) != nil
 		settledA, settledB := wasA && !a.Copy, wasB && !b.Copy // a node that returns with the file ends a copy
 		calmA, calmB := !c.displaced(a), !c.displaced(b)
-		gpuA, gpuB := a.onGPU() && !c.contested(a), b.onGPU() && !c.contested(b)
+		gpuA, gpuB := c.roomOnGPU(a), c.roomOnGPU(b)
 		// A pin returns to a better node: one that stays on, or else one with room on its GPU.
 		better := cmp.Or(prefer(!x.MaySleep, !y.MaySleep), prefer(gpuA, gpuB))
 		return cmp.Or(better, prefer(settledA && calmA, settledB && calmB), prefer(a.Loaded, b.Loaded), prefer(calmA && x.free.Holds(a.takes()), calmB && y.free.Holds(b.takes())),
