@@ -105,7 +105,7 @@ func (n *Node) roomFor(list []models.Model) room {
 	r := room{have: n.runner.Pool.Capacity(), offers: make(map[string]runner.Offer, len(list))}
 	r.host, r.gpu = n.runner.Layouts.Capacity()
 	for _, m := range list {
-		r.offers[m.Name] = n.runner.Layouts.PlannedOffer(m)
+		r.offers[m.Name] = n.runner.Layouts.NextOffer(m)
 	}
 	return r
 }

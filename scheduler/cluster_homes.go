@@ -143,19 +143,30 @@ func (c *cluster) placeHomes() {
 		return
 	}
 	var wanted []*clusterModel
-	var swapMs float64
 	for _, l := range all {
 		wanted = append(wanted, l.clusterModel)
-		swapMs = max(swapMs, l.loadMs)
 	}
-	c.plan.Homes = c.settle(c.lodgers(wanted, swapMs))
+	c.plan.Homes = c.settle(c.lodgers(wanted, c.swapMs()))
+}
+
+// swapMs is the longest load of a model that is in demand and may be evicted.
+func (c *cluster) swapMs() (ms float64) {
+	for _, m := range c.models {
+		if m.demand >= capacity.ExpectedDemand && !c.pinned(m) {
+			ms = max(ms, m.loadMs)
+		}
+	}
+	return ms
+}
+
+func (c *cluster) pinned(m *clusterModel) bool {
+	return slices.ContainsFunc(c.plan.Of(m.digest), func(p Placement) bool { return p.Kind == PlacedPin })
 }
 
 // lodgers are those of the models that are not pinned and fit somewhere, pipelines last.
 func (c *cluster) lodgers(models []*clusterModel, swapMs float64) (all []*lodger) {
 	for _, m := range models {
-		pinned := slices.ContainsFunc(c.plan.Of(m.digest), func(p Placement) bool { return p.Kind == PlacedPin })
-		if l := c.lodger(m, swapMs); !pinned && c.pack([]*lodger{l}, nil) != nil {
+		if l := c.lodger(m, swapMs); !c.pinned(m) && c.pack([]*lodger{l}, nil) != nil {
 			all = append(all, l)
 		}
 	}

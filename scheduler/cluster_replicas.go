@@ -49,7 +49,11 @@ func (c *cluster) placeDisplaced() {
 			if n == nil || before.Kind != PlacedReserved || before.Reason == "" || before.unneeded >= replicaKeep {
 				continue
 			}
-			if p := n.placement(m, PlacedReserved); c.hasRoom(n, p) {
+			p := n.placement(m, PlacedReserved)
+			if before.GPUBytes == 0 {
+				p = p.offGPU()
+			}
+			if c.hasRoom(n, p) {
 				if p.Reason = before.Reason; !p.Copy {
 					p.unneeded = before.unneeded + c.in.Elapsed
 				}
@@ -120,7 +124,12 @@ func (c *cluster) choose(m *clusterModel, kind PlacementKind, qualifies func(*si
 	var options []Placement
 	mayCopy := !slices.Contains(c.in.Asleep, m.digest)
 	for _, n := range c.nodes {
-		if p := n.placement(m, kind); c.hasRoom(n, p) && qualifies(n, p) && (!p.Copy || mayCopy && m.size <= min(n.disk, n.budget)+c.spareBytes(n)) {
+		p := n.placement(m, kind)
+		endsSwapping := kind == PlacedReserved && p.Copy
+		if endsSwapping && !c.hasRoom(n, p) && capacity.OffloadMs(m.size) < c.swapMs() {
+			p = p.offGPU() // the node runs it beside the models on its GPU
+		}
+		if c.hasRoom(n, p) && qualifies(n, p) && (!p.Copy || mayCopy && m.size <= min(n.disk, n.budget)+c.spareBytes(n)) {
 			options = append(options, p)
 		}
 	}

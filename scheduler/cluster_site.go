@@ -82,6 +82,12 @@ func (n *site) accepts(p Placement) bool {
 // onGPU reports whether most of a placement is on GPUs.
 func (p Placement) onGPU() bool { return p.GPUBytes > p.HostBytes }
 
+// offGPU is a placement with all of its memory in RAM.
+func (p Placement) offGPU() Placement {
+	p.HostBytes, p.GPUBytes = p.HostBytes+p.GPUBytes, 0
+	return p
+}
+
 // prefer orders what has a quality before what lacks it.
 func prefer(a, b bool) int {
 	switch {

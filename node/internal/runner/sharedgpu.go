@@ -13,6 +13,7 @@ import (
 type gpuShare struct {
 	rest      engine.LayoutRequest // for the minimal layout beside them
 	contended bool                 // its usual layout would evict some of them from a GPU
+	held      bool                 // one of those is pinned, or kept by keep_alive
 	pays      bool                 // the layers on the CPU cost a turn less than reloading those would
 }
 
@@ -36,6 +37,7 @@ func shareGPU(r engine.LayoutRequest, spec engine.Spec, inUse []engine.Resident)
 	beside, err := engine.PlanLayout(s.rest)
 	possible := err == nil && beside.Memory.Device < alone.Memory.Device && beside.Shape.Context >= alone.Shape.Context
 	s.contended = len(victims) > 0
+	s.held = slices.ContainsFunc(victims, heldOnGPU)
 	s.pays = s.contended && possible && capacity.OffloadMs(beside.Memory.Weights-alone.Memory.Weights) < reloadMs
 	return s
 }
@@ -48,22 +50,39 @@ func (ls *Layouts) gpuShare(m models.Model, spec engine.Spec) gpuShare {
 	return shareGPU(ls.requestMinimal(m, spec), spec, inUse)
 }
 
+func heldOnGPU(r engine.Resident) bool { return r.Hold >= engine.HoldKeepAlive && r.Memory.Device > 0 }
+
 func isEngineOf(r engine.Resident, spec engine.Spec) bool {
 	sameModel := r.Name == spec.Model || r.Digest != "" && r.Digest == spec.Digest
 	return r.Kind == engine.KindEngine && r.Embeddings == spec.Embeddings && sameModel
 }
 
 // besideOthers returns the request with which a model leaves the GPU to those in use, if it should.
-// Only one that was unloaded lately does: after a plain change of models, the new one gets the GPU.
+// It does if it was unloaded lately, or would evict a model that the owner holds there. After a plain
+// change of models, the new one gets the GPU.
 func (ls *Layouts) besideOthers(m models.Model, spec engine.Spec) (engine.LayoutRequest, bool) {
 	returns := slices.ContainsFunc(ls.runner.Pool.Changes(), func(c engine.Change) bool {
 		return !c.Loaded && isEngineOf(c.Resident, spec) && time.Since(c.Time) < engine.DemandWindow
 	})
-	if !returns {
+	if !returns && !slices.ContainsFunc(ls.runner.Pool.Residents(), heldOnGPU) {
 		return engine.LayoutRequest{}, false
 	}
 	s := ls.gpuShare(m, spec)
-	return s.rest, s.pays
+	return s.rest, s.pays && (returns || s.held)
+}
+
+// NextOffer is PlannedOffer with the memory that a load would take now, which routing needs in order
+// to know what it evicts.
+func (ls *Layouts) NextOffer(m models.Model) Offer {
+	o, spec := ls.PlannedOffer(m), GenerateSpec(m)
+	if o.Memory.Device == 0 {
+		return o
+	}
+	if r, sharing := ls.besideOthers(m, spec); sharing {
+		l, _ := engine.PlanLayout(r) // besideOthers has planned it
+		o.Memory = charged(l, spec)
+	}
+	return o
 }
 
 // reclaimGPU unloads an engine that left the GPU to others once those are no longer in use.
