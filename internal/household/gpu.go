@@ -76,6 +76,10 @@ func gpuBytes(o engine.LoadOptions, info engine.Info) (int64, error) {
 	if o.GPULayers > 0 {
 		layers = min(layers, o.GPULayers)
 	}
-	layer := file.Size()/int64(max(info.Layers, 1)) + row*int64(info.Context*info.Sequences)
+	tokens := info.Context * info.Sequences
+	if o.Embeddings { // the texts of a batch share one context
+		tokens = info.Context
+	}
+	layer := file.Size()/int64(max(info.Layers, 1)) + row*int64(tokens)
 	return gpuBufferBytes + int64(layers)*layer, nil
 }
