@@ -69,6 +69,9 @@ func (sh *stageHost) reclaimableGPU(m models.Model) int64 {
 	var bytes int64
 	for _, r := range sh.runner.Pool.Residents() {
 		bytes += r.Memory.Device
+		if r.Embeddings && r.Memory.Device > 0 { // the pool does not charge its buffers on the GPU
+			bytes += r.Memory.Compute
+		}
 	}
 	devices := slices.Clone(sh.runner.Drivers.QueryDevicesFor(m))
 	for i := range devices {
