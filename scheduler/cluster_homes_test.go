@@ -163,7 +163,9 @@ func TestPinsDoNotTradeNodes(t *testing.T) {
 			{ID: "gpu", Files: []scheduler.ClusterFile{{Digest: "large", Size: 8, GPUBytes: 8}, {Digest: "small", Size: 6, GPUBytes: 6}},
 				Memory: scheduler.Memory{GPUBytes: 10, Residents: []scheduler.Occupant{{Digest: "small", Kind: scheduler.OccupantModel, GPUBytes: 6, Pinned: true}}}},
 		}})
-	if plan.On("cpu", "large") == nil || plan.On("gpu", "small") == nil {
-		t.Errorf("%+v", plan.Placements)
+	for model, node := range map[string]member.ID{"large": "cpu", "small": "gpu"} {
+		if p := plan.On(node, model); p == nil || p.Kind != scheduler.PlacedPin {
+			t.Errorf("the pin of %s has left %s: %+v", model, node, plan.Placements)
+		}
 	}
 }
