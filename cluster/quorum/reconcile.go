@@ -420,17 +420,24 @@ func (q *Quorum) lead(k *core, now time.Time) {
 	q.own.Go(func() {
 		defer q.MembersChanged()
 		defer q.acting.Store(false)
-		ctx, cancel := context.WithTimeout(q.ctx, q.cfg.ChangeLimit)
-		defer cancel()
-		if err := q.act(ctx, k, *s); err != nil {
-			if !errors.Is(err, raft.ErrNotLeader) { // else the new leader plans again
-				q.logger.Warn("cannot "+string(s.action)+" a node", "peer", s.id.Short(), "error", err)
-			}
-			pause(q.ctx, q.cfg.Heartbeat)
-			return
-		}
-		q.cfg.Logger.Info("Raft membership: "+string(s.action), "peer", s.id.Short(), "why", s.why)
+		q.attempt(k, *s)
 	})
+}
+
+// attempt makes one change of membership and logs the result. A failure is a warning only
+// if this node still leads afterwards: otherwise the new leader plans again.
+func (q *Quorum) attempt(k *core, s step) {
+	ctx, cancel := context.WithTimeout(q.ctx, q.cfg.ChangeLimit)
+	defer cancel()
+	err := q.act(ctx, k, s)
+	if err == nil {
+		q.cfg.Logger.Info("Raft membership: "+string(s.action), "peer", s.id.Short(), "why", s.why)
+		return
+	}
+	running := pause(q.ctx, q.cfg.Heartbeat) // a transfer of leadership ends meanwhile
+	if running && k.leader() == q.cfg.Self {
+		q.logger.Warn("cannot "+string(s.action)+" a node", "peer", s.id.Short(), "error", err)
+	}
 }
 
 // replay makes sure that a new leader's state machine has all that was agreed, before
