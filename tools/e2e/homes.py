@@ -340,8 +340,10 @@ def lent():
         finally:
             netns.ip("link set to-n3 up")
     took = time.monotonic() - begin
-    assert before[2][0] == 1 and took < 2 * PATIENCE, f"answered {took:.1f} s after the cut; before it {before}"
     home.well()
+    reservations, _, running = before[2]  # blocks that are being fetched count as reservations too
+    assert reservations >= 1 and running == 1, f"n3 was not computing the prompt: {before}"
+    assert took < 2 * PATIENCE, f"answered {took:.1f} s after the cut"
     until(lambda: held() == [(0, 0, 0)] * 3, PATIENCE, lambda: f"still held: {held()}")
     for n in home.nodes:
         inside(n, "/admin/cluster/role", {"role": "auto"})
