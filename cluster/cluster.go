@@ -20,6 +20,7 @@ import (
 
 	"tandem/cluster/identity"
 	"tandem/cluster/member"
+	"tandem/internal/activity"
 	"tandem/internal/chanlock"
 	"tandem/internal/sockets"
 )
@@ -67,8 +68,10 @@ type Config struct {
 	// DeadAfter is when nodes that failed or left are forgotten.
 	DeadAfter time.Duration
 	// Pace is the interval of probes, with which all others scale. A crash is seen within
-	// about seven of them, ten at most.
+	// about seven of them, and ten at most unless the cluster rests.
 	Pace time.Duration
+	// Activity halves the rate of probes while the cluster rests; nil never does.
+	Activity *activity.Monitor
 	// WireMin and WireMax are the protocol versions that this node can speak.
 	WireMin, WireMax uint16
 	// ClusterID names what has been agreed upon, or is "" as long as nothing has. Two
@@ -263,11 +266,12 @@ func (c *Cluster) gossip() error {
 	pace, d := c.cfg.Pace, delegate{c}
 	m := memberlist.DefaultLANConfig()
 	m.Name = string(c.cfg.Self.ID)
-	m.Transport = lasting{c.transport}
+	ended := make(chan struct{})
+	m.Transport = lasting{c.transport, ended}
 	m.BindPort = int(c.transport.known().Port()) // for nodes that name none
 	m.Keyring = c.keys.ring
 	m.Logger = log.New(listLog{c.log, c.problems}, "", 0)
-	m.Delegate, m.Events, m.Alive, m.Conflict, m.Ping = d, d, d, d, d
+	m.Delegate, m.Events, m.Alive, m.Conflict = d, d, d, d
 	// A node that does not answer within one probe is suspected, and given up after two
 	// more seconds (of the default pace), or four where others cannot confirm.
 	m.ProbeInterval, m.ProbeTimeout = pace, pace*4/10 // the rest is for TCP
@@ -279,6 +283,7 @@ func (c *Cluster) gossip() error {
 	m.EnableCompression = false // what little there is costs more to compress than to send
 	m.TCPTimeout = max(10*pace, time.Second)
 	m.DeadNodeReclaimTime = time.Nanosecond // a node that is dead may come back anywhere, at once
+	m.Ping = probePacer{c, time.NewTicker(restPaces * pace), ended}
 	list, err := memberlist.Create(m)
 	if err != nil {
 		return fmt.Errorf("cluster: start gossip: %w", err)

@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"net/netip"
 	"strings"
-	"time"
 
 	"github.com/hashicorp/memberlist"
 
@@ -24,7 +23,6 @@ var (
 	_ memberlist.EventDelegate    = delegate{}
 	_ memberlist.AliveDelegate    = delegate{}
 	_ memberlist.ConflictDelegate = delegate{}
-	_ memberlist.PingDelegate     = delegate{}
 )
 
 // NodeMeta is what this node says of itself. That it fits is checked where it changes.
@@ -80,20 +78,12 @@ func (d delegate) NotifyConflict(existing, other *memberlist.Node) {
 	}
 }
 
-// NotifyPingComplete tells that UDP works to a node and back.
-func (d delegate) NotifyPingComplete(n *memberlist.Node, _ time.Duration, _ []byte) {
-	d.c.udp.heard(member.ID(n.Name))
-}
-
 // NotifyMsg takes a goodbye.
 func (d delegate) NotifyMsg(b []byte) {
 	if id, p, err := decodeGoodbye(b); err == nil && id != d.c.cfg.Self.ID {
 		d.c.table.left(id, p)
 	}
 }
-
-// AckPayload adds nothing to answers to pings.
-func (delegate) AckPayload() []byte { return nil }
 
 // GetBroadcasts: nothing else is gossiped.
 func (delegate) GetBroadcasts(int, int) [][]byte { return nil }

@@ -363,10 +363,27 @@ func familyName(a netip.Addr) string {
 }
 
 // lasting is a transport that outlives the memberlist which has it; see Cluster.move.
-type lasting struct{ *transport }
+type lasting struct {
+	*transport
+	ended chan struct{} // closed with the memberlist
+}
 
 // Shutdown leaves the sockets open.
-func (lasting) Shutdown() error { return nil }
+func (l lasting) Shutdown() error {
+	close(l.ended)
+	return nil
+}
+
+// WriteToAddress fails after Shutdown. memberlist may begin one more probe then, and would
+// suspect a node whose response it no longer reads.
+func (l lasting) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error) {
+	select {
+	case <-l.ended:
+		return time.Time{}, net.ErrClosed
+	default:
+		return l.transport.WriteToAddress(b, a)
+	}
+}
 
 // Shutdown closes the sockets and waits for their goroutines. Streams that memberlist
 // has are memberlist's. Once more does no harm.

@@ -123,7 +123,7 @@ func (u *udpWatch) heard(id member.ID) {
 }
 
 // silent tells whether a node has not answered for long, and begins to watch it.
-func (u *udpWatch) silent(id member.ID, now time.Time) bool {
+func (u *udpWatch) silent(id member.ID, now time.Time, peers int) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	last, watched := u.last[id]
@@ -131,7 +131,8 @@ func (u *udpWatch) silent(id member.ID, now time.Time) bool {
 		u.last[id] = now
 		return false
 	}
-	return now.Sub(last) > udpSilence*u.c.cfg.Pace
+	twoRounds := time.Duration(2 * peers * restPaces) // of probes, whose order changes with each round
+	return now.Sub(last) > max(udpSilence, twoRounds)*u.c.cfg.Pace
 }
 
 func (u *udpWatch) loop() {
@@ -162,10 +163,11 @@ func (c *Cluster) unheard(e entry) string {
 // look asks those that have been silent and tells of those that do not answer.
 func (u *udpWatch) look(fails map[member.ID]int) {
 	present := map[member.ID]bool{}
-	for _, e := range u.c.table.present() {
+	peers := u.c.table.present()
+	for _, e := range peers {
 		id, key := e.m.ID, "udp/"+string(e.m.ID)
 		present[id] = true
-		if u.silent(id, time.Now()) {
+		if u.silent(id, time.Now(), len(peers)) {
 			if _, err := u.c.list().Ping(string(id), net.UDPAddrFromAddrPort(e.gossip)); err != nil {
 				if fails[id]++; fails[id] >= udpFails {
 					u.c.problems.keep(key, u.c.unheard(e))
