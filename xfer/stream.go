@@ -199,11 +199,13 @@ func (s *Stream) Write(p []byte) (int, error) {
 		s.conn.traffic.sent.Add(uint64(n))
 		written += n
 		p = p[n:]
-		if err != nil {
-			return written, s.writeVerdict(err)
-		}
+		// The peer can respond and end the stream before the raw write returns, which then
+		// reports an error although it has sent everything.
 		if len(p) == 0 {
 			return written, nil
+		}
+		if err != nil {
+			return written, s.writeVerdict(err)
 		}
 	}
 }

@@ -470,3 +470,44 @@ func TestNetConn(t *testing.T) {
 		})
 	})
 }
+
+// lateWriter returns from Write only after the peer has ended the stream. Like quic-go, it then
+// reports the deadline that was set to wake it, although every byte was sent.
+type lateWriter struct {
+	rawStream
+	stopped <-chan struct{}
+}
+
+func (w lateWriter) Write(p []byte) (int, error) {
+	n, err := w.rawStream.Write(p)
+	if err != nil {
+		return n, err
+	}
+	<-w.stopped
+	return n, os.ErrDeadlineExceeded
+}
+
+func TestWriteSucceedsWhenTheResponseOvertakesIt(t *testing.T) {
+	transports(t, func(t *testing.T, from, to *Link) {
+		to.Handle("once", func(_ context.Context, s *Stream) error {
+			message, err := ReadMessage(s, 100)
+			if err != nil {
+				return err
+			}
+			return WriteMessage(s, message)
+		})
+		s := open(t, from, to, "once")
+		s.mu.Lock()
+		s.raw = lateWriter{s.raw, s.stopped}
+		s.mu.Unlock()
+		if err := WriteMessage(s, []byte("hello")); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := ReadMessage(s, 100); err != nil || string(got) != "hello" {
+			t.Errorf("got %q, %v", got, err)
+		}
+		if _, err := s.Write([]byte("more")); !errors.Is(err, ErrPeerDone) {
+			t.Errorf("a further write: got %v, want %v", err, ErrPeerDone)
+		}
+	})
+}
