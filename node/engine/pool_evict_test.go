@@ -1,9 +1,11 @@
 package engine_test
 
 import (
+	"context"
 	"fmt"
 	"math"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -170,4 +172,30 @@ func TestHeldStageGoesAfterAnEngine(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestLoadingStageIsWantedOnlyByThoseWhoStillWait(t *testing.T) {
+	for _, leaves := range []bool{false, true} {
+		inGarage(t, engine.PoolConfig{}, func(g *garage) {
+			var wanted atomic.Bool
+			stage, err := g.pool.ReserveStage(g.Context(), engine.Spec{Name: "stage", Digest: "d"}, engine.Memory{Weights: 8 * gib}, "", func() { wanted.Store(true) })
+			if err != nil {
+				g.Fatal(err)
+			}
+			defer stage.Release()
+			ctx, leave := context.WithCancel(g.Context())
+			defer synctest.Wait()
+			defer leave()
+			go func() { _, _ = g.pool.Acquire(ctx, engine.Spec{Name: "a", Path: "a"}) }()
+			synctest.Wait()
+			if leaves {
+				leave()
+				synctest.Wait()
+			}
+			stage.Loaded()
+			if leaving := g.pool.Residents()[0].Leaving; wanted.Load() == leaves || leaving == leaves {
+				g.Errorf("the waiter has left: %v; the stage is wanted: %v, leaving: %v", leaves, wanted.Load(), leaving)
+			}
+		})
+	}
 }

@@ -71,11 +71,12 @@ func (r *Reservation) await(ctx context.Context) error {
 	return w.err
 }
 
-// Loaded records that the stage has loaded its layers.
+// Loaded records that the stage has loaded its layers. Waiters ask for its memory only from then on.
 func (r *Reservation) Loaded() {
 	r.pool.mu.Lock()
 	defer r.pool.mu.Unlock()
 	r.pool.mu.loaded(r.model)
+	r.pool.serveLocked()
 }
 
 // Requested counts a request towards the demand of the stage.

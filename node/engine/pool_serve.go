@@ -104,6 +104,8 @@ func (w *placing) makeWay(c *waiter) {
 	why := "its memory is needed for " + c.spec.Name
 	for _, m := range c.victims {
 		switch {
+		case m.state == poolReserved && m.loading():
+			// A call of wanted cannot be undone, and c may give up before the stage has loaded.
 		case m.state == poolReserved:
 			m.leaving = why
 			m.wanted()

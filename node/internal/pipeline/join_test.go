@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"tandem/internal/household"
+	"tandem/internal/sockets/memnet"
 	"tandem/kvstore/block"
 	"tandem/node"
 	"tandem/node/engine"
@@ -81,6 +82,30 @@ func TestJoiningNodeDoesNotCopyASplitModel(t *testing.T) {
 		}
 		if holder.Holders("big") != 0 {
 			t.Error("the whole model was copied")
+		}
+	})
+}
+
+// Each holder starts to lead before it has heard that the other one does.
+func TestHoldersThatStartTogetherLoadEachStageOnce(t *testing.T) {
+	household.Run(t, func(t *testing.T, h house) {
+		loads, plans := &logCounter{text: `"stage loaded"`}, &logCounter{text: "msg=model_loading"}
+		flags := "--stages 2 --model " + h.WriteModel("big", wide()) + wideSlot + halfWide
+		var holders []machine
+		for range 2 {
+			s := spec{Flags: flags, LoadTime: 10 * time.Second, Link: memnet.Link{BitsPerSecond: 1e9, Latency: 20 * time.Millisecond}}
+			loads.watch(&s)
+			plans.watch(&s)
+			holders = append(holders, h.Add(s))
+		}
+		for _, m := range holders {
+			m.Start()
+		}
+		holders[0].Until("the pipeline is ready", pipelineReady)
+		time.Sleep(time.Minute)
+		complete(t, holders[0], request("a", 1, ""))
+		if plans.Load() != 2 || loads.Load() != 2 {
+			t.Errorf("%d plans and %d loads of stages, want one plan of each holder and one load of each stage", plans.Load(), loads.Load())
 		}
 	})
 }
