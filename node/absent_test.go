@@ -144,6 +144,22 @@ func TestChangesReachANodeThatWasAway(t *testing.T) {
 	})
 }
 
+func TestJoiningNodeDoesNotFetchTheDeletedDefaultOfASleeper(t *testing.T) {
+	household.Run(t, func(t *testing.T, h *household.House) {
+		h.Publish("coder", coderFile(t, 1))
+		hub, desk := h.Start(household.Spec{Name: "hub"}), h.Start(household.Spec{Name: "desk", Flags: "--sleep-after 1m"})
+		h.Settle()
+		pullCoder(t, desk)
+		untilAsleep(desk, hub)
+		mustPost(t, hub, "/admin/cluster/withdraw", `{"model":"coder"}`)
+		late := h.Start(household.Spec{Name: "late"})
+		time.Sleep(time.Minute)
+		if listsCoder(late) || listsCoder(hub) {
+			t.Error("the deleted model is listed again")
+		}
+	})
+}
+
 func TestDeletingAModelWhereItIsStored(t *testing.T) {
 	household.Run(t, func(t *testing.T, h *household.House) {
 		h.Publish("coder", coderFile(t, 1))

@@ -32,7 +32,12 @@ func (fl *Fleet) DefaultModel(room int64) (m contract.Model, heard bool) {
 		}
 		for _, c := range v.cards {
 			heard = true
-			if c.Default && c.Name != builtin.Name && c.Size > best.Size && c.Memory <= room {
+			better := c.Default && c.Name != builtin.Name && c.Size > best.Size && c.Memory <= room
+			if !better {
+				continue
+			}
+			// A sleeper's cards still name a model that was deleted while it slept.
+			if _, listed := fl.Catalog.Find(c.Name); listed {
 				*best = c
 			}
 		}
