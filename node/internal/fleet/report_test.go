@@ -68,10 +68,8 @@ func TestServedThatFits(t *testing.T) {
 	if _, heard := p.DefaultModel(1); heard {
 		t.Error("heard of models without other nodes")
 	}
-	p.mu.views = map[member.ID]*view{
-		"a": {cards: []api.Model{{Name: "large", Default: true, Size: 30, Memory: 40}, {Name: "other", Size: 20, Memory: 20}}},
-		"b": {cards: []api.Model{{Name: "small", Default: true, Size: 5, Memory: 6}}},
-	}
+	p.AddUnreachable("a", reports.LoadReport{}, api.Model{Name: "large", Default: true, Size: 30, Memory: 40}, api.Model{Name: "other", Size: 20, Memory: 20})
+	p.AddUnreachable("b", reports.LoadReport{}, api.Model{Name: "small", Default: true, Size: 5, Memory: 6})
 	for room, want := range map[int64]string{50: "large", 39: "small", 5: ""} {
 		if m, heard := p.DefaultModel(room); m.Name != want || !heard {
 			t.Errorf("with room for %d: %q, want %q", room, m.Name, want)
