@@ -106,12 +106,13 @@ func (p *pacedReader) Read(b []byte) (int, error) {
 // done must be called after the last read. After a whole body the deadline is
 // lifted: net/http now reads ahead to notice a client that leaves, and a deadline
 // would look like one. After a failed read it is set to the past, so that net/http does not
-// wait for the rest. A body that the handler abandoned keeps its deadline: net/http then
-// lingers, and a client that is still sending gets the response instead of a reset.
+// wait for the rest. A body that the handler abandoned, or that is too large, keeps its deadline:
+// net/http then lingers, and a client that is still sending gets the response instead of a reset.
 func (p *pacedReader) done() {
-	switch p.end {
-	case nil:
-	case io.EOF:
+	_, tooLarge := errors.AsType[*http.MaxBytesError](p.end)
+	switch {
+	case p.end == nil, tooLarge:
+	case errors.Is(p.end, io.EOF):
 		_ = p.rc.SetReadDeadline(time.Time{})
 	default:
 		_ = p.rc.SetReadDeadline(time.Unix(1, 0))
