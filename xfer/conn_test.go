@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"runtime"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -11,12 +12,21 @@ import (
 	"github.com/hashicorp/yamux"
 )
 
+// emptyPools drops the content of every sync.Pool, which takes two collections. yamux keeps timers
+// in a global one, and a timer must not enter or leave a bubble.
+func emptyPools() {
+	runtime.GC()
+	runtime.GC()
+}
+
 // TestGoodbyeToAPeerThatDoesNotRead: its machine takes the bytes, but the control stream's window
 // fills up. Closing must not wait for that, because gossip's events wait for the close.
 func TestGoodbyeToAPeerThatDoesNotRead(t *testing.T) {
 	const window = 256 << 10 // yamux's initial one
 	for name, written := range map[string]int{"the window is full": window, "a write is stalled": window + 1} {
 		t.Run(name, func(t *testing.T) {
+			emptyPools()
+			defer emptyPools()
 			synctest.Test(t, func(t *testing.T) {
 				here, there := net.Pipe()
 				go func() { _, _ = io.Copy(io.Discard, there) }()
