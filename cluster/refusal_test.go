@@ -431,6 +431,7 @@ func TestTable(t *testing.T) {
 			{"old gossip of it arrives", func() { say(run1, false, false) }, ""},
 			{"is restarted", func() { say(run2, false, false) }, "n alive"},
 			{"its earlier run's goodbye arrives late", func() { tb.left(id, run1) }, ""},
+			{"a node that slept passes on its earlier run's leave notice", func() { say(run1, true, false) }, ""},
 			{"leaves by gossip", func() { say(run2, true, false) }, "n left"},
 			{"a stranger fails", func() { tb.gone(entry{m: member.Member{ID: testID(2)}}) }, ""},
 		} {

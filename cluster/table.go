@@ -54,7 +54,11 @@ func (t *table) seen(id member.ID, gossip netip.AddrPort, m meta) {
 		t.mu.Unlock() // what is still under way of one that said it leaves
 		return
 	}
-	if !known && len(t.byID) >= membersMax {
+	// A node that wakes passes on the gossip from before its sleep, and memberlist takes that for
+	// news if the node concerned has begun a new run since.
+	otherRunLeaves := m.Leaving && old.present() && old.process != m.Process
+	noRoom := !known && len(t.byID) >= membersMax
+	if otherRunLeaves || noRoom {
 		t.mu.Unlock()
 		return
 	}
