@@ -95,14 +95,23 @@ func (f *field) keepHomes(h *Home, optional bool) {
 	}
 	loaded := slices.ContainsFunc(f.nodes, func(c candidate) bool { return c.model.resident() })
 	f.nodes = slices.DeleteFunc(f.nodes, func(c candidate) bool {
-		evicts := c.model.Crowded || slices.Contains(h.Avoid, c.node.ID) ||
-			slices.ContainsFunc(c.model.Evicts, func(r Occupant) bool { return r.Kind != OccupantReplica })
-		if c.model.resident() || c.node.ID == h.Parts[0].Node || !evicts && (loaded || !h.Due) {
+		awaitedAtHome := h.Due && !loaded && c.node.ID != h.Parts[0].Node
+		if !h.displacesAt(c) && !awaitedAtHome {
 			return false
 		}
 		f.refused = append(f.refused, Score{Node: c.node.ID, Why: "the model fits beside the others on another node"})
 		return true
 	})
+}
+
+// displacesAt reports whether a model would be loaded away from its home, into memory that others
+// need. h may be nil.
+func (h *Home) displacesAt(c candidate) bool {
+	if h == nil || c.model.resident() || c.node.ID == h.Parts[0].Node {
+		return false
+	}
+	evicts := slices.ContainsFunc(c.model.Evicts, func(r Occupant) bool { return r.Kind != OccupantReplica })
+	return evicts || c.model.Crowded || slices.Contains(h.Avoid, c.node.ID)
 }
 
 func (h Home) onGPU() bool { return h.Parts[0].GPUBytes > h.Parts[0].HostBytes }

@@ -169,3 +169,32 @@ func TestPinsDoNotTradeNodes(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyALongPrefillDisplacesModelsFromTheirHome(t *testing.T) {
+	victim := []scheduler.Occupant{{Name: "other", Digest: "other", Kind: scheduler.OccupantModel, LoadMs: 1000}}
+	for name, c := range map[string]struct {
+		tokens      int
+		evicts      []scheduler.Occupant
+		prefillOnly bool
+		want        member.ID
+	}{
+		"a short prompt":    {tokens: 1600, evicts: victim, want: "cpu"},
+		"a long prompt":     {tokens: 32000, evicts: victim, want: "gpu"},
+		"free memory":       {tokens: 1600, want: "gpu"},
+		"on a prefill node": {tokens: 1600, evicts: victim, prefillOnly: true, want: "gpu"},
+	} {
+		gpu := scheduler.Node{ID: "gpu", State: member.Alive, Models: []scheduler.Model{
+			{Name: "m", Ready: true, Slots: 1, PrefillRate: scheduler.Figure{Value: 8000}, LoadMs: 100, Evicts: c.evicts}}}
+		if c.prefillOnly {
+			gpu.Role, gpu.Fixed = member.Prefill, true
+		}
+		cpu := scheduler.Node{ID: "cpu", State: member.Alive, Models: []scheduler.Model{
+			{Name: "m", Ready: true, Slots: 1, PrefillRate: scheduler.Figure{Value: 400}}}}
+		s := scheduler.State{Entry: "cpu", Transfers: true, Nodes: []scheduler.Node{cpu, gpu}}
+		r := scheduler.Request{Model: "m", Tokens: c.tokens, BlockTokens: 64, BytesPerToken: 1024,
+			Home: &scheduler.Home{Digest: "m", Parts: []scheduler.HomePart{{Node: "cpu"}}}}
+		if d, err := scheduler.Source(s, r, "cpu"); err != nil || d.Source != c.want {
+			t.Errorf("%s: prefill on %q, %v; want %s", name, d.Source, err, c.want)
+		}
+	}
+}

@@ -397,6 +397,9 @@ func (c *costs) remote(s *Score, n candidate, k *known) (best plan, ok bool) {
 		if src.place == n.place || src.model.strange(n.model) || tokens-s.Cached < c.s.Tuning.FetchTokens {
 			continue
 		}
+		if c.byCost() && c.swapsInVain(src, s.PrefillMs) {
+			continue
+		}
 		left, bytes := n.model.prefillMs(k.rate, tokens, c.r.Tokens), size*float64(src.blocks-first)
 		rest := left + c.shared(n, left)
 		goodput, rtt := c.links.between(n.place, src.place)
@@ -414,6 +417,20 @@ func (c *costs) remote(s *Score, n candidate, k *known) (best plan, ok bool) {
 		ok = true
 	}
 	return best, ok
+}
+
+// swapsInVain reports whether a source would displace other models for a prompt that is not much
+// longer than the swap. The displaced ones would come back, and the swapping would not end.
+func (c *costs) swapsInVain(src *source, localMs float64) bool {
+	prefillOnly := src.node.Role == member.Prefill && src.node.Fixed // no model has its home there
+	if prefillOnly || !c.r.Home.displacesAt(src.candidate) {
+		return false
+	}
+	swapMs := src.model.LoadMs
+	for _, victim := range src.model.Evicts {
+		swapMs += victim.loadMs()
+	}
+	return swapMs > jobLoadShare*localMs
 }
 
 // moveMs is the time to get blocks from the node at a place into the engine of n.

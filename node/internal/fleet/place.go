@@ -71,6 +71,7 @@ func (rt *Router) KVSource(m runner.Target, b *kvcache.Sequence, mayAsk bool) (s
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
 	r := scheduler.Request{Model: m.Name, Tokens: len(b.Prompt), BlockTokens: b.Model.BlockTokens, BytesPerToken: b.Model.Shape.Bytes(), StateBytes: b.Model.StateBytes}
+	r.Home = rt.homes.Of(m.Digest)
 	for _, h := range rt.restorableLocked(rt.mu.index.Match(b.IDs, now), b.Checkpoints()) {
 		if h.Node != self { // of itself this node knows better
 			r.Holdings = append(r.Holdings, h)
