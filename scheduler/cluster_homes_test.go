@@ -172,6 +172,7 @@ func TestPinsDoNotTradeNodes(t *testing.T) {
 
 func TestOnlyALongPrefillDisplacesModelsFromTheirHome(t *testing.T) {
 	victim := []scheduler.Occupant{{Name: "other", Digest: "other", Kind: scheduler.OccupantModel, LoadMs: 1000}}
+	slowVictim := []scheduler.Occupant{{Name: "other", Digest: "other", Kind: scheduler.OccupantModel, LoadMs: 120_000}}
 	for name, c := range map[string]struct {
 		tokens      int
 		evicts      []scheduler.Occupant
@@ -179,6 +180,8 @@ func TestOnlyALongPrefillDisplacesModelsFromTheirHome(t *testing.T) {
 		want        member.ID
 	}{
 		"a short prompt":    {tokens: 1600, evicts: victim, want: "cpu"},
+		"under a minute":    {tokens: 8000, evicts: victim, want: "cpu"},
+		"a slow swap":       {tokens: 32000, evicts: slowVictim, want: "cpu"},
 		"a long prompt":     {tokens: 32000, evicts: victim, want: "gpu"},
 		"free memory":       {tokens: 1600, want: "gpu"},
 		"on a prefill node": {tokens: 1600, evicts: victim, prefillOnly: true, want: "gpu"},

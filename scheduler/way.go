@@ -419,8 +419,12 @@ func (c *costs) remote(s *Score, n candidate, k *known) (best plan, ok bool) {
 	return best, ok
 }
 
-// swapsInVain reports whether a source would displace other models for a prompt that is not much
-// longer than the swap. The displaced ones would come back, and the swapping would not end.
+// swapPrefillMs is the shortest local prefill that justifies a swap, however quickly models load.
+// Shorter ones occur in ordinary turns, so the models would swap as long as they are used.
+const swapPrefillMs = 60_000
+
+// swapsInVain reports whether a source would displace other models for a prompt that is short, or
+// not much longer than the swap. The displaced ones would come back, and the swapping would not end.
 func (c *costs) swapsInVain(src *source, localMs float64) bool {
 	prefillOnly := src.node.Role == member.Prefill && src.node.Fixed // no model has its home there
 	if prefillOnly || !c.r.Home.displacesAt(src.candidate) {
@@ -430,7 +434,7 @@ func (c *costs) swapsInVain(src *source, localMs float64) bool {
 	for _, victim := range src.model.Evicts {
 		swapMs += victim.loadMs()
 	}
-	return swapMs > jobLoadShare*localMs
+	return localMs < swapPrefillMs || swapMs > jobLoadShare*localMs
 }
 
 // moveMs is the time to get blocks from the node at a place into the engine of n.
