@@ -16,7 +16,8 @@ func TestModelsShareASmallGPUOnlyWhileBothAreInUse(t *testing.T) {
 			Machines: []Machine{{Name: "n1", MemoryMiB: 512, GPUMiB: 96, StepMs: 40, LoadSeconds: 1, Gigabits: 1}},
 			Models:   []Model{{Name: "a", Layers: 3, On: []string{"n1"}}, {Name: "b", Layers: 3, On: []string{"n1"}}},
 		})
-		n, before := w.nodes[0], w.loads()
+		n := w.nodes[0]
+		before := len(n.Loads())
 		expect := func(models string, onGPU ...bool) {
 			t.Helper()
 			for _, name := range models {
@@ -26,7 +27,8 @@ func TestModelsShareASmallGPUOnlyWhileBothAreInUse(t *testing.T) {
 			for _, l := range n.Loads()[before:] {
 				got = append(got, l.Options.GPULayers > 3)
 			}
-			if before = w.loads(); !slices.Equal(got, onGPU) {
+			before = len(n.Loads())
+			if !slices.Equal(got, onGPU) {
 				t.Errorf("%s: loaded wholly on the GPU: %v, want %v", models, got, onGPU)
 			}
 		}

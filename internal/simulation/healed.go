@@ -28,8 +28,9 @@ const (
 // checkHealed checks what must hold once all faults have ended.
 func (w *world) checkHealed() {
 	<-time.After(grace)
+	unloaded := time.Now()
 	w.rush()
-	w.checkLoadsStop()
+	w.checkLoadsStop(unloaded)
 	w.checkSleep()
 	for _, n := range w.nodes {
 		n.Resume()
@@ -48,11 +49,22 @@ func (w *world) checkHealed() {
 
 func (n *host) status() node.Status { return n.Status(context.Background()).(node.Status) }
 
-func (w *world) loads() (count int) {
+// loadsSince counts the loads since a time. Reloads are those of a file that the node had loaded
+// before, after all models were unloaded.
+func (w *world) loadsSince(since, unloaded time.Time) (loads, reloads int) {
 	for _, n := range w.nodes {
-		count += len(n.Loads())
+		seen := map[string]bool{}
+		for _, l := range n.Loads() {
+			if !l.At.Before(since) {
+				loads++
+				if seen[l.Options.Path] {
+					reloads++
+				}
+			}
+			seen[l.Options.Path] = !l.At.Before(unloaded)
+		}
 	}
-	return count
+	return loads, reloads
 }
 
 // rush asks for all models at nearly the same time, so that each request arrives while others
@@ -88,7 +100,7 @@ func (w *world) checkLoadedOnce(m *model, since time.Time) {
 }
 
 // checkLoadsStop asks for all models in turn, through all entry nodes.
-func (w *world) checkLoadsStop() {
+func (w *world) checkLoadsStop(unloaded time.Time) {
 	var models []Model
 	machines := map[string][]Machine{}
 	certain := true
@@ -102,27 +114,37 @@ func (w *world) checkLoadsStop() {
 		}
 	}
 	roomy := certain && fitTogether(models, machines, map[string]int64{})
-	rounds, before := 1, 0
-	if roomy {
-		rounds = warmUpRounds + countedRounds
+	if !roomy {
+		w.askInRounds(0, 1)
+		return
 	}
-	for round := range rounds {
-		if round == warmUpRounds {
-			w.house.Notef("loads are counted from here")
-			before = w.loads()
-		}
+	w.askInRounds(0, warmUpRounds)
+	w.count(loadsChecked)
+	// A model may still move to a better node, or get a replica. Swapping loads in every round.
+	rounds := warmUpRounds
+	countLoads := func() (loads, reloads int) {
+		w.house.Notef("loads are counted from here")
+		since := time.Now()
+		w.askInRounds(rounds, countedRounds)
+		rounds += countedRounds
+		return w.loadsSince(since, unloaded)
+	}
+	loads, reloads := countLoads()
+	// Several models move at once when a long prompt wakes a faster node. Loads must stop after that.
+	if onlyMoves := loads >= countedRounds && reloads == 0; onlyMoves {
+		loads, _ = countLoads()
+	}
+	if loads >= countedRounds {
+		w.violate(LoadsStop, "%d loads in the last %d of %d rounds over all models", loads, countedRounds, rounds)
+	}
+}
+
+func (w *world) askInRounds(first, count int) {
+	for round := first; round < first+count; round++ {
 		for i, m := range w.models {
 			w.ask(w.entry(w.nodes[(round+i)%len(w.nodes)]), m, int64(round*len(w.models)+i), false)
 		}
 		<-time.After(roundPause)
-	}
-	if !roomy {
-		return
-	}
-	w.count(loadsChecked)
-	// A model may still move to a better node, or get a replica. Swapping loads in every round.
-	if loads := w.loads() - before; loads >= countedRounds {
-		w.violate(LoadsStop, "%d loads in the last %d of %d rounds over all models", loads, countedRounds, rounds)
 	}
 }
 
