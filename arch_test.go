@@ -143,6 +143,7 @@ var mayImport = map[string][]string{
 	parts + "recommend":      uses("config contract engines fleet library pipeline pipeline/wire proc runner stageplan", "cluster/member node/engine node/models/builtin node/models/gguf node/models/slice scheduler"),
 	parts + "doctor":         uses("admin config datadir engines fleet kvtransfer layout library mesh proc reports runner secrets", "cluster cluster/identity cluster/member internal/certs node/engine node/engine/install node/models node/models/builtin xfer xfer/fabric"),
 
+	parts + "library/alias":   uses("catalog contract fleet mesh proc rpc", "cluster/quorum scheduler"),
 	parts + "upstream":        uses("catalog config contract event fair fleet library mesh proc rpc runner upstream/client", "cluster/member node/api node/chat node/models scheduler xfer"),
 	parts + "upstream/client": uses("contract prompt", "node/chat"),
 }

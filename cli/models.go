@@ -185,9 +185,10 @@ func (a *app) models(ctx context.Context, c node.Config) (models []api.Model, er
 		Data []struct {
 			api.Model
 			ID      string
-			Created int64 // seconds since 1970
-			Context int   `json:"context_length"`
-			Memory  int64 `json:"memory_bytes"`
+			Created int64  // seconds since 1970
+			Context int    `json:"context_length"`
+			Memory  int64  `json:"memory_bytes"`
+			Target  string `json:"alias_for"`
 		}
 	}
 	err = newClient(c).get(ctx, "/v1/models", &list)
@@ -199,6 +200,7 @@ func (a *app) models(ctx context.Context, c node.Config) (models []api.Model, er
 	}
 	for _, m := range list.Data {
 		m.Name, m.Modified, m.ContextLength, m.Model.Memory = m.ID, time.Unix(m.Created, 0), m.Context, m.Memory
+		m.AliasFor = m.Target
 		models = append(models, m.Model)
 	}
 	return models, err
@@ -233,7 +235,7 @@ func (a *app) modelsCommand() *cobra.Command {
 		}}
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	cmd.Flags().BoolVarP(&quiet, "quiet", "q", false, "print names only")
-	cmd.AddCommand(listAlias(cmd), a.pinModelCommand(), a.unpinModelCommand())
+	cmd.AddCommand(listAlias(cmd), a.pinModelCommand(), a.unpinModelCommand(), a.aliasCommand(), a.unaliasCommand())
 	return cmd
 }
 

@@ -20,6 +20,7 @@ import (
 	"tandem/node/internal/kvcache"
 	"tandem/node/internal/kvtransfer"
 	"tandem/node/internal/library"
+	"tandem/node/internal/library/alias"
 	"tandem/node/internal/mesh"
 	"tandem/node/internal/pause"
 	"tandem/node/internal/pipeline"
@@ -65,6 +66,7 @@ type Node struct {
 	dispatcher *dispatch.Dispatcher
 	sleep      *sleep.Manager
 	upstreams  *upstream.Upstreams
+	aliases    *alias.Aliases
 	admin      *admin.Admin
 	invites    *invite.Host
 	pause      *pause.Controller

@@ -27,6 +27,7 @@ import (
 	"tandem/node/internal/kvcache"
 	"tandem/node/internal/kvtransfer"
 	"tandem/node/internal/library"
+	"tandem/node/internal/library/alias"
 	"tandem/node/internal/mesh"
 	"tandem/node/internal/pause"
 	"tandem/node/internal/pipeline"
@@ -119,6 +120,7 @@ func (n *Node) openParts() (err error) {
 	n.sleep = sleep.New(sleep.Parts{Env: env, Mesh: n.mesh, Fleet: n.fleet, Store: n.store, Cache: n.cache, Prefills: n.prefills, Runner: n.runner,
 		Library: n.library, Pipelines: n.pipelines, Planner: n.planner, Usage: n.usage, ReportChanged: n.reportChanged, Report: n.currentReport})
 	n.upstreams = upstream.New(env, n.mesh, n.fleet, n.library, n.runner.Readiness.SetReady)
+	n.aliases = alias.New(env, n.mesh, aliasModels{n})
 	n.invites = n.newInvitations()
 	n.admin = admin.New(env, n.mesh, n.fleet, n.keyring, n.planner, n.kvAdmin, n.status)
 	return nil
@@ -147,6 +149,8 @@ type clusterAPI struct {
 	*admin.Admin     // Drain, Recover, Settings, Set
 	*library.Library // Spread, Withdraw
 	*secrets.Keyring // ChangeSecret
+
+	aliases *alias.Aliases
 }
 
 // keyStore composes api.KeyStore.
@@ -157,7 +161,7 @@ type keyStore struct {
 
 // Set checks the one setting whose values depend on the cluster's models.
 func (c clusterAPI) Set(ctx context.Context, name, value string) (_ any, err error) {
-	if name == library.DefaultSetting {
+	if name == library.DefaultSetting && c.aliases.Members(value) == nil {
 		if value, err = c.CheckDefault(ctx, value); err != nil {
 			return nil, err
 		}
@@ -168,15 +172,16 @@ func (c clusterAPI) Set(ctx context.Context, name, value string) (_ any, err err
 func (n *Node) openAPI() {
 	cfg := &n.env.Config
 	n.api = api.New(api.Config{
-		Generator: n, Library: n.upstreams.Catalog(), Admin: n, KV: n.kvAdmin, Nodes: n.admin, KeyAdmin: n.keyring, Page: webui.Handler(),
+		Generator: n, Library: aliasCatalog{n.upstreams.Catalog(), n.aliases, n.runner.Readiness.Chosen}, Admin: n, KV: n.kvAdmin, Nodes: n.admin, KeyAdmin: n.keyring, Page: webui.Handler(),
 		KeyStore: keyStore{n.keyring.Store, n.usage}, TrustedNetworks: config.TrustedNetworks(*cfg), Authority: n.keyring.HTTPS.Authority,
 		Access: n.keyring.Access, ClientKeySeed: n.keyring.ClientKeySeed(),
 		Pins:    n.planner,
+		Aliases: aliasAPI{n.aliases},
 		Inviter: inviter{n.invites, n.keyring, cfg.DataDir},
 		Pauser:  pauser{n.pause},
 		Trials:  trials{n},
 		Advisor: recommend.New(n.env, n.fleet, n.library, n.runner, n.pipelines),
-		Cluster: clusterAPI{n.admin, n.library, n.keyring},
+		Cluster: clusterAPI{n.admin, n.library, n.keyring, n.aliases},
 		Calc:    admin.NewCalculator(n.env, n.fleet, n.store, n.cache, n.runner, n.transfers),
 		Keys:    n.keyring.InitialKeys, Loopback: config.IsLoopback(cfg.Listen), AllowedHosts: cfg.AllowHosts, AllowedOrigins: cfg.AllowOrigins,
 		Version: Version, Slots: cfg.Parallel, ModelSlots: n.runner.Layouts.Slots, Observe: n.observe, Audit: n.audit, Logger: n.env.Log,

@@ -37,7 +37,12 @@ func mergeItems(from realm, s State) []mergeItem {
 		add(Change{Assign: &a})
 	}
 	for _, pin := range s.Pins {
-		add(Change{Pin: pin})
+		if _, isAlias := parseAlias(pin); !isAlias {
+			add(Change{Pin: pin})
+		}
+	}
+	for _, a := range s.Aliases() {
+		add(Change{Pin: a.entry()})
 	}
 	return items
 }
@@ -66,6 +71,11 @@ func (it mergeItem) compare(s State) (present, conflict bool) {
 		}
 		return have.All || !a.All && !slices.ContainsFunc(a.Nodes, func(id member.ID) bool { return !have.To(id) }), false
 	}
+	if a, ok := parseAlias(c.Pin); ok {
+		have, set := s.Alias(a.Name)
+		same := have.Wait == a.Wait && slices.Equal(have.Models, a.Models)
+		return same, set && !same
+	}
 	return slices.Contains(s.Pins, c.Pin) || slices.Contains(s.Revocations, c.Revoke), false
 }
 
@@ -89,6 +99,9 @@ func (it mergeItem) String() string {
 	case c.Pin != "":
 		if p, ok := parseModelPin(c.Pin); ok {
 			return "pin of model " + p.Model
+		}
+		if a, ok := parseAlias(c.Pin); ok {
+			return fmt.Sprintf("alias %s for %s", a.Name, strings.Join(a.Models, ", "))
 		}
 		if record, ok := strings.CutPrefix(c.Pin, apiKeyTag); ok {
 			name, _, _ := strings.Cut(record, ":")

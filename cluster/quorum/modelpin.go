@@ -56,10 +56,10 @@ func (s State) ModelPins() []ModelPin {
 	return slices.CompactFunc(s.modelPinEntries(), func(a, b ModelPin) bool { return a.Model == b.Model })
 }
 
-// PrefixPins lists the entries of Pins that are not about models or API keys.
+// PrefixPins lists the entries of Pins that are not about models, aliases or API keys.
 func (s State) PrefixPins() []string {
 	return slices.DeleteFunc(slices.Clone(s.Pins), func(entry string) bool {
-		return strings.HasPrefix(entry, modelPinTag) || strings.HasPrefix(entry, apiKeyTag)
+		return strings.HasPrefix(entry, modelPinTag) || strings.HasPrefix(entry, aliasTag) || strings.HasPrefix(entry, apiKeyTag)
 	})
 }
 

@@ -19,7 +19,7 @@ type State struct {
 	Settings    map[string]string     `json:"settings"` // only those that were set; KnownSettings has the rest
 	RolePlan    RolePlan              `json:"role_plan"`
 	Assignments map[string]Assignment `json:"assignments"` // by model name
-	Pins        []string              `json:"pins"`        // prefixes that are kept, each ModelPin and each API key; sorted
+	Pins        []string              `json:"pins"`        // prefixes that are kept, each ModelPin, Alias and API key; sorted
 	Revocations []string              `json:"revocations"` // names of API keys, fingerprints of secrets; sorted
 
 	// Changes counts what was ever applied in this cluster: two equal counts in one

@@ -43,6 +43,9 @@ func (s *Server) inspect(d *dialect, decode func([]byte) (*call, error), describ
 		if err := c.checkNested(len(body)); err != nil {
 			return nil, err
 		}
+		if c.Model, err = s.currentModel(r.Context(), w, c.Model); err != nil {
+			return nil, err
+		}
 		if err := s.applyDefaults(r.Context(), c); err != nil {
 			return nil, err
 		}

@@ -25,13 +25,8 @@ func (o *object) fieldsSet() (names []string) {
 	return names
 }
 
-// applyDefaults fills in what a request left out: the model, and that model's settings.
-func (s *Server) applyDefaults(ctx context.Context, c *call) (err error) {
-	if c.Model == "" {
-		if c.Model, err = s.defaultModel(ctx); err != nil {
-			return err
-		}
-	}
+// applyDefaults fills in the settings of the model that a request left out.
+func (s *Server) applyDefaults(ctx context.Context, c *call) error {
 	provider, ok := s.cfg.Generator.(DefaultsProvider)
 	if !ok {
 		return nil

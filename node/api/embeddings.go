@@ -143,6 +143,9 @@ func (c embedCall) compute(ctx context.Context, s *Server, tenant string) (_ num
 			return numbersResult{}, err
 		}
 	}
+	if c.Model, err = s.onlyModel(c.Model); err != nil {
+		return numbersResult{}, err
+	}
 	if err := s.resolveMixed(ctx, c.Model, c.Inputs); err != nil {
 		return numbersResult{}, err
 	}

@@ -99,6 +99,7 @@ type generation struct {
 	encoder  encoder   // of the stream
 	choices  []choice  // without a stream
 	status   int       // of the HTTP answer
+	attempt  *attempt  // the latest; nil unless the request names an alias
 }
 
 // read decodes the request and completes it with what the server knows.
@@ -130,12 +131,25 @@ func (g *generation) run(ctx context.Context) (res Result, err error) {
 			err = errInternal
 		}
 	}()
+	if g.call.Model == "" {
+		if g.call.Model, err = g.server.defaultModel(ctx); err != nil {
+			return Result{}, err
+		}
+	}
+	if models := g.server.aliasMembers(g.call.Model); models != nil {
+		return g.runAlias(ctx, models)
+	}
+	return g.runModel(ctx, g)
+}
+
+// runModel runs the request on the model that it names.
+func (g *generation) runModel(ctx context.Context, out Sink) (Result, error) {
 	if err := g.server.resolve(ctx, g.call); err != nil {
 		return Result{}, err
 	}
 	ctx, stop := g.watch(ctx)
 	defer stop()
-	return g.server.cfg.Generator.Generate(contract.WithGiven(ctx, g.call.given), &g.call.Request, g)
+	return g.server.cfg.Generator.Generate(contract.WithGiven(ctx, g.call.given), &g.call.Request, out)
 }
 
 // resolve completes the parts of a request that depend on its model.
@@ -175,6 +189,10 @@ func (s *Server) fillEcho(ctx context.Context, c *call) error {
 func (g *generation) Accepted(a Accepted) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	g.acceptLocked(a)
+}
+
+func (g *generation) acceptLocked(a Accepted) {
 	if g.accepted != nil {
 		return // the request was moved to another node; the client has its head
 	}

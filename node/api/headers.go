@@ -37,7 +37,7 @@ func dropInner(h http.Header) {
 }
 
 // exposed are the response headers that pages of other origins may read.
-const exposed = "Retry-After, X-Tandem-Node, X-Tandem-Prefill, X-Tandem-Reason, X-Tandem-Request-Id, X-Tandem-Stages, X-Tandem-Truncated, X-Tandem-Warning"
+const exposed = "Retry-After, X-Tandem-Fallback, X-Tandem-Model, X-Tandem-Node, X-Tandem-Prefill, X-Tandem-Reason, X-Tandem-Request-Id, X-Tandem-Stages, X-Tandem-Truncated, X-Tandem-Warning"
 
 // cors lets allowed pages read answers, and answers preflights. It reports whether
 // the request was one.

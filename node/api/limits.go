@@ -138,6 +138,12 @@ const (
 	bodyWait = 5 * time.Minute
 )
 
+// maxAliasModels is how many models an alias may list; a request looks at all of them.
+const maxAliasModels = 8
+
+// aliasWaits are the seconds of an alias's wait; 0 is no limit.
+var aliasWaits = span{Low: 0, High: 3600}
+
 // Limits on time and on buffers of a connection.
 const (
 	// HeaderTimeout is how long the head of a request may take.

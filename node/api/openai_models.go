@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"net/http"
 	"time"
 )
@@ -29,6 +30,7 @@ type openAIModel struct {
 	Digest        string   `json:"digest,omitempty"`
 	License       string   `json:"license,omitempty"`
 	ToolFormat    string   `json:"tool_format,omitempty"`
+	AliasFor      string   `json:"alias_for,omitempty"`
 
 	FastContext   int `json:"fast_context_length,omitempty"`
 	FastContextQ8 int `json:"fast_context_length_q8_0,omitempty"`
@@ -39,7 +41,7 @@ type openAIModel struct {
 func (s *Server) openAIModelOf(m Model) openAIModel {
 	toolFormat := ""
 	if p, ok := s.cfg.Generator.(ToolFormatProvider); ok {
-		toolFormat = p.ToolFormat(m.Name)
+		toolFormat = p.ToolFormat(cmp.Or(m.AliasFor, m.Name))
 	}
 	var pipeline *Pipeline
 	if p, ok := s.cfg.Generator.(PipelineProvider); ok {
@@ -49,7 +51,7 @@ func (s *Server) openAIModelOf(m Model) openAIModel {
 		Type: "model", DisplayName: m.Name, CreatedAt: m.Modified.UTC().Format(time.RFC3339),
 		ContextLength: m.ContextLength, MaxModelLen: m.ContextLength, Parameters: m.Parameters, Quantization: m.Quantization,
 		Family: m.Family, Size: m.Size, Capabilities: notNil(m.Capabilities), Loaded: m.Loaded, MemoryBytes: m.Memory, Source: m.Source,
-		Default: m.Default, Digest: m.Digest, License: m.License, ToolFormat: toolFormat, Pipeline: pipeline,
+		Default: m.Default, Digest: m.Digest, License: m.License, ToolFormat: toolFormat, Pipeline: pipeline, AliasFor: m.AliasFor,
 		FastContext: m.FastContext, FastContextQ8: m.FastContextQ8}
 }
 

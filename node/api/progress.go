@@ -23,14 +23,20 @@ func (g *generation) watch(ctx context.Context) (_ context.Context, stop func())
 		return ctx, func() {}
 	}
 	stopped := false
-	timer := time.AfterFunc(g.server.cfg.KeepAlive-g.server.cfg.Now().Sub(g.meter.start), func() {
+	var timer *time.Timer
+	g.mu.Lock() // until timer is set
+	timer = time.AfterFunc(g.server.cfg.KeepAlive-g.server.cfg.Now().Sub(g.meter.start), func() {
 		g.mu.Lock()
 		defer g.mu.Unlock()
-		if !stopped && g.stream == nil {
-			g.openEarly()
+		switch {
+		case stopped || g.stream != nil:
+		case g.openEarly():
 			g.stream.beat()
+		default:
+			timer.Reset(contract.ProgressInterval)
 		}
 	})
+	g.mu.Unlock()
 	if g.call.progress {
 		ctx, g.progress = contract.WatchProgress(ctx, g.sendProgress)
 	}
@@ -43,10 +49,17 @@ func (g *generation) watch(ctx context.Context) (_ context.Context, stop func())
 	}
 }
 
-// openEarly begins the stream of a request that is not accepted yet.
-func (g *generation) openEarly() {
-	g.w.Header().Set("Trailer", strings.Join(placementHeaders, ", "))
-	g.open(Accepted{Model: g.call.Model, Created: g.meter.start})
+// openEarly begins the stream of a request that has no output yet. That fixes the model of an alias,
+// so it reports false while another model is likely to take over.
+func (g *generation) openEarly() bool {
+	if a := g.attempt; a != nil && (a.choice.Waking() || !a.commitLocked()) {
+		return false
+	}
+	if g.stream == nil {
+		g.w.Header().Set("Trailer", strings.Join(placementHeaders, ", "))
+		g.open(Accepted{Model: g.call.Model, Created: g.meter.start})
+	}
+	return true
 }
 
 // acceptLate completes a stream that openEarly began.
@@ -104,10 +117,9 @@ func (g *generation) sendProgress(p contract.Progress) {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.stream == nil {
-		g.openEarly()
+	if g.stream != nil || g.openEarly() {
+		g.sendStatus(s)
 	}
-	g.sendStatus(s)
 }
 
 // sendStatus adds the members of s to an event without text.

@@ -94,8 +94,11 @@ func (o *object) document(name string, raw []byte) string {
 
 func (r *ranking) remarks() (unknown, notes []string) { return r.warnings, r.notes }
 
-func (r *ranking) compute(ctx context.Context, s *Server, tenant string) (numbersResult, error) {
+func (r *ranking) compute(ctx context.Context, s *Server, tenant string) (_ numbersResult, err error) {
 	r.Tenant, r.Priority = tenant, auth.Priority(ctx)
+	if r.Model, err = s.onlyModel(r.Model); err != nil {
+		return numbersResult{}, err
+	}
 	res, err := s.cfg.Generator.Rerank(ctx, &r.RerankRequest)
 	return numbersResult{model: res.Model, tokens: res.PromptTokens, truncated: res.Truncated, placed: res.Placed, load: res.Load, answer: func() any { return r.answer(res) }}, err
 }

@@ -43,6 +43,8 @@ type Config struct {
 	Access Access
 	// Pins keeps models loaded; nil disables its routes.
 	Pins ModelPins
+	// Aliases are names for lists of models; nil disables them and their routes.
+	Aliases Aliases
 	// Pauser pauses the node; nil disables its route.
 	Pauser Pauser
 	// Inviter adds machines; nil disables its route.
@@ -205,10 +207,9 @@ type methods map[string]http.HandlerFunc
 
 // routes is the one list of what is served.
 func (s *Server) routes() *http.ServeMux {
-	mux := http.NewServeMux()
 	get := func(h http.HandlerFunc) methods { return methods{http.MethodGet: h} }
 	post := func(h http.HandlerFunc) methods { return methods{http.MethodPost: h} }
-	for path, m := range map[string]methods{
+	return newMux(map[string]methods{
 		"/v1/chat/completions": post(s.generate(&openAIChat)),
 		"/v1/completions":      post(s.generate(&openAICompletions)),
 		"/v1/embeddings":       post(s.compute(&openAIEmbeddings)),
@@ -287,6 +288,8 @@ func (s *Server) routes() *http.ServeMux {
 		"/admin/models/load":      post(s.loadModel),
 		"/admin/models/pin":       post(s.pinModel),
 		"/admin/models/unpin":     post(s.unpinModel),
+		"/admin/models/alias":     {http.MethodGet: s.listAliases, http.MethodPost: s.setAlias},
+		"/admin/models/unalias":   post(s.deleteAlias),
 		"/admin/kv/fetch":         post(s.kvFetch),
 
 		"/admin/nodes/{node}/{route...}": {http.MethodGet: s.elsewhere, http.MethodPost: s.elsewhere, http.MethodDelete: s.elsewhere},
@@ -319,7 +322,12 @@ func (s *Server) routes() *http.ServeMux {
 		"/ui":  get(s.toPage),
 		"/ui/": get(s.page),
 		"/":    nil,
-	} {
+	})
+}
+
+func newMux(routes map[string]methods) *http.ServeMux {
+	mux := http.NewServeMux()
+	for path, m := range routes {
 		mux.HandleFunc(path, m.serve)
 	}
 	return mux

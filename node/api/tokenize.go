@@ -106,10 +106,8 @@ func (s *Server) textAnswer(w http.ResponseWriter, r *http.Request, decode func(
 	model := o.optionalModel()
 	work := decode(o)
 	s.adminAnswer(w, r, o.end(w, nil), func(ctx context.Context) (any, error) {
-		if model == "" {
-			if model, err = s.defaultModel(ctx); err != nil {
-				return nil, err
-			}
+		if model, err = s.currentModel(ctx, w, model); err != nil {
+			return nil, err
 		}
 		return work(ctx, model)
 	})
@@ -150,7 +148,7 @@ func (s *Server) props(w http.ResponseWriter, r *http.Request) {
 		defaults.defaultParameters("Modelfile", m.Settings.Parameters)
 		slots := s.cfg.Slots
 		if s.cfg.ModelSlots != nil {
-			slots = cmp.Or(s.cfg.ModelSlots(m.Name), slots)
+			slots = cmp.Or(s.cfg.ModelSlots(cmp.Or(m.AliasFor, m.Name)), slots)
 		}
 		return map[string]any{
 			"model_alias": m.Name, "model_path": m.Name, // no path of this machine is told

@@ -28,6 +28,7 @@ type Model struct {
 	Origin        string // where a pull got it; "" if none did
 	DefinitionID  string `json:",omitempty"` // hash of its settings and file list; "" for one file without settings
 	MTPFile       bool   `json:",omitempty"` // it has a separate multi-token prediction head
+	AliasFor      string `json:",omitempty"` // of an alias: the model that would answer now, which the rest describes
 
 	// FastContext is the longest context at full speed, if that is less than ContextLength.
 	// FastContextQ8 is the same with --kv-type q8_0, if that is more.
