@@ -43,6 +43,8 @@ func (w *world) command(n *host, s Step) func() {
 		CreateKey: func() bool { return w.createKey(n) },
 		DeleteKey: func() bool { return w.deleteKey(n) },
 		Rotate:    func() bool { return w.rotate(n) },
+		SetAlias:  func() bool { return w.changeAlias(n, s) },
+		Unalias:   func() bool { return w.changeAlias(n, s) },
 	}
 	run := commands[s.Do]
 	if run == nil {

@@ -15,6 +15,10 @@ func (w *world) do(s Step) {
 		if entry := w.entry(n); entry != nil {
 			w.pending.Go(func() { w.ask(entry, m, s.Value, s.Do == Abandon) })
 		}
+	case AskAlias:
+		if entry := w.entry(n); entry != nil {
+			w.pending.Go(func() { w.askAlias(entry, w.alias(s), s.Value) })
+		}
 	case Kill, CutPower, Shutdown, Start, Reinstall:
 		w.changeProcess(n, s.Do)
 	case Freeze, Thaw, Unplug, SlowLink, MendLink, FillDisk, FreeDisk, SetClock, Suspend, Resume:

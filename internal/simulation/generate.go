@@ -64,6 +64,7 @@ func Generate(seed uint64, episodes int) Scenario {
 		pick(g, kinds)()
 		g.traffic()
 	}
+	g.addAlias(seed)
 	slices.SortStableFunc(g.events, func(a, b event) int { return cmp.Compare(a.at, b.at) })
 	var last int64
 	for _, e := range g.events {

@@ -31,6 +31,7 @@ func (w *world) checkHealed() {
 	unloaded := time.Now()
 	w.rush()
 	w.checkLoadsStop(unloaded)
+	w.checkAliases()
 	w.checkSleep()
 	for _, n := range w.nodes {
 		n.Resume()

@@ -19,6 +19,8 @@ const (
 	DeletedStays      Invariant = "what was deleted stays deleted"
 	DeletedKey        Invariant = "a deleted key is refused"
 	CreatedKey        Invariant = "a created key is accepted"
+	AliasNamesModel   Invariant = "a response for an alias names one of its models"
+	NoVainFallback    Invariant = "an alias falls back only for a true reason"
 	LoadsStop         Invariant = "loads stop when the models fit together"
 	SleepersSleep     Invariant = "sleepers sleep again"
 	NoVainWake        Invariant = "nothing wakes a node in vain"

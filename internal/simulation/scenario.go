@@ -41,11 +41,12 @@ type Model struct {
 
 // Step is one event.
 type Step struct {
-	AfterMs int64  `json:"after_ms"` // since the step before
-	Do      Action `json:"do"`
-	Node    string `json:"node,omitempty"` // the machine that it happens to, or that gets the request
-	Model   string `json:"model,omitempty"`
-	Value   int64  `json:"value,omitempty"` // see the Action
+	AfterMs  int64  `json:"after_ms"` // since the step before
+	Do       Action `json:"do"`
+	Node     string `json:"node,omitempty"` // the machine that it happens to, or that gets the request
+	Model    string `json:"model,omitempty"`
+	Fallback string `json:"fallback,omitempty"` // with Model, the list of an alias
+	Value    int64  `json:"value,omitempty"`    // see the Action
 }
 
 // Action is what a Step does. One that is not possible when its time comes is skipped.
@@ -53,8 +54,9 @@ type Action string
 
 // Requests. Value seeds the prompt.
 const (
-	Ask     Action = "ask"
-	Abandon Action = "abandon" // the client leaves early
+	Ask      Action = "ask"
+	Abandon  Action = "abandon" // the client leaves early
+	AskAlias Action = "ask-alias"
 )
 
 // Faults of machines, and their ends.
@@ -93,6 +95,8 @@ const (
 	CreateKey Action = "create-key"
 	DeleteKey Action = "delete-key" // the oldest one
 	Rotate    Action = "rotate-secret"
+	SetAlias  Action = "set-alias" // Value is the wait in seconds
+	Unalias   Action = "unalias"
 )
 
 var roles = []string{"auto", "hybrid", "prefill", "decode"}

@@ -87,7 +87,7 @@ func TestSeeds(t *testing.T) {
 	if *seeds > 0 {
 		return
 	}
-	for _, what := range []string{answered, answeredInStages, woken, loadsChecked, sleepChecked, keysChecked} {
+	for _, what := range []string{answered, answeredInStages, answeredByFirst, answeredByFallback, woken, loadsChecked, sleepChecked, keysChecked} {
 		if counts[what] == 0 {
 			t.Errorf("the seeds cover too little: nothing counts as %s", what)
 		}
@@ -160,7 +160,7 @@ func TestASeedRepeatsItsSchedule(t *testing.T) {
 		t.Errorf("households have %v machines, want 2 to 8", got)
 	}
 	for _, do := range []Action{Ask, Abandon, Kill, CutPower, Shutdown, Start, Reinstall, Freeze, Unplug, SlowLink, FillDisk, SetClock, Suspend,
-		Pause, Drain, SetRole, Pin, Unpin, Unload, Pull, PullAll, Update, Delete, CreateKey, DeleteKey, Rotate} {
+		Pause, Drain, SetRole, Pin, Unpin, Unload, Pull, PullAll, Update, Delete, CreateKey, DeleteKey, Rotate, SetAlias, Unalias, AskAlias} {
 		if !actions[do] {
 			t.Errorf("no schedule has %s", do)
 		}

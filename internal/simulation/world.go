@@ -39,6 +39,7 @@ type world struct {
 	result  Result
 	demands []*demand
 	keys    []*key
+	aliases []*alias
 	history []Action // that were carried out
 }
 
