@@ -21,8 +21,9 @@ const loadMost = 2 * time.Minute
 // A report lists the tickets of the requests that it counts. For those that it does not list,
 // such as all of an older release, the ledger infers from the times whether they are counted.
 type Ledger struct {
-	nodes map[member.ID][]given
-	ended map[member.ID][]ended
+	nodes  map[member.ID][]given
+	ended  map[member.ID][]ended
+	routes map[member.ID]map[string]*routes // by model
 }
 
 // Reservation is a request for a model that was given to a node at a time.
@@ -47,7 +48,7 @@ type ended struct {
 
 // NewLedger makes an empty ledger.
 func NewLedger() *Ledger {
-	return &Ledger{nodes: map[member.ID][]given{}, ended: map[member.ID][]ended{}}
+	return &Ledger{nodes: map[member.ID][]given{}, ended: map[member.ID][]ended{}, routes: map[member.ID]map[string]*routes{}}
 }
 
 // Reserve notes a request with the tokens that its node must compute.
@@ -91,6 +92,7 @@ func (l *Ledger) Reported(node member.ID, before time.Time, absent func(model st
 
 // Release says that a request ended at a time.
 func (l *Ledger) Release(r Reservation, end time.Time) {
+	l.endRoute(r)
 	inDoubt := true
 	same := func(g given) bool { return g.Ticket == r.Ticket && g.Model == r.Model && g.At.Equal(r.At) }
 	if i := slices.IndexFunc(l.nodes[r.Node], same); i >= 0 {
@@ -181,4 +183,5 @@ func (r *Reservation) sequencesIn(tickets []uint64) (n int) {
 func (l *Ledger) Forget(node member.ID) {
 	delete(l.nodes, node)
 	delete(l.ended, node)
+	delete(l.routes, node)
 }

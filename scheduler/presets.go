@@ -2,6 +2,7 @@ package scheduler
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"tandem/cluster/member"
@@ -35,16 +36,33 @@ func PolicyByName(name string) (Policy, error) {
 	return nil, fmt.Errorf("placement policy %.64q: allowed are %s", name, strings.Join(PolicyNames(), ", "))
 }
 
-// placeDynamo is NVIDIA Dynamo's formula with its defaults, in blocks: prompt tokens
-// that wait there and those of this request, less a credit for what is held by tier,
-// plus blocks in use with this request; the lowest wins, and ties are drawn.
+// placeDynamo is the KV router of NVIDIA Dynamo 1.6.1 with its defaults. A node's cost, in blocks, is
+// its outstanding prefill with this prompt, less a credit for cached blocks by tier, plus the distinct
+// blocks of its unfinished requests and this one. The lowest wins, and ties are drawn.
 func placeDynamo(s State, r Request) (Decision, error) {
-	block := float64(max(1, r.BlockTokens))
+	block := max(1, r.BlockTokens)
+	r.Holdings = slices.Clone(r.Holdings)
+	for i := range r.Holdings { // Dynamo knows only the blocks that a worker has announced
+		h := &r.Holdings[i]
+		h.Run, h.Predicted = h.Run-h.Predicted, 0
+	}
 	return byScore("dynamo", s, r, func(n candidate, h *Holding) float64 {
-		prefill := float64(n.model.Waiting+n.model.SentTokens+r.Tokens) / block
-		credit := float64(h.Resident+h.Predicted) + dynamoHostCredit*float64(h.FromRAM) + dynamoDiskCredit*float64(h.FromDisk)
-		return max(0, prefill-credit) + float64(n.model.Active+r.Tokens)/block
+		load := n.model.routedByAll()
+		credit := float64(h.Resident) + dynamoHostCredit*float64(h.FromRAM) + dynamoDiskCredit*float64(h.FromDisk)
+		prefill := max(0, float64(load.Prefill+r.Tokens)/float64(block)-credit)
+		return prefill + float64(load.Context-load.Shared)/float64(block) + float64(r.Tokens/block)
 	}, "lowest block count")
+}
+
+// routedByAll adds the requests of other entry nodes to Routed, since Dynamo's one router would know
+// them all. Each counts with an equal share of the reported load.
+func (m *Model) routedByAll() Routed {
+	load, all := m.Routed, max(1, m.Running+m.Queued+m.Sent)
+	if others := all - load.Requests; others > 0 {
+		load.Prefill += (m.Waiting + m.SentTokens) * others / all
+		load.Context += (m.Active + m.Waiting + m.SentTokens) * others / all
+	}
+	return load
 }
 
 func placeLeastLoaded(s State, r Request) (Decision, error) {

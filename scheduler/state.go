@@ -77,6 +77,7 @@ type Model struct {
 	// Sent and SentTokens are requests, and their tokens to compute, that this node
 	// gave to it since that report; see Ledger.
 	Sent, SentTokens int
+	Routed           Routed
 
 	PrefillRate Figure // prompt tokens/s, short contexts
 	// PrefillContext is the context at which a token takes twice as long to compute

@@ -1,6 +1,6 @@
 // Package sim compares placement policies on a trace of requests. It runs the real
-// scheduler.Index, Ledger and policies over nodes that are models: slots, a queue,
-// prompts computed in chunks beside answers that are written, an LRU cache of blocks,
+// scheduler.Index, Ledger and policies over nodes that are models: slots, a queue and
+// chunked prefill beside decode, in the order of node/engine, an LRU cache of blocks,
 // reports and index events that arrive late, nodes that fail.
 //
 // It is a discrete-event simulation in one goroutine under virtual time. Everything

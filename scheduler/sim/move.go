@@ -1,7 +1,6 @@
 package sim
 
 import (
-	"slices"
 	"time"
 
 	"tandem/scheduler"
@@ -191,11 +190,7 @@ func (t *task) wayEnds() {
 		}
 	}
 	n.setRemain(t, max(1, t.prompt-t.tokensOf(max(n.holding(t.blocks).Run, t.got))))
-	at := len(n.queue) // it waited for its slot meanwhile
-	for at > 0 && n.queue[at-1].order > t.order {
-		at--
-	}
-	n.queue = slices.Insert(n.queue, at, t)
+	n.enqueue(t) // it waited for its slot meanwhile
 	n.begin()
 	n.s.known.changed(n)
 }

@@ -11,14 +11,16 @@ import (
 // task is one attempt at a job on a node, or a prompt that a node computes for a task
 // of another one.
 type task struct {
-	job     *job
-	attempt int
-	node    *node
-	served  *task // whose prompt this is
-	prompt  int   // tokens to have before one can be drawn
-	left    int   // tokens to write
-	blocks  []uint64
-	order   int // among those that its node took
+	job      *job
+	attempt  int
+	node     *node
+	served   *task // whose prompt this is
+	prompt   int   // tokens to have before one can be drawn
+	left     int   // tokens to write
+	blocks   []uint64
+	order    int // among those that its node took
+	cost     int // in the queue
+	passedBy int // the cost of the tasks that passed it there
 
 	getting  bool      // its KV is on its way
 	source   *task     // computes the prompt for this one
@@ -158,7 +160,7 @@ func (n *node) take(t *task) (ok, down bool) {
 		n.setRemain(t, max(1, t.prompt-t.planned))
 		n.waiting = append(n.waiting, t)
 	} else {
-		n.queue = append(n.queue, t)
+		n.enqueue(t)
 	}
 	n.begin()
 	n.s.known.changed(n)
@@ -222,19 +224,11 @@ func (n *node) begin() {
 	if len(n.decoding) > 0 && !n.s.o.Apart {
 		budget = n.s.o.ChunkBeside
 	}
+	n.share(budget)
 	prompt, attention := 0, 0.0
-	for _, t := range n.running {
-		if budget == 0 {
-			break
-		}
-		if t.have >= t.prompt || t.restoring > 0 {
-			continue
-		}
-		tokens := min(budget, t.prompt-t.have)
-		budget -= tokens
-		prompt += tokens
-		attention += n.spec.Engine.attentionMs(t.have, tokens)
-		n.pieces = append(n.pieces, piece{t, tokens})
+	for _, p := range n.pieces {
+		prompt += p.tokens
+		attention += n.spec.Engine.attentionMs(p.t.have, p.tokens)
 	}
 	if prompt > 0 && n.s.o.Apart {
 		n.decoding, context = n.decoding[:0], 0
@@ -286,7 +280,7 @@ func (n *node) start(count int, each time.Duration) {
 // interrupt ends a run of steps after the one that is under way, if something else can
 // be computed now.
 func (n *node) interrupt() {
-	if n.stepCount < 2 || !slices.ContainsFunc(n.running, func(t *task) bool { return t.have < t.prompt && t.restoring == 0 }) {
+	if n.stepCount < 2 || !slices.ContainsFunc(n.running, (*task).prefills) {
 		return
 	}
 	done := int((n.s.now-n.stepBegan)/n.stepEach) + 1
@@ -401,19 +395,19 @@ func (n *node) keep(b uint64) {
 	}
 }
 
-// admit fills slots from the queue, in order. A task whose KV does not fit waits.
+// admit fills slots from the queue. A task whose KV does not fit waits.
 func (n *node) admit() {
 	for len(n.queue) > 0 && len(n.running) < n.spec.Slots {
-		t := n.queue[0]
+		t := n.nextQueued()
 		if t.stale() {
-			n.queue = n.queue[1:]
+			n.dequeue(t)
 			n.drop(t)
 			continue
 		}
 		if !n.reserve(t) {
 			return
 		}
-		n.queue = n.queue[1:]
+		n.dequeue(t)
 		t.admitted = n.s.now
 		n.running = append(n.running, t)
 		n.fill(t)

@@ -67,6 +67,9 @@ type Options struct {
 	// Apart lets no step compute prompts and answers: prompts go first, as engines did it
 	// that could not mix them.
 	Apart bool
+	// FCFS serves requests and prompts strictly in the order of arrival, as vLLM does. Otherwise
+	// short requests may pass, and prompts share each step, as in tandem's engine.
+	FCFS bool
 	// OneWay lets nodes that compute prompts for others pull nothing for that.
 	OneWay      bool
 	Each        bool          // Result.Each is wanted

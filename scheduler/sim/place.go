@@ -12,6 +12,7 @@ const retriesMax = 600
 
 // place asks the policy of an entry, and again if that goes wrong.
 func (s *sim) place(j *job) {
+	s.unroute(j)
 	e := s.entries[j.entry]
 	if !e.node.serves(s.now) { // the client tries another node
 		j.entry = s.random.IntN(len(s.entries))
@@ -40,6 +41,7 @@ func (s *sim) place(j *job) {
 		s.result.ToFailed++
 	}
 	e.node.gave(n, d.Compute)
+	s.route(j, d)
 	s.leader.routed(n)
 	if s.o.PredictFor > 0 && len(j.chain) > 0 {
 		e.index.of(n.at).Predict(n.id, j.chain, s.clock().Add(s.o.PredictFor))
@@ -80,6 +82,7 @@ func (s *sim) decide(e *entry, j *job) (scheduler.Decision, error) {
 	}
 	state := s.known.state(e.node, e)
 	defer s.known.restore()
+	s.addRouted(state, j)
 	d, err := s.policy(state, r)
 	if choice, ok := s.o.Forced[j.number]; ok && j.retries == 0 && err == nil {
 		d.Node = nodeID(choice.Node)
@@ -131,6 +134,7 @@ func (s *sim) wrote(t *task, count int, each time.Duration) {
 	j := t.job
 	j.emitted += count
 	j.left -= count
+	s.prefilled(j)
 	r := &s.records[j.number]
 	if r.first == 0 {
 		r.first = s.now + j.way

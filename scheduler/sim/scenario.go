@@ -39,7 +39,7 @@ type Scenario struct {
 	SLO        string   `json:"slo,omitempty"`     // ttft=500ms,itl=50ms
 	Outages    string   `json:"outages,omitempty"` // 0:20s-60s,3:freeze:30s-45s
 	Chunk      int      `json:"chunk,omitempty"`   // prompt tokens of a step beside answers
-	Steps      string   `json:"steps,omitempty"`   // mixed or apart: whether prompts and answers share steps
+	Steps      string   `json:"steps,omitempty"`   // mixed, apart or fcfs; see Options.Apart and FCFS
 	OneWay     bool     `json:"one_way,omitempty"` // nodes that compute for others pull nothing
 	Plan       bool     `json:"plan,omitempty"`    // the leader's planner gives roles
 	BlockToken int      `json:"block_tokens,omitempty"`
@@ -159,11 +159,11 @@ func (s Scenario) Options(arrivals []Arrival, traceBlock int) (Options, error) {
 		fault("transfers", fmt.Errorf("%.16q; allowed are on and off", s.Transfers))
 	}
 	o.Transfers = s.Transfers == "on"
-	if s.Steps != "mixed" && s.Steps != "apart" {
-		fault("steps", fmt.Errorf("%.16q; allowed are mixed and apart", s.Steps))
+	if !slices.Contains([]string{"mixed", "apart", "fcfs"}, s.Steps) {
+		fault("steps", fmt.Errorf("%.16q; allowed are mixed, apart and fcfs", s.Steps))
 	}
 	o.OneWay, o.Plan = s.OneWay, s.Plan
-	o.Apart = s.Steps == "apart"
+	o.Apart, o.FCFS = s.Steps == "apart", s.Steps == "fcfs"
 	stages, err := parseStages(s.Stages)
 	fault("stages", err)
 	if !slices.Contains([]string{"", "auto", "pipeline", "tensor"}, s.StageMode) {

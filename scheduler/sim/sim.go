@@ -87,6 +87,7 @@ type job struct {
 	way     time.Duration // of tokens back to the entry node
 	exclude []member.ID
 	task    *task
+	route   scheduler.Reservation // in the ledger of its entry; no Node: none
 }
 
 // prompt is the tokens to have before the next token can be drawn.
@@ -98,6 +99,7 @@ type entry struct {
 	index  catalog
 	number uint64
 	marks  map[int]mark
+	routes *scheduler.Ledger // only for Routed
 }
 
 type mark struct {
@@ -166,7 +168,7 @@ func (s *sim) build() {
 	for i := range s.o.Entries {
 		// Spread over all nodes, so that prefill nodes take requests, too.
 		at := i * len(s.nodes) / s.o.Entries
-		s.entries = append(s.entries, &entry{node: s.nodes[at], index: newCatalog(len(s.nodes)), marks: map[int]mark{}})
+		s.entries = append(s.entries, &entry{node: s.nodes[at], index: newCatalog(len(s.nodes)), marks: map[int]mark{}, routes: scheduler.NewLedger()})
 	}
 	s.known.build(s)
 	s.open = len(s.arrivals)
@@ -305,6 +307,7 @@ func (s *sim) ended(j *job, o outcome) {
 func (s *sim) stale(j *job) {
 	j.attempt++
 	j.task = nil
+	s.unroute(j)
 }
 
 func nodeID(i int) member.ID { return member.ID(binary.BigEndian.AppendUint32(nil, uint32(i))) }
