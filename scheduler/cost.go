@@ -18,7 +18,7 @@ import (
 //	         node, which may have to compute them first: see way.go
 //	prefill  computing what is left
 //	decode   the answer itself, weighed (weigh)
-//	harm     what it adds to the answers that run there, weighed
+//	harm     what it adds to the answers that run there, weighed, and to future requests: see late.go
 //	copy     see spread
 //	role     a share of prefill and decode, if d is planned for prompts of others
 //	others   what other models that compute on d take from it: see others.go
@@ -237,7 +237,7 @@ func (c *costs) score(n candidate) Score {
 		s.ForwardMs = k.rttMs
 	}
 	c.decode(&s, n.model, &k)
-	s.HarmMs += harm
+	s.HarmMs += harm + c.futureWaitMs(n, &k, s.PrefillMs)
 	s.firstMs = s.QueueMs + s.ForwardMs + s.FetchMs + s.PrefillMs + c.besides(&s, n, &k)
 	if n.node.Role == member.Prefill {
 		s.RoleMs = c.s.Tuning.RoleShare * (s.PrefillMs + s.DecodeMs)
@@ -271,13 +271,15 @@ func (c *costs) restore(s *Score, n candidate, k *known, h *Holding) {
 
 // queueMs is the time until the prompt is begun.
 func (c *costs) queueMs(n candidate, k *known) float64 {
-	m := n.model
-	ms := m.waitingMs(k.rate, int(k.waiting)+m.SentTokens)
-	busy := k.running + k.queued + float64(m.Sent)
+	m, q := n.model, c.r.queue(n.node.ID)
+	ms := m.waitingMs(k.rate, max(int(k.waiting)+m.SentTokens+q.Tokens, 0))
+	busy := k.running + k.queued + float64(m.Sent+q.Requests)
 	if c.r.Pooled { // the engine alternates between jobs, and a short one passes a long one
 		ms = min(max(k.waiting+float64(m.SentTokens), busy*float64(c.r.Tokens)/2), busy*float64(c.r.Tokens)) / k.rate * 1000
 	} else if slots := float64(max(m.Slots, 1)); busy >= slots {
-		ms = max(ms, (busy-slots+1)*c.slotMs(k)/slots)
+		turnMs := c.slotMs(k) / slots
+		firstMs := max(turnMs, q.Stalled.Seconds()*1000) // responses that have run for long tend to go on
+		ms = max(ms, firstMs+(busy-slots)*turnMs)
 	}
 	if m.Crowded {
 		ms += c.placeMs(n)

@@ -2,7 +2,6 @@ package scheduler
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 
 	"tandem/cluster/member"
@@ -41,11 +40,7 @@ func PolicyByName(name string) (Policy, error) {
 // blocks of its unfinished requests and this one. The lowest wins, and ties are drawn.
 func placeDynamo(s State, r Request) (Decision, error) {
 	block := max(1, r.BlockTokens)
-	r.Holdings = slices.Clone(r.Holdings)
-	for i := range r.Holdings { // Dynamo knows only the blocks that a worker has announced
-		h := &r.Holdings[i]
-		h.Run, h.Predicted = h.Run-h.Predicted, 0
-	}
+	r.Holdings = withoutPredictions(r.Holdings) // Dynamo knows only what a worker has announced
 	return byScore("dynamo", s, r, func(n candidate, h *Holding) float64 {
 		load := n.model.routedByAll()
 		credit := float64(h.Resident) + dynamoHostCredit*float64(h.FromRAM) + dynamoDiskCredit*float64(h.FromDisk)

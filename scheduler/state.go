@@ -209,6 +209,8 @@ type Request struct {
 	Home  *Home // of the model; nil: it has none
 	// Job is set for a part of a job on which another node is working already.
 	Job *Job
+	// Queues corrects the reported load of some nodes. Only the cost policy reads it.
+	Queues []Queue
 }
 
 // Job is a large request to embed or rerank. It spreads over the nodes that have the model loaded,
@@ -290,6 +292,8 @@ type Decision struct {
 	Ways  []Way // how Node could get the prompt's KV, the chosen one first
 	// EstimateMs is until the first token, as expected.
 	EstimateMs float64
+	// Queued says that all slots of Node are taken. Only the cost policy sets it.
+	Queued bool
 	// Cached are tokens of the prompt that need not be computed, Compute those that
 	// must.
 	Cached, Compute int

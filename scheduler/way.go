@@ -255,6 +255,9 @@ func (c *costs) chooseWay(s *Score, n candidate, k *known) (harm float64) {
 	if c.r.Tokens-1-s.Cached < c.s.Tuning.FetchTokens {
 		return 0 // nobody is asked for so little
 	}
+	if n.node.PrefixBytes < 0 {
+		return 0 // blocks arrive through the prefix cache, and it has none
+	}
 	c.list()
 	if p, ok := c.fetched(s, n, k); ok {
 		s.plans.add(p)

@@ -232,7 +232,7 @@ func (e *Engine) newSequence(r Request, sampler Sampler) *Sequence {
 	}
 	s := &Sequence{
 		engine: e, exporter: exporter{label: r.Label, blocks: r.Blocks}, salt: r.Salt, prompt: len(r.Tokens), limit: limit, noReuse: r.NoReuse, background: r.Background,
-		sampling: r.Sampling, media: r.Media, sampler: sampler, submitted: e.config.Now(), done: make(chan struct{}),
+		sampling: r.Sampling, media: r.Media, sampler: sampler, submitted: e.config.Now(), seated: make(chan struct{}), done: make(chan struct{}),
 		tokens: append(append(make([]Token, 0, min(limit, len(r.Tokens)+len(r.Generated)+answerRoom)), r.Tokens...), r.Generated...),
 		cached: len(r.Tokens), result: Result{PromptTokens: len(r.Tokens)},
 		out: outbox{limit: e.config.OutputBuffer, now: e.config.Now, wake: make(chan struct{}, 1)}, hadKept: r.Kept,
@@ -296,10 +296,17 @@ func (e *Engine) wakeUp() {
 
 // cancel ends a sequence because of cause. A queued one is gone when it returns.
 func (e *Engine) cancel(s *Sequence, cause error) {
+	e.cancelIf(s, cause, func() bool { return true })
+}
+
+// cancelIf is cancel under a condition that is checked with the lock held. It reports whether this
+// call cancelled s.
+func (e *Engine) cancelIf(s *Sequence, cause error, condition func() bool) bool {
 	e.mu.Lock()
-	if s.state == stateEnded || s.cancel != nil {
+	over := s.state == stateEnded || s.cancel != nil
+	if over || !condition() {
 		e.mu.Unlock()
-		return
+		return false
 	}
 	s.cancel = cause
 	queued := s.state == stateQueued || s.state == stateParked
@@ -315,6 +322,7 @@ func (e *Engine) cancel(s *Sequence, cause error) {
 		e.mu.users.Done()
 	}
 	e.poke()
+	return true
 }
 
 // end frees what is left when a sequence is in no list any more, and tells its

@@ -57,8 +57,39 @@ func (e *Engine) dequeue(free int) *Sequence {
 	s := e.mu.queue[i]
 	e.mu.queue = slices.Delete(e.mu.queue, i, i+1)
 	s.state = stateRunning
+	if !s.wasSeated() {
+		close(s.seated)
+	}
 	e.mu.slots++
 	return s
+}
+
+// Backlog returns the cost by which the queue orders the sequence, and the prompt tokens that it adds
+// to Stats.Waiting. Both are 0 unless it is queued.
+func (s *Sequence) Backlog() (cost, tokens int) {
+	s.engine.mu.Lock()
+	defer s.engine.mu.Unlock()
+	if s.state != stateQueued {
+		return 0, 0
+	}
+	return s.ticket.Cost, s.waiting() + 1
+}
+
+// Seated is closed when the sequence first gets a slot.
+func (s *Sequence) Seated() <-chan struct{} { return s.seated }
+
+func (s *Sequence) wasSeated() bool {
+	select {
+	case <-s.seated:
+		return true
+	default:
+		return false
+	}
+}
+
+// Withdraw cancels a sequence that has never had a slot, and reports whether it did.
+func (s *Sequence) Withdraw() bool {
+	return s.engine.cancelIf(s, context.Canceled, func() bool { return !s.wasSeated() })
 }
 
 func (e *Engine) ticketsLocked() []*fair.Ticket {

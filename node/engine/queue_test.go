@@ -302,3 +302,21 @@ func TestChatPassesAnEmbeddingJob(t *testing.T) {
 		}
 	})
 }
+
+func TestOnlyAQueuedSequenceCanBeWithdrawn(t *testing.T) {
+	e, _ := stepped(t, enginetest.Options{}, engine.Config{Parallel: 1})
+	request := engine.Request{Tokens: words(t, "hello"), MaxTokens: 20}
+	running, queued := submit(t, e, request), submit(t, e, request)
+	turns(t, e, 3)
+	<-running.Seated()
+	if cost, tokens := queued.Backlog(); cost != 20 || tokens != len(request.Tokens) {
+		t.Errorf("the queued one costs %d, and has %d tokens", cost, tokens)
+	}
+	if running.Withdraw() || !queued.Withdraw() || queued.Withdraw() {
+		t.Error("only the queued one should be withdrawn, and only once")
+	}
+	turns(t, e, -1)
+	if running.Result().Generated != 20 || queued.Result().Reason != engine.FinishCancelled {
+		t.Errorf("%+v, %+v", running.Result(), queued.Result())
+	}
+}

@@ -32,6 +32,7 @@ type Sequence struct {
 	detach     func() bool  // stops listening to the context of Submit
 	out        outbox
 	progress   atomic.Pointer[PrefillProgress]
+	seated     chan struct{} // closed when it first gets a slot
 	done       chan struct{} // closed when nothing is held any more
 
 	// Guarded by engine.mu.

@@ -84,6 +84,10 @@ type node struct {
 	queue   []*task // for a slot
 	running []*task
 
+	queuedSince time.Duration // the queue has not been empty
+	freed       time.Duration // a slot, last
+	reviews     int32         // the epoch for which a review is scheduled
+
 	busy       bool
 	stepNumber int
 	stepBegan  time.Duration
@@ -208,6 +212,7 @@ func (n *node) begin() {
 		return
 	}
 	n.admit()
+	n.scheduleReview(reviewEvery)
 	if n.busy {
 		n.interrupt()
 		return
@@ -519,6 +524,7 @@ func (n *node) end(t *task) {
 		n.slotMs = ms
 	}
 	n.slotMs += share * (ms - n.slotMs)
+	n.freed = n.s.now
 	n.drop(t)
 	if t.served == nil {
 		n.s.answered(t)

@@ -19,6 +19,9 @@ func (n *node) enqueue(t *task) {
 		response = 1
 	}
 	t.cost = (t.remain-1)/promptPerToken + response
+	if len(n.queue) == 0 {
+		n.queuedSince = n.s.now
+	}
 	at := len(n.queue)
 	for at > 0 && n.queue[at-1].order > t.order {
 		at--

@@ -22,6 +22,11 @@ func (s *sim) place(j *job) {
 		}
 	}
 	d, err := s.decide(e, j)
+	moving := j.to != ""
+	j.to = ""
+	if moving && err != nil {
+		d, err = s.decide(e, j)
+	}
 	if err != nil {
 		var long *scheduler.TooLongError
 		var busy *scheduler.Busy
@@ -77,7 +82,7 @@ func (s *sim) decide(e *entry, j *job) (scheduler.Decision, error) {
 	s.result.Decisions++
 	r := scheduler.Request{
 		Model: modelName, Tokens: j.prompt(), BlockTokens: s.o.BlockTokens, BytesPerToken: s.o.BytesPerToken,
-		Holdings: e.index.match(j.chain, s.clock()), Exclude: j.exclude,
+		Holdings: e.index.match(j.chain, s.clock()), Exclude: s.excluded(j),
 		Number: e.number, Seed: s.random.Uint64(),
 	}
 	state := s.known.state(e.node, e)

@@ -37,6 +37,7 @@ const (
 	outageEnds
 	plans      // the leader's planner
 	takesRoles // the nodes
+	reviews    // node looks for better nodes for its queue
 )
 
 // event is something that will happen; of equal times the one that was put in first
@@ -84,6 +85,8 @@ type job struct {
 	attempt int // counts placements: tasks of earlier ones are void
 	entry   int
 	retries int
+	moves   int           // from one queue to another
+	to      member.ID     // of a move that is under way
 	way     time.Duration // of tokens back to the entry node
 	exclude []member.ID
 	task    *task
@@ -250,6 +253,11 @@ func (s *sim) do(e event) {
 		s.outageEnds(s.o.Outages[e.n])
 	case plans:
 		s.plan()
+	case reviews:
+		n := s.nodes[e.node]
+		if n.epoch == e.epoch && n.up && !s.postponed(e, n) {
+			n.review()
+		}
 	case takesRoles:
 		s.takeRoles()
 	}

@@ -85,6 +85,23 @@ func (o *Order) Heads(waiting []*Ticket) (heads []*Ticket) {
 	return heads
 }
 
+// Predict returns the indexes of the next n tickets, in the order in which they would be served if
+// no other arrived. It changes nothing.
+func (o *Order) Predict(waiting []*Ticket, n int) (indexes []int) {
+	order := Order{turns: slices.Clone(o.turns), credit: o.credit}
+	copies := make([]*Ticket, len(waiting))
+	for i, t := range waiting {
+		copies[i] = new(*t)
+	}
+	for rest := slices.Clone(copies); len(rest) > 0 && len(indexes) < n; {
+		next := order.Next(rest)
+		order.Serve(rest, next)
+		indexes = append(indexes, slices.Index(copies, next))
+		rest = slices.DeleteFunc(rest, func(t *Ticket) bool { return t == next })
+	}
+	return indexes
+}
+
 // Serve records that t, which is one of waiting, is served now.
 func (o *Order) Serve(waiting []*Ticket, t *Ticket) {
 	o.update(waiting)

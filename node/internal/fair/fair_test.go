@@ -133,3 +133,25 @@ func TestHasShare(t *testing.T) {
 		t.Error("a place in a queue of length 0")
 	}
 }
+
+func TestPredictMatchesService(t *testing.T) {
+	for seed := range uint64(100) {
+		random, l := rand.New(rand.NewPCG(seed, 1)), &line{}
+		for range 30 {
+			l.add(1, string(rune('a'+random.IntN(3))), random.IntN(3)-1, "", 1+random.IntN(100))
+		}
+		for range 10 { // so that there are turns and credit
+			l.serve()
+		}
+		waiting := slices.Clone(l.waiting)
+		predicted := l.Predict(l.waiting, 15)
+		for _, i := range predicted {
+			if l.serve() != waiting[i] {
+				t.Fatalf("seed %d: the service differs from %v", seed, predicted)
+			}
+		}
+		if len(predicted) != 15 {
+			t.Fatalf("seed %d: %d tickets were predicted", seed, len(predicted))
+		}
+	}
+}

@@ -1,0 +1,120 @@
+package scheduler
+
+import (
+	"slices"
+	"time"
+
+	"tandem/cluster/member"
+)
+
+// Queue is what the caller knows of a node's queue beyond its load report, for one request.
+type Queue struct {
+	Node member.ID
+	// Requests and Tokens are added to the reported work. They count requests that will get there
+	// first, and are negative for reported ones that this request will not wait for.
+	Requests, Tokens int
+	// Stalled is for how long none of its slots has been freed.
+	Stalled time.Duration
+	// Arrivals is the recent number of requests per second, and Busy the share of the time that
+	// their prefill took. They are for a server that prefills one prompt at a time.
+	Arrivals, Busy float64
+}
+
+const (
+	// blockedShare of the requests that arrive during a prefill wait for it; the others go elsewhere.
+	blockedShare = 0.4
+	// laterTurnsMs is what the later turns of a conversation wait on a server that is always busy.
+	laterTurnsMs = 3000.0
+	// moveGainMs is the least gain for which a queued request moves. Reports are about that old.
+	moveGainMs = 200.0
+)
+
+// queue is the entry of Request.Queues for a node, or the zero value.
+func (r *Request) queue(node member.ID) Queue {
+	for _, q := range r.Queues {
+		if q.Node == node {
+			return q
+		}
+	}
+	return Queue{}
+}
+
+// futureWaitMs is the waiting that a prefill causes on a server with recent traffic: to the requests
+// that arrive meanwhile, and to the later turns of its own conversation, which stay with its KV.
+func (c *costs) futureWaitMs(n candidate, k *known, prefillMs float64) float64 {
+	q := c.r.queue(n.node.ID)
+	arriving := blockedShare * q.Arrivals * prefillMs / 1000
+	coldMs := n.model.prefillMs(k.rate, 0, c.r.Tokens) // a short conversation is cheap to move
+	return arriving*prefillMs/2 + min(q.Busy, 1)*min(laterTurnsMs, 2*coldMs)
+}
+
+// slotsTaken reports whether one more request would have to wait for a slot.
+func (m *Model) slotsTaken(q Queue) bool {
+	return m.Running+m.Queued+m.Sent+q.Requests >= max(m.Slots, 1)
+}
+
+// Move reconsiders a request that waits for a slot on s.Entry, and returns the node to which it
+// should move, or "". r.Queues must take the request itself, and those behind it, off that node.
+// Only nodes that are awake and have the model loaded are considered, so a move never evicts. One
+// whose slots are taken too must halve the cost.
+func Move(s State, r Request) member.ID {
+	s.Tuning = s.Tuning.filled()
+	if r.Expected <= 0 {
+		r.Expected = expectedDefault
+	}
+	s.Nodes = withoutQueueLimit(s.Nodes, s.Entry)
+	r.Holdings = withoutPredictions(r.Holdings) // they may be of this very request
+	f, err := candidates(&s, &r)
+	if err != nil || f.marked {
+		return ""
+	}
+	c := newCosts(&s, &r, f.nodes)
+	c.nodes = slices.DeleteFunc(slices.Clone(f.nodes), func(n candidate) bool {
+		return n.node.State != member.Alive || !n.model.resident()
+	})
+	c.shorten()
+	here := slices.IndexFunc(c.nodes, func(n candidate) bool { return n.node.ID == s.Entry })
+	if here < 0 {
+		return ""
+	}
+	scores := c.all()
+	floor := decodeFloor(scores)
+	stay := s.handicapped(&scores[here], floor)
+	to, least := member.ID(""), stay
+	for i, n := range c.nodes {
+		cost := s.handicapped(&scores[i], floor)*(1+s.Tuning.Hysteresis) + moveGainMs
+		if n.model.slotsTaken(r.queue(n.node.ID)) {
+			cost *= 2
+		}
+		if cost < least {
+			to, least = n.node.ID, cost
+		}
+	}
+	return to
+}
+
+// withoutQueueLimit returns the nodes with one whose queue is never full: a request that is in it
+// already cannot be refused.
+func withoutQueueLimit(nodes []Node, id member.ID) []Node {
+	nodes = slices.Clone(nodes)
+	for i := range nodes {
+		if nodes[i].ID != id {
+			continue
+		}
+		nodes[i].Mark, nodes[i].Models = Mark{}, slices.Clone(nodes[i].Models)
+		for k := range nodes[i].Models {
+			nodes[i].Models[k].QueueMax = 0
+		}
+	}
+	return nodes
+}
+
+// withoutPredictions returns holdings with only the blocks that their nodes have announced.
+func withoutPredictions(holdings []Holding) []Holding {
+	holdings = slices.Clone(holdings)
+	for i := range holdings {
+		h := &holdings[i]
+		h.Run, h.Predicted = h.Run-h.Predicted, 0
+	}
+	return holdings
+}
