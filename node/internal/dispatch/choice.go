@@ -39,6 +39,8 @@ type choiceRun struct {
 	logprobs bool
 	stops    []string // the client's, of those that text looks for
 
+	prefilled func() // called at the first token
+
 	returnTokens bool    // deltas carry token ids
 	tokens       []int32 // ids not yet sent
 
@@ -71,6 +73,9 @@ func (c *choiceRun) run(ctx context.Context, out contract.Sink) error {
 		}
 		if err != nil {
 			return rpc.EngineFailure(ctx, err)
+		}
+		if c.generated == 0 {
+			c.prefilled()
 		}
 		c.generated++
 		if c.returnTokens {

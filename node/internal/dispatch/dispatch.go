@@ -49,6 +49,7 @@ type Dispatcher struct {
 	workload  *planner.Workload
 	forwarded forwardedLeases
 	crashes   forwardedCrashes
+	waiting   waitingRooms
 }
 
 // New returns a Dispatcher.
@@ -128,10 +129,12 @@ func (dp *Dispatcher) dispatchPrompt(ctx context.Context, u *Handle, r *contract
 	var refused []member.ID
 	var last error
 	admitted, again, pauses := len(group.choices), false, replanTime/movePause
+	journey := journey{began: time.Now()}
+	choose := func(exclude []member.ID) (Placement, error) {
+		return dp.place(u, r.Tenant, p.Prompts[admitted/r.N], r.MaxTokens, exclude, false)
+	}
 	for {
-		place, err := dp.placeAwake(ctx, func() (Placement, error) {
-			return dp.place(u, r.Tenant, p.Prompts[admitted/r.N], r.MaxTokens, refused, false)
-		})
+		place, err := dp.placeAwake(ctx, func() (Placement, error) { return journey.place(dp, refused, choose) })
 		if err != nil {
 			if rpc.Disconnected(last) && !again {
 				refused, again = nil, true
@@ -148,11 +151,15 @@ func (dp *Dispatcher) dispatchPrompt(ctx context.Context, u *Handle, r *contract
 				return Placement{}, context.Cause(ctx)
 			}
 		}
+		place.mayMove = journey.mayMove(dp, u, len(p.Prompts)*r.N)
 		err = dp.admit(ctx, &place, u, r, p, group)
 		if len(group.choices) > admitted {
 			return place, nil // seat places the remaining choices, if any
 		}
 		dp.fleet.Router.Release(place.Reservations...)
+		if journey.left(&place, err) {
+			continue
+		}
 		if ctx.Err() != nil || !rpc.Retryable(err) {
 			return Placement{}, err
 		}
@@ -194,6 +201,8 @@ func (dp *Dispatcher) admit(ctx context.Context, place *Placement, u *Handle, r 
 			c.markers = u.Prompt.Format.Markers
 			c.parser = u.Prompt.Template(r).NewParser(prompt.ParserOptions(r, p))
 		}
+		reserved := place.Reservations
+		c.prefilled = func() { dp.fleet.Router.Prefilled(reserved...) }
 		group.add(ctx, c)
 	}
 	return nil

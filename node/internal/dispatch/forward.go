@@ -45,23 +45,26 @@ type call struct {
 	Stay bool `json:"stay,omitempty"`
 	// Ticket names the sequence in that node's load reports.
 	Ticket uint64 `json:"ticket,omitempty"`
+	// MayMove allows the node to answer with Response.Better while the sequence is queued.
+	MayMove bool `json:"may_move,omitempty"`
 }
 
 // submit hands one choice to the chosen node. Its tokens are remembered, so that another
 // node, a restarted worker or a longer context can continue it.
 func (dp *Dispatcher) submit(ctx context.Context, place *Placement, u *Handle, r engine.Request) (answer, error) {
 	first, err := dp.begin(ctx, place, u, r)
+	place.mayMove = false // the relay continues a response that the client has accepted
 	alone := place.Local && (u.trial || !dp.othersServe(u.model))
 	if err != nil {
 		return first, err
 	}
-	return &relay{dispatcher: dp, use: u, request: r, place: *place, current: first, room: u.MaxContext(), alone: alone}, nil
+	return &relay{dispatcher: dp, use: u, request: r, place: *place, current: first, room: u.MaxContext(), alone: alone, queued: place.queued}, nil
 }
 
 // begin has a node compute one choice.
 func (dp *Dispatcher) begin(ctx context.Context, place *Placement, u *Handle, r engine.Request) (answer, error) {
 	if !place.Local {
-		first, err := dp.submitThere(ctx, place.node, place.ticket(), u, r)
+		first, err := dp.submitThere(ctx, place, u, r)
 		if err != nil {
 			return nil, err
 		}
@@ -82,8 +85,15 @@ func (dp *Dispatcher) begin(ctx context.Context, place *Placement, u *Handle, r 
 		release()
 		return nil, err
 	}
+	local := &localAnswer{movable: first, release: release}
+	if place.mayMove {
+		if err := dp.awaitSlot(ctx, first, loaded.Engine.Stats()); err != nil {
+			local.Wait()
+			return nil, err
+		}
+	}
 	place.runsOn(pipelineOf(loaded))
-	return &localAnswer{movable: first, release: release}, nil
+	return local, nil
 }
 
 // localAnswer is one choice that this node computes. It holds the engine until Wait.
@@ -121,7 +131,8 @@ func (dp *Dispatcher) submitHere(ctx context.Context, m runner.Target, loaded *r
 
 // submitThere hands one choice to another node and waits until it was accepted: for
 // as long as that node lives, since it may have to load the model.
-func (dp *Dispatcher) submitThere(ctx context.Context, to member.ID, ticket uint64, u *Handle, r engine.Request) (*remoteAnswer, error) {
+func (dp *Dispatcher) submitThere(ctx context.Context, place *Placement, u *Handle, r engine.Request) (*remoteAnswer, error) {
+	to := place.node
 	if outdated, err := dp.fleet.Outdated(u.model, requires(r)); slices.Contains(outdated, to) {
 		return nil, err // it heads a pipeline, or its report arrived during placement
 	}
@@ -134,7 +145,8 @@ func (dp *Dispatcher) submitThere(ctx context.Context, to member.ID, ticket uint
 	}
 	a := &remoteAnswer{peer: to, stream: s, result: engine.Result{PromptTokens: len(r.Tokens)}, watch: contract.ProgressOf(ctx)}
 	a.watch.Follow(nil)
-	part, err := a.begin(call{Model: u.model.Name, Digest: u.model.Digest, Request: r, KeepAlive: u.KeepAlive, Need: u.needFor(r), Progress: a.watch != nil, Stay: stays(ctx), Ticket: ticket})
+	part, err := a.begin(call{Model: u.model.Name, Digest: u.model.Digest, Request: r, KeepAlive: u.KeepAlive, Need: u.needFor(r), Progress: a.watch != nil,
+		Stay: stays(ctx), Ticket: place.ticket(), MayMove: place.mayMove})
 	switch {
 	case err != nil:
 		a.Wait()
@@ -142,6 +154,9 @@ func (dp *Dispatcher) submitThere(ctx context.Context, to member.ID, ticket uint
 	case part.Refused != nil:
 		a.Wait()
 		return nil, part.Refused
+	case part.Better != "" && place.mayMove:
+		a.Wait()
+		return nil, &requeued{part.Better}
 	case part.Moved != "":
 		a.Wait()
 		return nil, part.Lost(to)
@@ -253,7 +268,8 @@ type relay struct {
 	request    engine.Request
 	place      Placement
 	current    answer
-	room       int // the largest context at the start: losing a node must not look like a full context
+	queued     time.Duration // in the queues of nodes that it left before its first slot
+	room       int           // the largest context at the start: losing a node must not look like a full context
 	log        []engine.Token
 	before     engine.Result // what the nodes before current have done
 	ended      *engine.Result
@@ -449,6 +465,7 @@ func (r *relay) Result() engine.Result {
 	}
 	now := r.current.Result()
 	if r.before.Generated == 0 {
+		now.Queue += r.queued
 		return now
 	}
 	sum := r.before

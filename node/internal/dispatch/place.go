@@ -35,6 +35,9 @@ type Placement struct {
 	Reservations []fleet.Reservation // what counts as load of nodes until the request has ended
 	noted        bool                // what the node that decodes said was added
 
+	mayMove bool          // the node may return the request while it is queued; see late.go
+	queued  time.Duration // in the queues of other nodes
+
 	expectedKV      string // the first clause of Reason, if that names a KV source
 	expectsTransfer bool   // that source is another node
 }

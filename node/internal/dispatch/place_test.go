@@ -53,7 +53,7 @@ func testDiskOptOut(t *testing.T, capable reports.LoadReport) {
 	if _, err := p.place(u, "", []int32{1}, 1, []member.ID{"new"}, true); err == nil || !strings.Contains(err.Error(), "upgrade old") {
 		t.Errorf("failover: %v", err)
 	}
-	if _, err := p.submitThere(t.Context(), "old", 0, u, request); err == nil || !strings.Contains(err.Error(), "upgrade old") {
+	if _, err := p.submitThere(t.Context(), &Placement{node: "old"}, u, request); err == nil || !strings.Contains(err.Error(), "upgrade old") {
 		t.Errorf("forwarded without placement: %v", err)
 	}
 	u.Requires = requires(engine.Request{})

@@ -76,6 +76,11 @@ func (dp *Dispatcher) serveGenerate(ctx context.Context, s *xfer.Stream) error {
 		seq.Cancel()
 		seq.Wait()
 	}()
+	if c.MayMove {
+		if move, ok := errors.AsType[*requeued](dp.awaitSlot(ctx, seq, loaded.Engine.Stats())); ok {
+			return send(rpc.Response{Better: move.to})
+		}
+	}
 	if err := send(part); err != nil {
 		return err
 	}

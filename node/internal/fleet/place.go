@@ -111,6 +111,7 @@ func (rt *Router) Place(m runner.Target, tenant string, tokens []engine.Token, l
 	state := rt.stateLocked(m, now)
 	rt.allowGrowthLocked(state, m, need)
 	reserveCheckpoints(state, r)
+	rt.addRoutedLocked(state, m, chain)
 	d, err := rt.policy(state, r)
 	if err != nil {
 		return d, Reservation{}, rt.explainUnknownLocked(m, err)
@@ -118,7 +119,9 @@ func (rt *Router) Place(m runner.Target, tenant string, tokens []engine.Token, l
 	if rt.mu.views[d.Node].member.Serves() { // a request that waits for a sleeper may yet go elsewhere
 		rt.mu.index.Predict(d.Node, chain, now.Add(predictTime))
 	}
-	return d, rt.reserveLocked(d.Node, m.Key(), d.Compute, now), nil
+	reserved := rt.reserveLocked(d.Node, m.Key(), d.Compute, now)
+	rt.routeLocked(reserved, d, chain, r.BlockTokens)
+	return d, reserved, nil
 }
 
 // explainUnknownLocked names the node of a model that has left since the request found it.

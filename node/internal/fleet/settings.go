@@ -12,6 +12,7 @@ import (
 type routingSettings struct {
 	disagg scheduler.Disagg
 	tuning scheduler.Tuning
+	late   bool // see PlacesLate
 }
 
 // Apply takes the settings of routing from the Raft state.
@@ -25,7 +26,8 @@ func (rt *Router) Apply(s quorum.State) {
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
 	rt.policy = policy
-	rt.settings = routingSettings{scheduler.Disagg(s.Value("disagg")), scheduler.Tuning{ITLMs: itlMs}}
+	byCost := err != nil || s.Value("preset") == "cost"
+	rt.settings = routingSettings{scheduler.Disagg(s.Value("disagg")), scheduler.Tuning{ITLMs: itlMs}, byCost}
 }
 
 // Disagg is this node's rule for remote prefill: --disagg, or the cluster's if that is auto.

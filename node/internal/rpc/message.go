@@ -7,6 +7,7 @@ import (
 	"io"
 	"time"
 
+	"tandem/cluster/member"
 	"tandem/node/engine"
 	"tandem/node/internal/contract"
 	"tandem/xfer"
@@ -42,6 +43,9 @@ type Response struct {
 	Pipeline *contract.Pipeline `json:"pipeline,omitempty"`
 	// Saved accompanies Result, except from older nodes.
 	Saved contract.Savings `json:"saved,omitzero"`
+	// Better replaces Accepted if the sequence was still queued and should move to that node. It is sent
+	// only if the call allowed it.
+	Better member.ID `json:"better,omitempty"`
 	// Progress comes alone, before the first token, and only if the call asked for it.
 	Progress *contract.Progress `json:"progress,omitempty"`
 }
