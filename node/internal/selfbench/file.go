@@ -92,6 +92,9 @@ func (f *SelfFigures) validate() error {
 	if !Plausible(f.DecodeLong.Ms) || f.Import < 0 || f.Export < 0 || math.IsInf(f.Import+f.Export, 0) {
 		return fmt.Errorf("decode behind a long prompt in %g ms, import %g, export %g bytes/s", f.DecodeLong.Ms, f.Import, f.Export)
 	}
+	if f.Faster != nil {
+		return f.Faster.validate()
+	}
 	return nil
 }
 

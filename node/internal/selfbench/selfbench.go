@@ -62,6 +62,10 @@ type SelfFigures struct {
 	At         time.Time   `json:"at"`
 
 	ExpertCache cacheTrial `json:"expert_cache,omitzero"`
+	// Confirmed counts the earlier runs in a row that agree with this one. Faster is the last
+	// result that was clearly better. See aging.go.
+	Confirmed int          `json:"confirmed,omitempty"`
+	Faster    *SelfFigures `json:"faster,omitempty"`
 }
 
 // PrefillPoint is how long a prompt of so many tokens takes, from an empty context.
@@ -163,7 +167,7 @@ func (b *Bench) due(m models.Model, st engine.Stats) bool {
 	case idle < benchAgain || now.Sub(f.At) < benchEvery || now.Sub(b.tried[m.Name]) < benchEvery:
 		return false
 	}
-	return f.doubtful(st)
+	return f.doubtful(st) || f.expired(now)
 }
 
 // doubtful tells whether requests since say something else. Then they would be believed
@@ -182,7 +186,7 @@ func (b *Bench) Results(m models.Model) (SelfFigures, bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	f, ok := b.figures[b.keyLocked(m)]
-	return f, ok
+	return f.current(time.Now()), ok
 }
 
 // keyLocked is what figures hold for: the file, the machine and the settings that
@@ -269,6 +273,7 @@ func (b *Bench) measure(ctx context.Context, model models.Model, m engine.Loaded
 	key := b.keyLocked(model)
 	f.keepWider(b.figures[key])
 	f.ExpertCache = b.figures[key].ExpertCache
+	f.follow(b.figures[key])
 	b.figures[key], b.unsaved = f, true
 	b.mu.Unlock()
 	b.reportChanged()
