@@ -51,6 +51,8 @@ type UpstreamLoad struct {
 	PrefillRate float64 `json:"prefill_rate,omitempty"` // tokens/s
 	TokenMs     float64 `json:"token_ms,omitempty"`     // between the tokens of a single stream
 	SlotMs      float64 `json:"slot_ms,omitempty"`      // that a request keeps its slot
+	// Unconfirmed says that PrefillRate is from one request, which may have included a load.
+	Unconfirmed bool `json:"unconfirmed,omitempty"`
 	// Prompts are the hashes of its last prompts, so that a conversation can change its entry node.
 	Prompts []uint64 `json:"prompts,omitempty"`
 }

@@ -38,6 +38,7 @@ func (rt *Route) Generate(ctx context.Context, r *contract.Request, out contract
 	var res contract.Result
 	var err error
 	err = rt.try(ctx, &j, func(p *placement) error {
+		g.held += p.held
 		if g.placement, g.pieces = p, 0; p.offer == nil {
 			res, err = native(ctx, j.Request, g)
 			return err
@@ -51,6 +52,7 @@ func (rt *Route) Generate(ctx context.Context, r *contract.Request, out contract
 		g.from, g.failure = g.label(), err
 		return g.resume(&j)
 	})
+	res.Queue += g.held
 	if res.Total = time.Since(g.start); g.carried+g.pieces > 0 { // a response that broke off is charged too
 		res.PromptTokens, res.CompletionTokens = cmp.Or(res.PromptTokens, j.Tokens), cmp.Or(res.CompletionTokens, g.pieces)
 		res.Usage = g.whole(res.Usage)
@@ -78,6 +80,7 @@ type generation struct {
 	from      string // the last attempt, and why it failed
 	failure   error
 	accepted  bool
+	held      time.Duration // at this node, before all attempts
 
 	text            strings.Builder // of the first choice
 	pieces, carried int             // outputs of this attempt and of earlier ones; about one a token
@@ -93,7 +96,7 @@ func (g *generation) label() string {
 
 func (g *generation) Accepted(a contract.Accepted) {
 	u, p, r := g.route.upstreams, g.placement, g.request
-	if u.prefilled(p); p.offer != nil {
+	if g.route.prefilled(p); p.offer != nil {
 		a.Model, a.Node, a.Prefill, a.Reason, a.Created = g.route.name, p.offer.label(), "local", p.reason, g.start
 	}
 	if g.returnsContext {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"maps"
 	"net/http"
 	"slices"
 	"time"
@@ -16,30 +15,6 @@ import (
 	"tandem/node/internal/upstream/client"
 	"tandem/scheduler"
 )
-
-// historiesMax is how many histories there may be before the unused ones are dropped.
-const historiesMax = 256
-
-// history is what this node knows from its own requests to an offer. Upstreams.mu guards it.
-type history struct {
-	since    time.Time // of the server's state; a server that was down has lost its cache
-	prefixes prefixes
-	work     contract.UpstreamWork
-	faults   int // in a row
-	failed   time.Time
-}
-
-func (u *Upstreams) historyLocked(id member.ID, since time.Time) *history {
-	h := u.mu.histories[id]
-	if h == nil {
-		h = &history{since: since}
-		u.mu.histories[id] = h
-	}
-	if since.After(h.since) {
-		*h = history{since: since, work: h.work}
-	}
-	return h
-}
 
 // job is a request as the scheduler sees it.
 type job struct {
@@ -53,72 +28,135 @@ type placement struct {
 	call    call
 	reason  string
 	scores  []event.PlaceScore
-	history *history
-	tokens  int    // still to prefill
-	pending []mark // and their marks
+	tally   *tally
+	held    time.Duration // at this node
+	tokens  int           // still to prefill
+	pending []mark        // and their marks
+	marks   []mark        // of the whole prompt
 }
 
-// place asks the scheduler, and reserves its choice until finish.
-func (rt *Route) place(j *job) (*placement, error) {
-	u := rt.upstreams
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	if len(u.mu.histories) > historiesMax {
-		maps.DeleteFunc(u.mu.histories, func(_ member.ID, h *history) bool { return h.work.Requests == 0 })
+// replica is an offer with what is known of it now.
+type replica struct {
+	offer
+	tally *tally
+	load  contract.UpstreamLoad
+	known scheduler.Node
+	queue scheduler.Queue
+}
+
+// figures is the scheduler's view of the replica.
+func (r *replica) figures() *scheduler.Model { return &r.known.Models[0] }
+
+// replicasLocked describes the offers. ahead is the work that this node holds for each.
+func (rt *Route) replicasLocked(ahead map[member.ID]scheduler.Queue) []replica {
+	u, now := rt.upstreams, time.Now()
+	replicas := make([]replica, len(rt.offers))
+	for i, o := range rt.offers {
+		t, load := u.tallyLocked(o.id(), o.Since), u.load(o.site, o.model.Name)
+		replicas[i] = replica{offer: o, tally: t, load: load, known: u.candidate(rt.name, o, t, load)}
 	}
+	assumeBest(nodesOf(replicas))
+	for i := range replicas {
+		r := &replicas[i]
+		r.queue = r.tally.queue(now)
+		r.queue.Node, r.queue.Requests = r.id(), ahead[r.id()].Requests
+		r.queue.Tokens += ahead[r.id()].Tokens
+	}
+	return replicas
+}
+
+// nodesOf returns the replicas for the scheduler. The nodes share their Models with them.
+func nodesOf(replicas []replica) []scheduler.Node {
+	nodes := make([]scheduler.Node, len(replicas))
+	for i := range replicas {
+		nodes[i] = replicas[i].known
+	}
+	return nodes
+}
+
+// choice is the scheduler's decision for a job, before anything is reserved.
+type choice struct {
+	scheduler.Decision
+	replicas []replica
+	replica  *replica // nil: tandem's own engines
+	tally    *tally
+	prefix   mark // the longest that the chosen one has
+	longest  mark // that any has
+}
+
+// chooseLocked asks the scheduler.
+func (rt *Route) chooseLocked(j *job, ahead map[member.ID]scheduler.Queue) (choice, error) {
+	u := rt.upstreams
+	c := choice{replicas: rt.replicasLocked(ahead)}
 	r := scheduler.Request{Model: rt.name, Tokens: max(j.Tokens, 1), BlockTokens: 1, Expected: j.Expected, Pooled: j.Op == opEmbed, Keyed: j.Tenant != ""}
 	holding := func(id member.ID, m mark) scheduler.Holding {
+		if m.tokens > c.longest.tokens {
+			c.longest = m
+		}
 		return scheduler.Holding{Node: id, Run: m.tokens, Resident: m.tokens}
 	}
-	servers, known := make([]scheduler.Node, len(rt.offers)), make([]mark, len(rt.offers))
-	for i, o := range rt.offers {
-		h, load := u.historyLocked(o.id(), o.Since), u.load(o.site, o.model.Name)
-		servers[i], known[i] = u.candidate(rt.name, o, h, load), h.prefixes.longest(j.marks, load.Prompts)
-		r.Holdings = append(r.Holdings, holding(o.id(), known[i]))
+	prefixes, byCost := make([]mark, len(c.replicas)), u.fleet.Router.PlacesLate()
+	for i := range c.replicas {
+		one := &c.replicas[i]
+		prefixes[i] = one.tally.prefixes.longest(j.marks, one.load.Prompts)
+		if !byCost {
+			one.figures().Routed = one.tally.routed(j.marks)
+		}
+		r.Holdings, r.Queues = append(r.Holdings, holding(one.id(), prefixes[i])), append(r.Queues, one.queue)
 	}
-	assumeBest(servers)
-	p, prefix := &placement{call: j.call}, mark{}
+	r.Exclude = rt.measuring(c.replicas)
 	if rt.native != nil {
-		p.history = u.historyLocked(member.ID(rt.name), time.Time{})
-		prefix = p.history.prefixes.longest(j.marks, nil)
+		c.tally = u.tallyLocked(member.ID(rt.name), time.Time{})
+		c.prefix = c.tally.prefixes.longest(j.marks, nil)
+		for _, q := range ahead { // for an offer, the earlier entry counts
+			r.Queues = append(r.Queues, q)
+		}
 	}
-	d, err := u.fleet.Router.PlaceUpstream(servers, rt.native, holding("", prefix), r)
+	var err error
+	c.Decision, err = u.fleet.Router.PlaceUpstream(nodesOf(c.replicas), rt.native, holding("", c.prefix), r)
 	if err != nil && rt.native == nil { // else the request's own tokens decide
-		return nil, rpc.Refusal(rt.name, err)
+		return c, rpc.Refusal(rt.name, err)
 	}
-	p.reason, p.scores = d.Reason, u.fleet.Router.NamedScores(d.Scores)
-	for i, o := range rt.offers {
-		if k := slices.IndexFunc(d.Scores, func(s scheduler.Score) bool { return s.Node == o.id() }); k >= 0 {
+	if i := slices.IndexFunc(c.replicas, func(one replica) bool { return one.id() == c.Node }); i >= 0 {
+		c.replica, c.tally, c.prefix = &c.replicas[i], c.replicas[i].tally, prefixes[i]
+	}
+	return c, nil
+}
+
+// reserveLocked counts a job as load of its choice until finish.
+func (rt *Route) reserveLocked(j *job, c *choice) *placement {
+	p := &placement{call: j.call, marks: j.marks, tally: c.tally, reason: c.Reason, scores: rt.upstreams.fleet.Router.NamedScores(c.Scores)}
+	for _, o := range rt.offers {
+		if k := slices.IndexFunc(c.Scores, func(s scheduler.Score) bool { return s.Node == o.id() }); k >= 0 {
 			p.scores[k].Node = o.label()
 		}
-		if o.id() == d.Node {
-			p.offer, p.history, prefix = &o, u.mu.histories[o.id()], known[i]
-			p.call.Upstream, p.call.Model, p.call.Cached, p.call.Extends = o.Name, o.model.Name, prefix.tokens, prefix.hash
-		}
 	}
-	p.tokens, p.pending = j.Tokens-prefix.tokens, j.marks[slices.Index(j.marks, prefix)+1:]
-	p.history.work.Requests++
-	p.history.work.Tokens += p.tokens
-	p.history.prefixes.add(j.marks)
-	return p, nil
+	rate := 0.0
+	if r := c.replica; r != nil {
+		p.offer, rate = &r.offer, r.figures().PrefillRate.Value
+		p.call.Upstream, p.call.Model, p.call.Cached, p.call.Extends = r.Name, r.model.Name, c.prefix.tokens, c.prefix.hash
+	}
+	p.tokens, p.pending = j.Tokens-c.prefix.tokens, j.marks[slices.Index(j.marks, c.prefix)+1:]
+	c.tally.begin(p, rate)
+	c.tally.prefixes.add(j.marks)
+	if j.Op == opGenerate && rt.upstreams.fleet.Router.PlacesLate() {
+		rt.probeLocked(c)
+	}
+	return p
 }
 
 // candidate is an offer in terms of the scheduler. Its context is left to the server, which has
 // the tokenizer. A server that is down stays the last resort, since a request makes its owner check.
-func (u *Upstreams) candidate(name string, o offer, h *history, load contract.UpstreamLoad) scheduler.Node {
-	work, slots := h.work, max(o.model.Slots, 1)
-	for entry, w := range load.Work {
-		if entry != u.env.ID {
-			work.Requests, work.Tokens = work.Requests+w.Requests, work.Tokens+w.Tokens
-		}
-	}
-	m := scheduler.Model{Name: name, Ready: true, Slots: slots, Running: min(work.Requests, slots), Queued: max(work.Requests-slots, 0),
-		QueueMax: load.QueueMax, Waiting: work.Tokens, PrefillRate: scheduler.Figure{Value: load.PrefillRate}, SlotMs: scheduler.Figure{Value: load.SlotMs},
-		Faults: scheduler.Faults{Count: h.faults, Age: time.Since(h.failed)}}
+func (u *Upstreams) candidate(name string, o offer, t *tally, load contract.UpstreamLoad) scheduler.Node {
+	others, slots := u.workOfOthers(load), max(o.model.Slots, 1)
+	requests := len(t.active) + others.Requests
+	m := scheduler.Model{Name: name, Ready: true, Slots: slots, Running: min(requests, slots), Queued: max(requests-slots, 0),
+		QueueMax: load.QueueMax, Waiting: t.tokens() + others.Tokens, PrefillRate: scheduler.Figure{Value: load.PrefillRate}, SlotMs: scheduler.Figure{Value: load.SlotMs},
+		Faults: scheduler.Faults{Count: t.faults, Age: time.Since(t.failed)}}
 	if load.TokenMs > 0 {
 		m.Decode = []scheduler.Pace{{Streams: 1, Ms: load.TokenMs}, {Streams: 2, Ms: load.TokenMs * slowdown(client.Kind(o.Kind), 2)}}
 	}
-	if o.listed && !o.model.Loaded && work.Requests == 0 {
+	if o.listed && !o.model.Loaded && requests == 0 {
 		m.LoadMs = scheduler.EstimatedLoadMs(o.model.Size)
 	}
 	n := scheduler.Node{ID: o.id(), Name: o.label(), State: o.node.State, Upstream: true, Models: []scheduler.Model{m},
@@ -127,6 +165,17 @@ func (u *Upstreams) candidate(name string, o offer, h *history, load contract.Up
 		n.Mark, n.GoodAge = scheduler.Mark{Kind: scheduler.Refused, Age: age, Term: age + idleCheck}, age
 	}
 	return n
+}
+
+// workOfOthers sums what other entry nodes have sent to a server.
+func (u *Upstreams) workOfOthers(load contract.UpstreamLoad) (sum contract.UpstreamWork) {
+	for entry, w := range load.Work {
+		if entry != u.env.ID {
+			sum.Requests += w.Requests
+			sum.Tokens += w.Tokens
+		}
+	}
+	return sum
 }
 
 // assumeBest gives a server that was never measured the best speeds of the others. Only requests
@@ -149,25 +198,21 @@ func assumeBest(servers []scheduler.Node) {
 }
 
 // prefilled notes the first output of a placement.
-func (u *Upstreams) prefilled(p *placement) {
+func (rt *Route) prefilled(p *placement) {
+	u := rt.upstreams
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	p.history.work.Tokens -= p.tokens
-	p.tokens, p.pending = 0, nil
+	p.tally.prefilled(p)
+	u.assignLocked(rt.name)
 }
 
 // finish ends the reservation of a placement.
-func (u *Upstreams) finish(p *placement, err error) {
+func (rt *Route) finish(p *placement, err error) {
+	u := rt.upstreams
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	h := p.history
-	h.work.Requests, h.work.Tokens = h.work.Requests-1, h.work.Tokens-p.tokens
-	h.prefixes.remove(p.pending) // they never reached its cache
-	if e, ok := errors.AsType[*contract.Error](err); err == nil {
-		h.faults = 0
-	} else if ok && e.Status >= http.StatusInternalServerError && !(scheduler.Faults{Count: h.faults, Age: time.Since(h.failed)}).Paused() {
-		h.faults, h.failed = h.faults+1, time.Now()
-	}
+	p.tally.end(p, err)
+	u.assignLocked(rt.name)
 }
 
 // try places a job until an attempt succeeds, or fails in a way that no other place would change.
@@ -175,16 +220,16 @@ func (u *Upstreams) finish(p *placement, err error) {
 func (rt *Route) try(ctx context.Context, j *job, attempt func(*placement) error, again func() bool) error {
 	failure, reconnected := rt.err, false
 	for rt.err == nil && (len(rt.offers) > 0 || rt.native != nil) {
-		p, err := rt.place(j)
+		p, err := rt.place(ctx, j)
 		if err != nil {
-			return cmp.Or(failure, err)
+			return cause(ctx, cmp.Or(failure, err))
 		}
 		err = attempt(p)
 		if ctx.Err() != nil {
-			rt.upstreams.finish(p, context.Canceled)
+			rt.finish(p, context.Canceled)
 			return cause(ctx, err)
 		}
-		rt.upstreams.finish(p, err)
+		rt.finish(p, err)
 		if !elsewhere(err) {
 			return err
 		}

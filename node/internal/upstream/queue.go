@@ -3,7 +3,6 @@ package upstream
 import (
 	"context"
 	"maps"
-	"math"
 	"net/http"
 	"slices"
 	"strings"
@@ -11,49 +10,26 @@ import (
 
 	"tandem/node/internal/contract"
 	"tandem/node/internal/fair"
-	"tandem/node/internal/proc"
 	"tandem/node/internal/upstream/client"
 )
 
-const (
-	// promptsReported is how many conversations on a server any entry node can find.
-	promptsReported = 16
-	// decay is the weight that earlier measurements keep with each new one.
-	decay = 0.8
-)
+// promptsReported is how many conversations on a server any entry node can find.
+const promptsReported = 16
 
 // queue holds back the requests that exceed the slots of one model, so that keys take turns and
 // priorities hold. The server's lock guards it.
 type queue struct {
 	slots, running int
+	prefilling     int // of those, without output yet
 	order          fair.Order
 	waiting        []*fair.Ticket
 	admitted       map[*fair.Ticket]chan struct{}
 
-	work                  map[string]contract.UpstreamWork // by entry node
-	prompts               []uint64
-	prefill, decode, hold ratio // ms per token, and per request
-}
-
-// ratio is a moving average in which large samples count more.
-type ratio struct{ ms, units float64 }
-
-func (r *ratio) add(d time.Duration, units float64) {
-	if d > 0 && units > 0 {
-		r.ms, r.units = r.ms*decay+proc.Milliseconds(d), r.units*decay+units
-	}
-}
-
-// value is 0 without a sample.
-func (r ratio) value() float64 { return r.ms / math.Max(r.units, math.SmallestNonzeroFloat64) }
-
-// slowdown is how much longer a token is assumed to take with several streams. Servers do not
-// report it, and live traffic is too noisy to fit it.
-func slowdown(kind client.Kind, streams int) float64 {
-	if kind == client.VLLM || kind == client.SGLang {
-		return 1 + 0.05*float64(streams-1)
-	}
-	return 1 + 0.25*float64(streams-1)
+	work       map[string]contract.UpstreamWork // by entry node
+	prompts    []uint64
+	lastOutput time.Time // when a request last had its first output
+	lastEnd    time.Time
+	speeds
 }
 
 // admit gives the free slots to waiting requests.
@@ -64,6 +40,7 @@ func (q *queue) admit() {
 		close(q.admitted[t])
 		q.remove(t)
 		q.running++
+		q.prefilling++
 	}
 }
 
@@ -107,7 +84,10 @@ type slot struct {
 	alive   context.Context // see server
 	tokens  int             // still to prefill
 	began   time.Time       // at its admission
+	output  time.Time       // of its first
 	streams int             // that ran at its first output
+	behind  time.Duration   // from its admission to the last first output of another request
+	cold    bool            // the server may have had to load the model
 }
 
 // enqueue takes a request from an entry node. Release the slot in any case.
@@ -127,6 +107,8 @@ func (s *server) enqueue(m *client.Model, c *call, entry string) (*slot, error) 
 	sl := &slot{server: s, queue: q, model: m, call: c, entry: entry, ready: make(chan struct{}), alive: s.mu.alive, tokens: c.Tokens - c.Cached}
 	sl.ticket = &fair.Ticket{Client: fair.NewClient(c.Tenant, c.Priority), Cost: max(sl.tokens+c.Expected, 1)}
 	q.waiting, q.admitted[sl.ticket] = append(q.waiting, sl.ticket), sl.ready
+	sl.cold = s.mayLoadLocked(m.Name, q)
+	s.mu.lastModel = m.Name
 	q.count(entry, 1, sl.tokens)
 	q.admit()
 	if s.mu.requests++; s.mu.requests == 1 {
@@ -155,24 +137,12 @@ func (sl *slot) prefilled() {
 	q := sl.queue
 	q.count(sl.entry, 0, -sl.tokens)
 	sl.tokens, sl.streams = 0, q.running
+	sl.behind = max(q.lastOutput.Sub(sl.began), 0)
+	sl.output = time.Now()
+	q.lastOutput = sl.output
+	q.prefilling--
 	q.prompts = append(slices.DeleteFunc(q.prompts, func(h uint64) bool { return h == sl.call.Prompt || h == sl.call.Extends }), sl.call.Prompt)
 	q.prompts = q.prompts[max(0, len(q.prompts)-promptsReported):]
-}
-
-// measure takes the speeds of a request that succeeded. If the server reports no cached tokens,
-// the prediction stands in.
-func (sl *slot) measure(r contract.Result) {
-	sl.server.mu.Lock()
-	defer sl.server.mu.Unlock()
-	q, computed := sl.queue, float64(r.PromptTokens-r.CachedTokens)
-	if r.CachedTokens == 0 && sl.model.Kind != client.Llama {
-		computed *= 1 - float64(sl.call.Cached)/float64(max(sl.call.Tokens, 1))
-	}
-	if computed >= 32 { // fewer show only the fixed cost of a request
-		q.prefill.add(r.Prefill, computed)
-	}
-	q.decode.add(r.Decode, float64(r.CompletionTokens-1)*slowdown(sl.model.Kind, max((sl.streams+q.running)/2, 1)))
-	q.hold.add(time.Since(sl.began)-r.Load, 1)
 }
 
 func (sl *slot) release() {
@@ -181,6 +151,10 @@ func (sl *slot) release() {
 	q := sl.queue
 	if !q.remove(sl.ticket) {
 		q.running--
+		q.lastEnd = time.Now()
+		if sl.output.IsZero() {
+			q.prefilling--
+		}
 	}
 	q.count(sl.entry, -1, -sl.tokens)
 	sl.server.mu.requests--
@@ -193,7 +167,7 @@ func (s *server) loads() (loads []contract.UpstreamLoad) {
 	defer s.mu.Unlock()
 	for name, q := range s.mu.queues {
 		load := contract.UpstreamLoad{Upstream: s.settings.Name, Model: name, Work: maps.Clone(q.work), QueueMax: s.env.Config.Queue,
-			TokenMs: q.decode.value(), SlotMs: q.hold.value(), Prompts: slices.Clone(q.prompts)}
+			TokenMs: q.decode.value(), SlotMs: q.hold.value(), Unconfirmed: q.unconfirmed, Prompts: slices.Clone(q.prompts)}
 		if ms := q.prefill.value(); ms > 0 {
 			load.PrefillRate = 1000 / ms
 		}

@@ -38,6 +38,8 @@ type call struct {
 	Tokens, Cached, Expected int
 	// The hashes of the prompt and of its longest known prefix.
 	Prompt, Extends uint64
+	// Probe marks a request that only measures the server; see probe.go.
+	Probe bool `json:",omitempty"`
 
 	Request *contract.Request        `json:",omitempty"`
 	Given   []string                 // see contract.Given

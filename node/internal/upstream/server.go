@@ -56,6 +56,7 @@ type server struct {
 		done      chan struct{} // closed by the next check
 		requests  int
 		busySince time.Time
+		lastModel string // of the latest request
 
 		alive context.Context // of requests; ends when the server is found unreachable
 		lose  context.CancelCauseFunc

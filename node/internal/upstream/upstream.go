@@ -3,7 +3,7 @@
 // Only the node with the setting, the owner, talks to a server: it checks its health, queues its
 // requests and measures its speed [server.go, serve.go]. Any node finds the models in the owners'
 // reports, asks the scheduler, and passes the request on as messages, not tokens [route.go,
-// place.go, generate.go].
+// place.go, generate.go]. While the best replica is busy, the request waits at that node [line.go].
 package upstream
 
 import (
@@ -36,7 +36,8 @@ type Upstreams struct {
 	publishing sync.Mutex
 	mu         struct { // locked before the fleet's and the servers'
 		sync.Mutex
-		histories map[member.ID]*history
+		tallies map[member.ID]*tally // by offer
+		lines   map[string]*line     // by Route.name
 	}
 }
 
@@ -44,7 +45,7 @@ type Upstreams struct {
 func New(env *proc.Env, mesh *mesh.Mesh, fleet *fleet.Fleet, library *library.Library, setReady func(error)) *Upstreams {
 	settings, _ := env.Config.UpstreamServers() // LoadConfig has checked them
 	u := &Upstreams{env: env, mesh: mesh, fleet: fleet, library: library, setReady: setReady}
-	u.mu.histories = map[member.ID]*history{}
+	u.mu.tallies, u.mu.lines = map[member.ID]*tally{}, map[string]*line{}
 	for _, s := range settings {
 		u.servers = append(u.servers, newServer(env, s, u.publish))
 	}
@@ -165,7 +166,10 @@ func (u *Upstreams) Status() (all []Status, problems []string) {
 				requests += w.Requests
 			}
 			model := ModelStatus{Name: s.prefix + m.Name, ReplicaOf: s.replicaOf(m.Name), Slots: m.Slots,
-				Running: min(requests, m.Slots), Queued: max(requests-m.Slots, 0), PrefillRate: load.PrefillRate}
+				Running: min(requests, m.Slots), Queued: max(requests-m.Slots, 0)}
+			if !load.Unconfirmed {
+				model.PrefillRate = load.PrefillRate
+			}
 			if load.TokenMs > 0 {
 				model.DecodeRate = 1000 / load.TokenMs
 			}

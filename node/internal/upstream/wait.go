@@ -1,6 +1,8 @@
 package upstream
 
 import (
+	"cmp"
+
 	"tandem/node/internal/fleet"
 	"tandem/scheduler"
 )
@@ -13,12 +15,15 @@ func (rt *Route) Wait() (fleet.Wait, error) {
 	return rt.upstreams.fleet.Router.Wait(rt.name, rt.native, rt.currentServers())
 }
 
-func (rt *Route) currentServers() (servers []scheduler.Node) {
+// currentServers describes the offers with the requests that this node holds for them.
+func (rt *Route) currentServers() []scheduler.Node {
 	u := rt.upstreams
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	for _, o := range rt.offers {
-		servers = append(servers, u.candidate(rt.name, o, u.historyLocked(o.id(), o.Since), u.load(o.site, o.model.Name)))
+	replicas := rt.replicasLocked(cmp.Or(u.mu.lines[rt.name], &line{}).ahead)
+	for i := range replicas {
+		m, q := replicas[i].figures(), replicas[i].queue
+		m.Sent, m.SentTokens = q.Requests, q.Tokens
 	}
-	return servers
+	return nodesOf(replicas)
 }

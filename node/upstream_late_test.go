@@ -1,0 +1,257 @@
+package node_test
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"tandem/internal/household"
+	"tandem/internal/sockets"
+	"tandem/node"
+)
+
+// timedServer is an OpenAI-compatible server without timings or a cache. It prefills one prompt at a
+// time, in the order of arrival.
+type timedServer struct {
+	url     string
+	prefill chan struct{}
+
+	mu        sync.Mutex
+	rate      float64       // prompt tokens/s
+	tokenTime time.Duration // between tokens
+	load      time.Duration // before the next request
+	probes    int
+}
+
+func startTimed(t *testing.T, h *household.House, rate float64, tokenTime time.Duration) *timedServer {
+	s := &timedServer{prefill: make(chan struct{}, 1), rate: rate, tokenTime: tokenTime}
+	mux := http.NewServeMux()
+	mux.HandleFunc("GET /v1/models", func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = io.WriteString(w, `{"object":"list","data":[{"id":"m","owned_by":"someone"}]}`)
+	})
+	mux.HandleFunc("POST /v1/chat/completions", s.chat)
+	listener, err := sockets.Listen(h.NewHost().NewProcess(), ":8000")
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := &httptest.Server{Listener: listener, Config: &http.Server{Handler: mux}}
+	server.Start()
+	t.Cleanup(server.Close)
+	s.url = server.URL
+	return s
+}
+
+func (s *timedServer) change(do func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	do()
+}
+
+func waitOrLeave(ctx context.Context, d time.Duration) {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+}
+
+func (s *timedServer) chat(w http.ResponseWriter, r *http.Request) {
+	var body struct {
+		Messages  []struct{ Content string }
+		MaxTokens int `json:"max_tokens"`
+	}
+	_ = json.NewDecoder(r.Body).Decode(&body)
+	tokens := len(body.Messages[0].Content) / 4
+	var first, each time.Duration
+	s.change(func() {
+		first, each, s.load = s.load+time.Duration(float64(tokens)/s.rate*float64(time.Second)), s.tokenTime, 0
+		if !strings.HasPrefix(body.Messages[0].Content, "#") {
+			s.probes++
+		}
+	})
+	s.prefill <- struct{}{}
+	waitOrLeave(r.Context(), first)
+	<-s.prefill
+	for range body.MaxTokens {
+		_, _ = io.WriteString(w, "data: {\"choices\":[{\"delta\":{\"content\":\"word \"}}]}\n\n")
+		_ = http.NewResponseController(w).Flush()
+		waitOrLeave(r.Context(), each)
+	}
+	fmt.Fprintf(w, "data: {\"choices\":[{\"delta\":{},\"finish_reason\":\"length\"}],\"usage\":{\"prompt_tokens\":%d,\"completion_tokens\":%d}}\n\n", tokens, body.MaxTokens)
+}
+
+// replicaHouse is a node with two servers as the model "shared", and a second node without any.
+type replicaHouse struct {
+	t           *testing.T
+	owner, peer *household.Machine
+	a, b        *timedServer
+	prompts     int
+}
+
+func startReplicas(t *testing.T, h *household.House, flags string) *replicaHouse {
+	r := &replicaHouse{t: t, a: startTimed(t, h, 1000, 20*time.Millisecond), b: startTimed(t, h, 1000, 20*time.Millisecond)}
+	flags += " " + lateKeys
+	nodes := startMachines(h, tinySpec(h, says("native"), fmt.Sprintf("--upstream a=%s --upstream b=%s --upstream-replica a=shared --upstream-replica b=shared %s", r.a.url, r.b.url, flags)),
+		tinySpec(h, says("native"), flags))
+	r.owner, r.peer = nodes[0], nodes[1]
+	untilUpstreams(r.peer, true, true)
+	return r
+}
+
+// send sends a prompt that shares nothing with earlier ones.
+func (r *replicaHouse) send(entry *household.Machine, key, model string, promptTokens, maxTokens int) *pending {
+	r.prompts++
+	return sendChat(r.t, entry, key, model, fmt.Sprint("#", r.prompts, strings.Repeat(" the", promptTokens)), maxTokens)
+}
+
+func (r *replicaHouse) measureBoth() {
+	for _, model := range []string{"a/m", "a/m", "b/m", "b/m"} {
+		r.send(r.owner, "batch", model, 400, 20).wait(r.t)
+	}
+	time.Sleep(time.Second)
+}
+
+func TestHeldRequestTakesTheFirstFreeReplica(t *testing.T) {
+	household.Run(t, func(t *testing.T, h *household.House) {
+		r := startReplicas(t, h, "--parallel 1")
+		r.measureBoth()
+		for _, entry := range []*household.Machine{r.owner, r.peer} {
+			long, short := r.send(entry, "batch", "shared", 100, 3000), r.send(entry, "batch", "shared", 100, 200)
+			var held []*pending
+			for range 4 {
+				held = append(held, r.send(entry, "batch", "shared", 100, 10))
+			}
+			for _, p := range held {
+				if p.wait(t).node != short.wait(t).node || p.ttft > 7*time.Second || !strings.Contains(p.reason, "for a free replica") {
+					t.Errorf("after %v: %s", p.ttft, p.reason)
+				}
+			}
+			long.wait(t)
+			time.Sleep(time.Second)
+		}
+		r.owner.AtRest()
+	})
+}
+
+func TestHeldRequestsKeepTheirOrder(t *testing.T) {
+	household.Run(t, func(t *testing.T, h *household.House) {
+		r := startReplicas(t, h, "--parallel 8")
+		r.measureBoth()
+		var long []*pending
+		for range 8 {
+			long = append(long, r.send(r.owner, "batch", "shared", 10_000, 5))
+		}
+		long[7].cancel()
+		short, urgent := r.send(r.owner, "batch", "shared", 1000, 5), r.send(r.owner, "owner", "shared", 10_000, 5)
+		if short.wait(t).ttft > 12*time.Second || urgent.wait(t).ttft > 22*time.Second {
+			t.Errorf("the short prompt took %v, and the urgent one %v", short.ttft, urgent.ttft)
+		}
+		for range 100 { // more than the servers manage
+			r.send(r.owner, "batch", "shared", 2000, 5)
+			time.Sleep(900 * time.Millisecond)
+		}
+		for i, p := range long[:7] {
+			if p.wait(t).ttft > 80*time.Second {
+				t.Errorf("long prompt %d starved for %v", i, p.ttft)
+			}
+		}
+		time.Sleep(2 * time.Minute)
+		r.owner.AtRest()
+	})
+}
+
+func TestHeldRequestsAreBounded(t *testing.T) {
+	household.Run(t, func(t *testing.T, h *household.House) {
+		r := startReplicas(t, h, "--parallel 2 --queue 2")
+		r.measureBoth()
+		var all []*pending
+		for range 10 {
+			all = append(all, r.send(r.owner, "batch", "shared", 2000, 5))
+		}
+		r.send(r.owner, "owner", "shared", 2000, 5).wait(t) // it has less than its share
+		for i, p := range all {
+			if <-p.done; (p.status == http.StatusTooManyRequests) != (i >= 8) {
+				t.Errorf("request %d: status %d", i, p.status)
+			}
+		}
+	})
+}
+
+// The owner sees free slots first, but must not keep them from another entry node.
+func TestEntryNodesShareBusyReplicas(t *testing.T) {
+	household.Run(t, func(t *testing.T, h *household.House) {
+		r := startReplicas(t, h, "--parallel 1 --queue 32")
+		r.measureBoth()
+		var backlog []*pending
+		for range 40 {
+			backlog = append(backlog, r.send(r.owner, "batch", "shared", 100, 100))
+		}
+		time.Sleep(time.Second)
+		if p := r.send(r.peer, "batch", "shared", 100, 100).wait(t); p.ttft > 7*time.Second {
+			t.Errorf("after %v: %s", p.ttft, p.reason)
+		}
+		for _, p := range backlog {
+			p.wait(t)
+		}
+	})
+}
+
+// shareOfA sends requests one after another, and counts those of the last 20 that server a answers.
+func (r *replicaHouse) shareOfA(entry *household.Machine, requests int, pause time.Duration) (count int) {
+	for i := range requests {
+		p := r.send(entry, "batch", "shared", 400, 4).wait(r.t)
+		if i >= requests-20 && strings.HasPrefix(p.node, "a@") {
+			count++
+		}
+		time.Sleep(pause)
+	}
+	return count
+}
+
+func TestLoadOfAnUpstreamIsNotPrefill(t *testing.T) {
+	household.Run(t, func(t *testing.T, h *household.House) {
+		r := startReplicas(t, h, "")
+		rate := func() float64 { return r.owner.Status(t.Context()).(node.Status).Upstreams[0].Models[0].PrefillRate }
+		r.a.change(func() { r.a.rate, r.a.load = 5000, 20*time.Second })
+		r.send(r.owner, "batch", "a/m", 400, 4).wait(t)
+		if rate() != 0 {
+			t.Errorf("after a cold start, the status shows %g tokens/s", rate())
+		}
+		r.send(r.owner, "batch", "b/m", 400, 4).wait(t)
+		if got := r.shareOfA(r.owner, 22, 0); got != 20 {
+			t.Errorf("the fast server got %d of 20 requests", got)
+		}
+		time.Sleep(time.Hour)
+		r.a.change(func() { r.a.load = 20 * time.Second })
+		r.send(r.owner, "batch", "shared", 400, 4).wait(t)
+		if rate() < 4000 {
+			t.Errorf("after another load, the status shows %g tokens/s", rate())
+		}
+	})
+}
+
+func TestSlowUpstreamIsMeasuredAgain(t *testing.T) {
+	household.Run(t, func(t *testing.T, h *household.House) {
+		r := startReplicas(t, h, "")
+		r.a.change(func() { r.a.rate, r.a.tokenTime = 100, 200*time.Millisecond })
+		r.measureBoth()
+		if got := r.shareOfA(r.peer, 100, 5*time.Second); got != 0 {
+			t.Errorf("the slow server got %d of 20 requests", got)
+		}
+		r.a.change(func() {
+			if r.a.probes < 2 || r.a.probes > 8 {
+				t.Errorf("%d requests probed it in ten minutes", r.a.probes)
+			}
+			r.a.rate, r.a.tokenTime = 5000, 4*time.Millisecond
+		})
+		if got := r.shareOfA(r.peer, 100, 5*time.Second); got != 20 {
+			t.Errorf("the server has recovered, and got %d of 20 requests", got)
+		}
+	})
+}
