@@ -137,7 +137,7 @@ var mayImport = map[string][]string{
 	parts + "pipeline/stage": uses("kvcache mesh pipeline/group pipeline/wire proc rpc", "cluster/member node/engine scheduler xfer"),
 	parts + "pipeline/wire":  uses("", "cluster/member node/engine node/models/gguf scheduler xfer"),
 	parts + "planner":        uses("catalog contract event fleet jobs kvcache library mesh pipeline proc reports rpc runner selfbench telemetry", "cluster/member cluster/quorum node/engine node/models scheduler"),
-	parts + "dispatch":       uses("catalog contract event fleet kvcache kvtransfer library mesh planner proc prompt reports rpc runner", "cluster/member node/chat node/engine node/media node/models scheduler xfer"),
+	parts + "dispatch":       uses("catalog contract event fair fleet kvcache kvtransfer library mesh planner proc prompt reports rpc runner", "cluster/member node/chat node/engine node/media node/models scheduler xfer"),
 	parts + "sleep":          uses("catalog fleet hostpower kvcache library mesh pipeline planner proc reports rpc runner usage", "cluster/member kvstore/block kvstore/prefix node/engine node/models scheduler xfer"),
 	parts + "admin":          uses("catalog config contract datadir event fleet kvadmin kvcache kvtransfer library mesh planner proc rpc runner secrets selfbench upstream", "cluster/member cluster/quorum kvstore node/api node/calc node/engine node/models node/models/builtin node/models/gguf xfer"),
 	parts + "recommend":      uses("config contract engines fleet library pipeline pipeline/wire proc runner stageplan", "cluster/member node/engine node/models/builtin node/models/gguf node/models/slice scheduler"),

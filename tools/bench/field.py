@@ -66,17 +66,8 @@ def planner(args):
                    f"{changes:.1f}".replace("0.0", "0") if roles == "planner" else "")
 
 
-def pipeline(args):
-    """A 70B model on three GPUs"""
-    for rate in ("1gbit", "10gbit"):
-        r, = sim(args, "--model", "llama-3.1-70b", "--nodes", "3xRTX3090", "--link", rate,
-                 "--load", "chat,requests=200,rate=0.01,prefix=12000,groups=1,input=1000,output=300,turns=8,gap=90")
-        yield (link(rate), f"{100 * r['Hit']:.1f}", *(seconds(r["TTFT"][p], 2) for p in ("P50", "P90", "P99")),
-               *(ms(r["ITL"][p]) + " ms" for p in ("P50", "P99")), seconds(r["E2E"]["Mean"]))
-
-
 # The docstring of each is the heading of its table.
-SECTIONS = {f.__name__: f for f in (routing, remote, planner, pipeline)}
+SECTIONS = {f.__name__: f for f in (routing, remote, planner)}
 
 
 def page_rows(section):
