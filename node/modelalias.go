@@ -14,6 +14,7 @@ import (
 	"tandem/node/internal/fleet"
 	"tandem/node/internal/library/alias"
 	"tandem/node/internal/upstream"
+	"tandem/scheduler"
 )
 
 // AliasStatus is an entry of /admin/models/alias.
@@ -36,7 +37,11 @@ func (m aliasModels) Wait(ctx context.Context, model string) (fleet.Wait, error)
 	if err != nil {
 		return fleet.Wait{}, err
 	}
-	return m.node.fleet.Router.Wait(target.Name, &target, nil)
+	wait, err := m.node.fleet.Router.Wait(target.Name, &target, nil)
+	if _, unreported := errors.AsType[*scheduler.UnknownModelError](err); unreported && target.Local { // this node has just got it
+		return fleet.Wait{}, nil
+	}
+	return wait, err
 }
 
 func (m aliasModels) Load(ctx context.Context, model string) error {

@@ -12,6 +12,7 @@ import (
 
 	"tandem/cluster/quorum"
 	"tandem/internal/units"
+	"tandem/node/internal/contract"
 	"tandem/node/internal/fleet"
 	"tandem/node/internal/rpc"
 	"tandem/scheduler"
@@ -33,6 +34,7 @@ type option struct {
 	rank  rank
 	wait  fleet.Wait
 	why   string // it is not ready, or its attempt has failed
+	err   error  // of its attempt
 }
 
 // survey looks at all models of an alias.
@@ -76,8 +78,11 @@ func describe(model string, err error) string {
 	if notReady, ok := errors.AsType[*scheduler.NotReadyError](err); ok {
 		return notReady.Why
 	}
-	refusal := rpc.AsAPIError(model, err)
-	if refusal.Status == http.StatusNotFound {
+	refusal, known := errors.AsType[*contract.Error](rpc.Refusal(model, err))
+	switch {
+	case !known: // its text may have a path of this machine
+		return "internal error"
+	case refusal.Status == http.StatusNotFound:
 		return "no node has it"
 	}
 	return refusal.Message

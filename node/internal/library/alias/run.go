@@ -34,7 +34,6 @@ func (as *Aliases) Run(ctx context.Context, name string, begin func(contract.Cho
 	options := as.survey(ctx, a)
 	queue := order(options)
 	as.preload(a, options[:queue[0]])
-	var rejected, failed error // the first error that is due to the request, and to a model
 	for len(queue) > 0 {
 		i := queue[0]
 		queue = queue[1:]
@@ -49,19 +48,15 @@ func (as *Aliases) Run(ctx context.Context, name string, begin func(contract.Cho
 		if err == nil || ctx.Err() != nil || !attempt.Abandon() {
 			return err
 		}
-		switch {
-		case !dueToRequest(err):
-			if failed == nil || rpc.Retryable(err) && !rpc.Retryable(failed) {
-				failed = err
-			}
-		case i == 0: // the owner asked for a fallback only when this model is not available
+		if i == 0 && dueToRequest(err) { // the owner asked for a fallback only when this model is not available
 			return err
-		default:
-			rejected = cmp.Or(rejected, err)
 		}
-		options[i].why = describe(options[i].model, err)
+		if _, known := errors.AsType[*contract.Error](err); !known {
+			as.env.Log.Error("a model of an alias failed", "alias", a.Name, "model", options[i].model, "error", err)
+		}
+		options[i].err, options[i].why = err, describe(options[i].model, err)
 	}
-	return explain(a, options, rejected, failed)
+	return explain(a, options)
 }
 
 // dueToRequest reports whether a model that is available refuses a request for its content.
@@ -72,14 +67,15 @@ func dueToRequest(err error) bool {
 
 // explain is the error of a request that no model has served. A rejection keeps its code and its
 // first words, by which agents recognize a prompt that is too long.
-func explain(a quorum.Alias, options []option, rejected, failed error) error {
-	e := *rpc.AsAPIError(a.Name, cmp.Or(rejected, failed))
-	if rejected == nil {
-		e.Message = fmt.Sprintf("no model of alias %s can answer: %s", a.Name, reasons(options))
+func explain(a quorum.Alias, options []option) error {
+	if i := slices.IndexFunc(options, func(o option) bool { return dueToRequest(o.err) }); i >= 0 {
+		e := *rpc.AsAPIError(a.Name, options[i].err)
+		e.Message += fmt.Sprintf(" (from %s, a fallback of alias %s; %s)", options[i].model, a.Name, reasons(slices.Concat(options[:i], options[i+1:])))
 		return &e
 	}
-	i := slices.IndexFunc(options, func(o option) bool { return o.why == e.Message })
-	e.Message += fmt.Sprintf(" (from %s, a fallback of alias %s; %s)", options[i].model, a.Name, reasons(slices.Delete(slices.Clone(options), i, i+1)))
+	i := max(slices.IndexFunc(options, func(o option) bool { return rpc.Retryable(o.err) }), 0)
+	e := *rpc.AsAPIError(a.Name, options[i].err)
+	e.Message = fmt.Sprintf("no model of alias %s can answer: %s", a.Name, reasons(options))
 	return &e
 }
 
