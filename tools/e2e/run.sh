@@ -5,6 +5,7 @@
 #   run.sh full   all other steps
 #
 # E2E_STEPS is a regular expression that selects steps by their title.
+# MOONCAKE is the file of Mooncake's conversation trace; see fallback.py.
 set -euo pipefail
 root=$(cd "$(dirname "$0")/../.." && pwd)
 cd "$root"
@@ -73,6 +74,10 @@ full() {
   script "ten times the models" 900 many_models.py --seconds 40
   script "the history of a day" 900 gains.py --model "$model" \
     --embedder "$(tools/smollm2.sh build sentence-transformers/all-MiniLM-L6-v2)"
+  unless=$([ -f "${MOONCAKE:-}" ] || echo "the trace is not in this repository; MOONCAKE names its file. "
+    [ -f build/aiperf/installed ] || echo "pip could not install aiperf") \
+    in_namespaces "an alias under aiperf, with a paused node" 900 fallback.py --aiperf build/aiperf --trace "${MOONCAKE:-}" \
+    --small "$model" --large "$(tools/smollm2.sh build 360M)"
   script "TTFT estimates" 400 estimates.py --model "$model" --requests 12 --words 100
   unless=$([ -n "$ollama" ] || echo "install ollama, or micromamba to get it from conda-forge") \
     in_namespaces "llama-server and Ollama as upstreams" 1500 upstreams.py --engine "$engine" --ollama "$ollama" --model "$model" \
@@ -166,6 +171,7 @@ install_packages() {
   if [ ! -x build/powershell/bin/pwsh ] && command -v micromamba >/dev/null; then
     timeout 600 micromamba create -q -y -p "$root/build/powershell" --override-channels -c conda-forge 'powershell=7.*' || true
   fi
+  [ ! -f "${MOONCAKE:-}" ] || timeout 900 tools/e2e/install-aiperf.sh build/aiperf || true
   agents=$root/build/agents/node_modules/.bin
   [ -x "$agents/claude" ] || timeout 600 npm install --silent --no-audit --no-fund --prefix "$root/build/agents" \
     @anthropic-ai/claude-code@2.1.358 @openai/codex@0.177.3 opencode-ai@1.19.5 || true
