@@ -34,7 +34,7 @@ LDFLAGS := -s -w -X tandem/node.Version=$(VERSION)
 PREFIX ?= /usr/local
 export TANDEM_TEST_ENGINE ?= $(CURDIR)/build/engine
 
-.PHONY: help cgo-flags typecheck test-macos test-windows run build model engine install uninstall check check-go test test-full test-deps test-go test-race test-virtual test-simulation simulate test-long test-model test-compat test-upgrade test-upgrade-access test-install test-vm test-open-webui lint-workflow test-web test-e2e test-e2e-full test-gpu test-architectures vet lint lint-scripts bench bench-kv bench-peers bench-mtp bench-pipeline bench-groups bench-start bench-transfer netlab fuzz soak soak-cluster backends release image webui clean
+.PHONY: help cgo-flags typecheck test-macos test-windows run build model engine install uninstall check check-go test test-full test-deps test-go test-race test-virtual test-simulation simulate test-long test-model test-compat test-upgrade test-upgrade-access test-install test-vm test-open-webui lint-workflow test-web test-e2e test-e2e-full test-gpu test-architectures vet lint lint-scripts bench bench-kv bench-peers bench-dynamo bench-mtp bench-pipeline bench-groups bench-start bench-transfer netlab fuzz soak soak-cluster backends release image webui clean
 
 help: ## list the targets
 	@grep -E '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{ printf "%-20s%s\n", $$1, $$2 }'
@@ -232,6 +232,9 @@ netlab: build ## measure: tandem bench --cluster on links of 1, 2.5 and 10 Gbit/
 
 bench-peers: engine $(OLD) ## measure: each variant of the CPU kernels against llama-server, the last release, ik_llama.cpp and Ollama
 	python3 tools/bench/peers.py --release $(OLD) $(BENCH)
+
+bench-dynamo: build $(OLD) ## measure: routing against NVIDIA Dynamo and the last release (BENCH="--mooncake FILE")
+	python3 tools/bench/dynamo_bench.py --release $(OLD) $(BENCH)
 
 bench-mtp: engine ## measure: multi-token prediction against llama-server and against none
 	python3 tools/bench/mtp.py $(BENCH)

@@ -1,0 +1,75 @@
+"""The modes of dynamo_bench.py. Each returns whether its targets are met."""
+
+import argparse
+import hashlib
+import itertools
+import json
+from dataclasses import replace
+from pathlib import Path
+
+from dynamo_live import Live
+from dynamo_replay import Replay
+from dynamo_results import Case, append_run, read_runs, summarize
+from dynamo_workload import Source, write_mooncake
+
+SPEED_MAX = 4  # a decode step then takes 2 ms, near the resolution of timers
+OFFLINE_REQUESTS = 1500
+# Round robin, the baseline of the offline check, has less capacity than the KV router and must not be overloaded.
+OFFLINE_LOADS = [0.3, 0.5]
+
+
+class Benchmark:
+    def __init__(self, args: argparse.Namespace) -> None:
+        self.args = args
+        args.directory.mkdir(parents=True, exist_ok=True)
+        source = Source(args.mooncake, args.requests, args.shorten)
+        self.replay = Replay(source, Path.home(), args.directory / "capacities.json")
+        self.cases = [Case(*values) for values in itertools.product(args.fleets, args.traces, args.loads)]
+        self.best: dict[str, list[str]] = json.loads(args.settings.read_text()) if args.settings.exists() else {}
+
+    def offline(self) -> bool:
+        replay = replace(self.replay, source=Source(self.args.mooncake, OFFLINE_REQUESTS, shorten=1))
+        cases = [Case("equal", trace, load) for trace in self.args.traces for load in OFFLINE_LOADS]
+        agreed = [replay.preset_agrees(self.args.node, case, self.args.seeds) for case in cases]
+        return all(agreed)
+
+    def search(self) -> bool:
+        for case in dict.fromkeys(replace(case, fleet="equal") for case in self.cases):
+            self.best[str(case)] = self.replay.search(case, self.args.seeds)
+            self.args.settings.write_text(json.dumps(self.best, indent=2, sort_keys=True) + "\n")
+        return True
+
+    def dump(self) -> bool:
+        for case, seed in itertools.product(self.cases, self.args.seeds):
+            name = f"{case.fleet}-{case.trace}-{case.load:g}-{seed}.jsonl"
+            print(write_mooncake(self.replay.workload(case, seed), self.args.directory / name))
+        return True
+
+    def routers(self, case: Case) -> list[str]:
+        names = [name for name in self.args.routers if name != "best"]
+        if "best" in self.args.routers:
+            searched = str(replace(case, fleet="equal"))
+            if searched not in self.best:
+                raise SystemExit(f"{self.args.settings} has no settings for {searched}; run the mode search first")
+            names += self.best[searched]
+        return list(dict.fromkeys(names))
+
+    def live(self) -> bool:
+        args = self.args
+        build = hashlib.sha256(args.node.read_bytes()).hexdigest()[:8]
+        method = f"{args.requests} requests, responses shortened {args.shorten}-fold, pace {args.pace:g}, build {build}"
+        programs = {"tandem": args.node, "release": args.release}
+        routers = {case: self.routers(case) for case in self.cases}
+        done = {(run.case, run.seed) for run in read_runs(args.results)
+                if run.method == method and run.valid() and run.routers.keys() >= set(routers.get(run.case, []))}
+        for seed, case in itertools.product(args.seeds, self.cases):
+            if (case, seed) not in done:
+                requests = self.replay.workload(case, seed)
+                speed = min(SPEED_MAX, args.pace * requests[-1].at / len(requests))
+                run = Live(programs, speed, args.directory / "logs", method).run(case, seed, requests, routers[case])
+                append_run(args.results, run)
+                print(run)
+        return self.summary()
+
+    def summary(self) -> bool:
+        return summarize(read_runs(self.args.results))
