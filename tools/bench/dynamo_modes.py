@@ -16,6 +16,8 @@ SPEED_MAX = 4  # a decode step then takes 2 ms, near the resolution of timers
 OFFLINE_REQUESTS = 1500
 # Round robin, the baseline of the offline check, has less capacity than the KV router and must not be overloaded.
 OFFLINE_LOADS = [0.3, 0.5]
+# The replay cannot search on unlike workers. There, these two run beside its best setting for equal ones.
+UNLIKE_SETTINGS = ["dynamo:scale=1024:queue=0:order=wspt", "dynamo:scale=8:credit=2:queue=0:order=wspt"]
 
 
 class Benchmark:
@@ -51,7 +53,7 @@ class Benchmark:
             searched = str(replace(case, fleet="equal"))
             if searched not in self.best:
                 raise SystemExit(f"{self.args.settings} has no settings for {searched}; run the mode search first")
-            names += self.best[searched]
+            names += self.best[searched] if case.fleet == "equal" else [self.best[searched][0], *UNLIKE_SETTINGS]
         return list(dict.fromkeys(names))
 
     def live(self) -> bool:

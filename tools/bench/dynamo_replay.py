@@ -14,7 +14,7 @@ from dynamo.replay.api import run_trace_replay
 import dynamo_workers
 import dynamo_workload
 from dynamo_results import FLEETS, Answer, Case, Stats, quantile, stats_of
-from dynamo_settings import OPTIONS, Settings, config_fields, name_of, settings_of
+from dynamo_settings import OPTIONS, Settings, config_fields, is_allowed, name_of, settings_of
 from dynamo_workload import Request, Source, at_rate, repeated, write_mooncake
 
 WORKERS = 4
@@ -93,7 +93,8 @@ class Replay:
                 before = best
                 for key in SEARCHED:
                     default = {k: v for k, v in best.items() if k != key}
-                    better = min([default, *(best | {key: value} for value in OPTIONS[key].values)], key=score)
+                    variants = [default, *(best | {key: value} for value in OPTIONS[key].values)]
+                    better = min(filter(is_allowed, variants), key=score)
                     if score(better) < SEARCH_GAIN * score(best):
                         best = better
         ranked = sorted(map(settings_of, tried), key=score)

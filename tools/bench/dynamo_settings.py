@@ -18,7 +18,7 @@ class Option:
 
 OPTIONS = {
     "scale": Option("prefill_load_scale", "router-prefill-load-scale", (0.5, 2, 4, 8, 16, 64, 1024)),
-    "credit": Option("overlap_score_credit", "router-kv-overlap-score-credit", (0.5, 1.25, 1.5, 2, 4, 8)),
+    "credit": Option("overlap_score_credit", "router-kv-overlap-score-credit", (0.5, 1.25, 1.5, 2, 4, 8, 16, 64)),
     "decay": Option("overlap_score_credit_decay", "router-kv-overlap-score-credit-decay", (0.25, 1, 4)),
     "requests": Option("decode_active_request_weight", "router-decode-active-request-weight", (16, 64, 256, 1024)),
     "temperature": Option("router_temperature", "router-temperature", (0.05, 0.3)),
@@ -31,6 +31,11 @@ OPTIONS = {
     "tier-balance": Option("", "balance_abs_threshold", ()),
     "tier-cache": Option("", "cache_threshold", ()),
 }
+
+
+def is_allowed(settings: Settings) -> bool:
+    """Dynamo counts output blocks only among active ones."""
+    return bool(settings.get("active-blocks", True)) or "output-blocks" not in settings
 
 
 def name_of(settings: Settings) -> str:
