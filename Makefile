@@ -217,9 +217,10 @@ lint: vet typecheck ## gofmt, vet, types for other systems, staticcheck, API com
 	tools/compat/apidiff.sh '$(TAGS)'
 	tools/vuln.sh
 
-lint-scripts: ## ruff, mypy and oxlint, and the test of the list of skips
+lint-scripts: ## ruff, mypy and oxlint, and the tests of scripts
 	tools/with-test-tools.sh tools/test/lint-scripts.sh
 	python3 tools/test/skips_test.py
+	python3 tools/bench/dynamo_results_test.py
 
 bench: build ## measure: HTTP against a bare loop, TTFT, start, memory
 	bin/node bench $(BENCH) --model "$$(tools/smollm2.sh build)"
