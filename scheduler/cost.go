@@ -19,7 +19,7 @@ import (
 //	prefill  computing what is left
 //	decode   the answer itself, weighed (weigh)
 //	harm     what it adds to the answers that run there, weighed, and to future requests: see late.go
-//	copy     see spread
+//	copy     see spread and copyMs
 //	role     a share of prefill and decode, if d is planned for prompts of others
 //	others   what other models that compute on d take from it: see others.go
 //	evict    reloading what a load on d displaces, weighted by demand: see residents.go
@@ -237,7 +237,8 @@ func (c *costs) score(n candidate) Score {
 		s.ForwardMs = k.rttMs
 	}
 	c.decode(&s, n.model, &k)
-	s.HarmMs += harm + c.futureWaitMs(n, &k, s.PrefillMs)
+	s.HarmMs += harm + c.futureWaitMs(&s, n, &k)
+	s.CopyMs = c.copyMs(&s, n, &k)
 	s.firstMs = s.QueueMs + s.ForwardMs + s.FetchMs + s.PrefillMs + c.besides(&s, n, &k)
 	if n.node.Role == member.Prefill {
 		s.RoleMs = c.s.Tuning.RoleShare * (s.PrefillMs + s.DecodeMs)
@@ -245,7 +246,7 @@ func (c *costs) score(n candidate) Score {
 	evicted := c.eviction(n)
 	s.EvictMs, s.Evicts, s.loadMs = evicted.Ms, evicted.String(), max(0, n.model.LoadMs)
 	s.wakeMs = n.node.WakeMs
-	s.Cost = s.QueueMs + s.ForwardMs + s.FetchMs + s.PrefillMs + s.DecodeMs + s.HarmMs + s.RoleMs + s.OthersMs + s.EvictMs
+	s.Cost = s.QueueMs + s.ForwardMs + s.FetchMs + s.PrefillMs + s.DecodeMs + s.HarmMs + s.CopyMs + s.RoleMs + s.OthersMs + s.EvictMs
 	return s
 }
 
@@ -348,7 +349,7 @@ func (c *costs) spread(scores []Score) {
 		}
 		k := c.known(c.nodes[i])
 		if ms := c.nodes[i].model.prefillMs(k.rate, s.Cached, end); ms <= t.CopyMsMax {
-			s.CopyMs = -ms
+			s.CopyMs -= ms
 			s.Cost -= ms
 		}
 	}

@@ -18,6 +18,8 @@ type Queue struct {
 	// Arrivals is the recent number of requests per second, and Busy the share of the time that
 	// their prefill took. They are for a server that prefills one prompt at a time.
 	Arrivals, Busy float64
+	// Popular is the length in tokens of a prefix of the request with which many conversations begin.
+	Popular int
 }
 
 const (
@@ -25,6 +27,10 @@ const (
 	blockedShare = 0.4
 	// laterTurnsMs is what the later turns of a conversation wait on a server that is always busy.
 	laterTurnsMs = 3000.0
+	// copyWeight is how many requests pay for, or gain from, a second copy of some KV at full load.
+	copyWeight = 2
+	// popularMsMax bounds what one request pays for such a copy.
+	popularMsMax = 5000.0
 	// moveGainMs is the least gain for which a queued request moves. Reports are about that old.
 	moveGainMs = 200.0
 )
@@ -41,11 +47,32 @@ func (r *Request) queue(node member.ID) Queue {
 
 // futureWaitMs is the waiting that a prefill causes on a server with recent traffic: to the requests
 // that arrive meanwhile, and to the later turns of its own conversation, which stay with its KV.
-func (c *costs) futureWaitMs(n candidate, k *known, prefillMs float64) float64 {
+func (c *costs) futureWaitMs(s *Score, n candidate, k *known) float64 {
 	q := c.r.queue(n.node.ID)
-	arriving := blockedShare * q.Arrivals * prefillMs / 1000
+	arriving := blockedShare * q.Arrivals * s.PrefillMs / 1000
 	coldMs := n.model.prefillMs(k.rate, 0, c.r.Tokens) // a short conversation is cheap to move
-	return arriving*prefillMs/2 + min(q.Busy, 1)*min(laterTurnsMs, 2*coldMs)
+	return arriving*s.PrefillMs/2 + min(q.Busy, 1)*min(laterTurnsMs, 2*coldMs)
+}
+
+// copyMs is the effect on other requests of computing tokens that another server has. A second copy
+// of a conversation takes time from them. One of a popular prefix lets an idle server relieve a busy
+// one, which no single request would pay for.
+func (c *costs) copyMs(s *Score, n candidate, k *known) float64 {
+	busiest, longest := 0.0, 0
+	for _, q := range c.r.Queues {
+		busiest = max(busiest, min(q.Busy, 1))
+	}
+	if busiest == 0 || !n.node.Upstream {
+		return 0
+	}
+	for _, h := range c.r.Holdings {
+		longest = max(longest, c.r.chainTokens(h.Run))
+	}
+	q := c.r.queue(n.node.ID)
+	busy := min(q.Busy, 1)
+	conversation := n.model.prefillMs(k.rate, max(s.Cached, q.Popular), longest)
+	popular := min(n.model.prefillMs(k.rate, s.Cached, q.Popular), popularMsMax)
+	return copyWeight * (busy*conversation - (busiest-busy)*popular)
 }
 
 // slotsTaken reports whether one more request would have to wait for a slot.

@@ -117,3 +117,16 @@ func TestNodeWithoutACacheFetchesNothing(t *testing.T) {
 		}
 	}
 }
+
+func TestIdleServerGetsAPopularPrefix(t *testing.T) {
+	for popular, want := range map[int]member.ID{0: nodeID(0), 4000: nodeID(1)} {
+		s, r := queuedHere()
+		s.Entry, s.Nodes[0].Models[0] = "", s.Nodes[1].Models[0]
+		s.Nodes[0].Upstream, s.Nodes[1].Upstream = true, true
+		r.Tokens, r.Holdings = 9000, []scheduler.Holding{{Node: nodeID(0), Run: 40, Resident: 40}}
+		r.Queues = []scheduler.Queue{{Node: nodeID(0), Busy: 0.7, Popular: popular}, {Node: nodeID(1), Popular: popular}}
+		if d, err := scheduler.Place(s, r); err != nil || d.Node != want {
+			t.Errorf("with %d popular tokens: %s, %v", popular, d.Reason, err)
+		}
+	}
+}

@@ -96,8 +96,10 @@ func (rt *Route) chooseLocked(j *job, ahead map[member.ID]scheduler.Queue) (choi
 		return scheduler.Holding{Node: id, Run: m.tokens, Resident: m.tokens}
 	}
 	prefixes, byCost := make([]mark, len(c.replicas)), u.fleet.Router.PlacesLate()
+	popular := u.mu.branches.popular(j.marks)
 	for i := range c.replicas {
 		one := &c.replicas[i]
+		one.queue.Popular = popular.tokens
 		prefixes[i] = one.tally.prefixes.longest(j.marks, one.load.Prompts)
 		if !byCost {
 			one.figures().Routed = one.tally.routed(j.marks)
@@ -139,6 +141,7 @@ func (rt *Route) reserveLocked(j *job, c *choice) *placement {
 	p.tokens, p.pending = j.Tokens-c.prefix.tokens, j.marks[slices.Index(j.marks, c.prefix)+1:]
 	c.tally.begin(p, rate)
 	c.tally.prefixes.add(j.marks)
+	rt.upstreams.mu.branches.add(c.longest)
 	if j.Op == opGenerate && rt.upstreams.fleet.Router.PlacesLate() {
 		rt.probeLocked(c)
 	}

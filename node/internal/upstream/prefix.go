@@ -101,3 +101,30 @@ func (p *prefixes) longest(marks []mark, reported []uint64) mark {
 	}
 	return mark{}
 }
+
+const (
+	// popularBranches is how many prompts must have continued a prefix for it to be popular. The turns of
+	// one conversation each continue another.
+	popularBranches = 3
+	branchesMax     = 1 << 12
+)
+
+// branches counts how often each mark was the longest known prefix of a new prompt.
+type branches map[uint64]int
+
+func (b *branches) add(longest mark) {
+	if *b == nil || len(*b) >= branchesMax { // popular prefixes soon count again
+		*b = branches{}
+	}
+	(*b)[longest.hash]++
+}
+
+// popular returns the last mark with which many conversations begin, such as the end of a system prompt.
+func (b branches) popular(marks []mark) mark {
+	for _, m := range slices.Backward(marks) {
+		if b[m.hash] >= popularBranches {
+			return m
+		}
+	}
+	return mark{}
+}

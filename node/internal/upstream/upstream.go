@@ -36,8 +36,9 @@ type Upstreams struct {
 	publishing sync.Mutex
 	mu         struct { // locked before the fleet's and the servers'
 		sync.Mutex
-		tallies map[member.ID]*tally // by offer
-		lines   map[string]*line     // by Route.name
+		tallies  map[member.ID]*tally // by offer
+		lines    map[string]*line     // by Route.name
+		branches branches
 	}
 }
 

@@ -203,3 +203,26 @@ func TestContextCarriesTheConversation(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyASharedBeginningIsPopular(t *testing.T) {
+	var seen prefixes
+	var counts branches
+	system := chat.Message{Role: "system", Content: strings.Repeat("rule ", 1000)}
+	systemMarks := marksOf(&contract.Request{Messages: []chat.Message{system}})
+	for conversation := range 6 {
+		r := &contract.Request{Messages: []chat.Message{system}}
+		for turn := range 8 {
+			r.Messages = append(r.Messages, chat.Message{Role: "user", Content: fmt.Sprint(conversation, turn)})
+			marks := marksOf(r)
+			counts.add(seen.longest(marks, nil))
+			seen.add(marks)
+			want := mark{}
+			if conversation >= popularBranches {
+				want = systemMarks[len(systemMarks)-1]
+			}
+			if got := counts.popular(marks); got != want {
+				t.Fatalf("conversation %d, turn %d: %v is popular, want %v", conversation, turn, got, want)
+			}
+		}
+	}
+}
