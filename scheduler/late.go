@@ -25,6 +25,8 @@ type Queue struct {
 const (
 	// blockedShare of the requests that arrive during a prefill wait for it; the others go elsewhere.
 	blockedShare = 0.4
+	// stalledShare of the time that a stalled response keeps its slot is another request's wait.
+	stalledShare = 0.25
 	// laterTurnsMs is what the later turns of a conversation wait on a server that is always busy.
 	laterTurnsMs = 3000.0
 	// copyWeight is how many requests pay for, or gain from, a second copy of some KV at full load.
@@ -46,12 +48,17 @@ func (r *Request) queue(node member.ID) Queue {
 }
 
 // futureWaitMs is the waiting that a prefill causes on a server with recent traffic: to the requests
-// that arrive meanwhile, and to the later turns of its own conversation, which stay with its KV.
+// that arrive meanwhile, to those that need the slots of the responses that it stalls, and to the later
+// turns of its own conversation, which stay with its KV.
 func (c *costs) futureWaitMs(s *Score, n candidate, k *known) float64 {
 	q := c.r.queue(n.node.ID)
-	arriving := blockedShare * q.Arrivals * s.PrefillMs / 1000
+	if q.Arrivals == 0 {
+		return 0
+	}
+	arriving := blockedShare * q.Arrivals * (s.QueueMs + s.PrefillMs) / 1000
+	slotsHeld := stalledShare * k.running
 	coldMs := n.model.prefillMs(k.rate, 0, c.r.Tokens) // a short conversation is cheap to move
-	return arriving*s.PrefillMs/2 + min(q.Busy, 1)*min(laterTurnsMs, 2*coldMs)
+	return (arriving/2+slotsHeld)*s.PrefillMs + min(q.Busy, 1)*min(laterTurnsMs, 2*coldMs)
 }
 
 // copyMs is the effect on other requests of computing tokens that another server has. A second copy
