@@ -1,0 +1,75 @@
+package api
+
+import (
+	"context"
+	"encoding/json"
+	"math/rand/v2"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"tandem/node/internal/contract"
+)
+
+// racingAlias abandons its first model after a delay. Each model says its name after another.
+type racingAlias struct {
+	Aliases
+	Generator
+	abandonAfter, outputAfter time.Duration
+}
+
+func (racingAlias) Members(string) []string { return []string{"first", "second"} }
+
+func (a racingAlias) Run(ctx context.Context, _ string, begin func(contract.Choice) contract.Attempt) error {
+	awake := func() bool { return false }
+	first := begin(contract.Choice{Model: "first", Waking: awake})
+	var watcher sync.WaitGroup
+	watcher.Go(func() {
+		<-time.After(a.abandonAfter)
+		first.Abandon()
+	})
+	err := first.Run(ctx)
+	if watcher.Wait(); !first.Abandon() {
+		return err
+	}
+	return begin(contract.Choice{Model: "second", Reason: "first: gone", Waking: awake}).Run(ctx)
+}
+
+func (a racingAlias) Generate(_ context.Context, r *Request, out Sink) (Result, error) {
+	out.Accepted(Accepted{Model: r.Model, Node: "node of " + r.Model})
+	<-time.After(a.outputAfter)
+	if err := out.Delta(0, Delta{Content: r.Model}); err != nil {
+		return Result{}, err
+	}
+	return Result{}, out.Finish(0, Finish{Reason: "stop"})
+}
+
+// The keep-alive, the first output and the abandonment happen in any order, or at once.
+func TestAResponseHasNothingOfAnAbandonedAttempt(t *testing.T) {
+	seen := map[string]bool{}
+	for seed := range uint64(200) {
+		synctest.Test(t, func(t *testing.T) {
+			r := rand.New(rand.NewPCG(seed, 0))
+			delay := func() time.Duration { return time.Duration(1+r.IntN(3)) * time.Second }
+			alias := racingAlias{abandonAfter: delay(), outputAfter: delay()}
+			body, _ := json.Marshal(map[string]any{"model": "coder", "prompt": "hi", "stream": r.IntN(2) == 0})
+			w := httptest.NewRecorder()
+			New(Config{Generator: alias, Aliases: alias, KeepAlive: delay()}).
+				ServeHTTP(w, httptest.NewRequest(http.MethodPost, "http://localhost/v1/completions", strings.NewReader(string(body))))
+			header, text := w.Result().Header, w.Body.String()
+			model := header.Get("X-Tandem-Model")
+			other := map[string]string{"first": "second", "second": "first"}[model]
+			seen[model] = true
+			if !strings.Contains(text, `"text":"`+model+`"`) || strings.Contains(text, other) || w.Header().Get("X-Tandem-Node") != "node of "+model {
+				t.Errorf("seed %d: %v %s", seed, header, text)
+			}
+		})
+	}
+	if !seen["first"] || !seen["second"] {
+		t.Errorf("the seeds cover only %v", seen)
+	}
+}
