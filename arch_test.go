@@ -59,6 +59,7 @@ var mayImport = map[string][]string{
 	"tandem/internal/capacity":             {},
 	"tandem/internal/certs":                {},
 	"tandem/internal/chanlock":             {},
+	"tandem/internal/habit":                {},
 	"tandem/internal/household":            uses("", "internal/platform/power internal/sockets/memnet node node/engine node/engine/enginetest node/engine/llama node/models/gguf node/models/gguf/gguftest node/nodetest"),
 	"tandem/internal/simulation":           uses("", "internal/household internal/sockets/memnet node node/engine node/engine/enginetest node/models/gguf node/models/gguf/gguftest"),
 	"tandem/internal/clusterbench":         {},
@@ -136,7 +137,7 @@ var mayImport = map[string][]string{
 	parts + "pipeline/head":  uses("contract pipeline/wire rpc", "cluster/member node/engine scheduler xfer"),
 	parts + "pipeline/stage": uses("kvcache mesh pipeline/group pipeline/wire proc rpc", "cluster/member node/engine scheduler xfer"),
 	parts + "pipeline/wire":  uses("", "cluster/member node/engine node/models/gguf scheduler xfer"),
-	parts + "planner":        uses("catalog contract event fleet jobs kvcache library mesh pipeline proc reports rpc runner selfbench telemetry", "cluster/member cluster/quorum node/engine node/models scheduler"),
+	parts + "planner":        uses("catalog contract event fleet jobs kvcache library mesh pipeline proc reports rpc runner selfbench telemetry usage", "cluster/member cluster/quorum node/engine node/models scheduler"),
 	parts + "dispatch":       uses("catalog contract event fair fleet kvcache kvtransfer library mesh planner proc prompt reports rpc runner", "cluster/member node/chat node/engine node/media node/models scheduler xfer"),
 	parts + "sleep":          uses("catalog fleet hostpower kvcache library mesh pipeline planner proc reports rpc runner usage", "cluster/member kvstore/block kvstore/prefix node/engine node/models scheduler xfer"),
 	parts + "admin":          uses("catalog config contract datadir event fleet kvadmin kvcache kvtransfer library mesh planner proc rpc runner secrets selfbench upstream", "cluster/member cluster/quorum kvstore node/api node/calc node/engine node/models node/models/builtin node/models/gguf xfer"),
@@ -162,7 +163,7 @@ func uses(ofNode, others string) (paths []string) {
 }
 
 // sharedLeaves may be imported by every package.
-var sharedLeaves = uses("", "atomicfile internal/activity internal/capacity internal/chanlock internal/clip internal/platform internal/platform/... internal/linkmodel internal/presence internal/progress internal/sockets internal/trial internal/units")
+var sharedLeaves = uses("", "atomicfile internal/activity internal/capacity internal/chanlock internal/clip internal/habit internal/platform internal/platform/... internal/linkmodel internal/presence internal/progress internal/sockets internal/trial internal/units")
 
 // withCgo are the packages that call C.
 var withCgo = uses("", "node/engine/llama node/engine/stock node/engine/stageio node/engine/internal/compute node/engine/internal/kernels node/engine/internal/sampling node/engine/internal/vocab xfer/fabric")

@@ -11,7 +11,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"tandem/internal/units"
 	"tandem/node"
+	"tandem/scheduler"
 )
 
 // clusterPlanCommand is `cluster plan`: the roles, and why they are as they are.
@@ -55,6 +57,9 @@ func printPlan(out io.Writer, s node.Status) error {
 	if err := printPlacements(out, s); err != nil {
 		return err
 	}
+	if err := printForecasts(out, p.Forecasts); err != nil {
+		return err
+	}
 	if len(p.History) == 0 {
 		return nil
 	}
@@ -64,6 +69,35 @@ func printPlan(out io.Writer, s node.Status) error {
 		t.row(c.Time.Local().Format(time.DateTime), fmt.Sprint(c.Epoch), planWords(c.Roles, ""), c.Reason)
 	}
 	return t.flush()
+}
+
+// printForecasts lists what is expected of each model, and then the targets that are missed.
+func printForecasts(out io.Writer, forecasts []scheduler.ModelForecast) error {
+	if len(forecasts) == 0 {
+		return nil
+	}
+	latency := func(ms float64) string {
+		if ms == 0 {
+			return "-"
+		}
+		return units.Latency(ms / 1000)
+	}
+	fmt.Fprintln(out)
+	t := newTable(out, "FORECAST", "USUAL TIME", "PROMPT", "CACHED", "CONCURRENT", "REPLICAS", "TTFT", "ITL")
+	var missed []string
+	for _, f := range forecasts {
+		usual := "-"
+		if !f.Usual.IsZero() {
+			usual = f.Usual.Local().Format("Mon 15:04")
+		}
+		t.row(f.Model, usual, fmt.Sprint(f.PromptTokens), fmt.Sprint(f.CachedTokens), fmt.Sprint(f.Concurrency), fmt.Sprint(f.Replicas), latency(f.TTFTMs), latency(f.ITLMs))
+		for _, remedy := range f.Missed {
+			missed = append(missed, f.Model+": "+remedy+".")
+		}
+	}
+	err := t.flush()
+	printWrapped(out, missed)
+	return err
 }
 
 // planWords lists roles, or says that there are none, and why.

@@ -57,3 +57,6 @@ func Blamed(err error) bool {
 
 // CutOff ends the connections to another node, as a router does that forgets them.
 func (n *Node) CutOff(id string) { n.mesh.Link.Drop(member.ID(id)) }
+
+// Resting reports whether neither this node nor a peer has work.
+func (n *Node) Resting() bool { return n.env.Activity.State().Resting }

@@ -209,7 +209,7 @@ func TestHistoryOfADay(t *testing.T) {
 				t.Errorf("%s has a prompt or a key: %v", file, err)
 			}
 		}
-		if len(files) != 2 {
+		if len(files) != 3 {
 			t.Errorf("files: %q", files)
 		}
 	})

@@ -128,6 +128,13 @@ var scenarios = []scenario{
 		{byFlag("wake-timeout", "2s"), "status", "200", "503"},
 		{byFlag("wake-command", "desk=$SCRIPT"), "script ran", "false", "true"},
 	}},
+	{"usual time", usualTimeScenario, []effect{
+		{bySetting("preload", "off"), "loaded", "true", "false"},
+		{bySetting("planner", "advise"), "loaded", "true", "false"},
+	}},
+	{"usual time of a sleeper", usualTimeAsleepScenario, []effect{
+		{bySetting("preload", "wake"), "wakes", "0", "1"},
+	}},
 	{"HTTPS", httpsScenario, []effect{
 		{byFlag("tls", "auto"), "certificate", "none", "generated"},
 	}},

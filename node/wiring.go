@@ -113,7 +113,7 @@ func (n *Node) openParts() (err error) {
 	n.library = library.New(env, n.mesh, n.fleet, n.store, n.cache, n.runner, n.reportChanged)
 	n.pipelines = pipeline.New(env, n.mesh, n.fleet, n.store, n.library, n.runner, n.cache, n.reportChanged)
 	n.runner.Splitter, n.runner.WantsExpertCache = n.pipelines, n.bench.WantsExpertCache
-	n.planner = planner.New(env, n.mesh, n.fleet, n.store, n.runner, n.bench, n.prefills, n.metrics, n.library, n.pipelines, n.reportChanged)
+	n.planner = planner.New(env, n.mesh, n.fleet, n.store, n.runner, n.bench, n.prefills, n.metrics, n.usage, n.library, n.pipelines, n.reportChanged)
 	n.dispatcher = dispatch.New(env, n.mesh, n.fleet, n.store, n.library, n.runner, n.cache, n.transfers, n.prefills, n.planner.Workload)
 	n.runner.Vocabs.SetPeers(n.dispatcher.Tokenizer.PeerVocab)
 	n.pause = pause.New(n.applyPause)

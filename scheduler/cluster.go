@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/internal/capacity"
 )
 
 // ClusterInput is everything that PlanCluster decides from.
@@ -24,6 +25,11 @@ type ClusterInput struct {
 	Previous ClusterPlan
 	Elapsed  time.Duration
 
+	// TTFTMs and ITLMs are the latency targets of all models, and Expected their forecasts. A model
+	// without targets, a forecast or measured speeds gets replicas while its slots are full.
+	TTFTMs, ITLMs float64
+	Expected      []Expectation
+
 	// PlanRoles is the Step of a Planner, or nil between its steps. Roles is its input, which
 	// is about the model with the digest RolesFor.
 	PlanRoles func(PlanInput) Verdict
@@ -41,8 +47,11 @@ type ClusterNode struct {
 	// MaySleep is a node that a pin or a home would keep awake. PrefillOnly is one that decodes
 	// only as a last resort, and so is no model's home.
 	MaySleep, PrefillOnly bool
-	Memory                Memory
-	MaxModels             int // 0: no limit
+	// Preloads is a node that loads models ahead of their usual time, and WakeMs how long waking it takes.
+	Preloads  bool
+	WakeMs    float64
+	Memory    Memory
+	MaxModels int // 0: no limit
 	// Disk is the free space for files, and Budget what automatic copies may still take of it.
 	Disk, Budget int64
 	Files        []ClusterFile
@@ -64,6 +73,13 @@ type ClusterFile struct {
 	Demand              float64 // as of an Occupant, loaded or not
 	Loads               int     // recent ones
 	Slots, Requests     int     // of its engine; requests run or wait
+	Speed               Model   // only its rates and slots count
+	Stopped             bool    // the owner has lately unloaded it
+}
+
+// takes is the least that loading the file whole takes.
+func (f *ClusterFile) takes() capacity.Space {
+	return Placement{HostBytes: f.HostBytes, GPUBytes: f.GPUBytes}.takes()
 }
 
 // Pin is the owner's wish to keep a model loaded.
@@ -80,7 +96,7 @@ type PlacementKind string
 const (
 	PlacedResident PlacementKind = "resident" // routing loaded it
 	PlacedPin      PlacementKind = "pin"
-	PlacedReplica  PlacementKind = "replica"  // of a model whose slots stay full
+	PlacedReplica  PlacementKind = "replica"  // of a model that misses a latency target
 	PlacedReserved PlacementKind = "reserved" // memory for a model that is expected back
 	PlacedRetiring PlacementKind = "retiring" // a replica that is no longer needed
 )
@@ -121,6 +137,9 @@ type ClusterPlan struct {
 	Unmet  map[string]string `json:"unmet,omitempty"`
 	// Homes are where the models that are not pinned fit together.
 	Homes Homes `json:"homes,omitempty"`
+	// Preloads and Forecasts follow from ClusterInput.Expected.
+	Preloads  []Preload       `json:"preloads,omitempty"`
+	Forecasts []ModelForecast `json:"forecasts,omitempty"`
 	// Roles is zero without ClusterInput.PlanRoles.
 	Roles Verdict `json:"-"`
 
@@ -129,8 +148,8 @@ type ClusterPlan struct {
 }
 
 // PlanCluster places models, pipelines and roles. It starts from what is resident, and evicts only
-// for pins. Memory goes to pins, residents, models that are expected back and replicas, in this
-// order. Equal inputs give equal plans.
+// for pins. Memory goes to pins, residents, models that are expected back, replicas and preloads,
+// in this order. Equal inputs give equal plans.
 func PlanCluster(in ClusterInput) ClusterPlan {
 	c := placePins(&in)
 	c.adoptResidents()
@@ -139,6 +158,8 @@ func PlanCluster(in ClusterInput) ClusterPlan {
 		c.placeDisplaced()
 		c.scaleReplicas()
 		c.retireCopies()
+		c.planPreloads()
+		c.forecastModels()
 	}
 	if in.PlanRoles != nil {
 		c.plan.Roles = in.PlanRoles(c.roleInput())

@@ -28,7 +28,8 @@ type home struct {
 	off   bool // the planner places only pins
 	plan  scheduler.ClusterPlan
 	now   time.Duration
-	step  time.Duration // 0: homeStep
+	step  time.Duration                 // 0: homeStep
+	amend func(*scheduler.ClusterInput) // may be nil
 
 	loads  int      // all
 	orders []string // that were carried out: "copy m to a"
@@ -136,6 +137,9 @@ func (h *home) input() scheduler.ClusterInput {
 		if !n.away {
 			in.Nodes = append(in.Nodes, node)
 		}
+	}
+	if h.amend != nil {
+		h.amend(&in)
 	}
 	return in
 }

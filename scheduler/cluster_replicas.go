@@ -6,14 +6,16 @@ import (
 	"slices"
 	"time"
 
+	"tandem/cluster/member"
 	"tandem/internal/capacity"
 )
 
 const (
-	// fullTime is the least time for which a model's slots are full before it gets replicas. A
+	// fullTime is the least time for which a model is strained before it gets replicas. A
 	// replica that takes longer to copy and load waits for as long as that, up to fullTimeMax.
 	fullTime, fullTimeMax = 15 * time.Second, 5 * time.Minute
-	// slotsPerRequest is the capacity that replicas are added up to, and kept for.
+	// slotsPerRequest is the capacity that replicas are added up to, and kept for, if latencies
+	// cannot be predicted.
 	slotsPerRequest = 1.5
 	// replicaKeep is how long a replica stays although it is not needed, and replicaPause how long
 	// a model gets no new one after it lost one. Both double with each replica that ended, at
@@ -32,7 +34,7 @@ const (
 
 // trend is the recent past of a model.
 type trend struct {
-	full    time.Duration // rises while its slots are full, and falls while they are not
+	full    time.Duration // rises while it is strained, and falls while it is not
 	pause   time.Duration // until it may get a replica
 	strikes int
 	calm    time.Duration // since it last had one
@@ -143,18 +145,55 @@ func (c *cluster) choose(m *clusterModel, kind PlacementKind, qualifies func(*si
 
 // replicaSet is the capacity of a model, and its load.
 type replicaSet struct {
-	replicas, slots int
-	requests        int
-	gpuOnly         bool
-	perReplica      int // slots, as far as can be told of one that is not loaded
+	replicas   []member.ID
+	slots      int
+	requests   int           // concurrent ones
+	latency    *latencyModel // nil: unknown
+	gpuOnly    bool
+	perReplica int // slots, as far as can be told of one that is not loaded
 }
 
-// short reports whether a further replica would be used.
+// short reports whether the model needs a further replica, and has the requests to use one.
 func (s replicaSet) short() bool {
-	return float64(s.slots) < slotsPerRequest*float64(s.requests) && s.replicas < s.requests
+	switch {
+	case len(s.replicas) >= s.requests:
+		return false
+	case s.latency == nil || len(s.replicas) == 0:
+		return float64(s.slots) < slotsPerRequest*float64(s.requests)
+	}
+	return s.excess() > 1
 }
 
-func (s *replicaSet) add(slots int) { s.replicas, s.slots = s.replicas+1, s.slots+slots }
+// strained reports whether the model misses a target or, if that is unknown, has full slots.
+func (s replicaSet) strained() bool {
+	if s.latency == nil {
+		return s.requests > 1 && s.requests >= s.slots
+	}
+	return s.short()
+}
+
+func (s replicaSet) excess() float64 {
+	return s.latency.excess(s.latency.predict(s.replicas, s.requests))
+}
+
+// gainsFrom reports whether a replica on a node would meet the targets, or come closer to them.
+func (s replicaSet) gainsFrom(n *site) bool {
+	return s.latency == nil || s.with(n.ID, s.perReplica).excess() <= max(1, (1-replicaGain)*s.excess())
+}
+
+func (s replicaSet) with(node member.ID, slots int) replicaSet {
+	s.replicas, s.slots = append(slices.Clip(s.replicas), node), s.slots+slots
+	return s
+}
+
+// reason says why a strained model gets replicas.
+func (s replicaSet) reason() string {
+	if s.latency == nil {
+		return fmt.Sprintf("%d requests keep its %d slots full", s.requests, s.slots)
+	}
+	l := s.latency.predict(s.replicas, s.requests)
+	return fmt.Sprintf("without replicas, %d requests have a TTFT of %s ms and an ITL of %s ms", s.requests, milliseconds(l.ttft), milliseconds(l.itl))
+}
 
 // scaleReplicas keeps, retires and adds the replicas of every model that runs whole.
 func (c *cluster) scaleReplicas() {
@@ -164,14 +203,17 @@ func (c *cluster) scaleReplicas() {
 	}
 	for _, m := range slices.SortedStableFunc(slices.Values(c.models), func(a, b *clusterModel) int { return cmp.Compare(sets[b].requests, sets[a].requests) }) {
 		set, t := sets[m], c.plan.trends[m.digest]
-		reason := fmt.Sprintf("%d requests keep its %d slots full", set.requests, set.slots)
-		for full := set.requests >= set.slots; full && set.replicas > 0 && m.footprint > 0 && set.short() && t.pause == 0; set.add(set.perReplica) {
+		if len(set.replicas) == 0 || m.footprint == 0 || t.pause > 0 || !set.strained() {
+			continue
+		}
+		for reason := set.reason(); set.short(); {
 			p, found := c.choose(m, PlacedReplica, func(n *site, p Placement) bool {
 				ms := m.loadMs
 				if p.Copy {
 					ms += m.copyMs()
 				}
-				return !n.busy && (p.onGPU() || !set.gpuOnly) && float64(t.full.Milliseconds()) >= min(max(ms, fullTime.Seconds()*1000), fullTimeMax.Seconds()*1000)
+				lasting := float64(t.full.Milliseconds()) >= min(max(ms, fullTime.Seconds()*1000), fullTimeMax.Seconds()*1000)
+				return !n.busy && (p.onGPU() || !set.gpuOnly) && lasting && set.gainsFrom(n)
 			})
 			if !found {
 				break
@@ -179,6 +221,7 @@ func (c *cluster) scaleReplicas() {
 			p.Load, p.Reason, c.node(p.Node).busy = !p.Copy, reason, true
 			c.reclaim(c.node(p.Node), m, p)
 			c.place(p)
+			set = set.with(p.Node, set.perReplica)
 		}
 	}
 }
@@ -186,9 +229,9 @@ func (c *cluster) scaleReplicas() {
 // keepReplicas carries a model's replicas and trend over from the last plan.
 func (c *cluster) keepReplicas(m *clusterModel) replicaSet {
 	added := slices.DeleteFunc(c.in.Previous.Of(m.digest), func(p Placement) bool { return p.Kind != PlacedReplica && p.Kind != PlacedRetiring })
-	set, slots := c.baseCapacity(m, added)
+	set, loaded := c.baseCapacity(m, added)
 	t, elapsed := c.in.Previous.trends[m.digest], c.in.Elapsed
-	if t.full = max(0, t.full-elapsed); set.requests > 1 && set.requests >= slots {
+	if t.full = max(0, t.full-elapsed); loaded.strained() {
 		t.full = min(c.in.Previous.trends[m.digest].full+elapsed, fullTimeMax)
 	}
 	t.pause, t.calm = max(0, t.pause-elapsed), t.calm+elapsed
@@ -207,27 +250,32 @@ func (c *cluster) keepReplicas(m *clusterModel) replicaSet {
 	return set
 }
 
-// baseCapacity counts the engines that are not among the added replicas, and the slots of all.
-func (c *cluster) baseCapacity(m *clusterModel, added []Placement) (set replicaSet, slots int) {
-	set.gpuOnly = true
+// baseCapacity counts the engines that are not among the added replicas, and all that are loaded.
+func (c *cluster) baseCapacity(m *clusterModel, added []Placement) (set, loaded replicaSet) {
+	set.gpuOnly, set.latency = true, c.latencyModel(m.digest)
 	for _, n := range c.nodes {
 		f := n.file(m.digest)
 		if f == nil || f.Slots <= 0 {
 			continue
 		}
-		slots, set.requests, set.perReplica = slots+f.Slots, set.requests+f.Requests, max(set.perReplica, f.Slots)
+		loaded = loaded.with(n.ID, f.Slots)
+		set.requests, set.perReplica = set.requests+f.Requests, max(set.perReplica, f.Slots)
 		set.gpuOnly = set.gpuOnly && n.placement(m, PlacedResident).onGPU()
 		if p := c.plan.On(n.ID, m.digest); p != nil && p.Kind == PlacedPin || !slices.ContainsFunc(added, func(p Placement) bool { return p.Node == n.ID }) {
-			set.add(f.Slots)
+			set = set.with(n.ID, f.Slots)
 		}
 	}
 	for _, p := range c.plan.Of(m.digest) {
-		if f := c.node(p.Node).file(m.digest); set.replicas > 0 && (p.Kind == PlacedPin || p.Loaded) && (f == nil || f.Slots <= 0) &&
+		if f := c.node(p.Node).file(m.digest); len(set.replicas) > 0 && (p.Kind == PlacedPin || p.Loaded) && (f == nil || f.Slots <= 0) &&
 			!slices.ContainsFunc(added, func(o Placement) bool { return o.Node == p.Node }) {
-			set.add(set.perReplica) // on its way
+			set = set.with(p.Node, set.perReplica) // on its way
 		}
 	}
-	return set, slots
+	if set.latency != nil && m.demand >= capacity.ExpectedDemand { // its usual load is about to come
+		set.requests = max(set.requests, c.expectation(m.digest).Concurrency)
+	}
+	loaded.requests, loaded.latency = set.requests, set.latency
+	return set, loaded
 }
 
 // keepReplica reports whether a replica of the last plan goes on.
@@ -245,9 +293,9 @@ func (c *cluster) keepReplica(m *clusterModel, before Placement, set *replicaSet
 		if p.Kind != PlacedResident {
 			return true
 		}
-		last, used := set.replicas == 0, f.Requests > 0 || f.Demand >= max(capacity.ExpectedDemand, replicaShare*m.demand)
+		last, used := len(set.replicas) == 0, f.Requests > 0 || f.Demand >= max(capacity.ExpectedDemand, replicaShare*m.demand)
 		used = used || slices.ContainsFunc(n.Memory.Residents, func(r Occupant) bool { return r.Digest == m.digest && r.Held })
-		set.add(cmp.Or(f.Slots, set.perReplica))
+		*set = set.with(n.ID, cmp.Or(f.Slots, set.perReplica))
 		switch {
 		case last: // it is routing's now
 		case before.Kind == PlacedReplica && (unneeded < keep || used):
@@ -263,7 +311,7 @@ func (c *cluster) keepReplica(m *clusterModel, before Placement, set *replicaSet
 		return false // evicted or expired, which only a request should undo
 	}
 	p.Load, p.Reason, p.unneeded, n.busy = !p.Copy && unneeded == 0, before.Reason, unneeded, true
-	set.add(set.perReplica)
+	*set = set.with(n.ID, set.perReplica)
 	c.place(p)
 	return true
 }

@@ -53,6 +53,11 @@ func (n *site) file(digest string) *ClusterFile {
 	return nil
 }
 
+// holds reports whether a model is loaded here, or loading.
+func (n *site) holds(digest string) bool {
+	return slices.ContainsFunc(n.Memory.Residents, func(r Occupant) bool { return r.Digest == digest })
+}
+
 // placement is a model on this node: as it is loaded, or else whole. A node without the file is
 // taken to fill its GPUs first.
 func (n *site) placement(m *clusterModel, kind PlacementKind) Placement {

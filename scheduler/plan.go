@@ -78,8 +78,7 @@ func (l PlanLoad) Plus(o PlanLoad) PlanLoad {
 
 // PlanInput is what one step of a Planner goes by.
 type PlanInput struct {
-	// Now is a time that never goes back, the same for all that lead: since some midnight,
-	// so that days repeat.
+	// Now is a time that never goes back.
 	Now           time.Duration
 	Nodes         []PlanNode
 	Links         []Link
@@ -89,6 +88,7 @@ type PlanInput struct {
 	TTFTMs        float64 // wanted
 	ITLMs         float64 // wanted
 	Load          PlanLoad
+	UsualRate     float64                   // requests per second at this time of day; 0: unknown
 	Roles         map[member.ID]member.Role // the plan that holds
 }
 
@@ -211,7 +211,7 @@ func (p *Planner) learn(in *PlanInput, w *planWorld) {
 		p.asked = in.Now
 	}
 	if p.steps%planIntervals == 0 {
-		p.forecast.add(in.Now, p.interval)
+		p.forecast.add(p.interval, in.UsualRate)
 	}
 	if w.crippled() {
 		return // what requests take now, the plan is not to blame for
@@ -237,13 +237,13 @@ func (p *Planner) window() (sum PlanLoad) {
 
 // expected is the demand that a plan is for: as predicted, or as it was lately if there
 // is more of that.
-func (p *Planner) expected(in *PlanInput, throughput bool) (demand, string) {
+func (p *Planner) expected(throughput bool) (demand, string) {
 	steps := min(p.steps, planRecent)
 	lately := demandOf(p.window(), time.Duration(steps)*PlanEvery)
 	if !throughput {
 		return lately, "the last 30 s"
 	}
-	d, name := p.forecast.next(in.Now)
+	d, name := p.forecast.next()
 	if lately.rps > d.rps {
 		return lately, "the last 30 s"
 	}
@@ -253,7 +253,7 @@ func (p *Planner) expected(in *PlanInput, throughput bool) (demand, string) {
 // decide is the order in which reasons count.
 func (p *Planner) decide(in *PlanInput, w *planWorld, throughput bool) Verdict {
 	hybrid := w.withFixed()
-	d, predictor := p.expected(in, throughput)
+	d, predictor := p.expected(throughput)
 	current := p.forecastOf(w, w.now, d)
 	current.Predictor = predictor
 	v := Verdict{Forecast: current}

@@ -22,6 +22,7 @@ var settings = []Setting{
 	number("slo_itl_ms", 50, 1, 60_000),
 	oneOf("disagg", "auto", "always", "never"),
 	oneOf("planner", "auto", "advise", "off"),
+	oneOf("preload", "on", "wake", "off"),
 	oneOf("preset", "cost", "dynamo", "round-robin", "random", "least-loaded"),
 	{Name: "default_model", Default: "auto", Allowed: "the name of a model, or auto", valid: func(string) bool { return true }},
 }

@@ -9,12 +9,12 @@ import (
 	"time"
 )
 
-const (
-	// Linger is how long a node stays busy after its last work.
-	Linger = 5 * time.Second
-	// RestPeriod is the period of tickers at rest.
-	RestPeriod = 5 * time.Second
-)
+// Linger is how long a node stays busy after its last work.
+const Linger = 5 * time.Second
+
+// RestPeriod is the period of tickers at rest. Only a simulation of weeks changes it, before it
+// starts any node.
+var RestPeriod = 5 * time.Second
 
 // Monitor is the activity of one node. A nil Monitor is always busy.
 type Monitor struct {
@@ -24,6 +24,7 @@ type Monitor struct {
 	timer     *time.Timer
 	idle      bool
 	peersBusy bool
+	suspended bool
 	resting   bool
 	since     time.Time
 	changed   chan struct{}
@@ -79,8 +80,20 @@ func (m *Monitor) SetPeersBusy(busy bool) {
 	m.updateLocked()
 }
 
+// SetSuspended says whether the sleep command runs. The node then rests, whatever it last heard of
+// its peers.
+func (m *Monitor) SetSuspended(suspended bool) {
+	if m == nil {
+		return
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.suspended = suspended
+	m.updateLocked()
+}
+
 func (m *Monitor) updateLocked() {
-	resting := m.idle && !m.peersBusy
+	resting := m.suspended || m.idle && !m.peersBusy
 	if resting == m.resting {
 		return
 	}

@@ -1,6 +1,7 @@
 package household
 
 import (
+	"cmp"
 	"context"
 	"time"
 )
@@ -15,7 +16,8 @@ const (
 
 // power is the sleep state of a machine.
 type power struct {
-	resumed  chan struct{} // closed at the end of the sleep; nil while the machine is awake
+	resumed  chan struct{}  // closed at the end of the sleep; nil while the machine is awake
+	sleeps   [][2]time.Time // from and until; zero while it lasts
 	waking   bool
 	wakes    []time.Time // when a packet began to wake it
 	needless int         // packets that came while it had long been running
@@ -28,6 +30,7 @@ func (p *power) asleep() bool { return p.resumed != nil }
 func (p *power) resume() {
 	if p.asleep() {
 		close(p.resumed)
+		p.sleeps[len(p.sleeps)-1][1] = time.Now()
 	}
 	p.resumed, p.waking = nil, false
 }
@@ -36,6 +39,17 @@ func (p *power) resume() {
 func (m *Machine) Asleep() bool {
 	s := m.now()
 	return s.power.asleep()
+}
+
+// SleptSince is for how long the machine has been suspended since a time.
+func (m *Machine) SleptSince(since time.Time) (slept time.Duration) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, sleep := range m.state.power.sleeps {
+		until := cmp.Or(sleep[1], time.Now())
+		slept += max(0, min(until.Sub(sleep[0]), until.Sub(since)))
+	}
+	return slept
 }
 
 // Wakes lists when other nodes woke the machine.
@@ -53,6 +67,7 @@ func (m *Machine) suspend(how string) (resumed <-chan struct{}) {
 	m.change(func(s *machineState) {
 		if !s.power.asleep() {
 			s.power.resumed = make(chan struct{})
+			s.power.sleeps = append(s.power.sleeps, [2]time.Time{time.Now()})
 		}
 		resumed = s.power.resumed
 	})

@@ -65,6 +65,7 @@ func Generate(seed uint64, episodes int) Scenario {
 		g.traffic()
 	}
 	g.addAlias(seed)
+	g.addHabit(seed)
 	slices.SortStableFunc(g.events, func(a, b event) int { return cmp.Compare(a.at, b.at) })
 	var last int64
 	for _, e := range g.events {

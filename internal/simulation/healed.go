@@ -161,7 +161,7 @@ func (w *world) checkLoadCount() {
 		}
 	}
 	w.locked(func() {
-		if reasons := len(w.demands) + len(w.history) + len(w.nodes); loads > 2*reasons {
+		if reasons := len(w.demands) + len(w.history) + len(w.nodes) + len(w.habits); loads > 2*reasons {
 			w.violateLocked(LoadsStop, "%d loads for %d requests, commands and faults", loads, reasons)
 		}
 	})
@@ -275,6 +275,8 @@ func (w *world) checkWakes() {
 				}
 			}
 			switch {
+			case !useful && w.expects(n, at):
+				w.result.Counts[wokenAhead]++
 			case !wanted:
 				w.violateLocked(NoVainWake, "%s was woken at %s, without a request", n.plan.Name, at.Format(time.TimeOnly))
 			case !useful:

@@ -15,6 +15,7 @@ type Scenario struct {
 	Keys     bool      `json:"keys,omitempty"` // the API needs a key
 	Machines []Machine `json:"machines"`       // the first one never sleeps by itself
 	Models   []Model   `json:"models"`
+	Habits   []Habit   `json:"habits,omitempty"`
 	Steps    []Step    `json:"steps"`
 }
 
@@ -111,10 +112,13 @@ func Parse(data []byte) (s Scenario, err error) {
 
 // String is the JSON that Parse reads, with one line for each machine, model and step.
 func (s Scenario) String() string {
-	return fmt.Sprintf("{\n\"keys\": %v,\n\"machines\": %s,\n\"models\": %s,\n\"steps\": %s\n}\n", s.Keys, lines(s.Machines), lines(s.Models), lines(s.Steps))
+	return fmt.Sprintf("{\n\"keys\": %v,\n\"machines\": %s,\n\"models\": %s,\n\"habits\": %s,\n\"steps\": %s\n}\n", s.Keys, lines(s.Machines), lines(s.Models), lines(s.Habits), lines(s.Steps))
 }
 
 func lines[T any](items []T) string {
+	if len(items) == 0 {
+		return "null"
+	}
 	var all []string
 	for _, item := range items {
 		text, _ := json.Marshal(item) // plain structs always encode

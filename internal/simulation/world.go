@@ -30,6 +30,8 @@ type world struct {
 	keyed  bool
 	nodes  []*host
 	models []*model
+	habits []Habit
+	began  time.Time
 
 	commands  chan func() // the owner runs one at a time
 	pending   sync.WaitGroup
@@ -71,8 +73,7 @@ type model struct {
 // the result while a failure still prints the timeline.
 func Run(t *testing.T, s Scenario, judge func(*testing.T, Result)) {
 	household.Run(t, func(t *testing.T, h *household.House) {
-		began := time.Now()
-		w := &world{t: t, house: h, keyed: s.Keys, commands: make(chan func(), 1024), result: Result{Counts: map[string]int{}}}
+		w := &world{t: t, house: h, keyed: s.Keys, habits: s.Habits, began: time.Now(), commands: make(chan func(), 1024), result: Result{Counts: map[string]int{}}}
 		defer close(w.commands)
 		go func() {
 			for run := range w.commands {
@@ -86,8 +87,9 @@ func Run(t *testing.T, s Scenario, judge func(*testing.T, Result)) {
 			w.do(step)
 		}
 		w.heal()
+		w.outlastHabits()
 		w.checkHealed()
-		w.result.Simulated = time.Since(began)
+		w.result.Simulated = time.Since(w.began)
 		judge(t, w.result)
 	})
 }
@@ -96,11 +98,21 @@ func (w *world) setUp(s Scenario) {
 	for _, m := range s.Machines {
 		n := &host{Machine: w.house.Add(w.spec(m)), plan: m, troubles: map[Action]bool{Shutdown: true}}
 		w.nodes = append(w.nodes, n)
+		if len(w.nodes) == 1 {
+			for _, h := range w.habits {
+				n.Remember(h.Model, h.Node, w.usualTime(h))
+			}
+		}
 		if !m.Late {
 			w.start(n)
 		}
 	}
 	w.house.Settle()
+	if len(w.habits) > 0 {
+		if r := w.request(w.nodes[0], ownerKey, "/admin/cluster/settings", object{"name": "preload", "value": "wake"}); !r.ok() {
+			w.t.Fatalf("cannot set preload: %v", r)
+		}
+	}
 	for _, plan := range s.Models {
 		m := &model{Model: plan, holders: map[*host]bool{}}
 		w.models = append(w.models, m)

@@ -59,7 +59,10 @@ func (p *Planner) clusterInput(views map[member.ID]fleet.Peer, pins []quorum.Mod
 		if !presence.Of(v.Member.State).CanBeWoken {
 			continue
 		}
-		in.Sleeping = append(in.Sleeping, clusterNode(v))
+		sleeper, timing := clusterNode(v), scheduler.Node{ID: v.Member.ID}
+		p.fleet.Sleepers.Describe(&timing)
+		sleeper.WakeMs = timing.WakeMs
+		in.Sleeping = append(in.Sleeping, sleeper)
 		for _, l := range v.Load.Models {
 			in.Asleep = append(in.Asleep, l.Digest)
 		}
@@ -82,11 +85,11 @@ func clusterNode(v fleet.Peer) scheduler.ClusterNode {
 	memory := *v.Load.Memory
 	r := cmp.Or(v.Load.Placing, &reports.PlacingReport{})
 	n := scheduler.ClusterNode{ID: v.Member.ID, Name: v.Member.Name, Legacy: v.Load.Placing == nil, Manual: r.Manual, Memory: memory,
-		MaxModels: r.MaxModels, Disk: r.DiskBytes, Budget: r.BudgetBytes, Failed: r.Failed,
+		MaxModels: r.MaxModels, Disk: r.DiskBytes, Budget: r.BudgetBytes, Failed: r.Failed, Preloads: r.Preloads,
 		MaySleep: v.Load.Power != nil, PrefillOnly: v.Load.Fixed && v.Member.Role == member.Prefill}
 	for _, l := range v.Load.Models {
 		f := scheduler.ClusterFile{Name: l.Name, Digest: l.Digest, Size: l.Facts.Size, Copy: l.Facts.Copy, HostBytes: l.Facts.HostBytes, GPUBytes: l.Facts.GPUBytes,
-			LoadMs: l.LoadMs, Demand: l.Facts.Demand, Loads: l.Facts.Loads}
+			LoadMs: l.LoadMs, Demand: l.Facts.Demand, Loads: l.Facts.Loads, Speed: l.ForScheduler(l.Name, 0), Stopped: time.Since(l.Facts.Stopped) < stoppedFor}
 		if s := v.Load.Stages; s != nil && s.Heads[l.Digest] != nil {
 			f.Stages = len(s.Heads[l.Digest].Stages)
 		}
@@ -118,11 +121,34 @@ type PlacementStatus struct {
 	Advice   bool   `json:"advice,omitempty"` // it is not carried out
 }
 
+// placedPreload is the kind under which the status lists a preload.
+const placedPreload scheduler.PlacementKind = "preload"
+
 func (p *Planner) placements() (all []PlacementStatus) {
 	plan := p.Placer.Plan()
 	for _, at := range plan.Placements {
 		advice := plan.Mode != plannerAuto && at.Kind != scheduler.PlacedPin && at.Kind != scheduler.PlacedResident
 		all = append(all, PlacementStatus{at, p.fleet.Name(at.Node), advice})
+	}
+	for _, preload := range plan.Preloads {
+		all = p.withPreload(all, preload, plan.Mode != plannerAuto)
+	}
+	return all
+}
+
+// withPreload lists a preload among the placements, where a loaded one is already a resident.
+func (p *Planner) withPreload(all []PlacementStatus, preload scheduler.Preload, advice bool) []PlacementStatus {
+	reason := preloadReason
+	if preload.State == scheduler.PreloadWaking {
+		reason += ", so its node is woken"
+	}
+	switch i := slices.IndexFunc(all, func(s PlacementStatus) bool { return s.Node == preload.Node && s.Digest == preload.Digest }); {
+	case preload.State == scheduler.PreloadEnded:
+	case i < 0:
+		at := scheduler.Placement{Model: preload.Model, Digest: preload.Digest, Node: preload.Node, Kind: placedPreload, Load: true, Reason: reason}
+		all = append(all, PlacementStatus{at, p.fleet.Name(at.Node), advice})
+	case all[i].Kind == scheduler.PlacedResident:
+		all[i].Kind, all[i].Reason = placedPreload, reason
 	}
 	return all
 }

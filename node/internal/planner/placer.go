@@ -54,6 +54,8 @@ const (
 	actCopy    = "copy"
 	actPin     = "load" // may evict
 	actAdd     = "add"  // must not
+	actPreload = "preload"
+	actWake    = "wake" // the node of a preload
 	actUnload  = "unload"
 	actDelete  = "delete"
 	actRefresh = "refresh"
@@ -109,6 +111,9 @@ func (pl *Placer) follow(pins []quorum.ModelPin, current bool) {
 		}
 	}
 	pl.mu.Lock()
+	if auto && current {
+		pl.preloadOrders(plan.Preloads, pl.own, orders)
+	}
 	for _, m := range pl.replicas {
 		if auto && current && slices.Contains(plan.Delete, scheduler.NodeFile{Node: self, Digest: m.Digest}) {
 			orders[order{actDelete, m.Name, m.Digest}] = "it is no longer used"
@@ -137,7 +142,13 @@ func newPlacer(p *Planner, library *library.Library, pipelines *pipeline.Manager
 	warn := func(o order, err error) {
 		p.env.Log.Warn("cannot carry out the model plan", "action", o.action, "model", o.name, "error", err)
 	}
-	return &Placer{planner: p, library: library, pipelines: pipelines, jobs: jobs.New(p.env, jobs.Pauses{Done: resultSeen, Min: failedMin, Max: failedMax}, warn)}
+	pauseOf := func(err error) time.Duration {
+		if errors.Is(err, errNotWoken) {
+			return stoppedFor
+		}
+		return 0
+	}
+	return &Placer{planner: p, library: library, pipelines: pipelines, jobs: jobs.New(p.env, jobs.Pauses{Done: resultSeen, Min: failedMin, Max: failedMax, Of: pauseOf}, warn)}
 }
 
 // start begins the orders that are new, given with their reasons, and cancels the copies that are gone.
@@ -157,11 +168,11 @@ func (pl *Placer) start(orders map[order]string) {
 	pl.jobs.Want(wanted)
 }
 
-// failed says, by digest, why a model is not tried at the moment.
+// failed says, by digest, why a model is not tried at the moment. A failed guess holds up no pin.
 func (pl *Placer) failed() map[string]string {
 	reasons := map[string]string{}
 	for o, f := range pl.jobs.Failures() {
-		if time.Now().Before(f.Until) {
+		if optional := o.action == actWake || o.action == actPreload; !optional && time.Now().Before(f.Until) {
 			reasons[o.digest] = fmt.Sprintf("%.*s", failureBytesMax, f.Err)
 		}
 	}
@@ -177,6 +188,8 @@ func (pl *Placer) do(ctx context.Context, o order, why string) error {
 	case actCopy:
 		p.env.Log.Info("copying a model for the plan", "model", o.name, "reason", why)
 		return pl.library.Copier.Replicate(ctx, o.name, o.digest)
+	case actWake:
+		return pl.wakeAhead(ctx, o)
 	case actUnload:
 		p.runner.Pool.DiscardDigest(o.digest, "the planner retired this replica: "+why)
 		return nil
@@ -192,11 +205,13 @@ func (pl *Placer) do(ctx context.Context, o order, why string) error {
 		return pl.library.Copier.RefreshReplica(ctx, m.Model)
 	case err != nil:
 		return err
+	case o.action == actPreload:
+		return pl.preload(ctx, m)
 	case o.action == actAdd:
 		why = "the planner added a replica: " + why
 		victims, fits := p.runner.Pool.Victims(p.runner.Layouts.LocalOffer(m.Model).Memory, p.runner.Pool.Capacity())
 		if !p.runner.IsLoaded(m.Name) && (!fits || slices.ContainsFunc(victims, func(r engine.Resident) bool { return r.Kind != engine.KindReplica })) {
-			return errors.New("another model has taken the memory")
+			return engine.ErrNoFreeMemory
 		}
 	}
 	lease, err := p.runner.Pool.Preload(ctx, runner.GenerateSpec(m.Model), why)

@@ -24,6 +24,7 @@ import (
 	"tandem/node/internal/runner"
 	"tandem/node/internal/selfbench"
 	"tandem/node/internal/telemetry"
+	"tandem/node/internal/usage"
 	"tandem/node/models"
 	"tandem/scheduler"
 )
@@ -63,6 +64,7 @@ type Planner struct {
 	bench         *selfbench.Bench
 	prefills      *kvcache.Prefills
 	metrics       *telemetry.Metrics
+	usage         *usage.Store
 	resolve       func(model string) (runner.Target, error)
 	reportChanged func() // refreshes this node's report to its peers
 
@@ -75,15 +77,18 @@ type Planner struct {
 	before  map[workKey]reports.Work // as last seen
 	shares  map[string]float64       // of work in tokens by digest, of late: see workLeft
 
+	forecasts  []forecast
+	forecasted time.Time
+
 	mu   sync.Mutex
 	last reports.PlannerSays // while this node leads
 }
 
 // New returns a Planner. Its Run and that of its Roles need an open mesh.
 func New(env *proc.Env, mesh *mesh.Mesh, fleet *fleet.Fleet, store *models.Store, runner *runner.Runner,
-	bench *selfbench.Bench, prefills *kvcache.Prefills, metrics *telemetry.Metrics, library *library.Library, pipelines *pipeline.Manager, reportChanged func()) *Planner {
+	bench *selfbench.Bench, prefills *kvcache.Prefills, metrics *telemetry.Metrics, usage *usage.Store, library *library.Library, pipelines *pipeline.Manager, reportChanged func()) *Planner {
 	p := &Planner{env: env, mesh: mesh, fleet: fleet, store: store, runner: runner, bench: bench,
-		prefills: prefills, metrics: metrics, resolve: library.Names.ResolveWeights, reportChanged: reportChanged}
+		prefills: prefills, metrics: metrics, usage: usage, resolve: library.Names.ResolveWeights, reportChanged: reportChanged}
 	p.Roles, p.Workload = newRoles(p), &Workload{}
 	p.Placer = newPlacer(p, library, pipelines)
 	return p
@@ -112,6 +117,8 @@ type PlannerStatus struct {
 	Estimator EstimatorError       `json:"estimator"`
 	// Models is where the models of the cluster are, or are going.
 	Models []PlacementStatus `json:"models,omitempty"`
+	// Forecasts has the expected latencies of each model, and the targets that it misses.
+	Forecasts []scheduler.ModelForecast `json:"forecasts,omitempty"`
 }
 
 // modelSteps is how many steps place models for each that also plans roles.
@@ -162,6 +169,9 @@ func (p *Planner) tick(ctx context.Context, withRoles bool) {
 	}
 	in, model := p.clusterInput(views, pins), ""
 	in.PinsOnly, in.Elapsed = mode == plannerOff, elapsed
+	if !in.PinsOnly {
+		p.addForecasts(&in, state)
+	}
 	if leads && withRoles {
 		model = p.addRoles(&in, state)
 	}
@@ -280,7 +290,7 @@ const workLeft = 0.97
 func (p *Planner) input(state quorum.State) (in scheduler.PlanInput, model, digest string) {
 	now := time.Now()
 	remotePrefill := p.env.Config.KVRAM != 0 && state.Value("disagg") != string(scheduler.DisaggNever)
-	in = scheduler.PlanInput{Now: sinceMidnight(p.env.Started) + now.Sub(p.env.Started), Transfers: remotePrefill, Roles: state.RolePlan.Roles,
+	in = scheduler.PlanInput{Now: now.Sub(p.env.Started), Transfers: remotePrefill, Roles: state.RolePlan.Roles,
 		TTFTMs: settingMs(state, "slo_ttft_ms"), ITLMs: settingMs(state, "slo_itl_ms")}
 	fallback, _ := p.store.Resolve(p.runner.Readiness.OrDefault(""))
 	views := p.fleet.Snapshot()
@@ -318,7 +328,7 @@ func (p *Planner) input(state quorum.State) (in scheduler.PlanInput, model, dige
 			digest, most = d, share
 		}
 	}
-	in.Load = loads[digest]
+	in.Load, in.UsualRate = loads[digest], p.usualRate(digest)
 	for id, v := range views {
 		node := scheduler.PlanNode{ID: id, Name: v.Member.Name, State: v.Member.State, Role: v.Member.Role, Fixed: v.Load.Fixed, Age: now.Sub(v.Reported)}
 		for i := range v.Load.Models {
@@ -338,12 +348,6 @@ func (p *Planner) input(state quorum.State) (in scheduler.PlanInput, model, dige
 		}
 	}
 	return in, model, digest
-}
-
-// sinceMidnight places a moment in its day, by this machine's clock and zone.
-func sinceMidnight(t time.Time) time.Duration {
-	y, m, d := t.Date()
-	return t.Sub(time.Date(y, m, d, 0, 0, 0, 0, t.Location()))
 }
 
 // settingMs is a setting that is a number of ms; its table allows nothing else.
@@ -366,7 +370,7 @@ func (p *Planner) Status() PlannerStatus {
 	s.Epoch, s.Reason, s.RoleWhy, s.History = r.plan.Epoch, r.plan.Reason, r.why, append(s.History, r.history...)
 	roles := r.plan.Roles
 	r.mu.Unlock()
-	s.Plan, s.Models = p.named(roles), p.placements()
+	s.Plan, s.Models, s.Forecasts = p.named(roles), p.placements(), p.Placer.Plan().Forecasts
 	if to := r.Pending(); to != "" {
 		s.Taking, s.Left = string(to), p.leftOf(to)
 	}

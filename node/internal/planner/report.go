@@ -36,6 +36,9 @@ func (pl *Placer) Report(r *reports.LoadReport, list []models.Model) {
 			if c.Loaded && c.Digest == m.Digest && (c.Kind == engine.KindEngine || c.Kind == engine.KindHead) && time.Since(c.Time) < loadsWindow {
 				f.Loads++
 			}
+			if c.Digest == m.Digest && c.Reason == engine.StopReason && time.Since(c.Time) < stoppedFor {
+				f.Stopped = c.Time
+			}
 		}
 		if f.Demand = coarse(f.Demand); f.Demand*engine.DemandWindow.Seconds() < 0.01 {
 			f.Demand = 0
@@ -50,7 +53,7 @@ func (pl *Placer) Report(r *reports.LoadReport, list []models.Model) {
 		budget = (free + copied) / 4
 	}
 	r.Placing = &reports.PlacingReport{Manual: c.Planner != plannerAuto || p.ConfiguredRole() == member.Prefill, MaxModels: c.MaxModels,
-		DiskBytes: free, BudgetBytes: budget - copied, Failed: pl.failed()}
+		Preloads: c.KeepAlive != 0, DiskBytes: free, BudgetBytes: budget - copied, Failed: pl.failed()}
 	pl.mu.Lock()
 	defer pl.mu.Unlock()
 	if pl.replicas = replicas; pl.own {

@@ -2,6 +2,7 @@ package reports
 
 import (
 	"slices"
+	"time"
 
 	"tandem/scheduler"
 )
@@ -10,6 +11,7 @@ import (
 type PlacingReport struct {
 	Manual    bool `json:"manual,omitempty"`     // it takes only pins
 	MaxModels int  `json:"max_models,omitempty"` // 0: no limit
+	Preloads  bool `json:"preloads,omitempty"`   // it loads models ahead of their usual time
 	// DiskBytes is free for models, and BudgetBytes what automatic copies may still take.
 	DiskBytes   int64 `json:"disk_bytes"`
 	BudgetBytes int64 `json:"budget_bytes"`
@@ -37,6 +39,8 @@ type ModelFacts struct {
 	Split  []SplitSize `json:"split,omitempty"`
 	Demand float64     `json:"demand,omitempty"` // requests per second
 	Loads  int         `json:"loads,omitempty"`  // recent ones
+	// Stopped is when the owner last unloaded it, if that was lately.
+	Stopped time.Time `json:"stopped,omitzero"`
 }
 
 // SplitSize sums up a scheduler.StageModel, in bytes.

@@ -154,7 +154,7 @@ type commandError struct{ error }
 
 // blocker is why the node must not sleep now, or nil. It is checked again after every step.
 func (m *Manager) blocker() error {
-	self := member.ID(m.Env.ID)
+	self, awaited := member.ID(m.Env.ID), m.Planner.Placer.Awaited()
 	pinned := func(p scheduler.Placement) bool { return p.Node == self && p.Kind == scheduler.PlacedPin }
 	switch {
 	case m.Env.Stopping.Err() != nil:
@@ -169,6 +169,8 @@ func (m *Manager) blocker() error {
 		return errors.New("it is loading a model")
 	case slices.ContainsFunc(m.Planner.Placer.Plan().Placements, pinned):
 		return errors.New("a model is pinned on it")
+	case awaited != "":
+		return fmt.Errorf("it is the usual time of %s", awaited)
 	case m.Cache != nil && m.Cache.LeasedBlocks() > 0:
 		return errors.New("a peer is fetching its KV")
 	case m.Mesh.IsOpen() && !m.Mesh.Gossip.Self().Serves():
@@ -293,8 +295,10 @@ func (m *Manager) suspend(ctx context.Context) error {
 		}
 	}
 	m.Env.Log.Info("going to sleep")
+	m.Env.Activity.SetSuspended(true)
 	asleep, err := run(ctx)
 	m.Env.Running.Touch()
+	m.Env.Activity.SetSuspended(false)
 	m.Usage.Slept(asleep)
 	m.update(func(p *reports.Power) { p.SleptSeconds, p.Blocker = p.SleptSeconds+asleep.Seconds(), "" })
 	if err != nil {

@@ -31,7 +31,7 @@ const (
 
 // Services are the calls with which peers sum the usage of the cluster.
 func (s *Store) Services() map[string]xfer.Handler {
-	return map[string]xfer.Handler{serviceKeys: s.serveKeys, serviceHistory: s.serveHistory, serviceCopy: s.serveCopy}
+	return map[string]xfer.Handler{serviceKeys: s.serveKeys, serviceHistory: s.serveHistory, serviceCopy: s.serveCopy, serviceHabits: s.serveHabits}
 }
 
 // reply is what one peer answered.
@@ -87,6 +87,9 @@ func (s *Store) serveHistory(_ context.Context, stream *xfer.Stream) error {
 func (s *Store) HandOver(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, handOverTimeout)
 	defer cancel()
+	var sharing sync.WaitGroup
+	defer sharing.Wait()
+	sharing.Go(func() { s.shareHabits(ctx) })
 	h := s.history(s.Rows())
 	askPeers(ctx, s, func(ctx context.Context, peer member.ID, stored *bool) error {
 		return rpc.Call(ctx, s.mesh.Link, peer, serviceCopy, h, stored, 64)
@@ -117,7 +120,7 @@ func (s *Store) storeCopy(peer member.ID, h history) error {
 	s.files.Lock()
 	defer s.files.Unlock()
 	dir := filepath.Join(s.dir, copiesDir)
-	if err := writeHistory(filepath.Join(dir, string(peer)+".json"), h); err != nil {
+	if err := writeJSON(filepath.Join(dir, string(peer)+".json"), h); err != nil {
 		return err
 	}
 	entries, err := os.ReadDir(dir)

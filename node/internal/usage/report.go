@@ -132,6 +132,9 @@ func summarize(rows []Row, p period) Report {
 	if tokens > 0 {
 		report.Summary = []string{sharesInWords(report, p), savingsInWords(total)}
 	}
+	if total.Preloads.Count > 0 {
+		report.Summary = append(report.Summary, total.Preloads.inWords())
+	}
 	return report
 }
 

@@ -40,6 +40,8 @@ type Totals struct {
 	DecodeSeconds  float64 `json:"decode_seconds,omitempty"`
 
 	AsleepSeconds float64 `json:"asleep_seconds,omitempty"`
+
+	Preloads Preloads `json:"preloads,omitzero"`
 }
 
 func (t *Totals) add(o Totals) {
@@ -56,12 +58,13 @@ func (t *Totals) add(o Totals) {
 	t.DecodeTokens += o.DecodeTokens
 	t.DecodeSeconds += o.DecodeSeconds
 	t.AsleepSeconds += o.AsleepSeconds
+	t.Preloads.add(o.Preloads)
 }
 
 // Tokens counts prompt and output tokens.
 func (t Totals) Tokens() int64 { return t.PromptTokens + t.CompletionTokens }
 
-// Cell is what the totals of a row are about. A row of sleep has neither model nor key.
+// Cell is what the totals of a row are about. A row of sleep or preloads has neither model nor key.
 type Cell struct {
 	Start   int64  `json:"start"` // Unix time
 	Seconds int64  `json:"seconds"`

@@ -1,6 +1,6 @@
 // Package usage keeps what the cluster has done across restarts: totals by node, model and key for
-// the last month, each key's totals for all time, and a log of recent requests. None of it contains
-// text of a prompt or a response.
+// the last month, each key's totals for all time, a log of recent requests, and when each model
+// is used. None of it contains text of a prompt or a response.
 //
 // Only the node that received a request records it, so the histories of a cluster add up.
 package usage
@@ -14,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"tandem/internal/habit"
 	"tandem/internal/platform"
 	"tandem/node/api"
 	"tandem/node/internal/datadir"
@@ -77,6 +78,9 @@ type Store struct {
 		unsaved     bool
 		keys        map[string]api.KeyUsage // by fingerprint
 		keysUnsaved bool
+
+		visits                        habit.History
+		visitsUnsaved, visitsUnshared bool
 	}
 }
 
@@ -84,6 +88,7 @@ type Store struct {
 func Open(env *proc.Env, mesh *mesh.Mesh, fleet *fleet.Fleet, lastHour *telemetry.History) *Store {
 	s := &Store{env: env, mesh: mesh, fleet: fleet, lastHour: lastHour, dir: filepath.Join(env.Config.DataDir, datadir.HistoryDir), began: time.Now(), dirty: make(chan struct{}, 1)}
 	s.mu.table, s.mu.keys = table{}, s.readKeys()
+	s.readHabits()
 	file := filepath.Join(s.dir, totalsFile)
 	switch h, err := readHistory(file); {
 	case err == nil:
@@ -102,11 +107,13 @@ func (s *Store) Record(r *telemetry.RequestTimeline) {
 	if r.PromptTokens+r.CompletionTokens == 0 {
 		return
 	}
+	s.recordVisit(r)
 	s.add(requestRows(r, time.Now()), logLineOf(r))
 }
 
 // Slept adds a sleep of this node that has just ended.
 func (s *Store) Slept(asleep time.Duration) {
+	s.expectNewVisits()
 	s.add(sleepRows(s.env.Config.Name, asleep, time.Now()), nil)
 }
 
@@ -141,6 +148,7 @@ func (s *Store) history(rows []Row) history {
 
 // Run saves a while after each change, until the node stops. An idle node sets no timer.
 func (s *Store) Run() {
+	s.expectNewVisits()
 	for {
 		select {
 		case <-s.dirty:
@@ -149,6 +157,7 @@ func (s *Store) Run() {
 		}
 		select {
 		case <-time.After(saveWait):
+			s.shareHabits(s.env.Stopping)
 			s.Save()
 		case <-s.env.Stopping.Done():
 			return
@@ -160,11 +169,11 @@ func (s *Store) Run() {
 func (s *Store) Save() {
 	s.files.Lock()
 	defer s.files.Unlock()
-	if err := errors.Join(s.saveKeys(), s.saveHistory()); err != nil {
+	if err := errors.Join(s.saveKeys(), s.saveHistory(), s.saveHabits()); err != nil {
 		s.env.Log.Warn("cannot save the usage history", "error", err)
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.mu.unsaved, s.mu.keysUnsaved = true, true
+		s.mu.unsaved, s.mu.keysUnsaved, s.mu.visitsUnsaved = true, true, true
 	}
 }
 
@@ -179,11 +188,11 @@ func (s *Store) saveHistory() error {
 	}
 	h := s.history(s.Rows())
 	h.LastHour = s.lastHour.Report(h.Written)
-	return errors.Join(writeHistory(filepath.Join(s.dir, totalsFile), h), s.appendLog(lines))
+	return errors.Join(writeJSON(filepath.Join(s.dir, totalsFile), h), s.appendLog(lines))
 }
 
-func writeHistory(file string, h history) error {
-	data, err := json.Marshal(h)
+func writeJSON(file string, value any) error {
+	data, err := json.Marshal(value)
 	if err != nil {
 		return err
 	}
