@@ -152,12 +152,12 @@ func TestHeldRequestsKeepTheirOrder(t *testing.T) {
 		if short.wait(t).ttft > 12*time.Second || urgent.wait(t).ttft > 22*time.Second {
 			t.Errorf("the short prompt took %v, and the urgent one %v", short.ttft, urgent.ttft)
 		}
-		for range 100 { // more than the servers manage
+		for range 250 { // more than the servers manage
 			r.send(r.owner, "batch", "shared", 2000, 5)
 			time.Sleep(900 * time.Millisecond)
 		}
 		for i, p := range long[:7] {
-			if p.wait(t).ttft > 80*time.Second {
+			if p.wait(t).ttft > 180*time.Second {
 				t.Errorf("long prompt %d starved for %v", i, p.ttft)
 			}
 		}

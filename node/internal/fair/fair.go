@@ -44,6 +44,10 @@ type Ticket struct {
 // Order remembers whose turn it is. The zero value is ready. Its methods take the waiting
 // tickets, oldest first.
 type Order struct {
+	// Patience is how many times its own cost a client's oldest ticket lets the client's shorter ones
+	// pass; 0: once.
+	Patience int
+
 	turns  []turn // the client that has waited longest comes first
 	credit [High - Low + 1]float64
 }
@@ -88,7 +92,7 @@ func (o *Order) Heads(waiting []*Ticket) (heads []*Ticket) {
 // Predict returns the indexes of the next n tickets, in the order in which they would be served if
 // no other arrived. It changes nothing.
 func (o *Order) Predict(waiting []*Ticket, n int) (indexes []int) {
-	order := Order{turns: slices.Clone(o.turns), credit: o.credit}
+	order := Order{Patience: o.Patience, turns: slices.Clone(o.turns), credit: o.credit}
 	copies := make([]*Ticket, len(waiting))
 	for i, t := range waiting {
 		copies[i] = new(*t)
@@ -175,7 +179,7 @@ func (o *Order) candidates(waiting []*Ticket) []candidate {
 	next := make([]candidate, len(o.turns))
 	for i, c := range o.turns {
 		own := byClient[c.Client]
-		next[i] = choose(own, own[0].credit)
+		next[i] = choose(own, own[0].credit/max(o.Patience, 1))
 	}
 	return next
 }

@@ -155,3 +155,18 @@ func TestPredictMatchesService(t *testing.T) {
 		}
 	}
 }
+
+func TestPatienceLetsMoreShortWorkPass(t *testing.T) {
+	for patience, want := range map[int]int{0: 10, 4: 40} {
+		l := &line{Order: Order{Patience: patience}}
+		long := l.add(1, "", 0, "", 100)
+		l.add(50, "", 0, "", 10)
+		passed := 0
+		for l.serve() != long {
+			passed++
+		}
+		if passed != want {
+			t.Errorf("patience %d: %d passed, want %d", patience, passed, want)
+		}
+	}
+}

@@ -22,6 +22,12 @@ const (
 	batchTokens = 2048
 	// sendGap keeps a long prompt from overtaking a short one on the way to the server.
 	sendGap = 10 * time.Millisecond
+	// sendLead is how long before the end of a prefill the next request is sent, since the server has to
+	// receive and tokenize it.
+	sendLead = 100 * time.Millisecond
+	// patience lets short prompts pass a long one for longer than in an engine's queue, because they
+	// cannot share the server with it.
+	patience = 4
 	// assignEvery is how often a line is assigned without an event, for the reports of other nodes
 	// and the estimated progress of prefill.
 	assignEvery = 50 * time.Millisecond
@@ -89,7 +95,7 @@ func (rt *Route) enter(j *job) *waiter {
 		rt.measureLocked(j)
 	}
 	c, err := rt.chooseLocked(j, nil)
-	l := cmp.Or(u.mu.lines[rt.name], &line{})
+	l := cmp.Or(u.mu.lines[rt.name], &line{order: fair.Order{Patience: patience}})
 	switch {
 	case err != nil:
 		w.refuse(err)
@@ -171,8 +177,9 @@ func (w *waiter) mayBegin(c *choice) bool {
 	}
 	remaining := r.tally.remaining(time.Now())
 	fitsBatch := remaining+c.Compute <= batchTokens
-	prefillDone := r.tally.tokens() == 0 || remaining <= 0 && time.Since(r.tally.arrived) >= sendGap
-	if r.isMeasuring() || !fitsBatch && !prefillDone {
+	endsSoon := time.Until(r.tally.drained) <= sendLead && time.Since(r.tally.arrived) >= sendGap
+	hasRoom := fitsBatch || endsSoon || r.tally.tokens() == 0
+	if r.isMeasuring() || !hasRoom {
 		return false
 	}
 	return !c.Queued || w.isOvertaken(r)
