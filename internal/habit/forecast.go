@@ -21,7 +21,7 @@ const (
 	usualShare = 0.4
 
 	// priorDeviation is the standard deviation that is assumed of a time that was seen once.
-	priorDeviation, deviationMin = 10 * time.Minute, 2 * time.Minute
+	priorDeviation, deviationMin = 9 * time.Minute, 2 * time.Minute
 	// A load takes only free memory, so its window is wide: loadDeviations to each side.
 	loadDeviations, loadMarginMax = 4, 45 * time.Minute
 
@@ -29,9 +29,11 @@ const (
 	// session's usual length early.
 	wakeDeviations, wakeLeadShare = 2, 0.08
 	// It also needs evidence that the time is no coincidence. A session that began on time adds 1, one
-	// that began offTime away adds nothing, and a day without it subtracts missedDay. A session of
-	// longSession needs less, since a wrong guess costs little beside it.
+	// that began offTime away adds nothing, and a day without it subtracts missedDay, or movedDay if
+	// one began at another time. A session of longSession needs less, since a wrong guess costs little
+	// beside it.
 	offTime, missedDay                      = 35 * time.Minute, 0.7
+	movedDay, movedWithin                   = 2.5, 10 * time.Hour
 	wakeEvidence, longSession, longEvidence = 2.3, 4 * time.Hour, 0.9
 )
 
@@ -192,7 +194,7 @@ func (e *evidence) add(support float64, sameKind bool) {
 // strength lets the days of one kind count alone, for a habit of workdays or weekends, and also the
 // latest of them, for a habit that has moved. Chance has more ways to produce those, so each pays a penalty.
 func (e evidence) strength() float64 {
-	const kindPenalty, latestPenalty = 0.5, 1.5
+	const kindPenalty, latestPenalty = 0.5, 2
 	return max(e.allDays, e.sameKind-kindPenalty, e.peak-latestPenalty)
 }
 
@@ -203,7 +205,7 @@ func matchDays(sessions []session, t time.Time) (m match) {
 		sameKind := weekend(then) == weekend(t)
 		i, _ := slices.BinarySearchFunc(sessions, then.Add(-reach), func(s session, t time.Time) int { return s.begin.Compare(t) })
 		if i == len(sessions) || sessions[i].begin.After(then.Add(reach)) {
-			m.evidence.add(-missedDay, sameKind)
+			m.evidence.add(-missPenalty(sessions, i, then), sameKind)
 			continue
 		}
 		if count == 0 {
@@ -221,6 +223,17 @@ func matchDays(sessions []session, t time.Time) (m match) {
 	m.deviation = max(seconds(math.Sqrt(variance*(1+1/count))), deviationMin) // the mean is uncertain too
 	m.share, m.mean, m.length = found/total, t.Add(seconds(sum/count)), m.length/time.Duration(count)
 	return m
+}
+
+// missPenalty weighs a day without a session near then; sessions[next] is the first after it. A
+// skipped day says less against a habit than a session at another time.
+func missPenalty(sessions []session, next int, then time.Time) float64 {
+	for _, s := range sessions[max(0, next-1):min(next+1, len(sessions))] {
+		if s.begin.Sub(then).Abs() < movedWithin {
+			return movedDay
+		}
+	}
+	return missedDay
 }
 
 func seconds(s float64) time.Duration { return time.Duration(math.Round(s)) * time.Second }

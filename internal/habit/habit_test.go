@@ -61,12 +61,22 @@ func TestAHabitThatEndedIsGivenUp(t *testing.T) {
 }
 
 func TestAHabitThatMovedIsFollowed(t *testing.T) {
-	h := daily(21, 9, time.Hour)
-	for day := 21; day < 25; day++ {
-		h = h.use(at(day, 14), time.Hour)
+	h := daily(21, 9, 5*time.Hour)
+	for day := 21; day < 24; day++ {
+		h = h.use(at(day, 14), 5*time.Hour)
 	}
-	if u := h.next(at(25, 5)); !u.At.Equal(at(25, 14)) || !u.Wake.Contains(u.At) {
-		t.Errorf("on the fifth day: %+v", u)
+	if u := h.next(at(24, 12)); !u.At.Equal(at(24, 14)) || !u.Wake.Contains(u.At) {
+		t.Errorf("on the fourth day: %+v", u)
+	}
+}
+
+func TestACoincidenceWakesNothing(t *testing.T) {
+	var h History
+	for day, hour := range []float64{9, 14, 9, 9} {
+		h = h.use(at(day, hour), 5*time.Hour)
+	}
+	if u := h.next(at(4, 8)); !u.Load.Contains(at(4, 9)) || u.Wake.Contains(at(4, 9)) {
+		t.Errorf("%+v", u)
 	}
 }
 

@@ -86,10 +86,16 @@ func TestForecastsOfManyHouseholds(t *testing.T) {
 			on, off = on.plus(with), off.plus(without)
 			ready, extra = append(ready, with.readyPercent()), append(extra, with.extraPercent(without))
 		}
+		within := 0
+		for i := range ready {
+			if ready[i] >= c.readyMin && extra[i] <= c.extraMax {
+				within++
+			}
+		}
 		slices.Sort(ready)
 		slices.Sort(extra)
-		t.Logf("%s: %.1f %% of first requests found their model (%.1f %% without preloading; tenth percentile %.0f %%), for %.1f %% more time awake (90th percentile %.1f %%, most %.1f %%)",
-			c.name, on.readyPercent(), off.readyPercent(), ready[len(ready)/10], on.extraPercent(off), extra[len(extra)*9/10], slices.Max(extra))
+		t.Logf("%s: %.1f %% of first requests found their model (%.1f %% without preloading; tenth percentile %.0f %%), for %.1f %% more time awake (90th percentile %.1f %%, most %.1f %%); %d households kept the bounds by themselves",
+			c.name, on.readyPercent(), off.readyPercent(), ready[len(ready)/10], on.extraPercent(off), extra[len(extra)*9/10], slices.Max(extra), within)
 		if on.readyPercent() < c.readyMin || on.extraPercent(off) > c.extraMax {
 			t.Errorf("%s: want at least %.0f %% for at most %.0f %% more time awake", c.name, c.readyMin, c.extraMax)
 		}

@@ -62,7 +62,7 @@ func live(t *testing.T, r routine, seed uint64, preload string) (result readines
 // including those on which the habits are not known yet.
 func TestTwoWeeks(t *testing.T) {
 	if *weeks == 0 {
-		t.Skip("takes about 20 minutes for each seed; run it with -weeks")
+		t.Skip("takes about 12 minutes for each seed; run it with -weeks")
 	}
 	// Nearly all CPU time goes into the ticks of resting nodes. Slower ones only delay preloads.
 	defer func(period time.Duration) { activity.RestPeriod = period }(activity.RestPeriod)
