@@ -21,7 +21,7 @@ const (
 	usualShare = 0.4
 
 	// priorDeviation is the standard deviation that is assumed of a time that was seen once.
-	priorDeviation, deviationMin = 9 * time.Minute, 2 * time.Minute
+	priorDeviation, deviationMin = 10 * time.Minute, 2 * time.Minute
 	// A load takes only free memory, so its window is wide: loadDeviations to each side.
 	loadDeviations, loadMarginMax = 4, 45 * time.Minute
 
@@ -200,7 +200,7 @@ func (e evidence) strength() float64 {
 
 func matchDays(sessions []session, t time.Time) (m match) {
 	var total, found, count, sum, squares float64
-	for then, weight := range earlierDays(t, sessions[0].begin.Add(-reach)) {
+	for then, weight := range earlierDays(t, sessions[0].begin.Add(-movedWithin)) {
 		total += weight
 		sameKind := weekend(then) == weekend(t)
 		i, _ := slices.BinarySearchFunc(sessions, then.Add(-reach), func(s session, t time.Time) int { return s.begin.Compare(t) })

@@ -54,8 +54,16 @@ func live(t *testing.T, r routine, seed uint64, preload string) (result readines
 		}
 		t.Logf("seed %d, preload %s: %d of %d first requests found their model; the desktop was awake for %v. %s",
 			seed, preload, result.ready, result.firsts, result.awake.Round(time.Minute), usage.Summary[min(2, len(usage.Summary)):])
+		if model := replay(r, r.uses(seed, midnight), midnight, preload == "wake"); !result.agreesWith(model) {
+			t.Errorf("whole nodes give %+v, but the replay of TestForecastsOfManyHouseholds gives %+v", result, model)
+		}
 	})
 	return result
+}
+
+// agreesWith allows for the replay's whole minutes, and its instant wakes and loads.
+func (r readiness) agreesWith(model readiness) bool {
+	return max(r.ready-model.ready, model.ready-r.ready) <= 1 && (r.awake-model.awake).Abs() <= model.awake/100
 }
 
 // TestTwoWeeks holds whole nodes to the bounds of TestForecastsOfManyHouseholds. Every day counts,
