@@ -23,6 +23,8 @@ type Resident struct {
 	Kind       ResidentKind
 	Embeddings bool
 	Memory     Memory
+	// Least is what it would take without optional slots and context; zero: not known.
+	Least Memory
 
 	Loading  bool
 	Busy     bool          // evicting it means waiting for requests
@@ -45,7 +47,7 @@ type Change struct {
 const changesMax = 32
 
 func (v *inventory) describe(m *pooled) Resident {
-	r := Resident{Name: m.usage.spec.Model, Digest: m.usage.spec.Digest, Kind: KindEngine, Embeddings: m.spec.Embeddings, Memory: m.memory,
+	r := Resident{Name: m.usage.spec.Model, Digest: m.usage.spec.Digest, Kind: KindEngine, Embeddings: m.spec.Embeddings, Memory: m.memory, Least: m.usage.least,
 		Loading: m.loading(), Busy: m.busy(), Leaving: m.leaving != "" || m.state == poolUnloading,
 		Since: m.began, LoadTime: m.took, Demand: m.usage.demand(time.Now()), Hold: v.hold(m), Reason: m.reason}
 	if r.Name == "" {

@@ -23,16 +23,35 @@ func leavingRoom(r engine.LayoutRequest, displaced []engine.Memory, residents []
 	if err != nil {
 		return r
 	}
-	unused := engine.Memory{Device: max(0, unusedCharge(r.Devices, residents))}
-	for _, other := range slices.Concat([]engine.Memory{unused}, displaced) {
-		rest := without(r, other)
+	keepsLeast := func(rest engine.LayoutRequest) bool {
 		l, err := engine.PlanLayout(rest)
-		if err == nil && l.Shape.Context >= least.Shape.Context && l.Offload.Layers >= least.Offload.Layers && l.Shape.CPUExperts <= least.Shape.CPUExperts &&
-			(l.Shape.CPUExperts == 0 || l.Shape.MicroBatch >= least.Shape.MicroBatch) {
-			r = rest
+		return err == nil && l.Shape.Context >= least.Shape.Context && l.Offload.Layers >= least.Offload.Layers && l.Shape.CPUExperts <= least.Shape.CPUExperts &&
+			(l.Shape.CPUExperts == 0 || l.Shape.MicroBatch >= least.Shape.MicroBatch)
+	}
+	if rest := without(r, engine.Memory{Device: max(0, unusedCharge(r.Devices, residents))}); keepsLeast(rest) {
+		r = rest
+	}
+	for _, other := range displaced {
+		switch {
+		case keepsLeast(without(r, other)):
+			r = without(r, other)
+		case keepsLeast(without(r, beyondOptional(other, residents))): // all fit once the residents have shrunk too
+			r.Minimal = true
 		}
 	}
 	return r
+}
+
+// beyondOptional is what remains of some memory after the optional memory of the residents.
+func beyondOptional(m engine.Memory, residents []engine.Resident) engine.Memory {
+	host, device := m.Total(), m.Device
+	for _, r := range residents {
+		if r.Least != (engine.Memory{}) {
+			host -= max(0, r.Memory.Total()-r.Least.Total())
+			device -= max(0, r.Memory.Device-r.Least.Device)
+		}
+	}
+	return engine.Memory{KV: max(0, host), Device: max(0, device)}
 }
 
 // unusedCharge is the GPU memory that the pool counts for residents and the driver reports as free.

@@ -75,3 +75,17 @@ func TestModelStaysOffTheGPUOnlyIfThatIsCheaperThanSwapping(t *testing.T) {
 		}
 	}
 }
+
+// Three models fit only in their least layouts. The resident has more, and shrinks at its next load.
+func TestNoOptionalMemoryWhileAllWouldFitWithout(t *testing.T) {
+	const gib = 1 << 30
+	r := engine.LayoutRequest{Trained: 131072, Host: 12 * gib, Shape: engine.Shape{MicroBatch: 512, KVType: "f16"},
+		Geometry: engine.Geometry{Layers: 32, Embedding: 4096, FeedForward: 14336, Vocab: 32000, KeyLength: 128, ValueLength: 128,
+			KVHeads: slices.Repeat([]uint32{8}, 32), WeightBytes: 2 * gib}}
+	for least, minimal := range map[int64]bool{4 * gib: true, 10 * gib: false} {
+		resident := engine.Resident{Memory: engine.Memory{Weights: 10 * gib}, Least: engine.Memory{Weights: least}}
+		if got := leavingRoom(r, []engine.Memory{{Weights: 10 * gib}}, []engine.Resident{resident}); got.Minimal != minimal {
+			t.Errorf("beside a resident that needs %d bytes: minimal is %v", least, got.Minimal)
+		}
+	}
+}

@@ -122,6 +122,7 @@ func (rn *Runner) openBackend(ctx context.Context, model models.Model, spec engi
 	if err != nil {
 		return nil, err
 	}
+	_, besideOthers := rn.Layouts.besideOthers(model, spec)
 	backend, err := rn.openPlanned(ctx, model, spec, r, planned, m)
 	if err != nil && ctx.Err() == nil && !errors.Is(err, engines.ErrReplaced) && automatic && planned.Offload.Layers > 0 {
 		r.Devices = slices.Clone(r.Devices)
@@ -139,7 +140,7 @@ func (rn *Runner) openBackend(ctx context.Context, model models.Model, spec engi
 	if err != nil {
 		return nil, err
 	}
-	m.sharesGPU = r.Minimal
+	m.sharesGPU = r.Minimal && besideOthers
 	m.canGrow = r.Shape.Context == 0 && backend.Info().Context >= max(m.layout.Shape.Context, r.Need)
 	if exceeded > 0 {
 		m.markStretched(spec.Name, exceeded)
