@@ -87,7 +87,7 @@ func TestSeeds(t *testing.T) {
 	if *seeds > 0 {
 		return
 	}
-	for _, what := range []string{answered, answeredInStages, answeredByFirst, answeredByFallback, woken, loadsChecked, sleepChecked, keysChecked, preloaded, wokenAhead} {
+	for _, what := range []string{answered, answeredInStages, answeredAfterMove, answeredByFirst, answeredByFallback, woken, loadsChecked, sleepChecked, keysChecked, preloaded, wokenAhead} {
 		if counts[what] == 0 {
 			t.Errorf("the seeds cover too little: nothing counts as %s", what)
 		}

@@ -166,6 +166,9 @@ func (w *world) ask(entry *host, m *model, seed int64, abandon bool) {
 	if r.header.Get("X-Tandem-Stages") != "" {
 		w.count(answeredInStages)
 	}
+	if strings.Contains(r.header.Get("X-Tandem-Reason"), "; moved after ") {
+		w.count(answeredAfterMove)
+	}
 	w.judgeOutput(entry, m, began, version, output)
 }
 
