@@ -35,7 +35,7 @@ def ms(ns):
 
 def routing(args):
     """Routing policies"""
-    policies = "cost,dynamo,least-loaded,round-robin,random"
+    policies = "cost,dynamo,least-loaded,round-robin"
     home = ["--trace", args.mooncake, "--nodes", "8xRTX3090", "--speed", 0.4, "--ram", "64GB", "--entries", 1, "--policy", policies]
     for off, on in zip(sim(args, *home, "--transfers", "off"), sim(args, *home)):
         yield off["Policy"], *(cell for r in (off, on) for cell in (f"{100 * r['Hit']:.1f}", seconds(r["TTFT"]["P50"]), seconds(r["TTFT"]["Mean"])))
@@ -43,10 +43,10 @@ def routing(args):
 
 def remote(args):
     """Remote prefill"""
-    for rate in ("1gbit", "2.5gbit", "10gbit", "25gbit"):
-        auto, dynamo, always, never = sim(args, "--nodes", "2xRTX4090=prefill,4xRTX3090", "--link", rate, "--disagg", "auto,dynamo,always,never",
+    for rate in ("1gbit", "2.5gbit", "10gbit"):
+        auto, dynamo, never = sim(args, "--nodes", "2xRTX4090=prefill,4xRTX3090", "--link", rate, "--disagg", "auto,dynamo,never",
                                           "--load", "poisson,requests=200,rate=0.3,input=8000,output=50,vary=0.3")
-        yield link(rate), ms(auto["TTFT"]["Mean"]), str(auto["Remote"]), ms(dynamo["TTFT"]["Mean"]), str(dynamo["Remote"]), ms(always["TTFT"]["Mean"]), ms(never["TTFT"]["Mean"])
+        yield link(rate), ms(auto["TTFT"]["Mean"]), str(auto["Remote"]), ms(dynamo["TTFT"]["Mean"]), str(dynamo["Remote"]), ms(never["TTFT"]["Mean"])
 
 
 def planner(args):
@@ -54,7 +54,6 @@ def planner(args):
     chats = "chat,requests=5400,rate=1.5,turns=6"
     home = ["--slo", "ttft=3s,itl=40ms"], "4xRTX3090", "1xRTX3090=prefill,3xRTX3090=decode", "1P+3D"
     for name, load, (flags, whole, parts, by_hand) in (
-            ("chats", chats, home),
             ("chats and documents", chats + "+documents,requests=900,rate=0.25,input=8000,output=300,turns=1", home),
             ("documents to unequal nodes", "poisson,requests=1800,rate=0.5,input=6000,output=400",
              (["--slo", "ttft=5s,itl=20ms"], "2xRTX4070Ti,2xM2Ultra", "2xRTX4070Ti=prefill,2xM2Ultra=decode", "GPUs prefill, Macs decode"))):
