@@ -34,7 +34,7 @@ LDFLAGS := -s -w -X tandem/node.Version=$(VERSION)
 PREFIX ?= /usr/local
 export TANDEM_TEST_ENGINE ?= $(CURDIR)/build/engine
 
-.PHONY: help cgo-flags typecheck test-macos test-windows run build model engine install uninstall check check-go test test-full test-deps test-go test-race test-virtual test-simulation simulate test-long test-model test-compat test-upgrade test-upgrade-access test-install test-vm test-open-webui lint-workflow test-web test-e2e test-e2e-full test-gpu test-architectures vet lint lint-scripts bench bench-kv bench-peers bench-dynamo bench-mtp bench-pipeline bench-groups bench-start bench-transfer netlab fuzz soak soak-cluster backends release image webui clean
+.PHONY: help cgo-flags typecheck test-macos test-windows run build model engine install uninstall check check-go test test-full test-deps test-go test-race test-virtual test-simulation test-weeks simulate test-long test-model test-compat test-upgrade test-upgrade-access test-install test-vm test-open-webui lint-workflow test-web test-e2e test-e2e-full test-gpu test-architectures vet lint lint-scripts bench bench-kv bench-peers bench-dynamo bench-mtp bench-pipeline bench-groups bench-start bench-transfer netlab fuzz soak soak-cluster backends release image webui clean
 
 help: ## list the targets
 	@grep -E '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{ printf "%-20s%s\n", $$1, $$2 }'
@@ -75,7 +75,7 @@ test: ## what CI runs; ends with the time of each stage and a list of what was s
 	@tools/test/run.sh $@ test-deps 'lint-scripts &' build 'test-simulation &' engine test-web test-go 'lint &' 'test-virtual &' test-compat test-e2e
 
 test-full: ## all tests that `make test` leaves out; run both before a release (as root)
-	@tools/test/run.sh $@ test-deps engine test-race test-long test-model test-gpu test-architectures test-macos test-windows test-install test-vm lint-workflow test-upgrade 'test-upgrade FROM=0.2.0' 'test-upgrade FROM=0.1.0' test-upgrade-access test-e2e-full test-open-webui
+	@tools/test/run.sh $@ test-deps engine test-race test-long test-weeks test-model test-gpu test-architectures test-macos test-windows test-install test-vm lint-workflow test-upgrade 'test-upgrade FROM=0.2.0' 'test-upgrade FROM=0.1.0' test-upgrade-access test-e2e-full test-open-webui
 
 # libfabric is for the RDMA tests.
 test-deps:
@@ -119,6 +119,9 @@ test-virtual: test-deps ## the cluster tests in virtual time
 
 test-simulation: ## five simulated hours of random households, and the saved schedules
 	$(call gotest,simulation) -tags '$(TAGS)' -timeout 60m ./internal/simulation
+
+test-weeks: ## two simulated weeks of households with and without habits
+	$(call gotest,weeks) -tags '$(TAGS)' -timeout 2h -run TestTwoWeeks ./internal/simulation -weeks 2
 
 SEEDS ?= 100
 simulate: ## random households under random faults, in virtual time (SEEDS=100; SIMULATE='-first 42' passes flags)

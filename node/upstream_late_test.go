@@ -255,3 +255,22 @@ func TestSlowUpstreamIsMeasuredAgain(t *testing.T) {
 		}
 	})
 }
+
+func TestHeldRequestsFinishWhenTheirNodeDrains(t *testing.T) {
+	household.Run(t, func(t *testing.T, h *household.House) {
+		r := startReplicas(t, h, "--parallel 1")
+		r.measureBoth()
+		var all []*pending
+		for _, entry := range []*household.Machine{r.owner, r.peer} {
+			for range 4 {
+				all = append(all, r.send(entry, "batch", "shared", 100, 100))
+			}
+		}
+		if status, data := r.owner.PostAs("key-of-the-owner-1", "/admin/cluster/drain", `{"on":true}`); status != 200 {
+			t.Fatal(status, data)
+		}
+		for _, p := range all {
+			p.wait(t)
+		}
+	})
+}

@@ -48,6 +48,7 @@ type waiter struct {
 	job    *job
 	ticket fair.Ticket
 	since  time.Time
+	latest choice // of the scheduler
 	// prompts has the latest prompt of each replica when the request first waited for it.
 	prompts map[member.ID]uint64
 
@@ -105,7 +106,7 @@ func (rt *Route) enter(j *job) *waiter {
 		w.refuse(contract.Busy(http.StatusTooManyRequests, 5*time.Second, "all replicas of %s are busy and %d requests are waiting; try again later", rt.name, len(l.waiters)))
 	default:
 		u.mu.lines[rt.name] = l
-		w.ticket = fair.Ticket{Client: fair.NewClient(j.Tenant, j.Priority), Cost: w.cost(&c)}
+		w.latest, w.ticket = c, fair.Ticket{Client: fair.NewClient(j.Tenant, j.Priority), Cost: w.cost(&c)}
 		l.waiters = append(l.waiters, w)
 		u.assignLocked(rt.name)
 	}
@@ -150,15 +151,15 @@ func (u *Upstreams) assignLocked(name string) {
 		w.route.refresh(sites)
 		c, err := w.route.chooseLocked(w.job, ahead)
 		switch {
-		case err != nil:
-			w.refuse(err)
+		case err != nil: // a node that has begun to drain or pause still serves what came before
+			w.begin(&w.latest)
 		case ahead[c.Node].Requests == 0 && w.mayBegin(&c):
 			l.order.Serve(l.tickets(), &w.ticket)
 			w.begin(&c)
 		default:
 			q := ahead[c.Node]
 			ahead[c.Node] = scheduler.Queue{Node: c.Node, Requests: q.Requests + 1, Tokens: q.Tokens + c.Compute}
-			w.ticket.Cost = w.cost(&c)
+			w.latest, w.ticket.Cost = c, w.cost(&c)
 			continue
 		}
 		u.removeLocked(w)
