@@ -214,6 +214,11 @@ func (p *Pool) Preload(ctx context.Context, s Spec, why string) (*Lease, error) 
 	if err := p.enqueue(ctx, w); err != nil {
 		return nil, err
 	}
+	return p.await(ctx, w)
+}
+
+// await returns the outcome for a waiter in the line, or gives up its place when ctx ends.
+func (p *Pool) await(ctx context.Context, w *waiter) (*Lease, error) {
 	select {
 	case <-w.done:
 	case <-ctx.Done():

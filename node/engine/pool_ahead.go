@@ -28,18 +28,11 @@ func (p *Pool) LoadAhead(ctx context.Context, s Spec, why string, keep time.Dura
 	if a == nil {
 		return nil, err
 	}
-	select {
-	case <-w.done:
-	case <-ctx.Done():
-		if !p.abandon(w) && w.lease != nil {
-			w.lease.Release(nil)
-		}
-		return nil, context.Cause(ctx)
+	lease, err := p.await(ctx, w)
+	if err != nil {
+		return nil, err
 	}
-	if w.err != nil {
-		return nil, w.err
-	}
-	w.lease.Release(nil)
+	lease.Release(nil)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !a.usedLocked() {
