@@ -17,6 +17,7 @@ type alias struct {
 	limited  bool // it has a wait
 	doubtful bool // a command is running, or has failed, perhaps halfway
 	changed  time.Time
+	news     news // of its last change
 }
 
 // Counts of outcomes.
@@ -75,6 +76,7 @@ func (w *world) changeAlias(n *host, s Step) bool {
 		a.changed = time.Now()
 		if r.ok() {
 			a.exists, a.limited, a.doubtful = s.Do == SetAlias, s.Value > 0, false
+			a.news = w.newsFrom(n)
 		} else if refused := r.status >= 400 && r.status < 500; refused {
 			a.doubtful = wasDoubtful
 		}
@@ -85,9 +87,10 @@ func (w *world) changeAlias(n *host, s Step) bool {
 // knownTo reports whether a node must have had the alias's present state at a time. A node that
 // was installed later may have lost it with its cluster's only voter. The caller holds the lock.
 func (w *world) knownTo(entry *host, a *alias, since time.Time) bool {
-	const replicates = 10 * time.Second
 	reinstalled := slices.ContainsFunc(w.nodes, func(n *host) bool { return n.installed.After(a.changed) }) && slices.Contains(w.history, Reinstall)
-	return !a.doubtful && a.changed.Add(replicates).Before(since) && entry.steady(since) && !reinstalled
+	allSteady := !slices.ContainsFunc(w.nodes, func(n *host) bool { return !n.steady(since) })
+	told := allSteady || w.mustKnow(entry, a.news, since)
+	return !a.doubtful && a.changed.Add(newsTime).Before(since) && entry.steady(since) && told && !reinstalled
 }
 
 var modelField = regexp.MustCompile(`"model":"([^"]*)"`)

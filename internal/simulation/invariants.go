@@ -102,7 +102,7 @@ func (w *world) judgeOutput(entry *host, m *model, began time.Time, version int,
 	switch {
 	case version == 0:
 		w.violateLocked(RightText, "no version of %s says %q", m.Name, output)
-	case !entry.steady(began) || !m.settled(began) || !w.mustKnow(entry, m, began):
+	case !entry.steady(began) || !m.settled(began) || !w.mustKnow(entry, m.news, began):
 	case m.deleted:
 		w.violateLocked(DeletedStays, "%s serves %s", entry.plan.Name, m.Name)
 	case version < m.newest:

@@ -34,20 +34,27 @@ func (w *world) newsFrom(origin *host) news {
 // spreadNews catches up on what the hosts have told each other. Call it before any is disconnected.
 func (w *world) spreadNews() {
 	for _, m := range w.models {
-		for from, since := range m.news {
-			for _, to := range w.nodes {
-				met := slices.MaxFunc([]time.Time{since, from.changed.Add(grace), to.changed.Add(grace)}, time.Time.Compare).Add(newsTime)
-				if _, knows := m.news[to]; !knows && from.connected() && to.connected() && met.Before(time.Now()) {
-					m.news[to] = met
-				}
+		m.news.spread(w.nodes)
+	}
+	for _, a := range w.aliases {
+		a.news.spread(w.nodes)
+	}
+}
+
+func (told news) spread(hosts []*host) {
+	for from, since := range told {
+		for _, to := range hosts {
+			met := slices.MaxFunc([]time.Time{since, from.changed.Add(grace), to.changed.Add(grace)}, time.Time.Compare).Add(newsTime)
+			if _, knows := told[to]; !knows && from.connected() && to.connected() && met.Before(time.Now()) {
+				told[to] = met
 			}
 		}
 	}
 }
 
-// mustKnow reports whether a host had heard of a model's last change by some time.
-func (w *world) mustKnow(n *host, m *model, by time.Time) bool {
+// mustKnow reports whether a host had heard of a change by some time.
+func (w *world) mustKnow(n *host, change news, by time.Time) bool {
 	w.spreadNews()
-	since, told := m.news[n]
+	since, told := change[n]
 	return told && !since.After(by)
 }
