@@ -86,20 +86,3 @@ func printAliases(w io.Writer, list []node.AliasStatus) error {
 	_, err := io.WriteString(w, strings.Join(notes, ""))
 	return err
 }
-
-// completeAliases completes the first argument with the names of aliases.
-func (a *app) completeAliases(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
-	const done = cobra.ShellCompDirectiveNoFileComp
-	c, _, err := a.config()
-	if err != nil || len(args) > 0 {
-		return nil, done
-	}
-	ctx, cancel := context.WithTimeout(cmd.Context(), completionTime)
-	defer cancel()
-	var names []string
-	list, _ := listAliases(ctx, newClient(c)) // no node, no names
-	for _, s := range list {
-		names = append(names, s.Name)
-	}
-	return names, done
-}

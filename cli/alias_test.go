@@ -13,8 +13,9 @@ func TestAliasCommands(t *testing.T) {
 	const table = "coder big, small 1.5 s small coder skips big: pc: paused"
 	for command, want := range map[string]struct{ asked, says string }{
 		"models alias coder big small --wait 1500ms": {`POST /admin/models/alias {"models":["big","small"],"name":"coder","wait_seconds":1.5}`, table},
-		"models alias":         {"GET /admin/models/alias", table},
-		"models unalias coder": {`POST /admin/models/unalias {"name":"coder"}`, "coder is no longer an alias"},
+		"models alias":                {"GET /admin/models/alias", table},
+		"models unalias coder":        {`POST /admin/models/unalias {"name":"coder"}`, "coder is no longer an alias"},
+		"__complete models unalias c": {"GET /admin/models/alias", "coder"},
 	} {
 		code, out, errs, asked := n.run(t, strings.Fields(command)...)
 		if code != 0 || asked != want.asked || !strings.Contains(strings.Join(strings.Fields(out), " "), want.says) {

@@ -28,59 +28,60 @@ func completeFlags(root *cobra.Command) {
 	}
 }
 
-// completeModels completes the first argument with names of models.
+// completeFirst completes the first argument with the names that list finds. A failure, such as
+// no running node, means no names.
+func (a *app) completeFirst(cmd *cobra.Command, args []string, list func(context.Context, node.Config) []string) ([]string, cobra.ShellCompDirective) {
+	c, _, err := a.config()
+	if err != nil || len(args) > 0 {
+		return nil, cobra.ShellCompDirectiveNoFileComp
+	}
+	ctx, cancel := context.WithTimeout(cmd.Context(), completionTime)
+	defer cancel()
+	return list(ctx, c), cobra.ShellCompDirectiveNoFileComp
+}
+
 func (a *app) completeModels(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
-	const done = cobra.ShellCompDirectiveNoFileComp
-	c, _, err := a.config()
-	if err != nil || len(args) > 0 {
-		return nil, done
-	}
-	ctx, cancel := context.WithTimeout(cmd.Context(), completionTime)
-	defer cancel()
-	var names []string
-	list, _ := a.models(ctx, c) // no list, no names
-	for _, m := range list {
-		names = append(names, m.Name)
-	}
-	return names, done
-}
-
-// completeKeys completes names of API keys, as the running node tells them.
-func (a *app) completeKeys(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
-	const done = cobra.ShellCompDirectiveNoFileComp
-	c, _, err := a.config()
-	if err != nil || len(args) > 0 {
-		return nil, done
-	}
-	ctx, cancel := context.WithTimeout(cmd.Context(), completionTime)
-	defer cancel()
-	var list struct {
-		Keys []api.KeyInfo `json:"keys"`
-	}
-	_ = newClient(c).get(ctx, "/admin/keys", &list) // no node, no names
-	var names []string
-	for _, k := range list.Keys {
-		if k.Name != "" {
-			names = append(names, k.Name)
+	return a.completeFirst(cmd, args, func(ctx context.Context, c node.Config) (names []string) {
+		list, _ := a.models(ctx, c)
+		for _, m := range list {
+			names = append(names, m.Name)
 		}
-	}
-	return names, done
+		return names
+	})
 }
 
-// completeNodes completes the first argument with the names of the cluster's nodes.
+func (a *app) completeAliases(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
+	return a.completeFirst(cmd, args, func(ctx context.Context, c node.Config) (names []string) {
+		list, _ := listAliases(ctx, newClient(c))
+		for _, s := range list {
+			names = append(names, s.Name)
+		}
+		return names
+	})
+}
+
+func (a *app) completeKeys(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
+	return a.completeFirst(cmd, args, func(ctx context.Context, c node.Config) (names []string) {
+		var list struct {
+			Keys []api.KeyInfo `json:"keys"`
+		}
+		_ = newClient(c).get(ctx, "/admin/keys", &list)
+		for _, k := range list.Keys {
+			if k.Name != "" {
+				names = append(names, k.Name)
+			}
+		}
+		return names
+	})
+}
+
 func (a *app) completeNodes(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
-	const done = cobra.ShellCompDirectiveNoFileComp
-	c, _, err := a.config()
-	if err != nil || len(args) > 0 {
-		return nil, done
-	}
-	ctx, cancel := context.WithTimeout(cmd.Context(), completionTime)
-	defer cancel()
-	var s node.Status
-	_ = newClient(c).get(ctx, "/admin/status", &s) // no node, no names
-	var names []string
-	for _, m := range s.Cluster.Members {
-		names = append(names, m.Name)
-	}
-	return names, done
+	return a.completeFirst(cmd, args, func(ctx context.Context, c node.Config) (names []string) {
+		var s node.Status
+		_ = newClient(c).get(ctx, "/admin/status", &s)
+		for _, m := range s.Cluster.Members {
+			names = append(names, m.Name)
+		}
+		return names
+	})
 }
