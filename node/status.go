@@ -75,7 +75,7 @@ func (n *Node) status() admin.Status {
 		s.Requests.Queued += st.Queued
 		s.KV.BlocksHeld += (st.KVTokens + n.env.Config.Block - 1) / n.env.Config.Block
 	}
-	s.Requests.Queued += n.runner.Pool.Waiting()
+	s.Requests.Queued += n.runner.Pool.Waiting() + n.upstreams.HeldForEngines()
 	for _, g := range n.library.Puller.Getting() {
 		s.Getting = append(s.Getting, admin.ModelGetting{Name: g.Name, Status: g.Status, Total: g.Total, Completed: g.Completed, Pull: g.Pull})
 	}

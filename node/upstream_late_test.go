@@ -139,6 +139,33 @@ func TestHeldRequestTakesTheFirstFreeReplica(t *testing.T) {
 	})
 }
 
+func TestStatusCountsHeldRequests(t *testing.T) {
+	household.Run(t, func(t *testing.T, h *household.House) {
+		r := startReplicas(t, h, "--parallel 1")
+		r.measureBoth()
+		queued := func() (sum int) {
+			for _, u := range r.peer.Status(t.Context()).(node.Status).Upstreams {
+				sum += u.Models[0].Queued
+			}
+			return sum
+		}
+		var all []*pending
+		for range 7 {
+			all = append(all, r.send(r.peer, "batch", "shared", 100, 500))
+		}
+		time.Sleep(time.Second)
+		if got := queued(); got != 5 {
+			t.Errorf("%d requests are queued, want 5", got)
+		}
+		for _, p := range all {
+			p.wait(t)
+		}
+		if got := queued(); got != 0 {
+			t.Errorf("%d requests are queued at the end", got)
+		}
+	})
+}
+
 func TestHeldRequestsKeepTheirOrder(t *testing.T) {
 	household.Run(t, func(t *testing.T, h *household.House) {
 		r := startReplicas(t, h, "--parallel 8")

@@ -219,18 +219,21 @@ def replicas() -> str:
         assert used == {"a@owner", "b@owner"}, used
 
         first = threading.Event()
-        requests = [pool.submit(converse, entry, [{"role": "user", "content": f"Tell story {i}."}], 48, first) for i in range(16)]
+        # With two entry nodes, requests wait in the owner's queue as well as at their entry node.
+        requests = [pool.submit(converse, node, [{"role": "user", "content": f"Tell story {i}."}], 48, first)
+                    for i, node in enumerate([entry, owner] * 8)]
 
         def on_a(status: Any) -> Any:
             return status["upstreams"][0]["models"][0]
 
-        before = on_a(owner.wait("requests wait for a", lambda s: on_a(s)["queued"] > 0 and first.is_set()))
+        before = on_a(entry.wait("requests wait for a", lambda s: on_a(s)["queued"] > 0 and on_a(s)["running"] > 0 and first.is_set()))
         servers["a"].process.kill()
         for request in requests:
             request.result()
         entry.wait("a is down", lambda s: not s["upstreams"][0]["up"])
+        continued = sum(node.metric("tandem_requests_moved_total") for node in (entry, owner))
         return (f"{sum(hits)} of {len(hits)} follow-ups found their prefix; a was killed with {before['running']} requests running and {before['queued']} queued, "
-                f"all {len(requests)} completed, {entry.metric('tandem_requests_moved_total')} by continuation")
+                f"all {len(requests)} completed, {continued} by continuation")
 
 
 def forwarding() -> str:

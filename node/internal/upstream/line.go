@@ -232,6 +232,27 @@ func (u *Upstreams) removeLocked(w *waiter) {
 	}
 }
 
+// held counts the requests that this node holds, by the replica that each waits for. Those that wait
+// for tandem's own engines are under "".
+func (u *Upstreams) held() map[member.ID]int {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	counts := map[member.ID]int{}
+	for _, l := range u.mu.lines {
+		for _, w := range l.waiters {
+			var id member.ID
+			if r := w.latest.replica; r != nil {
+				id = r.id()
+			}
+			counts[id]++
+		}
+	}
+	return counts
+}
+
+// HeldForEngines is the number of requests that this node holds for tandem's own engines.
+func (u *Upstreams) HeldForEngines() int { return u.held()[""] }
+
 // refresh brings the offers up to date with the sites. An offer whose node has left takes no requests.
 func (rt *Route) refresh(sites []*site) {
 	for i := range rt.offers {

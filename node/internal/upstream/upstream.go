@@ -149,13 +149,14 @@ type ModelStatus struct {
 	ReplicaOf   string  `json:"replica_of,omitempty"`
 	Slots       int     `json:"slots"`
 	Running     int     `json:"running"`
-	Queued      int     `json:"queued"`
+	Queued      int     `json:"queued"` // including those that this node holds
 	PrefillRate float64 `json:"prefill_tokens_per_second,omitempty"`
 	DecodeRate  float64 `json:"decode_tokens_per_second,omitempty"`
 }
 
 // Status returns the servers of all nodes, and what their owner should correct.
 func (u *Upstreams) Status() (all []Status, problems []string) {
+	held := u.held()
 	for _, s := range u.sites() {
 		status := Status{Name: s.Name, Node: s.node.Name, Kind: s.Kind, Problem: s.problem(), Up: s.problem() == "", Models: []ModelStatus{}}
 		if s.own {
@@ -167,7 +168,7 @@ func (u *Upstreams) Status() (all []Status, problems []string) {
 				requests += w.Requests
 			}
 			model := ModelStatus{Name: s.prefix + m.Name, ReplicaOf: s.replicaOf(m.Name), Slots: m.Slots,
-				Running: min(requests, m.Slots), Queued: max(requests-m.Slots, 0)}
+				Running: min(requests, m.Slots), Queued: max(requests-m.Slots, 0) + held[s.offer(m.Name).id()]}
 			if !load.Unconfirmed {
 				model.PrefillRate = load.PrefillRate
 			}
