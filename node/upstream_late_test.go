@@ -15,6 +15,7 @@ import (
 	"tandem/internal/household"
 	"tandem/internal/sockets"
 	"tandem/node"
+	"tandem/node/engine/enginetest"
 )
 
 // timedServer is an OpenAI-compatible server without timings or a cache. It prefills one prompt at a
@@ -162,6 +163,28 @@ func TestStatusCountsHeldRequests(t *testing.T) {
 		}
 		if got := queued(); got != 0 {
 			t.Errorf("%d requests are queued at the end", got)
+		}
+	})
+}
+
+func TestStatusCountsRequestsHeldForOwnEngines(t *testing.T) {
+	household.Run(t, func(t *testing.T, h *household.House) {
+		server := startTimed(t, h, 1000, 20*time.Millisecond)
+		flags := fmt.Sprintf("--upstream a=%s --upstream-replica a=tiny --parallel 1 --ctx 8192 %s", server.url, lateKeys)
+		n := startMachines(h, tinySpec(h, enginetest.Options{StepTime: 20 * time.Millisecond}, flags))[0]
+		untilUpstreams(n, true)
+		time.Sleep(time.Minute) // for the self-benchmark
+		var all []*pending
+		for i := range 8 {
+			all = append(all, sendChat(t, n, "batch", "tiny", fmt.Sprint("#", i, strings.Repeat(" the", 100)), 500))
+			time.Sleep(500 * time.Millisecond)
+		}
+		s := n.Status(t.Context()).(node.Status)
+		if own, upstream := s.Requests.Queued, s.Upstreams[0].Models[0].Queued; own == 0 || own+upstream != 6 {
+			t.Errorf("%d requests are queued for the engine and %d for the upstream, want 6 in all", own, upstream)
+		}
+		for _, p := range all {
+			p.wait(t)
 		}
 	})
 }
