@@ -25,7 +25,6 @@ const (
 	copyBuffer    = 256 << 10
 
 	partialKept = 7 * 24 * time.Hour // an interrupted download is kept for so long
-	orphanKept  = 24 * time.Hour     // an uploaded blob that no name refers to
 )
 
 func (s *Store) blobPath(hex string) string {
@@ -179,13 +178,10 @@ func (c *contextReader) Read(p []byte) (int, error) {
 	return c.r.Read(p)
 }
 
-// clean removes what crashes and abandoned transfers have left: partial files
-// and blobs without a name, once they are old.
+// clean removes the partial files of crashes and abandoned transfers, once they are old. A blob that
+// no manifest names stays: it may be Ollama's, or its manifest may still be on its way from a backup.
 func (s *Store) clean() {
 	s.removeOld("partial", partialKept, nil)
-	if used, ok := s.usedBlobs(); ok {
-		s.removeOld("blobs", orphanKept, used)
-	}
 	s.sweep()
 }
 

@@ -394,38 +394,25 @@ func TestOpenFails(t *testing.T) {
 }
 
 func TestClean(t *testing.T) {
-	s, _ := newStore(t, func(c *Config) { c.Builtin, c.BuiltinName = tiny(), "tandem" })
-	digest := put(t, s, other())
-	if _, err := s.Create("kept", "", map[string]string{"m.gguf": digest}); err != nil {
-		t.Fatal(err)
-	}
-	junk := []byte("junk")
-	orphan := put(t, s, junk)
-	old := filepath.Join(s.cfg.Dir, "partial", "old")
-	write(t, old, junk)
+	s, _ := newStore(t, nil)
+	old := filepath.Join(s.cfg.Dir, "partial", "upload-1")
+	write(t, old, []byte("junk"))
 	s.now = func() time.Time { return time.Now().Add(2 * partialKept) }
 	s.clean()
-	if s.HasBlob(orphan) || !s.HasBlob(digest) || !s.HasBlob("sha256:"+sum(tiny())) {
-		t.Errorf("orphan %v, model %v, built-in %v", s.HasBlob(orphan), s.HasBlob(digest), s.HasBlob("sha256:"+sum(tiny())))
-	}
 	if _, err := os.Stat(old); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("an old partial file is still there: %v", err)
 	}
-	// While a manifest cannot be read, nobody knows what is in use.
-	orphan = put(t, s, junk)
-	write(t, filepath.Join(s.cfg.Dir, "manifests", "from-the-future.json"), []byte(`{"version":3}`))
+}
+
+// Ollama uses the same blobs/ and manifests/, and a restore may bring blobs before their manifests.
+func TestCleanKeepsBlobsThatNoManifestNames(t *testing.T) {
+	s, _ := newStore(t, nil)
+	write(t, s.blobPath(sum(other())), other())
+	write(t, filepath.Join(s.cfg.Dir, "manifests", "registry.ollama.ai", "library", "m", "latest"), []byte("{}"))
+	s.now = func() time.Time { return time.Now().Add(365 * 24 * time.Hour) }
 	s.clean()
-	if !s.HasBlob(orphan) {
-		t.Error("a blob was removed although a manifest cannot be read")
-	}
-	folder := filepath.Join(s.cfg.Dir, "manifests")
-	if err := os.RemoveAll(folder); err != nil {
-		t.Fatal(err)
-	}
-	write(t, folder, nil) // a folder that cannot be read, for root, too
-	s.clean()
-	if !s.HasBlob(digest) {
-		t.Error("a model was removed although the folder of manifests cannot be read")
+	if !s.HasBlob("sha256:" + sum(other())) {
+		t.Error("a blob that tandem did not write was deleted")
 	}
 }
 
