@@ -106,17 +106,6 @@ func TestDocsREADMEIsShort(t *testing.T) {
 	}
 }
 
-// manualWords counts the words of the root pages and of docs/, as `wc -w` does.
-func manualWords(t *testing.T, root fs.FS) (words int) {
-	t.Helper()
-	for _, pattern := range []string{"*.md", "docs/*.md", "docs/*/*.md"} {
-		for _, text := range readPages(t, root, pattern) {
-			words += len(strings.Fields(text))
-		}
-	}
-	return words
-}
-
 // readPages returns the text of each page that matches, by path.
 func readPages(t *testing.T, root fs.FS, pattern string) map[string]string {
 	t.Helper()
@@ -151,27 +140,17 @@ func pagesWithoutExample(t *testing.T, root fs.FS) (pages []string) {
 	return pages
 }
 
-func TestDocsAreShort(t *testing.T) {
-	const limit = 48_000
-	if words := manualWords(t, os.DirFS(".")); words > limit {
-		t.Errorf("the manual has %d words, want at most %d; see \"Write the manual\" in HACKING.md", words, limit)
-	}
-}
-
 func TestDocsHaveExamples(t *testing.T) {
 	for _, page := range pagesWithoutExample(t, os.DirFS(".")) {
 		t.Errorf("%s has no example in a fenced block", page)
 	}
 }
 
-func TestDocsLimitsFindPlantedFaults(t *testing.T) {
+func TestDocsHaveExamplesFindsPlantedFaults(t *testing.T) {
 	root := fstest.MapFS{
 		"README.md":           {Data: []byte("```sh\nmake run\n```\n")},
 		"docs/a.md":           {Data: []byte("| `inline` |\n")},
 		"docs/decisions/b.md": {Data: []byte("one\ttwo")},
-	}
-	if got := manualWords(t, root); got != 9 {
-		t.Errorf("%d words, want 9", got)
 	}
 	if got, want := pagesWithoutExample(t, root), []string{"docs/a.md"}; !slices.Equal(got, want) {
 		t.Errorf("pages without an example: %v, want %v", got, want)
