@@ -2,17 +2,13 @@ package cli
 
 import (
 	"encoding/json"
-	"os"
-	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 
 	"github.com/spf13/cobra"
 
 	"tandem/node"
-	"tandem/node/models/gguf/gguftest"
 )
 
 func TestHelpFitsATerminal(t *testing.T) {
@@ -152,27 +148,6 @@ func TestCommandsTakeANodesName(t *testing.T) {
 		changedDespiteError := code != 0 && strings.Contains(asked, "POST")
 		if code != tt.code || !strings.Contains(out+errs, tt.says) || !strings.Contains(asked, tt.asked) || changedDespiteError {
 			t.Errorf("%s: status %d, %q, %q; asked %s", tt.args, code, out, errs, asked)
-		}
-	}
-}
-
-func TestAnUploadIsNamedLikeAnImport(t *testing.T) {
-	n, env := startNode(t, nil)
-	for _, base := range []string{"own.gguf", "my model (1).GGUF"} {
-		file := filepath.Join(t.TempDir(), base)
-		if err := os.WriteFile(file, gguftest.Llama().Bytes(), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		local := []string{"NODE_DATA_DIR=" + t.TempDir()}
-		_, _, message := run(t, local, "pull", file)
-		name := regexp.MustCompile(`(\S+) is in `).FindStringSubmatch(message)
-		if err := uploadModel(t.Context(), newClient(node.Config{Listen: n.Addr()}), file, newProgress(Env{Err: t.Output()}).show); err != nil || name == nil {
-			t.Fatal(err, message)
-		}
-		for _, where := range [][]string{local, env} {
-			if _, out, _ := run(t, where, "models", "-q"); !slices.Contains(strings.Fields(out), name[1]) {
-				t.Errorf("%v lacks %s: %q", where, name[1], out)
-			}
 		}
 	}
 }

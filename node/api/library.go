@@ -93,5 +93,7 @@ type CreateModel struct {
 	Adapters map[string]string // LoRA files, like Files
 	Settings ModelSettings
 	License  string
-	Imported bool // by `tandem pull FILE`, whose models have no tag
+	Imported bool   // by `tandem pull FILE`, whose models have no tag
+	Origin   string // of an import: it replaces only a model of the same origin
+	DryRun   bool   // only check that an import may use the name; there are no files yet
 }

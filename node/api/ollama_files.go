@@ -130,7 +130,11 @@ func (s *Server) create(w http.ResponseWriter, r *http.Request) {
 		o.bad("from", "%q is not a valid model name", clip.Text(c.From, 100))
 	}
 	c.Files, c.Adapters, c.Settings, c.License = o.files("files"), o.files("adapters"), o.modelSettings(), o.licenseText()
-	if c.From == "" && len(c.Files) == 0 {
+	if c.Imported {
+		o.text("origin", &c.Origin, maxOrigin)
+		o.flag("dry_run", &c.DryRun)
+	}
+	if c.From == "" && len(c.Files) == 0 && !c.DryRun {
 		o.bad("from", "one of from and files is required")
 	}
 	if c.From != "" && len(c.Files) > 0 {
@@ -148,7 +152,7 @@ func (s *Server) create(w http.ResponseWriter, r *http.Request) {
 	}
 	s.withProgress(w, r, streamed, func(ctx context.Context, report func(any)) error {
 		err := s.createOrPullBase(ctx, c, report)
-		if err == nil {
+		if err == nil && !c.DryRun {
 			report(ollamaProgress{Status: "model created"})
 		}
 		return err
@@ -185,6 +189,12 @@ func (s *Server) createOrPullBase(ctx context.Context, c CreateModel, report fun
 // maxCreateFiles allows for all shards of a split GGUF.
 const maxCreateFiles = max(MaxFiles, 256)
 
+// maxOrigin allows for a file name of 255 characters.
+const maxOrigin = 1 << 10
+
+// poolingFile configures an embedding model. No other file of a model is in a subdirectory.
+const poolingFile = "1_Pooling/config.json"
+
 // files reads the uploaded files of a model by name and digest.
 func (o *object) files(field string) map[string]string {
 	files := o.child(field)
@@ -199,7 +209,7 @@ func (o *object) files(field string) map[string]string {
 	for _, m := range files.members {
 		var digest string
 		files.text(m.name, &digest, MaxIdentifier)
-		if !validFileName(m.name) {
+		if !validFileName(m.name) && m.name != poolingFile {
 			o.bad(field, "%q is not a file name without directories", clip.Text(m.name, 100))
 		}
 		if !validDigest(digest) {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -119,28 +120,29 @@ func (g *gathered) remove() {
 	}
 }
 
-// convertFolder makes blobs of the model in a folder.
-func (s *Store) convertFolder(ctx context.Context, dir string, steps func(Progress)) ([]Part, error) {
-	names := dirNames(dir, maxManifests)
-	walkNames(dir, 2, func(parts []string) { names = append(names, parts[0]+"/"+parts[1]) })
-	small := safetensors.Small(names)
-	if small == nil {
-		return nil, &RefError{Field: "file", Value: filepath.Base(dir), Allowed: "a GGUF file, or a directory with config.json and safetensors"}
+// convertFiles makes blobs of a safetensors model, given the paths of its files by their names.
+func (s *Store) convertFiles(ctx context.Context, paths map[string]string, steps func(Progress)) ([]Part, error) {
+	m, files, err := openSafetensors(paths)
+	defer closeSafetensors(files)
+	if err != nil {
+		return nil, err
 	}
-	return s.convertFiles(ctx, small, func(name string) string { return filepath.Join(dir, name) }, steps)
+	if err := s.room(convertedBytes(m)); err != nil {
+		return nil, err
+	}
+	return s.convert(ctx, m, files, "", steps)
 }
 
-// convertFiles makes blobs of a model, given its small files and where each of its files is.
-func (s *Store) convertFiles(ctx context.Context, small []string, pathOf func(name string) string, steps func(Progress)) ([]Part, error) {
+// openSafetensors reads a model's configuration, and opens those of paths that its conversion
+// needs. The caller closes the files, also after an error.
+func openSafetensors(paths map[string]string) (*safetensors.Model, safetensors.Files, error) {
 	files := safetensors.Files{}
-	defer func() {
-		for _, f := range files {
-			f.ReaderAt.(*os.File).Close()
-		}
-	}()
 	open := func(names []string) error {
 		for _, name := range names {
-			f, err := platform.Open(pathOf(name))
+			if paths[name] == "" {
+				return fmt.Errorf("the file %s is missing: %w", name, ErrNotFound)
+			}
+			f, err := platform.Open(paths[name])
 			if err != nil {
 				return fmt.Errorf("%s: %w", name, scrub(err))
 			}
@@ -153,17 +155,20 @@ func (s *Store) convertFiles(ctx context.Context, small []string, pathOf func(na
 		}
 		return nil
 	}
-	if err := open(small); err != nil {
-		return nil, err
+	if err := open(safetensors.Small(slices.Collect(maps.Keys(paths)))); err != nil {
+		return nil, files, err
 	}
 	m, err := safetensors.Read(files, safetensors.Types[0])
 	if err != nil {
-		return nil, err
+		return nil, files, err
 	}
-	if err := errors.Join(s.room(convertedBytes(m)), open(m.Shards)); err != nil {
-		return nil, err
+	return m, files, open(m.Shards)
+}
+
+func closeSafetensors(files safetensors.Files) {
+	for _, f := range files {
+		f.ReaderAt.(*os.File).Close()
 	}
-	return s.convert(ctx, m, files, "", steps)
 }
 
 // convertedBytes is the size of the GGUF files that m becomes.

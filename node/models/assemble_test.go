@@ -157,25 +157,27 @@ func TestPullSafetensorsRefuses(t *testing.T) {
 }
 
 func TestImportFolder(t *testing.T) {
-	s, _ := newStore(t, nil)
-	dir := filepath.Join(t.TempDir(), "My Model")
-	for name, text := range fixture(t, "qwen3") {
-		write(t, filepath.Join(dir, name), text)
-	}
-	m, err := s.Import(context.Background(), dir, nil)
-	if err != nil || m.Name != "My-Model" || m.Info.Architecture != "qwen3" {
-		t.Errorf("got %+v, %v", m, err)
-	}
-	encoder := filepath.Join(t.TempDir(), "encoder")
-	for name, text := range fixture(t, "bert") {
-		write(t, filepath.Join(encoder, name), text)
-	}
-	if m, err := s.Import(context.Background(), encoder, nil); err != nil || !m.Info.IsEmbedding || m.Info.Pooling != "mean" {
-		t.Errorf("with a folder in it: %+v, %v", m, err)
-	}
-	if _, err := s.Import(context.Background(), t.TempDir(), nil); !errors.Is(err, ErrBadName) {
-		t.Errorf("an empty folder: %v", err)
-	}
+	bothWays(t, func(t *testing.T, importInto importer) {
+		s, _ := newStore(t, nil)
+		dir := filepath.Join(t.TempDir(), "My Model")
+		for name, text := range fixture(t, "qwen3") {
+			write(t, filepath.Join(dir, name), text)
+		}
+		m, err := importInto(s, context.Background(), dir, nil)
+		if err != nil || m.Name != "My-Model" || m.Info.Architecture != "qwen3" {
+			t.Errorf("got %+v, %v", m, err)
+		}
+		encoder := filepath.Join(t.TempDir(), "encoder")
+		for name, text := range fixture(t, "bert") {
+			write(t, filepath.Join(encoder, name), text)
+		}
+		if m, err := importInto(s, context.Background(), encoder, nil); err != nil || !m.Info.IsEmbedding || m.Info.Pooling != "mean" {
+			t.Errorf("with a folder in it: %+v, %v", m, err)
+		}
+		if _, err := importInto(s, context.Background(), t.TempDir(), nil); !errors.Is(err, ErrBadName) {
+			t.Errorf("an empty folder: %v", err)
+		}
+	})
 }
 
 func TestShortNames(t *testing.T) {

@@ -49,6 +49,7 @@ func TestMTPFileFromEverySource(t *testing.T) {
 			"hub":      func(s *Store) (Model, error) { return s.PullSame(ctx, "hf.co/org/repo", sum(model), nil) },
 			"registry": func(s *Store) (Model, error) { return s.Pull(ctx, "m", nil) },
 			"import":   func(s *Store) (Model, error) { return s.Import(ctx, filepath.Join(dir, "m-F32.gguf"), nil) },
+			"service":  func(s *Store) (Model, error) { return s.importByUpload(ctx, filepath.Join(dir, "m-F32.gguf"), nil) },
 			"path":     func(s *Store) (Model, error) { return s.AddPath(filepath.Join(dir, "m-F32.gguf")) },
 			"hub cache": func(s *Store) (Model, error) {
 				s.cfg.HubDirs = []string{dir}

@@ -3,6 +3,7 @@ package models
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"path/filepath"
@@ -21,7 +22,8 @@ type Recipe struct {
 	Adapters map[string]string `json:"adapters,omitempty"`
 	Settings Settings          `json:"settings,omitzero"`
 	License  string            `json:"license,omitempty"`
-	Imported bool              `json:"-"` // it is listed as Import lists a file, without the tag "latest"
+	Imported bool              `json:"-"` // it is listed without the tag "latest", and replaces no model from another origin
+	Origin   string            `json:"-"` // of an import, see ImportList
 }
 
 // copyOf begins the origin of a model that was made from another.
@@ -49,9 +51,11 @@ func (s *Store) Build(ctx context.Context, name string, r Recipe) (Model, error)
 	if err := r.Settings.validate(); err != nil {
 		return Model{}, err
 	}
-	made := &manifest{Name: n.String(), parsed: n, Origin: "upload"}
-	if r.Imported && name == n.model {
-		made.Shown = name
+	made := &manifest{Name: n.String(), parsed: n, Origin: fromUpload}
+	if r.Imported {
+		if made, err = s.beginImport(name, r.Origin); err != nil {
+			return Model{}, err
+		}
 	}
 	var base Model
 	var parts []Part
@@ -62,8 +66,11 @@ func (s *Store) Build(ctx context.Context, name string, r Recipe) (Model, error)
 		if base, err = s.Resolve(r.From); err == nil {
 			made.Origin, parts = copyOf+base.Name, s.references(base)
 		}
-	case safetensors.Small(slices.Sorted(maps.Keys(r.Files))) != nil:
+	case isSafetensors(r.Files):
 		parts, err = s.convertUploads(ctx, r.Files)
+		if _, refused := errors.AsType[*safetensors.Error](err); refused && r.Imported && r.Origin == "" {
+			err = fmt.Errorf("%w; this command is older than the service and may have left files out, so repeat it with the service's release", err)
+		}
 	default:
 		parts, err = s.uploadedShards(r.Files)
 	}
@@ -76,6 +83,9 @@ func (s *Store) Build(ctx context.Context, name string, r Recipe) (Model, error)
 	}
 	made.setFiles(append(parts, adapters...))
 	made.Settings, made.License = r.Settings.inherit(base.Settings), cmp.Or(licenseLine([]byte(r.License)), base.License)
+	if r.Imported {
+		return s.finishImport(made)
+	}
 	if err := s.publish(made); err != nil {
 		return Model{}, err
 	}
@@ -120,7 +130,8 @@ func (s *Store) references(m Model) []Part {
 
 // uploaded checks one entry of a recipe's files and returns its digest in hex.
 func (s *Store) uploaded(file, digest string) (string, error) {
-	if !filepath.IsLocal(file) || strings.ContainsAny(file, "/\\\x00") || len(file) > 255 {
+	hasDirectory := strings.Contains(file, "/") && file != safetensors.PoolingFile
+	if !filepath.IsLocal(file) || hasDirectory || strings.ContainsAny(file, "\\\x00") || len(file) > 255 {
 		return "", &RefError{Field: "file", Value: file, Allowed: "expected a file name without directories"}
 	}
 	hex, err := ParseDigest(digest)
@@ -199,6 +210,5 @@ func (s *Store) convertUploads(ctx context.Context, files map[string]string) ([]
 		}
 		paths[file] = s.blobPath(hex)
 	}
-	small := safetensors.Small(slices.Sorted(maps.Keys(files)))
-	return s.convertFiles(ctx, small, func(name string) string { return paths[name] }, func(Progress) {})
+	return s.convertFiles(ctx, paths, func(Progress) {})
 }

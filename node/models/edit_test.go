@@ -248,40 +248,42 @@ func TestNothingOutside(t *testing.T) {
 }
 
 func TestImport(t *testing.T) {
-	ctx := context.Background()
-	s, _ := newStore(t, nil)
-	dir := t.TempDir()
-	path := filepath.Join(dir, "My Model.gguf")
-	write(t, path, tiny())
-	linkOrCopy(t, path, filepath.Join(dir, "link.gguf"))
-	var steps []Progress
-	m, err := s.Import(ctx, path, func(p Progress) { steps = append(steps, p) })
-	if err != nil || m.Name != "My-Model" || m.Digest != sum(tiny()) || m.Source != Own {
-		t.Fatalf("got %+v, %v", m, err)
-	}
-	if last := steps[len(steps)-1]; last.Completed != int64(len(tiny())) || last.Total != last.Completed {
-		t.Errorf("progress ends with %+v", last)
-	}
-	if m, err := s.Import(ctx, filepath.Join(dir, "link.gguf"), nil); err != nil || m.Digest != sum(tiny()) {
-		t.Errorf("by a link: %+v, %v", m, err)
-	}
-	if err := os.Remove(path); err != nil {
-		t.Fatal(err)
-	}
-	for _, name := range []string{"My-Model", "link"} {
-		if _, err := s.Resolve(name); err != nil {
-			t.Errorf("after the file was removed: %v", err)
+	bothWays(t, func(t *testing.T, importInto importer) {
+		ctx := context.Background()
+		s, _ := newStore(t, nil)
+		dir := t.TempDir()
+		path := filepath.Join(dir, "My Model.gguf")
+		write(t, path, tiny())
+		linkOrCopy(t, path, filepath.Join(dir, "link.gguf"))
+		var steps []Progress
+		m, err := importInto(s, ctx, path, func(p Progress) { steps = append(steps, p) })
+		if err != nil || m.Name != "My-Model" || m.Digest != sum(tiny()) || m.Source != Own {
+			t.Fatalf("got %+v, %v", m, err)
 		}
-	}
-	write(t, filepath.Join(dir, "bad.gguf"), []byte("no model"))
-	for _, bad := range []string{"bad.gguf", "missing.gguf", "."} {
-		_, err := s.Import(ctx, filepath.Join(dir, bad), nil)
-		if err == nil {
-			t.Errorf("%s was taken", bad)
+		if last := steps[len(steps)-1]; last.Completed != int64(len(tiny())) || last.Total != last.Completed {
+			t.Errorf("progress ends with %+v", last)
 		}
-		noPath(t, err)
-	}
-	if left := dirNames(filepath.Join(s.cfg.Dir, "partial"), 10); len(left) != 0 {
-		t.Errorf("left behind: %v", left)
-	}
+		if m, err := importInto(s, ctx, filepath.Join(dir, "link.gguf"), nil); err != nil || m.Digest != sum(tiny()) {
+			t.Errorf("by a link: %+v, %v", m, err)
+		}
+		if err := os.Remove(path); err != nil {
+			t.Fatal(err)
+		}
+		for _, name := range []string{"My-Model", "link"} {
+			if _, err := s.Resolve(name); err != nil {
+				t.Errorf("after the file was removed: %v", err)
+			}
+		}
+		write(t, filepath.Join(dir, "bad.gguf"), []byte("no model"))
+		for _, bad := range []string{"bad.gguf", "missing.gguf", "."} {
+			_, err := importInto(s, ctx, filepath.Join(dir, bad), nil)
+			if err == nil {
+				t.Errorf("%s was taken", bad)
+			}
+			noPath(t, err)
+		}
+		if left := dirNames(filepath.Join(s.cfg.Dir, "partial"), 10); len(left) != 0 {
+			t.Errorf("left behind: %v", left)
+		}
+	})
 }

@@ -67,6 +67,16 @@ func (e *ReadOnlyError) Error() string {
 	return fmt.Sprintf("model %s cannot be changed here: %s", e.Name, e.Reason)
 }
 
+// NameTakenError refuses to replace a model with one from another origin.
+type NameTakenError struct {
+	Name   string
+	Origin string // of the model that has the name
+}
+
+func (e *NameTakenError) Error() string {
+	return fmt.Sprintf("model %s is here already, from %s; delete it first", e.Name, e.Origin)
+}
+
 // DigestError means that bytes were not those that were announced.
 type DigestError struct{ Want, Got string }
 

@@ -1,105 +1,84 @@
 package models
 
 import (
+	"cmp"
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"io"
 	"os"
 	"path/filepath"
-	"strings"
 	"time"
 
 	"tandem/internal/platform"
 )
 
-// Import takes a file of this machine into the store under its base name and
-// returns the model, or makes one of a folder with config.json and safetensors. A file is linked where the file system allows it, else
-// copied; it must then not be changed in place. Import is for paths that the
-// operator gives, see IsPath.
+// Import takes a model of this machine, as ListImport finds it, into the store under its base
+// name. Safetensors are converted. A GGUF file is linked where the file system allows it, else
+// copied; it must then not be changed in place. Import is for paths that the operator gives,
+// see IsPath.
 func (s *Store) Import(ctx context.Context, path string, progress func(Progress)) (Model, error) {
 	if progress == nil {
 		progress = func(Progress) {}
 	}
-	info, err := os.Stat(path)
-	if err != nil {
-		return Model{}, scrub(err)
-	}
-	abs, err := filepath.Abs(path) // of a folder it may be only "."
+	list, err := ListImport(path, progress)
 	if err != nil {
 		return Model{}, err
 	}
-	n := fileName(filepath.Base(abs))
-	made := &manifest{Name: n.String(), Shown: n.model, parsed: n, Origin: fileOrigin(abs)}
-	var parts []Part
-	switch {
-	case info.IsDir():
-	case !info.Mode().IsRegular():
-		return Model{}, &RefError{Field: "file", Value: filepath.Base(path), Allowed: "a GGUF file, or a directory with config.json and safetensors"}
-	default:
-		check := func(parts []Part) error {
-			_, err := openParts(parts)
-			return scrub(err)
-		}
-		parts = usableParts(localParts(abs), check, skipping(progress))
-		if err := check(parts); err != nil {
+	made, err := s.beginImport(list.Name, list.Origin)
+	if err != nil {
+		return Model{}, err
+	}
+	if isSafetensors(list.Files) { // converted from where they are, so the store needs no space for them
+		parts, err := s.convertFiles(ctx, list.Files, progress)
+		if err != nil {
 			return Model{}, err
 		}
+		made.setFiles(parts)
+		return s.finishImport(made)
 	}
+	recipe, err := list.Recipe(func(path string) (string, error) {
+		hex, err := s.takeIn(ctx, path, progress)
+		return "sha256:" + hex, err
+	})
+	if err != nil {
+		return Model{}, err
+	}
+	return s.Build(ctx, list.Name, recipe)
+}
+
+// MayImport refuses an import, given by the Name and Origin of its ImportList, that would
+// replace a model from another origin.
+func (s *Store) MayImport(name, origin string) error {
+	_, err := s.beginImport(name, origin)
+	return err
+}
+
+// beginImport returns the manifest of an import, without its files. The commands of
+// release 0.4.0 send no origin.
+func (s *Store) beginImport(name, origin string) (*manifest, error) {
+	n, err := ParseName(name)
+	if err != nil {
+		return nil, err
+	}
+	if origin != "" && !fileOriginPattern.MatchString(origin) {
+		return nil, &RefError{Field: "origin", Value: origin, Allowed: `expected "file NAME, path HASH" with 8 hexadecimal digits, as tandem pull sends it`}
+	}
+	made := &manifest{Name: n.String(), parsed: n, Origin: cmp.Or(origin, fromUpload)}
+	if name == n.model {
+		made.Shown = name
+	}
+	return made, s.mayPublish(made)
+}
+
+// finishImport checks the name again, now that the digests are known, and publishes the model.
+func (s *Store) finishImport(made *manifest) (Model, error) {
 	if err := s.mayPublish(made); err != nil {
-		return Model{}, err
-	}
-	blobs := make([]Part, len(parts))
-	for i, p := range parts {
-		blobs[i].Adapter = p.Adapter
-		if blobs[i].Digest, err = s.takeIn(ctx, p.Path, progress); err != nil {
-			return Model{}, err
-		}
-	}
-	if info.IsDir() {
-		if blobs, err = s.convertFolder(ctx, path, progress); err != nil {
-			return Model{}, err
-		}
-	}
-	made.setFiles(blobs)
-	if err := s.mayPublish(made); err != nil { // the digest may tell more
 		return Model{}, err
 	}
 	if err := s.publish(made); err != nil {
 		return Model{}, err
 	}
 	return s.Resolve(made.Name)
-}
-
-// FileName is the name that Import gives to a file or directory.
-func FileName(path string) string {
-	if abs, err := filepath.Abs(path); err == nil {
-		path = abs
-	}
-	return fileName(filepath.Base(path)).model
-}
-
-// fromFile begins the origin of what Import took, fromPath what follows the base name.
-const (
-	fromFile = "file "
-	fromPath = ", path "
-)
-
-// fileOrigin tells files of one base name apart without showing where they are.
-func fileOrigin(abs string) string {
-	sum := sha256.Sum256([]byte(abs))
-	return fromFile + filepath.Base(abs) + fromPath + hex.EncodeToString(sum[:4])
-}
-
-// sameOrigin says whether m may take the place of previous. An imported file whose path
-// was not noted is the same if its digest is; until that is known it may be.
-func (m *manifest) sameOrigin(previous *manifest) bool {
-	if m.Origin == previous.Origin {
-		return true
-	}
-	i := strings.LastIndex(m.Origin, fromPath)
-	return i >= 0 && strings.HasPrefix(m.Origin, fromFile) && m.Origin[:i] == previous.Origin && (m.Digest == "" || m.Digest == previous.Digest)
 }
 
 // takeIn makes a file a blob and returns its digest.

@@ -44,11 +44,12 @@ func TestSplitModelFromEverySource(t *testing.T) {
 	}
 	const first = "m-00001-of-00003.gguf"
 	for source, get := range map[string]func(*Store) (Model, error){
-		"hub":    func(s *Store) (Model, error) { return s.PullSame(ctx, "hf.co/org/repo", splitDigest(), nil) },
-		"mirror": func(s *Store) (Model, error) { return s.Pull(ctx, "hf.co/org/mirror", nil) },
-		"url":    func(s *Store) (Model, error) { return s.Pull(ctx, srv.URL+"/"+first, nil) },
-		"import": func(s *Store) (Model, error) { return s.Import(ctx, filepath.Join(dir, first), nil) },
-		"path":   func(s *Store) (Model, error) { return s.AddPath(filepath.Join(dir, first)) },
+		"hub":     func(s *Store) (Model, error) { return s.PullSame(ctx, "hf.co/org/repo", splitDigest(), nil) },
+		"mirror":  func(s *Store) (Model, error) { return s.Pull(ctx, "hf.co/org/mirror", nil) },
+		"url":     func(s *Store) (Model, error) { return s.Pull(ctx, srv.URL+"/"+first, nil) },
+		"import":  func(s *Store) (Model, error) { return s.Import(ctx, filepath.Join(dir, first), nil) },
+		"service": func(s *Store) (Model, error) { return s.importByUpload(ctx, filepath.Join(dir, first), nil) },
+		"path":    func(s *Store) (Model, error) { return s.AddPath(filepath.Join(dir, first)) },
 		"upload": func(s *Store) (Model, error) {
 			files := map[string]string{}
 			for _, data := range splitFiles("m") {

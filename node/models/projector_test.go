@@ -53,6 +53,7 @@ func projectorSources(t *testing.T, projector []byte) (*server, map[string]func(
 		"hub":       func(s *Store) (Model, error) { return s.Pull(ctx, "hf.co/org/repo", nil) },
 		"registry":  func(s *Store) (Model, error) { return s.Pull(ctx, "m", nil) },
 		"import":    func(s *Store) (Model, error) { return s.Import(ctx, filepath.Join(dir, "m-Q8_0.gguf"), nil) },
+		"service":   func(s *Store) (Model, error) { return s.importByUpload(ctx, filepath.Join(dir, "m-Q8_0.gguf"), nil) },
 		"path":      func(s *Store) (Model, error) { return s.AddPath(filepath.Join(dir, "m-Q8_0.gguf")) },
 		"directory": func(s *Store) (Model, error) { return inPlace(s, &s.cfg.FileDirs, "m-Q8_0") },
 		"hub cache": func(s *Store) (Model, error) { return inPlace(s, &s.cfg.HubDirs, "hf.co/org/repo") },

@@ -206,7 +206,7 @@ func (s *Store) mayPublish(m *manifest) error {
 	}
 	previous, err := s.readManifest(s.manifestPath(m.parsed))
 	if err == nil && !previous.Replica && !m.sameOrigin(previous) {
-		return fmt.Errorf("model %s is here already, from %s; delete it first", e.shown, previous.Origin)
+		return &NameTakenError{Name: e.shown, Origin: previous.Origin}
 	}
 	return nil
 }

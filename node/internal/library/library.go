@@ -320,8 +320,11 @@ func (l *Library) Copy(ctx context.Context, from, to string) error {
 }
 
 func (l *Library) Create(ctx context.Context, c api.CreateModel) error {
+	if c.DryRun {
+		return rpc.Refusal(c.Name, l.store.MayImport(c.Name, c.Origin))
+	}
 	defer l.changed()
-	r := models.Recipe{From: c.From, Files: c.Files, Adapters: c.Adapters, Settings: models.Settings(c.Settings), License: c.License, Imported: c.Imported}
+	r := models.Recipe{From: c.From, Files: c.Files, Adapters: c.Adapters, Settings: models.Settings(c.Settings), License: c.License, Imported: c.Imported, Origin: c.Origin}
 	if _, err := l.store.Resolve(c.From); errors.Is(err, models.ErrNotFound) && len(c.Files) == 0 {
 		if _, badName := models.ParseName(c.Name); badName != nil {
 			err = badName

@@ -37,6 +37,7 @@ func Refusal(model string, err error) error {
 		several   *models.AmbiguousError
 		broken    *models.BrokenError
 		readOnly  *models.ReadOnlyError
+		taken     *models.NameTakenError
 		digest    *models.DigestError
 		space     *models.SpaceError
 		reach     *models.UnreachableError
@@ -95,6 +96,8 @@ func Refusal(model string, err error) error {
 		return WithStatus(http.StatusUnprocessableEntity, "invalid_model", broken)
 	case errors.As(err, &readOnly):
 		return WithStatus(http.StatusForbidden, CodeReadOnly, readOnly)
+	case errors.As(err, &taken):
+		return WithStatus(http.StatusConflict, "model_exists", taken)
 	case errors.As(err, &digest):
 		return WithStatus(http.StatusBadRequest, "digest_mismatch", digest)
 	case errors.As(err, &space):

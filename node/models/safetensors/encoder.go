@@ -15,6 +15,9 @@ const (
 	poolingName = "1_Pooling/config.json"
 )
 
+// PoolingFile is the only file that Read wants from a subdirectory.
+const PoolingFile = poolingName
+
 // How a GGUF numbers what becomes of the rows of a text.
 const (
 	poolMean  uint32 = 1
