@@ -75,7 +75,7 @@ test: ## what CI runs; ends with the time of each stage and a list of what was s
 	@tools/test/run.sh $@ test-deps 'lint-scripts &' build 'test-simulation &' engine test-web test-go 'lint &' 'test-virtual &' test-compat test-e2e
 
 test-full: ## all tests that `make test` leaves out; run both before a release (as root)
-	@tools/test/run.sh $@ test-deps engine test-race test-long test-weeks test-model test-gpu test-architectures test-macos test-windows test-install test-vm lint-workflow test-upgrade 'test-upgrade FROM=0.2.0' 'test-upgrade FROM=0.1.0' test-upgrade-access test-e2e-full test-open-webui
+	@tools/test/run.sh $@ test-deps engine test-race test-long test-weeks test-model test-gpu test-architectures test-macos test-windows test-install test-vm lint-workflow test-upgrade 'test-upgrade FROM=0.3.0' 'test-upgrade FROM=0.2.0' 'test-upgrade FROM=0.1.0' test-upgrade-access test-e2e-full test-open-webui
 
 # libfabric is for the RDMA tests.
 test-deps:

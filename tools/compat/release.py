@@ -9,14 +9,17 @@ import tarfile
 import tempfile
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from types import ModuleType
 
 import household
 import hybrid
+import members
 import state
 import surface
 from harness import ROOT, LocalNode, expect, new_node, start, stop
 
-WITHOUT_HOUSEHOLD = ("0.1.0", "0.2.0")  # these releases had none of its formats
+# The clusters of each module exist from the release that introduced their formats.
+FIRST_RELEASE = {hybrid: (0, 2, 0), household: (0, 3, 0), members: (0, 4, 0)}
 
 
 def without_weights(member: tarfile.TarInfo) -> tarfile.TarInfo:
@@ -39,8 +42,8 @@ def record(binary: Path, source: Path, release: Path) -> None:
         with tarfile.open(release / "data.tar.xz", "w:xz") as archive:
             archive.add(node.data, "data", filter=without_weights)
             archive.add(export, export.name)
-    hybrid.record(binary, release)
-    household.record(binary, release)
+    for module in FIRST_RELEASE:
+        module.record(binary, release)
 
 
 def check_surface(binary: Path, node: LocalNode, release: Path) -> None:
@@ -77,8 +80,13 @@ def check(binary: Path, release: Path) -> None:
 
         state.change_setting(node, "slo_itl_ms", "78")
         check_surface(binary, node, release)
-    if release.name != "0.1.0":  # which had no stock engine
-        hybrid.check(binary, release)
+
+
+def check_clusters(binary: Path, module: ModuleType, releases: list[Path]) -> None:
+    """Takes one release at a time: their clusters share secrets, and could meet at a stored peer address."""
+    for release in releases:
+        if tuple(map(int, release.name.split("."))) >= FIRST_RELEASE[module]:
+            module.check(binary, release)
 
 
 def main() -> None:
@@ -91,11 +99,11 @@ def main() -> None:
     if args.record:
         record(args.node, args.source, here / args.record)
         return
-    releases = sorted(path.parent for path in here.glob("*/surface.txt"))
-    expect("a release is recorded", bool(releases), True)
+    releases = [here / line.split()[0] for line in (ROOT / "VERSIONS").read_text().splitlines()[1:]]
+    expect("VERSIONS lists a release", bool(releases), True)
     with ThreadPoolExecutor() as pool:  # the checks mostly wait for nodes
         checks = [pool.submit(check, args.node, release) for release in releases]
-        checks += [pool.submit(household.check, args.node, release) for release in releases if release.name not in WITHOUT_HOUSEHOLD]
+        checks += [pool.submit(check_clusters, args.node, module, releases) for module in FIRST_RELEASE]
     for finished in checks:
         finished.result()
 

@@ -22,9 +22,12 @@ SAMPLES: dict[str, object] = {
     "/admin/kv": None,
     "/admin/keys": None,
     "/admin/cluster/settings": None,
+    "/admin/usage": None,
+    "/auth/key": None,
 }
 # Whether these fields are present depends on timing or on the machine.
-VOLATILE = {"rates", "devices", "ram_ready_bytes", "planner", "load_duration"}
+VOLATILE = {"rates", "devices", "ram_ready_bytes", "planner", "load_duration",
+            "busy", "advice", "saved", "estimated_saved_seconds", "queue_seconds_sum"}
 
 
 def commands(binary: Path, *words: str) -> Iterator[str]:
