@@ -64,6 +64,8 @@ var mayImport = map[string][]string{
 	"tandem/internal/simulation":           uses("", "internal/household internal/sockets/memnet node node/engine node/engine/enginetest node/models/gguf node/models/gguf/gguftest"),
 	"tandem/internal/clusterbench":         {},
 	"tandem/internal/trial":                {},
+	"tandem/internal/ownfiles":             {},
+	"tandem/internal/ownfiles/foreigntest": {},
 	"tandem/internal/clip":                 {},
 	"tandem/internal/platform":             {},
 	"tandem/internal/platform/autostart":   {},
@@ -163,7 +165,7 @@ func uses(ofNode, others string) (paths []string) {
 }
 
 // sharedLeaves may be imported by every package.
-var sharedLeaves = uses("", "atomicfile internal/activity internal/capacity internal/chanlock internal/clip internal/habit internal/platform internal/platform/... internal/linkmodel internal/presence internal/progress internal/sockets internal/trial internal/units")
+var sharedLeaves = uses("", "atomicfile internal/activity internal/capacity internal/chanlock internal/clip internal/habit internal/ownfiles internal/platform internal/platform/... internal/linkmodel internal/presence internal/progress internal/sockets internal/trial internal/units")
 
 // withCgo are the packages that call C.
 var withCgo = uses("", "node/engine/llama node/engine/stock node/engine/stageio node/engine/internal/compute node/engine/internal/kernels node/engine/internal/sampling node/engine/internal/vocab xfer/fabric")

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 
 	"tandem/internal/platform"
@@ -86,10 +87,17 @@ func RemoveTemps(path string) {
 	dir := filepath.Dir(path)
 	entries, _ := os.ReadDir(dir)
 	for _, e := range entries {
-		if rest, ok := strings.CutPrefix(e.Name(), tempPrefix(path)); ok && strings.Trim(rest, "0123456789") == "" {
+		if rest, ok := strings.CutPrefix(e.Name(), tempPrefix(path)); ok && e.Type().IsRegular() && isRandomPart(rest) {
 			_ = os.Remove(filepath.Join(dir, e.Name()))
 		}
 	}
+}
+
+// isRandomPart matches the 32-bit number that ends a temporary file's name. The rare one with
+// fewer than six digits is left, because people name their own files "config.new" or "config.new2".
+func isRandomPart(digits string) bool {
+	n, err := strconv.ParseUint(digits, 10, 32)
+	return err == nil && n >= 100_000
 }
 
 // tempPrefix leaves room for the random part within the 255 bytes of a file name.

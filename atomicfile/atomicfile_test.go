@@ -97,12 +97,23 @@ func TestConcurrentWritersNeverMix(t *testing.T) {
 
 func TestRemoveTempsSparesOtherFiles(t *testing.T) {
 	dir := t.TempDir()
-	for _, name := range []string{"state", "state.new", "state.newer", "other.new1"} {
+	for _, name := range []string{"state", "state.new", "state.new2", "state.newer", "other.new1234567", "state.new1234567"} {
 		must(t, os.WriteFile(filepath.Join(dir, name), nil, 0o600))
 	}
-	f, err := Create(filepath.Join(dir, "state"))
-	must(t, err)
-	must(t, f.Close())
+	must(t, os.Mkdir(filepath.Join(dir, "state.new7654321"), 0o700))
 	RemoveTemps(filepath.Join(dir, "state"))
-	wantNames(t, dir, "other.new1", "state", "state.newer")
+	wantNames(t, dir, "other.new1234567", "state", "state.new", "state.new2", "state.new7654321", "state.newer")
+}
+
+func TestRemoveTempsKnowsTheNamesOfCreate(t *testing.T) {
+	dir := t.TempDir()
+	for range 20 {
+		f, err := Create(filepath.Join(dir, "state"))
+		must(t, err)
+		must(t, f.Close())
+	}
+	RemoveTemps(filepath.Join(dir, "state"))
+	if left, err := os.ReadDir(dir); err != nil || len(left) > 1 { // one name in 43,000 is too short
+		t.Errorf("%v are left: %v", left, err)
+	}
 }

@@ -11,10 +11,12 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 
 	"tandem/atomicfile"
 	"tandem/cluster/member"
+	"tandem/internal/ownfiles"
 	"tandem/internal/platform"
 )
 
@@ -163,15 +165,14 @@ func setAside(dir string, files ...string) (string, error) {
 	number := 1
 	kept := []string{}
 	for _, e := range old {
-		var n int
-		if _, err := fmt.Sscanf(e.Name(), "%06d", &n); err == nil {
+		if n, err := strconv.Atoi(e.Name()); err == nil && n >= 0 && e.Name() == fmt.Sprintf("%06d", n) {
 			number = max(number, n+1)
 			kept = append(kept, e.Name())
 		}
 	}
 	slices.Sort(kept)
 	for len(kept) >= asideMax {
-		if err := os.RemoveAll(filepath.Join(parent, kept[0])); err != nil {
+		if err := ownfiles.Raft.Remove(filepath.Join(parent, kept[0])); err != nil {
 			return "", err
 		}
 		kept = kept[1:]

@@ -21,3 +21,8 @@ func GPUDrivers() []string { return nil }
 
 // HardLinks is the number of names that a file has.
 func HardLinks(info os.FileInfo) int { return int(info.Sys().(*syscall.Stat_t).Nlink) }
+
+// SameDevice reports whether two files are on one file system.
+func SameDevice(a, b os.FileInfo) bool {
+	return a.Sys().(*syscall.Stat_t).Dev == b.Sys().(*syscall.Stat_t).Dev
+}

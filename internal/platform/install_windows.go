@@ -34,3 +34,6 @@ func GPUDrivers() (names []string) {
 
 // HardLinks is 1, because a FileInfo of Windows does not tell.
 func HardLinks(os.FileInfo) int { return 1 }
+
+// SameDevice is true, because Windows shows a mounted volume as a link, not as a directory.
+func SameDevice(_, _ os.FileInfo) bool { return true }

@@ -123,6 +123,9 @@ func (g *generation) close() error {
 // load opens the data file and puts its blocks into Badger: from the index file if the
 // generation is sealed, and otherwise from their headers.
 func (g *generation) load() (blocks []diskBlock, sealed bool, err error) {
+	if err := g.checkNoLinks(); err != nil {
+		return nil, false, err
+	}
 	if g.data, err = platform.OpenFile(g.path(dataName), os.O_RDWR, 0); err != nil { // seal may write
 		return nil, false, err
 	}
@@ -145,16 +148,4 @@ func (g *generation) load() (blocks []diskBlock, sealed bool, err error) {
 		g.position, err = checkPlaces(blocks, info.Size())
 	}
 	return blocks, sealed, err
-}
-
-// remove deletes the directory. It is renamed first, so that a start after a crash does
-// not take what is left for a damaged generation.
-func (g *generation) remove() error {
-	gone := filepath.Join(filepath.Dir(g.dir), gonePrefix+filepath.Base(g.dir))
-	if err := platform.Rename(g.dir, gone); platform.Busy(err) {
-		gone = g.dir // another program has a file open; the others can go
-	} else if err != nil {
-		return err
-	}
-	return os.RemoveAll(gone)
 }

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 
-	"tandem/internal/platform"
 	"tandem/kvstore/block"
 )
 
@@ -135,15 +134,12 @@ func (r *Ring) putAside(g *generation) {
 			break
 		}
 	}
-	to := filepath.Join(r.dir, strings.Replace(filepath.Base(g.dir), generationPrefix, asidePrefix, 1))
-	if platform.Rename(g.dir, to) != nil {
+	if _, err := g.rename(strings.Replace(filepath.Base(g.dir), generationPrefix, asidePrefix, 1)); err != nil {
 		r.removed(g.remove())
 	}
 }
 
-func (r *Ring) asides() []string {
-	return slices.DeleteFunc(fileNames(r.dir), func(name string) bool { return !strings.HasPrefix(name, asidePrefix) })
-}
+func (r *Ring) asides() []ownDir { return ownDirs(r.dir, asidePrefix) }
 
 // dropAside deletes the oldest generation that was set aside. False: there is none,
 // or it stays.
@@ -152,10 +148,10 @@ func (r *Ring) dropAside() bool {
 	if len(asides) == 0 {
 		return false
 	}
-	err := os.RemoveAll(filepath.Join(r.dir, asides[0]))
+	err := asides[0].Remove()
 	r.removed(err)
 	r.room.measure()
-	return err == nil
+	return len(r.asides()) < len(asides)
 }
 
 func (r *Ring) removed(err error) {

@@ -2,6 +2,7 @@ package ring
 
 import (
 	"archive/zip"
+	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -89,13 +90,13 @@ func TestFormat2Migrates(t *testing.T) {
 	}
 }
 
-// Directories without a data file, such as those of format 1, cannot be used.
+// A generation without a data file cannot be used.
 func TestRingSetsOtherFormatsAside(t *testing.T) {
 	t.Parallel()
 	dir := ringDir(t)
 	for i := range 5 { // more than are kept
 		other := filepath.Join(dir, fmt.Sprintf("%s%08d", generationPrefix, 1000+i))
-		if err := os.MkdirAll(filepath.Join(other, "unknown"), 0o700); err != nil {
+		if err := errors.Join(os.MkdirAll(other, 0o700), os.WriteFile(filepath.Join(other, "MANIFEST"), nil, 0o600)); err != nil {
 			t.Fatal(err)
 		}
 	}

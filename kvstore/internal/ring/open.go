@@ -93,7 +93,7 @@ func lockFolder(dir string) (*os.File, error) {
 // copied forward just before the process ended the newer copy counts.
 func (r *Ring) load() {
 	found := r.found()
-	r.trim(found)
+	r.trim()
 	r.room.measure()
 	for len(found) > 0 && r.room.free() < 0 {
 		r.removed(found[0].remove()) // the budget is smaller than it was
@@ -121,8 +121,10 @@ func (r *Ring) load() {
 	slices.Reverse(r.mu.gens)
 }
 
-// found are the generations in the folder, oldest first.
+// found are the generations in the folder, oldest first. New ones are numbered after every
+// entry with such a name, even a foreign one.
 func (r *Ring) found() []*generation {
+	own := ownDirs(r.dir, generationPrefix)
 	var out []*generation
 	for _, name := range fileNames(r.dir) {
 		digits, ok := strings.CutPrefix(name, generationPrefix)
@@ -131,26 +133,27 @@ func (r *Ring) found() []*generation {
 		if !ok || err != nil || seq >= math.MaxUint64/2 || filepath.Base(g.dir) != name {
 			continue
 		}
-		out = append(out, g)
 		r.sequence.Store(max(r.sequence.Load(), seq))
+		if slices.ContainsFunc(own, func(d ownDir) bool { return d.path == g.dir }) {
+			out = append(out, g)
+		}
 	}
 	slices.SortFunc(out, func(a, b *generation) int { return int(int64(a.seq) - int64(b.seq)) })
 	return out
 }
 
 // trim deletes what a crash left of dropped generations, and the index files of format 2.
-func (r *Ring) trim(found []*generation) {
-	for _, name := range fileNames(r.dir) {
-		if strings.HasPrefix(name, gonePrefix) {
-			r.removed(os.RemoveAll(filepath.Join(r.dir, name)))
-		}
+func (r *Ring) trim() {
+	for _, d := range ownDirs(r.dir, gonePrefix) {
+		r.removed(d.Remove())
 	}
-	for _, g := range found {
-		if names := fileNames(g.dir); slices.Contains(names, dataName) {
-			for _, name := range names {
-				if name != dataName && name != indexName && name != forgottenName {
-					os.Remove(g.path(name))
-				}
+	for _, d := range ownDirs(r.dir, generationPrefix) {
+		if !slices.Contains(d.Files, filepath.Join(d.path, dataName)) {
+			continue
+		}
+		for _, path := range d.Files {
+			if name := filepath.Base(path); name != dataName && name != indexName && name != forgottenName {
+				os.Remove(path)
 			}
 		}
 	}
@@ -206,11 +209,9 @@ func (r *Ring) Close() error {
 func Remove(dir string, log *slog.Logger) {
 	var bytes int64
 	var err error
-	for _, name := range fileNames(dir) {
-		if strings.HasPrefix(name, generationPrefix) || strings.HasPrefix(name, asidePrefix) || strings.HasPrefix(name, gonePrefix) {
-			bytes += folderBytes(filepath.Join(dir, name))
-			err = errors.Join(err, os.RemoveAll(filepath.Join(dir, name)))
-		}
+	for _, d := range ownDirs(dir, "") {
+		bytes += d.bytes(nil)
+		err = errors.Join(err, d.Remove())
 	}
 	switch {
 	case err != nil:

@@ -3,7 +3,6 @@ package ring
 import (
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"sync"
@@ -107,21 +106,12 @@ func (r *diskRoom) change() <-chan struct{} {
 	return r.changed
 }
 
-// folderBytes is what a folder takes with all that is in it. What goes away
-// meanwhile counts or not.
-func folderBytes(dir string) int64 { return reservedBytes(dir, nil) }
-
-// reservedBytes is folderBytes with a lower bound for some files.
+// reservedBytes is the disk space of the ring in dir, with a lower bound for some files. What
+// goes away meanwhile counts or not.
 func reservedBytes(dir string, taken map[string]int64) int64 {
-	var sum int64
-	filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
-		if err != nil {
-			return nil
-		}
-		if info, err := os.Lstat(path); err == nil { // Windows lists an open file with an old size
-			sum += max(platform.DiskBytes(info), taken[path])
-		}
-		return nil
-	})
+	sum := diskBytes(dir) + diskBytes(filepath.Join(dir, ringLockName))
+	for _, d := range ownDirs(dir, "") {
+		sum += d.bytes(taken)
+	}
 	return sum
 }

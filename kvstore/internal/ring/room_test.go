@@ -11,7 +11,11 @@ import (
 func TestReservedRoomCountsUntilItIsReleased(t *testing.T) {
 	const budget = 4 << 20
 	room := newDiskRoom(t.TempDir(), geometry{budget: budget})
-	f, err := os.Create(filepath.Join(room.dir, dataName))
+	dir := filepath.Join(room.dir, generationPrefix+"00000001")
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	f, err := os.Create(filepath.Join(dir, dataName))
 	if err != nil {
 		t.Fatal(err)
 	}

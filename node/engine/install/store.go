@@ -8,11 +8,13 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
 	"time"
 
+	"tandem/internal/ownfiles"
 	"tandem/internal/platform"
 )
 
@@ -28,7 +30,15 @@ func SystemStore() Store { return Store{DataDir: platform.SystemDir()} }
 const (
 	downloadPrefix = ".download-"
 	stagingPrefix  = ".staging"
+	stagingLink    = stagingPrefix + "-link"
 )
+
+var engineName = regexp.MustCompile(`^` + ownfiles.EngineName + `$`)
+
+// stagingName is the name of an engine's directory while it is unpacked or deleted.
+func stagingName(engine string) string {
+	return stagingPrefix + "." + strings.ReplaceAll(engine, "-", ".")
+}
 
 // ErrUnusable marks an engine that is complete but does not work on this machine.
 var ErrUnusable = errors.New("the engine does not work on this machine")
@@ -129,7 +139,8 @@ func (s Store) Install(ctx context.Context, backend string, assets []Asset, chec
 			err = fmt.Errorf("the disk of %s is full: %w; free some space or use another --data-dir", dir, err)
 		}
 	}()
-	staging := filepath.Join(dir, stagingPrefix)
+	name = Version + "-" + backend + "-" + strings.ToLower(rand.Text()[:6])
+	staging := filepath.Join(dir, stagingName(name))
 	if err := makeDir(staging, 0o755); err != nil {
 		return "", err
 	}
@@ -144,7 +155,6 @@ func (s Store) Install(ctx context.Context, backend string, assets []Asset, chec
 	if err := check(staging); err != nil {
 		return "", fmt.Errorf("%w: %w", ErrUnusable, err)
 	}
-	name = Version + "-" + backend + "-" + strings.ToLower(rand.Text()[:6])
 	if err := renameScanned(ctx, staging, filepath.Join(dir, name)); err != nil {
 		return "", err
 	}
@@ -189,7 +199,7 @@ func (s Store) add(ctx context.Context, a Asset, dir string) error {
 }
 
 func (s Store) setCurrent(name string) error {
-	link := filepath.Join(enginesDir(s.DataDir), stagingPrefix+"-link")
+	link := filepath.Join(enginesDir(s.DataDir), stagingLink)
 	if err := makeLink(name, link); err != nil {
 		return err
 	}
@@ -218,10 +228,10 @@ func (s Store) List() ([]Engine, error) {
 	current := s.currentName(Version)
 	var engines []Engine
 	for _, entry := range entries {
-		parts := strings.Split(entry.Name(), "-")
-		if !entry.IsDir() || len(parts) != 3 {
+		if !entry.IsDir() || !isEngine(filepath.Join(enginesDir(s.DataDir), entry.Name())) {
 			continue
 		}
+		parts := strings.Split(entry.Name(), "-")
 		e := Engine{Name: entry.Name(), Version: parts[0], Backend: parts[1], Dir: filepath.Join(enginesDir(s.DataDir), entry.Name()), Current: entry.Name() == current}
 		files, err := os.ReadDir(e.Dir)
 		if err != nil {
@@ -235,6 +245,19 @@ func (s Store) List() ([]Engine, error) {
 		engines = append(engines, e)
 	}
 	return engines, nil
+}
+
+// isEngine reports whether Install has made a directory. One whose libraries are damaged still
+// has the name of a known backend.
+func isEngine(dir string) bool {
+	if !engineName.MatchString(filepath.Base(dir)) {
+		return false
+	}
+	if backend := Backend(dir); backend == "custom" || slices.ContainsFunc(variants, func(v variant) bool { return v.backend == backend }) {
+		return true
+	}
+	_, err := Locate(dir)
+	return err == nil
 }
 
 // Remove deletes an engine. If it was current, another one of this Version takes over.
@@ -254,7 +277,7 @@ func (s Store) Remove(name string) error {
 		return fmt.Errorf("engine %q is not installed; `tandem engine list` shows the names", name)
 	}
 	// Windows cannot delete the libraries of a running worker, and must not leave half an engine.
-	if err := platform.Rename(engines[i].Dir, filepath.Join(enginesDir(s.DataDir), stagingPrefix+"."+strings.ReplaceAll(name, "-", "."))); err != nil {
+	if err := platform.Rename(engines[i].Dir, filepath.Join(enginesDir(s.DataDir), stagingName(name))); err != nil {
 		return fmt.Errorf("%w; if a node uses this engine, stop it first", err)
 	}
 	s.sweep(stagingPrefix)
@@ -311,8 +334,32 @@ func makeDir(dir string, mode os.FileMode) error {
 func (s Store) sweep(prefix string) {
 	entries, _ := os.ReadDir(enginesDir(s.DataDir))
 	for _, e := range entries {
-		if strings.HasPrefix(e.Name(), prefix) {
+		if strings.HasPrefix(e.Name(), prefix) && isTemporary(enginesDir(s.DataDir), e) {
 			os.RemoveAll(filepath.Join(enginesDir(s.DataDir), e.Name()))
 		}
 	}
+}
+
+var (
+	stagedEngine = regexp.MustCompile(`^` + ownfiles.StagedEngineName + `$`)
+	downloadName = regexp.MustCompile(`^` + ownfiles.EngineDownloadName + `$`)
+)
+
+// isTemporary reports whether a command of this or an earlier release has left an entry of dir.
+func isTemporary(dir string, e os.DirEntry) bool {
+	path := filepath.Join(dir, e.Name())
+	switch {
+	case e.Name() == stagingLink:
+		target, _ := os.Readlink(path) // on Windows it is a file
+		return engineName.MatchString(cmp.Or(target, nameIn(path)))
+	case !e.IsDir():
+		return e.Type().IsRegular() && downloadName.MatchString(e.Name())
+	case e.Name() == stagingPrefix: // where releases up to 0.4.0 unpacked; other programs use the name too
+		files, _ := os.ReadDir(path)
+		return slices.ContainsFunc(files, func(f os.DirEntry) bool {
+			name := strings.TrimPrefix(f.Name(), "lib")
+			return strings.HasPrefix(name, "ggml") || strings.HasPrefix(name, "llama.")
+		})
+	}
+	return stagedEngine.MatchString(e.Name())
 }

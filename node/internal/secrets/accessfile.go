@@ -10,6 +10,7 @@ import (
 	"regexp"
 
 	"tandem/cluster/identity"
+	"tandem/internal/ownfiles"
 	"tandem/node/internal/config"
 	"tandem/node/internal/datadir"
 )
@@ -111,11 +112,11 @@ func (s *Keyring) dropFormerKeys() error {
 		return nil
 	}
 	aside := filepath.Join(dir, datadir.RaftAloneDir)
-	if err := os.RemoveAll(aside); err != nil {
+	if err := ownfiles.Raft.Remove(aside); err != nil {
 		return err
 	}
 	s.env.Log.Warn("this node joins a cluster, whose API keys, settings and pins replace those that it had alone", "former", aside)
-	return os.Rename(filepath.Join(dir, datadir.RaftDir), aside)
+	return ownfiles.Raft.Move(filepath.Join(dir, datadir.RaftDir), aside)
 }
 
 var generatedForm = regexp.MustCompile(`^sk-tandem-[A-Z2-7]{26}$`)

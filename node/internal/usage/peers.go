@@ -126,7 +126,7 @@ func (s *Store) storeCopy(peer member.ID, h history) error {
 	entries, err := os.ReadDir(dir)
 	var files []fs.FileInfo
 	for _, entry := range entries {
-		if info, err := entry.Info(); err == nil {
+		if info, err := entry.Info(); err == nil && isCopy(entry) {
 			files = append(files, info)
 		}
 	}
@@ -135,6 +135,13 @@ func (s *Store) storeCopy(peer member.ID, h history) error {
 		err = errors.Join(err, os.Remove(filepath.Join(dir, old.Name())))
 	}
 	return err
+}
+
+// isCopy reports whether storeCopy has made a file: its name is a node's id.
+func isCopy(entry fs.DirEntry) bool {
+	id, isJSON := strings.CutSuffix(entry.Name(), ".json")
+	_, err := member.ParseID(id)
+	return isJSON && err == nil && entry.Type().IsRegular()
 }
 
 // gather returns the histories of all nodes for a period, and notes on what they lack. A node that
@@ -152,8 +159,8 @@ func (s *Store) gather(ctx context.Context, length time.Duration) (histories map
 	}
 	copies, _ := os.ReadDir(filepath.Join(s.dir, copiesDir)) // there may be none
 	for _, file := range copies {
-		id, isCopy := strings.CutSuffix(file.Name(), ".json")
-		if _, answered := histories[member.ID(id)]; answered || !isCopy {
+		id := strings.TrimSuffix(file.Name(), ".json")
+		if _, answered := histories[member.ID(id)]; answered || !isCopy(file) {
 			continue
 		}
 		if h, err := readHistory(filepath.Join(s.dir, copiesDir, file.Name())); err == nil {

@@ -1,0 +1,23 @@
+package quorum
+
+import (
+	"path/filepath"
+	"testing"
+
+	"tandem/internal/ownfiles/foreigntest"
+)
+
+func TestSetAsideDeletesOnlyItsOwnFiles(t *testing.T) {
+	dir := t.TempDir()
+	parent := filepath.Join(dir, asideDir)
+	foreigntest.Plant(t, parent, "000-backup/"+storeFile, "000002/notes.txt")
+	foreigntest.PlantLinked(t, filepath.Join(parent, "000000"), storeFile)
+	foreigntest.Write(t, parent, "000001/"+storeFile, "000002/"+mergeFile)
+	for range asideMax {
+		foreigntest.Write(t, dir, storeFile)
+		if _, err := setAside(dir, storeFile); err != nil {
+			t.Fatal(err)
+		}
+	}
+	foreigntest.WantGone(t, parent, "000001", "000002/"+mergeFile)
+}
