@@ -34,7 +34,7 @@ LDFLAGS := -s -w -X tandem/node.Version=$(VERSION)
 PREFIX ?= /usr/local
 export TANDEM_TEST_ENGINE ?= $(CURDIR)/build/engine
 
-.PHONY: help cgo-flags typecheck test-macos test-windows run build model engine install uninstall check check-go test test-full test-deps test-go test-race test-virtual test-simulation test-weeks simulate test-long test-model test-compat test-upgrade test-upgrade-access test-install test-vm test-open-webui lint-workflow test-web test-e2e test-e2e-full test-gpu test-architectures vet lint lint-scripts bench bench-kv bench-peers bench-dynamo bench-mtp bench-pipeline bench-groups bench-start bench-transfer netlab fuzz soak soak-cluster backends release image webui clean
+.PHONY: help cgo-flags typecheck test-macos test-windows run build model engine install uninstall check check-go test test-full test-deps test-go test-race test-virtual test-simulation test-weeks test-weeks-habits test-weeks-random simulate test-long test-virtual-race test-model test-compat test-upgrade test-upgrade-access test-install test-vm test-open-webui lint-workflow test-web test-e2e test-e2e-full test-gpu test-architectures vet lint lint-scripts bench bench-kv bench-peers bench-dynamo bench-mtp bench-pipeline bench-groups bench-start bench-transfer netlab fuzz soak soak-cluster backends release image webui clean
 
 help: ## list the targets
 	@grep -E '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{ printf "%-20s%s\n", $$1, $$2 }'
@@ -72,10 +72,19 @@ check: ## the inner loop: gofmt, vet, types for Windows and macOS, and the short
 	@tools/test/run.sh $@ vet typecheck check-go
 
 test: ## what CI runs; ends with the time of each stage and a list of what was skipped
-	@tools/test/run.sh $@ test-deps 'lint-scripts &' build 'test-simulation &' engine test-web test-go 'lint &' 'test-virtual &' test-compat test-e2e
+	@tools/test/run.sh $@ test-deps 'lint-scripts &' build 'test-simulation &' engine test-web test-race test-go 'lint &' 'test-virtual &' test-compat test-e2e
 
-test-full: ## all tests that `make test` leaves out; run both before a release (as root)
-	@tools/test/run.sh $@ test-deps engine test-race test-long test-weeks test-model test-gpu test-architectures test-macos test-windows test-install test-vm lint-workflow test-upgrade 'test-upgrade FROM=0.3.0' 'test-upgrade FROM=0.2.0' 'test-upgrade FROM=0.1.0' test-upgrade-access test-e2e-full test-open-webui
+RELEASES := $(shell awk '$$2 { print $$1 }' VERSIONS)
+# $(call stages,TARGET,VARIABLE,VALUES) is one stage for each value, so that a killed run loses little.
+stages = $(foreach value,$(or $(3),$(error cannot list the stages of $(1))),'$(1) $(2)=$(value)')
+
+test-full: ## all tests that `make test` leaves out; resumes where the last run of this commit ended (as root)
+	@tools/test/run.sh --resume $@ test-deps engine lint-workflow \
+		$(call stages,test-upgrade,FROM,$(RELEASES)) test-upgrade-access \
+		test-long $(call stages,test-virtual-race,SHARD,1/4 2/4 3/4 4/4) test-weeks-habits test-weeks-random \
+		test-model test-gpu test-architectures test-macos test-windows test-install \
+		$(call stages,test-vm,SCENARIOS,$(shell python3 tools/vm/run.py --list)) \
+		$(call stages,test-e2e-full,PART,$(shell tools/e2e/run.sh parts)) test-open-webui
 
 # libfabric is for the RDMA tests.
 test-deps:
@@ -105,12 +114,14 @@ VIRTUAL_TESTS = $(shell tools/test/virtual-tests.sh $(VIRTUAL_PACKAGES))
 check-go: engine
 	$(call gotest,short) -p 3 -parallel 4 -short -tags '$(TAGS)' -skip '$(MODEL_TESTS)|$(VIRTUAL_TESTS)' ./...
 
-test-go: test-deps engine ## unit, transcript, fuzz-seed and in-process tests
-	$(call gotest,go) -p 4 -tags '$(TAGS)' -timeout 20m -skip '$(MODEL_TESTS)|$(LONG_TESTS)|$(VIRTUAL_TESTS)' $$(go list ./... | grep -vx tandem/internal/simulation)
+# kvstore runs here too: under the race detector its arena is in the Go heap, and not mapped.
+test-go: test-deps engine ## the Go tests that test-race leaves out: sequential packages and heavy tests
+	$(call gotest,sequential) -tags '$(TAGS)' $(SEQUENTIAL) ./kvstore
+	$(call gotest,heavy) -tags '$(TAGS)' -run '$(HEAVY_TESTS)' $(HEAVY_PACKAGES)
 	$(call gotest,no-rdma) ./xfer/fabric
 
 # Package node runs alone: its slowed clusters miss Raft heartbeats beside other packages' tests.
-test-race: test-deps engine ## test-go with the race detector; run it after a change to concurrent code
+test-race: test-deps engine ## unit, transcript, fuzz-seed and in-process tests, with the race detector
 	$(call gotest,race-node) -race -tags '$(TAGS)' -timeout 30m -skip '$(LONG_TESTS)|$(VIRTUAL_TESTS)' ./node
 	$(call gotest,race) -race -tags '$(TAGS)' -timeout 20m -skip '$(MODEL_TESTS)|$(HEAVY_TESTS)|$(LONG_TESTS)|$(VIRTUAL_TESTS)' $$(go list ./... | grep -vxF "$$(go list ./node ./internal/simulation $(SEQUENTIAL))")
 
@@ -120,26 +131,33 @@ test-virtual: test-deps ## the cluster tests in virtual time
 test-simulation: ## five simulated hours of random households, and the saved schedules
 	$(call gotest,simulation) -tags '$(TAGS)' -timeout 60m ./internal/simulation
 
-test-weeks: ## two simulated weeks of households with and without habits
-	$(call gotest,weeks) -tags '$(TAGS)' -timeout 2h -run TestTwoWeeks ./internal/simulation -weeks 2
+test-weeks: test-weeks-habits test-weeks-random ## two simulated weeks of households with and without habits
+
+test-weeks-habits:
+	$(call gotest,weeks-habits) -tags '$(TAGS)' -timeout 1h -run TestTwoWeeks/habits ./internal/simulation -weeks 2
+
+test-weeks-random:
+	$(call gotest,weeks-random) -tags '$(TAGS)' -timeout 1h -run TestTwoWeeks -skip TestTwoWeeks/habits ./internal/simulation -weeks 2
 
 SEEDS ?= 100
 simulate: ## random households under random faults, in virtual time (SEEDS=100; SIMULATE='-first 42' passes flags)
 	TANDEM_TEST_TIMELINES=$(CURDIR)/build/simulate go test -tags '$(TAGS)' -timeout 0 -count 1 -v -run TestSeeds ./internal/simulation -seeds $(SEEDS) $(SIMULATE)
 
-test-long: test-deps engine ## the long, heavy and virtual-time Go tests, with the race detector
+test-long: test-deps engine ## the long and heavy Go tests, with the race detector
 	$(call gotest,long-node) -race -tags '$(TAGS)' -timeout 20m -run '$(LONG_TESTS)' ./node
 	$(call gotest,long) -race -tags '$(TAGS)' -timeout 20m -run '$(LONG_TESTS)|$(HEAVY_TESTS)' $(LONG_PACKAGES) $(HEAVY_PACKAGES)
-	$(call gotest,virtual-race) -race -tags '$(TAGS)' -timeout 90m -run '$(VIRTUAL_TESTS)' $(VIRTUAL_PACKAGES)
+
+test-virtual-race: test-deps ## test-virtual with the race detector (SHARD=1/4 runs a quarter)
+	$(call gotest,virtual-race) -race -tags '$(TAGS)' -timeout 90m -run '$(shell SHARD=$(SHARD) tools/test/virtual-tests.sh $(VIRTUAL_PACKAGES))' $(VIRTUAL_PACKAGES)
 
 test-model: engine ## generation, KV restore and pipeline stages with SmolLM2, or with TANDEM_TEST_MODEL
 	model=$${TANDEM_TEST_MODEL:-$$(tools/smollm2.sh build)} && model=$$(realpath "$$model") && test -e "$$model" && \
-	TANDEM_TEST_MODEL=$$model $(call gotest,model) -tags '$(TAGS)' -run '$(MODEL_TESTS)' ./node/engine/llama ./node/engine/stock
+	TANDEM_TEST_MODEL=$$model $(call gotest,model) -tags '$(TAGS)' -run '$(MODEL_TESTS)' ./node/engine/enginetest ./node/engine/llama ./node/engine/stock
 
 test-compat: engine ## the flags, routes, metrics and stored data of earlier releases still work
 	python3 tools/compat/release.py --node bin/node
 
-FROM := $(shell awk '$$2 { print $$1; exit }' VERSIONS)
+FROM := $(firstword $(RELEASES))
 OLD := build/upgrade/tandem-$(FROM)
 test-upgrade: build $(OLD) ## rolling upgrade of three nodes under load, from the last release, FROM=version or OLD=binary
 	python3 tools/compat/upgrade.py --old $(OLD) --new bin/node
@@ -153,13 +171,15 @@ test-install: ## archive and `make install` as an ordinary user; arm64 under qem
 	python3 tools/e2e/installed.py --release build/release
 
 VM := build/_vm
-test-vm: test-deps engine $(VM)/share/old.deb ## the service, sleep, RDMA, power cuts and containers in Debian guests (as root; SCENARIOS=...)
+# $(call if-scenario,NAME,TEXT) is TEXT if that scenario is to run.
+if-scenario = $(if $(filter $(1),$(or $(SCENARIOS),$(1))),$(2))
+test-vm: test-deps engine $(call if-scenario,upgrade,$(VM)/share/old.deb) ## the service, sleep, RDMA, power cuts and containers in Debian guests (as root; SCENARIOS=...)
 	tools/test/deps.sh qemu-system-x86=/usr/bin/qemu-system-x86_64 qemu-utils=/usr/bin/qemu-img e2fsprogs=/sbin/mke2fs xz-utils=/usr/bin/xz \
-		libfaketime=/usr/lib/x86_64-linux-gnu/faketime buildah=/usr/bin/buildah
+		libfaketime=/usr/lib/x86_64-linux-gnu/faketime $(call if-scenario,containers,buildah=/usr/bin/buildah)
 	tools/vm/image.sh $(VM)
 	rm -rf $(VM)/release
 	tools/release/release.sh --out $(VM)/release x86-64-v3
-	$(if $(filter containers,$(or $(SCENARIOS),containers)),tools/vm/container.sh $(VM))
+	$(call if-scenario,containers,tools/vm/container.sh $(VM))
 	unshare -n python3 tools/vm/run.py $(VM) $(SCENARIOS)
 
 # The package of 0.3.0, the last release whose service had a dynamic user.
@@ -183,8 +203,8 @@ test-web: ## unit tests of the page and a check that webui/dist is built from we
 test-e2e: test-deps engine ## SDKs, the manual's commands, the web UI and short fault runs against bin/node
 	tools/with-test-tools.sh tools/e2e/run.sh ci
 
-test-e2e-full: test-deps engine $(OLD) ## all other end-to-end scripts
-	LAST_RELEASE=$(OLD) tools/with-test-tools.sh tools/e2e/run.sh full
+test-e2e-full: test-deps engine $(OLD) ## all other end-to-end scripts (PART=one of `tools/e2e/run.sh parts`)
+	LAST_RELEASE=$(OLD) tools/with-test-tools.sh tools/e2e/run.sh full $(PART)
 
 test-open-webui: build ## real Open WebUI, set up from the Connect page, chats and answers from a document (as root)
 	tools/test/deps.sh iproute2=/sbin/ip
@@ -223,6 +243,7 @@ lint: vet typecheck ## gofmt, vet, types for other systems, staticcheck, API com
 lint-scripts: ## ruff, mypy and oxlint, and the tests of scripts
 	tools/with-test-tools.sh tools/test/lint-scripts.sh
 	python3 tools/test/skips_test.py
+	python3 tools/test/run_test.py
 	python3 tools/bench/dynamo_results_test.py
 
 bench: build ## measure: HTTP against a bare loop, TTFT, start, memory

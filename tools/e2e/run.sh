@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
 # End-to-end tests of bin/node. Run it through tools/with-test-tools.sh.
 #
-#   run.sh ci     the steps of `make test`
-#   run.sh full   all other steps
+#   run.sh ci            the steps of `make test`
+#   run.sh full [PART]   all other steps, or one part of them
+#   run.sh parts         lists the parts
 #
 # E2E_STEPS is a regular expression that selects steps by their title.
 # MOONCAKE is the file of Mooncake's conversation trace; see fallback.py.
@@ -10,8 +11,14 @@ set -euo pipefail
 root=$(cd "$(dirname "$0")/../.." && pwd)
 cd "$root"
 tier=${1:-}
-if [[ $tier != ci && $tier != full ]]; then
-  echo "usage: $0 ci|full" >&2
+parts=(networks small trained routing clients) # each is a function part_NAME
+if [ "$tier" = parts ]; then
+  echo "${parts[*]}"
+  exit 0
+elif [[ $tier = full && " ${parts[*]} " = *" ${2:-} "* ]]; then
+  parts=("$2")
+elif [[ $* != ci && $* != full ]]; then
+  echo "usage: $0 ci | full [PART] | parts; the parts are ${parts[*]}" >&2
   exit 2
 fi
 node=$root/bin/node
@@ -62,9 +69,16 @@ ci_waiting() {
 
 full() {
   install_packages
-  together full_dead_node full_homes full_small full_web
-  together full_one_node full_trained
-  # These depend on measured speeds.
+  local part
+  for part in "${parts[@]}"; do "part_$part"; done
+}
+
+part_networks() { together full_dead_node full_homes full_web; }
+part_small() { together full_small; } # its nodes end with the sequence
+part_trained() { together full_one_node full_trained; }
+
+# The steps of the last two parts depend on measured speeds.
+part_routing() {
   script "several models share a cluster" 1500 household.py --minutes "${CHURN:-1}" --small "$model" \
     --large "$(tools/smollm2.sh build 360M)" --embedder "$(tools/smollm2.sh build sentence-transformers/all-MiniLM-L6-v2)" \
     --reranker "$(tools/smollm2.sh build cross-encoder/ms-marco-MiniLM-L6-v2)"
@@ -72,6 +86,9 @@ full() {
   script "routing: bursts, kills, freezes and slow starts" 1200 routes.py --model "$model" --only "^$ci_routes"
   in_namespaces "idle cost" 900 idle.py --engine "$engine" --model "$model"
   script "ten times the models" 900 many_models.py --seconds 40
+}
+
+part_clients() {
   script "the history of a day" 900 gains.py --model "$model" \
     --embedder "$(tools/smollm2.sh build sentence-transformers/all-MiniLM-L6-v2)"
   unless=$([ -f "${MOONCAKE:-}" ] || echo "the trace is not in this repository; MOONCAKE names its file. "
@@ -91,7 +108,7 @@ full() {
 
 full_web() {
   local files
-  renice -n 5 -p $BASHPID >/dev/null
+  renice -n 5 -p $BASHPID >/dev/null # the home networks, which run meanwhile, must not miss a heartbeat
   mapfile -t files < <(printf '%s\n' webui/e2e/*.test.mjs | grep -vxF "$ci_browser")
   browser "web UI: chat and cluster, with a stand-in node" 1500 "${files[@]}"
   script "models compete under churn" 400 churn.py --nodes 3 --models 3 --max-models 1 --parallel 2 --clients 8 --tokens 40 --minutes 0.3
@@ -113,7 +130,6 @@ full_homes() {
 }
 
 full_small() {
-  renice -n 5 -p $BASHPID >/dev/null # the home networks, which run meanwhile, must not miss a heartbeat
   serve tandem-tiny
   step "the built-in model" 300 python tools/builtin-model/eval.py --base "${served[0]}" --at-least 40
   script "KV transfers over sockets" 400 transfers.py --transfers "${TRANSFERS:-30}" --way network

@@ -1,4 +1,4 @@
-"""Lists what a test run skipped and why: skips.py LOG_DIRECTORY.
+"""Lists what a test run skipped and why: skips.py LOG_DIRECTORY...
 
 A test that one stage skips and another runs is not listed. A script reports a skipped check
 by printing "SKIP name: reason".
@@ -65,9 +65,9 @@ def scripts(lines: Iterable[str]) -> Iterator[Outcome]:
             yield m[1], m[2] or NO_REASON
 
 
-def skipped(logs: Path) -> dict[str, str]:
+def skipped(*directories: Path) -> dict[str, str]:
     outcomes: list[Outcome] = []
-    for path in sorted(filter(Path.is_file, logs.iterdir())):
+    for path in sorted(path for logs in directories for path in logs.iterdir() if path.is_file()):
         lines = [line for line in path.read_text("utf-8", "replace").split("\n") if line]
         outcomes += go_json(lines) if path.suffix == ".json" else [*go_verbose(lines), *scripts(lines)]
     ran = {name for name, reason in outcomes if reason is None}
@@ -75,7 +75,7 @@ def skipped(logs: Path) -> dict[str, str]:
 
 
 def main() -> None:
-    found = skipped(Path(sys.argv[1]))
+    found = skipped(*map(Path, sys.argv[1:]))
     print(f"Skipped ({len(found)}):" if found else "Nothing was skipped.")
     for name, reason in found.items():
         print(f"  {name}: {reason}")

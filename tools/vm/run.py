@@ -83,6 +83,7 @@ def play(name: str, guests: list[Guest], cable: Cable, logs: Path) -> bool:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--list", action="version", version=" ".join(SCENARIOS), help="print the scenarios")
     parser.add_argument("images", type=Path, help="the directory of image.sh")
     parser.add_argument("scenarios", nargs="*", help=f"of {', '.join(SCENARIOS)}; default: all")
     args = parser.parse_args()
