@@ -11,8 +11,10 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 	"syscall"
 
+	"tandem/internal/ownfiles"
 	"tandem/internal/platform"
 )
 
@@ -77,13 +79,38 @@ func (t *takeover) check() error {
 	case !hasNode(t.from):
 		return fmt.Errorf("--take-over: %s has no node; name its directory with --data-dir", t.from)
 	case len(inService) > 0 || hasNode(dynamicDataDir):
-		return fmt.Errorf("--take-over: the service already has data in %s; `tandem service uninstall --purge` deletes it", t.to)
+		return fmt.Errorf("--take-over: the service already has data in %s; `tandem service uninstall --purge` deletes its own files, and names those that you must move", t.to)
 	case isInUse(t.from):
 		return fmt.Errorf("--take-over: a node is running with %s; stop it first", t.from)
 	case t.owner != nil && exists(filepath.Join(t.owner.HomeDir, ".config/systemd/user", unitName)):
 		return errors.New("--take-over: the node is a user service; first run `tandem service uninstall` without sudo")
 	}
+	return t.checkContent()
+}
+
+// checkContent refuses a directory that also serves another purpose, since all of it would move.
+func (t *takeover) checkContent() error {
+	source, err := platform.RealPath(t.from)
+	if err != nil {
+		return err
+	}
+	found, err := ownfiles.WholeNode.List(source)
+	if err != nil {
+		return fmt.Errorf("--take-over: %w", err)
+	}
+	if len(found.Foreign) > 0 {
+		return fmt.Errorf("--take-over: %s also holds other files or disks, which would move with it: %s; move them out, or install a service without sudo, which uses the directory in place", t.from, firstOf(found.Foreign))
+	}
 	return nil
+}
+
+// firstOf lists some paths, and counts the rest.
+func firstOf(paths []string) string {
+	const shown = 8
+	if len(paths) <= shown {
+		return strings.Join(paths, ", ")
+	}
+	return fmt.Sprintf("%s and %d more", strings.Join(paths[:shown], ", "), len(paths)-shown)
 }
 
 // run gives the directory to an account. The former owner keeps a copy of the admin key, for commands.

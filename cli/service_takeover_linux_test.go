@@ -8,6 +8,7 @@ import (
 	"syscall"
 	"testing"
 
+	"tandem/internal/ownfiles/foreigntest"
 	"tandem/internal/platform"
 	"tandem/node/engine/enginetest"
 	"tandem/node/nodetest"
@@ -78,6 +79,28 @@ func TestTakeoverRefusals(t *testing.T) {
 	} {
 		if err := move.check(); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}
+
+func TestTakeoverRefusesADirectoryWithOtherUses(t *testing.T) {
+	for foreign, named := range map[string]string{
+		"":                 "",
+		"photos/a.jpg":     "photos",
+		"history/diary":    "history/diary",
+		"engines/godot/a":  "engines/godot",
+		"kv/disk/disk.img": "kv/disk/disk.img",
+		"models/sd/a.ckpt": "models/sd",
+		"models/manifests/registry.ollama.ai/library/m/latest": "models/manifests/registry.ollama.ai",
+	} {
+		move := takeover{from: t.TempDir(), to: filepath.Join(t.TempDir(), "new")}
+		foreigntest.Write(t, move.from, "node-id", "config.yaml", "releases/tandem.tar.gz", "models/own.gguf", "models/blobs/sha256-0")
+		foreigntest.PlantLinked(t, filepath.Join(move.from, "kv-on-ssd"), "a")
+		if foreign != "" {
+			foreigntest.Plant(t, move.from, foreign)
+		}
+		if err := move.check(); (err == nil) != (foreign == "") || err != nil && !strings.Contains(err.Error(), named+";") {
+			t.Errorf("with %q: %v", foreign, err)
 		}
 	}
 }
