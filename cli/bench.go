@@ -55,11 +55,11 @@ func (a *app) benchCommand() *cobra.Command {
 			if cluster.on {
 				return a.benchCluster(cmd.Context(), &cluster, rounds, asJSON)
 			}
-			c, _, err := a.ownConfig()
+			c, settings, err := a.ownConfig()
 			if err != nil {
 				return err
 			}
-			report, err := a.bench(cmd.Context(), c, rounds)
+			report, err := a.bench(cmd.Context(), withModelsDir(c, settings), rounds)
 			if err != nil {
 				return err
 			}
@@ -114,6 +114,7 @@ func (a *app) bench(ctx context.Context, c node.Config, rounds int) (*benchRepor
 		return nil, err
 	}
 	defer os.RemoveAll(c.DataDir)
+	c.ModelsDir = ""
 	c.Context, c.Parallel, c.Models = benchContext, slices.Max(benchStreams), []string{model}
 	for round := range rounds {
 		fmt.Fprintf(a.env.Err, "round %d of %d\n", round+1, rounds)
@@ -171,20 +172,15 @@ func (a *app) benchModel(ctx context.Context, c node.Config) (string, error) {
 	if len(c.Models) > 0 {
 		return c.Models[0], nil
 	}
-	var ref string
-	err := a.withLibrary(c, func(l api.Library) error {
-		models, err := l.List(ctx)
-		if err != nil {
-			return err
-		}
-		if len(models) == 0 {
-			return errors.New("there is no model on this machine; get one with `tandem pull hf.co/HuggingFaceTB/SmolLM2-135M-Instruct`")
-		}
-		real := slices.IndexFunc(models, func(m api.Model) bool { return m.Source != "built-in" })
-		ref = models[max(real, 0)].Name
-		return nil
-	})
-	return ref, err
+	models, err := node.ListModels(ctx, c)
+	if err != nil {
+		return "", err
+	}
+	if len(models) == 0 {
+		return "", errors.New("there is no model on this machine; get one with `tandem pull hf.co/HuggingFaceTB/SmolLM2-135M-Instruct`")
+	}
+	real := slices.IndexFunc(models, func(m api.Model) bool { return m.Source != "built-in" })
+	return models[max(real, 0)].Name, nil
 }
 
 // benchStopLimit is more than a node without requests needs to end.

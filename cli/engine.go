@@ -68,6 +68,9 @@ func (a *app) engineInstallCommand() *cobra.Command {
 			if _, in.store, err = a.engineStores(); err != nil {
 				return err
 			}
+			if err := node.CheckDataDir(in.store.DataDir); err != nil {
+				return err
+			}
 			if a.besideSystemService() && !platform.Privileged() {
 				return errors.New("the system service would not find this engine; run the command with sudo, or name a node of your own with --data-dir")
 			}

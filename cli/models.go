@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -60,7 +61,7 @@ func (a *app) pullCommand() *cobra.Command {
 			}
 			if err == nil && here && !asJSON {
 				p.close()
-				fmt.Fprintf(a.env.Err, "%s is in %s, for nodes with this --data-dir\n", name, c.DataDir)
+				fmt.Fprintf(a.env.Err, "%s is in %s, for nodes with this --data-dir\n", name, cmp.Or(c.ModelsDir, c.DataDir))
 				a.printFitOfFile(cmd.Context(), c, args[0])
 			}
 			if err != nil || !all {
@@ -193,10 +194,7 @@ func (a *app) models(ctx context.Context, c node.Config) (models []api.Model, er
 	}
 	err = newClient(c).get(ctx, "/v1/models", &list)
 	if noNodeHere(err) {
-		err = a.withLibrary(c, func(l api.Library) error {
-			models, err = l.List(ctx)
-			return err
-		})
+		return node.ListModels(ctx, c)
 	}
 	for _, m := range list.Data {
 		m.Name, m.Modified, m.ContextLength, m.Model.Memory = m.ID, time.Unix(m.Created, 0), m.Context, m.Memory

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"tandem/atomicfile"
@@ -79,7 +80,7 @@ func (a *app) config() (node.Config, []node.Setting, error) {
 	c, settings, err := a.ownConfig()
 	found := a.findService()
 	if err != nil || found == nil {
-		return c, settings, err
+		return withModelsDir(c, settings), settings, err
 	}
 	c.Listen = found.Listen
 	if key := node.FirstKey(found.Config); len(c.APIKeys) == 0 && key != "" {
@@ -91,7 +92,15 @@ func (a *app) config() (node.Config, []node.Setting, error) {
 	if !found.system {
 		c.DataDir = found.DataDir
 	}
-	return c, settings, nil
+	return withModelsDir(c, settings), settings, nil
+}
+
+// withModelsDir lets a command use the store of its data directory's node, unless --models-dir is given.
+func withModelsDir(c node.Config, settings []node.Setting) node.Config {
+	if slices.Contains(settings, node.Setting{Name: "models-dir", Origin: "default"}) {
+		c.ModelsDir = node.LastModelsDir(c.DataDir)
+	}
+	return c
 }
 
 // serviceToExamine is the system service if doctor should run in its place; else nil.

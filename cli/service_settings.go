@@ -38,7 +38,7 @@ func (s *service) settle(given map[string][]string, home string) error {
 		}
 		return filepath.Join(dir, path)
 	}
-	for _, name := range []string{"data-dir", "secret-file", "backends", "tls-cert", "tls-key", "tls-ca"} {
+	for _, name := range []string{"data-dir", "models-dir", "secret-file", "backends", "tls-cert", "tls-key", "tls-ca"} {
 		if v := given[name]; len(v) > 0 && v[0] != "" {
 			given[name] = []string{absolute(v[0])}
 		}

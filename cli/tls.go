@@ -100,6 +100,9 @@ func (a *app) agentURL(ctx context.Context, c node.Config, cl *client, ag *agent
 		}
 		bundle = append(bundle, more...)
 	}
+	if err := node.CheckDataDir(c.DataDir); err != nil {
+		return "", err
+	}
 	if err = os.MkdirAll(c.DataDir, 0o700); err == nil {
 		err = atomicfile.Write(file, bundle, 0o600)
 	}

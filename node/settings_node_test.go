@@ -196,7 +196,8 @@ func identityScenario(t *testing.T, c change) facts {
 		elapse(time.Second)
 		first, _, _ := strings.Cut(log.String(), "\n")
 		return facts{"answered by": header.Get("X-Tandem-Node"), "id is in $DIR": fileExists(filepath.Join(dir, "node-id")),
-			"log is JSON": json.Valid([]byte(first)), "logs at level info": strings.Contains(log.String(), "INFO")}
+			"blobs are in $DIR": fileExists(filepath.Join(dir, "blobs")),
+			"log is JSON":       json.Valid([]byte(first)), "logs at level info": strings.Contains(log.String(), "INFO")}
 	})
 }
 

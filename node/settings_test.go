@@ -63,6 +63,7 @@ var scenarios = []scenario{
 	{"identity", identityScenario, []effect{
 		{byFlag("name", "attic"), "answered by", "n1", "attic"},
 		{byFlag("data-dir", "$DIR"), "id is in $DIR", "false", "true"},
+		{byFlag("models-dir", "$DIR"), "blobs are in $DIR", "false", "true"},
 		{byFlag("log-format", "json"), "log is JSON", "false", "true"},
 		{byFlag("log-level", "error"), "logs at level info", "true", "false"},
 	}},

@@ -92,6 +92,9 @@ func (n *Node) status() admin.Status {
 	}
 	n.clusterStatus(&s, names)
 	s.TLS, s.Cluster.Problems = n.keyring.HTTPS.Mode(), append(s.Cluster.Problems, n.keyring.HTTPS.Problems(time.Now())...)
+	if problem := n.store.Problem(); problem != nil {
+		s.Cluster.Problems = append(s.Cluster.Problems, problem.Detail())
+	}
 	upstreams, problems := n.upstreams.Status()
 	s.Upstreams, s.Cluster.Problems = upstreams, append(s.Cluster.Problems, problems...)
 	s.Away, s.Conflicts = n.fleet.ModelProblems()

@@ -88,6 +88,12 @@ func Space(dir string) (free, size int64, err error) { return space(dir) }
 // NoSpace reports whether an error comes from a full disk or quota.
 func NoSpace(err error) bool { return errors.Is(err, ErrNoSpace) || errors.Is(err, errQuota) }
 
+// CrossDevice reports whether a rename failed because its paths are on different file systems.
+func CrossDevice(err error) bool { return errors.Is(err, errCrossDevice) }
+
+// MayCreateIn returns why this process could not create a file in dir. It writes nothing.
+func MayCreateIn(dir string) error { return mayCreateIn(dir) }
+
 // DiskBytes is what a file takes on its file system, reserved space included where that is known.
 func DiskBytes(info fs.FileInfo) int64 { return diskBytes(info) }
 

@@ -17,6 +17,8 @@ const (
 	ErrNoSpace = unix.ENOSPC
 	errQuota   = unix.EDQUOT
 
+	errCrossDevice = unix.EXDEV
+
 	untrustedName  = unix.O_NOFOLLOW | unix.O_NONBLOCK // another user may have put a link or a FIFO there
 	syncDirFlag    = os.O_RDONLY
 	groupAndOthers = 0o077
@@ -29,6 +31,8 @@ func openFile(name string, flag int, perm fs.FileMode) (*os.File, error) {
 func mkdirPrivate(dir string) error { return os.MkdirAll(dir, 0o700) }
 
 func rename(from, to string) error { return os.Rename(from, to) }
+
+func mayCreateIn(dir string) error { return unix.Access(dir, unix.W_OK|unix.X_OK) }
 
 func busy(error) bool { return false }
 

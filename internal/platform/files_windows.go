@@ -80,6 +80,13 @@ func inspect(name string, access, flags uint32, fn func(windows.Handle) error) e
 	return fn(h)
 }
 
+const errCrossDevice = windows.ERROR_NOT_SAME_DEVICE
+
+// On a directory, these two rights mean adding a file and adding a subdirectory.
+func mayCreateIn(dir string) error {
+	return inspect(dir, windows.FILE_WRITE_DATA|windows.FILE_APPEND_DATA, 0, func(windows.Handle) error { return nil })
+}
+
 // rename asks for POSIX semantics, which replace an open file atomically. Only NTFS is sure to have them.
 func rename(from, to string) error {
 	var info struct { // FILE_RENAME_INFO

@@ -182,6 +182,9 @@ func convertedBytes(m *safetensors.Model) int64 {
 // convert writes a model, and its projector if it has one, as GGUF files, checks them like
 // every other, and makes them blobs.
 func (s *Store) convert(ctx context.Context, m *safetensors.Model, files safetensors.Files, only string, steps func(Progress)) ([]Part, error) {
+	if err := s.mayStore(); err != nil {
+		return nil, err
+	}
 	var parts []Part
 	var temps []*os.File
 	to := &progressWriter{meter: meter{step: Progress{Status: "converting", Total: convertedBytes(m)}, progress: steps}}

@@ -66,6 +66,9 @@ func (s *Store) PutBlob(ctx context.Context, digest string, r io.Reader) error {
 	if s.HasBlob(digest) {
 		return nil
 	}
+	if err := s.mayStore(); err != nil {
+		return err
+	}
 	f, err := platform.CreateTemp(filepath.Join(s.cfg.Dir, "partial"), "upload-")
 	if err != nil {
 		return scrub(err)
@@ -99,6 +102,9 @@ func discard(f *os.File) {
 
 // writeFile atomically replaces a small file of the store, staging it in partial/.
 func (s *Store) writeFile(path string, data []byte) error {
+	if err := s.mayWrite(); err != nil {
+		return err
+	}
 	return scrub(atomicfile.WriteVia(filepath.Join(s.cfg.Dir, "partial"), path, data, 0o600))
 }
 
@@ -181,6 +187,9 @@ func (c *contextReader) Read(p []byte) (int, error) {
 // clean removes the partial files of crashes and abandoned transfers, once they are old. A blob that
 // no manifest names stays: it may be Ollama's, or its manifest may still be on its way from a backup.
 func (s *Store) clean() {
+	if s.mayWrite() != nil {
+		return
+	}
 	s.removeOld("partial", partialKept, nil)
 	s.sweep()
 }
@@ -193,6 +202,9 @@ func (s *Store) renew(f *os.File) error {
 }
 
 func (s *Store) removeOld(dir string, kept time.Duration, used map[string]bool) {
+	if s.mayWrite() != nil {
+		return
+	}
 	dir = filepath.Join(s.cfg.Dir, dir)
 	for _, name := range dirNames(dir, maxManifests) {
 		path := filepath.Join(dir, name)

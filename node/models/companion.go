@@ -166,6 +166,9 @@ func usableParts(parts []Part, check func([]Part) error, skipped func(Part, erro
 // model checks the files of an entry. A companion that was only found beside the model is
 // left out if it is unusable.
 func (s *Store) model(e *entry) (Model, error) {
+	if e.header != nil {
+		return s.unplaced(e), nil
+	}
 	var id fileID
 	usable := *e
 	usable.parts = usableParts(e.parts, func(parts []Part) (err error) {

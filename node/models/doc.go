@@ -16,6 +16,7 @@
 // the built-in model, from Ollama's stores, from caches of Hugging Face and
 // llama.cpp, and from directory trees (tree.go). The store writes into its own folder only. In it are
 //
+//	.tandem-models     the mark of a store; dir.go decides whether it may be written
 //	blobs/sha256-HEX   complete files, verified against their digest
 //	manifests/*.json   one per name: which blob, or which file elsewhere
 //	partial/           downloads that can be resumed, and uploads in progress

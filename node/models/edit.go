@@ -65,7 +65,7 @@ func (s *Store) deletable(name string) (*entry, error) {
 	case e.fixed != "":
 		return nil, &ReadOnlyError{Name: e.shown, Reason: e.fixed}
 	}
-	return e, nil
+	return e, s.mayWrite()
 }
 
 // mayReplace refuses a manifest whose name must go on meaning e, which may be nil.

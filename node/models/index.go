@@ -26,6 +26,8 @@ type entry struct {
 	replica  bool
 	version  time.Time // see manifest.Modified
 	fixed    string    // why it cannot be changed or deleted; "" if it can
+
+	header *gguf.File // of the built-in model, if it has no file
 }
 
 // fileID is a version of a file.
@@ -48,6 +50,7 @@ type check struct {
 func (s *Store) scan() {
 	s.scanning.Lock() // one that began earlier must not overwrite what a later one found
 	defer s.scanning.Unlock()
+	writable := s.mayWrite() == nil
 	index := map[string]*entry{}
 	add := func(e *entry) {
 		if _, taken := index[e.name.key()]; !taken {
@@ -60,14 +63,19 @@ func (s *Store) scan() {
 	for _, e := range added {
 		add(e)
 	}
-	for _, m := range s.manifests(s.reportManifest) {
+	report := func(path string, err error) {
+		if writable || !errors.Is(err, os.ErrNotExist) { // only a writable store must have manifests/
+			s.reportManifest(path, err)
+		}
+	}
+	for _, m := range s.manifests(report) {
 		add(s.ownEntry(m))
 	}
 	s.scanFiles(s.cfg.Dir, "it is a file in the models directory; delete the file itself", add)
 	if s.builtin != nil {
 		add(s.builtin)
 	}
-	for _, dir := range s.cfg.OllamaDirs {
+	for _, dir := range notEmpty(append([]string{s.sharedWith()}, s.cfg.OllamaDirs...)...) {
 		s.scanOllama(dir, add)
 	}
 	for _, dir := range s.cfg.HubDirs {

@@ -12,11 +12,12 @@ func (m *Model) FirstFile() string { return m.files()[0].Path }
 
 // Unmounted reports whether a model's file is gone with its disk, rather than deleted: it is a
 // dangling link, or the model directory that it was in is unreadable or empty, as a mount point is.
+// While the store's own disk is missing, no file counts as deleted: it may have been moved there.
 func (s *Store) Unmounted(path string) bool {
 	if _, err := os.Stat(path); err == nil {
 		return false
 	}
-	if _, err := os.Lstat(path); err == nil {
+	if _, err := os.Lstat(path); err == nil || s.isAbsent() {
 		return true
 	}
 	for _, dir := range slices.Concat(s.cfg.OllamaDirs, s.cfg.HubDirs, s.cfg.FileDirs, s.cfg.TreeDirs, []string{s.cfg.Dir}) {

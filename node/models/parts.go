@@ -184,6 +184,9 @@ func (s *Store) loadPath(shards []string) (string, error) {
 	if len(shards) == 1 || slices.Equal(shards, siblings(shards[0])) && strings.HasSuffix(shards[0], ".gguf") {
 		return shards[0], nil
 	}
+	if to := s.derived(); to != s {
+		return to.loadPath(shards)
+	}
 	dir := filepath.Join(s.cfg.Dir, "shards")
 	prefix := filepath.Join(dir, fmt.Sprintf("%x", sha256.Sum256([]byte(strings.Join(shards, "\x00")))))
 	for i, path := range shards {
@@ -195,6 +198,8 @@ func (s *Store) loadPath(shards []string) (string, error) {
 		_, err = os.Lstat(link)
 		if exists := err == nil; exists && sameFile(link, target) {
 			continue
+		} else if s.mayWrite() != nil {
+			break // the model can be listed, but not loaded
 		} else if exists {
 			s.remove(link)
 		}
@@ -218,6 +223,9 @@ func (s *Store) removeDanglingLinks() {
 // obtainParts makes the wanted files available and returns them as a manifest lists them.
 // Those that another program has are used in place; get makes a blob of each other one.
 func (s *Store) obtainParts(want []Part, get func(i int) (digest string, err error)) ([]Part, error) {
+	if err := s.mayStore(); err != nil {
+		return nil, err
+	}
 	parts := make([]Part, len(want))
 	var missing int64
 	for i, p := range want {

@@ -145,7 +145,9 @@ func ParseManifest(b []byte) (Manifest, error) {
 // key is equal for equal chunk lists.
 func (m *Manifest) key() [sha256.Size]byte { return sha256.Sum256(m.Encode()) }
 
-func (s *Store) chunksPath(digest string) string { return filepath.Join(s.cfg.Dir, "chunks", digest) }
+func (s *Store) chunksPath(digest string) string {
+	return filepath.Join(s.derived().cfg.Dir, "chunks", digest)
+}
 
 // keptManifest is a chunk list that was made before.
 func (s *Store) keptManifest(digest string) (Manifest, error) {
@@ -163,7 +165,8 @@ func (s *Store) keptManifest(digest string) (Manifest, error) {
 // keepManifest writes a chunk list down. It has a check sum: if it is lost or
 // damaged it costs a computation.
 func (s *Store) keepManifest(m *Manifest) {
-	if err := s.writeFile(s.chunksPath(m.Digest), m.Encode()); err != nil {
+	to := s.derived()
+	if err := to.writeFile(filepath.Join(to.cfg.Dir, "chunks", m.Digest), m.Encode()); err != nil {
 		s.log.Info("cannot save a chunk list; it will be recomputed", "digest", m.Digest, "err", err)
 	}
 }
@@ -198,6 +201,7 @@ func (s *Store) PrepareSharing(ctx context.Context) {
 	tick := time.NewTicker(shareInterval)
 	defer tick.Stop()
 	for {
+		s.cleanOnce()
 		s.prepareAll(ctx)
 		select {
 		case <-ctx.Done():

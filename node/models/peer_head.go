@@ -53,7 +53,11 @@ func (s *Store) copyFileHead(ctx context.Context, want PeerModel, sources []Peer
 		return "", err
 	}
 	defer release()
-	path = s.headPath(want.Digest)
+	to := s.derived()
+	if err := to.mayWrite(); err != nil {
+		return "", err
+	}
+	path = to.headPath(want.Digest)
 	if info, ok := isFile(path); ok && info.Size() == want.Size {
 		if _, err := openAlone(path); err == nil {
 			now := s.now()
@@ -69,7 +73,7 @@ func (s *Store) copyFileHead(ctx context.Context, want PeerModel, sources []Peer
 	if err != nil {
 		return "", err
 	}
-	if err := s.writeHead(path, head, want.Size); err != nil {
+	if err := to.writeHead(path, head, want.Size); err != nil {
 		return "", s.explain(err)
 	}
 	return path, nil

@@ -98,6 +98,9 @@ func (s *Store) Pulled(what string) (Model, error) {
 
 // pull is one download from beginning to end.
 func (s *Store) pull(ctx context.Context, r ref, only string, steps func(Progress)) (Model, error) {
+	if err := s.mayStore(); err != nil {
+		return Model{}, err
+	}
 	release, err := s.pulls.acquire(ctx, steps)
 	if err != nil {
 		return Model{}, err
@@ -197,6 +200,9 @@ func (s *Store) planURL(r ref) *plan {
 // mayPublish refuses early what publish would refuse, and keeps a download from
 // replacing a model of another origin that happens to have its name.
 func (s *Store) mayPublish(m *manifest) error {
+	if err := s.mayStore(); err != nil {
+		return err
+	}
 	e := s.lookup(m.parsed)
 	if e == nil || e.name.key() != m.parsed.key() {
 		return nil

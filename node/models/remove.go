@@ -22,6 +22,9 @@ const (
 
 // remove deletes a file, now or later. After an error that is platform.Busy it still has its name.
 func (s *Store) remove(path string) error {
+	if err := s.mayWrite(); err != nil {
+		return err
+	}
 	aside := filepath.Join(s.cfg.Dir, "partial", removedPrefix+rand.Text())
 	if os.Rename(path, aside) == nil { // Windows may keep the name of a removed file until it is closed
 		path = aside
@@ -38,6 +41,9 @@ func (s *Store) remove(path string) error {
 
 // removeDir deletes a directory of files.
 func (s *Store) removeDir(dir string) error {
+	if err := s.mayWrite(); err != nil {
+		return err
+	}
 	for _, name := range dirNames(dir, maxManifests) {
 		_ = s.remove(filepath.Join(dir, name)) // RemoveAll reports what is left
 	}
@@ -65,6 +71,9 @@ func (s *Store) replaceBlob(from, hex string) error {
 
 // sweep deletes what was in use, and repeats until nothing is left.
 func (s *Store) sweep() {
+	if s.mayWrite() != nil {
+		return
+	}
 	s.edits.Lock()
 	defer s.edits.Unlock()
 	if s.closed {

@@ -23,6 +23,9 @@ func (s *Store) Keep(name string) error {
 
 // DeleteReplica is Delete if name is still a replica, and otherwise does nothing.
 func (s *Store) DeleteReplica(name string) (deleted bool, err error) {
+	if err := s.mayWrite(); err != nil {
+		return false, err
+	}
 	s.edits.Lock()
 	defer s.edits.Unlock()
 	m := s.replicaManifest(name)
@@ -52,7 +55,7 @@ func (s *Store) replicaManifest(name string) *manifest {
 // FreeBytes is the disk space that further models may take; 0 if it is not known.
 func (s *Store) FreeBytes() int64 {
 	free, err := s.free(s.cfg.Dir)
-	if err != nil {
+	if err != nil || s.mayStore() != nil {
 		return 0
 	}
 	return max(0, free-reserveBytes)

@@ -38,7 +38,9 @@ func (s *Store) StoredPart(digest string, part slice.Part) (slice.Stage, bool) {
 	if err != nil || index.From != part.From || index.To != part.To {
 		return slice.Stage{}, false
 	}
-	os.Chtimes(dir, s.now(), s.now())
+	if s.mayWrite() == nil {
+		os.Chtimes(dir, s.now(), s.now())
+	}
 	return index.Stage(dir), true
 }
 
@@ -112,6 +114,9 @@ func (s *Store) makeSlice(ctx context.Context, want PeerModel, sources []PeerSou
 	defer release()
 	if stage, ok := s.StoredPart(want.Digest, part); ok {
 		return stage, nil
+	}
+	if err := s.mayWrite(); err != nil {
+		return slice.Stage{}, err
 	}
 	c := &sliceCopy{store: s, want: want, sources: sources[:min(len(sources), maxSources)], dir: s.sliceDir(want.Digest, part), progress: progress}
 	defer c.close()

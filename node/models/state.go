@@ -1,6 +1,7 @@
 package models
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"os"
@@ -22,13 +23,14 @@ type knownDigest struct {
 	Digest   string `json:"digest"`
 }
 
-const maxStateBytes = 4 << 20
+const (
+	stateFile     = "state.json"
+	maxStateBytes = 4 << 20
+)
 
-func (s *Store) statePath() string { return filepath.Join(s.cfg.Dir, "state.json") }
-
-func (s *Store) loadState() {
-	s.mu.digests = map[fileID]string{}
-	text, err := readLimited(s.statePath(), maxStateBytes)
+// loadState adds what is remembered in dir.
+func (s *Store) loadState(dir string) {
+	text, err := readLimited(filepath.Join(dir, stateFile), maxStateBytes)
 	if err != nil {
 		return
 	}
@@ -36,7 +38,9 @@ func (s *Store) loadState() {
 	if json.Unmarshal(text, &st) != nil {
 		return
 	}
-	s.mu.used = st.Used
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.mu.used = cmp.Or(st.Used, s.mu.used)
 	for _, d := range st.Digests {
 		if hexPattern.MatchString(d.Digest) {
 			s.mu.digests[fileID{d.Path, d.Size, d.Modified}] = d.Digest
@@ -59,7 +63,8 @@ func (s *Store) saveState() {
 	if err != nil || len(text) > maxStateBytes {
 		return
 	}
-	_ = s.writeFile(s.statePath(), text)
+	to := s.derived()
+	_ = to.writeFile(filepath.Join(to.cfg.Dir, stateFile), text)
 }
 
 // digestInterval bounds how often the state is written while many files are hashed.

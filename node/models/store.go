@@ -1,6 +1,7 @@
 package models
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/sha256"
@@ -16,6 +17,7 @@ import (
 	"sync"
 	"time"
 
+	"tandem/atomicfile"
 	"tandem/internal/platform"
 	"tandem/node/models/gguf"
 )
@@ -23,6 +25,13 @@ import (
 // Config says where models are and may come from. Only Dir is required.
 type Config struct {
 	Dir string // the store's own folder; made if it is not there
+
+	ReadOnly  bool   // nothing in Dir is created, changed or removed
+	MustExist bool   // Dir is not created: if it is missing, so is its disk
+	Expected  bool   // Dir has held this store: if it is empty, its disk is missing
+	Prepared  func() // is called whenever Dir has become the store; it must not use the Store
+	// Standby takes the files that can be made again while Dir cannot be written; "": none.
+	Standby string
 
 	// Folders that are read and never written; those that are not there are
 	// skipped. KnownPlaces fills them.
@@ -116,6 +125,7 @@ type Store struct {
 	builtin *entry
 	free    func(dir string) (int64, error)
 	now     func() time.Time
+	dir     dirState
 
 	edits   sync.Mutex  // held while manifests or blobs change, so that no blob in use is removed
 	busy    []Part      // guarded by edits: blobs that sweep must remove
@@ -147,7 +157,8 @@ const usedInterval = time.Minute
 const rescanAfter = time.Second
 
 // Open opens the store in cfg.Dir, which is made if it is not there. It reads the
-// names of models, not the models.
+// names of models, not the models. A directory that is another program's, or whose disk
+// is missing, is only read; see Store.Problem.
 func Open(cfg Config) (*Store, error) {
 	if cfg.Dir == "" {
 		return nil, errors.New("models: Config.Dir is empty")
@@ -157,10 +168,8 @@ func Open(cfg Config) (*Store, error) {
 		return nil, err
 	}
 	cfg.Dir = dir
-	for _, sub := range []string{"", "blobs", "manifests", "partial", "chunks", "heads", "shards"} {
-		if err := os.MkdirAll(filepath.Join(dir, sub), 0o755); err != nil {
-			return nil, fmt.Errorf("model directory: %w", err)
-		}
+	if _, ok := isFile(dir); ok {
+		return nil, fmt.Errorf("model directory: %s is not a directory", dir)
 	}
 	s := &Store{cfg: cfg, log: cfg.Logger, free: freeSpace, now: time.Now}
 	if cfg.Free != nil {
@@ -180,13 +189,16 @@ func Open(cfg Config) (*Store, error) {
 	s.sweeper.Stop() // until something is in use
 	s.pulls.init()
 	s.peers.init()
-	s.loadState()
+	s.mu.digests = map[fileID]string{}
+	if s.mayWrite() != nil {
+		s.loadState(s.cfg.Dir)
+		s.loadState(s.derived().cfg.Dir)
+	}
 	if err := s.placeBuiltin(); err != nil {
 		s.log.Warn("the built-in model is not available", "err", err)
 	}
-	s.clean()
 	s.scan()
-	s.cleanPeers()
+	s.cleanOnce()
 	return s, nil
 }
 
@@ -195,11 +207,18 @@ func (s *Store) Close() error {
 	s.pulls.close()
 	s.saveState()
 	s.sweep()
+	if standby := s.dir.standby.Load(); standby != nil {
+		standby.stop()
+	}
+	s.stop()
+	return nil
+}
+
+func (s *Store) stop() {
 	s.edits.Lock()
 	defer s.edits.Unlock()
 	s.closed = true
 	s.sweeper.Stop()
-	return nil
 }
 
 // placeBuiltin writes the built-in model to where an engine can open it.
@@ -214,16 +233,38 @@ func (s *Store) placeBuiltin() error {
 	sum := sha256.Sum256(s.cfg.Builtin)
 	digest := hex.EncodeToString(sum[:])
 	e := &entry{name: n, shown: s.cfg.BuiltinName, parts: []Part{{Path: s.blobPath(digest), Digest: digest}}, source: BuiltIn, fixed: "it is built into the binary"}
-	if !s.intact(digest, int64(len(s.cfg.Builtin))) {
-		if err := s.remove(s.blobPath(digest)); err != nil {
-			return scrub(err)
+	switch {
+	case s.intact(digest, int64(len(s.cfg.Builtin))):
+	case s.mayWrite() == nil:
+		if err := s.writeBuiltin(e.parts[0].Path); err != nil {
+			return s.explain(err)
 		}
-		if err := s.PutBlob(context.Background(), "sha256:"+digest, strings.NewReader(string(s.cfg.Builtin))); err != nil {
+	case s.derived() != s:
+		e = s.derived().builtin
+	default:
+		if e.header, err = gguf.Read(bytes.NewReader(s.cfg.Builtin), int64(len(s.cfg.Builtin))); err != nil {
 			return err
 		}
 	}
 	s.builtin = e
 	return nil
+}
+
+func (s *Store) writeBuiltin(path string) error {
+	staging := filepath.Join(s.cfg.Dir, "partial")
+	if s.mayStore() != nil { // blobs/ is on another file system
+		staging = filepath.Dir(path)
+	}
+	if err := atomicfile.WriteVia(staging, path, s.cfg.Builtin, 0o644); err != nil {
+		return err
+	}
+	return os.Chtimes(path, s.now(), s.now())
+}
+
+// unplaced describes the built-in model of a store that could not write its file.
+func (s *Store) unplaced(e *entry) Model {
+	return Model{Name: e.shown, Path: e.parts[0].Path, Digest: e.parts[0].Digest, Size: e.header.Size, Modified: s.now(),
+		Source: e.source, License: e.header.Summary.License, Info: e.header.Summary}
 }
 
 // List is every model that can be used, by name. Files that cannot are left out
@@ -272,6 +313,9 @@ func (s *Store) Inspect(name string) (Model, *gguf.File, error) {
 	m, err := s.Resolve(name)
 	if err != nil {
 		return Model{}, nil, err
+	}
+	if m.Source == BuiltIn && s.builtin.header != nil {
+		return m, s.builtin.header, nil
 	}
 	f, err := openParts(m.files())
 	if err != nil {

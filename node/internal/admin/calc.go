@@ -132,7 +132,7 @@ func CalcModel(c config.Config, ref string) (*calc.Model, error) {
 		}
 		return m, nil
 	}
-	store, err := library.OpenStore(c, config.NewLogger(c), nil)
+	store, err := library.ReadStore(c)
 	if err != nil {
 		return nil, err
 	}

@@ -29,6 +29,7 @@ type Config struct {
 	SecretFile string   // file that holds it
 	Name       string   // shown to people; 1-63 of a-z 0-9 . -
 	DataDir    string   // everything that outlives the process
+	ModelsDir  string   // the model store; "": models in DataDir
 	Listen     string   // host:port of API and web page
 	Gossip     string   // host:port, TCP and UDP
 	Peer       string   // host:port, UDP for QUIC, TCP for its fallback
@@ -186,6 +187,7 @@ func options() []option {
 		inHome(text("secret-file", "FILE", "", "file containing the cluster secret", "a readable file", anyText, func(c *Config) *string { return &c.SecretFile })),
 		text("name", "NAME", defaultName(), "name of this node", "1 to 63 letters, digits, dots and hyphens", nodeName, func(c *Config) *string { return &c.Name }),
 		inHome(text("data-dir", "DIR", platform.DataDir(), "directory for models, KV blocks and the node's identity", "a directory", needText, func(c *Config) *string { return &c.DataDir })),
+		inHome(text("models-dir", "DIR", "", "existing directory for models, such as one on another disk; the node waits for it if that is not mounted. Default: models in --data-dir", "a directory", anyText, func(c *Config) *string { return &c.ModelsDir })),
 		listenOption(),
 		spelled(withPortOf(DefaultGossip), text("gossip", "ADDR", DefaultGossip, "address for gossip (TCP and UDP)", "host:port", address, func(c *Config) *string { return &c.Gossip })),
 		spelled(withPortOf(DefaultPeer), text("peer", "ADDR", DefaultPeer, "address for peer links (UDP and TCP)", "host:port", address, func(c *Config) *string { return &c.Peer })),

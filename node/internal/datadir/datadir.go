@@ -91,8 +91,12 @@ func ReadFile(name string, most int64) ([]byte, error) {
 // WriteFile atomically replaces a file that is private to the user.
 func WriteFile(name string, data []byte) error { return atomicfile.Write(name, data, 0o600) }
 
-// Lock makes the folder and takes its lock, which ends with platform.Unlock or the process.
+// Lock makes and marks the folder and takes its lock, which ends with platform.Unlock or the process.
+// It refuses what Check refuses.
 func Lock(dir string) (*os.File, error) {
+	if err := Check(dir); err != nil {
+		return nil, fmt.Errorf("--data-dir: %w", err)
+	}
 	if err := platform.MkdirPrivate(dir); err != nil {
 		return nil, fmt.Errorf("--data-dir: %w", err)
 	}
@@ -106,6 +110,11 @@ func Lock(dir string) (*os.File, error) {
 			return nil, fmt.Errorf("--data-dir: %s is in use by another tandem process; stop it, or give this one its own directory and ports: --data-dir /tmp/n2 --listen 127.0.0.1:9594 --gossip 0.0.0.0:9595 --peer 0.0.0.0:9596", dir)
 		}
 		return nil, fmt.Errorf("--data-dir: lock %s: %w", dir, err)
+	}
+	// On a full disk, a node that has run must still start; its id identifies the directory.
+	if err := adopt(dir); err != nil && !isOurs(dir) {
+		_ = platform.Unlock(f)
+		return nil, fmt.Errorf("--data-dir: %w", err)
 	}
 	return f, nil
 }
@@ -130,7 +139,7 @@ func NodeID(file string) (string, error) {
 	data, err := platform.ReadFile(file)
 	if err == nil {
 		id := strings.TrimSpace(string(data))
-		if raw, err := hex.DecodeString(id); err != nil || len(raw) != 16 {
+		if !isNodeID(id) {
 			return "", fmt.Errorf("%s: %q is not 32 hexadecimal digits; delete the file to get a new identity", file, id)
 		}
 		return id, nil
@@ -142,4 +151,9 @@ func NodeID(file string) (string, error) {
 	rand.Read(raw)
 	id := hex.EncodeToString(raw)
 	return id, WriteFile(file, []byte(id+"\n"))
+}
+
+func isNodeID(id string) bool {
+	raw, err := hex.DecodeString(id)
+	return err == nil && len(raw) == 16
 }

@@ -10,11 +10,13 @@ import (
 	"strings"
 
 	"tandem/internal/platform"
+	"tandem/internal/storedir"
 )
 
 // privateEntries are what a node stores in its data directory, except for models:
 // those may be hard links to the user's own files, whose modes must not change.
-var privateEntries = []string{"kv", RaftDir, RaftAloneDir, "lock", "node-id", "peers", APIKeyFile, AccessFile, "revoked-keys.json", KeyUsageFile, HistoryDir, "followed.json", SecretFile, SecretChangesFile, SelfBenchFile, DiskBudgetFile}
+var privateEntries = []string{"kv", RaftDir, RaftAloneDir, "lock", "node-id", "peers", APIKeyFile, AccessFile, "revoked-keys.json", KeyUsageFile, HistoryDir, "followed.json", SecretFile, SecretChangesFile, SelfBenchFile, DiskBudgetFile,
+	"catalog.json", "sleepers", "pipelines.json", "gpu-speed.json", StandbyDir, MarkFile}
 
 // Protect removes other users' access to a locked data directory, which may have
 // been created by hand or restored from a backup. KV blocks contain prompts. A failure
@@ -37,9 +39,9 @@ func Protect(dir string, log *slog.Logger) {
 // directory does. Closing it could then break other programs.
 func hasForeignEntries(dir string) bool {
 	entries, err := os.ReadDir(dir)
-	return err != nil || slices.ContainsFunc(entries, func(e fs.DirEntry) bool {
+	return err != nil || storedir.IsShared(filepath.Join(dir, ModelsDir)) || slices.ContainsFunc(entries, func(e fs.DirEntry) bool {
 		name := e.Name()
-		return name != "models" && name != "engines" && name != ReleasesDir && name != "lost+found" && !strings.HasSuffix(name, ".yaml") && !strings.HasSuffix(name, "-ca.crt") && !slices.Contains(privateEntries, name)
+		return name != ModelsDir && name != "engines" && name != ReleasesDir && name != "lost+found" && !strings.HasSuffix(name, ".yaml") && !strings.HasSuffix(name, "-ca.crt") && !slices.Contains(privateEntries, name)
 	})
 }
 

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"runtime"
 	"runtime/debug"
 	"slices"
@@ -14,6 +13,7 @@ import (
 	"github.com/dustin/go-humanize"
 	"golang.org/x/sys/cpu"
 
+	"tandem/internal/platform"
 	"tandem/node/engine"
 	"tandem/node/internal/layout"
 	"tandem/node/internal/library"
@@ -120,37 +120,54 @@ func (d *doctor) gpus() {
 	}
 }
 
-// openStore opens the models of this machine, or reports why not and returns nil.
-func (d *doctor) openStore() (_ *models.Store, cleanUp func()) {
-	const name = "models"
-	dir, cleanUp := filepath.Join(d.Config.DataDir, "models"), func() {}
-	if _, err := os.Stat(dir); err != nil { // nothing is made that is not there
-		temporary, err := os.MkdirTemp("", "tandem-doctor-")
-		if err != nil {
-			d.wrong(name, "make the temporary directory writable", "%v", err)
-			return nil, nil
-		}
-		dir, cleanUp = temporary, func() { os.RemoveAll(temporary) }
-	}
-	c := models.Config{Dir: dir}
-	library.AddPlaces(&c, d.Config)
+// openStore reads the models of this machine, or reports why not and returns nil. standby takes
+// the links that loading a split model needs; it may be "".
+func (d *doctor) openStore(standby string) *models.Store {
+	c := library.StoreConfig(d.Config, nil)
+	c.ReadOnly = true
+	c.Standby = standby
+	c.Builtin = nil
 	store, err := models.Open(c)
 	if err != nil {
-		d.wrong(name, "make models/ in the data directory writable", "%v", err)
-		cleanUp()
+		d.wrong("models", "choose another directory with --models-dir", "%v", err)
 	}
-	return store, cleanUp
+	return store
+}
+
+// modelsDir tells whether models can be stored.
+func (d *doctor) modelsDir(store *models.Store) {
+	const name = "models directory"
+	dir := library.ModelsDir(d.Config)
+	if problem := store.Problem(); problem != nil {
+		d.warn(name, "", "%s", problem.Detail())
+		return
+	}
+	if _, err := os.Stat(dir); err != nil {
+		return // it is created with the data directory
+	}
+	if err := platform.MayCreateIn(dir); err != nil {
+		d.wrong(name, "make it writable for this user, or choose another directory with --models-dir", "%s cannot be written to: %v", dir, err)
+		return
+	}
+	free, _, err := platform.Space(dir)
+	switch {
+	case err != nil || d.Config.ModelsDir == "": // the check of the disk covers it
+	case free < lowSpace:
+		d.warn(name, "free disk space, or choose another directory with --models-dir", "%s are free in %s: models do not fit", humanize.IBytes(uint64(free)), dir)
+	default:
+		d.ok(name, "%s is writable, and %s are free", dir, humanize.IBytes(uint64(free)))
+	}
 }
 
 // models tells which models are here, whether the default one can be used, and whether
 // it fits into memory.
 func (d *doctor) models(ctx context.Context) {
 	const name = "models"
-	store, cleanUp := d.openStore()
+	store := d.openStore("")
 	if store == nil {
 		return
 	}
-	defer cleanUp()
+	d.modelsDir(store)
 	list, err := store.List(ctx)
 	if err != nil {
 		d.wrong(name, "", "%v", err)

@@ -26,11 +26,16 @@ import (
 func (d *doctor) gpuReport(ctx context.Context) {
 	d.hidePaths()
 	d.system(ctx)
-	store, cleanUp := d.openStore()
+	standby, err := os.MkdirTemp("", "tandem-doctor-")
+	if err != nil {
+		d.wrong("models", "make the temporary directory writable", "%v", err)
+		return
+	}
+	defer os.RemoveAll(standby)
+	store := d.openStore(standby)
 	if store == nil {
 		return
 	}
-	defer cleanUp()
 	runner.LoadGPUBackends(d.driver, d.Config.Backends)
 	preview := runner.NewPreview(ctx, d.Config, d.driver, store)
 	if !d.selfTest(ctx, preview.Engines()) {
@@ -41,7 +46,6 @@ func (d *doctor) gpuReport(ctx context.Context) {
 		ref = d.Config.Models[0]
 	}
 	var m models.Model
-	var err error
 	switch {
 	case ref == "" || ref == builtin.Name:
 		d.ok("model", "name a model to test it and to measure its speed and memory: tandem doctor --gpu MODEL")
@@ -61,7 +65,7 @@ func (d *doctor) gpuReport(ctx context.Context) {
 // hidePaths replaces the directories that may contain a user's name in all checks.
 func (d *doctor) hidePaths() {
 	home, _ := os.UserHomeDir()
-	dirs := [][2]string{{d.Config.DataDir, "DATA"}, {d.Config.Backends, "BACKENDS"}, {home, "~"}}
+	dirs := [][2]string{{d.Config.ModelsDir, "MODELS"}, {d.Config.DataDir, "DATA"}, {d.Config.Backends, "BACKENDS"}, {home, "~"}}
 	if dir := engines.StockDir(d.Config); dir == d.Config.Engine {
 		dirs = append(dirs, [2]string{dir, "ENGINE"})
 	}

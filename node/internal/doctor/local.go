@@ -84,11 +84,15 @@ const untoldRemedy = "pass the node's --api-key or --data-dir to doctor; after a
 func (d *doctor) dataFolder() {
 	const name = "data folder"
 	dir := d.Config.DataDir
+	if err := datadir.Check(dir); err != nil {
+		d.wrong(name, "", "%v", err)
+		return
+	}
 	info, err := os.Stat(dir)
 	switch {
 	case errors.Is(err, os.ErrNotExist):
 		parent := datadir.NearestExisting(dir)
-		if err := tryWrite(parent); err != nil {
+		if err := platform.MayCreateIn(parent); err != nil {
 			d.wrong(name, "make it writable for this user, or choose another directory with --data-dir", "%s does not exist and cannot be created in %s: %v", dir, parent, err)
 			return
 		}
@@ -102,7 +106,7 @@ func (d *doctor) dataFolder() {
 		d.wrong(name, "choose another directory with --data-dir", "%s is not a directory", dir)
 		return
 	}
-	if err := tryWrite(dir); err != nil {
+	if err := platform.MayCreateIn(dir); err != nil {
 		d.wrong(name, "make it writable for this user, or choose another directory with --data-dir", "%s cannot be written to: %v", dir, err)
 		return
 	}
@@ -111,15 +115,6 @@ func (d *doctor) dataFolder() {
 	}
 	d.folderUse(dir)
 	d.space(dir)
-}
-
-// tryWrite makes a directory in dir and removes it.
-func tryWrite(dir string) error {
-	made, err := os.MkdirTemp(dir, "doctor-*")
-	if err == nil {
-		err = os.Remove(made)
-	}
-	return systemCause(err)
 }
 
 // knownID is the id that a data folder gives to its node, if it has one.

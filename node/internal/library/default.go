@@ -1,6 +1,7 @@
 package library
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -38,6 +39,8 @@ type Provider struct {
 
 	pending  sync.Map    // the flags' references that could not be had; true once a retry has got one
 	provided atomic.Bool // every --model has been tried once
+
+	choseWithoutDisk bool // the store's disk was absent when the default model was chosen; see awaitDisk
 }
 
 // PrepareDefault makes the models of --model available, or chooses one, and loads
@@ -81,6 +84,7 @@ func (pv *Provider) chooseDefault(ctx context.Context) (string, error) {
 	if len(pv.env.Config.Models) > 0 {
 		return pv.provideFlagged(ctx, pv.env.Config.Models[0])
 	}
+	pv.choseWithoutDisk = diskAbsent(pv.store)
 	if m, err := pv.store.Resolve(pv.runner.Readiness.Chosen()); err == nil && pv.runner.Layouts.Fits(m) {
 		return m.Name, nil
 	}
@@ -89,6 +93,11 @@ func (pv *Provider) chooseDefault(ctx context.Context) (string, error) {
 		return m.Name, nil
 	}
 	ref := pv.servedByOthers(ctx)
+	if pv.store.Problem() != nil { // nothing can be copied or pulled
+		name := cmp.Or(ref, builtin.Name)
+		pv.env.Log.Info("no --model, and none can be stored on this machine: serving one that needs no copy", "model", name)
+		return name, nil
+	}
 	if pv.onlyOnSleepers(ref) {
 		pv.env.Log.Info("no --model: serving the default model of a sleeping node from there; `tandem pull` copies it", "model", ref)
 		return ref, nil

@@ -7,19 +7,16 @@ import (
 	"context"
 	"errors"
 	"io"
-	"log/slog"
 	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"tandem/node/api"
 	"tandem/node/internal/config"
 	"tandem/node/internal/contract"
-	"tandem/node/internal/engines"
 	"tandem/node/internal/fleet"
 	"tandem/node/internal/kvcache"
 	"tandem/node/internal/mesh"
@@ -28,26 +25,13 @@ import (
 	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
 	"tandem/node/models"
-	"tandem/node/models/builtin"
 	"tandem/node/models/gguf"
 	"tandem/xfer"
 )
 
-// OpenStore opens the model store of a configuration. Several processes may:
-// the store's own files change by rename only. newest may be nil; see models.Config.
-func OpenStore(c config.Config, log *slog.Logger, newest func(name string) time.Time) (*models.Store, error) {
-	mc := models.Config{Dir: filepath.Join(c.DataDir, "models"), Builtin: builtin.GGUF, BuiltinName: builtin.Name, Logger: log, Free: c.FreeDisk, Now: c.WallClock, Newest: newest}
-	if c.Downloads != nil {
-		mc.Client = &http.Client{Transport: c.Downloads}
-	}
-	mc.Accept = func(header *gguf.File) error { return engines.Accept(c, header) }
-	AddPlaces(&mc, c)
-	return models.Open(mc)
-}
-
-// AddPlaces gives a store the directories of --model and of other programs. It takes every path,
+// addPlaces gives a store the directories of --model and of other programs. It takes every path,
 // since one whose disk is absent may turn out to be a directory.
-func AddPlaces(mc *models.Config, c config.Config) {
+func addPlaces(mc *models.Config, c config.Config) {
 	home, _ := os.UserHomeDir() // "" if there is none
 	mc.KnownPlaces(os.Getenv, home)
 	for _, ref := range slices.Backward(c.Models) {
@@ -64,7 +48,7 @@ func ResolveDirectory(c config.Config, ref string) (string, error) {
 		return ref, nil
 	}
 	c.Models = append(slices.Clip(c.Models), ref)
-	store, err := OpenStore(c, config.NewLogger(c), nil)
+	store, err := ReadStore(c)
 	if err != nil {
 		return "", err
 	}
@@ -74,22 +58,26 @@ func ResolveDirectory(c config.Config, ref string) (string, error) {
 
 // OpenLibrary opens the models of a data folder without a node.
 func OpenLibrary(c config.Config) (api.Library, error) {
-	l, err := Open(c)
+	store, err := editStore(c)
 	if err != nil {
 		return nil, err
 	}
-	return l, nil
+	return withoutNode(c, store), nil
 }
 
-// Open is OpenLibrary for the other parts.
+// Open is OpenLibrary for commands that only look. It writes nothing.
 func Open(c config.Config) (*Library, error) {
-	store, err := OpenStore(c, config.NewLogger(c), nil)
+	store, err := ReadStore(c)
 	if err != nil {
 		return nil, err
 	}
+	return withoutNode(c, store), nil
+}
+
+func withoutNode(c config.Config, store *models.Store) *Library {
 	l := &Library{store: store, context: c.Context}
 	l.wire()
-	return l, nil
+	return l
 }
 
 // ModelPath is the file of a model: of a path itself, or of a name in the store.
@@ -101,11 +89,22 @@ func ModelPath(c config.Config, ref string) (string, error) {
 	if IsPath(ref) {
 		return filepath.Abs(ref)
 	}
-	store, err := OpenStore(c, config.NewLogger(c), nil)
+	store, err := ReadStore(c)
 	if err != nil {
 		return "", err
 	}
 	m, err := store.Resolve(ref)
+	if _, missing := os.Stat(m.Path); err != nil || missing == nil {
+		return m.Path, err
+	}
+	// The built-in model has yet to be written, or the links of a split one.
+	if store, err = editStore(c); err != nil {
+		return "", err
+	}
+	m, err = store.Resolve(ref)
+	if _, missing := os.Stat(m.Path); missing != nil && store.Problem() != nil {
+		return "", store.Problem()
+	}
 	return m.Path, err
 }
 

@@ -44,6 +44,7 @@ type flagJob struct {
 // KeepProviding follows PrepareDefault, on its goroutine, until all models of the flags are
 // available and the default one has an engine.
 func (pv *Provider) KeepProviding(ctx context.Context) {
+	pv.awaitDisk(ctx)
 	c := &pv.env.Config
 	warn := func(job flagJob, err error) {
 		pv.env.Log.Warn("a model is still unavailable", "ref", job.ref, "error", err)

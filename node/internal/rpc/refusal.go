@@ -38,6 +38,7 @@ func Refusal(model string, err error) error {
 		broken    *models.BrokenError
 		readOnly  *models.ReadOnlyError
 		taken     *models.NameTakenError
+		dir       *models.DirError
 		digest    *models.DigestError
 		space     *models.SpaceError
 		reach     *models.UnreachableError
@@ -98,6 +99,10 @@ func Refusal(model string, err error) error {
 		return WithStatus(http.StatusForbidden, CodeReadOnly, readOnly)
 	case errors.As(err, &taken):
 		return WithStatus(http.StatusConflict, "model_exists", taken)
+	case errors.As(err, &dir) && dir.Absent:
+		return WithStatus(http.StatusServiceUnavailable, "models_dir_absent", dir)
+	case errors.As(err, &dir):
+		return WithStatus(http.StatusConflict, "models_dir_read_only", dir)
 	case errors.As(err, &digest):
 		return WithStatus(http.StatusBadRequest, "digest_mismatch", digest)
 	case errors.As(err, &space):

@@ -1,0 +1,151 @@
+package datadir
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"tandem/internal/platform"
+	"tandem/internal/storedir"
+)
+
+// MarkFile makes a directory tandem's data directory, whatever it contains. It may be empty.
+const MarkFile = ".tandem"
+
+// ModelsDir is the default model store. StandbyDir takes the built-in model and other files that can
+// be made again, while the store cannot be written.
+const (
+	ModelsDir  = "models"
+	StandbyDir = "standby"
+)
+
+const (
+	markVersion  = 1
+	markBytesMax = 64 << 10
+)
+
+// mark is the content of MarkFile.
+type mark struct {
+	Version int `json:"version"`
+	// ModelsSetting is the node's last --models-dir; "": the default.
+	ModelsSetting string `json:"models_dir,omitempty"`
+	// Store is where the node last had its store, after following links. It is relative if that was
+	// inside the data directory, which may be moved.
+	Store string `json:"store,omitempty"`
+}
+
+func readMark(dir string) (m mark) {
+	data, _ := ReadFile(filepath.Join(dir, MarkFile), markBytesMax)
+	if json.Unmarshal(data, &m) != nil || m.Version != markVersion {
+		return mark{Version: markVersion}
+	}
+	return m
+}
+
+func writeMark(dir string, m mark) error {
+	data, err := json.Marshal(m)
+	if err != nil {
+		return err
+	}
+	return WriteFile(filepath.Join(dir, MarkFile), append(data, '\n'))
+}
+
+func exists(dir, name string) bool {
+	_, err := os.Lstat(filepath.Join(dir, name))
+	return err == nil
+}
+
+// isOurs reports whether dir has the mark, or has held a node of a release that wrote none.
+func isOurs(dir string) bool {
+	if exists(dir, MarkFile) || exists(dir, filepath.Join(RaftDir, "log.db")) {
+		return true
+	}
+	id, _ := ReadFile(filepath.Join(dir, "node-id"), 64)
+	return isNodeID(strings.TrimSpace(string(id))) || exists(dir, "lock") && exists(dir, SecretFile)
+}
+
+// Check refuses a directory in which a node would change files that are not tandem's. It only reads.
+func Check(dir string) error {
+	if target, err := os.Readlink(filepath.Clean(dir)); err == nil {
+		if _, err := os.Stat(dir); errors.Is(err, os.ErrNotExist) {
+			return fmt.Errorf("%s is a link to %s, which does not exist; mount its disk", dir, target)
+		}
+	}
+	if isOurs(dir) {
+		return nil
+	}
+	if store := storedir.Ollama(dir, nil); store != "" {
+		return fmt.Errorf("%s is in Ollama's model store; choose another directory, and set OLLAMA_MODELS=%s to serve Ollama's models in place", dir, store)
+	}
+	if !hasForeignEntries(dir) {
+		return nil
+	}
+	i := slices.IndexFunc(privateEntries, func(name string) bool { return storedir.HasContent(filepath.Join(dir, name)) })
+	if i < 0 {
+		return nil
+	}
+	return fmt.Errorf("%s holds other files, and a node would change its entry %q; choose a directory such as %s or, if that entry is tandem's, create the empty file %s",
+		dir, privateEntries[i], filepath.Join(dir, "tandem"), filepath.Join(dir, MarkFile))
+}
+
+// adopt marks a directory whose lock the caller holds.
+func adopt(dir string) error {
+	if exists(dir, MarkFile) {
+		return nil
+	}
+	m := mark{Version: markVersion}
+	if exists(dir, RaftDir) { // an earlier release has run here, and has made its store
+		m.Store = storeKey(dir, filepath.Join(dir, ModelsDir))
+	}
+	return writeMark(dir, m)
+}
+
+// storeKey is the value of mark.Store for a store.
+func storeKey(dir, store string) string {
+	resolve := func(path string) string {
+		if resolved, err := platform.RealPath(path); err == nil {
+			path = resolved
+		}
+		absolute, _ := filepath.Abs(path) // it fails only without a working directory
+		return absolute
+	}
+	if relative, err := filepath.Rel(resolve(dir), resolve(store)); err == nil && filepath.IsLocal(relative) {
+		return relative
+	}
+	return resolve(store)
+}
+
+// HadStore reports whether the node of dir last had its store at the place that store leads to.
+func HadStore(dir, store string) bool { return readMark(dir).Store == storeKey(dir, store) }
+
+// NoteStore records where the node has its store. The caller holds the lock of dir.
+func NoteStore(dir, store string) error {
+	return editMark(dir, func(m *mark) { m.Store = storeKey(dir, store) })
+}
+
+// ModelsSetting is the --models-dir with which the node of dir last started; "": the default.
+func ModelsSetting(dir string) string { return readMark(dir).ModelsSetting }
+
+// NoteModelsSetting records the value for ModelsSetting. The caller holds the lock of dir.
+func NoteModelsSetting(dir, setting string) (err error) {
+	if setting != "" {
+		if setting, err = filepath.Abs(setting); err != nil {
+			return err
+		}
+	}
+	return editMark(dir, func(m *mark) { m.ModelsSetting = setting })
+}
+
+func editMark(dir string, edit func(*mark)) error {
+	before := readMark(dir)
+	after := before
+	edit(&after)
+	if after == before {
+		return nil
+	}
+	return writeMark(dir, after)
+}
