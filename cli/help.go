@@ -47,7 +47,7 @@ var commandGroups = []helpGroup{
 }
 
 var settingGroups = []helpGroup{
-	{"Common settings", "model listen join name data-dir ctx parallel api-key keep-alive config"},
+	{"Common settings", "model listen join name data-dir models-dir ctx parallel api-key keep-alive config"},
 	{"Access", "trust-network tls tls-cert tls-key tls-ca allow-host allow-origin"},
 	{"Cluster", "secret secret-file gossip peer advertise advertise-port role planner replica-disk stages stage-mode disagg"},
 	{"GPU and memory", "engine backends gpu-layers split-mode memory-limit max-models threads kv-type"},

@@ -62,7 +62,7 @@ func openLate(t *testing.T, dir string, change func(*Config)) (*Store, *logs) {
 func tryWrites(t *testing.T, s *Store) map[string]error {
 	t.Helper()
 	ctx := t.Context()
-	weights := gguftest.Llama().Set("general.name", "new").Bytes()
+	weights := gguftest.Gemma3().Bytes()
 	file := filepath.Join(t.TempDir(), "new.gguf")
 	write(t, file, weights)
 	sources := []PeerSource{honest(t, "peer", weights)}
@@ -175,7 +175,7 @@ func TestKnownOllamaDirIsNeverTaken(t *testing.T) {
 
 func TestReadOnlyStoreWritesNothing(t *testing.T) {
 	ollama := t.TempDir()
-	var layers []string
+	var layers []rawLayer
 	for _, name := range slices.Sorted(maps.Keys(splitFiles("m"))) {
 		shard := splitFiles("m")[name]
 		write(t, filepath.Join(ollama, "blobs", "sha256-"+sum(shard)), shard)
