@@ -58,6 +58,7 @@ type (
 	Ready           = event.Ready
 	RequestFinished = event.RequestFinished
 	RequestMoved    = event.RequestMoved
+	StateRolledBack = event.StateRolledBack
 	RequestParked   = event.RequestParked
 	RequestPlaced   = event.RequestPlaced
 	RequestRefused  = event.RequestRefused

@@ -12,7 +12,8 @@ import (
 )
 
 // Change has the cluster make a change and returns when this is agreed: on the disks
-// of a majority, and applied by the leader. This node's State may be a moment behind.
+// of a majority, and applied by the leader. If a second node can be reached, it waits a few
+// seconds at most for that node to store it too, and for this node's State to show it.
 //
 //   - nil: it is made.
 //   - *InvalidError, *StaleError: it was refused and is not made.
@@ -55,7 +56,10 @@ func (q *Quorum) submit(ctx context.Context, c command) error {
 				return sure(uncertain, why)
 			}
 		case q.cfg.Self:
-			err = q.propose(ctx, k, c)
+			// A role plan is computed again if it is lost, and must not wait for a node that has just failed.
+			if err = q.propose(ctx, k, c); err == nil && c.Change.RolePlan == nil {
+				q.awaitSecondCopy(ctx, k, q.cfg.copyLimit())
+			}
 		default:
 			err = q.forward(ctx, leader, data)
 		}
@@ -84,13 +88,17 @@ func sure(uncertain bool, err error) error {
 // cannot: a question that was never sent is no reason for doubt, yet from here the two
 // look alike.
 func (q *Quorum) forward(ctx context.Context, leader member.ID, data []byte) error {
-	ctx, cancel := context.WithTimeout(ctx, q.cfg.rpcLimit())
+	asking, cancel := context.WithTimeout(ctx, q.cfg.rpcLimit())
 	defer cancel()
-	res, err := q.ask(ctx, leader, request{Kind: kindChange, Command: data})
+	res, err := q.ask(asking, leader, request{Kind: kindChange, Command: data})
 	if err != nil {
 		return fmt.Errorf("%w: node %s: %w", ErrUncertain, leader.Short(), err)
 	}
-	return res.err()
+	if err := res.err(); err != nil {
+		return err
+	}
+	q.storeCopy(ctx, res.Card)
+	return nil
 }
 
 // propose appends a command, on the leader. errNotLeader: it was not appended.

@@ -58,6 +58,11 @@ func (q *Quorum) recordCommit(ctx context.Context, k *core) {
 	if len(k.servers()) > 1 {
 		_ = k.await(ctx, func() raft.Future { return k.raft.Barrier(q.cfg.Heartbeat) })
 	}
+	q.flushMemo(ctx)
+}
+
+// flushMemo waits until the memo has the present state, or the context ends.
+func (q *Quorum) flushMemo(ctx context.Context) {
 	done := make(chan struct{})
 	select {
 	case q.flushes <- done:

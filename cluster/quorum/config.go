@@ -53,6 +53,10 @@ type Config struct {
 	// some seconds. It must not block. nil: nobody wants to know.
 	Led func(leader member.ID, why string)
 
+	// RolledBack is called when this node finds that its log lacks changes that a peer has committed,
+	// with a sentence for the owner. It must not block. nil: the sentence is logged.
+	RolledBack func(peer member.ID, message string)
+
 	// ValidSetting is asked on the leader about the value of a setting that is known and
 	// has passed its own check; nil: nothing more to check.
 	ValidSetting func(name, value string) error
@@ -96,6 +100,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.Led == nil {
 		c.Led = func(member.ID, string) {}
+	}
+	if c.RolledBack == nil {
+		c.RolledBack = func(_ member.ID, message string) { c.Logger.Warn(message) }
 	}
 	def := func(d *time.Duration, value time.Duration) {
 		if *d == 0 {

@@ -4,9 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -26,18 +26,22 @@ type core struct {
 
 	activity *activity.Monitor
 
+	behind atomic.Pointer[member.ID] // see card.Behind
+
 	waits sync.WaitGroup // goroutines that wait for raft's futures
 }
 
-func startCore(c Config, s *store, m memo, logger *slog.Logger, changed, led func()) (*core, error) {
-	k := &core{store: s, fsm: newFSM(logger, changed), activity: c.Activity}
+func (q *Quorum) startCore(s *store, m memo) (*core, error) {
+	c := q.cfg
+	k := &core{store: s, fsm: newFSM(q.logger, q.changed), activity: c.Activity}
 	committed, err := s.committed(m)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", c.Dir, err)
 	}
 	k.fsm.preload(committed)
 	k.layer = newLayer(c.Self, absenceMarker{c.Streams, c.membersByID}, c.rpcLimit(), k.greeting)
-	lines := raftLogger(logger)
+	k.layer.check = func(ctx context.Context, to member.ID, h *head) error { return q.checkPeer(ctx, k, to, h) }
+	lines := raftLogger(q.logger)
 	k.trans = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream: k.layer, MaxPool: 3, Timeout: c.rpcLimit(), Logger: lines,
 	})
@@ -50,7 +54,12 @@ func startCore(c Config, s *store, m memo, logger *slog.Logger, changed, led fun
 	conf.SnapshotThreshold, conf.TrailingLogs = 512, 256
 	conf.SnapshotInterval = 30 * time.Second
 	conf.NoLegacyTelemetry = true
-	trans := &restingTransport{k.trans, k.layer.ctx, c}
+	started := make(chan struct{}) // k.raft is set
+	defer close(started)
+	trans := &restingTransport{k.trans, k.layer.ctx, c, func(to raft.ServerID, term uint64) bool {
+		<-started
+		return k.raft.State() == raft.Leader && k.raft.CurrentTerm() == term && k.lists(member.ID(to))
+	}}
 	if k.raft, err = raft.NewRaft(conf, k.fsm, s, s, s, trans); err != nil {
 		_ = k.layer.Close()
 		_ = k.trans.Close()
@@ -59,7 +68,7 @@ func startCore(c Config, s *store, m memo, logger *slog.Logger, changed, led fun
 	k.raft.RegisterObserver(raft.NewObserver(nil, false, func(o *raft.Observation) bool {
 		if _, ok := o.Data.(raft.LeaderObservation); ok {
 			k.activity.Touch()
-			led()
+			q.MembersChanged()
 		}
 		return false
 	}))

@@ -15,7 +15,8 @@
 // incarnation, and neither votes nor is asked until the leader has removed the old
 // one and its own state machine has seen the new one. Of two clusters that meet, one
 // gives up in one deterministic way, or both say why they cannot (resolve.go). What
-// it had committed is carried over to the other or reported (merge.go).
+// it had committed is carried over to the other or reported (former.go, merge.go). A
+// voter that was restored from a backup yields in the same way (rollback.go).
 //
 // Goroutines. A Quorum has one that reconciles membership and identity, one that
 // accepts streams, one that calls watchers, one that merges, one that owns the file,

@@ -1,6 +1,7 @@
 package quorum
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -30,6 +31,7 @@ func openFolder(c Config, logger *slog.Logger) (*store, error) {
 	path := filepath.Join(c.Dir, storeFile)
 	s, err := openStore(path, logger, c.fault)
 	if err == nil && s.who().Self != "" && s.who().Self != c.Self {
+		m.Self = cmp.Or(m.Self, s.who().Self)
 		err = fmt.Errorf("%w of node %s: the data directory was copied, or its file node-id deleted", errForeign, s.who().Self)
 		s.close()
 	}
@@ -38,7 +40,11 @@ func openFolder(c Config, logger *slog.Logger) (*store, error) {
 		if asideErr != nil {
 			return nil, errors.Join(err, asideErr)
 		}
-		logger.Error("the Raft store is unusable and has been set aside; this node will rejoin the cluster", "error", err, "where", where)
+		if errors.Is(err, errForeign) {
+			logger.Warn("the Raft store belongs to another node and has been set aside; this node keeps the state under its new id", "reason", err, "where", where)
+		} else {
+			logger.Error("the Raft store is unusable and has been set aside; this node will rejoin the cluster", "error", err, "where", where)
+		}
 		s, err = openStore(path, logger, c.fault)
 	}
 	if err != nil {
@@ -58,7 +64,7 @@ func (s *store) settle(c Config, m memo, logger *slog.Logger) error {
 		return nil
 	}
 	id = newIdentity(c.Self)
-	switch others := m.others(c.Self); {
+	switch others := m.others(cmp.Or(m.Self, c.Self)); {
 	case others:
 		id.Lost = true
 		logger.Warn("this node lost its Raft state and is waiting to be readmitted", "cluster", m.Cluster)
@@ -67,12 +73,12 @@ func (s *store) settle(c Config, m memo, logger *slog.Logger) error {
 		return s.become(id)
 	default:
 		// A new cluster, also with an old state: should there be others after all, it gives
-		// way to them.
+		// way to them. The copy of a cluster of one thus never shares a realm with its original.
 		return s.found(id.found(realm{}), m.Machine)
 	}
 }
 
-// others tells whether somebody else holds the state of which this is the memo.
+// others tells whether somebody besides its author holds the state of which this is the memo.
 func (m memo) others(self member.ID) bool {
 	if m.Cluster == "" {
 		return false

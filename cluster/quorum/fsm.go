@@ -26,6 +26,15 @@ type published struct {
 	state State
 	nodes map[member.ID]string
 	index uint64 // of the last entry that was applied
+
+	history history
+
+	replaced chan struct{} // closed when a newer one is published
+}
+
+// machine is a view of the published machine. It must not be modified.
+func (p *published) machine() *machine {
+	return &machine{State: p.state, Nodes: p.nodes, History: p.history}
 }
 
 // fsm is raft's view of the machine. Raft calls it from one goroutine.
@@ -40,14 +49,21 @@ type fsm struct {
 
 func newFSM(logger *slog.Logger, changed func()) *fsm {
 	f := &fsm{logger: logger, machine: newMachine(), changed: changed}
-	f.shown.Store(&published{nodes: map[member.ID]string{}})
+	f.publish(&published{nodes: map[member.ID]string{}})
 	return f
+}
+
+func (f *fsm) publish(p *published) {
+	p.replaced = make(chan struct{})
+	if former := f.shown.Swap(p); former != nil {
+		close(former.replaced)
+	}
 }
 
 // preload publishes a committed state before Raft has replayed its log.
 func (f *fsm) preload(m *machine) {
 	f.restored = m.State.Changes
-	f.shown.Store(&published{state: m.State, nodes: m.Nodes})
+	f.publish(&published{state: m.State, nodes: m.Nodes, history: m.History})
 }
 
 // Apply does what an entry says. What it returns goes to whoever proposed it: an
@@ -73,7 +89,7 @@ func (f *fsm) show(index uint64) {
 	if f.machine.State.Changes < f.restored {
 		return
 	}
-	f.shown.Store(&published{state: f.machine.State.clone(), nodes: cloneMap(f.machine.Nodes), index: index})
+	f.publish(&published{state: f.machine.State.clone(), nodes: cloneMap(f.machine.Nodes), index: index, history: f.machine.History})
 }
 
 // Snapshot makes the bytes at once, so that nothing is shared with the machine.
@@ -123,10 +139,11 @@ func decodeMachine(data []byte) (*machine, error) {
 	return f.Machine.normal(), nil
 }
 
-// normal makes the maps that JSON may have left out.
+// normal makes the maps and the history that JSON may have left out.
 func (m *machine) normal() *machine {
 	m.State = m.State.clone()
 	m.Nodes = cloneMap(m.Nodes)
+	m.completeHistory()
 	return m
 }
 

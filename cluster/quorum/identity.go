@@ -92,6 +92,7 @@ func token() string {
 // startup it says how much of the log is committed. If the store is lost it tells
 // whether others hold the state, and if not, it is the state. It may be a little behind.
 type memo struct {
+	Self member.ID `json:"self,omitempty"` // who wrote it; empty in releases up to 0.4.0
 	realm
 	Voters  []member.ID `json:"voters"`
 	Machine *machine    `json:"machine"`

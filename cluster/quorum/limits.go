@@ -20,6 +20,11 @@ const (
 	reasonBytesMax = 1024
 	idBytesMax     = 64
 
+	// historyMax is over how many commands two nodes can find where their logs have parted, and
+	// undoMax how many of its own a node can then carry over. Nodes need not agree on them.
+	historyMax = 4096
+	undoMax    = 512
+
 	// commandBytesMax holds a role plan or an assignment of 256 nodes.
 	commandBytesMax = 32 << 10
 	// entryBytesMax is for one log entry; the largest is a configuration.

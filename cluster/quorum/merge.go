@@ -124,6 +124,9 @@ func (q *Quorum) merge() {
 		case <-q.ctx.Done():
 			return
 		}
+		if !q.mergeFormers() {
+			continue
+		}
 		items := q.merges.list()
 		k, err := q.current()
 		if len(items) == 0 || err != nil || !k.store.who().MayVote {

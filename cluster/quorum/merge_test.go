@@ -127,6 +127,7 @@ func TestNewNodeJoinsOneSideOfASplit(t *testing.T) {
 	})
 }
 
+// Changes that the recovered node had missed are carried over, unless it has set another value since.
 func TestRecoveryReportsWhatItDropped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -135,8 +136,10 @@ func TestRecoveryReportsWhatItDropped(t *testing.T) {
 		w.split([]int{1, 2}, []int{3})
 		nodes[0].change(oneOfEach)
 		must(t, nodes[2].q.Recover(t.Context()))
+		nodes[2].change(set("slo_ttft_ms", "900"))
 		w.heal()
-		w.until(90*time.Second, "reported", all(nodes, reports("slo_ttft_ms=777 (now 500)", "pin p", "key k", "model m")))
+		w.until(90*time.Second, "reported", all(nodes, reports("dropped: setting slo_ttft_ms=777 (now 900);")))
+		w.converge(nodes, "slo_ttft_ms=900 prefix:p revoked:k assigned:m")
 		for _, n := range nodes {
 			aged := slices.Clone(n.q.merges.list())
 			for i := range aged {

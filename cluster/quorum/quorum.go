@@ -30,6 +30,9 @@ type Quorum struct {
 	flushes    chan chan struct{} // requests to write the memo; each is closed when done
 	removing   chan struct{}      // held while the leader removes a node
 
+	formersMerged atomic.Bool // formerDir is known to be empty
+	rollback      atomic.Pointer[rollbackNotice]
+
 	merges mergeJournal
 	memo   struct {
 		sync.Mutex
@@ -109,11 +112,11 @@ func (q *Quorum) openCore() (k *core, err error) {
 		q.mu.last = m.Machine.State
 		q.mu.Unlock()
 		if s.who().Lost {
-			err = q.merges.replace(nil, mergeItems(m.realm, m.Machine.State))
+			err = q.keepFormer(m)
 		}
 	}
 	if err == nil {
-		k, err = startCore(q.cfg, s, m, q.logger, q.changed, q.MembersChanged)
+		k, err = q.startCore(s, m)
 	}
 	if err != nil {
 		s.close()
@@ -213,7 +216,7 @@ func (q *Quorum) greet(conn net.Conn) {
 		_ = conn.Close()
 		return
 	}
-	if err := writeFrame(conn, welcome{}); err != nil {
+	if err := writeFrame(conn, welcome{Head: k.head()}); err != nil {
 		_ = conn.Close()
 		return
 	}

@@ -175,13 +175,14 @@ func TestRecoverMakesAClusterOfOneAndTheLostNodeJoins(t *testing.T) {
 	})
 }
 
-// TestVoterLostItsFolder: a voter that is there without its folder elects nobody, and the
-// other one says what helps.
+// TestVoterLostItsFolder: a voter that is there without its folder elects nobody. The other
+// one says so, and then continues the cluster from its own state.
 func TestVoterLostItsFolder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.followerAndVoter()
 		defer w.stopAll()
+		nodes[1].change(oneOfEach)
 		nodes[1].kill()
 		w.until(5*time.Second, "no quorum", func() bool { return !nodes[0].q.Status().HasQuorum })
 		if err := os.RemoveAll(nodes[1].dir); err != nil {
@@ -192,10 +193,7 @@ func TestVoterLostItsFolder(t *testing.T) {
 			why := nodes[0].q.Status().Why
 			return strings.Contains(why, "0 of 1 voters") && strings.Contains(why, "n01") && strings.Contains(why, "lost the Raft state") && strings.Contains(why, "tandem cluster recover")
 		})
-		if err := nodes[0].q.Recover(context.Background()); err != nil {
-			t.Fatal(err)
-		}
-		w.until(15*time.Second, "both vote", func() bool { return w.settled(nodes, 2) && w.equal(nodes) })
+		w.until(15*time.Second, "both have the state", func() bool { return w.settled(nodes, 2) && w.equal(nodes) && hasOneOfEach(nodes[1].q.State()) })
 	})
 }
 

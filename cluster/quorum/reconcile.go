@@ -198,7 +198,8 @@ func (q *Quorum) askAround(k *core, now time.Time) {
 			return s.ID == raft.ServerID(id) && (s.Suffrage == raft.Voter || !leads || p.card.caughtUp(k.raft.CommitIndex()))
 		})
 		every := q.cfg.Heartbeat
-		switch {
+		switch behind := k.behind.Load(); {
+		case behind != nil && *behind == id: // it acts on this node's card
 		case settled, resting && p.card.realm == mine:
 			every *= 30
 		case leads && len(k.voters()) < VotersMax:
@@ -239,10 +240,19 @@ func (q *Quorum) meet(c card) {
 	if self.Cluster != c.Cluster && q.rec.beingAdmitted(self) {
 		return
 	}
-	if what, why := resolve(self, c); what == giveUp {
+	sameRealm := !self.waits() && self.realm == c.realm
+	switch what, why := resolve(self, c); {
+	case what == giveUp:
+		if c.SoleVoter == self.ID { // of a generation that this node has forgotten
+			q.announceRollback(c.ID, takesState)
+		}
 		q.giveUp(why)
-	} else if abandoned(self, c) {
+	case abandoned(self, c):
 		q.giveUp(fmt.Sprintf("the voters that a quorum needs have joined cluster %s", c.Cluster))
+	case sameRealm && c.Behind == self.ID:
+		q.continueFor(c.ID)
+	case sameRealm:
+		q.noticeRollback(self, c)
 	}
 }
 

@@ -29,8 +29,8 @@ func (s *store) recover(dir string, logger *slog.Logger) error {
 // Recover makes this node a cluster of one: for when so many voters are gone for good
 // that there is no majority. The state is what this node had, with changes that it had
 // received and that may never have been acknowledged. The generation rises, and a node
-// that was thought lost gives up its own state when it returns and is let in, whatever
-// it held.
+// that was thought lost gives up its own state when it returns and is let in. It then
+// carries over the changes that only it had.
 //
 // It refuses with ErrHasQuorum where there is a quorum, since then there is a better
 // way: what is gone is removed by itself. One that was lost a moment ago is given the
@@ -69,7 +69,22 @@ func (q *Quorum) recover(r recovery) error {
 	if s := q.Status(); s.HasQuorum && s.ClusterID != "" {
 		return fmt.Errorf("%w, led by node %s: there is nothing to recover", ErrHasQuorum, s.Leader.Short())
 	}
-	return q.rebuild(r.ctx, func() error {
+	return q.startGeneration(r.ctx)
+}
+
+// startGenerationNow is startGeneration for a decision that no caller waits for.
+func (q *Quorum) startGenerationNow() {
+	q.rec.vacancy = vacancy{}
+	ctx, cancel := context.WithTimeout(q.ctx, q.cfg.ChangeLimit)
+	defer cancel()
+	if err := q.startGeneration(ctx); err != nil {
+		q.logger.Error("cannot recover the cluster", "error", err)
+	}
+}
+
+// startGeneration makes this node the only voter of the next generation.
+func (q *Quorum) startGeneration(ctx context.Context) error {
+	return q.rebuild(ctx, func() error {
 		s, err := openFolder(q.cfg, q.logger)
 		if err != nil {
 			return err

@@ -20,6 +20,7 @@ const (
 	restGrace    = 2   // for all nodes to learn that the rest has begun or ended
 	restBeat     = 30  // between heartbeats
 	restPatience = 120 // a follower's timeout
+	absentRetry  = 10  // between attempts to reach a follower that gossip does not see
 )
 
 // pace lengthens the election timeout of a follower at rest.
@@ -46,6 +47,8 @@ type restingTransport struct {
 	*raft.NetworkTransport
 	ctx context.Context // ends with the core
 	cfg Config
+
+	replicates func(to raft.ServerID, term uint64) bool // this node still leads in that term, and lists that node
 }
 
 // park waits for the next multiple of period, and reports whether the cluster rested until then.
@@ -67,14 +70,34 @@ func (t *restingTransport) park(period time.Duration) bool {
 
 // AppendEntries implements raft.Transport.
 func (t *restingTransport) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
-	if isHeartbeat := req.PrevLogEntry == 0 && len(req.Entries) == 0 && req.LeaderCommitIndex == 0; isHeartbeat {
+	isHeartbeat := req.PrevLogEntry == 0 && len(req.Entries) == 0 && req.LeaderCommitIndex == 0
+	if isHeartbeat {
 		t.park(restBeat * t.cfg.Heartbeat)
 	}
 	err := t.NetworkTransport.AppendEntries(id, to, req, resp)
+	for delay := t.cfg.tick(); !isHeartbeat && errors.Is(err, errAbsent) && t.awaitReturn(id, req.Term, delay); delay = min(2*delay, absentRetry*t.cfg.Heartbeat) {
+		err = t.NetworkTransport.AppendEntries(id, to, req, resp)
+	}
 	if err != nil && here(t.cfg.membersByID(), member.ID(id)) { // a failure that gossip does not see
 		t.cfg.Activity.Touch()
 	}
 	return err
+}
+
+// awaitReturn waits for a delay or until gossip sees an absent follower again, and reports whether
+// to retry. Raft's own backoff grows to ten seconds and cannot be interrupted, which would leave a
+// follower that has returned without the changes that are waiting for it.
+func (t *restingTransport) awaitReturn(id raft.ServerID, term uint64, delay time.Duration) bool {
+	ticker := t.cfg.Activity.NewTicker(t.cfg.tick())
+	defer ticker.Stop()
+	for begin := time.Now(); time.Since(begin) < delay && !here(t.cfg.membersByID(), member.ID(id)); {
+		select {
+		case <-ticker.C:
+		case <-t.ctx.Done():
+			return false
+		}
+	}
+	return t.ctx.Err() == nil && t.replicates(id, term)
 }
 
 // AppendEntriesPipeline implements raft.Transport.

@@ -52,10 +52,10 @@ func (r *reconciler) beingAdmitted(self card) bool {
 }
 
 // complain updates the problems that other nodes' cards reveal: one for each foreign
-// cluster, and what their merges dropped.
+// cluster, what their merges dropped, and their rollbacks.
 func (q *Quorum) complain() {
 	self := q.card()
-	var splits, dropped []string
+	var splits, reported []string
 	seen := map[realm]bool{}
 	for _, id := range sortedIDs(q.rec.peers) {
 		c := q.rec.peers[id].card
@@ -63,7 +63,10 @@ func (q *Quorum) complain() {
 			continue
 		}
 		if c.Dropped != "" {
-			dropped = append(dropped, c.Dropped)
+			reported = append(reported, c.Dropped)
+		}
+		if c.RolledBack != "" {
+			reported = append(reported, c.RolledBack)
 		}
 		what, why := resolve(self, c)
 		if what != stuck || seen[c.realm] {
@@ -77,6 +80,6 @@ func (q *Quorum) complain() {
 		q.logger.Warn("two clusters met", "peer", id.Short(), "problem", why)
 	}
 	q.mu.Lock()
-	q.mu.problems = slices.Concat(splits, dropped)
+	q.mu.problems = slices.Concat(splits, reported)
 	q.mu.Unlock()
 }

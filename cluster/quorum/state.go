@@ -66,6 +66,8 @@ type machine struct {
 	// Recent holds the ids of the last commands: one that arrives twice, because an
 	// answer was lost, is applied once.
 	Recent []string `json:"recent"`
+
+	History history `json:"history,omitzero"`
 }
 
 func newMachine() *machine {
@@ -85,6 +87,7 @@ func (m *machine) apply(c command) error {
 		return err
 	}
 	s := &m.State
+	m.History.record(c, s)
 	switch {
 	case c.Node != nil && c.Node.Incarnation == "":
 		delete(m.Nodes, c.Node.ID)

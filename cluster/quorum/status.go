@@ -20,7 +20,7 @@ type Status struct {
 	HasQuorum  bool        // changes can be made
 	Why        string      // a sentence with cause and remedy, if they cannot
 	Term       uint64
-	Problems   []string // sentences about other clusters that were met, merges, and the disk
+	Problems   []string // sentences about other clusters that were met, merges, rollbacks and the disk
 }
 
 // Counts tells whether the agreement reckons with a node: it votes, or follows because
@@ -36,6 +36,9 @@ func (q *Quorum) Status() Status {
 	q.mu.RUnlock()
 	if dropped := q.merges.dropped(); dropped != "" {
 		problems = append(slices.Clone(problems), dropped)
+	}
+	if rollback := q.rollbackReport(); rollback != "" {
+		problems = append(slices.Clone(problems), rollback)
 	}
 	out := Status{Problems: sortedSet(problems)}
 	if k == nil {

@@ -26,6 +26,7 @@ type hello struct {
 
 type welcome struct {
 	Refused string `json:"refused,omitempty"` // a sentence; "": go on
+	Head    *head  `json:"head,omitempty"`    // nil from releases up to 0.4.0
 }
 
 const helloVersion = 1
@@ -63,6 +64,7 @@ type layer struct {
 	self    member.ID
 	streams Streams
 	hello   func(to member.ID) (hello, error)
+	check   func(ctx context.Context, to member.ID, h *head) error // of a peer that has agreed to a stream
 	limit   time.Duration
 
 	ctx      context.Context
@@ -117,6 +119,9 @@ func (l *layer) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn, er
 	}
 	if err == nil && answer.Refused != "" {
 		err = errors.New(answer.Refused)
+	}
+	if err == nil {
+		err = l.check(ctx, member.ID(to), answer.Head)
 	}
 	if err != nil {
 		_ = conn.Close()

@@ -58,7 +58,7 @@ func (q *Quorum) writeMemo(k *core) error {
 	q.memo.Lock()
 	defer q.memo.Unlock()
 	shown := k.fsm.shown.Load()
-	m := memo{realm: k.store.who().realm, Voters: k.voters(), Machine: &machine{State: shown.state, Nodes: shown.nodes}}
+	m := memo{Self: q.cfg.Self, realm: k.store.who().realm, Voters: k.voters(), Machine: shown.machine()}
 	key := memoKey{m.realm, shown.state.Changes, fmt.Sprint(m.Voters)}
 	if key == q.memo.written || shown.state.ClusterID == "" {
 		return nil

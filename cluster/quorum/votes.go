@@ -119,7 +119,7 @@ func (q *Quorum) hasSuccessor(k *core) bool {
 // gone for good. Of the remaining nodes, the one with the newest state does it.
 func (q *Quorum) recoverIfAbandoned(k *core) {
 	voters := k.voters()
-	remaining := slices.DeleteFunc(slices.Clone(voters), q.cfg.Gone)
+	remaining := slices.DeleteFunc(slices.Clone(voters), func(id member.ID) bool { return q.cfg.Gone(id) || q.lostItsLog(k, id) })
 	majorityCanReturn := len(remaining) > len(voters)/2
 	if len(voters) == 0 || majorityCanReturn || q.rec.vacancy.since.IsZero() || time.Since(q.rec.vacancy.since) < electionTime {
 		return
@@ -131,11 +131,24 @@ func (q *Quorum) recoverIfAbandoned(k *core) {
 			return
 		}
 	}
-	q.logger.Warn("a majority of the voters was removed or reinstalled; this node continues the cluster from its own state")
-	q.rec.vacancy = vacancy{}
-	ctx, cancel := context.WithTimeout(q.ctx, q.cfg.ChangeLimit)
-	defer cancel()
-	if err := q.recover(recovery{ctx: ctx}); err != nil {
-		q.logger.Error("cannot recover the cluster", "error", err)
+	q.logger.Warn("a majority of the voters was removed, reinstalled or restored; this node continues the cluster from its own state")
+	q.startGenerationNow()
+}
+
+// lostItsLog reports whether a voter runs without the log that it was admitted with, and has no
+// working cluster to join instead.
+func (q *Quorum) lostItsLog(k *core, id member.ID) bool {
+	p := q.rec.peers[id]
+	if p == nil || !here(q.rec.members, id) || time.Since(p.heard) > 4*q.cfg.Heartbeat {
+		return false
 	}
+	if admitted := k.incarnations()[id]; admitted == "" || admitted == p.card.Incarnation || p.card.realm == k.store.who().realm {
+		return false
+	}
+	for other, p := range q.rec.peers {
+		if here(q.rec.members, other) && p.card.Leader != "" && len(p.card.Voters) > 1 {
+			return false
+		}
+	}
+	return true
 }

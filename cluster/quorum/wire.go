@@ -25,6 +25,12 @@ type card struct {
 	Command int         `json:"command"`          // the newest command version that it applies
 
 	Dropped string `json:"dropped,omitempty"` // what merges on that node dropped, for Status
+
+	// Releases up to 0.4.0 send none of these.
+	Head       *head     `json:"head,omitempty"`
+	SoleVoter  member.ID `json:"sole_voter,omitempty"`  // if its latest configuration has only one
+	Behind     member.ID `json:"behind,omitempty"`      // it has lost entries that this peer has committed
+	RolledBack string    `json:"rolled_back,omitempty"` // a sentence about its last rollback, for Status
 }
 
 // waits tells whether a node has no cluster yet.
@@ -57,6 +63,7 @@ const (
 	kindChange = "change" // append this command
 	kindLeave  = "leave"  // remove me
 	kindRemove = "remove" // remove a node that will not return
+	kindStore  = "store"  // answer once you have stored the changes that my card counts
 
 	codeInvalid   = "invalid"
 	codeStale     = "stale"
@@ -110,7 +117,10 @@ func (c card) check() error {
 	if len(c.Dropped) > reasonBytesMax {
 		return fmt.Errorf("card of node %s with a merge report of %d bytes; the most is %d", c.ID.Short(), len(c.Dropped), reasonBytesMax)
 	}
-	for _, s := range []string{c.Cluster, c.Tag, c.Incarnation, string(c.Leader)} {
+	if len(c.RolledBack) > reasonBytesMax {
+		return fmt.Errorf("card of node %s with a rollback report of %d bytes; the most is %d", c.ID.Short(), len(c.RolledBack), reasonBytesMax)
+	}
+	for _, s := range []string{c.Cluster, c.Tag, c.Incarnation, string(c.Leader), string(c.SoleVoter), string(c.Behind)} {
 		if len(s) > idBytesMax {
 			return fmt.Errorf("card of node %s with an id of %d bytes; the most is %d", c.ID.Short(), len(s), idBytesMax)
 		}
@@ -182,6 +192,8 @@ func (q *Quorum) HandleForward(ctx context.Context, from member.ID, data []byte)
 	res := response{Version: wireVersion}
 	switch req.Kind {
 	case kindWho:
+	case kindStore:
+		q.storeCopy(ctx, req.Card)
 	case kindChange:
 		err = q.proposeFor(ctx, req)
 	case kindLeave:
@@ -216,7 +228,13 @@ func (q *Quorum) proposeFor(ctx context.Context, req request) error {
 	if c.Change == nil {
 		return &InvalidError{Field: "command", Value: "node", Allowed: "a change"}
 	}
-	return q.propose(ctx, k, c)
+	if err := q.propose(ctx, k, c); err != nil {
+		return err
+	}
+	if req.Card.Head == nil { // a newer sender waits for its own copy
+		q.awaitSecondCopy(ctx, k, q.cfg.Heartbeat)
+	}
+	return nil
 }
 
 // ask sends a request and gives the answer with its card.
@@ -250,9 +268,16 @@ func (q *Quorum) card() card {
 		return card{ID: q.cfg.Self}
 	}
 	id, shown := k.store.who(), k.fsm.shown.Load()
-	return card{
+	c := card{
 		ID: q.cfg.Self, realm: id.realm, Incarnation: id.Incarnation, MayVote: id.MayVote, Steadiness: q.cfg.Steadiness, Leaving: q.leaving.Load(),
 		Voters: k.weight(), Leader: k.leader(), Changes: max(id.Changes, shown.state.Changes), Applied: k.raft.AppliedIndex(), Command: commandVersion,
-		Dropped: q.merges.dropped(),
+		Dropped: q.merges.dropped(), Head: k.head(), RolledBack: q.rollbackReport(),
 	}
+	if voters := k.voters(); len(voters) == 1 {
+		c.SoleVoter = voters[0]
+	}
+	if peer := k.behind.Load(); peer != nil {
+		c.Behind = *peer
+	}
+	return c
 }
