@@ -120,7 +120,7 @@ var mayImport = map[string][]string{
 	parts + "proc":           uses("config engines event", "node/engine"),
 	parts + "rpc":            uses("contract engines", "cluster/member cluster/quorum node/chat node/engine node/grammar node/models node/models/gguf node/models/safetensors scheduler xfer"),
 	parts + "prompt":         uses("contract rpc", "node/chat node/engine node/grammar node/models/safetensors"),
-	parts + "mesh":           uses("config contract event proc", "cluster cluster/identity cluster/member cluster/quorum xfer"),
+	parts + "mesh":           uses("config contract event proc", "cluster cluster/identity cluster/member cluster/quorum internal/platform/power xfer"),
 	parts + "secrets":        uses("catalog config contract datadir mesh proc rpc", "cluster/identity cluster/member cluster/quorum internal/certs node/api xfer"),
 	parts + "kvcache":        uses("contract datadir event proc prompt rpc", "kvstore kvstore/block node/engine node/models/gguf xfer"),
 	parts + "telemetry":      uses("contract event kvcache", "kvstore node/engine scheduler xfer"),

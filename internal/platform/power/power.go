@@ -27,6 +27,9 @@ func KeepAwake(ctx context.Context) { keepAwake(ctx) }
 // InUse says how somebody uses this machine; "" if nobody does, or the system does not tell.
 func InUse(ctx context.Context) string { return inUse(ctx) }
 
+// HasBattery reports whether this machine can run on a battery of its own, as a laptop does.
+func HasBattery() bool { return hasBattery() }
+
 // UsesLogind is set where SuspendCommand goes through systemd-logind.
 const UsesLogind = runtime.GOOS == "linux"
 

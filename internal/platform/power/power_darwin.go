@@ -6,6 +6,7 @@ import (
 	"os/exec"
 	"regexp"
 	"strconv"
+	"strings"
 	"time"
 )
 
@@ -25,4 +26,8 @@ func inUse(ctx context.Context) string {
 
 func keepAwake(ctx context.Context) {
 	_ = exec.CommandContext(ctx, "caffeinate", "-i", "-w", strconv.Itoa(os.Getpid())).Run() // it ends by being killed
+}
+
+func hasBattery() bool {
+	return strings.Contains(output(context.Background(), "pmset", "-g", "batt"), "InternalBattery")
 }

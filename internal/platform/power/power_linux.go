@@ -2,6 +2,8 @@ package power
 
 import (
 	"context"
+	"io/fs"
+	"os"
 	"slices"
 	"strings"
 )
@@ -43,3 +45,18 @@ func logindUse(text string) string {
 }
 
 func keepAwake(context.Context) {}
+
+func hasBattery() bool { return batteryIn(os.DirFS("/sys/class/power_supply")) }
+
+// batteryIn ignores an uninterruptible power supply, which has another type, and the batteries of
+// devices such as a mouse.
+func batteryIn(supplies fs.FS) bool {
+	entries, _ := fs.ReadDir(supplies, ".")
+	return slices.ContainsFunc(entries, func(e fs.DirEntry) bool {
+		attribute := func(name string) string {
+			data, _ := fs.ReadFile(supplies, e.Name()+"/"+name)
+			return strings.TrimSpace(string(data))
+		}
+		return attribute("type") == "Battery" && attribute("scope") != "Device" && attribute("present") != "0"
+	})
+}

@@ -1,6 +1,9 @@
 package power
 
-import "testing"
+import (
+	"testing"
+	"testing/fstest"
+)
 
 var logindCases = map[string]string{
 	"": "",
@@ -30,4 +33,25 @@ func FuzzLogindUse(f *testing.F) {
 			t.Error("an idle session hides a user")
 		}
 	})
+}
+
+func TestBatteryIn(t *testing.T) {
+	for name, c := range map[string]struct {
+		files map[string]string
+		want  bool
+	}{
+		"no supplies": {},
+		"laptop":      {map[string]string{"AC/type": "Mains", "BAT0/type": "Battery", "BAT0/present": "1"}, true},
+		"empty bay":   {map[string]string{"BAT0/type": "Battery", "BAT0/present": "0"}, false},
+		"mouse":       {map[string]string{"hidpp_battery_0/type": "Battery", "hidpp_battery_0/scope": "Device"}, false},
+		"UPS":         {map[string]string{"ups/type": "UPS"}, false},
+	} {
+		supplies := fstest.MapFS{}
+		for path, content := range c.files {
+			supplies[path] = &fstest.MapFile{Data: []byte(content + "\n")}
+		}
+		if got := batteryIn(supplies); got != c.want {
+			t.Errorf("%s: got %v, want %v", name, got, c.want)
+		}
+	}
 }

@@ -64,3 +64,15 @@ func keepAwake(ctx context.Context) {
 	<-ctx.Done()
 	_, _, _ = setExecutionState.Call(continuous)
 }
+
+var getPowerStatus = windows.NewLazySystemDLL("kernel32.dll").NewProc("GetSystemPowerStatus")
+
+func hasBattery() bool {
+	const noBattery = 128 // also set in 255, which means unknown
+	var status struct {   // SYSTEM_POWER_STATUS
+		_, batteryFlag, _, _ uint8
+		_, _                 uint32
+	}
+	ok, _, _ := getPowerStatus.Call(uintptr(unsafe.Pointer(&status)))
+	return ok != 0 && status.batteryFlag&noBattery == 0
+}

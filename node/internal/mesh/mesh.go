@@ -109,6 +109,7 @@ func (ms *Mesh) Open(o Options) error {
 		ready() // changed waits for it, and shutdown for changed
 		return errors.Join(fmt.Errorf("the cluster's Raft state: %w", err), ms.shutdown())
 	}
+	ms.rememberJoin()
 	ms.open.Store(true)
 	ms.Quorum.Watch(o.Committed)
 	return nil

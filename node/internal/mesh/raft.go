@@ -3,7 +3,6 @@ package mesh
 import (
 	"context"
 	"net"
-	"path/filepath"
 	"time"
 
 	"tandem/cluster/member"
@@ -21,21 +20,13 @@ const (
 )
 
 func (ms *Mesh) quorumConfig() quorum.Config {
-	return quorum.Config{Self: member.ID(ms.env.ID), Dir: filepath.Join(ms.env.Config.DataDir, "raft"), Streams: raftStreams{ms}, Members: ms.Members,
+	return quorum.Config{Self: member.ID(ms.env.ID), Dir: ms.raftDir(), Streams: raftStreams{ms}, Members: ms.Members,
 		Remembered: ms.Gossip.Remembered, Join: len(ms.env.Config.Join) > 0, Logger: ms.env.Log, Heartbeat: ms.env.Config.Heartbeat, DeadAfter: ms.env.Config.DeadAfter, Led: ms.led,
-		Activity: ms.env.Activity, Gone: ms.gone, Steadiness: ms.steadiness()}
+		Activity: ms.env.Activity, Gone: ms.gone, Steadiness: ms.steadiness(), RolledBack: ms.rolledBack}
 }
 
-// steadiness is how likely this node is to stay on. The machine that others joined is usually the
-// home's server.
-func (ms *Mesh) steadiness() int {
-	switch {
-	case ms.env.Config.SleepAfter > 0:
-		return -1
-	case len(ms.env.Config.Join) == 0:
-		return 1
-	}
-	return 0
+func (ms *Mesh) rolledBack(peer member.ID, message string) {
+	ms.env.Events.Emit(event.StateRolledBack{Peer: string(peer), Message: message})
 }
 
 // led takes note of who leads now: "" is nobody, for a reason.
