@@ -56,8 +56,10 @@ func (q *Quorum) mergeFormers() bool {
 			err = q.mergeFormer(k, path)
 		}
 	}
+	if _, onDisk := errors.AsType[*fs.PathError](err); onDisk {
+		q.logger.Warn("cannot merge this node's former Raft state", "error", err)
+	}
 	if err != nil {
-		q.logger.Debug("this node's former state is not merged yet", "error", err)
 		q.formersMerged.Store(false)
 	}
 	return err == nil

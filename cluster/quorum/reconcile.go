@@ -244,7 +244,7 @@ func (q *Quorum) meet(c card) {
 	switch what, why := resolve(self, c); {
 	case what == giveUp:
 		if c.SoleVoter == self.ID { // of a generation that this node has forgotten
-			q.announceRollback(c.ID, takesState)
+			q.announceRollback(c.ID, nil)
 		}
 		q.giveUp(why)
 	case abandoned(self, c):

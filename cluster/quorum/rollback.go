@@ -84,6 +84,9 @@ var errPeerAhead = errors.New("it has committed entries that this node's log lac
 // has all of them, and a candidate that lacks one would not get this peer's vote. h is nil if the
 // peer runs a release up to 0.4.0.
 func (q *Quorum) checkPeer(ctx context.Context, k *core, id member.ID, h *head) error {
+	if behind := k.behind.Load(); behind != nil && *behind == id {
+		return errPeerAhead // further changes here would hide that from a count
+	}
 	if h != nil && !k.lacks(*h) {
 		return nil
 	}
@@ -104,17 +107,17 @@ func (q *Quorum) noticeRollback(self, peer card) {
 	}
 	q.cfg.Activity.Touch()
 	if peer.Head == nil && peer.Leader == peer.ID { // it will not start a generation, and needs none
-		q.announceRollback(peer.ID, takesState)
+		q.announceRollback(peer.ID, nil)
 		q.giveUp("its log lacks entries that the leader has committed")
 		return
 	}
 	k.behind.Store(&peer.ID)
 	q.rec.peers[peer.ID].asked = time.Time{}
 	if peer.Head == nil {
-		q.announceRollback(peer.ID, "that node runs an older release, so upgrade it or run `tandem cluster recover` on it")
+		q.announceRollback(peer.ID, k)
 		return
 	}
-	q.announceRollback(peer.ID, takesState)
+	q.announceRollback(peer.ID, nil)
 }
 
 // rolledBack tells a log that has lost entries from one that has not received them yet.
@@ -152,34 +155,40 @@ func (q *Quorum) continueFor(peer member.ID) {
 	q.startGenerationNow()
 }
 
-const takesState = "it takes that node's state and keeps the changes that it has made since"
-
-// rollbackNotice is what Status says about the last rollback of this node.
+// rollbackNotice describes the last rollback of this node.
 type rollbackNotice struct {
-	text string
-	at   time.Time
+	cause string
+	at    time.Time
+	stuck *core // the core that waits for a peer of an older release; nil if none does
 }
 
-// rollbackShownFor is how long Status reports a rollback.
+// rollbackShownFor is how long Status reports a rollback that has been repaired.
 const rollbackShownFor = 24 * time.Hour
 
-// announceRollback reports to Config.RolledBack and in Status that this node lacks what
-// a peer has committed.
-func (q *Quorum) announceRollback(peer member.ID, outcome string) {
+// announceRollback reports to Config.RolledBack and in Status that this node lacks what a peer has
+// committed.
+func (q *Quorum) announceRollback(peer member.ID, stuck *core) {
 	members := q.cfg.membersByID()
 	if _, seen := members[peer]; !seen && q.cfg.Remembered != nil {
 		members[peer] = member.Member{Name: q.cfg.Remembered(peer)}
 	}
 	name := func(id member.ID) string { return names([]member.ID{id}, members) }
-	text := fmt.Sprintf("%s lacked changes that %s had committed, as happens after a restore from a backup or snapshot; %s", name(q.cfg.Self), name(peer), outcome)
-	q.rollback.Store(&rollbackNotice{text: text + " (shown for 24 hours)", at: time.Now()})
-	q.cfg.RolledBack(peer, text)
+	cause := fmt.Sprintf("%s lacked changes that %s had committed, as happens after a restore from a backup or snapshot", name(q.cfg.Self), name(peer))
+	q.rollback.Store(&rollbackNotice{cause: cause, at: time.Now(), stuck: stuck})
+	q.cfg.RolledBack(peer, q.rollbackReport())
 }
 
 // rollbackReport is the sentence for Status, or empty.
 func (q *Quorum) rollbackReport() string {
-	if n := q.rollback.Load(); n != nil && time.Since(n.at) < rollbackShownFor {
-		return n.text
+	n := q.rollback.Load()
+	if n == nil {
+		return ""
 	}
-	return ""
+	if k, err := q.current(); err == nil && k == n.stuck {
+		return n.cause + "; that node runs an older release, so upgrade it or run `tandem cluster recover` on it"
+	}
+	if time.Since(n.at) >= rollbackShownFor {
+		return ""
+	}
+	return n.cause + "; it takes that node's state and keeps the changes that it has made since (shown for 24 hours)"
 }

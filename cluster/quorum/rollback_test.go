@@ -1,9 +1,12 @@
 package quorum
 
 import (
+	"bytes"
+	"context"
 	"encoding/json"
 	"fmt"
 	"math/rand/v2"
+	"net"
 	"os"
 	"reflect"
 	"slices"
@@ -226,7 +229,9 @@ func TestRollbackKeepsThePeersValueInAConflictAndReportsIt(t *testing.T) {
 				t.Errorf("the status lacks %q: %s", want, problems)
 			}
 		}
-		server.q.rollback.Load().at = time.Now().Add(-rollbackShownFor)
+		aged := *server.q.rollback.Load()
+		aged.at = time.Now().Add(-rollbackShownFor)
+		server.q.rollback.Store(&aged)
 		if !reports("dropped")(server) {
 			t.Errorf("after a day: %q", server.q.Status().Problems)
 		}
@@ -396,6 +401,94 @@ func TestAChangeWaitsForASecondCopy(t *testing.T) {
 			t.Errorf("waited %s for a node whose loss was noticed after a second", took)
 		}
 	})
+}
+
+// releasedPeers shows a node its peers as releases up to 0.4.0, and the node to them likewise: cards and
+// welcomes lose the fields that those do not know, and kindStore is an unknown request.
+type releasedPeers struct{ Streams }
+
+func (r releasedPeers) Forward(ctx context.Context, to member.ID, data []byte) ([]byte, error) {
+	released := func(c *card) {
+		c.Head = nil
+		c.SoleVoter = ""
+		c.Behind = ""
+		c.RolledBack = ""
+	}
+	req, _ := decodeRequest(data) // this package has encoded it
+	released(&req.Card)
+	req.Kind = strings.Replace(req.Kind, kindStore, "unknown", 1)
+	data, _ = json.Marshal(req)
+	answer, err := r.Streams.Forward(ctx, to, data)
+	if err != nil {
+		return nil, err
+	}
+	res, _ := decodeResponse(answer)
+	released(&res.Card)
+	return json.Marshal(res)
+}
+
+func (r releasedPeers) Dial(ctx context.Context, to member.ID) (net.Conn, error) {
+	conn, err := r.Streams.Dial(ctx, to)
+	if err != nil {
+		return nil, err
+	}
+	return &releasedWelcome{Conn: conn}, nil
+}
+
+type releasedWelcome struct {
+	net.Conn
+	welcome *bytes.Buffer // nil until it has arrived
+}
+
+func (c *releasedWelcome) Read(p []byte) (int, error) {
+	if c.welcome == nil {
+		var answer welcome
+		if err := readFrame(c.Conn, &answer); err != nil {
+			return 0, err
+		}
+		c.welcome = &bytes.Buffer{}
+		_ = writeFrame(c.welcome, welcome{Refused: answer.Refused})
+	}
+	if c.welcome.Len() > 0 {
+		return c.welcome.Read(p)
+	}
+	return c.Conn.Read(p)
+}
+
+func TestRollbackBesideAnOlderRelease(t *testing.T) {
+	for _, laptopLeads := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t)
+			nodes := w.cluster(2, func(c *Config) {
+				firstStaysOn(c)
+				c.Streams = releasedPeers{c.Streams}
+			})
+			defer w.stopAll()
+			server, laptop := nodes[0], nodes[1]
+			backup := server.backUp()
+			server.change(Change{Pin: "shared"})
+			if !slices.Contains(laptop.q.State().Pins, "shared") {
+				t.Error("acknowledged before the laptop had it")
+			}
+			if laptopLeads {
+				server.shutDown()
+				server.restore(backup).start()
+				w.converge(nodes, "prefix:shared")
+				return
+			}
+			server.kill()
+			server.restore(backup).start()
+			w.until(10*time.Second, "the remedy is shown", all(nodes[:1], reports(rollbackSay, "older release", "cluster recover")))
+			server.change(Change{Pin: "own"})
+			server.change(Change{Pin: "more"})
+			wait(time.Minute)
+			must(t, laptop.q.Recover(t.Context()))
+			w.converge(nodes, "prefix:shared prefix:own prefix:more")
+			if !reports(rollbackSay, "takes that node's state")(server) {
+				t.Errorf("after the remedy: %q", server.q.Status().Problems)
+			}
+		})
+	}
 }
 
 // clone starts a copy of a node's directory under another id.
