@@ -60,7 +60,7 @@ var mayImport = map[string][]string{
 	"tandem/internal/certs":                {},
 	"tandem/internal/chanlock":             {},
 	"tandem/internal/habit":                {},
-	"tandem/internal/household":            uses("", "internal/platform/power internal/sockets/memnet node node/engine node/engine/enginetest node/engine/llama node/models/gguf node/models/gguf/gguftest node/nodetest"),
+	"tandem/internal/household":            uses("", "internal/platform/power internal/sockets/memnet node node/api node/engine node/engine/enginetest node/engine/llama node/models/gguf node/models/gguf/gguftest node/nodetest"),
 	"tandem/internal/simulation":           uses("", "internal/household internal/sockets/memnet node node/engine node/engine/enginetest node/models/gguf node/models/gguf/gguftest"),
 	"tandem/internal/clusterbench":         {},
 	"tandem/internal/trial":                {},

@@ -30,12 +30,8 @@ func (m *Machine) CutPower() {
 
 func (m *Machine) kill(powerless bool) {
 	m.house.t.Helper()
-	snapshot := m.house.newDir(m.Spec.Name)
 	synctest.Wait()
-	if err := copyTree(m.dataDir, snapshot); err != nil {
-		m.house.t.Fatal(err)
-	}
-	m.moveDataDir(snapshot)
+	m.moveDataDir(m.copyOf(m.DataDir()))
 	p := m.current()
 	p.killed.Store(true)
 	m.change(func(s *machineState) {

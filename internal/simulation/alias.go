@@ -75,9 +75,9 @@ func (w *world) changeAlias(n *host, s Step) bool {
 	w.locked(func() {
 		a.changed = time.Now()
 		if r.ok() {
-			a.exists, a.limited, a.doubtful = s.Do == SetAlias, s.Value > 0, false
+			a.exists, a.limited, a.doubtful = s.Do == SetAlias, s.Value > 0, w.missedRecovery(n)
 			a.news = w.newsFrom(n)
-		} else if refused := r.status >= 400 && r.status < 500; refused {
+		} else if r.refused() {
 			a.doubtful = wasDoubtful
 		}
 	})
@@ -89,7 +89,7 @@ func (w *world) changeAlias(n *host, s Step) bool {
 func (w *world) knownTo(entry *host, a *alias, since time.Time) bool {
 	reinstalled := slices.ContainsFunc(w.nodes, func(n *host) bool { return n.installed.After(a.changed) }) && slices.Contains(w.history, Reinstall)
 	allSteady := !slices.ContainsFunc(w.nodes, func(n *host) bool { return !n.steady(since) })
-	told := allSteady || w.mustKnow(entry, a.news, since)
+	told := allSteady && w.rewound.Before(a.changed) || w.mustKnow(entry, a.news, since)
 	return !a.doubtful && a.changed.Add(newsTime).Before(since) && entry.steady(since) && told && !reinstalled
 }
 

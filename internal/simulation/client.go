@@ -30,6 +30,9 @@ type response struct {
 
 func (r response) ok() bool { return r.status == http.StatusOK }
 
+// refused reports whether a command has surely changed nothing.
+func (r response) refused() bool { return r.status >= 400 && r.status < 500 }
+
 func (r response) String() string {
 	if r.err != nil {
 		return r.err.Error()
@@ -37,11 +40,10 @@ func (r response) String() string {
 	return fmt.Sprint(r.status, " ", clip.Text(string(bytes.TrimSpace(r.body)), 400))
 }
 
-// call sends a request from the machine itself; a nil body makes it a GET.
-func (n *host) call(ctx context.Context, key, path string, body object) response {
-	method, data := http.MethodGet, []byte(nil)
+// call sends a request from the machine itself.
+func (n *host) call(ctx context.Context, method, key, path string, body object) response {
+	var data []byte
 	if body != nil {
-		method = http.MethodPost
 		data, _ = json.Marshal(body) // of plain values
 	}
 	req, err := http.NewRequestWithContext(ctx, method, n.URL+path, bytes.NewReader(data))
@@ -61,11 +63,19 @@ func (n *host) call(ctx context.Context, key, path string, body object) response
 	return response{status: resp.StatusCode, header: resp.Header, body: data}
 }
 
-// request is call with the check that it ends.
+// request sends a POST, or a GET if body is nil.
 func (w *world) request(n *host, key, path string, body object) response {
+	if body == nil {
+		return w.send(n, http.MethodGet, key, path, nil)
+	}
+	return w.send(n, http.MethodPost, key, path, body)
+}
+
+// send is call with the check that it ends.
+func (w *world) send(n *host, method, key, path string, body object) response {
 	ctx, cancel := context.WithTimeout(context.Background(), requestLimit)
 	defer cancel()
-	r := n.call(ctx, key, path, body)
+	r := n.call(ctx, method, key, path, body)
 	if ctx.Err() != nil {
 		w.violate(RequestsEnd, "%s on %s has not ended after %v", path, n.plan.Name, requestLimit)
 	}

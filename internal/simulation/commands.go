@@ -1,23 +1,14 @@
 package simulation
 
 import (
-	"crypto/sha256"
 	"encoding/json"
 	"fmt"
 	"maps"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 )
-
-// key is a created API key.
-type key struct {
-	name, secret string
-	deleted      time.Time // zero while it is valid
-	doubtful     bool      // its deletion has failed, perhaps halfway
-}
 
 // command returns what the owner does for a step.
 func (w *world) command(n *host, s Step) func() {
@@ -33,13 +24,18 @@ func (w *world) command(n *host, s Step) func() {
 		SetRole: func() bool {
 			return w.switchTrouble(n, SetRole, s.Value != 0, "/admin/cluster/role", object{"role": roles[s.Value]})
 		},
-		Pin:       func() bool { return w.pin(n, m, s.Value) },
-		Unpin:     func() bool { return w.pin(n, m, 0) },
-		Unload:    func() bool { return w.admin(n, "/api/generate", object{"model": m.Name, "keep_alive": 0}).ok() },
-		Pull:      func() bool { return w.pull(n, m) },
-		PullAll:   func() bool { return w.pull(n, m) && w.spread(n, m) },
-		Update:    func() bool { w.publish(m); return w.pull(n, m) },
-		Delete:    func() bool { return w.withdraw(n, m) },
+		Pin:     func() bool { return w.pin(n, m, s.Value) },
+		Unpin:   func() bool { return w.pin(n, m, 0) },
+		Unload:  func() bool { return w.admin(n, "/api/generate", object{"model": m.Name, "keep_alive": 0}).ok() },
+		Pull:    func() bool { return w.pull(n, m) },
+		PullAll: func() bool { return (m.Imported || w.pull(n, m)) && w.spread(n, m) },
+		Update:  func() bool { w.publish(m); return w.pull(n, m) },
+		Delete:  func() bool { return w.withdraw(n, m) },
+		Remove:  func() bool { return w.remove(n, m) },
+		Recover: func() bool { return w.recoverCluster(n) },
+		Set: func() bool {
+			return w.admin(n, "/admin/cluster/settings", object{"name": "slo_ttft_ms", "value": fmt.Sprint(s.Value)}).ok()
+		},
 		CreateKey: func() bool { return w.createKey(n) },
 		DeleteKey: func() bool { return w.deleteKey(n) },
 		Rotate:    func() bool { return w.rotate(n) },
@@ -95,20 +91,16 @@ func (w *world) pin(n *host, m *model, replicas int64) bool {
 		return ok
 	}
 	r := w.admin(n, "/admin/models/pin", object{"model": m.Name, "replicas": replicas})
-	if refused := r.status >= 400 && r.status < 500; !refused { // after a timeout, it may still be committed
-		w.locked(func() { m.pinned = max(m.pinned, replicas) })
+	if !r.refused() { // after a timeout, it may still be committed
+		w.locked(func() {
+			m.pinned = max(m.pinned, replicas)
+			m.mostPinned = max(m.mostPinned, replicas)
+		})
 	}
 	return r.ok()
 }
 
-func (w *world) publish(m *model) {
-	file, err := m.file(len(m.digests) + 1)
-	if err != nil {
-		w.t.Error(err)
-	}
-	w.locked(func() { m.digests = append(m.digests, fmt.Sprintf("%x", sha256.Sum256(file))) })
-	w.house.Publish(m.Name, file)
-}
+func (w *world) publish(m *model) { w.house.Publish(m.Name, w.newVersion(m)) }
 
 // changeModel runs a command during which requests for the model are not judged. If it succeeds,
 // apply is called with the lock held.
@@ -138,14 +130,17 @@ func (w *world) pull(n *host, m *model) bool {
 		}
 		m.holders[n] = version == m.newest
 		maps.DeleteFunc(m.holders, func(_ *host, has bool) bool { return !has })
-		m.doubtful = version == 0 || n.installed.After(began)
+		m.doubtful = version == 0 || n.installed.After(began) || len(m.holders) == 0
+		if version > 0 {
+			w.claim(n, m, version)
+		}
 	})
 }
 
 // storedOn is the newest version whose file a machine has; 0 if there is none.
 func (m *model) storedOn(n *host) int {
-	for i, digest := range slices.Backward(m.digests) {
-		if _, err := os.Stat(filepath.Join(n.DataDir(), "models", "blobs", "sha256-"+digest)); err == nil {
+	for i := range slices.Backward(m.digests) {
+		if m.isStored(n, i+1) {
 			return i + 1
 		}
 	}
@@ -161,42 +156,13 @@ func (w *world) withdraw(n *host, m *model) bool {
 		r := w.admin(n, "/admin/cluster/withdraw", object{"model": m.Name})
 		return r.ok() && !strings.Contains(string(r.body), `"error"`)
 	}
-	return w.changeModel(n, m, withdraw, func() {
-		m.deleted, m.doubtful, m.pinned = true, false, 0
+	order := func() bool { return w.order(n, m, nil, withdraw) }
+	return w.changeModel(n, m, order, func() {
+		m.deleted = true
+		m.doubtful = m.Imported && len(m.digests) > 1 // the author need not have seen them all
+		m.pinned = 0
 		clear(m.holders)
 	})
-}
-
-func (w *world) createKey(n *host) bool {
-	k := &key{name: fmt.Sprint("key", time.Now().UnixMilli())}
-	r := w.admin(n, "/admin/keys/create", object{"name": k.name})
-	var created struct{ Key string }
-	if !r.ok() || json.Unmarshal(r.body, &created) != nil {
-		return false
-	}
-	k.secret = created.Key
-	w.locked(func() { w.keys = append(w.keys, k) })
-	return true
-}
-
-func (w *world) deleteKey(n *host) bool {
-	var k *key
-	w.locked(func() {
-		if i := slices.IndexFunc(w.keys, func(k *key) bool { return k.deleted.IsZero() }); i >= 0 {
-			k = w.keys[i]
-			k.doubtful = true
-		}
-	})
-	if k == nil || !w.admin(n, "/admin/keys/delete", object{"key": k.name}).ok() {
-		return false
-	}
-	w.locked(func() { k.deleted, k.doubtful = time.Now(), false })
-	w.pending.Go(func() {
-		const spreads = 10 * time.Second
-		<-time.After(spreads)
-		w.checkKey(k)
-	})
-	return true
 }
 
 func (w *world) rotate(n *host) bool {

@@ -23,8 +23,15 @@ func (w *world) do(s Step) {
 		w.changeProcess(n, s.Do)
 	case Freeze, Thaw, Unplug, SlowLink, MendLink, FillDisk, FreeDisk, SetClock, Suspend, Resume:
 		w.changeHardware(n, s)
+	case Snapshot, RollBack, RestoreModels, LoseVolume, MountVolume, Clone:
+		w.changeDisk(n, s)
+	case Import:
+		w.importFile(n, w.model(s.Model))
+	case RestartAlone:
+		w.restartAlone(n, s.Value == 1)
 	default:
 		run := w.command(n, s)
+		w.commandsPending.Add(1)
 		w.pending.Add(1)
 		w.commands <- run
 	}
@@ -76,15 +83,14 @@ func (w *world) start(n *host) {
 }
 
 func (w *world) reinstall(n *host) {
-	w.setTrouble(n, Shutdown, true)
-	if n.Running() {
-		n.CutPower()
-	}
+	w.cutPower(n)
 	n.Erase()
+	n.volume = nil
 	w.locked(func() {
 		n.installed = time.Now()
+		w.forget(n)
+		clear(n.claims)
 		for _, m := range w.models {
-			delete(m.news, n)
 			if m.holders[n] {
 				delete(m.holders, n)
 				m.doubtful = m.doubtful || len(m.holders) == 0 // the newest file may be lost
@@ -118,12 +124,15 @@ func (w *world) changeHardware(n *host, s Step) {
 		n.Resume()
 		w.setTrouble(n, Suspend, false)
 	case Unplug:
+		w.locked(func() { n.unplugged = true })
 		w.setTrouble(n, Unplug, true)
 		n.SetUnplugged(true)
 	case SlowLink:
+		w.locked(func() { n.unplugged = false })
 		w.setTrouble(n, Unplug, true)
 		n.SetLink(memnet.Link{BitsPerSecond: float64(s.Value) * 1e6, Latency: 30 * time.Millisecond})
 	case MendLink:
+		w.locked(func() { n.unplugged = false })
 		if w.has(n, Unplug) {
 			n.SetLink(memnet.Link{})
 		}

@@ -26,9 +26,11 @@ var (
 type generator struct {
 	*rand.Rand
 	Scenario
-	now    time.Duration
-	events []event
-	night  bool // the episode follows an idle time
+	now     time.Duration
+	events  []event
+	night   bool // the episode follows an idle time
+	stories bool // see addStories
+	clones  []Machine
 }
 
 type event struct {
@@ -40,7 +42,8 @@ type event struct {
 // there must be at least one.
 func Generate(seed uint64, episodes int) Scenario {
 	g := &generator{Rand: rand.New(rand.NewPCG(seed, 46))}
-	g.Keys = g.oneIn(2)
+	g.stories = hasStories(seed)
+	g.Keys = g.oneIn(2) || g.stories && g.oneIn(2)
 	g.addMachines()
 	g.addModels()
 	for _, m := range g.Machines {
@@ -56,13 +59,10 @@ func Generate(seed uint64, episodes int) Scenario {
 	if len(g.Machines) > smallHousehold {
 		episodes = (episodes + 1) / 2
 	}
-	for range episodes {
-		g.night = false
-		if g.oneIn(5) {
-			g.idle()
-		}
-		pick(g, kinds)()
-		g.traffic()
+	if g.stories {
+		g.addStories(episodes, kinds)
+	} else {
+		g.addEpisodes(episodes, kinds)
 	}
 	g.addAlias(seed)
 	g.addHabit(seed)
@@ -75,6 +75,17 @@ func Generate(seed uint64, episodes int) Scenario {
 		g.Steps = append(g.Steps, e.Step)
 	}
 	return g.Scenario
+}
+
+func (g *generator) addEpisodes(episodes int, kinds []func()) {
+	for range episodes {
+		g.night = false
+		if g.oneIn(5) {
+			g.idle()
+		}
+		pick(g, kinds)()
+		g.traffic()
+	}
 }
 
 func pick[T any](g *generator, from []T) T { return from[g.IntN(len(from))] }
@@ -108,7 +119,12 @@ func (g *generator) node() string {
 func (g *generator) model() string { return pick(g, g.Models).Name }
 
 func (g *generator) addMachines() {
-	for i := range pick(g, []int{2, 2, 2, 2, 3, 3, 3, 3, 4, 4, 5, 6, 7, 8}) {
+	sizes := []int{2, 2, 2, 2, 3, 3, 3, 3, 4, 4, 5, 6, 7, 8}
+	if g.stories {
+		sizes = diskSizes
+	}
+	count := pick(g, sizes)
+	for i := range count {
 		m := Machine{Name: fmt.Sprint("n", i+1), MemoryMiB: pick(g, []int64{160, 200, 256, 320, 512}),
 			StepMs: pick(g, []int{40, 80, 200}), LoadSeconds: pick(g, []int{1, 4, 15}), Gigabits: pick(g, []float64{1, 1, 2.5, 10})}
 		if g.oneIn(3) {
@@ -123,6 +139,7 @@ func (g *generator) addMachines() {
 		if i > 0 && g.oneIn(8) {
 			m.Flags = pick(g, []string{"--role prefill", "--role decode", "--max-models 1", "--planner off"})
 		}
+		m.Inherits = g.stories && g.Keys && count == 2 && i == 1 && g.oneIn(2)
 		g.Machines = append(g.Machines, m)
 	}
 }
@@ -169,12 +186,16 @@ func (g *generator) kinds() []func() {
 	command := func(do Action) func() {
 		return func() { g.at(0, Step{Do: do, Node: g.node(), Model: g.model()}) }
 	}
+	rotate := command(Rotate)
+	if g.stories { // a disk from before a rotation is locked out, as it should be
+		rotate = command(Pull)
+	}
 	kinds := []func(){
 		lasting(Kill, Start), lasting(CutPower, Start), lasting(Shutdown, Start), lasting(Freeze, Thaw),
 		lasting(Unplug, MendLink), lasting(SlowLink, MendLink, 2, 20), lasting(FillDisk, FreeDisk),
 		lasting(SetClock, SetClock, -86400, -600, 600, 86400), lasting(Suspend, Resume),
 		lasting(Pause, Unpause), lasting(Pause, Unpause), lasting(Drain, Undrain), lasting(SetRole, SetRole, 1, 2, 3),
-		command(Reinstall), command(Unload), command(Pull), command(Delete), g.deleteDuringFault, command(Rotate), g.pin, g.replicateAndUpdate,
+		command(Reinstall), command(Unload), command(Pull), command(Delete), g.deleteDuringFault, rotate, g.pin, g.replicateAndUpdate,
 	}
 	if g.Keys {
 		kinds = append(kinds, g.key, g.key)

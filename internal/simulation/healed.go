@@ -39,6 +39,7 @@ func (w *world) checkHealed() {
 	const rejoin = 30 * time.Second // less than any --sleep-after
 	<-time.After(rejoin)
 	w.checkMembers()
+	w.checkClaims()
 	w.checkListings()
 	for _, k := range w.keys {
 		w.checkKey(k)
@@ -90,7 +91,7 @@ func (w *world) checkLoadedOnce(m *model, since time.Time) {
 	for _, n := range w.nodes {
 		loads := 0
 		for _, l := range n.Loads() {
-			if !l.At.Before(since) && strings.HasSuffix(l.Options.Path, m.digests[m.newest-1]) {
+			if !l.At.Before(since) && m.newest > 0 && strings.HasSuffix(l.Options.Path, m.digests[m.newest-1]) {
 				loads++
 			}
 		}
@@ -208,8 +209,14 @@ func (w *world) checkListings() {
 		}
 		for _, m := range w.models {
 			listed := slices.ContainsFunc(tags.Models, func(l listing) bool { return strings.TrimSuffix(l.Name, ":latest") == m.Name })
-			var told bool
-			w.locked(func() { told = len(m.news) > 0 }) // or the only node that knew was reinstalled
+			var told, claimed bool
+			w.locked(func() {
+				told = len(m.news) > 0 // or the only node that knew was reinstalled
+				claimed = w.claimed(m)
+			})
+			if claimed && !listed {
+				w.violate(ModelStays, "%s does not list %s", n.plan.Name, m.Name)
+			}
 			if listed && m.deleted && !m.doubtful && told {
 				w.violate(DeletedStays, "%s lists %s", n.plan.Name, m.Name)
 			}

@@ -17,6 +17,8 @@ const (
 	TrueReason        Invariant = "a request fails only for a true reason"
 	NoOlderFile       Invariant = "a name never returns to an older file"
 	DeletedStays      Invariant = "what was deleted stays deleted"
+	ModelStays        Invariant = "a model that nobody deleted still exists"
+	RestartKeeps      Invariant = "a node that restarts alone keeps its keys, aliases and pins"
 	DeletedKey        Invariant = "a deleted key is refused"
 	CreatedKey        Invariant = "a created key is accepted"
 	AliasNamesModel   Invariant = "a response for an alias names one of its models"
@@ -93,7 +95,7 @@ func (w *world) judgeFailure(entry *host, m *model, began time.Time, r response,
 
 // knownTo reports whether a model is still as it was set up, and a node has been there since.
 func (m *model) knownTo(n *host) bool {
-	return !m.busy && !m.doubtful && !m.changed.After(m.setUp) && n.installed.Before(m.setUp)
+	return !m.Imported && !m.busy && !m.doubtful && !m.changed.After(m.setUp) && n.installed.Before(m.setUp)
 }
 
 func (w *world) judgeOutput(entry *host, m *model, began time.Time, version int, output string) {
@@ -109,27 +111,3 @@ func (w *world) judgeOutput(entry *host, m *model, began time.Time, version int,
 		w.violateLocked(NoOlderFile, "%s serves version %d of %s instead of %d", entry.plan.Name, version, m.Name, m.newest)
 	}
 }
-
-// checkKey asks every node that can be reached.
-func (w *world) checkKey(k *key) {
-	for _, n := range w.nodes {
-		began := time.Now()
-		if !w.responsive(n) {
-			continue
-		}
-		r := w.request(n, k.secret, "/v1/models", nil)
-		w.locked(func() {
-			switch {
-			case k.doubtful || r.err != nil || !n.steady(began):
-			case !k.deleted.IsZero() && r.status != http.StatusUnauthorized:
-				w.violateLocked(DeletedKey, "%s answers %s with %d", n.plan.Name, k.name, r.status)
-			case k.deleted.IsZero() && !r.ok():
-				w.violateLocked(CreatedKey, "%s answers %s with %v", n.plan.Name, k.name, r)
-			default:
-				w.result.Counts[keysChecked]++
-			}
-		})
-	}
-}
-
-const keysChecked = "keys-checked"

@@ -33,11 +33,32 @@ func (w *world) newsFrom(origin *host) news {
 
 // spreadNews catches up on what the hosts have told each other. Call it before any is disconnected.
 func (w *world) spreadNews() {
+	for _, change := range w.allNews() {
+		change.spread(w.nodes)
+	}
+}
+
+func (w *world) allNews() []news {
+	all := slices.Clone(w.recoveries)
 	for _, m := range w.models {
-		m.news.spread(w.nodes)
+		all = append(all, m.news)
+		for _, o := range m.orders {
+			all = append(all, o.news)
+		}
 	}
 	for _, a := range w.aliases {
-		a.news.spread(w.nodes)
+		all = append(all, a.news)
+	}
+	for _, k := range w.keys {
+		all = append(all, k.creation, k.deletion)
+	}
+	return all
+}
+
+// forget notes that a host has lost its data directory.
+func (w *world) forget(n *host) {
+	for _, change := range w.allNews() {
+		delete(change, n)
 	}
 }
 

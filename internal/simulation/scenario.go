@@ -29,15 +29,17 @@ type Machine struct {
 	Gigabits     float64 `json:"gigabits"`
 	SleepMinutes int     `json:"sleep_minutes,omitempty"` // --sleep-after
 	Flags        string  `json:"flags,omitempty"`
-	Late         bool    `json:"late,omitempty"` // it joins with a step, not at the beginning
+	Late         bool    `json:"late,omitempty"`     // it joins with a step, not at the beginning
+	Inherits     bool    `json:"inherits,omitempty"` // it has no --api-key, and accepts that of its peers
 }
 
-// Model is a name in the registry.
+// Model is a name in the registry, or that of imported files.
 type Model struct {
 	Name     string   `json:"name"`
 	Layers   int      `json:"layers"`
 	Embedder bool     `json:"embedder,omitempty"`
-	On       []string `json:"on"` // the machines that pull it at the beginning
+	Imported bool     `json:"imported,omitempty"` // it exists only after an Import
+	On       []string `json:"on"`                 // the machines that pull it at the beginning
 }
 
 // Step is one event.
@@ -47,6 +49,7 @@ type Step struct {
 	Node     string `json:"node,omitempty"` // the machine that it happens to, or that gets the request
 	Model    string `json:"model,omitempty"`
 	Fallback string `json:"fallback,omitempty"` // with Model, the list of an alias
+	From     string `json:"from,omitempty"`     // the machine that is cloned
 	Value    int64  `json:"value,omitempty"`    // see the Action
 }
 
@@ -59,6 +62,8 @@ const (
 	Abandon  Action = "abandon" // the client leaves early
 	AskAlias Action = "ask-alias"
 )
+
+func (a Action) isRequest() bool { return a == Ask || a == Abandon || a == AskAlias }
 
 // Faults of machines, and their ends.
 const (
@@ -79,6 +84,22 @@ const (
 	Resume    Action = "resume"
 )
 
+// Copies and replacements of a data directory. Each replacement stops the node and starts it again.
+const (
+	Snapshot      Action = "snapshot"       // of a stopped node, it is a backup
+	RollBack      Action = "roll-back"      // to the last Snapshot; loses power if it runs
+	RestoreModels Action = "restore-models" // only the directory "models" of the last Snapshot
+	LoseVolume    Action = "lose-volume"    // starts with an empty data directory
+	MountVolume   Action = "mount-volume"   // starts with the one that it had before LoseVolume
+	Clone         Action = "clone"          // a late machine starts with a copy of From, without node-id
+)
+
+// What the owner does at one machine, without the cluster.
+const (
+	Import       Action = "import"        // a new file; the node may be stopped
+	RestartAlone Action = "restart-alone" // with the cable out; Value 1 kills it
+)
+
 // Commands of the owner.
 const (
 	Pause     Action = "pause"
@@ -93,6 +114,9 @@ const (
 	PullAll   Action = "pull-all"
 	Update    Action = "update" // publishes a new file under the name, and pulls it
 	Delete    Action = "delete" // on all nodes
+	Remove    Action = "remove" // on this node
+	Recover   Action = "recover"
+	Set       Action = "set" // Value is slo_ttft_ms
 	CreateKey Action = "create-key"
 	DeleteKey Action = "delete-key" // the oldest one
 	Rotate    Action = "rotate-secret"

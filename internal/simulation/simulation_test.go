@@ -87,7 +87,8 @@ func TestSeeds(t *testing.T) {
 	if *seeds > 0 {
 		return
 	}
-	for _, what := range []string{answered, answeredInStages, answeredAfterMove, answeredByFirst, answeredByFallback, woken, loadsChecked, sleepChecked, keysChecked, preloaded, wokenAhead} {
+	for _, what := range []string{answered, answeredInStages, answeredAfterMove, answeredByFirst, answeredByFallback, woken, loadsChecked, sleepChecked, keysChecked, preloaded, wokenAhead,
+		claimsChecked, revocationsChecked, keptChecked} {
 		if counts[what] == 0 {
 			t.Errorf("the seeds cover too little: nothing counts as %s", what)
 		}
@@ -160,7 +161,8 @@ func TestASeedRepeatsItsSchedule(t *testing.T) {
 		t.Errorf("households have %v machines, want 2 to 8", got)
 	}
 	for _, do := range []Action{Ask, Abandon, Kill, CutPower, Shutdown, Start, Reinstall, Freeze, Unplug, SlowLink, FillDisk, SetClock, Suspend,
-		Pause, Drain, SetRole, Pin, Unpin, Unload, Pull, PullAll, Update, Delete, CreateKey, DeleteKey, Rotate, SetAlias, Unalias, AskAlias} {
+		Pause, Drain, SetRole, Pin, Unpin, Unload, Pull, PullAll, Update, Delete, CreateKey, DeleteKey, Rotate, SetAlias, Unalias, AskAlias,
+		Snapshot, RollBack, RestoreModels, LoseVolume, MountVolume, Clone, Import, RestartAlone, Remove, Recover, Set} {
 		if !actions[do] {
 			t.Errorf("no schedule has %s", do)
 		}

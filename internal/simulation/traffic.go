@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"math"
 	"math/rand/v2"
+	"net/http"
 	"strings"
 	"time"
 
@@ -142,7 +143,7 @@ func (w *world) ask(entry *host, m *model, seed int64, abandon bool) {
 	if abandon {
 		ctx, cancel := context.WithTimeout(context.Background(), q.patience)
 		defer cancel()
-		entry.call(ctx, ownerKey, path, body)
+		entry.call(ctx, http.MethodPost, ownerKey, path, body)
 		w.house.Notef("%s ask %s: abandoned after %v", entry.plan.Name, m.Name, time.Since(began))
 		w.count(string(Abandon))
 		return

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -33,9 +34,10 @@ type world struct {
 	habits []Habit
 	began  time.Time
 
-	commands  chan func() // the owner runs one at a time
-	pending   sync.WaitGroup
-	newcomers sync.WaitGroup // see watchNewcomer
+	commands        chan func() // the owner runs one at a time
+	commandsPending atomic.Int64
+	pending         sync.WaitGroup
+	newcomers       sync.WaitGroup // see watchNewcomer
 
 	mu      sync.Mutex // guards the rest, and the changing fields of hosts and models
 	result  Result
@@ -43,6 +45,9 @@ type world struct {
 	keys    []*key
 	aliases []*alias
 	history []Action // that were carried out
+
+	rewound    time.Time // when a disk was last replaced by another than a new installation
+	recoveries []news
 }
 
 // host is a machine with what the scenario has done to it.
@@ -53,6 +58,11 @@ type host struct {
 	troubles  map[Action]bool // by the action that began each
 	changed   time.Time       // when one last began or ended
 	installed time.Time
+	unplugged bool // a slow link has the same trouble
+	claims    map[*model]*claim
+
+	snapshot *disk // the last one
+	volume   *disk // that is not mounted
 }
 
 // model is what the owner has done with a name.
@@ -63,10 +73,15 @@ type model struct {
 	holders        map[*host]bool // that have pulled it; other nodes may have copies
 	deleted        bool
 	pinned         int64 // replicas
+	mostPinned     int64 // which an earlier disk may bring back
 	busy           bool  // a command is changing it
 	doubtful       bool  // one has failed, perhaps halfway
 	setUp, changed time.Time
 	news           news // of its last update or deletion
+
+	claims []*claim // also those of disks that no machine uses
+	orders []*order
+	unseen map[int]*host // versions whose importer has been isolated ever since
 }
 
 // Run carries out a scenario. It fails the test only for what household.Run checks; judge gets
@@ -78,6 +93,7 @@ func Run(t *testing.T, s Scenario, judge func(*testing.T, Result)) {
 		go func() {
 			for run := range w.commands {
 				run()
+				w.commandsPending.Add(-1)
 				w.pending.Done()
 			}
 		}()
@@ -85,6 +101,9 @@ func Run(t *testing.T, s Scenario, judge func(*testing.T, Result)) {
 		for _, step := range s.Steps {
 			<-time.After(time.Duration(step.AfterMs) * time.Millisecond)
 			w.do(step)
+			if !step.Do.isRequest() {
+				w.checkRevocations()
+			}
 		}
 		w.heal()
 		w.outlastHabits()
@@ -96,7 +115,7 @@ func Run(t *testing.T, s Scenario, judge func(*testing.T, Result)) {
 
 func (w *world) setUp(s Scenario) {
 	for _, m := range s.Machines {
-		n := &host{Machine: w.house.Add(w.spec(m)), plan: m, troubles: map[Action]bool{Shutdown: true}}
+		n := &host{Machine: w.house.Add(w.spec(m)), plan: m, troubles: map[Action]bool{Shutdown: true}, claims: map[*model]*claim{}}
 		w.nodes = append(w.nodes, n)
 		if len(w.nodes) == 1 {
 			for _, h := range w.habits {
@@ -114,8 +133,11 @@ func (w *world) setUp(s Scenario) {
 		}
 	}
 	for _, plan := range s.Models {
-		m := &model{Model: plan, holders: map[*host]bool{}}
+		m := &model{Model: plan, holders: map[*host]bool{}, unseen: map[int]*host{}, deleted: plan.Imported}
 		w.models = append(w.models, m)
+		if plan.Imported {
+			continue
+		}
 		w.publish(m)
 		for _, name := range plan.On {
 			if !w.pull(w.host(name), m) {
@@ -146,7 +168,7 @@ func (w *world) spec(m Machine) household.Spec {
 	if m.SleepMinutes > 0 {
 		s.Flags += fmt.Sprintf(" --sleep-after %dm", m.SleepMinutes)
 	}
-	if w.keyed {
+	if w.keyed && !m.Inherits {
 		s.Flags += " --api-key owner:infer+admin=" + ownerKey
 	}
 	return s
@@ -194,6 +216,9 @@ func (w *world) setTrouble(n *host, began Action, on bool) {
 			n.troubles[began] = true
 		} else {
 			delete(n.troubles, began)
+		}
+		if !n.isolated() {
+			w.expose(n)
 		}
 	})
 }
