@@ -65,8 +65,13 @@ func Generate(seed uint64, episodes int) Scenario {
 		g.addEpisodes(episodes, kinds)
 	}
 	g.addAlias(seed)
-	g.addHabit(seed)
+	if !g.stories { // waiting for a habit would double their cost
+		g.addHabit(seed)
+	}
 	g.addRush(seed)
+	if g.stories {
+		g.addLatecomers()
+	}
 	slices.SortStableFunc(g.events, func(a, b event) int { return cmp.Compare(a.at, b.at) })
 	var last int64
 	for _, e := range g.events {

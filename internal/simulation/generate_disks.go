@@ -38,8 +38,12 @@ func (g *generator) addStories(episodes int, kinds []func()) {
 			victim = g.Machines[0].Name
 		}
 		pick(g, stories)(victim)
-		g.aftermath()
+		g.aftermath(victim)
 	}
+}
+
+// addLatecomers adds the model and the machines that only stories bring about.
+func (g *generator) addLatecomers() {
 	g.Models = append(g.Models, Model{Name: importedModel, Layers: 1, Imported: true})
 	g.Machines = append(g.Machines, g.clones...)
 }
@@ -122,6 +126,7 @@ func (g *generator) backUp(victim string) {
 
 func (g *generator) rollBack(victim string) {
 	g.backUp(victim)
+	g.changes(g.otherThan(victim))
 	back := g.missedChanges(victim)
 	if g.oneIn(3) {
 		g.then(Step{Do: Shutdown, Node: victim})
@@ -198,16 +203,16 @@ func (g *generator) clone(original string) {
 
 // aftermath goes on using the household, which is when a log that was rolled back overtakes its
 // former self.
-func (g *generator) aftermath() {
+func (g *generator) aftermath(victim string) {
 	g.wait()
-	if g.oneIn(2) {
+	if !g.oneIn(3) {
 		node := g.node()
-		for range 1 + g.IntN(8) {
+		for range 1 + g.IntN(12) {
 			g.at(0, Step{Do: Set, Node: node, Value: 400 + g.Int64N(200)})
 		}
 		g.now += 10 * time.Second
 	}
-	switch node := g.node(); g.IntN(3) {
+	switch node := pick(g, []string{g.node(), g.otherThan(victim)}); g.IntN(3) {
 	case 0:
 		g.then(Step{Do: RestartAlone, Node: node, Value: g.Int64N(2)})
 	case 1:

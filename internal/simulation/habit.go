@@ -27,7 +27,7 @@ const (
 	wokenAhead = "woken-ahead"
 )
 
-// addHabit gives most households a habit, if possible of a model on a machine that sleeps. It has
+// addHabit gives most households without stories a habit, if possible of a model on a machine that sleeps. It has
 // its own random numbers, so the rest of a seed's schedule does not depend on it.
 func (g *generator) addHabit(seed uint64) {
 	r := rand.New(rand.NewPCG(seed, 53))

@@ -23,6 +23,7 @@ var (
 	seeds     = flag.Int("seeds", 0, "how many seeds to run; 0: as many as five simulated hours take")
 	episodes  = flag.Int("episodes", 10, "faults and commands in a schedule; with fewer, a run covers more households")
 	machines  = flag.Int("machines", 8, "skip households with more machines, which take much longer")
+	onlyDisks = flag.Bool("disks", false, "skip households in which no disk is copied or replaced")
 )
 
 // TestMain saves CPU time: nodes mostly hand work to each other, which a second processor only
@@ -58,7 +59,7 @@ func TestSeeds(t *testing.T) {
 	}
 	for seed := *firstSeed; !enough(); seed++ {
 		s := Generate(seed, *episodes)
-		if len(s.Machines) > max(*machines, 2) {
+		if len(s.Machines) > max(*machines, 2) || *onlyDisks && !hasStories(seed) {
 			continue
 		}
 		households++
