@@ -20,8 +20,9 @@
 //
 // # Faults
 //
-// A Machine can be killed, frozen, unplugged, suspended and so on. Call those methods from one
-// goroutine. They differ from real faults in these ways:
+// A Machine can be killed, frozen, unplugged, suspended and so on, and its data directory can be
+// copied and restored (see Disk). Call those methods from one goroutine. They differ from real
+// faults in these ways:
 //
 //   - The timers of a frozen or suspended node keep running. It sees the time as a network outage.
 //   - A power cut keeps everything that was written, even if it was not synced.
