@@ -68,6 +68,9 @@ func Dangling(name string) bool {
 	return errors.Is(err, fs.ErrNotExist) || lastHardLink(name)
 }
 
+// HasOtherLinks reports whether a file has several hard links, so that deleting one frees no space.
+func HasOtherLinks(name string) bool { return hasOtherLinks(name) }
+
 // SyncDir makes the entries of a directory durable.
 func SyncDir(dir string) error {
 	d, err := openFile(dir, syncDirFlag, 0)

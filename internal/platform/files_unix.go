@@ -46,6 +46,11 @@ func link(target, name string) error { return os.Symlink(target, name) }
 
 func lastHardLink(string) bool { return false }
 
+func hasOtherLinks(name string) bool {
+	var s unix.Stat_t
+	return unix.Stat(name, &s) == nil && s.Nlink > 1
+}
+
 func space(dir string) (free, size int64, err error) {
 	var s unix.Statfs_t
 	err = unix.Statfs(dir, &s)

@@ -162,6 +162,12 @@ func lastHardLink(name string) bool {
 	return err == nil && info.NumberOfLinks == 1 && info.FileAttributes&windows.FILE_ATTRIBUTE_REPARSE_POINT == 0
 }
 
+func hasOtherLinks(name string) bool {
+	var info windows.ByHandleFileInformation
+	err := inspect(name, 0, 0, func(h windows.Handle) error { return windows.GetFileInformationByHandle(h, &info) })
+	return err == nil && info.NumberOfLinks > 1
+}
+
 func space(dir string) (free, size int64, err error) {
 	path, err := windows.UTF16PtrFromString(dir + `\`) // a network share needs the separator
 	if err != nil {

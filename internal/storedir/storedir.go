@@ -19,7 +19,7 @@ import (
 const Mark = ".tandem-models"
 
 // entries are the names that tandem creates in a store.
-var entries = []string{"blobs", "manifests", "partial", "chunks", "heads", "shards", "slices", "trash", "pending", "state.json"}
+var entries = []string{"blobs", "manifests", "partial", "chunks", "heads", "shards", "slices", "trash", "state.json"}
 
 // ollamaDepth is that of manifests/HOST/NAMESPACE/MODEL/TAG.
 const ollamaDepth = 4

@@ -105,7 +105,7 @@ func (g *gathered) room(m *safetensors.Model) error {
 		}
 		need += max(size, 0)
 	}
-	return g.store.room(need)
+	return g.store.makeRoom(need, g.steps)
 }
 
 func (g *gathered) close() {
@@ -127,7 +127,7 @@ func (s *Store) convertFiles(ctx context.Context, paths map[string]string, steps
 	if err != nil {
 		return nil, err
 	}
-	if err := s.room(convertedBytes(m)); err != nil {
+	if err := s.makeRoom(convertedBytes(m), steps); err != nil {
 		return nil, err
 	}
 	return s.convert(ctx, m, files, "", steps)
@@ -193,7 +193,7 @@ func (s *Store) convert(ctx context.Context, m *safetensors.Model, files safeten
 		if err != nil {
 			return nil, scrub(err)
 		}
-		defer discard(temp)
+		defer s.discard(temp)
 		w := &spaceWriter{store: s, f: temp, sum: s.newFileHash()}
 		to.w = w
 		if err := part.Write(ctx, files, to); err != nil {

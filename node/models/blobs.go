@@ -10,8 +10,6 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"strings"
-	"time"
 
 	"tandem/atomicfile"
 	"tandem/internal/platform"
@@ -23,8 +21,6 @@ const (
 	reserveBytes  = 256 << 20 // kept free on the disk, for everybody else
 	spaceInterval = 64 << 20  // bytes between two looks at the free space
 	copyBuffer    = 256 << 10
-
-	partialKept = 7 * 24 * time.Hour // an interrupted download is kept for so long
 )
 
 func (s *Store) blobPath(hex string) string {
@@ -38,7 +34,7 @@ func (s *Store) HasBlob(digest string) bool {
 		return false
 	}
 	info, err := os.Stat(s.blobPath(hex))
-	return err == nil && info.Mode().IsRegular()
+	return err == nil && info.Mode().IsRegular() && !s.overwrittenInTrash(hex)
 }
 
 // intact says whether the model file of a digest (hex) is here and not known to be
@@ -52,7 +48,7 @@ func (s *Store) intact(hex string, size int64) bool {
 	}
 	id := fileID{path, info.Size(), info.ModTime().UnixNano()}
 	_, err := openAlone(path)
-	return s.peers.damage(id) == nil && err == nil
+	return s.peers.damage(id) == nil && err == nil && !s.overwrittenInTrash(hex)
 }
 
 // PutBlob stores r as the blob digest. It is verified while it is written;
@@ -73,7 +69,7 @@ func (s *Store) PutBlob(ctx context.Context, digest string, r io.Reader) error {
 	if err != nil {
 		return scrub(err)
 	}
-	defer discard(f)
+	defer s.discard(f)
 	sum := s.newFileHash()
 	w := &spaceWriter{store: s, f: f, sum: sum}
 	if _, err := io.CopyBuffer(w, &contextReader{ctx, r}, make([]byte, copyBuffer)); err != nil {
@@ -92,12 +88,6 @@ func (s *Store) keep(f *os.File, hex string) error {
 		return scrub(err)
 	}
 	return s.replaceBlob(f.Name(), hex)
-}
-
-// discard closes a temporary file and removes it, if it still has its name.
-func discard(f *os.File) {
-	f.Close()
-	os.Remove(f.Name())
 }
 
 // writeFile atomically replaces a small file of the store, staging it in partial/.
@@ -129,7 +119,7 @@ func (s *Store) HasRoom(e *SpaceError) bool {
 		need = e.Free + reserveBytes
 	}
 	free, err := s.free(s.cfg.Dir)
-	return err == nil && free >= need
+	return err == nil && free+s.trashBytes() >= need
 }
 
 // spaceWriter writes and hashes; it stops before the disk is full.
@@ -137,9 +127,10 @@ type spaceWriter struct {
 	store   *Store
 	f       *os.File
 	sum     *fileHash
-	most    int64 // bytes that are allowed; 0: maxBlob
-	n       int64 // bytes in the file
-	checked int64 // n at the last look at the free space
+	steps   func(Progress) // may be nil
+	most    int64          // bytes that are allowed; 0: maxBlob
+	n       int64          // bytes in the file
+	checked int64          // n at the last look at the free space
 }
 
 func (w *spaceWriter) Write(p []byte) (int, error) {
@@ -147,7 +138,7 @@ func (w *spaceWriter) Write(p []byte) (int, error) {
 		return 0, fmt.Errorf("the file has more than %s", bytesText(most))
 	}
 	if w.checked == 0 || w.n-w.checked >= spaceInterval {
-		if err := w.store.room(int64(len(p))); err != nil {
+		if err := w.store.makeRoom(int64(len(p)), w.steps); err != nil {
 			return 0, err
 		}
 		w.checked = max(w.n, 1)
@@ -184,33 +175,9 @@ func (c *contextReader) Read(p []byte) (int, error) {
 	return c.r.Read(p)
 }
 
-// clean removes the partial files of crashes and abandoned transfers, once they are old. A blob that
-// no manifest names stays: it may be Ollama's, or its manifest may still be on its way from a backup.
-func (s *Store) clean() {
-	if s.mayWrite() != nil {
-		return
-	}
-	s.removeOld("partial", partialKept, nil)
-	s.sweep()
-}
-
 // renew dates a file by the store's clock. That also keeps a partial file that is used again from
 // being removed as an old one.
 func (s *Store) renew(f *os.File) error {
 	now := s.now()
 	return os.Chtimes(f.Name(), now, now)
-}
-
-func (s *Store) removeOld(dir string, kept time.Duration, used map[string]bool) {
-	if s.mayWrite() != nil {
-		return
-	}
-	dir = filepath.Join(s.cfg.Dir, dir)
-	for _, name := range dirNames(dir, maxManifests) {
-		path := filepath.Join(dir, name)
-		info, err := os.Lstat(path)
-		if err == nil && info.Mode().IsRegular() && !used[strings.TrimPrefix(name, "sha256-")] && s.now().Sub(info.ModTime()) > kept {
-			os.Remove(path)
-		}
-	}
 }

@@ -184,7 +184,8 @@ func (s *Store) model(e *entry) (Model, error) {
 // as a projector for audio, is left out.
 func (s *Store) obtainFiles(ctx context.Context, p *plan, _ string, steps func(Progress)) ([]Part, error) {
 	announced := p.announced()
-	parts, err := s.obtainParts(announced, func(i int) (string, error) {
+	room := func(bytes int64) error { return s.makeRoom(bytes, steps) }
+	parts, err := s.obtainParts(announced, room, func(i int) (string, error) {
 		src := p.files[i]
 		src.several = len(p.files) > 1
 		if src.mtp && s.hasOwnHead(announced) {

@@ -134,7 +134,7 @@ func (s *Store) examine() *DirError {
 // prepare makes the directory a store, or adopts that of an earlier release. The caller holds dir.mu.
 func (s *Store) prepare() *DirError {
 	dir := s.cfg.Dir
-	for _, sub := range []string{"", "blobs", "manifests", "partial", "chunks", "heads", "shards"} {
+	for _, sub := range []string{"", "blobs", "manifests", "partial", "chunks", "heads", "shards", "trash"} {
 		if err := os.MkdirAll(filepath.Join(dir, sub), 0o755); err != nil {
 			return &DirError{dir: dir, target: linkTarget(dir),
 				reason: fmt.Sprintf("cannot be written to (%v)", scrub(err)), remedy: "make the node's user its owner, or choose another with --models-dir"}
@@ -161,7 +161,8 @@ func (s *Store) probeBlobs() *DirError {
 	if err != nil {
 		return nil // a transfer fails in the same way, at its start
 	}
-	defer discard(f)
+	defer s.erase(f.Name(), temporary)
+	defer f.Close()
 	blobs := filepath.Join(s.cfg.Dir, "blobs")
 	moved := filepath.Join(blobs, "."+filepath.Base(f.Name()))
 	err = os.Rename(f.Name(), moved)

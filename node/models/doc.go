@@ -19,7 +19,9 @@
 //	.tandem-models     the mark of a store; dir.go decides whether it may be written
 //	blobs/sha256-HEX   complete files, verified against their digest
 //	manifests/*.json   one per name: which blob, or which file elsewhere
-//	partial/           downloads that can be resumed, and uploads in progress
+//	trash/*.json       manifests of deleted and replaced models, which can be restored
+//	partial/           downloads that can be resumed, uploads in progress, and
+//	                   records of the blobs that have no name yet
 //	chunks/HEX         chunk lists of model files, for other nodes
 //	heads/HEX.gguf     headers of models that other nodes have; never listed
 //	shards/            links that give blobs the shard names that llama.cpp expects

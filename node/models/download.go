@@ -108,7 +108,7 @@ func (s *Store) fetch(ctx context.Context, src source, steps func(Progress)) (di
 	if err := s.accept(header); err != nil { // a first shard may be smaller than firstLook
 		return "", err
 	}
-	os.Remove(d.statePath())
+	_ = s.remove(d.statePath(), temporary) // clean retries
 	s.keepChunks(d.w.sum)
 	return digest, s.keep(d.f, digest)
 }
@@ -140,7 +140,7 @@ func (s *Store) openPart(ctx context.Context, src source, steps func(Progress)) 
 	if err != nil {
 		return nil, scrub(err)
 	}
-	d := &download{store: s, src: src, f: f, steps: steps, w: &spaceWriter{store: s, f: f, sum: s.newFileHash(), most: src.most}, look: firstLook}
+	d := &download{store: s, src: src, f: f, steps: steps, w: &spaceWriter{store: s, f: f, sum: s.newFileHash(), steps: steps, most: src.most}, look: firstLook}
 	locked, err := platform.TryLock(f)
 	if err == nil && !locked {
 		err = errors.New("another process is downloading the same file")
@@ -192,8 +192,8 @@ func (d *download) restart() error {
 }
 
 func (d *download) remove() {
-	os.Remove(d.f.Name())
-	os.Remove(d.statePath())
+	_ = d.store.remove(d.f.Name(), unfinished) // clean retries
+	_ = d.store.remove(d.statePath(), unfinished)
 }
 
 // size is the size of the whole, as far as it is known.
@@ -277,7 +277,7 @@ func (d *download) attempt(ctx context.Context) (done bool, err error) {
 		return false, err
 	}
 	if size := d.size(); size > 0 {
-		if err := d.store.room(size - d.w.n); err != nil {
+		if err := d.store.makeRoom(size-d.w.n, d.steps); err != nil {
 			return false, err
 		}
 	}

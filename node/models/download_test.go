@@ -105,7 +105,7 @@ func TestPullRemovesOldParts(t *testing.T) {
 	srv := newServer(t)
 	srv.model("m", tiny())
 	s := srv.store(t)
-	write(t, filepath.Join(s.cfg.Dir, "partial", "abandoned"), []byte("part"))
+	write(t, filepath.Join(s.cfg.Dir, "partial", sum(other())), []byte("part"))
 	s.now = func() time.Time { return time.Now().Add(2 * partialKept) }
 	if _, err := s.Pull(context.Background(), "m", nil); err != nil {
 		t.Fatal(err)

@@ -1,48 +1,102 @@
 package models
 
 import (
-	"errors"
 	"fmt"
-	"os"
 	"time"
-
-	"tandem/internal/platform"
 )
 
-// Delete removes a name of the store's own, and its file if no other name means
-// it. Models that are read in place give a *ReadOnlyError.
+// Order is a reason to delete a model.
+type Order struct {
+	Name string
+	// Digest and Version, unless they are zero, are those of the file that the order's author saw.
+	// The order does not concern a model that has others.
+	Digest  string
+	Version time.Time
+	Reason  string // for the log
+	// Replica confines the order to a copy that the planner made.
+	Replica bool
+	// Redundant says that another node has the file, so that it need not go to the trash.
+	Redundant bool
+}
+
+// Removal is the result of an Order.
+type Removal struct {
+	Freed      int64 // bytes of disk space
+	Held       int64 // bytes that are not free yet, because this or another model in the trash needs them
+	Restorable bool
+}
+
+// Delete is Remove for whatever a name means now.
 func (s *Store) Delete(name string) error {
-	e, err := s.deletable(name)
+	_, err := s.Remove(Order{Name: name, Reason: "the owner deleted it"})
+	return err
+}
+
+// Remove deletes a name of the store's own. A model that cannot be downloaded again goes to the trash.
+// The files of another are deleted at once, unless another model needs them. The error is ErrNotFound
+// if the order concerns no model, and a *ReadOnlyError for one that is read in place.
+func (s *Store) Remove(o Order) (r Removal, err error) {
+	s.edits.Lock()
+	defer s.edits.Unlock()
+	s.scan() // another process may have changed the name
+	e, err := s.deletable(o.Name)
+	if err != nil {
+		return r, err
+	}
+	if !s.concerns(o, e) {
+		return r, fmt.Errorf("%w: %s is another file now", ErrNotFound, quote(o.Name))
+	}
+	m, err := s.readManifest(s.manifestPath(e.name))
+	if err != nil {
+		return r, err
+	}
+	r.Restorable = !o.Redundant && !e.downloadable()
+	item := s.newTrashItem(m, stateFreeing)
+	if r.Restorable {
+		item.state = stateDeleted
+	}
+	defer s.scan()
+	if err := s.moveToTrash(s.manifestPath(e.name), item); err != nil {
+		return Removal{}, err
+	}
+	s.log.Info("deleted a model", "model", e.shown, "digest", identity(e.parts), "reason", o.Reason, "restorable", r.Restorable)
+	if !r.Restorable {
+		r.Freed, err = s.purge(item, o.Reason)
+	}
+	use, _ := s.blobUse() // an estimate will do
+	for _, digest := range m.blobs() {
+		if use.trashed[digest] && !use.named[digest] {
+			r.Held += s.diskBytes(digest)
+		}
+	}
+	return r, err
+}
+
+// concerns reports whether e is the model that an order is about.
+func (s *Store) concerns(o Order, e *entry) bool {
+	m, _ := s.model(e) // a broken model has neither digest nor version
+	return (!o.Replica || e.replica) && (o.Digest == "" || o.Digest == m.Digest) && (o.Version.IsZero() || o.Version.Equal(m.Modified))
+}
+
+// downloadable reports whether a pull of its name brings a model back. A URL may have expired.
+func (e *entry) downloadable() bool { return Model{Origin: e.pulledFrom()}.Named() }
+
+// SetVersion gives a model of the store's own another Modified, unless its name means another file by now.
+func (s *Store) SetVersion(model Model, version time.Time) error {
+	s.edits.Lock()
+	defer s.edits.Unlock()
+	s.scan()
+	e, err := s.deletable(model.Name)
+	if err != nil || !s.concerns(Order{Digest: model.Digest, Version: model.Modified}, e) {
+		return err
+	}
+	m, err := s.readManifest(s.manifestPath(e.name))
 	if err != nil {
 		return err
 	}
-	s.edits.Lock()
-	defer s.edits.Unlock()
-	if err := os.Remove(s.manifestPath(e.name)); err != nil && !errors.Is(err, os.ErrNotExist) {
-		return scrub(err)
-	}
 	defer s.scan()
-	return s.removeUnused(e.parts)
-}
-
-// removeUnused deletes those blobs among parts that no name refers to. The caller holds edits.
-func (s *Store) removeUnused(parts []Part) error {
-	defer s.removeDanglingLinks()
-	if len(parts) == 0 {
-		return nil
-	}
-	used, ok := s.usedBlobs()
-	for _, p := range parts {
-		if !ok || p.Digest == "" || used[p.Digest] {
-			continue
-		}
-		if err := s.remove(s.blobPath(p.Digest)); platform.Busy(err) {
-			s.busy = append(s.busy, p)
-		} else if err != nil {
-			return scrub(err)
-		}
-	}
-	return nil
+	m.Modified = version
+	return s.writeManifest(m)
 }
 
 // MayDelete refuses what Delete would refuse.
@@ -106,15 +160,33 @@ func (s *Store) publish(m *manifest) error {
 	if m.Modified.IsZero() {
 		m.Modified = s.nextVersion(m)
 	}
-	previous, _ := s.readManifest(s.manifestPath(m.parsed))
+	if err := s.markNamed(m.files()); err != nil {
+		return err
+	}
+	if err := s.replaceManifest(m); err != nil {
+		return err
+	}
+	s.forgetTrashed(m)
+	s.scan()
+	s.peers.wake()
+	return nil
+}
+
+// replaceManifest writes a manifest, and moves the model that had its name to the trash. Even a
+// downloaded one goes there, because a registry serves only the latest version of a name.
+func (s *Store) replaceManifest(m *manifest) error {
+	previous, err := s.readManifest(s.manifestPath(m.parsed))
+	if err != nil || previous.contentID() == m.contentID() {
+		return s.writeManifest(m)
+	}
+	item := s.newTrashItem(previous, stateReplaced)
+	if err := s.copyToTrash(item); err != nil {
+		return err
+	}
 	if err := s.writeManifest(m); err != nil {
 		return err
 	}
-	s.scan()
-	s.peers.wake()
-	if previous != nil {
-		_ = s.removeUnused(previous.files()) // clean retries at a later start
-	}
+	s.log.Info("moved a replaced model to the trash", "model", previous.shown(), "digest", identity(previous.files()))
 	return nil
 }
 

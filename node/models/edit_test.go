@@ -46,7 +46,8 @@ func TestPutBlob(t *testing.T) {
 		t.Errorf("a full disk: got %v, want a SpaceError", err)
 	}
 	noPath(t, err)
-	if left := dirNames(filepath.Join(s.cfg.Dir, "partial"), 10); len(left) != 0 || s.HasBlob(missing) {
+	left := dirNames(filepath.Join(s.cfg.Dir, "partial"), 10)
+	if len(left) != 1 || left[0] != unnamedPrefix+sum(tiny()) || s.HasBlob(missing) {
 		t.Errorf("left behind: %v", left)
 	}
 }
@@ -80,7 +81,7 @@ func TestCreateCopyDelete(t *testing.T) {
 		t.Errorf("got %s, want %s", got, want)
 	}
 	for i, name := range []string{"team/first:v1", "second", "mine", "third"} {
-		if err := s.Delete(name); err != nil {
+		if err := deleteForGood(s, name); err != nil {
 			t.Errorf("deleting %s: %v", name, err)
 		}
 		if last := i == 3; s.HasBlob(digest) == last {
@@ -129,6 +130,9 @@ func TestReplacedBlobIsRemoved(t *testing.T) {
 		if _, err := s.Create("m", "", map[string]string{"m.gguf": d}); err != nil {
 			t.Fatal(err)
 		}
+	}
+	if _, freed, err := s.EmptyTrash("m"); err != nil || freed != int64(len(tiny())) {
+		t.Errorf("emptying the trash freed %d bytes: %v", freed, err)
 	}
 	if s.HasBlob(first) || !s.HasBlob(second) {
 		t.Errorf("first %v, second %v", s.HasBlob(first), s.HasBlob(second))

@@ -97,11 +97,11 @@ func (s *Store) takeIn(ctx context.Context, path string, progress func(Progress)
 	if err != nil {
 		return "", scrub(err)
 	}
-	defer discard(temp)
+	defer s.discard(temp)
 	from := &progressReader{&contextReader{ctx, f}, meter{step: Progress{Status: "importing", Total: size}, progress: progress}}
 	// A link is as old as the file: it would be removed as a leftover meanwhile. Windows may keep
 	// its name until f is closed, and refuses to rename it while another program has the file open.
-	if trial := temp.Name() + "-trial"; linkFile(f.Name(), trial) == nil && s.remove(trial) == nil {
+	if trial := temp.Name() + "-trial"; linkFile(f.Name(), trial) == nil && s.remove(trial, temporary) == nil {
 		sum := s.newFileHash()
 		if _, err := io.CopyBuffer(sum, from, make([]byte, copyBuffer)); err != nil {
 			return "", scrub(err)
@@ -109,7 +109,7 @@ func (s *Store) takeIn(ctx context.Context, path string, progress func(Progress)
 		s.keepChunks(sum)
 		return sum.digest(), s.keepLink(f, temp.Name()+"-link", sum.digest())
 	}
-	if err := s.room(size); err != nil {
+	if err := s.makeRoom(size, progress); err != nil {
 		return "", err
 	}
 	w := &spaceWriter{store: s, f: temp, sum: s.newFileHash()}
@@ -125,7 +125,7 @@ func (s *Store) keepLink(f *os.File, link, hex string) error {
 	if err := linkFile(f.Name(), link); err != nil {
 		return scrub(err)
 	}
-	defer s.remove(link)
+	defer s.remove(link, temporary)
 	linked, err := os.Lstat(link)
 	if err != nil {
 		return scrub(err)

@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -50,6 +51,16 @@ func (m *manifest) files() []Part {
 		return m.Parts
 	}
 	return []Part{{Digest: m.Digest, Path: m.Path}}
+}
+
+// blobs are the digests of those files that are in the store.
+func (m *manifest) blobs() (digests []string) {
+	for _, p := range m.files() {
+		if p.Digest != "" && !slices.Contains(digests, p.Digest) {
+			digests = append(digests, p.Digest)
+		}
+	}
+	return digests
 }
 
 func (m *manifest) setFiles(parts []Part) {
@@ -95,6 +106,15 @@ func (s *Store) manifestPath(n Name) string {
 
 // readManifest reads the manifest at path and checks every field of it.
 func (s *Store) readManifest(path string) (*manifest, error) {
+	m, err := parseManifestFile(path)
+	if err == nil && s.manifestPath(m.parsed) != path {
+		return nil, fmt.Errorf("manifest of %s has another name's file name", quote(m.Name))
+	}
+	return m, err
+}
+
+// parseManifestFile is readManifest for a file with any name.
+func parseManifestFile(path string) (*manifest, error) {
 	text, err := readLimited(path, maxManifestBytes)
 	if err != nil {
 		return nil, err
@@ -112,9 +132,6 @@ func (s *Store) readManifest(path string) (*manifest, error) {
 	shown, err := ParseName(m.shown())
 	if err != nil || shown != m.parsed {
 		return nil, fmt.Errorf("manifest shows %s as %s", quote(m.Name), quote(m.shown()))
-	}
-	if s.manifestPath(m.parsed) != path {
-		return nil, fmt.Errorf("manifest of %s has another name's file name", quote(m.Name))
 	}
 	if err := m.checkContent(); err != nil {
 		return nil, err
@@ -162,19 +179,35 @@ func (s *Store) manifests(report func(path string, err error)) []*manifest {
 	return all
 }
 
-// usedBlobs are the blobs that names refer to. It is not ok if a manifest, or their
-// folder, cannot be read: nobody knows then which blobs are not used.
-func (s *Store) usedBlobs() (used map[string]bool, ok bool) {
-	used, ok = map[string]bool{}, true
+// blobUse says which blobs are needed, by digest.
+type blobUse struct {
+	named   map[string]bool // by a model of the store
+	trashed map[string]bool // by a model that can be restored
+}
+
+func (u blobUse) isFree(digest string) bool { return !u.named[digest] && !u.trashed[digest] }
+
+// blobUse is not ok if a manifest, or a directory of them, cannot be read: nobody knows then which
+// blobs are needed.
+func (s *Store) blobUse() (use blobUse, ok bool) {
+	use = blobUse{named: map[string]bool{}, trashed: map[string]bool{}}
+	items, ok := s.trashItems()
+	for _, t := range items {
+		for _, digest := range t.blobs() {
+			if t.state != stateFreeing {
+				use.trashed[digest] = true
+			}
+		}
+	}
 	for _, m := range s.manifests(func(string, error) { ok = false }) {
-		for _, p := range m.files() {
-			used[p.Digest] = true
+		for _, digest := range m.blobs() {
+			use.named[digest] = true
 		}
 	}
 	if s.builtin != nil {
-		used[s.builtin.parts[0].Digest] = true
+		use.named[s.builtin.parts[0].Digest] = true
 	}
-	return used, ok
+	return use, ok
 }
 
 // readLimited reads a regular file of at most limit bytes.

@@ -201,7 +201,7 @@ func (s *Store) loadPath(shards []string) (string, error) {
 		} else if s.mayWrite() != nil {
 			break // the model can be listed, but not loaded
 		} else if exists {
-			s.remove(link)
+			s.remove(link, staleLink)
 		}
 		if err := platform.Link(target, link); err != nil && !errors.Is(err, os.ErrExist) {
 			return "", fmt.Errorf("a split model needs links in the data directory: %w", scrub(err))
@@ -210,19 +210,21 @@ func (s *Store) loadPath(shards []string) (string, error) {
 	return gguf.ShardName(prefix, 0, len(shards)), nil
 }
 
+var staleLink = reason{text: "it is a link to a shard that has changed or is gone", routine: true}
+
 // removeDanglingLinks cleans up after split models that are gone.
 func (s *Store) removeDanglingLinks() {
 	dir := filepath.Join(s.cfg.Dir, "shards")
 	for _, name := range dirNames(dir, maxManifests) {
 		if link := filepath.Join(dir, name); platform.Dangling(link) {
-			s.remove(link)
+			s.remove(link, staleLink)
 		}
 	}
 }
 
 // obtainParts makes the wanted files available and returns them as a manifest lists them.
 // Those that another program has are used in place; get makes a blob of each other one.
-func (s *Store) obtainParts(want []Part, get func(i int) (digest string, err error)) ([]Part, error) {
+func (s *Store) obtainParts(want []Part, room func(bytes int64) error, get func(i int) (digest string, err error)) ([]Part, error) {
 	if err := s.mayStore(); err != nil {
 		return nil, err
 	}
@@ -235,7 +237,7 @@ func (s *Store) obtainParts(want []Part, get func(i int) (digest string, err err
 		}
 	}
 	if len(want) > 1 && missing > 0 { // fail now rather than at the last shard
-		if err := s.room(missing); err != nil {
+		if err := room(missing); err != nil {
 			return nil, err
 		}
 	}

@@ -82,7 +82,7 @@ func TestSplitModelFromEverySource(t *testing.T) {
 					t.Errorf("the shards are not found by name: %v", err)
 				}
 			}
-			if err := peer.Delete(m.Name); err != nil || len(dirNames(filepath.Join(peer.cfg.Dir, "blobs"), 9)) > 0 {
+			if err := deleteForGood(peer, m.Name); err != nil || len(dirNames(filepath.Join(peer.cfg.Dir, "blobs"), 9)) > 0 {
 				t.Errorf("blobs remain after a delete: %v", err)
 			}
 		})
@@ -131,7 +131,7 @@ func TestBuild(t *testing.T) {
 	if _, err := s.Build(t.Context(), "one", Recipe{From: "base", Adapters: file(other())}); err == nil {
 		t.Error("a model was accepted as an adapter")
 	}
-	if err := errors.Join(s.Delete("base"), s.Delete("cook"), s.Delete("two")); err != nil {
+	if err := errors.Join(s.Delete("base"), s.Delete("cook"), deleteForGood(s, "two")); err != nil {
 		t.Fatal(err)
 	}
 	reopened, _ := newStore(t, func(c *Config) { c.Dir = s.cfg.Dir })

@@ -154,7 +154,8 @@ func (s *Store) copyModel(ctx context.Context, want PeerModel, n Name, sources [
 		return Model{}, err
 	}
 	files := slices.Concat(want.files(), want.companions())
-	parts, err := s.obtainParts(files, func(i int) (string, error) {
+	room := func(bytes int64) error { return s.roomForCopy(want, bytes, steps) }
+	parts, err := s.obtainParts(files, room, func(i int) (string, error) {
 		return files[i].Digest, s.copyBlob(ctx, want.file(files[i]), sources, steps)
 	})
 	if err != nil {
@@ -195,16 +196,24 @@ func (s *Store) copyBlob(ctx context.Context, want PeerModel, sources []PeerSour
 	j := newCopyJob(s, want, f, sources, steps)
 	if err := writeBack(func() error { return j.run(ctx) }, f); err != nil {
 		if info, statErr := f.Stat(); j.disproved || statErr == nil && info.Size() == 0 {
-			os.Remove(f.Name())
+			_ = s.remove(f.Name(), unfinished) // clean retries
 		}
 		return s.explain(err)
 	}
 	if _, err := readHeader(f, want.Size, len(want.files())+len(want.companions()) > 1); err != nil {
-		os.Remove(f.Name())
+		_ = s.remove(f.Name(), unfinished) // clean retries
 		return scrub(err)
 	}
 	s.keepManifest(&j.made)
 	return s.keep(f, want.Digest)
+}
+
+// roomForCopy lets a copy take the space of the trash, unless the planner wants it: nobody has asked for that.
+func (s *Store) roomForCopy(want PeerModel, bytes int64, steps func(Progress)) error {
+	if want.Replica {
+		return s.room(bytes)
+	}
+	return s.makeRoom(bytes, steps)
 }
 
 // openCopy opens or makes the partial file of a copy. Unlike that of a download
@@ -268,7 +277,7 @@ func (j *copyJob) adopt(ctx context.Context, made Manifest, key [sha256.Size]byt
 			}
 		}
 	}
-	return j.store.room(made.Size - j.completed)
+	return j.store.roomForCopy(j.want, made.Size-j.completed, j.steps)
 }
 
 // hashArrived extends the digest of the file by up to limit chunks. They have just been

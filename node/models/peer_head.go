@@ -85,7 +85,7 @@ func (s *Store) writeHead(path string, head []byte, size int64) error {
 	if err != nil {
 		return err
 	}
-	defer discard(f)
+	defer s.discard(f)
 	platform.MakeSparse(f)
 	if _, err := f.Write(head); err != nil {
 		return err

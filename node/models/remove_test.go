@@ -53,7 +53,7 @@ func TestDeletedModelInUseGoesLater(t *testing.T) {
 			t.Run(how+"/"+kind, func(t *testing.T) {
 				s, _ := newStore(t, nil)
 				release := hold(t, createFrom(t, s, "m", files).Path)
-				if err := s.Delete("m"); err != nil || names(t, s) != "" {
+				if err := deleteForGood(s, "m"); err != nil || names(t, s) != "" {
 					t.Errorf("deleting: %v; listed: %q", err, names(t, s))
 				}
 				s.sweep()
@@ -75,7 +75,7 @@ func TestSweepSparesABlobThatIsNamedAgain(t *testing.T) {
 	s, _ := newStore(t, nil)
 	files := map[string][]byte{"m.gguf": tiny()}
 	release := holders["open"](t, createFrom(t, s, "m", files).Path)
-	if err := s.Delete("m"); err != nil {
+	if err := deleteForGood(s, "m"); err != nil {
 		t.Error(err)
 	}
 	m := createFrom(t, s, "again", files)

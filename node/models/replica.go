@@ -1,9 +1,6 @@
 package models
 
-import (
-	"errors"
-	"os"
-)
+import "errors"
 
 // A replica is a copy that the cluster made by itself, and may delete again. Its manifest says so.
 // Whatever writes the name anew, in any version, therefore makes it the owner's.
@@ -23,20 +20,14 @@ func (s *Store) Keep(name string) error {
 
 // DeleteReplica is Delete if name is still a replica, and otherwise does nothing.
 func (s *Store) DeleteReplica(name string) (deleted bool, err error) {
-	if err := s.mayWrite(); err != nil {
-		return false, err
-	}
-	s.edits.Lock()
-	defer s.edits.Unlock()
-	m := s.replicaManifest(name)
-	if m == nil {
+	if s.replicaManifest(name) == nil {
 		return false, nil
 	}
-	if err := os.Remove(s.manifestPath(m.parsed)); err != nil && !errors.Is(err, os.ErrNotExist) {
-		return false, scrub(err)
+	_, err = s.Remove(Order{Name: name, Reason: "the planner no longer needs its copy", Replica: true})
+	if errors.Is(err, ErrNotFound) {
+		return false, nil
 	}
-	defer s.scan()
-	return true, s.removeUnused(m.files())
+	return err == nil, err
 }
 
 // replicaManifest is nil unless name is a replica. It reads the disk, which another process may

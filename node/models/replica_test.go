@@ -34,6 +34,9 @@ func TestOnlyReplicasAreDeleted(t *testing.T) {
 		if deleted, err := s.DeleteReplica("m:1"); deleted != want || err != nil {
 			t.Errorf("%s: deleted %v, %v", name, deleted, err)
 		}
+		if _, _, err := s.EmptyTrash(""); err != nil {
+			t.Fatal(err)
+		}
 		if got := s.HasBlob("sha256:" + sum(tiny())); got != (name != "nobody") {
 			t.Errorf("%s: the file is there: %v", name, got)
 		}

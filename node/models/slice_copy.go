@@ -133,7 +133,7 @@ func (c *sliceCopy) run(ctx context.Context) error {
 	tasks, err := c.pending(ctx)
 	if _, full := errors.AsType[*SpaceError](err); full && len(c.otherSlices()) > 0 {
 		closeFiles(c.inputs)
-		c.store.removeDirs(c.otherSlices())
+		c.store.removeDirs(c.otherSlices(), supersededSlice)
 		tasks, err = c.pending(ctx)
 	}
 	if err != nil {
@@ -149,15 +149,13 @@ func (c *sliceCopy) run(ctx context.Context) error {
 		}
 	}
 	c.journal.Close()
-	return os.Remove(c.journal.Name())
+	return c.store.remove(c.journal.Name(), temporary)
 }
 
 // create opens the slice's files and writes their headers.
 func (c *sliceCopy) create() (err error) {
 	if _, resumed := isFile(filepath.Join(c.dir, journalFile)); !resumed {
-		if err := c.store.removeDir(c.dir); err != nil {
-			return err
-		}
+		_ = c.store.removeDir(c.dir, unfinished) // what stays is overwritten, or is not the store's
 	}
 	if err := os.MkdirAll(c.dir, 0o755); err != nil {
 		return err

@@ -19,6 +19,8 @@ const (
 	slicesPerModel = 2
 )
 
+var supersededSlice = reason{text: "another slice of its model is needed now"}
+
 func (s *Store) sliceDir(digest string, part slice.Part) string {
 	return filepath.Join(s.cfg.Dir, "slices", digest+"-"+part.String())
 }
@@ -69,7 +71,7 @@ func (s *Store) SliceAhead(ctx context.Context, want PeerModel, sources []PeerSo
 			stale := slices.DeleteFunc(c.otherSlices(), func(dir string) bool {
 				return slices.ContainsFunc(parts, func(p slice.Part) bool { return dir == s.sliceDir(want.Digest, p) })
 			})
-			s.removeDirs(stale[min(len(stale), slicesPerModel-1):])
+			s.removeDirs(stale[min(len(stale), slicesPerModel-1):], supersededSlice)
 			var need int64
 			for _, f := range c.index.Files {
 				need += f.Size
@@ -131,7 +133,7 @@ func (s *Store) makeSlice(ctx context.Context, want PeerModel, sources []PeerSou
 	if err := c.run(ctx); err != nil {
 		if err = s.explain(causeOf(ctx, err)); errors.As(err, new(*SpaceError)) {
 			c.close()
-			s.removeDir(c.dir) // it could not be resumed, and keeps the disk full
+			s.removeDir(c.dir, unfinished) // it could not be resumed, and keeps the disk full
 		}
 		return slice.Stage{}, err
 	}
@@ -140,13 +142,15 @@ func (s *Store) makeSlice(ctx context.Context, want PeerModel, sources []PeerSou
 		return slice.Stage{}, s.explain(err)
 	}
 	if others := c.otherSlices(); admit == nil {
-		s.removeDirs(others[min(len(others), slicesPerModel-1):])
+		s.removeDirs(others[min(len(others), slicesPerModel-1):], supersededSlice)
 	}
 	return c.index.Stage(c.dir), nil
 }
 
 // RemoveSlices deletes the slices of a model. Stages that are loaded keep running.
-func (s *Store) RemoveSlices(digest string) { s.removeDirs(s.sliceDirs(digest + "-")) }
+func (s *Store) RemoveSlices(digest string) {
+	s.removeDirs(s.sliceDirs(digest+"-"), reason{text: "its model was deleted or replaced"})
+}
 
 // SlicedDigests lists the models of which slices are stored, whole or in part.
 func (s *Store) SlicedDigests() (digests []string) {
@@ -162,7 +166,7 @@ func (s *Store) SlicedDigests() (digests []string) {
 func (s *Store) sliceDirs(prefix string) (dirs []string) {
 	root := filepath.Join(s.cfg.Dir, "slices")
 	for _, name := range dirNames(root, maxManifests) {
-		if strings.HasPrefix(name, prefix) {
+		if strings.HasPrefix(name, prefix) && ownPath.MatchString("slices/"+name) {
 			dirs = append(dirs, filepath.Join(root, name))
 		}
 	}
@@ -171,7 +175,8 @@ func (s *Store) sliceDirs(prefix string) (dirs []string) {
 }
 
 func (s *Store) removeOldSlices() {
-	s.removeDirs(slices.DeleteFunc(s.sliceDirs(""), func(dir string) bool { return s.now().Sub(lastUsed(dir)) <= sliceKept }))
+	old := slices.DeleteFunc(s.sliceDirs(""), func(dir string) bool { return s.now().Sub(lastUsed(dir)) <= sliceKept })
+	s.removeDirs(old, reason{text: "this slice was not loaded for 30 days"})
 }
 
 func lastUsed(dir string) time.Time {

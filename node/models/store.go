@@ -128,7 +128,6 @@ type Store struct {
 	dir     dirState
 
 	edits   sync.Mutex  // held while manifests or blobs change, so that no blob in use is removed
-	busy    []Part      // guarded by edits: blobs that sweep must remove
 	closed  bool        // guarded by edits
 	sweeper *time.Timer // runs sweep
 
