@@ -9,7 +9,6 @@ import (
 	"io"
 	"net/http"
 	"net/url"
-	"strings"
 	"time"
 
 	"github.com/dustin/go-humanize"
@@ -89,11 +88,11 @@ func (a *app) spread(ctx context.Context, c node.Config, model string, asJSON bo
 	if err := newClient(c).post(ctx, "/admin/cluster/spread", map[string]any{"model": model}, &to); err != nil {
 		return err
 	}
-	return a.printSpread(to, asJSON, "%s: pulled in %.1f s\n", "%s: pull failed: %s\n")
+	return a.printSpread(to, asJSON, func(t node.SpreadTo) string { return fmt.Sprintf("pulled in %.1f s", t.Seconds) }, "pull failed")
 }
 
 // printSpread tells how it went on each node.
-func (a *app) printSpread(to []node.SpreadTo, asJSON bool, well, failure string) error {
+func (a *app) printSpread(to []node.SpreadTo, asJSON bool, well func(node.SpreadTo) string, failure string) error {
 	failed := 0
 	for _, t := range to {
 		if t.Error != "" {
@@ -109,9 +108,9 @@ func (a *app) printSpread(to []node.SpreadTo, asJSON bool, well, failure string)
 		case t.Warning != "":
 			fmt.Fprintln(a.env.Err, t.Warning)
 		case t.Error != "":
-			fmt.Fprintf(a.env.Out, failure, t.Node, t.Error)
+			fmt.Fprintf(a.env.Out, "%s: %s: %s\n", t.Node, failure, t.Error)
 		default:
-			fmt.Fprintf(a.env.Out, well, t.Node, t.Seconds)
+			fmt.Fprintf(a.env.Out, "%s: %s\n", t.Node, well(t))
 		}
 	}
 	if failed > 0 {
@@ -233,7 +232,7 @@ func (a *app) modelsCommand() *cobra.Command {
 		}}
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	cmd.Flags().BoolVarP(&quiet, "quiet", "q", false, "print names only")
-	cmd.AddCommand(listAlias(cmd), a.pinModelCommand(), a.unpinModelCommand(), a.aliasCommand(), a.unaliasCommand())
+	cmd.AddCommand(listAlias(cmd), a.pinModelCommand(), a.unpinModelCommand(), a.aliasCommand(), a.unaliasCommand(), a.trashCommand(), a.restoreCommand())
 	return cmd
 }
 
@@ -242,59 +241,6 @@ func listAlias(parent *cobra.Command) *cobra.Command {
 	cmd := &cobra.Command{Use: "list", Aliases: []string{"ls"}, Short: parent.Short, Hidden: true, Args: noArgs, RunE: parent.RunE}
 	cmd.Flags().AddFlagSet(parent.Flags())
 	return cmd
-}
-
-func (a *app) removeCommand() *cobra.Command {
-	var all, asJSON bool
-	cmd := &cobra.Command{Use: "rm NAME", Short: "Delete a model from the data directory", Args: exactArgs(1, 1, "one model name"), ValidArgsFunction: a.completeModels,
-		RunE: func(cmd *cobra.Command, args []string) error {
-			c, _, err := a.config()
-			if err != nil {
-				return err
-			}
-			args[0] = modelArgument(args[0])
-			if all {
-				var from []node.SpreadTo
-				if err := newClient(c).post(cmd.Context(), "/admin/cluster/withdraw", map[string]any{"model": args[0]}, &from); err != nil {
-					return err
-				}
-				return a.printSpread(from, asJSON, "%s: deleted in %.1f s\n", "%s: delete failed: %s\n")
-			}
-			done, err := removeOnNode(cmd.Context(), newClient(c), args[0])
-			if noNodeHere(err) {
-				err = a.withLibrary(c, func(l api.Library) error { return l.Delete(cmd.Context(), args[0]) })
-			}
-			switch {
-			case err != nil:
-				return err
-			case asJSON:
-				return printJSON(a.env.Out, done)
-			case len(done.RemainsOn) > 0:
-				fmt.Fprintf(a.env.Err, "%s remains on %s; `tandem rm --all` deletes it everywhere\n", args[0], strings.Join(done.RemainsOn, ", "))
-			}
-			return nil
-		}}
-	cmd.Flags().BoolVar(&all, "all", false, "delete on all nodes, also those that are away, and stop replicating to nodes that join later")
-	return jsonFlag(cmd, &asJSON)
-}
-
-// removal is the result of `tandem rm`.
-type removal struct {
-	Removed   string   `json:"removed"`
-	RemainsOn []string `json:"remains_on,omitempty"`
-}
-
-func removeOnNode(ctx context.Context, c *client, name string) (removal, error) {
-	done := removal{Removed: name}
-	resp, err := c.do(ctx, http.MethodDelete, "/api/delete?local", map[string]any{"model": name})
-	if err != nil {
-		return done, err
-	}
-	defer resp.Body.Close()
-	if err := json.NewDecoder(resp.Body).Decode(&done); !errors.Is(err, io.EOF) { // empty if no copy is left
-		return done, err
-	}
-	return done, nil
 }
 
 // transferDisplay shows a transfer: a bar on a terminal, and a line for every change of status elsewhere.

@@ -29,3 +29,12 @@ func ListModels(ctx context.Context, c Config) ([]api.Model, error) {
 	}
 	return l.List(ctx)
 }
+
+// ListTrash is like ListModels, for the deleted models that can be restored.
+func ListTrash(ctx context.Context, c Config) (api.Trash, error) {
+	l, err := library.Open(c)
+	if err != nil {
+		return api.Trash{}, err
+	}
+	return l.Trash(ctx), nil
+}

@@ -95,7 +95,7 @@ func TestADeletionSaysWhatIsLeft(t *testing.T) {
 		nodes := h.StartCluster(3, household.Spec{})
 		pullCoder(t, nodes...)
 		nodes[2].Shutdown()
-		wantDeletion(t, nodes[0], "/api/delete?local", http.StatusOK, `{"remains_on":["n2","n3"]}`)
+		wantDeletion(t, nodes[0], "/api/delete?local", http.StatusOK, fmt.Sprintf(`{"remains_on":["n2","n3"],"freed_bytes":%d}`, len(coderFile(t, 1))))
 		wantDeletion(t, nodes[0], "/api/delete?local", http.StatusNotFound, "it is on n2")
 		wantDeletion(t, nodes[0], "/api/delete", http.StatusOK, `{"pending":["n3 is away, and deletes the model when it returns"]}`)
 		nodes[2].Start()

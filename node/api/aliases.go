@@ -13,9 +13,11 @@ type (
 	Delta           = contract.Delta
 	EmbedRequest    = contract.EmbedRequest
 	EmbedResult     = contract.EmbedResult
+	Emptied         = contract.Emptied
 	Error           = contract.Error
 	Finish          = contract.Finish
 	Format          = contract.Format
+	Freed           = contract.Freed
 	Image           = contract.Image
 	InfillFile      = contract.InfillFile
 	Intervals       = contract.Intervals
@@ -23,6 +25,7 @@ type (
 	Outcome         = contract.Outcome
 	Pipeline        = contract.Pipeline
 	Prompt          = contract.Prompt
+	Removal         = contract.Removal
 	Request         = contract.Request
 	RequestRecord   = contract.RequestRecord
 	RerankRequest   = contract.RerankRequest
@@ -36,6 +39,8 @@ type (
 	TokenLogprob    = contract.TokenLogprob
 	TokenizeOptions = contract.TokenizeOptions
 	ToolCallDelta   = contract.ToolCallDelta
+	Trash           = contract.Trash
+	Trashed         = contract.Trashed
 	Usage           = contract.Usage
 	Vectors         = contract.Vectors
 )

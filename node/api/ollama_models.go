@@ -193,7 +193,8 @@ func modelInfo(m ModelDetail) map[string]any {
 	return info
 }
 
-// remove serves /api/delete. As with Ollama the response is empty, unless copies of the model are left.
+// remove serves /api/delete. As with Ollama the response is empty, unless copies of the model are left
+// or ?local asks for the details.
 func (s *Server) remove(w http.ResponseWriter, r *http.Request) {
 	o, ok := s.readObject(w, r)
 	if !ok {
@@ -203,12 +204,13 @@ func (s *Server) remove(w http.ResponseWriter, r *http.Request) {
 	if !s.checked(w, o) {
 		return
 	}
-	left, err := s.removeModel(r.Context(), name, r.URL.Query().Has("local"))
+	local := r.URL.Query().Has("local")
+	left, err := s.removeModel(r.Context(), name, local)
 	notes := left.Pending
 	if len(left.RemainsOn) > 0 {
 		notes = append(slices.Clip(notes), "the model remains on "+strings.Join(left.RemainsOn, ", "))
 	}
-	if err != nil || len(notes) == 0 {
+	if err != nil || len(notes) == 0 && (!local || left.Freed == contract.Freed{}) {
 		s.done(w, err, http.StatusOK)
 		return
 	}

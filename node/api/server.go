@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"log/slog"
+	"maps"
 	"net"
 	"net/http"
 	"net/netip"
@@ -205,11 +206,12 @@ func (c *hostConn) Close() error {
 // methods are the handlers of a route.
 type methods map[string]http.HandlerFunc
 
-// routes is the one list of what is served.
+func get(h http.HandlerFunc) methods  { return methods{http.MethodGet: h} }
+func post(h http.HandlerFunc) methods { return methods{http.MethodPost: h} }
+
+// routes lists what is served, together with adminRoutes.
 func (s *Server) routes() *http.ServeMux {
-	get := func(h http.HandlerFunc) methods { return methods{http.MethodGet: h} }
-	post := func(h http.HandlerFunc) methods { return methods{http.MethodPost: h} }
-	return newMux(map[string]methods{
+	routes := map[string]methods{
 		"/v1/chat/completions": post(s.generate(&openAIChat)),
 		"/v1/completions":      post(s.generate(&openAICompletions)),
 		"/v1/embeddings":       post(s.compute(&openAIEmbeddings)),
@@ -260,14 +262,25 @@ func (s *Server) routes() *http.ServeMux {
 		"/detokenize": post(s.detokenize),
 		"/props":      get(s.props),
 
-		"/healthz":      get(s.live),
-		"/livez":        get(s.live),
-		"/health":       get(s.ready),
-		"/v1/health":    get(s.ready),
-		"/readyz":       get(s.ready),
-		"/metrics":      get(s.metrics),
-		"/tls/ca.crt":   get(s.authority),
-		"/auth/key":     get(s.ownKey),
+		"/healthz":    get(s.live),
+		"/livez":      get(s.live),
+		"/health":     get(s.ready),
+		"/v1/health":  get(s.ready),
+		"/readyz":     get(s.ready),
+		"/metrics":    get(s.metrics),
+		"/tls/ca.crt": get(s.authority),
+		"/auth/key":   get(s.ownKey),
+		"/{$}":        get(s.root),
+		"/ui":         get(s.toPage),
+		"/ui/":        get(s.page),
+		"/":           nil,
+	}
+	maps.Copy(routes, s.adminRoutes())
+	return newMux(routes)
+}
+
+func (s *Server) adminRoutes() map[string]methods {
+	return map[string]methods{
 		"/admin/status": get(s.adminStatus),
 		"/admin/events": get(s.adminEvents),
 		"/admin/calc":   get(s.calc),
@@ -290,6 +303,9 @@ func (s *Server) routes() *http.ServeMux {
 		"/admin/models/unpin":     post(s.unpinModel),
 		"/admin/models/alias":     {http.MethodGet: s.listAliases, http.MethodPost: s.setAlias},
 		"/admin/models/unalias":   post(s.deleteAlias),
+		"/admin/models/trash":     get(s.listTrash),
+		"/admin/models/restore":   post(s.restoreModel),
+		"/admin/models/purge":     post(s.purgeTrash),
 		"/admin/kv/fetch":         post(s.kvFetch),
 
 		"/admin/nodes/{node}/{route...}": {http.MethodGet: s.elsewhere, http.MethodPost: s.elsewhere, http.MethodDelete: s.elsewhere},
@@ -317,12 +333,7 @@ func (s *Server) routes() *http.ServeMux {
 		"/admin/kv/compare":      post(s.kvCompare),
 		"/admin/kv/export":       get(s.kvExport),
 		"/admin/kv/import":       post(s.kvImport),
-
-		"/{$}": get(s.root),
-		"/ui":  get(s.toPage),
-		"/ui/": get(s.page),
-		"/":    nil,
-	})
+	}
 }
 
 func newMux(routes map[string]methods) *http.ServeMux {

@@ -79,7 +79,7 @@ def scope_of(method: str, path: str) -> str:
 
 def routes():
     text = (ROOT / "node/api/server.go").read_text()
-    table = text[text.index("return newMux(map[string]methods{"):text.index("func newMux(")]
+    table = text[text.index("routes := map[string]methods{"):text.index("func newMux(")]
     for path, handlers in re.findall(r'^\t\t"(/[^"]*)":\s+(.*),$', table, re.M):
         methods = [m for m, word in (("GET", "get("), ("POST", "post("), ("GET", "MethodGet:"), ("POST", "MethodPost:"), ("DELETE", "MethodDelete:"), ("HEAD", "MethodHead:")) if word in handlers]
         path = path.replace("{$}", "").replace("{id...}", "x").replace("{digest}", "sha256:" + "0" * 64).replace("{node}", "self").replace("{route...}", "admin/status")

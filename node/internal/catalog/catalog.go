@@ -52,8 +52,9 @@ type Options struct {
 type Catalog struct {
 	o Options
 
-	saving sync.Mutex // locked before mu
-	saved  []byte
+	saving  sync.Mutex // locked before mu
+	saved   []byte
+	unsaved bool // the last Save failed
 
 	mu sync.Mutex
 	stored
@@ -116,6 +117,7 @@ func Open(o Options) *Catalog {
 	if c.Nodes == nil {
 		c.Nodes = map[member.ID]holding{}
 	}
+	c.adoptDeletionsLocked()
 	return c
 }
 
@@ -145,10 +147,23 @@ func (c *Catalog) Save() {
 	data, err := json.Marshal(c.stored)
 	c.mu.Unlock()
 	if err == nil && c.o.Dir != "" && !bytes.Equal(data, c.saved) {
-		c.saved, err = data, datadir.WriteFile(c.path(), data)
+		err = datadir.WriteFile(c.path(), data)
 	}
-	if err != nil {
-		c.o.Log.Warn("cannot save the list of known models; those of absent nodes are unknown after a restart", "error", err)
+	if err == nil {
+		c.saved = data
+	} else if !c.unsaved {
+		c.o.Log.Warn("cannot save the list of known models; until that succeeds, those of absent nodes are unknown after a restart", "error", err)
+	}
+	c.unsaved = err != nil
+}
+
+// RetrySave repeats a Save that has failed.
+func (c *Catalog) RetrySave() {
+	c.saving.Lock()
+	unsaved := c.unsaved
+	c.saving.Unlock()
+	if unsaved {
+		c.Save()
 	}
 }
 

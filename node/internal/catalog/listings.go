@@ -33,16 +33,20 @@ func SameName(a, b string) bool { return strings.EqualFold(BareName(a), BareName
 func key(name string) string { return strings.ToLower(BareName(name)) }
 
 // copiesLocked is every known copy of a name: here, on peers and on absent nodes, obsolete or not.
-func (c *Catalog) copiesLocked(name string) (all []Listing) {
-	for _, own := range c.Own {
-		if SameName(own.Card.Name, name) {
-			all = append(all, Listing{own.Card, c.o.Self})
+func (c *Catalog) copiesLocked(name string) []Listing {
+	return c.copiesWhereLocked(func(card *contract.Model) bool { return SameName(card.Name, name) })
+}
+
+func (c *Catalog) copiesWhereLocked(match func(*contract.Model) bool) (all []Listing) {
+	for i := range c.Own {
+		if match(&c.Own[i].Card) {
+			all = append(all, Listing{c.Own[i].Card, c.o.Self})
 		}
 	}
 	for id, h := range c.Nodes {
-		for _, card := range h.Models {
-			if SameName(card.Name, name) {
-				all = append(all, Listing{card, member.Member{ID: id, Name: h.Name}})
+		for i := range h.Models {
+			if match(&h.Models[i]) {
+				all = append(all, Listing{h.Models[i], member.Member{ID: id, Name: h.Name}})
 			}
 		}
 	}

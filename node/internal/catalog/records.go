@@ -2,7 +2,6 @@ package catalog
 
 import (
 	"cmp"
-	"maps"
 	"reflect"
 	"slices"
 	"time"
@@ -32,19 +31,6 @@ type Update struct {
 	Card     contract.Model `json:"card"`
 	Replaces []string       `json:"replaces"` // digests
 }
-
-// Deletion says that a name was deleted on some nodes, together with the planner's copies on all.
-// It concerns no later version.
-type Deletion struct {
-	Name    string      `json:"name"`
-	Version time.Time   `json:"version"`
-	Nodes   []member.ID `json:"nodes"`
-	// Files are the versions that were deleted everywhere. Their copies are deleted on other nodes
-	// too: a machine may join and copy a file before its source has heard of the deletion.
-	Files []time.Time `json:"files,omitempty"`
-}
-
-func (d Deletion) hasFile(version time.Time) bool { return slices.ContainsFunc(d.Files, version.Equal) }
 
 // Tombstone says that one run of an absent node no longer counts as having a model.
 type Tombstone struct {
@@ -154,12 +140,10 @@ func (c *Catalog) updateLocked(u Update) (changed bool) {
 	if i >= 0 {
 		old = c.Updates[i]
 	}
-	merged := Update{Card: old.Card, Replaces: slices.Concat(old.Replaces, u.Replaces)}
+	merged := Update{Card: old.Card, Replaces: union(old.Replaces, u.Replaces)}
 	if cmp.Or(u.Card.Modified.Compare(old.Card.Modified), cmp.Compare(u.Card.Digest, old.Card.Digest)) > 0 {
 		merged.Card = u.Card
 	}
-	slices.Sort(merged.Replaces)
-	merged.Replaces = newest(slices.Compact(merged.Replaces))
 	switch {
 	case i >= 0:
 		c.Updates[i] = merged
@@ -176,64 +160,6 @@ func (c *Catalog) updateOfLocked(name string) int {
 	return slices.IndexFunc(c.Updates, func(u Update) bool { return SameName(u.Card.Name, name) })
 }
 
-func (c *Catalog) deleteLocked(d Deletion) (changed bool) {
-	known := slices.ContainsFunc(c.Deletions, func(o Deletion) bool { return o.includes(d) })
-	if known || len(c.Deletions) == recordsMax && !d.Version.After(c.Deletions[0].Version) {
-		return false
-	}
-	c.Deletions = appendBounded(slices.DeleteFunc(c.Deletions, d.includes), d)
-	slices.SortFunc(c.Deletions, func(a, b Deletion) int { return a.Version.Compare(b.Version) })
-	return true
-}
-
-// includes reports whether d deletes all that another deletion does.
-func (d Deletion) includes(other Deletion) bool {
-	if !SameName(d.Name, other.Name) || d.Version.Before(other.Version) {
-		return false
-	}
-	sparesNode := slices.ContainsFunc(other.Nodes, func(id member.ID) bool { return !slices.Contains(d.Nodes, id) })
-	sparesFile := slices.ContainsFunc(other.Files, func(version time.Time) bool { return !d.hasFile(version) })
-	return !sparesNode && !sparesFile
-}
-
-// Delete records that a name is deleted on this node, or on all that belong to the cluster now. A
-// machine that joins later keeps its own file. It returns the absent nodes that still have to do it.
-func (c *Catalog) Delete(name string, everywhere bool) (pending []Absent) {
-	c.edit(func() bool {
-		d := Deletion{Name: name, Version: later(c.o.Now(), c.newestLocked(name).Add(time.Millisecond)).Round(0), Nodes: []member.ID{c.o.Self.ID}}
-		if everywhere {
-			d.Nodes = slices.AppendSeq(d.Nodes, maps.Keys(c.Nodes))
-		}
-		for _, l := range c.copiesLocked(name) {
-			if everywhere && changeable(l.Model) && !d.hasFile(l.Modified) {
-				d.Files = append(d.Files, l.Modified)
-			}
-			h, id := c.Nodes[l.Holder.ID], l.Holder.ID
-			concerned := everywhere || l.Source == SourceReplica
-			if concerned && id != c.o.Self.ID && !c.live[id].responds() && !c.deletedLocked(l) {
-				pending = append(pending, Absent{id, h.Name, h.Follows && changeable(l.Model)})
-				c.buryLocked(Tombstone{id, h.Started, l.Name})
-			}
-		}
-		c.deleteLocked(d)
-		return true
-	})
-	slices.SortFunc(pending, func(a, b Absent) int { return cmp.Compare(a.Name, b.Name) })
-	return pending
-}
-
-// changeable is false for a file that another program or --model provides, which no record concerns.
-func changeable(card contract.Model) bool {
-	return card.Source == string(models.Own) || card.Source == SourceReplica
-}
-
-func (c *Catalog) deletedLocked(l Listing) bool {
-	return changeable(l.Model) && slices.ContainsFunc(c.Deletions, func(d Deletion) bool {
-		concerned := l.Source == SourceReplica || slices.Contains(d.Nodes, l.Holder.ID) || d.hasFile(l.Modified)
-		return concerned && !l.Modified.After(d.Version) && SameName(d.Name, l.Name)
-	})
-}
-
 // replacementLocked is the file that has replaced a copy. An update lapses when no node has its file
 // any more.
 func (c *Catalog) replacementLocked(l Listing) (contract.Model, bool) {
@@ -248,28 +174,53 @@ func (c *Catalog) replacementLocked(l Listing) (contract.Model, bool) {
 	})
 }
 
+// obsoleteLocked reports whether a copy must no longer be served. One that was replaced is better than
+// none while no node that is present has its successor.
 func (c *Catalog) obsoleteLocked(l Listing) bool {
-	_, replaced := c.replacementLocked(l)
-	return replaced || c.deletedLocked(l)
+	newer, replaced := c.replacementLocked(l)
+	return replaced && c.presentLocked(newer) || c.deletedLocked(l)
+}
+
+// presentLocked reports whether a node that takes requests, or can be woken, lists a file.
+func (c *Catalog) presentLocked(card contract.Model) bool {
+	is := func(l Listing) bool {
+		return l.Digest == card.Digest && SameName(l.Name, card.Name) && !c.deletedLocked(l)
+	}
+	for _, n := range c.live {
+		if n.lists() && slices.ContainsFunc(n.byName[key(card.Name)], func(i int) bool { return is(Listing{n.cards[i], n.Member}) }) {
+			return true
+		}
+	}
+	return slices.ContainsFunc(c.Own, func(own OwnModel) bool { return !own.Missing && is(Listing{own.Card, c.o.Self}) })
 }
 
 // Fate says what has to become of one of this node's models.
 type Fate struct {
-	Deleted     bool
+	Deleted bool
+	// Restored is set if the model is back after this node has applied its deletion. It is the version
+	// that the model needs, to be served by the cluster again.
+	Restored    time.Time
 	Replacement *contract.Model
+	Obsolete    bool // the model must no longer be served
 }
-
-// Obsolete reports whether the model must no longer be served.
-func (f Fate) Obsolete() bool { return f.Deleted || f.Replacement != nil }
 
 // FateOf needs the name, digest, version and source of a card.
 func (c *Catalog) FateOf(card contract.Model) (f Fate) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	l := Listing{card, c.o.Self}
-	f.Deleted = c.deletedLocked(l)
-	if newer, replaced := c.replacementLocked(l); replaced && !f.Deleted {
+	for _, d := range c.Deletions {
+		switch {
+		case !d.concerns(l):
+		case !c.applied(d):
+			return Fate{Deleted: true, Obsolete: true}
+		default:
+			f.Restored = later(f.Restored, d.Version.Add(time.Millisecond))
+		}
+	}
+	if newer, replaced := c.replacementLocked(l); replaced && f.Restored.IsZero() {
 		f.Replacement = &newer
+		f.Obsolete = c.presentLocked(newer)
 	}
 	return f
 }
@@ -302,6 +253,15 @@ func (c *Catalog) Newest(name string) time.Time {
 	return c.newestLocked(name)
 }
 
+// StoredNewest is Newest for a command that works on a node's data directory. It writes nothing.
+func StoredNewest(dir, name string) time.Time {
+	c := &Catalog{o: Options{Dir: dir}}
+	if c.read() != nil {
+		return time.Time{}
+	}
+	return c.Newest(name)
+}
+
 func (c *Catalog) newestLocked(name string) time.Time {
 	newest := c.lastDeletionLocked(name)
 	for _, l := range c.copiesLocked(name) {
@@ -311,15 +271,6 @@ func (c *Catalog) newestLocked(name string) time.Time {
 		newest = later(newest, c.Updates[i].Card.Modified)
 	}
 	return newest
-}
-
-func (c *Catalog) lastDeletionLocked(name string) (last time.Time) {
-	for _, d := range c.Deletions {
-		if SameName(d.Name, name) {
-			last = later(last, d.Version)
-		}
-	}
-	return last
 }
 
 // VersionOfCopy is the version that a new copy of a file gets: that of its sources. Where they have

@@ -47,7 +47,9 @@ func TestTheOrderOfNewsDoesNotMatter(t *testing.T) {
 		for range 1 + r.IntN(8) {
 			name, version := names[r.IntN(2)], 1+r.IntN(4)
 			update := Update{file(name, version), []string{file(name, r.IntN(version)).Digest}}
-			deletion := Deletion{name, file(name, version).Modified, []member.ID{node(1+r.IntN(2), "").ID}, []time.Time{file(name, r.IntN(version)).Modified}}
+			seen := file(name, r.IntN(version))
+			deletion := Deletion{Name: name, Version: file(name, version).Modified, Nodes: []member.ID{node(1+r.IntN(2), "").ID}, Files: []time.Time{seen.Modified},
+				Digests: []string{seen.Digest}, Applied: []member.ID{node(2+r.IntN(3), "").ID}, Unassign: r.IntN(4) == 0}
 			all = append(all, []News{{Records: Records{Updates: []Update{update}}}, {Records: Records{Deletions: []Deletion{deletion}}}}[r.IntN(2)])
 		}
 		fates := func() (fates []Fate) {
@@ -79,7 +81,7 @@ func TestADeletionWaitsForItsNodeAcrossARestart(t *testing.T) {
 	hub := open(1, dir)
 	meet(hub, node(2, member.Alive), file("a", 1))
 	hub.SetStatus(node(2, member.Failed))
-	if pending := hub.Delete("a", true); len(pending) != 1 || pending[0].Name != "n2" {
+	if _, pending := hub.DeleteEverywhere("a", "", false); len(pending) != 1 || pending[0].Name != "n2" {
 		t.Fatalf("pending: %+v, want n2", pending)
 	}
 	hub = open(1, dir)
@@ -112,7 +114,7 @@ func TestAnUpdateLapsesWithItsLastCopy(t *testing.T) {
 		t.Fatalf("the old file is replaced by %+v, want version 2", got)
 	}
 	meet(laptop, node(1, member.Alive))
-	if laptop.FateOf(file("a", 1)).Obsolete() {
+	if laptop.FateOf(file("a", 1)).Obsolete {
 		t.Error("the only file that is left is obsolete")
 	}
 }
@@ -139,7 +141,7 @@ func FuzzMerge(f *testing.F) {
 	c.SetStatus(node(3, member.Failed))
 	c.SetOwnModels([]OwnModel{{Card: file("b", 1)}})
 	c.SetOwnModels([]OwnModel{{Card: file("b", 2)}})
-	c.Delete("a", true)
+	c.DeleteEverywhere("a", "", false)
 	c.Remove(node(3, "").ID)
 	news, _ := c.News()
 	data, err := json.Marshal(news)

@@ -84,4 +84,45 @@ func (p *Pipeline) Header() string {
 type Removal struct {
 	RemainsOn []string `json:"remains_on,omitempty"` // names of nodes
 	Pending   []string `json:"pending,omitempty"`    // a sentence for each absent node that has yet to delete it
+	Freed
+}
+
+// Freed says what a deletion has done to a node's disk.
+type Freed struct {
+	Bytes      int64 `json:"freed_bytes,omitempty"`
+	TrashBytes int64 `json:"trash_bytes,omitempty"` // not free yet, because this or another model in the trash needs them
+	Restorable bool  `json:"restorable,omitempty"`  // the model is in the trash
+}
+
+// Plus adds what another node has freed.
+func (f Freed) Plus(other Freed) Freed {
+	f.Bytes += other.Bytes
+	f.TrashBytes += other.TrashBytes
+	f.Restorable = f.Restorable || other.Restorable
+	return f
+}
+
+// Trashed is a model that can be restored.
+type Trashed struct {
+	ID       string    `json:"id"` // tells versions of a name apart
+	Name     string    `json:"name"`
+	Node     string    `json:"node,omitempty"`
+	Size     int64     `json:"size"`
+	Held     int64     `json:"held_bytes"` // the disk space that would be free without it
+	Replaced bool      `json:"replaced"`   // another model took its name; otherwise it was deleted
+	Since    time.Time `json:"since"`
+	Expires  time.Time `json:"expires"`
+}
+
+// Trash lists the models that can be restored, oldest first.
+type Trash struct {
+	Models   []Trashed `json:"models"`
+	Warnings []string  `json:"warnings,omitempty"` // a sentence for each node that could not be asked
+}
+
+// Emptied says what was deleted from the trash.
+type Emptied struct {
+	Models   []string `json:"models"`
+	Bytes    int64    `json:"freed_bytes"`
+	Warnings []string `json:"warnings,omitempty"` // as in Trash
 }

@@ -4,15 +4,12 @@ import (
 	"context"
 	"errors"
 	"net/http"
-	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"tandem/cluster/member"
 	"tandem/cluster/quorum"
 	"tandem/internal/chanlock"
-	"tandem/node/internal/catalog"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
@@ -28,7 +25,8 @@ type SpreadTo struct {
 	// Pending marks an absent node, which does its part when it returns.
 	Pending bool `json:"pending,omitempty"`
 	// Warning explains a pending node. In an entry without a node, it says what is not agreed on.
-	Warning string `json:"warning,omitempty"`
+	Warning        string `json:"warning,omitempty"`
+	contract.Freed        // by a deletion
 }
 
 // Spread implements api.Cluster. Nodes copy from this one and from each other. The nodes
@@ -52,7 +50,7 @@ func (l *Library) Spread(ctx context.Context, ref string, to []string, all bool,
 		}
 	}
 	notAgreed := l.assign(ctx, m, others, all || len(to) == 0)
-	out := l.onEach(others, done, func(id member.ID) error {
+	out := l.onEach(others, done, func(id member.ID) (contract.Freed, error) {
 		return l.order(ctx, id, serviceFetch, fetchCall{Name: m.Name, Digest: m.Digest, Size: m.Size, Origin: m.Origin, Modified: m.Modified})
 	})
 	if notAgreed != nil {
@@ -86,7 +84,7 @@ func (l *Library) assign(ctx context.Context, m models.Model, to []member.ID, al
 }
 
 // onEach does something on several nodes at once, and tells how it went on each.
-func (l *Library) onEach(nodes []member.ID, done func(any), do func(member.ID) error) []SpreadTo {
+func (l *Library) onEach(nodes []member.ID, done func(any), do func(member.ID) (contract.Freed, error)) []SpreadTo {
 	out := make([]SpreadTo, len(nodes))
 	var group sync.WaitGroup
 	telling := chanlock.New() // held while done is called
@@ -94,7 +92,9 @@ func (l *Library) onEach(nodes []member.ID, done func(any), do func(member.ID) e
 		group.Go(func() {
 			begin := time.Now()
 			out[i].ID, out[i].Node = id, l.fleet.Name(id)
-			if err := do(id); err != nil {
+			freed, err := do(id)
+			out[i].Freed = freed
+			if err != nil {
 				out[i].Error = err.Error()
 			}
 			out[i].Seconds = time.Since(begin).Seconds()
@@ -105,71 +105,6 @@ func (l *Library) onEach(nodes []member.ID, done func(any), do func(member.ID) e
 	}
 	group.Wait()
 	return out
-}
-
-// Withdraw implements api.Cluster, and ends the model's pin. Nodes that are away delete it when they
-// return.
-func (l *Library) Withdraw(ctx context.Context, name string) (any, error) {
-	if err := l.mesh.Require(); err != nil {
-		return nil, err
-	}
-	for _, node := range l.fleet.Catalog.Absent() {
-		if !node.Follows && slices.Contains(l.fleet.Sleepers.Holding(runner.Target{Model: models.Model{Name: name}}), node.ID) {
-			if err := l.fleet.Sleepers.Wake(ctx, node.ID); err != nil {
-				return nil, err
-			}
-		}
-	}
-	l.publishNow(ctx)
-	known := len(l.fleet.Catalog.Holders(name)) > 0
-	state := l.mesh.Quorum.State()
-	var changes []quorum.Change
-	for _, pin := range state.ModelPins() {
-		if catalog.SameName(pin.Model, name) {
-			changes = append(changes, state.UnpinModel(pin.Model)...)
-		}
-	}
-	for given := range state.Assignments {
-		if catalog.SameName(given, name) {
-			changes = append(changes, quorum.Change{Assign: &quorum.Assignment{Model: given}})
-		}
-	}
-	for _, change := range changes {
-		agree, cancel := l.mesh.CommitContext(ctx)
-		defer cancel()
-		if err := l.mesh.Quorum.Change(agree, change); err != nil {
-			return nil, rpc.RaftRefusal(err)
-		}
-		known = true
-	}
-	var absent []catalog.Absent
-	if known {
-		absent = l.fleet.Catalog.Delete(name, true)
-	}
-	self := member.ID(l.env.ID)
-	var lacking atomic.Int64
-	var here error // it says which model has the short name
-	out := l.onEach(append(l.fleet.Responding(), self), func(any) {}, func(id member.ID) error {
-		var err error
-		if id == self {
-			err = l.dropHere(ctx, name)
-			here = err
-		} else {
-			err = l.order(ctx, id, serviceDrop, dropCall{Name: name})
-		}
-		if notHere(err) { // perhaps deleted just now, as agreed
-			lacking.Add(1)
-			return nil
-		}
-		return err
-	})
-	if int(lacking.Load()) == len(out) && !known {
-		return nil, here
-	}
-	for _, node := range absent {
-		out = append(out, SpreadTo{ID: node.ID, Node: node.Name, Pending: true, Warning: pending(node, "deletes the model")})
-	}
-	return out, nil
 }
 
 // notHere tells whether an error says that there is no such model.

@@ -148,6 +148,9 @@ func (l *Library) forgetMissing(name string, notFound error) error {
 	if i < 0 {
 		return notFound
 	}
+	if l.fleet.Catalog.Deleted(own[i].Card) { // it is no longer listed, and the order waits for its disk
+		return nil
+	}
 	l.fleet.Catalog.SetOwnModels(slices.Delete(own, i, i+1))
 	l.fleet.ReportNow()
 	return nil

@@ -16,7 +16,12 @@ func (rs *Resolver) fate(m models.Model) catalog.Fate {
 	if !rs.library.onNode() {
 		return catalog.Fate{}
 	}
-	return rs.fleet.Catalog.FateOf(contract.Model{Name: m.Name, Digest: m.Digest, Modified: m.Modified, Source: sourceOf(m)})
+	return rs.fleet.Catalog.FateOf(cardOf(m))
+}
+
+// cardOf is as much of a model as the catalog's records are about.
+func cardOf(m models.Model) contract.Model {
+	return contract.Model{Name: m.Name, Digest: m.Digest, Modified: m.Modified, Source: sourceOf(m)}
 }
 
 func sourceOf(m models.Model) string {
@@ -29,7 +34,7 @@ func sourceOf(m models.Model) string {
 // current is Store.Resolve without the models that are about to be deleted or replaced.
 func (rs *Resolver) current(name string) (models.Model, error) {
 	m, err := rs.store.Resolve(name)
-	if err == nil && rs.fate(m).Obsolete() {
+	if err == nil && rs.fate(m).Obsolete {
 		return models.Model{}, fmt.Errorf("%w: %s", models.ErrNotFound, m.Name)
 	}
 	return m, err
@@ -42,7 +47,8 @@ func (l *Library) publishNow(ctx context.Context) {
 	}
 }
 
-// catchUp applies a deletion or an update that another node has made. The planner replaces its own copies.
+// catchUp applies a deletion or an update that another node has made, or announces a restored model.
+// The planner replaces its own copies.
 func (l *Library) catchUp(ctx context.Context, name string) error {
 	defer l.publishNow(ctx)
 	m, err := l.store.Resolve(name)
@@ -51,10 +57,14 @@ func (l *Library) catchUp(ctx context.Context, name string) error {
 	}
 	switch fate := l.Names.fate(m); {
 	case fate.Deleted:
-		l.env.Log.Info("deleting a model that was deleted in the cluster", "model", name)
-		if err := l.dropHere(ctx, name); !notHere(err) {
+		order := models.Order{Name: name, Digest: m.Digest, Version: m.Modified, Reason: "the owner deleted it in the cluster"}
+		if _, err := l.deleteHere(ctx, order); !notHere(err) {
 			return err
 		}
+	case !fate.Restored.IsZero():
+		l.env.Log.Info("a model is back after its deletion, as from a backup; keeping it", "model", name)
+		defer l.changed()
+		return l.store.SetVersion(m, fate.Restored)
 	case fate.Replacement != nil && !m.Replica:
 		t := catalog.Listing{Model: *fate.Replacement}.Target()
 		sources := l.Copier.sources(t)
@@ -64,6 +74,28 @@ func (l *Library) catchUp(ctx context.Context, name string) error {
 		l.env.Log.Info("copying a model that was updated in the cluster", "model", name)
 		return l.Copier.copyModel(ctx, t, sources)
 	}
+	return nil
+}
+
+// markApplied notes the deletions that leave nothing to do on this node, so that they are never applied again.
+func (l *Library) markApplied(ctx context.Context) error {
+	orders := l.fleet.Catalog.Unapplied()
+	arriving := l.Assignments.copying()
+	for _, transfer := range l.store.Getting() {
+		arriving = append(arriving, transfer.Name)
+	}
+	orders = slices.DeleteFunc(orders, func(d catalog.Deletion) bool {
+		return slices.ContainsFunc(arriving, func(name string) bool { return catalog.SameName(name, d.Name) })
+	})
+	list, err := l.store.List(ctx)
+	if err != nil {
+		return err
+	}
+	l.Publish(list)
+	for _, d := range orders {
+		l.Copier.removeSlices("", d.Digests...)
+	}
+	l.fleet.Catalog.MarkApplied(orders)
 	return nil
 }
 
@@ -106,10 +138,5 @@ func (l *Library) amendments(s quorum.State) (changes []quorum.Change) {
 
 // amend commits the amendments.
 func (l *Library) amend(ctx context.Context) error {
-	for _, change := range l.amendments(l.mesh.Quorum.State()) {
-		if err := l.mesh.Quorum.Change(ctx, change); err != nil {
-			return err
-		}
-	}
-	return nil
+	return l.commit(ctx, l.amendments(l.mesh.Quorum.State()))
 }

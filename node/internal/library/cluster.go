@@ -3,8 +3,6 @@ package library
 import (
 	"context"
 	"errors"
-	"fmt"
-	"net/http"
 	"slices"
 	"sync"
 	"time"
@@ -12,7 +10,6 @@ import (
 	"tandem/node/api"
 	"tandem/node/internal/catalog"
 	"tandem/node/internal/contract"
-	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
 	"tandem/node/models"
 )
@@ -110,80 +107,6 @@ func (l *Library) awaitListing(ctx context.Context, name string, listed bool, ma
 			return
 		}
 	}
-}
-
-// DeleteInCluster implements api.ClusterLibrary.
-func (l *Library) DeleteInCluster(ctx context.Context, name string) error {
-	_, err := l.Remove(ctx, name, false)
-	return err
-}
-
-// Remove deletes a model on this node. A node that lacks it deletes it where it is stored, unless local is set.
-func (l *Library) Remove(ctx context.Context, name string, local bool) (r contract.Removal, err error) {
-	_, err = l.store.Resolve(name)
-	switch onlyElsewhere := errors.Is(err, models.ErrNotFound) && len(l.storedElsewhere(name)) > 0; {
-	case local:
-		err = l.deleteLocal(ctx, name)
-	case onlyElsewhere:
-		r.Pending, err = l.deleteElsewhere(ctx, name)
-		return r, err
-	default:
-		err = l.Delete(ctx, name)
-	}
-	r.RemainsOn = l.storedElsewhere(name)
-	return r, err
-}
-
-// deleteElsewhere returns the warnings about the nodes that are away.
-func (l *Library) deleteElsewhere(ctx context.Context, name string) (pending []string, _ error) {
-	results, err := l.Withdraw(ctx, name)
-	if err != nil {
-		return nil, err
-	}
-	for _, r := range results.([]SpreadTo) {
-		if r.Error != "" {
-			return nil, rpc.WithStatus(http.StatusConflict, "not_deleted", fmt.Errorf("model %q stays on %s: %s", name, r.Node, r.Error))
-		}
-		if r.Pending {
-			pending = append(pending, r.Warning)
-		}
-	}
-	return pending, nil
-}
-
-// storedElsewhere names the other nodes that have a model.
-func (l *Library) storedElsewhere(name string) []string {
-	if !l.onNode() {
-		return nil
-	}
-	return slices.DeleteFunc(l.fleet.Catalog.Holders(name), func(node string) bool { return node == l.env.Config.Name })
-}
-
-// deleteLocal is Delete that also removes a name that this node has derived on peers. It never
-// destroys another node's download.
-func (l *Library) deleteLocal(ctx context.Context, name string) error {
-	var holders []catalog.Listing
-	if _, err := l.store.Resolve(name); l.onNode() && errors.Is(err, models.ErrNotFound) {
-		if err := l.wakeAllWith(ctx, name); err != nil {
-			return err
-		}
-		holders = l.fleet.Catalog.ServingName(name)
-	}
-	if len(holders) == 0 {
-		return l.Names.explainAway(name, l.Delete(ctx, name))
-	}
-	for _, h := range holders {
-		_, err := l.queryModels(ctx, h.Holder.ID, modelQuery{Op: queryDelete, Name: h.Name}, modelEditTimeout)
-		if refused, ok := errors.AsType[*contract.Error](err); errors.Is(err, errOlderPeer) || ok && refused.Status == http.StatusNotFound {
-			return rpc.WithStatus(http.StatusNotFound, "model_not_found",
-				fmt.Errorf("model %q not found on this node; it is on %s: delete it there, or everywhere with `tandem rm --all`", name, h.Holder.Name))
-		}
-		if err != nil {
-			return err
-		}
-		l.awaitListing(ctx, name, false, func(c catalog.Listing) bool { return c.Holder.ID == h.Holder.ID })
-	}
-	return nil
 }
 
 // StopOnPeers extends a client's unload request to the peers that have the name, so that

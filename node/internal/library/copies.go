@@ -234,40 +234,29 @@ func (cp *Copier) copyModel(ctx context.Context, m runner.Target, sources []mode
 }
 
 func (cp *Copier) copyDefined(ctx context.Context, m runner.Target, d *models.Definition, sources []models.PeerSource) error {
-	ctx, done := cp.library.Assignments.untilTakenBack(ctx, m.Name)
-	defer done()
 	_, err := cp.copyWeights(ctx, m, d, sources, nil)
 	cp.reportChanged()
 	cp.env.Events.Emit(pullFinished(m.Name, m.Size, err))
 	return err
 }
 
-// dropCall asks another node to delete a model.
-type dropCall struct {
-	Name string `json:"name"`
-}
-
-// serveDrop deletes a model for the operator of another node.
-func (l *Library) serveDrop(ctx context.Context, s *xfer.Stream) error {
-	var c dropCall
-	if err := rpc.ReadJSON(s, rpc.ResponseMax, &c); err != nil {
-		return err
-	}
-	err := l.dropHere(ctx, c.Name)
-	return rpc.WriteJSON(s, rpc.Response{Accepted: err == nil, Refused: rpc.AsAPIError(c.Name, err)})
+// orderReply is the response to serviceFetch and serviceDrop.
+type orderReply struct {
+	rpc.Response
+	Freed contract.Freed `json:"freed,omitzero"`
 }
 
 // order has another node do something for the operator of this one, and waits until it
 // has.
-func (l *Library) order(ctx context.Context, to member.ID, service string, call any) error {
-	var a rpc.Response
+func (l *Library) order(ctx context.Context, to member.ID, service string, call any) (contract.Freed, error) {
+	var a orderReply
 	if err := rpc.Call(ctx, l.mesh.Link, to, service, call, &a, rpc.ResponseMax); err != nil {
-		return err
+		return a.Freed, err
 	}
 	if a.Refused != nil {
-		return a.Refused
+		return a.Freed, a.Refused
 	}
-	return nil
+	return a.Freed, nil
 }
 
 // peekHeader is FetchHeader without waking a node.

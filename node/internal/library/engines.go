@@ -37,12 +37,20 @@ func (rs *Resolver) localTarget(m models.Model) runner.Target {
 	return t
 }
 
-// copyWeights copies a model from peers, unless its header shows that this node cannot run it.
+// copyWeights copies a model from peers, unless its header shows that this node cannot run it, or it
+// is deleted or unassigned meanwhile.
 func (cp *Copier) copyWeights(ctx context.Context, m runner.Target, d *models.Definition, sources []models.PeerSource, progress func(models.Progress)) (models.Model, error) {
 	want := peerModel(m, d)
 	want.Modified = cp.fleet.Catalog.VersionOfCopy(m.Name, m.Digest, m.Modified)
+	card := cardOf(models.Model{Name: m.Name, Digest: m.Digest, Modified: want.Modified, Source: models.Own, Replica: m.Replica})
+	ctx, done := cp.library.Assignments.untilTakenBack(ctx, card)
+	defer done()
+	if cp.fleet.Catalog.Deleted(card) { // after the line above, so that no deletion counts as applied while this copy runs
+		return models.Model{}, errTakenBack
+	}
 	if old, err := cp.store.Resolve(m.Name); err == nil {
-		want.Update = cp.library.Names.fate(old).Obsolete()
+		fate := cp.library.Names.fate(old)
+		want.Update = fate.Deleted || fate.Replacement != nil
 	}
 	if stock, others := cp.fleet.ByCapability(m, runner.CapStock); len(stock) > 0 || len(others) == 0 {
 		if path, err := cp.store.CopyHead(ctx, want, sources); err == nil { // the copy reports what is wrong with peers

@@ -28,8 +28,8 @@ import (
 )
 
 // Reconciler does on this node what the nodes have agreed on for it: it gets the models
-// that were assigned to it, deletes those that were taken back, and keeps the prefixes
-// that are pinned. It also applies the updates and deletions of other nodes.
+// that were assigned to it, and keeps the prefixes that are pinned. It also applies the
+// updates and deletions of other nodes. The end of an assignment deletes nothing.
 //
 // Each is done once. What somebody deletes or unpins on this machine afterwards stays so
 // until it is agreed on anew; therefore what was done is kept in the data folder.
@@ -58,13 +58,11 @@ type followed struct {
 type followedModel struct {
 	Digest string `json:"digest"`
 	Since  uint64 `json:"since"`
-	// Back says that the model was taken back and has to be deleted.
-	Back bool `json:"back,omitempty"`
 }
 
 // modelCopy is a model that comes from other nodes, for whomever.
 type modelCopy struct {
-	name string
+	card contract.Model
 	stop context.CancelCauseFunc
 }
 
@@ -74,7 +72,7 @@ const (
 	errandMax   = 10 * time.Minute
 	holderEvery = 5 * time.Second  // between two looks for a node that has the model
 	roomEvery   = 10 * time.Second // between two looks whether the disk has room
-	// unloadTime is how long a model that was taken back may go on answering, before
+	// unloadTime is how long a replica that is to be deleted may go on answering, before
 	// others get their turn.
 	unloadTime = time.Minute
 )
@@ -84,7 +82,7 @@ const followedFileMax = 2 << 20
 
 var (
 	errNoHolder  = errors.New("no reachable node has it")
-	errTakenBack = rpc.WithStatus(http.StatusConflict, "taken_back", errors.New("the model was unassigned during the copy"))
+	errTakenBack = rpc.WithStatus(http.StatusConflict, "taken_back", errors.New("the model was deleted or unassigned during the copy"))
 )
 
 // openReconciler reads what was done. Without the file everything is done once more, which
@@ -110,7 +108,7 @@ func openReconciler(l *Library) *Reconciler {
 }
 
 // Apply takes over what the nodes have agreed on. Only within one cluster and generation
-// does something that is missing mean that it was taken back: otherwise nobody said so.
+// does something that is missing end a pin or a copy: otherwise nobody said so.
 func (f *Reconciler) Apply(s quorum.State) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -124,9 +122,6 @@ func (f *Reconciler) Apply(s quorum.State) {
 	for name, done := range f.mu.Models {
 		a, there := s.Assignments[name]
 		switch {
-		case !there && same:
-			done.Back = true
-			f.mu.Models[name] = done
 		case !there, !same && a.Digest != done.Digest:
 			delete(f.mu.Models, name)
 		case !same: // Since counts anew in each cluster
@@ -145,8 +140,8 @@ func (f *Reconciler) Apply(s quorum.State) {
 		}
 	}
 	for c := range f.mu.copies {
-		_, was := former[c.name]
-		if _, there := s.Assignments[c.name]; same && was && !there {
+		_, was := former[c.card.Name]
+		if _, there := s.Assignments[c.card.Name]; same && was && !there {
 			c.stop(errTakenBack)
 		}
 	}
@@ -201,14 +196,20 @@ func (f *Reconciler) keepLocked() {
 	}
 }
 
-// amendJob is the leader's job that is about no single model.
-const amendJob = ""
+// The jobs that are about no single model. No model has such a name.
+const (
+	amendJob    = "(assignments)"
+	withdrawJob = "(withdrawals)"
+	appliedJob  = "(deletions)"
+)
 
 // Run gets and deletes models until the node stops.
 func (f *Reconciler) Run() {
 	tick := f.library.env.Activity.NewTicker(errandMin)
 	defer tick.Stop()
 	for {
+		f.library.fleet.Catalog.RetrySave()
+		f.stopDeletedCopies()
 		f.jobs.Want(f.wanted())
 		select {
 		case <-f.wake:
@@ -217,6 +218,28 @@ func (f *Reconciler) Run() {
 			return
 		}
 	}
+}
+
+// stopDeletedCopies ends the copies of models that were deleted meanwhile.
+func (f *Reconciler) stopDeletedCopies() {
+	f.mu.Lock()
+	copies := slices.Collect(maps.Keys(f.mu.copies))
+	f.mu.Unlock()
+	for _, c := range copies {
+		if f.library.fleet.Catalog.Deleted(c.card) {
+			c.stop(errTakenBack)
+		}
+	}
+}
+
+// copying names the models that are being copied from peers.
+func (f *Reconciler) copying() (names []string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for c := range f.mu.copies {
+		names = append(names, c.card.Name)
+	}
+	return names
 }
 
 // passingPause is the pause after a failure whose cause may end at any moment, or 0.
@@ -233,84 +256,80 @@ func passingPause(err error) time.Duration {
 // wanted is what there is to do, by model.
 func (f *Reconciler) wanted() map[string]jobs.Job {
 	l, all := f.library, map[string]jobs.Job{}
-	for _, name := range f.undone() {
-		all[name] = jobs.Job{Run: func(ctx context.Context) error { return f.carryOut(ctx, name) }}
-	}
-	for _, own := range l.fleet.Catalog.OwnModels() {
-		fate, name := l.fleet.Catalog.FateOf(own.Card), own.Card.Name
-		if fate.Deleted || fate.Obsolete() && own.Card.Source != catalog.SourceReplica {
-			all[name] = jobs.Job{Run: func(ctx context.Context) error { return l.catchUp(ctx, name) }}
+	for _, a := range f.undone() {
+		if !l.fleet.Catalog.Withdrawn(a.Model, a.Digest) {
+			all[a.Model] = jobs.Job{Run: func(ctx context.Context) error { return f.carryOut(ctx, a.Model) }}
 		}
 	}
-	if len(l.amendments(l.mesh.Quorum.State())) > 0 && string(l.mesh.Quorum.Status().Leader) == l.env.ID {
+	unapplied := l.fleet.Catalog.Unapplied()
+	for _, own := range l.fleet.Catalog.OwnModels() {
+		fate, name := l.fleet.Catalog.FateOf(own.Card), own.Card.Name
+		outdated := fate.Replacement != nil && own.Card.Source != catalog.SourceReplica
+		if !own.Missing && (fate.Deleted || !fate.Restored.IsZero() || outdated) {
+			all[name] = jobs.Job{Run: func(ctx context.Context) error { return l.catchUp(ctx, name) }}
+		}
+		if fate.Deleted {
+			unapplied = slices.DeleteFunc(unapplied, func(d catalog.Deletion) bool { return catalog.SameName(d.Name, name) })
+		}
+	}
+	if len(unapplied) > 0 {
+		all[appliedJob] = jobs.Job{Run: l.markApplied}
+	}
+	state := l.mesh.Quorum.State()
+	if len(l.amendments(state)) > 0 && l.leads() {
 		all[amendJob] = jobs.Job{Run: l.amend}
+	}
+	if len(l.withdrawals(state)) > 0 && l.leads() {
+		all[withdrawJob] = jobs.Job{Run: l.finishWithdrawals}
 	}
 	return all
 }
 
-// undone lists the assigned models that have to be got or deleted.
-func (f *Reconciler) undone() []string {
+func (l *Library) leads() bool { return string(l.mesh.Quorum.Status().Leader) == l.env.ID }
+
+// undone lists the assignments that have to be carried out.
+func (f *Reconciler) undone() []quorum.Assignment {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	names := slices.AppendSeq(slices.Collect(maps.Keys(f.mu.wanted)), maps.Keys(f.mu.Models))
-	return slices.DeleteFunc(names, func(name string) bool { return !f.undoneLocked(name) })
+	return slices.DeleteFunc(slices.Collect(maps.Values(f.mu.wanted)), func(a quorum.Assignment) bool { return !f.undoneLocked(a.Model) })
 }
 
-// task returns the assignment of a model, or else what it was before it was taken back.
-func (f *Reconciler) task(name string) (back followedModel, a quorum.Assignment) {
+func (f *Reconciler) carryOut(ctx context.Context, name string) error {
 	f.mu.Lock()
-	defer f.mu.Unlock()
-	if a, wanted := f.mu.wanted[name]; wanted {
-		return back, a
-	}
-	return f.mu.Models[name], a
-}
-
-func (f *Reconciler) carryOut(ctx context.Context, name string) (err error) {
-	back, a := f.task(name)
-	switch {
-	case back.Back:
-		err = f.remove(ctx, name, back.Digest)
-	case a.Model != "":
-		err = f.get(ctx, a)
-	default:
+	a, wanted := f.mu.wanted[name]
+	f.mu.Unlock()
+	if !wanted {
 		return nil
 	}
-	return f.ended(name, back, a, cmp.Or(ctx.Err(), err))
+	err := f.get(ctx, a)
+	return f.ended(a, cmp.Or(ctx.Err(), err))
 }
 
-// ended notes how getting or deleting a model went, and returns the error if that still matters.
+// ended notes how getting a model went, and returns the error if that still matters.
 // What is agreed on may have changed meanwhile.
-func (f *Reconciler) ended(name string, back followedModel, a quorum.Assignment, err error) error {
+func (f *Reconciler) ended(a quorum.Assignment, err error) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	_, wanted := f.mu.wanted[name]
-	switch {
-	case err != nil && f.undoneLocked(name):
-		return err
-	case err != nil: // it was taken back
-	case !back.Back:
-		f.mu.Models[name] = followedModel{Digest: a.Digest, Since: a.Since, Back: !wanted}
-	case f.mu.Models[name].Back:
-		delete(f.mu.Models, name)
+	if !f.undoneLocked(a.Model) {
+		return nil
 	}
-	f.keepLocked()
-	return nil
+	if err == nil {
+		f.mu.Models[a.Model] = followedModel{Digest: a.Digest, Since: a.Since}
+		f.keepLocked()
+	}
+	return err
 }
 
-// undoneLocked tells whether a model has to be got or deleted.
+// undoneLocked tells whether a model has to be got.
 func (f *Reconciler) undoneLocked(name string) bool {
-	done := f.mu.Models[name]
-	if a, wanted := f.mu.wanted[name]; wanted {
-		return done.Since != a.Since
-	}
-	return done.Back
+	a, wanted := f.mu.wanted[name]
+	return wanted && f.mu.Models[name].Since != a.Since
 }
 
 // untilTakenBack is a context for copying a model. done says that the copy has ended.
-func (f *Reconciler) untilTakenBack(ctx context.Context, name string) (_ context.Context, done func()) {
+func (f *Reconciler) untilTakenBack(ctx context.Context, card contract.Model) (_ context.Context, done func()) {
 	ctx, stop := context.WithCancelCause(ctx)
-	c := &modelCopy{name, stop}
+	c := &modelCopy{card, stop}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.mu.copies[c] = struct{}{}
@@ -350,32 +369,12 @@ func (f *Reconciler) get(ctx context.Context, a quorum.Assignment) error {
 func (f *Reconciler) deleted(name string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	a, wanted := f.mu.wanted[name]
-	if !wanted || !f.undoneLocked(name) {
+	if !f.undoneLocked(name) {
 		return
 	}
+	a := f.mu.wanted[name]
 	f.mu.Models[name] = followedModel{Digest: a.Digest, Since: a.Since}
 	f.keepLocked()
-}
-
-// remove deletes a model that was taken back, unless its name means another file by now.
-func (f *Reconciler) remove(ctx context.Context, name, digest string) error {
-	m, err := f.library.store.Resolve(name)
-	if errors.Is(err, models.ErrNotFound) || err == nil && m.Digest != digest {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, unloadTime)
-	defer cancel()
-	err = f.library.remove(ctx, name)
-	var known *contract.Error
-	if errors.As(err, &known) && known.Code == rpc.CodeReadOnly {
-		f.library.env.Log.Info("an unassigned model is in an external directory and is not deleted", "model", name)
-		return nil
-	}
-	if notHere(err) {
-		return nil
-	}
-	return err
 }
 
 // Problems are sentences about what this node lacks.
@@ -387,15 +386,12 @@ func (f *Reconciler) Problems() (out []string) {
 	wanted, undone := f.wanted(), f.undone()
 	for name, failure := range failures {
 		_, stillWanted := wanted[name]
-		back, _ := f.task(name)
 		format := "%s does not have model %s, which is assigned to it: %v"
 		switch {
-		case !stillWanted || name == amendJob:
+		case !stillWanted || name == amendJob || name == withdrawJob || name == appliedJob:
 			continue
-		case !slices.Contains(undone, name):
+		case !slices.ContainsFunc(undone, func(a quorum.Assignment) bool { return a.Model == name }):
 			format = "%s has not applied the update or deletion of model %s: %v"
-		case back.Back:
-			format = "%s still has model %s, which was unassigned: %v"
 		}
 		out = append(out, fmt.Sprintf(format, f.library.env.Config.Name, name, failure.Err))
 	}
@@ -403,8 +399,13 @@ func (f *Reconciler) Problems() (out []string) {
 	return out
 }
 
-// Due is an assigned model that has to be copied or deleted, or "".
-func (f *Reconciler) Due() string { return cmp.Or(f.undone()...) }
+// Due is an assigned model that has to be copied, or "".
+func (f *Reconciler) Due() string {
+	if undone := f.undone(); len(undone) > 0 {
+		return undone[0].Model
+	}
+	return ""
+}
 
 // Copies is the number of model copies that run or wait for another copy of the same file.
 func (f *Reconciler) Copies() int {

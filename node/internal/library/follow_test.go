@@ -15,7 +15,7 @@ import (
 	"tandem/node/internal/rpc"
 )
 
-// TestAgreedMeanwhile: what the nodes agree on while this one gets or deletes a model is
+// TestAgreedMeanwhile: what the nodes agree on while this one gets a model is
 // seen when that ends.
 func TestAgreedMeanwhile(t *testing.T) {
 	id := "0123456789abcdef0123456789abcdef"
@@ -31,7 +31,7 @@ func TestAgreedMeanwhile(t *testing.T) {
 	}{
 		{"nothing", []quorum.Assignment{given}, nil, "", 0},
 		{"nothing, and it failed", []quorum.Assignment{given}, failed, "get", 1},
-		{"taken back", nil, nil, "delete", 0},
+		{"taken back", nil, nil, "", 0},
 		{"taken back, and it failed", nil, failed, "", 0},
 		{"a newer file", []quorum.Assignment{again}, nil, "get", 0},
 	} {
@@ -45,17 +45,15 @@ func TestAgreedMeanwhile(t *testing.T) {
 				f.Apply(s)
 			}
 			agree(1, given)
-			name, back, a := f.next()
-			if name != "m" || back.Back || a.Digest != "d" {
-				t.Fatalf("due: %q, %+v, %+v", name, back, a)
+			name, a := f.next()
+			if name != "m" || a.Digest != "d" {
+				t.Fatalf("due: %q, %+v", name, a)
 			}
 			agree(3, test.agreed...)
-			problem := f.ended(name, back, a, test.err)
+			problem := f.ended(a, test.err)
 
 			due := ""
-			if name, back, _ := f.next(); back.Back {
-				due = "delete"
-			} else if name != "" {
+			if f.Due() != "" {
 				due = "get"
 			}
 			if due != test.due || (problem != nil) != (test.problems > 0) {
@@ -71,9 +69,9 @@ func TestDeletedBeforeItCame(t *testing.T) {
 	f := openReconciler(&Library{env: &proc.Env{ID: "0123456789abcdef0123456789abcdef", Log: slog.New(slog.DiscardHandler), Config: config.Config{DataDir: t.TempDir()}}})
 	given := quorum.Assignment{Model: "m", Digest: "d", All: true, Since: 1}
 	f.Apply(quorum.State{ClusterID: "c", Changes: 1, Assignments: map[string]quorum.Assignment{"m": given}})
-	f.ended("m", followedModel{}, given, errNoHolder)
+	f.ended(given, errNoHolder)
 	f.deleted("m")
-	if name, _, _ := f.next(); name != "" || len(f.Problems()) != 0 {
+	if name := f.Due(); name != "" || len(f.Problems()) != 0 {
 		t.Errorf("due: %q; %q", name, f.Problems())
 	}
 }
@@ -87,24 +85,24 @@ func TestAgreedInAnotherCluster(t *testing.T) {
 		f.Apply(quorum.State{ClusterID: cluster, Changes: 3, Assignments: map[string]quorum.Assignment{"m": given}})
 	}
 	agree("former")
-	f.ended("m", followedModel{}, given, nil)
+	f.ended(given, nil)
 	agree("present")
-	if name, _, _ := f.next(); name != "" {
+	if name := f.Due(); name != "" {
 		t.Errorf("%s is here, and would be got again", name)
 	}
 	given.Digest = "e"
 	agree("third")
-	if name, _, a := f.next(); name != "m" || a.Digest != "e" {
+	if name, a := f.next(); name != "m" || a.Digest != "e" {
 		t.Errorf("due: %q, %+v", name, a)
 	}
 }
 
-// TestRecoveredTwice: of two nodes that were each made a cluster of one, one gives way. What
-// the other one lacks was not taken back there, and its revoked keys stay refused.
+// TestRecoveredTwice: of two nodes that were each made a cluster of one, one gives way. An
+// assignment that the other one lacks is forgotten, and orders nothing.
 func TestRecoveredTwice(t *testing.T) {
 	for _, test := range []struct {
 		name, before, now string
-		back              bool // the model was taken back
+		related           bool // they have one history
 	}{
 		{"one history", "t", "t", true},
 		{"two", "t", "u", false},
@@ -116,13 +114,13 @@ func TestRecoveredTwice(t *testing.T) {
 			given := quorum.Assignment{Model: "m", Digest: "d", All: true, Since: 3}
 			before := quorum.State{ClusterID: "c", Generation: 2, Tag: test.before, Changes: 9, Assignments: map[string]quorum.Assignment{"m": given}}
 			f.Apply(before)
-			f.ended("m", followedModel{}, given, nil)
+			f.ended(given, nil)
 			now := quorum.State{ClusterID: "c", Generation: 2, Tag: test.now, Changes: 10}
 			f.Apply(now)
-			if _, back, _ := f.next(); back.Back != test.back {
-				t.Errorf("to be deleted: %v, want %v", back.Back, test.back)
+			if due := f.Due(); due != "" || len(f.mu.Models) > 0 {
+				t.Errorf("a missing assignment leaves work: %q, %v", due, f.mu.Models)
 			}
-			if now.Changes = 1; mesh.RevisionOf(now).AtLeast(mesh.RevisionOf(before)) == test.back {
+			if now.Changes = 1; mesh.RevisionOf(now).AtLeast(mesh.RevisionOf(before)) == test.related {
 				t.Error("fewer changes count only within one history")
 			}
 		})
@@ -145,7 +143,4 @@ func TestModelThatComes(t *testing.T) {
 }
 
 // next is the first thing that is left to do.
-func (f *Reconciler) next() (name string, back followedModel, a quorum.Assignment) {
-	back, a = f.task(f.Due())
-	return f.Due(), back, a
-}
+func (f *Reconciler) next() (name string, a quorum.Assignment) { return f.Due(), f.mu.wanted[f.Due()] }

@@ -187,7 +187,7 @@ func (l *Library) List(ctx context.Context) ([]contract.Model, error) {
 	var out []contract.Model
 	have := map[string]bool{}
 	for i, card := range l.Publish(list) {
-		if _, superseded := l.fleet.Catalog.Superseding(list[i]); !superseded && !l.Names.fate(list[i]).Obsolete() {
+		if _, superseded := l.fleet.Catalog.Superseding(list[i]); !superseded && !l.Names.fate(list[i]).Obsolete {
 			out, have[card.Name] = append(out, card), true
 		}
 	}
@@ -254,64 +254,6 @@ func (l *Library) Loaded() []api.LoadedModel {
 			Running: p.Running, Queued: p.Queued, Node: l.env.Config.Name})
 	}
 	return out
-}
-
-// Delete removes a model from this node, and the planner's copies of it from all.
-func (l *Library) Delete(ctx context.Context, name string) error {
-	m, err := l.store.Resolve(name)
-	owned := err == nil && !m.Replica
-	if err := l.deleteHere(ctx, name); err != nil {
-		return err
-	}
-	if owned && l.onNode() {
-		l.fleet.Catalog.Delete(m.Name, false)
-	}
-	return nil
-}
-
-func (l *Library) deleteHere(ctx context.Context, name string) error {
-	known := name
-	if m, err := l.store.Resolve(name); err == nil {
-		known = m.Name
-	}
-	err := l.remove(ctx, name)
-	if err == nil && l.onNode() {
-		l.Assignments.deleted(known)
-	}
-	if notHere(err) && l.onNode() {
-		return l.forgetMissing(name, err)
-	}
-	return err
-}
-
-// remove deletes a model, which may come back if the nodes have agreed on that. One that
-// stays is not unloaded.
-func (l *Library) remove(ctx context.Context, name string) error {
-	if err := l.store.MayDelete(name); errors.Is(err, models.ErrNotFound) { // it says which model has the short name
-		return rpc.WithStatus(http.StatusNotFound, "model_not_found", err)
-	} else if err != nil {
-		return rpc.Refusal(name, err)
-	}
-	if err := l.unloadForDeletion(ctx, name); err != nil {
-		return err
-	}
-	defer l.changed()
-	if m, err := l.store.Resolve(name); err == nil && !l.store.IsDerived(name) {
-		l.store.RemoveSlices(m.Digest)
-	}
-	return rpc.Refusal(name, l.store.Delete(name))
-}
-
-// unloadForDeletion spares an engine that was loaded under another name of the same weights.
-func (l *Library) unloadForDeletion(ctx context.Context, name string) error {
-	m, err := l.store.Resolve(name)
-	list, _ := l.store.List(ctx) // without it, the engine is unloaded
-	if err != nil || !l.onNode() || !slices.ContainsFunc(list, func(other models.Model) bool {
-		return other.Name != m.Name && runner.GenerateSpec(other).SameWeights(runner.GenerateSpec(m))
-	}) {
-		return l.Unload(ctx, name)
-	}
-	return rpc.Refusal(name, l.runner.Pool.Unload(ctx, m.Name))
 }
 
 func (l *Library) Copy(ctx context.Context, from, to string) error {

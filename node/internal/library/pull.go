@@ -290,6 +290,9 @@ func (pl *Puller) pull(ctx context.Context, ref string, progress func(models.Pro
 			return m, err
 		}
 	} else if err == nil {
+		if pl.library.Names.fate(m).Replacement != nil && !m.Named() {
+			return pl.pullUpdate(ctx, m, progress)
+		}
 		if m.Replica { // as if it had been copied from peers now
 			return m, pl.store.Keep(m.Name)
 		}
@@ -316,4 +319,13 @@ func (pl *Puller) pull(ctx context.Context, ref string, progress func(models.Pro
 		return models.Model{}, err
 	}
 	return got, pullErr
+}
+
+// pullUpdate replaces a local model by the newer file that only other nodes have.
+func (pl *Puller) pullUpdate(ctx context.Context, old models.Model, progress func(models.Progress)) (models.Model, error) {
+	if newer, ok := pl.fleet.Catalog.Find(old.Name); ok && newer.Digest != old.Digest {
+		return pl.library.Copier.copyFromPeers(ctx, newer, progress)
+	}
+	return old, contract.Busy(http.StatusServiceUnavailable, time.Minute,
+		"model %s was updated on a node that is away; this node serves its older file, and copies the new one when that node returns", old.Name)
 }

@@ -24,6 +24,11 @@ const (
 	queryUnload     = "unload" // Name
 	queryCreate     = "create" // Name, from Recipe
 	queryDelete     = "delete" // Name, if it was derived from another model
+
+	// Name is a name or an ID in the trash. For the first two, "" means all.
+	queryTrash      = "trash"
+	queryEmptyTrash = "empty-trash"
+	queryRestore    = "restore"
 )
 
 const (
@@ -40,10 +45,13 @@ type modelQuery struct {
 }
 
 type modelReply struct {
-	Understood bool              `json:"understood"` // false from a node that predates the operation
-	Refused    *contract.Error   `json:"refused,omitempty"`
-	Definition models.Definition `json:"definition,omitzero"`
-	Loaded     []api.LoadedModel `json:"loaded,omitempty"`
+	Understood bool               `json:"understood"` // false from a node that predates the operation
+	Refused    *contract.Error    `json:"refused,omitempty"`
+	Definition models.Definition  `json:"definition,omitzero"`
+	Loaded     []api.LoadedModel  `json:"loaded,omitempty"`
+	Freed      contract.Freed     `json:"freed,omitzero"`
+	Trash      []contract.Trashed `json:"trash,omitempty"`
+	Emptied    contract.Emptied   `json:"emptied,omitzero"`
 }
 
 var errOlderPeer = errors.New("the node runs an older version of tandem")
@@ -66,8 +74,14 @@ func (l *Library) serveQuery(ctx context.Context, q modelQuery) modelReply {
 		l.changed()
 	case queryDelete:
 		if err = models.ErrNotFound; l.store.IsDerived(q.Name) {
-			err = l.Delete(ctx, q.Name)
+			reply.Freed, err = l.deleteWithReplicas(ctx, q.Name)
 		}
+	case queryTrash:
+		reply.Trash = l.ownTrash(q.Name)
+	case queryRestore:
+		m, err = l.restoreHere(ctx, q.Name)
+	case queryEmptyTrash:
+		reply.Emptied, err = l.emptyOwnTrash(q.Name)
 	default:
 		return modelReply{}
 	}

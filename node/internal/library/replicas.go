@@ -2,6 +2,7 @@ package library
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"tandem/internal/presence"
@@ -30,9 +31,11 @@ func replicaOf(c catalog.Listing) runner.Target {
 	return t
 }
 
-// DeleteReplica deletes a model if it is still a replica, once its running requests have ended.
+// DeleteReplica deletes a model if it is still a replica, once its running requests have ended. It
+// goes to the trash unless a node that responds has the owner's file.
 func (cp *Copier) DeleteReplica(ctx context.Context, name, why string) error {
-	if m, err := cp.store.Resolve(name); err != nil || !m.Replica {
+	m, err := cp.store.Resolve(name)
+	if err != nil || !m.Replica {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, unloadTime)
@@ -40,10 +43,13 @@ func (cp *Copier) DeleteReplica(ctx context.Context, name, why string) error {
 	if err := cp.library.Unload(ctx, name); err != nil {
 		return err
 	}
-	deleted, err := cp.store.DeleteReplica(name)
-	if deleted {
-		cp.env.Log.Info("deleted a replica's file", "model", name, "reason", why)
-		cp.library.changed()
+	owners := cp.fleet.Catalog.Listings(func(c catalog.Listing) bool {
+		return c.Digest == m.Digest && c.Source != catalog.SourceReplica && presence.Of(c.Holder.State).LendsFiles
+	})
+	defer cp.library.changed()
+	_, err = cp.store.Remove(models.Order{Name: name, Digest: m.Digest, Reason: "the planner made this copy, and " + why, Replica: true, Redundant: len(owners) > 0})
+	if errors.Is(err, models.ErrNotFound) { // the owner has deleted or adopted it
+		return nil
 	}
 	return err
 }

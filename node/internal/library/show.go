@@ -35,7 +35,7 @@ func (l *Library) ShowVerbose(ctx context.Context, name string) (api.ModelDetail
 // show also returns the path of the model's header.
 func (l *Library) show(ctx context.Context, name string) (api.ModelDetail, string, error) {
 	m, f, err := l.store.Inspect(name)
-	if err == nil && l.Names.fate(m).Obsolete() {
+	if err == nil && l.Names.fate(m).Obsolete {
 		m, err = models.Model{}, models.ErrNotFound
 	}
 	if there, ok := l.Names.superseding(m); ok {

@@ -27,7 +27,7 @@ func (cp *Copier) Slice(ctx context.Context, m runner.Target, part slice.Part, p
 		m.Digest = digest
 	}
 	if replaced, ok := cp.sliced.Swap(m.Name, m.Digest); ok && replaced != m.Digest {
-		cp.removeOrphanSlices(ctx, "", replaced.(string))
+		cp.removeSlices("", replaced.(string))
 	}
 	if stage, ok := cp.store.StoredPart(m.Digest, part); ok {
 		return stage, nil
@@ -67,30 +67,14 @@ func (cp *Copier) SliceAhead(ctx context.Context, m runner.Target, parts []slice
 	return cp.store.SliceAhead(ctx, peerModel(m, d), cp.sources(m), parts, budget-replicas)
 }
 
-// removeOrphanSlices deletes the slices of those digests that no node lists, unless as deleted,
-// a name that is being deleted everywhere.
-func (cp *Copier) removeOrphanSlices(ctx context.Context, deleted string, digests ...string) {
-	local, err := cp.store.List(ctx)
-	if err != nil {
-		return
-	}
+// removeSlices deletes the slices of files that were deleted or replaced, unless a node, present or not,
+// has such a file under a name other than deleted, which may be "".
+func (cp *Copier) removeSlices(deleted string, digests ...string) {
 	for _, digest := range digests {
-		listed := cp.fleet.Catalog.Listings(func(c catalog.Listing) bool {
-			return c.Digest == digest && !catalog.SameName(c.Name, deleted)
-		})
-		if len(listed) == 0 && !slices.ContainsFunc(local, func(m models.Model) bool { return m.Digest == digest }) {
+		if !slices.ContainsFunc(cp.fleet.Catalog.HeldAs(digest), func(c catalog.Listing) bool { return !catalog.SameName(c.Name, deleted) }) {
 			cp.store.RemoveSlices(digest)
 		}
 	}
-}
-
-// dropHere is this node's part of Withdraw. A stage has slices of the model, but not its name.
-func (l *Library) dropHere(ctx context.Context, name string) error {
-	err := l.deleteHere(ctx, name)
-	if err == nil || notHere(err) {
-		l.Copier.removeOrphanSlices(ctx, name, l.store.SlicedDigests()...)
-	}
-	return err
 }
 
 // splitByOthers is the default model of the nodes that this one joins, if it is too large for

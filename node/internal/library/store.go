@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"tandem/node/internal/catalog"
 	"tandem/node/internal/config"
 	"tandem/node/internal/datadir"
 	"tandem/node/internal/engines"
@@ -67,7 +68,9 @@ func editStore(c config.Config) (*models.Store, error) {
 	if err := datadir.Check(c.DataDir); err != nil {
 		return nil, fmt.Errorf("--data-dir: %w", err)
 	}
-	return models.Open(StoreConfig(c, config.NewLogger(c)))
+	mc := StoreConfig(c, config.NewLogger(c))
+	mc.Newest = func(name string) time.Time { return catalog.StoredNewest(c.DataDir, name) }
+	return models.Open(mc)
 }
 
 // diskInterval is how often a node looks for the disk that its default model may be on.

@@ -94,7 +94,8 @@ func ScopeOf(path string) Scope {
 		return ScopeAny
 	case "/api/pull", "/api/push", "/api/copy", "/api/create", "/api/delete",
 		"/admin/models/fit", "/admin/models/search", "/admin/models/load", "/admin/models/pin", "/admin/models/unpin",
-		"/admin/models/alias", "/admin/models/unalias", "/admin/cluster/spread", "/admin/cluster/withdraw":
+		"/admin/models/alias", "/admin/models/unalias", "/admin/models/trash", "/admin/models/restore",
+		"/admin/cluster/spread", "/admin/cluster/withdraw":
 		return ScopeModels
 	case "/v2/rerank", "/rerank", "/reranking", "/tokenize", "/detokenize", "/props", "/api/chat", "/api/generate", "/api/embed", "/api/embeddings",
 		"/api/tags", "/api/ps", "/api/show", "/api/version",
