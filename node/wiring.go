@@ -79,6 +79,7 @@ func New(cfg Config) (*Node, error) {
 func (n *Node) openParts() (err error) {
 	env := n.env
 	datadir.Protect(env.Config.DataDir, env.Log)
+	usage.SetAsideCounts(env.Config.DataDir, env.Log)
 	if env.ID, err = datadir.NodeID(filepath.Join(env.Config.DataDir, "node-id")); err != nil {
 		return err
 	}
