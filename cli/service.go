@@ -115,7 +115,11 @@ func (a *app) serviceInstallCommand() *cobra.Command {
 				return usageError{err}
 			}
 			if onlyPrint {
-				_, err := io.WriteString(a.env.Out, m.text())
+				text := m.text()
+				if _, ok := m.(systemd); ok && s.system && modelsDirOf(given) != "" {
+					text += "\n" + modelsDropInText(modelsDirOf(given))
+				}
+				_, err := io.WriteString(a.env.Out, text)
 				return err
 			}
 			if err := m.write(given, force); err != nil {

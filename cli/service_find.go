@@ -134,6 +134,9 @@ func (s systemd) runConfined(ctx context.Context, env Env) error {
 	for _, property := range s.confinement() {
 		args = append(args, "--property", property)
 	}
+	if dir, err := s.storedModelsDir(); err == nil && dir != "" {
+		args = append(args, "--property", writablePath(dir))
+	}
 	args = append(args, "--", s.executable)
 	for _, arg := range env.Args {
 		args = append(args, strings.ReplaceAll(arg, "$", "$$"))

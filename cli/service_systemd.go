@@ -59,7 +59,10 @@ func (s systemd) anyInstalled() serviceManager {
 // check refuses settings that the unit could not keep.
 func (s systemd) check(given map[string][]string) error {
 	if _, ok := given["data-dir"]; ok && s.system {
-		return errors.New("--data-dir: the system service can write only to /var/lib/tandem; omit the flag, move that directory there with --take-over, or use --user")
+		return errors.New("--data-dir: the system service can write only to /var/lib/tandem; omit the flag, move that directory there with --take-over, put only the models elsewhere with --models-dir, or use --user")
+	}
+	if err := checkModelsDir(modelsDirOf(given)); err != nil && s.system {
+		return err
 	}
 	for _, path := range append([]string{s.executable}, givenFiles(given)...) {
 		if s.system && (strings.HasPrefix(path, "/home/") || strings.HasPrefix(path, "/root/")) {
@@ -78,6 +81,12 @@ func (s systemd) write(given map[string][]string, force bool) error {
 	}
 	if s.system {
 		if err := errors.Join(s.createUser(context.Background()), s.grantSuspend()); err != nil {
+			return err
+		}
+		if err := s.allowModelsDir(modelsDropIn); err != nil {
+			return err
+		}
+		if err := s.giveEmptyModelsDir(); err != nil {
 			return err
 		}
 	}
@@ -226,7 +235,7 @@ func (s systemd) state(ctx context.Context) (serviceState, error) {
 func (s systemd) remove(ctx context.Context) error {
 	stop := func() error { return s.systemctl(ctx, "disable", "--now", unitName) }
 	if s.system {
-		if err := removeGenerated(suspendRule); err != nil {
+		if err := errors.Join(removeGenerated(suspendRule), removeGenerated(modelsDropIn)); err != nil {
 			return err
 		}
 	}

@@ -40,6 +40,7 @@ var dataDirEntries = []string{
 	`kv/((lock|pins|shapes\.json)` + temporary + `)?`,
 	`kv/disk/(ring\.lock|` + GenerationName + `/` + generationFile + `?)?`,
 	`history/(((totals|habits)\.json|totals\.json\.unreadable|requests(\.1)?\.jsonl)` + temporary + `)?`,
+	`history/original/((totals|key-usage)\.json|requests(\.1)?\.jsonl)?`,
 	`history/peers/([0-9a-f]{32}\.json` + temporary + `)?`,
 	`sleepers/([0-9a-f]{32}` + temporary + `)?`,
 	`engines/(\.lock|\.staging-link@?|current-\d+\.\d+\.\d+@?|` + EngineDownloadName + `)?`,

@@ -24,6 +24,9 @@ func NewLayout(patterns ...string) Layout {
 	return Layout{regexp.MustCompile(`(?s)^(` + strings.Join(patterns, "|") + `)$`)}
 }
 
+// Has reports whether a path, written as for NewLayout, is one of tandem's.
+func (l Layout) Has(path string) bool { return l.paths.MatchString(path) }
+
 // Listing is the content of a directory.
 type Listing struct {
 	Files []string // tandem's files and links

@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
+	"tandem/internal/ownfiles"
 	"tandem/internal/platform"
 	"tandem/internal/storedir"
 )
@@ -81,15 +81,31 @@ func Check(dir string) error {
 	if store := storedir.Ollama(dir, nil); store != "" {
 		return fmt.Errorf("%s is in Ollama's model store; choose another directory, and set OLLAMA_MODELS=%s to serve Ollama's models in place", dir, store)
 	}
-	if !hasForeignEntries(dir) {
-		return nil
-	}
-	i := slices.IndexFunc(privateEntries, func(name string) bool { return storedir.HasContent(filepath.Join(dir, name)) })
-	if i < 0 {
+	name := contested(dir)
+	if name == "" {
 		return nil
 	}
 	return fmt.Errorf("%s holds other files, and a node would change its entry %q; choose a directory such as %s or, if that entry is tandem's, create the empty file %s",
-		dir, privateEntries[i], filepath.Join(dir, "tandem"), filepath.Join(dir, MarkFile))
+		dir, name, filepath.Join(dir, "tandem"), filepath.Join(dir, MarkFile))
+}
+
+// contested returns an entry of an unmarked directory that a node needs and that may be the owner's,
+// or "". Without any other files around them, such entries were put there for the node.
+func contested(dir string) string {
+	shared := hasForeignEntries(dir)
+	for _, name := range privateEntries {
+		if shared && storedir.HasContent(filepath.Join(dir, name)) {
+			return name
+		}
+		entries, _ := os.ReadDir(filepath.Join(dir, name)) // most are missing, or files
+		for _, e := range entries {
+			path := name + "/" + e.Name()
+			if !ownfiles.DataDir.Has(path) && !ownfiles.DataDir.Has(path+"/") && e.Name() != "lost+found" {
+				return name
+			}
+		}
+	}
+	return ""
 }
 
 // adopt marks a directory whose lock the caller holds.

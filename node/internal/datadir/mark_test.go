@@ -35,6 +35,8 @@ func TestLockTakesOnlyWhatIsOurs(t *testing.T) {
 		"photos/a.jpg models/m.gguf engines/x":   "",
 		"models/" + ollamaManifest:               "", // the store is read in place
 		"photos/a.jpg history/thesis.txt":        `"history"`,
+		"history/thesis.txt":                     `"history"`,
+		"history/habits.json":                    "",
 		"photos/a.jpg secret":                    `"secret"`,
 		"photos/a.jpg kv/disk/x":                 `"kv"`,
 		"photos/a.jpg history/x " + MarkFile:     "",

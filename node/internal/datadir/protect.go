@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"tandem/internal/ownfiles"
 	"tandem/internal/platform"
 	"tandem/internal/storedir"
 )
@@ -24,7 +25,7 @@ var privateEntries = []string{"kv", RaftDir, RaftAloneDir, "lock", "node-id", "p
 func Protect(dir string, log *slog.Logger) {
 	var errs []error
 	for _, name := range privateEntries {
-		errs = append(errs, makeTreePrivate(filepath.Join(dir, name)))
+		errs = append(errs, makeEntryPrivate(dir, name))
 	}
 	if err := errors.Join(errs...); err != nil {
 		log.Warn("other users may be able to read cached prompts and the cluster secret; fix the owner and modes, or choose another --data-dir", "dir", dir, "error", err)
@@ -45,14 +46,21 @@ func hasForeignEntries(dir string) bool {
 	})
 }
 
-// makeTreePrivate follows no symbolic links. A missing root is no error.
-func makeTreePrivate(root string) error {
+// makeEntryPrivate follows no symbolic links, and skips the owner's files. A missing entry is no error.
+func makeEntryPrivate(dir, entry string) error {
+	root := filepath.Join(dir, entry)
 	err := filepath.Walk(root, func(path string, info fs.FileInfo, err error) error {
+		if info == nil {
+			return err
+		}
+		name := entry + filepath.ToSlash(path[len(root):])
 		switch {
-		case filepath.Base(path) == "lost+found":
+		case path != root && info.IsDir() && !ownfiles.DataDir.Has(name+"/"):
 			return filepath.SkipDir
 		case err != nil || info.Mode()&fs.ModeSymlink != 0:
 			return err
+		case path != root && !info.IsDir() && !ownfiles.DataDir.Has(name):
+			return nil
 		}
 		return platform.MakePrivate(path, info)
 	})
