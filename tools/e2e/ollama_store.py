@@ -103,7 +103,7 @@ def weights(variant: int) -> bytes:
 
 def describe(root: Path) -> dict[str, object]:
     found: dict[str, object] = {}
-    for path in [root, *root.rglob("*")]:
+    for path in [root, *root.rglob("*")] if root.exists() else []:
         s = path.lstat()
         content = hashlib.sha256(path.read_bytes()).hexdigest() if path.is_file() else ""
         found[str(path.relative_to(root))] = (s.st_mode, s.st_uid, s.st_gid, s.st_mtime_ns, s.st_ctime_ns, content)

@@ -36,6 +36,7 @@ IN_TUTORIAL = sys.argv[1] == "--tutorial"
 BASE, MODEL, NODE, DATA = ("http://127.0.0.1:9494", "", os.path.abspath(sys.argv[2]), "") if IN_TUTORIAL else (sys.argv[1].rstrip("/"), *sys.argv[2:5])
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 TUTORIAL = ROOT / "docs/tutorial.md"
+BACKUP = ROOT / "docs/backup.md"  # backup.py runs it
 BLOCK = re.compile(r"(?:<!-- (?:on (?P<machine>\w+),? )?(?:(?P<note>not run: .+?|run in the background until the page ends|until it prints: .+?|may fail) )?-->\n)?"
                    r"```sh\n(?P<code>.*?)```(?:\n\n```text\n(?P<expected>.*?)```)?", re.S)
 HOST = BASE.removeprefix("http://")
@@ -45,7 +46,7 @@ EXTERNAL = re.compile(r"\bengine install\b|\b(?:pull|sudo|make|docker|pip|apt|gi
 
 
 def pages():
-    return [TUTORIAL] if IN_TUTORIAL else [ROOT / "README.md", *sorted(set((ROOT / "docs").glob("*.md")) - {TUTORIAL})]
+    return [TUTORIAL] if IN_TUTORIAL else [ROOT / "README.md", *sorted(set((ROOT / "docs").glob("*.md")) - {TUTORIAL, BACKUP})]
 
 
 class Shell:

@@ -64,6 +64,9 @@ ci_waiting() {
   script "KV transfers under faults" 400 transfers.py --transfers "${TRANSFERS:-60}"
   unless=$(unshare -n -m ip link >/dev/null 2>&1 || echo "network namespaces need root and iproute2") \
     step "the tutorial" 300 unshare -n -m python tools/e2e/readme.py --tutorial "$node"
+  script "back up, restore, move and clone" 400 backup.py
+  unless=$(unshare -n -m ip link >/dev/null 2>&1 || echo "namespaces need root and iproute2") \
+    script "a store in Ollama's layout stays the same" 600 ollama_store.py --only as_data_dir,linked_models
   script "pipeline stages" 600 pipeline.py --engine "$engine" --model "$model"
 }
 
@@ -152,6 +155,9 @@ full_small() {
   script "GPU faults" 600 gpu_faults.py --engine "$engine"
   unless=$([ -n "$ollama" ] || echo "install ollama, or micromamba to get it from conda-forge") \
     script "the ollama CLI" 400 ollama_cli.py --ollama "$ollama" --model "$model"
+  unless=$([ -n "$ollama" ] || echo "install ollama, or micromamba to get it from conda-forge. "
+    unshare -n -m ip link >/dev/null 2>&1 || echo "namespaces need root and iproute2") \
+    script "a real Ollama store stays the same" 1800 ollama_store.py --ollama "$ollama"
 }
 
 full_trained() {
