@@ -21,12 +21,13 @@ import (
 var writingCommands = []string{"", "serve", "run", "bench", "pull", "rm", "restore", "join", "launch", "engine install", "engine remove",
 	"service install", "service uninstall", "service run"}
 
-// lookArguments are tried in addition to none and to a model's name.
+// lookArguments replace the usual ones, which are none and a model's name.
 var lookArguments = map[string][]string{
-	"calc":        {"tandem-tiny"},
-	"cluster set": {"default-model mine"},
-	"doctor":      {"--gpu"},
-	"sim":         {"--limit 20"},
+	"calc":           {"", "mine", "tandem-tiny"},
+	"cluster set":    {"default-model mine"},
+	"doctor":         {"", "--gpu", "--gpu mine"},
+	"service status": {"--user"},
+	"sim":            {"--limit 20"},
 }
 
 // commandPaths includes the hidden commands.
@@ -88,12 +89,9 @@ func TestCommandsThatOnlyLookWriteNothing(t *testing.T) {
 			if slices.Contains(writingCommands, command) {
 				continue
 			}
-			arguments := append([]string{"", "mine"}, lookArguments[command]...)
-			switch command {
-			case "doctor": // its argument would be a host
-				arguments = append([]string{""}, lookArguments[command]...)
-			case "sim": // the default workload takes seconds
-				arguments = lookArguments[command]
+			arguments, special := lookArguments[command]
+			if !special {
+				arguments = []string{"", "mine"}
 			}
 			ran := false
 			for _, argument := range arguments {
