@@ -149,6 +149,7 @@ def copy_and_answer() -> str:
         assert got == want, (got, want)
         # Windows cannot delete a file that is mapped.
         windows.open("/api/delete", {"model": args.model.stem}, method="DELETE").close()
+        windows.call("/admin/models/purge", {"model": args.model.stem})
         windows.until("the model's space is free", lambda: all(f.stat().st_size < 50 << 20 for f in (windows.data / "models").rglob("*")))
     return f"it copied the model from Linux and wrote the same text, {got!r}"
 
