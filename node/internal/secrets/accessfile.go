@@ -64,6 +64,9 @@ func earlierAccess(c config.Config) accessState {
 		state.AuthorityUnconstrained = c.TLS == "auto"
 		state.SecretInTheClear = true
 	}
+	if Known(config.Config{DataDir: c.DataDir}) == "" && !exists(c.DataDir, datadir.RaftDir) {
+		return state // the first start
+	}
 	// A member may have run with a given secret that an early release did not store.
 	if id, err := identity.KeyOf(Known(config.Config{DataDir: c.DataDir})); err == nil && !hasHadPeers(c.DataDir) {
 		state.SecretID = id.String()
@@ -86,6 +89,9 @@ func (s *Keyring) settleAccess(state accessState) (accessState, error) {
 		state.SecretID = s.Identity.ClusterKeyID()
 	}
 	joins := len(c.Join) > 0
+	if none, _ := identity.KeyOf(""); !joins && state.SecretID == none.String() { // as release 0.4.0 stored it at a first start
+		state.SecretID = s.Identity.ClusterKeyID()
+	}
 	if joins && !s.HadKey(state.SecretID) {
 		if err := s.dropFormerKeys(); err != nil {
 			return state, fmt.Errorf("cannot drop the API keys that this node had before it joined: %w", err)
