@@ -162,7 +162,7 @@ func (a *app) clusterRotateCommand() *cobra.Command {
 	var acceptOld time.Duration
 	cmd := &cobra.Command{Use: "rotate-secret", Short: "Rotate the cluster secret without downtime", Args: noArgs,
 		Long: "Requests and the prefix cache are unaffected. The old secret is rejected a few seconds after all nodes have the new one.\n" +
-			"Nodes that are away are named as pending, and get it when they return; until then the old one is accepted too.\n" +
+			"Nodes that are away are named as pending, and get it when they return; until then the old one is accepted from them.\n" +
 			"If the old secret has leaked, use --leave-out, or limit the wait with --accept-old.\n" +
 			"On nodes that took part, settings that still hold the old secret (NODE_SECRET, --secret-file) keep working.",
 		RunE: a.adminRun(&asJSON, func(ctx context.Context, c *client, _ []string) (any, func(io.Writer) error, error) {
@@ -172,7 +172,7 @@ func (a *app) clusterRotateCommand() *cobra.Command {
 			}
 			return changed, func(w io.Writer) error { return printSecretChanged(w, changed) }, nil
 		})}
-	cmd.Flags().DurationVar(&acceptOld, "accept-old", 0, "how long anyone with the old secret may rejoin and receive the new one")
+	cmd.Flags().DurationVar(&acceptOld, "accept-old", 0, "how long nodes that are away may return with the old secret and receive the new one")
 	cmd.Flags().BoolVar(&leaveOut, "leave-out", false, "do not wait for nodes that are away; they need the new secret set manually")
 	return jsonFlag(cmd, &asJSON)
 }
@@ -182,7 +182,7 @@ func printSecretChanged(w io.Writer, c node.SecretChanged) error {
 	state, expiry := "not updated", "the old secret expires at about "+c.OldUntil.Local().Format(time.DateTime)
 	if c.Pending {
 		state = "pending"
-		expiry = fmt.Sprintf("the old secret is accepted until the pending nodes have returned and got the new one, for at most %d days; `tandem cluster remove NODE` ends the wait",
+		expiry = fmt.Sprintf("the old secret is accepted from the pending nodes until they have returned and got the new one, for at most %d days; `tandem cluster remove NODE` ends the wait",
 			api.MaxAcceptOld/(24*time.Hour))
 	}
 	for _, away := range c.Away {

@@ -358,6 +358,14 @@ func (c *Cluster) Member(id member.ID) (member.Member, bool) {
 // is not known.
 func (c *Cluster) Remembered(id member.ID) string { return c.memory.name(id) }
 
+// RememberedIDs lists the nodes that are or were there, and have not been removed.
+func (c *Cluster) RememberedIDs() (ids []member.ID) {
+	for id := range c.memory.names() {
+		ids = append(ids, id)
+	}
+	return ids
+}
+
 // Away names the nodes that are not there, but were in this run or an earlier one, however
 // long ago. One that was removed is none of them.
 func (c *Cluster) Away() []string {

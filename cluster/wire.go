@@ -209,7 +209,7 @@ const (
 func (f frame) proven(id *identity.Identity, context []byte) proof {
 	for _, mine := range id.KeyIDs() {
 		for m, theirs := range f.Keys {
-			if mine != theirs {
+			if mine != theirs || !id.Accepts(f.ID, mine) {
 				continue
 			}
 			want, err := id.MAC(mine, append(bytes.Clone(f.raw), context...))

@@ -1,8 +1,16 @@
 package node
 
-import "context"
+import (
+	"context"
 
-// RevokeVerbatim stores a text as a revocation, as releases up to 0.3.0 did.
-func (n *Node) RevokeVerbatim(ctx context.Context, text string) error {
-	return n.keyring.Revoke(ctx, text, true)
+	"tandem/cluster/quorum"
+)
+
+// ChangeAsOlderRelease commits a change as releases up to 0.4.0 do for a command on keys. Those up to
+// 0.3.0 revoke any text.
+func (n *Node) ChangeAsOlderRelease(ctx context.Context, change quorum.Change) error {
+	return n.mesh.Quorum.Change(ctx, change)
 }
+
+// RaftState is what releases up to 0.4.0 would take their keys and revocations from.
+func (n *Node) RaftState() quorum.State { return n.mesh.Quorum.State() }

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"tandem/cluster/quorum"
 	"tandem/internal/household"
 	"tandem/node"
 )
@@ -192,7 +193,7 @@ func TestPastedKeysAreScrubbed(t *testing.T) {
 		m := h.Start(tinySpec(h, says("x"), appAndRootKeys))
 		pasted := []string{"secret-of-app", createKey(t, m, "secret-of-root", "tablet", "")}
 		for _, text := range append(pasted, "a-name-of-the-past", "secret-of-root") {
-			if err := m.RevokeVerbatim(t.Context(), text); err != nil {
+			if err := m.ChangeAsOlderRelease(t.Context(), quorum.Change{Revoke: text}); err != nil {
 				t.Fatal(err)
 			}
 		}

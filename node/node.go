@@ -133,6 +133,7 @@ func (n *Node) Run(ctx context.Context) error {
 		n.env.Go(n.planner.Run)
 		n.env.Go(n.keyring.Run)
 		n.env.Go(n.keyring.Access.Run)
+		n.env.Go(n.keyring.Revocations.Run)
 		n.env.Go(func() { n.pipelines.Run(n.defaultTried) })
 		n.env.Go(n.library.Assignments.Run)
 	}

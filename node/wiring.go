@@ -104,7 +104,7 @@ func (n *Node) openParts() (err error) {
 	n.prefills = kvcache.NewPrefills()
 	n.bench = selfbench.New(env, n.store, n.cache, n.runner, n.reportChanged)
 
-	n.fleet = fleet.New(env, n.mesh, n.cache, catalog.Options{Cluster: n.keyring.Identity.ClusterKeyID(), SameCluster: n.keyring.HadKey})
+	n.fleet = fleet.New(env, n.mesh, n.cache, catalog.Options{Cluster: n.keyring.Identity.ClusterKeyID(), SameCluster: n.keyring.HadKey, Changed: n.keyring.Access.Departed})
 	n.keyring.Catalog = n.fleet.Catalog
 	n.usage = usage.Open(env, n.mesh, n.fleet, &n.history)
 	if n.transfers, err = kvtransfer.New(env, n.mesh, n.fleet, n.cache, n.bench); err != nil {
@@ -220,6 +220,7 @@ func (n *Node) openMesh() error {
 			n.fleet.MemberChanged(m, n.transfers)
 			n.planner.Roles.Wake()
 			n.keyring.Access.Wake()
+			n.keyring.Revocations.Wake()
 		},
 		Committed: func(s quorum.State) {
 			n.keyring.Revocations.Apply(s)

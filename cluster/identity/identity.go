@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"encoding/base32"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -78,6 +79,7 @@ type Identity struct {
 	self    member.ID
 	now     func() time.Time
 	secrets atomic.Pointer[ring]
+	waiting atomic.Pointer[[]member.ID] // see LimitOlder
 }
 
 // ring is the secrets that a node knows at a time: the one in use, then older ones. It is
@@ -134,6 +136,17 @@ func (i *Identity) Use(secret string, more ...string) error {
 	}
 	i.secrets.Store(&secrets)
 	return nil
+}
+
+// LimitOlder accepts the older secrets only from some nodes; nil accepts them from all. The list must not
+// be modified afterwards. This keeps out machines that were set up with an old secret. It does not stop an
+// intruder, because anyone with a secret can claim any id.
+func (i *Identity) LimitOlder(to []member.ID) { i.waiting.Store(&to) }
+
+// Accepts reports whether a node may authenticate with one of the known secrets.
+func (i *Identity) Accepts(peer member.ID, key KeyID) bool {
+	waiting := i.waiting.Load()
+	return waiting == nil || *waiting == nil || key == i.known()[0].id || slices.Contains(*waiting, peer)
 }
 
 func (i *Identity) known() ring { return *i.secrets.Load() }

@@ -21,3 +21,29 @@ func TestAPIKeysInTheState(t *testing.T) {
 		t.Errorf("after deletion: keys %q, revocations %q", s.APIKeys(), s.Revocations)
 	}
 }
+
+func TestMarkedRevocations(t *testing.T) {
+	r := Revocation{Key: "app", ID: "ID"}
+	s := newMachine().State
+	s.change(r.Commit())
+	s.change(Change{Revoke: "older"})
+	if !slices.Equal(s.MarkedRevocations(), []Revocation{r}) || !slices.Equal(s.UnmarkedRevocations(), []string{"older"}) || len(s.APIKeys())+len(s.PrefixPins()) > 0 {
+		t.Errorf("%+v", s)
+	}
+	if items := mergeItems(realm{}, s); len(items) != 1 || items[0].Change.Revoke != "older" {
+		t.Errorf("a merge would carry over %v", items)
+	}
+	s.change(Change{Unrevoke: "app"})
+	if s.Revokes("app") || len(s.MarkedRevocations()) != 1 {
+		t.Errorf("an unrevoke must leave the mark: %+v", s)
+	}
+}
+
+func TestMergeSkipsADeletedKey(t *testing.T) {
+	const record = "ci:infer 0123 abcd"
+	s := newMachine().State
+	s.change(DeleteAPIKey(record, APIKeyFingerprint(record)))
+	if settled, _ := (mergeItem{Change: AddAPIKey(record)}).compare(s); !settled {
+		t.Error("a merge would add the key again, or report it as dropped")
+	}
+}

@@ -175,8 +175,9 @@ func (q *Quorum) mergeRound(k *core, items []mergeItem) (rest []mergeItem, chang
 // carryOver commits an item in the current cluster, or returns why it must be dropped.
 // An error is temporary.
 func (q *Quorum) carryOver(it mergeItem, state State) (refusal string, err error) {
-	if it.From.Cluster == state.ClusterID {
-		// The two share their history, so the item may have been undone on purpose.
+	if it.From.Cluster == state.ClusterID && it.Change.Revoke == "" {
+		// The two share their history, so the item may have been undone on purpose. A
+		// revocation is carried over even so: refusing a key is the safe error.
 		return "the cluster was recovered from another node's state", nil
 	}
 	if _, conflict := it.compare(state); conflict {

@@ -22,11 +22,12 @@ type mergeItem struct {
 }
 
 // mergeItems lists a state, revocations first. The role plan is left out: the planner
-// computes a new one for the new set of nodes.
+// computes a new one for the new set of nodes. So are marked revocations: each node
+// stores those itself, and knows which of them were taken back.
 func mergeItems(from realm, s State) []mergeItem {
 	var items []mergeItem
 	add := func(c Change) { items = append(items, mergeItem{From: from, Change: c}) }
-	for _, key := range s.Revocations {
+	for _, key := range s.UnmarkedRevocations() {
 		add(Change{Revoke: key})
 	}
 	for _, name := range slices.Sorted(maps.Keys(s.Settings)) {
@@ -37,7 +38,7 @@ func mergeItems(from realm, s State) []mergeItem {
 		add(Change{Assign: &a})
 	}
 	for _, pin := range s.Pins {
-		if _, isAlias := parseAlias(pin); !isAlias {
+		if _, isAlias := parseAlias(pin); !isAlias && !strings.HasPrefix(pin, markTag) {
 			add(Change{Pin: pin})
 		}
 	}
@@ -75,6 +76,9 @@ func (it mergeItem) compare(s State) (present, conflict bool) {
 		have, set := s.Alias(a.Name)
 		same := have.Wait == a.Wait && slices.Equal(have.Models, a.Models)
 		return same, set && !same
+	}
+	if record, ok := strings.CutPrefix(c.Pin, apiKeyTag); ok && slices.Contains(s.UnmarkedRevocations(), APIKeyFingerprint(record)) {
+		return true, false // the key was deleted, so nothing is lost
 	}
 	return slices.Contains(s.Pins, c.Pin) || slices.Contains(s.Revocations, c.Revoke), false
 }

@@ -37,6 +37,12 @@ func (s *Server) SetKeys(keys []Key) { s.keys.SetKeys(keys) }
 // SetRevoked replaces the names and fingerprints of revoked keys. Running requests continue.
 func (s *Server) SetRevoked(keys []string) { s.keys.SetRevoked(keys) }
 
+// KeyIDs is the set of the names and fingerprints of this node's keys and of its peers'.
+func (s *Server) KeyIDs() map[string]bool { return s.keys.IDs() }
+
+// IsKey reports whether a text is a known key, or has the form of a generated one.
+func (s *Server) IsKey(text string) bool { return s.keys.IsKey(text) }
+
 // PastedKeys lists the revocations that are keys instead of names or fingerprints. Releases up to
 // 0.3.0 stored whatever they were given, and such an entry refuses nothing.
 func (s *Server) PastedKeys() []string { return s.keys.Pasted() }

@@ -11,7 +11,7 @@ import (
 // KeyStore holds the keys that are created while the cluster runs, and counts the usage of all keys.
 type KeyStore interface {
 	// StoreKey and DeleteKey change the records on all nodes. They return once this node has
-	// called SetStoredKeys, and fail without quorum.
+	// called SetStoredKeys. StoreKey fails without quorum.
 	StoreKey(ctx context.Context, record string) error
 	DeleteKey(ctx context.Context, record, fingerprint string) error
 	// CountUsage adds one request to a key's usage on this node. It must not block.

@@ -61,7 +61,14 @@ type state struct {
 func New(env *proc.Env, mesh *mesh.Mesh, cache *kvcache.Cache, o catalog.Options) *Fleet {
 	fl := &Fleet{env: env, mesh: mesh, cache: cache}
 	fl.mu = &state{index: scheduler.NewIndex(scheduler.Limits{}), ledger: scheduler.NewLedger(), views: map[member.ID]*view{}}
-	o.Self, o.Changed = member.Member{ID: member.ID(env.ID), Name: env.Config.Name}, fl.catalogChanged
+	o.Self = member.Member{ID: member.ID(env.ID), Name: env.Config.Name}
+	alsoChanged := o.Changed
+	o.Changed = func(gone []member.ID) {
+		fl.catalogChanged(gone)
+		if alsoChanged != nil {
+			alsoChanged(gone)
+		}
+	}
 	o.Dir, o.Log, o.Now = env.Config.DataDir, env.Log, config.Clock(env.Config)
 	fl.Catalog = catalog.Open(o)
 	fl.Sleepers = wake.New(wake.Options{Env: env, Mesh: mesh, Relays: fl.Wakers})

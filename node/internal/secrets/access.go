@@ -3,8 +3,10 @@ package secrets
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -29,14 +31,22 @@ type Access struct {
 		sync.Mutex // taken before Keyring.mu
 		accessState
 		peers   map[member.ID]peerPolicy
+		saved   accessFile
+		heard   map[member.ID]bool // a member that has sent its policy in this run
 		tried   map[member.ID]bool // an exchange has ended, also by failing
 		changed chan struct{}      // closed and replaced when tried changes
 	}
 }
 
-func newAccess(s *Keyring, state accessState) *Access {
+func newAccess(s *Keyring, state accessFile) *Access {
 	a := &Access{keyring: s, wake: make(chan struct{}, 1)}
-	a.mu.accessState, a.mu.peers, a.mu.tried, a.mu.changed = state, map[member.ID]peerPolicy{}, map[member.ID]bool{}, make(chan struct{})
+	a.mu.accessState = state.accessState
+	a.mu.saved = state
+	a.mu.peers = map[member.ID]peerPolicy{}
+	maps.Copy(a.mu.peers, state.Peers)
+	a.mu.heard = map[member.ID]bool{}
+	a.mu.tried = map[member.ID]bool{}
+	a.mu.changed = make(chan struct{})
 	s.locked.Store(state.Locked)
 	return a
 }
@@ -89,7 +99,30 @@ func (a *Access) requireKeyLocked() error {
 	a.applyPeersLocked()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return cmp.Or(s.refreshKeysLocked(), a.mu.save(s.env.Config.DataDir))
+	return cmp.Or(s.refreshKeysLocked(), a.saveLocked())
+}
+
+// saveLocked writes the file if it is out of date.
+func (a *Access) saveLocked() error {
+	file := accessFile{accessState: a.mu.accessState}
+	if len(a.mu.peers) > 0 {
+		file.Peers = maps.Clone(a.mu.peers)
+		file.PeersOf = a.keyring.Identity.ClusterKeyID()
+	}
+	if reflect.DeepEqual(file, a.mu.saved) {
+		return nil
+	}
+	if err := file.save(a.keyring.env.Config.DataDir); err != nil {
+		return err
+	}
+	a.mu.saved = file
+	return nil
+}
+
+func (a *Access) save() error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.saveLocked()
 }
 
 // formerKey is the generated key of a member if it stems from another secret; else "".
@@ -183,12 +216,13 @@ func (a *Access) openNodes() (names []string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	locked := a.keyring.api.RequiresKey()
-	for _, p := range a.mu.peers {
+	for id, p := range a.mu.peers {
 		switch {
+		case !a.mu.heard[id]:
 		case !locked && p.Locked:
 			return []string{a.keyring.env.Config.Name}
 		case locked && p.Open:
-			names = append(names, p.name)
+			names = append(names, p.Name)
 		}
 	}
 	slices.Sort(names)

@@ -10,17 +10,23 @@ import (
 	"regexp"
 
 	"tandem/cluster/identity"
+	"tandem/cluster/member"
 	"tandem/internal/ownfiles"
 	"tandem/node/internal/config"
 	"tandem/node/internal/datadir"
 )
 
-const (
-	accessVersion = 1
-	accessFileMax = 4 << 10
-)
+const accessVersion = 1
 
-// accessState is datadir.AccessFile: what a node has decided about who may use it.
+// accessFile is datadir.AccessFile.
+type accessFile struct {
+	accessState
+	Peers map[member.ID]peerPolicy `json:"peers,omitempty"`
+	// PeersOf is the key id of the secret with which Peers were stored. They count only in that cluster.
+	PeersOf string `json:"peers_of,omitempty"`
+}
+
+// accessState is what a node has decided about who may use it.
 type accessState struct {
 	Version int `json:"v"`
 	// SecretID is the key id of the secret with which the node first started, or last joined.
@@ -36,11 +42,11 @@ type accessState struct {
 
 // loadAccess reads the file, or makes it from what an earlier release has left. Call it before the
 // stored secret is replaced. A file that cannot be read stops the node, which might otherwise open.
-func loadAccess(c config.Config) (state accessState, err error) {
+func loadAccess(c config.Config) (state accessFile, err error) {
 	file := filepath.Join(c.DataDir, datadir.AccessFile)
 	data, err := datadir.ReadFile(file, accessFileMax)
 	if errors.Is(err, fs.ErrNotExist) {
-		if state = earlierAccess(c); state.SecretID == "" {
+		if state.accessState = earlierAccess(c); state.SecretID == "" {
 			return state, nil
 		}
 		return state, state.save(c.DataDir)
@@ -74,7 +80,7 @@ func earlierAccess(c config.Config) accessState {
 	return state
 }
 
-func (a accessState) save(dataDir string) error {
+func (a accessFile) save(dataDir string) error {
 	data, err := json.MarshalIndent(a, "", "  ")
 	if err != nil {
 		return err
@@ -83,8 +89,11 @@ func (a accessState) save(dataDir string) error {
 }
 
 // settleAccess decides at the start whether the node is joining a cluster. It needs the identity.
-func (s *Keyring) settleAccess(state accessState) (accessState, error) {
-	c, before := s.env.Config, state
+func (s *Keyring) settleAccess(state accessFile) (accessFile, error) {
+	c, before := s.env.Config, state.accessState
+	if !s.HadKey(state.PeersOf) {
+		state.Peers = nil
+	}
 	if state.SecretID == "" {
 		state.SecretID = s.Identity.ClusterKeyID()
 	}
@@ -96,10 +105,10 @@ func (s *Keyring) settleAccess(state accessState) (accessState, error) {
 		if err := s.dropFormerKeys(); err != nil {
 			return state, fmt.Errorf("cannot drop the API keys that this node had before it joined: %w", err)
 		}
-		state = accessState{Version: accessVersion, SecretID: s.Identity.ClusterKeyID(), Inherits: true, Locked: state.Locked}
+		state.accessState = accessState{Version: accessVersion, SecretID: s.Identity.ClusterKeyID(), Inherits: true, Locked: state.Locked}
 	}
 	state.Inherits = state.Inherits || joins && !hasHadPeers(c.DataDir)
-	if state == before {
+	if state.accessState == before {
 		return state, nil
 	}
 	return state, state.save(c.DataDir)

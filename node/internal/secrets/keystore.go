@@ -7,7 +7,6 @@ import (
 
 	"tandem/cluster/quorum"
 	"tandem/node/api"
-	"tandem/node/internal/mesh"
 	"tandem/node/internal/rpc"
 )
 
@@ -44,12 +43,15 @@ func (k *KeyStore) StoreKey(ctx context.Context, record string) error {
 	if err := k.keyring.mesh.Require(); err != nil {
 		return err
 	}
+	if err := k.keyring.Revocations.checkCapacity(ledgerCreateMax, "create"); err != nil {
+		return err
+	}
 	ctx, cancel := k.keyring.mesh.CommitContext(ctx)
 	defer cancel()
 	if err := k.keyring.mesh.Quorum.Change(ctx, quorum.AddAPIKey(record)); err != nil {
 		return rpc.RaftRefusal(err)
 	}
-	k.await(ctx, record, true)
+	k.await(ctx, record)
 	return nil
 }
 
@@ -58,20 +60,15 @@ func (k *KeyStore) DeleteKey(ctx context.Context, record, fingerprint string) er
 	if err := k.keyring.mesh.Require(); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, mesh.CommitTimeout)
-	defer cancel()
-	if err := k.keyring.Revocations.enforce(ctx, quorum.DeleteAPIKey(record, fingerprint), uncommitted{[]string{fingerprint}, []string{record}}); err != nil {
-		return err
-	}
-	k.await(ctx, record, false)
-	return nil
+	k.keyring.Revocations.learn(ledger{Deleted: []string{fingerprint}})
+	return k.keyring.Revocations.publish(ctx, proposal{record: record})
 }
 
-// await waits until a committed change applies here: a follower learns of it after the leader.
-func (k *KeyStore) await(ctx context.Context, record string, present bool) {
+// await waits until a committed record applies here: a follower learns of it after the leader.
+func (k *KeyStore) await(ctx context.Context, record string) {
 	for ctx.Err() == nil {
 		k.mu.Lock()
-		applied, changed := slices.Contains(k.mu.records, record) == present, k.mu.changed
+		applied, changed := slices.Contains(k.mu.records, record), k.mu.changed
 		k.mu.Unlock()
 		if applied {
 			return

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -38,19 +39,20 @@ type policy struct {
 	Hosts  []string `json:"hosts,omitempty"`  // its names, if it uses the cluster's HTTPS authority
 }
 
-type peerPolicy struct {
+// policyMessage is both the call and the response of AccessService.
+type policyMessage struct {
 	policy
-	name string
+	Withdrawn map[member.ID][]string `json:"withdrawn,omitempty"` // see peerPolicy
 }
 
-func (a *Access) ownPolicy() policy {
+func (a *Access) ownPolicy() policyMessage {
 	s := a.keyring
 	p := policy{Locked: s.api.RequiresKey(), Keys: s.api.SharedKeys()}
 	p.Open = !p.Locked && !a.state().Inherits
 	if s.HTTPS.Mode() == "auto" {
 		p.Hosts = config.HostNames(s.env.Config)
 	}
-	return p
+	return policyMessage{p, a.withdrawn()}
 }
 
 // olderPolicy is what gossip reveals of a node without AccessService: one that listens on the
@@ -71,6 +73,13 @@ func (a *Access) Wake() {
 	}
 }
 
+// Departed implements catalog.Options.Changed. It does not block.
+func (a *Access) Departed(gone []member.ID) {
+	if len(gone) > 0 {
+		a.Wake()
+	}
+}
+
 // Run exchanges policies with each peer whenever it starts or this node's policy changes, and scrubs
 // pasted keys, until the node stops. The mesh must be open. It sets a timer only after a failure.
 func (a *Access) Run() {
@@ -78,7 +87,7 @@ func (a *Access) Run() {
 	exchanged := map[member.ID]string{}
 	for pause := retryMin; ; {
 		var retry <-chan time.Time
-		if err := errors.Join(a.exchangeAll(exchanged), a.scrub()); err != nil {
+		if err := errors.Join(a.exchangeAll(exchanged), a.scrub(), a.save()); err != nil {
 			env.Log.Debug("access is not in step with the cluster yet", "error", err)
 			retry, pause = time.After(pause), min(2*pause, retryMax)
 		} else {
@@ -122,23 +131,24 @@ func (a *Access) exchangeAll(exchanged map[member.ID]string) error {
 	return errors.Join(errs...)
 }
 
-func (a *Access) exchange(m member.Member, own policy) error {
+func (a *Access) exchange(m member.Member, own policyMessage) error {
 	defer a.markTried(m.ID)
 	ctx, cancel := context.WithTimeout(a.keyring.env.Stopping, policyTimeout)
 	defer cancel()
-	var theirs policy
+	var theirs policyMessage
 	stream, err := a.keyring.mesh.Link.OpenBound(ctx, m.ID, AccessService)
 	if err == nil {
 		defer stream.Close()
 		err = errors.Join(rpc.WriteJSON(stream, own), rpc.ReadJSON(stream, policyBytesMax, &theirs))
 	}
 	if remote, ok := errors.AsType[*xfer.RemoteError](err); ok && remote.Code == xfer.CodeNoService {
-		theirs, err = olderPolicy(m), nil
+		theirs.policy = olderPolicy(m)
+		err = nil
 	}
 	if err != nil {
 		return fmt.Errorf("%s: %w", m.Name, err)
 	}
-	a.learn(m.ID, peerPolicy{theirs, m.Name})
+	a.learn(m, theirs)
 	return nil
 }
 
@@ -147,28 +157,38 @@ func (a *Access) Serve(_ context.Context, stream *xfer.Stream) error {
 	if err := stream.SetDeadline(time.Now().Add(policyTimeout)); err != nil {
 		return err
 	}
-	var theirs policy
+	var theirs policyMessage
 	if err := rpc.ReadJSON(stream, policyBytesMax, &theirs); err != nil {
 		return err
 	}
 	// Otherwise this node asks once gossip has the member.
 	if m, known := a.keyring.mesh.Gossip.Member(stream.Peer()); known {
-		a.learn(m.ID, peerPolicy{theirs, m.Name})
+		a.learn(m, theirs)
 	}
 	return rpc.WriteJSON(stream, a.ownPolicy())
 }
 
-func (a *Access) learn(id member.ID, p peerPolicy) {
+func (a *Access) learn(m member.Member, p policyMessage) {
+	s, running := a.keyring, a.runningPeers()
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.mu.peers[id] = p
+	before := maps.Clone(a.mu.peers)
+	a.mu.heard[m.ID] = true
+	a.mu.peers[m.ID] = a.mu.peers[m.ID].replacedBy(p.policy, m.Name)
+	a.applyWithdrawnLocked(p.Withdrawn, running)
+	a.makeRoomLocked()
 	a.applyPeersLocked()
-	s := a.keyring
+	if !reflect.DeepEqual(before, a.mu.peers) {
+		a.Wake() // to pass withdrawals on, and to repeat a failed save
+	}
+	if err := a.saveLocked(); err != nil {
+		s.env.Log.Warn("cannot save a peer's API keys; until that succeeds, a restart without that peer uses its earlier ones", "node", m.Name, "error", err)
+	}
 	if !p.Locked || !a.mu.Inherits || a.mu.Locked {
 		return
 	}
 	if !s.api.RequiresKey() {
-		s.env.Log.Info("the cluster requires an API key, so this node does too; commands on this machine read it from the data directory", "node", p.name)
+		s.env.Log.Info("the cluster requires an API key, so this node does too; commands on this machine read it from the data directory", "node", m.Name)
 	}
 	if err := a.requireKeyLocked(); err != nil {
 		s.env.Log.Error("this node requires an API key, but could not save that or the key", "error", err)
@@ -185,22 +205,6 @@ func (a *Access) applyPeersLocked() {
 	}
 	s.api.SetPeerKeys(keys, a.mu.Inherits && len(s.env.Config.APIKeys) == 0)
 	s.HTTPS.SetPeerNames(hosts)
-}
-
-// forgetFormerPeers drops the policies of nodes that are no longer members.
-func (a *Access) forgetFormerPeers() {
-	members := map[member.ID]bool{}
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	for _, m := range a.keyring.mesh.Members() {
-		members[m.ID] = true
-	}
-	before := len(a.mu.peers)
-	maps.DeleteFunc(a.mu.tried, func(id member.ID, _ bool) bool { return !members[id] })
-	maps.DeleteFunc(a.mu.peers, func(id member.ID, _ peerPolicy) bool { return !members[id] })
-	if len(a.mu.peers) != before {
-		a.applyPeersLocked()
-	}
 }
 
 func (a *Access) markTried(id member.ID) {
@@ -222,7 +226,7 @@ func (a *Access) AwaitPolicy(ctx context.Context) *api.Error {
 		peers := a.runningPeers()
 		a.mu.Lock()
 		untried := slices.ContainsFunc(peers, func(m member.Member) bool { return !a.mu.tried[m.ID] })
-		heard, changed := len(a.mu.peers) > 0, a.mu.changed
+		heard, changed := len(a.mu.heard) > 0, a.mu.changed
 		a.mu.Unlock()
 		switch over := !untried || ctx.Err() != nil; {
 		case len(peers) == 0, over && heard:

@@ -2,14 +2,24 @@ package secrets
 
 import (
 	"log/slog"
-	"path/filepath"
 	"slices"
 	"testing"
 
 	"tandem/cluster/quorum"
 	"tandem/node/api"
+	"tandem/node/internal/config"
 	"tandem/node/internal/proc"
 )
+
+func testRevocations(t *testing.T) *Revocations {
+	t.Helper()
+	env := &proc.Env{Log: slog.New(slog.DiscardHandler), Config: config.Config{DataDir: t.TempDir()}}
+	r, err := openRevocations(&Keyring{env: env, api: &api.Server{}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return r
+}
 
 // A key that is missing from a diverged Raft history stays revoked.
 func TestRevocationsAfterRecoveringTwice(t *testing.T) {
@@ -24,8 +34,7 @@ func TestRevocationsAfterRecoveringTwice(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			before := quorum.State{ClusterID: "c", Generation: 2, Tag: test.before, Changes: 9}
 			now := quorum.State{ClusterID: "c", Generation: 2, Tag: test.now, Changes: 10}
-			r := &Revocations{keyring: &Keyring{env: &proc.Env{Log: slog.New(slog.DiscardHandler)}, api: &api.Server{}}, file: filepath.Join(t.TempDir(), "revoked-keys.json")}
-			r.mu.proposing = true // nobody is there to agree
+			r := testRevocations(t)
 			before.Revocations = []string{"app"}
 			r.Apply(before)
 			r.Apply(now)

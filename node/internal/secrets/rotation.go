@@ -42,6 +42,31 @@ type secretCall struct {
 	// Accept is for how long the old one must still be accepted at least.
 	Accept  time.Duration `json:"accept"`
 	Pending []member.ID   `json:"pending,omitempty"` // see State
+	// Recipients is missing from calls of releases up to 0.4.0, and if it is too long.
+	Recipients []member.ID `json:"recipients,omitempty"`
+}
+
+// newSecretCall hands over the secret of a state.
+func newSecretCall(c State) secretCall {
+	call := secretCall{Secret: c.Secret, Accept: time.Until(c.Until), Pending: c.Pending}
+	if len(c.Recipients) <= recipientsSentMax {
+		call.Recipients = c.Recipients
+	}
+	return call
+}
+
+// knownNodes lists the nodes of the cluster, present or not, including this one.
+func (s *Keyring) knownNodes() []member.ID {
+	ids := append(s.mesh.Gossip.RememberedIDs(), member.ID(s.env.ID))
+	for _, m := range s.mesh.Members() {
+		if !s.Catalog.Departed(m.ID) {
+			ids = append(ids, m.ID)
+		}
+	}
+	for _, node := range s.Catalog.Absent() {
+		ids = append(ids, node.ID)
+	}
+	return slices.Compact(slices.Sorted(slices.Values(ids)))
 }
 
 // secretAnswer says why a secret was not taken, or nothing.
@@ -61,8 +86,11 @@ func (s *Keyring) Serve(_ context.Context, stream *xfer.Stream) error {
 	var answer secretAnswer
 	if call.Secret != "" {
 		err := identity.CheckSecret(call.Secret)
+		if len(call.Recipients) == 0 {
+			call.Recipients = append(s.knownNodes(), call.Pending...)
+		}
 		if err == nil {
-			err = s.take(call.Secret, time.Now().Add(min(call.Accept, api.MaxAcceptOld)), call.Pending)
+			err = s.take(call.Secret, time.Now().Add(min(call.Accept, api.MaxAcceptOld)), call.Pending, call.Recipients)
 		}
 		if err != nil {
 			answer.Error = err.Error()
@@ -105,8 +133,8 @@ func (s *Keyring) tellAll(ctx context.Context, to []member.Member, call secretCa
 	return errors.Join(errs...)
 }
 
-// Run sees changes of the secret through, whoever began them: it gives the new one to all
-// that are present, and when all have had it for a while, the old one is refused. Every
+// Run sees changes of the secret through, whoever began them: it gives the new one to its
+// recipients that are present, and when all have had it for a while, the old one is refused. Every
 // node does so, also one that was started again in between.
 func (s *Keyring) Run() {
 	ticker := s.env.Activity.NewTicker(secretLook)
@@ -117,15 +145,36 @@ func (s *Keyring) Run() {
 		case <-s.env.Stopping.Done():
 			return
 		}
-		if now := s.Current(); len(now.accepted()) > 0 {
-			s.step(s.env.Stopping, now)
+		if len(s.Current().accepted()) > 0 {
+			s.step(s.env.Stopping, s.updateRecipients())
 		}
 	}
 }
 
+// updateRecipients drops the nodes that were removed, and fills the list for a change that an older
+// release has stored. It returns the state.
+func (s *Keyring) updateRecipients() State {
+	known := s.knownNodes()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	next := s.mu.State
+	if next.Recipients == nil {
+		next.Recipients = known
+	}
+	// A node that seems reinstalled may only have started once without its data directory.
+	removed := func(id member.ID) bool { return s.Catalog.Departed(id) && !s.Catalog.Reinstalled(id) }
+	next.Recipients = slices.DeleteFunc(slices.Clone(next.Recipients), removed)
+	if !slices.Equal(next.Recipients, s.mu.Recipients) {
+		if err := s.useLocked(next); err != nil {
+			s.env.Log.Debug("cannot update the nodes that wait for the new secret", "error", err)
+		}
+	}
+	return next
+}
+
 func (s *Keyring) step(ctx context.Context, now State) {
-	lacking := s.mesh.Gossip.Without(s.Identity.KeyIDs()[0])
-	err := s.tellAll(ctx, lacking, secretCall{Secret: now.Secret, Accept: time.Until(now.Until), Pending: now.Pending})
+	lacking := slices.DeleteFunc(s.mesh.Gossip.Without(s.Identity.KeyIDs()[0]), func(m member.Member) bool { return !slices.Contains(now.Recipients, m.ID) })
+	err := s.tellAll(ctx, lacking, newSecretCall(now))
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	problem := ""
@@ -225,6 +274,10 @@ func (s *Keyring) ChangeSecret(ctx context.Context, acceptOld time.Duration, lea
 		out.Nodes = append(out.Nodes, m.Name)
 		out.HTTPS = out.HTTPS || s.HTTPS.Mode() == "auto" || m.ID != member.ID(s.env.ID) && strings.HasPrefix(m.API, "https:")
 	}
+	recipients := s.knownNodes()
+	if leaveOut && acceptOld == 0 {
+		recipients = slices.DeleteFunc(recipients, func(id member.ID) bool { return id != member.ID(s.env.ID) && !hasMember(others, id) })
+	}
 	if acceptOld > 0 || leaveOut {
 		pending = nil
 	}
@@ -244,10 +297,11 @@ func (s *Keyring) ChangeSecret(ctx context.Context, acceptOld time.Duration, lea
 	}
 	out.OldUntil = time.Now().Add(max(acceptOld, secretSettle))
 	out.Pending = len(pending) > 0
-	if err := s.take(secret, time.Now().Add(acceptOld), pending); err != nil {
+	next := State{Secret: secret, Until: time.Now().Add(acceptOld), Pending: pending, Recipients: recipients}
+	if err := s.take(secret, next.Until, pending, recipients); err != nil {
 		return nil, err
 	}
-	if err := s.tellAll(ctx, others, secretCall{Secret: secret, Accept: acceptOld, Pending: pending}); err != nil {
+	if err := s.tellAll(ctx, others, newSecretCall(next)); err != nil {
 		out.Away = append(out.Away, strings.Split(err.Error(), "\n")...)
 	}
 	out.Key = s.Identity.ClusterKeyID()

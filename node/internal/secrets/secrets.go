@@ -44,6 +44,9 @@ type State struct {
 	// Pending are the absent nodes for which replaced secrets stay accepted, for at most api.MaxAcceptOld
 	// from Until on.
 	Pending []member.ID `json:"pending,omitempty"`
+	// Recipients are the nodes of the cluster at the time of the change. Only they may use a replaced
+	// secret, and only they are sent the new one.
+	Recipients []member.ID `json:"recipients,omitempty"`
 }
 
 type replacedSecret struct {
@@ -86,6 +89,7 @@ func (c State) by(secret string, until time.Time) (State, error) {
 // done is what holds when no replaced secret is accepted any more.
 func (c State) done() State {
 	c.Replaced, c.Pending = slices.Clone(c.Replaced), nil
+	c.Recipients = nil
 	for i := range c.Replaced {
 		c.Replaced[i].Secret = ""
 	}
@@ -175,6 +179,7 @@ func Open(env *proc.Env, mesh *mesh.Mesh) (*Keyring, error) {
 	if s.Identity, err = identity.NewAt(config.Clock(env.Config), changes.Secret, member.ID(env.ID), changes.accepted()...); err != nil {
 		return nil, fmt.Errorf("--secret: %w", err)
 	}
+	s.Identity.LimitOlder(changes.Recipients)
 	if access, err = s.settleAccess(access); err != nil {
 		return nil, err
 	}
@@ -198,9 +203,11 @@ func Open(env *proc.Env, mesh *mesh.Mesh) (*Keyring, error) {
 // Attach keeps a server's keys and revocations up to date. Call it before the mesh opens.
 func (s *Keyring) Attach(server *api.Server) {
 	s.api = server
-	s.Revocations.mu.Lock()
-	defer s.Revocations.mu.Unlock()
-	server.SetRevoked(s.Revocations.mu.all())
+	revoked, _ := s.Revocations.current()
+	server.SetRevoked(revoked.all())
+	s.Access.mu.Lock()
+	defer s.Access.mu.Unlock()
+	s.Access.applyPeersLocked()
 }
 
 // givenSecret is the secret that the settings or the data folder name. If there is none,
@@ -252,7 +259,7 @@ func (s *Keyring) Current() State {
 
 // take goes over to a later secret, unless this node has an even later one. What it
 // replaces is accepted at least until a time.
-func (s *Keyring) take(secret string, until time.Time, pending []member.ID) error {
+func (s *Keyring) take(secret string, until time.Time, pending, recipients []member.ID) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !identity.Later(secret, s.mu.Secret) {
@@ -267,6 +274,7 @@ func (s *Keyring) take(secret string, until time.Time, pending []member.ID) erro
 		next.APIKeys = next.APIKeys[:min(len(next.APIKeys), replacedMax)]
 	}
 	next.Pending, s.mu.complete = pending, time.Time{}
+	next.Recipients = recipients
 	return s.useLocked(next)
 }
 
@@ -280,6 +288,9 @@ func (s *Keyring) useLocked(next State) error {
 		return fmt.Errorf("the cluster's secret cannot be saved: %w", err)
 	}
 	s.mu.State = next
+	if next.Recipients != nil { // otherwise no replaced secret is left
+		s.Identity.LimitOlder(next.Recipients)
+	}
 	if err := errors.Join(s.Identity.Use(next.Secret, next.accepted()...), s.mesh.Gossip.SecretsChanged()); err != nil {
 		return err
 	}

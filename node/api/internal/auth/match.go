@@ -23,6 +23,19 @@ func (s *Keyring) known() (all []Caller) {
 	return all
 }
 
+// IDs is the set of the names and fingerprints of all known keys.
+func (s *Keyring) IDs() map[string]bool {
+	ids := map[string]bool{}
+	for _, k := range s.known() {
+		ids[k.Name] = true
+		ids[k.Fingerprint] = true
+		if k.client != nil {
+			ids[k.client.fingerprint] = true
+		}
+	}
+	return ids
+}
+
 // Match finds keys by the key itself, by a fingerprint or by a name, in that order. A key may come
 // as it stands in a header or in the settings.
 func (s *Keyring) Match(text string) Match {
