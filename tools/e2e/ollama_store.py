@@ -16,7 +16,6 @@ import re
 import signal
 import subprocess
 import sys
-import tempfile
 import time
 import urllib.error
 from collections.abc import Callable, Iterator
@@ -29,7 +28,9 @@ from localnode import LocalNode, free_port
 
 BUILTIN = next((Path(__file__).resolve().parents[2] / "node/models/builtin").glob("*.gguf"))
 AGE_SECONDS = 40 * 86400  # older than anything that a cleaner spares
-CLONE_NEWNS, CLONE_NEWNET = 0x20000, 0x40000000
+WORK = Path("/run/work")  # it ends with the mount namespace
+CLONE_NEWNS = 0x20000
+CLONE_NEWNET = 0x40000000
 
 # A command that is not listed runs without arguments, and fails the test if it needs some.
 ARGUMENTS = {
@@ -54,6 +55,7 @@ ARGUMENTS = {
     "launch": ["claude --print"],
     "models alias": ["", "chat theirs"],
     "models pin": ["theirs"],
+    "models restore": ["theirs"],
     "models unalias": ["chat"],
     "models unpin": ["theirs"],
     "pull": ["./new.gguf", "theirs", "--all ./new.gguf"],
@@ -76,11 +78,11 @@ parser.add_argument("--only", help="layouts to run, or with ^ to omit")
 args = parser.parse_args()
 
 
-def isolate(work: Path) -> None:
+def isolate() -> None:
     """Leaves only loopback, a writable work directory, and no way to the host's service manager."""
     if netns.LIBC.unshare(CLONE_NEWNS | CLONE_NEWNET):
         raise SystemExit("cannot enter namespaces of its own; run it as root")
-    for words in "--make-rprivate /", f"--bind {work} {work}", "-t tmpfs none /run", "-o remount,bind,ro /":
+    for words in "--make-rprivate /", "-t tmpfs none /run", "-o remount,bind,ro /":
         subprocess.run(["mount", *words.split()], check=True)
     netns.create()
 
@@ -250,13 +252,11 @@ def examine(m: Machine, store: Path, *, starts: bool) -> str:
     return f"{len(before)} entries are the same after {count} runs of {len(COMMANDS)} commands"
 
 
-@checks.check
 def as_data_dir() -> str:
     m = Machine("as_data_dir")
     return examine(m, m.make_store(m.data), starts=False)
 
 
-@checks.check
 def as_models() -> str:
     m = Machine("as_models")
     m.data.mkdir()
@@ -266,7 +266,6 @@ def as_models() -> str:
     return note
 
 
-@checks.check
 def linked_models() -> str:
     m = Machine("linked_models")
     store = m.make_store(m.home / "store")
@@ -275,7 +274,6 @@ def linked_models() -> str:
     return examine(m, store, starts=True)
 
 
-@checks.check
 def linked_data_dir() -> str:
     m = Machine("linked_data_dir")
     store = m.make_store(m.home / "store")
@@ -283,7 +281,6 @@ def linked_data_dir() -> str:
     return examine(m, store, starts=False)
 
 
-@checks.check
 def linked_blobs() -> str:
     m = Machine("linked_blobs")
     store = m.make_store(m.home / "store")
@@ -292,7 +289,6 @@ def linked_blobs() -> str:
     return examine(m, store, starts=True)
 
 
-@checks.check
 def as_models_dir() -> str:
     m = Machine("as_models_dir")
     store = m.make_store(m.home / "store")
@@ -300,7 +296,6 @@ def as_models_dir() -> str:
     return examine(m, store, starts=True)
 
 
-@checks.check
 def ollama_moves_in() -> str:
     """tandem's model has the same weights as Ollama's, so deleting it would take them from both."""
     m = Machine("ollama_moves_in")
@@ -312,18 +307,8 @@ def ollama_moves_in() -> str:
     return note
 
 
-with tempfile.TemporaryDirectory() as temporary:
-    WORK = Path(temporary, "work")
-    WORK.mkdir()
-    if child := os.fork():  # the parent stays outside, where it can remove the directory
-        sys.exit(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
-    result = 1
-    try:
-        isolate(WORK)
-        COMMANDS = list(commands())
-        assert set(ARGUMENTS) <= set(COMMANDS), f"no such commands: {set(ARGUMENTS) - set(COMMANDS)}"
-        result = checks.run(args.only)
-    except (Exception, SystemExit) as error:
-        print("FAIL", error)
-    sys.stdout.flush()
-    os._exit(result)
+isolate()
+COMMANDS = list(commands())
+assert set(ARGUMENTS) <= set(COMMANDS), f"no such commands: {set(ARGUMENTS) - set(COMMANDS)}"
+checks.checks += [as_data_dir, as_models, linked_models, linked_data_dir, linked_blobs, as_models_dir, ollama_moves_in]
+sys.exit(checks.run(args.only))

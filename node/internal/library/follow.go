@@ -250,6 +250,9 @@ func passingPause(err error) time.Duration {
 	if _, full := errors.AsType[*models.SpaceError](err); full {
 		return roomEvery
 	}
+	if dir, ok := errors.AsType[*models.DirError](err); ok && dir.Absent {
+		return roomEvery
+	}
 	return 0
 }
 
