@@ -161,6 +161,6 @@ func (l *Library) dropHere(ctx context.Context, c dropCall, author string) (cont
 		return freed, err
 	}
 	l.Copier.removeSlices(c.Name, digests...) // a stage has slices of the model, but not its name
-	_ = l.markApplied(ctx) // the reconciler repeats it
+	_ = l.markApplied(ctx)                    // the reconciler repeats it
 	return freed, err
 }
