@@ -75,7 +75,9 @@ func (w *world) changeAlias(n *host, s Step) bool {
 	w.locked(func() {
 		a.changed = time.Now()
 		if r.ok() {
-			a.exists, a.limited, a.doubtful = s.Do == SetAlias, s.Value > 0, w.missedRecovery(n)
+			a.exists = s.Do == SetAlias
+			a.limited = s.Value > 0
+			a.doubtful = w.diverged && a.news != nil && !w.mustKnow(n, a.news, time.Now()) // either change may win
 			a.news = w.newsFrom(n)
 		} else if r.refused() {
 			a.doubtful = wasDoubtful
@@ -122,7 +124,7 @@ func (w *world) askAlias(entry *host, a *alias, seed int64) {
 		return
 	}
 	w.count([]string{answeredByFirst, answeredByFallback}[i])
-	w.judgeOutput(entry, a.models[i], began, w.versionOf(a.models[i], q, output), output)
+	w.judgeOutput(entry, a.models[i], began, r, w.versionOf(a.models[i], q, output), output)
 }
 
 func (w *world) judgeChoice(entry *host, a *alias, began time.Time, chosen int, reason string) {

@@ -3,7 +3,6 @@ package simulation
 import (
 	"crypto/sha256"
 	"fmt"
-	"io/fs"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -170,9 +169,7 @@ func (m *model) rewind(n *host) {
 		m.doubtful = m.doubtful || len(m.holders) == 0 // the newest file may be lost
 		return
 	}
-	// A deletion does not name the files that had been replaced before it.
-	stored := m.storedOn(n)
-	m.doubtful = m.doubtful || stored != 0 && stored != m.newest
+	m.doubtful = m.doubtful || m.newest > 0 && len(m.news) == 0 // the deletion may be lost
 }
 
 // restoreClaims follows a restore of the directory "models" alone. The caller holds the lock.
@@ -220,17 +217,23 @@ func (m *model) keptOn(n *host, version int) bool {
 	return m.isStored(n, version) || m.storedOn(n) > 0 && m.inTrash(n, version)
 }
 
-func (m *model) isStored(n *host, version int) bool {
-	_, err := os.Stat(filepath.Join(n.DataDir(), "models", "blobs", "sha256-"+m.digests[version-1]))
-	return err == nil
-}
+func (m *model) isStored(n *host, version int) bool { return m.isNamedIn(n, "manifests", version) }
 
-func (m *model) inTrash(n *host, version int) (found bool) {
-	_ = filepath.WalkDir(filepath.Join(n.DataDir(), "models", "trash"), func(path string, _ fs.DirEntry, _ error) error {
-		found = found || strings.HasSuffix(path, m.digests[version-1])
-		return nil // what cannot be read is not found
+func (m *model) inTrash(n *host, version int) bool { return m.isNamedIn(n, "trash", version) }
+
+// isNamedIn reports whether a host has the file of a version, and a manifest for it in a directory
+// of its store. A file stays among the blobs while it is in the trash.
+func (m *model) isNamedIn(n *host, dir string, version int) bool {
+	store := filepath.Join(n.DataDir(), "models")
+	digest := m.digests[version-1]
+	if _, err := os.Stat(filepath.Join(store, "blobs", "sha256-"+digest)); err != nil {
+		return false
+	}
+	entries, _ := os.ReadDir(filepath.Join(store, dir)) // what cannot be read does not count
+	return slices.ContainsFunc(entries, func(e os.DirEntry) bool {
+		manifest, _ := os.ReadFile(filepath.Join(store, dir, e.Name()))
+		return strings.Contains(string(manifest), digest)
 	})
-	return found
 }
 
 // claimed reports whether some machine must have a file of a model. The caller holds the lock.

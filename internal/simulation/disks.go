@@ -2,7 +2,6 @@ package simulation
 
 import (
 	"maps"
-	"slices"
 	"time"
 
 	"tandem/internal/household"
@@ -43,7 +42,6 @@ func (w *world) changeDisk(n *host, s Step) {
 		w.stop(n)
 		n.volume = w.copyDisk(n)
 		n.Erase()
-		w.locked(func() { w.doubtUnlessKnownTo(w.nodes...) }) // its peers may recover without it
 		w.bootFrom(n, &disk{installed: time.Now()})
 	case s.Do == MountVolume && n.volume != nil && canStop:
 		w.stop(n)
@@ -115,40 +113,17 @@ func (w *world) bootFrom(n *host, d *disk) {
 		for _, m := range w.models {
 			m.rewind(n)
 		}
-		w.doubtForgotten()
+		w.diverge()
 	})
 	<-time.After(bootTime)
 	w.start(n)
 	w.watchNewcomer(n)
 }
 
-// doubtForgotten gives up the changes that perhaps no running disk has any more. A key's deletion is
-// not among them: it counts again when a disk that has it returns. The caller holds the lock.
-func (w *world) doubtForgotten() {
-	for _, k := range w.keys {
-		k.mayBeLost = k.mayBeLost || len(k.creation) == 0
-	}
-	for _, a := range w.aliases {
-		a.doubtful = a.doubtful || len(a.news) == 0
-	}
-	for _, m := range w.models {
-		m.doubtful = m.doubtful || m.deleted && m.newest > 0 && len(m.news) == 0
-		m.pinned = m.mostPinned
-	}
-}
-
-// doubtUnlessKnownTo gives up the created keys and the aliases that a recovery on one of some hosts
-// would drop. The caller holds the lock.
-func (w *world) doubtUnlessKnownTo(hosts ...*host) {
-	missed := func(change news) bool {
-		return slices.ContainsFunc(hosts, func(n *host) bool { return n.Node != nil && !w.mustKnow(n, change, time.Now()) })
-	}
-	for _, k := range w.keys {
-		k.mayBeLost = k.mayBeLost || missed(k.creation)
-	}
-	for _, a := range w.aliases {
-		a.doubtful = a.doubtful || missed(a.news)
-	}
+// diverge notes that two nodes may have different histories. When those are merged, a pin can
+// outlast its removal. The caller holds the lock.
+func (w *world) diverge() {
+	w.diverged = true
 	for _, m := range w.models {
 		m.pinned = m.mostPinned
 	}
@@ -157,18 +132,8 @@ func (w *world) doubtUnlessKnownTo(hosts ...*host) {
 // recoverCluster is `tandem cluster recover`, which a node with quorum refuses.
 func (w *world) recoverCluster(n *host) bool {
 	r := w.admin(n, "/admin/cluster/recover", object{})
-	if r.refused() {
-		return false
+	if !r.refused() {
+		w.locked(w.diverge)
 	}
-	w.locked(func() {
-		w.doubtUnlessKnownTo(n)
-		w.recoveries = append(w.recoveries, news{n: time.Now()})
-	})
 	return r.ok()
-}
-
-// missedRecovery reports whether a host may still be in a cluster that another has recovered from,
-// so that what it commits is dropped. The caller holds the lock.
-func (w *world) missedRecovery(n *host) bool {
-	return slices.ContainsFunc(w.recoveries, func(recovery news) bool { return !w.mustKnow(n, recovery, time.Now()) })
 }

@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"fmt"
+	"maps"
 	"net/http"
 	"slices"
 	"time"
@@ -98,7 +99,7 @@ func (m *model) knownTo(n *host) bool {
 	return !m.Imported && !m.busy && !m.doubtful && !m.changed.After(m.setUp) && n.installed.Before(m.setUp)
 }
 
-func (w *world) judgeOutput(entry *host, m *model, began time.Time, version int, output string) {
+func (w *world) judgeOutput(entry *host, m *model, began time.Time, r response, version int, output string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	switch {
@@ -107,7 +108,14 @@ func (w *world) judgeOutput(entry *host, m *model, began time.Time, version int,
 	case !entry.steady(began) || !m.settled(began) || !w.mustKnow(entry, m.news, began):
 	case m.deleted:
 		w.violateLocked(DeletedStays, "%s serves %s", entry.plan.Name, m.Name)
+	case version < m.newest && r.header.Get("X-Tandem-Warning") != "" && !m.hasSteadyHolder(began):
 	case version < m.newest:
 		w.violateLocked(NoOlderFile, "%s serves version %d of %s instead of %d", entry.plan.Name, version, m.Name, m.newest)
 	}
+}
+
+// hasSteadyHolder reports whether the newest file of a model has been within reach since a time.
+// Otherwise an older one may be served, with a warning. The caller holds the lock.
+func (m *model) hasSteadyHolder(since time.Time) bool {
+	return slices.ContainsFunc(slices.Collect(maps.Keys(m.holders)), func(n *host) bool { return n.steady(since) })
 }

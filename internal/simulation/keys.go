@@ -13,7 +13,6 @@ type key struct {
 	name, secret       string
 	deleted            time.Time // zero while it is valid
 	doubtful           bool      // its deletion has failed, perhaps halfway
-	mayBeLost          bool      // a restore or a recovery may have undone its creation
 	creation, deletion news
 }
 
@@ -33,7 +32,6 @@ func (w *world) createKey(n *host) bool {
 	k.secret = created.Key
 	w.locked(func() {
 		k.creation = w.newsFrom(n)
-		k.mayBeLost = w.missedRecovery(n)
 		w.keys = append(w.keys, k)
 	})
 	return true
@@ -80,7 +78,7 @@ func (w *world) checkKey(k *key) {
 		w.locked(func() {
 			switch {
 			case k.doubtful || r.err != nil || !n.steady(began):
-			case k.deleted.IsZero() && k.mayBeLost:
+			case k.deleted.IsZero() && !w.rewound.IsZero() && len(k.creation) == 0:
 			case !k.deleted.IsZero() && w.rewound.After(k.deleted) && !w.anyKnows(k.deletion, began):
 			case !k.deleted.IsZero() && r.status != http.StatusUnauthorized:
 				w.violateLocked(DeletedKey, "%s answers %s with %d", n.plan.Name, k.name, r.status)

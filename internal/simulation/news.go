@@ -39,7 +39,7 @@ func (w *world) spreadNews() {
 }
 
 func (w *world) allNews() []news {
-	all := slices.Clone(w.recoveries)
+	var all []news
 	for _, m := range w.models {
 		all = append(all, m.news)
 		for _, o := range m.orders {

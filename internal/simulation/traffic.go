@@ -170,7 +170,7 @@ func (w *world) ask(entry *host, m *model, seed int64, abandon bool) {
 	if strings.Contains(r.header.Get("X-Tandem-Reason"), "; moved after ") {
 		w.count(answeredAfterMove)
 	}
-	w.judgeOutput(entry, m, began, version, output)
+	w.judgeOutput(entry, m, began, r, version, output)
 }
 
 // Counts of outcomes.

@@ -46,8 +46,8 @@ type world struct {
 	aliases []*alias
 	history []Action // that were carried out
 
-	rewound    time.Time // when a disk was last replaced by another than a new installation
-	recoveries []news
+	rewound  time.Time // when a disk was last replaced by another than a new installation
+	diverged bool      // that has happened, or a recovery
 }
 
 // host is a machine with what the scenario has done to it.
