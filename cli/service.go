@@ -9,7 +9,6 @@ import (
 	"os/user"
 	"path/filepath"
 	"strconv"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -231,29 +230,6 @@ func (a *app) serviceUninstallCommand() *cobra.Command {
 			return line("removed %s; %s and the data directory remain", s.unit, s.config)(a.env.Out)
 		}}
 	cmd.Flags().BoolVar(&ofUser, "user", false, "select the user service, even as root")
-	cmd.Flags().BoolVar(&purge, "purge", false, "also delete its settings, identity, models and prefix cache; Linux only")
+	cmd.Flags().BoolVar(&purge, "purge", false, "also delete its settings, identity, prefix cache and models, but save those that cannot be downloaded again; Linux only")
 	return jsonFlag(cmd, &asJSON)
-}
-
-// purgeService also deletes what an earlier uninstall has kept.
-func (a *app) purgeService(ctx context.Context, m serviceManager, asJSON bool) error {
-	s, ok := m.(systemd)
-	if !ok {
-		return usageError{errors.New("--purge: only for systemd; uninstall without it, and delete the settings and the data directory")}
-	}
-	if exists(s.unit) {
-		if err := s.remove(ctx); err != nil {
-			return err
-		}
-	}
-	deleted, err := s.purge(ctx, platform.DataDir())
-	switch {
-	case err != nil:
-		return err
-	case len(deleted) == 0:
-		return s.notInstalled()
-	case asJSON:
-		return printJSON(a.env.Out, map[string]any{"removed": s.unit, "deleted": deleted})
-	}
-	return line("removed the service, and deleted %s", strings.Join(deleted, ", "))(a.env.Out)
 }

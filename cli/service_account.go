@@ -2,12 +2,8 @@ package cli
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"os"
 	"os/user"
-	"path/filepath"
-	"slices"
 	"strings"
 
 	"tandem/internal/platform/autostart"
@@ -76,30 +72,6 @@ func (s systemd) grantSuspend() error {
 		return removeGenerated(suspendRule)
 	}
 	return writeWithDir(suspendRule, []byte(suspendRuleText), 0o644)
-}
-
-// purge deletes the settings and data of a service that does not run, and returns their paths.
-// A directory that --data-dir names may hold other files, and stays.
-func (s systemd) purge(ctx context.Context, defaultDataDir string) (deleted []string, err error) {
-	paths := []string{s.config}
-	stored, _ := s.storedSettings() // there may be none
-	if s.system {
-		paths = append(paths, serviceDataDir, dynamicDataDir, serviceCacheDir)
-	} else if len(stored.Given()["data-dir"]) == 0 && exists(s.config) {
-		paths = append(paths, defaultDataDir)
-	}
-	paths = slices.DeleteFunc(paths, func(path string) bool { return !exists(path) })
-	if i := slices.IndexFunc(paths, isInUse); i >= 0 {
-		return nil, fmt.Errorf("a node is running with %s; stop it first", paths[i])
-	}
-	for _, path := range paths {
-		err = errors.Join(err, os.RemoveAll(path))
-	}
-	_ = os.Remove(filepath.Dir(s.config)) // only if it is empty
-	if s.system && err == nil && hasStaticUser(ctx) && !exists(packagedService.unit) {
-		_, err = runManager(ctx, "userdel", serviceUser)
-	}
-	return paths, err
 }
 
 func exists(path string) bool {

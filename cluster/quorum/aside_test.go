@@ -21,3 +21,12 @@ func TestSetAsideDeletesOnlyItsOwnFiles(t *testing.T) {
 	}
 	foreigntest.WantGone(t, parent, "000001", "000002/"+mergeFile)
 }
+
+// A former state that cannot be read is deleted, so no other file may pass for one.
+func TestFormerStatesHaveExactNames(t *testing.T) {
+	dir := t.TempDir()
+	foreigntest.Write(t, filepath.Join(dir, formerDir), "notes.json", "12-0000abcd.json")
+	if paths, err := formerPaths(dir); err != nil || len(paths) != 1 || filepath.Base(paths[0]) != "12-0000abcd.json" {
+		t.Errorf("%v, %v", paths, err)
+	}
+}

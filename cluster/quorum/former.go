@@ -7,10 +7,12 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"time"
 
 	"tandem/atomicfile"
+	"tandem/internal/ownfiles"
 	"tandem/internal/platform"
 )
 
@@ -21,6 +23,8 @@ import (
 
 // formerDir holds the memos of states that were given up and are not merged yet.
 const formerDir = "former"
+
+var formerName = regexp.MustCompile(`^` + ownfiles.FormerStateName + `$`)
 
 // keepFormer durably records a state that this node has given up.
 func (q *Quorum) keepFormer(m memo) error {
@@ -72,7 +76,7 @@ func formerPaths(raftDir string) (paths []string, err error) {
 		return nil, nil
 	}
 	for _, e := range entries {
-		if filepath.Ext(e.Name()) == ".json" {
+		if formerName.MatchString(e.Name()) {
 			paths = append(paths, filepath.Join(dir, e.Name()))
 		}
 	}
