@@ -27,14 +27,18 @@ func (s *Store) blobPath(hex string) string {
 	return filepath.Join(s.cfg.Dir, "blobs", "sha256-"+hex)
 }
 
-// HasBlob says whether the store has the blob "sha256:HEX".
+// HasBlob says whether the store has the blob "sha256:HEX". One that is known to be damaged counts as
+// missing, so that an upload repairs it.
 func (s *Store) HasBlob(digest string) bool {
 	hex, err := ParseDigest(digest)
 	if err != nil {
 		return false
 	}
 	info, err := os.Stat(s.blobPath(hex))
-	return err == nil && info.Mode().IsRegular() && !s.overwrittenInTrash(hex)
+	if err != nil || !info.Mode().IsRegular() {
+		return false
+	}
+	return s.peers.damage(fileID{s.blobPath(hex), info.Size(), info.ModTime().UnixNano()}) == nil && !s.overwrittenInTrash(hex)
 }
 
 // intact says whether the model file of a digest (hex) is here and not known to be

@@ -71,6 +71,9 @@ func (s *Store) Build(ctx context.Context, name string, r Recipe) (Model, error)
 		if _, refused := errors.AsType[*safetensors.Error](err); refused && r.Imported && r.Origin == "" {
 			err = fmt.Errorf("%w; this command is older than the service and may have left files out, so repeat it with the service's release", err)
 		}
+		if err == nil && r.Imported {
+			s.dropConvertedUploads(r.Files)
+		}
 	default:
 		parts, err = s.uploadedShards(r.Files)
 	}
@@ -211,4 +214,19 @@ func (s *Store) convertUploads(ctx context.Context, files map[string]string) ([]
 		paths[file] = s.blobPath(hex)
 	}
 	return s.convertFiles(ctx, paths, func(Progress) {})
+}
+
+// dropConvertedUploads frees the space of uploaded weights at once, as an import that reads them in
+// place never takes it. The small files are left to clean, since another import may share them.
+func (s *Store) dropConvertedUploads(files map[string]string) {
+	s.edits.Lock()
+	defer s.edits.Unlock()
+	use, ok := s.blobUse()
+	for name, digest := range files {
+		hex, _ := ParseDigest(digest) // the conversion has checked it
+		if !ok || filepath.Ext(name) != ".safetensors" || !s.isUnnamed(hex) || !use.isFree(hex) {
+			continue
+		}
+		_ = s.remove(s.blobPath(hex), reason{text: "it was uploaded for a conversion, which is done", digest: hex}) // clean retries
+	}
 }

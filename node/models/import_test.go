@@ -102,6 +102,50 @@ func TestImportOverAnUploadWithoutOrigin(t *testing.T) {
 	})
 }
 
+func TestImportKeepsNoSafetensors(t *testing.T) {
+	bothWays(t, func(t *testing.T, importInto importer) {
+		s, _ := newStore(t, nil)
+		dir := t.TempDir()
+		files := fixture(t, "qwen3")
+		for name, data := range files {
+			write(t, filepath.Join(dir, name), data)
+		}
+		if _, err := importInto(s, t.Context(), dir, nil); err != nil {
+			t.Fatal(err)
+		}
+		if s.HasBlob("sha256:" + sum(files["model.safetensors"])) {
+			t.Error("the weights are stored twice")
+		}
+	})
+}
+
+func TestImportRepairsADamagedFile(t *testing.T) {
+	bothWays(t, func(t *testing.T, importInto importer) {
+		s, _ := newStore(t, nil)
+		path := filepath.Join(t.TempDir(), "m.gguf")
+		write(t, path, tiny())
+		if _, err := s.importByUpload(t.Context(), path, nil); err != nil {
+			t.Fatal(err)
+		}
+		rotten := bytes.Clone(tiny())
+		rotten[len(rotten)-1] ^= 1
+		write(t, s.blobPath(sum(tiny())), rotten)
+		damaged, err := s.Resolve("m")
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.peers.mu.Lock()
+		s.peers.damaged[damaged.files()[0].version()] = errors.New("a peer has found it damaged")
+		s.peers.mu.Unlock()
+		if _, err := importInto(s, t.Context(), path, nil); err != nil {
+			t.Fatal(err)
+		}
+		if data, err := os.ReadFile(s.blobPath(sum(tiny()))); !bytes.Equal(data, tiny()) {
+			t.Errorf("the file is still damaged: %v", err)
+		}
+	})
+}
+
 func TestImportKeepsACreatedModel(t *testing.T) {
 	bothWays(t, func(t *testing.T, importInto importer) {
 		s, _ := newStore(t, nil)
