@@ -69,7 +69,7 @@ func (p *purged) print(w io.Writer) {
 		fmt.Fprintln(w, "a saved model cannot be downloaded again, and may be your only copy; import it with `tandem pull FILE`, or delete it")
 	}
 	if len(p.Kept) > 0 {
-		fmt.Fprintf(w, "kept what is not tandem's own, is linked, or is elsewhere: %s\n", firstOf(p.Kept))
+		fmt.Fprintf(w, "kept other files, links, disks, and directories that the settings name: %s\n", firstOf(p.Kept))
 	}
 }
 

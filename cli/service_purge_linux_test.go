@@ -203,3 +203,18 @@ func TestPurgeSavesModelsThatExistNowhereElse(t *testing.T) {
 		}
 	}
 }
+
+func TestPurgeKeepsTheStoreOfADataDirectoryThatIsADisk(t *testing.T) {
+	otherFileSystem, err := os.MkdirTemp("/dev/shm", "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer os.RemoveAll(otherFileSystem)
+	s := userService{dataDir: otherFileSystem}
+	want := s.pull(t, writeModel(t, "m.gguf", map[string][]byte{"m.gguf": gguftest.Llama().Bytes()}))
+	saveIn := filepath.Join(t.TempDir(), "saved")
+	done, err := models.Purge(models.Config{Dir: filepath.Join(s.dataDir, "models")}, saveIn)
+	if err != nil || done.Emptied || exists(saveIn) || storedModel(t, s.dataDir, "m") != want {
+		t.Errorf("%+v, %v", done, err)
+	}
+}

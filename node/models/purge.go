@@ -51,7 +51,7 @@ func Purge(cfg Config, saveIn string) (Purged, error) {
 	s.edits.Lock()
 	defer s.edits.Unlock()
 	done, err := s.saveIrreplaceable(saveIn)
-	if _, cannotLink := errors.AsType[*os.LinkError](err); cannotLink {
+	if _, cannotLink := errors.AsType[*os.LinkError](err); cannotLink || errors.Is(err, errOtherDisk) {
 		return Purged{}, nil
 	}
 	if err != nil {
@@ -137,9 +137,19 @@ func (s *Store) isUnnamed(digest string) bool {
 	return err == nil && string(stamp) == s.blobStamp(digest)
 }
 
+var errOtherDisk = errors.New("the directory for saved models would be on another disk")
+
 // save links a model's blobs into a new directory, under the names by which Import finds them. It
 // returns the path of the first.
 func (s *Store) save(m *manifest, saveIn string) (first string, err error) {
+	parent, parentErr := os.Stat(filepath.Dir(saveIn))
+	store, storeErr := os.Stat(s.cfg.Dir)
+	if err := errors.Join(parentErr, storeErr); err != nil {
+		return "", err
+	}
+	if !platform.SameDevice(parent, store) {
+		return "", errOtherDisk
+	}
 	name := fileName(strings.TrimSuffix(m.shown(), ":"+defaultTag)).model
 	if err := platform.MkdirPrivate(saveIn); err != nil {
 		return "", err
