@@ -68,6 +68,9 @@ func TestPurgeDeletesAllThatANodeHasStored(t *testing.T) {
 		n, _ := startNode(t, func(c *node.Config) { c.DataDir = s.dataDir })
 		askNode(t, n, "")
 	})
+	if err := (&takeover{from: s.dataDir}).checkContent(); err != nil {
+		t.Error(err)
+	}
 	if done := s.purge(t); !slices.Contains(done.Deleted, s.dataDir) || len(done.Kept)+len(done.SavedModels) > 0 || exists(s.dataDir) {
 		t.Errorf("%+v", done)
 	}
