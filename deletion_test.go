@@ -5,6 +5,7 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"go/types"
 	"os"
 	"regexp"
 	"slices"
@@ -15,7 +16,7 @@ import (
 var (
 	deletingCall = regexp.MustCompile(`^(Remove|RemoveAll|RemoveTemps|Discard|Unlink|Unlinkat|Rmdir|DeleteFile|Truncate)$`)
 	movingCall   = regexp.MustCompile(`^(Rename|Renameat|MoveFileEx)$`)
-	filePackage  = regexp.MustCompile(`^(os|syscall|unix|windows|platform|atomicfile)$`)
+	filePackage  = regexp.MustCompile(`^(os|syscall|unix|windows|platform|atomicfile|ownfiles\.\w+|\w+Layout)$`)
 	// storeCode are the packages that manage models. storePath is how other code would find their files.
 	storeCode = regexp.MustCompile(`^node/(models|internal/(library|catalog|planner))/`)
 	storePath = regexp.MustCompile(`"(models|blobs|manifests)"|\bmodels\.Model\b|\.FirstFile\(|\bModelPath\(|Models?Dir\b`)
@@ -49,12 +50,12 @@ func storeDeletions(t *testing.T, name, text string) (found []string) {
 		}
 		for node := range ast.Preorder(decl) {
 			selector, ok := node.(*ast.SelectorExpr)
-			if !ok || !filePackage.MatchString(fmt.Sprint(selector.X)) {
+			if !ok || !filePackage.MatchString(types.ExprString(selector.X)) {
 				continue
 			}
 			call := selector.Sel.Name
 			if (deletingCall.MatchString(call) || movingCall.MatchString(call)) && (door == nil || !door.MatchString(call)) {
-				found = append(found, fmt.Sprintf("%s: %s.%s", set.Position(node.Pos()), selector.X, call))
+				found = append(found, fmt.Sprintf("%s: %s.%s", set.Position(node.Pos()), types.ExprString(selector.X), call))
 			}
 		}
 	}
@@ -81,6 +82,7 @@ func TestPlantedDeletionsAreFound(t *testing.T) {
 		"node/models/clean.go":          "func f() { os.Remove(path) }",
 		"node/models/remove.go":         "func erase() { os.RemoveAll(path) }",
 		"node/internal/library/pull.go": "var f = atomicfile.Rename",
+		"node/models/purge.go":          "func f() { storeLayout.Remove(dir) }",
 		"cli/doctor.go":                 `func f() { os.RemoveAll(filepath.Join(dir, "models")) }`,
 		"node/internal/runner/load.go":  "func f(m models.Model) { os.Remove(m.Path) }",
 	} {
