@@ -197,7 +197,7 @@ def write_store(store: Path) -> None:
 def change_through_api(node: LocalNode) -> None:
     key = node.data / "api-key"
     node.key = key.read_text().strip() if key.exists() else ""
-    blob = weights(3)
+    blob = b"small enough to be sent before it is refused"
     for method, path, body in [("POST", "/api/copy", {"source": "theirs", "destination": "copy"}),
                                ("POST", "/api/create", {"model": "made", "from": "theirs", "stream": False}),
                                ("POST", "/api/blobs/sha256:" + hashlib.sha256(blob).hexdigest(), blob),
