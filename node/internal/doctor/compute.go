@@ -139,7 +139,7 @@ func (d *doctor) modelsDir(store *models.Store) {
 	const name = "models directory"
 	dir := library.ModelsDir(d.Config)
 	if problem := store.Problem(); problem != nil {
-		d.warn(name, "", "%s", problem.Detail())
+		d.warn(name, "", "%s", strings.TrimPrefix(problem.Detail(), "the "+name+" "))
 		return
 	}
 	if _, err := os.Stat(dir); err != nil {
