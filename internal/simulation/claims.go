@@ -52,7 +52,7 @@ func (w *world) claim(n *host, m *model, version int) *claim {
 }
 
 // order runs a command that deletes a model. It voids the claims in snapshots too, because a node
-// that is rolled back applies the order again.
+// that is rolled back may apply the order again.
 func (w *world) order(n *host, m *model, only *host, command func() bool) bool {
 	o := &order{only: only}
 	w.locked(func() {
@@ -169,7 +169,9 @@ func (m *model) rewind(n *host) {
 		m.doubtful = m.doubtful || len(m.holders) == 0 // the newest file may be lost
 		return
 	}
-	m.doubtful = m.doubtful || m.newest > 0 && len(m.news) == 0 // the deletion may be lost
+	forgotten := m.newest > 0 && len(m.news) == 0
+	restored := m.storedOn(n) > 0 // it stays if a peer knows that this node has applied the deletion
+	m.doubtful = m.doubtful || forgotten || restored
 }
 
 // restoreClaims follows a restore of the directory "models" alone. The caller holds the lock.
@@ -183,8 +185,6 @@ func (w *world) restoreClaims(n *host, from *disk) {
 		switch {
 		case m.deleted && stays:
 			m.revive(n, stored)
-		case m.deleted && stored > 0:
-			m.doubtful = true
 		default:
 			m.rewind(n)
 		}

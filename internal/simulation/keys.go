@@ -13,6 +13,7 @@ type key struct {
 	name, secret       string
 	deleted            time.Time // zero while it is valid
 	doubtful           bool      // its deletion has failed, perhaps halfway
+	deletedAway        bool      // on a node that may not have reached its peers
 	creation, deletion news
 }
 
@@ -58,6 +59,7 @@ func (w *world) deleteKey(n *host) bool {
 		k.deleted = time.Now()
 		k.doubtful = false
 		k.deletion = w.newsFrom(n)
+		k.deletedAway = n.troubles[Unplug] || n.troubles[stranded] || time.Since(n.changed) < newsTime
 	})
 	w.pending.Go(func() {
 		const spreads = 10 * time.Second
@@ -79,7 +81,7 @@ func (w *world) checkKey(k *key) {
 			switch {
 			case k.doubtful || r.err != nil || !n.steady(began):
 			case k.deleted.IsZero() && !w.rewound.IsZero() && len(k.creation) == 0:
-			case !k.deleted.IsZero() && w.rewound.After(k.deleted) && !w.anyKnows(k.deletion, began):
+			case !k.deleted.IsZero() && (k.deletedAway || w.rewound.After(k.deleted)) && !w.anyKnows(k.deletion, began):
 			case !k.deleted.IsZero() && r.status != http.StatusUnauthorized:
 				w.violateLocked(DeletedKey, "%s answers %s with %d", n.plan.Name, k.name, r.status)
 			case k.deleted.IsZero() && !r.ok():
