@@ -21,6 +21,7 @@ TIMEOUT = 1200  # seconds; a busy host starves a guest for a long time
 # The guests' clocks run this much slower, so that the node's timeouts suit an emulated CPU.
 SLOWDOWN = 3
 FAKETIME = "/usr/$LIB/faketime/libfaketimeMT.so.1"
+DISK = "system"
 CABLE_PORT = 20000
 CARD_PORT = 20010
 IPV4 = b"\x08\x00"
@@ -82,7 +83,7 @@ class Guest:
             ("-initrd", f"{self.images}/initrd"),
             ("-append", kernel),
             # A power cut kills QEMU, so the guest's page cache is lost and the host's is not.
-            ("-drive", f"file={disk},if=virtio,cache=unsafe"),
+            ("-drive", f"file={disk},id={DISK},if=virtio,cache=unsafe"),
             ("-drive", f"file={self.work}/share.img,if=virtio,format=raw,readonly=on"),
             ("-netdev", f"socket,id=cable,{cable}"),
             ("-device", f"virtio-net-pci,romfile=,netdev=cable,mac={self.mac}"),
@@ -144,15 +145,25 @@ class Guest:
         user = "setpriv --reuid ann --regid ann --init-groups --reset-env"
         return self.run(f"cd ~ann; {user} bash -ec {shlex.quote(command)}")
 
-    def monitor(self, command: str) -> Any:
+    def monitor(self, command: str, **arguments: object) -> Any:
         with self.monitoring, socket.socket(socket.AF_UNIX) as port:
             port.settimeout(TIMEOUT)
             port.connect(str(self.file("monitor")))
             messages = map(json.loads, port.makefile("rb"))
-            for name in ("qmp_capabilities", command):
-                port.sendall(json.dumps({"execute": name}).encode())
+            for request in ({"execute": "qmp_capabilities"}, {"execute": command, "arguments": arguments}):
+                port.sendall(json.dumps(request).encode())
                 reply = next(message for message in messages if "return" in message or "error" in message)
             return reply.get("return")
+
+    def flushes(self) -> int:
+        """How often the disk has completed a flush since the power came on."""
+        return int(next(disk["stats"]["flush_operations"] for disk in self.monitor("query-blockstats") if disk["device"] == DISK))
+
+    def limit_writes(self, per_second: int) -> None:
+        """Slows the disk down until the power is cut."""
+        unlimited = dict.fromkeys(("bps", "bps_rd", "bps_wr", "iops", "iops_rd"), 0)
+        reply = self.monitor("block_set_io_throttle", device=DISK, iops_wr=per_second, **unlimited)
+        assert reply is not None, "QEMU refused to limit the disk"
 
     def is_suspended(self) -> bool:
         return bool(self.monitor("query-status")["status"] == "suspended")

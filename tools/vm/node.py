@@ -60,13 +60,20 @@ def await_ready(guest: Guest) -> None:
     until(f"{guest.name} is ready", lambda: status(guest)["node"]["ready"])
 
 
+def power_on(guest: Guest) -> None:
+    """Boots a guest whose service is enabled, and waits for its node."""
+    guest.power_on()
+    guest.await_boot()
+    await_ready(guest)
+
+
 def await_cluster(guest: Guest) -> None:
     until("both nodes are ready", lambda: list(states(guest).values()) == ["ready", "ready"])
 
 
-def question(text: str) -> dict[str, object]:
+def question(text: str, model: str = MODEL) -> dict[str, object]:
     messages = [{"role": "user", "content": text}]
-    return {"model": MODEL, "messages": messages, "temperature": 0, "max_tokens": 8, "logprobs": True}
+    return {"model": model, "messages": messages, "temperature": 0, "max_tokens": 8, "logprobs": True}
 
 
 def read_answer(response: str) -> Answer:
@@ -77,8 +84,8 @@ def read_answer(response: str) -> Answer:
     return Answer(choice["message"]["content"], logprobs, answer["usage"]["prompt_tokens_details"]["cached_tokens"])
 
 
-def ask(guest: Guest, text: str) -> Answer:
-    return read_answer(guest.run(curl("/v1/chat/completions", question(text))))
+def ask(guest: Guest, text: str, model: str = MODEL) -> Answer:
+    return read_answer(guest.run(curl("/v1/chat/completions", question(text, model))))
 
 
 def models(guest: Guest) -> set[str]:

@@ -3,6 +3,7 @@
 import random
 import re
 
+import deletions
 import node
 from guest import Cable, Guest, pause, until
 from node import BUILTIN, MODEL, QUIET, SECRET
@@ -75,10 +76,15 @@ def check_kept(guest: Guest, rounds: list[dict[str, list[str]]]) -> None:
 
 
 def power_cuts(desk: Guest, _attic: Guest, _cable: Cable) -> str:
-    """Cuts the power while pulls, cache writes and Raft changes run side by side."""
+    """Cuts the power during deletions and restores, and then during other changes."""
     node.install_package(desk)
     desk.run(f"tandem service install --listen 0.0.0.0:9494 --model /share/{MODEL}.gguf {QUIET}")
     node.await_ready(desk)
+    return f"{deletions.cut_all(desk)}; {cut_changes(desk)}"
+
+
+def cut_changes(desk: Guest) -> str:
+    """Cuts the power while pulls, cache writes and Raft changes run side by side."""
     text = node.prompt("Power")
     expected = node.ask(desk, text)
     identity = node.status(desk)["node"]["id"]
@@ -93,9 +99,7 @@ def power_cuts(desk: Guest, _attic: Guest, _cable: Cable) -> str:
         pause(random.uniform(0, 2))
         desk.cut_power()
         rounds.append(acknowledged(desk))
-        desk.power_on()
-        desk.await_boot()
-        node.await_ready(desk)
+        node.power_on(desk)
         assert node.status(desk)["node"]["id"] == identity
         check_kept(desk, rounds)
         answer = node.ask(desk, text)
