@@ -206,11 +206,14 @@ func (s *Server) remove(w http.ResponseWriter, r *http.Request) {
 	}
 	local := r.URL.Query().Has("local")
 	left, err := s.removeModel(r.Context(), name, local)
+	if !local {
+		left.Freed = contract.Freed{}
+	}
 	notes := left.Pending
 	if len(left.RemainsOn) > 0 {
 		notes = append(slices.Clip(notes), "the model remains on "+strings.Join(left.RemainsOn, ", "))
 	}
-	if err != nil || len(notes) == 0 && (!local || left.Freed == contract.Freed{}) {
+	if err != nil || len(notes) == 0 && left.Freed == (contract.Freed{}) {
 		s.done(w, err, http.StatusOK)
 		return
 	}
