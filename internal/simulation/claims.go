@@ -3,6 +3,7 @@ package simulation
 import (
 	"crypto/sha256"
 	"fmt"
+	"maps"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -69,6 +70,8 @@ func (w *world) order(n *host, m *model, only *host, command func() bool) bool {
 		for _, c := range m.claims {
 			c.void = c.void || o.concerns(c.host, c.version)
 		}
+		// A command that has failed may have deleted the file as well.
+		maps.DeleteFunc(m.holders, func(holder *host, _ bool) bool { return o.concerns(holder, m.newest) })
 		if ok {
 			o.news = w.newsFrom(n)
 		}
@@ -93,7 +96,6 @@ func (w *world) remove(n *host, m *model) bool {
 	w.locked(func() {
 		m.busy = false
 		m.changed = time.Now()
-		delete(m.holders, n)
 		m.doubtful = m.doubtful || len(m.holders) == 0
 	})
 	return ok
