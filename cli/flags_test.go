@@ -130,6 +130,7 @@ func TestPagesNameSettingsThatExist(t *testing.T) {
 	known := map[string]bool{"--config": true, "NODE_CONFIG": true}
 	known["--gpus"], known["--device"], known["--quantize"] = true, true, true // of docker and ollama
 	known["NODE_EXTRA_CA_CERTS"] = true                                        // of Node.js
+	known["--exclude"] = true                                                  // of tar
 	for _, f := range node.Flags() {
 		known["--"+f.Name], known[f.Env] = true, true
 	}

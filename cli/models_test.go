@@ -56,7 +56,7 @@ func TestCommandsNameTheNodesThatAreLeft(t *testing.T) {
 		{"models restore coder", "POST /admin/models/restore", `{"name":"coder","node":"desk"}`, "restored coder on desk\n"},
 		{"rm --all coder", "POST /admin/cluster/withdraw", `[{"node":"desk","pending":true,"warning":"desk is away"}]`, "desk is away\n"},
 		{"pull coder", "POST /api/pull", `{"status":"desk is away"}` + "\n" + `{"status":"success"}`, "desk is away\nsuccess\n"},
-		{"cluster rotate-secret", "POST /admin/cluster/secret", `{"away":["desk"],"pending":true}`, "pending: desk\nthe old secret is accepted until"},
+		{"cluster rotate-secret", "POST /admin/cluster/secret", `{"away":["desk"],"pending":true}`, "pending: desk\nthe old secret is accepted from the pending nodes until"},
 		{"cluster rotate-secret --leave-out", "POST /admin/cluster/secret", `{"away":["desk"]}`, "not updated: desk\nthe old secret expires"},
 	} {
 		env := standIn(t, map[string]http.HandlerFunc{"/": func(w http.ResponseWriter, r *http.Request) {
