@@ -78,6 +78,13 @@ func (s *Store) mayStore() error {
 	return s.mayWrite()
 }
 
+// couldStore is mayStore as of the last examination, for callers that ask often. Every scan repeats that.
+func (s *Store) couldStore() bool {
+	s.dir.mu.Lock()
+	defer s.dir.mu.Unlock()
+	return s.dir.prepared && s.dir.split == nil
+}
+
 // mayWrite must pass before anything in the directory is created, changed or removed. It examines
 // the directory anew, because its disk may have come or gone, or Ollama may have moved in. The caller
 // may hold edits.

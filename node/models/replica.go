@@ -46,7 +46,7 @@ func (s *Store) replicaManifest(name string) *manifest {
 // FreeBytes is the disk space that further models may take; 0 if it is not known.
 func (s *Store) FreeBytes() int64 {
 	free, err := s.free(s.cfg.Dir)
-	if err != nil || s.mayStore() != nil {
+	if err != nil || !s.couldStore() {
 		return 0
 	}
 	return max(0, free-reserveBytes)
