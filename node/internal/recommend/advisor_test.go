@@ -61,7 +61,11 @@ func TestHeadersCorrectTheCatalog(t *testing.T) {
 		t.Fatalf("%+v, %v", e, err)
 	}
 	check(a, int64(len(weights)), false)
-	if err := a.library.Pull(t.Context(), published.ref, func(api.PullProgress) {}); err != nil {
+	writable, err := library.OpenLibrary(c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := writable.Pull(t.Context(), published.ref, func(api.PullProgress) {}); err != nil {
 		t.Fatal(err)
 	}
 	check(open(), int64(len(weights)), true)
