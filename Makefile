@@ -128,7 +128,7 @@ test-race: test-deps engine ## unit, transcript, fuzz-seed and in-process tests,
 test-virtual: test-deps ## the cluster tests in virtual time
 	$(call gotest,virtual) -tags '$(TAGS)' -timeout 40m -run '$(VIRTUAL_TESTS)' $(VIRTUAL_PACKAGES)
 
-test-simulation: ## five simulated hours of random households, and the saved schedules
+test-simulation: ## seven simulated hours of random households, and the saved schedules
 	$(call gotest,simulation) -tags '$(TAGS)' -timeout 60m ./internal/simulation
 
 test-weeks: test-weeks-habits test-weeks-random ## two simulated weeks of households with and without habits

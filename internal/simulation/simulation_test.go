@@ -20,7 +20,7 @@ import (
 
 var (
 	firstSeed = flag.Uint64("first", 1, "the first seed")
-	seeds     = flag.Int("seeds", 0, "how many seeds to run; 0: as many as five simulated hours take")
+	seeds     = flag.Int("seeds", 0, "how many seeds to run; 0: as many as seven simulated hours take")
 	episodes  = flag.Int("episodes", 10, "faults and commands in a schedule; with fewer, a run covers more households")
 	machines  = flag.Int("machines", 8, "skip households with more machines, which take much longer")
 	onlyDisks = flag.Bool("disks", false, "skip households in which no disk is copied or replaced")
@@ -43,23 +43,28 @@ func judge(t *testing.T, r Result) {
 
 func TestSeeds(t *testing.T) {
 	if testing.Short() {
-		t.Skip("simulates five hours")
+		t.Skip("simulates seven hours")
 	}
 	if *episodes < 1 {
 		t.Fatalf("-episodes is %d, want at least 1", *episodes)
 	}
 	var simulated time.Duration
+	// Without -seeds, households whose disks are replaced have time of their own, so that they displace no others.
+	left := map[bool]time.Duration{false: 5 * time.Hour, true: 2 * time.Hour}
+	if *onlyDisks {
+		left[false] = 0
+	}
 	var households int
 	counts, cpu := map[string]int{}, cpuTime(t)
 	enough := func() bool {
 		if *seeds > 0 {
 			return households == *seeds
 		}
-		return simulated >= 5*time.Hour || t.Failed()
+		return left[false] <= 0 && left[true] <= 0 || t.Failed()
 	}
 	for seed := *firstSeed; !enough(); seed++ {
 		s := Generate(seed, *episodes)
-		if len(s.Machines) > max(*machines, 2) || *onlyDisks && !hasStories(seed) {
+		if len(s.Machines) > max(*machines, 2) || *onlyDisks && !hasStories(seed) || *seeds == 0 && left[hasStories(seed)] <= 0 {
 			continue
 		}
 		households++
@@ -69,6 +74,7 @@ func TestSeeds(t *testing.T) {
 			defer saveIfFailed(t, s, seed)
 			Run(t, s, func(t *testing.T, r Result) {
 				simulated += r.Simulated
+				left[hasStories(seed)] -= r.Simulated
 				for what, n := range r.Counts {
 					counts[what] += n
 				}
