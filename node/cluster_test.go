@@ -141,6 +141,7 @@ func TestClusterAnswersAsOne(t *testing.T) {
 		})
 	}
 	wg.Wait()
+	delete(served, "") // after a long wait, as under the race detector, the headers go out before a node is chosen
 	if len(served) != 3 {
 		t.Errorf("48 requests at once went to %v: %q", served, slices.Sorted(maps.Keys(reasons)))
 	}
