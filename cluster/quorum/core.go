@@ -137,6 +137,9 @@ func votersOf(servers []raft.Server) []member.ID {
 // await waits for what raft does, no longer than the context lasts. Raft's futures
 // know no context, so a goroutine waits for them until they end or raft does.
 func (k *core) await(ctx context.Context, start func() raft.Future) error {
+	if k.raft.State() == raft.Shutdown { // it may still queue a transfer of the leadership, and never answer
+		return raft.ErrRaftShutdown
+	}
 	defer k.activity.Hold()()
 	done := make(chan error, 1)
 	k.waits.Go(func() { done <- start().Error() })

@@ -175,3 +175,22 @@ func TestConcurrentDeleteRange(t *testing.T) {
 		})
 	}
 }
+
+// Raft queues a transfer of the leadership even after its shutdown, and then never answers.
+func TestAClosedCoreStartsNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		defer w.stopAll()
+		n := w.cluster(1, nil)[0]
+		k, err := n.q.current()
+		must(t, err)
+		n.stop()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		for range 20 {
+			if err := k.await(ctx, k.raft.LeadershipTransfer); !errors.Is(err, raft.ErrRaftShutdown) {
+				t.Fatalf("got %v, want ErrRaftShutdown", err)
+			}
+		}
+	})
+}
