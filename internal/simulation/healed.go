@@ -88,6 +88,12 @@ func (w *world) rush() {
 
 // checkLoadedOnce finds a model that was evicted before it had served the request that waited for it.
 func (w *world) checkLoadedOnce(m *model, since time.Time) {
+	allowed := 1
+	w.locked(func() {
+		if m.pinned > 0 { // the planner loads it too, perhaps on a node for which the request does not wait
+			allowed++
+		}
+	})
 	for _, n := range w.nodes {
 		loads := 0
 		for _, l := range n.Loads() {
@@ -95,7 +101,7 @@ func (w *world) checkLoadedOnce(m *model, since time.Time) {
 				loads++
 			}
 		}
-		if loads > 1 {
+		if loads > allowed {
 			w.violate(LoadsStop, "%s loaded %s %d times for one request", n.plan.Name, m.Name, loads)
 		}
 	}

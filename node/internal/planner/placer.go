@@ -207,6 +207,8 @@ func (pl *Placer) do(ctx context.Context, o order, why string) error {
 		return err
 	case o.action == actPreload:
 		return pl.preload(ctx, m)
+	case o.action == actPin:
+		p.env.Log.Info("loading a model for its pin", "model", o.name)
 	case o.action == actAdd:
 		why = "the planner added a replica: " + why
 		victims, fits := p.runner.Pool.Victims(p.runner.Layouts.LocalOffer(m.Model).Memory, p.runner.Pool.Capacity())
