@@ -128,12 +128,11 @@ func (w *world) pull(n *host, m *model) bool {
 			m.newest, m.deleted = max(version, 1), false
 			clear(m.holders)
 		}
-		m.holders[n] = version == m.newest
+		claimed := version > 0 && !w.claim(n, m, version).void
+		// A disk that returns can bring a deletion which this node has yet to apply, pull or not.
+		m.holders[n] = version == m.newest && (claimed || w.rewound.IsZero())
 		maps.DeleteFunc(m.holders, func(_ *host, has bool) bool { return !has })
 		m.doubtful = version == 0 || n.installed.After(began) || len(m.holders) == 0
-		if version > 0 {
-			w.claim(n, m, version)
-		}
 	})
 }
 
