@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"slices"
 	"time"
 
@@ -18,6 +19,7 @@ import (
 	"tandem/node/internal/kvcache"
 	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
+	"tandem/node/models"
 	"tandem/scheduler"
 	"tandem/xfer"
 )
@@ -77,6 +79,9 @@ func (dp *Dispatcher) begin(ctx context.Context, place *Placement, u *Handle, r 
 		return nil, err
 	}
 	loaded, release, err := u.hold(continuing(ctx, r), u.needFor(r))
+	if errors.Is(err, models.ErrNotFound) { // another node may still have it
+		return nil, contract.Busy(http.StatusServiceUnavailable, time.Second, "model %s was removed from node %s during the request", u.model.Name, dp.env.Config.Name)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -399,7 +404,7 @@ func (r *relay) move(ctx context.Context, lost *rpc.LostError) error {
 				return errNoFailover(r.place.Decode, &scheduler.TooLongError{Tokens: long.Tokens, Max: long.Context})
 			}
 			if ctx.Err() != nil || !rpc.Retryable(err) {
-				return err
+				return rpc.Refusal(r.use.model.Name, err)
 			}
 			r.dispatcher.fleet.Router.RecordRefusal(place.node, r.use.model, err)
 			if refused, last = append(refused, place.node), err; handovers > 0 && r.dispatcher.headMoved(r.use.model, err) {
