@@ -157,6 +157,9 @@ func (n *Node) report(list []models.Model, room room) reports.LoadReport {
 			l.ContextLimit, l.FastContext = o.Limit, o.Fast.Context
 		} else {
 			o := room.offers[m.Name]
+			if !o.Fits { // a pipeline becomes possible as soon as a peer connects
+				o = n.runner.Layouts.NextOffer(m)
+			}
 			l = reports.ModelLoad{Ready: o.Fits, Crowded: o.Fits && n.runner.Pool.Crowded(o.Memory, room.have), LoadMs: scheduler.EstimatedLoadMs(m.Size),
 				Context: o.Context, ContextLimit: o.Limit, FastContext: o.Fast.Context, Slots: o.Slots, QueueMax: n.env.Config.Queue}
 			victims, _ := n.runner.Pool.Victims(o.Memory, room.have)

@@ -40,13 +40,18 @@ func (s *viewSync) expect() {
 // AwaitViews waits until the models and cached blocks of nodes that have just started are
 // known, this one included.
 func (fl *Fleet) AwaitViews(ctx context.Context) {
-	for fl.mesh.IsOpen() && fl.syncing() {
+	for fl.Syncing() {
 		select {
 		case <-time.After(viewSyncPoll):
 		case <-ctx.Done():
 			return
 		}
 	}
+}
+
+// Syncing reports whether AwaitViews would wait.
+func (fl *Fleet) Syncing() bool {
+	return fl.mesh.IsOpen() && fl.syncing()
 }
 
 func (fl *Fleet) syncing() bool {

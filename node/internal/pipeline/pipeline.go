@@ -116,9 +116,14 @@ func (p *Manager) Report(r *reports.LoadReport, list []models.Model) {
 		}
 		r.Stages.Splits = append(r.Stages.Splits, m.Digest)
 		l := &r.Models[i]
-		l.Ready = l.Ready && p.takesRequests(m)
+		l.Ready = (l.Ready || p.justWoke()) && p.takesRequests(m)
 		l.Fingerprint, l.BlockTokens, l.KVBytes, l.StateBytes = stagedKV, 0, 0, 0
 	}
+}
+
+// justWoke reports whether this node may not know its peers' memory yet. A load waits for it.
+func (p *Manager) justWoke() bool {
+	return p.env.Config.SleepAfter > 0 && p.fleet.Syncing()
 }
 
 // stagedKV matches no node's KV fingerprint, so placement plans no transfer to or from a pipeline.
