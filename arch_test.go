@@ -119,7 +119,7 @@ var mayImport = map[string][]string{
 	parts + "engines":        uses("config datadir layout", "node/engine node/engine/install node/engine/stock node/engine/worker node/models/builtin node/models/gguf node/models/gguf/gguftest"),
 	parts + "proc":           uses("config engines event", "node/engine"),
 	parts + "rpc":            uses("contract engines", "cluster/member cluster/quorum node/chat node/engine node/grammar node/models node/models/gguf node/models/safetensors scheduler xfer"),
-	parts + "prompt":         uses("contract rpc", "node/chat node/engine node/grammar node/models/safetensors"),
+	parts + "prompt":         uses("contract gbnfparse rpc", "node/chat node/engine node/grammar node/models/safetensors"),
 	parts + "mesh":           uses("config contract event proc", "cluster cluster/identity cluster/member cluster/quorum internal/platform/power xfer"),
 	parts + "secrets":        uses("catalog config contract datadir mesh proc rpc", "cluster/identity cluster/member cluster/quorum internal/certs node/api xfer"),
 	parts + "kvcache":        uses("contract datadir event proc prompt rpc", "kvstore kvstore/block node/engine node/models/gguf xfer"),

@@ -129,7 +129,7 @@ func TestDerivedGrammarAgreesWithParser(t *testing.T) {
 }
 
 func TestArgumentsInAnyOrder(t *testing.T) {
-	for _, name := range []string{"tagged/xml", "python/list", "literal/bare"} {
+	for _, name := range inventedNames() {
 		tpl := invented(t, name, false)
 		c, err := tpl.ToolConstraint(agentTools(), ToolChoice{Mode: "required"}, false, false, nil)
 		if err != nil {

@@ -26,7 +26,10 @@ type Builder struct {
 	warnings    []string
 }
 
-type rule struct{ name, body string }
+type rule struct {
+	name, body string
+	anyOrder   string // the body of its any-order comment, if it has one
+}
 
 // ruleBytes is what a rule has besides name and body.
 const ruleBytes = len(" ::= \n")
@@ -112,6 +115,7 @@ func (b *Builder) text(root string) string {
 	for _, r := range b.rules {
 		out.WriteString(r.name + " ::= " + r.body + "\n")
 	}
+	out.WriteString(b.anyOrderComments(MaxGrammarBytes - out.Len()))
 	return out.String()
 }
 
@@ -158,7 +162,7 @@ func (b *Builder) fill(name, body string) {
 	if b.at != nil {
 		b.origin[name] = b.at
 	}
-	b.rules = append(b.rules, rule{name, body})
+	b.rules = append(b.rules, rule{name: name, body: body})
 	b.size += len(name) + len(body) + ruleBytes
 }
 

@@ -100,6 +100,9 @@ const (
 	proofDepth = 6
 	// nameClassesMax bounds the combinations of an object's patternProperties.
 	nameClassesMax = 64
+	// anyOrderMax bounds the members of one tool's objects that may come in any order. In a union,
+	// the sampler may have to follow all of them at once.
+	anyOrderMax = 4096
 	// verbatimCountMax is the largest length bound that is exact for an unescaped string.
 	verbatimCountMax = 128
 	// warningsMax bounds the relaxed keywords that are listed: they go into HTTP headers.

@@ -264,15 +264,8 @@ const inlineMax = 16
 // implies. Values of the text have others.
 const stringSchemaID = -1
 
-// members is an object with declared properties, in their order, any of the
-// optional ones left out, and perhaps others behind.
-//
-// The grammar is linear in the number of properties, nearly: place i is where
-// property i or a later one begins, right after the quote of its name. From a
-// place one can go to any property up to the next required one. These are covered
-// by few intervals of a length that is a power of two, and the names of an
-// interval share their beginnings. So few ways are open at a place, however many
-// properties could follow.
+// members is an object with declared properties, any of the optional ones left out,
+// and perhaps others.
 func (c *compiler) members(s *spec, p *objectPlan, x syntax) (string, error) {
 	m := &memberRules{compiler: c, x: x, properties: p.properties, intervals: map[[2]int]string{}, members: map[int]string{}}
 	if p.extensible() {
@@ -282,27 +275,49 @@ func (c *compiler) members(s *spec, p *objectPlan, x syntax) (string, error) {
 		}
 		m.other = other
 	}
+	var list string
 	if n := len(p.properties); x.quote == "" && n > 1 && n <= unorderedMax {
-		return c.unordered(p, x, m.other), nil
+		list = c.unordered(p, x, m.other)
+	} else {
+		var err error
+		if list, err = m.ordered(); err != nil {
+			return "", err
+		}
 	}
+	switch {
+	case list == "" && p.min > 0:
+		return "", impossible(p.at, "minProperties", "an object cannot have properties")
+	case list == "":
+		return x.wrap(""), nil
+	}
+	list = join(c.anyOrder(p, x, m.other, list), x.blank)
+	if p.min > 0 || slices.ContainsFunc(p.properties, func(p property) bool { return p.required }) {
+		return x.wrap(list), nil
+	}
+	return x.wrap("(" + list + ")?"), nil
+}
+
+// ordered is one or more members in the schema's order; "" if there can be none.
+//
+// The grammar is linear in the number of properties, nearly: place i is where
+// property i or a later one begins, right after the quote of its name. From a
+// place one can go to any property up to the next required one. These are covered
+// by few intervals of a length that is a power of two, and the names of an
+// interval share their beginnings. So few ways are open at a place, however many
+// properties could follow.
+func (m *memberRules) ordered() (string, error) {
 	m.findRequired()
 	// From the last, since each refers to the next: no deep recursion, and it stops at the size limit.
-	for i := len(p.properties) - 1; i >= 0; i-- {
-		if m.member(i); c.size > MaxGrammarBytes {
+	for i := len(m.properties) - 1; i >= 0; i-- {
+		if m.member(i); m.size > MaxGrammarBytes {
 			return "", errTooLarge()
 		}
 	}
 	first := m.place(0)
-	blank := x.blank
-	switch {
-	case first == "" && p.min > 0:
-		return "", impossible(p.at, "minProperties", "an object cannot have properties")
-	case first == "":
-		return x.wrap(""), nil
-	case m.required[0] < len(m.properties) || p.min > 0:
-		return x.wrap(join(x.keyOpen, first, blank)), nil
+	if first == "" {
+		return "", nil
 	}
-	return x.wrap("(" + join(x.keyOpen, first, blank) + ")?"), nil
+	return join(m.x.keyOpen, first), nil
 }
 
 // otherMember is an undeclared property from behind the first quote of its name.

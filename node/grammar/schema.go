@@ -40,6 +40,7 @@ type compiler struct {
 	texts    *terms
 
 	derivedIDs int
+	anyOrdered int            // members of the objects that anyOrder has defined
 	omitted    int            // violations of negated schemas that could not be expressed
 	expansions map[*value]int // by a keyword's argument: the alternatives that it added
 	costs      map[*value]int // by a keyword's argument: the work and bytes of its automata

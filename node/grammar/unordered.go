@@ -5,9 +5,8 @@ import (
 	"strings"
 )
 
-// Models that write arguments in a Notation do not keep to the schema's order, and some
-// templates sort them. With a fixed order, writing one optional argument would silently rule
-// out those declared before it.
+// This file approximates any order in plain GBNF, for arguments in a Notation, which some
+// templates sort. Only nodes up to release 0.4.0 use these rules; later ones follow anyOrder.
 
 const (
 	// unorderedMax bounds the properties of an object whose members may come in any order.
@@ -27,7 +26,7 @@ type permutations struct {
 	rules    map[uint64]string // by the set of tracked members that have been written
 }
 
-// unordered is an object with members in any order. other is as in memberRules.
+// unordered is one or more members in any order. other is as in memberRules.
 func (c *compiler) unordered(p *objectPlan, x syntax, other string) string {
 	var required, optional []string
 	for _, property := range p.properties {
@@ -56,11 +55,7 @@ func (c *compiler) unordered(p *objectPlan, x syntax, other string) string {
 		}
 		first = append(first, join(extra, m.after(0)))
 	}
-	members := "(" + strings.Join(append(first, m.next(0, "")...), " | ") + ") " + x.blank
-	if len(required) == 0 && p.min == 0 {
-		members = "(" + members + ")?"
-	}
-	return x.wrap(members)
+	return "(" + strings.Join(append(first, m.next(0, "")...), " | ") + ")"
 }
 
 // next lists the tracked members that may follow those in written, each with what follows it.

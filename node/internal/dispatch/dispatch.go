@@ -111,7 +111,7 @@ func (dp *Dispatcher) Dispatch(ctx context.Context, u *Handle, r *contract.Reque
 			dp.fleet.Router.Release(first.Reservations...)
 			return Placement{}, err
 		}
-		dp.warnOfBudget(&place, p)
+		dp.warnOfOlderNodes(&place, p)
 		if first.node == "" {
 			first = place
 		} else {

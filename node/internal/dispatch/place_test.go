@@ -72,7 +72,7 @@ func TestReasoningBudgetPrefersNodesThatEnforceIt(t *testing.T) {
 	u := &Handle{dispatcher: p, model: runner.Target{Model: models.Model{Name: "m", Digest: "d1"}}, prefers: prefers(plan)}
 	for range 20 {
 		place, err := p.place(u, "", []int32{1}, 1, nil, false)
-		if p.warnOfBudget(&place, plan); err != nil || place.node != "young" || plan.Warnings != nil {
+		if p.warnOfOlderNodes(&place, plan); err != nil || place.node != "young" || plan.Warnings != nil {
 			t.Fatalf("placed on %q with %q: %v", place.node, plan.Warnings, err)
 		}
 	}
@@ -83,8 +83,31 @@ func TestReasoningBudgetPrefersNodesThatEnforceIt(t *testing.T) {
 	split := Placement{node: "young", Pipeline: &contract.Pipeline{Stages: []contract.Stage{{NodeID: "young"}, {NodeID: "old"}}}}
 	for _, place := range []Placement{lastResort, split} {
 		plan.Warnings = nil
-		if p.warnOfBudget(&place, plan); len(plan.Warnings) != 1 || !strings.Contains(plan.Warnings[0], "upgrade node old") {
+		if p.warnOfOlderNodes(&place, plan); len(plan.Warnings) != 1 || !strings.Contains(plan.Warnings[0], "upgrade node old") {
 			t.Errorf("on %q: warnings %q", place.node, plan.Warnings)
+		}
+	}
+}
+
+func TestOlderNodeWarnsOfArgumentOrder(t *testing.T) {
+	env := &proc.Env{ID: "a"}
+	p := &Dispatcher{env: env, runner: runner.Idle(env), fleet: fleet.New(env, nil, nil, catalog.Options{})}
+	p.fleet.AddUnreachable("old", reports.LoadReport{Capabilities: []string{reports.CapBudget}})
+	p.fleet.AddUnreachable("young", reports.LoadReport{Capabilities: []string{reports.CapAnyOrder}})
+	const plain = "root ::= \"a,b\"\n"
+	const anyOrder = plain + `#any-order root ::= ("") (",") ("a") ("b")`
+	for _, tc := range []struct {
+		node          member.ID
+		grammar, want string
+	}{
+		{"old", anyOrder, "tool arguments out of the schema's order may be lost: upgrade node old"},
+		{"old", plain, ""},
+		{"young", anyOrder, ""},
+	} {
+		plan := &prompt.Plan{Sampling: engine.Sampling{Grammar: tc.grammar}}
+		p.warnOfOlderNodes(&Placement{node: tc.node}, plan)
+		if got := strings.Join(plan.Warnings, "; "); got != tc.want {
+			t.Errorf("%+v: got %q", tc, got)
 		}
 	}
 }

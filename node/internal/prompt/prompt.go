@@ -11,6 +11,7 @@ import (
 	"tandem/node/chat"
 	"tandem/node/engine"
 	"tandem/node/internal/contract"
+	"tandem/node/internal/gbnfparse"
 )
 
 // Plan is a request in terms of the engine: one token list per prompt, and how
@@ -43,6 +44,9 @@ func (p *Plan) Longest() (n int) {
 	}
 	return n
 }
+
+// AnyOrder reports whether the grammar lets a tool's arguments come in any order.
+func (p *Plan) AnyOrder() bool { return gbnfparse.AnyOrderSource(p.Sampling.Grammar) != "" }
 
 // Prepare renders and tokenises the prompts and compiles the constraints. All
 // that can be refused because of the model is refused here. A request may have as many

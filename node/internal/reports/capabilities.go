@@ -10,6 +10,9 @@ const CapNoDisk = "nodisk"
 // CapBudget is the capability of a node that honours engine.Sampling.ReasoningBudget.
 const CapBudget = "reasoning_budget"
 
+// CapAnyOrder is the capability of a node whose sampler reads the any-order comments of a grammar.
+const CapAnyOrder = "any_order"
+
 // CapRerankTruncate is the capability of a node that truncates the documents of a reranking.
 const CapRerankTruncate = "rerank_truncate"
 
@@ -22,6 +25,7 @@ const CapFirstInput = "first_input"
 var Features = map[string]string{
 	CapNoDisk:         "the disk cache opt-out",
 	CapBudget:         "a reasoning budget",
+	CapAnyOrder:       "tool arguments in any order",
 	CapRerankTruncate: "truncation of documents",
 	CapFirstInput:     "the position of a part",
 }

@@ -50,6 +50,13 @@ const (
 	opSplit            // goes on at next and at arg
 	opCall             // arg is the rule, which returns to next
 	opReturn           // the end of a rule
+
+	// Instructions of a list whose members come in any order.
+	opListBegin   // pushes an empty set for arg members
+	opUnmarked    // continues only if member arg is not in the set
+	opMark        // adds member arg to the set
+	opAnyUnmarked // continues only if one of the first arg members is not in the set
+	opListEnd     // continues only if the first arg members are in the set, and pops it
 )
 
 type inst struct {
@@ -77,11 +84,23 @@ type Grammar struct {
 
 // Compile reads a grammar whose text is what the rule "root" matches.
 func Compile(src string) (*Grammar, error) {
-	rules, fault := gbnfparse.Parse(src, gbnfparse.Options{MaxBytes: SourceBytesMax, MaxDepth: NestingMax, MaxRepeat: RepeatMax})
+	options := gbnfparse.Options{MaxBytes: SourceBytesMax, MaxDepth: NestingMax, MaxRepeat: RepeatMax}
+	rules, fault := gbnfparse.Parse(src, options)
 	if fault != nil {
 		return nil, errorAt(src, fault.At, fault.Reason)
 	}
-	c := &compiler{src: src, rules: map[string]int32{}, classes: map[string]int32{}}
+	if lists := anyOrderRules(src, options); len(lists) > 0 {
+		// Comments never make a grammar invalid: if they exceed a limit, the plain rules apply.
+		if g, err := compileRules(src, rules, lists); err == nil {
+			return g, nil
+		}
+	}
+	return compileRules(src, rules, nil)
+}
+
+// compileRules compiles rules, of which those named in lists are replaced.
+func compileRules(src string, rules []gbnfparse.Rule, lists map[string]anyOrder) (*Grammar, error) {
+	c := &compiler{src: src, lists: lists, rules: map[string]int32{}, classes: map[string]int32{}}
 	if err := c.compile(rules); err != nil {
 		return nil, err
 	}
@@ -105,6 +124,7 @@ type compiler struct {
 	names    []string
 	rules    map[string]int32
 	bodies   []gbnfparse.Node
+	lists    map[string]anyOrder
 	classes  map[string]int32
 	automata []*automaton
 
@@ -140,6 +160,9 @@ func (c *compiler) compile(rules []gbnfparse.Rule) (err error) {
 }
 
 func (c *compiler) declare(name string, body gbnfparse.Node) int32 {
+	if list, ok := c.lists[name]; ok {
+		body = list
+	}
 	id := int32(len(c.bodies))
 	c.rules[name] = id
 	c.names = append(c.names, name)
@@ -180,6 +203,8 @@ func (c *compiler) node(n gbnfparse.Node, next int32) int32 {
 		return start
 	case gbnfparse.Repeat:
 		return c.repeat(n, next)
+	case anyOrder:
+		return c.anyOrder(n, next)
 	}
 	panic(fmt.Sprintf("gbnf: node %T", n))
 }

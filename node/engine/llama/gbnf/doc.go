@@ -17,6 +17,7 @@
 // underscore; a rule may go on in the next line if that begins with "|"; tokens
 // by name or number (<think>, <[42]>) are refused; NUL is matched by neither "."
 // nor an inverted class. Text is UTF-8; a token may end inside a character.
+// A comment can redefine a rule as a list in any order; see gbnfparse.AnyOrderPrefix.
 //
 // A Grammar is safe for concurrent use. Nothing here blocks except on its lock,
 // and there are no goroutines. Compile returns a *Error with line and column.

@@ -356,6 +356,7 @@ func FuzzCompile(f *testing.F) {
 	f.Add(jsonGrammar, `{"a":1}`)
 	f.Add(`root ::= (("a"?)*)* [^b-c]{2,3} | x`+"\nx ::= .", "aaa")
 	f.Add("root ::= root", "")
+	f.Add(anyOrderGrammar, "{<a,<b{<c,<a},<c}")
 	f.Fuzz(func(t *testing.T, src, text string) {
 		if len(src) > 1<<12 || len(text) > 1<<8 {
 			return

@@ -60,6 +60,8 @@ func (g *Grammar) firstCalls() [][]int32 {
 		switch i := g.prog[at.pc]; i.op {
 		case opSplit:
 			todo = append(todo, place{at.rule, i.next}, place{at.rule, i.arg})
+		case opListBegin, opUnmarked, opMark, opAnyUnmarked, opListEnd:
+			todo = append(todo, place{at.rule, i.next})
 		case opReturn:
 			nullable[at.rule] = true
 			todo = append(todo, waiting[at.rule]...)

@@ -25,15 +25,15 @@ const (
 // frame is a stack of places to return to; nil is the empty one. Equal stacks
 // are one frame as long as the grammar keeps it.
 type frame struct {
-	ret    int32
-	depth  int32
-	id     uint32
-	parent *frame
+	frameKey
+	depth int32
+	id    uint32
 }
 
 type frameKey struct {
 	ret    int32
 	parent *frame
+	marks  memberSet // in the frame of an any-order list: the members written so far
 }
 
 // thread waits for a byte at an opByte or opClass.
@@ -192,16 +192,15 @@ func (f *frame) number() uint32 {
 	return f.id
 }
 
-// push is the stack with one more place to return to.
-func (g *Grammar) push(ret int32, parent *frame) *frame {
-	key := frameKey{ret, parent}
+// push is the stack with one more frame.
+func (g *Grammar) push(key frameKey) *frame {
 	if f, ok := g.frames[key]; ok {
 		return f
 	}
 	g.ids++
-	f := &frame{ret: ret, id: g.ids, parent: parent, depth: 1}
-	if parent != nil {
-		f.depth = parent.depth + 1
+	f := &frame{frameKey: key, id: g.ids, depth: 1}
+	if key.parent != nil {
+		f.depth = key.parent.depth + 1
 	}
 	g.frames[key] = f
 	return f
@@ -274,7 +273,7 @@ func (w *closure) follow(g *Grammar, i inst, stack *frame) {
 		// A call at the end of a rule needs no way back: repetition by
 		// recursion does not grow the stack.
 		if g.prog[i.next].op != opReturn {
-			stack = g.push(i.next, stack)
+			stack = g.push(frameKey{ret: i.next, parent: stack})
 		}
 		if stack != nil && stack.depth > depthMax {
 			w.overflow = true
@@ -287,5 +286,9 @@ func (w *closure) follow(g *Grammar, i inst, stack *frame) {
 			return
 		}
 		w.todo = append(w.todo, thread{pc: stack.ret, stack: stack.parent})
+	default:
+		if stack, ok := g.followList(i, stack); ok {
+			w.todo = append(w.todo, thread{pc: i.next, stack: stack})
+		}
 	}
 }
