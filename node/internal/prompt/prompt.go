@@ -64,13 +64,8 @@ func Prepare(ctx context.Context, model *Model, room int, r *contract.Request) (
 	if err := checkRequestTokenIDs(model.Vocab, r); err != nil {
 		return nil, err
 	}
-	if err := buildBoundedPrompts(ctx, model, r, p); err != nil {
+	if err := buildFittingPrompts(ctx, model, r, p); err != nil {
 		return nil, err
-	}
-	for _, prompt := range p.Prompts {
-		if len(prompt)+1 > room {
-			return nil, contract.ContextExceeded(len(prompt), room)
-		}
 	}
 	if err := p.locateImages(model.images); err != nil {
 		return nil, err

@@ -62,7 +62,7 @@ func prependHistory(vocab engine.Vocab, r *contract.Request, p *Plan) {
 
 // RenderMessages applies the chat template.
 func RenderMessages(ctx context.Context, template *chat.Template, r *contract.Request) (chat.Prompt, error) {
-	return template.Render(ctx, chat.Input{Messages: r.Messages, Tools: r.Tools, Choice: r.ToolChoice, Args: r.TemplateArgs, Think: r.Think,
+	return template.Render(ctx, chat.Input{Messages: withFormatInstruction(r), Tools: r.Tools, Choice: r.ToolChoice, Args: r.TemplateArgs, Think: r.Think,
 		KeepReasoning: r.KeepReasoning, Now: time.Now(), AddGenerationPrompt: true, Continue: r.Continue})
 }
 
@@ -189,7 +189,7 @@ func tokenizePrompts(vocab engine.Vocab, prompts []contract.Prompt, p *Plan) err
 // be called, an answer is calls or has the format.
 func constrain(template *chat.Template, r *contract.Request, p *Plan) error {
 	s, text := &p.Sampling, jsonText(r.Format)
-	tools := r.Messages != nil && len(r.Tools) > 0 && r.ToolChoice.Mode != "none"
+	tools := usesTools(r)
 	var err error
 	switch {
 	case tools && r.Format.Grammar != "":
