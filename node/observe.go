@@ -18,7 +18,7 @@ func (n *Node) observe(r api.RequestRecord) {
 	}
 	n.env.Events.Emit(event.RequestFinished{ID: r.ID, Endpoint: r.Endpoint, Model: model, Outcome: string(r.Outcome), Status: r.Status, Error: r.Error,
 		PromptTokens: r.PromptTokens, CachedTokens: r.CachedTokens, CompletionTokens: r.CompletionTokens,
-		DraftTokens: r.DraftTokens, AcceptedTokens: r.AcceptedTokens,
+		DraftTokens: r.DraftTokens, AcceptedTokens: r.AcceptedTokens, OverruledTokens: r.OverruledTokens,
 		TTFT: r.TTFT.Seconds(), Seconds: r.Total.Seconds(), Load: r.Load.Seconds(), Queue: r.Queue.Seconds(), Prefill: r.Prefill.Seconds(),
 		Decode: r.Decode.Seconds(), Warning: r.Warning, Intervals: r.Intervals,
 		Node: r.Placed.Node, Reason: r.Placed.Reason, Split: r.Placed.Split, Key: r.Key, Saved: r.Saved, NoDiskCache: r.NoDiskCache})

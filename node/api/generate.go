@@ -274,8 +274,10 @@ func (g *generation) answer(res Result, err error) error {
 		g.open(Accepted{Model: g.call.Model, Created: g.meter.start})
 	}
 	if g.stream != nil {
+		defer warnOfOverruled(g.w, res.OverruledTokens, true)
 		return g.closeStream(res, err)
 	}
+	warnOfOverruled(g.w, res.OverruledTokens, false)
 	armWrite(g.w, g.server.cfg.WriteTimeout)
 	if err != nil {
 		e := g.server.explain(g.w, err)
@@ -314,14 +316,14 @@ func (g *generation) record(ctx context.Context, res Result, err error) {
 		Warning:      g.w.Header().Get(warningHeader),
 		Outcome:      g.meter.outcome(ctx, g.accepted != nil, err),
 		PromptTokens: res.PromptTokens, CachedTokens: res.CachedTokens, CompletionTokens: res.CompletionTokens,
-		DraftTokens: res.DraftTokens, AcceptedTokens: res.AcceptedTokens, Saved: res.Saved,
+		DraftTokens: res.DraftTokens, AcceptedTokens: res.AcceptedTokens, OverruledTokens: res.OverruledTokens, Saved: res.Saved,
 		Load: res.Load, Queue: res.Queue, Prefill: res.Prefill, Decode: res.Decode}
 	r.Error = errorCode(r.Outcome, err)
 	if g.accepted != nil {
 		r.Model, r.Placed.Node = g.accepted.Model, g.accepted.Node
 	}
 	g.server.charge(ctx, res.PromptTokens, res.CompletionTokens)
-	g.meter.record(&r)
+	g.meter.record(&r, res.FirstToken)
 	g.server.cfg.Observe(r)
 }
 

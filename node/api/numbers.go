@@ -53,7 +53,7 @@ func (s *Server) compute(d *numbersDialect) http.HandlerFunc {
 			record.Outcome = meter.outcome(r.Context(), false, err)
 			record.Error = errorCode(record.Outcome, err)
 			record.Warning = w.Header().Get(warningHeader)
-			meter.record(&record)
+			meter.record(&record, time.Time{})
 			s.cfg.Observe(record)
 		}()
 

@@ -51,12 +51,12 @@ func (m *meter) output(choice int) {
 
 func (m *meter) finish(f Finish) { m.reasons[f.Reason] = true }
 
-// record completes r with what was measured.
-func (m *meter) record(r *RequestRecord) {
+// record completes r with what was measured. firstToken is Result.FirstToken.
+func (m *meter) record(r *RequestRecord, firstToken time.Time) {
 	r.Total = m.now().Sub(m.start)
 	r.Intervals = m.intervals
-	if !m.first.IsZero() {
-		r.TTFT = m.first.Sub(m.start)
+	if first := cmp.Or(firstToken, m.first); !first.IsZero() {
+		r.TTFT = first.Sub(m.start)
 	}
 }
 

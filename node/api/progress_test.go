@@ -211,3 +211,45 @@ func FuzzFreeTextStream(f *testing.F) {
 		}
 	})
 }
+
+func TestOverruledTokensAreReported(t *testing.T) {
+	for _, api := range streamingAPIs {
+		for name, tc := range map[string]struct {
+			stream bool
+			load   time.Duration
+		}{"whole": {}, "stream": {stream: true}, "stream that opened early": {stream: true, load: time.Minute}} {
+			fields := api.fields
+			if !tc.stream {
+				fields = strings.Replace(fields, `"stream":true`, `"stream":false`, 1)
+			}
+			w := serveTimed(t, api.path, "{"+fields+"}", func(_ context.Context, _ *Request, out Sink) (Result, error) {
+				time.Sleep(tc.load)
+				a := accepted()
+				a.Warnings = []string{"earlier"}
+				out.Accepted(a)
+				return Result{OverruledTokens: 2}, errors.Join(out.Delta(0, Delta{Content: "Hello"}), out.Finish(0, Finish{Reason: "stop"}))
+			})
+			sent := w.Result().Header
+			if tc.stream {
+				sent = w.Result().Trailer
+			}
+			got := strings.Join(sent.Values(warningHeader), "\n")
+			if !strings.Contains(got, "overruled the model at 2 ") || !strings.Contains(got, "; earlier") || w.record.Warning != got || w.record.OverruledTokens != 2 {
+				t.Errorf("%s, %s: sent %q, recorded %+v", api.path, name, got, w.record)
+			}
+		}
+	}
+}
+
+func TestTTFTOfAHeldBackResponse(t *testing.T) {
+	w := serveTimed(t, "/v1/chat/completions", "{"+streamedHello+"}", func(_ context.Context, _ *Request, out Sink) (Result, error) {
+		out.Accepted(accepted())
+		time.Sleep(time.Second)
+		res := Result{FirstToken: time.Now()}
+		time.Sleep(3 * time.Second)
+		return res, errors.Join(out.Delta(0, Delta{Content: "Hello"}), out.Finish(0, Finish{Reason: "stop"}))
+	})
+	if w.record.TTFT != time.Second {
+		t.Errorf("TTFT %v, want 1s", w.record.TTFT)
+	}
+}

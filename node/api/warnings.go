@@ -38,6 +38,21 @@ func setWarning(w http.ResponseWriter, unknown, warnings []string) {
 	}
 }
 
+// warnOfOverruled adds a warning for Result.OverruledTokens to the header. It comes first, so that a
+// full header keeps it. A stream has sent its headers by now, and gets a trailer.
+func warnOfOverruled(w http.ResponseWriter, tokens int, streamed bool) {
+	if tokens == 0 {
+		return
+	}
+	h := w.Header()
+	warnings := []string{fmt.Sprintf("the grammar overruled the model at %d of its tokens, so the response may not be what the model meant: "+
+		"check that the prompt and the schema agree", tokens)}
+	setWarning(w, nil, append(warnings, h.Values(warningHeader)...))
+	if streamed && !strings.Contains(h.Get("Trailer"), warningHeader) {
+		h.Set(http.TrailerPrefix+warningHeader, h.Get(warningHeader))
+	}
+}
+
 // warn records a warning once.
 func (d *decoder) warn(format string, args ...any) {
 	text := fmt.Sprintf(format, args...)

@@ -102,6 +102,9 @@ type Output struct {
 	Token   Token
 	Piece   []byte // its bytes; may be part of a UTF-8 character; control tokens give none
 	Logprob *Logprob
+	// Overruled is set if Token replaces one that the grammar rejected, although the model gave it
+	// a probability of at least 90%.
+	Overruled bool `json:",omitempty"`
 }
 
 // Logprob is the natural logarithm of the chosen token's probability, before

@@ -71,6 +71,11 @@ type Result struct {
 
 	// DraftTokens were verified by speculative decoding, and AcceptedTokens of them became output.
 	DraftTokens, AcceptedTokens int
+	// OverruledTokens counts the tokens that the model was nearly sure of and the grammar rejected.
+	OverruledTokens int `json:",omitempty"`
+	// FirstToken is when the first token arrived; zero if unknown. The first Delta can be much
+	// later, as with a tool call that is sent whole.
+	FirstToken time.Time `json:"-"`
 
 	Saved Savings `json:",omitzero"`
 }

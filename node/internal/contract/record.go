@@ -24,12 +24,13 @@ type RequestRecord struct {
 	CompletionTokens int
 	DraftTokens      int // see Result
 	AcceptedTokens   int
+	OverruledTokens  int
 	Saved            Savings
 
 	Placed      Placed // of a generation, only Node: the one that began it
 	NoDiskCache bool
 
-	TTFT      time.Duration // from the request's arrival to its first output; 0: there was none
+	TTFT      time.Duration // from the request's arrival to its first token; 0: there was none
 	Intervals Intervals     // between outputs of one choice
 	Total     time.Duration
 

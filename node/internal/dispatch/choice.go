@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"time"
 
 	"tandem/node/chat"
 	"tandem/node/engine"
@@ -47,7 +48,10 @@ type choiceRun struct {
 	pending   []contract.TokenLogprob // of tokens whose text is still held back
 	generated int                     // tokens that the client was charged for
 	thoughts  int                     // of them inside thoughts
+	overruled int                     // of them in place of a token that the model was nearly sure of
 	reason    string
+
+	firstToken time.Time // when it arrived
 
 	// What a chat's client has got, for the next turn.
 	content, reasoning strings.Builder
@@ -75,9 +79,13 @@ func (c *choiceRun) run(ctx context.Context, out contract.Sink) error {
 			return rpc.EngineFailure(ctx, err)
 		}
 		if c.generated == 0 {
+			c.firstToken = time.Now()
 			c.prefilled()
 		}
 		c.generated++
+		if token.Overruled {
+			c.overruled++
+		}
 		if c.returnTokens {
 			c.tokens = append(c.tokens, token.Token)
 		}
@@ -192,6 +200,10 @@ func (c *choiceRun) addTo(total *contract.Result) {
 	total.ReasoningTokens += u.ReasoningTokens
 	total.DraftTokens += r.Drafted
 	total.AcceptedTokens += r.Accepted
+	total.OverruledTokens += c.overruled
+	if c.generated > 0 && (total.FirstToken.IsZero() || c.firstToken.Before(total.FirstToken)) {
+		total.FirstToken = c.firstToken
+	}
 	if c.first {
 		total.Saved.Add(c.answer.Saved())
 	}

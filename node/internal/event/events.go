@@ -143,6 +143,7 @@ type (
 		CompletionTokens int     `json:"completion_tokens"`
 		DraftTokens      int     `json:"draft_tokens,omitempty"`
 		AcceptedTokens   int     `json:"draft_tokens_accepted,omitempty"`
+		OverruledTokens  int     `json:"overruled_tokens,omitempty"`
 		TTFT             float64 `json:"ttft_seconds"`
 		Seconds          float64 `json:"seconds"`
 		// Load, Queue, Prefill and Decode are parts of Seconds, as the node that answered

@@ -54,6 +54,7 @@ type RequestTimeline struct {
 	CompletionTokens int `json:"completion_tokens"`
 	DraftTokens      int `json:"draft_tokens,omitempty"`
 	AcceptedTokens   int `json:"draft_tokens_accepted,omitempty"`
+	OverruledTokens  int `json:"overruled_tokens,omitempty"`
 
 	Seconds     float64 `json:"seconds"`
 	TTFTSeconds float64 `json:"ttft_seconds"`
@@ -185,6 +186,7 @@ func (t *Timelines) finish(e event.RequestFinished) {
 	r.Node, r.Reason = cmp.Or(r.Node, e.Node), cmp.Or(r.Reason, e.Reason)
 	r.Key, r.Saved, r.Split, r.NoDiskCache = e.Key, e.Saved, e.Split, e.NoDiskCache
 	r.DraftTokens, r.AcceptedTokens = e.DraftTokens, e.AcceptedTokens
+	r.OverruledTokens = e.OverruledTokens
 	r.Seconds, r.TTFTSeconds, r.Warning, r.Error = e.Seconds, e.TTFT, e.Warning, e.Error
 	r.LoadSeconds, r.QueueSeconds, r.PrefillSeconds, r.DecodeSeconds = e.Load, e.Queue, e.Prefill, e.Decode
 	for _, f := range r.Fetches {

@@ -414,3 +414,8 @@ extern "C" bool smp_force(smp_scratch * m, smp_sampler * s, const float * logits
         return true;
     });
 }
+
+extern "C" double smp_probability(smp_scratch * m, const float * logits, int32_t token) {
+    float top = max_value(logits, size_t(m->n_vocab));
+    return std::exp(double(logits[token]) - double(top)) / weigh(logits, m->n_vocab, top, 1, m->weights.data());
+}

@@ -66,6 +66,9 @@ bool smp_sample(smp_scratch * m, smp_sampler * s, float * logits, int64_t pos, c
 // smp_force is smp_sample with a given result, a token of the vocabulary.
 bool smp_force(smp_scratch * m, smp_sampler * s, const float * logits, int64_t pos, int32_t token);
 
+// smp_probability is the model's probability of a token, before bias, penalties and temperature.
+double smp_probability(smp_scratch * m, const float * logits, int32_t token);
+
 // smp_uniform is the number that decides draw number draw at pos.
 double smp_uniform(uint64_t seed, uint64_t pos, uint32_t draw);
 

@@ -134,10 +134,11 @@ func (m *Model) Sample(logits []float32, s engine.Sampler, pos int) (engine.Outp
 		return engine.Output{}, fmt.Errorf("sampling: %d logits for a vocabulary of %d tokens", len(logits), m.vocab.Size())
 	}
 	sm := s.(*sampler)
-	if err := m.choose(sm, logits, pos); err != nil {
+	overruled, err := m.choose(sm, logits, pos)
+	if err != nil {
 		return engine.Output{}, err
 	}
-	out := engine.Output{Token: engine.Token(sm.result.token)}
+	out := engine.Output{Token: engine.Token(sm.result.token), Overruled: overruled}
 	sm.budget.Accept(out.Token)
 	out.Piece = m.vocab.Piece(out.Token, false)
 	if sm.result.n_top >= 0 {
@@ -158,21 +159,25 @@ func (m *Model) Guess(logits []float32, s engine.Sampler, pos int) (_ engine.Tok
 	return out.Token, err
 }
 
+// nearlySure is the probability from which a rejected token counts as engine.Output.Overruled.
+const nearlySure = 0.9
+
 // choose leaves the token for pos in s.result, and appends it to the grammar.
-func (m *Model) choose(s *sampler, logits []float32, pos int) error {
+func (m *Model) choose(s *sampler, logits []float32, pos int) (overruled bool, err error) {
 	if t, ok := s.budget.Forced(); ok && (s.grammar == nil || m.allows(s.grammar, t)) {
 		if !C.smp_force(m.c, s.c, floatPtr(logits), C.int64_t(pos), C.int32_t(t)) {
-			return errNoMemory
+			return false, errNoMemory
 		}
-		return nil
+		return false, nil
 	}
 	if err := m.draw(s, logits, pos, nil, 0); err != nil {
-		return err
+		return false, err
 	}
-	if s.grammar != nil && !m.allows(s.grammar, engine.Token(s.result.token)) {
-		return m.drawAllowed(s, logits, pos)
+	if s.grammar == nil || m.allows(s.grammar, engine.Token(s.result.token)) {
+		return false, nil
 	}
-	return nil
+	overruled = C.smp_probability(m.c, floatPtr(logits), s.result.token) >= nearlySure
+	return overruled, m.drawAllowed(s, logits, pos)
 }
 
 // draw chooses a token for pos; allowed is what a grammar lets follow, nil all.
