@@ -120,8 +120,8 @@ func TestEmbeddingsDecode(t *testing.T) {
 	}{
 		"text":     {decodeEmbeddings, `"input":"x"`, embedding{EmbedRequest: EmbedRequest{Inputs: []Prompt{{Text: "x", Plain: true}}}}},
 		"texts":    {decodeEmbeddings, `"input":["x","y"],"encoding_format":"base64","dimensions":8,"user":"u"`, embedding{EmbedRequest: EmbedRequest{Inputs: []Prompt{{Text: "x", Plain: true}, {Text: "y", Plain: true}}, Dimensions: 8}, base64: true}},
-		"ollama":   {decodeOllamaEmbed, `"input":["x"],"truncate":true,"options":{"num_ctx":9}`, embedding{EmbedRequest: EmbedRequest{Inputs: []Prompt{{Text: "x", Plain: true}}, Truncate: true, Context: 9}}},
-		"default":  {decodeOllamaEmbed, `"input":"x","foo":1`, embedding{EmbedRequest: EmbedRequest{Inputs: []Prompt{{Text: "x", Plain: true}}, Truncate: true}, warnings: []string{"foo"}}},
+		"ollama":   {decodeOllamaEmbed, `"input":["x"],"truncate":true,"options":{"num_ctx":9}`, embedding{EmbedRequest: EmbedRequest{Inputs: []Prompt{{Text: "x", Plain: true}}, Truncate: true, TruncateField: true, Context: 9}}},
+		"default":  {decodeOllamaEmbed, `"input":"x","foo":1`, embedding{EmbedRequest: EmbedRequest{Inputs: []Prompt{{Text: "x", Plain: true}}, Truncate: true, TruncateField: true}, warnings: []string{"foo"}}},
 		"old form": {decodeOllamaEmbeddings, `"prompt":"x"`, embedding{EmbedRequest: EmbedRequest{Inputs: []Prompt{{Text: "x", Plain: true}}}}},
 	} {
 		t.Run(name, func(t *testing.T) {

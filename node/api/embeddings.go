@@ -108,6 +108,7 @@ func decodeOllamaEmbed(body []byte) (*embedding, error) {
 	}
 	o.integer("dimensions", &e.Dimensions, 0, MaxDimensions)
 	o.flag("truncate", &e.Truncate)
+	e.TruncateField = true
 	o.embedCommon(e)
 	return e, o.err
 }

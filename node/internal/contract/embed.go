@@ -20,6 +20,8 @@ type EmbedRequest struct {
 	KeepAlive  *time.Duration
 
 	First int `json:",omitempty"` // of a part of a larger request: the position of Inputs[0] there
+
+	TruncateField bool `json:",omitempty"` // the client's route has the field truncate, so a refusal names it
 }
 
 // EmbedResult holds unit-length vectors in the order of the inputs.

@@ -52,6 +52,7 @@ var unguarded = map[string]string{
 	"kvtransfer.PrefillRequest.ToolStep":    "it keeps no checkpoints",
 	"kvtransfer.PrefillRequest.NoDiskCache": "it refuses the service that carries the field",
 	"contract.EmbedRequest.Context":         "it limits inputs to its own context instead of num_ctx",
+	"contract.EmbedRequest.TruncateField":   "its refusal of a long input advises /api/embed",
 	"engine.Request.Priority":               "it serves requests in the order of arrival",
 	"kvtransfer.PrefillRequest.Priority":    "it serves requests in the order of arrival",
 	"contract.EmbedRequest.Priority":        "it serves requests in the order of arrival",

@@ -14,7 +14,10 @@ import (
 // FitInputs tokenizes the inputs and ends each as the model expects. It refuses the first
 // that is too long, or truncates those and counts them if the client asked for that.
 func FitInputs(ctx context.Context, vocab engine.Vocab, limit int, r *contract.EmbedRequest, p *Plan) (truncated int, err error) {
-	const remedy = "; shorten it, or use /api/embed, which truncates by default (in Open WebUI: the embedding engine Ollama, or a smaller chunk size)"
+	remedy := "; shorten it, or use /api/embed, which truncates by default (in Open WebUI: the embedding engine Ollama, or a smaller chunk size)"
+	if r.TruncateField {
+		remedy = "; shorten it, or set truncate to true, which cuts its end (some clients send false by default)"
+	}
 	end, hasEnd := vocab.TextEnd()
 	if hasEnd {
 		limit--
@@ -65,7 +68,7 @@ func errInputTooLong(field, format string, args ...any) error {
 // RerankPairs makes one prompt of the query and each document. It refuses the first that is too
 // long, or truncates those and counts them if the client asked for that.
 func RerankPairs(ctx context.Context, vocab engine.Vocab, format *Format, limit int, r *contract.RerankRequest, p *Plan) (truncated int, err error) {
-	const remedy = "; shorten it, set max_tokens_per_doc, or use /v2/rerank, which truncates by default (in Open WebUI: the URL of the external reranker)"
+	const remedy = "; shorten it, set max_tokens_per_doc, or set truncate to true, which is the default of /v2/rerank (in Open WebUI: the URL of the external reranker)"
 	join, err := joiner(vocab, format, r.Query)
 	if err != nil {
 		return 0, err
