@@ -54,12 +54,17 @@ func (o *object) foundTool() string {
 		return text
 	}
 	delete(o.deferred, name)
+	return text + " Call it like the other tools. Its definition:\n" + toolDefinition(tool)
+}
+
+// toolDefinition describes a tool that a search has found, in one line.
+func toolDefinition(tool chat.Tool) string {
 	definition, _ := marshal(struct { // cannot fail: the schema was checked
 		Name        string          `json:"name"`
 		Description string          `json:"description,omitempty"`
 		Parameters  json.RawMessage `json:"parameters"`
 	}{tool.Name, tool.Description, tool.Parameters})
-	return text + " Call it like the other tools. Its definition:\n" + strings.TrimSpace(string(definition))
+	return strings.TrimSpace(string(definition))
 }
 
 // contextManagement reads the request to keep all reasoning. No other edit is applied.

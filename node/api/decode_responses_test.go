@@ -121,6 +121,8 @@ func FuzzResponses(f *testing.F) {
 	fuzzDecoder(f, all, checkCall, responseBody(`"input":"hi"`),
 		responseBody(`"input":[{"type":"reasoning","summary":[]},{"role":"assistant","content":[{"type":"output_text","text":"x"}]},{"type":"function_call","call_id":"c","name":"f","arguments":"{\"a\":1}"},{"type":"function_call_output","call_id":"c","output":"y"}]`),
 		responseBody(`"input":"hi","instructions":"i","tools":[{"type":"function","name":"f","parameters":{"type":"object"}}],"tool_choice":"required","text":{"format":{"type":"json_schema","name":"n","schema":true}}`),
+		responseBody(`"input":[`+agentTask+`,`+compactionItem(ollamaSummary)+`,{"type":"web_search_call"}]`),
+		responseBody(searchTools+`,"input":[`+searchAndResult+`]`),
 		responseBody(`"input":"hi","include":["message.output_text.logprobs"],"top_logprobs":20,"reasoning":{"effort":"none"},"stream":true,"metadata":{"a":"b"}`))
 }
 

@@ -61,7 +61,7 @@ type responseUsage struct {
 	Total int `json:"total_tokens"`
 }
 
-// responseItem is an item of output: reasoning, message, function_call or custom_tool_call.
+// responseItem is an item of output: reasoning, message, or a call of a tool.
 type responseItem struct {
 	ID        string          `json:"id"`
 	Type      string          `json:"type"`
@@ -72,7 +72,8 @@ type responseItem struct {
 	CallID    string          `json:"call_id,omitempty"`
 	Namespace string          `json:"namespace,omitempty"`
 	Name      string          `json:"name,omitempty"`
-	Arguments *string         `json:"arguments,omitempty"`
+	Execution string          `json:"execution,omitempty"`
+	Arguments any             `json:"arguments,omitempty"` // a string; of a tool search, an object
 	Input     *string         `json:"input,omitempty"`
 }
 
@@ -90,7 +91,7 @@ func (c *call) itemID(prefix string, index int) string {
 }
 
 func itemPrefix(kind string) string {
-	return map[string]string{"reasoning": "rs_", "message": "msg_", "function_call": "fc_", "custom_tool_call": "ctc_"}[kind]
+	return map[string]string{"reasoning": "rs_", "message": "msg_", "function_call": "fc_", "custom_tool_call": "ctc_", toolSearchCall: "tsc_"}[kind]
 }
 
 func (c *call) reasoningItem(index int, status, text string) responseItem {
@@ -114,11 +115,16 @@ func (c *call) callItem(index int, status string, t ToolCallDelta) responseItem 
 	tool := c.responses.called[t.Name]
 	kind := tool.callType()
 	item := responseItem{ID: c.itemID(itemPrefix(kind), index), Type: kind, Status: status, CallID: t.ID, Namespace: tool.namespace, Name: tool.name}
-	if tool.free {
+	switch {
+	case tool.free:
 		text := freeText(t.Arguments)
 		item.Input = &text
-	} else {
-		item.Arguments = &t.Arguments
+	case tool.search:
+		item.Name = ""
+		item.Execution = "client"
+		item.Arguments = searchArguments(t.Arguments)
+	default:
+		item.Arguments = t.Arguments
 	}
 	return item
 }
@@ -299,6 +305,9 @@ func (s *responsesStream) shut(b []byte, status string) []byte {
 			b = s.inputDelta(b, rest)
 		}
 		b = s.event(b, "response.custom_tool_call_input.done", s.at(false, responseEvent{Input: item.Input}))
+	case toolSearchCall: // its arguments have no events
+		s.tool.Arguments = text
+		item = s.call.callItem(index, status, s.tool)
 	default:
 		s.tool.Arguments = text
 		item = s.call.callItem(index, status, s.tool)
@@ -331,7 +340,7 @@ func (s *responsesStream) delta(b []byte, _ int, d *Delta) []byte {
 		b = s.event(b, "response.output_text.delta", s.at(true, responseEvent{Delta: &d.Content, Logprobs: appendTokens(nil, logprobs)}))
 	}
 	for _, t := range d.ToolCalls {
-		if open := s.kind == "function_call" || s.kind == "custom_tool_call"; !open || s.tool.Index != t.Index {
+		if open := s.kind == "function_call" || s.kind == "custom_tool_call" || s.kind == toolSearchCall; !open || s.tool.Index != t.Index {
 			b = s.open(b, s.call.responses.called[t.Name].callType(), t)
 		}
 		s.text.WriteString(t.Arguments)

@@ -13,6 +13,7 @@ import (
 type responseTool struct {
 	namespace, name string
 	free            bool // its input is text, not arguments
+	search          bool // it is the client's tool search
 }
 
 // modelName is the name that the model knows.
@@ -25,8 +26,11 @@ func (t responseTool) modelName() string {
 
 // callType is the type of its calls.
 func (t responseTool) callType() string {
-	if t.free {
+	switch {
+	case t.free:
 		return "custom_tool_call"
+	case t.search:
+		return toolSearchCall
 	}
 	return "function_call"
 }
@@ -46,7 +50,7 @@ func freeText(arguments string) string {
 // servers would run; they are left out, and the client is told.
 func (o *object) responseTools(c *call) []chat.Tool {
 	c.responses.called = map[string]responseTool{}
-	return o.responseToolList(c, "")
+	return c.withSearchTool(o.responseToolList(c, ""))
 }
 
 func (o *object) responseToolList(c *call, namespace string) []chat.Tool {
@@ -61,6 +65,8 @@ func (o *object) responseToolList(c *call, namespace string) []chat.Tool {
 			tools = append(tools, t.responseTool(c, namespace, kind == "custom"))
 		case kind == "namespace" && namespace == "":
 			tools = append(tools, t.responseNamespace(c)...)
+		case kind == toolSearch && namespace == "" && string(t.take("execution")) == `"client"`:
+			c.responses.search = t.searchTool()
 		default:
 			c.notes = append(c.notes, fmt.Sprintf("%s is left out: a tool of the type %q is not supported; functions, custom tools and namespaces of them are", t.path, clip.Text(kind, 40)))
 		}
@@ -161,6 +167,9 @@ func (o *object) responseToolChoice(tools []chat.Tool) chat.ToolChoice {
 
 // responseCall reads a call that the model made earlier.
 func (o *object) responseCall(kind string) chat.ToolCall {
+	if kind == toolSearchCall {
+		return chat.ToolCall{ID: o.searchID(), Name: toolSearch, Arguments: o.argumentText()}
+	}
 	call, tool := chat.ToolCall{}, responseTool{}
 	if !o.text("call_id", &call.ID, MaxIdentifier) || call.ID == "" {
 		o.bad("call_id", "is required")

@@ -28,6 +28,7 @@ type responseEcho struct {
 	user, truncation                                           string
 
 	called map[string]responseTool // by the names that the model knows
+	search *chat.Tool              // the tool search that the client runs, if it declares one
 }
 
 func decodeResponses(body []byte) (*call, error) {
@@ -88,8 +89,10 @@ func (o *object) responsePrompt(c *call) {
 	if o.text("instructions", &instructions, MaxBody) && instructions != "" {
 		c.Messages = append(c.Messages, chat.Message{Role: "system", Content: instructions})
 	}
-	c.Messages = append(c.Messages, o.responseInput()...)
+	turns := o.responseInput()
+	c.Messages = append(c.Messages, turns.messages...)
 	c.Tools = o.responseTools(c)
+	o.addFoundTools(c, turns.found)
 	c.ToolChoice = o.responseToolChoice(c.Tools)
 	c.ParallelToolCalls = o.parallelCalls(c.ToolChoice)
 	c.Format = o.responseText()
@@ -117,17 +120,17 @@ func (o *object) keep(name string) json.RawMessage {
 }
 
 // responseInput reads a text, or the items of a conversation.
-func (o *object) responseInput() []chat.Message {
+func (o *object) responseInput() responseTurns {
 	raw := o.take("input")
 	switch {
 	case raw == nil:
 		o.bad("input", "is required")
-		return nil
+		return responseTurns{}
 	case raw[0] == '"':
-		return []chat.Message{{Role: "user", Content: rawjson.Unquote(raw)}}
+		return responseTurns{messages: []chat.Message{{Role: "user", Content: rawjson.Unquote(raw)}}}
 	case raw[0] != '[':
 		o.wrong("input", raw, "a string or an array of items")
-		return nil
+		return responseTurns{}
 	}
 	items, ok := o.list("input", MaxMessages)
 	if ok && len(items) == 0 {
@@ -137,11 +140,17 @@ func (o *object) responseInput() []chat.Message {
 	for i, raw := range items {
 		o.object(at("input", i), raw).inputItem(&turn)
 		if o.err != nil {
-			return nil
+			return responseTurns{}
 		}
 	}
+	if len(items) > 0 && len(turn.messages) == 0 {
+		o.bad("input", "has no item that the model can read; add a message")
+	}
+	if len(turn.messages) > MaxMessages {
+		o.bad("input", "has more than %d messages, with those of its compaction items", MaxMessages)
+	}
 	nameResults(turn.messages)
-	return turn.messages
+	return turn
 }
 
 // responseTurns joins items into messages: thoughts, a text and the calls that follow
@@ -149,6 +158,7 @@ func (o *object) responseInput() []chat.Message {
 type responseTurns struct {
 	messages []chat.Message
 	open     bool // the last message is an answer that further items may belong to
+	found    []foundTool
 }
 
 // answer is the message that the items of an answer go into. A text begins a new one
@@ -176,18 +186,22 @@ func (o *object) inputItem(turn *responseTurns) {
 	switch kind {
 	case "message":
 		o.inputMessage(turn)
-	case "function_call", "custom_tool_call":
+	case "function_call", "custom_tool_call", toolSearchCall:
 		m := turn.answer(false)
 		if m.ToolCalls = append(m.ToolCalls, o.responseCall(kind)); len(m.ToolCalls) > MaxToolCalls {
 			o.bad("type", "more than %d calls follow one another", MaxToolCalls)
 		}
 	case "function_call_output", "custom_tool_call_output":
-		m := chat.Message{Role: "tool"}
-		if !o.text("call_id", &m.ToolCallID, MaxIdentifier) || m.ToolCallID == "" {
-			o.bad("call_id", "is required: it identifies the tool call of this result")
-		}
-		m.Content, _ = o.inputParts("output", "tool", true)
-		turn.add(m)
+		turn.add(o.toolOutput())
+	case "tool_search_output":
+		o.toolSearchOutput(turn)
+	case "agent_message":
+		turn.add(o.agentMessage())
+	case "web_search_call":
+		o.take("action")
+		o.warn("web_search_call items are left out: they have no results for the model to read")
+	case "compaction":
+		o.compaction(turn)
 	case "reasoning":
 		m := turn.answer(true)
 		m.Reasoning = strings.TrimPrefix(m.Reasoning+"\n\n"+o.reasoningItem(), "\n\n")
@@ -234,6 +248,8 @@ func (o *object) inputParts(name, role string, fromTool bool) (string, bool) {
 		switch kind := p.blockType(); {
 		case kind == "refusal" && role == "assistant":
 			field = "refusal"
+		case kind == "encrypted_content" && role == agentRole:
+			field = kind // Codex puts plain text there
 		case kind == "input_image":
 			b.WriteString(p.openAIImage(fromTool))
 			continue

@@ -63,12 +63,13 @@ func (o *object) functionTool() chat.Tool {
 	return tool
 }
 
+const deferLoadingNote = "defer_loading has no effect: the model sees all tools at once"
+
 // deferLoading reads whether the model is to see a tool only after a search for it.
 func (o *object) deferLoading(c *call) {
-	const note = "defer_loading has no effect: the model sees all tools at once"
 	late := false
-	if o.flag("defer_loading", &late); late && !slices.Contains(c.notes, note) {
-		c.notes = append(c.notes, note)
+	if o.flag("defer_loading", &late); late && !slices.Contains(c.notes, deferLoadingNote) {
+		c.notes = append(c.notes, deferLoadingNote)
 	}
 }
 
