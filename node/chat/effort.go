@@ -1,6 +1,7 @@
 package chat
 
 import (
+	"maps"
 	"slices"
 	"strings"
 )
@@ -19,6 +20,16 @@ type effortLevels struct {
 
 // Effort returns the template's reasoning effort that is nearest to a client's, or "" for its default.
 func (t *Template) Effort(asked string) string { return t.efforts.nearest(asked) }
+
+// ThinkingArguments returns a client's template arguments with the variable that turns reasoning
+// on or off, if the template has one in place of enable_thinking. It does not change args.
+func (t *Template) ThinkingArguments(args map[string]any, think bool) map[string]any {
+	if !think && t.shape.thinkSwitch.name == effortArg {
+		args = maps.Clone(args)
+		delete(args, effortArg) // a level would turn reasoning back on
+	}
+	return t.shape.thinkSwitch.apply(args, &think)
+}
 
 // nearest returns the level to pass to the template, or "" for its default.
 func (e effortLevels) nearest(asked string) string {

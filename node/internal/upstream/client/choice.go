@@ -89,6 +89,9 @@ func (c *choice) send(d contract.Delta) error {
 	if d.Content == "" && d.Reasoning == "" && d.ToolCalls == nil && d.Logprobs == nil {
 		return nil
 	}
+	if !c.accepted && d.Reasoning != "" && c.reasoningOff() {
+		c.warn("the model on upstream %s reasons although reasoning is turned off", c.client.name)
+	}
 	c.accept(c.last.usage.PromptTokens)
 	d.Logprobs, c.logprobs = c.logprobs, nil
 	return c.out.Delta(c.index, d)

@@ -54,6 +54,7 @@ type Client struct {
 	salt                string // of the tenants' cache salts
 	http                *http.Client
 	heard               atomic.Int64 // Unix nanoseconds
+	refused             refusals
 
 	kind    Kind             // as last detected
 	details map[string]Model // what is costly to find out, by id and version
@@ -245,6 +246,9 @@ func (c *Client) refusal(status int, body []byte) error {
 	case overflow.MatchString(said.Message): // agents shorten their conversation on these words
 		e = contract.BadRequest("messages", "prompt is too long for this model's maximum context length; upstream %s says: %s", c.name, text)
 		e.Code = contract.CodeContextExceeded
+	case noVision.MatchString(said.Message):
+		e = contract.BadRequest("", "%s", e.Message)
+		e.Code = codeNoVision
 	case status == http.StatusTooManyRequests, status == http.StatusServiceUnavailable:
 		e = contract.Busy(status, time.Second, "%s", e.Message)
 	case status == http.StatusNotImplemented, status == http.StatusNotFound, status == http.StatusMethodNotAllowed:

@@ -76,7 +76,7 @@ func TestOptionsUseEachServersNames(t *testing.T) {
 	if out := m.generate(options); !out.warns("mirostat is ignored") || len(out.finishes) != 2 || out.finishes[1].Usage.PromptTokens != 0 {
 		t.Errorf("%+v, %+v", out.accepted, out.finishes)
 	}
-	m.sent(map[string]string{"top_k": "-1", "repetition_penalty": "1.5", "mirostat": "null", "seed": "6", "reasoning_effort": `"xhigh"`, "chat_template_kwargs": `{"enable_thinking":true}`})
+	m.sent(map[string]string{"top_k": "-1", "repetition_penalty": "1.5", "mirostat": "null", "seed": "6", "reasoning_effort": `"xhigh"`, "chat_template_kwargs": `{"enable_thinking":true,"thinking":true}`})
 	m.generate(func(r *contract.Request) { r.Format.Grammar = `root ::= "a"` })
 	m.sent(map[string]string{"structured_outputs": `{"grammar":"root ::= \"a\""}`})
 

@@ -40,19 +40,13 @@ func (g *generation) adaptEffort() {
 	}
 }
 
-// withAcceptedEffort repeats a request whose level the server refuses: with a common level, and then with none.
-func (g *generation) withAcceptedEffort(request func() error) error {
-	for {
-		err, level := request(), g.effort()
-		if level == "" || g.accepted || !refusesEffort(err) {
-			return err
-		}
-		next := commonEfforts[level]
-		if next == level {
-			next = ""
-		}
-		g.setEffort(next)
+// simplifyEffort replaces a level that the server has refused: by a common level, and then by its default.
+func (g *generation) simplifyEffort() {
+	next := commonEfforts[g.effort()]
+	if next == g.effort() {
+		next = ""
 	}
+	g.setEffort(next)
 }
 
 // refusesEffort also takes server errors, because llama-server reports a template's exception as one.

@@ -31,7 +31,8 @@ type generation struct {
 	output   int // bytes
 	result   contract.Result
 
-	askedEffort string // the client's level of reasoning
+	askedEffort     string // the client's level of reasoning
+	sendsEffortNone bool   // reasoning is turned off by a level too
 }
 
 // Generate runs a request. It calls out.Accepted only just before the first output, so that every
@@ -82,7 +83,7 @@ func (g *generation) choose(ctx context.Context, index int) error {
 	}
 	for {
 		var c *choice
-		err := g.withAcceptedEffort(func() error {
+		err := g.withConcessions(func() error {
 			c = newChoice(g, index)
 			return g.stream(ctx, index, limit, c.add)
 		})
@@ -177,24 +178,13 @@ func (c *Client) adapt(m *Model, r *contract.Request) (*generation, error) {
 		}
 	}
 	g.Messages = slices.Clone(r.Messages)
-	if m.cannot(contract.VisionCapability) {
-		for _, image := range r.Images {
-			why := c.unsupported(m, image.Field, "images with this model")
-			warning, err := g.DropImage(image, why)
-			if err != nil {
-				return nil, why
-			}
-			g.warn("%s", warning)
+	if m.cannot(contract.VisionCapability) || c.refused.has(m, contract.VisionCapability) {
+		if err := g.dropImages(); err != nil {
+			return nil, err
 		}
 	}
 	g.Messages = oneSystemMessage(g.Messages)
-	if m.cannot(capThinking) {
-		if g.Think != nil && *g.Think {
-			g.warn("model %q does not support reasoning", r.Model)
-		}
-		g.Think, g.ThinkBudget = nil, nil
-	}
-	g.adaptEffort()
+	g.adaptReasoning()
 	if g.Continue && !m.Kind.CanContinue() {
 		g.warn("upstream %s (%s) may start a new message instead of continuing the last one", c.name, m.Kind)
 	}
@@ -291,7 +281,7 @@ func (c *Client) Count(ctx context.Context, m *Model, r *contract.Request) (int,
 }
 
 func (g *generation) count(ctx context.Context, choice int) (tokens int, err error) {
-	err = g.withAcceptedEffort(func() (err error) {
+	err = g.withConcessions(func() (err error) {
 		tokens, err = g.countOnce(ctx, choice)
 		return err
 	})

@@ -62,7 +62,7 @@ type Model struct {
 	lacks     []string // capabilities that it is known not to have; others are tried
 	describes string   // the version that Client.details has it for
 
-	parsed *chat.Template // Template, if it reads a reasoning effort
+	parsed *chat.Template // Template, if it may read a switch or a level of reasoning
 }
 
 func (m *Model) set(capability string, has bool) {
@@ -95,6 +95,7 @@ func (c *Client) Models(ctx context.Context) (Kind, []Model, error) {
 	models, err := c.list(ctx)
 	if err != nil {
 		c.kind, c.details = "", nil // something else may come up there
+		c.refused.times.Clear()
 		return "", nil, err
 	}
 	var named []Model
@@ -204,7 +205,7 @@ func (c *Client) describeLlama(ctx context.Context, m *Model, e listed) error {
 	if known, ok := c.details[m.describes]; ok {
 		m.Capabilities, m.lacks, m.parsed = known.Capabilities, known.lacks, known.parsed
 	} else {
-		if len(props.Template) <= templateMax && strings.Contains(props.Template, effortArg) {
+		if len(props.Template) <= templateMax && (strings.Contains(props.Template, effortArg) || strings.Contains(props.Template, "thinking_")) {
 			if parsed, err := chat.Parse(props.Template, chat.Options{}); err == nil {
 				m.parsed = parsed
 			}

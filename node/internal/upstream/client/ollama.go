@@ -67,7 +67,7 @@ func (g *generation) ollamaBody(choice, maxTokens int) (string, object) {
 	} else if g.Think != nil {
 		body["think"] = *g.Think
 	}
-	if g.ThinkBudget != nil && *g.ThinkBudget >= 0 {
+	if g.ThinkBudget != nil {
 		g.ignore("the reasoning budget")
 	}
 	for name := range g.TemplateArgs {

@@ -7,7 +7,6 @@ import (
 	"encoding/base64"
 	"encoding/hex"
 	"encoding/json"
-	"maps"
 	"net/http"
 	"slices"
 	"strings"
@@ -83,28 +82,6 @@ func (g *generation) openAIFormat(body object) {
 		body["ebnf"] = f.Grammar
 	default:
 		body["grammar"] = f.Grammar
-	}
-}
-
-func (g *generation) openAIReasoning(body object) {
-	args := object{}
-	maps.Copy(args, g.TemplateArgs)
-	if level := g.effort(); commonEfforts[level] != "" {
-		body["reasoning_effort"] = level
-		delete(args, "reasoning_effort")
-	}
-	if g.Think != nil {
-		args["enable_thinking"] = *g.Think
-	}
-	if g.model.Kind != LMStudio && len(args) > 0 {
-		body["chat_template_kwargs"] = args
-	} else if len(args) > 0 && slices.Contains(g.model.Capabilities, capThinking) {
-		g.ignore("turning reasoning on or off")
-	}
-	if budget := g.ThinkBudget; budget != nil && *budget >= 0 && g.model.Kind == Llama {
-		body["thinking_budget_tokens"] = *budget
-	} else if budget != nil && *budget >= 0 {
-		g.ignore("the reasoning budget")
 	}
 }
 
