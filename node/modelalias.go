@@ -44,6 +44,21 @@ func (m aliasModels) Wait(ctx context.Context, model string) (fleet.Wait, error)
 	return wait, err
 }
 
+func (m aliasModels) Limits(ctx context.Context, model contract.Model) (replicas []contract.Limits) {
+	native := true
+	if route := m.node.upstreams.Route(ctx, model.Name); route != nil {
+		replicas, native = route.Limits()
+	}
+	if !native {
+		return replicas
+	}
+	replicas = append(replicas, alias.LimitsOf(model))
+	for _, peer := range m.node.fleet.Catalog.ServingName(model.Name) {
+		replicas = append(replicas, alias.LimitsOf(peer.Model))
+	}
+	return replicas
+}
+
 func (m aliasModels) Load(ctx context.Context, model string) error {
 	_, err := m.node.Generate(ctx, &api.Request{Model: model, LoadOnly: true, N: 1}, discard{})
 	return err
@@ -77,14 +92,15 @@ func (a aliasAPI) Current(ctx context.Context, name string) (model, reason strin
 }
 
 // aliasCatalog adds the aliases to the API's library. Each is described as the model that would
-// answer now. An alias hides a model that a node brings along under its name.
+// answer now, with the capabilities of the others. An alias hides a model that a node brings along under its name.
 type aliasCatalog struct {
 	upstream.Catalog
 	aliases *alias.Aliases
 	chosen  func() string // the cluster's default model, or ""
 }
 
-func asAlias(m contract.Model, s alias.Status) contract.Model {
+func asAlias(m contract.Model, s alias.Status, models []contract.Model) contract.Model {
+	m.Capabilities = alias.Capabilities(m, s.Models, models)
 	m.Name, m.AliasFor, m.Source, m.Default = s.Name, s.Current, "alias for "+strings.Join(s.Models, ", "), false
 	return m
 }
@@ -101,7 +117,7 @@ func (c aliasCatalog) List(ctx context.Context) ([]contract.Model, error) {
 	list := slices.Clone(models)
 	for _, s := range c.aliases.All(ctx) {
 		if i := slices.IndexFunc(models, named(s.Current)); i >= 0 {
-			list = append(slices.DeleteFunc(list, named(s.Name)), asAlias(models[i], s))
+			list = append(slices.DeleteFunc(list, named(s.Name)), asAlias(models[i], s, models))
 		}
 	}
 	if at := slices.IndexFunc(list, named(c.chosen())); at >= 0 && list[at].AliasFor != "" {
@@ -127,8 +143,12 @@ func (c aliasCatalog) show(ctx context.Context, name string, show func(context.C
 	if !ok {
 		return show(ctx, name)
 	}
+	models, err := c.Catalog.List(ctx)
+	if err != nil {
+		return api.ModelDetail{}, err
+	}
 	detail, err := show(ctx, s.Current)
-	detail.Model = asAlias(detail.Model, s)
+	detail.Model = asAlias(detail.Model, s, models)
 	return detail, err
 }
 

@@ -289,8 +289,10 @@ func TestAliasReportsWhatAModelRejects(t *testing.T) {
 		a := startAliasHouse(t, h, household.Spec{Flags: "--ctx 512"}, household.Spec{}, 0)
 		a.set("frugal", 0, "tiny", "big")
 		long := strings.Repeat("x", 1000)
-		a.refused("/v1/chat/completions", chatWith("frugal", long, ""), http.StatusBadRequest, "context_length_exceeded")
+		a.refused("/v1/chat/completions", chatWith("frugal", "hi", `,"grammar":"root ::= missing"`), http.StatusBadRequest, "missing")
+		a.refused("/v1/chat/completions", chatWith("frugal", strings.Repeat(long, 100), ""), http.StatusBadRequest, "context_length_exceeded", "from big")
 		a.pause(true)
+		a.refused("/v1/chat/completions", chatWith("frugal", long, ""), http.StatusBadRequest, "context_length_exceeded")
 		a.refused("/v1/chat/completions", chatWith("coder", long, ""), http.StatusBadRequest, "context_length_exceeded", `"prompt is too long`, "from tiny", "paused")
 	})
 }

@@ -24,7 +24,8 @@ func (g *generation) runAlias(ctx context.Context, models []string) (Result, err
 	if unload := sent.LoadOnly && sent.KeepAlive != nil && *sent.KeepAlive == 0; unload {
 		return Result{}, g.unloadAll(ctx, models)
 	}
-	err := g.server.cfg.Aliases.Run(ctx, sent.Model, func(choice contract.Choice) contract.Attempt {
+	needs := contract.Needs{Capabilities: sent.capabilities(), Context: sent.Context, Bytes: g.bodyBytes, Truncate: sent.Truncate && len(sent.Messages) > 0}
+	err := g.server.cfg.Aliases.Run(contract.WithNeeds(ctx, needs), sent.Model, func(choice contract.Choice) contract.Attempt {
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		g.call = sent.with(choice)
@@ -68,10 +69,26 @@ func (c *call) tokenField() string {
 	return ""
 }
 
+// capabilities returns those of contract.AliasCapabilities that a request uses.
+func (c *call) capabilities() (used []string) {
+	if len(c.Tools) > 0 && c.ToolChoice.Mode != "none" {
+		used = append(used, contract.ToolsCapability)
+	}
+	if len(c.Images) > 0 {
+		used = append(used, contract.VisionCapability)
+	}
+	if len(c.Messages) > 0 && c.Think != nil && *c.Think {
+		used = append(used, contract.ThinkingCapability)
+	}
+	return used
+}
+
 // with returns a copy of a request for one model of its alias. It shares nothing that a run changes.
 func (c *call) with(choice contract.Choice) *call {
 	own := *c
 	own.Model = choice.Model
+	own.Optional = choice.Optional
+	own.Truncate = c.Truncate && !choice.Whole
 	own.Messages, own.Prompts, own.echo = slices.Clone(c.Messages), slices.Clone(c.Prompts), slices.Clone(c.echo)
 	own.Sampling.LogitBias, own.TemplateArgs = maps.Clone(c.Sampling.LogitBias), maps.Clone(c.TemplateArgs)
 	own.warnings, own.notes, own.textBias = slices.Clip(c.warnings), slices.Clip(c.notes), slices.Clip(c.textBias)
@@ -96,7 +113,13 @@ type attempt struct {
 
 // Run implements contract.Attempt.
 func (a *attempt) Run(ctx context.Context) (err error) {
-	if a.result, err = a.runModel(ctx, a); err != nil {
+	a.result, err = a.runModel(ctx, a)
+	if err != nil && a.choice.Whole && asError(err).Code == contract.CodeContextExceeded && !a.Abandon() {
+		// The stream has begun, so no larger model can take over, and the client allows truncation.
+		a.call.Truncate = true
+		a.result, err = a.runResolved(ctx, a)
+	}
+	if err != nil {
 		return err
 	}
 	return a.commit()
@@ -120,6 +143,11 @@ func (a *attempt) commit() error {
 		return errAbandoned
 	}
 	return nil
+}
+
+// undecidedLocked reports whether another model is likely to take over.
+func (a *attempt) undecidedLocked() bool {
+	return a.choice.Waking() || a.choice.MayNotFit && a.held == nil
 }
 
 // commitLocked makes the attempt's model that of the response, unless the attempt was abandoned.

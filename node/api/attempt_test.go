@@ -73,3 +73,43 @@ func TestAResponseHasNothingOfAnAbandonedAttempt(t *testing.T) {
 		t.Errorf("the seeds cover only %v", seen)
 	}
 }
+
+// smallAlias has a model that takes a minute to load and is too small, and then one that fits.
+type smallAlias struct {
+	Aliases
+	Generator
+	mayNotFit bool
+}
+
+func (smallAlias) Members(string) []string { return []string{"small", "large"} }
+
+func (a smallAlias) Run(ctx context.Context, _ string, begin func(contract.Choice) contract.Attempt) error {
+	awake := func() bool { return false }
+	first := begin(contract.Choice{Model: "small", Waking: awake, Whole: contract.NeedsOf(ctx).Truncate, MayNotFit: a.mayNotFit})
+	if err := first.Run(ctx); err == nil || !first.Abandon() {
+		return err
+	}
+	return begin(contract.Choice{Model: "large", Reason: "small: too long", Waking: awake}).Run(ctx)
+}
+
+func (smallAlias) Generate(_ context.Context, r *Request, out Sink) (Result, error) {
+	if !r.Truncate {
+		<-time.After(time.Minute)
+		return Result{}, contract.ContextExceeded(600, 512)
+	}
+	return say(r, out, "from "+r.Model)
+}
+
+func TestAStreamWaitsForALoadThatDecidesItsModel(t *testing.T) {
+	for mayNotFit, want := range map[bool]string{true: "from large", false: "from small"} {
+		synctest.Test(t, func(t *testing.T) {
+			alias := smallAlias{mayNotFit: mayNotFit}
+			w := httptest.NewRecorder()
+			body := strings.NewReader(`{"model":"coder","messages":[{"role":"user","content":"hi"}]}`)
+			New(Config{Generator: alias, Aliases: alias, KeepAlive: 10 * time.Second}).ServeHTTP(w, httptest.NewRequest(http.MethodPost, "http://localhost/api/chat", body))
+			if text := w.Body.String(); !strings.Contains(text, want) || strings.Contains(text, "error") {
+				t.Errorf("want %s, got %s", want, text)
+			}
+		})
+	}
+}

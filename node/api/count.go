@@ -43,6 +43,14 @@ func (s *Server) inspect(d *dialect, decode func([]byte) (*call, error), describ
 		if err := c.checkNested(len(body)); err != nil {
 			return nil, err
 		}
+		if c.Model == "" {
+			if c.Model, err = s.defaultModel(r.Context()); err != nil {
+				return nil, err
+			}
+		}
+		if len(s.aliasMembers(c.Model)) > 1 { // another model of the alias may have them
+			c.Optional = c.capabilities()
+		}
 		if c.Model, err = s.currentModel(r.Context(), w, c.Model); err != nil {
 			return nil, err
 		}

@@ -90,7 +90,8 @@ type generation struct {
 	call    *call
 	body    *bodyClaim
 
-	progress *contract.ProgressWatch // nil: not asked for
+	bodyBytes int
+	progress  *contract.ProgressWatch // nil: not asked for
 
 	// mu guards the rest and the response's headers while watch may open the stream.
 	mu       sync.Mutex
@@ -108,6 +109,7 @@ func (g *generation) read(r *http.Request) error {
 	if err == nil {
 		g.call, err = g.dialect.decode(body)
 	}
+	g.bodyBytes = len(body)
 	g.call.ID = g.dialect.idPrefix + rand.Text()
 	g.call.Endpoint = g.dialect.endpoint
 	if err == nil {
@@ -147,6 +149,11 @@ func (g *generation) runModel(ctx context.Context, out Sink) (Result, error) {
 	if err := g.server.resolve(ctx, g.call); err != nil {
 		return Result{}, err
 	}
+	return g.runResolved(ctx, out)
+}
+
+// runResolved is runModel for a request that has its model's defaults.
+func (g *generation) runResolved(ctx context.Context, out Sink) (Result, error) {
 	ctx, stop := g.watch(ctx)
 	defer stop()
 	return g.server.cfg.Generator.Generate(contract.WithGiven(ctx, g.call.given), &g.call.Request, out)

@@ -52,7 +52,7 @@ func (g *generation) watch(ctx context.Context) (_ context.Context, stop func())
 // openEarly begins the stream of a request that has no output yet. That fixes the model of an alias,
 // so it reports false while another model is likely to take over.
 func (g *generation) openEarly() bool {
-	if a := g.attempt; a != nil && (a.choice.Waking() || !a.commitLocked()) {
+	if a := g.attempt; a != nil && (a.undecidedLocked() || !a.commitLocked()) {
 		return false
 	}
 	if g.stream == nil {

@@ -35,6 +35,9 @@ func NotFound(model string) *Error {
 // CodeContextExceeded is the code of a prompt that does not fit.
 const CodeContextExceeded = "context_length_exceeded"
 
+// CodeUnsupported is the code of a request that an upstream cannot serve, though another may.
+const CodeUnsupported = "upstream_unsupported"
+
 // ContextExceeded is the 400 for a prompt that does not fit. Agents know by these words,
 // those of Anthropic's and OpenAI's API, that they have to shorten the conversation.
 func ContextExceeded(tokens, limit int) *Error {

@@ -32,14 +32,17 @@ type Image struct {
 }
 
 // DropImage takes an image that cannot be shown out of the request and returns a warning, or
-// refuses the request if a user attached it.
+// refuses the request if a user attached it and vision is not optional.
 func (r *Request) DropImage(image Image, why error) (warning string, err error) {
-	if !image.FromTool {
+	if !image.FromTool && !slices.Contains(r.Optional, VisionCapability) {
 		return "", BadRequest(image.Field, "%s: %v", image.Field, why)
 	}
 	r.Images = slices.DeleteFunc(slices.Clone(r.Images), func(other Image) bool { return other.Marker == image.Marker })
 	for i := range r.Messages {
 		r.Messages[i].Content = strings.Replace(r.Messages[i].Content, image.Marker, ImagePlaceholder, 1)
+	}
+	if !image.FromTool {
+		return fmt.Sprintf("an image was replaced by a placeholder: %v", why), nil
 	}
 	return fmt.Sprintf(ImageReplaced, why), nil
 }

@@ -9,6 +9,16 @@ import (
 // VisionCapability is listed for models that have a vision projector.
 const VisionCapability = "vision"
 
+// Capabilities of models that call tools, and of those that reason.
+const (
+	ToolsCapability    = "tools"
+	ThinkingCapability = "thinking"
+)
+
+// AliasCapabilities are those by which an alias chooses its model. It offers each that any of its
+// models has.
+var AliasCapabilities = []string{ToolsCapability, VisionCapability, ThinkingCapability}
+
 // Model is one line of a model list.
 type Model struct {
 	Name          string

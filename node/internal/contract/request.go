@@ -59,6 +59,10 @@ type Request struct {
 	ReturnTokens bool    // report token ids in Accepted.Prompt and Delta.Tokens
 	History      []int32 // Ollama's context: tokens that precede the rendered Messages
 	KeepTokens   int     // Ollama's num_keep: leading tokens of a raw prompt or History that survive truncation
+
+	// Optional are capabilities that the request's alias offers. If the model lacks one, the
+	// request goes on without it and with a warning, where it would otherwise be refused.
+	Optional []string `json:",omitempty"`
 }
 
 // Prompt is a raw prompt: text or token ids, used as it is, without a template.

@@ -38,6 +38,8 @@ type Upstream struct {
 type UpstreamModel struct {
 	Model
 	Slots int // concurrent requests
+	// Lacks are the capabilities that it is known not to have. Servers do not report all that it has.
+	Lacks []string `json:",omitempty"`
 }
 
 // UpstreamLoad is the load and measured speed of an UpstreamModel that has had requests.

@@ -128,7 +128,8 @@ func CheckModel(model *Model, r *contract.Request) error {
 	if model.Pooled {
 		return rpc.ErrNoText(r.Model)
 	}
-	if isOllama(r) && !r.ThinkByDefault && thinksInVain(model, r) { // in Ollama's words, which its clients match
+	optional := r.ThinkByDefault || slices.Contains(r.Optional, contract.ThinkingCapability)
+	if isOllama(r) && !optional && thinksInVain(model, r) { // in Ollama's words, which its clients match
 		return contract.BadRequest("think", "think: model %q does not support thinking; allowed: false", r.Model)
 	}
 	return nil

@@ -26,6 +26,8 @@ type Models interface {
 	// Wait fails if nothing can take a request for the model now. It wakes nobody.
 	Wait(ctx context.Context, model string) (fleet.Wait, error)
 	Load(ctx context.Context, model string) error
+	// Limits returns those of each node and upstream that has a model of List.
+	Limits(ctx context.Context, model contract.Model) []contract.Limits
 }
 
 // Aliases is safe for concurrent use.

@@ -33,8 +33,12 @@ type option struct {
 	model string
 	rank  rank
 	wait  fleet.Wait
-	why   string // it is not ready, or its attempt has failed
+	why   string // it is not ready, it lacks something, or its attempt has failed
 	err   error  // of its attempt
+
+	lacks    []string // the capabilities that the request needs and the model is known not to have
+	context  int      // the longest that the request can get; 0: not known
+	tooSmall bool     // it has refused the prompt as too long
 }
 
 // survey looks at all models of an alias.
@@ -90,7 +94,8 @@ func describe(model string, err error) string {
 
 // order returns the indexes of options in the order in which a request tries them: those that are
 // ready as the owner listed them, then the slow ones by their wait. The others come last, because
-// the reports may be out of date.
+// the reports may be out of date. A model that would lose images or tools follows all available
+// ones that would not, however slow. One without reasoning follows only those of its rank.
 func order(options []option) []int {
 	indexes := make([]int, len(options))
 	for i := range indexes {
@@ -98,10 +103,14 @@ func order(options []option) []int {
 	}
 	slices.SortStableFunc(indexes, func(i, j int) int {
 		a, b := options[i], options[j]
-		if a.rank == slow && b.rank == slow {
+		if a.rank == unavailable || b.rank == unavailable {
+			return cmp.Compare(a.rank, b.rank)
+		}
+		bySuitability := cmp.Or(cmp.Compare(a.losses(), b.losses()), cmp.Compare(a.rank, b.rank), cmp.Compare(len(a.lacks), len(b.lacks)))
+		if bySuitability == 0 && a.rank == slow {
 			return cmp.Compare(a.wait.Time, b.wait.Time)
 		}
-		return cmp.Compare(a.rank, b.rank)
+		return bySuitability
 	})
 	return indexes
 }

@@ -32,45 +32,63 @@ func (as *Aliases) Run(ctx context.Context, name string, begin func(contract.Cho
 		return contract.NotFound(name)
 	}
 	options := as.survey(ctx, a)
-	queue := order(options)
-	as.preload(a, options[:queue[0]])
-	for len(queue) > 0 {
-		i := queue[0]
-		queue = queue[1:]
-		var fallbacks []string
-		for _, next := range queue {
-			fallbacks = append(fallbacks, options[next].model)
+	needs := contract.NeedsOf(ctx)
+	as.compare(ctx, options, needs)
+	q := newQueue(options, needs)
+	as.preload(a, options[:q.pending[0]])
+	for len(q.pending) > 0 {
+		i, choice := q.next()
+		w := &watcher{models: as.models, option: options[i], fallbacks: q.fallbacks()}
+		if q.hasSubstitute(i) { // else a late wake is better than losing part of the request
+			w.limit = a.Wait
 		}
-		w := &watcher{models: as.models, option: options[i], limit: a.Wait, fallbacks: fallbacks}
-		w.waking.Store(w.option.wait.Asleep && len(fallbacks) > 0)
-		attempt := begin(contract.Choice{Model: options[i].model, Reason: reasons(options[:i]), Waking: w.waking.Load})
+		w.waking.Store(w.option.wait.Asleep && len(w.fallbacks) > 0)
+		choice.Waking = w.waking.Load
+		attempt := begin(choice)
 		err := w.run(ctx, attempt)
 		if err == nil || ctx.Err() != nil || !attempt.Abandon() {
-			return err
-		}
-		if i == 0 && dueToRequest(err) { // the owner asked for a fallback only when this model is not available
 			return err
 		}
 		if _, known := errors.AsType[*contract.Error](err); !known {
 			as.env.Log.Error("a model of an alias failed", "alias", a.Name, "model", options[i].model, "error", err)
 		}
-		options[i].err, options[i].why = err, describe(options[i].model, err)
+		q.failed(i, choice, err)
 	}
 	return explain(a, options)
 }
 
 // dueToRequest reports whether a model that is available refuses a request for its content.
 func dueToRequest(err error) bool {
+	if err == nil {
+		return false
+	}
 	status := rpc.AsAPIError("", err).Status
 	return status == http.StatusBadRequest || status == http.StatusRequestEntityTooLarge
+}
+
+// unsupported reports whether an upstream refuses what other models may do.
+func unsupported(err error) bool { return rpc.AsAPIError("", err).Code == contract.CodeUnsupported }
+
+// rejecter returns the index of the model whose rejection the client gets, or -1. Of those that
+// found the prompt too long it is the largest, since agents shorten theirs to its context.
+func rejecter(options []option) int {
+	best := slices.IndexFunc(options, func(o option) bool { return dueToRequest(o.err) })
+	for i, o := range options {
+		if rpc.ExceedsContext(o.err) && (!rpc.ExceedsContext(options[best].err) || o.context > options[best].context) {
+			best = i
+		}
+	}
+	return best
 }
 
 // explain is the error of a request that no model has served. A rejection keeps its code and its
 // first words, by which agents recognize a prompt that is too long.
 func explain(a quorum.Alias, options []option) error {
-	if i := slices.IndexFunc(options, func(o option) bool { return dueToRequest(o.err) }); i >= 0 {
+	if i := rejecter(options); i >= 0 {
 		e := *rpc.AsAPIError(a.Name, options[i].err)
-		e.Message += fmt.Sprintf(" (from %s, a fallback of alias %s; %s)", options[i].model, a.Name, reasons(slices.Concat(options[:i], options[i+1:])))
+		if i > 0 {
+			e.Message += fmt.Sprintf(" (from %s, a fallback of alias %s; %s)", options[i].model, a.Name, reasons(slices.Concat(options[:i], options[i+1:])))
+		}
 		return &e
 	}
 	i := max(slices.IndexFunc(options, func(o option) bool { return rpc.Retryable(o.err) }), 0)

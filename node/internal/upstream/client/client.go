@@ -44,7 +44,7 @@ const (
 	// CodeUnreachable is a connection that failed or broke.
 	CodeUnreachable = "upstream_unreachable"
 	// CodeUnsupported is a request that this server cannot serve, though another replica may.
-	CodeUnsupported = "upstream_unsupported"
+	CodeUnsupported = contract.CodeUnsupported
 	codeFailed      = "upstream_error"
 )
 

@@ -40,8 +40,8 @@ func (k Kind) CanContinue() bool { return k == Llama || k == VLLM || k == SGLang
 const (
 	CapCompletion = "completion"
 	capEmbedding  = "embedding"
-	capTools      = "tools"
-	capThinking   = "thinking"
+	capTools      = contract.ToolsCapability
+	capThinking   = contract.ThinkingCapability
 )
 
 const (
@@ -58,24 +58,23 @@ type Model struct {
 	Kind     Kind
 	Template string
 
-	id        string   // what the server calls it, which may be a path
-	lacks     []string // capabilities that it is known not to have; others are tried
-	describes string   // the version that Client.details has it for
+	id        string // what the server calls it, which may be a path
+	describes string // the version that Client.details has it for
 
 	parsed *chat.Template // Template, if it may read a switch or a level of reasoning
 }
 
 func (m *Model) set(capability string, has bool) {
 	m.Capabilities = slices.DeleteFunc(slices.Clone(m.Capabilities), func(c string) bool { return c == capability })
-	m.lacks = slices.DeleteFunc(slices.Clone(m.lacks), func(c string) bool { return c == capability })
+	m.Lacks = slices.DeleteFunc(slices.Clone(m.Lacks), func(c string) bool { return c == capability })
 	if has {
 		m.Capabilities = append(m.Capabilities, capability)
 	} else {
-		m.lacks = append(m.lacks, capability)
+		m.Lacks = append(m.Lacks, capability)
 	}
 }
 
-func (m *Model) cannot(capability string) bool { return slices.Contains(m.lacks, capability) }
+func (m *Model) cannot(capability string) bool { return slices.Contains(m.Lacks, capability) }
 
 // listed is an entry of /v1/models.
 type listed struct {
@@ -105,7 +104,11 @@ func (c *Client) Models(ctx context.Context) (Kind, []Model, error) {
 		m.Family = cmp.Or(clip.Field(m.Family, 64), strings.ToLower(strings.ReplaceAll(string(c.kind), " ", "-")))
 		m.Quantization, m.Slots = clip.Field(m.Quantization, 32), min(max(m.Slots, 0), slotsMax)
 		if m.Name != "" && !slices.ContainsFunc(named, func(other Model) bool { return strings.EqualFold(other.Name, m.Name) }) {
-			named, c.details[m.describes] = append(named, m), m
+			c.details[m.describes] = m // without what was learned, which expires
+			if c.refused.has(&m, contract.VisionCapability) {
+				m.set(contract.VisionCapability, false)
+			}
+			named = append(named, m)
 		}
 	}
 	return c.kind, named, nil
@@ -203,7 +206,7 @@ func (c *Client) describeLlama(ctx context.Context, m *Model, e listed) error {
 	}
 	m.describes = fmt.Sprint(m.id, m.Size, len(props.Template))
 	if known, ok := c.details[m.describes]; ok {
-		m.Capabilities, m.lacks, m.parsed = known.Capabilities, known.lacks, known.parsed
+		m.Capabilities, m.Lacks, m.parsed = known.Capabilities, known.Lacks, known.parsed
 	} else {
 		if len(props.Template) <= templateMax && (strings.Contains(props.Template, effortArg) || strings.Contains(props.Template, "thinking_")) {
 			if parsed, err := chat.Parse(props.Template, chat.Options{}); err == nil {
@@ -258,7 +261,7 @@ func (c *Client) describeSGLang(ctx context.Context, models []Model) error {
 }
 
 func (m *Model) embeddingOnly() {
-	m.Capabilities, m.lacks = []string{capEmbedding}, []string{CapCompletion}
+	m.Capabilities, m.Lacks = []string{capEmbedding}, []string{CapCompletion}
 }
 
 // describeLMStudio reads the list of LM Studio 0.4's own API, and reports whether there is one.

@@ -146,3 +146,29 @@ func TestLlamaServerGetsTheSwitchOfItsTemplate(t *testing.T) {
 		m.sent(map[string]string{effortArg: "null", "chat_template_kwargs": want})
 	}
 }
+
+func TestALearnedLackOfVisionIsListed(t *testing.T) {
+	m := start(t, refusing(vLLM(), "image_url", 400, "m is not a multimodal model"))
+	for _, want := range []string{"[]", "[vision]"} {
+		if _, models, err := m.Models(t.Context()); err != nil || fmt.Sprint(models[0].Lacks) != want {
+			t.Errorf("models %+v, want the lack of %s: %v", models, want, err)
+		}
+		m.generate(withToolImage)
+	}
+}
+
+func TestOptionalCapabilitiesGetWarnings(t *testing.T) {
+	handlers := ollama()
+	handlers["/api/show"] = fixed(`{"capabilities":["completion"]}`)
+	m := start(t, handlers)
+	out := m.generate(func(r *contract.Request) {
+		withImage(r)
+		r.Tools = twoTools
+		r.ToolChoice.Mode = "auto"
+		r.Optional = contract.AliasCapabilities
+	})
+	if !out.warns("tools are ignored") || !out.warns("an image was replaced") {
+		t.Errorf("warnings %q", out.accepted.Warnings)
+	}
+	m.sent(map[string]string{"tools": "null"})
+}

@@ -28,6 +28,9 @@ func (g *generation) adaptTools() error {
 		g.forceCall()
 	case choice.Mode == "none" && (lacks || kind == Ollama):
 		g.Tools = nil
+	case lacks && kind == Ollama && slices.Contains(g.Optional, capTools):
+		g.Tools = nil
+		g.warn("tools are ignored: the model on upstream %s does not support them", g.client.name)
 	case lacks && kind == Ollama:
 		return g.client.unsupported(g.model, "tools", "tools with this model")
 	case lacks:
