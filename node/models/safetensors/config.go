@@ -1,6 +1,7 @@
 package safetensors
 
 import (
+	"cmp"
 	"encoding/json"
 	"math"
 	"strings"
@@ -19,6 +20,10 @@ type architecture struct {
 	headNorms bool
 	headDim   uint32 // of the class, where config.json names none; 0: the embedding's share
 	window    string // the key that says whether layers see only the last tokens
+
+	ropeBase      float64 // if config.json has no rope_theta; 0: 10,000
+	tiedByDefault bool
+	readOwn       func(*config, fields) // reads the keys that only this class has
 }
 
 var architectures = map[string]architecture{
@@ -26,6 +31,12 @@ var architectures = map[string]architecture{
 	"MistralForCausalLM": {arch: "llama", paired: true, window: "sliding_window"},
 	"Qwen2ForCausalLM":   {arch: "qwen2", biases: true, window: "use_sliding_window"},
 	"Qwen3ForCausalLM":   {arch: "qwen3", headNorms: true, headDim: 128, window: "use_sliding_window"},
+
+	"SmolLM3ForCausalLM": {arch: "smollm3", paired: true, window: "use_sliding_window", ropeBase: 2e6, tiedByDefault: true, readOwn: (*config).readSmolLM3},
+
+	"GraniteForCausalLM":          {arch: "granite", paired: true, mayBias: true, readOwn: (*config).readGranite},
+	"GraniteMoeForCausalLM":       {arch: "granitemoe", paired: true, readOwn: (*config).readGraniteMoE},
+	"GraniteMoeHybridForCausalLM": {arch: "granite", paired: true, readOwn: (*config).readGraniteHybrid},
 }
 
 // config is what config.json says.
@@ -39,6 +50,11 @@ type config struct {
 	rope                                  rope
 	ends                                  []uint32 // ids of tokens that end an answer
 	special                               map[string]uint32
+
+	scales      []scale
+	experts     uint32 // 0: a dense model
+	expertsUsed uint32
+	fusedMLP    string // the module whose input_linear holds both the gate and the up projection
 }
 
 // rope is how positions turn the heads.
@@ -51,7 +67,7 @@ type rope struct {
 }
 
 // allowedArchitectures are the classes of models that can be converted.
-const allowedArchitectures = "LlamaForCausalLM, MistralForCausalLM, Qwen2ForCausalLM, Qwen3ForCausalLM, Idefics3ForConditionalGeneration, SmolVLMForConditionalGeneration, BertModel and BertForSequenceClassification"
+const allowedArchitectures = "LlamaForCausalLM, MistralForCausalLM, Qwen2ForCausalLM, Qwen3ForCausalLM, SmolLM3ForCausalLM, GraniteForCausalLM, GraniteMoeForCausalLM, GraniteMoeHybridForCausalLM, Idefics3ForConditionalGeneration, SmolVLMForConditionalGeneration, BertModel and BertForSequenceClassification"
 
 // readClass reads config.json and the name of the model's class in it. A key that the
 // class does not read changes nothing, unless the repository brings a class of its own.
@@ -88,6 +104,9 @@ func readConfig(f fields, class string) (*config, error) {
 	}
 	c := &config{architecture: a}
 	c.sizes(f)
+	if a.readOwn != nil && *f.err == nil {
+		a.readOwn(c, f)
+	}
 	c.computation(f)
 	if *f.err != nil {
 		return nil, *f.err
@@ -129,7 +148,7 @@ func (c *config) computation(f fields) {
 	if c.epsilon <= 0 {
 		f.fail("rms_norm_eps", "is missing or not above 0")
 	}
-	c.tied = f.flag("tie_word_embeddings")
+	c.tied = get(f, "tie_word_embeddings", c.tiedByDefault, "true or false")
 	if c.mayBias {
 		c.attentionBias, c.mlpBias = f.flag("attention_bias"), f.flag("mlp_bias")
 	} else if !c.biases {
@@ -149,10 +168,14 @@ func (c *config) slide(f fields) {
 		c.context = min(c.context, f.count("sliding_window", 0))
 	}
 	for _, kind := range get(f, "layer_types", []string(nil), "a list of names") {
-		if kind != "full_attention" && (kind != "sliding_attention" || !used) {
+		if !isFullAttention(kind) && (kind != "sliding_attention" || !used) {
 			f.fail("layer_types", "holds %s, which the engine does not compute", quote(kind))
 		}
 	}
+}
+
+func isFullAttention(layerType string) bool {
+	return layerType == "full_attention" || layerType == "attention"
 }
 
 // positions reads how positions are encoded. Newer files have all of it in
@@ -164,7 +187,7 @@ func (c *config) positions(f fields) {
 		s = newer
 	}
 	r := &c.rope
-	r.base = s.float("rope_theta", f.float("rope_theta", newer.float("rope_theta", 10000)))
+	r.base = s.float("rope_theta", f.float("rope_theta", newer.float("rope_theta", cmp.Or(c.ropeBase, 10000))))
 	if r.base <= 1 {
 		f.fail("rope_theta", "is %v, allowed are numbers above 1", r.base)
 		return
@@ -272,6 +295,13 @@ func (c *config) keys(w *gguf.Writer) {
 	set("rope.dimension_count", c.headDim)
 	set("rope.freq_base", float32(c.rope.base))
 	set("vocab_size", c.vocab)
+	for _, s := range c.scales {
+		set(s.key, s.value)
+	}
+	if c.experts > 0 {
+		set("expert_count", c.experts)
+		set("expert_used_count", c.expertsUsed)
+	}
 	if c.rope.kind == "linear" || c.rope.kind == "yarn" {
 		set("rope.scaling.type", c.rope.kind)
 		set("rope.scaling.factor", float32(c.rope.factor))

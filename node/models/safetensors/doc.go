@@ -13,8 +13,8 @@
 // the code of the transformers library: it reads the keys of config.json that config.go
 // reads, and ignores others, so those are ignored here, too.
 //
-// Start reading at model.go. config.go has the architectures that generate, encoder.go BERT, tokenizer.go and its
-// neighbours the vocabulary, weights.go the tensors and file.go their files. The
+// Start reading at model.go. config.go and classes.go have the architectures that generate,
+// encoder.go BERT, tokenizer.go and its neighbours the vocabulary, weights.go the tensors and file.go their files. The
 // package starts no goroutine and opens no file. An *Error refuses a file; others come
 // from the readers and from the writer.
 package safetensors

@@ -8,9 +8,11 @@ import (
 	"encoding/json"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"testing"
 
 	"tandem/node/models/gguf"
@@ -134,6 +136,9 @@ func TestSameBytes(t *testing.T) {
 		for _, kind := range Types {
 			got += fmt.Sprintf("%s %s %x\n", name, kind, sha256.Sum256(convert(t, folder(t, name), kind)))
 		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(generatedModels)) {
+		got += fmt.Sprintf("%s %s %x\n", name, gguf.Q8_0, sha256.Sum256(convert(t, generated(t, name), gguf.Q8_0)))
 	}
 	want, err := os.ReadFile("testdata/digests")
 	if err != nil || string(want) != got {

@@ -27,6 +27,9 @@ const (
 	eachDigit  = `{"type": "Digits", "individual_digits": true}`
 	byWords    = `{"type": "Split", "pattern": {"Regex": "%s"}, "behavior": "Isolated", "invert": false}`
 	composedNF = `{"type": "NFC"}`
+
+	// onlyWords drops the text between matches. It equals byWords for an expression that matches every character.
+	onlyWords = `{"type": "Split", "pattern": {"Regex": "%s"}, "behavior": "Removed", "invert": true}`
 )
 
 var splits = []split{
@@ -34,6 +37,7 @@ var splits = []split{
 	{pre: "gpt-2", preTokenizer: gpt2Bytes},
 	{pre: "llama-bpe", ignoreMerges: true, preTokenizer: fmt.Sprintf(byWords, llama3Words) + "," + onlyBytes},
 	{pre: "smaug-bpe", preTokenizer: fmt.Sprintf(byWords, llama3Words) + "," + onlyBytes},
+	{pre: "dbrx", preTokenizer: fmt.Sprintf(onlyWords, llama3Words) + "," + onlyBytes},
 	{pre: "qwen2", normalizer: composedNF, preTokenizer: fmt.Sprintf(byWords, qwen2Words) + "," + onlyBytes},
 }
 

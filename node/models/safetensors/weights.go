@@ -25,7 +25,17 @@ type tensor struct {
 	values []float32
 	exact  bool   // stays in 32 bits
 	again  string // name of two rows whose difference is added to all rows, which then come once more; "": they do not
+	half   matrixHalf
 }
+
+// matrixHalf selects rows from a source that stacks two matrices, once for each expert.
+type matrixHalf int
+
+const (
+	allRows matrixHalf = iota
+	firstHalf
+	secondHalf
+)
 
 // tensors lists what the architecture has, in the order in which llama.cpp uses it.
 func (c *config) tensors() []tensor {
@@ -60,6 +70,10 @@ func (c *config) tensors() []tensor {
 			add("attn_k_norm.weight", "self_attn.k_norm.weight", 0, dim)
 		}
 		add("ffn_norm.weight", "post_attention_layernorm.weight", 0, embedding)
+		if c.fusedMLP != "" {
+			all = append(all, c.fusedTensors(i)...)
+			continue
+		}
 		matrix("ffn_gate", "mlp.gate_proj", 0, embedding, ff, c.mlpBias)
 		matrix("ffn_up", "mlp.up_proj", 0, embedding, ff, c.mlpBias)
 		matrix("ffn_down", "mlp.down_proj", 0, ff, embedding, c.mlpBias)
@@ -71,6 +85,27 @@ func (c *config) tensors() []tensor {
 	return all
 }
 
+// fusedTensors lists the feed-forward tensors of a layer whose gate and up projections are stored as one.
+func (c *config) fusedTensors(layer uint32) []tensor {
+	from := fmt.Sprintf("model.layers.%d.%s.", layer, c.fusedMLP)
+	in := []uint64{uint64(c.embedding), uint64(c.ff)}
+	out := []uint64{uint64(c.ff), uint64(c.embedding)}
+	name := func(part string) string { return fmt.Sprintf("blk.%d.ffn_%s.weight", layer, part) }
+	var all []tensor
+	suffix := ""
+	if experts := uint64(c.experts); experts > 0 {
+		// Rounding the router would change which experts are chosen.
+		all = append(all, tensor{name: name("gate_inp"), from: from + "router.layer.weight", shape: []uint64{in[0], experts}, exact: true})
+		in = append(in, experts)
+		out = append(out, experts)
+		suffix = "_exps"
+	}
+	return append(all,
+		tensor{name: name("gate" + suffix), from: from + "input_linear.weight", shape: in, half: firstHalf},
+		tensor{name: name("up" + suffix), from: from + "input_linear.weight", shape: in, half: secondHalf},
+		tensor{name: name("down" + suffix), from: from + "output_linear.weight", shape: out})
+}
+
 // fits compares with what a file has.
 func (t *tensor) fits(s stored) error {
 	if s.dtype.size() == 0 {
@@ -79,6 +114,9 @@ func (t *tensor) fits(s stored) error {
 	want := slices.Clone(t.shape)
 	if t.again != "" {
 		want[1] /= 2
+	}
+	if t.half != allRows {
+		want[1] *= 2
 	}
 	slices.Reverse(want)
 	if !slices.Equal(want, s.shape) {
@@ -107,14 +145,15 @@ func (t *tensor) write(ctx context.Context, all map[string]stored, kind gguf.Ten
 	if t.head > 0 {
 		step = max(step/t.head, 1) * t.head
 	}
+	if t.half != allRows {
+		return c.halves(rows, step)
+	}
 	if t.again != "" {
 		rows /= 2
 	}
 	for {
-		for first := uint64(0); first < rows; first += step {
-			if err := c.piece(first, min(step, rows-first)); err != nil {
-				return err
-			}
+		if err := c.span(0, rows, step); err != nil {
+			return err
 		}
 		if t.again == "" || c.added != nil {
 			return nil
@@ -123,6 +162,31 @@ func (t *tensor) write(ctx context.Context, all map[string]stored, kind gguf.Ten
 			return err
 		}
 	}
+}
+
+// span converts the rows from first up to end, at most step at once.
+func (c *converter) span(first, end, step uint64) error {
+	for ; first < end; first += step {
+		if err := c.piece(first, min(step, end-first)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// halves converts the tensor's half of each stacked pair. rows counts those of all halves together.
+func (c *converter) halves(rows, step uint64) error {
+	each := c.tensor.shape[1]
+	first := uint64(0)
+	if c.tensor.half == secondHalf {
+		first = each
+	}
+	for ; first < 2*rows; first += 2 * each {
+		if err := c.span(first, first+each, step); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // difference reads two rows and keeps the second less the first.
