@@ -44,7 +44,7 @@ func (s *Store) assemble(ctx context.Context, p *plan, only string, steps func(P
 	m, err := safetensors.Read(got.files, p.parts.kind)
 	if err != nil {
 		got.remove()
-		return nil, fmt.Errorf("%s cannot be converted: %w", p.made.Origin, err)
+		return nil, s.withAlternatives(ctx, p.made.parsed, fmt.Errorf("%s cannot be converted: %w", p.made.Origin, err))
 	}
 	if err := got.room(m); err != nil {
 		return nil, err
@@ -56,6 +56,9 @@ func (s *Store) assemble(ctx context.Context, p *plan, only string, steps func(P
 	var refused *safetensors.Error
 	if err == nil || errors.As(err, &refused) {
 		got.remove()
+	}
+	if refused != nil {
+		return nil, s.withAlternatives(ctx, p.made.parsed, err)
 	}
 	return made, err
 }

@@ -63,7 +63,11 @@ func (s *Store) planHub(ctx context.Context, n Name) (*plan, error) {
 	} else if parts := s.planParts(n, repo); parts != nil {
 		plan.parts, n.tag, made.Revision = parts, parts.kind.String(), repo.revision
 	} else {
-		return nil, fmt.Errorf("%w: %s/%s has %s", ErrNotFound, n.namespace, n.model, quants(files, n.tag))
+		err := fmt.Errorf("%w: %s/%s has %s", ErrNotFound, n.namespace, n.model, quants(files, n.tag))
+		if len(files) == 0 {
+			err = s.withAlternatives(ctx, n, err)
+		}
+		return nil, err
 	}
 	made.Name, made.parsed = n.String(), n
 	return plan, nil

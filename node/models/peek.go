@@ -84,7 +84,7 @@ func (s *Store) peekParts(ctx context.Context, plan *plan) (Peeked, error) {
 	}
 	m, err := safetensors.Read(files, plan.parts.kind)
 	if err != nil {
-		return Peeked{}, fmt.Errorf("%s cannot be converted: %w", plan.made.Origin, err)
+		return Peeked{}, s.withAlternatives(ctx, plan.made.parsed, fmt.Errorf("%s cannot be converted: %w", plan.made.Origin, err))
 	}
 	p := Peeked{Name: plan.made.Name}
 	for _, name := range m.Shards {
