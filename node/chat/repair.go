@@ -1,6 +1,7 @@
 package chat
 
 import (
+	"fmt"
 	"regexp"
 	"slices"
 	"strings"
@@ -21,7 +22,7 @@ const (
 func (c *conversation) renderRepaired(render func([]Message) (jinja.Text, error)) (jinja.Text, error) {
 	text, err := render(c.messages)
 	// A template that wants strict turns refuses others, trips over them, or leaves them out.
-	if (failed(err) || err == nil && c.missing(text.String())) && c.alternate() {
+	if (failed(err) || err == nil && c.leavesOut(text, render)) && c.alternate() {
 		text, err = render(c.messages)
 	}
 	if (failed(err) || err == nil && c.missingResult(text.String())) && c.completeTurns() {
@@ -31,19 +32,36 @@ func (c *conversation) renderRepaired(render func([]Message) (jinja.Text, error)
 	if failed(err) && c.foldUserText() {
 		text, err = render(c.messages)
 	}
-	if err != nil || !c.missing(text.String()) {
+	if err != nil || !c.leavesOut(text, render) {
 		return text, err
 	}
 	// Some templates show the system prompt only if the last message is the user's.
 	folded := conversation{messages: c.messages}
 	if folded.foldSystem(); len(folded.warnings) > 0 {
-		if whole, err := render(folded.messages); err == nil && !folded.missing(whole.String()) {
+		if whole, err := render(folded.messages); err == nil && !folded.leavesOut(whole, render) {
 			c.warn(folded.warnings[0])
 			return whole, nil
 		}
 	}
 	c.warn("the model's template leaves out some of the messages")
 	return text, nil
+}
+
+// leavesOut reports whether the template skipped a user or system message in prompt. A text that
+// is not found there may only have been edited, as by a template that removes a switch such as
+// /no_think. A second render, with a plain word in place of each text, tells the two apart.
+func (c *conversation) leavesOut(prompt jinja.Text, render func([]Message) (jinja.Text, error)) bool {
+	if !c.missing(prompt.String()) {
+		return false
+	}
+	marked := conversation{messages: slices.Clone(c.messages)}
+	for i, m := range marked.messages {
+		if (m.Role == "user" || m.Role == "system") && !isBlank(m.Content) {
+			marked.messages[i].Content = fmt.Sprintf("tdm%dMessage", i)
+		}
+	}
+	text, err := render(marked.messages)
+	return err != nil || marked.missing(text.String())
 }
 
 // missingResult reports whether a prompt lacks the last result that follows no call. Templates
