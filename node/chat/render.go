@@ -45,9 +45,16 @@ func (p Prompt) Text() string {
 // Render turns a conversation into a prompt. Its errors are *RenderError, or the
 // cause of ctx.
 func (t *Template) Render(ctx context.Context, in Input) (Prompt, error) {
-	p, err := t.renderPrompt(ctx, in)
 	_, derived := t.format.(*derivedFormat)
 	describable := derived || t.format == hermesFormat{}
+	if describable && t.hidesTools(ctx, in) {
+		simpler := *t
+		simpler.listsTools = false
+		p, err := simpler.Render(ctx, in)
+		p.Warnings = append(p.Warnings, "tools: described in plain text, because the model's template leaves them out after this system prompt")
+		return p, err
+	}
+	p, err := t.renderPrompt(ctx, in)
 	retry := failed(err) || exceeded(err) && len(in.Tools) > 0
 	if !retry {
 		return p, err
@@ -68,6 +75,19 @@ func (t *Template) Render(ctx context.Context, in Input) (Prompt, error) {
 		}
 	}
 	return Prompt{}, cmp.Or(context.Cause(ctx), err)
+}
+
+// hidesTools reports whether a switch in the system prompt makes the template skip its tool section.
+func (t *Template) hidesTools(ctx context.Context, in Input) bool {
+	if !t.listsTools || len(in.Tools) == 0 || in.Choice.Mode == "none" || len(in.Messages) == 0 {
+		return false
+	}
+	first := newConversation(in.Messages[:1]).messages[0]
+	if first.Role != "system" || !t.caps.System {
+		return false
+	}
+	text, err := t.execute(ctx, variables{messages: []Message{first, user(probeUser)}, tools: probeToolList(), generate: true}, jinja.Options{Now: in.Now})
+	return err == nil && !strings.Contains(text.String(), probeTool)
 }
 
 // renderWithoutSchemas retries a render that failed with cause, with each tool's schema in its description.

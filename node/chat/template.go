@@ -88,9 +88,7 @@ func Parse(source string, o Options) (*Template, error) {
 	if strings.TrimSpace(source) == "" {
 		source = t.fallback()
 	}
-	if needsCallsInContent(source, o) {
-		source = callsInContent + source
-	}
+	source = withCallsInContent(source, o)
 	var err error
 	if t.tpl, err = jinja.Parse(source); err != nil {
 		return nil, err
