@@ -136,7 +136,12 @@ func (t *Template) renderReasoning() (before, after string, ok bool) {
 // its content.
 func (t *Template) deriveReasoning(plain string) {
 	before, after, ok := t.renderReasoning()
-	if !ok || t.caps.Reasoning && strings.HasPrefix(strings.TrimSpace(after), t.tags.end) {
+	if !ok {
+		t.deriveEmptyReasoning()
+		return
+	}
+	if t.caps.Reasoning && strings.HasPrefix(strings.TrimSpace(after), t.tags.end) {
+		t.tags.adoptSpacing(before, after)
 		return
 	}
 	open, _ := t.afterHeader(before)
@@ -154,6 +159,33 @@ func (t *Template) deriveReasoning(plain string) {
 	}
 	t.tags = reasoningTags{open: strings.TrimSpace(open), end: strings.TrimSpace(end), derived: true, before: open, after: end}
 	t.caps.Reasoning = true
+}
+
+// deriveEmptyReasoning is for a template that never shows reasoning. If it turns reasoning off with
+// an empty block, half of the blanks in that block belong to each tag.
+func (t *Template) deriveEmptyReasoning() {
+	prompt, _ := t.try(variables{messages: []Message{user(probeUser)}, think: new(false)})
+	i := strings.LastIndex(prompt, t.tags.open)
+	if i < 0 {
+		return
+	}
+	i += len(t.tags.open)
+	if inside, rest, closed := strings.Cut(prompt[i:], t.tags.end); closed && isBlank(inside) && isBlank(rest) {
+		middle := i + len(inside)/2
+		t.tags.adoptSpacing(prompt[:middle], prompt[middle:])
+	}
+}
+
+// adoptSpacing takes the blanks around the tags from a turn that a template rendered, given as the
+// texts before and after its reasoning. A model that meets other blanks may repeat the end tag.
+func (g *reasoningTags) adoptSpacing(before, after string) {
+	if i := strings.LastIndex(before, g.open); i >= 0 && isBlank(before[i+len(g.open):]) && len(before)-i <= maxTagBytes {
+		g.before = before[i:]
+	}
+	_, rest, _ := strings.Cut(after, g.end)
+	if n := len(after) - len(strings.TrimLeft(rest, blanks)); n <= maxTagBytes {
+		g.after = after[:n]
+	}
 }
 
 func countTags(s string) int {

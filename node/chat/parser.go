@@ -158,6 +158,16 @@ func (p *Parser) begin(last bool) bool {
 	if v := p.beginDerived(rest, last); v != no {
 		return v == yes
 	}
+	if p.thought && !p.opened && p.calls == 0 {
+		// A model whose reasoning was closed for it may write the end tag once more.
+		switch v := literalAt(rest, p.tags.end); {
+		case v == yes:
+			p.held.keep(rest[len(p.tags.end):])
+			return true
+		case v == more && !last:
+			return false
+		}
+	}
 	if p.format != nil {
 		switch m := p.format.open(rest, p.names); {
 		case m.verdict == yes:

@@ -34,6 +34,9 @@ func limitReasoning(model *Model, r *contract.Request, p *Plan) {
 	if off := r.Messages != nil && r.Think != nil && !*r.Think; off && markup.Final == "" {
 		return // models with channels reason regardless
 	}
+	if *r.ThinkBudget == 0 && r.Messages != nil && !p.thinkOpen {
+		markup.Close = markup.Empty
+	}
 	b := &engine.ReasoningBudget{Tokens: *r.ThinkBudget, Inside: p.thinkOpen, Open: markup.Open, End: markup.End,
 		Close: closingTokens(model.Vocab, markup.Close, markup.End), Final: closingTokens(model.Vocab, markup.Final, markup.End)}
 	shortest := slices.MinFunc(p.Prompts, func(a, b []engine.Token) int { return len(a) - len(b) })

@@ -53,3 +53,22 @@ func TestThinks(t *testing.T) {
 		}
 	}
 }
+
+// The template never shows reasoning, and turns it off with a block that one line break follows.
+func TestBudgetClosesWithTheTemplatesMarkup(t *testing.T) {
+	var vocab enginetest.Vocab
+	format, err := NewFormat(vocab, "{% for m in messages %}{{ m.content }}{% endfor %}{% if enable_thinking is false %}<think>\n\n</think>{{ '\\n' }}{% endif %}", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for budget, want := range map[int]string{0: "\n\n</think>\n", 3: "\n</think>\n"} {
+		r := &contract.Request{Messages: []chat.Message{{Role: "user", Content: "hi"}}, ThinkBudget: &budget}
+		p, err := Prepare(t.Context(), &Model{Vocab: vocab, Format: format}, 1000, r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := vocab.Text(p.Sampling.ReasoningBudget.Close); got != want {
+			t.Errorf("a budget of %d closes with %q, want %q", budget, got, want)
+		}
+	}
+}
