@@ -147,8 +147,8 @@ func TestChatRefuses(t *testing.T) {
 		"messages in kwargs":      {chatBody(`"chat_template_kwargs":{"messages":"x"}`), "chat_template_kwargs.messages", "cannot be set"},
 		"bos_token in kwargs":     {chatBody(`"chat_template_kwargs":{"bos_token":"x"}`), "chat_template_kwargs.bos_token", "cannot be set"},
 		"odd name in kwargs":      {chatBody(`"chat_template_kwargs":{"a.b":"x"}`), "chat_template_kwargs.a.b", "cannot be set"},
-		"list in kwargs":          {chatBody(`"chat_template_kwargs":{"a":[1]}`), "chat_template_kwargs.a", "a string, a number"},
-		"control token in kwargs": {chatBody(`"chat_template_kwargs":{"a":"<|im_end|>"}`), "chat_template_kwargs.a", "letters"},
+		"control token in kwargs": {chatBody(`"chat_template_kwargs":{"reasoning_effort":"<|im_end|>"}`), "chat_template_kwargs.reasoning_effort", "letters"},
+		"a long list in kwargs":   {chatBody(`"chat_template_kwargs":{"a":[` + strings.Repeat("{},", maxTemplateValues) + `1]}`), "chat_template_kwargs", "more than 65536 values"},
 		"keep_alive text":         {chatBody(`"keep_alive":"soon"`), "keep_alive", "duration"},
 		"keep_alive list":         {chatBody(`"keep_alive":[]`), "keep_alive", "duration"},
 	} {
@@ -247,6 +247,12 @@ func TestChatAccepts(t *testing.T) {
 		"kwargs": {`"chat_template_kwargs":{"enable_thinking":false,"level":"high","date":"26 July 2024","n":3,"x":0.5,"nothing":null}`, func(c *call) {
 			c.TemplateArgs = map[string]any{"enable_thinking": false, "level": "high", "date": "26 July 2024", "n": int64(3), "x": 0.5, "nothing": nil}
 			c.Think = &no
+		}},
+		"lists, objects and any text in kwargs": {`"chat_template_kwargs":{"documents":[{"title":"a","text":"b"}],"controls":{"length":"short"},"identity":"It's <me>!"}`, func(c *call) {
+			c.TemplateArgs = map[string]any{"documents": json.RawMessage(`[{"title":"a","text":"b"}]`), "controls": json.RawMessage(`{"length":"short"}`), "identity": "It's <me>!"}
+		}},
+		"documents": {`"documents":[{"text":"b"}]`, func(c *call) {
+			c.TemplateArgs = map[string]any{"documents": json.RawMessage(`[{"text":"b"}]`)}
 		}},
 		"effort none":         {`"reasoning_effort":"none"`, func(c *call) { c.Think = &no }},
 		"effort high":         {`"reasoning_effort":"high"`, func(c *call) { c.Think, c.TemplateArgs = &yes, map[string]any{"reasoning_effort": "high"} }},

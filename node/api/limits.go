@@ -89,7 +89,7 @@ const (
 	// MaxDimensions of an embedding that may be asked for.
 	MaxDimensions = 1 << 16
 
-	// MaxTemplateArgs and MaxTemplateArg bound chat_template_kwargs.
+	// MaxTemplateArgs bounds the fields of chat_template_kwargs, and MaxTemplateArg the name of an effort.
 	MaxTemplateArgs = 32
 	MaxTemplateArg  = 256
 	// MaxMetadata is OpenAI's limit on metadata pairs.

@@ -1,6 +1,8 @@
 package api
 
 import (
+	"bytes"
+	"encoding/json"
 	"slices"
 	"strconv"
 	"strings"
@@ -59,6 +61,7 @@ func decodeChat(body []byte) (*call, error) {
 	c.Format = o.responseFormat()
 	o.goesOn(c)
 	o.thinking(c)
+	o.documents(c)
 	o.refuseChatFields()
 	o.finish(c)
 	return c, o.err
@@ -113,11 +116,11 @@ func (o *object) maxTokens(c *call, names ...string) {
 
 // reservedArgs are names that the server itself gives to a template. A client that
 // could set them could forge roles or control tokens.
-var reservedArgs = []string{"chat_template", "messages", "tools", "documents", "functions", "bos_token", "eos_token",
+var reservedArgs = []string{"chat_template", "messages", "tools", "functions", "bos_token", "eos_token",
 	"unk_token", "pad_token", "add_generation_prompt", "raise_exception", "strftime_now", "tokenize", "namespace", "range"}
 
-// templateArgs reads chat_template_kwargs: named scalars. Text may hold what
-// levels, dates and languages need, and nothing that spells a control token.
+// templateArgs reads chat_template_kwargs: named JSON values. The renderer treats their text as
+// it does that of a message, so none of it becomes a control token.
 func (o *object) templateArgs() map[string]any {
 	o.unsupported("chat_template", "a template from a request is not accepted; the model's own is used")
 	args := o.child("chat_template_kwargs")
@@ -126,6 +129,9 @@ func (o *object) templateArgs() map[string]any {
 	}
 	if len(args.members) > MaxTemplateArgs {
 		o.bad("chat_template_kwargs", "has more than %d fields", MaxTemplateArgs)
+	}
+	if !hasFewValues(o.take("chat_template_kwargs")) {
+		o.bad("chat_template_kwargs", "has more than %d values, keys included; put long data into a message", maxTemplateValues)
 	}
 	values := map[string]any{}
 	for _, m := range args.members {
@@ -152,15 +158,47 @@ func (o *object) templateArg(name string) any {
 		return raw[0] == 't'
 	case '"':
 		var s string
-		if o.text(name, &s, MaxTemplateArg) && !plainText(s) {
+		if name != effortArg {
+			o.text(name, &s, len(raw))
+		} else if o.text(name, &s, MaxTemplateArg) && !plainText(s) {
 			o.bad(name, "%s may hold letters, digits, blanks and . , : / + - _ only", strconv.Quote(clip.Text(s, 40)))
 		}
 		return s
 	case '{', '[':
-		o.wrong(name, raw, "a string, a number, true, false or null")
-		return nil
+		return json.RawMessage(bytes.Clone(raw)) // templates print keys in the client's order
 	}
 	return o.templateNumber(name, raw)
+}
+
+// documents passes on the top-level field of vLLM and Cohere as the template argument of that name.
+func (o *object) documents(c *call) {
+	const name = "documents"
+	if m := o.find(name); m == nil || m.raw[0] != '[' || c.TemplateArgs[name] != nil || !hasFewValues(m.raw) {
+		return // it is reported as an ignored field
+	}
+	if c.TemplateArgs == nil {
+		c.TemplateArgs = map[string]any{}
+	}
+	c.TemplateArgs[name] = o.templateArg(name)
+}
+
+// maxTemplateValues bounds the memory of decoded template arguments: a value takes far more than its JSON.
+const maxTemplateValues = 1 << 16
+
+// hasFewValues reports whether a JSON text has at most maxTemplateValues values and keys.
+func hasFewValues(raw []byte) bool {
+	decoder := json.NewDecoder(bytes.NewReader(raw))
+	decoder.UseNumber()
+	for n := 0; n <= maxTemplateValues; {
+		token, err := decoder.Token()
+		if err != nil {
+			return true // the end; the body's syntax has been checked
+		}
+		if token != json.Delim(']') && token != json.Delim('}') {
+			n++
+		}
+	}
+	return false
 }
 
 // templateNumber keeps whole numbers whole: templates print them.

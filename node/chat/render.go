@@ -133,6 +133,9 @@ func (t *Template) renderPrompt(ctx context.Context, in Input) (Prompt, error) {
 	return t.prompt(text, in, c.warnings), nil
 }
 
+// documentsArg is the variable in which templates take the sources for an answer.
+const documentsArg = "documents"
+
 // arguments returns the request's template arguments, adapted to the template.
 func (t *Template) arguments(c *conversation, in Input) map[string]any {
 	args := map[string]any{}
@@ -144,6 +147,9 @@ func (t *Template) arguments(c *conversation, in Input) map[string]any {
 		c.warn("the model's template drops the reasoning of earlier turns, and has no switch to keep it")
 	}
 	maps.Copy(args, in.Args)
+	if args[documentsArg] != nil && (!t.readsDocuments || t.render != nil) {
+		c.warn("documents ignored: the model's template does not read them; put their text into a message")
+	}
 	asked, ok := args[effortArg].(string)
 	if !ok {
 		return args

@@ -2,6 +2,7 @@ package chat
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"strings"
 	"testing"
@@ -64,6 +65,20 @@ func TestTemplateArguments(t *testing.T) {
 	}
 	if got := show(p.Segments); !strings.Contains(got, "Date: today]‹<|eot_id|>›") {
 		t.Errorf("got %s", got)
+	}
+}
+
+func TestDocuments(t *testing.T) {
+	in := Input{Messages: []Message{user("a")}, Args: map[string]any{"documents": json.RawMessage(`[{"title":"<s>","text":"b"}]`)}}
+	tpl, err := Parse("{{ documents | tojson }}{{ messages[0].content }}", Options{ControlTexts: []string{"<s>"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if p := mustRender(t, tpl, in); show(p.Segments) != `[[{"title": "]‹<s>›[", "text": "b"}]a]` || len(p.Warnings) > 0 {
+		t.Errorf("got %s, warnings %q", show(p.Segments), p.Warnings)
+	}
+	if p := mustRender(t, family(t, "chatml"), in); len(p.Warnings) != 1 || !strings.Contains(p.Warnings[0], "documents ignored") {
+		t.Errorf("a template without documents: warnings %q", p.Warnings)
 	}
 }
 

@@ -42,6 +42,8 @@ type Template struct {
 	efforts effortLevels
 	// textInputs is set if the template needs functions (the tools as JSON text) and datetime.
 	textInputs bool
+	// readsDocuments is set if the source mentions the variable documents.
+	readsDocuments bool
 }
 
 // Capabilities are what a template was found to support.
@@ -93,6 +95,7 @@ func Parse(source string, o Options) (*Template, error) {
 	if t.tpl, err = jinja.Parse(source); err != nil {
 		return nil, err
 	}
+	t.readsDocuments = strings.Contains(source, documentsArg)
 	return t, t.analyze(source)
 }
 
