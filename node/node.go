@@ -30,6 +30,7 @@ import (
 	"tandem/node/internal/secrets"
 	"tandem/node/internal/selfbench"
 	"tandem/node/internal/sleep"
+	"tandem/node/internal/prompt"
 	"tandem/node/internal/telemetry"
 	"tandem/node/internal/upstream"
 	"tandem/node/internal/usage"
@@ -50,6 +51,7 @@ type Node struct {
 	metrics    *telemetry.Metrics
 	timelines  *telemetry.Timelines
 	misses     *telemetry.Misses
+	dates      prompt.Dates
 	history    telemetry.History
 	usage      *usage.Store
 	tracer     *telemetry.Tracer // nil: no traces are sent

@@ -59,6 +59,7 @@ func (n *Node) generate(ctx context.Context, r *api.Request, out api.Sink) (api.
 	}
 	use.KeepAlive = r.KeepAlive
 	defer func() { use.Release(r.KeepAlive) }()
+	r = n.dates.Stamp(r, start)
 	plan, err := prompt.Prepare(ctx, use.Prompt.WithImages(images), use.MaxContext(), r)
 	if err != nil {
 		return api.Result{Load: use.LoadTime()}, n.fleet.ExplainContext(model, (*reports.ModelLoad).MaxContext, rpc.Refusal(r.Model, err))

@@ -41,6 +41,8 @@ type Request struct {
 	ThinkBudget       *int           // most tokens of reasoning; nil or negative: no limit
 	Prompts           []Prompt
 
+	Now time.Time `json:"-"` // the time that the template prints; zero: the present
+
 	N         int // choices per prompt, 1 ... MaxChoices
 	MaxTokens int // 0: until the context is full
 	Context   int // Ollama's num_ctx; 0: the node's

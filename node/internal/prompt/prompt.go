@@ -1,6 +1,6 @@
 // Package prompt converts between text and tokens for one model: it renders, tokenizes,
 // limits and truncates prompts, compiles their constraints, and assembles generated tokens
-// into text. It has no shared state.
+// into text. Its only shared state is Dates.
 package prompt
 
 import (

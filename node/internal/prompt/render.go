@@ -62,8 +62,12 @@ func prependHistory(vocab engine.Vocab, r *contract.Request, p *Plan) {
 
 // RenderMessages applies the chat template.
 func RenderMessages(ctx context.Context, template *chat.Template, r *contract.Request) (chat.Prompt, error) {
+	now := r.Now
+	if now.IsZero() {
+		now = time.Now()
+	}
 	return template.Render(ctx, chat.Input{Messages: withFormatInstruction(r), Tools: r.Tools, Choice: r.ToolChoice, Args: r.TemplateArgs, Think: r.Think,
-		KeepReasoning: r.KeepReasoning, Now: time.Now(), AddGenerationPrompt: true, Continue: r.Continue})
+		KeepReasoning: r.KeepReasoning, Now: now, AddGenerationPrompt: true, Continue: r.Continue})
 }
 
 // RenderChat turns messages into the tokens of one prompt.
