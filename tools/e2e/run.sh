@@ -11,7 +11,7 @@ set -euo pipefail
 root=$(cd "$(dirname "$0")/../.." && pwd)
 cd "$root"
 tier=${1:-}
-parts=(networks small trained routing clients) # each is a function part_NAME
+parts=(networks small trained converted routing clients) # each is a function part_NAME
 if [ "$tier" = parts ]; then
   echo "${parts[*]}"
   exit 0
@@ -79,6 +79,7 @@ full() {
 part_networks() { together full_dead_node full_homes full_web; }
 part_small() { together full_small; } # its nodes end with the sequence
 part_trained() { together full_one_node full_trained; }
+part_converted() { script "converted models equal their originals" 1800 converted.py; }
 
 # The steps of the last two parts depend on measured speeds.
 part_routing() {
