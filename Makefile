@@ -34,7 +34,7 @@ LDFLAGS := -s -w -X tandem/node.Version=$(VERSION)
 PREFIX ?= /usr/local
 export TANDEM_TEST_ENGINE ?= $(CURDIR)/build/engine
 
-.PHONY: help cgo-flags typecheck test-macos test-windows run build model engine install uninstall check check-go test test-full test-deps test-go test-race test-virtual test-simulation test-weeks test-weeks-habits test-weeks-random simulate test-long test-virtual-race test-model test-compat test-upgrade test-upgrade-access test-install test-vm test-open-webui lint-workflow test-web test-e2e test-e2e-full test-gpu test-architectures vet lint lint-scripts bench bench-kv bench-peers bench-dynamo bench-mtp bench-pipeline bench-groups bench-start bench-transfer netlab fuzz soak soak-cluster backends release image webui clean
+.PHONY: help cgo-flags typecheck test-macos test-windows run build model engine install uninstall check check-go test test-full test-deps test-go test-race test-virtual test-simulation test-weeks test-weeks-habits test-weeks-random simulate test-long test-virtual-race test-model test-compat test-upgrade test-upgrade-access test-install test-vm test-open-webui lint-workflow test-web test-e2e test-e2e-full test-gpu test-architectures vet lint lint-scripts bench bench-kv bench-peers bench-dynamo bench-tools bench-constrained bench-mtp bench-pipeline bench-groups bench-start bench-transfer netlab fuzz soak soak-cluster backends release image webui clean
 
 help: ## list the targets
 	@grep -E '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{ printf "%-20s%s\n", $$1, $$2 }'
@@ -245,6 +245,7 @@ lint-scripts: ## ruff, mypy and oxlint, and the tests of scripts
 	python3 tools/test/skips_test.py
 	python3 tools/test/run_test.py
 	python3 tools/bench/dynamo_results_test.py
+	python3 tools/bench/bfcl_test.py
 
 bench: build ## measure: HTTP against a bare loop, TTFT, start, memory
 	bin/node bench $(BENCH) --model "$$(tools/smollm2.sh build)"
@@ -260,6 +261,14 @@ bench-peers: engine $(OLD) ## measure: each variant of the CPU kernels against l
 
 bench-dynamo: build $(OLD) ## measure: routing against NVIDIA Dynamo and the last release (BENCH="--mooncake FILE")
 	python3 tools/bench/dynamo_bench.py --release $(OLD) $(BENCH)
+
+CALLING_MODEL = "$$(tools/smollm2.sh build ibm-granite/granite-4.0-350m)"
+
+bench-tools: engine ## measure: tool calls against llama-server and against no grammar (BFCL=a copy of the leaderboard's data)
+	python3 tools/bench/tool_accuracy.py --bfcl '$(or $(BFCL),$(error set BFCL to the directory bfcl_eval/data of the Berkeley Function Calling Leaderboard))' --model $(CALLING_MODEL) $(BENCH)
+
+bench-constrained: build $(OLD) ## measure: decoding under a grammar against the last release
+	python3 tools/bench/constrained.py --release $(OLD) --model $(CALLING_MODEL) $(BENCH)
 
 bench-mtp: engine ## measure: multi-token prediction against llama-server and against none
 	python3 tools/bench/mtp.py $(BENCH)

@@ -11,7 +11,7 @@ set -euo pipefail
 root=$(cd "$(dirname "$0")/../.." && pwd)
 cd "$root"
 tier=${1:-}
-parts=(networks small trained converted routing clients) # each is a function part_NAME
+parts=(networks small trained converted calls routing clients) # each is a function part_NAME
 if [ "$tier" = parts ]; then
   echo "${parts[*]}"
   exit 0
@@ -80,6 +80,18 @@ part_networks() { together full_dead_node full_homes full_web; }
 part_small() { together full_small; } # its nodes end with the sequence
 part_trained() { together full_one_node full_trained; }
 part_converted() { script "converted models equal their originals" 1800 converted.py; }
+
+part_calls() {
+  local sdks=$root/build/trained requirements=tools/e2e/trained-requirements.txt repository
+  if ! cmp -s $requirements "$sdks/requirements.txt"; then # they need other versions than the other scripts
+    python -m venv "$sdks" && timeout 900 "$sdks/bin/pip" install --quiet -r $requirements && cp $requirements "$sdks/requirements.txt" || true
+  fi
+  for repository in ibm-granite/granite-4.0-350m ibm-granite/granite-3.1-1b-a400m-instruct HuggingFaceTB/SmolLM3-3B; do
+    timeout 1800 tools/smollm2.sh build $repository >/dev/null || true # the script skips its checks by name
+  done
+  unless=$([ -f "$sdks/requirements.txt" ] || echo "pip could not install the SDKs") PATH=$sdks/bin:$PATH \
+    in_namespaces "tool loops and reasoning of trained models" 1800 trained.py --models build --agents "$agents"
+}
 
 # The steps of the last two parts depend on measured speeds.
 part_routing() {
