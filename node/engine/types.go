@@ -73,6 +73,9 @@ type Sampling struct {
 	// expressions; the first group of the match is then fed to the grammar.
 	Grammar  string
 	Triggers []string
+	// Fallback is a grammar for some of the texts of Grammar, without Triggers. When Grammar rejects
+	// a token, the replacement leaves these texts only if the model gave it a probability of 10%.
+	Fallback string `json:",omitempty"`
 	// TopLogprobs is how many alternatives come with each token; -1 turns
 	// logprobs off.
 	TopLogprobs int

@@ -205,6 +205,12 @@ func constrain(template *chat.Template, r *contract.Request, p *Plan) error {
 			return err
 		}
 		s.Grammar, s.Triggers, p.Warnings = c.Grammar, c.Triggers, append(p.Warnings, c.Warnings...)
+		// A model that wants to report a result in prose means an answer, not another call.
+		if forced := r.ToolChoice.Mode == "required" || r.ToolChoice.Mode == "function"; text != nil && !forced && isToolStep(r.Messages) {
+			if s.Fallback, err = jsonGrammar(template, r, &Plan{thinkOpen: p.thinkOpen}, text); err != nil {
+				return err
+			}
+		}
 	case r.Format.Grammar != "":
 		s.Grammar, err = r.Format.Grammar, grammar.Check(r.Format.Grammar)
 		if p.thinkOpen {

@@ -82,3 +82,24 @@ func TestSchemaWithoutTools(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyAToolResultFallsBackToTheAnswer(t *testing.T) {
+	template, err := chat.Parse("{% for m in messages %}[{{ m.role }}]{{ m.content }}{% endfor %}", chat.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, tc := range []struct {
+		role, choice string
+		want         bool
+	}{{"tool", "auto", true}, {"user", "auto", false}, {"tool", "required", false}} {
+		r := contract.Request{Messages: []chat.Message{{Role: tc.role}}, Tools: []chat.Tool{{Name: "order"}},
+			ToolChoice: chat.ToolChoice{Mode: tc.choice}, Format: contract.Format{Schema: []byte(shownSchema)}}
+		var p Plan
+		if err := constrain(template, &r, &p); err != nil {
+			t.Fatal(err)
+		}
+		if fallback := p.Sampling.Fallback; strings.Contains(fallback, "summary") != tc.want || strings.Contains(fallback, "order") {
+			t.Errorf("%+v: the fallback is %q", tc, fallback)
+		}
+	}
+}

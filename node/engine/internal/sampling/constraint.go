@@ -14,6 +14,8 @@ import (
 type constraint struct {
 	grammar *gbnf.Grammar
 	state   *gbnf.State
+	// fallback is engine.Sampling.Fallback, for as long as the text is within it.
+	fallback *constraint
 
 	// A lazy grammar sleeps until a trigger matches the text.
 	asleep   bool
@@ -54,10 +56,14 @@ func (c *constraint) push(text []byte, literal bool) bool {
 		advance = c.grammar.AdvanceLiteral
 	}
 	next := advance(c.state, text)
-	if next != nil {
-		c.state = next
+	if next == nil {
+		return false
 	}
-	return next != nil
+	c.state = next
+	if c.fallback != nil && !c.fallback.push(text, literal) {
+		c.fallback = nil
+	}
+	return true
 }
 
 // wake hands the text from the trigger's group on to the grammar. If the grammar

@@ -104,6 +104,13 @@ func (m *Model) constraint(p engine.Sampling, generated []engine.Token) (*constr
 	if err != nil {
 		return nil, err
 	}
+	if p.Fallback != "" && !c.asleep {
+		narrow, err := m.grammars.compile(p.Fallback)
+		if err != nil {
+			return nil, err
+		}
+		c.fallback = &constraint{grammar: narrow, state: narrow.Start()}
+	}
 	m.grammars.vocabulary(m.vocab)
 	for i, t := range generated {
 		if !m.vocab.IsEOG(t) && !c.push(m.vocab.Piece(t, true), m.vocab.IsControl(t)) {
@@ -201,25 +208,47 @@ func (m *Model) allows(g *constraint, t engine.Token) bool {
 	return g.push(text, m.vocab.IsControl(t))
 }
 
+// plausible is the probability from which a replacement may leave engine.Sampling.Fallback.
+const plausible = 0.1
+
 // drawAllowed draws again, from what the grammar lets follow.
 func (m *Model) drawAllowed(s *sampler, logits []float32, pos int) error {
-	state := s.grammar.state
-	mask := s.grammar.grammar.Mask(state, m.grammars.vocabulary(m.vocab))
+	if err := m.drawWithin(s.grammar, s, logits, pos); err != nil {
+		return err
+	}
+	if m.leavesFallback(s.grammar, engine.Token(s.result.token)) && C.smp_probability(m.c, floatPtr(logits), s.result.token) < plausible {
+		if err := m.drawWithin(s.grammar.fallback, s, logits, pos); err != nil {
+			return err
+		}
+	}
+	if !m.allows(s.grammar, engine.Token(s.result.token)) {
+		return &engine.GrammarError{Reason: "a token that may follow was refused"}
+	}
+	return nil
+}
+
+func (m *Model) leavesFallback(g *constraint, t engine.Token) bool {
+	if g.fallback == nil {
+		return false
+	}
+	trial := *g.fallback
+	return !m.allows(&trial, t)
+}
+
+func (m *Model) drawWithin(g *constraint, s *sampler, logits []float32, pos int) error {
+	mask := g.grammar.Mask(g.state, m.grammars.vocabulary(m.vocab))
 	if mask == nil {
 		return &engine.GrammarError{Reason: "it is too ambiguous to find the tokens that may follow"}
 	}
 	end := C.int(0)
-	if state.Complete() {
+	if g.state.Complete() {
 		end |= C.SMP_END
 	}
-	if state.Final() {
+	if g.state.Final() {
 		end |= C.SMP_ONLY_END
 	}
 	if err := m.draw(s, logits, pos, mask, end); err != nil {
 		return &engine.GrammarError{Reason: "no token of the vocabulary continues the text"}
-	}
-	if !m.allows(s.grammar, engine.Token(s.result.token)) {
-		return &engine.GrammarError{Reason: "a token that may follow was refused"}
 	}
 	return nil
 }
