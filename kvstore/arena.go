@@ -15,18 +15,18 @@ const (
 	// faultStep is how much memory is faulted in by one system call: some
 	// milliseconds, so that Close need not wait long.
 	faultStep = 8 << 20
-	// faultAhead is how far the faulted memory is kept ahead of what was ever in use,
-	// whatever the process does. All else waits until it has nothing to do: on some
+	// faultAhead is how far the faulted memory is kept ahead of what is in use: on some
 	// virtual machines fresh memory comes at 100 MB/s, which answers would pay for.
 	faultAhead = 32 << 20
-	// faultPause is how long a busy process is left alone.
-	faultPause = 100 * time.Millisecond
+	// trimPause is how long freed memory waits for its next use, or for a busy process.
+	trimPause = time.Second
+	// trimStep is the memory that one system call returns: a huge page.
+	trimStep = 2 << 20
 )
 
 // Arena is one region of memory outside the Go heap from which payloads are
-// allocated. It is reused for ever: fresh memory would cost more in page faults than
-// a copy. It is safe for concurrent use; no call waits for anything but a lock that
-// is held for less than a microsecond.
+// allocated. It takes memory as it fills, and returns large parts that stay free. It is
+// safe for concurrent use; no call waits for anything but a lock that is held briefly.
 type Arena struct {
 	region []byte
 	free   func() error // unmaps the region
@@ -42,7 +42,10 @@ type Arena struct {
 		extents
 		used   int64
 		bufs   int
-		high   int64 // end of the highest memory that was ever in use
+		high   int64 // end of the highest memory that was in use since the last trim
+		peak   int64 // the most that was used since then
+		allocs uint64
+		lent   bool // a device may have pinned the pages, so none may be replaced
 		closed bool
 	}
 }
@@ -56,8 +59,8 @@ type ArenaStats struct {
 }
 
 // NewArena reserves bytes of memory, rounded down to a multiple of 64. It returns
-// at once; memory is faulted in by a goroutine, ahead of its use, most of it while busy,
-// which may be nil, says no.
+// at once. A goroutine faults memory in ahead of its use, and returns free memory to the
+// system while busy, which may be nil, says no.
 func NewArena(bytes int64, busy func() bool) (*Arena, error) {
 	if bytes < arenaAlign || bytes > math.MaxInt-1<<20 {
 		return nil, fmt.Errorf("arena of %d bytes: it must have at least %d", bytes, arenaAlign)
@@ -71,7 +74,7 @@ func NewArena(bytes int64, busy func() bool) (*Arena, error) {
 	}
 	a := &Arena{region: region, free: free, busy: busy, faults: make(chan struct{}, 1), done: make(chan struct{})}
 	a.mu.extents = newExtents(int64(len(region)) &^ (arenaAlign - 1))
-	go a.faultIn()
+	go a.tend()
 	a.wake()
 	return a, nil
 }
@@ -105,6 +108,8 @@ func (a *Arena) Alloc(n int) *Buf {
 	}
 	a.mu.used += size
 	a.mu.bufs++
+	a.mu.allocs++
+	a.mu.peak = max(a.mu.peak, a.mu.used)
 	rising := off+size > a.mu.high
 	a.mu.high = max(a.mu.high, off+size)
 	a.mu.Unlock()
@@ -160,9 +165,12 @@ func (a *Arena) put(b *Buf) {
 	a.mu.used -= size
 	a.mu.bufs--
 	last := a.mu.closed && a.mu.bufs == 0
+	shrunk := a.shrunkLocked()
 	a.mu.Unlock()
 	if last {
 		a.unmap()
+	} else if shrunk {
+		a.wake()
 	}
 }
 
@@ -199,47 +207,6 @@ func (a *Arena) unmap() {
 	_ = a.free() // of an own mapping; there is nothing to be done about a failure
 }
 
-// wake makes the goroutine look whether memory should be faulted in.
-func (a *Arena) wake() {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.mu.closed {
-		return
-	}
-	select {
-	case a.faults <- struct{}{}:
-	default:
-	}
-}
-
-// faultIn faults all memory in, each byte once, until Close. Where the system cannot do
-// it without changing the memory, the first use does it.
-func (a *Arena) faultIn() {
-	defer close(a.done)
-	size := int64(len(a.region))
-	for faulted := int64(0); faulted < size; {
-		a.mu.Lock()
-		soon, closed := min(a.mu.high+faultAhead, size), a.mu.closed
-		a.mu.Unlock()
-		if closed {
-			return
-		}
-		if faulted >= soon && a.busy() {
-			select {
-			case <-time.After(faultPause):
-			case <-a.faults:
-			}
-			continue
-		}
-		end := min(faulted+faultStep, size)
-		if populate(a.region[faulted:end]) != nil {
-			return
-		}
-		faulted = end
-		a.faulted.Store(end)
-	}
-}
-
 // poisonByte fills freed memory in tests. As f16 it is a finite number, so that
 // only digests, and not luck, find it.
 const poisonByte = 0x5B
@@ -262,11 +229,15 @@ func checkPoison(b []byte) {
 
 // Region is all memory of the RAM tier, for devices that read and write it by
 // themselves; nil where it is part of the Go heap. It is there until Close has
-// returned without buffers in use; what lies where is the store's business.
+// returned without buffers in use; what lies where is the store's business. From
+// this call on, the store returns no memory to the system.
 func (s *Store) Region() []byte {
 	if !mapped {
 		return nil
 	}
+	s.arena.mu.Lock()
+	defer s.arena.mu.Unlock()
+	s.arena.mu.lent = true
 	return s.arena.region
 }
 

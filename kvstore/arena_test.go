@@ -226,8 +226,8 @@ func TestArenaIsSafeForConcurrentUse(t *testing.T) {
 	checkArena(t, a)
 }
 
-// A busy process has a little memory faulted in ahead of its use, and all of it once it
-// has time.
+// An arena has a little memory faulted in ahead of its use, and returns what stays free once the
+// process has nothing to do.
 func TestArenaFaultsAhead(t *testing.T) { synctest.Test(t, arenaFaultsAhead) }
 
 func arenaFaultsAhead(t *testing.T) {
@@ -256,8 +256,25 @@ func arenaFaultsAhead(t *testing.T) {
 	first = a.Alloc(40 * mib)
 	wait(72 * mib)
 	busy.Store(false)
-	wait(160 * mib)
+	wait(72 * mib)
+	kept, last := a.Alloc(mib+64), a.Alloc(80*mib)
+	for _, b := range []*kvstore.Buf{first, kept, last} {
+		copy(b.Bytes(), bytes.Repeat([]byte{1}, b.Len()))
+	}
+	busy.Store(true)
 	first.Release()
+	last.Release()
+	wait(160 * mib)
+	busy.Store(false)
+	wait(80 * mib)
+	if n := bytes.Count(kept.Bytes(), []byte{1}); n != kept.Len() {
+		t.Errorf("a buffer in use has kept %d of its %d bytes", n, kept.Len())
+	}
+	if first = a.Alloc(40 * mib); bytes.Contains(first.Bytes(), []byte{1}) {
+		t.Error("the pages of a free buffer were not returned")
+	}
+	first.Release()
+	kept.Release()
 }
 
 func BenchmarkArena(b *testing.B) {

@@ -111,6 +111,20 @@ func (e *extents) put(i int32) {
 	e.list(i)
 }
 
+// free lists the free extents, and returns where the last one in use ends.
+func (e *extents) free() (list []extent, end int64) {
+	end = e.size
+	for _, head := range e.heads {
+		for i := head; i != noExtent; i = e.all[i].next {
+			list = append(list, e.all[i])
+			if e.all[i].behind == noExtent {
+				end = e.all[i].off
+			}
+		}
+	}
+	return list, end
+}
+
 // join adds extent j to i, which lies just before it.
 func (e *extents) join(i, j int32) {
 	e.all[i].size += e.all[j].size

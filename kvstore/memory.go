@@ -19,3 +19,5 @@ func mapMemory(bytes int) ([]byte, func() error, error) {
 }
 
 func populate(b []byte) error { return platform.Populate(b) }
+
+func discard(b []byte) { platform.Discard(b) }

@@ -22,3 +22,6 @@ const mapped = false
 
 // populate is not there: the first use of a page faults it in.
 func populate([]byte) error { return errors.ErrUnsupported }
+
+// discard shows the race detector what the system would do to the pages.
+func discard(b []byte) { clear(b) }

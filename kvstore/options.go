@@ -27,7 +27,7 @@ type Options struct {
 	// are pinned; 0: 64 MiB. Blocks beyond that are counted and written later, if they are
 	// still in RAM then.
 	Queue int
-	// Busy tells that the process computes: memory is made ready at other times. It is
+	// Busy tells that the process computes: free memory is returned at other times. It is
 	// called from any goroutine and must not block; nil is never.
 	Busy func() bool
 	// Shapes tells what blocks of a fingerprint look like, for all that are in use;
