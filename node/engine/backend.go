@@ -92,7 +92,7 @@ type Info struct {
 	Parameters    int64
 	SizeBytes     int64 // weights
 	ContextTrain  int
-	Context       int // tokens of one sequence; the KV cache has room for Sequences of them
+	Context       int // tokens of one sequence; the KV cache has room for Sequences of them, unless KVPool is set
 	Batch         int // tokens of one Decode
 	MicroBatch    int // tokens that the engine computes at once
 	Sequences     int // sequences that are held at once
@@ -108,6 +108,13 @@ type Info struct {
 	Threads       int
 	Devices       []Device // that compute it
 	ChatTemplate  string   // Jinja source of the GGUF; "" if it has none
+
+	// KVPool, unless 0, is how many rows all sequences may hold together. It is at least Context.
+	KVPool int `json:",omitempty"`
+	// Unified says that each step reads the rows of all sequences, so that idle ones cost time.
+	Unified bool `json:",omitempty"`
+	// SharesPrefixes says that a Copy takes no rows of KVPool before the first image.
+	SharesPrefixes bool `json:",omitempty"`
 
 	// WindowRows is the number of most recent positions that sliding-window layers
 	// hold per sequence; 0: every layer holds all positions. A block can be exported

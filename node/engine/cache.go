@@ -5,9 +5,7 @@ import "tandem/node/internal/layout"
 // cache is what the engine knows of the backend's KV cache: which tokens each
 // sequence id holds, and who uses them. It belongs to the owner goroutine.
 //
-// Every id has a stream of rows of its own, with room for a whole context: rows
-// are never shared, so that nobody's tokens cost others attention or room, and a
-// sequence's rows lie in the order of their positions.
+// Every id has room for a whole context, unless all of them share Info.KVPool.
 //
 // Invariants, checked in export_test.go: entries[i].id is i; the backend holds
 // under an id the rows of exactly entry.tokens, from position 0 on.
@@ -19,6 +17,10 @@ type cache struct {
 	evicted func(tokens int)
 	entries []*entry
 	clock   uint64 // orders the uses of entries
+
+	pool   int     // Info.KVPool
+	shares bool    // Info.SharesPrefixes
+	common [][]int // by two ids: the leading rows that the backend holds once for both
 
 	window, windowRows int            // Info.SlidingWindow and Info.WindowRows
 	refiller           WindowRefiller // nil: the window is not compact, or cannot be refilled
@@ -41,6 +43,7 @@ type entry struct {
 	used   uint64
 
 	peak    int       // most tokens since it was empty: it decides which window rows are left
+	stored  bool      // the prefix cache takes all blocks of this resident entry
 	backlog *exporter // of a resident entry whose blocks are not all exported
 
 	refilling bool // the ring is incomplete until there are peak tokens: only full-attention rows are usable
@@ -52,6 +55,8 @@ type entry struct {
 func newCache(b Backend, evicted func(int)) cache {
 	info := b.Info()
 	c := cache{backend: b, canCut: info.CanCut, canCopy: info.CanCut && len(info.KV.Layers) > 0, evicted: evicted}
+	c.pool = info.KVPool
+	c.shares = info.SharesPrefixes
 	c.window, c.windowRows = info.SlidingWindow, info.WindowRows
 	if refiller, ok := b.(WindowRefiller); ok && c.canCopy && c.windowRows > 0 {
 		c.refiller = refiller
@@ -69,6 +74,7 @@ func newCache(b Backend, evicted func(int)) cache {
 	c.canMove = c.canCopy || c.states != nil && len(info.KV.Layers) > 0
 	for id := range info.Sequences {
 		c.entries = append(c.entries, &entry{id: SeqID(id)})
+		c.common = append(c.common, make([]int, info.Sequences))
 	}
 	return c
 }
@@ -121,8 +127,13 @@ func (c *cache) open(s *Sequence, src *entry, n int) (*entry, error) {
 	if src.owner == nil && len(src.tokens)-n <= n/cheapTail || !c.canCopy {
 		return c.adopt(s, c.cut(src, n)), nil
 	}
-	dst := c.victim(src)
-	if dst == nil { // every other id is that of a running sequence
+	var dst *entry
+	if c.makeRoomForCopy(src, n) {
+		dst = c.victim(src)
+	} else if src.owner != nil {
+		return c.empty(s), nil
+	}
+	if dst == nil { // no room, or every other id is that of a running sequence
 		return c.adopt(s, c.cut(src, n)), nil
 	}
 	c.clear(dst)
@@ -130,6 +141,7 @@ func (c *cache) open(s *Sequence, src *entry, n int) (*entry, error) {
 		return c.adopt(s, dst), err
 	}
 	dst.tokens, dst.peak = src.tokens[:n:n], src.peak
+	c.share(src, dst, n)
 	return c.adopt(s, dst), nil
 }
 
@@ -191,7 +203,7 @@ func (c *cache) besideUsed(en *entry) bool {
 // each call comes nearer to the end.
 func (c *cache) tidy() error {
 	first, n, stray := c.neighbours()
-	if stray == nil || !c.canMove || stray.stale || stray.refilling {
+	if stray == nil || !c.canMove || c.shares || stray.stale || stray.refilling || !c.canHoldCopy(len(stray.tokens)) {
 		return nil
 	}
 	dst := c.entries[(first+n)%len(c.entries)]
@@ -199,7 +211,7 @@ func (c *cache) tidy() error {
 		dst = c.entries[first-1]
 	}
 	if len(dst.tokens) > shortTokens || dst.backlog != nil {
-		if spare := c.vacant(); spare != nil && !dst.stale && !dst.refilling {
+		if spare := c.vacant(); spare != nil && !dst.stale && !dst.refilling && c.canHoldCopy(len(dst.tokens)) {
 			return c.move(dst, spare) // the next call moves stray
 		}
 		if dst.backlog != nil || len(dst.tokens) > 2*len(stray.owner.tokens) {
@@ -267,6 +279,7 @@ func (c *cache) cut(en *entry, n int) *entry {
 		return c.clear(en)
 	}
 	en.tokens = en.tokens[:n]
+	c.unshare(en, n)
 	return en
 }
 
@@ -279,6 +292,12 @@ func (c *cache) grow(en *entry, tokens []Token) {
 // keep makes a running entry resident, unless nobody could want it because
 // another one holds its tokens too.
 func (c *cache) keep(en *entry) {
+	if c.pool > 0 && en.stale { // it may hold rows that nothing counts
+		c.drop(en)
+		return
+	}
+	s := en.owner
+	en.stored = s.resumer != nil && !s.retried && s.resumer.Resumable(len(en.tokens))
 	en.owner = nil
 	c.touch(en)
 	if !c.canCut {
@@ -304,19 +323,9 @@ func (c *cache) drop(en *entry) {
 	en.endBacklog()
 	c.dropSnapshots(en, 0)
 	en.owner, en.tokens, en.peak, en.stale, en.refilling = nil, nil, 0, false, false
+	en.stored = false
+	c.unshare(en, 0)
 	c.backend.Remove(en.id, 0)
-}
-
-// held counts the tokens of running sequences and of resident entries.
-func (c *cache) held() (live, resident int) {
-	for _, en := range c.entries {
-		if en.owner != nil {
-			live += len(en.tokens)
-		} else {
-			resident += len(en.tokens)
-		}
-	}
-	return live, resident
 }
 
 func (c *cache) touch(en *entry) {

@@ -77,7 +77,7 @@ func (e *Engine) checkpointEnd(s *Sequence) {
 	if pos >= s.prompt {
 		since = max(since, s.prompt)
 	}
-	due := pos >= since+e.checkpointGap(s) || pos > p.last && errors.Is(e.cancelCause(s), ErrHandedOver)
+	due := pos >= since+e.checkpointGap(s) || pos > p.last && (s.yielding || errors.Is(e.cancelCause(s), ErrHandedOver))
 	if due && !e.cache.snapshotsFull(s.entry) && !insideImage(s.tokens, pos) {
 		e.takeCheckpoint(s, stop{pos: pos, transient: true})
 	}

@@ -71,10 +71,42 @@ func (e *Engine) placeRecurrent(s *Sequence) {
 	if from > 0 && (e.cache.worthKeeping(rows) || !e.cache.resumable(rows.entry, from)) {
 		from = 0
 	}
+	if from > 0 && e.cache.pool > 0 && len(rows.entry.tokens) > len(s.tokens) { // until the first import, it would hold more than s claims
+		from = 0
+	}
 	p.arrival, p.arrived = e.cache.newSnapshot(stored), 0
-	e.resume(s, rows.entry, from)
+	if source, n := e.runningPrefix(s, stored); n > 0 && n >= from {
+		e.shareRows(s, source, n)
+	} else {
+		e.resume(s, rows.entry, from)
+	}
 	s.entry.stale = true
 	s.rows, s.restoreFrom, s.restoreTo = nil, s.computed, stored
+}
+
+// runningPrefix finds the running sequence whose rows s can share up to a block boundary within most.
+func (e *Engine) runningPrefix(s *Sequence, most int) (source *entry, n int) {
+	for _, other := range e.running {
+		if en := other.entry; e.cache.shares && en != nil && other.salt == s.salt {
+			if common := cutPoint(s.tokens, commonPrefix(en.tokens, s.tokens[:most]), s.checkpoints.block); common > n {
+				source, n = en, common
+			}
+		}
+	}
+	return source, n
+}
+
+// shareRows gives s the first n attention rows of a running sequence. A restore adds the state.
+func (e *Engine) shareRows(s *Sequence, source *entry, n int) {
+	en := e.cache.empty(s)
+	if err := e.backend.Copy(source.id, en.id, n); err != nil {
+		e.config.Hooks.KVFailed(s.label, err)
+	} else {
+		e.cache.share(source, en, n)
+		e.cache.grow(en, s.tokens[:n:n])
+	}
+	e.occupy(s, en)
+	s.computed = len(en.tokens)
 }
 
 // storedCheckpoint is CheckpointStream.Checkpoint without the checkpoints that have failed.
@@ -136,6 +168,7 @@ func (c *cache) rewind(en *entry, n int, restoring bool) (err error) {
 		err = c.states.ImportState(en.id, n, en.snapshots[len(en.snapshots)-1].state)
 	}
 	en.tokens, en.stale = en.tokens[:n], restoring
+	c.unshare(en, n)
 	return err
 }
 

@@ -4,7 +4,8 @@ package engine
 // little-endian float32 values and nothing else, so it can be verified like KV rows.
 //
 // Its Import also accepts a from before the end of seq, and drops the rows from there on.
-// If it has attention layers, a Copy of a whole sequence includes the state.
+// If it has attention layers, a Copy of a whole sequence includes the state. With
+// Info.SharesPrefixes it can also copy fewer rows, after which ImportState must follow.
 type Checkpointer interface {
 	// ExportState writes the recurrent state of seq after its last position to dst.
 	ExportState(seq SeqID, dst []byte) error

@@ -44,7 +44,7 @@ const BatchMax = 1 << 16
 type LoadOptions struct {
 	Path       string   // of a GGUF file, or of the first part of a split one
 	Context    int      // tokens of one sequence; 0: what the model was trained on
-	Sequences  int      // sequences that are held at once, each with room for Context; 0: 1
+	Sequences  int      // sequences that are held at once, each with room for Context unless KVPool is set; 0: 1
 	Batch      int      // tokens of one Decode; 0: 512
 	MicroBatch int      // tokens computed at once; 0: Batch, at most 512
 	KVType     string   // f16, q8_0, q4_0; "": f16
@@ -52,6 +52,13 @@ type LoadOptions struct {
 	GPUs       []string // names of devices that they are divided among; nil: all
 	Threads    int      // 0: physical cores that this process may use
 	Embeddings bool     // embed texts instead of generating; set by itself for models that can do nothing else
+
+	// KVPool, unless 0, is how many rows all sequences may hold together, at least Context. In host
+	// memory, each sequence then has a stream of which only the pages in use take memory. A driver
+	// that cannot do that loads fewer sequences; see Info.Sequences and Info.KVPool.
+	KVPool int
+	// Unified makes the stock engine keep KVPool in one stream instead, as GPUs need.
+	Unified bool
 
 	// Adapters are LoRA adapters that apply to every sequence.
 	Adapters []Adapter

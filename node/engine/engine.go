@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -62,6 +63,7 @@ type Engine struct {
 	admissions   uint64    // sequences that have had a slot
 	successor    *Sequence // the queued sequence for which another one yields
 	yieldChecked time.Time
+	crowded      bool // a slot is free, but the next in the queue waits for rows
 
 	async          AsyncBackend // backend, if it is one
 	depth          int          // steps that compute at the same time
@@ -100,7 +102,9 @@ func newEngine(b Backend, cfg Config) *Engine {
 		e.drafter = newDrafter(cfg.Draft, b)
 	}
 	e.cache = newCache(b, e.config.Hooks.Evicted)
-	e.stats = Stats{Slots: e.config.Parallel, Context: e.context, KVCells: info.Context * info.Sequences}
+	e.stats = Stats{Slots: e.config.Parallel, Context: e.context, KVCells: cmp.Or(info.KVPool, info.Context*info.Sequences)}
+	e.stats.KVPool = info.KVPool
+	e.stats.KVFree = info.KVPool
 	e.mu.stats, e.mu.idle = e.stats, true
 	return e
 }

@@ -166,11 +166,16 @@ func (e *Engine) draining() bool {
 // reservedSlots counts the entries whose backlog still keeps new requests out.
 func (e *Engine) reservedSlots() (n int) {
 	for _, en := range e.cache.entries {
-		if x := en.backlog; x != nil && (x.awaited() || e.config.Now().Sub(x.ended) < backlogGrace) {
+		if e.reserved(en) {
 			n++
 		}
 	}
 	return n
+}
+
+func (e *Engine) reserved(en *entry) bool {
+	x := en.backlog
+	return x != nil && (x.awaited() || e.config.Now().Sub(x.ended) < backlogGrace)
 }
 
 // flushBacklogs exports what it can within backlogClose and drops the rest.

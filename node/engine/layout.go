@@ -17,6 +17,7 @@ type (
 	NoMemoryError = layout.NoMemoryError
 	Offload       = layout.Offload
 	Shape         = layout.Shape
+	Sharing       = layout.Sharing
 )
 
 // PlanLayout chooses context, slots and placement. If nothing fits, the error is a *NoMemoryError.

@@ -38,11 +38,11 @@ func (e *Engine) turn() turnResult {
 		e.admit()
 	}
 	e.tidy()
-	restored := e.restoreRows()
+	restored := e.makeRoom() && e.restoreRows()
 	for _, s := range e.running {
 		s.publishProgress(e.stats.LastStep)
 	}
-	idle := !e.embedStep() && !e.step() && !restored
+	idle := !e.embedStep() && !(e.makeRoom() && e.step()) && !restored
 	e.publish(idle)
 	if e.config.afterTurn != nil {
 		e.config.afterTurn(e)
@@ -92,9 +92,14 @@ func (e *Engine) cancelCause(s *Sequence) error {
 
 // admit gives free slots to waiting requests.
 func (e *Engine) admit() {
+	wasCrowded := e.crowded
+	e.crowded = false
 	for e.freeSlots() > 0 {
 		s := e.dequeue(e.freeSlots())
 		if s == nil {
+			if e.crowded && !wasCrowded {
+				e.dirty.Store(true) // a running sequence may have to yield
+			}
 			return
 		}
 		e.beginTenure(s)
@@ -178,8 +183,11 @@ func (e *Engine) publishLocked() {
 	e.stats.KVTokens, e.stats.Resident = e.cache.held()
 	for _, s := range e.running {
 		if s.background && s.entry != nil {
-			e.stats.KVTokens -= len(s.entry.tokens)
+			e.stats.KVTokens -= e.cache.ownRows(s.entry)
 		}
+	}
+	if e.cache.pool > 0 {
+		e.stats.KVFree = e.freeRows()
 	}
 	e.stats.TokenTime, e.stats.TokenDoubles = e.rates.prefill.fit()
 	e.stats.StepTime, e.stats.StepWidth, e.stats.StepContext = e.rates.decode()

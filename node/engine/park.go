@@ -20,9 +20,13 @@ type tenure struct {
 	resumer  Resumer   // its Blocks, if they are one
 	resumed  bool      // it has lost a slot before
 	yielding bool      // it gives up its slot once no step of it is in flight
+
+	passed        bool // it was admitted while an earlier one waited for rows
+	crowdedOut    bool // it waits in the queue because the pool was full
+	overestimated bool // it was paused before it caught up, so it may share less than expected
 }
 
-// reclaimSlot takes the slot of one sequence for a waiting one, if all slots are taken: that of a
+// reclaimSlot takes the slot of one sequence for a waiting one, if slots or rows are lacking: that of a
 // sequence whose reader does not read, or else of one that has to yield. changed says that the
 // queue may have changed.
 func (e *Engine) reclaimSlot(changed bool) {
@@ -30,7 +34,7 @@ func (e *Engine) reclaimSlot(changed bool) {
 		e.handOver()
 		return
 	}
-	if len(e.running) < e.config.Parallel || !e.hasQueue() {
+	if len(e.running) < e.config.Parallel && !e.crowded || !e.hasQueue() {
 		return
 	}
 	now := e.config.Now()
@@ -85,13 +89,19 @@ func (e *Engine) chooseYield(now time.Time) (from, to *Sequence) {
 	tickets := e.ticketsLocked()
 	for _, head := range e.mu.order.Heads(tickets) {
 		to = e.mu.queue[slices.Index(tickets, head)]
-		for _, from = range able {
-			if e.outranks(to, from) {
-				return from, to
-			}
+		outranked := slices.DeleteFunc(slices.Clone(able), func(s *Sequence) bool { return !e.outranks(to, s) })
+		if len(outranked) > 0 && !e.admits(to) && e.fitsWithout(to, outranked...) {
+			enough := slices.IndexFunc(outranked, func(s *Sequence) bool { return e.fitsWithout(to, s) })
+			return outranked[max(enough, 0)], to
 		}
 	}
 	return nil, nil
+}
+
+// fitsWithout reports whether the pool has rows for s once some running sequences have left.
+func (e *Engine) fitsWithout(s *Sequence, leaving ...*Sequence) bool {
+	staying := slices.DeleteFunc(slices.Clone(e.running), func(r *Sequence) bool { return slices.Contains(leaving, r) })
+	return e.fits(noEntry, staying, []*Sequence{s})
 }
 
 // mayYield reports whether s is long, and can continue from the prefix cache. It first makes
@@ -125,17 +135,19 @@ func (e *Engine) outranks(waiting, running *Sequence) bool {
 }
 
 // handOver takes the slot of the yielding sequence for e.successor, which admit then prefers.
-// It ends the handover once the successor has left the queue, or a slot is free anyway.
+// It ends the handover once the successor has left the queue, has room anyway, or needs another
+// sequence to yield too.
 func (e *Engine) handOver() {
 	e.mu.Lock()
 	waits := e.successor.state == stateQueued
+	hasRoom := waits && e.admits(e.successor)
 	e.mu.Unlock()
 	var from *Sequence
 	if i := slices.IndexFunc(e.running, func(s *Sequence) bool { return s.yielding }); i >= 0 {
 		from = e.running[i]
 	}
 	switch {
-	case !waits || from != nil && (from.retried || len(e.running) < e.config.Parallel):
+	case !waits || from != nil && (from.retried || hasRoom) || from == nil && !hasRoom:
 		if e.successor = nil; from != nil {
 			from.yielding = false
 		}

@@ -48,15 +48,22 @@ func (e *Engine) dequeue(free int) *Sequence {
 	}
 	tickets := e.ticketsLocked()
 	i := slices.Index(e.mu.queue, e.successor)
-	if len(tickets) <= free {
+	if len(tickets) <= free && e.fits(e.reserved, e.running, e.mu.queue) {
 		i = 0
 	} else if i < 0 {
-		i = slices.Index(tickets, e.mu.order.Next(tickets))
+		i = e.resumesFirstLocked(slices.Index(tickets, e.mu.order.Next(tickets)))
+	}
+	if e.crowded = !e.fits(e.reserved, e.running, e.mu.queue[i:i+1]); e.crowded {
+		if i = e.passerLocked(e.mu.queue[i]); i < 0 {
+			return nil
+		}
 	}
 	e.mu.order.Serve(tickets, tickets[i])
 	s := e.mu.queue[i]
 	e.mu.queue = slices.Delete(e.mu.queue, i, i+1)
 	s.state = stateRunning
+	s.passed = e.crowded
+	s.crowdedOut = false
 	if !s.wasSeated() {
 		close(s.seated)
 	}

@@ -48,8 +48,15 @@ func (e *Engine) planRefill(s *Sequence, source *entry, n int) (r refill) {
 func (e *Engine) beginRefill(s *Sequence, r refill) {
 	c, src, dst := &e.cache, r.source, r.source
 	c.touch(src)
-	if other := c.victim(src); other != nil && (src.owner != nil || len(src.tokens)-r.common > r.common/cheapTail) {
-		dst = c.clear(other)
+	if copies := src.owner != nil || len(src.tokens)-r.common > r.common/cheapTail; copies && c.makeRoomForCopy(src, r.from) {
+		if other := c.victim(src); other != nil {
+			dst = c.clear(other)
+		}
+	}
+	if dst.owner != nil { // the pool has no room for a copy
+		s.noRefill = true
+		e.place(s)
+		return
 	}
 	if err := c.refiller.KeepFullAttention(src.id, dst.id, r.from); err != nil {
 		e.config.Hooks.KVFailed(s.label, err)
@@ -58,6 +65,8 @@ func (e *Engine) beginRefill(s *Sequence, r refill) {
 		e.place(s)
 		return
 	}
+	c.unshare(dst, r.from)
+	c.share(src, dst, r.from)
 	dst.tokens, dst.peak, dst.refilling = s.tokens[:r.from:r.from], r.from+c.windowRows, true
 	e.occupy(s, c.adopt(s, dst))
 	s.computed, s.rows, s.restoreFrom, s.restoreTo = r.from, nil, r.from, r.to

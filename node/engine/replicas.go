@@ -124,6 +124,9 @@ func (s *replicaSet) choose(r Request) (*Replica, error) {
 		}
 		stats := m.engine.ownStats()
 		ahead := m.requests(stats)
+		if stats.KVPool > 0 && stats.KVFree < len(r.Tokens) { // the request would wait, whatever slots are free
+			stats.Slots = max(stats.Running, 1)
+		}
 		queued += max(ahead-stats.Slots, 0)
 		if turns, cost := ahead/stats.Slots, m.cost(r, stats, usual); turns < bestTurns || turns == bestTurns && cost < bestCost {
 			best, bestTurns, bestCost = m, turns, cost
@@ -190,6 +193,9 @@ func (e *Engine) Stats() Stats {
 		sum.addCounters(o)
 		sum.Running, sum.Queued, sum.Parked, sum.Slots = sum.Running+o.Running, sum.Queued+o.Queued, sum.Parked+o.Parked, sum.Slots+o.Slots
 		sum.KVTokens, sum.KVCells, sum.Resident = sum.KVTokens+o.KVTokens, sum.KVCells+o.KVCells, sum.Resident+o.Resident
+		if !m.detached && sum.KVPool > 0 && (o.KVPool == 0 || o.KVFree > sum.KVFree) {
+			sum.KVPool, sum.KVFree = o.KVPool, o.KVFree
+		}
 		sum.Waiting, sum.Stalled = sum.Waiting+o.Waiting, max(sum.Stalled, o.Stalled)
 	}
 	sum.Waiting = layout.RoundUp(sum.Waiting, len(s.members)) / len(s.members)

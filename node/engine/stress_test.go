@@ -46,6 +46,10 @@ func newStress(t *testing.T, seed uint64) *stress {
 	if r.IntN(3) > 0 && !s.options.Recurrent {
 		s.kept = newShelf(1 + r.IntN(20))
 	}
+	if r.IntN(2) == 0 {
+		s.options.KVPool = s.options.Context * (1 + r.IntN(2))
+		s.options.Unified = r.IntN(2) == 0
+	}
 	s.drawPrompts()
 	for _, p := range s.prompts {
 		s.want[p] = alone(t, s.options, engine.Request{Tokens: words(t, p), MaxTokens: answerLength})

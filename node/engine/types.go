@@ -196,6 +196,9 @@ type Stats struct {
 	// Predicted counts the tokens of the MTP head that were compared with the output, each draft
 	// up to its first wrong one. PredictedRight are those that matched.
 	Predicted, PredictedRight int64
+	// KVPool is Info.KVPool, and KVFree the longest prompt that it would admit now. With
+	// replicas, both are those of the one that has most room.
+	KVPool, KVFree int
 	// EncoderRuns counts the image tiles that the vision encoder has computed.
 	EncoderRuns int64
 }

@@ -60,6 +60,8 @@ func Start(t testing.TB, o enginetest.Options, change func(*node.Config)) *Node 
 	c.LoadBackend = func(_ context.Context, lo llama.Options) (engine.Backend, error) {
 		with := o
 		with.Context, with.Sequences = lo.Context, lo.Sequences
+		with.KVPool = lo.KVPool
+		with.Unified = lo.Unified
 		with.Pooled = lo.Embeddings
 		with.ChatTemplate = template
 		b := enginetest.New(with)

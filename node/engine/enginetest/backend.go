@@ -20,6 +20,11 @@ type Options struct {
 	Sequences  int // 0: 16
 	ChunkMin   int // see engine.Info
 
+	// KVPool limits the rows of all sequences; exceeding it is a fault. With Unified, copied
+	// rows count once.
+	KVPool  int
+	Unified bool
+
 	// Weights identifies the model. Fakes that differ in it babble differently, and each finds
 	// the KV of the other wrong.
 	Weights uint64
@@ -113,6 +118,9 @@ func New(o Options) *Backend {
 	if !o.Recurrent && !o.Pooled || o.StateBytes > 0 && !o.NoAttention {
 		b.info.KV = rowShape
 	}
+	b.info.KVPool = o.KVPool
+	b.info.Unified = o.Unified
+	b.info.SharesPrefixes = o.Unified && len(b.info.KV.Layers) > 0
 	for t := range vocabSize {
 		b.pieces[t] = Vocab{}.Piece(t, false)
 	}
@@ -190,6 +198,16 @@ func (b *Backend) decode(batch *engine.Batch) error {
 	b.mu.states = b.mu.states[:0]
 	b.mu.logits = append(b.mu.logits[:0], batch.Logits...)
 	b.mu.kv.add(batch, func(state uint64) { b.mu.states = append(b.mu.states, state) })
+	return b.checkPool("Decode")
+}
+
+func (b *Backend) checkPool(call string) error {
+	if b.info.KVPool == 0 {
+		return nil
+	}
+	if rows := b.mu.kv.rows(b.info.SharesPrefixes); rows > b.info.KVPool {
+		return b.faultLocked("%s leaves %d rows in a pool of %d", call, rows, b.info.KVPool)
+	}
 	return nil
 }
 
@@ -239,13 +257,17 @@ func (b *Backend) Remove(seq engine.SeqID, from int) bool {
 func (b *Backend) Copy(src, dst engine.SeqID, n int) error {
 	b.own("Copy")
 	defer b.release()
-	if len(b.info.KV.Layers) == 0 || b.info.Recurrent && n != len(b.mu.kv.sequences[src]) {
+	lacksState := b.info.Recurrent && n != len(b.mu.kv.sequences[src])
+	if len(b.info.KV.Layers) == 0 || lacksState && !b.info.SharesPrefixes {
 		return b.faultLocked("Copy of rows that cannot be moved")
 	}
 	if err := b.mu.kv.copy(src, dst, n); err != nil {
 		return b.faultLocked("Copy(%d, %d, %d): %w", src, dst, n, err)
 	}
-	return nil
+	if lacksState {
+		b.mu.kv.skew[dst] = skew{pos: n, by: missingState}
+	}
+	return b.checkPool("Copy")
 }
 
 // Export writes rows.
@@ -274,7 +296,7 @@ func (b *Backend) Import(seq engine.SeqID, from int, blocks []engine.Rows) error
 	if b.info.Recurrent {
 		b.mu.kv.skew[seq] = skew{pos: len(b.mu.kv.sequences[seq]), by: missingState}
 	}
-	return nil
+	return b.checkPool("Import")
 }
 
 // failImport asks the test whether this import fails.
@@ -310,6 +332,13 @@ func (b *Backend) Held(seq engine.SeqID) []engine.Token {
 		tokens[i] = r.token
 	}
 	return tokens
+}
+
+// Rows counts the rows of all sequences, as Info.KVPool does.
+func (b *Backend) Rows() int {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.mu.kv.rows(b.info.SharesPrefixes)
 }
 
 // Steps counts the calls of Decode.

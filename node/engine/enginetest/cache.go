@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"sort"
 
 	"tandem/kvstore/block"
 	"tandem/node/engine"
@@ -14,6 +15,7 @@ type row struct {
 	token engine.Token
 	pos   int
 	value uint64 // hash of token, position and of all rows before it
+	cell  int    // tells apart rows that were computed or imported separately; a copy keeps it
 }
 
 // kv is the simulated cache: per sequence its rows by position. Rows of a
@@ -25,6 +27,26 @@ type kv struct {
 	skew      []skew
 	origin    uint64 // the hash of no rows
 	mask      uint64 // of exported hashes
+	cells     int    // that were ever used
+}
+
+func (c *kv) newCell() int {
+	c.cells++
+	return c.cells
+}
+
+// rows counts the rows of all sequences; if shared, those in the same cell once.
+func (c *kv) rows(shared bool) (total int) {
+	for i, own := range c.sequences {
+		most := 0
+		for _, other := range c.sequences[:i] {
+			if shared {
+				most = max(most, sort.Search(min(len(own), len(other)), func(n int) bool { return own[n].cell != other[n].cell }))
+			}
+		}
+		total += len(own) - most
+	}
+	return total
 }
 
 // skew changes the hash of a sequence after so many rows.
@@ -95,7 +117,7 @@ func (c *kv) add(b *engine.Batch, each func(state uint64)) {
 			seq = b.Seq[i]
 			state = c.state(seq)
 		}
-		r := row{token: t, pos: int(b.Pos[i]), value: rowValue(t, int(b.Pos[i]), state)}
+		r := row{token: t, pos: int(b.Pos[i]), value: rowValue(t, int(b.Pos[i]), state), cell: c.newCell()}
 		c.sequences[seq] = append(c.sequences[seq], r)
 		state = fold(state, r.value)
 		each(state)
@@ -180,7 +202,7 @@ func (c *kv) restore(seq engine.SeqID, from int, blocks []engine.Rows) error {
 		v := b.Data[len(b.Data)/2:]
 		for i := range b.Tokens {
 			k := getRow(b.Data[2*rowValues*i:])
-			rows = append(rows, row{token: engine.Token(k >> 32), pos: int(uint32(k)), value: getRow(v[2*rowValues*i:]) ^ c.mask})
+			rows = append(rows, row{token: engine.Token(k >> 32), pos: int(uint32(k)), value: getRow(v[2*rowValues*i:]) ^ c.mask, cell: c.newCell()})
 		}
 	}
 	c.sequences[seq] = rows

@@ -16,7 +16,7 @@ import (
 const WeightsKey = "enginetest.weights"
 
 // Load makes the fake of the file that a node loads: a whole model, a pipeline stage or a rank.
-// It reads only headers. Context, Sequences, Pooled and Ranks follow lo and the file, and so do
+// It reads only headers. Context, Sequences, the KV pool, Pooled and Ranks follow lo and the file, and so do
 // Batch, MicroBatch, ChatTemplate and Weights unless o sets them. The times in o are those of the
 // whole model.
 func Load(lo engine.LoadOptions, o Options) (*Backend, error) {
@@ -34,6 +34,8 @@ func Load(lo engine.LoadOptions, o Options) (*Backend, error) {
 	weights, _ := header.Uint(WeightsKey)
 	o.Weights, o.ChatTemplate = cmp.Or(o.Weights, weights), cmp.Or(o.ChatTemplate, header.ChatTemplate)
 	o.Context, o.Sequences = cmp.Or(lo.Context, header.ContextLength), max(lo.Sequences, 1)
+	o.KVPool = lo.KVPool
+	o.Unified = lo.Unified
 	o.Batch = cmp.Or(o.Batch, lo.Batch)
 	o.MicroBatch = cmp.Or(o.MicroBatch, min(lo.MicroBatch, o.Batch))
 	o.Pooled, o.Ranks = lo.Embeddings || header.IsEmbedding, header.IsReranker

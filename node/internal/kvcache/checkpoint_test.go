@@ -341,9 +341,10 @@ func TestCheckpointsArePinnedAndExported(t *testing.T) {
 
 // Responses never change, whatever is resident, evicted, cancelled or fails to import.
 func TestRandomConversations(t *testing.T) {
-	for seed := range 6 {
+	for seed := range 10 {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			h := newHybrid(t, enginetest.Options{StateBytes: 8 << 10, NoAttention: seed%3 == 2, FailImport: func(n int) error {
+			pool := 3000 * (seed / 6) // of one context
+			h := newHybrid(t, enginetest.Options{Context: 3000, KVPool: pool, Unified: seed >= 8, StateBytes: 8 << 10, NoAttention: seed%3 == 2 && pool == 0, FailImport: func(n int) error {
 				if n%23 == 0 {
 					return errors.New("injected")
 				}
@@ -368,6 +369,29 @@ func TestRandomConversations(t *testing.T) {
 				t.Error("nothing was cached")
 			}
 		})
+	}
+}
+
+// Sub-agents of a hybrid model each get the state after their common prefix, and share its rows.
+func TestHybridSharesTheRowsOfAPrefix(t *testing.T) {
+	var together atomic.Int64
+	var h *hybrid
+	h = newHybrid(t, enginetest.Options{Context: 3000, KVPool: 3000, Unified: true, StateBytes: 8 << 10, FailDecode: func(_ int, b *engine.Batch) error {
+		together.Store(max(together.Load(), int64(len(slices.Compact(slices.Clone(b.Seq))))))
+		return h.cache.Store.Flush(context.Background())
+	}}, 16<<20, 0)
+	system, _ := h.begin(turn(0, 2000), 1)()
+	var results []func() ([]engine.Token, int)
+	for i := range 3 {
+		results = append(results, h.begin(slices.Concat(system[:2000], turn(1+i, 30)), 200))
+	}
+	for _, wait := range results {
+		if _, cached := wait(); cached < 1900 {
+			t.Errorf("%d of 2000 common tokens were cached", cached)
+		}
+	}
+	if together.Load() != 3 {
+		t.Errorf("%d of 3 requests ran together", together.Load())
 	}
 }
 

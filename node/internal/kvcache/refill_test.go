@@ -79,10 +79,10 @@ func (b *ringBackend) KeepFullAttention(src, dst engine.SeqID, n int) error {
 
 // Responses never change, whichever refills are cancelled, fail or lose their blocks.
 func TestRandomConversationsWithCompactWindow(t *testing.T) {
-	for seed := range 4 {
+	for seed := range 8 {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			h := newHybrid(t, enginetest.Options{}, 256<<10<<(seed%2*4), 0)
-			b := &ringBackend{t: t, Backend: enginetest.New(enginetest.Options{Sequences: 3, Batch: 128})}
+			b := &ringBackend{t: t, Backend: enginetest.New(enginetest.Options{Sequences: 3, Batch: 128, KVPool: 4096 * (seed / 4), Unified: seed >= 6})}
 			h.engine = engine.New(b, engine.Config{Parallel: 3})
 			r, known := rand.New(rand.NewPCG(uint64(seed), 2)), [][]engine.Token{turn(0, 1500)}
 			branch := func() []engine.Token {

@@ -41,6 +41,8 @@ type LayoutRequest struct {
 	Limit    int64 // bytes of host and GPU memory together; 0: no limit
 	// AllGPUs divides the model among all GPUs even if fewer hold it, as row and tensor splits do.
 	AllGPUs bool
+	// Sharing lets slots share a pool of KV, unless both Shape.Context and Shape.Sequences are set.
+	Sharing Sharing
 }
 
 // Layout is how a model is loaded, and the memory that it then takes.
@@ -51,11 +53,16 @@ type Layout struct {
 
 	Unmapped    bool  // the weights in host memory are read, not mapped
 	ExpertCache int64 // bytes of Memory.Device that cache the experts of the CPU
+
+	SlotCost string // what leaves no room for a further automatic slot; "": nothing but its rows
 }
 
 // String describes the layout in one line.
 func (l Layout) String() string {
-	text := fmt.Sprintf("%d × %d tokens", l.Shape.Sequences, l.Shape.Context)
+	text := Slots(l.Shape.Sequences, l.Shape.Context, l.Shape.KVPool)
+	if l.SlotCost != "" {
+		text += " (a further slot would need " + l.SlotCost + ")"
+	}
 	if l.Shape.CompactWindow {
 		text += ", compact sliding-window cache"
 	}
@@ -72,7 +79,7 @@ func (l Layout) String() string {
 }
 
 // PlanLayout chooses context, slots and placement. To keep all layers on GPUs it gives up, in
-// this order: slots, the full sliding-window cache, experts on the GPU, the vision encoder on
+// this order: a whole context for each slot, the full sliding-window cache, slots, experts on the GPU, the vision encoder on
 // the GPU, and context down to capacity.ContextFloor. If not even the smallest layout fits, it returns
 // that with a *NoMemoryError.
 func PlanLayout(r LayoutRequest) (Layout, error) { return r.refine(r.plan()) }
@@ -103,13 +110,15 @@ func (r LayoutRequest) plan() (Layout, error) {
 }
 
 // FixedLayout places r.Shape, whose context and slots are given, without a compact window.
-func FixedLayout(r LayoutRequest) (Layout, error) {
+func FixedLayout(r LayoutRequest) (Layout, error) { return PlanLayout(r.fixed()) }
+
+func (r LayoutRequest) fixed() LayoutRequest {
 	r.Geometry.PerLayer = slices.Clone(r.Geometry.PerLayer)
 	for i := range r.Geometry.PerLayer {
 		r.Geometry.PerLayer[i].Window = 0
 	}
 	r.Reserved = 0
-	return PlanLayout(r)
+	return r
 }
 
 // PlanReplica places another copy of a loaded layout on GPUs that are not taken. Both must run
@@ -122,9 +131,9 @@ func PlanReplica(r LayoutRequest, first Layout, taken []string) (Layout, bool) {
 		return Layout{}, false
 	}
 	r.Devices = slices.DeleteFunc(UsableGPUs(r.Devices), func(d Device) bool { return slices.Contains(taken, d.Name) })
-	r.Shape.Context, r.Shape.Rollback, r.Shape.CPUEncoder = first.Shape.Context, first.Shape.Rollback, first.Shape.CPUEncoder
+	r.Shape.Rollback, r.Shape.CPUEncoder = first.Shape.Rollback, first.Shape.CPUEncoder
 	r.Shape.MTP = first.Shape.MTP
-	l := r.place(r.shape(r.Shape.Context, first.Shape.CompactWindow))
+	l := r.place(r.shape(first.Shape.Context, first.Shape.CompactWindow))
 	if !dedicated(l) || !r.affords(l, 1) {
 		return Layout{}, false
 	}
@@ -191,12 +200,23 @@ func (r LayoutRequest) contexts() (longest, shortest, last int) {
 	return c.Target, c.Floor, c.Least
 }
 
-// shape has the fewest slots allowed. It is compact only if that saves memory.
+// shape has the fewest slots and rows allowed.
 func (r LayoutRequest) shape(context int, compact bool) Shape {
-	full := r.Shape
-	full.Context, full.Sequences, full.CompactWindow, full.CPUExperts = context, max(full.Sequences, 1), false, 0
+	s := r.Shape
+	s.Context, s.Sequences, s.CompactWindow, s.CPUExperts = context, max(s.Sequences, 1), false, 0
+	if r.Shape.Context == 0 {
+		s = r.pooled(s, context, s.GPULayers != 0 && len(UsableGPUs(r.Devices)) > 0)
+	}
+	if compact {
+		return r.compacted(s)
+	}
+	return s
+}
+
+// compacted makes a shape compact if that saves memory.
+func (r LayoutRequest) compacted(full Shape) Shape {
 	s := full
-	s.CompactWindow = compact
+	s.CompactWindow = true
 	for _, layer := range r.Geometry.PerLayer {
 		if s.rows(layer.Window) < full.rows(layer.Window) {
 			return s
@@ -275,20 +295,6 @@ func (r LayoutRequest) onHost(context int) (Layout, bool) {
 		return full, true
 	}
 	return compact, r.affordsContext(compact)
-}
-
-// addSlots adds the slots that cost neither a layer on the GPU nor another GPU.
-func (r LayoutRequest) addSlots(l Layout) Layout {
-	for r.Shape.Sequences == 0 && !r.Minimal && l.Shape.Sequences < capacity.AutoSlots {
-		s := l.Shape
-		s.Sequences++
-		more := r.place(s)
-		if more.Offload.Layers < l.Offload.Layers || len(more.Offload.GPUs) > len(l.Offload.GPUs) || !r.affords(more, slotsShare) {
-			break
-		}
-		l = more
-	}
-	return l
 }
 
 // remedy names the flags with which a model that was refused at a context length would fit.

@@ -48,6 +48,7 @@ func layoutRequest(model string, gpus ...int64) layout.LayoutRequest {
 		g.PerLayer, g.WeightBytes = append(g.PerLayer, l), g.WeightBytes+l.WeightBytes
 	}
 	r := layout.LayoutRequest{Model: model, Geometry: g, Trained: m.trained, Host: 30 << 30, Reserved: 2 << 30, ExpertBatch: 2048,
+		Sharing: layout.Sharing{OnGPU: true, OnHost: true},
 		Shape: layout.Shape{MicroBatch: 512, KVType: "f16", GPULayers: -1, Block: 64}}
 	for i, size := range gpus {
 		r.Devices = append(r.Devices, layout.Device{Name: fmt.Sprint("GPU", i), Kind: "gpu", FreeBytes: size << 30, TotalBytes: size << 30})
@@ -63,6 +64,9 @@ func planned(t *testing.T, r layout.LayoutRequest) string {
 		t.Fatal(err)
 	}
 	text := fmt.Sprintf("%dx%dk %d/%d", l.Shape.Sequences, l.Shape.Context>>10, l.Offload.Layers, r.Geometry.Layers+1)
+	if l.Shape.KVPool > 0 {
+		text += fmt.Sprintf(" pool:%dk", l.Shape.KVPool>>10)
+	}
 	if l.Offload.Split != nil {
 		text += fmt.Sprint(" split", l.Offload.Split)
 	}
@@ -82,22 +86,22 @@ func TestAutomaticLayout(t *testing.T) {
 		want  string
 		limit int // in units of 1,024 tokens
 	}{
-		{"Llama-3.1-8B", []int64{8}, "1x20k 33/33", 128},
-		{"Llama-3.1-8B", []int64{12}, "1x32k 33/33", 128},
+		{"Llama-3.1-8B", []int64{8}, "4x20k 33/33 pool:20k", 128},
+		{"Llama-3.1-8B", []int64{12}, "4x32k 33/33 pool:32k", 128},
 		{"Llama-3.1-8B", []int64{24}, "4x32k 33/33", 128},
 		{"Llama-3.1-8B", []int64{24, 24}, "4x32k 33/33", 128},
-		{"Qwen3-32B", []int64{8}, "1x32k 17/65", 40},
-		{"Qwen3-32B", []int64{12}, "1x32k 27/65", 40},
-		{"Qwen3-32B", []int64{24}, "1x16k 65/65", 40},
-		{"Qwen3-32B", []int64{24, 24}, "3x32k 65/65 split[32 33]", 40},
-		{"Qwen3-30B-A3B", []int64{8}, "1x32k 49/49 cpu-experts:44 batch:2048", 40},
-		{"Qwen3-30B-A3B", []int64{12}, "1x32k 49/49 cpu-experts:33 batch:2048", 40},
-		{"Qwen3-30B-A3B", []int64{24}, "2x32k 49/49", 40},
-		{"Qwen3-30B-A3B", []int64{24, 24}, "2x32k 49/49", 40},
+		{"Qwen3-32B", []int64{8}, "4x32k 17/65 pool:32k", 40},
+		{"Qwen3-32B", []int64{12}, "4x32k 27/65 pool:32k", 40},
+		{"Qwen3-32B", []int64{24}, "4x16k 65/65 pool:16k", 40},
+		{"Qwen3-32B", []int64{24, 24}, "4x32k 65/65 pool:96k split[32 33]", 40},
+		{"Qwen3-30B-A3B", []int64{8}, "4x32k 49/49 pool:32k cpu-experts:44 batch:2048", 40},
+		{"Qwen3-30B-A3B", []int64{12}, "4x32k 49/49 pool:32k cpu-experts:33 batch:2048", 40},
+		{"Qwen3-30B-A3B", []int64{24}, "4x32k 49/49 pool:60k", 40},
+		{"Qwen3-30B-A3B", []int64{24, 24}, "4x32k 49/49 pool:60k", 40},
 		{"Gemma-3-27B", []int64{8}, "1x32k 23/63 compact", 128},
 		{"Gemma-3-27B", []int64{12}, "1x32k 37/63 compact", 128},
-		{"Gemma-3-27B", []int64{24}, "2x32k 63/63 compact", 128},
-		{"Gemma-3-27B", []int64{24, 24}, "1x32k 63/63 split[32 31]", 128},
+		{"Gemma-3-27B", []int64{24}, "4x32k 63/63 pool:64k compact", 128},
+		{"Gemma-3-27B", []int64{24, 24}, "4x32k 63/63 split[32 31] compact", 128},
 	} {
 		r := layoutRequest(tt.model, tt.gpus...)
 		if got, limit := planned(t, r), layout.ContextLimit(r); got != tt.want || limit != tt.limit<<10 {
@@ -114,21 +118,24 @@ func TestLayoutFollowsFlagsAndRequests(t *testing.T) {
 		change      func(*request)
 		want        string
 	}{
-		{"slots go before layers", "Llama-3.1-8B", 12, func(r *request) { r.Shape.Context = 32768 }, "1x32k 33/33"},
+		{"whole contexts go before layers", "Llama-3.1-8B", 12, func(r *request) { r.Shape.Context = 32768 }, "4x32k 33/33 pool:32k"},
 		{"both flags hold", "Llama-3.1-8B", 12, func(r *request) { r.Shape.Context, r.Shape.Sequences = 32768, 4 }, "4x32k 17/33"},
-		{"--parallel holds", "Llama-3.1-8B", 12, func(r *request) { r.Shape.Sequences = 4 }, "4x12k 33/33"},
+		{"--parallel holds", "Llama-3.1-8B", 12, func(r *request) { r.Shape.Sequences = 4 }, "4x32k 33/33 pool:32k"},
 		{"--ctx outranks a request", "Llama-3.1-8B", 12, func(r *request) { r.Shape.Context, r.Need = 4096, 30000 }, "4x4k 33/33"},
-		{"--gpu-layers 0", "Llama-3.1-8B", 24, func(r *request) { r.Shape.GPULayers = 0 }, "1x32k 0/33"},
-		{"--gpu-layers moves whole layers", "Qwen3-30B-A3B", 12, func(r *request) { r.Shape.GPULayers = 26 }, "1x32k 26/49"},
+		{"--gpu-layers 0", "Llama-3.1-8B", 24, func(r *request) { r.Shape.GPULayers = 0 }, "4x32k 0/33 pool:32k"},
+		{"--gpu-layers moves whole layers", "Qwen3-30B-A3B", 12, func(r *request) { r.Shape.GPULayers = 26 }, "4x32k 26/49 pool:32k"},
 		{"--gpu-layers beyond the estimate", "Qwen3-32B", 12, func(r *request) { r.Shape.GPULayers = 99 }, "1x4k 65/65"},
-		{"--kv-type", "Qwen3-32B", 24, func(r *request) { r.Shape.KVType = "q8_0" }, "1x32k 65/65"},
-		{"a long request costs slots", "Llama-3.1-8B", 24, func(r *request) { r.Need = 60000 }, "2x64k 33/33"},
-		{"then layers", "Qwen3-32B", 24, func(r *request) { r.Need = 30000 }, "1x32k 57/65"},
-		{"but few", "Qwen3-32B", 24, func(r *request) { r.Need = 16500 }, "1x24k 62/65"},
-		{"a need that cannot be met", "Llama-3.1-8B", 12, func(r *request) { r.Need, r.Host = 131072, 4<<30 }, "1x32k 33/33"},
+		{"--kv-type", "Qwen3-32B", 24, func(r *request) { r.Shape.KVType = "q8_0" }, "4x32k 65/65 pool:32k"},
+		{"a long request makes the slots share", "Llama-3.1-8B", 24, func(r *request) { r.Need = 60000 }, "4x64k 33/33 pool:128k"},
+		{"then layers", "Qwen3-32B", 24, func(r *request) { r.Need = 30000 }, "4x32k 57/65 pool:32k"},
+		{"but few", "Qwen3-32B", 24, func(r *request) { r.Need = 16500 }, "4x24k 62/65 pool:24k"},
+		{"a need that cannot be met", "Llama-3.1-8B", 12, func(r *request) { r.Need, r.Host = 131072, 4<<30 }, "4x32k 33/33 pool:32k"},
 		{"a short training context", "Llama-3.1-8B", 24, func(r *request) { r.Trained = 2048 }, "4x4k 33/33"},
-		{"minimal", "Llama-3.1-8B", 24, func(r *request) { r.Minimal = true }, "1x8k 33/33"},
-		{"unified memory counts once", "Llama-3.1-8B", 12, func(r *request) { r.Devices[0].Kind, r.Host = "igpu", 12<<30 }, "1x20k 33/33"},
+		{"an engine without a pool has fewer slots", "Llama-3.1-8B", 12, func(r *request) { r.Sharing = layout.Sharing{} }, "1x32k 33/33"},
+		{"or less context", "Llama-3.1-8B", 12, func(r *request) { r.Sharing, r.Shape.Sequences = layout.Sharing{}, 4 }, "4x12k 33/33"},
+		{"a larger stream would switch RoPE factors", "Llama-3.1-8B", 6, func(r *request) { r.Shape.Context, r.Geometry.ShortRope = 2048, 4096 }, "4x2k 33/33 pool:2k"},
+		{"minimal", "Llama-3.1-8B", 24, func(r *request) { r.Minimal = true }, "4x8k 33/33 pool:8k"},
+		{"unified memory counts once", "Llama-3.1-8B", 12, func(r *request) { r.Devices[0].Kind, r.Host = "igpu", 12<<30 }, "4x20k 33/33 pool:20k"},
 	} {
 		r := layoutRequest(tt.model, tt.gpu)
 		tt.change(&r)
@@ -218,11 +225,11 @@ func TestPlanReplica(t *testing.T) {
 		gpus  []int64
 		want  string
 	}{
-		{"Llama-3.1-8B", []int64{24, 12, 24}, "[GPU0]x4 [GPU2]x4 [GPU1]x1"},
+		{"Llama-3.1-8B", []int64{24, 12, 24}, "[GPU0]x4 [GPU2]x4 [GPU1]x4"},
 		{"Llama-3.1-8B", []int64{24, 4}, "[GPU0]x4"},
-		{"Qwen3-32B", []int64{16, 16}, "[GPU0 GPU1]x1"},
-		{"Qwen3-32B", []int64{16, 16, 16, 16}, "[GPU0 GPU1]x1 [GPU2 GPU3]x1"},
-		{"Qwen3-30B-A3B", []int64{24, 8}, "[GPU0]x2"},
+		{"Qwen3-32B", []int64{16, 16}, "[GPU0 GPU1]x4"},
+		{"Qwen3-32B", []int64{16, 16, 16, 16}, "[GPU0 GPU1]x4 [GPU2 GPU3]x4"},
+		{"Qwen3-30B-A3B", []int64{24, 8}, "[GPU0]x4"},
 	} {
 		r := layoutRequest(c.model, c.gpus...)
 		first, err := layout.PlanLayout(r)

@@ -20,6 +20,9 @@ type Geometry struct {
 	StateBytes  int64 // of recurrent state per sequence
 	CanRollback bool  // a stock engine keeps Shape.Rollback more copies of that state
 
+	// ShortRope is the longest context that uses the first of two sets of RoPE factors; 0: there is one.
+	ShortRope int
+
 	// LazyBytes stay on disk, and are no part of WeightBytes. The file must then be mapped.
 	LazyBytes int64
 
@@ -65,7 +68,7 @@ func (g Geometry) largestExperts() (most int64) {
 // Shape is how a model is to be loaded.
 type Shape struct {
 	Context    int // tokens of one sequence
-	Sequences  int // with room for a whole context each
+	Sequences  int // with room for a whole context each, unless KVPool is set
 	MicroBatch int
 	KVType     string // f16, q8_0, q4_0
 	GPULayers  int    // on devices with memory of their own; negative: all
@@ -78,15 +81,41 @@ type Shape struct {
 	Stock    bool // the model runs on stock llama.cpp, not on the embedded engine
 	Rollback int  // see engine.LoadOptions
 	MTP      bool // the multi-token prediction head is loaded
+
+	KVPool  int  // see engine.LoadOptions
+	Unified bool // likewise
 }
 
-// rows is how many KV rows a layer with the given window has for one sequence.
-func (s Shape) rows(window int) int {
+// rows is how many KV rows a layer with the given window has for all sequences.
+func (s Shape) rows(window int) float64 {
 	const padding = 256 // of llama.cpp's caches
-	if s.CompactWindow && window > 0 {
-		return RoundUp(min(s.Context, max(window, s.Block)+s.MicroBatch), padding)
+	all := float64(s.Sequences) * float64(RoundUp(s.Context, padding))
+	if s.KVPool > 0 {
+		all = float64(RoundUp(s.KVPool, padding))
 	}
-	return RoundUp(s.Context, padding)
+	switch {
+	case !s.CompactWindow || window == 0:
+		return all
+	case s.Unified:
+		return min(all, float64(RoundUp(s.Sequences*window+s.MicroBatch, padding)))
+	}
+	return min(all, float64(s.Sequences)*float64(RoundUp(max(window, s.Block)+s.MicroBatch, padding)))
+}
+
+// attended is the most rows that the attention of one token reads.
+func (s Shape) attended() int {
+	if s.Unified {
+		return s.KVPool
+	}
+	return s.Context
+}
+
+// states is the number of recurrent states. A unified cache needs a spare one to move rows.
+func (s Shape) states() float64 {
+	if s.Unified {
+		return float64(s.Sequences + 1)
+	}
+	return float64(s.Sequences)
 }
 
 // stateCopies is how often the engine holds the recurrent state of a sequence.
@@ -137,7 +166,7 @@ func layerCosts(g Geometry, s Shape) []layerCost {
 		if even {
 			state = float64(g.StateBytes) / float64(len(g.PerLayer))
 		}
-		costs[i] = layerCost{float64(l.WeightBytes), float64(s.Sequences) * (float64(s.rows(l.Window))*row + state*s.stateCopies(g))}
+		costs[i] = layerCost{float64(l.WeightBytes), s.rows(l.Window)*row + s.states()*state*s.stateCopies(g)}
 	}
 	return append(costs, layerCost{weights: float64(g.OutputBytes + s.gpuEncoderBytes(g))})
 }
@@ -191,7 +220,7 @@ const computeBase = 32 << 20
 // EstimateMemory tells what a model will take before it is loaded:
 //
 //	weights = the tensors of the file + the vision encoder
-//	KV      = sequences × context × Σ over layers of KV heads × (key + value length) × bytes per value
+//	KV      = (sequences × context, or the pool) × Σ over layers of KV heads × (key + value length) × bytes per value
 //	          + sequences × recurrent state × (1 + rollback) + the checkpoints of slots
 //	compute = micro-batch × 4 × (vocabulary + 6 × embedding + 3 × feed-forward)
 //	          + micro-batch × context × (6 for the mask of the attention, as f32 and f16, + scores)
@@ -215,8 +244,9 @@ func EstimateMemory(g Geometry, s Shape) (Memory, error) {
 		wide = 4 * g.Embedding
 	}
 	// Floating point, because sizes from a file may multiply beyond 64 bits.
-	context, micro := float64(s.Context), float64(s.MicroBatch)
-	kv := float64(s.Sequences)*context*heads*float64(g.KeyLength+g.ValueLength)*bits/8 + float64(s.Sequences)*float64(g.StateBytes)*s.stateCopies(g)
+	context, micro := float64(s.attended()), float64(s.MicroBatch)
+	tokens := cmp.Or(float64(s.KVPool), float64(s.Sequences)*float64(s.Context))
+	kv := tokens*heads*float64(g.KeyLength+g.ValueLength)*bits/8 + s.states()*float64(g.StateBytes)*s.stateCopies(g)
 	compute := micro*4*float64(g.Vocab+6*g.Embedding+3*wide) + micro*context*float64(6+g.ScoreBytes) + computeBase
 	if g.PerLayer != nil {
 		if s.MicroBatch > OutputsMax { // smaller ones have room for the experts' activations in that of the logits

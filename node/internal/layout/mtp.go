@@ -22,7 +22,7 @@ func (g Geometry) MTPBytes(s Shape) (output, host int64) {
 	cells := slots * MTPCells
 	output = g.MTP.WeightBytes + cells*int64(g.MTP.RowValues)*2
 	if g.MTP.RowValues == 0 {
-		cells = int64(s.Context)
+		cells = int64(s.attended())
 	} else {
 		host = slots * MTPWindow * width * 4 // the hidden states that it has yet to see
 	}

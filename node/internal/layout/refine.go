@@ -54,6 +54,9 @@ func (r LayoutRequest) lengthen(l Layout) Layout {
 	}
 	for s := l.Shape; s.Context < min(contextLong, r.longest()); {
 		s.Context = min(RoundUp(s.Context+1, capacity.ContextStride), r.longest())
+		if s.KVPool > 0 {
+			s = r.pooled(s, max(s.KVPool, s.Context), true)
+		}
 		rows := r.Geometry
 		rows.StateBytes, rows.PerLayer = 0, nil
 		slot, _ := EstimateMemory(rows, Shape{Context: s.Context, Sequences: 1, KVType: s.KVType}) // s was planned, so its type is valid
