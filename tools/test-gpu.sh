@@ -28,6 +28,7 @@ passes() {
     export TANDEM_TEST_ENGINE=$sysroot VK_ICD_FILENAMES=$VK_DRIVER_FILES GGML_VK_DISABLE_COOPMAT=1
   fi
   TANDEM_TEST_DEVICE=Vulkan0 passes ./node/engine/stock TestGPUBuffers
+  TANDEM_TEST_DEVICE=Vulkan0 passes ./node/engine/stock TestUnifiedCacheSharesPrefixesAndClosesGaps
   passes ./node/engine/stock TestStagesOnGPU
   python3 tools/e2e/stock_gpu.py --node bin/node --engine "$TANDEM_TEST_ENGINE"
 )

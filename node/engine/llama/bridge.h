@@ -140,11 +140,19 @@ const float * td_embedding(td_model * m, int32_t seq, int32_t i);
 // ---- KV rows -------------------------------------------------------------------
 
 // td_kv_row is how one layer keeps K or V of one token.
-typedef struct { int32_t type; uint32_t bytes; } td_kv_row; // enum ggml_type
+typedef struct {
+    int32_t type; // enum ggml_type
+    uint32_t bytes;
+    uint32_t cells; // of one sequence in the tensor
+    uintptr_t data; // of the tensor, which may be on a device
+} td_kv_row;
 
 // td_kv_layout gives K and V of each layer in turn. 0: rows of this model cannot
 // be moved.
 size_t td_kv_layout(td_model * m, const td_kv_row ** rows);
+
+// td_kv_length counts the rows of a sequence of a model whose rows can be moved.
+int32_t td_kv_length(td_model * m, int32_t seq);
 
 // td_kv_block is the rows of consecutive tokens: of each layer those of K, then
 // those of V.

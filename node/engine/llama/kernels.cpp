@@ -1,14 +1,15 @@
-// Lends the embedded ggml's functions to package kernels.
+// Lends the embedded ggml's functions to packages kernels and compute.
 
 #include <cstring>
 #include <vector>
 
 #include "bridge_internal.h"
 
-// Only their addresses are taken. Package kernels knows their types.
+// Only their addresses are taken. Those packages know their types.
 #define GGML_FUNCTIONS(F) \
     F(ggml_barrier) F(ggml_init) F(ggml_free) F(ggml_new_tensor_4d) F(ggml_new_graph_custom) F(ggml_build_forward_expand) \
-    F(ggml_graph_compute_with_ctx) F(ggml_mul_mat) F(ggml_mul_mat_id) F(ggml_flash_attn_ext)
+    F(ggml_graph_compute_with_ctx) F(ggml_mul_mat) F(ggml_mul_mat_id) F(ggml_flash_attn_ext) \
+    F(ggml_backend_cpu_buffer_from_ptr) F(ggml_backend_buffer_get_usage) F(ggml_backend_buffer_clear)
 
 #define DECLARE(name) extern "C" void name();
 GGML_FUNCTIONS(DECLARE)
@@ -22,6 +23,9 @@ extern "C" uintptr_t td_ggml_function(const char * wanted) {
     }
     GGML_FUNCTIONS(MATCH)
     MATCH(ggml_get_type_traits)
+    MATCH(ggml_backend_cpu_buffer_type)
+    MATCH(ggml_backend_buffer_get_type)
+    MATCH(ggml_backend_buffer_free)
     return 0;
 }
 

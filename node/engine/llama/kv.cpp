@@ -122,6 +122,8 @@ std::runtime_error overwritten(const td_model & m, int32_t seq) {
 
 } // namespace
 
+extern "C" int32_t td_kv_length(td_model * m, int32_t seq) { return int32_t(held(*m, seq)); }
+
 extern "C" bool td_seq_remove(td_model * m, int32_t seq, int32_t from) {
     if (from == 0 && !m->kv.caches.empty()) {
         clear(*m, seq);

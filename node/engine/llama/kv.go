@@ -11,6 +11,7 @@ import (
 
 	"tandem/kvstore/block"
 	"tandem/node/engine"
+	"tandem/node/engine/internal/compute"
 	"tandem/node/engine/internal/loading"
 )
 
@@ -36,6 +37,21 @@ func kvShape(c *C.td_model) block.Shape {
 		return block.Shape{}
 	}
 	return shape
+}
+
+// managePages makes the model return the memory that it no longer uses, and keep within a pool.
+func (m *model) managePages(buffers compute.Buffers, pool int) {
+	streams := m.info.Sequences
+	loading.DescribePool(&m.info, pool)
+	var first *C.td_kv_row
+	n := C.td_kv_layout(m.c, &first)
+	var tensors []compute.Tensor
+	for _, row := range unsafe.Slice(first, n) {
+		tensors = append(tensors, compute.Tensor{Data: uintptr(row.data), RowBytes: int(row.bytes), Cells: int(row.cells)})
+	}
+	m.buffers = buffers
+	m.buffers.CollectFrom(m.thread)
+	m.pages = compute.NewPages(buffers, tensors, streams, m.info.KVPool, func(seq int32) int { return int(C.td_kv_length(m.c, C.int32_t(seq))) })
 }
 
 // kvRow translates ggml's bytes of a row to values.
@@ -86,6 +102,7 @@ func (m *model) Import(seq engine.SeqID, from int, blocks []engine.Rows) error {
 	if from < 0 || total <= from || total > m.info.Context {
 		return fmt.Errorf("llama: import of positions %d to %d, allowed are 0 to %d", from, total, m.info.Context)
 	}
+	m.pages.Reserve(seq, total)
 	rc := C.td_kv_import(m.c, C.int32_t(seq), C.int32_t(from), unsafe.SliceData(list), C.size_t(len(list)), &m.err)
 	if rc != C.TD_OK {
 		return errors.New("llama: import: " + loading.Cause(errorText(&m.err)))
@@ -102,6 +119,7 @@ func (m *model) Copy(src, dst engine.SeqID, n int) error {
 	if src == dst || n < 1 || n > m.info.Context {
 		return fmt.Errorf("llama: copy of %d tokens from sequence %d to %d", n, src, dst)
 	}
+	m.pages.Reserve(dst, n)
 	if C.td_kv_copy(m.c, C.int32_t(src), C.int32_t(dst), C.int32_t(n), &m.err) != C.TD_OK {
 		return errors.New("llama: copy: " + loading.Cause(errorText(&m.err)))
 	}
@@ -115,6 +133,7 @@ func (m *model) KeepFullAttention(src, dst engine.SeqID, n int) error {
 	if len(m.info.KV.Layers) == 0 {
 		return errNoRows
 	}
+	m.pages.Reserve(dst, n)
 	if C.td_kv_keep_full(m.c, C.int32_t(src), C.int32_t(dst), C.int32_t(n), &m.err) != C.TD_OK {
 		return errors.New("llama: window refill: " + loading.Cause(errorText(&m.err)))
 	}

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"runtime"
 	"runtime/cgo"
+	"slices"
 	"sync"
 	"unsafe"
 
@@ -73,6 +74,7 @@ const pollLevel = 0
 var initOnce = sync.OnceFunc(func() {
 	compute.BoundHeap()
 	C.td_init()
+	mappedBuffers = compute.MapBuffers(ggmlFunction)
 	_, kernelsError = kernels.Install(kernels.Host{Symbol: ggmlFunction, BufferFunctions: bufferFunctions}, kernels.Preferred())
 })
 
@@ -80,6 +82,8 @@ var initOnce = sync.OnceFunc(func() {
 const bufferFunctions = 7
 
 var kernelsError error
+
+var mappedBuffers bool
 
 func ggmlFunction(name string) uintptr {
 	if name == kernels.Hook {
@@ -119,6 +123,8 @@ func loadWith(ctx context.Context, o Options, eval, evalData uintptr) (*model, e
 	if err != nil {
 		return nil, err
 	}
+	usesGPU := slices.ContainsFunc(usedDevices(o), func(d engine.Device) bool { return d.Kind != "cpu" })
+	o = Options(loading.WithinPool(engine.LoadOptions(o), mappedBuffers, usesGPU))
 	progress := cgo.NewHandle(progressFunc(func(p float32) bool {
 		if o.Progress != nil {
 			o.Progress(p)
@@ -147,15 +153,20 @@ func loadWith(ctx context.Context, o Options, eval, evalData uintptr) (*model, e
 	}
 	var info C.td_info
 	var cerr C.td_error
-	c := C.td_load(&co, &info, &cerr)
+	var c *C.td_model
+	buffers := compute.NewBuffers()
+	buffers.Collect(func() { c = C.td_load(&co, &info, &cerr) })
 	if c == nil {
+		buffers.Close()
 		return nil, loading.Error(ctx, engine.LoadOptions(o), errorText(&cerr))
 	}
 	m, err := newModel(c, &info, o)
 	if err != nil {
 		free(c)
+		buffers.Close()
 		return nil, err
 	}
+	m.managePages(buffers, o.KVPool)
 	return m, nil
 }
 

@@ -3,7 +3,6 @@
 #include <cstdlib>
 #include <cstring>
 
-#include "../internal/compute/hugepages.h"
 #include "bridge_internal.h"
 
 extern "C" void goLog(int level, char * text);
@@ -80,7 +79,6 @@ extern "C" void td_init(void) {
     llama_log_set(on_log, nullptr);
     ggml_set_abort_callback(on_abort);
     llama_backend_init();
-    cmp_huge_buffers(reinterpret_cast<uintptr_t>(ggml_backend_cpu_buffer_type()), reinterpret_cast<uintptr_t>(ggml_backend_buffer_get_base));
 }
 
 extern "C" void td_set_log_level(int32_t level) { min_level.store(level); }

@@ -35,6 +35,8 @@ type model struct {
 	sampling *sampling.Model
 	thread   *compute.Thread
 	pace     *compute.Pace // nil: threads wait for a GPU, so nothing can be told
+	buffers  compute.Buffers
+	pages    *compute.Pages
 
 	err C.td_error // of the owner's C calls
 }
@@ -144,6 +146,9 @@ func (m *model) Decode(b *engine.Batch) error {
 			return fmt.Errorf("llama: position %d is not in 0 to %d", b.Pos[i], m.info.Context-1)
 		}
 	}
+	for i, s := range b.Seq {
+		m.pages.Reserve(s, int(b.Pos[i])+1)
+	}
 	copy(m.token, b.Tokens)
 	copy(m.pos, b.Pos)
 	copy(m.seq, b.Seq)
@@ -162,6 +167,7 @@ func (m *model) Decode(b *engine.Batch) error {
 	switch C.td_decoded(m.c, &m.err) {
 	case C.TD_OK:
 		m.decoded = n
+		m.pages.Stepped(n)
 		m.keepPace(wall, cpu)
 		return nil
 	case C.TD_NO_ROOM:
@@ -232,6 +238,7 @@ func (m *model) Close() {
 		m.thread.Close()
 		m.sampling.Close()
 		free(m.c)
+		m.buffers.Close()
 		m.c = nil
 	}
 }

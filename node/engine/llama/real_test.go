@@ -20,6 +20,7 @@ func TestRealModel(t *testing.T) {
 			t.Errorf("answer %q", text)
 		}
 	})
+	t.Run("pool", func(t *testing.T) { checkPoolIsExact(t, real) })
 	t.Run("schema", func(t *testing.T) {
 		p := plain()
 		p.Grammar = `root ::= "{\"capital\": \"" [A-Za-z ]{1,30} "\", \"population\": " [1-9] [0-9]{0,9} "}"`

@@ -59,6 +59,7 @@ var api struct {
 
 	Memory    func(ctx uintptr) uintptr                                         `c:"llama_get_memory"`
 	Remove    func(memory uintptr, seq, from, to int32) bool                    `c:"llama_memory_seq_rm"`
+	Share     func(memory uintptr, src, dst, from, to int32)                    `c:"llama_memory_seq_cp"`
 	PosMin    func(memory uintptr, seq int32) int32                             `c:"llama_memory_seq_pos_min"`
 	StateSize func(ctx uintptr, seq int32, flags uint32) int                    `c:"llama_state_seq_get_size_ext"`
 	GetState  func(ctx uintptr, dst []byte, n int, seq int32, flags uint32) int `c:"llama_state_seq_get_data_ext"`

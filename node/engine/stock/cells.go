@@ -96,14 +96,27 @@ func (m *model) declare(seq engine.SeqID, next int, which cacheSet, state []byte
 			cells[i] = cellPositions(rows, rows, next)
 		}
 	}
-	size, gaps := f.encode(nil, cells, next-1)
+	if err := m.loadCells(seq, cells, next-1, state); err != nil {
+		return err
+	}
+	if ring > 0 && rows > ring {
+		api.Remove(m.memory, seq, int32(next), -1)
+	}
+	return nil
+}
+
+// loadCells replaces the cells of seq in each cache for which positions are given, and leaves their
+// rows as they are. A recurrent state gets the position last, and unless it is nil the values of state.
+func (m *model) loadCells(seq engine.SeqID, positions [][]int32, last int, state []byte) error {
+	f := m.format
+	size, gaps := f.encode(nil, positions, last)
 	return withSparse(size, gaps, func(raw []byte) error {
-		f.encode(raw, cells, next-1)
+		f.encode(raw, positions, last)
 		var read int
 		var accesses []access
 		var err error
 		log, _ := logged(func() {
-			accesses, err = divert(slices.Concat(m.tensors, m.recurrent), raw, func() { read = api.SetState(m.ctx, raw, len(raw), seq, stateWhole) })
+			accesses, err = divert(slices.Concat(m.tensors, m.recurrent), raw, nil, func() { read = api.SetState(m.ctx, raw, len(raw), seq, stateWhole) })
 		})
 		if err != nil {
 			return err
@@ -111,8 +124,8 @@ func (m *model) declare(seq engine.SeqID, next int, which cacheSet, state []byte
 		if read != len(raw) {
 			return errors.New("llama.cpp refused the restored cells: " + loading.Cause(log))
 		}
-		if ring > 0 && rows > ring {
-			api.Remove(m.memory, seq, int32(next), -1)
+		if state == nil {
+			return nil
 		}
 		places, err := f.stateRows(raw)
 		if err != nil {

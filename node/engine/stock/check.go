@@ -26,6 +26,8 @@ func (m *model) warmUp() error {
 			m.enableOpaque()
 		}
 	}
+	// Windows are copied, not shared. If they are cut to the size of the pool, copies must count.
+	m.info.SharesPrefixes = m.unified != nil && m.format != nil && m.windowCells() <= int(api.Cells(m.ctx))
 	for seq := range engine.SeqID(m.info.Sequences) {
 		m.clearSequence(seq)
 	}
@@ -60,19 +62,24 @@ func (m *model) learnFormat() (err error) {
 		rows = append(rows, rowFormat{uint32(t.row().Type), t.rowBytes()})
 	}
 	err = m.withRawState(0, stateWhole, func(raw []byte) (err error) {
-		m.format, err = parseFormat(raw, m.info.Sequences, rows)
+		m.format, err = parseFormat(raw, m.streams(), rows)
 		return err
 	})
 	if err != nil {
 		return err
 	}
 	m.info.StateBytes = m.format.stateBytes()
-	hasRing := slices.ContainsFunc(m.tensors, func(t *tensor) bool { return t.cells() == m.info.WindowRows })
+	hasRing := slices.ContainsFunc(m.tensors, func(t *tensor) bool { return t.cells() == m.windowCells() })
 	if !hasRing && len(m.format.caches) < 2 {
 		m.info.WindowRows = 0 // the file declares a window that its architecture ignores
 	}
 	if m.info.Recurrent != (m.info.StateBytes > 0) || !m.info.Recurrent && m.format.state != nil {
 		return errFormat
+	}
+	if m.unified != nil {
+		if err := m.learnCaches(); err != nil {
+			return err
+		}
 	}
 	m.info.Engine += m.format.rotation()
 	m.shareRows()
@@ -153,7 +160,7 @@ func (m *model) checkRoundTrip() error {
 		return err
 	}
 	got, err := advance(last)
-	if err == nil && !got.equal(want) && (len(m.gpus) == 0 || !got.near(want)) {
+	if err == nil && !got.equal(want) && (len(m.gpus) == 0 && m.unified == nil || !got.near(want)) {
 		err = errors.New("a restored sequence continues differently from the original")
 	}
 	return err

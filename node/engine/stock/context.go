@@ -39,7 +39,9 @@ func (m *model) openContext() error {
 	if !m.info.Pooled && !m.splitsTensors() {
 		defer m.findTensors(&p)()
 	}
-	log, warnings := logged(func() { m.ctx = uintptr(C.st_new_context(api.NewContext, C.uintptr_t(m.weights), p)) })
+	log, warnings := logged(func() {
+		m.buffers.Collect(func() { m.ctx = uintptr(C.st_new_context(api.NewContext, C.uintptr_t(m.weights), p)) })
+	})
 	if m.ctx == 0 {
 		if strings.Contains(log, "cache type") {
 			return fmt.Errorf("%s; use --kv-type f16", loading.Cause(log))
@@ -59,6 +61,14 @@ func (m *model) openContext() error {
 	return nil
 }
 
+// streams is the number of streams of the KV cache.
+func (m *model) streams() int {
+	if m.unified != nil {
+		return 1
+	}
+	return m.info.Sequences
+}
+
 func (m *model) splitsTensors() bool { return m.options.SplitMode == "tensor" && len(m.gpus) > 1 }
 
 // contextParams also chooses Info.Context and Info.WindowRows. Flash attention stays
@@ -72,7 +82,20 @@ func (m *model) contextParams() (C.st_llama_context_params, error) {
 	}
 	cells, batch, micro := padCells(info.Context), o.Batch, min(o.Batch, o.MicroBatch)
 	pooling := archNumber(m.weights, "pooling_type")
+	sequences := o.Sequences
 	switch {
+	case o.Unified:
+		cells = padCells(o.KVPool)
+		m.unified = &unifiedCache{scratch: engine.SeqID(sequences)}
+		if info.Recurrent { // other caches take sequence ids beyond their number of sequences
+			sequences++
+			p.n_rs_seq = C.uint32_t(max(0, min(o.Rollback, micro-2, cells-2)))
+		}
+		// llama.cpp reuses the cells that have left a window, however many it has.
+		if info.SlidingWindow > 0 && info.SlidingWindow < info.Context {
+			info.WindowRows = padCells(info.SlidingWindow + micro)
+			batch = micro
+		}
 	case !info.Pooled:
 		cells *= o.Sequences // each has a stream of its own
 		// llama.cpp sizes the ring as window + micro-batch. A block must still be there
@@ -99,15 +122,15 @@ func (m *model) contextParams() (C.st_llama_context_params, error) {
 	if cells > math.MaxInt32 {
 		return p, fmt.Errorf("the KV cache would have %d cells, but at most %d are possible; lower --ctx or --parallel", cells, math.MaxInt32)
 	}
-	p.n_ctx, p.n_seq_max = C.uint32_t(cells), C.uint32_t(o.Sequences)
-	p.n_batch, p.n_ubatch = C.uint32_t(max(batch, o.Sequences)), C.uint32_t(micro) // llama.cpp reserves an output per sequence
+	p.n_ctx, p.n_seq_max = C.uint32_t(cells), C.uint32_t(sequences)
+	p.n_batch, p.n_ubatch = C.uint32_t(max(batch, sequences)), C.uint32_t(micro) // llama.cpp reserves an output per sequence
 	p.n_threads, p.n_threads_batch = C.int32_t(o.Threads), C.int32_t(o.Threads)
 	p.type_k = C.int32_t(loadopts.KVTypes[o.KVType])
 	if exactAttention {
 		p.type_k, p.flash_attn_type = typeF32, 0
 	}
 	p.type_v = p.type_k
-	p.embeddings, p.kv_unified, p.swa_full = C.bool(info.Pooled), C.bool(info.Pooled), info.WindowRows == 0
+	p.embeddings, p.kv_unified, p.swa_full = C.bool(info.Pooled), C.bool(info.Pooled || o.Unified), info.WindowRows == 0
 	p.cb_eval, p.cb_eval_user_data = C.uintptr_t(uintptr(m.hooks.eval)), C.uintptr_t(uintptr(m.hooks.evalData))
 	info.Batch = batch
 	if info.WindowRows > 0 {
@@ -150,6 +173,9 @@ func (m *model) describeContext() {
 	}
 	if m.memory == 0 || m.pools {
 		info.Context = min(info.Context, info.Batch)
+	}
+	if info.Unified = m.unified != nil; info.Unified {
+		info.KVPool = m.options.KVPool
 	}
 	m.sequences = make([]sequence, info.Sequences)
 	m.allocateBatch()

@@ -68,6 +68,9 @@ func (m *model) decode(b *engine.Batch, in inputs) error {
 	}
 	err := m.checkBatch(b, in)
 	if err == nil {
+		err = m.compactWhenDue()
+	}
+	if err == nil {
 		err = m.prepareSequences(b, in)
 	}
 	if err == nil {
@@ -79,12 +82,13 @@ func (m *model) decode(b *engine.Batch, in inputs) error {
 	m.batch.decoded = b.Len()
 	m.record(b, in)
 	for i, seq := range b.Seq {
-		m.sequences[seq].append(int(b.Pos[i]), int(in.pos[i]))
+		m.appendRow(seq, int(b.Pos[i]), int(in.pos[i]))
 	}
 	for seq, n := range m.batch.counts {
 		// Decoding may move the recurrent states of other sequences, without their snapshots.
 		m.sequences[seq].snapshots = max(0, min(n-1, m.info.Rollback))
 	}
+	m.pages.Stepped(b.Len())
 	return nil
 }
 
@@ -129,6 +133,7 @@ func (m *model) prepareSequences(b *engine.Batch, in inputs) error {
 		if want := m.sequences[seq].rows + counts[seq]; int(b.Pos[i]) != want {
 			return fmt.Errorf("sequence %d continues at position %d, not %d", seq, want, b.Pos[i])
 		}
+		m.pages.Reserve(seq, int(b.Pos[i])+1)
 		if counts[seq]++; counts[seq] == 1 {
 			if err := m.resume(seq, int(in.pos[i]), in.embd != nil); err != nil {
 				return err

@@ -54,12 +54,16 @@ func (m *model) Export(seq engine.SeqID, from, to int, dst []byte) error {
 		case from < m.firstIntact(seq):
 			return m.overwritten(seq)
 		}
-		m.transfer(toHost, seq, from, to, []engine.Rows{{Tokens: to - from, Data: dst}})
+		rows := engine.Rows{Tokens: to - from, Data: dst}
+		if m.unified != nil {
+			return m.exportUnified(seq, rows, from)
+		}
+		m.transfer(toHost, inStream(seq, to), from, []engine.Rows{rows})
 		return nil
 	})
 }
 
-// Import only copies rows. Their cells are declared once, by the next Decode or ImportState.
+// Import only copies rows. In a stream of their own, their cells are declared once, by the next Decode or ImportState.
 // A hybrid model, which cannot Remove, may hold more than from rows; those are replaced.
 func (m *model) Import(seq engine.SeqID, from int, blocks []engine.Rows) error {
 	return m.change("import", seq, func(s *sequence) error {
@@ -80,7 +84,11 @@ func (m *model) Import(seq engine.SeqID, from int, blocks []engine.Rows) error {
 		case from > s.rows || from < s.rows && !m.info.Recurrent:
 			return fmt.Errorf("rows from position %d do not follow the sequence's %d", from, s.rows)
 		}
-		m.transfer(toDevice, seq, from, to, blocks)
+		if m.unified != nil {
+			return m.importUnified(seq, from, to, blocks)
+		}
+		m.pages.Reserve(seq, to)
+		m.transfer(toDevice, inStream(seq, to), from, blocks)
 		*s = sequence{rows: to, lost: s.lost, undeclared: true}
 		return nil
 	})
@@ -102,6 +110,10 @@ func (m *model) Copy(src, dst engine.SeqID, n int) error {
 		if !m.canResume(src, n) {
 			return m.overwritten(src)
 		}
+		if m.unified != nil {
+			return m.copyUnified(src, dst, n)
+		}
+		m.pages.Reserve(dst, n)
 		for _, t := range m.tensors {
 			copyRows(t, src, dst, min(n, t.cells()))
 		}
@@ -125,6 +137,10 @@ func (m *model) KeepFullAttention(src, dst engine.SeqID, n int) error {
 		if rows := m.sequences[src].rows; n < 1 || n > rows {
 			return fmt.Errorf("%d positions of a sequence of %d", n, rows)
 		}
+		if m.unified != nil {
+			return m.shareUnified(src, dst, n, 0)
+		}
+		m.pages.Reserve(dst, n)
 		for _, t := range m.tensors {
 			if src != dst && t.cells() > m.info.WindowRows {
 				copyRows(t, src, dst, n)
@@ -180,6 +196,13 @@ func (m *model) ImportState(seq engine.SeqID, tokens int, state []byte) error {
 		}
 		if tokens < 1 || tokens > m.info.Context || len(m.tensors) > 0 && tokens > s.rows {
 			return fmt.Errorf("a state after %d tokens does not fit %d rows in a context of %d", tokens, s.rows, m.info.Context)
+		}
+		if m.unified != nil {
+			if err := m.cut(seq, tokens); err != nil {
+				return err
+			}
+			m.dropFrom(seq, s.nextPosition()) // llama.cpp forgets a pending rollback
+			return m.setState(seq, state)
 		}
 		s.rows = tokens
 		return m.declareAll(seq, tokens, state)

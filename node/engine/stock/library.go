@@ -29,6 +29,8 @@ var library struct {
 	dir    string
 	handle dynlib.Library
 	cpu    uintptr // the registry of the CPU backend
+
+	mappedBuffers bool // see compute.MapBuffers
 }
 
 // Open loads llama.cpp from libDir and its compute backends from backendDir. A process can
@@ -88,7 +90,7 @@ func openLlama(backendDir string) (err error) {
 	}
 	api.BackendInit()
 	installKernels()
-	compute.UseHugeBuffers(api.CPUBufferType(), symbol("ggml_backend_buffer_get_base"))
+	library.mappedBuffers = compute.MapBuffers(symbol)
 	return nil
 }
 

@@ -39,9 +39,11 @@ func loadWith(ctx context.Context, o engine.LoadOptions, h hooks) (*model, error
 		h.probe = (*model).Decode
 	}
 	m := &model{options: loading.Defaults(o), hooks: h}
+	m.buffers = compute.NewBuffers()
+	m.onClose(m.buffers.Close)
 	steps := []func() error{
 		func() error { return m.loadWeights(ctx) }, m.loadVocab, m.loadAdapters, m.openContext, m.startThreads, m.startSampling, m.warmUp,
-		m.openHead,
+		m.openHead, m.managePages,
 	}
 	for _, step := range steps {
 		err := ctx.Err()
@@ -101,6 +103,8 @@ func (m *model) loadWeights(ctx context.Context) (err error) {
 }
 
 func (m *model) describeWeights() error {
+	m.options.Embeddings = m.options.Embeddings || onlyEmbeds(m.weights)
+	m.options = loading.WithinPool(m.options, library.mappedBuffers, len(m.gpus) > 0)
 	w, o := m.weights, m.options
 	if api.IsDiffusion(w) || api.HasEncoder(w) && api.HasDecoder(w) {
 		return fmt.Errorf("%s is a diffusion or encoder-decoder architecture; use a decoder-only or an embedding model", architecture(w))
@@ -115,7 +119,7 @@ func (m *model) describeWeights() error {
 		Sequences:     o.Sequences,
 		Layers:        int(api.Layers(w)),
 		Embedding:     int(api.Width(w)),
-		Pooled:        o.Embeddings || onlyEmbeds(w),
+		Pooled:        o.Embeddings,
 		Recurrent:     api.IsRecurrent(w) || api.IsHybrid(w),
 		SlidingWindow: int(api.Window(w)),
 		KVType:        o.KVType,
@@ -164,8 +168,24 @@ func (m *model) loadAdapters() error {
 func (m *model) startThreads() (err error) {
 	if m.thread, err = compute.NewThread(); err == nil {
 		m.onClose(m.thread.Close)
+		m.buffers.CollectFrom(m.thread)
 	}
 	return err
+}
+
+// managePages makes the model return the memory that it no longer uses, and keep within its pool.
+func (m *model) managePages() error {
+	var tensors []compute.Tensor
+	if m.unified == nil {
+		loading.DescribePool(&m.info, m.options.KVPool)
+		if m.format != nil {
+			for _, t := range m.tensors {
+				tensors = append(tensors, compute.Tensor{Data: uintptr(t.c.data), RowBytes: t.rowBytes(), Cells: t.cells()})
+			}
+		}
+	}
+	m.pages = compute.NewPages(m.buffers, tensors, len(m.sequences), m.info.KVPool, func(seq int32) int { return m.sequences[seq].rows })
+	return nil
 }
 
 func (m *model) startSampling() (err error) {

@@ -49,6 +49,10 @@ type model struct {
 	recurrent []*tensor          // of the recurrent state
 	format    *stateFormat       // nil: rows and states cannot be moved
 	queues    map[uintptr]*queue // by device
+	unified   *unifiedCache
+
+	buffers compute.Buffers
+	pages   *compute.Pages // nil during the load
 
 	pins    runtime.Pinner // Go memory that llama.cpp may use until Close
 	cleanup []func()

@@ -114,7 +114,7 @@ func (m *model) openHeadContext(h *head, weights uintptr) error {
 	// In one stream, sequences with different numbers of rows share a pass over the weights.
 	p.n_ctx, p.kv_unified = C.uint32_t(sequences*layout.MTPCells), true
 	if h.assistant { // its cache is a view of the model's
-		p.n_ctx, p.kv_unified, p.swa_full = C.uint32_t(sequences*int(api.Cells(m.ctx))), false, m.info.WindowRows == 0
+		p.n_ctx, p.kv_unified, p.swa_full = C.uint32_t(m.streams()*int(api.Cells(m.ctx))), C.bool(m.unified != nil), m.info.WindowRows == 0
 		p.type_k = C.int32_t(loadopts.KVTypes[m.options.KVType])
 		p.type_v = p.type_k
 	}

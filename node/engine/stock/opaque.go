@@ -64,6 +64,7 @@ func (m *model) rewind(seq engine.SeqID, tokens int, state []byte) error {
 		return errors.New("llama.cpp could not drop the rows after the state")
 	}
 	s.rows, s.linear, s.shift, s.snapshots = tokens, int(linear), int(shift), 0
+	s.positions = s.positions[:min(tokens, len(s.positions))]
 	return nil
 }
 

@@ -20,8 +20,9 @@ type access struct {
 }
 
 // divert runs f, in which llama.cpp saves or loads raw, while the tensors point to the sink.
-// It returns the last access to each tensor that had one.
-func divert(tensors []*tensor, raw []byte, f func()) (accesses []access, err error) {
+// It returns the last access to each tensor that had one. The lists in ranges are filled with all
+// accesses to their tensors, as far as they have room, and cut to those.
+func divert(tensors []*tensor, raw []byte, ranges map[*tensor][]C.st_range, f func()) (accesses []access, err error) {
 	buffer, err := sink()
 	if err != nil {
 		return nil, err
@@ -31,12 +32,17 @@ func divert(tensors []*tensor, raw []byte, f func()) (accesses []access, err err
 	notes, originals := make([]C.st_access, len(tensors)), make([]tensor, len(tensors))
 	for i, t := range tensors {
 		pins.Pin(&notes[i])
+		notes[i].ranges = pinned(&pins, ranges[t])
+		notes[i].room = C.size_t(len(ranges[t]))
 		originals[i] = *t
 		t.c.buffer, t.c.data = C.uintptr_t(buffer), C.uintptr_t(uintptr(unsafe.Pointer(&notes[i])))
 	}
 	f()
 	for i, t := range tensors {
 		t.c.buffer, t.c.data = originals[i].c.buffer, originals[i].c.data
+		if list, wanted := ranges[t]; wanted {
+			ranges[t] = list[:notes[i].calls]
+		}
 		if note := notes[i]; note.size > 0 {
 			from := int(uintptr(note.host) - uintptr(unsafe.Pointer(unsafe.SliceData(raw))))
 			accesses = append(accesses, access{t, int(note.offset), gap{from, from + int(note.size)}})
@@ -78,7 +84,7 @@ func copyState(d direction, state, raw []byte, rows []gap, accesses []access) {
 func (m *model) saveState(seq engine.SeqID, dst []byte) error {
 	return withSparse(api.StateSize(m.ctx, seq, statePartial), nil, func(raw []byte) error {
 		var written int
-		accesses, err := divert(m.recurrent, raw, func() { written = api.GetState(m.ctx, raw, len(raw), seq, statePartial) })
+		accesses, err := divert(m.recurrent, raw, nil, func() { written = api.GetState(m.ctx, raw, len(raw), seq, statePartial) })
 		if err != nil {
 			return err
 		}

@@ -6,8 +6,8 @@ import (
 	"tandem/node/engine"
 )
 
-// sequence is what the KV cache holds of one sequence. Row r is in cell r % cells of its
-// stream, so a restored sequence sums its attention in the same order as a computed one.
+// sequence is what the KV cache holds of one sequence. Unless the cache is unified, row r is in cell
+// r % cells of its stream, so a restored sequence sums its attention in the same order as a computed one.
 type sequence struct {
 	rows int
 	lost int // rows that a compact window had overwritten before the last cut
@@ -20,10 +20,16 @@ type sequence struct {
 	// Rows from linear on have position row - shift. Both are 0 except after an image under M-RoPE.
 	linear, shift int
 
+	positions []int32 // of each row in a unified cache, in ascending order
+
 	trail trail
 }
 
-func (s *sequence) append(row, pos int) {
+func (m *model) appendRow(seq engine.SeqID, row, pos int) {
+	s := &m.sequences[seq]
+	if m.unified != nil {
+		s.positions = append(s.positions, int32(pos))
+	}
 	if row-pos != s.shift {
 		s.linear, s.shift = row, row-pos
 	}
@@ -43,18 +49,31 @@ func (m *model) firstIntact(seq engine.SeqID) int {
 		return 0
 	}
 	s := &m.sequences[seq]
+	if m.unified != nil {
+		if oldest := api.PosMin(m.memory, seq); oldest >= 0 {
+			return max(s.lost, s.firstRowAt(oldest))
+		}
+		return s.rows
+	}
 	return max(s.lost, s.rows-m.info.WindowRows)
 }
 
 // canResume reports whether decoding and exporting can continue after the first n rows.
 func (m *model) canResume(seq engine.SeqID, n int) bool {
 	first := m.firstIntact(seq)
-	return first == 0 || first+max(m.info.SlidingWindow, m.options.Block) <= n
+	history := max(m.info.SlidingWindow, m.options.Block)
+	if m.unified != nil { // row n is a part of its own window, and llama.cpp keeps no more
+		history = m.info.SlidingWindow - 1
+	}
+	return first == 0 || first+history <= n
 }
 
 func (m *model) clearSequence(seq engine.SeqID) {
 	if m.memory != 0 {
 		api.Remove(m.memory, seq, -1, -1)
+	}
+	if m.unified != nil {
+		m.noteFreed(m.sequences[seq].rows)
 	}
 	m.sequences[seq] = sequence{}
 }
@@ -73,6 +92,8 @@ func (m *model) Remove(seq engine.SeqID, from int) bool {
 		return true
 	case !m.canResume(seq, from), m.info.Recurrent && s.rows-from > s.snapshots:
 		return false
+	case m.unified != nil:
+		return m.removeUnified(seq, from)
 	case s.undeclared:
 	case from <= s.linear: // rows of an image share a position, so llama.cpp cannot cut here
 		if m.format == nil || m.info.Recurrent {
@@ -104,6 +125,8 @@ func (m *model) resume(seq engine.SeqID, next int, embd bool) error {
 	switch {
 	case s.undeclared && m.info.Recurrent:
 		return fmt.Errorf("sequence %d has restored rows but no recurrent state", seq)
+	case m.unified != nil:
+		return m.resumeUnified(seq, int32(next), embd)
 	case !s.undeclared && (next >= lowest || next <= 0 || m.format == nil):
 		return nil
 	case m.info.Recurrent: // the cells were declared as if the rows held no image

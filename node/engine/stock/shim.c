@@ -76,7 +76,13 @@ uintptr_t st_graph_observer(void) {
 
 static void note(void * buffer, st_ggml_tensor * tensor, const void * host, size_t offset, size_t size) {
     const st_ggml_tensor * base = tensor->view_src ? tensor->view_src : tensor;
-    *(st_access *) base->data = (st_access){(uintptr_t) host, tensor->view_offs + offset, size};
+    st_access * access = (st_access *) base->data;
+    access->host = (uintptr_t) host;
+    access->offset = tensor->view_offs + offset;
+    access->size = size;
+    if (access->calls < access->room) {
+        ((st_range *) access->ranges)[access->calls++] = (st_range){access->offset, size};
+    }
 }
 
 static void keep(void * buffer, st_ggml_tensor * tensor, uint8_t value, size_t offset, size_t size) {}

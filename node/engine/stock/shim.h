@@ -35,8 +35,15 @@ bool st_on_progress(float progress, void * handle);
 // st_graph_observer is a llama_sampler_i that only passes each compute graph to Go.
 uintptr_t st_graph_observer(void);
 
-// st_access is the arguments of ggml_backend_tensor_set or ggml_backend_tensor_get.
-typedef struct { uintptr_t host; size_t offset, size; } st_access;
+typedef struct { size_t offset, size; } st_range;
+
+// st_access is the arguments of the last ggml_backend_tensor_set or ggml_backend_tensor_get.
+typedef struct {
+    uintptr_t host;
+    size_t offset, size;
+    uintptr_t ranges; // st_range of the first calls, as many as there is room for
+    size_t calls, room;
+} st_access;
 
 // st_note_accesses makes a ggml buffer copy nothing, and write an st_access to the data of
 // the tensor, or of the one that it is a view of.

@@ -125,6 +125,14 @@ func useHugePages(weights map[*tensor]bool) {
 	}
 }
 
+// windowCells is the size of a stream of a compact sliding-window layer; 0: there is none.
+func (m *model) windowCells() int {
+	if m.unified == nil || m.info.WindowRows == 0 {
+		return m.info.WindowRows
+	}
+	return padCells(m.info.Sequences*m.info.SlidingWindow + m.info.MicroBatch)
+}
+
 // rowShape describes m.tensors as the layers of a block.
 func (m *model) rowShape() (shape block.Shape, err error) {
 	if len(m.tensors) == 0 {
@@ -134,7 +142,7 @@ func (m *model) rowShape() (shape block.Shape, err error) {
 		_, _, kind := t.role()
 		last := len(shape.Layers) - 1
 		switch {
-		case t.cells() != int(api.Cells(m.ctx)) && t.cells() != m.info.WindowRows, int(t.c.ne[2]) != m.info.Sequences, t.row().Bytes() != t.rowBytes():
+		case t.cells() != int(api.Cells(m.ctx)) && t.cells() != m.windowCells(), int(t.c.ne[2]) != m.streams(), t.row().Bytes() != t.rowBytes():
 			return shape, fmt.Errorf("tensor %s has the unexpected shape %v", t.name(), t.c.ne)
 		case kind == "k":
 			shape.Layers = append(shape.Layers, block.Layer{K: t.row(), V: block.Row{Type: t.row().Type}})

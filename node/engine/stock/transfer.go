@@ -1,6 +1,7 @@
 package stock
 
 import (
+	"slices"
 	"unsafe"
 
 	"tandem/node/engine"
@@ -53,33 +54,98 @@ func (m *model) openQueues() {
 	}
 }
 
-// transfer copies the rows [from, to), which blocks cover, except those that later ones
-// would overwrite in a ring.
-func (m *model) transfer(d direction, seq engine.SeqID, from, to int, blocks []engine.Rows) {
+// placement finds a run of at most n rows in adjacent cells of a tensor, and returns its offset in
+// bytes, or -1 for rows that the tensor does not hold.
+type placement func(t *tensor, row, n int) (offset, rows int)
+
+// inStream places the rows of a sequence of a length. In a ring, later rows overwrite earlier ones.
+func inStream(seq engine.SeqID, length int) placement {
+	return func(t *tensor, row, n int) (int, int) {
+		if oldest := length - t.cells(); row < oldest {
+			return -1, min(n, oldest-row)
+		}
+		return t.offset(seq, row), min(n, t.cells()-row%t.cells())
+	}
+}
+
+// inCells places the rows from first on in the cells that locate has found.
+func (m *model) inCells(located [][]int32, first int) placement {
+	cellsOf := map[*tensor][]int32{}
+	for i, tensors := range m.unified.caches {
+		for _, t := range tensors {
+			cellsOf[t] = located[i]
+		}
+	}
+	return func(t *tensor, row, n int) (int, int) {
+		cells, run := cellsOf[t][row-first:][:n], 1
+		if cells[0] == noCell {
+			return -1, 1
+		}
+		for run < n && cells[run] == cells[0]+int32(run) {
+			run++
+		}
+		return int(cells[0]) * t.rowBytes(), run
+	}
+}
+
+// transfer copies the rows of blocks, which start at row from.
+func (m *model) transfer(d direction, place placement, from int, blocks []engine.Rows) {
 	before := 0 // bytes per token that precede this tensor's in a block
 	for _, t := range m.tensors {
-		size, start, q := t.rowBytes(), from, m.queueOf(t)
+		start := from
 		for _, b := range blocks {
-			end := start + b.Tokens
-			for row := max(start, to-t.cells()); row < end; {
-				n := min(end-row, t.cells()-row%t.cells(), stagingBytes/size)
-				host := b.Data[before*b.Tokens+(row-start)*size:][:n*size]
-				switch {
-				case q != nil:
-					q.add(d, t, t.offset(seq, row), host)
-				case d == toHost:
-					api.TensorGet(t, host, t.offset(seq, row), len(host))
-				default:
-					api.TensorSet(t, host, t.offset(seq, row), len(host))
-				}
-				row += n
-			}
-			start = end
+			m.transferRows(d, t, place, start, b.Data[before*b.Tokens:][:b.Tokens*t.rowBytes()])
+			start += b.Tokens
 		}
-		before += size
+		before += t.rowBytes()
 	}
+	m.flushQueues()
+}
+
+// transferRows copies the rows of one tensor. They are complete after flushQueues.
+func (m *model) transferRows(d direction, t *tensor, place placement, row int, rows []byte) {
+	size, q := t.rowBytes(), m.queueOf(t)
+	for len(rows) > 0 {
+		offset, n := place(t, row, min(len(rows), stagingBytes)/size)
+		host := rows[:n*size]
+		switch {
+		case offset < 0:
+		case q != nil:
+			q.add(d, t, offset, host)
+		case d == toHost:
+			api.TensorGet(t, host, offset, len(host))
+		default:
+			api.TensorSet(t, host, offset, len(host))
+		}
+		rows = rows[len(host):]
+		row += n
+	}
+}
+
+func (m *model) flushQueues() {
 	for _, q := range m.queues {
 		q.flush()
+	}
+}
+
+// moveRows copies rows between cells that locate has found. The two may overlap, so each tensor's
+// rows go through host memory.
+func (m *model) moveRows(before, after [][]int32) {
+	source, target := m.inCells(before, 0), m.inCells(after, 0)
+	var rows []byte
+	for i, tensors := range m.unified.caches {
+		if slices.Equal(before[i], after[i]) {
+			continue
+		}
+		for _, t := range tensors {
+			size := len(before[i]) * t.rowBytes()
+			rows = slices.Grow(rows[:0], size)[:size]
+			clear(rows) // for rows that have left a window
+			m.transferRows(toHost, t, source, 0, rows)
+			m.flushQueues()
+			m.transferRows(toDevice, t, target, 0, rows)
+			m.flushQueues()
+		}
 	}
 }
 

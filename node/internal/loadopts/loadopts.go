@@ -55,6 +55,10 @@ func Validate(o engine.LoadOptions) error {
 	}
 	check("Context", o.Context, 0, contextMax)
 	check("Sequences", o.Sequences, 1, SequencesMax)
+	if o.KVPool != 0 {
+		check("KVPool", o.KVPool, max(o.Context, 1), contextMax)
+		check("Context beside KVPool", o.Context, 1, contextMax)
+	}
 	check("Batch", o.Batch, 1, engine.BatchMax)
 	check("MicroBatch", o.MicroBatch, 1, engine.BatchMax)
 	check("GPULayers", o.GPULayers, -1, 1<<16)
@@ -92,6 +96,9 @@ type Embedded engine.LoadOptions
 // Validate reports all fields that Load would refuse.
 func (o Embedded) Validate() error {
 	errs := []error{Validate(engine.LoadOptions(o))}
+	if o.Unified {
+		errs = append(errs, errors.New("field Unified is set, but the embedded engine has a stream for each sequence; run tandem engine install"))
+	}
 	if o.SplitMode != "" && o.SplitMode != "layer" && o.SplitMode != "row" {
 		errs = append(errs, fmt.Errorf("SplitMode is %q, the embedded engine has layer and row; for tensor, run tandem engine install", o.SplitMode))
 	}

@@ -3,7 +3,6 @@
 #if defined(__linux__)
 
 #include <algorithm>
-#include <atomic>
 #include <cerrno>
 #include <chrono>
 #include <fstream>
@@ -15,7 +14,6 @@ namespace {
 constexpr uintptr_t huge_page = 2 << 20;
 constexpr uintptr_t padding_max = 4096; // between adjacent tensors
 constexpr int madv_collapse = 25;       // Linux 6.1; missing from older headers
-constexpr int alloc_buffer_slot = 1;    // of the functions that a buffer type starts with
 
 // Collapsing copies a page once for as long as it is cached. This bounds the delay of a load;
 // khugepaged and later loads do the rest.
@@ -54,33 +52,7 @@ std::vector<range> merge(const cmp_range * first, size_t n) {
     return merged;
 }
 
-struct allocator {
-    void * type;
-    void * (*allocate)(void * type, size_t size);
-    uintptr_t (*base)(void * buffer);
-};
-
-// A test may run both engines in one process.
-allocator allocators[2];
-std::atomic<int> allocator_count;
-
-void * allocate_huge(void * type, size_t size) {
-    const allocator & plain = allocators[allocators[0].type != type];
-    void * buffer = plain.allocate(type, size);
-    if (buffer && size >= huge_page) {
-        uintptr_t base = plain.base(buffer);
-        advise({base, base + size});
-    }
-    return buffer;
-}
-
 } // namespace
-
-void cmp_huge_buffers(uintptr_t type, uintptr_t get_base) {
-    void *& slot = reinterpret_cast<void **>(type)[alloc_buffer_slot];
-    allocators[allocator_count++] = {reinterpret_cast<void *>(type), reinterpret_cast<decltype(allocator::allocate)>(slot), reinterpret_cast<decltype(allocator::base)>(get_base)};
-    slot = reinterpret_cast<void *>(allocate_huge);
-}
 
 void cmp_huge_weights(const cmp_range * tensors, size_t n) {
     auto deadline = std::chrono::steady_clock::now() + collapse_time;
@@ -96,7 +68,6 @@ void cmp_huge_weights(const cmp_range * tensors, size_t n) {
 
 #else
 
-void cmp_huge_buffers(uintptr_t, uintptr_t) {}
 void cmp_huge_weights(const cmp_range *, size_t) {}
 
 #endif
