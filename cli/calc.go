@@ -266,7 +266,11 @@ func printCalcModel(out io.Writer, r *calc.Report, box string) error {
 		t.row("note", r.KV.Difference)
 	}
 	n := &r.Memory
-	t.row("memory", fmt.Sprintf("%s for %d x %d tokens: weights %s, KV %s, buffers %s; %s", humanize.IBytes(uint64(n.Total)), n.Sequences, n.Context,
+	pool := ""
+	if n.KVPool > 0 {
+		pool = fmt.Sprintf(" in a pool of %d", n.KVPool)
+	}
+	t.row("memory", fmt.Sprintf("%s for %d x %d tokens%s: weights %s, KV %s, buffers %s; %s", humanize.IBytes(uint64(n.Total)), n.Sequences, n.Context, pool,
 		humanize.IBytes(uint64(n.Weights)), humanize.IBytes(uint64(n.KV)), humanize.IBytes(uint64(n.Compute)), n.Verdict))
 	for _, b := range n.Boxes {
 		fits := "does not fit"

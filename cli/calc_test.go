@@ -18,7 +18,7 @@ const (
 func TestCalcPrintsATable(t *testing.T) {
 	for file, args := range map[string][]string{
 		"testdata/calc-llama.txt": {"calc", llama8b, "--ctx", "8192", "--parallel", "1", "--memory", "24GiB", "--memory", "8GiB", "--prefill-rate", "900", "--decode-rate", "12", "--link", "1,10"},
-		"testdata/calc-gemma.txt": {"calc", gemma27b, "--tokens", "8000", "--kv-type", "q8_0", "--weight-bits", "4.5", "--parallel", "4", "--memory", "16GiB", "--boxes", "4", "--goodput", "280MB", "--rtt-ms", "0.5"},
+		"testdata/calc-gemma.txt": {"calc", gemma27b, "--tokens", "8000", "--kv-type", "q8_0", "--weight-bits", "4.5", "--parallel", "4", "--memory", "15GiB", "--boxes", "4", "--goodput", "280MB", "--rtt-ms", "0.5"},
 	} {
 		code, out, errs := run(t, nil, args...)
 		if code != 0 || errs != "" {

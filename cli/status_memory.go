@@ -47,6 +47,9 @@ func printMemory(out io.Writer, s node.Status) error {
 			return err
 		}
 	}
+	if s.ResidentBytes > 0 {
+		fmt.Fprintf(out, "%s takes %s of RAM now; the bars show what models may grow to\n", s.Node.Name, humanize.IBytes(uint64(s.ResidentBytes)))
+	}
 	for _, pin := range s.Pins {
 		fmt.Fprintln(out, pinWords(pin))
 	}

@@ -135,6 +135,7 @@ func (n *Node) report(list []models.Model, room room) reports.LoadReport {
 		st := p.Stats
 		l := reports.ModelLoad{Ready: st.Stalled < runner.StallTimeout, Loaded: true, Context: st.Context, Slots: st.Slots, Running: st.Running, Queued: st.Queued + st.Parked,
 			QueueMax: n.env.Config.Queue, Waiting: st.Waiting, Active: st.KVTokens, SlotMs: proc.Milliseconds(st.Hold)}
+		l.SetPool(st)
 		if kept := n.runner.PrefixCache(p.Spec); kept != nil && kept.Disabled == "" {
 			l.SetKV(kept)
 		}

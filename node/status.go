@@ -11,6 +11,7 @@ import (
 	"tandem/node/api"
 	"tandem/node/internal/admin"
 	"tandem/node/internal/fleet"
+	"tandem/node/internal/layout"
 	"tandem/node/internal/proc"
 	"tandem/node/internal/reports"
 	"tandem/node/internal/runner"
@@ -37,6 +38,7 @@ func (n *Node) status() admin.Status {
 	} else {
 		s.Node.Ready = true
 	}
+	s.ResidentBytes = layout.ResidentMemory()
 	s.Goroutines = runtime.NumGoroutine()
 	s.OpenStreams = int(n.env.Running.Load())
 	s.Models, s.Devices, s.MemoryBytes = []admin.ModelStatus{}, n.env.Engines().Default().RecentDevices(), n.runner.Pool.Capacity()
@@ -68,7 +70,7 @@ func (n *Node) status() admin.Status {
 			for _, stage := range d.Stages {
 				last.MemoryBytes += stage.MemoryBytes
 			}
-			last.Layout, last.KVKept, last.KVReason = fmt.Sprintf("%d × %d tokens, stages %s", d.Slots, d.Context, d.Header()), noCache == "", noCache
+			last.Layout, last.KVKept, last.KVReason = fmt.Sprintf("%s, stages %s", layout.Slots(d.Slots, d.Context, d.KVPool), d.Header()), noCache == "", noCache
 		}
 		names = append(names, m.Spec.Name)
 		s.Requests.Running += st.Running

@@ -277,7 +277,7 @@ func (c *costs) queueMs(n candidate, k *known) float64 {
 	busy := k.running + k.queued + float64(m.Sent+q.Requests)
 	if c.r.Pooled { // the engine alternates between jobs, and a short one passes a long one
 		ms = min(max(k.waiting+float64(m.SentTokens), busy*float64(c.r.Tokens)/2), busy*float64(c.r.Tokens)) / k.rate * 1000
-	} else if slots := float64(max(m.Slots, 1)); busy >= slots {
+	} else if slots := float64(c.slots(n)); busy >= slots {
 		turnMs := c.slotMs(k) / slots
 		firstMs := max(turnMs, q.Stalled.Seconds()*1000) // responses that have run for long tend to go on
 		ms = max(ms, firstMs+(busy-slots)*turnMs)

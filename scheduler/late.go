@@ -82,9 +82,23 @@ func (c *costs) copyMs(s *Score, n candidate, k *known) float64 {
 	return copyWeight * (busy*conversation - (busiest-busy)*popular)
 }
 
-// slotsTaken reports whether one more request would have to wait for a slot.
-func (m *Model) slotsTaken(q Queue) bool {
-	return m.Running+m.Queued+m.Sent+q.Requests >= max(m.Slots, 1)
+// slots is how many requests a node can run at once if this one is the last. If it does not fit into
+// a shared pool, it waits for another to end as it would for a slot. A resident prefix is taken to be
+// that of a running request, whose rows it shares.
+func (c *costs) slots(n candidate) int {
+	m := n.model
+	if m.SharesKV {
+		shared := min(c.r.chainTokens(c.holding(n.place).Resident), m.Active)
+		if c.r.Tokens-shared+m.SentTokens+max(c.r.queue(n.node.ID).Tokens, 0) > m.KVFree {
+			return max(min(m.Slots, m.Running+m.Sent), 1)
+		}
+	}
+	return max(m.Slots, 1)
+}
+
+// slotsTaken reports whether the request would have to wait for a slot.
+func (c *costs) slotsTaken(n candidate) bool {
+	return n.model.Running+n.model.Queued+n.model.Sent+c.r.queue(n.node.ID).Requests >= c.slots(n)
 }
 
 // Move reconsiders a request that waits for a slot on s.Entry, and returns the node to which it
@@ -117,7 +131,7 @@ func Move(s State, r Request) member.ID {
 	to, least := member.ID(""), stay
 	for i, n := range c.nodes {
 		cost := s.handicapped(&scores[i], floor)*(1+s.Tuning.Hysteresis) + moveGainMs
-		if n.model.slotsTaken(r.queue(n.node.ID)) {
+		if c.slotsTaken(n) {
 			cost *= 2
 		}
 		if cost < least {

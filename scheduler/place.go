@@ -51,7 +51,7 @@ func Place(s State, r Request) (Decision, error) {
 		Fetch: scores[chosen].plans.list[0].fetches(), Ways: scores[chosen].plans.ways(), EstimateMs: scores[chosen].firstMs,
 		Cached: scores[chosen].Cached, Compute: r.Tokens - scores[chosen].Cached,
 	}
-	d.Queued = c.nodes[chosen].model.slotsTaken(r.queue(d.Node))
+	d.Queued = c.slotsTaken(c.nodes[chosen])
 	d.KVReason = s.kvSource(&r, &scores[chosen])
 	d.Reason = s.explain(&r, f, scores, chosen, d.KVReason)
 	d.Scores = merge(scores, f.refused)

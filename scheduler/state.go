@@ -67,6 +67,9 @@ type Model struct {
 	PromptFaults Faults
 	Context      int // most tokens of a request; 0: not known
 	Slots        int // requests that it runs at once
+	// SharesKV says that its slots share a pool, which would admit a prompt of KVFree tokens now.
+	SharesKV bool
+	KVFree   int
 
 	Running  int // requests in a slot
 	Queued   int // requests that wait for one

@@ -1,6 +1,7 @@
 package household
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"os"
@@ -76,7 +77,7 @@ func gpuBytes(o engine.LoadOptions, info engine.Info) (int64, error) {
 	if o.GPULayers > 0 {
 		layers = min(layers, o.GPULayers)
 	}
-	tokens := info.Context * info.Sequences
+	tokens := cmp.Or(info.KVPool, info.Context*info.Sequences)
 	if o.Embeddings { // the texts of a batch share one context
 		tokens = info.Context
 	}

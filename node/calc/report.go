@@ -91,6 +91,7 @@ func Answer(m *Model, q Question) (*Report, error) {
 	}
 	memory := fit(m, &q)
 	planner := newPlanner(m, &q, &memory)
+	contexts := cmp.Or(q.Sequences, memory.KVPool/memory.Context, memory.Sequences) // that a split model has room for
 	q.Context, q.Sequences, q.Tokens = memory.Context, memory.Sequences, cmp.Or(q.Tokens, memory.Context)
 	r := &Report{Model: m.report(), KV: size.report(q.Tokens), Memory: memory, PrefillRate: q.PrefillRate, DecodeRate: q.DecodeRate}
 	r.KV.Type = q.KVType
@@ -98,7 +99,7 @@ func Answer(m *Model, q Question) (*Report, error) {
 		r.Links = append(r.Links, l.report(&q, size))
 	}
 	have := r.Memory // a split model has no compact window
-	have.KV = int64(q.Sequences) * min(layout.PrefixBytes(m.Geometry(), layout.Shape{Context: q.Context, KVType: q.KVType}), MaxMemory)
+	have.KV = int64(contexts) * min(layout.PrefixBytes(m.Geometry(), layout.Shape{Context: q.Context, KVType: q.KVType}), MaxMemory)
 	for len(have.Boxes) > 0 && len(have.Boxes) < q.Boxes { // one box stands for all
 		have.Boxes = append(have.Boxes[:len(have.Boxes):len(have.Boxes)], have.Boxes[0])
 	}
@@ -178,7 +179,8 @@ func (s kvSize) report(tokens int) KVReport {
 type MemoryReport struct {
 	Context   int   `json:"context"`
 	Sequences int   `json:"sequences"`
-	Weights   int64 `json:"weights"` // 0: not known
+	KVPool    int   `json:"kv_pool,omitempty"` // tokens that the sequences share; 0: each has a whole context
+	Weights   int64 `json:"weights"`           // 0: not known
 	KV        int64 `json:"kv"`
 	Compute   int64 `json:"compute"`
 	Total     int64 `json:"total"`
@@ -201,6 +203,7 @@ func fit(m *Model, q *Question) MemoryReport {
 	request := layout.LayoutRequest{Geometry: m.Geometry(), Trained: m.Context, Reserved: q.CacheRAM,
 		Shape: layout.Shape{Context: q.Context, Sequences: q.Sequences, MicroBatch: q.MicroBatch, KVType: q.KVType}}
 	request.Shape.Stock = m.header != nil && m.header.NeedsEngine != ""
+	request.Sharing.OnHost = true
 	plan := func(host int64) layout.Layout {
 		request.Host = host
 		l, _ := layout.PlanLayout(request) // if nothing fits, the smallest layout
@@ -217,12 +220,15 @@ func fit(m *Model, q *Question) MemoryReport {
 	}
 	l := plan(host)
 	n := l.Memory
-	r := MemoryReport{Context: l.Shape.Context, Sequences: l.Shape.Sequences, Weights: n.Weights, KV: n.KV, Compute: n.Compute, Total: n.Total(), Boxes: []BoxReport{}}
+	r := MemoryReport{Context: l.Shape.Context, Sequences: l.Shape.Sequences, KVPool: l.Shape.KVPool, Weights: n.Weights, KV: n.KV, Compute: n.Compute, Total: n.Total(), Boxes: []BoxReport{}}
 	fits := 0
 	for _, have := range q.Memory {
 		b := BoxReport{Memory: have, Fits: least <= have}
 		b.ContextMax = sort.Search(cmp.Or(m.Context, MaxTokens), func(i int) bool {
 			l.Shape.Context, l.Shape.CompactWindow = i+1, true
+			if r.KVPool > 0 {
+				l.Shape.KVPool = l.Shape.Context
+			}
 			need, _ := layout.EstimateMemory(request.Geometry, l.Shape)
 			return need.Total() > have
 		})

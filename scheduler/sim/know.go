@@ -128,6 +128,8 @@ func (k *knowledge) buildLinks() {
 func (k *knowledge) set(i int, l load) {
 	m := &k.shared.Nodes[i].Models[0]
 	m.Running, m.Queued, m.Waiting, m.Active, m.SlotMs.Value = l.running, l.queued, l.waiting, l.active, l.slotMs
+	m.SharesKV = true
+	m.KVFree = max(0, m.Context-l.active)
 }
 
 // state is what a node knows now; e is what it keeps as an entry, or nil. It is good

@@ -54,12 +54,14 @@ func (c *Calculator) Calc(_ context.Context, q api.CalcQuery) (any, error) {
 	model := calc.FromGGUF(file)
 	model.Name = m.Name
 	settings := &c.env.Config
-	if settings.Auto.Context || settings.Auto.Parallel {
-		offer := c.runner.Layouts.Offer(m)
-		q.Context, q.Parallel = cmp.Or(q.Context, offer.Context), cmp.Or(q.Parallel, offer.Slots)
+	if settings.Auto.Context {
+		q.Context = cmp.Or(q.Context, c.runner.Layouts.Offer(m).Context)
+	}
+	if !settings.Auto.Parallel {
+		q.Parallel = cmp.Or(q.Parallel, settings.Parallel)
 	}
 	q.Context = cmp.Or(q.Context, settings.Context)
-	question := calc.Question{KVType: cmp.Or(q.KVType, settings.KVType), Tokens: cmp.Or(q.Tokens, q.Context), Context: q.Context, Sequences: cmp.Or(q.Parallel, settings.Parallel),
+	question := calc.Question{KVType: cmp.Or(q.KVType, settings.KVType), Tokens: cmp.Or(q.Tokens, q.Context), Context: q.Context, Sequences: q.Parallel,
 		MicroBatch: min(settings.Batch, runner.MicroBatch), CacheRAM: settings.KVRAM, PrefillRate: q.PrefillRate, DecodeRate: q.DecodeRate, Memory: q.Memory, Boxes: q.Boxes}
 	if question.PrefillRate == 0 {
 		question.PrefillRate = c.measuredPrefill(m.Name)

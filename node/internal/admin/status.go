@@ -58,6 +58,8 @@ type Status struct {
 	Models       []ModelStatus         `json:"models"`
 	Getting      []ModelGetting        `json:"getting,omitempty"`
 	Devices      []engine.Device       `json:"devices"`
+	// ResidentBytes is the RAM that the node and its workers take now, as the system counts it; 0: unknown.
+	ResidentBytes int64 `json:"resident_bytes"`
 	// MemoryBytes is what all loaded models together may take on this machine.
 	MemoryBytes int64               `json:"memory_bytes"`
 	Warnings    []runner.Warning    `json:"warnings,omitempty"`

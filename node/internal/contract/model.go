@@ -54,6 +54,7 @@ type Pipeline struct {
 	Reason  string  `json:"reason"`
 	Context int     `json:"context"`
 	Slots   int     `json:"slots"`
+	KVPool  int     `json:"kv_pool,omitempty"` // tokens that the slots share; 0: each has a whole context
 	Stages  []Stage `json:"stages"`
 }
 

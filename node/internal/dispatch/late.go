@@ -58,7 +58,8 @@ type waiter struct {
 // awaitSlot waits until a sequence has a slot or has ended, and returns nil. If it is withdrawn for
 // a better node first, the error is a *requeued.
 func (dp *Dispatcher) awaitSlot(ctx context.Context, s *movable, stats engine.Stats) error {
-	if stats.Running+stats.Queued <= stats.Slots || s.loaded.Pipeline != nil {
+	hasRows := stats.KVPool == 0 || len(s.request.Tokens) <= stats.KVFree
+	if stats.Running+stats.Queued <= stats.Slots && hasRows || s.loaded.Pipeline != nil {
 		return nil
 	}
 	incapable, _ := dp.incapable(&Handle{model: s.model, Requires: requires(s.request)}) // this node is capable

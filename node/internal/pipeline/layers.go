@@ -92,7 +92,7 @@ func (sh *stageHost) loadLayers(ctx context.Context, o wire.Open, hooks stage.Ho
 	var options engine.LoadOptions
 	memory := helperMemory(model)
 	if !helper {
-		if _, memory, err = sh.runner.Layouts.PlanStage(name, runAs, model, slice.Stage{From: o.From, To: o.To, Layers: model.Layers}, o.Context, o.Slots, o.Batch, o.KVType); err != nil {
+		if _, memory, err = sh.runner.Layouts.PlanStage(name, runAs, model, slice.Stage{From: o.From, To: o.To, Layers: model.Layers}, stageShape(o.Settings)); err != nil {
 			return nil, err
 		}
 	}
@@ -125,7 +125,7 @@ func (sh *stageHost) loadLayers(ctx context.Context, o wire.Open, hooks stage.Ho
 	case helper:
 		experts, err = sh.loadExperts(file, reserved)
 	default:
-		if options, _, err = sh.runner.Layouts.PlanStage(name, runAs, model, file, o.Context, o.Slots, o.Batch, o.KVType); err == nil {
+		if options, _, err = sh.runner.Layouts.PlanStage(name, runAs, model, file, stageShape(o.Settings)); err == nil {
 			backend, err = openStage(ctx, driver, options)
 		}
 	}
@@ -224,4 +224,8 @@ func (sh *stageHost) stageCache(o wire.Open, upstream []string, info engine.Info
 		cache.Disabled = cmp.Or(cache.Disabled, fmt.Sprintf("blocks of %d tokens are too large; lower --block on the head", o.Block))
 	}
 	return cache
+}
+
+func stageShape(s wire.Settings) runner.StageShape {
+	return runner.StageShape{Context: s.Context, Slots: s.Slots, Sequences: s.Sequences, Batch: s.Batch, KVType: s.KVType}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/internal/capacity"
 	"tandem/node/engine"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/event"
@@ -182,6 +183,7 @@ func (p *Manager) open(ctx context.Context, entry *led, plan wire.Plan) (*head.B
 	}
 	backend, err := head.Open(ctx, head.Options{Link: p.mesh.Link, Self: p.self(), Model: p.wireModel(m), Plan: d, Vocab: vocab.Prompt.Vocab,
 		Settings: wire.Settings{Context: l.Context, Slots: l.Slots, KVType: p.env.Config.KVType, Block: p.blockTokens(m), Plan: plan, Batch: l.Batch,
+			Sequences: p.sequences(l),
 			Finishing: p.file(m).finishing.Load() > 0},
 		Changed: func(d *contract.Pipeline) {
 			p.publish(func() {
@@ -204,6 +206,15 @@ func (p *Manager) open(ctx context.Context, entry *led, plan wire.Plan) (*head.B
 	p.history.recordPlan(plan)
 	p.publish(func() { entry.noCache = backend.NoCache() })
 	return backend, nil
+}
+
+// sequences is how many requests the stages of a layout are asked to run in the rows of its slots.
+// The ranks of a group have a stream for each, because all must divide a batch alike.
+func (p *Manager) sequences(l stageplan.Layout) int {
+	if !p.env.Config.Auto.Parallel || l.Mode.IsGroup() || l.Slots >= capacity.AutoSlots {
+		return 0
+	}
+	return capacity.AutoSlots
 }
 
 // publish changes this node's pipelines or stages, and reports that to its peers.

@@ -12,6 +12,7 @@ import (
 
 	"tandem/cluster/member"
 	"tandem/kvstore/block"
+	"tandem/node/engine"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/kvcache"
 	"tandem/node/internal/runner"
@@ -111,6 +112,9 @@ type ModelLoad struct {
 	QueueMax int `json:"queue_max,omitempty"`
 	Waiting  int `json:"waiting,omitempty"` // prompt tokens to be computed
 	Active   int `json:"active,omitempty"`  // tokens in use
+	// KVFree is the longest prompt that the pool of KV would admit now; nil: every slot has a whole
+	// context, or the node is older.
+	KVFree *int `json:"kv_free,omitempty"`
 	// Tickets names the sequences that Running and Queued count, with 0 for one without a
 	// reservation. It lacks embedding jobs and all beyond TicketsMax; nil from older nodes.
 	Tickets []uint64 `json:"tickets,omitempty"`
@@ -129,6 +133,23 @@ type ModelLoad struct {
 // SetKV says how the model's blocks are named.
 func (l *ModelLoad) SetKV(m *kvcache.Model) {
 	l.Fingerprint, l.LegacyFingerprint, l.BlockTokens, l.KVBytes, l.StateBytes = m.Fingerprint, m.Legacy, m.BlockTokens, m.Shape.Bytes(), m.StateBytes
+}
+
+// kvFreeStep is the unit of KVFree, so that a report does not change with every token.
+const kvFreeStep = 256
+
+// SetPool reports the free part of a pool of KV. Older peers know only slots, so those that a usual
+// request could not use are left out.
+func (l *ModelLoad) SetPool(st engine.Stats) {
+	if st.KVPool == 0 {
+		return
+	}
+	l.KVFree = new(st.KVFree / kvFreeStep * kvFreeStep)
+	if st.Running == 0 {
+		l.KVFree = new(st.KVFree)
+	} else if *l.KVFree == 0 || st.Queued > 0 {
+		l.Slots = st.Running
+	}
 }
 
 // Absent tells whether a model, by what Target.Key calls it, is there and not loaded.
@@ -164,6 +185,10 @@ func (l *ModelLoad) Same(m runner.Target, own bool) bool {
 func (l *ModelLoad) ForScheduler(name string, age time.Duration) scheduler.Model {
 	m := scheduler.Model{Name: name, Ready: l.Ready, LoadMs: l.LoadMs, Loading: l.Loading, Crowded: l.Crowded, Context: l.Context, Slots: l.Slots, Running: l.Running, Queued: l.Queued,
 		QueueMax: l.QueueMax, Waiting: l.Waiting, Active: l.Active, LoadAge: age, RAMRate: scheduler.Figure{Value: l.RAMRate, Age: age}}
+	if l.KVFree != nil {
+		m.SharesKV = true
+		m.KVFree = *l.KVFree
+	}
 	m.SlotMs, m.DiskRate = scheduler.Figure{Value: l.SlotMs, Age: age}, scheduler.Figure{Value: l.DiskRate, Age: age}
 	if l.TokenMs > 0 {
 		m.PrefillRate = scheduler.Figure{Value: 1000 / l.TokenMs, Age: age}

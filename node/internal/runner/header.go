@@ -37,6 +37,7 @@ func HeaderRequest(c config.Config, name string, f *gguf.File, projectorBytes in
 	if r.ExpertBatch = ExpertBatch(c); stock {
 		r.Geometry = withProjector(r.Geometry, projectorBytes)
 	}
+	r.Sharing = sharing(o, stock)
 	if c.Auto.Context {
 		r.Shape.Context = 0
 	}

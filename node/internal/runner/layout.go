@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"tandem/internal/platform"
 	"tandem/node/engine"
 	"tandem/node/internal/layout"
 	"tandem/node/internal/proc"
@@ -110,6 +111,7 @@ func (ls *Layouts) layoutRequest(m models.Model, spec engine.Spec) engine.Layout
 	if r.Shape.Stock, r.Shape.Rollback = e.Stock(), o.Rollback; e.Stock() && m.Projector != "" {
 		r.Geometry = withProjector(r.Geometry, m.ProjectorBytes)
 	}
+	r.Sharing = sharing(o, e.Stock())
 	if ls.env.Config.Auto.Context {
 		r.Shape.Context = 0
 	}
@@ -118,6 +120,13 @@ func (ls *Layouts) layoutRequest(m models.Model, spec engine.Spec) engine.Layout
 	}
 	return r
 }
+
+// sharing says where the slots of a model can share a pool of KV on this machine.
+func sharing(o engine.LoadOptions, stock bool) engine.Sharing {
+	return engine.Sharing{OnGPU: stock && o.SplitMode != "tensor", OnHost: overcommits()}
+}
+
+var overcommits = sync.OnceValue(platform.Overcommits)
 
 // splitsMatrices reports whether GPUs compute each layer together, so that more of them are faster.
 func splitsMatrices(o engine.LoadOptions) bool {
@@ -194,6 +203,7 @@ func withLayout(o engine.LoadOptions, l engine.Layout) engine.LoadOptions {
 		o.Context, o.Batch, o.MicroBatch = l.Shape.Context, l.Shape.Context, l.Shape.MicroBatch
 	} else {
 		o.Context, o.Sequences, o.CompactWindow, o.CPUExperts = l.Shape.Context, l.Shape.Sequences, l.Shape.CompactWindow, l.Shape.CPUExperts
+		o.KVPool, o.Unified = l.Shape.KVPool, l.Shape.Unified
 		o.Rollback, o.CPUEncoder = l.Shape.Rollback, l.Shape.CPUEncoder
 		o.Batch, o.MicroBatch, o.ExpertCacheBytes = max(o.Batch, l.Shape.MicroBatch), l.Shape.MicroBatch, l.ExpertCache
 		if o.MicroBatch > layout.OutputsMax && !o.Stage.Output { // such a stage outputs every row

@@ -169,6 +169,9 @@ func (rn *Runner) openLayout(ctx context.Context, model models.Model, spec engin
 	}
 	info := backend.Info()
 	rn.Layouts.plannedFile(model).faults.watch(backend)
+	if layout.Shape.KVPool > 0 { // the driver may have kept to whole contexts
+		layout.Shape.Sequences, layout.Shape.KVPool = info.Sequences, info.KVPool
+	}
 	m.layout, m.slots, m.warnings = layout, min(o.Sequences, info.Sequences, info.Batch), LayoutWarnings(spec.Name, layout)
 	for _, text := range info.Warnings {
 		m.warnings = append(m.warnings, Warning{Code: "backend", Message: spec.Name + ": " + text})

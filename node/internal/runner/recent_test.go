@@ -72,6 +72,7 @@ func TestLayoutsOfRecentModels(t *testing.T) {
 		}
 		for i, gib := range []int64{8, 12, 16, 24} {
 			r := engine.LayoutRequest{Geometry: g, Trained: 262144, Host: 30 << 30, Reserved: 1 << 30, ExpertBatch: autoExpertBatch,
+				Sharing: engine.Sharing{OnGPU: true, OnHost: true},
 				Devices: []engine.Device{{Name: "GPU", Kind: "gpu", FreeBytes: gib << 30, TotalBytes: gib << 30}},
 				Shape:   engine.Shape{MicroBatch: 512, GPULayers: -1, Block: 64, Stock: true, Rollback: 3}}
 			l, err := engine.PlanLayout(r)
@@ -81,6 +82,14 @@ func TestLayoutsOfRecentModels(t *testing.T) {
 			}
 			if limit := engine.ContextLimit(r); c.context[i] > 0 && limit < 128<<10 {
 				t.Errorf("%s, %d GiB: the context grows to %d tokens only", c.name, gib, limit)
+			}
+			if l.Shape.Sequences < 4 && l.SlotCost == "" {
+				t.Errorf("%s, %d GiB: %v has too few slots, for no reason", c.name, gib, l)
+			}
+			whole := r
+			whole.Sharing = engine.Sharing{}
+			if w, _ := engine.PlanLayout(whole); w.Shape.Context > l.Shape.Context || w.Offload.Layers > l.Offload.Layers || w.Shape.CPUExperts < l.Shape.CPUExperts {
+				t.Errorf("%s, %d GiB: the pool costs context or layers: %v, against %v", c.name, gib, l, w)
 			}
 			r.Shape.Rollback = 0
 			if plain, _ := engine.PlanLayout(r); plain.Offload.Layers > l.Offload.Layers {

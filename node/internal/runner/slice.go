@@ -19,11 +19,17 @@ func (ls *Layouts) Capacity() (host, gpu int64) {
 	return s.Host, s.GPU
 }
 
+// StageShape is what the head asks of every stage; see wire.Settings.
+type StageShape struct {
+	Context, Slots, Sequences, Batch int
+	KVType                           string
+}
+
 // PlanStage places a stage on this machine's devices, and returns its load options and the
 // memory to reserve in the pool. Without stage.Path it plans for empty GPUs, as before the
 // reservation; with it, for the GPU memory that is free now. It takes a batch above MicroBatch
 // if --batch allows it and it costs no layer on a GPU.
-func (ls *Layouts) PlanStage(name string, whole models.Model, m *slice.Model, stage slice.Stage, context, slots, batch int, kvType string) (engine.LoadOptions, engine.Memory, error) {
+func (ls *Layouts) PlanStage(name string, whole models.Model, m *slice.Model, stage slice.Stage, want StageShape) (engine.LoadOptions, engine.Memory, error) {
 	if err := m.Check(stage.From, stage.To); err != nil {
 		return engine.LoadOptions{}, engine.Memory{}, err
 	}
@@ -33,24 +39,28 @@ func (ls *Layouts) PlanStage(name string, whole models.Model, m *slice.Model, st
 	}
 	o := LoadOptions(ls.env.Config, stage.Path)
 	o.SelfTests = engines.TestsFor(whole.Info)
-	o.Batch, o.KVType, o.Stage = o.MicroBatch, kvType, engine.StageOptions{Input: stage.From > 0, Output: !m.HasOutput(stage.To), Rank: m.Rank != nil}
+	o.Batch, o.KVType, o.Stage = o.MicroBatch, want.KVType, engine.StageOptions{Input: stage.From > 0, Output: !m.HasOutput(stage.To), Rank: m.Rank != nil}
 	for _, path := range stage.Adapters {
 		o.Adapters = append(o.Adapters, engine.Adapter{Path: path, Scale: 1})
 	}
 	r := engine.LayoutRequest{Model: name, Geometry: Headers.Stage(m, stage.From, stage.To), Devices: e.Devices(), AllGPUs: splitsMatrices(o),
 		Host: max(0, ls.hostMemory()-ls.cachedBytes()), Limit: ls.env.Config.MemoryLimit,
-		Shape: engine.Shape{Context: context, Sequences: slots, MicroBatch: o.MicroBatch, KVType: kvType, GPULayers: o.GPULayers, Block: o.Block, Stock: e.Stock(), Rollback: Rollback(ls.env.Config)}}
+		Shape: engine.Shape{Context: want.Context, Sequences: want.Slots, MicroBatch: o.MicroBatch, KVType: want.KVType, GPULayers: o.GPULayers, Block: o.Block, Stock: e.Stock(), Rollback: Rollback(ls.env.Config)}}
 	o.MTP = stage.MTP
 	r.Shape.MTP = e.Stock() && r.Shape.Rollback > 0 && r.Geometry.MTP != (layout.MTPGeometry{})
 	if stage.Path != "" {
 		r.Devices = e.Driver.Devices()
 	}
 	l, err := engine.FixedLayout(r)
-	if batch = min(batch, ExpertBatch(ls.env.Config)); err == nil && batch > o.MicroBatch {
+	if batch := min(want.Batch, ExpertBatch(ls.env.Config)); err == nil && batch > o.MicroBatch {
 		r.Shape.MicroBatch = batch
 		if wide, err := engine.FixedLayout(r); err == nil && wide.Offload.Layers >= l.Offload.Layers {
 			l = wide
 		}
+	}
+	if err == nil {
+		r.Sharing = sharing(o, e.Stock())
+		l = layout.ShareSlots(r, l, want.Sequences)
 	}
 	return withLayout(o, l), charged(l, engine.Spec{}), err
 }

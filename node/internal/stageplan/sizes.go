@@ -28,6 +28,10 @@ func (read Reader) File(f *gguf.File, weightBytes int64) layout.Geometry {
 	g.WeightBytes, g.CanRollback = 0, g.StateBytes > 0
 	width, _ := f.Metadata[f.Architecture+".expert_feed_forward_length"].(uint32)
 	g.ExpertValues = f.ExpertsUsed * (3*cmp.Or(int(width), g.FeedForward) + 2*g.Embedding)
+	if HasTensor(f, "rope_factors_long.weight") {
+		original, _ := f.Metadata[f.Architecture+".rope.scaling.original_context_length"].(uint32)
+		g.ShortRope = cmp.Or(int(original), f.ContextLength)
+	}
 	tied := !HasTensor(f, "output.weight")
 	for _, t := range f.Tensors {
 		if layout.IsLazy(f.Architecture, t.Name, t.Bytes) {

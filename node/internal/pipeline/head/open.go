@@ -88,7 +88,11 @@ func Open(ctx context.Context, o Options) (*Backend, error) {
 			return nil, cmp.Or(context.Cause(ctx), err)
 		}
 	}
-	b.update(func(p *contract.Pipeline) { p.State = "ready" })
+	b.update(func(p *contract.Pipeline) {
+		p.State = "ready"
+		p.Slots = b.info.Sequences
+		p.KVPool = b.info.KVPool
+	})
 	return b, nil
 }
 
@@ -274,10 +278,13 @@ func (b *Backend) update(change func(*contract.Pipeline)) {
 // combine describes the whole model: what all stages can do, and the sum of their sizes.
 func combine(stages []engine.Info, s wire.Settings) engine.Info {
 	all := stages[0]
-	all.Context, all.Sequences = min(all.Context, s.Context), min(all.Sequences, s.Slots)
+	all.Context, all.Sequences = min(all.Context, s.Context), min(all.Sequences, max(s.Slots, s.Sequences))
 	for _, i := range stages[1:] {
 		all.Context, all.Sequences, all.Batch = min(all.Context, i.Context), min(all.Sequences, i.Sequences), min(all.Batch, i.Batch)
 		all.CanCut, all.Recurrent, all.Rollback = all.CanCut && i.CanCut, all.Recurrent || i.Recurrent, min(all.Rollback, i.Rollback)
+		all.KVPool = min(cmp.Or(all.KVPool, i.KVPool), cmp.Or(i.KVPool, all.KVPool))
+		all.Unified = all.Unified || i.Unified
+		all.SharesPrefixes = all.SharesPrefixes && i.SharesPrefixes
 		all.ChunkMin = max(all.ChunkMin, i.ChunkMin)
 		all.MTP, all.NoMTP = i.MTP, i.NoMTP // of the last
 		all.StateBytes += i.StateBytes
@@ -289,6 +296,11 @@ func combine(stages []engine.Info, s wire.Settings) engine.Info {
 	if slices.ContainsFunc(stages, func(i engine.Info) bool { return len(i.KV.Layers) == 0 }) {
 		all.KV.Layers, all.StateBytes = nil, 0
 	}
+	if all.KVPool != 0 {
+		all.KVPool = max(all.KVPool, all.Context) // it comes from other nodes
+	}
+	// A stage restores rows and state together.
+	all.SharesPrefixes = all.SharesPrefixes && !all.Recurrent && len(all.KV.Layers) > 0
 	if s.Plan.Mode == scheduler.ModeTensor { // one micro-batch, which all ranks then divide alike
 		all.Layers = stages[0].Layers
 		for _, i := range stages {

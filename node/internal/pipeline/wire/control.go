@@ -99,6 +99,9 @@ type Settings struct {
 	KVType  string `json:"kv_type"`
 	Block   int    `json:"block"` // tokens of a KV block
 	Plan    Plan   `json:"plan"`
+	// Sequences, if above Slots, asks to let so many share the rows of the slots. The pipeline gets the
+	// fewest that a stage grants; an older one grants Slots.
+	Sequences int `json:"sequences,omitempty"`
 	// Batch asks for a larger micro-batch than usual. The pipeline gets the least that a stage grants.
 	Batch int `json:"batch,omitempty"`
 	// Finishing asks a paused node to run the stage, for a response that has begun.
@@ -110,7 +113,7 @@ func (o *Open) Check() error {
 	for _, f := range []struct {
 		name        string
 		value, high int
-	}{{"context", o.Context, contextMax}, {"slots", o.Slots, slotsMax}, {"block", o.Block, blockMax},
+	}{{"context", o.Context, contextMax}, {"slots", o.Slots, slotsMax}, {"sequences", max(o.Sequences, 1), slotsMax}, {"block", o.Block, blockMax},
 		{"the number of stages", len(o.Plan.Stages), scheduler.StagesMax}, {"session length", len(o.Session), 64}} {
 		if f.value < 1 || f.value > f.high {
 			return fmt.Errorf("%s is %d; allowed are 1 to %d", f.name, f.value, f.high)
