@@ -27,6 +27,8 @@ import (
 const (
 	// rejoinTime is how long after its start a head waits for the nodes of the previous plan.
 	rejoinTime = 15 * time.Second
+	// reconnectTime is how long a new plan waits for nodes that are alive but not connected.
+	reconnectTime = 2 * time.Second
 	// loadAttempts bounds the plans of one load.
 	loadAttempts = 6
 	// blockBytesMax keeps the prefix caches of all stages from shortening their blocks.
@@ -91,7 +93,20 @@ func (p *Manager) Load(ctx context.Context, m models.Model, need int) (_ runner.
 			failed[id] = failure.Err
 		}
 		suspect[id] = true
+		p.awaitReconnects(ctx)
 	}
+}
+
+// awaitReconnects gives the nodes whose connections have just broken time to report again, as after
+// a rotation of the secret. A plan without them would claim that the model does not fit.
+func (p *Manager) awaitReconnects(ctx context.Context) {
+	poll(ctx, reconnectTime, func() bool { return !p.hasDisconnected() })
+}
+
+// hasDisconnected reports whether a node that could run a stage is alive by gossip, but sends no reports.
+func (p *Manager) hasDisconnected() bool {
+	connected := p.peers()
+	return slices.ContainsFunc(candidates(p.fleet.Snapshot()), func(n scheduler.StageNode) bool { return connected[n.ID].Load.Stages == nil })
 }
 
 // awaitPrevious lets the nodes of a restarting cluster join, so that a plan among the first

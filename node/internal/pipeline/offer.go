@@ -290,7 +290,7 @@ func (p *Manager) sleeps(m models.Model) bool {
 // starts with what would make the model fit on this one.
 func (p *Manager) unavailable(m models.Model, err error) error {
 	shortage, short := errors.AsType[*scheduler.StageMemoryError](err)
-	if alone, ok := errors.AsType[*engine.NoMemoryError](p.runner.Layouts.LocalRefusal(m)); ok && (!short || shortage.Nodes < 2) {
+	if alone, ok := errors.AsType[*engine.NoMemoryError](p.runner.Layouts.LocalRefusal(m)); ok && (!short || shortage.Nodes < 2 && !p.hasDisconnected()) {
 		if short {
 			alone.Remedy += fmt.Sprintf(". Or join more nodes, which then split the model: %s of memory is missing, plus buffers on each", humanize.IBytes(uint64(shortage.Missing)))
 		} else {
