@@ -34,7 +34,7 @@ LDFLAGS := -s -w -X tandem/node.Version=$(VERSION)
 PREFIX ?= /usr/local
 export TANDEM_TEST_ENGINE ?= $(CURDIR)/build/engine
 
-.PHONY: help cgo-flags typecheck test-macos test-windows run build model engine install uninstall check check-go test test-full test-deps test-go test-race test-virtual test-simulation test-weeks test-weeks-habits test-weeks-random simulate test-long test-virtual-race test-model test-compat test-upgrade test-upgrade-access test-install test-vm test-open-webui lint-workflow test-web test-e2e test-e2e-full test-gpu test-architectures vet lint lint-scripts bench bench-kv bench-peers bench-dynamo bench-tools bench-constrained bench-mtp bench-pipeline bench-groups bench-start bench-transfer netlab fuzz soak soak-cluster backends release image webui clean
+.PHONY: help cgo-flags typecheck test-macos test-windows run build model engine install uninstall check check-go test test-full test-deps test-go test-race test-virtual test-simulation test-weeks test-weeks-habits test-weeks-random simulate test-long test-virtual-race test-model test-compat test-upgrade test-upgrade-access test-install test-vm test-open-webui lint-workflow test-web test-e2e test-e2e-full test-gpu test-architectures vet lint lint-scripts bench bench-kv bench-peers bench-dynamo bench-pool bench-tools bench-constrained bench-mtp bench-pipeline bench-groups bench-start bench-transfer netlab fuzz soak soak-cluster backends release image webui clean
 
 help: ## list the targets
 	@grep -E '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{ printf "%-20s%s\n", $$1, $$2 }'
@@ -101,7 +101,7 @@ COMPUTING := . ./node/calc ./node/chat ./node/chat/jinja ./node/grammar ./node/m
 SEQUENTIAL = $(foreach p,$(COMPUTING),$(if $(shell grep -lE '^[[:space:]]*go |\.Go\b|t\.Parallel' $(p)/*.go),,$(p)))
 
 # Randomized tests that are bound by the CPU. Wine skips them, and only test-long runs them with the race detector.
-HEAVY_TESTS := ^Test(Stress|StressInFlight|DraftLengthFollowsBenefit|RandomYielding|RandomConversations.*|TruncationKeepsThePrefixStable|CalcRecommendAndPlannerAgree)$$
+HEAVY_TESTS := ^Test(Stress|StressInFlight|DraftLengthFollowsBenefit|RandomYielding|RandomPool|RandomConversations.*|TruncationKeepsThePrefixStable|CalcRecommendAndPlannerAgree)$$
 HEAVY_PACKAGES := ./node/engine ./node/internal/kvcache ./node/internal/prompt ./node/internal/recommend
 # Tests that take 20 s or more each, mostly with real engines. Only test-long runs them.
 LONG_TESTS := ^Test(TheBuiltInModelKnowsTandem|NextTurnOnTheStockEngine|IndexCompactsAfterWrites|RealStagesOutliveTheirPipeline|SplitModelSeesImages)$$
@@ -261,6 +261,9 @@ bench-peers: engine $(OLD) ## measure: each variant of the CPU kernels against l
 
 bench-dynamo: build $(OLD) ## measure: routing against NVIDIA Dynamo and the last release (BENCH="--mooncake FILE")
 	python3 tools/bench/dynamo_bench.py --release $(OLD) $(BENCH)
+
+bench-pool: engine $(OLD) ## measure: four chats in the KV of one context, and resident memory, against llama-server and the last release
+	python3 tools/bench/pool.py --release $(OLD) --model "$$(tools/smollm2.sh build 360M)" $(BENCH)
 
 CALLING_MODEL = "$$(tools/smollm2.sh build ibm-granite/granite-4.0-350m)"
 

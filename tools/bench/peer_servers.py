@@ -217,11 +217,13 @@ class LlamaServer(Server):
 
 
 class Ik(Server):
-    """With one slot, since the attention of its unified KV cache also reads the rows of idle ones."""
+    """One stream is measured with one slot, since the attention of its unified KV cache also reads the rows of idle ones."""
 
     def command(self) -> list[str]:
+        slots = SLOTS if self.name == "ik-slots" else 1
         return [str(self.setup.ik), "-m", str(self.files[self.model]), "--host", "127.0.0.1", "--port", str(self.port),
-                "-t", str(self.setup.threads), "-c", str(CONTEXT), "-fa", "on", "-rtr", "--cache-ram", "0"]
+                "-t", str(self.setup.threads), "-c", str(CONTEXT * slots), "-np", str(slots), "-fa", "on", "-rtr",
+                "--cache-ram", "0"]
 
 
 class Ollama(Server):
@@ -252,5 +254,5 @@ class Ollama(Server):
 
 SERVERS: dict[str, type[Tandem | LlamaServer | Ik | Ollama]] = {
     "embedded": Tandem, "stock": Tandem, "llama-server": LlamaServer, "llama-server-nofa": LlamaServer, "ik": Ik,
-    "ollama": Ollama, "ollama-fa": Ollama, "release": Tandem, "release-stock": Tandem,
+    "ik-slots": Ik, "ollama": Ollama, "ollama-fa": Ollama, "release": Tandem, "release-stock": Tandem,
 }

@@ -40,8 +40,8 @@ from peer_setup import (
 
 RSS_ALLOWANCE_MIB = 100
 ATTEMPTS = 8
-# Each peer has variants, with and without flash attention; its best one counts.
-LLAMA, IK, OLLAMA = ("llama-server", "llama-server-nofa"), ("ik",), ("ollama", "ollama-fa")
+# Each peer has variants, such as with and without flash attention; its best one counts.
+LLAMA, IK, OLLAMA = ("llama-server", "llama-server-nofa"), ("ik", "ik-slots"), ("ollama", "ollama-fa")
 PEERS = {"llama-server": LLAMA, "ik_llama.cpp": IK, "Ollama": OLLAMA}
 RELEASE = {"embedded": "release", "stock": "release-stock"}  # the earlier tandem on each engine
 CONTENDER_SHARE = 0.9
@@ -190,7 +190,7 @@ HEADLINE = [
     Row("stock", LARGE, prefill, 500, LLAMA, 1.5, rounds=3), Row("stock", LARGE, decode, 32, LLAMA, 1.4),
     Row("stock", LARGE, decode4, 24, LLAMA, 1.9, rounds=3),
     Row("embedded", LARGE, prefill, 500, IK, 1.2, rounds=3), Row("embedded", LARGE, decode, 32, IK, 1.0),
-    Row("embedded", LARGE, decode4, 24, IK, rounds=3),
+    Row("embedded", LARGE, decode4, 24, IK, 1.15, rounds=3),
     Row("stock", HYBRID, prefill, 500, LLAMA, 1.25, rounds=3), Row("stock", HYBRID, decode, 32, LLAMA, 1.25),
     Row("stock", MOE, prefill, 500, LLAMA, 1.25), Row("stock", MOE, decode, 96, LLAMA, 1.25),
     Row("stock", ONE_LAYER, host, 500, LLAMA, 0.97),
@@ -222,8 +222,8 @@ def measure(rows: list[Row], setup: Setup, wanted: list[str], prune: bool) -> No
             for row in group:
                 for turn in range(1, row.rounds + 1):
                     for server in servers if turn % 2 else reversed(servers):
-                        lacks_slots = server.name in IK and row.measure in (decode4, prefill4)
-                        if lacks_slots or (prune and outclassed(row, server.name)):
+                        wrong_slots = server.name == ("ik" if row.measure in (decode4, prefill4) else "ik-slots")
+                        if wrong_slots or (prune and outclassed(row, server.name)):
                             continue
                         row.samples.setdefault(server.name, []).append(row.measure(server, row.tokens, turn))
                         server.settle()
