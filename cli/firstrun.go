@@ -23,7 +23,8 @@ func (a *app) offerModel(ctx context.Context, c node.Config, addr string, row fu
 	if key := readKey(ctx, a.env, prompt); ctx.Err() != nil {
 		return
 	} else if key != 'y' && key != 'Y' {
-		row("", "To download it: tandem pull "+ref)
+		row("", "To download it:")
+		row("", "tandem pull "+ref) // in a row of its own, so that wrapping does not split it
 		return
 	}
 	row("  pulling", "the small model answers meanwhile")

@@ -174,7 +174,7 @@ func TestFirstRunDownloadsNothingUnasked(t *testing.T) {
 				s.expect(`Press y`)
 				io.WriteString(s.master, "\n")
 			}
-			if line := s.expect(`Press y|To download it: tandem pull hf\.co/`); line == "Press y" {
+			if line := s.expect(`Press y|  tandem pull hf\.co/`); line == "Press y" {
 				t.Error("it waits for a key")
 			}
 			if name := s.answeredBy(); name != "tandem-tiny" || hub.downloads.Load() != 0 {
