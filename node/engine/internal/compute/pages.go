@@ -40,7 +40,8 @@ type Pages struct {
 }
 
 // NewPages manages buffers. It also manages those tensors that are mapped, in which row r of a
-// sequence must be in cell r % Cells. rows returns the length of a sequence.
+// sequence must be in cell r % Cells. rows returns the length of a sequence, and is called only if there
+// are such tensors.
 func NewPages(buffers Buffers, tensors []Tensor, sequences, pool int, rows func(seq int32) int) *Pages {
 	p := &Pages{buffers: buffers, rows: rows, pool: pool, touched: make([]int, sequences)}
 	p.tensors = slices.DeleteFunc(tensors, func(t Tensor) bool { return !isMapped(t.Data) })
@@ -83,7 +84,10 @@ func (p *Pages) Stepped(tokens int) {
 		p.buffers.discardCompute()
 	}
 	for seq, touched := range p.touched {
-		if touched > p.rows(int32(seq))+slackRows || touched > 0 && p.rows(int32(seq)) == 0 {
+		if touched == 0 {
+			continue
+		}
+		if rows := p.rows(int32(seq)); rows == 0 || touched > rows+slackRows {
 			p.trim()
 			return
 		}
