@@ -19,9 +19,10 @@ import tempfile
 import urllib.request
 from pathlib import Path
 
+from tokenizers import Tokenizer
+
 from checks import select
 from localnode import LocalNode
-from tokenizers import Tokenizer
 
 REPOSITORIES = {
     "granite-4.0-350m": "ibm-granite/granite-4.0-350m",

@@ -16,17 +16,18 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-import checks
-import netns
 import pydantic_ai
-import trained_tasks
 from langchain.agents import create_agent
 from langchain_openai import ChatOpenAI
-from localnode import LocalNode
 from openai import AsyncOpenAI
 from pydantic import BaseModel, ValidationError
 from pydantic_ai.models.openai import OpenAIChatModel
 from pydantic_ai.providers.openai import OpenAIProvider
+
+import checks
+import netns
+import trained_tasks
+from localnode import LocalNode
 from trained_tasks import TASKS, TOOLS, Task
 
 sys.path.remove(str(Path(__file__).resolve().parent))  # agents.py, beside this file, would hide the SDK

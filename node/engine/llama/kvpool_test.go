@@ -59,14 +59,34 @@ func (*keptBlocks) Size() int          { return keptBlock }
 func (*keptBlocks) Resumable(int) bool { return true }
 func (*keptBlocks) Close()             {}
 
-// lent is a model that its test closes.
-type lent struct{ *model }
+// lent is a model that its test closes. It computes once start is closed, or at once without it.
+type lent struct {
+	*model
+	start chan struct{}
+}
 
 func (lent) Close() {}
 
-// respond returns the tokens and their log-probabilities, and leaves after so many unless that is 0.
-func respond(t *testing.T, e *engine.Engine, r engine.Request, leaveAfter int) (response []float32) {
+func (l lent) Decode(b *engine.Batch) error {
+	if l.start != nil {
+		<-l.start
+	}
+	return l.model.Decode(b)
+}
+
+// respond submits a request. The result reads the tokens and their log-probabilities, and leaves
+// after so many unless that is 0.
+func respond(t *testing.T, e *engine.Engine, r engine.Request, leaveAfter int) func() []float32 {
 	s, err := e.Submit(t.Context(), r)
+	if err != nil {
+		t.Error(err)
+		return func() []float32 { return nil }
+	}
+	return func() []float32 { return readResponse(t, s, leaveAfter) }
+}
+
+func readResponse(t *testing.T, s *engine.Sequence, leaveAfter int) (response []float32) {
+	var err error
 	for err == nil && (leaveAfter == 0 || len(response) < 2*leaveAfter) {
 		var out engine.Output
 		if out, err = s.Next(t.Context()); err == nil {
@@ -90,14 +110,14 @@ func checkPoolIsExact(t *testing.T, load func(testing.TB, Options) *model) {
 	var pauses atomic.Int64
 	fail := func(_ string, err error) { t.Error(err) }
 	m := load(t, Options{Context: tokens, KVPool: tokens, Sequences: 4, Threads: 1})
-	pool := engine.New(lent{m}, engine.Config{Hooks: engine.Hooks{KVFailed: fail, Retried: fail, Yielded: func(string, int) { pauses.Add(1) }}})
+	start := make(chan struct{})
+	pool := engine.New(lent{m, start}, engine.Config{Hooks: engine.Hooks{KVFailed: fail, Retried: fail, Yielded: func(string, int) { pauses.Add(1) }}})
 	defer pool.Close(context.Background())
-	alone := engine.New(lent{load(t, Options{Context: tokens, Threads: 1})}, engine.Config{})
+	alone := engine.New(lent{model: load(t, Options{Context: tokens, Threads: 1})}, engine.Config{})
 	defer alone.Close(context.Background())
 	rng, store := rand.New(rand.NewPCG(1, 2)), &keptBlocks{all: &sync.Map{}, tokenBytes: m.info.KV.Bytes()}
 	text := make([]engine.Token, 40)
 	var clients sync.WaitGroup
-	start := make(chan struct{})
 	for i := range requests {
 		text = slices.Clone(text)
 		for at := rng.IntN(len(text)) * min(i, 1); at < len(text); at++ {
@@ -109,12 +129,12 @@ func checkPoolIsExact(t *testing.T, load func(testing.TB, Options) *model) {
 		r.Sampling.TopLogprobs = 0
 		r.Sampling.IgnoreEOS = true
 		leaveAfter := rng.IntN(3) / 2 * rng.IntN(40)
-		want := respond(t, alone, r, leaveAfter)
+		want := respond(t, alone, r, leaveAfter)()
 		r.NoReuse = false
 		r.Blocks = store.Resume(r.Tokens)
+		read := respond(t, pool, r, leaveAfter)
 		clients.Go(func() {
-			<-start
-			if got := respond(t, pool, r, leaveAfter); !slices.Equal(got, want) {
+			if got := read(); !slices.Equal(got, want) {
 				t.Errorf("request %d:\ngot   %v\nalone %v", i, got, want)
 			}
 		})
