@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"slices"
 	"strings"
@@ -14,6 +15,7 @@ import (
 	"tandem/node/engine"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/event"
+	"tandem/node/internal/fleet"
 	"tandem/node/internal/layout"
 	"tandem/node/internal/pipeline/head"
 	"tandem/node/internal/pipeline/wire"
@@ -27,8 +29,8 @@ import (
 const (
 	// rejoinTime is how long after its start a head waits for the nodes of the previous plan.
 	rejoinTime = 15 * time.Second
-	// reconnectTime is how long a new plan waits for nodes that are alive but not connected.
-	reconnectTime = 2 * time.Second
+	// reconnectTime is how long after a node's last report a model that needs it waits for it to reconnect.
+	reconnectTime = 3 * time.Second
 	// loadAttempts bounds the plans of one load.
 	loadAttempts = 6
 	// blockBytesMax keeps the prefix caches of all stages from shortening their blocks.
@@ -65,7 +67,12 @@ func (p *Manager) Load(ctx context.Context, m models.Model, need int) (_ runner.
 		}
 	}()
 	for attempt := 1; ; attempt++ {
+		reconnecting := p.withReconnecting(p.peers()) != nil
 		l, plan, err := p.plan(ctx, m, need, failed)
+		if err != nil && !errors.Is(err, runner.ErrNotSplit) && reconnecting {
+			poll(ctx, reconnectTime, func() bool { return p.withReconnecting(p.peers()) == nil })
+			l, plan, err = p.plan(ctx, m, need, failed)
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -93,20 +100,22 @@ func (p *Manager) Load(ctx context.Context, m models.Model, need int) (_ runner.
 			failed[id] = failure.Err
 		}
 		suspect[id] = true
-		p.awaitReconnects(ctx)
 	}
 }
 
-// awaitReconnects gives the nodes whose connections have just broken time to report again, as after
-// a rotation of the secret. A plan without them would claim that the model does not fit.
-func (p *Manager) awaitReconnects(ctx context.Context) {
-	poll(ctx, reconnectTime, func() bool { return !p.hasDisconnected() })
-}
-
-// hasDisconnected reports whether a node that could run a stage is alive by gossip, but sends no reports.
-func (p *Manager) hasDisconnected() bool {
-	connected := p.peers()
-	return slices.ContainsFunc(candidates(p.fleet.Snapshot()), func(n scheduler.StageNode) bool { return connected[n.ID].Load.Stages == nil })
+// withReconnecting adds to peers those whose reports have only just stopped, as after a rotation of
+// the secret. It returns nil if there are none.
+func (p *Manager) withReconnecting(peers map[member.ID]fleet.Peer) map[member.ID]fleet.Peer {
+	all := maps.Clone(peers)
+	for id, peer := range p.fleet.Snapshot() {
+		if _, connected := peers[id]; !connected && peer.Member.Serves() && time.Since(peer.Reported) < reconnectTime {
+			all[id] = peer
+		}
+	}
+	if len(all) == len(peers) {
+		return nil
+	}
+	return all
 }
 
 // awaitPrevious lets the nodes of a restarting cluster join, so that a plan among the first

@@ -184,6 +184,11 @@ func (p *Manager) Offer(m models.Model) *runner.SplitOffer {
 		return nil // a pipeline would override the role
 	}
 	smallest, offer := p.plannedOffer(m, nodes)
+	if offer.Err != nil && !optional {
+		if all := p.withReconnecting(peers); all != nil { // Load waits for them
+			smallest, offer = p.plannedOffer(m, p.candidatesFor(m, all))
+		}
+	}
 	delete(peers, p.self())
 	elsewhere := slices.ContainsFunc(slices.Collect(maps.Values(peers)), func(peer fleet.Peer) bool { return servesWhole(peer, m.Digest) })
 	single := len(smallest.Stages) == 1 && (!grouped || elsewhere)
@@ -290,7 +295,7 @@ func (p *Manager) sleeps(m models.Model) bool {
 // starts with what would make the model fit on this one.
 func (p *Manager) unavailable(m models.Model, err error) error {
 	shortage, short := errors.AsType[*scheduler.StageMemoryError](err)
-	if alone, ok := errors.AsType[*engine.NoMemoryError](p.runner.Layouts.LocalRefusal(m)); ok && (!short || shortage.Nodes < 2 && !p.hasDisconnected()) {
+	if alone, ok := errors.AsType[*engine.NoMemoryError](p.runner.Layouts.LocalRefusal(m)); ok && (!short || shortage.Nodes < 2) {
 		if short {
 			alone.Remedy += fmt.Sprintf(". Or join more nodes, which then split the model: %s of memory is missing, plus buffers on each", humanize.IBytes(uint64(shortage.Missing)))
 		} else {
