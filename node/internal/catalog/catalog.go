@@ -70,6 +70,8 @@ type stored struct {
 	Own     []OwnModel            `json:"own,omitempty"`
 	Records
 	Sleep map[member.ID]reports.SleepRecord `json:"sleep,omitempty"`
+	// Former are the pulled models of reinstalled nodes, which return if only a volume was missing.
+	Former []contract.Model `json:"former,omitempty"`
 }
 
 // holding is a peer as it was last heard of.

@@ -91,7 +91,12 @@ func (c *Catalog) departLocked(d Departure) (isNew bool) {
 // dropGoneLocked forgets the nodes that have departed, and returns them.
 func (c *Catalog) dropGoneLocked() (gone []member.ID) {
 	for _, d := range c.Gone {
-		if _, known := c.Nodes[d.Node]; known {
+		if h, known := c.Nodes[d.Node]; known {
+			for _, m := range h.Models {
+				if d.Successor != "" && m.Origin != "" {
+					c.Former = appendBounded(c.Former, m)
+				}
+			}
 			delete(c.Nodes, d.Node)
 			delete(c.live, d.Node)
 			gone = append(gone, d.Node)

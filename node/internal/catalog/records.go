@@ -128,6 +128,11 @@ func (c *Catalog) noteUpdateLocked(card, last contract.Model) {
 			replace(other.Model)
 		}
 	}
+	for _, former := range c.Former {
+		if SameName(former.Name, card.Name) && former.Origin == card.Origin {
+			replace(former)
+		}
+	}
 	if len(u.Replaces) > 0 {
 		c.updateLocked(u)
 	}
