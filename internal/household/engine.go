@@ -3,11 +3,13 @@ package household
 import (
 	"cmp"
 	"context"
+	"strings"
 	"time"
 
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
 	"tandem/node/engine/llama"
+	"tandem/node/models/gguf"
 	"tandem/node/models/gguf/gguftest"
 )
 
@@ -42,6 +44,7 @@ func (p *process) load(ctx context.Context, options llama.Options) (engine.Backe
 		m.mu.Unlock()
 	}
 	o := p.onCPU()
+	o.ChatTemplate = p.template(options.Path)
 	onGPU := len(options.GPUs) > 0 && options.GPULayers != 0
 	if onGPU {
 		o.StepTime /= gpuSpeedup
@@ -75,18 +78,25 @@ func (p *process) loadExperts(path string) (engine.Experts, error) {
 
 func (p *process) onCPU() enginetest.Options {
 	o := p.machine.Spec.Engine
-	o.ChatTemplate = p.template()
 	if o.StepTime == 0 && o.TokenTime == 0 {
 		o.StepTime, o.TokenTime = defaultStepTime, defaultTokenTime
 	}
 	return o
 }
 
-func (p *process) template() string {
-	return cmp.Or(p.machine.Spec.Engine.ChatTemplate, gguftest.ChatML)
+// template is that of the Spec, or else the file's if it extends ChatML, whose control tokens the
+// fake vocabulary has.
+func (p *process) template(path string) string {
+	template := gguftest.ChatML
+	if f, err := gguf.Open(path); err == nil && strings.HasPrefix(f.ChatTemplate, template) {
+		template = f.ChatTemplate
+	}
+	return cmp.Or(p.machine.Spec.Engine.ChatTemplate, template)
 }
 
-func (p *process) openReader(string) (engine.VocabReader, error) { return reader{p.template()}, nil }
+func (p *process) openReader(path string) (engine.VocabReader, error) {
+	return reader{p.template(path)}, nil
+}
 
 // reader is the vocabulary of the fake engine.
 type reader struct{ template string }
