@@ -136,7 +136,7 @@ func TestLongRestoreMakesNoSecondCopy(t *testing.T) {
 	}
 	const tokens = 128 << 10
 	m, block := longSequence(t)
-	must(t, m.Import(0, 0, slices.Repeat(block, tokens/64))) // the cache takes its memory on first use
+	must(t, m.Import(0, 0, slices.Repeat(block, tokens/64)))       // the cache takes its memory on first use
 	must(t, os.WriteFile("/proc/self/clear_refs", []byte("5"), 0)) // resets the peak
 	before := peak()
 	must(t, m.Import(0, 0, slices.Repeat(block, tokens/64)))

@@ -49,7 +49,7 @@ func layoutRequest(model string, gpus ...int64) layout.LayoutRequest {
 	}
 	r := layout.LayoutRequest{Model: model, Geometry: g, Trained: m.trained, Host: 30 << 30, Reserved: 2 << 30, ExpertBatch: 2048,
 		Sharing: layout.Sharing{OnGPU: true, OnHost: true},
-		Shape: layout.Shape{MicroBatch: 512, KVType: "f16", GPULayers: -1, Block: 64}}
+		Shape:   layout.Shape{MicroBatch: 512, KVType: "f16", GPULayers: -1, Block: 64}}
 	for i, size := range gpus {
 		r.Devices = append(r.Devices, layout.Device{Name: fmt.Sprint("GPU", i), Kind: "gpu", FreeBytes: size << 30, TotalBytes: size << 30})
 	}
