@@ -8,6 +8,7 @@ import os
 import statistics
 import sys
 import tempfile
+import time
 from pathlib import Path
 
 from peer_servers import Mode, Server, Tandem
@@ -36,11 +37,14 @@ CASES: dict[str, dict[str, object]] = {
 
 
 def token_ms(server: Server, constraint: dict[str, object]) -> float:
+    """The time of a whole request per generated token. After the first round, the prompt is cached."""
     messages = [{"role": "user", "content": "Configure the device, with example values for all of its settings."}]
     body = constraint | {"messages": messages, "temperature": 0, "max_tokens": MAX_TOKENS}
-    timings = next(server.post("/v1/chat/completions", body))["timings"]
+    begin = time.monotonic()
+    usage = next(server.post("/v1/chat/completions", body))["usage"]
+    seconds = time.monotonic() - begin
     server.settle()
-    return float(timings["predicted_ms"] / timings["predicted_n"])
+    return float(1000 * seconds / usage["completion_tokens"])
 
 
 def main() -> int:
