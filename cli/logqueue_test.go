@@ -6,10 +6,12 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+
+	"tandem/internal/bubble"
 )
 
 func TestABlockedTerminalDoesNotBlockTheLog(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		screen, terminal := io.Pipe()
 		q := newLogQueue(terminal)
 		fmt.Fprintln(q, "first")

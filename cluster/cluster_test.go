@@ -13,11 +13,11 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"tandem/cluster/identity"
 	"tandem/cluster/member"
+	"tandem/internal/bubble"
 	"tandem/internal/platform"
 	"tandem/internal/sockets/memnet"
 )
@@ -471,7 +471,7 @@ func (p cutPackets) WriteTo(b []byte, to net.Addr) (int, error) {
 }
 
 func TestBlockedUDPIsToldAndBorne(t *testing.T) {
-	synctest.Test(t, blockedUDP)
+	bubble.Test(t, blockedUDP)
 }
 
 func blockedUDP(t *testing.T) {

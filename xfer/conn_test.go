@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/yamux"
+
+	"tandem/internal/bubble"
 )
 
 // emptyPools drops the content of every sync.Pool, which takes two collections. yamux keeps timers
@@ -27,7 +29,7 @@ func TestGoodbyeToAPeerThatDoesNotRead(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			emptyPools()
 			defer emptyPools()
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				here, there := net.Pipe()
 				go func() { _, _ = io.Copy(io.Discard, there) }()
 				w := &wire{Conn: here, tcp: &records{Conn: here}}

@@ -9,8 +9,9 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"tandem/internal/bubble"
 )
 
 var (
@@ -30,7 +31,7 @@ func TestNothingAcknowledgedIsLost(t *testing.T) {
 			seed = uint64(time.Now().UnixNano()) + uint64(run)
 		}
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { randomRun(t, seed) })
+			bubble.Test(t, func(t *testing.T) { randomRun(t, seed) })
 			if t.Failed() {
 				t.Logf("repeat with: go test ./cluster/quorum -run TestNothingAcknowledgedIsLost -quorum.seed %d -quorum.runs 1", seed)
 			}

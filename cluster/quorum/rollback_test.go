@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/internal/bubble"
 )
 
 // firstStaysOn makes node 1 the server, to which the vote of a pair returns.
@@ -158,7 +159,7 @@ func TestARolledBackVoterTakesThePeersState(t *testing.T) {
 		"diverged, laptop leads":          {ownChanges: true, cleanStop: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				w := newWorld(t)
 				var events atomic.Int32
 				nodes := w.cluster(2, func(c *Config) {
@@ -208,7 +209,7 @@ func TestARolledBackVoterTakesThePeersState(t *testing.T) {
 }
 
 func TestRollbackKeepsThePeersValueInAConflictAndReportsIt(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.cluster(2, firstStaysOn)
 		defer w.stopAll()
@@ -240,7 +241,7 @@ func TestRollbackKeepsThePeersValueInAConflictAndReportsIt(t *testing.T) {
 
 // The second restore meets a generation in which the server has the only vote again.
 func TestTheSameSnapshotIsRestoredTwice(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.cluster(2, firstStaysOn)
 		defer w.stopAll()
@@ -264,7 +265,7 @@ func TestTheSameSnapshotIsRestoredTwice(t *testing.T) {
 
 // Both sides make more changes than the machine remembers ids of, and than fit between two snapshots.
 func TestRollbackOverManyChanges(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.cluster(2, firstStaysOn)
 		defer w.stopAll()
@@ -290,7 +291,7 @@ func TestRollbackOverManyChanges(t *testing.T) {
 
 // The server returns to a time when it was alone, in a cluster that has three voters by now.
 func TestRollbackInALargerCluster(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		defer w.stopAll()
 		nodes := w.cluster(1, nil)
@@ -312,7 +313,7 @@ func TestRollbackInALargerCluster(t *testing.T) {
 
 // The first peer that the server meets has missed changes that only a later one has.
 func TestRollbackMeetsItsPeersInTurn(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.cluster(3, firstStaysOn)
 		defer w.stopAll()
@@ -336,7 +337,7 @@ func TestRollbackMeetsItsPeersInTurn(t *testing.T) {
 }
 
 func TestARolledBackFollowerSimplyCatchesUp(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		nodes := w.cluster(2, firstStaysOn)
 		defer w.stopAll()
@@ -353,7 +354,7 @@ func TestARolledBackFollowerSimplyCatchesUp(t *testing.T) {
 }
 
 func TestAChangeWaitsForASecondCopy(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		var diskDelay atomic.Int64
 		nodes := w.cluster(2, func(c *Config) {
@@ -457,7 +458,7 @@ func (c *releasedWelcome) Read(p []byte) (int, error) {
 
 func TestRollbackBesideAnOlderRelease(t *testing.T) {
 	for _, laptopLeads := range []bool{false, true} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			w := newWorld(t)
 			nodes := w.cluster(2, func(c *Config) {
 				firstStaysOn(c)
@@ -498,7 +499,7 @@ func (n *node) clone(i int, join bool) *node {
 
 func TestTheCloneOfALoneNodeContinuesAndCanJoinIt(t *testing.T) {
 	for _, join := range []bool{false, true} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			w := newWorld(t)
 			defer w.stopAll()
 			original := w.cluster(1, nil)[0]
@@ -525,7 +526,7 @@ func TestTheCloneOfALoneNodeContinuesAndCanJoinIt(t *testing.T) {
 
 // Releases up to 0.4.0 wrote a memo without its author and without a history.
 func TestTheCloneOfALoneNodeOfAnEarlierRelease(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		defer w.stopAll()
 		original := w.cluster(1, nil)[0]
@@ -540,7 +541,7 @@ func TestTheCloneOfALoneNodeOfAnEarlierRelease(t *testing.T) {
 
 func TestTheCloneOfAMemberJoinsAsANewNode(t *testing.T) {
 	for cloned := range 2 {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			w := newWorld(t)
 			nodes := w.cluster(2, nil)
 			defer w.stopAll()
@@ -579,7 +580,7 @@ func TestRollbacksLoseNothingThatADiskHolds(t *testing.T) {
 			seed += *seedFlag
 		}
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { randomRollbacks(t, rand.New(rand.NewPCG(seed, 2))) })
+			bubble.Test(t, func(t *testing.T) { randomRollbacks(t, rand.New(rand.NewPCG(seed, 2))) })
 		})
 	}
 }

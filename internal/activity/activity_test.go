@@ -4,6 +4,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"tandem/internal/bubble"
 )
 
 func pass(d time.Duration) {
@@ -12,7 +14,7 @@ func pass(d time.Duration) {
 }
 
 func TestRestNeedsAnIdleNodeAndIdlePeers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		m := New()
 		want := func(when string, idle, resting bool) {
 			t.Helper()
@@ -45,7 +47,7 @@ func TestRestNeedsAnIdleNodeAndIdlePeers(t *testing.T) {
 }
 
 func TestTickersSlowDownTogetherAndResume(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		m := New()
 		fast := m.NewTicker(300 * time.Millisecond)
 		defer fast.Stop()
@@ -76,7 +78,7 @@ func TestTickersSlowDownTogetherAndResume(t *testing.T) {
 }
 
 func TestNilMonitorNeverRests(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var m *Monitor
 		m.Hold()()
 		m.SetPeersBusy(false)

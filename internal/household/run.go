@@ -8,8 +8,9 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"tandem/internal/bubble"
 )
 
 const (
@@ -43,7 +44,7 @@ func Run(t *testing.T, test func(t *testing.T, h *House)) {
 		}
 		tl.report(t)
 	}()
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		tl.began = time.Now()
 		t.Cleanup(watch.beat())
 		h := newHouse(t, &tl)

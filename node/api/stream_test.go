@@ -15,6 +15,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"tandem/internal/bubble"
 )
 
 // open sends a streamed chat request on a connection of its own.
@@ -284,7 +286,7 @@ func TestStreamGathersWhileTheWriterIsBusy(t *testing.T) {
 }
 
 func TestStreamBlocksItsProducer(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		w := &slowWriter{http.Header{}, make(chan string, 10), make(chan error)}
 		lost := make(chan error, 1)
 		s := newStream(w, "text/plain", time.Second, 0, func(err error) { lost <- err })
@@ -319,7 +321,7 @@ func TestStreamBlocksItsProducer(t *testing.T) {
 }
 
 func TestKeepAliveComesInSilenceOnly(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var at []time.Duration
 		begin := time.Now()
 		w := &recordingWriter{header: http.Header{}, wrote: func(p string) {

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
+	"tandem/internal/bubble"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
 )
@@ -144,7 +144,7 @@ func TestStepsOverlap(t *testing.T) {
 		{"four streams", 2, 4, 10, 100, 1.4},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				run := func(depth int) float64 {
 					p := newStaged(t, enginetest.Options{}, depth)
 					p.token = 5 * time.Millisecond
@@ -159,7 +159,7 @@ func TestStepsOverlap(t *testing.T) {
 }
 
 func TestPipelineRates(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		p := newStaged(t, enginetest.Options{}, 2)
 		p.token = 2 * time.Millisecond
 		e := p.engine(engine.Config{})
@@ -172,7 +172,7 @@ func TestPipelineRates(t *testing.T) {
 }
 
 func TestStallAndCloseInFlight(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		p := newStaged(t, enginetest.Options{}, 2)
 		p.step = time.Hour
 		e := p.engine(engine.Config{})
@@ -196,7 +196,7 @@ func TestStressInFlight(t *testing.T) {
 	}
 	for seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				s := newStress(t, seed)
 				s.options.Script, s.config.Speculate = repeating(7+s.rand.IntN(30)), seed%4 > 0
 				for _, p := range s.prompts {

@@ -9,9 +9,9 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
+	"tandem/internal/bubble"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
 )
@@ -225,7 +225,7 @@ func TestRandomPool(t *testing.T) {
 		seeds = 20
 	}
 	for seed := range seeds {
-		synctest.Test(t, func(t *testing.T) { pauses += randomPool(t, seed) })
+		bubble.Test(t, func(t *testing.T) { pauses += randomPool(t, seed) })
 	}
 	if pauses < int(seeds) {
 		t.Errorf("only %d pauses in %d runs", pauses, seeds)

@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"tandem/internal/bubble"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
 )
@@ -189,7 +190,7 @@ func (g *garage) close() {
 
 // inGarage runs a test in virtual time.
 func inGarage(t *testing.T, c engine.PoolConfig, test func(g *garage)) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		g := newGarage(t, c)
 		test(g)
 		g.close()

@@ -7,16 +7,16 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
+	"tandem/internal/bubble"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
 )
 
 // withReplica runs a test in virtual time on two engines of two slots each.
 func withReplica(t *testing.T, test func(t *testing.T, first, second *engine.Engine, replica *engine.Replica)) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		o, c := enginetest.Options{StepTime: 30 * time.Millisecond}, engine.Config{Parallel: 2, QueueLimit: 1}
 		first, _ := start(t, o, c)
 		second, _ := start(t, o, c)

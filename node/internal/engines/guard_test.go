@@ -8,9 +8,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
+	"tandem/internal/bubble"
 	"tandem/node/engine"
 	"tandem/node/engine/install"
 	"tandem/node/internal/config"
@@ -245,7 +245,7 @@ func TestIntegratedGPUMustBeatTheCPU(t *testing.T) {
 		gpuLayers int
 		used      bool
 	}{{"fast", -1, true}, {"slow", -1, false}, {"slow", 999, true}} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			settings := installed(t)
 			settings.GPULayers = c.gpuLayers
 			s, _ := machine(settings, "igpu", 1, map[string]string{"": "timed", "A": c.fault})

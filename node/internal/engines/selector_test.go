@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"tandem/internal/bubble"
 	"tandem/node/engine"
 	"tandem/node/engine/install"
 	"tandem/node/internal/config"
@@ -117,7 +118,7 @@ type slowGPU struct {
 func (d slowGPU) Devices() []engine.Device { return []engine.Device{{FreeBytes: <-d.free}} }
 
 func TestStatusDoesNotWaitForAHungGPU(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		free := make(chan int64, 1)
 		e := &Engine{Dir: "stock", Driver: slowGPU{free: free}}
 		expect := func(bytes int64, wait time.Duration) {
