@@ -23,6 +23,7 @@ class Variant:
 
 
 VARIANTS = [Variant("AVX2", "haswell", "avx2 fma"), Variant("AVX-VNNI", "alderlake", "avx2 fma avx_vnni"),
+            Variant("AVX-512", "skylakex", "avx2 fma avx512bw avx512dq avx512vl"),
             Variant("AVX-512 VNNI", "icelake", "avx2 fma avx512_vnni avx512bw avx512dq avx512vl")]
 
 

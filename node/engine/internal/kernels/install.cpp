@@ -17,7 +17,10 @@ std::vector<const variant *> variants() {
     std::vector<const variant *> list;
 #if defined(__x86_64__)
     if (__builtin_cpu_supports("avx2") && __builtin_cpu_supports("fma")) {
-        if (__builtin_cpu_supports("avx512vnni") && __builtin_cpu_supports("avx512bw") && __builtin_cpu_supports("avx512dq") && __builtin_cpu_supports("avx512vl")) {
+        if (__builtin_cpu_supports("avx512bw") && __builtin_cpu_supports("avx512dq") && __builtin_cpu_supports("avx512vl")) {
+            if (__builtin_cpu_supports("avx512vnni")) {
+                list.push_back(&avx512_vnni);
+            }
             list.push_back(&avx512);
         }
         unsigned a, b, c, d;

@@ -108,7 +108,7 @@ struct variant {
     const operation * attention, * delta_net, * convolution, * concat, * get_rows;
 };
 
-extern const variant avx512, avx_vnni, avx2, portable;
+extern const variant avx512_vnni, avx512, avx_vnni, avx2, portable;
 extern const operation product;
 
 // op_numbers differ between releases of ggml. They are -1 for what it lacks.

@@ -98,6 +98,15 @@ constexpr int largest_alike(int top) { return VNNI ? any_byte : top <= 16 ? 16 :
 
 template <typename F> using arithmetic_of = arithmetic<F::block, F::run, F::has_min, largest_alike(F::top)>;
 
+// times_sign negates the bytes of x where those of w are negative. Where w is 0, the result is unspecified.
+KERNEL native times_sign(native x, native w) {
+#if LANES == 16
+    return _mm512_mask_sub_epi8(x, _mm512_movepi8_mask(w), native{}, x);
+#else
+    return _mm256_sign_epi8(x, w);
+#endif
+}
+
 // run_sum is the product of one run of weights with one column. Both paths use it, so they agree.
 template <typename A> struct run_sum {
     ints sum;
@@ -115,10 +124,10 @@ template <typename A> struct run_sum {
         sum = held(ints(DOT4(native(sum), w, bytes)));
 #else
         constexpr int narrow = A::centred ? A::run / 4 : A::top == any_byte ? 1 : std::min(A::run / 4, 128 / A::top);
-        native p = A::top == any_byte ? _mm256_maddubs_epi16(_mm256_abs_epi8(w), _mm256_sign_epi8(bytes, w)) : _mm256_maddubs_epi16(w, bytes);
-        pairs = held(i % narrow == 0 && !A::centred ? p : _mm256_add_epi16(pairs, p));
+        native p = A::top == any_byte ? MM(maddubs_epi16)(MM(abs_epi8)(w), times_sign(bytes, w)) : MM(maddubs_epi16)(w, bytes);
+        pairs = held(i % narrow == 0 && !A::centred ? p : MM(add_epi16)(pairs, p));
         if (i % narrow == narrow - 1) {
-            sum = held(sum + ints(_mm256_madd_epi16(pairs, _mm256_set1_epi16(1))));
+            sum = held(sum + ints(MM(madd_epi16)(pairs, MM(set1_epi16)(1))));
         }
 #endif
     }
