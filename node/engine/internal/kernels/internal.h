@@ -84,6 +84,8 @@ struct group {
 constexpr int group_columns = 128; // the most in a group
 constexpr int unit_rows = 32;      // multiply gets multiples of this, but for the last rows
 
+struct variant;
+
 // format multiplies one type of weights.
 struct format {
     int32_t type;
@@ -92,6 +94,7 @@ struct format {
     size_t input_bytes; // of a converted step
     void (*convert)(const group &, int64_t step, int64_t end);
     void (*multiply)(const host &, const group &, int64_t row, int64_t end);
+    const variant * for_one_token; // null, or a variant that is faster in such a step
 };
 
 struct formats {

@@ -148,4 +148,5 @@ template <typename K> void multiply(const host & h, const group & g, int64_t row
     }
 }
 
-template <typename K> constexpr format format_for{K::type, K::block, K::step, sizeof(typename K::input), convert<K>, multiply<K>};
+template <typename K, const variant * ForOneToken = nullptr>
+constexpr format format_for{K::type, K::block, K::step, sizeof(typename K::input), convert<K>, multiply<K>, ForOneToken};

@@ -18,10 +18,11 @@ struct alignas(cache_line) share {
     int64_t end;
 };
 
-const format * format_of(const host & h, const tensor * weights) {
-    for (const format & f : h.kernels->products) {
-        if (f.type == weights->type) {
-            return &f;
+const format * format_of(const variant & v, const tensor * op) {
+    int64_t tokens = op->src[2] ? op->ne[2] : op->ne[1] * op->ne[2];
+    for (const format & f : v.products) {
+        if (f.type == op->src[0]->type) {
+            return tokens == 1 && f.for_one_token ? format_of(*f.for_one_token, op) : &f;
         }
     }
     return nullptr;
@@ -32,7 +33,7 @@ const format * format_of(const host & h, const tensor * weights) {
 class plan {
 public:
     plan(const host & h, const tensor * op, int threads, int thread, void * memory)
-        : op_(op), w_(op->src[0]), format_(*format_of(h, w_)), threads_(threads), thread_(thread), steps_((w_->ne[0] + format_.step - 1) / format_.step),
+        : op_(op), w_(op->src[0]), format_(*format_of(*h.kernels, op)), threads_(threads), thread_(thread), steps_((w_->ne[0] + format_.step - 1) / format_.step),
           column_bytes_(size_t(steps_) * format_.input_bytes), start_(aligned(reinterpret_cast<uintptr_t>(memory))), end_(start_) {
         size_t columns = size_t(op->ne[1] * op->ne[2]), matrices = size_t(w_->ne[2]);
         shares_ = common<share>(size_t(threads));
@@ -128,7 +129,7 @@ private:
 
 bool accepts(const host & h, const tensor * op) {
     const tensor * w = op->src[0], * x = op->src[1], * experts = op->src[2];
-    const format * f = format_of(h, w);
+    const format * f = format_of(*h.kernels, op);
     // A hint in the second parameter lets ggml replace the product with a faster transform.
     if (!f || (w->type == TYPE_F32 && op->op_params[1] != 0)) {
         return false;

@@ -22,7 +22,9 @@ namespace {
 #include "recurrent.h"
 #include "unquantised.h"
 
-template <typename F> constexpr format of = format_for<quantised<F>>;
+// AVX-512 has no sign instruction. Without VNNI, one column of signed weights therefore takes as
+// many cycles as with AVX2, at a lower clock.
+template <typename F> constexpr format of = format_for<quantised<F>, lanes == 16 && !VNNI && F::top == any_byte ? &avx2 : nullptr>;
 
 constexpr format all_formats[] = {
     of<q4_0>, of<q5_0>, of<q8_0>, of<iq4_nl>, of<mxfp4>, of<q2_k>, of<q3_k>, of<q4_k>, of<q5_k>, of<q6_k>, of<iq4_xs>, of<iq3_xxs>, of<iq3_s>,
