@@ -11,7 +11,7 @@ import (
 )
 
 func main() {
-	model := flag.String("model", "llama", "llama, llama-8b, qwen35, qwen35moe, gemma4, mtp, mtp-wrong or one-layer")
+	model := flag.String("model", "llama", "llama, llama-8b, qwen35, qwen35moe, gemma4, mtp, mtp-wrong, one-layer or narrow")
 	mix := flag.String("mix", "Q4_K_M", "tensor types: Q4_K_M, IQ4_XS, UD, UD-MoE or Q8_0")
 	flag.Parse()
 	w, err := gguftest.Benchmark(*model, *mix)

@@ -67,6 +67,10 @@ var benchmarks = map[string]func(Model, mix) *gguf.Writer{
 		m.Arch, m.Layers, m.Embedding, m.FF, m.Heads, m.KVHeads, m.HeadDim = "llama", 1, 64, 64, 1, 1, 64
 		return m.quantized(types, qwen35Vocab)
 	},
+	"narrow": func(m Model, types mix) *gguf.Writer { // for long prompts on a software GPU
+		m.Arch, m.Layers, m.Embedding, m.FF, m.Heads, m.KVHeads, m.HeadDim = "llama", 1, 256, 512, 1, 1, 64
+		return m.quantized(types, 8192)
+	},
 }
 
 // Benchmark builds a random model of real proportions, quantized as mixName says. Its matrices
