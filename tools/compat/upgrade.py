@@ -7,6 +7,7 @@ before it gets SIGTERM; its open streams and the requests that peers forward to 
 """
 
 import argparse
+import itertools
 import json
 import random
 import secrets
@@ -184,6 +185,29 @@ def roll(nodes: list[LocalNode], load: Load, binary: Path, requests: int) -> Non
         print(f"ok   {node.name} runs {version} with its settings and {len(before)} cached prefixes", flush=True)
 
 
+def move_blocks(source: Path, target: Path) -> None:
+    """One binary prefills a prompt, and the other decodes from its blocks."""
+    with ExitStack() as stack:
+        work = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        secret = ["--secret", secrets.token_hex(16)]
+        prefill = stack.enter_context(new_node(work, "prefill", *secret, "--role", "prefill"))
+        start(prefill, source)
+        decode = stack.enter_context(new_node(work, "decode", *secret, "--role", "decode", "--disagg", "always", "--join", prefill.gossip))
+        start(decode, target)
+        numbers = itertools.count()
+
+        def decodes_from_blocks() -> bool:
+            before = decode.call("/admin/status")["models"][0]["prompt_tokens_computed"]
+            with decode.open("/v1/completions", state.request(next(numbers) % 100)) as response:
+                json.load(response)
+                placement = response.headers["X-Tandem-Prefill"], response.headers["X-Tandem-Node"]
+            computed = decode.call("/admin/status")["models"][0]["prompt_tokens_computed"] - before
+            return placement == (prefill.name, decode.name) and computed < state.CACHED_TOKENS
+
+        decode.until("it decodes from the blocks of its peer", decodes_from_blocks)
+    print(f"ok   blocks move from {source.name} to {target.name}", flush=True)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--old", type=Path, required=True, help="the released binary")
@@ -191,6 +215,8 @@ def main() -> None:
     parser.add_argument("--clients", type=int, default=6, help="concurrent streams")
     parser.add_argument("--requests", type=int, default=100, help="requests before and after each restart")
     args = parser.parse_args()
+    move_blocks(args.old, args.new)
+    move_blocks(args.new, args.old)
     with ExitStack() as stack:
         nodes = start_cluster(stack, args.old)
         # Round-robin puts KV on every node and makes each forward to the others.
