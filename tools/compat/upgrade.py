@@ -198,7 +198,8 @@ def move_blocks(source: Path, target: Path) -> None:
 
         def decodes_from_blocks() -> bool:
             before = decode.call("/admin/status")["models"][0]["prompt_tokens_computed"]
-            with decode.open("/v1/completions", state.request(next(numbers) % 100)) as response:
+            prompt = [300 + next(numbers) % 100, *[400] * 700]  # no peer is asked for a short one
+            with decode.open("/v1/completions", state.request(0) | {"prompt": prompt}) as response:
                 json.load(response)
                 placement = response.headers["X-Tandem-Prefill"], response.headers["X-Tandem-Node"]
             computed = decode.call("/admin/status")["models"][0]["prompt_tokens_computed"] - before
