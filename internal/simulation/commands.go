@@ -128,9 +128,10 @@ func (w *world) pull(n *host, m *model) bool {
 			m.newest, m.deleted = max(version, 1), false
 			clear(m.holders)
 		}
-		claimed := version > 0 && !w.claim(n, m, version).void
-		// A disk that returns can bring a deletion which this node has yet to apply, pull or not.
-		m.holders[n] = version == m.newest && (claimed || w.rewound.IsZero())
+		if version > 0 { // no earlier deletion applies to it, not even one that this node has yet to hear of
+			n.claims[m] = m.newClaim(n, version, false)
+		}
+		m.holders[n] = version == m.newest
 		maps.DeleteFunc(m.holders, func(_ *host, has bool) bool { return !has })
 		m.doubtful = version == 0 || n.installed.After(began) || len(m.holders) == 0
 	})

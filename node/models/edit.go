@@ -83,6 +83,15 @@ func (e *entry) downloadable() bool { return Model{Origin: e.pulledFrom()}.Named
 
 // SetVersion gives a model of the store's own another Modified, unless its name means another file by now.
 func (s *Store) SetVersion(model Model, version time.Time) error {
+	return s.amend(model, func(m *manifest) { m.Modified = version })
+}
+
+// MarkRequested sets Requested of a model of the store's own, unless its name means another file by now.
+func (s *Store) MarkRequested(model Model) error {
+	return s.amend(model, func(m *manifest) { m.Requested = s.now().UTC() })
+}
+
+func (s *Store) amend(model Model, change func(*manifest)) error {
 	s.edits.Lock()
 	defer s.edits.Unlock()
 	s.scan()
@@ -95,7 +104,7 @@ func (s *Store) SetVersion(model Model, version time.Time) error {
 		return err
 	}
 	defer s.scan()
-	m.Modified = version
+	change(m)
 	return s.writeManifest(m)
 }
 
@@ -159,6 +168,7 @@ func (s *Store) publish(m *manifest) error {
 	m.Created = s.now().UTC()
 	if m.Modified.IsZero() {
 		m.Modified = s.nextVersion(m)
+		m.Requested = m.Created
 	}
 	if err := s.markNamed(m.files()); err != nil {
 		return err

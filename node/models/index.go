@@ -27,6 +27,8 @@ type entry struct {
 	version  time.Time // see manifest.Modified
 	fixed    string    // why it cannot be changed or deleted; "" if it can
 
+	requested time.Time // see Model.Requested
+
 	header *gguf.File // of the built-in model, if it has no file
 }
 
@@ -95,6 +97,7 @@ func (s *Store) scan() {
 
 func (s *Store) ownEntry(m *manifest) *entry {
 	e := &entry{name: m.parsed, shown: m.shown(), parts: slices.Clone(m.files()), settings: m.Settings, source: Own, license: m.License, origin: m.Origin, replica: m.Replica, version: m.Modified}
+	e.requested = m.Requested
 	for i, p := range e.parts {
 		if p.Digest != "" {
 			e.parts[i].Path = s.blobPath(p.Digest)
@@ -216,6 +219,7 @@ func (s *Store) checkedModel(e *entry) (Model, error) {
 	}
 	m.Digest, m.License = identity(parts), cmp.Or(e.license, m.Info.License)
 	m.Modified, m.written = e.version, parts[0].modified
+	m.Requested = e.requested
 	changedInPlace := e.parts[0].Digest == "" && m.written.After(e.version)
 	if e.version.IsZero() || changedInPlace {
 		m.Modified = m.written

@@ -40,6 +40,8 @@ type manifest struct {
 	Revision string    `json:"revision,omitempty"` // of the repository whose weights were converted
 	Replica  bool      `json:"replica,omitempty"`
 
+	Requested time.Time `json:"requested,omitzero"` // see Model.Requested
+
 	Parts    []Part   `json:"parts,omitempty"` // instead of Digest and Path; each has one of the two
 	Settings Settings `json:"settings,omitzero"`
 

@@ -32,6 +32,10 @@ type Model struct {
 	Info     gguf.Summary
 	Replica  bool // the cluster copied it here by itself, and may delete it
 
+	// Requested is when the owner last pulled or imported it here, even if the file stayed the same.
+	// It is zero for a copy that the cluster made.
+	Requested time.Time
+
 	Settings Settings
 	Parts    []Part // weight shards in order, then LoRA adapters and companions; nil for a single file
 

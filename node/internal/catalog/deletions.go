@@ -32,8 +32,16 @@ type Deletion struct {
 
 func (d Deletion) hasFile(version time.Time) bool { return slices.ContainsFunc(d.Files, version.Equal) }
 
-// concerns reports whether the order covers a copy.
+// concerns reports whether the order applies to a copy. It spares one that the owner has asked for
+// again since, on a node that had not heard of the order. Orders of release 0.4.0 spare none: their
+// authors do not read Requested, so a node with a fast clock would ignore them.
 func (d Deletion) concerns(l Listing) bool {
+	overruled := len(d.Digests) > 0 && l.Source != SourceReplica && l.Requested.After(d.Version)
+	return d.covers(l) && !overruled
+}
+
+// covers reports whether the order names the file and the node of a copy.
+func (d Deletion) covers(l Listing) bool {
 	if !changeable(l.Model) || l.Modified.After(d.Version) || !SameName(d.Name, l.Name) {
 		return false
 	}
@@ -128,7 +136,11 @@ func (c *Catalog) DeleteEverywhere(name, assigned string, unassign bool) (d Dele
 }
 
 func (c *Catalog) newDeletionLocked(name string) Deletion {
-	version := later(c.o.Now(), c.newestLocked(name).Add(time.Millisecond)).Round(0)
+	newest := c.newestLocked(name)
+	for _, l := range c.copiesLocked(name) {
+		newest = later(newest, l.Requested)
+	}
+	version := later(c.o.Now(), newest.Add(time.Millisecond)).Round(0)
 	return Deletion{Name: name, Version: version, Nodes: []member.ID{c.o.Self.ID}}
 }
 

@@ -48,6 +48,37 @@ func TestADeletionCoversTheFilesThatAnUpdateReplaced(t *testing.T) {
 	}
 }
 
+func TestALaterPullOverrulesADeletion(t *testing.T) {
+	hub, laptop := deletedPair("")
+	tell(hub, laptop)
+	deleted := hub.Deletions[0].Version
+	card := file("a", 1)
+	card.Requested = deleted.Add(-time.Second)
+	if !laptop.FateOf(card).Deleted {
+		t.Error("an earlier pull keeps the file")
+	}
+	card.Requested = deleted.Add(time.Second)
+	if fate := laptop.FateOf(card); fate.Deleted || !fate.Restored.After(deleted) {
+		t.Errorf("after a later pull: %+v", fate)
+	}
+	meet(hub, node(2, member.Alive), card)
+	if _, ok := hub.Find("a"); !ok {
+		t.Error("the author of the deletion does not find the model")
+	}
+}
+
+func TestAFastClockDoesNotOverruleADeletion(t *testing.T) {
+	hub, laptop := open(1, ""), open(2, "")
+	card := file("a", 1)
+	card.Requested = hub.o.Now().Add(24 * time.Hour)
+	meet(hub, node(2, member.Alive), card)
+	hub.DeleteEverywhere("a", "", false)
+	tell(hub, laptop)
+	if !laptop.FateOf(card).Deleted {
+		t.Error("the file stays, although the author knew of its pull")
+	}
+}
+
 func TestADeletionAppliesOnce(t *testing.T) {
 	dir := t.TempDir()
 	hub, laptop := deletedPair(dir)

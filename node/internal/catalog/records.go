@@ -202,22 +202,22 @@ func (c *Catalog) presentLocked(card contract.Model) bool {
 // Fate says what has to become of one of this node's models.
 type Fate struct {
 	Deleted bool
-	// Restored is set if the model is back after this node has applied its deletion. It is the version
-	// that the model needs, to be served by the cluster again.
+	// Restored is set if the model is back after this node has applied its deletion, or was pulled
+	// after it. It is the version that the model needs, to be served by nodes of every release.
 	Restored    time.Time
 	Replacement *contract.Model
 	Obsolete    bool // the model must no longer be served
 }
 
-// FateOf needs the name, digest, version and source of a card.
+// FateOf needs the name, digest, times and source of a card.
 func (c *Catalog) FateOf(card contract.Model) (f Fate) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	l := Listing{card, c.o.Self}
 	for _, d := range c.Deletions {
 		switch {
-		case !d.concerns(l):
-		case !c.applied(d):
+		case !d.covers(l):
+		case d.concerns(l) && !c.applied(d):
 			return Fate{Deleted: true, Obsolete: true}
 		default:
 			f.Restored = later(f.Restored, d.Version.Add(time.Millisecond))

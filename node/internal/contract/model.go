@@ -40,6 +40,9 @@ type Model struct {
 	MTPFile       bool   `json:",omitempty"` // it has a separate multi-token prediction head
 	AliasFor      string `json:",omitempty"` // of an alias: the model that would answer now, which the rest describes
 
+	// Requested is when the owner last pulled or imported the file on its node. An earlier deletion spares it.
+	Requested time.Time `json:",omitzero"`
+
 	// FastContext is the longest context at full speed, if that is less than ContextLength.
 	// FastContextQ8 is the same with --kv-type q8_0, if that is more.
 	FastContext, FastContextQ8 int `json:",omitempty"`

@@ -21,7 +21,7 @@ func (rs *Resolver) fate(m models.Model) catalog.Fate {
 
 // cardOf is as much of a model as the catalog's records are about.
 func cardOf(m models.Model) contract.Model {
-	return contract.Model{Name: m.Name, Digest: m.Digest, Modified: m.Modified, Source: sourceOf(m)}
+	return contract.Model{Name: m.Name, Digest: m.Digest, Modified: m.Modified, Requested: m.Requested, Source: sourceOf(m)}
 }
 
 func sourceOf(m models.Model) string {
@@ -62,7 +62,7 @@ func (l *Library) catchUp(ctx context.Context, name string) error {
 			return err
 		}
 	case !fate.Restored.IsZero():
-		l.env.Log.Info("a model is back after its deletion, as from a backup; keeping it", "model", name)
+		l.env.Log.Info("a model is back after its deletion, from a backup or a later pull; keeping it", "model", name)
 		defer l.changed()
 		return l.store.SetVersion(m, fate.Restored)
 	case fate.Replacement != nil && !m.Replica:

@@ -210,7 +210,7 @@ func (l *Library) DescribeAll(list []models.Model) []contract.Model {
 func (l *Library) describe(m models.Model) contract.Model {
 	out := contract.Model{Name: m.Name, Digest: m.Digest, Size: m.Size, Modified: m.Modified, Family: m.Info.Architecture, Parameters: m.Info.Parameters,
 		Quantization: m.Info.Quantization, ContextLength: l.context, Source: sourceOf(m), License: m.License, Origin: m.Origin, DefinitionID: m.Definition().ID(),
-		MTPFile: m.MTP != ""}
+		MTPFile: m.MTP != "", Requested: m.Requested}
 	switch {
 	case m.Info.IsEmbedding:
 		out.Capabilities = []string{"embedding"}

@@ -174,6 +174,7 @@ func (pl *Puller) pullToEnd(ctx context.Context, ref string, progress func(api.P
 	default:
 		pull = pl.store.Pull
 	}
+	began := time.Now()
 	var bytes int64
 	m, err := pull(ctx, ref, func(p models.Progress) {
 		bytes = max(bytes, p.Total)
@@ -182,6 +183,9 @@ func (pl *Puller) pullToEnd(ctx context.Context, ref string, progress func(api.P
 		}
 		progress(api.PullProgress{Status: p.Status, Digest: p.Digest, Total: p.Total, Completed: p.Completed})
 	})
+	if err == nil && m.Source == models.Own && m.Requested.Before(began) { // the pull wrote no manifest, or a copy's
+		err = pl.store.MarkRequested(m)
+	}
 	if pl.library.onNode() {
 		pl.reportChanged()
 		if err == nil {
