@@ -125,6 +125,8 @@ func (q *Quorum) rolledBack(k *core, self, peer card) bool {
 	switch {
 	case !self.MayVote:
 		return false
+	case peer.SoleVoter == self.ID && self.SoleVoter == peer.ID && self.LogEnd < peer.LogEnd:
+		return true // both stored the entry that shared the vote before it moved, and this node has lost it
 	case peer.SoleVoter == self.ID: // nothing can have been committed without this node
 		return k.lacks(peer.head())
 	case self.Leader != self.ID && self.SoleVoter != self.ID:

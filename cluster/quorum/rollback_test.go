@@ -208,6 +208,24 @@ func TestARolledBackVoterTakesThePeersState(t *testing.T) {
 	}
 }
 
+// Only the vote has moved since the backup, so neither node has applied more than the other.
+func TestARollbackThatForgetsOnlyTheVote(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		nodes := w.cluster(2, firstStaysOn)
+		defer w.stopAll()
+		server, laptop := nodes[0], nodes[1]
+		server.change(set("disagg", "never"))
+		backup := laptop.backUp()
+		server.shutDown()
+		laptop.kill()
+		laptop.restore(backup).start()
+		server.start()
+		w.converge(nodes, "disagg=never")
+		laptop.change(set("disagg", "always"))
+	})
+}
+
 func TestRollbackKeepsThePeersValueInAConflictAndReportsIt(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		w := newWorld(t)

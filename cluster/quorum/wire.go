@@ -29,6 +29,7 @@ type card struct {
 	// Releases up to 0.4.0 send none of these.
 	Head       *head     `json:"head,omitempty"`
 	SoleVoter  member.ID `json:"sole_voter,omitempty"`  // if its latest configuration has only one
+	LogEnd     uint64    `json:"log_end,omitempty"`     // with SoleVoter: the index of its last entry, committed or not
 	Behind     member.ID `json:"behind,omitempty"`      // it has lost entries that this peer has committed
 	RolledBack string    `json:"rolled_back,omitempty"` // a sentence about its last rollback, for Status
 }
@@ -275,6 +276,7 @@ func (q *Quorum) card() card {
 	}
 	if voters := k.voters(); len(voters) == 1 {
 		c.SoleVoter = voters[0]
+		c.LogEnd, _ = k.store.end()
 	}
 	if peer := k.behind.Load(); peer != nil {
 		c.Behind = *peer
