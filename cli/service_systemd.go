@@ -123,8 +123,9 @@ func (s systemd) tell(w io.Writer, started bool) {
 }
 
 // loadNVIDIA creates the devices that CUDA would create through a setuid program, which the service
-// may not run. The prefixes run it as root, and ignore its failure.
-const loadNVIDIA = `ExecStartPre=-+/bin/sh -c "exec 2>/dev/null; nvidia-modprobe -u -c0 || { modprobe nvidia_uvm && nvidia-smi -L; } || true"`
+// may not run. With -u, nvidia-modprobe creates only those for unified memory; nvidia-smi creates
+// those of the cards. The prefixes run the line as root, and ignore its failure.
+const loadNVIDIA = `ExecStartPre=-+/bin/sh -c "exec 2>/dev/null; nvidia-modprobe -u -c0 || modprobe nvidia_uvm; nvidia-smi -L || true"`
 
 // text is the unit.
 func (s systemd) text() string {
