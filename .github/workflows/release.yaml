@@ -1,10 +1,14 @@
-# On a tag vVERSION: tests on macOS and Windows, then a draft release and the container images.
-# This workflow is checked with actionlint, but has never run.
+# A tag vVERSION makes a draft release, to which each system adds its files once its own steps pass.
+# Publishing the draft pushes the container images. Started by hand, it builds and tests everything,
+# and publishes nothing. This workflow is checked with actionlint, but has never run.
 name: release
 
 on:
   push:
     tags: ["v*"]
+  release:
+    types: [published]
+  workflow_dispatch:
 
 permissions:
   contents: read
@@ -14,40 +18,65 @@ defaults:
     shell: bash
 
 jobs:
-  version:
+  draft:
+    if: github.event_name != 'release'
     runs-on: ubuntu-24.04
     timeout-minutes: 5
+    permissions:
+      contents: write
     steps:
       - uses: actions/checkout@v4
-      - name: The tag is the first line of VERSIONS
-        run: test "$GITHUB_REF_NAME" = "v$(tools/version.sh)"
+      - name: The tag is the first line of VERSIONS, and has a draft
+        if: github.event_name == 'push'
+        run: |
+          test "$GITHUB_REF_NAME" = "v$(tools/version.sh)"
+          gh release view "$GITHUB_REF_NAME" >/dev/null 2>&1 || gh release create "$GITHUB_REF_NAME" --draft --verify-tag --generate-notes
+        env:
+          GH_TOKEN: ${{ github.token }}
 
   # An old system, because the programs need at least the glibc of their build machine.
-  linux-and-windows:
-    needs: version
+  linux:
+    needs: draft
     runs-on: ubuntu-24.04
     container: golang:1.26-bookworm
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
       - run: git config --global --add safe.directory "$PWD"
-      - run: apt-get update && apt-get install -y --no-install-recommends libfabric-dev g++-aarch64-linux-gnu g++-mingw-w64-x86-64-posix zip python3
-      - run: make release RELEASE="x86-64-v2 x86-64-v3 x86-64-v4 arm64 windows"
+      - run: apt-get update && apt-get install -y --no-install-recommends libfabric-dev g++-aarch64-linux-gnu python3
+      - run: make release RELEASE="x86-64-v2 x86-64-v3 x86-64-v4 arm64"
       - uses: actions/upload-artifact@v4
         with:
-          name: linux-and-windows
+          name: linux
+          path: build/release/tandem-*
+          if-no-files-found: error
+
+  windows-build:
+    needs: draft
+    runs-on: ubuntu-24.04
+    container: golang:1.26-bookworm
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+      - run: git config --global --add safe.directory "$PWD"
+      - run: apt-get update && apt-get install -y --no-install-recommends g++-mingw-w64-x86-64-posix zip python3
+      - run: make release RELEASE=windows
+      - uses: actions/upload-artifact@v4
+        with:
+          name: windows
           path: build/release/tandem-*
           if-no-files-found: error
 
   macos:
-    needs: version
+    needs: draft
     runs-on: macos-15
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-go@v5
         with:
-          go-version-file: go.mod
+          go-version: "1.26"
+          check-latest: true
       - name: Add the loopback addresses that tests use
         run: for i in $(seq 2 20); do sudo ifconfig lo0 alias "127.0.0.$i"; done
       - run: make check-go
@@ -59,7 +88,7 @@ jobs:
           if-no-files-found: error
 
   windows:
-    needs: linux-and-windows
+    needs: windows-build
     runs-on: windows-2025
     timeout-minutes: 90
     env:
@@ -70,53 +99,69 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-go@v5
         with:
-          go-version-file: go.mod
+          go-version: "1.26"
+          check-latest: true
       - uses: actions/download-artifact@v4
         with:
-          name: linux-and-windows
+          name: windows
           path: build/release
       - name: The released program answers
         run: |
           unzip -q -j build/release/*.zip '*/tandem.exe' -d bin
           bin/tandem.exe run --model tandem-tiny "What is tandem?"
-      - run: go test -short -vet=off -timeout 60m ./...
+      - name: Test the packages that tools/windows/test.sh tests
+        run: go list ./... | grep -vE -f tools/windows/not-portable.txt | xargs go test -short -vet=off -timeout 60m
+
+  publish-linux:
+    needs: linux
+    uses: ./.github/workflows/publish.yaml
+    with:
+      system: linux
+    permissions:
+      contents: write
+
+  publish-macos:
+    needs: macos
+    uses: ./.github/workflows/publish.yaml
+    with:
+      system: macos
+    permissions:
+      contents: write
+
+  publish-windows:
+    needs: windows
+    uses: ./.github/workflows/publish.yaml
+    with:
+      system: windows
+    permissions:
+      contents: write
 
   images:
-    needs: [macos, windows]
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     permissions:
       contents: read
       packages: write
     strategy:
+      fail-fast: false
       matrix:
-        target: [cpu, vulkan, cuda]
+        include: # each tag is the default in ship/chart/values.yaml
+          - {target: cpu, tag: latest}
+          - {target: cuda, tag: cuda}
+          - {target: vulkan, tag: vulkan}
     env:
       TARGET: ${{ matrix.target }}
+      TAG: ${{ matrix.tag }}
       TOKEN: ${{ github.token }}
     steps:
       - uses: actions/checkout@v4
       - run: make image
       - run: docker run --rm "tandem:$TARGET" version
       - name: Push to the repository's packages
+        if: github.event_name == 'release'
         run: |
-          image=ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}-$TARGET
           docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
-          docker tag "tandem:$TARGET" "$image"
-          docker push "$image"
-
-  publish:
-    needs: images
-    runs-on: ubuntu-24.04
-    timeout-minutes: 15
-    permissions:
-      contents: write
-    env:
-      GH_TOKEN: ${{ github.token }}
-      GH_REPO: ${{ github.repository }}
-    steps:
-      - uses: actions/download-artifact@v4
-        with:
-          merge-multiple: true
-      - run: sha256sum tandem-* >SHA256SUMS
-      - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --generate-notes SHA256SUMS tandem-*
+          for tag in "${GITHUB_REF_NAME#v}-$TARGET" "$TAG"; do
+            docker tag "tandem:$TARGET" "ghcr.io/${GITHUB_REPOSITORY,,}:$tag"
+            docker push "ghcr.io/${GITHUB_REPOSITORY,,}:$tag"
+          done

@@ -20,7 +20,7 @@ GOBIN=$out go install gotest.tools/gotestsum@v1.13.0
 tools/release/release.sh --out "$out" windows
 tools/windows/go.sh build -ldflags=-s -o "$out/tandem.exe" .
 
-not_portable='^tandem$|^tandem/(tools/|node/engine/stock$)'
+not_portable=$(cat tools/windows/not-portable.txt)
 tested=$(GOOS=windows CGO_ENABLED=1 go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./...)
 # These packages also run their slow tests. Those of the others need a compiler or a fine clock, or take too long.
 in_full='^tandem/(atomicfile|cli|cluster|internal|kvstore|perhost|xfer|node/(api|engine/worker))(/|$)|^tandem/node/models$'
