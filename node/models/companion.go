@@ -71,14 +71,6 @@ func (s *Store) hasOwnHead(parts []Part) bool {
 	return err == nil && f.HasMTP()
 }
 
-// checkNotDraft refuses a file that only drafts tokens for another model.
-func checkNotDraft(f *gguf.File) error {
-	if architecture := f.Text("general.architecture"); f.IsMTP() || architecture == "eagle3" || architecture == "dflash" {
-		return &gguf.FormatError{Field: "the file", Reason: "is only a draft head for another model, and cannot answer alone; choose the model's own file"}
-	}
-	return nil
-}
-
 // chooseMTP returns the head among files that belongs to a model, or "". Its name is mtp- and
 // the model's, or the beginning of that; in a repository any name will do. A head that is not
 // the model's cannot change a response.

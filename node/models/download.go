@@ -48,6 +48,15 @@ func readHeader(r io.ReaderAt, size int64, several bool) (*gguf.File, error) {
 	return gguf.Read(r, size)
 }
 
+// readHeader also refuses a drafter or a projector where the weights of a model are expected.
+func (s source) readHeader(r io.ReaderAt, size int64) (*gguf.File, error) {
+	header, err := readHeader(r, size, s.several)
+	if err == nil && !s.adapter {
+		err = header.CheckNotCompanion()
+	}
+	return header, err
+}
+
 // id names the partial file: equal for everything that may be resumed.
 func (s source) id() string {
 	if s.digest != "" && !s.part {
@@ -100,7 +109,7 @@ func (s *Store) fetch(ctx context.Context, src source, steps func(Progress)) (di
 	if digest, err = d.whole(ctx); err != nil {
 		return "", err
 	}
-	header, err := readHeader(d.f, d.w.n, src.several)
+	header, err := src.readHeader(d.f, d.w.n)
 	if err != nil {
 		d.remove()
 		return "", scrub(err)
@@ -397,7 +406,7 @@ func (d *download) checkHeader() error {
 		return nil
 	}
 	here := &endReader{r: d.f}
-	header, err := readHeader(here, cmp.Or(d.size(), maxBlob), d.src.several)
+	header, err := d.src.readHeader(here, cmp.Or(d.size(), maxBlob))
 	if err != nil && here.ended {
 		d.look = 2 * d.w.n // it may only be incomplete
 		return nil

@@ -1,11 +1,13 @@
 package models
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
+	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -25,15 +27,24 @@ type repository struct {
 
 // planHub finds what a name means in a Hugging Face repository: a GGUF file, or, if there
 // is none, weights that are converted into one.
-func (s *Store) planHub(ctx context.Context, n Name) (*plan, error) {
+func (s *Store) planHub(ctx context.Context, n Name, tried passed) (*plan, error) {
 	repo, err := s.listing(ctx, n)
 	if err != nil {
 		return nil, err
 	}
-	files := repo.models(n.tag)
+	untried := func(files []hubFile) []hubFile {
+		return slices.DeleteFunc(files, func(f hubFile) bool { _, done := tried[f.path]; return done })
+	}
+	files := untried(repo.models(n.tag))
 	made := &manifest{Origin: hubHost + "/" + n.namespace + "/" + n.model, License: repo.license}
 	plan := &plan{made: made}
-	if f, ok := choose(files, n.tag); ok {
+	f, ok := choose(files, n.tag)
+	if !ok {
+		f, ok = choose(untried(repo.unlikelyModels()), n.tag)
+		plan.unlikely = ok
+	}
+	if ok {
+		plan.candidate = f.path
 		for _, path := range siblings(f.path) {
 			i := slices.IndexFunc(repo.files, func(f hubFile) bool { return f.path == path })
 			if i < 0 {
@@ -45,7 +56,7 @@ func (s *Store) planHub(ctx context.Context, n Name) (*plan, error) {
 		for _, other := range repo.files {
 			names = append(names, other.path)
 		}
-		if i := slices.Index(names, chooseProjector(siblings(f.path)[0], names, true)); i >= 0 {
+		if i := slices.Index(names, cmp.Or(chooseProjector(siblings(f.path)[0], names, true), tried.projector(names))); i >= 0 {
 			src := s.hubSource(n, repo, repo.files[i])
 			src.adapter, src.projector = true, true
 			plan.files = append(plan.files, src)
@@ -182,6 +193,14 @@ func (r *repository) models(tag string) []hubFile {
 	return slices.DeleteFunc(slices.Clone(r.files), func(f hubFile) bool {
 		isModel := isModelFile(f.path) && !inMTPFolder(f.path)
 		return !isModel && !f.namedBy(tag)
+	})
+}
+
+// unlikelyModels are the GGUF files that are named like drafters or projectors. Their headers decide.
+func (r *repository) unlikelyModels() []hubFile {
+	return slices.DeleteFunc(slices.Clone(r.files), func(f hubFile) bool {
+		named := isProjectorFile(f.path) || draftPattern.MatchString(strings.ToLower(path.Base(f.path))) || inMTPFolder(f.path)
+		return !named || !isGGUF(f.path) || siblings(f.path)[0] != f.path
 	})
 }
 

@@ -140,9 +140,6 @@ func openParts(parts []Part) (*gguf.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := checkNotDraft(f); err != nil {
-		return nil, err
-	}
 	projectors, heads := 0, 0
 	for _, adapter := range parts[len(shards):] {
 		if head := mtpHeader(adapter.Path); head != nil || adapter.mtp {

@@ -26,10 +26,15 @@ func (s *Store) Peek(ctx context.Context, what string) (Peeked, error) {
 	if err != nil {
 		return Peeked{}, err
 	}
-	plan, err := s.plan(ctx, r)
-	if err != nil {
-		return Peeked{}, err
-	}
+	var p Peeked
+	err = s.tryPlans(ctx, r, func(plan *plan) (err error) {
+		p, err = s.peek(ctx, plan)
+		return err
+	})
+	return p, err
+}
+
+func (s *Store) peek(ctx context.Context, plan *plan) (_ Peeked, err error) {
 	if plan.parts != nil {
 		return s.peekParts(ctx, plan)
 	}

@@ -109,10 +109,16 @@ func (s *Store) pull(ctx context.Context, r ref, only string, steps func(Progres
 	s.removeOld("partial", partialKept, nil) // a node may run for months
 	steps(Progress{Status: "pulling manifest"})
 	ctx = context.WithValue(ctx, progressKey{}, steps)
-	plan, err := s.plan(ctx, r)
-	if err != nil {
-		return Model{}, err
-	}
+	var m Model
+	err = s.tryPlans(ctx, r, func(p *plan) (err error) {
+		m, err = s.carryOut(ctx, p, only, steps)
+		return err
+	})
+	return m, err
+}
+
+// carryOut downloads the files of a plan, and gives them their name.
+func (s *Store) carryOut(ctx context.Context, plan *plan, only string, steps func(Progress)) (Model, error) {
 	if got := identity(withoutCompanions(plan.announced())); only != "" && plan.parts == nil && got != only {
 		return Model{}, &DigestError{Want: only, Got: got}
 	}
@@ -160,6 +166,9 @@ type plan struct {
 	files []source
 	parts *parts // nil: files are the model
 	made  *manifest
+
+	candidate string // the path of the file that was chosen from a repository; "": there was no choice
+	unlikely  bool   // it is named like a drafter or a projector
 }
 
 // announced lists the files as the server describes them.
@@ -171,12 +180,12 @@ func (p *plan) announced() []Part {
 	return parts
 }
 
-func (s *Store) plan(ctx context.Context, r ref) (*plan, error) {
+func (s *Store) plan(ctx context.Context, r ref, tried passed) (*plan, error) {
 	switch {
 	case r.url != nil:
 		return s.planURL(r), nil
 	case r.name.isHub():
-		return s.planHub(ctx, r.name)
+		return s.planHub(ctx, r.name, tried)
 	}
 	return s.planRegistry(ctx, r.name)
 }

@@ -61,7 +61,7 @@ type hubFile struct {
 	quant  string // "" if its name does not say
 }
 
-// draftPattern matches draft models for speculative decoding, which cannot answer alone.
+// draftPattern matches the usual names of draft models. A pull tries such files last; see tryPlans.
 var draftPattern = regexp.MustCompile(`^(?:mtp|eagle3|dflash)[-_]`)
 
 // isModelFile leaves out the parts of a repository that are no text models, and all shards

@@ -7,6 +7,9 @@ import "fmt"
 type FormatError struct {
 	Field  string
 	Reason string
+
+	// Drafter and Projector mark a file that is no model, but belongs to one.
+	Drafter, Projector bool
 }
 
 func (e *FormatError) Error() string { return "GGUF: " + e.Field + " " + e.Reason }

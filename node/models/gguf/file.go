@@ -50,6 +50,10 @@ type Summary struct {
 	// NeedsEngine names what the embedded engine lacks for this file, such as
 	// `architecture "qwen35"`. Unless it is "", the embedded engine must not open the file.
 	NeedsEngine string
+	// PreTokenizer and NewestType, the highest type of its tensors, decide with the architecture
+	// which release of llama.cpp reads the file.
+	PreTokenizer string     `json:",omitempty"`
+	NewestType   TensorType `json:",omitempty"`
 
 	Corrections Corrections
 	Sampling    string // general.sampling.* as a JSON object of Ollama's options; "" if the file has none
@@ -82,7 +86,8 @@ func (f *File) summarise(h *hparams, v *vocab) {
 		s.Parameters += f.Tensors[i].Elements()
 		s.WeightBytes += f.Tensors[i].Bytes
 	}
-	s.Quantization, s.NeedsEngine = f.quantization(), f.needsEngine()
+	s.Quantization = f.quantization()
+	f.noteNeeds()
 	s.Corrections, s.Sampling = f.corrections(v), f.sampling()
 }
 

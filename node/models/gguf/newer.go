@@ -18,6 +18,46 @@ var embeddedPreTokenizers = strings.Fields(`default llama3 llama-v3 llama-bpe fa
 	minerva-7b megrez gpt-4o llama4 superbpe trillion granite-docling bailingmoe bailingmoe2 llada-moe seed-coder hunyuan
 	hunyuan-dense kimi-k2 grok-2 afmoe minimax-m2`)
 
+// noteNeeds sets the parts of the Summary that say which engine reads the file.
+func (f *File) noteNeeds() {
+	f.Architecture = f.Text("general.architecture")
+	f.NeedsEngine = f.needsEngine()
+	f.PreTokenizer = f.Text(keyPreTokenizer)
+	for _, t := range f.Tensors {
+		f.NewestType = max(f.NewestType, t.Type)
+	}
+}
+
+// isNewer reports whether a type may be one of a later llama.cpp. Only an engine can tell.
+func (t TensorType) isNewer() bool { return t > Q2_0 && t <= 255 }
+
+// sizeNewerTypes gives each tensor of an unknown type the bytes up to the next one. The last has the
+// bytes per weight of another of its type, or else the rest of the file, which the engine checks.
+func (f *File) sizeNewerTypes() {
+	const weightBytesMax = 4
+	var sample [256]*Tensor // by type: the largest, whose padding matters least
+	for i := range f.Tensors {
+		t := &f.Tensors[i]
+		switch {
+		case !t.Type.isNewer():
+		case i+1 < len(f.Tensors):
+			t.Bytes = max(1, f.Tensors[i+1].Offset-t.Offset)
+			if sample[t.Type] == nil || t.Bytes > sample[t.Type].Bytes {
+				sample[t.Type] = t
+			}
+		case sample[t.Type] != nil:
+			perWeight := float64(max(0, sample[t.Type].Bytes-f.Alignment+1)) / float64(sample[t.Type].Elements())
+			rest := f.Size - f.DataOffset - t.Offset
+			least := int64(min(perWeight, weightBytesMax) * float64(t.Elements()))
+			if t.Bytes = max(1, least); rest > least && rest <= least+least/64+f.Alignment {
+				t.Bytes = rest
+			}
+		default:
+			t.Bytes = max(1, min(f.Size-f.DataOffset-t.Offset, weightBytesMax*t.Elements()))
+		}
+	}
+}
+
 // needsEngine computes Summary.NeedsEngine.
 func (f *File) needsEngine() string {
 	arch, tokenizer, pre := f.Text("general.architecture"), f.Text(keyTokenizer), f.Text(keyPreTokenizer)
@@ -32,7 +72,7 @@ func (f *File) needsEngine() string {
 		return "pre-tokenizer " + quote(pre)
 	}
 	if i := slices.IndexFunc(f.Tensors, func(t Tensor) bool { return t.Type > MXFP4 }); i >= 0 {
-		return "tensor type " + f.Tensors[i].Type.String()
+		return "tensor type " + strings.TrimPrefix(f.Tensors[i].Type.String(), "type ")
 	}
 	return ""
 }

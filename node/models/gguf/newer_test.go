@@ -60,3 +60,18 @@ func TestUnlistedArchitecture(t *testing.T) {
 		}
 	}
 }
+
+func TestLaterTensorTypesAreLeftToTheEngine(t *testing.T) {
+	const fp8 = gguf.TensorType(43)
+	f, err := openChanged(t, func(w *gguf.Writer) {
+		w.Tensor("blk.0.later.weight", fp8, []uint64{64, 4}, make([]byte, 256))
+		w.Tensor("blk.1.later.weight", fp8, []uint64{64, 8}, make([]byte, 512))
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	last := f.Tensors[len(f.Tensors)-2:]
+	if f.NeedsEngine != "tensor type 43" || f.NewestType != fp8 || last[0].Bytes != 256 || last[1].Bytes > 512 || last[1].Bytes < 400 {
+		t.Errorf("it needs %q for type %d, and has %+v", f.NeedsEngine, f.NewestType, last)
+	}
+}

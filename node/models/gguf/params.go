@@ -138,6 +138,9 @@ func (p *params) perLayer(name string, n int, def []uint32, most uint32) []uint3
 
 // check validates everything but the encoding and fills the Summary.
 func (f *File) check(v *vocab) error {
+	if err := f.CheckNotCompanion(); err != nil {
+		return err
+	}
 	if err := f.kind(); err != nil {
 		return err
 	}

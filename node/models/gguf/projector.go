@@ -9,6 +9,17 @@ import (
 // IsProjector reports whether the file is a multimodal projector (mmproj).
 func (f *File) IsProjector() bool { return f.Text("general.architecture") == "clip" }
 
+// CheckNotCompanion refuses a drafter or a projector in the place of a model.
+func (f *File) CheckNotCompanion() error {
+	switch {
+	case f.IsDrafter():
+		return &FormatError{Field: "the file", Reason: "is only a draft head for another model, and cannot answer alone; choose the model's own file", Drafter: true}
+	case f.IsProjector():
+		return &FormatError{Field: "general.architecture", Reason: `is "clip": this is the vision part of a model, not a model; choose the model's own file`, Projector: true}
+	}
+	return nil
+}
+
 // CheckProjector checks that p is a vision projector whose output fits the model f. The rest
 // of it is checked by libmtmd, in the worker process.
 func (f *File) CheckProjector(p *File) error {

@@ -45,6 +45,11 @@ func TestSummary(t *testing.T) {
 			if !got.CanChat() {
 				t.Error("cannot chat")
 			}
+			if got.NewestType != tc.model.Type || got.PreTokenizer != f.Text("tokenizer.ggml.pre") {
+				t.Errorf("newest type %v, pre-tokenizer %q", got.NewestType, got.PreTokenizer)
+			}
+			got.NewestType = 0
+			got.PreTokenizer = ""
 			got.Heads, got.KVHeads, got.Parameters, got.WeightBytes = nil, nil, 0, 0
 			if a, b := toJSON(t, got), toJSON(t, tc.want); a != b {
 				t.Errorf("got  %s\nwant %s", a, b)
@@ -232,7 +237,7 @@ func TestRefused(t *testing.T) {
 		{"shape overflows", llama, tensor("output_norm.weight", func(t *gguf.Tensor) { t.Shape = []uint64{1 << 62, 1 << 62, 4} }), "output_norm.weight shape"},
 		{"shape over the file", llama, tensor("output_norm.weight", func(t *gguf.Tensor) { t.Shape[0] = 1 << 40 }), "output_norm.weight shape"},
 		{"half a block", gemma, tensor("blk.0.attn_q.weight", func(t *gguf.Tensor) { t.Shape = []uint64{16, 4} }), "multiples of 32"},
-		{"type unknown to ggml", llama, tensor("output_norm.weight", func(t *gguf.Tensor) { t.Type = 99 }), "type is 99"},
+		{"type unknown to ggml", llama, tensor("output_norm.weight", func(t *gguf.Tensor) { t.Type = 999 }), "type is 999"},
 		{"type of integers", llama, tensor("output_norm.weight", func(t *gguf.Tensor) { t.Type = 26 }), "type is 26"},
 		{"tensors overlap", llama, tensor("output_norm.weight", func(t *gguf.Tensor) { t.Offset = -64 }), "offset"},
 		{"gap between tensors", llama, tensor("output_norm.weight", func(t *gguf.Tensor) { t.Offset = 64 }), "offset"},

@@ -55,7 +55,7 @@ func (f *File) isShard() bool {
 
 // ReadPart is Read for one file of a model that has several. A shard or an adapter is
 // checked only as far as is possible in isolation, and has no Summary except for a first
-// shard's NeedsEngine: it must pass
+// shard's NeedsEngine and what follows it: it must pass
 // OpenShards or CheckAdapter before it is loaded.
 func ReadPart(r io.ReaderAt, size int64) (*File, error) {
 	f, v, err := newDecoder(r, size).header()
@@ -64,8 +64,8 @@ func ReadPart(r io.ReaderAt, size int64) (*File, error) {
 	}
 	if index, count := f.Shard(); count > 1 && index == 0 {
 		_, _, err = f.architecture()
-		f.NeedsEngine = f.needsEngine()
-	} else if count < 2 && f.Text("general.type") != "adapter" && !f.IsProjector() && !f.IsMTP() {
+		f.noteNeeds()
+	} else if count < 2 && f.Text("general.type") != "adapter" && !f.IsProjector() && !f.IsDrafter() {
 		err = f.check(v)
 	}
 	if err != nil {

@@ -71,7 +71,12 @@ func (d *decoder) tensor(i uint64) (t Tensor) {
 		return t
 	}
 	var err *FormatError
-	if t.Bytes, err = storage(field, t.Type, t.Shape, d.size); err != nil {
+	if t.Type.isNewer() { // place finds its size; this bounds its shape, at one bit for each weight
+		_, err = product(field, layout{t.Type.String(), 1, 1}, t.Shape, 8*min(d.size, 1<<56))
+	} else {
+		t.Bytes, err = storage(field, t.Type, t.Shape, d.size)
+	}
+	if err != nil {
 		d.err = err
 	}
 	if offset > d.size {
@@ -87,6 +92,11 @@ func storage(field string, t TensorType, shape []uint64, limit uint64) (int64, *
 	if !ok {
 		return 0, refuse(field+" type", "is %d, which is not a type of weights", uint32(t))
 	}
+	return product(field, l, shape, limit)
+}
+
+// product is storage for a layout.
+func product(field string, l layout, shape []uint64, limit uint64) (int64, *FormatError) {
 	if shape[0]%l.block != 0 {
 		return 0, refuse(field+" shape", "is %v, rows of %s are allowed in multiples of %d", shape, l.name, l.block)
 	}
@@ -95,11 +105,11 @@ func storage(field string, t TensorType, shape []uint64, limit uint64) (int64, *
 		if i == 0 {
 			dim /= l.block
 		}
-		over, product := bits.Mul64(n, dim)
-		if dim == 0 || over != 0 || product > limit {
+		over, next := bits.Mul64(n, dim)
+		if dim == 0 || over != 0 || next > limit {
 			return 0, refuse(field+" shape", "is %v in %s, allowed are sizes of 1 to the %d bytes of the file", shape, l.name, limit)
 		}
-		n = product
+		n = next
 	}
 	return int64(n), nil
 }
@@ -111,6 +121,7 @@ func (f *File) place(headerEnd uint64) *FormatError {
 		return refuse("tensor count", "is 0: the file is incomplete")
 	}
 	f.DataOffset = padded(int64(headerEnd), f.Alignment)
+	f.sizeNewerTypes()
 	expect := int64(0)
 	for i := range f.Tensors {
 		t := &f.Tensors[i]

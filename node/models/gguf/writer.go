@@ -62,6 +62,12 @@ func (w *Writer) Stream(name string, t TensorType, shape []uint64, write func(io
 	w.tensors = append(w.tensors, tensorData{Tensor: Tensor{Name: name, Type: t, Shape: slices.Clone(shape), Bytes: size}, write: write})
 }
 
+// Declare adds a tensor of t.Bytes, whose type may be unknown, for callers of Layout.
+func (w *Writer) Declare(t Tensor) {
+	t.Offset = 0
+	w.tensors = append(w.tensors, tensorData{Tensor: t})
+}
+
 // Floats adds a tensor and encodes its elements as F32, F16 or Q8_0.
 func (w *Writer) Floats(name string, t TensorType, shape []uint64, values []float32) {
 	data, err := Encode(t, values)
