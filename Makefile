@@ -34,7 +34,7 @@ LDFLAGS := -s -w -X tandem/node.Version=$(VERSION)
 PREFIX ?= /usr/local
 export TANDEM_TEST_ENGINE ?= $(CURDIR)/build/engine
 
-.PHONY: help cgo-flags typecheck test-macos test-windows run build model engine install uninstall check check-go test test-full test-deps test-go test-race test-virtual test-simulation test-weeks test-weeks-habits test-weeks-random simulate test-long test-virtual-race test-model test-compat test-upgrade test-upgrade-access test-install test-vm test-open-webui lint-workflow test-web test-e2e test-e2e-full test-gpu test-architectures vet lint lint-scripts bench bench-kv bench-peers bench-dynamo bench-pool bench-tools bench-constrained bench-mtp bench-pipeline bench-groups bench-start bench-transfer netlab fuzz soak soak-cluster backends release image webui clean
+.PHONY: help cgo-flags typecheck test-macos test-windows run build model engine install uninstall check check-go test test-full test-deps test-go test-race test-virtual test-simulation test-weeks test-weeks-habits test-weeks-random simulate test-long test-virtual-race test-model test-compat test-upgrade test-upgrade-access test-install test-vm test-open-webui lint-workflow test-web test-e2e test-e2e-full test-gpu test-abi test-architectures vet lint lint-scripts bench bench-kv bench-peers bench-dynamo bench-pool bench-tools bench-constrained bench-mtp bench-pipeline bench-groups bench-start bench-transfer netlab fuzz soak soak-cluster backends release image webui clean
 
 help: ## list the targets
 	@grep -E '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{ printf "%-20s%s\n", $$1, $$2 }'
@@ -188,8 +188,8 @@ $(VM)/share/old.deb:
 	git -C "$$source" checkout --quiet $$(awk '$$1 == "0.3.0" { print $$2 }' VERSIONS) && \
 	"$$source/tools/release/release.sh" x86-64-v3 && install -D -m 644 "$$source"/build/release/*.deb $@
 
-lint-workflow: ## check the release workflow with actionlint
-	go run github.com/rhysd/actionlint/cmd/actionlint@v1.7.7 .github/workflows/release.yaml
+lint-workflow: ## check the workflows with actionlint
+	go run github.com/rhysd/actionlint/cmd/actionlint@v1.7.7 .github/workflows/*.yaml
 
 build/upgrade/tandem-%: COMMIT = $(or $(shell awk '$$1 == "$*" { print $$2 }' VERSIONS),$*)
 build/upgrade/tandem-%:
@@ -225,8 +225,17 @@ test-macos: engine ## on Linux: build for Apple silicon without Metal, and check
 test-gpu: engine ## both engines on a GPU, or on Mesa's software Vulkan, against the CPU
 	tools/test-gpu.sh
 
-test-architectures: engine ## every architecture of llama.cpp: memory against the estimate, reuse against llama-server (as root)
-	sysroot=$$(tools/engine/test-sysroot.sh) && python3 tools/e2e/sweep.py --node bin/node --engine "$$sysroot"
+test-abi: ## the driver's declarations against the headers in TANDEM_TEST_HEADERS, for the engine in TANDEM_TEST_ENGINE
+	go test -v -tags '$(TAGS)' -run '^TestABI$$' ./node/engine/stock
+
+SWEPT := $(abspath build/architectures)
+test-architectures: $(if $(SWEEP_ENGINE),build,engine) ## every architecture of llama.cpp: memory, reuse and pipeline stages (as root, or with SWEEP_ENGINE=DIR)
+	rm -rf $(SWEPT)
+	mkdir -p $(SWEPT)
+	engine=$(or $(SWEEP_ENGINE),$$(tools/engine/test-sysroot.sh)) && \
+	{ python3 tools/e2e/sweep.py --node bin/node --engine "$$engine" --out $(SWEPT); reuse=$$?; } && \
+	TANDEM_TEST_ENGINE=$$(realpath "$$engine") go test -tags '$(TAGS)' -timeout 60m -run '^TestSweep$$' ./node/internal/stagecheck -samples $(SWEPT) $(SWEEP_FLAGS) && \
+	exit $$reuse
 
 vet:
 	@test -z "$$(gofmt -l $$(git ls-files '*.go'))" || { gofmt -l $$(git ls-files '*.go'); echo 'run gofmt -w on these'; exit 1; }

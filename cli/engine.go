@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -48,6 +49,8 @@ const chosenFile = ".chosen"
 // engineInstaller is one run of `tandem engine install`.
 type engineInstaller struct {
 	backend, mirror string
+	version         string           // of --version; "": the pinned release
+	release         *install.Release // that it means
 	digests         []string
 	ifGPU           bool
 	store           install.Store
@@ -79,6 +82,9 @@ func (a *app) engineInstallCommand() *cobra.Command {
 			if in.skips(backends) {
 				return nil
 			}
+			if err := in.findRelease(cmd, archives); err != nil {
+				return err
+			}
 			bar := newProgress(a.env)
 			in.store.Progress = func(status string, done, total int64) {
 				bar.show(api.PullProgress{Status: status, Completed: done, Total: total})
@@ -87,6 +93,9 @@ func (a *app) engineInstallCommand() *cobra.Command {
 			bar.close()
 			if err != nil {
 				return err
+			}
+			if in.release != nil {
+				return in.reportNewer(a.env.Out, name, asJSON)
 			}
 			if in.store.DataDir == platform.SystemDir() {
 				// An engine that the service has taken over would take precedence.
@@ -98,18 +107,23 @@ func (a *app) engineInstallCommand() *cobra.Command {
 				return printJSON(a.env.Out, map[string]any{"name": name, "dir": install.Current(in.store.DataDir), "devices": in.devices})
 			}
 			fmt.Fprintf(a.env.Out, "installed %s\n", install.Current(in.store.DataDir))
-			for _, r := range in.results {
-				if r.Err == nil {
-					fmt.Fprintf(a.env.Out, "  %v; %s\n", r, humanize.IBytes(uint64(r.Device.TotalBytes)))
-				}
-			}
+			in.printResults(a.env.Out)
 			return line("Nodes use it, without a restart, for a GPU, for vision and for recent architectures; `tandem status` shows each model's engine.")(a.env.Out)
 		}}
 	cmd.Flags().StringVar(&in.backend, "backend", "auto", "auto, cuda, cuda13, rocm, vulkan, metal or cpu")
-	cmd.Flags().StringVar(&in.mirror, "mirror", install.ReleaseURL, "URL or directory with the release's archives")
+	cmd.Flags().StringVar(&in.mirror, "mirror", install.ReleaseURL, "URL or directory with the release's archives; with --version, a mirror of GitHub's list of releases")
+	cmd.Flags().StringVar(&in.version, "version", "", "add an untested llama.cpp for the models that "+install.Version+" does not know: latest, a release or a build")
 	cmd.Flags().StringSliceVar(&in.digests, "sha256", nil, "digest of each archive, in order; those of the release are built in")
 	cmd.Flags().BoolVar(&in.ifGPU, "if-gpu", false, "do nothing if there is no GPU, or an engine other than the CPU fallback is installed")
 	return jsonFlag(cmd, &asJSON)
+}
+
+func (in *engineInstaller) printResults(out io.Writer) {
+	for _, r := range in.results {
+		if r.Err == nil {
+			fmt.Fprintf(out, "  %v; %s\n", r, humanize.IBytes(uint64(r.Device.TotalBytes)))
+		}
+	}
 }
 
 // skips reports whether --if-gpu leaves nothing to do.
@@ -171,10 +185,10 @@ func (in *engineInstaller) run(ctx context.Context, archives, detected []string)
 			}
 		}
 		var assets []install.Asset
-		if assets, err = install.Assets(in.mirror, platform.Name, backend); err != nil {
+		if assets, err = in.assets(backend); err != nil && !errors.Is(err, install.ErrUnusable) {
 			return "", usageError{err}
 		}
-		unfit := in.machine.Check(platform.Name, backend)
+		unfit := cmp.Or(err, in.machine.Check(platform.Name, backend))
 		if ownBuild := chosen && len(in.digests) > 0; unfit != nil && !ownBuild {
 			err = unfit
 		} else if name, err = in.install(ctx, backend, assets, chosen); !errors.Is(err, install.ErrUnusable) || errors.Is(err, node.ErrInconclusive) {
@@ -228,7 +242,7 @@ func (in *engineInstaller) install(ctx context.Context, backend string, assets [
 	for i, digest := range in.digests {
 		assets[i].SHA256 = digest
 	}
-	return in.store.Install(ctx, backend, assets, func(dir string) error {
+	return in.add(ctx, backend, assets, func(dir string) error {
 		if err := in.test(ctx, dir); err != nil {
 			return err
 		}
@@ -268,6 +282,8 @@ func (a *app) engineListCommand() *cobra.Command {
 				state := "unused"
 				if e.Current {
 					state = "current"
+				} else if e.Newer {
+					state = "for newer models"
 				}
 				t.row(e.Name, humanize.IBytes(uint64(e.Bytes)), state, e.Dir)
 			}
@@ -290,6 +306,7 @@ func (a *app) installedEngines() (engines []install.Engine, owners []install.Sto
 		}
 		for _, e := range found {
 			e.Current = e.Current && !slices.ContainsFunc(engines, func(earlier install.Engine) bool { return earlier.Current })
+			e.Newer = e.Newer && !slices.ContainsFunc(engines, func(earlier install.Engine) bool { return earlier.Newer })
 			engines, owners = append(engines, e), append(owners, store)
 		}
 	}

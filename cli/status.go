@@ -138,6 +138,12 @@ func printGPUs(out io.Writer, s node.Status) {
 func printEngine(out io.Writer, s node.Status) {
 	if s.Engine.Stock != "" {
 		fmt.Fprintf(out, "engine: %s in %s; default: %s\n", s.Engine.Stock, s.Engine.Dir, s.Engine.Default)
+		for i, b := range s.Engine.Builds {
+			if i > 0 {
+				fmt.Fprintf(out, "engine for newer models: %s in %s\n", b.Name, b.Dir)
+			}
+			printFeaturesOff(out, b.Name, b.Off)
+		}
 		for _, m := range s.Models {
 			if m.Engine != s.Engine.Default {
 				fmt.Fprintf(out, "engine of %s: %s\n", m.Name, m.Engine)

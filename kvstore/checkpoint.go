@@ -34,7 +34,7 @@ func (s *Store) Retire(chain []block.ID, restores int) {
 func (s *Store) anchors(infos []prefix.Info) map[block.ID]block.ID {
 	anchors := map[block.ID]block.ID{}
 	for _, n := range infos {
-		if n.Count != 1 || s.opts.Key.NextPart(n.Parent) != n.ID {
+		if n.Count != 1 || s.opts.Key.NextPart(n.Parent) != n.ID && s.opts.Key.LastPart(n.Parent) != n.ID {
 			continue
 		}
 		anchors[n.ID] = n.Parent

@@ -8,6 +8,7 @@ import (
 
 	"tandem/internal/household"
 	"tandem/node"
+	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
 	"tandem/node/nodetest"
 )
@@ -27,6 +28,28 @@ func completeRaw(t *testing.T, n testNode, prompt string, tokens int) (string, i
 		}
 	}](t, n, "/v1/completions", fmt.Sprintf(`{"model":"tiny","prompt":%s,"max_tokens":%d,"temperature":0}`, quote(prompt), tokens), 200)
 	return r.Choices[0].Text, r.Usage.Details.Cached
+}
+
+// wholeModel saves only whole sequences, which have two parts from 500 tokens on.
+var wholeModel = enginetest.Options{Whole: engine.WholeStates{Bytes: 64, TokenBytes: 2 << 10}, TokenTime: time.Millisecond}
+
+func TestWholeStatesComeFromAPeer(t *testing.T) {
+	household.Run(t, func(t *testing.T, h *household.House) {
+		holder := h.Start(tinySpec(h, wholeModel, "--kv-ram 16MiB"))
+		prompt := strings.Repeat("a long story. ", 50)
+		completeRaw(t, holder, prompt, 1)
+		stored(holder, 10+2)
+		cold := startReference(h)
+		fresh := startNamed(h, "n2", holder.Spec)
+		fresh.Until("it knows the holder", func(node.Status) bool { return fresh.Holders(nodetest.Model) > 0 })
+		drain(t, holder, fresh)
+		want, _ := completeRaw(t, cold, prompt+" Go on.", 20)
+		if got, cached := completeRaw(t, fresh, prompt+" Go on.", 20); got != want || cached != 640 {
+			t.Errorf("%q with %d tokens cached, want %q with 640", got, cached, want)
+		}
+		fresh.AtRest()
+		holder.AtRest()
+	})
 }
 
 func TestCheckpointsComeFromAPeer(t *testing.T) {
@@ -60,11 +83,15 @@ func TestCheckpointsComeFromAPeer(t *testing.T) {
 }
 
 // A stream that moves to another node resumes at the checkpoint of its prefill node.
-func TestCheckpointsSurviveFailover(t *testing.T) {
+func TestCheckpointsSurviveFailover(t *testing.T) { testFailoverFromCheckpoint(t, hybridModel) }
+
+func TestWholeStatesSurviveFailover(t *testing.T) { testFailoverFromCheckpoint(t, wholeModel) }
+
+func testFailoverFromCheckpoint(t *testing.T, model enginetest.Options) {
 	household.Run(t, func(t *testing.T, h *household.House) {
 		const flags = "--kv-ram 16MiB --disagg always --role "
-		decoder := tinySpec(h, hybridModel, flags+"decode")
-		nodes := startMachines(h, tinySpec(h, hybridModel, flags+"prefill"), decoder, decoder)
+		decoder := tinySpec(h, model, flags+"decode")
+		nodes := startMachines(h, tinySpec(h, model, flags+"prefill"), decoder, decoder)
 		const more = `,"max_tokens":300`
 		want := referenceStream(t, h, prompted(1), more)
 		resp := openChat(t, t.Context(), nodes[0], prompted(1), more)

@@ -19,7 +19,7 @@ type SelfTestResult = engines.Result
 // SelfTestEngine runs the built-in model on the stock engine in a directory. The first result is
 // the CPU's. If that passes, each GPU follows: it must agree with the CPU and restore KV.
 func SelfTestEngine(ctx context.Context, dir string) ([]SelfTestResult, error) {
-	return engines.SelfTest(ctx, dir)
+	return engines.SelfTest(ctx, dir, driverOf(Config{}))
 }
 
 // DriverRemedy is the advice for a GPU that fails the self-test.

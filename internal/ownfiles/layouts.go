@@ -43,7 +43,7 @@ var dataDirEntries = []string{
 	`history/original/((totals|key-usage)\.json|requests(\.1)?\.jsonl)?`,
 	`history/peers/([0-9a-f]{32}\.json` + temporary + `)?`,
 	`sleepers/([0-9a-f]{32}` + temporary + `)?`,
-	`engines/(\.lock|\.staging-link@?|current-\d+\.\d+\.\d+@?|` + EngineDownloadName + `)?`,
+	`engines/(\.lock|\.staging-link@?|current-(\d+\.\d+\.\d+|newer)@?|` + EngineDownloadName + `)?`,
 	`engines/(` + EngineName + `|` + StagedEngineName + `|\.staging)/.*`,
 }
 

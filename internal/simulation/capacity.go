@@ -39,6 +39,9 @@ func (m Model) file(version int) ([]byte, error) {
 	}
 	w := build()
 	w.Set(enginetest.WeightsKey, weights(m.Name, version))
+	if m.Whole {
+		w.Set(enginetest.WholeKey, uint64(700)) // bytes for each token: the longest prompts take two parts
+	}
 	return w.Bytes()
 }
 

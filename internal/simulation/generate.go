@@ -165,6 +165,8 @@ func (g *generator) addModels() {
 			m.Layers = int((largest-baseMiB)/layerMiB) + 1 + g.IntN(3)
 		case i == 1 && g.oneIn(3):
 			m.Layers, m.Embedder = 1, true
+		case i == 2:
+			m.Whole = true
 		}
 		for _, name := range present {
 			if name != m.On[0] && g.oneIn(3) {

@@ -38,6 +38,7 @@ type Model struct {
 	Name     string   `json:"name"`
 	Layers   int      `json:"layers"`
 	Embedder bool     `json:"embedder,omitempty"`
+	Whole    bool     `json:"whole,omitempty"`    // its prefix cache consists of whole-sequence states
 	Imported bool     `json:"imported,omitempty"` // it exists only after an Import
 	On       []string `json:"on"`                 // the machines that pull it at the beginning
 }

@@ -53,7 +53,9 @@ func StateFingerprint(model Fingerprint) Fingerprint {
 func (k Key) NextPart(parent ID) ID { return k.Next(parent, []Token{StateToken}) }
 
 // IsPart reports whether the block is part of a checkpoint.
-func (h Header) IsPart() bool { return len(h.Tokens) == 1 && h.Tokens[0] == StateToken }
+func (h Header) IsPart() bool {
+	return len(h.Tokens) == 1 && (h.Tokens[0] == StateToken || h.Tokens[0] == LastPartToken)
+}
 
 // Checkpoints names the checkpoints of one prompt.
 type Checkpoints struct {
@@ -62,6 +64,7 @@ type Checkpoints struct {
 	Blocks      []ID // the Chain of Tokens
 	BlockTokens int
 	StateBytes  int
+	Whole       bool // they are whole-sequence states, for which Parts and Suffix do not apply
 }
 
 // Anchor is the id of the block that ends at pos, which is at least BlockTokens. It is a
@@ -82,11 +85,28 @@ func (c Checkpoints) Parts(pos int) []ID {
 
 // Suffix is what the checkpoint at pos needs after its full blocks: the short block, if
 // any, and the parts.
-func (c Checkpoints) Suffix(pos int) []ID {
+func (c Checkpoints) Suffix(pos int) []ID { return c.WithShortBlock(pos, c.Parts(pos)) }
+
+// WithShortBlock puts the anchor of the checkpoint at pos before its parts, unless it is a full block.
+func (c Checkpoints) WithShortBlock(pos int, parts []ID) []ID {
 	if pos%c.BlockTokens == 0 {
-		return c.Parts(pos)
+		return parts
 	}
-	return append([]ID{c.Anchor(pos)}, c.Parts(pos)...)
+	return append([]ID{c.Anchor(pos)}, parts...)
+}
+
+// HeldParts returns the parts of the checkpoint at pos if a store holds them all and its short
+// block, and otherwise nil.
+func (c Checkpoints) HeldParts(pos int, holds func(ID) bool) (parts []ID) {
+	if anchor := c.Anchor(pos); c.Whole {
+		parts = c.Key.heldWholeParts(anchor, holds)
+	} else if holds(c.Key.NextPart(anchor)) {
+		parts = c.Parts(pos)
+	}
+	if parts == nil || slices.ContainsFunc(c.WithShortBlock(pos, parts), func(id ID) bool { return !holds(id) }) {
+		return nil
+	}
+	return parts
 }
 
 // Latest is the last position up to most with a complete checkpoint in a store that has the
@@ -94,12 +114,11 @@ func (c Checkpoints) Suffix(pos int) []ID {
 // near the end of the run, where an earlier prompt or response has ended.
 func (c Checkpoints) Latest(run, most int, holds func(ID) bool) int {
 	size := c.BlockTokens
-	lacks := func(id ID) bool { return !holds(id) }
 	for pos := min(most, len(c.Tokens), (run+1)*size-1); pos >= size; pos-- {
 		if pos < (run-1)*size {
 			pos -= pos % size
 		}
-		if holds(c.Key.NextPart(c.Anchor(pos))) && !slices.ContainsFunc(c.Suffix(pos), lacks) {
+		if c.HeldParts(pos, holds) != nil {
 			return pos
 		}
 	}

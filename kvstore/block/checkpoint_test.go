@@ -41,3 +41,18 @@ func TestLatestCheckpointIsComplete(t *testing.T) {
 		}
 	}
 }
+
+func TestWholeStateIsHeldOnlyWithItsLastPart(t *testing.T) {
+	c := block.Checkpoints{Key: block.Key{1}, Tokens: make([]block.Token, 100), BlockTokens: 8, StateBytes: 4, Whole: true}
+	c.Blocks = c.Key.Chain(block.ID{1}, c.Tokens, 8)
+	for bytes, count := range map[int]int{1: 1, block.RowBytesMax: 1, block.RowBytesMax + 1: 2, 5 * block.RowBytesMax: 5} {
+		parts := c.WholeParts(43, bytes)
+		all := c.WithShortBlock(43, parts)
+		for lost := range len(all) + 1 {
+			held := c.HeldParts(43, func(id block.ID) bool { return slices.Contains(all, id) && slices.Index(all, id) != lost })
+			if len(parts) != count || slices.Equal(held, parts) != (lost == len(all)) || held != nil && lost < len(all) {
+				t.Errorf("%d bytes in %d parts, without block %d: %d are held", bytes, len(parts), lost, len(held))
+			}
+		}
+	}
+}

@@ -49,7 +49,7 @@ func finite(t Type, rows []byte) bool {
 	case Q4_0:
 		return finiteScales(rows, 18)
 	}
-	return false
+	return t == Opaque
 }
 
 // finite16 reads 8 bytes at a time. Whether the loop may stop early does not

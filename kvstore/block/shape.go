@@ -13,6 +13,8 @@ const (
 	Q8_0 Type = 8
 	// F32 is for recurrent state. ggml numbers it 0, which stays invalid here.
 	F32 Type = 256
+	// Opaque is for whole-sequence states. A value is one byte of any content.
+	Opaque Type = 257
 )
 
 // group tells how many numbers share a scale and how many bytes they take; zeros if
@@ -23,6 +25,8 @@ func (t Type) group() (values, bytes int) {
 		return 1, 2
 	case F32:
 		return 1, 4
+	case Opaque:
+		return 1, 1
 	case Q4_0:
 		return 32, 18
 	case Q8_0:
@@ -38,6 +42,8 @@ func (t Type) String() string {
 		return "f16"
 	case F32:
 		return "f32"
+	case Opaque:
+		return "opaque"
 	case Q4_0:
 		return "q4_0"
 	case Q8_0:
@@ -65,7 +71,7 @@ func (r Row) Bytes() int {
 func (r Row) validate(kind string, layer, least int) error {
 	values, bytes := r.Type.group()
 	if values == 0 {
-		return fmt.Errorf("%w: type of %s in layer %d is %d; allowed: 1 (f16), 2 (q4_0), 8 (q8_0), 256 (f32)", ErrInvalid, kind, layer, uint32(r.Type))
+		return fmt.Errorf("%w: type of %s in layer %d is %d; allowed: 1 (f16), 2 (q4_0), 8 (q8_0), 256 (f32), 257 (opaque)", ErrInvalid, kind, layer, uint32(r.Type))
 	}
 	if most := RowBytesMax / bytes * values; r.Values < least || r.Values > most || r.Values%values != 0 {
 		return fmt.Errorf("%w: %s in layer %d has %d values; allowed for %v: multiples of %d from %d to %d", ErrInvalid, kind, layer, r.Values, r.Type, values, least*values, most)

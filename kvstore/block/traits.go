@@ -48,6 +48,10 @@ type Traits struct {
 	Adapters []Adapter // in the order in which they are applied
 
 	StateBytes int `json:",omitempty"` // of the recurrent state; 0: the model has none
+
+	// WholeTokenBytes, unless 0, says that checkpoints are whole-sequence states, which have about
+	// StateBytes and so many more for each token.
+	WholeTokenBytes int `json:",omitempty"`
 }
 
 // LongRope is which of its two sets of rope factors a LongRope model uses: the
@@ -102,6 +106,7 @@ const (
 	tagLongRope
 	tagAdapter    // once for each
 	tagStateBytes // only if there is a state
+	tagWhole      // only for whole-sequence states
 )
 
 // Tags of the fields of an adapter.
@@ -166,6 +171,9 @@ func (t Traits) appendFields(b []byte) []byte {
 	}
 	if t.StateBytes != 0 {
 		b = appendInts(b, tagStateBytes, t.StateBytes)
+	}
+	if t.WholeTokenBytes != 0 {
+		b = appendInts(b, tagWhole, t.WholeTokenBytes)
 	}
 	return b
 }

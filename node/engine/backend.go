@@ -140,6 +140,8 @@ type Info struct {
 	// OpaqueState reports a recurrent model without StateBytes whose backend is an
 	// OpaqueCheckpointer.
 	OpaqueState bool `json:",omitempty"`
+	// Whole is set for a model without KV and StateBytes whose backend is a SequenceSaver.
+	Whole WholeStates `json:",omitzero"`
 	// Rollback is how many positions of its last Decode can be removed from a sequence
 	// although CanCut is false.
 	Rollback int

@@ -31,6 +31,7 @@ type cache struct {
 	spareStates   [][]byte // of dropped snapshots; fresh memory takes longer to fault in than to fill
 
 	opaque OpaqueCheckpointer // nil: every state has stateBytes
+	saver  SequenceSaver      // nil: the prefix cache takes rows, or nothing
 }
 
 // entry is one sequence id: empty, in use by a running sequence, or, after its end,
@@ -50,6 +51,7 @@ type entry struct {
 
 	snapshots []*snapshot // in ascending order, at most cache.slotSnapshots
 	stale     bool        // a restore is incomplete: the backend lacks the state, and may hold more rows
+	floor     int         // tokens that were restored as a whole, and cannot be removed
 }
 
 func newCache(b Backend, evicted func(int)) cache {
@@ -67,6 +69,10 @@ func newCache(b Backend, evicted func(int)) cache {
 	if info.OpaqueState {
 		c.opaque, _ = b.(OpaqueCheckpointer)
 	}
+	if saver, ok := b.(SequenceSaver); ok && info.Whole.Used() {
+		c.saver = saver
+		c.slotSnapshots = layout.SlotSnapshots
+	}
 	if remote, ok := b.(RemoteCheckpointer); ok {
 		c.stateBytes = remote.TicketBytes()
 		c.slotSnapshots-- // it takes no local one, and stages bound their snapshots
@@ -78,6 +84,9 @@ func newCache(b Backend, evicted func(int)) cache {
 	}
 	return c
 }
+
+// checkpointed reports whether the prefix cache resumes this model only at checkpoints.
+func (c *cache) checkpointed() bool { return c.states != nil || c.saver != nil }
 
 // match finds the entry that spares most of the given tokens, and how many. The
 // last token is never spared: its logits are wanted. Where the cache cannot be cut
@@ -107,7 +116,7 @@ func (c *cache) holdsRow(en *entry, pos int) bool {
 
 // resumable reports whether an entry holds all rows that position n attends to.
 func (c *cache) resumable(en *entry, n int) bool {
-	return !en.refilling && c.holdsRow(en, max(0, n-c.window))
+	return !en.refilling && n >= en.floor && c.holdsRow(en, max(0, n-c.window))
 }
 
 // whole tells whether taking the first n tokens over leaves nothing behind.
@@ -292,7 +301,7 @@ func (c *cache) grow(en *entry, tokens []Token) {
 // keep makes a running entry resident, unless nobody could want it because
 // another one holds its tokens too.
 func (c *cache) keep(en *entry) {
-	if c.pool > 0 && en.stale { // it may hold rows that nothing counts
+	if en.stale && (c.pool > 0 || c.saver != nil) { // it may hold rows that nothing counts, or none
 		c.drop(en)
 		return
 	}
@@ -324,6 +333,7 @@ func (c *cache) drop(en *entry) {
 	c.dropSnapshots(en, 0)
 	en.owner, en.tokens, en.peak, en.stale, en.refilling = nil, nil, 0, false, false
 	en.stored = false
+	en.floor = 0
 	c.unshare(en, 0)
 	c.backend.Remove(en.id, 0)
 }

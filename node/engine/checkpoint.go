@@ -10,14 +10,36 @@ import (
 // the buffer from which the store is filled.
 type snapshot struct {
 	pos       int
-	state     []byte
+	state     []byte // empty if the entry cannot be rewound to it
+	whole     []byte // a whole-sequence state, until the store or the backend has it
 	transient bool
 	local     bool // never stored, so it needs no block boundary
 	saved     int  // bytes of state that were offered to the store
 	taken     time.Time
 }
 
-func (s *snapshot) unsaved() bool { return !s.local && s.saved < len(s.state) }
+// stored is what the prefix cache takes of a snapshot.
+func (s *snapshot) stored() []byte {
+	if s.whole != nil {
+		return s.whole
+	}
+	return s.state
+}
+
+func (s *snapshot) unsaved() bool { return !s.local && s.saved < len(s.stored()) }
+
+// markSaved notes how many bytes the store has taken. It frees a whole-sequence state after the last.
+func (s *snapshot) markSaved(bytes int) {
+	s.saved = bytes
+	if s.whole != nil && !s.unsaved() {
+		s.forgetWhole()
+	}
+}
+
+func (s *snapshot) forgetWhole() {
+	s.whole = nil
+	s.local = true
+}
 
 // newSnapshot returns a snapshot whose state is still to be filled.
 func (c *cache) newSnapshot(pos int) *snapshot {
@@ -77,9 +99,10 @@ func (e *Engine) checkpointEnd(s *Sequence) {
 	if pos >= s.prompt {
 		since = max(since, s.prompt)
 	}
-	due := pos >= since+e.checkpointGap(s) || pos > p.last && (s.yielding || errors.Is(e.cancelCause(s), ErrHandedOver))
+	resumes := s.yielding || errors.Is(e.cancelCause(s), ErrHandedOver)
+	due := pos >= since+e.checkpointGap(s) || pos > p.last && resumes
 	if due && !e.cache.snapshotsFull(s.entry) && !insideImage(s.tokens, pos) {
-		e.takeCheckpoint(s, stop{pos: pos, transient: true})
+		e.takeCheckpoint(s, stop{pos: pos, transient: true, resumes: resumes})
 	}
 }
 
@@ -90,6 +113,9 @@ func (c *cache) snapshotsFull(en *entry) bool {
 
 func (e *Engine) takeCheckpoint(s *Sequence, at stop) {
 	en := s.entry
+	if e.cache.saver != nil { // a stored snapshot has become a local one, and may be taken again
+		e.cache.dropSnapshots(en, at.pos-1)
+	}
 	e.cache.makeSnapshotRoom(s)
 	snap := e.cache.newSnapshot(at.pos)
 	if err := e.cache.fillSnapshot(en, snap); err != nil {
@@ -97,6 +123,12 @@ func (e *Engine) takeCheckpoint(s *Sequence, at stop) {
 		return
 	}
 	snap.transient, snap.local, snap.taken = at.transient, at.local, e.config.Now()
+	if e.cache.saver != nil {
+		if e.wholeDue(s, at) {
+			e.saveWhole(s, snap)
+		}
+		snap.local = snap.whole == nil
+	}
 	en.snapshots = append(en.snapshots, snap)
 	if !at.local {
 		s.checkpoints.last = snap.pos
@@ -105,6 +137,9 @@ func (e *Engine) takeCheckpoint(s *Sequence, at stop) {
 
 // fillSnapshot exports the state of an entry.
 func (c *cache) fillSnapshot(en *entry, snap *snapshot) error {
+	if c.states == nil {
+		return nil
+	}
 	if c.opaque != nil {
 		size, err := c.opaque.StateSize(en.id)
 		if err != nil {
@@ -131,7 +166,7 @@ func (e *Engine) offerSnapshot(x *exporter, en *entry, snap *snapshot) bool {
 		return false
 	}
 	before := snap.saved
-	snap.saved = x.states.SaveState(Checkpoint{Tokens: en.tokens[:snap.pos], State: snap.state, Transient: snap.transient}, before)
+	snap.markSaved(x.states.SaveState(Checkpoint{Tokens: en.tokens[:snap.pos], State: snap.stored(), Transient: snap.transient}, before))
 	return snap.saved > before
 }
 

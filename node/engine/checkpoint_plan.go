@@ -50,6 +50,7 @@ type stop struct {
 	transient bool // see Checkpoint
 	required  bool // however close the previous one is
 	local     bool // see snapshot
+	resumes   bool // the sequence itself continues from it, here or on another node
 }
 
 func byPosition(a, b stop) int { return cmp.Compare(a.pos, b.pos) }
@@ -60,6 +61,7 @@ type checkpointPlan struct {
 	wanted  []stop // whatever is cached
 	stops   []stop // still ahead, in ascending order
 	last    int    // position of the latest checkpoint that is not local
+	stored  int    // position of the latest whole-sequence state in a prefix cache
 	fork    int    // where the prompt leaves the longest cached one
 	failed  []int  // positions that could not be restored, in descending order
 	arrival *snapshot
@@ -68,7 +70,7 @@ type checkpointPlan struct {
 
 // planCheckpoints finds the positions at which later prompts are likely to branch from s.
 func (e *Engine) planCheckpoints(s *Sequence, r Request) {
-	if e.cache.states == nil || r.Background && !r.Keep {
+	if !e.cache.checkpointed() || r.Background && !r.Keep {
 		return
 	}
 	p := &s.checkpoints
@@ -86,7 +88,7 @@ func (e *Engine) planCheckpoints(s *Sequence, r Request) {
 		}
 	}
 	interval := CheckpointInterval(e.info.StateBytes, e.info.KV.Bytes(), p.block)
-	for pos := interval; pos < s.limit; pos += interval {
+	for pos := interval; pos < s.limit && e.cache.saver == nil; pos += interval { // a whole state repeats all earlier ones
 		p.wanted = append(p.wanted, stop{pos: cutPoint(s.tokens, pos, p.block), required: true})
 	}
 	end := stop{pos: PromptCheckpoint(s.prompt, p.block), transient: true, required: r.Keep}
@@ -106,7 +108,7 @@ func (e *Engine) localStop(s *Sequence) (at stop, wanted bool) {
 	responds := !s.background && !s.awaited()
 	pos, held := s.prompt-localTail, s.entry.snapshots
 	ahead := pos > 0 && pos >= s.computed && (len(held) == 0 || pos > held[len(held)-1].pos)
-	return stop{pos: pos, local: true}, responds && ahead && !remote && !insideImage(s.tokens, pos)
+	return stop{pos: pos, local: true}, responds && ahead && !remote && e.cache.states != nil && !insideImage(s.tokens, pos)
 }
 
 // turnBranches returns the end of a prompt's first turn, usually the system prompt, and the

@@ -1,6 +1,9 @@
 package engine
 
-import "slices"
+import (
+	"fmt"
+	"slices"
+)
 
 // restoreAttempts is how many stored checkpoints a sequence tries, each before the last.
 const restoreAttempts = 3
@@ -21,11 +24,11 @@ func (c *cache) matchRecurrent(tokens []Token, most int, salt string) (state, ro
 		}
 		m := residentPrefix{entry: en, rows: commonPrefix(en.tokens, tokens[:most])}
 		for _, snap := range en.snapshots {
-			if snap.pos <= m.rows && c.resumable(en, snap.pos) {
+			if snap.pos <= m.rows && len(snap.state) > 0 && c.resumable(en, snap.pos) {
 				m.resume = snap.pos
 			}
 		}
-		if en.whole(m.rows) && !en.stale {
+		if (en.whole(m.rows) || c.canCut && c.resumable(en, m.rows)) && !en.stale {
 			m.resume = m.rows
 		}
 		if m.resume > state.resume {
@@ -54,6 +57,7 @@ func (e *Engine) placeRecurrent(s *Sequence) {
 		most := len(s.tokens) - 1 // the logits of the last token are needed
 		state, rows = e.cache.matchRecurrent(s.tokens, most, s.salt)
 		stored, p.fork = s.storedCheckpoint(most)
+		p.stored = stored
 		p.fork = max(p.fork, rows.rows)
 		if s.leader, s.shared = e.checkpointLeader(s, max(stored, state.resume)); s.leader != nil {
 			return
@@ -68,7 +72,7 @@ func (e *Engine) placeRecurrent(s *Sequence) {
 		return
 	}
 	from := cutPoint(s.tokens, min(rows.rows, stored), p.block)
-	if from > 0 && (e.cache.worthKeeping(rows) || !e.cache.resumable(rows.entry, from)) {
+	if from > 0 && (e.cache.saver != nil || e.cache.worthKeeping(rows) || !e.cache.resumable(rows.entry, from)) {
 		from = 0
 	}
 	if from > 0 && e.cache.pool > 0 && len(rows.entry.tokens) > len(s.tokens) { // until the first import, it would hold more than s claims
@@ -160,12 +164,16 @@ func (e *Engine) resume(s *Sequence, en *entry, n int) {
 	s.computed = len(en.tokens)
 }
 
-// rewind cuts an entry to n tokens, where it has a snapshot. Before a restore it needs none:
-// the first import drops the later rows.
+// rewind cuts an entry to n tokens, where a recurrent model has a snapshot. Before a restore it
+// needs none: the first import drops the later rows.
 func (c *cache) rewind(en *entry, n int, restoring bool) (err error) {
 	c.dropSnapshots(en, n)
-	if !restoring && (n < len(en.tokens) || en.stale) {
+	switch {
+	case restoring || n == len(en.tokens) && !en.stale:
+	case !c.canCut:
 		err = c.states.ImportState(en.id, n, en.snapshots[len(en.snapshots)-1].state)
+	case !c.backend.Remove(en.id, n):
+		err = fmt.Errorf("the engine cannot cut a sequence to %d tokens", n)
 	}
 	en.tokens, en.stale = en.tokens[:n], restoring
 	c.unshare(en, n)
@@ -177,7 +185,11 @@ func (e *Engine) importRows(s *Sequence, piece []Rows) error {
 	p := &s.checkpoints
 	if i := slices.IndexFunc(piece, func(r Rows) bool { return r.Tokens == 0 }); i >= 0 && p.arrival != nil {
 		for _, part := range piece[i:] {
-			p.arrived += copy(p.arrival.state[p.arrived:], part.Data)
+			if e.cache.saver == nil {
+				p.arrived += copy(p.arrival.state[p.arrived:], part.Data)
+			} else if err := p.receiveWhole(part.Data); err != nil {
+				return err
+			}
 		}
 		piece = piece[:i]
 	}
@@ -187,16 +199,23 @@ func (e *Engine) importRows(s *Sequence, piece []Rows) error {
 	return e.backend.Import(s.entry.id, s.computed, piece)
 }
 
+func (c *cache) importState(en *entry, snap *snapshot) error {
+	if c.saver != nil {
+		return c.importWhole(en, snap)
+	}
+	return c.states.ImportState(en.id, snap.pos, snap.state)
+}
+
 // restoreState completes the restore of a checkpoint. If that fails, s is placed again, and
 // the rows that did arrive serve an earlier checkpoint.
 func (e *Engine) restoreState(s *Sequence) bool {
 	p, en := &s.checkpoints, s.entry
 	snap := p.arrival
 	p.arrival = nil
-	if s.computed < snap.pos || p.arrived < len(snap.state) {
+	if s.computed < snap.pos || p.arrived == 0 || p.arrived < len(snap.stored()) {
 		e.cache.keep(en)
 		s.entry, s.computed = nil, 0
-	} else if err := e.cache.states.ImportState(en.id, snap.pos, snap.state); err != nil {
+	} else if err := e.cache.importState(en, snap); err != nil {
 		e.config.Hooks.KVFailed(s.label, err)
 		e.giveUp(s)
 	} else {

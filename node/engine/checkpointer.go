@@ -16,7 +16,7 @@ type Checkpointer interface {
 }
 
 // OpaqueCheckpointer is a Checkpointer whose states have an unknown layout and a varying size. A
-// state can only rewind the sequence that it came from, so it never enters the prefix cache.
+// state can only rewind the sequence that it came from. The prefix cache needs a SequenceSaver.
 type OpaqueCheckpointer interface {
 	// StateSize is the size of what ExportState would write now, in bytes.
 	StateSize(seq SeqID) (int, error)

@@ -31,6 +31,10 @@ type Config struct {
 	// Draft is a smaller model that proposes tokens where n-grams do not; nil: none. It
 	// must pass CheckDraft, and its context may be short. The engine closes it.
 	Draft Backend
+	// WholeStateLimit bounds the bytes of the whole-sequence states that wait for the prefix cache,
+	// and so also the size of one. With 0, none is stored.
+	WholeStateLimit int
+
 	Hooks Hooks
 	// Now is the clock of durations and statistics; nil means time.Now.
 	Now func() time.Time

@@ -74,6 +74,9 @@ type LoadOptions struct {
 	UnmappedBytes int64
 	// KeepMapped says that the file has tensors which the stock engine reads on demand.
 	KeepMapped bool
+	// FromDisk makes the stock engine compute on the mapped file and copy no weights, so that a model
+	// may be larger than memory.
+	FromDisk bool
 	// ExpertCacheBytes of GPU memory cache the most used of CPUExperts, on the stock engine.
 	ExpertCacheBytes int64
 	// Outputs is the most entries of one Decode with logits, so that the stock engine reserves
@@ -103,6 +106,8 @@ type LoadOptions struct {
 	MTP string
 	// Stage says which part of a pipeline the file is; the zero value is a whole model.
 	Stage StageOptions
+	// Overrides replace whole numbers in the file's metadata, by key, on the stock engine.
+	Overrides map[string]int
 	// SelfTests is the set of a node's self-tests that a GPU must pass first; 0: all. Drivers ignore it.
 	SelfTests uint8
 

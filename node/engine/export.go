@@ -57,7 +57,7 @@ func (e *Engine) export(x *exporter, en *entry, all bool) (done bool) {
 			if !x.stalled(e.config.Now()) {
 				return false
 			}
-			snap.saved = len(snap.state)
+			snap.markSaved(len(snap.stored()))
 		}
 		x.backlogged = time.Time{}
 	}
@@ -75,16 +75,19 @@ func (x *exporter) stalled(now time.Time) bool {
 func (e *Engine) offerBlock(x *exporter, en *entry, from, to int) bool {
 	room := x.blocks.Room(en.tokens, from, to)
 	if room != nil {
-		x.blocks.Kept(e.cache.holdsRow(en, from) && e.exportBlock(x.label, en, from, to, room))
+		x.blocks.Kept(e.exportBlock(x.label, en, from, to, room))
 	}
 	return room != nil || x.stream == nil || !x.stream.Backlogged()
 }
 
 func (e *Engine) exportBlock(label string, en *entry, from, to int, dst []byte) bool {
 	start := e.config.Now()
-	if e.cache.states != nil && len(e.info.KV.Layers) == 0 { // its blocks only link checkpoints to tokens
+	if e.cache.checkpointed() && len(e.info.KV.Layers) == 0 { // its blocks only link checkpoints to tokens
 		clear(dst)
 		return true
+	}
+	if !e.cache.holdsRow(en, from) {
+		return false
 	}
 	if err := e.backend.Export(en.id, from, to, dst); err != nil {
 		e.config.Hooks.KVFailed(label, err)
@@ -105,7 +108,7 @@ func (e *Engine) keepBlocks(s *Sequence, all bool) (done bool) {
 	if e.checkpointStep(s); s.blocks == nil {
 		return true
 	}
-	compact := e.info.WindowRows > 0
+	compact := e.info.WindowRows > 0 && e.cache.saver == nil
 	done = e.export(&s.exporter, s.entry, all || compact || e.checkpointAwaited(s))
 	if compact {
 		e.throttle(s, !done)
@@ -192,5 +195,10 @@ func (en *entry) endBacklog() {
 	if en.backlog != nil {
 		en.backlog.blocks.Close()
 		en.backlog = nil
+	}
+	for _, snap := range en.snapshots {
+		if snap.whole != nil && en.owner == nil { // nothing would store or free it
+			snap.forgetWhole()
+		}
 	}
 }

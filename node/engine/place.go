@@ -12,7 +12,7 @@ const followMin = 16
 // A leader is always older than its follower, so that there are no circles, and
 // the oldest one computes: somebody always goes on.
 func (e *Engine) place(s *Sequence) {
-	if e.cache.states != nil {
+	if e.cache.checkpointed() {
 		e.placeRecurrent(s)
 		return
 	}

@@ -55,7 +55,7 @@ func (e *Engine) restoreRows() (done bool) {
 	begin := e.config.Now()
 	waiting := slices.ContainsFunc(e.running, (*Sequence).ready)
 	for _, s := range e.running {
-		for s.restoring() && e.nextRows(s) {
+		for s.restoring() && !e.awaitsWhole(s) && e.nextRows(s) {
 			n, spent := len(s.rows), e.config.Now().Sub(begin)
 			if waiting {
 				n = e.pace.restorable(s.rows, e.restoreLimit(s)-spent)
@@ -79,7 +79,7 @@ func (e *Engine) restoreLimit(s *Sequence) time.Duration {
 	if e.pace.restore == 0 {
 		return limit
 	}
-	seconds := float64((s.restoreTo-s.restoreFrom)*e.info.KV.Bytes()+e.info.StateBytes) / e.pace.restore
+	seconds := float64((s.restoreTo-s.restoreFrom)*e.info.KV.Bytes()+e.info.StateBytes+e.info.Whole.At(s.restoreTo)) / e.pace.restore
 	return max(limit, min(time.Duration(seconds*float64(time.Second))/restoreSteps, e.config.StepTime))
 }
 

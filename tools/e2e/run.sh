@@ -11,7 +11,7 @@ set -euo pipefail
 root=$(cd "$(dirname "$0")/../.." && pwd)
 cd "$root"
 tier=${1:-}
-parts=(networks small trained converted calls routing clients) # each is a function part_NAME
+parts=(networks small trained converted calls models routing clients) # each is a function part_NAME
 if [ "$tier" = parts ]; then
   echo "${parts[*]}"
   exit 0
@@ -91,6 +91,15 @@ part_calls() {
   done
   unless=$([ -f "$sdks/requirements.txt" ] || echo "pip could not install the SDKs") PATH=$sdks/bin:$PATH \
     in_namespaces "tool loops and reasoning of trained models" 1800 trained.py --models build --agents "$agents"
+}
+
+part_models() {
+  local older=$root/build/_engine/b9222 repository
+  [ -d "$older" ] || timeout 600 micromamba create -q -y -p "$older" --override-channels -c conda-forge 'llama.cpp=9222=cpu*' || true
+  script "other builds of llama.cpp" 900 other_engines.py --engine "$engine" --model "$model" --older "$older/lib"
+  for repository in ibm-granite/granite-4.0-350m ibm-granite/granite-3.1-1b-a400m-instruct HuggingFaceTB/SmolLM3-3B; do
+    script "${repository#*/} in two and three stages" 1800 trained_stages.py --engine "$engine" --model "$(timeout 1800 tools/smollm2.sh build $repository)"
+  done
 }
 
 # The steps of the last two parts depend on measured speeds.

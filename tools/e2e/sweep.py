@@ -1,9 +1,9 @@
 """Runs every architecture that llama.cpp's test-llama-archs generates, beside llama-server, and prints a table:
-the estimate against the buffers that llama.cpp allocates, and the tokens reused by a second turn and after a restart.
+the estimate against the buffers that llama.cpp allocates, and the tokens reused by a second turn, after a restart and from a peer.
 
-    sweep.py --node bin/node --engine SYSROOT [--only REGEX]
+    sweep.py --node bin/node --engine DIR [--only REGEX] [--out DIR]
 
-SYSROOT has Debian's llama.cpp-tests; tools/engine/test-sysroot.sh makes one.
+The engine needs test-llama-archs. tools/engine/test-sysroot.sh makes one with Debian's llama.cpp-tests.
 """
 
 import argparse
@@ -12,6 +12,7 @@ import math
 import os
 import random
 import re
+import shutil
 import struct
 import subprocess
 import sys
@@ -24,18 +25,19 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import Any, BinaryIO
 
-from localnode import HTTP, LocalNode, free_port
+from localnode import HTTP, LocalNode, await_peer, free_port
 
 RUN = str(Path(__file__).parents[1] / "engine/run.sh")
 CONTEXT, SLOTS = 16384, 2  # enough for the KV cache to outweigh the fixed part of the estimate
-PROMPT, RESPONSE = 84, 3  # tokens
+PROMPT, RESPONSE = 276, 3  # tokens; a node asks a peer for no fewer than 256
 # A checkpoint for the prefix cache lies at a block boundary, at least 16 tokens before the end of the prompt.
 CHECKPOINT = (PROMPT - 16) // 64 * 64
 LOGPROB_TOLERANCE = 0.02  # kernels round by batch size; some random models amplify that, in llama-server too
 MIB = 1 << 20
 UNSET = re.compile(rb"\.pooling_type\x04\0\0\0\xff{4}|\.dimension_sections\x09\0\0\0[\x04\x05]\0\0\0\x04\0{23}")
+POSITIONS = b"position_embd.weight"
 MINUS_INFINITY = struct.pack("<If", 6, -math.inf)
 BUFFER = re.compile(r"(\S+) +(model|output|compute|KV|RS|(?:\w+ )+?state) buffer size = +([\d.]+) MiB")
 
@@ -48,20 +50,35 @@ class Row:
     reused: list[int] = field(default_factory=list)  # by a turn that repeats the response, and by one that does not
     reference: list[int] = field(default_factory=list)  # the same in llama-server
     restart: int = 0
+    peer: int = 0
+    first: Any = None  # the response to the first prompt
+    tolerance: float = 0
     note: str = ""
     faults: list[str] = field(default_factory=list)
 
     def __str__(self) -> str:
         turns = " | ".join(f"{a} / {b}" for a, b in zip(self.reused, self.reference, strict=False)) or " | "
         verdict = "FAIL: " + "; ".join(self.faults) if self.faults else self.note
-        return f"| {self.name} | {self.estimate:.0f} | {self.measured:.0f} | {turns} | {self.restart} | {verdict} |"
+        return f"| {self.name} | {self.estimate:.0f} | {self.measured:.0f} | {turns} | {self.restart} | {self.peer} | {verdict} |"
+
+    def repeat(self, when: str, *nodes: LocalNode) -> int:
+        """Sends the first prompt to the first of some nodes, and returns the least tokens that one of them did not compute."""
+        before = [node.computed() for node in nodes]
+        response = complete(nodes[0].base, self.name, tokens(1, PROMPT))
+        computed = [node.computed() - count for node, count in zip(nodes, before, strict=True)]
+        if max(computed) > PROMPT - CHECKPOINT or computed[0] == 0:
+            self.faults.append(f"{when}, {computed} tokens are computed")
+        drift = difference(response, self.first)
+        if response["tokens"] != self.first["tokens"] or drift > self.tolerance:
+            self.faults.append(f"{when}, it writes {response['tokens']} for {self.first['tokens']}; log-probabilities differ by {drift:.2g}")
+        return PROMPT - max(computed)
 
 
 def prepare(path: Path) -> int:
     """Makes a generated file like a converted one, and returns its context.
 
     The generator also writes the placeholders of unset values, which no published file has.
-    The trained context is raised, except for learned positions.
+    The trained context is raised; with learned positions, it is doubled.
     """
     with path.open("r+b") as f:
         header = f.read(MIB)
@@ -73,11 +90,26 @@ def prepare(path: Path) -> int:
             f.write(struct.pack("<If", 6, -1e30))
         key = re.search(rb"\.context_length\x04\0\0\0", header)
         assert key, f"{path} has no context length"
-        if b"position_embd.weight" in header:
-            return int(struct.unpack_from("<I", header, key.end())[0])
+        context = double_positions(f, header) if POSITIONS in header else CONTEXT
         f.seek(key.end())
-        f.write(struct.pack("<I", CONTEXT))
-    return CONTEXT
+        f.write(struct.pack("<I", context))
+    return context
+
+
+def double_positions(f: BinaryIO, header: bytes) -> int:
+    """Replaces the table of learned positions by a 16-bit one with twice the rows, and returns their number."""
+    entry = header.index(POSITIONS) + len(POSITIONS)
+    _, width, rows, _, offset = struct.unpack_from("<IQQIQ", header, entry)
+    end = header.index(b"token_embd.weight") - 8  # the first tensor
+    for _ in range(struct.unpack_from("<Q", header, 8)[0]):
+        end += 8 + struct.unpack_from("<Q", header, end)[0]
+        end += 4 + 8 * struct.unpack_from("<I", header, end)[0] + 12
+    f.seek(entry)
+    f.write(struct.pack("<IQQI", 2, width, 2 * rows, 1))
+    f.seek(end + -end % 32 + offset)
+    generator = random.Random(1)
+    f.write(b"".join(struct.pack("<e", generator.gauss(0, 0.01)) for _ in range(2 * rows * width)))
+    return int(2 * rows)
 
 
 def post(base: str, path: str, body: object) -> Any:
@@ -102,16 +134,17 @@ def reused(response: Any) -> int:
     return int(response["timings"]["cache_n"])
 
 
-def converse(base: str, model: str) -> tuple[list[int], float]:
-    """Returns the tokens reused by both kinds of second turn, and how much reuse changed the last response."""
+def converse(base: str, model: str) -> tuple[Any, list[int], float]:
+    """Returns the first response, the tokens reused by both kinds of second turn, and how much reuse changed the last response."""
     counts = []
     first = tokens(1, PROMPT)
-    response = complete(base, model, first)["tokens"]
+    opening = complete(base, model, first)
+    response = opening["tokens"]
     for sent in response, [3 + (token + 1) % 100 for token in response]:
         prompt = first + sent + tokens(2, 6)
         last = complete(base, model, prompt)
         counts.append(reused(last))
-    return counts, difference(last, complete(base, model, prompt, cached=False))
+    return opening, counts, difference(last, complete(base, model, prompt, cached=False))
 
 
 def difference(a: Any, b: Any) -> float:
@@ -147,12 +180,12 @@ def measure(node: LocalNode, model: Path, env: dict[str, str]) -> Row:
     rounding = 0.0
     try:
         with llama_server(model, env) as base:
-            row.reference, rounding = converse(base, name)
+            _, row.reference, rounding = converse(base, name)
     except (OSError, RuntimeError):
         row.note = "llama-server does not serve it"
     logged = node.log.stat().st_size
     try:
-        row.reused, drift = converse(node.base, name)
+        row.first, row.reused, drift = converse(node.base, name)
     except RuntimeError as e:
         if "diffusion" in str(e):
             row.note = "refused: a diffusion model"
@@ -165,10 +198,9 @@ def measure(node: LocalNode, model: Path, env: dict[str, str]) -> Row:
         row.estimate, row.measured = status["memory_bytes"] / MIB, allocated(log.read().decode(errors="replace"))
     if not 0 < row.measured <= row.estimate:
         row.faults.append("the estimate is below the measured memory")
-    if drift > LOGPROB_TOLERANCE + 2 * rounding:
+    row.tolerance = LOGPROB_TOLERANCE + 2 * rounding
+    if drift > row.tolerance:
         row.faults.append(f"reuse changes log-probabilities by {drift:.2g}, and in llama-server by {rounding:.2g}")
-    if not status["kv_kept"]:
-        row.note = "reuse within its slots only"
     for ours, theirs in zip(row.reused, row.reference, strict=False):
         if ours < theirs:
             row.faults.append("it reuses less than llama-server")
@@ -180,7 +212,7 @@ def sweep(program: str, engine: str, models: list[Path], context: int, env: dict
         directory = Path(work, "models")
         directory.mkdir()
         for model in models:
-            model.rename(directory / model.name)
+            shutil.copy(model, directory)
         flags = ["--engine", engine, "--model", "tandem-tiny", "--model", str(directory), "--ctx", str(context), "--parallel", str(SLOTS), "--threads", "1", "--max-models", "1",
                  "--self-bench", "off", "--planner", "off", "--kv-ram", "256MiB", "--kv-disk", "4GiB", "--log-level", "debug"]
         with LocalNode(program, work, "sweep", *flags, env={**env, "LLAMA_TRACE": "1"}) as node:
@@ -191,10 +223,17 @@ def sweep(program: str, engine: str, models: list[Path], context: int, env: dict
                 print(rows[-1], file=sys.stderr, flush=True)
             node.stop()
             node.start("--log-level", "info")
-            for row in (r for r in rows if r.reused):
-                row.restart = reused(complete(node.base, row.name, tokens(1, PROMPT)))
-                if row.restart < CHECKPOINT and "slots only" not in row.note:
-                    row.faults.append("a restart loses its prefix")
+            loading = [row for row in rows if row.reused]
+            for row in loading:
+                row.restart = row.repeat("after a restart", node)
+            node.stop()
+            # By cost, a peer might compute the prompt of so small a model. This one must ask the first node, which has it stored.
+            node.start("--log-level", "info", "--role", "prefill")
+            with LocalNode(program, work, "peer", *flags, env=env) as peer:
+                peer.start("--log-level", "info", "--join", node.gossip, "--role", "decode", "--disagg", "always")
+                await_peer(peer, node, "ready")
+                for row in loading:
+                    row.peer = row.repeat("from a peer", peer, node)
     return rows
 
 
@@ -204,10 +243,12 @@ def main() -> int:
     parser.add_argument("--engine", required=True)
     parser.add_argument("--jobs", type=int, default=2, help="nodes that run side by side")
     parser.add_argument("--only", default=".*", help="architectures, as a regular expression")
+    parser.add_argument("--out", help="keep the generated models in this empty directory")
     args = parser.parse_args()
     engine = str(Path(args.engine).resolve())
     env = {**os.environ, "TANDEM_TEST_ENGINE": engine, "VK_DRIVER_FILES": "/nonexistent"}
-    with tempfile.TemporaryDirectory(prefix="tandem-sweep-") as work:
+    with tempfile.TemporaryDirectory(prefix="tandem-sweep-") as temporary:
+        work = args.out or temporary
         subprocess.run([RUN, "test-llama-archs", "--seed", "1", "--arch", args.only, "--out", work], env=env, check=True, capture_output=True)
         contexts = {model: prepare(model) for model in sorted(Path(work).glob("*.gguf"))}
         parts = [([m for m, c in contexts.items() if c == context][job::args.jobs], context)
@@ -215,7 +256,7 @@ def main() -> int:
         with ThreadPoolExecutor(args.jobs) as pool:
             jobs = [pool.submit(sweep, args.node, engine, models, context, env) for models, context in parts if models]
         rows = [row for job in jobs for row in job.result()]
-    print("| Model | Estimate, MiB | Measured, MiB | Response repeated: tandem / llama-server | Response changed | After a restart | Note |\n" + "|---" * 7 + "|")
+    print("| Model | Estimate, MiB | Measured, MiB | Response repeated: tandem / llama-server | Response changed | After a restart | From a peer | Note |\n" + "|---" * 8 + "|")
     print(*sorted(rows, key=lambda row: row.name), sep="\n")
     failed = sum(bool(row.faults) for row in rows)
     print(f"{len(rows) - failed} passed, {failed} failed")

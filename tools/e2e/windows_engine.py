@@ -96,7 +96,7 @@ def check(program: str, headers: Path, work: Path) -> None:
         (without("libomp.dll"), "ggml-cpu-x64.dll needs libomp.dll, which is missing"),
         (without("ggml-cpu-x64.dll"), "has no CPU backend"),
         (release | {"llama.dll": release["llama.dll"].replace(b"ggml-base.dll", b"MSVCP149_.dll")}, "Visual C++ Redistributable"),
-        (release | {"llama.dll": compile_dll("llama", headers, work, version="0.6.0")}, f"it is llama.cpp 0.6.0, but this tandem needs the ABI of llama.cpp {VERSION}"),
+        (release | {"llama.dll": compile_dll("llama", headers, work, version="0.6.0")}, "it is llama.cpp 0.6.0, but this tandem needs llama.cpp 0.7 to 1.x"),
     ]:
         result = install(files)
         expect(result.returncode != 0 and message in result.stderr, f"want {message!r}: {result}")

@@ -60,6 +60,10 @@ type Options struct {
 	NoAttention bool // with StateBytes: there are no rows, and Held does not know restored tokens
 	Rollback    int  // with Recurrent: Remove drops up to so many positions
 
+	// Whole makes a model without StateBytes an engine.SequenceSaver whose rows cannot be moved.
+	// TokenBytes is at least 12. A pipeline stage ignores it.
+	Whole engine.WholeStates
+
 	ChatTemplate string // "": ChatML
 }
 
@@ -115,7 +119,9 @@ func New(o Options) *Backend {
 		Layers: 1, Embedding: embeddingWidth, Pooled: o.Pooled, Ranks: o.Ranks, CanCut: !o.Recurrent, Recurrent: o.Recurrent,
 		KVType: "f16", Threads: 1, ChatTemplate: o.ChatTemplate, StateBytes: o.StateBytes, Rollback: o.Rollback, ChunkMin: o.ChunkMin,
 	}
-	if !o.Recurrent && !o.Pooled || o.StateBytes > 0 && !o.NoAttention {
+	if o.Whole.Used() && !o.Pooled {
+		b.info.Whole = o.Whole
+	} else if !o.Recurrent && !o.Pooled || o.StateBytes > 0 && !o.NoAttention {
 		b.info.KV = rowShape
 	}
 	b.info.KVPool = o.KVPool

@@ -15,6 +15,9 @@ import (
 // WeightsKey is the GGUF key, of type uint64, from which Load takes Options.Weights. Slices keep it.
 const WeightsKey = "enginetest.weights"
 
+// WholeKey is the GGUF key, of type uint64, from which Load takes Options.Whole.TokenBytes.
+const WholeKey = "enginetest.whole"
+
 // Load makes the fake of the file that a node loads: a whole model, a pipeline stage or a rank.
 // It reads only headers. Context, Sequences, the KV pool, Pooled and Ranks follow lo and the file, and so do
 // Batch, MicroBatch, ChatTemplate and Weights unless o sets them. The times in o are those of the
@@ -34,6 +37,12 @@ func Load(lo engine.LoadOptions, o Options) (*Backend, error) {
 	weights, _ := header.Uint(WeightsKey)
 	o.Weights, o.ChatTemplate = cmp.Or(o.Weights, weights), cmp.Or(o.ChatTemplate, header.ChatTemplate)
 	o.Context, o.Sequences = cmp.Or(lo.Context, header.ContextLength), max(lo.Sequences, 1)
+	if tokenBytes, ok := header.Uint(WholeKey); ok {
+		o.Whole = engine.WholeStates{Bytes: 8, TokenBytes: int(tokenBytes)}
+	}
+	if lo.Stage != (engine.StageOptions{}) {
+		o.Whole = engine.WholeStates{}
+	}
 	o.KVPool = lo.KVPool
 	o.Unified = lo.Unified
 	o.Batch = cmp.Or(o.Batch, lo.Batch)

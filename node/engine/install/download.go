@@ -27,7 +27,7 @@ const (
 // the next one continues it.
 func (s Store) fetch(ctx context.Context, a Asset) (string, error) {
 	a.SHA256 = strings.ToLower(strings.TrimPrefix(a.SHA256, "sha256:"))
-	remote := strings.HasPrefix(a.Source, "https://") || strings.HasPrefix(a.Source, "http://")
+	remote := isURL(a.Source)
 	if !remote && a.SHA256 == "" {
 		return a.Source, nil
 	}
@@ -60,6 +60,10 @@ func (s Store) fetch(ctx context.Context, a Asset) (string, error) {
 		return "", errors.Join(err, os.Remove(file))
 	}
 	return file, nil
+}
+
+func isURL(source string) bool {
+	return strings.HasPrefix(source, "https://") || strings.HasPrefix(source, "http://")
 }
 
 // resume appends what f lacks of a URL, and returns the size that it reached.

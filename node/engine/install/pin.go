@@ -2,7 +2,7 @@ package install
 
 // The pinned release; HACKING.md says how to move it.
 const (
-	// Version is the llama.cpp release whose ABI the stock driver is written for.
+	// Version is the llama.cpp release that the stock driver is tested with.
 	Version = "0.7.0"
 	// build is the tag under which upstream publishes the binaries of Version.
 	build = "b11669"

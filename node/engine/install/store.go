@@ -57,13 +57,18 @@ type Engine struct {
 	Dir     string `json:"dir"`
 	Bytes   int64  `json:"bytes"`
 	Current bool   `json:"current"` // what --engine auto uses
+	// Newer marks the engine that it uses for the models that the current one does not know.
+	Newer bool `json:"newer,omitempty"`
 }
 
 // Current is the directory of the engine that was last installed for this Version, in a data
 // directory or else in SystemStore; "" if there is none. It changes with every installation.
-func Current(dataDir string) string {
+func Current(dataDir string) string { return linked(dataDir, Version) }
+
+// linked is the directory of the engine in a slot, which is Version or newerSlot.
+func linked(dataDir, slot string) string {
 	for _, base := range []string{dataDir, platform.SystemDir()} {
-		path := currentLink(base, Version)
+		path := currentLink(base, slot)
 		if name := nameIn(path); name != "" {
 			path = filepath.Join(enginesDir(base), name)
 		}
@@ -122,6 +127,10 @@ func (s Store) report(status string, done, total int64) {
 // Install unpacks archives into a new engine, and makes it the current one if check accepts
 // its directory. After any failure the previous engine is still current.
 func (s Store) Install(ctx context.Context, backend string, assets []Asset, check func(dir string) error) (name string, err error) {
+	return s.install(ctx, Version, backend, assets, func(dir string) (string, error) { return Version, check(dir) })
+}
+
+func (s Store) install(ctx context.Context, slot, backend string, assets []Asset, check func(dir string) (version string, err error)) (name string, err error) {
 	lock, err := s.lock()
 	if err != nil {
 		return "", err
@@ -139,8 +148,8 @@ func (s Store) Install(ctx context.Context, backend string, assets []Asset, chec
 			err = fmt.Errorf("the disk of %s is full: %w; free some space or use another --data-dir", dir, err)
 		}
 	}()
-	name = Version + "-" + backend + "-" + strings.ToLower(rand.Text()[:6])
-	staging := filepath.Join(dir, stagingName(name))
+	suffix := "-" + backend + "-" + strings.ToLower(rand.Text()[:6])
+	staging := filepath.Join(dir, stagingName(Version+suffix))
 	if err := makeDir(staging, 0o755); err != nil {
 		return "", err
 	}
@@ -152,13 +161,15 @@ func (s Store) Install(ctx context.Context, backend string, assets []Asset, chec
 	if _, err := Locate(staging); err != nil {
 		return "", fmt.Errorf("the archive has no %s; use a binary release of llama.cpp %s (%s) for %s", llamaLibrary(), Version, build, platform.Name)
 	}
-	if err := check(staging); err != nil {
+	version, err := check(staging)
+	if err != nil {
 		return "", fmt.Errorf("%w: %w", ErrUnusable, err)
 	}
+	name = version + suffix
 	if err := renameScanned(ctx, staging, filepath.Join(dir, name)); err != nil {
 		return "", err
 	}
-	if err := s.setCurrent(name); err != nil {
+	if err := s.setCurrent(slot, name); err != nil {
 		return "", errors.Join(err, os.RemoveAll(filepath.Join(dir, name)))
 	}
 	return name, nil
@@ -198,12 +209,12 @@ func (s Store) add(ctx context.Context, a Asset, dir string) error {
 	return nil
 }
 
-func (s Store) setCurrent(name string) error {
+func (s Store) setCurrent(slot, name string) error {
 	link := filepath.Join(enginesDir(s.DataDir), stagingLink)
 	if err := makeLink(name, link); err != nil {
 		return err
 	}
-	return platform.Rename(link, currentLink(s.DataDir, Version))
+	return platform.Rename(link, currentLink(s.DataDir, slot))
 }
 
 // makeLink avoids atomicfile, whose files are private on Windows: the service must read this one.
@@ -233,6 +244,7 @@ func (s Store) List() ([]Engine, error) {
 		}
 		parts := strings.Split(entry.Name(), "-")
 		e := Engine{Name: entry.Name(), Version: parts[0], Backend: parts[1], Dir: filepath.Join(enginesDir(s.DataDir), entry.Name()), Current: entry.Name() == current}
+		e.Newer = e.Name == s.currentName(newerSlot)
 		files, err := os.ReadDir(e.Dir)
 		if err != nil {
 			return nil, err
@@ -260,7 +272,8 @@ func isEngine(dir string) bool {
 	return err == nil
 }
 
-// Remove deletes an engine. If it was current, another one of this Version takes over.
+// Remove deletes an engine. If it was in use, another one of its kind takes over: one of this Version,
+// or one that InstallNewer has added.
 func (s Store) Remove(name string) error {
 	lock, err := s.lock()
 	if err != nil {
@@ -281,13 +294,21 @@ func (s Store) Remove(name string) error {
 		return fmt.Errorf("%w; if a node uses this engine, stop it first", err)
 	}
 	s.sweep(stagingPrefix)
-	if version := engines[i].Version; s.currentName(version) == name {
-		if err := os.Remove(currentLink(s.DataDir, version)); err != nil {
-			return err
-		}
+	slot := engines[i].Version
+	if engines[i].Newer {
+		slot = newerSlot
 	}
-	if next := slices.IndexFunc(engines, func(e Engine) bool { return e.Version == Version && !e.Current }); engines[i].Current && next >= 0 {
-		return s.setCurrent(engines[next].Name)
+	if s.currentName(slot) != name {
+		return nil
+	}
+	if err := os.Remove(currentLink(s.DataDir, slot)); err != nil {
+		return err
+	}
+	for _, e := range engines {
+		tagged := Tag(e.Dir) != ""
+		if e.Name != name && (engines[i].Newer && tagged || engines[i].Current && !tagged && e.Version == Version) {
+			return s.setCurrent(slot, e.Name)
+		}
 	}
 	return nil
 }

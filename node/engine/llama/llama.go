@@ -47,7 +47,7 @@ func setFiles(co *C.td_options, o Options, pins *runtime.Pinner) {
 		return (*C.char)(unsafe.Pointer(&text[0]))
 	}
 	overrides := func(path string, vocabOnly bool) unsafe.Pointer {
-		list := loading.Overrides(path, vocabOnly)
+		list := loading.Overrides(path, vocabOnly, nil)
 		pins.Pin(&list[0])
 		return unsafe.Pointer(&list[0])
 	}

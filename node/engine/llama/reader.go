@@ -34,7 +34,7 @@ func OpenReader(path string) (*Reader, error) {
 	defer C.free(unsafe.Pointer(p))
 	var info C.td_info
 	var cerr C.td_error
-	c := C.td_load_vocab(p, unsafe.Pointer(&loading.Overrides(path, true)[0]), &info, &cerr)
+	c := C.td_load_vocab(p, unsafe.Pointer(&loading.Overrides(path, true, nil)[0]), &info, &cerr)
 	if c == nil {
 		return nil, fmt.Errorf("llama: reading the vocabulary of %s: %s", filepath.Base(path), loading.Cause(errorText(&cerr)))
 	}

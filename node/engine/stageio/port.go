@@ -30,6 +30,7 @@ var (
 type Library struct {
 	TensorGet, TensorSet uintptr // ggml_backend_tensor_get, ggml_backend_tensor_set
 	TypeTraits           uintptr // ggml_get_type_traits
+	OpName               uintptr // ggml_op_name; 0: the operations have the numbers of llama.cpp 0.7
 	Types                int     // GGML_TYPE_COUNT
 	// Computed is GGML_TENSOR_FLAG_COMPUTE in builds whose graphs have inactive branches, else 0.
 	Computed int32
@@ -64,7 +65,13 @@ func Open(o engine.LoadOptions, lib Library) (*Port, error) {
 	clear(unsafe.Slice((*byte)(unsafe.Pointer(p.c)), C.sizeof_tap))
 	p.c.width, p.c.get, p.c.set, p.c.traits = C.size_t(x.Width), C.uintptr_t(lib.TensorGet), C.uintptr_t(lib.TensorSet), C.uintptr_t(lib.TypeTraits)
 	p.c.computed = C.int32_t(lib.Computed)
-	p.c.scaled, p.c.query_scale = C.bool(x.Scaled), C.float(x.QueryScale)
+	p.c.query_scale = C.float(x.QueryScale)
+	copy(unsafe.Slice((*byte)(unsafe.Pointer(&p.c.input)), len(p.c.input)-1), x.InputNode())
+	p.c.op = C.tap_ops{add: 2, add_id: 3, mul: 7, mul_mat: 29, mul_mat_id: 30, scale: 32}
+	if lib.OpName != 0 && !C.tap_learn_ops(p.c, C.uintptr_t(lib.OpName)) {
+		p.Close()
+		return nil, errors.New("this llama.cpp build cannot run a stage: its operations have unknown names")
+	}
 	for i := range p.c.layer {
 		name := "l_out"
 		if len(x.Outputs) > 0 {
@@ -141,6 +148,7 @@ func (p *Port) step(b *engine.Batch, in, out []float32, decode func(*engine.Batc
 	}
 	if b.Image.IsTile() { // the driver passes its rows as embeddings, in one micro-batch
 		c.written, c.micro_batch, c.micro_batches = c.rows, 0, 1
+		c.unwritten = p.index.From > 0 && p.index.Input != "" // they have had the first stage's transformation
 		for i := range p.order {
 			p.order[i] = int32(i)
 		}

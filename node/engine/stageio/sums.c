@@ -14,25 +14,25 @@ static bool begins(const char * name, const char * prefix) { return strncmp(name
 static bool multiplies(const tensor * x, int32_t op, const char * weights) { return x->op == op && strstr(x->src[0]->name, weights); }
 
 // is_expert_sum matches the addition of the last of a token's weighted experts.
-static bool is_expert_sum(const tensor * x) {
-    const tensor * last = x->op == op_add ? x->src[1] : NULL, * all = last && last->view_src ? last->src[0] : NULL;
-    if (!all || all->op != op_mul || last->view_offs != (size_t) (all->ne[1] - 1) * all->nb[1]) {
+static bool is_expert_sum(const tap * t, const tensor * x) {
+    const tensor * last = x->op == t->op.add ? x->src[1] : NULL, * all = last && last->view_src ? last->src[0] : NULL;
+    if (!all || all->op != t->op.mul || last->view_offs != (size_t) (all->ne[1] - 1) * all->nb[1]) {
         return false;
     }
-    while (all->op == op_mul || all->op == op_add_id) {
+    while (all->op == t->op.mul || all->op == t->op.add_id) {
         all = all->src[0];
     }
-    return multiplies(all, op_mul_mat_id, ".ffn_down_exps.weight");
+    return multiplies(all, t->op.mul_mat_id, ".ffn_down_exps.weight");
 }
 
 static bool is_partial(const tap * t, const tensor * x) {
     if (t->experts) {
-        return is_expert_sum(x);
+        return is_expert_sum(t, x);
     }
-    if (multiplies(x, op_mul_mat, ".attn_output.weight") || multiplies(x, op_mul_mat, ".ssm_out.weight") || multiplies(x, op_mul_mat, ".ffn_down.weight")) {
+    if (multiplies(x, t->op.mul_mat, ".attn_output.weight") || multiplies(x, t->op.mul_mat, ".ssm_out.weight") || multiplies(x, t->op.mul_mat, ".ffn_down.weight")) {
         return true;
     }
-    return t->shared_expert ? x->op == op_add && begins(x->name, "ffn_out-") : is_expert_sum(x);
+    return t->shared_expert ? x->op == t->op.add && begins(x->name, "ffn_out-") : is_expert_sum(t, x);
 }
 
 // is_routing matches the final weights of a router. Which node that is depends on the model: it
@@ -47,7 +47,7 @@ static bool is_routing(tap * t, const tensor * x) {
         memcpy(t->routing, x->name, stem + 1);
         t->routing[stem + 1] = 0;
     }
-    t->routing_known = x->op == op_mul_mat_id && t->routing[0];
+    t->routing_known = x->op == t->op.mul_mat_id && t->routing[0];
     return false;
 }
 
@@ -55,7 +55,7 @@ bool rank_wants(tap * t, tensor * x) {
     bool partial = is_partial(t, x), routing = t->experts && is_routing(t, x);
     t->sums += partial;
     t->routes += routing;
-    if (multiplies(x, op_mul_mat, ".ffn_gate_inp.weight")) {
+    if (multiplies(x, t->op.mul_mat, ".ffn_gate_inp.weight")) {
         t->router_input = x->src[1];
     } else if (begins(x->name, "ffn_moe_topk-") && !strchr(x->name, ' ')) {
         t->router_ids = x;

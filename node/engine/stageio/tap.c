@@ -55,7 +55,7 @@ static bool start_micro_batch(tap * t, tensor * x) {
     t->micro_batches++;
     t->written += n;
     t->unwritten = true;
-    return t->scaled || write_input(t, x);
+    return t->input[0] || write_input(t, x);
 }
 
 static bool read_output(tap * t, tensor * x) {
@@ -72,8 +72,8 @@ bool tap_eval(void * node, bool ask, void * user_data) {
     tap * t = user_data;
     tensor * x = node;
     bool active = t->rows > 0 && (x->flags & t->computed) == t->computed, lookup = active && is_lookup(x);
-    bool input = lookup || (active && t->unwritten && strcmp(x->name, "inp_scaled") == 0);
-    if (ask && active && t->query_scale != 0 && x->op == op_scale && strstr(x->src[0]->name, "Qcur")) {
+    bool input = lookup || (active && t->unwritten && strcmp(x->name, t->input) == 0);
+    if (ask && active && t->query_scale != 0 && x->op == t->op.scale && strstr(x->src[0]->name, "Qcur")) {
         memcpy(x->op_params, &t->query_scale, sizeof t->query_scale); // it has not been computed yet
         t->queries++;
     }
@@ -89,6 +89,22 @@ bool tap_eval(void * node, bool ask, void * user_data) {
     }
     t->failed |= !(lookup ? start_micro_batch(t, x) : input ? write_input(t, x) : read_output(t, x));
     return input; // false skips the output head
+}
+
+bool tap_learn_ops(tap * t, uintptr_t op_name) {
+    enum { ops_known = 64 }; // ggml has more, and those wanted are among its first
+    const char * names[] = {"ADD", "ADD_ID", "MUL", "MUL_MAT", "MUL_MAT_ID", "SCALE"};
+    int32_t * numbers[] = {&t->op.add, &t->op.add_id, &t->op.mul, &t->op.mul_mat, &t->op.mul_mat_id, &t->op.scale};
+    size_t found = 0, wanted = sizeof names / sizeof *names;
+    for (int32_t op = 0; op < ops_known; op++) {
+        for (size_t i = 0; i < wanted; i++) {
+            if (strcmp(((const char * (*)(int32_t)) op_name)(op), names[i]) == 0) {
+                *numbers[i] = op;
+                found++;
+            }
+        }
+    }
+    return found == wanted;
 }
 
 static const traits * traits_of(const tap * t, int32_t type) { return ((const traits * (*)(int32_t)) t->traits)(type); }

@@ -7,11 +7,17 @@
 
 enum { TAP_SEQUENCES = 256 };
 
+// The numbers of ggml's operations, which differ between releases.
 typedef struct {
+    int32_t add, add_id, mul, mul_mat, mul_mat_id, scale;
+} tap_ops;
+
+typedef struct {
+    tap_ops op;
     uintptr_t get, set, traits; // see Library
     int32_t computed;
     char layer[2][32];          // names of the last layer's output
-    bool scaled;                // see slice.Graph
+    char input[32];             // name of the node that takes the input; "": the lookup of the embeddings
     float query_scale;
     size_t width;               // values of a row
 
@@ -40,6 +46,8 @@ typedef struct {
 } tap;
 
 bool tap_eval(void * node, bool ask, void * user_data);
+// tap_learn_ops sets op, given ggml_op_name, and reports whether it has found all of them.
+bool tap_learn_ops(tap * t, uintptr_t op_name);
 // tap_row_bytes is the size of a stored row, or 0 if the type cannot be converted.
 size_t tap_row_bytes(const tap * t, int32_t type);
 void tap_to_float(const tap * t, int32_t type, const void * row, float * out);

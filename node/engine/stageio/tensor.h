@@ -5,7 +5,6 @@
 #include "tap.h"
 
 enum { type_f32 = 0, type_i32 = 26 };
-enum { op_add = 2, op_add_id = 3, op_mul = 7, op_mul_mat = 29, op_mul_mat_id = 30, op_scale = 32 };
 
 // The leading fields of ggml_tensor.
 typedef struct tensor {

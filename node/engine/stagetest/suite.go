@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"crypto/sha256"
 	"fmt"
+	"maps"
 	"math"
 	"reflect"
 	"slices"
@@ -14,7 +15,6 @@ import (
 	"tandem/node/models"
 	"tandem/node/models/gguf"
 	"tandem/node/models/gguf/gguftest"
-	"tandem/node/models/slice"
 )
 
 // publishedDepths are layer counts of released models. llama.cpp derives a model's size class
@@ -28,12 +28,10 @@ var publishedDepths = map[string][]int{
 
 var generate = gguftest.Deep
 
-// Run tests every architecture of the allow-list, except those that the driver lacks.
+// Run tests the architectures that package gguftest generates, except those that the driver lacks.
+// The sweep of package stagecheck covers those that llama.cpp generates.
 func Run(t *testing.T, driver engine.Driver, lacks ...string) {
-	for _, arch := range slice.Architectures() {
-		if publishedDepths[arch] == nil {
-			t.Errorf("%s is allowed but has no test model", arch)
-		}
+	for _, arch := range slices.Sorted(maps.Keys(publishedDepths)) {
 		if slices.Contains(lacks, arch) {
 			continue
 		}

@@ -43,6 +43,24 @@ typedef struct {
     uintptr_t ctx_other;
 } st_llama_context_params;
 
+// llama_context_params of llama.cpp 1.x.
+typedef struct {
+    uint32_t n_ctx, n_batch, n_ubatch, n_seq_max, n_rs_seq, n_outputs_max, n_outputs_max_per_seq;
+    int32_t n_threads, n_threads_batch;
+    int32_t ctx_type, rope_scaling_type, pooling_type, attention_type, flash_attn_type;
+    float rope_freq_base, rope_freq_scale, yarn_ext_factor, yarn_attn_factor, yarn_beta_fast, yarn_beta_slow;
+    uint32_t yarn_orig_ctx;
+    uintptr_t cb_eval, cb_eval_user_data;
+    int32_t type_k, type_v;
+    size_t moe_cache_size;
+    float moe_cache_cpu_share;
+    uintptr_t abort_callback, abort_callback_data;
+    bool embeddings, offload_kqv, no_perf, op_offload, swa_full, kv_unified;
+    uintptr_t samplers;
+    size_t n_samplers;
+    uintptr_t ctx_other;
+} st_llama_context_params_1;
+
 typedef struct {
     int32_t n_tokens;
     uintptr_t token, embd, pos, n_seq_id, seq_id, logits;

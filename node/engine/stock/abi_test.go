@@ -36,6 +36,7 @@ func TestABI(t *testing.T) {
 		t.Skip("runs the C++ compiler")
 	}
 	root := stocktest.Locate(t).Dir
+	openDriver(t)
 	include := cmp.Or(os.Getenv("TANDEM_TEST_HEADERS"), filepath.Join(root, "usr/include"))
 	if _, err := os.Stat(filepath.Join(include, "llama.h")); err != nil {
 		t.Skip("this engine has no headers; set TANDEM_TEST_HEADERS to a directory with llama.h and ggml's headers")
@@ -55,7 +56,15 @@ func TestABI(t *testing.T) {
 		t.Fatalf("parsed %d of %d structs", len(structs), n)
 	}
 	members := regexp.MustCompile(`(\w+)(?:\[\d+\])?[,;]`)
+	otherLayout := "llama_context_params_1"
+	if library.contextLayout1 {
+		otherLayout = "llama_context_params"
+		program += "using llama_context_params_1 = llama_context_params;\n"
+	}
 	for _, s := range structs {
+		if s[2] == otherLayout {
+			continue
+		}
 		assert("sizeof(st_%s) == sizeof(%[1]s)", s[2])
 		for _, member := range members.FindAllStringSubmatch(s[1], -1) {
 			if member[1] != "unused" {
@@ -64,7 +73,7 @@ func TestABI(t *testing.T) {
 		}
 	}
 	for _, field := range slices.AppendSeq(slices.Collect(reflect.TypeOf(api).Fields()), reflect.TypeFor[mtpAPI]().Fields()) {
-		if field.Type.Kind() != reflect.Func || strings.HasPrefix(field.Tag.Get("c"), "_Z") { // a C++ name includes the parameters
+		if field.Type.Kind() != reflect.Func || field.Tag.Get("cxx") != "" && !library.contextLayout1 { // a C++ name includes the parameters
 			continue
 		}
 		signature := uintptr(10)
@@ -120,9 +129,12 @@ func TestCppFunctionsBindUnderEitherName(t *testing.T) {
 }
 
 func TestOtherVersionsAreRefused(t *testing.T) {
-	must(t, checkVersion(Version))
-	must(t, checkVersion(Version+"-dev"))
-	wantError(t, checkVersion(Version+"1"), "tandem engine install")
+	for _, version := range []string{Version, Version + "-dev", "0.9.3", "1.0.0", "1.12.0-dev"} {
+		must(t, checkVersion(version))
+	}
+	for _, version := range []string{"0.6.9", "2.0.0", "1.1", "b12651", ""} {
+		wantError(t, checkVersion(version), "tandem engine install")
+	}
 
 	opened, handle := library.dir, library.handle
 	defer func() { library.dir, library.handle = opened, handle }()

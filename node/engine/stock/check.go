@@ -22,8 +22,10 @@ func (m *model) warmUp() error {
 		}
 		if err != nil {
 			m.format, m.info.KV, m.info.StateBytes, m.info.SharedOrder = nil, block.Shape{}, 0, nil
-			m.info.Warnings = append(m.info.Warnings, "the prefix cache is off for this model, so only resident prompts are reused: "+err.Error())
 			m.enableOpaque()
+			if failed := m.enableWhole(); failed != nil {
+				m.info.Warnings = append(m.info.Warnings, fmt.Sprintf("the prefix cache is off for this model, so only resident prompts are reused: %v, and %v", err, failed))
+			}
 		}
 	}
 	// Windows are copied, not shared. If they are cut to the size of the pool, copies must count.
@@ -51,6 +53,9 @@ func (m *model) probe(seq engine.SeqID, from, to, variant int) error {
 }
 
 func (m *model) learnFormat() (err error) {
+	if err := checkFeature(engine.FeatureBlocks); err != nil {
+		return err
+	}
 	if m.splitsTensors() {
 		return errors.New("its KV rows are divided among GPUs; use --split-mode layer or row")
 	}

@@ -36,11 +36,11 @@ func (m *model) openContext() error {
 	if m.pool, err = m.newPool(); err != nil {
 		return err
 	}
-	if !m.info.Pooled && !m.splitsTensors() {
+	if !m.info.Pooled && !m.splitsTensors() && checkFeature(engine.FeatureBlocks) == nil {
 		defer m.findTensors(&p)()
 	}
 	log, warnings := logged(func() {
-		m.buffers.Collect(func() { m.ctx = uintptr(C.st_new_context(api.NewContext, C.uintptr_t(m.weights), p)) })
+		m.buffers.Collect(func() { m.ctx = newContext(m.weights, p) })
 	})
 	if m.ctx == 0 {
 		if strings.Contains(log, "cache type") {
@@ -75,7 +75,7 @@ func (m *model) splitsTensors() bool { return m.options.SplitMode == "tensor" &&
 // automatic, as in llama-server; V is stored by rows even where that turns it off.
 func (m *model) contextParams() (C.st_llama_context_params, error) {
 	o, info := m.options, &m.info
-	p := C.st_context_defaults(api.ContextDefaults)
+	p := contextDefaults()
 	info.Context = cmp.Or(o.Context, info.ContextTrain, 1)
 	if info.ContextTrain > 0 && engine.HasLearnedPositions(info.Architecture) {
 		info.Context = min(info.Context, info.ContextTrain)
@@ -146,9 +146,9 @@ func (m *model) newPool() (uintptr, error) {
 	if !bindCPU(&start, "ggml_threadpool_new") || !bindCPU(&stop, "ggml_threadpool_free") {
 		return 0, errors.New("the CPU backend has no thread pool; run `tandem engine install`")
 	}
-	var p C.st_ggml_threadpool_params
-	api.PoolDefaults(&p, int32(m.options.Threads))
-	pool := start(&p)
+	p := withRoom[C.st_ggml_threadpool_params]()
+	api.PoolDefaults(p, int32(m.options.Threads))
+	pool := start(p)
 	if pool == 0 {
 		return 0, errors.New("the compute threads could not be started")
 	}

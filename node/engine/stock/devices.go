@@ -23,8 +23,8 @@ func (driver) Devices() []engine.Device {
 
 // describeDevice may create a context on a GPU, which takes some of its memory.
 func describeDevice(device uintptr) engine.Device {
-	var p C.st_ggml_backend_dev_props
-	api.DeviceProps(device, &p)
+	p := withRoom[C.st_ggml_backend_dev_props]()
+	api.DeviceProps(device, p)
 	return engine.Device{
 		Name: C.GoString(p.name), Description: C.GoString(p.description), ID: C.GoString(p.device_id), Kind: deviceKind(device),
 		// Vulkan and Metal subtract usage from a budget, which wraps around when it is exceeded.

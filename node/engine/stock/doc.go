@@ -8,5 +8,8 @@
 // llama.cpp's API moves only whole sequences. To move blocks, this package finds the KV
 // tensors in the compute graph (tensors.go), copies rows to and from them (kv.go), and then
 // declares the cells as used by loading a state without its rows (cells.go). Every load
-// checks that this restores a sequence exactly (check.go).
+// checks that this restores a sequence exactly (check.go). Otherwise it saves whole sequences (whole.go).
+//
+// It runs llama.cpp 0.7 to 1.x. The layouts of the structs are confirmed by probing (params.go,
+// build.go), and each use of internals can be turned off (Options).
 package stock

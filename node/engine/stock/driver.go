@@ -2,6 +2,7 @@ package stock
 
 import (
 	"context"
+	"fmt"
 
 	"tandem/node/engine"
 	"tandem/node/engine/internal/compute"
@@ -9,8 +10,14 @@ import (
 
 type driver struct{}
 
-// ID names the release, and the version of the row layout.
-func (driver) ID() string { return "llama.cpp " + Version + " stock, rows 1" }
+// ID names the release, and the version of the row layout. Only builds of the pinned release are
+// known to compute the same rows.
+func (driver) ID() string {
+	if tested() {
+		return "llama.cpp " + Version + " stock, rows 1"
+	}
+	return fmt.Sprintf("llama.cpp %s (%s) stock, rows 1", library.version, buildID())
+}
 
 func (driver) Load(ctx context.Context, o engine.LoadOptions) (engine.Backend, error) {
 	if o.EncoderOnly {

@@ -6,9 +6,9 @@ import "C"
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"reflect"
-	"strings"
 	"sync"
 
 	"github.com/ebitengine/purego"
@@ -19,7 +19,7 @@ import (
 	"tandem/node/engine/internal/compute"
 )
 
-// Version is the release of llama.cpp whose ABI this package declares.
+// Version is the release of llama.cpp that this package is tested with.
 const Version = install.Version
 
 // library is the llama.cpp of this process, which is never unloaded.
@@ -30,14 +30,33 @@ var library struct {
 	handle dynlib.Library
 	cpu    uintptr // the registry of the CPU backend
 
+	options        Options
+	version        string            // without a suffix
+	contextLayout1 bool              // it has st_llama_context_params_1
+	off            map[string]string // see engine.Build
+
 	mappedBuffers bool // see compute.MapBuffers
+}
+
+// Options restrict what a build of llama.cpp is trusted with.
+type Options struct {
+	// Tag names a build that is not the pinned one, whatever version it reports; "": that decides.
+	Tag string
+	// Off has the features not to use, with the reasons.
+	Off map[string]string
 }
 
 // Open loads llama.cpp from libDir and its compute backends from backendDir. A process can
 // open only one engine, and must have been started with install.Location.Command.
 func Open(libDir, backendDir string) (engine.Driver, error) {
+	return OpenWith(libDir, backendDir, Options{})
+}
+
+// OpenWith is Open with options. Those of a process's first call apply.
+func OpenWith(libDir, backendDir string, o Options) (engine.Driver, error) {
 	library.once.Do(func() {
 		library.dir = libDir
+		library.options = o
 		library.err = openLlama(backendDir)
 	})
 	if library.dir != libDir {
@@ -73,14 +92,14 @@ func openLlama(backendDir string) (err error) {
 	if err := checkVersion(found); err != nil {
 		return err
 	}
+	library.version = releaseOf(found)
 	if err := bind(library.handle, &api); err != nil {
-		return err
+		return fmt.Errorf("%w; run `tandem engine install`", err)
 	}
-	var verbose uintptr
-	if os.Getenv("LLAMA_TRACE") != "" {
-		verbose = 1
+	if err := probeParams(); err != nil {
+		return fmt.Errorf("it is llama.cpp %s, but %w; use an unmodified release, such as that of `tandem engine install`", found, err)
 	}
-	api.LogSet(C.st_on_log, verbose)
+	logAsUsual()
 	api.LoadBackends(backendDir)
 	if library.cpu = api.Registry("CPU"); library.cpu == 0 {
 		if err := dynlib.Diagnose(backendDir, "ggml-cpu*"); err != nil {
@@ -89,17 +108,32 @@ func openLlama(backendDir string) (err error) {
 		return fmt.Errorf("%s has no CPU backend that loads on this machine; run `tandem engine install`", backendDir)
 	}
 	api.BackendInit()
-	installKernels()
-	library.mappedBuffers = compute.MapBuffers(symbol)
+	enableInternals()
 	return nil
 }
 
-// checkVersion ignores a suffix such as -dev, which depends on how a release was built.
-func checkVersion(found string) error {
-	if number, _, _ := strings.Cut(found, "-"); number != Version {
-		return fmt.Errorf("it is llama.cpp %s, but this tandem needs the ABI of llama.cpp %s; run `tandem engine install`", found, Version)
+func logAsUsual() {
+	var verbose uintptr
+	if os.Getenv("LLAMA_TRACE") != "" {
+		verbose = 1
 	}
-	return nil
+	api.LogSet(C.st_on_log, verbose)
+}
+
+// enableInternals hooks into ggml, as far as the options and its layouts allow.
+func enableInternals() {
+	library.off = map[string]string{}
+	maps.Copy(library.off, library.options.Off)
+	if err := checkTensorLayout(); err != nil {
+		turnOff(err.Error(), engine.FeatureBlocks, engine.FeatureKernels, engine.FeatureStages)
+	}
+	if checkFeature(engine.FeatureKernels) == nil {
+		installKernels()
+	}
+	if cpuKernels.err != nil {
+		turnOff(cpuKernels.err.Error(), engine.FeatureKernels)
+	}
+	library.mappedBuffers = checkFeature(engine.FeaturePool) == nil && compute.MapBuffers(symbol)
 }
 
 func openLibrary(name string) (dynlib.Library, error) {
@@ -120,16 +154,18 @@ func bindLibrary(name string, table any) error {
 }
 
 // bind sets each field of a struct, a function or an address, to the symbol that its tag c names.
-// The tag msvc is the name of a C++ function in a build with Microsoft's ABI.
+// The tags cxx and msvc are its names as a C++ function, in the usual ABI and in Microsoft's.
 func bind(handle dynlib.Library, table any) error {
 	for field, value := range reflect.ValueOf(table).Elem().Fields() {
 		name := field.Tag.Get("c")
 		address := handle.Symbol(name)
-		if other, ok := field.Tag.Lookup("msvc"); ok && address == 0 {
-			address = handle.Symbol(other)
+		for _, abi := range []string{"cxx", "msvc"} {
+			if other, ok := field.Tag.Lookup(abi); ok && address == 0 {
+				address = handle.Symbol(other)
+			}
 		}
 		if address == 0 {
-			return fmt.Errorf("the function %s of llama.cpp %s is missing; run `tandem engine install`", name, Version)
+			return fmt.Errorf("the function %s is missing", name)
 		}
 		target := reflect.NewAt(field.Type, value.Addr().UnsafePointer()) // settable even if unexported
 		if field.Type.Kind() == reflect.Func {

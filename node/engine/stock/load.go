@@ -11,9 +11,11 @@ import (
 	"runtime"
 	"runtime/cgo"
 	"slices"
+	"strings"
 	"unsafe"
 
 	"tandem/node/engine"
+	"tandem/node/engine/install"
 	"tandem/node/engine/internal/compute"
 	"tandem/node/engine/internal/loading"
 	"tandem/node/engine/internal/sampling"
@@ -67,13 +69,17 @@ func loadWith(ctx context.Context, o engine.LoadOptions, h hooks) (*model, error
 	return m, nil
 }
 
-func loadModel(path string, p C.st_llama_model_params) (weights uintptr, err error) {
+func loadModel(path string, p C.st_llama_model_params, overrides map[string]int) (weights uintptr, err error) {
 	var pins runtime.Pinner
 	defer pins.Unpin()
 	var _ [unsafe.Sizeof(loading.Override{})]byte = [C.sizeof_st_llama_model_kv_override]byte{}
-	p.kv_overrides = pinned(&pins, loading.Overrides(path, bool(p.vocab_only)))
+	p.kv_overrides = pinned(&pins, loading.Overrides(path, bool(p.vocab_only), overrides))
 	log, _ := logged(func() { weights = uintptr(C.st_load_model(api.LoadModel, pinnedText(&pins, path), p)) })
 	if weights == 0 {
+		if strings.Contains(log, "unknown pre-tokenizer") || strings.Contains(log, "unknown model architecture") {
+			first, _, _ := strings.Cut(log, "\n")
+			log = first + "; " + install.NewerRemedy
+		}
 		return 0, errors.New(cmp.Or(log, "the model could not be loaded"))
 	}
 	return weights, nil
@@ -82,7 +88,7 @@ func loadModel(path string, p C.st_llama_model_params) (weights uintptr, err err
 func (m *model) loadWeights(ctx context.Context) (err error) {
 	o := m.options
 	p := C.st_model_defaults(api.ModelDefaults)
-	p.use_extra_bufts = cpuKernels.installed == nil // repacked weights would bypass the kernels
+	p.use_extra_bufts = C.bool(cpuKernels.installed == nil && !o.FromDisk) // repacked weights would bypass the kernels
 	if err := m.offload(&p); err != nil {
 		return err
 	}
@@ -95,7 +101,7 @@ func (m *model) loadWeights(ctx context.Context) (err error) {
 	defer progress.Delete()
 	p.load_mtp = o.MTP == o.Path
 	p.progress_callback, p.progress_callback_user_data = C.uintptr_t(uintptr(C.st_on_progress)), C.uintptr_t(progress)
-	if m.weights, err = loadModel(o.Path, p); err != nil {
+	if m.weights, err = loadModel(o.Path, p, o.Overrides); err != nil {
 		return err
 	}
 	m.onClose(func() { api.FreeModel(m.weights) })

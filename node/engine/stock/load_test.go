@@ -139,18 +139,24 @@ func TestExtremeSizes(t *testing.T) {
 	}
 }
 
-func TestFailedRoundTripDisablesThePrefixCache(t *testing.T) {
+func TestFailedRoundTripsLeaveWholeStatesAndThenNoPrefixCache(t *testing.T) {
 	openDriver(t)
-	write := api.TensorSet
-	defer func() { api.TensorSet = write }()
-	api.TensorSet = func(t *tensor, src []byte, offset, n int) { write(t, make([]byte, n), offset, n) }
-	m, err := load(t.Context(), engine.LoadOptions{Path: writeModel(t, gguftest.Named("qwen35", 4)), Threads: 1, Context: 64})
-	must(t, err)
-	defer m.Close()
-	if i := m.info; i.KV.Bytes() != 0 || i.StateBytes != 0 || !strings.Contains(strings.Join(i.Warnings, ""), "continues differently") {
-		t.Fatalf("info: %+v", i)
+	original := api
+	defer func() { api = original }()
+	api.TensorSet = func(t *tensor, src []byte, offset, n int) { original.TensorSet(t, make([]byte, n), offset, n) }
+	for _, whole := range []bool{true, false} {
+		if !whole {
+			api.SetState = func(_ uintptr, _ []byte, n int, _ int32, _ uint32) int { return n }
+		}
+		m, err := load(t.Context(), engine.LoadOptions{Path: writeModel(t, gguftest.Named("qwen35", 4)), Threads: 1, Context: 64})
+		must(t, err)
+		t.Cleanup(m.Close)
+		off := strings.Contains(strings.Join(m.info.Warnings, ""), "the prefix cache is off")
+		if i := m.info; i.KV.Bytes() != 0 || i.StateBytes != 0 || i.Whole.Used() != whole || off == whole {
+			t.Fatalf("info: %+v", i)
+		}
+		feed(t, m, 0, 1, 0, 5, 6)
 	}
-	feed(t, m, 0, 1, 0, 5, 6)
 }
 
 func TestRotationIsInTheFingerprint(t *testing.T) {

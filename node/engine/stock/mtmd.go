@@ -70,12 +70,21 @@ var mtmd struct {
 }
 
 var bindMtmd = sync.OnceValue(func() error {
-	err := bindLibrary("mtmd", &mtmd)
-	if err == nil {
-		mtmd.LogSet(C.st_on_log, 0)
+	if err := bindLibrary("mtmd", &mtmd); err != nil {
+		return err
 	}
-	return err
+	mtmd.LogSet(C.st_on_log, 0)
+	if p, fits := probeDefaults[C.st_mtmd_context_params](mtmd.Defaults); !fits || !areProjectorDefaults(p) {
+		return errors.New("its mtmd_context_params has a layout that tandem does not know")
+	}
+	return nil
 })
+
+func areProjectorDefaults(p C.st_mtmd_context_params) bool {
+	pointers := p.device | p.cb_eval | p.cb_eval_user_data | p.progress_callback | p.progress_callback_user_data
+	numbers := [...]C.int{p.flash_attn_type, p.image_min_tokens, p.image_max_tokens}
+	return pointers == 0 && p.media_marker != 0 && p.n_threads > 0 && p.batch_max_tokens > 0 && numbers == [...]C.int{-1, -1, -1}
+}
 
 // projector is an mtmd_context. Only encode is not safe for concurrent use.
 type projector uintptr

@@ -20,10 +20,10 @@ import (
 const contextMTP = 1 // LLAMA_CONTEXT_TYPE_MTP
 
 // mtpAPI is what multi-token prediction needs beyond api. An engine that lacks a part of it
-// still serves. The functions with C++ names are in no installed header.
+// still serves. Before llama.cpp 1.0, the first two functions had C++ names and were in no installed header.
 type mtpAPI struct {
-	KeepHidden func(ctx uintptr, on, outputsOnly bool) `c:"_Z26llama_set_embeddings_nextnP13llama_contextbb" msvc:"?llama_set_embeddings_nextn@@YAXPEAUllama_context@@_N1@Z"`
-	Hidden     func(ctx uintptr, entry int32) *float32 `c:"_Z30llama_get_embeddings_nextn_ithP13llama_contexti" msvc:"?llama_get_embeddings_nextn_ith@@YAPEAMPEAUllama_context@@H@Z"`
+	KeepHidden func(ctx uintptr, on, outputsOnly bool) `c:"llama_set_embeddings_nextn" cxx:"_Z26llama_set_embeddings_nextnP13llama_contextbb" msvc:"?llama_set_embeddings_nextn@@YAXPEAUllama_context@@_N1@Z"`
+	Hidden     func(ctx uintptr, entry int32) *float32 `c:"llama_get_embeddings_nextn_ith" cxx:"_Z30llama_get_embeddings_nextn_ithP13llama_contexti" msvc:"?llama_get_embeddings_nextn_ith@@YAPEAMPEAUllama_context@@H@Z"`
 
 	Layers    func(model uintptr) int32 `c:"llama_model_n_layer_nextn"`
 	NewBatch  func(ctx uintptr) uintptr `c:"llama_batch_ext_init"`
@@ -71,8 +71,8 @@ func (m *model) loadHead(libllama dynlib.Library) error {
 		h.kept = draft.Max + 1
 	}
 	switch layers, width, tokens := h.api.Layers(weights), int(api.OutputWidth(weights)), int(api.VocabSize(api.Vocab(weights))); {
-	case !h.assistant && (layers != 1 || architecture(weights) != architecture(m.weights)):
-		return fmt.Errorf("the head has %d %s layers instead of one %s layer; use the file published with the model", layers, architecture(weights), architecture(m.weights))
+	case !h.assistant && (layers < 1 || architecture(weights) != architecture(m.weights)):
+		return fmt.Errorf("the head has %d %s layers, but needs a %s layer; use the file published with the model", layers, architecture(weights), architecture(m.weights))
 	case width != h.width || tokens != m.logitCount:
 		return fmt.Errorf("the head is for a width of %d and %d tokens, but the model has %d and %d; use the file published with the model", width, tokens, h.width, m.logitCount)
 	}
@@ -96,7 +96,7 @@ func (m *model) loadHeadWeights() (uintptr, error) {
 		p.n_gpu_layers, split[len(m.gpus)-1] = -1, 1
 	}
 	p.devices, p.tensor_split = pinned(&m.pins, append(slices.Clone(m.gpus), 0)), pinned(&m.pins, split)
-	weights, err := loadModel(o.MTP, p)
+	weights, err := loadModel(o.MTP, p, nil)
 	if err != nil {
 		return 0, fmt.Errorf("the head's file does not load: %s", loading.Cause(err.Error()))
 	}
@@ -107,7 +107,7 @@ func (m *model) loadHeadWeights() (uintptr, error) {
 func (m *model) openHeadContext(h *head, weights uintptr) error {
 	sequences := m.info.Sequences
 	batch := max(layout.MTPBatch, sequences)
-	p := C.st_context_defaults(api.ContextDefaults)
+	p := contextDefaults()
 	p.ctx_type, p.ctx_other, p.op_offload = contextMTP, C.uintptr_t(m.ctx), false
 	p.n_seq_max, p.n_outputs_max, p.n_batch, p.n_ubatch = C.uint32_t(sequences), C.uint32_t(sequences), C.uint32_t(batch), C.uint32_t(batch)
 	p.n_threads, p.n_threads_batch = C.int32_t(m.options.Threads), C.int32_t(m.options.Threads)
@@ -118,7 +118,7 @@ func (m *model) openHeadContext(h *head, weights uintptr) error {
 		p.type_k = C.int32_t(loadopts.KVTypes[m.options.KVType])
 		p.type_v = p.type_k
 	}
-	log, _ := logged(func() { h.ctx = uintptr(C.st_new_context(api.NewContext, C.uintptr_t(weights), p)) })
+	log, _ := logged(func() { h.ctx = newContext(weights, p) })
 	if h.ctx == 0 {
 		return fmt.Errorf("the head's context could not be created: %s", cmp.Or(loading.Cause(log), "out of memory"))
 	}

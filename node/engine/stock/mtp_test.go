@@ -237,7 +237,7 @@ func TestMTPAfterAnImage(t *testing.T) {
 func TestMTPIsOffWithAReason(t *testing.T) {
 	o := headOptions(t, "qwen35", 1)
 	for head, want := range map[string]string{
-		headOptions(t, "glm4moe separate", 1).MTP:  "instead of one qwen35 layer",
+		headOptions(t, "glm4moe separate", 1).MTP:  "needs a qwen35 layer",
 		filepath.Join(t.TempDir(), "missing.gguf"): "the head's file does not load",
 	} {
 		o.MTP = head
@@ -253,5 +253,5 @@ func TestMTPIsOffWithAReason(t *testing.T) {
 	handle, err := dynlib.Open(empty)
 	must(t, err)
 	o.MTP = ""
-	wantError(t, loadOptions(t, o).loadHead(handle), "llama_set_embeddings_nextn", "tandem engine install")
+	wantError(t, loadOptions(t, o).loadHead(handle), "llama_set_embeddings_nextn is missing")
 }

@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"slices"
 
 	"tandem/node/engine"
 	"tandem/node/engine/internal/loading"
@@ -75,13 +74,6 @@ func (m *model) checkRewind() error {
 	if m.info.Context < sampleTokens+other {
 		return errors.New("the context is too short")
 	}
-	advance := func() (snapshot, error) {
-		if err := m.probe(0, sampleTokens, sampleTokens+1, 1); err != nil {
-			return snapshot{}, err
-		}
-		logits, err := m.logits(m.batch.decoded - 1)
-		return snapshot{logits: slices.Clone(logits)}, err
-	}
 	m.clearSequence(0)
 	if err := m.probe(0, 0, sampleTokens, 1); err != nil {
 		return err
@@ -91,7 +83,7 @@ func (m *model) checkRewind() error {
 	if err := m.exportOpaque(0, state); err != nil {
 		return err
 	}
-	want, err := advance()
+	want, err := m.continueProbe(0)
 	if err != nil {
 		return err
 	}
@@ -101,7 +93,7 @@ func (m *model) checkRewind() error {
 	if err := m.importOpaque(0, sampleTokens, state); err != nil {
 		return err
 	}
-	got, err := advance()
+	got, err := m.continueProbe(0)
 	if err == nil && !got.near(want) {
 		err = errors.New("a rewound sequence continues differently from the original")
 	}
@@ -114,7 +106,7 @@ func (m *model) enableOpaque() {
 		return
 	}
 	if err := m.checkRewind(); err != nil {
-		m.info.Warnings = append(m.info.Warnings, "it has no checkpoints either, so a prompt must repeat a whole earlier response: "+err.Error())
+		m.info.Warnings = append(m.info.Warnings, "it has no checkpoints in its slots, so a prompt must repeat a whole earlier response: "+err.Error())
 		return
 	}
 	m.info.OpaqueState = true

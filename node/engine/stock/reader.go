@@ -30,7 +30,7 @@ func loadHeader(path string) (uintptr, error) {
 	p := C.st_model_defaults(api.ModelDefaults)
 	p.vocab_only, p.load_mode = true, 0 // no mmap
 	p.devices = pinned(&pins, []uintptr{0})
-	return loadModel(path, p)
+	return loadModel(path, p, nil)
 }
 
 func openReader(path string) (*reader, error) {

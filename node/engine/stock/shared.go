@@ -6,7 +6,7 @@ import "tandem/node/engine"
 // the layers with full attention, then those with a sliding window.
 func (m *model) shareRows() {
 	period, ok := engine.SharesRows(m.info.Architecture, m.info.KV)
-	if !ok || m.options.Stage != (engine.StageOptions{}) || m.format.rotation() != "" || len(m.tensors) != 2*len(m.info.KV.Layers) {
+	if !ok || !tested() || m.options.Stage != (engine.StageOptions{}) || m.format.rotation() != "" || len(m.tensors) != 2*len(m.info.KV.Layers) {
 		return
 	}
 	windowed := len(m.format.caches) > 1

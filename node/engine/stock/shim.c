@@ -10,7 +10,31 @@ void stockCall(uintptr_t handle);
 
 st_llama_model_params st_model_defaults(uintptr_t function) { return ((st_llama_model_params(*)(void)) function)(); }
 
-st_llama_context_params st_context_defaults(uintptr_t function) { return ((st_llama_context_params(*)(void)) function)(); }
+// The two layouts are alike up to moe_cache_size, and again from abort_callback on. Where the first
+// has defrag_thold, the second has padding.
+enum {
+    head_bytes = offsetof(st_llama_context_params, abort_callback),
+    tail_bytes = sizeof(st_llama_context_params) - head_bytes,
+    tail_1 = offsetof(st_llama_context_params_1, abort_callback),
+};
+
+st_llama_context_params st_from_layout_1(st_llama_context_params_1 p) {
+    st_llama_context_params converted;
+    memcpy(&converted, &p, head_bytes);
+    memcpy((char *) &converted + head_bytes, (char *) &p + tail_1, tail_bytes);
+    return converted;
+}
+
+st_llama_context_params st_context_defaults(uintptr_t function, bool layout_1) {
+    return layout_1 ? st_from_layout_1(((st_llama_context_params_1(*)(void)) function)()) : ((st_llama_context_params(*)(void)) function)();
+}
+
+uintptr_t st_new_context_1(uintptr_t function, uintptr_t defaults, uintptr_t model, st_llama_context_params p) {
+    st_llama_context_params_1 converted = ((st_llama_context_params_1(*)(void)) defaults)();
+    memcpy(&converted, &p, head_bytes);
+    memcpy((char *) &converted + tail_1, (char *) &p + head_bytes, tail_bytes);
+    return ((uintptr_t(*)(uintptr_t, st_llama_context_params_1)) function)(model, converted);
+}
 
 uintptr_t st_load_model(uintptr_t function, uintptr_t path, st_llama_model_params p) {
     return ((uintptr_t(*)(uintptr_t, st_llama_model_params)) function)(path, p);
@@ -41,6 +65,8 @@ void st_on_log(int32_t level, const char * text, void * verbose) {
         fputs(text, stderr);
     }
 }
+
+void st_on_nothing(int32_t level, const char * text, void * unused) {}
 
 st_log st_take_log(void) {
     st_log log = thread_log;

@@ -6,15 +6,21 @@
 #include "abi.h"
 
 st_llama_model_params st_model_defaults(uintptr_t function);
-st_llama_context_params st_context_defaults(uintptr_t function);
+st_llama_context_params st_context_defaults(uintptr_t function, bool layout_1);
 uintptr_t st_load_model(uintptr_t function, uintptr_t path, st_llama_model_params p);
 uintptr_t st_new_context(uintptr_t function, uintptr_t model, st_llama_context_params p);
+
+// For a build with st_llama_context_params_1. Its additional member keeps its default.
+st_llama_context_params st_from_layout_1(st_llama_context_params_1 p);
+uintptr_t st_new_context_1(uintptr_t function, uintptr_t defaults, uintptr_t model, st_llama_context_params p);
 
 // st_log holds the first errors and warnings that one thread has logged.
 typedef struct { char errors[1024], warnings[4096]; } st_log;
 
 // st_on_log is the log callback. Errors also go to stderr, as does everything if verbose.
 void st_on_log(int32_t level, const char * text, void * verbose);
+// st_on_nothing is a log callback that discards everything.
+void st_on_nothing(int32_t level, const char * text, void * unused);
 // st_take_log returns and clears the log of the calling thread.
 st_log st_take_log(void);
 

@@ -9,10 +9,7 @@ import (
 	"tandem/node/engine/stageio"
 )
 
-const (
-	tensorTypes = 43 // GGML_TYPE_COUNT
-	flagCompute = 16 // GGML_TENSOR_FLAG_COMPUTE
-)
+const flagCompute = 16 // GGML_TENSOR_FLAG_COMPUTE
 
 // stage is the engine.StageBackend.
 type stage struct {
@@ -21,8 +18,11 @@ type stage struct {
 }
 
 func loadStage(ctx context.Context, o engine.LoadOptions) (engine.Backend, error) {
+	if err := checkFeature(engine.FeatureStages); err != nil {
+		return nil, err
+	}
 	port, err := stageio.Open(o, stageio.Library{TensorGet: symbol("ggml_backend_tensor_get"), TensorSet: symbol("ggml_backend_tensor_set"),
-		TypeTraits: symbol("ggml_get_type_traits"), Types: tensorTypes, Computed: flagCompute})
+		TypeTraits: symbol("ggml_get_type_traits"), OpName: symbol("ggml_op_name"), Types: tensorTypes(), Computed: flagCompute})
 	if err != nil {
 		return nil, fmt.Errorf("llama: %w", err)
 	}

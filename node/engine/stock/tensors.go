@@ -98,7 +98,9 @@ func (m *model) findTensors(p *C.st_llama_context_params) (stop func()) {
 			return
 		}
 		api.SetSampler(m.ctx, 0, 0)
-		useHugePages(weights)
+		if !m.options.FromDisk {
+			useHugePages(weights)
+		}
 		slices.SortStableFunc(m.tensors, func(a, b *tensor) int {
 			layerA, cacheA, kindA := a.role()
 			layerB, cacheB, kindB := b.role()

@@ -38,7 +38,7 @@ func (m *model) loadShapes() (err error) {
 	p := C.st_model_defaults(api.ModelDefaults)
 	p.no_alloc, p.load_mode, p.use_extra_bufts = true, loadModeNone, false
 	p.devices, p.n_gpu_layers = pinned(&m.pins, []uintptr{0}), 0
-	if m.weights, err = loadModel(m.options.Path, p); err == nil {
+	if m.weights, err = loadModel(m.options.Path, p, nil); err == nil {
 		m.onClose(func() { api.FreeModel(m.weights) })
 	}
 	return err

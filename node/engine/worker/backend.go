@@ -40,6 +40,7 @@ var _ interface {
 	engine.RankBackend
 	engine.Checkpointer
 	engine.OpaqueCheckpointer
+	engine.SequenceSaver
 	engine.Predictor
 	engine.Supervised
 	engine.ImageEncoder

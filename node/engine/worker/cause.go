@@ -81,11 +81,18 @@ func Circumstantial(err error) bool {
 	return outOfMemory.MatchString(text) || strings.Contains(text, killedForMemory) || strings.Contains(text, killedFromOutside)
 }
 
+// Ended reports whether a call failed because its worker ended, and not with an error of the driver.
+func Ended(err error) bool {
+	return err != nil && strings.Contains(err.Error(), endedWith)
+}
+
+const endedWith = "the worker ended with "
+
 // classify explains the exit of a worker.
 func classify(state *os.ProcessState, output string, oomKilled bool) *engine.CrashError {
 	const remedy = "; free memory, or lower --ctx, --parallel or --gpu-layers"
 	killed := platform.Killed(state, output == "")
-	detail := strings.TrimSuffix("the worker ended with "+state.String()+": "+output, ": ")
+	detail := strings.TrimSuffix(endedWith+state.String()+": "+output, ": ")
 	switch {
 	case killed && oomKilled:
 		return &engine.CrashError{Kind: engine.CrashMemory, Detail: killedForMemory + remedy}

@@ -62,6 +62,19 @@ func (d *driver) ID() string          { return d.library.ID }
 func (d *driver) DefaultThreads() int { return d.library.Threads }
 func (d *driver) UsesAVX2() bool      { return d.library.AVX2 }
 
+// Build implements engine.Inspector. It is zero if the worker's driver is none.
+func (d *driver) Build() engine.Build { return d.library.Build }
+
+// Measure implements engine.Inspector.
+func (d *driver) Measure(ctx context.Context, o engine.LoadOptions) (engine.Buffers, error) {
+	p, r, err := launch(ctx, d.config, d.config.StallTime, &request{Op: opMeasure, Options: portable(o)})
+	if err != nil {
+		return engine.Buffers{}, err
+	}
+	p.close()
+	return r.Buffers, nil
+}
+
 // LoadLibraries does nothing: a worker's driver brings its own.
 func (d *driver) LoadLibraries(string) {}
 

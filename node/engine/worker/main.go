@@ -78,7 +78,15 @@ func (s *server) begin(d engine.Driver, q *request, r *response) (err error) {
 	ctx := context.Background() // the node cancels by killing the worker
 	switch q.Op {
 	case opProbe:
-		r.Library = &library{d.ID(), d.DefaultThreads(), d.UsesAVX2(), d.Devices()}
+		r.Library = &library{ID: d.ID(), Threads: d.DefaultThreads(), AVX2: d.UsesAVX2(), Devices: d.Devices()}
+		if inspector, ok := d.(engine.Inspector); ok {
+			r.Library.Build = inspector.Build()
+		}
+	case opMeasure:
+		err = optional(d, func(d engine.Inspector) (err error) {
+			r.Buffers, err = d.Measure(ctx, *q.Options)
+			return err
+		})
 	case opBare:
 		r.Rates = make([]float64, 2)
 		r.Rates[0], r.Rates[1], err = d.Bare(ctx, *q.Options, q.Work[0], q.Work[1], q.Work[2])

@@ -50,6 +50,11 @@ const (
 	opExchanged // the answer to a response with Exchange
 	opResolve
 	opStateSize
+	opExportSequence
+	opReadSequence
+	opWriteSequence
+	opImportSequence
+	opMeasure
 )
 
 // request holds the arguments of any call; gob omits the unused ones.
@@ -130,6 +135,7 @@ type response struct {
 	Parts    []engine.ImagePart
 	Encoded  int64 // VisionBackend.EncoderRuns after a step
 	Library  *library
+	Buffers  engine.Buffers
 	Info     *engine.Info
 	Vocab    *engine.VocabTable
 
@@ -149,6 +155,7 @@ type library struct {
 	Threads int
 	AVX2    bool
 	Devices []engine.Device
+	Build   engine.Build
 }
 
 // failure is an error in transit.

@@ -15,6 +15,7 @@ type server struct {
 	backend  engine.Backend
 	samplers sync.Map // engine.Sampler by id
 	memory   memory   // belongs to the owner lane
+	sequence []byte   // likewise: the whole-sequence state that is in transit
 }
 
 func (s *server) serve(l lane) {
@@ -110,6 +111,8 @@ func (s *server) handle(l lane, q *request, r *response) (err error) {
 		})
 	case opImportState:
 		return optional(b, func(b engine.Checkpointer) error { return b.ImportState(q.Seq, q.To, m.bytes(q.In)) })
+	case opExportSequence, opReadSequence, opWriteSequence, opImportSequence:
+		return optional(b, func(b engine.SequenceSaver) error { return s.moveSequence(b, q, r) })
 	case opImageLayout:
 		return optional(b, func(b engine.VisionBackend) error {
 			layout, err := b.ImageLayout(q.From, q.To)

@@ -92,6 +92,17 @@ func (b *bulkBackend) ImportState(_ engine.SeqID, _ int, state []byte) error {
 	return nil
 }
 
+func (b *bulkBackend) ImportSequence(seq engine.SeqID, tokens int, state []byte) error {
+	return b.ImportState(seq, tokens, state)
+}
+
+func (b *bulkBackend) AppendSequence(dst []byte, _ engine.SeqID, limit int) ([]byte, error) {
+	if len(b.data) > limit {
+		return nil, nil
+	}
+	return append(dst, b.data...), nil
+}
+
 func (b *bulkBackend) KeepFullAttention(src, dst engine.SeqID, n int) error {
 	b.data = []byte{byte(src), byte(dst), byte(n)}
 	return nil
@@ -203,6 +214,18 @@ func TestBulkData(t *testing.T) {
 	}
 	if l, err := b.ImageLayout(9, 2); err != nil || l.Len() != 7 {
 		t.Errorf("layout: %v, %v", l, err)
+	}
+}
+
+func TestWholeStatesCrossInPieces(t *testing.T) {
+	b, data := load(t, "bulk"), bytes.Repeat([]byte("eleven byte"), 2<<20)
+	check(t, b.ImportSequence(0, 1, data))
+	got, err := b.AppendSequence([]byte("head"), 0, len(data))
+	if check(t, err); string(got) != "head"+string(data) || len(b.process.memory.data) > importBytes {
+		t.Errorf("%d of %d bytes came back, through %d of shared memory", len(got), len(data), len(b.process.memory.data))
+	}
+	if got, err := b.AppendSequence(nil, 0, len(data)-1); got != nil || err != nil {
+		t.Errorf("%d bytes beyond the limit, %v", len(got), err)
 	}
 }
 

@@ -75,7 +75,7 @@ func (g *guard) exclude(old *Engine, more []Exclusion) *Engine {
 
 // without copies an engine, and takes GPUs out of the copy for all of its models.
 func (g *guard) without(old *Engine, gpus []Exclusion) *Engine {
-	e := &Engine{Name: old.Name, Dir: old.Dir, Excluded: slices.Concat(old.Excluded, gpus), limitations: slices.Clone(old.limitations), guard: g}
+	e := &Engine{Name: old.Name, Dir: old.Dir, Build: old.Build, Excluded: slices.Concat(old.Excluded, gpus), limitations: slices.Clone(old.limitations), guard: g}
 	e.Driver, e.whole = guardedDriver{withReserved{g.driver}, e}, e
 	return e
 }

@@ -265,7 +265,7 @@ func TestRealEnginePassesTheSelfTest(t *testing.T) {
 	if dir == "" {
 		t.Skip("TANDEM_TEST_ENGINE is not set; run make engine")
 	}
-	results, err := SelfTest(t.Context(), dir)
+	results, err := SelfTest(t.Context(), dir, nil)
 	if err != nil || len(results) == 0 {
 		t.Fatal(err)
 	}

@@ -32,6 +32,7 @@ type Engine struct {
 	Name   string
 	Dir    string // "" for the embedded one
 	Driver engine.Driver
+	Build  engine.Build // zero for the embedded one
 	// Excluded are the GPUs that the self-test has taken out of Driver and Devices.
 	Excluded []Exclusion
 
@@ -39,11 +40,11 @@ type Engine struct {
 	views       sync.Map    // results of forModel
 	whole       *Engine     // of which this is a view, or itself
 
-	guard         *guard // nil for the embedded one
-	listed        sync.Once
-	devices       []engine.Device
-	architectures sync.Map // results of checkArchitecture by name
-	outdated      atomic.Bool
+	guard    *guard // nil for the embedded one
+	listed   sync.Once
+	devices  []engine.Device
+	names    sync.Map // results of libraryHas
+	outdated atomic.Bool
 
 	mu       sync.Mutex
 	recent   []engine.Device
@@ -123,12 +124,18 @@ type Selector struct {
 	open     func(dir string) (*Engine, error)
 	saves    atomic.Bool // see SaveSpeeds
 
-	mu            sync.Mutex
+	mu      sync.Mutex
+	slot         // of the stock engine
+	newer   slot // of the one for the models that it does not know
+	changed func()
+}
+
+// slot is an engine directory and what it holds.
+type slot struct {
 	dir           string
 	stock         *Engine
 	err           error     // why dir has no working engine
 	looked, retry time.Time // retry is zero after a failed self-test, which a new start would hide
-	changed       func()
 }
 
 // New returns a Selector. It starts nothing before its first use. log may be nil.
@@ -153,44 +160,53 @@ func (s *Selector) OnChange(fn func()) {
 }
 
 // Stock returns the stock engine, or why it does not start; both are nil if there is none.
-func (s *Selector) Stock() (*Engine, error) {
+func (s *Selector) Stock() (*Engine, error) { return s.look(&s.slot, StockDir) }
+
+// Newer is Stock for the engine beside it, which runs the models that the stock engine does not know.
+func (s *Selector) Newer() (*Engine, error) { return s.look(&s.newer, newerDir) }
+
+// look opens the engine of a slot if its directory has changed, or it is time to try again.
+func (s *Selector) look(in *slot, dirOf func(config.Config) string) (*Engine, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
-	if now.Sub(s.looked) < lookInterval {
-		return s.stock, s.err
+	if now.Sub(in.looked) < lookInterval {
+		return in.stock, in.err
 	}
-	s.looked = now
-	dir := StockDir(s.config)
-	if dir == s.dir && (s.err == nil || s.retry.IsZero() || now.Before(s.retry)) {
-		return s.stock, s.err
+	in.looked = now
+	dir := dirOf(s.config)
+	if dir == in.dir && (in.err == nil || in.retry.IsZero() || now.Before(in.retry)) {
+		return in.stock, in.err
 	}
-	if s.stock, s.err = nil, nil; dir != "" {
-		s.stock, s.err = s.open(dir)
+	if in.stock, in.err = nil, nil; dir != "" {
+		in.stock, in.err = s.open(dir)
 	}
-	if s.stock != nil {
-		s.log.Info("engine", "name", s.stock.Name, "dir", dir)
-		s.stock = s.guarded(s.stock)
-	} else if s.err != nil && dir != s.dir {
-		s.log.Error(s.err.Error())
+	if in.stock != nil {
+		s.log.Info("engine", "name", in.stock.Name, "dir", dir)
+		in.stock = s.guarded(in.stock)
+	} else if in.err != nil && dir != in.dir {
+		s.log.Error(in.err.Error())
 	}
-	s.dir, s.retry = dir, now.Add(retryPause+100*time.Since(now)) // every caller waits for an attempt
+	in.dir, in.retry = dir, now.Add(retryPause+100*time.Since(now)) // every caller waits for an attempt
 	if s.changed != nil {
 		s.changed()
 	}
-	return s.stock, s.err
+	return in.stock, in.err
 }
 
 // replace applies the outcome of a self-test, unless another engine was installed meanwhile.
 func (s *Selector) replace(old, successor *Engine, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if old.guard.current.Store(successor); s.stock != old {
-		return
-	}
-	s.stock, s.err, s.retry = successor, err, time.Time{}
-	if s.changed != nil {
-		s.changed()
+	old.guard.current.Store(successor)
+	for _, in := range []*slot{&s.slot, &s.newer} {
+		if in.stock != old {
+			continue
+		}
+		in.stock, in.err, in.retry = successor, err, time.Time{}
+		if s.changed != nil {
+			s.changed()
+		}
 	}
 }
 
@@ -230,10 +246,7 @@ func (s *Selector) For(model gguf.Summary, projector bool) (*Engine, error) {
 	case stock == nil:
 		return s.embedded, missing(s.config, model.NeedsEngine)
 	case model.NeedsEngine != "":
-		if err := stock.supports(model.Architecture); err != nil {
-			return s.embedded, err
-		}
-		return stock, nil
+		return s.knowing(stock, model)
 	case isDir(s.config.Engine), projector, s.config.SplitMode == "tensor":
 		return stock, nil
 	}
@@ -247,6 +260,29 @@ func (s *Selector) For(model gguf.Summary, projector bool) (*Engine, error) {
 		return stock, nil
 	}
 	return s.embedded, nil
+}
+
+// knowing returns the stock engine if it knows a model, so that a newer engine changes neither the
+// responses nor the caches of such models. Otherwise it returns the newer engine.
+func (s *Selector) knowing(stock *Engine, model gguf.Summary) (*Engine, error) {
+	unknown := stock.supports(model)
+	if unknown == nil && stock.has(model.PreTokenizer) {
+		return stock, nil
+	}
+	newer, err := s.Newer()
+	switch {
+	// A compiler may inline the name of a pre-tokenizer, so its absence alone proves nothing.
+	case unknown == nil && (newer == nil || !newer.has(model.PreTokenizer) || newer.supports(model) != nil):
+		return stock, nil
+	case err != nil:
+		return s.embedded, &UnsupportedError{err.Error()}
+	case newer != nil:
+		unknown = newer.supports(model)
+	}
+	if unknown != nil {
+		return s.embedded, unknown
+	}
+	return newer.forModel(model), nil
 }
 
 // embeddedDriver adds the remedy for shaders that do not compile, as on an M5 with macOS 26.2.

@@ -109,6 +109,21 @@ func TestRealEngine(t *testing.T) {
 	}
 }
 
+func TestTensorTypesComeFromTheEngine(t *testing.T) {
+	dir := os.Getenv("TANDEM_TEST_ENGINE")
+	if dir == "" {
+		t.Skip("TANDEM_TEST_ENGINE is not set; run make engine")
+	}
+	s, model := New(config.Config{Engine: dir}, nil, nil), gguf.Summary{Architecture: "llama", NeedsEngine: "x", NewestType: gguf.Q2_0}
+	if _, err := s.For(model, false); err != nil {
+		t.Errorf("its last type: %v", err)
+	}
+	model.NewestType++
+	if _, err := s.For(model, false); err == nil || !strings.Contains(err.Error(), "tensor type 43; "+install.NewerRemedy) {
+		t.Errorf("the next type: %v", err)
+	}
+}
+
 // slowGPU answers a query only when it is sent a value.
 type slowGPU struct {
 	engine.Driver

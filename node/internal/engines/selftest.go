@@ -42,6 +42,8 @@ type Result struct {
 	Deviation float64 // from the CPU
 	Err       error   // nil: it passed, at least with the built-in model
 
+	Build *engine.Build // of the engine, in the CPU's result of the function SelfTest
+
 	kinds   kindSet // of models for which it failed
 	kindErr error   // of the first
 }
@@ -188,7 +190,7 @@ func Record(b engine.Backend) (t Trace, err error) {
 	if err != nil {
 		return t, fmt.Errorf("exporting KV: %w", err)
 	}
-	if t.decode, err = decodeEach(b, rest); err != nil || len(saved.rows)+len(saved.state) == 0 {
+	if t.decode, err = decodeEach(b, rest); err != nil || len(saved.rows)+len(saved.state)+len(saved.whole) == 0 {
 		return t, err
 	}
 	b.Remove(0, 0)
@@ -279,10 +281,14 @@ func decodeEach(b engine.Backend, tokens []engine.Token) (all [][]float32, err e
 }
 
 // savedKV is what the prefix cache would hold of the prompt.
-type savedKV struct{ rows, state []byte }
+type savedKV struct{ rows, state, whole []byte }
 
 func exportKV(b engine.Backend) (s savedKV, err error) {
-	s = savedKV{make([]byte, testPrompt*b.Info().KV.Bytes()), make([]byte, b.Info().StateBytes)}
+	if b.Info().Whole.Used() {
+		s.whole, err = b.(engine.SequenceSaver).AppendSequence(nil, 0, math.MaxInt)
+		return s, err
+	}
+	s = savedKV{rows: make([]byte, testPrompt*b.Info().KV.Bytes()), state: make([]byte, b.Info().StateBytes)}
 	if len(s.rows) > 0 {
 		err = b.Export(0, 0, testPrompt, s.rows)
 	}
@@ -293,6 +299,9 @@ func exportKV(b engine.Backend) (s savedKV, err error) {
 }
 
 func (s savedKV) restore(b engine.Backend) (err error) {
+	if s.whole != nil {
+		return b.(engine.SequenceSaver).ImportSequence(0, testPrompt, s.whole)
+	}
 	if len(s.rows) > 0 {
 		err = b.Import(0, 0, []engine.Rows{{Tokens: testPrompt, Data: s.rows}})
 	}

@@ -2,11 +2,15 @@ package engines
 
 import (
 	"bytes"
+	"cmp"
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"tandem/node/engine/install"
+	"tandem/node/engine/worker"
 	"tandem/node/internal/config"
 	"tandem/node/models/gguf"
 )
@@ -26,7 +30,15 @@ func StockDir(c config.Config) string {
 	case c.Engine == Embedded:
 		return ""
 	}
-	return install.Current(c.DataDir)
+	return cmp.Or(install.Current(c.DataDir), install.Newer(c.DataDir))
+}
+
+// newerDir is the directory of a newer engine beside the stock engine, or "".
+func newerDir(c config.Config) string {
+	if isDir(c.Engine) || c.Engine == Embedded || install.Current(c.DataDir) == "" {
+		return ""
+	}
+	return install.Newer(c.DataDir)
 }
 
 // missing refuses a model with a Summary.NeedsEngine on a node without a stock engine.
@@ -41,40 +53,55 @@ func missing(c config.Config, need string) error {
 	return &UnsupportedError{fmt.Sprintf("the embedded engine does not support this model's %s; %s", need, remedy)}
 }
 
-// Accept refuses the header of a model that is not worth downloading. It starts no worker.
+// Accept refuses the header of a model that is not worth downloading. It starts a worker only for a
+// tensor type that the pinned release lacks.
 func Accept(c config.Config, header *gguf.File) error {
-	dir := StockDir(c)
+	dir := cmp.Or(newerDir(c), StockDir(c))
 	if dir == "" || header.NeedsEngine == "" {
 		return missing(c, header.NeedsEngine)
 	}
-	return checkArchitecture(dir, header.Text("general.architecture"))
-}
-
-func (e *Engine) supports(architecture string) error {
-	known, ok := e.architectures.Load(architecture)
-	if !ok {
-		known = checkArchitecture(e.Dir, architecture)
-		e.architectures.Store(architecture, known)
-	}
-	err, _ := known.(error)
-	return err
-}
-
-// checkArchitecture refuses an architecture whose name is nowhere in libllama. The C API
-// has no list of them. In doubt it accepts, and the load decides.
-func checkArchitecture(dir, name string) error {
-	l, err := install.Locate(dir)
-	if err != nil {
-		return nil
-	}
-	files, _ := filepath.Glob(filepath.Join(l.Libraries, "libllama.*"))
-	if len(files) == 0 {
-		return nil
-	}
-	for _, file := range files {
-		if code, err := os.ReadFile(file); err != nil || bytes.Contains(code, []byte(name+"\x00")) {
-			return nil
+	e := &Engine{Name: "the installed llama.cpp", Dir: dir}
+	if header.NewestType > gguf.Q2_0 {
+		if d, err := openDriver(context.Background(), dir, worker.Config{StallTime: c.StallTime}, nil); err == nil { // else the load reports it
+			e.Build = buildOf(d)
 		}
 	}
-	return &UnsupportedError{fmt.Sprintf("llama.cpp %s does not support this model's architecture %.64q; if a newer llama.cpp does, serve the model with its llama-server and add that with --upstream NAME=URL; otherwise use a GGUF that was made for llama.cpp", install.Version, name)}
+	return e.supports(header.Summary)
+}
+
+// supports returns an *UnsupportedError if a stock engine is known to lack what a model needs.
+func (e *Engine) supports(model gguf.Summary) error {
+	var lacks string
+	switch types := e.Build.TensorTypes; {
+	case !e.has(model.Architecture):
+		lacks = fmt.Sprintf("architecture %.64q", model.Architecture)
+	case types > 0 && int(model.NewestType) >= types:
+		lacks = fmt.Sprintf("tensor type %d", model.NewestType)
+	default:
+		return nil
+	}
+	return &UnsupportedError{fmt.Sprintf("%s does not support this model's %s; %s; otherwise use a GGUF that was made for llama.cpp", e.Name, lacks, install.NewerRemedy)}
+}
+
+func (e *Engine) has(name string) bool {
+	known, ok := e.names.Load(name)
+	if !ok {
+		known = libraryHas(e.Dir, name)
+		e.names.Store(name, known)
+	}
+	return known.(bool)
+}
+
+// libraryHas reports whether a name, such as that of an architecture, is anywhere in libllama. The C API
+// has no list of them. In doubt it is true, and the load decides.
+func libraryHas(dir, name string) bool {
+	l, err := install.Locate(dir)
+	if err != nil || name == "" {
+		return true
+	}
+	files, _ := filepath.Glob(filepath.Join(l.Libraries, "libllama.*"))
+	return len(files) == 0 || slices.ContainsFunc(files, func(file string) bool {
+		code, err := os.ReadFile(file)
+		return err != nil || bytes.Contains(code, []byte(name+"\x00"))
+	})
 }

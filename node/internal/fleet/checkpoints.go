@@ -32,10 +32,24 @@ func (rt *Router) Checkpoint(node member.ID, c block.Checkpoints, run int) int {
 	return rt.checkpointLocked(node, c, run)
 }
 
-// reserveCheckpoints takes the room for a prompt's checkpoints from what nodes can deliver.
-func reserveCheckpoints(s scheduler.State, r scheduler.Request) {
+// StateParts returns the parts of the checkpoint at pos if a node has reported all of them.
+func (rt *Router) StateParts(node member.ID, c block.Checkpoints, pos int) []block.ID {
+	rt.mu.Lock()
+	defer rt.mu.Unlock()
+	return c.HeldParts(pos, func(id block.ID) bool { return rt.mu.index.Holds(node, id) })
+}
+
+// reserveCheckpointsLocked takes the room for a prompt's checkpoints from what nodes can deliver.
+// A node delivers a whole-sequence state completely or not at all.
+func (rt *Router) reserveCheckpointsLocked(s scheduler.State, r scheduler.Request, whole bool) {
 	for i := range s.Nodes {
-		if n := &s.Nodes[i]; n.PrefixBytes > 0 {
+		switch n := &s.Nodes[i]; {
+		case n.PrefixBytes <= 0:
+		case whole:
+			if r.StateBytes > rt.mu.views[n.ID].load.KVCapacity.WholeStateLimit() {
+				n.PrefixBytes = 1
+			}
+		default:
 			n.PrefixBytes = max(1, kvcache.RowCapacity(n.PrefixBytes, r.StateBytes, r.BytesPerToken, r.BlockTokens))
 		}
 	}

@@ -62,11 +62,11 @@ func (rt *Router) Move(m runner.Target, q Queued) member.ID {
 	defer rt.mu.Unlock()
 	r.Home = rt.homes.Of(m.Digest)
 	if b := q.Blocks; b != nil {
-		r.BlockTokens, r.BytesPerToken, r.StateBytes = b.Model.BlockTokens, b.Model.Shape.Bytes(), b.Model.StateBytes
+		r.BlockTokens, r.BytesPerToken, r.StateBytes = b.Model.BlockTokens, b.Model.Shape.Bytes(), b.Model.StateBytesAt(len(b.Prompt))
 		r.Holdings = rt.restorableLocked(rt.mu.index.Match(b.IDs, now), b.Checkpoints())
 	}
 	state := rt.stateLocked(m, now)
-	reserveCheckpoints(state, r)
+	rt.reserveCheckpointsLocked(state, r, q.Blocks != nil && q.Blocks.Model.Whole())
 	return scheduler.Move(state, r)
 }
 

@@ -70,7 +70,7 @@ func (rt *Router) KVSource(m runner.Target, b *kvcache.Sequence, mayAsk bool) (s
 	onHand, inRAM := b.LocalBlocks()
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
-	r := scheduler.Request{Model: m.Name, Tokens: len(b.Prompt), BlockTokens: b.Model.BlockTokens, BytesPerToken: b.Model.Shape.Bytes(), StateBytes: b.Model.StateBytes}
+	r := scheduler.Request{Model: m.Name, Tokens: len(b.Prompt), BlockTokens: b.Model.BlockTokens, BytesPerToken: b.Model.Shape.Bytes(), StateBytes: b.Model.StateBytesAt(len(b.Prompt))}
 	r.Home = rt.homes.Of(m.Digest)
 	for _, h := range rt.restorableLocked(rt.mu.index.Match(b.IDs, now), b.Checkpoints()) {
 		if h.Node != self { // of itself this node knows better
@@ -91,7 +91,7 @@ func (rt *Router) KVSource(m runner.Target, b *kvcache.Sequence, mayAsk bool) (s
 	if !mayAsk {
 		s.Disagg = scheduler.DisaggNever
 	}
-	reserveCheckpoints(s, r)
+	rt.reserveCheckpointsLocked(s, r, b.Model.Whole())
 	d, err := scheduler.Source(s, r, self)
 	if err == nil && len(d.Fetch) > 0 && d.Fetch[0].Made {
 		return d, rt.reserveLocked(d.Fetch[0].From, m.Key(), d.Fetch[0].Tokens, now), nil
@@ -107,10 +107,10 @@ func (rt *Router) Place(m runner.Target, tenant string, tokens []engine.Token, l
 	rt.placed++
 	r := scheduler.Request{Model: m.Name, Tokens: len(tokens), Expected: min(limit, expectedMax), Exclude: exclude, Begun: begun, Keyed: tenant != "", Number: rt.placed, Seed: rand.Uint64()}
 	r.Home = rt.homes.Of(m.Digest)
-	chain := rt.matchLocked(m, tenant, tokens, &r, now)
+	chain, whole := rt.matchLocked(m, tenant, tokens, &r, now)
 	state := rt.stateLocked(m, now)
 	rt.allowGrowthLocked(state, m, need)
-	reserveCheckpoints(state, r)
+	rt.reserveCheckpointsLocked(state, r, whole)
 	rt.addRoutedLocked(state, m, chain)
 	d, err := rt.policy(state, r)
 	if err != nil {
@@ -149,25 +149,26 @@ func (rt *Router) Release(load ...Reservation) {
 
 // matchLocked fills in which nodes have cached a prefix of the prompt, and returns the
 // prompt's block ids. Where nodes use different KV formats, the one with the longest cached
-// prefix counts.
-func (rt *Router) matchLocked(m runner.Target, tenant string, tokens []engine.Token, r *scheduler.Request, now time.Time) (best []block.ID) {
+// prefix counts. whole reports that it has whole-sequence states.
+func (rt *Router) matchLocked(m runner.Target, tenant string, tokens []engine.Token, r *scheduler.Request, now time.Time) (best []block.ID, whole bool) {
 	if rt.cache == nil {
-		return nil
+		return nil, false
 	}
 	key, longest := rt.cache.Key, -1
 	for _, l := range rt.kvFormatsLocked(m) {
 		chain := key.Chain(key.Root(l.Fingerprint, tenant), tokens, l.BlockTokens)
-		checkpoints := block.Checkpoints{Key: key, Tokens: tokens, Blocks: chain, BlockTokens: l.BlockTokens, StateBytes: l.StateBytes}
+		checkpoints := block.Checkpoints{Key: key, Tokens: tokens, Blocks: chain, BlockTokens: l.BlockTokens, StateBytes: l.StateBytes, Whole: l.WholeTokenBytes > 0}
 		holdings, cached := rt.restorableLocked(rt.mu.index.Match(chain, now), checkpoints), 0
 		for _, h := range holdings {
 			cached = max(cached, (h.Run-h.Predicted)*l.BlockTokens)
 		}
 		if cached > longest {
 			best, longest = chain, cached
-			r.Holdings, r.BlockTokens, r.BytesPerToken, r.StateBytes = holdings, l.BlockTokens, l.KVBytes, max(l.StateBytes, 0)
+			r.Holdings, r.BlockTokens, r.BytesPerToken, r.StateBytes = holdings, l.BlockTokens, l.KVBytes, max(l.StateBytes+len(tokens)*l.WholeTokenBytes, 0)
+			whole = checkpoints.Whole
 		}
 	}
-	return best
+	return best, whole
 }
 
 // Roots returns the ids that a tenant's blocks of a model follow, in each KV format of the cluster.

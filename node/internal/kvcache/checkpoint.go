@@ -21,11 +21,36 @@ func RowCapacity(capacity int64, stateBytes, tokenBytes, blockTokens int) int64 
 	return int64(float64(max(0, capacity-int64(stateBytes))) * rows / (rows + float64(stateBytes)))
 }
 
+// Whole reports whether the checkpoints of the model are whole-sequence states.
+func (m *Model) Whole() bool { return m.WholeTokenBytes > 0 }
+
+// StateBytesAt is the size of a checkpoint after so many tokens; an estimate if it is a whole state.
+func (m *Model) StateBytesAt(tokens int) int { return m.StateBytes + tokens*m.WholeTokenBytes }
+
+func (m *Model) partShape() block.Shape {
+	if m.Whole() {
+		return block.WholeStateShape()
+	}
+	return block.StateShape(m.StateBytes)
+}
+
+// WholeStateLimit is the largest whole-sequence state that this node stores.
+func (k *Cache) WholeStateLimit() int { return k.Capacity().WholeStateLimit() }
+
+// WholeStateLimit depends on the RAM tier, because a state is in memory while it is saved or restored.
+// c is nil for an older node.
+func (c *Capacity) WholeStateLimit() int {
+	if c == nil {
+		return 0
+	}
+	return int(min(c.RAMOnly/2, block.WholeStateBytesMax))
+}
+
 // fits reports whether the store can hold a prefix together with its checkpoints. The end of
 // a longer one would push out its own beginning.
 func (b *Sequence) fits(tokens int) bool {
 	m := b.Model
-	return m.StateBytes == 0 || int64(tokens)*int64(m.Shape.Bytes()) <= RowCapacity(m.cache.Store.Capacity(b.Retention), m.StateBytes, m.Shape.Bytes(), m.BlockTokens)
+	return m.StateBytes == 0 || m.Whole() || int64(tokens)*int64(m.Shape.Bytes()) <= RowCapacity(m.cache.Store.Capacity(b.Retention), m.StateBytes, m.Shape.Bytes(), m.BlockTokens)
 }
 
 // Checkpoints names the checkpoints of the prompt.
@@ -33,7 +58,7 @@ func (b *Sequence) Checkpoints() block.Checkpoints { return b.checkpoints(b.Prom
 
 func (b *Sequence) checkpoints(tokens []engine.Token) block.Checkpoints {
 	m := b.Model
-	return block.Checkpoints{Key: m.cache.Key, Tokens: tokens, Blocks: b.IDs, BlockTokens: m.BlockTokens, StateBytes: m.StateBytes}
+	return block.Checkpoints{Key: m.cache.Key, Tokens: tokens, Blocks: b.IDs, BlockTokens: m.BlockTokens, StateBytes: m.StateBytes, Whole: m.Whole()}
 }
 
 // findCheckpoint looks up and leases the latest local checkpoint up to a position.
@@ -44,8 +69,13 @@ func (b *Sequence) findCheckpoint(most int) {
 		return
 	}
 	b.releaseCheckpoint()
-	if b.resumeAt = pos; pos > 0 {
-		b.state = store.Lookup(c.Suffix(pos))
+	if pos == 0 {
+		return
+	}
+	if parts := c.HeldParts(pos, store.Holds); parts != nil { // unless it was evicted just now
+		b.resumeAt = pos
+		b.suffix = c.WithShortBlock(pos, parts)
+		b.state = store.Lookup(b.suffix)
 		b.state.ReleaseBlocks()
 	}
 }
@@ -76,8 +106,13 @@ func (b *Sequence) restoreChain(to int) (ids []block.ID, local int) {
 	if b.Model.StateBytes == 0 {
 		return ids, local
 	}
-	if ids = slices.Concat(ids, b.Checkpoints().Suffix(to)); to != b.resumeAt {
-		return ids, local
+	switch names := b.Checkpoints(); {
+	case to == b.resumeAt:
+		ids = slices.Concat(ids, b.suffix)
+	case names.Whole:
+		return slices.Concat(ids, names.WithShortBlock(to, nil)), local
+	default:
+		return slices.Concat(ids, names.Suffix(to)), local
 	}
 	if b.Remote != nil { // the checkpoint was stored while the sequence was queued
 		b.Remote.Close()
@@ -96,7 +131,12 @@ func (b *Sequence) checkpointUsed(tokens int, found *kvSpared) {
 		found[FromDisk] += disk
 		b.state.UsedState(tail)
 	case b.Remote != nil && b.Remote.Prefills():
-		b.noteTransient(b.Checkpoints(), tokens)
+		names := b.Checkpoints()
+		parts := names.Parts(tokens)
+		if names.Whole {
+			parts = names.HeldParts(tokens, b.Model.cache.Store.Holds)
+		}
+		b.noteTransient(names, tokens, parts)
 	}
 }
 
@@ -108,12 +148,19 @@ func (b *Sequence) SaveState(c engine.Checkpoint, offset int) int {
 	}
 	names := b.checkpoints(c.Tokens)
 	if b.savingAt != pos {
-		b.savingAt, b.saving = pos, append([]block.ID{names.Anchor(pos)}, names.Parts(pos)...)
+		parts := names.Parts(pos)
+		if m.Whole() {
+			parts = names.WholeParts(pos, len(c.State))
+		}
+		b.savingAt, b.saving = pos, append([]block.ID{names.Anchor(pos)}, parts...)
 	}
-	size := block.StateShape(m.StateBytes).Bytes()
+	size := m.partShape().Bytes()
 	i, store := offset/size, m.cache.Store
 	h := block.Header{ID: b.saving[i+1], Parent: b.saving[i], Fingerprint: block.StateFingerprint(m.Fingerprint),
 		Start: pos + i, Count: 1, Tokens: []block.Token{block.StateToken}, PayloadBytes: size}
+	if m.Whole() && offset+size >= len(c.State) {
+		h.Tokens[0] = block.LastPartToken
+	}
 	w, retry := store.Offer(h, b.Retention)
 	if w != nil {
 		clear(w.Bytes()[copy(w.Bytes(), c.State[offset:]):])
@@ -122,7 +169,7 @@ func (b *Sequence) SaveState(c engine.Checkpoint, offset int) int {
 	if i == 0 && !c.Transient {
 		m.cache.turns.keep(h.Parent)
 	} else if i == 0 && w != nil {
-		b.noteTransient(names, pos)
+		b.noteTransient(names, pos, b.saving[1:])
 	}
 	next, writing := min(offset+size, len(c.State)), store.Writing(h.ID)
 	switch {

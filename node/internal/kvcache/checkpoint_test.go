@@ -36,12 +36,13 @@ type hybrid struct {
 	engine  *engine.Engine
 	tasks   sync.WaitGroup
 	now     func() time.Time // of engines to come
+	limit   int              // their WholeStateLimit
 
 	toolStep bool // of requests to come
 }
 
 func newHybrid(t *testing.T, o enginetest.Options, ram, disk int64) *hybrid {
-	o.Recurrent, o.Sequences = o.StateBytes > 0, 3
+	o.Recurrent, o.Sequences = o.Recurrent || o.StateBytes > 0, 3
 	dir, log := t.TempDir(), slog.New(slog.DiscardHandler)
 	k := &Cache{env: &proc.Env{Driver: namedDriver{}}, Key: block.Key{1}, shapes: openShapes(dir+"/"+shapesFile, log), Sampler: newSampler(0)}
 	var err error
@@ -56,7 +57,7 @@ func newHybrid(t *testing.T, o enginetest.Options, ram, disk int64) *hybrid {
 	// The clock counts its calls: in real time, a loaded machine uses up the export budget of a
 	// step, and the engine then leaves out checkpoints.
 	var calls atomic.Int64
-	h := &hybrid{t: t, options: o, cache: k, now: func() time.Time { return time.UnixMicro(calls.Add(1)) }}
+	h := &hybrid{t: t, options: o, cache: k, limit: int(ram / 2), now: func() time.Time { return time.UnixMicro(calls.Add(1)) }}
 	t.Cleanup(func() {
 		h.tasks.Wait()
 		if slices.ContainsFunc(h.prefixes(), func(p kvstore.Prefix) bool { return p.Leased }) {
@@ -74,7 +75,7 @@ func (h *hybrid) reload() { h.engine = h.start(h.options) }
 
 func (h *hybrid) start(o enginetest.Options) *engine.Engine {
 	b := enginetest.New(o)
-	e := engine.New(b, engine.Config{Parallel: 3, Now: h.now})
+	e := engine.New(b, engine.Config{Parallel: 3, Now: h.now, WholeStateLimit: h.limit})
 	h.t.Cleanup(func() {
 		if err := errors.Join(e.Close(context.Background()), b.Faults()); err != nil {
 			h.t.Error(err)
@@ -350,25 +351,29 @@ func TestRandomConversations(t *testing.T) {
 				}
 				return nil
 			}}, 256<<10<<(seed%2*4), 0)
-			r, known, cached := rand.New(rand.NewPCG(uint64(seed), 1)), [][]engine.Token{turn(0, 200)}, 0
-			for range 40 {
-				var results []func() ([]engine.Token, int)
-				for range 1 + r.IntN(4) {
-					base := known[max(0, len(known)-1-r.IntN(8))]
-					prompt := slices.Concat(base[:min(len(base), 100+r.IntN(2500))], turn(r.IntN(4), 1+r.IntN(300)))
-					cancelled := h.submit(h.engine, base, 50, h.model.open("", base, h.tasks.Go))
-					results = append(results, h.begin(prompt, 1+r.IntN(100)))
-					cancelled.Cancel()
-				}
-				for _, wait := range results {
-					all, n := wait()
-					known, cached = append(known, all), cached+n
-				}
-			}
-			if cached == 0 {
-				t.Error("nothing was cached")
-			}
+			h.converseAtRandom(seed)
 		})
+	}
+}
+
+func (h *hybrid) converseAtRandom(seed int) {
+	r, known, cached := rand.New(rand.NewPCG(uint64(seed), 1)), [][]engine.Token{turn(0, 200)}, 0
+	for range 40 {
+		var results []func() ([]engine.Token, int)
+		for range 1 + r.IntN(4) {
+			base := known[max(0, len(known)-1-r.IntN(8))]
+			prompt := slices.Concat(base[:min(len(base), 100+r.IntN(2500))], turn(r.IntN(4), 1+r.IntN(300)))
+			cancelled := h.submit(h.engine, base, 50, h.model.open("", base, h.tasks.Go))
+			results = append(results, h.begin(prompt, 1+r.IntN(100)))
+			cancelled.Cancel()
+		}
+		for _, wait := range results {
+			all, n := wait()
+			known, cached = append(known, all), cached+n
+		}
+	}
+	if cached == 0 {
+		h.t.Error("nothing was cached")
 	}
 }
 

@@ -17,6 +17,7 @@ import (
 	"tandem/kvstore/block"
 	"tandem/node/engine"
 	"tandem/node/internal/event"
+	"tandem/node/internal/layout"
 	"tandem/node/internal/proc"
 	"tandem/node/models/gguf"
 )
@@ -77,11 +78,14 @@ type Model struct {
 	Shape       block.Shape
 	BlockTokens int // tokens of a block
 	StateBytes  int // of a checkpoint; 0: the model has no recurrent state
-	Disabled    string
-	Legacy      block.Fingerprint // under which 0.2.0 stored its blocks; zero: the same
-	order       []int             // engine.Info.SharedOrder
-	name        string            // of the model; set by Register
-	vocab       engine.Vocab      // set by Register
+	// WholeTokenBytes, unless 0, says that checkpoints are whole-sequence states; see StateBytesAt.
+	WholeTokenBytes int
+
+	Disabled string
+	Legacy   block.Fingerprint // under which 0.2.0 stored its blocks; zero: the same
+	order    []int             // engine.Info.SharedOrder
+	name     string            // of the model; set by Register
+	vocab    engine.Vocab      // set by Register
 }
 
 // blockBytesMax bounds one block: above it, blocks have fewer tokens than --block.
@@ -92,6 +96,10 @@ const blockBytesMax = 64 << 20
 // no setting of this node changes the values that it gives.
 func (k *Cache) NewModel(info engine.Info, file gguf.Summary, metadata map[string]any, digest string, blockTokens int) *Model {
 	m := &Model{cache: k, Shape: info.KV, BlockTokens: blockTokens, StateBytes: info.StateBytes}
+	if info.Whole.Used() {
+		m.StateBytes = min(layout.RoundUp(info.Whole.Bytes, 4), block.StateBytesMax)
+		m.WholeTokenBytes = info.Whole.TokenBytes
+	}
 	if m.StateBytes > 0 && len(m.Shape.Layers) == 0 {
 		m.Shape = linkShape
 	}
@@ -101,9 +109,9 @@ func (k *Cache) NewModel(info engine.Info, file gguf.Summary, metadata map[strin
 		m.Disabled = "--kv-ram is 0"
 	case info.Pooled:
 		m.Disabled = "embedding models have no prefix cache"
-	case info.OpaqueState:
+	case info.OpaqueState && m.StateBytes == 0:
 		m.Disabled = "its state has an unknown layout, so its checkpoints stay in its slots"
-	case info.Recurrent && info.StateBytes == 0:
+	case info.Recurrent && m.StateBytes == 0:
 		m.Disabled = "this engine cannot save the state of its recurrent layers; see `tandem engine install`"
 	case len(m.Shape.Layers) == 0:
 		m.Disabled = "its KV rows cannot be read one by one"
@@ -117,7 +125,7 @@ func (k *Cache) NewModel(info engine.Info, file gguf.Summary, metadata map[strin
 		m.BlockTokens /= 2
 	}
 	traits := block.Traits{Model: [32]byte(raw), Architecture: info.Architecture, Engine: cmp.Or(info.Engine, k.env.Driver.ID()), Shape: m.Shape, StateBytes: m.StateBytes,
-		HeadK: file.KeyLength, HeadV: file.ValueLength,
+		WholeTokenBytes: m.WholeTokenBytes, HeadK: file.KeyLength, HeadV: file.ValueLength,
 		BlockTokens: m.BlockTokens, FlashAttention: true, Causal: true, FullWindow: info.SlidingWindow > 0, LongRope: longRope(info, metadata)}
 	// Earlier releases computed such a file without its corrections; their blocks must not be found.
 	traits.RopeBase = file.Corrections.RopeBase

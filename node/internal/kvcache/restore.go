@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"tandem/kvstore"
-	"tandem/kvstore/block"
 	"tandem/node/engine"
 )
 
@@ -77,7 +76,7 @@ type RestoreStream struct {
 
 func newRestoreStream(m *Model, first int, cost PrefillCost, wake func()) *RestoreStream {
 	bytes := min(m.cache.Store.Capacity(kvstore.RAMOnly)/restoreWindowShare, restoreWindowMax)
-	size := max(m.BlockTokens*m.Shape.Bytes(), block.StateShape(m.StateBytes).Bytes())
+	size := max(m.BlockTokens*m.Shape.Bytes(), m.partShape().Bytes())
 	return &RestoreStream{blockTokens: m.BlockTokens, window: max(1, int(bytes)/size), cost: cost, wake: wake,
 		consumed: make(chan struct{}, 1), first: first, Next: first}
 }

@@ -53,7 +53,8 @@ func (m *Model) OpenSequence(tenant string, prompt []engine.Token, r kvstore.Ret
 type Remote interface {
 	// Start is called when the sequence is queued. spawn runs its goroutines.
 	Start(spawn func(func()))
-	// Run continues a stream with the blocks that follow the local ones, until it fails.
+	// Run continues a stream with the blocks that follow the local ones, until it fails. It adds
+	// the parts of a whole-sequence state to ids.
 	Run(ctx context.Context, stream *RestoreStream, ids []block.ID)
 	// Tokens is the length of the prefix once all blocks have arrived.
 	Tokens() int
@@ -92,7 +93,8 @@ type Sequence struct {
 	restored     atomic.Pointer[Restore]
 
 	resumeAt int          // position of the latest local checkpoint; 0: none
-	state    *kvstore.Run // its blocks after the full ones
+	suffix   []block.ID   // its blocks after the full ones
+	state    *kvstore.Run // of suffix
 	savingAt int          // position of the checkpoint that is being exported
 	saving   []block.ID   // its anchor and parts
 
@@ -359,6 +361,9 @@ func (b *Sequence) Awaited() bool { return b.awaited.Load() }
 // Resumable implements engine.Resumer. Half of the store is left to the request that takes the slot.
 func (b *Sequence) Resumable(tokens int) bool {
 	m := b.Model
+	if m.Whole() {
+		return m.StateBytesAt(tokens) <= m.cache.WholeStateLimit()
+	}
 	return int64(tokens)*int64(m.Shape.Bytes()) <= RowCapacity(m.cache.Store.Capacity(b.Retention)/2, m.StateBytes, m.Shape.Bytes(), m.BlockTokens)
 }
 

@@ -71,7 +71,7 @@ func (s *kvShapes) learnLocked(t block.Traits) {
 	f := t.Fingerprint()
 	s.mu.shapes[f] = t.Shape
 	if t.StateBytes > 0 {
-		s.mu.shapes[block.StateFingerprint(f)] = block.StateShape(t.StateBytes)
+		s.mu.shapes[block.StateFingerprint(f)] = modelOf(t).partShape()
 	}
 }
 

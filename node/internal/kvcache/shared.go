@@ -84,8 +84,8 @@ func (k *Cache) LastModel(digest, driver string) *Model {
 	if !ok {
 		return nil
 	}
-	m := &Model{Shape: t.Shape, BlockTokens: t.BlockTokens, StateBytes: t.StateBytes}
-	if _, shared := engine.SharesRows(t.Architecture, t.Shape); shared {
+	m := modelOf(t)
+	if _, shared := engine.SharesRows(t.Architecture, t.Shape); shared && !m.Whole() {
 		if t.Engine = driver; driver != engine.SharedRows {
 			m.Legacy = t.Fingerprint()
 		}
@@ -95,4 +95,9 @@ func (k *Cache) LastModel(digest, driver string) *Model {
 	}
 	m.Fingerprint = t.Fingerprint()
 	return m
+}
+
+// modelOf has the sizes of the blocks that some traits describe.
+func modelOf(t block.Traits) *Model {
+	return &Model{Shape: t.Shape, BlockTokens: t.BlockTokens, StateBytes: t.StateBytes, WholeTokenBytes: t.WholeTokenBytes}
 }

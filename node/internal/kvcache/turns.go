@@ -82,10 +82,10 @@ func (t *turns) keep(anchor block.ID) {
 }
 
 // noteTransient records a new transient checkpoint, and deletes those of earlier turns.
-func (b *Sequence) noteTransient(names block.Checkpoints, pos int) {
+func (b *Sequence) noteTransient(names block.Checkpoints, pos int, parts []block.ID) {
 	k, size := b.Model.cache, b.Model.BlockTokens
 	shared := max(1, engine.PromptCheckpoint(len(b.Prompt), size)/size)
-	if superseded := k.turns.add(b.IDs[:shared], b.ToolStep, names.Anchor(pos), names.Suffix(pos)); len(superseded) > 0 {
+	if superseded := k.turns.add(b.IDs[:shared], b.ToolStep, names.Anchor(pos), names.WithShortBlock(pos, parts)); len(superseded) > 0 {
 		b.spawn(func() {
 			for _, chain := range superseded {
 				k.Store.Retire(chain, turnRestores)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"tandem/internal/trial"
@@ -25,6 +26,7 @@ type remotePrefill struct {
 	ctx      context.Context // ends with the cause if the prefill fails
 	cancel   context.CancelCauseFunc
 	accepted chan struct{}
+	ended    chan struct{}
 }
 
 // Start orders the remote prefill, if any. Its blocks stay on that node until Run pulls them.
@@ -32,11 +34,12 @@ func (w *kvWay) Start(spawn func(func())) {
 	if !w.fetch.Made {
 		return
 	}
-	p := &remotePrefill{accepted: make(chan struct{})}
+	p := &remotePrefill{accepted: make(chan struct{}), ended: make(chan struct{})}
 	p.ctx, p.cancel = context.WithCancelCause(context.Background()) // ended by Close
 	w.prefill = p
 	done := w.transfers.AwaitPrefill()
 	spawn(func() {
+		defer close(p.ended)
 		defer done()
 		defer w.transfers.fleet.Router.Release(w.reserved)
 		if err := w.transfers.computeThere(p.ctx, w, func() { close(p.accepted) }); err != nil {
@@ -66,6 +69,10 @@ type peerFetch struct {
 // Run continues a stream with blocks from peers. A failure only means that fewer come: the
 // engine computes the rest.
 func (w *kvWay) Run(ctx context.Context, stream *kvcache.RestoreStream, ids []block.ID) {
+	grace := max(transferGraceMin, time.Duration(w.fetch.Ms*transferGraceFactor)*time.Millisecond)
+	if w.kept.Whole() {
+		ids = slices.Concat(ids, w.wholeParts(ctx, grace+w.cost(0, w.Tokens())))
+	}
 	plan := w.fetch
 	if w.kept.StateBytes > 0 { // ids end with the checkpoint
 		plan.Blocks = len(ids) - plan.First
@@ -78,7 +85,6 @@ func (w *kvWay) Run(ctx context.Context, stream *kvcache.RestoreStream, ids []bl
 	for _, other := range w.others {
 		f.sources = append(f.sources, &fetchSource{plan: other})
 	}
-	grace := max(transferGraceMin, time.Duration(w.fetch.Ms*transferGraceFactor)*time.Millisecond)
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	if p := w.prefill; p != nil {

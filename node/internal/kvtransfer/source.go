@@ -6,6 +6,7 @@ import (
 
 	"tandem/internal/trial"
 	"tandem/kvstore"
+	"tandem/kvstore/block"
 	"tandem/node/engine"
 	"tandem/node/internal/event"
 	"tandem/node/internal/fleet"
@@ -27,6 +28,9 @@ type kvWay struct {
 	fetch     scheduler.Fetch
 	others    []scheduler.Fetch // of the same, from nodes that have some of it, too
 	reason    string
+
+	names block.Checkpoints   // of a model that has any
+	cost  kvcache.PrefillCost // on this node
 
 	tail      int // tokens between the last full block and the checkpoint
 	retention kvstore.Retention
@@ -76,10 +80,12 @@ func (tr *Transfers) chooseWay(m runner.Target, label string, b *kvcache.Sequenc
 // endAtCheckpoint makes the transfer end where the source has, or will take, a checkpoint.
 // False: this node has one as good.
 func (w *kvWay) endAtCheckpoint(b *kvcache.Sequence) bool {
+	w.names = b.Checkpoints()
+	w.cost = b.Cost
 	size := w.kept.BlockTokens
 	pos := min(w.Tokens(), engine.PromptCheckpoint(len(b.Prompt), size))
 	if !w.fetch.Made {
-		pos = w.transfers.fleet.Router.Checkpoint(w.fetch.From, b.Checkpoints(), w.Tokens()/size)
+		pos = w.transfers.fleet.Router.Checkpoint(w.fetch.From, w.names, w.Tokens()/size)
 	}
 	w.fetch.Blocks, w.tail = pos/size-w.fetch.First, pos%size
 	for i := range w.others { // they help with the rows only

@@ -16,10 +16,15 @@ import (
 
 // awaitEngine repeats a PrepareDefault that failed for want of an engine, once one is installed.
 func (pv *Provider) awaitEngine(ctx context.Context) {
-	tried, _ := pv.env.Engines().Stock()
+	installed := func() [2]*engines.Engine {
+		stock, _ := pv.env.Engines().Stock()
+		newer, _ := pv.env.Engines().Newer()
+		return [2]*engines.Engine{stock, newer}
+	}
+	tried := installed()
 	for errors.As(pv.runner.Readiness.Ready(), new(*engines.UnsupportedError)) {
 		pv.env.Log.Error("the default model waits for an engine", "error", pv.runner.Readiness.Ready())
-		for failed := tried; tried == failed; tried, _ = pv.env.Engines().Stock() {
+		for failed := tried; tried == failed; tried = installed() {
 			select {
 			case <-time.After(time.Second):
 			case <-ctx.Done():

@@ -38,6 +38,8 @@ type storedHistory struct {
 	Version int         `json:"version"`
 	Speed   wire.Speed  `json:"speed"`
 	Plans   []wire.Plan `json:"plans"` // oldest first
+	// Equal lists the cuts of unproved models whose stages were found to equal the whole, oldest first.
+	Equal []string `json:"equal,omitempty"`
 }
 
 func openHistory(dir string, log *slog.Logger) *history {

@@ -11,11 +11,15 @@ import (
 	"tandem/node/internal/runner"
 	"tandem/node/models"
 	"tandem/node/models/gguf"
+	"tandem/node/models/slice"
 )
 
 // stageModel is what selects the engine of a stage.
 func stageModel(m wire.Model, info gguf.Summary) models.Model {
 	model := models.Model{Name: m.Name, Info: info}
+	if info.NeedsEngine == "" && !slice.SplitsOnEmbedded(info.Architecture) {
+		model.Info.NeedsEngine = "pipeline stages"
+	}
 	if m.Vision {
 		model.Projector = "on the head"
 	}

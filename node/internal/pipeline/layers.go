@@ -65,7 +65,7 @@ func (sh *stageHost) describe(ctx context.Context, m wire.Model) (runner.Target,
 		return target, nil, err
 	}
 	target.Info = header.Summary
-	model, err := slice.Describe(header)
+	model, err := slice.DescribeAny(header) // the head decides what needs a proof
 	return target, model, err
 }
 

@@ -73,6 +73,9 @@ func (p *Manager) Load(ctx context.Context, m models.Model, need int) (_ runner.
 			poll(ctx, reconnectTime, func() bool { return p.withReconnecting(p.peers()) == nil })
 			l, plan, err = p.plan(ctx, m, need, failed)
 		}
+		if err == nil {
+			l.Reason, err = p.verify(ctx, m, l)
+		}
 		if err != nil {
 			return nil, err
 		}

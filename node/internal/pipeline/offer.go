@@ -56,6 +56,8 @@ type file struct {
 	failed   map[member.ID]error // nodes whose stage failed in the last load; replaced, never changed
 	failures int                 // loads in a row that ended with such nodes
 
+	compared map[string]error // outcomes of comparisons that pipelines.json does not keep, by their key
+
 	promptRatio  float64 // see scheduler.StageInput
 	noGroupUntil time.Time
 }
@@ -74,6 +76,9 @@ func (p *Manager) file(m models.Model) *file {
 		_, header, err := p.store.Inspect(m.Name)
 		if err != nil {
 			return nil, err
+		}
+		if p.env.Config.Stages > 1 {
+			return runner.Headers.SizesOnTrial(header)
 		}
 		return runner.Headers.Sizes(header)
 	})}

@@ -118,6 +118,7 @@ func (p *Manager) Report(r *reports.LoadReport, list []models.Model) {
 		l := &r.Models[i]
 		l.Ready = (l.Ready || p.justWoke()) && p.takesRequests(m)
 		l.Fingerprint, l.BlockTokens, l.KVBytes, l.StateBytes = stagedKV, 0, 0, 0
+		l.WholeTokenBytes = 0
 	}
 }
 

@@ -18,7 +18,6 @@ import (
 	"tandem/node/internal/rpc"
 	"tandem/node/internal/stageplan"
 	"tandem/node/models"
-	"tandem/node/models/slice"
 	"tandem/scheduler"
 	"tandem/xfer"
 )
@@ -42,9 +41,6 @@ func (sh *stageHost) serveProbe(_ context.Context, s *xfer.Stream) error {
 	}
 	if sh.env.Stopping.Err() != nil {
 		return proc.ErrStopping
-	}
-	if err := slice.Supports(probe.Info.Architecture); err != nil {
-		return err
 	}
 	model := stageModel(probe.Model, probe.Info)
 	driver, err := sh.runner.Drivers.DriverFor(model)

@@ -95,6 +95,10 @@ type ModelLoad struct {
 	// StateBytes is the size of a checkpoint; 0: the model has no recurrent state.
 	StateBytes int `json:"state_bytes,omitempty"`
 
+	// WholeTokenBytes, unless 0, says that checkpoints are whole-sequence states, which have about
+	// so many more bytes for each token.
+	WholeTokenBytes int `json:"whole_token_bytes,omitempty"`
+
 	// LegacyFingerprint is that of blocks from 0.2.0, which the node restores but does not fetch.
 	LegacyFingerprint block.Fingerprint `json:"legacy_fingerprint,omitzero"`
 
@@ -133,6 +137,7 @@ type ModelLoad struct {
 // SetKV says how the model's blocks are named.
 func (l *ModelLoad) SetKV(m *kvcache.Model) {
 	l.Fingerprint, l.LegacyFingerprint, l.BlockTokens, l.KVBytes, l.StateBytes = m.Fingerprint, m.Legacy, m.BlockTokens, m.Shape.Bytes(), m.StateBytes
+	l.WholeTokenBytes = m.WholeTokenBytes
 }
 
 // kvFreeStep is the unit of KVFree, so that a report does not change with every token.

@@ -37,7 +37,7 @@ var fieldMeanings = map[string]string{
 	"[] tickets":             "the tickets of the calls that it counts",
 
 	"[] load_ms crowded loading evicts":                                  "what a load would take, wait for and displace",
-	"[] fingerprint block_tokens kv_bytes state_bytes":                   "identity and size of its blocks and checkpoints",
+	"[] fingerprint block_tokens kv_bytes state_bytes whole_token_bytes": "identity and size of its blocks and checkpoints",
 	"[] legacy_fingerprint":                                              "that of blocks from the stock engine of 0.2.0",
 	"[] context_limit fast_context embed_context context":                "the longest context after a reload, at full speed, for embeddings, and now",
 	"[] slots running queued queue_max waiting active":                   "slots and requests; tokens to prefill and in use",

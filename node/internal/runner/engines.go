@@ -63,6 +63,17 @@ type EngineStatus struct {
 	Dir       string `json:"dir,omitempty"`
 	Crashes   int    `json:"crashes"`
 	LastCrash *Crash `json:"last_crash,omitempty"`
+
+	// Builds describes the stock engine, and then a newer one beside it.
+	Builds []EngineBuild `json:"builds,omitempty"`
+}
+
+// EngineBuild is an installed llama.cpp that works on this node.
+type EngineBuild struct {
+	Name   string            `json:"name"`
+	Dir    string            `json:"dir"`
+	Tested bool              `json:"tested"`        // it is the pinned release
+	Off    map[string]string `json:"off,omitempty"` // the features that it runs without, with the reasons
 }
 
 // Crash is the loss of a model's backend.
@@ -185,8 +196,15 @@ func (s *Supervisor) succeed(spec engine.Spec, old, successor *engines.Engine) {
 // EngineStatus describes this node's engines.
 func (s *Supervisor) EngineStatus() EngineStatus {
 	status := EngineStatus{Default: s.env.Engines().Default().Name}
-	if stock, _ := s.env.Engines().Stock(); stock != nil {
+	stock, _ := s.env.Engines().Stock() // EngineWarnings reports the errors
+	newer, _ := s.env.Engines().Newer()
+	if stock != nil {
 		status.Stock, status.Dir = stock.Name, stock.Dir
+	}
+	for _, e := range []*engines.Engine{stock, newer} {
+		if e != nil {
+			status.Builds = append(status.Builds, EngineBuild{Name: e.Name, Dir: e.Dir, Tested: e.Build.Tested, Off: e.Build.Off})
+		}
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -215,6 +233,9 @@ func (s *Supervisor) EngineWarnings() (all []Warning) {
 		all = s.hardwareWarnings()
 	}
 	if err != nil {
+		all = append(all, Warning{Code: EngineWarning, Message: err.Error()})
+	}
+	if _, err := s.env.Engines().Newer(); err != nil {
 		all = append(all, Warning{Code: EngineWarning, Message: err.Error()})
 	}
 	excluded := s.env.Engines().Excluded()

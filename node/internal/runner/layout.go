@@ -48,6 +48,7 @@ type contextNeed struct {
 type fileVersion struct {
 	path, variant  string
 	size, modified int64
+	measuredBy     string // the directory of the engine that corrects its geometry, if any
 }
 
 // plannedFile caches what was derived from one model file.
@@ -73,7 +74,11 @@ type Offer struct {
 }
 
 func (ls *Layouts) plannedFile(m models.Model) *plannedFile {
-	key := fileVersion{m.Path, m.Variant(), m.Size, m.Modified.UnixNano()}
+	key := fileVersion{path: m.Path, variant: m.Variant(), size: m.Size, modified: m.Modified.UnixNano()}
+	measuring := ls.measuringEngine(m)
+	if measuring != nil {
+		key.measuredBy = measuring.Dir
+	}
 	ls.mu.Lock()
 	f := ls.files[key]
 	if f == nil {
@@ -89,6 +94,9 @@ func (ls *Layouts) plannedFile(m models.Model) *plannedFile {
 		if now, file, err := ls.store.Inspect(m.Name); err == nil && now.Path == m.Path {
 			f.geometry = Headers.File(file, m.Info.WeightBytes)
 			f.mtp, f.geometry.MTP = findMTP(m, file)
+			if measuring != nil {
+				f.geometry = ls.measured(measuring, m, f.geometry)
+			}
 		}
 	})
 	return f

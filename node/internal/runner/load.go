@@ -183,7 +183,7 @@ func (rn *Runner) openLayout(ctx context.Context, model models.Model, spec engin
 // which loads a model already uses the cache. After an error the backend is closed.
 func (rn *Runner) startEngine(ctx context.Context, spec engine.Spec, backend engine.Backend, hashed <-chan string, m *Model) error {
 	info, digest := backend.Info(), ""
-	if rn.cache != nil && !info.Pooled && (!info.Recurrent || info.StateBytes > 0) { // only the prefix cache needs it
+	if rn.cache != nil && !info.Pooled && (!info.Recurrent || info.StateBytes > 0 || info.Whole.Used()) { // only the prefix cache needs it
 		select {
 		case digest = <-hashed:
 		case <-ctx.Done():
@@ -209,6 +209,7 @@ func (rn *Runner) startEngine(ctx context.Context, spec engine.Spec, backend eng
 		return err
 	}
 	c := engine.Config{Parallel: m.slots, QueueLimit: queueLimit(rn.env.Config.Queue), Hooks: rn.engineHooks(spec.Name, m)}
+	c.WholeStateLimit = rn.cache.WholeStateLimit()
 	if err := rn.speculate(ctx, spec, backend, m, &c); err != nil {
 		backend.Close()
 		return err

@@ -96,7 +96,7 @@ func (rn *Runner) makeRoom(ctx context.Context, model models.Model, spec engine.
 	if err != nil {
 		return err
 	}
-	need := charged(l, spec)
+	need := charged(l, engine.Spec{}) // with the buffers of an embedding engine, for which its layout needs room
 	if need.Device > 0 {
 		need.Device += uncharged
 	}

@@ -51,6 +51,9 @@ func (v *Vocabs) Open(ctx context.Context, m Target) (*Vocab, error) {
 	if stock, _ := v.runner.env.Engines().Stock(); stock != nil { // not a reader from before its installation
 		key += " " + stock.Dir
 	}
+	if newer, _ := v.runner.env.Engines().Newer(); newer != nil {
+		key += " " + newer.Dir
+	}
 	v.mu.Lock()
 	var o *Vocab
 	for i, have := range v.mu.open {

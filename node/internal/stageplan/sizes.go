@@ -84,7 +84,8 @@ func (read Reader) Stage(m *slice.Model, from, to int) layout.Geometry {
 // table is file-backed and read one row per token, unless it is also its output layer.
 func MTPGeometry(f, separate *gguf.File) (g layout.MTPGeometry) {
 	if separate == nil || separate.HasMTP() {
-		g.RowValues = int(slices.Max(f.KVHeads)) * (f.KeyLength + f.ValueLength)
+		layers, _ := cmp.Or(separate, f).Uint(f.Architecture + ".nextn_predict_layers")
+		g.RowValues = int(slices.Max(f.KVHeads)) * (f.KeyLength + f.ValueLength) * max(1, int(min(layers, gguf.MaxLayers)))
 	}
 	if separate != nil {
 		for _, t := range separate.Tensors {
@@ -116,14 +117,43 @@ type Sizes struct {
 	trained      int
 	Active       float64
 	Group        scheduler.GroupModel
+	Doubt        string // see slice.Model.Doubt
 }
 
-// Sizes fails for a model that cannot be split.
+// Sizes fails for a model whose stages are not proved to equal the whole.
 func (read Reader) Sizes(f *gguf.File) (*Sizes, error) {
 	m, err := slice.Describe(f)
 	if err != nil {
 		return nil, err
 	}
+	return read.sizes(f, m), nil
+}
+
+// unknownPeriod is assumed for the layers of an untested architecture. Most patterns that llama.cpp
+// derives from a layer's number repeat after two or four.
+const unknownPeriod = 4
+
+// SizesOnTrial is Sizes for an owner who has asked for a split. It also accepts a model that is
+// neither proved nor known to fail, and then sets Doubt.
+func (read Reader) SizesOnTrial(f *gguf.File) (*Sizes, error) {
+	if err := slice.Supports(f.Architecture); err != nil && slice.Tested(f.Architecture) {
+		return nil, err
+	}
+	m, err := slice.DescribeAny(f)
+	if err != nil {
+		return nil, err
+	}
+	if !slice.Tested(f.Architecture) && m.Layers >= 2*unknownPeriod {
+		m.Cuts = slices.DeleteFunc(m.Cuts, func(cut int) bool { return cut%unknownPeriod != 0 })
+	}
+	z := read.sizes(f, m)
+	if z.Doubt = m.Doubt(); z.Doubt != "" {
+		z.Group = scheduler.GroupModel{} // only pipelines are compared
+	}
+	return z, nil
+}
+
+func (read Reader) sizes(f *gguf.File, m *slice.Model) *Sizes {
 	whole := read.Stage(m, 0, m.Layers)
 	group := scheduler.GroupModel{TensorUnits: m.Units(false), ExpertUnits: m.Units(true)}
 	for i, l := range whole.PerLayer {
@@ -137,7 +167,7 @@ func (read Reader) Sizes(f *gguf.File) (*Sizes, error) {
 		firstCut = m.Cuts[0]
 	}
 	return &Sizes{Group: group, Whole: whole, first: read.Stage(m, 0, firstCut), weights: m.LayerBytes, output: m.OutputBytes,
-		cuts: m.Cuts, trained: f.ContextLength, Active: ActiveFraction(f, whole)}, nil
+		cuts: m.Cuts, trained: f.ContextLength, Active: ActiveFraction(f, whole)}
 }
 
 // EvenSizes is for a model without a header: it has equal layers, and may be cut anywhere.

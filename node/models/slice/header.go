@@ -49,28 +49,47 @@ func renumbered(all []gguf.Tensor, from, to int) (out []tensor) {
 
 // tensors are the contents of layers.gguf.
 func (m *Model) tensors(from, to int) []tensor {
-	var out []tensor
-	norm := renamed(m.global[outputNorm], outputNorm)
-	switch {
-	case m.Rank != nil && m.Rank.Helper():
+	if m.Rank != nil && m.Rank.Helper() {
 		return m.layerTensors(from, to)
-	case !m.HasOutput(to):
-		norm.source = ""
-		out = append(out, m.zeros(embedding, StubTokens), m.zeros(outputHead, StubTokens))
-	case from == 0 && m.global[outputHead].Name == outputHead:
-		out = append(out, renamed(m.global[embedding], embedding), renamed(m.global[outputHead], outputHead))
-	case from > 0 && m.rules.untied:
-		out = append(out, m.zeros(embedding, m.file.VocabSize), renamed(m.global[outputHead], outputHead))
-	default: // as a tied head, it also stands in for the embedding table
-		out = append(out, renamed(m.global[outputHead], embedding))
 	}
-	out = append(out, norm)
-	for _, name := range sharedTensors {
-		if t, ok := m.global[name]; ok {
-			out = append(out, renamed(t, name))
+	out := m.tableAndHead(from, to)
+	add := func(name string, used bool) {
+		t, ok := m.global[name]
+		if !ok {
+			return
+		}
+		if out = append(out, renamed(t, name)); !used {
+			out[len(out)-1].source = ""
 		}
 	}
+	add(outputNorm, m.HasOutput(to))
+	for _, name := range m.shared {
+		add(name, true)
+	}
+	add(positions, from == 0) // later stages add zeros
+	if _, biased := m.global[outputBias]; biased && !m.HasOutput(to) {
+		out = append(out, tensor{Tensor: gguf.Tensor{Name: outputBias, Type: gguf.F32, Shape: []uint64{StubTokens}, Bytes: 4 * StubTokens}})
+	} else {
+		add(outputBias, true)
+	}
 	return append(out, m.layerTensors(from, to)...)
+}
+
+// tableAndHead are the embedding table and the output head of a stage. Some architectures refuse a
+// file with an output head, and others one without.
+func (m *Model) tableAndHead(from, to int) []tensor {
+	head := m.global[outputHead]
+	switch tied := head.Name != outputHead; {
+	case !m.HasOutput(to) && tied && !m.rules.headAsTable:
+		return []tensor{m.zeros(embedding, StubTokens)}
+	case !m.HasOutput(to):
+		return []tensor{m.zeros(embedding, StubTokens), m.zeros(outputHead, StubTokens)}
+	case tied, from > 0 && m.rules.headAsTable:
+		return []tensor{renamed(head, embedding)}
+	case from == 0:
+		return []tensor{renamed(m.global[embedding], embedding), renamed(head, outputHead)}
+	}
+	return []tensor{m.zeros(embedding, m.file.VocabSize), renamed(head, outputHead)}
 }
 
 func (m *Model) layerTensors(from, to int) []tensor {
@@ -120,9 +139,13 @@ func (m *Model) metadata(whole map[string]any, from, to int) map[string]any {
 	if dense, ok := m.file.Uint(m.key(keyDense)); ok {
 		out[m.key(keyDense)] = uint32(max(int(min(dense, uint64(to)))-from, 0))
 	}
-	for _, name := range perLayerKeys {
-		if a, ok := out[m.key(name)].(gguf.Array); ok {
-			out[m.key(name)] = gguf.Array{Elem: a.Elem, Len: to - from, Values: a.Values[from:to]}
+	if scale, _ := m.file.Float(m.key(keyInputScale)); from > 0 && (scale != 0 || m.rules.scalesInput) {
+		out[m.key(keyInputScale)] = float32(1) // the first stage has applied it
+	}
+	for key, value := range out {
+		if name, own := strings.CutPrefix(key, m.key("")); own && m.isPerLayer(name, value) {
+			a := value.(gguf.Array)
+			out[key] = gguf.Array{Elem: a.Elem, Len: to - from, Values: a.Values[from:to]}
 		}
 	}
 	return out

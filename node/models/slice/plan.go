@@ -11,7 +11,7 @@ import (
 )
 
 // NewPlan lays out the slice of layers [from, to). It reads and validates only the headers of
-// the model's files. Extent.Part counts the shards, then the adapters.
+// the model's files, and needs no proof; see DescribeAny. Extent.Part counts the shards, then the adapters.
 func NewPlan(shards, adapters []string, from, to int) (*Index, error) {
 	return Part{From: from, To: to}.Plan(shards, adapters)
 }
@@ -37,7 +37,7 @@ func (p Part) Plan(shards, adapters []string) (*Index, error) {
 	if err != nil {
 		return nil, err
 	}
-	m, err := Describe(whole)
+	m, err := DescribeAny(whole)
 	if err == nil && p.Rank != nil {
 		if m, err = m.ForRank(*p.Rank); len(adapters) > 0 {
 			err = unsupported(whole.Architecture, "groups do not support LoRA adapters")
@@ -163,7 +163,7 @@ func (x *Index) add(name string, metadata map[string]any, tensors []tensor, sour
 		w.Set(key, metadata[key])
 	}
 	for _, t := range tensors {
-		w.Stream(t.Name, t.Type, t.Shape, nil)
+		w.Declare(t.Tensor)
 	}
 	head, offsets, size, err := w.Layout()
 	if err != nil {

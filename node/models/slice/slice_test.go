@@ -35,18 +35,27 @@ func describe(t *testing.T, w *gguf.Writer) *Model {
 }
 
 func TestUntestedVariantsAreRefusedByName(t *testing.T) {
-	cases := map[string]*gguf.Writer{"mamba": gguftest.Mamba(), "embeddings": gguftest.Qwen3().Embedder(), "extra.weight": gguftest.Llama().Writer()}
+	cases := map[string]*gguf.Writer{"embeddings": gguftest.Qwen3().Embedder(), "extra.weight": gguftest.Llama().Writer()}
 	cases["shared_kv_layers"], cases["lite"] = gguftest.Named("gemma4-shared", 0), gguftest.Deep("deepseek2", 27)
 	cases["per_layer_input"] = gguftest.Named("gemma4-shared", 0)
 	cases["per_layer_input"].Set("gemma4.attention.shared_kv_layers", uint32(0))
 	cases["extra.weight"].Floats("extra.weight", gguf.F32, []uint64{1}, []float32{1})
-	for key, value := range map[string]any{"embedding_scale": float32(12), "attention.sliding_window_pattern": uint32(4), "gains": []float32{1, 2}} {
+	for key, value := range map[string]any{"skipped_layer": uint32(1), "attention.sliding_window_pattern": uint32(4), "gains": []float32{1, 2}} {
 		cases[key] = gguftest.Llama().Writer()
 		cases[key].Set("llama."+key, value)
 	}
 	for name, w := range cases {
-		if _, err := NewPlan(write(t, w), nil, 0, 1); !errors.As(err, new(*UnsupportedError)) || !strings.Contains(err.Error(), name) {
+		f, err := gguf.OpenShards(write(t, w))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := Describe(f); !errors.As(err, new(*UnsupportedError)) || !strings.Contains(err.Error(), name) {
 			t.Errorf("%s: %v", name, err)
+		}
+	}
+	for arch, want := range map[string]string{"qwen4exp": "residual streams", "future": "--stages 2"} {
+		if err := Supports(arch); !errors.As(err, new(*UnsupportedError)) || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %v", arch, err)
 		}
 	}
 }

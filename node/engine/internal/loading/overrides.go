@@ -23,8 +23,8 @@ const (
 )
 
 // Overrides returns the metadata that llama.cpp must use instead of the file's, followed by the
-// empty entry that ends the list. See gguf.Corrections.
-func Overrides(path string, vocabOnly bool) (list []Override) {
+// empty entry that ends the list: gguf.Corrections, and numbers, which may be nil.
+func Overrides(path string, vocabOnly bool, numbers map[string]int) (list []Override) {
 	add := func(key string, tag int32, value []byte) {
 		o := Override{tag: tag}
 		copy(o.key[:len(o.key)-1], key)
@@ -33,6 +33,9 @@ func Overrides(path string, vocabOnly bool) (list []Override) {
 	}
 	if vocabOnly { // the first part of a split model has the whole vocabulary
 		add("split.count", overrideInt, binary.NativeEndian.AppendUint64(nil, 1))
+	}
+	for key, number := range numbers {
+		add(key, overrideInt, binary.NativeEndian.AppendUint64(nil, uint64(number)))
 	}
 	values, _ := gguf.Overrides(path) // the load reports an unreadable file
 	for key, value := range values {

@@ -48,6 +48,23 @@ void ggml_backend_dev_get_props(ggml_backend_dev_t d, struct ggml_backend_dev_pr
     *p = (struct ggml_backend_dev_props){.name = "CPU", .description = "stand-in", .memory_free = 6ull << 30, .memory_total = 6ull << 30};
 }
 void ggml_threadpool_params_init(struct ggml_threadpool_params * p, int n) { *p = (struct ggml_threadpool_params){.n_threads = n}; }
+size_t ggml_tensor_overhead(void) { return 32 + sizeof(struct ggml_tensor); }
+struct ggml_context * ggml_init(struct ggml_init_params p) { return calloc(2, sizeof(struct ggml_tensor)); }
+void ggml_free(struct ggml_context * c) { free(c); }
+struct ggml_tensor * ggml_new_tensor_2d(struct ggml_context * c, enum ggml_type type, int64_t row, int64_t rows) {
+    struct ggml_tensor * t = (struct ggml_tensor *) c;
+    *t = (struct ggml_tensor){.type = type, .ne = {row, rows, 1, 1}, .nb = {2, 2 * row, 2 * row * rows, 2 * row * rows}};
+    return t;
+}
+struct ggml_tensor * ggml_view_1d(struct ggml_context * c, struct ggml_tensor * whole, int64_t n, size_t offset) {
+    struct ggml_tensor * t = (struct ggml_tensor *) c + 1;
+    *t = (struct ggml_tensor){.src = {whole}, .view_src = whole, .view_offs = offset};
+    return t;
+}
+struct ggml_tensor * ggml_set_name(struct ggml_tensor * t, const char * name) {
+    strcpy(t->name, name);
+    return t;
+}
 int ggml_graph_n_nodes(struct ggml_cgraph * g) { return 1; }
 struct ggml_tensor ** ggml_graph_nodes(struct ggml_cgraph * g) { return &g->node; }
 
@@ -97,8 +114,11 @@ struct llama_context {
 
 CONSTANT(const char *, version, VERSION, void)
 CONSTANT(size_t, max_devices, 16, void)
-CONSTANT(struct llama_model_params, model_default_params, (struct llama_model_params){.load_mode = LLAMA_LOAD_MODE_MMAP}, void)
-CONSTANT(struct llama_context_params, context_default_params, (struct llama_context_params){.offload_kqv = true}, void)
+CONSTANT(struct llama_model_params, model_default_params, ((struct llama_model_params){.n_gpu_layers = -1, .split_mode = LLAMA_SPLIT_MODE_LAYER, .load_mode = LLAMA_LOAD_MODE_MMAP, .use_extra_bufts = true}), void)
+CONSTANT(struct llama_context_params, context_default_params, ((struct llama_context_params){
+    .n_batch = 2048, .n_ubatch = 512, .n_seq_max = 1, .n_threads = 4, .n_threads_batch = 4,
+    .rope_scaling_type = -1, .pooling_type = -1, .attention_type = -1, .flash_attn_type = -1, .yarn_ext_factor = -1,
+    .type_k = GGML_TYPE_F16, .type_v = GGML_TYPE_F16, .offload_kqv = true, .no_perf = true, .op_offload = true, .swa_full = true}), void)
 CONSTANT(const char *, model_chat_template, NULL, const struct llama_model * m, const char * name)
 CONSTANT(int32_t, model_desc, snprintf(buf, n, "stand-in"), const struct llama_model * m, char * buf, size_t n)
 CONSTANT(int32_t, model_meta_val_str, strstr(key, "architecture") ? snprintf(buf, n, "llama") : -1, const struct llama_model * m, const char * key, char * buf, size_t n)
