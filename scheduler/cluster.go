@@ -75,6 +75,7 @@ type ClusterFile struct {
 	Slots, Requests     int     // of its engine; requests run or wait
 	Speed               Model   // only its rates and slots count
 	Stopped             bool    // the owner has lately unloaded it
+	GPUBuffers          int64   // the part of GPUBytes that a node without a GPU would not need
 }
 
 // takes is the least that loading the file whole takes.
@@ -184,6 +185,7 @@ type clusterModel struct {
 	name, digest string
 	size         int64
 	footprint    int64        // the least memory that it takes whole; 0: it is split
+	onCPU        int64        // the same on a node without a GPU; 0: not known
 	split        []StageModel // only if no node that has it can load it whole
 	loadMs       float64
 	demand       float64
@@ -214,6 +216,7 @@ func newCluster(in *ClusterInput) *cluster {
 			}
 			if m.size, m.loadMs = max(m.size, f.Size), max(m.loadMs, f.LoadMs); !n.Legacy {
 				m.footprint = max(m.footprint, f.HostBytes+f.GPUBytes)
+				m.onCPU = max(m.onCPU, f.HostBytes+f.GPUBytes-f.GPUBuffers)
 			}
 			estimated[f.Digest] = max(estimated[f.Digest], f.HostBytes+f.GPUBytes, f.Size+f.Size/8) // with KV and buffers
 			m.demand, m.loads, m.owned = m.demand+f.Demand, m.loads+f.Loads, m.owned || !f.Copy

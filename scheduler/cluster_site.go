@@ -72,6 +72,9 @@ func (n *site) placement(m *clusterModel, kind PlacementKind) Placement {
 	case p.Loaded:
 	case f != nil:
 		p.HostBytes, p.GPUBytes = f.HostBytes, f.GPUBytes
+	case n.Memory.GPUBytes == 0 && m.onCPU > 0:
+		p.Copy = true
+		p.HostBytes = m.onCPU
 	default:
 		p.Copy, p.GPUBytes = true, min(m.footprint, n.Memory.GPUBytes)
 		p.HostBytes = m.footprint - p.GPUBytes

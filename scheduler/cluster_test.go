@@ -151,6 +151,17 @@ func TestPinOfAModelThatItsHolderCannotTake(t *testing.T) {
 	}
 }
 
+func TestPinOnACPUNeedsNoBuffersOfAGPU(t *testing.T) {
+	file := scheduler.ClusterFile{Name: "m", Digest: "m", Size: gib, HostBytes: gib, GPUBytes: 3 * gib, GPUBuffers: gib}
+	plan := scheduler.PlanCluster(scheduler.ClusterInput{Pins: []scheduler.Pin{{Model: "m", Digest: "m"}}, Nodes: []scheduler.ClusterNode{
+		{ID: "gpu", MaySleep: true, Memory: scheduler.Memory{HostBytes: 8 * gib, GPUBytes: 8 * gib}, Files: []scheduler.ClusterFile{file}},
+		{ID: "cpu", Disk: 8 * gib, Memory: scheduler.Memory{HostBytes: 3 * gib}},
+	}})
+	if p := plan.On("cpu", "m"); p == nil || p.HostBytes != 3*gib {
+		t.Errorf("%+v", plan)
+	}
+}
+
 func TestPinsThatDoNotFit(t *testing.T) {
 	both := []member.ID{"a", "b"}
 	for want, pins := range map[string][]scheduler.Pin{

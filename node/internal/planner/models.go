@@ -90,6 +90,7 @@ func clusterNode(v fleet.Peer) scheduler.ClusterNode {
 	for _, l := range v.Load.Models {
 		f := scheduler.ClusterFile{Name: l.Name, Digest: l.Digest, Size: l.Facts.Size, Copy: l.Facts.Copy, HostBytes: l.Facts.HostBytes, GPUBytes: l.Facts.GPUBytes,
 			LoadMs: l.LoadMs, Demand: l.Facts.Demand, Loads: l.Facts.Loads, Speed: l.ForScheduler(l.Name, 0), Stopped: time.Since(l.Facts.Stopped) < stoppedFor}
+		f.GPUBuffers = l.Facts.GPUBuffers
 		if s := v.Load.Stages; s != nil && s.Heads[l.Digest] != nil {
 			f.Stages = len(s.Heads[l.Digest].Stages)
 		}

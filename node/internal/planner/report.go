@@ -26,6 +26,7 @@ func (pl *Placer) Report(r *reports.LoadReport, list []models.Model) {
 			f.Split = pl.pipelines.Sizes(m)
 		} else if offer := p.runner.Layouts.LocalOffer(m); offer.Fits {
 			f.HostBytes, f.GPUBytes = offer.Memory.Total(), offer.Memory.Device
+			f.GPUBuffers = offer.GPUBuffers
 		}
 		for _, d := range demands {
 			if d.Spec.Digest == m.Digest {

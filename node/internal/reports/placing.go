@@ -35,6 +35,8 @@ type ModelFacts struct {
 	// HostBytes and GPUBytes are the least that loading it whole takes; 0 if the node cannot.
 	HostBytes int64 `json:"host_bytes,omitempty"`
 	GPUBytes  int64 `json:"gpu_bytes,omitempty"`
+	// GPUBuffers is the part of GPUBytes that a node without a GPU would not need.
+	GPUBuffers int64 `json:"gpu_buffers,omitempty"`
 	// Split has its sizes as a pipeline, the preferred layout first.
 	Split  []SplitSize `json:"split,omitempty"`
 	Demand float64     `json:"demand,omitempty"` // requests per second

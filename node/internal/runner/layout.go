@@ -70,6 +70,7 @@ type Offer struct {
 	Fast           Fast          // zero unless its Context is below Limit
 	embedLimit     int           // the same for embeddings and reranking
 	Memory         engine.Memory // the least that loading it takes
+	GPUBuffers     int64         // the part of Memory.Device that a node without a GPU would not need
 	Fits           bool
 }
 
@@ -273,6 +274,7 @@ func (ls *Layouts) LocalOffer(m models.Model) Offer {
 	least, _ := engine.PlanLayout(r) // fails if the plan above does
 	o := withLayout(ls.engineOptions(m, spec), l)
 	f.offer = Offer{Context: o.Context, Slots: o.Sequences, Limit: max(o.Context, engine.ContextLimit(r)), Memory: charged(least, spec), Fits: err == nil}
+	f.offer.GPUBuffers = f.offer.Memory.Device - least.Memory.Device
 	if growsOnGPU := err == nil && l.Offload.Layers > 0 && !spec.Embeddings && f.offer.Limit > o.Context; growsOnGPU {
 		if fast := FastContexts(ls.foreign.subtract(r)); fast.Context < f.offer.Limit {
 			f.offer.Fast = fast
