@@ -52,6 +52,7 @@ class Row:
     restart: int = 0
     peer: int = 0
     first: Any = None  # the response to the first prompt
+    resumed: Any = None  # llama-server's, from CHECKPOINT tokens in its slot, if that differs from its first
     tolerance: float = 0
     note: str = ""
     faults: list[str] = field(default_factory=list)
@@ -61,6 +62,9 @@ class Row:
         verdict = "FAIL: " + "; ".join(self.faults) if self.faults else self.note
         return f"| {self.name} | {self.estimate:.0f} | {self.measured:.0f} | {turns} | {self.restart} | {self.peer} | {verdict} |"
 
+    def same(self, a: Any, b: Any) -> bool:
+        return bool(a["tokens"] == b["tokens"]) and difference(a, b) <= self.tolerance
+
     def repeat(self, when: str, *nodes: LocalNode) -> int:
         """Sends the first prompt to the first of some nodes, and returns the least tokens that one of them did not compute."""
         before = [node.computed() for node in nodes]
@@ -68,9 +72,11 @@ class Row:
         computed = [node.computed() - count for node, count in zip(nodes, before, strict=True)]
         if max(computed) > PROMPT - CHECKPOINT or computed[0] == 0:
             self.faults.append(f"{when}, {computed} tokens are computed")
-        drift = difference(response, self.first)
-        if response["tokens"] != self.first["tokens"] or drift > self.tolerance:
-            self.faults.append(f"{when}, it writes {response['tokens']} for {self.first['tokens']}; log-probabilities differ by {drift:.2g}")
+        if not self.same(response, self.first):
+            if self.resumed and self.same(response, self.resumed):
+                self.note = "its response depends on the batches; after reuse it is llama-server's"
+            else:
+                self.faults.append(f"{when}, it writes {response['tokens']} for {self.first['tokens']}; log-probabilities differ by {difference(response, self.first):.2g}")
         return PROMPT - max(computed)
 
 
@@ -180,7 +186,11 @@ def measure(node: LocalNode, model: Path, env: dict[str, str]) -> Row:
     rounding = 0.0
     try:
         with llama_server(model, env) as base:
-            _, row.reference, rounding = converse(base, name)
+            cold, row.reference, rounding = converse(base, name)
+            complete(base, name, [*tokens(1, PROMPT)[:CHECKPOINT], 2])
+            resumed = complete(base, name, tokens(1, PROMPT))
+            if resumed["tokens"] != cold["tokens"]:
+                row.resumed = resumed
     except (OSError, RuntimeError):
         row.note = "llama-server does not serve it"
     logged = node.log.stat().st_size

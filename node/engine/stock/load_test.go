@@ -148,7 +148,7 @@ func TestFailedRoundTripsLeaveWholeStatesAndThenNoPrefixCache(t *testing.T) {
 		if !whole {
 			api.SetState = func(_ uintptr, _ []byte, n int, _ int32, _ uint32) int { return n }
 		}
-		m, err := load(t.Context(), engine.LoadOptions{Path: writeModel(t, gguftest.Named("qwen35", 4)), Threads: 1, Context: 64})
+		m, err := load(t.Context(), engine.LoadOptions{Path: writeModel(t, gguftest.Named("qwen35", 4)), Threads: 1, Context: 64, Sequences: 2})
 		must(t, err)
 		t.Cleanup(m.Close)
 		off := strings.Contains(strings.Join(m.info.Warnings, ""), "the prefix cache is off")

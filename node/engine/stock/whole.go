@@ -113,6 +113,7 @@ func (m *model) checkWhole(size int) error {
 	}
 	last := engine.SeqID(m.info.Sequences - 1)
 	m.clearSequence(0)
+	m.clearSequence(last) // an earlier check may have used it
 	if err := m.probe(last, 0, wholeProbeTokens, 2); err != nil {
 		return err
 	}
