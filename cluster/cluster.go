@@ -221,8 +221,13 @@ func (c *Cluster) prepare() error {
 	if err != nil {
 		return err
 	}
-	if c.transport, err = listen(bind, c.cfg.network, c.log); err != nil {
-		return err
+	if bind.Addr() == netip.IPv4Unspecified() && c.needsIPv6() {
+		c.transport, _ = listen(netip.AddrPortFrom(netip.IPv6Unspecified(), bind.Port()), c.cfg.network, c.log) // the machine may have none
+	}
+	if c.transport == nil {
+		if c.transport, err = listen(bind, c.cfg.network, c.log); err != nil {
+			return err
+		}
 	}
 	known, err := c.ownAddress(ctx, c.ifaces())
 	if c.transport.told.Store(&known); err == nil {
@@ -236,6 +241,15 @@ func (c *Cluster) prepare() error {
 		c.log.Warn("cluster: cannot load the saved peer addresses", "error", err)
 	}
 	return nil
+}
+
+// needsIPv6 reports whether the node advertises or joins an IPv6 address.
+func (c *Cluster) needsIPv6() bool {
+	own, _ := parseTarget("advertised address", c.cfg.Advertise, DefaultPort) // ownAddress reports the error
+	return slices.ContainsFunc(append(slices.Clip(c.targets), own), func(t target) bool {
+		addr, err := netip.ParseAddr(t.Host)
+		return err == nil && addr.Unmap().Is6()
+	})
 }
 
 // bindAddr reads where to listen. No host means every interface of both families.

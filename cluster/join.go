@@ -72,9 +72,13 @@ func (j job) String() string {
 type joiner struct {
 	cluster *Cluster
 	history map[string]*attempt // by job key
+	earlier []member.ID         // the peers of the node's last run
 }
 
-func newJoiner(c *Cluster) *joiner { return &joiner{cluster: c, history: map[string]*attempt{}} }
+func newJoiner(c *Cluster) *joiner {
+	earlier, _ := c.memory.wanted()
+	return &joiner{cluster: c, history: map[string]*attempt{}, earlier: earlier}
+}
 
 // loop tries whatever is not joined, until the cluster is closed.
 func (jn *joiner) loop() {
@@ -298,9 +302,18 @@ func (jn *joiner) failedGiven(j job, a *attempt, err error) {
 		c.problems.keep(j.key, refused.text)
 	case a.id != "" && len(c.table.present()) > 0:
 		c.problems.clear(j.key) // the list of members says who is missing
+	case jn.isBack():
+		if c.problems.clear(j.key) || a.fails == 1 {
+			c.log.Info("cluster: the address to join does not answer, but this node is back in its cluster", "address", j.String(), "error", err)
+		}
 	default:
 		c.problems.keep(j.key, fmt.Sprintf("waiting to join %s: %v; retrying at least every %v", j, err, most))
 	}
+}
+
+// isBack reports whether a peer of the node's last run is present, perhaps at another address.
+func (jn *joiner) isBack() bool {
+	return slices.ContainsFunc(jn.earlier, func(id member.ID) bool { return id != jn.cluster.cfg.Self.ID && jn.cluster.isPresent(id) })
 }
 
 // tryLost looks for a node where it was last. Nobody asked for that, so only what is

@@ -50,7 +50,7 @@ func refusedThere(mine, theirs hello, at string) string {
 	peer := who(theirs.Name, theirs.ID, at)
 	switch theirs.Code {
 	case codeSecret:
-		return fmt.Sprintf("%s refused this node: it has another cluster secret (key %s, here %s), perhaps since it was changed while this node was away; start this node with the secret of that cluster, which is in the file secret of a member's data directory", peer, theirs.Keys[0], mine.Keys[0])
+		return fmt.Sprintf("%s refused this node: it has another cluster secret (key %s, here %s). To add this machine, run `tandem invite` on a member and paste its line here. If the secret was changed while this node was away, start this node with the secret of that cluster, which is in the file secret of a member's data directory", peer, theirs.Keys[0], mine.Keys[0])
 	case codeForged:
 		return fmt.Sprintf("%s refused this node: the handshake was modified in transit", peer)
 	case codeWire:
