@@ -212,7 +212,9 @@ func (a *app) configCommand() *cobra.Command {
 			for _, s := range settings {
 				t.row(s.Name, s.Value, s.Origin)
 			}
-			return t.flush()
+			err = t.flush()
+			printWrapped(a.env.Err, ignoredOllamaSettings(a.env.Environ))
+			return err
 		}}
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	return cmd

@@ -10,6 +10,7 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -19,13 +20,16 @@ import (
 	"tandem/internal/platform/console"
 	"tandem/internal/progress"
 	"tandem/node"
+	"tandem/node/models/builtin"
 )
 
 func (a *app) runCommand() *cobra.Command {
 	var system string
 	var asJSON bool
 	var images []string
-	cmd := &cobra.Command{Use: "run [MODEL] [PROMPT...]", Short: "Chat in the terminal; with a prompt, print the response and exit", ValidArgsFunction: a.completeModels,
+	cmd := &cobra.Command{Use: "run [MODEL] [PROMPT...]", Short: "Chat in the terminal; with a prompt, print the response and exit",
+		Long:              "Chat in the terminal; with a prompt, print the response and exit.\nA MODEL that the cluster lacks is pulled first. No node needs to run.",
+		ValidArgsFunction: a.completeModels,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c, _, err := a.config()
 			if err != nil {
@@ -34,6 +38,9 @@ func (a *app) runCommand() *cobra.Command {
 			named, err := a.namedModel(c, "run")
 			if err != nil {
 				return err
+			}
+			if len(c.Models) == 0 && beginsWithModel(args) {
+				c.Models = []string{builtin.Name} // a node of its own then downloads no other
 			}
 			return a.withNode(cmd.Context(), c, func(ctx context.Context, cl *client) error {
 				ch := &conversation{client: cl, out: a.env.Out, status: progress.New(rawOutput(a.env.Err))}
@@ -45,8 +52,13 @@ func (a *app) runCommand() *cobra.Command {
 						return fmt.Errorf("--image: %w", err)
 					}
 				}
-				if ch.model, args, err = chooseModel(ctx, cl, named, args); err != nil {
+				byDefault := named == "" && !beginsWithModel(args)
+				if ch.model, args, err = a.provideModel(ctx, cl, named, args); err != nil {
 					return err
+				}
+				if byDefault && len(args) > 0 && !asJSON { // a chat's greeting names it, and so does the JSON
+					ch.status.Show("")
+					fmt.Fprintf(a.env.Err, "%s answers, the default model\n", printable(ch.model))
 				}
 				if len(args) > 0 && asJSON {
 					return ch.askJSON(ctx, strings.Join(args, " "))
@@ -124,8 +136,8 @@ func (a *app) withNode(ctx context.Context, c node.Config, use func(context.Cont
 // if --model named the model.
 func chooseModel(ctx context.Context, cl *client, named string, args []string) (model string, prompt []string, err error) {
 	if named == "" {
-		if len(args) > 0 && !strings.ContainsAny(args[0], " \t\n") {
-			args[0] = modelArgument(args[0])
+		if beginsWithModel(args) {
+			args = slices.Concat([]string{modelArgument(args[0])}, args[1:])
 		}
 		return pickModel(ctx, cl, args)
 	}
@@ -171,11 +183,11 @@ func pickModel(ctx context.Context, cl *client, args []string) (string, []string
 	if fallback == "" {
 		return "", nil, errors.New("the node has no model; get one with `tandem pull hf.co/HuggingFaceTB/SmolLM2-135M-Instruct`")
 	}
-	if len(args) > 0 && !strings.ContainsAny(args[0], " \t\n") {
+	if beginsWithModel(args) {
 		if full, err := node.MeantModel(args[0], names); full != "" || err != nil {
 			return full, args[1:], err
 		}
-		return "", nil, fmt.Errorf("model %q is not on this node; `tandem models` lists them, `tandem pull` gets more; without a model, quote a prompt of several words", args[0])
+		return "", nil, &absentModelError{name: args[0], known: names}
 	}
 	return fallback, args, nil
 }

@@ -116,6 +116,9 @@ func (a *app) announce(ctx context.Context, c node.Config, n *node.Node, screen 
 		}
 		screen.showBanner(n)
 	}
+	for _, note := range ignoredOllamaSettings(a.env.Environ) {
+		row("  note", note)
+	}
 	if err != nil && ctx.Err() == nil {
 		row("  waiting", err.Error())
 	}

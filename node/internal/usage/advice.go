@@ -88,13 +88,13 @@ func whyIdle(m machine, r Report, machines []machine, p period) string {
 	tooLarge := m.Load.Memory != nil && theirs.Facts.Size-m.Load.Memory.GPUBytes > m.Load.Memory.HostBytes
 	switch {
 	case tooLarge:
-		return fmt.Sprintf("%s, the most used model, has %s and does not fit its memory. Give it a smaller model or an embedder with `tandem pin MODEL --nodes %s`", model, units.Bytes(theirs.Facts.Size), name)
+		return fmt.Sprintf("%s, the most used model, has %s and does not fit its memory. Give it a smaller model or an embedder with `tandem models pin MODEL --nodes %s`", model, units.Bytes(theirs.Facts.Size), name)
 	case own == nil:
 		return fmt.Sprintf("it does not have %s, the most used model. `tandem pull --all %[1]s` copies it there", model)
 	case m.Member.Role == member.Prefill:
 		return "its role is prefill, and remote prefill was seldom faster than local prefill. It would help with longer prompts, a faster link, or the role hybrid"
 	case decodeRate(own) > 0 && decodeRate(theirs) >= slowerBy*decodeRate(own):
-		return fmt.Sprintf("it decodes %s at %s tokens/s and %s at %s, so it gets requests only while %[3]s is busy or away. Give it a model of its own with `tandem pin MODEL --nodes %[5]s`",
+		return fmt.Sprintf("it decodes %s at %s tokens/s and %s at %s, so it gets requests only while %[3]s is busy or away. Give it a model of its own with `tandem models pin MODEL --nodes %[5]s`",
 			model, units.Rate(decodeRate(own)), busiest, units.Rate(decodeRate(theirs)), name)
 	}
 	why := whyNotNeeded(r, m, busiest)

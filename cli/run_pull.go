@@ -1,0 +1,67 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/agnivade/levenshtein"
+
+	"tandem/node"
+)
+
+// typoDistance is the most edits between a mistyped name and the one that is suggested for it.
+const typoDistance = 2
+
+// absentModelError is for a name that means none of the known models.
+type absentModelError struct {
+	name  string
+	known []string
+}
+
+func (e *absentModelError) Error() string {
+	return fmt.Sprintf("model %q is not on this node; %s", e.name, e.advice())
+}
+
+func (e *absentModelError) advice() string {
+	plain := func(name string) string {
+		return strings.ToLower(strings.TrimSuffix(name[strings.LastIndex(name, "/")+1:], ":latest"))
+	}
+	nearest, least := "", typoDistance+1
+	for _, name := range e.known {
+		if distance := levenshtein.ComputeDistance(plain(name), plain(e.name)); distance < least {
+			nearest = name
+			least = distance
+		}
+	}
+	if nearest != "" {
+		return fmt.Sprintf("did you mean %s?", nearest)
+	}
+	return "`tandem models` lists them, `tandem pull` gets more; without a model, quote a prompt of several words"
+}
+
+// beginsWithModel reports whether the first argument is one word, and so no quoted prompt.
+func beginsWithModel(args []string) bool {
+	return len(args) > 0 && !strings.ContainsAny(args[0], " \t\n")
+}
+
+// provideModel is chooseModel, but first pulls the model of the first argument if the cluster lacks it.
+func (a *app) provideModel(ctx context.Context, cl *client, named string, args []string) (model string, prompt []string, err error) {
+	model, prompt, err = chooseModel(ctx, cl, named, args)
+	absent, ok := errors.AsType[*absentModelError](err)
+	if !ok || named != "" || node.IsPath(args[0]) {
+		return model, prompt, err
+	}
+	p := newProgress(a.env)
+	err = followPull(ctx, cl, args[0], false, p.show)
+	p.close()
+	if ctx.Err() != nil {
+		a.cancelPull(ctx, cl, args[0])
+		return "", nil, context.Cause(ctx)
+	}
+	if err != nil {
+		return "", nil, fmt.Errorf("model %q is not on this node, and was not pulled: %w\n%s", absent.name, err, absent.advice())
+	}
+	return chooseModel(ctx, cl, named, args)
+}
