@@ -131,7 +131,7 @@ func (n *Node) clusterStatus(s *admin.Status, names []string) {
 	s.Cluster.Problems = slices.Concat(q.Problems, n.mesh.Gossip.Problems(), n.mesh.LinkProblems(), n.keyring.Problems(), n.library.Assignments.Problems(), n.pipelines.Problems(), n.planner.PinProblems(),
 		n.fleet.Mismatches(), n.fleet.Sleepers.Problems(), fleet.DuplicateNames(s.Cluster.Members))
 	for _, p := range n.mesh.Link.Peers() {
-		if n.fleet.Catalog.Reinstalled(p.ID) {
+		if n.fleet.Catalog.Forgotten(p.ID) {
 			continue
 		}
 		s.Cluster.Links = append(s.Cluster.Links, admin.PeerLink{ID: string(p.ID), Transport: string(p.Transport), Addr: p.Addr, RTTMs: proc.Milliseconds(p.RTT), Streams: p.Streams, Problem: p.LastError, Since: p.Since, KV: n.transfers.Transports(p.ID),

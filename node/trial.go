@@ -11,6 +11,7 @@ import (
 	"tandem/node/api"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/rpc"
+	"tandem/node/internal/runner"
 )
 
 // trialStoreTime bounds the wait for a trial's blocks to reach the store and the disk.
@@ -28,6 +29,10 @@ func (t trials) Info(ctx context.Context, name string) (trial.Info, error) {
 		return trial.Info{}, rpc.Refusal(name, err)
 	}
 	info := trial.Info{Model: model.Name}
+	if m, err := t.store.Resolve(model.Name); err == nil {
+		loaded, _ := t.runner.Pool.Find(runner.GenerateSpec(m))
+		info.LoadedAs = loaded.Name
+	}
 	for _, root := range t.fleet.Router.Roots(model, trial.Tenant) {
 		info.Roots = append(info.Roots, root.String())
 	}

@@ -191,7 +191,11 @@ func (b *bench) readStatus(ctx context.Context, n *node) error {
 	if err := b.call(ctx, at(n.id, "/admin/status"), nil, &n.status); err != nil {
 		return err
 	}
-	i := slices.IndexFunc(n.status.Models, func(m loadedModel) bool { return m.Name == b.report.Model })
+	var info trial.Info
+	if err := b.call(ctx, at(n.id, "/admin/bench?model="+url.QueryEscape(b.report.Model)), nil, &info); err != nil {
+		return err
+	}
+	i := slices.IndexFunc(n.status.Models, func(m loadedModel) bool { return m.Name == b.report.Model || m.Name == info.LoadedAs })
 	if i < 0 {
 		return errors.New("the model does not stay loaded there")
 	}

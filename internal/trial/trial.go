@@ -80,6 +80,8 @@ type Estimate struct {
 // Info is the response to GET /admin/bench?model=.
 type Info struct {
 	Model string `json:"model"` // the canonical name, or that of the default model
+	// LoadedAs is the name under which the node has loaded its engine; "" if it has none.
+	LoadedAs string `json:"loaded_as,omitempty"`
 	// Roots are the ids with which /admin/kv/evict removes the tenant's blocks of the model:
 	// one for each KV format in the cluster.
 	Roots []string `json:"roots"`

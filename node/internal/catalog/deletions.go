@@ -124,7 +124,7 @@ func (c *Catalog) DeleteEverywhere(name, assigned string, unassign bool) (d Dele
 			}
 			if c.isAbsentLocked(l.Holder.ID) && !c.deletedLocked(l) {
 				h := c.Nodes[l.Holder.ID]
-				pending = append(pending, Absent{l.Holder.ID, h.Name, h.Follows && changeable(l.Model)})
+				pending = append(pending, Absent{l.Holder.ID, h.Name, h.Follows && changeable(l.Model), h.Started})
 				c.buryLocked(Tombstone{l.Holder.ID, h.Started, l.Name})
 			}
 		}

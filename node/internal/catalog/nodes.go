@@ -19,7 +19,8 @@ type Departure struct {
 type Absent struct {
 	ID      member.ID
 	Name    string
-	Follows bool // it applies the changes that it has missed when it returns
+	Follows bool      // it applies the changes that it has missed when it returns
+	Started time.Time // of its last known run
 }
 
 // Absent lists the nodes that sleep, are stopped or have failed, by name.
@@ -28,7 +29,7 @@ func (c *Catalog) Absent() (all []Absent) {
 	defer c.mu.Unlock()
 	for id, h := range c.Nodes {
 		if !c.live[id].responds() {
-			all = append(all, Absent{id, h.Name, h.Follows})
+			all = append(all, Absent{id, h.Name, h.Follows, h.Started})
 		}
 	}
 	slices.SortFunc(all, func(a, b Absent) int { return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID)) })
@@ -43,6 +44,14 @@ func (c *Catalog) Departed(id member.ID) bool {
 // Reinstalled reports whether a new installation has taken a node's place.
 func (c *Catalog) Reinstalled(id member.ID) bool {
 	return slices.ContainsFunc(c.Departures(), func(d Departure) bool { return d.Node == id && d.Successor != "" })
+}
+
+// Forgotten reports whether a node has departed and does not respond, so that no list shows it.
+func (c *Catalog) Forgotten(id member.ID) bool {
+	c.mu.Lock()
+	responds := c.live[id].responds()
+	c.mu.Unlock()
+	return c.Reinstalled(id) || c.Departed(id) && !responds
 }
 
 // Departures lists the nodes that were removed or reinstalled, oldest first.

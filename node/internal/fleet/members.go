@@ -58,7 +58,7 @@ func (fl *Fleet) Members(agreed quorum.Status, ownAddr string) []Member {
 	var out []Member
 	for _, m := range fl.mesh.Members() {
 		joining := m.Serves() && !agreed.Counts(m.ID) && fl.joins(m.ID)
-		if joining || fl.Catalog.Reinstalled(m.ID) {
+		if joining || fl.Catalog.Reinstalled(m.ID) || !m.Available() && fl.Catalog.Forgotten(m.ID) {
 			continue
 		}
 		st := Member{ID: string(m.ID), Name: m.Name, State: string(m.State), Role: string(m.Role), Version: m.Version, Models: []string{}, Addr: mesh.WebURL(m)}

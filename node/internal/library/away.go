@@ -23,7 +23,11 @@ import (
 func (l *Library) Publish(list []models.Model) []contract.Model {
 	l.publishing.Lock()
 	defer l.publishing.Unlock()
+	l.Provider.noticeImports(list)
 	cards := l.DescribeAll(list)
+	if slices.ContainsFunc(cards, func(c contract.Model) bool { return c.Default }) { // peers take that for the end of its start
+		l.markChosen(cards, len(cards))
+	}
 	var own []catalog.OwnModel
 	known := map[string]bool{}
 	for i, m := range list {

@@ -21,7 +21,10 @@ func (l *Library) ApplyDefault(s quorum.State) {
 	if name == noChoice {
 		name = ""
 	}
-	l.runner.Readiness.SetChosen(name)
+	if name != l.runner.Readiness.Chosen() {
+		l.runner.Readiness.SetChosen(name)
+		l.env.Go(l.reportChanged) // a node that joins copies the model that the report marks
+	}
 }
 
 // CheckDefault returns the value of DefaultSetting for a name, which may be a short one.

@@ -38,6 +38,7 @@ type Provider struct {
 	reportChanged func() // refreshes this node's report to its peers
 
 	pending  sync.Map    // the flags' references that could not be had; true once a retry has got one
+	noticed  sync.Map    // digests of the models that were considered in place of a starter
 	provided atomic.Bool // every --model has been tried once
 
 	choseWithoutDisk bool // the store's disk was absent when the default model was chosen; see awaitDisk

@@ -187,6 +187,7 @@ func (l *Library) List(ctx context.Context) ([]contract.Model, error) {
 	var out []contract.Model
 	have := map[string]bool{}
 	for i, card := range l.Publish(list) {
+		card.Default = l.runner.Readiness.IsDefault(card.Name) // the chosen one may be left out here
 		if _, superseded := l.fleet.Catalog.Superseding(list[i]); !superseded && !l.Names.fate(list[i]).Obsolete {
 			out, have[card.Name] = append(out, card), true
 		}

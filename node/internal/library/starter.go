@@ -38,9 +38,25 @@ func (pv *Provider) HasOnlyStarter(ctx context.Context) bool {
 	})) == 0
 }
 
+// noticeImports treats a model like a pulled one if a command has put it into the store while the node runs.
+func (pv *Provider) noticeImports(list []models.Model) {
+	if !pv.provided.Load() {
+		return
+	}
+	for _, m := range list {
+		if !m.Requested.After(pv.env.Started) {
+			continue
+		}
+		if _, seen := pv.noticed.LoadOrStore(m.Digest, true); !seen {
+			pv.replaceStarter(m)
+		}
+	}
+}
+
 // replaceStarter makes a chat model that was just pulled the default, in place of a starter. If
 // it fails to load, the starter returns.
 func (pv *Provider) replaceStarter(m models.Model) {
+	pv.noticed.Store(m.Digest, true)
 	starter := pv.runner.Readiness.OrDefault("")
 	if !pv.servesStarter() || !pv.betterThanStarter(m) {
 		return

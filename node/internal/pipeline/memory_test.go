@@ -47,7 +47,7 @@ func TestModelRunsOnALargerPeerWithoutTheFile(t *testing.T) {
 }
 
 func TestRefusalsNameTheCause(t *testing.T) {
-	for want, model := range map[string][]byte{"mamba": gguftest.Files(gguftest.Mamba())[0], "only 1 node": llama()} {
+	for want, model := range map[string][]byte{"lite variant": gguftest.Files(gguftest.Deep("deepseek2", 27))[0], "only 1 node": llama()} {
 		t.Run(want, func(t *testing.T) {
 			household.Run(t, func(t *testing.T, h house) {
 				head := machines(h, model, 1, "--stages 2")[0]

@@ -58,7 +58,7 @@ func askPeers[T any](ctx context.Context, s *Store, ask func(context.Context, me
 	defer cancel()
 	var all sync.WaitGroup
 	for _, m := range s.mesh.Members() {
-		if m.ID == member.ID(s.env.ID) || s.fleet.Catalog.Reinstalled(m.ID) {
+		if m.ID == member.ID(s.env.ID) || s.fleet.Catalog.Forgotten(m.ID) {
 			continue
 		}
 		r := &reply[T]{Member: m, err: errAway}
@@ -171,6 +171,12 @@ func (s *Store) gather(ctx context.Context, length time.Duration) (histories map
 	for _, r := range replies {
 		if note := gapNote(r, histories[r.ID].Written, since); note != "" {
 			notes = append(notes, note)
+		}
+	}
+	for _, n := range s.fleet.Catalog.Absent() { // those that left before this node started are no members
+		asked := slices.ContainsFunc(replies, func(r *reply[history]) bool { return r.ID == n.ID })
+		if !asked && s.env.Started.After(since) && !histories[n.ID].Written.After(n.Started) {
+			notes = append(notes, fmt.Sprintf("%s does not respond: requests that clients sent to it may be missing.", n.Name))
 		}
 	}
 	return histories, notes

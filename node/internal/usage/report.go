@@ -98,7 +98,7 @@ func (s *Store) Report(ctx context.Context, name string) (Report, error) {
 	}
 	var machines []machine
 	for id, peer := range s.fleet.Snapshot() {
-		if peer.Member.Name == "" || peer.Member.State == member.Left {
+		if peer.Member.Name == "" || peer.Member.State == member.Left || s.fleet.Catalog.Forgotten(id) {
 			continue
 		}
 		m := machine{Peer: peer}
