@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"slices"
 	"time"
 
@@ -80,7 +79,7 @@ func (dp *Dispatcher) begin(ctx context.Context, place *Placement, u *Handle, r 
 	}
 	loaded, release, err := u.hold(continuing(ctx, r), u.needFor(r))
 	if errors.Is(err, models.ErrNotFound) { // another node may still have it
-		return nil, contract.Busy(http.StatusServiceUnavailable, time.Second, "model %s was removed from node %s during the request", u.model.Name, dp.env.Config.Name)
+		return nil, rpc.Removed(u.model.Name, dp.env.Config.Name)
 	}
 	if err != nil {
 		return nil, err

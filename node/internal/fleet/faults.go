@@ -61,7 +61,7 @@ func (rt *Router) RecordRefusal(node member.ID, m runner.Target, err error) {
 	var known *contract.Error
 	switch {
 	case rpc.IsPaused(err): // a mark would also keep others from fetching its KV
-	case rpc.IsNodeFault(err):
+	case rpc.IsNodeFault(err), rpc.IsRemoved(err): // these concern one model, and a mark all
 		rt.RecordFailure(node, m.Key())
 	case errors.As(rpc.Refusal("", err), &known) && known.Status == http.StatusTooManyRequests:
 		rt.mark(node, scheduler.Mark{Kind: scheduler.Full, Term: fullTerm})

@@ -150,6 +150,21 @@ func IsNotHead(err error) bool {
 	return ok && e.Code == CodeNotHead
 }
 
+const codeRemoved = "model_removed"
+
+// Removed is the refusal of a node whose model was deleted after a request was placed there.
+func Removed(model, node string) error {
+	refusal := contract.Busy(http.StatusServiceUnavailable, time.Second, "model %s was removed from node %s during the request", model, node)
+	refusal.Code = codeRemoved
+	return refusal
+}
+
+// IsRemoved reports whether err is from Removed, on this node or on a peer.
+func IsRemoved(err error) bool {
+	e, ok := errors.AsType[*contract.Error](err)
+	return ok && e.Code == codeRemoved
+}
+
 // IsNodeFault tells whether a node could not load a model, or its engine broke. Else it is gone,
 // stops, or has no place, which its reports tell.
 func IsNodeFault(err error) bool {
