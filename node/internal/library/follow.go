@@ -364,6 +364,11 @@ func (f *Reconciler) get(ctx context.Context, a quorum.Assignment) error {
 	if len(sources) == 0 {
 		return errNoHolder
 	}
+	assigned := f.library.fleet.Catalog.VersionOfCopy(a.Model, a.Digest, time.Time{})
+	if err == nil && m.Source == models.Own && !m.Replica && m.Requested.After(assigned) && m.Modified.After(assigned) {
+		f.library.env.Log.Info("keeping a model that was pulled here later than the file that the cluster assigns", "model", m.Name)
+		return nil
+	}
 	return f.library.Copier.copyModel(ctx, t, sources)
 }
 
