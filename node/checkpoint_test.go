@@ -83,12 +83,16 @@ func TestCheckpointsComeFromAPeer(t *testing.T) {
 }
 
 // A stream that moves to another node resumes at the checkpoint of its prefill node.
-func TestCheckpointsSurviveFailover(t *testing.T) { testFailoverFromCheckpoint(t, hybridModel) }
+func TestCheckpointsSurviveFailover(t *testing.T) {
+	household.Run(t, failoverFromCheckpoint(hybridModel))
+}
 
-func TestWholeStatesSurviveFailover(t *testing.T) { testFailoverFromCheckpoint(t, wholeModel) }
+func TestWholeStatesSurviveFailover(t *testing.T) {
+	household.Run(t, failoverFromCheckpoint(wholeModel))
+}
 
-func testFailoverFromCheckpoint(t *testing.T, model enginetest.Options) {
-	household.Run(t, func(t *testing.T, h *household.House) {
+func failoverFromCheckpoint(model enginetest.Options) func(*testing.T, *household.House) {
+	return func(t *testing.T, h *household.House) {
 		const flags = "--kv-ram 16MiB --disagg always --role "
 		decoder := tinySpec(h, model, flags+"decode")
 		nodes := startMachines(h, tinySpec(h, model, flags+"prefill"), decoder, decoder)
@@ -112,5 +116,5 @@ func testFailoverFromCheckpoint(t *testing.T, model enginetest.Options) {
 		}
 		other.AtRest()
 		nodes[0].AtRest()
-	})
+	}
 }

@@ -98,7 +98,7 @@ part_models() {
   [ -d "$older" ] || timeout 600 micromamba create -q -y -p "$older" --override-channels -c conda-forge 'llama.cpp=9222=cpu*' || true
   script "other builds of llama.cpp" 900 other_engines.py --engine "$engine" --model "$model" --older "$older/lib"
   for repository in ibm-granite/granite-4.0-350m ibm-granite/granite-3.1-1b-a400m-instruct HuggingFaceTB/SmolLM3-3B; do
-    script "${repository#*/} in two and three stages" 1800 trained_stages.py --engine "$engine" --model "$(timeout 1800 tools/smollm2.sh build $repository)"
+    script "$repository in two and three stages" 1800 trained_stages.py --engine "$engine" --model "$(timeout 1800 tools/smollm2.sh build $repository)"
   done
 }
 
