@@ -23,3 +23,6 @@ func Exec(path string, args, environ []string) error {
 
 // Terminate asks a process to end. Windows has no such request, and kills it.
 func Terminate(p *os.Process) error { return p.Signal(syscall.SIGTERM) }
+
+// Inheritable returns a descriptor of a file that stays open across Exec.
+func Inheritable(f *os.File) (int, error) { return syscall.Dup(int(f.Fd())) }

@@ -78,3 +78,6 @@ func batchLine(script string, args []string) (string, error) {
 
 // Terminate asks a process to end. Windows has no such request, and kills it.
 func Terminate(p *os.Process) error { return p.Kill() }
+
+// Inheritable fails on this system.
+func Inheritable(*os.File) (int, error) { return 0, errors.ErrUnsupported }

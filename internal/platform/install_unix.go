@@ -22,6 +22,18 @@ func GPUDrivers() []string { return nil }
 // HardLinks is the number of names that a file has.
 func HardLinks(info os.FileInfo) int { return int(info.Sys().(*syscall.Stat_t).Nlink) }
 
+// GiveTo makes the owner of another file that of f, if this process is root.
+func GiveTo(f *os.File, like os.FileInfo) error {
+	if !Privileged() || IsOwn(like) {
+		return nil
+	}
+	owner := like.Sys().(*syscall.Stat_t)
+	return f.Chown(int(owner.Uid), int(owner.Gid))
+}
+
+// IsOwn reports whether a file belongs to this process's user.
+func IsOwn(info os.FileInfo) bool { return int(info.Sys().(*syscall.Stat_t).Uid) == os.Geteuid() }
+
 // SameDevice reports whether two files are on one file system.
 func SameDevice(a, b os.FileInfo) bool {
 	return a.Sys().(*syscall.Stat_t).Dev == b.Sys().(*syscall.Stat_t).Dev

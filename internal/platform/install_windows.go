@@ -37,3 +37,9 @@ func HardLinks(os.FileInfo) int { return 1 }
 
 // SameDevice is true, because Windows shows a mounted volume as a link, not as a directory.
 func SameDevice(_, _ os.FileInfo) bool { return true }
+
+// GiveTo does nothing on this system, where access follows lists.
+func GiveTo(*os.File, os.FileInfo) error { return nil }
+
+// IsOwn is false on this system, which does not say.
+func IsOwn(os.FileInfo) bool { return false }
