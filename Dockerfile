@@ -36,7 +36,8 @@ FROM debian:${DEBIAN}-slim AS base
 RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates libgomp1 libstdc++6 && rm -rf /var/lib/apt/lists/*
 COPY --from=build /out/tandem /usr/local/bin/tandem
 COPY --from=build --chown=65532:65532 /out/data /data
-ENV NODE_DATA_DIR=/data NODE_LISTEN=0.0.0.0:9494 HOME=/data
+# With TANDEM_IMAGE, `tandem upgrade` leaves this node to a new image.
+ENV NODE_DATA_DIR=/data NODE_LISTEN=0.0.0.0:9494 HOME=/data TANDEM_IMAGE=1
 VOLUME /data
 EXPOSE 9494/tcp 9495/tcp 9495/udp 9496/tcp 9496/udp
 # With its own key, which is in the data folder, or in NODE_API_KEY.

@@ -76,6 +76,9 @@ var mayImport = map[string][]string{
 	"tandem/internal/platform/power":       {},
 	"tandem/internal/presence":             {"tandem/cluster/member"},
 	"tandem/internal/progress":             {},
+	"tandem/internal/program":              {},
+	"tandem/internal/logfile":              {},
+	"tandem/internal/gain":                 {},
 	"tandem/internal/sockets":              {},
 	"tandem/internal/sockets/memnet":       {},
 	"tandem/internal/storedir":             {},
@@ -133,7 +136,7 @@ var mayImport = map[string][]string{
 	parts + "catalog":        uses("contract datadir reports rpc runner", "cluster/member node/models node/models/builtin"),
 	parts + "wake":           uses("catalog contract hostpower mesh proc reports rpc runner", "cluster/member node/models scheduler xfer"),
 	parts + "fleet":          uses("catalog config contract datadir engines event hostpower kvcache mesh proc reports rpc runner selfbench wake", "cluster/member cluster/quorum kvstore kvstore/block kvstore/prefix node/engine node/models node/models/builtin scheduler xfer"),
-	parts + "usage":          uses("contract datadir fleet mesh proc reports rpc telemetry", "cluster/member node/api xfer"),
+	parts + "usage":          uses("contract datadir fleet mesh proc reports rpc telemetry", "cluster/member internal/gain node/api scheduler xfer"),
 	parts + "kvtransfer":     uses("config contract event fleet kvcache mesh proc reports rpc runner selfbench", "cluster/member kvstore kvstore/block node/engine scheduler xfer xfer/fabric xfer/shm"),
 	parts + "kvadmin":        uses("contract event fleet kvcache mesh proc rpc runner", "cluster/quorum kvstore kvstore/block node/api node/models"),
 	parts + "library":        uses("catalog config contract datadir engines event fleet jobs kvcache mesh proc prompt reports rpc runner wake", "cluster/member cluster/quorum kvstore/block node/api node/models node/models/builtin node/models/gguf node/models/slice xfer"),
@@ -146,6 +149,7 @@ var mayImport = map[string][]string{
 	parts + "dispatch":       uses("catalog contract event fair fleet kvcache kvtransfer library mesh planner proc prompt reports rpc runner", "cluster/member node/chat node/engine node/media node/models scheduler xfer"),
 	parts + "sleep":          uses("catalog fleet hostpower kvcache library mesh pipeline planner proc reports rpc runner usage", "cluster/member kvstore/block kvstore/prefix node/engine node/models scheduler xfer"),
 	parts + "admin":          uses("catalog config contract datadir event fleet kvadmin kvcache kvtransfer library mesh planner proc rpc runner secrets selfbench upstream", "cluster/member cluster/quorum kvstore node/api node/calc node/engine node/models node/models/builtin node/models/gguf xfer"),
+	parts + "upgrade":        uses("contract fleet mesh proc rpc runner", "cluster/member node/engine/install xfer"),
 	parts + "recommend":      uses("config contract engines fleet library pipeline pipeline/wire proc runner stageplan", "cluster/member node/engine node/models/builtin node/models/gguf node/models/slice scheduler"),
 	parts + "doctor":         uses("admin config datadir engines fleet kvtransfer layout library mesh proc reports runner secrets", "cluster cluster/identity cluster/member internal/certs node/engine node/engine/install node/models node/models/builtin xfer xfer/fabric"),
 
@@ -168,7 +172,7 @@ func uses(ofNode, others string) (paths []string) {
 }
 
 // sharedLeaves may be imported by every package.
-var sharedLeaves = uses("", "atomicfile internal/activity internal/capacity internal/chanlock internal/clip internal/habit internal/ownfiles internal/platform internal/platform/... internal/linkmodel internal/presence internal/progress internal/sockets internal/storedir internal/trial internal/units")
+var sharedLeaves = uses("", "atomicfile internal/activity internal/capacity internal/chanlock internal/clip internal/habit internal/ownfiles internal/platform internal/platform/... internal/linkmodel internal/logfile internal/presence internal/program internal/progress internal/sockets internal/storedir internal/trial internal/units")
 
 // withCgo are the packages that call C.
 var withCgo = uses("", "node/engine/llama node/engine/stock node/engine/stageio node/engine/internal/compute node/engine/internal/kernels node/engine/internal/sampling node/engine/internal/vocab xfer/fabric")

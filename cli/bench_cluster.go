@@ -28,7 +28,7 @@ type clusterBenchFlags struct {
 }
 
 func (f *clusterBenchFlags) add(cmd *cobra.Command) {
-	cmd.Flags().BoolVar(&f.on, "cluster", false, "measure the running cluster: KV sources, roles and routing")
+	cmd.Flags().BoolVar(&f.on, "cluster", false, "measure the running cluster: each machine, KV sources, roles and routing")
 	cmd.Flags().IntSliceVar(&f.lengths, "tokens", []int{500, 2000, 8000}, "with --cluster: prompt lengths")
 	cmd.Flags().DurationVar(&f.timeLimit, "time-limit", 10*time.Minute, "with --cluster: when to stop measuring")
 	cmd.Flags().StringVar(&f.out, "out", ".", "with --cluster: directory for the Markdown, JSON and HTML reports")
@@ -78,7 +78,7 @@ func (a *app) benchCluster(ctx context.Context, f *clusterBenchFlags, rounds int
 	if asJSON {
 		err = writeJSON(a.env.Out)
 	} else {
-		_, err = io.WriteString(a.env.Out, report.Summary())
+		_, err = io.WriteString(a.env.Out, wrapLines(report.Summary(), terminalWidth(a.env.Out)))
 	}
 	if saved == nil {
 		fmt.Fprintf(a.env.Err, "\nTables and charts: %s.html, also as .md and .json\n", base)
@@ -86,7 +86,7 @@ func (a *app) benchCluster(ctx context.Context, f *clusterBenchFlags, rounds int
 	switch {
 	case report.Interrupted:
 		err = errors.New("the benchmark was interrupted")
-	case len(report.TTFT) == 0:
+	case len(report.TTFT) == 0 && !slices.ContainsFunc(report.Machines, func(m *clusterbench.MachineRow) bool { return len(m.Samples) > 0 }):
 		err = errors.New("nothing was measured")
 	}
 	return errors.Join(saved, err)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"strings"
 
@@ -95,7 +96,7 @@ func newRoot(env Env) *cobra.Command {
 		a.configCommand(), a.versionCommand(), a.recommendCommand(), a.pullCommand(), a.modelsCommand(), a.removeCommand(), a.runCommand(), a.statusCommand(), a.doctorCommand(), a.drainCommand(), a.clusterCommand(), a.kvCommand(), a.verifyKVCommand(), a.benchCommand(), a.calcCommand(), a.simCommand(),
 		a.topCommand(), a.traceCommand(), a.keysCommand(), a.serviceCommand(), a.engineCommand(),
 		a.launchCommand(), a.pauseCommand(), a.resumeCommand(), a.tlsCommand(), a.inviteCommand(), a.joinCommand(),
-		a.psCommand(), a.stopCommand(), a.showCommand(),
+		a.psCommand(), a.stopCommand(), a.showCommand(), a.logsCommand(), a.bugReportCommand(), a.upgradeCommand(),
 	)
 	root.SetUsageFunc(printUsage)
 	a.addHelp(root)
@@ -153,14 +154,28 @@ func (c *collector) Set(v string) error {
 	return nil
 }
 
-// sources reads the config file, if there is one.
+// givenSources are the flags and the environment.
+func (a *app) givenSources() node.Sources {
+	return node.Sources{Env: a.env.Environ, Flags: a.flags, Auto: true}
+}
+
+// namedConfigFile is the value of --config or NODE_CONFIG.
+func (a *app) namedConfigFile() string {
+	return node.InHome(strings.TrimSpace(cmp.Or(a.configFile, lookup(a.env.Environ, "NODE_CONFIG"))), a.home())
+}
+
+// sources adds the config file: the one that is named, or else the stored settings, if there are any.
 func (a *app) sources() (node.Sources, error) {
-	s := node.Sources{Env: a.env.Environ, Flags: a.flags, Auto: true}
-	s.YAMLName = node.InHome(strings.TrimSpace(cmp.Or(a.configFile, lookup(a.env.Environ, "NODE_CONFIG"))), a.home())
-	if s.YAMLName == "" {
-		return s, nil
+	s := a.givenSources()
+	named := a.namedConfigFile()
+	if s.YAMLName = named; named == "" {
+		c, _, _ := node.LoadConfig(s) // the caller reports its faults
+		s.YAMLName = node.StoredSettings(c.DataDir)
 	}
 	data, err := os.ReadFile(s.YAMLName)
+	if named == "" && (errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission)) { // the node may be another user's
+		return a.givenSources(), nil
+	}
 	if err != nil {
 		return s, usageError{fmt.Errorf("--config: %w", err)}
 	}
@@ -195,27 +210,4 @@ func lookup(environ []string, name string) string {
 		}
 	}
 	return ""
-}
-
-func (a *app) configCommand() *cobra.Command {
-	var asJSON bool
-	cmd := &cobra.Command{Use: "config", Short: "Show every setting with its value and source", Args: noArgs,
-		RunE: func(*cobra.Command, []string) error {
-			_, settings, err := a.ownConfig()
-			if err != nil {
-				return err
-			}
-			if asJSON {
-				return printJSON(a.env.Out, settings)
-			}
-			t := newTable(a.env.Out, "SETTING", "VALUE", "FROM")
-			for _, s := range settings {
-				t.row(s.Name, s.Value, s.Origin)
-			}
-			err = t.flush()
-			printWrapped(a.env.Err, ignoredOllamaSettings(a.env.Environ))
-			return err
-		}}
-	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
-	return cmd
 }

@@ -149,7 +149,8 @@ func TestPagesNameSettingsThatExist(t *testing.T) {
 	if err != nil || len(pages) < 8 {
 		t.Fatalf("%v: %v", err, pages)
 	}
-	for _, file := range append(pages, "../README.md", "../Dockerfile", "../compose.yaml") {
+	guides, _ := filepath.Glob("../docs/guides/*.md") // the pattern is valid
+	for _, file := range append(append(pages, guides...), "../README.md", "../Dockerfile", "../compose.yaml") {
 		data, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)

@@ -15,19 +15,19 @@ const overview = `tandem: one LLM server made of the machines you own
 
 Start
   tandem                      start a node, with its web UI and APIs
-  tandem --listen 0.0.0.0     the same, open to other devices with a key
+  tandem config set NAME X    store a setting, such as: listen 0.0.0.0
   tandem service install      run it in the background, also after a reboot
 Models
   tandem recommend            what fits your machines
   tandem pull qwen3:4b        download; also hf.co/ORG/REPO, a URL or a file
   tandem run qwen3:4b         chat in the terminal
-  tandem list | ps            the models that are stored | loaded
-  tandem show | stop | rm M   describe | unload | delete the model M
+  tandem list | ps | rm M     the models that are stored | loaded; delete M
 Machines
   tandem invite               print the line that adds a machine
   tandem status | top         what the cluster does: once | live
   tandem pause attic 2h       free the GPU of the node attic; resume ends that
-  tandem doctor               find out what is wrong
+  tandem upgrade              bring all machines to this program's version
+  tandem doctor | logs        find out what is wrong; bugreport collects it
 Clients
   tandem keys create laptop   make an API key
   tandem launch claude        start a coding agent on your cluster
@@ -39,9 +39,9 @@ More: tandem help all, tandem COMMAND --help; settings: tandem serve --help
 type helpGroup struct{ title, names string }
 
 var commandGroups = []helpGroup{
-	{"Start", "serve service engine config version"},
+	{"Start", "serve service engine config upgrade version"},
 	{"Models", "recommend pull run models ps show stop rm"},
-	{"Machines", "invite join status top pause resume drain cluster doctor"},
+	{"Machines", "invite join status top pause resume drain cluster doctor logs bugreport"},
 	{"Clients", "keys launch tls"},
 	{"Inspect and measure", ""},
 }
@@ -72,6 +72,9 @@ var examples = map[string][]string{
 	"invite":      {"tandem invite --service"},
 	"doctor":      {"tandem doctor", "tandem doctor attic.local"},
 	"keys create": {"tandem keys create laptop", "tandem keys create ci:infer:30rpm"},
+	"config":      {"tandem config --running", "tandem config attic"},
+	"config set":  {"tandem config set listen 0.0.0.0", "tandem config set keep-alive 1h"},
+	"logs":        {"tandem logs attic --warnings", "tandem logs -f"},
 	"launch":      {"tandem launch claude"},
 	"status":      {"tandem status --listen http://attic:9494", "tandem status --period day --by model"},
 }

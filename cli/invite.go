@@ -16,13 +16,14 @@ import (
 
 	"tandem/atomicfile"
 	"tandem/internal/platform"
+	"tandem/internal/program"
 	"tandem/node"
 	"tandem/node/api"
 	"tandem/node/engine/install"
 )
 
 func (a *app) inviteCommand() *cobra.Command {
-	var asJSON, asService bool
+	var asJSON, asService, allowUpgrade bool
 	var valid time.Duration
 	cmd := &cobra.Command{Use: "invite", Short: "Print the line that adds a machine to the cluster", Args: noArgs,
 		Long: "The line downloads tandem and an engine from this node, verifies them, and joins. It works once.\n" +
@@ -31,27 +32,40 @@ func (a *app) inviteCommand() *cobra.Command {
 			if valid < time.Second || valid > api.MaxInvitationTime {
 				return nil, nil, usageError{fmt.Errorf("--valid: %v; allowed: 1s to %v", valid, api.MaxInvitationTime)}
 			}
-			body := map[string]any{"seconds": int(valid.Seconds())}
-			c, _, _ := a.config() // adminRun has checked it
-			if found := a.findService(); found != nil {
-				c = found.Config
-			}
-			if onLoopback(c.Listen) { // only such a node can be without keys
-				body["secret"] = node.RunningSecret(c)
-			}
-			var inv node.Invitation
-			if err := cl.post(ctx, "/admin/cluster/invite", body, &inv); err != nil {
+			inv, err := a.invite(ctx, cl, valid)
+			if err != nil {
 				return nil, nil, err
+			}
+			if allowUpgrade && inv.Shell != "" {
+				inv.Shell += " --allow-upgrade"
 			}
 			if asService && inv.Shell != "" {
 				inv.Shell += " --service"
 				inv.Notes = append(inv.Notes, "The shell line installs a user service. On Linux, put sudo before it for a system service, which starts at boot.")
 			}
-			return inv, func(w io.Writer) error { return printInvitation(w, inv) }, nil
+			shown := inv
+			if allowUpgrade { // for the line of `tandem join`
+				shown.Token += " --allow-upgrade"
+			}
+			return inv, func(w io.Writer) error { return printInvitation(w, shown) }, nil
 		})}
 	cmd.Flags().BoolVar(&asService, "service", false, "make the shell line install a service, instead of running the node in the terminal")
+	cmd.Flags().BoolVar(&allowUpgrade, "allow-upgrade", false, "make the shell line let `tandem upgrade` on this machine upgrade the new one; without it, the line asks")
 	cmd.Flags().DurationVar(&valid, "valid", api.DefaultInvitationTime, "how long the invitation can be used, up to 1h")
 	return jsonFlag(cmd, &asJSON)
+}
+
+func (a *app) invite(ctx context.Context, cl *client, valid time.Duration) (inv node.Invitation, err error) {
+	body := map[string]any{"seconds": int(valid.Seconds())}
+	c, _, _ := a.config() // cl was made from it
+	if found := a.findService(); found != nil {
+		c = found.Config
+	}
+	if onLoopback(c.Listen) { // only such a node can be without keys
+		body["secret"] = node.RunningSecret(c)
+	}
+	err = cl.post(ctx, "/admin/cluster/invite", body, &inv)
+	return inv, err
 }
 
 func onLoopback(address string) bool {
@@ -75,10 +89,10 @@ func printInvitation(w io.Writer, inv node.Invitation) error {
 }
 
 func (a *app) joinCommand() *cobra.Command {
-	var asJSON bool
+	var asJSON, allowUpgrade bool
 	var target string
 	cmd := &cobra.Command{Use: "join ADDRESS [TOKEN]", Short: "Use an invitation: get the cluster secret and an engine", Args: exactArgs(1, 2, "ADDRESS and TOKEN, as `tandem invite` prints them"),
-		Long: "It prepares the data directory, and prints the command that starts the node.\n" +
+		Long: "It prepares the data directory, stores ADDRESS and any other flags as settings, and prints the command that starts the node.\n" +
 			"The token can also be in " + node.InvitationVariable + ", which other users cannot see.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			address, token := args[0], append(args, lookup(a.env.Environ, node.InvitationVariable))[1]
@@ -100,6 +114,9 @@ func (a *app) joinCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if err := errors.Join(a.rememberJoin(c.DataDir, address), a.offerUpgrades(cmd.Context(), c.DataDir, grant, allowUpgrade, !asJSON)); err != nil {
+				return fmt.Errorf("%w; the secret is stored, so `tandem --join %s` starts the node", err, address)
+			}
 			program := "tandem"
 			if target != "" {
 				if program, err = installSelf(target); err != nil {
@@ -113,19 +130,63 @@ func (a *app) joinCommand() *cobra.Command {
 			if os.Geteuid() == 0 && lookup(a.env.Environ, "SUDO_USER") != "" { // the data directory is root's
 				program = "sudo " + program
 			}
-			start := " --join " + address
-			service := " service install" + start
+			start, service := "", " service install --join "+address
+			for _, flag := range [][2]string{{"--data-dir", strings.Join(a.flags["data-dir"], "")}, {"--config", a.configFile}} {
+				if flag[1] != "" {
+					start += " " + flag[0] + " " + flag[1]
+				}
+			}
 			if os.Geteuid() == 0 && engines.store.DataDir != c.DataDir { // root's service has its own data directory
 				service += " --secret-file " + filepath.Join(c.DataDir, "secret")
 			}
 			if asJSON {
 				return printJSON(a.env.Out, map[string]string{"join": address, "data_dir": c.DataDir, "engine": install.Current(c.DataDir)})
 			}
-			return line("the invitation was accepted; the cluster secret is in %s\n  to start the node:       %s\n  to run it as a service:  %s  (stop the node first)\nadd any other flags that you gave here",
+			return line("the invitation was accepted; the cluster secret is in %s\n  to start the node:       %s\n  to run it as a service:  %s  (stop the node first)",
 				c.DataDir, program+start, program+service)(a.env.Out)
 		}}
 	cmd.Flags().StringVar(&target, "install-to", "", "also copy this program to a file")
+	cmd.Flags().BoolVar(&allowUpgrade, "allow-upgrade", false, "let `tandem upgrade` on the inviting machine upgrade this one; without the flag, a terminal asks")
 	return jsonFlag(cmd, &asJSON)
+}
+
+// rememberJoin stores the address and the other flags, so that plain `tandem` starts the same node.
+func (a *app) rememberJoin(dataDir, address string) error {
+	file, err := storedIn(dataDir)
+	if err != nil {
+		return err
+	}
+	if named := a.namedConfigFile(); named != "" {
+		file = settingsFile{path: named}
+	}
+	settings := node.Sources{Flags: a.flags, Env: []string{"HOME=" + a.home()}}.Given()
+	delete(settings, "data-dir")
+	settings["join"] = []string{address}
+	return file.store(a, settings)
+}
+
+// answerTime is how long a question waits at a terminal that may be unattended.
+const answerTime = 30 * time.Second
+
+// offerUpgrades lets the inviting machine upgrade this one, if the owner agrees.
+func (a *app) offerUpgrades(ctx context.Context, dataDir string, grant node.InvitationGrant, agreed, mayAsk bool) error {
+	store := program.Store{DataDir: dataDir}
+	if grant.UpgradeKey == "" || store.Allows(grant.UpgradeKey) { // an older node has no key
+		return nil
+	}
+	if !agreed && mayAsk {
+		ctx, cancel := context.WithTimeout(ctx, answerTime)
+		defer cancel()
+		key := readKey(ctx, a.env, func() {
+			fmt.Fprintf(a.env.Out, "May `tandem upgrade` on %s replace tandem on this machine?\nPress y to allow that, or any other key to upgrade it by hand.\n", printable(grant.Node))
+		})
+		agreed = key == 'y' || key == 'Y'
+	}
+	if !agreed {
+		return nil
+	}
+	fmt.Fprintf(a.env.Err, "%s can upgrade this machine\n", printable(grant.Node))
+	return store.SetAllowed(grant.UpgradeKey, true)
 }
 
 // installSelf copies the running program, and returns how a shell of this system names the copy.

@@ -88,6 +88,21 @@ func (n *notifier) run(ctx context.Context, served *node.Node) {
 	}
 }
 
+// keepAlive satisfies the watchdog while no node runs, until ctx ends.
+func (n *notifier) keepAlive(ctx context.Context, status string) {
+	if n.watchdog == 0 {
+		return
+	}
+	for {
+		n.send("WATCHDOG=1", "STATUS="+status)
+		select {
+		case <-time.After(n.watchdog / 2):
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
 // state is how a node is, in a line.
 func state(s node.Status) string {
 	if !s.Node.Ready {

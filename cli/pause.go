@@ -61,10 +61,14 @@ func findTarget(ctx context.Context, c *client, args []string) (target, error) {
 		return target{}, usageError{fmt.Errorf("NODE: %.64q is not in the cluster; allowed: %s", args[0], strings.Join(names, ", "))}
 	case len(found) > 1:
 		return target{}, usageError{fmt.Errorf("NODE: %d nodes are called %s; give an id, such as %s or %s", len(found), args[0], found[0].ID, found[1].ID)}
-	case slices.Contains([]string{"sleeping", "failed", "left"}, found[0].State):
+	case isAway(found[0]):
 		return target{}, fmt.Errorf("%s does not respond: its state is %s", found[0].Name, found[0].State)
 	}
 	return target{found[0].ID, found[0].Name}, nil
+}
+
+func isAway(m node.Member) bool {
+	return slices.Contains([]string{"sleeping", "failed", "left"}, m.State)
 }
 
 // pauseArguments reads [NODE] [TIME]. A lone argument of digits and a unit is a time.

@@ -2,10 +2,12 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log"
 	"os"
 	"os/signal"
+	"runtime/debug"
 	"strings"
 	"sync"
 	"syscall"
@@ -13,6 +15,8 @@ import (
 
 	"golang.org/x/term"
 
+	"tandem/internal/platform"
+	"tandem/internal/program"
 	"tandem/node"
 )
 
@@ -46,7 +50,7 @@ func becomesReady(ctx context.Context, n *node.Node) bool {
 	}
 }
 
-// serve runs a node until the context ends.
+// serve runs a node until the context ends, or an upgrade replaces this process.
 func (a *app) serve(ctx context.Context) error {
 	ctx, cancel := outliveTerminal(ctx)
 	defer cancel()
@@ -54,8 +58,37 @@ func (a *app) serve(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	c.Settings = settings
+	process := a.asProgram(&c)
+	if err := a.runNode(ctx, c); !errors.Is(err, program.ErrRestart) {
+		return err
+	}
+	if ctx.Err() != nil {
+		return nil
+	}
+	return a.restart(ctx, process)
+}
+
+// logCrashes makes a crash end up in the node's log, unless a service has a log of its own.
+func (a *app) logCrashes(dataDir string) (stop func()) {
+	file, err := platform.OpenFile(node.LogPath(dataDir), os.O_WRONLY|os.O_APPEND, 0)
+	if err != nil { // the node has warned of that
+		return func() {}
+	}
+	defer file.Close()
+	if a.log != nil || debug.SetCrashOutput(file, debug.CrashOptions{}) != nil {
+		return func() {}
+	}
+	return func() { _ = debug.SetCrashOutput(nil, debug.CrashOptions{}) }
+}
+
+// runNode shows a node's start and its warnings until it has ended.
+func (a *app) runNode(ctx context.Context, c node.Config) error {
+	signalled := ctx // systemd must hear of a stop, but not of a restart for an upgrade
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	c.LogOutput = a.log
-	screen := a.newCalmScreen(c, settings)
+	screen := a.newCalmScreen(c, c.Settings)
 	switch {
 	case screen != nil:
 		screen.line.Show("starting")
@@ -74,6 +107,7 @@ func (a *app) serve(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	defer a.logCrashes(c.DataDir)()
 	if screen != nil {
 		screen.self = n.ID() // no member is announced before Run
 	}
@@ -93,7 +127,7 @@ func (a *app) serve(ctx context.Context) error {
 			}
 		case <-n.Closed():
 		}
-		newNotifier(a.env.Environ, os.Getpid()).run(ctx, n)
+		newNotifier(a.env.Environ, os.Getpid()).run(signalled, n)
 	})
 	err = n.Run(ctx)
 	cancel()

@@ -84,9 +84,9 @@ func userConfigDir(environ []string) (string, error) {
 func (a *app) serviceInstallCommand() *cobra.Command {
 	var ofUser, onlyPrint, noStart, force, takeOver, asJSON bool
 	cmd := &cobra.Command{Use: "install [SETTINGS]", Short: "Install the service with the given settings and start it", Args: noArgs,
-		Long: "Settings are taken from flags, NODE_ variables and --config, and written to a file that other users cannot read:\n" +
+		Long: "Settings are taken from flags, NODE_ variables and --config or the node's stored ones, and written to a file that other users cannot read:\n" +
 			"/etc/tandem/config.yaml, or ~/.config/tandem/config.yaml, or on Windows %ProgramData%\\tandem\\config.yaml.\n" +
-			"Change them there, then run this command again without settings to restart the service.",
+			"Change them with `tandem config set`, then run this command again without settings to restart the service.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			m, err := a.newService(ofUser)
 			if err != nil {
@@ -109,6 +109,16 @@ func (a *app) serviceInstallCommand() *cobra.Command {
 				if moving, err = a.planTakeover(cmd.Context(), given, choice); err != nil {
 					return err
 				}
+			}
+			var becomesService string // a data directory
+			if _, ok := m.(systemd); !ok || !s.system {
+				c, _, _ := a.ownConfig() // givenSettings has checked it
+				becomesService = c.DataDir
+			} else if moving != nil {
+				becomesService = moving.from
+			}
+			if err := errors.Join(s.inherit(given, becomesService), s.settle(given, a.home())); err != nil {
+				return err
 			}
 			if err := m.check(given); err != nil {
 				return usageError{err}

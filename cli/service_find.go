@@ -29,9 +29,8 @@ func (a *app) publishAddress(address string) error {
 
 // namesNode reports whether the settings select a node themselves.
 func (a *app) namesNode() bool {
-	s, err := a.sources()
-	given := s.Given()
-	return err != nil || s.YAMLName != "" || given["listen"] != nil || given["data-dir"] != nil
+	given := a.givenSources().Given()
+	return a.namedConfigFile() != "" || given["listen"] != nil || given["data-dir"] != nil
 }
 
 // runningService is the service that commands mean unless their settings select a node.
@@ -93,6 +92,19 @@ func (a *app) config() (node.Config, []node.Setting, error) {
 		c.DataDir = found.DataDir
 	}
 	return withModelsDir(c, settings), settings, nil
+}
+
+// nodeConfig is config with the data directory of the system service, if root means that one. Files
+// that a command makes there must be given to the service's account.
+func (a *app) nodeConfig(ctx context.Context) (node.Config, error) {
+	c, _, err := a.config()
+	if err != nil || a.namesNode() || a.serviceManager != "systemd" || !platform.Privileged() {
+		return c, err
+	}
+	if m := a.serviceInUse(ctx, c.DataDir); m != nil && m.files().system {
+		c.DataDir = serviceDataDir
+	}
+	return c, nil
 }
 
 // withModelsDir lets a command use the store of its data directory's node, unless --models-dir is given.

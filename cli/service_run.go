@@ -6,13 +6,11 @@ import (
 	"fmt"
 	"log"
 	"os"
-	"path/filepath"
 	"runtime/debug"
-	"sync"
 
 	"github.com/spf13/cobra"
 
-	"tandem/internal/platform"
+	"tandem/internal/logfile"
 	"tandem/internal/platform/autostart"
 )
 
@@ -33,8 +31,8 @@ func (a *app) serviceRunCommand() *cobra.Command {
 
 func (a *app) serveLogged(ctx context.Context, file string) error {
 	// The file stays open for the report of a crash.
-	out := &boundedLog{name: file, limit: serviceLogMax, opened: func(f *os.File) { _ = debug.SetCrashOutput(f, debug.CrashOptions{}) }}
-	if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o700), out.open()); err != nil {
+	out := &logfile.File{Name: file, Limit: serviceLogMax, Opened: func(f *os.File) { _ = debug.SetCrashOutput(f, debug.CrashOptions{}) }}
+	if err := out.Open(); err != nil {
 		return err
 	}
 	log.SetOutput(out) // llama.cpp's messages
@@ -47,48 +45,4 @@ func (a *app) serveLogged(ctx context.Context, file string) error {
 		return nil // these managers restart after every failure, which does not mend a setting
 	}
 	return err
-}
-
-// boundedLog is a private file that becomes NAME.1 when it is full.
-type boundedLog struct {
-	name   string
-	limit  int64
-	opened func(*os.File)
-
-	mu   sync.Mutex
-	file *os.File
-	size int64
-}
-
-func (l *boundedLog) open() error {
-	f, err := platform.OpenFile(l.name, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
-	if err != nil {
-		return err
-	}
-	l.file.Close() // nil at first
-	l.file, l.size = f, 0
-	if info, err := os.Stat(l.name); err == nil {
-		l.size = info.Size()
-	}
-	l.opened(f)
-	return nil
-}
-
-func (l *boundedLog) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.size > 0 && l.size+int64(len(p)) > l.limit {
-		if err := os.Rename(l.name, l.name+".1"); err != nil && !errors.Is(err, os.ErrNotExist) {
-			// On Windows a reader can prevent the renaming, but not this.
-			if err := os.Truncate(l.name, 0); err != nil {
-				return 0, err
-			}
-		}
-		if err := l.open(); err != nil {
-			return 0, err
-		}
-	}
-	n, err := l.file.Write(p)
-	l.size += int64(n)
-	return n, err
 }

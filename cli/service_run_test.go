@@ -1,31 +1,11 @@
 package cli
 
 import (
-	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 )
-
-func TestServiceLogIsBounded(t *testing.T) {
-	name := filepath.Join(t.TempDir(), "log")
-	for start := range 2 { // a restart continues the file
-		l := &boundedLog{name: name, limit: 10, opened: func(*os.File) {}}
-		if err := l.open(); err != nil {
-			t.Fatal(err)
-		}
-		for i := range 5 {
-			fmt.Fprintf(l, "%d%d\n", start, i)
-		}
-		l.file.Close()
-	}
-	for file, want := range map[string]string{name: "14\n", name + ".1": "11\n12\n13\n"} {
-		if got, err := os.ReadFile(file); string(got) != want {
-			t.Errorf("%s has %q, want %q: %v", file, got, want, err)
-		}
-	}
-}
 
 func TestServiceJoinsWithTheUsersSecret(t *testing.T) {
 	users, other, none := t.TempDir(), t.TempDir(), t.TempDir()

@@ -16,13 +16,32 @@ import (
 	"tandem/node"
 )
 
-// givenSettings are all settings but the defaults, by name.
+// givenSettings are those of the flags, the environment and --config, by name.
 func (a *app) givenSettings() (map[string][]string, error) {
 	if _, _, err := a.ownConfig(); err != nil { // it checks them
 		return nil, err
 	}
+	if a.namedConfigFile() == "" {
+		return a.givenSources().Given(), nil
+	}
 	s, err := a.sources()
 	return s.Given(), err
+}
+
+// inherit adds the stored settings of the node that becomes the service, unless the service has
+// settings already.
+func (s *service) inherit(given map[string][]string, dataDir string) error {
+	file := node.StoredSettings(dataDir)
+	if own, _ := s.storedSettings(); len(own.YAML) > 0 || !exists(file) {
+		return nil
+	}
+	stored, err := (&service{config: file}).storedSettings()
+	for name, values := range stored.YAML {
+		if _, isGiven := given[name]; !isGiven {
+			given[name] = values
+		}
+	}
+	return err
 }
 
 // settle makes the settings mean in the service what they mean here: it runs in another

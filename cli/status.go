@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"slices"
 	"strings"
 
 	"github.com/dustin/go-humanize"
@@ -19,7 +18,7 @@ import (
 )
 
 func (a *app) statusCommand() *cobra.Command {
-	var asJSON bool
+	var asJSON, full bool
 	var period, by string
 	cmd := &cobra.Command{Use: "status", Short: "Show what each node contributes, and the state of the cluster", Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -55,12 +54,17 @@ func (a *app) statusCommand() *cobra.Command {
 			if err := json.Unmarshal(data, &s); err != nil {
 				return err
 			}
-			if err := a.showUsage(cmd.Context(), client, period, by, false); err != nil {
+			report, err := client.usage(cmd.Context(), period)
+			if err != nil {
 				fmt.Fprintf(a.env.Err, "cannot read the history: %s\n", printable(err.Error()))
 			}
-			return printStatus(a.env.Out, s)
+			if width := terminalWidth(a.env.Out); width > 0 && !full {
+				return printBrief(a.env.Out, s, report, width)
+			}
+			return cmp.Or(printHistory(a.env.Out, report, by), printStatus(a.env.Out, s))
 		}}
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
+	cmd.Flags().BoolVar(&full, "full", false, "also show links, engines, memory and stages, as it does without a terminal")
 	cmd.Flags().StringVar(&period, "period", "week", "show only the history, of the last hour, day, week or month")
 	cmd.Flags().StringVar(&by, "by", "node", "show only the history, by node, model or key")
 	return cmd
@@ -77,16 +81,21 @@ func (a *app) showUsage(ctx context.Context, c *client, period, by string, asJSO
 	return printHistory(a.env.Out, report, by)
 }
 
+// readiness is the state of the node that was asked.
+func readiness(s node.Status) string {
+	switch own := ownMember(s); {
+	case own.State == "paused":
+		return "paused (" + own.Detail + ")"
+	case !s.Node.Ready:
+		return "not ready: " + s.Node.Reason
+	case own.State == "draining":
+		return "draining"
+	}
+	return "ready"
+}
+
 func printStatus(out io.Writer, s node.Status) error {
-	ready := "ready"
-	if !s.Node.Ready {
-		ready = "not ready: " + s.Node.Reason
-	} else if slices.ContainsFunc(s.Cluster.Members, func(m node.Member) bool { return m.ID == s.Node.ID && m.State == "draining" }) {
-		ready = "draining"
-	}
-	if i := slices.IndexFunc(s.Cluster.Members, func(m node.Member) bool { return m.ID == s.Node.ID && m.State == "paused" }); i >= 0 {
-		ready = "paused (" + s.Cluster.Members[i].Detail + ")"
-	}
+	ready := readiness(s)
 	fmt.Fprintf(out, "%s (%s), %s, %s, up %s\n", s.Node.Name, s.Node.Role, s.Node.Version, ready, units.Seconds(s.Node.UptimeSeconds))
 	printGPUs(out, s)
 	printEngine(out, s)

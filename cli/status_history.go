@@ -59,7 +59,7 @@ func cacheSavings(r node.UsageReport) string {
 
 // printHistory prints the summary, the totals by node, model or key, and the advice.
 func printHistory(out io.Writer, r node.UsageReport, by string) error {
-	printWrapped(out, r.Summary)
+	printWrapped(out, slices.Concat(r.Gains, r.Summary))
 	if r.Total.Tokens() > 0 || r.Total.AsleepSeconds > 0 {
 		fmt.Fprintln(out)
 		if err := printGroups(out, r, by); err != nil {
@@ -84,7 +84,7 @@ func printGroups(out io.Writer, r node.UsageReport, by string) error {
 	case "key":
 		groups = r.Keys
 	}
-	head := []string{strings.ToUpper(by), "REQUESTS", "TOKENS", "PREFILL/S", "DECODE/S", "TTFT", "SAVED (EST.)"}
+	head := []string{strings.ToUpper(by), "REQUESTS", "TOKENS", "PREFILL/S", "DECODE/S", "TTFT", "CACHE SAVED"}
 	if by == "node" && r.Total.AsleepSeconds > 0 {
 		head = append(head, "ASLEEP")
 	}
@@ -103,7 +103,7 @@ func printGroups(out io.Writer, r node.UsageReport, by string) error {
 			g.Name = "(none)"
 		}
 		row := []string{g.Name, humanize.Comma(g.Requests), humanize.Comma(g.Tokens()), known(g.PrefillRate, units.Rate), known(g.DecodeRate, units.Rate),
-			known(g.MeanTTFT, units.Latency), known(g.SavedSeconds, units.Seconds), known(g.AsleepSeconds, units.Seconds)}
+			known(g.MeanTTFT, units.Latency), known(g.CacheGainSeconds, units.Seconds), known(g.AsleepSeconds, units.Seconds)}
 		t.row(row[:len(head)]...)
 	}
 	return t.flush()

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -57,13 +58,42 @@ func terminalWidth(w io.Writer) int {
 	return 0
 }
 
+// unbreakable splits a text at its spaces, except within a `command` that fits a line.
+func unbreakable(text string, width int) (parts []string) {
+	words := strings.Split(text, " ")
+	for i := 0; i < len(words); i++ {
+		part := words[i]
+		if strings.Count(part, "`") == 1 {
+			length := 1 + slices.IndexFunc(words[i+1:], func(word string) bool { return strings.Contains(word, "`") })
+			if whole := strings.Join(words[i:i+length+1], " "); len(whole) <= width {
+				part = whole
+				i += length
+			}
+		}
+		parts = append(parts, part)
+	}
+	return parts
+}
+
+// wrapLines wraps each line of a text below its own indent. A width of 0 leaves it as it is.
+func wrapLines(text string, width int) string {
+	if width == 0 {
+		return text
+	}
+	var b strings.Builder
+	for line := range strings.Lines(text) {
+		b.WriteString(hanging(indentOf(line), line, width))
+	}
+	return b.String()
+}
+
 // hanging wraps a text after a label, and indents its other lines as far. It breaks no word, so that
 // a key or an address can be copied.
 func hanging(label, text string, width int) string {
 	var b strings.Builder
 	indent := utf8.RuneCountInString(label)
 	row, empty := label, true
-	for word := range strings.SplitSeq(strings.TrimSpace(text), " ") {
+	for _, word := range unbreakable(strings.TrimSpace(text), width-indent) {
 		switch {
 		case empty:
 			row += word

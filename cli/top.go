@@ -77,6 +77,8 @@ type topJSON struct {
 
 // topView is what top shows. It belongs to one goroutine.
 type topView struct {
+	onScreen bool
+
 	client *client
 	every  time.Duration
 
@@ -134,6 +136,7 @@ func (v *topView) watch(ctx context.Context, out *os.File) error {
 		return err
 	}
 	defer io.WriteString(out, screenClose)
+	v.onScreen = true
 	tick := time.NewTicker(v.every)
 	defer tick.Stop()
 	var trouble error
@@ -202,7 +205,11 @@ func (v *topView) print(out io.Writer) error {
 	requests := newTable(out, "ENDED", "MODEL", "OUTCOME", "PROMPT", "CACHED", "OUTPUT", "TTFT", "TOTAL", "NODE", "REASON")
 	for i := len(v.recent.Requests) - 1; i >= 0; i-- {
 		r := v.recent.Requests[i]
-		requests.row(r.Began.Add(time.Duration(r.Seconds*float64(time.Second))).Local().Format(time.TimeOnly), r.Model, r.Outcome, fmt.Sprint(r.PromptTokens), fmt.Sprint(r.CachedTokens),
+		model := r.Model
+		if v.onScreen { // whose edge would cut off the times
+			model = clipped(shortName(model), 14)
+		}
+		requests.row(r.Began.Add(time.Duration(r.Seconds*float64(time.Second))).Local().Format(time.TimeOnly), model, r.Outcome, fmt.Sprint(r.PromptTokens), fmt.Sprint(r.CachedTokens),
 			fmt.Sprint(r.CompletionTokens), brief(r.TTFTSeconds), brief(r.Seconds), r.Node, clipped(r.Reason, 60))
 	}
 	return errors.Join(err, requests.flush())

@@ -7,9 +7,12 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
+	"tandem/internal/units"
 	"tandem/node"
 	"tandem/node/api"
 )
@@ -17,9 +20,9 @@ import (
 func (a *app) traceCommand() *cobra.Command {
 	var follow, asJSON bool
 	var limit int
-	cmd := &cobra.Command{Use: "trace", Short: "Print recent requests as JSON lines: timings, tokens, node and routing reason", Args: noArgs,
-		Long: "trace prints the recent requests received by the node at --listen: queue, prefill and decode times, the KV source and its alternatives, and the routing reason.\n\n" +
-			"The output is a request log, which sim can replay with other hardware or policies:\n\n" +
+	cmd := &cobra.Command{Use: "trace", Short: "Show recent requests: timings, tokens, node and routing reason", Args: noArgs,
+		Long: "On a terminal, trace says where the time of the node's last requests went.\n\n" +
+			"Otherwise it prints JSON lines, with the KV source and its alternatives too. They are a request log, which sim can replay with other hardware or policies:\n\n" +
 			"  tandem trace > mine.jsonl\n" +
 			"  tandem sim --trace mine.jsonl --nodes 2xRTX3090,1xcpu --policy cost,random",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -31,14 +34,20 @@ func (a *app) traceCommand() *cobra.Command {
 				return err
 			}
 			t := &tracePrinter{client: newClient(c), out: a.env.Out}
+			if !asJSON {
+				t.width = terminalWidth(a.env.Out)
+			}
+			if t.width > 0 && !cmd.Flags().Changed("limit") {
+				limit = tracesOnScreen
+			}
 			if !follow {
 				return t.print(cmd.Context(), limit)
 			}
 			return t.follow(cmd.Context(), limit)
 		}}
-	cmd.Flags().IntVarP(&limit, "limit", "n", api.MaxRecentRequests, "number of recent requests to print")
+	cmd.Flags().IntVarP(&limit, "limit", "n", api.MaxRecentRequests, "number of recent requests to print; a terminal gets 4 without it")
 	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "keep printing requests as they finish")
-	return withUsage(jsonFlag(cmd, &asJSON), "json", "print one JSON object per line (the default)")
+	return withUsage(jsonFlag(cmd, &asJSON), "json", "print one JSON object per line, also on a terminal")
 }
 
 // withUsage says something else about a flag.
@@ -60,6 +69,7 @@ type logged struct {
 type tracePrinter struct {
 	client *client
 	out    io.Writer
+	width  int    // of the terminal; 0: it prints JSON
 	last   uint64 // number of the last one that was printed
 }
 
@@ -71,12 +81,57 @@ func (t *tracePrinter) print(ctx context.Context, limit int) error {
 	}
 	enc := json.NewEncoder(t.out)
 	for _, r := range recent.Requests {
-		if err := enc.Encode(logged{float64(r.Began.UnixMilli()) / 1000, r.PromptTokens, r.CompletionTokens, r}); err != nil {
+		if t.width > 0 {
+			io.WriteString(t.out, requestInWords(r, t.width))
+		} else if err := enc.Encode(logged{float64(r.Began.UnixMilli()) / 1000, r.PromptTokens, r.CompletionTokens, r}); err != nil {
 			return err
 		}
 	}
 	t.last = recent.Last
 	return nil
+}
+
+const tracesOnScreen = 4
+
+// requestInWords says where a request's time went.
+func requestInWords(r *node.RequestTimeline, width int) string {
+	head := shortName(r.Model)
+	if r.Node != "" {
+		head += fmt.Sprintf(" on %s: %s", r.Node, units.Latency(r.Seconds))
+	}
+	if r.TTFTSeconds > 0 {
+		head += ", first word after " + units.Latency(r.TTFTSeconds)
+	}
+	if r.Key != "" && r.Key != "made" { // the generated admin key
+		head += ", key " + r.Key
+	}
+	if r.Outcome == string(api.OutcomeCancelled) || r.Status >= http.StatusBadRequest || r.Error != "" {
+		head += strings.TrimRight(fmt.Sprintf(" (%s, status %d %s", r.Outcome, r.Status, r.Error), " ") + ")"
+	}
+	const noticeable = 0.05 // seconds
+	var parts []string
+	for _, part := range []struct {
+		words   string
+		seconds float64
+		always  bool
+	}{
+		{"loading the model", r.LoadSeconds, false},
+		{"waiting", r.QueueSeconds, false},
+		{fmt.Sprintf("reading %d tokens (%d cached)", r.PromptTokens, r.CachedTokens), r.PrefillSeconds, r.PromptTokens > 0},
+		{fmt.Sprintf("writing %d tokens", r.CompletionTokens), r.DecodeSeconds, r.CompletionTokens > 0},
+	} {
+		if part.always || part.seconds >= noticeable {
+			parts = append(parts, units.Latency(part.seconds)+" "+part.words)
+		}
+	}
+	label := r.Began.Local().Format(time.TimeOnly) + "  "
+	text := hanging(label, printable(head), width)
+	for _, detail := range []string{strings.Join(parts, ", "), r.Reason, r.Miss, r.Warning} {
+		if detail != "" {
+			text += hanging(strings.Repeat(" ", len(label)), printable(detail), width)
+		}
+	}
+	return text
 }
 
 // follow prints, and prints again whenever an event says that a request has ended. The

@@ -52,6 +52,6 @@ func (n *Node) Banner() (text, address string) {
 	if n.mesh.IsOpen() {
 		row("add a node", "`tandem invite` prints the line for another machine")
 	}
-	row("log", "hidden; --log-level info shows it")
+	row("log", "`tandem logs` shows it")
 	return b.String(), address
 }

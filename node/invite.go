@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"tandem/internal/platform"
+	"tandem/internal/program"
 	"tandem/node/api"
 	"tandem/node/internal/config"
 	"tandem/node/internal/datadir"
@@ -58,7 +59,8 @@ func AcceptInvitation(ctx context.Context, c Config, address, token, engineVersi
 func (n *Node) newInvitations() *invite.Host {
 	return invite.NewHost(invite.Config{Version: Version, Platform: platform.Name, DataDir: n.env.Config.DataDir, Program: platform.Executable,
 		Address: func() (string, error) { return n.mesh.GossipAddr(), n.mesh.Require() },
-		Secret:  func() string { return n.keyring.Current().Secret }, HadKey: n.keyring.HadKey, Log: n.env.Log, Now: time.Now})
+		Secret:  func() string { return n.keyring.Current().Secret }, HadKey: n.keyring.HadKey, Log: n.env.Log, Now: time.Now,
+		Name: n.env.Config.Name, UpgradeKey: program.Store{DataDir: n.env.Config.DataDir}.KeyID})
 }
 
 // inviter implements api.Inviter.

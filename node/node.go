@@ -9,8 +9,9 @@ import (
 	"strings"
 	"time"
 
+	"tandem/internal/logfile"
 	"tandem/internal/platform"
-	"tandem/internal/sockets"
+	"tandem/internal/program"
 	"tandem/node/api"
 	"tandem/node/internal/admin"
 	"tandem/node/internal/dispatch"
@@ -32,6 +33,7 @@ import (
 	"tandem/node/internal/selfbench"
 	"tandem/node/internal/sleep"
 	"tandem/node/internal/telemetry"
+	"tandem/node/internal/upgrade"
 	"tandem/node/internal/upstream"
 	"tandem/node/internal/usage"
 	"tandem/node/models"
@@ -71,11 +73,13 @@ type Node struct {
 	aliases    *alias.Aliases
 	admin      *admin.Admin
 	invites    *invite.Host
+	upgrades   *upgrade.Manager
 	pause      *pause.Controller
 	api        *api.Server
 	server     *http.Server
 	reports    reportCache
 
+	logFile      *logfile.File
 	lock         *os.File                // held on the data directory
 	addr         string                  // written before listening is closed
 	listening    chan struct{}           // closed once the port is open
@@ -90,7 +94,13 @@ type Node struct {
 func (n *Node) Run(ctx context.Context) error {
 	defer close(n.closed)
 	defer platform.Unlock(n.lock)
-	listener, err := sockets.Listen(n.env.Config.Network, n.env.Config.Listen)
+	err := n.run(ctx)
+	n.closeLog(err)
+	return err
+}
+
+func (n *Node) run(ctx context.Context) error {
+	listener, err := n.listen()
 	if err != nil {
 		n.stop()
 		return errors.Join(fmt.Errorf("--listen: %w", err), n.runner.Pool.Close(ctx), n.closeKV())
@@ -104,6 +114,10 @@ func (n *Node) Run(ctx context.Context) error {
 		}
 		n.env.Log.Warn(err.Error())
 	}
+	if running := n.env.Config.Program; running != nil && running.Start() == program.ForTrial {
+		n.mesh.Drain()
+	}
+	n.compareWithLastStart()
 	close(n.listening)
 
 	if n.mesh.IsOpen() {
@@ -113,7 +127,10 @@ func (n *Node) Run(ctx context.Context) error {
 	inner.Handler = n.sleep.AwakeFor(inner.Handler)
 	n.admin.Serve(inner)
 	served := make(chan error, 1)
-	n.env.Go(func() { served <- n.server.Serve(n.keyring.HTTPS.Listener(api.Listener(listener))) })
+	n.env.Go(func() {
+		n.upgrades.AwaitClients()
+		served <- n.server.Serve(n.keyring.HTTPS.Listener(api.Listener(listener)))
+	})
 	checked := n.upstreams.Start()
 	n.env.Go(func() {
 		n.library.Provider.PrepareDefault(n.env.Stopping)
@@ -130,6 +147,7 @@ func (n *Node) Run(ctx context.Context) error {
 	n.env.Go(func() { n.sleep.Run(n.defaultTried) })
 	n.env.Go(n.sleep.StayAwake)
 	n.env.Go(n.usage.Run)
+	n.env.Go(n.upgrades.Run)
 	if n.mesh.IsOpen() {
 		n.env.Go(n.planner.Roles.Run)
 		n.env.Go(n.planner.Run)
@@ -145,6 +163,10 @@ func (n *Node) Run(ctx context.Context) error {
 	case <-ctx.Done():
 		err = nil
 	case err = <-served:
+	case err = <-n.upgrades.Ended():
+		if errors.Is(err, program.ErrRestart) {
+			n.handOver(ctx, listener)
+		}
 	}
 	return errors.Join(err, n.close())
 }

@@ -1,10 +1,12 @@
 package node
 
 import (
+	"cmp"
 	"encoding/json"
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"tandem/node/engine"
@@ -28,6 +30,22 @@ type reportCache struct {
 	gist   []byte
 	idle   bool // as load says
 	loaded time.Time
+
+	size atomic.Int64 // of list
+}
+
+// modelBytes is the size of the models in the last report. Names that share a file count once.
+func (t *reportCache) modelBytes() int64 { return t.size.Load() }
+
+func sizeOf(list []models.Model) (bytes int64) {
+	counted := map[string]bool{}
+	for _, m := range list {
+		if file := cmp.Or(m.Digest, m.Name); !counted[file] {
+			counted[file] = true
+			bytes += m.Size
+		}
+	}
+	return bytes
 }
 
 // reportChanged makes the next look read the list of models anew.
@@ -63,6 +81,7 @@ func (n *Node) currentReport() (_ fleet.Report, err error) {
 		if t.list, err = n.store.List(n.env.Stopping); err != nil {
 			return fleet.Report{}, err
 		}
+		t.size.Store(sizeOf(t.list))
 		t.list = slices.DeleteFunc(t.list, func(m models.Model) bool { return !n.runner.Drivers.Supports(m) })
 		if t.cards, err = json.Marshal(n.library.Publish(t.list)); err != nil {
 			return fleet.Report{}, err

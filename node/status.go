@@ -39,6 +39,8 @@ func (n *Node) status() admin.Status {
 		s.Node.Ready = true
 	}
 	s.ResidentBytes = layout.ResidentMemory()
+	s.Disk.ModelBytes = n.reports.modelBytes()
+	s.Disk.FreeBytes = n.store.FreeBytes()
 	s.Goroutines = runtime.NumGoroutine()
 	s.OpenStreams = int(n.env.Running.Load())
 	s.Models, s.Devices, s.MemoryBytes = []admin.ModelStatus{}, n.env.Engines().Default().RecentDevices(), n.runner.Pool.Capacity()

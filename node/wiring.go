@@ -39,6 +39,7 @@ import (
 	"tandem/node/internal/selfbench"
 	"tandem/node/internal/sleep"
 	"tandem/node/internal/telemetry"
+	"tandem/node/internal/upgrade"
 	"tandem/node/internal/upstream"
 	"tandem/node/internal/usage"
 	"tandem/node/internal/wake"
@@ -50,10 +51,11 @@ import (
 // other. Nothing runs and no port is open before Run.
 func New(cfg Config) (*Node, error) {
 	cfg.DrainTime = cmp.Or(cfg.DrainTime, drainTime)
-	env := &proc.Env{Version: Version, Started: time.Now(), Config: cfg, Driver: driverOf(cfg), Log: config.NewLogger(cfg)}
+	log, logFile := newLogger(cfg)
+	env := &proc.Env{Version: Version, Started: time.Now(), Config: cfg, Driver: driverOf(cfg), Log: log}
 	env.Activity = activity.New()
 	env.Running.Activity = env.Activity
-	n := &Node{env: env, listening: make(chan struct{}), closed: make(chan struct{}), defaultTried: make(chan struct{})}
+	n := &Node{env: env, logFile: logFile, listening: make(chan struct{}), closed: make(chan struct{}), defaultTried: make(chan struct{})}
 	env.Stopping, n.stop = context.WithCancel(context.Background())
 	env.Requests, n.cutOff = context.WithCancelCause(context.Background())
 	runner.LoadGPUBackends(env.Driver, cfg.Backends)
@@ -66,7 +68,9 @@ func New(cfg Config) (*Node, error) {
 	if n.lock, err = datadir.Lock(cfg.DataDir); err != nil {
 		return nil, err
 	}
+	n.openLog()
 	if err := n.openParts(); err != nil {
+		n.closeLog(err)
 		_ = platform.Unlock(n.lock)
 		return nil, err
 	}
@@ -106,7 +110,7 @@ func (n *Node) openParts() (err error) {
 
 	n.fleet = fleet.New(env, n.mesh, n.cache, catalog.Options{Cluster: n.keyring.Identity.ClusterKeyID(), SameCluster: n.keyring.HadKey, Changed: n.keyring.Access.Departed})
 	n.keyring.Catalog = n.fleet.Catalog
-	n.usage = usage.Open(env, n.mesh, n.fleet, &n.history)
+	n.usage = usage.Open(env, n.mesh, n.fleet, &n.history, n.timelines)
 	if n.transfers, err = kvtransfer.New(env, n.mesh, n.fleet, n.cache, n.bench); err != nil {
 		return errors.Join(err, n.runner.Pool.Close(env.Stopping), n.cache.Close())
 	}
@@ -123,6 +127,7 @@ func (n *Node) openParts() (err error) {
 	n.upstreams = upstream.New(env, n.mesh, n.fleet, n.library, n.runner.Readiness.SetReady)
 	n.aliases = alias.New(env, n.mesh, aliasModels{n})
 	n.invites = n.newInvitations()
+	n.upgrades = upgrade.New(env, n.mesh, n.fleet, n.runner, n.defaultTried)
 	n.admin = admin.New(env, n.mesh, n.fleet, n.keyring, n.planner, n.kvAdmin, n.status)
 	return nil
 }
@@ -189,10 +194,13 @@ func (n *Node) openAPI() {
 		Requests: func(after uint64, limit int) any { return n.timelines.Recent(after, limit) },
 		History:  func() any { return n.history.Report(time.Now()) },
 		Usage:    func(ctx context.Context, period string) (any, error) { return n.usage.Report(ctx, period) }, RequestLog: n.usage.RequestLog,
+		Logs:     func(lines int) (any, error) { return ReadLog(*cfg, lines) },
+		Settings: func() any { return config.SettingsOf(*cfg) },
+		Upgrader: n.upgrades,
 	})
 	n.keyring.Attach(n.api)
 	n.server = n.api.HTTPServer()
-	n.server.Handler = n.sleep.AwakeFor(n.upstreams.Guard(n.server.Handler))
+	n.server.Handler = n.closingBeforeUpgrade(n.sleep.AwakeFor(n.upstreams.Guard(n.server.Handler)))
 	n.server.BaseContext = func(net.Listener) context.Context { return n.env.Requests }
 }
 
@@ -213,6 +221,7 @@ func (n *Node) openMesh() error {
 			{upstream.Service: n.upstreams.Serve},
 			{secrets.Service: n.keyring.Serve, secrets.RevokeService: n.keyring.Revocations.Serve},
 			n.usage.Services(),
+			n.upgrades.Services(),
 			{secrets.AccessService: n.keyring.Access.Serve},
 			{doctor.Service: doctor.NewResponder(n.env, n.mesh, n.keyring.Identity).Serve},
 		},
@@ -221,6 +230,7 @@ func (n *Node) openMesh() error {
 			n.planner.Roles.Wake()
 			n.keyring.Access.Wake()
 			n.keyring.Revocations.Wake()
+			n.upgrades.Wake()
 		},
 		Committed: func(s quorum.State) {
 			n.keyring.Revocations.Apply(s)

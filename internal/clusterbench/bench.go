@@ -1,5 +1,6 @@
 // Package clusterbench is `tandem bench --cluster`. It measures on a running cluster what each
-// source of KV costs, what a long prefill does to a running response, and what routing gains.
+// machine adds, what each source of KV costs, what a long prefill does to a running response, and
+// what routing gains.
 // It uses only the admin API of one node, changes no setting, and removes its KV blocks.
 package clusterbench
 
@@ -105,6 +106,7 @@ func (b *bench) runRounds(ctx context.Context) {
 		passes = append(passes, &pass{tokens: tokens, run: func(ctx context.Context) { b.measureTTFT(ctx, tokens) }})
 	}
 	passes = slices.Insert(passes, 1, &pass{run: b.measureInterference}, &pass{run: b.measureRouting})
+	passes = slices.Insert(passes, 0, &pass{run: b.measureMachines})
 	var perToken time.Duration // of the last TTFT pass
 	for range b.Rounds {
 		for _, p := range passes {

@@ -44,6 +44,7 @@ const closeEnough = 1.1
 func (r *Report) conclude(ended error) {
 	noTime := cmp.Or(ended, errTimeLimit).Error() // otherwise a pass was skipped because it would not fit
 	r.dropEmptyRows(noTime)
+	r.judgeMachines(noTime)
 	for _, row := range r.TTFT {
 		row.Median, row.Estimate = median(row.Samples), median(row.estimates)
 	}

@@ -31,7 +31,7 @@ func (r *Report) subtitle() string {
 }
 
 func (r *Report) sections() []section {
-	all := []section{{Title: "Summary", Items: r.Findings}, {Title: "Not measured", Items: r.omissions()}, {Title: "Warnings", Items: r.warnings()},
+	all := []section{{Title: "Machines", Items: r.verdicts()}, {Title: "Summary", Items: r.Findings}, {Title: "Not measured", Items: r.omissions()}, {Title: "Warnings", Items: r.warnings()},
 		r.ttftSection(), r.breakEvenSection(), r.choiceSection(), r.interferenceSection(), r.routingSection(), r.nodeSection()}
 	return slices.DeleteFunc(all, func(s section) bool { return len(s.Items)+len(s.Rows) == 0 })
 }

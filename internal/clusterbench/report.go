@@ -24,6 +24,7 @@ type Report struct {
 	Nodes       []Node    `json:"nodes"`
 	Links       []Link    `json:"links,omitempty"`
 
+	Machines     []*MachineRow `json:"machines"`
 	Findings     []string      `json:"findings"`
 	TTFT         []*TTFTRow    `json:"ttft"`
 	BreakEven    []BreakEven   `json:"break_even,omitempty"`

@@ -98,10 +98,14 @@ func (b *bench) survey(ctx context.Context) error {
 	for _, m := range b.members {
 		n := &node{id: m.ID, name: b.uniqueName(m.Name)}
 		b.progress("loading %s on %s", b.report.Model, n.name)
+		row := &MachineRow{Node: n.name}
+		b.report.Machines = append(b.report.Machines, row)
 		if err := b.admit(ctx, m, n); err != nil {
+			row.fail(ctx, err)
 			b.report.miss("node "+n.name, reason(err))
 			continue
 		}
+		row.node = n
 		b.nodes = append(b.nodes, n)
 		b.report.Nodes = append(b.report.Nodes, Node{Name: n.name, Version: m.Version, Role: m.Role, Layout: n.model.Layout, KVBytesPerToken: n.model.Rates.KVBytes})
 	}

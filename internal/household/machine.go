@@ -3,6 +3,7 @@ package household
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -11,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"tandem/internal/program"
 	"tandem/internal/sockets"
 	"tandem/internal/sockets/memnet"
 	"tandem/node"
@@ -155,6 +157,17 @@ func (m *Machine) Shutdown() {
 	m.house.Notef("%s shuts down", m.Spec.Name)
 	m.current().end()
 	m.change(func(s *machineState) { s.running = false })
+}
+
+// AwaitsUpgrade reports whether the node has ended by itself to try a new program. The test then
+// plays that program: it calls Shutdown and Start.
+func (m *Machine) AwaitsUpgrade() bool {
+	select {
+	case <-m.Closed():
+		return errors.Is(m.Wait(), program.ErrRestart)
+	default:
+		return false
+	}
 }
 
 // Restart is Shutdown, Start and AwaitReady.

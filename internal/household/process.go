@@ -2,6 +2,7 @@ package household
 
 import (
 	"cmp"
+	"errors"
 	"os"
 	"path/filepath"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	syspower "tandem/internal/platform/power"
+	"tandem/internal/program"
 	"tandem/internal/sockets/memnet"
 	"tandem/node"
 	"tandem/node/engine/enginetest"
@@ -125,7 +127,7 @@ func (p *process) end() {
 			t.Errorf("%s has not exited %v after it was told to stop", name, exitLimit)
 			return
 		}
-		if err := p.node.Wait(); err != nil && !p.killed.Load() {
+		if err := p.node.Wait(); err != nil && !p.killed.Load() && !errors.Is(err, program.ErrRestart) {
 			t.Errorf("%s exited with: %v", name, err)
 		}
 		p.mu.Lock()

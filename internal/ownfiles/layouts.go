@@ -32,6 +32,9 @@ const (
 	EngineDownloadName = `\.download-[0-9a-f]{64}`
 )
 
+// ProgramName matches a program in the directory of upgrades.
+const ProgramName = `tandem-[0-9a-f]{64}`
+
 // dataDirEntries are those of a data directory, except for its model stores.
 var dataDirEntries = []string{
 	`(\.tandem|lock|node-id|peers|secret|secret-changes|api-key|kv-disk-budget|[a-z-]+-ca\.crt)` + temporary,
@@ -39,8 +42,11 @@ var dataDirEntries = []string{
 	`raft(-alone)?/` + raftEntry + `?`,
 	`kv/((lock|pins|shapes\.json)` + temporary + `)?`,
 	`kv/disk/(ring\.lock|` + GenerationName + `/` + generationFile + `?)?`,
-	`history/(((totals|habits)\.json|totals\.json\.unreadable|requests(\.1)?\.jsonl)` + temporary + `)?`,
-	`history/original/((totals|key-usage)\.json|requests(\.1)?\.jsonl)?`,
+	`settings\.yaml` + temporary,
+	`history/node\.log(\.1)?`,
+	`upgrade/((key|allowed|(order|progress|attempt|installed|trial)\.json|` + ProgramName + `)` + temporary + `)?`,
+	`history/(((totals|habits|recent)\.json|totals\.json\.unreadable|requests(\.1)?\.jsonl)` + temporary + `)?`,
+	`history/original/((totals|key-usage|recent)\.json|requests(\.1)?\.jsonl)?`,
 	`history/peers/([0-9a-f]{32}\.json` + temporary + `)?`,
 	`sleepers/([0-9a-f]{32}` + temporary + `)?`,
 	`engines/(\.lock|\.staging-link@?|current-(\d+\.\d+\.\d+|newer)@?|` + EngineDownloadName + `)?`,

@@ -36,7 +36,8 @@ type Nodes interface {
 // forwarded are the routes that one node serves for another, below /admin/nodes/: what
 // a page needs of each node, and nothing that computes with a tenant's cache.
 var forwarded = map[string][]string{
-	http.MethodGet: {"/admin/bench", "/admin/status", "/admin/kv", "/admin/kv/prefixes", "/admin/kv/export", "/v1/models", "/api/tags", "/api/ps", "/admin/history", "/admin/usage/requests"},
+	http.MethodGet: {"/admin/bench", "/admin/status", "/admin/kv", "/admin/kv/prefixes", "/admin/kv/export", "/v1/models", "/api/tags", "/api/ps", "/admin/history", "/admin/usage/requests",
+		"/admin/requests", "/admin/logs", "/admin/config"},
 	http.MethodPost: {"/admin/kv/pin", "/admin/kv/unpin", "/admin/kv/evict", "/admin/kv/verify", "/admin/kv/fetch", "/admin/cluster/drain",
 		"/admin/cluster/role", "/admin/cluster/remove", "/admin/cluster/spread", "/admin/cluster/pause", "/admin/models/load", "/api/pull", "/admin/bench"},
 	http.MethodDelete: {"/api/delete", "/api/pull"},

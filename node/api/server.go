@@ -70,6 +70,11 @@ type Config struct {
 	// of a period as JSON lines. Nil disables their routes.
 	Usage      func(ctx context.Context, period string) (any, error)
 	RequestLog func(period string) ([]byte, error)
+	// Logs returns the last lines of the node's log, and Settings its settings. Nil disables their routes.
+	Logs     func(lines int) (any, error)
+	Settings func() any
+	// Upgrader upgrades the cluster; nil disables its route.
+	Upgrader Upgrader
 	// Loopback says that only this machine can connect. Without keys the Host of a
 	// request must then name this machine.
 	Loopback bool
@@ -284,6 +289,8 @@ func (s *Server) adminRoutes() map[string]methods {
 		"/admin/status": get(s.adminStatus),
 		"/admin/events": get(s.adminEvents),
 		"/admin/calc":   get(s.calc),
+		"/admin/config": get(s.adminConfig),
+		"/admin/logs":   get(s.adminLogs),
 		"/admin/bench":  {http.MethodGet: s.benchInfo, http.MethodPost: s.benchTrial},
 
 		"/admin/cluster/drain":    post(s.clusterDrain),
@@ -298,6 +305,7 @@ func (s *Server) adminRoutes() map[string]methods {
 		"/admin/cluster/invite":   post(s.clusterInvite),
 		"/admin/cluster/role":     post(s.clusterRole),
 		"/admin/cluster/remove":   post(s.clusterRemove),
+		"/admin/cluster/upgrade":  {http.MethodGet: s.clusterUpgrade, http.MethodPost: s.clusterUpgrade, http.MethodDelete: s.clusterUpgrade},
 		"/admin/models/load":      post(s.loadModel),
 		"/admin/models/pin":       post(s.pinModel),
 		"/admin/models/unpin":     post(s.unpinModel),

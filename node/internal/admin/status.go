@@ -58,6 +58,11 @@ type Status struct {
 	Models       []ModelStatus         `json:"models"`
 	Getting      []ModelGetting        `json:"getting,omitempty"`
 	Devices      []engine.Device       `json:"devices"`
+	// Disk is the size of the models that this node stores, and the space beside them.
+	Disk struct {
+		ModelBytes int64 `json:"model_bytes"`
+		FreeBytes  int64 `json:"free_bytes"`
+	} `json:"disk"`
 	// ResidentBytes is the RAM that the node and its workers take now, as the system counts it; 0: unknown.
 	ResidentBytes int64 `json:"resident_bytes"`
 	// MemoryBytes is what all loaded models together may take on this machine.

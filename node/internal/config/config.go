@@ -14,6 +14,7 @@ import (
 
 	"tandem/cluster/identity"
 	"tandem/internal/platform"
+	"tandem/internal/program"
 	"tandem/internal/sockets"
 	"tandem/node/engine"
 	"tandem/node/internal/loadopts"
@@ -96,6 +97,11 @@ type Config struct {
 	Upstreams        []string // NAME=URL; see UpstreamServers
 	UpstreamKeys     []string // NAME=KEY
 	UpstreamReplicas []string // NAME[/MODEL]=MODEL
+
+	// Settings say where each value came from. `tandem serve` sets them, and Program.
+	Settings []Setting
+	// Program is what an upgrade replaces; nil: the node refuses upgrades.
+	Program program.Running
 
 	// What follows has no flag: tests put their own in, the product leaves it zero.
 

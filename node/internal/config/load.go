@@ -68,6 +68,17 @@ func LoadConfig(s Sources) (Config, []Setting, error) {
 	return c, settings, errors.Join(faults...)
 }
 
+// SettingsOf lists the values of a configuration, with their origins if those are known.
+func SettingsOf(c Config) (settings []Setting) {
+	if c.Settings != nil {
+		return c.Settings
+	}
+	for _, o := range options() {
+		settings = append(settings, Setting{Name: o.flag, Value: o.show(&c)})
+	}
+	return settings
+}
+
 // keepSecretInUse accepts a refused secret if the data directory has the same. Earlier releases took
 // quotes literally, and removing them would cut this node off from its cluster.
 func (c *Config) keepSecretInUse(secret string) bool {

@@ -42,12 +42,15 @@ const (
 // ReleasesDir holds the release files and engine archives that the owner offers to new machines.
 const ReleasesDir = "releases"
 
+// SettingsFile is the config file that `tandem config set` writes.
+const SettingsFile = "settings.yaml"
+
 const SelfBenchFile = "self-bench.json"
 
 // KeyUsageFile holds the requests and tokens of each API key.
 const KeyUsageFile = "key-usage.json"
 
-// HistoryDir holds the totals of the last month, the request log, and copies of peers' totals.
+// HistoryDir holds the totals of the last month, the request log, copies of peers' totals, and the node's log.
 const HistoryDir = "history"
 
 // NearestExisting is the nearest folder above that is there.
@@ -112,11 +115,23 @@ func Lock(dir string) (*os.File, error) {
 		return nil, fmt.Errorf("--data-dir: lock %s: %w", dir, err)
 	}
 	// On a full disk, a node that has run must still start; its id identifies the directory.
-	if err := adopt(dir); err != nil && !isOurs(dir) {
+	if err := adopt(dir); err != nil && !IsOurs(dir) {
 		_ = platform.Unlock(f)
 		return nil, fmt.Errorf("--data-dir: %w", err)
 	}
 	return f, nil
+}
+
+// Create makes and marks a directory, unless it is tandem's already.
+func Create(dir string) error {
+	if IsOurs(dir) {
+		return nil
+	}
+	lock, err := Lock(dir)
+	if err != nil {
+		return err
+	}
+	return platform.Unlock(lock)
 }
 
 // LockedBy tells whether a process has the lock of a data folder, and which, if the

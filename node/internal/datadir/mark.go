@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"reflect"
 	"strings"
 
 	"tandem/internal/ownfiles"
@@ -36,6 +37,8 @@ type mark struct {
 	// Store is where the node last had its store, after following links. It is relative if that was
 	// inside the data directory, which may be moved.
 	Store string `json:"store,omitempty"`
+	// Exposure is who could reach the node at its last start.
+	Exposure map[string]string `json:"exposure,omitempty"`
 }
 
 func readMark(dir string) (m mark) {
@@ -59,8 +62,11 @@ func exists(dir, name string) bool {
 	return err == nil
 }
 
-// isOurs reports whether dir has the mark, or has held a node of a release that wrote none.
-func isOurs(dir string) bool {
+// IsOurs reports whether dir has the mark, or has held a node of a release that wrote none.
+func IsOurs(dir string) bool {
+	if dir == "" {
+		return false
+	}
 	if exists(dir, MarkFile) || exists(dir, filepath.Join(RaftDir, "log.db")) {
 		return true
 	}
@@ -75,7 +81,7 @@ func Check(dir string) error {
 			return fmt.Errorf("%s is a link to %s, which does not exist; mount its disk", dir, target)
 		}
 	}
-	if isOurs(dir) {
+	if IsOurs(dir) {
 		return nil
 	}
 	if store := storedir.Ollama(dir, nil); store != "" {
@@ -156,11 +162,19 @@ func NoteModelsSetting(dir, setting string) (err error) {
 	return editMark(dir, func(m *mark) { m.ModelsSetting = setting })
 }
 
+// LastExposure is what NoteExposure has recorded, or nil.
+func LastExposure(dir string) map[string]string { return readMark(dir).Exposure }
+
+// NoteExposure records who can reach the node. The caller holds the lock of dir.
+func NoteExposure(dir string, exposure map[string]string) error {
+	return editMark(dir, func(m *mark) { m.Exposure = exposure })
+}
+
 func editMark(dir string, edit func(*mark)) error {
 	before := readMark(dir)
 	after := before
 	edit(&after)
-	if after == before {
+	if reflect.DeepEqual(after, before) {
 		return nil
 	}
 	return writeMark(dir, after)

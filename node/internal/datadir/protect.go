@@ -11,13 +11,14 @@ import (
 
 	"tandem/internal/ownfiles"
 	"tandem/internal/platform"
+	"tandem/internal/program"
 	"tandem/internal/storedir"
 )
 
 // privateEntries are what a node stores in its data directory, except for models:
 // those may be hard links to the user's own files, whose modes must not change.
 var privateEntries = []string{"kv", RaftDir, RaftAloneDir, "lock", "node-id", "peers", APIKeyFile, AccessFile, "revoked-keys.json", KeyUsageFile, HistoryDir, "followed.json", SecretFile, SecretChangesFile, SelfBenchFile, DiskBudgetFile,
-	"catalog.json", "sleepers", "pipelines.json", "gpu-speed.json", StandbyDir, MarkFile}
+	"catalog.json", "sleepers", "pipelines.json", "gpu-speed.json", StandbyDir, MarkFile, SettingsFile, program.Dir}
 
 // Protect removes other users' access to a locked data directory, which may have
 // been created by hand or restored from a backup. KV blocks contain prompts. A failure

@@ -37,6 +37,9 @@ type Grant struct {
 	Secret   string       `json:"secret,omitempty"`
 	Engine   *EngineOffer `json:"engine,omitempty"`
 	Archives []string     `json:"archives,omitempty"` // of llama.cpp, whose digests are built in
+	// Node is the name of the inviting node, and UpgradeKey what a machine allows so that it can upgrade it.
+	Node       string `json:"node,omitempty"`
+	UpgradeKey string `json:"upgrade_key,omitempty"`
 
 	url string
 }

@@ -47,9 +47,16 @@ if [ -z "$found" ]; then
   fail "with a tandem built on this machine, this invitation still works: tandem join @ADDRESS@ TOKEN"
 fi
 
-service=
-[ "${1-}" != --service ] || { service=yes; shift; }
-"$new" join '@ADDRESS@' --install-to "$dir/tandem" "$@" || exit
+service= upgrades=
+for flag; do
+  shift
+  case $flag in
+    --service) service=yes ;;
+    --allow-upgrade) upgrades=$flag ;;
+    *) set -- "$@" "$flag" ;;
+  esac
+done
+"$new" join '@ADDRESS@' --install-to "$dir/tandem" $upgrades "$@" || exit
 rm -f "$new"
 unset TANDEM_INVITATION
 # The secret is in this account's data directory, also under sudo.

@@ -45,6 +45,9 @@ type Config struct {
 	HadKey            func(key string) bool // whether a key id names the secret or one that it replaced
 	Log               *slog.Logger
 	Now               func() time.Time
+
+	Name       string                 // of the node
+	UpgradeKey func() (string, error) // nil: it offers no upgrades
 }
 
 // Host holds a node's invitations, in memory only, and serves the machines that use them.

@@ -63,6 +63,22 @@ type program struct {
 	size   int64
 }
 
+// Program is a build that a node offers.
+type Program struct {
+	Platform, SHA256 string
+	Size             int64
+	Write            func(io.Writer) error
+}
+
+// Programs lists what an invitation would offer, in the order of preference.
+func Programs(ctx context.Context, cfg Config) (all []Program) {
+	found, _ := NewHost(cfg).programs(ctx) // the notes are about invitations
+	for _, p := range found {
+		all = append(all, Program{p.platform, p.sha256, p.size, p.write})
+	}
+	return all
+}
+
 func (h *Host) releasesDir() string { return filepath.Join(h.cfg.DataDir, datadir.ReleasesDir) }
 
 // programs lists what is on offer, and says what is not.

@@ -140,6 +140,11 @@ func (h *Host) redeem(ctx context.Context, conn net.Conn) error {
 		log.Info("an invitation was used")
 		g.Secret, g.Archives = inv.secret, h.archives()
 		var err error
+		if g.Node = h.cfg.Name; h.cfg.UpgradeKey != nil {
+			if g.UpgradeKey, err = h.cfg.UpgradeKey(); err != nil {
+				log.Warn("cannot offer upgrades", "error", err)
+			}
+		}
 		if g.Engine, err = h.offerEngine(ctx, inv, r); err != nil {
 			log.Warn("cannot offer the installed engine", "error", err)
 		}

@@ -215,6 +215,19 @@ func (t *Timelines) Recent(after uint64, limit int) RecentRequests {
 	return out
 }
 
+// Restore takes over the requests of an earlier process, the oldest first. Call it before any other ends.
+func (t *Timelines) Restore(requests []*RequestTimeline) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, r := range requests {
+		if r != nil {
+			t.mu.seq++
+			r.Seq = t.mu.seq
+			t.mu.past[r.Seq%timelinesKept] = r
+		}
+	}
+}
+
 // RecentRequests are requests that ended on a node, the oldest first.
 type RecentRequests struct {
 	Last     uint64             `json:"last"` // number of the last one; for the next question

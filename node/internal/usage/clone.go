@@ -23,7 +23,7 @@ func SetAsideCounts(dataDir string, log *slog.Logger) {
 	history := filepath.Join(dataDir, datadir.HistoryDir)
 	aside := filepath.Join(history, originalDir)
 	files := []string{filepath.Join(dataDir, datadir.KeyUsageFile)}
-	for _, name := range []string{totalsFile, logFile, olderLogFile} {
+	for _, name := range []string{totalsFile, logFile, olderLogFile, recentFile} {
 		files = append(files, filepath.Join(history, name))
 	}
 	for _, file := range files {

@@ -31,7 +31,7 @@ const (
 
 // Services are the calls with which peers sum the usage of the cluster.
 func (s *Store) Services() map[string]xfer.Handler {
-	return map[string]xfer.Handler{serviceKeys: s.serveKeys, serviceHistory: s.serveHistory, serviceCopy: s.serveCopy, serviceHabits: s.serveHabits}
+	return map[string]xfer.Handler{serviceKeys: s.serveKeys, serviceHistory: s.serveHistory, serviceCopy: s.serveCopy, serviceHabits: s.serveHabits, serviceJobs: s.serveJobs}
 }
 
 // reply is what one peer answered.
@@ -71,7 +71,7 @@ func askPeers[T any](ctx context.Context, s *Store, ask func(context.Context, me
 	return replies
 }
 
-func (s *Store) serveHistory(_ context.Context, stream *xfer.Stream) error {
+func (s *Store) serveHistory(ctx context.Context, stream *xfer.Stream) error {
 	if err := stream.SetDeadline(time.Now().Add(askTimeout)); err != nil {
 		return err
 	}
@@ -79,12 +79,14 @@ func (s *Store) serveHistory(_ context.Context, stream *xfer.Stream) error {
 	if err := rpc.ReadJSON(stream, 64, &length); err != nil {
 		return err
 	}
+	s.settleForReport(ctx)
 	return rpc.WriteJSON(stream, s.history(sumSince(s.Rows(), time.Now().Add(-length))))
 }
 
 // HandOver gives the peers a copy of this node's history, so that their totals stay whole while it
 // sleeps or is stopped. Reports name a node whose copy is missing, so a failure needs no handling.
 func (s *Store) HandOver(ctx context.Context) {
+	s.settle(ctx)
 	ctx, cancel := context.WithTimeout(ctx, handOverTimeout)
 	defer cancel()
 	var sharing sync.WaitGroup
@@ -147,6 +149,7 @@ func isCopy(entry fs.DirEntry) bool {
 // gather returns the histories of all nodes for a period, and notes on what they lack. A node that
 // does not answer is represented by its last copy, even if it is no longer a member.
 func (s *Store) gather(ctx context.Context, length time.Duration) (histories map[member.ID]history, notes []string) {
+	s.settleForReport(ctx)
 	since := time.Now().Add(-length)
 	replies := askPeers(ctx, s, func(ctx context.Context, peer member.ID, h *history) error {
 		return rpc.Call(ctx, s.mesh.Link, peer, serviceHistory, length, h, historyBytesMax)
@@ -191,6 +194,8 @@ func gapNote(r *reply[history], copied, since time.Time) string {
 		state = "is asleep"
 	}
 	switch {
+	case r.err == nil && !r.value.HasGains && len(r.value.Rows) > 0:
+		return fmt.Sprintf("%s runs version %s: the gains lack the requests that clients sent to it. Upgrade it.", r.Name, r.Version)
 	case r.err == nil, away && r.Since.Before(since), away && r.Since.Sub(copied) < leaveTime:
 		return ""
 	case isOlder(r.err):

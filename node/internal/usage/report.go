@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -37,6 +38,7 @@ func periodNamed(name string) (period, error) {
 type Report struct {
 	Period  string   `json:"period"`
 	Summary []string `json:"summary"`          // sentences: who served the tokens, and what was saved
+	Gains   []string `json:"gains,omitempty"`  // for each machine: what would have happened without it
 	Advice  []string `json:"advice,omitempty"` // for each node that did not help: why, and what would change that
 	Notes   []string `json:"notes,omitempty"`  // nodes whose history is missing
 	Total   Group    `json:"total"`
@@ -55,6 +57,12 @@ type Group struct {
 	DecodeRate   float64 `json:"decode_tokens_per_second,omitempty"`
 	MeanTTFT     float64 `json:"mean_ttft_seconds,omitempty"`
 	SavedSeconds float64 `json:"estimated_saved_seconds,omitempty"`
+	// CacheGainSeconds is what the caches saved beyond a single slot.
+	CacheGainSeconds float64 `json:"cache_gain_seconds,omitempty"`
+	// Without a node, requests would have taken GainSeconds longer, and FailedWithout would have failed.
+	GainSeconds   float64 `json:"gain_seconds,omitempty"`
+	FailedWithout int64   `json:"failed_without,omitempty"`
+	Verdict       string  `json:"verdict,omitempty"` // those two as a sentence
 }
 
 func ratio[A, B int64 | float64](a A, b B) float64 {
@@ -67,7 +75,17 @@ func ratio[A, B int64 | float64](a A, b B) float64 {
 func groupOf(name string, t Totals, allTokens int64) Group {
 	return Group{Name: name, Totals: t, Share: ratio(t.Tokens(), allTokens), MeanTTFT: ratio(t.TTFTSeconds, t.Generations),
 		PrefillRate: ratio(t.PrefillTokens, t.PrefillSeconds), DecodeRate: ratio(t.DecodeTokens, t.DecodeSeconds),
-		SavedSeconds: t.Saved.CacheSeconds + t.Saved.PeerSeconds + t.Saved.RemoteSeconds}
+		SavedSeconds: t.Saved.CacheSeconds + t.Saved.PeerSeconds + t.Saved.RemoteSeconds, CacheGainSeconds: t.cacheGain()}
+}
+
+// noticeable is the shortest time, in seconds, that a report mentions.
+const noticeable = 0.05
+
+func (t Totals) cacheGain() float64 {
+	if seconds := t.Saved.CacheSeconds + t.Saved.PeerSeconds - t.SlotSeconds; math.Abs(seconds) >= noticeable {
+		return seconds
+	}
+	return 0
 }
 
 func groupBy(rows []Row, allTokens int64, name func(Row) string) []Group {
@@ -114,7 +132,28 @@ func (s *Store) Report(ctx context.Context, name string) (Report, error) {
 	}
 	report := summarize(rows, p)
 	report.Advice, report.Notes = advise(report, machines, p), notes
+	report.addGains(machines, p)
 	return report, nil
+}
+
+// addGains gives the machines of a cluster their verdicts. In Gains, advice replaces one of no gain.
+func (r *Report) addGains(machines []machine, p period) {
+	if len(machines) < 2 || r.Total.Tokens() == 0 {
+		return
+	}
+	for i := range r.Nodes {
+		g := &r.Nodes[i]
+		if !slices.ContainsFunc(machines, func(m machine) bool { return m.Member.Name == g.Name }) {
+			continue
+		}
+		g.GainSeconds = g.waitSaved()
+		g.FailedWithout = max(0, g.Gain.Failed)
+		g.Verdict = gainInWords(*g, p)
+		advised := slices.ContainsFunc(r.Advice, func(advice string) bool { return strings.HasPrefix(advice, g.Name+" ") })
+		if g.GainSeconds > 0 || g.FailedWithout > 0 || !advised {
+			r.Gains = append(r.Gains, g.Verdict)
+		}
+	}
 }
 
 func summarize(rows []Row, p period) Report {
@@ -122,6 +161,7 @@ func summarize(rows []Row, p period) Report {
 	for _, r := range rows {
 		total.add(r.Totals)
 	}
+	total.Gain = Gain{} // those of different nodes do not add up
 	tokens := total.Tokens()
 	work := slices.DeleteFunc(slices.Clone(rows), func(r Row) bool { return r.Model == "" })
 	report := Report{Period: p.name, Total: groupOf("", total, tokens),
@@ -178,23 +218,13 @@ func sharesInWords(r Report, p period) string {
 }
 
 func savingsInWords(t Totals) string {
-	const noticeable = 0.05 // seconds
-	var items []string
-	for _, source := range []struct {
-		name    string
-		seconds float64
-	}{{"the cache", t.Saved.CacheSeconds}, {"other nodes' caches", t.Saved.PeerSeconds}, {"remote prefill", t.Saved.RemoteSeconds}} {
-		switch {
-		case source.seconds >= noticeable:
-			items = append(items, source.name+" saved about "+units.Seconds(source.seconds))
-		case source.seconds <= -noticeable:
-			items = append(items, source.name+" cost about "+units.Seconds(-source.seconds))
-		}
-	}
-	switch {
-	case len(items) > 0:
-		items[0] = strings.ToUpper(items[0][:1]) + items[0][1:] + " of waiting"
-		return list(items) + "."
+	switch seconds := t.cacheGain(); {
+	case seconds > 0:
+		return "The cache saved about " + units.Seconds(seconds) + " more than a server with one slot would have."
+	case seconds < 0:
+		return "The cache cost about " + units.Seconds(-seconds) + " more than it saved."
+	case t.SlotSeconds > 0:
+		return "The cache saved no more than a server with one slot would have."
 	case t.CachedTokens > 0:
 		return "The cache saved the prefill of " + humanize.Comma(t.CachedTokens) + " tokens."
 	}

@@ -27,6 +27,9 @@ type Totals struct {
 	CompletionTokens int64 `json:"completion_tokens,omitempty"`
 
 	Saved contract.Savings `json:"saved,omitzero"`
+	// SlotSeconds is the part of the cache's savings that a server with one slot would have had too.
+	SlotSeconds float64 `json:"single_slot_seconds,omitempty"`
+	Gain        Gain    `json:"gain,omitzero"`
 
 	// Generations are the requests that had a first token.
 	Generations  int64   `json:"generations,omitempty"`
@@ -50,6 +53,8 @@ func (t *Totals) add(o Totals) {
 	t.CachedTokens += o.CachedTokens
 	t.CompletionTokens += o.CompletionTokens
 	t.Saved.Add(o.Saved)
+	t.SlotSeconds += o.SlotSeconds
+	t.Gain.add(o.Gain, 1)
 	t.Generations += o.Generations
 	t.TTFTSeconds += o.TTFTSeconds
 	t.QueueSeconds += o.QueueSeconds
@@ -64,7 +69,7 @@ func (t *Totals) add(o Totals) {
 // Tokens counts prompt and output tokens.
 func (t Totals) Tokens() int64 { return t.PromptTokens + t.CompletionTokens }
 
-// Cell is what the totals of a row are about. A row of sleep or preloads has neither model nor key.
+// Cell is what the totals of a row are about. A row of sleep, preloads or gains has neither model nor key.
 type Cell struct {
 	Start   int64  `json:"start"` // Unix time
 	Seconds int64  `json:"seconds"`

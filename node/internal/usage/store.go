@@ -40,6 +40,7 @@ type history struct {
 	Written  time.Time               `json:"written"`
 	Rows     []Row                   `json:"rows"`
 	LastHour telemetry.HistoryReport `json:"last_hour,omitzero"`
+	HasGains bool                    `json:"has_gains,omitempty"` // false from releases up to 0.4.0
 }
 
 func decodeHistory(data []byte) (h history, err error) {
@@ -62,14 +63,17 @@ func readHistory(file string) (history, error) {
 
 // Store records the usage of this node's clients, and sums that of the cluster.
 type Store struct {
-	env      *proc.Env
-	mesh     *mesh.Mesh
-	fleet    *fleet.Fleet
-	lastHour *telemetry.History
-	dir      string
-	began    time.Time
-	dirty    chan struct{} // holds a token after a change
-	files    sync.Mutex    // orders their readers and writers; taken before mu
+	env       *proc.Env
+	mesh      *mesh.Mesh
+	fleet     *fleet.Fleet
+	lastHour  *telemetry.History
+	timelines *telemetry.Timelines
+	dir       string
+	began     time.Time
+	dirty     chan struct{} // holds a token after a change
+	files     sync.Mutex    // orders their readers and writers; taken before mu
+
+	savedRequests uint64 // the number of the last one in recentFile; guarded by files
 
 	mu struct {
 		sync.Mutex
@@ -79,16 +83,24 @@ type Store struct {
 		keys        map[string]api.KeyUsage // by fingerprint
 		keysUnsaved bool
 
+		jobs     []*job                // in the order of their ends
+		machines map[string]fleet.Peer // by name; replaced, never changed
+		slots    map[string]slot       // by model
+
+		nextReplay time.Time // for a report
+
 		visits                        habit.History
 		visitsUnsaved, visitsUnshared bool
 	}
 }
 
-// Open reads what an earlier process has stored, and restores lastHour from it.
-func Open(env *proc.Env, mesh *mesh.Mesh, fleet *fleet.Fleet, lastHour *telemetry.History) *Store {
-	s := &Store{env: env, mesh: mesh, fleet: fleet, lastHour: lastHour, dir: filepath.Join(env.Config.DataDir, datadir.HistoryDir), began: time.Now(), dirty: make(chan struct{}, 1)}
+// Open reads what an earlier process has stored, and restores lastHour and timelines from it.
+func Open(env *proc.Env, mesh *mesh.Mesh, fleet *fleet.Fleet, lastHour *telemetry.History, timelines *telemetry.Timelines) *Store {
+	s := &Store{env: env, mesh: mesh, fleet: fleet, lastHour: lastHour, timelines: timelines, dir: filepath.Join(env.Config.DataDir, datadir.HistoryDir), began: time.Now(), dirty: make(chan struct{}, 1)}
 	s.mu.table, s.mu.keys = table{}, s.readKeys()
+	s.mu.slots = map[string]slot{}
 	s.readHabits()
+	s.restoreRecent()
 	file := filepath.Join(s.dir, totalsFile)
 	switch h, err := readHistory(file); {
 	case err == nil:
@@ -105,10 +117,14 @@ func Open(env *proc.Env, mesh *mesh.Mesh, fleet *fleet.Fleet, lastHour *telemetr
 // Record adds a finished request, unless it processed no token. It does no I/O.
 func (s *Store) Record(r *telemetry.RequestTimeline) {
 	if r.PromptTokens+r.CompletionTokens == 0 {
+		s.scheduleSave() // of the recent requests
 		return
 	}
 	s.recordVisit(r)
-	s.add(requestRows(r, time.Now()), logLineOf(r))
+	now := time.Now()
+	rows := requestRows(r, now)
+	rows[0].SlotSeconds = s.slotSeconds(r)
+	s.add(append(rows, s.recordJob(r, now)...), logLineOf(r))
 }
 
 // Slept adds a sleep of this node that has just ended.
@@ -143,7 +159,7 @@ func (s *Store) Rows() []Row {
 }
 
 func (s *Store) history(rows []Row) history {
-	return history{Version: formatVersion, Node: s.env.Config.Name, Began: s.began, Written: time.Now(), Rows: rows}
+	return history{Version: formatVersion, Node: s.env.Config.Name, Began: s.began, Written: time.Now(), Rows: rows, HasGains: true}
 }
 
 // Run saves a while after each change, until the node stops. An idle node sets no timer.
@@ -158,6 +174,7 @@ func (s *Store) Run() {
 		select {
 		case <-time.After(saveWait):
 			s.shareHabits(s.env.Stopping)
+			s.settle(s.env.Stopping)
 			s.Save()
 		case <-s.env.Stopping.Done():
 			return
@@ -169,7 +186,7 @@ func (s *Store) Run() {
 func (s *Store) Save() {
 	s.files.Lock()
 	defer s.files.Unlock()
-	if err := errors.Join(s.saveKeys(), s.saveHistory(), s.saveHabits()); err != nil {
+	if err := errors.Join(s.saveKeys(), s.saveHistory(), s.saveHabits(), s.saveRecent()); err != nil {
 		s.env.Log.Warn("cannot save the usage history", "error", err)
 		s.mu.Lock()
 		defer s.mu.Unlock()

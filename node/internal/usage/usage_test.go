@@ -18,6 +18,7 @@ import (
 	"tandem/cluster/member"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/fleet"
+	"tandem/node/internal/mesh"
 	"tandem/node/internal/proc"
 	"tandem/node/internal/reports"
 	"tandem/node/internal/selfbench"
@@ -104,7 +105,7 @@ func TestSleepCountsInThePeriodsThatItSpans(t *testing.T) {
 func openIn(dir string) *Store {
 	env := &proc.Env{Log: slog.New(slog.DiscardHandler)}
 	env.Config.DataDir, env.Config.Block = dir, 64
-	return Open(env, nil, nil, &telemetry.History{})
+	return Open(env, mesh.New(env), nil, &telemetry.History{}, telemetry.NewTimelines(nil, nil))
 }
 
 func generation(blocks int) *telemetry.RequestTimeline {
@@ -199,7 +200,8 @@ func TestSummary(t *testing.T) {
 	}
 	rows[0].Saved = contract.Savings{CacheSeconds: 2280, PeerSeconds: 12, RemoteSeconds: -3}
 	want := []string{"In the last 7 days, n0 served 41 % of 10,000 tokens, n1 30 %, n2 19 % and 2 others 10 %.",
-		"The cache saved about 38 min 0 s of waiting, other nodes' caches saved about 12.0 s and remote prefill cost about 3.0 s."}
+		"The cache saved about 28 min 12 s more than a server with one slot would have."}
+	rows[0].SlotSeconds = 600
 	if got := summarize(rows, periods[2]).Summary; !slices.Equal(got, want) {
 		t.Errorf("got %q", got)
 	}

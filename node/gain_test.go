@@ -1,0 +1,89 @@
+package node_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"math"
+	"net/http"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"tandem/internal/household"
+	"tandem/node"
+)
+
+// chatAtOnce has two people chat at a node, and returns how long they waited in all.
+func chatAtOnce(t *testing.T, m *household.Machine, day string) (seconds float64) {
+	var people sync.WaitGroup
+	var waited [2]time.Duration
+	for person := range waited {
+		people.Go(func() {
+			time.Sleep(time.Duration(person) * time.Second)
+			for turn := range 5 {
+				began := time.Now()
+				body := fmt.Sprintf(`{"prompt": "%s %d %d", "max_tokens": 300, "ignore_eos": true}`, day, person, turn)
+				if status, _, text := m.Post("/v1/completions", body); status != http.StatusOK {
+					t.Errorf("%d %s", status, text)
+				}
+				waited[person] += time.Since(began)
+			}
+		})
+	}
+	people.Wait()
+	return (waited[0] + waited[1]).Seconds()
+}
+
+func usageAt(t *testing.T, m *household.Machine) (report node.UsageReport, byName map[string]int) {
+	t.Helper()
+	if _, body := m.Get("/admin/usage"); json.Unmarshal([]byte(body), &report) != nil {
+		t.Fatal(body)
+	}
+	byName = map[string]int{}
+	for i, g := range report.Nodes {
+		byName[g.Name] = i
+	}
+	return report, byName
+}
+
+func TestAMachinesGainIsWhatADayWithoutItCosts(t *testing.T) {
+	household.Run(t, func(t *testing.T, h *household.House) {
+		spec := household.Spec{Flags: "--parallel 1 --planner off --model " + h.Tiny}
+		desk := h.Start(spec)
+		time.Sleep(time.Minute) // it measures itself
+		without := chatAtOnce(t, desk, "without")
+		attic := h.Start(spec)
+		h.Start(household.Spec{Flags: "--planner off --model tandem-tiny"})
+		h.Settle()
+		time.Sleep(time.Minute)
+		measured := without - chatAtOnce(t, desk, "with")
+
+		report, at := usageAt(t, attic)
+		if stated := report.Nodes[at["n2"]].GainSeconds; measured < 20 || math.Abs(stated/measured-1) > 0.25 {
+			t.Errorf("the gain of n2 is stated as %.1f s, and measured as %.1f s: %+v", stated, measured, report.Nodes)
+		}
+		if idle := report.Nodes[at["n3"]]; idle.GainSeconds != 0 || idle.FailedWithout != 0 {
+			t.Errorf("a machine that served nothing has the gain %+v", idle)
+		}
+		stated := report.Nodes[at["n2"]].GainSeconds
+
+		desk.Restart()
+		h.Settle()
+		var recent node.RecentRequests
+		if _, body := desk.Get("/admin/requests"); json.Unmarshal([]byte(body), &recent) != nil || len(recent.Requests) != 20 {
+			t.Errorf("%d of 20 requests have survived the restart", len(recent.Requests))
+		}
+		for _, m := range h.Machines() {
+			if m != attic {
+				m.Post("/admin/cluster/pause", "{}")
+			}
+		}
+		time.Sleep(5 * time.Second)
+		desk.Post("/v1/completions", `{"model": "tiny", "prompt": "alone", "max_tokens": 5}`)
+		report, at = usageAt(t, desk)
+		if g := report.Nodes[at["n2"]]; math.Abs(g.GainSeconds-stated) > 1 || !strings.HasSuffix(g.Verdict, "and 1 request would have failed.") {
+			t.Errorf("after a restart, and a request that only n2 could serve: %.1f s, %s", g.GainSeconds, g.Verdict)
+		}
+	})
+}

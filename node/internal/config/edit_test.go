@@ -1,0 +1,47 @@
+package config
+
+import (
+	"maps"
+	"slices"
+	"testing"
+)
+
+func TestEditKeepsTheRest(t *testing.T) {
+	for _, c := range []struct {
+		file, name string
+		values     []string
+		want       string
+	}{
+		{"", "ctx", []string{"8192"}, "ctx: \"8192\"\n"},
+		{"# mine\n", "ctx", []string{"8192"}, "# mine\nctx: \"8192\"\n"},
+		{"# mine\nctx: 4096 # short\nname: desk\n", "ctx", []string{"8192"}, "# mine\nctx: \"8192\" # short\nname: desk\n"},
+		{"name: desk\n", "join", []string{"a", "b"}, "name: desk\njoin:\n  - \"a\"\n  - \"b\"\n"},
+		{"# mine\nctx: 4096\nname: desk\n", "ctx", nil, "# mine\nname: desk\n"},
+		{"# mine\nctx: 4096\n", "ctx", nil, "# mine\n"},
+		{"name: desk\n", "ctx", nil, "name: desk\n"},
+	} {
+		if got, err := EditYAML([]byte(c.file), c.name, c.values); err != nil || string(got) != c.want {
+			t.Errorf("%s %q in %q: got %q, want %q: %v", c.name, c.values, c.file, got, c.want, err)
+		}
+	}
+}
+
+func FuzzEditYAML(f *testing.F) {
+	f.Add([]byte("# c\nname: desk\njoin: [a, b]\n"), `C:\models "x"`)
+	f.Add([]byte("---\n"), "[::]:9494")
+	f.Add([]byte("\ufeffmodels-dir: x\r\n"), "#1")
+	f.Fuzz(func(t *testing.T, file []byte, value string) {
+		want, err := ReadYAML(file)
+		if err != nil {
+			return
+		}
+		edited, err := EditYAML(file, "models-dir", []string{value})
+		if err != nil {
+			return
+		}
+		want["models-dir"] = []string{value}
+		if got, err := ReadYAML(edited); err != nil || !maps.EqualFunc(got, want, slices.Equal) {
+			t.Errorf("%q became %q, which reads as %q: %v", file, edited, got, err)
+		}
+	})
+}

@@ -1,0 +1,308 @@
+package upgrade
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"time"
+
+	"tandem/cluster/member"
+	"tandem/internal/clip"
+	"tandem/internal/platform"
+	"tandem/internal/presence"
+	"tandem/internal/program"
+	"tandem/node/internal/contract"
+	"tandem/node/internal/rpc"
+	"tandem/xfer"
+)
+
+const (
+	// orderTime is how long an order is offered to nodes that are away or have refused it.
+	orderTime = 30 * 24 * time.Hour
+	// nodeTime bounds the upgrade of one node, and silenceTime the part in which it does not respond.
+	nodeTime    = time.Hour
+	silenceTime = 20 * time.Minute
+	// A node that has refused is asked again after retryMin, and then half as often each time.
+	retryMin, retryMax = 2 * time.Second, time.Minute
+	detailBytesMax     = 1 << 10
+)
+
+// Progress is the response of /admin/cluster/upgrade. It is zero if this node has led no upgrade.
+type Progress struct {
+	Version string    `json:"version"`
+	Issued  time.Time `json:"issued,omitzero"`
+	Key     string    `json:"key"`  // that nodes must allow
+	Open    bool      `json:"open"` // nodes may still follow
+	Busy    bool      `json:"busy"` // some node has not been asked yet, or is upgrading
+	Nodes   []Node    `json:"nodes"`
+}
+
+// Node is one node of a Progress.
+type Node struct {
+	ID     member.ID `json:"id"`
+	Name   string    `json:"name"`
+	From   string    `json:"from,omitempty"` // its version when it was first asked
+	State  State     `json:"state"`
+	Detail string    `json:"detail,omitempty"`
+}
+
+func (n Node) isFinal() bool { return n.State == Done || n.State == Skipped || n.State == Failed }
+
+// led is program.ProgressRecord.
+type led struct {
+	Progress
+	Order program.Signed `json:"order"`
+}
+
+var errNoOrder = &contract.Error{Status: http.StatusForbidden, Type: "invalid_request_error", Code: "needs_owner",
+	Message: "an upgrade runs a program on every machine, so no API key can start one; run `tandem upgrade` with the new program on a node's machine, as the user of its data directory"}
+
+// Start implements api.Upgrader.
+func (m *Manager) Start() (any, error) {
+	var signed program.Signed
+	if !m.store.Load(program.OrderRecord, &signed) {
+		return nil, errNoOrder
+	}
+	order, key, err := signed.Open()
+	if err != nil {
+		return nil, err
+	}
+	if slices.ContainsFunc(m.progress().Nodes, func(n Node) bool { return n.State == Upgrading }) {
+		return nil, contract.Busy(http.StatusConflict, time.Minute, "a node is being upgraded; `tandem upgrade status` shows which. Run the command again afterwards")
+	}
+	former, nodes := m.offered(), m.knownNodes()
+	err = m.update(func(l *led) {
+		*l = led{Progress{Version: order.Version, Issued: order.Issued, Key: key, Open: true, Busy: true, Nodes: nodes}, signed}
+	})
+	m.store.Discard(slices.DeleteFunc(former, func(b program.Build) bool { return slices.Contains(order.Builds, b) })...)
+	m.Wake()
+	return m.progress(), errors.Join(err, m.store.Delete(program.OrderRecord))
+}
+
+// Cancel implements api.Upgrader. A node that has its program finishes.
+func (m *Manager) Cancel() (any, error) {
+	m.close(m.progress().Issued)
+	return m.progress(), nil
+}
+
+// Progress implements api.Upgrader.
+func (m *Manager) Progress() any { return m.progress() }
+
+func (m *Manager) progress() Progress { return m.current().Progress }
+
+func (m *Manager) current() led {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	l := m.mu.led
+	l.Nodes = append([]Node{}, l.Nodes...)
+	return l
+}
+
+func (m *Manager) update(change func(*led)) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	change(&m.mu.led)
+	return m.store.Save(program.ProgressRecord, m.mu.led)
+}
+
+// note changes the progress of an order, unless another has replaced it.
+func (m *Manager) note(issued time.Time, change func(*led)) {
+	err := m.update(func(l *led) {
+		if l.Issued.Equal(issued) {
+			change(l)
+		}
+	})
+	if err != nil {
+		m.env.Log.Warn("cannot save the progress of the upgrade", "error", err)
+	}
+}
+
+// offered lists the builds of the open order.
+func (m *Manager) offered() []program.Build {
+	if l := m.current(); l.Open {
+		order, _, _ := l.Order.Open() // Start has checked it
+		return order.Builds
+	}
+	return nil
+}
+
+func (m *Manager) close(issued time.Time) {
+	builds := m.offered()
+	if builds == nil || !m.progress().Issued.Equal(issued) {
+		return
+	}
+	m.note(issued, func(l *led) {
+		l.Open = false
+		l.Busy = false
+	})
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.mu.following.IsZero() { // otherwise logOutcome does it
+		m.store.Discard(builds...)
+	}
+}
+
+// knownNodes has this node first: a program that fails should do so where the owner is.
+func (m *Manager) knownNodes() []Node {
+	nodes := []Node{{ID: member.ID(m.env.ID), Name: m.env.Config.Name, State: Waiting}}
+	if !m.mesh.IsOpen() {
+		return nodes
+	}
+	add := func(id member.ID, name string) {
+		if !m.fleet.Catalog.Departed(id) && !slices.ContainsFunc(nodes, func(n Node) bool { return n.ID == id }) {
+			nodes = append(nodes, Node{ID: id, Name: name, State: Waiting})
+		}
+	}
+	for _, other := range m.mesh.Members() {
+		add(other.ID, other.Name)
+	}
+	for _, absent := range m.fleet.Catalog.Absent() {
+		add(absent.ID, absent.Name)
+	}
+	return nodes
+}
+
+// lead carries out the open order until the node stops. It sets a timer only while a node that
+// responds has not followed.
+func (m *Manager) lead() {
+	ctx := m.env.Stopping
+	m.AwaitClients()
+	for pause := retryMin; ; pause = min(2*pause, retryMax) {
+		var retry <-chan time.Time
+		if l := m.current(); l.Open && m.pass(ctx, l) {
+			retry = time.After(pause)
+		}
+		select {
+		case <-m.wake:
+			pause = retryMin / 2
+		case <-retry:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// pass gives each node its turn, and reports whether one should be asked again.
+func (m *Manager) pass(ctx context.Context, l led) (again bool) {
+	if time.Since(l.Issued) > orderTime {
+		m.close(l.Issued)
+		return false
+	}
+	remaining := 0
+	for i, n := range l.Nodes {
+		if now := m.progress(); ctx.Err() != nil || !now.Open || !now.Issued.Equal(l.Issued) {
+			return false
+		}
+		if !n.isFinal() {
+			n = m.turn(ctx, l, i)
+		}
+		if n.State == Failed {
+			m.env.Log.Warn("the upgrade has ended at a node that failed", "node", n.Name, "error", n.Detail)
+			m.close(l.Issued)
+			return false
+		}
+		if !n.isFinal() {
+			remaining++
+			again = again || n.State != Away
+		}
+	}
+	if ctx.Err() != nil {
+		return false
+	}
+	if remaining == 0 {
+		m.close(l.Issued)
+	} else if m.progress().Busy {
+		m.note(l.Issued, func(l *led) { l.Busy = false })
+	}
+	return again
+}
+
+// turn offers the order to one node, and waits while it upgrades.
+func (m *Manager) turn(ctx context.Context, l led, i int) Node {
+	n, heard := l.Nodes[i], time.Now()
+	set := func(state State, detail string) {
+		if detail = clip.Text(detail, detailBytesMax); state != n.State || detail != n.Detail {
+			n.State, n.Detail = state, detail
+			m.note(l.Issued, func(l *led) {
+				l.Nodes[i] = n
+				l.Busy = l.Open && (l.Busy || state == Upgrading)
+			})
+		}
+	}
+	ended := await(ctx, nodeTime, time.Second, func() bool {
+		switch a, err := m.offer(ctx, n.ID, l.Order); {
+		case err == nil:
+			if heard = time.Now(); n.From == "" {
+				n.From = clip.Text(a.Version, contract.MaxIdentifier)
+			}
+			set(a.State, a.Detail)
+		case ctx.Err() != nil:
+		case n.State == Upgrading && time.Since(heard) > silenceTime:
+			set(Failed, "it has not returned since its restart")
+		case n.State == Upgrading:
+			m.env.Running.Touch() // this machine must not sleep meanwhile
+		case errors.Is(err, errAway):
+			set(Away, "")
+		default:
+			set(Waiting, err.Error())
+		}
+		return n.State != Upgrading
+	})
+	if !ended && ctx.Err() == nil {
+		set(Failed, fmt.Sprintf("it has not finished within %v", nodeTime))
+	}
+	return n
+}
+
+var errAway = errors.New("the node is away")
+
+// offer wakes no node.
+func (m *Manager) offer(ctx context.Context, id member.ID, order program.Signed) (a answer, err error) {
+	if id == member.ID(m.env.ID) {
+		return m.consider(id, order), nil
+	}
+	if !m.mesh.IsOpen() {
+		return a, errAway
+	}
+	if m.fleet.Catalog.Departed(id) {
+		return answer{State: Skipped, Detail: "it was removed from the cluster"}, nil
+	}
+	members := m.mesh.Members()
+	i := slices.IndexFunc(members, func(other member.Member) bool { return other.ID == id })
+	if i < 0 || !presence.Of(members[i].State).Responds {
+		return a, errAway
+	}
+	ctx, cancel := context.WithTimeout(ctx, callTime)
+	defer cancel()
+	err = rpc.Call(ctx, m.mesh.Link, id, serviceOffer, order, &a, messageBytesMax)
+	if remote, ok := errors.AsType[*xfer.RemoteError](err); ok && remote.Code == xfer.CodeNoService {
+		return answer{State: Older, Version: members[i].Version}, nil
+	}
+	return a, err
+}
+
+// serveProgram sends a build of the open order.
+func (m *Manager) serveProgram(_ context.Context, stream *xfer.Stream) error {
+	if err := stream.SetDeadline(time.Now().Add(transferTime)); err != nil {
+		return err
+	}
+	var b program.Build
+	if err := rpc.ReadJSON(stream, messageBytesMax, &b); err != nil {
+		return err
+	}
+	if !slices.Contains(m.offered(), b) {
+		return errors.New("the upgrade has ended")
+	}
+	f, err := platform.Open(m.store.Path(b.SHA256))
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	m.env.Running.Add(1) // keeps the machine awake
+	defer m.env.Running.Add(-1)
+	_, err = io.CopyN(stream, f, b.Size)
+	return err
+}
