@@ -57,6 +57,7 @@ describe('a real cluster', { skip: binary ? false : 'needs NODE_BINARY' }, () =>
     await page.locator('.chart', { hasText: /TTFT[\d.]+ m?s/ }).waitFor();
     await page.getByRole('region', { name: 'Contribution' }).getByText(/^In the last 7 days, \w+ served/).waitFor();
     assert.equal(await page.getByText('Excludes requests').count(), 0);
+    await page.getByText('Map of the network').click();
     await until('the topology has three links', async () => (await page.locator('.topology :is(path.link, path.slow)').count()) === 3);
     await page.clean();
   });

@@ -237,6 +237,17 @@ export async function startFakeNode() {
       case 'POST /admin/models/unpin':
         state.pins = state.pins.filter(({ model }) => model !== body.model);
         return json(response, { unpinned: body.model });
+      case 'GET /admin/models/alias':
+        return json(response, { aliases: state.aliases ?? null });
+      case 'POST /admin/models/alias':
+        if (node.models.some((name) => plain(name) === body.name)) return json(response, { error: { message: `name: ${body.name} is a model` } }, 400);
+        state.aliases = [...(state.aliases ?? []).filter(({ name }) => name !== body.name), body];
+        return json(response, body);
+      case 'POST /admin/models/unalias':
+        state.aliases = state.aliases.filter(({ name }) => name !== body.name);
+        return json(response, { removed: body.name });
+      case 'GET /admin/logs':
+        return json(response, { lines: [`time=2026-01-02T03:04:05.678Z level=WARN msg="the disk of ${node.name} is full"`] });
       case 'GET /admin/status':
         return json(response, status(node));
       case 'GET /admin/history':
@@ -391,6 +402,7 @@ export async function startFakeNode() {
       cluster: { id: 'c-1234', leader: 'n1', voters: ['n1'], quorum: true, members, problems: node.problems, ...state.cluster, links: node.links.filter(({ id }) => state.nodes.some((one) => one.id === id && one.state !== 'failed')) },
       open_streams: node === own ? state.running : 0,
       models: [...node.loaded].map(model),
+      disk: { model_bytes: 5 * 2 ** 30, free_bytes: 200 * 2 ** 30 },
       getting: node.getting,
       warnings: node.warnings,
       kv: kv(node),

@@ -43,7 +43,7 @@ export function sampleHistory() {
   return { step_seconds: 30, buckets };
 }
 
-const group = (name, share) => ({ name, share, requests: 200 * share, prompt_tokens: 90_000 * share, cached_tokens: 60_000 * share, completion_tokens: 10_000 * share, saved: { cache_seconds: 2280 * share }, estimated_saved_seconds: 2280 * share, decode_tokens_per_second: 15, mean_ttft_seconds: 0.4 });
+const group = (name, share) => ({ name, share, requests: 200 * share, prompt_tokens: 90_000 * share, cached_tokens: 60_000 * share, completion_tokens: 10_000 * share, saved: { cache_seconds: 2280 * share }, estimated_saved_seconds: 2280 * share, cache_gain_seconds: 2280 * share, decode_tokens_per_second: 15, mean_ttft_seconds: 0.4 });
 
 /** sampleUsage is a response of /admin/usage in which the last of several nodes did not help. */
 export function sampleUsage(nodes, period) {
@@ -54,7 +54,7 @@ export function sampleUsage(nodes, period) {
     advice: nodes.slice(working).map(({ name }) => `${name} served no tokens: it does not have tandem-135m. \`tandem pull --all tandem-135m\` copies it there.`),
     notes: nodes.filter(({ released }) => released).map(({ name }) => `${name} keeps no history.`),
     total: group('', 1),
-    nodes: nodes.map(({ name }, i) => (i < working ? group(name, 1 / working) : { name, share: 0, asleep_seconds: 7200 })),
+    nodes: nodes.map(({ name }, i) => (i < working ? { ...group(name, 1 / working), verdict: `Without ${name} you would have waited 14 min longer in the last ${period}.` } : { name, share: 0, asleep_seconds: 7200 })),
     models: [group('tandem-135m', 1)],
     keys: [group('laptop', 0.75), group('', 0.25)],
   };

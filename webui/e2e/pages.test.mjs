@@ -222,14 +222,49 @@ describe('three nodes', { skip: fakeOnly.skip }, () => {
     });
   }
 
-  it('lead with what each contributes, and count every cache hit', async () => {
+  it('have their aliases created, edited and removed', async () => {
+    const page = await newPage(env, { hash: '#/models' });
+    const aliases = page.getByRole('region', { name: 'Aliases' });
+    const dialog = page.getByRole('dialog');
+    await aliases.getByRole('button', { name: 'New alias' }).click();
+    await dialog.getByLabel('Name').fill('tandem-135m');
+    await dialog.getByLabel('Preferred model').selectOption('other-1b');
+    await dialog.getByLabel('Fallback 1').selectOption('tandem-135m');
+    await dialog.getByRole('button', { name: 'Save' }).click();
+    await dialog.getByText('name: tandem-135m is a model').waitFor();
+    await accessible(page);
+    await dialog.getByLabel('Name').fill('coder');
+    await dialog.getByRole('button', { name: 'Save' }).click();
+    await aliases.getByText('other-1b, then tandem-135m').waitFor();
+    await aliases.getByRole('button', { name: 'Edit the alias coder' }).click();
+    await dialog.getByLabel('Fallback 1').selectOption('');
+    await dialog.getByLabel('seconds').fill('20');
+    await dialog.getByRole('button', { name: 'Save' }).click();
+    await aliases.getByText('other-1b', { exact: true }).waitFor();
+    await dialog.waitFor({ state: 'detached' });
+    assert.deepEqual(env.fake.state.aliases, [{ name: 'coder', models: ['other-1b'], wait_seconds: 20 }]);
+    await aliases.getByRole('button', { name: 'Remove the alias coder' }).click();
+    await dialog.getByRole('button', { name: 'Remove' }).click();
+    await aliases.getByText('An alias is a name for a model').waitFor();
+    page.faults.length = 0; // the browser has reported the refusal
+    await page.clean();
+  });
+
+  it('are each shown once, with gain, disk and log, and count every cache hit', async () => {
     const page = await newPage(env, { hash: '#/cluster' });
     const shown = page.getByRole('region', { name: 'Contribution' });
     await shown.getByText('In the last week, attic served most tokens.').waitFor();
+    const cellar = nodeCard(page, 'cellar');
+    await cellar.getByText('Without cellar you would have waited 14 min longer in the last week.').waitFor();
+    await cellar.getByText(/^Disk: 5\.0 GiB of models, .* 200 GiB free/).waitFor();
+    assert.equal(await page.getByText('cellar', { exact: true }).filter({ visible: true }).count(), 1);
+    await cellar.getByText('Log of cellar').click();
+    await cellar.getByText('03:04:05 WARN "the disk of cellar is full"').waitFor();
+    await shown.getByText('By node, model and key').click();
     assert.match(await shown.getByRole('row', { name: /cellar/ }).innerText(), /50\s%\s+100\s+50,000\s+–\s+15\.0\s+400 ms\s+≈\s19 min 0 s/);
     assert.match(await shown.getByRole('row', { name: /garage/ }).innerText(), /2 h 0 min/);
-    assert.equal(await shown.locator('.note code').innerText(), 'tandem pull --all tandem-135m');
-    await shown.getByRole('button', { name: 'Month' }).click();
+    assert.equal(await nodeCard(page, 'garage').locator('.note code').innerText(), 'tandem pull --all tandem-135m');
+    await page.getByRole('button', { name: 'Month' }).click();
     await shown.getByText('In the last month').waitFor();
     await shown.getByRole('button', { name: 'Key' }).click();
     assert.deepEqual(await shown.getByRole('rowheader').allInnerTexts(), ['laptop', 'no key']);

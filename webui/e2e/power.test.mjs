@@ -31,6 +31,7 @@ describe('power states', { skip: baseURL ? 'needs the stand-in' : false }, () =>
       const page = await newPage(env, { hash: '#/cluster', options: { viewport: { width, height: 1100 }, colorScheme } });
       const asked = [];
       page.on('request', (request) => request.url().includes('/admin/nodes/') && asked.push(request.url()));
+      await page.getByText('Map of the network').click();
       await page.locator('.tile', { hasText: /attic.*paused.*another program is using the GPU/ }).waitFor();
       await page.locator('.tile', { hasText: /cellar.*sleeping.*asleep for 3\.2 h/ }).waitFor();
       await page.locator('.tile', { hasText: /garage.*waking/ }).waitFor();

@@ -19,6 +19,7 @@ describe('twelve nodes', { skip: baseURL ? 'needs the stand-in' : false }, () =>
       const page = await newPage(env, { hash: '#/cluster', options: { viewport: { width, height: 800 }, colorScheme } });
       const tile = (name) => page.locator('.tile', { hasText: name });
       const paths = (kind, count) => until(`${count} ${kind} paths`, async () => (await page.locator(`.topology path.${kind}`).count()) === count);
+      await page.getByText('Map of the network').click();
       await tile('cellar').getByText('2× RTX 3090 · 48 GiB').waitFor();
       await tile('rack-1').getByText('layers 9–17').waitFor();
       await tile('laptop').getByText('failed').waitFor();
@@ -38,14 +39,14 @@ describe('twelve nodes', { skip: baseURL ? 'needs the stand-in' : false }, () =>
       await tile('rack-1').getByText('9.4 Gbit/s TCP').waitFor();
 
       await page.getByText('nas keeps no history.').waitFor();
-      await page.getByText('By node, model and key; 1 of the nodes did not help').click();
+      await page.getByText('By node, model and key').click();
       await page.getByText('Excludes requests received by nas (older version), laptop (unreachable).').waitFor();
       await page.locator('.chart', { hasText: /Cache hit rate8\d %/ }).locator('svg').hover();
       await page.locator('.chart', { hasText: /TTFT.* at \d\d:\d\d/ }).waitFor();
       await page.getByText('Show as a table').click();
       assert.equal(await page.locator('.hour tbody tr:visible').count(), 12);
 
-      await page.locator('.card.node', { hasText: '2 engine crashes' }).locator('summary').click();
+      await page.locator('.card.node', { hasText: '2 engine crashes' }).locator('summary').first().click();
       await page.getByText('The engine of tandem-135m ran out of memory').waitFor();
       await page.getByRole('button', { name: 'Drain garage' }).waitFor();
       await noSideScroll(page);
@@ -57,7 +58,7 @@ describe('twelve nodes', { skip: baseURL ? 'needs the stand-in' : false }, () =>
     });
   }
 
-  it('keep the topology in view when many links fail', async () => {
+  it('keep the machines in view when many links fail', async () => {
     const failing = env.fake.state.nodes.slice(0, 9).flatMap(({ links }) => links.slice(0, 3).map(({ kv }) => kv[0]));
     for (const transport of failing) transport.problem = 'no response';
     try {
@@ -66,7 +67,7 @@ describe('twelve nodes', { skip: baseURL ? 'needs the stand-in' : false }, () =>
       await until('all links are reported', async () => (await diagnosis.locator('li', { hasText: 'is failing' }).count()) === failing.length);
       assert.equal(await diagnosis.locator('li:visible').count(), 4);
       assert.match(await diagnosis.locator('li').first().innerText(), /laptop is unreachable/);
-      assert.ok((await page.locator('.tile').first().boundingBox()).y < 800);
+      assert.ok((await page.locator('.card.node').first().boundingBox()).y < 800);
       await diagnosis.getByText(/^\d+ more$/).click();
       assert.equal(await diagnosis.locator('li:visible', { hasText: 'is failing' }).count(), failing.length);
       await accessible(page);

@@ -81,13 +81,21 @@ function shown({ path, scope }: PageRoute): boolean {
   return path === 'chat' || may(scope);
 }
 
+/** listed includes the Cluster page for any key: it tells an owner how to get in. */
+function listed(page: PageRoute): boolean {
+  return shown(page) || (page.path === 'cluster' && may('infer'));
+}
+
 function Closed({ page }: { page: PageRoute }) {
   return (
     <div class="page">
       <h1>{page.label}</h1>
-      <p>
-        This page needs a key with the scope {page.scope}.{page.scope === 'admin' && ' The generated admin key is in the file api-key in the node’s data directory.'}
-      </p>
+      <p>This page needs a key with the scope {page.scope}.</p>
+      {page.scope === 'admin' && (
+        <p>
+          The key that tandem prints at its start is for apps, and only uses models. If these machines are yours, run <code>tandem keys create browser:admin</code> on one of them, and enter the key that it prints.
+        </p>
+      )}
       <p>
         <button type="button" class="button primary" onClick={() => void askKey(false)}>
           Enter a key
@@ -150,7 +158,7 @@ function Side({ current }: { current: PageRoute }) {
       </a>
       <nav aria-label="Pages">
         <ul class="pages">
-          {pages.filter(shown).map(({ path, label, icon }) => (
+          {pages.filter(listed).map(({ path, label, icon }) => (
             <li key={path}>
               <a href={path === 'chat' ? href(...lastChat.value) : href(path)} aria-current={path === current.path ? 'page' : undefined}>
                 <Icon name={icon} /> {label}

@@ -1,7 +1,7 @@
 import type { JSX } from 'preact';
 import { useState } from 'preact/hooks';
 import { count, milliseconds, rate, seconds } from '../lib/format';
-import { estimate, tokensOf, useUsage, type Group, type Period, type Usage } from '../lib/usage';
+import { estimate, tokensOf, type Group, type Period, type Usage } from '../lib/usage';
 
 const periods: Record<Period, string> = { hour: 'Hour', day: 'Day', week: 'Week', month: 'Month' };
 const groupings = { nodes: 'Node', models: 'Model', keys: 'Key' };
@@ -14,50 +14,42 @@ const columns: Record<string, (group: Group) => string> = {
   'Prefill tok/s': (group) => known(group.prefill_tokens_per_second, rate),
   'Decode tok/s': (group) => known(group.decode_tokens_per_second, rate),
   'Mean TTFT': (group) => known(group.mean_ttft_seconds, (ttft) => milliseconds(1000 * ttft)),
-  'Waiting saved': (group) => estimate(group.estimated_saved_seconds),
+  'Cache saved': (group) => estimate(group.cache_gain_seconds),
   Asleep: (group) => known(group.asleep_seconds, seconds),
 };
 
-/** Contribution says what each node served and what the caches saved. A crowded cluster's table is collapsed. */
-export function Contribution({ crowded }: { crowded: boolean }): JSX.Element {
-  const [period, setPeriod] = useState<Period>('week');
-  const usage = useUsage(period);
+export function PeriodChoice({ period, choose }: { period: Period; choose: (period: Period) => void }): JSX.Element {
+  return <Choice label="Period" options={periods} chosen={period} choose={choose} />;
+}
+
+/** Gain says what a machine is worth, and why if it did not help. */
+export function Gain({ usage, name }: { usage: Usage | string | null; name: string }): JSX.Element | null {
+  if (usage === null || typeof usage === 'string') return null;
+  const verdict = usage.nodes.find((group) => group.name === name)?.verdict;
+  const advice = usage.advice?.find((text) => text.startsWith(`${name} `));
   return (
-    <section class="card contribution" aria-label="Contribution">
-      <div class="answer">
-        <p>{usage === null ? 'Loading…' : typeof usage === 'string' ? usage : usage.summary.map((sentence) => <span key={sentence}>{sentence} </span>)}</p>
-        <Choice label="Period" options={periods} chosen={period} choose={setPeriod} />
-      </div>
-      {usage !== null && typeof usage !== 'string' && <Details usage={usage} crowded={crowded} />}
-    </section>
+    <>
+      {verdict && <p class="gain">{verdict}</p>}
+      {advice && <p class="note warn">{advice.split('`').map((part, i) => (i % 2 === 1 ? <code key={i}>{part}</code> : part))}</p>}
+    </>
   );
 }
 
-function Details({ usage, crowded }: { usage: Usage; crowded: boolean }): JSX.Element {
-  const { total, advice = [], notes = [] } = usage;
-  const hasTotals = tokensOf(total) > 0 || (total.asleep_seconds ?? 0) > 0;
-  const details = (
-    <>
-      {hasTotals && <Totals usage={usage} />}
-      {advice.map((text) => (
-        <p key={text} class="note warn">
-          {text.split('`').map((part, i) => (i % 2 === 1 ? <code key={i}>{part}</code> : part))}
-        </p>
-      ))}
-    </>
-  );
+/** Contribution says who served the tokens, and what the caches saved. */
+export function Contribution({ usage }: { usage: Usage | string | null }): JSX.Element {
+  const read = usage !== null && typeof usage !== 'string';
+  const hasTotals = read && (tokensOf(usage.total) > 0 || (usage.total.asleep_seconds ?? 0) > 0);
   return (
-    <>
-      {crowded && hasTotals ? (
+    <section class="card contribution" aria-label="Contribution">
+      <p class="wrap">{read ? usage.summary.join(' ') : (usage ?? 'Loading…')}</p>
+      {hasTotals && (
         <details>
-          <summary>By node, model and key{advice.length > 0 && `; ${count(advice.length)} of the nodes did not help`}</summary>
-          {details}
+          <summary>By node, model and key</summary>
+          <Totals usage={usage} />
         </details>
-      ) : (
-        details
       )}
-      {notes.length > 0 && <p class="hint">{notes.join(' ')}</p>}
-    </>
+      {read && usage.notes && usage.notes.length > 0 && <p class="hint">{usage.notes.join(' ')}</p>}
+    </section>
   );
 }
 

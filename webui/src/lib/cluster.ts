@@ -125,7 +125,7 @@ function requestsChanged(): void {
 }
 
 /** What the list of requests tells better. */
-const quiet = new Set(['request_placed', 'kv_way_chosen', 'request_finished']);
+const quiet = new Set(['request_placed', 'kv_way_chosen', 'request_finished', 'prefix_missed', 'background_prefilled']);
 
 /** Events after which a node may have other models or pins, or the cluster other settings. */
 const changing = new Set(['model_loaded', 'model_unloaded', 'model_failed', 'pull_finished', 'admin_called', 'member_changed', 'kv_ready', 'kv_moved']);

@@ -1,5 +1,6 @@
 // What /admin/status tells, and rates that follow from two looks at it.
 
+import { callInWords } from './audit';
 import type { Pipeline } from './pipeline';
 
 export interface NodeStatus {
@@ -11,6 +12,7 @@ export interface NodeStatus {
   models?: ModelStatus[];
   getting?: Getting[];
   devices?: Device[] | null;
+  disk?: { model_bytes: number; free_bytes: number };
   memory_bytes?: number; // that all loaded models may take together
   kv?: { ram_bytes: number; disk_bytes: number; tokens_spared?: number; ram?: { blocks: number }; disk?: { blocks: number } };
   planner?: unknown; // see planner.ts
@@ -221,12 +223,6 @@ const tiers: Record<string, string> = {
 
 const states: Record<string, string> = { alive: 'is online', ready: 'is ready', failed: 'has failed', left: 'has left', draining: 'is draining' };
 
-/** The key that nodes generate has the name “made”. */
-function callerInWords(key: string): string {
-  if (key === '') return 'A client without a key';
-  return key === 'made' ? 'The generated admin key' : `The key ${key}`;
-}
-
 /** wire is how people write a transport. */
 export function wire(transport: string): string {
   const known: Record<string, string> = { quic: 'QUIC', tcp: 'TCP', rdma: 'RDMA', shm: 'shared memory', loop: 'loopback' };
@@ -234,7 +230,7 @@ export function wire(transport: string): string {
 }
 
 /** describe puts an event into words; kinds that this page does not know are shown with their fields. */
-export function describe({ kind, data }: NodeEvent): string {
+export function describe({ kind, data }: NodeEvent, nameOf: (id: string) => string = (id) => id.slice(0, 8)): string {
   const field = (name: string) => String(data[name] ?? '');
   const number = (name: string) => (typeof data[name] === 'number' ? data[name] : 0);
   switch (kind) {
@@ -253,7 +249,7 @@ export function describe({ kind, data }: NodeEvent): string {
     case 'request_refused':
       return `${field('node')} rejected a request: ${field('reason')}`;
     case 'member_changed':
-      return `${field('name')} ${states[field('state')] ?? `is ${field('state')}`} (${field('role')})`;
+      return `${field('name')} ${states[field('state')] ?? `is ${field('state')}`}${field('role') === 'hybrid' ? '' : ` (${field('role')})`}`;
     case 'request_finished':
       return `Request for ${field('model') || 'no model'} ended (${field('outcome')}): ${number('prompt_tokens')} in, ${number('cached_tokens')} of them cached, ${number('completion_tokens')} out, ${number('seconds').toFixed(1)} s`;
     case 'request_parked':
@@ -267,7 +263,7 @@ export function describe({ kind, data }: NodeEvent): string {
         ? `${number('blocks')} KV blocks received from ${field('from')} in ${number('seconds').toFixed(2)} s${field('transport') && ` over ${wire(field('transport'))}`}`
         : `KV from ${field('from')}: ${number('blocks')} of ${number('wanted')} blocks received (${field('outcome').replaceAll('_', ' ')})`;
     case 'kv_ready':
-      return data.reason ? `Prefix cache disabled for ${field('model')}: ${field('reason')}` : `Prefix cache enabled for ${field('model')}, with blocks of ${number('block_tokens')} tokens`;
+      return data.reason ? `Prefix cache disabled for ${field('model')}: ${field('reason')}` : `Prompts for ${field('model')} are cached`;
     case 'kv_failed':
       return `KV of ${field('model')} could not be copied: ${field('error')}`;
     case 'kv_checked':
@@ -281,15 +277,17 @@ export function describe({ kind, data }: NodeEvent): string {
     case 'engine_retried':
       return `A request for ${field('model')} is being retried: ${field('error')}`;
     case 'admin_called':
-      return `${callerInWords(field('key'))} at ${field('from')} called ${field('method')} ${field('route')} (${number('status')})`;
+      return callInWords({ key: field('key'), from: field('from'), route: field('route'), status: number('status') }, nameOf);
+    case 'state_rolled_back':
+      return field('message');
     case 'role_draining':
       return `Draining to switch from ${field('from')} to ${field('to')}: ${field('reason')}`;
     case 'role_taken':
       return `Role changed to ${field('to')}: ${field('reason')}`;
     case 'self_measured':
-      return `Benchmarked ${field('model')}: prefill ${number('prefill_tokens_per_second').toFixed(0)} and decode ${number('decode_tokens_per_second').toFixed(0)} tokens/s`;
+      return `Measured ${field('model')}: it reads ${number('prefill_tokens_per_second').toFixed(0)} and writes ${number('decode_tokens_per_second').toFixed(0)} tokens/s`;
     case 'leader_changed':
-      return data.quorum ? `${field('name')} is the Raft leader` : `No Raft leader: ${field('reason')}`;
+      return data.quorum ? `${field('name')} now records the cluster’s changes` : `Changes are refused for now: ${field('reason')}`;
     case 'pull_finished':
       return data.error ? `Could not pull ${field('ref')}: ${field('error')}` : `Pulled ${field('ref')}`;
     case 'ready':

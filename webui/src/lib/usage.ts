@@ -17,6 +17,8 @@ export interface Group {
   completion_tokens?: number;
   saved?: { cache_seconds?: number; peer_seconds?: number; remote_seconds?: number };
   estimated_saved_seconds?: number;
+  cache_gain_seconds?: number; // beyond what a single slot would have saved
+  verdict?: string; // of a machine: what would have happened without it
   prefill_tokens_per_second?: number;
   decode_tokens_per_second?: number;
   mean_ttft_seconds?: number;

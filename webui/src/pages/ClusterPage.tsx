@@ -1,33 +1,38 @@
 import { useSignal } from '@preact/signals';
 import type { JSX } from 'preact';
-import { Contribution } from '../cluster/Contribution';
+import { Contribution, Gain, PeriodChoice } from '../cluster/Contribution';
 import { Diagnosis } from '../cluster/Diagnosis';
 import { stateOf } from '../cluster/graph';
 import { Invite } from '../cluster/Invite';
 import { LastHour } from '../cluster/LastHour';
+import { MachineLog } from '../cluster/MachineLog';
 import { Topology } from '../cluster/Topology';
 import { call, toFailure } from '../lib/api';
 import { at, events, here, nameOfNode, nodes, self, streamFailure, useLive, type NodeLook, type SeenNode } from '../lib/cluster';
 import { diagnose, hardwareOf, linksOf, memoryOf, type LinkRow } from '../lib/diagnosis';
-import { age, count, linkRate, plural, rate } from '../lib/format';
+import { age, bytes, count, linkRate, plural, rate } from '../lib/format';
 import { takingOf } from '../lib/planner';
 import { useActionQueue } from '../lib/queue';
 import { runtimeOf } from '../lib/speculation';
 import { describe, describeCrash, online, type Cluster, type ModelStatus, type NodeEvent } from '../lib/status';
+import type { Pipeline } from '../lib/pipeline';
+import { useUsage, type Period, type Usage } from '../lib/usage';
 import { Curve } from '../ui/Curve';
 import { confirm } from '../ui/Dialog';
 import { announce } from '../ui/announce';
 import { Page } from './Page';
 import '../styles/cluster.css';
 
-/** In a larger cluster, node actions and the table of totals are collapsed. */
+/** In a larger cluster, the actions of each node are collapsed. */
 const fewNodes = 4;
 
-/** ClusterPage shows what the nodes contribute, their state and problems, and how to add a machine. */
+/** ClusterPage shows each machine with its gain, the cluster's problems, and how to add a machine. */
 export function ClusterPage() {
   useLive();
   const status = here.value;
   const seen = nodes.value;
+  const period = useSignal<Period>('week');
+  const usage = useUsage(period.value);
   return (
     <Page title="Cluster">
       {streamFailure.value && (
@@ -39,19 +44,22 @@ export function ClusterPage() {
         !streamFailure.value && <p class="hint">Loading…</p>
       ) : (
         <>
-          <Contribution crowded={seen.length > fewNodes} />
           <Diagnosis findings={diagnose(status, seen)} />
-          <Activity seen={seen} />
-          <Topology seen={seen} pipelines={status.pipelines ?? []} />
-          <LastHour seen={seen} />
-          <section aria-label="Nodes">
-            <h2>Nodes</h2>
+          <section class="machines" aria-label="Machines">
+            <div class="row between">
+              <h2>Machines</h2>
+              <PeriodChoice period={period.value} choose={(chosen) => (period.value = chosen)} />
+            </div>
             <ul class="cards nodes">
               {seen.map((node) => (
-                <NodeCard key={node.member.id} seen={node} cluster={status.cluster} alone={seen.length < 2} crowded={seen.length > fewNodes} />
+                <NodeCard key={node.member.id} seen={node} cluster={status.cluster} usage={usage} alone={seen.length < 2} crowded={seen.length > fewNodes} />
               ))}
             </ul>
           </section>
+          <Contribution usage={usage} />
+          <Activity seen={seen} />
+          <LastHour seen={seen} />
+          {seen.length > 1 && <NetworkMap seen={seen} pipelines={status.pipelines ?? []} />}
           {seen.length > 1 && <Internals seen={seen} cluster={status.cluster} />}
           <Invite />
         </>
@@ -69,7 +77,18 @@ function Activity({ seen }: { seen: SeenNode[] }): JSX.Element {
   return <p class="hint activity">{running + queued > 0 ? `Now: ${count(running)} running, ${count(queued)} queued; ${rates}.` : 'No request is running now.'}</p>;
 }
 
-function NodeCard({ seen, cluster, alone, crowded }: { seen: SeenNode; cluster: Cluster | undefined; alone: boolean; crowded: boolean }) {
+/** NetworkMap is drawn only on demand. */
+function NetworkMap({ seen, pipelines }: { seen: SeenNode[]; pipelines: Pipeline[] }): JSX.Element {
+  const open = useSignal(false);
+  return (
+    <details class="internals" onToggle={(event) => (open.value = event.currentTarget.open)}>
+      <summary>Map of the network</summary>
+      {open.value && <Topology seen={seen} pipelines={pipelines} />}
+    </details>
+  );
+}
+
+function NodeCard({ seen, cluster, usage, alone, crowded }: { seen: SeenNode; cluster: Cluster | undefined; usage: Usage | string | null; alone: boolean; crowded: boolean }) {
   const { member, look, silent } = seen;
   const status = look?.status;
   const memory = status ? memoryOf(status) : null;
@@ -95,11 +114,18 @@ function NodeCard({ seen, cluster, alone, crowded }: { seen: SeenNode; cluster: 
         <span class={member.state === 'ready' && !silent ? 'badge on' : lost || silent ? 'badge off' : 'badge'}>{stateOf(seen)}</span>
       </div>
       <p class="hint wrap">{facts.filter(Boolean).join(' · ')}</p>
+      <Gain usage={usage} name={member.name} />
       {memory && (
         <div class="tier">
           <span class="hint">{memory.words}</span>
           <progress aria-label={`Model memory of ${member.name}`} max={memory.max} value={Math.min(memory.used, memory.max)} />
         </div>
+      )}
+      {status?.models && status.models.length > 0 && <p class="hint wrap">Loaded: {status.models.map(({ name }) => name).join(', ')}</p>}
+      {status?.disk && (
+        <p class="hint">
+          Disk: {bytes(status.disk.model_bytes)} of models, {bytes(status.kv?.disk_bytes ?? 0)} of cache, {bytes(status.disk.free_bytes)} free
+        </p>
       )}
       {status && (
         <p class="hint">
@@ -134,6 +160,7 @@ function NodeCard({ seen, cluster, alone, crowded }: { seen: SeenNode; cluster: 
         )}
         {collapsed && actions}
       </details>
+      {online(member) && <MachineLog id={member.id} name={member.name} />}
       {!collapsed && actions}
     </li>
   );
@@ -319,7 +346,7 @@ function EventList({ events, several }: { events: readonly NodeEvent[]; several:
               {clock(event.time)}
             </time>
             {several && <span class="hint">{nameOfNode(event.node)}: </span>}
-            {describe(event)}
+            {describe(event, nameOfNode)}
           </li>
         ))}
       </ol>

@@ -20,6 +20,7 @@ import { announce } from '../ui/announce';
 import { confirm } from '../ui/Dialog';
 import { Icon } from '../ui/Icon';
 import { Stages } from '../ui/Stages';
+import { Aliases } from './Aliases';
 import { isDefault, ModelActions } from './ModelActions';
 import { ModelPin } from './ModelPin';
 import { ModelSearch, readFit } from './ModelSearch';
@@ -50,7 +51,7 @@ export function ModelsPage() {
   useLive();
   useFresh(refresh);
   const ids = answering();
-  const list = modelsOnNodes(lists.value);
+  const list = modelsOnNodes(lists.value).filter(({ on }) => !on[0]!.model.source?.startsWith('alias for '));
   const coming = comingElsewhere();
   const absent = lists.value.length > 0 ? absentModels(list) : [];
   return (
@@ -85,6 +86,7 @@ export function ModelsPage() {
         </div>
       )}
       {lists.value.length > 0 && <ModelList list={list} absent={absent} ids={ids} />}
+      {lists.value.length > 0 && <Aliases models={list.map(({ name }) => name)} changed={refresh} />}
       <NodeMemory />
     </Page>
   );
