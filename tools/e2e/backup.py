@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs the commands of docs/backup.md on real nodes: back up, restore, move, clone, and another disk.
+"""Runs the commands of docs/backup.md and its guide on real nodes: back up, restore, move, clone, and another disk.
 
     tools/e2e/backup.py --node bin/node
 """
@@ -21,8 +21,9 @@ parser = argparse.ArgumentParser(description=__doc__)
 parser.add_argument("--node", required=True, type=os.path.abspath)
 args = parser.parse_args()
 
-SECTIONS = dict(re.findall(r"(?ms)^## (.+?)\n(.*?)(?=^## |\Z)", (ROOT / "docs/backup.md").read_text()))
-BLOCKS = {title: code for title, text in SECTIONS.items() if (code := re.findall(r"(?s)```sh\n(.*?)```", text))}
+SECTIONS = [section for page in ("docs/guides/backup.md", "docs/backup.md") for section in re.findall(r"(?ms)^## (.+?)\n(.*?)(?=^## |\Z)", (ROOT / page).read_text())]
+# This script starts and asks its nodes by itself.
+BLOCKS = {title: code for title, text in SECTIONS if (code := re.findall(r"(?s)```sh\n(?!tandem)(.*?)```", text))}
 not_run = set(BLOCKS)
 
 

@@ -39,6 +39,8 @@ ARGUMENTS = {
     "cluster recover": ["--yes"],
     "cluster remove": ["nobody"],
     "cluster set": ["default-model theirs"],
+    "config set": ["keep-alive 1h"],
+    "config unset": ["keep-alive"],
     "doctor": ["", "--gpu theirs"],
     "drain": ["", "--undo"],
     "engine install": ["--backend cpu --mirror http://127.0.0.1:1"],

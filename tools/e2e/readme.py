@@ -1,22 +1,27 @@
 """Runs the shell commands of the README and of docs/ against a running node.
 
     readme.py BASE_URL MODEL NODE DATA_DIR
-    unshare -n -m readme.py --tutorial NODE    docs/tutorial.md, on three machines of its own
+    unshare -n -m readme.py --guides NODE [--ollama]
+
+The second form runs docs/guides in order, in terminals of 80 columns on three machines of its own. With
+--ollama, the first machine has an Ollama store; without, the guide about that is left out.
 
 Every ```sh block is run by bash, with the addresses of the text replaced by the
 node's, and data folders in /tmp by some of this run. A line above it may change that:
 
     <!-- not run: REASON -->
     <!-- run in the background until the page ends -->   a node; the next block waits until it is ready
+    <!-- run in the background until it is stopped -->   likewise, in a guide
+    <!-- after Ctrl-C -->, <!-- after Ctrl-C, NOTE -->   the machine's node is stopped first
     <!-- until it prints: TEXT -->                       it is run again, for a minute at most
     <!-- may fail -->                                    its status says something about this machine
-    <!-- on attic -->, <!-- on attic, NOTE -->           the tutorial's machine; otherwise desk
+    <!-- on attic -->, <!-- on attic, NOTE -->           a guide's machine; otherwise desk
 
-A ```text block right after it is its expected output; see tutorial.missing_line.
+A ```text block right after it is its expected output; see guides.missing_line.
 
 A block that would download, install or name another host fails unless it is marked "not run".
 
-The last line is "N passed, N failed, N skipped".
+SHOW_OUTPUT=1 prints the output of each block. The last line is "N passed, N failed, N skipped".
 """
 import os
 import pathlib
@@ -29,15 +34,15 @@ import tempfile
 import time
 import urllib.request
 
-import netns
-import tutorial
+import guides
+from terminal import Terminal
 
-IN_TUTORIAL = sys.argv[1] == "--tutorial"
-BASE, MODEL, NODE, DATA = ("http://127.0.0.1:9494", "", os.path.abspath(sys.argv[2]), "") if IN_TUTORIAL else (sys.argv[1].rstrip("/"), *sys.argv[2:5])
+IN_GUIDES = sys.argv[1] == "--guides"
+BASE, MODEL, NODE, DATA = ("http://127.0.0.1:9494", "", os.path.abspath(sys.argv[2]), "") if IN_GUIDES else (sys.argv[1].rstrip("/"), *sys.argv[2:5])
 ROOT = pathlib.Path(__file__).resolve().parents[2]
-TUTORIAL = ROOT / "docs/tutorial.md"
+WITH_OLLAMA = IN_GUIDES and "--ollama" in sys.argv
 BACKUP = ROOT / "docs/backup.md"  # backup.py runs it
-BLOCK = re.compile(r"(?:<!-- (?:on (?P<machine>\w+),? )?(?:(?P<note>not run: .+?|run in the background until the page ends|until it prints: .+?|may fail) )?-->\n)?"
+BLOCK = re.compile(r"(?:<!-- (?:on (?P<machine>\w+),? )?(?P<stop>after Ctrl-C,? )?(?:(?P<note>not run: .+?|run in the background until .+?|until it prints: .+?|may fail) )?-->\n)?"
                    r"```sh\n(?P<code>.*?)```(?:\n\n```text\n(?P<expected>.*?)```)?", re.S)
 HOST = BASE.removeprefix("http://")
 ENV = {**os.environ, "NODE_DATA_DIR": DATA, "NODE_LISTEN": HOST, "OLLAMA_HOST": BASE, "PATH": f"{pathlib.Path(NODE).parent}:{os.environ['PATH']}"}
@@ -46,7 +51,10 @@ EXTERNAL = re.compile(r"\bengine install\b|\b(?:pull|sudo|make|docker|pip|apt|gi
 
 
 def pages():
-    return [TUTORIAL] if IN_TUTORIAL else [ROOT / "README.md", *sorted(set((ROOT / "docs").glob("*.md")) - {TUTORIAL, BACKUP})]
+    if not IN_GUIDES:
+        return [ROOT / "README.md", *sorted(set((ROOT / "docs").glob("*.md")) - {BACKUP})]
+    assert {page.stem for page in (ROOT / "docs/guides").glob("*.md")} == set(guides.PAGES), "guides.PAGES must list all guides"
+    return [ROOT / f"docs/guides/{name}.md" for name in guides.PAGES if WITH_OLLAMA or name != "ollama"]
 
 
 class Shell:
@@ -54,22 +62,25 @@ class Shell:
 
     def __init__(self, work: str) -> None:
         self.work = work
-        self.machines = tutorial.create_home(pathlib.Path(work)) if IN_TUTORIAL else {}
+        self.machines = guides.create_home(pathlib.Path(work), pathlib.Path(NODE)) if IN_GUIDES else {}
         self.machine = ""
         self.pasted: dict[str, str] = {}  # what a reader copies from earlier output
 
     def command(self, code: str) -> list[str]:
         """The code with the addresses and folders of this run."""
         code = code.replace("http://127.0.0.1:9494", BASE).replace("127.0.0.1:9494", HOST)
-        code = re.sub(r"(?<!\S)(?:bin/node|tandem)(?= )", NODE, code)
         for name, value in self.pasted.items():
             code = code.replace(f"<{name}>", value)
-        return [*netns.prefix(self.machine), *BASH, re.sub(r"/tmp/(?=n\d)", f"{self.work}/", code)]
+        if IN_GUIDES:
+            return guides.on_machine(self.machine, [*BASH, code])
+        code = re.sub(r"(?<!\S)(?:bin/node|tandem)(?= )", NODE, code)
+        return [*BASH, re.sub(r"/tmp/(?=n\d)", f"{self.work}/", code)]
 
 
 def run(code, shell):
-    env = shell.machines.get(shell.machine, ENV)
-    return subprocess.run(shell.command(code), cwd=ROOT, env=env, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=300)
+    if IN_GUIDES:
+        return Terminal(shell.command(code), shell.machines[shell.machine]).result(300)
+    return subprocess.run(shell.command(code), cwd=ROOT, env=ENV, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=300)
 
 
 def run_until(code, shell, text, expected):
@@ -77,7 +88,7 @@ def run_until(code, shell, text, expected):
     end = time.monotonic() + 60
     while True:
         r = run(code, shell)
-        if text in r.stdout and not tutorial.missing_line(expected, r.stdout, {}) or time.monotonic() > end:
+        if text in r.stdout and not guides.missing_line(expected, r.stdout, {}) or time.monotonic() > end:
             if text not in r.stdout:
                 r.returncode = r.returncode or 1
             return r
@@ -88,18 +99,20 @@ class Background:
     """A node that a page starts."""
 
     def __init__(self, code, expected, shell):
+        self.code, self.expected, self.pasted, self.machine = code, expected, shell.pasted, shell.machine
+        if IN_GUIDES:
+            terminal = Terminal(shell.command(code), shell.machines[shell.machine])
+            self.process, self.output = terminal.process, terminal.text
+            return
         self.log = tempfile.NamedTemporaryFile("w")
         # Settings of the node that runs the other blocks must not reach this one.
-        env = shell.machines.get(shell.machine) or {k: v for k, v in ENV.items() if not k.startswith("NODE_")}
+        env = {k: v for k, v in ENV.items() if not k.startswith("NODE_")}
         self.process = subprocess.Popen(shell.command(code), cwd=ROOT, env=env, stdin=subprocess.DEVNULL, stdout=self.log, stderr=self.log, start_new_session=True)
-        self.code, self.expected, self.pasted = code, expected, shell.pasted
-
-    def output(self) -> str:
-        return pathlib.Path(self.log.name).read_text(errors="replace")
+        self.output = lambda: pathlib.Path(self.log.name).read_text(errors="replace")
 
     def is_ready(self) -> bool:
         if self.expected:
-            return not tutorial.missing_line(self.expected, self.output(), self.pasted)
+            return not guides.missing_line(self.expected, self.output(), self.pasted)
         try:
             urllib.request.urlopen("http://" + re.search(r"--listen (\S+)", self.code)[1] + "/readyz", timeout=5).close()
             return True
@@ -125,18 +138,32 @@ class Background:
             self.process.wait()
 
 
-def run_page(page, result):
+def count(result, what, faults):
+    result["failed" if faults else "passed"] += 1
+    print("FAIL" if faults else "ok  ", what, *faults, sep="\n" if faults else " ")
+
+
+def run_pages(pages, result):
+    """The nodes that a page starts run until the last of them ends."""
     work = tempfile.mkdtemp()
     nodes = []
     try:
         shell = Shell(work)
-        for m in BLOCK.finditer(page.read_text()):
-            shell.machine = m["machine"] or ("desk" if IN_TUTORIAL else "")
-            run_block(page.relative_to(ROOT), m["note"] or "", m["code"], m["expected"] or "", shell, nodes, result)
-        if IN_TUTORIAL and not result["failed"]:
-            faults = tutorial.access_faults(shell.pasted["key"], shell.machines)
-            result["failed" if faults else "passed"] += 1
-            print("FAIL" if faults else "ok  ", "the tutorial's key yields no secret, prompt or key on either node", *faults, sep="\n" if faults else " ")
+        store = pathlib.Path(work, "desk/.ollama/models")
+        if WITH_OLLAMA:
+            guides.write_ollama_store(store)
+        stored = guides.contents(store)
+        for page in pages:
+            for m in BLOCK.finditer(page.read_text()):
+                shell.machine = m["machine"] or ("desk" if IN_GUIDES else "")
+                for n in nodes:
+                    if m["stop"] and n.machine == shell.machine:
+                        n.end()
+                run_block(page.relative_to(ROOT), m["note"] or "", m["code"], m["expected"] or "", shell, nodes, result)
+            if page.stem == "add-a-machine" and not result["failed"]:
+                count(result, "the printed key yields no secret, prompt or key on either node", guides.access_faults(shell.pasted["key"], shell.machines))
+        if WITH_OLLAMA:
+            count(result, "Ollama's store is as it was", [] if guides.contents(store) == stored else ["it has changed"])
     finally:
         for n in reversed(nodes):
             n.end()
@@ -151,9 +178,9 @@ def run_block(page, note, code, expected, shell, nodes, result):
         return
     output = ""
     try:
-        if not IN_TUTORIAL and (external := EXTERNAL.search(code)):
+        if not IN_GUIDES and (external := EXTERNAL.search(code)):
             wrong = f'"{external[0]}" reaches outside this test; mark the block "not run"'
-        elif not IN_TUTORIAL and note.startswith("run in the background") and "--model tandem-tiny" not in code:
+        elif not IN_GUIDES and note.startswith("run in the background") and "--model tandem-tiny" not in code:
             wrong = "a node without --model tandem-tiny downloads the default model"
         elif note.startswith("run in the background"):
             nodes.append(Background(code, expected, shell))
@@ -164,7 +191,7 @@ def run_block(page, note, code, expected, shell, nodes, result):
             failed = r.returncode and (note != "may fail" or r.returncode > 1)
             wrong = f"exit status {r.returncode}" if failed else '"error"' if re.search(r'"error":(?! *null)', r.stdout) else ""
             output = r.stdout + r.stderr
-        if line := tutorial.missing_line(expected, output, shell.pasted):
+        if line := guides.missing_line(expected, output, shell.pasted):
             wrong = f"{wrong or 'wrong output'}; no line like: {line}"
     except subprocess.TimeoutExpired as e:
         wrong, output = "no end after 300 s", str(e.stdout)
@@ -173,12 +200,14 @@ def run_block(page, note, code, expected, shell, nodes, result):
         print(f"FAIL {page}: {wrong}\n{code}{output[-2000:]}")
     else:
         print(f"ok   {page}: {first}")
+        if os.environ.get("SHOW_OUTPUT"):
+            print(output)
 
 
 def main():
     result = {"passed": 0, "failed": 0, "skipped": 0}
-    for page in pages():
-        run_page(page, result)
+    for together in [pages()] if IN_GUIDES else [[page] for page in pages()]:
+        run_pages(together, result)
     print(", ".join(f"{n} {what}" for what, n in result.items()))
     return 1 if result["failed"] or not result["passed"] else 0
 

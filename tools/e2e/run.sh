@@ -63,7 +63,7 @@ ci_web() {
 ci_waiting() {
   script "KV transfers under faults" 400 transfers.py --transfers "${TRANSFERS:-60}"
   unless=$(unshare -n -m ip link >/dev/null 2>&1 || echo "network namespaces need root and iproute2") \
-    step "the tutorial" 300 unshare -n -m python tools/e2e/readme.py --tutorial "$node"
+    step "the guides, beside Ollama's store" 400 unshare -n -m python tools/e2e/readme.py --guides "$node" --ollama
   script "back up, restore, move and clone" 400 backup.py
   unless=$(unshare -n -m ip link >/dev/null 2>&1 || echo "namespaces need root and iproute2") \
     script "a store in Ollama's layout stays the same" 600 ollama_store.py --only as_data_dir,linked_models
@@ -114,6 +114,7 @@ part_routing() {
 }
 
 part_clients() {
+  script "a machine's gain, against a day without it" 1200 worth.py --model "$model" --other "$(tools/smollm2.sh build 360M)"
   script "the history of a day" 900 gains.py --model "$model" \
     --embedder "$(tools/smollm2.sh build sentence-transformers/all-MiniLM-L6-v2)"
   unless=$([ -f "${MOONCAKE:-}" ] || echo "the trace is not in this repository; MOONCAKE names its file. "
@@ -164,6 +165,9 @@ full_small() {
   script "a prefix larger than --kv-ram" 400 long_prefix.py --tokens 4096
   script "tensor groups and expert helpers" 900 groups.py
   script "role changes under load" 400 roles.py --minutes 0.3 --clients 4
+  unless=$(unshare -n -m ip link >/dev/null 2>&1 || echo "network namespaces need root and iproute2") \
+    step "the guides, on an empty machine" 400 unshare -n -m python tools/e2e/readme.py --guides "$node"
+  in_namespaces "upgrade under load" 600 upgrade.py
   in_namespaces "joining and forwarding" 300 joined.py --netns --rounds 2
   PATH=$PATH:$root/build/powershell/bin in_namespaces "adding a machine with one line" 600 invite.py --engine "$engine"
   in_namespaces "churn with link faults" 400 churn.py --netns --minutes 0.5 --clients 4

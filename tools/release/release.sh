@@ -79,7 +79,8 @@ for processor in "${processors[@]}"; do
   [ "$GOOS" != linux ] || [ -n "$tags" ] || echo "SKIP RDMA in $name: install libfabric-dev"
   go build -tags "$tags" -ldflags "-s -w -X tandem/node.Version=$VERSION" -o "$program" .
   env -u GOOS -u GOARCH -u CC -u CXX python3 tools/release/sbom.py "$program" "$folder"
-  cp -r README.md CHANGELOG.md ARCHITECTURE.md HACKING.md docs ship "$folder"
+  cp tools/release/archive-readme.txt "$folder/README.md"
+  cp -r CHANGELOG.md ARCHITECTURE.md HACKING.md docs ship "$folder"
   if [ "$GOOS" = windows ]; then
     zip_folder "$name"
     continue

@@ -1,17 +1,21 @@
-"""The home network of docs/tutorial.md, on which readme.py runs that page's commands unchanged."""
+"""The home network of docs/guides, on which readme.py runs those pages' commands unchanged."""
 
+import hashlib
 import http.client
+import io
 import json
-import os
 import re
 import subprocess
+import tarfile
 import threading
 from contextlib import closing, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import netns
+from versions import newer_program
 
+PAGES = ("install", "ollama", "models", "apps", "add-a-machine", "large-model", "upgrade", "backup", "slow", "bugs")
 HOSTS = {"desk": "192.168.1.10", "attic": "192.168.1.11", "laptop": "192.168.1.20"}
 WEIGHTS = Path(__file__).resolve().parents[2] / "node/models/builtin/tandem-tiny.gguf"
 
@@ -36,21 +40,62 @@ class Hub(BaseHTTPRequestHandler):
         pass
 
 
-def create_home(work: Path) -> dict[str, dict[str, str]]:
-    """Creates a network namespace for each machine, and returns their environments."""
+def write_archive(home: Path, version: str, program: bytes) -> None:
+    name = f"tandem-{version}-linux-x86-64-v3"
+    entry = tarfile.TarInfo(f"{name}/tandem")
+    entry.size = len(program)
+    entry.mode = 0o755
+    with tarfile.open(home / f"{name}.tar.gz", "w:gz", compresslevel=0) as archive:
+        archive.addfile(entry, io.BytesIO(program))
+
+
+def write_ollama_store(store: Path) -> None:
+    """It has the built-in model as qwen3:4b."""
+    def blob(kind: str, data: bytes) -> dict[str, object]:
+        digest = hashlib.sha256(data).hexdigest()
+        (store / "blobs" / f"sha256-{digest}").write_bytes(data)
+        return {"mediaType": f"application/vnd.{kind}", "digest": f"sha256:{digest}", "size": len(data)}
+
+    manifest = store / "manifests/registry.ollama.ai/library/qwen3/4b"
+    for directory in manifest.parent, store / "blobs":
+        directory.mkdir(parents=True)
+    config = blob("docker.container.image.v1+json", b'{"model_format": "gguf", "model_family": "llama"}')
+    weights = blob("ollama.image.model", WEIGHTS.read_bytes().replace(b"tandem-tiny", b"from-ollama", 1))
+    manifest.write_text(json.dumps({"schemaVersion": 2, "config": config, "layers": [weights]}))
+
+
+def contents(directory: Path) -> dict[Path, bytes]:
+    return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
+
+
+def on_machine(name: str, command: list[str]) -> list[str]:
+    """Gives a command the machine's network and its own /usr/local/bin."""
+    return [*netns.prefix(name), "sh", "-c", 'mount --bind "$HOME/.usr-local-bin" /usr/local/bin && exec "$@"', "sh", *command]
+
+
+def create_home(work: Path, program: Path) -> dict[str, dict[str, str]]:
+    """Creates a network namespace for each machine, and returns their environments. desk has two release archives."""
     netns.switch(HOSTS)
-    subprocess.run(["mount", "-t", "tmpfs", "none", "/usr/local/bin"], check=True)  # where root's invitation installs tandem
+    subprocess.run(["mount", "-t", "tmpfs", "none", "/mnt"], check=True)
+    Path("/mnt/ssd").mkdir()
+    for name in HOSTS:
+        programs = work / name / ".usr-local-bin"
+        programs.mkdir(parents=True)
+        (programs / "sudo").write_text('#!/bin/sh\nexec "$@"\n')  # the test is root already
+        (programs / "sudo").chmod(0o755)
+    write_archive(work / "desk", "VERSION", program.read_bytes())
+    write_archive(work / "desk", "NEW", newer_program(program))
     with netns.inside("desk"):
         hub = ThreadingHTTPServer(("127.0.0.1", 0), Hub)
     threading.Thread(target=hub.serve_forever, daemon=True).start()
     # The settings keep the nodes light beside other tests, and routing independent of benchmarks.
-    common = {"PATH": os.environ["PATH"], "HF_ENDPOINT": f"http://127.0.0.1:{hub.server_port}",
+    common = {"PATH": "/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin", "TERM": "xterm", "HF_ENDPOINT": f"http://127.0.0.1:{hub.server_port}",
               "NODE_THREADS": "1", "NODE_KV_RAM": "64MiB", "NODE_SELF_BENCH": "off", "NODE_ENGINE": "embedded"}
     return {name: {**common, "NODE_NAME": name, "HOME": str(work / name)} for name in HOSTS}
 
 
 def access_faults(key: str, machines: dict[str, dict[str, str]]) -> list[str]:
-    """What the tutorial's key for clients, or no key, yields on its two nodes beyond the use of models."""
+    """What the printed key for clients, or no key, yields on the two nodes beyond the use of models."""
     def status(name: str, method: str, path: str, body: object, key: str) -> int:
         with netns.inside(name):
             connection = http.client.HTTPConnection("127.0.0.1", 9494, timeout=60)
