@@ -50,7 +50,7 @@ func (a *app) logsCommand() *cobra.Command {
 			}
 			a.printLog(shown, wanted)
 			if len(shown) == 0 {
-				fmt.Fprintln(a.env.Err, "the log has no such lines")
+				fmt.Fprintf(a.env.Err, "%s has no such lines in its log; `tandem logs NODE` reads another machine's\n", source.target.subject())
 			}
 			if follow {
 				a.followLog(cmd.Context(), source, all, wanted)

@@ -314,7 +314,7 @@ func (l *Link) Probe(ctx context.Context, to member.ID) (time.Duration, error) {
 
 // Drop ends all connections of a peer that is no member any more.
 func (l *Link) Drop(id member.ID) {
-	const why = "it is no longer a member of the cluster"
+	const why = "it is away, or has left the cluster"
 	l.mu.Lock()
 	var conns []*conn
 	if p := l.peers[id]; p != nil {

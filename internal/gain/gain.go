@@ -120,7 +120,9 @@ func newWorld(jobs []Job, machines []Machine) *world {
 	first := map[site]float64{}
 	for _, j := range jobs {
 		at := site{j.Machine, j.Model}
-		w.machines[j.Machine] = w.machines[j.Machine]
+		if _, known := w.machines[j.Machine]; !known {
+			w.machines[j.Machine] = Machine{}
+		}
 		if arrival, seen := first[at]; !seen || j.Arrival < arrival {
 			first[at] = j.Arrival
 			w.warm[at] = j.Load == 0

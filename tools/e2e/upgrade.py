@@ -21,6 +21,7 @@ import urllib.error
 from collections import Counter
 from contextlib import ExitStack
 from pathlib import Path
+from typing import Self
 
 import netns
 from cluster import KEY, LIMIT, assemble
@@ -28,7 +29,7 @@ from localnode import LocalNode, await_peer
 from versions import newer_program, version_of
 
 HOSTS = {"desk": "10.77.0.1", "attic": "10.77.0.2", "mini": "10.77.0.3", "laptop": "10.77.0.4", "nas": "10.77.0.5"}
-FLAGS = "--model tandem-tiny --ctx 1024 --kv-ram 32MiB --kv-disk 64MiB --threads 1 --self-bench off --engine embedded".split()
+FLAGS = ["--model", "tandem-tiny", "--ctx", "1024", "--kv-ram", "32MiB", "--kv-disk", "64MiB", "--threads", "1", "--self-bench", "off", "--engine", "embedded"]
 CHAT = {"model": "tandem-tiny", "messages": [{"role": "user", "content": "Who are you?"}], "max_tokens": 40, "ignore_eos": True, "stream": True}
 NOBODY = 65534
 
@@ -54,7 +55,7 @@ def offer_broken_build(node: LocalNode, version: str) -> Path:
 
 def tandem(program: Path | str, node: LocalNode, *words: str, data: Path | None = None) -> subprocess.CompletedProcess[str]:
     command = [*netns.prefix(node.namespace), str(program), *words, "--listen", node.base, "--api-key", KEY, "--data-dir", str(data or node.data)]
-    return subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=600)
+    return subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=600, check=False)
 
 
 def runs(node: LocalNode) -> str:
@@ -70,7 +71,7 @@ class Load:
         self.done = threading.Event()
         self.threads = [threading.Thread(target=self.ask, args=(node,)) for node in nodes]
 
-    def __enter__(self) -> "Load":
+    def __enter__(self) -> Self:
         for thread in self.threads:
             thread.start()
         return self
@@ -84,7 +85,7 @@ class Load:
         while not self.done.wait(0.15):
             try:
                 text = node.fetch("/v1/chat/completions", CHAT)
-            except (Exception, SystemExit) as e:
+            except (Exception, SystemExit) as e:  # noqa: BLE001 - any failure is a lost request
                 text = repr(e)
             if '"finish_reason":"length"' in text and text.endswith("[DONE]\n\n"):
                 self.answered[node.name] += 1

@@ -5,6 +5,9 @@
 
 desk and attic have one core each, and hold one model at a time. Two people chat at once, and then one
 uses both models in turn. nas has neither model, so its gain must be zero. It needs an idle machine.
+
+Cores of one host share its caches and memory bus, so one is slower while the other works; machines
+are not. Two more nodes therefore use all idle CPU time on both days, which keeps that load constant.
 """
 
 import argparse
@@ -12,6 +15,7 @@ import os
 import shutil
 import subprocess
 import tempfile
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
@@ -49,6 +53,16 @@ def play_day(entry: LocalNode, model: str, other: str) -> float:
     return waited + sum(converse(entry, name, f"Cat {turn}", 1) for turn, name in enumerate((other, model) * 2))
 
 
+def use_idle_time(node: LocalNode, model: str, started: threading.Semaphore, done: threading.Event) -> None:
+    os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))  # for this thread, and the node that it starts
+    node.start()
+    started.release()
+    while not done.is_set():
+        messages = [{"role": "user", "content": "\n".join(inventory(str(time.time()), 8))}]
+        node.call("/v1/chat/completions", {"model": model, "messages": messages, "max_tokens": 48, "ignore_eos": True})
+    node.stop()
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--node", required=True, type=os.path.abspath)
@@ -69,6 +83,13 @@ def main() -> None:
         alone = add("without", "desk", both)
         alone.start()
         alone.wait("the model is measured", lambda s: s["models"] and s["models"][0]["rates"].get("measured"), 2 * LIMIT)
+        fillers = [add("idle", name, [*both, "--self-bench", "off"]) for name in ("one", "two")]
+        pool = stack.enter_context(ThreadPoolExecutor())
+        started = threading.Semaphore(0)
+        done = threading.Event()
+        stack.callback(done.set)
+        filling = [pool.submit(use_idle_time, node, args.model.stem, started, done) for node in fillers]
+        assert all(started.acquire(timeout=LIMIT) for _ in fillers), "the nodes for idle time did not start"
         without = play_day(alone, args.model.stem, args.other.stem)
         alone.stop()
 
@@ -80,6 +101,9 @@ def main() -> None:
         assemble(nodes)
         time.sleep(3)  # until the files' digests are known
         measured = without - play_day(desk, args.model.stem, args.other.stem)
+        done.set()
+        for future in filling:
+            future.result(LIMIT)
 
         gains = {group["name"]: group for group in desk.call("/admin/usage")["nodes"]}
         status = [args.node, "status", "--listen", desk.base, "--data-dir", str(desk.data)]
