@@ -209,7 +209,7 @@ func TestHistoryOfADay(t *testing.T) {
 				t.Errorf("%s has a prompt or a key: %v", file, err)
 			}
 		}
-		if len(files) != 3 {
+		if len(files) != 4 { // habits, recent requests, the trace and totals
 			t.Errorf("files: %q", files)
 		}
 	})
