@@ -509,12 +509,12 @@ func TestDropAndClose(t *testing.T) {
 		b.Drop(a.cfg.Self)
 		_, err := s.Read(make([]byte, 1))
 		var lost *PeerLostError
-		if !errors.As(err, &lost) || !strings.Contains(lost.Why, "no longer a member") {
+		if !errors.As(err, &lost) || !strings.Contains(lost.Why, "has left the cluster") {
 			t.Errorf("dropped by the peer: %v", err)
 		}
 		s = serving()
 		a.Drop(b.cfg.Self)
-		if _, err := s.Read(make([]byte, 1)); !errors.As(err, &lost) || !strings.Contains(lost.Why, "no longer a member") {
+		if _, err := s.Read(make([]byte, 1)); !errors.As(err, &lost) || !strings.Contains(lost.Why, "has left the cluster") {
 			t.Errorf("dropped here: %v", err)
 		}
 		s = serving()
