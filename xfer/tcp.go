@@ -10,6 +10,7 @@ import (
 	"log"
 	"net"
 	"runtime"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -167,6 +168,21 @@ type tcpStream struct{ *yamux.Stream }
 
 func (s tcpStream) id() uint64        { return uint64(s.StreamID()) }
 func (s tcpStream) closeWrite() error { return s.Close() }
+
+// frameBodyMax lets a frame go out in one write of records. yamux locks a stream while it receives
+// a body, so a frame that arrives in parts delays the reader's deadline and cancellation.
+const frameBodyMax = recordsRoom - 16<<10
+
+func (s tcpStream) Write(p []byte) (written int, err error) {
+	for part := range slices.Chunk(p, frameBodyMax) {
+		n, err := s.Stream.Write(part)
+		written += n
+		if err != nil {
+			return written, err
+		}
+	}
+	return written, nil
+}
 
 // stopRead has nothing to do: what comes stays within the window of the stream
 // until the peer has closed its side, too.

@@ -140,7 +140,9 @@ func (c *conn) Write(b []byte) (written int, err error) {
 			to.reset = true
 			return len(b), nil
 		}
-		if size := min(len(b)-written, window-to.unread); size > 0 {
+		// A write that fits the window arrives whole. A reader may hold a mutex until the rest of a
+		// frame has arrived, as yamux does, and virtual time cannot pass while another waits for it.
+		if size := min(len(b)-written, window); size > 0 && size <= window-to.unread {
 			to.inbox = append(to.inbox, segment{slices.Clone(b[written : written+size]), h.transmit(to.owner.host, size)})
 			to.unread += size
 			written += size
