@@ -108,7 +108,7 @@ func (c *cluster) pinWhole(m *clusterModel, pin Pin, stay bool) (lacks int, why 
 	var refusals []string
 	lacks = wanted
 	for _, n := range c.sites(pin.allows) {
-		p := n.placement(m, PlacedPin)
+		p := c.besidePins(n, m)
 		if c.plan.On(n.ID, m.digest) != nil {
 			lacks--
 		} else if refusal := c.refusal(n, m, p); refusal != "" {
@@ -143,6 +143,26 @@ func (c *cluster) pinWhole(m *clusterModel, pin Pin, stay bool) (lacks int, why 
 		refusals = []string{"there are no more nodes"}
 	}
 	return lacks, fmt.Sprintf("only %d of %d replicas fit: %s", wanted-lacks, wanted, strings.Join(refusals, "; "))
+}
+
+// besidePins is a pin on a node. If other pins fill the GPU, a small model counts as running on the
+// CPU, as the node would run it: when that costs a turn less than reloading one of them.
+func (c *cluster) besidePins(n *site, m *clusterModel) Placement {
+	p := n.placement(m, PlacedPin)
+	if p.GPUBytes <= max(0, n.unpinned.GPU) {
+		return p
+	}
+	var reloadMs []float64
+	for _, other := range c.plan.Placements {
+		if other.Node == n.ID && other.GPUBytes > 0 {
+			measured := cmp.Or(n.file(other.Digest), &ClusterFile{}).LoadMs
+			reloadMs = append(reloadMs, capacity.LoadMs(measured, other.HostBytes+other.GPUBytes))
+		}
+	}
+	if len(reloadMs) > 0 && capacity.OffloadMs(m.size) < slices.Min(reloadMs) {
+		return p.offGPU()
+	}
+	return p
 }
 
 // refusal says why a node cannot take a pin, or is empty.

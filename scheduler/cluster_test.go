@@ -162,6 +162,24 @@ func TestPinOnACPUNeedsNoBuffersOfAGPU(t *testing.T) {
 	}
 }
 
+func TestOnlyASmallPinRunsOnTheCPUBesideAnother(t *testing.T) {
+	for size, want := range map[int64]member.ID{300 << 20: "server", 8 * gib: "sleeper"} {
+		large := scheduler.ClusterFile{Name: "large", Digest: "large", Size: 20 * gib, GPUBytes: 20 * gib}
+		other := scheduler.ClusterFile{Name: "other", Digest: "other", Size: size, GPUBytes: size}
+		memory := scheduler.Memory{HostBytes: 32 * gib, GPUBytes: 20 * gib}
+		plan := scheduler.PlanCluster(scheduler.ClusterInput{
+			Pins: []scheduler.Pin{{Model: "large", Digest: "large"}, {Model: "other", Digest: "other"}},
+			Nodes: []scheduler.ClusterNode{
+				{ID: "server", Disk: 64 * gib, Memory: memory, Files: []scheduler.ClusterFile{large}},
+				{ID: "sleeper", MaySleep: true, Memory: memory, Files: []scheduler.ClusterFile{other}},
+			},
+		})
+		if plan.On("server", "large") == nil || plan.On(want, "other") == nil {
+			t.Errorf("a pin of %d bytes should be on the %s: %+v", size, want, plan.Placements)
+		}
+	}
+}
+
 func TestPinsThatDoNotFit(t *testing.T) {
 	both := []member.ID{"a", "b"}
 	for want, pins := range map[string][]scheduler.Pin{
