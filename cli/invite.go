@@ -130,19 +130,23 @@ func (a *app) joinCommand() *cobra.Command {
 			if os.Geteuid() == 0 && lookup(a.env.Environ, "SUDO_USER") != "" { // the data directory is root's
 				program = "sudo " + program
 			}
-			start, service := "", " service install --join "+address
+			var start string
 			for _, flag := range [][2]string{{"--data-dir", strings.Join(a.flags["data-dir"], "")}, {"--config", a.configFile}} {
 				if flag[1] != "" {
 					start += " " + flag[0] + " " + flag[1]
 				}
 			}
-			if os.Geteuid() == 0 && engines.store.DataDir != c.DataDir { // root's service has its own data directory
+			service := " service install" + start
+			if os.Geteuid() == 0 { // the system's service does not inherit stored settings
+				service = " service install --join " + address
+			}
+			if os.Geteuid() == 0 && engines.store.DataDir != c.DataDir { // and has its own data directory
 				service += " --secret-file " + filepath.Join(c.DataDir, "secret")
 			}
 			if asJSON {
 				return printJSON(a.env.Out, map[string]string{"join": address, "data_dir": c.DataDir, "engine": install.Current(c.DataDir)})
 			}
-			return line("the invitation was accepted; the cluster secret is in %s\n  to start the node:       %s\n  to run it as a service:  %s  (stop the node first)",
+			return line("the invitation was accepted; the cluster secret is in %s\nwhenever the node is not running, one of these starts it:\n  in a terminal:  %s\n  as a service:   %s",
 				c.DataDir, program+start, program+service)(a.env.Out)
 		}}
 	cmd.Flags().StringVar(&target, "install-to", "", "also copy this program to a file")

@@ -50,7 +50,11 @@ func (a *app) logsCommand() *cobra.Command {
 			}
 			a.printLog(shown, wanted)
 			if len(shown) == 0 {
-				fmt.Fprintf(a.env.Err, "%s has no such lines in its log; `tandem logs NODE` reads another machine's\n", source.target.subject())
+				hint := "; `tandem logs NODE` reads another machine's"
+				if len(args) > 0 {
+					hint = ""
+				}
+				fmt.Fprintf(a.env.Err, "%s has no such lines in its log%s\n", source.target.subject(), hint)
 			}
 			if follow {
 				a.followLog(cmd.Context(), source, all, wanted)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"net"
 	"slices"
 	"sync"
@@ -97,11 +98,44 @@ func (c calm) WithGroup(name string) slog.Handler {
 
 // raftSink takes raft's lines. Its steps are details here: what people should know,
 // such as who leads, this package says itself.
-type raftSink struct{ logger *slog.Logger }
+type raftSink struct {
+	logger  *slog.Logger
+	outages *outages
+}
+
+// outageGrace is how long a peer may be unreachable before that is logged. A restart takes less,
+// and Raft retries more often.
+const outageGrace = 30 * time.Second
+
+// outages tracks since when Raft has been failing to reach each peer.
+type outages struct {
+	mu     sync.Mutex
+	byPeer map[string]outage
+}
+
+type outage struct{ first, last time.Time }
+
+// isBrief records a line, and reports whether it is about a peer whose outage has only begun.
+func (o *outages) isBrief(args []any, now time.Time) bool {
+	if len(args) < 2 || args[0] != "peer" && args[0] != "target" {
+		return false
+	}
+	peer := fmt.Sprint(args[1])
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	maps.DeleteFunc(o.byPeer, func(_ string, known outage) bool { return now.Sub(known.last) > outageGrace })
+	current, known := o.byPeer[peer]
+	if !known {
+		current.first = now
+	}
+	current.last = now
+	o.byPeer[peer] = current
+	return now.Sub(current.first) < outageGrace
+}
 
 func raftLogger(logger *slog.Logger) hclog.Logger {
 	l := hclog.NewInterceptLogger(&hclog.LoggerOptions{Name: "raft", Level: hclog.Off, Output: io.Discard})
-	l.RegisterSink(raftSink{newCalm(logger.Handler())})
+	l.RegisterSink(raftSink{newCalm(logger.Handler()), &outages{byPeer: map[string]outage{}}})
 	return l
 }
 
@@ -114,7 +148,7 @@ var raftOrdinary = []string{"failed to get log", "failed to decode incoming comm
 // Accept is called for each line.
 func (s raftSink) Accept(_ string, level hclog.Level, msg string, args ...any) {
 	to, ok := raftLevels[level]
-	if slices.Contains(raftOrdinary, msg) || slices.ContainsFunc(args, isAbsence) {
+	if slices.Contains(raftOrdinary, msg) || slices.ContainsFunc(args, isAbsence) || level == hclog.Error && s.outages.isBrief(args, time.Now()) {
 		to = slog.LevelDebug
 	}
 	if !ok || !s.logger.Enabled(context.Background(), to) {

@@ -312,7 +312,8 @@ func TestLogIsCalm(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
 		l := raftLogger(slog.New(slog.NewTextHandler(&out, nil)))
-		for range 600 {
+		l.Error("failed to appendEntries to", "peer", "restarted", "error", "gone")
+		for range 900 { // the first 30 s are not logged
 			l.Error("failed to heartbeat to", "peer", "x", "error", "gone")
 			l.Warn("something")
 			l.Error("failed to get log", "index", 1, "error", "log not found")

@@ -107,7 +107,7 @@ def run(program: Path, engine: Path, work: Path, cleanup: ExitStack) -> None:
     process = attic.joins("the printed line, on an empty machine", line, desk)
     assert installed.read_bytes() == program.read_bytes() and [*installed.parent.iterdir()] == [installed]
     assert "installed the custom engine from the inviting node" in attic.log.read_text(), attic.log.read_text()
-    assert f"'{installed}' service install --join {address}" in attic.log.read_text(), attic.log.read_text()
+    assert f"'{installed}' service install\n" in attic.log.read_text(), attic.log.read_text()
     assert (data / "secret").read_text().strip() == secret and (data / "secret").stat().st_mode & 0o077 == 0
     stop(process, attic.log)
     await_peer(desk, LocalNode(program, work, "attic"), "left")
@@ -168,7 +168,7 @@ def run(program: Path, engine: Path, work: Path, cleanup: ExitStack) -> None:
     cellar.env["SUDO_USER"] = "owner"
     process = cellar.joins("root, with wget, shasum and a release file", for_root["shell"] + " --engine embedded", desk)
     assert f"sudo /usr/local/bin/tandem service install --join {address} --secret-file" in cellar.log.read_text(), cellar.log.read_text()
-    assert "running build" not in cellar.log.read_text()
+    assert "that the other machine runs" not in cellar.log.read_text()
     stop(process, cellar.log)
     if pwsh:
         (games.home / "Programs/tandem/tandem-new.exe").touch(0o755)  # the download keeps the mode, which Linux needs

@@ -383,7 +383,7 @@ func (d *doctor) cluster() {
 
 func votersText(n int) string {
 	if n == 1 {
-		return "this node is the only voter"
+		return "this node is the only voter, so changes need it to be on"
 	}
 	return strconv.Itoa(n) + " voters"
 }

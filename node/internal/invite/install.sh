@@ -30,7 +30,11 @@ for offer in @PROGRAMS@; do
 $offer
 EOF
   [ "$offered" = "$platform" ] || continue
-  echo "downloading tandem ($build build)"
+  if [ "$build" = running ]; then
+    echo "downloading the tandem that the other machine runs"
+  else
+    echo "downloading tandem for $build"
+  fi
   get "$u/$build" | head -c $((size + 1)) >"$new"
   case $({ sha256sum || shasum -a 256; } <"$new" 2>/dev/null) in
     "$digest"*) ;;
