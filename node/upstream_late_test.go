@@ -1,104 +1,35 @@
 package node_test
 
 import (
-	"context"
-	"encoding/json"
 	"fmt"
-	"io"
 	"net/http"
-	"net/http/httptest"
+	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"tandem/internal/household"
-	"tandem/internal/sockets"
 	"tandem/node"
 	"tandem/node/engine/enginetest"
 )
 
-// timedServer is an OpenAI-compatible server without timings or a cache. It prefills one prompt at a
-// time, in the order of arrival.
-type timedServer struct {
-	url     string
-	prefill chan struct{}
-
-	mu        sync.Mutex
-	rate      float64       // prompt tokens/s
-	tokenTime time.Duration // between tokens
-	load      time.Duration // before the next request
-	probes    int
-}
-
-func startTimed(t *testing.T, h *household.House, rate float64, tokenTime time.Duration) *timedServer {
-	s := &timedServer{prefill: make(chan struct{}, 1), rate: rate, tokenTime: tokenTime}
-	mux := http.NewServeMux()
-	mux.HandleFunc("GET /v1/models", func(w http.ResponseWriter, _ *http.Request) {
-		_, _ = io.WriteString(w, `{"object":"list","data":[{"id":"m","owned_by":"someone"}]}`)
-	})
-	mux.HandleFunc("POST /v1/chat/completions", s.chat)
-	listener, err := sockets.Listen(h.NewHost().NewProcess(), ":8000")
-	if err != nil {
-		t.Fatal(err)
-	}
-	server := &httptest.Server{Listener: listener, Config: &http.Server{Handler: mux}}
-	server.Start()
-	t.Cleanup(server.Close)
-	s.url = server.URL
-	return s
-}
-
-func (s *timedServer) change(do func()) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	do()
-}
-
-func waitOrLeave(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-}
-
-func (s *timedServer) chat(w http.ResponseWriter, r *http.Request) {
-	var body struct {
-		Messages  []struct{ Content string }
-		MaxTokens int `json:"max_tokens"`
-	}
-	_ = json.NewDecoder(r.Body).Decode(&body)
-	tokens := len(body.Messages[0].Content) / 4
-	var first, each time.Duration
-	s.change(func() {
-		first, each, s.load = s.load+time.Duration(float64(tokens)/s.rate*float64(time.Second)), s.tokenTime, 0
-		if !strings.HasPrefix(body.Messages[0].Content, "#") {
-			s.probes++
-		}
-	})
-	s.prefill <- struct{}{}
-	waitOrLeave(r.Context(), first)
-	<-s.prefill
-	for range body.MaxTokens {
-		_, _ = io.WriteString(w, "data: {\"choices\":[{\"delta\":{\"content\":\"word \"}}]}\n\n")
-		_ = http.NewResponseController(w).Flush()
-		waitOrLeave(r.Context(), each)
-	}
-	fmt.Fprintf(w, "data: {\"choices\":[{\"delta\":{},\"finish_reason\":\"length\"}],\"usage\":{\"prompt_tokens\":%d,\"completion_tokens\":%d}}\n\n", tokens, body.MaxTokens)
+// startTimed starts a server without timings or a cache.
+func startTimed(h *household.House) *household.Upstream {
+	return h.StartUpstream(household.UpstreamSpec{PrefillRate: 1000, TokenTime: 20 * time.Millisecond})
 }
 
 // replicaHouse is a node with two servers as the model "shared", and a second node without any.
 type replicaHouse struct {
 	t           *testing.T
 	owner, peer *household.Machine
-	a, b        *timedServer
+	a, b        *household.Upstream
 	prompts     int
 }
 
 func startReplicas(t *testing.T, h *household.House, flags string) *replicaHouse {
-	r := &replicaHouse{t: t, a: startTimed(t, h, 1000, 20*time.Millisecond), b: startTimed(t, h, 1000, 20*time.Millisecond)}
+	r := &replicaHouse{t: t, a: startTimed(h), b: startTimed(h)}
 	flags += " " + lateKeys
-	nodes := startMachines(h, tinySpec(h, says("native"), fmt.Sprintf("--upstream a=%s --upstream b=%s --upstream-replica a=shared --upstream-replica b=shared %s", r.a.url, r.b.url, flags)),
+	nodes := startMachines(h, tinySpec(h, says("native"), fmt.Sprintf("--upstream a=%s --upstream b=%s --upstream-replica a=shared --upstream-replica b=shared %s", r.a.URL, r.b.URL, flags)),
 		tinySpec(h, says("native"), flags))
 	r.owner, r.peer = nodes[0], nodes[1]
 	untilUpstreams(r.peer, true, true)
@@ -169,8 +100,8 @@ func TestStatusCountsHeldRequests(t *testing.T) {
 
 func TestStatusCountsRequestsHeldForOwnEngines(t *testing.T) {
 	household.Run(t, func(t *testing.T, h *household.House) {
-		server := startTimed(t, h, 1000, 20*time.Millisecond)
-		flags := fmt.Sprintf("--upstream a=%s --upstream-replica a=tiny --parallel 1 --ctx 8192 %s", server.url, lateKeys)
+		server := startTimed(h)
+		flags := fmt.Sprintf("--upstream a=%s --upstream-replica a=tiny --parallel 1 --ctx 8192 %s", server.URL, lateKeys)
 		n := startMachines(h, tinySpec(h, enginetest.Options{StepTime: 20 * time.Millisecond}, flags))[0]
 		untilUpstreams(n, true)
 		time.Sleep(time.Minute) // for the self-benchmark
@@ -268,7 +199,7 @@ func TestLoadOfAnUpstreamIsNotPrefill(t *testing.T) {
 	household.Run(t, func(t *testing.T, h *household.House) {
 		r := startReplicas(t, h, "")
 		rate := func() float64 { return r.owner.Status(t.Context()).(node.Status).Upstreams[0].Models[0].PrefillRate }
-		r.a.change(func() { r.a.rate, r.a.load = 5000, 20*time.Second })
+		r.a.Change(func(s *household.UpstreamSpec) { s.PrefillRate, s.LoadTime = 5000, 20*time.Second })
 		r.send(r.owner, "batch", "a/m", 400, 4).wait(t)
 		if rate() != 0 {
 			t.Errorf("after a cold start, the status shows %g tokens/s", rate())
@@ -278,7 +209,7 @@ func TestLoadOfAnUpstreamIsNotPrefill(t *testing.T) {
 			t.Errorf("the fast server got %d of 20 requests", got)
 		}
 		time.Sleep(time.Hour)
-		r.a.change(func() { r.a.load = 20 * time.Second })
+		r.a.Change(func(s *household.UpstreamSpec) { s.LoadTime = 20 * time.Second })
 		r.send(r.owner, "batch", "shared", 400, 4).wait(t)
 		if rate() < 4000 {
 			t.Errorf("after another load, the status shows %g tokens/s", rate())
@@ -289,17 +220,16 @@ func TestLoadOfAnUpstreamIsNotPrefill(t *testing.T) {
 func TestSlowUpstreamIsMeasuredAgain(t *testing.T) {
 	household.Run(t, func(t *testing.T, h *household.House) {
 		r := startReplicas(t, h, "")
-		r.a.change(func() { r.a.rate, r.a.tokenTime = 100, 200*time.Millisecond })
+		r.a.Change(func(s *household.UpstreamSpec) { s.PrefillRate, s.TokenTime = 100, 200*time.Millisecond })
 		r.measureBoth()
 		if got := r.shareOfA(r.peer, 100, 5*time.Second); got != 0 {
 			t.Errorf("the slow server got %d of 20 requests", got)
 		}
-		r.a.change(func() {
-			if r.a.probes < 2 || r.a.probes > 8 {
-				t.Errorf("%d requests probed it in ten minutes", r.a.probes)
-			}
-			r.a.rate, r.a.tokenTime = 5000, 4*time.Millisecond
-		})
+		probes := slices.DeleteFunc(r.a.Received(), func(prompt string) bool { return strings.HasPrefix(prompt, "#") })
+		if len(probes) < 2 || len(probes) > 8 {
+			t.Errorf("%d requests probed it in ten minutes", len(probes))
+		}
+		r.a.Change(func(s *household.UpstreamSpec) { s.PrefillRate, s.TokenTime = 5000, 4*time.Millisecond })
 		if got := r.shareOfA(r.peer, 100, 5*time.Second); got != 20 {
 			t.Errorf("the server has recovered, and got %d of 20 requests", got)
 		}

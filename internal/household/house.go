@@ -30,10 +30,11 @@ type House struct {
 	registry *registry
 	timeline *timeline
 
-	mu       sync.Mutex
-	machines []*Machine
-	hosts    int
-	secret   string
+	mu        sync.Mutex
+	machines  []*Machine
+	upstreams []*Upstream
+	hosts     int
+	secret    string
 }
 
 func newHouse(t *testing.T, tl *timeline) *House {
@@ -150,5 +151,8 @@ func (h *House) close() {
 		stopping.Go(m.close)
 	}
 	stopping.Wait()
+	for _, u := range h.upstreams {
+		u.close()
+	}
 	h.registry.close()
 }

@@ -19,6 +19,12 @@ func (w *world) do(s Step) {
 		if entry := w.entry(n); entry != nil {
 			w.pending.Go(func() { w.askAlias(entry, w.alias(s), s.Value) })
 		}
+	case AskUpstreams, AbandonUpstreams:
+		if entry := w.entry(n); entry != nil {
+			w.pending.Go(func() { w.askUpstreams(entry, s.Value, s.Do == AbandonUpstreams) })
+		}
+	case UnplugUpstream, FailUpstream, MendUpstream:
+		w.changeUpstream(s.Upstream, s.Do)
 	case Kill, CutPower, Shutdown, Start, Reinstall:
 		w.changeProcess(n, s.Do)
 	case Freeze, Thaw, Unplug, SlowLink, MendLink, FillDisk, FreeDisk, SetClock, Suspend, Resume:
@@ -157,6 +163,11 @@ func (w *world) heal() {
 			if w.has(n, begin) {
 				w.do(Step{Do: end, Node: n.plan.Name})
 			}
+		}
+	}
+	for _, u := range w.upstreams {
+		if u.broken {
+			w.changeUpstream(u.plan.Name, MendUpstream)
 		}
 	}
 	w.introduceNewcomers()

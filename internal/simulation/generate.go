@@ -72,6 +72,7 @@ func Generate(seed uint64, episodes int) Scenario {
 	if g.stories {
 		g.addLatecomers()
 	}
+	g.addUpstreams(seed)
 	slices.SortStableFunc(g.events, func(a, b event) int { return cmp.Compare(a.at, b.at) })
 	var last int64
 	for _, e := range g.events {

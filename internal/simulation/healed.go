@@ -32,6 +32,7 @@ func (w *world) checkHealed() {
 	w.rush()
 	w.checkLoadsStop(unloaded)
 	w.checkAliases()
+	w.checkUpstreams()
 	w.checkSleep()
 	for _, n := range w.nodes {
 		n.Resume()
@@ -306,6 +307,13 @@ func (w *world) checkRest() {
 	for _, n := range w.nodes {
 		s := n.status()
 		held := s.Requests.Running + s.Requests.Queued + s.OpenStreams + s.KV.BlocksHeld + s.Reservations
+		for _, u := range s.Upstreams {
+			for _, m := range u.Models {
+				if m.Running+m.Queued > 0 {
+					w.violate(NothingIsLeftOver, "%s counts %d running and %d queued requests on %s", n.plan.Name, m.Running, m.Queued, u.Name)
+				}
+			}
+		}
 		if held > 0 {
 			w.violate(NothingIsLeftOver, "%s has requests %+v, %d streams, %d blocks in use and %d reservations",
 				n.plan.Name, s.Requests, s.OpenStreams, s.KV.BlocksHeld, s.Reservations)

@@ -12,11 +12,12 @@ import (
 // Scenario is a household and what happens to it. It repeats the schedule of a run, but not the
 // interleaving of its goroutines.
 type Scenario struct {
-	Keys     bool      `json:"keys,omitempty"` // the API needs a key
-	Machines []Machine `json:"machines"`       // the first one never sleeps by itself
-	Models   []Model   `json:"models"`
-	Habits   []Habit   `json:"habits,omitempty"`
-	Steps    []Step    `json:"steps"`
+	Keys      bool       `json:"keys,omitempty"` // the API needs a key
+	Machines  []Machine  `json:"machines"`       // the first one never sleeps by itself
+	Models    []Model    `json:"models"`
+	Upstreams []Upstream `json:"upstreams,omitempty"`
+	Habits    []Habit    `json:"habits,omitempty"`
+	Steps     []Step     `json:"steps"`
 }
 
 // Machine is one computer. Sizes are scaled down: see layerMiB.
@@ -43,6 +44,15 @@ type Model struct {
 	On       []string `json:"on"`                 // the machines that pull it at the beginning
 }
 
+// Upstream is another inference server. All are replicas of one model.
+type Upstream struct {
+	Name        string  `json:"name"`
+	On          string  `json:"on"` // the machine whose node forwards to it
+	PrefillRate float64 `json:"prefill_rate"`
+	TokenMs     int     `json:"token_ms"`
+	VLLM        bool    `json:"vllm,omitempty"` // it can continue another's response
+}
+
 // Step is one event.
 type Step struct {
 	AfterMs  int64  `json:"after_ms"` // since the step before
@@ -51,7 +61,8 @@ type Step struct {
 	Model    string `json:"model,omitempty"`
 	Fallback string `json:"fallback,omitempty"` // with Model, the list of an alias
 	From     string `json:"from,omitempty"`     // the machine that is cloned
-	Value    int64  `json:"value,omitempty"`    // see the Action
+	Upstream string `json:"upstream,omitempty"`
+	Value    int64  `json:"value,omitempty"` // see the Action
 }
 
 // Action is what a Step does. One that is not possible when its time comes is skipped.
@@ -62,9 +73,21 @@ const (
 	Ask      Action = "ask"
 	Abandon  Action = "abandon" // the client leaves early
 	AskAlias Action = "ask-alias"
+
+	AskUpstreams     Action = "ask-upstreams"
+	AbandonUpstreams Action = "abandon-upstreams"
 )
 
-func (a Action) isRequest() bool { return a == Ask || a == Abandon || a == AskAlias }
+func (a Action) isRequest() bool {
+	return a == Ask || a == Abandon || a == AskAlias || a == AskUpstreams || a == AbandonUpstreams
+}
+
+// Faults of upstreams, and their end.
+const (
+	UnplugUpstream Action = "unplug-upstream"
+	FailUpstream   Action = "fail-upstream" // it answers with 500
+	MendUpstream   Action = "mend-upstream"
+)
 
 // Faults of machines, and their ends.
 const (
@@ -137,7 +160,8 @@ func Parse(data []byte) (s Scenario, err error) {
 
 // String is the JSON that Parse reads, with one line for each machine, model and step.
 func (s Scenario) String() string {
-	return fmt.Sprintf("{\n\"keys\": %v,\n\"machines\": %s,\n\"models\": %s,\n\"habits\": %s,\n\"steps\": %s\n}\n", s.Keys, lines(s.Machines), lines(s.Models), lines(s.Habits), lines(s.Steps))
+	return fmt.Sprintf("{\n\"keys\": %v,\n\"machines\": %s,\n\"models\": %s,\n\"upstreams\": %s,\n\"habits\": %s,\n\"steps\": %s\n}\n",
+		s.Keys, lines(s.Machines), lines(s.Models), lines(s.Upstreams), lines(s.Habits), lines(s.Steps))
 }
 
 func lines[T any](items []T) string {

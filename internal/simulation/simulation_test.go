@@ -19,11 +19,12 @@ import (
 )
 
 var (
-	firstSeed = flag.Uint64("first", 1, "the first seed")
-	seeds     = flag.Int("seeds", 0, "how many seeds to run; 0: as many as seven simulated hours take")
-	episodes  = flag.Int("episodes", 10, "faults and commands in a schedule; with fewer, a run covers more households")
-	machines  = flag.Int("machines", 8, "skip households with more machines, which take much longer")
-	onlyDisks = flag.Bool("disks", false, "skip households in which no disk is copied or replaced")
+	firstSeed     = flag.Uint64("first", 1, "the first seed")
+	seeds         = flag.Int("seeds", 0, "how many seeds to run; 0: as many as seven simulated hours take")
+	episodes      = flag.Int("episodes", 10, "faults and commands in a schedule; with fewer, a run covers more households")
+	machines      = flag.Int("machines", 8, "skip households with more machines, which take much longer")
+	onlyDisks     = flag.Bool("disks", false, "skip households in which no disk is copied or replaced")
+	onlyUpstreams = flag.Bool("upstreams", false, "skip households without upstreams")
 )
 
 // TestMain saves CPU time: nodes mostly hand work to each other, which a second processor only
@@ -64,7 +65,7 @@ func TestSeeds(t *testing.T) {
 	}
 	for seed := *firstSeed; !enough(); seed++ {
 		s := Generate(seed, *episodes)
-		if len(s.Machines) > max(*machines, 2) || *onlyDisks && !hasStories(seed) || *seeds == 0 && left[hasStories(seed)] <= 0 {
+		if len(s.Machines) > max(*machines, 2) || *onlyDisks && !hasStories(seed) || *onlyUpstreams && len(s.Upstreams) == 0 || *seeds == 0 && left[hasStories(seed)] <= 0 {
 			continue
 		}
 		households++
@@ -95,7 +96,7 @@ func TestSeeds(t *testing.T) {
 		return
 	}
 	for _, what := range []string{answered, answeredInStages, answeredAfterMove, answeredByFirst, answeredByFallback, woken, loadsChecked, sleepChecked, keysChecked, preloaded, wokenAhead,
-		claimsChecked, revocationsChecked, keptChecked} {
+		answeredByUpstream, answeredAfterHold, claimsChecked, revocationsChecked, keptChecked} {
 		if counts[what] == 0 {
 			t.Errorf("the seeds cover too little: nothing counts as %s", what)
 		}
@@ -169,7 +170,8 @@ func TestASeedRepeatsItsSchedule(t *testing.T) {
 	}
 	for _, do := range []Action{Ask, Abandon, Kill, CutPower, Shutdown, Start, Reinstall, Freeze, Unplug, SlowLink, FillDisk, SetClock, Suspend,
 		Pause, Drain, SetRole, Pin, Unpin, Unload, Pull, PullAll, Update, Delete, CreateKey, DeleteKey, Rotate, SetAlias, Unalias, AskAlias,
-		Snapshot, RollBack, RestoreModels, LoseVolume, MountVolume, Clone, Import, RestartAlone, Remove, Recover, Set} {
+		Snapshot, RollBack, RestoreModels, LoseVolume, MountVolume, Clone, Import, RestartAlone, Remove, Recover, Set,
+		AskUpstreams, AbandonUpstreams, UnplugUpstream, FailUpstream, MendUpstream} {
 		if !actions[do] {
 			t.Errorf("no schedule has %s", do)
 		}

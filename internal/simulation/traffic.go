@@ -135,6 +135,14 @@ func (r response) output() (string, error) {
 	return strings.TrimSpace(text.String()), nil
 }
 
+// result is the output of any response, or why it has none.
+func (r response) result() (string, error) {
+	if !r.ok() {
+		return "", errors.New(r.String())
+	}
+	return r.output()
+}
+
 // ask sends a request and judges its outcome.
 func (w *world) ask(entry *host, m *model, seed int64, abandon bool) {
 	q, began := newQuery(seed), time.Now()
@@ -151,11 +159,7 @@ func (w *world) ask(entry *host, m *model, seed int64, abandon bool) {
 	r := w.request(entry, ownerKey, path, body)
 	w.count(string(Ask))
 	label := fmt.Sprintf("%s ask %s, for %.1f s", entry.plan.Name, m.Name, time.Since(began).Seconds())
-	var output string
-	failure := errors.New(r.String())
-	if r.ok() {
-		output, failure = r.output()
-	}
+	output, failure := r.result()
 	if failure != nil {
 		w.house.Notef("%s: %v", label, failure)
 		w.judgeFailure(entry, m, began, r, failure)

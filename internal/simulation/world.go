@@ -26,13 +26,14 @@ type Result struct {
 
 // world is a running scenario, and the truth against which its nodes are judged.
 type world struct {
-	t      *testing.T
-	house  *household.House
-	keyed  bool
-	nodes  []*host
-	models []*model
-	habits []Habit
-	began  time.Time
+	t         *testing.T
+	house     *household.House
+	keyed     bool
+	nodes     []*host
+	models    []*model
+	upstreams []*upstream
+	habits    []Habit
+	began     time.Time
 
 	commands        chan func() // the owner runs one at a time
 	commandsPending atomic.Int64
@@ -117,6 +118,7 @@ func (w *world) setUp(s Scenario) {
 	for _, m := range s.Machines {
 		n := &host{Machine: w.house.Add(w.spec(m)), plan: m, troubles: map[Action]bool{Shutdown: true}, claims: map[*model]*claim{}}
 		w.nodes = append(w.nodes, n)
+		w.startUpstreams(n, s.Upstreams)
 		if len(w.nodes) == 1 {
 			for _, h := range w.habits {
 				n.Remember(h.Model, h.Node, w.usualTime(h))
