@@ -31,7 +31,7 @@ var mayImport = map[string][]string{
 	"tandem/node/internal/loadopts":        {"tandem/kvstore/block", "tandem/node/engine"},
 	"tandem/node/internal/layout":          {},
 	"tandem/node/internal/stageplan":       uses("layout", "cluster/member node/models/gguf node/models/slice scheduler"),
-	"tandem/node/engine":                   {parts + "layout", "tandem/kvstore/block", "tandem/node/engine/draft", "tandem/node/internal/fair"},
+	"tandem/node/engine":                   {parts + "layout", "tandem/kvstore/block", "tandem/node/engine/draft", "tandem/internal/fair"},
 	"tandem/node/engine/llama":             {parts + "loadopts", "tandem/kvstore/block", "tandem/node/engine", "tandem/node/engine/internal/compute", "tandem/node/engine/internal/kernels", "tandem/node/engine/internal/loading", "tandem/node/engine/internal/sampling", "tandem/node/engine/internal/vocab", "tandem/node/engine/llama/gbnf", "tandem/node/engine/stageio", "tandem/node/models/gguf", "tandem/node/models/slice"},
 	"tandem/node/engine/llama/gbnf":        {"tandem/node/internal/gbnfparse"},
 	"tandem/node/engine/modeltest":         {},
@@ -43,7 +43,7 @@ var mayImport = map[string][]string{
 	"tandem/node/models/builtin":           {},
 	"tandem/node/models/gguf/gguftest":     {"tandem/node/models/gguf"},
 	"tandem/scheduler":                     {"tandem/cluster/member", "tandem/kvstore/block"},
-	"tandem/scheduler/sim":                 {"tandem/cluster/member", "tandem/kvstore/block", "tandem/scheduler"},
+	"tandem/scheduler/sim":                 {"tandem/cluster/member", "tandem/internal/routing", "tandem/kvstore/block", "tandem/scheduler"},
 	"tandem/webui":                         {},
 	"tandem/cluster":                       {"tandem/cluster/identity", "tandem/cluster/member", "tandem/perhost"},
 	"tandem/cluster/member":                {},
@@ -78,6 +78,8 @@ var mayImport = map[string][]string{
 	"tandem/internal/progress":             {},
 	"tandem/internal/program":              {},
 	"tandem/internal/logfile":              {},
+	"tandem/internal/routing":              uses("", "cluster/member kvstore/block scheduler"),
+	"tandem/internal/routing/routingtest":  {"tandem/scheduler"},
 	"tandem/internal/gain":                 {},
 	"tandem/internal/sockets":              {},
 	"tandem/internal/sockets/memnet":       {},
@@ -93,7 +95,7 @@ var mayImport = map[string][]string{
 	"tandem/node/engine/install":           {},
 	"tandem/node/engine/internal/compute":  {parts + "loadopts"},
 	"tandem/node/engine/internal/loading":  {parts + "loadopts", "tandem/node/engine", "tandem/node/engine/internal/compute", "tandem/node/models/gguf"},
-	"tandem/node/internal/fair":            {},
+	"tandem/internal/fair":                 {},
 	"tandem/node/engine/internal/kernels":  {},
 	"tandem/node/engine/internal/bulk":     {},
 	"tandem/node/engine/internal/thinking": {"tandem/node/engine"},
@@ -135,7 +137,7 @@ var mayImport = map[string][]string{
 	parts + "reports":        uses("contract engines event hostpower kvcache proc runner selfbench", "cluster/member kvstore/block node/engine node/models scheduler"),
 	parts + "catalog":        uses("contract datadir reports rpc runner", "cluster/member node/models node/models/builtin"),
 	parts + "wake":           uses("catalog contract hostpower mesh proc reports rpc runner", "cluster/member node/models scheduler xfer"),
-	parts + "fleet":          uses("catalog config contract datadir engines event hostpower kvcache mesh proc reports rpc runner selfbench wake", "cluster/member cluster/quorum kvstore kvstore/block kvstore/prefix node/engine node/models node/models/builtin scheduler xfer"),
+	parts + "fleet":          uses("catalog config contract datadir engines event hostpower kvcache mesh proc reports rpc runner selfbench wake", "cluster/member cluster/quorum internal/routing kvstore kvstore/block kvstore/prefix node/engine node/models node/models/builtin scheduler xfer"),
 	parts + "usage":          uses("contract datadir fleet mesh proc reports rpc telemetry", "cluster/member internal/gain node/api scheduler xfer"),
 	parts + "kvtransfer":     uses("config contract event fleet kvcache mesh proc reports rpc runner selfbench", "cluster/member kvstore kvstore/block node/engine scheduler xfer xfer/fabric xfer/shm"),
 	parts + "kvadmin":        uses("contract event fleet kvcache mesh proc rpc runner", "cluster/quorum kvstore kvstore/block node/api node/models"),
@@ -146,7 +148,7 @@ var mayImport = map[string][]string{
 	parts + "pipeline/stage": uses("kvcache mesh pipeline/group pipeline/wire proc rpc", "cluster/member node/engine scheduler xfer"),
 	parts + "pipeline/wire":  uses("", "cluster/member node/engine node/models/gguf scheduler xfer"),
 	parts + "planner":        uses("catalog contract event fleet jobs kvcache library mesh pipeline proc reports rpc runner selfbench telemetry usage", "cluster/member cluster/quorum node/engine node/models scheduler"),
-	parts + "dispatch":       uses("catalog contract event fair fleet kvcache kvtransfer library mesh planner proc prompt reports rpc runner", "cluster/member node/chat node/engine node/media node/models scheduler xfer"),
+	parts + "dispatch":       uses("catalog contract event fleet kvcache kvtransfer library mesh planner proc prompt reports rpc runner", "cluster/member internal/routing node/chat node/engine node/media node/models scheduler xfer"),
 	parts + "sleep":          uses("catalog fleet hostpower kvcache library mesh pipeline planner proc reports rpc runner usage", "cluster/member kvstore/block kvstore/prefix node/engine node/models scheduler xfer"),
 	parts + "admin":          uses("catalog config contract datadir event fleet kvadmin kvcache kvtransfer library mesh planner proc rpc runner secrets selfbench upstream", "cluster/member cluster/quorum kvstore node/api node/calc node/engine node/models node/models/builtin node/models/gguf xfer"),
 	parts + "upgrade":        uses("contract fleet mesh proc rpc runner", "cluster/member node/engine/install xfer"),
@@ -154,7 +156,7 @@ var mayImport = map[string][]string{
 	parts + "doctor":         uses("admin config datadir engines fleet kvtransfer layout library mesh proc reports runner secrets", "cluster cluster/identity cluster/member internal/certs node/engine node/engine/install node/models node/models/builtin xfer xfer/fabric"),
 
 	parts + "library/alias":   uses("catalog contract fleet mesh proc rpc", "cluster/quorum scheduler"),
-	parts + "upstream":        uses("catalog config contract event fair fleet library mesh proc rpc runner upstream/client", "cluster/member node/api node/chat node/models scheduler xfer"),
+	parts + "upstream":        uses("catalog config contract event fleet library mesh proc rpc runner upstream/client", "cluster/member internal/routing node/api node/chat node/models scheduler xfer"),
 	parts + "upstream/client": uses("contract prompt", "node/chat"),
 }
 
@@ -172,7 +174,7 @@ func uses(ofNode, others string) (paths []string) {
 }
 
 // sharedLeaves may be imported by every package.
-var sharedLeaves = uses("", "atomicfile internal/activity internal/capacity internal/chanlock internal/clip internal/habit internal/ownfiles internal/platform internal/platform/... internal/linkmodel internal/logfile internal/presence internal/program internal/progress internal/sockets internal/storedir internal/trial internal/units")
+var sharedLeaves = uses("", "atomicfile internal/activity internal/capacity internal/chanlock internal/clip internal/fair internal/habit internal/ownfiles internal/platform internal/platform/... internal/linkmodel internal/logfile internal/presence internal/program internal/progress internal/sockets internal/storedir internal/trial internal/units")
 
 // withCgo are the packages that call C.
 var withCgo = uses("", "node/engine/llama node/engine/stock node/engine/stageio node/engine/internal/compute node/engine/internal/kernels node/engine/internal/sampling node/engine/internal/vocab xfer/fabric")

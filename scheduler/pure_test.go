@@ -17,7 +17,7 @@ import (
 // a source of randomness; of time only its types are used.
 var mayUse = []string{
 	"cmp", "encoding/binary", "errors", "fmt", "io", "iter", "maps", "math", "math/bits", "slices", "strconv", "strings", "time",
-	"tandem/cluster/member", "tandem/internal/capacity", "tandem/internal/presence", "tandem/kvstore/block",
+	"tandem/cluster/member", "tandem/internal/capacity", "tandem/internal/fair", "tandem/internal/presence", "tandem/kvstore/block", "tandem/scheduler",
 }
 
 // impure are functions of these packages that look at the world or wait for it.
@@ -60,9 +60,13 @@ func impurities(name, text string) (out []error) {
 }
 
 func TestDecisionsArePure(t *testing.T) {
-	files, err := filepath.Glob("*.go")
-	if err != nil {
-		t.Fatal(err)
+	var files []string
+	for _, dir := range []string{".", "../internal/routing", "../internal/fair"} {
+		found, err := filepath.Glob(filepath.Join(dir, "*.go"))
+		if err != nil || len(found) == 0 {
+			t.Fatalf("no files in %s: %v", dir, err)
+		}
+		files = append(files, found...)
 	}
 	seen := 0
 	for _, name := range files {

@@ -6,7 +6,7 @@ import (
 	"math"
 	"slices"
 
-	"tandem/node/internal/fair"
+	"tandem/internal/fair"
 )
 
 // embedJob is one call of Embed. Its vectors belong to the owner goroutine until

@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"tandem/internal/fair"
 	"tandem/node/engine/draft"
-	"tandem/node/internal/fair"
 )
 
 // Engine runs one model. Its methods may be called from any goroutine.

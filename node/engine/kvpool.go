@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"tandem/internal/fair"
 	"tandem/node/engine/draft"
-	"tandem/node/internal/fair"
 )
 
 // With Info.KVPool, all sequences draw their rows from one budget. A request is admitted if its

@@ -3,6 +3,8 @@ package engine
 import (
 	"slices"
 	"time"
+
+	"tandem/internal/fair"
 )
 
 const (
@@ -111,7 +113,7 @@ func (e *Engine) mayYield(s *Sequence, now time.Time) bool {
 		return false
 	}
 	return now.Sub(s.caughtUp) >= max(e.config.YieldTime, s.caughtUp.Sub(s.admitted)) &&
-		s.pending()/promptPerToken+s.limit-len(s.tokens) > yieldRest && s.resumer.Resumable(s.computed)
+		s.pending()/fair.PromptPerToken+s.limit-len(s.tokens) > yieldRest && s.resumer.Resumable(s.computed)
 }
 
 // outranks reports whether a waiting sequence has a better claim to a slot than a running one:

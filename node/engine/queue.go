@@ -4,15 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"tandem/node/internal/fair"
-)
-
-// The cost of a sequence is counted in generated tokens.
-const (
-	// promptPerToken prompt tokens take about as long as one generated token.
-	promptPerToken = 16
-	// expectedTokens is assumed for a response that may be longer.
-	expectedTokens = 512
+	"tandem/internal/fair"
 )
 
 type clientKey struct{}
@@ -31,7 +23,7 @@ func clientOf(ctx context.Context) fair.Client {
 // queueLocked inserts s into the queue in the order of arrival.
 func (e *Engine) queueLocked(s *Sequence) {
 	s.state = stateQueued
-	s.ticket.Cost = s.waiting()/promptPerToken + min(s.limit-len(s.tokens), expectedTokens)
+	s.ticket.Cost = fair.Cost(s.waiting(), s.limit-len(s.tokens))
 	i := len(e.mu.queue)
 	for i > 0 && e.mu.queue[i-1].arrival > s.arrival {
 		i--

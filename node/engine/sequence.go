@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"tandem/node/internal/fair"
+	"tandem/internal/fair"
 )
 
 // Sequence is one request in the engine: queued, then running in a slot, perhaps

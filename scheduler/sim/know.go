@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/internal/routing"
 	"tandem/kvstore/block"
 	"tandem/scheduler"
 )
@@ -51,6 +52,9 @@ type knowledge struct {
 	views   []view
 	fresh   int // the node whose own figures are in shared now, or -1
 	touched []int
+
+	slots   *routing.Table    // which nodes have freed one, for reviews
+	engines []routing.Replica // all nodes
 }
 
 // view is what is known of one node.
@@ -59,6 +63,7 @@ type view struct {
 	at      time.Duration // when it was sent
 	next    load
 	nextAt  time.Duration
+	tickets []uint64    // of next
 	pending bool        // a report will be sent, or is on its way
 	role    member.Role // of the last report, as fixed
 	fixed   bool
@@ -70,10 +75,13 @@ type view struct {
 func (k *knowledge) build(s *sim) {
 	k.s, k.fresh = s, -1
 	k.views = make([]view, len(s.nodes))
+	k.slots = routing.NewTable()
 	models := make([]scheduler.Model, len(s.nodes))
 	k.shared = scheduler.State{Transfers: s.o.Transfers, Disagg: s.o.Disagg, Tuning: s.o.Tuning, Nodes: make([]scheduler.Node, len(s.nodes))}
 	for i, n := range s.nodes {
 		k.views[i] = view{steady: true, state: member.Alive, sent: -s.o.ReportEvery, role: n.role, fixed: n.fixed}
+		k.engines = append(k.engines, n.replica())
+		k.slots.SlotsReported(n.replica(), nil, true, s.clock())
 		e := &n.spec.Engine
 		m := &models[i]
 		*m = scheduler.Model{Name: modelName, Ready: true, Slots: n.spec.Slots, QueueMax: n.spec.Queue, Context: n.room * s.o.BlockTokens,
@@ -150,12 +158,12 @@ func (k *knowledge) state(n *node, e *entry) scheduler.State {
 	kept := n.gaveTo[:0]
 	for _, g := range n.gaveTo {
 		if g.to == n { // it knows what it does itself
-			n.ledger.Reported(n.id, clockAt(now).Add(1), nil)
+			n.table.Reported(n.id, clockAt(now).Add(1), nil)
 			continue
 		}
 		if v := &k.views[g.to.at]; !g.counted || g.reported != v.at {
-			n.ledger.Reported(g.to.id, clockAt(v.at-k.s.o.RTT/2), nil)
-			g.requests, g.tokens = n.ledger.Sent(g.to.id, modelName)
+			n.table.Reported(g.to.id, clockAt(v.at-k.s.o.RTT/2), nil)
+			g.requests, g.tokens = n.table.Unreported(g.to.replica())
 			g.counted, g.reported = true, v.at
 		}
 		if g.requests > 0 {
@@ -189,12 +197,11 @@ func (k *knowledge) age(i int) {
 	known.GoodAge, known.Models[0].LoadAge = age, age
 }
 
-// markTerm is as the node has it.
 func markTerm(kind scheduler.MarkKind) time.Duration {
 	if kind == scheduler.Full {
-		return time.Second
+		return routing.FullTerm
 	}
-	return 5 * time.Second
+	return routing.RefusalTerm
 }
 
 // restore takes out of the shared state what only one node knows.
@@ -227,6 +234,10 @@ func (k *knowledge) send(n *node) {
 	v := &k.views[n.at]
 	v.next, v.nextAt, v.sent = n.load(), k.s.now, k.s.now
 	v.role, v.fixed = n.tells()
+	v.tickets = nil
+	for _, t := range n.running {
+		v.tickets = append(v.tickets, uint64(t.order))
+	}
 	k.s.after(k.s.o.RTT/2, event{kind: isSeen, node: int32(n.at), epoch: n.epoch})
 }
 
@@ -237,6 +248,7 @@ func (k *knowledge) seen(n *node) {
 	v.steady = v.load == n.load() && v.role == role && v.fixed == fixed
 	v.state = member.Alive
 	k.set(n.at, v.load)
+	k.slots.SlotsReported(n.replica(), v.tickets, v.load.running+v.load.queued < n.spec.Slots, k.s.clock())
 	known := &k.shared.Nodes[n.at]
 	known.State, known.Role, known.Fixed = member.Alive, v.role, v.fixed
 	for _, e := range k.s.entries {

@@ -2,84 +2,75 @@ package sim
 
 import (
 	"slices"
-	"time"
 
 	"tandem/cluster/member"
+	"tandem/internal/fair"
+	"tandem/internal/routing"
 	"tandem/scheduler"
-)
-
-// Queued requests move to better nodes as in node/internal/dispatch, with its limits.
-const (
-	movesMax    = 3
-	reviewEvery = 100 * time.Millisecond
-	settleTime  = 400 * time.Millisecond
-	reviewedMax = 16
 )
 
 // placesLate excludes large clusters, in which reviews would take most of a run.
 func (s *sim) placesLate() bool {
-	return s.o.Policy == "cost" && len(s.nodes) > 1 && len(s.nodes) <= scheduler.NodesCompared && s.o.Forced == nil
+	return s.o.Policy == "cost" && len(s.nodes) > 1 && len(s.nodes) <= scheduler.NodesCompared && s.o.Forced == nil && !s.o.Upstreams
 }
 
 func (t *task) mayMove() bool {
-	return t.served == nil && !t.stale() && t.job.emitted == 0 && t.job.moves < movesMax
+	return t.served == nil && !t.stale() && t.job.emitted == 0 && t.job.moves < routing.MovesMax
 }
 
 // scheduleReview has a node with a queue review it after a pause.
-func (n *node) scheduleReview(pause time.Duration) {
-	if n.reviews == n.epoch || !slices.ContainsFunc(n.queue, (*task).mayMove) || !n.s.placesLate() {
+func (n *node) scheduleReview() {
+	if n.reviews == n.epoch || !n.s.placesLate() {
 		return
 	}
-	n.reviews = n.epoch
-	n.s.push(event{at: n.s.now + pause, kind: reviews, node: int32(n.at), epoch: n.epoch})
-}
-
-// stalls tells for how long each node has freed no slot, and whether another node than n has one
-// free or has just freed one.
-func (n *node) stalls() (queues []scheduler.Queue, open bool) {
-	s := n.s
-	for _, other := range s.nodes {
-		q, known := scheduler.Queue{Node: other.id}, s.known.views[other.at].load
-		if known.running+known.queued >= other.spec.Slots {
-			q.Stalled = s.now - max(other.freed, n.queuedSince)
-		}
-		queues = append(queues, q)
-		open = open || other != n && q.Stalled <= reviewEvery
+	if !slices.ContainsFunc(n.queue, (*task).mayMove) {
+		n.line = nil
+		return
 	}
-	return queues, open
+	if n.line == nil {
+		n.line = routing.NewQueued[*task](n.id, n.s.clock())
+	}
+	n.reviews = n.epoch
+	n.s.after(routing.QueuedEvery, event{kind: reviews, node: int32(n.at), epoch: n.epoch})
 }
 
 // review moves the queued requests that another node would serve sooner.
 func (n *node) review() {
 	n.reviews = 0
-	pause := reviewEvery
-	if queues, open := n.stalls(); open {
-		waiting := slices.DeleteFunc(slices.Clone(n.queue), func(t *task) bool { return !t.mayMove() })
-		for _, t := range waiting {
-			queues[n.at].Requests--
-			queues[n.at].Tokens -= t.remain
-		}
-		for _, t := range waiting[:min(len(waiting), reviewedMax)] {
-			at, tokens := n.at, t.remain
-			if to := n.better(t, queues); to != "" {
-				at, tokens, pause = placeOf(to), t.prompt, settleTime
-				n.handBack(t, to)
-			}
-			queues[at].Requests++
-			queues[at].Tokens += tokens
+	defer n.begin()
+	now, known := n.s.clock(), &n.s.known
+	if !n.line.Due(now) {
+		return
+	}
+	stalls, open := known.slots.Stalls(known.engines, n.line.Look(now), now)
+	if !open {
+		return
+	}
+	n.line.Waiters = n.line.Waiters[:0]
+	for _, t := range n.queue {
+		if t.mayMove() {
+			t.Waiter = routing.Waiter{Ticket: fair.Ticket{Cost: t.ticket.Cost}, Tokens: t.remain}
+			n.line.Add(t)
 		}
 	}
-	n.begin()
-	n.scheduleReview(pause)
+	n.line.Review(stalls, mover{n}, now)
 }
 
-func (n *node) better(t *task, queues []scheduler.Queue) member.ID {
-	s := n.s
-	r := scheduler.Request{Model: modelName, Tokens: t.prompt, BlockTokens: s.o.BlockTokens, BytesPerToken: s.o.BytesPerToken, Queues: queues,
+// mover carries out the review of a node's queue.
+type mover struct{ *node }
+
+func (m mover) Choose(t *task, ahead routing.Ahead) routing.Choice {
+	s := m.s
+	r := scheduler.Request{Model: modelName, Tokens: t.prompt, BlockTokens: s.o.BlockTokens, BytesPerToken: s.o.BytesPerToken, Queues: ahead,
 		Holdings: s.entries[t.job.entry].index.match(t.job.chain, s.clock())}
-	state := s.known.state(n, nil)
+	state := s.known.state(m.node, nil)
 	defer s.known.restore()
-	return scheduler.Move(state, r)
+	return routing.Choice{Node: scheduler.Move(state, r), Tokens: t.prompt}
+}
+
+func (m mover) CarryOut(t *task, _ routing.Action, to member.ID) bool {
+	m.handBack(t, to)
+	return true
 }
 
 // handBack returns a task to its entry node, which sends it to the named node.

@@ -3,6 +3,7 @@ package sim
 import (
 	"time"
 
+	"tandem/internal/routing"
 	"tandem/scheduler"
 )
 
@@ -74,8 +75,8 @@ func (s *sim) chooseWay(t *task) bool {
 	t.planned = t.tokensOf(x.end)
 	if fetch.Made {
 		s.result.Remote++
-		n.gave(from, fetch.Tokens)
 		t.source = &task{job: t.job, attempt: t.attempt, node: from, served: t, prompt: t.tokensOf(x.end), blocks: t.blocks[:x.end]}
+		t.source.reserved = n.gave(from, routing.Placement{Tokens: fetch.Tokens})
 		s.after(o.RTT/2, event{kind: delivers, ref: t.source})
 	} else {
 		s.result.Fetched++

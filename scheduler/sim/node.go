@@ -5,12 +5,16 @@ import (
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/internal/fair"
+	"tandem/internal/routing"
 	"tandem/scheduler"
 )
 
 // task is one attempt at a job on a node, or a prompt that a node computes for a task
 // of another one.
 type task struct {
+	routing.Waiter // during a review
+
 	job      *job
 	attempt  int
 	node     *node
@@ -18,9 +22,9 @@ type task struct {
 	prompt   int   // tokens to have before one can be drawn
 	left     int   // tokens to write
 	blocks   []uint64
-	order    int // among those that its node took
-	cost     int // in the queue
-	passedBy int // the cost of the tasks that passed it there
+	order    int                 // among those that its node took
+	ticket   fair.Ticket         // in the queue
+	reserved routing.Reservation // of a prompt for another node, in the table of that one
 
 	getting  bool      // its KV is on its way
 	source   *task     // computes the prompt for this one
@@ -77,16 +81,16 @@ type node struct {
 	room, ramRoom, diskRoom int
 	private                 int
 
-	ledger *scheduler.Ledger // what it gave to others that no report shows yet
-	gaveTo []given           // these nodes, each once
+	table  *routing.Table // of what it gave to others
+	gaveTo []given        // those of which no report shows it yet, each once
 
 	waiting []*task // for KV that is on its way
 	queue   []*task // for a slot
 	running []*task
 
-	queuedSince time.Duration // the queue has not been empty
-	freed       time.Duration // a slot, last
-	reviews     int32         // the epoch for which a review is scheduled
+	order   fair.Order
+	line    *routing.Line[*task] // nil while no queued task may move
+	reviews int32                // the epoch for which a review is scheduled
 
 	busy       bool
 	stepNumber int
@@ -98,15 +102,16 @@ type node struct {
 
 	linkOut, linkIn time.Duration // busy until
 
-	taken     int
-	toCompute int // prompt tokens that are not computed yet
-	active    int // tokens whose KV running tasks use
-	slotMs    float64
-	given     int // requests
-	served    int // prompts for others
-	computed  int64
-	written   int64
-	busyTime  time.Duration
+	taken       int
+	toCompute   int // prompt tokens that are not computed yet
+	active      int // tokens whose KV running tasks use
+	slotMs      float64
+	given       int // requests
+	served      int // prompts for others
+	computed    int64
+	written     int64
+	busyTime    time.Duration
+	prefillTime time.Duration // the part of busyTime in steps with prompts
 }
 
 func newNode(s *sim, at int) *node {
@@ -117,22 +122,40 @@ func newNode(s *sim, at int) *node {
 	}
 	n.room, n.ramRoom, n.diskRoom = spec.KVTokens/s.o.BlockTokens, spec.RAMTokens/s.o.BlockTokens, spec.DiskTokens/s.o.BlockTokens
 	n.resident, n.ram, n.disk = newTier(), newTier(), newTier()
-	n.feed, n.ledger = scheduler.NewFeed(n.origin()), scheduler.NewLedger()
+	n.feed = scheduler.NewFeed(n.origin())
+	n.table = routing.NewTable()
 	return n
 }
 
+func (n *node) replica() routing.Replica { return routing.Replica{Node: n.id, Model: modelName} }
+
 // gave notes work that this node gave to another one, or to itself.
-func (n *node) gave(to *node, tokens int) {
-	n.ledger.Gave(to.id, modelName, tokens, n.s.clock())
-	at := slices.IndexFunc(n.gaveTo, func(g given) bool { return g.to == to })
-	if at < 0 {
-		at = len(n.gaveTo)
+func (n *node) gave(to *node, p routing.Placement) routing.Reservation {
+	n.s.tickets++
+	r := to.replica().Reserve(n.s.tickets, n.s.clock())
+	n.table.Placed(r, p)
+	if !n.recount(to.id) && !n.s.o.Upstreams {
 		n.gaveTo = append(n.gaveTo, given{to: to})
 	}
-	n.gaveTo[at].counted = false
+	return r
 }
 
-// given is what a node gave to another one, as its ledger said when it was counted last:
+// release notes the end of such work.
+func (n *node) release(r routing.Reservation) {
+	n.table.Ended(r, n.s.clock())
+	n.recount(r.Node)
+}
+
+// recount outdates the entry of gaveTo for a node, and reports whether there is one.
+func (n *node) recount(to member.ID) bool {
+	at := slices.IndexFunc(n.gaveTo, func(g given) bool { return g.to.id == to })
+	if at >= 0 {
+		n.gaveTo[at].counted = false
+	}
+	return at >= 0
+}
+
+// given is what a node gave to another one, as its table said when it was counted last:
 // it must be counted again when more was given, or when a report has come.
 type given struct {
 	to               *node
@@ -212,7 +235,7 @@ func (n *node) begin() {
 		return
 	}
 	n.admit()
-	n.scheduleReview(reviewEvery)
+	n.scheduleReview()
 	if n.busy {
 		n.interrupt()
 		return
@@ -301,6 +324,9 @@ func (n *node) interrupt() {
 func (n *node) stepEnds() {
 	n.busy = false
 	n.busyTime += n.s.now - n.stepBegan
+	if len(n.pieces) > 0 {
+		n.prefillTime += n.s.now - n.stepBegan
+	}
 	for _, t := range n.decoding {
 		if !t.gone {
 			n.write(t, n.stepCount)
@@ -524,7 +550,6 @@ func (n *node) end(t *task) {
 		n.slotMs = ms
 	}
 	n.slotMs += share * (ms - n.slotMs)
-	n.freed = n.s.now
 	n.drop(t)
 	if t.served == nil {
 		n.s.answered(t)
@@ -540,6 +565,9 @@ func (n *node) drop(t *task) {
 		return
 	}
 	t.gone = true
+	if t.served != nil {
+		t.served.node.release(t.reserved)
+	}
 	remove := func(list []*task) []*task {
 		if i := slices.Index(list, t); i >= 0 {
 			return slices.Delete(list, i, i+1)

@@ -3,6 +3,7 @@ package sim
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"tandem/cluster/member"
@@ -70,6 +71,9 @@ type Options struct {
 	// FCFS serves requests and prompts strictly in the order of arrival, as vLLM does. Otherwise
 	// short requests may pass, and prompts share each step, as in tandem's engine.
 	FCFS bool
+	// Upstreams makes all nodes other inference servers behind one tandem. They report neither load nor
+	// cache, move no KV, and give no request back.
+	Upstreams bool
 	// OneWay lets nodes that compute prompts for others pull nothing for that.
 	OneWay      bool
 	Each        bool          // Result.Each is wanted
@@ -119,6 +123,10 @@ func (o Options) filled() Options {
 	}
 	if o.Policy == "" {
 		o.Policy = "cost"
+	}
+	if o.Upstreams {
+		o.Transfers = false
+		number(&o.Entries, 1)
 	}
 	number(&o.BlockTokens, 512)
 	number(&o.BytesPerToken, 131_072)
@@ -170,6 +178,10 @@ func (o Options) validate() error {
 	}
 	if o.Speed < 0 || o.BlockTokens < 1 || o.BlockTokens > blockTokMax || o.BytesPerToken < 1 || o.ChunkAlone < 1 || o.ChunkBeside < 1 {
 		fault("speed %g, block of %d tokens, %d bytes per token, chunks of %d and %d: all must be positive, blocks at most %d", o.Speed, o.BlockTokens, o.BytesPerToken, o.ChunkAlone, o.ChunkBeside, blockTokMax)
+	}
+	queueLimit := slices.ContainsFunc(o.Nodes, func(n NodeSpec) bool { return n.Queue > 0 })
+	if o.Upstreams && (o.Entries != 1 || o.Plan || o.Holders > 0 || len(o.Outages) > 0 || o.Forced != nil || queueLimit) {
+		fault("upstreams: they are simulated with one entry, and without plan, holders, outages and queue; leave those out")
 	}
 	switch o.Disagg {
 	case "", scheduler.DisaggAuto, scheduler.DisaggAlways, scheduler.DisaggNever, scheduler.DisaggDynamo:

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"time"
 
+	"tandem/internal/routing"
 	"tandem/scheduler"
 )
 
@@ -13,6 +14,10 @@ const retriesMax = 600
 // place asks the policy of an entry, and again if that goes wrong.
 func (s *sim) place(j *job) {
 	s.unroute(j)
+	if s.o.Upstreams {
+		s.hold(j)
+		return
+	}
 	e := s.entries[j.entry]
 	if !e.node.serves(s.now) { // the client tries another node
 		j.entry = s.random.IntN(len(s.entries))
@@ -45,21 +50,63 @@ func (s *sim) place(j *job) {
 	if s.known.views[n.at].state != "alive" {
 		s.result.ToFailed++
 	}
-	e.node.gave(n, d.Compute)
-	s.route(j, d)
+	s.route(j, n, routing.Placement{Tokens: d.Compute})
 	s.leader.routed(n)
 	if s.o.PredictFor > 0 && len(j.chain) > 0 {
 		e.index.of(n.at).Predict(n.id, j.chain, s.clock().Add(s.o.PredictFor))
 	}
-	j.attempt++
-	t := &task{job: j, attempt: j.attempt, node: n, prompt: j.prompt(), left: j.left, blocks: j.blocks}
-	j.task = t
+	t := j.attemptOn(n)
 	if j.way = 0; n == e.node {
 		s.deliver(t)
 		return
 	}
 	j.way = s.o.RTT / 2
 	s.after(j.way, event{kind: delivers, ref: t})
+}
+
+func (j *job) attemptOn(n *node) *task {
+	j.attempt++
+	j.task = &task{job: j, attempt: j.attempt, node: n, prompt: j.prompt(), left: j.left, blocks: j.blocks}
+	return j.task
+}
+
+// countsRouted spares other policies the bookkeeping of scheduler.Routed.
+func (s *sim) countsRouted() bool { return s.o.Policy == "dynamo" }
+
+// route reserves a node for a job, in the table of its entry.
+func (s *sim) route(j *job, n *node, p routing.Placement) {
+	if s.countsRouted() {
+		p.Blocks = j.chain[:min(len(j.chain), j.input/s.o.BlockTokens)]
+		p.BlockTokens = s.o.BlockTokens
+	}
+	j.route = s.entries[j.entry].node.gave(n, p)
+	j.begun = false
+}
+
+// addRouted puts the load that a job's entry node has routed into a state.
+func (s *sim) addRouted(state scheduler.State, j *job) {
+	if !s.countsRouted() {
+		return
+	}
+	for i, n := range state.Nodes {
+		n.Models[0].Routed = s.entries[j.entry].node.table.Routed(s.nodes[i].replica(), j.chain)
+	}
+}
+
+func (s *sim) prefilled(j *job) {
+	if j.route.Node != "" && !j.begun {
+		j.begun = true
+		s.entries[j.entry].node.table.FirstToken(j.route, s.clock())
+		s.assign()
+	}
+}
+
+func (s *sim) unroute(j *job) {
+	if j.route.Node != "" {
+		s.entries[j.entry].node.release(j.route)
+		j.route = routing.Reservation{}
+		s.assign()
+	}
 }
 
 // serves tells whether a node takes requests from clients.

@@ -36,12 +36,13 @@ type Scenario struct {
 	Speed      float64  `json:"speed,omitempty"`
 	Limit      int      `json:"limit,omitempty"` // only the first requests
 	Seed       uint64   `json:"seed,omitempty"`
-	SLO        string   `json:"slo,omitempty"`     // ttft=500ms,itl=50ms
-	Outages    string   `json:"outages,omitempty"` // 0:20s-60s,3:freeze:30s-45s
-	Chunk      int      `json:"chunk,omitempty"`   // prompt tokens of a step beside answers
-	Steps      string   `json:"steps,omitempty"`   // mixed, apart or fcfs; see Options.Apart and FCFS
-	OneWay     bool     `json:"one_way,omitempty"` // nodes that compute for others pull nothing
-	Plan       bool     `json:"plan,omitempty"`    // the leader's planner gives roles
+	SLO        string   `json:"slo,omitempty"`       // ttft=500ms,itl=50ms
+	Outages    string   `json:"outages,omitempty"`   // 0:20s-60s,3:freeze:30s-45s
+	Chunk      int      `json:"chunk,omitempty"`     // prompt tokens of a step beside answers
+	Steps      string   `json:"steps,omitempty"`     // mixed, apart or fcfs; see Options.Apart and FCFS
+	OneWay     bool     `json:"one_way,omitempty"`   // nodes that compute for others pull nothing
+	Plan       bool     `json:"plan,omitempty"`      // the leader's planner gives roles
+	Upstreams  bool     `json:"upstreams,omitempty"` // see Options.Upstreams
 	BlockToken int      `json:"block_tokens,omitempty"`
 	Load       string   `json:"load,omitempty"`  // chat,requests=500
 	Trace      string   `json:"trace,omitempty"` // a file
@@ -106,6 +107,7 @@ func (s Scenario) Over(base Scenario) Scenario {
 		}
 	}
 	base.OneWay, base.Plan = base.OneWay || s.OneWay, base.Plan || s.Plan
+	base.Upstreams = base.Upstreams || s.Upstreams
 	if s.Speed != 0 {
 		base.Speed = s.Speed
 	}
@@ -163,6 +165,7 @@ func (s Scenario) Options(arrivals []Arrival, traceBlock int) (Options, error) {
 		fault("steps", fmt.Errorf("%.16q; allowed are mixed, apart and fcfs", s.Steps))
 	}
 	o.OneWay, o.Plan = s.OneWay, s.Plan
+	o.Upstreams = s.Upstreams
 	o.Apart, o.FCFS = s.Steps == "apart", s.Steps == "fcfs"
 	stages, err := parseStages(s.Stages)
 	fault("stages", err)

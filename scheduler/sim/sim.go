@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/internal/routing"
 	"tandem/kvstore/block"
 	"tandem/scheduler"
 )
@@ -38,6 +39,7 @@ const (
 	plans      // the leader's planner
 	takesRoles // the nodes
 	reviews    // node looks for better nodes for its queue
+	assigns    // the entry reviews the requests that it holds
 )
 
 // event is something that will happen; of equal times the one that was put in first
@@ -72,6 +74,8 @@ type sim struct {
 	stopped  bool
 	series   series
 	leader   leader
+	tickets  uint64 // of reservations
+	held     held   // with Options.Upstreams
 }
 
 // job is a request on its way.
@@ -90,7 +94,8 @@ type job struct {
 	way     time.Duration // of tokens back to the entry node
 	exclude []member.ID
 	task    *task
-	route   scheduler.Reservation // in the ledger of its entry; no Node: none
+	route   routing.Reservation // in the table of its entry; no Node: none
+	begun   bool                // that attempt has had its first token
 }
 
 // prompt is the tokens to have before the next token can be drawn.
@@ -102,7 +107,6 @@ type entry struct {
 	index  catalog
 	number uint64
 	marks  map[int]mark
-	routes *scheduler.Ledger // only for Routed
 }
 
 type mark struct {
@@ -171,9 +175,10 @@ func (s *sim) build() {
 	for i := range s.o.Entries {
 		// Spread over all nodes, so that prefill nodes take requests, too.
 		at := i * len(s.nodes) / s.o.Entries
-		s.entries = append(s.entries, &entry{node: s.nodes[at], index: newCatalog(len(s.nodes)), marks: map[int]mark{}, routes: scheduler.NewLedger()})
+		s.entries = append(s.entries, &entry{node: s.nodes[at], index: newCatalog(len(s.nodes)), marks: map[int]mark{}})
 	}
 	s.known.build(s)
+	s.held.line = routing.NewHeld[*heldJob]()
 	s.open = len(s.arrivals)
 	s.records = make([]record, len(s.arrivals))
 	s.check.build(len(s.arrivals))
@@ -258,6 +263,9 @@ func (s *sim) do(e event) {
 		if n.epoch == e.epoch && n.up && !s.postponed(e, n) {
 			n.review()
 		}
+	case assigns:
+		s.held.scheduled = false
+		s.assign()
 	case takesRoles:
 		s.takeRoles()
 	}

@@ -9,26 +9,15 @@ import (
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/internal/fair"
+	"tandem/internal/routing"
 	"tandem/node/engine"
-	"tandem/node/internal/fair"
 	"tandem/node/internal/fleet"
-	"tandem/node/internal/runner"
-	"tandem/scheduler"
 )
 
 // A request that finds all slots of its node taken joins the engine's queue, where keys take turns
 // and priorities hold. Until it gets a slot it is not accepted, and that node may return it to the
 // entry node with the name of a better one.
-const (
-	// movesMax bounds how often one request changes its queue.
-	movesMax = 3
-	// reviewEvery is the pause between two reviews of a queue, and settleTime that after a move, which
-	// the other node's report has to show first.
-	reviewEvery = fleet.ReportInterval / 2
-	settleTime  = 2 * fleet.ReportInterval
-	// reviewedMax is how many requests from the head of a queue a review considers.
-	reviewedMax = 16
-)
 
 // requeued is the error of a request that was taken out of a queue for a better node.
 type requeued struct{ to member.ID }
@@ -38,19 +27,13 @@ func (e *requeued) Error() string { return "the request moves to node " + e.to.S
 // waitingRooms has the movable requests in the queues of this node's engines, by runner.Target.Key.
 type waitingRooms struct {
 	mu    sync.Mutex
-	rooms map[string]*waitingRoom
-}
-
-type waitingRoom struct {
-	waiters  []*waiter // oldest first
-	turnover fleet.Turnover
-	due      time.Time // of the next review
+	rooms map[string]*routing.Line[*waiter]
 }
 
 type waiter struct {
+	routing.Waiter
 	*movable
-	ticket  fair.Ticket
-	tokens  int         // of the prompt that this node has to compute
+	room    *routing.Line[*waiter]
 	exclude []member.ID // nodes that lack what it requires
 	to      member.ID   // set by the review that withdrew it
 }
@@ -65,15 +48,15 @@ func (dp *Dispatcher) awaitSlot(ctx context.Context, s *movable, stats engine.St
 	incapable, _ := dp.incapable(&Handle{model: s.model, Requires: requires(s.request)}) // this node is capable
 	outdated, _ := dp.fleet.Outdated(s.model, requires(s.request))
 	w := &waiter{movable: s, exclude: slices.Concat(incapable, outdated)}
-	w.ticket = fair.Ticket{Client: fair.NewClient(s.request.Salt, s.request.Priority)}
-	w.ticket.Cost, w.tokens = s.Backlog()
-	dp.waiting.enter(w)
-	review := time.NewTicker(reviewEvery)
+	w.Ticket = fair.Ticket{Client: fair.NewClient(s.request.Salt, s.request.Priority)}
+	w.Ticket.Cost, w.Tokens = s.Backlog()
+	dp.waiting.enter(w, member.ID(dp.env.ID))
+	review := time.NewTicker(routing.QueuedEvery)
 	defer review.Stop()
 	for waits := true; waits; {
 		select {
 		case <-review.C:
-			dp.review(s.model)
+			dp.review(w)
 		case <-s.Seated():
 			waits = false
 		case <-s.Done():
@@ -88,70 +71,59 @@ func (dp *Dispatcher) awaitSlot(ctx context.Context, s *movable, stats engine.St
 	return nil
 }
 
-func (rs *waitingRooms) enter(w *waiter) {
+func (rs *waitingRooms) enter(w *waiter, self member.ID) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	if rs.rooms == nil {
-		rs.rooms = map[string]*waitingRoom{}
+		rs.rooms = map[string]*routing.Line[*waiter]{}
 	}
 	key := w.model.Key()
 	if rs.rooms[key] == nil {
-		rs.rooms[key] = &waitingRoom{}
+		rs.rooms[key] = routing.NewQueued[*waiter](self, time.Now())
 	}
-	rs.rooms[key].waiters = append(rs.rooms[key].waiters, w)
+	w.room = rs.rooms[key]
+	w.room.Add(w)
 }
 
 // leave returns the node for which w was withdrawn, or "".
 func (rs *waitingRooms) leave(w *waiter) member.ID {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
-	room := rs.rooms[w.model.Key()]
-	room.waiters = slices.DeleteFunc(room.waiters, func(other *waiter) bool { return other == w })
-	if len(room.waiters) == 0 {
-		delete(rs.rooms, w.model.Key())
+	w.room.Remove(w)
+	if key := w.model.Key(); len(w.room.Waiters) == 0 && rs.rooms[key] == w.room {
+		delete(rs.rooms, key)
 	}
 	return w.to
 }
 
-// review withdraws the requests that another node would serve sooner. It offers the free slots in
-// the order of the queue. Only a waiter may call it.
-func (dp *Dispatcher) review(m runner.Target) {
+// review withdraws the requests of a waiter's queue that another node would serve sooner.
+func (dp *Dispatcher) review(w *waiter) {
 	dp.waiting.mu.Lock()
 	defer dp.waiting.mu.Unlock()
-	room, now := dp.waiting.rooms[m.Key()], time.Now()
-	if now.Before(room.due) {
+	now := time.Now()
+	if !w.room.Due(now) {
 		return
 	}
-	room.due = now.Add(reviewEvery / 2) // the waiters' tickers are not aligned
-	stalls, open := dp.fleet.Router.Stalls(m, &room.turnover)
-	if !open {
-		return
+	if stalls, open := dp.fleet.Router.Stalls(w.model, w.room.Look(now)); open {
+		w.room.Review(stalls, mover{dp.fleet.Router}, now)
 	}
-	queues := make([]scheduler.Queue, 0, len(stalls))
-	for id, stalled := range stalls {
-		queues = append(queues, scheduler.Queue{Node: id, Stalled: stalled})
+}
+
+// mover carries out the review of an engine's queue.
+type mover struct{ router *fleet.Router }
+
+func (m mover) Choose(w *waiter, ahead routing.Ahead) routing.Choice {
+	tokens := len(w.request.Tokens)
+	to := m.router.Move(w.model, fleet.Queued{Tokens: tokens, Limit: w.request.MaxTokens, Blocks: w.blocks, Exclude: w.exclude, Queues: ahead})
+	return routing.Choice{Node: to, Tokens: tokens}
+}
+
+func (mover) CarryOut(w *waiter, _ routing.Action, to member.ID) bool {
+	if !w.Withdraw() {
+		return false
 	}
-	count := func(node member.ID, requests, tokens int) {
-		if i := slices.IndexFunc(queues, func(q scheduler.Queue) bool { return q.Node == node }); i >= 0 {
-			queues[i].Requests += requests
-			queues[i].Tokens += tokens
-		}
-	}
-	self, tickets := member.ID(dp.env.ID), make([]*fair.Ticket, len(room.waiters))
-	for i, w := range room.waiters {
-		tickets[i] = &w.ticket
-		count(self, -1, -w.tokens)
-	}
-	for _, i := range new(fair.Order).Predict(tickets, reviewedMax) {
-		w := room.waiters[i]
-		to := dp.fleet.Router.Move(m, fleet.Queued{Tokens: len(w.request.Tokens), Limit: w.request.MaxTokens, Blocks: w.blocks, Exclude: w.exclude, Queues: queues})
-		if to == "" || !w.Withdraw() {
-			count(self, 1, w.tokens)
-			continue
-		}
-		w.to, room.due = to, now.Add(settleTime)
-		count(to, 1, len(w.request.Tokens))
-	}
+	w.to = to
+	return true
 }
 
 // journey is the entry node's record of the queues that a request has left.
@@ -166,7 +138,7 @@ type journey struct {
 // prompts of one request are admitted in turn, so none of several can wait.
 func (j *journey) mayMove(dp *Dispatcher, u *Handle, choices int) bool {
 	hasAlternative := !u.trial && dp.othersServe(u.model)
-	return choices == 1 && j.moves < movesMax && hasAlternative && dp.fleet.Router.PlacesLate()
+	return choices == 1 && j.moves < routing.MovesMax && hasAlternative && dp.fleet.Router.PlacesLate()
 }
 
 // left notes the error of an attempt, and reports whether it is a move.

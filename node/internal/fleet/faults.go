@@ -6,22 +6,13 @@ import (
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/internal/routing"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/event"
 	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
 	"tandem/scheduler"
 )
-
-// fault is how often in a row a node failed to do something, and when last.
-type fault struct {
-	count int
-	at    time.Time
-}
-
-func (f fault) known(now time.Time) scheduler.Faults {
-	return scheduler.Faults{Count: f.count, Age: now.Sub(f.at)}
-}
 
 // mark keeps requests from a node for a term.
 func (rt *Router) mark(id member.ID, m scheduler.Mark) {
@@ -33,24 +24,20 @@ func (rt *Router) mark(id member.ID, m scheduler.Mark) {
 }
 
 // RecordFailure counts that a node could not do something, which Target.Key or PrefillKey
-// names. What fails while it is asked for nothing had begun before, and counts once.
+// names.
 func (rt *Router) RecordFailure(id member.ID, what string) {
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
-	v, now := rt.mu.views[id], time.Now()
-	if v == nil || v.faults[what].known(now).Paused() {
-		return
+	if rt.mu.views[id] != nil {
+		rt.mu.replicas.Failed(routing.Replica{Node: id, Model: what}, time.Now())
 	}
-	v.faults[what] = fault{v.faults[what].count + 1, now}
 }
 
 // RecordSuccess ends that count.
 func (rt *Router) RecordSuccess(id member.ID, what string) {
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
-	if v := rt.mu.views[id]; v != nil {
-		delete(v.faults, what)
-	}
+	rt.mu.replicas.Succeeded(routing.Replica{Node: id, Model: what})
 }
 
 // RecordRefusal notes that a node did not take a request for a model, or lost it.
@@ -64,7 +51,7 @@ func (rt *Router) RecordRefusal(node member.ID, m runner.Target, err error) {
 	case rpc.IsNodeFault(err), rpc.IsRemoved(err): // these concern one model, and a mark all
 		rt.RecordFailure(node, m.Key())
 	case errors.As(rpc.Refusal("", err), &known) && known.Status == http.StatusTooManyRequests:
-		rt.mark(node, scheduler.Mark{Kind: scheduler.Full, Term: fullTerm})
+		rt.mark(node, scheduler.Mark{Kind: scheduler.Full, Term: routing.FullTerm})
 	default:
 		rt.mark(node, scheduler.Mark{Kind: scheduler.Refused, Term: RefusalBackoff})
 	}

@@ -13,6 +13,7 @@ import (
 	"tandem/cluster/member"
 	"tandem/cluster/quorum"
 	"tandem/internal/presence"
+	"tandem/internal/routing"
 	"tandem/node/internal/catalog"
 	"tandem/node/internal/config"
 	"tandem/node/internal/contract"
@@ -43,7 +44,7 @@ type Fleet struct {
 type state struct {
 	sync.Mutex
 	index    *scheduler.Index
-	ledger   *scheduler.Ledger
+	replicas *routing.Table
 	views    map[member.ID]*view
 	departed []*view  // the last nodes that left, oldest first
 	warned   []string // mismatches already logged
@@ -60,7 +61,7 @@ type state struct {
 // identify the cluster.
 func New(env *proc.Env, mesh *mesh.Mesh, cache *kvcache.Cache, o catalog.Options) *Fleet {
 	fl := &Fleet{env: env, mesh: mesh, cache: cache}
-	fl.mu = &state{index: scheduler.NewIndex(scheduler.Limits{}), ledger: scheduler.NewLedger(), views: map[member.ID]*view{}}
+	fl.mu = &state{index: scheduler.NewIndex(scheduler.Limits{}), replicas: routing.NewTable(), views: map[member.ID]*view{}}
 	o.Self = member.Member{ID: member.ID(env.ID), Name: env.Config.Name}
 	alsoChanged := o.Changed
 	o.Changed = func(gone []member.ID) {
@@ -91,7 +92,6 @@ type view struct {
 	good   time.Time // its last good sign
 	mark   scheduler.Mark
 	marked time.Time
-	faults map[string]fault // what it failed to do, see RecordFailure
 	rtt    time.Duration
 	probed time.Time
 	sync   viewSync
@@ -102,7 +102,7 @@ type view struct {
 // viewLocked finds or makes the view of a node.
 func (fl *Fleet) viewLocked(id member.ID) *view {
 	if fl.mu.views[id] == nil {
-		fl.mu.views[id] = &view{came: time.Now(), good: time.Now(), faults: map[string]fault{},
+		fl.mu.views[id] = &view{came: time.Now(), good: time.Now(),
 			load: reports.LoadReport{Memory: &scheduler.Memory{}, Inferred: true}, sync: viewSync{reconnect: make(chan struct{}, 1)}}
 	}
 	return fl.mu.views[id]
@@ -129,7 +129,7 @@ func (fl *Fleet) deriveLocked(v *view) {
 			v.follow()
 		}
 		delete(fl.mu.views, id)
-		fl.mu.ledger.Forget(id)
+		fl.mu.replicas.Forget(id)
 	}
 	fl.notePeersLocked()
 }
@@ -184,7 +184,7 @@ func (fl *Fleet) MemberChanged(m member.Member, transports Transports) {
 	}
 	restarted := !m.Started.Equal(before.Started)
 	if restarted {
-		clear(v.faults)
+		fl.mu.replicas.Restarted(m.ID)
 	}
 	if m.Serves() && (restarted || before.State == member.Failed || !m.Since.Equal(before.Since)) {
 		v.sync.expect()

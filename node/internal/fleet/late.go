@@ -2,48 +2,26 @@ package fleet
 
 import (
 	"math/rand/v2"
-	"slices"
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/internal/routing"
 	"tandem/node/internal/kvcache"
 	"tandem/node/internal/runner"
 	"tandem/scheduler"
 )
 
-// Turnover follows when the nodes with one model last freed a slot. The zero value is ready.
-type Turnover struct {
-	nodes map[member.ID]lastTurn
-}
-
-type lastTurn struct {
-	at      time.Time
-	tickets []uint64 // of the latest report
-}
-
-// Stalls updates t from the reports, and returns for how long each node with the model loaded has had
-// all its slots taken without freeing one. open is false while all other nodes are stalled.
-func (rt *Router) Stalls(m runner.Target, t *Turnover) (stalls map[member.ID]time.Duration, open bool) {
-	now, self := time.Now(), member.ID(rt.env.ID)
+// Stalls is routing.Table.Stalls for the nodes that have a model loaded.
+func (rt *Router) Stalls(m runner.Target, w routing.Watch) (stalls []scheduler.Queue, open bool) {
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
-	before := t.nodes
-	t.nodes, stalls = map[member.ID]lastTurn{}, map[member.ID]time.Duration{}
+	var engines []routing.Replica
 	for id, v := range rt.mu.views {
-		l := v.model(m, id == self)
-		if l == nil || !l.Loaded {
-			continue
+		if l := v.model(m, id == member.ID(rt.env.ID)); l != nil && l.Loaded {
+			engines = append(engines, routing.Replica{Node: id, Model: l.Key()})
 		}
-		last, known := before[id]
-		ended := slices.ContainsFunc(last.tickets, func(ticket uint64) bool { return !slices.Contains(l.Tickets, ticket) })
-		turned := ended || l.Running+l.Queued < l.Slots
-		if turned || !known {
-			last.at = now
-		}
-		t.nodes[id], stalls[id] = lastTurn{last.at, l.Tickets}, now.Sub(last.at)
-		open = open || turned && id != self
 	}
-	return stalls, open
+	return rt.mu.replicas.Stalls(engines, w, time.Now())
 }
 
 // Queued is a request that waits for a slot on this node.
@@ -57,7 +35,7 @@ type Queued struct {
 // Move returns the node to which a queued request should move, or "".
 func (rt *Router) Move(m runner.Target, q Queued) member.ID {
 	now := time.Now()
-	r := scheduler.Request{Model: m.Name, Tokens: q.Tokens, Expected: min(q.Limit, expectedMax), Exclude: q.Exclude, Queues: q.Queues, Seed: rand.Uint64()}
+	r := scheduler.Request{Model: m.Name, Tokens: q.Tokens, Expected: min(q.Limit, routing.ExpectedMax), Exclude: q.Exclude, Queues: q.Queues, Seed: rand.Uint64()}
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
 	r.Home = rt.homes.Of(m.Digest)

@@ -8,6 +8,7 @@ import (
 
 	"tandem/cluster/member"
 	"tandem/internal/presence"
+	"tandem/internal/routing"
 	"tandem/kvstore"
 	"tandem/kvstore/block"
 	"tandem/node/engine"
@@ -38,15 +39,8 @@ type Router struct {
 // Reservation is a prompt that was given to a node at a time.
 type Reservation = scheduler.Reservation
 
-// Terms of marks: how long a node gets nothing after it refused, unless it gives a
-// sign that it is well before.
-const (
-	fullTerm       = time.Second
-	RefusalBackoff = 5 * time.Second
-)
-
-// expectedMax is how long an answer is expected to be, unless it may not be so long.
-const expectedMax = 256
+// RefusalBackoff is when a client should try again after a node has refused its request.
+const RefusalBackoff = routing.RefusalTerm
 
 // predictTime is how long a placement counts as if the node had the blocks already.
 const predictTime = 4 * time.Second
@@ -94,7 +88,7 @@ func (rt *Router) KVSource(m runner.Target, b *kvcache.Sequence, mayAsk bool) (s
 	rt.reserveCheckpointsLocked(s, r, b.Model.Whole())
 	d, err := scheduler.Source(s, r, self)
 	if err == nil && len(d.Fetch) > 0 && d.Fetch[0].Made {
-		return d, rt.reserveLocked(d.Fetch[0].From, m.Key(), d.Fetch[0].Tokens, now), nil
+		return d, rt.reserveLocked(d.Fetch[0].From, m.Key(), routing.Placement{Tokens: d.Fetch[0].Tokens}, now), nil
 	}
 	return d, Reservation{}, err
 }
@@ -105,7 +99,7 @@ func (rt *Router) Place(m runner.Target, tenant string, tokens []engine.Token, l
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
 	rt.placed++
-	r := scheduler.Request{Model: m.Name, Tokens: len(tokens), Expected: min(limit, expectedMax), Exclude: exclude, Begun: begun, Keyed: tenant != "", Number: rt.placed, Seed: rand.Uint64()}
+	r := scheduler.Request{Model: m.Name, Tokens: len(tokens), Expected: min(limit, routing.ExpectedMax), Exclude: exclude, Begun: begun, Keyed: tenant != "", Number: rt.placed, Seed: rand.Uint64()}
 	r.Home = rt.homes.Of(m.Digest)
 	chain, whole := rt.matchLocked(m, tenant, tokens, &r, now)
 	state := rt.stateLocked(m, now)
@@ -119,9 +113,19 @@ func (rt *Router) Place(m runner.Target, tenant string, tokens []engine.Token, l
 	if rt.mu.views[d.Node].member.Serves() { // a request that waits for a sleeper may yet go elsewhere
 		rt.mu.index.Predict(d.Node, chain, now.Add(predictTime))
 	}
-	reserved := rt.reserveLocked(d.Node, m.Key(), d.Compute, now)
-	rt.routeLocked(reserved, d, chain, r.BlockTokens)
-	return d, reserved, nil
+	return d, rt.reserveLocked(d.Node, m.Key(), routing.Placement{Tokens: d.Compute, Blocks: chain, BlockTokens: r.BlockTokens}, now), nil
+}
+
+// addRoutedLocked puts the load that this node has routed into a state, for the preset dynamo. Without
+// a prefix cache a prompt has no blocks, and the preset relies on load reports.
+func (rt *Router) addRoutedLocked(s scheduler.State, m runner.Target, chain []block.ID) {
+	for _, node := range s.Nodes {
+		for i := range node.Models {
+			if known := &node.Models[i]; known.Name == m.Name {
+				known.Routed = rt.mu.replicas.Routed(routing.Replica{Node: node.ID, Model: m.Key()}, chain)
+			}
+		}
+	}
 }
 
 // explainUnknownLocked names the node of a model that has left since the request found it.
@@ -132,19 +136,6 @@ func (rt *Router) explainUnknownLocked(m runner.Target, err error) error {
 		}
 	}
 	return err
-}
-
-// Release says that what was given to nodes is no more load of theirs. Many short ones
-// between two of its reports would look like a full queue.
-func (rt *Router) Release(load ...Reservation) {
-	if len(load) == 0 {
-		return // there was no choice
-	}
-	rt.mu.Lock()
-	defer rt.mu.Unlock()
-	for _, g := range load {
-		rt.mu.ledger.Release(g, time.Now())
-	}
 }
 
 // matchLocked fills in which nodes have cached a prefix of the prompt, and returns the
@@ -242,7 +233,8 @@ func (rt *Router) stateLocked(m runner.Target, now time.Time) scheduler.State {
 			}
 			known.Evicts = v.load.Victims(l)
 			expectLoad(&known, l)
-			known.Faults, known.PromptFaults = v.faults[m.Key()].known(now), v.faults[m.PrefillKey()].known(now)
+			known.Faults = rt.mu.replicas.Faults(routing.Replica{Node: id, Model: m.Key()}, now)
+			known.PromptFaults = rt.mu.replicas.Faults(routing.Replica{Node: id, Model: m.PrefillKey()}, now)
 			node.Models = append(rt.computingLocked(v, l, now), known)
 		}
 		s.Nodes = append(s.Nodes, node)

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"tandem/internal/routing"
 	"tandem/node/internal/reports"
 	"tandem/node/internal/runner"
 	"tandem/scheduler"
@@ -32,17 +33,17 @@ func (rt *Router) PlacePooled(m runner.Target, r scheduler.Request) (scheduler.D
 			r.Home = nil // it is that of the engine that generates
 			*known = embeddingEngine(*known, l.Digest, max(card.Memory, card.Size), node.Memory)
 		}
-		known.Sent, known.SentTokens = rt.mu.ledger.Sent(node.ID, key)
+		known.Sent, known.SentTokens = rt.mu.replicas.Unreported(routing.Replica{Node: node.ID, Model: key})
 		expectLoad(known, l)
 	}
 	d, err := rt.policy(state, r)
 	if err != nil {
 		return d, Reservation{}, rt.explainUnknownLocked(m, err)
 	}
-	return d, rt.reserveLocked(d.Node, key, r.Tokens, now), nil
+	return d, rt.reserveLocked(d.Node, key, routing.Placement{Tokens: r.Tokens}, now), nil
 }
 
-// pooledKey is the ledger's name for the embedding and reranking requests of a model.
+// pooledKey is the routing table's name for the embedding and reranking requests of a model.
 func pooledKey(model string) string { return model + " pooled" }
 
 // embeddingEngine describes the second engine with which a generating model embeds. Reports show

@@ -344,7 +344,7 @@ func (fl *Fleet) learn(id member.ID, kind byte, data []byte, snapshot *scheduler
 		}
 		v.load, v.loaded = load, now
 		fl.fillGapsLocked()
-		fl.mu.ledger.Reported(id, now.Add(-ReportInterval), load.Absent)
+		fl.Router.reportedLocked(id, &load, now)
 	case tellIndex:
 		return fl.learnIndex(id, data, snapshot)
 	}

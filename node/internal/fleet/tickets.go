@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/internal/routing"
 	"tandem/node/internal/reports"
 	"tandem/node/internal/runner"
 	"tandem/scheduler"
@@ -76,20 +77,54 @@ func (rt *Router) OwnTickets() reports.Tickets {
 }
 
 // reserveLocked counts a request as load of a node until Release.
-func (rt *Router) reserveLocked(node member.ID, model string, tokens int, now time.Time) Reservation {
-	r := Reservation{Node: node, Model: model, At: now, Ticket: rand.Uint64()}
-	rt.mu.ledger.Reserve(r, tokens)
+func (rt *Router) reserveLocked(node member.ID, model string, p routing.Placement, now time.Time) Reservation {
+	r := routing.Replica{Node: node, Model: model}.Reserve(rand.Uint64(), now)
+	rt.mu.replicas.Placed(r, p)
 	return r
 }
 
+// Prefilled says that a request has its first token.
+func (rt *Router) Prefilled(reservations ...Reservation) {
+	rt.tell((*routing.Table).FirstToken, reservations)
+}
+
+// Release says that what was given to nodes is no more load of theirs. Many short ones
+// between two of its reports would look like a full queue.
+func (rt *Router) Release(reservations ...Reservation) { rt.tell((*routing.Table).Ended, reservations) }
+
+func (rt *Router) tell(event func(*routing.Table, Reservation, time.Time), reservations []Reservation) {
+	if len(reservations) == 0 {
+		return // there was no choice
+	}
+	rt.mu.Lock()
+	defer rt.mu.Unlock()
+	for _, r := range reservations {
+		event(rt.mu.replicas, r, time.Now())
+	}
+}
+
+// reportedLocked passes a node's load report to the routing table.
+func (rt *Router) reportedLocked(node member.ID, load *reports.LoadReport, now time.Time) {
+	rt.mu.replicas.Reported(node, now.Add(-ReportInterval), load.Absent)
+	for i := range load.Models {
+		if l := &load.Models[i]; l.Loaded {
+			rt.mu.replicas.SlotsReported(routing.Replica{Node: node, Model: l.Key()}, ticketsOf(l), l.Running+l.Queued < l.Slots, now)
+		}
+	}
+}
+
+func ticketsOf(l *reports.ModelLoad) []uint64 {
+	return l.Tickets[:min(len(l.Tickets), reports.TicketsMax)]
+}
+
 // currentLocked is the reported load of a model, corrected by the requests of this node that have
-// begun or ended since. model is its key in the ledger.
+// begun or ended since. model is its key in the routing table.
 func (rt *Router) currentLocked(v *view, l *reports.ModelLoad, name, model string, now time.Time) scheduler.Model {
 	m := l.ForScheduler(name, now.Sub(v.reported(now)))
 	if capabilities := reports.CardOf(v.cards, l.Name).Capabilities; len(capabilities) > 0 && !slices.Contains(capabilities, "completion") {
 		model = pooledKey(model)
 	}
-	rt.mu.ledger.Correct(v.member.ID, model, &m, l.Tickets[:min(len(l.Tickets), reports.TicketsMax)])
+	rt.mu.replicas.Correct(routing.Replica{Node: v.member.ID, Model: model}, &m, ticketsOf(l))
 	return m
 }
 

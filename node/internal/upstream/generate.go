@@ -8,14 +8,12 @@ import (
 	"strings"
 	"time"
 
+	"tandem/internal/routing"
 	"tandem/node/chat"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/event"
 	"tandem/node/internal/upstream/client"
 )
-
-// expectedMax is the length of a response in estimates, unless the request has a lower limit.
-const expectedMax = 256
 
 // Native runs a request on tandem's own engines.
 type Native func(context.Context, *contract.Request, contract.Sink) (contract.Result, error)
@@ -61,9 +59,9 @@ func (rt *Route) Generate(ctx context.Context, r *contract.Request, out contract
 }
 
 func newJob(op string, r *contract.Request) job {
-	j := job{call: call{Op: op, Request: r, Tenant: r.Tenant, Priority: r.Priority, Expected: min(cmp.Or(r.MaxTokens, expectedMax), expectedMax)}, marks: marksOf(r)}
+	j := job{call: call{Op: op, Request: r, Tenant: r.Tenant, Priority: r.Priority, Expected: min(cmp.Or(r.MaxTokens, routing.ExpectedMax), routing.ExpectedMax)}, marks: marksOf(r)}
 	if n := len(j.marks); n > 0 {
-		j.Prompt, j.Tokens = j.marks[n-1].hash, j.marks[n-1].tokens
+		j.Prompt, j.Tokens = j.marks[n-1].Hash, j.marks[n-1].Tokens
 	}
 	return j
 }

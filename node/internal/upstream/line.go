@@ -9,44 +9,19 @@ import (
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/internal/fair"
+	"tandem/internal/routing"
 	"tandem/node/internal/contract"
-	"tandem/node/internal/fair"
-	"tandem/scheduler"
 )
 
-// A request that was sent to a server cannot be taken back, and servers prefill long prompts in the
-// order of arrival. So the entry node holds a request until its best replica can begin with it, and
-// decides again whenever something changes.
-const (
-	// batchTokens is how many tokens of short prompts a server gets at once: the usual size of a batch.
-	batchTokens = 2048
-	// sendGap keeps a long prompt from overtaking a short one on the way to the server.
-	sendGap = 10 * time.Millisecond
-	// sendLead is how long before the end of a prefill the next request is sent, since the server has to
-	// receive and tokenize it.
-	sendLead = 100 * time.Millisecond
-	// patience lets short prompts pass a long one for longer than in an engine's queue, because they
-	// cannot share the server with it.
-	patience = 4
-	// assignEvery is how often a line is assigned without an event, for the reports of other nodes
-	// and the estimated progress of prefill.
-	assignEvery = 50 * time.Millisecond
-	// assignedMax is how many requests from the head of a line are considered at once.
-	assignedMax = 32
-)
-
-// line has the requests for one model that this node holds. Upstreams.mu guards it.
-type line struct {
-	order    fair.Order
-	waiters  []*waiter // oldest first
-	assigned time.Time
-	ahead    map[member.ID]scheduler.Queue // what each replica was left to do then
-}
+// line has the requests for one model that this node holds until their best replica can begin with
+// them. Upstreams.mu guards it.
+type line = routing.Line[*waiter]
 
 type waiter struct {
+	routing.Waiter
 	route  *Route
 	job    *job
-	ticket fair.Ticket
 	since  time.Time
 	latest choice // of the scheduler
 	// prompts has the latest prompt of each replica when the request first waited for it.
@@ -57,18 +32,10 @@ type waiter struct {
 	err       error
 }
 
-func (l *line) tickets() []*fair.Ticket {
-	tickets := make([]*fair.Ticket, len(l.waiters))
-	for i, w := range l.waiters {
-		tickets[i] = &w.ticket
-	}
-	return tickets
-}
-
 // place chooses a replica, and reserves it until finish.
 func (rt *Route) place(ctx context.Context, j *job) (*placement, error) {
 	w := rt.enter(j)
-	tick := time.NewTicker(assignEvery)
+	tick := time.NewTicker(routing.HeldEvery)
 	defer tick.Stop()
 	for {
 		select {
@@ -89,25 +56,29 @@ func (rt *Route) enter(j *job) *waiter {
 	w := &waiter{route: rt, job: j, since: time.Now(), prompts: map[member.ID]uint64{}, done: make(chan struct{})}
 	hasAlternative := len(rt.offers) > 1 || len(rt.offers) == 1 && rt.native != nil
 	mayWait := hasAlternative && j.Op == opGenerate && u.fleet.Router.PlacesLate()
+	j.blocks = routing.BlocksOf(j.marks)
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.pruneTalliesLocked()
+	for _, id := range u.mu.replicas.Prune() {
+		delete(u.mu.probes, id)
+	}
 	if mayWait {
 		rt.measureLocked(j)
 	}
 	c, err := rt.chooseLocked(j, nil)
-	l := cmp.Or(u.mu.lines[rt.name], &line{order: fair.Order{Patience: patience}})
+	l := cmp.Or(u.mu.lines[rt.name], routing.NewHeld[*waiter]())
 	switch {
 	case err != nil:
 		w.refuse(err)
-	case !mayWait, len(l.waiters) == 0 && w.mayBegin(&c):
+	case !mayWait, len(l.Waiters) == 0 && w.mayBegin(&c):
 		w.begin(&c)
-	case l.isFull(j.Tenant, c.replicas, u.env.Config.Queue):
-		w.refuse(contract.Busy(http.StatusTooManyRequests, 5*time.Second, "all replicas of %s are busy and %d requests are waiting; try again later", rt.name, len(l.waiters)))
+	case isFull(l, j.Tenant, c.replicas, u.env.Config.Queue):
+		w.refuse(contract.Busy(http.StatusTooManyRequests, 5*time.Second, "all replicas of %s are busy and %d requests are waiting; try again later", rt.name, len(l.Waiters)))
 	default:
 		u.mu.lines[rt.name] = l
-		w.latest, w.ticket = c, fair.Ticket{Client: fair.NewClient(j.Tenant, j.Priority), Cost: w.cost(&c)}
-		l.waiters = append(l.waiters, w)
+		w.latest = c
+		w.Ticket = fair.Ticket{Client: j.client(), Cost: w.cost(&c)}
+		l.Add(w)
 		u.assignLocked(rt.name)
 	}
 	return w
@@ -115,72 +86,69 @@ func (rt *Route) enter(j *job) *waiter {
 
 // isFull reports whether the line has no place for a tenant. It takes what the replicas' slots and
 // queues would.
-func (l *line) isFull(tenant string, replicas []replica, queue int) bool {
+func isFull(l *line, tenant string, replicas []replica, queue int) bool {
 	limit := 0
 	for i := range replicas {
 		m := replicas[i].figures()
 		limit += max(m.Slots+queue-m.Running-m.Queued, 0)
 	}
 	waiting := map[string]int{}
-	for _, w := range l.waiters {
+	for _, w := range l.Waiters {
 		waiting[w.job.Tenant]++
 	}
-	return len(l.waiters) >= limit && !fair.HasShare(waiting, tenant, limit)
+	return len(l.Waiters) >= limit && !fair.HasShare(waiting, tenant, limit)
 }
 
 func (u *Upstreams) assignIfDue(name string) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if l := u.mu.lines[name]; l != nil && time.Since(l.assigned) >= assignEvery {
+	if l := u.mu.lines[name]; l != nil && l.Due(time.Now()) {
 		u.assignLocked(name)
 	}
 }
 
-// assignLocked goes through a line in the order of service. A request begins if its best replica is
-// free; otherwise it counts as that replica's work for those behind it.
+// assignLocked reviews a line, if there is one.
 func (u *Upstreams) assignLocked(name string) {
 	l := u.mu.lines[name]
 	if l == nil {
 		return
 	}
-	l.assigned = time.Now()
-	sites, waiters, ahead := u.sites(), slices.Clone(l.waiters), map[member.ID]scheduler.Queue{}
-	l.ahead = ahead
-	for _, i := range l.order.Predict(l.tickets(), assignedMax) {
-		w := waiters[i]
-		w.route.refresh(sites)
-		c, err := w.route.chooseLocked(w.job, ahead)
-		switch {
-		case err != nil: // a node that has begun to drain or pause still serves what came before
-			w.begin(&w.latest)
-		case ahead[c.Node].Requests == 0 && w.mayBegin(&c):
-			l.order.Serve(l.tickets(), &w.ticket)
-			w.begin(&c)
-		default:
-			q := ahead[c.Node]
-			ahead[c.Node] = scheduler.Queue{Node: c.Node, Requests: q.Requests + 1, Tokens: q.Tokens + c.Compute}
-			w.latest, w.ticket.Cost = c, w.cost(&c)
-			continue
-		}
-		u.removeLocked(w)
+	l.Review(nil, assigner{u.sites()}, time.Now())
+	if len(l.Waiters) == 0 {
+		delete(u.mu.lines, name)
 	}
 }
 
-// cost is the request's work on the replica that has most of its prompt.
-func (w *waiter) cost(c *choice) int { return max(w.job.Tokens-c.longest.tokens+w.job.Expected, 1) }
+// assigner carries out the review of a line.
+type assigner struct{ sites []*site }
+
+func (a assigner) Choose(w *waiter, ahead routing.Ahead) routing.Choice {
+	w.route.refresh(a.sites)
+	c, err := w.route.chooseLocked(w.job, ahead)
+	if err != nil { // a node that has begun to drain or pause still serves what came before
+		return routing.Choice{Node: w.latest.Node, Final: true}
+	}
+	w.latest = c
+	isFirst := ahead.Of(c.Node).Requests == 0 // only then does its patience with other entry nodes run
+	return routing.Choice{Node: c.Node, Tokens: c.Compute, Free: isFirst && w.mayBegin(&c), Cost: w.cost(&c)}
+}
+
+func (assigner) CarryOut(w *waiter, _ routing.Action, _ member.ID) bool {
+	w.begin(&w.latest)
+	return true
+}
+
+func (w *waiter) cost(c *choice) int {
+	return routing.HeldCost(w.job.Tokens, c.longest, w.job.Expected)
+}
 
 // mayBegin reports whether waiting any longer for the chosen replica would be of no use, or unfair.
 func (w *waiter) mayBegin(c *choice) bool {
-	r := c.replica
+	r, table := c.replica, w.route.upstreams.mu.replicas
 	if r == nil { // an engine's queue can make another client's request yield, which the line cannot
-		otherClient := func(p *placement) bool { return p.call.Tenant != w.job.Tenant || p.call.Priority != w.job.Priority }
-		return !c.Queued || slices.ContainsFunc(c.tally.active, otherClient)
+		return !c.Queued || table.ServesOthers(w.route.nativeKey(), w.job.client())
 	}
-	remaining := r.tally.remaining(time.Now())
-	fitsBatch := remaining+c.Compute <= batchTokens
-	endsSoon := time.Until(r.tally.drained) <= sendLead && time.Since(r.tally.arrived) >= sendGap
-	hasRoom := fitsBatch || endsSoon || r.tally.tokens() == 0
-	if r.isMeasuring() || !hasRoom {
+	if r.isMeasuring() || !table.HasRoom(r.key(), c.Compute, time.Now()) {
 		return false
 	}
 	return !c.Queued || w.isOvertaken(r)
@@ -202,7 +170,7 @@ func (w *waiter) isOvertaken(r *replica) bool {
 
 func (w *waiter) begin(c *choice) {
 	w.placement = w.route.reserveLocked(w.job, c)
-	if held := time.Since(w.since); held >= assignEvery {
+	if held := time.Since(w.since); held >= routing.HeldEvery {
 		w.placement.held = held
 		w.placement.reason += fmt.Sprintf("; waited %.1f s for a free replica", held.Seconds())
 	}
@@ -220,15 +188,11 @@ func (u *Upstreams) dismiss(w *waiter, err error) {
 	defer u.mu.Unlock()
 	if w.placement == nil && w.err == nil {
 		w.refuse(err)
-		u.removeLocked(w)
-	}
-}
-
-func (u *Upstreams) removeLocked(w *waiter) {
-	l := u.mu.lines[w.route.name]
-	l.waiters = slices.DeleteFunc(l.waiters, func(other *waiter) bool { return other == w })
-	if len(l.waiters) == 0 {
-		delete(u.mu.lines, w.route.name)
+		l := u.mu.lines[w.route.name]
+		l.Remove(w)
+		if len(l.Waiters) == 0 {
+			delete(u.mu.lines, w.route.name)
+		}
 	}
 }
 
@@ -239,7 +203,7 @@ func (u *Upstreams) held() map[member.ID]int {
 	defer u.mu.Unlock()
 	counts := map[member.ID]int{}
 	for _, l := range u.mu.lines {
-		for _, w := range l.waiters {
+		for _, w := range l.Waiters {
 			var id member.ID
 			if r := w.latest.replica; r != nil {
 				id = r.id()

@@ -4,11 +4,15 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"math/rand/v2"
 	"net/http"
 	"slices"
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/internal/fair"
+	"tandem/internal/routing"
+	"tandem/kvstore/block"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/event"
 	"tandem/node/internal/rpc"
@@ -18,50 +22,53 @@ import (
 
 // job is a request as the scheduler sees it.
 type job struct {
-	call  // its Upstream, Model, Cached and Extends are set by each placement
-	marks []mark
+	call   // its Upstream, Model, Cached and Extends are set by each placement
+	marks  []routing.Mark
+	blocks []block.ID // of those, from when it enters
 }
+
+func (j *job) client() fair.Client { return fair.NewClient(j.Tenant, j.Priority) }
 
 // placement is one attempt at a job.
 type placement struct {
-	offer   *offer // nil: tandem's own engines
-	call    call
-	reason  string
-	scores  []event.PlaceScore
-	tally   *tally
-	held    time.Duration // at this node
-	tokens  int           // still to prefill
-	pending []mark        // and their marks
-	marks   []mark        // of the whole prompt
+	offer    *offer // nil: tandem's own engines
+	call     call
+	reason   string
+	scores   []event.PlaceScore
+	reserved routing.Reservation
+	held     time.Duration // at this node
 }
 
 // replica is an offer with what is known of it now.
 type replica struct {
 	offer
-	tally *tally
-	load  contract.UpstreamLoad
-	known scheduler.Node
-	queue scheduler.Queue
+	probes *probing
+	load   contract.UpstreamLoad
+	known  scheduler.Node
+	queue  scheduler.Queue
+	cached routing.Mark // of the prompt to be placed
 }
 
 // figures is the scheduler's view of the replica.
 func (r *replica) figures() *scheduler.Model { return &r.known.Models[0] }
 
-// replicasLocked describes the offers. ahead is the work that this node holds for each.
-func (rt *Route) replicasLocked(ahead map[member.ID]scheduler.Queue) []replica {
+// key names the offer in the routing table.
+func (o *offer) key() routing.Replica { return routing.Replica{Node: o.id()} }
+
+// nativeKey does the same for tandem's own engines, all together.
+func (rt *Route) nativeKey() routing.Replica { return routing.Replica{Node: member.ID(rt.name)} }
+
+// replicasLocked describes the offers for a prompt. ahead is the work that this node holds for each.
+func (rt *Route) replicasLocked(ahead routing.Ahead, marks []routing.Mark) []replica {
 	u, now := rt.upstreams, time.Now()
 	replicas := make([]replica, len(rt.offers))
 	for i, o := range rt.offers {
-		t, load := u.tallyLocked(o.id(), o.Since), u.load(o.site, o.model.Name)
-		replicas[i] = replica{offer: o, tally: t, load: load, known: u.candidate(rt.name, o, t, load)}
+		u.mu.replicas.Started(o.key(), o.Since)
+		load := u.load(o.site, o.model.Name)
+		replicas[i] = replica{offer: o, probes: u.probingLocked(o.id()), load: load, known: u.candidateLocked(rt.name, o, load, now),
+			queue: u.mu.replicas.ServerQueue(o.key(), ahead, marks, now)}
 	}
 	assumeBest(nodesOf(replicas))
-	for i := range replicas {
-		r := &replicas[i]
-		r.queue = r.tally.queue(now)
-		r.queue.Node, r.queue.Requests = r.id(), ahead[r.id()].Requests
-		r.queue.Tokens += ahead[r.id()].Tokens
-	}
 	return replicas
 }
 
@@ -78,88 +85,84 @@ func nodesOf(replicas []replica) []scheduler.Node {
 type choice struct {
 	scheduler.Decision
 	replicas []replica
-	replica  *replica // nil: tandem's own engines
-	tally    *tally
-	prefix   mark // the longest that the chosen one has
-	longest  mark // that any has
+	replica  *replica     // nil: tandem's own engines
+	prefix   routing.Mark // the longest that the chosen one has
+	longest  routing.Mark // that any has
 }
 
-// chooseLocked asks the scheduler.
-func (rt *Route) chooseLocked(j *job, ahead map[member.ID]scheduler.Queue) (choice, error) {
-	u := rt.upstreams
-	c := choice{replicas: rt.replicasLocked(ahead)}
+// describeLocked returns the scheduler's input for a job.
+func (rt *Route) describeLocked(j *job, ahead routing.Ahead) (choice, scheduler.Request) {
+	table := rt.upstreams.mu.replicas
+	c := choice{replicas: rt.replicasLocked(ahead, j.marks)}
 	r := scheduler.Request{Model: rt.name, Tokens: max(j.Tokens, 1), BlockTokens: 1, Expected: j.Expected, Pooled: j.Op == opEmbed, Keyed: j.Tenant != ""}
-	holding := func(id member.ID, m mark) scheduler.Holding {
-		if m.tokens > c.longest.tokens {
-			c.longest = m
-		}
-		return scheduler.Holding{Node: id, Run: m.tokens, Resident: m.tokens}
-	}
-	prefixes, byCost := make([]mark, len(c.replicas)), u.fleet.Router.PlacesLate()
-	popular := u.mu.branches.popular(j.marks)
 	for i := range c.replicas {
 		one := &c.replicas[i]
-		one.queue.Popular = popular.tokens
-		prefixes[i] = one.tally.prefixes.longest(j.marks, one.load.Prompts)
-		if !byCost {
-			one.figures().Routed = one.tally.routed(j.marks)
-		}
-		r.Holdings, r.Queues = append(r.Holdings, holding(one.id(), prefixes[i])), append(r.Queues, one.queue)
+		one.cached = table.Cached(one.key(), j.marks, one.load.Prompts)
+		one.figures().Routed = table.Routed(one.key(), j.blocks)
+		c.longest = routing.Longer(c.longest, one.cached)
+		r.Holdings = append(r.Holdings, one.cached.Holding(one.id()))
+		r.Queues = append(r.Queues, one.queue)
 	}
 	r.Exclude = rt.measuring(c.replicas)
 	if rt.native != nil {
-		c.tally = u.tallyLocked(member.ID(rt.name), time.Time{})
-		c.prefix = c.tally.prefixes.longest(j.marks, nil)
-		for _, q := range ahead { // for an offer, the earlier entry counts
-			r.Queues = append(r.Queues, q)
-		}
+		c.prefix = table.Cached(rt.nativeKey(), j.marks, nil)
+		c.longest = routing.Longer(c.longest, c.prefix)
+		r.Queues = append(r.Queues, ahead...) // for an offer, the earlier entry counts
 	}
+	return c, r
+}
+
+// chooseLocked asks the scheduler.
+func (rt *Route) chooseLocked(j *job, ahead routing.Ahead) (choice, error) {
+	c, r := rt.describeLocked(j, ahead)
 	var err error
-	c.Decision, err = u.fleet.Router.PlaceUpstream(nodesOf(c.replicas), rt.native, holding("", c.prefix), r)
+	c.Decision, err = rt.upstreams.fleet.Router.PlaceUpstream(nodesOf(c.replicas), rt.native, c.prefix.Holding(""), r)
 	if err != nil && rt.native == nil { // else the request's own tokens decide
 		return c, rpc.Refusal(rt.name, err)
 	}
 	if i := slices.IndexFunc(c.replicas, func(one replica) bool { return one.id() == c.Node }); i >= 0 {
-		c.replica, c.tally, c.prefix = &c.replicas[i], c.replicas[i].tally, prefixes[i]
+		c.replica = &c.replicas[i]
+		c.prefix = c.replica.cached
 	}
 	return c, nil
 }
 
 // reserveLocked counts a job as load of its choice until finish.
 func (rt *Route) reserveLocked(j *job, c *choice) *placement {
-	p := &placement{call: j.call, marks: j.marks, tally: c.tally, reason: c.Reason, scores: rt.upstreams.fleet.Router.NamedScores(c.Scores)}
+	p := &placement{call: j.call, reason: c.Reason, scores: rt.upstreams.fleet.Router.NamedScores(c.Scores)}
 	for _, o := range rt.offers {
 		if k := slices.IndexFunc(c.Scores, func(s scheduler.Score) bool { return s.Node == o.id() }); k >= 0 {
 			p.scores[k].Node = o.label()
 		}
 	}
-	rate := 0.0
+	placed := routing.Placement{Tokens: j.Tokens - c.prefix.Tokens, Client: j.client(), Blocks: j.blocks, BlockTokens: routing.MarkBlockTokens,
+		Marks: j.marks, Cached: c.prefix, Longest: c.longest}
+	key := rt.nativeKey()
 	if r := c.replica; r != nil {
-		p.offer, rate = &r.offer, r.figures().PrefillRate.Value
-		p.call.Upstream, p.call.Model, p.call.Cached, p.call.Extends = r.Name, r.model.Name, c.prefix.tokens, c.prefix.hash
+		key = r.key()
+		placed.Rate = r.figures().PrefillRate.Value
+		p.offer = &r.offer
+		p.call.Upstream, p.call.Model = r.Name, r.model.Name
+		p.call.Cached, p.call.Extends = c.prefix.Tokens, c.prefix.Hash
 	}
-	p.tokens, p.pending = j.Tokens-c.prefix.tokens, j.marks[slices.Index(j.marks, c.prefix)+1:]
-	c.tally.begin(p, rate)
-	c.tally.prefixes.add(j.marks)
-	rt.upstreams.mu.branches.add(c.longest)
+	p.reserved = key.Reserve(rand.Uint64(), time.Now())
+	rt.upstreams.mu.replicas.Placed(p.reserved, placed)
 	if j.Op == opGenerate && rt.upstreams.fleet.Router.PlacesLate() {
 		rt.probeLocked(c)
 	}
 	return p
 }
 
-// candidate is an offer in terms of the scheduler. Its context is left to the server, which has
+// candidateLocked is an offer in terms of the scheduler. Its context is left to the server, which has
 // the tokenizer. A server that is down stays the last resort, since a request makes its owner check.
-func (u *Upstreams) candidate(name string, o offer, t *tally, load contract.UpstreamLoad) scheduler.Node {
-	others, slots := u.workOfOthers(load), max(o.model.Slots, 1)
-	requests := len(t.active) + others.Requests
-	m := scheduler.Model{Name: name, Ready: true, Slots: slots, Running: min(requests, slots), Queued: max(requests-slots, 0),
-		QueueMax: load.QueueMax, Waiting: t.tokens() + others.Tokens, PrefillRate: scheduler.Figure{Value: load.PrefillRate}, SlotMs: scheduler.Figure{Value: load.SlotMs},
-		Faults: scheduler.Faults{Count: t.faults, Age: time.Since(t.failed)}}
+func (u *Upstreams) candidateLocked(name string, o offer, load contract.UpstreamLoad, now time.Time) scheduler.Node {
+	m := scheduler.Model{Name: name, Ready: true, Slots: max(o.model.Slots, 1), QueueMax: load.QueueMax,
+		PrefillRate: scheduler.Figure{Value: load.PrefillRate}, SlotMs: scheduler.Figure{Value: load.SlotMs}}
+	u.mu.replicas.DescribeServer(o.key(), &m, u.workOfOthers(load), now)
 	if load.TokenMs > 0 {
 		m.Decode = []scheduler.Pace{{Streams: 1, Ms: load.TokenMs}, {Streams: 2, Ms: load.TokenMs * slowdown(client.Kind(o.Kind), 2)}}
 	}
-	if o.listed && !o.model.Loaded && requests == 0 {
+	if o.listed && !o.model.Loaded && m.Running == 0 {
 		m.LoadMs = scheduler.EstimatedLoadMs(o.model.Size)
 	}
 	n := scheduler.Node{ID: o.id(), Name: o.label(), State: o.node.State, Upstream: true, Models: []scheduler.Model{m},
@@ -171,7 +174,7 @@ func (u *Upstreams) candidate(name string, o offer, t *tally, load contract.Upst
 }
 
 // workOfOthers sums what other entry nodes have sent to a server.
-func (u *Upstreams) workOfOthers(load contract.UpstreamLoad) (sum contract.UpstreamWork) {
+func (u *Upstreams) workOfOthers(load contract.UpstreamLoad) (sum routing.Work) {
 	for entry, w := range load.Work {
 		if entry != u.env.ID {
 			sum.Requests += w.Requests
@@ -205,16 +208,22 @@ func (rt *Route) prefilled(p *placement) {
 	u := rt.upstreams
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	p.tally.prefilled(p)
+	u.mu.replicas.FirstToken(p.reserved, time.Now())
 	u.assignLocked(rt.name)
 }
 
-// finish ends the reservation of a placement.
+// finish ends the reservation of a placement, and counts a failure of the server.
 func (rt *Route) finish(p *placement, err error) {
 	u := rt.upstreams
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	p.tally.end(p, err)
+	now, key := time.Now(), routing.Replica{Node: p.reserved.Node}
+	u.mu.replicas.Ended(p.reserved, now)
+	if e, known := errors.AsType[*contract.Error](err); known && e.Status >= http.StatusInternalServerError {
+		u.mu.replicas.Failed(key, now)
+	} else if err == nil {
+		u.mu.replicas.Succeeded(key)
+	}
 	u.assignLocked(rt.name)
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/internal/routing"
 	"tandem/node/chat"
 	"tandem/node/internal/contract"
 )
@@ -37,6 +38,13 @@ type probing struct {
 	probedMs float64       // its typicalMs before the last one
 }
 
+func (u *Upstreams) probingLocked(id member.ID) *probing {
+	if u.mu.probes[id] == nil {
+		u.mu.probes[id] = &probing{}
+	}
+	return u.mu.probes[id]
+}
+
 // typicalMs is the time of a small request, by which replicas are compared; 0: it is not measured.
 func typicalMs(load contract.UpstreamLoad) float64 {
 	const response = 64
@@ -51,7 +59,7 @@ func (rt *Route) probeLocked(c *choice) {
 	u, now := rt.upstreams, time.Now()
 	for i := range c.replicas {
 		r := &c.replicas[i]
-		t := r.tally
+		t := r.probes
 		if t.passes++; r == c.replica {
 			t.passes = 0
 		}
@@ -62,7 +70,8 @@ func (rt *Route) probeLocked(c *choice) {
 		if changed := ms > t.probedMs*clearly; changed {
 			t.pause = 0
 		}
-		neglected := t.passes >= probePasses && now.Sub(latest(t.probed, t.freed)) >= max(t.pause, probePause)
+		unused := min(now.Sub(t.probed), now.Sub(u.mu.replicas.LastEnd(r.key())))
+		neglected := t.passes >= probePasses && unused >= max(t.pause, probePause)
 		maybeLoaded := r.load.Unconfirmed && t.pause == 0
 		if neglected || maybeLoaded {
 			t.probedMs = ms
@@ -74,11 +83,11 @@ func (rt *Route) probeLocked(c *choice) {
 
 // measureLocked probes the replicas that were never measured, if a job is long beside a probe.
 func (rt *Route) measureLocked(j *job) {
-	if j.Tokens <= batchTokens {
+	if j.Tokens <= routing.BatchTokens {
 		return
 	}
-	for _, r := range rt.replicasLocked(nil) {
-		unknown := r.load.PrefillRate == 0 && r.tally.probed.IsZero()
+	for _, r := range rt.replicasLocked(nil, nil) {
+		unknown := r.load.PrefillRate == 0 && r.probes.probed.IsZero()
 		if unknown && r.model.Loaded && r.isIdle() {
 			rt.upstreams.startProbeLocked(&r)
 		}
@@ -86,7 +95,7 @@ func (rt *Route) measureLocked(j *job) {
 }
 
 // isMeasuring reports whether the replica's first figures are about to come.
-func (r *replica) isMeasuring() bool { return r.tally.running && r.load.PrefillRate == 0 }
+func (r *replica) isMeasuring() bool { return r.probes.running && r.load.PrefillRate == 0 }
 
 // measuring lists such replicas, unless no other could take a request.
 func (rt *Route) measuring(replicas []replica) (ids []member.ID) {
@@ -105,14 +114,14 @@ func (rt *Route) measuring(replicas []replica) (ids []member.ID) {
 }
 
 func (u *Upstreams) startProbeLocked(r *replica) {
-	target, t := r.offer, r.tally
+	target, t := r.offer, r.probes
 	t.running = true
 	u.env.Go(func() { u.probe(target, t) })
 }
 
 // isIdle reports whether a probe would disturb no request, and wake no node.
 func (r *replica) isIdle() bool {
-	return r.problem() == "" && r.listed && r.figures().Running == 0 && !r.tally.running
+	return r.problem() == "" && r.listed && r.figures().Running == 0 && !r.probes.running
 }
 
 // seemsSlow reports whether the replica's measurements may be why another one was chosen.
@@ -128,7 +137,7 @@ func (r *replica) seemsSlow(c *choice) bool {
 }
 
 // probe sends two requests, since the first may have to load the model.
-func (u *Upstreams) probe(o offer, t *tally) {
+func (u *Upstreams) probe(o offer, t *probing) {
 	ctx, cancel := context.WithTimeout(u.env.Stopping, probeTimeout)
 	defer cancel()
 	for range 2 {

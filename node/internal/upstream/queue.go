@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"tandem/internal/fair"
 	"tandem/node/internal/contract"
-	"tandem/node/internal/fair"
 	"tandem/node/internal/upstream/client"
 )
 

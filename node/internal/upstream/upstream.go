@@ -16,6 +16,7 @@ import (
 	"sync"
 
 	"tandem/cluster/member"
+	"tandem/internal/routing"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/fleet"
 	"tandem/node/internal/library"
@@ -36,9 +37,9 @@ type Upstreams struct {
 	publishing sync.Mutex
 	mu         struct { // locked before the fleet's and the servers'
 		sync.Mutex
-		tallies  map[member.ID]*tally // by offer
-		lines    map[string]*line     // by Route.name
-		branches branches
+		replicas *routing.Table
+		probes   map[member.ID]*probing // by offer
+		lines    map[string]*line       // by Route.name
 	}
 }
 
@@ -46,7 +47,9 @@ type Upstreams struct {
 func New(env *proc.Env, mesh *mesh.Mesh, fleet *fleet.Fleet, library *library.Library, setReady func(error)) *Upstreams {
 	settings, _ := env.Config.UpstreamServers() // LoadConfig has checked them
 	u := &Upstreams{env: env, mesh: mesh, fleet: fleet, library: library, setReady: setReady}
-	u.mu.tallies, u.mu.lines = map[member.ID]*tally{}, map[string]*line{}
+	u.mu.replicas = routing.NewTable()
+	u.mu.probes = map[member.ID]*probing{}
+	u.mu.lines = map[string]*line{}
 	for _, s := range settings {
 		u.servers = append(u.servers, newServer(env, s, u.publish))
 	}

@@ -15,6 +15,7 @@ import (
 
 	"tandem/cluster/member"
 	"tandem/internal/bubble"
+	"tandem/internal/routing"
 	"tandem/node/chat"
 	"tandem/node/internal/config"
 	"tandem/node/internal/contract"
@@ -166,30 +167,21 @@ func TestNames(t *testing.T) {
 	}
 }
 
-func TestPrefixesPredictEarlierTurns(t *testing.T) {
+func TestMarksExtendThoseOfEarlierTurns(t *testing.T) {
 	for seed := range uint64(50) {
 		rng := rand.New(rand.NewPCG(seed, 1))
-		r, seen, before := &contract.Request{Tenant: "ann"}, prefixes{}, mark{}
+		r := &contract.Request{Tenant: "ann"}
+		var before []routing.Mark
 		for turn := range 10 {
 			r.Messages = append(r.Messages, chat.Message{Role: "user", Content: strings.Repeat(fmt.Sprint(rng.Int()), rng.IntN(300))})
 			marks := marksOf(r)
-			if got := seen.longest(marks, nil); got != before || got.tokens >= marks[len(marks)-1].tokens {
-				t.Fatalf("seed %d, turn %d: found %v, want %v", seed, turn, got, before)
+			if len(marks) <= len(before) || !slices.Equal(marks[:len(before)], before) {
+				t.Fatalf("seed %d, turn %d: %v does not extend %v", seed, turn, marks, before)
 			}
-			if got := new(prefixes).longest(marks, []uint64{before.hash}); got != before {
-				t.Fatalf("seed %d, turn %d: another entry node found %v, want %v", seed, turn, got, before)
-			}
-			seen.add(marks)
-			before = marks[len(marks)-1]
+			before = marks
 		}
-		if r.Tenant = "ben"; seen.longest(marksOf(r), nil) != (mark{}) {
+		if r.Tenant = "ben"; slices.ContainsFunc(marksOf(r), func(m routing.Mark) bool { return slices.Contains(before, m) }) {
 			t.Fatalf("seed %d: another tenant shares the prefix", seed)
-		}
-		for i := range uint64(2 * marksKept) {
-			seen.add([]mark{{hash: i}})
-		}
-		if r.Tenant = "ann"; seen.longest(marksOf(r), nil) != (mark{}) || len(seen.recent)+len(seen.older) > 2*marksKept {
-			t.Fatalf("seed %d: old prompts are never forgotten", seed)
 		}
 	}
 }
@@ -201,29 +193,6 @@ func TestContextCarriesTheConversation(t *testing.T) {
 		got := withHistory(&contract.Request{Messages: messages, History: history}).Messages
 		if want := []chat.Message{system, first, {Role: "assistant"}, second}; isTokens(history) || !reflect.DeepEqual(got, want) {
 			t.Errorf("%+v", got)
-		}
-	}
-}
-
-func TestOnlyASharedBeginningIsPopular(t *testing.T) {
-	var seen prefixes
-	var counts branches
-	system := chat.Message{Role: "system", Content: strings.Repeat("rule ", 1000)}
-	systemMarks := marksOf(&contract.Request{Messages: []chat.Message{system}})
-	for conversation := range 6 {
-		r := &contract.Request{Messages: []chat.Message{system}}
-		for turn := range 8 {
-			r.Messages = append(r.Messages, chat.Message{Role: "user", Content: fmt.Sprint(conversation, turn)})
-			marks := marksOf(r)
-			counts.add(seen.longest(marks, nil))
-			seen.add(marks)
-			want := mark{}
-			if conversation >= popularBranches {
-				want = systemMarks[len(systemMarks)-1]
-			}
-			if got := counts.popular(marks); got != want {
-				t.Fatalf("conversation %d, turn %d: %v is popular, want %v", conversation, turn, got, want)
-			}
 		}
 	}
 }

@@ -20,7 +20,7 @@ func (rt *Route) currentServers() []scheduler.Node {
 	u := rt.upstreams
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	replicas := rt.replicasLocked(cmp.Or(u.mu.lines[rt.name], &line{}).ahead)
+	replicas := rt.replicasLocked(cmp.Or(u.mu.lines[rt.name], &line{}).Ahead(), nil)
 	for i := range replicas {
 		m, q := replicas[i].figures(), replicas[i].queue
 		m.Sent, m.SentTokens = q.Requests, q.Tokens

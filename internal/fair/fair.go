@@ -18,6 +18,17 @@ const (
 // priorityWeight is how much more service a priority gets than the next lower one.
 const priorityWeight = 8
 
+// The cost of a request in an engine's queue is counted in generated tokens.
+const (
+	// PromptPerToken prompt tokens take about as long as one generated token.
+	PromptPerToken = 16
+	// expectedTokens is assumed for a response that may be longer.
+	expectedTokens = 512
+)
+
+// Cost is that of a request with so many tokens left to prefill, and at most so many to generate.
+func Cost(prompt, limit int) int { return prompt/PromptPerToken + min(limit, expectedTokens) }
+
 // Client is whom a request is served for.
 type Client struct {
 	Tenant   string

@@ -1,27 +1,22 @@
 package sim
 
-import "slices"
+import (
+	"math"
+	"slices"
 
-// This file orders a node's work as node/engine does for a single client: which request gets the
-// next slot, and which prompts a step computes. A test in node/internal/fair compares the queues.
-
-// The cost of a request is counted in generated tokens. The engine does not know how long a
-// response will be.
-const (
-	promptPerToken = 16
-	expectedTokens = 512
+	"tandem/internal/fair"
 )
+
+// This file orders a node's work as node/engine does: which request gets the next slot, and which
+// prompts a step computes.
 
 // enqueue inserts a task into the queue in the order of arrival.
 func (n *node) enqueue(t *task) {
-	response := expectedTokens
+	limit := math.MaxInt // the engine does not know how long a response will be
 	if t.served != nil {
-		response = 1
+		limit = 1
 	}
-	t.cost = (t.remain-1)/promptPerToken + response
-	if len(n.queue) == 0 {
-		n.queuedSince = n.s.now
-	}
+	t.ticket.Cost = fair.Cost(t.remain-1, limit)
 	at := len(n.queue)
 	for at > 0 && n.queue[at-1].order > t.order {
 		at--
@@ -29,29 +24,30 @@ func (n *node) enqueue(t *task) {
 	n.queue = slices.Insert(n.queue, at, t)
 }
 
-// nextQueued returns the oldest task, unless one of at most half its cost may pass. That is allowed
-// until those that passed have cost as much as the oldest.
+func (n *node) tickets() []*fair.Ticket {
+	tickets := make([]*fair.Ticket, len(n.queue))
+	for i, t := range n.queue {
+		tickets[i] = &t.ticket
+	}
+	return tickets
+}
+
+// nextQueued returns the task that gets the next slot.
 func (n *node) nextQueued() *task {
-	oldest := n.queue[0]
-	allFit := len(n.queue) <= n.spec.Slots-len(n.running)
-	if n.s.o.FCFS || allFit || oldest.passedBy >= oldest.cost {
-		return oldest
+	if allFit := len(n.queue) <= n.spec.Slots-len(n.running); allFit || n.s.o.FCFS {
+		return n.queue[0]
 	}
-	shortest := slices.MinFunc(n.queue, func(a, b *task) int { return a.cost - b.cost })
-	if 2*shortest.cost <= oldest.cost {
-		return shortest
-	}
-	return oldest
+	tickets := n.tickets()
+	return n.queue[slices.Index(tickets, n.order.Next(tickets))]
 }
 
 func (n *node) dequeue(t *task) {
-	i := slices.Index(n.queue, t)
-	if i == 0 {
+	if t == n.queue[0] { // with one client, only a passer changes the order
 		n.queue = n.queue[1:]
 		return
 	}
-	n.queue[0].passedBy += t.cost
-	n.queue = slices.Delete(n.queue, i, i+1)
+	n.order.Serve(n.tickets(), &t.ticket)
+	n.queue = slices.DeleteFunc(n.queue, func(other *task) bool { return other == t })
 }
 
 // share divides the prompt tokens of a step into n.pieces: equal parts, and the rest to the oldest.
