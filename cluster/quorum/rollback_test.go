@@ -226,6 +226,26 @@ func TestARollbackThatForgetsOnlyTheVote(t *testing.T) {
 	})
 }
 
+// The backup has the store that was later admitted, but no cluster yet.
+func TestARollbackToBeforeTheAdmission(t *testing.T) {
+	for size := 2; size <= 3; size++ {
+		bubble.Test(t, func(t *testing.T) {
+			w := newWorld(t)
+			defer w.stopAll()
+			late := w.node(size, func(c *Config) { c.Join, c.Steadiness = true, 1 }).start()
+			backup := late.backUp()
+			late.kill()
+			nodes := append(w.cluster(size-1, nil), late.start())
+			nodes[0].change(set("disagg", "never"))
+			w.until(time.Minute, "it leads or votes", func() bool { return slices.Contains(nodes[0].q.Status().Voters, nodeID(size)) && w.settled(nodes, size) })
+			late.kill()
+			late.restore(backup).start()
+			w.converge(nodes, "disagg=never")
+			late.change(set("disagg", "always"))
+		})
+	}
+}
+
 func TestRollbackKeepsThePeersValueInAConflictAndReportsIt(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		w := newWorld(t)

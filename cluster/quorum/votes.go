@@ -142,7 +142,10 @@ func (q *Quorum) lostItsLog(k *core, id member.ID) bool {
 	if p == nil || !here(q.rec.members, id) || time.Since(p.heard) > 4*q.cfg.Heartbeat {
 		return false
 	}
-	if admitted := k.incarnations()[id]; admitted == "" || admitted == p.card.Incarnation || p.card.realm == k.store.who().realm {
+	admitted := k.incarnations()[id]
+	replaced := admitted != p.card.Incarnation && p.card.realm != k.store.who().realm
+	fromBeforeAdmission := admitted == p.card.Incarnation && !p.card.MayVote // it got its vote only after that was set
+	if admitted == "" || !replaced && !fromBeforeAdmission {
 		return false
 	}
 	for other, p := range q.rec.peers {
