@@ -20,8 +20,8 @@ var mayImport = map[string][]string{
 	"tandem":                               {"tandem/cli", "tandem/cpucheck"},
 	"tandem/cli":                           {"tandem/internal/certs", "tandem/internal/clusterbench", "tandem/node", "tandem/node/api", "tandem/node/calc", "tandem/node/engine", "tandem/node/engine/install", "tandem/node/media", "tandem/node/models", "tandem/node/models/builtin", "tandem/node/models/gguf", "tandem/scheduler", "tandem/scheduler/sim"},
 	"tandem/node":                          {"tandem/cluster/member", "tandem/cluster/quorum", "tandem/kvstore", "tandem/node/api", "tandem/node/calc", "tandem/node/engine", "tandem/node/engine/llama", "tandem/node/internal/...", "tandem/node/models", "tandem/node/models/gguf", "tandem/scheduler", "tandem/webui", "tandem/xfer"},
-	"tandem/node/api":                      {"tandem/node/api/internal/...", "tandem/node/chat", parts + "contract", "tandem/node/media", "tandem/perhost"},
-	"tandem/node/api/internal/auth":        {parts + "contract"},
+	"tandem/node/api":                      {"tandem/internal/apikey", "tandem/node/api/internal/...", "tandem/node/chat", parts + "contract", "tandem/node/media", "tandem/perhost"},
+	"tandem/node/api/internal/auth":        {"tandem/internal/apikey", parts + "contract"},
 	"tandem/node/api/internal/rawjson":     {},
 	"tandem/node/calc":                     {"tandem/cluster/member", parts + "layout", parts + "stageplan", "tandem/node/models/gguf", "tandem/node/models/slice", "tandem/scheduler"},
 	"tandem/node/chat":                     {"tandem/node/chat/jinja", "tandem/node/grammar"},
@@ -31,7 +31,7 @@ var mayImport = map[string][]string{
 	"tandem/node/internal/loadopts":        {"tandem/kvstore/block", "tandem/node/engine"},
 	"tandem/node/internal/layout":          {},
 	"tandem/node/internal/stageplan":       uses("layout", "cluster/member node/models/gguf node/models/slice scheduler"),
-	"tandem/node/engine":                   {parts + "layout", "tandem/kvstore/block", "tandem/node/engine/draft", "tandem/internal/fair"},
+	"tandem/node/engine":                   {parts + "layout", "tandem/kvstore/block", "tandem/node/engine/draft"},
 	"tandem/node/engine/llama":             {parts + "loadopts", "tandem/kvstore/block", "tandem/node/engine", "tandem/node/engine/internal/compute", "tandem/node/engine/internal/kernels", "tandem/node/engine/internal/loading", "tandem/node/engine/internal/sampling", "tandem/node/engine/internal/vocab", "tandem/node/engine/llama/gbnf", "tandem/node/engine/stageio", "tandem/node/models/gguf", "tandem/node/models/slice"},
 	"tandem/node/engine/llama/gbnf":        {"tandem/node/internal/gbnfparse"},
 	"tandem/node/engine/modeltest":         {},
@@ -80,6 +80,7 @@ var mayImport = map[string][]string{
 	"tandem/internal/logfile":              {},
 	"tandem/internal/routing":              uses("", "cluster/member kvstore/block scheduler"),
 	"tandem/internal/routing/routingtest":  {"tandem/scheduler"},
+	"tandem/internal/apikey":               {},
 	"tandem/internal/gain":                 {},
 	"tandem/internal/sockets":              {},
 	"tandem/internal/sockets/memnet":       {},
@@ -120,24 +121,24 @@ var mayImport = map[string][]string{
 	parts + "datadir":        uses("", ""),
 	parts + "hostpower":      uses("", ""),
 	parts + "invite":         uses("contract datadir", "cluster/identity cluster/member node/engine/install perhost"),
-	parts + "config":         uses("loadopts", "cluster/identity node/api node/engine scheduler"),
+	parts + "config":         uses("contract loadopts", "cluster/identity internal/apikey node/engine scheduler"),
 	parts + "event":          uses("contract", "kvstore"),
-	parts + "engines":        uses("config datadir layout stagecheck", "node/engine node/engine/install node/engine/stock node/engine/worker node/models/builtin node/models/gguf node/models/gguf/gguftest"),
+	parts + "engines":        uses("config contract datadir layout stagecheck", "node/engine node/engine/install node/engine/stock node/engine/worker node/models/builtin node/models/gguf node/models/gguf/gguftest"),
 	parts + "proc":           uses("config engines event", "node/engine"),
-	parts + "rpc":            uses("contract engines", "cluster/member cluster/quorum node/chat node/engine node/grammar node/models node/models/gguf node/models/safetensors scheduler xfer"),
-	parts + "prompt":         uses("contract gbnfparse rpc", "node/chat node/engine node/grammar node/models/safetensors"),
+	parts + "rpc":            uses("contract", "cluster/member cluster/quorum node/chat node/engine node/grammar node/models node/models/gguf node/models/safetensors scheduler xfer"),
+	parts + "prompt":         uses("contract gbnfparse", "node/chat node/engine node/grammar node/models/safetensors"),
 	parts + "mesh":           uses("config contract event proc", "cluster cluster/identity cluster/member cluster/quorum internal/platform/power xfer"),
 	parts + "secrets":        uses("catalog config contract datadir mesh proc rpc", "cluster/identity cluster/member cluster/quorum internal/certs node/api xfer"),
 	parts + "stagecheck":     uses("", "node/engine node/engine/worker node/models node/models/gguf node/models/slice"),
-	parts + "kvcache":        uses("contract datadir event layout proc prompt rpc", "kvstore kvstore/block node/engine node/models/gguf xfer"),
+	parts + "kvcache":        uses("contract datadir event layout proc reports rpc", "kvstore kvstore/block node/engine node/models/gguf xfer"),
 	parts + "telemetry":      uses("contract event kvcache", "kvstore node/engine scheduler xfer"),
-	parts + "runner":         uses("config contract datadir engines event kvcache layout proc prompt stageplan telemetry", "cluster/member node/calc node/engine node/models node/models/gguf node/models/slice"),
-	parts + "selfbench":      uses("datadir event kvcache proc runner", "node/engine node/models"),
+	parts + "runner":         uses("config contract datadir engines event kvcache layout proc prompt reports stageplan telemetry", "cluster/member node/calc node/engine node/models node/models/gguf node/models/slice"),
+	parts + "selfbench":      uses("datadir event kvcache proc reports runner", "cluster/member node/engine node/models scheduler"),
 	parts + "jobs":           uses("proc", ""),
-	parts + "reports":        uses("contract engines event hostpower kvcache proc runner selfbench", "cluster/member kvstore/block node/engine node/models scheduler"),
-	parts + "catalog":        uses("contract datadir reports rpc runner", "cluster/member node/models node/models/builtin"),
-	parts + "wake":           uses("catalog contract hostpower mesh proc reports rpc runner", "cluster/member node/models scheduler xfer"),
-	parts + "fleet":          uses("catalog config contract datadir engines event hostpower kvcache mesh proc reports rpc runner selfbench wake", "cluster/member cluster/quorum internal/routing kvstore kvstore/block kvstore/prefix node/engine node/models node/models/builtin scheduler xfer"),
+	parts + "reports":        uses("contract event hostpower", "cluster/member kvstore kvstore/block node/engine node/models scheduler"),
+	parts + "catalog":        uses("contract datadir reports rpc", "cluster/member node/models node/models/builtin"),
+	parts + "wake":           uses("catalog contract hostpower mesh proc reports rpc", "cluster/member node/models scheduler xfer"),
+	parts + "fleet":          uses("catalog config contract datadir event kvcache mesh proc reports rpc wake", "cluster/member cluster/quorum internal/routing kvstore kvstore/block kvstore/prefix node/engine node/models node/models/builtin scheduler xfer"),
 	parts + "usage":          uses("contract datadir fleet mesh proc reports rpc telemetry", "cluster/member internal/gain node/api scheduler xfer"),
 	parts + "kvtransfer":     uses("config contract event fleet kvcache mesh proc reports rpc runner selfbench", "cluster/member kvstore kvstore/block node/engine scheduler xfer xfer/fabric xfer/shm"),
 	parts + "kvadmin":        uses("contract event fleet kvcache mesh proc rpc runner", "cluster/quorum kvstore kvstore/block node/api node/models"),
@@ -148,7 +149,7 @@ var mayImport = map[string][]string{
 	parts + "pipeline/stage": uses("kvcache mesh pipeline/group pipeline/wire proc rpc", "cluster/member node/engine scheduler xfer"),
 	parts + "pipeline/wire":  uses("", "cluster/member node/engine node/models/gguf scheduler xfer"),
 	parts + "planner":        uses("catalog contract event fleet jobs kvcache library mesh pipeline proc reports rpc runner selfbench telemetry usage", "cluster/member cluster/quorum node/engine node/models scheduler"),
-	parts + "dispatch":       uses("catalog contract event fleet kvcache kvtransfer library mesh planner proc prompt reports rpc runner", "cluster/member internal/routing node/chat node/engine node/media node/models scheduler xfer"),
+	parts + "dispatch":       uses("catalog contract event fleet kvcache kvtransfer library mesh proc prompt reports rpc runner", "cluster/member internal/routing node/chat node/engine node/media node/models scheduler xfer"),
 	parts + "sleep":          uses("catalog fleet hostpower kvcache library mesh pipeline planner proc reports rpc runner usage", "cluster/member kvstore/block kvstore/prefix node/engine node/models scheduler xfer"),
 	parts + "admin":          uses("catalog config contract datadir event fleet kvadmin kvcache kvtransfer library mesh planner proc rpc runner secrets selfbench upstream", "cluster/member cluster/quorum kvstore node/api node/calc node/engine node/models node/models/builtin node/models/gguf xfer"),
 	parts + "upgrade":        uses("contract fleet mesh proc rpc runner", "cluster/member node/engine/install xfer"),
@@ -156,7 +157,7 @@ var mayImport = map[string][]string{
 	parts + "doctor":         uses("admin config datadir engines fleet kvtransfer layout library mesh proc reports runner secrets", "cluster cluster/identity cluster/member internal/certs node/engine node/engine/install node/models node/models/builtin xfer xfer/fabric"),
 
 	parts + "library/alias":   uses("catalog contract fleet mesh proc rpc", "cluster/quorum scheduler"),
-	parts + "upstream":        uses("catalog config contract event fleet library mesh proc rpc runner upstream/client", "cluster/member internal/routing node/api node/chat node/models scheduler xfer"),
+	parts + "upstream":        uses("catalog config contract event fleet library mesh proc reports rpc upstream/client", "cluster/member internal/routing kvstore/block node/api node/chat node/models scheduler xfer"),
 	parts + "upstream/client": uses("contract prompt", "node/chat"),
 }
 
@@ -296,6 +297,34 @@ func TestPartsAreDocumentedInOrder(t *testing.T) {
 			if other, _ := row(imported); isPart && strings.HasPrefix(imported, parts) && other > at {
 				t.Errorf("%s may import %s, which ARCHITECTURE.md lists below it", p, imported)
 			}
+		}
+	}
+}
+
+// Each level of imports makes a change at the bottom rebuild, and depend on, more of the node.
+func TestPartsHaveFewLevels(t *testing.T) {
+	const levelsMax = 13
+	chains := map[string][]string{}
+	var longest func(p string) []string
+	longest = func(p string) []string {
+		chain, known := chains[p]
+		if known {
+			return chain
+		}
+		for _, imported := range mayImport[p] {
+			if below := longest(imported); len(below) > len(chain) {
+				chain = below
+			}
+		}
+		if name, isPart := strings.CutPrefix(p, parts); isPart {
+			chain = slices.Concat([]string{name}, chain)
+		}
+		chains[p] = chain
+		return chain
+	}
+	for p := range mayImport {
+		if strings.HasPrefix(p, parts) && len(longest(p)) > levelsMax {
+			t.Errorf("more than %d levels: %s", levelsMax, strings.Join(longest(p), " -> "))
 		}
 	}
 }

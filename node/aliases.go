@@ -82,13 +82,13 @@ type (
 	RecentRequests  = telemetry.RecentRequests
 	RequestTimeline = telemetry.RequestTimeline
 	Warning         = runner.Warning
-	DecodePoint     = selfbench.DecodePoint
+	DecodePoint     = reports.DecodePoint
 	ModelRates      = selfbench.ModelRates
 	PrefillPoint    = selfbench.PrefillPoint
 	SelfFigures     = selfbench.SelfFigures
 	Member          = fleet.Member
 	MemoryChange    = reports.MemoryChange
-	Outlook         = fleet.Outlook
+	Outlook         = selfbench.Outlook
 	PlannerSays     = reports.PlannerSays
 	BulkWay         = kvtransfer.BulkWay
 	RDMAStatus      = kvtransfer.RDMAStatus
@@ -167,7 +167,7 @@ func MeantModel(name string, list []string) (string, error) { return rpc.MeantMo
 
 // Outlooks are those over usual wires; none if KV of the model cannot move, or nothing
 // was measured.
-func Outlooks(r ModelRates) []Outlook { return fleet.Outlooks(r) }
+func Outlooks(r ModelRates) []Outlook { return selfbench.Outlooks(r) }
 
 // IsPath tells whether a model reference is a file of this machine.
 func IsPath(ref string) bool { return library.IsPath(ref) }

@@ -28,6 +28,7 @@ import (
 	"tandem/node/internal/planner"
 	"tandem/node/internal/proc"
 	"tandem/node/internal/prompt"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/runner"
 	"tandem/node/internal/secrets"
 	"tandem/node/internal/selfbench"
@@ -264,5 +265,5 @@ func (n *Node) Holders(name string) int {
 	if err != nil {
 		return 0
 	}
-	return len(n.fleet.Holders(runner.Target{Model: m, Local: true}))
+	return len(n.fleet.Holders(reports.Target{Model: m, Local: true}))
 }

@@ -14,6 +14,7 @@ import (
 	"tandem/node/internal/proc"
 	"tandem/node/internal/reports"
 	"tandem/node/internal/runner"
+	"tandem/node/internal/selfbench"
 	"tandem/node/models"
 	"tandem/scheduler"
 )
@@ -156,7 +157,7 @@ func (n *Node) report(list []models.Model, room room) reports.LoadReport {
 			QueueMax: n.env.Config.Queue, Waiting: st.Waiting, Active: st.KVTokens, SlotMs: proc.Milliseconds(st.Hold)}
 		l.SetPool(st)
 		if kept := n.runner.PrefixCache(p.Spec); kept != nil && kept.Disabled == "" {
-			l.SetKV(kept)
+			kept.Report(&l)
 		}
 		for _, m := range list { // all names of these weights
 			if p.Latest.SameWeights(runner.GenerateSpec(m)) {
@@ -192,11 +193,11 @@ func (n *Node) report(list []models.Model, room room) reports.LoadReport {
 		l.Engine, l.Capabilities = active.Name, n.runner.Drivers.Capabilities(m)
 		if !ok {
 			if kept := n.cache.LastModel(m.Digest, active.Driver.ID()); kept != nil { // so that others find what is kept of it
-				l.SetKV(kept)
+				kept.Report(&l)
 			}
 		}
 		l.Name, l.Digest, l.EmbedContext = m.Name, m.Digest, n.runner.Layouts.EmbedContext(m)
-		l.SetRates(rates[i]) // of one that is not loaded, as measured when it was
+		selfbench.Report(rates[i], &l) // of one that is not loaded, as measured when it was
 		r.Models = append(r.Models, l)
 	}
 	n.pipelines.Report(&r, list)

@@ -34,6 +34,7 @@ import (
 	"tandem/node/internal/planner"
 	"tandem/node/internal/proc"
 	"tandem/node/internal/recommend"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/runner"
 	"tandem/node/internal/secrets"
 	"tandem/node/internal/selfbench"
@@ -97,7 +98,7 @@ func (n *Node) openParts() (err error) {
 	}
 	n.openTelemetry()
 
-	fetchHeader := func(ctx context.Context, m runner.Target) (string, error) {
+	fetchHeader := func(ctx context.Context, m reports.Target) (string, error) {
 		return n.library.Copier.FetchHeader(ctx, m)
 	}
 	n.runner = runner.New(env, n.store, n.metrics, fetchHeader, n.reportChanged)

@@ -3,6 +3,7 @@ package api
 import (
 	"time"
 
+	"tandem/internal/apikey"
 	"tandem/node/api/internal/auth"
 	"tandem/node/internal/contract"
 )
@@ -103,4 +104,4 @@ const (
 )
 
 // ParseKey reads KEY, NAME=KEY or NAME:WHAT[:WHAT...]=KEY, as --api-key takes them.
-func ParseKey(text string) (Key, error) { return auth.ParseKey(text) }
+func ParseKey(text string) (Key, error) { return apikey.ParseKey(text) }

@@ -15,7 +15,7 @@ func (s *Server) benchInfo(w http.ResponseWriter, r *http.Request) {
 	}
 	model := r.URL.Query().Get("model")
 	var fault error
-	if model != "" && !validModelName(model) {
+	if model != "" && !ValidModelName(model) {
 		fault = BadRequest("model", "model: is not a valid model name")
 	}
 	s.adminAnswer(w, r, fault, func(ctx context.Context) (any, error) { return s.cfg.Trials.Info(ctx, model) })

@@ -332,14 +332,14 @@ func TestUnknownFieldsAreNamedOnce(t *testing.T) {
 func TestModelNames(t *testing.T) {
 	for _, name := range []string{"m", "llama3.2:1b", "hf.co/bartowski/Llama-3.2-1B-Instruct-GGUF:Q4_K_M", "registry.example:5000/ns/model:tag",
 		"SmolLM2-135M-Instruct-Q8_0.gguf", "command-r+", "a/b/c/d"} {
-		if !validModelName(name) {
+		if !ValidModelName(name) {
 			t.Errorf("%q is refused", name)
 		}
 	}
 	for _, name := range []string{"", " ", ".", "..", "../../../../x/y", "..%2f..%2fx", "%2e%2e/x", `..\..\x`, "/abs/x", "a/../../b", "a//b", "a\x00b", "a\nb",
 		"a b:latest", "./x", "~x", "x:../../y", "registry.example/../../x:1", "con", "CON.gguf", "x/nul", "com1:tag", strings.Repeat("a", 5000), "\u202etxt",
 		"<img src=x>", "a/b/c/d/e", "a:", ":a", "a/b:c/d", "a:b:c", "a/", "a."} {
-		if validModelName(name) {
+		if ValidModelName(name) {
 			t.Errorf("%q is accepted", name)
 		}
 	}

@@ -40,7 +40,7 @@ func checkCall(t *testing.T, c *call) {
 	s := c.Sampling
 	fault := ""
 	switch {
-	case c.Model != "" && !validModelName(c.Model):
+	case c.Model != "" && !ValidModelName(c.Model):
 		fault = "model"
 	case c.N < 1 || c.N > MaxChoices || max(len(c.Prompts), 1)*c.N > MaxSequences || c.answers > c.N || c.answers < 1:
 		fault = "choices"
@@ -103,7 +103,7 @@ func FuzzTrial(f *testing.F) {
 	}
 	check := func(t *testing.T, r trial.Request) {
 		needsPeer := r.Source == trial.Fetched || r.Source == trial.Remote
-		if !validModelName(r.Model) || len(r.Prompt) == 0 || r.Generate < 1 || needsPeer != (r.From != "") || r.Context != 0 && r.Context <= len(r.Prompt) {
+		if !ValidModelName(r.Model) || len(r.Prompt) == 0 || r.Generate < 1 || needsPeer != (r.From != "") || r.Context != 0 && r.Context <= len(r.Prompt) {
 			t.Errorf("accepted %+v", r)
 		}
 	}
@@ -113,7 +113,7 @@ func FuzzTrial(f *testing.F) {
 
 func FuzzEmbeddings(f *testing.F) {
 	check := func(t *testing.T, e *embedding) {
-		if len(e.Inputs) > MaxEmbedInputs || e.Dimensions < 0 || e.Dimensions > MaxDimensions || e.Model != "" && !validModelName(e.Model) {
+		if len(e.Inputs) > MaxEmbedInputs || e.Dimensions < 0 || e.Dimensions > MaxDimensions || e.Model != "" && !ValidModelName(e.Model) {
 			t.Errorf("accepted %+v", e)
 		}
 		for _, in := range e.Inputs {
@@ -136,7 +136,7 @@ func FuzzEmbeddings(f *testing.F) {
 
 func FuzzRerank(f *testing.F) {
 	check := func(t *testing.T, r *ranking) {
-		if r.Query == "" || len(r.Query) > MaxQuery || len(r.Documents) == 0 || len(r.Documents) > MaxDocuments || r.top < 1 || r.Model != "" && !validModelName(r.Model) {
+		if r.Query == "" || len(r.Query) > MaxQuery || len(r.Documents) == 0 || len(r.Documents) > MaxDocuments || r.top < 1 || r.Model != "" && !ValidModelName(r.Model) {
 			t.Errorf("accepted %+v", r)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"slices"
 
+	"tandem/internal/apikey"
 	"tandem/node/api/internal/auth"
 )
 
@@ -77,7 +78,7 @@ var (
 func (s *Server) createKey(w http.ResponseWriter, r *http.Request) {
 	o, err := s.adminBody(w, r)
 	var name, options string
-	if !o.text("name", &name, MaxKeyName) || !auth.ValidName(name) {
+	if !o.text("name", &name, MaxKeyName) || !apikey.ValidName(name) {
 		o.bad("name", "%q must be 1 to %d letters, digits, dots, hyphens and underscores", name, MaxKeyName)
 	}
 	o.text("options", &options, MaxIdentifier)

@@ -20,7 +20,7 @@ const (
 	MaxMembers = 256
 
 	// MaxModelName is a registry, a namespace, a name and a tag, amply.
-	MaxModelName = 255
+	MaxModelName = contract.MaxModelName
 	// MaxPullRef is a model's reference where it may be a URL.
 	MaxPullRef = 2048
 	// MaxIdentifier bounds names and ids that are only passed on.

@@ -65,7 +65,7 @@ func (o *object) models(name string) (models []string) {
 		o.bad(name, "is required: 1 to %d model names, the preferred one first", maxAliasModels)
 	}
 	for i, raw := range list {
-		if raw[0] != '"' || !validModelName(rawjson.Unquote(raw)) {
+		if raw[0] != '"' || !ValidModelName(rawjson.Unquote(raw)) {
 			o.wrong(at(name, i), raw, "a model name")
 			return nil
 		}

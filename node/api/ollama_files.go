@@ -126,7 +126,7 @@ func (s *Server) create(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	c := CreateModel{Name: o.ollamaModel(), Imported: r.URL.Query().Has("import")}
-	if o.text("from", &c.From, MaxBody); c.From != "" && !validModelName(c.From) {
+	if o.text("from", &c.From, MaxBody); c.From != "" && !ValidModelName(c.From) {
 		o.bad("from", "%q is not a valid model name", clip.Text(c.From, 100))
 	}
 	c.Files, c.Adapters, c.Settings, c.License = o.files("files"), o.files("adapters"), o.modelSettings(), o.licenseText()

@@ -88,7 +88,7 @@ func (s *Server) listModels(w http.ResponseWriter, r *http.Request) {
 // getModel serves /v1/models/{id}. Ids hold slashes and colons, escaped or not.
 func (s *Server) getModel(w http.ResponseWriter, r *http.Request) {
 	id := r.PathValue("id")
-	if !validModelName(id) { // not repeated: unescaped it may read as a path
+	if !ValidModelName(id) { // not repeated: unescaped it may read as a path
 		refuseOpenAI(w, &Error{Status: http.StatusNotFound, Type: "invalid_request_error", Code: "model_not_found", Param: "model",
 			Message: "the id in the URL is not a valid model name"})
 		return

@@ -130,7 +130,7 @@ func (s *Server) defaultModel(ctx context.Context) (string, error) {
 // props serves GET /props?model= with what clients of llama.cpp's server look for.
 func (s *Server) props(w http.ResponseWriter, r *http.Request) {
 	name, err := r.URL.Query().Get("model"), error(nil)
-	if name != "" && !validModelName(name) {
+	if name != "" && !ValidModelName(name) {
 		err = BadRequest("model", "model: %q is not a valid model name", clip.Text(name, 100))
 	}
 	s.adminAnswer(w, r, err, func(ctx context.Context) (any, error) {

@@ -8,8 +8,8 @@ import (
 	"tandem/cluster/member"
 	"tandem/internal/presence"
 	"tandem/node/internal/contract"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/rpc"
-	"tandem/node/internal/runner"
 	"tandem/node/models"
 )
 
@@ -20,8 +20,8 @@ type Listing struct {
 }
 
 // Target is the file of a listing.
-func (l Listing) Target() runner.Target {
-	return runner.Target{Model: models.Model{Name: l.Name, Digest: l.Digest, Size: l.Size, Origin: l.Origin}}
+func (l Listing) Target() reports.Target {
+	return reports.Target{Model: models.Model{Name: l.Name, Digest: l.Digest, Size: l.Size, Origin: l.Origin}}
 }
 
 // BareName is a name without the tag that is meant where there is none.
@@ -109,7 +109,7 @@ func (c *Catalog) namedLocked(name string, withOwn bool) (all []Listing) {
 }
 
 // Find finds the file that a name means on the peers.
-func (c *Catalog) Find(name string) (t runner.Target, ok bool) {
+func (c *Catalog) Find(name string) (t reports.Target, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if all := c.namedLocked(name, false); len(all) > 0 {
@@ -119,7 +119,7 @@ func (c *Catalog) Find(name string) (t runner.Target, ok bool) {
 }
 
 // Resolve is Find for a client's name, which may be a short one.
-func (c *Catalog) Resolve(name string) (t runner.Target, ok bool, err error) {
+func (c *Catalog) Resolve(name string) (t reports.Target, ok bool, err error) {
 	if t, ok := c.Find(name); ok {
 		return t, ok, nil
 	}
@@ -129,7 +129,7 @@ func (c *Catalog) Resolve(name string) (t runner.Target, ok bool, err error) {
 	}
 	full, err := models.Meant(name, names)
 	if full == "" || err != nil {
-		return runner.Target{}, false, err
+		return reports.Target{}, false, err
 	}
 	t, ok = c.Find(full)
 	return t, ok, nil

@@ -8,7 +8,7 @@ import (
 
 	"tandem/cluster/member"
 	"tandem/node/internal/contract"
-	"tandem/node/internal/runner"
+	"tandem/node/internal/reports"
 	"tandem/node/models"
 	"tandem/node/models/builtin"
 )
@@ -31,12 +31,12 @@ func precedence(a, b Listing) int {
 
 // Superseding returns the file of a peer that takes precedence over a local one of its name.
 // The built-in model may differ between releases, and every node serves its own.
-func (c *Catalog) Superseding(m models.Model) (runner.Target, bool) {
+func (c *Catalog) Superseding(m models.Model) (reports.Target, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	self, cards := c.live[c.o.Self.ID], c.namedLocked(m.Name, false)
 	if self == nil || len(cards) == 0 || m.Digest == "" || m.Name == builtin.Name {
-		return runner.Target{}, false
+		return reports.Target{}, false
 	}
 	best, own := cards[0], contract.Model{Digest: m.Digest, Modified: m.Modified}
 	return best.Target(), best.Digest != "" && best.Digest != m.Digest && precedence(best, Listing{own, self.Member}) < 0

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"tandem/cluster/identity"
-	"tandem/node/api"
+	"tandem/internal/apikey"
 )
 
 func checkEngine(v string) error {
@@ -46,9 +46,9 @@ func CheckSecret(v string) error {
 	return nil
 }
 
-// CheckAPIKey accepts what api.ParseKey reads.
+// CheckAPIKey accepts what apikey.ParseKey reads.
 func CheckAPIKey(v string) error {
-	_, err := api.ParseKey(v)
+	_, err := apikey.ParseKey(v)
 	return err
 }
 

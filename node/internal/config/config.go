@@ -61,7 +61,7 @@ type Config struct {
 	MaxModels    int      // models loaded at once
 	Queue        int      // requests that may wait for one model
 	KeepAlive    time.Duration
-	APIKeys      []string // see api.ParseKey
+	APIKeys      []string // see apikey.ParseKey
 	AllowHosts   []string // further names that browsers may use for this node
 	AllowOrigins []string // further web pages whose scripts may use this node
 	LogFormat    string   // text, json

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"tandem/node/api"
+	"tandem/internal/apikey"
 )
 
 func TestLoadConfigTakesTheStrongestSource(t *testing.T) {
@@ -130,7 +130,7 @@ func TestSplitKey(t *testing.T) {
 	for in, want := range map[string][2]string{
 		"alice=sk-12345678": {"alice", "sk-12345678"}, "sk-12345678": {"", "sk-12345678"}, "c2VjcmV0LWtleQ==": {"", "c2VjcmV0LWtleQ=="},
 	} {
-		if k, _ := api.ParseKey(in); k.Name != want[0] || k.Secret != want[1] {
+		if k, _ := apikey.ParseKey(in); k.Name != want[0] || k.Secret != want[1] {
 			t.Errorf("%q: %q, %q", in, k.Name, k.Secret)
 		}
 	}

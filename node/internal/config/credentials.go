@@ -4,14 +4,14 @@ import (
 	"slices"
 	"strings"
 
-	"tandem/node/api"
+	"tandem/internal/apikey"
 )
 
 // Credentials are the secret and the keys of a configuration. Some may be empty.
 func Credentials(c Config) []string {
 	values := slices.Concat([]string{c.Secret, FirstKey(c)}, c.APIKeys, c.UpstreamKeys)
 	for _, v := range c.APIKeys {
-		if k, err := api.ParseKey(v); err == nil {
+		if k, err := apikey.ParseKey(v); err == nil {
 			values = append(values, k.Secret)
 		}
 	}
@@ -36,7 +36,7 @@ func WithoutCredentials(c Config, environ []string) []string {
 	kept := []string{} // nil would make a child inherit everything
 	for _, variable := range environ {
 		name, value, _ := strings.Cut(variable, "=")
-		isCredential := len(trim(value)) >= api.MinKey && slices.Contains(values, trim(value))
+		isCredential := len(trim(value)) >= apikey.MinKey && slices.Contains(values, trim(value))
 		if !isCredential && !slices.Contains(names, strings.ToUpper(trim(name))) {
 			kept = append(kept, variable)
 		}

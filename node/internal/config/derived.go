@@ -6,8 +6,8 @@ import (
 	"os"
 	"path/filepath"
 
+	"tandem/internal/apikey"
 	"tandem/internal/platform"
-	"tandem/node/api"
 )
 
 // NewLogger makes the log of a node. Nothing logs through a package-level logger.
@@ -49,10 +49,10 @@ func FirstKey(c Config) string {
 	}
 	first := ""
 	for _, v := range c.APIKeys {
-		k, err := api.ParseKey(v)
+		k, err := apikey.ParseKey(v)
 		switch {
 		case err != nil:
-		case k.Scopes == 0 || k.Scopes&api.ScopeAdmin != 0:
+		case k.Scopes == 0 || k.Scopes&apikey.ScopeAdmin != 0:
 			return k.Secret
 		case first == "":
 			first = k.Secret

@@ -11,9 +11,9 @@ import (
 	"strconv"
 	"strings"
 
+	"tandem/internal/apikey"
 	"tandem/internal/platform"
 	"tandem/internal/platform/power"
-	"tandem/node/api"
 )
 
 // Setting is one effective value and where it came from: default, a file name,
@@ -249,8 +249,8 @@ func (c *Config) cross() []error {
 	if c.TLS == "auto" && c.TLSCert+c.TLSKey != "" {
 		faults = append(faults, errors.New("--tls auto and --tls-cert or --tls-key: both are given; allowed: one of them"))
 	}
-	if n := len(c.APIKeys); n > api.MaxKeys {
-		faults = append(faults, fmt.Errorf("--api-key: there are %d keys; allowed: %d", n, api.MaxKeys))
+	if n := len(c.APIKeys); n > apikey.MaxKeys {
+		faults = append(faults, fmt.Errorf("--api-key: there are %d keys; allowed: %d", n, apikey.MaxKeys))
 	}
 	return faults
 }

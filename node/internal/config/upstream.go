@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"strings"
 
-	"tandem/node/api"
+	"tandem/node/internal/contract"
 )
 
 // upstreamsMax bounds the servers of one node, and so its reports.
@@ -52,7 +52,7 @@ func upstreamReplicaOption() option {
 
 func parseUpstream(v string) (Upstream, error) {
 	name, address, ok := strings.Cut(v, "=")
-	if !ok || !upstreamName.MatchString(name) || !api.ValidModelName(name) {
+	if !ok || !upstreamName.MatchString(name) || !contract.ValidModelName(name) {
 		return Upstream{}, errors.New("does not begin with a valid name and =")
 	}
 	if strings.ContainsAny(address, "@?#") {
@@ -78,7 +78,7 @@ func checkUpstreamKey(v string) error {
 }
 
 func checkUpstreamReplica(v string) error {
-	if from, to, _ := strings.Cut(v, "="); !api.ValidModelName(from) || !api.ValidModelName(to) {
+	if from, to, _ := strings.Cut(v, "="); !contract.ValidModelName(from) || !contract.ValidModelName(to) {
 		return errors.New("is not two model names joined by =")
 	}
 	return nil

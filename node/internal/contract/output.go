@@ -1,6 +1,9 @@
 package contract
 
-import "time"
+import (
+	"time"
+	"unicode/utf8"
+)
 
 // Sink receives the output of one request, in order, from one goroutine. Delta
 // and Finish block while the client does not read, for at most the write
@@ -106,4 +109,21 @@ type Usage struct {
 	CachedTokens     int
 	CompletionTokens int
 	ReasoningTokens  int
+}
+
+// ValidText drops bytes that are no UTF-8: a model may draw byte tokens that
+// make none, and a client must never see them.
+func ValidText(b []byte) string {
+	if utf8.Valid(b) {
+		return string(b)
+	}
+	out := make([]byte, 0, len(b))
+	for len(b) > 0 {
+		r, n := utf8.DecodeRune(b)
+		if r != utf8.RuneError || n > 1 {
+			out = append(out, b[:n]...)
+		}
+		b = b[n:]
+	}
+	return string(out)
 }

@@ -16,6 +16,7 @@ import (
 	"tandem/node/internal/library"
 	"tandem/node/internal/mesh"
 	"tandem/node/internal/proc"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
 	"tandem/xfer"
@@ -40,7 +41,7 @@ type Background struct {
 }
 
 // prefillInBackground has a node put the tokens of r into its prefix cache.
-func (bg *Background) prefillInBackground(ctx context.Context, node member.ID, m runner.Target, r engine.Request) error {
+func (bg *Background) prefillInBackground(ctx context.Context, node member.ID, m reports.Target, r engine.Request) error {
 	if string(node) == bg.env.ID {
 		return bg.backgroundHere(ctx, m, r)
 	}
@@ -79,7 +80,7 @@ func (bg *Background) serveBackground(ctx context.Context, s *xfer.Stream) error
 
 // backgroundHere prefills on an engine that is loaded, for as long as this node is idle. It is no
 // request: it adds no demand, and neither a drain nor an unload waits for it.
-func (bg *Background) backgroundHere(ctx context.Context, m runner.Target, r engine.Request) error {
+func (bg *Background) backgroundHere(ctx context.Context, m reports.Target, r engine.Request) error {
 	ctx, recall := context.WithCancel(ctx)
 	defer recall()
 	defer context.AfterFunc(bg.env.Stopping, recall)()

@@ -17,7 +17,6 @@ import (
 	"tandem/node/internal/kvtransfer"
 	"tandem/node/internal/library"
 	"tandem/node/internal/mesh"
-	"tandem/node/internal/planner"
 	"tandem/node/internal/proc"
 	"tandem/node/internal/prompt"
 	"tandem/node/internal/reports"
@@ -27,6 +26,11 @@ import (
 	"tandem/node/models"
 	"tandem/xfer"
 )
+
+// Workload is told of the prompts that this node computes for others.
+type Workload interface {
+	RecordPrefill(model string, r engine.Result)
+}
 
 // Dispatcher places the requests of this node's clients and serves those that peers forward.
 type Dispatcher struct {
@@ -46,7 +50,7 @@ type Dispatcher struct {
 	cache     *kvcache.Cache // nil: no prefix cache
 	transfers *kvtransfer.Transfers
 	prefills  *kvcache.Prefills
-	workload  *planner.Workload
+	workload  Workload
 	forwarded forwardedLeases
 	crashes   forwardedCrashes
 	waiting   waitingRooms
@@ -54,7 +58,7 @@ type Dispatcher struct {
 
 // New returns a Dispatcher.
 func New(env *proc.Env, mesh *mesh.Mesh, fleet *fleet.Fleet, store *models.Store, library *library.Library,
-	runner *runner.Runner, cache *kvcache.Cache, transfers *kvtransfer.Transfers, prefills *kvcache.Prefills, workload *planner.Workload) *Dispatcher {
+	runner *runner.Runner, cache *kvcache.Cache, transfers *kvtransfer.Transfers, prefills *kvcache.Prefills, workload Workload) *Dispatcher {
 	dp := &Dispatcher{env: env, mesh: mesh, fleet: fleet, store: store, library: library, runner: runner,
 		cache: cache, transfers: transfers, prefills: prefills, workload: workload, FailoverTimeout: moveTime}
 	dp.Images = &Images{dispatcher: dp, fleet: fleet, runner: runner, verifier: media.NewVerifier()}

@@ -16,6 +16,7 @@ import (
 	"tandem/node/internal/event"
 	"tandem/node/internal/fleet"
 	"tandem/node/internal/kvcache"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
 	"tandem/node/models"
@@ -116,7 +117,7 @@ func (a *localAnswer) Wait() {
 // submitHere begins a sequence on an engine of this node. What it lacks of the KV of
 // the tokens, other nodes may give, or compute. found is told of that, and
 // of what is kept here, if anything may be.
-func (dp *Dispatcher) submitHere(ctx context.Context, m runner.Target, loaded *runner.Model, r engine.Request, ticket uint64, found func(*kvcache.Sequence)) (*movable, error) {
+func (dp *Dispatcher) submitHere(ctx context.Context, m reports.Target, loaded *runner.Model, r engine.Request, ticket uint64, found func(*kvcache.Sequence)) (*movable, error) {
 	var blocks *kvcache.Sequence
 	if loaded.Pipeline != nil {
 		loaded.Pipeline.Attach(&r)

@@ -10,6 +10,7 @@ import (
 	"tandem/node/engine"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/prompt"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
 )
@@ -22,7 +23,7 @@ import (
 // is dropped before the request waits for another node.
 type Handle struct {
 	dispatcher *Dispatcher
-	model      runner.Target
+	model      reports.Target
 	// Prompt is that of the engine if vocab is nil. Its vocabulary is there until the
 	// prompts are placed, the rest for as long as it is wanted.
 	Prompt *prompt.Model
@@ -48,7 +49,7 @@ type Handle struct {
 
 // use begins to use a model. Where another node may answer, this one neither loads
 // the model nor queues for its engine before it was chosen.
-func (dp *Dispatcher) use(ctx context.Context, m runner.Target) (*Handle, error) {
+func (dp *Dispatcher) use(ctx context.Context, m reports.Target) (*Handle, error) {
 	if !m.Local && !dp.othersServe(m) {
 		if _, split := dp.head(m); !split {
 			if err := dp.fleet.OnlyPaused(m); err != nil {
@@ -81,7 +82,7 @@ func (u *Handle) reading(r *prompt.Model) (*Handle, error) {
 
 // Acquire returns the Handle of a generation request. It loads no model for one that is
 // probably refused, or that may need a longer context than a load would choose by itself.
-func (dp *Dispatcher) Acquire(ctx context.Context, m runner.Target, r *contract.Request) (*Handle, error) {
+func (dp *Dispatcher) Acquire(ctx context.Context, m reports.Target, r *contract.Request) (*Handle, error) {
 	if m.Local && !dp.availableNow(m) {
 		bytes, offer := prompt.TotalBytes(prompt.RequestTexts(r)), dp.runner.Layouts.Offer(m.Model)
 		need := runner.ContextNeed(bytes, r.MaxTokens, r.Context) // a token has at least one byte
@@ -94,12 +95,12 @@ func (dp *Dispatcher) Acquire(ctx context.Context, m runner.Target, r *contract.
 }
 
 // availableNow reports whether the model's engine can probably be leased without waiting.
-func (dp *Dispatcher) availableNow(m runner.Target) bool {
+func (dp *Dispatcher) availableNow(m reports.Target) bool {
 	return dp.runner.IsLoaded(m.Name) && dp.runner.Pool.Waiting() == 0
 }
 
 // useVocab begins to use a model without its engine.
-func (dp *Dispatcher) useVocab(ctx context.Context, m runner.Target) (*Handle, error) {
+func (dp *Dispatcher) useVocab(ctx context.Context, m reports.Target) (*Handle, error) {
 	vocab, err := dp.runner.Vocabs.Open(ctx, m)
 	if err != nil {
 		return nil, err
@@ -205,11 +206,11 @@ func (u *Handle) Release(keepAlive *time.Duration) {
 
 // LoadOnly loads a model without asking it anything; with a KeepAlive of 0 it unloads
 // it.
-func (dp *Dispatcher) LoadOnly(ctx context.Context, m runner.Target, r *contract.Request) error {
+func (dp *Dispatcher) LoadOnly(ctx context.Context, m reports.Target, r *contract.Request) error {
 	keepAlive, need := r.KeepAlive, r.Context
 	unload := keepAlive != nil && *keepAlive == 0
 	if own, err := dp.store.Resolve(r.Model); unload && err == nil && own.Digest != m.Digest { // a peer's file has its name
-		if err := dp.loadHere(ctx, runner.Target{Model: own, Local: true}, keepAlive, need); err != nil || r.LocalOnly {
+		if err := dp.loadHere(ctx, reports.Target{Model: own, Local: true}, keepAlive, need); err != nil || r.LocalOnly {
 			return err
 		}
 	}
@@ -220,7 +221,7 @@ func (dp *Dispatcher) LoadOnly(ctx context.Context, m runner.Target, r *contract
 }
 
 // load is LoadOnly on the node that should do it.
-func (dp *Dispatcher) load(ctx context.Context, m runner.Target, r *contract.Request, unload bool) error {
+func (dp *Dispatcher) load(ctx context.Context, m reports.Target, r *contract.Request, unload bool) error {
 	keepAlive, need := r.KeepAlive, r.Context
 	if head, split := dp.head(m); !m.Local || split && string(head) != dp.env.ID {
 		return dp.loadThere(ctx, m, keepAlive, need)
@@ -233,7 +234,7 @@ func (dp *Dispatcher) load(ctx context.Context, m runner.Target, r *contract.Req
 
 // betterElsewhere reports whether a load that was asked of this node would evict a model in use
 // or be refused, and the scheduler prefers another node.
-func (dp *Dispatcher) betterElsewhere(m runner.Target) bool {
+func (dp *Dispatcher) betterElsewhere(m reports.Target) bool {
 	if dp.runner.Pool.Suspended() == nil && !dp.fleet.Router.EvictsWanted(m) {
 		return false
 	}
@@ -245,7 +246,7 @@ func (dp *Dispatcher) betterElsewhere(m runner.Target) bool {
 	return string(d.Node) != dp.env.ID
 }
 
-func (dp *Dispatcher) loadHere(ctx context.Context, m runner.Target, keepAlive *time.Duration, need int) error {
+func (dp *Dispatcher) loadHere(ctx context.Context, m reports.Target, keepAlive *time.Duration, need int) error {
 	if keepAlive != nil && *keepAlive == 0 {
 		return dp.runner.Unload(ctx, m.Name)
 	}

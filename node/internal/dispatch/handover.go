@@ -12,6 +12,7 @@ import (
 	"tandem/node/engine"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/kvcache"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
 )
@@ -45,7 +46,7 @@ func continuing(ctx context.Context, r engine.Request) context.Context {
 type movable struct {
 	*engine.Sequence
 	dispatcher *Dispatcher
-	model      runner.Target
+	model      reports.Target
 	request    engine.Request
 	read       atomic.Int64 // tokens
 	watcher    sync.WaitGroup
@@ -61,7 +62,7 @@ func (s *movable) Saved() contract.Savings {
 }
 
 // makeMovable watches a sequence until it ends. pipeline is nil unless the model is split.
-func (dp *Dispatcher) makeMovable(ctx context.Context, seq *engine.Sequence, m runner.Target, r engine.Request, ticket uint64, pipeline *contract.Pipeline) *movable {
+func (dp *Dispatcher) makeMovable(ctx context.Context, seq *engine.Sequence, m reports.Target, r engine.Request, ticket uint64, pipeline *contract.Pipeline) *movable {
 	s := &movable{Sequence: seq, dispatcher: dp, model: m, request: r, untrack: dp.fleet.Router.Track(m, ticket, seq.Done())}
 	if !stays(ctx) {
 		s.watcher.Go(func() { s.watch(pipeline) })

@@ -14,6 +14,7 @@ import (
 	"tandem/node/internal/contract"
 	"tandem/node/internal/fleet"
 	"tandem/node/internal/prompt"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
 	"tandem/node/media"
@@ -60,7 +61,7 @@ func (noVisionError) Unwrap() error   { return engine.ErrNoVision }
 // PrepareImages verifies the images of a request and finds out how the model tokenizes them.
 // One that cannot be shown is handled by r.DropImage. It may wait for another node, so call
 // it before Acquire.
-func (im *Images) PrepareImages(ctx context.Context, m runner.Target, r *contract.Request) (prompt.Images, error) {
+func (im *Images) PrepareImages(ctx context.Context, m reports.Target, r *contract.Request) (prompt.Images, error) {
 	if len(r.Images) == 0 {
 		return prompt.Images{}, nil
 	}
@@ -68,7 +69,7 @@ func (im *Images) PrepareImages(ctx context.Context, m runner.Target, r *contrac
 }
 
 // prepareImages takes the layoutRequest's Need.
-func (im *Images) prepareImages(ctx context.Context, m runner.Target, r *contract.Request, need int) (images prompt.Images, err error) {
+func (im *Images) prepareImages(ctx context.Context, m reports.Target, r *contract.Request, need int) (images prompt.Images, err error) {
 	if len(r.Images) == 0 {
 		return images, nil
 	}
@@ -99,7 +100,7 @@ func (im *Images) prepareImages(ctx context.Context, m runner.Target, r *contrac
 }
 
 // whyNoVision returns nil if some node can show images to a model.
-func (im *Images) whyNoVision(m runner.Target) error {
+func (im *Images) whyNoVision(m reports.Target) error {
 	if capable, _ := im.fleet.ByCapability(m, runner.CapVision); len(capable) > 0 || m.Local && im.runner.Drivers.Vision(m.Model) {
 		return nil
 	}
@@ -116,7 +117,7 @@ func (im *Images) whyNoVision(m runner.Target) error {
 }
 
 // layOut returns the images of a request by marker.
-func (im *Images) layOut(ctx context.Context, m runner.Target, r *contract.Request, need int) (map[string]engine.Media, error) {
+func (im *Images) layOut(ctx context.Context, m reports.Target, r *contract.Request, need int) (map[string]engine.Media, error) {
 	q := layoutRequest{Model: m.Name, Need: need}
 	for _, image := range r.Images {
 		if size := [2]int{image.Width, image.Height}; !slices.Contains(q.Sizes, size) {
@@ -140,7 +141,7 @@ func (im *Images) layOut(ctx context.Context, m runner.Target, r *contract.Reque
 }
 
 // cachedLayouts returns the earlier answers of a peer that still takes images, or nil.
-func (im *Images) cachedLayouts(m runner.Target, sizes [][2]int) *layoutResult {
+func (im *Images) cachedLayouts(m reports.Target, sizes [][2]int) *layoutResult {
 	if _, split := im.dispatcher.head(m); split {
 		return nil
 	}
@@ -154,7 +155,7 @@ func (im *Images) cachedLayouts(m runner.Target, sizes [][2]int) *layoutResult {
 }
 
 // layoutsAnywhere asks the node that placement prefers, and the next if that one cannot say.
-func (im *Images) layoutsAnywhere(ctx context.Context, m runner.Target, q *layoutRequest) (*layoutResult, error) {
+func (im *Images) layoutsAnywhere(ctx context.Context, m reports.Target, q *layoutRequest) (*layoutResult, error) {
 	if result := im.cachedLayouts(m, q.Sizes); result != nil {
 		return result, nil
 	}
@@ -183,7 +184,7 @@ func (im *Images) layoutsAnywhere(ctx context.Context, m runner.Target, q *layou
 	}
 }
 
-func (im *Images) layoutsAt(ctx context.Context, place Placement, m runner.Target, q *layoutRequest) (layoutResult, error) {
+func (im *Images) layoutsAt(ctx context.Context, place Placement, m reports.Target, q *layoutRequest) (layoutResult, error) {
 	if place.Local {
 		return im.layoutsHere(ctx, m.Model, q)
 	}

@@ -24,7 +24,7 @@ type requeued struct{ to member.ID }
 
 func (e *requeued) Error() string { return "the request moves to node " + e.to.Short() }
 
-// waitingRooms has the movable requests in the queues of this node's engines, by runner.Target.Key.
+// waitingRooms has the movable requests in the queues of this node's engines, by reports.Target.Key.
 type waitingRooms struct {
 	mu    sync.Mutex
 	rooms map[string]*routing.Line[*waiter]

@@ -6,7 +6,7 @@ import (
 
 	"tandem/cluster/member"
 	"tandem/node/engine"
-	"tandem/node/internal/runner"
+	"tandem/node/internal/reports"
 )
 
 const (
@@ -22,7 +22,7 @@ type layoutSource struct {
 	name, digest, variant string
 }
 
-func sourceOf(node member.ID, m runner.Target) layoutSource {
+func sourceOf(node member.ID, m reports.Target) layoutSource {
 	return layoutSource{node, m.Name, m.Digest, m.Variant()}
 }
 

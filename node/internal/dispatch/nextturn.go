@@ -13,6 +13,7 @@ import (
 	"tandem/node/internal/contract"
 	"tandem/node/internal/kvcache"
 	"tandem/node/internal/prompt"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/runner"
 )
 
@@ -32,7 +33,7 @@ const (
 
 // nextTurn is a conversation whose user is reading the answer.
 type nextTurn struct {
-	model   runner.Target
+	model   reports.Target
 	request *contract.Request
 	plan    *prompt.Plan
 	images  prompt.Images

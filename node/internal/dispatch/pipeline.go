@@ -11,6 +11,7 @@ import (
 	"tandem/cluster/member"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/fleet"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
 )
@@ -24,7 +25,7 @@ const replanTime = 4 * time.Second
 const handoversMax = 2
 
 // head returns the node that leads a model, if the model is split.
-func (dp *Dispatcher) head(m runner.Target) (member.ID, bool) {
+func (dp *Dispatcher) head(m reports.Target) (member.ID, bool) {
 	if dp.runner.Splitter == nil {
 		return "", false
 	}
@@ -33,7 +34,7 @@ func (dp *Dispatcher) head(m runner.Target) (member.ID, bool) {
 
 // headMoved reports whether the head of a split model refused a request because another node
 // leads it now, or will. Nodes agree on the new head only once their reports have arrived.
-func (dp *Dispatcher) headMoved(m runner.Target, refusal error) bool {
+func (dp *Dispatcher) headMoved(m reports.Target, refusal error) bool {
 	if _, split := dp.head(m); !split || refusal == nil {
 		return false
 	}
@@ -42,7 +43,7 @@ func (dp *Dispatcher) headMoved(m runner.Target, refusal error) bool {
 }
 
 // placeOnHead is the only placement of a split model.
-func (dp *Dispatcher) placeOnHead(m runner.Target, head member.ID, exclude []member.ID) (Placement, error) {
+func (dp *Dispatcher) placeOnHead(m reports.Target, head member.ID, exclude []member.ID) (Placement, error) {
 	name := dp.fleet.Name(head)
 	if slices.Contains(exclude, head) {
 		return Placement{}, contract.Busy(http.StatusServiceUnavailable, time.Second, "the pipeline of %s on %s is unavailable; try again", m.Name, name)

@@ -15,7 +15,6 @@ import (
 	"tandem/node/internal/fleet"
 	"tandem/node/internal/reports"
 	"tandem/node/internal/rpc"
-	"tandem/node/internal/runner"
 	"tandem/scheduler"
 )
 
@@ -83,7 +82,7 @@ func (p *Placement) told(prefill, reason string) {
 }
 
 // othersServe tells whether other nodes have a model, too, and could take requests, if need be after waking.
-func (dp *Dispatcher) othersServe(m runner.Target) bool {
+func (dp *Dispatcher) othersServe(m reports.Target) bool {
 	return len(dp.fleet.Sleepers.Holding(m))+len(dp.fleet.Holders(m)) > 0
 }
 

@@ -24,7 +24,7 @@ func TestDiskOptOutAvoidsOlderNodes(t *testing.T) {
 func TestRerankTruncationAvoidsOlderNodes(t *testing.T) {
 	env, features := &proc.Env{ID: "a"}, []string{reports.CapRerankTruncate}
 	p := &Dispatcher{env: env, fleet: fleet.New(env, nil, nil, catalog.Options{})}
-	m, has := runner.Target{Model: models.Model{Name: "m", Digest: "d1"}}, []reports.ModelLoad{{Name: "m", Digest: "d1", Ready: true}}
+	m, has := reports.Target{Model: models.Model{Name: "m", Digest: "d1"}}, []reports.ModelLoad{{Name: "m", Digest: "d1", Ready: true}}
 	p.fleet.AddUnreachable("old", reports.LoadReport{Models: has})
 	if avoid, warning := p.avoidOutdated(m, features); avoid != nil || !strings.Contains(warning, "truncation of documents is ignored") {
 		t.Errorf("with only an older node: %v, %q", avoid, warning)
@@ -42,7 +42,7 @@ func testDiskOptOut(t *testing.T, capable reports.LoadReport) {
 		report.Models = []reports.ModelLoad{{Name: "m", Digest: "d1", Ready: true, Loaded: true, Context: 4096}}
 		p.fleet.AddUnreachable(id, report)
 	}
-	u := &Handle{dispatcher: p, model: runner.Target{Model: models.Model{Name: "m", Digest: "d1"}}}
+	u := &Handle{dispatcher: p, model: reports.Target{Model: models.Model{Name: "m", Digest: "d1"}}}
 	request := engine.Request{NoDiskCache: true}
 	u.Requires = requires(request)
 	for range 20 {
@@ -69,7 +69,7 @@ func TestReasoningBudgetPrefersNodesThatEnforceIt(t *testing.T) {
 		p.fleet.AddUnreachable(id, reports.LoadReport{Capabilities: capabilities, Models: []reports.ModelLoad{{Name: "m", Digest: "d1", Ready: true, Loaded: true, Context: 4096}}})
 	}
 	plan := &prompt.Plan{Sampling: engine.Sampling{ReasoningBudget: &engine.ReasoningBudget{}}}
-	u := &Handle{dispatcher: p, model: runner.Target{Model: models.Model{Name: "m", Digest: "d1"}}, prefers: prefers(plan)}
+	u := &Handle{dispatcher: p, model: reports.Target{Model: models.Model{Name: "m", Digest: "d1"}}, prefers: prefers(plan)}
 	for range 20 {
 		place, err := p.place(u, "", []int32{1}, 1, nil, false)
 		if p.warnOfOlderNodes(&place, plan); err != nil || place.node != "young" || plan.Warnings != nil {

@@ -5,11 +5,11 @@ import (
 
 	"tandem/node/engine"
 	"tandem/node/internal/contract"
-	"tandem/node/internal/runner"
+	"tandem/node/internal/reports"
 )
 
 // loadProgress is the progress of a request that waits for this node's engine of m.
-func (dp *Dispatcher) loadProgress(m runner.Target) func() contract.Progress {
+func (dp *Dispatcher) loadProgress(m reports.Target) func() contract.Progress {
 	loading := func(r engine.Resident) bool { return r.Loading && (r.Name == m.Name || r.Digest == m.Digest) }
 	return func() contract.Progress {
 		p := contract.Progress{Phase: contract.PhaseModel, Node: dp.env.Config.Name}

@@ -18,6 +18,7 @@ import (
 	"tandem/node/internal/contract"
 	"tandem/node/internal/fleet"
 	"tandem/node/internal/kvcache"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
 	"tandem/node/models"
@@ -246,7 +247,7 @@ type numbersAnswer[A any] struct {
 
 // ask sends one message to a node that has a model and reads one; if that node is
 // gone, it asks the next. It skips this node.
-func (dp *Dispatcher) ask(ctx context.Context, to runner.Target, service string, question, answer any, limit int) error {
+func (dp *Dispatcher) ask(ctx context.Context, to reports.Target, service string, question, answer any, limit int) error {
 	var lost error
 	for exclude := []member.ID{member.ID(dp.env.ID)}; ; {
 		p, err := dp.placeAwake(ctx, func() (Placement, error) {
@@ -267,7 +268,7 @@ func (dp *Dispatcher) ask(ctx context.Context, to runner.Target, service string,
 }
 
 // loadThere loads a model on a node that has it, or unloads it on all that have it.
-func (dp *Dispatcher) loadThere(ctx context.Context, m runner.Target, keepAlive *time.Duration, need int) error {
+func (dp *Dispatcher) loadThere(ctx context.Context, m reports.Target, keepAlive *time.Duration, need int) error {
 	c, holders := loadCall{Model: m.Name, Digest: m.Digest, KeepAlive: keepAlive, Need: need}, dp.fleet.Holders(m)
 	if keepAlive == nil || *keepAlive != 0 || !dp.othersServe(m) { // a sleeping node has nothing to unload
 		var a rpc.Response

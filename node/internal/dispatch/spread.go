@@ -16,7 +16,6 @@ import (
 	"tandem/node/internal/fleet"
 	"tandem/node/internal/reports"
 	"tandem/node/internal/rpc"
-	"tandem/node/internal/runner"
 	"tandem/node/models"
 	"tandem/scheduler"
 )
@@ -113,7 +112,7 @@ func spread[Q, A any](ctx context.Context, dp *Dispatcher, c pooledCall[Q, A]) (
 
 // avoidOutdated returns the peers that lack a feature. If only those have the model, they serve
 // the request without the feature, and it returns a warning instead.
-func (dp *Dispatcher) avoidOutdated(m runner.Target, features []string) (avoid []member.ID, warning string) {
+func (dp *Dispatcher) avoidOutdated(m reports.Target, features []string) (avoid []member.ID, warning string) {
 	outdated, _ := dp.fleet.Outdated(m, features)
 	if len(outdated) == 0 || m.Local {
 		return outdated, ""
@@ -126,7 +125,7 @@ func (dp *Dispatcher) avoidOutdated(m runner.Target, features []string) (avoid [
 
 // placePooled asks the scheduler. This node is the last resort for a model that it has, also
 // while it drains or before its own report lists the model.
-func (dp *Dispatcher) placePooled(m runner.Target, r scheduler.Request) (Placement, error) {
+func (dp *Dispatcher) placePooled(m reports.Target, r scheduler.Request) (Placement, error) {
 	self := member.ID(dp.env.ID)
 	if !m.Local {
 		r.Exclude = append(r.Exclude, self)
@@ -148,7 +147,7 @@ func (dp *Dispatcher) placePooled(m runner.Target, r scheduler.Request) (Placeme
 // numbersMax bounds the numbers that another node may send, in bytes of JSON.
 const numbersMax = 64 << 20
 
-func (c *pooledCall[Q, A]) computeOn(ctx context.Context, dp *Dispatcher, m runner.Target, node member.ID, r *Q) (result A, err error) {
+func (c *pooledCall[Q, A]) computeOn(ctx context.Context, dp *Dispatcher, m reports.Target, node member.ID, r *Q) (result A, err error) {
 	if node == member.ID(dp.env.ID) {
 		return despiteCrashes(ctx, dp, func() (A, error) { return c.here(ctx, m.Model, r) })
 	}

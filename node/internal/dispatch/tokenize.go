@@ -11,6 +11,7 @@ import (
 	"tandem/node/internal/library"
 	"tandem/node/internal/proc"
 	"tandem/node/internal/prompt"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
 )
@@ -89,7 +90,7 @@ func (tk *Tokenizer) Detokenize(ctx context.Context, model string, tokens []int3
 		}
 		return nil
 	})
-	return prompt.ValidText(text), err
+	return contract.ValidText(text), err
 }
 
 // withVocab uses the vocabulary of a model, loading it if need be.
@@ -146,7 +147,7 @@ func (tk *Tokenizer) Render(ctx context.Context, r *contract.Request) (string, [
 
 // useText is use for work that needs only the vocabulary. That is no reason to load a pipeline, or
 // to wake its nodes.
-func (tk *Tokenizer) useText(ctx context.Context, m runner.Target) (*Handle, error) {
+func (tk *Tokenizer) useText(ctx context.Context, m reports.Target) (*Handle, error) {
 	if m.Local && !tk.dispatcher.availableNow(m) && tk.runner.Splitter != nil && tk.runner.Splitter.Offer(m.Model) != nil {
 		return tk.dispatcher.useVocab(ctx, m)
 	}

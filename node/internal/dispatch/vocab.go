@@ -8,6 +8,7 @@ import (
 
 	"tandem/node/engine"
 	"tandem/node/internal/contract"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
 	"tandem/xfer"
@@ -69,7 +70,7 @@ func (tk *Tokenizer) serveVocab(ctx context.Context, c vocabCall) (reply vocabRe
 }
 
 // PeerVocab is a runner.PeerVocab.
-func (tk *Tokenizer) PeerVocab(m runner.Target, unsupported error) (engine.Vocab, error) {
+func (tk *Tokenizer) PeerVocab(m reports.Target, unsupported error) (engine.Vocab, error) {
 	v := &peerVocab{dispatcher: tk.dispatcher, model: m, unsupported: unsupported}
 	reply, err := v.ask(vocabCall{Table: true})
 	if err != nil {
@@ -82,7 +83,7 @@ func (tk *Tokenizer) PeerVocab(m runner.Target, unsupported error) (engine.Vocab
 type peerVocab struct {
 	*engine.VocabTable
 	dispatcher  *Dispatcher
-	model       runner.Target
+	model       reports.Target
 	unsupported error
 	preferred   atomic.Int32 // index of the peer that answered last
 }

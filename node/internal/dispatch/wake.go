@@ -7,13 +7,13 @@ import (
 
 	"tandem/node/engine"
 	"tandem/node/internal/contract"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/rpc"
-	"tandem/node/internal/runner"
 )
 
 // withStages does something with a model after waking the nodes of its pipeline, if it has one. It
 // goes on if one does not wake, since the others may be enough, and names that node if they are not.
-func (dp *Dispatcher) withStages(ctx context.Context, m runner.Target, do func() error) error {
+func (dp *Dispatcher) withStages(ctx context.Context, m reports.Target, do func() error) error {
 	return dp.fleet.Sleepers.DespiteSleep(ctx, func() error {
 		asleep := dp.fleet.Sleepers.Wake(ctx, dp.fleet.SleepingStages(m)...)
 		err := do()
@@ -26,7 +26,7 @@ func (dp *Dispatcher) withStages(ctx context.Context, m runner.Target, do func()
 
 // leaseAwake leases this node's engine. If the nodes of a pipeline's last plan are not enough, or
 // there was none, it wakes others that would be.
-func (dp *Dispatcher) leaseAwake(ctx context.Context, m runner.Target, need int) (lease *engine.Lease, err error) {
+func (dp *Dispatcher) leaseAwake(ctx context.Context, m reports.Target, need int) (lease *engine.Lease, err error) {
 	watch := contract.ProgressOf(ctx)
 	defer watch.Follow(nil)
 	acquire := func() error {

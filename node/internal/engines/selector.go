@@ -14,11 +14,12 @@ import (
 
 	"tandem/node/engine"
 	"tandem/node/internal/config"
+	"tandem/node/internal/contract"
 	"tandem/node/models/gguf"
 )
 
 // Embedded is the name of the engine in the binary, and the --engine value that selects it.
-const Embedded = "embedded"
+const Embedded = contract.EmbeddedEngine
 
 const (
 	lookInterval = 200 * time.Millisecond // between looks for an installed engine
@@ -233,7 +234,7 @@ func (s *Selector) Default() *Engine {
 	return e
 }
 
-// For chooses the engine of a model. If none can run it, it returns an *UnsupportedError
+// For chooses the engine of a model. If none can run it, it returns an *contract.UnsupportedError
 // together with the embedded engine, for its devices only.
 func (s *Selector) For(model gguf.Summary, projector bool) (*Engine, error) {
 	stock, err := s.Stock()
@@ -242,7 +243,7 @@ func (s *Selector) For(model gguf.Summary, projector bool) (*Engine, error) {
 	}
 	switch {
 	case err != nil && (model.NeedsEngine != "" || isDir(s.config.Engine)):
-		return s.embedded, &UnsupportedError{err.Error()}
+		return s.embedded, &contract.UnsupportedError{Reason: err.Error()}
 	case stock == nil:
 		return s.embedded, missing(s.config, model.NeedsEngine)
 	case model.NeedsEngine != "":
@@ -275,7 +276,7 @@ func (s *Selector) knowing(stock *Engine, model gguf.Summary) (*Engine, error) {
 	case unknown == nil && (newer == nil || !newer.has(model.PreTokenizer) || newer.supports(model) != nil):
 		return stock, nil
 	case err != nil:
-		return s.embedded, &UnsupportedError{err.Error()}
+		return s.embedded, &contract.UnsupportedError{Reason: err.Error()}
 	case newer != nil:
 		unknown = newer.supports(model)
 	}

@@ -12,13 +12,9 @@ import (
 	"tandem/node/engine/install"
 	"tandem/node/engine/worker"
 	"tandem/node/internal/config"
+	"tandem/node/internal/contract"
 	"tandem/node/models/gguf"
 )
-
-// UnsupportedError says why this node has no engine for a model, and the remedy.
-type UnsupportedError struct{ Reason string }
-
-func (e *UnsupportedError) Error() string { return e.Reason }
 
 func isDir(flag string) bool { return flag != "" && flag != "auto" && flag != Embedded }
 
@@ -50,7 +46,7 @@ func missing(c config.Config, need string) error {
 	if c.Engine == Embedded {
 		remedy += " and start the node with --engine auto"
 	}
-	return &UnsupportedError{fmt.Sprintf("the embedded engine does not support this model's %s; %s", need, remedy)}
+	return &contract.UnsupportedError{Reason: fmt.Sprintf("the embedded engine does not support this model's %s; %s", need, remedy)}
 }
 
 // Accept refuses the header of a model that is not worth downloading. It starts a worker only for a
@@ -69,7 +65,7 @@ func Accept(c config.Config, header *gguf.File) error {
 	return e.supports(header.Summary)
 }
 
-// supports returns an *UnsupportedError if a stock engine is known to lack what a model needs.
+// supports returns an *contract.UnsupportedError if a stock engine is known to lack what a model needs.
 func (e *Engine) supports(model gguf.Summary) error {
 	var lacks string
 	switch types := e.Build.TensorTypes; {
@@ -80,7 +76,7 @@ func (e *Engine) supports(model gguf.Summary) error {
 	default:
 		return nil
 	}
-	return &UnsupportedError{fmt.Sprintf("%s does not support this model's %s; %s; otherwise use a GGUF that was made for llama.cpp", e.Name, lacks, install.NewerRemedy)}
+	return &contract.UnsupportedError{Reason: fmt.Sprintf("%s does not support this model's %s; %s; otherwise use a GGUF that was made for llama.cpp", e.Name, lacks, install.NewerRemedy)}
 }
 
 func (e *Engine) has(name string) bool {

@@ -9,7 +9,6 @@ import (
 	"tandem/cluster/member"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/reports"
-	"tandem/node/internal/runner"
 )
 
 // Lacks reports whether a peer is known to be without one of the Features.
@@ -22,7 +21,7 @@ func (fl *Fleet) Lacks(id member.ID, feature string) bool {
 
 // ByCapability divides the available peers that have a model into those that report all the
 // required capabilities for it, and the rest.
-func (fl *Fleet) ByCapability(m runner.Target, required ...string) (capable, lacking []member.ID) {
+func (fl *Fleet) ByCapability(m reports.Target, required ...string) (capable, lacking []member.ID) {
 	fl.mu.Lock()
 	defer fl.mu.Unlock()
 	for id, v := range fl.mu.views {
@@ -41,7 +40,7 @@ func (fl *Fleet) ByCapability(m runner.Target, required ...string) (capable, lac
 
 // Outdated lists the available peers that have a model but lack one of the required Features.
 // If there are any, err is the refusal for a request that no other node can serve.
-func (fl *Fleet) Outdated(m runner.Target, required []string) (ids []member.ID, err error) {
+func (fl *Fleet) Outdated(m reports.Target, required []string) (ids []member.ID, err error) {
 	var names, missing []string
 	fl.mu.Lock()
 	defer fl.mu.Unlock()

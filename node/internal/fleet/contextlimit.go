@@ -7,7 +7,6 @@ import (
 	"tandem/cluster/member"
 	"tandem/node/internal/reports"
 	"tandem/node/internal/rpc"
-	"tandem/node/internal/runner"
 	"tandem/node/models"
 )
 
@@ -25,7 +24,7 @@ func (fl *Fleet) departedLocked(v *view) {
 
 // ExplainContext adds to a context_length_exceeded refusal that the node with the largest
 // context is unavailable, if it is. Other errors pass unchanged.
-func (fl *Fleet) ExplainContext(m runner.Target, context func(*reports.ModelLoad) int, err error) error {
+func (fl *Fleet) ExplainContext(m reports.Target, context func(*reports.ModelLoad) int, err error) error {
 	if !rpc.ExceedsContext(err) {
 		return err
 	}
@@ -58,7 +57,7 @@ func (fl *Fleet) ExplainContext(m runner.Target, context func(*reports.ModelLoad
 
 // WithSmallerEmbedContext lists the nodes, this one included, whose context for embedding
 // with a model is below the largest of any available node. own gives this node's.
-func (fl *Fleet) WithSmallerEmbedContext(m runner.Target, own func(models.Model) int) (ids []member.ID) {
+func (fl *Fleet) WithSmallerEmbedContext(m reports.Target, own func(models.Model) int) (ids []member.ID) {
 	if !fl.mesh.IsOpen() {
 		return nil
 	}

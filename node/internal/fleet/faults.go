@@ -9,8 +9,8 @@ import (
 	"tandem/internal/routing"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/event"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/rpc"
-	"tandem/node/internal/runner"
 	"tandem/scheduler"
 )
 
@@ -41,7 +41,7 @@ func (rt *Router) RecordSuccess(id member.ID, what string) {
 }
 
 // RecordRefusal notes that a node did not take a request for a model, or lost it.
-func (rt *Router) RecordRefusal(node member.ID, m runner.Target, err error) {
+func (rt *Router) RecordRefusal(node member.ID, m reports.Target, err error) {
 	if !rt.fleet.mesh.IsOpen() {
 		return
 	}

@@ -8,7 +8,6 @@ import (
 	"tandem/cluster/member"
 	"tandem/kvstore/block"
 	"tandem/node/internal/reports"
-	"tandem/node/internal/runner"
 	"tandem/scheduler"
 )
 
@@ -29,7 +28,7 @@ func (v *view) takesBackground() bool {
 
 // IdleNodes lists the nodes that could prefill so many tokens in the background now, fastest first.
 // home holds the conversation; the others must be able to share KV blocks with it.
-func (rt *Router) IdleNodes(m runner.Target, home member.ID, tokens int, required []string) (idle []member.ID) {
+func (rt *Router) IdleNodes(m reports.Target, home member.ID, tokens int, required []string) (idle []member.ID) {
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
 	loads := map[member.ID]*reports.ModelLoad{}
@@ -58,7 +57,7 @@ func standsIn(l, home *reports.ModelLoad) bool {
 
 // EvictsWanted reports whether loading a model on this node would displace one that is held, or
 // the last copy of one in demand.
-func (rt *Router) EvictsWanted(m runner.Target) bool {
+func (rt *Router) EvictsWanted(m reports.Target) bool {
 	var all scheduler.Residency
 	for _, memory := range rt.fleet.Memories() {
 		all = append(all, memory)

@@ -7,12 +7,12 @@ import (
 	"tandem/cluster/member"
 	"tandem/internal/routing"
 	"tandem/node/internal/kvcache"
-	"tandem/node/internal/runner"
+	"tandem/node/internal/reports"
 	"tandem/scheduler"
 )
 
 // Stalls is routing.Table.Stalls for the nodes that have a model loaded.
-func (rt *Router) Stalls(m runner.Target, w routing.Watch) (stalls []scheduler.Queue, open bool) {
+func (rt *Router) Stalls(m reports.Target, w routing.Watch) (stalls []scheduler.Queue, open bool) {
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
 	var engines []routing.Replica
@@ -33,7 +33,7 @@ type Queued struct {
 }
 
 // Move returns the node to which a queued request should move, or "".
-func (rt *Router) Move(m runner.Target, q Queued) member.ID {
+func (rt *Router) Move(m reports.Target, q Queued) member.ID {
 	now := time.Now()
 	r := scheduler.Request{Model: m.Name, Tokens: q.Tokens, Expected: min(q.Limit, routing.ExpectedMax), Exclude: q.Exclude, Queues: q.Queues, Seed: rand.Uint64()}
 	rt.mu.Lock()

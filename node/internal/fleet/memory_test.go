@@ -6,7 +6,6 @@ import (
 
 	"tandem/node/internal/contract"
 	"tandem/node/internal/reports"
-	"tandem/node/internal/runner"
 	"tandem/node/models"
 )
 
@@ -19,7 +18,7 @@ func TestStageOfAnOlderNodeIsNotEvicted(t *testing.T) {
 	}
 	p.mu.views["c"].load.Stages.Heads = map[string]*contract.Pipeline{"d2": {Model: "large", Stages: []contract.Stage{{NodeID: "a", MemoryBytes: 70}, {NodeID: "c", MemoryBytes: 70}}}}
 	p.fillGapsLocked()
-	d, _, err := p.Router.Place(runner.Target{Model: models.Model{Name: "m", Digest: "d1"}}, "", nil, 0, 0, nil, false)
+	d, _, err := p.Router.Place(reports.Target{Model: models.Model{Name: "m", Digest: "d1"}}, "", nil, 0, 0, nil, false)
 	if err != nil || !strings.HasPrefix(d.Reason, "b: a would evict the pipeline of large") {
 		t.Errorf("%q, %v", d.Reason, err)
 	}

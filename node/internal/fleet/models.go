@@ -9,7 +9,6 @@ import (
 	"tandem/internal/presence"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/reports"
-	"tandem/node/internal/runner"
 	"tandem/node/models/builtin"
 )
 
@@ -49,7 +48,7 @@ func (fl *Fleet) DefaultModel(room int64) (m contract.Model, heard bool) {
 }
 
 // Holders are the other nodes that serve and have a model.
-func (fl *Fleet) Holders(m runner.Target) []member.ID {
+func (fl *Fleet) Holders(m reports.Target) []member.ID {
 	fl.mu.Lock()
 	defer fl.mu.Unlock()
 	var ids []member.ID
@@ -64,16 +63,16 @@ func (fl *Fleet) Holders(m runner.Target) []member.ID {
 }
 
 // MaxContext is the longest context that another node that serves has for a model.
-func (fl *Fleet) MaxContext(m runner.Target) int {
+func (fl *Fleet) MaxContext(m reports.Target) int {
 	return fl.longest(m, (*reports.ModelLoad).MaxContext)
 }
 
 // FastContext is MaxContext for contexts that run at full speed.
-func (fl *Fleet) FastContext(m runner.Target) int {
+func (fl *Fleet) FastContext(m reports.Target) int {
 	return fl.longest(m, func(l *reports.ModelLoad) int { return cmp.Or(l.FastContext, l.MaxContext()) })
 }
 
-func (fl *Fleet) longest(m runner.Target, context func(*reports.ModelLoad) int) int {
+func (fl *Fleet) longest(m reports.Target, context func(*reports.ModelLoad) int) int {
 	fl.mu.Lock()
 	defer fl.mu.Unlock()
 	most := 0
@@ -89,7 +88,7 @@ func (fl *Fleet) longest(m runner.Target, context func(*reports.ModelLoad) int) 
 
 // model is what a node says of the model of a request; nil: it has none. One file may have
 // several entries, if its names have separate engines: the one that the request names counts.
-func (v *view) model(m runner.Target, own bool) (found *reports.ModelLoad) {
+func (v *view) model(m reports.Target, own bool) (found *reports.ModelLoad) {
 	for i := range v.load.Models {
 		if l := &v.load.Models[i]; l.Same(m, own) && (found == nil || l.Name == m.Name) {
 			found = l

@@ -11,8 +11,8 @@ import (
 	"tandem/internal/presence"
 	"tandem/kvstore/block"
 	"tandem/node/internal/contract"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/rpc"
-	"tandem/node/internal/runner"
 	"tandem/xfer"
 )
 
@@ -40,7 +40,7 @@ func (fl *Fleet) HasPausedStage(p *contract.Pipeline) bool {
 
 // PublishBlocks reports newly cached blocks, and waits until the peers that serve a model know
 // of them. Whichever continues a sequence then fetches its KV instead of recomputing it.
-func (fl *Fleet) PublishBlocks(ctx context.Context, m runner.Target, ids []block.ID) {
+func (fl *Fleet) PublishBlocks(ctx context.Context, m reports.Target, ids []block.ID) {
 	if len(ids) == 0 {
 		return
 	}
@@ -80,7 +80,7 @@ func (fl *Fleet) heldByPeers(ids []block.ID) bool {
 }
 
 // OnlyPaused returns the refusal for a model if the only peers that have it are paused, or nil.
-func (fl *Fleet) OnlyPaused(m runner.Target) (refusal error) {
+func (fl *Fleet) OnlyPaused(m reports.Target) (refusal error) {
 	fl.mu.Lock()
 	defer fl.mu.Unlock()
 	for _, id := range slices.Sorted(maps.Keys(fl.mu.views)) {

@@ -17,7 +17,6 @@ import (
 	"tandem/node/internal/kvcache"
 	"tandem/node/internal/proc"
 	"tandem/node/internal/reports"
-	"tandem/node/internal/runner"
 	"tandem/scheduler"
 )
 
@@ -59,7 +58,7 @@ func (rt *Router) NamedScores(scores []scheduler.Score) []event.PlaceScore {
 
 // KVSource asks the scheduler how this node should get a prompt. If that is a remote prefill,
 // release the reservation when it has ended.
-func (rt *Router) KVSource(m runner.Target, b *kvcache.Sequence, mayAsk bool) (scheduler.Decision, Reservation, error) {
+func (rt *Router) KVSource(m reports.Target, b *kvcache.Sequence, mayAsk bool) (scheduler.Decision, Reservation, error) {
 	now, self := time.Now(), member.ID(rt.env.ID)
 	onHand, inRAM := b.LocalBlocks()
 	rt.mu.Lock()
@@ -94,7 +93,7 @@ func (rt *Router) KVSource(m runner.Target, b *kvcache.Sequence, mayAsk bool) (s
 }
 
 // Place asks the scheduler. Release the reservation when the request has ended.
-func (rt *Router) Place(m runner.Target, tenant string, tokens []engine.Token, limit, need int, exclude []member.ID, begun bool) (scheduler.Decision, Reservation, error) {
+func (rt *Router) Place(m reports.Target, tenant string, tokens []engine.Token, limit, need int, exclude []member.ID, begun bool) (scheduler.Decision, Reservation, error) {
 	now := time.Now()
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
@@ -118,7 +117,7 @@ func (rt *Router) Place(m runner.Target, tenant string, tokens []engine.Token, l
 
 // addRoutedLocked puts the load that this node has routed into a state, for the preset dynamo. Without
 // a prefix cache a prompt has no blocks, and the preset relies on load reports.
-func (rt *Router) addRoutedLocked(s scheduler.State, m runner.Target, chain []block.ID) {
+func (rt *Router) addRoutedLocked(s scheduler.State, m reports.Target, chain []block.ID) {
 	for _, node := range s.Nodes {
 		for i := range node.Models {
 			if known := &node.Models[i]; known.Name == m.Name {
@@ -129,7 +128,7 @@ func (rt *Router) addRoutedLocked(s scheduler.State, m runner.Target, chain []bl
 }
 
 // explainUnknownLocked names the node of a model that has left since the request found it.
-func (rt *Router) explainUnknownLocked(m runner.Target, err error) error {
+func (rt *Router) explainUnknownLocked(m reports.Target, err error) error {
 	if _, unknown := errors.AsType[*scheduler.UnknownModelError](err); unknown {
 		if copies := rt.fleet.Catalog.Away(m.Name); len(copies) > 0 {
 			return catalog.AwayError(copies)
@@ -141,7 +140,7 @@ func (rt *Router) explainUnknownLocked(m runner.Target, err error) error {
 // matchLocked fills in which nodes have cached a prefix of the prompt, and returns the
 // prompt's block ids. Where nodes use different KV formats, the one with the longest cached
 // prefix counts. whole reports that it has whole-sequence states.
-func (rt *Router) matchLocked(m runner.Target, tenant string, tokens []engine.Token, r *scheduler.Request, now time.Time) (best []block.ID, whole bool) {
+func (rt *Router) matchLocked(m reports.Target, tenant string, tokens []engine.Token, r *scheduler.Request, now time.Time) (best []block.ID, whole bool) {
 	if rt.cache == nil {
 		return nil, false
 	}
@@ -163,7 +162,7 @@ func (rt *Router) matchLocked(m runner.Target, tenant string, tokens []engine.To
 }
 
 // Roots returns the ids that a tenant's blocks of a model follow, in each KV format of the cluster.
-func (rt *Router) Roots(m runner.Target, tenant string) (roots []block.ID) {
+func (rt *Router) Roots(m reports.Target, tenant string) (roots []block.ID) {
 	if rt.cache == nil {
 		return nil
 	}
@@ -185,7 +184,7 @@ func (rt *Router) Roots(m runner.Target, tenant string) (roots []block.ID) {
 // kvFormatsLocked returns one report for each KV fingerprint of a model. Those of nodes that
 // have it loaded come first: the others report their settings at the time they last had.
 // Legacy fingerprints come last.
-func (rt *Router) kvFormatsLocked(m runner.Target) (formats []*reports.ModelLoad) {
+func (rt *Router) kvFormatsLocked(m reports.Target) (formats []*reports.ModelLoad) {
 	var legacy []*reports.ModelLoad
 	add := func(l *reports.ModelLoad) {
 		if !slices.ContainsFunc(formats, func(o *reports.ModelLoad) bool { return o.Fingerprint == l.Fingerprint }) {
@@ -210,7 +209,7 @@ func (rt *Router) kvFormatsLocked(m runner.Target) (formats []*reports.ModelLoad
 }
 
 // stateLocked is what is known of all nodes about one model.
-func (rt *Router) stateLocked(m runner.Target, now time.Time) scheduler.State {
+func (rt *Router) stateLocked(m reports.Target, now time.Time) scheduler.State {
 	s := rt.emptyStateLocked()
 	for id, v := range rt.mu.views {
 		node := scheduler.Node{ID: id, Name: v.member.Name, State: v.member.State, Role: v.member.Role, Fixed: v.load.Fixed, GoodAge: now.Sub(v.good)}
@@ -275,7 +274,7 @@ func shareSlope(nodes []scheduler.Node, model string) {
 
 // allowGrowthLocked offers the scheduler each node's longest context, at the cost of a reload
 // where the loaded one is shorter than need.
-func (rt *Router) allowGrowthLocked(s scheduler.State, m runner.Target, need int) {
+func (rt *Router) allowGrowthLocked(s scheduler.State, m reports.Target, need int) {
 	for _, node := range s.Nodes {
 		l := rt.mu.views[node.ID].model(m, node.ID == s.Entry)
 		i := slices.IndexFunc(node.Models, func(known scheduler.Model) bool { return known.Name == m.Name })

@@ -7,12 +7,11 @@ import (
 
 	"tandem/internal/routing"
 	"tandem/node/internal/reports"
-	"tandem/node/internal/runner"
 	"tandem/scheduler"
 )
 
 // PlacePooled is Place for inputs to embed or rerank. r needs only Tokens, Exclude and Job.
-func (rt *Router) PlacePooled(m runner.Target, r scheduler.Request) (scheduler.Decision, Reservation, error) {
+func (rt *Router) PlacePooled(m reports.Target, r scheduler.Request) (scheduler.Decision, Reservation, error) {
 	now, key := time.Now(), pooledKey(m.Key())
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
@@ -73,7 +72,7 @@ func expectLoad(m *scheduler.Model, reported *reports.ModelLoad) {
 // PlaceUpstream asks the scheduler to choose among upstream servers and, unless m is nil, the
 // nodes that have m. Each of those is taken to hold cached, since they share their KV. It reserves
 // nothing: a request for which a node wins is placed anew, by its tokens.
-func (rt *Router) PlaceUpstream(servers []scheduler.Node, m *runner.Target, cached scheduler.Holding, r scheduler.Request) (scheduler.Decision, error) {
+func (rt *Router) PlaceUpstream(servers []scheduler.Node, m *reports.Target, cached scheduler.Holding, r scheduler.Request) (scheduler.Decision, error) {
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
 	s := rt.emptyStateLocked()

@@ -9,7 +9,6 @@ import (
 	"tandem/node/internal/catalog"
 	"tandem/node/internal/proc"
 	"tandem/node/internal/reports"
-	"tandem/node/internal/runner"
 	"tandem/node/models"
 	"tandem/scheduler"
 )
@@ -19,18 +18,18 @@ import (
 func TestTwoNamesOfOneFile(t *testing.T) {
 	v := &view{load: reports.LoadReport{Models: []reports.ModelLoad{{Name: "m:3b", Digest: "d"}, {Name: "m:latest", Digest: "d", Running: 3}, {Name: "other", Digest: "e"}}}}
 	for name, want := range map[string]string{"m:latest": "m:latest", "m:3b": "m:3b", "m:unknown-here": "m:3b"} {
-		if got := v.model(runner.Target{Model: models.Model{Name: name, Digest: "d"}}, false); got == nil || got.Name != want {
+		if got := v.model(reports.Target{Model: models.Model{Name: name, Digest: "d"}}, false); got == nil || got.Name != want {
 			t.Errorf("%s: %+v", name, got)
 		}
 	}
-	if got := v.model(runner.Target{Model: models.Model{Name: "other", Digest: "f"}}, false); got != nil {
+	if got := v.model(reports.Target{Model: models.Model{Name: "other", Digest: "f"}}, false); got != nil {
 		t.Errorf("another file of the same name: %+v", got)
 	}
 }
 
 // TestNamesOfBlocks: what a node tells of earlier settings does not hide what is kept now.
 func TestNamesOfBlocks(t *testing.T) {
-	m := runner.Target{Model: models.Model{Name: "m", Digest: "d"}}
+	m := reports.Target{Model: models.Model{Name: "m", Digest: "d"}}
 	report := func(loaded bool, f byte) *view {
 		return &view{load: reports.LoadReport{Models: []reports.ModelLoad{{Name: "m", Digest: "d", Loaded: loaded, BlockTokens: 64, Fingerprint: block.Fingerprint{f}}}}}
 	}
@@ -44,7 +43,7 @@ func TestNamesOfBlocks(t *testing.T) {
 }
 
 func TestSharedAndLegacyFingerprints(t *testing.T) {
-	m, shared, legacy := runner.Target{Model: models.Model{Name: "m", Digest: "d"}}, block.Fingerprint{1}, block.Fingerprint{2}
+	m, shared, legacy := reports.Target{Model: models.Model{Name: "m", Digest: "d"}}, block.Fingerprint{1}, block.Fingerprint{2}
 	report := func(engine string, legacy block.Fingerprint) *view {
 		return &view{load: reports.LoadReport{Models: []reports.ModelLoad{{Name: "m", Digest: "d", Engine: engine, BlockTokens: 64, Fingerprint: shared, LegacyFingerprint: legacy}}}}
 	}

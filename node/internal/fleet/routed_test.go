@@ -6,12 +6,12 @@ import (
 	"tandem/cluster/quorum"
 	"tandem/node/engine"
 	"tandem/node/internal/kvcache"
-	"tandem/node/internal/runner"
+	"tandem/node/internal/reports"
 	"tandem/node/models"
 )
 
 func TestThePresetDynamoCountsSharedBlocksOnce(t *testing.T) {
-	fl, m := reportingPeers(), runner.Target{Model: models.Model{Name: "m", Digest: "d1"}}
+	fl, m := reportingPeers(), reports.Target{Model: models.Model{Name: "m", Digest: "d1"}}
 	rt := fl.Router
 	rt.cache = &kvcache.Cache{}
 	rt.Apply(quorum.State{Settings: map[string]string{"preset": "dynamo"}})

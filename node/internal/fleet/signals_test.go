@@ -9,7 +9,7 @@ import (
 	"tandem/internal/routing/routingtest"
 	"tandem/node/engine"
 	"tandem/node/internal/kvcache"
-	"tandem/node/internal/runner"
+	"tandem/node/internal/reports"
 	"tandem/node/models"
 	"tandem/scheduler"
 )
@@ -27,7 +27,7 @@ func (r reviewer) Choose(_ *queuedRequest, ahead routing.Ahead) routing.Choice {
 func (reviewer) CarryOut(*queuedRequest, routing.Action, member.ID) bool { return false }
 
 func TestEnginesFillEveryRoutingSignal(t *testing.T) {
-	fl, m := reportingPeers("b", "c"), runner.Target{Model: models.Model{Name: "m", Digest: "d1"}}
+	fl, m := reportingPeers("b", "c"), reports.Target{Model: models.Model{Name: "m", Digest: "d1"}}
 	for id, v := range fl.mu.views {
 		l := &v.load.Models[0]
 		routingtest.Fill(l)

@@ -9,7 +9,6 @@ import (
 	"tandem/internal/presence"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/reports"
-	"tandem/node/internal/runner"
 )
 
 // Connected is Snapshot without the nodes whose report stream has broken, which shows a
@@ -45,7 +44,7 @@ func (fl *Fleet) IsSplit(digest string) bool {
 // SleepingStages are the sleeping nodes that the pipeline of a model needs: the stages of its last
 // plan, and a head if no other node has the file. There are none while the model is loaded, or if it
 // exceeds the memory of all nodes together.
-func (fl *Fleet) SleepingStages(m runner.Target) []member.ID {
+func (fl *Fleet) SleepingStages(m reports.Target) []member.ID {
 	holders := fl.Sleepers.Holding(m)
 	stages := fl.Sleepers.Matching(func(s *reports.Sleeper) bool { return slices.Contains(s.Stages, m.Digest) })
 	if len(holders)+len(stages) == 0 || m.Digest == "" {

@@ -9,7 +9,6 @@ import (
 	"tandem/cluster/member"
 	"tandem/internal/routing"
 	"tandem/node/internal/reports"
-	"tandem/node/internal/runner"
 	"tandem/scheduler"
 )
 
@@ -21,7 +20,7 @@ type sequences struct {
 }
 
 type sequence struct {
-	model  string // runner.Target.Key
+	model  string // reports.Target.Key
 	ticket uint64
 	done   <-chan struct{}
 	listed bool
@@ -29,7 +28,7 @@ type sequence struct {
 
 // Track lists a sequence in this node's reports until done is closed. ticket is that of its
 // Reservation, or 0. Call untrack afterwards: it replaces a report that counts the sequence.
-func (rt *Router) Track(m runner.Target, ticket uint64, done <-chan struct{}) (untrack func()) {
+func (rt *Router) Track(m reports.Target, ticket uint64, done <-chan struct{}) (untrack func()) {
 	own, s := &rt.sequences, &sequence{model: m.Key(), ticket: ticket, done: done}
 	own.mu.Lock()
 	defer own.mu.Unlock()

@@ -9,7 +9,6 @@ import (
 	"tandem/internal/bubble"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/reports"
-	"tandem/node/internal/runner"
 	"tandem/node/models"
 	"tandem/scheduler"
 )
@@ -18,7 +17,7 @@ import (
 func TestAnEndedRequestForAnotherModelIsNoLoad(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		fl := reportingPeers("b")
-		chat, embedder := runner.Target{Model: models.Model{Name: "m", Digest: "d1"}}, runner.Target{Model: models.Model{Name: "e", Digest: "d2"}}
+		chat, embedder := reports.Target{Model: models.Model{Name: "m", Digest: "d1"}}, reports.Target{Model: models.Model{Name: "e", Digest: "d2"}}
 		b := fl.mu.views["b"]
 		b.cards = []contract.Model{{Name: "e", Capabilities: []string{"embedding"}}}
 		b.load.Models = append(b.load.Models, reports.ModelLoad{Name: "e", Digest: "d2", Ready: true, Loaded: true})
@@ -46,7 +45,7 @@ func TestAnEndedRequestForAnotherModelIsNoLoad(t *testing.T) {
 }
 
 func TestTheEndOfAListedSequenceOutdatesTheReport(t *testing.T) {
-	fl, m := reportingPeers("b"), runner.Target{Model: models.Model{Digest: "d1"}}
+	fl, m := reportingPeers("b"), reports.Target{Model: models.Model{Digest: "d1"}}
 	finished, running := make(chan struct{}), make(chan struct{})
 	close(finished)
 	untrackFinished, untrackRunning := fl.Router.Track(m, 1, finished), fl.Router.Track(m, 2, running)

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"tandem/cluster/member"
-	"tandem/node/internal/runner"
+	"tandem/node/internal/reports"
 	"tandem/scheduler"
 )
 
@@ -25,7 +25,7 @@ type Wait struct {
 
 // Wait estimates the Wait among upstream servers and, unless m is nil, the nodes that have m. It
 // reserves nothing and wakes nobody. Its errors are those of a scheduler.Policy.
-func (rt *Router) Wait(name string, m *runner.Target, servers []scheduler.Node) (Wait, error) {
+func (rt *Router) Wait(name string, m *reports.Target, servers []scheduler.Node) (Wait, error) {
 	s := rt.waitState(m)
 	s.Nodes = append(s.Nodes, servers...)
 	d, err := scheduler.Place(s, scheduler.Request{Model: name, Tokens: 1, Expected: 1, BlockTokens: 1})
@@ -61,7 +61,7 @@ func (rt *Router) Wait(name string, m *runner.Target, servers []scheduler.Node) 
 	return w, nil
 }
 
-func (rt *Router) waitState(m *runner.Target) scheduler.State {
+func (rt *Router) waitState(m *reports.Target) scheduler.State {
 	if m == nil {
 		return scheduler.State{Entry: member.ID(rt.env.ID)}
 	}

@@ -37,15 +37,6 @@ func (m *Model) partShape() block.Shape {
 // WholeStateLimit is the largest whole-sequence state that this node stores.
 func (k *Cache) WholeStateLimit() int { return k.Capacity().WholeStateLimit() }
 
-// WholeStateLimit depends on the RAM tier, because a state is in memory while it is saved or restored.
-// c is nil for an older node.
-func (c *Capacity) WholeStateLimit() int {
-	if c == nil {
-		return 0
-	}
-	return int(min(c.RAMOnly/2, block.WholeStateBytesMax))
-}
-
 // fits reports whether the store can hold a prefix together with its checkpoints. The end of
 // a longer one would push out its own beginning.
 func (b *Sequence) fits(tokens int) bool {

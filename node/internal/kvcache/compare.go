@@ -15,7 +15,6 @@ import (
 	"tandem/internal/trial"
 	"tandem/node/engine"
 	"tandem/node/internal/contract"
-	"tandem/node/internal/prompt"
 	"tandem/node/internal/rpc"
 )
 
@@ -259,7 +258,7 @@ func outputText(outputs []engine.Output) string {
 	for _, o := range outputs {
 		text = append(text, o.Piece...)
 	}
-	return prompt.ValidText(text)
+	return contract.ValidText(text)
 }
 
 // IdlePoll is how often a model is asked whether it is idle, and idleTime how long

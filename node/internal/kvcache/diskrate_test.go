@@ -20,7 +20,7 @@ func TestDiskRate(t *testing.T) {
 		p.RecordDiskRead(2e9, time.Second)
 	}
 	var l reports.ModelLoad
-	l.SetRates(selfbench.ModelRates{Disk: p.DiskRate()})
+	selfbench.Report(selfbench.ModelRates{Disk: p.DiskRate()}, &l)
 	if got := l.ForScheduler("m", time.Minute).DiskRate; got.Value < 1.9e9 || got.Value > 2e9 || got.Age != time.Minute {
 		t.Errorf("%+v", got)
 	}

@@ -10,7 +10,7 @@ import (
 	"tandem/kvstore"
 	"tandem/kvstore/block"
 	"tandem/node/engine"
-	"tandem/node/internal/prompt"
+	"tandem/node/internal/contract"
 )
 
 // kvModels is what is known of the models that were loaded since the start, also of
@@ -222,9 +222,9 @@ func firstWords(vocab engine.Vocab, tokens []engine.Token) string {
 	for _, t := range engine.TextTokens(tokens[:min(wordsTokens, len(tokens))]) {
 		text = append(text, vocab.Piece(t, false)...)
 	}
-	line := strings.Join(strings.Fields(prompt.ValidText(text)), " ")
+	line := strings.Join(strings.Fields(contract.ValidText(text)), " ")
 	if len(line) > wordsBytes {
-		line = prompt.ValidText([]byte(line[:wordsBytes]))
+		line = contract.ValidText([]byte(line[:wordsBytes]))
 	}
 	return line
 }

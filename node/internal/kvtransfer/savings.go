@@ -4,12 +4,13 @@ import (
 	"tandem/node/engine"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/kvcache"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/runner"
 )
 
 // Savings estimates what reused KV saved a sequence of this node. blocks is nil for a split model,
 // and without a prefix cache; hits in a slot count all the same.
-func (tr *Transfers) Savings(m runner.Target, loaded *runner.Model, blocks *kvcache.Sequence, r engine.Result) contract.Savings {
+func (tr *Transfers) Savings(m reports.Target, loaded *runner.Model, blocks *kvcache.Sequence, r engine.Result) contract.Savings {
 	if r.CachedTokens == 0 {
 		return contract.Savings{}
 	}

@@ -11,6 +11,7 @@ import (
 	"tandem/node/internal/event"
 	"tandem/node/internal/fleet"
 	"tandem/node/internal/kvcache"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/runner"
 	"tandem/scheduler"
 	"tandem/xfer"
@@ -20,7 +21,7 @@ import (
 // what that holds, or what it computes for this prompt.
 type kvWay struct {
 	transfers *Transfers
-	model     runner.Target
+	model     reports.Target
 	kept      *kvcache.Model
 	label     string
 	tenant    string
@@ -45,7 +46,7 @@ type kvWay struct {
 // chooseWay decides, when a sequence is about to begin here, whether another node
 // gives, or computes, what this one lacks. Nil: this node computes it. mayAsk: another
 // node may be asked to compute; those that compute for others do not pass that on.
-func (tr *Transfers) chooseWay(m runner.Target, label string, b *kvcache.Sequence, mayAsk bool, control *trial.Control) *kvWay {
+func (tr *Transfers) chooseWay(m reports.Target, label string, b *kvcache.Sequence, mayAsk bool, control *trial.Control) *kvWay {
 	if !tr.mesh.IsOpen() || tr.fleet.Size() < 2 {
 		return nil
 	}
@@ -145,7 +146,7 @@ func (w *kvWay) Close() {
 
 // OpenSequence connects a request with the prefix cache and decides where the rest of its
 // prompt's KV comes from; nil if the model has no prefix cache. mayAsk allows remote prefill.
-func (tr *Transfers) OpenSequence(ctx context.Context, m runner.Target, loaded *runner.Model, r *engine.Request, mayAsk bool) *kvcache.Sequence {
+func (tr *Transfers) OpenSequence(ctx context.Context, m reports.Target, loaded *runner.Model, r *engine.Request, mayAsk bool) *kvcache.Sequence {
 	b := loaded.Cache.Load().OpenSequence(r.Salt, slices.Concat(r.Tokens, r.Generated), kvcache.Retention(r.NoDiskCache), tr.env.Go)
 	if b == nil {
 		return nil

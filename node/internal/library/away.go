@@ -13,8 +13,8 @@ import (
 	"tandem/node/internal/catalog"
 	"tandem/node/internal/config"
 	"tandem/node/internal/contract"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/rpc"
-	"tandem/node/internal/runner"
 	"tandem/node/models"
 )
 
@@ -102,22 +102,22 @@ func (rs *Resolver) absentCopies(name string) []catalog.Away {
 
 // resolveAway refuses a model that is away, unless its weights are available under another name
 // and its settings are known. notFound is returned for any other name.
-func (rs *Resolver) resolveAway(name string, notFound error) (runner.Target, error) {
+func (rs *Resolver) resolveAway(name string, notFound error) (reports.Target, error) {
 	copies := rs.absentCopies(name)
 	if len(copies) == 0 {
-		return runner.Target{}, notFound
+		return reports.Target{}, notFound
 	}
 	t := copies[0].Target()
 	if t.Digest != "" && copies[0].DefinitionID == "" {
 		if m, ok := rs.runner.ByDigest(t.Digest); ok {
 			m.Settings = models.Settings{}
-			return runner.Target{Model: m, Local: true}, nil
+			return reports.Target{Model: m, Local: true}, nil
 		}
 		if !copies[0].Disk && len(rs.fleet.Holders(t)) > 0 {
 			return t, nil
 		}
 	}
-	return runner.Target{}, catalog.AwayError(copies)
+	return reports.Target{}, catalog.AwayError(copies)
 }
 
 // withAway adds the models that are away to a list.

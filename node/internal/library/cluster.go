@@ -10,7 +10,7 @@ import (
 	"tandem/node/api"
 	"tandem/node/internal/catalog"
 	"tandem/node/internal/contract"
-	"tandem/node/internal/runner"
+	"tandem/node/internal/reports"
 	"tandem/node/models"
 )
 
@@ -69,7 +69,7 @@ func (l *Library) createFromPeers(ctx context.Context, name string, r models.Rec
 	return err
 }
 
-func (l *Library) createOnHolders(ctx context.Context, name string, base runner.Target, r models.Recipe) (created bool, err error) {
+func (l *Library) createOnHolders(ctx context.Context, name string, base reports.Target, r models.Recipe) (created bool, err error) {
 	parsed, err := models.ParseName(name)
 	if err != nil {
 		return false, err
@@ -112,7 +112,7 @@ func (l *Library) awaitListing(ctx context.Context, name string, listed bool, ma
 // StopOnPeers extends a client's unload request to the peers that have the name, so that
 // `ollama stop` clears what `ollama ps` shows. It does not wait for a peer that is using the
 // model: that one unloads when its requests have ended.
-func (l *Library) StopOnPeers(ctx context.Context, r *contract.Request, m runner.Target) {
+func (l *Library) StopOnPeers(ctx context.Context, r *contract.Request, m reports.Target) {
 	if !m.Local || r.LocalOnly || r.KeepAlive == nil || *r.KeepAlive != 0 { // loadThere covers the first case
 		return
 	}

@@ -17,6 +17,7 @@ import (
 	"tandem/node/internal/contract"
 	"tandem/node/internal/fleet"
 	"tandem/node/internal/proc"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
 	"tandem/node/models"
@@ -187,7 +188,7 @@ func (r *pieceReader) Close() error {
 }
 
 // sources are the nodes from which a model can be copied.
-func (cp *Copier) sources(m runner.Target) []models.PeerSource {
+func (cp *Copier) sources(m reports.Target) []models.PeerSource {
 	var out []models.PeerSource
 	for _, id := range cp.fleet.Catalog.FileHolders(m.Digest) {
 		out = append(out, cp.source(id))
@@ -211,7 +212,7 @@ func (cp *Copier) serveFetch(ctx context.Context, s *xfer.Stream) error {
 	if err := rpc.ReadJSON(s, rpc.ResponseMax, &c); err != nil {
 		return err
 	}
-	m := runner.Target{Model: models.Model{Name: c.Name, Digest: c.Digest, Size: c.Size, Origin: c.Origin, Modified: c.Modified}}
+	m := reports.Target{Model: models.Model{Name: c.Name, Digest: c.Digest, Size: c.Size, Origin: c.Origin, Modified: c.Modified}}
 	sources := cp.sources(m)
 	if !slices.ContainsFunc(sources, func(source models.PeerSource) bool { return source.(peerSource).id == s.Peer() }) {
 		sources = append(sources, cp.source(s.Peer())) // it may not have told yet
@@ -224,7 +225,7 @@ func (cp *Copier) serveFetch(ctx context.Context, s *xfer.Stream) error {
 }
 
 // copyModel gets a model from other nodes, unless it is taken back meanwhile.
-func (cp *Copier) copyModel(ctx context.Context, m runner.Target, sources []models.PeerSource) error {
+func (cp *Copier) copyModel(ctx context.Context, m reports.Target, sources []models.PeerSource) error {
 	defer cp.env.Activity.Hold()()
 	d, err := cp.definition(ctx, m)
 	if err != nil {
@@ -233,7 +234,7 @@ func (cp *Copier) copyModel(ctx context.Context, m runner.Target, sources []mode
 	return cp.copyDefined(ctx, m, d, sources)
 }
 
-func (cp *Copier) copyDefined(ctx context.Context, m runner.Target, d *models.Definition, sources []models.PeerSource) error {
+func (cp *Copier) copyDefined(ctx context.Context, m reports.Target, d *models.Definition, sources []models.PeerSource) error {
 	_, err := cp.copyWeights(ctx, m, d, sources, nil)
 	cp.reportChanged()
 	cp.env.Events.Emit(pullFinished(m.Name, m.Size, err))
@@ -260,7 +261,7 @@ func (l *Library) order(ctx context.Context, to member.ID, service string, call 
 }
 
 // peekHeader is FetchHeader without waking a node.
-func (cp *Copier) peekHeader(ctx context.Context, m runner.Target) (string, error) {
+func (cp *Copier) peekHeader(ctx context.Context, m reports.Target) (string, error) {
 	if m.Digest == "" {
 		return "", unreadElsewhere(m.Name)
 	}
@@ -283,7 +284,7 @@ func (cp *Copier) peekHeader(ctx context.Context, m runner.Target) (string, erro
 }
 
 // copyFromPeers copies a model that peers list, with its settings, for a client.
-func (cp *Copier) copyFromPeers(ctx context.Context, m runner.Target, progress func(models.Progress)) (models.Model, error) {
+func (cp *Copier) copyFromPeers(ctx context.Context, m reports.Target, progress func(models.Progress)) (models.Model, error) {
 	if m.Digest == "" {
 		return models.Model{}, unreadElsewhere(m.Name)
 	}
@@ -301,6 +302,6 @@ func unreadElsewhere(name string) error {
 	return contract.Busy(http.StatusServiceUnavailable, runner.DigestTimeout, "model %s is on another node, which is still computing its digest; try again later", name)
 }
 
-func peerModel(m runner.Target, d *models.Definition) models.PeerModel {
+func peerModel(m reports.Target, d *models.Definition) models.PeerModel {
 	return models.PeerModel{Name: m.Name, Digest: m.Digest, Size: m.Size, Kind: models.KindChat, Origin: m.Origin, Definition: d, Replica: m.Replica}
 }

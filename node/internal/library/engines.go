@@ -9,6 +9,7 @@ import (
 
 	"tandem/node/internal/contract"
 	"tandem/node/internal/engines"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/runner"
 	"tandem/node/models"
 	"tandem/node/models/gguf"
@@ -22,7 +23,7 @@ func (pv *Provider) awaitEngine(ctx context.Context) {
 		return [2]*engines.Engine{stock, newer}
 	}
 	tried := installed()
-	for errors.As(pv.runner.Readiness.Ready(), new(*engines.UnsupportedError)) {
+	for errors.As(pv.runner.Readiness.Ready(), new(*contract.UnsupportedError)) {
 		pv.env.Log.Error("the default model waits for an engine", "error", pv.runner.Readiness.Ready())
 		for failed := tried; tried == failed; tried = installed() {
 			select {
@@ -36,15 +37,15 @@ func (pv *Provider) awaitEngine(ctx context.Context) {
 }
 
 // localTarget leaves a local model to the peers that serve it if this node has no engine for it.
-func (rs *Resolver) localTarget(m models.Model) runner.Target {
-	t := runner.Target{Model: m}
+func (rs *Resolver) localTarget(m models.Model) reports.Target {
+	t := reports.Target{Model: m}
 	t.Local = !rs.library.onNode() || rs.runner.Drivers.Supports(m) || len(rs.fleet.Sleepers.Holding(t))+len(rs.fleet.Holders(t)) == 0
 	return t
 }
 
 // copyWeights copies a model from peers, unless its header shows that this node cannot run it, or it
 // is deleted or unassigned meanwhile.
-func (cp *Copier) copyWeights(ctx context.Context, m runner.Target, d *models.Definition, sources []models.PeerSource, progress func(models.Progress)) (models.Model, error) {
+func (cp *Copier) copyWeights(ctx context.Context, m reports.Target, d *models.Definition, sources []models.PeerSource, progress func(models.Progress)) (models.Model, error) {
 	want := peerModel(m, d)
 	want.Modified = cp.fleet.Catalog.VersionOfCopy(m.Name, m.Digest, m.Modified)
 	card := cardOf(models.Model{Name: m.Name, Digest: m.Digest, Modified: want.Modified, Source: models.Own, Replica: m.Replica})
@@ -77,7 +78,7 @@ func (cp *Copier) copyWeights(ctx context.Context, m runner.Target, d *models.De
 }
 
 // withCompanions completes a definition with the projector and the MTP head of peers that list them.
-func (cp *Copier) withCompanions(ctx context.Context, m runner.Target, d *models.Definition) (_ *models.Definition, err error) {
+func (cp *Copier) withCompanions(ctx context.Context, m reports.Target, d *models.Definition) (_ *models.Definition, err error) {
 	for _, c := range cp.fleet.Catalog.ServingName(m.Name) {
 		projector := slices.Contains(c.Capabilities, contract.VisionCapability) && (d == nil || d.Projector.Digest == "")
 		head := c.MTPFile && (d == nil || d.MTP.Digest == "")

@@ -22,6 +22,7 @@ import (
 	"tandem/node/internal/datadir"
 	"tandem/node/internal/jobs"
 	"tandem/node/internal/mesh"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
 	"tandem/node/models"
@@ -359,7 +360,7 @@ func (f *Reconciler) get(ctx context.Context, a quorum.Assignment) error {
 	if full, ok := errors.AsType[*models.SpaceError](f.jobs.Failures()[a.Model].Err); ok && !f.library.store.HasRoom(full) {
 		return full // nobody is asked for anything before there is
 	}
-	t := runner.Target{Model: models.Model{Name: a.Model, Digest: a.Digest, Size: a.Size, Origin: a.Origin}}
+	t := reports.Target{Model: models.Model{Name: a.Model, Digest: a.Digest, Size: a.Size, Origin: a.Origin}}
 	sources := f.library.Copier.sources(t)
 	if len(sources) == 0 {
 		return errNoHolder

@@ -7,6 +7,7 @@ import (
 
 	"tandem/node/internal/fleet"
 	"tandem/node/internal/proc"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/runner"
 	"tandem/node/models"
 )
@@ -26,7 +27,7 @@ type Resolver struct {
 // ResolveForRequest is Resolve for a request that will be placed. Without the digest of a new local
 // file, the copies on peers would not count, and the model would be loaded here whatever that
 // evicts. It therefore waits for the digest, which most loads need anyway.
-func (rs *Resolver) ResolveForRequest(ctx context.Context, name string) (runner.Target, error) {
+func (rs *Resolver) ResolveForRequest(ctx context.Context, name string) (reports.Target, error) {
 	rs.fleet.AwaitViews(ctx)
 	m, err := rs.Resolve(name)
 	if err != nil || !m.Local || m.Digest != "" || rs.runner.IsLoaded(m.Name) || len(rs.fleet.Catalog.ServingName(m.Name)) == 0 {

@@ -22,6 +22,7 @@ import (
 	"tandem/node/internal/mesh"
 	"tandem/node/internal/proc"
 	"tandem/node/internal/prompt"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
 	"tandem/node/models"
@@ -311,16 +312,16 @@ func (l *Library) Unload(ctx context.Context, name string) error {
 }
 
 // Resolve finds the file that a request's name means: here, or on other nodes.
-func (rs *Resolver) Resolve(name string) (runner.Target, error) {
+func (rs *Resolver) Resolve(name string) (reports.Target, error) {
 	return rs.resolve(name, rs.peerTarget)
 }
 
 // ResolveWeights is Resolve without the settings of a peer's model, so it never waits for a peer.
-func (rs *Resolver) ResolveWeights(name string) (runner.Target, error) {
-	return rs.resolve(name, func(t runner.Target) (runner.Target, error) { return rs.preferLocal(t), nil })
+func (rs *Resolver) ResolveWeights(name string) (reports.Target, error) {
+	return rs.resolve(name, func(t reports.Target) (reports.Target, error) { return rs.preferLocal(t), nil })
 }
 
-func (rs *Resolver) resolve(name string, ofPeer func(runner.Target) (runner.Target, error)) (runner.Target, error) {
+func (rs *Resolver) resolve(name string, ofPeer func(reports.Target) (reports.Target, error)) (reports.Target, error) {
 	m, err := rs.current(name)
 	if err == nil {
 		if t, ok := rs.superseding(m); ok {
@@ -329,26 +330,26 @@ func (rs *Resolver) resolve(name string, ofPeer func(runner.Target) (runner.Targ
 		return rs.localTarget(m), nil
 	}
 	if !lacksFile(err) {
-		return runner.Target{}, err
+		return reports.Target{}, err
 	}
 	t, ok, several := rs.fleet.Catalog.Resolve(name)
 	if several != nil {
-		return runner.Target{}, several
+		return reports.Target{}, several
 	}
 	if ok {
 		return ofPeer(t)
 	}
 	var pulling *rpc.PullingError
 	if errors.As(rs.runner.Readiness.Ready(), &pulling) && pulling.Matches(name) {
-		return runner.Target{}, pulling
+		return reports.Target{}, pulling
 	}
 	return rs.resolveAway(name, err)
 }
 
 // superseding returns a peer's file that requests for the name of a local model use instead.
-func (rs *Resolver) superseding(m models.Model) (runner.Target, bool) {
+func (rs *Resolver) superseding(m models.Model) (reports.Target, bool) {
 	if !rs.library.onNode() {
-		return runner.Target{}, false
+		return reports.Target{}, false
 	}
 	return rs.fleet.Catalog.Superseding(m)
 }

@@ -14,7 +14,6 @@ import (
 	"tandem/node/api"
 	"tandem/node/internal/catalog"
 	"tandem/node/internal/contract"
-	"tandem/node/internal/engines"
 	"tandem/node/internal/event"
 	"tandem/node/internal/fleet"
 	"tandem/node/internal/proc"
@@ -313,7 +312,7 @@ func (pl *Puller) pull(ctx context.Context, ref string, progress func(models.Pro
 		return models.Model{}, unreadElsewhere(m.Name)
 	}
 	got, err := pl.library.Copier.copyFromPeers(ctx, m, progress)
-	if _, noEngine := errors.AsType[*engines.UnsupportedError](err); err == nil || noEngine || ctx.Err() != nil {
+	if _, noEngine := errors.AsType[*contract.UnsupportedError](err); err == nil || noEngine || ctx.Err() != nil {
 		return got, err
 	}
 	pl.env.Log.Warn("a model could not be copied from other nodes; trying to pull the same file", "model", ref, "error", err)

@@ -12,8 +12,8 @@ import (
 	"tandem/node/api"
 	"tandem/node/internal/catalog"
 	"tandem/node/internal/contract"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/rpc"
-	"tandem/node/internal/runner"
 	"tandem/node/models"
 )
 
@@ -105,7 +105,7 @@ func (l *Library) queryModels(ctx context.Context, id member.ID, q modelQuery, t
 }
 
 // definitionFrom asks one peer. An older one has only single files: the result is then nil.
-func (cp *Copier) definitionFrom(ctx context.Context, id member.ID, m runner.Target) (*models.Definition, error) {
+func (cp *Copier) definitionFrom(ctx context.Context, id member.ID, m reports.Target) (*models.Definition, error) {
 	if d, asleep := cp.fleet.Sleepers.Definition(id, m.Name); asleep {
 		return &d, d.Validate(m.Digest)
 	}
@@ -122,7 +122,7 @@ func (cp *Copier) definitionFrom(ctx context.Context, id member.ID, m runner.Tar
 // definition returns the settings and files of a model that peers list, or nil for a
 // single file without settings. Only a peer with the same name can say: the same weights
 // under another name may have other settings. Each version is fetched once.
-func (cp *Copier) definition(ctx context.Context, m runner.Target) (d *models.Definition, err error) {
+func (cp *Copier) definition(ctx context.Context, m reports.Target) (d *models.Definition, err error) {
 	cards := cp.fleet.Catalog.Listings(func(c catalog.Listing) bool {
 		return catalog.BareName(c.Name) == catalog.BareName(m.Name) && c.Digest == m.Digest
 	})
@@ -155,24 +155,24 @@ func (cp *Copier) definition(ctx context.Context, m runner.Target) (d *models.De
 }
 
 // preferLocal replaces a peer's model by the same weights under a local name, if there is one.
-func (rs *Resolver) preferLocal(t runner.Target) runner.Target {
+func (rs *Resolver) preferLocal(t reports.Target) reports.Target {
 	if t.Digest == "" {
 		return t
 	}
 	if m, ok := rs.runner.ByDigest(t.Digest); ok {
-		return runner.Target{Model: m, Local: true}
+		return reports.Target{Model: m, Local: true}
 	}
 	return t
 }
 
 // peerTarget completes a model whose name only peers have.
-func (rs *Resolver) peerTarget(t runner.Target) (runner.Target, error) {
+func (rs *Resolver) peerTarget(t reports.Target) (reports.Target, error) {
 	if t.Digest == "" { // it cannot be used before its holder has hashed it
 		return t, nil
 	}
 	d, err := rs.library.Copier.definition(rs.env.Stopping, t)
 	if err != nil {
-		return runner.Target{}, err
+		return reports.Target{}, err
 	}
 	t = rs.preferLocal(t)
 	if t.Settings = (models.Settings{}); d != nil {

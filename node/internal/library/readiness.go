@@ -55,7 +55,7 @@ func (pv *Provider) defaultProblem() error {
 }
 
 // readyOnPeer counts the nodes that a request would wake.
-func (pv *Provider) readyOnPeer(m runner.Target) bool {
+func (pv *Provider) readyOnPeer(m reports.Target) bool {
 	if len(pv.fleet.Sleepers.Holding(m))+len(pv.fleet.SleepingStages(m)) > 0 {
 		return true
 	}

@@ -7,7 +7,7 @@ import (
 
 	"tandem/internal/presence"
 	"tandem/node/internal/catalog"
-	"tandem/node/internal/runner"
+	"tandem/node/internal/reports"
 	"tandem/node/models"
 )
 
@@ -25,7 +25,7 @@ func (cp *Copier) Replicate(ctx context.Context, name, digest string) error {
 	return cp.copyModel(ctx, m, cp.sources(m))
 }
 
-func replicaOf(c catalog.Listing) runner.Target {
+func replicaOf(c catalog.Listing) reports.Target {
 	t := c.Target()
 	t.Replica = true
 	return t

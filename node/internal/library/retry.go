@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"tandem/node/internal/engines"
+	"tandem/node/internal/contract"
 	"tandem/node/internal/jobs"
 )
 
@@ -20,7 +20,7 @@ const (
 func (pv *Provider) provideFlagged(ctx context.Context, ref string) (string, error) {
 	name, err := pv.Provide(ctx, ref)
 	pv.pending.Delete(ref)
-	if _, noEngine := errors.AsType[*engines.UnsupportedError](err); err != nil && !noEngine && ctx.Err() == nil {
+	if _, noEngine := errors.AsType[*contract.UnsupportedError](err); err != nil && !noEngine && ctx.Err() == nil {
 		pv.env.Log.Error("a model is unavailable; trying again later", "ref", ref, "error", err)
 		pv.pending.Store(ref, false)
 	}

@@ -9,8 +9,8 @@ import (
 	"tandem/node/api"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/prompt"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/rpc"
-	"tandem/node/internal/runner"
 	"tandem/node/internal/wake"
 	"tandem/node/models"
 	"tandem/node/models/gguf"
@@ -36,7 +36,7 @@ func (l *Library) ModelDefaults(ctx context.Context, name string) (api.ModelDefa
 
 // fileSampling returns gguf.Summary.Sampling. For a peer's model it reads the header, which
 // tokenizing needs anyway, and which nodes of every release send.
-func (l *Library) fileSampling(ctx context.Context, m runner.Target) (string, error) {
+func (l *Library) fileSampling(ctx context.Context, m reports.Target) (string, error) {
 	if m.Local {
 		return m.Info.Sampling, nil
 	}
@@ -70,7 +70,7 @@ type templateKey struct {
 
 // WithTemplate returns the reader for a model's requests: r, with the model's TEMPLATE if
 // it has one. Engines and vocabularies are shared by weights, but templates go with names.
-func (l *Library) WithTemplate(r *prompt.Model, m runner.Target) (*prompt.Model, error) {
+func (l *Library) WithTemplate(r *prompt.Model, m reports.Target) (*prompt.Model, error) {
 	source := GoTemplate(m.Settings)
 	if source == "" || r.Pooled {
 		return r, nil

@@ -10,7 +10,7 @@ import (
 	"tandem/node/engine/enginetest"
 	"tandem/node/internal/proc"
 	"tandem/node/internal/prompt"
-	"tandem/node/internal/runner"
+	"tandem/node/internal/reports"
 	"tandem/node/models"
 )
 
@@ -42,7 +42,7 @@ func TestModelfileTemplateSelection(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		r, err := n.WithTemplate(&prompt.Model{Vocab: enginetest.Vocab{}, Format: format}, runner.Target{Model: models.Model{Settings: tc.settings}})
+		r, err := n.WithTemplate(&prompt.Model{Vocab: enginetest.Vocab{}, Format: format}, reports.Target{Model: models.Model{Settings: tc.settings}})
 		if err != nil {
 			t.Fatal(err)
 		}

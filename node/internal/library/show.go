@@ -8,8 +8,8 @@ import (
 	"tandem/node/api"
 	"tandem/node/internal/catalog"
 	"tandem/node/internal/contract"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/rpc"
-	"tandem/node/internal/runner"
 	"tandem/node/models"
 	"tandem/node/models/gguf"
 )
@@ -59,7 +59,7 @@ func (l *Library) show(ctx context.Context, name string) (api.ModelDetail, strin
 }
 
 // showThere is show for a model that only peers have.
-func (l *Library) showThere(ctx context.Context, m runner.Target) (api.ModelDetail, string, error) {
+func (l *Library) showThere(ctx context.Context, m reports.Target) (api.ModelDetail, string, error) {
 	head, err := l.Copier.peekHeader(ctx, m)
 	asleep := l.fleet.Catalog.Listings(func(c catalog.Listing) bool { return c.Name == m.Name && presence.Of(c.Holder.State).CanBeWoken })
 	if err != nil && len(asleep) > 0 {

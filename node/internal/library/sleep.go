@@ -5,7 +5,7 @@ import (
 
 	"tandem/cluster/member"
 	"tandem/node/internal/catalog"
-	"tandem/node/internal/runner"
+	"tandem/node/internal/reports"
 	"tandem/node/models"
 )
 
@@ -23,7 +23,7 @@ func (cp *Copier) FetchHeadersOf(ctx context.Context, id member.ID) {
 }
 
 // FetchHeader returns the path of the header of a peer's model. It wakes a node if only that has it.
-func (cp *Copier) FetchHeader(ctx context.Context, m runner.Target) (path string, err error) {
+func (cp *Copier) FetchHeader(ctx context.Context, m reports.Target) (path string, err error) {
 	err = cp.fleet.Sleepers.DespiteSleep(ctx, func() error {
 		if path, err = cp.peekHeader(ctx, m); err == nil || len(cp.fleet.Sleepers.Holding(m)) == 0 {
 			return err
@@ -38,11 +38,11 @@ func (cp *Copier) FetchHeader(ctx context.Context, m runner.Target) (path string
 
 // wakeAllWith wakes the nodes that have a name, for a change to it.
 func (l *Library) wakeAllWith(ctx context.Context, name string) error {
-	return l.fleet.Sleepers.Wake(ctx, l.fleet.Sleepers.Holding(runner.Target{Model: models.Model{Name: name}})...)
+	return l.fleet.Sleepers.Wake(ctx, l.fleet.Sleepers.Holding(reports.Target{Model: models.Model{Name: name}})...)
 }
 
 // wakeHolder wakes a node that has a file, unless one is awake.
-func (cp *Copier) wakeHolder(ctx context.Context, m runner.Target) (err error) {
+func (cp *Copier) wakeHolder(ctx context.Context, m reports.Target) (err error) {
 	for _, id := range cp.fleet.Sleepers.Holding(m) {
 		if len(cp.fleet.Catalog.FileHolders(m.Digest)) > 0 {
 			return nil

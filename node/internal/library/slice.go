@@ -8,14 +8,14 @@ import (
 	"time"
 
 	"tandem/node/internal/catalog"
-	"tandem/node/internal/runner"
+	"tandem/node/internal/reports"
 	"tandem/node/models"
 	"tandem/node/models/slice"
 )
 
 // Slice returns layers [from, to) of a model as a pipeline stage. Unless they are stored already,
 // it copies them from the local model or from the peers that have it. progress may be nil.
-func (cp *Copier) Slice(ctx context.Context, m runner.Target, part slice.Part, progress func(models.Progress)) (slice.Stage, error) {
+func (cp *Copier) Slice(ctx context.Context, m reports.Target, part slice.Part, progress func(models.Progress)) (slice.Stage, error) {
 	if m.Digest == "" {
 		if !m.Local {
 			return slice.Stage{}, unreadElsewhere(m.Name)
@@ -34,7 +34,7 @@ func (cp *Copier) Slice(ctx context.Context, m runner.Target, part slice.Part, p
 	}
 	if local, ok := cp.runner.ByDigest(m.Digest); ok {
 		d := local.Definition()
-		return cp.store.SlicePart(ctx, peerModel(runner.Target{Model: local}, &d), cp.sources(m), part, progress)
+		return cp.store.SlicePart(ctx, peerModel(reports.Target{Model: local}, &d), cp.sources(m), part, progress)
 	}
 	d, err := cp.definition(ctx, m)
 	if err != nil {
@@ -45,7 +45,7 @@ func (cp *Copier) Slice(ctx context.Context, m runner.Target, part slice.Part, p
 
 // SliceAhead fetches slices of a model that only peers have, for as long as this node's slices and
 // replicas together stay within --replica-disk.
-func (cp *Copier) SliceAhead(ctx context.Context, m runner.Target, parts []slice.Part) error {
+func (cp *Copier) SliceAhead(ctx context.Context, m reports.Target, parts []slice.Part) error {
 	local, err := cp.store.List(ctx)
 	if err != nil {
 		return err

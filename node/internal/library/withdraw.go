@@ -10,8 +10,8 @@ import (
 	"tandem/cluster/quorum"
 	"tandem/node/internal/catalog"
 	"tandem/node/internal/contract"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/rpc"
-	"tandem/node/internal/runner"
 	"tandem/node/models"
 	"tandem/xfer"
 )
@@ -75,7 +75,7 @@ func (l *Library) Withdraw(ctx context.Context, name string) (any, error) {
 
 // wakeOlderHolders wakes the sleepers that have a model and cannot apply its deletion later.
 func (l *Library) wakeOlderHolders(ctx context.Context, name string) error {
-	holders := l.fleet.Sleepers.Holding(runner.Target{Model: models.Model{Name: name}})
+	holders := l.fleet.Sleepers.Holding(reports.Target{Model: models.Model{Name: name}})
 	for _, node := range l.fleet.Catalog.Absent() {
 		if !node.Follows && slices.Contains(holders, node.ID) {
 			if err := l.fleet.Sleepers.Wake(ctx, node.ID); err != nil {

@@ -20,6 +20,7 @@ import (
 	"tandem/node/internal/pipeline/stage"
 	"tandem/node/internal/pipeline/wire"
 	"tandem/node/internal/proc"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/runner"
 	"tandem/node/internal/stageplan"
 	"tandem/node/models"
@@ -46,13 +47,13 @@ type stageHost struct {
 }
 
 // describe finds the model that a head names, here or on peers.
-func (sh *stageHost) describe(ctx context.Context, m wire.Model) (runner.Target, *slice.Model, error) {
+func (sh *stageHost) describe(ctx context.Context, m wire.Model) (reports.Target, *slice.Model, error) {
 	var header *gguf.File
 	target, err := sh.runner.ResolveLocal(m.Name, m.Digest)
 	if err == nil {
 		_, header, err = sh.store.Inspect(target.Name)
 	} else {
-		target = runner.Target{Model: models.Model{Name: m.Name, Digest: m.Digest, Size: m.Size}}
+		target = reports.Target{Model: models.Model{Name: m.Name, Digest: m.Digest, Size: m.Size}}
 		poll(ctx, listingTimeout, func() bool {
 			return len(sh.fleet.Catalog.Listings(func(l catalog.Listing) bool { return l.Digest == m.Digest })) > 0
 		})

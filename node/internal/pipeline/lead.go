@@ -19,6 +19,7 @@ import (
 	"tandem/node/internal/layout"
 	"tandem/node/internal/pipeline/head"
 	"tandem/node/internal/pipeline/wire"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
 	"tandem/node/internal/stageplan"
@@ -189,7 +190,7 @@ func (p *Manager) ledBy(id member.ID, m models.Model) error {
 // open starts the stages of a layout, and lists the pipeline until it is closed.
 func (p *Manager) open(ctx context.Context, entry *led, plan wire.Plan) (*head.Backend, error) {
 	m, l := entry.model, entry.layout
-	vocab, err := p.runner.Vocabs.Open(ctx, runner.Target{Model: m, Local: true})
+	vocab, err := p.runner.Vocabs.Open(ctx, reports.Target{Model: m, Local: true})
 	if err != nil {
 		return nil, err
 	}

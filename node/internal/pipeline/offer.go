@@ -293,7 +293,7 @@ func (p *Manager) Problems() (problems []string) {
 
 // sleeps reports whether a request for a local model would wake nodes for its pipeline.
 func (p *Manager) sleeps(m models.Model) bool {
-	return len(p.fleet.SleepingStages(runner.Target{Model: m, Local: true})) > 0
+	return len(p.fleet.SleepingStages(reports.Target{Model: m, Local: true})) > 0
 }
 
 // unavailable says why a model has no pipeline. Unless several nodes are too small together, it

@@ -134,7 +134,7 @@ var stagedKV = [32]byte{1}
 // nodes that serve the model whole, the head competes by speed, unless loading its pipeline could
 // evict the model from one of them.
 func (p *Manager) takesRequests(m models.Model) bool {
-	if id, split := p.Head(runner.Target{Model: m, Local: true}); split {
+	if id, split := p.Head(reports.Target{Model: m, Local: true}); split {
 		return id == p.self()
 	}
 	peers := p.peers()
@@ -193,7 +193,7 @@ func (p *Manager) peers() map[member.ID]fleet.Peer {
 
 // Head returns the node to which all requests for a model go. It returns false if the model is
 // not split, or if some node serves it whole; the scheduler then chooses.
-func (p *Manager) Head(m runner.Target) (member.ID, bool) {
+func (p *Manager) Head(m reports.Target) (member.ID, bool) {
 	splits := m.Local && p.splits(m.Model)
 	if m.Local && !splits && p.runner.Layouts.Fits(m.Model) {
 		return "", false

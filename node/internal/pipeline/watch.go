@@ -10,6 +10,7 @@ import (
 
 	"tandem/cluster/member"
 	"tandem/node/internal/pipeline/wire"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/runner"
 	"tandem/node/internal/stageplan"
 	"tandem/node/models"
@@ -206,7 +207,7 @@ func (w *watcher) serveDefault(ctx context.Context) {
 	if !w.deferred {
 		return
 	}
-	head, split := w.Head(runner.Target{Model: m, Local: true})
+	head, split := w.Head(reports.Target{Model: m, Local: true})
 	switch d := w.Find(m.Digest); {
 	case d != nil && d.State == "ready", w.sleeps(m), !split: // or a node has joined that holds it whole
 		w.runner.Readiness.SetReady(nil)
@@ -243,7 +244,7 @@ func (w *watcher) compete(ctx context.Context) {
 	if offer := w.Offer(m); offer == nil || offer.Err != nil {
 		return
 	}
-	if _, split := w.Head(runner.Target{Model: m, Local: true}); !split && w.takesRequests(m) {
+	if _, split := w.Head(reports.Target{Model: m, Local: true}); !split && w.takesRequests(m) {
 		w.competed = true
 		_ = w.runner.Preload(ctx, m, 0, runner.DefaultReason) // the runner logs a failure
 	}

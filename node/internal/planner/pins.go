@@ -14,6 +14,7 @@ import (
 	"tandem/cluster/quorum"
 	"tandem/node/internal/catalog"
 	"tandem/node/internal/contract"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
 	"tandem/scheduler"
@@ -68,7 +69,7 @@ func (p *Planner) Pin(ctx context.Context, model string, replicas int, nodes []s
 }
 
 // neededFor lists the nodes that must be awake for a pin to be planned.
-func (p *Planner) neededFor(pin quorum.ModelPin, m runner.Target) (ids []member.ID) {
+func (p *Planner) neededFor(pin quorum.ModelPin, m reports.Target) (ids []member.ID) {
 	for _, node := range p.mesh.Members() {
 		if slices.Contains(pin.Nodes, node.ID.Short()) || pin.Replicas > 1 && len(pin.Nodes) == 0 {
 			ids = append(ids, node.ID)

@@ -133,7 +133,7 @@ func (pl *Placer) leads(digest string) bool {
 	if !here {
 		return false
 	}
-	head, _ := pl.pipelines.Head(runner.Target{Model: m, Local: true})
+	head, _ := pl.pipelines.Head(reports.Target{Model: m, Local: true})
 	return head == member.ID(pl.planner.env.ID)
 }
 

@@ -65,7 +65,7 @@ type Planner struct {
 	prefills      *kvcache.Prefills
 	metrics       *telemetry.Metrics
 	usage         *usage.Store
-	resolve       func(model string) (runner.Target, error)
+	resolve       func(model string) (reports.Target, error)
 	reportChanged func() // refreshes this node's report to its peers
 
 	override atomic.Pointer[string] // the role that an operator gave this node; nil: none

@@ -10,6 +10,7 @@ import (
 	"tandem/cluster/member"
 	"tandem/internal/activity"
 	"tandem/node/engine"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/runner"
 	"tandem/node/internal/usage"
 	"tandem/scheduler"
@@ -71,7 +72,7 @@ func (pl *Placer) wakeAhead(ctx context.Context, o order) error {
 }
 
 // preload loads a model and its prefixes, and leaves a goroutine to record the outcome.
-func (pl *Placer) preload(ctx context.Context, m runner.Target) error {
+func (pl *Placer) preload(ctx context.Context, m reports.Target) error {
 	p, planned, began := pl.planner, pl.plannedPreload(m.Digest), time.Now()
 	keep := time.Until(planned.Until).Round(time.Minute)
 	if keep <= 0 {

@@ -13,7 +13,6 @@ import (
 	"tandem/node/engine"
 	"tandem/node/grammar"
 	"tandem/node/internal/contract"
-	"tandem/node/internal/rpc"
 )
 
 // buildPrompts fills the plan with the tokens of the request's prompts, truncated to its limit
@@ -130,7 +129,7 @@ func isOllama(r *contract.Request) bool { return strings.HasPrefix(r.Endpoint, "
 // CheckModel refuses what a model cannot do at all.
 func CheckModel(model *Model, r *contract.Request) error {
 	if model.Pooled {
-		return rpc.ErrNoText(r.Model)
+		return contract.ErrNoText(r.Model)
 	}
 	optional := r.ThinkByDefault || slices.Contains(r.Optional, contract.ThinkingCapability)
 	if isOllama(r) && !optional && thinksInVain(model, r) { // in Ollama's words, which its clients match

@@ -3,6 +3,8 @@ package prompt
 import (
 	"bytes"
 	"unicode/utf8"
+
+	"tandem/node/internal/contract"
 )
 
 // TextAssembler turns the pieces of tokens into text that may be shown: whole
@@ -39,12 +41,12 @@ func (a *TextAssembler) Push(piece []byte) (text string, stopped bool) {
 	a.held = append(a.held, piece...)
 	if at, stop := a.firstStop(); at >= 0 {
 		a.done, a.Stopped = true, string(stop)
-		text = ValidText(a.held[:at])
+		text = contract.ValidText(a.held[:at])
 		a.held = nil
 		return text, true
 	}
 	keep := max(a.stopPrefix(), incompleteTail(a.held))
-	text = ValidText(a.held[:len(a.held)-keep])
+	text = contract.ValidText(a.held[:len(a.held)-keep])
 	a.held = append(a.held[:0], a.held[len(a.held)-keep:]...)
 	return text, false
 }
@@ -52,7 +54,7 @@ func (a *TextAssembler) Push(piece []byte) (text string, stopped bool) {
 // Flush returns what was held back, at the end of a generation. The start of a
 // character that never came is dropped.
 func (a *TextAssembler) Flush() string {
-	text := ValidText(a.held[:len(a.held)-incompleteTail(a.held)])
+	text := contract.ValidText(a.held[:len(a.held)-incompleteTail(a.held)])
 	a.held, a.done = nil, true
 	return text
 }
@@ -94,21 +96,4 @@ func incompleteTail(b []byte) int {
 		}
 	}
 	return 0
-}
-
-// ValidText drops bytes that are no UTF-8: a model may draw byte tokens that
-// make none, and a client must never see them.
-func ValidText(b []byte) string {
-	if utf8.Valid(b) {
-		return string(b)
-	}
-	out := make([]byte, 0, len(b))
-	for len(b) > 0 {
-		r, n := utf8.DecodeRune(b)
-		if r != utf8.RuneError || n > 1 {
-			out = append(out, b[:n]...)
-		}
-		b = b[n:]
-	}
-	return string(out)
 }

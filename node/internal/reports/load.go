@@ -5,7 +5,6 @@ package reports
 import (
 	"cmp"
 	"encoding/json"
-	"math"
 	"reflect"
 	"slices"
 	"time"
@@ -14,9 +13,6 @@ import (
 	"tandem/kvstore/block"
 	"tandem/node/engine"
 	"tandem/node/internal/contract"
-	"tandem/node/internal/kvcache"
-	"tandem/node/internal/runner"
-	"tandem/node/internal/selfbench"
 	"tandem/scheduler"
 )
 
@@ -40,7 +36,7 @@ type LoadReport struct {
 	// Links are the ways on which KV comes to this node.
 	Links []LinkLoad `json:"links,omitempty"`
 	// KVCapacity bounds the prefix that the node can deliver; nil from older nodes.
-	KVCapacity *kvcache.Capacity `json:"kv_capacity,omitempty"`
+	KVCapacity *KVCapacity `json:"kv_capacity,omitempty"`
 	// NoDiskCache is CapNoDisk as release 0.2.0 sends and reads it.
 	NoDiskCache bool `json:"no_disk_cache,omitempty"`
 	// KVType and Block are its --kv-type and --block; empty without a prefix cache, and from
@@ -85,7 +81,7 @@ type ModelLoad struct {
 	Evicts []int `json:"evicts,omitempty"`
 
 	Engine       string   `json:"engine,omitempty"`
-	Capabilities []string `json:"capabilities,omitempty"` // runner.CapStock and so on
+	Capabilities []string `json:"capabilities,omitempty"` // such as "stock" and "vision"
 
 	Facts ModelFacts `json:"facts,omitzero"` // zero from older nodes
 
@@ -127,17 +123,11 @@ type ModelLoad struct {
 	Doubles float64 `json:"doubles,omitempty"`  // position at which a token takes twice as long
 	// Decode is the time between tokens by streams; LongDoubles the context at which it
 	// is twice that.
-	Decode      []selfbench.DecodePoint `json:"decode,omitempty"`
-	LongDoubles float64                 `json:"long_doubles,omitempty"`
-	SlotMs      float64                 `json:"slot_ms,omitempty"`   // that a request keeps its slot
-	RAMRate     float64                 `json:"ram_rate,omitempty"`  // bytes/s from memory into the engine
-	DiskRate    float64                 `json:"disk_rate,omitempty"` // bytes/s from disk into memory
-}
-
-// SetKV says how the model's blocks are named.
-func (l *ModelLoad) SetKV(m *kvcache.Model) {
-	l.Fingerprint, l.LegacyFingerprint, l.BlockTokens, l.KVBytes, l.StateBytes = m.Fingerprint, m.Legacy, m.BlockTokens, m.Shape.Bytes(), m.StateBytes
-	l.WholeTokenBytes = m.WholeTokenBytes
+	Decode      []DecodePoint `json:"decode,omitempty"`
+	LongDoubles float64       `json:"long_doubles,omitempty"`
+	SlotMs      float64       `json:"slot_ms,omitempty"`   // that a request keeps its slot
+	RAMRate     float64       `json:"ram_rate,omitempty"`  // bytes/s from memory into the engine
+	DiskRate    float64       `json:"disk_rate,omitempty"` // bytes/s from disk into memory
 }
 
 // kvFreeStep is the unit of KVFree, so that a report does not change with every token.
@@ -179,7 +169,7 @@ func (r *LoadReport) DropAliases() {
 
 // Same tells whether this is the model of a request: the same file. As long as its
 // digest is not known, only this node's own report can be about it.
-func (l *ModelLoad) Same(m runner.Target, own bool) bool {
+func (l *ModelLoad) Same(m Target, own bool) bool {
 	if l.Digest != "" && m.Digest != "" {
 		return l.Digest == m.Digest
 	}
@@ -199,32 +189,14 @@ func (l *ModelLoad) ForScheduler(name string, age time.Duration) scheduler.Model
 		m.PrefillRate = scheduler.Figure{Value: 1000 / l.TokenMs, Age: age}
 		m.PrefillContext = l.Doubles
 	}
-	for _, p := range l.Decode[:min(len(l.Decode), selfbench.PointsMax)] {
-		if p.Streams < 1 || !selfbench.Plausible(p.Ms) {
+	for _, p := range l.Decode[:min(len(l.Decode), PointsMax)] {
+		if p.Streams < 1 || !Plausible(p.Ms) {
 			continue // it comes from another node
 		}
 		m.Decode, m.DecodeAge = append(m.Decode, scheduler.Pace{Streams: p.Streams, Ms: p.Ms}), age
 	}
 	m.DecodeContext, m.KV = l.LongDoubles, l.Fingerprint
 	return m
-}
-
-// SetRates are told rounded, so that a report does not change with every step.
-func (l *ModelLoad) SetRates(r selfbench.ModelRates) {
-	l.TokenMs, l.Doubles, l.RAMRate, l.DiskRate = rounded(r.PrefillMs), rounded(r.PrefillDoubles), rounded(r.Import), rounded(r.Disk)
-	l.LongDoubles = rounded(r.DecodeDoubles)
-	for _, p := range r.Decode {
-		l.Decode = append(l.Decode, selfbench.DecodePoint{Streams: p.Streams, Ms: rounded(p.Ms)})
-	}
-}
-
-// rounded keeps three digits.
-func rounded(x float64) float64 {
-	if x <= 0 || math.IsInf(x, 0) {
-		return 0
-	}
-	unit := math.Pow(10, math.Floor(math.Log10(x))-2)
-	return math.Round(x/unit) * unit
 }
 
 // PlannerSays is what the leader's planner says, as it tells all nodes.
@@ -308,7 +280,7 @@ type StageReport struct {
 // TicketsMax bounds the tickets that a report lists for one model.
 const TicketsMax = 128
 
-// Tickets names the sequences of this node, by runner.Target.Key.
+// Tickets names the sequences of this node, by Target.Key.
 type Tickets map[string][]uint64
 
 // SetTickets says which requests the report counts.
@@ -321,5 +293,5 @@ func (r *LoadReport) SetTickets(tickets Tickets) {
 	}
 }
 
-// Key is runner.Target.Key of the model.
+// Key is Target.Key of the model.
 func (l *ModelLoad) Key() string { return cmp.Or(l.Digest, l.Name) }

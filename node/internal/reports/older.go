@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"tandem/node/internal/contract"
-	"tandem/node/internal/engines"
 	"tandem/scheduler"
 )
 
@@ -32,7 +31,7 @@ func (r *LoadReport) FillGaps(cards []contract.Model, stages []scheduler.Occupan
 	for i := range r.Models {
 		l := &r.Models[i]
 		card := CardOf(cards, l.Name)
-		l.Engine, l.EmbedContext = cmp.Or(l.Engine, engines.Embedded), cmp.Or(l.EmbedContext, l.Context)
+		l.Engine, l.EmbedContext = cmp.Or(l.Engine, contract.EmbeddedEngine), cmp.Or(l.EmbedContext, l.Context)
 		l.Facts = ModelFacts{Size: card.Size, HostBytes: card.Memory}
 		if l.Loaded {
 			r.Memory.Residents = append(r.Memory.Residents, r.occupant(l, card))

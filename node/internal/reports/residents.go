@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"tandem/node/engine"
-	"tandem/node/internal/proc"
 	"tandem/scheduler"
 )
 
@@ -24,9 +23,9 @@ func OwnMemory(residents []engine.Resident, host, gpu int64) *scheduler.Memory {
 	m := &scheduler.Memory{HostBytes: host, GPUBytes: gpu, Residents: []scheduler.Occupant{}}
 	for _, r := range residents {
 		o := scheduler.Occupant{Name: r.Name, Digest: r.Digest, Kind: kindOf(r), HostBytes: r.Memory.Total(), GPUBytes: r.Memory.Device,
-			LoadMs: rounded(proc.Milliseconds(r.LoadTime)), Loading: r.Loading, Busy: r.Busy, Reason: r.Reason,
+			LoadMs: Rounded(r.LoadTime.Seconds() * 1000), Loading: r.Loading, Busy: r.Busy, Reason: r.Reason,
 			Held: r.Hold == engine.HoldKeepAlive, Pinned: r.Hold == engine.HoldPin, Planned: r.Hold == engine.HoldPlan}
-		if o.Demand = rounded(r.Demand); r.Demand*scheduler.DemandSeconds < 0.01 {
+		if o.Demand = Rounded(r.Demand); r.Demand*scheduler.DemandSeconds < 0.01 {
 			o.Demand = 0 // or an idle node's report would change for ever
 		}
 		m.Residents = append(m.Residents, o)

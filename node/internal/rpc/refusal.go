@@ -10,7 +10,6 @@ import (
 	"tandem/node/engine"
 	"tandem/node/grammar"
 	"tandem/node/internal/contract"
-	"tandem/node/internal/engines"
 	"tandem/node/models"
 	"tandem/node/models/gguf"
 	"tandem/node/models/safetensors"
@@ -59,7 +58,7 @@ func Refusal(model string, err error) error {
 		tooLong   *scheduler.TooLongError
 		pulling   *PullingError
 		lost      *LostError
-		noEngine  *engines.UnsupportedError
+		noEngine  *contract.UnsupportedError
 		said      DeclinedError
 	)
 	switch {
@@ -132,13 +131,9 @@ func Refusal(model string, err error) error {
 	case errors.Is(err, engine.ErrClosed):
 		return contract.Busy(http.StatusServiceUnavailable, time.Second, "the model is being unloaded; try again")
 	case errors.Is(err, engine.ErrNoGeneration):
-		return ErrNoText(model)
+		return contract.ErrNoText(model)
 	}
 	return &contract.Error{Status: http.StatusInternalServerError, Type: "server_error", Code: "internal_error", Message: err.Error()}
-}
-
-func ErrNoText(model string) error {
-	return contract.BadRequest("model", "model %q generates no text; use /v1/embeddings, /v1/rerank if it is a reranker, or another model", model)
 }
 
 func WithStatus(status int, code string, err error) *contract.Error {

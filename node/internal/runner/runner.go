@@ -16,6 +16,7 @@ import (
 	"tandem/node/internal/kvcache"
 	"tandem/node/internal/proc"
 	"tandem/node/internal/prompt"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/telemetry"
 	"tandem/node/models"
 )
@@ -52,7 +53,7 @@ type Runner struct {
 }
 
 // HeaderFetcher copies the header of a model that only peers have, and returns its path.
-type HeaderFetcher func(context.Context, Target) (string, error)
+type HeaderFetcher func(context.Context, reports.Target) (string, error)
 
 // New returns a Runner that can plan layouts. It replaces the automatic prefix cache budgets
 // in env.Config, so the cache is opened between New and Start.

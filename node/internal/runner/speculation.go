@@ -10,6 +10,7 @@ import (
 	"tandem/node/engine"
 	"tandem/node/internal/config"
 	"tandem/node/internal/engines"
+	"tandem/node/internal/reports"
 	"tandem/node/models"
 )
 
@@ -158,7 +159,7 @@ func (rn *Runner) checkDraft(ctx context.Context, target models.Model, spec engi
 func (rn *Runner) compareVocabs(ctx context.Context, target, draft models.Model) error {
 	var vocabs [2]engine.Vocab
 	for i, m := range []models.Model{target, draft} {
-		v, err := rn.Vocabs.Open(ctx, Target{Model: m, Local: true})
+		v, err := rn.Vocabs.Open(ctx, reports.Target{Model: m, Local: true})
 		if err != nil {
 			return err
 		}

@@ -7,6 +7,7 @@ import (
 	"tandem/cluster/member"
 	"tandem/node/engine"
 	"tandem/node/internal/contract"
+	"tandem/node/internal/reports"
 	"tandem/node/models"
 )
 
@@ -15,7 +16,7 @@ type Splitter interface {
 	// Offer returns what a pipeline can serve of a model, or nil if the model is not split.
 	Offer(m models.Model) *SplitOffer
 	// Head returns the node to which all requests for a model go, if the model is split.
-	Head(m Target) (member.ID, bool)
+	Head(m reports.Target) (member.ID, bool)
 	// Helpers are the sleeping nodes to wake so that a model fits; none if it does, or never would.
 	Helpers(m models.Model) []member.ID
 	// AllowPaused lets plans for a model use paused nodes, if it fits no others, until done is called.

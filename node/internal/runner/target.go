@@ -1,7 +1,6 @@
 package runner
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"net/http"
@@ -10,14 +9,9 @@ import (
 
 	"tandem/node/engine"
 	"tandem/node/internal/contract"
+	"tandem/node/internal/reports"
 	"tandem/node/models"
 )
-
-// Target is a model that requests may name: on this machine, or on other nodes.
-type Target struct {
-	models.Model
-	Local bool
-}
 
 // ByDigest finds a model of this machine by the digest of its file.
 func (rn *Runner) ByDigest(digest string) (models.Model, bool) {
@@ -31,18 +25,18 @@ func (rn *Runner) ByDigest(digest string) (models.Model, bool) {
 
 // ResolveLocal finds a model of this machine for another node: by the digest of its
 // file, since names are free and tokens of another vocabulary mean nothing.
-func (rn *Runner) ResolveLocal(name, digest string) (Target, error) {
+func (rn *Runner) ResolveLocal(name, digest string) (reports.Target, error) {
 	m, err := rn.store.Resolve(name)
 	if err == nil && digest != "" && m.Digest == digest {
-		return Target{Model: m, Local: true}, nil
+		return reports.Target{Model: m, Local: true}, nil
 	}
 	if m, ok := rn.ByDigest(digest); ok {
-		return Target{Model: m, Local: true}, nil
+		return reports.Target{Model: m, Local: true}, nil
 	}
 	if err == nil {
-		return Target{}, fmt.Errorf("model %s is a different file on this node (digest %.16s, expected %.16s): %w", name, m.Digest, digest, models.ErrNotFound)
+		return reports.Target{}, fmt.Errorf("model %s is a different file on this node (digest %.16s, expected %.16s): %w", name, m.Digest, digest, models.ErrNotFound)
 	}
-	return Target{}, err
+	return reports.Target{}, err
 }
 
 // resolveUnchanged finds the local model that a request has resolved earlier. If that has been
@@ -56,9 +50,3 @@ func (rn *Runner) resolveUnchanged(spec engine.Spec) (models.Model, error) {
 	}
 	return m, err
 }
-
-// Key tells models apart that nodes may call by different names.
-func (t Target) Key() string { return cmp.Or(t.Digest, t.Name) }
-
-// PrefillKey tells what is computed of a model for other nodes from what it answers.
-func (t Target) PrefillKey() string { return t.Key() + " for others" }

@@ -9,6 +9,7 @@ import (
 	"tandem/node/engine"
 	"tandem/node/internal/proc"
 	"tandem/node/internal/prompt"
+	"tandem/node/internal/reports"
 	"tandem/node/models/gguf"
 )
 
@@ -46,7 +47,7 @@ type Vocab struct {
 }
 
 // Open returns a model's vocabulary without loading its weights. The caller must Release it.
-func (v *Vocabs) Open(ctx context.Context, m Target) (*Vocab, error) {
+func (v *Vocabs) Open(ctx context.Context, m reports.Target) (*Vocab, error) {
 	key := m.Digest + " " + m.Name
 	if stock, _ := v.runner.env.Engines().Stock(); stock != nil { // not a reader from before its installation
 		key += " " + stock.Dir
@@ -90,7 +91,7 @@ func (v *Vocabs) Open(ctx context.Context, m Target) (*Vocab, error) {
 }
 
 // read loads one vocabulary, from the model's file or from its head.
-func (v *Vocabs) read(o *Vocab, m Target) {
+func (v *Vocabs) read(o *Vocab, m reports.Target) {
 	defer v.Release(o)
 	defer close(o.ready)
 	o.err = o.load(v.runner, m)
@@ -101,7 +102,7 @@ func (v *Vocabs) read(o *Vocab, m Target) {
 	}
 }
 
-func (o *Vocab) load(rn *Runner, m Target) error {
+func (o *Vocab) load(rn *Runner, m reports.Target) error {
 	path := m.Path
 	if !m.Local && path == "" {
 		var err error
@@ -133,13 +134,13 @@ func (o *Vocab) load(rn *Runner, m Target) error {
 }
 
 // PeerVocab returns a vocabulary that tokenizes on peers, or unsupported if none can.
-type PeerVocab func(m Target, unsupported error) (engine.Vocab, error)
+type PeerVocab func(m reports.Target, unsupported error) (engine.Vocab, error)
 
 // SetPeers must be called before the first request.
 func (v *Vocabs) SetPeers(peers PeerVocab) { v.peers = peers }
 
 // openReader prefers the embedded engine, which needs no process.
-func (rn *Runner) openReader(m Target, path string) (engine.VocabReader, error) {
+func (rn *Runner) openReader(m reports.Target, path string) (engine.VocabReader, error) {
 	if m.Info.NeedsEngine == "" {
 		return rn.env.Driver.OpenReader(path)
 	}

@@ -10,6 +10,7 @@ import (
 	"tandem/node/engine"
 	"tandem/node/internal/config"
 	"tandem/node/internal/proc"
+	"tandem/node/internal/reports"
 )
 
 type countedReader struct {
@@ -36,7 +37,7 @@ func TestIdleVocabularyWorkerIsClosed(t *testing.T) {
 				}
 			}
 			for range 2 {
-				if got, err := v.Open(t.Context(), Target{}); got != o {
+				if got, err := v.Open(t.Context(), reports.Target{}); got != o {
 					t.Fatal(got, err)
 				}
 				after(2*workerVocabIdle, false)

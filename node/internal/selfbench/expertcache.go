@@ -8,6 +8,7 @@ import (
 	"tandem/node/engine"
 	"tandem/node/internal/kvcache"
 	"tandem/node/internal/proc"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/runner"
 	"tandem/node/models"
 )
@@ -159,7 +160,7 @@ func decodeText(ctx context.Context, e *engine.Engine) (float64, error) {
 		}
 	}
 	ms := proc.Milliseconds(took) / float64(steps)
-	if !Plausible(ms) {
+	if !reports.Plausible(ms) {
 		return 0, errors.New("no tokens were generated")
 	}
 	return ms, nil

@@ -14,6 +14,7 @@ import (
 
 	"tandem/internal/platform"
 	"tandem/node/internal/datadir"
+	"tandem/node/internal/reports"
 )
 
 // The file of figures, and its limits: some hundred bytes for each model with each
@@ -22,7 +23,6 @@ const (
 	benchFileMax     = 1 << 20
 	benchFiguresMax  = 256 // older ones are dropped
 	benchKeyBytesMax = 1024
-	PointsMax        = 16
 )
 
 // load reads the file. One that cannot be read is as good as none: it is measured anew.
@@ -71,25 +71,25 @@ func decodeFigures(data []byte) (map[string]SelfFigures, error) {
 
 // validate refuses figures that nothing could be computed from.
 func (f *SelfFigures) validate() error {
-	if n := len(f.Prefill); n < 1 || n > PointsMax || len(f.Decode) < 1 || len(f.Decode) > PointsMax {
-		return fmt.Errorf("%d points of prefill and %d of decode; allowed are 1 to %d", n, len(f.Decode), PointsMax)
+	if n := len(f.Prefill); n < 1 || n > reports.PointsMax || len(f.Decode) < 1 || len(f.Decode) > reports.PointsMax {
+		return fmt.Errorf("%d points of prefill and %d of decode; allowed are 1 to %d", n, len(f.Decode), reports.PointsMax)
 	}
 	const tokensMax = 1 << 24
 	last := 0
 	for _, p := range f.Prefill {
-		if p.Tokens <= last || p.Tokens > tokensMax || !Plausible(p.Ms) {
+		if p.Tokens <= last || p.Tokens > tokensMax || !reports.Plausible(p.Ms) {
 			return fmt.Errorf("prefill: %d tokens in %g ms", p.Tokens, p.Ms)
 		}
 		last = p.Tokens
 	}
 	last = 0
 	for _, p := range f.Decode {
-		if p.Streams <= last || p.Streams > tokensMax || !Plausible(p.Ms) {
+		if p.Streams <= last || p.Streams > tokensMax || !reports.Plausible(p.Ms) {
 			return fmt.Errorf("decode: %d streams, %g ms", p.Streams, p.Ms)
 		}
 		last = p.Streams
 	}
-	if !Plausible(f.DecodeLong.Ms) || f.Import < 0 || f.Export < 0 || math.IsInf(f.Import+f.Export, 0) {
+	if !reports.Plausible(f.DecodeLong.Ms) || f.Import < 0 || f.Export < 0 || math.IsInf(f.Import+f.Export, 0) {
 		return fmt.Errorf("decode behind a long prompt in %g ms, import %g, export %g bytes/s", f.DecodeLong.Ms, f.Import, f.Export)
 	}
 	if f.Faster != nil {
@@ -97,9 +97,6 @@ func (f *SelfFigures) validate() error {
 	}
 	return nil
 }
-
-// Plausible tells whether a time in ms can have been measured.
-func Plausible(ms float64) bool { return ms > 1e-6 && ms < 1e9 }
 
 // save writes the file if something has changed. What cannot be written is measured
 // anew after a restart.

@@ -1,4 +1,4 @@
-package fleet
+package selfbench
 
 import (
 	"fmt"
@@ -6,7 +6,6 @@ import (
 	"tandem/cluster/member"
 	"tandem/internal/linkmodel"
 	"tandem/node/internal/reports"
-	"tandem/node/internal/selfbench"
 	"tandem/scheduler"
 )
 
@@ -26,14 +25,14 @@ const outlookTokens = 8000
 
 // Outlooks are those over usual wires; none if KV of the model cannot move, or nothing
 // was measured.
-func Outlooks(r selfbench.ModelRates) []Outlook {
+func Outlooks(r ModelRates) []Outlook {
 	if r.Measured == nil || r.KVBytes == 0 {
 		return nil
 	}
 	const blockTokens = 64
 	here, there := member.ID("here"), member.ID("there")
 	load := reports.ModelLoad{Name: "m", Ready: true, Loaded: true, Slots: 4}
-	load.SetRates(r)
+	Report(r, &load)
 	var out []Outlook
 	for _, gbit := range []float64{1, 2.5, 10, 100} {
 		s := scheduler.State{Entry: here, Transfers: true, Nodes: []scheduler.Node{

@@ -4,7 +4,6 @@ import (
 	"testing"
 
 	"tandem/node/engine"
-	"tandem/node/internal/fleet"
 	"tandem/node/internal/selfbench"
 )
 
@@ -14,7 +13,7 @@ func TestOutlooks(t *testing.T) {
 	f.Prefill = []selfbench.PrefillPoint{{Tokens: 64, Ms: 8}, {Tokens: 1024, Ms: 128}} // 8,000 tokens/s
 	r := selfbench.Blend(f, engine.Stats{})
 	r.KVBytes = 114688
-	list := fleet.Outlooks(r)
+	list := selfbench.Outlooks(r)
 	if len(list) != 4 {
 		t.Fatalf("%+v", list)
 	}
@@ -25,7 +24,7 @@ func TestOutlooks(t *testing.T) {
 	if fast.FetchedMs > fast.LocalMs+500 || fast.FetchedMs <= 0 {
 		t.Errorf("100 Gbit/s: %+v", fast)
 	}
-	if fleet.Outlooks(selfbench.ModelRates{}) != nil {
+	if selfbench.Outlooks(selfbench.ModelRates{}) != nil {
 		t.Error("an outlook of nothing")
 	}
 }

@@ -6,6 +6,7 @@ import (
 
 	"tandem/node/engine"
 	"tandem/node/internal/proc"
+	"tandem/node/internal/reports"
 	"tandem/node/models"
 )
 
@@ -16,13 +17,13 @@ type ModelRates struct {
 	PrefillDoubles float64 `json:"prefill_doubles,omitempty"`
 	// Decode is the time between tokens in short contexts, by streams; DecodeDoubles the
 	// context at which it is twice that.
-	Decode        []DecodePoint `json:"decode,omitempty"`
-	DecodeDoubles float64       `json:"decode_doubles,omitempty"`
-	Import        float64       `json:"import_bytes_per_second,omitempty"`
-	Export        float64       `json:"export_bytes_per_second,omitempty"`
-	Disk          float64       `json:"disk_bytes_per_second,omitempty"` // at which kept blocks come from disk into memory
-	Measured      *SelfFigures  `json:"measured,omitempty"`              // nil: only requests have told
-	KVBytes       int           `json:"kv_bytes_per_token,omitempty"`
+	Decode        []reports.DecodePoint `json:"decode,omitempty"`
+	DecodeDoubles float64               `json:"decode_doubles,omitempty"`
+	Import        float64               `json:"import_bytes_per_second,omitempty"`
+	Export        float64               `json:"export_bytes_per_second,omitempty"`
+	Disk          float64               `json:"disk_bytes_per_second,omitempty"` // at which kept blocks come from disk into memory
+	Measured      *SelfFigures          `json:"measured,omitempty"`              // nil: only requests have told
+	KVBytes       int                   `json:"kv_bytes_per_token,omitempty"`
 }
 
 // Half of the weight belongs to requests when they had so many prompt tokens, or
@@ -88,6 +89,16 @@ func withGuesses(list []models.Model, known []ModelRates) []ModelRates {
 	return out
 }
 
+// Report puts the rates into a report. They are rounded, so that it does not change with every step.
+func Report(r ModelRates, l *reports.ModelLoad) {
+	l.TokenMs, l.Doubles = reports.Rounded(r.PrefillMs), reports.Rounded(r.PrefillDoubles)
+	l.RAMRate, l.DiskRate = reports.Rounded(r.Import), reports.Rounded(r.Disk)
+	l.LongDoubles = reports.Rounded(r.DecodeDoubles)
+	for _, p := range r.Decode {
+		l.Decode = append(l.Decode, reports.DecodePoint{Streams: p.Streams, Ms: reports.Rounded(p.Ms)})
+	}
+}
+
 // scaled are the rates of a model with so many times the weights.
 func (r ModelRates) scaled(by float64) ModelRates {
 	out := ModelRates{PrefillMs: r.PrefillMs * by, PrefillDoubles: r.PrefillDoubles, DecodeDoubles: r.DecodeDoubles, Import: r.Import, Export: r.Export}
@@ -102,7 +113,7 @@ func (r ModelRates) scaled(by float64) ModelRates {
 func onlineRates(st engine.Stats) ModelRates {
 	r := ModelRates{PrefillMs: proc.Milliseconds(st.TokenTime), PrefillDoubles: st.TokenDoubles, Import: st.RestoreRate, Export: st.ExportRate}
 	if st.StepTime > 0 {
-		r.Decode = []DecodePoint{{Streams: max(1, int(st.StepWidth+0.5)), Ms: proc.Milliseconds(st.StepTime)}}
+		r.Decode = []reports.DecodePoint{{Streams: max(1, int(st.StepWidth+0.5)), Ms: proc.Milliseconds(st.StepTime)}}
 	}
 	return r
 }

@@ -19,6 +19,7 @@ import (
 	"tandem/node/internal/event"
 	"tandem/node/internal/kvcache"
 	"tandem/node/internal/proc"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/runner"
 	"tandem/node/models"
 )
@@ -52,14 +53,14 @@ func New(env *proc.Env, store *models.Store, cache *kvcache.Cache, runner *runne
 
 // SelfFigures are what was measured of a model on this node: lower quartiles of rounds.
 type SelfFigures struct {
-	Prefill []PrefillPoint `json:"prefill"` // by tokens, ascending
-	Decode  []DecodePoint  `json:"decode"`  // by streams, short contexts; ascending
+	Prefill []PrefillPoint        `json:"prefill"` // by tokens, ascending
+	Decode  []reports.DecodePoint `json:"decode"`  // by streams, short contexts; ascending
 	// DecodeLong is one stream behind the longest prompt of Prefill.
-	DecodeLong DecodePoint `json:"decode_long"`
-	Import     float64     `json:"import,omitempty"` // bytes/s from memory into the engine
-	Export     float64     `json:"export,omitempty"` // bytes/s from the engine into memory
-	Rounds     int         `json:"rounds"`
-	At         time.Time   `json:"at"`
+	DecodeLong reports.DecodePoint `json:"decode_long"`
+	Import     float64             `json:"import,omitempty"` // bytes/s from memory into the engine
+	Export     float64             `json:"export,omitempty"` // bytes/s from the engine into memory
+	Rounds     int                 `json:"rounds"`
+	At         time.Time           `json:"at"`
 
 	ExpertCache cacheTrial `json:"expert_cache,omitzero"`
 	// Confirmed counts the earlier runs in a row that agree with this one. Faster is the last
@@ -72,14 +73,6 @@ type SelfFigures struct {
 type PrefillPoint struct {
 	Tokens int     `json:"tokens"`
 	Ms     float64 `json:"ms"`
-}
-
-// DecodePoint is how long a token takes each of some streams with so many tokens before
-// it.
-type DecodePoint struct {
-	Streams int     `json:"streams"`
-	Context int     `json:"context"`
-	Ms      float64 `json:"ms"`
 }
 
 const (
@@ -379,9 +372,9 @@ func (m *measurement) run(ctx context.Context) (SelfFigures, error) {
 		}
 	}
 	f := SelfFigures{Rounds: m.rounds, Prefill: []PrefillPoint{{short, quartileOf(shorts)}, {long, quartileOf(longs)}},
-		DecodeLong: DecodePoint{1, long, quartileOf(behind)}}
+		DecodeLong: reports.DecodePoint{1, long, quartileOf(behind)}}
 	for i, w := range widths {
-		f.Decode = append(f.Decode, DecodePoint{w, benchPrompt, quartileOf(steps[i])})
+		f.Decode = append(f.Decode, reports.DecodePoint{w, benchPrompt, quartileOf(steps[i])})
 	}
 	if err := f.validate(); err != nil {
 		return f, err
@@ -554,7 +547,7 @@ func (f *SelfFigures) paceOf(st engine.Stats) float64 {
 // paceAt is the time between tokens of some streams, on a line between what was
 // measured.
 func (f *SelfFigures) paceAt(streams float64) float64 {
-	at, _ := slices.BinarySearchFunc(f.Decode, streams, func(p DecodePoint, s float64) int { return cmp.Compare(float64(p.Streams), s) })
+	at, _ := slices.BinarySearchFunc(f.Decode, streams, func(p reports.DecodePoint, s float64) int { return cmp.Compare(float64(p.Streams), s) })
 	switch {
 	case at == 0:
 		return f.Decode[0].Ms

@@ -9,13 +9,14 @@ import (
 	"time"
 
 	"tandem/node/engine"
+	"tandem/node/internal/reports"
 	"tandem/node/models"
 )
 
 func figures() SelfFigures {
 	return SelfFigures{
 		Prefill: []PrefillPoint{{64, 64 * 2.064}, {1024, 1024 * 3.024}}, // 2 ms, and 1 ms more for each 1,000 tokens before
-		Decode:  []DecodePoint{{1, 16, 10}, {2, 16, 12}, {4, 16, 16}}, DecodeLong: DecodePoint{1, 1016, 15},
+		Decode:  []reports.DecodePoint{{1, 16, 10}, {2, 16, 12}, {4, 16, 16}}, DecodeLong: reports.DecodePoint{1, 1016, 15},
 		Import: 1e9, Export: 2e9, Rounds: 3, At: time.Unix(1, 0).UTC(),
 	}
 }
@@ -37,7 +38,7 @@ func TestFiguresOfPoints(t *testing.T) {
 		}
 	}
 	noisy := figures()
-	noisy.Prefill, noisy.DecodeLong = []PrefillPoint{{64, 100}, {128, 400}}, DecodePoint{1, 128, 40}
+	noisy.Prefill, noisy.DecodeLong = []PrefillPoint{{64, 100}, {128, 400}}, reports.DecodePoint{1, 128, 40}
 	if first, doubles := noisy.prefillLine(); first != 400.0/128 || doubles != 0 || noisy.decodeDoubles() != 0 {
 		t.Errorf("of noise: %g ms, %g, %g", first, doubles, noisy.decodeDoubles())
 	}
@@ -124,10 +125,10 @@ func FuzzFigures(f *testing.F) {
 
 // TestWiderFiguresStay: measuring one stream tells nothing new of several.
 func TestWiderFiguresStay(t *testing.T) {
-	f := SelfFigures{Decode: []DecodePoint{{Streams: 1, Ms: 20}}}
+	f := SelfFigures{Decode: []reports.DecodePoint{{Streams: 1, Ms: 20}}}
 	f.keepWider(SelfFigures{})
-	f.keepWider(SelfFigures{Decode: []DecodePoint{{Streams: 1, Ms: 10}, {Streams: 2, Ms: 12}, {Streams: 4, Ms: 18}}})
-	if want := []DecodePoint{{Streams: 1, Ms: 20}, {Streams: 2, Ms: 24}, {Streams: 4, Ms: 36}}; !slices.Equal(f.Decode, want) {
+	f.keepWider(SelfFigures{Decode: []reports.DecodePoint{{Streams: 1, Ms: 10}, {Streams: 2, Ms: 12}, {Streams: 4, Ms: 18}}})
+	if want := []reports.DecodePoint{{Streams: 1, Ms: 20}, {Streams: 2, Ms: 24}, {Streams: 4, Ms: 36}}; !slices.Equal(f.Decode, want) {
 		t.Errorf("%v, want %v", f.Decode, want)
 	}
 }
@@ -145,8 +146,8 @@ func TestDeviceKeyInvalidatesUnsynchronizedRates(t *testing.T) {
 // others have loaded so far.
 func TestRatesOfAModelNeverUsed(t *testing.T) {
 	list := []models.Model{{Size: 8 << 30}, {Size: 2 << 30}, {Size: 1 << 20}, {Size: 10 << 30}}
-	measured := ModelRates{PrefillMs: 1, PrefillDoubles: 4000, Decode: []DecodePoint{{Streams: 1, Ms: 10}, {Streams: 4, Ms: 16}}}
-	slower := ModelRates{PrefillMs: 9, Decode: []DecodePoint{{Streams: 1, Ms: 90}}}
+	measured := ModelRates{PrefillMs: 1, PrefillDoubles: 4000, Decode: []reports.DecodePoint{{Streams: 1, Ms: 10}, {Streams: 4, Ms: 16}}}
+	slower := ModelRates{PrefillMs: 9, Decode: []reports.DecodePoint{{Streams: 1, Ms: 90}}}
 	got := withGuesses(list, []ModelRates{{Disk: 7}, measured, {}, slower})
 	if g := got[0]; g.PrefillMs != 7.2 || g.Decode[0].Ms != 72 || g.Disk != 7 {
 		t.Errorf("next to the larger one: %+v", g)

@@ -12,8 +12,8 @@ import (
 	"tandem/node/internal/catalog"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/fleet"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/rpc"
-	"tandem/node/internal/runner"
 	"tandem/node/models"
 	"tandem/scheduler"
 )
@@ -123,8 +123,8 @@ type Route struct {
 	upstreams *Upstreams
 	name      string // canonical
 	offers    []offer
-	native    *runner.Target // the model on tandem's own engines, if the offers are its replicas
-	err       error          // the name is ambiguous
+	native    *reports.Target // the model on tandem's own engines, if the offers are its replicas
+	err       error           // the name is ambiguous
 }
 
 // Route returns nil unless an upstream can serve a model. The cluster's own models keep their

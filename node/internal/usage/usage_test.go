@@ -21,7 +21,6 @@ import (
 	"tandem/node/internal/mesh"
 	"tandem/node/internal/proc"
 	"tandem/node/internal/reports"
-	"tandem/node/internal/selfbench"
 	"tandem/node/internal/telemetry"
 	"tandem/scheduler"
 	"tandem/xfer"
@@ -209,7 +208,7 @@ func TestSummary(t *testing.T) {
 
 func TestAdvice(t *testing.T) {
 	newMachine := func(name string) machine {
-		model := reports.ModelLoad{Name: "m", Facts: reports.ModelFacts{Size: 5 << 30}, Decode: []selfbench.DecodePoint{{Streams: 1, Ms: 20}}}
+		model := reports.ModelLoad{Name: "m", Facts: reports.ModelFacts{Size: 5 << 30}, Decode: []reports.DecodePoint{{Streams: 1, Ms: 20}}}
 		return machine{fleet.Peer{Member: member.Member{Name: name, State: member.Alive}, Load: reports.LoadReport{Models: []reports.ModelLoad{model}}}, 30 * day}
 	}
 	for want, change := range map[string]func(attic *machine, work *[]Row){

@@ -16,7 +16,6 @@ import (
 	"tandem/node/internal/proc"
 	"tandem/node/internal/reports"
 	"tandem/node/internal/rpc"
-	"tandem/node/internal/runner"
 	"tandem/node/models"
 	"tandem/scheduler"
 )
@@ -98,7 +97,7 @@ func (ss *Sleepers) Matching(match func(*reports.Sleeper) bool) (ids []member.ID
 }
 
 // Holding lists the sleeping nodes that have a model, or without a digest its name.
-func (ss *Sleepers) Holding(m runner.Target) []member.ID {
+func (ss *Sleepers) Holding(m reports.Target) []member.ID {
 	return ss.Matching(func(s *reports.Sleeper) bool {
 		return slices.ContainsFunc(s.Cards, func(c contract.Model) bool {
 			if m.Digest != "" {

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"tandem/internal/apikey"
 )
 
 func TestParseKey(t *testing.T) {
@@ -21,7 +23,7 @@ func TestParseKey(t *testing.T) {
 		"ci:low:infer=sk-12345":                    {Name: "ci", Secret: "sk-12345", Scopes: ScopeInfer, Priority: -1},
 		"slow:5rpm=sk-12345":                       {Name: "slow", Secret: "sk-12345", Limits: KeyLimits{Requests: 5}},
 	} {
-		if got, err := ParseKey(text); err != nil || got != want {
+		if got, err := apikey.ParseKey(text); err != nil || got != want {
 			t.Errorf("%q: %+v, %v; want %+v", text, got, err, want)
 		}
 	}
@@ -29,7 +31,7 @@ func TestParseKey(t *testing.T) {
 		"ci:inferr=sk-12345": "inferr", "ci:0rpm=sk-12345": "0", "ci:1e9tpm=sk-12345": "1e9", "ci:=sk-12345": "neither a scope",
 		"short": "5 characters", "ann=short": "5 characters", "with a blank": "blank", "ci:rpm=sk-12345": "rpm", "ci:high:low=sk-12345": "both priorities",
 	} {
-		if _, err := ParseKey(text); err == nil || !strings.Contains(err.Error(), says) || strings.Contains(err.Error(), "sk-12345") {
+		if _, err := apikey.ParseKey(text); err == nil || !strings.Contains(err.Error(), says) || strings.Contains(err.Error(), "sk-12345") {
 			t.Errorf("%q: %v; want it to say %q, and not the key", text, err, says)
 		}
 	}
@@ -40,16 +42,16 @@ func FuzzParseKey(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		k, err := ParseKey(text)
+		k, err := apikey.ParseKey(text)
 		if err != nil {
 			return
 		}
-		if len(k.Secret) < MinKey || k.Name != "" && !ValidName(k.Name) || !strings.HasSuffix(text, k.Secret) {
+		if len(k.Secret) < MinKey || k.Name != "" && !apikey.ValidName(k.Name) || !strings.HasSuffix(text, k.Secret) {
 			t.Errorf("%q became %+v", text, k)
 		}
 		// What is printed of a key is read as the same.
 		if k.Scopes != 0 && k.Name != "" {
-			again, err := ParseKey(k.Name + ":" + k.Scopes.String() + "=" + k.Secret)
+			again, err := apikey.ParseKey(k.Name + ":" + k.Scopes.String() + "=" + k.Secret)
 			if err != nil || again.Scopes != k.Scopes || again.Secret != k.Secret {
 				t.Errorf("%q: %+v, then %+v, %v", text, k, again, err)
 			}

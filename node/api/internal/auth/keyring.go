@@ -4,13 +4,13 @@ import (
 	"context"
 	"crypto/sha256"
 	"crypto/subtle"
-	"encoding/hex"
 	"net/http"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
 
+	"tandem/internal/apikey"
 	"tandem/node/internal/contract"
 )
 
@@ -48,18 +48,7 @@ type Caller struct {
 
 func newCaller(k Key) Caller {
 	return Caller{hash: sha256.Sum256([]byte(k.Secret)), tenant: k.Tenant(), Name: k.Name, Fingerprint: k.Fingerprint(), Label: k.Label(),
-		scopes: k.scopes(), limits: k.Limits, allowance: newAllowance(k.Limits), NoDiskCache: k.NoDiskCache, priority: k.Priority, source: KeyFromSettings}
-}
-
-// Tenant is Request.Tenant of the key's requests, and the salt of what is cached for them.
-// Name and secret are tagged, so that a name cannot stand for another key's secret.
-func (k Key) Tenant() string {
-	text := "tandem tenant by name\x00" + k.Name
-	if k.Name == "" {
-		text = "tandem tenant by secret\x00" + k.Secret
-	}
-	sum := sha256.Sum256([]byte(text))
-	return hex.EncodeToString(sum[:16])
+		scopes: apikey.ScopesOf(k), limits: k.Limits, allowance: newAllowance(k.Limits), NoDiskCache: k.NoDiskCache, priority: k.Priority, source: KeyFromSettings}
 }
 
 // find finds the key that a request carries; nil: it carries none that is known.
@@ -285,7 +274,7 @@ func (c *Caller) ids() []string {
 }
 
 // Has reports whether the key has one of some scopes.
-func (c *Caller) Has(scopes Scope) bool { return c.scopes.effective()&scopes != 0 }
+func (c *Caller) Has(scopes Scope) bool { return apikey.Effective(c.scopes)&scopes != 0 }
 
 // Scopes are those that the key was given.
 func (c *Caller) Scopes() Scope { return c.scopes }

@@ -3,6 +3,8 @@ package auth
 import (
 	"slices"
 	"strings"
+
+	"tandem/internal/apikey"
 )
 
 // Match is the keys that an administrator means by a text.
@@ -44,7 +46,7 @@ func (s *Keyring) Match(text string) Match {
 	if _, token, found := strings.Cut(text, "Bearer "); found {
 		secrets = append(secrets, token)
 	}
-	if k, err := ParseKey(text); err == nil {
+	if k, err := apikey.ParseKey(text); err == nil {
 		secrets = append(secrets, k.Secret)
 	}
 	for _, secret := range secrets {

@@ -3,6 +3,8 @@ package auth
 import (
 	"slices"
 	"strings"
+
+	"tandem/internal/apikey"
 )
 
 // peerKeys are the keys in the settings of other nodes.
@@ -23,7 +25,7 @@ func parseShared(shared string) (Caller, bool) {
 	end := strings.LastIndexByte(shared, ' ')
 	c, ok := parseAnyRecord(shared[:max(end, 0)])
 	c.tenant, c.Record, c.source = shared[end+1:], shared, keyOfPeer
-	return c, ok && ValidName(c.tenant)
+	return c, ok && apikey.ValidName(c.tenant)
 }
 
 // SetPeers replaces what other nodes have shared. With inherit, their keys are accepted, except for

@@ -5,9 +5,10 @@ import (
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/hex"
-	"fmt"
 	"slices"
 	"strings"
+
+	"tandem/internal/apikey"
 )
 
 // generatedPrefix begins every key that a node generates.
@@ -17,7 +18,7 @@ const generatedPrefix = "sk-tandem-"
 func NewKey(name, options string) (Key, error) {
 	k := Key{Name: name, Secret: generatedPrefix + rand.Text()}
 	if options != "" {
-		if err := k.parseTerms(options); err != nil {
+		if err := apikey.ParseTerms(&k, options); err != nil {
 			return Key{}, err
 		}
 	}
@@ -27,30 +28,9 @@ func NewKey(name, options string) (Key, error) {
 	return k, nil
 }
 
-// Record is the stored form of a named key: "NAME:OPTIONS FINGERPRINT SHA256". The keys of NewKey
-// have 130 random bits, so a slow hash would add nothing.
-func (k Key) Record() string {
-	c := newCaller(k)
-	return c.record()
-}
-
 func (c *Caller) record() string {
-	terms := []string{c.Name, c.scopes.String()}
-	if c.limits.Requests > 0 {
-		terms = append(terms, fmt.Sprintf("%drpm", c.limits.Requests))
-	}
-	if c.limits.Tokens > 0 {
-		terms = append(terms, fmt.Sprintf("%dtpm", c.limits.Tokens))
-	}
-	for name, priority := range priorities {
-		if c.priority == priority {
-			terms = append(terms, name)
-		}
-	}
-	if c.NoDiskCache {
-		terms = append(terms, "nodisk")
-	}
-	return fmt.Sprintf("%s %s %x", strings.Join(terms, ":"), c.Fingerprint, c.hash)
+	k := Key{Name: c.Name, Scopes: c.scopes, Limits: c.limits, Priority: c.priority, NoDiskCache: c.NoDiskCache}
+	return apikey.Record(k, c.Fingerprint, c.hash)
 }
 
 // parseRecord refuses an option that it does not know: that may be a later version's restriction.
@@ -69,8 +49,8 @@ func parseAnyRecord(record string) (Caller, bool) {
 	name, options, _ := strings.Cut(fields[0], ":")
 	k := Key{Name: name}
 	hash, err := hex.DecodeString(fields[2])
-	identified := (name == "" || ValidName(name)) && ValidName(fields[1])
-	if err != nil || len(hash) != sha256.Size || !identified || k.parseTerms(options) != nil || k.Scopes == 0 {
+	identified := (name == "" || apikey.ValidName(name)) && apikey.ValidName(fields[1])
+	if err != nil || len(hash) != sha256.Size || !identified || apikey.ParseTerms(&k, options) != nil || k.Scopes == 0 {
 		return Caller{}, false
 	}
 	c := newCaller(k)

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"tandem/internal/apikey"
 )
 
 // A record gives back everything about its key, holds no key, and fits an entry of the Raft state.
@@ -40,7 +42,7 @@ func FuzzParseRecord(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, record string) {
-		if c, ok := parseRecord(record); ok && (!ValidName(c.Name) || c.Has(ScopeAdmin) && !strings.Contains(record, "admin")) {
+		if c, ok := parseRecord(record); ok && (!apikey.ValidName(c.Name) || c.Has(ScopeAdmin) && !strings.Contains(record, "admin")) {
 			t.Errorf("%q became %+v", record, c)
 		}
 	})
