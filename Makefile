@@ -269,6 +269,7 @@ bench-peers: engine $(OLD) ## measure: each variant of the CPU kernels against l
 	python3 tools/bench/peers.py --release $(OLD) $(BENCH)
 
 bench-dynamo: build $(OLD) ## measure: routing against NVIDIA Dynamo and the last release (BENCH="--mooncake FILE")
+	go test -c -tags '$(TAGS)' -o build/dynamo/enginepath ./tools/bench/enginepath
 	python3 tools/bench/dynamo_bench.py --release $(OLD) $(BENCH)
 
 bench-pool: engine $(OLD) ## measure: four chats in the KV of one context, and resident memory, against llama-server and the last release

@@ -88,6 +88,7 @@ var mayImport = map[string][]string{
 	"tandem/internal/units":                {},
 	"tandem/internal/linkmodel":            {},
 	"tandem/perhost":                       {},
+	"tandem/tools/bench/enginepath":        {},
 	"tandem/tools/bench/longmodel":         {"tandem/node/models/gguf", "tandem/node/models/gguf/gguftest"},
 	"tandem/xfer/fabric":                   {},
 	"tandem/xfer/shm":                      {},

@@ -242,6 +242,14 @@ func (e Engine) attentionMs(from, tokens int) float64 {
 	return float64(tokens) / e.ComputeRate * 1000 * (float64(from) + float64(tokens)/2) / e.Doubling
 }
 
+// flatten gives all prompt tokens the speed of one at a position, unless that is 0.
+func (e *Engine) flatten(position int) {
+	if position > 0 && e.Doubling > 0 {
+		e.ComputeRate /= 1 + float64(position)/e.Doubling
+		e.Doubling = 0
+	}
+}
+
 // prefillRate is what a self-benchmark would measure: prompts of ubatch tokens.
 func (e Engine) prefillRate() float64 {
 	return ubatch * 1000 / e.stepMs(ubatch, 0, e.attentionMs(0, ubatch), 0)

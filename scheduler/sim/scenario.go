@@ -43,6 +43,7 @@ type Scenario struct {
 	OneWay     bool     `json:"one_way,omitempty"`   // nodes that compute for others pull nothing
 	Plan       bool     `json:"plan,omitempty"`      // the leader's planner gives roles
 	Upstreams  bool     `json:"upstreams,omitempty"` // see Options.Upstreams
+	FlatAt     int      `json:"flat_at,omitempty"`   // all prompt tokens take as long as one at this position
 	BlockToken int      `json:"block_tokens,omitempty"`
 	Load       string   `json:"load,omitempty"`  // chat,requests=500
 	Trace      string   `json:"trace,omitempty"` // a file
@@ -101,7 +102,7 @@ func (s Scenario) Over(base Scenario) Scenario {
 	if len(s.Disagg) > 0 {
 		base.Disagg = s.Disagg
 	}
-	for _, n := range []struct{ to, from *int }{{&base.Slots, &s.Slots}, {&base.Queue, &s.Queue}, {&base.Entries, &s.Entries}, {&base.Limit, &s.Limit}, {&base.Chunk, &s.Chunk}, {&base.BlockToken, &s.BlockToken}, {&base.Holders, &s.Holders}} {
+	for _, n := range []struct{ to, from *int }{{&base.Slots, &s.Slots}, {&base.Queue, &s.Queue}, {&base.Entries, &s.Entries}, {&base.Limit, &s.Limit}, {&base.Chunk, &s.Chunk}, {&base.BlockToken, &s.BlockToken}, {&base.Holders, &s.Holders}, {&base.FlatAt, &s.FlatAt}} {
 		if *n.from != 0 {
 			*n.to = *n.from
 		}
@@ -176,6 +177,12 @@ func (s Scenario) Options(arrivals []Arrival, traceBlock int) (Options, error) {
 		o.Nodes, err = o.arrange(s.Nodes, model, NodeSpec{Slots: s.Slots, Queue: s.Queue, LinkBps: link, DiskBps: diskRate,
 			RAMTokens: int(ram / float64(o.BytesPerToken)), DiskTokens: int(disk / float64(o.BytesPerToken))}, stages, scheduler.StageMode(s.StageMode))
 		fault("nodes", err)
+	}
+	if s.FlatAt < 0 {
+		fault("flat-at", fmt.Errorf("%d; allowed is a position in a prompt, such as 8192", s.FlatAt))
+	}
+	for i := range o.Nodes {
+		o.Nodes[i].Engine.flatten(s.FlatAt)
 	}
 	o.SLO, err = ParseSLO(s.SLO)
 	fault("slo", err)

@@ -2,11 +2,12 @@
 
   offline  checks the preset `dynamo` against Dynamo's own replay
   search   finds Dynamo's best settings with that replay, and writes them to --settings
-  live     runs the real routers; it skips what --results already has, and ends with the summary
+  virtual  replays the live requests on tandem's own engines and in `tandem sim`; it needs no quiet machine
+  live     runs the real routers, with tandem before upstreams; it ends with the summary
   summary  prints every live run, the median ratios and the verdicts
   dump     writes the live workloads as Mooncake traces into --directory
 
-The exit status is 1 if a target is missed.
+The modes virtual and live skip what their results already have. The exit status is 1 if a target is missed.
 """
 
 import argparse
@@ -16,13 +17,13 @@ import sys
 import tempfile
 from pathlib import Path
 
-from dynamo_results import FLEETS
+from dynamo_results import FLEETS, ROUND_ROBIN
 from dynamo_workload import TRACES
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
 VENV = ROOT / "build/dynamo/venv"
-MODES = ["offline", "search", "live", "summary", "dump"]
+MODES = ["offline", "search", "virtual", "live", "summary", "dump"]
 
 
 def path(text: str) -> Path:
@@ -32,22 +33,24 @@ def path(text: str) -> Path:
 def parse() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     add = parser.add_argument
-    add("--modes", nargs="+", choices=MODES, default=["offline", "live"])
+    add("--modes", nargs="+", choices=MODES, default=["offline", "virtual", "live"])
     add("--node", type=path, default=ROOT / "bin/node")
+    add("--engines", type=path, default=VENV.parent / "enginepath", help="the test binary of tools/bench/enginepath")
     add("--release", type=path, help="the last release of tandem")
     add("--mooncake", type=path, help="conversation_trace.jsonl of kvcache-ai/Mooncake (Apache-2.0)")
     add("--fleets", nargs="+", choices=list(FLEETS), default=list(FLEETS))
     add("--traces", nargs="+", choices=TRACES, default=TRACES)
     add("--loads", nargs="+", type=float, default=[0.6, 0.9], help="shares of capacity")
-    add("--seeds", nargs="+", type=int, default=[1, 2, 3])
-    add("--routers", nargs="+", default=["tandem", "release", "best"],
-        help="tandem, release, best (Dynamo with each of --settings), or dynamo[:SETTING=VALUE...]")
+    add("--seeds", nargs="+", type=int, default=[4, 5, 6], help="1 to 3 were used for tuning")
+    add("--routers", nargs="+", default=["tandem", "release", ROUND_ROBIN, "best"],
+        help="tandem, release, round-robin, best (Dynamo with each of --settings), or dynamo[:SETTING=VALUE...]")
     add("--requests", type=int, default=300, help="of a live run")
     add("--shorten", type=int, default=4, help="divides the lengths of live responses, to save CPU time")
     add("--pace", type=float, default=4.5, help="live requests per real second; workers are sped up to match")
     add("--settings", type=path, default=HERE / "dynamo_best.json")
     add("--directory", type=path, default=VENV.parent, help="for capacities, logs and traces")
     add("--results", type=path, default=VENV.parent / "results.jsonl", help="one JSON line per live run")
+    add("--virtual-results", type=path, default=VENV.parent / "virtual.jsonl")
     add("--isolated", action="store_true", help=argparse.SUPPRESS)
     args = parser.parse_args()
     for name, value, least in [("requests", args.requests, 10), ("shorten", args.shorten, 1), ("pace", args.pace, 0.1),
@@ -59,8 +62,10 @@ def parse() -> argparse.Namespace:
         parser.error("--mooncake must name FAST25-release/traces/conversation_trace.jsonl of "
                      "github.com/kvcache-ai/Mooncake; get that file, or pass --traces agents")
     for name in args.routers:
-        if name not in ("tandem", "release", "best") and name.split(":")[0] != "dynamo":
-            parser.error(f"--routers has {name!r}; use tandem, release, best or dynamo[:SETTING=VALUE...]")
+        if name not in ("tandem", "release", ROUND_ROBIN, "best") and name.split(":")[0] != "dynamo":
+            parser.error(f"--routers has {name!r}; use tandem, release, round-robin, best or dynamo[:SETTING=VALUE...]")
+    if "virtual" in args.modes and not args.engines.is_file():
+        parser.error(f"--engines is {args.engines}, which does not exist; `make bench-dynamo` builds it")
     if "live" in args.modes and "release" in args.routers and not args.release:
         parser.error("--release is missing; name that program, or leave release out of --routers")
     return args

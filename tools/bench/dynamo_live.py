@@ -99,7 +99,9 @@ class Live:
         for name in routers:
             deployments[name] = deployment = Deployment(self.directory / name, cleanup, free_ports)
             deployment.directory.mkdir(parents=True)
-            flags = [] if name in self.programs else frontend_flags(settings_of(name), deployment.directory, self.speed)
+            flags = ["--router-mode", "round-robin"]
+            if name.startswith("dynamo"):
+                flags = frontend_flags(settings_of(name), deployment.directory, self.speed)
             workers = [f"{model}={device}" for model, device in zip(models[name], devices)]
             ports[name] = deployment.start_dynamo(flags, workers, self.speed)
         for name, deployment in deployments.items():
@@ -125,7 +127,7 @@ class Live:
             ports = self.deploy(routers, FLEETS[case.fleet], cleanup)
             asyncio.run(Client(ports, self.speed).send(WARM_UP))
             for name in routers:
-                if name not in self.programs:
+                if name.startswith("dynamo"):
                     self.check_settings(name)
             client = Client(ports, self.speed)
             idle_before, total_before = cpu_ticks()

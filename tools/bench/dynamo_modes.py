@@ -7,12 +7,15 @@ import json
 from dataclasses import replace
 from pathlib import Path
 
+from dynamo_engines import VARIANTS, Engines
 from dynamo_live import Live
-from dynamo_replay import Replay
-from dynamo_results import Case, append_run, read_runs, summarize
+from dynamo_replay import AS_MOCK_WORKERS, Replay
+from dynamo_results import (FLEETS, SIM, SIM_ROUND_ROBIN, Case, Run, append_run, read_runs, summarize,
+                            with_virtual)
 from dynamo_workload import Source, write_mooncake
 
 SPEED_MAX = 4  # a decode step then takes 2 ms, near the resolution of timers
+TUNING_SEEDS = [1, 2, 3]  # of Dynamo's settings, and of tandem's cost function
 OFFLINE_REQUESTS = 1500
 # Round robin, the baseline of the offline check, has less capacity than the KV router and must not be overloaded.
 OFFLINE_LOADS = [0.3, 0.5]
@@ -37,7 +40,7 @@ class Benchmark:
 
     def search(self) -> bool:
         for case in dict.fromkeys(replace(case, fleet="equal") for case in self.cases):
-            self.best[str(case)] = self.replay.search(case, self.args.seeds)
+            self.best[str(case)] = self.replay.search(case, TUNING_SEEDS)
             self.args.settings.write_text(json.dumps(self.best, indent=2, sort_keys=True) + "\n")
         return True
 
@@ -55,6 +58,24 @@ class Benchmark:
                 raise SystemExit(f"{self.args.settings} has no settings for {searched}; run the mode search first")
             names += self.best[searched] if case.fleet == "equal" else [self.best[searched][0], *UNLIKE_SETTINGS]
         return list(dict.fromkeys(names))
+
+    def virtual(self) -> bool:
+        args = self.args
+        engines = Engines(args.engines, Path.home())
+        build = hashlib.sha256(args.engines.read_bytes() + args.node.read_bytes()).hexdigest()[:8]
+        method = f"{args.requests} requests, responses shortened {args.shorten}-fold, virtual time, build {build}"
+        done = {(run.case, run.seed) for run in read_runs(args.virtual_results) if run.method == method}
+        for seed, case in itertools.product(args.seeds, self.cases):
+            if (case, seed) not in done:
+                requests = self.replay.workload(case, seed)
+                stats = {name: engines.stats(name, FLEETS[case.fleet], requests) for name in VARIANTS}
+                for name, policy in ((SIM, "cost"), (SIM_ROUND_ROBIN, "round-robin")):
+                    stats[name] = self.replay.simulate(args.node, requests, policy, case.fleet, AS_MOCK_WORKERS)
+                run = Run(case, seed, method, len(requests) / requests[-1].at, speed=1, late_p99_ms=0, late_max_ms=0,
+                          cpu_share=0, routers=stats)
+                append_run(args.virtual_results, run)
+                print(run)
+        return True
 
     def live(self) -> bool:
         args = self.args
@@ -74,4 +95,4 @@ class Benchmark:
         return self.summary()
 
     def summary(self) -> bool:
-        return summarize(read_runs(self.args.results))
+        return summarize(with_virtual(read_runs(self.args.results), read_runs(self.args.virtual_results)))

@@ -4,6 +4,7 @@ import csv
 import json
 import statistics
 import subprocess
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -13,13 +14,14 @@ from dynamo.replay.api import run_trace_replay
 
 import dynamo_workers
 import dynamo_workload
-from dynamo_results import FLEETS, Answer, Case, Stats, quantile, stats_of
+from dynamo_results import AGREEMENT, FLEETS, Answer, Case, Stats, quantile, stats_of
 from dynamo_settings import OPTIONS, Settings, config_fields, is_allowed, name_of, settings_of
 from dynamo_workload import Request, Source, at_rate, repeated, write_mooncake
 
 WORKERS = 4
 EQUAL_DEVICE = FLEETS["equal"][0]
-AGREEMENT = 0.1
+# With this, round robin takes as long in `tandem sim` as on mock workers, whose prefill has one speed.
+AS_MOCK_WORKERS = ["--flat-at", "9728", "--upstreams"]
 SEARCH_STARTS: list[Settings] = [{}, {"scale": 8, "queue": 0, "order": "wspt"}]
 SEARCHED = [key for key, option in OPTIONS.items() if option.field]  # the replay lacks the two-tier policy
 SEARCH_GAIN = 0.99  # smaller gains are within the noise of Dynamo's random ties
@@ -105,12 +107,13 @@ class Replay:
             print(f"  {', '.join(figures)}  {name_of(settings)}")
         return list(dict.fromkeys(map(name_of, winners)))
 
-    def simulate(self, node: Path, requests: list[Request], policy: str) -> Stats:
+    def simulate(self, node: Path, requests: list[Request], policy: str, fleet: str = "equal",
+                 flags: Sequence[str] = ()) -> Stats:
         """Runs `tandem sim` with a mocker's order of work, so that only the routers are compared."""
         each = self.scratch / "each.csv"
         trace = write_mooncake(requests, self.scratch / "trace.jsonl")
-        subprocess.run([node, "sim", "--trace", trace, "--policy", policy,
-                        "--nodes", f"{WORKERS}x{EQUAL_DEVICE}", "--steps", "fcfs", "--ram", "0", "--transfers", "off",
+        subprocess.run([node, "sim", "--trace", trace, "--policy", policy, *flags,
+                        "--nodes", ",".join(FLEETS[fleet]), "--steps", "fcfs", "--ram", "0", "--transfers", "off",
                         "--entries", "1", "--each", each], check=True, capture_output=True, timeout=600)
         answers = [Answer(float(row["ttft_ms"]) / 1000, float(row["itl_ms"]), int(row["input_tokens"]),
                           int(row["input_tokens"]) - int(row["computed_tokens"]))

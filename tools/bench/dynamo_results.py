@@ -4,13 +4,21 @@ import json
 import math
 import statistics
 from collections import defaultdict
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 
 FLEETS = {"equal": ["RTX3090"] * 4, "unlike": ["RTX4090", "RTX3090", "RTX3060", "M2Ultra"]}
 MEAN_TARGETS = {"equal": 0.9, "unlike": 0.65}
 TAIL_LOAD = 0.9  # from which p95 and the worst TTFT have a target
+# The mean TTFT of tandem's own engines; the worst one must never exceed Dynamo's.
+ENGINE_TARGETS = {"engines, no transfer": {"equal": 1.0, "unlike": 1.0},
+                  "engines, 1 Gbit/s": {"equal": 1.0, "unlike": 1.0},
+                  "engines, 10 Gbit/s": {"equal": 0.85, "unlike": 0.6}}
+AGREEMENT = 0.1  # of two ways to measure the same thing
 SEEDS_NEEDED = 3
+ROUND_ROBIN = "round-robin"  # Dynamo's frontend in that mode
+ENGINES_ROUND_ROBIN = "engines, round robin"
+SIM, SIM_ROUND_ROBIN = "sim", "sim, round robin"
 FIGURES = ["mean", "p95", "worst", "itl_ms"]
 # A run is invalid if the client's event loop was later than this, in real time.
 LATE_P99_MS, LATE_MAX_MS = 50, 500
@@ -103,6 +111,36 @@ def median_ratio(runs: list[Run], router: str, peer: str, figure: str) -> float:
     return statistics.median(ratios)
 
 
+def virtual_targets(case: Case, runs: list[Run], routers: list[str], best: str) -> dict[str, bool]:
+    """The verdicts on what ran in virtual time, as far as it has."""
+    targets = {}
+    for name in ENGINE_TARGETS.keys() & routers:
+        for figure, limit in (("mean", ENGINE_TARGETS[name][case.fleet]), ("worst", 1.0)):
+            targets[f"{name}: {figure} at most {limit:g}"] = median_ratio(runs, name, best, figure) <= limit
+    quotients = {}
+    if {ROUND_ROBIN, ENGINES_ROUND_ROBIN} <= set(routers):
+        quotients["round robin on engines over mock workers"] = median_ratio(runs, ENGINES_ROUND_ROBIN, ROUND_ROBIN, "mean")
+    if {ROUND_ROBIN, SIM, SIM_ROUND_ROBIN} <= set(routers):
+        quotients["sim over live, each relative to its round robin"] = statistics.median(
+            median_ratio([run], SIM, SIM_ROUND_ROBIN, "mean") / median_ratio([run], "tandem", ROUND_ROBIN, "mean")
+            for run in runs)
+    for what, quotient in quotients.items():
+        targets[f"{what}: {quotient:.2f}, within {AGREEMENT:.0%}"] = abs(quotient - 1) <= AGREEMENT
+    return dict(sorted(targets.items()))
+
+
+def with_virtual(live: list[Run], virtual: list[Run]) -> list[Run]:
+    """Adds to each live run what was replayed in virtual time on the same requests. Later replays win."""
+    merged = []
+    for run in live:
+        routers = dict(run.routers)
+        for other in virtual:
+            if (other.case, other.seed, other.rate) == (run.case, run.seed, run.rate):
+                routers |= other.routers
+        merged.append(replace(run, routers=routers))
+    return merged
+
+
 def judge(case: Case, runs: list[Run]) -> bool:
     """Prints the ratios of a case, from one valid run per seed. True if tandem meets its targets."""
     routers = [name for name in runs[0].routers if all(name in r.routers for r in runs)] if runs else []
@@ -119,9 +157,11 @@ def judge(case: Case, runs: list[Run]) -> bool:
     limits = {"mean": MEAN_TARGETS[case.fleet]} | ({"p95": 1.0, "worst": 1.0} if case.load >= TAIL_LOAD else {})
     targets = {f"{figure} at most {limit:g}": median_ratio(runs, "tandem", best, figure) <= limit
                for figure, limit in limits.items()}
+    targets |= virtual_targets(case, runs, routers, best)
     targets["no failures"] = not any(r.routers["tandem"].failures for r in runs)
     targets[f"{SEEDS_NEEDED} seeds"] = len(runs) >= SEEDS_NEEDED
-    print("  " + "; ".join(f"{target}: {'met' if met else 'MISSED'}" for target, met in targets.items()))
+    for target, met in targets.items():
+        print(f"  {'met' if met else 'MISSED':6} {target}")
     return all(targets.values())
 
 

@@ -5,7 +5,7 @@ import unittest
 from dataclasses import replace
 from pathlib import Path
 
-from dynamo_results import Case, Run, Stats, append_run, read_runs, summarize
+from dynamo_results import Case, Run, Stats, append_run, read_runs, summarize, with_virtual
 
 PEER = Stats(mean=10, p50=5, p95=20, worst=40, itl_ms=30, hit_rate=0.5, failures=0)
 
@@ -31,6 +31,21 @@ class Verdicts(unittest.TestCase):
         ]:
             with self.subTest(name), contextlib.redirect_stdout(io.StringIO()):
                 self.assertEqual(summarize(results), want)
+
+    def test_replays_in_virtual_time(self):
+        live = [replace(run, routers=run.routers | {"round-robin": replace(PEER, mean=40)}) for run in runs()]
+        for name, means, rate, want in [
+            ("all met", {}, 1, True),
+            ("transfer must pay", {"engines, 10 Gbit/s": 9}, 1, False),
+            ("the engines are not like the workers", {"engines, round robin": 30}, 1, False),
+            ("sim flatters the router", {"sim": 3}, 1, False),
+            ("other requests are not mixed in", {"sim": 3}, 2, True),
+        ]:
+            means = {"engines, 10 Gbit/s": 8, "engines, round robin": 42, "sim": 4, "sim, round robin": 20} | means
+            routers = {router: replace(PEER, mean=mean) for router, mean in means.items()}
+            virtual = [replace(run, rate=rate, routers=routers) for run in runs()]
+            with self.subTest(name), contextlib.redirect_stdout(io.StringIO()):
+                self.assertEqual(summarize(with_virtual(live, virtual)), want)
 
     def test_results_are_read_back(self):
         with tempfile.TemporaryDirectory() as directory:

@@ -45,12 +45,18 @@ def prefill_rate(device: str) -> float:
     return device_rates(device)[0] * (DOUBLING_CONTEXT + MEASURED_CONTEXT) / (DOUBLING_CONTEXT + TYPICAL_CONTEXT)
 
 
-def write_profile(device: str, path: Path) -> None:
-    """Both times are linear, so two points define each."""
+def decode_times(device: str) -> tuple[float, float]:
+    """The milliseconds of a decode step without any context, and for each token of its contexts."""
     _, decode, bandwidth = device_rates(device)
     context_ms = 1000 * KV_BYTES / (bandwidth * BANDWIDTH_SHARE)
+    return 1000 / decode - MEASURED_CONTEXT * context_ms, context_ms
+
+
+def write_profile(device: str, path: Path) -> None:
+    """Both times are linear, so two points define each."""
+    empty_ms, context_ms = decode_times(device)
     contexts = [0.0, float(SLOTS * CACHE_TOKENS)]
-    step_ms = [1000 / decode + (tokens - MEASURED_CONTEXT) * context_ms for tokens in contexts]
+    step_ms = [empty_ms + tokens * context_ms for tokens in contexts]
     chunk_ms = 1000 * CHUNK_TOKENS / prefill_rate(device)
     numpy.savez(path, prefill_isl=[0.0, CHUNK_TOKENS], prefill_ttft_ms=[0.0, chunk_ms],
                 decode_active_kv_tokens=contexts, decode_context_length=contexts,

@@ -11,6 +11,9 @@ import (
 	"time"
 )
 
+// firstEphemeral is the lowest port that a socket gets without asking for one.
+const firstEphemeral = 32768
+
 // Network is a switch with its hosts. The zero value is ready to use.
 type Network struct {
 	mu    sync.Mutex // guards all hosts, processes and sockets
@@ -23,6 +26,11 @@ type Link struct {
 	Latency       time.Duration
 	Unplugged     bool
 	DropsUDP      bool // as behind a firewall; TCP passes
+
+	// What a host sends between SidePort and an ephemeral port has a queue and a rate of its own. That
+	// lets a small transfer stand for a large one, without slowing other messages.
+	SidePort          uint16
+	SideBitsPerSecond float64
 }
 
 // Host is a machine on the network.
@@ -30,15 +38,16 @@ type Host struct {
 	net  *Network
 	addr netip.Addr
 
-	link      Link
-	unplugged time.Time // since when
-	frozen    bool
-	idleAt    time.Time // when the link has carried all that was sent
-	listeners map[uint16]*listener
-	packets   map[uint16]*packetConn
-	conns     map[*conn]struct{}
-	lastPort  uint16
-	thawed    signal
+	link       Link
+	unplugged  time.Time // since when
+	frozen     bool
+	idleAt     time.Time // when the link has carried all that was sent
+	sideIdleAt time.Time
+	listeners  map[uint16]*listener
+	packets    map[uint16]*packetConn
+	conns      map[*conn]struct{}
+	lastPort   uint16
+	thawed     signal
 }
 
 // AddHost connects a new host.
@@ -108,16 +117,21 @@ func (h *Host) latency(to *Host) time.Duration {
 
 // transmit queues bytes on the host's link, at the rate of the slower of both links, and returns
 // when they arrive.
-func (h *Host) transmit(to *Host, bytes int) time.Time {
+func (h *Host) transmit(to *Host, fromPort, toPort uint16, bytes int) time.Time {
 	now := time.Now()
 	if h == to {
 		return now
 	}
-	if h.idleAt.Before(now) {
-		h.idleAt = now
+	idleAt, takes := &h.idleAt, max(h.link.duration(bytes), to.link.duration(bytes))
+	if min(fromPort, toPort) == h.link.SidePort && max(fromPort, toPort) >= firstEphemeral {
+		idleAt = &h.sideIdleAt
+		takes = Link{BitsPerSecond: h.link.SideBitsPerSecond}.duration(bytes)
 	}
-	h.idleAt = h.idleAt.Add(max(h.link.duration(bytes), to.link.duration(bytes)))
-	return h.idleAt.Add(h.latency(to))
+	if idleAt.Before(now) {
+		*idleAt = now
+	}
+	*idleAt = idleAt.Add(takes)
+	return idleAt.Add(h.latency(to))
 }
 
 func (l Link) duration(bytes int) time.Duration {
@@ -129,7 +143,7 @@ func (l Link) duration(bytes int) time.Duration {
 
 // freePort returns an ephemeral port that is free in TCP and UDP.
 func (h *Host) freePort() uint16 {
-	const first = 32768
+	const first = firstEphemeral
 	for {
 		h.lastPort = max(h.lastPort+1, first)
 		if h.listeners[h.lastPort] == nil && h.packets[h.lastPort] == nil {

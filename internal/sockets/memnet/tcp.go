@@ -143,7 +143,7 @@ func (c *conn) Write(b []byte) (written int, err error) {
 		// A write that fits the window arrives whole. A reader may hold a mutex until the rest of a
 		// frame has arrived, as yamux does, and virtual time cannot pass while another waits for it.
 		if size := min(len(b)-written, window); size > 0 && size <= window-to.unread {
-			to.inbox = append(to.inbox, segment{slices.Clone(b[written : written+size]), h.transmit(to.owner.host, size)})
+			to.inbox = append(to.inbox, segment{slices.Clone(b[written : written+size]), h.transmit(to.owner.host, c.local.Port(), to.local.Port(), size)})
 			to.unread += size
 			written += size
 			to.readable.broadcast()

@@ -78,7 +78,7 @@ func (c *packetConn) WriteTo(b []byte, addr net.Addr) (int, error) {
 	}
 	filtered := h != to && (h.link.DropsUDP || to.link.DropsUDP)
 	if receiver := to.packets[at.Port()]; receiver != nil && !filtered {
-		receiver.enqueue(packet{c.local, slices.Clone(b), h.transmit(to, len(b))})
+		receiver.enqueue(packet{c.local, slices.Clone(b), h.transmit(to, c.local.Port(), at.Port(), len(b))})
 	}
 	return len(b), nil
 }

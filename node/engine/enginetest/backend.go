@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"tandem/kvstore/block"
 	"tandem/node/engine"
 )
 
@@ -40,6 +41,10 @@ type Options struct {
 
 	// StepTime and TokenTime are slept in every Decode: once, and per token.
 	StepTime, TokenTime time.Duration
+	// BatchTime, if set, is slept in addition. Pipeline stages do not divide it.
+	BatchTime func(*engine.Batch) time.Duration
+	// KVLayers sets the size of exported KV: 32 bytes per token for each. 0: one.
+	KVLayers int
 	// FailDecode is asked before step n = 1, 2, ... with its batch; what it returns
 	// is returned. The KV of the batch's sequences is spoilt then.
 	FailDecode func(n int, b *engine.Batch) error
@@ -109,6 +114,7 @@ func New(o Options) *Backend {
 	setDefault(&o.Batch, 512)
 	setDefault(&o.MicroBatch, o.Batch)
 	setDefault(&o.Sequences, 16)
+	setDefault(&o.KVLayers, 1)
 	if o.ChatTemplate == "" {
 		o.ChatTemplate = chatML
 	}
@@ -122,7 +128,7 @@ func New(o Options) *Backend {
 	if o.Whole.Used() && !o.Pooled {
 		b.info.Whole = o.Whole
 	} else if !o.Recurrent && !o.Pooled || o.StateBytes > 0 && !o.NoAttention {
-		b.info.KV = rowShape
+		b.info.KV = block.Shape{Layers: slices.Repeat(rowShape.Layers, o.KVLayers)}
 	}
 	b.info.KVPool = o.KVPool
 	b.info.Unified = o.Unified
@@ -131,6 +137,7 @@ func New(o Options) *Backend {
 		b.pieces[t] = Vocab{}.Piece(t, false)
 	}
 	b.mu.kv = newKV(o.Context, o.Sequences)
+	b.mu.kv.layers = o.KVLayers
 	b.mu.kv.origin = mix(o.Weights)
 	return b
 }
@@ -190,7 +197,11 @@ func (b *Backend) decode(batch *engine.Batch) error {
 	if n := batch.Len(); n == 0 || n > b.info.Batch {
 		return b.faultLocked("batch of %d tokens, allowed 1 ... %d", n, b.info.Batch)
 	}
-	if d := b.options.stepTime(batch.Len()); d > 0 {
+	d := b.options.stepTime(batch.Len())
+	if b.options.BatchTime != nil {
+		d += b.options.BatchTime(batch)
+	}
+	if d > 0 {
 		b.mu.Unlock() // inspecting a step in progress must not block
 		time.Sleep(d)
 		b.mu.Lock()

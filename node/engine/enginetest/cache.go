@@ -22,6 +22,7 @@ type row struct {
 // sequence are always the positions 0 ... len-1.
 type kv struct {
 	context   int
+	layers    int // of exported rows; all but the first are zero
 	sequences [][]row
 	added     []int // scratch of check
 	skew      []skew
@@ -175,9 +176,11 @@ func getRow(src []byte) (v uint64) {
 
 // export writes rows [from, to) in the layout of a block.
 func (c *kv) export(seq engine.SeqID, from, to int, dst []byte) error {
-	if from < 0 || from >= to || to > len(c.sequences[seq]) || len(dst) != (to-from)*rowShape.Bytes() {
+	if from < 0 || from >= to || to > len(c.sequences[seq]) || len(dst) != (to-from)*c.layers*rowShape.Bytes() {
 		return errRows
 	}
+	clear(dst)
+	dst = dst[:len(dst)/c.layers]
 	v := dst[len(dst)/2:]
 	for i, r := range c.sequences[seq][from:to] {
 		putRow(dst[2*rowValues*i:], uint64(uint32(r.token))<<32|uint64(r.pos))
@@ -195,11 +198,11 @@ func (c *kv) restore(seq engine.SeqID, from int, blocks []engine.Rows) error {
 	}
 	rows = rows[:from]
 	for _, b := range blocks {
-		if b.Tokens < 1 || len(b.Data) != b.Tokens*rowShape.Bytes() || len(rows)+b.Tokens > c.context {
+		if b.Tokens < 1 || len(b.Data) != b.Tokens*c.layers*rowShape.Bytes() || len(rows)+b.Tokens > c.context {
 			c.sequences[seq] = rows[:0]
 			return errRows
 		}
-		v := b.Data[len(b.Data)/2:]
+		v := b.Data[len(b.Data)/c.layers/2:]
 		for i := range b.Tokens {
 			k := getRow(b.Data[2*rowValues*i:])
 			rows = append(rows, row{token: engine.Token(k >> 32), pos: int(uint32(k)), value: getRow(v[2*rowValues*i:]) ^ c.mask, cell: c.newCell()})
