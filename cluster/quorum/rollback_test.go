@@ -237,7 +237,9 @@ func TestARollbackToBeforeTheAdmission(t *testing.T) {
 			late.kill()
 			nodes := append(w.cluster(size-1, nil), late.start())
 			nodes[0].change(set("disagg", "never"))
-			w.until(time.Minute, "it leads or votes", func() bool { return slices.Contains(nodes[0].q.Status().Voters, nodeID(size)) && w.settled(nodes, size) })
+			w.until(time.Minute, "it leads or votes", func() bool {
+				return slices.Contains(nodes[0].q.Status().Voters, nodeID(size)) && w.settled(nodes, size)
+			})
 			late.kill()
 			late.restore(backup).start()
 			w.converge(nodes, "disagg=never")

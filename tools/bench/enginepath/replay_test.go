@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"os"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -31,6 +32,7 @@ const (
 	kvBytes     = 512
 	contextSize = 33792
 	peerPort    = 9496
+	probeBytes  = 8 << 20 // with which a node measures a real link
 )
 
 type plan struct {
@@ -63,6 +65,7 @@ type answer struct {
 	ITLMs        float64 `json:"itl_ms"`
 	PromptTokens int     `json:"prompt_tokens"`
 	CachedTokens int     `json:"cached_tokens"`
+	reason       string
 }
 
 // batchTime adds a decode step to the prefill, as a mock worker does. A sequence with one token in
@@ -92,14 +95,18 @@ func (p plan) start(t *testing.T, h *household.House) *household.Machine {
 	if err != nil {
 		t.Fatal(err)
 	}
-	flags := fmt.Sprintf("--model %s --ctx %d --parallel %d --queue 1000 --kv-ram %dKiB --kv-disk 0 --speculate off %s",
+	// On a saturated TCP link, yamux waits with a mutex held, which stops virtual time.
+	flags := fmt.Sprintf("--model %s --ctx %d --parallel %d --queue 1000 --kv-ram %dKiB --kv-disk 0 --kv-transport quic --speculate off %s",
 		h.WriteModel("m", file), contextSize, p.Slots, p.CacheTokens*kvBytes>>10, p.Flags)
 	link := household.Gigabit
 	link.SidePort = peerPort // KV has connections of its own
-	link.SideBitsPerSecond = p.Gigabits * 1e9 * kvBytes / p.KVBytes
+	scale := kvBytes / p.KVBytes
+	link.SideBitsPerSecond = p.Gigabits * 1e9 * scale
+	scaleProbes := func(c *node.Config) { c.ProbeSize = int64(probeBytes * scale) }
 	for _, w := range p.Workers {
 		// Without a StepTime, the household would choose one.
-		h.Start(household.Spec{Flags: flags, Link: link, Engine: enginetest.Options{StepTime: 1, BatchTime: w.batchTime, KVLayers: kvBytes / 32}})
+		fake := enginetest.Options{StepTime: 1, BatchTime: w.batchTime, KVLayers: kvBytes / 32}
+		h.Start(household.Spec{Flags: flags, Link: link, Engine: fake, Configure: scaleProbes})
 	}
 	h.Settle()
 	for _, m := range h.Machines() {
@@ -109,8 +116,20 @@ func (p plan) start(t *testing.T, h *household.House) *household.Machine {
 	if status, _, body := entry.Post("/admin/cluster/settings", fmt.Sprintf(`{"name":"preset","value":%q}`, p.Preset)); status != http.StatusOK {
 		t.Fatal(body)
 	}
-	time.Sleep(30 * time.Second) // for the measurements of the links
+	time.Sleep(time.Minute) // for the second measurement of the links
+	for _, m := range h.Machines() {
+		checkLinks(t, m, link.SideBitsPerSecond/8)
+	}
 	return entry
+}
+
+// checkLinks guards against a node that takes the default rate of a real link for that of a scaled one.
+func checkLinks(t *testing.T, m *household.Machine, rate float64) {
+	for _, l := range m.Status(t.Context()).(node.Status).Cluster.Links {
+		if !slices.ContainsFunc(l.KV, func(w node.BulkWay) bool { return w.Used && w.Goodput > 0.4*rate && w.Goodput <= rate }) {
+			t.Fatalf("%s has not measured a link of %.0f bytes/s: %+v", m.Spec.Name, rate, l)
+		}
+	}
 }
 
 // prompt has one token in each byte.
@@ -159,6 +178,7 @@ func ask(entry *household.Machine, prompt string, tokens int) (a answer, _ error
 		return a, fmt.Errorf("status %d with the usage %+v, want %d and %d tokens", response.StatusCode, event.Usage, len(prompt), tokens)
 	}
 	a.ITLMs = 1000 * (time.Since(sent).Seconds() - a.TTFT) / float64(tokens-1)
+	a.reason = response.Header.Get("X-Tandem-Reason") + response.Trailer.Get("X-Tandem-Reason")
 	a.PromptTokens, a.CachedTokens = event.Usage.Prompt, event.Usage.Details.Cached
 	return a, nil
 }
@@ -176,6 +196,7 @@ func (p plan) replay(t *testing.T) []answer {
 				if answers[i], err = ask(entry, p.prompt(i), r.OutputTokens); err != nil {
 					t.Errorf("request %d: %v", i, err)
 				}
+				t.Logf("request %d: %+v", i, answers[i])
 			})
 		}
 		asking.Wait()
