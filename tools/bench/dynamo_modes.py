@@ -10,8 +10,7 @@ from pathlib import Path
 from dynamo_engines import VARIANTS, Engines
 from dynamo_live import Live
 from dynamo_replay import AS_MOCK_WORKERS, Replay
-from dynamo_results import (FLEETS, SIM, SIM_ROUND_ROBIN, Case, Run, append_run, read_runs, summarize,
-                            with_virtual)
+from dynamo_results import FLEETS, SIM, SIM_ROUND_ROBIN, Case, Run, append_run, read_runs, summarize, with_virtual
 from dynamo_workload import Source, write_mooncake
 
 SPEED_MAX = 4  # a decode step then takes 2 ms, near the resolution of timers

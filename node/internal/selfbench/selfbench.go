@@ -372,9 +372,9 @@ func (m *measurement) run(ctx context.Context) (SelfFigures, error) {
 		}
 	}
 	f := SelfFigures{Rounds: m.rounds, Prefill: []PrefillPoint{{short, quartileOf(shorts)}, {long, quartileOf(longs)}},
-		DecodeLong: reports.DecodePoint{1, long, quartileOf(behind)}}
+		DecodeLong: reports.DecodePoint{Streams: 1, Context: long, Ms: quartileOf(behind)}}
 	for i, w := range widths {
-		f.Decode = append(f.Decode, reports.DecodePoint{w, benchPrompt, quartileOf(steps[i])})
+		f.Decode = append(f.Decode, reports.DecodePoint{Streams: w, Context: benchPrompt, Ms: quartileOf(steps[i])})
 	}
 	if err := f.validate(); err != nil {
 		return f, err

@@ -16,7 +16,7 @@ import (
 func figures() SelfFigures {
 	return SelfFigures{
 		Prefill: []PrefillPoint{{64, 64 * 2.064}, {1024, 1024 * 3.024}}, // 2 ms, and 1 ms more for each 1,000 tokens before
-		Decode:  []reports.DecodePoint{{1, 16, 10}, {2, 16, 12}, {4, 16, 16}}, DecodeLong: reports.DecodePoint{1, 1016, 15},
+		Decode:  []reports.DecodePoint{{Streams: 1, Context: 16, Ms: 10}, {Streams: 2, Context: 16, Ms: 12}, {Streams: 4, Context: 16, Ms: 16}}, DecodeLong: reports.DecodePoint{Streams: 1, Context: 1016, Ms: 15},
 		Import: 1e9, Export: 2e9, Rounds: 3, At: time.Unix(1, 0).UTC(),
 	}
 }
@@ -38,7 +38,7 @@ func TestFiguresOfPoints(t *testing.T) {
 		}
 	}
 	noisy := figures()
-	noisy.Prefill, noisy.DecodeLong = []PrefillPoint{{64, 100}, {128, 400}}, reports.DecodePoint{1, 128, 40}
+	noisy.Prefill, noisy.DecodeLong = []PrefillPoint{{64, 100}, {128, 400}}, reports.DecodePoint{Streams: 1, Context: 128, Ms: 40}
 	if first, doubles := noisy.prefillLine(); first != 400.0/128 || doubles != 0 || noisy.decodeDoubles() != 0 {
 		t.Errorf("of noise: %g ms, %g, %g", first, doubles, noisy.decodeDoubles())
 	}

@@ -17,7 +17,7 @@ func TestParseKey(t *testing.T) {
 		"ann=sk-12345678":   {Name: "ann", Secret: "sk-12345678"},
 		"ann=sk=12345678==": {Name: "ann", Secret: "sk=12345678=="},
 		"ci:infer=sk-12345": {Name: "ci", Secret: "sk-12345", Scopes: ScopeInfer},
-		"ci:infer+metrics:60rpm:20000tpm=sk-12345": {Name: "ci", Secret: "sk-12345", Scopes: ScopeInfer | ScopeMetrics, Limits: KeyLimits{60, 20000}},
+		"ci:infer+metrics:60rpm:20000tpm=sk-12345": {Name: "ci", Secret: "sk-12345", Scopes: ScopeInfer | ScopeMetrics, Limits: KeyLimits{Requests: 60, Tokens: 20000}},
 		"root:admin=sk-12345":                      {Name: "root", Secret: "sk-12345", Scopes: ScopeAdmin | ScopeMetrics},
 		"me:high=sk-12345":                         {Name: "me", Secret: "sk-12345", Priority: 1},
 		"ci:low:infer=sk-12345":                    {Name: "ci", Secret: "sk-12345", Scopes: ScopeInfer, Priority: -1},
