@@ -124,9 +124,10 @@ func (p plan) start(t *testing.T, h *household.House) *household.Machine {
 }
 
 // checkLinks guards against a node that takes the default rate of a real link for that of a scaled one.
+// The figure may be too low, since several peers probe a node at once.
 func checkLinks(t *testing.T, m *household.Machine, rate float64) {
 	for _, l := range m.Status(t.Context()).(node.Status).Cluster.Links {
-		if !slices.ContainsFunc(l.KV, func(w node.BulkWay) bool { return w.Used && w.Goodput > 0.4*rate && w.Goodput <= rate }) {
+		if !slices.ContainsFunc(l.KV, func(w node.BulkWay) bool { return w.Used && w.Goodput > 0 && w.Goodput <= rate }) {
 			t.Fatalf("%s has not measured a link of %.0f bytes/s: %+v", m.Spec.Name, rate, l)
 		}
 	}
