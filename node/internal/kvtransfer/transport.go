@@ -334,7 +334,7 @@ func (tr *Transfers) Links() []reports.LinkLoad {
 	var out []reports.LinkLoad
 	for id, v := range tr.fleet.Snapshot() {
 		if goodput := tr.bulk.goodput(id); goodput > 0 || v.RTT > 0 {
-			out = append(out, reports.LinkLoad{From: id, Goodput: math.Round(goodput/1e5) * 1e5, RTTMs: math.Round(v.RTT.Seconds()*1e5) / 100})
+			out = append(out, reports.LinkLoad{From: id, Goodput: reports.Rounded(goodput), RTTMs: math.Round(v.RTT.Seconds()*1e5) / 100})
 		}
 	}
 	slices.SortFunc(out, func(a, b reports.LinkLoad) int { return cmp.Compare(a.From, b.From) })

@@ -225,13 +225,13 @@ func TestReplay(t *testing.T) {
 }
 
 // checkExample sends one prompt to two nodes in turn. Its KV of 512 MiB takes 0.43 s at 10 Gbit/s,
-// and ten times as long at 1 Gbit/s, where the second node prefills instead.
+// and on slower links the second node prefills instead.
 func checkExample(t *testing.T) {
 	w := worker{PrefillRate: 2048, StepMs: 10}
 	r := request{PromptTokens: 4097, OutputTokens: 4, Blocks: []uint64{1, 2, 3, 4, 5, 6, 7, 8}}
 	again := r
 	again.At = 10
-	for gigabits, want := range map[float64][2]float64{10: {0.43, 0.7}, 1: {2, 2.2}} {
+	for gigabits, want := range map[float64][2]float64{10: {0.43, 0.7}, 1: {2, 2.2}, 0.1: {2, 2.2}} {
 		p := plan{Workers: []worker{w, w}, Slots: 2, CacheTokens: 16384, KVBytes: 131072, Gigabits: gigabits, Preset: "round-robin",
 			Flags: "--disagg never", BlockTokens: 512, Requests: []request{r, again}}
 		a := p.replay(t)
