@@ -3,11 +3,11 @@
 
     worth.py --node bin/node --model FILE --other FILE [--shots DIR]
 
-desk and attic have one core each, and hold one model at a time. Two people chat at once, and then one
+desk and attic have half a core each, and hold one model at a time. Two people chat at once, and then one
 uses both models in turn. nas has neither model, so its gain must be zero. It needs an idle machine.
 
 Cores of one host share its caches and memory bus, so one is slower while the other works; machines
-are not. Two more nodes therefore use all idle CPU time on both days, which keeps that load constant.
+are not. The two nodes therefore run in alternate time slices, and never at once.
 """
 
 import argparse
@@ -17,9 +17,11 @@ import subprocess
 import tempfile
 import threading
 import time
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
+from signal import SIGCONT, SIGSTOP
 
 from cluster import LIMIT, assemble
 from gains import QUESTIONS, ROOT, TOLERANCE, inventory
@@ -27,6 +29,7 @@ from localnode import LocalNode, offline
 from terminal import Terminal
 
 THINK_SECONDS = 0.3
+SLICE_SECONDS = 0.02
 
 
 def converse(entry: LocalNode, model: str, person: str, turns: int) -> float:
@@ -53,14 +56,38 @@ def play_day(entry: LocalNode, model: str, other: str) -> float:
     return waited + sum(converse(entry, name, f"Cat {turn}", 1) for turn, name in enumerate((other, model) * 2))
 
 
-def use_idle_time(node: LocalNode, model: str, started: threading.Semaphore, done: threading.Event) -> None:
-    os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))  # for this thread, and the node that it starts
-    node.start()
-    started.release()
-    while not done.is_set():
-        messages = [{"role": "user", "content": "\n".join(inventory(str(time.time()), 8))}]
-        node.call("/v1/chat/completions", {"model": model, "messages": messages, "max_tokens": 48, "ignore_eos": True})
-    node.stop()
+def signal_with_workers(node: LocalNode | None, number: int) -> None:
+    if not node:
+        return
+    node.signal(number)
+    for children in Path(f"/proc/{node.pid}/task").glob("*/children"):
+        with suppress(FileNotFoundError, ProcessLookupError):  # the thread or the worker has ended
+            for pid in children.read_text().split():
+                os.kill(int(pid), number)
+
+
+@contextmanager
+def taking_turns(first: LocalNode, second: LocalNode | None = None) -> Iterator[None]:
+    """Runs each node for half of the time. Without a second one, its slices stay unused."""
+    done = threading.Event()
+
+    def alternate() -> None:
+        running: LocalNode | None = first
+        waiting = second
+        began = time.monotonic()
+        while not done.wait(SLICE_SECONDS - (time.monotonic() - began) % SLICE_SECONDS):
+            signal_with_workers(running, SIGSTOP)
+            signal_with_workers(waiting, SIGCONT)
+            running, waiting = waiting, running
+        signal_with_workers(waiting, SIGCONT)
+
+    with ThreadPoolExecutor() as pool:
+        turns = pool.submit(alternate)
+        try:
+            yield
+        finally:
+            done.set()
+            turns.result(LIMIT)
 
 
 def main() -> None:
@@ -82,15 +109,9 @@ def main() -> None:
 
         alone = add("without", "desk", both)
         alone.start()
-        alone.wait("the model is measured", lambda s: s["models"] and s["models"][0]["rates"].get("measured"), 2 * LIMIT)
-        fillers = [add("idle", name, [*both, "--self-bench", "off"]) for name in ("one", "two")]
-        pool = stack.enter_context(ThreadPoolExecutor())
-        started = threading.Semaphore(0)
-        done = threading.Event()
-        stack.callback(done.set)
-        filling = [pool.submit(use_idle_time, node, args.model.stem, started, done) for node in fillers]
-        assert all(started.acquire(timeout=LIMIT) for _ in fillers), "the nodes for idle time did not start"
-        without = play_day(alone, args.model.stem, args.other.stem)
+        with taking_turns(alone):
+            alone.wait("the model is measured", lambda s: s["models"] and s["models"][0]["rates"].get("measured"), 2 * LIMIT)
+            without = play_day(alone, args.model.stem, args.other.stem)
         alone.stop()
 
         desk = add("with", "desk", both)
@@ -100,10 +121,8 @@ def main() -> None:
             shutil.copy(alone.data / "self-bench.json", node.data)
         assemble(nodes)
         time.sleep(3)  # until the files' digests are known
-        measured = without - play_day(desk, args.model.stem, args.other.stem)
-        done.set()
-        for future in filling:
-            future.result(LIMIT)
+        with taking_turns(*nodes[:2]):
+            measured = without - play_day(desk, args.model.stem, args.other.stem)
 
         gains = {group["name"]: group for group in desk.call("/admin/usage")["nodes"]}
         status = [args.node, "status", "--listen", desk.base, "--data-dir", str(desk.data)]
