@@ -62,7 +62,7 @@ func findTarget(ctx context.Context, c *client, args []string) (target, error) {
 	case len(found) > 1:
 		return target{}, usageError{fmt.Errorf("NODE: %d nodes are called %s; give an id, such as %s or %s", len(found), args[0], found[0].ID, found[1].ID)}
 	case isAway(found[0]):
-		return target{}, fmt.Errorf("%s does not respond: its state is %s", found[0].Name, found[0].State)
+		return target{}, fmt.Errorf("%s does not respond (state: %s); start or wake it, or run this command on that machine", found[0].Name, found[0].State)
 	}
 	return target{found[0].ID, found[0].Name}, nil
 }

@@ -38,7 +38,7 @@ func (e *absentModelError) advice() string {
 	if nearest != "" {
 		return fmt.Sprintf("did you mean %s?", nearest)
 	}
-	return "`tandem models` lists them, `tandem pull` gets more; without a model, quote a prompt of several words"
+	return "a single word is taken for a model: quote a prompt of several words, or name a model from `tandem list` first"
 }
 
 // beginsWithModel reports whether the first argument is one word, and so no quoted prompt.

@@ -310,7 +310,8 @@ func TestDoctorOfARunningNode(t *testing.T) {
 	small := status(a)
 	small.KV.RAM.Budget, small.KV.Disk.Budget = 4096, 0
 	examine(t, node.Examination{Config: c, Running: small}).expect(t, "kept KV", node.CheckWarning, nodetest.Model, "--kv-ram", "--kv-disk")
-	r.expect(t, "agreement", node.CheckOK, "the only voter")
+	r.expect(t, "agreement", node.CheckOK, "n1 is the only voter")
+	examine(t, node.Examination{Config: c, Running: status(b)}).expect(t, "agreement", node.CheckOK, "n1 is the only voter")
 	r.expect(t, "node n2", node.CheckOK, "QUIC")
 	if names := r.wrong(); len(names) > 0 {
 		t.Errorf("wrong: %v", names)

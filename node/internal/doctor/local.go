@@ -365,7 +365,7 @@ func (d *doctor) cluster() {
 	}
 	switch {
 	case s.Quorum:
-		d.ok("agreement", "settings can be changed; %s", votersText(len(s.Voters)))
+		d.ok("agreement", "settings can be changed; %s", votersText(s.Voters, s.Members))
 	case there > len(s.Voters)/2:
 		d.warn("agreement", "try again in a few seconds, after the election", "settings cannot be changed: %s", s.Reason)
 	default:
@@ -381,11 +381,17 @@ func (d *doctor) cluster() {
 	}
 }
 
-func votersText(n int) string {
-	if n == 1 {
-		return "this node is the only voter, so changes need it to be on"
+func votersText(voters []string, members []fleet.Member) string {
+	if len(voters) != 1 {
+		return strconv.Itoa(len(voters)) + " voters"
 	}
-	return strconv.Itoa(n) + " voters"
+	name := member.ID(voters[0]).Short()
+	for _, m := range members {
+		if m.ID == voters[0] {
+			name = m.Name
+		}
+	}
+	return name + " is the only voter, so changes need it to be on"
 }
 
 // member tells how another node is, and the way to it.

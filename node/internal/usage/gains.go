@@ -306,5 +306,5 @@ func gainInWords(g Group, p period) string {
 	case g.FailedWithout > 0:
 		return fmt.Sprintf("Without %s, %s would have failed in %s.", g.Name, failed, p.words)
 	}
-	return fmt.Sprintf("Without %s you would have waited no longer in %s.", g.Name, p.words)
+	return fmt.Sprintf("%s saved you no waiting in %s.", g.Name, p.words)
 }
