@@ -131,7 +131,7 @@ describe('a real cluster', { skip: binary ? false : 'needs NODE_BINARY' }, () =>
     await ask(1, 'are you there?');
     await cellar.getByRole('button', { name: 'Remove cellar' }).click();
     await page.getByRole('dialog').getByRole('button', { name: 'Remove' }).click();
-    await cellar.getByText('left', { exact: true }).waitFor();
+    await cellar.waitFor({ state: 'detached' });
     await until('it is not missed any more', async () => !(await page.getByRole('region', { name: 'Diagnosis' }).innerText()).includes('cellar is unreachable'));
     await page.clean();
   });
