@@ -148,7 +148,7 @@ describe('an answer', () => {
 
   it('keeps its text when the connection is lost, and sending works again', fakeOnly, async () => {
     const page = await newPage(env);
-    const cut = env.fake.holdResponses(); // a browser discards unread data when a connection breaks
+    const cut = env.fake.hold('response'); // a browser discards unread data when a connection breaks
     await ask(page, 'cut please');
     await answer(page).getByText('part19').waitFor();
     cut();
@@ -337,7 +337,7 @@ describe('a question', () => {
 describe('several chats', () => {
   // A real model may end its first answer before the second one begins.
   it('keep their streams when another is looked at, and a reload shows them as they were', fakeOnly, async (t) => {
-    t.after(env.fake.holdResponses());
+    t.after(env.fake.hold('response'));
     const page = await newPage(env);
     await ask(page, 'spell ALPHA');
     await textGrows(page, 10);
@@ -384,7 +384,7 @@ describe('several chats', () => {
   });
 
   it('can be seen in a second tab while the first receives', fakeOnly, async (t) => {
-    const finish = env.fake.holdResponses();
+    const finish = env.fake.hold('response');
     t.after(finish);
     const one = await newPage(env);
     await ask(one, 'spell X');

@@ -125,7 +125,7 @@ export async function startFakeNode() {
   const state = {
     key: '', // asked for if set
     running: 0,
-    mayFinish: undefined, // a promise that keeps responses open, see holdResponses
+    held: {}, // promises that keep a 'response', a 'pull' or a 'copy' from ending, see hold
     requests: [], // bodies of completions
     nodes: [own], // the first serves the page
     cluster: {}, // what status tells of it beside the members
@@ -355,6 +355,7 @@ export async function startFakeNode() {
       line({ status: job.status, digest: 'sha256:1', total, completed: job.completed });
       await wait(60);
     }
+    await state.held.pull;
     node.getting = node.getting.filter((other) => other !== job);
     node.models.push(model);
     line({ status: 'success' });
@@ -370,6 +371,7 @@ export async function startFakeNode() {
       tellStatus();
       await wait(200);
     }
+    await state.held.copy;
     for (const node of to) {
       node.getting = [];
       node.models.push(model);
@@ -507,7 +509,7 @@ export async function startFakeNode() {
     for await (const piece of (behaviours[word] ?? behaviours.say)(question)) {
       if (!open) return;
       if (piece.cut) {
-        await state.mayFinish;
+        await state.held.response;
         return response.destroy();
       }
       if (piece.error) {
@@ -519,7 +521,7 @@ export async function startFakeNode() {
       own.generated++;
       send({ choices: [{ index: 0, delta: piece.reasoning ? { reasoning_content: piece.reasoning } : { content: piece }, finish_reason: null }] });
     }
-    await state.mayFinish;
+    await state.held.response;
     if (open) finish('stop');
 
     function finish(reason, prompt = 612) {
@@ -541,10 +543,10 @@ export async function startFakeNode() {
       await new Promise((resolve) => server.close(resolve));
     },
     up: () => new Promise((resolve) => server.listen(port, '127.0.0.1', resolve)),
-    /** Keeps responses open after their last token, until the returned function is called. */
-    holdResponses() {
+    /** Keeps each 'response', 'pull' or 'copy' at its last step until the returned function is called, so that a slow browser sees it under way. */
+    hold(kind) {
       let release;
-      state.mayFinish = new Promise((resolve) => (release = resolve));
+      state.held[kind] = new Promise((resolve) => (release = resolve));
       return () => release();
     },
     state,

@@ -27,6 +27,9 @@ async function loaded(page) {
 /** Among more than three models, each starts as one row. */
 const unfold = (page, name) => page.getByRole('button', { name, exact: true, expanded: false }).click();
 
+/** The list of models moves up when the last download leaves the page, and a click at that moment is lost. */
+const downloadsEnded = (page) => page.getByRole('region', { name: 'Downloads' }).waitFor({ state: 'detached' });
+
 /** A chat with all that an answer can hold. */
 async function richChat(page) {
   await ask(page, 'think about two and two');
@@ -127,13 +130,17 @@ describe('Models', () => {
     await card('other-1b').getByRole('button', { name: 'Unload other-1b' }).click();
     await card('other-1b').getByText('on disk', { exact: true }).waitFor();
 
+    const finishPull = env.fake.hold('pull');
     await page.getByLabel('Pull a model').fill('smollm2:135m');
     await page.keyboard.press('Enter');
     await until('progress', async () => Number(await page.getByRole('progressbar').getAttribute('value')) > 0);
     await shot(page, 'pull');
     // The download goes on while another page is looked at.
     await page.getByRole('link', { name: 'Connect', exact: true }).click();
+    finishPull();
     await page.getByRole('link', { name: 'Models', exact: true }).click();
+    await card('smollm2:135m').waitFor();
+    await downloadsEnded(page);
     await unfold(page, 'smollm2:135m');
     await card('smollm2:135m').getByRole('button', { name: 'Delete smollm2:135m' }).click();
     await page.getByRole('dialog').getByRole('button', { name: 'Delete' }).click();
@@ -465,17 +472,25 @@ describe('three nodes', { skip: fakeOnly.skip }, () => {
     const card = (name) => page.locator('.card.model', { has: page.getByRole('heading', { name, exact: true }) });
     await card('tandem-135m').getByText('in memory on 2 of 3 nodes').waitFor();
     await card('other-1b').getByText('more than the 11 GiB memory budget').first().waitFor();
+    const finishFirstPull = env.fake.hold('pull');
     await card('tandem-135m').getByRole('button', { name: 'Copy tandem-135m to garage' }).click();
     await page.getByRole('progressbar', { name: 'Download of tandem-135m on garage' }).waitFor();
+    finishFirstPull();
+    await downloadsEnded(page);
     await card('tandem-135m').getByRole('button', { name: 'Load tandem-135m on garage' }).click();
     await card('tandem-135m').getByText('in memory on 3 of 3 nodes').waitFor();
 
     await page.getByLabel('Pull a model').fill('smollm2:135m');
     await page.getByLabel('attic', { exact: true }).uncheck();
-    await page.getByRole('button', { name: 'Pull' }).click();
+    const finishPull = env.fake.hold('pull');
+    const finishCopy = env.fake.hold('copy');
+    await page.getByRole('button', { name: 'Pull', exact: true }).click();
     // The first one downloads it and gives it to the other.
     await page.getByRole('progressbar', { name: 'Download of smollm2:135m on cellar, garage' }).waitFor();
+    finishPull();
     await page.getByText(/smollm2:135m on garage: copying from cellar · [\d.]+ MiB of 137 MiB/).waitFor();
+    finishCopy();
+    await downloadsEnded(page);
     await unfold(page, 'smollm2:135m');
     await card('smollm2:135m').getByRole('button', { name: 'Delete smollm2:135m on garage' }).waitFor();
     await card('smollm2:135m').getByRole('button', { name: 'Delete smollm2:135m on cellar' }).click();
