@@ -125,8 +125,8 @@ type Info struct {
 	// devices, each with its remedy.
 	Warnings []string
 
-	// ChunkMin is the shortest prompt chunk that is computed at full speed. Concurrent prompts
-	// take turns instead of getting shorter ones, and slow steps are not shortened below it.
+	// ChunkMin is the shortest prompt chunk that is computed at full speed. Slow steps are not
+	// shortened below it.
 	// Above 512, as with experts on the CPU, that also holds beside running streams.
 	ChunkMin int
 	// Engine identifies the library and its KV layout in block fingerprints; "": Driver.ID.

@@ -15,7 +15,8 @@ type Config struct {
 	// streams, and so the gap between their tokens. 0 means Info.MicroBatch.
 	StepBudget int
 	// StepTime is the aim for such a step: from measured times the engine halves the
-	// budget until the step is expected to last no longer. 0 means 100 ms.
+	// budget until the step is expected to last no longer. It doubles while several prompts
+	// wait. 0 means 100 ms.
 	StepTime time.Duration
 	// OutputBuffer is the number of tokens of one sequence that may wait for their
 	// reader; a sequence that reaches it pauses until half are read. 0 means 4096.

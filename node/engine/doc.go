@@ -6,7 +6,7 @@
 // slot, catches up with its prompt in pieces, then gains a token per step, and ends.
 // One quantity drives all: computed, the tokens whose rows are in the cache, follows
 // the tokens that there are; a sequence that lacks one token gets it in every step,
-// the others share a budget that keeps steps short while streams run.
+// the others take turns at a budget that keeps steps short while streams run.
 //
 // The queue is fair between tenants and lets short work pass (queue.go). A long sequence
 // yields its slot to one with a better claim, and resumes from its Blocks (park.go).

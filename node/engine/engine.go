@@ -50,15 +50,16 @@ type Engine struct {
 	}
 
 	// The rest belongs to the owner goroutine.
-	cache    cache
-	running  []*Sequence // holds a slot each, in the order of admission
-	batch    Batch
-	work     []work
-	pace     pace
-	rates    rates
-	rotation int  // who comes first when a budget is too small for all
-	flip     bool // the last step was that of a suspect
-	stats    Stats
+	cache   cache
+	running []*Sequence // holds a slot each, in the order of admission
+	batch   Batch
+	work    []work
+	pace    pace
+	rates   rates
+	flip    bool // the last step was that of a suspect
+	stats   Stats
+
+	prefillOrder fair.Order // of the running sequences' turns
 
 	admissions   uint64    // sequences that have had a slot
 	successor    *Sequence // the queued sequence for which another one yields
@@ -244,6 +245,7 @@ func (e *Engine) newSequence(r Request, sampler Sampler) *Sequence {
 	s.stream, _ = r.Blocks.(BlockStream)
 	s.resumer, _ = r.Blocks.(Resumer)
 	s.ticket = fair.Ticket{Client: fair.NewClient(r.Salt, r.Priority), Job: r.Label}
+	s.turn = fair.Ticket{Client: s.ticket.Client}
 	s.out.mu.result = s.result
 	s.noDrafts, s.keep = r.NoDrafts || r.Background, r.Keep
 	e.planCheckpoints(s, r)

@@ -48,6 +48,7 @@ func (e *Engine) place(s *Sequence) {
 
 // reused takes note of the rows that s begins with.
 func (e *Engine) reused(s *Sequence) {
+	s.hadKept = 0 // fewer may have come
 	reused := min(s.computed, s.prompt)
 	if !s.resumed {
 		e.stats.Reused += int64(reused)

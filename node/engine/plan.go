@@ -3,6 +3,8 @@ package engine
 import (
 	"slices"
 	"time"
+
+	"tandem/internal/fair"
 )
 
 // plan fills e.work with what one step computes, and tells whether that is
@@ -15,7 +17,7 @@ func (e *Engine) plan() bool {
 	group := e.nextGroup()
 	e.flip = suspect != nil && suspect.sent == 0 && (!e.flip || others == 0)
 	if e.flip {
-		e.work = append(e.work, work{s: suspect, n: e.chunk(suspect, min(suspect.pending(), e.budget(others)))})
+		e.work = append(e.work, work{s: suspect, n: e.chunk(suspect, min(suspect.pending(), e.budget(others, 1)))})
 		return true
 	}
 	for _, s := range group {
@@ -30,15 +32,15 @@ func (e *Engine) plan() bool {
 		}
 		return len(group) > 0
 	}
-	prompts, tokens := 0, 0
+	var prompts []*Sequence
+	tokens := 0
 	for _, s := range e.running {
 		if s.prefills() {
-			prompts, tokens = prompts+1, tokens+s.pending()
+			prompts = append(prompts, s)
+			tokens += s.pending()
 		}
 	}
-	if prompts > 0 {
-		e.share(prompts, e.overlapBudget(e.budget(len(e.streams)), tokens))
-	}
+	e.share(prompts, e.overlapBudget(e.budget(len(e.streams), len(prompts)), tokens))
 	if e.streamSteps = 0; e.wideChunks() {
 		for _, w := range e.work[len(group):] {
 			e.streamSteps += w.n / streamStepTokens
@@ -119,49 +121,39 @@ func (e *Engine) survey() (suspect *Sequence, others int) {
 	return suspect, others
 }
 
-// share divides a budget of tokens among the sequences that catch up: equal parts,
-// so that a short prompt does not wait for a long one, and what short prompts
-// leave goes to the oldest.
-func (e *Engine) share(prompts, budget int) {
-	part, skip := budget/prompts, 0
-	if least := max(1, min(e.info.ChunkMin, budget)); part < least {
-		part, skip = least, e.rotation%prompts
-		e.rotation += budget / least
-	}
-	begin := len(e.work)
-	for round := range 2 { // the first skip sequences come last
-		i := 0
-		for _, s := range e.running {
-			if !s.prefills() {
-				continue
-			}
-			// A remnant of the budget would cost llama.cpp another pass over the weights.
-			n := min(part, s.unsent())
-			if i++; (i <= skip) != (round == 1) || budget < n {
-				continue
-			}
-			n = e.chunk(s, n)
-			e.work = append(e.work, work{s: s, n: n})
-			budget -= n
+// share gives a budget of tokens to the prompt whose turn it is, since equal parts would make all
+// of them end as late as the last. Others join the step only if they end in it: a remnant would
+// delay the first, and cost llama.cpp another pass over the weights.
+func (e *Engine) share(prompts []*Sequence, budget int) {
+	for left := budget; len(prompts) > 0; {
+		turns := make([]*fair.Ticket, len(prompts))
+		for i, s := range prompts {
+			s.turn.Cost = min(s.unsent(), budget)
+			s.turn.Rest = s.unsent() - s.turn.Cost
+			turns[i] = &s.turn
 		}
-	}
-	for i := begin; i < len(e.work) && budget > 0; i++ {
-		w := &e.work[i]
-		more := e.chunk(w.s, min(w.s.unsent(), w.n+budget)) - w.n
-		w.n += more
-		budget -= more
+		i := slices.Index(turns, e.prefillOrder.Next(turns))
+		s := prompts[i]
+		if s.turn.Cost > left {
+			return
+		}
+		s.turn.Cost = e.chunk(s, s.turn.Cost)
+		e.prefillOrder.Serve(turns, &s.turn)
+		e.work = append(e.work, work{s: s, n: s.turn.Cost})
+		left -= s.turn.Cost
+		prompts = slices.Delete(prompts, i, i+1)
 	}
 }
 
-// budget is how many prompt tokens a step may compute beside streams that wait for
+// budget is how many tokens of some prompts a step may compute beside streams that wait for
 // it.
-func (e *Engine) budget(streams int) int {
+func (e *Engine) budget(streams, prompts int) int {
 	var n int
 	switch {
 	case streams > 0 && e.wideChunks() && !e.background():
 		n = e.pace.fit(e.config.StepBudget, chunkMinTime)
 	case streams > 0:
-		n = e.pace.fit(e.config.StepBudget, e.config.StepTime)
+		n = e.pace.fit(e.config.StepBudget, e.config.StepTime*time.Duration(min(prompts, backlogSteps)))
 	case e.background():
 		n = e.pace.fit(e.info.Batch, backgroundTime)
 	default:
@@ -181,6 +173,9 @@ const (
 	// backgroundTime is aloneTime while only background requests run: a request that
 	// comes waits for their step at most.
 	backgroundTime = 250 * time.Millisecond
+	// backlogSteps is how many times Config.StepTime a step may last while as many prompts wait.
+	// Each of them pays for the fixed cost of every step before its own.
+	backlogSteps = 2
 	// unknownBudget bounds a step before anything was measured.
 	unknownBudget = 128
 	// budgetMin keeps the fixed cost of a step small against its use.
@@ -248,9 +243,12 @@ func learnRate(average *float64, bytes int, took time.Duration) {
 	*average += (rate - *average) / 4
 }
 
-// restorable is how many of the pieces can be restored in a time; 0 if nothing was
-// measured.
+// restorable is how many of the pieces can be restored in a time. If no restore was long enough to
+// measure, it is one, so that the caller looks at the clock again.
 func (p *pace) restorable(pieces []Rows, limit time.Duration) int {
+	if p.restore == 0 && limit > 0 {
+		return 1
+	}
 	bytes := int(p.restore * limit.Seconds())
 	for i, r := range pieces {
 		if bytes -= len(r.Data); bytes < 0 {

@@ -72,6 +72,9 @@ func (e *Engine) restoreRows() (done bool) {
 
 // restoreLimit is what the restore of s may add to the step of others.
 func (e *Engine) restoreLimit(s *Sequence) time.Duration {
+	if slices.ContainsFunc(e.running, (*Sequence).prefills) {
+		return e.config.StepTime // the steps are long, so a small share of each would take seconds
+	}
 	limit := restoreTime
 	if step, _, _ := e.rates.decode(); step > 0 {
 		limit = min(limit, step/restoreShare)

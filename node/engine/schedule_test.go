@@ -28,13 +28,13 @@ func TestPlan(t *testing.T) {
 		{"alone, whole batches", enginetest.Options{Batch: 64}, engine.Config{}, []string{prompt(150)},
 			[]step{{"a": 64}, {"a": 64}, {"a": 22}, {"a": 1}}},
 		{"short beside long", enginetest.Options{Batch: 64}, engine.Config{}, []string{"a" + prompt(150), "b" + prompt(9)},
-			[]step{{"a": 54, "b": 10}, {"a": 63, "b": 1}, {"a": 34, "b": 1}, {"a": 1, "b": 1}}},
+			[]step{{"b": 10}, {"a": 63, "b": 1}, {"a": 63, "b": 1}, {"a": 25, "b": 1}}},
 		{"long beside streams", enginetest.Options{Batch: 64}, engine.Config{StepBudget: 32}, []string{"a", "b" + prompt(79)},
 			[]step{{"a": 1, "b": 32}, {"a": 1, "b": 32}, {"a": 1, "b": 16}, {"a": 1, "b": 1}}},
-		{"equal parts", enginetest.Options{Batch: 60}, engine.Config{}, []string{"a" + prompt(40), "b" + prompt(40), "c" + prompt(40)},
-			[]step{{"a": 20, "b": 20, "c": 20}, {"a": 20, "b": 20, "c": 20}, {"a": 1, "b": 1, "c": 1}, {"a": 1, "b": 1, "c": 1}}},
+		{"one after the other", enginetest.Options{Batch: 60}, engine.Config{}, []string{"a" + prompt(40), "b" + prompt(40), "c" + prompt(40)},
+			[]step{{"a": 41}, {"a": 1, "b": 41}, {"a": 1, "b": 1, "c": 41}, {"a": 1, "b": 1, "c": 1}}},
 		{"more prompts than tokens", enginetest.Options{Batch: 8}, engine.Config{StepBudget: 2, Parallel: 5}, []string{"a", "b" + prompt(4), "c" + prompt(4), "d" + prompt(4), "e" + prompt(4)},
-			[]step{{"a": 1, "b": 1, "c": 1}, {"a": 1, "d": 1, "e": 1}, {"a": 1, "b": 1, "c": 1}, {"a": 1, "d": 1, "e": 1}}},
+			[]step{{"a": 1, "b": 2}, {"a": 1, "b": 2}, {"a": 1, "b": 1, "c": 2}, {"a": 1, "b": 1, "c": 2}}},
 		{"a full batch of streams", enginetest.Options{Batch: 3}, engine.Config{Parallel: 8}, []string{"a", "b", "c", "d"},
 			[]step{{"a": 1, "b": 1, "c": 1}}},
 	}
@@ -95,6 +95,27 @@ func TestStepTime(t *testing.T) {
 		// 32 is the largest half of a half ... of 512 that takes less than 40 ms.
 		if steps := b.Steps() - before; steps < 4000/33 || steps > 4000/32+4 {
 			t.Errorf("4,000 tokens took %d steps, want about 125", steps)
+		}
+		stream.Cancel()
+		stream.Wait()
+	})
+}
+
+func TestChunksDoubleWhileSeveralPromptsWait(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		e, b := start(t, enginetest.Options{Context: 5000, TokenTime: time.Millisecond}, engine.Config{StepTime: 40 * time.Millisecond})
+		stream := submit(t, e, engine.Request{Tokens: words(t, "x")})
+		next(t, stream)
+		before := b.Steps()
+		var prompts []*engine.Sequence
+		for _, name := range []string{"a", "b", "c"} {
+			prompts = append(prompts, submit(t, e, engine.Request{Tokens: words(t, name+prompt(2047)), MaxTokens: 1}))
+		}
+		for _, s := range prompts {
+			s.Wait()
+		}
+		if steps, want := b.Steps()-before, 2*2048/64+2048/32; steps < want-4 || steps > want+4 {
+			t.Errorf("%d steps, want about %d: chunks of 64 tokens for two prompts, and of 32 for the last", steps, want)
 		}
 		stream.Cancel()
 		stream.Wait()

@@ -26,7 +26,7 @@ type Sequence struct {
 	keep       bool // likewise
 	sampling   Sampling
 	media      []Media
-	hadKept    int // tokens of the prompt that blocks had from the beginning
+	hadKept    int // tokens of the prompt that blocks is expected to deliver
 	submitted  time.Time
 	ctxErr     func() error // of the context of Submit
 	detach     func() bool  // stops listening to the context of Submit
@@ -65,6 +65,8 @@ type Sequence struct {
 	barrier   bool  // no further chunk starts before those have completed
 	cancelled bool  // it ends when they have
 	failure   error // of a step that contained it, until all steps have completed
+
+	turn fair.Ticket // for the next chunk of its prompt
 
 	tenure
 	speculation

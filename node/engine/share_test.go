@@ -2,46 +2,62 @@ package engine
 
 import (
 	"slices"
+	"strings"
 	"testing"
+
+	"tandem/internal/fair"
 )
 
-func TestPromptsTakeTurnsAtChunkMin(t *testing.T) {
-	for least, want := range map[int][]int{0: {64, 64, 64, 64}, 128: {128, 128}} {
-		e := &Engine{info: Info{ChunkMin: least}}
-		for range 4 {
-			e.running = append(e.running, &Sequence{tokens: make([]Token, 1000), prompt: 1000, entry: &entry{}})
+// promptsOf returns sequences that have so many tokens to prefill, named a, b, c and so on.
+func promptsOf(lengths ...int) (prompts []*Sequence) {
+	for i, n := range lengths {
+		s := &Sequence{tokens: make([]Token, n), prompt: n, entry: &entry{}}
+		s.label = string(rune('a' + i))
+		prompts = append(prompts, s)
+	}
+	return prompts
+}
+
+// stepsOf returns the names of the prompts in each step, with a budget of 100 tokens.
+func stepsOf(prompts []*Sequence) string {
+	var e Engine
+	var steps []string
+	for len(prompts) > 0 {
+		e.work = nil
+		e.share(slices.Clone(prompts), 100)
+		step := ""
+		for _, w := range e.work {
+			step += w.s.label
+			w.s.computed += w.n
 		}
-		served := map[*Sequence]int{}
-		for range 2 {
-			e.work = nil
-			e.share(4, 256)
-			var chunks []int
-			for _, w := range e.work {
-				chunks, served[w.s] = append(chunks, w.n), served[w.s]+w.n
-			}
-			if !slices.Equal(chunks, want) {
-				t.Errorf("ChunkMin %d: chunks %v, want %v", least, chunks, want)
-			}
-		}
-		for i, s := range e.running {
-			if served[s] != 128 {
-				t.Errorf("ChunkMin %d: prompt %d got %d tokens in two steps, want 128", least, i, served[s])
-			}
+		steps = append(steps, step)
+		prompts = slices.DeleteFunc(prompts, func(s *Sequence) bool { return s.pending() == 0 })
+	}
+	return strings.Join(steps, " ")
+}
+
+func TestPromptsGetWholeSteps(t *testing.T) {
+	for name, c := range map[string]struct {
+		lengths []int
+		want    string
+	}{
+		"equal ones run in order":             {[]int{300, 300, 300}, "a a a b b b c c c"},
+		"a short one gets every second step":  {[]int{800, 200, 200}, "b a b a c a c a a a a a"},
+		"a remnant starts no longer prompt":   {[]int{90, 1000, 5, 95}, "ca d b b b b b b b b b b"},
+		"short ones cannot starve a long one": {[]int{300, 50, 50, 50, 50, 50, 50}, "bc a de a fg a"},
+	} {
+		if got := stepsOf(promptsOf(c.lengths...)); got != c.want {
+			t.Errorf("%s: steps %q, want %q", name, got, c.want)
 		}
 	}
 }
 
-func TestRemnantOfTheBudgetStartsNoLongerPrompt(t *testing.T) {
-	e := &Engine{info: Info{ChunkMin: 128}}
-	for _, n := range []int{120, 1000, 5, 125} {
-		e.running = append(e.running, &Sequence{tokens: make([]Token, n), prompt: n, entry: &entry{}})
-	}
-	e.share(4, 128)
-	var chunks []int
-	for _, w := range e.work {
-		chunks = append(chunks, w.n)
-	}
-	if want := []int{120, 5}; !slices.Equal(chunks, want) {
-		t.Errorf("chunks %v, want %v", chunks, want)
+func TestClientsTakeTurnsAtPrefill(t *testing.T) {
+	for client, want := range map[fair.Client]string{{Tenant: "other"}: "a b a b a b", {Priority: fair.High}: "b b b b b b b b a"} {
+		prompts := promptsOf(900, 900)
+		prompts[1].turn.Client = client
+		if got := stepsOf(prompts); !strings.HasPrefix(got, want) {
+			t.Errorf("b is of %+v: steps %q, want %q first", client, got, want)
+		}
 	}
 }

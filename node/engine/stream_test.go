@@ -1,6 +1,7 @@
 package engine_test
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -57,6 +58,47 @@ func TestStreamedRestore(t *testing.T) {
 			t.Errorf("%s: %q, %+v; want %q, %+v", name, text, got, want, c)
 		}
 	}
+}
+
+func TestRestoreBesideOthersEndsInOneTurn(t *testing.T) {
+	for name, c := range map[string]struct {
+		blockTime   time.Duration
+		otherPrompt int
+	}{
+		"it is too fast for the clock":   {0, 1},
+		"a prefill makes the steps long": {3 * time.Millisecond, 2000},
+	} {
+		store, now, r := newShelf(16), frozen(), engine.Request{Tokens: words(t, prompt(200)), MaxTokens: 5}
+		first, _ := start(t, enginetest.Options{}, engine.Config{Parallel: 1})
+		r.Blocks = store.open(r.Tokens, "")
+		ask(t, first, r)
+		o := enginetest.Options{Sequences: 2, FailImport: func(int) error {
+			now = now.Add(c.blockTime)
+			return nil
+		}}
+		e, _ := stepped(t, o, engine.Config{Parallel: 2, Now: func() time.Time { return now }})
+		submit(t, e, engine.Request{Tokens: words(t, strings.Repeat("#", c.otherPrompt)), MaxTokens: 100})
+		turns(t, e, 1)
+		r.Blocks = &streamed{shelved: store.open(r.Tokens, "")}
+		submit(t, e, r)
+		turns(t, e, 1)
+		if restored := e.Stats().Restored; restored != 192 {
+			t.Errorf("%s: %d tokens restored, want 192", name, restored)
+		}
+		turns(t, e, -1)
+	}
+}
+
+func TestTokensThatDidNotComeCountAsWaiting(t *testing.T) {
+	e, _ := stepped(t, enginetest.Options{Context: 5000}, engine.Config{Parallel: 1})
+	tokens := words(t, prompt(4000))
+	submit(t, e, engine.Request{Tokens: tokens, MaxTokens: 1, Kept: 3968, Blocks: &streamed{shelved: newShelf(16).open(tokens, "")}})
+	expected := e.Stats().Waiting
+	turns(t, e, 1)
+	if got := e.Stats().Waiting; expected != 32 || got < 3000 {
+		t.Errorf("%d tokens wait while blocks are expected, and %d after none came; want 32 and nearly all", expected, got)
+	}
+	turns(t, e, -1)
 }
 
 // A backlogged store delays no response. It delays the next request briefly, or for as long

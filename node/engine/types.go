@@ -41,7 +41,7 @@ type Request struct {
 	Keep bool `json:"-"`
 	// NoDrafts turns speculative decoding off for this request.
 	NoDrafts bool `json:"-"`
-	// Kept is how many tokens of the prompt Blocks has from the beginning, if that is known:
+	// Kept is how many tokens of the prompt Blocks is expected to deliver, if that is known:
 	// Stats counts them as no work that waits.
 	Kept int `json:"-"`
 	// Blocks restores and keeps rows outside the engine, which closes it when the
