@@ -41,19 +41,19 @@ def parse() -> argparse.Namespace:
     add("--fleets", nargs="+", choices=list(FLEETS), default=list(FLEETS))
     add("--traces", nargs="+", choices=TRACES, default=TRACES)
     add("--loads", nargs="+", type=float, default=[0.6, 0.9], help="shares of capacity")
-    add("--seeds", nargs="+", type=int, default=[4, 5, 6], help="1 to 3 were used for tuning")
+    add("--seeds", nargs="+", type=int, default=[4, 5, 6], help="1 to 3 and 7 to 15 were used for tuning")
     add("--routers", nargs="+", default=["tandem", "release", ROUND_ROBIN, "best"],
         help="tandem, release, round-robin, best (Dynamo with each of --settings), or dynamo[:SETTING=VALUE...]")
     add("--requests", type=int, default=300, help="of a live run")
     add("--shorten", type=int, default=4, help="divides the lengths of live responses, to save CPU time")
-    add("--pace", type=float, default=4.5, help="live requests per real second; workers are sped up to match")
+    add("--speed", type=float, default=1, help="of live workers and arrivals; it multiplies the routers' own latency too")
     add("--settings", type=path, default=HERE / "dynamo_best.json")
     add("--directory", type=path, default=VENV.parent, help="for capacities, logs and traces")
     add("--results", type=path, default=VENV.parent / "results.jsonl", help="one JSON line per live run")
     add("--virtual-results", type=path, default=VENV.parent / "virtual.jsonl")
     add("--isolated", action="store_true", help=argparse.SUPPRESS)
     args = parser.parse_args()
-    for name, value, least in [("requests", args.requests, 10), ("shorten", args.shorten, 1), ("pace", args.pace, 0.1),
+    for name, value, least in [("requests", args.requests, 10), ("shorten", args.shorten, 1), ("speed", args.speed, 0.1),
                                ("loads", min(args.loads), 0.05)]:
         if value < least:
             parser.error(f"--{name} is {value}; use at least {least}")

@@ -13,8 +13,7 @@ from dynamo_replay import AS_MOCK_WORKERS, Replay
 from dynamo_results import FLEETS, SIM, SIM_ROUND_ROBIN, Case, Run, append_run, read_runs, summarize, with_virtual
 from dynamo_workload import Source, write_mooncake
 
-SPEED_MAX = 4  # a decode step then takes 2 ms, near the resolution of timers
-TUNING_SEEDS = [1, 2, 3]  # of Dynamo's settings, and of tandem's cost function
+TUNING_SEEDS = [1, 2, 3]  # of Dynamo's settings
 OFFLINE_REQUESTS = 1500
 # Round robin, the baseline of the offline check, has less capacity than the KV router and must not be overloaded.
 OFFLINE_LOADS = [0.3, 0.5]
@@ -79,7 +78,7 @@ class Benchmark:
     def live(self) -> bool:
         args = self.args
         build = hashlib.sha256(args.node.read_bytes()).hexdigest()[:8]
-        method = f"{args.requests} requests, responses shortened {args.shorten}-fold, pace {args.pace:g}, build {build}"
+        method = f"{args.requests} requests, responses shortened {args.shorten}-fold, speed {args.speed:g}, build {build}"
         programs = {"tandem": args.node, "release": args.release}
         routers = {case: self.routers(case) for case in self.cases}
         done = {(run.case, run.seed) for run in read_runs(args.results)
@@ -87,8 +86,8 @@ class Benchmark:
         for seed, case in itertools.product(args.seeds, self.cases):
             if (case, seed) not in done:
                 requests = self.replay.workload(case, seed)
-                speed = min(SPEED_MAX, args.pace * requests[-1].at / len(requests))
-                run = Live(programs, speed, args.directory / "logs", method).run(case, seed, requests, routers[case])
+                live = Live(programs, args.speed, args.directory / "logs", method)
+                run = live.run(case, seed, requests, routers[case])
                 append_run(args.results, run)
                 print(run)
         return self.summary()
