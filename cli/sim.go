@@ -72,6 +72,7 @@ func (a *app) simCommand() *cobra.Command {
 	fs.IntVar(&g.Holders, "holders", 0, "nodes that begin with the model; with --plan, the planner adds replicas on the others (default all)")
 	fs.BoolVar(&g.OneWay, "one-way", false, "prefill nodes do not fetch cached KV from other nodes")
 	fs.BoolVar(&g.Upstreams, "upstreams", false, "make the nodes other inference servers behind one tandem, as with --upstream")
+	fs.IntVar(&g.KVTokens, "kv-tokens", 0, "tokens of KV that each engine has room for (default: what its memory holds)")
 	fs.IntVar(&g.FlatAt, "flat-at", 0, "give all prompt tokens the speed of one at this position, as in mock engines (default: later ones are slower)")
 	fs.StringVar(&g.Steps, "steps", "", "mixed batches prefill with decode; apart pauses decode during prefill; fcfs is mixed, but in strict order of arrival, as in vLLM (default mixed)")
 	fs.IntVar(&g.BlockToken, "block-tokens", 0, "tokens per KV block, unless the requests specify it (default 64)")

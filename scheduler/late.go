@@ -16,9 +16,10 @@ type Queue struct {
 	// Stalled is for how long none of its slots has been freed.
 	Stalled time.Duration
 	// Arrivals is the recent number of requests per second, and Busy the share of the time that
-	// their prefill took. They are for a server that prefills one prompt at a time.
+	// their prefill took.
 	Arrivals, Busy float64
 	// Popular is the length in tokens of a prefix of the request with which many conversations begin.
+	// It is for a server whose Holding has no Uses.
 	Popular int
 }
 
@@ -31,6 +32,8 @@ const (
 	laterTurnsMs = 3000.0
 	// copyWeight is how many requests pay for, or gain from, a second copy of some KV at full load.
 	copyWeight = 2
+	// displacedShare of the KV that a fetch displaces from a busy node's cache has to be computed again.
+	displacedShare = 0.3
 	// popularMsMax bounds what one request pays for such a copy.
 	popularMsMax = 5000.0
 	// moveGainMs is the least gain for which a queued request moves. Reports are about that old.
@@ -57,8 +60,16 @@ func (c *costs) futureWaitMs(s *Score, n candidate, k *known) float64 {
 	}
 	arriving := blockedShare * q.Arrivals * (s.QueueMs + s.PrefillMs) / 1000
 	slotsHeld := stalledShare * k.running
-	coldMs := n.model.prefillMs(k.rate, 0, c.r.Tokens) // a short conversation is cheap to move
-	return (arriving/2+slotsHeld)*s.PrefillMs + min(q.Busy, 1)*min(laterTurnsMs, 2*coldMs)
+	return (arriving/2+slotsHeld)*s.PrefillMs + min(q.Busy, 1)*min(laterTurnsMs, 2*c.leaveMs(n, k))
+}
+
+// leaveMs is about what it would cost to continue the conversation on another node.
+func (c *costs) leaveMs(n candidate, k *known) float64 {
+	ms := n.model.prefillMs(k.rate, 0, c.r.Tokens)
+	if c.s.Transfers && c.r.BlockTokens > 0 && !n.node.Upstream {
+		ms = min(ms, c.moveMsMin(c.r.Tokens/c.r.BlockTokens, k))
+	}
+	return ms
 }
 
 // copyMs is the effect on other requests of computing tokens that another server has. A second copy
@@ -69,17 +80,25 @@ func (c *costs) copyMs(s *Score, n candidate, k *known) float64 {
 	for _, q := range c.r.Queues {
 		busiest = max(busiest, min(q.Busy, 1))
 	}
-	if busiest == 0 || !n.node.Upstream {
+	if busiest == 0 {
 		return 0
 	}
+	q := c.r.queue(n.node.ID)
 	for _, h := range c.r.Holdings {
 		longest = max(longest, c.r.chainTokens(h.Run))
+		if h.Uses > conversationUses {
+			q.Popular = max(q.Popular, c.r.chainTokens(h.Run))
+		}
 	}
-	q := c.r.queue(n.node.ID)
 	busy := min(q.Busy, 1)
 	conversation := n.model.prefillMs(k.rate, max(s.Cached, q.Popular), longest)
 	popular := min(n.model.prefillMs(k.rate, s.Cached, q.Popular), popularMsMax)
 	return copyWeight * (busy*conversation - (busiest-busy)*popular)
+}
+
+// displacedMs is the prefill that a node is expected to repeat because it has fetched some tokens.
+func (c *costs) displacedMs(n candidate, k *known, from, to int) float64 {
+	return displacedShare * min(c.r.queue(n.node.ID).Busy, 1) * n.model.prefillMs(k.rate, from, to)
 }
 
 // slots is how many requests a node can run at once if this one is the last. If it does not fit into

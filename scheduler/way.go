@@ -23,6 +23,10 @@ const (
 	DisaggDynamo Disagg = "dynamo"
 )
 
+// sourceQueueRisk is how much more the queue of a prefill node counts than a node's own. If short
+// prompts pass there for too long, the waiting node gives up and computes the rest itself.
+const sourceQueueRisk = 0.5
+
 // roundingShare is far above what sums differ by that are made in another order.
 const roundingShare = 1e-9
 
@@ -196,6 +200,9 @@ func (c *costs) list() {
 		if t := &c.s.Tuning; c.byCost() && (m.LoadAge > t.LoadStale || !m.PrefillRate.fresh(t.RateStale)) {
 			continue // it is not known how fast it is; how fast it would answer does not matter
 		}
+		if c.byCost() && n.Role != member.Prefill && c.slotsTaken(candidate{n, m, i}) {
+			continue // it may decline, which would leave the prompt to a node that was chosen for its decoding
+		}
 		src := c.sourceOf(candidate{n, m, i})
 		c.ranked = append(c.ranked, ranked{src.queueMs + src.restoreMs + src.computeMs, i})
 	}
@@ -212,6 +219,7 @@ func (c *costs) sourceOf(n candidate) source {
 	src := source{candidate: n, queueMs: c.queueMs(n, &k), restoreMs: s.FetchMs, computeMs: n.model.prefillMs(k.rate, s.Cached, tokens), tokens: tokens - s.Cached, blocks: blocks}
 	src.computeMs += c.shared(n, src.computeMs)
 	src.harm = c.harm(n, &k, min(k.running+float64(n.model.Sent), float64(max(n.model.Slots, 1))), src.computeMs) + c.astray(n.node, src.computeMs) + c.eviction(n).Ms
+	src.harm += sourceQueueRisk * src.queueMs
 	return src
 }
 
@@ -240,7 +248,7 @@ func (c *costs) source(i int) *source {
 }
 
 // chooseWay chooses how node n gets the prompt, beginning with what it has itself,
-// which s tells. It returns what that does to streams elsewhere, weighed.
+// which s tells. It returns what that does to streams elsewhere, or to the cache of n, weighed.
 func (c *costs) chooseWay(s *Score, n candidate, k *known) (harm float64) {
 	local := plan{Way: Way{Kind: Local, Ms: s.FetchMs + s.PrefillMs + c.shared(n, s.PrefillMs)}, getMs: s.FetchMs, leftMs: s.PrefillMs, tokens: s.Cached}
 	s.source = n.node.ID
@@ -269,9 +277,10 @@ func (c *costs) chooseWay(s *Score, n candidate, k *known) (harm float64) {
 	best := c.bestOf(list, c.r.Tokens-s.Cached)
 	list[0], list[best] = list[best], list[0]
 	chosen := &list[0]
+	displaced := c.displacedMs(n, k, s.Cached, chosen.tokens)
 	s.FetchMs, s.PrefillMs, s.Cached = chosen.getMs, chosen.leftMs, chosen.tokens
 	if chosen.Kind != Remote {
-		return 0 // what it does to streams of n itself, decode counts
+		return displaced // what it does to streams of n itself, decode counts
 	}
 	s.source = chosen.From
 	return chosen.harm

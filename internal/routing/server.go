@@ -40,10 +40,8 @@ func (t *Table) DescribeServer(r Replica, m *scheduler.Model, others Work, now t
 func (t *Table) ServerQueue(r Replica, ahead Ahead, marks []Mark, now time.Time) scheduler.Queue {
 	rec := t.read(r)
 	remaining := rec.remaining(now)
-	q := ahead.Of(r.Node)
+	q := t.WithTraffic(r, ahead.Of(r.Node), now)
 	q.Tokens += max(remaining, -remaining) - rec.tokens
-	q.Arrivals = rec.arrivals * rec.fading(now)
-	q.Busy = rec.busy * rec.fading(now)
 	q.Popular = t.branches.popular(marks).Tokens
 	if len(rec.active) > 0 {
 		q.Stalled = now.Sub(latest(rec.ended, rec.arrived))

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tandem/internal/fair"
+	"tandem/scheduler"
 )
 
 const (
@@ -91,4 +92,12 @@ func (t *traffic) end(i int, now time.Time) {
 	t.prefilled(i, now)
 	t.active = slices.Delete(t.active, i, i+1)
 	t.ended = now
+}
+
+// WithTraffic returns a replica's queue with its recent traffic.
+func (t *Table) WithTraffic(r Replica, q scheduler.Queue, now time.Time) scheduler.Queue {
+	rec := t.read(r)
+	q.Arrivals = rec.arrivals * rec.fading(now)
+	q.Busy = rec.busy * rec.fading(now)
+	return q
 }

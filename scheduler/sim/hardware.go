@@ -226,10 +226,15 @@ type Engine struct {
 	WeightsMs float64
 	// ContextMs is the time to read the KV of one token for a stream that decodes.
 	ContextMs float64
+
+	flat bool // see flatten
 }
 
 // stepMs is how long a step takes; context is the sum over its streams.
 func (e Engine) stepMs(prompt, streams int, attention, context float64) float64 {
+	if e.flat {
+		return float64(prompt)/e.ComputeRate*1000 + float64(min(streams, 1))*e.WeightsMs + context*e.ContextMs
+	}
 	compute := float64(prompt+streams) / e.ComputeRate * 1000
 	return max(compute, e.WeightsMs) + overlapMissed*min(compute, e.WeightsMs) + attention + context*e.ContextMs
 }
@@ -242,11 +247,13 @@ func (e Engine) attentionMs(from, tokens int) float64 {
 	return float64(tokens) / e.ComputeRate * 1000 * (float64(from) + float64(tokens)/2) / e.Doubling
 }
 
-// flatten gives all prompt tokens the speed of one at a position, unless that is 0.
+// flatten makes a mock engine, unless position is 0. All prompt tokens have the speed of one at that
+// position, and a step takes as long as its prefill and its decoding together.
 func (e *Engine) flatten(position int) {
 	if position > 0 && e.Doubling > 0 {
-		e.ComputeRate /= 1 + float64(position)/e.Doubling
+		e.ComputeRate = ubatch * 1000 / e.stepMs(ubatch, 0, 0, 0) / (1 + float64(position)/e.Doubling)
 		e.Doubling = 0
+		e.flat = true
 	}
 }
 

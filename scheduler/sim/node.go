@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -24,6 +25,7 @@ type task struct {
 	blocks   []uint64
 	order    int                 // among those that its node took
 	ticket   fair.Ticket         // in the queue
+	turn     fair.Ticket         // for the next chunk of its prompt
 	reserved routing.Reservation // of a prompt for another node, in the table of that one
 
 	getting  bool      // its KV is on its way
@@ -88,7 +90,8 @@ type node struct {
 	queue   []*task // for a slot
 	running []*task
 
-	order   fair.Order
+	order, prefillOrder fair.Order
+
 	line    *routing.Line[*task] // nil while no queued task may move
 	reviews int32                // the epoch for which a review is scheduled
 
@@ -133,6 +136,7 @@ func (n *node) replica() routing.Replica { return routing.Replica{Node: n.id, Mo
 func (n *node) gave(to *node, p routing.Placement) routing.Reservation {
 	n.s.tickets++
 	r := to.replica().Reserve(n.s.tickets, n.s.clock())
+	p.Rate = cmp.Or(p.Rate, to.spec.Engine.prefillRate())
 	n.table.Placed(r, p)
 	if !n.recount(to.id) && !n.s.o.Upstreams {
 		n.gaveTo = append(n.gaveTo, given{to: to})

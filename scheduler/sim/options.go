@@ -69,7 +69,7 @@ type Options struct {
 	// that could not mix them.
 	Apart bool
 	// FCFS serves requests and prompts strictly in the order of arrival, as vLLM does. Otherwise
-	// short requests may pass, and prompts share each step, as in tandem's engine.
+	// short requests and prompts may pass, as in tandem's engine.
 	FCFS bool
 	// Upstreams makes all nodes other inference servers behind one tandem. They report neither load nor
 	// cache, move no KV, and give no request back.

@@ -130,7 +130,7 @@ func (s *sim) decide(e *entry, j *job) (scheduler.Decision, error) {
 	r := scheduler.Request{
 		Model: modelName, Tokens: j.prompt(), BlockTokens: s.o.BlockTokens, BytesPerToken: s.o.BytesPerToken,
 		Holdings: e.index.match(j.chain, s.clock()), Exclude: s.excluded(j),
-		Number: e.number, Seed: s.random.Uint64(),
+		Number: e.number, Seed: s.random.Uint64(), Queues: s.traffic(e),
 	}
 	state := s.known.state(e.node, e)
 	defer s.known.restore()
@@ -141,6 +141,17 @@ func (s *sim) decide(e *entry, j *job) (scheduler.Decision, error) {
 		d.Compute = max(1, j.prompt()-s.nodes[choice.Node].holding(j.blocks).Run*s.o.BlockTokens)
 	}
 	return d, err
+}
+
+// traffic is what an entry has recently sent to each node. Large clusters do without, for speed.
+func (s *sim) traffic(e *entry) (queues []scheduler.Queue) {
+	if len(s.nodes) > scheduler.NodesCompared {
+		return nil
+	}
+	for _, n := range s.nodes {
+		queues = append(queues, e.node.table.WithTraffic(n.replica(), scheduler.Queue{Node: n.id}, s.clock()))
+	}
+	return queues
 }
 
 // deliver brings a task to its node.

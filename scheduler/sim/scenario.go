@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -44,6 +45,7 @@ type Scenario struct {
 	Plan       bool     `json:"plan,omitempty"`      // the leader's planner gives roles
 	Upstreams  bool     `json:"upstreams,omitempty"` // see Options.Upstreams
 	FlatAt     int      `json:"flat_at,omitempty"`   // all prompt tokens take as long as one at this position
+	KVTokens   int      `json:"kv_tokens,omitempty"` // that each engine has room for; 0: what its memory holds
 	BlockToken int      `json:"block_tokens,omitempty"`
 	Load       string   `json:"load,omitempty"`  // chat,requests=500
 	Trace      string   `json:"trace,omitempty"` // a file
@@ -102,7 +104,7 @@ func (s Scenario) Over(base Scenario) Scenario {
 	if len(s.Disagg) > 0 {
 		base.Disagg = s.Disagg
 	}
-	for _, n := range []struct{ to, from *int }{{&base.Slots, &s.Slots}, {&base.Queue, &s.Queue}, {&base.Entries, &s.Entries}, {&base.Limit, &s.Limit}, {&base.Chunk, &s.Chunk}, {&base.BlockToken, &s.BlockToken}, {&base.Holders, &s.Holders}, {&base.FlatAt, &s.FlatAt}} {
+	for _, n := range []struct{ to, from *int }{{&base.Slots, &s.Slots}, {&base.Queue, &s.Queue}, {&base.Entries, &s.Entries}, {&base.Limit, &s.Limit}, {&base.Chunk, &s.Chunk}, {&base.BlockToken, &s.BlockToken}, {&base.Holders, &s.Holders}, {&base.FlatAt, &s.FlatAt}, {&base.KVTokens, &s.KVTokens}} {
 		if *n.from != 0 {
 			*n.to = *n.from
 		}
@@ -183,6 +185,7 @@ func (s Scenario) Options(arrivals []Arrival, traceBlock int) (Options, error) {
 	}
 	for i := range o.Nodes {
 		o.Nodes[i].Engine.flatten(s.FlatAt)
+		o.Nodes[i].KVTokens = cmp.Or(s.KVTokens, o.Nodes[i].KVTokens)
 	}
 	o.SLO, err = ParseSLO(s.SLO)
 	fault("slo", err)

@@ -243,7 +243,7 @@ func TestPlannerChangesRoles(t *testing.T) {
 		t.Skip("long simulation")
 	}
 	o := scenario(t, sim.Scenario{Nodes: "4xH100*8", Model: "llama-3.1-70b:f16", Link: "400gbit", Slots: 256,
-		Load: "poisson,requests=1200,rate=3,input=8000,output=200", SLO: "ttft=5s,itl=10ms", Plan: true})
+		Load: "poisson,requests=1200,rate=3,input=8000,output=200", SLO: "ttft=5s,itl=9ms", Plan: true})
 	r := run(t, o)
 	if len(r.Plans) == 0 || r.RoleChanges < 4 || r.Answered != 1200 || r.Remote < 300 {
 		t.Errorf("%d plans, %d changes, %d answered, %d prompts computed for others", len(r.Plans), r.RoleChanges, r.Answered, r.Remote)

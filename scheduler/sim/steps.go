@@ -50,30 +50,49 @@ func (n *node) dequeue(t *task) {
 	n.queue = slices.DeleteFunc(n.queue, func(other *task) bool { return other == t })
 }
 
-// share divides the prompt tokens of a step into n.pieces: equal parts, and the rest to the oldest.
+// share gives the prompt tokens of a step to n.pieces, one prompt at a time.
 func (n *node) share(budget int) {
+	var prompts []*task
 	for i, t := range n.running {
 		if !t.prefills() {
 			continue
 		}
 		n.adopt(t)
 		if !slices.ContainsFunc(n.running[:i], t.follows) {
-			n.pieces = append(n.pieces, piece{t: t})
+			prompts = append(prompts, t)
 		}
 	}
-	give := func(most int) {
-		for i := range n.pieces {
-			p := &n.pieces[i]
-			tokens := min(most, budget, p.t.prompt-p.t.have-p.tokens)
-			p.tokens += tokens
-			budget -= tokens
+	for left := budget; left > 0 && len(prompts) > 0; {
+		i := 0
+		if !n.s.o.FCFS {
+			i = n.nextPrompt(prompts, budget, left)
 		}
+		if i < 0 {
+			return
+		}
+		t := prompts[i]
+		tokens := min(t.prompt-t.have, left)
+		n.pieces = append(n.pieces, piece{t, tokens})
+		left -= tokens
+		prompts = slices.Delete(prompts, i, i+1)
 	}
-	if !n.s.o.FCFS {
-		give(budget / max(len(n.pieces), 1))
+}
+
+// nextPrompt takes the turn of a prompt and returns its index, or -1 if its chunk exceeds what is left
+// of the budget.
+func (n *node) nextPrompt(prompts []*task, budget, left int) int {
+	turns := make([]*fair.Ticket, len(prompts))
+	for i, t := range prompts {
+		t.turn.Cost = min(t.prompt-t.have, budget)
+		t.turn.Rest = t.prompt - t.have - t.turn.Cost
+		turns[i] = &t.turn
 	}
-	give(budget)
-	n.pieces = slices.DeleteFunc(n.pieces, func(p piece) bool { return p.tokens == 0 })
+	next := n.prefillOrder.Next(turns)
+	if next.Cost > left {
+		return -1
+	}
+	n.prefillOrder.Serve(turns, next)
+	return slices.Index(turns, next)
 }
 
 func (t *task) prefills() bool { return t.have < t.prompt && t.restoring == 0 }

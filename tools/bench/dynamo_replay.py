@@ -20,8 +20,8 @@ from dynamo_workload import Request, Source, at_rate, repeated, write_mooncake
 
 WORKERS = 4
 EQUAL_DEVICE = FLEETS["equal"][0]
-# With this, round robin takes as long in `tandem sim` as on mock workers, whose prefill has one speed.
-AS_MOCK_WORKERS = ["--flat-at", "9728", "--upstreams"]
+AS_MOCK_WORKERS = ["--flat-at", str(dynamo_workers.TYPICAL_CONTEXT), "--kv-tokens", str(dynamo_workers.CACHE_TOKENS),
+                   "--upstreams"]
 SEARCH_STARTS: list[Settings] = [{}, {"scale": 8, "queue": 0, "order": "wspt"}]
 SEARCHED = [key for key, option in OPTIONS.items() if option.field]  # the replay lacks the two-tier policy
 SEARCH_GAIN = 0.99  # smaller gains are within the noise of Dynamo's random ties

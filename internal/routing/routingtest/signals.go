@@ -23,8 +23,7 @@ const (
 // unfilled has the fields of scheduler.Model and scheduler.Queue that a path leaves zero, by the reason.
 var unfilled = map[Path]map[string]string{
 	Engines: {
-		"these assume a server that prefills one prompt at a time": "Queue.Arrivals Queue.Busy",
-		"the index counts how often a prefix is used":              "Queue.Popular",
+		"the index counts how often a prefix is used": "Queue.Popular",
 	},
 	Upstreams: {
 		"servers do not report it":                    "Model.Loading Model.Evicts Model.Crowded Model.SharesKV Model.KVFree Model.Active",

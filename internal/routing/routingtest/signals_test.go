@@ -17,10 +17,10 @@ func (f *failures) Errorf(format string, args ...any) { fmt.Fprintf(&f.text, for
 
 func TestCheckNamesUnfilledSignalsAndOutdatedReasons(t *testing.T) {
 	var signals Signals
-	signals.Record(scheduler.State{Nodes: []scheduler.Node{{Models: []scheduler.Model{{Slots: 1}}}}}, scheduler.Request{Queues: []scheduler.Queue{{Busy: 1}}})
+	signals.Record(scheduler.State{Nodes: []scheduler.Node{{Models: []scheduler.Model{{Slots: 1}}}}}, scheduler.Request{Queues: []scheduler.Queue{{Popular: 1}}})
 	got := &failures{TB: t}
 	signals.Check(got, Engines)
-	for text, want := range map[string]bool{"Model.Running is never filled": true, "Queue.Busy is filled": true, "Model.Slots ": false, "Queue.Arrivals": false} {
+	for text, want := range map[string]bool{"Model.Running is never filled": true, "Queue.Popular is filled": true, "Model.Slots ": false} {
 		if strings.Contains(got.text.String(), text) != want {
 			t.Errorf("%q: want %t in\n%s", text, want, &got.text)
 		}

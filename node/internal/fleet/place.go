@@ -87,7 +87,8 @@ func (rt *Router) KVSource(m reports.Target, b *kvcache.Sequence, mayAsk bool) (
 	rt.reserveCheckpointsLocked(s, r, b.Model.Whole())
 	d, err := scheduler.Source(s, r, self)
 	if err == nil && len(d.Fetch) > 0 && d.Fetch[0].Made {
-		return d, rt.reserveLocked(d.Fetch[0].From, m.Key(), routing.Placement{Tokens: d.Fetch[0].Tokens}, now), nil
+		from := d.Fetch[0].From
+		return d, rt.reserveLocked(from, m.Key(), routing.Placement{Tokens: d.Fetch[0].Tokens, Rate: prefillRate(s, from, m)}, now), nil
 	}
 	return d, Reservation{}, err
 }
@@ -105,6 +106,7 @@ func (rt *Router) Place(m reports.Target, tenant string, tokens []engine.Token, 
 	rt.allowGrowthLocked(state, m, need)
 	rt.reserveCheckpointsLocked(state, r, whole)
 	rt.addRoutedLocked(state, m, chain)
+	r.Queues = rt.withTrafficLocked(nil, state, m, now)
 	d, err := rt.policy(state, r)
 	if err != nil {
 		return d, Reservation{}, rt.explainUnknownLocked(m, err)
@@ -112,7 +114,8 @@ func (rt *Router) Place(m reports.Target, tenant string, tokens []engine.Token, 
 	if rt.mu.views[d.Node].member.Serves() { // a request that waits for a sleeper may yet go elsewhere
 		rt.mu.index.Predict(d.Node, chain, now.Add(predictTime))
 	}
-	return d, rt.reserveLocked(d.Node, m.Key(), routing.Placement{Tokens: d.Compute, Blocks: chain, BlockTokens: r.BlockTokens}, now), nil
+	placed := routing.Placement{Tokens: d.Compute, Rate: prefillRate(state, d.Node, m), Blocks: chain, BlockTokens: r.BlockTokens}
+	return d, rt.reserveLocked(d.Node, m.Key(), placed, now), nil
 }
 
 // addRoutedLocked puts the load that this node has routed into a state, for the preset dynamo. Without
@@ -290,4 +293,24 @@ func (rt *Router) allowGrowthLocked(s scheduler.State, m reports.Target, need in
 			}
 		}
 	}
+}
+
+// withTrafficLocked returns the queue of each node in a state, with what this node has recently sent there.
+func (rt *Router) withTrafficLocked(ahead routing.Ahead, s scheduler.State, m reports.Target, now time.Time) (queues []scheduler.Queue) {
+	for _, node := range s.Nodes {
+		queues = append(queues, rt.mu.replicas.WithTraffic(routing.Replica{Node: node.ID, Model: m.Key()}, ahead.Of(node.ID), now))
+	}
+	return queues
+}
+
+// prefillRate is that of a model on a node, in tokens/s, or 0 if it is unknown.
+func prefillRate(s scheduler.State, id member.ID, m reports.Target) float64 {
+	for _, node := range s.Nodes {
+		for _, known := range node.Models {
+			if node.ID == id && known.Name == m.Name {
+				return known.PrefillRate.Value
+			}
+		}
+	}
+	return 0
 }

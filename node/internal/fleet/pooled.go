@@ -77,7 +77,9 @@ func (rt *Router) PlaceUpstream(servers []scheduler.Node, m *reports.Target, cac
 	defer rt.mu.Unlock()
 	s := rt.emptyStateLocked()
 	if m != nil {
-		s = rt.stateLocked(*m, time.Now())
+		now := time.Now()
+		s = rt.stateLocked(*m, now)
+		r.Queues = append(rt.withTrafficLocked(r.Queues, s, *m, now), r.Queues...)
 		rt.allowGrowthLocked(s, *m, r.Tokens+r.Expected)
 		for _, node := range s.Nodes {
 			cached.Node = node.ID

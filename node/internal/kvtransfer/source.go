@@ -158,10 +158,11 @@ func (tr *Transfers) OpenSequence(ctx context.Context, m reports.Target, loaded 
 	if control != nil {
 		beginTrial(control, b, r)
 	}
-	if remote := tr.chooseWay(m, r.Label, b, mayAsk, control); remote != nil {
-		b.Remote, remote.priority = remote, r.Priority
-	}
 	r.Blocks = b
 	r.Kept, _ = b.Cached()
+	if remote := tr.chooseWay(m, r.Label, b, mayAsk, control); remote != nil {
+		b.Remote, remote.priority = remote, r.Priority
+		r.Kept = max(r.Kept, remote.Tokens())
+	}
 	return b
 }

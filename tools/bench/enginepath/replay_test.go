@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"os"
+	"regexp"
 	"slices"
 	"sync"
 	"testing"
@@ -238,5 +239,16 @@ func checkExample(t *testing.T) {
 		if a[0].TTFT < 2 || a[0].TTFT > 2.2 || a[1].TTFT < want[0] || a[1].TTFT > want[1] {
 			t.Errorf("at %v Gbit/s, the second TTFT should be within %v s: %+v", gigabits, want, a)
 		}
+	}
+}
+
+// One node prefills a long prompt for the other, which is therefore free for a short one.
+func TestTokensOnTheirWayAreNoQueue(t *testing.T) {
+	w := worker{PrefillRate: 2048, StepMs: 10}
+	p := plan{Workers: []worker{w, w}, Slots: 2, CacheTokens: 32768, KVBytes: 131072, Gigabits: 10, Preset: "cost", Flags: "--disagg always",
+		Requests: []request{{PromptTokens: 16384, OutputTokens: 4}, {At: 1, PromptTokens: 100, OutputTokens: 4}}}
+	a := p.replay(t)
+	if !regexp.MustCompile(`estimated TTFT \d+ ms`).MatchString(a[1].reason) {
+		t.Errorf("the short prompt should be expected within a second: %+v", a)
 	}
 }
