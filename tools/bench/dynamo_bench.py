@@ -1,11 +1,12 @@
 """Compares tandem with NVIDIA Dynamo's KV router, on Dynamo's mock workers. See docs/benchmarks.md.
 
-  offline  checks the preset `dynamo` against Dynamo's own replay
-  search   finds Dynamo's best settings with that replay, and writes them to --settings
-  virtual  replays the live requests on tandem's own engines and in `tandem sim`; it needs no quiet machine
-  live     runs the real routers, with tandem before upstreams; it ends with the summary
-  summary  prints every live run, the median ratios and the verdicts
-  dump     writes the live workloads as Mooncake traces into --directory
+  offline    checks the preset `dynamo` against Dynamo's own replay
+  search     finds Dynamo's best settings with that replay, and writes them to --settings
+  calibrate  checks that round robin takes as long on tandem's fake engines as in that replay, at a low load
+  virtual    replays the live requests on tandem's own engines and in `tandem sim`; it needs no quiet machine
+  live       runs the real routers, with tandem before upstreams; it ends with the summary
+  summary    prints every live run, the median ratios and the verdicts
+  dump       writes the live workloads as Mooncake traces into --directory
 
 The modes virtual and live skip what their results already have. The exit status is 1 if a target is missed.
 """
@@ -23,7 +24,7 @@ from dynamo_workload import TRACES
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
 VENV = ROOT / "build/dynamo/venv"
-MODES = ["offline", "search", "virtual", "live", "summary", "dump"]
+MODES = ["offline", "search", "calibrate", "virtual", "live", "summary", "dump"]
 
 
 def path(text: str) -> Path:
@@ -33,7 +34,7 @@ def path(text: str) -> Path:
 def parse() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     add = parser.add_argument
-    add("--modes", nargs="+", choices=MODES, default=["offline", "virtual", "live"])
+    add("--modes", nargs="+", choices=MODES, default=["offline", "calibrate", "virtual", "live"])
     add("--node", type=path, default=ROOT / "bin/node")
     add("--engines", type=path, default=VENV.parent / "enginepath", help="the test binary of tools/bench/enginepath")
     add("--release", type=path, help="the last release of tandem")
@@ -64,7 +65,7 @@ def parse() -> argparse.Namespace:
     for name in args.routers:
         if name not in ("tandem", "release", ROUND_ROBIN, "best") and name.split(":")[0] != "dynamo":
             parser.error(f"--routers has {name!r}; use tandem, release, round-robin, best or dynamo[:SETTING=VALUE...]")
-    if "virtual" in args.modes and not args.engines.is_file():
+    if {"calibrate", "virtual"} & set(args.modes) and not args.engines.is_file():
         parser.error(f"--engines is {args.engines}, which does not exist; `make bench-dynamo` builds it")
     if "live" in args.modes and "release" in args.routers and not args.release:
         parser.error("--release is missing; name that program, or leave release out of --routers")

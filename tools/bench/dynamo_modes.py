@@ -9,14 +9,28 @@ from pathlib import Path
 
 from dynamo_engines import VARIANTS, Engines
 from dynamo_live import Live
-from dynamo_replay import AS_MOCK_WORKERS, Replay
-from dynamo_results import FLEETS, SIM, SIM_ROUND_ROBIN, Case, Run, append_run, read_runs, summarize, with_virtual
-from dynamo_workload import Source, write_mooncake
+from dynamo_replay import AS_MOCK_WORKERS, WORKERS, Replay
+from dynamo_results import (
+    AGREEMENT,
+    ENGINES_ROUND_ROBIN,
+    FLEETS,
+    SIM,
+    SIM_ROUND_ROBIN,
+    Case,
+    Run,
+    append_run,
+    read_runs,
+    summarize,
+    with_virtual,
+)
+from dynamo_workload import Source, at_rate, write_mooncake
 
 TUNING_SEEDS = [1, 2, 3]  # of Dynamo's settings
 OFFLINE_REQUESTS = 1500
 # Round robin, the baseline of the offline check, has less capacity than the KV router and must not be overloaded.
 OFFLINE_LOADS = [0.3, 0.5]
+# At this load few requests wait, so the order in which an engine serves them matters little.
+CALIBRATION_LOAD, CALIBRATION_REQUESTS = 0.3, 100
 # The replay cannot search on unlike workers. There, these two run beside its best setting for equal ones.
 UNLIKE_SETTINGS = ["dynamo:scale=1024:queue=0:order=wspt", "dynamo:scale=8:credit=2:queue=0:order=wspt"]
 
@@ -34,6 +48,21 @@ class Benchmark:
         replay = replace(self.replay, source=Source(self.args.mooncake, OFFLINE_REQUESTS, shorten=1))
         cases = [Case("equal", trace, load) for trace in self.args.traces for load in OFFLINE_LOADS]
         agreed = [replay.preset_agrees(self.args.node, case, self.args.seeds) for case in cases]
+        return all(agreed)
+
+    def calibrate(self) -> bool:
+        engines = Engines(self.args.engines, Path.home())
+        devices = dict.fromkeys(device for fleet in self.args.fleets for device in FLEETS[fleet])
+        agreed = []
+        for device, trace in itertools.product(devices, self.args.traces):
+            seed = self.args.seeds[0]
+            rate = CALIBRATION_LOAD * self.replay.capacity([device] * WORKERS, trace, seed)
+            requests = at_rate(self.replay.source.requests(trace, seed)[:CALIBRATION_REQUESTS], rate)
+            ours = engines.stats(ENGINES_ROUND_ROBIN, [device] * WORKERS, requests)
+            mock = self.replay.stats(requests, None, device=device)
+            agreed.append(abs(ours.mean / mock.mean - 1) <= AGREEMENT)
+            print(f"{device}, {trace}: round robin on engines over mock workers {ours.mean / mock.mean:.2f}; "
+                  f"within {AGREEMENT:.0%}: {'met' if agreed[-1] else 'MISSED'}\n  {ours}  engines\n  {mock}  mock")
         return all(agreed)
 
     def search(self) -> bool:

@@ -44,9 +44,9 @@ class Replay:
         return [row for row in report.per_request if row["terminal_status"] == "completed"]
 
     def stats(self, requests: list[Request], settings: Settings | None,
-              block_tokens: int = dynamo_workers.BLOCK_TOKENS) -> Stats:
+              block_tokens: int = dynamo_workers.BLOCK_TOKENS, device: str = EQUAL_DEVICE) -> Stats:
         answers = [Answer(row["ttft_ms"] / 1000, row["itl_ms"], row["input_length"], row["reused_input_tokens"])
-                   for row in self.rows(requests, settings, block_tokens=block_tokens)]
+                   for row in self.rows(requests, settings, device, block_tokens)]
         return stats_of(answers, len(requests))
 
     def peak_throughput(self, requests: list[Request], device: str) -> float:
@@ -62,18 +62,19 @@ class Replay:
                 return max(peak, completed)
             peak, offered = completed, 1.3 * completed
 
-    def capacity(self, fleet: str, trace: str, seed: int) -> float:
+    def capacity(self, devices: list[str], trace: str, seed: int) -> float:
         """In requests/s. Each worker adds a quarter of the peak throughput of four of its kind."""
         known: dict[str, float] = json.loads(self.capacities.read_text()) if self.capacities.exists() else {}
-        keys = [f"{device} {trace} {seed} {self.source.count} {self.source.shorten}" for device in FLEETS[fleet]]
-        for key, device in zip(keys, FLEETS[fleet]):
+        keys = [f"{device} {trace} {seed} {self.source.count} {self.source.shorten}" for device in devices]
+        for key, device in zip(keys, devices):
             if key not in known:
                 known[key] = self.peak_throughput(self.source.requests(trace, seed), device)
                 self.capacities.write_text(json.dumps(known, indent=1))
         return sum(known[key] for key in keys) / WORKERS
 
     def workload(self, case: Case, seed: int) -> list[Request]:
-        return at_rate(self.source.requests(case.trace, seed), case.load * self.capacity(case.fleet, case.trace, seed))
+        capacity = self.capacity(FLEETS[case.fleet], case.trace, seed)
+        return at_rate(self.source.requests(case.trace, seed), case.load * capacity)
 
     def search(self, case: Case, seeds: list[int]) -> list[str]:
         """Changes one option at a time while the mean TTFT falls, on the very requests of the live runs.
