@@ -35,19 +35,19 @@ func TestHostPoolTakesOnlyTheRowsInUse(t *testing.T) {
 		if info.KVPool != context || info.Sequences != 4 || info.KV.Bytes()*context != 128<<20 {
 			t.Fatalf("%s: %+v", driver.ID(), info)
 		}
-		expect := func(when string, least int) {
+		expect := func(when string, least, most int) {
 			t.Helper()
-			if got := takenMiB() - before; got < least || got > least+2*slack {
-				t.Errorf("%s takes %d MiB %s, want %d to %d", driver.ID(), got, when, least, least+2*slack)
+			if got := takenMiB() - before; got < least || got > most {
+				t.Errorf("%s takes %d MiB %s, want %d to %d", driver.ID(), got, when, least, most)
 			}
 		}
-		expect("after the load", 0)
+		expect("after the load", -slack, 2*slack) // memory of earlier tests may be freed meanwhile
 		block := []engine.Rows{{Tokens: 1024, Data: make([]byte, 1024*info.KV.Bytes())}}
 		for seq := range engine.SeqID(4) {
 			for from := 0; from < context; from += 1024 {
 				must(t, b.Import(seq, from, block))
 			}
-			expect("with a full pool", 128-slack)
+			expect("with a full pool", 128-slack, 128+slack)
 			b.Remove(seq, 0)
 		}
 		for pos := range 20 {
@@ -55,6 +55,6 @@ func TestHostPoolTakesOnlyTheRowsInUse(t *testing.T) {
 			batch.Add(1, pos, 0, true)
 			must(t, b.Decode(&batch))
 		}
-		expect("for a short chat", -slack)
+		expect("for a short chat", -slack, slack)
 	}
 }
