@@ -79,6 +79,9 @@ func (m *upstreamMock) chat(w http.ResponseWriter, r *http.Request) {
 		}
 		fmt.Fprintf(w, "data: {\"choices\":[{\"delta\":{\"content\":%q}}]}\n\n", word)
 	}
+	if _ = http.NewResponseController(w).Flush(); breakAt == len(words)-said {
+		panic(http.ErrAbortHandler)
+	}
 	fmt.Fprintf(w, "data: {\"choices\":[{\"delta\":{},\"finish_reason\":\"stop\"}],\"usage\":{\"prompt_tokens\":%d,\"completion_tokens\":%d}}\n\n", 10+said, len(words)-said)
 }
 
@@ -154,6 +157,24 @@ func TestUpstreamsServeTheCluster(t *testing.T) {
 			t.Errorf("%v", head)
 		}
 		owner.AtRest()
+	})
+}
+
+func TestUpstreamLostAfterTheLastToken(t *testing.T) {
+	household.Run(t, func(t *testing.T, h *household.House) {
+		var breakAfter atomic.Int32
+		server := startUpstreamIn(t, h, &breakAfter)
+		nodes := startMachines(h, tinySpec(h, says("native"), "--upstream a="+server.URL), tinySpec(h, says("native"), ""))
+		for _, entry := range nodes {
+			untilUpstreams(entry, true)
+			breakAfter.Store(4)
+			got, _ := ask(t, entry, chatWith("a/m", "Count.", `,"max_tokens":3`), 200)
+			if c := got.Choices[0]; c.Message.Content != "one two three" || c.FinishReason != "length" || got.Usage.CompletionTokens != 3 {
+				t.Errorf("%+v", got)
+			}
+			breakAfter.Store(4)
+			wantResponse(t, entry, "/v1/chat/completions", chatWith("a/m", "Count.", `,"max_tokens":4,"stream":true,"response_format":{"type":"json_object"}`), 200, `"code":"upstream_unreachable"`)
+		}
 	})
 }
 

@@ -35,6 +35,7 @@ func (rt *Route) Generate(ctx context.Context, r *contract.Request, out contract
 	j := newJob(opGenerate, g.request)
 	var res contract.Result
 	var err error
+	var complete bool // although the last attempt failed
 	err = rt.try(ctx, &j, func(p *placement) error {
 		g.held += p.held
 		if g.placement, g.pieces = p, 0; p.offer == nil {
@@ -48,8 +49,12 @@ func (rt *Route) Generate(ctx context.Context, r *contract.Request, out contract
 		return err
 	}, func() bool {
 		g.from, g.failure = g.label(), err
-		return g.resume(&j)
+		complete = g.complete()
+		return !complete && g.resume(&j)
 	})
+	if complete {
+		err = g.finishComplete(j.Tokens)
+	}
 	res.Queue += g.held
 	if res.Total = time.Since(g.start); g.carried+g.pieces > 0 { // a response that broke off is charged too
 		res.PromptTokens, res.CompletionTokens = cmp.Or(res.PromptTokens, j.Tokens), cmp.Or(res.CompletionTokens, g.pieces)
@@ -83,6 +88,8 @@ type generation struct {
 	text            strings.Builder // of the first choice
 	pieces, carried int             // outputs of this attempt and of earlier ones; about one a token
 	opaque          bool            // there was output besides text
+	calls           bool            // of tools
+	finished        int             // choices
 }
 
 func (g *generation) label() string {
@@ -105,7 +112,7 @@ func (g *generation) Accepted(a contract.Accepted) {
 		return
 	}
 	if p.offer != nil {
-		u.env.Events.Emit(event.RequestPlaced{ID: r.ID, Model: a.Model, PromptTokens: cmp.Or(a.PromptTokens, p.call.Tokens), Choices: max(len(r.Prompts), 1) * r.N,
+		u.env.Events.Emit(event.RequestPlaced{ID: r.ID, Model: a.Model, PromptTokens: cmp.Or(a.PromptTokens, p.call.Tokens), Choices: g.choices(),
 			Decode: a.Node, Forwarded: true, Prefill: a.Prefill, Reason: a.Reason, Scores: p.scores})
 	}
 	g.accepted = true
@@ -114,6 +121,7 @@ func (g *generation) Accepted(a contract.Accepted) {
 
 func (g *generation) Delta(choice int, d contract.Delta) error {
 	g.pieces++
+	g.calls = g.calls || len(d.ToolCalls) > 0
 	if g.opaque = g.opaque || d.Reasoning != "" || len(d.ToolCalls) > 0; choice == 0 {
 		g.text.WriteString(d.Content)
 	}
@@ -121,6 +129,7 @@ func (g *generation) Delta(choice int, d contract.Delta) error {
 }
 
 func (g *generation) Finish(choice int, f contract.Finish) error {
+	g.finished++
 	g.opaque, f.Usage = true, g.whole(f.Usage)
 	if g.returnsContext {
 		if err := g.out.Delta(choice, contract.Delta{Tokens: encodeHistory(g.request, g.text.String())}); err != nil {
@@ -137,6 +146,26 @@ func (g *generation) whole(u contract.Usage) contract.Usage {
 	return u
 }
 
+func (g *generation) choices() int { return max(len(g.request.Prompts), 1) * g.request.N }
+
+// complete reports whether the client has all output, so that a failure now costs only the server's
+// statistics. A piece has at least one token, unless it is part of a tool call.
+func (g *generation) complete() bool {
+	if g.finished > 0 {
+		return g.finished == g.choices()
+	}
+	limit := g.request.MaxTokens
+	return g.choices() == 1 && !g.calls && limit > 0 && g.carried+g.pieces >= limit
+}
+
+// finishComplete ends a complete response in place of its server.
+func (g *generation) finishComplete(promptTokens int) error {
+	if g.finished > 0 {
+		return nil
+	}
+	return g.Finish(0, contract.Finish{Reason: "length", Usage: contract.Usage{PromptTokens: promptTokens, CompletionTokens: g.pieces}})
+}
+
 // resume prepares the next attempt, and reports whether there can be one. Only plain text of a
 // single choice can be continued.
 func (g *generation) resume(j *job) bool {
@@ -145,7 +174,7 @@ func (g *generation) resume(j *job) bool {
 		return true
 	}
 	constrained := r.Format.JSON || r.Format.Schema != nil || r.Format.Grammar != "" || r.ToolChoice.Mode == "required" || r.ToolChoice.Mode == "function"
-	if g.opaque || constrained || max(len(r.Prompts), 1)*r.N > 1 || r.MaxTokens > 0 && sent >= r.MaxTokens {
+	if g.opaque || constrained || g.choices() > 1 {
 		return false
 	}
 	if r.Messages == nil {
