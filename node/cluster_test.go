@@ -180,7 +180,7 @@ func TestLineForTheNextBox(t *testing.T) {
 	t.Parallel()
 	for _, secret := range []string{"", "the secret of the tests"} {
 		n := nodetest.Start(t, enginetest.Options{}, func(c *node.Config) { c.Secret = secret })
-		_, line, _ := strings.Cut(n.Welcome(), "next box ")
+		_, line, _ := strings.Cut(n.Welcome(), "next node ")
 		line, _, _ = strings.Cut(line, "\n")
 		if !strings.HasSuffix(line, " --join "+n.GossipAddr()) || secret != "" && strings.Contains(line, secret) {
 			t.Errorf("%q", line)

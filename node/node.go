@@ -246,7 +246,7 @@ func (n *Node) Welcome() string {
 		b.WriteString("  HTTPS       clients must trust the certificate that `tandem tls export` prints\n")
 	}
 	if line := n.admin.JoinLine(); line != "" {
-		fmt.Fprintf(&b, "  add a box   `tandem invite` prints a line that works once; or, with the lasting secret:\n  next box    %s\n", line)
+		fmt.Fprintf(&b, "  add a node  `tandem invite` prints a line that works once; or, with the lasting secret:\n  next node   %s\n", line)
 	}
 	return b.String() + n.keyring.Access.BannerLines() + runner.BannerLines(n.runner.HardwareWarnings)
 }

@@ -360,8 +360,13 @@ func (PlanMade) level() slog.Level     { return slog.LevelInfo }
 func (RoleDraining) level() slog.Level { return slog.LevelInfo }
 func (RoleTaken) level() slog.Level    { return slog.LevelInfo }
 func (SelfMeasured) level() slog.Level { return slog.LevelInfo }
-func (PullFinished) level() slog.Level { return slog.LevelInfo }
 func (Ready) level() slog.Level        { return slog.LevelInfo }
+func (e PullFinished) level() slog.Level {
+	if e.Error != "" {
+		return slog.LevelWarn
+	}
+	return slog.LevelInfo
+}
 
 func (PrefixMissed) kind() string             { return "prefix_missed" }
 func (PrefixMissed) level() slog.Level        { return slog.LevelDebug }
