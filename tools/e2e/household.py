@@ -134,6 +134,8 @@ def rag() -> str:
         assemble(nodes)
         await_models(nodes, [model_name(file) for file in files])
         vectors = embed(nodes[0], corpus)
+        for n in nodes:  # a node hashes its file on first use, which would count as waiting for batches
+            embed(n, corpus[:1])
         indexer = background.submit(index_until, over, nodes[-1], documents)
         waits, seconds, found, settled = list[int](), list[float](), 0, Counter[str]()
         try:
