@@ -252,7 +252,7 @@ describe('three nodes', { skip: fakeOnly.skip }, () => {
     assert.deepEqual(env.fake.state.aliases, [{ name: 'coder', models: ['other-1b'], wait_seconds: 20 }]);
     await aliases.getByRole('button', { name: 'Remove the alias coder' }).click();
     await dialog.getByRole('button', { name: 'Remove' }).click();
-    await aliases.getByText('An alias is a name for a model').waitFor();
+    await aliases.getByText('A stable name for a model').waitFor();
     page.faults.length = 0; // the browser has reported the refusal
     await page.clean();
   });

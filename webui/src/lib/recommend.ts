@@ -2,6 +2,7 @@
 
 import { signal } from '@preact/signals';
 import { getJSON } from './api';
+import { ResponseOrder } from './order';
 
 export interface Estimate {
   model: string;
@@ -18,8 +19,11 @@ export const offer = signal<Estimate | undefined>(undefined);
 /** A larger default model is not one that the node chose for lack of a better one. */
 export const starterBytes = 300e6;
 
+const reads = new ResponseOrder();
+
 /** readOffer never throws: a key that may not administer gets no offer. */
 export async function readOffer(defaultBytes: number): Promise<void> {
+  const current = reads.begin();
   const first = defaultBytes < starterBytes ? await getJSON<{ offer?: Estimate }>('/admin/recommend/offer', { background: true }).catch(() => null) : null;
-  offer.value = first?.offer;
+  if (current()) offer.value = first?.offer;
 }

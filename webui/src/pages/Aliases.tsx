@@ -2,6 +2,7 @@ import { useSignal } from '@preact/signals';
 import type { JSX } from 'preact';
 import { call, getJSON, toFailure } from '../lib/api';
 import { useFresh } from '../lib/fresh';
+import { ResponseOrder } from '../lib/order';
 import { announce } from '../ui/announce';
 import { confirm, Dialog } from '../ui/Dialog';
 
@@ -14,13 +15,17 @@ interface Alias {
   problem?: string;
 }
 
+const reads = new ResponseOrder();
+
 /** Aliases lists the names that stand for a model and its fallbacks, and edits them. */
 export function Aliases({ models, changed }: { models: string[]; changed: () => Promise<void> }): JSX.Element {
   const aliases = useSignal<Alias[]>([]);
   const editing = useSignal<Alias | null>(null);
   const failure = useSignal('');
   const read = async (signal?: AbortSignal): Promise<void> => {
-    aliases.value = (await getJSON<{ aliases: Alias[] | null }>('/admin/models/alias', { background: true, signal })).aliases ?? [];
+    const current = reads.begin();
+    const response = await getJSON<{ aliases: Alias[] | null }>('/admin/models/alias', { background: true, signal });
+    if (current()) aliases.value = response.aliases ?? [];
   };
   useFresh(read);
   const saved = async (what: string): Promise<void> => {
@@ -46,7 +51,7 @@ export function Aliases({ models, changed }: { models: string[]; changed: () => 
           New alias…
         </button>
       </div>
-      {aliases.value.length === 0 && <p class="hint">An alias is a name for a model and its fallbacks. Apps keep the name when you change the models.</p>}
+      {aliases.value.length === 0 && <p class="hint">A stable name for a model and its fallbacks.</p>}
       {aliases.value.map((alias) => (
         <div key={alias.name} class="on-node">
           <p class="wrap">
