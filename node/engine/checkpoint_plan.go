@@ -64,6 +64,7 @@ type checkpointPlan struct {
 	stored  int    // position of the latest whole-sequence state in a prefix cache
 	fork    int    // where the prompt leaves the longest cached one
 	failed  []int  // positions that could not be restored, in descending order
+	missed  bool   // a checkpoint did not arrive, and was not counted as failed
 	arrival *snapshot
 	arrived int // bytes of arrival, the state that is being restored
 }

@@ -140,6 +140,9 @@ func (e *Engine) checkpointLeader(s *Sequence, have int) (leader *Sequence, pos 
 			stops = r.checkpoints.wanted
 		}
 		shared := commonPrefix(r.tokens, s.tokens[:len(s.tokens)-1])
+		if s.checkpoints.missed && r.restoreTo <= shared && r.restoreTo > max(have, pos) { // r computes it if its restore fails too
+			leader, pos = r, r.restoreTo
+		}
 		for _, st := range stops {
 			if !st.local && st.pos <= shared && st.pos > max(have, pos, r.computed, r.restoreTo) {
 				leader, pos = r, st.pos
@@ -207,12 +210,16 @@ func (c *cache) importState(en *entry, snap *snapshot) error {
 }
 
 // restoreState completes the restore of a checkpoint. If that fails, s is placed again, and
-// the rows that did arrive serve an earlier checkpoint.
+// the rows that did arrive serve an earlier checkpoint. The first checkpoint that does not
+// arrive stays eligible: its peer may be lost, and another sequence may store it here.
 func (e *Engine) restoreState(s *Sequence) bool {
 	p, en := &s.checkpoints, s.entry
 	snap := p.arrival
 	p.arrival = nil
+	eligible := false
 	if s.computed < snap.pos || p.arrived == 0 || p.arrived < len(snap.stored()) {
+		eligible = !p.missed
+		p.missed = true
 		e.cache.keep(en)
 		s.entry, s.computed = nil, 0
 	} else if err := e.cache.importState(en, snap); err != nil {
@@ -225,7 +232,10 @@ func (e *Engine) restoreState(s *Sequence) bool {
 		return true
 	}
 	e.cache.spareStates = append(e.cache.spareStates, snap.state)
-	p.failed, s.restoreTo = append(p.failed, snap.pos), 0
+	if !eligible {
+		p.failed = append(p.failed, snap.pos)
+	}
+	s.restoreTo = 0
 	e.place(s)
 	return false
 }

@@ -218,6 +218,7 @@ func (e *Engine) beginTenure(s *Sequence) {
 		s.states, _ = blocks.(CheckpointStream)
 	}
 	s.checkpoints.failed, s.noRestore = nil, false
+	s.checkpoints.missed = false
 	blocks.Start(e.poke)
 }
 

@@ -46,6 +46,28 @@ func (e *Engine) place(s *Sequence) {
 	}
 }
 
+// shareInstead reports whether s, whose restore has ended short, gave up its rows for more rows
+// of another sequence. Otherwise every request that fetched a prefix from a lost peer would compute it.
+func (e *Engine) shareInstead(s *Sequence) bool {
+	source, n := e.resident(s)
+	leader, shared := e.findLeader(s)
+	if max(n, shared) < s.computed+followMin {
+		return false
+	}
+	s.blocks.Restored(s.restoreFrom) // the restore spared nothing
+	s.restoreTo = 0
+	e.giveUp(s)
+	if shared >= n+followMin {
+		s.leader = leader
+		s.shared = shared
+		return true
+	}
+	e.begin(s, source, n)
+	s.computed = len(s.entry.tokens)
+	e.reused(s)
+	return true
+}
+
 // reused takes note of the rows that s begins with.
 func (e *Engine) reused(s *Sequence) {
 	s.hadKept = 0 // fewer may have come

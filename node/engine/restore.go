@@ -132,6 +132,9 @@ func (e *Engine) endRestore(s *Sequence) {
 		e.dirty.Store(true) // another restore may have begun
 		return
 	}
+	if s.computed < s.restoreTo && e.shareInstead(s) {
+		return
+	}
 	elsewhere := s.blocks.Restored(s.computed)
 	s.restoreTo = 0
 	if restored := max(0, min(s.computed, s.prompt)-s.restoreFrom); !s.resumed { // its own rows are no cache hit

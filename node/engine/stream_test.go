@@ -60,6 +60,61 @@ func TestStreamedRestore(t *testing.T) {
 	}
 }
 
+// gated is a stream that delivers nothing before its gate opens.
+type gated struct {
+	*streamed
+	open *bool
+}
+
+func (b gated) Next(from, to int) ([]engine.Rows, bool) {
+	if !*b.open {
+		return nil, true
+	}
+	return b.streamed.Next(from, to)
+}
+
+// When the source of a common prefix is lost, one of the sequences that restored it computes the rest.
+func TestLostPrefixIsComputedOnce(t *testing.T) {
+	const breakAt = 80
+	o := enginetest.Options{Batch: 32}
+	system := prompt(200)
+	store := newShelf(16)
+	first, _ := start(t, o, engine.Config{Parallel: 1})
+	ask(t, first, engine.Request{Tokens: words(t, system), MaxTokens: 1, Blocks: store.open(words(t, system), "")})
+	for delay := range 8 { // turns until the later restores end; the first prefill takes four
+		e, _ := stepped(t, o, engine.Config{Parallel: 3})
+		var all []*engine.Sequence
+		var want []string
+		open := delay == 0
+		for i, user := range []string{"a", "b", "c"} {
+			r := engine.Request{Tokens: words(t, system+user), MaxTokens: 10}
+			want = append(want, alone(t, o, r))
+			blocks := &streamed{shelved: store.open(r.Tokens, ""), breakAt: breakAt}
+			r.Blocks = blocks
+			if i > 0 {
+				r.Blocks = gated{blocks, &open}
+			}
+			all = append(all, submit(t, e, r))
+		}
+		turns(t, e, delay)
+		open = true
+		e.Turn()
+		turns(t, e, -1)
+		for i, s := range all {
+			cached, restored := len(system), 0
+			if i == 0 {
+				cached, restored = breakAt, breakAt
+			}
+			if text, got := read(t, s), s.Result(); text != want[i] || got.CachedTokens != cached || got.RestoredTokens != restored {
+				t.Errorf("delay %d, request %d: %q, %+v; want %q, %d cached and %d restored", delay, i, text, got, want[i], cached, restored)
+			}
+		}
+		if got, want := e.Stats().Computed, int64(len(system)-breakAt+3); got != want {
+			t.Errorf("delay %d: %d tokens computed, want %d", delay, got, want)
+		}
+	}
+}
+
 func TestRestoreBesideOthersEndsInOneTurn(t *testing.T) {
 	for name, c := range map[string]struct {
 		blockTime   time.Duration

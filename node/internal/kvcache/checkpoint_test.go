@@ -311,6 +311,48 @@ func TestFailedCheckpointFallsBack(t *testing.T) {
 	}
 }
 
+func TestLostCheckpointIsComputedOnce(t *testing.T) {
+	for first := range 2 { // to lose its peer
+		bothLost := make(chan struct{})
+		h := newHybrid(t, enginetest.Options{StateBytes: 64, FailDecode: func(int, *engine.Batch) error { <-bothLost; return nil }}, 16<<20, 0)
+		var all []*engine.Sequence
+		var peers []stalledPeer
+		for i := range 2 {
+			prompt := slices.Concat(turn(1, 970), turn(2+i, 100))
+			peer := stalledPeer{asked: make(chan struct{}), lost: make(chan struct{}), closed: make(chan struct{})}
+			blocks := h.model.open("", prompt, h.tasks.Go)
+			blocks.Remote = peer
+			all = append(all, h.submit(h.engine, prompt, 5, blocks))
+			peers = append(peers, peer)
+			<-peer.asked
+		}
+		close(peers[first].lost)
+		<-peers[first].closed
+		close(peers[1-first].lost)
+		h.tasks.Wait()
+		close(bothLost)
+		for i, seq := range all {
+			h.read(seq)
+			if cached := seq.Result().CachedTokens; cached != i*960 {
+				t.Errorf("request %d lost its peer first; request %d: %d tokens cached, want %d", first, i, cached, i*960)
+			}
+		}
+	}
+}
+
+// stalledPeer is a lostPeer that makes its caller wait.
+type stalledPeer struct {
+	lostPeer
+	asked, lost, closed chan struct{}
+}
+
+func (p stalledPeer) Run(context.Context, *RestoreStream, []block.ID) {
+	close(p.asked)
+	<-p.lost
+}
+
+func (p stalledPeer) Close() { close(p.closed) }
+
 // lostPeer promises a checkpoint and delivers nothing.
 type lostPeer struct{ Remote }
 
