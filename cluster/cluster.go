@@ -70,7 +70,7 @@ type Config struct {
 	// Pace is the interval of probes, with which all others scale. A crash is seen within
 	// about seven of them, and ten at most unless the cluster rests.
 	Pace time.Duration
-	// Activity halves the rate of probes while the cluster rests; nil never does.
+	// Activity slows probes and housekeeping while the cluster rests; nil never does.
 	Activity *activity.Monitor
 	// WireMin and WireMax are the protocol versions that this node can speak.
 	WireMin, WireMax uint16
@@ -302,6 +302,7 @@ func (c *Cluster) gossip() error {
 	if err != nil {
 		return fmt.Errorf("cluster: start gossip: %w", err)
 	}
+	c.cfg.Activity.SetPhase() // of the rounds of gossip
 	c.lists.Store(list)
 	return nil
 }

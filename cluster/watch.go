@@ -25,7 +25,7 @@ const (
 // watchLoop does what comes up now and then: forgets the dead, goes over to a new secret
 // when all have it, settles conflicts, keeps the addresses.
 func (c *Cluster) watchLoop() {
-	tick := time.NewTicker(watchEach * c.cfg.Pace)
+	tick := c.cfg.Activity.NewTicker(watchEach * c.cfg.Pace)
 	defer tick.Stop()
 	settled := map[member.ID]time.Time{}
 	for {

@@ -51,13 +51,19 @@ type restingTransport struct {
 	replicates func(to raft.ServerID, term uint64) bool // this node still leads in that term, and lists that node
 }
 
-// park waits for the next multiple of period, and reports whether the cluster rested until then.
+// rests reports whether all nodes have had time to learn of the rest.
+func (t *restingTransport) rests(s activity.State) bool {
+	return s.Resting && time.Since(s.Since) >= restGrace*t.cfg.Heartbeat
+}
+
+// park waits for up to period, and reports whether the cluster rested until then. It wakes with a
+// round of gossip.
 func (t *restingTransport) park(period time.Duration) bool {
 	s := t.cfg.Activity.State()
-	if !s.Resting || time.Since(s.Since) < restGrace*t.cfg.Heartbeat {
+	if !t.rests(s) {
 		return false
 	}
-	timer := time.NewTimer(activity.UntilNext(period))
+	timer := time.NewTimer(t.cfg.Activity.UntilPhase(period))
 	defer timer.Stop()
 	select {
 	case <-timer.C:
@@ -122,8 +128,11 @@ func (p *restingPipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *ra
 	if p.last != nil && (!p.last.resp.Success || p.last.resp.Term > p.last.req.Term) {
 		return nil, errRefusedEntries
 	}
-	for p.last.repeatedBy(req) && p.transport.park(p.transport.cfg.Heartbeat/3) {
+	cfg := p.transport.cfg
+	resting := p.last.repeatedBy(req) && p.transport.rests(cfg.Activity.State())
+	for resting {
 		p.done <- p.last
+		resting = p.transport.park(cfg.Heartbeat / 2)
 	}
 	start := time.Now()
 	if err := p.transport.NetworkTransport.AppendEntries(p.id, p.to, req, resp); err != nil {

@@ -27,6 +27,7 @@ type Monitor struct {
 	suspended bool
 	resting   bool
 	since     time.Time
+	phase     time.Time // see SetPhase
 	changed   chan struct{}
 	tickers   map[*Ticker]struct{}
 }
@@ -34,7 +35,7 @@ type Monitor struct {
 // New returns the Monitor of a node that has just been busy.
 func New() *Monitor {
 	now := time.Now()
-	m := &Monitor{until: now.Add(Linger), since: now, changed: make(chan struct{}), tickers: map[*Ticker]struct{}{}}
+	m := &Monitor{until: now.Add(Linger), since: now, phase: now, changed: make(chan struct{}), tickers: map[*Ticker]struct{}{}}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.timer = time.AfterFunc(Linger, m.expire)
@@ -171,6 +172,24 @@ func (t *Ticker) Stop() {
 	defer t.monitor.mu.Unlock()
 	delete(t.monitor.tickers, t)
 	t.ticker.Stop()
+}
+
+// SetPhase says that a ticker has just started which cannot slow down at rest.
+func (m *Monitor) SetPhase() {
+	if m == nil {
+		return
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.phase = time.Now()
+}
+
+// UntilPhase is the time until a multiple of period has passed since SetPhase. A timer that is set to
+// it costs no wake-up of its own, if period is a multiple of that ticker's.
+func (m *Monitor) UntilPhase(period time.Duration) time.Duration {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return period - time.Since(m.phase)%period
 }
 
 // UntilNext is the time until the clock next shows a multiple of period. Timers that are set to it

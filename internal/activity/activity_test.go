@@ -77,6 +77,18 @@ func TestTickersSlowDownTogetherAndResume(t *testing.T) {
 	})
 }
 
+func TestTimersJoinThePhase(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		m := New()
+		pass(123 * time.Millisecond)
+		m.SetPhase()
+		pass(1100 * time.Millisecond)
+		if got := m.UntilPhase(500 * time.Millisecond); got != 400*time.Millisecond {
+			t.Errorf("%v until the next half second of the phase, want 400ms", got)
+		}
+	})
+}
+
 func TestNilMonitorNeverRests(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var m *Monitor
