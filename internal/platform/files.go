@@ -44,7 +44,7 @@ func ReadFile(name string) ([]byte, error) {
 func MkdirPrivate(dir string) error { return mkdirPrivate(dir) }
 
 // Rename is os.Rename. Windows refuses while a file is Busy, for example by a virus scanner,
-// so there it tries for up to 2 s.
+// so there it tries for up to 2 s. A directory replaces no file, on any system.
 func Rename(from, to string) error { return rename(from, to) }
 
 // Busy reports whether removing, renaming or replacing a file may have failed only because it is

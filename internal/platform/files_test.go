@@ -32,3 +32,16 @@ func TestLinkFollowsARenamedOpenFile(t *testing.T) {
 		t.Errorf("the link does not dangle, %v", err)
 	}
 }
+
+func TestRenamedDirectoryReplacesNoFile(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "file")
+	if err := os.WriteFile(file, []byte("content"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if err := Rename(t.TempDir(), file); err == nil {
+		t.Error("the rename was not refused")
+	}
+	if got, err := ReadFile(file); string(got) != "content" {
+		t.Errorf("the file has %q, %v", got, err)
+	}
+}

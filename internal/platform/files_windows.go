@@ -84,11 +84,19 @@ const errCrossDevice = windows.ERROR_NOT_SAME_DEVICE
 
 // On a directory, these two rights mean adding a file and adding a subdirectory.
 func mayCreateIn(dir string) error {
+	if info, err := os.Stat(dir); err == nil && !info.IsDir() {
+		return windows.ERROR_DIRECTORY
+	}
 	return inspect(dir, windows.FILE_WRITE_DATA|windows.FILE_APPEND_DATA, 0, func(windows.Handle) error { return nil })
 }
 
 // rename asks for POSIX semantics, which replace an open file atomically. Only NTFS is sure to have them.
 func rename(from, to string) error {
+	if source, err := os.Lstat(from); err == nil && source.IsDir() {
+		if target, err := os.Lstat(to); err == nil && !target.IsDir() { // Windows would delete the file
+			return &os.LinkError{Op: "rename", Old: from, New: to, Err: windows.ERROR_ALREADY_EXISTS}
+		}
+	}
 	var info struct { // FILE_RENAME_INFO
 		flags  uint32
 		root   windows.Handle

@@ -47,6 +47,7 @@ func (s *Store) sweep() {
 			_ = s.remove(filepath.Join(dir, name), temporary) // it schedules the next attempt
 		}
 	}
+	s.removeDanglingLinks() // on Windows, a hard link keeps the space of a shard that was in use
 }
 
 // removeOld deletes the store's files in a subdirectory that were not written for some time, except
