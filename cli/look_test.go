@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -92,6 +93,9 @@ func TestCommandsThatOnlyLookWriteNothing(t *testing.T) {
 			arguments, special := lookArguments[command]
 			if !special {
 				arguments = []string{"", "mine"}
+			}
+			if command == "service status" && runtime.GOOS == "windows" { // it has no user services
+				arguments = []string{""}
 			}
 			ran := false
 			for _, argument := range arguments {

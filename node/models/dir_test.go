@@ -265,8 +265,9 @@ func TestStoreWaitsForItsDisk(t *testing.T) {
 			if _, err := s.CopyHead(t.Context(), offer("new", other()), []PeerSource{honest(t, "peer", other())}); err != nil {
 				t.Errorf("a peer's model cannot be used: %v", err)
 			}
-			if !s.Unmounted(s.blobPath(sum(other()))) || s.FreeBytes() != 0 || log.count(cfg.Dir) != 1 {
-				t.Errorf("unmounted: %v, free: %d, log lines: %d", s.Unmounted(s.blobPath(sum(other()))), s.FreeBytes(), log.count(cfg.Dir))
+			logged := log.count(strings.ReplaceAll(cfg.Dir, `\`, `\\`)) // the log escapes backslashes
+			if !s.Unmounted(s.blobPath(sum(other()))) || s.FreeBytes() != 0 || logged != 1 {
+				t.Errorf("unmounted: %v, free: %d, log lines: %d", s.Unmounted(s.blobPath(sum(other()))), s.FreeBytes(), logged)
 			}
 			if after := tree(t, root); after != before {
 				t.Fatalf("before:\n%s\nafter:\n%s", before, after)

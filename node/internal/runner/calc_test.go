@@ -20,6 +20,9 @@ type noGPUs struct{ engine.Driver }
 func (noGPUs) Devices() []engine.Device { return nil }
 
 func TestCalcPlansAsANodeWithDefaultFlags(t *testing.T) {
+	system := overcommits
+	overcommits = func() bool { return true } // calc plans for machines that can have a pool
+	t.Cleanup(func() { overcommits = system })
 	full, windowed := gguftest.Llama(), gguftest.Gemma3()
 	for _, m := range []*gguftest.Model{&full, &windowed} {
 		m.Context, m.Layers, m.Embedding, m.Heads, m.KVHeads, m.HeadDim = 32768, 8, 32, 8, 8, 128
