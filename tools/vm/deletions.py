@@ -53,6 +53,9 @@ class Models:
 
     def check_served(self) -> None:
         assert self.is_listed()
+        self.check_answer()
+
+    def check_answer(self) -> None:
         answer = self.ask()
         assert answer.repeats(self.answer), (answer, self.answer)
 
@@ -114,7 +117,9 @@ def cut_command(models: Models, name: str) -> str:
 def make_backup(guest: Guest) -> dict[str, int]:
     """Archives the store, blobs first and manifests last. Returns the offsets at which to cut its extraction."""
     guest.run(f"systemctl stop tandem; cd {STORE}; find . -exec touch -d '30 days ago' {{}} +")  # a cleaner might spare new files
-    guest.run(f"cd {STORE}; tar -cf /root/backup.tar blobs $(ls -A | grep -vxE 'blobs|manifests') manifests; systemctl start tandem")
+    others = "$(ls -A | grep -vxE 'blobs|manifests')"
+    manifests = f"--no-recursion manifests manifests/{SUBJECT}* manifests/{BYSTANDER}*"
+    guest.run(f"cd {STORE}; tar -cf /root/backup.tar blobs {others} {manifests}; systemctl start tandem")
     listing = re.findall(r"^block (\d+): \S+ \S+ +(\d+) \S+ \S+ (\S+)$", guest.run("tar -tvRf /root/backup.tar"), re.MULTILINE)
     entries: list[tuple[str, int, int]] = [(name, int(block) * TAR_BLOCK, int(size)) for block, size, name in listing]
 
@@ -124,6 +129,7 @@ def make_backup(guest: Guest) -> dict[str, int]:
     return {
         "in the last blob": middle_of_last("blobs/"),
         "before the manifests": next(start for name, start, _ in entries if name == "manifests/"),
+        "in the subject's manifest": middle_of_last(f"manifests/{SUBJECT}"),
         "in the last manifest": middle_of_last("manifests/"),
     }
 
@@ -138,6 +144,7 @@ def cut_backup(models: Models) -> str:
     offsets = make_backup(guest)
     node.await_ready(guest)
     whole = stored_files(guest)
+    (manifest,) = (line for line in whole if f"./manifests/{SUBJECT}" in line)
     extract = f"setpriv --reuid tandem --regid tandem --clear-groups tar -x -b 1 -C {STORE}"
     for where, offset in offsets.items():
         guest.run(f"{COMMANDS['rm']}; systemctl stop tandem; rm -r {STORE}; install -d -o tandem -g tandem {STORE}")
@@ -151,6 +158,9 @@ def cut_backup(models: Models) -> str:
         # The node may repair its built-in model, so a file may also have become whole.
         now = stored_files(guest)
         lost = {line[64:] for line in copied - now} - {line[64:] for line in now & whole}
+        if manifest in copied:  # the node gives the model a version that is newer than its deletion
+            models.check_answer()
+            lost.discard(manifest[64:])
         assert not lost, (where, lost)
 
         guest.run(f"systemctl stop tandem; {extract} </root/backup.tar; systemctl start tandem")
