@@ -90,7 +90,8 @@ func (pl *Placer) preload(ctx context.Context, m reports.Target) error {
 	if planned.Woken {
 		saved += time.Duration(planned.WakeMs) * time.Millisecond
 	}
-	p.env.Go(func() { pl.recordOutcome(ahead, planned, began, saved) })
+	record := p.usage.ExpectPreload()
+	p.env.Go(func() { record(pl.awaitOutcome(ahead, planned, began, saved)) })
 	return nil
 }
 
@@ -106,8 +107,8 @@ func (pl *Placer) warm(ctx context.Context, spec engine.Spec) {
 	p.env.Log.Info("model preloaded", "model", spec.Name, "restored_tokens", tokens)
 }
 
-// recordOutcome waits until a preloaded model is used or unloaded, and adds that to the history.
-func (pl *Placer) recordOutcome(ahead *engine.Ahead, planned scheduler.Preload, began time.Time, saved time.Duration) {
+// awaitOutcome waits until a preloaded model is used or unloaded.
+func (pl *Placer) awaitOutcome(ahead *engine.Ahead, planned scheduler.Preload, began time.Time, saved time.Duration) usage.Preloads {
 	p, sleepAfter := pl.planner, pl.planner.env.Config.SleepAfter
 	poll := time.NewTicker(activity.RestPeriod)
 	defer poll.Stop()
@@ -135,5 +136,5 @@ func (pl *Placer) recordOutcome(ahead *engine.Ahead, planned scheduler.Preload, 
 	case wokenInVain:
 		outcome.AwakeSeconds = max(awake, sleepAfter).Seconds() // it stays awake for that long
 	}
-	p.usage.Preloaded(outcome)
+	return outcome
 }

@@ -86,6 +86,7 @@ func (s *Store) serveHistory(ctx context.Context, stream *xfer.Stream) error {
 // HandOver gives the peers a copy of this node's history, so that their totals stay whole while it
 // sleeps or is stopped. Reports name a node whose copy is missing, so a failure needs no handling.
 func (s *Store) HandOver(ctx context.Context) {
+	s.awaitPreloads(ctx)
 	s.settle(ctx)
 	ctx, cancel := context.WithTimeout(ctx, handOverTimeout)
 	defer cancel()

@@ -1,7 +1,9 @@
 package usage
 
 import (
+	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"tandem/internal/units"
@@ -27,9 +29,36 @@ func (p *Preloads) add(o Preloads) {
 	p.AwakeSeconds += o.AwakeSeconds
 }
 
-// Preloaded adds a preload on this node whose outcome is known.
-func (s *Store) Preloaded(p Preloads) {
-	s.add([]Row{{minuteOf(time.Now(), s.env.Config.Name), Totals{Preloads: p}}}, nil)
+// ExpectPreload announces a preload on this node. The caller must record its outcome once, at the
+// latest when the model is unloaded or the node stops: HandOver waits for it.
+func (s *Store) ExpectPreload() (record func(Preloads)) {
+	recorded := make(chan struct{})
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.mu.preloads = append(s.mu.preloads, recorded)
+	return func(p Preloads) {
+		s.add([]Row{{minuteOf(time.Now(), s.env.Config.Name), Totals{Preloads: p}}}, nil)
+		close(recorded)
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.mu.preloads = slices.DeleteFunc(s.mu.preloads, func(c chan struct{}) bool { return c == recorded })
+	}
+}
+
+// awaitPreloads waits for the outcomes that are still expected.
+func (s *Store) awaitPreloads(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, handOverTimeout)
+	defer cancel()
+	s.mu.Lock()
+	expected := slices.Clone(s.mu.preloads)
+	s.mu.Unlock()
+	for _, recorded := range expected {
+		select {
+		case <-recorded:
+		case <-ctx.Done():
+			return
+		}
+	}
 }
 
 func (p Preloads) inWords() string {

@@ -89,6 +89,8 @@ type Store struct {
 
 		nextReplay time.Time // for a report
 
+		preloads []chan struct{} // see ExpectPreload
+
 		visits                        habit.History
 		visitsUnsaved, visitsUnshared bool
 	}
