@@ -72,7 +72,7 @@ check: ## the inner loop: gofmt, vet, types for Windows and macOS, and the short
 	@tools/test/run.sh $@ vet typecheck check-go
 
 test: ## what CI runs; ends with the time of each stage and a list of what was skipped
-	@tools/test/run.sh $@ test-deps 'lint-scripts &' build 'test-simulation &' engine test-web test-race test-go 'lint &' 'test-virtual &' test-compat test-e2e
+	@tools/test/with-ccache.sh tools/test/run.sh $@ test-deps 'lint-scripts &' build 'test-simulation &' engine test-web test-race test-go 'lint &' 'test-virtual &' test-compat test-e2e
 
 RELEASES := $(shell awk '$$2 { print $$1 }' VERSIONS)
 # $(call stages,TARGET,VARIABLE,VALUES) is one stage for each value, so that a killed run loses little.
