@@ -117,8 +117,8 @@ part_clients() {
   script "a machine's gain, against a day without it" 1200 worth.py --model "$model" --other "$(tools/smollm2.sh build 360M)"
   script "the history of a day" 900 gains.py --model "$model" \
     --embedder "$(tools/smollm2.sh build sentence-transformers/all-MiniLM-L6-v2)"
-  unless=$([ -f "${MOONCAKE:-}" ] || echo "the trace is not in this repository; MOONCAKE names its file. "
-    [ -f build/aiperf/installed ] || echo "pip could not install aiperf") \
+  unless=$(if [ ! -f "${MOONCAKE:-}" ]; then echo "the trace is not in this repository; MOONCAKE names its file"
+    elif [ ! -f build/aiperf/installed ]; then echo "pip could not install aiperf"; fi) \
     in_namespaces "an alias under aiperf, with a paused node" 900 fallback.py --aiperf build/aiperf --trace "${MOONCAKE:-}" \
     --small "$model" --large "$(tools/smollm2.sh build 360M)"
   script "TTFT estimates" 400 estimates.py --model "$model" --requests 12 --words 100
