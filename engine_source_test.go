@@ -7,13 +7,17 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"tandem/internal/need"
 )
 
 func TestEngineIsFoundAfterSidMovesOn(t *testing.T) {
-	architecture, err := exec.Command("dpkg", "--print-architecture").Output()
+	architecture, err := exec.Command(need.Program(t, "dpkg"), "--print-architecture").Output()
 	if err != nil {
-		t.Skip("needs Debian's dpkg")
+		t.Fatal(err)
 	}
+	need.Program(t, "xz")
+	need.Program(t, "curl")
 	root := t.TempDir()
 	for suite, version := range map[string]string{"mirror/dists/sid": "0.9.0", "mirror/dists/testing": "0.8.0", "snapshot/dists/sid": "0.7.0"} {
 		index := filepath.Join(root, suite, "main", "binary-"+strings.TrimSpace(string(architecture)), "Packages")

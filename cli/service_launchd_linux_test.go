@@ -13,6 +13,8 @@ import (
 	"testing"
 
 	"github.com/spf13/cobra"
+
+	"tandem/internal/need"
 )
 
 func TestLaunchdAgent(t *testing.T) {
@@ -86,7 +88,7 @@ func TestLaunchdDaemon(t *testing.T) {
 	if l.check(nil) != nil || l.check(map[string][]string{"model": {"/Users/zoe/Downloads/m.gguf"}}) == nil {
 		t.Error("only a protected folder is to be refused")
 	}
-	read := exec.Command("python3", "-S", "-c", `import plistlib, sys; j = plistlib.loads(sys.stdin.buffer.read()); print(j["UserName"], j["EnvironmentVariables"]["HOME"], j["ProgramArguments"][-1])`)
+	read := exec.Command(need.Program(t, "python3"), "-S", "-c", `import plistlib, sys; j = plistlib.loads(sys.stdin.buffer.read()); print(j["UserName"], j["EnvironmentVariables"]["HOME"], j["ProgramArguments"][-1])`)
 	read.Stdin = strings.NewReader(l.text())
 	if out, err := read.CombinedOutput(); string(out) != "zoe /Users/zoe /etc/tandem/config.yaml\n" || l.target() != "system/local.tandem" {
 		t.Errorf("%v: %s", err, out)

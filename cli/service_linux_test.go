@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"tandem/internal/need"
 	"tandem/node"
 	"tandem/node/engine/enginetest"
 	"tandem/node/nodetest"
@@ -18,10 +19,7 @@ import (
 
 // The units that install writes are good in the eyes of systemd.
 func TestUnitsAreValid(t *testing.T) {
-	analyze, err := exec.LookPath("systemd-analyze")
-	if err != nil {
-		t.Skip("there is no systemd-analyze")
-	}
+	analyze := need.Program(t, "systemd-analyze")
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)

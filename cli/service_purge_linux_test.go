@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"tandem/internal/need"
 	"tandem/internal/ownfiles"
 	"tandem/internal/ownfiles/foreigntest"
 	"tandem/internal/platform"
@@ -83,6 +84,7 @@ func TestPurgeAndTakeoverKnowWhatReleasesHaveStored(t *testing.T) {
 	}
 	for _, archive := range archives {
 		root := t.TempDir()
+		need.Program(t, "xz")
 		if out, err := exec.Command("tar", "-xf", archive, "-C", root).CombinedOutput(); err != nil {
 			t.Fatalf("%v: %s", err, out)
 		}

@@ -8,6 +8,7 @@ import (
 	"syscall"
 	"testing"
 
+	"tandem/internal/need"
 	"tandem/internal/ownfiles/foreigntest"
 	"tandem/internal/platform"
 	"tandem/node/engine/enginetest"
@@ -26,7 +27,7 @@ func writeFiles(t *testing.T, dir string, modes map[string]os.FileMode) {
 func TestTakeoverLeavesTheUsersOwnFiles(t *testing.T) {
 	account, err := user.Lookup("nobody")
 	if err != nil || os.Geteuid() != 0 {
-		t.Skip("only root can give files to nobody")
+		need.Missing(t, "only root can give files to nobody")
 	}
 	owner, err := user.Current()
 	if err != nil {

@@ -3,6 +3,7 @@ package node_test
 import (
 	"testing"
 
+	"tandem/internal/need"
 	"tandem/node"
 	"tandem/node/engine/enginetest"
 	"tandem/node/models/builtin"
@@ -12,7 +13,7 @@ import (
 // The model in the program answers what it was made for, through the real engine
 // and all that is above it.
 func TestTheBuiltInModelKnowsTandem(t *testing.T) {
-	skipShort(t, "runs the real engine on many questions")
+	need.Long(t)
 	t.Parallel()
 	const wanted = 40
 	n := nodetest.Start(t, enginetest.Options{}, func(c *node.Config) {

@@ -27,7 +27,7 @@ func TestClusterWideContext(t *testing.T) {
 }
 
 func clusterWideContext(t *testing.T, failoverTimeout time.Duration) {
-	household.Run(t, func(t *testing.T, h *household.House) {
+	household.RunAlways(t, func(t *testing.T, h *household.House) {
 		o := enginetest.Options{Batch: 4096, MicroBatch: 4096, StepTime: 20 * time.Millisecond}
 		nodes := startMachines(h, tinySpec(h, o, "--ctx 512"), tinySpec(h, o, "--ctx 2048"))
 		small := nodes[0]

@@ -187,7 +187,7 @@ func TestPagesAreBounded(t *testing.T) {
 // TestAdministrationOfOtherNodes: a page drives any node by way of the one that serves
 // it.
 func TestAdministrationOfOtherNodes(t *testing.T) {
-	household.Run(t, func(t *testing.T, h *household.House) {
+	household.RunAlways(t, func(t *testing.T, h *household.House) {
 		nodes := h.StartCluster(2, tinySpec(h, enginetest.Options{}, ""))
 		one, two := nodes[0], nodes[1]
 		there := "/admin/nodes/" + two.ID()

@@ -218,7 +218,7 @@ func TestHistoryOfADay(t *testing.T) {
 func TestHistoryCreditsRemotePrefill(t *testing.T) {
 	waited := map[string]time.Duration{}
 	for _, disagg := range []string{"never", "always"} {
-		household.Run(t, func(t *testing.T, h *household.House) {
+		household.RunAlways(t, func(t *testing.T, h *household.House) {
 			flags := historyKeys + "--disagg " + disagg
 			desk := startNamed(h, "desk", tinySpec(h, enginetest.Options{StepTime: time.Millisecond, TokenTime: 4 * time.Millisecond}, flags+" --role decode"))
 			startNamed(h, "attic", tinySpec(h, enginetest.Options{StepTime: time.Millisecond, TokenTime: time.Millisecond}, flags+" --role prefill"))

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"tandem/internal/need"
 	"tandem/node"
 	"tandem/node/engine/enginetest"
 	"tandem/node/models/builtin"
@@ -21,10 +22,7 @@ import (
 
 // visionNode serves the model "eyes" with a projector on the stock engine.
 func visionNode(t *testing.T) *nodetest.Node {
-	engine := os.Getenv("TANDEM_TEST_ENGINE")
-	if engine == "" {
-		t.Skip("TANDEM_TEST_ENGINE is not set; run make engine")
-	}
+	engine := need.Engine(t)
 	dir := t.TempDir()
 	model := gguftest.Named("qwen35", 0)
 	model.Set("qwen35.context_length", uint32(65536))

@@ -36,7 +36,7 @@ func callWithKey(t *testing.T, n testNode, key, method, path, body string) int {
 // A key that is revoked at one node is refused by all, also by one that starts again
 // while there is nobody to agree with.
 func TestRevokedKeysAreRefusedEverywhere(t *testing.T) {
-	household.Run(t, func(t *testing.T, h *household.House) {
+	household.RunAlways(t, func(t *testing.T, h *household.House) {
 		nodes := h.StartCluster(2, tinySpec(h, enginetest.Options{}, appAndRootKeys))
 		models := func(n *household.Machine) int { return callWithKey(t, n, "secret-of-app", "GET", "/v1/models", "") }
 		for _, n := range nodes {

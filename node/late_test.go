@@ -81,7 +81,7 @@ func twoBusyNodes(t *testing.T, h *household.House, flags string) (nodes []*hous
 }
 
 func TestQueuedRequestTakesTheFirstFreeSlot(t *testing.T) {
-	household.Run(t, func(t *testing.T, h *household.House) {
+	household.RunAlways(t, func(t *testing.T, h *household.House) {
 		nodes, long := twoBusyNodes(t, h, "")
 		queued := sendChat(t, nodes[0], "batch", "tiny", "what now?", 5).wait(t)
 		if queued.node != "n2" || queued.ttft > 5*time.Second || !strings.Contains(queued.reason, "in the queue of n1") {

@@ -83,7 +83,7 @@ func (a aliasHouse) refused(path, body string, want int, words ...string) {
 }
 
 func TestAliasOnEveryAPI(t *testing.T) {
-	household.Run(t, func(t *testing.T, h *household.House) {
+	household.RunAlways(t, func(t *testing.T, h *household.House) {
 		a := startAliasHouse(t, h, household.Spec{}, household.Spec{}, 0)
 		const messages = `"messages":[{"role":"user","content":"hi"}]`
 		check := func(model, reason string) {

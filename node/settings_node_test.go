@@ -35,7 +35,7 @@ const frugal = " --self-bench off --kv-disk 0"
 // observe runs a scenario in virtual time.
 func observe(t *testing.T, run func(t *testing.T, h *household.House) facts) (seen facts) {
 	t.Helper()
-	household.Run(t, func(t *testing.T, h *household.House) { seen = run(t, h) })
+	household.RunAlways(t, func(t *testing.T, h *household.House) { seen = run(t, h) })
 	return seen
 }
 

@@ -29,6 +29,7 @@ import (
 
 	"tandem/cli"
 	"tandem/internal/household"
+	"tandem/internal/need"
 	"tandem/internal/platform/dynlib"
 	"tandem/node"
 	"tandem/node/engine/enginetest"
@@ -139,10 +140,7 @@ func certificateScenario(t *testing.T, c change) facts {
 
 // stockEngineScenario has the fake engine in place of the embedded one.
 func stockEngineScenario(t *testing.T, c change) facts {
-	dir := os.Getenv("TANDEM_TEST_ENGINE")
-	if dir == "" {
-		t.Skip("TANDEM_TEST_ENGINE is not set; run make engine")
-	}
+	dir := need.Engine(t)
 	const script = "the embedded engine"
 	n := nodetest.Start(t, says(script), withFlags(t, c.resolve("$ENGINE", dir).flags("--threads 1")))
 	reply := n.Chat("", nodetest.Conversation{}.Add("user", "Hello.").Body(nodetest.Model, `,"max_tokens":20`))

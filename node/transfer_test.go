@@ -139,7 +139,7 @@ func TestPromptsComputedElsewhereWithoutRoom(t *testing.T) {
 
 // TestKVFetched: what one node has computed, another one does not compute again.
 func TestKVFetched(t *testing.T) {
-	household.Run(t, func(t *testing.T, h *household.House) {
+	household.RunAlways(t, func(t *testing.T, h *household.House) {
 		p := prompted(1)
 		want := alone(t, startReference(h).Node, []string{p})
 		nodes := startMachines(h, tinySpec(h, slowPrefill, ""), tinySpec(h, slowPrefill, ""))

@@ -12,7 +12,7 @@ import (
 // A prompt that one node has cached hits the cache through the other node, right after both
 // have restarted and after the holder has unloaded the model.
 func TestPlacementFindsCacheOfIdleNodes(t *testing.T) {
-	household.Run(t, func(t *testing.T, h *household.House) {
+	household.RunAlways(t, func(t *testing.T, h *household.House) {
 		spec := tinySpec(h, enginetest.Options{TokenTime: 100 * time.Microsecond}, "")
 		turn := func(n *household.Machine, topic string, cached int) {
 			t.Helper()

@@ -33,7 +33,7 @@ func TestFaultsAreSeenAndHeal(t *testing.T) {
 		"freeze":    {func(m machine) { m.SetFrozen(true) }, func(m machine) { m.SetFrozen(false) }},
 		"cable":     {func(m machine) { m.SetUnplugged(true) }, func(m machine) { m.SetUnplugged(false) }},
 	}
-	household.Run(t, func(t *testing.T, h *household.House) {
+	household.RunAlways(t, func(t *testing.T, h *household.House) {
 		nodes := h.StartCluster(3, household.Spec{Flags: "--model " + h.Tiny})
 		body := hello.Body(nodetest.Model, `,"max_tokens":20`)
 		want, id := nodes[0].Chat("", body).Content, nodes[2].ID()
@@ -54,7 +54,7 @@ func TestFaultsAreSeenAndHeal(t *testing.T) {
 }
 
 func TestASleeperIsWokenForAModelThatItPulled(t *testing.T) {
-	household.Run(t, func(t *testing.T, h *household.House) {
+	household.RunAlways(t, func(t *testing.T, h *household.House) {
 		h.Publish("coder", gguftest.Qwen3().Bytes())
 		hub := h.Start(household.Spec{Name: "hub"})
 		desk := h.Start(household.Spec{Name: "desk", Flags: "--model coder --sleep-after 10m", GPU: 8 << 30})

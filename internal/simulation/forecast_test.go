@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tandem/internal/habit"
+	"tandem/internal/need"
 )
 
 // replay runs a routine against the real forecast and a model of the two machines, minute by minute.
@@ -64,6 +65,7 @@ var households = flag.Int("households", 21, "how many households TestForecastsOf
 // The two weeks begin on each weekday in turn, with an empty history. The bounds are for the sum over
 // all households; the log has the spread.
 func TestForecastsOfManyHouseholds(t *testing.T) {
+	need.Slow(t)
 	for _, c := range []struct {
 		name               string
 		routine            routine

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"tandem/internal/household"
+	"tandem/internal/need"
 	"tandem/internal/platform"
 )
 
@@ -43,9 +44,7 @@ func judge(t *testing.T, r Result) {
 }
 
 func TestSeeds(t *testing.T) {
-	if testing.Short() {
-		t.Skip("simulates seven hours")
-	}
+	need.Slow(t)
 	if *episodes < 1 {
 		t.Fatalf("-episodes is %d, want at least 1", *episodes)
 	}
@@ -129,9 +128,7 @@ func saveIfFailed(t *testing.T, s Scenario, seed uint64) {
 
 // TestSaved runs the schedules in testdata.
 func TestSaved(t *testing.T) {
-	if testing.Short() {
-		t.Skip("simulates whole households")
-	}
+	need.Slow(t)
 	paths, err := filepath.Glob("testdata/*.json")
 	if err != nil || len(paths) == 0 {
 		t.Fatalf("no saved schedules: %v", err)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"tandem/internal/bubble"
+	"tandem/internal/need"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
 )
@@ -193,6 +194,8 @@ func TestStressInFlight(t *testing.T) {
 	seeds := uint64(32)
 	if testing.Short() {
 		seeds = 4
+	} else {
+		need.Slow(t)
 	}
 	for seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

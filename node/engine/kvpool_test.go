@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"tandem/internal/bubble"
+	"tandem/internal/need"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
 )
@@ -223,6 +224,8 @@ func TestRandomPool(t *testing.T) {
 	seeds, pauses := uint64(150), 0
 	if testing.Short() {
 		seeds = 20
+	} else {
+		need.Slow(t)
 	}
 	for seed := range seeds {
 		bubble.Test(t, func(t *testing.T) { pauses += randomPool(t, seed) })

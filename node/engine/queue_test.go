@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"tandem/internal/bubble"
+	"tandem/internal/need"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
 )
@@ -140,6 +141,8 @@ func TestRandomYielding(t *testing.T) {
 	seeds, yields := uint64(100), 0
 	if testing.Short() {
 		seeds = 20
+	} else {
+		need.Slow(t)
 	}
 	for seed := range seeds {
 		bubble.Test(t, func(t *testing.T) { yields += randomYielding(t, seed) })

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tandem/internal/bubble"
+	"tandem/internal/need"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
 )
@@ -73,6 +74,7 @@ func (c *counter) ImportState(id engine.SeqID, tokens int, state []byte) error {
 }
 
 func TestDraftLengthFollowsBenefit(t *testing.T) {
+	need.Slow(t)
 	const gpu, cpu, linear = 100 * time.Microsecond, 4 * time.Millisecond, 100 * time.Millisecond
 	for _, c := range []struct {
 		name           string

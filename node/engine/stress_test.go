@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"tandem/internal/need"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
 )
@@ -153,6 +154,8 @@ func TestStress(t *testing.T) {
 	runs := 40
 	if testing.Short() {
 		runs = 5
+	} else {
+		need.Slow(t)
 	}
 	seed := *stressSeed
 	if seed == 0 {

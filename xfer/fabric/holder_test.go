@@ -19,6 +19,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"tandem/internal/need"
 )
 
 // Environment of the tests. FABRIC_TEST_LIBRARY names another libfabric to test, and
@@ -228,7 +230,7 @@ func testProviders(t testing.TB) []string {
 	t.Helper()
 	infos, err := Providers()
 	if errors.Is(err, ErrNoLibrary) {
-		t.Skipf("libfabric is not on this machine: %v", err)
+		need.Missing(t, "libfabric is not on this machine: "+err.Error())
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -243,7 +245,7 @@ func testProviders(t testing.TB) []string {
 		}
 	}
 	if len(names) == 0 {
-		t.Skipf("libfabric has no provider in software: %v", infos)
+		need.Missing(t, fmt.Sprint("libfabric has no provider in software: ", infos))
 	}
 	return names
 }

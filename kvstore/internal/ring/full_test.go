@@ -19,6 +19,7 @@ import (
 	"github.com/dgraph-io/badger/v4"
 	"golang.org/x/sys/unix"
 
+	"tandem/internal/need"
 	"tandem/kvstore/block"
 )
 
@@ -27,7 +28,7 @@ func smallDisk(t *testing.T, megabytes string) string {
 	t.Helper()
 	dir := t.TempDir()
 	if err := syscall.Mount("tmpfs", dir, "tmpfs", 0, "size="+megabytes+"m"); err != nil {
-		t.Skipf("mounting a tmpfs needs root: %v", err)
+		need.Missing(t, "mounting a tmpfs needs root: "+err.Error())
 	}
 	t.Cleanup(func() {
 		if err := syscall.Unmount(dir, 0); err != nil {

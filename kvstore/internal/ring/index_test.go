@@ -9,6 +9,7 @@ import (
 	"testing"
 	"unique"
 
+	"tandem/internal/need"
 	"tandem/kvstore/block"
 )
 
@@ -191,8 +192,8 @@ func TestIndexOfLargeGenerations(t *testing.T) {
 
 // Without Badger's compactors, deleted entries must still be dropped.
 func TestIndexCompactsAfterWrites(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
-	longRun(t)
 	x, blocks := testIndexDB(t), make([]diskBlock, compactEvery/2)
 	meta := diskMetaOf(newRingMaker(1, 2).chain(1, 1)[0].Header)
 	for i := range blocks {

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"tandem/internal/need"
 	"tandem/node/engine"
 )
 
@@ -13,6 +14,7 @@ const question = "<|im_start|>user\nWhat is the capital of France?<|im_end|>\n<|
 
 // TestRealModel needs a model that has learned something; see real.
 func TestRealModel(t *testing.T) {
+	need.Long(t)
 	m := real(t, Options{Context: 1024, Sequences: 2, Threads: 1})
 	prompt := tokenize(t, m, question)
 	t.Run("answer", func(t *testing.T) {

@@ -3,13 +3,12 @@ package llama
 import (
 	"testing"
 
+	"tandem/internal/need"
 	"tandem/node/engine/stagetest"
 )
 
 func TestStages(t *testing.T) {
-	if testing.Short() {
-		t.Skip("generates many deep models")
-	}
+	need.Long(t)
 	stagetest.Run(t, Driver(), "qwen35", "qwen35moe", "gemma4")
 }
 func TestGroups(t *testing.T) {

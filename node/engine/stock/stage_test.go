@@ -3,15 +3,14 @@ package stock
 import (
 	"testing"
 
+	"tandem/internal/need"
 	"tandem/node/engine"
 	"tandem/node/engine/llama"
 	"tandem/node/engine/stagetest"
 )
 
 func TestStages(t *testing.T) {
-	if testing.Short() {
-		t.Skip("generates many deep models")
-	}
+	need.Long(t)
 	stagetest.Run(t, openDriver(t))
 }
 func TestGroups(t *testing.T) {

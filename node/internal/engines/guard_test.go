@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"tandem/internal/bubble"
+	"tandem/internal/need"
 	"tandem/node/engine"
 	"tandem/node/engine/install"
 	"tandem/node/internal/config"
@@ -261,10 +262,7 @@ func TestIntegratedGPUMustBeatTheCPU(t *testing.T) {
 }
 
 func TestRealEnginePassesTheSelfTest(t *testing.T) {
-	dir := os.Getenv("TANDEM_TEST_ENGINE")
-	if dir == "" {
-		t.Skip("TANDEM_TEST_ENGINE is not set; run make engine")
-	}
+	dir := need.Engine(t)
 	results, err := SelfTest(t.Context(), dir, nil)
 	if err != nil || len(results) == 0 {
 		t.Fatal(err)

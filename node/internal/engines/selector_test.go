@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"tandem/internal/bubble"
+	"tandem/internal/need"
 	"tandem/node/engine"
 	"tandem/node/engine/install"
 	"tandem/node/internal/config"
@@ -96,10 +97,7 @@ func TestEmbeddedMetalFailureNamesTheRemedy(t *testing.T) {
 }
 
 func TestRealEngine(t *testing.T) {
-	dir := os.Getenv("TANDEM_TEST_ENGINE")
-	if dir == "" {
-		t.Skip("TANDEM_TEST_ENGINE is not set; run make engine")
-	}
+	dir := need.Engine(t)
 	s := New(config.Config{Engine: dir}, nil, nil)
 	if e, err := s.For(gguf.Summary{Architecture: "qwen35", NeedsEngine: "x"}, false); err != nil || len(e.Devices()) == 0 {
 		t.Errorf("qwen35: %v", err)
@@ -110,10 +108,7 @@ func TestRealEngine(t *testing.T) {
 }
 
 func TestTensorTypesComeFromTheEngine(t *testing.T) {
-	dir := os.Getenv("TANDEM_TEST_ENGINE")
-	if dir == "" {
-		t.Skip("TANDEM_TEST_ENGINE is not set; run make engine")
-	}
+	dir := need.Engine(t)
 	s, model := New(config.Config{Engine: dir}, nil, nil), gguf.Summary{Architecture: "llama", NeedsEngine: "x", NewestType: gguf.Q2_0}
 	if _, err := s.For(model, false); err != nil {
 		t.Errorf("its last type: %v", err)

@@ -9,14 +9,13 @@ import (
 	"strings"
 	"testing"
 
+	"tandem/internal/need"
 	"tandem/node/engine/install"
 )
 
 // The shell line runs stand-ins for the program, which print how they were called.
 func TestShellLine(t *testing.T) {
-	if _, err := exec.LookPath("curl"); err != nil {
-		t.Skip("curl is not installed")
-	}
+	need.Program(t, "curl")
 	const standIn = "#!/bin/sh\necho \"ran $* token=$TANDEM_INVITATION\"\n[ $1 != join ] || cp \"$0\" \"$4\"\n"
 	h := newTestHost(t, "linux/"+runtime.GOARCH)
 	h.put("program", []byte(standIn))

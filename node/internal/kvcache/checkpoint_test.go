@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"tandem/internal/need"
 	"tandem/kvstore"
 	"tandem/kvstore/block"
 	"tandem/node/engine"
@@ -384,6 +385,7 @@ func TestCheckpointsArePinnedAndExported(t *testing.T) {
 
 // Responses never change, whatever is resident, evicted, cancelled or fails to import.
 func TestRandomConversations(t *testing.T) {
+	need.Slow(t)
 	for seed := range 10 {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			pool := 3000 * (seed / 6) // of one context

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"testing"
 
+	"tandem/internal/need"
 	"tandem/kvstore/block"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
@@ -79,6 +80,7 @@ func (b *ringBackend) KeepFullAttention(src, dst engine.SeqID, n int) error {
 
 // Responses never change, whichever refills are cancelled, fail or lose their blocks.
 func TestRandomConversationsWithCompactWindow(t *testing.T) {
+	need.Slow(t)
 	for seed := range 8 {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			h := newHybrid(t, enginetest.Options{}, 256<<10<<(seed%2*4), 0)

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"testing"
 
+	"tandem/internal/need"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
 )
@@ -71,6 +72,7 @@ func TestWholeStateAboveTheLimitIsNotStored(t *testing.T) {
 }
 
 func TestRandomConversationsWithWholeStates(t *testing.T) {
+	need.Slow(t)
 	for seed := range 6 {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			o := enginetest.Options{Context: 3000, KVPool: 3000 * (seed / 3), Unified: seed == 5, Recurrent: seed%2 == 1 && seed < 5}

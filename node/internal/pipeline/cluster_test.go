@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"tandem/internal/need"
 	"tandem/node"
 	"tandem/node/engine/enginetest"
 	"tandem/node/models/builtin"
@@ -212,10 +213,7 @@ func TestStagesRestoreTheirOwnKV(t *testing.T) {
 
 func TestHybridStagesRestoreCheckpoints(t *testing.T) {
 	slow(t)
-	dir := os.Getenv("TANDEM_TEST_ENGINE")
-	if dir == "" {
-		t.Skip("TANDEM_TEST_ENGINE is not set; `make engine` prepares a stock llama.cpp")
-	}
+	dir := need.Engine(t)
 	model := gguftest.Files(gguftest.Named("qwen35", 8))[0]
 	stock := func(c *node.Config) { c.Engine = dir }
 	head := cluster(t, model, 2, 2, stock)[0]

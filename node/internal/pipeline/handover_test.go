@@ -56,7 +56,7 @@ func TestAnArchitectureWithoutGroupsIsAPipeline(t *testing.T) {
 
 // Draining the head moves it while requests arrive at all nodes, whose views differ for a moment.
 func TestRequestsFollowTheHead(t *testing.T) {
-	household.Run(t, func(t *testing.T, h house) {
+	household.RunAlways(t, func(t *testing.T, h house) {
 		path := h.WriteModel("big", llama())
 		nodes := machines(h, llama(), 3, "--stages 2", func(s *spec) {
 			if s.Name != "n0" {

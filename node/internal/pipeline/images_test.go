@@ -15,6 +15,7 @@ import (
 	"strings"
 	"testing"
 
+	"tandem/internal/need"
 	"tandem/node"
 	"tandem/node/models/gguf"
 	"tandem/node/models/gguf/gguftest"
@@ -83,6 +84,7 @@ func (a imageAnswer) distance(b imageAnswer, tokens int) (worst float64) {
 }
 
 func TestSplitModelSeesImages(t *testing.T) {
+	need.Long(t)
 	for _, c := range []struct {
 		arch, mode string // of the projector, and --stage-mode
 		model      []byte

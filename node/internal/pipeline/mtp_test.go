@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"tandem/internal/need"
 	"tandem/node"
 	"tandem/node/internal/runner"
 	"tandem/node/models/gguf/gguftest"
@@ -15,10 +16,7 @@ import (
 
 func stockEngine(t *testing.T) func(*node.Config) {
 	slow(t)
-	dir := os.Getenv("TANDEM_TEST_ENGINE")
-	if dir == "" {
-		t.Skip("TANDEM_TEST_ENGINE is not set; `make engine` prepares a stock llama.cpp")
-	}
+	dir := need.Engine(t)
 	return func(c *node.Config) { c.Engine, c.Context, c.Parallel = dir, 512, 2 }
 }
 

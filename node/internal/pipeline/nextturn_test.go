@@ -3,9 +3,9 @@ package pipeline_test
 import (
 	"fmt"
 	"math"
-	"os"
 	"testing"
 
+	"tandem/internal/need"
 	"tandem/node"
 	"tandem/node/models/gguf"
 	"tandem/node/models/gguf/gguftest"
@@ -51,11 +51,8 @@ func TestNextTurnOnAPipeline(t *testing.T) {
 }
 
 func TestNextTurnOnTheStockEngine(t *testing.T) {
-	slow(t)
-	dir := os.Getenv("TANDEM_TEST_ENGINE")
-	if dir == "" {
-		t.Skip("TANDEM_TEST_ENGINE is not set; `make engine` prepares a stock llama.cpp")
-	}
+	need.Long(t)
+	dir := need.Engine(t)
 	for _, c := range []struct {
 		family string
 		stages int

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"tandem/internal/household"
+	"tandem/internal/need"
 	"tandem/node"
 )
 
@@ -95,7 +96,7 @@ func TestAStreamSurvivesAKilledMember(t *testing.T) {
 
 // The real engines that remain have been interrupted in a step, and the next plan takes them over.
 func TestRealStagesOutliveTheirPipeline(t *testing.T) {
-	slow(t)
+	need.Long(t)
 	for _, c := range []struct {
 		mode, arch string
 		stock      bool

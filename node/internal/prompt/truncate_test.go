@@ -9,6 +9,7 @@ import (
 	"testing"
 	"unicode/utf8"
 
+	"tandem/internal/need"
 	"tandem/node/api"
 	"tandem/node/chat"
 	"tandem/node/engine"
@@ -49,6 +50,7 @@ func truncating(t *testing.T, vocab engine.Vocab, limit int) func(api.Request) (
 }
 
 func TestTruncationKeepsThePrefixStable(t *testing.T) {
+	need.Slow(t)
 	for seed := range uint64(4) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		limit, agent := 6000+random.IntN(6000), seed%2 == 1

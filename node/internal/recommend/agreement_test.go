@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"tandem/cluster/member"
+	"tandem/internal/need"
 	"tandem/node/calc"
 	"tandem/node/engine"
 	"tandem/node/internal/pipeline"
@@ -125,6 +126,7 @@ func (c *cluster) pin(m scheduler.StageModel) string {
 
 // The machines have no GPUs, which calc does not model; TestRandomClusters has some.
 func TestCalcRecommendAndPlannerAgree(t *testing.T) {
+	need.Slow(t)
 	var all []model
 	for _, m := range catalog() {
 		if m.projectorBytes = 0; !m.header.IsEmbedding {

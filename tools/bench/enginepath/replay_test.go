@@ -187,7 +187,7 @@ func ask(entry *household.Machine, prompt string, tokens int) (a answer, _ error
 
 func (p plan) replay(t *testing.T) []answer {
 	answers := make([]answer, len(p.Requests))
-	household.Run(t, func(t *testing.T, h *household.House) {
+	household.RunAlways(t, func(t *testing.T, h *household.House) {
 		entry := p.start(t, h)
 		began := time.Now()
 		var asking sync.WaitGroup

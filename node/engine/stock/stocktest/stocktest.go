@@ -8,6 +8,7 @@ import (
 	"syscall"
 	"testing"
 
+	"tandem/internal/need"
 	"tandem/node/engine/install"
 )
 
@@ -47,10 +48,7 @@ func restart(dir, pid string) error {
 // Locate finds the engine, and skips the test if none is named.
 func Locate(t testing.TB) install.Location {
 	t.Helper()
-	dir := os.Getenv(engineVariable)
-	if dir == "" {
-		t.Skipf("no stock engine; run `make engine` and set %s to the absolute path of build/engine", engineVariable)
-	}
+	dir := need.Engine(t)
 	location, err := install.Locate(dir)
 	if err != nil {
 		t.Fatal(err)
