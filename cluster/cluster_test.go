@@ -19,6 +19,7 @@ import (
 	"tandem/cluster/member"
 	"tandem/internal/bubble"
 	"tandem/internal/platform"
+	"tandem/internal/sockets"
 	"tandem/internal/sockets/memnet"
 )
 
@@ -117,11 +118,33 @@ func testConfig(n int, opts ...options) Config {
 		Self: member.Member{ID: testID(n), Name: fmt.Sprintf("n%d", n), Version: "test", Role: member.Hybrid, Peer: []string{":9496"}, Started: time.Now()},
 		Bind: fmt.Sprintf("127.0.0.%d:0", n), Pace: testPace,
 	}
+	if virtualHosts != nil {
+		cfg.Network = virtualHosts[n].NewProcess()
+	}
 	withSecret(secretA)(&cfg)
 	for _, o := range opts {
 		o(&cfg)
 	}
 	return cfg
+}
+
+// virtualHosts are 127.0.0.1 to 127.0.0.9, by their last byte, while a test runs in virtual time.
+var virtualHosts map[int]*memnet.Host
+
+// virtual runs a test in virtual time, with its nodes on an in-memory network. A test needs it if a
+// late probe would fail it. Those that only wait for conditions use real sockets.
+func virtual(t *testing.T, test func(*testing.T)) {
+	t.Setenv("TMPDIR", os.TempDir()) // panics in a parallel test, which would share virtualHosts
+	defer func() { virtualHosts = nil }()
+	bubble.Test(t, func(t *testing.T) {
+		t.Cleanup(func() { time.Sleep(patience) }) // memberlist's goroutines end by timeouts
+		var lan memnet.Network
+		virtualHosts = map[int]*memnet.Host{}
+		for n := 1; n <= 9; n++ {
+			virtualHosts[n] = lan.AddHost(netip.AddrFrom4([4]byte{127, 0, 0, byte(n)}), memnet.Link{})
+		}
+		test(t)
+	})
 }
 
 // run starts a node and closes it when the test ends.
@@ -284,37 +307,41 @@ func TestUpdatesReachOthers(t *testing.T) {
 }
 
 func TestLeavingIsSeenAtOnceAndNotAsFailure(t *testing.T) {
-	n1 := run(t, 1)
-	n2 := run(t, 2, joining(n1))
-	n3 := run(t, 3, joining(n1))
-	all(t, 3, n1, n2, n3)
-	n3.leave()
-	if s1, s2 := n1.state(testID(3)), n2.state(testID(3)); s1 != member.Left || s2 != member.Left {
-		t.Errorf("after Leave n1 sees %q, n2 %q", s1, s2)
-	}
-	// It may come back at once, as the same node.
-	n3 = run(t, 3, joining(n1))
-	all(t, 3, n1, n2, n3)
-	if states := n1.told(testID(3)); slices.Contains(states, member.Failed) {
-		t.Errorf("n1 was told %v", states)
-	}
+	virtual(t, func(t *testing.T) {
+		n1 := run(t, 1)
+		n2 := run(t, 2, joining(n1))
+		n3 := run(t, 3, joining(n1))
+		all(t, 3, n1, n2, n3)
+		n3.leave()
+		if s1, s2 := n1.state(testID(3)), n2.state(testID(3)); s1 != member.Left || s2 != member.Left {
+			t.Errorf("after Leave n1 sees %q, n2 %q", s1, s2)
+		}
+		// It may come back at once, as the same node.
+		n3 = run(t, 3, joining(n1))
+		all(t, 3, n1, n2, n3)
+		if states := n1.told(testID(3)); slices.Contains(states, member.Failed) {
+			t.Errorf("n1 was told %v", states)
+		}
+	})
 }
 
 func TestLeavingTogetherIsQuick(t *testing.T) {
-	n1 := run(t, 1)
-	n2 := run(t, 2, joining(n1))
-	all(t, 2, n1, n2)
-	var wg sync.WaitGroup
-	for _, n := range []*node{n1, n2} {
-		wg.Go(func() {
-			ctx, cancel := context.WithTimeout(t.Context(), leaveWithin)
-			defer cancel()
-			if n.Leave(ctx); ctx.Err() != nil {
-				t.Error("only the deadline ended Leave")
-			}
-		})
-	}
-	wg.Wait()
+	virtual(t, func(t *testing.T) {
+		n1 := run(t, 1)
+		n2 := run(t, 2, joining(n1))
+		all(t, 2, n1, n2)
+		var wg sync.WaitGroup
+		for _, n := range []*node{n1, n2} {
+			wg.Go(func() {
+				ctx, cancel := context.WithTimeout(t.Context(), leaveWithin)
+				defer cancel()
+				if n.Leave(ctx); ctx.Err() != nil {
+					t.Error("only the deadline ended Leave")
+				}
+			})
+		}
+		wg.Wait()
+	})
 }
 
 // A crash is seen within ten paces: five seconds of the default.
@@ -331,19 +358,20 @@ func TestCrashIsSeen(t *testing.T) {
 }
 
 func TestDeadNodesAreForgotten(t *testing.T) {
-	t.Parallel()
-	n1 := run(t, 1, func(c *Config) { c.DeadAfter = 2 * time.Second })
-	n2 := run(t, 2, joining(n1))
-	all(t, 2, n1, n2)
-	n2.kill()
-	until(t, "n1 forgets n2 and tells that", func() bool {
-		states := n1.told(testID(2))
-		n := len(states)
-		return n1.state(testID(2)) == "" && n >= 3 && states[n-2] == member.Failed && states[n-1] == member.Failed
+	virtual(t, func(t *testing.T) {
+		n1 := run(t, 1, func(c *Config) { c.DeadAfter = 2 * time.Second })
+		n2 := run(t, 2, joining(n1))
+		all(t, 2, n1, n2)
+		n2.kill()
+		until(t, "n1 forgets n2 and tells that", func() bool {
+			states := n1.told(testID(2))
+			n := len(states)
+			return n1.state(testID(2)) == "" && n >= 3 && states[n-2] == member.Failed && states[n-1] == member.Failed
+		})
+		if n := len(n1.Members()); n != 1 {
+			t.Errorf("n1 knows %v", n1.Members())
+		}
 	})
-	if n := len(n1.Members()); n != 1 {
-		t.Errorf("n1 knows %v", n1.Members())
-	}
 }
 
 func TestRestartsKeepTheIdentity(t *testing.T) {
@@ -451,7 +479,7 @@ func (c *cuts) of(n int) options {
 					<-ctx.Done() // as a firewall that drops
 					return nil, ctx.Err()
 				}
-				return d.DialContext(ctx, "tcp", to)
+				return sockets.OrSystem(cfg.Network).DialTCP(ctx, d, to)
 			},
 		}
 	}
@@ -514,43 +542,42 @@ func blockedUDP(t *testing.T) {
 
 // Two nodes that reach each other only through a third one stay members, and say so.
 func TestCutBetweenTwo(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for real timeouts")
-	}
-	t.Parallel()
-	var c cuts
-	n1 := run(t, 1, c.of(1))
-	n2 := run(t, 2, c.of(2), joining(n1))
-	n3 := run(t, 3, c.of(3), joining(n1))
-	all(t, 3, n1, n2, n3)
-	third := netip.MustParseAddr("127.0.0.3")
-	c.set(func(_ string, from, to netip.Addr) bool { return from != third && to != third && from != to })
-	t.Log(n1.says("n2", "responds to other nodes but not to this one"))
-	n2.says("n1", "responds to other nodes but not to this one")
-	if n1.alive()+n2.alive()+n3.alive() != 9 || len(n3.Problems()) != 0 {
-		t.Errorf("n1 sees %d, n2 %d, n3 %d and says %q", n1.alive(), n2.alive(), n3.alive(), n3.Problems())
-	}
-	c.set(nil)
-	until(t, "nothing is wrong any more", func() bool { return len(n1.Problems())+len(n2.Problems()) == 0 })
+	virtual(t, func(t *testing.T) {
+		var c cuts
+		n1 := run(t, 1, c.of(1))
+		n2 := run(t, 2, c.of(2), joining(n1))
+		n3 := run(t, 3, c.of(3), joining(n1))
+		all(t, 3, n1, n2, n3)
+		third := netip.MustParseAddr("127.0.0.3")
+		c.set(func(_ string, from, to netip.Addr) bool { return from != third && to != third && from != to })
+		t.Log(n1.says("n2", "responds to other nodes but not to this one"))
+		n2.says("n1", "responds to other nodes but not to this one")
+		if n1.alive()+n2.alive()+n3.alive() != 9 || len(n3.Problems()) != 0 {
+			t.Errorf("n1 sees %d, n2 %d, n3 %d and says %q", n1.alive(), n2.alive(), n3.alive(), n3.Problems())
+		}
+		c.set(nil)
+		until(t, "nothing is wrong any more", func() bool { return len(n1.Problems())+len(n2.Problems()) == 0 })
+	})
 }
 
 // Both halves have forgotten each other, and find together again when the cut is healed.
 func TestPartitionHeals(t *testing.T) {
-	t.Parallel()
-	var c cuts
-	short := func(cfg *Config) { cfg.DeadAfter = time.Second }
-	n1 := run(t, 1, c.of(1), short)
-	n2 := run(t, 2, c.of(2), short, joining(n1))
-	n3 := run(t, 3, c.of(3), short, joining(n1))
-	n4 := run(t, 4, c.of(4), short, joining(n2))
-	all(t, 4, n1, n2, n3, n4)
-	low := func(a netip.Addr) bool { return a.As4()[3] <= 2 }
-	c.set(func(_ string, from, to netip.Addr) bool { return low(from) != low(to) })
-	until(t, "both halves have forgotten the other", func() bool {
-		return len(n1.Members()) == 2 && len(n2.Members()) == 2 && len(n3.Members()) == 2 && len(n4.Members()) == 2
+	virtual(t, func(t *testing.T) {
+		var c cuts
+		short := func(cfg *Config) { cfg.DeadAfter = time.Second }
+		n1 := run(t, 1, c.of(1), short)
+		n2 := run(t, 2, c.of(2), short, joining(n1))
+		n3 := run(t, 3, c.of(3), short, joining(n1))
+		n4 := run(t, 4, c.of(4), short, joining(n2))
+		all(t, 4, n1, n2, n3, n4)
+		low := func(a netip.Addr) bool { return a.As4()[3] <= 2 }
+		c.set(func(_ string, from, to netip.Addr) bool { return low(from) != low(to) })
+		until(t, "both halves have forgotten the other", func() bool {
+			return len(n1.Members()) == 2 && len(n2.Members()) == 2 && len(n3.Members()) == 2 && len(n4.Members()) == 2
+		})
+		c.set(nil)
+		t.Logf("together again after %v", all(t, 4, n1, n2, n3, n4))
 	})
-	c.set(nil)
-	t.Logf("together again after %v", all(t, 4, n1, n2, n3, n4))
 }
 
 func addrPort(s string) netip.AddrPort { return netip.MustParseAddrPort(s) }

@@ -120,136 +120,149 @@ func TestTwoProcessesWithOneID(t *testing.T) {
 		c.Self.ID = testID(2)
 		withSecret(secretA)(c)
 	}
-	n1 := run(t, 1)
-	n2 := run(t, 2, joining(n1))
-	all(t, 2, n1, n2)
-	for name, via := range map[string]*node{"at another node": n1, "at the first of the two": n2} {
+	for name, index := range map[string]int{"at another node": 0, "at the first of the two": 1} {
 		t.Run(name, func(t *testing.T) {
-			twin := run(t, 7, sameID, joining(via))
-			t.Log("twin:  ", twin.says("refused this node", "its id 02020202 is in use by n2", "delete the file node-id"))
-			if via == n1 {
-				t.Log("middle:", n1.says("refused n7", "node id is in use by n2"))
-				t.Log("first: ", n2.says("another process with this node's id wants to join from "+twin.Addr().String(), "delete the file node-id"))
-			} else {
-				t.Log("first: ", n2.says("refused n7", "node id is in use by n2", "delete the file node-id"))
-			}
-			if at, _ := n1.GossipAddr(testID(2)); at != n2.Addr() || n1.alive() != 2 {
-				t.Errorf("n1 sees n2 at %s, %d alive", at, n1.alive())
-			}
+			virtual(t, func(t *testing.T) {
+				n1 := run(t, 1)
+				n2 := run(t, 2, joining(n1))
+				all(t, 2, n1, n2)
+				via := []*node{n1, n2}[index]
+				twin := run(t, 7, sameID, joining(via))
+				t.Log("twin:  ", twin.says("refused this node", "its id 02020202 is in use by n2", "delete the file node-id"))
+				if via == n1 {
+					t.Log("middle:", n1.says("refused n7", "node id is in use by n2"))
+					t.Log("first: ", n2.says("another process with this node's id wants to join from "+twin.Addr().String(), "delete the file node-id"))
+				} else {
+					t.Log("first: ", n2.says("refused n7", "node id is in use by n2", "delete the file node-id"))
+				}
+				if at, _ := n1.GossipAddr(testID(2)); at != n2.Addr() || n1.alive() != 2 {
+					t.Errorf("n1 sees n2 at %s, %d alive", at, n1.alive())
+				}
+				if states := n1.told(testID(2)); len(states) != 1 {
+					t.Errorf("n1 was told %v of n2", states)
+				}
+			})
 		})
-	}
-	if states := n1.told(testID(2)); len(states) != 1 {
-		t.Errorf("n1 was told %v of n2", states)
 	}
 }
 
 // Clocks that differ are told and change nothing.
 func TestClockThatIsOff(t *testing.T) {
-	n1 := run(t, 1)
-	n2 := run(t, 2, joining(n1), func(c *Config) { c.Now = func() time.Time { return time.Now().Add(-20 * time.Minute) } })
-	all(t, 2, n1, n2)
-	t.Log(n1.says("clock of n2", "20m0s behind", "NTP"))
-	t.Log(n2.says("clock of n1", "20m0s ahead of", "NTP"))
+	virtual(t, func(t *testing.T) {
+		n1 := run(t, 1)
+		n2 := run(t, 2, joining(n1), func(c *Config) { c.Now = func() time.Time { return time.Now().Add(-20 * time.Minute) } })
+		all(t, 2, n1, n2)
+		t.Log(n1.says("clock of n2", "20m0s behind", "NTP"))
+		t.Log(n2.says("clock of n1", "20m0s ahead of", "NTP"))
+	})
 }
 
 // The secret is changed on each node in turn; nobody is lost at any time.
 func TestRotationLosesNobody(t *testing.T) {
-	old, both, fresh := withSecret(secretA), withSecret(secretB, secretA), withSecret(secretB)
-	nodes := []*node{nil, run(t, 1, old)}
-	nodes = append(nodes, run(t, 2, old, joining(nodes[1])))
-	nodes = append(nodes, run(t, 3, old, joining(nodes[1])))
-	all(t, 3, nodes[1:]...)
-	for step, secret := range []options{both, fresh} {
-		for i := 1; i <= 3; i++ {
-			other := nodes[i%3+1]
-			at := nodes[i].Addr().String()
-			nodes[i].leave()
-			nodes[i] = run(t, i, secret, bound(at), joining(other))
-			all(t, 3, nodes[1:]...)
-			if step == 0 && i < 3 {
-				if k := nodes[i].keys.using(); k != other.keys.known()[len(other.keys.known())-1] {
-					t.Errorf("n%d speaks with %s while others know only the old secret", i, k)
+	virtual(t, func(t *testing.T) {
+		old, both, fresh := withSecret(secretA), withSecret(secretB, secretA), withSecret(secretB)
+		nodes := []*node{nil, run(t, 1, old)}
+		nodes = append(nodes, run(t, 2, old, joining(nodes[1])))
+		nodes = append(nodes, run(t, 3, old, joining(nodes[1])))
+		all(t, 3, nodes[1:]...)
+		for step, secret := range []options{both, fresh} {
+			for i := 1; i <= 3; i++ {
+				other := nodes[i%3+1]
+				at := nodes[i].Addr().String()
+				nodes[i].leave()
+				nodes[i] = run(t, i, secret, bound(at), joining(other))
+				all(t, 3, nodes[1:]...)
+				if step == 0 && i < 3 {
+					if k := nodes[i].keys.using(); k != other.keys.known()[len(other.keys.known())-1] {
+						t.Errorf("n%d speaks with %s while others know only the old secret", i, k)
+					}
 				}
 			}
+			until(t, "all speak with the new secret", func() bool {
+				for _, n := range nodes[1:] {
+					if n.keys.using() != nodes[1].keys.known()[0] {
+						return false
+					}
+				}
+				return true
+			})
 		}
-		until(t, "all speak with the new secret", func() bool {
-			for _, n := range nodes[1:] {
-				if n.keys.using() != nodes[1].keys.known()[0] {
-					return false
-				}
-			}
-			return true
-		})
-	}
-	if step := run(t, 4, old, joining(nodes[1])); !strings.Contains(step.says("another cluster secret"), "n1") {
-		t.Error("the old secret still opens the door")
-	}
+		if step := run(t, 4, old, joining(nodes[1])); !strings.Contains(step.says("another cluster secret"), "n1") {
+			t.Error("the old secret still opens the door")
+		}
+	})
 }
 
 // The secret is changed while all nodes run; nobody is lost for a moment.
 func TestSecretsChangeInOperation(t *testing.T) {
-	nodes := []*node{run(t, 1)}
-	nodes = append(nodes, run(t, 2, joining(nodes[0])), run(t, 3, joining(nodes[0])))
-	all(t, 3, nodes...)
-	use := func(n *node, secret string, more ...string) {
-		t.Helper()
-		if err := errors.Join(n.cfg.Identity.Use(secret, more...), n.SecretsChanged()); err != nil {
-			t.Fatal(err)
-		}
-	}
-	for i, n := range nodes {
-		use(n, secretB, secretA)
-		fresh := n.keys.known()[0]
-		until(t, "all know who lacks the new secret", func() bool {
-			return !slices.ContainsFunc(nodes[:i+1], func(n *node) bool { return len(n.Without(fresh)) != len(nodes)-1-i })
-		})
-	}
-	until(t, "all speak with the new secret", func() bool {
-		return !slices.ContainsFunc(nodes, func(n *node) bool { return n.keys.using() != nodes[0].keys.known()[0] })
-	})
-	for _, n := range nodes {
-		use(n, secretB)
-	}
-	late := run(t, 4, joining(nodes[0]))
-	t.Log(late.says("n1", "refused this node", "another cluster secret"))
-	t.Log(nodes[0].says("refused n4", "another cluster secret"))
-	all(t, 4, append(nodes, run(t, 5, withSecret(secretB), joining(nodes[1])))...)
-	for _, n := range nodes {
-		for _, other := range nodes {
-			if states := n.told(other.cfg.Self.ID); slices.Contains(states, member.Failed) {
-				t.Errorf("%s was told of %s: %v", n.cfg.Self.Name, other.cfg.Self.Name, states)
+	virtual(t, func(t *testing.T) {
+		nodes := []*node{run(t, 1)}
+		nodes = append(nodes, run(t, 2, joining(nodes[0])), run(t, 3, joining(nodes[0])))
+		all(t, 3, nodes...)
+		use := func(n *node, secret string, more ...string) {
+			t.Helper()
+			if err := errors.Join(n.cfg.Identity.Use(secret, more...), n.SecretsChanged()); err != nil {
+				t.Fatal(err)
 			}
 		}
-	}
+		for i, n := range nodes {
+			use(n, secretB, secretA)
+			fresh := n.keys.known()[0]
+			until(t, "all know who lacks the new secret", func() bool {
+				return !slices.ContainsFunc(nodes[:i+1], func(n *node) bool { return len(n.Without(fresh)) != len(nodes)-1-i })
+			})
+		}
+		until(t, "all speak with the new secret", func() bool {
+			return !slices.ContainsFunc(nodes, func(n *node) bool { return n.keys.using() != nodes[0].keys.known()[0] })
+		})
+		for _, n := range nodes {
+			use(n, secretB)
+		}
+		late := run(t, 4, joining(nodes[0]))
+		t.Log(late.says("n1", "refused this node", "another cluster secret"))
+		t.Log(nodes[0].says("refused n4", "another cluster secret"))
+		all(t, 4, append(nodes, run(t, 5, withSecret(secretB), joining(nodes[1])))...)
+		for _, n := range nodes {
+			for _, other := range nodes {
+				if states := n.told(other.cfg.Self.ID); slices.Contains(states, member.Failed) {
+					t.Errorf("%s was told of %s: %v", n.cfg.Self.Name, other.cfg.Self.Name, states)
+				}
+			}
+		}
+	})
 }
 
 // Who has only the new secret comes too early while some have only the old one.
 func TestRotationThatIsNotDone(t *testing.T) {
-	n1 := run(t, 1, withSecret(secretA))
-	n2 := run(t, 2, withSecret(secretB, secretA), joining(n1))
-	all(t, 2, n1, n2)
-	n3 := run(t, 3, withSecret(secretB), joining(n2))
-	t.Log(n2.says("refused n3", "still uses a secret that it does not have"))
-	t.Log(n3.says("n2", "refused this node", "still uses a secret"))
-	if n2.alive() != 2 {
-		t.Errorf("n2 sees %v", n2.Members())
-	}
+	virtual(t, func(t *testing.T) {
+		n1 := run(t, 1, withSecret(secretA))
+		n2 := run(t, 2, withSecret(secretB, secretA), joining(n1))
+		all(t, 2, n1, n2)
+		n3 := run(t, 3, withSecret(secretB), joining(n2))
+		t.Log(n2.says("refused n3", "still uses a secret that it does not have"))
+		t.Log(n3.says("n2", "refused this node", "still uses a secret"))
+		if n2.alive() != 2 {
+			t.Errorf("n2 sees %v", n2.Members())
+		}
+	})
 }
 
 // A member that comes back with another secret: the others go on sending to it and it
 // cannot read that.
 func TestPacketsOfAnotherSecret(t *testing.T) {
-	n1 := run(t, 1)
-	n2 := run(t, 2, joining(n1))
-	all(t, 2, n1, n2)
-	at := n2.Addr().String()
-	n2.kill()
-	n2 = run(t, 2, bound(at), withSecret(secretB))
-	t.Log(n2.says("gossip packets from "+n1.Addr().String(), "another cluster secret"))
-	until(t, "it is logged", func() bool { return n2.log.count("gossip packets from") > 0 })
-	if n := n2.log.count("gossip packets from"); n != 1 {
-		t.Errorf("it was logged %d times", n)
-	}
+	virtual(t, func(t *testing.T) {
+		n1 := run(t, 1)
+		n2 := run(t, 2, joining(n1))
+		all(t, 2, n1, n2)
+		at := n2.Addr().String()
+		n2.kill()
+		n2 = run(t, 2, bound(at), withSecret(secretB))
+		t.Log(n2.says("gossip packets from "+n1.Addr().String(), "another cluster secret"))
+		until(t, "it is logged", func() bool { return n2.log.count("gossip packets from") > 0 })
+		if n := n2.log.count("gossip packets from"); n != 1 {
+			t.Errorf("it was logged %d times", n)
+		}
+	})
 }
 
 // stranger is something else that listens, and greets everybody.
@@ -492,26 +505,28 @@ func TestClustersWithACommonIDMeet(t *testing.T) {
 }
 
 func TestProbe(t *testing.T) {
-	var c cuts
-	n1 := run(t, 1, c.of(1), func(c *Config) { c.ClusterID = func() string { return "abc" } })
-	ask := func(opts ...options) (Found, error) {
-		return Probe(t.Context(), testConfig(2, opts...), n1.Addr().String())
-	}
-	f, err := ask()
-	if err != nil || f.UDP != nil || f.Refusal != "" || f.ID != testID(1) || f.Name != "n1" || f.Cluster != "abc" || f.Gossip != n1.Addr() || f.ClockAhead.Abs() > time.Minute {
-		t.Errorf("%+v, %v", f, err)
-	}
-	if f, err = ask(withSecret(secretB)); err != nil || !strings.Contains(f.Refusal, "another cluster secret") {
-		t.Errorf("another secret: %+v, %v", f, err)
-	}
-	c.set(func(network string, _, _ netip.Addr) bool { return network == "udp" })
-	if f, err = ask(); err != nil || f.UDP == nil || !strings.Contains(f.UDP.Error(), "no response over UDP on port") {
-		t.Errorf("UDP is cut: %+v, %v", f, err)
-	}
-	n1.kill()
-	if _, err = ask(); err == nil || err.Error() != platform.ErrRefused.Error() {
-		t.Errorf("nobody is there: %v", err)
-	}
+	virtual(t, func(t *testing.T) {
+		var c cuts
+		n1 := run(t, 1, c.of(1), func(c *Config) { c.ClusterID = func() string { return "abc" } })
+		ask := func(opts ...options) (Found, error) {
+			return Probe(t.Context(), testConfig(2, opts...), n1.Addr().String())
+		}
+		f, err := ask()
+		if err != nil || f.UDP != nil || f.Refusal != "" || f.ID != testID(1) || f.Name != "n1" || f.Cluster != "abc" || f.Gossip != n1.Addr() || f.ClockAhead.Abs() > time.Minute {
+			t.Errorf("%+v, %v", f, err)
+		}
+		if f, err = ask(withSecret(secretB)); err != nil || !strings.Contains(f.Refusal, "another cluster secret") {
+			t.Errorf("another secret: %+v, %v", f, err)
+		}
+		c.set(func(network string, _, _ netip.Addr) bool { return network == "udp" })
+		if f, err = ask(); err != nil || f.UDP == nil || !strings.Contains(f.UDP.Error(), "no response over UDP on port") {
+			t.Errorf("UDP is cut: %+v, %v", f, err)
+		}
+		n1.kill()
+		if _, err = ask(); err == nil || err.Error() != platform.ErrRefused.Error() {
+			t.Errorf("nobody is there: %v", err)
+		}
+	})
 }
 
 // A node that is bound to one family says so when it is to join the other.
@@ -529,23 +544,25 @@ func TestBoundToItsOwnMachine(t *testing.T) {
 // TestSilentHostKeepsNobodyOut: a host that opens streams and says nothing leaves places
 // for those who want to join.
 func TestSilentHostKeepsNobodyOut(t *testing.T) {
-	n1 := run(t, 1)
-	from := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 99)}}
-	n2 := run(t, 2)
-	var silent []net.Conn
-	for range streamsMax {
-		conn, err := from.Dial("tcp", n1.Addr().String())
-		if err != nil {
-			t.Fatal(err)
+	virtual(t, func(t *testing.T) {
+		n1 := run(t, 1)
+		from := virtualHosts[9].NewProcess()
+		n2 := run(t, 2)
+		var silent []net.Conn
+		for range streamsMax {
+			conn, err := from.DialTCP(t.Context(), &net.Dialer{}, n1.Addr().String())
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer conn.Close()
+			silent = append(silent, conn)
 		}
-		defer conn.Close()
-		silent = append(silent, conn)
-	}
-	if _, theirs, err := n2.ask(t.Context(), n1.Addr(), kindCheck, codeOK, ""); err != nil || theirs.ID != testID(1) {
-		t.Errorf("%v: %v", theirs.ID, err)
-	}
-	silent[0].SetReadDeadline(time.Now().Add(10 * time.Millisecond))
-	if _, err := silent[0].Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Errorf("the response came after a silent connection had ended: %v", err)
-	}
+		if _, theirs, err := n2.ask(t.Context(), n1.Addr(), kindCheck, codeOK, ""); err != nil || theirs.ID != testID(1) {
+			t.Errorf("%v: %v", theirs.ID, err)
+		}
+		silent[0].SetReadDeadline(time.Now().Add(10 * time.Millisecond))
+		if _, err := silent[0].Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) {
+			t.Errorf("the response came after a silent connection had ended: %v", err)
+		}
+	})
 }

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"tandem/internal/bubble"
 	"tandem/node"
 	"tandem/node/engine/enginetest"
 	"tandem/node/models/gguf"
@@ -63,39 +64,40 @@ func TestKVOutlivesTheModel(t *testing.T) {
 
 // TestKVComesBackIntoTheEngine asks for more prefixes than the engine has sequences.
 func TestKVComesBackIntoTheEngine(t *testing.T) {
-	t.Parallel()
-	// To compute must take longer than to restore, or nothing is restored.
-	n := nodetest.Start(t, enginetest.Options{TokenTime: 200 * time.Microsecond}, func(c *node.Config) { c.Parallel = 1 })
-	keeps(n)
-	var answers [3]string
-	for round := range 2 {
-		for i := range answers {
-			a, _ := ask(t, n, chat(fmt.Sprint(i, strings.Repeat(" once more", 30)), `,"max_tokens":5`), 200)
-			text := a.Choices[0].Message.Content
-			if round == 0 {
-				answers[i] = text
-				stored(n, (i+1)*5)
-				continue
+	bubble.Test(t, func(t *testing.T) {
+		// To compute must take longer than to restore, or nothing is restored.
+		n := nodetest.StartVirtual(t, enginetest.Options{TokenTime: 200 * time.Microsecond}, func(c *node.Config) { c.Parallel = 1 })
+		keeps(n)
+		var answers [3]string
+		for round := range 2 {
+			for i := range answers {
+				a, _ := ask(t, n, chat(fmt.Sprint(i, strings.Repeat(" once more", 30)), `,"max_tokens":5`), 200)
+				text := a.Choices[0].Message.Content
+				if round == 0 {
+					answers[i] = text
+					stored(n, (i+1)*5)
+					continue
+				}
+				if a.Usage.Details.Cached < 256 || text != answers[i] {
+					t.Errorf("prefix %d: usage %+v; %q, before %q", i, a.Usage, text, answers[i])
+				}
 			}
-			if a.Usage.Details.Cached < 256 || text != answers[i] {
-				t.Errorf("prefix %d: usage %+v; %q, before %q", i, a.Usage, text, answers[i])
+		}
+		if s := n.Status(t.Context()).(node.Status); s.Models[0].Restored == 0 || s.KV.TokensSpared == 0 || s.KV.RAM.Hits == 0 {
+			t.Errorf("status %+v %+v", s.Models, s.KV)
+		}
+		_, metrics := n.Get("/metrics")
+		for _, want := range []string{`tandem_kv_blocks{tier="ram"} 1`, `tandem_kv_hits_total{tier="ram"}`} {
+			if !strings.Contains(metrics, want) {
+				t.Errorf("no %s in the metrics", want)
 			}
 		}
-	}
-	if s := n.Status(t.Context()).(node.Status); s.Models[0].Restored == 0 || s.KV.TokensSpared == 0 || s.KV.RAM.Hits == 0 {
-		t.Errorf("status %+v %+v", s.Models, s.KV)
-	}
-	_, metrics := n.Get("/metrics")
-	for _, want := range []string{`tandem_kv_blocks{tier="ram"} 1`, `tandem_kv_hits_total{tier="ram"}`} {
-		if !strings.Contains(metrics, want) {
-			t.Errorf("no %s in the metrics", want)
+		for _, what := range []string{"tokens", "seconds"} {
+			if counted(t, n, `tandem_kv_spared_`+what+`_total{tier="ram"}`) <= 0 || counted(t, n, `tandem_kv_spared_`+what+`_total{tier="disk"}`) != 0 {
+				t.Errorf("%s that were spared are not told by tier", what)
+			}
 		}
-	}
-	for _, what := range []string{"tokens", "seconds"} {
-		if counted(t, n, `tandem_kv_spared_`+what+`_total{tier="ram"}`) <= 0 || counted(t, n, `tandem_kv_spared_`+what+`_total{tier="disk"}`) != 0 {
-			t.Errorf("%s that were spared are not told by tier", what)
-		}
-	}
+	})
 }
 
 // TestKVOfTenantsIsApart: nobody learns from the time of an answer what others

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"tandem/internal/bubble"
 	"tandem/node"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
@@ -48,7 +49,11 @@ func kvPost[T any](t *testing.T, n testNode, path, body string, want int) (v T) 
 // filled is a node that keeps one prefix of 300 tokens or a little more.
 func filled(t *testing.T, change func(*node.Config)) *nodetest.Node {
 	t.Helper()
-	n := nodetest.Start(t, enginetest.Options{StepTime: time.Millisecond}, change)
+	return fill(t, nodetest.Start(t, enginetest.Options{StepTime: time.Millisecond}, change))
+}
+
+func fill(t *testing.T, n *nodetest.Node) *nodetest.Node {
+	t.Helper()
 	keeps(n)
 	a, _ := ask(t, n, essay(300, ""), 200)
 	stored(n, (a.Usage.PromptTokens+a.Usage.CompletionTokens-1)/64)
@@ -90,37 +95,38 @@ func TestKVAdminShowsPinsAndEvicts(t *testing.T) {
 }
 
 func TestKVAdminTellsWhatWasSpared(t *testing.T) {
-	t.Parallel()
-	n := filled(t, func(c *node.Config) { c.Parallel = 1 })
-	ask(t, n, chat("something else that takes the only place of the engine", `,"max_tokens":2`), 200)
-	again, _ := ask(t, n, essay(300, ""), 200)
-	s := kvGet[node.KVState](t, n, "/admin/kv")
-	if !s.Enabled || s.TokensSpared < 256 || s.SecondsSpared <= 0 || s.RAM.Hits < 4 || s.RAM.Budget != 16<<20 {
-		t.Errorf("state %+v after %+v", s, again.Usage)
-	}
-	if len(s.Models) != 1 {
-		t.Fatalf("models %+v", s.Models)
-	}
-	if m := s.Models[0]; m.Name != nodetest.Model || !m.Loaded || !m.Kept || m.BlockTokens != 64 || m.TokensSpared != s.TokensSpared || m.SecondsPerToken <= 0 {
-		t.Errorf("model %+v", m)
-	}
-	list := kvGet[node.KVPrefixes](t, n, "/admin/kv/prefixes")
-	used := slices.IndexFunc(list.Prefixes, func(p node.KVPrefix) bool { return p.TokensSpared > 0 })
-	if used < 0 || list.Prefixes[used].TokensSpared != s.TokensSpared || list.Prefixes[used].Uses < 2 || list.Prefixes[used].LastUse.IsZero() {
-		t.Errorf("prefixes %+v", list.Prefixes)
-	}
-	if one := kvGet[node.KVPrefixes](t, n, "/admin/kv/prefixes?limit=1"); len(one.Prefixes) != 1 || one.Total != 2 {
-		t.Errorf("prefixes, limited to one: %+v", one)
-	}
-	// What an unloaded model spared is still told.
-	if status, _, body := n.Post("/api/generate", `{"model":"`+nodetest.Model+`","keep_alive":0}`); status != 200 {
-		t.Fatalf("unload: %d %s", status, body)
-	}
-	n.Until("the model is unloaded", func(s node.Status) bool { return len(s.Models) == 0 })
-	after := kvGet[node.KVState](t, n, "/admin/kv")
-	if len(after.Models) != 1 || after.Models[0].Loaded || after.Models[0].TokensSpared != s.TokensSpared || after.SecondsSpared != s.SecondsSpared {
-		t.Errorf("state %+v", after)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		n := fill(t, nodetest.StartVirtual(t, enginetest.Options{StepTime: time.Millisecond}, func(c *node.Config) { c.Parallel = 1 }))
+		ask(t, n, chat("something else that takes the only place of the engine", `,"max_tokens":2`), 200)
+		again, _ := ask(t, n, essay(300, ""), 200)
+		s := kvGet[node.KVState](t, n, "/admin/kv")
+		if !s.Enabled || s.TokensSpared < 256 || s.SecondsSpared <= 0 || s.RAM.Hits < 4 || s.RAM.Budget != 16<<20 {
+			t.Errorf("state %+v after %+v", s, again.Usage)
+		}
+		if len(s.Models) != 1 {
+			t.Fatalf("models %+v", s.Models)
+		}
+		if m := s.Models[0]; m.Name != nodetest.Model || !m.Loaded || !m.Kept || m.BlockTokens != 64 || m.TokensSpared != s.TokensSpared || m.SecondsPerToken <= 0 {
+			t.Errorf("model %+v", m)
+		}
+		list := kvGet[node.KVPrefixes](t, n, "/admin/kv/prefixes")
+		used := slices.IndexFunc(list.Prefixes, func(p node.KVPrefix) bool { return p.TokensSpared > 0 })
+		if used < 0 || list.Prefixes[used].TokensSpared != s.TokensSpared || list.Prefixes[used].Uses < 2 || list.Prefixes[used].LastUse.IsZero() {
+			t.Errorf("prefixes %+v", list.Prefixes)
+		}
+		if one := kvGet[node.KVPrefixes](t, n, "/admin/kv/prefixes?limit=1"); len(one.Prefixes) != 1 || one.Total != 2 {
+			t.Errorf("prefixes, limited to one: %+v", one)
+		}
+		// What an unloaded model spared is still told.
+		if status, _, body := n.Post("/api/generate", `{"model":"`+nodetest.Model+`","keep_alive":0}`); status != 200 {
+			t.Fatalf("unload: %d %s", status, body)
+		}
+		n.Until("the model is unloaded", func(s node.Status) bool { return len(s.Models) == 0 })
+		after := kvGet[node.KVState](t, n, "/admin/kv")
+		if len(after.Models) != 1 || after.Models[0].Loaded || after.Models[0].TokensSpared != s.TokensSpared || after.SecondsSpared != s.SecondsSpared {
+			t.Errorf("state %+v", after)
+		}
+	})
 }
 
 // With keys, what is shown of a prefix is whose it is, never what it says.

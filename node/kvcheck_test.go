@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"tandem/internal/bubble"
 	"tandem/node"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
@@ -28,45 +29,48 @@ func restoredOnce(t *testing.T, n *nodetest.Node) {
 }
 
 func TestKVCheckComparesWhatWasRestored(t *testing.T) {
-	t.Parallel()
-	n := nodetest.Start(t, slow, func(c *node.Config) { c.Parallel, c.KVCheck = 1, 1 })
-	restoredOnce(t, n)
-	n.Until("it was checked", func(node.Status) bool { return kvGet[node.KVState](t, n, "/admin/kv").Checks.Done > 0 })
-	n.AtRest()
-	s := kvGet[node.KVState](t, n, "/admin/kv")
-	if c := s.Checks; c.Every != 1 || c.Different != 0 || c.LargestDifference != 0 {
-		t.Errorf("checks %+v", c)
-	}
-	if s.TokensSpared != s.Models[0].TokensSpared || s.RAM.Blocks < 4 {
-		t.Errorf("the check counts as use, or took the blocks away: %+v", s)
-	}
-	if _, metrics := n.Get("/metrics"); !strings.Contains(metrics, `tandem_kv_checks_total{result="equal"} 1`) {
-		t.Error("no check in the metrics")
-	}
+	bubble.Test(t, func(t *testing.T) {
+		n := nodetest.StartVirtual(t, slow, func(c *node.Config) { c.Parallel, c.KVCheck = 1, 1 })
+		restoredOnce(t, n)
+		n.Until("it was checked", func(node.Status) bool { return kvGet[node.KVState](t, n, "/admin/kv").Checks.Done > 0 })
+		n.AtRest()
+		s := kvGet[node.KVState](t, n, "/admin/kv")
+		if c := s.Checks; c.Every != 1 || c.Different != 0 || c.LargestDifference != 0 {
+			t.Errorf("checks %+v", c)
+		}
+		if s.TokensSpared != s.Models[0].TokensSpared || s.RAM.Blocks < 4 {
+			t.Errorf("the check counts as use, or took the blocks away: %+v", s)
+		}
+		if _, metrics := n.Get("/metrics"); !strings.Contains(metrics, `tandem_kv_checks_total{result="equal"} 1`) {
+			t.Error("no check in the metrics")
+		}
+	})
 }
 
 func TestKVCheckSeesWrongRows(t *testing.T) {
-	t.Parallel()
-	n := nodetest.Start(t, slow, func(c *node.Config) {
-		c.Parallel, c.KVCheck = 1, 1
-		c.LogLevel = "error"
-		c.LoadBackend = func(_ context.Context, o llama.Options) (engine.Backend, error) {
-			return spoilt{enginetest.New(enginetest.Options{Context: o.Context, Sequences: o.Sequences, TokenTime: slow.TokenTime})}, nil
+	bubble.Test(t, func(t *testing.T) {
+		n := nodetest.StartVirtual(t, slow, func(c *node.Config) {
+			c.Parallel, c.KVCheck = 1, 1
+			c.LogLevel = "error"
+			c.LoadBackend = func(_ context.Context, o llama.Options) (engine.Backend, error) {
+				return spoilt{enginetest.New(enginetest.Options{Context: o.Context, Sequences: o.Sequences, TokenTime: slow.TokenTime})}, nil
+			}
+		})
+		restoredOnce(t, n)
+		n.Until("the difference was seen", func(node.Status) bool { return kvGet[node.KVState](t, n, "/admin/kv").Checks.Different > 0 })
+		if c := kvGet[node.KVState](t, n, "/admin/kv").Checks; c.LargestDifference == 0 {
+			t.Errorf("checks %+v", c)
 		}
 	})
-	restoredOnce(t, n)
-	n.Until("the difference was seen", func(node.Status) bool { return kvGet[node.KVState](t, n, "/admin/kv").Checks.Different > 0 })
-	if c := kvGet[node.KVState](t, n, "/admin/kv").Checks; c.LargestDifference == 0 {
-		t.Errorf("checks %+v", c)
-	}
 }
 
 func TestKVCheckTakesEveryNth(t *testing.T) {
-	t.Parallel()
-	n := nodetest.Start(t, slow, func(c *node.Config) { c.Parallel, c.KVCheck = 1, 1000 })
-	restoredOnce(t, n)
-	n.AtRest()
-	if c := kvGet[node.KVState](t, n, "/admin/kv").Checks; c.Every != 1000 || c.Done != 0 {
-		t.Errorf("checks %+v", c)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		n := nodetest.StartVirtual(t, slow, func(c *node.Config) { c.Parallel, c.KVCheck = 1, 1000 })
+		restoredOnce(t, n)
+		n.AtRest()
+		if c := kvGet[node.KVState](t, n, "/admin/kv").Checks; c.Every != 1000 || c.Done != 0 {
+			t.Errorf("checks %+v", c)
+		}
+	})
 }

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"tandem/internal/bubble"
 	"tandem/internal/household"
 	"tandem/node"
 	"tandem/node/engine"
@@ -190,24 +191,25 @@ func TestRefusalBeforeLoading(t *testing.T) {
 }
 
 func TestAutomaticDiskBudgetAcrossRestarts(t *testing.T) {
-	t.Parallel()
-	dir := t.TempDir()
-	start := func(free, want int64, cached int) {
-		t.Helper()
-		n := nodetest.Start(t, enginetest.Options{TokenTime: 200 * time.Microsecond}, func(c *node.Config) {
-			c.DataDir, c.Auto.KVDisk = dir, true
-			c.FreeDisk = func(string) (int64, error) { return free << 30, nil }
-		})
-		defer n.Close()
-		a, _ := ask(t, n, essay(300, ""), 200)
-		if got := layoutStatus(n).KV.Disk.Budget; got != want<<30 || a.Usage.Details.Cached < cached {
-			t.Errorf("%d GiB free: budget %d, usage %+v; want %d GiB", free, got, a.Usage, want)
+	bubble.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		start := func(free, want int64, cached int) {
+			t.Helper()
+			n := nodetest.StartVirtual(t, enginetest.Options{TokenTime: 200 * time.Microsecond}, func(c *node.Config) {
+				c.DataDir, c.Auto.KVDisk = dir, true
+				c.FreeDisk = func(string) (int64, error) { return free << 30, nil }
+			})
+			defer n.Close()
+			a, _ := ask(t, n, essay(300, ""), 200)
+			if got := layoutStatus(n).KV.Disk.Budget; got != want<<30 || a.Usage.Details.Cached < cached {
+				t.Errorf("%d GiB free: budget %d, usage %+v; want %d GiB", free, got, a.Usage, want)
+			}
 		}
-	}
-	start(20, 5, 0)
-	start(4, 5, 256)
-	if err := os.Remove(filepath.Join(dir, "kv-disk-budget")); err != nil { // the first release wrote none
-		t.Fatal(err)
-	}
-	start(4, 10, 256)
+		start(20, 5, 0)
+		start(4, 5, 256)
+		if err := os.Remove(filepath.Join(dir, "kv-disk-budget")); err != nil { // the first release wrote none
+			t.Fatal(err)
+		}
+		start(4, 10, 256)
+	})
 }

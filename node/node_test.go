@@ -19,6 +19,7 @@ import (
 	"testing"
 	"time"
 
+	"tandem/internal/bubble"
 	"tandem/internal/platform"
 	"tandem/node"
 	"tandem/node/engine"
@@ -188,7 +189,7 @@ func openStream(t *testing.T, ctx context.Context, n *nodetest.Node, content str
 	if err != nil {
 		t.Fatal(err)
 	}
-	resp, err := http.DefaultClient.Do(req)
+	resp, err := n.HTTPClient().Do(req)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -200,38 +201,40 @@ func openStream(t *testing.T, ctx context.Context, n *nodetest.Node, content str
 }
 
 func TestAClientThatLeavesFreesEverything(t *testing.T) {
-	t.Parallel()
-	n := nodetest.Start(t, enginetest.Options{StepTime: time.Millisecond}, nil)
-	ctx, leave := context.WithCancel(context.Background())
-	resp, _ := openStream(t, ctx, n, "go on")
-	n.Until("it runs", func(s node.Status) bool { return s.Requests.Running == 1 && s.KV.BlocksHeld > 0 })
-	leave()
-	resp.Body.Close()
-	n.AtRest()
+	bubble.Test(t, func(t *testing.T) {
+		n := nodetest.StartVirtual(t, enginetest.Options{StepTime: time.Millisecond}, nil)
+		ctx, leave := context.WithCancel(context.Background())
+		resp, _ := openStream(t, ctx, n, "go on")
+		n.Until("it runs", func(s node.Status) bool { return s.Requests.Running == 1 && s.KV.BlocksHeld > 0 })
+		leave()
+		resp.Body.Close()
+		n.AtRest()
+	})
 }
 
 func TestAFullQueueIsRefusedWithATime(t *testing.T) {
-	t.Parallel()
-	n := nodetest.Start(t, enginetest.Options{StepTime: time.Millisecond}, func(c *node.Config) { c.Parallel, c.Queue = 1, 1 })
-	ctx, leave := context.WithCancel(context.Background())
-	defer leave()
-	resp, _ := openStream(t, ctx, n, "first")
-	defer resp.Body.Close()
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		req, _ := http.NewRequestWithContext(ctx, http.MethodPost, n.URL+"/v1/chat/completions", strings.NewReader(chat("second", "")))
-		if resp, err := http.DefaultClient.Do(req); err == nil {
-			resp.Body.Close()
+	bubble.Test(t, func(t *testing.T) {
+		n := nodetest.StartVirtual(t, enginetest.Options{StepTime: time.Millisecond}, func(c *node.Config) { c.Parallel, c.Queue = 1, 1 })
+		ctx, leave := context.WithCancel(context.Background())
+		defer leave()
+		resp, _ := openStream(t, ctx, n, "first")
+		defer resp.Body.Close()
+		var wg sync.WaitGroup
+		wg.Go(func() {
+			req, _ := http.NewRequestWithContext(ctx, http.MethodPost, n.URL+"/v1/chat/completions", strings.NewReader(chat("second", "")))
+			if resp, err := n.HTTPClient().Do(req); err == nil {
+				resp.Body.Close()
+			}
+		})
+		n.Until("one waits", func(s node.Status) bool { return s.Requests.Queued == 1 })
+		a, head := ask(t, n, chat("third", ""), 429)
+		if head.Get("Retry-After") == "" || a.Error.Message == "" {
+			t.Errorf("headers %v, error %+v", head, a.Error)
 		}
+		leave()
+		wg.Wait()
+		n.AtRest()
 	})
-	n.Until("one waits", func(s node.Status) bool { return s.Requests.Queued == 1 })
-	a, head := ask(t, n, chat("third", ""), 429)
-	if head.Get("Retry-After") == "" || a.Error.Message == "" {
-		t.Errorf("headers %v, error %+v", head, a.Error)
-	}
-	leave()
-	wg.Wait()
-	n.AtRest()
 }
 
 func TestAnEngineFaultIsRetriedOnceAndThenTold(t *testing.T) {
@@ -266,48 +269,50 @@ func TestAnEngineFaultIsRetriedOnceAndThenTold(t *testing.T) {
 }
 
 func TestOutcomesAddUp(t *testing.T) {
-	t.Parallel()
-	n := nodetest.Start(t, enginetest.Options{StepTime: time.Millisecond}, nil)
-	for range 3 {
-		ask(t, n, chat("hi", `,"max_tokens":2`), 200)
-	}
-	for range 2 {
-		ask(t, n, chat("hi", `,"temperature":7`), 400)
-	}
-	ctx, leave := context.WithCancel(context.Background())
-	resp, _ := openStream(t, ctx, n, "go on")
-	leave()
-	resp.Body.Close()
-	want := map[string]int{"length": 3, "rejected": 2, "cancelled": 1}
-	line := regexp.MustCompile(`(?m)^tandem_requests_total\{.*outcome="(\w+)"\} (\d+)`)
-	n.Until(fmt.Sprint("the outcomes are ", want), func(node.Status) bool {
-		_, text := n.Get("/metrics")
-		got := map[string]int{}
-		for _, m := range line.FindAllStringSubmatch(text, -1) {
-			count, _ := strconv.Atoi(m[2])
-			got[m[1]] += count
+	bubble.Test(t, func(t *testing.T) {
+		n := nodetest.StartVirtual(t, enginetest.Options{StepTime: time.Millisecond}, nil)
+		for range 3 {
+			ask(t, n, chat("hi", `,"max_tokens":2`), 200)
 		}
-		return maps.Equal(got, want)
+		for range 2 {
+			ask(t, n, chat("hi", `,"temperature":7`), 400)
+		}
+		ctx, leave := context.WithCancel(context.Background())
+		resp, _ := openStream(t, ctx, n, "go on")
+		leave()
+		resp.Body.Close()
+		want := map[string]int{"length": 3, "rejected": 2, "cancelled": 1}
+		line := regexp.MustCompile(`(?m)^tandem_requests_total\{.*outcome="(\w+)"\} (\d+)`)
+		n.Until(fmt.Sprint("the outcomes are ", want), func(node.Status) bool {
+			_, text := n.Get("/metrics")
+			got := map[string]int{}
+			for _, m := range line.FindAllStringSubmatch(text, -1) {
+				count, _ := strconv.Atoi(m[2])
+				got[m[1]] += count
+			}
+			return maps.Equal(got, want)
+		})
+		n.AtRest()
 	})
-	n.AtRest()
 }
 
 func TestAStoppedNodeFinishesWhatRuns(t *testing.T) {
-	t.Parallel()
-	n := nodetest.Start(t, enginetest.Options{StepTime: time.Millisecond}, nil)
-	resp, r := openStream(t, context.Background(), n, "go on")
-	defer resp.Body.Close()
-	n.Stop()
-	rest, err := io.ReadAll(r)
-	if err != nil || !strings.Contains(string(rest), "[DONE]") {
-		t.Errorf("the stream did not end by itself: %v, %q", err, rest[max(0, len(rest)-200):])
-	}
-	if err := n.Wait(); err != nil {
-		t.Error(err)
-	}
-	if _, err := http.Get(n.URL + "/healthz"); err == nil {
-		t.Error("the port is still open")
-	}
+	bubble.Test(t, func(t *testing.T) {
+		n := nodetest.StartVirtual(t, enginetest.Options{StepTime: time.Millisecond}, nil)
+		resp, r := openStream(t, context.Background(), n, "go on")
+		defer resp.Body.Close()
+		n.Stop()
+		rest, err := io.ReadAll(r)
+		if err != nil || !strings.Contains(string(rest), "[DONE]") {
+			t.Errorf("the stream did not end by itself: %v, %q", err, rest[max(0, len(rest)-200):])
+		}
+		if err := n.Wait(); err != nil {
+			t.Error(err)
+		}
+		if _, err := n.HTTPClient().Get(n.URL + "/healthz"); err == nil {
+			t.Error("the port is still open")
+		}
+	})
 }
 
 // Spans are sent in batches, some seconds apart; the end of a node does not lose the last.

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/internal/bubble"
 	"tandem/internal/household"
 	"tandem/node"
 	"tandem/node/engine/enginetest"
@@ -22,31 +23,32 @@ import (
 // TestSelfBenchmark: a model is measured before the first request, the figures are in
 // what other nodes are told, and a new process reads them instead of measuring again.
 func TestSelfBenchmark(t *testing.T) {
-	t.Parallel()
-	dir := t.TempDir()
-	n := nodetest.Start(t, babble(), func(c *node.Config) { c.DataDir = dir })
-	measured := func(s node.Status) bool { return len(s.Models) == 1 && s.Models[0].Rates.Measured != nil }
-	n.Until("the model is measured", func(s node.Status) bool {
-		return measured(s) && s.Models[0].KVKept
+	bubble.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		n := nodetest.StartVirtual(t, babble(), func(c *node.Config) { c.DataDir = dir })
+		measured := func(s node.Status) bool { return len(s.Models) == 1 && s.Models[0].Rates.Measured != nil }
+		n.Until("the model is measured", func(s node.Status) bool {
+			return measured(s) && s.Models[0].KVKept
+		})
+		s := n.Status(context.Background()).(node.Status)
+		r := s.Models[0].Rates
+		if r.PrefillMs <= 0 || len(r.Decode) != 3 || r.Decode[0].Ms < 2 || r.Measured.Rounds != 5 {
+			t.Errorf("rates %+v", r)
+		}
+		if s.Models[0].Computed != 0 || s.Models[0].Generated != 0 || s.Models[0].Resident != 0 {
+			t.Errorf("the measurement counts as requests: %+v", s.Models[0])
+		}
+		file := filepath.Join(dir, "self-bench.json")
+		n.Until("the figures are written", func(node.Status) bool { _, err := os.Stat(file); return err == nil })
+		n.Close()
+		again := nodetest.StartVirtual(t, babble(), func(c *node.Config) {
+			c.DataDir = dir
+		})
+		again.Until("the figures are read", measured)
+		if at := again.Status(context.Background()).(node.Status).Models[0].Rates.Measured.At; !at.Equal(r.Measured.At) {
+			t.Errorf("it was measured at %v, again at %v", r.Measured.At, at)
+		}
 	})
-	s := n.Status(context.Background()).(node.Status)
-	r := s.Models[0].Rates
-	if r.PrefillMs <= 0 || len(r.Decode) != 3 || r.Decode[0].Ms < 2 || r.Measured.Rounds != 5 {
-		t.Errorf("rates %+v", r)
-	}
-	if s.Models[0].Computed != 0 || s.Models[0].Generated != 0 || s.Models[0].Resident != 0 {
-		t.Errorf("the measurement counts as requests: %+v", s.Models[0])
-	}
-	file := filepath.Join(dir, "self-bench.json")
-	n.Until("the figures are written", func(node.Status) bool { _, err := os.Stat(file); return err == nil })
-	n.Close()
-	again := nodetest.Start(t, babble(), func(c *node.Config) {
-		c.DataDir = dir
-	})
-	again.Until("the figures are read", measured)
-	if at := again.Status(context.Background()).(node.Status).Models[0].Rates.Measured.At; !at.Equal(r.Measured.At) {
-		t.Errorf("it was measured at %v, again at %v", r.Measured.At, at)
-	}
 }
 
 // TestMeasuredWhileOthersAnswer: a node whose callers are answered by another one is idle.

@@ -9,11 +9,12 @@ import (
 	"golang.org/x/sys/unix"
 
 	"tandem/node"
+	"tandem/node/nodetest"
 )
 
 // The second node is a lock of an open file description, which conflicts within one process too.
 func TestReplicaLeavesItsGPUToASecondNode(t *testing.T) {
-	n, _ := twoGPUs(t, "auto")
+	n, _ := twoGPUs(t, nodetest.Start, "auto")
 	replicated := func(s node.Status) bool {
 		return len(s.Models) == 1 && strings.Contains(s.Models[0].Layout, "replica on")
 	}

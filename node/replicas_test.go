@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"tandem/internal/bubble"
 	"tandem/node"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
@@ -17,11 +18,11 @@ import (
 )
 
 // twoGPUs starts a node whose model has one slot per GPU, and returns a list of its loads so far.
-func twoGPUs(t *testing.T, splitMode string) (*nodetest.Node, func() []string) {
+func twoGPUs(t *testing.T, start func(testing.TB, enginetest.Options, func(*node.Config)) *nodetest.Node, splitMode string) (*nodetest.Node, func() []string) {
 	t.Setenv("TMPDIR", t.TempDir()) // a GPU lock of its own
 	var mu sync.Mutex
 	var loads []string
-	n := nodetest.Start(t, enginetest.Options{StepTime: 5 * time.Millisecond, TokenTime: 100 * time.Microsecond}, func(c *node.Config) {
+	n := start(t, enginetest.Options{StepTime: 5 * time.Millisecond, TokenTime: 100 * time.Microsecond}, func(c *node.Config) {
 		automaticLayout(t, c, 5000)
 		gpus, load := slices.Repeat(c.Devices(), 2), c.LoadBackend
 		gpus[1].Name = "GPU1"
@@ -42,40 +43,42 @@ func twoGPUs(t *testing.T, splitMode string) (*nodetest.Node, func() []string) {
 }
 
 func TestReplicaSharesPrefixCacheAndFollowsReload(t *testing.T) {
-	n, loads := twoGPUs(t, "auto")
-	replicated := func(s node.Status) bool {
-		return len(s.Models) == 1 && s.Models[0].Slots == 2 && strings.Contains(s.Models[0].Layout, "replica on GPU1")
-	}
-	n.Until("there is a replica", replicated)
-	first, _ := ask(t, n, essay(2000, ""), 200)
-	stored(n, first.Usage.PromptTokens/64)
-	for range 20 { // until two requests overlap
-		var clients sync.WaitGroup
-		for range 2 {
-			clients.Go(func() {
-				if got, _ := ask(t, n, essay(2000, ""), 200); got.Usage.Details.Cached < 2000-64 {
-					t.Errorf("usage %+v", got.Usage)
-				}
-			})
+	bubble.Test(t, func(t *testing.T) {
+		n, loads := twoGPUs(t, nodetest.StartVirtual, "auto")
+		replicated := func(s node.Status) bool {
+			return len(s.Models) == 1 && s.Models[0].Slots == 2 && strings.Contains(s.Models[0].Layout, "replica on GPU1")
 		}
-		if clients.Wait(); layoutStatus(n).Models[0].Restored > 0 {
-			break
+		n.Until("there is a replica", replicated)
+		first, _ := ask(t, n, essay(2000, ""), 200)
+		stored(n, first.Usage.PromptTokens/64)
+		for range 20 { // until two requests overlap
+			var clients sync.WaitGroup
+			for range 2 {
+				clients.Go(func() {
+					if got, _ := ask(t, n, essay(2000, ""), 200); got.Usage.Details.Cached < 2000-64 {
+						t.Errorf("usage %+v", got.Usage)
+					}
+				})
+			}
+			if clients.Wait(); layoutStatus(n).Models[0].Restored > 0 {
+				break
+			}
 		}
-	}
-	if m := layoutStatus(n).Models[0]; m.Restored < 2000-64 || strings.Contains(m.Layout, " 0 tokens generated") {
-		t.Errorf("the replica did not serve from the prefix cache: %+v", m)
-	}
-	n.Post("/api/generate", `{"model":"tiny","prompt":"a","stream":false,"options":{"num_ctx":65536,"num_predict":2}}`)
-	n.Until("there is a replica again", replicated)
-	if got := strings.Join(loads(), ", "); got != "[GPU0] 32768, [GPU1] 32768, [GPU0] 65536, [GPU1] 65536" {
-		t.Errorf("loads: %s", got)
-	}
-	n.AtRest()
+		if m := layoutStatus(n).Models[0]; m.Restored < 2000-64 || strings.Contains(m.Layout, " 0 tokens generated") {
+			t.Errorf("the replica did not serve from the prefix cache: %+v", m)
+		}
+		n.Post("/api/generate", `{"model":"tiny","prompt":"a","stream":false,"options":{"num_ctx":65536,"num_predict":2}}`)
+		n.Until("there is a replica again", replicated)
+		if got := strings.Join(loads(), ", "); got != "[GPU0] 32768, [GPU1] 32768, [GPU0] 65536, [GPU1] 65536" {
+			t.Errorf("loads: %s", got)
+		}
+		n.AtRest()
+	})
 }
 
 func TestSplitModeReachesTheDriver(t *testing.T) {
 	for mode, want := range map[string]string{"layer": "layer[GPU0] 32768", "row": "row[GPU0 GPU1] 32768"} {
-		n, loads := twoGPUs(t, mode)
+		n, loads := twoGPUs(t, nodetest.Start, mode)
 		ask(t, n, essay(100, ""), 200)
 		if got := loads(); !slices.Equal(got, []string{want}) {
 			t.Errorf("%s: %v", mode, got)

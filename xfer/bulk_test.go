@@ -136,7 +136,7 @@ func TestBulkVersions(t *testing.T) {
 		for _, way := range []Transport{QUIC, TCP} {
 			t.Run(tt.name+"/"+string(way), func(t *testing.T) {
 				a, b, _ := bulkPair(t, func(n int, c *Config) { c.Versions = map[int]Versions{1: tt.a, 2: tt.b}[n] })
-				_, err := a.OpenBulk(within(t, 5*time.Second), nodeID(2), "count", way, 0)
+				_, err := a.OpenBulk(within(t, patience), nodeID(2), "count", way, 0)
 				if tt.want == "" {
 					if err != nil || peerOf(b, 1).Connections != 0 {
 						t.Errorf("%v; %+v", err, peerOf(b, 1))
@@ -149,13 +149,13 @@ func TestBulkVersions(t *testing.T) {
 				if p := peerOf(b, 1); p.Connections != 0 || len(p.Bulk) != 0 {
 					t.Errorf("the other side has %+v", p)
 				}
-				s, err := a.OpenBound(within(t, 5*time.Second), nodeID(2), "count")
+				s, err := a.OpenBound(within(t, patience), nodeID(2), "count")
 				if err != nil {
 					t.Fatalf("control: %v", err)
 				}
 				defer s.Close()
 				until(t, "known there", func() bool { return peerOf(b, 1).Connections == 1 })
-				if _, err := a.OpenBulk(within(t, 5*time.Second), nodeID(2), "count", way, 1); err == nil || !strings.Contains(err.Error(), tt.want) {
+				if _, err := a.OpenBulk(within(t, patience), nodeID(2), "count", way, 1); err == nil || !strings.Contains(err.Error(), tt.want) {
 					t.Errorf("with a connection for control: %v", err)
 				}
 				if p := peerOf(b, 1); p.Connections != 1 || len(p.Bulk) != 0 {
@@ -170,15 +170,11 @@ func TestBulkVersions(t *testing.T) {
 // time to try again or a connection for control shows that the peer is back. The
 // other transport is not concerned.
 func TestBulkRemembersFailures(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for real timeouts")
-	}
-	t.Parallel()
 	const retry = 2 * time.Second
 	for _, way := range []Transport{QUIC, TCP} {
 		t.Run(string(way), func(t *testing.T) {
 			for _, cure := range []string{"time", "control"} {
-				t.Run(cure, func(t *testing.T) {
+				runVirtual(t, cure, func(t *testing.T) {
 					a, b, book := bulkPair(t, func(_ int, c *Config) {
 						c.TCPOnly = false
 						c.Timings.RetryBulk = retry
@@ -247,7 +243,7 @@ func TestBulkConnectionLimit(t *testing.T) {
 		wantRefused(t, err, CodeBusy, "16 data connections", "which is the limit")
 	}
 	// A connection for control is none of them.
-	if _, err := a.Probe(within(t, 5*time.Second), nodeID(2)); err != nil {
+	if _, err := a.Probe(within(t, patience), nodeID(2)); err != nil {
 		t.Error(err)
 	}
 }
@@ -270,10 +266,10 @@ func TestBulkIsOneWay(t *testing.T) {
 		return c != nil
 	})
 	var lost *PeerLostError
-	if _, err := c.open(within(t, 5*time.Second), "count", 0); err != nil && !errors.As(err, &lost) { // it may be over at once
+	if _, err := c.open(within(t, patience), "count", 0); err != nil && !errors.As(err, &lost) { // it may be over at once
 		t.Fatal(err)
 	}
-	s.SetDeadline(time.Now().Add(10 * time.Second))
+	s.SetDeadline(time.Now().Add(patience))
 	_, err = io.Copy(io.Discard, s)
 	if !errors.As(err, &lost) || !strings.Contains(lost.Why, "broke the protocol") {
 		t.Errorf("%v", err)
@@ -330,7 +326,7 @@ func TestDropWhileDiallingBulk(t *testing.T) {
 			a.cfg.Address = func(_ member.ID) []string { asked <- struct{}{}; <-hold; return addrs }
 			results := make(chan error, 2)
 			pull := func() {
-				s, err := a.OpenBulk(within(t, 10*time.Second), nodeID(2), "count", way, 0)
+				s, err := a.OpenBulk(within(t, patience), nodeID(2), "count", way, 0)
 				if err == nil {
 					defer s.Close()
 				}
@@ -388,14 +384,16 @@ func TestBulkConnectionLostAsTaken(t *testing.T) {
 
 // Connections for data that nobody uses are closed.
 func TestBulkConnectionRetires(t *testing.T) {
-	a, b, _ := bulkPair(t, func(_ int, c *Config) { c.Timings.RetireBulk = 300 * time.Millisecond })
-	s, err := a.OpenBulk(t.Context(), nodeID(2), "count", TCP, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	io.Copy(io.Discard, s)
-	s.Close()
-	until(t, "it is closed on both sides", func() bool { return len(peerOf(a, 2).Bulk)+len(peerOf(b, 1).Bulk) == 0 })
+	virtual(t, func(t *testing.T) {
+		a, b, _ := bulkPair(t, func(_ int, c *Config) { c.Timings.RetireBulk = 300 * time.Millisecond })
+		s, err := a.OpenBulk(t.Context(), nodeID(2), "count", TCP, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		io.Copy(io.Discard, s)
+		s.Close()
+		until(t, "it is closed on both sides", func() bool { return len(peerOf(a, 2).Bulk)+len(peerOf(b, 1).Bulk) == 0 })
+	})
 }
 
 // drain reads a stream until it ends.
@@ -418,7 +416,7 @@ func TestBulkDoesNotDelayControl(t *testing.T) {
 		t.Skip("saturates the CPUs")
 	}
 	a, _, _ := bulkPair(t, func(_ int, c *Config) {
-		c.Timings = Timings{DeadAfter: time.Minute, Suspect: time.Minute}
+		c.Timings.KeepAlive = time.Second
 		c.Handlers["echo"] = echoMessages
 	})
 	mustCall(t, a, nodeID(2))
@@ -469,6 +467,7 @@ func TestBulkReaderStops(t *testing.T) {
 			t.Parallel()
 			const enough = 2 * bulkStreamWindow
 			a, _, _ := bulkPair(t, func(_ int, c *Config) {
+				c.Timings.DeadAfter = quick.DeadAfter
 				c.Handlers["much"] = func(_ context.Context, s *Stream) error {
 					_, err := s.Write(make([]byte, enough))
 					return err
@@ -515,7 +514,7 @@ func TestBulkOnSlowLink(t *testing.T) {
 	for _, way := range []Transport{QUIC, TCP} {
 		t.Run(string(way), func(t *testing.T) {
 			t.Parallel()
-			a, b, book := bulkPair(t, nil)
+			a, b, book := bulkPair(t, func(_ int, c *Config) { c.Timings.DeadAfter = quick.DeadAfter })
 			r := startRelay(t, b.Addr())
 			book.set(nodeID(2), r.addr())
 			r.set(func(r *relay) { r.rate = 2e6 })

@@ -37,7 +37,7 @@ func TestVersions(t *testing.T) {
 					c.TCPOnly, c.Versions, c.Program, c.Logger = kind == TCP, tt.b, "6.0", log.logger()
 					c.Handlers = map[string]Handler{"echo": echoMessages}
 				})
-				err := call(a, b.cfg.Self, []byte("x"), 5*time.Second)
+				err := call(a, b.cfg.Self, []byte("x"), patience)
 				if tt.want != 0 {
 					if err != nil || status(a, b.cfg.Self).Version != tt.want || status(b, a.cfg.Self).Version != tt.want {
 						t.Fatalf("%v; %+v", err, status(a, b.cfg.Self))
@@ -115,7 +115,7 @@ func TestAddressOfAnotherNode(t *testing.T) {
 			b := startLink(t, 2, book, tcpOnly)
 			a := startLink(t, 1, book, tcpOnly)
 			book.set(nodeID(7), b.Addr())
-			_, err := a.Open(within(t, 5*time.Second), nodeID(7), "echo")
+			_, err := a.Open(within(t, patience), nodeID(7), "echo")
 			wantRefused(t, err, CodeIdentity, "node "+nodeID(7).Short(), b.Addr())
 		})
 	}
@@ -126,7 +126,7 @@ func rawPeer(t *testing.T, kind Transport, to *Link, id member.ID) session {
 	t.Helper()
 	conf := withALPN(newTestIdentity(t, "secret", id).ClientTLS(to.cfg.Self))
 	if kind == TCP {
-		raw, err := net.Dial("tcp", to.Addr())
+		raw, err := to.cfg.Network.DialTCP(t.Context(), &net.Dialer{}, to.Addr())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -142,7 +142,12 @@ func rawPeer(t *testing.T, kind Transport, to *Link, id member.ID) session {
 		t.Cleanup(func() { s.close(nil, nil) })
 		return s
 	}
-	conn, err := quic.DialAddr(within(t, 5*time.Second), to.Addr(), conf, quicConfig(quick.withDefaults(), controlLane))
+	udp, err := to.cfg.Network.ListenUDP("udp", anyLoopbackPort)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { udp.Close() })
+	conn, err := quic.Dial(within(t, 5*time.Second), udp, to.udp.LocalAddr(), conf, quicConfig(quick.withDefaults(), controlLane))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -153,10 +158,6 @@ func rawPeer(t *testing.T, kind Transport, to *Link, id member.ID) session {
 
 // Peers that do not keep to docs/wire.md are cut off, and the link goes on.
 func TestBrokenPeers(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for real timeouts")
-	}
-	t.Parallel()
 	goodHello := func(id member.ID) []byte {
 		return appendFrame(nil, frame{Type: frameHello, Hello: hello{Versions: Versions{1, 1}, Cluster: "cluster-a", Node: id, Program: "x", Instance: 1, Stamp: 1, Streams: 10, Idle: time.Second}})
 	}
@@ -190,7 +191,7 @@ func TestBrokenPeers(t *testing.T) {
 	}
 	for _, tt := range tests {
 		for _, kind := range []Transport{QUIC, TCP} {
-			t.Run(tt.name+"/"+string(kind), func(t *testing.T) {
+			runVirtual(t, tt.name+"/"+string(kind), func(t *testing.T) {
 				book := &addressBook{}
 				b := startLink(t, 2, book, func(c *Config) { c.Handlers = map[string]Handler{"echo": echoMessages} })
 				s := rawPeer(t, kind, b, nodeID(1))
@@ -231,7 +232,6 @@ func TestBrokenPeers(t *testing.T) {
 
 // Streams that begin with nonsense are cancelled, and others go on.
 func TestBrokenStreams(t *testing.T) {
-	t.Parallel()
 	tests := []struct {
 		name  string
 		bytes []byte
@@ -243,7 +243,7 @@ func TestBrokenStreams(t *testing.T) {
 		{"half a header", []byte{0, 9, 4, 'e'}, "without a header"},
 	}
 	for _, tt := range tests {
-		transports(t, func(t *testing.T, from, to *Link) {
+		transportsWith(t, runVirtual, func(t *testing.T, from, to *Link) {
 			if from == to {
 				t.Skip("its other end is this program")
 			}
@@ -315,7 +315,7 @@ func TestConfigIsChecked(t *testing.T) {
 	if _, err := Listen(cfg); err == nil || !strings.Contains(err.Error(), a.Addr()) {
 		t.Errorf("a port in use: %v", err)
 	}
-	if _, err := a.Open(within(t, time.Second), nodeID(2), "No Service"); err == nil {
+	if _, err := a.Open(within(t, patience), nodeID(2), "No Service"); err == nil {
 		t.Error("a bad name of a service was accepted")
 	}
 }

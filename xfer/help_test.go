@@ -20,6 +20,9 @@ import (
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/internal/bubble"
+	"tandem/internal/sockets"
+	"tandem/internal/sockets/memnet"
 )
 
 // testIdentity is an Identity of a CA that anybody with the same secret derives.
@@ -85,13 +88,40 @@ func (i *testIdentity) PeerID(s tls.ConnectionState) (member.ID, error) {
 // nodeID is the id of node n of a test.
 func nodeID(n int) member.ID { return member.ID(fmt.Sprintf("%032x", n)) }
 
-// quick are timings for tests: shorter than the real ones, and long enough for a
-// busy machine.
+// quick are the timings of links in virtual time.
 var quick = Timings{QUIC: 1500 * time.Millisecond, TCP: 3 * time.Second, Retry: 500 * time.Millisecond, KeepAlive: 250 * time.Millisecond,
 	DeadAfter: 1500 * time.Millisecond, Suspect: 700 * time.Millisecond, Open: 8 * time.Second, Header: 2 * time.Second, Retire: 400 * time.Millisecond}
 
 // patience bounds a wait that only a hang reaches, also on a busy machine.
 const patience = time.Minute
+
+// patient are the timings of links in real time. Only a hang reaches their timeouts.
+var patient = Timings{QUIC: patience, TCP: patience, Retry: quick.Retry, KeepAlive: quick.KeepAlive,
+	DeadAfter: 2 * patience, Suspect: patience, Open: 2 * patience, Header: patience, Retire: quick.Retire}
+
+// virtualNetwork is set while a test runs in virtual time.
+var virtualNetwork sockets.Network
+
+// runVirtual is t.Run for a subtest in virtual time.
+func runVirtual(t *testing.T, name string, test func(*testing.T)) bool {
+	return t.Run(name, func(t *testing.T) { virtual(t, test) })
+}
+
+// virtual runs a test in virtual time, with its links and relays on an in-memory network.
+func virtual(t *testing.T, test func(*testing.T)) {
+	t.Setenv(peerProcess, "") // panics in a parallel test, which would share virtualNetwork and the pools
+	emptyPools()
+	defer emptyPools()
+	defer func() { virtualNetwork = nil }()
+	bubble.Test(t, func(t *testing.T) {
+		virtualNetwork = memnet.Loopback()
+		t.Cleanup(func() { time.Sleep(patience) }) // closed QUIC connections end by timeouts
+		test(t)
+	})
+}
+
+// runner is (*testing.T).Run or runVirtual.
+type runner func(t *testing.T, name string, test func(*testing.T)) bool
 
 // dialCounter counts the connection attempts of a link: each takes one TLS configuration.
 type dialCounter struct {
@@ -158,7 +188,11 @@ func (l *logs) logger() *slog.Logger { return slog.New(slog.NewTextHandler(l, ni
 // startLink makes node n; change may alter its configuration.
 func startLink(tb testing.TB, n int, book *addressBook, change func(*Config)) *Link {
 	tb.Helper()
-	cfg := Config{Self: nodeID(n), Listen: "127.0.0.1:0", Address: book.get, Cluster: func() string { return "cluster-a" }, Program: "test", Timings: quick}
+	cfg := Config{Self: nodeID(n), Listen: "127.0.0.1:0", Address: book.get, Cluster: func() string { return "cluster-a" }, Program: "test", Timings: patient}
+	if virtualNetwork != nil {
+		cfg.Network = virtualNetwork
+		cfg.Timings = quick
+	}
 	if change != nil {
 		change(&cfg)
 	}
@@ -171,7 +205,7 @@ func startLink(tb testing.TB, n int, book *addressBook, change func(*Config)) *L
 	}
 	book.set(cfg.Self, l.Addr())
 	tb.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+		ctx, cancel := context.WithTimeout(context.Background(), patience)
 		defer cancel()
 		if err := l.Close(ctx); err != nil {
 			tb.Errorf("close node %d: %v", n, err)
@@ -183,8 +217,12 @@ func startLink(tb testing.TB, n int, book *addressBook, change func(*Config)) *L
 // transports runs a test over everything that carries streams: between two nodes
 // by QUIC and by TCP, and from a node to itself.
 func transports(t *testing.T, test func(t *testing.T, from, to *Link)) {
+	transportsWith(t, (*testing.T).Run, test)
+}
+
+func transportsWith(t *testing.T, run runner, test func(t *testing.T, from, to *Link)) {
 	for _, kind := range []Transport{QUIC, TCP, Loop} {
-		t.Run(string(kind), func(t *testing.T) {
+		run(t, string(kind), func(t *testing.T) {
 			book := &addressBook{}
 			tcpOnly := func(c *Config) { c.TCPOnly = kind == TCP }
 			a := startLink(t, 1, book, tcpOnly)
@@ -210,7 +248,7 @@ func open(tb testing.TB, from, to *Link, service string) *Stream {
 	if err != nil {
 		tb.Fatal(err)
 	}
-	s.SetDeadline(time.Now().Add(20 * time.Second))
+	s.SetDeadline(time.Now().Add(patience))
 	return s
 }
 

@@ -17,9 +17,9 @@ import (
 
 // pairs runs a test over both transports between two nodes, of which the first
 // reaches the second through a relay.
-func pairs(t *testing.T, test func(t *testing.T, kind Transport, a, b *Link, r *relay)) {
+func pairs(t *testing.T, run runner, test func(t *testing.T, kind Transport, a, b *Link, r *relay)) {
 	for _, kind := range []Transport{QUIC, TCP} {
-		t.Run(string(kind), func(t *testing.T) {
+		run(t, string(kind), func(t *testing.T) {
 			book := &addressBook{}
 			tcpOnly := func(c *Config) { c.TCPOnly = kind == TCP }
 			b := startLink(t, 2, book, tcpOnly)
@@ -54,13 +54,13 @@ func call(from *Link, to member.ID, message []byte, d time.Duration) error {
 
 func mustCall(t *testing.T, from *Link, to member.ID) {
 	t.Helper()
-	if err := call(from, to, []byte("hello"), 10*time.Second); err != nil {
+	if err := call(from, to, []byte("hello"), patience); err != nil {
 		t.Fatal(err)
 	}
 }
 
 func TestOneConnectionIsShared(t *testing.T) {
-	pairs(t, func(t *testing.T, kind Transport, a, b *Link, _ *relay) {
+	pairs(t, (*testing.T).Run, func(t *testing.T, kind Transport, a, b *Link, _ *relay) {
 		b.Handle("echo", echoMessages)
 		a.Handle("echo", echoMessages)
 		var wg sync.WaitGroup
@@ -79,8 +79,9 @@ func TestOneConnectionIsShared(t *testing.T) {
 		until(t, "both say what their streams are for", func() bool {
 			return maps.Equal(status(a, b.cfg.Self).Streams, map[string]int{"echo": 1}) && maps.Equal(status(b, a.cfg.Self).Streams, map[string]int{"echo": 1})
 		})
-		rtt, err := a.Probe(within(t, time.Second), b.cfg.Self)
-		if err != nil || rtt <= 0 || rtt > time.Second {
+		began := time.Now()
+		rtt, err := a.Probe(within(t, patience), b.cfg.Self)
+		if err != nil || rtt <= 0 || rtt > max(time.Since(began), time.Second) {
 			t.Errorf("probe: %v, %v", rtt, err)
 		}
 		until(t, "a round trip time", func() bool { return status(a, b.cfg.Self).RTT > 0 })
@@ -89,12 +90,8 @@ func TestOneConnectionIsShared(t *testing.T) {
 
 // Both dial at once: all requests succeed, and one connection is left.
 func TestSimultaneousDials(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for real timeouts")
-	}
-	t.Parallel()
 	for _, kind := range []Transport{QUIC, TCP} {
-		t.Run(string(kind), func(t *testing.T) {
+		runVirtual(t, string(kind), func(t *testing.T) {
 			for round := range 5 {
 				book := &addressBook{}
 				tcpOnly := func(c *Config) { c.TCPOnly = kind == TCP; c.Handlers = map[string]Handler{"echo": echoMessages} }
@@ -126,11 +123,7 @@ func TestSimultaneousDials(t *testing.T) {
 
 // A stream may be silent for many times the idle time.
 func TestSilentStreamLives(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for real timeouts")
-	}
-	t.Parallel()
-	pairs(t, func(t *testing.T, _ Transport, a, b *Link, _ *relay) {
+	pairs(t, runVirtual, func(t *testing.T, _ Transport, a, b *Link, _ *relay) {
 		b.Handle("prefill", func(ctx context.Context, s *Stream) error {
 			timer := time.NewTimer(4 * quick.DeadAfter)
 			defer timer.Stop()
@@ -151,12 +144,8 @@ func TestSilentStreamLives(t *testing.T) {
 
 // The smaller of both idle times counts, and the keep-alives follow it.
 func TestIdleTimeIsAgreed(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for real timeouts")
-	}
-	t.Parallel()
 	for _, kind := range []Transport{QUIC, TCP} {
-		t.Run(string(kind), func(t *testing.T) {
+		runVirtual(t, string(kind), func(t *testing.T) {
 			book := &addressBook{}
 			b := startLink(t, 2, book, func(c *Config) { c.TCPOnly = kind == TCP; c.Handlers = map[string]Handler{"echo": echoMessages} })
 			a := startLink(t, 1, book, func(c *Config) {
@@ -185,8 +174,7 @@ func TestIdleTimeIsAgreed(t *testing.T) {
 // Cut off in mid-stream: both sides notice, name the peer, and connect again when
 // the network is back.
 func TestCutIsNoticed(t *testing.T) {
-	t.Parallel()
-	pairs(t, func(t *testing.T, _ Transport, a, b *Link, r *relay) {
+	pairs(t, runVirtual, func(t *testing.T, _ Transport, a, b *Link, r *relay) {
 		handler := make(chan error, 1)
 		b.Handle("wait", func(ctx context.Context, s *Stream) error {
 			<-ctx.Done()
@@ -222,10 +210,11 @@ func TestCutIsNoticed(t *testing.T) {
 
 // A pooled connection that has died unseen costs the next caller time, not an error.
 func TestDeadPooledConnectionIsReplaced(t *testing.T) {
-	pairs(t, func(t *testing.T, kind Transport, a, b *Link, r *relay) {
+	pairs(t, runVirtual, func(t *testing.T, kind Transport, a, b *Link, r *relay) {
 		b.Handle("echo", echoMessages)
 		mustCall(t, a, b.cfg.Self)
 		old := status(a, b.cfg.Self).Since
+		<-time.After(time.Millisecond) // a new connection has a later time
 		// b ends it and the news does not arrive.
 		r.set(func(r *relay) { r.cutUDP, r.cutTCP = true, true })
 		b.Drop(a.cfg.Self)
@@ -246,30 +235,32 @@ func TestDeadPooledConnectionIsReplaced(t *testing.T) {
 // TestSuspectIsHeardAgain: a connection that was silent for a while is taken again if it
 // answers while no new one can be had.
 func TestSuspectIsHeardAgain(t *testing.T) {
-	const owed = 1 << 40 // a nonce that is not in use
-	book := &addressBook{}
-	b := startLink(t, 2, book, func(c *Config) { c.Handlers = map[string]Handler{"echo": echoMessages} })
-	var silent *conn
-	a := startLink(t, 1, book, func(c *Config) {
-		c.Timings.DeadAfter = time.Hour
-		c.Address = func(id member.ID) []string {
-			if silent == nil {
-				return book.get(id)
+	virtual(t, func(t *testing.T) {
+		const owed = 1 << 40 // a nonce that is not in use
+		book := &addressBook{}
+		b := startLink(t, 2, book, func(c *Config) { c.Handlers = map[string]Handler{"echo": echoMessages} })
+		var silent *conn
+		a := startLink(t, 1, book, func(c *Config) {
+			c.Timings.DeadAfter = time.Hour
+			c.Address = func(id member.ID) []string {
+				if silent == nil {
+					return book.get(id)
+				}
+				silent.onPong(owed)
+				return nil
 			}
-			silent.onPong(owed)
-			return nil
-		}
+		})
+		mustCall(t, a, b.cfg.Self)
+		a.mu.Lock()
+		c := a.peers[b.cfg.Self].bestLocked(time.Now())
+		a.mu.Unlock()
+		c.mu.Lock()
+		c.pings[owed] = &ping{sent: time.Now().Add(-time.Minute)}
+		c.floor = time.Time{}
+		c.mu.Unlock()
+		silent = c
+		mustCall(t, a, b.cfg.Self)
 	})
-	mustCall(t, a, b.cfg.Self)
-	a.mu.Lock()
-	c := a.peers[b.cfg.Self].bestLocked(time.Now())
-	a.mu.Unlock()
-	c.mu.Lock()
-	c.pings[owed] = &ping{sent: time.Now().Add(-time.Minute)}
-	c.floor = time.Time{}
-	c.mu.Unlock()
-	silent = c
-	mustCall(t, a, b.cfg.Self)
 }
 
 // A peer that was started again ends the streams to its earlier life at once.
@@ -307,71 +298,71 @@ func TestRestartIsNoticed(t *testing.T) {
 // Where UDP does not pass, TCP is used, one warning says so, and QUIC is used again
 // when it works, without harm to streams that are open.
 func TestFallbackAndBack(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for real timeouts")
-	}
-	t.Parallel()
-	book := &addressBook{}
-	b := startLink(t, 2, book, func(c *Config) { c.Handlers = map[string]Handler{"echo": echoMessages} })
-	r := startRelay(t, b.Addr())
-	var log logs
-	a := startLink(t, 1, book, func(c *Config) { c.Logger = log.logger() })
-	book.set(nodeID(2), r.addr())
-	r.set(func(r *relay) { r.cutUDP = true })
-	once := startLink(t, 3, book, func(c *Config) {
-		// The shorter of the two sets the period of the background attempts at QUIC.
-		c.Timings.Retry, c.Timings.Retire = time.Hour, time.Hour
-		countDials(t, c)
+	virtual(t, func(t *testing.T) {
+		book := &addressBook{}
+		b := startLink(t, 2, book, func(c *Config) { c.Handlers = map[string]Handler{"echo": echoMessages} })
+		r := startRelay(t, b.Addr())
+		var log logs
+		a := startLink(t, 1, book, func(c *Config) { c.Logger = log.logger() })
+		book.set(nodeID(2), r.addr())
+		r.set(func(r *relay) { r.cutUDP = true })
+		once := startLink(t, 3, book, func(c *Config) {
+			// The shorter of the two sets the period of the background attempts at QUIC.
+			c.Timings.Retry, c.Timings.Retire = time.Hour, time.Hour
+			countDials(t, c)
+		})
+		if mustCall(t, once, nodeID(2)); dials(once) != 2 {
+			t.Errorf("connected after %d attempts, want one of each transport", dials(once))
+		}
+		once.Drop(nodeID(2))
+		s := open(t, a, b, "echo")
+		p := status(a, b.cfg.Self)
+		if p.Transport != TCP || !strings.Contains(p.Fallback, "UDP") || !strings.Contains(p.Fallback, r.addr()) {
+			t.Errorf("status %+v", p)
+		}
+		until(t, "a warning", func() bool { return log.count("does not respond over QUIC") == 1 })
+		timer := time.NewTimer(quick.QUIC + 2*quick.Retry) // one more attempt
+		<-timer.C
+		a.Drop(nodeID(9)) // of a peer that nobody knows
+		mustCall(t, a, b.cfg.Self)
+		if n := log.count("does not respond over QUIC"); n != 1 {
+			t.Errorf("%d warnings", n)
+		}
+		r.set(func(r *relay) { r.cutUDP = false })
+		until(t, "QUIC", func() bool { return status(a, b.cfg.Self).Transport == QUIC })
+		if p := status(a, b.cfg.Self); p.Fallback != "" {
+			t.Errorf("status %+v", p)
+		}
+		if err := WriteMessage(s, []byte("x")); err != nil {
+			t.Error(err)
+		}
+		if _, err := ReadMessage(s, 1); err != nil {
+			t.Errorf("a stream on TCP: %v", err)
+		}
+		s.Close()
+		until(t, "TCP retired", func() bool { return status(a, b.cfg.Self).Connections == 1 })
+		mustCall(t, a, b.cfg.Self)
 	})
-	if mustCall(t, once, nodeID(2)); dials(once) != 2 {
-		t.Errorf("connected after %d attempts, want one of each transport", dials(once))
-	}
-	once.Drop(nodeID(2))
-	s := open(t, a, b, "echo")
-	p := status(a, b.cfg.Self)
-	if p.Transport != TCP || !strings.Contains(p.Fallback, "UDP") || !strings.Contains(p.Fallback, r.addr()) {
-		t.Errorf("status %+v", p)
-	}
-	until(t, "a warning", func() bool { return log.count("does not respond over QUIC") == 1 })
-	timer := time.NewTimer(quick.QUIC + 2*quick.Retry) // one more attempt
-	<-timer.C
-	a.Drop(nodeID(9)) // of a peer that nobody knows
-	mustCall(t, a, b.cfg.Self)
-	if n := log.count("does not respond over QUIC"); n != 1 {
-		t.Errorf("%d warnings", n)
-	}
-	r.set(func(r *relay) { r.cutUDP = false })
-	until(t, "QUIC", func() bool { return status(a, b.cfg.Self).Transport == QUIC })
-	if p := status(a, b.cfg.Self); p.Fallback != "" {
-		t.Errorf("status %+v", p)
-	}
-	if err := WriteMessage(s, []byte("x")); err != nil {
-		t.Error(err)
-	}
-	if _, err := ReadMessage(s, 1); err != nil {
-		t.Errorf("a stream on TCP: %v", err)
-	}
-	s.Close()
-	until(t, "TCP retired", func() bool { return status(a, b.cfg.Self).Connections == 1 })
-	mustCall(t, a, b.cfg.Self)
 }
 
 // A way that comes back while QUIC is tried first is no fault of UDP: QUIC is used soon,
 // and nobody is told to open a port.
 func TestWayComesBack(t *testing.T) {
-	book := &addressBook{}
-	b := startLink(t, 2, book, func(c *Config) { c.Handlers = map[string]Handler{"echo": echoMessages} })
-	r := startRelay(t, b.Addr())
-	var log logs
-	a := startLink(t, 1, book, func(c *Config) { c.Logger, c.Timings.Retry = log.logger(), time.Hour })
-	book.set(nodeID(2), r.addr())
-	r.set(func(r *relay) { r.cutUDP = true })
-	mustCall(t, a, b.cfg.Self)
-	r.set(func(r *relay) { r.cutUDP = false })
-	until(t, "QUIC", func() bool { return status(a, b.cfg.Self).Transport == QUIC })
-	if n := log.count("QUIC"); n != 0 {
-		t.Errorf("%d lines about QUIC", n)
-	}
+	virtual(t, func(t *testing.T) {
+		book := &addressBook{}
+		b := startLink(t, 2, book, func(c *Config) { c.Handlers = map[string]Handler{"echo": echoMessages} })
+		r := startRelay(t, b.Addr())
+		var log logs
+		a := startLink(t, 1, book, func(c *Config) { c.Logger, c.Timings.Retry = log.logger(), time.Hour })
+		book.set(nodeID(2), r.addr())
+		r.set(func(r *relay) { r.cutUDP = true })
+		mustCall(t, a, b.cfg.Self)
+		r.set(func(r *relay) { r.cutUDP = false })
+		until(t, "QUIC", func() bool { return status(a, b.cfg.Self).Transport == QUIC })
+		if n := log.count("QUIC"); n != 0 {
+			t.Errorf("%d lines about QUIC", n)
+		}
+	})
 }
 
 // Paths of any size work, with QUIC where 1200 bytes pass and TCP where not.
@@ -383,9 +374,13 @@ func TestPacketSizes(t *testing.T) {
 			b := startLink(t, 2, book, func(c *Config) { c.Handlers = map[string]Handler{"echo": echoMessages} })
 			r := startRelay(t, b.Addr())
 			r.set(func(r *relay) { r.dropOver = limit })
-			a := startLink(t, 1, book, nil)
+			a := startLink(t, 1, book, func(c *Config) {
+				if limit < 1200 { // QUIC can only time out
+					c.Timings.QUIC = quick.QUIC
+				}
+			})
 			book.set(nodeID(2), r.addr())
-			if err := call(a, b.cfg.Self, make([]byte, 1<<20), 10*time.Second); err != nil {
+			if err := call(a, b.cfg.Self, make([]byte, 1<<20), patience); err != nil {
 				t.Fatal(err)
 			}
 			want := QUIC
@@ -399,16 +394,17 @@ func TestPacketSizes(t *testing.T) {
 	}
 }
 
-// A path that begins to drop large packets is noticed, though small ones pass.
+// A path that begins to drop large packets is noticed, though small ones pass. quic-go enlarges its
+// packets only on real sockets, so this runs in real time.
 func TestPathShrinks(t *testing.T) {
 	book := &addressBook{}
 	b := startLink(t, 2, book, func(c *Config) { c.Handlers = map[string]Handler{"echo": echoMessages} })
 	r := startRelay(t, b.Addr())
-	a := startLink(t, 1, book, nil)
+	a := startLink(t, 1, book, func(c *Config) { c.Timings.DeadAfter = quick.DeadAfter })
 	book.set(nodeID(2), r.addr())
 	mustCall(t, a, b.cfg.Self)
 	until(t, "large packets", func() bool {
-		if err := call(a, b.cfg.Self, make([]byte, 1<<18), 10*time.Second); err != nil {
+		if err := call(a, b.cfg.Self, make([]byte, 1<<18), patience); err != nil {
 			t.Fatal(err)
 		}
 		r.mu.Lock()
@@ -468,7 +464,7 @@ func TestSeveralAddresses(t *testing.T) {
 	b := startLink(t, 2, book, func(c *Config) { c.Handlers = map[string]Handler{"echo": echoMessages} })
 	other := startLink(t, 3, book, nil)
 	dead := startRelay(t, "127.0.0.1:1")
-	a := startLink(t, 1, book, nil)
+	a := startLink(t, 1, book, func(c *Config) { c.Timings.QUIC = quick.QUIC })
 	book.set(nodeID(2), "127.0.0.1:1", dead.addr(), other.Addr(), "no-such-host.invalid:9", b.Addr())
 	mustCall(t, a, nodeID(2))
 	until(t, "the right address is used, by QUIC", func() bool {
@@ -476,14 +472,17 @@ func TestSeveralAddresses(t *testing.T) {
 		return p.Addr == b.Addr() && p.Transport == QUIC
 	})
 	book.set(nodeID(4))
-	_, err := a.Open(within(t, 5*time.Second), nodeID(4), "echo")
+	_, err := a.Open(within(t, patience), nodeID(4), "echo")
 	var unreachable *UnreachableError
 	if !errors.As(err, &unreachable) || !strings.Contains(err.Error(), "no address") {
 		t.Errorf("no address: %v", err)
 	}
 	book.set(nodeID(4), "127.0.0.1:1")
-	a = startLink(t, 5, book, func(c *Config) { countDials(t, c) })
-	_, err = a.Open(within(t, 10*time.Second), nodeID(4), "echo")
+	a = startLink(t, 5, book, func(c *Config) {
+		c.Timings.QUIC = quick.QUIC
+		countDials(t, c)
+	})
+	_, err = a.Open(within(t, patience), nodeID(4), "echo")
 	if !errors.As(err, &unreachable) || unreachable.Peer != nodeID(4) || !strings.Contains(err.Error(), "quic 127.0.0.1:1") || !strings.Contains(err.Error(), "tcp 127.0.0.1:1") {
 		t.Errorf("nobody there: %v", err)
 	}
@@ -496,7 +495,7 @@ func TestSeveralAddresses(t *testing.T) {
 }
 
 func TestDropAndClose(t *testing.T) {
-	pairs(t, func(t *testing.T, _ Transport, a, b *Link, _ *relay) {
+	pairs(t, runVirtual, func(t *testing.T, _ Transport, a, b *Link, _ *relay) {
 		begun := make(chan struct{}, 3)
 		b.Handle("wait", func(ctx context.Context, s *Stream) error { begun <- struct{}{}; <-ctx.Done(); return nil })
 		serving := func() *Stream {
@@ -547,7 +546,7 @@ func TestCloseIsBounded(t *testing.T) {
 		t.Errorf("%v", err)
 	}
 	close(release)
-	if err := b.Close(within(t, 5*time.Second)); err != nil {
+	if err := b.Close(within(t, patience)); err != nil {
 		t.Errorf("%v", err)
 	}
 }
@@ -555,11 +554,7 @@ func TestCloseIsBounded(t *testing.T) {
 // When the secret changes, streams go on for a while on the old connections, for data,
 // too, and new ones take new connections. Who has only the old secret is out.
 func TestRenew(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for real timeouts")
-	}
-	t.Parallel()
-	pairs(t, func(t *testing.T, kind Transport, a, b *Link, _ *relay) {
+	pairs(t, runVirtual, func(t *testing.T, kind Transport, a, b *Link, _ *relay) {
 		b.Handle("echo", echoMessages)
 		talk := func(s *Stream, text string) {
 			t.Helper()
@@ -582,6 +577,7 @@ func TestRenew(t *testing.T) {
 		talk(control, "before")
 		talk(data, "before")
 		before := a.Peers()[0]
+		<-time.After(time.Millisecond) // a new connection has a later time
 		for _, l := range []*Link{a, b} {
 			l.cfg.Identity.(*testIdentity).use(t, "changed", l.cfg.Self)
 		}

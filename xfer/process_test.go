@@ -92,15 +92,15 @@ func TestFrozenAndKilledPeers(t *testing.T) {
 				book := &addressBook{}
 				a := startLink(t, 1, book, func(c *Config) { c.TCPOnly, c.Timings = kind == TCP, Timings{} })
 				book.set(nodeID(2), addr)
-				s, err := a.Open(within(t, 5*time.Second), nodeID(2), "wait")
+				s, err := a.Open(within(t, patience), nodeID(2), "wait")
 				if err != nil {
 					t.Fatal(err)
 				}
-				w, err := a.Open(within(t, 5*time.Second), nodeID(2), "wait")
+				w, err := a.Open(within(t, patience), nodeID(2), "wait")
 				if err != nil {
 					t.Fatal(err)
 				}
-				if _, err := a.Probe(within(t, 5*time.Second), nodeID(2)); err != nil {
+				if _, err := a.Probe(within(t, patience), nodeID(2)); err != nil {
 					t.Fatal(err)
 				}
 				if err := cmd.Process.Signal(sig); err != nil {
@@ -156,7 +156,7 @@ func TestEndedProgramIsNoticed(t *testing.T) {
 // awaitPort waits until a killed process's sockets are closed. Wine does that after Wait returns.
 func awaitPort(t *testing.T, addr string) {
 	t.Helper()
-	ctx := within(t, 20*time.Second)
+	ctx := within(t, patience)
 	for {
 		udp, err := net.ListenPacket("udp", addr)
 		if err == nil {
@@ -179,7 +179,7 @@ func awaitPort(t *testing.T, addr string) {
 // is killed while it handles data, Wine's server can keep its TCP connection open.
 func awaitLull(t *testing.T, c *conn) {
 	t.Helper()
-	if _, err := c.probe(within(t, 20*time.Second)); err != nil {
+	if _, err := c.probe(within(t, patience)); err != nil {
 		t.Fatal(err)
 	}
 	until(t, "the peer is idle", func() bool { return time.Since(c.sess.heard()) > c.keepAlive/4 })
@@ -195,7 +195,9 @@ func TestKilledAndStartedAgain(t *testing.T) {
 		t.Run(string(kind), func(t *testing.T) {
 			cmd, addr := startPeer(t, kind, "127.0.0.1:0")
 			book := &addressBook{}
-			a := startLink(t, 1, book, func(c *Config) { c.TCPOnly, c.Timings = kind == TCP, Timings{} })
+			a := startLink(t, 1, book, func(c *Config) {
+				c.TCPOnly, c.Timings = kind == TCP, Timings{QUIC: patience, TCP: patience, Open: patience}
+			})
 			book.set(nodeID(2), addr)
 			mustCall(t, a, nodeID(2))
 			s := open(t, a, &Link{cfg: Config{Self: nodeID(2)}}, "wait")

@@ -223,7 +223,7 @@ func (m *testMemory) Close(late bool) {
 // wait waits for a condition, which is called under the lock.
 func (m *testMemory) wait(t *testing.T, what string, holds func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(10 * time.Second); ; runtime.Gosched() {
+	for deadline := time.Now().Add(patience); ; runtime.Gosched() {
 		m.mu.Lock()
 		done := holds()
 		m.mu.Unlock()
@@ -307,7 +307,7 @@ func pullingOf(t *testing.T, over Transport, memory Memory, answers ...Handler) 
 // atRest waits until nothing is held for pulls any more.
 func atRest(t *testing.T, h *testHolder, s *testSink) {
 	t.Helper()
-	deadline := time.Now().Add(10 * time.Second)
+	deadline := time.Now().Add(patience)
 	for h.leased() > 0 {
 		if time.Now().After(deadline) {
 			t.Fatalf("%d blocks are still leased", h.leased())

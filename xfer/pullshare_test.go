@@ -61,7 +61,7 @@ func pullFromSeveral(t *testing.T, over Transport) {
 		"one is damaged":       {func(h *testHolder) Holder { return wrong{h} }, blocks, PullDamaged, [2]int{0, 0}},
 		"one is frozen":        {func(h *testHolder) Holder { return frozen{h} }, blocks, PullLate, [2]int{0, 0}},
 	} {
-		t.Run(name, func(t *testing.T) {
+		runVirtual(t, name, func(t *testing.T) {
 			first, second, sink := newTestHolder(blocks), newTestHolder(blocks), &testSink{room: 2 * blocks}
 			pull := pulling(t, over, first, test.second(second))(BulkLanes(over), sink, testIDs(blocks), 0)
 			pull.From[1].Blocks = test.holds

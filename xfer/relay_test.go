@@ -1,26 +1,32 @@
 package xfer
 
 import (
+	"context"
 	"errors"
 	"io"
 	"net"
+	"net/netip"
 	"sync"
 	"testing"
 	"time"
 
 	"tandem/internal/platform"
+	"tandem/internal/sockets"
 )
+
+var anyLoopbackPort = &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)}
 
 // relay stands between nodes, on one UDP and one TCP port of the same number.
 type relay struct {
-	to  string
-	udp *net.UDPConn
-	tcp net.Listener
-	wg  sync.WaitGroup
+	network sockets.Network
+	to      netip.AddrPort
+	udp     net.PacketConn
+	tcp     net.Listener
+	wg      sync.WaitGroup
 
 	mu       sync.Mutex
 	closed   bool
-	flows    map[string]*net.UDPConn // by client: the socket towards the server
+	flows    map[string]net.PacketConn // by client: the socket towards the server
 	conns    map[net.Conn]bool
 	dropOver int // UDP payloads longer than this are dropped; 0: none
 	cutUDP   bool
@@ -31,13 +37,13 @@ type relay struct {
 
 func startRelay(t *testing.T, to string) *relay {
 	t.Helper()
-	r := &relay{to: to, flows: map[string]*net.UDPConn{}, conns: map[net.Conn]bool{}}
+	r := &relay{network: sockets.OrSystem(virtualNetwork), to: netip.MustParseAddrPort(to), flows: map[string]net.PacketConn{}, conns: map[net.Conn]bool{}}
 	for {
 		var err error
-		if r.udp, err = net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)}); err != nil {
+		if r.udp, err = r.network.ListenUDP("udp", anyLoopbackPort); err != nil {
 			t.Fatal(err)
 		}
-		if r.tcp, err = net.Listen("tcp", r.udp.LocalAddr().String()); err == nil {
+		if r.tcp, err = sockets.Listen(r.network, r.udp.LocalAddr().String()); err == nil {
 			break
 		}
 		r.udp.Close()
@@ -91,18 +97,18 @@ func (r *relay) fromClients() {
 	var pace pace
 	buf := make([]byte, 1<<16)
 	for {
-		n, client, err := r.udp.ReadFromUDP(buf)
+		n, client, err := r.udp.ReadFrom(buf)
 		if err != nil {
 			return
 		}
 		if flow := r.flow(client); flow != nil && r.passes(n) {
 			pace.wait(r, n)
-			flow.Write(buf[:n])
+			flow.WriteTo(buf[:n], net.UDPAddrFromAddrPort(r.to))
 		}
 	}
 }
 
-func (r *relay) flow(client *net.UDPAddr) *net.UDPConn {
+func (r *relay) flow(client net.Addr) net.PacketConn {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.closed {
@@ -112,8 +118,7 @@ func (r *relay) flow(client *net.UDPAddr) *net.UDPConn {
 	if flow != nil {
 		return flow
 	}
-	to, _ := net.ResolveUDPAddr("udp", r.to)
-	flow, err := net.DialUDP("udp", nil, to)
+	flow, err := r.network.ListenUDP("udp", anyLoopbackPort)
 	if err != nil {
 		return nil
 	}
@@ -122,7 +127,7 @@ func (r *relay) flow(client *net.UDPAddr) *net.UDPConn {
 		var pace pace
 		buf := make([]byte, 1<<16)
 		for {
-			n, err := flow.Read(buf)
+			n, _, err := flow.ReadFrom(buf)
 			if errors.Is(err, platform.ErrRefused) { // the link is closed; its last words may wait behind that
 				continue
 			}
@@ -131,7 +136,7 @@ func (r *relay) flow(client *net.UDPAddr) *net.UDPConn {
 			}
 			if r.passes(n) {
 				pace.wait(r, n)
-				r.udp.WriteToUDP(buf[:n], client)
+				r.udp.WriteTo(buf[:n], client)
 			}
 		}
 	})
@@ -154,7 +159,7 @@ func (r *relay) acceptTCP() {
 		if err != nil {
 			return
 		}
-		server, err := net.Dial("tcp", r.to)
+		server, err := r.network.DialTCP(context.Background(), &net.Dialer{}, r.to.String())
 		r.mu.Lock()
 		if err != nil || r.cutTCP || r.closed {
 			r.mu.Unlock()

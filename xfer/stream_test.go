@@ -284,7 +284,7 @@ func TestDeadlineTravels(t *testing.T) {
 			t.Errorf("the handler has %v", by.Sub(before))
 		}
 		s.Close()
-		if s, err = from.Open(within(t, 10*time.Second), to.cfg.Self, "wait"); err != nil {
+		if s, err = from.Open(within(t, patience), to.cfg.Self, "wait"); err != nil {
 			t.Fatal(err)
 		}
 		if by := <-deadlines; !by.IsZero() {
@@ -335,7 +335,7 @@ func TestSlowReaders(t *testing.T) {
 
 // Who wants more streams than allowed waits for a place.
 func TestStreamLimit(t *testing.T) {
-	transports(t, func(t *testing.T, from, to *Link) {
+	transportsWith(t, runVirtual, func(t *testing.T, from, to *Link) {
 		to.Handle("wait", func(ctx context.Context, s *Stream) error { <-ctx.Done(); return nil })
 		var all []*Stream
 		for range StreamsMax {
@@ -412,12 +412,12 @@ func TestChurn(t *testing.T) {
 			wg.Go(func() {
 				rng := mathrand.New(mathrand.NewPCG(1, uint64(worker)))
 				for i := range 100 {
-					s, err := from.Open(within(t, 10*time.Second), to.cfg.Self, "echo")
+					s, err := from.Open(within(t, patience), to.cfg.Self, "echo")
 					if err != nil {
 						t.Errorf("worker %d stream %d: %v", worker, i, err)
 						return
 					}
-					s.SetDeadline(time.Now().Add(10 * time.Second))
+					s.SetDeadline(time.Now().Add(patience))
 					m := make([]byte, rng.IntN(50_000))
 					switch rng.IntN(5) {
 					case 0:

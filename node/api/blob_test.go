@@ -28,7 +28,7 @@ func TestUploadCanGoOnAfterAnEarlyResponse(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		_ = conn.SetDeadline(time.Now().Add(10 * time.Second))
+		_ = conn.SetDeadline(time.Now().Add(patience))
 		began, failed := time.Now(), make(chan time.Duration)
 		go func() {
 			_, err := io.WriteString(conn, "POST "+c.path+" HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n")

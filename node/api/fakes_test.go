@@ -12,6 +12,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"tandem/internal/sockets"
 )
 
 // fakeGenerator does what its fields say; without them it answers "ok".
@@ -278,8 +280,8 @@ func (r records) next(t *testing.T) RequestRecord {
 	select {
 	case rec := <-r:
 		return rec
-	case <-time.After(10 * time.Second):
-		t.Fatal("no record within 10 s")
+	case <-time.After(patience):
+		t.Fatalf("no record within %v", patience)
 		return RequestRecord{}
 	}
 }
@@ -289,6 +291,7 @@ type testNode struct {
 	*Server
 	t         *testing.T
 	url       string
+	network   sockets.Network // nil: the operating system
 	generator *fakeGenerator
 	library   *fakeLibrary
 	admin     *fakeAdmin
@@ -297,10 +300,24 @@ type testNode struct {
 	records   records
 }
 
+// patience bounds a wait that only a hang reaches, also on a busy machine.
+const patience = time.Minute
+
 // start serves with cfg, whose missing parts are fakes.
 func start(t *testing.T, cfg Config, options ...func(*http.Server)) *testNode {
 	t.Helper()
-	n := &testNode{t: t, generator: &fakeGenerator{}, library: &fakeLibrary{}, admin: &fakeAdmin{}, kv: &fakeKV{}, calc: &fakeCalc{}, records: make(records, 1000)}
+	return startOn(t, nil, cfg, options...)
+}
+
+// transport returns a new HTTP transport on the node's network.
+func (n *testNode) transport() *http.Transport {
+	return &http.Transport{DialContext: sockets.DialContext(n.network, &net.Dialer{})}
+}
+
+// startOn is start on a given network. Virtual time needs one in memory.
+func startOn(t *testing.T, network sockets.Network, cfg Config, options ...func(*http.Server)) *testNode {
+	t.Helper()
+	n := &testNode{t: t, network: network, generator: &fakeGenerator{}, library: &fakeLibrary{}, admin: &fakeAdmin{}, kv: &fakeKV{}, calc: &fakeCalc{}, records: make(records, 1000)}
 	cfg.Generator, cfg.Admin, cfg.KV, cfg.Calc = n.generator, n.admin, n.kv, n.calc
 	if cfg.Library == nil {
 		cfg.Library = n.library
@@ -308,7 +325,7 @@ func start(t *testing.T, cfg Config, options ...func(*http.Server)) *testNode {
 	cfg.Observe = func(r RequestRecord) { n.records <- r }
 	cfg.Loopback = true
 	n.Server = New(cfg)
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	listener, err := sockets.Listen(network, "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -357,7 +374,7 @@ func (n *testNode) do(method, path, body string, headers ...string) reply {
 		}
 		req.Header.Set(headers[i], headers[i+1])
 	}
-	client := http.Client{CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }, Timeout: 30 * time.Second}
+	client := http.Client{CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }, Timeout: patience}
 	res, err := client.Do(req)
 	if err != nil {
 		n.t.Fatal(err)

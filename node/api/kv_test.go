@@ -212,7 +212,7 @@ func TestKVWorkEndsWithItsClient(t *testing.T) {
 			if err == nil {
 				t.Errorf("%s ended by itself", name)
 			}
-		case <-time.After(20 * time.Second):
+		case <-time.After(patience):
 			t.Fatalf("%s goes on without its client", name)
 		}
 	}

@@ -15,7 +15,7 @@ import (
 // TestSoak sends good, bad and abandoned requests side by side. Each must leave one
 // record, and nothing else.
 func TestSoak(t *testing.T) {
-	n := start(t, Config{WriteTimeout: 2 * time.Second, KeepAlive: time.Millisecond})
+	n := start(t, Config{WriteTimeout: patience, KeepAlive: time.Millisecond})
 	n.generator.generate = func(ctx context.Context, r *Request, out Sink) (Result, error) {
 		pieces := make([]string, 50)
 		for i := range pieces {
@@ -63,7 +63,7 @@ func TestSoak(t *testing.T) {
 	if n.OpenStreams() != 0 || len(n.records) != 0 {
 		t.Errorf("%d streams are open, %d records too many", n.OpenStreams(), len(n.records))
 	}
-	deadline := time.Now().Add(10 * time.Second)
+	deadline := time.Now().Add(patience)
 	for runtime.NumGoroutine() > before+2 {
 		if time.Now().After(deadline) {
 			t.Fatalf("%d goroutines, %d before", runtime.NumGoroutine(), before)

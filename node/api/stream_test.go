@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"tandem/internal/bubble"
+	"tandem/internal/sockets/memnet"
 )
 
 // open sends a streamed chat request on a connection of its own.
@@ -26,7 +27,8 @@ func (n *testNode) open(ctx context.Context) *http.Response {
 	if err != nil {
 		n.t.Fatal(err)
 	}
-	transport := &http.Transport{DisableKeepAlives: true}
+	transport := n.transport()
+	transport.DisableKeepAlives = true
 	res, err := transport.RoundTrip(req)
 	if err != nil {
 		n.t.Fatal(err)
@@ -170,76 +172,84 @@ func TestClientThatLeavesIsCancelled(t *testing.T) {
 // TestClientThatStopsReading also shows that what waits for it is bounded and that
 // its request ends although the generator never looks at its context.
 func TestClientThatStopsReading(t *testing.T) {
-	n := start(t, Config{WriteTimeout: 200 * time.Millisecond})
-	var written atomic.Int64
-	n.generator.generate = func(_ context.Context, _ *Request, out Sink) (Result, error) {
-		out.Accepted(accepted())
-		text := strings.Repeat("token ", 200)
-		for {
-			if err := out.Delta(0, Delta{Content: text}); err != nil {
-				return Result{}, err
-			}
-			if written.Add(int64(len(text))) > 256<<20 {
-				return Result{}, errors.New("a client that does not read was sent 256 MiB")
+	bubble.Test(t, func(t *testing.T) {
+		n := startOn(t, memnet.Loopback(), Config{WriteTimeout: 200 * time.Millisecond})
+		var written atomic.Int64
+		n.generator.generate = func(_ context.Context, _ *Request, out Sink) (Result, error) {
+			out.Accepted(accepted())
+			text := strings.Repeat("token ", 200)
+			for {
+				if err := out.Delta(0, Delta{Content: text}); err != nil {
+					return Result{}, err
+				}
+				if written.Add(int64(len(text))) > 256<<20 {
+					return Result{}, errors.New("a client that does not read was sent 256 MiB")
+				}
 			}
 		}
-	}
-	res := n.open(t.Context())
-	if _, err := io.ReadFull(res.Body, make([]byte, 1000)); err != nil {
-		t.Fatal(err)
-	}
-	rec := n.records.next(t) // nobody reads
-	if rec.Outcome != OutcomeCancelled {
-		t.Errorf("recorded as %+v", rec)
-	}
-	// The kernel's buffers of both sides and ours.
-	if got, most := written.Load(), int64(16<<20); got > most {
-		t.Errorf("%d bytes were taken for it, want at most %d", got, most)
-	}
-	if n.OpenStreams() != 0 {
-		t.Errorf("%d streams are open", n.OpenStreams())
-	}
+		res := n.open(t.Context())
+		if _, err := io.ReadFull(res.Body, make([]byte, 1000)); err != nil {
+			t.Fatal(err)
+		}
+		stopped := time.Now()
+		rec := n.records.next(t) // nobody reads
+		if rec.Outcome != OutcomeCancelled || time.Since(stopped) > time.Second {
+			t.Errorf("recorded as %+v", rec)
+		}
+		// The network's buffer and ours.
+		if got, most := written.Load(), int64(16<<20); got > most {
+			t.Errorf("%d bytes were taken for it, want at most %d", got, most)
+		}
+		if n.OpenStreams() != 0 {
+			t.Errorf("%d streams are open", n.OpenStreams())
+		}
+	})
 }
 
 func TestStalledWaitForThePromptIsCancelled(t *testing.T) {
-	// Only the writer notices; the generator waits for its context.
-	n := start(t, Config{WriteTimeout: 100 * time.Millisecond, KeepAlive: time.Millisecond})
-	n.generator.generate = func(ctx context.Context, _ *Request, out Sink) (Result, error) {
-		out.Accepted(accepted())
-		_ = out.Delta(0, Delta{Content: strings.Repeat("x", 32<<20)}) // fills what the kernel takes
-		<-ctx.Done()
-		return Result{}, context.Cause(ctx)
-	}
-	n.open(t.Context())
-	if rec := n.records.next(t); rec.Outcome != OutcomeCancelled {
-		t.Errorf("recorded as %+v", rec)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		// Only the writer notices; the generator waits for its context.
+		n := startOn(t, memnet.Loopback(), Config{WriteTimeout: 100 * time.Millisecond, KeepAlive: time.Millisecond})
+		n.generator.generate = func(ctx context.Context, _ *Request, out Sink) (Result, error) {
+			out.Accepted(accepted())
+			_ = out.Delta(0, Delta{Content: strings.Repeat("x", 1<<20)}) // fills the network's buffer
+			<-ctx.Done()
+			return Result{}, context.Cause(ctx)
+		}
+		began := time.Now()
+		n.open(t.Context())
+		if rec := n.records.next(t); rec.Outcome != OutcomeCancelled || time.Since(began) > time.Second {
+			t.Errorf("recorded as %+v", rec)
+		}
+	})
 }
 
 func TestDeadlineOfOneRequestDoesNotReachTheNext(t *testing.T) {
-	n := start(t, Config{WriteTimeout: 50 * time.Millisecond})
-	n.generator.generate = func(ctx context.Context, r *Request, out Sink) (Result, error) {
-		timer := time.NewTimer(150 * time.Millisecond) // longer than the write timeout: not a write
-		defer timer.Stop()
-		select {
-		case <-timer.C:
-		case <-ctx.Done():
-			return Result{}, context.Cause(ctx)
+	bubble.Test(t, func(t *testing.T) {
+		n := startOn(t, memnet.Loopback(), Config{WriteTimeout: 50 * time.Millisecond})
+		n.generator.generate = func(ctx context.Context, r *Request, out Sink) (Result, error) {
+			timer := time.NewTimer(150 * time.Millisecond) // longer than the write timeout: not a write
+			defer timer.Stop()
+			select {
+			case <-timer.C:
+			case <-ctx.Done():
+				return Result{}, context.Cause(ctx)
+			}
+			return say(r, out, "late")
 		}
-		return say(r, out, "late")
-	}
-	var client http.Client
-	for _, fields := range []string{"", `"stream":true`, "", `"stream":true`} {
-		res, err := client.Post(n.url+"/v1/chat/completions", "application/json", strings.NewReader(chatBody(fields)))
-		if err != nil {
-			t.Fatal(err)
+		client := http.Client{Transport: n.transport()}
+		for _, fields := range []string{"", `"stream":true`, "", `"stream":true`} {
+			res, err := client.Post(n.url+"/v1/chat/completions", "application/json", strings.NewReader(chatBody(fields)))
+			if err != nil {
+				t.Fatal(err)
+			}
+			body, err := io.ReadAll(res.Body)
+			res.Body.Close()
+			if err != nil || res.StatusCode != 200 || !bytes.Contains(body, []byte("late")) {
+				t.Fatalf("%d %s %v", res.StatusCode, body, err)
+			}
 		}
-		body, err := io.ReadAll(res.Body)
-		res.Body.Close()
-		if err != nil || res.StatusCode != 200 || !bytes.Contains(body, []byte("late")) {
-			t.Fatalf("%d %s %v", res.StatusCode, body, err)
-		}
-	}
+	})
 }
 
 // slowWriter lets a test decide when a write ends.
@@ -381,66 +391,70 @@ func TestPullEndsWithTheClient(t *testing.T) {
 }
 
 func TestBodyEarnsTime(t *testing.T) {
-	client, server := net.Pipe()
-	defer client.Close()
-	w := &deadlineRecorder{}
-	p := New(Config{}).pace(w, server)
-	go func() {
-		_, _ = client.Write(make([]byte, 2*BodyRate))
-		client.Close()
-	}()
-	if _, err := io.ReadFull(p, make([]byte, 2*BodyRate)); err != nil {
-		t.Fatal(err)
-	}
-	if got := w.deadline.Sub(p.start); got < BodyGrace || got > BodyGrace+2*time.Second {
-		t.Errorf("after %d bytes the deadline is %v after the start", 2*BodyRate, got)
-	}
-	p.done()
-	if got := w.deadline.Sub(p.start); got < BodyGrace || got > BodyGrace+2*time.Second {
-		t.Errorf("after a part of the body the deadline is %v", w.deadline)
-	}
-	_, _ = io.ReadAll(p)
-	p.done()
-	if !w.deadline.IsZero() {
-		t.Errorf("after the whole body the deadline is %v", w.deadline)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		client, server := net.Pipe()
+		defer client.Close()
+		w := &deadlineRecorder{}
+		p := New(Config{}).pace(w, server)
+		go func() {
+			_, _ = client.Write(make([]byte, 2*BodyRate))
+			client.Close()
+		}()
+		if _, err := io.ReadFull(p, make([]byte, 2*BodyRate)); err != nil {
+			t.Fatal(err)
+		}
+		if got := w.deadline.Sub(p.start); got < BodyGrace || got > BodyGrace+2*time.Second {
+			t.Errorf("after %d bytes the deadline is %v after the start", 2*BodyRate, got)
+		}
+		p.done()
+		if got := w.deadline.Sub(p.start); got < BodyGrace || got > BodyGrace+2*time.Second {
+			t.Errorf("after a part of the body the deadline is %v", w.deadline)
+		}
+		_, _ = io.ReadAll(p)
+		p.done()
+		if !w.deadline.IsZero() {
+			t.Errorf("after the whole body the deadline is %v", w.deadline)
+		}
+	})
 }
 
 // TestTricklersAreCutOff: none of these may hold a connection for good.
 func TestTricklersAreCutOff(t *testing.T) {
-	n := start(t, Config{Keys: []Key{{Secret: "k"}}})
-	n.bodyGrace = 50 * time.Millisecond
-	post := func(path, key string) string {
-		return "POST " + path + " HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer " + key + "\r\nContent-Length: 100\r\n\r\n{"
-	}
-	for name, tc := range map[string]struct {
-		request string
-		status  int
-	}{
-		"body":               {post("/v1/chat/completions", "k"), 408},
-		"body of a blob":     {post("/api/blobs/sha256:"+strings.Repeat("0", 64), "k"), 408},
-		"body without a key": {post("/v1/chat/completions", "wrong"), 401},
-		"body of no route":   {post("/nope", "k"), 404},
-		"chunks":             {"POST /api/chat HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer k\r\nTransfer-Encoding: chunked\r\n\r\n5\r\n{", 408},
-	} {
-		conn, err := net.Dial("tcp", strings.TrimPrefix(n.url, "http://"))
-		if err != nil {
-			t.Fatal(err)
+	bubble.Test(t, func(t *testing.T) {
+		n := startOn(t, memnet.Loopback(), Config{Keys: []Key{{Secret: "k"}}})
+		n.bodyGrace = 50 * time.Millisecond
+		post := func(path, key string) string {
+			return "POST " + path + " HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer " + key + "\r\nContent-Length: 100\r\n\r\n{"
 		}
-		_, _ = io.WriteString(conn, tc.request)
-		_ = conn.SetReadDeadline(time.Now().Add(10 * time.Second))
-		in := bufio.NewReader(conn)
-		res, err := http.ReadResponse(in, nil)
-		if err != nil {
-			t.Errorf("%s: %v", name, err)
-			continue
+		for name, tc := range map[string]struct {
+			request string
+			status  int
+		}{
+			"body":               {post("/v1/chat/completions", "k"), 408},
+			"body of a blob":     {post("/api/blobs/sha256:"+strings.Repeat("0", 64), "k"), 408},
+			"body without a key": {post("/v1/chat/completions", "wrong"), 401},
+			"body of no route":   {post("/nope", "k"), 404},
+			"chunks":             {"POST /api/chat HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer k\r\nTransfer-Encoding: chunked\r\n\r\n5\r\n{", 408},
+		} {
+			conn, err := n.network.DialTCP(t.Context(), &net.Dialer{}, strings.TrimPrefix(n.url, "http://"))
+			if err != nil {
+				t.Fatal(err)
+			}
+			_, _ = io.WriteString(conn, tc.request)
+			_ = conn.SetReadDeadline(time.Now().Add(10 * time.Second))
+			in := bufio.NewReader(conn)
+			res, err := http.ReadResponse(in, nil)
+			if err != nil {
+				t.Errorf("%s: %v", name, err)
+				continue
+			}
+			_, err = io.Copy(io.Discard, in) // until the server closes
+			if res.StatusCode != tc.status || err != nil {
+				t.Errorf("%s: %d, want %d; then %v", name, res.StatusCode, tc.status, err)
+			}
+			conn.Close()
 		}
-		_, err = io.Copy(io.Discard, in) // until the server closes
-		if res.StatusCode != tc.status || err != nil {
-			t.Errorf("%s: %d, want %d; then %v", name, res.StatusCode, tc.status, err)
-		}
-		conn.Close()
-	}
+	})
 }
 
 type deadlineRecorder struct {

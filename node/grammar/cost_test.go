@@ -13,8 +13,34 @@ const hostileBytes = 1 << 30
 
 // bounded fails if f allocates more than hostileBytes or uses more than limit of CPU time.
 // The latter finds loops that the work budget does not count, and leaves out the time that
-// other processes take.
+// other processes take. On a slow processor, the limit grows in proportion.
 func bounded(t *testing.T, limit time.Duration, f func()) {
+	t.Helper()
+	cpu, bytes := costOf(t, f)
+	t.Logf("%v of CPU time, %d MiB allocated", cpu, bytes>>20)
+	if cpu > limit {
+		reference, _ := costOf(t, referenceWork)
+		limit = time.Duration(float64(limit) * max(1, float64(reference)/float64(referenceTime)))
+	}
+	if cpu > limit || bytes > hostileBytes {
+		t.Errorf("the limits are %v and %d MiB", limit, hostileBytes>>20)
+	}
+}
+
+// referenceTime is what referenceWork takes on the kind of processor that hostileTime is meant for.
+const referenceTime = hostileTime / 10
+
+// referenceWork formats, hashes and allocates, as this package does, but uses none of its code.
+func referenceWork() {
+	for range 3 {
+		names := map[string]int{}
+		for i := range 100_000 {
+			names[fmt.Sprint("rule-", i)] = i
+		}
+	}
+}
+
+func costOf(t *testing.T, f func()) (cpu time.Duration, bytes uint64) {
 	t.Helper()
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
@@ -29,11 +55,8 @@ func bounded(t *testing.T, limit time.Duration, f func()) {
 	}
 	cpuBefore, bytesBefore := used()
 	f()
-	cpu, bytes := used()
-	cpu, bytes = cpu-cpuBefore, bytes-bytesBefore
-	if t.Logf("%v of CPU time, %d MiB allocated", cpu, bytes>>20); cpu > limit || bytes > hostileBytes {
-		t.Errorf("the limits are %v and %d MiB", limit, hostileBytes>>20)
-	}
+	cpu, bytes = used()
+	return cpu - cpuBefore, bytes - bytesBefore
 }
 
 // propertySchemas is the number of random schemas.

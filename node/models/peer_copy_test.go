@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"tandem/internal/bubble"
 	"tandem/node/models/gguf"
 )
 
@@ -81,18 +82,20 @@ func TestCopyUsesAll(t *testing.T) {
 func TestCopyFromBadPeersOnly(t *testing.T) {
 	for name, vice := range vices {
 		t.Run(name, func(t *testing.T) {
-			s := impatientStore(t)
-			bad := honest(t, "box-"+name, tiny()).with(func(n *node) { vice.spoil(n, tiny()) })
-			_, err := s.CopyFromPeers(context.Background(), offer("m", tiny()), []PeerSource{bad}, nil)
-			var peers *PeersError
-			if !errors.As(err, &peers) || !errors.Is(err, vice.want) || !strings.Contains(err.Error(), "box-"+name+": ") {
-				t.Errorf("got %v, want %v of box-%s", err, vice.want, name)
-			}
-			noPath(t, err)
-			nothing(t, s)
-			if left := dirNames(filepath.Join(s.cfg.Dir, "partial"), 10); len(left) != 0 {
-				t.Errorf("left behind: %v", left)
-			}
+			bubble.Test(t, func(t *testing.T) {
+				s := impatientStore(t)
+				bad := honest(t, "box-"+name, tiny()).with(func(n *node) { vice.spoil(n, tiny()) })
+				_, err := s.CopyFromPeers(context.Background(), offer("m", tiny()), []PeerSource{bad}, nil)
+				var peers *PeersError
+				if !errors.As(err, &peers) || !errors.Is(err, vice.want) || !strings.Contains(err.Error(), "box-"+name+": ") {
+					t.Errorf("got %v, want %v of box-%s", err, vice.want, name)
+				}
+				noPath(t, err)
+				nothing(t, s)
+				if left := dirNames(filepath.Join(s.cfg.Dir, "partial"), 10); len(left) != 0 {
+					t.Errorf("left behind: %v", left)
+				}
+			})
 		})
 	}
 	t.Run("nobody", func(t *testing.T) {
@@ -112,19 +115,21 @@ func TestCopyWithBadPeers(t *testing.T) {
 		for place := range 3 {
 			t.Run(fmt.Sprint(name, "/", place), func(t *testing.T) {
 				t.Parallel()
-				s := impatientStore(t)
-				var sources []PeerSource
-				for i := range 3 {
-					n := honest(t, fmt.Sprint("box-", i), tiny())
-					if i != place {
-						vice.spoil(n, tiny())
+				bubble.Test(t, func(t *testing.T) {
+					s := impatientStore(t)
+					var sources []PeerSource
+					for i := range 3 {
+						n := honest(t, fmt.Sprint("box-", i), tiny())
+						if i != place {
+							vice.spoil(n, tiny())
+						}
+						sources = append(sources, n)
 					}
-					sources = append(sources, n)
-				}
-				if _, err := s.CopyFromPeers(context.Background(), offer("m", tiny()), sources, nil); err != nil {
-					t.Fatal(err)
-				}
-				whole(t, s, "m", tiny())
+					if _, err := s.CopyFromPeers(context.Background(), offer("m", tiny()), sources, nil); err != nil {
+						t.Fatal(err)
+					}
+					whole(t, s, "m", tiny())
+				})
 			})
 		}
 	}
@@ -165,19 +170,21 @@ func TestCopyFromFlakyPeers(t *testing.T) {
 // TestCopyHangingPeer: the last chunks do not wait for a node that does not
 // answer, and it is left alone.
 func TestCopyHangingPeer(t *testing.T) {
-	s := peerStore(t)
-	s.peers.stall = time.Hour // no timeout frees a chunk
-	slow := honest(t, "slow", tiny()).with(func(n *node) { vices["hangs"].spoil(n, tiny()) })
-	slower := honest(t, "slower", tiny()).with(func(n *node) { vices["hangs"].spoil(n, tiny()) })
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	if _, err := s.CopyFromPeers(ctx, offer("m", tiny()), []PeerSource{slow, slower, honest(t, "fast", tiny())}, nil); err != nil {
-		t.Fatal(err)
-	}
-	if got := slow.asked(); got > 2 {
-		t.Errorf("%d chunks were asked of the slow node, want one and perhaps one that is overdue", got)
-	}
-	whole(t, s, "m", tiny())
+	bubble.Test(t, func(t *testing.T) {
+		s := peerStore(t)
+		s.peers.stall = time.Hour // no timeout frees a chunk
+		slow := honest(t, "slow", tiny()).with(func(n *node) { vices["hangs"].spoil(n, tiny()) })
+		slower := honest(t, "slower", tiny()).with(func(n *node) { vices["hangs"].spoil(n, tiny()) })
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		if _, err := s.CopyFromPeers(ctx, offer("m", tiny()), []PeerSource{slow, slower, honest(t, "fast", tiny())}, nil); err != nil {
+			t.Fatal(err)
+		}
+		if got := slow.asked(); got > 2 {
+			t.Errorf("%d chunks were asked of the slow node, want one and perhaps one that is overdue", got)
+		}
+		whole(t, s, "m", tiny())
+	})
 }
 
 // TestCopyResumes cancels copies at random moments, damages what is left as a

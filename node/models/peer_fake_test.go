@@ -188,7 +188,8 @@ func peerStore(t *testing.T) *Store {
 	return s
 }
 
-// impatientStore soon gives up sources that say nothing.
+// impatientStore soon gives up sources that say nothing. It is for virtual time: on a busy machine,
+// it would give up honest sources too.
 func impatientStore(t *testing.T) *Store {
 	t.Helper()
 	s := peerStore(t)
@@ -228,7 +229,7 @@ func until(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	tick := time.NewTicker(2 * time.Millisecond)
 	defer tick.Stop()
-	for end := time.Now().Add(20 * time.Second); !ok(); <-tick.C {
+	for end := time.Now().Add(time.Minute); !ok(); <-tick.C {
 		if time.Now().After(end) {
 			t.Fatalf("waited in vain for: %s", what)
 		}

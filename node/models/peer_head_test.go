@@ -10,6 +10,7 @@ import (
 	"runtime"
 	"testing"
 
+	"tandem/internal/bubble"
 	"tandem/internal/platform"
 	"tandem/node/models/gguf"
 )
@@ -110,27 +111,29 @@ func TestCopyHeadOfModelThatIsHere(t *testing.T) {
 func TestCopyHeadFromBadPeers(t *testing.T) {
 	for name, vice := range vices {
 		t.Run(name, func(t *testing.T) {
-			bad := func() *node { return honest(t, "bad", tiny()).with(func(n *node) { vice.spoil(n, tiny()) }) }
-			good := func() *node { return honest(t, "good", tiny()) }
-			s := impatientStore(t)
-			_, err := s.CopyHead(context.Background(), offer("m", tiny()), []PeerSource{bad()})
-			if name == "liar" {
-				// Nobody can tell that the list of a single node is wrong; the byte
-				// that is wrong here is not in the header.
-				if err != nil {
-					t.Fatal(err)
+			bubble.Test(t, func(t *testing.T) {
+				bad := func() *node { return honest(t, "bad", tiny()).with(func(n *node) { vice.spoil(n, tiny()) }) }
+				good := func() *node { return honest(t, "good", tiny()) }
+				s := impatientStore(t)
+				_, err := s.CopyHead(context.Background(), offer("m", tiny()), []PeerSource{bad()})
+				if name == "liar" {
+					// Nobody can tell that the list of a single node is wrong; the byte
+					// that is wrong here is not in the header.
+					if err != nil {
+						t.Fatal(err)
+					}
+				} else if !errors.Is(err, vice.want) {
+					t.Errorf("alone: %v, want %v", err, vice.want)
 				}
-			} else if !errors.Is(err, vice.want) {
-				t.Errorf("alone: %v, want %v", err, vice.want)
-			}
-			noPath(t, err)
-			if name != "liar" && len(dirNames(filepath.Join(s.cfg.Dir, "heads"), 10)) != 0 {
-				t.Error("a header is there")
-			}
-			s = impatientStore(t)
-			if _, err := s.CopyHead(context.Background(), offer("m", tiny()), []PeerSource{bad(), good(), good()}); err != nil {
-				t.Errorf("with two good ones: %v", err)
-			}
+				noPath(t, err)
+				if name != "liar" && len(dirNames(filepath.Join(s.cfg.Dir, "heads"), 10)) != 0 {
+					t.Error("a header is there")
+				}
+				s = impatientStore(t)
+				if _, err := s.CopyHead(context.Background(), offer("m", tiny()), []PeerSource{bad(), good(), good()}); err != nil {
+					t.Errorf("with two good ones: %v", err)
+				}
+			})
 		})
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"tandem/internal/bubble"
 	"tandem/node/models/gguf/gguftest"
 	"tandem/node/models/slice"
 )
@@ -129,15 +130,17 @@ func TestSliceWithBadPeers(t *testing.T) {
 	for name, vice := range vices {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s, bad := impatientStore(t), honest(t, "bad", deepModel()).with(func(n *node) { vice.spoil(n, deepModel()) })
-			fetchSlice(t, s, 8, 12, bad, honest(t, "a", deepModel()), honest(t, "b", deepModel()))
-			if name != "flips" && name != "dies" {
-				return
-			}
-			_, err := s.Slice(t.Context(), offer("m", deepModel()), []PeerSource{bad}, 0, 4, nil)
-			if _, ok := s.StoredSlice(sum(deepModel()), 0, 4); ok || !errors.Is(err, vice.want) {
-				t.Errorf("stored: %v, error %v", ok, err)
-			}
+			bubble.Test(t, func(t *testing.T) {
+				s, bad := impatientStore(t), honest(t, "bad", deepModel()).with(func(n *node) { vice.spoil(n, deepModel()) })
+				fetchSlice(t, s, 8, 12, bad, honest(t, "a", deepModel()), honest(t, "b", deepModel()))
+				if name != "flips" && name != "dies" {
+					return
+				}
+				_, err := s.Slice(t.Context(), offer("m", deepModel()), []PeerSource{bad}, 0, 4, nil)
+				if _, ok := s.StoredSlice(sum(deepModel()), 0, 4); ok || !errors.Is(err, vice.want) {
+					t.Errorf("stored: %v, error %v", ok, err)
+				}
+			})
 		})
 	}
 }

@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"tandem/internal/sockets"
+	"tandem/internal/sockets/memnet"
 	"tandem/node"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
@@ -88,6 +89,25 @@ func Start(t testing.TB, o enginetest.Options, change func(*node.Config)) *Node 
 	return n
 }
 
+// StartVirtual is Start for a single node inside bubble.Test, on an in-memory network. The fake
+// engine then takes exactly its configured times, and everything else takes none.
+func StartVirtual(t testing.TB, o enginetest.Options, change func(*node.Config)) *Node {
+	t.Helper()
+	t.Cleanup(func() { <-time.After(Patience) }) // gossip's goroutines end by timeouts
+	return Start(t, o, func(c *node.Config) {
+		c.Network = memnet.Loopback()
+		c.Gossip = "127.0.0.1:0"
+		c.Peer = "127.0.0.1:0"
+		c.KVShared = "off" // its Unix socket would stop virtual time
+		if change != nil {
+			change(c)
+		}
+	})
+}
+
+// HTTPClient returns a client on the node's network.
+func (n *Node) HTTPClient() *http.Client { return n.client }
+
 // Launch runs a node with exactly this configuration, and returns when its ports are open. The
 // caller stops it.
 func Launch(t testing.TB, c node.Config) *Node {
@@ -137,9 +157,6 @@ func Config(t testing.TB, dir string) node.Config {
 		t.Fatal(err)
 	}
 	c.LogOutput, c.ProbeSize = newTestLog(t), 128<<10
-	if testing.Short() { // a starved machine needs the default to finish an election
-		c.Heartbeat = 400 * time.Millisecond
-	}
 	return c
 }
 

@@ -23,6 +23,11 @@ type Process struct {
 // NewProcess returns a process without sockets.
 func (h *Host) NewProcess() *Process { return &Process{host: h} }
 
+// Loopback returns a process on a new network whose only host is 127.0.0.1.
+func Loopback() *Process {
+	return new(Network).AddHost(netip.AddrFrom4([4]byte{127, 0, 0, 1}), Link{}).NewProcess()
+}
+
 // Kill frees the ports of the process and resets its connections, as the kernel does after
 // SIGKILL. Its goroutines run on, but nothing that they send arrives, and nothing reaches them.
 func (p *Process) Kill() {

@@ -134,7 +134,11 @@ func check(t testing.TB, err error) {
 }
 
 func load(t testing.TB, path string) *backend {
-	d, err := Open(t.Context(), Config{StallTime: 12 * time.Second})
+	var c Config
+	if path == "frozen" { // the test waits for a quarter of this
+		c.StallTime = 12 * time.Second
+	}
+	d, err := Open(t.Context(), c)
 	check(t, err)
 	b, err := d.Load(t.Context(), engine.LoadOptions{Path: path})
 	check(t, err)
