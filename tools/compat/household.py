@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Any
 
 import hybrid
-from harness import KEY, MODEL, TIMEOUT, LocalNode, expect
+from harness import KEY, MODEL, TIMEOUT, LocalNode, expect, own_locks
 
 ARCHIVE = "household.tar.xz"
 ARCHITECTURES = {"dense": "qwen35", "moe": "qwen35moe"}  # by model name
@@ -37,7 +37,8 @@ class Nodes:
         self.binary, self.data, self.stack, self.secret = binary, data, stack, secret
 
     def new(self, name: str, *flags: str, key: str = "") -> LocalNode:
-        node = LocalNode(self.binary, self.data, name, "--engine", str(hybrid.ENGINE), *FLAGS, *flags, key=key, secret=self.secret)
+        node = LocalNode(self.binary, self.data, name, "--engine", str(hybrid.ENGINE), *FLAGS, *flags, key=key, secret=self.secret,
+                         env=os.environ | own_locks())
         node.timeout = TIMEOUT
         self.stack.callback(node.stop)
         return node

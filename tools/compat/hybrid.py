@@ -17,7 +17,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
-from harness import ROOT, expect
+from harness import ROOT, TIMEOUT, expect, once, own_locks
 
 sys.path.append(str(ROOT / "tools/e2e"))
 from engine_install import pack
@@ -29,9 +29,14 @@ ALIGNMENT = 32  # of tensors in a GGUF file
 MESSAGES = [{"role": "user", "content": " ".join(f"word{i}" for i in range(60))}]
 
 
+@once
+def go_run(*arguments: str) -> bytes:
+    return subprocess.check_output(["go", "run", *arguments], cwd=ROOT, timeout=TIMEOUT)
+
+
 def generate_model(work: Path, name: str = "hybrid", architecture: str = "qwen35") -> Path:
     path = work / f"{name}.gguf"
-    subprocess.run(["go", "run", "./tools/tinymodel", "-arch", architecture, "-o", path], cwd=ROOT, check=True, timeout=600)
+    path.write_bytes(go_run("./tools/tinymodel", "-arch", architecture, "-o", "/dev/stdout"))
     return path
 
 
@@ -50,18 +55,25 @@ def strip_weights(file: Path, index: dict[bytes, int]) -> None:
     file.write_text(json.dumps(items))
 
 
-def restore_weights(file: Path, known: list[bytes]) -> None:
-    items = json.loads(file.read_text())
-    file.write_bytes(b"".join(bytes.fromhex(p) if isinstance(p, str) else known[i + p] for i, p in enumerate(items)))
+@once
+def restore_weights(stripped: bytes, models: tuple[bytes, ...]) -> bytes:
+    """Most files are equal in several nodes and releases."""
+    known = known_pieces(models)
+    return b"".join(bytes.fromhex(p) if isinstance(p, str) else known[i + p] for i, p in enumerate(json.loads(stripped)))
 
 
-def known_pieces(models: list[Path]) -> list[bytes]:
-    return [piece for model in (*models, ROOT / "node/models/builtin/tandem-tiny.gguf") for piece in pieces(model.read_bytes())]
+def known_models(generated: list[Path]) -> tuple[bytes, ...]:
+    return tuple(model.read_bytes() for model in (*generated, ROOT / "node/models/builtin/tandem-tiny.gguf"))
+
+
+@once
+def known_pieces(models: tuple[bytes, ...]) -> list[bytes]:
+    return [piece for model in models for piece in pieces(model)]
 
 
 def write_archive(path: Path, data: Path, models: list[Path]) -> None:
     """Archives the data directories without weights and logs."""
-    index = {piece: i for i, piece in enumerate(known_pieces(models))}
+    index = {piece: i for i, piece in enumerate(known_pieces(known_models(models)))}
     for file in model_files(data):
         strip_weights(file, index)
     with tarfile.open(path, "w:xz") as archive:
@@ -70,15 +82,15 @@ def write_archive(path: Path, data: Path, models: list[Path]) -> None:
 
 def restore_models(data: Path, models: list[Path]) -> None:
     """Restores the weights of an unpacked archive. A modification time of 0 reveals later writes."""
-    known = known_pieces(models)
+    known = known_models(models)
     for file in model_files(data):
-        restore_weights(file, known)
+        file.write_bytes(restore_weights(file.read_bytes(), known))
         os.utime(file, (0, 0))
 
 
 def command(binary: Path, data: Path, *words: str | Path) -> str:
     """No node listens on port 0, so the program works on the data directory itself."""
-    return subprocess.check_output([binary, *words, "--data-dir", data], text=True, timeout=300, env=os.environ | {"NODE_LISTEN": "127.0.0.1:0"})
+    return subprocess.check_output([binary, *words, "--data-dir", data], text=True, timeout=TIMEOUT, env=os.environ | {"NODE_LISTEN": "127.0.0.1:0"})
 
 
 @contextmanager
@@ -87,7 +99,8 @@ def cluster(binary: Path, data: Path) -> Iterator[tuple[LocalNode, LocalNode]]:
     with ExitStack() as stack:
 
         def start(name: str, secret: str, *flags: str) -> LocalNode:
-            node = LocalNode(str(binary), str(data), name, "--secret", f"compat test secret {secret}", "--engine", str(ENGINE), *flags)
+            node = LocalNode(str(binary), str(data), name, "--secret", f"compat test secret {secret}", "--engine", str(ENGINE), *flags,
+                             env=os.environ | own_locks())
             stack.callback(node.stop)
             node.start("--threads", "1", "--self-bench", "off", "--ctx", "1024", "--parallel", "1", "--kv-ram", "64MiB")
             return node

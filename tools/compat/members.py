@@ -7,6 +7,7 @@ away when one of its models was deleted everywhere.
 
 import hashlib
 import json
+import os
 import shutil
 import tempfile
 import time
@@ -18,7 +19,7 @@ from typing import Any
 
 import hybrid
 import state
-from harness import MODEL, TIMEOUT, LocalNode, expect, stop
+from harness import MODEL, TIMEOUT, LocalNode, expect, own_locks, stop
 from household import FLAGS, await_state
 
 ARCHIVE = "members.tar.xz"
@@ -30,7 +31,8 @@ TEXT_TIMES = ("start", "began", "written")
 @contextmanager
 def running(binary: Path, data: Path, name: str, key: str, *flags: str) -> Iterator[LocalNode]:
     """Runs a node that has no key and no secret in its settings. Requests to it send `key`."""
-    with LocalNode(binary, data, name, "--model", MODEL, "--engine", "embedded", *FLAGS, "--kv-disk", "0", *flags, secret="") as node:
+    with LocalNode(binary, data, name, "--model", MODEL, "--engine", "embedded", *FLAGS, "--kv-disk", "0", *flags, secret="",
+                   env=os.environ | own_locks()) as node:
         node.timeout = TIMEOUT
         node.key = key
         node.start()

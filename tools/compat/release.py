@@ -16,10 +16,11 @@ import hybrid
 import members
 import state
 import surface
+import upkeep
 from harness import ROOT, LocalNode, expect, new_node, start, stop
 
 # The clusters of each module exist from the release that introduced their formats.
-FIRST_RELEASE = {hybrid: (0, 2, 0), household: (0, 3, 0), members: (0, 4, 0)}
+FIRST_RELEASE = {hybrid: (0, 2, 0), household: (0, 3, 0), members: (0, 4, 0), upkeep: (0, 5, 0)}
 
 
 def without_weights(member: tarfile.TarInfo) -> tarfile.TarInfo:

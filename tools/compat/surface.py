@@ -6,7 +6,7 @@ import urllib.error
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-from harness import MODEL, LocalNode
+from harness import MODEL, TIMEOUT, LocalNode, once
 
 CHAT = {"model": MODEL, "messages": [{"role": "user", "content": "Hello"}], "stream": False}
 SAMPLES: dict[str, object] = {
@@ -27,12 +27,12 @@ SAMPLES: dict[str, object] = {
 }
 # Whether these fields are present depends on timing or on the machine.
 VOLATILE = {"rates", "devices", "ram_ready_bytes", "planner", "load_duration",
-            "busy", "advice", "saved", "estimated_saved_seconds", "queue_seconds_sum"}
+            "busy", "advice", "saved", "estimated_saved_seconds", "single_slot_seconds", "queue_seconds_sum"}
 
 
 def commands(binary: Path, *words: str) -> Iterator[str]:
     """Walks the help pages."""
-    text = subprocess.check_output([binary.resolve(), *words, "--help"], text=True, timeout=60)
+    text = subprocess.check_output([binary.resolve(), *words, "--help"], text=True, timeout=TIMEOUT)
     name = " ".join(("tandem", *words))
     yield f"command {name}"
     for flags in re.findall(r"^ {2,6}(?:(-\w), )?(--[\w-]+)", text, re.MULTILINE):
@@ -41,6 +41,11 @@ def commands(binary: Path, *words: str) -> Iterator[str]:
     listing = text.partition("\nCommands:\n")[2].partition("\n\n")[0]
     for word in re.findall(r"^  (\S+)", listing, re.MULTILINE):
         yield from commands(binary, *words, word)
+
+
+@once
+def command_line(binary: Path) -> frozenset[str]:
+    return frozenset(commands(binary))
 
 
 def route_paths(source: Path) -> list[str]:
@@ -80,4 +85,4 @@ def metrics(source: Path) -> Iterator[str]:
 
 
 def collect(binary: Path, node: LocalNode, source: Path, paths: Iterable[str]) -> set[str]:
-    return {*commands(binary), *routes(node, paths), *fields(node), *metrics(source)}
+    return {*command_line(binary), *routes(node, paths), *fields(node), *metrics(source)}
