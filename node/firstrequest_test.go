@@ -14,7 +14,7 @@ import (
 // model hits it.
 func TestPrefixCacheFromFirstRequest(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		n := nodetest.StartVirtual(t, enginetest.Options{TokenTime: 200 * time.Microsecond}, nil)
+		n := startVirtual(t, enginetest.Options{TokenTime: 200 * time.Microsecond}, nil)
 		first, _ := ask(t, n, essay(300, ""), 200)
 		stored(n, first.Usage.PromptTokens/64)
 		for range 3 {

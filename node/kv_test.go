@@ -66,7 +66,7 @@ func TestKVOutlivesTheModel(t *testing.T) {
 func TestKVComesBackIntoTheEngine(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		// To compute must take longer than to restore, or nothing is restored.
-		n := nodetest.StartVirtual(t, enginetest.Options{TokenTime: 200 * time.Microsecond}, func(c *node.Config) { c.Parallel = 1 })
+		n := startVirtual(t, enginetest.Options{TokenTime: 200 * time.Microsecond}, func(c *node.Config) { c.Parallel = 1 })
 		keeps(n)
 		var answers [3]string
 		for round := range 2 {

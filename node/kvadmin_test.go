@@ -96,7 +96,7 @@ func TestKVAdminShowsPinsAndEvicts(t *testing.T) {
 
 func TestKVAdminTellsWhatWasSpared(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		n := fill(t, nodetest.StartVirtual(t, enginetest.Options{StepTime: time.Millisecond}, func(c *node.Config) { c.Parallel = 1 }))
+		n := fill(t, startVirtual(t, enginetest.Options{StepTime: time.Millisecond}, func(c *node.Config) { c.Parallel = 1 }))
 		ask(t, n, chat("something else that takes the only place of the engine", `,"max_tokens":2`), 200)
 		again, _ := ask(t, n, essay(300, ""), 200)
 		s := kvGet[node.KVState](t, n, "/admin/kv")

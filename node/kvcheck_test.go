@@ -30,7 +30,7 @@ func restoredOnce(t *testing.T, n *nodetest.Node) {
 
 func TestKVCheckComparesWhatWasRestored(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		n := nodetest.StartVirtual(t, slow, func(c *node.Config) { c.Parallel, c.KVCheck = 1, 1 })
+		n := startVirtual(t, slow, func(c *node.Config) { c.Parallel, c.KVCheck = 1, 1 })
 		restoredOnce(t, n)
 		n.Until("it was checked", func(node.Status) bool { return kvGet[node.KVState](t, n, "/admin/kv").Checks.Done > 0 })
 		n.AtRest()
@@ -49,7 +49,7 @@ func TestKVCheckComparesWhatWasRestored(t *testing.T) {
 
 func TestKVCheckSeesWrongRows(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		n := nodetest.StartVirtual(t, slow, func(c *node.Config) {
+		n := startVirtual(t, slow, func(c *node.Config) {
 			c.Parallel, c.KVCheck = 1, 1
 			c.LogLevel = "error"
 			c.LoadBackend = func(_ context.Context, o llama.Options) (engine.Backend, error) {
@@ -66,7 +66,7 @@ func TestKVCheckSeesWrongRows(t *testing.T) {
 
 func TestKVCheckTakesEveryNth(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		n := nodetest.StartVirtual(t, slow, func(c *node.Config) { c.Parallel, c.KVCheck = 1, 1000 })
+		n := startVirtual(t, slow, func(c *node.Config) { c.Parallel, c.KVCheck = 1, 1000 })
 		restoredOnce(t, n)
 		n.AtRest()
 		if c := kvGet[node.KVState](t, n, "/admin/kv").Checks; c.Every != 1000 || c.Done != 0 {

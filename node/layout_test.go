@@ -195,7 +195,7 @@ func TestAutomaticDiskBudgetAcrossRestarts(t *testing.T) {
 		dir := t.TempDir()
 		start := func(free, want int64, cached int) {
 			t.Helper()
-			n := nodetest.StartVirtual(t, enginetest.Options{TokenTime: 200 * time.Microsecond}, func(c *node.Config) {
+			n := startVirtual(t, enginetest.Options{TokenTime: 200 * time.Microsecond}, func(c *node.Config) {
 				c.DataDir, c.Auto.KVDisk = dir, true
 				c.FreeDisk = func(string) (int64, error) { return free << 30, nil }
 			})

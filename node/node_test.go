@@ -21,6 +21,7 @@ import (
 
 	"tandem/internal/bubble"
 	"tandem/internal/platform"
+	"tandem/internal/sockets/memnet"
 	"tandem/node"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
@@ -31,6 +32,22 @@ import (
 // says is a model that answers text and then ends.
 func says(text string) enginetest.Options {
 	return enginetest.Options{Script: func(string) (string, bool) { return text, true }}
+}
+
+// startVirtual is nodetest.Start for a single node inside bubble.Test, on an in-memory network.
+// The fake engine then takes exactly its configured times, and everything else takes none.
+func startVirtual(t testing.TB, o enginetest.Options, change func(*node.Config)) *nodetest.Node {
+	t.Helper()
+	t.Cleanup(func() { <-time.After(nodetest.Patience) }) // gossip's goroutines end by timeouts
+	return nodetest.Start(t, o, func(c *node.Config) {
+		c.Network = memnet.Loopback()
+		c.Gossip = "127.0.0.1:0"
+		c.Peer = "127.0.0.1:0"
+		c.KVShared = "off" // its Unix socket would stop virtual time
+		if change != nil {
+			change(c)
+		}
+	})
 }
 
 func chat(content, more string) string {
@@ -202,7 +219,7 @@ func openStream(t *testing.T, ctx context.Context, n *nodetest.Node, content str
 
 func TestAClientThatLeavesFreesEverything(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		n := nodetest.StartVirtual(t, enginetest.Options{StepTime: time.Millisecond}, nil)
+		n := startVirtual(t, enginetest.Options{StepTime: time.Millisecond}, nil)
 		ctx, leave := context.WithCancel(context.Background())
 		resp, _ := openStream(t, ctx, n, "go on")
 		n.Until("it runs", func(s node.Status) bool { return s.Requests.Running == 1 && s.KV.BlocksHeld > 0 })
@@ -214,7 +231,7 @@ func TestAClientThatLeavesFreesEverything(t *testing.T) {
 
 func TestAFullQueueIsRefusedWithATime(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		n := nodetest.StartVirtual(t, enginetest.Options{StepTime: time.Millisecond}, func(c *node.Config) { c.Parallel, c.Queue = 1, 1 })
+		n := startVirtual(t, enginetest.Options{StepTime: time.Millisecond}, func(c *node.Config) { c.Parallel, c.Queue = 1, 1 })
 		ctx, leave := context.WithCancel(context.Background())
 		defer leave()
 		resp, _ := openStream(t, ctx, n, "first")
@@ -270,7 +287,7 @@ func TestAnEngineFaultIsRetriedOnceAndThenTold(t *testing.T) {
 
 func TestOutcomesAddUp(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		n := nodetest.StartVirtual(t, enginetest.Options{StepTime: time.Millisecond}, nil)
+		n := startVirtual(t, enginetest.Options{StepTime: time.Millisecond}, nil)
 		for range 3 {
 			ask(t, n, chat("hi", `,"max_tokens":2`), 200)
 		}
@@ -298,7 +315,7 @@ func TestOutcomesAddUp(t *testing.T) {
 
 func TestAStoppedNodeFinishesWhatRuns(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		n := nodetest.StartVirtual(t, enginetest.Options{StepTime: time.Millisecond}, nil)
+		n := startVirtual(t, enginetest.Options{StepTime: time.Millisecond}, nil)
 		resp, r := openStream(t, context.Background(), n, "go on")
 		defer resp.Body.Close()
 		n.Stop()

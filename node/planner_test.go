@@ -25,7 +25,7 @@ import (
 func TestSelfBenchmark(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
-		n := nodetest.StartVirtual(t, babble(), func(c *node.Config) { c.DataDir = dir })
+		n := startVirtual(t, babble(), func(c *node.Config) { c.DataDir = dir })
 		measured := func(s node.Status) bool { return len(s.Models) == 1 && s.Models[0].Rates.Measured != nil }
 		n.Until("the model is measured", func(s node.Status) bool {
 			return measured(s) && s.Models[0].KVKept
@@ -41,7 +41,7 @@ func TestSelfBenchmark(t *testing.T) {
 		file := filepath.Join(dir, "self-bench.json")
 		n.Until("the figures are written", func(node.Status) bool { _, err := os.Stat(file); return err == nil })
 		n.Close()
-		again := nodetest.StartVirtual(t, babble(), func(c *node.Config) {
+		again := startVirtual(t, babble(), func(c *node.Config) {
 			c.DataDir = dir
 		})
 		again.Until("the figures are read", measured)

@@ -21,7 +21,6 @@ import (
 	"time"
 
 	"tandem/internal/sockets"
-	"tandem/internal/sockets/memnet"
 	"tandem/node"
 	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
@@ -87,22 +86,6 @@ func Start(t testing.TB, o enginetest.Options, change func(*node.Config)) *Node 
 		t.Fatal(err)
 	}
 	return n
-}
-
-// StartVirtual is Start for a single node inside bubble.Test, on an in-memory network. The fake
-// engine then takes exactly its configured times, and everything else takes none.
-func StartVirtual(t testing.TB, o enginetest.Options, change func(*node.Config)) *Node {
-	t.Helper()
-	t.Cleanup(func() { <-time.After(Patience) }) // gossip's goroutines end by timeouts
-	return Start(t, o, func(c *node.Config) {
-		c.Network = memnet.Loopback()
-		c.Gossip = "127.0.0.1:0"
-		c.Peer = "127.0.0.1:0"
-		c.KVShared = "off" // its Unix socket would stop virtual time
-		if change != nil {
-			change(c)
-		}
-	})
 }
 
 // HTTPClient returns a client on the node's network.
