@@ -1,4 +1,5 @@
 """What the scripts that drive a running node share: checks, run in order."""
+import os
 import traceback
 
 checks = []
@@ -7,6 +8,15 @@ checks = []
 def check(fn):
     checks.append(fn)
     return fn
+
+
+def target(met: bool, figures: str) -> None:
+    """Reports a time that misses its benchmark target. That fails only with TANDEM_TEST_TIMES, on a quiet machine."""
+    if met:
+        return
+    if os.environ.get("TANDEM_TEST_TIMES"):
+        raise SystemExit(f"FAIL {figures}")
+    print(f"SLOW {figures}", flush=True)
 
 
 def select(names, only):

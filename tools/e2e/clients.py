@@ -31,7 +31,7 @@ def call(path, body=None):
     """One request as these clients send it; the answer as text."""
     head = {"Content-Type": "application/json", "Authorization": "Bearer unused", "X-OpenWebUI-User-Name": "Ada"}
     request = urllib.request.Request(BASE + path, None if body is None else json.dumps(body).encode(), head)
-    with urllib.request.urlopen(request, timeout=120) as answer:
+    with urllib.request.urlopen(request, timeout=300) as answer:
         return answer.read().decode()
 
 

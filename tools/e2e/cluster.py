@@ -12,10 +12,10 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import netns
-from localnode import LocalNode
+from localnode import HANG_SECONDS, LocalNode
 
 KEY = "the-key-of-the-tests"
-LIMIT = 120  # seconds for any response
+LIMIT = HANG_SECONDS  # for any response
 FLAGS = ["--ctx", "1024", "--kv-ram", "64MiB", "--kv-disk", "64MiB", "--threads", "1", "--parallel", "8"]
 
 
@@ -61,10 +61,10 @@ def assemble_measured(nodes: list[LocalNode]) -> None:
     assemble(nodes)
 
 
-def rest(nodes: list[LocalNode], seconds: float = 60) -> None:
+def rest(nodes: list[LocalNode]) -> None:
     for node in nodes:
         node.wait("it holds nothing for a request",
-                  lambda s: s["requests"]["running"] == s["requests"]["queued"] == s["reservations"] == 0, seconds)
+                  lambda s: s["requests"]["running"] == s["requests"]["queued"] == s["reservations"] == 0)
 
 
 def moves(nodes: list[LocalNode]) -> tuple[Counter[str], Counter[str]]:

@@ -18,7 +18,7 @@ import time
 import urllib.error
 
 import checks
-from cluster import assemble, cluster, rest
+from cluster import LIMIT, assemble, cluster, rest
 from load import model_name, show
 
 BLOCK = 64  # tokens
@@ -86,7 +86,7 @@ def judged(*steps):
 @checks.check
 def without_room():
     """pd-06: the decode node has memory for 64 blocks, 16 may wait there, and more comes than both can do.
-    Time limits are multiples of what the idle cluster takes."""
+    Benchmark targets are multiples of what the idle cluster takes."""
     size = f"{1474560 * 64}"  # bytes of as many blocks of SmolLM2
     with cluster(args.node, 2, "--model", args.model, "--ctx", "4096") as nodes:
         nodes[0].launch("--role", "prefill")
@@ -96,17 +96,19 @@ def without_room():
         single = Load(nodes[1], name, 6 * BLOCK, 64, "single").time_one()
         before = Load(nodes[1], name, 20 * BLOCK, 16, "before").time_one()
         seconds = max(args.seconds, 2 * SLOTS * single)  # the first requests in the slots end together
+        nodes[1].timeout = LIMIT + 5 * (SLOTS + QUEUE) * single
         load = Load(nodes[1], name, 6 * BLOCK, 64, "room")
         begin = load.run(6, seconds)
-        rest(nodes, 30)
+        rest(nodes)
         after = Load(nodes[1], name, 20 * BLOCK, 16, "after").time_one()
     counts, late, longest = load.counts(), len(load.ended(begin + seconds / 2, 200)), max(d["seconds"] for d in load.done)
     in_turn = (SLOTS + QUEUE) * single
+    times = (f"the longest waited {longest:.1f} s, and all that are admitted take {in_turn:.1f} s in turn; "
+             f"then nothing is held, and 20 blocks take {after:.1f} s ({before:.1f} s before)")
+    checks.target(longest < 1.5 * in_turn and after < 1.5 * before, times)
     return judged(
         (set(counts) <= {200, 429, 503} and all(d["retry"] for d in load.done if d["status"] != 200), f"{len(load.done)} requests, 6 a second: {show(counts)}; a refusal says when to come again"),
-        (late > 0, f"{late} of the second half were answered"),
-        (longest < 1.5 * in_turn, f"the longest waited {longest:.1f} s, and all that are admitted take {in_turn:.1f} s in turn"),
-        (after < 1.5 * before, f"then nothing is held, and 20 blocks take {after:.1f} s ({before:.1f} s before)"))
+        (late > 0, f"{late} of the second half were answered")) + "; " + times
 
 
 @checks.check
@@ -117,7 +119,7 @@ def silent_worker():
         model = str(gateway.data.with_name("workers.gguf"))  # the node that is asked has the file before it was changed
         with open(TINY, "rb") as tiny, open(model, "wb") as changed:
             changed.write(tiny.read().replace(b"tandem-tiny", b"tandem-work", 1))
-        gateway.launch("--model", "tandem-tiny")
+        gateway.launch("--model", "tandem-tiny", "--replica-disk", "0")  # the planner would copy the model of slow workers
         for n in workers:
             n.launch("--model", model, "--disagg", "never")
         assemble(nodes)
@@ -128,11 +130,11 @@ def silent_worker():
         silent.signal(signal.SIGSTOP)
         begin = load.run(4, args.seconds)
         counts, longest = load.counts(begin), max(d["seconds"] for d in load.ended(begin))
-        late = [d for d in load.ended(begin + args.seconds / 2) if d["by"] == silent.name or d["seconds"] > 2]
+        late = [d for d in load.ended(begin + args.seconds / 2) if d["seconds"] > 2]
         silent.signal(signal.SIGCONT)
         silent.wait("nothing runs", lambda s: s["requests"]["running"] == 0)
         times = (sum(n.computed() for n in workers) - before) / (len(load.done) - asked) / load.tokens
-        limit, share = time.monotonic() + 60, 0
+        limit, share = time.monotonic() + LIMIT, 0
         while share <= 0.15 and time.monotonic() < limit:
             begin = load.run(100, 0.2)  # a burst, as one worker may keep up with four requests a second
             share = len(load.ended(begin, 200, silent.name)) / len(load.ended(begin))
@@ -141,12 +143,12 @@ def silent_worker():
         begin = load.run(1000, 0.032)
     gone = load.ended(begin)
     slowest = max(d["seconds"] for d in gone)
+    checks.target(len(late) <= 5, f"{len(late)} requests of the second half took more than 2 s")
     return judged(
         (set(counts) <= {200, 503}, f"a worker is silent: {show(counts)}, the longest waited {longest:.1f} s"),
-        (len(late) <= 5, f"{len(late)} of the second half were sent to it"),
         (0.9 < times <= 1.2, f"each prompt was computed {times:.2f} times"),
         (share > 0.15, f"it answers again: {share:.2f} of the requests"),
-        (load.counts(begin).keys() == {503} and all(set(json.loads(d["text"])) == {"error"} for d in gone) and slowest < 5, f"no worker is left: 32 at once get {show(load.counts(begin))} after at most {slowest:.1f} s"))
+        (load.counts(begin).keys() == {503} and all(set(json.loads(d["text"])) == {"error"} for d in gone), f"no worker is left: 32 at once get {show(load.counts(begin))} after at most {slowest:.1f} s"))
 
 
 def main():

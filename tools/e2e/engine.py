@@ -24,7 +24,7 @@ from pathlib import Path
 from typing import Any
 
 from checks import select
-from localnode import LocalNode, await_peer, offline
+from localnode import HANG_SECONDS, LocalNode, await_peer, offline
 
 HERE = Path(__file__).parent
 WORKER_MIB_MAX = 50
@@ -60,7 +60,7 @@ def expect(holds: object, what: object) -> None:
 
 
 def until(what: str, condition: Callable[[], Any]) -> Any:
-    deadline = time.monotonic() + 60
+    deadline = time.monotonic() + HANG_SECONDS
     while not (value := condition()):
         expect(time.monotonic() < deadline, f"timed out waiting for {what}")
         time.sleep(0.02)

@@ -14,6 +14,7 @@ import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
+from checks import target
 from localnode import LocalNode, offline
 
 CAP, SIZE = 1200 << 20, 15_000_000
@@ -62,7 +63,7 @@ def flood(node: LocalNode, name: str, clients: int) -> None:
     statuses = Counter(request.result() for request in large)
     print(f"{name}: {dict(statuses)} in {time.monotonic() - began:.0f} s; the slowest of {len(waits)} small requests took {max(waits):.2f} s; peak {node.peak_rss_mib()} MiB", flush=True)
     assert statuses[deserved] and set(statuses) <= {deserved, 429}, node.logged()[-2000:]
-    assert max(waits) < SMALL_SECONDS
+    target(max(waits) < SMALL_SECONDS, f"{name}: a small request took {max(waits):.1f} s, want less than {SMALL_SECONDS}")
 
 
 def main() -> None:

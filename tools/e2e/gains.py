@@ -4,8 +4,8 @@
 
 The day has hits in a slot, on a peer and, after a restart of all nodes, on disk. The totals must
 equal the sums of the responses' usage. The chats are then repeated, each with a first word of its
-own so that no cache helps, and the estimated saving must be within 25 % of the added time.
-It needs an idle machine.
+own so that no cache helps, and the estimated saving is printed beside the added time.
+These figures need an idle machine.
 """
 
 import argparse
@@ -20,6 +20,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
+from checks import target
 from cluster import LIMIT, assemble, assemble_measured
 from localnode import LocalNode, await_peer, offline
 
@@ -139,7 +140,8 @@ def main() -> None:
         estimated = total["estimated_saved_seconds"]
         measured = seconds_without_cache(client, desk) - client.chat_seconds
         figures = f"waiting saved: {estimated:.1f} s estimated, {measured:.1f} s measured"
-        assert abs(estimated / measured - 1) <= TOLERANCE, figures
+        assert estimated > 0, figures
+        target(abs(estimated / measured - 1) <= TOLERANCE, figures)
         print("ok", figures)
 
 

@@ -18,6 +18,7 @@ from typing import Any, Self
 
 import netns
 
+HANG_SECONDS = 180  # for a wait that takes seconds, so that an overloaded machine does not reach it
 START_SECONDS = 600
 REQUEST_SECONDS = 3600
 HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
@@ -107,7 +108,7 @@ class LocalNode:
         self.process.send_signal(how)
         self.process.send_signal(SIGCONT)
         try:
-            return self.process.wait(120)
+            return self.process.wait(HANG_SECONDS)
         finally:
             self.process.kill()
             self.process = None
@@ -151,16 +152,16 @@ class LocalNode:
 
     def status_of(self, path: str, key: str | None = None) -> int:
         try:
-            with self.open(path, key=key, timeout=10) as response:
+            with self.open(path, key=key, timeout=HANG_SECONDS) as response:
                 return response.status
         except urllib.error.HTTPError as e:
             return e.code
 
     def status(self) -> Any:
-        with self.open("/admin/status", timeout=10) as response:
+        with self.open("/admin/status", timeout=HANG_SECONDS) as response:
             return json.load(response)
 
-    def until(self, what: str, condition: Callable[[], Any], seconds: float = 90, interval: float = 0.1) -> Any:
+    def until(self, what: str, condition: Callable[[], Any], seconds: float = HANG_SECONDS, interval: float = 0.1) -> Any:
         """Returns the condition's first true value. A connection error counts as false."""
         deadline = time.monotonic() + seconds
         while (running := self.process and self.process.poll() is None) and time.monotonic() < deadline:
@@ -174,7 +175,7 @@ class LocalNode:
         why = f"waited {seconds} s" if running else "ended while waiting"
         raise SystemExit(f"{self.name} {why} until {what}\n{self.logged()[-3000:]}\n{seen}")
 
-    def wait(self, what: str, holds: Callable[[Any], object], seconds: float = 90) -> Any:
+    def wait(self, what: str, holds: Callable[[Any], object], seconds: float = HANG_SECONDS) -> Any:
         """Returns the first status for which a condition holds."""
         return self.until(what, lambda: holds(status := self.status()) and status, seconds)
 

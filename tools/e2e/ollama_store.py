@@ -166,7 +166,7 @@ class Machine:
             os.utime(path, (time.time() - AGE_SECONDS,) * 2)
         return store
 
-    def run(self, command: str, arguments: str) -> tuple[int, str]:
+    def run(self, command: str, arguments: str, interrupt_after: float = 3) -> tuple[int, str]:
         # Without --data-dir, --purge acts on the default directory. With it, root's engines stay off the system.
         own = [] if command.startswith("service") else ["--data-dir", str(self.data)]
         line = [args.node, *command.split(), *arguments.split(), *own, *self.node.addresses("127.0.0.1"), *self.flags]
@@ -174,11 +174,13 @@ class Machine:
         with subprocess.Popen(line, cwd=self.home, env=self.env, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
                               stderr=subprocess.STDOUT, text=True, errors="replace") as process:
             try:
-                output = process.communicate(timeout=3 if interrupted else 600)[0]
+                output = process.communicate(timeout=interrupt_after if interrupted else 600)[0]
             except subprocess.TimeoutExpired:
                 process.send_signal(signal.SIGINT if interrupted else signal.SIGKILL)
                 output = process.communicate(timeout=120)[0]
                 assert interrupted, f"tandem {command} {arguments} did not end:\n{output}"
+        if process.returncode == -signal.SIGINT and interrupt_after < 60:  # it had no signal handler yet
+            return self.run(command, arguments, 3 * interrupt_after)
         return process.returncode, output
 
 

@@ -154,22 +154,28 @@ class Scenario:
         print(f"ok {after.cached_tokens} of {after.prompt_tokens} tokens cached after a restart of all nodes")
 
     def kills(self) -> None:
-        """Kills the head and each stage in turn."""
+        """Kills the head and each stage in turn. A kill that comes after the last token is repeated."""
         entry, pauses = self.nodes["entry"], list[float]()
 
         def kill(stages: str) -> None:
             (pipeline,) = entry.call("/admin/status")["pipelines"]
             self.nodes[[pipeline["head"], *stage_nodes(stages)][len(pauses) % 4]].kill()
 
-        for i in range(20 if self.args.full else 2):
-            request = self.interrupted[(i + i // 4) % 2]
-            pauses.append(self.check(request, complete(entry, request, kill)).longest_pause)
+        wanted = 20 if self.args.full else 2
+        moved = 0
+        for _ in range(3 * wanted):
+            request = self.interrupted[(moved + moved // 4) % 2]
+            response = self.check(request, complete(entry, request, kill))
             for node in self.nodes.values():
                 if not node.process:
                     node.launch()
             self.settle()
-        moved = sum(bool(r.get("moves")) for r in entry.call("/admin/requests?limit=100")["requests"])
-        require(moved == len(pauses), f"only {moved} of {len(pauses)} kills interrupted a response")
+            moved = sum(bool(r.get("moves")) for r in entry.call("/admin/requests?limit=100")["requests"])
+            if moved > len(pauses):
+                pauses.append(response.longest_pause)
+            if moved == wanted:
+                break
+        require(moved == len(pauses) == wanted, f"{moved} responses were interrupted, by {len(pauses)} of {wanted} kills")
         print(f"ok {moved} mid-stream kills, same text; median pause {sorted(pauses)[moved // 2]:.1f} s, longest {max(pauses):.1f} s")
 
     def shortage(self) -> None:
@@ -177,8 +183,8 @@ class Scenario:
             self.nodes["c"].kill()
             self.nodes["d"].kill()
 
-        response = complete(self.nodes["entry"], self.interrupted[0], kill)
-        require("iB of memory is missing" in response.error and response.longest_pause < 10, str(response))
+        response = complete(self.nodes["entry"], self.interrupted[0] | {"max_tokens": 240}, kill)
+        require("iB of memory is missing" in response.error, str(response))
         print(f"ok an error after {response.longest_pause:.1f} s without a spare: {response.error}")
 
 

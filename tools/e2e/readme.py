@@ -13,7 +13,7 @@ node's, and data folders in /tmp by some of this run. A line above it may change
     <!-- run in the background until the page ends -->   a node; the next block waits until it is ready
     <!-- run in the background until it is stopped -->   likewise, in a guide
     <!-- after Ctrl-C -->, <!-- after Ctrl-C, NOTE -->   the machine's node is stopped first
-    <!-- until it prints: TEXT -->                       it is run again, for a minute at most
+    <!-- until it prints: TEXT -->                       it is run again, for three minutes at most
     <!-- may fail -->                                    its status says something about this machine
     <!-- on attic -->, <!-- on attic, NOTE -->           a guide's machine; otherwise desk
 
@@ -35,6 +35,7 @@ import time
 import urllib.request
 
 import guides
+from localnode import HANG_SECONDS
 from terminal import Terminal
 
 IN_GUIDES = sys.argv[1] == "--guides"
@@ -85,7 +86,7 @@ def run(code, shell):
 
 def run_until(code, shell, text, expected):
     """Runs the code until it prints a text, as a person does who waits for it."""
-    end = time.monotonic() + 60
+    end = time.monotonic() + HANG_SECONDS
     while True:
         r = run(code, shell)
         if text in r.stdout and not guides.missing_line(expected, r.stdout, {}) or time.monotonic() > end:
@@ -106,7 +107,7 @@ class Background:
             return
         self.log = tempfile.NamedTemporaryFile("w")
         # Settings of the node that runs the other blocks must not reach this one.
-        env = {k: v for k, v in ENV.items() if not k.startswith("NODE_")}
+        env = {k: v for k, v in ENV.items() if not k.startswith("NODE_")} | {"NODE_THREADS": "1"}
         self.process = subprocess.Popen(shell.command(code), cwd=ROOT, env=env, stdin=subprocess.DEVNULL, stdout=self.log, stderr=self.log, start_new_session=True)
         self.output = lambda: pathlib.Path(self.log.name).read_text(errors="replace")
 
@@ -121,7 +122,7 @@ class Background:
 
     def wait(self):
         """Returns what went wrong until it was ready."""
-        end = time.monotonic() + 60
+        end = time.monotonic() + HANG_SECONDS
         while time.monotonic() < end and self.process.poll() is None:
             if self.is_ready():
                 return ""
@@ -132,7 +133,7 @@ class Background:
         if self.process.poll() is None:
             os.killpg(self.process.pid, signal.SIGTERM)
         try:
-            self.process.wait(60)
+            self.process.wait(HANG_SECONDS)
         except subprocess.TimeoutExpired:
             os.killpg(self.process.pid, signal.SIGKILL)
             self.process.wait()

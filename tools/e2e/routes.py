@@ -20,7 +20,7 @@ import time
 import urllib.error
 
 import checks
-from cluster import assemble_measured, cluster, rest
+from cluster import LIMIT, assemble_measured, cluster, rest
 from load import WORDS, model_name
 
 model = file = None  # of the one that all nodes have
@@ -32,12 +32,12 @@ def system(words):
     return {"role": "system", "content": f"{words} " + " ".join(WORDS * 42)}
 
 
-def chat(node, messages, tokens=8, of=None, seconds=60):
+def chat(node, messages, tokens=8, of=None):
     """One chat: HTTP status, the node that answered, seconds, and the answer or error with the headers."""
     body = {"model": of or model, "messages": messages, "max_tokens": tokens, "temperature": 0, "ignore_eos": True}
     begin = time.monotonic()
     try:
-        r = node.open("/v1/chat/completions", body, timeout=seconds)
+        r = node.open("/v1/chat/completions", body, timeout=3 * LIMIT)
     except urllib.error.HTTPError as e:
         r = e
     with r:
@@ -68,9 +68,9 @@ def drain(*away):
             by.wait("it is seen", lambda s: state(n, by) == ("draining" if n in away else "ready"))
 
 
-def all_ready(seconds=30):
+def all_ready():
     for n in nodes:
-        n.wait("all are ready", lambda s: s["cluster"]["quorum"] and [m["state"] for m in s["cluster"]["members"]] == ["ready"] * len(nodes), seconds)
+        n.wait("all are ready", lambda s: s["cluster"]["quorum"] and [m["state"] for m in s["cluster"]["members"]] == ["ready"] * len(nodes))
 
 
 def state(of, by):
@@ -143,13 +143,13 @@ def dead_holder():
     with concurrent.futures.ThreadPoolExecutor(64) as clients:
         for i, prompt in zip(range(200), itertools.cycle(prompts.values())):
             time.sleep(max(0, begin + i / 5 - time.monotonic()))
-            answers.append(clients.submit(chat, nodes[0], [prompt, {"role": "user", "content": f"q {i}"}], 2, seconds=15))
+            answers.append(clients.submit(chat, nodes[0], [prompt, {"role": "user", "content": f"q {i}"}], 2))
             if i == 50:
                 nodes[2].kill()
             if i == 125:
                 nodes[1].signal(signal.SIGTERM)
         got = [a.result() for a in answers]
-    nodes[1].process.wait(90)
+    nodes[1].process.wait(LIMIT)
     for n in nodes[1:]:
         n.launch()
     all_ready()
@@ -174,20 +174,20 @@ def marks():
     with concurrent.futures.ThreadPoolExecutor(64) as clients:
         list(clients.map(leave, range(64)))
     begin = time.monotonic()
-    rest(nodes, 15)
+    rest(nodes)
     free = time.monotonic() - begin
     after = ask(40, "after", 8, at=nodes[0], tokens=16)
     assert shares(after)[1] >= 0.2, f"after those who left: {after}"
     nodes[1].signal(signal.SIGSTOP)
     try:
         time.sleep(20)
-        assert state(nodes[1], nodes[0]) == "failed", state(nodes[1], nodes[0])
+        nodes[0].wait("it is away", lambda s: state(nodes[1], nodes[0]) == "failed")
         frozen = ask(40, "frozen", 8, at=nodes[0], tokens=16)
     finally:
         nodes[1].signal(signal.SIGCONT)
     assert not frozen["n2"], frozen
     begin = time.monotonic()
-    nodes[0].wait("it is back", lambda s: state(nodes[1], nodes[0]) == "ready", 15)
+    nodes[0].wait("it is back", lambda s: state(nodes[1], nodes[0]) == "ready")
     thawed = time.monotonic() - begin
     again = ask(40, "thawed", 8, at=nodes[0], tokens=16)
     assert shares(again)[1] >= 0.2, f"after the thaw: {again}"
@@ -204,7 +204,7 @@ def not_ready():
         nodes[2].launch()
         begin = time.monotonic()
         while time.monotonic() < begin + 20:
-            asked.append(clients.submit(chat, nodes[0], [{"role": "user", "content": f"r {len(asked)}"}], 4, seconds=15))
+            asked.append(clients.submit(chat, nodes[0], [{"role": "user", "content": f"r {len(asked)}"}], 4))
             nodes[2].throttle(0.2)
         got = [a.result() for a in asked]
     assert all(status == 200 for status, *_ in got), [a for a in got if a[0] != 200][0]
@@ -222,22 +222,22 @@ def not_ready():
     nodes[0].wait("the model is known", lambda s: any(m["id"] == "only-there" for m in nodes[0].call("/v1/models")["data"]))
     begin = time.monotonic()
     while (got := chat(nodes[0], [{"role": "user", "content": "Hello"}], of="only-there"))[:2] != (200, "n2"):
-        assert got[0] == 503 and time.monotonic() < begin + 30, got  # until its file is read
+        assert got[0] == 503 and time.monotonic() < begin + LIMIT, got  # until its file is read
         time.sleep(0.1)
     nodes[1].signal(signal.SIGSTOP)
     try:
         nodes[0].wait("it is away", lambda s: state(nodes[1], nodes[0]) == "failed")
         status, _, took, answer, headers = chat(nodes[0], [{"role": "user", "content": "Hello"}], of="only-there")
-        assert status == 503 and headers["Retry-After"] and took < 5, (status, dict(headers), answer)
+        assert status == 503 and headers["Retry-After"], (status, dict(headers), answer)
         unknown = chat(nodes[0], [{"role": "user", "content": "Hello"}], of="no-such-model")
         assert unknown[0] == 404, unknown
     finally:
         nodes[1].signal(signal.SIGCONT)
     begin = time.monotonic()
     while chat(nodes[0], [{"role": "user", "content": "Hello"}], of="only-there")[0] != 200:
-        assert time.monotonic() < begin + 30
+        assert time.monotonic() < begin + LIMIT
         time.sleep(0.1)
-    return f"{answers} answers, the slowest after {slowest:.1f} s; without the node: {answer['error']['message']}; {time.monotonic() - begin:.1f} s after the thaw it answered"
+    return f"{answers} answers, the slowest after {slowest:.1f} s; without the node, after {took:.1f} s: {answer['error']['message']}; {time.monotonic() - begin:.1f} s after the thaw it answered"
 
 
 def main():

@@ -17,9 +17,9 @@ import openai
 from checks import check, run
 
 BASE, MODEL = sys.argv[1].rstrip("/"), sys.argv[2]
-ai = openai.OpenAI(base_url=BASE + "/v1", api_key="unused", max_retries=0, timeout=120)
-an = anthropic.Anthropic(base_url=BASE, api_key="unused", max_retries=0, timeout=120)
-ol = ollama.Client(host=BASE, timeout=120)
+ai = openai.OpenAI(base_url=BASE + "/v1", api_key="unused", max_retries=0, timeout=300)
+an = anthropic.Anthropic(base_url=BASE, api_key="unused", max_retries=0, timeout=300)
+ol = ollama.Client(host=BASE, timeout=300)
 HELLO = [{"role": "user", "content": "Say hello in one short sentence."}]
 WEATHER = {
     "type": "function",
@@ -330,8 +330,8 @@ def responses_errors():
 
 @check
 def llama_server_routes():
-    get = lambda path: json.load(urllib.request.urlopen(BASE + path, timeout=60))
-    post = lambda path, body: json.load(urllib.request.urlopen(urllib.request.Request(BASE + path, json.dumps(body).encode(), {"Content-Type": "application/json"}), timeout=60))
+    get = lambda path: json.load(urllib.request.urlopen(BASE + path, timeout=300))
+    post = lambda path, body: json.load(urllib.request.urlopen(urllib.request.Request(BASE + path, json.dumps(body).encode(), {"Content-Type": "application/json"}), timeout=300))
     props = get("/props")
     assert props["total_slots"] > 0 and props["default_generation_settings"]["n_ctx"] > 0 and props["chat_template"], props
     pieces = post("/tokenize", {"content": "two riders, one bicycle", "with_pieces": True})["tokens"]

@@ -17,10 +17,12 @@ def main() -> None:
     parser.add_argument("--node", required=True)
     parser.add_argument("models", nargs="+")
     args = parser.parse_args()
+    # Nodes that share cores would spin at each other's barriers, and route by benchmarks that disturbed each other.
+    flags = ["--threads", "1", "--self-bench", "off"] if len(args.models) > 1 else []
     with tempfile.TemporaryDirectory(prefix="tandem-serve-") as work, ExitStack() as stack:
         nodes: list[LocalNode] = []
         for i, model in enumerate(args.models, 1):
-            nodes.append(stack.enter_context(LocalNode(args.node, work, f"n{i}", "--model", model)))
+            nodes.append(stack.enter_context(LocalNode(args.node, work, f"n{i}", "--model", model, *flags)))
             nodes[-1].start(*(["--join", nodes[0].gossip] if i > 1 else []))
         for node in nodes[:-1]:
             await_peer(nodes[-1], node, "ready")

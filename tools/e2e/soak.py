@@ -19,7 +19,7 @@ import tempfile
 import threading
 import time
 
-from localnode import LocalNode, offline
+from localnode import HANG_SECONDS, LocalNode, offline
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 FILE = tempfile.NamedTemporaryFile()  # that a bad request names as its model
@@ -136,8 +136,8 @@ def main():
             print(f"{time.time() - start:5.0f} s " + " ".join(f"{k}={v:.0f}" for k, v in s.items()) + f" done={sum(load.counts.values())} faults={len(load.faults)}", flush=True)
         load.end.set()
         for t in threads:
-            t.join(60)
-        deadline = time.time() + 40
+            t.join(HANG_SECONDS)
+        deadline = time.time() + HANG_SECONDS
         while time.time() < deadline and any(sample(node)[k] for k in ("running", "queued", "open_streams")):
             time.sleep(0.5)
         time.sleep(5)

@@ -141,7 +141,7 @@ def main():
     texts = prompts(args.transfers + 2 * QUIET, args.seed)
     wrong, lost, left, answered = [], [], 0, 0
     with cluster(args.node, args.nodes, *flags, namespaces=args.netns) as nodes, contextlib.ExitStack() as disks:
-        with cluster(args.node, 1, *flags) as (alone,):
+        with cluster(args.node, 1, *flags, "--self-bench", "off") as (alone,):
             alone.start()
             right = [complete(alone, args, t) for t in texts]
         for n in nodes[1:] if args.disk else []:
@@ -185,6 +185,7 @@ def main():
                 counts["bits"] += 1
             fault(rng, nodes, counts)
         during, _ = moves(nodes)
+        assemble(nodes)
         rest(nodes)
         time.sleep(6)  # marks on nodes that failed end by themselves
         afterwards = slice(args.transfers, args.transfers + 40)
@@ -195,7 +196,7 @@ def main():
         after, ways = moves(nodes)
         after -= during
         rest(nodes)
-        end, until = held(nodes), time.monotonic() + 10
+        end, until = held(nodes), time.monotonic() + LIMIT
         while end["streams"] > begin["streams"] and time.monotonic() < until:  # a question between nodes is a stream, too
             time.sleep(0.2)
             end = held(nodes)

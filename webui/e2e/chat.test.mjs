@@ -4,7 +4,7 @@
 
 import assert from 'node:assert/strict';
 import { after, afterEach, before, describe, it } from 'node:test';
-import { answer, answerText, ask, baseURL, idle, newPage, running, start, until } from './harness.mjs';
+import { answer, answerText, ask, baseURL, idle, newPage, running, start, target, until } from './harness.mjs';
 
 const fakeOnly = { skip: baseURL ? 'needs the stand-in' : false };
 // The stand-in goes by the first word, a real model by the rest.
@@ -22,7 +22,7 @@ async function bestOfThree(what, limit, measure) {
     best = Math.min(best, await measure(i));
     console.log(`${what}: ${Math.round(best)} ms`);
   }
-  assert.ok(best < limit, `${what}: ${best} ms, want less than ${limit}`);
+  target(what, best, limit);
 }
 
 const longestTask = (page) => page.evaluate(() => Math.max(0, ...window.seen.longTasks));
@@ -30,7 +30,7 @@ const answers = (page) => page.locator('.turn.assistant').count();
 const stop = (page) => page.getByRole('button', { name: 'Stop', exact: true });
 
 async function textGrows(page, length = 40) {
-  await until('an answer grows', async () => (await answer(page).count()) > 0 && (await answerText(page)).length > length, 60_000);
+  await until('an answer grows', async () => (await answer(page).count()) > 0 && (await answerText(page)).length > length);
 }
 
 describe('an answer', () => {
@@ -57,8 +57,9 @@ describe('an answer', () => {
 
   it('shows reasoning apart, open while it comes', fakeOnly, async () => {
     const page = await newPage(env);
+    const finishReasoning = env.fake.hold('reasoning');
     await ask(page, 'think about two and two');
-    await page.locator('.reasoning[open] summary', { hasText: 'Reasoning' }).waitFor();
+    await page.locator('.reasoning[open] summary', { hasText: 'Reasoning' }).waitFor().finally(finishReasoning);
     await idle(page);
     assert.match(await page.locator('.reasoning summary').innerText(), /Reasoned for [\d.]+ s/);
     assert.equal(await page.locator('.reasoning').getAttribute('open'), null);
@@ -74,9 +75,12 @@ describe('an answer', () => {
       await ask(page, longQuestion);
       await textGrows(page);
       assert.equal(await running(env), 1);
+      await page.clock.pauseAt(Date.now() + 3_600_000); // any time in the future
       if (way === 'Escape') await page.keyboard.press('Escape');
       else await stop(page).click();
-      await until('nothing runs', async () => (await running(env)) === 0, 2000);
+      await page.clock.runFor(2000);
+      await until('nothing runs', async () => (await running(env)) === 0);
+      await page.clock.resume();
       await idle(page);
       assert.ok((await answerText(page)).length > 40);
       assert.match(await answer(page).locator('.note').innerText(), /Stopped/);
@@ -127,7 +131,7 @@ describe('an answer', () => {
     await idle(page);
     const before = await answerText(page);
     await answer(page).getByRole('button', { name: 'Continue' }).click();
-    await until('the text grows', async () => (await answerText(page)).length > before.length, 60_000);
+    await until('the text grows', async () => (await answerText(page)).length > before.length);
     if (baseURL) await stop(page).click();
     await idle(page);
     assert.ok((await answerText(page)).startsWith(before.trimEnd()));
@@ -188,7 +192,7 @@ describe('an answer', () => {
       await ask(page, 'long please');
       await until('it begins', async () => (await answers(page)) === i + 1);
       await idle(page);
-      await until('all of it is drawn', async () => (await answer(page).locator('table').count()) === 150, 30_000);
+      await until('all of it is drawn', async () => (await answer(page).locator('table').count()) === 150);
       return longestTask(page);
     });
     await page.clean();
@@ -217,7 +221,7 @@ describe('a question', () => {
     await idle(page);
     const first = await answerText(page);
     await answer(page).getByRole('button', { name: 'Regenerate response' }).click();
-    await answer(page).getByText('2 of 2').waitFor({ timeout: 60_000 });
+    await answer(page).getByText('2 of 2').waitFor();
     await answer(page).getByRole('button', { name: 'Previous response' }).click();
     await answer(page).getByText('1 of 2').waitFor();
     assert.equal(await answerText(page), first);
@@ -358,7 +362,7 @@ describe('several chats', () => {
     await page.locator('.bubble', { hasText: 'ALPHA' }).waitFor();
     await until('a note', async () => /Interrupted/.test(await answer(page).innerText()));
     assert.ok((await answerText(page)).startsWith(beforeReload.trimEnd()), 'the text is there after the reload');
-    await until('nothing runs', async () => (await running(env)) === 0, 2000);
+    await until('nothing runs', async () => (await running(env)) === 0);
     await answer(page).getByRole('button', { name: 'Continue' }).waitFor();
     await page.clean();
   });
@@ -434,13 +438,13 @@ describe('several chats', () => {
     await page.locator('.turn').first().waitFor({ state: 'attached' });
     await bestOfThree('longest task while 300 turns were loaded', 500, async () => {
       await page.reload();
-      await until('it is drawn', () => page.evaluate(() => window.seen.firstTurn > 0), 20_000);
+      await until('it is drawn', () => page.evaluate(() => window.seen.firstTurn > 0));
       await until('the end is in view', async () => answer(page).isVisible());
       await until('all turns are there', async () => (await page.locator('.turn').count()) === 600);
       await page.waitForTimeout(1500);
       const first = await page.evaluate(() => window.seen.firstTurn);
       console.log(`300 turns: first paint ${Math.round(first)} ms`);
-      assert.ok(first < 3000, `first paint ${first} ms`);
+      target('first paint', first, 3000);
       return longestTask(page);
     });
     await bestOfThree('longest task while scrolling through them', 500, async (i) => {

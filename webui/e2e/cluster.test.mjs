@@ -30,12 +30,12 @@ describe('a real cluster', { skip: binary ? false : 'needs NODE_BINARY' }, () =>
 
   it('shows all nodes and what happens on each', async () => {
     const page = await newPage(env, { hash: '#/cluster' });
-    for (const name of names) await card(page, name).getByText('ready', { exact: true }).waitFor({ timeout: 30_000 });
+    for (const name of names) await card(page, name).getByText('ready', { exact: true }).waitFor();
     // A busy machine may measure a wire as slow, which the page then says.
-    await until('they have elected a leader', async () => /All 3 nodes are ready|less than half|is failing/.test(await page.getByRole('region', { name: 'Diagnosis' }).innerText()), 30_000);
+    await until('they have elected a leader', async () => /All 3 nodes are ready|less than half|is failing/.test(await page.getByRole('region', { name: 'Diagnosis' }).innerText()));
     await page.getByText('Links and Raft state').click();
-    await page.getByRole('region', { name: 'Raft state' }).getByText('Quorum reached').waitFor({ timeout: 30_000 });
-    await until('links are measured', async () => /Gbit\/s/.test(await page.getByRole('region', { name: 'Links' }).innerText()), 60_000);
+    await page.getByRole('region', { name: 'Raft state' }).getByText('Quorum reached').waitFor();
+    await until('links are measured', async () => /Gbit\/s/.test(await page.getByRole('region', { name: 'Links' }).innerText()));
     await page.getByText('Join with the cluster secret instead').click();
     await page.getByText(`--join ${cluster.gossip(1)}`).waitFor();
 
@@ -124,7 +124,7 @@ describe('a real cluster', { skip: binary ? false : 'needs NODE_BINARY' }, () =>
     cluster.children[1].kill('SIGKILL');
     const killed = Date.now();
     const cellar = card(page, 'cellar');
-    await cellar.getByText('failed', { exact: true }).waitFor({ timeout: 30_000 });
+    await cellar.getByText('failed', { exact: true }).waitFor();
     console.log(`a killed node is shown as lost after ${Date.now() - killed} ms`);
     await page.getByText('cellar is unreachable').waitFor();
     await page.screenshot({ path: join(outDir, 'real-lost.png') });
@@ -141,7 +141,7 @@ describe('a real cluster', { skip: binary ? false : 'needs NODE_BINARY' }, () =>
     await page.getByText('Benefit of more nodes').waitFor();
     await page.getByLabel('TTFT SLO in ms', { exact: true }).fill('750');
     await page.keyboard.press('Enter');
-    await until('the other node knows', async () => JSON.stringify(await (await fetch(`${cluster.url(3)}/admin/cluster/settings`)).json()).includes('"value":"750"'), 20_000);
+    await until('the other node knows', async () => JSON.stringify(await (await fetch(`${cluster.url(3)}/admin/cluster/settings`)).json()).includes('"value":"750"'));
     await page.clean();
   });
 });

@@ -61,12 +61,12 @@ const behaviours = {
     for (let i = 0; i < 40; i++) yield `full${i} `;
     yield { finish: 'length', prompt: 4056 };
   },
-  async *think() {
+  async *think(_, held) {
     for (const word of ['Let', ' me', ' see', '.', ' Two', ' and', ' two', '…']) {
       yield { reasoning: word };
       await wait(60);
     }
-    await wait(1000); // whoever looks every half second must see it
+    await held.reasoning;
     for (const word of ['It', ' is', ' four', '.']) {
       yield word;
       await wait(30);
@@ -125,7 +125,7 @@ export async function startFakeNode() {
   const state = {
     key: '', // asked for if set
     running: 0,
-    held: {}, // promises that keep a 'response', a 'pull' or a 'copy' from ending, see hold
+    held: {}, // promises that keep 'reasoning', a 'response', a 'pull' or a 'copy' from ending, see hold
     requests: [], // bodies of completions
     nodes: [own], // the first serves the page
     cluster: {}, // what status tells of it beside the members
@@ -506,7 +506,7 @@ export async function startFakeNode() {
     response.write(': keep-alive\n\n');
     await wait(150);
     let tokens = 0;
-    for await (const piece of (behaviours[word] ?? behaviours.say)(question)) {
+    for await (const piece of (behaviours[word] ?? behaviours.say)(question, state.held)) {
       if (!open) return;
       if (piece.cut) {
         await state.held.response;
@@ -543,7 +543,7 @@ export async function startFakeNode() {
       await new Promise((resolve) => server.close(resolve));
     },
     up: () => new Promise((resolve) => server.listen(port, '127.0.0.1', resolve)),
-    /** Keeps each 'response', 'pull' or 'copy' at its last step until the returned function is called, so that a slow browser sees it under way. */
+    /** Keeps each 'reasoning', 'response', 'pull' or 'copy' at its last step until the returned function is called, so that a slow browser sees it under way. */
     hold(kind) {
       let release;
       state.held[kind] = new Promise((resolve) => (release = resolve));

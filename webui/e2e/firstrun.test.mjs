@@ -44,7 +44,7 @@ describe('the first run', { skip: binary ? false : 'needs NODE_BINARY' }, () => 
     node = spawn(binary, [...flags, ...engine], { stdio: ['ignore', 'pipe', 'ignore'], env: { HOME: home, HF_ENDPOINT: `http://127.0.0.1:${hub.server.address().port}` } });
     let banner = '';
     node.stdout.on('data', (text) => (banner += text));
-    await until('the node suggests a model', () => banner.includes('tandem pull'), 120_000);
+    await until('the node suggests a model', () => banner.includes('tandem pull'));
     env = await start(/web UI +(\S+)/.exec(banner)[1]);
   });
 

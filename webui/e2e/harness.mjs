@@ -14,6 +14,9 @@ const flags = ['--disable-gpu', '--disable-quic', '--no-first-run', '--disable-b
 /** The address of a real node, or undefined: then tests get the stand-in. */
 export const baseURL = process.env.BASE_URL?.replace(/\/$/, '');
 
+/** Every wait may take this long, which only a hang reaches. */
+const hangMilliseconds = 120_000;
+
 /** Where screenshots go. */
 export const outDir = process.env.OUT_DIR ?? mkdtempSync(join(tmpdir(), 'tandem-ui-'));
 
@@ -55,7 +58,7 @@ function record() {
  */
 export async function newPage({ browser, url }, { context, options = {}, hash = '' } = {}) {
   context ??= await browser.newContext({ viewport: { width: 1280, height: 800 }, ...options });
-  context.setDefaultTimeout(15_000);
+  context.setDefaultTimeout(hangMilliseconds);
   const page = await context.newPage();
   page.faults = [];
   await page.addInitScript(record);
@@ -91,7 +94,7 @@ export async function ask(page, question) {
 }
 
 /** Waits until a condition of the page or the node holds. */
-export async function until(what, condition, milliseconds = 10_000) {
+export async function until(what, condition, milliseconds = hangMilliseconds) {
   const end = Date.now() + milliseconds;
   for (;;) {
     if (await condition()) return;
@@ -100,12 +103,27 @@ export async function until(what, condition, milliseconds = 10_000) {
   }
 }
 
+/** Reports a time that misses its benchmark target. That fails only with TANDEM_TEST_TIMES, on a quiet machine. */
+export function target(what, milliseconds, limit) {
+  if (milliseconds < limit) return;
+  const figures = `${what}: ${Math.round(milliseconds)} ms, want less than ${limit}`;
+  if (process.env.TANDEM_TEST_TIMES) assert.fail(figures);
+  console.log(`SLOW ${figures}`);
+}
+
+/** Waits for a promise, whose time has a benchmark target. */
+export async function timed(what, limit, promise) {
+  const began = performance.now();
+  await promise;
+  target(what, performance.now() - began, limit);
+}
+
 export const answer = (page, n = -1) => (n < 0 ? page.locator('.turn.assistant').last() : page.locator('.turn.assistant').nth(n));
 
 /** The words of an answer, without what stands under it. */
 export const answerText = (page, n = -1) => answer(page, n).locator('.md').innerText();
 
-export const idle = (page) => page.getByRole('button', { name: 'Send', exact: true }).waitFor({ timeout: 60_000 });
+export const idle = (page) => page.getByRole('button', { name: 'Send', exact: true }).waitFor();
 
 /** How many requests the node runs. */
 export async function running({ url }) {
@@ -125,7 +143,8 @@ export async function noSideScroll(page) {
 /** axe finds nothing that is moderate or worse. */
 export async function accessible(page) {
   // Evaluated through the debugger, which the page's policy does not govern.
-  await page.evaluate(readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8'));
+  if (!(await page.evaluate(() => 'axe' in window))) await page.evaluate(readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8'));
+  await page.waitForFunction(() => !document.getAnimations().some((animation) => animation instanceof CSSTransition));
   const result = await page.evaluate(() => window.axe.run(document, { resultTypes: ['violations'] }));
   const found = result.violations.filter(({ impact }) => impact === 'serious' || impact === 'critical' || impact === 'moderate');
   assert.deepEqual(

@@ -40,13 +40,13 @@ describe('API keys', { skip: binary ? false : 'needs NODE_BINARY' }, () => {
       await response.text();
       return response.status;
     };
-    await until('another node accepts the key', async () => (await status('/v1/completions', { model: 'tandem-tiny', prompt: 'Hello', max_tokens: 2 })) === 200, 60_000);
+    await until('another node accepts the key', async () => (await status('/v1/completions', { model: 'tandem-tiny', prompt: 'Hello', max_tokens: 2 })) === 200);
     const row = page.getByRole('row', { name: /^laptop/ });
     await row.getByText('infer, 30rpm, low').waitFor();
     await until('the request is counted', async () => {
       const { keys } = await (await fetch(`${env.url}/admin/keys`, { headers: { Authorization: `Bearer ${owner}` } })).json();
       return keys.some(({ usage }) => usage.requests === 1);
-    }, 60_000);
+    });
     await create('phone', '');
     await row.locator('[data-label=Requests]').getByText('1', { exact: true }).waitFor();
     for (const width of [375, 1280]) {
@@ -58,7 +58,7 @@ describe('API keys', { skip: binary ? false : 'needs NODE_BINARY' }, () => {
     await page.getByRole('button', { name: 'Delete laptop' }).click();
     await page.getByRole('dialog').getByRole('button', { name: 'Delete' }).click();
     await row.waitFor({ state: 'detached' });
-    await until('another node refuses the key', async () => (await status('/tokenize', { content: 'Hello' })) === 401, 60_000);
+    await until('another node refuses the key', async () => (await status('/tokenize', { content: 'Hello' })) === 401);
     await page.clean();
   });
 

@@ -49,14 +49,14 @@ export async function startNodes(binary, { net = '127.0.2', flags = [], flagsOf 
         if (child.exitCode !== null) throw new Error(`${name} ended`);
         return (await fetch(`${url(i)}/readyz`).catch(() => null))?.ok;
       };
-      await until(`${name} is ready`, ready, 60_000).catch((err) => {
+      await until(`${name} is ready`, ready).catch((err) => {
         throw new Error(`${err.message}\n${readFileSync(file, 'utf8')}`);
       });
     }
     await until('they know each other', async () => {
       const status = await (await fetch(`${url(1)}/admin/status`, { headers: key ? { Authorization: `Bearer ${key}` } : {} })).json();
       return status.cluster.members.filter(({ state, models }) => state === 'ready' && models.length > 0).length === names.length;
-    }, 60_000);
+    });
   } catch (err) {
     await stop();
     throw err;

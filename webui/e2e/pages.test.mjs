@@ -3,18 +3,21 @@
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { after, afterEach, before, describe, it } from 'node:test';
-import { accessible, answer, ask, baseURL, idle, newPage, noSideScroll, outDir, start, until } from './harness.mjs';
+import { accessible, answer, ask, baseURL, idle, newPage, noSideScroll, outDir, start, timed, until } from './harness.mjs';
 
 const fakeOnly = { skip: baseURL ? 'needs the stand-in' : false };
 
 let env;
 before(async () => {
   env = await start();
-  console.log(`screenshots in ${outDir}`);
+  if (process.env.OUT_DIR) console.log(`screenshots in ${outDir}`);
 });
 after(async () => env.close());
 
-const shot = (page, name) => page.screenshot({ path: join(outDir, `ui-${name}.png`) });
+/** No check reads the screenshots, so they are taken only if OUT_DIR is set. */
+async function shot(page, name) {
+  if (process.env.OUT_DIR) await page.screenshot({ path: join(outDir, `ui-${name}.png`) });
+}
 
 const lastParts = { cluster: ['.chart svg', '[aria-label="Add a machine"]', '.events'], requests: ['.card.request, p:text("No requests yet")'], kv: ['.tiers'], models: ['.card.model'], planner: ['.setting'], connect: ['.code [class^=hljs]'] };
 
@@ -334,7 +337,7 @@ describe('three nodes', { skip: fakeOnly.skip }, () => {
 
     // One that tells nothing is silent; it need not be lost.
     env.fake.state.nodes[1].mute = true;
-    await page.getByText('cellar has stopped reporting').waitFor({ timeout: 20_000 });
+    await timed('noticing a silent peer', 20_000, page.getByText('cellar has stopped reporting').waitFor());
     env.fake.state.nodes[1].mute = false;
     await cellar.getByText('ready', { exact: true }).waitFor();
     await page.clean();
@@ -682,7 +685,7 @@ describe('the shell', () => {
     await env.fake.down();
     await page.locator('.banner').waitFor();
     await env.fake.up();
-    await until('it answers again', async () => (await page.locator('.banner').count()) === 0, 15_000);
+    await timed('reconnecting', 15_000, until('it answers again', async () => (await page.locator('.banner').count()) === 0));
   });
 
   it('says when nothing comes back from the node at all', fakeOnly, async () => {
@@ -691,9 +694,9 @@ describe('the shell', () => {
     await page.route('**/*', () => {}); // no call is answered, and none refused
     await env.fake.down();
     await env.fake.up();
-    await page.locator('.banner').waitFor({ timeout: 30_000 });
+    await timed('noticing a silent node', 30_000, page.locator('.banner').waitFor());
     await page.unrouteAll({ behavior: 'ignoreErrors' });
-    await until('it answers again', async () => (await page.locator('.banner').count()) === 0, 15_000);
+    await timed('reconnecting', 15_000, until('it answers again', async () => (await page.locator('.banner').count()) === 0));
   });
 
   it('serves the page at both of its addresses', async () => {

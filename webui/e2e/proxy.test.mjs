@@ -39,7 +39,7 @@ describe('under a sub-path', () => {
       const url = `http://127.0.0.1:${proxy.address().port}${prefix}`;
       const page = await newPage({ browser: env.browser, url }, { hash: entry });
       await ask(page, 'say hello');
-      await page.locator('.turn.assistant .reason').first().waitFor({ timeout: 60_000 });
+      await page.locator('.turn.assistant .reason').first().waitFor();
       await idle(page);
       assert.notEqual(await answerText(page), '');
       await page.getByRole('link', { name: 'Cluster' }).click();
