@@ -2,7 +2,7 @@
 
 #include "internal.h"
 
-#if defined(__x86_64__)
+#if defined(WITH_AVX_VNNI)
 
 #define TARGET "avx2,fma,f16c,avxvnni"
 #define VARIANT avx_vnni

@@ -23,10 +23,12 @@ std::vector<const variant *> variants() {
             }
             list.push_back(&avx512);
         }
+#if defined(WITH_AVX_VNNI)
         unsigned a, b, c, d;
         if (__get_cpuid_count(7, 1, &a, &b, &c, &d) && (a & bit_AVXVNNI)) {
             list.push_back(&avx_vnni);
         }
+#endif
         list.push_back(&avx2);
     }
 #endif

@@ -31,6 +31,12 @@
 #include "abi.h"
 #include "kernels.h"
 
+// A build that requires AVX-512 never prefers the AVX-VNNI variant. It compiles that variant only
+// if its own processor can test it.
+#if defined(__x86_64__) && (defined(__AVXVNNI__) || !(defined(__AVX512BW__) && defined(__AVX512DQ__) && defined(__AVX512VL__)))
+#define WITH_AVX_VNNI
+#endif
+
 #define KERNEL inline __attribute__((always_inline))
 
 namespace kernels {
