@@ -1,8 +1,8 @@
 # tandem: build, run, test. `make help` lists the targets.
 
 # llama.cpp is compiled by cgo. These flags are part of Go's cache key: with the
-# same flags it is compiled once (two to three minutes on two cores), with others
-# again. Without -O3 -march=native the CPU code is several times slower.
+# same flags it is compiled once, with others again.
+# Without -O3 -march=native the CPU code is several times slower.
 # ARCH=x86-64-v3 makes a binary for other machines. The module leaves out ggml's
 # AMX sources, so on processors that have AMX its users must not see that.
 ARCH ?= native
@@ -21,8 +21,15 @@ else
 SYSTEM_FLAGS := $(if $(findstring clang,$(shell $$(go env CC 2>/dev/null) --version 2>/dev/null)),,-Wno-stringop-overflow)
 endif
 export CGO_CFLAGS := $(strip -O3 $(CPU_FLAG) -U__AMX_INT8__ $(SYSTEM_FLAGS))
-export CGO_CXXFLAGS := $(CGO_CFLAGS)
-export GOFLAGS := -buildvcs=false -trimpath
+# tandem-c++ shortens the build. It is found on the PATH, so that all checkouts share Go's cache,
+# and its checksum is a flag, so that a change of it compiles the C++ files again.
+export TANDEM_CXX := $(or $(filter-out tandem-c++,$(CXX)),$(TANDEM_CXX))
+override CXX := tandem-c++
+export CXX
+export PATH := $(CURDIR)/tools/build:$(PATH)
+export CGO_CXXFLAGS := $(CGO_CFLAGS) -DTANDEM_CXX_RULES=$(firstword $(shell cksum tools/build/tandem-c++))
+# Go's compiler is faster with fewer garbage collections, and without debug data, which LDFLAGS strips.
+export GOFLAGS := -buildvcs=false -trimpath -gcflags=all=-dwarf=false "-toolexec=env GOGC=400"
 
 # RDMA is compiled in where the headers of libfabric are (libfabric-dev); the library
 # itself is opened at run time, if at all.
@@ -34,21 +41,24 @@ LDFLAGS := -s -w -X tandem/node.Version=$(VERSION)
 PREFIX ?= /usr/local
 export TANDEM_TEST_ENGINE ?= $(CURDIR)/build/engine
 
-.PHONY: help cgo-flags typecheck test-macos test-windows run build model engine install uninstall check check-go test test-full test-deps test-go test-race test-virtual test-simulation test-weeks test-weeks-habits test-weeks-random simulate test-long test-virtual-race test-model test-compat test-upgrade test-upgrade-access test-install test-vm test-open-webui lint-workflow test-web test-e2e test-e2e-full test-gpu test-abi test-architectures vet lint lint-scripts bench bench-kv bench-peers bench-dynamo bench-pool bench-tools bench-constrained bench-mtp bench-pipeline bench-groups bench-start bench-transfer netlab fuzz soak soak-cluster backends release image webui clean
+.PHONY: help cgo-flags env typecheck test-macos test-windows run build model engine install uninstall format test ci test-full test-full-stages test-deps test-tools test-go test-race test-slow test-weeks test-weeks-habits test-weeks-random simulate test-long test-model test-compat test-upgrade test-upgrade-access test-install test-vm test-open-webui lint-workflow test-web test-e2e test-e2e-full test-gpu test-abi test-architectures vet lint lint-scripts bench bench-kv bench-peers bench-dynamo bench-pool bench-tools bench-constrained bench-mtp bench-pipeline bench-groups bench-start bench-transfer netlab fuzz soak soak-cluster backends release image webui clean
 
 help: ## list the targets
 	@grep -E '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{ printf "%-20s%s\n", $$1, $$2 }'
 
-cgo-flags: ## print the C and C++ flags of this machine, for plain go commands
+cgo-flags:
 	@echo '$(CGO_CFLAGS)'
+
+env: ## print the environment in which plain go commands share the build of make: eval "$(make -s env)"
+	@bash -c 'for name; do printf "export %s=%q\n" "$$name" "$${!name}"; done' bash \
+		PATH CXX TANDEM_CXX CGO_CFLAGS CGO_CXXFLAGS GOFLAGS $(if $(wildcard $(TANDEM_TEST_ENGINE)),TANDEM_TEST_ENGINE)
 
 run: build model ## build, get the default model and an engine for the GPU, start, print the address
 	@bin/node engine install --if-gpu || echo 'The GPU stays unused until `bin/node engine install` succeeds.'
 	bin/node
 
 build: ## build bin/node
-	@mkdir -p bin
-	go build -tags '$(TAGS)' -ldflags '$(LDFLAGS)' -o bin/node .
+	@tools/build/build.sh bin/node -tags '$(TAGS)' -ldflags '$(LDFLAGS)'
 	@test '$(SYSTEM)' != Linux -o -n '$(TAGS)' || echo 'This build has no RDMA. To add it, install libfabric-dev and build again.'
 
 model: build ## get SmolLM2-135M-Instruct unless it is here
@@ -68,91 +78,78 @@ uninstall: ## remove what `make install` installed; run `tandem service uninstal
 	rm -f $(DESTDIR)$(PREFIX)/bin/tandem $(DESTDIR)$(PREFIX)/bin/backends/*ggml*
 	@rmdir $(DESTDIR)$(PREFIX)/bin/backends 2>/dev/null || true
 
-check: ## the inner loop: gofmt, vet, types for Windows and macOS, and the short Go tests
-	@tools/test/run.sh $@ vet typecheck check-go
+TEST_LOGS ?= build/logs
+# $(call gotest,PASS) is `go test` that records its results for the list of skips.
+gotest = NODE_BINARY='$(CURDIR)/bin/node' tools/test/go.sh $(1) -tags '$(TAGS)'
 
-test: ## what CI runs; ends with the time of each stage and a list of what was skipped
-	@tools/test/with-ccache.sh tools/test/run.sh $@ test-deps 'lint-scripts &' build 'test-simulation &' engine test-web test-race test-go 'lint &' 'test-virtual &' test-compat test-e2e
+# SHORT_ENGINE=DIR adds the short tests of the stock engine, for systems on which `make ci` cannot run.
+test: build format ## the short Go tests and a smoke test of bin/node; needs only Go, g++ and make
+	@TANDEM_TEST_ENGINE='$(SHORT_ENGINE)' $(call gotest,short) $(TEST_FLAGS)
+	@echo '`make ci` adds the slow tests, the race detector, the stock engine, linters, compatibility with releases, the web UI and real SDKs.'
+
+# The workflow has a job for each group. The first stages set everything up, so that no later one waits for a lock.
+CI_lint := 'lint-scripts &' 'lint-workflow &' 'lint &' test-web
+CI_go := test-go test-race 'test-slow &'
+CI_e2e := test-compat test-e2e
+GROUP := lint go e2e
+
+ci: ## the other checks of each change; installs their tools (as root; GROUP=lint, go or e2e)
+	@TANDEM_TEST_STRICT=1 tools/test/with-ccache.sh tools/test/run.sh $@ test-tools $(foreach group,$(GROUP),$(or $(CI_$(group)),$(error GROUP is $(group); use lint, go or e2e)))
 
 RELEASES := $(shell awk '$$2 { print $$1 }' VERSIONS)
 # $(call stages,TARGET,VARIABLE,VALUES) is one stage for each value, so that a killed run loses little.
 stages = $(foreach value,$(or $(3),$(error cannot list the stages of $(1))),'$(1) $(2)=$(value)')
+FULL_STAGES = $(call stages,test-upgrade,FROM,$(RELEASES)) test-upgrade-access \
+	$(call stages,test-long,INITIALS,A B-G H-O P-R ^A-R) test-weeks-habits test-weeks-random \
+	test-model test-gpu test-architectures test-macos test-windows test-install \
+	$(call stages,test-vm,SCENARIOS,$(shell python3 tools/vm/run.py --list)) \
+	$(call stages,test-e2e-full,PART,$(shell tools/e2e/run.sh parts)) test-open-webui
 
-test-full: ## all tests that `make test` leaves out; resumes where the last run of this commit ended (as root)
-	@tools/test/run.sh --resume $@ test-deps engine lint-workflow \
-		$(call stages,test-upgrade,FROM,$(RELEASES)) test-upgrade-access \
-		test-long $(call stages,test-virtual-race,SHARD,1/4 2/4 3/4 4/4) test-weeks-habits test-weeks-random \
-		test-model test-gpu test-architectures test-macos test-windows test-install \
-		$(call stages,test-vm,SCENARIOS,$(shell python3 tools/vm/run.py --list)) \
-		$(call stages,test-e2e-full,PART,$(shell tools/e2e/run.sh parts)) test-open-webui
+test-full: ## all tests that `make test ci` leaves out; resumes where the last run of this commit ended (as root)
+	@tools/test/run.sh --resume $@ test-tools $(FULL_STAGES)
+
+test-full-stages:
+	@printf '%s\n' $(FULL_STAGES)
 
 # libfabric is for the RDMA tests.
 test-deps:
-	@tools/test/deps.sh libfabric-dev=/usr/include/rdma/fabric.h iproute2=/sbin/ip
+	@tools/test/deps.sh libfabric-dev=/usr/include/rdma/fabric.h iproute2=/sbin/ip systemd=/usr/bin/systemd-analyze curl=/usr/bin/curl xz-utils=/usr/bin/xz
 
-TEST_LOGS ?= build/logs
-# $(call gotest,NAME) is `go test` that records its results for the list of skips. lint runs vet.
-gotest = go run gotest.tools/gotestsum@v1.13.0 --format standard-quiet --hide-summary skipped --jsonfile $(TEST_LOGS)/$(1).json -- -vet=off
-# Tests of both drivers that need a trained model, or generate many deep ones.
-MODEL_TESTS := ^Test(RealModel|KernelsOnTrainedModel|RestoredReal|Stages|StagesOfTrainedModel)$$
+.PHONY: test-script-tools
+test-script-tools:
+	tools/with-test-tools.sh --browser true
 
-# The race detector slows these packages tenfold, and finds nothing until one starts a goroutine.
-COMPUTING := . ./node/calc ./node/chat ./node/chat/jinja ./node/grammar ./node/models/gguf ./node/models/safetensors ./node/models/slice ./scheduler ./scheduler/sim
-SEQUENTIAL = $(foreach p,$(COMPUTING),$(if $(shell grep -lE '^[[:space:]]*go |\.Go\b|t\.Parallel' $(p)/*.go),,$(p)))
+test-tools: test-deps
+	@$(MAKE) --no-print-directory -j 2 engine test-script-tools
 
-# Randomized tests that are bound by the CPU. Wine skips them, and only test-long runs them with the race detector.
-HEAVY_TESTS := ^Test(Stress|StressInFlight|DraftLengthFollowsBenefit|RandomYielding|RandomPool|RandomConversations.*|TruncationKeepsThePrefixStable|CalcRecommendAndPlannerAgree)$$
-HEAVY_PACKAGES := ./node/engine ./node/internal/kvcache ./node/internal/prompt ./node/internal/recommend
-# Tests that take 20 s or more each, mostly with real engines. Only test-long runs them.
-LONG_TESTS := ^Test(TheBuiltInModelKnowsTandem|NextTurnOnTheStockEngine|IndexCompactsAfterWrites|RealStagesOutliveTheirPipeline|SplitModelSeesImages)$$
-LONG_PACKAGES := ./node/internal/pipeline ./kvstore/internal/ring
-# Clusters in virtual time use no real timers, so they can run beside any other work.
-VIRTUAL_PACKAGES := ./node ./node/internal/pipeline
-VIRTUAL_TESTS = $(shell tools/test/virtual-tests.sh $(VIRTUAL_PACKAGES))
+test-race: test-deps engine ## the Go tests, with the race detector
+	$(call gotest,race)
 
-# Many tests mostly wait, so more of them run at once than two cores would by default.
-check-go: engine
-	$(call gotest,short) -p 3 -parallel 4 -short -tags '$(TAGS)' -skip '$(MODEL_TESTS)|$(VIRTUAL_TESTS)' ./...
+test-go: test-deps engine ## the Go packages that test-race leaves out, or whose code differs there
+	$(call gotest,plain)
+	tools/test/go.sh no-rdma ./xfer/fabric
 
-# kvstore runs here too: under the race detector its arena is in the Go heap, and not mapped.
-test-go: test-deps engine ## the Go tests that test-race leaves out: sequential packages and heavy tests
-	$(call gotest,sequential) -tags '$(TAGS)' $(SEQUENTIAL) ./kvstore
-	$(call gotest,heavy) -tags '$(TAGS)' -run '$(HEAVY_TESTS)' $(HEAVY_PACKAGES)
-	$(call gotest,no-rdma) ./xfer/fabric
-
-# Package node runs alone: its slowed clusters miss Raft heartbeats beside other packages' tests.
-test-race: test-deps engine ## unit, transcript, fuzz-seed and in-process tests, with the race detector
-	$(call gotest,race-node) -race -tags '$(TAGS)' -timeout 30m -skip '$(LONG_TESTS)|$(VIRTUAL_TESTS)' ./node
-	$(call gotest,race) -race -tags '$(TAGS)' -timeout 20m -skip '$(MODEL_TESTS)|$(HEAVY_TESTS)|$(LONG_TESTS)|$(VIRTUAL_TESTS)' $$(go list ./... | grep -vxF "$$(go list ./node ./internal/simulation $(SEQUENTIAL))")
-
-test-virtual: test-deps ## the cluster tests in virtual time
-	$(call gotest,virtual) -tags '$(TAGS)' -timeout 40m -run '$(VIRTUAL_TESTS)' $(VIRTUAL_PACKAGES)
-
-test-simulation: ## seven simulated hours of random households, and the saved schedules
-	$(call gotest,simulation) -tags '$(TAGS)' -timeout 60m ./internal/simulation
+test-slow: test-deps ## the slow Go tests that the last test-race and test-go skipped, such as simulated households
+	$(call gotest,slow)
 
 test-weeks: test-weeks-habits test-weeks-random ## two simulated weeks of households with and without habits
 
 test-weeks-habits:
-	$(call gotest,weeks-habits) -tags '$(TAGS)' -timeout 1h -run TestTwoWeeks/habits ./internal/simulation -weeks 2
+	$(call gotest,weeks-habits) -run TestTwoWeeks/habits ./internal/simulation -weeks 2
 
 test-weeks-random:
-	$(call gotest,weeks-random) -tags '$(TAGS)' -timeout 1h -run TestTwoWeeks -skip TestTwoWeeks/habits ./internal/simulation -weeks 2
+	$(call gotest,weeks-random) -run TestTwoWeeks -skip TestTwoWeeks/habits ./internal/simulation -weeks 2
 
 SEEDS ?= 100
 simulate: ## random households under random faults, in virtual time (SEEDS=100; SIMULATE='-first 42' passes flags)
 	TANDEM_TEST_TIMELINES=$(CURDIR)/build/simulate go test -tags '$(TAGS)' -timeout 0 -count 1 -v -run TestSeeds ./internal/simulation -seeds $(SEEDS) $(SIMULATE)
 
-test-long: test-deps engine ## the long and heavy Go tests, with the race detector
-	$(call gotest,long-node) -race -tags '$(TAGS)' -timeout 20m -run '$(LONG_TESTS)' ./node
-	$(call gotest,long) -race -tags '$(TAGS)' -timeout 20m -run '$(LONG_TESTS)|$(HEAVY_TESTS)' $(LONG_PACKAGES) $(HEAVY_PACKAGES)
-
-test-virtual-race: test-deps ## test-virtual with the race detector (SHARD=1/4 runs a quarter)
-	$(call gotest,virtual-race) -race -tags '$(TAGS)' -timeout 90m -run '$(shell SHARD=$(SHARD) tools/test/virtual-tests.sh $(VIRTUAL_PACKAGES))' $(VIRTUAL_PACKAGES)
+test-long: test-deps engine ## test-race with the slow and long tests (INITIALS=A-C selects by the first letter)
+	$(call gotest,long) -run '^Test$(if $(INITIALS),[$(INITIALS)])'
 
 test-model: engine ## generation, KV restore and pipeline stages with SmolLM2, or with TANDEM_TEST_MODEL
 	model=$${TANDEM_TEST_MODEL:-$$(tools/smollm2.sh build)} && model=$$(realpath "$$model") && test -e "$$model" && \
-	TANDEM_TEST_MODEL=$$model $(call gotest,model) -tags '$(TAGS)' -run '$(MODEL_TESTS)' ./node/engine/enginetest ./node/engine/llama ./node/engine/stock
+	TANDEM_TEST_MODEL=$$model $(call gotest,model) -run . ./node/engine/llama ./node/engine/stock
 
 test-compat: engine ## the flags, routes, metrics and stored data of earlier releases still work
 	python3 tools/compat/release.py --node bin/node
@@ -189,34 +186,34 @@ $(VM)/share/old.deb:
 	"$$source/tools/release/release.sh" x86-64-v3 && install -D -m 644 "$$source"/build/release/*.deb $@
 
 lint-workflow: ## check the workflows with actionlint
-	go run github.com/rhysd/actionlint/cmd/actionlint@v1.7.7 .github/workflows/*.yaml
+	go run github.com/rhysd/actionlint/cmd/actionlint@v1.7.12 .github/workflows/*.yaml
 
 build/upgrade/tandem-%: COMMIT = $(or $(shell awk '$$1 == "$*" { print $$2 }' VERSIONS),$*)
 build/upgrade/tandem-%:
 	@git cat-file -e '$(COMMIT)^{commit}' || { echo 'this clone lacks commit $(COMMIT); fetch it, or name a binary with OLD=' >&2; exit 1; }
 	source=$$(mktemp -d) && trap 'rm -rf "$$source"' EXIT && git archive '$(COMMIT)' | tar -x -C "$$source" && \
-	make -C "$$source" build VERSION='$*' && mkdir -p $(@D) && install "$$source/bin/node" $@
+	CXX='$(TANDEM_CXX)' make -C "$$source" build VERSION='$*' && mkdir -p $(@D) && install "$$source/bin/node" $@
 
 test-web: ## unit tests of the page and a check that webui/dist is built from webui/src
 	tools/with-test-tools.sh npm --prefix webui run check
 
 test-e2e: test-deps engine ## SDKs, the manual's commands, the web UI and short fault runs against bin/node
-	tools/with-test-tools.sh tools/e2e/run.sh ci
+	tools/with-test-tools.sh --browser tools/e2e/run.sh ci
 
 test-e2e-full: test-deps engine $(OLD) ## all other end-to-end scripts (PART=one of `tools/e2e/run.sh parts`)
-	LAST_RELEASE=$(OLD) tools/with-test-tools.sh tools/e2e/run.sh full $(PART)
+	LAST_RELEASE=$(OLD) tools/with-test-tools.sh --browser tools/e2e/run.sh full $(PART)
 
 test-open-webui: build ## real Open WebUI, set up from the Connect page, chats and answers from a document (as root)
 	tools/test/deps.sh iproute2=/sbin/ip
 	tools/openwebui/install.sh
 	chat=$$(tools/smollm2.sh build 360M) && embedder=$$(tools/smollm2.sh build sentence-transformers/all-MiniLM-L6-v2) && \
 	reranker=$$(tools/smollm2.sh build cross-encoder/ms-marco-MiniLM-L6-v2) && \
-	tools/with-test-tools.sh unshare -n sh -c 'ip link set lo up && exec "$$@"' sh \
+	tools/with-test-tools.sh --browser unshare -n sh -c 'ip link set lo up && exec "$$@"' sh \
 	node webui/scripts/openwebui.mjs bin/node build/open-webui/bin "$$chat" "$$embedder" "$$reranker"
 
 test-windows: engine ## under Wine: the portable packages, and tandem.exe beside a Linux node; lists its skips (as root)
 	tools/test/deps.sh g++-mingw-w64-x86-64-posix=/usr/bin/x86_64-w64-mingw32-g++-posix zip=/usr/bin/zip iproute2=/sbin/ip
-	TEST_LOGS=$(TEST_LOGS)/windows tools/windows/test.sh '$(MODEL_TESTS)|$(HEAVY_TESTS)|$(LONG_TESTS)|$(VIRTUAL_TESTS)|^Test(Seeds|Saved)$$'
+	TEST_LOGS=$(TEST_LOGS)/windows tools/windows/test.sh
 
 test-macos: engine ## on Linux: build for Apple silicon without Metal, and check the symbols that would clash
 	python3 tools/macos/build.py
@@ -237,8 +234,10 @@ test-architectures: $(if $(SWEEP_ENGINE),build,engine) ## every architecture of 
 	TANDEM_TEST_ENGINE=$$(realpath "$$engine") go test -tags '$(TAGS)' -timeout 60m -run '^TestSweep$$' ./node/internal/stagecheck -samples $(SWEPT) $(SWEEP_FLAGS) && \
 	exit $$reuse
 
-vet:
-	@test -z "$$(gofmt -l $$(git ls-files '*.go'))" || { gofmt -l $$(git ls-files '*.go'); echo 'run gofmt -w on these'; exit 1; }
+format:
+	@untidy=$$(tools/test/files.sh | grep '\.go$$' | xargs "$$(go env GOROOT)/bin/gofmt" -l) && test -z "$$untidy" || { echo run gofmt -w $$untidy >&2; exit 1; }
+
+vet: format
 	tools/test/vet.sh '$(TAGS)'
 
 typecheck: ## type-check all packages and tests for Windows and macOS

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"fmt"
 	"go/ast"
 	"go/parser"
@@ -90,14 +89,24 @@ func faults(name, text string) []error {
 
 func goFiles(t *testing.T) []string { return sourceFiles(t, "*.go") }
 
-// sourceFiles are the matching files of the work tree that git does not ignore.
-func sourceFiles(t *testing.T, patterns ...string) []string {
+// sourceFiles are the project's files whose base name matches a pattern.
+func sourceFiles(t *testing.T, patterns ...string) (files []string) {
 	t.Helper()
-	out, err := exec.Command("git", append([]string{"ls-files", "--cached", "--others", "--exclude-standard"}, patterns...)...).Output()
+	out, err := exec.Command("sh", "tools/test/files.sh").Output()
 	if err != nil {
-		t.Skipf("not a git checkout: %v", err)
+		t.Fatalf("listing the files: %v", err)
 	}
-	return strings.Fields(string(out))
+	for name := range strings.SplitSeq(strings.TrimSpace(string(out)), "\n") {
+		for _, pattern := range patterns {
+			if matched, _ := filepath.Match(pattern, filepath.Base(name)); matched {
+				files = append(files, name)
+			}
+		}
+	}
+	if len(files) == 0 {
+		t.Fatalf("no file matches %v", patterns)
+	}
+	return files
 }
 
 func TestSourcesAreTidy(t *testing.T) {
@@ -161,15 +170,35 @@ func TestPackagesHaveDocs(t *testing.T) {
 	}
 }
 
+func TestSequentialPackagesStartNoGoroutine(t *testing.T) {
+	declaration := regexp.MustCompile(`(?m)^//need:norace sequential`)
+	concurrency := regexp.MustCompile(`(?m)^\s*go |\.G[o]\(|t\.Parallel\(`)
+	var sequential []string
+	concurrent := map[string]string{}
+	for _, name := range goFiles(t) {
+		text, err := os.ReadFile(name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if declaration.Match(text) {
+			sequential = append(sequential, name)
+		}
+		if concurrency.Match(text) {
+			concurrent[filepath.Dir(name)] = name
+		}
+	}
+	for _, name := range sequential {
+		if other, found := concurrent[filepath.Dir(name)]; found {
+			t.Errorf("%s starts a goroutine, so it needs the race detector: remove need:norace from %s", other, name)
+		}
+	}
+}
+
 // Model files are not committed, but for the built-in one, and nothing large is.
 func TestNoLargeFiles(t *testing.T) {
 	const limit = 4 << 20
-	out, err := exec.Command("git", "ls-files", "-z").Output()
-	if err != nil {
-		t.Skipf("not a git checkout: %v", err)
-	}
-	for _, name := range bytes.Split(bytes.TrimRight(out, "\x00"), []byte{0}) {
-		if info, err := os.Stat(string(name)); err == nil && info.Size() > limit {
+	for _, name := range sourceFiles(t, "*") {
+		if info, err := os.Stat(name); err == nil && info.Size() > limit {
 			t.Errorf("%s has %d bytes; the most is %d", name, info.Size(), limit)
 		}
 	}

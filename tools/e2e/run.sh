@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# End-to-end tests of bin/node. Run it through tools/with-test-tools.sh.
+# End-to-end tests of bin/node. Run it through tools/with-test-tools.sh --browser.
 #
-#   run.sh ci            the steps of `make test`
+#   run.sh ci            the steps of `make ci`
 #   run.sh full [PART]   all other steps, or one part of them
 #   run.sh parts         lists the parts
 #
@@ -247,11 +247,16 @@ record() {
 }
 
 # step TITLE SECONDS COMMAND... prints the command's output when it has ended.
-# If $unless is not empty, it is the reason to skip the step.
+# If $unless is not empty, it is the reason to skip the step, or with TANDEM_TEST_STRICT to fail it.
 step() {
   local title=$1 limit=$2 began=$SECONDS result=ok status=0 log pid unless=${unless:-}
   shift 2
-  [[ $title =~ ${E2E_STEPS:-.} ]] || unless="not in E2E_STEPS"
+  if ! [[ $title =~ ${E2E_STEPS:-.} ]]; then
+    unless="not in E2E_STEPS"
+  elif [ -n "$unless" ] && [ -n "${TANDEM_TEST_STRICT:-}" ]; then
+    record FAILED 0 "$title: $unless"
+    return
+  fi
   if [ -n "$unless" ]; then
     echo "SKIP ${title//: /, }: $unless"
     record skipped 0 "$title"

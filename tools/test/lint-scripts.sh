@@ -3,10 +3,10 @@
 # lint-exempt.txt. Run it through tools/with-test-tools.sh.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-files() { git ls-files --cached --others --exclude-standard "$@" | grep -vxFf tools/test/lint-exempt.txt; }
+files() { tools/test/files.sh | grep -E "\.($1)\$" | grep -vxFf tools/test/lint-exempt.txt; }
 status=0
-files '*.py' | xargs -d '\n' ruff check || status=1
+files py | xargs -d '\n' ruff check || status=1
 # Tests need no type annotations.
-files '*.py' ':!tools/e2e' ':!*_test.py' ':!*/testdata/*' | xargs -d '\n' mypy || status=1
-files '*.ts' '*.tsx' '*.mjs' | xargs -d '\n' webui/node_modules/.bin/oxlint --config webui/.oxlintrc.json --deny-warnings || status=1
+files py | grep -vE '^tools/e2e/|_test\.py$|/testdata/' | xargs -d '\n' mypy || status=1
+files 'ts|tsx|mjs' | xargs -d '\n' webui/node_modules/.bin/oxlint --config webui/.oxlintrc.json --deny-warnings || status=1
 exit $status

@@ -4,7 +4,9 @@
 #
 #   with-ccache.sh COMMAND...
 set -euo pipefail
-"$(dirname "$0")/deps.sh" ccache=/usr/lib/ccache
+[ -z "${TANDEM_CCACHE:-}" ] || exec "$@" # inside another call
+export TANDEM_CCACHE=1
+TANDEM_TEST_STRICT= "$(dirname "$0")/deps.sh" ccache=/usr/lib/ccache
 
 # The cache lasts for one run, because its keys do not say what -march=native means on this CPU.
 CCACHE_DIR=$(mktemp -d)

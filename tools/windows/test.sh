@@ -1,11 +1,9 @@
 #!/usr/bin/env bash
 # The stages of `make test-windows`. It continues after a failure, and ends with a list of the
 # tests that skipped themselves.
-#
-#   test.sh SKIP_PATTERN
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-skip=${1:?} logs=${TEST_LOGS:?} out=$PWD/build/_windows/out
+logs=${TEST_LOGS:?} out=$PWD/build/_windows/out
 rm -rf "$logs" "$out"
 mkdir -p "$logs" "$out"
 
@@ -30,7 +28,6 @@ mapfile -t short < <(grep -vE "$not_portable|$in_full" <<<"$tested")
 cat >"$logs/omitted.log" <<EOF
 SKIP the root package and tools/...: they check the source, with the go command
 SKIP node/engine/stock: its tests need llama.cpp's own libraries; windows_engine.py uses stand-ins
-SKIP MODEL_TESTS, HEAVY_TESTS, LONG_TESTS and VIRTUAL_TESTS of the Makefile, and the simulation: they take too long under Wine
 EOF
 
 failed=()
@@ -40,7 +37,7 @@ stage() {
 }
 go_test() { # the stock engine of other tests is for Linux
   stage "$1" env -u TANDEM_TEST_ENGINE "$out/gotestsum" --format standard-quiet --hide-summary skipped --jsonfile "$logs/$1.json" --raw-command -- \
-    tools/windows/go.sh test -json -ldflags='-s -extldflags=-static' -p 2 -parallel 4 -skip "$skip" "${@:2}"
+    tools/windows/go.sh test -json -ldflags='-s -extldflags=-static' -p 2 -parallel 4 "${@:2}"
 }
 go_test full "${full[@]}"
 go_test short -short "${short[@]}"

@@ -1,0 +1,3 @@
+package safetensors
+
+//need:norace sequential code, which the race detector would only slow down

@@ -1,0 +1,3 @@
+package scheduler_test
+
+//need:norace sequential code, which the race detector would only slow down
