@@ -18,8 +18,8 @@ jobs:
       TANDEM_TEST_ENGINE: ${{ github.workspace }}/build/newest/out/bin
       TANDEM_TEST_HEADERS: ${{ github.workspace }}/build/newest/include
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-go@v5
+      - uses: actions/checkout@v7
+      - uses: actions/setup-go@v7
         with:
           go-version: "1.26"
           check-latest: true
@@ -27,7 +27,7 @@ jobs:
         run: echo "tag=$(gh release view --repo ggml-org/llama.cpp --json tagName --jq .tagName)" >>"$GITHUB_OUTPUT"
         env:
           GH_TOKEN: ${{ github.token }}
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           repository: ggml-org/llama.cpp
           ref: ${{ steps.newest.outputs.tag }}

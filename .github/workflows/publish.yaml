@@ -20,7 +20,7 @@ jobs:
       GH_REPO: ${{ github.repository }}
       SYSTEM: ${{ inputs.system }}
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           name: ${{ inputs.system }}
       - run: sha256sum tandem-* >"SHA256SUMS-$SYSTEM"

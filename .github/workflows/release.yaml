@@ -1,3 +1,4 @@
+# Nothing is built unless the workflow ci passes.
 # A tag vVERSION makes a draft release, to which each system adds its files once its own steps pass.
 # Publishing the draft pushes the container images. Started by hand, it builds and tests everything,
 # and publishes nothing. This workflow is checked with actionlint, but has never run.
@@ -18,14 +19,18 @@ defaults:
     shell: bash
 
 jobs:
+  ci:
+    uses: ./.github/workflows/ci.yaml
+
   draft:
+    needs: ci
     if: github.event_name != 'release'
     runs-on: ubuntu-24.04
     timeout-minutes: 5
     permissions:
       contents: write
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - name: The tag is the first line of VERSIONS, and has a draft
         if: github.event_name == 'push'
         run: |
@@ -41,11 +46,11 @@ jobs:
     container: golang:1.26-bookworm
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: git config --global --add safe.directory "$PWD"
       - run: apt-get update && apt-get install -y --no-install-recommends libfabric-dev g++-aarch64-linux-gnu python3
       - run: make release RELEASE="x86-64-v2 x86-64-v3 x86-64-v4 arm64"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: linux
           path: build/release/tandem-*
@@ -57,11 +62,11 @@ jobs:
     container: golang:1.26-bookworm
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: git config --global --add safe.directory "$PWD"
       - run: apt-get update && apt-get install -y --no-install-recommends g++-mingw-w64-x86-64-posix zip python3
       - run: make release RELEASE=windows
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: windows
           path: build/release/tandem-*
@@ -72,16 +77,17 @@ jobs:
     runs-on: macos-15
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-go@v5
+      - uses: actions/checkout@v7
+      - uses: actions/setup-go@v7
         with:
           go-version: "1.26"
           check-latest: true
       - name: Add the loopback addresses that tests use
         run: for i in $(seq 2 20); do sudo ifconfig lo0 alias "127.0.0.$i"; done
-      - run: make check-go
+      - run: make engine
+      - run: make test SHORT_ENGINE="$PWD/build/engine"
       - run: make release
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: macos
           path: build/release/tandem-*
@@ -96,12 +102,12 @@ jobs:
       CGO_CXXFLAGS: -O3 -march=x86-64-v3 -U__AMX_INT8__ -Wno-stringop-overflow -Wa,-muse-unaligned-vector-move
     steps:
       - run: git config --global core.autocrlf false
-      - uses: actions/checkout@v4
-      - uses: actions/setup-go@v5
+      - uses: actions/checkout@v7
+      - uses: actions/setup-go@v7
         with:
           go-version: "1.26"
           check-latest: true
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           name: windows
           path: build/release
@@ -137,6 +143,7 @@ jobs:
       contents: write
 
   images:
+    needs: ci
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     permissions:
@@ -154,7 +161,7 @@ jobs:
       TAG: ${{ matrix.tag }}
       TOKEN: ${{ github.token }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: make image
       - run: docker run --rm "tandem:$TARGET" version
       - name: Push to the repository's packages

@@ -1,0 +1,30 @@
+name: prepare
+description: Adds Python and npm to the Go container, and restores Go's caches. make installs the rest.
+
+inputs:
+  cache:
+    description: Jobs that give the same name share their caches.
+    required: true
+
+runs:
+  using: composite
+  steps:
+    - shell: bash
+      run: |
+        git config --global --add safe.directory "$PWD"
+        apt-get update
+        apt-get install -y --no-install-recommends python3-venv nodejs npm unzip
+    - id: go
+      shell: bash
+      run: |
+        {
+          echo "version=$(go env GOVERSION)"
+          echo "build=$(go env GOCACHE)"
+          echo "modules=$(go env GOMODCACHE)"
+        } >>"$GITHUB_OUTPUT"
+    - uses: actions/cache@v6
+      with:
+        key: ${{ inputs.cache }}-${{ steps.go.outputs.version }}-${{ hashFiles('go.sum', 'Makefile', 'tools/build/*', 'node/engine/internal/kernels/*') }}
+        path: |
+          ${{ steps.go.outputs.build }}
+          ${{ steps.go.outputs.modules }}
