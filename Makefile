@@ -87,14 +87,16 @@ test: build format ## the short Go tests and a smoke test of bin/node; needs onl
 	@TANDEM_TEST_ENGINE='$(SHORT_ENGINE)' $(call gotest,short) $(TEST_FLAGS)
 	@echo '`make ci` adds the slow tests, the race detector, the stock engine, linters, compatibility with releases, the web UI and real SDKs.'
 
-# The workflow has a job for each group. The first stages set everything up, so that no later one waits for a lock.
-CI_lint := 'lint-scripts &' 'lint-workflow &' 'lint &' test-web
+# The workflow has a job for each group. test-tools comes before all stages that need a tool, so none waits for its lock.
+CI_lint := 'lint-scripts &' test-web
 CI_go := test-go test-race 'test-slow &'
-CI_e2e := test-compat test-e2e
+CI_e2e := test-e2e test-compat
 GROUP := lint go e2e
 
 ci: ## the other checks of each change; installs their tools (as root; GROUP=lint, go or e2e)
-	@TANDEM_TEST_STRICT=1 tools/test/with-ccache.sh tools/test/run.sh $@ test-tools $(foreach group,$(GROUP),$(or $(CI_$(group)),$(error GROUP is $(group); use lint, go or e2e)))
+	@TANDEM_TEST_STRICT=1 tools/test/with-ccache.sh tools/test/run.sh $@ test-deps build \
+		$(if $(filter lint,$(GROUP)),'lint &' 'lint-workflow &') test-tools \
+		$(foreach group,$(GROUP),$(or $(CI_$(group)),$(error GROUP is $(group); use lint, go or e2e)))
 
 RELEASES := $(shell awk '$$2 { print $$1 }' VERSIONS)
 # $(call stages,TARGET,VARIABLE,VALUES) is one stage for each value, so that a killed run loses little.
@@ -130,7 +132,7 @@ test-go: test-deps engine ## the Go packages that test-race leaves out, or whose
 	tools/test/go.sh no-rdma ./xfer/fabric
 
 test-slow: test-deps ## the slow Go tests that the last test-race and test-go skipped, such as simulated households
-	$(call gotest,slow)
+	GOGC=400 $(call gotest,slow)
 
 test-weeks: test-weeks-habits test-weeks-random ## two simulated weeks of households with and without habits
 
@@ -243,6 +245,7 @@ vet: format
 typecheck: ## type-check all packages and tests for Windows and macOS
 	go run ./tools/typecheck windows/amd64 darwin/arm64
 
+lint: export GOGC := 400
 lint: vet typecheck ## gofmt, vet, types for other systems, staticcheck, API compatibility, known vulnerabilities
 	go run honnef.co/go/tools/cmd/staticcheck@v0.8.1 -tags '$(TAGS)' ./...
 	tools/compat/apidiff.sh '$(TAGS)'

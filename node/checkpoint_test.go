@@ -84,7 +84,7 @@ func TestCheckpointsComeFromAPeer(t *testing.T) {
 
 // A stream that moves to another node resumes at the checkpoint of its prefill node.
 func TestCheckpointsSurviveFailover(t *testing.T) {
-	household.Run(t, failoverFromCheckpoint(hybridModel))
+	household.RunAlways(t, failoverFromCheckpoint(hybridModel))
 }
 
 func TestWholeStatesSurviveFailover(t *testing.T) {

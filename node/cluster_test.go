@@ -311,7 +311,7 @@ const seeded = `,"temperature":1,"seed":7`
 func TestStreamOutlivesItsNode(t *testing.T) {
 	for name, way := range map[string]string{"greedy": "", "seeded": seeded} {
 		t.Run(name, func(t *testing.T) {
-			household.RunAlways(t, func(t *testing.T, h *household.House) {
+			household.Run(t, func(t *testing.T, h *household.House) {
 				more := `,"max_tokens":400,"logprobs":true` + way
 				want := referenceStream(t, h, "tell me all", more)
 				spec := tinySpec(h, enginetest.Options{StepTime: 100 * time.Millisecond}, "")

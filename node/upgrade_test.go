@@ -120,7 +120,7 @@ func upgradeStates(t *testing.T, leader *installation) string {
 }
 
 func TestUpgradeGoesNodeByNode(t *testing.T) {
-	household.RunAlways(t, func(t *testing.T, h *household.House) {
+	household.Run(t, func(t *testing.T, h *household.House) {
 		all := installAll(h, 4)
 		leader := all[1]
 		expect := func(restarts, states string) {

@@ -24,6 +24,9 @@ func stateOf(s node.Status, name string) string {
 
 // Each fault makes a node absent for its peers, and its end brings the node back.
 func TestFaultsAreSeenAndHeal(t *testing.T) {
+	if testing.Short() {
+		t.Skip("simulates minutes of a cluster")
+	}
 	type machine = *household.Machine
 	faults := map[string]struct{ begin, end func(machine) }{
 		"kill":      {machine.Kill, machine.Start},

@@ -163,9 +163,13 @@ func TestTriggerOfGenericCallsInText(t *testing.T) {
 // triggered is where the grammar begins, or -1.
 func triggered(t *testing.T, triggers []string, answer string, piece int) int {
 	t.Helper()
+	var compiled []*regexp.Regexp
+	for _, trigger := range triggers {
+		compiled = append(compiled, regexp.MustCompile(trigger))
+	}
 	for end := min(piece, len(answer)); ; end = min(end+piece, len(answer)) {
-		for _, trigger := range triggers {
-			if m := regexp.MustCompile(trigger).FindStringSubmatchIndex(answer[:end]); m != nil {
+		for _, trigger := range compiled {
+			if m := trigger.FindStringSubmatchIndex(answer[:end]); m != nil {
 				if m[3] != end {
 					t.Errorf("%s leaves %q of %q to nobody", trigger, answer[m[3]:end], answer[:end])
 				}

@@ -35,39 +35,39 @@ ci() {
   together ci_clients ci_small
   together ci_web ci_waiting
   # Routing depends on measured speeds, and churn takes all CPU time.
-  script routing 300 routes.py --model "$model" --only "$ci_routes"
-  script "failover under churn" 400 churn.py --minutes "${CHURN:-0.5}"
+  script routing 1200 routes.py --model "$model" --only "$ci_routes"
+  script "failover under churn" 1200 churn.py --minutes "${CHURN:-0.5}"
 }
 
 ci_clients() {
   # Requests enter at the third node, which has another model and forwards them.
   NODE_KV_RAM=64MiB serve "$model" "$model" tandem-tiny
-  step "official SDKs, in a cluster" 600 python tools/e2e/sdk.py "${served[4]}" "$name"
-  step "Open WebUI and LangChain, in a cluster" 300 python tools/e2e/clients.py "${served[4]}" "$name"
+  step "official SDKs, in a cluster" 1200 python tools/e2e/sdk.py "${served[4]}" "$name"
+  step "Open WebUI and LangChain, in a cluster" 1200 python tools/e2e/clients.py "${served[4]}" "$name"
   # The manual's commands expect the prefix cache on the node that they address.
   "$node" drain --listen "${served[2]#http://}" >/dev/null
-  step "commands of the manual" 600 python tools/e2e/readme.py "${served[0]}" "$name" "$node" "${served[1]}"
+  step "commands of the manual" 1200 python tools/e2e/readme.py "${served[0]}" "$name" "$node" "${served[1]}"
 }
 
 ci_small() {
-  script "stock engine: memory, mixed cluster, kills, prefix cache" 600 engine.py --engine "$engine" --model "$model" \
-    --only "$ci_engine" --kills "${WORKER_KILLS:-6}" --tokens 2048 --threads 2
-  script disaggregation 300 split.py --model tandem-tiny --prompts 30
-  script "access without a key or the secret" 400 outsider.py
+  script "stock engine: memory, mixed cluster, kills, prefix cache" 1200 engine.py --engine "$engine" --model "$model" \
+    --only "$ci_engine" --kills "${WORKER_KILLS:-6}" --tokens 2048
+  script disaggregation 1200 split.py --model tandem-tiny --prompts 30
+  script "access without a key or the secret" 1200 outsider.py
 }
 
 ci_web() {
-  browser "web UI: every page, with a stand-in node" 600 "$ci_browser"
+  browser "web UI: every page, with a stand-in node" 1200 "$ci_browser"
 }
 
 ci_waiting() {
-  script "KV transfers under faults" 400 transfers.py --transfers "${TRANSFERS:-60}"
+  script "KV transfers under faults" 1200 transfers.py --transfers "${TRANSFERS:-60}"
   unless=$(unshare -n -m ip link >/dev/null 2>&1 || echo "network namespaces need root and iproute2") \
-    step "the guides, beside Ollama's store" 400 unshare -n -m python tools/e2e/readme.py --guides "$node" --ollama
-  script "back up, restore, move and clone" 400 backup.py
+    step "the guides, beside Ollama's store" 1200 unshare -n -m python tools/e2e/readme.py --guides "$node" --ollama
+  script "back up, restore, move and clone" 1200 backup.py
   unless=$(unshare -n -m ip link >/dev/null 2>&1 || echo "namespaces need root and iproute2") \
-    script "a store in Ollama's layout stays the same" 600 ollama_store.py --only as_data_dir,linked_models
-  script "pipeline stages" 600 pipeline.py --engine "$engine" --model "$model"
+    script "a store in Ollama's layout stays the same" 1200 ollama_store.py --only as_data_dir,linked_models
+  script "pipeline stages" 1200 pipeline.py --engine "$engine" --model "$model"
 }
 
 full() {

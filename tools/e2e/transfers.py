@@ -151,6 +151,7 @@ def main():
         pace = quiet(nodes[0], args, texts[-QUIET:-10], right[-QUIET:-10], wrong)
         rest(nodes)
         begin = held(nodes)
+        warm_up, _ = moves(nodes)
         todo, lock = iter(range(args.transfers)), threading.Lock()
 
         def client(number):
@@ -195,6 +196,7 @@ def main():
         prefills = (sum(n.computed() for n in nodes) - before) / tokens
         after, ways = moves(nodes)
         after -= during
+        during -= warm_up
         rest(nodes)
         end, until = held(nodes), time.monotonic() + LIMIT
         while end["streams"] > begin["streams"] and time.monotonic() < until:  # a question between nodes is a stream, too

@@ -17,6 +17,12 @@ version=v1.13.0
 tools=$PWD/build/go/gotestsum-$version
 [ -x "$tools/gotestsum" ] || GOBIN=$tools go install gotest.tools/gotestsum@$version
 
+# These packages only compute, on memory of their own, and take much of the time when instrumented.
+race=(-race)
+for packages in regexp/... crypto/internal/fips140/{edwards25519/...,mlkem,sha3} tandem/node/models/gguf/gguftest; do
+  race+=("-gcflags=$packages=-race=false -dwarf=false")
+done
+
 # run NAME ARGUMENT... Many tests mostly wait, so more of them run at once than there are cores.
 run() {
   local jobs=$(($(getconf _NPROCESSORS_ONLN) + 2))
@@ -45,7 +51,7 @@ case $pass in
     ;;
   race)
     rm -f $deferred/race
-    run race -race "$@" $(with_race)
+    run race "${race[@]}" "$@" $(with_race)
     defer_slow_tests
     ;;
   plain)
@@ -62,7 +68,7 @@ case $pass in
     run slow -run "^($names)\$" "$@" $(cut -d ' ' -f 1 $deferred/* | sort -u)
     ;;
   long)
-    run long -race "$@" $(with_race)
+    run long "${race[@]}" "$@" $(with_race)
     ;;
   *)
     run "$pass" "$@"

@@ -69,6 +69,9 @@ func TestCompactWindowSize(t *testing.T) {
 // Any mix of decoding, importing, cutting and copying yields the rows of a cold prefill,
 // bit for bit, and exactly the calls that need overwritten rows are refused.
 func TestRandomKVOperations(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long property run")
+	}
 	for seed, c := range []struct {
 		window, batch, block int
 		kv                   string

@@ -42,6 +42,9 @@ func closeChoices(t *testing.T, got, want completion) {
 }
 
 func TestGroupEqualsOneNode(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts real engines for each architecture")
+	}
 	for _, c := range []struct {
 		mode, arch string
 		nodes      int

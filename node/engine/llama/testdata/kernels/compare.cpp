@@ -2,6 +2,7 @@
 
 #include <cstdio>
 #include <cstdlib>
+#include <cstdlib>
 #include <ctime>
 
 #include "../../../internal/kernels/graph.h"
@@ -18,7 +19,12 @@ void * ggml_backend_buffer_get_base(void * buffer);
 int ggml_backend_tensor_alloc(void * buffer, kernels::tensor * t, void * address);
 void ggml_backend_tensor_set(kernels::tensor * t, const void * data, size_t offset, size_t size);
 }
-void * ggml_backend_cpu_repack_buffer_type();
+
+// ggml's definition replaces this one, unless tandem-c++ has left it out.
+__attribute__((weak)) void * ggml_backend_cpu_repack_buffer_type() {
+    std::fputs("this build lacks ggml's repacking; run the benchmark with CXX=g++\n", stderr);
+    std::exit(1);
+}
 
 namespace {
 
