@@ -29,7 +29,11 @@ export CXX
 export PATH := $(CURDIR)/tools/build:$(PATH)
 export CGO_CXXFLAGS := $(CGO_CFLAGS) -DTANDEM_CXX_RULES=$(firstword $(shell cksum tools/build/tandem-c++))
 # Go's compiler is faster with fewer garbage collections, and without debug data, which LDFLAGS strips.
-export GOFLAGS := -buildvcs=false -trimpath -gcflags=all=-dwarf=false "-toolexec=env GOGC=400"
+# Libraries that no token passes through also do without inlining.
+RARELY_RUN := google.golang.org go.opentelemetry.io github.com/grpc-ecosystem github.com/miekg github.com/spf13 \
+	go.yaml.in gopkg.in github.com/prometheus/procfs github.com/klauspost/compress github.com/pandatix
+export GOFLAGS := -buildvcs=false -trimpath "-toolexec=env GOGC=off GOMEMLIMIT=1GiB" -gcflags=all=-dwarf=false \
+	$(foreach library,$(RARELY_RUN),"-gcflags=$(library)/...=-dwarf=false -l")
 
 # RDMA is compiled in where the headers of libfabric are (libfabric-dev); the library
 # itself is opened at run time, if at all.
