@@ -18,6 +18,7 @@ import (
 )
 
 func TestLaunchdAgent(t *testing.T) {
+	need.Program(t, "python3")
 	bin, home := t.TempDir(), filepath.Join(t.TempDir(), "Zoë & <Al>")
 	standIn, _ := filepath.Abs("testdata/launchctl.py")
 	if err := os.WriteFile(bin+"/launchctl", fmt.Appendf(nil, "#!/bin/sh\nexec python3 -S '%s' \"$@\"\n", standIn), 0o700); err != nil {

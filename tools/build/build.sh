@@ -44,5 +44,5 @@ report() {
   done
 }
 
-[ $((steps)) -lt 200 ] || echo "Compiling tandem and llama.cpp. The first build takes about five minutes on two cores."
+[ $((steps)) -lt 200 ] || echo "Compiling tandem and llama.cpp. The first build takes about six minutes on two cores."
 TANDEM_BUILD_PROGRESS=1 go build -v -o "$output" "$@" . 2>&1 9>&1 | report
