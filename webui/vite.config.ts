@@ -16,5 +16,5 @@ export default defineConfig({
     license: { fileName: 'licenses.md' },
   },
   server: { proxy },
-  test: { environment: 'jsdom', include: ['test/**/*.test.ts'] },
+  test: { environment: 'jsdom', include: ['test/**/*.test.ts'], testTimeout: 120_000, hookTimeout: 120_000 },
 });

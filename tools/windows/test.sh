@@ -19,7 +19,7 @@ tools/release/release.sh --out "$out" windows
 tools/windows/go.sh build -ldflags=-s -o "$out/tandem.exe" .
 
 not_portable=$(cat tools/windows/not-portable.txt)
-tested=$(GOOS=windows CGO_ENABLED=1 go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./...)
+tested=$(GOOS=windows CGO_ENABLED=1 go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... | grep -vx tandem/internal/smoke)
 # These packages also run their slow tests. Those of the others need a compiler or a fine clock, or take too long.
 in_full='^tandem/(atomicfile|cli|cluster|internal|kvstore|perhost|xfer|node/(api|engine/worker))(/|$)|^tandem/node/models$'
 mapfile -t full < <(grep -E "$in_full" <<<"$tested")
@@ -27,6 +27,7 @@ mapfile -t short < <(grep -vE "$not_portable|$in_full" <<<"$tested")
 
 cat >"$logs/omitted.log" <<EOF
 SKIP the root package and tools/...: they check the source, with the go command
+SKIP internal/smoke: it builds the program with the go command; windows.py runs tandem.exe
 SKIP node/engine/stock: its tests need llama.cpp's own libraries; windows_engine.py uses stand-ins
 EOF
 
