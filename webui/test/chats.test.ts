@@ -5,6 +5,7 @@ import { Database } from '../src/chat/database';
 import { addFiles, maxFileBytes } from '../src/chat/files';
 import { exportChats, importChats } from '../src/chat/transfer';
 import { picked, type AssistantMessage, type UserMessage } from '../src/chat/types';
+import { eventually } from './eventually';
 
 /** Files of jsdom cannot be read as those of browsers are. */
 File.prototype.arrayBuffer ??= function (this: File): Promise<ArrayBuffer> {
@@ -34,7 +35,7 @@ class FakeNode {
 
   /** Waits until the nth request has come. */
   async request(n = 0): Promise<void> {
-    await vi.waitFor(() => expect(this.streams.length).toBeGreaterThan(n));
+    await eventually(() => expect(this.streams.length).toBeGreaterThan(n));
   }
 
   send(value: unknown, n = 0): void {
@@ -132,7 +133,7 @@ describe('an answer', () => {
     const sent = chats.send(state, 'Hello');
     await node.request();
     node.send({ choices: [{ delta: {} }], status: 'Loading m on attic' });
-    await vi.waitFor(() => expect(state.live.value?.status.value).toBe('Loading m on attic'));
+    await eventually(() => expect(state.live.value?.status.value).toBe('Loading m on attic'));
     node.send({ choices: [{ delta: {} }], headers: { 'X-Tandem-Node': 'attic' } });
     node.text('Hi');
     node.finish();
@@ -175,7 +176,7 @@ describe('an answer', () => {
       const sent = open[0]!.send(state, 'go');
       await node.request();
       node.text('half');
-      await vi.waitFor(() => expect(state.live.value?.text.value).toBe('half'));
+      await eventually(() => expect(state.live.value?.text.value).toBe('half'));
       for (let i = 0; i < 5; i++) {
         vi.advanceTimersByTime(20_000);
         node.raw(': keep-alive\n\n');
@@ -196,7 +197,7 @@ describe('an answer', () => {
     const sent = chats.send(state, 'go');
     await node.request();
     node.text('half');
-    await vi.waitFor(() => expect(state.live.value?.text.value).toBe('half'));
+    await eventually(() => expect(state.live.value?.text.value).toBe('half'));
     chats.stop(state);
     await sent;
     expect(lastAnswer(state)).toMatchObject({ text: 'half', state: 'stopped' });
@@ -226,7 +227,7 @@ describe('an answer', () => {
       const sent = chats.send(state, 'go');
       await node.request();
       node.text('so far');
-      await vi.waitFor(() => expect(state.live.value?.text.value).toBe('so far'));
+      await eventually(() => expect(state.live.value?.text.value).toBe('so far'));
       lose();
       await sent;
       expect(lastAnswer(state)).toMatchObject({ text: 'so far', state: 'failed' });
@@ -290,7 +291,7 @@ describe('an earlier question', () => {
     const branch = await chats.branch(state, old[2] as UserMessage, 'TWO');
     await node.request(3);
     node.finish(3);
-    await vi.waitFor(() => expect(branch.busy).toBe(false));
+    await eventually(() => expect(branch.busy).toBe(false));
     expect(node.bodies[3]?.messages).toEqual([{ role: 'user', content: 'one' }, { role: 'assistant', content: 'one!' }, { role: 'user', content: 'TWO' }]);
     const other = await tab();
     expect(await other.messages(state.id)).toEqual(old);
@@ -393,17 +394,17 @@ describe('tabs', () => {
     const sent = one.send(state, 'go');
     await node.request();
     node.text('first words');
-    await vi.waitFor(() => expect(two.list.value).toHaveLength(1));
+    await eventually(() => expect(two.list.value).toHaveLength(1));
     const seen = await two.open(state.id);
-    await vi.waitFor(() => expect(seen && lastAnswer(seen)).toMatchObject({ text: 'first words', state: 'streaming' }));
+    await eventually(() => expect(seen && lastAnswer(seen)).toMatchObject({ text: 'first words', state: 'streaming' }));
     expect(seen?.busy).toBe(true);
     // Longer than a living tab may take to answer: it must still not be taken for dead.
     await new Promise((resolve) => setTimeout(resolve, 600));
     expect(seen && lastAnswer(seen).state).toBe('streaming');
     node.finish();
     await sent;
-    await vi.waitFor(() => expect(seen && lastAnswer(seen).state).toBe('done'));
-    await vi.waitFor(() => expect(seen?.busy).toBe(false));
+    await eventually(() => expect(seen && lastAnswer(seen).state).toBe('done'));
+    await eventually(() => expect(seen?.busy).toBe(false));
   });
 
   /** halfAnswered is a tab with an answer that has begun and is stored as far as it came. */
@@ -413,7 +414,7 @@ describe('tabs', () => {
     void one.send(state, 'go');
     await node.request();
     node.text('half');
-    await vi.waitFor(async () => expect(await one.messages(state.id)).toMatchObject([{}, { answers: [{ text: 'half' }] }]));
+    await eventually(async () => expect(await one.messages(state.id)).toMatchObject([{}, { answers: [{ text: 'half' }] }]));
     return { one, state };
   }
 
@@ -422,7 +423,7 @@ describe('tabs', () => {
     one.close();
     const two = await tab();
     const seen = await two.open(state.id);
-    await vi.waitFor(() => expect(seen && lastAnswer(seen)).toMatchObject({ text: 'half', state: 'interrupted' }));
+    await eventually(() => expect(seen && lastAnswer(seen)).toMatchObject({ text: 'half', state: 'interrupted' }));
   });
 
   it('rescue the last words when they are closed', async () => {
@@ -431,9 +432,9 @@ describe('tabs', () => {
     void one.send(state, 'go');
     await node.request();
     node.text('a');
-    await vi.waitFor(() => expect(state.live.value?.text.value).toBe('a'));
+    await eventually(() => expect(state.live.value?.text.value).toBe('a'));
     node.text('b');
-    await vi.waitFor(() => expect(state.live.value?.text.value).toBe('ab'));
+    await eventually(() => expect(state.live.value?.text.value).toBe('ab'));
     one.rescue();
     one.close();
     const two = await tab();
@@ -449,7 +450,7 @@ describe('tabs', () => {
     sessionStorage.clear(); // each tab has its own
     const two = await tab();
     const seen = (await two.open(state.id))!;
-    await vi.waitFor(() => expect(lastAnswer(seen).state).toBe('interrupted'));
+    await eventually(() => expect(lastAnswer(seen).state).toBe('interrupted'));
     const more = two.goOn(seen);
     await node.request(1);
     node.text(' and whole', 1);
@@ -465,13 +466,13 @@ describe('tabs', () => {
     const state = await freshChat(one);
     const sent = one.send(state, 'go');
     await node.request();
-    await vi.waitFor(() => expect(two.list.value).toHaveLength(1));
+    await eventually(() => expect(two.list.value).toHaveLength(1));
     await two.rename(state.id, 'a better title');
     node.finish();
     await sent;
     expect(state.chat.value.title).toBe('a better title');
     await two.change((await two.open(state.id))!, { params: { seed: 7 } });
-    await vi.waitFor(() => expect(state.chat.value.params).toEqual({ seed: 7 }));
+    await eventually(() => expect(state.chat.value.params).toEqual({ seed: 7 }));
     const three = await tab();
     expect(three.list.value).toMatchObject([{ title: 'a better title', params: { seed: 7 } }]);
   });
