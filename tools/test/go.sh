@@ -23,6 +23,9 @@ for packages in regexp/... crypto/internal/fips140/{edwards25519/...,mlkem,sha3}
   race+=("-gcflags=$packages=-race=false -dwarf=false")
 done
 
+# To cache a result, Go examines every file that the tests opened, which takes minutes for households.
+[ "$pass" = short ] || set -- -count=1 "$@"
+
 # run NAME ARGUMENT... Many tests mostly wait, so more of them run at once than there are cores.
 run() {
   local jobs=$(($(getconf _NPROCESSORS_ONLN) + 2))
