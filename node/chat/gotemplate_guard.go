@@ -170,8 +170,7 @@ type goOutput struct {
 
 func newGoOutput(ctx context.Context, l jinja.Limits) *goOutput {
 	l = cmp.Or(l, jinja.DefaultLimits())
-	// Reflection makes a step several times as slow as one of Jinja.
-	return &goOutput{ctx: ctx, left: l, deadline: time.Now().Add(5 * l.Time)}
+	return &goOutput{ctx: ctx, left: l, deadline: time.Now().Add(l.Time)}
 }
 
 func (o *goOutput) spend(bytes int) error {

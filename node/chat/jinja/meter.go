@@ -8,8 +8,8 @@ import (
 )
 
 // Limits bound one render. Steps and bytes do the real work, because they give
-// the same verdict on every machine; the time is a backstop for a machine so
-// busy that even a bounded render would hold a request up.
+// the same verdict on every machine; the time is a backstop for work that they
+// count too cheaply.
 type Limits struct {
 	Steps  int           // statements, expressions and elements visited
 	Bytes  int           // made over the whole render, whether still held or not
@@ -32,7 +32,8 @@ const (
 	// Common templates stay under 40, recursive macros over JSON schemas under
 	// 200. A level takes about 1 KiB of stack.
 	defaultDepth = 1000
-	defaultTime  = time.Second
+	// Long enough that a machine which is busy or swapping still renders a valid request.
+	defaultTime = 30 * time.Second
 
 	bytesPerStep = 64 // scanning this much text costs one step
 	textBytes    = 64 // a text's header
