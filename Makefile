@@ -93,7 +93,8 @@ test: build format ## the short Go tests and a smoke test of bin/node; needs onl
 
 # The workflow has a job for each group. test-tools comes before all stages that need a tool, so none waits for its lock.
 CI_lint := 'lint-scripts &' test-web
-CI_go := test-go test-race 'test-slow &'
+# The simulation uses one core for many minutes, so it starts early.
+CI_go := test-go 'test-slow PASS=plain +' test-race 'test-slow PASS=race &'
 CI_e2e := test-e2e test-compat
 GROUP := lint go e2e
 
@@ -135,8 +136,8 @@ test-go: test-deps engine ## the Go packages that test-race leaves out, or whose
 	$(call gotest,plain)
 	tools/test/go.sh no-rdma ./xfer/fabric
 
-test-slow: test-deps ## the slow Go tests that the last test-race and test-go skipped, such as simulated households
-	GOGC=400 $(call gotest,slow)
+test-slow: test-deps ## the slow Go tests that the last test-race and test-go skipped, such as simulated households (PASS=race or plain)
+	GOGC=400 SKIPPED_BY='$(PASS)' $(call gotest,slow)
 
 test-weeks: test-weeks-habits test-weeks-random ## two simulated weeks of households with and without habits
 

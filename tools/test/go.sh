@@ -63,12 +63,16 @@ case $pass in
     defer_slow_tests
     ;;
   slow)
-    if [ ! -s $deferred/race ] || [ ! -e $deferred/plain ]; then
-      echo "no slow tests are known; run \`make test-go test-race\` first, which find them" >&2
-      exit 1
-    fi
-    names=$(cut -d ' ' -f 2 $deferred/* | paste -s -d '|' -)
-    run slow -run "^($names)\$" "$@" $(cut -d ' ' -f 1 $deferred/* | sort -u)
+    lists=()
+    for earlier in ${SKIPPED_BY:-race plain}; do
+      if [ ! -s "$deferred/$earlier" ]; then
+        echo "no slow tests of the pass $earlier are known; run \`make test-go test-race\` first, which find them" >&2
+        exit 1
+      fi
+      lists+=("$deferred/$earlier")
+    done
+    names=$(cut -d ' ' -f 2 "${lists[@]}" | paste -s -d '|' -)
+    run slow -run "^($names)\$" "$@" $(cut -d ' ' -f 1 "${lists[@]}" | sort -u)
     ;;
   long)
     run long "${race[@]}" "$@" $(with_race)

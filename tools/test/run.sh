@@ -2,10 +2,11 @@
 # Runs make targets in order, continuing after a failure, and ends with a summary of their
 # results and times and of everything that was skipped. Logs are in build/logs/TIER/STAGE.
 #
-#   run.sh [--resume] TIER 'TARGET [VARIABLE=VALUE] [&]'...
+#   run.sh [--resume] TIER 'TARGET [VARIABLE=VALUE] [& | +]'...
 #
 # A stage with & runs in the background, in the CPU time that the following ones leave idle.
-# It can starve for minutes, so it must have no real-time limits.
+# It can starve for minutes, so it must have no real-time limits. One with + runs in the
+# background at normal priority.
 #
 # With --resume, each result is recorded for the commit, and a stage that has passed does not run
 # again. Stages that have failed run last, so that they cannot use up the time of every run. A tree
@@ -44,7 +45,7 @@ rm -rf "$logs"
 mkdir -p "$logs"
 
 # name_of STAGE prints the name of its directories.
-name_of() { printf %s "${1% &}" | tr ' /' '_-'; }
+name_of() { printf %s "${1% [&+]}" | tr ' /' '_-'; }
 has_passed() { [ -n "$records" ] && [ -d "$records/$(name_of "$1")" ]; }
 has_failed() { [ -n "$records" ] && [ -f "$records/$(name_of "$1").failures" ]; }
 
@@ -80,7 +81,7 @@ stage() (
 fresh=() retries=() background=()
 for target in "$@"; do
   if has_passed "$target"; then
-    echo "=== make ${target% &}: passed in an earlier run"
+    echo "=== make ${target% [&+]}: passed in an earlier run"
     cp -R "$records/$(name_of "$target")" "$logs"
   elif has_failed "$target"; then
     retries+=("$target")
@@ -92,8 +93,11 @@ done
 # In macOS's bash 3.2, an empty array is unset.
 for target in ${fresh[@]+"${fresh[@]}"} ${retries[@]+"${retries[@]}"}; do
   if [[ $target == *' &' ]]; then
-    background+=("${target% &}")
-    stage 19 "${target% &}" >/dev/null &
+    background+=("${target% [&+]}")
+    stage 19 "${target% [&+]}" >/dev/null &
+  elif [[ $target == *' +' ]]; then
+    background+=("${target% +}")
+    stage 0 "${target% +}" >/dev/null &
   else
     stage 0 "$target"
   fi
