@@ -66,6 +66,9 @@ type LoadOptions struct {
 	// GPUSplit is the number of layers on each of GPUs, in order; the output layer is
 	// the last one. If nil, layers are divided in proportion to free memory.
 	GPUSplit []int
+	// Overlap lets several GPUs that hold all layers compute successive chunks of a prompt at the
+	// same time, on the stock engine. Each then holds four copies of a micro-batch's inputs.
+	Overlap bool
 	// CPUExperts keeps the routed experts of the first CPUExperts layers in host
 	// memory; -1: of all layers. The rest of those layers follows GPULayers.
 	CPUExperts int

@@ -51,8 +51,8 @@ func (m *model) offload(p *C.st_llama_model_params) (err error) {
 
 	var onHost []string
 	// Any override, even one that matches nothing, turns off pipeline parallelism, which
-	// costs GPU memory and gains nothing when a batch is a single micro-batch.
-	if o.CPUExperts != 0 || len(m.gpus) > 1 && o.Batch <= o.MicroBatch {
+	// costs GPU memory.
+	if o.CPUExperts != 0 || len(m.gpus) > 1 && !o.Overlap && o.Batch <= o.MicroBatch {
 		onHost = append(onHost, expertsPattern(o.CPUExperts))
 	}
 	// GPULayers counts the output layer last, but llama.cpp offloads it first.
