@@ -35,6 +35,7 @@ type AsyncBackend interface {
 type Step struct {
 	Batch Batch
 	Draws []Draw // at most one per sequence
+	Phase Phase
 
 	// Predict asks a backend with Info.MTP to draft so many tokens after the outputs of each
 	// draw, for the next step. That took PredictTime; an error does not fail the step.
@@ -59,9 +60,9 @@ type Draw struct {
 	Predicted []Token
 }
 
-// Run decodes the batch and samples from it.
+// Run decodes the batch and samples from it, or does the part of that which Phase selects.
 func (s *Step) Run(b Backend) error {
-	if err := b.Decode(&s.Batch); err != nil {
+	if err := s.compute(b); err != nil || s.Phase == PhaseSubmit {
 		return err
 	}
 	s.Sample(b)

@@ -125,6 +125,10 @@ type Info struct {
 	// devices, each with its remedy.
 	Warnings []string
 
+	// Overlap, unless 0, says that the backend is an Overlapper, and how many batches its GPUs
+	// compute at the same time. As an AsyncBackend it has a Depth of 1, and honours Step.Phase.
+	Overlap int `json:"-"`
+
 	// ChunkMin is the shortest prompt chunk that is computed at full speed. Slow steps are not
 	// shortened below it.
 	// Above 512, as with experts on the CPU, that also holds beside running streams.

@@ -24,6 +24,7 @@ type cache struct {
 
 	window, windowRows int            // Info.SlidingWindow and Info.WindowRows
 	refiller           WindowRefiller // nil: the window is not compact, or cannot be refilled
+	windows            SharedWindows  // nil: each sequence has a ring of windowRows, or all rows
 
 	states        Checkpointer // nil: the model has no checkpoints
 	stateBytes    int
@@ -47,6 +48,8 @@ type entry struct {
 	stored  bool      // the prefix cache takes all blocks of this resident entry
 	backlog *exporter // of a resident entry whose blocks are not all exported
 
+	idleReads int // what it has cost others since its last use; see restoreReads
+
 	refilling bool // the ring is incomplete until there are peak tokens: only full-attention rows are usable
 
 	snapshots []*snapshot // in ascending order, at most cache.slotSnapshots
@@ -62,6 +65,9 @@ func newCache(b Backend, evicted func(int)) cache {
 	c.window, c.windowRows = info.SlidingWindow, info.WindowRows
 	if refiller, ok := b.(WindowRefiller); ok && c.canCopy && c.windowRows > 0 {
 		c.refiller = refiller
+	}
+	if windows, ok := b.(SharedWindows); ok && info.Unified && c.windowRows > 0 {
+		c.windows = windows
 	}
 	if states, ok := b.(Checkpointer); ok && (info.StateBytes > 0 || info.OpaqueState) {
 		c.states, c.stateBytes, c.slotSnapshots = states, info.StateBytes, layout.SlotSnapshots
@@ -111,12 +117,19 @@ func (c *cache) match(tokens []Token, salt string) (best *entry, n int) {
 
 // holdsRow reports whether the sliding-window layers of an entry still hold a position.
 func (c *cache) holdsRow(en *entry, pos int) bool {
+	if c.windows != nil {
+		return pos >= c.windows.FirstWindowRow(en.id)
+	}
 	return c.windowRows == 0 || pos >= en.peak-c.windowRows
 }
 
 // resumable reports whether an entry holds all rows that position n attends to.
 func (c *cache) resumable(en *entry, n int) bool {
-	return !en.refilling && n >= en.floor && c.holdsRow(en, max(0, n-c.window))
+	first := n - c.window
+	if c.windows != nil { // position n is a part of its own window, and no more may be left
+		first++
+	}
+	return !en.refilling && n >= en.floor && c.holdsRow(en, max(0, first))
 }
 
 // whole tells whether taking the first n tokens over leaves nothing behind.
@@ -341,6 +354,7 @@ func (c *cache) drop(en *entry) {
 func (c *cache) touch(en *entry) {
 	c.clock++
 	en.used = c.clock
+	en.idleReads = 0
 }
 
 // commonPrefix is the number of leading tokens that a and b have in common.

@@ -78,6 +78,9 @@ func (e *Engine) placeRecurrent(s *Sequence) {
 	if from > 0 && e.cache.pool > 0 && len(rows.entry.tokens) > len(s.tokens) { // until the first import, it would hold more than s claims
 		from = 0
 	}
+	if s.leader, s.shared = e.restoringLeader(s, from, stored); s.leader != nil {
+		return
+	}
 	p.arrival, p.arrived = e.cache.newSnapshot(stored), 0
 	if source, n := e.runningPrefix(s, stored); n > 0 && n >= from {
 		e.shareRows(s, source, n)

@@ -13,6 +13,8 @@ const (
 	// backlogGrace is how long a slow store may delay a request: one that waits for the
 	// slot of a backlog, or one whose window rows would be overwritten.
 	backlogGrace = time.Second
+	// gpuWaitShare is the part of its time, as a divisor, that a GPU waits for a slow store.
+	gpuWaitShare = 50
 	// backlogStall ends the export of a backlog that makes no progress.
 	backlogStall = 40 * time.Second
 	// backlogClose is how long backlogs may delay the end of the engine.
@@ -37,16 +39,28 @@ type exporter struct {
 // awaited reports whether another node waits for the blocks.
 func (x *exporter) awaited() bool { return x.stream != nil && x.stream.Awaited() }
 
-// export offers the blocks of an entry, for exportTime unless all is set, and reports
-// whether none is left.
-func (e *Engine) export(x *exporter, en *entry, all bool) (done bool) {
-	size, begin := x.blocks.Size(), e.config.Now()
-	for first := true; ; first = false {
+// never lets an export run to its end.
+func never() bool { return false }
+
+// after stops an export at a deadline, but not before its first block.
+func (e *Engine) after(deadline time.Time) (enough func() bool) {
+	begun := false
+	return func() bool {
+		late := begun && e.config.Now().After(deadline)
+		begun = true
+		return late
+	}
+}
+
+// export offers the blocks of an entry until that is enough, and reports whether none is left.
+func (e *Engine) export(x *exporter, en *entry, enough func() bool) (done bool) {
+	size := x.blocks.Size()
+	for {
 		snap := x.dueSnapshot(en)
 		switch {
 		case snap == nil && x.offered+size > len(en.tokens):
 			return true
-		case !first && !all && e.config.Now().Sub(begin) > exportTime:
+		case enough():
 			return false
 		case snap == nil:
 			if !e.offerBlock(x, en, x.offered, x.offered+size) && !x.stalled(e.config.Now()) {
@@ -108,10 +122,17 @@ func (e *Engine) keepBlocks(s *Sequence, all bool) (done bool) {
 	if e.checkpointStep(s); s.blocks == nil {
 		return true
 	}
-	compact := e.info.WindowRows > 0 && e.cache.saver == nil
-	done = e.export(&s.exporter, s.entry, all || compact || e.checkpointAwaited(s))
+	compact, overlaps := e.exportsWindow(), e.info.Overlap > 0
+	switch {
+	case all || compact && !overlaps || e.checkpointAwaited(s):
+		done = e.export(&s.exporter, s.entry, never)
+	case overlaps: // the rest follows during the next steps
+		done = e.export(&s.exporter, s.entry, func() bool { return !e.exportUrgent(s) })
+	default:
+		done = e.export(&s.exporter, s.entry, e.after(e.config.Now().Add(exportTime)))
+	}
 	if compact {
-		e.throttle(s, !done)
+		e.throttle(s, !done && (!overlaps || e.exportUrgent(s)))
 	} else if s.states != nil {
 		stops := s.checkpoints.stops
 		e.throttle(s, e.cache.snapshotsFull(s.entry) && len(stops) > 0 && stops[0].pos < s.prompt)
@@ -119,16 +140,24 @@ func (e *Engine) keepBlocks(s *Sequence, all bool) (done bool) {
 	return done
 }
 
+// exportsWindow reports whether blocks include rows that later steps overwrite.
+func (e *Engine) exportsWindow() bool { return e.info.WindowRows > 0 && e.cache.saver == nil }
+
 // throttle holds a sequence back while its next step would overwrite window rows or a
 // snapshot that the store has not taken yet. Unless another node waits for them, it
-// gives them up before the waiting exceeds the rest of its running time.
+// gives them up before the waiting exceeds the rest of its running time. A GPU, which can outrun
+// a disk and soon computes them again, waits only a gpuWaitShare-th.
 func (e *Engine) throttle(s *Sequence, behind bool) {
 	now := e.config.Now()
 	if !s.throttled.IsZero() {
 		s.throttledFor += now.Sub(s.throttled)
 	}
 	s.throttled = time.Time{}
-	if behind && (s.awaited() || s.throttledFor < backlogGrace+now.Sub(s.started)/2) {
+	patience := backlogGrace + now.Sub(s.started)/2
+	if e.info.Overlap > 0 {
+		patience = (backlogGrace + now.Sub(s.started)) / gpuWaitShare
+	}
+	if behind && (s.awaited() || s.throttledFor < patience) {
 		s.throttled = now
 	}
 }
@@ -146,14 +175,24 @@ func (e *Engine) deferExport(s *Sequence) {
 func (e *Engine) drain() {
 	for _, s := range e.running {
 		if !s.throttled.IsZero() {
-			e.keepBlocks(s, true)
+			e.keepBlocks(s, e.info.Overlap == 0)
 		}
 	}
 	for _, en := range e.cache.entries {
 		if en.backlog == nil {
 			continue
 		}
-		if e.export(en.backlog, en, !slices.ContainsFunc(e.running, (*Sequence).decodes)) {
+		overlaps := e.info.Overlap > 0
+		if overlaps && !e.reserved(en) && slices.ContainsFunc(e.running, (*Sequence).ready) {
+			continue // exportDuring does it
+		}
+		enough := never
+		if slices.ContainsFunc(e.running, (*Sequence).decodes) {
+			enough = e.after(e.config.Now().Add(exportTime))
+		} else if overlaps && !e.reserved(en) {
+			enough = e.after(e.config.Now().Add(e.config.StepTime)) // a request may come
+		}
+		if e.export(en.backlog, en, enough) {
 			en.endBacklog()
 		}
 	}

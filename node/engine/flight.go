@@ -19,6 +19,8 @@ type flight struct {
 	delayed    bool // it started behind a step that is longer than a plain decode step
 	drafts     int  // per sequence
 	byModel    bool // the drafts are the draft model's
+	submitted  bool // its GPUs compute, and nothing waits for them yet
+	widest     int  // tokens of the largest step, itself or one before it, that its GPUs had to finish
 	start      time.Time
 
 	// complete sets end and err, then sends to done, which has one slot.
@@ -45,6 +47,7 @@ func (e *Engine) newFlight() *flight {
 	e.spare = e.spare[:len(e.spare)-1]
 	f.work, f.drafts, f.byModel = append(f.work[:0], e.work...), 0, false
 	f.Predict, f.PredictTime, f.PredictErr = 0, 0, nil
+	f.Phase = PhaseWhole
 	f.decodeOnly = !slices.ContainsFunc(f.work, func(w work) bool { return !w.s.streams() || w.s.computed < w.s.prompt })
 	f.delayed = slices.ContainsFunc(e.flights, func(o *flight) bool { return !o.decodeOnly || o.drafts > 0 })
 	f.load = draft.Load{Streams: len(e.streams)}
@@ -55,19 +58,32 @@ func (e *Engine) newFlight() *flight {
 	return f
 }
 
-// launch starts a step. Without a pipeline it also applies the results.
+// launch starts a step. Without a pipeline or overlapping GPUs it also applies the results.
 func (e *Engine) launch(f *flight) {
 	e.flights = append(e.flights, f)
 	f.start = e.config.Now()
-	e.allowEncoding(f)
-	if e.async != nil {
-		e.async.Start(&f.Step, f.complete)
-	} else if f.complete(e.backend.Decode(&f.Batch)); f.err == nil {
-		f.Sample(e.backend)
-		f.end = f.end.Add(f.PredictTime)
+	f.widest = 0
+	for _, other := range e.flights {
+		f.widest = max(f.widest, other.Batch.Len())
 	}
+	e.allowEncoding(f)
+	if e.worthOverlapping(f) {
+		e.overlap(f)
+		return
+	}
+	e.start(f)
 	if e.depth == 1 {
 		e.collect(true)
+	}
+}
+
+// start has the backend compute the current phase of a step.
+func (e *Engine) start(f *flight) {
+	if e.async != nil {
+		e.async.Start(&f.Step, f.complete)
+	} else if f.complete(f.compute(e.backend)); f.err == nil && f.Phase != PhaseSubmit {
+		f.Sample(e.backend)
+		f.end = f.end.Add(f.PredictTime)
 	}
 }
 
@@ -77,6 +93,9 @@ func (e *Engine) collect(wait bool) {
 	var failed []*Sequence
 	for len(e.flights) > 0 && (wait || len(e.flights[0].done) > 0) {
 		f := e.flights[0]
+		if f.submitted {
+			e.await(f)
+		}
 		<-f.done
 		e.flights = slices.Delete(e.flights, 0, 1)
 		for _, w := range f.work {
@@ -108,5 +127,8 @@ func (e *Engine) collect(wait bool) {
 // keeps the first stage busy while a result travels back.
 func (e *Engine) mayLaunch() bool {
 	n := len(e.flights)
+	if e.info.Overlap > 0 {
+		return !slices.ContainsFunc(e.running, e.holdsUpOverlap)
+	}
 	return n == 0 || n <= e.depth && (e.info.CanCut || e.flights[n-1].drafts == 0)
 }

@@ -18,8 +18,6 @@ const (
 	headroomMax   = 512
 	// pauseGrace is how long a slow store may delay the others while it takes the rows of a paused sequence.
 	pauseGrace = 10 * time.Second
-	// Idle rows may stay in a unified cache while they are at most an idleShare-th of the weights.
-	idleShare = 50
 )
 
 // demand is the rows that sequences need after growing by ahead tokens, together with the idle
@@ -156,23 +154,4 @@ func (s *Sequence) claimToRows() int {
 		return fair.High + 1
 	}
 	return s.ticket.Priority
-}
-
-// shedIdleRows leaves idle conversations to the prefix cache if they would slow the next step.
-func (e *Engine) shedIdleRows() {
-	c := &e.cache
-	if !e.info.Unified || e.background() || !slices.ContainsFunc(e.running, func(s *Sequence) bool { return s.entry != nil }) {
-		return
-	}
-	allowed := int(e.info.SizeBytes/idleShare) / max(e.info.KV.Bytes(), 1)
-	sheddable := func(en *entry) bool { return en.stored && en.backlog == nil }
-	for e.demand(e.running, 0, sheddable)-e.demand(e.running, 0, noEntry) > allowed {
-		var largest *entry
-		for _, en := range c.entries {
-			if en.owner == nil && sheddable(en) && (largest == nil || c.ownRows(en) > c.ownRows(largest)) {
-				largest = en
-			}
-		}
-		c.clear(largest)
-	}
 }

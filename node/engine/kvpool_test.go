@@ -195,8 +195,12 @@ func TestIdleConversationLeavesAUnifiedPool(t *testing.T) {
 		r := newPoolRig(t, unified)
 		r.submit("chat", "c"+prompt(499), 1, 0)
 		turns(t, r.engine, -1)
-		r.submit("other", "other", 20, 0)
-		turns(t, r.engine, 5)
+		r.submit("other", "other", 300, 0)
+		turns(t, r.engine, 200)
+		if got := r.engine.Stats().Resident; got != 500 {
+			t.Errorf("unified %v: %d of 500 idle rows stay beside a short response", unified, got)
+		}
+		turns(t, r.engine, 60)
 		if got := r.engine.Stats().Resident; got != resident {
 			t.Errorf("unified %v: %d idle rows stay, want %d", unified, got, resident)
 		}
@@ -242,7 +246,13 @@ func randomPool(t *testing.T, seed uint64) int {
 	var pauses atomic.Int64
 	config := engine.Config{Parallel: o.Sequences, Speculate: r.IntN(2) == 0, YieldTime: 100 * time.Millisecond,
 		Hooks: engine.Hooks{Yielded: func(string, int) { pauses.Add(1) }}}
-	e, store := newStaged(t, o, 1+r.IntN(3)).engine(config), newShelf(1+r.IntN(8))
+	var e *engine.Engine
+	if parts := 1 + r.IntN(3); seed%3 == 0 {
+		e = newCards(t, o, parts).engine(config)
+	} else {
+		e = newStaged(t, o, parts).engine(config)
+	}
+	store := newShelf(1 + r.IntN(8))
 	hasStore, texts := r.IntN(4) > 0, []string{prompt(200)}
 	var clients sync.WaitGroup
 	for i := range requests {

@@ -42,7 +42,7 @@ func (e *Engine) turn() turnResult {
 	for _, s := range e.running {
 		s.publishProgress(e.stats.LastStep)
 	}
-	idle := !e.embedStep() && !(e.makeRoom() && e.step()) && !restored
+	idle := !e.embedStep() && !(e.makeRoom() && e.step()) && !e.awaitOldest() && !restored
 	e.publish(idle)
 	if e.config.afterTurn != nil {
 		e.config.afterTurn(e)

@@ -26,7 +26,9 @@ func (e *Engine) place(s *Sequence) {
 	if s.leader != nil && s.shared >= max(n, kept, refill.to)+followMin {
 		return
 	}
-	s.leader = nil
+	if s.leader, s.shared = e.restoringLeader(s, max(n, refill.from), len(s.tokens)-1); s.leader != nil {
+		return
+	}
 	switch {
 	case refill.source != nil:
 		e.beginRefill(s, refill)
@@ -114,6 +116,24 @@ func (e *Engine) findLeader(s *Sequence) (leader *Sequence, shared int) {
 			continue
 		}
 		if n := commonPrefix(r.tokens, s.tokens[:len(s.tokens)-1]); n > shared {
+			leader, shared = r, n
+		}
+	}
+	return leader, shared
+}
+
+// restoringLeader returns the older sequence that is about to restore most rows that the pool could
+// hold once for it and s, and how many. They are more than have, and at most most.
+func (e *Engine) restoringLeader(s *Sequence, have, most int) (leader *Sequence, shared int) {
+	if !e.cache.shares || s.noReuse || s.retried {
+		return nil, 0
+	}
+	for _, r := range e.running {
+		if r.number >= s.number || r.salt != s.salt || r.paused {
+			continue
+		}
+		n := min(commonPrefix(r.tokens, s.tokens[:most]), r.restoreTo)
+		if n > max(shared, r.computed) && n >= have+followMin {
 			leader, shared = r, n
 		}
 	}

@@ -102,9 +102,9 @@ func (e *Engine) chunk(s *Sequence, n int) int {
 
 // needsBarrier reports whether the next n tokens of s leave window rows or recurrent state
 // that must be exported before a further chunk overwrites them. A background prefill has one chunk
-// in flight, so that a new request waits for no more.
+// in flight, so that a new request waits for no more. Overlapping GPUs have holdsUpOverlap for windows.
 func (e *Engine) needsBarrier(s *Sequence, n int) bool {
-	return s.keep || e.info.WindowRows > 0 && s.blocks != nil || n >= e.checkpointLimit(s, s.computed+s.sent)
+	return s.keep || e.info.WindowRows > 0 && s.blocks != nil && e.info.Overlap == 0 || n >= e.checkpointLimit(s, s.computed+s.sent)
 }
 
 // survey finds the first suspect and counts the other sequences that have work.
@@ -137,7 +137,7 @@ func (e *Engine) share(prompts []*Sequence, budget int) {
 		if s.turn.Cost > left {
 			return
 		}
-		s.turn.Cost = e.chunk(s, s.turn.Cost)
+		s.turn.Cost = e.evenChunk(s, e.chunk(s, s.turn.Cost))
 		e.prefillOrder.Serve(turns, &s.turn)
 		e.work = append(e.work, work{s: s, n: s.turn.Cost})
 		left -= s.turn.Cost

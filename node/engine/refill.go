@@ -9,7 +9,22 @@ type WindowRefiller interface {
 	KeepFullAttention(src, dst SeqID, n int) error
 }
 
-// refill is a restore of positions [from, to), at least one ring, behind the full-attention
+// SharedWindows is a Backend whose sequences, with Info.Unified, draw their sliding-window rows from
+// one pool. Any step may take the rows that have left a window, and a Copy has only one window.
+type SharedWindows interface {
+	// FirstWindowRow is the first position of seq that all layers still hold.
+	FirstWindowRow(seq SeqID) int
+}
+
+// refillRows is how many positions a refill imports at least.
+func (c *cache) refillRows() int {
+	if c.windows != nil {
+		return c.window
+	}
+	return c.windowRows
+}
+
+// refill is a restore of positions [from, to), at least refillRows, behind the full-attention
 // rows of an entry. The zero value is none.
 type refill struct {
 	source   *entry
@@ -32,7 +47,7 @@ func (e *Engine) planRefill(s *Sequence, source *entry, n int) (r refill) {
 	}
 	_, _, soon := s.blocks.Restorable()
 	r.to = s.blockStart(min(soon, len(tokens)))
-	r.from = cutPoint(s.tokens, max(0, min(r.common, r.to-c.windowRows)), s.blocks.Size())
+	r.from = cutPoint(s.tokens, max(0, min(r.common, r.to-c.refillRows())), s.blocks.Size())
 	start := cutPoint(s.tokens, n, s.blocks.Size())
 	if start > 0 && !c.resumable(source, start) {
 		start = 0
@@ -67,7 +82,7 @@ func (e *Engine) beginRefill(s *Sequence, r refill) {
 	}
 	c.unshare(dst, r.from)
 	c.share(src, dst, r.from)
-	dst.tokens, dst.peak, dst.refilling = s.tokens[:r.from:r.from], r.from+c.windowRows, true
+	dst.tokens, dst.peak, dst.refilling = s.tokens[:r.from:r.from], r.from+c.refillRows(), true
 	e.occupy(s, c.adopt(s, dst))
 	s.computed, s.rows, s.restoreFrom, s.restoreTo = r.from, nil, r.from, r.to
 }

@@ -59,6 +59,9 @@ func (e *Engine) fillBatch(f *flight) {
 // every sequence that has caught up.
 func (e *Engine) advance(f *flight) {
 	prompt, positions, back := 0, 0.0, false
+	if !e.background() {
+		e.cache.chargeIdleRows(f.Batch.Len())
+	}
 	if e.head != nil {
 		e.observeHead(f)
 	}
@@ -84,7 +87,7 @@ func (e *Engine) advance(f *flight) {
 			e.deliver(f, s, &f.Draws[w.draw])
 		}
 	}
-	alone := !slices.ContainsFunc(e.running, (*Sequence).decodes)
+	alone := e.info.Overlap == 0 && !slices.ContainsFunc(e.running, (*Sequence).decodes)
 	for _, w := range f.work { // readers have their tokens first
 		e.keepBlocks(w.s, alone)
 	}
@@ -110,7 +113,11 @@ func (e *Engine) observe(f *flight, prompt int, positions float64, background bo
 	if e.rates.stood(usual, took) {
 		return
 	}
-	e.pace.observe(prompt, total, took)
+	if e.info.Overlap > 1 { // the bounds of a step apply to its way through all GPUs
+		e.pace.observe(prompt, total, f.end.Sub(f.start)*time.Duration(total)/time.Duration(f.widest))
+	} else {
+		e.pace.observe(prompt, total, took)
+	}
 	switch {
 	case background:
 	case prompt == total:

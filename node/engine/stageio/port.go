@@ -120,7 +120,7 @@ func (p *Port) Step(b *engine.Batch, in, out []float32, decode func(*engine.Batc
 }
 
 func (p *Port) step(b *engine.Batch, in, out []float32, decode func(*engine.Batch) error) (err error) {
-	if err := p.check(b, in, out); err != nil {
+	if err := p.Check(b, in, out); err != nil {
 		return err
 	}
 	if p.table != nil && !b.Image.IsTile() {
@@ -173,7 +173,8 @@ func pin[T any](pins *runtime.Pinner, values []T) *T {
 	return &values[0]
 }
 
-func (p *Port) check(b *engine.Batch, in, out []float32) error {
+// Check returns the error of Step for arguments of the wrong sizes.
+func (p *Port) Check(b *engine.Batch, in, out []float32) error {
 	n, wantIn, wantOut := b.Len(), 0, 0
 	if p.index.From > 0 {
 		wantIn = n * p.index.Width

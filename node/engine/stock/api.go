@@ -95,6 +95,12 @@ var api struct {
 	WaitBackend   func(backend uintptr)                   `c:"ggml_backend_synchronize"`
 	FreeBackend   func(backend uintptr)                   `c:"ggml_backend_free"`
 
+	BackendDevice func(backend uintptr) uintptr `c:"ggml_backend_get_device"`
+	NewEvent      func(device uintptr) uintptr  `c:"ggml_backend_event_new"`
+	RecordEvent   func(event, backend uintptr)  `c:"ggml_backend_event_record"`
+	WaitEvent     func(event uintptr)           `c:"ggml_backend_event_synchronize"`
+	FreeEvent     func(event uintptr)           `c:"ggml_backend_event_free"`
+
 	GraphSize      func(graph uintptr) int32                                   `c:"ggml_graph_n_nodes"`
 	GraphNodes     func(graph uintptr) **tensor                                `c:"ggml_graph_nodes"`
 	TensorGet      func(t *tensor, dst []byte, offset, n int)                  `c:"ggml_backend_tensor_get"`

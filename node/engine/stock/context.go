@@ -40,7 +40,9 @@ func (m *model) openContext() error {
 		defer m.findTensors(&p)()
 	}
 	log, warnings := logged(func() {
-		m.buffers.Collect(func() { m.ctx = newContext(m.weights, p) })
+		m.buffers.Collect(func() {
+			m.captureBackends(func() { m.ctx = newContext(m.weights, p) })
+		})
 	})
 	if m.ctx == 0 {
 		if strings.Contains(log, "cache type") {

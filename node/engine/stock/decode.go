@@ -63,6 +63,7 @@ func inputsOf(b *engine.Batch) inputs {
 // decode is the only caller of llama_decode.
 func (m *model) decode(b *engine.Batch, in inputs) error {
 	m.batch.decoded = 0
+	m.supersede()
 	if in.pos == nil {
 		in.pos = b.Pos
 	}
@@ -79,8 +80,6 @@ func (m *model) decode(b *engine.Batch, in inputs) error {
 	if err != nil {
 		return fmt.Errorf("llama: decode: %w", err)
 	}
-	m.batch.decoded = b.Len()
-	m.record(b, in)
 	for i, seq := range b.Seq {
 		m.appendRow(seq, int(b.Pos[i]), int(in.pos[i]))
 	}
@@ -88,8 +87,19 @@ func (m *model) decode(b *engine.Batch, in inputs) error {
 		// Decoding may move the recurrent states of other sequences, without their snapshots.
 		m.sequences[seq].snapshots = max(0, min(n-1, m.info.Rollback))
 	}
-	m.pages.Stepped(b.Len())
+	if m.overlap.submitting {
+		m.overlap.submitted = append(m.overlap.submitted, submission{batch: b, inputs: in})
+	} else {
+		m.completed(b, in)
+	}
 	return nil
+}
+
+// completed follows the last decode once its devices have finished.
+func (m *model) completed(b *engine.Batch, in inputs) {
+	m.batch.decoded = b.Len()
+	m.record(b, in)
+	m.pages.Stepped(b.Len())
 }
 
 // checkBatch rejects what would be an assertion or a read out of bounds in llama.cpp.
@@ -152,7 +162,11 @@ func (m *model) compute(b *engine.Batch, in inputs) error {
 	for i, wanted := range b.Logits {
 		a.output[i] = wanted || m.pools
 	}
+	if m.overlap.needsExtraOutput() && !slices.Contains(b.Logits, true) {
+		a.output[n-1] = true
+	}
 	step := &a.step[0]
+	step.submit_only = C.bool(m.overlap.submitting)
 	step.batch.n_tokens, step.batch.token, step.batch.embd = C.int32_t(n), 0, pinned(&pins, in.embd)
 	if in.embd == nil {
 		step.batch.token = pinned(&pins, b.Tokens)

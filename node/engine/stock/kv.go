@@ -31,6 +31,7 @@ func (m *model) access(name string, seq engine.SeqID, f func(*sequence) error) e
 
 // change is access that empties seq if it fails.
 func (m *model) change(name string, seq engine.SeqID, f func(*sequence) error) error {
+	m.drain()
 	err := m.access(name, seq, f)
 	if err != nil {
 		m.Remove(seq, 0)
@@ -53,6 +54,9 @@ func (m *model) Export(seq engine.SeqID, from, to int, dst []byte) error {
 			return fmt.Errorf("%d bytes for %d tokens, want %d each", len(dst), to-from, size)
 		case from < m.firstIntact(seq):
 			return m.overwritten(seq)
+		}
+		if m.overlap.writes(seq, to) {
+			m.drain()
 		}
 		rows := engine.Rows{Tokens: to - from, Data: dst}
 		if m.unified != nil {

@@ -43,6 +43,8 @@ type model struct {
 	pace   *compute.Pace // nil: the number of threads is fixed
 	batch  batchArrays
 
+	overlap overlap
+
 	head      *head // nil: no multi-token prediction
 	sequences []sequence
 	tensors   []*tensor          // of the KV cache, in the order of a block

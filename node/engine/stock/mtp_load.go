@@ -60,9 +60,6 @@ func (m *model) loadHead(libllama dynlib.Library) error {
 	if err := bind(libllama, &h.api); err != nil {
 		return err
 	}
-	if m.splitsTensors() {
-		return errors.New("the model's tensors are divided among GPUs; use --split-mode layer or row")
-	}
 	weights, err := m.loadHeadWeights()
 	if err != nil {
 		return err
@@ -94,6 +91,10 @@ func (m *model) loadHeadWeights() (uintptr, error) {
 	p.load_mtp, p.n_gpu_layers, p.use_extra_bufts = true, 0, cpuKernels.installed == nil
 	if len(m.gpus) > 0 && (o.GPULayers < 0 || o.GPULayers > layerCount(o.Path)) {
 		p.n_gpu_layers, split[len(m.gpus)-1] = -1, 1
+	}
+	if m.splitsTensors() { // an assistant must be divided like the KV rows that it reads
+		p.split_mode = C.int32_t(splitModes["tensor"])
+		clear(split)
 	}
 	p.devices, p.tensor_split = pinned(&m.pins, append(slices.Clone(m.gpus), 0)), pinned(&m.pins, split)
 	weights, err := loadModel(o.MTP, p, nil)

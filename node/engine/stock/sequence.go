@@ -58,6 +58,14 @@ func (m *model) firstIntact(seq engine.SeqID) int {
 	return max(s.lost, s.rows-m.info.WindowRows)
 }
 
+// FirstWindowRow implements engine.SharedWindows.
+func (m *model) FirstWindowRow(seq engine.SeqID) int {
+	if m.checkSeq(seq) != nil {
+		return 0
+	}
+	return m.firstIntact(seq)
+}
+
 // canResume reports whether decoding and exporting can continue after the first n rows.
 func (m *model) canResume(seq engine.SeqID, n int) bool {
 	first := m.firstIntact(seq)

@@ -77,7 +77,9 @@ st_log st_take_log(void) {
 void st_decode(void * step) {
     st_step * s = step;
     s->result = ((int32_t(*)(uintptr_t, st_llama_batch)) s->decode)(s->ctx, s->batch);
-    ((void (*)(uintptr_t)) s->synchronize)(s->ctx); // on a GPU llama_decode only submits the work
+    if (!s->submit_only || s->result != 0) { // on a GPU llama_decode only submits the work
+        ((void (*)(uintptr_t)) s->synchronize)(s->ctx);
+    }
     s->log = st_take_log();
 }
 

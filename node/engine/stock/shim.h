@@ -28,6 +28,7 @@ st_log st_take_log(void);
 typedef struct {
     uintptr_t decode, synchronize, ctx;
     st_llama_batch batch;
+    bool submit_only;
     int32_t result;
     st_log log;
 } st_step;

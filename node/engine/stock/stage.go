@@ -14,29 +14,35 @@ const flagCompute = 16 // GGML_TENSOR_FLAG_COMPUTE
 // stage is the engine.StageBackend.
 type stage struct {
 	*model
-	port *stageio.Port
+	port   *stageio.Port
+	pieces *stageOverlap
 }
 
 func loadStage(ctx context.Context, o engine.LoadOptions) (engine.Backend, error) {
 	if err := checkFeature(engine.FeatureStages); err != nil {
 		return nil, err
 	}
-	port, err := stageio.Open(o, stageio.Library{TensorGet: symbol("ggml_backend_tensor_get"), TensorSet: symbol("ggml_backend_tensor_set"),
-		TypeTraits: symbol("ggml_get_type_traits"), OpName: symbol("ggml_op_name"), Types: tensorTypes(), Computed: flagCompute})
+	lib := stageio.Library{TensorGet: symbol("ggml_backend_tensor_get"), TensorSet: symbol("ggml_backend_tensor_set"),
+		TypeTraits: symbol("ggml_get_type_traits"), OpName: symbol("ggml_op_name"), Types: tensorTypes(), Computed: flagCompute}
+	pieces := newStageOverlap(o, &lib)
+	port, err := stageio.Open(o, lib)
 	if err != nil {
 		return nil, fmt.Errorf("llama: %w", err)
 	}
-	h := hooks{vocabPath: stageio.VocabPath(o), probe: func(m *model, b *engine.Batch) error { return stage{m, port}.probe(b) }}
+	h := hooks{vocabPath: stageio.VocabPath(o), probe: func(m *model, b *engine.Batch) error { return stage{m, port, pieces}.probe(b) }}
 	h.eval, h.evalData = port.Callback()
+	pieces.wrap(&h)
 	m, err := loadWith(ctx, o, h)
 	if err != nil {
 		port.Close()
+		pieces.close()
 		return nil, err
 	}
+	pieces.enable(m)
 	if o.Stage.Rank {
 		m.pace = nil // waiting for other ranks would look like a lack of cores
 	}
-	return stage{m, port}, nil
+	return stage{m, port, pieces}, nil
 }
 
 // probe decodes activations that depend on the tokens, so that a wrong restore shows.
@@ -58,6 +64,9 @@ func (s stage) probe(b *engine.Batch) error {
 }
 
 func (s stage) DecodeStage(b *engine.Batch, in, out []float32) error {
+	if s.worthPieces(b, in, out) {
+		return s.decodeInPieces(b, in, out)
+	}
 	return s.port.Step(b, in, out, s.decoder(b))
 }
 
@@ -84,4 +93,5 @@ func (s stage) Sample(i int, sampler engine.Sampler, pos int) (engine.Output, er
 func (s stage) Close() {
 	s.model.Close()
 	s.port.Close()
+	s.pieces.close()
 }

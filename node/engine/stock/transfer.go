@@ -5,10 +5,14 @@ import (
 	"unsafe"
 
 	"tandem/node/engine"
+	"tandem/node/engine/internal/bulk"
 )
 
 // stagingBytes holds one block of 64 tokens of a 32B model.
 const stagingBytes = 16 << 20
+
+// spanGapBytes cross a PCIe link in less time than a further copy takes to start.
+const spanGapBytes = 32 << 10
 
 type direction bool
 
@@ -23,7 +27,15 @@ type queue struct {
 	backend uintptr
 	staging []byte
 	used    int
-	pending [][]byte // where the staged bytes go on the host, in order
+	pending []bulk.Pair // copies from staging to the host
+	span    deviceSpan  // the end of what is used of staging, whose copy has not begun
+}
+
+// deviceSpan is a range of bytes of a tensor. In a pool, concurrent responses have alternating rows,
+// which are read together with the gaps between them.
+type deviceSpan struct {
+	tensor   *tensor // nil: there is none
+	from, to int
 }
 
 func (t *tensor) device() uintptr { return api.TypeDevice(api.BufferType(t.buffer())) }
@@ -110,8 +122,10 @@ func (m *model) transferRows(d direction, t *tensor, place placement, row int, r
 		host := rows[:n*size]
 		switch {
 		case offset < 0:
+		case q != nil && d == toHost:
+			q.read(t, offset, host)
 		case q != nil:
-			q.add(d, t, offset, host)
+			q.write(t, offset, host)
 		case d == toHost:
 			api.TensorGet(t, host, offset, len(host))
 		default:
@@ -149,28 +163,43 @@ func (m *model) moveRows(before, after [][]int32) {
 	}
 }
 
-func (q *queue) add(d direction, t *tensor, offset int, host []byte) {
+func (q *queue) write(t *tensor, offset int, host []byte) {
 	if q.used+len(host) > len(q.staging) {
 		q.flush()
 	}
 	staged := q.staging[q.used:]
-	q.used += len(host)
-	if d == toHost {
-		api.TensorGetAsync(q.backend, t, staged, offset, len(host))
-		q.pending = append(q.pending, host)
-		return
-	}
-	copy(staged, host)
+	q.used += copy(staged, host)
 	api.TensorSetAsync(q.backend, t, staged, offset, len(host))
 }
 
-func (q *queue) flush() {
-	api.WaitBackend(q.backend)
-	staged := q.staging
-	for _, host := range q.pending {
-		staged = staged[copy(host, staged):]
+func (q *queue) read(t *tensor, offset int, host []byte) {
+	gap := offset - q.span.to
+	if q.span.tensor != t || gap < 0 || gap > spanGapBytes || q.used+gap+len(host) > len(q.staging) {
+		q.readSpan()
+		if q.used+len(host) > len(q.staging) {
+			q.flush()
+		}
+		q.span = deviceSpan{tensor: t, from: offset}
+		gap = 0
 	}
-	q.used, q.pending = 0, nil
+	q.span.to = offset + len(host)
+	q.used += gap + len(host)
+	q.pending = append(q.pending, bulk.Pair{Dst: host, Src: q.staging[q.used-len(host) : q.used]})
+}
+
+func (q *queue) readSpan() {
+	if s := q.span; s.tensor != nil {
+		api.TensorGetAsync(q.backend, s.tensor, q.staging[q.used-(s.to-s.from):], s.from, s.to-s.from)
+	}
+	q.span = deviceSpan{}
+}
+
+func (q *queue) flush() {
+	q.readSpan()
+	api.WaitBackend(q.backend)
+	bulk.Copy(q.pending...)
+	q.used = 0
+	q.pending = nil
 }
 
 // copyRows works in chunks, because Metal copies through a host buffer of the same size.

@@ -171,7 +171,9 @@ func (m *model) removeUnified(seq engine.SeqID, from int) bool {
 }
 
 func (m *model) exportUnified(seq engine.SeqID, rows engine.Rows, from int) error {
-	cells, err := m.locate(seq, from, from+rows.Tokens)
+	var cells [][]int32
+	var err error
+	withoutWaiting(func() { cells, err = m.locate(seq, from, from+rows.Tokens) })
 	if err == nil {
 		m.transfer(toHost, m.inCells(cells, from), from, []engine.Rows{rows})
 	}

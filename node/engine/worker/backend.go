@@ -45,6 +45,7 @@ var _ interface {
 	engine.Supervised
 	engine.ImageEncoder
 	engine.WindowRefiller
+	engine.SharedWindows
 } = (*backend)(nil)
 
 func (b *backend) Vocab() engine.Vocab                 { return b.vocab }
@@ -61,7 +62,7 @@ func (b *backend) call(q *request) (*response, error) {
 	if q.Batch != nil && q.Batch.HasImages() {
 		limit = max(limit, b.encodeLimit)
 	}
-	if q.Batch != nil && b.firstOfSize(q.Batch.Len()) {
+	if q.Batch != nil && b.firstOfSize(q.Batch.Len(), q.Phase) {
 		limit = max(limit, b.firstLimit)
 	}
 	b.process.drafting.Store(q.drafts())
@@ -73,10 +74,12 @@ func (b *backend) call(q *request) (*response, error) {
 }
 
 // firstOfSize records a batch, and reports whether it is the first within its power of two.
-func (b *backend) firstOfSize(tokens int) bool {
+func (b *backend) firstOfSize(tokens int, phase engine.Phase) bool {
 	class := uint64(1) << bits.Len(uint(tokens))
 	first := b.sizes&class == 0
-	b.sizes |= class
+	if phase != engine.PhaseSubmit { // its wait may be long too
+		b.sizes |= class
+	}
 	return first
 }
 
@@ -101,7 +104,7 @@ func (b *backend) compute(q *request, batch engine.Batch, in, out []float32) (*r
 }
 
 func (b *backend) Start(s *engine.Step, done func(error)) {
-	q := &request{Op: opStep, Draws: make([]draw, len(s.Draws)), Predict: s.Predict}
+	q := &request{Op: opStep, Phase: s.Phase, Draws: make([]draw, len(s.Draws)), Predict: s.Predict}
 	for i, d := range s.Draws {
 		q.Draws[i] = draw{d.Entry, d.Drafts, samplerID(d.Sampler)}
 	}
@@ -188,6 +191,12 @@ func (b *backend) KeepFullAttention(src, dst engine.SeqID, n int) error {
 		b.Remove(dst, 0)
 	}
 	return err
+}
+
+// FirstWindowRow is 0 for a lost worker, which the next step reports.
+func (b *backend) FirstWindowRow(seq engine.SeqID) int {
+	r, _ := b.call(&request{Op: opFirstWindowRow, Seq: seq})
+	return r.Size
 }
 
 // transfer makes a call that reads in or fills out.

@@ -55,6 +55,7 @@ const (
 	opWriteSequence
 	opImportSequence
 	opMeasure
+	opFirstWindowRow
 )
 
 // request holds the arguments of any call; gob omits the unused ones.
@@ -69,6 +70,7 @@ type request struct {
 	In, Out  span
 	Blocks   []rows
 	Batch    *engine.Batch
+	Phase    engine.Phase
 	Media    []engine.Media
 	Files    []span // the Data of each of Media
 	Draws    []draw

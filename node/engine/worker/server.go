@@ -94,6 +94,11 @@ func (s *server) handle(l lane, q *request, r *response) (err error) {
 		return b.Copy(q.Seq, q.Dst, q.To)
 	case opKeepFullAttention:
 		return optional(b, func(b engine.WindowRefiller) error { return b.KeepFullAttention(q.Seq, q.Dst, q.To) })
+	case opFirstWindowRow:
+		return optional(b, func(b engine.SharedWindows) error {
+			r.Size = b.FirstWindowRow(q.Seq)
+			return nil
+		})
 	case opExport:
 		return b.Export(q.Seq, q.From, q.To, m.bytes(q.Out))
 	case opImport:
@@ -174,7 +179,7 @@ func (s *server) sampler(id uint64) engine.Sampler {
 }
 
 func (s *server) step(q *request, r *response) error {
-	step := engine.Step{Batch: *q.Batch, Predict: q.Predict}
+	step := engine.Step{Batch: *q.Batch, Phase: q.Phase, Predict: q.Predict}
 	for _, d := range q.Draws {
 		step.Draws = append(step.Draws, engine.Draw{Entry: d.Entry, Drafts: d.Drafts, Sampler: s.sampler(d.Sampler)})
 	}

@@ -1,0 +1,231 @@
+package stock
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"tandem/internal/need"
+	"tandem/node/engine"
+	"tandem/node/engine/stagetest"
+	"tandem/node/models/gguf/gguftest"
+)
+
+var lateGPUs = [2]string{"CUDA0", "CUDA1"}
+
+// The stand-in's GPUs compute with real arithmetic, but only once something waits for the result.
+// ggml finds devices once, so the test runs in a process of its own.
+func TestOnGPUsThatFinishLate(t *testing.T) {
+	need.Engine(t)
+	if os.Getenv("TIMED_GPU_LATE") != "" {
+		t.Run("overlap", testOverlapIsExact)
+		t.Run("early export", testExportOfSubmittedRows)
+		t.Run("stages", testStagesOverlap)
+		t.Run("tensor split", testTensorSplit)
+		return
+	}
+	library := filepath.Join(t.TempDir(), "gpu.so")
+	build := exec.Command("cc", "-shared", "-fPIC", "-o", library, "../../../tools/e2e/testdata/faulty_gpu.c")
+	run := exec.CommandContext(t.Context(), os.Args[0], "-test.run", "^"+t.Name()+"$")
+	run.Env = append(os.Environ(), "GGML_BACKEND_PATH="+library, "VK_DRIVER_FILES=/nonexistent", "TANDEM_TEST_DEVICE=",
+		"TIMED_GPU_LATE=1", "TIMED_GPUS=first:8192:760:80:12,second:8192:760:80:12")
+	for _, command := range []*exec.Cmd{build, run} {
+		if out, err := command.CombinedOutput(); err != nil {
+			t.Fatalf("%v\n%s", err, out)
+		}
+	}
+}
+
+// observed counts the exports during other work. With waits, it computes each batch at once.
+type observed struct {
+	unclosed
+	waits      bool
+	overlapped int
+	started    *sync.WaitGroup // holds the first step back until all requests are queued
+	entered    func()
+}
+
+func (o *observed) Submit(b *engine.Batch) error {
+	o.entered()
+	o.started.Wait()
+	if o.waits {
+		return o.Decode(b)
+	}
+	return o.model.Submit(b)
+}
+
+func (o *observed) Await() error {
+	if o.waits {
+		return nil
+	}
+	return o.model.Await()
+}
+
+func (o *observed) Export(seq engine.SeqID, from, to int, dst []byte) error {
+	if len(o.overlap.submitted) > 0 {
+		o.overlapped++
+	}
+	return o.model.Export(seq, from, to, dst)
+}
+
+// checkpointMap also stores checkpoints, and offers none.
+type checkpointMap struct{ fillingMap }
+
+func (*checkpointMap) Checkpoint(int) (int, int) { return 0, 0 }
+
+func (c *checkpointMap) SaveState(saved engine.Checkpoint, _ int) int {
+	c.rows[fmt.Sprint("state", saved.Tokens)] = slices.Clone(saved.State)
+	return len(saved.State)
+}
+
+// transcribe returns the blocks, checkpoints and log-probabilities of two concurrent requests.
+func transcribe(t *testing.T, m *model, waits bool) map[string][]byte {
+	entered := make(chan struct{})
+	b := &observed{unclosed: unclosed{m}, waits: waits, started: new(sync.WaitGroup), entered: sync.OnceFunc(func() { close(entered) })}
+	fail := func(_ string, err error) { t.Error(err) }
+	e := engine.New(b, engine.Config{Hooks: engine.Hooks{KVFailed: fail, Retried: fail}, Now: func() time.Time { return time.Unix(1, 0) }})
+	all := map[string][]byte{}
+	var running []*engine.Sequence
+	b.started.Add(1)
+	for _, length := range []int{700, 570} {
+		prompt := make([]engine.Token, length)
+		for i := range prompt {
+			prompt[i] = engine.Token(10 + (length+i*i)%199)
+		}
+		s, err := e.Submit(t.Context(), engine.Request{Tokens: prompt, MaxTokens: 80, Blocks: &checkpointMap{fillingMap{blockMap{rows: all}, m.info.KV.Bytes()}},
+			Sampling: engine.Sampling{TopP: 1, TypicalP: 1, RepeatPenalty: 1, IgnoreEOS: true, TopLogprobs: 5}})
+		must(t, err)
+		running = append(running, s)
+		<-entered
+	}
+	b.started.Done()
+	var text []byte
+	for _, s := range running {
+		for out, err := s.Next(t.Context()); !errors.Is(err, io.EOF); out, err = s.Next(t.Context()) {
+			must(t, err)
+			text = fmt.Append(text, out.Logprob.Top)
+		}
+	}
+	must(t, e.Close(context.Background()))
+	if len(all) < 22 || !waits && b.overlapped == 0 {
+		t.Errorf("%d of at least 22 blocks were stored, %d of them during a step", len(all), b.overlapped)
+	}
+	all["logprobs"] = text
+	return all
+}
+
+func lateOptions(o engine.LoadOptions, gpus int) engine.LoadOptions {
+	o.GPUs = lateGPUs[:gpus]
+	o.GPULayers = -1
+	o.Overlap = gpus > 1
+	return o
+}
+
+func testOverlapIsExact(t *testing.T) {
+	for _, c := range []struct {
+		arch       string
+		gpus, pool int
+	}{{"qwen3", 2, 0}, {"qwen3", 2, 2048}, {"qwen3", 1, 2048}, {"qwen35", 2, 2048}, {"gemma4", 2, 0}, {"gemma4", 2, 2048}} {
+		run := func(waits bool) map[string][]byte {
+			w := gguftest.Named(c.arch, 4)
+			if c.arch == "gemma4" {
+				w.Set("gemma4.attention.sliding_window", uint32(192))
+			}
+			o := engine.LoadOptions{Sequences: 2, Batch: 64, CompactWindow: true, KVPool: c.pool, Unified: c.pool > 0}
+			m := loadTiny(t, w, lateOptions(o, c.gpus))
+			defer m.Close()
+			if m.info.Overlap != c.gpus {
+				t.Fatalf("%+v: Overlap is %d", c, m.info.Overlap)
+			}
+			return transcribe(t, m, waits)
+		}
+		want := run(true)
+		if !maps.EqualFunc(run(false), want, bytes.Equal) {
+			t.Errorf("%+v: the results differ from those of a run that waits", c)
+		}
+		if c.arch == "qwen3" && c.gpus == 2 {
+			wait := api.WaitEvent
+			api.WaitEvent = func(uintptr) {}
+			if maps.EqualFunc(run(false), want, bytes.Equal) {
+				t.Errorf("%+v: the results are right without the wait for events, so something else waits", c)
+			}
+			api.WaitEvent = wait
+		}
+	}
+}
+
+// An export waits for the rows that it needs, and leaves drafts of a recurrent model removable.
+func testExportOfSubmittedRows(t *testing.T) {
+	var rows [2]engine.Rows
+	var logits [2][]float32
+	for i := range rows {
+		m := loadTiny(t, gguftest.Named("qwen35", 4), lateOptions(unifiedOptions(engine.LoadOptions{Sequences: 2, Rollback: 3}, 1024), 2))
+		feed(t, m, 0, 1, 0, 64)
+		var b engine.Batch
+		for pos := 64; pos < 68; pos++ {
+			b.Add(engine.Token(pos), pos, 0, true)
+		}
+		if i == 0 {
+			must(t, m.Submit(&b))
+			rows[i] = exportRows(t, m, 0, 0, 66)
+			must(t, m.Await())
+		} else {
+			must(t, m.Decode(&b))
+		}
+		if !m.Remove(0, 66) {
+			t.Fatal("the drafts cannot be removed")
+		}
+		logits[i] = feed(t, m, 0, 1, 66, 67)
+		if i == 1 {
+			rows[i] = exportRows(t, m, 0, 0, 66)
+		}
+	}
+	sameLogits(t, "after the rollback", logits[0], logits[1])
+	if !bytes.Equal(rows[0].Data, rows[1].Data) {
+		t.Error("the rows differ")
+	}
+}
+
+func testStagesOverlap(t *testing.T) {
+	driver := openDriver(t)
+	record, recorded := api.RecordEvent, 0
+	defer func() { api.RecordEvent = record }()
+	api.RecordEvent = func(event, backend uintptr) {
+		recorded++
+		record(event, backend)
+	}
+	stagetest.RunOverlap(t, driver, lateGPUs, []int{0, 192, 320})
+	if want := 3 * 2 * 2; recorded != want {
+		t.Errorf("%d events were recorded, want %d: in three stages, on two GPUs, between three pieces", recorded, want)
+	}
+}
+
+func testTensorSplit(t *testing.T) {
+	const prompt, length = 130, 180
+	o := lateOptions(headOptions(t, "qwen35", 100), 2)
+	o.SplitMode = "tensor"
+	m := loadOptions(t, o)
+	if !m.info.Whole.Used() {
+		t.Fatalf("there is no prefix cache: %v", m.info.Warnings)
+	}
+	cold, restored := newStream(t, m, 0, prompt), newStream(t, m, 1, prompt)
+	advance(t, m, 0, 60, cold)
+	state, err := m.AppendSequence(nil, 0, 1<<30)
+	must(t, err)
+	must(t, m.ImportSequence(1, 60, state))
+	restored.computed = 60
+	want := cold.generate(t, m, 0, length)
+	if got := restored.generate(t, m, 3, length); !slices.Equal(got, want) || restored.right*2 < restored.tried {
+		t.Errorf("%d of %d predictions were right\ngot  %v\nwant %v", restored.right, restored.tried, got[prompt:], want[prompt:])
+	}
+}
