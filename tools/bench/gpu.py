@@ -1,0 +1,244 @@
+"""Compares tandem, its last release and llama-server on stand-in GPUs, or with --model on this machine's.
+
+The servers default, expert and tensor are llama-server. See docs/benchmarks.md.
+"""
+
+import argparse
+import os
+import re
+import shlex
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Iterator
+from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
+from dataclasses import dataclass, replace
+from http.client import HTTPException
+from itertools import product
+from pathlib import Path
+
+from gpu_cards import Cards, StandIn
+from gpu_models import MODELS, store
+from gpu_results import SERVERS, TOO_LONG, Sample, load, report, save
+from gpu_servers import LlamaServer, Server, TooLong
+from gpu_work import WORK, Client, Work
+from peer_setup import ROOT
+
+# Name, MiB, and the GB/s, TFLOP/s and link GB/s that llama.cpp is assumed to reach.
+RTX3090, RTX3060, P40 = "RTX 3090:24124:760:80:12", "RTX 3060:11909:320:35:12", "Tesla P40:24438:220:15:6"
+RTX4080 = "RTX 4080:15980:600:110:12"
+HOST_MIB = 32 << 10
+SMALL_PROMPT = 3500  # fits the least context that llama-server chooses
+
+
+@dataclass
+class Machine:
+    cards: list[str]
+    models: list[str]  # the first also runs the session
+    expert: str = ""  # flags of llama-server
+    overflows: bool = False  # its models do not fit its cards
+    tensor: bool = False  # an expert would try that split mode
+
+
+# Those with the longest sessions come first.
+MACHINES = {
+    "16gib": Machine([RTX4080], ["hybrid", "dense"], "--load-mode none", overflows=True),
+    "mixed": Machine([RTX3090, RTX3060, P40], ["hybrid"], "--device CUDA0"),
+    "3x3060": Machine([RTX3060] * 3, ["hybrid", "dense"]),
+    "12gib": Machine([RTX3060], ["moe"], "--load-mode none -ub 2048", overflows=True),
+    "3090": Machine([RTX3090], ["hybrid", "window"]),
+    "2x3090": Machine([RTX3090] * 2, ["hybrid"], tensor=True),
+}
+
+
+@dataclass
+class Job:
+    """One start of a server."""
+
+    name: str
+    machine: Machine
+    model: str
+    server: str
+    work: dict[str, Work]
+
+    def is_tandem(self) -> bool:
+        return self.server in ("tandem", "release")
+
+    def context(self) -> int:
+        return max(work.context() for work in self.work.values())
+
+    def needs(self) -> tuple[float, float]:
+        """Estimated GiB of RAM and of disk, mostly for prefix caches."""
+        kib_per_token = {"hybrid": 68, "moe": 20, "dense": 256, "window": 880}.get(self.model, 0)
+        kv = sum(work.context() for work in self.work.values()) * kib_per_token / 2**20
+        checkpoints = sum(0.3 * work.turns for work in self.work.values())
+        if self.is_tandem():
+            return 1.5 + min(kv, 3), kv + checkpoints
+        if self.server != "default" and "session" in self.work:
+            return 3.5, 0
+        return 1 + min(kv, 8) + checkpoints, 0
+
+    def llama_flags(self) -> list[str]:
+        if self.server == "default":
+            return []
+        flags = f"-c {self.context()} --fit-target 512"
+        if "session" in self.work:  # a title gets a slot of its own, and leaves the agent's KV where it is
+            flags += " -np 2 --kv-unified --no-cache-idle-slots --cache-ram 0 --ctx-checkpoints 2"
+        if self.model == "hybrid":  # hollow cards cannot sample
+            flags += " --spec-type draft-mtp --no-spec-draft-backend-sampling"
+        if self.server == "tensor":
+            flags += " -sm tensor --fit off"
+        return shlex.split(f"{flags} {self.machine.expert}")
+
+
+def physical_cards(engine: Path) -> list[str]:
+    listing = subprocess.check_output([ROOT / "tools/engine/run.sh", "llama-server", "--list-devices"], text=True,
+                                      env=os.environ | {"TANDEM_TEST_ENGINE": str(engine)}, timeout=300)
+    if cards := re.findall(r"(?m)^\s+\w+: (.+) \([1-9]\d* MiB", listing):
+        return cards
+    raise SystemExit(f"--engine {engine} finds no GPU; name the directory that `tandem engine install` has made")
+
+
+def plan(args: argparse.Namespace) -> Iterator[Job]:
+    """A session gets a server of its own, since an expert sets that up differently."""
+    machines = {name: MACHINES[name] for name in args.machines}
+    if args.model:
+        cards = physical_cards(args.engine)
+        machines = {" + ".join(cards): Machine(cards, [args.model.name], tensor=len(cards) > 1)}
+    for _, session, (name, machine), server in product(range(args.runs), (True, False), machines.items(), args.servers):
+        most = args.tokens if session or not machine.overflows else min(args.tokens, SMALL_PROMPT)
+        work = {key: replace(w, prompt=min(w.prompt, most)) for key, w in WORK.items()
+                if key in args.work and (key == "session") == session}
+        for model in machine.models[:1] if session else machine.models:
+            if work and (args.model or model in args.models) and (server != "tensor" or machine.tensor):
+                yield Job(name, machine, model, server, work)
+
+
+class Bench:
+    def __init__(self, args: argparse.Namespace, directory: Path, models: set[str]) -> None:
+        self.args, self.directory = args, directory
+        self.library, self.store = directory / "gpu.so", directory / "ollama"
+        self.files = {model: args.model or store(model, self.store, args.small_vocabulary) for model in models}
+        if not args.model:
+            StandIn.build(self.library)
+
+    def server(self, job: Job, work: Path) -> Server:
+        args = self.args
+        cards = Cards() if args.model else StandIn(self.library, ",".join(job.machine.cards), work / "cards")
+        if not job.is_tandem():
+            extra = [] if job.server == "default" else args.expert_flags
+            return LlamaServer(args.engine, work, cards, ["-m", str(self.files[job.model]), *job.llama_flags(), *extra])
+        flags = ["--engine", str(args.engine), "--model", str(args.model or job.model)]
+        if job.machine.overflows:  # hollow weights take no RAM, so its layout must not depend on what other jobs leave
+            flags.append(f"--memory-limit={HOST_MIB + sum(int(card.split(':')[1]) for card in job.machine.cards)}MiB")
+        program = args.node if job.server == "tandem" else args.release
+        return Server(program, work, cards, flags + args.tandem_flags, {"OLLAMA_MODELS": str(self.store)})
+
+    def run(self, job: Job) -> list[Sample]:
+        model = job.model + (", small vocabulary" if self.args.small_vocabulary else "")
+        samples = [Sample(job.name, model, name, f"{w.prompt}+{w.response}", job.server) for name, w in job.work.items()]
+        with tempfile.TemporaryDirectory(dir=self.directory) as work, self.server(job, Path(work)) as server:
+            try:
+                measure(server, job, samples)
+            except (SystemExit, OSError, HTTPException) as e:
+                for sample in samples:
+                    if not sample.values:
+                        sample.error = str(e) or repr(e)
+            logs = self.args.out.with_suffix(".logs")
+            logs.mkdir(parents=True, exist_ok=True)
+            shutil.copy(server.log, logs / re.sub(r"\W+", "-", f"{job.name} {job.model} {job.server} {samples[0].work}"))
+        return samples
+
+    def run_all(self, waiting: list[Job]) -> Iterator[list[Sample]]:
+        """Runs as many jobs at once as --jobs, the RAM and the disk allow."""
+        available = int(re.findall(r"MemAvailable:\s+(\d+)", Path("/proc/meminfo").read_text())[0])
+        room = 0.9 * available / 2**20, 0.8 * shutil.disk_usage(self.directory).free / 2**30
+        running: dict[Future[list[Sample]], Job] = {}
+
+        def fits(jobs: list[Job]) -> bool:
+            return len(jobs) <= self.args.jobs and all(sum(job.needs()[i] for job in jobs) <= room[i] for i in (0, 1))
+
+        with ThreadPoolExecutor(self.args.jobs) as pool:
+            while waiting or running:
+                for job in list(waiting):
+                    if not running or fits([job, *running.values()]):
+                        waiting.remove(job)
+                        running[pool.submit(self.run, job)] = job
+                for done in wait(running, return_when=FIRST_COMPLETED).done:
+                    del running[done]
+                    yield done.result()
+
+
+def measure(server: Server, job: Job, samples: list[Sample]) -> None:
+    server.cards.set_paced(server.paced)
+    server.start()
+    client = Client(server)
+    server.settle()
+    for sample in samples:
+        try:
+            sample.values = client.measure(job.work[sample.work])
+        except TooLong:
+            sample.error = TOO_LONG
+        sample.layout = server.layout()
+
+
+def positive(text: str) -> int:
+    if int(text) < 1:
+        raise argparse.ArgumentTypeError(f"{text} is too small; use 1 or more")
+    return int(text)
+
+
+def absolute(text: str) -> Path:
+    return Path(text).absolute()
+
+
+def arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__)
+    add = parser.add_argument
+    add("--node", type=absolute, default=ROOT / "bin/node")
+    add("--release", type=absolute, help="the binary of the last release")
+    add("--engine", type=absolute, default=ROOT / "build/engine")
+    add("--model", type=absolute, help="a GGUF file to run on this machine's cards")
+    for flag, choices in ("--machines", MACHINES), ("--models", MODELS), ("--work", WORK), ("--servers", SERVERS):
+        add(flag, nargs="+", choices=list(choices), default=list(choices))
+    add("--tokens", type=positive, default=WORK["session"].prompt, help="shortens longer prompts and the session")
+    add("--small-vocabulary", action="store_true", help="saves the host's CPU in loads and sampling")
+    add("--runs", type=positive, default=1)
+    add("--jobs", type=positive, default=1, help="servers that run at once, on stand-in cards")
+    add("--tandem-flags", type=shlex.split, default=[], help="for tandem and its release")
+    add("--expert-flags", type=shlex.split, default=[], help="for the servers expert and tensor")
+    add("--out", type=Path, default=ROOT / f"build/bench-gpu/{time.strftime('%Y%m%d-%H%M%S')}-{os.getpid()}.json")
+    add("--print", type=Path, nargs="+", metavar="FILE", help="prints saved results as one table, and runs nothing")
+    args = parser.parse_args()
+    if "release" in args.servers and not args.release and not args.print:
+        parser.error("name the last release's binary with --release, or leave release out of --servers")
+    if args.model and (args.jobs > 1 or args.small_vocabulary):
+        parser.error("--jobs and --small-vocabulary are for stand-in cards; leave them out with --model")
+    return args
+
+
+def main() -> int:
+    args = arguments()
+    if args.print:
+        return 0 if report(load(args.print)) else 1
+    jobs = list(plan(args))
+    if not jobs:
+        raise SystemExit("no machine runs that selection; docs/benchmarks.md lists the models of each")
+    samples: list[Sample] = []
+    save(samples, args.out)
+    # The disk tier needs a disk, which /tmp may not be.
+    with tempfile.TemporaryDirectory(prefix="_work-", dir=args.out.absolute().parent) as directory:
+        for finished in Bench(args, Path(directory), {job.model for job in jobs}).run_all(jobs):
+            samples += finished
+            save(samples, args.out)
+            for s in finished:
+                figures = ", ".join(f"{name} {value:.4g}" for name, value in s.values.items())
+                print(f"{s.machine} {s.model} {s.work} {s.server}: {s.error or figures}; {s.layout}", file=sys.stderr)
+    print(f"The samples are in {args.out}.", file=sys.stderr)
+    return 0 if report(samples) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())
