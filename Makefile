@@ -41,11 +41,11 @@ export GOFLAGS := -buildvcs=false -trimpath "-toolexec=env GOGC=off GOMEMLIMIT=1
 TAGS = $(shell test -e /usr/include/rdma/fabric.h && echo fabric)
 
 VERSION := $(shell tools/version.sh)
-LDFLAGS := -s -w -X tandem/node.Version=$(VERSION)
+LDFLAGS := -s -w -X tandem/node.Version=$(VERSION) -X tandem/internal/program.committed=$(shell git log -1 --format=%ct 2>/dev/null)
 PREFIX ?= /usr/local
 export TANDEM_TEST_ENGINE ?= $(CURDIR)/build/engine
 
-.PHONY: help cgo-flags env typecheck test-macos test-windows run build model engine install uninstall format test ci test-full test-full-stages test-deps test-tools test-go test-race test-slow test-weeks test-weeks-habits test-weeks-random simulate test-long test-model test-compat test-upgrade test-upgrade-access test-install test-vm test-open-webui lint-workflow test-web test-e2e test-e2e-full test-gpu test-abi test-architectures vet lint lint-scripts bench bench-kv bench-peers bench-dynamo bench-pool bench-gpu bench-tools bench-constrained bench-mtp bench-pipeline bench-groups bench-start bench-transfer netlab fuzz soak soak-cluster backends release image webui clean
+.PHONY: help cgo-flags env typecheck test-macos test-windows run build model engine install uninstall format test ci test-full test-full-stages test-deps test-tools test-go test-race test-slow test-weeks test-weeks-habits test-weeks-random simulate test-long test-model test-compat test-upgrade test-upgrade-access test-upgrade-command test-install test-vm test-open-webui lint-workflow test-web test-e2e test-e2e-full test-gpu test-abi test-architectures vet lint lint-scripts bench bench-kv bench-peers bench-dynamo bench-pool bench-gpu bench-tools bench-constrained bench-mtp bench-pipeline bench-groups bench-start bench-transfer netlab fuzz soak soak-cluster backends release image webui clean
 
 help: ## list the targets
 	@grep -E '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{ printf "%-20s%s\n", $$1, $$2 }'
@@ -106,7 +106,7 @@ ci: ## the other checks of each change; installs their tools (as root; GROUP=lin
 RELEASES := $(shell awk '$$2 { print $$1 }' VERSIONS)
 # $(call stages,TARGET,VARIABLE,VALUES) is one stage for each value, so that a killed run loses little.
 stages = $(foreach value,$(or $(3),$(error cannot list the stages of $(1))),'$(1) $(2)=$(value)')
-FULL_STAGES = $(call stages,test-upgrade,FROM,$(RELEASES)) test-upgrade-access \
+FULL_STAGES = $(call stages,test-upgrade,FROM,$(RELEASES)) test-upgrade-access test-upgrade-command \
 	$(call stages,test-long,INITIALS,A B-G H-O P-R ^A-R) test-weeks-habits test-weeks-random \
 	test-model test-gpu test-architectures test-macos test-windows test-install \
 	$(call stages,test-vm,SCENARIOS,$(shell python3 tools/vm/run.py --list)) \
@@ -169,6 +169,9 @@ test-upgrade: build $(OLD) ## rolling upgrade of three nodes under load, from th
 test-upgrade-access: build build/upgrade/tandem-0.3.0 ## the scripts and keys of 0.3.0 on upgraded nodes, and their warnings (as root)
 	unshare -n -m python3 tools/compat/access.py --old build/upgrade/tandem-0.3.0 --new bin/node
 
+test-upgrade-command: build build/upgrade/tandem-0.5.0 ## `tandem upgrade` from 0.5.0, and back (as root)
+	python3 tools/e2e/upgrade_release.py --old build/upgrade/tandem-0.5.0 --node bin/node
+
 test-install: ## archive and `make install` as an ordinary user; arm64 under qemu-user; as root
 	tools/test/deps.sh g++-aarch64-linux-gnu=/usr/bin/aarch64-linux-gnu-g++ qemu-user=/usr/bin/qemu-aarch64
 	tools/release/release.sh x86-64-v3 arm64
@@ -177,7 +180,7 @@ test-install: ## archive and `make install` as an ordinary user; arm64 under qem
 VM := build/_vm
 # $(call if-scenario,NAME,TEXT) is TEXT if that scenario is to run.
 if-scenario = $(if $(filter $(1),$(or $(SCENARIOS),$(1))),$(2))
-test-vm: test-deps engine $(call if-scenario,upgrade,$(VM)/share/old.deb) ## the service, sleep, RDMA, power cuts and containers in Debian guests (as root; SCENARIOS=...)
+test-vm: test-deps engine $(call if-scenario,upgrade,$(VM)/share/0.3.0.deb) $(call if-scenario,upgrade-command,$(VM)/share/0.5.0.deb) ## the service, sleep, RDMA, power cuts and containers in Debian guests (as root; SCENARIOS=...)
 	tools/test/deps.sh qemu-system-x86=/usr/bin/qemu-system-x86_64 qemu-utils=/usr/bin/qemu-img e2fsprogs=/sbin/mke2fs xz-utils=/usr/bin/xz \
 		libfaketime=/usr/lib/x86_64-linux-gnu/faketime $(call if-scenario,containers,buildah=/usr/bin/buildah)
 	tools/vm/image.sh $(VM)
@@ -186,10 +189,10 @@ test-vm: test-deps engine $(call if-scenario,upgrade,$(VM)/share/old.deb) ## the
 	$(call if-scenario,containers,tools/vm/container.sh $(VM))
 	unshare -n python3 tools/vm/run.py $(VM) $(SCENARIOS)
 
-# The package of 0.3.0, the last release whose service had a dynamic user.
-$(VM)/share/old.deb:
+# The package of a release: 0.3.0 is the last with a dynamic user, and 0.5.0 the first with `tandem upgrade`.
+$(VM)/share/%.deb:
 	source=$$(mktemp -d) && trap 'rm -rf "$$source"' EXIT && git clone --quiet --no-checkout . "$$source" && \
-	git -C "$$source" checkout --quiet $$(awk '$$1 == "0.3.0" { print $$2 }' VERSIONS) && \
+	git -C "$$source" checkout --quiet $$(awk '$$1 == "$*" { print $$2 }' VERSIONS) && \
 	"$$source/tools/release/release.sh" x86-64-v3 && install -D -m 644 "$$source"/build/release/*.deb $@
 
 lint-workflow: ## check the workflows with actionlint

@@ -88,7 +88,12 @@ func newRoot(env Env) *cobra.Command {
 			return serve(cmd, args)
 		},
 	}
-	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usageError{err} })
+	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
+		if cmd == root || cmd.Name() == "serve" {
+			a.withArguments(env.Args).delegate() // an upgraded program may know the flag
+		}
+		return usageError{err}
+	})
 	a.addFlags(root.PersistentFlags())
 	root.Flags().BoolVarP(&showVersion, "version", "v", false, "show the version")
 	root.AddCommand(

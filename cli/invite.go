@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -175,8 +176,13 @@ const answerTime = 30 * time.Second
 // offerUpgrades lets the inviting machine upgrade this one, if the owner agrees.
 func (a *app) offerUpgrades(ctx context.Context, dataDir string, grant node.InvitationGrant, agreed, mayAsk bool) error {
 	store := program.Store{DataDir: dataDir}
-	if grant.UpgradeKey == "" || store.Allows(grant.UpgradeKey) { // an older node has no key
+	if grant.UpgradeKey == "" { // an older node has no key
 		return nil
+	}
+	machine := program.Machine{ID: grant.NodeID, Name: grant.Node}
+	allowed, _ := store.Allowed() // SetAllowed reports a failure
+	if owner, known := store.Machines()[grant.UpgradeKey]; slices.Contains(allowed, grant.UpgradeKey) && (!known || owner.ID == machine.ID) {
+		agreed = true
 	}
 	if !agreed && mayAsk {
 		ctx, cancel := context.WithTimeout(ctx, answerTime)
@@ -190,7 +196,11 @@ func (a *app) offerUpgrades(ctx context.Context, dataDir string, grant node.Invi
 		return nil
 	}
 	fmt.Fprintf(a.env.Err, "%s can upgrade this machine\n", printable(grant.Node))
-	return store.SetAllowed(grant.UpgradeKey, true)
+	if err := store.SetAllowed(grant.UpgradeKey, true); err != nil || machine.ID == "" { // release 0.5.0 sends no id
+		return err
+	}
+	_, err := store.Admit(grant.UpgradeKey, machine)
+	return err
 }
 
 // installSelf copies the running program, and returns how a shell of this system names the copy.

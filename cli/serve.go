@@ -54,19 +54,28 @@ func becomesReady(ctx context.Context, n *node.Node) bool {
 func (a *app) serve(ctx context.Context) error {
 	ctx, cancel := outliveTerminal(ctx)
 	defer cancel()
+	process := a.delegate()
 	c, settings, err := a.ownConfig()
 	if err != nil {
 		return err
 	}
 	c.Settings = settings
-	process := a.asProgram(&c)
-	if err := a.runNode(ctx, c); !errors.Is(err, program.ErrRestart) {
-		return err
+	attachProgram(ctx, process, &c)
+	for {
+		err := a.runNode(ctx, c)
+		if err == nil {
+			return process.KeepPrevious(ctx)
+		}
+		if !errors.Is(err, program.ErrRestart) {
+			return err
+		}
+		if ctx.Err() == nil {
+			a.restart(ctx, process)
+		}
+		if ctx.Err() != nil {
+			return nil
+		}
 	}
-	if ctx.Err() != nil {
-		return nil
-	}
-	return a.restart(ctx, process)
 }
 
 // logCrashes makes a crash end up in the node's log, unless a service has a log of its own.

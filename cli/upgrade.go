@@ -14,6 +14,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"tandem/internal/platform"
+	"tandem/internal/program"
 	"tandem/internal/progress"
 	"tandem/node"
 )
@@ -31,31 +33,39 @@ func (a *app) upgradeCommand() *cobra.Command {
 		Long: "Run it with the new program on a node's machine, as the user of its data directory; for the system service, with sudo.\n" +
 			"Each node drains, gets the engine that the new program needs, and tries that program. If it is not healthy, the node returns to its old one, and the upgrade ends.\n" +
 			"Nodes that are away follow when they return. A node follows only machines that it has allowed; for any other, the command prints the line to run there.",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			ctx := cmd.Context()
-			c, err := a.nodeConfig(ctx)
-			if err != nil {
-				return err
-			}
-			u := &upgradeRun{app: a, config: c, client: newClient(c), quiet: asJSON}
-			if err := u.start(ctx); err != nil {
-				return err
-			}
-			if err := u.watch(ctx); err != nil {
-				return err
-			}
-			if asJSON {
-				err = printJSON(a.env.Out, u.progress)
-			}
-			if slices.ContainsFunc(u.progress.Nodes, func(n node.UpgradeNode) bool { return n.State == "failed" || n.State == "skipped" }) {
-				return errors.New("not all nodes were upgraded; `tandem logs NODE` has the details")
-			}
-			return err
-		}}
-	cmd.AddCommand(a.upgradeAllowCommand(), a.upgradePrepareCommand(),
+		RunE: func(cmd *cobra.Command, _ []string) error { return a.upgrade(cmd.Context(), false, asJSON) }}
+	cmd.AddCommand(a.upgradeBackCommand(), a.upgradeAllowCommand(), a.upgradePrepareCommand(),
 		a.upgradeCall(http.MethodGet, "status", "Show the last upgrade that was started on this machine"),
 		a.upgradeCall(http.MethodDelete, "cancel", "Stop offering that upgrade to the nodes that have not followed yet"))
 	return jsonFlag(cmd, &asJSON)
+}
+
+func (a *app) upgradeBackCommand() *cobra.Command {
+	var asJSON bool
+	return jsonFlag(&cobra.Command{Use: "back", Short: "Return all nodes to the version that this one ran before its last upgrade", Args: noArgs,
+		Long: "Each node has kept its previous program, and tries it as it would a new one. A node stays as it is if that program cannot use its settings or its stored data.",
+		RunE: func(cmd *cobra.Command, _ []string) error { return a.upgrade(cmd.Context(), true, asJSON) }}, &asJSON)
+}
+
+func (a *app) upgrade(ctx context.Context, back, asJSON bool) error {
+	c, err := a.nodeConfig(ctx)
+	if err != nil {
+		return err
+	}
+	u := &upgradeRun{app: a, client: newClient(c), store: program.Store{DataDir: c.DataDir}, back: back, quiet: asJSON}
+	if err := u.start(ctx); err != nil {
+		return err
+	}
+	if err := u.watch(ctx); err != nil {
+		return err
+	}
+	if asJSON {
+		err = printJSON(a.env.Out, u.progress)
+	}
+	if slices.ContainsFunc(u.progress.Nodes, func(n node.UpgradeNode) bool { return n.State == "failed" || n.State == "skipped" }) {
+		return errors.New("not all nodes were upgraded; `tandem logs NODE` has the details")
+	}
+	return err
 }
 
 // upgradeCall is a command that makes one call, and prints the progress.
@@ -86,8 +96,9 @@ func (a *app) upgradeCall(method, use, short string) *cobra.Command {
 // upgradeRun is one run of `tandem upgrade`.
 type upgradeRun struct {
 	app      *app
-	config   node.Config
+	store    program.Store
 	client   *client
+	back     bool
 	quiet    bool
 	progress node.UpgradeProgress
 }
@@ -97,25 +108,65 @@ func (u *upgradeRun) start(ctx context.Context) error {
 	if err := u.client.get(ctx, "/admin/status", &status); err != nil {
 		return err
 	}
-	if id, _ := os.ReadFile(filepath.Join(u.config.DataDir, "node-id")); strings.TrimSpace(string(id)) != status.Node.ID {
+	if id, _ := os.ReadFile(filepath.Join(u.store.DataDir, "node-id")); strings.TrimSpace(string(id)) != status.Node.ID {
 		return fmt.Errorf("an API key is not enough for an upgrade, and %s is not the data directory of %s; run this on that node's machine as its user, with its --data-dir, or with sudo for the system service",
-			u.config.DataDir, status.Node.Name)
+			u.store.DataDir, status.Node.Name)
 	}
-	if err := u.client.get(ctx, upgradePath, new(node.UpgradeProgress)); isNotFound(err) {
+	var last node.UpgradeProgress
+	if err := u.client.get(ctx, upgradePath, &last); isNotFound(err) {
 		return fmt.Errorf("%s runs %s, which cannot upgrade itself; stop it, start it with this program, and run this command again for the other nodes", status.Node.Name, status.Node.Version)
 	} else if err != nil {
 		return err
 	}
-	if err := node.OrderUpgrade(ctx, u.config.DataDir); err != nil {
+	if !last.Open && slices.ContainsFunc(last.Nodes, func(n node.UpgradeNode) bool { return n.State == "upgrading" }) {
+		return u.clearStuckOrder(status)
+	}
+	if err := u.order(ctx); err != nil {
 		return err
 	}
 	if err := u.client.post(ctx, upgradePath, struct{}{}, &u.progress); err != nil {
 		return err
 	}
+	verb := "upgrading"
+	if u.back {
+		verb = "returning"
+	}
 	if !u.quiet {
-		fmt.Fprintf(u.app.env.Out, "upgrading %s to %s, one at a time\n", count(len(u.progress.Nodes), "node"), u.progress.Version)
+		fmt.Fprintf(u.app.env.Out, "%s %s to %s, one at a time\n", verb, count(len(u.progress.Nodes), "node"), u.progress.Version)
 	}
 	return nil
+}
+
+func (u *upgradeRun) order(ctx context.Context) error {
+	if u.back {
+		return u.store.IssueBack(time.Now())
+	}
+	return node.OrderUpgrade(ctx, u.store.DataDir)
+}
+
+// clearStuckOrder mends a node of release 0.5.0, which refuses all upgrades after one was cancelled
+// during a turn. It reads the record only when it starts.
+func (u *upgradeRun) clearStuckOrder(status node.Status) error {
+	if err := u.store.Save(program.ProgressRecord, node.UpgradeProgress{}); err != nil {
+		return err
+	}
+	return fmt.Errorf("%s runs %s, on which a cancelled upgrade blocks all later ones. Its record is now cleared: restart that node (for the system service, `sudo systemctl restart tandem`), and run this command again",
+		status.Node.Name, status.Node.Version)
+}
+
+// updateLauncher installs this program as the system service's launcher, and reports whether it did.
+func (u *upgradeRun) updateLauncher() bool {
+	own, err := platform.Executable()
+	if err != nil {
+		return false
+	}
+	launcher, err := u.store.UpdateLauncher(own)
+	if err != nil {
+		fmt.Fprintf(u.app.env.Err, "the `tandem` command keeps its old version: %v\n", err)
+	} else if launcher != "" {
+		fmt.Fprintf(u.app.env.Err, "installed this program as %s\n", printable(launcher))
+	}
+	return launcher != ""
 }
 
 // watch prints each node's outcome once it is known.
@@ -130,6 +181,9 @@ func (u *upgradeRun) watch(ctx context.Context) error {
 				break
 			}
 			status.Show("")
+			if printed == 0 && n.State == "done" && u.updateLauncher() {
+				n.Command = ""
+			}
 			u.printWithRemedy(ctx, n)
 			printed++
 		}
@@ -165,9 +219,15 @@ func (u *upgradeRun) refresh(ctx context.Context) error {
 	return nil
 }
 
-// printWithRemedy adds the invitation that installs this version on a node of an older release.
+// printWithRemedy adds the line that mends a node's launcher, or the invitation that installs this
+// version on a node of an older release.
 func (u *upgradeRun) printWithRemedy(ctx context.Context, n node.UpgradeNode) {
 	if u.quiet {
+		return
+	}
+	if n.State == "done" && n.Command != "" {
+		u.print(n)
+		u.row(n, n.Detail, n.Command)
 		return
 	}
 	if n.State != "older" || u.progress.Nodes[0].State != "done" { // an invitation offers the node's own program
@@ -187,6 +247,8 @@ func (u *upgradeRun) print(n node.UpgradeNode) {
 	switch {
 	case n.State == "done" && (n.From == u.progress.Version || n.From == ""):
 		u.row(n, "runs "+u.progress.Version+" already", "")
+	case n.State == "done" && (u.back || program.IsOlder(u.progress.Version, n.From)):
+		u.row(n, "went back from "+n.From, "")
 	case n.State == "done":
 		u.row(n, "upgraded from "+n.From, "")
 	case n.State == "failed":
@@ -197,6 +259,8 @@ func (u *upgradeRun) print(n node.UpgradeNode) {
 		u.row(n, "does not replace its own program, which belongs to a package, an image or Windows. Get the release there, and run:", n.Detail)
 	case n.State == "older":
 		u.row(n, "runs "+n.From+", which cannot upgrade itself. Stop its node, and run the line there that this prints here:", "tandem invite --allow-upgrade")
+	case n.State == "cancelled":
+		u.row(n, "had its turn when the upgrade was cancelled, and finishes it if it has the program", "")
 	case !u.progress.Open:
 		u.row(n, "was left as it is", "")
 	case n.State == "away":

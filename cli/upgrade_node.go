@@ -3,13 +3,16 @@ package cli
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
 	"sync"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"tandem/internal/platform"
 	"tandem/internal/program"
@@ -19,7 +22,7 @@ import (
 
 func (a *app) upgradeAllowCommand() *cobra.Command {
 	var undo, asJSON bool
-	cmd := &cobra.Command{Use: "allow [KEY]", Short: "Let another machine upgrade this one; without KEY, list the keys", Args: exactArgs(0, 1, "KEY, as `tandem upgrade` prints it"),
+	cmd := &cobra.Command{Use: "allow [KEY]", Short: "Let another machine upgrade this one; without KEY, list the keys and their machines", Args: exactArgs(0, 1, "KEY, as `tandem upgrade` prints it"),
 		Long: "Whoever can read the other machine's data directory can then run any program as this node's user. It applies at once.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c, err := a.nodeConfig(cmd.Context())
@@ -58,19 +61,30 @@ func (a *app) printAllowed(store program.Store, asJSON bool) error {
 	if err != nil {
 		return err
 	}
+	machines := store.Machines()
 	if asJSON {
-		return printJSON(a.env.Out, map[string]any{"allowed": append([]string{}, allowed...)})
+		return printJSON(a.env.Out, map[string]any{"allowed": append([]string{}, allowed...), "machines": machines})
+	}
+	for i, key := range allowed {
+		allowed[i] += "  " + cmp.Or(printable(machines[key].Name), "(a machine that has offered no upgrade yet)")
 	}
 	return line("%s", cmp.Or(strings.Join(allowed, "\n"), "no other machine can upgrade this one"))(a.env.Out)
 }
 
 // upgradePrepareCommand is run by a node's old program while it still serves.
 func (a *app) upgradePrepareCommand() *cobra.Command {
-	return &cobra.Command{Use: "prepare BACKEND", Short: "Install the engine that this program needs, for a node that has one", Hidden: true, Args: exactArgs(1, 1, "the backend of the node's engine, which may be empty"),
+	return &cobra.Command{Use: "prepare BACKEND", Short: "Check that this program suits a node, and install the engine that it needs", Hidden: true, Args: exactArgs(1, 1, "the backend of the node's engine, which may be empty"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			c, _, err := a.ownConfig()
+			caller := program.CallerOf(a.env.Environ)
+			if node.IsSlowBuild() && !caller.Slow {
+				return fmt.Errorf("this build lacks AVX2, and is several times slower on this CPU; put tandem-%s-linux-x86-64-v3.tar.gz in `releases` in the data directory of the machine that upgrades the others, and upgrade again", node.Version)
+			}
+			c, _, err := a.withArguments(append(caller.Args, a.env.Args...)).ownConfig()
+			if err == nil {
+				err = checkNamedFiles(c)
+			}
 			if err != nil {
-				return err
+				return fmt.Errorf("the node would not start with its settings; correct them, and upgrade again: %w", err)
 			}
 			if backend := args[0]; backend != "" && install.Current(c.DataDir) == "" {
 				if err := a.installForUpgrade(cmd.Context(), c.DataDir, backend); err != nil {
@@ -79,6 +93,34 @@ func (a *app) upgradePrepareCommand() *cobra.Command {
 			}
 			return line("%s", program.Prepared(node.Version))(a.env.Out)
 		}}
+}
+
+// checkNamedFiles finds the files that have become unreadable since a node started with them.
+func checkNamedFiles(c node.Config) error {
+	files := [][2]string{{"secret-file", c.SecretFile}, {"tls-cert", c.TLSCert}, {"tls-key", c.TLSKey}}
+	if c.Engine != "auto" && c.Engine != "embedded" {
+		files = append(files, [2]string{"engine", c.Engine})
+	}
+	var faults []error
+	for _, named := range files {
+		if f, err := os.Open(named[1]); err == nil {
+			f.Close()
+		} else if named[1] != "" {
+			faults = append(faults, fmt.Errorf("--%s: %w", named[0], err))
+		}
+	}
+	return errors.Join(faults...)
+}
+
+// withArguments is an app with the settings of another command line, except for unknown flags.
+func (a *app) withArguments(args []string) *app {
+	other := &app{env: a.env, flags: map[string][]string{}, serviceManager: a.serviceManager}
+	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+	flags.SetOutput(io.Discard)
+	flags.ParseErrorsAllowlist.UnknownFlags = true
+	other.addFlags(flags)
+	_ = flags.Parse(args) // the program that runs with them reports their faults
+	return other
 }
 
 // installForUpgrade prefers the archives that the owner has put among the node's release files.
@@ -93,28 +135,37 @@ func (a *app) installForUpgrade(ctx context.Context, dataDir, backend string) (e
 	return err
 }
 
-// asProgram lets upgrades replace the program of a node. If one has installed a newer program in the
-// data directory, this process becomes that, and the call does not return.
-func (a *app) asProgram(c *node.Config) *program.Process {
+// delegate describes this process. If an upgrade has installed another program in the data directory,
+// this process becomes that, and the call does not return. Only that program can judge the settings,
+// so their faults are ignored here.
+func (a *app) delegate() *program.Process {
+	sources, _ := a.sources()
+	c, _, _ := node.LoadConfig(sources)
 	process := program.NewProcess(node.Version, c.DataDir, a.env.Args, a.env.Environ)
 	if err := process.Delegate(); err != nil {
 		fmt.Fprintf(a.env.Err, "tandem: the upgraded program cannot start, so %s runs: %v\n", node.Version, err)
 	}
+	return process
+}
+
+// attachProgram lets upgrades replace the program of a node.
+func attachProgram(ctx context.Context, process *program.Process, c *node.Config) {
+	process.Slow = node.IsSlowBuild()
+	process.InspectLauncher(ctx)
 	self, _ := os.Executable() // if it is unknown, so is the launcher
 	if beside := filepath.Join(filepath.Dir(process.Launcher()), "backends"); c.Backends == "" && self != process.Launcher() && exists(beside) {
 		c.Backends = beside
 	}
 	c.Program = process
-	return process
 }
 
-// restart follows the end of a node that upgrades. It returns only if ctx ends, or no program can start.
-func (a *app) restart(ctx context.Context, process *program.Process) error {
+// restart follows the end of a node that upgrades. It returns only if ctx ends, or the old program must go on.
+func (a *app) restart(ctx context.Context, process *program.Process) {
 	fmt.Fprintln(a.env.Out, "restarting for an upgrade; clients wait meanwhile")
 	var tasks sync.WaitGroup
 	defer tasks.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	tasks.Go(func() { newNotifier(a.env.Environ, os.Getpid()).keepAlive(ctx, "trying the new program") })
-	return process.Restart(ctx)
+	process.Restart(ctx)
 }

@@ -60,7 +60,7 @@ func (n *Node) newInvitations() *invite.Host {
 	return invite.NewHost(invite.Config{Version: Version, Platform: platform.Name, DataDir: n.env.Config.DataDir, Program: platform.Executable,
 		Address: func() (string, error) { return n.mesh.GossipAddr(), n.mesh.Require() },
 		Secret:  func() string { return n.keyring.Current().Secret }, HadKey: n.keyring.HadKey, Log: n.env.Log, Now: time.Now,
-		Name: n.env.Config.Name, UpgradeKey: program.Store{DataDir: n.env.Config.DataDir}.KeyID})
+		LacksAVX2: !n.env.Driver.UsesAVX2(), ID: n.env.ID, Name: n.env.Config.Name, UpgradeKey: program.Store{DataDir: n.env.Config.DataDir}.KeyID})
 }
 
 // inviter implements api.Inviter.

@@ -7,9 +7,12 @@ import (
 	"net/http"
 	"time"
 
+	"golang.org/x/sys/cpu"
+
 	"tandem/internal/platform"
 	"tandem/internal/program"
 	"tandem/internal/sockets"
+	"tandem/node/engine/llama"
 	"tandem/node/internal/invite"
 	"tandem/node/internal/upgrade"
 )
@@ -45,6 +48,9 @@ func OrderUpgrade(ctx context.Context, dataDir string) error {
 	}
 	return store.Issue(Version, builds, time.Now())
 }
+
+// IsSlowBuild reports whether this program was compiled without AVX2 although this CPU has it.
+func IsSlowBuild() bool { return cpu.X86.HasAVX2 && !llama.UsesAVX2() }
 
 func (n *Node) listen() (net.Listener, error) {
 	if running := n.env.Config.Program; running != nil {

@@ -85,6 +85,9 @@ func (n *Node) openParts() (err error) {
 	env := n.env
 	datadir.Protect(env.Config.DataDir, env.Log)
 	usage.SetAsideCounts(env.Config.DataDir, env.Log)
+	if err := upgrade.DisownClone(env.Config.DataDir); err != nil {
+		return err
+	}
 	if env.ID, err = datadir.NodeID(filepath.Join(env.Config.DataDir, "node-id")); err != nil {
 		return err
 	}
@@ -109,7 +112,11 @@ func (n *Node) openParts() (err error) {
 	n.prefills = kvcache.NewPrefills()
 	n.bench = selfbench.New(env, n.store, n.cache, n.runner, n.reportChanged)
 
-	n.fleet = fleet.New(env, n.mesh, n.cache, catalog.Options{Cluster: n.keyring.Identity.ClusterKeyID(), SameCluster: n.keyring.HadKey, Changed: n.keyring.Access.Departed})
+	departed := func(gone []member.ID) {
+		n.keyring.Access.Departed(gone)
+		upgrade.Disallow(env, gone...)
+	}
+	n.fleet = fleet.New(env, n.mesh, n.cache, catalog.Options{Cluster: n.keyring.Identity.ClusterKeyID(), SameCluster: n.keyring.HadKey, Changed: departed})
 	n.keyring.Catalog = n.fleet.Catalog
 	n.usage = usage.Open(env, n.mesh, n.fleet, &n.history, n.timelines)
 	if n.transfers, err = kvtransfer.New(env, n.mesh, n.fleet, n.cache, n.bench); err != nil {
@@ -128,7 +135,7 @@ func (n *Node) openParts() (err error) {
 	n.upstreams = upstream.New(env, n.mesh, n.fleet, n.library, n.runner.Readiness.SetReady)
 	n.aliases = alias.New(env, n.mesh, aliasModels{n})
 	n.invites = n.newInvitations()
-	n.upgrades = upgrade.New(env, n.mesh, n.fleet, n.runner, n.defaultTried)
+	n.upgrades = upgrade.New(env, n.mesh, n.fleet, n.runner, n.store, n.defaultTried)
 	n.admin = admin.New(env, n.mesh, n.fleet, n.keyring, n.planner, n.kvAdmin, n.status)
 	return nil
 }

@@ -7,12 +7,21 @@ type Attempt struct {
 	Issued  time.Time `json:"issued"`
 	Version string    `json:"version"`
 	Build   Build     `json:"build"`
-	// Ready and Peers are the health of the old program, which the new one must reach.
-	Ready bool `json:"ready"`
-	Peers int  `json:"peers"`
+	Back    bool      `json:"back,omitempty"` // see Order
+	// Repeated says that an earlier attempt for this order was Interrupted.
+	Repeated bool `json:"repeated,omitempty"`
+	Health        // of the old program, which the new one must reach
 	// Error is why the node went back to the old program. It is set before the trial and cleared
 	// after it, so a power cut counts as a failure.
 	Error string `json:"error,omitempty"`
+}
+
+// Health is what works on a node. Release 0.5.0 records nothing about GPUs.
+type Health struct {
+	Ready bool     `json:"ready"`
+	Peers int      `json:"peers"`
+	GPUs  int      `json:"gpus,omitempty"`   // that the engine may use
+	OnGPU []string `json:"on_gpu,omitempty"` // the loaded models that use one
 }
 
 // Interrupted is the Error of an Attempt whose trial has not ended.

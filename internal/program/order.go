@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 )
@@ -26,6 +25,10 @@ type Order struct {
 	Version string    `json:"version"`
 	Issued  time.Time `json:"issued"` // identifies it; a node takes no order older than its last
 	Builds  []Build   `json:"builds"` // in the order of preference
+	// Committed is the Unix time of the version's commit; 0 if that is unknown.
+	Committed int64 `json:"committed,omitempty"`
+	// Back asks each node to return to the program that it has kept. Such an order has no builds.
+	Back bool `json:"back,omitempty"`
 }
 
 // Build is a program for one platform.
@@ -73,26 +76,6 @@ func (s Signed) Open() (o Order, key string, err error) {
 		return Order{}, "", errors.New("the order is malformed")
 	}
 	return o, keyID(s.Key), nil
-}
-
-// IsOlder reports whether a version has a lower release number than another, as 0.5.0 has beside
-// 0.10.0-dev. A version without a number is neither older nor newer.
-func IsOlder(version, than string) bool {
-	a, b := releaseNumber(version), releaseNumber(than)
-	return a != nil && b != nil && slices.Compare(a, b) < 0
-}
-
-func releaseNumber(version string) (number []int) {
-	version, _, _ = strings.Cut(version, "+")
-	version, _, _ = strings.Cut(version, "-")
-	for part := range strings.SplitSeq(version, ".") {
-		n, err := strconv.Atoi(part)
-		if err != nil {
-			return nil
-		}
-		number = append(number, n)
-	}
-	return number
 }
 
 // CheckKeyID refuses what cannot be the id of a key.

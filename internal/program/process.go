@@ -2,6 +2,7 @@ package program
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
@@ -21,6 +22,7 @@ const (
 	trialVariable    = "TANDEM_UPGRADE_TRIAL"
 	socketVariable   = "TANDEM_UPGRADE_SOCKET"   // "DESCRIPTOR ADDRESS"
 	launcherVariable = "TANDEM_UPGRADE_LAUNCHER" // see Process.launcher
+	callerVariable   = "TANDEM_UPGRADE_CALLER"   // a Caller in JSON
 )
 
 // imageVariable is set in tandem's container images.
@@ -36,14 +38,18 @@ const (
 
 // Process implements Running for `tandem serve`.
 type Process struct {
+	// Slow says that this build lacks AVX2, although the CPU has it.
+	Slow bool
+
 	version string
 	store   Store
 	args    []string
 	environ []string // without the variables above
 	start   Start
 	// launcher is the file that the owner or the service starts. This process may run another: see Delegate.
-	launcher  string
-	delegated bool
+	launcher        string
+	launcherVersion string // known only if it does
+	delegated       bool
 
 	address  string       // at which the port was opened
 	listener net.Listener // inherited, until Listen
@@ -146,11 +152,32 @@ func belongsToPackage(file string) bool {
 func (p *Process) Prepare(ctx context.Context, file, version, backend string) error {
 	ctx, cancel := context.WithTimeout(ctx, prepareTime)
 	defer cancel()
-	output, err := p.runChild(ctx, file, []string{"upgrade", "prepare", backend, "--data-dir", p.store.DataDir})
+	caller, err := json.Marshal(Caller{p.args, p.Slow})
+	if err != nil {
+		return err
+	}
+	output, err := p.runChild(ctx, file, []string{"upgrade", "prepare", backend, "--data-dir", p.store.DataDir}, callerVariable+"="+string(caller))
 	if err == nil && !strings.HasSuffix(output, Prepared(version)) {
 		err = fmt.Errorf("it is not tandem %s", version)
 	}
 	return err
+}
+
+// Caller is the node that runs `tandem upgrade prepare`.
+type Caller struct {
+	Args []string `json:"args"`
+	Slow bool     `json:"slow"` // see Process
+}
+
+// CallerOf reads what Prepare has passed. Release 0.5.0 passes nothing, so the system is asked instead.
+func CallerOf(environ []string) (c Caller) {
+	for _, variable := range environ {
+		if value, ok := strings.CutPrefix(variable, callerVariable+"="); ok && json.Unmarshal([]byte(value), &c) == nil {
+			return c
+		}
+	}
+	_, c.Args, _ = platform.Parent() // without arguments, the stored settings are checked
+	return c
 }
 
 // Prepared is the last line that `tandem upgrade prepare` prints.

@@ -44,3 +44,10 @@ type Running interface {
 	// needs. backend is that of this node's engine, or "".
 	Prepare(ctx context.Context, file, version, backend string) error
 }
+
+// Launched is a Running that a launcher has started.
+type Launched interface {
+	// Problem says what is wrong with the launcher, as a sentence that follows the node's name and
+	// introduces the command that mends it. Both are "" if nothing is.
+	Problem() (problem, command string)
+}

@@ -14,6 +14,13 @@ import (
 	"time"
 )
 
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
 func addProgram(t testing.TB, s Store, content string) Build {
 	t.Helper()
 	b := Build{Platform: "any", SHA256: fmt.Sprintf("%x", sha256.Sum256([]byte(content))), Size: int64(len(content))}
@@ -35,14 +42,21 @@ func TestOnlyAllowedKeysCount(t *testing.T) {
 	desk, attic := Store{t.TempDir()}, Store{t.TempDir()}
 	signed := issued(t, desk)
 	_, key, err := signed.Open()
-	if err != nil || !desk.Allows(key) || attic.Allows(key) {
-		t.Fatalf("only desk should follow its order: %v", err)
-	}
-	for _, allow := range []bool{true, false} {
-		if err := attic.SetAllowed(key, allow); err != nil || attic.Allows(key) != allow {
-			t.Errorf("attic's permission is not %v: %v", allow, err)
+	must(t, err)
+	expect := func(machine string, want bool) {
+		t.Helper()
+		if got, err := attic.Admit(key, Machine{ID: machine}); got != want || err != nil {
+			t.Errorf("%s is admitted: %v, want %v (%v)", machine, got, want, err)
 		}
 	}
+	expect("desk", false)
+	must(t, attic.SetAllowed(key, true))
+	expect("desk", true)
+	expect("clone", false)
+	must(t, attic.SetAllowed(key, true))
+	expect("clone", true)
+	must(t, attic.SetAllowed(key, false))
+	expect("clone", false)
 	signed.Order = []byte(strings.Replace(string(signed.Order), "0.6.0", "0.7.0", 1))
 	if _, _, err := signed.Open(); err == nil {
 		t.Error("a changed order was accepted")
@@ -60,10 +74,42 @@ func TestAChangedProgramIsNotStored(t *testing.T) {
 
 func TestIsOlder(t *testing.T) {
 	for pair, want := range map[[2]string]bool{
-		{"0.5.0", "0.10.0-dev+abc"}: true, {"1.0.0", "0.9.0"}: false, {"0.5.0-dev+b", "0.5.0"}: false, {"dev", "0.5.0"}: false, {"0.5.0", "dev"}: false,
+		{"0.5.0", "0.10.0-dev+abc"}: true, {"1.0.0", "0.9.0"}: false, {"0.5.0-dev+b", "0.5.0"}: true, {"0.5.0+a-b", "0.5.0"}: false, {"dev", "0.5.0"}: false, {"0.5.0", "dev"}: false,
 	} {
 		if IsOlder(pair[0], pair[1]) != want {
 			t.Errorf("IsOlder%q is not %v", pair, want)
+		}
+	}
+}
+
+func TestCommitsOrderDevelopmentBuilds(t *testing.T) {
+	defer func(before string) { committed = before }(committed)
+	committed = "200"
+	for _, c := range []struct {
+		version   string
+		committed int64
+		older     bool
+	}{{"0.6.0-dev+b", 100, true}, {"0.6.0-dev+b", 300, false}, {"dev", 0, true}, {"0.6.0", 0, false}, {"0.5.1", 300, true}} {
+		if (Order{Version: c.version, Committed: c.committed}).Precedes("0.6.0-dev+a") != c.older {
+			t.Errorf("not %+v", c)
+		}
+	}
+}
+
+func TestGoingBackNeedsAProgramThatReadsTheData(t *testing.T) {
+	s := Store{t.TempDir()}
+	if s.IssueBack(time.Now()) == nil {
+		t.Error("an order without a kept program")
+	}
+	for version, allowed := range map[string]bool{"0.4.0": false, oldestReader + "+abc": true} {
+		kept := addProgram(t, s, version)
+		must(t, s.Keep(version, s.Path(kept.SHA256)))
+		s.Discard(kept)
+		if _, err := s.AddPrevious("9.0.0"); err == nil {
+			t.Errorf("%s passes for 9.0.0", version)
+		}
+		if _, err := s.AddPrevious(version); s.Has(kept) != allowed || (s.IssueBack(time.Now()) == nil) != allowed {
+			t.Errorf("going back to %s should be %v: %v", version, allowed, err)
 		}
 	}
 }
@@ -114,6 +160,15 @@ func FuzzOpen(f *testing.F) {
 		}
 		if order, key, err := signed.Open(); err == nil && (order.Version != "0.6.0" || CheckKeyID(key) != nil) {
 			t.Errorf("accepted %+v of %s", order, key)
+		}
+	})
+}
+
+func FuzzIsOlder(f *testing.F) {
+	f.Add("0.5.0-dev+a", "0.5.0")
+	f.Fuzz(func(t *testing.T, a, b string) {
+		if IsOlder(a, b) && IsOlder(b, a) {
+			t.Errorf("%q and %q precede each other", a, b)
 		}
 	})
 }

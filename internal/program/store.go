@@ -1,8 +1,6 @@
 package program
 
 import (
-	"crypto/ed25519"
-	"crypto/rand"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
@@ -15,9 +13,6 @@ import (
 	"path"
 	"path/filepath"
 	"regexp"
-	"slices"
-	"strings"
-	"time"
 
 	"tandem/atomicfile"
 	"tandem/internal/ownfiles"
@@ -28,9 +23,10 @@ import (
 const Dir = "upgrade"
 
 const (
-	keyFile     = "key"     // the seed of this machine's signing key
-	allowedFile = "allowed" // the ids of other machines' keys, one on each line
-	recordMax   = 1 << 20
+	keyFile      = "key"      // the seed of this machine's signing key
+	allowedFile  = "allowed"  // the ids of other machines' keys, one on each line
+	previousFile = "previous" // the program that the last upgrade replaced
+	recordMax    = 1 << 20
 
 	// recordVersion changes only if a field changes its meaning. Readers ignore unknown fields.
 	recordVersion = 1
@@ -48,6 +44,8 @@ const (
 	attemptRecord   Record = "attempt.json"
 	trialRecord     Record = "trial.json"
 	installedRecord Record = "installed.json"
+	previousRecord  Record = "previous.json"
+	machinesRecord  Record = "machines.json"
 )
 
 // Store is the directory of upgrades. Root may change that of a service: it follows no link out of
@@ -161,15 +159,36 @@ func (s Store) Add(b Build, fill func(io.Writer) error) error {
 }
 
 // Has reports whether a build is stored and intact.
-func (s Store) Has(b Build) bool {
-	f, err := platform.Open(s.Path(b.SHA256))
+func (s Store) Has(b Build) bool { return hasDigest(s.Path(b.SHA256), b.SHA256) }
+
+func hasDigest(file, sha256 string) bool {
+	b, err := buildOf(file)
+	return err == nil && b.SHA256 == sha256
+}
+
+// buildOf describes a program of this platform.
+func buildOf(file string) (Build, error) {
+	info, err := os.Stat(file)
 	if err != nil {
-		return false
+		return Build{}, err
 	}
-	defer f.Close()
 	hash := sha256.New()
-	_, err = io.Copy(hash, io.LimitReader(f, BytesMax))
-	return err == nil && hex.EncodeToString(hash.Sum(nil)) == b.SHA256
+	if err := contentOf(file)(hash); err != nil {
+		return Build{}, err
+	}
+	return Build{Platform: platform.Name, SHA256: hex.EncodeToString(hash.Sum(nil)), Size: info.Size()}, nil
+}
+
+func contentOf(file string) func(io.Writer) error {
+	return func(w io.Writer) error {
+		f, err := platform.Open(file)
+		if err != nil {
+			return err
+		}
+		defer f.Close()
+		_, err = io.Copy(w, io.LimitReader(f, BytesMax))
+		return err
+	}
 }
 
 var programName = regexp.MustCompile(`^` + ownfiles.ProgramName + `$`)
@@ -183,79 +202,4 @@ func (s Store) Discard(builds ...Build) {
 			_ = os.Remove(file) // most builds were never fetched
 		}
 	}
-}
-
-// key returns this machine's signing key, and makes it the first time.
-func (s Store) key() (ed25519.PrivateKey, error) {
-	text, err := s.read(keyFile)
-	if errors.Is(err, fs.ErrNotExist) {
-		seed := make([]byte, ed25519.SeedSize)
-		rand.Read(seed)
-		return ed25519.NewKeyFromSeed(seed), s.writeText(keyFile, hex.EncodeToString(seed)+"\n")
-	} else if err != nil {
-		return nil, err
-	}
-	seed, err := hex.DecodeString(strings.TrimSpace(string(text)))
-	if err != nil || len(seed) != ed25519.SeedSize {
-		return nil, fmt.Errorf("%s is damaged; delete it, and allow the new key on the other machines", filepath.Join(s.DataDir, Dir, keyFile))
-	}
-	return ed25519.NewKeyFromSeed(seed), nil
-}
-
-// KeyID is what other machines allow so that they follow this one's orders.
-func (s Store) KeyID() (string, error) {
-	key, err := s.key()
-	if err != nil {
-		return "", err
-	}
-	return keyID(key.Public().(ed25519.PublicKey)), nil
-}
-
-// Issue signs an order and stores it for the node. Its builds must be stored already.
-func (s Store) Issue(version string, builds []Build, now time.Time) error {
-	key, err := s.key()
-	if err != nil {
-		return err
-	}
-	order := Order{Version: version, Issued: now.UTC(), Builds: builds}
-	if last := s.Attempt().Issued; !order.Issued.After(last) { // a clock was wrong
-		order.Issued = last.Add(time.Second)
-	}
-	signed, err := sign(order, key)
-	if err != nil {
-		return err
-	}
-	return s.Save(OrderRecord, signed)
-}
-
-// Allowed lists the keys of other machines whose orders this node follows.
-func (s Store) Allowed() ([]string, error) {
-	text, err := s.read(allowedFile)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	}
-	return strings.Fields(string(text)), err
-}
-
-// Allows reports whether this node follows the orders of a key. It always follows its own.
-func (s Store) Allows(id string) bool {
-	allowed, _ := s.Allowed() // a list that cannot be read allows nothing
-	if _, err := s.read(keyFile); err == nil {
-		own, _ := s.KeyID() // a damaged key has no id
-		allowed = append(allowed, own)
-	}
-	return id != "" && slices.Contains(allowed, id)
-}
-
-// SetAllowed adds a key to those of Allowed, or removes it.
-func (s Store) SetAllowed(id string, allow bool) error {
-	allowed, err := s.Allowed()
-	if err = errors.Join(err, CheckKeyID(id)); err != nil {
-		return err
-	}
-	allowed = slices.DeleteFunc(allowed, func(other string) bool { return other == id })
-	if allow {
-		allowed = append(allowed, id)
-	}
-	return s.writeText(allowedFile, strings.Join(append(allowed, ""), "\n"))
 }

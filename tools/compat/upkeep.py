@@ -118,7 +118,7 @@ def populate(launcher: Path, later: Path, data: Path, models: dict[str, Path]) -
         upgrade(launcher, attic, "allow", order["key"])
         upgrade(later, attic)
         upgrade(later, attic, "cancel")
-    for program in data.glob("*/upgrade/tandem-*"):
+    for program in [*data.glob("*/upgrade/tandem-*"), *data.glob("*/upgrade/previous")]:
         program.unlink()
 
     with running(launcher, data, "attic") as attic:
@@ -218,11 +218,9 @@ def check_delegation(binary: Path, data: Path) -> None:
         stamp = {"path": str(binary.resolve()), "size": launcher.st_size, "modified": int(launcher.st_mtime)}
         installed["launcher"] = {field: stamp[field] for field in installed["launcher"]}
         installed["sha256"] = digest
-    with subprocess.Popen(new_node(binary, data, "attic").command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as process:
-        assert process.stdout
-        first_line = process.stdout.readline()
-        process.terminate()
-    expect("output of a start with installed.json", first_line, b"delegated\n")
+    for flags in ["--ctx", "a-later-value"], ["--a-later-flag", "on"]:  # only the upgraded program can judge these
+        start = subprocess.run([*new_node(binary, data, "attic").command, *flags], capture_output=True, check=False, timeout=TIMEOUT)
+        expect(f"output of a start with installed.json and {flags}", start.stdout + start.stderr, b"delegated\n")
 
 
 def check_sequence(name: str, seen: dict[str, Any], want: dict[str, Any], same_engine: bool) -> None:

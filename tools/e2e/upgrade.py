@@ -157,12 +157,15 @@ def main() -> None:
         need(copies == ["attic"], "the printed line upgrades the last node, and only the program in use remains", copies)
 
         attic.stop()
-        attic.start()
-        need(runs(attic) == after, "a restart runs the program in the data directory")
-        attic.stop()
         os.utime(attic.command[0], (0, 0))
         attic.start()
-        need(runs(attic) == before, "until the owner installs another one")
+        need(runs(attic) == after, "a restart runs the program in the data directory, whatever the launcher's timestamp")
+        attic.stop()
+        with Path(attic.command[0]).open("ab") as launcher:
+            launcher.write(b"another build")
+        attic.start()
+        warned = any(after in problem and "installed.json" in problem for problem in attic.status()["cluster"]["problems"])
+        need(runs(attic) == before and warned, "an older program that the owner installs runs with a warning")
 
 
 main()

@@ -77,7 +77,7 @@ for processor in "${processors[@]}"; do
   program=$folder/tandem$(go env GOEXE)
   echo "== $name"
   [ "$GOOS" != linux ] || [ -n "$tags" ] || echo "SKIP RDMA in $name: install libfabric-dev"
-  go build -tags "$tags" -ldflags "-s -w -X tandem/node.Version=$VERSION" -o "$program" .
+  go build -tags "$tags" -ldflags "-s -w -X tandem/node.Version=$VERSION -X tandem/internal/program.committed=$SOURCE_DATE_EPOCH" -o "$program" .
   env -u GOOS -u GOARCH -u CC -u CXX python3 tools/release/sbom.py "$program" "$folder"
   cp tools/release/archive-readme.txt "$folder/README.md"
   cp -r CHANGELOG.md ARCHITECTURE.md HACKING.md docs ship "$folder"

@@ -26,6 +26,7 @@ Scenario = Callable[[Guest, Guest, Cable], str]
 SCENARIOS: dict[str, tuple[Scenario, int]] = {
     "tutorial": (service.tutorial, 2),
     "upgrade": (service.upgrade, 2),
+    "upgrade-command": (service.upgrade_command, 1),
     "sleep": (power.sleep, 2),
     "rdma": (rdma.verbs, 2),
     "power-cuts": (power.power_cuts, 1),

@@ -2,6 +2,7 @@
 
 import json
 import re
+import shlex
 
 import node
 from guest import Cable, CommandError, Guest, until
@@ -79,10 +80,10 @@ def tutorial(desk: Guest, attic: Guest, _: Cable) -> str:
 
 def upgrade(desk: Guest, attic: Guest, _: Cable) -> str:
     """From the service of 0.3.0: desk has the package, and attic the program alone."""
-    node.install_package(desk, "old")
+    node.install_package(desk, "0.3.0")
     desk.run(f"printf 'listen: 0.0.0.0:9494\\nself-bench: off\\nmodel: {BUILTIN}\\n' >/etc/tandem/config.yaml")
     desk.run("systemctl enable --now tandem")
-    attic.run("dpkg --fsys-tarfile /share/old.deb | tar -C /usr/local --strip-components 2 -x ./usr/bin/tandem")
+    attic.run("dpkg --fsys-tarfile /share/0.3.0.deb | tar -C /usr/local --strip-components 2 -x ./usr/bin/tandem")
     attic.run(f"tandem service install --listen 0.0.0.0:9494 --self-bench off --model {BUILTIN}")
     text = node.prompt("Upgrade")
     stable = "cd /var/lib/tandem/; sha256sum node-id secret api-key models/blobs/*"
@@ -111,3 +112,41 @@ def upgrade(desk: Guest, attic: Guest, _: Cable) -> str:
         results.append(after.cached)
     desk.run("dpkg --purge tandem; test -s /var/lib/tandem/node-id")
     return f"identity, keys, model and cache kept; tokens cached: {results}"
+
+
+def upgrade_command(desk: Guest, _attic: Guest, _: Cable) -> str:
+    """`tandem upgrade` of the service of 0.5.0, then settings that 0.5.0 lacks, a reboot, and the way back."""
+
+    def settings() -> dict[str, str]:
+        return {setting["Name"]: setting["Value"] for setting in node.call(desk, "/admin/config")}
+
+    def version() -> str:
+        node.await_ready(desk)
+        node.ask(desk, "Who are you?", BUILTIN)
+        return str(node.status(desk)["node"]["version"])
+
+    desk.run("dpkg --fsys-tarfile /share/0.5.0.deb | tar -C /usr/local --strip-components 2 -x ./usr/bin/tandem")
+    desk.run(f"tandem service install --listen 0.0.0.0:9494 {QUIET} --model {BUILTIN}")
+    old, known, pid = version(), settings(), node.unit_property(desk, "MainPID")
+    desk.run_as_user("tar -xf /share/new.tar.gz")
+    new = json.loads(desk.run_as_user("tandem-*/tandem version --json"))["version"]
+    desk.run_as_user("sudo tandem-*/tandem upgrade")
+    assert version() == new != old
+    assert node.unit_property(desk, "MainPID") == pid
+
+    added = {name: value for name, value in settings().items() if name not in known and value}
+    assert added, "this build has no setting that 0.5.0 lacks"
+    for name, value in added.items():
+        desk.run_as_user(f"sudo tandem config set -- {name} {shlex.quote(value)}")
+    desk.reboot()
+    assert version() == new
+
+    fails(desk, "sudo tandem upgrade back", "not all nodes")
+    assert version() == new
+    for name in added:
+        desk.run_as_user(f"sudo tandem config unset {name}")
+    desk.run_as_user("sudo tandem service install")
+    node.await_ready(desk)
+    desk.run_as_user("sudo tandem upgrade back")
+    assert version() == old
+    return f"from {old} to {new}, a reboot with {', '.join(added)}, and back"

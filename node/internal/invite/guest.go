@@ -39,6 +39,7 @@ type Grant struct {
 	Archives []string     `json:"archives,omitempty"` // of llama.cpp, whose digests are built in
 	// Node is the name of the inviting node, and UpgradeKey what a machine allows so that it can upgrade it.
 	Node       string `json:"node,omitempty"`
+	NodeID     string `json:"node_id,omitempty"`
 	UpgradeKey string `json:"upgrade_key,omitempty"`
 
 	url string

@@ -46,7 +46,8 @@ type Config struct {
 	Log               *slog.Logger
 	Now               func() time.Time
 
-	Name       string                 // of the node
+	LacksAVX2  bool                   // the running program was compiled without it
+	ID, Name   string                 // of the node
 	UpgradeKey func() (string, error) // nil: it offers no upgrades
 }
 

@@ -250,7 +250,16 @@ func TestProgramsOnOffer(t *testing.T) {
 		t.Errorf("without release files: %+v", inv)
 	}
 	h.release("tandem-1.0.0-dev+a-linux-x86-64-v2.tar.gz", "tandem", "v2")
+	h.cfg.LacksAVX2 = true
+	warnsOfSpeed := func() bool {
+		_, notes := h.programs(t.Context())
+		return strings.Contains(strings.Join(notes, " "), "slower")
+	}
+	before := warnsOfSpeed()
 	h.release("tandem-1.0.0-dev+a-linux-x86-64-v3.tar.gz", "tandem", "v3")
+	if !before || warnsOfSpeed() {
+		t.Error("the note on a slow build should last until a fast one is on offer")
+	}
 	h.release("tandem-1.0.0-dev+b-linux-x86-64-v4.tar.gz", "tandem", "another commit")
 	h.release("tandem-0.2.0-linux-arm64.tar.gz", "tandem", "another release")
 	h.release("tandem-1.0.0-dev+a-darwin-arm64.tar.gz", "docs/tandem", "misplaced")
@@ -267,7 +276,7 @@ func TestProgramsOnOffer(t *testing.T) {
 	if !strings.Contains(inv.PowerShell, sum("exe")) || !slices.Equal(inv.Platforms, []string{"linux/amd64", "windows/amd64"}) {
 		t.Errorf("%+v", inv)
 	}
-	for _, want := range []string{"v4.tar.gz is not offered", "0.2.0-linux-arm64.tar.gz is not offered", "no top folder", "Not on offer: Linux on arm64, macOS."} {
+	for _, want := range []string{"v4.tar.gz is not offered", "0.2.0-linux-arm64.tar.gz is not offered", "no top folder", "v3.zip is offered, but may be older", "Not on offer: Linux on arm64, macOS."} {
 		if !strings.Contains(strings.Join(inv.Notes, "\n"), want) {
 			t.Errorf("the notes lack %q: %q", want, inv.Notes)
 		}

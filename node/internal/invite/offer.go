@@ -99,6 +99,9 @@ func (h *Host) programs(ctx context.Context) (found []program, notes []string) {
 				}
 				continue
 			}
+			if !strings.HasPrefix(source, "tandem-"+h.cfg.Version+"-"+b.name) {
+				notes = append(notes, fmt.Sprintf("%s is offered, but may be older than this node's %s.", source, h.cfg.Version))
+			}
 			p.write = programIn(filepath.Join(h.releasesDir(), source))
 		}
 		if p.sha256, p.size, err = digest(ctx, p.write); err != nil {
@@ -106,6 +109,11 @@ func (h *Host) programs(ctx context.Context) (found []program, notes []string) {
 			continue
 		}
 		found = append(found, p)
+	}
+	hasFast := slices.ContainsFunc(found, func(p program) bool { return p.name == "linux-x86-64-v3" })
+	if h.cfg.LacksAVX2 && h.cfg.Platform == "linux/amd64" && !hasFast {
+		notes = append(notes, fmt.Sprintf("This node's program lacks AVX2, which makes it several times slower on PCs since about 2015. For those, put tandem-%s-linux-x86-64-v3.tar.gz in %s and create a new invitation.",
+			h.cfg.Version, h.releasesDir()))
 	}
 	var titles, files []string
 	for _, w := range wanted {

@@ -139,6 +139,7 @@ func (h *Host) redeem(ctx context.Context, conn net.Conn) error {
 	} else {
 		log.Info("an invitation was used")
 		g.Secret, g.Archives = inv.secret, h.archives()
+		g.NodeID = h.cfg.ID
 		var err error
 		if g.Node = h.cfg.Name; h.cfg.UpgradeKey != nil {
 			if g.UpgradeKey, err = h.cfg.UpgradeKey(); err != nil {

@@ -22,9 +22,6 @@ const (
 	noticeTime = 2 * time.Second
 	// drainTime is how long this node's engines may finish their requests while it still takes clients.
 	drainTime = time.Minute
-	// loadTime bounds the start of a program on trial, and healthTime the rest of its check.
-	loadTime   = 10 * time.Minute
-	healthTime = time.Minute
 	// rejoinTime is how long waiting clients are held back after the restart.
 	rejoinTime = 30 * time.Second
 )
@@ -44,43 +41,51 @@ func (m *Manager) serveOffer(_ context.Context, stream *xfer.Stream) error {
 func (m *Manager) consider(leader member.ID, signed program.Signed) answer {
 	order, key, err := signed.Open()
 	if err != nil {
-		return answer{Skipped, err.Error(), m.version()}
+		return answer{State: Skipped, Detail: err.Error(), Version: m.version()}
 	}
+	admitted := m.admits(leader, key)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	state, detail := m.judgeLocked(order, key)
-	if state == "" {
-		state = Upgrading
-		m.mu.following = order.Issued
+	a := answer{Version: m.version()}
+	a.State, a.Detail = m.judgeLocked(order, admitted)
+	switch a.State {
+	case Done:
+		a.Detail, a.Command = m.launcherProblem()
+	case "":
+		a.State = Upgrading
+		m.mu.following = true
 		m.env.Go(func() { m.follow(leader, order) })
 	}
-	return answer{state, detail, m.version()}
+	return a
 }
 
 // judgeLocked returns "" for an order that this node should begin.
-func (m *Manager) judgeLocked(order program.Order, key string) (_ State, detail string) {
+func (m *Manager) judgeLocked(order program.Order, admitted bool) (_ State, detail string) {
 	running, last := m.env.Config.Program, m.store.Attempt()
 	tried := last.Issued.Equal(order.Issued)
+	interrupted := tried && last.Error == program.Interrupted
 	switch starting := !m.hasStarted() || m.start() == program.ForTrial; {
-	case m.mu.following.Equal(order.Issued), tried && starting:
+	case m.mu.following, starting && (tried || m.start() != program.ByOwner): // perhaps for a cancelled order
 		return Upgrading, ""
 	case m.version() == order.Version:
 		return Done, ""
-	case tried && last.Error != "":
+	case interrupted && last.Repeated: // the new program may be the cause
+		return Failed, "it was stopped twice during this upgrade. It runs " + m.version() + " again"
+	case tried && !interrupted && last.Error != "":
 		return Failed, fmt.Sprintf("%s. It runs %s again", last.Error, m.version())
 	case m.mu.skipped.Equal(order.Issued):
 		return Skipped, m.mu.why
-	case program.IsOlder(order.Version, m.version()):
-		return Skipped, "it runs the newer release " + m.version()
+	case !order.Back && order.Precedes(m.version()):
+		return Skipped, "it runs the newer " + m.version() + "; `tandem upgrade back` undoes the last upgrade"
 	case running == nil:
 		return Skipped, "its node is part of another program"
 	case running.Manual(order.Version) != "":
 		return Manual, running.Manual(order.Version)
-	case !m.store.Allows(key):
+	case !admitted:
 		return NotAllowed, ""
-	case !order.Issued.After(last.Issued):
+	case !interrupted && !order.Issued.After(last.Issued):
 		return Skipped, "it has followed an order of " + last.Issued.Format(time.RFC3339) + ", which is not older than this one"
-	case starting || !m.mu.following.IsZero() || m.env.Stopping.Err() != nil:
+	case starting || m.env.Stopping.Err() != nil:
 		return Waiting, "it is starting or stopping"
 	case m.runner.Pool.Suspended() != nil: // a restart would end the pause
 		return Waiting, "it is paused"
@@ -93,12 +98,15 @@ func (m *Manager) follow(leader member.ID, order program.Order) {
 	ctx := m.env.Stopping
 	m.env.Log.Info("upgrading", "from", m.version(), "to", order.Version, "ordered_on", m.fleet.Name(leader))
 	build, err := m.prepare(ctx, leader, order)
+	if ctx.Err() != nil { // the order is offered again after the next start
+		return
+	}
 	if err == nil {
 		err = m.store.SaveAttempt(program.Attempt{Issued: order.Issued, Version: order.Version, Build: build,
-			Ready: m.runner.Readiness.Ready() == nil, Peers: m.peers(), Error: program.Interrupted})
+			Back: order.Back, Repeated: m.store.Attempt().Issued.Equal(order.Issued), Health: m.health(), Error: program.Interrupted})
 	}
 	if err != nil {
-		m.giveUp(leader, order, err)
+		m.giveUp(order, err)
 		return
 	}
 	m.mu.Lock()
@@ -112,14 +120,12 @@ func (m *Manager) follow(leader member.ID, order program.Order) {
 	m.ended <- program.ErrRestart
 }
 
-func (m *Manager) giveUp(leader member.ID, order program.Order, why error) {
+func (m *Manager) giveUp(order program.Order, why error) {
 	m.env.Log.Warn("cannot upgrade; the node was not restarted", "to", order.Version, "error", why)
-	if leader != member.ID(m.env.ID) {
-		m.store.Discard(order.Builds...)
-	}
+	m.discard(order.Builds...)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.mu.following = time.Time{}
+	m.mu.following = false
 	m.mu.skipped = order.Issued
 	m.mu.why = why.Error()
 }
@@ -148,6 +154,13 @@ func (m *Manager) prepare(ctx context.Context, leader member.ID, order program.O
 	if m.env.Config.Engine == "auto" {
 		backend = install.Backend(install.Current(m.env.Config.DataDir))
 	}
+	if order.Back {
+		b, err := m.store.AddPrevious(order.Version)
+		if err != nil {
+			return b, err
+		}
+		order.Builds = []program.Build{b}
+	}
 	err := fmt.Errorf("the order has no program for %s", platform.Name)
 	for _, b := range order.Builds {
 		if b.Platform != platform.Name {
@@ -160,9 +173,7 @@ func (m *Manager) prepare(ctx context.Context, leader member.ID, order program.O
 			return b, nil
 		}
 		err = fmt.Errorf("the program cannot be used there: %w", err)
-		if leader != member.ID(m.env.ID) {
-			m.store.Discard(b)
-		}
+		m.discard(b)
 	}
 	return program.Build{}, err
 }
@@ -190,21 +201,6 @@ func (m *Manager) fetch(ctx context.Context, leader member.ID, b program.Build) 
 	})
 }
 
-// checkHealth is the trial: the node must get as far as the old program was.
-func (m *Manager) checkHealth() error {
-	ctx, before := m.env.Stopping, m.store.Attempt()
-	if !await(ctx, loadTime, poll, m.hasStarted) {
-		return errors.New("it did not finish its start")
-	}
-	if before.Peers > 0 && !await(ctx, healthTime, poll, func() bool { return m.peers() > 0 }) {
-		return errors.New("it did not rejoin the cluster")
-	}
-	if before.Ready && !await(ctx, healthTime, poll, func() bool { return m.runner.Readiness.Ready() == nil }) {
-		return fmt.Errorf("it did not become ready: %w", m.runner.Readiness.Ready())
-	}
-	return nil
-}
-
 // AwaitClients returns when the node should take its clients. After an upgrade they wait in the
 // port's queue, and would be refused before the node knows its peers' models.
 func (m *Manager) AwaitClients() {
@@ -214,7 +210,7 @@ func (m *Manager) AwaitClients() {
 	}
 }
 
-// logOutcome also deletes the copy of the program, unless other nodes may still need it.
+// logOutcome also deletes the programs that are no longer needed.
 func (m *Manager) logOutcome() {
 	last := m.store.Attempt()
 	if m.version() == last.Version {
@@ -222,7 +218,15 @@ func (m *Manager) logOutcome() {
 	} else {
 		m.env.Log.Warn("the new program was not healthy, so this node runs the old one again", "tried", last.Version, "error", last.Error)
 	}
-	if !slices.Contains(m.offered(), last.Build) {
-		m.store.Discard(last.Build)
+	m.discard(append(m.current().builds(), last.Build)...)
+}
+
+// discard deletes the copies of programs, unless other nodes may still fetch them from this one.
+func (m *Manager) discard(builds ...program.Build) {
+	offered := m.offered()
+	for _, b := range builds {
+		if !slices.Contains(offered, b) {
+			m.store.Discard(b)
+		}
 	}
 }

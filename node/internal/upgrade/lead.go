@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"tandem/cluster/member"
@@ -22,9 +23,11 @@ import (
 const (
 	// orderTime is how long an order is offered to nodes that are away or have refused it.
 	orderTime = 30 * 24 * time.Hour
-	// nodeTime bounds the upgrade of one node, and silenceTime the part in which it does not respond.
-	nodeTime    = time.Hour
-	silenceTime = 20 * time.Minute
+	// nodeTime bounds the upgrade of one node.
+	nodeTime = time.Hour
+	// silenceTime is how long that node may not respond before the next gets its turn. A program on
+	// trial responds, so this covers one stop and one start, but no load of a model.
+	silenceTime = 3 * time.Minute
 	// A node that has refused is asked again after retryMin, and then half as often each time.
 	retryMin, retryMax = 2 * time.Second, time.Minute
 	detailBytesMax     = 1 << 10
@@ -40,13 +43,16 @@ type Progress struct {
 	Nodes   []Node    `json:"nodes"`
 }
 
+func (p Progress) offers(issued time.Time) bool { return p.Open && p.Issued.Equal(issued) }
+
 // Node is one node of a Progress.
 type Node struct {
-	ID     member.ID `json:"id"`
-	Name   string    `json:"name"`
-	From   string    `json:"from,omitempty"` // its version when it was first asked
-	State  State     `json:"state"`
-	Detail string    `json:"detail,omitempty"`
+	ID      member.ID `json:"id"`
+	Name    string    `json:"name"`
+	From    string    `json:"from,omitempty"` // its version when it was first asked
+	State   State     `json:"state"`
+	Detail  string    `json:"detail,omitempty"`
+	Command string    `json:"command,omitempty"` // that Detail asks the owner to run on its machine
 }
 
 func (n Node) isFinal() bool { return n.State == Done || n.State == Skipped || n.State == Failed }
@@ -55,6 +61,22 @@ func (n Node) isFinal() bool { return n.State == Done || n.State == Skipped || n
 type led struct {
 	Progress
 	Order program.Signed `json:"order"`
+}
+
+func (l led) builds() []program.Build {
+	order, _, _ := l.Order.Open() // Start has checked it, if there is one
+	return order.Builds
+}
+
+// end closes the order. Invariant: no node of a closed order is Upgrading.
+func (l *led) end() {
+	l.Open = false
+	l.Busy = false
+	for i, n := range l.Nodes {
+		if n.State == Upgrading {
+			l.Nodes[i].State = Cancelled
+		}
+	}
 }
 
 var errNoOrder = &contract.Error{Status: http.StatusForbidden, Type: "invalid_request_error", Code: "needs_owner",
@@ -71,20 +93,25 @@ func (m *Manager) Start() (any, error) {
 		return nil, err
 	}
 	if slices.ContainsFunc(m.progress().Nodes, func(n Node) bool { return n.State == Upgrading }) {
-		return nil, contract.Busy(http.StatusConflict, time.Minute, "a node is being upgraded; `tandem upgrade status` shows which. Run the command again afterwards")
+		return nil, contract.Busy(http.StatusConflict, time.Minute, "a node is being upgraded; `tandem upgrade status` shows which. Run the command again afterwards, or after `tandem upgrade cancel`")
 	}
 	former, nodes := m.offered(), m.knownNodes()
 	err = m.update(func(l *led) {
 		*l = led{Progress{Version: order.Version, Issued: order.Issued, Key: key, Open: true, Busy: true, Nodes: nodes}, signed}
 	})
-	m.store.Discard(slices.DeleteFunc(former, func(b program.Build) bool { return slices.Contains(order.Builds, b) })...)
+	m.discard(former...)
 	m.Wake()
 	return m.progress(), errors.Join(err, m.store.Delete(program.OrderRecord))
 }
 
 // Cancel implements api.Upgrader. A node that has its program finishes.
 func (m *Manager) Cancel() (any, error) {
-	m.close(m.progress().Issued)
+	if !m.progress().Issued.IsZero() {
+		m.close(m.progress().Issued)
+		if err := m.update(func(*led) {}); err != nil {
+			return nil, fmt.Errorf("the upgrade is cancelled, but would resume after a restart; run the command again once this is corrected: %w", err)
+		}
+	}
 	return m.progress(), nil
 }
 
@@ -108,10 +135,10 @@ func (m *Manager) update(change func(*led)) error {
 	return m.store.Save(program.ProgressRecord, m.mu.led)
 }
 
-// note changes the progress of an order, unless another has replaced it.
+// note changes the progress of an order, unless it was closed or replaced.
 func (m *Manager) note(issued time.Time, change func(*led)) {
 	err := m.update(func(l *led) {
-		if l.Issued.Equal(issued) {
+		if l.offers(issued) {
 			change(l)
 		}
 	})
@@ -123,25 +150,21 @@ func (m *Manager) note(issued time.Time, change func(*led)) {
 // offered lists the builds of the open order.
 func (m *Manager) offered() []program.Build {
 	if l := m.current(); l.Open {
-		order, _, _ := l.Order.Open() // Start has checked it
-		return order.Builds
+		return l.builds()
 	}
 	return nil
 }
 
 func (m *Manager) close(issued time.Time) {
-	builds := m.offered()
-	if builds == nil || !m.progress().Issued.Equal(issued) {
+	l := m.current()
+	if !l.offers(issued) {
 		return
 	}
-	m.note(issued, func(l *led) {
-		l.Open = false
-		l.Busy = false
-	})
+	m.note(issued, (*led).end)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.mu.following.IsZero() { // otherwise logOutcome does it
-		m.store.Discard(builds...)
+	if !m.mu.following { // otherwise logOutcome does it
+		m.store.Discard(l.builds()...)
 	}
 }
 
@@ -193,7 +216,7 @@ func (m *Manager) pass(ctx context.Context, l led) (again bool) {
 	}
 	remaining := 0
 	for i, n := range l.Nodes {
-		if now := m.progress(); ctx.Err() != nil || !now.Open || !now.Issued.Equal(l.Issued) {
+		if ctx.Err() != nil || !m.progress().offers(l.Issued) {
 			return false
 		}
 		if !n.isFinal() {
@@ -220,7 +243,7 @@ func (m *Manager) pass(ctx context.Context, l led) (again bool) {
 	return again
 }
 
-// turn offers the order to one node, and waits while it upgrades.
+// turn offers the order to one node, and waits while that upgrades and the order is open.
 func (m *Manager) turn(ctx context.Context, l led, i int) Node {
 	n, heard := l.Nodes[i], time.Now()
 	set := func(state State, detail string) {
@@ -228,21 +251,23 @@ func (m *Manager) turn(ctx context.Context, l led, i int) Node {
 			n.State, n.Detail = state, detail
 			m.note(l.Issued, func(l *led) {
 				l.Nodes[i] = n
-				l.Busy = l.Open && (l.Busy || state == Upgrading)
+				l.Busy = l.Busy || state == Upgrading
 			})
 		}
 	}
 	ended := await(ctx, nodeTime, time.Second, func() bool {
+		if !m.progress().offers(l.Issued) {
+			return true
+		}
 		switch a, err := m.offer(ctx, n.ID, l.Order); {
 		case err == nil:
 			if heard = time.Now(); n.From == "" {
 				n.From = clip.Text(a.Version, contract.MaxIdentifier)
 			}
+			n.Command = clip.Text(a.Command, detailBytesMax)
 			set(a.State, a.Detail)
 		case ctx.Err() != nil:
-		case n.State == Upgrading && time.Since(heard) > silenceTime:
-			set(Failed, "it has not returned since its restart")
-		case n.State == Upgrading:
+		case n.State == Upgrading && time.Since(heard) <= silenceTime:
 			m.env.Running.Touch() // this machine must not sleep meanwhile
 		case errors.Is(err, errAway):
 			set(Away, "")
@@ -280,6 +305,10 @@ func (m *Manager) offer(ctx context.Context, id member.ID, order program.Signed)
 	err = rpc.Call(ctx, m.mesh.Link, id, serviceOffer, order, &a, messageBytesMax)
 	if remote, ok := errors.AsType[*xfer.RemoteError](err); ok && remote.Code == xfer.CodeNoService {
 		return answer{State: Older, Version: members[i].Version}, nil
+	}
+	if a.State == Failed && strings.HasPrefix(a.Detail, program.Interrupted) { // release 0.5.0 does not try again
+		a.State = Skipped
+		a.Detail += "; run `tandem upgrade` again"
 	}
 	return a, err
 }

@@ -7,6 +7,7 @@ package upgrade
 
 import (
 	"context"
+	"fmt"
 	"sync"
 	"time"
 
@@ -17,6 +18,7 @@ import (
 	"tandem/node/internal/mesh"
 	"tandem/node/internal/proc"
 	"tandem/node/internal/runner"
+	"tandem/node/models"
 	"tandem/xfer"
 )
 
@@ -38,12 +40,13 @@ const (
 	Waiting    State = "waiting" // for its turn, or for the reason in Detail
 	Away       State = "away"
 	Upgrading  State = "upgrading"
-	Done       State = "done"
+	Done       State = "done" // Detail and Command say what is left for the owner to do
 	NotAllowed State = "not_allowed"
-	Manual     State = "manual"  // Detail is the line to run on its machine
-	Older      State = "older"   // its release takes no orders
-	Skipped    State = "skipped" // it was not restarted; Detail says why
-	Failed     State = "failed"  // the new program was not healthy, which ends the upgrade
+	Manual     State = "manual"    // Detail is the line to run on its machine
+	Older      State = "older"     // its release takes no orders
+	Skipped    State = "skipped"   // it was not restarted; Detail says why
+	Failed     State = "failed"    // the new program was not healthy, which ends the upgrade
+	Cancelled  State = "cancelled" // during its turn, which it may still have finished
 )
 
 // answer is what a node says to an offer.
@@ -51,6 +54,7 @@ type answer struct {
 	State   State  `json:"state"`
 	Detail  string `json:"detail,omitempty"`
 	Version string `json:"version,omitempty"` // that it runs
+	Command string `json:"command,omitempty"`
 }
 
 // Manager is one node's part in upgrades.
@@ -59,6 +63,7 @@ type Manager struct {
 	mesh    *mesh.Mesh
 	fleet   *fleet.Fleet
 	runner  *runner.Runner
+	models  *models.Store
 	store   program.Store
 	started <-chan struct{} // closed once the default model was tried
 	wake    chan struct{}   // holds a token when the leader should look again
@@ -67,7 +72,7 @@ type Manager struct {
 	mu struct {
 		sync.Mutex
 		led       led       // of the leader
-		following time.Time // the order that this node is preparing for; zero: none
+		following bool      // this node is preparing for an order
 		leaving   bool      // it drains for that
 		skipped   time.Time // the last order that it could not prepare for
 		why       string    // and the reason
@@ -75,10 +80,19 @@ type Manager struct {
 }
 
 // New returns a Manager that continues the order which this node led before.
-func New(env *proc.Env, mesh *mesh.Mesh, fleet *fleet.Fleet, runner *runner.Runner, started <-chan struct{}) *Manager {
-	m := &Manager{env: env, mesh: mesh, fleet: fleet, runner: runner, started: started, store: program.Store{DataDir: env.Config.DataDir},
+func New(env *proc.Env, mesh *mesh.Mesh, fleet *fleet.Fleet, runner *runner.Runner, models *models.Store, started <-chan struct{}) *Manager {
+	m := &Manager{env: env, mesh: mesh, fleet: fleet, runner: runner, models: models, started: started, store: program.Store{DataDir: env.Config.DataDir},
 		wake: make(chan struct{}, 1), ended: make(chan error, 1)}
 	m.store.Load(program.ProgressRecord, &m.mu.led)
+	if l := &m.mu.led; !l.Open && len(l.Nodes) > 0 {
+		l.end() // release 0.5.0 left nodes of a cancelled order Upgrading
+		if self := &l.Nodes[0]; self.State == Cancelled && m.version() == l.Version {
+			self.State = Done
+		}
+	}
+	for _, d := range fleet.Catalog.Departures() {
+		Disallow(env, d.Node)
+	}
 	return m
 }
 
@@ -96,7 +110,25 @@ func (m *Manager) Run() {
 	if m.start() == program.AfterTrial {
 		m.logOutcome()
 	}
+	for _, problem := range m.Problems() {
+		m.env.Log.Warn(problem)
+	}
 	m.lead()
+}
+
+// Problems is for the node's status.
+func (m *Manager) Problems() []string {
+	if problem, command := m.launcherProblem(); problem != "" {
+		return []string{fmt.Sprintf("%s %s `%s`", m.env.Config.Name, problem, command)}
+	}
+	return nil
+}
+
+func (m *Manager) launcherProblem() (problem, command string) {
+	if launched, ok := m.env.Config.Program.(program.Launched); ok {
+		return launched.Problem()
+	}
+	return "", ""
 }
 
 // Ended delivers what the node's Run should return: program.ErrRestart, or nil after a trial.
