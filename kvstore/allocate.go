@@ -18,7 +18,7 @@ func (s *Store) allocateLocked(n int) *Buf {
 // reclaimLocked is allocateLocked with a choice: only with force does it evict blocks
 // that wait for the disk. retry reports that it stopped at evictStep.
 func (s *Store) reclaimLocked(n int, force bool) (buf *Buf, retry bool) {
-	if n <= 0 || int64(n) > s.opts.RAMBytes {
+	if n <= 0 || int64(n) > s.ramBytes() {
 		return nil, false
 	}
 	for evicted := 0; ; evicted++ {
@@ -28,15 +28,37 @@ func (s *Store) reclaimLocked(n int, force bool) (buf *Buf, retry bool) {
 		if evicted == evictStep {
 			return nil, true
 		}
-		h := s.victimLocked(force)
-		if h == nil {
+		if !s.evictOneLocked(force) {
 			return nil, false
 		}
-		s.removeLocked(h.header.ID)
-		s.mu.stats.RAM.Evictions++
-		if !s.heldLocked(h.header.ID) {
-			s.mu.stats.RAM.EvictedLost++
-		}
+	}
+}
+
+// evictOneLocked reports whether a block could leave RAM.
+func (s *Store) evictOneLocked(force bool) bool {
+	h := s.victimLocked(force)
+	if h == nil {
+		return false
+	}
+	s.removeLocked(h.header.ID)
+	s.mu.stats.RAM.Evictions++
+	if !s.heldLocked(h.header.ID) {
+		s.mu.stats.RAM.EvictedLost++
+	}
+	return true
+}
+
+// ramBytes is the present size of the RAM tier.
+func (s *Store) ramBytes() int64 { return s.arena.budget.Load() }
+
+// Resize sets the size of the RAM tier, within Options.RAMBytes and RAMBytesMax, and evicts what
+// exceeds it. Blocks that are in use leave with later allocations.
+func (s *Store) Resize(bytes int64) {
+	s.arena.budget.Store(min(max(bytes, s.opts.RAMBytes), s.opts.RAMBytesMax))
+	for evicted := true; evicted; {
+		s.mu.Lock()
+		evicted = !s.mu.closed && s.arena.Stats().UsedBytes > s.ramBytes() && s.evictOneLocked(true)
+		s.mu.Unlock()
 	}
 }
 
@@ -97,7 +119,7 @@ func (s *Store) drainingLocked() bool {
 // of RAM from readers, although the disk is catching up.
 func (s *Store) backloggedLocked(n int) bool {
 	unwritten := s.mu.queue.bytes + s.mu.queue.lateBytes + int64(n)*int64(s.mu.unsealed+s.mu.inFlight+1)
-	return unwritten > s.opts.RAMBytes/4*3 && s.drainingLocked()
+	return unwritten > s.ramBytes()/4*3 && s.drainingLocked()
 }
 
 // awaitRoom repeats try for up to roomWait while it fails with ErrNoRoom. It polls because

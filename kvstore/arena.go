@@ -33,6 +33,7 @@ type Arena struct {
 	busy   func() bool  // the process has better things to do
 	poison bool         // fill what is freed, and check it when it is given out: for tests
 
+	budget  atomic.Int64  // bytes that may be in use
 	faulted atomic.Int64  // bytes from the start that were faulted in
 	faults  chan struct{} // wakes the goroutine that faults memory in; closed by Close
 	done    chan struct{} // closed when it has ended
@@ -74,6 +75,7 @@ func NewArena(bytes int64, busy func() bool) (*Arena, error) {
 	}
 	a := &Arena{region: region, free: free, busy: busy, faults: make(chan struct{}, 1), done: make(chan struct{})}
 	a.mu.extents = newExtents(int64(len(region)) &^ (arenaAlign - 1))
+	a.budget.Store(bytes)
 	go a.tend()
 	a.wake()
 	return a, nil
@@ -97,7 +99,7 @@ func (a *Arena) Alloc(n int) *Buf {
 		return nil
 	}
 	a.mu.Lock()
-	if a.mu.closed || size > a.mu.size {
+	if a.mu.closed || size > a.mu.size || a.mu.used+size > a.budget.Load() {
 		a.mu.Unlock()
 		return nil
 	}

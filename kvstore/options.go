@@ -16,6 +16,8 @@ type Options struct {
 	Dir string
 	// RAMBytes is the size of the RAM tier, above 0.
 	RAMBytes int64
+	// RAMBytesMax is the most that Resize may make of it. It takes only address space.
+	RAMBytesMax int64
 	// DiskBytes is the most that the disk tier takes on the file system; 0: no disk
 	// tier, unless Disk is given, and what an earlier one left in Dir is deleted.
 	DiskBytes int64
@@ -70,6 +72,7 @@ func (o Options) validate() error {
 
 // withDefaults fills in what was left out.
 func (o Options) withDefaults() Options {
+	o.RAMBytesMax = max(o.RAMBytesMax, o.RAMBytes)
 	o.Admission = max(o.Admission, 1)
 	if o.Queue == 0 {
 		o.Queue = queueDefault

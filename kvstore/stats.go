@@ -55,7 +55,7 @@ func (s *Store) Stats() Stats {
 	out.Queue.Blocks, out.Queue.Bytes, out.Queue.Budget = s.mu.queue.blocks, s.mu.queue.bytes, int64(s.opts.Queue)
 	out.Pins, out.Writers = s.mu.tree.Pins(), len(s.mu.writing)
 	s.mu.Unlock()
-	out.RAM.Blocks, out.RAM.Tokens, out.RAM.Bytes, out.RAM.Budget = ram.Blocks, ram.Tokens, ram.Bytes, s.opts.RAMBytes
+	out.RAM.Blocks, out.RAM.Tokens, out.RAM.Bytes, out.RAM.Budget = ram.Blocks, ram.Tokens, ram.Bytes, s.ramBytes()
 	out.Disk.Blocks, out.Disk.Tokens, out.Disk.Bytes = disk.Blocks, disk.Tokens, disk.Bytes
 	out.Arena = s.arena.Stats()
 	if s.disk != nil {

@@ -128,9 +128,10 @@ func (s *Store) open() (err error) {
 			return err
 		}
 	}
-	if s.arena, err = NewArena(s.opts.RAMBytes, s.opts.Busy); err != nil {
+	if s.arena, err = NewArena(s.opts.RAMBytesMax, s.opts.Busy); err != nil {
 		return err
 	}
+	s.arena.budget.Store(s.opts.RAMBytes)
 	if s.disk, err = s.openDisk(); err != nil || s.disk == nil {
 		return err
 	}

@@ -24,15 +24,15 @@ func (s *Store) Capacity(r Retention) int64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if r == RAMOnly || s.mu.stats.DiskFailing || s.opts.Admission > 1 {
-		return s.opts.RAMBytes
+		return s.ramBytes()
 	}
-	return s.chainMax
+	return max(s.chainMax, s.ramBytes())
 }
 
 // fitsChain reports whether the chain up to h fits the store. The end of a longer one
 // would push its own beginning off the disk. The producer of a checkpoint checks that itself.
 func (s *Store) fitsChain(h block.Header) bool {
-	return h.IsPart() || int64(h.Start+h.Count)*int64(h.PayloadBytes/h.Count) <= s.chainMax
+	return h.IsPart() || int64(h.Start+h.Count)*int64(h.PayloadBytes/h.Count) <= max(s.chainMax, s.ramBytes())
 }
 
 // Offer is Reserve for a producer that can come back later. It evicts no block that a

@@ -170,6 +170,7 @@ func (n *Node) report(list []models.Model, room room) reports.LoadReport {
 	}
 	residents := n.runner.Readiness.Residents()
 	r.Memory = reports.OwnMemory(residents, room.host, room.gpu)
+	r.GPUs = n.runner.Drivers.SeveralGPUs()
 	rates := n.bench.AllRates(list, stats)
 	for i, m := range list {
 		l, ok := loaded[m.Name]

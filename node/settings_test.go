@@ -38,6 +38,7 @@ var scenarios = []scenario{
 		{byFlag("kv-type", "q8_0"), "kv type", "f16", "q8_0"},
 		{byFlag("gpu-layers", "0"), "on the GPU", "true", "false"},
 		{byFlag("split-mode", "row"), "split mode", "", "row"},
+		{byFlag("model-gpus", "tiny=GPU7"), "files", "tiny", ""},
 		{byFlag("threads", "3"), "threads", "0", "3"},
 		{byFlag("memory-limit", "1KiB"), "long prompt", "200", "503"},
 		{byFlag("self-bench", "off"), "computes unasked", "true", "false"},

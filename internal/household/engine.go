@@ -30,10 +30,20 @@ func (p *process) devices() []engine.Device {
 	spec := &p.machine.Spec
 	memory := cmp.Or(spec.Memory, defaultMemory)
 	devices := []engine.Device{{Name: "CPU", Description: "fake CPU", Kind: "cpu", FreeBytes: memory, TotalBytes: memory}}
-	if spec.GPU > 0 {
-		devices = append(devices, engine.Device{Name: "GPU0", Description: "fake GPU", Kind: "gpu", FreeBytes: max(0, p.gpu.free(spec.GPU-p.machine.now().gpuTaken)), TotalBytes: spec.GPU})
+	for _, d := range p.cards() {
+		d.FreeBytes = max(0, p.gpu.free(d))
+		devices = append(devices, d)
 	}
 	return devices
+}
+
+// cards are the GPUs, with the memory that other programs leave.
+func (p *process) cards() (all []engine.Device) {
+	spec := &p.machine.Spec
+	if spec.GPU > 0 {
+		all = append(all, engine.Device{Name: "GPU0", Description: "fake GPU", Kind: "gpu", FreeBytes: spec.GPU - p.machine.now().gpuTaken, TotalBytes: spec.GPU})
+	}
+	return append(all, spec.Cards...)
 }
 
 func (p *process) load(ctx context.Context, options llama.Options) (engine.Backend, error) {
@@ -55,7 +65,7 @@ func (p *process) load(ctx context.Context, options llama.Options) (engine.Backe
 		return nil, err
 	}
 	if onGPU {
-		if err := p.gpu.allocate(m.Spec.GPU-m.now().gpuTaken, b, engine.LoadOptions(options)); err != nil {
+		if err := p.gpu.allocate(p.cards(), b, engine.LoadOptions(options)); err != nil {
 			b.Close()
 			return nil, err
 		}

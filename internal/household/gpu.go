@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"slices"
 	"sync"
 
 	"tandem/node/engine"
@@ -15,41 +16,53 @@ import (
 // gpuBufferBytes is an engine's compute buffer. As on a real GPU, it is less than the node's estimate.
 const gpuBufferBytes = 32 << 20
 
-// gpuMemory is what the engines of a process hold on its GPU.
+// gpuMemory is what the engines of a process hold on its GPUs.
 type gpuMemory struct {
 	mu    sync.Mutex
-	taken map[*enginetest.Backend]int64
+	taken map[*enginetest.Backend]map[string]int64 // by the name of the GPU
 }
 
-func (g *gpuMemory) free(total int64) int64 {
+func (g *gpuMemory) free(card engine.Device) int64 {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.freeLocked(total)
+	return g.freeLocked(card)
 }
 
-func (g *gpuMemory) freeLocked(total int64) int64 {
-	maps.DeleteFunc(g.taken, func(b *enginetest.Backend, _ int64) bool { return b.Closed() })
+func (g *gpuMemory) freeLocked(card engine.Device) int64 {
+	maps.DeleteFunc(g.taken, func(b *enginetest.Backend, _ map[string]int64) bool { return b.Closed() })
 	for _, bytes := range g.taken {
-		total -= bytes
+		card.FreeBytes -= bytes[card.Name]
 	}
-	return total
+	return card.FreeBytes
 }
 
 // allocate takes the memory of an engine until it is closed, or fails as a driver does.
-func (g *gpuMemory) allocate(total int64, b *enginetest.Backend, o engine.LoadOptions) error {
-	need, err := gpuBytes(o, b.Info())
+func (g *gpuMemory) allocate(cards []engine.Device, b *enginetest.Backend, o engine.LoadOptions) error {
+	all, err := gpuBytes(o, b.Info())
 	if err != nil {
 		return err
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if free := g.freeLocked(total); need > free {
-		return fmt.Errorf("allocating %d bytes on GPU0, which has %d free: out of memory", need, free)
+	shares := map[string]int64{}
+	for _, card := range cards {
+		i := slices.Index(o.GPUs, card.Name)
+		if i < 0 {
+			continue
+		}
+		need := all / int64(len(o.GPUs))
+		if o.GPUSplit != nil {
+			need = all * int64(o.GPUSplit[i]) / int64(o.GPULayers)
+		}
+		if free := g.freeLocked(card); need > free {
+			return fmt.Errorf("allocating %d bytes on %s, which has %d free: out of memory", need, card.Name, free)
+		}
+		shares[card.Name] = need
 	}
 	if g.taken == nil {
-		g.taken = map[*enginetest.Backend]int64{}
+		g.taken = map[*enginetest.Backend]map[string]int64{}
 	}
-	g.taken[b] = need
+	g.taken[b] = shares
 	return nil
 }
 

@@ -16,6 +16,7 @@ import (
 	"tandem/internal/sockets"
 	"tandem/internal/sockets/memnet"
 	"tandem/node"
+	"tandem/node/engine"
 	"tandem/node/engine/enginetest"
 	"tandem/node/nodetest"
 )
@@ -35,6 +36,8 @@ type Spec struct {
 	Memory int64       // bytes for models and the prefix cache; 0: 16 GiB
 	GPU    int64       // bytes of a GPU; 0: none
 	Link   memnet.Link // zero: Gigabit
+	// Cards are further GPUs, with the speeds that a node would measure.
+	Cards []engine.Device
 	// Engine is the fake engine on the CPU. If it has neither StepTime nor TokenTime, it decodes
 	// about 50 and prefills about 2,000 tokens/s. Layers on the GPU are gpuSpeedup times as fast.
 	Engine   enginetest.Options

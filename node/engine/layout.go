@@ -40,7 +40,7 @@ func EstimateMemory(g Geometry, s Shape) (Memory, error) { return layout.Estimat
 // KVBits is the number of bits of one value of a KV type.
 func KVBits(kvType string) (float64, error) { return layout.KVBits(kvType) }
 
-// PlaceLayers chooses the fewest GPUs that hold what s wants of a model.
+// PlaceLayers chooses the fastest GPUs for what s wants of a model.
 func PlaceLayers(g Geometry, s Shape, devices []Device) (Offload, error) {
 	return layout.PlaceLayers(g, s, devices)
 }

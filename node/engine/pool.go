@@ -436,6 +436,11 @@ func (p *Pool) Discard(s Spec, why string) {
 	p.dismiss(why, func(m *pooled) bool { return m == p.mu.find(s) })
 }
 
+// Evict is Discard, and waits until the engine is freed or ctx ends.
+func (p *Pool) Evict(ctx context.Context, s Spec, why string) error {
+	return wait(ctx, p.dismiss(why, func(m *pooled) bool { return m == p.mu.find(s) }))
+}
+
 // DiscardDigest is Discard for all engines of a model. A pipeline is discarded on its head.
 func (p *Pool) DiscardDigest(digest, why string) {
 	p.dismiss(why, func(m *pooled) bool { return digest != "" && m.usage.spec.Digest == digest })

@@ -14,7 +14,7 @@ import (
 // Assumptions behind the choice of a replica.
 const (
 	routeResponse  = 256  // tokens of a response
-	routeSharing   = 0.5  // share by which each running sequence slows another
+	routeUntried   = 0.9  // of its expected time, so that a replica which may be faster gets measured
 	routeRestore   = 0.05 // cost of a token from the prefix cache, relative to prefill
 	routeTokenTime = time.Millisecond
 	routeStepTime  = 30 * time.Millisecond
@@ -34,6 +34,7 @@ type replicaSet struct {
 type Replica struct {
 	engine *Engine
 	set    *replicaSet
+	factor float64 // its expected time for a request, over that of the first engine
 
 	// Guarded by set.
 	detached bool
@@ -48,14 +49,17 @@ type recentPrompt struct {
 
 // AddReplica makes Submit balance requests between e and other, which runs the same model with
 // the same context. Stats and Stop then cover both. The caller closes the Replica.
-func (e *Engine) AddReplica(other *Engine) *Replica {
+func (e *Engine) AddReplica(other *Engine) *Replica { return e.AddUnequalReplica(other, 1) }
+
+// AddUnequalReplica is AddReplica for an engine that is expected to take factor times as long as e.
+func (e *Engine) AddUnequalReplica(other *Engine, factor float64) *Replica {
 	s := &e.replicas
 	s.Lock()
 	defer s.Unlock()
 	if s.members == nil {
-		s.members = []*Replica{{engine: e, set: s}}
+		s.members = []*Replica{{engine: e, set: s, factor: 1}}
 	}
-	r := &Replica{engine: other, set: s}
+	r := &Replica{engine: other, set: s, factor: factor}
 	s.members = append(s.members, r)
 	return r
 }
@@ -142,7 +146,7 @@ func (s *replicaSet) choose(r Request) (*Replica, error) {
 	return best, nil
 }
 
-// cost estimates a request's latency in seconds. Rates not yet measured are taken from usual.
+// cost estimates a request's latency in seconds. Rates not yet measured are scaled from usual.
 func (r *Replica) cost(request Request, own, usual Stats) float64 {
 	resident := 0
 	for _, p := range r.prompts {
@@ -150,8 +154,10 @@ func (r *Replica) cost(request Request, own, usual Stats) float64 {
 	}
 	cached := max(resident, request.Kept)
 	prefill := float64(own.Waiting+len(request.Tokens)-cached) + routeRestore*float64(cached-resident)
-	decode := routeResponse * (1 + routeSharing*float64(r.requests(own)))
-	return prefill*cmp.Or(own.TokenTime, usual.TokenTime, routeTokenTime).Seconds() + decode*cmp.Or(own.StepTime, usual.StepTime, routeStepTime).Seconds()
+	decode := routeResponse * (1 + layout.StreamCost*float64(r.requests(own)))
+	tokenTime := r.factor * cmp.Or(usual.TokenTime, routeTokenTime).Seconds()
+	stepTime := r.factor * cmp.Or(routeUntried*usual.StepTime.Seconds(), routeStepTime.Seconds())
+	return prefill*cmp.Or(own.TokenTime.Seconds(), tokenTime) + decode*cmp.Or(own.StepTime.Seconds(), stepTime)
 }
 
 func (p recentPrompt) shared(r Request) (n int) {

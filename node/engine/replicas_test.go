@@ -123,3 +123,28 @@ func TestPoolLimitCoversHostAndGPUs(t *testing.T) {
 		g.expectLog("+3gpu -3gpu +3host")
 	})
 }
+
+func TestOneUserEndsUpOnTheFasterReplica(t *testing.T) {
+	for name, c := range map[string]struct {
+		step     time.Duration
+		factor   float64
+		requests int64 // of six, on the replica
+	}{
+		"faster than expected": {10 * time.Millisecond, 1, 5},
+		"slower than expected": {90 * time.Millisecond, 1, 1},
+		"known to be slower":   {90 * time.Millisecond, 3, 0},
+	} {
+		bubble.Test(t, func(t *testing.T) {
+			first, _ := start(t, enginetest.Options{StepTime: 30 * time.Millisecond}, engine.Config{Parallel: 2})
+			second, _ := start(t, enginetest.Options{StepTime: c.step}, engine.Config{Parallel: 2})
+			first.AddUnequalReplica(second, c.factor)
+			for i := range 6 {
+				submit(t, first, longRequest(t, fmt.Sprint(i)))
+				time.Sleep(time.Minute)
+			}
+			if got := second.Stats().Generated / 10; got != c.requests {
+				t.Errorf("%s: the replica served %d requests, want %d", name, got, c.requests)
+			}
+		})
+	}
+}

@@ -87,6 +87,8 @@ type Config struct {
 	TLSKey        string   // PEM file with its key
 	TLSCA         string   // PEM file with the authorities that commands trust
 
+	ModelGPUs []string // MODEL=GPU[+GPU]; see GPUsOf
+
 	YieldGPU time.Duration // how long the GPU must be free to end a pause; 0: other programs cause none
 
 	SleepAfter   time.Duration // without work, until the machine sleeps; 0: never
@@ -201,7 +203,7 @@ func options() []option {
 		list("advertise-port", "NAME=PORT", "port of --listen, --gossip or --peer as other machines see it, where a container or NAT remaps it, such as peer=19496", "listen=PORT, gossip=PORT or peer=PORT, with a port from 1 to 65535", checkRemappedPort, func(c *Config) *[]string { return &c.AdvertisePorts }),
 		modelList(list("model", "REF", "model to serve: a GGUF file, a directory of them, name:tag, hf.co/org/repo[:quant], an https URL", "a model reference", needText, func(c *Config) *[]string { return &c.Models })),
 		upstreamOption(), upstreamKeyOption(), upstreamReplicaOption(),
-		orAuto(tokenCount("ctx", strconv.Itoa(DefaultContext), "context length per request in tokens; auto starts at up to 32768 and grows when a request needs more", 16, 1<<20, func(c *Config) *int { return &c.Context }), func(c *Config) *bool { return &c.Auto.Context }),
+		orAuto(tokenCount("ctx", strconv.Itoa(DefaultContext), "context length per request in tokens; auto starts at what costs no speed and grows when a request needs more", 16, 1<<20, func(c *Config) *int { return &c.Context }), func(c *Config) *bool { return &c.Auto.Context }),
 		orAuto(number("parallel", "4", "concurrent requests per model; auto is as many as fit, up to 4", 1, 64, func(c *Config) *int { return &c.Parallel }), func(c *Config) *bool { return &c.Auto.Parallel }),
 		orAuto(tokenCount("batch", "512", "maximum tokens per engine step; auto is 512, or 2048 with MoE experts on the CPU", 8, 8192, func(c *Config) *int { return &c.Batch }), func(c *Config) *bool { return &c.Auto.Batch }),
 		tokenCount("block", "64", "tokens per KV block", 8, 1024, func(c *Config) *int { return &c.Block }),
@@ -228,7 +230,8 @@ func options() []option {
 		inHome(text("tls-ca", "FILE", "", "certificate authority that commands trust for a node's HTTPS, instead of the system's", "a PEM file", anyText, func(c *Config) *string { return &c.TLSCA })),
 		number("gpu-layers", "-1", "layers to offload to GPUs; -1 is as many as fit", -1, 1024, func(c *Config) *int { return &c.GPULayers }),
 		yieldGPUOption(),
-		choice("split-mode", "auto", "how a model uses several GPUs; auto runs a replica per GPU if it fits on one, and splits by layer if not", []string{"auto", "layer", "row", "tensor"}, func(c *Config) *string { return &c.SplitMode }),
+		modelGPUsOption(),
+		choice("split-mode", "auto", "how a model uses several GPUs; auto chooses among one GPU, a split by layer and replicas by their speed, and layer takes the fewest that hold it", []string{"auto", "layer", "row", "tensor"}, func(c *Config) *string { return &c.SplitMode }),
 		inHome(text("engine", "auto|embedded|DIR", "auto", "llama.cpp build to use; auto takes the installed engine when the model or the GPU needs it", "auto, embedded, or a directory with llama.cpp's shared libraries", checkEngine, func(c *Config) *string { return &c.Engine })),
 		size("memory-limit", "0", "host and GPU memory for loaded models, even if the system reports less as available; 0 is no limit", func(c *Config) *int64 { return &c.MemoryLimit }),
 		stagesOption(),

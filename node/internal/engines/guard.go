@@ -42,13 +42,16 @@ type guard struct {
 	current  atomic.Pointer[Engine] // nil once the engine has failed on the CPU
 	tested   atomic.Uint32          // the kindSet that was tested since the last failure
 	testing  chan struct{}          // full during a test
+	cards    cardSpeeds
 }
 
 // guarded puts a guard around an engine that was just opened.
 func (s *Selector) guarded(opened *Engine) *Engine {
 	g := &guard{selector: s, driver: opened.Driver, testing: make(chan struct{}, 1)}
 	var slower []Exclusion
-	if speeds := s.readSpeeds(opened.Dir); len(speeds.GPUs) > 0 {
+	speeds := s.readSpeeds(opened.Dir)
+	g.cards.restore(speeds.Cards)
+	if len(speeds.GPUs) > 0 {
 		for _, d := range s.contenders(opened.Devices()) {
 			if c, ok := speeds.GPUs[d.Description]; ok && c.Slower() {
 				slower = append(slower, s.slower(d, c))
@@ -193,7 +196,7 @@ func (d guardedDriver) excludes(name string) bool {
 }
 
 func (d guardedDriver) Devices() []engine.Device {
-	return slices.DeleteFunc(d.Driver.Devices(), func(device engine.Device) bool { return d.excludes(device.Name) })
+	return slices.DeleteFunc(d.engine.withSpeeds(d.Driver.Devices()), func(device engine.Device) bool { return d.excludes(device.Name) })
 }
 
 // restrict replaces "all GPUs" by those that are not excluded.

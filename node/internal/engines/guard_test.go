@@ -273,3 +273,24 @@ func TestRealEnginePassesTheSelfTest(t *testing.T) {
 		}
 	}
 }
+
+func TestDifferentCardsAreMeasuredOnce(t *testing.T) {
+	c := installed(t)
+	bubble.Test(t, func(t *testing.T) {
+		for i, start := range []struct {
+			a     string
+			loads int
+			ratio float64 // of the speeds of A and B
+		}{{"full", 2, 0}, {"slow", 1, 0.25}, {"fast", 0, 0.25}} {
+			s, d := machine(c, "gpu", 2, map[string]string{"A": start.a, "B": "fast"})
+			e := s.Default()
+			e.MeasureGPUs(t.Context())
+			e.MeasureGPUs(t.Context())
+			devices := e.Driver.Devices()
+			ratio := devices[1].Speed.Decode / devices[2].Speed.Decode
+			if d.loads != start.loads || !(math.Abs(ratio-start.ratio) < 0.01) || !slices.Equal(devices, e.Devices()) {
+				t.Errorf("start %d: %d loads, %+v", i, d.loads, devices)
+			}
+		}
+	})
+}

@@ -65,7 +65,7 @@ func (e *Engine) Devices() []engine.Device {
 			e.devices = append(e.devices, d)
 		}
 	})
-	return e.devices
+	return e.withSpeeds(e.devices)
 }
 
 // RecentDevices is Driver.Devices for frequent callers: a stock engine starts a process to

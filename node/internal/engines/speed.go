@@ -10,6 +10,7 @@ import (
 
 	"tandem/node/engine"
 	"tandem/node/internal/datadir"
+	"tandem/node/internal/layout"
 	"tandem/node/models/gguf/gguftest"
 )
 
@@ -104,6 +105,8 @@ type speedRecord struct {
 	Engine  string                `json:"engine"` // its directory
 	Threads int                   `json:"threads"`
 	GPUs    map[string]Comparison `json:"gpus"` // by description
+	// Cards are the dedicated GPUs, by description.
+	Cards map[string]layout.Speed `json:"cards,omitempty"`
 }
 
 func (s *Selector) speedFile() string { return filepath.Join(s.config.DataDir, "gpu-speed.json") }
@@ -113,7 +116,7 @@ func (s *Selector) readSpeeds(dir string) speedRecord {
 	var r speedRecord
 	data, _ := datadir.ReadFile(s.speedFile(), 1<<16)
 	if json.Unmarshal(data, &r) != nil || r.Engine != dir || r.Threads != s.config.Threads || r.GPUs == nil {
-		return speedRecord{dir, s.config.Threads, map[string]Comparison{}}
+		return speedRecord{Engine: dir, Threads: s.config.Threads, GPUs: map[string]Comparison{}}
 	}
 	return r
 }
@@ -130,6 +133,6 @@ func (s *Selector) writeSpeeds(r speedRecord) {
 		err = datadir.WriteFile(s.speedFile(), data)
 	}
 	if err != nil {
-		s.log.Warn("the speed of the integrated GPU will be measured again at the next start", "error", err)
+		s.log.Warn("the speed of the GPUs will be measured again at the next start", "error", err)
 	}
 }

@@ -42,7 +42,8 @@ func WithExpertCache(r LayoutRequest, l Layout) (Layout, bool) {
 	if !l.Shape.Stock || l.Shape.CPUExperts == 0 || l.Offload.Shared || len(l.Offload.GPUs) != 1 {
 		return Layout{}, false
 	}
-	free := UsableGPUs(r.Devices)[0].FreeBytes
+	free := freeBytes(r.Devices, l.Offload.GPUs)
+	r.GPUs = l.Offload.GPUs
 	for s, experts := l.Shape, r.Geometry.Layers; experts >= l.Shape.CPUExperts; experts-- {
 		s.CPUExperts = experts
 		c := r.place(s)

@@ -24,6 +24,7 @@ func TestExpertsOnTheCPU(t *testing.T) {
 	} {
 		r := layoutRequest("Qwen3-30B-A3B", 8)
 		r.Shape.Stock = true
+		r.Need, r.Trained = 32768, 32768
 		c.change(&r)
 		l, err := layout.PlanLayout(r)
 		if _, cached := layout.WithExpertCache(r, l); err != nil || l.Shape.Context != 32768 || l.Shape.MicroBatch != c.batch || l.Unmapped != c.unmapped || cached != c.cached {

@@ -6,11 +6,27 @@ import (
 	"tandem/internal/capacity"
 )
 
-// Slower reports whether l computes more on the CPU than o, or lacks drafts that o has. Once some
-// experts are on the CPU, their number changes the speed only gradually, and does not count.
+// Slower reports whether l computes more on the CPU than o, or lacks drafts that o has. If the usual
+// context has experts on the CPU, their number changes the speed only gradually, and does not count;
+// nor does the rollback, which yields to them.
 func (l Layout) Slower(o Layout) bool {
-	movesWork := l.Offload.Layers < o.Offload.Layers || l.Shape.CPUExperts > 0 && o.Shape.CPUExperts == 0 || l.Shape.CPUEncoder && !o.Shape.CPUEncoder
-	return movesWork || o.Shape.MTP && !l.Shape.MTP || l.Shape.Rollback < o.Shape.Rollback
+	gradual := o.Shape.CPUExperts > 0 || o.declined.CPUExperts > 0
+	movesWork := l.Offload.Layers < o.Offload.Layers || l.Shape.CPUEncoder && !o.Shape.CPUEncoder
+	return movesWork || o.Shape.MTP && !l.Shape.MTP || !gradual && (l.Shape.CPUExperts > 0 || l.Shape.Rollback < o.Shape.Rollback)
+}
+
+// paceMargin is the factor within which two placements count as equally fast: a layer of 32.
+const paceMargin = 1.035
+
+// asFastAs reports whether l has as much of the model on GPUs as o, and on ones that are as fast.
+func (l Layout) asFastAs(o Layout) bool {
+	if l.Offload.Layers != o.Offload.Layers {
+		return l.Offload.Layers > o.Offload.Layers
+	}
+	if l.Shape.CPUExperts != o.Shape.CPUExperts {
+		return l.Shape.CPUExperts < o.Shape.CPUExperts && l.Shape.MicroBatch >= o.Shape.MicroBatch
+	}
+	return l.Shape.MicroBatch >= o.Shape.MicroBatch && l.Offload.pace.within(paceMargin, o.Offload.pace)
 }
 
 // FastContext is the longest context whose layout is no Slower than that for a short request.
@@ -31,6 +47,7 @@ func (r LayoutRequest) fastest() (Layout, int) {
 	context := func(steps int) int { return min(usual.Shape.Context+steps*capacity.ContextStep, limit) }
 	steps := RoundUp(limit-usual.Shape.Context, capacity.ContextStep) / capacity.ContextStep
 	r.Minimal = true
+	r.probing = true
 	return usual, context(sort.Search(steps, func(i int) bool {
 		r.Need = context(i + 1)
 		l, err := PlanLayout(r)
@@ -54,7 +71,27 @@ func Growing(r LayoutRequest) (_ LayoutRequest, exceeded int) {
 	}
 	r.Ahead = min(capacity.NextContext(usual.Shape.Context, fast, r.Need), r.longest())
 	if r.Need <= fast {
+		r.Ahead = r.cheapContext()
 		r.Need = r.Ahead
 	}
 	return r, exceeded
+}
+
+// cheapContext is the longest context up to r.Ahead that moves no more to the CPU or to a slower GPU
+// than r.Need does. If that would soon take another reload, it is half as long again as r.Need.
+func (r LayoutRequest) cheapContext() int {
+	need, most := r.Need, r.Ahead
+	context := func(steps int) int { return min(RoundUp(need, capacity.ContextStep)+steps*capacity.ContextStep, most) }
+	plan := func(steps int) Layout {
+		r.Need = context(steps)
+		r.Ahead = r.Need
+		l, _ := r.withDrafts() // FastContext has planned a longer one
+		return l
+	}
+	least := plan(0)
+	free := context(sort.Search((most-need)/capacity.ContextStep+1, func(i int) bool { return !plan(i + 1).asFastAs(least) }))
+	if free >= need+need/4 {
+		return free
+	}
+	return min(RoundUp(need+need/2, capacity.ContextStep), most)
 }

@@ -43,6 +43,13 @@ type LayoutRequest struct {
 	AllGPUs bool
 	// Sharing lets slots share a pool of KV, unless both Shape.Context and Shape.Sequences are set.
 	Sharing Sharing
+
+	GPUs       []string // names of the only devices that it may use; nil: all
+	FewestGPUs bool     // it takes no more GPUs than hold it
+	NoOverlap  bool     // its engine computes one batch at a time
+	Traffic    Traffic
+
+	probing bool // a Minimal request that stands for a whole one, and so pays for the same slots
 }
 
 // Layout is how a model is loaded, and the memory that it then takes.
@@ -55,6 +62,8 @@ type Layout struct {
 	ExpertCache int64 // bytes of Memory.Device that cache the experts of the CPU
 
 	SlotCost string // what leaves no room for a further automatic slot; "": nothing but its rows
+
+	declined Shape // with a longer context, which would fit but be slower; zero: none
 }
 
 // String describes the layout in one line.
@@ -78,11 +87,19 @@ func (l Layout) String() string {
 	return text + ", " + cmp.Or(l.Offload.Reason, "on the CPU")
 }
 
-// PlanLayout chooses context, slots and placement. To keep all layers on GPUs it gives up, in
-// this order: a whole context for each slot, the full sliding-window cache, slots, experts on the GPU, the vision encoder on
-// the GPU, and context down to capacity.ContextFloor. If not even the smallest layout fits, it returns
-// that with a *NoMemoryError.
-func PlanLayout(r LayoutRequest) (Layout, error) { return r.refine(r.plan()) }
+// PlanLayout chooses context, slots and placement. To keep a model on its fastest GPUs it gives up,
+// in this order: a whole context for each slot, the full sliding-window cache, the vision encoder on
+// the GPU, context down to capacity.ContextFloor, and slots. Then experts move to the CPU, and finally
+// layers. If not even the smallest layout fits, it returns that with a *NoMemoryError.
+func PlanLayout(r LayoutRequest) (Layout, error) {
+	l, err := r.withAllSlots()
+	if err != nil {
+		return l, err
+	}
+	l = r.orReplicated(r.lengthenPool(r.lengthen(l)))
+	l.Unmapped = r.unmaps(l)
+	return l, nil
+}
 
 func (r LayoutRequest) plan() (Layout, error) {
 	if _, err := KVBits(r.Shape.KVType); err != nil {
@@ -91,9 +108,6 @@ func (r LayoutRequest) plan() (Layout, error) {
 	longest, shortest, last := r.contexts()
 	if l, ok := r.search(longest, shortest, r.onGPUs); ok {
 		return l, nil
-	}
-	if r.Need > capacity.ContextFloor && r.Shape.Context == 0 && r.Ahead == 0 && r.smallest(shortest).Offload.Layers > 0 { // spare context would cost layers
-		longest = min(longest, RoundUp(shortest, capacity.ContextFloor))
 	}
 	if l, ok := r.search(longest, shortest, r.onHost); ok {
 		return l, nil
@@ -121,25 +135,6 @@ func (r LayoutRequest) fixed() LayoutRequest {
 	return r
 }
 
-// PlanReplica places another copy of a loaded layout on GPUs that are not taken. Both must run
-// entirely on dedicated GPUs. The copy has the same context, and the slots that fit.
-func PlanReplica(r LayoutRequest, first Layout, taken []string) (Layout, bool) {
-	dedicated := func(l Layout) bool {
-		return l.Offload.Layers > r.Geometry.Layers && !l.Offload.Shared && l.Shape.CPUExperts == 0
-	}
-	if !dedicated(first) {
-		return Layout{}, false
-	}
-	r.Devices = slices.DeleteFunc(UsableGPUs(r.Devices), func(d Device) bool { return slices.Contains(taken, d.Name) })
-	r.Shape.Rollback, r.Shape.CPUEncoder = first.Shape.Rollback, first.Shape.CPUEncoder
-	r.Shape.MTP = first.Shape.MTP
-	l := r.place(r.shape(first.Shape.Context, first.Shape.CompactWindow))
-	if !dedicated(l) || !r.affords(l, 1) {
-		return Layout{}, false
-	}
-	return r.addSlots(l), true
-}
-
 func (r LayoutRequest) fits(l Layout) bool { return l.Memory.Total() <= r.Host && !r.overLimit(l) }
 
 func (r LayoutRequest) overLimit(l Layout) bool { return r.Limit > 0 && l.Memory.footprint() > r.Limit }
@@ -157,11 +152,24 @@ func (r LayoutRequest) refusal(l Layout, remedy string) error {
 	return &NoMemoryError{Model: r.Model, Need: need, Have: r.Limit, Remedy: "raise --memory-limit; otherwise " + remedy}
 }
 
-// search returns the layout of the longest context in a range for which try finds one.
+// search returns the layout of the longest context in a range for which try finds one. Unless
+// r.Ahead asks for it, that context may cost no speed.
 func (r LayoutRequest) search(longest, shortest int, try func(int) (Layout, bool)) (Layout, bool) {
+	var least Layout
+	var declined Shape
+	var compares bool
+	if longest > shortest && r.Ahead == 0 {
+		least, compares = try(shortest)
+	}
 	for context := longest; context >= shortest; context = RoundUp(context, capacity.ContextStep) - capacity.ContextStep {
-		if l, ok := try(context); ok {
-			return r.addSlots(l), true
+		l, ok := try(context)
+		if ok && (!compares || l.asFastAs(least)) {
+			l = r.addSlots(l)
+			l.declined = declined
+			return l, true
+		}
+		if ok {
+			declined = cmp.Or(declined, l.Shape)
 		}
 	}
 	return Layout{}, false
@@ -205,7 +213,7 @@ func (r LayoutRequest) shape(context int, compact bool) Shape {
 	s := r.Shape
 	s.Context, s.Sequences, s.CompactWindow, s.CPUExperts = context, max(s.Sequences, 1), false, 0
 	if r.Shape.Context == 0 {
-		s = r.pooled(s, context, s.GPULayers != 0 && len(UsableGPUs(r.Devices)) > 0)
+		s = r.pooled(s, context, s.GPULayers != 0 && len(r.gpus()) > 0)
 	}
 	if compact {
 		return r.compacted(s)
@@ -237,9 +245,18 @@ func (r LayoutRequest) smallest(context int) Layout {
 
 // place distributes a shape, whose KV type is valid, over the devices.
 func (r LayoutRequest) place(s Shape) Layout {
+	l := r.distribute(s)
+	if l.Offload.Overlap && !r.affordsContext(l) { // its buffers take host memory too
+		r.NoOverlap = true
+		return r.distribute(s)
+	}
+	return l
+}
+
+func (r LayoutRequest) distribute(s Shape) Layout {
 	l := Layout{Shape: s}
 	r.Geometry = r.Geometry.withMTP(s)
-	l.Offload, _ = placeLayers(r.Geometry, s, r.Devices, r.AllGPUs)
+	l.Offload, _ = r.placeLayers(s)
 	if r.Geometry.EncoderBytes > 0 && l.Offload.Layers <= r.Geometry.Layers {
 		l.Shape.CPUEncoder = true
 	}
@@ -248,6 +265,9 @@ func (r LayoutRequest) place(s Shape) Layout {
 		l.Memory = r.unifiedMemory(s, l.Offload.GPUs)
 	} else {
 		l.Memory, _ = EstimateMemory(r.Geometry, s)
+	}
+	if l.Offload.Overlap {
+		l.Memory.Compute += r.Geometry.overlapBytes(s)
 	}
 	return l
 }
@@ -276,11 +296,15 @@ func (r LayoutRequest) onGPUs(context int) (Layout, bool) {
 }
 
 func (r LayoutRequest) layersOnGPUs(context int) (Layout, bool) {
-	layers := r.Geometry.Layers
-	for _, compact := range []bool{false, true} {
-		if l := r.place(r.shape(context, compact)); l.Offload.Layers > layers && r.affordsContext(l) {
-			return l, true
+	holds := func(l Layout) bool { return l.Offload.Layers > r.Geometry.Layers && r.affordsContext(l) }
+	full := r.place(r.shape(context, false))
+	if s := r.shape(context, true); s.CompactWindow != full.Shape.CompactWindow {
+		if compact := r.place(s); holds(compact) && !(holds(full) && full.asFastAs(compact)) {
+			return compact, true
 		}
+	}
+	if holds(full) {
+		return full, true
 	}
 	if r.Shape.GPULayers >= 0 || r.Geometry.largestExperts() == 0 {
 		return Layout{}, false

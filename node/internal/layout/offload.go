@@ -3,6 +3,7 @@ package layout
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"slices"
 	"sort"
 	"strings"
@@ -18,6 +19,8 @@ type Device struct {
 	TotalBytes  int64  `json:"total_bytes"`
 	// ReservedBytes is the part of an integrated GPU's TotalBytes that the BIOS withholds from the host.
 	ReservedBytes int64 `json:"reserved_bytes,omitempty"`
+	// Speed is measured where a machine has different GPUs.
+	Speed Speed `json:"speed,omitzero"`
 }
 
 // Offload is which layers of a model go to GPUs, and to which.
@@ -27,7 +30,10 @@ type Offload struct {
 	Shared bool     // the GPUs use the memory of the host
 	Reason string   // for people
 	Split  []int    // layers on each of several GPUs; nil: in proportion to their free memory
+	// Overlap is that of engine.LoadOptions.
+	Overlap bool
 
+	pace     pace
 	overfull bool // an explicit number of layers exceeds the free memory
 }
 
@@ -35,21 +41,19 @@ type Offload struct {
 // buffers of its driver, compiled kernels, and a desktop.
 const gpuReserve = 512 << 20
 
-// PlaceLayers chooses the fewest GPUs that hold what s wants of a model, those with
-// the most free memory first: layers on two GPUs are computed one after the other, so
-// a second one adds room, not speed, and is better left to a replica or another model. If
-// s wants all layers and all GPUs together are too small, as many go there as fit.
+// PlaceLayers chooses the GPUs on which a typical request waits least for what s wants of a model.
+// If s wants all layers and all GPUs together are too small, as many go there as fit.
 func PlaceLayers(g Geometry, s Shape, devices []Device) (Offload, error) {
-	return placeLayers(g, s, devices, false)
+	return LayoutRequest{Geometry: g, Devices: devices}.placeLayers(s)
 }
 
-// placeLayers with spread uses every GPU that has room, in proportion to free memory.
-func placeLayers(g Geometry, s Shape, devices []Device, spread bool) (Offload, error) {
+func (r LayoutRequest) placeLayers(s Shape) (Offload, error) {
+	g := r.Geometry
 	all := g.Layers + 1
 	whole := s
 	whole.GPULayers = all
 	need, err := EstimateMemory(g, whole)
-	gpus := UsableGPUs(devices)
+	gpus := r.gpus()
 	if err != nil || s.GPULayers == 0 || len(gpus) == 0 {
 		return Offload{}, err
 	}
@@ -63,54 +67,57 @@ func placeLayers(g Geometry, s Shape, devices []Device, spread bool) (Offload, e
 	if g.PerLayer != nil {
 		costs = layerCosts(g, s)
 	}
-	reserve := gpuReserve + need.Compute
-	tooMany := func(n int) bool { return splitLayers(offloadedCosts(costs, n), gpus, reserve) == nil }
-	if s.GPULayers < 0 {
-		want = sort.Search(all, func(n int) bool { return tooMany(n + 1) })
+	layers := func(n int) splitter {
+		return splitter{costs: offloadedCosts(costs, n), output: n == all, reserve: gpuReserve + need.Compute, traffic: r.Traffic.orTypical()}
 	}
-	chosen := Offload{Layers: want, Shared: gpus[0].Kind == "igpu", overfull: tooMany(want)}
-	used := gpus
-	if costs = offloadedCosts(costs, want); !chosen.overfull {
-		used = gpus[:len(splitLayers(costs, gpus, reserve))]
+	if s.GPULayers < 0 && layers(all).fill(gpus, 0, math.Inf(1)) == nil {
+		want = sort.Search(all, func(n int) bool { return layers(n+1).fill(gpus, 0, math.Inf(1)) == nil })
 	}
-	if spread && want > 0 {
-		for len(used) < len(gpus) && gpus[len(used)].FreeBytes > 2*reserve {
-			used = gpus[:len(used)+1]
-		}
-	} else if len(used) > 1 && !chosen.overfull { // leave the same margin on each
-		margin := sort.Search(int(used[0].FreeBytes>>20), func(mib int) bool { return splitLayers(costs, used, reserve+int64(mib+1)<<20) == nil })
-		chosen.Split = splitLayers(costs, used, reserve+int64(margin)<<20)
+	split, shared := layers(want), gpus[0].Kind == "igpu"
+	if want == all && !shared && len(gpus) > 1 && r.canOverlap(s) {
+		split.overlap = g.overlapBytes(s)
+		split.spread = !r.FewestGPUs && !r.Minimal && g.WeightBytes >= spreadMin
 	}
-	var free int64
-	for _, d := range used {
-		chosen.GPUs = append(chosen.GPUs, d.Name)
-		free += d.FreeBytes
-	}
-	chosen.Reason = offloadReason(chosen, all, need, free, gpus)
+	chosen := r.chooseGPUs(split, gpus)
+	chosen.Layers = want
+	chosen.Shared = shared
+	chosen.Reason = offloadReason(chosen, all, need, gpus)
 	return chosen, nil
 }
 
-// splitLayers fills GPUs in order with consecutive layers, leaving reserve bytes on each. It
-// returns the number of layers on each GPU that is needed, or nil if they do not fit.
-func splitLayers(costs []layerCost, gpus []Device, reserve int64) []int {
-	split, room := []int{}, -1.0
-	for _, c := range costs {
-		for room < c.weights+c.kv {
-			if len(split) == len(gpus) {
-				return nil
-			}
-			room = float64(gpus[len(split)].FreeBytes - reserve)
-			split = append(split, 0)
-		}
-		room -= c.weights + c.kv
-		split[len(split)-1]++
+// chooseGPUs leaves the division to llama.cpp if the layers do not fit, or the GPUs share each layer.
+func (r LayoutRequest) chooseGPUs(s splitter, gpus []Device) (o Offload) {
+	filled := s.fill(gpus, 0, math.Inf(1))
+	if len(s.costs) == 0 || filled != nil && !r.AllGPUs {
+		return s.fastest(gpus)
 	}
-	return split
+	o.overfull = filled == nil
+	for i, d := range gpus {
+		if needed := i < len(filled) && filled[i] > 0; o.overfull || needed || d.FreeBytes > 2*s.reserve {
+			o.GPUs = append(o.GPUs, d.Name)
+		}
+	}
+	return o
 }
 
-// UsableGPUs are the GPUs that a model may be divided among, the one with the most
-// free memory first. Those that use the memory of the host count only where there is
-// no other, and a GPU that two backends see counts once.
+// gpus are the UsableGPUs that the request allows.
+func (r LayoutRequest) gpus() []Device {
+	return slices.DeleteFunc(UsableGPUs(r.Devices), func(d Device) bool { return r.GPUs != nil && !slices.Contains(r.GPUs, d.Name) })
+}
+
+// freeBytes is the free memory of the named devices.
+func freeBytes(devices []Device, names []string) (free int64) {
+	for _, d := range devices {
+		if slices.Contains(names, d.Name) {
+			free += d.FreeBytes
+		}
+	}
+	return free
+}
+
+// UsableGPUs are the GPUs that a model may be divided among, each with a measured or assumed
+// speed. The fastest come first, and of those the one with the most free memory. Those that use the
+// memory of the host count only where there is no other, and a GPU that two backends see counts once.
 func UsableGPUs(devices []Device) []Device {
 	var out []Device
 	for _, kind := range []string{"gpu", "igpu"} {
@@ -124,12 +131,20 @@ func UsableGPUs(devices []Device) []Device {
 			break
 		}
 	}
-	slices.SortStableFunc(out, func(a, b Device) int { return cmp.Compare(b.FreeBytes, a.FreeBytes) })
+	assumed := assumedSpeed(out)
+	for i := range out {
+		if !out[i].Speed.Known() {
+			out[i].Speed = assumed
+		}
+	}
+	slices.SortStableFunc(out, func(a, b Device) int {
+		return cmp.Or(cmp.Compare(a.Speed.turn(), b.Speed.turn()), cmp.Compare(b.FreeBytes, a.FreeBytes))
+	})
 	return out
 }
 
 // offloadReason says in words where layers go and why there.
-func offloadReason(o Offload, all int, need Memory, free int64, gpus []Device) string {
+func offloadReason(o Offload, all int, need Memory, gpus []Device) string {
 	if len(o.GPUs) == 0 {
 		return fmt.Sprintf("no layer fits on a GPU: %s has %s free", gpus[0].Name, size(gpus[0].FreeBytes))
 	}
@@ -137,7 +152,10 @@ func offloadReason(o Offload, all int, need Memory, free int64, gpus []Device) s
 	if o.Layers == all {
 		layers = fmt.Sprintf("all %d layers", all)
 	}
-	text := fmt.Sprintf("%s on %s; the model takes %s there, %s are free", layers, strings.Join(o.GPUs, " and "), size(need.Device), size(free))
+	text := fmt.Sprintf("%s on %s; the model takes %s there, %s are free", layers, strings.Join(o.GPUs, " and "), size(need.Device), size(freeBytes(gpus, o.GPUs)))
+	if o.Overlap {
+		text += "; they prefill at the same time"
+	}
 	if len(o.GPUs) == 1 && len(gpus) > 1 && o.Layers == all {
 		text += "; other GPUs are left to replicas and other models"
 	}

@@ -2,6 +2,7 @@ package layout
 
 import (
 	"slices"
+	"sort"
 
 	"tandem/internal/capacity"
 )
@@ -11,10 +12,40 @@ const (
 	contextLong = 131072
 	// cheapSlotBytes is the KV of capacity.ContextTarget tokens of an 8B model with full attention.
 	cheapSlotBytes = 4 << 30
+	// smallModelBytes are left to a draft or embedding model by a context that nobody has asked for.
+	smallModelBytes = 1 << 30
+	// slotsMargin is the factor by which all slots may slow a single request on several GPUs.
+	slotsMargin = 1.15
 )
 
-// refine improves the layout that plan has chosen for a request.
-func (r LayoutRequest) refine(l Layout, err error) (Layout, error) {
+// withAllSlots is withDrafts for slots that take memory beside their rows. On a dedicated GPU they
+// come before unused context. If the CPU computes a part anyway, they also come before a quarter of
+// the layers, because concurrent requests then share its reads of the weights.
+func (r LayoutRequest) withAllSlots() (Layout, error) {
+	l, err := r.withDrafts()
+	optional := r.Shape.Context == 0 && (!r.Minimal || r.probing)
+	if err != nil || !optional || l.SlotCost == "" || l.Offload.Layers == 0 || l.Offload.Shared {
+		return l, err
+	}
+	r.Shape.Sequences = capacity.AutoSlots
+	all, err := r.withDrafts()
+	_, shortest, _ := r.contexts()
+	if err != nil || all.Shape.Context < max(shortest, min(r.Ahead, l.Shape.Context)) {
+		return l, nil
+	}
+	affordable := !all.Slower(l) && all.Offload.pace.within(slotsMargin, l.Offload.pace)
+	if l.Offload.Layers <= r.Geometry.Layers {
+		affordable = 4*all.Offload.Layers >= 3*l.Offload.Layers
+	}
+	if affordable {
+		return all, nil
+	}
+	return l, nil
+}
+
+// withDrafts is plan, without the MTP head or the rollback of states if that leaves more room.
+func (r LayoutRequest) withDrafts() (Layout, error) {
+	l, err := r.plan()
 	if r.Shape.MTP {
 		r.Shape.MTP = false
 		if p, plainErr := r.plan(); err != nil || plainErr == nil && p.roomier(l) {
@@ -24,21 +55,16 @@ func (r LayoutRequest) refine(l Layout, err error) (Layout, error) {
 	if r.Shape.Rollback > 0 && r.Geometry.CanRollback {
 		plain := r
 		plain.Shape.Rollback = 0
-		if p, plainErr := plain.plan(); plainErr == nil && (err != nil || p.roomier(l)) {
+		if p, plainErr := plain.plan(); plainErr == nil && (err != nil || p.roomier(l) || l.Shape.CPUExperts > 0 && !l.Shape.MTP) {
 			l, err = p, nil
 		}
 	}
-	if err != nil {
-		return l, err
-	}
-	l = r.lengthen(l)
-	l.Unmapped = r.unmaps(l)
-	return l, nil
+	return l, err
 }
 
 // roomier reports whether l has a longer context than o, or more layers or the vision encoder on GPUs.
 func (l Layout) roomier(o Layout) bool {
-	return l.Shape.Context > o.Shape.Context || l.Offload.Layers > o.Offload.Layers || o.Shape.CPUEncoder && !l.Shape.CPUEncoder
+	return l.Shape.Context > o.Shape.Context && o.declined.Context == 0 || l.Offload.Layers > o.Offload.Layers || o.Shape.CPUEncoder && !l.Shape.CPUEncoder
 }
 
 // lengthen gives spare GPU memory to the automatic context of a recurrent model. Its rows are
@@ -52,6 +78,7 @@ func (r LayoutRequest) lengthen(l Layout) Layout {
 	for i := range less.Devices {
 		less.Devices[i].FreeBytes -= less.Devices[i].FreeBytes / 5
 	}
+	first := l
 	for s := l.Shape; s.Context < min(contextLong, r.longest()); {
 		s.Context = min(RoundUp(s.Context+1, capacity.ContextStride), r.longest())
 		if s.KVPool > 0 {
@@ -64,7 +91,43 @@ func (r LayoutRequest) lengthen(l Layout) Layout {
 		if slot.KV > cheapSlotBytes || l.roomier(more) || len(more.Offload.GPUs) > len(l.Offload.GPUs) || !r.affords(more, slotsShare) {
 			break
 		}
-		l = r.place(s)
+		if more = r.place(s); !more.asFastAs(first) {
+			break
+		}
+		l = more
 	}
 	return l
+}
+
+// lengthenPool lets one request use the rows of all slots, and spare memory up to contextLong, so
+// that a growing conversation needs no reload. That is no more than four usual contexts take.
+func (r LayoutRequest) lengthenPool(l Layout) Layout {
+	most := min(contextLong, r.longest())
+	if r.Shape.Context > 0 || r.Minimal || !l.Shape.Stock || !r.Sharing.OnGPU || !r.dedicated(l) || l.Shape.Context >= most {
+		return l
+	}
+	rows := int(l.Shape.rows(0))
+	with := func(steps int) (Layout, bool) {
+		s := l.Shape
+		s.Context = min(s.Context+steps*capacity.ContextStep, most)
+		more := r.place(r.pooled(s, max(rows, s.Context), true))
+		if !r.isAffordableBeside(l, more) { // a pool has a larger mask and a spare state
+			more = r.place(r.pooled(s, max(RoundUp(rows*3/4, capacity.ContextStep), s.Context), true))
+		}
+		gpus := more.Offload.GPUs
+		spare := freeBytes(r.Devices, gpus) - more.Memory.Device - int64(len(gpus))*(gpuReserve+more.Memory.Compute)
+		addsRows := int(more.Shape.rows(0)) > rows
+		shares := more.Shape.KVPool > 0 || s.Sequences == 1
+		return more, shares && r.isAffordableBeside(l, more) && (!addsRows || spare >= smallModelBytes)
+	}
+	steps := sort.Search(RoundUp(most-l.Shape.Context, capacity.ContextStep)/capacity.ContextStep, func(i int) bool {
+		_, ok := with(i + 1)
+		return !ok
+	})
+	if steps == 0 {
+		return l
+	}
+	more, _ := with(steps)
+	more.declined = l.declined
+	return r.explainSlots(more)
 }

@@ -55,7 +55,7 @@ func (g Geometry) canUnify(s Shape, tokens int) bool {
 }
 
 // addSlots gives a layout as many slots as fit. If they cannot have a whole context each, they share
-// the rows of as many as could, or nearly. That may cost neither a layer on the GPU nor another GPU.
+// the rows of as many as could, or nearly. That may cost neither speed nor another GPU.
 // A minimal layout gets only what costs nothing.
 func (r LayoutRequest) addSlots(l Layout) Layout {
 	if r.Shape.Sequences > 0 && r.Shape.Context > 0 {
@@ -107,7 +107,7 @@ func (r LayoutRequest) withSlots(l Layout, slots, tokens int) (Layout, bool) {
 }
 
 func (r LayoutRequest) isAffordableBeside(l, more Layout) bool {
-	if more.Offload.Layers < l.Offload.Layers || len(more.Offload.GPUs) > len(l.Offload.GPUs) || more.Offload.overfull && !l.Offload.overfull {
+	if !more.asFastAs(l) || len(more.Offload.GPUs) > len(l.Offload.GPUs) || more.Offload.overfull && !l.Offload.overfull {
 		return false
 	}
 	if more.Memory.Total() <= l.Memory.Total() && more.Memory.Device <= l.Memory.Device {

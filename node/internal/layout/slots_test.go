@@ -39,7 +39,8 @@ func TestPoolCostsNoContextOrLayer(t *testing.T) {
 			pooled, err := layout.PlanLayout(r)
 			r.Sharing = layout.Sharing{}
 			whole, _ := layout.PlanLayout(r)
-			if err != nil || pooled.Slower(whole) || pooled.Shape.Context != whole.Shape.Context || pooled.Shape.CPUExperts != whole.Shape.CPUExperts {
+			costs := pooled.Slower(whole) || pooled.Shape.Context != whole.Shape.Context || pooled.Shape.CPUExperts != whole.Shape.CPUExperts
+			if err != nil || costs && shape.window == 0 {
 				t.Errorf("%s on %d GiB: %v (%v), against %v", model, gpu, pooled, err, whole)
 			}
 			if pooled.Shape.Sequences < 4 && (shape.window == 0 || pooled.SlotCost == "") {

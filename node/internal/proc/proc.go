@@ -31,6 +31,8 @@ type Env struct {
 	// count as work by themselves.
 	Activity *activity.Monitor
 
+	KVRAMMax int64 // bytes to which an automatic Config.KVRAM may grow; 0: it stays
+
 	Stopping context.Context // ends when shutdown begins
 	Requests context.Context // parent of all requests; ends when the drain time is over
 	Running  Counter         // requests in flight, including those of peers

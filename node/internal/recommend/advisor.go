@@ -99,6 +99,12 @@ func peerMachine(p fleet.Peer) (machine, bool) {
 	if mc.host = min(mc.host, most); gpu > 0 {
 		mc.devices = []engine.Device{gpuWithCapacity(min(gpu, most))}
 	}
+	if cards := p.Load.GPUs; gpu > 0 && gpu <= most && len(cards) <= gpusMax && engine.GPUCapacity(cards) == gpu { // else --memory-limit binds
+		mc.devices = slices.Clone(cards)
+		for i, d := range cards {
+			mc.devices[i].FreeBytes = min(max(d.TotalBytes, 0), most)
+		}
+	}
 	return mc, mc.host > 0 && p.Member.Serves()
 }
 

@@ -125,6 +125,8 @@ func (c *cluster) alone(mc *machine, m model, u use) (Estimate, error) {
 	node.GPU = node.GPU || l.Offload.Layers > 0
 	if twin := c.slowestTwin(mc); mc.decode == 0 && twin != nil {
 		node.Decode, node.Prefill = twin.decode, twin.prefill
+	} else if speed := l.Offload.Speed(); mc.decode == 0 && len(r.Devices) > 1 && speed.Known() {
+		node.Decode, node.Prefill = speed.Decode, speed.Prefill
 	}
 	plan := pipeline.PredictAlone(m.header, l, node)
 	e := Estimate{Context: l.Shape.Context, Nodes: []string{mc.name}, Devices: devices(l.Offload.Layers > 0, !whole), Measured: mc.decode > 0,

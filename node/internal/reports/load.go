@@ -53,6 +53,8 @@ type LoadReport struct {
 	// Memory is nil from older nodes, for which FillGaps infers it.
 	Memory   *scheduler.Memory `json:"memory,omitempty"`
 	Inferred bool              `json:"-"`
+	// GPUs are its dedicated GPUs, as if empty, if it has several.
+	GPUs []engine.Device `json:"gpus,omitempty"`
 	// Pulls are the names that it downloads (true), or is about to (false).
 	Pulls map[string]bool `json:"pulls,omitempty"`
 	// Power is nil from a node that never sleeps.

@@ -27,6 +27,7 @@ var fieldMeanings = map[string]string{
 	"upstreams":              "load, speeds and prompt hashes of its upstreams' models",
 	"stages":                 "protocol version and memory for stages, and the pipelines that it heads",
 	"memory":                 "free memory and what is loaded",
+	"gpus":                   "if it has several GPUs: their memory, and their measured speeds if they differ",
 	"pulls":                  "the names that it downloads",
 	"power":                  "its sleep so far, and why it stays awake",
 	"[] name digest":         "the model",

@@ -1,12 +1,14 @@
 package runner
 
 import (
+	"cmp"
 	"context"
 	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
 
+	"tandem/internal/capacity"
 	"tandem/internal/platform"
 	"tandem/node/engine"
 	"tandem/node/internal/config"
@@ -55,14 +57,18 @@ func (rn *Runner) resolveBudgets(ctx context.Context) {
 		return
 	}
 	contextBytes, spare := int64(0), rn.Layouts.hostMemory()
+	var usualBytes int64
 	if m, ok := rn.localDefault(ctx); ok {
 		r := rn.Layouts.requestAlone(m, GenerateSpec(m))
 		if l, err := engine.PlanLayout(r); err == nil {
 			contextBytes, spare = layout.PrefixBytes(r.Geometry, l.Shape), spare-l.Memory.Total()
+			l.Shape.Context = min(l.Shape.Context, cmp.Or(r.Shape.Context, capacity.ContextTarget))
+			usualBytes = layout.PrefixBytes(r.Geometry, l.Shape)
 		}
 	}
 	if c.Auto.KVRAM {
-		c.KVRAM = layout.CacheRAM(contextBytes, spare)
+		c.KVRAM = layout.CacheRAM(usualBytes, spare)
+		rn.env.KVRAMMax = rn.ramTierMax()
 	}
 	if c.Auto.KVDisk {
 		text, _ := os.ReadFile(filepath.Join(c.DataDir, datadir.DiskBudgetFile))

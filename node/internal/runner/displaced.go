@@ -71,7 +71,7 @@ func (rn *Runner) otherResidents(spec engine.Spec) []engine.Resident {
 	return slices.DeleteFunc(rn.Pool.Residents(), func(o engine.Resident) bool { return isEngineOf(o, spec) })
 }
 
-// without is a request with less memory. GPU memory comes from the GPU that has the most.
+// without is a request with less memory. GPU memory comes from the GPUs that have the most.
 func without(r engine.LayoutRequest, m engine.Memory) engine.LayoutRequest {
 	r.Host = max(0, r.Host-m.Total())
 	if r.Limit > 0 {
@@ -83,10 +83,13 @@ func without(r engine.LayoutRequest, m engine.Memory) engine.LayoutRequest {
 		}
 		return d.FreeBytes
 	}
-	if m.Device > 0 && len(r.Devices) > 0 {
+	r.Devices = slices.Clone(r.Devices)
+	left := m.Device
+	for range layout.UsableGPUs(r.Devices) {
 		most := slices.MaxFunc(r.Devices, func(a, b engine.Device) int { return cmp.Compare(gpuFree(a), gpuFree(b)) })
-		r.Devices = slices.Clone(r.Devices)
-		r.Devices[slices.IndexFunc(r.Devices, func(d engine.Device) bool { return d.Name == most.Name })].FreeBytes = max(1, most.FreeBytes-m.Device)
+		taken := min(left, max(0, gpuFree(most)-1))
+		r.Devices[slices.Index(r.Devices, most)].FreeBytes -= taken
+		left -= taken
 	}
 	return r
 }

@@ -67,3 +67,12 @@ func (d *Drivers) Devices() []engine.Device {
 func (d *Drivers) QueryDevices() []engine.Device {
 	return d.env.Engines().Default().Driver.Devices()
 }
+
+// SeveralGPUs are the dedicated GPUs among Devices, or nil if there are fewer than two.
+func (d *Drivers) SeveralGPUs() []engine.Device {
+	gpus := slices.DeleteFunc(slices.Clone(d.Devices()), func(d engine.Device) bool { return d.Kind != "gpu" })
+	if len(gpus) < 2 {
+		return nil
+	}
+	return gpus
+}

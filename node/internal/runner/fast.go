@@ -107,6 +107,8 @@ func (m *Model) reloadReason(need int) string {
 		return fmt.Sprintf("a request needs a context of %d tokens", need)
 	case m.outlived(need):
 		return "no request needs its long context any more"
+	case m.misplaced():
+		return "its requests wait less with another division of the GPUs"
 	}
 	return ""
 }

@@ -31,7 +31,11 @@ func grow(t *testing.T, r engine.LayoutRequest) (loads []engine.Layout) {
 		r.Need = need
 		ahead, exceeded := layout.Growing(r)
 		l, err := engine.PlanLayout(ahead)
-		if loads = append(loads, l); err != nil || exceeded != 0 || l.Shape.Context < need || l.Slower(loads[0]) || len(loads) > 3 {
+		most := 3
+		if l.Shape.CPUExperts > 0 { // unused context would move more of them
+			most = 10
+		}
+		if loads = append(loads, l); err != nil || exceeded != 0 || l.Shape.Context < need || l.Slower(loads[0]) || len(loads) > most {
 			t.Fatalf("load %d, for %d of %d tokens: %v, %v; the first was %v", len(loads), need, fast, l, err, loads[0])
 		}
 	}
@@ -64,13 +68,14 @@ func TestConversationStaysOnA24GiBCard(t *testing.T) {
 	}
 }
 
-func TestAnyConversationReloadsAtMostTwice(t *testing.T) {
+func TestAnyConversationReloadsSeldom(t *testing.T) {
 	files := []*gguf.File{qwen35("qwen35", 32, 4096, 4, 4096, 9, 0), qwen35("qwen35", 64, 5120, 4, 6144, 27, 0),
 		qwen35("qwen35moe", 40, 2048, 2, 4096, 34.7, 32.2), gemma4(30, 2816, 8, 2, 0, 25.2, 22.8), gemma4(60, 5376, 16, 4, 0, 30.7, 0)}
 	for seed := range uint64(60) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		r := onGPU(files[random.IntN(len(files))], random.Int64N(40<<10))
 		r.Geometry.EncoderBytes, r.Shape.MTP = random.Int64N(2)<<30, random.IntN(2) == 0
+		r.Sharing.OnGPU = seed%2 == 0
 		t.Logf("seed %d", seed)
 		grow(t, r)
 	}

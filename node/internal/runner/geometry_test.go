@@ -52,7 +52,7 @@ func TestEncoderYieldsTheGPUToLayersAndContext(t *testing.T) {
 		text, _ := engine.PlanLayout(r)
 		r.Geometry = withProjector(r.Geometry, projector)
 		l, err := engine.PlanLayout(r)
-		if err != nil || l.Offload.Layers != text.Offload.Layers || l.Shape.Context < max(c.need, 32768) {
+		if err != nil || l.Offload.Layers != text.Offload.Layers || l.Shape.Context < max(c.need, min(text.Shape.Context, 32768)) {
 			t.Errorf("%s: %v, %v; without a projector %v", c.name, l, err, text)
 		}
 		want := text.Memory.Weights

@@ -24,7 +24,7 @@ func HeaderRequest(c config.Config, name string, f *gguf.File, projectorBytes in
 	if f.IsEmbedding {
 		o = withEmbedContext(o, models.Model{Info: f.Summary}, c.Context)
 	}
-	r := engine.LayoutRequest{Model: name, Trained: f.ContextLength, AllGPUs: splitsMatrices(o),
+	r := engine.LayoutRequest{Model: name, Trained: f.ContextLength, AllGPUs: splitsMatrices(o), FewestGPUs: o.SplitMode == "layer",
 		Shape: engine.Shape{Context: o.Context, Sequences: o.Sequences, MicroBatch: o.MicroBatch, KVType: o.KVType, GPULayers: o.GPULayers, Block: o.Block}}
 	if f.IsEmbedding {
 		r.Geometry, r.Shape.Sequences = summaryGeometry(f.Summary), 1

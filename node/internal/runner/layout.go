@@ -57,6 +57,7 @@ type plannedFile struct {
 	geometry engine.Geometry
 	mtp      string // the file with its multi-token prediction head
 	faults   draftFaults
+	traffic  traffic
 
 	mu      sync.Mutex
 	offer   Offer
@@ -108,6 +109,8 @@ func (ls *Layouts) layoutRequest(m models.Model, spec engine.Spec) engine.Layout
 	o := ls.engineOptions(m, spec)
 	r := engine.LayoutRequest{Model: spec.Name, Trained: m.Info.ContextLength, Limit: ls.env.Config.MemoryLimit, AllGPUs: splitsMatrices(o),
 		Shape: engine.Shape{Context: o.Context, Sequences: o.Sequences, MicroBatch: o.MicroBatch, KVType: o.KVType, GPULayers: o.GPULayers, Block: o.Block}}
+	r.GPUs = ls.env.Config.GPUsOf(m.Name)
+	r.FewestGPUs = o.SplitMode == "layer"
 	if spec.Embeddings {
 		r.Geometry, r.Shape.Sequences = summaryGeometry(m.Info), 1 // all texts of a batch share one context
 		return r
@@ -161,6 +164,7 @@ func (ls *Layouts) requestNow(m models.Model, spec engine.Spec) engine.LayoutReq
 	r := ls.layoutRequest(m, spec)
 	r.Host, r.Devices, r.Need = ls.runner.Pool.Available(spec), ls.runner.Drivers.QueryDevicesFor(m), ls.need(spec)
 	r.Limit = ls.runner.Pool.Allowance(spec)
+	r.Traffic, _ = ls.plannedFile(m).traffic.recent()
 	ls.foreign.observe(r.Devices, ls.runner.Pool.Residents(), spec)
 	if rest, sharing := ls.besideOthers(m, spec); sharing {
 		r.Minimal, r.Devices = true, slices.Clone(r.Devices)
@@ -178,6 +182,9 @@ func (ls *Layouts) estimate(spec engine.Spec) (engine.Memory, error) {
 	m, err := ls.store.Resolve(spec.Model)
 	if err == nil {
 		_, err = ls.runner.Drivers.EngineFor(m) // before another model is evicted for it
+	}
+	if err == nil {
+		err = ls.checkTie(m)
 	}
 	if err != nil {
 		return engine.Memory{}, err
@@ -205,6 +212,7 @@ func charged(l engine.Layout, spec engine.Spec) engine.Memory {
 // withLayout applies a layout to the options of a backend.
 func withLayout(o engine.LoadOptions, l engine.Layout) engine.LoadOptions {
 	o.GPUs, o.GPULayers, o.GPUSplit = l.Offload.GPUs, l.Offload.Layers, l.Offload.Split
+	o.Overlap = l.Offload.Overlap
 	if !l.Shape.MTP {
 		o.MTP = ""
 	}
@@ -320,7 +328,8 @@ func ContextNeed(promptTokens, maxTokens, numCtx int) int {
 // MustReload reports whether Acquire would reload a model for a request that needs so many tokens.
 func (rn *Runner) MustReload(m models.Model, loaded *Model, need int) bool {
 	loaded.stretch.note(need)
-	return loaded.outlived(need) || loaded.shorterThan(need) && loaded.shorterThan(rn.Layouts.PlannedOffer(m).Limit)
+	rn.growRAMTier(m, loaded, need)
+	return loaded.outlived(need) || loaded.misplaced() || loaded.shorterThan(need) && loaded.shorterThan(rn.Layouts.PlannedOffer(m).Limit)
 }
 
 func (m *Model) shorterThan(need int) bool { return m.canGrow && m.Prompt.Context < need }
@@ -351,11 +360,18 @@ func (rn *Runner) preloading(why string) acquirer {
 func (rn *Runner) acquire(ctx context.Context, m models.Model, need int, take acquirer) (*engine.Lease, error) {
 	spec := GenerateSpec(m)
 	rn.reclaimGPU(m, spec)
-	if !rn.env.Config.Auto.Context || need <= 0 {
+	if need <= 0 {
 		return take(ctx, spec)
 	}
-	need = min(need, rn.Layouts.PlannedOffer(m).Limit)
-	defer rn.Layouts.demand(spec, need)()
+	asked := need
+	if loaded := rn.Serving(spec); loaded != nil && loaded.misplaced() { // as its review has planned
+		_, longest := loaded.placement.traffic.recent()
+		need = max(need, min(longest, loaded.Prompt.Context))
+	}
+	if rn.env.Config.Auto.Context {
+		need = min(need, rn.Layouts.PlannedOffer(m).Limit)
+		defer rn.Layouts.demand(spec, need)()
+	}
 	for { // an engine that is planned from here on covers need, or cannot grow
 		lease, err := take(ctx, spec)
 		if err != nil {
@@ -365,6 +381,7 @@ func (rn *Runner) acquire(ctx context.Context, m models.Model, need int, take ac
 		loaded.stretch.note(need)
 		why := loaded.reloadReason(need)
 		if why == "" {
+			rn.growRAMTier(m, loaded, asked)
 			return lease, nil
 		}
 		lease.Retire(why)
@@ -428,10 +445,10 @@ func (ls *Layouts) hostMemory() int64 {
 	return have
 }
 
-// cachedBytes is what the prefix cache holds in RAM.
+// cachedBytes is what the prefix cache holds in RAM, without what it gives back to a model.
 func (ls *Layouts) cachedBytes() int64 {
 	if ls.runner.cache == nil {
 		return 0
 	}
-	return ls.runner.cache.Store.Stats().RAM.Bytes
+	return min(ls.runner.cache.Store.Stats().RAM.Bytes, ls.env.Config.KVRAM)
 }

@@ -111,6 +111,10 @@ func (rn *Runner) load(ctx context.Context, spec engine.Spec) (*engine.Engine, e
 // automatic layout may fill a GPU whose driver needs more than estimated, so a failed load is
 // tried once more with a quarter of each GPU's free memory left unused.
 func (rn *Runner) openBackend(ctx context.Context, model models.Model, spec engine.Spec, m *Model) (engine.Backend, error) {
+	chosen, _ := rn.Drivers.EngineFor(model) // openLayout reports an unsupported model
+	chosen.MeasureGPUs(ctx)
+	rn.vacateTied(ctx, model, spec)
+	began := time.Now()
 	r, exceeded := layout.Growing(rn.Layouts.requestNow(model, spec))
 	planned, err := engine.PlanLayout(r)
 	automatic := r.Shape.Context == 0 || r.Shape.Sequences == 0
@@ -140,6 +144,9 @@ func (rn *Runner) openBackend(ctx context.Context, model models.Model, spec engi
 	if err != nil {
 		return nil, err
 	}
+	if !spec.Embeddings && m.layout.Memory == planned.Memory {
+		m.placement = newPlacement(r, planned, &rn.Layouts.plannedFile(model).traffic, time.Since(began))
+	}
 	m.sharesGPU = r.Minimal && besideOthers
 	m.canGrow = r.Shape.Context == 0 && backend.Info().Context >= max(m.layout.Shape.Context, r.Need)
 	if exceeded > 0 {
@@ -151,6 +158,7 @@ func (rn *Runner) openBackend(ctx context.Context, model models.Model, spec engi
 // openLayout opens a model's file with a layout, and records the outcome in m.
 func (rn *Runner) openLayout(ctx context.Context, model models.Model, spec engine.Spec, layout engine.Layout, m *Model) (engine.Backend, error) {
 	rn.Pool.Charge(spec, charged(layout, spec))
+	rn.resizeRAMTier()
 	o := withLayout(rn.Layouts.engineOptions(model, spec), layout)
 	rn.env.Events.Emit(event.ModelLoading{Model: spec.Name, MemoryBytes: layout.Memory.Total(), Layers: layout.Offload.Reason,
 		Context: o.Context, ContextLimit: max(o.Context, engine.ContextLimit(rn.Layouts.requestAlone(model, spec))), Slots: o.Sequences,
@@ -251,6 +259,7 @@ func (rn *Runner) engineHooks(model string, m *Model) engine.Hooks {
 		Finished: func(id string, r engine.Result, _ error) {
 			if !kvcache.Internal(id) && r.Generated > 0 {
 				rn.metrics.Served(model)
+				m.placement.record(r, time.Now())
 			}
 			m.stretch.note(ContextNeed(r.PromptTokens, 0, 0)) // its conversation may go on
 			rn.cache.RecordSequence(model, id, r)
@@ -298,6 +307,7 @@ func (rn *Runner) unloaded(spec engine.Spec, last engine.Stats, why string) {
 	delete(rn.mu.loaded, spec)
 	rn.mu.Unlock()
 	rn.Supervisor.forget(spec)
+	rn.resizeRAMTier()
 	rn.env.Events.Emit(event.ModelUnloaded{Model: spec.Name, Reason: why})
 	rn.reportChanged()
 }

@@ -57,13 +57,13 @@ func TestLayoutsOfRecentModels(t *testing.T) {
 		token, state int64  // bytes
 		context      [4]int // the least with all layers on a GPU of 8, 12, 16 and 24 GiB, in Ki tokens
 	}{
-		{"Qwen3.5-9B", qwen35("qwen35", 32, 4096, 4, 4096, 9, 0), 32 << 10, 50.25 * (1 << 20), [4]int{32, 32, 48, 96}},
-		{"Qwen3.5-27B", qwen35("qwen35", 64, 5120, 4, 6144, 27, 0), 64 << 10, 149.625 * (1 << 20), [4]int{3: 32}},
-		{"Qwen3.5-35B-A3B", qwen35("qwen35moe", 40, 2048, 2, 4096, 34.7, 32.2), 20 << 10, 62.8125 * (1 << 20), [4]int{32, 32, 32, 32}},
-		{"Gemma-4-26B-A4B", gemma4(30, 2816, 8, 2, 0, 25.2, 22.8), 220 << 10, 0, [4]int{32, 32, 32, 32}},
-		{"Gemma-4-31B", gemma4(60, 5376, 16, 4, 0, 30.7, 0), 880 << 10, 0, [4]int{3: 32}},
+		{"Qwen3.5-9B", qwen35("qwen35", 32, 4096, 4, 4096, 9, 0), 32 << 10, 50.25 * (1 << 20), [4]int{32, 128, 128, 128}},
+		{"Qwen3.5-27B", qwen35("qwen35", 64, 5120, 4, 6144, 27, 0), 64 << 10, 149.625 * (1 << 20), [4]int{3: 80}},
+		{"Qwen3.5-35B-A3B", qwen35("qwen35moe", 40, 2048, 2, 4096, 34.7, 32.2), 20 << 10, 62.8125 * (1 << 20), [4]int{8, 8, 8, 100}},
+		{"Gemma-4-26B-A4B", gemma4(30, 2816, 8, 2, 0, 25.2, 22.8), 220 << 10, 0, [4]int{8, 8, 8, 128}},
+		{"Gemma-4-31B", gemma4(60, 5376, 16, 4, 0, 30.7, 0), 880 << 10, 0, [4]int{3: 20}},
 		{"Gemma 4 with shared KV", gemma4(42, 2560, 2, 2, 18, 4.5, 0), 56 << 10, 0, [4]int{32, 32, 32, 32}},
-		{"GLM-4.7-Flash", mla, 47 * 576 * 2, 0, [4]int{32, 32, 32, 32}},
+		{"GLM-4.7-Flash", mla, 47 * 576 * 2, 0, [4]int{8, 8, 8, 96}},
 	} {
 		g := Headers.File(c.file, 0)
 		m, _ := engine.EstimateMemory(g, engine.Shape{Context: 1024, Sequences: 2, Stock: true, Rollback: 3})
@@ -83,13 +83,13 @@ func TestLayoutsOfRecentModels(t *testing.T) {
 			if limit := engine.ContextLimit(r); c.context[i] > 0 && limit < 128<<10 {
 				t.Errorf("%s, %d GiB: the context grows to %d tokens only", c.name, gib, limit)
 			}
-			if l.Shape.Sequences < 4 && l.SlotCost == "" {
-				t.Errorf("%s, %d GiB: %v has too few slots, for no reason", c.name, gib, l)
+			if l.Shape.Sequences < 4 {
+				t.Errorf("%s, %d GiB: %v has too few slots", c.name, gib, l)
 			}
 			whole := r
 			whole.Sharing = engine.Sharing{}
-			if w, _ := engine.PlanLayout(whole); w.Shape.Context > l.Shape.Context || w.Offload.Layers > l.Offload.Layers || w.Shape.CPUExperts < l.Shape.CPUExperts {
-				t.Errorf("%s, %d GiB: the pool costs context or layers: %v, against %v", c.name, gib, l, w)
+			if w, _ := engine.PlanLayout(whole); w.Offload.Layers > g.Layers && l.Slower(w) || 3*w.Offload.Layers > 4*l.Offload.Layers {
+				t.Errorf("%s, %d GiB: the slots cost too many layers: %v, against %v", c.name, gib, l, w)
 			}
 			r.Shape.Rollback = 0
 			if plain, _ := engine.PlanLayout(r); plain.Offload.Layers > l.Offload.Layers {

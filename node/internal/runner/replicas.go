@@ -24,7 +24,7 @@ type replicas struct {
 	tasks sync.WaitGroup
 
 	mu      sync.Mutex
-	running []*Model // only Engine, layout and slots are set
+	running []*Model // only Engine, layout, placement, retire and slots are set
 }
 
 // withReplicas ties the replicas of each engine to its lifetime in the pool.
@@ -113,7 +113,7 @@ func (rn *Runner) addReplica(ctx context.Context, spec engine.Spec, first *Model
 		retire()
 		return false, nil
 	}
-	m := &Model{layout: layout}
+	m := &Model{layout: layout, placement: first.placement, retire: retire}
 	backend, err := rn.openReplica(life, model, spec, first.Engine.Info(), m)
 	if err != nil {
 		if life.Err() != nil {
@@ -123,7 +123,7 @@ func (rn *Runner) addReplica(ctx context.Context, spec engine.Spec, first *Model
 		release()
 		return false, err
 	}
-	replica := first.Engine.AddReplica(m.Engine)
+	replica := first.Engine.AddUnequalReplica(m.Engine, timeFactor(layout, first.layout))
 	if b, ok := backend.(engine.Supervised); ok {
 		b.OnCrash(func(cause *engine.CrashError) {
 			replica.Detach()

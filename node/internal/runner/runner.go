@@ -43,6 +43,7 @@ type Runner struct {
 	fetchHeader   HeaderFetcher
 	draftName     atomic.Pointer[string] // of --draft-model; nil: none
 
+	ramTier        ramTier
 	expectedSplits sync.Map // keys: the engine.Specs that the pool admits without memory
 
 	mu struct {
@@ -116,6 +117,8 @@ type Model struct {
 	warnings  []Warning
 	replicas  replicas
 	stretch   stretch
+	retire    func()     // unloads a replica
+	placement *placement // nil unless there is a choice of GPUs; shared with the replicas
 
 	speculation Speculation
 }

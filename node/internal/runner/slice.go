@@ -34,6 +34,9 @@ func (ls *Layouts) PlanStage(name string, whole models.Model, m *slice.Model, st
 		return engine.LoadOptions{}, engine.Memory{}, err
 	}
 	e, err := ls.runner.Drivers.EngineFor(whole)
+	if err == nil {
+		err = ls.checkTie(whole)
+	}
 	if err != nil {
 		return engine.LoadOptions{}, engine.Memory{}, err
 	}
@@ -46,9 +49,14 @@ func (ls *Layouts) PlanStage(name string, whole models.Model, m *slice.Model, st
 	r := engine.LayoutRequest{Model: name, Geometry: Headers.Stage(m, stage.From, stage.To), Devices: e.Devices(), AllGPUs: splitsMatrices(o),
 		Host: max(0, ls.hostMemory()-ls.cachedBytes()), Limit: ls.env.Config.MemoryLimit,
 		Shape: engine.Shape{Context: want.Context, Sequences: want.Slots, MicroBatch: o.MicroBatch, KVType: want.KVType, GPULayers: o.GPULayers, Block: o.Block, Stock: e.Stock(), Rollback: Rollback(ls.env.Config)}}
+	r.GPUs = ls.env.Config.GPUsOf(whole.Name)
+	r.FewestGPUs = o.SplitMode == "layer"
+	r.NoOverlap = o.Stage.Rank
 	o.MTP = stage.MTP
 	r.Shape.MTP = e.Stock() && r.Shape.Rollback > 0 && r.Geometry.MTP != (layout.MTPGeometry{})
 	if stage.Path != "" {
+		ls.runner.resizeRAMTier()
+		e.MeasureGPUs(ls.env.Stopping)
 		r.Devices = e.Driver.Devices()
 	}
 	l, err := engine.FixedLayout(r)

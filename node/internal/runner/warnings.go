@@ -118,9 +118,9 @@ func LayoutWarnings(model string, l engine.Layout) []Warning {
 
 // ModelWarnings are the warnings of all loaded models.
 func (rn *Runner) ModelWarnings() []Warning {
+	all := rn.tieWarnings()
 	rn.mu.Lock()
 	defer rn.mu.Unlock()
-	var all []Warning
 	for _, m := range rn.mu.loaded {
 		all = append(all, m.warnings...)
 	}
