@@ -84,7 +84,7 @@ describe('API keys', { skip: binary ? false : 'needs NODE_BINARY' }, () => {
     assert.deepEqual(await pages(), ['Chat', 'Cluster', 'Connect']);
     await page.getByText(`Bearer ${client}`).first().waitFor();
     await page.getByRole('link', { name: 'Cluster', exact: true }).click();
-    await page.getByText('tandem keys create browser:admin').waitFor();
+    await page.getByText('tandem keys create browser:infer+admin').waitFor();
     await page.getByRole('link', { name: 'Chat', exact: true }).click();
     await page.locator('.model-select select').waitFor();
     assert.equal(await page.getByRole('link', { name: 'Add a machine' }).count(), 0);

@@ -93,7 +93,7 @@ function Closed({ page }: { page: PageRoute }) {
       <p>This page needs a key with the scope {page.scope}.</p>
       {page.scope === 'admin' && (
         <p>
-          The key that tandem prints at its start is for apps, and only uses models. If these machines are yours, run <code>tandem keys create browser:admin</code> on one of them, and enter the key that it prints.
+          The key that tandem prints at its start is for apps, and only uses models. If these machines are yours, run <code>tandem keys create browser:infer+admin</code> on one of them, and enter the key that it prints.
         </p>
       )}
       <p>
