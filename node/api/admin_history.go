@@ -35,6 +35,6 @@ func (s *Server) adminRequestLog(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	armWrite(w, s.cfg.WriteTimeout)
-	w.Header().Set("Content-Type", "application/x-ndjson")
+	w.Header().Set("Content-Type", ndjson)
 	_, _ = w.Write(lines) // the client has left
 }

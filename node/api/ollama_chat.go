@@ -9,7 +9,7 @@ import (
 // ollamaChat is POST /api/chat.
 var ollamaChat = dialect{
 	endpoint: "ollama_chat", idPrefix: "chat-", decode: decodeOllamaChat, refuse: refuseOllama,
-	media: "application/x-ndjson", stream: newOllamaChatStream, whole: wholeOllamaChat,
+	media: ndjson, stream: newOllamaChatStream, whole: wholeOllamaChat,
 }
 
 func decodeOllamaChat(body []byte) (*call, error) {

@@ -90,7 +90,7 @@ func (s *Server) withProgress(w http.ResponseWriter, r *http.Request, streamed b
 			return
 		}
 		if out == nil {
-			out = newStream(w, "application/x-ndjson", s.cfg.WriteTimeout, 0, cancel)
+			out = newStream(w, ndjson, s.cfg.WriteTimeout, 0, cancel)
 		}
 		line, _ := marshal(v) // strings and numbers only
 		_ = out.append(func(b []byte) []byte { return append(b, line...) })

@@ -7,7 +7,7 @@ import (
 // ollamaGenerate is POST /api/generate.
 var ollamaGenerate = dialect{
 	endpoint: "ollama_generate", idPrefix: "gen-", decode: decodeOllamaGenerate, refuse: refuseOllama,
-	media: "application/x-ndjson", stream: newOllamaGenerateStream, whole: wholeOllamaGenerate,
+	media: ndjson, stream: newOllamaGenerateStream, whole: wholeOllamaGenerate,
 }
 
 func decodeOllamaGenerate(body []byte) (*call, error) {

@@ -1,15 +1,19 @@
 package api
 
 import (
+	"bytes"
 	"net/http"
 	"sync"
 	"time"
 )
 
+// ndjson is the media type of Ollama's streams.
+const ndjson = "application/x-ndjson"
+
 // stream is the open body of a response. Producers append whole events; one
 // goroutine writes and flushes whatever has gathered since its last write, so a
 // client that keeps up gets each event at once, and one that lags gets several in
-// one system call. While nothing is appended it writes keep-alive comments, or
+// one system call, except in ndjson. While nothing is appended it writes keep-alive comments, or
 // the events that setIdle gives it.
 //
 // Memory: at most maxPending and one event wait. Then append blocks, and after the
@@ -19,6 +23,7 @@ type stream struct {
 	rc       *http.ResponseController
 	timeout  time.Duration
 	interval time.Duration // of keep-alive comments or events; 0: the format has none
+	byLine   bool          // each line is an HTTP chunk: some of Ollama's clients parse a chunk as one object
 	lost     func(error)   // the client is gone
 
 	mu struct {
@@ -35,7 +40,7 @@ type stream struct {
 
 // newStream sends the head of the answer and starts the writer. close must follow.
 func newStream(w http.ResponseWriter, media string, timeout, interval time.Duration, lost func(error)) *stream {
-	s := &stream{w: w, rc: http.NewResponseController(w), timeout: timeout, interval: interval, lost: lost,
+	s := &stream{w: w, rc: http.NewResponseController(w), timeout: timeout, interval: interval, byLine: media == ndjson, lost: lost,
 		wake: make(chan struct{}, 1), room: make(chan struct{}, 1), done: make(chan struct{})}
 	s.mu.idle = func(b []byte) []byte { return append(b, keepAliveComment...) }
 	h := w.Header()
@@ -159,11 +164,7 @@ func recycle(b []byte) []byte {
 // write sends p and says whether the client still takes it.
 func (s *stream) write(p []byte) bool {
 	_ = s.rc.SetWriteDeadline(time.Now().Add(s.timeout))
-	_, err := s.w.Write(p)
-	if err == nil {
-		err = s.rc.Flush()
-	}
-	if err == nil {
+	if s.writeChunks(p) == nil {
 		return true
 	}
 	s.mu.Lock()
@@ -172,4 +173,23 @@ func (s *stream) write(p []byte) bool {
 	signal(s.room)
 	s.lost(errStalled)
 	return false
+}
+
+func (s *stream) writeChunks(p []byte) error {
+	if !s.byLine {
+		return s.writeChunk(p)
+	}
+	for line := range bytes.Lines(p) {
+		if err := s.writeChunk(line); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *stream) writeChunk(p []byte) error {
+	if _, err := s.w.Write(p); err != nil {
+		return err
+	}
+	return s.rc.Flush()
 }
