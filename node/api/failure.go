@@ -73,18 +73,21 @@ type ollamaError struct {
 	Error string `json:"error"`
 }
 
-func shapeOpenAI(e *Error) openAIError {
-	optional := func(s string) *string {
-		if s == "" {
-			return nil
-		}
-		return &s
+// orNull encodes the zero value as null.
+func orNull[T comparable](v T) *T {
+	var zero T
+	if v == zero {
+		return nil
 	}
+	return &v
+}
+
+func shapeOpenAI(e *Error) openAIError {
 	kind := e.Type
 	if kind == "" {
 		kind = "server_error"
 	}
-	return openAIError{openAIErrorFields{Message: e.Message, Type: kind, Param: optional(e.Param), Code: optional(e.Code)}}
+	return openAIError{openAIErrorFields{Message: e.Message, Type: kind, Param: orNull(e.Param), Code: orNull(e.Code)}}
 }
 
 // refusal writes an error as a whole answer.

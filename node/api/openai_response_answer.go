@@ -37,6 +37,14 @@ type response struct {
 	Usage        *responseUsage      `json:"usage"`
 	User         *string             `json:"user"`
 	Metadata     json.RawMessage     `json:"metadata"`
+
+	PresencePenalty  float64 `json:"presence_penalty"`
+	FrequencyPenalty float64 `json:"frequency_penalty"`
+	TopLogprobs      int     `json:"top_logprobs"`
+	MaxToolCalls     *int    `json:"max_tool_calls"` // nil: it limits built-in tools, and there are none
+	ServiceTier      string  `json:"service_tier"`
+	SafetyID         *string `json:"safety_identifier"`
+	CacheKey         *string `json:"prompt_cache_key"`
 }
 
 type responseError struct {
@@ -138,17 +146,22 @@ func newResponse(c *call, a Accepted) *response {
 		return raw
 	}
 	e := c.responses
-	r := &response{ID: c.ID, Object: "response", CreatedAt: created(a), Status: "in_progress", Instructions: or(e.instructions, "null"), Model: a.Model,
-		Output: []responseItem{}, Parallel: c.ParallelToolCalls, Reasoning: or(e.reasoning, `{"effort":null,"summary":null}`), Temperature: c.Sampling.Temperature,
-		Text: or(e.text, `{"format":{"type":"text"}}`), ToolChoice: or(e.toolChoice, `"auto"`), Tools: or(e.tools, "[]"), TopP: c.Sampling.TopP,
-		Truncation: e.truncation, Metadata: or(e.metadata, "{}")}
-	if c.MaxTokens > 0 {
-		r.MaxOutput = &c.MaxTokens
-	}
-	if e.user != "" {
-		r.User = &e.user
-	}
+	r := &response{ID: c.ID, Object: "response", CreatedAt: created(a), Status: "in_progress", Instructions: or(e.instructions, "null"),
+		Output: []responseItem{}, Parallel: c.ParallelToolCalls, Reasoning: echoReasoning(e.reasoning), Text: echoText(e.text),
+		ToolChoice: or(e.toolChoice, `"auto"`), Tools: echoTools(e.tools), Truncation: e.truncation, Metadata: or(e.metadata, "{}"),
+		TopLogprobs: max(c.Sampling.TopLogprobs, 0), ServiceTier: "default", User: orNull(e.user), SafetyID: orNull(e.safetyID), CacheKey: orNull(e.cacheKey)}
+	r.setModel(c, a)
 	return r
+}
+
+// setModel sets the members that depend on the model and its defaults.
+func (r *response) setModel(c *call, a Accepted) {
+	r.Model = a.Model
+	r.MaxOutput = orNull(c.MaxTokens)
+	r.Temperature = c.Sampling.Temperature
+	r.TopP = c.Sampling.TopP
+	r.PresencePenalty = c.Sampling.PresencePenalty
+	r.FrequencyPenalty = c.Sampling.FrequencyPenalty
 }
 
 // end completes an answer.
@@ -229,7 +242,7 @@ func (s *responsesStream) event(b []byte, kind string, e responseEvent) []byte {
 	return event(b, kind, e)
 }
 
-func (s *responsesStream) accept(a Accepted) { s.response.Model = a.Model }
+func (s *responsesStream) accept(a Accepted) { s.response.setModel(s.call, a) }
 
 func (s *responsesStream) start(b []byte) []byte {
 	b = s.event(b, "response.created", responseEvent{Response: s.response})

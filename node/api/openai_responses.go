@@ -21,11 +21,10 @@ var openAIResponses = dialect{
 // responsePrefix begins the ids of answers.
 const responsePrefix = "resp_"
 
-// responseEcho are the fields of a request that its answer repeats, as they came; nil:
-// they were left out.
+// responseEcho are the fields of a request that its answer repeats; nil: they were left out.
 type responseEcho struct {
 	instructions, tools, toolChoice, text, reasoning, metadata json.RawMessage
-	user, truncation                                           string
+	user, truncation, safetyID, cacheKey                       string
 
 	called map[string]responseTool // by the names that the model knows
 	search *chat.Tool              // the tool search that the client runs, if it declares one
@@ -47,12 +46,12 @@ func decodeResponses(body []byte) (*call, error) {
 	o.integer("max_output_tokens", &c.MaxTokens, 1, MaxTokens)
 	o.number("temperature", &c.Sampling.Temperature, temperatures)
 	o.probabilityMass("top_p", &c.Sampling.TopP)
+	o.tolerate("presence_penalty", func() { o.number("presence_penalty", &c.Sampling.PresencePenalty, penalties) })
+	o.tolerate("frequency_penalty", func() { o.number("frequency_penalty", &c.Sampling.FrequencyPenalty, penalties) })
 	o.responseLogprobs(c)
 	o.text("user", &c.responses.user, MaxIdentifier)
-	var ignored string
-	for _, name := range []string{"safety_identifier", "prompt_cache_key"} {
-		o.text(name, &ignored, MaxIdentifier)
-	}
+	o.text("safety_identifier", &c.responses.safetyID, MaxIdentifier)
+	o.text("prompt_cache_key", &c.responses.cacheKey, MaxIdentifier)
 	o.ignored("store", notStored, "false")
 	o.unsupported("background", "responses are not stored, so none can be fetched later", "false")
 	o.ignored("max_tool_calls", "there are no built-in tools")
