@@ -57,6 +57,7 @@ func (n *Node) generate(ctx context.Context, r *api.Request, out api.Sink) (api.
 	if err != nil {
 		return api.Result{}, rpc.Refusal(r.Model, err)
 	}
+	acquired := time.Since(start)
 	use.KeepAlive = r.KeepAlive
 	defer func() { use.Release(r.KeepAlive) }()
 	r = n.dates.Stamp(r, start)
@@ -74,7 +75,7 @@ func (n *Node) generate(ctx context.Context, r *api.Request, out api.Sink) (api.
 	group, ctx := dispatch.NewChoiceGroup(ctx, out, len(plan.Prompts)*r.N)
 	defer group.Stop()
 	place, err := n.dispatcher.Dispatch(ctx, use, r, plan, group)
-	result := api.Result{Load: use.LoadTime() + place.LoadTime}
+	result := api.Result{Load: use.LoadTime() + place.LoadTime, Acquire: acquired}
 	if err != nil {
 		return result, n.fleet.ExplainContext(model, (*reports.ModelLoad).MaxContext, rpc.Refusal(r.Model, err))
 	}

@@ -45,7 +45,6 @@ func TestChatRefuses(t *testing.T) {
 		"an array":          {`[]`, "", "must be a JSON object"},
 		"trailing":          {chatBody("") + "x", "", "more after"},
 		"field twice":       {chatBody(`"n":1,"n":2`), "n", "twice"},
-		"empty model":       {`{"model":"","messages":[` + hello + `]}`, "model", "required"},
 		"model is a number": {`{"model":7,"messages":[` + hello + `]}`, "model", "a string"},
 		"path as a model":   {`{"model":"../../x/y","messages":[` + hello + `]}`, "model", "not a valid model name"},
 

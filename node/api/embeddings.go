@@ -49,6 +49,9 @@ func decodeEmbeddings(body []byte) (*embedding, error) {
 func (o *object) embeddings() (*embedding, error) {
 	e := &embedding{}
 	e.Model = o.optionalModel()
+	if !o.lenient && string(o.take("model")) == `""` { // an indexer without its setting would store a chat model's vectors
+		o.bad("model", "is empty, but a name is required; leave the field out for the default model")
+	}
 	field := "input"
 	if o.take(field) == nil && o.take("content") != nil {
 		field = "content" // llama-server's name

@@ -2,6 +2,7 @@ package api
 
 import (
 	"math"
+	"time"
 
 	"tandem/node/api/internal/rawjson"
 )
@@ -119,9 +120,20 @@ func (o *object) llamaSampling(c *call) {
 	o.unsupported("post_sampling_probs", "only probabilities before sampling are reported", "false")
 }
 
+// lineLimits reads the fields with which editors keep a suggestion short. Negative values mean none.
+func (o *object) lineLimits(c *call) {
+	read := func(name string) (n int) {
+		o.tolerate(name, func() { o.integer(name, &n, math.MinInt32, math.MaxInt32) })
+		return max(n, 0)
+	}
+	c.MinIndent = read("n_indent")
+	c.DecodeTime = time.Duration(read("t_max_predict_ms")) * time.Millisecond
+}
+
 // llamaHints accepts llama-server's tuning fields, which its clients also send to the OpenAI
 // routes.
 func (o *object) llamaHints(c *call) {
+	o.lineLimits(c)
 	if raw := o.take("return_progress"); raw != nil {
 		c.progress = !isOneOf(raw, []string{"0", "-1", "false"})
 	}
@@ -132,7 +144,7 @@ func (o *object) llamaHints(c *call) {
 	for _, name := range []string{"dry_multiplier", "xtc_probability", "dynatemp_range", "top_n_sigma"} {
 		o.ignored(name, "no such sampler, so the output differs from llama-server's", "0", "-1", "false")
 	}
-	for _, name := range []string{"min_keep", "n_indent", "t_max_prompt_ms", "t_max_predict_ms", "n_keep", "n_discard", "timings_per_token"} {
+	for _, name := range []string{"min_keep", "t_max_prompt_ms", "n_keep", "n_discard", "timings_per_token"} {
 		o.ignored(name, notImplemented, "0", "-1", "false")
 	}
 	// These only tune samplers that the fields above turn on.

@@ -29,7 +29,7 @@ func llamaResult(c *call, a Accepted, choices []choice, index int, res Result) m
 	}
 	prompt := choices[index-index%c.N].finish.Usage // counted with the first choice of a prompt
 	predicted, stopType := out.finish.Usage.CompletionTokens, llamaStopType(out.finish)
-	contextFull := stopType == "limit" && predicted != c.MaxTokens && !c.llama.prefillOnly
+	contextFull := stopType == "limit" && predicted != c.MaxTokens && !c.llama.prefillOnly && !out.finish.LineLimit
 	timings := map[string]any{"cache_n": prompt.CachedTokens}
 	addTimings(timings, "prompt", prompt.PromptTokens-prompt.CachedTokens, res.Prefill)
 	addTimings(timings, "predicted", predicted, res.Decode)

@@ -67,7 +67,11 @@ func TestModelRoutesTakeNamesOnly(t *testing.T) {
 			{"POST", "/api/create", `{"model":"` + name + `","from":"m"}`},
 			{"POST", "/api/create", `{"model":"x","from":"` + name + `","files":{}}`},
 		} {
-			if r := n.do(ask[0], ask[1], ask[2]); r.status != 400 {
+			want := 400
+			if name == "" && ask[1] == "/v1/chat/completions" { // the default model
+				want = 200
+			}
+			if r := n.do(ask[0], ask[1], ask[2]); r.status != want {
 				t.Errorf("%s %s with %q: %d", ask[0], ask[1], clip.Text(name, 20), r.status)
 			}
 		}
@@ -184,7 +188,7 @@ func TestTokenizeRoutes(t *testing.T) {
 		`{"model":"m","prompt":"a b"}`:                           `{"count":3,"tokens":[1,7,7]}`,
 		`{"model":"m","content":"a","with_pieces":true}`:         `{"count":1,"tokens":[{"id":7,"piece":"a"}]}`,
 		`{"content":"a"}`:                                        `{"count":1,"tokens":[7]}`,
-		`{"model":"","content":"a"}`:                             "is required",
+		`{"model":"","content":"a"}`:                             `{"count":1,"tokens":[7]}`,
 		`{"content":"a","prompt":"b"}`:                           "content",
 	} {
 		if r := n.post("/tokenize", body); !strings.Contains(r.body, want) {

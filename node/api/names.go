@@ -26,9 +26,6 @@ func (o *object) optionalModel() string {
 	if raw != nil && string(raw) != `""` {
 		return o.model("model")
 	}
-	if raw != nil && !o.lenient {
-		o.bad("model", "is empty, but a name is required; leave the field out for the default model")
-	}
 	return ""
 }
 

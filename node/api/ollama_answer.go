@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"encoding/json"
 	"slices"
 	"strings"
@@ -63,7 +64,7 @@ func ollamaCalls(calls []ToolCallDelta) []ollamaToolCall {
 }
 
 func costsOf(res Result) *ollamaCosts {
-	return &ollamaCosts{Total: res.Total, Load: res.Load, PromptCount: res.PromptTokens, Prompt: res.Prefill,
+	return &ollamaCosts{Total: res.Total, Load: cmp.Or(res.Load, res.Acquire), PromptCount: res.PromptTokens, Prompt: res.Prefill,
 		CachedCount: res.CachedTokens, Count: res.CompletionTokens, Eval: res.Decode}
 }
 

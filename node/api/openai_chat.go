@@ -97,6 +97,9 @@ func (o *object) openAICommon(c *call) {
 // local servers send, asks for as many as fit.
 func (o *object) maxTokens(c *call, names ...string) {
 	o.tokenCount("n_predict", &c.MaxTokens, 0) // llama-server's name
+	if raw := o.take("n_predict"); raw != nil && isOneOf(raw, []string{"0"}) {
+		c.MaxTokens = 1 // the client wants only the prefill, which yields one token
+	}
 	set := ""
 	for _, name := range append([]string{"max_tokens"}, names...) {
 		var n int

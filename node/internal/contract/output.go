@@ -60,6 +60,8 @@ type Finish struct {
 	Reason string // stop, length, tool_calls
 	Stop   string // the client's stop string at which it ended; "": at none
 	Usage  Usage
+
+	LineLimit bool `json:",omitempty"` // the reason is length because of Request.MinIndent or DecodeTime
 }
 
 // Result is what a request cost so far, also beside an error; sums over its
@@ -71,6 +73,9 @@ type Result struct {
 	Prefill time.Duration
 	Decode  time.Duration
 	Total   time.Duration
+
+	// Acquire is the time until the request had its model, also a resident one.
+	Acquire time.Duration `json:"-"`
 
 	// DraftTokens were verified by speculative decoding, and AcceptedTokens of them became output.
 	DraftTokens, AcceptedTokens int

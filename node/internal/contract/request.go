@@ -50,6 +50,10 @@ type Request struct {
 	Sampling  Sampling
 	Format    Format
 
+	// Line limits, as llama-server's n_indent and t_max_predict_ms; 0: none.
+	MinIndent  int           `json:",omitempty"` // the text ends at a new line with fewer leading spaces and tabs
+	DecodeTime time.Duration `json:",omitempty"` // so long after its first token, the text ends with the current line
+
 	KeepAlive *time.Duration // nil: the node's default; negative: for ever; 0: unload afterwards
 	Truncate  bool           // cut a prompt that does not fit, with a warning, instead of refusing it
 	LoadOnly  bool           // Ollama: load (or, with KeepAlive 0, unload) and return

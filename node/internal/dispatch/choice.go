@@ -102,6 +102,9 @@ func (c *choiceRun) run(ctx context.Context, out contract.Sink) error {
 		text, stopped := c.text.Push(piece)
 		if stopped {
 			c.stop()
+			if c.text.Limited {
+				return c.finish(out, string(engine.FinishLength), text)
+			}
 			return c.finish(out, string(engine.FinishStop), text)
 		}
 		if err := c.emit(out, text); err != nil {
@@ -170,7 +173,7 @@ func (c *choiceRun) finish(out contract.Sink, reason, rest string) error {
 		}
 		c.reason = c.parser.FinishReason(reason)
 	}
-	return out.Finish(c.index, contract.Finish{Reason: c.reason, Stop: c.stoppedAt(), Usage: c.usage()})
+	return out.Finish(c.index, contract.Finish{Reason: c.reason, Stop: c.stoppedAt(), Usage: c.usage(), LineLimit: c.text.Limited})
 }
 
 // stoppedAt is the client's stop string at which the text ended; "": at none.

@@ -199,7 +199,7 @@ func (dp *Dispatcher) admit(ctx context.Context, place *Placement, u *Handle, r 
 		if err != nil {
 			return err
 		}
-		c := &choiceRun{index: i*r.N + k, first: k == 0, answer: answer, stops: clientStops, text: prompt.NewTextAssembler(append(slices.Clone(r.Stop), stops...)),
+		c := &choiceRun{index: i*r.N + k, first: k == 0, answer: answer, stops: clientStops, text: prompt.NewTextAssembler(append(slices.Clone(r.Stop), stops...)).WithLineLimits(r),
 			logprobs: p.Sampling.TopLogprobs >= 0, returnTokens: r.ReturnTokens}
 		if r.Messages != nil {
 			c.markers = u.Prompt.Format.Markers

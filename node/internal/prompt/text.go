@@ -18,6 +18,8 @@ type TextAssembler struct {
 	stops   [][]byte
 	held    []byte
 	done    bool
+	lines   lineLimits
+	Limited bool   // a line limit was reached
 	Stopped string // the stop string that was reached
 }
 
@@ -31,19 +33,30 @@ func NewTextAssembler(stops []string) *TextAssembler {
 	return a
 }
 
+// WithLineLimits makes a also end the text at the line limits of a request, and returns it.
+func (a *TextAssembler) WithLineLimits(r *contract.Request) *TextAssembler {
+	a.lines = lineLimits{minIndent: r.MinIndent, decodeTime: r.DecodeTime}
+	return a
+}
+
 // Push adds the bytes of one token and returns the text that is now certain.
-// stopped tells that a stop string was reached; the text ends before it and
+// stopped tells that a stop string or a line limit was reached; the text ends before it and
 // further pushes return nothing.
 func (a *TextAssembler) Push(piece []byte) (text string, stopped bool) {
 	if a.done {
 		return "", true
 	}
+	piece, limited := a.lines.cut(piece)
 	a.held = append(a.held, piece...)
 	if at, stop := a.firstStop(); at >= 0 {
 		a.done, a.Stopped = true, string(stop)
 		text = contract.ValidText(a.held[:at])
 		a.held = nil
 		return text, true
+	}
+	if limited {
+		a.Limited = true
+		return a.Flush(), true
 	}
 	keep := max(a.stopPrefix(), incompleteTail(a.held))
 	text = contract.ValidText(a.held[:len(a.held)-keep])

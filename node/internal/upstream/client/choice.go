@@ -15,7 +15,7 @@ import (
 // callsMax bounds the tool calls of one choice.
 const callsMax = 1024
 
-// errStopped ends a stream at a stop string. The server is not given the strings: most do not
+// errStopped ends a stream at a stop string or a line limit. The server is not given the strings: most do not
 // tell which one they met, and Ollama would forget those of its model.
 var errStopped = errors.New("a stop string was reached")
 
@@ -35,7 +35,7 @@ type choice struct {
 }
 
 func newChoice(g *generation, index int) *choice {
-	return &choice{generation: g, index: index, start: time.Now(), text: prompt.NewTextAssembler(g.Stop)}
+	return &choice{generation: g, index: index, start: time.Now(), text: prompt.NewTextAssembler(g.Stop).WithLineLimits(&g.Request)}
 }
 
 func (c *choice) add(p *piece) error {
@@ -156,8 +156,8 @@ func (c *choice) malformedCall() error {
 
 // finish sends what was held back, the reason and the usage.
 func (c *choice) finish(ctx context.Context) error {
-	f := contract.Finish{Reason: "stop", Stop: c.text.Stopped}
-	if c.last.finish == "length" && f.Stop == "" {
+	f := contract.Finish{Reason: "stop", Stop: c.text.Stopped, LineLimit: c.text.Limited}
+	if f.LineLimit || c.last.finish == "length" && f.Stop == "" {
 		f.Reason = "length"
 	}
 	err := c.flush(f.Reason == "length" || f.Stop != "")
@@ -170,7 +170,7 @@ func (c *choice) finish(ctx context.Context) error {
 	if c.last.decode == 0 && c.pieces > 0 {
 		c.last.decode = time.Since(c.first)
 	}
-	if f.Stop != "" && c.last.usage.PromptTokens == 0 && err == nil { // it would have come at the end
+	if (f.Stop != "" || f.LineLimit) && c.last.usage.PromptTokens == 0 && err == nil { // it would have come at the end
 		c.last.usage.PromptTokens, _ = c.count(ctx, c.index) // the response is complete without it
 	}
 	if f.Usage = c.account(); err != nil {
