@@ -31,7 +31,7 @@ var mayImport = map[string][]string{
 	"tandem/node/internal/loadopts":        {"tandem/kvstore/block", "tandem/node/engine"},
 	"tandem/node/internal/layout":          {},
 	"tandem/node/internal/stageplan":       uses("layout", "cluster/member node/models/gguf node/models/slice scheduler"),
-	"tandem/node/engine":                   {parts + "layout", "tandem/kvstore/block", "tandem/node/engine/draft"},
+	"tandem/node/engine":                   {parts + "layout", "tandem/internal/vector", "tandem/kvstore/block", "tandem/node/engine/draft"},
 	"tandem/node/engine/llama":             {parts + "loadopts", "tandem/kvstore/block", "tandem/node/engine", "tandem/node/engine/internal/compute", "tandem/node/engine/internal/kernels", "tandem/node/engine/internal/loading", "tandem/node/engine/internal/sampling", "tandem/node/engine/internal/vocab", "tandem/node/engine/llama/gbnf", "tandem/node/engine/stageio", "tandem/node/models/gguf", "tandem/node/models/slice"},
 	"tandem/node/engine/llama/gbnf":        {"tandem/node/internal/gbnfparse"},
 	"tandem/node/engine/modeltest":         {},
@@ -87,6 +87,7 @@ var mayImport = map[string][]string{
 	"tandem/internal/sockets":              {},
 	"tandem/internal/sockets/memnet":       {},
 	"tandem/internal/storedir":             {},
+	"tandem/internal/vector":               {},
 	"tandem/internal/units":                {},
 	"tandem/internal/linkmodel":            {},
 	"tandem/perhost":                       {},
@@ -153,7 +154,7 @@ var mayImport = map[string][]string{
 	parts + "pipeline/stage": uses("kvcache mesh pipeline/group pipeline/wire proc rpc", "cluster/member node/engine scheduler xfer"),
 	parts + "pipeline/wire":  uses("", "cluster/member node/engine node/models/gguf scheduler xfer"),
 	parts + "planner":        uses("catalog contract event fleet jobs kvcache library mesh pipeline proc reports rpc runner selfbench telemetry usage", "cluster/member cluster/quorum node/engine node/models scheduler"),
-	parts + "dispatch":       uses("catalog contract event fleet kvcache kvtransfer library mesh proc prompt reports rpc runner", "cluster/member internal/routing node/chat node/engine node/media node/models scheduler xfer"),
+	parts + "dispatch":       uses("catalog contract event fleet kvcache kvtransfer library mesh proc prompt reports rpc runner", "cluster/member internal/routing internal/vector node/chat node/engine node/media node/models scheduler xfer"),
 	parts + "sleep":          uses("catalog fleet hostpower kvcache library mesh pipeline planner proc reports rpc runner usage", "cluster/member kvstore/block kvstore/prefix node/engine node/models scheduler xfer"),
 	parts + "admin":          uses("catalog config contract datadir event fleet kvadmin kvcache kvtransfer library mesh planner proc rpc runner secrets selfbench upstream", "cluster/member cluster/quorum kvstore node/api node/calc node/engine node/models node/models/builtin node/models/gguf xfer"),
 	parts + "upgrade":        uses("contract fleet layout mesh proc rpc runner", "cluster/member node/engine node/engine/install node/models xfer"),
@@ -162,7 +163,7 @@ var mayImport = map[string][]string{
 
 	parts + "library/alias":   uses("catalog contract fleet mesh proc rpc", "cluster/quorum scheduler"),
 	parts + "upstream":        uses("catalog config contract event fleet library mesh proc reports rpc upstream/client", "cluster/member internal/routing kvstore/block node/api node/chat node/models scheduler xfer"),
-	parts + "upstream/client": uses("contract prompt", "node/chat"),
+	parts + "upstream/client": uses("contract prompt", "internal/vector node/chat"),
 }
 
 const parts = "tandem/node/internal/"

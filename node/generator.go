@@ -41,7 +41,7 @@ func (n *Node) Detokenize(ctx context.Context, model string, tokens []int32) (st
 	return n.dispatcher.Tokenizer.Detokenize(ctx, model, tokens)
 }
 
-// Embed computes one vector of unit length per input, on this node if it has the
+// Embed computes one vector per input, on this node if it has the
 // model, else on one that has it.
 func (n *Node) Embed(ctx context.Context, r *api.EmbedRequest) (api.EmbedResult, error) {
 	if route := n.upstreams.Route(ctx, r.Model); route != nil {

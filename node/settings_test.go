@@ -51,6 +51,9 @@ var scenarios = []scenario{
 		{byFlag("speculate", "off"), "fewer steps than tokens", "true", "false"},
 		{byFlag("queue", "1"), "statuses", "200,200,200", "200,200,429"},
 	}},
+	{"embeddings", embeddingScaleScenario, []effect{
+		{byFlag("embedding-scale", "unit"), "normalized", "false", "true"},
+	}},
 	{"next turn", nextTurnScenario, []effect{
 		{byFlag("background-prefill", "off"), "history was prefilled", "true", "false"},
 	}},

@@ -84,6 +84,9 @@ func New(cfg Config) (*Node, error) {
 func (n *Node) openParts() (err error) {
 	env := n.env
 	datadir.Protect(env.Config.DataDir, env.Log)
+	if err := datadir.NoteFirstStart(env.Config.DataDir); err != nil {
+		return err
+	}
 	usage.SetAsideCounts(env.Config.DataDir, env.Log)
 	if err := upgrade.DisownClone(env.Config.DataDir); err != nil {
 		return err
@@ -204,7 +207,7 @@ func (n *Node) openAPI() {
 		Usage:    func(ctx context.Context, period string) (any, error) { return n.usage.Report(ctx, period) }, RequestLog: n.usage.RequestLog,
 		Logs:     func(lines int) (any, error) { return ReadLog(*cfg, lines) },
 		Settings: func() any { return config.SettingsOf(*cfg) },
-		Upgrader: n.upgrades,
+		Upgrader: n.upgrades, OllamaScale: datadir.OllamaScale(cfg.DataDir, cfg.EmbeddingScale),
 	})
 	n.keyring.Attach(n.api)
 	n.server = n.api.HTTPServer()

@@ -122,7 +122,7 @@ func TestEmbeddingsDecode(t *testing.T) {
 		"texts":    {decodeEmbeddings, `"input":["x","y"],"encoding_format":"base64","dimensions":8,"user":"u"`, embedding{EmbedRequest: EmbedRequest{Inputs: []Prompt{{Text: "x", Plain: true}, {Text: "y", Plain: true}}, Dimensions: 8}, base64: true}},
 		"ollama":   {decodeOllamaEmbed, `"input":["x"],"truncate":true,"options":{"num_ctx":9}`, embedding{EmbedRequest: EmbedRequest{Inputs: []Prompt{{Text: "x", Plain: true}}, Truncate: true, TruncateField: true, Context: 9}}},
 		"default":  {decodeOllamaEmbed, `"input":"x","foo":1`, embedding{EmbedRequest: EmbedRequest{Inputs: []Prompt{{Text: "x", Plain: true}}, Truncate: true, TruncateField: true}, warnings: []string{"foo"}}},
-		"old form": {decodeOllamaEmbeddings, `"prompt":"x"`, embedding{EmbedRequest: EmbedRequest{Inputs: []Prompt{{Text: "x", Plain: true}}}}},
+		"old form": {decodeOllamaEmbeddings, `"prompt":"x"`, embedding{EmbedRequest: EmbedRequest{OllamaScale: true, Inputs: []Prompt{{Text: "x", Plain: true}}}}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			got, err := tc.decode([]byte(`{"model":"m",` + tc.fields + `}`))

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/base64"
 	"encoding/json"
+	"errors"
 	"slices"
 	"strconv"
 	"time"
@@ -121,6 +122,7 @@ func decodeOllamaEmbeddings(body []byte) (*embedding, error) {
 	o := decodeBody(body)
 	e := &embedding{}
 	e.Model = o.ollamaModel()
+	e.OllamaScale = true
 	var prompt string
 	if o.text("prompt", &prompt, MaxBody); prompt != "" {
 		e.Inputs = []Prompt{{Text: prompt, Plain: true}}
@@ -142,6 +144,7 @@ func (c embedCall) remarks() (unknown, notes []string) { return c.warnings, c.no
 
 func (c embedCall) compute(ctx context.Context, s *Server, tenant string) (_ numbersResult, err error) {
 	c.Tenant, c.Priority = tenant, auth.Priority(ctx)
+	c.OllamaScale = c.OllamaScale && s.cfg.OllamaScale
 	if c.Model == "" {
 		if c.Model, err = s.defaultModel(ctx); err != nil {
 			return numbersResult{}, err
@@ -154,12 +157,30 @@ func (c embedCall) compute(ctx context.Context, s *Server, tenant string) (_ num
 		return numbersResult{}, err
 	}
 	res, err := s.cfg.Generator.Embed(ctx, &c.EmbedRequest)
-	if err != nil && asError(err).Param == "input" && slices.Contains(c.notes, tokenInputWarning) {
-		explained := *asError(err)
-		explained.Message += "; " + tokenInputWarning
-		err = &explained
-	}
+	err = c.explain(err)
 	return numbersResult{model: res.Model, tokens: res.PromptTokens, truncated: res.Truncated, placed: res.Placed, load: res.Load, answer: func() any { return c.answer(c.embedding, res) }}, err
+}
+
+// overflowPhrase is Ollama's. Indexers match it, and then split the input.
+const overflowPhrase = "the input length exceeds the context length"
+
+// explain completes a refusal, which may come from an older peer or an upstream.
+func (c embedCall) explain(err error) error {
+	refused, ok := errors.AsType[*Error](err)
+	if !ok {
+		return err
+	}
+	explained := *refused
+	if refused.Code == contract.CodeContextExceeded {
+		explained.Message = overflowPhrase + ": " + refused.Message
+	}
+	if refused.Param == "input" && slices.Contains(c.notes, tokenInputWarning) {
+		explained.Message += "; " + tokenInputWarning
+	}
+	if explained == *refused {
+		return err
+	}
+	return &explained
 }
 
 type embeddingItem struct {

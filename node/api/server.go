@@ -100,6 +100,9 @@ type Config struct {
 	Audit  func(AuditRecord)
 	Now    func() time.Time // time.Now if nil
 	Logger *slog.Logger     // nil: no log
+
+	// OllamaScale lets /api/embeddings set EmbedRequest.OllamaScale. Without it, all vectors have unit length.
+	OllamaScale bool
 }
 
 // Server is the HTTP API of a node. It is an http.Handler; HTTPServer wraps it with

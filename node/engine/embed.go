@@ -3,11 +3,21 @@ package engine
 import (
 	"context"
 	"errors"
-	"math"
+	"fmt"
 	"slices"
 
 	"tandem/internal/fair"
+	"tandem/internal/vector"
 )
+
+// VectorError says that the model computed NaN or an infinity for one input of Embed or Rank.
+type VectorError struct {
+	Input int // its index
+}
+
+func (e *VectorError) Error() string {
+	return fmt.Sprintf("the result of input %d is not finite", e.Input)
+}
 
 // embedJob is one call of Embed. Its vectors belong to the owner goroutine until
 // it has ended.
@@ -39,20 +49,24 @@ func (in embedInput) tokens() []Token { return in.job.inputs[in.index] }
 // Embed computes one vector of unit length per input, in order. It returns
 // ErrNoEmbeddings, a *PromptTooLongError, *InvalidTokenError, *QueueFullError or
 // ErrClosed if the job is refused, the cause of ctx if that ends first, and else
-// what the engine says. The inputs may not be changed before it returns.
+// a *VectorError or what the engine says. The inputs may not be changed before it returns.
 func (e *Engine) Embed(ctx context.Context, inputs [][]Token) ([][]float32, error) {
 	return e.embedUntil(ctx, inputs, nil)
 }
 
 func (e *Engine) embedUntil(ctx context.Context, inputs [][]Token, stop func() bool) ([][]float32, error) {
+	vectors, err := e.embedRawUntil(ctx, inputs, stop)
+	for _, v := range vectors {
+		vector.Normalize(v)
+	}
+	return vectors, err
+}
+
+func (e *Engine) embedRawUntil(ctx context.Context, inputs [][]Token, stop func() bool) ([][]float32, error) {
 	if !e.info.Pooled || e.info.Ranks {
 		return nil, ErrNoEmbeddings
 	}
-	vectors, err := e.pool(ctx, inputs, stop)
-	for _, v := range vectors {
-		toUnitLength(v)
-	}
-	return vectors, err
+	return e.pool(ctx, inputs, stop)
 }
 
 // Rank computes how well the two texts of each input fit, from 0 to 1, in order. Its
@@ -241,6 +255,9 @@ func (e *Engine) readVectors(inputs []embedInput) error {
 		if err != nil {
 			return err
 		}
+		if !vector.Finite(v) { // in a batch, another input may be the cause
+			return &VectorError{Input: in.index}
+		}
 		in.job.vectors[in.index] = slices.Clone(v)
 	}
 	return nil
@@ -260,20 +277,5 @@ func (e *Engine) settleInputs(inputs []embedInput, err error) {
 			e.dropJobLocked(in.job)
 			in.job.end(err)
 		}
-	}
-}
-
-// toUnitLength changes v to length 1; a vector of zeros stays one.
-func toUnitLength(v []float32) {
-	var sum float64
-	for _, x := range v {
-		sum += float64(x) * float64(x)
-	}
-	if sum == 0 {
-		return
-	}
-	scale := 1 / math.Sqrt(sum)
-	for i, x := range v {
-		v[i] = float32(float64(x) * scale)
 	}
 }

@@ -132,6 +132,47 @@ func TestEmbedErrors(t *testing.T) {
 	}
 }
 
+// overflowingBackend computes NaN for every input of a batch that has the token '!'.
+type overflowingBackend struct {
+	*enginetest.Backend
+	spoiled bool
+}
+
+func (b *overflowingBackend) Decode(batch *engine.Batch) error {
+	b.spoiled = slices.Contains(batch.Tokens, '!')
+	return b.Backend.Decode(batch)
+}
+
+func (b *overflowingBackend) Embedding(seq engine.SeqID) ([]float32, error) {
+	if b.spoiled {
+		return []float32{1, float32(math.NaN())}, nil
+	}
+	return b.Backend.Embedding(seq)
+}
+
+func TestAVectorThatIsNotFiniteFailsOnlyItsJob(t *testing.T) {
+	e := engine.NewStepped(&overflowingBackend{Backend: enginetest.New(enginetest.Options{Pooled: true})}, engine.Config{})
+	defer e.CloseStepped()
+	good, bad := words(t, "good"), words(t, "bad!")
+	want := embedAlone(t, good)
+	var calls sync.WaitGroup
+	calls.Go(func() {
+		_, err := e.Embed(t.Context(), [][]engine.Token{good, bad})
+		if named, ok := errors.AsType[*engine.VectorError](err); !ok || named.Input != 1 {
+			t.Errorf("the job with the bad input: %v", err)
+		}
+	})
+	calls.Go(func() {
+		if got, err := e.Embed(t.Context(), [][]engine.Token{good}); err != nil || !slices.Equal(got[0], want) {
+			t.Errorf("the other job: %v, %v", got, err)
+		}
+	})
+	for e.Stats().Queued < 2 {
+	}
+	turns(t, e, -1)
+	calls.Wait()
+}
+
 // TestEmbedEnds leaves or closes while a job waits.
 func TestEmbedEnds(t *testing.T) {
 	gone := errors.New("gone")

@@ -13,6 +13,11 @@ func (l *Lease) Embed(ctx context.Context, inputs [][]Token, mayPause bool) ([][
 	return l.Engine().embedUntil(ctx, inputs, l.wantedAfter(time.Now(), mayPause))
 }
 
+// EmbedRaw is Embed without normalization.
+func (l *Lease) EmbedRaw(ctx context.Context, inputs [][]Token, mayPause bool) ([][]float32, error) {
+	return l.Engine().embedRawUntil(ctx, inputs, l.wantedAfter(time.Now(), mayPause))
+}
+
 // Rank is to Engine.Rank what Embed is to Engine.Embed.
 func (l *Lease) Rank(ctx context.Context, inputs [][]Token, mayPause bool) ([]float32, error) {
 	return l.Engine().rankUntil(ctx, inputs, l.wantedAfter(time.Now(), mayPause))

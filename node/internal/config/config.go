@@ -79,6 +79,7 @@ type Config struct {
 	SplitMode         string // auto, layer, row, tensor
 	Speculate         string // auto, off
 	BackgroundPrefill string // auto, off
+	EmbeddingScale    string // of /api/embeddings: auto, ollama, unit
 	DraftModel        string // reference of the draft model; "": n-gram drafts only
 
 	TrustNetworks []string // CIDR prefixes or addresses that get the scope infer without a key
@@ -217,6 +218,7 @@ func options() []option {
 		replicaDiskOption(),
 		choice("self-bench", "auto", "benchmark each new model for a few seconds while it is idle", []string{"auto", "off"}, func(c *Config) *string { return &c.SelfBench }),
 		choice("disagg", "auto", "when to prefill on another node (disaggregation); auto does so when it is faster, the others are fixed rules for comparison", []string{"auto", "always", "never", "dynamo"}, func(c *Config) *string { return &c.Disagg }),
+		choice("embedding-scale", "auto", "length of the vectors of /api/embeddings: as in Ollama, which does not normalize those of some models, or always 1. auto is unit on a node that first ran release 0.5.0 or earlier, and ollama on others", []string{"auto", "ollama", "unit"}, func(c *Config) *string { return &c.EmbeddingScale }),
 		choice("kv-shared", "auto", "transfer KV through shared memory between nodes on the same machine", []string{"auto", "off"}, func(c *Config) *string { return &c.KVShared }),
 		choice("kv-transport", "auto", "transport on which this node fetches KV; auto is the fastest measured. The others are for tests and comparisons, and apply whenever they work", []string{"auto", "tcp", "quic", "shm", "rdma"}, func(c *Config) *string { return &c.KVTransport }),
 		choice("rdma", "off", "KV transfers over RDMA; auto uses it if available, require fails without it. Unencrypted: trusted networks only", []string{"off", "auto", "require"}, func(c *Config) *string { return &c.RDMA }),

@@ -22,9 +22,12 @@ type EmbedRequest struct {
 	First int `json:",omitempty"` // of a part of a larger request: the position of Inputs[0] there
 
 	TruncateField bool `json:",omitempty"` // the client's route has the field truncate, so a refusal names it
+
+	// OllamaScale asks for vectors as Ollama's /api/embeddings gives them: for some models, not normalized.
+	OllamaScale bool `json:",omitempty"`
 }
 
-// EmbedResult holds unit-length vectors in the order of the inputs.
+// EmbedResult holds vectors in the order of the inputs. They have unit length, except with OllamaScale.
 type EmbedResult struct {
 	Model        string
 	Vectors      Vectors

@@ -39,6 +39,9 @@ type mark struct {
 	Store string `json:"store,omitempty"`
 	// Exposure is who could reach the node at its last start.
 	Exposure map[string]string `json:"exposure,omitempty"`
+	// OllamaScale is what --embedding-scale auto means. It is false for nodes that began with release
+	// 0.5.0 or earlier, whose clients may have stored vectors of unit length.
+	OllamaScale bool `json:"ollama_scale,omitempty"`
 }
 
 func readMark(dir string) (m mark) {
@@ -168,6 +171,20 @@ func LastExposure(dir string) map[string]string { return readMark(dir).Exposure 
 // NoteExposure records who can reach the node. The caller holds the lock of dir.
 func NoteExposure(dir string, exposure map[string]string) error {
 	return editMark(dir, func(m *mark) { m.Exposure = exposure })
+}
+
+// NoteFirstStart records the defaults of a new node, unless a node has run in dir. The caller holds
+// the lock of dir, and has not made the node's id yet.
+func NoteFirstStart(dir string) error {
+	if exists(dir, "node-id") || exists(dir, RaftDir) { // a clone has only the second
+		return nil
+	}
+	return editMark(dir, func(m *mark) { m.OllamaScale = true })
+}
+
+// OllamaScale reports whether a value of --embedding-scale means ollama for the node of dir.
+func OllamaScale(dir, setting string) bool {
+	return setting == "ollama" || setting != "unit" && readMark(dir).OllamaScale
 }
 
 func editMark(dir string, edit func(*mark)) error {

@@ -2,27 +2,35 @@ package dispatch
 
 import (
 	"context"
-	"math"
+	"fmt"
+	"net/http"
 	"time"
 
+	"tandem/internal/vector"
 	"tandem/node/engine"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/prompt"
+	"tandem/node/internal/reports"
+	"tandem/node/internal/rpc"
 	"tandem/node/models"
 )
 
-// Embed computes one vector of unit length per input, on the nodes that the scheduler chooses.
+// Embed computes one vector per input, on the nodes that the scheduler chooses.
 func (dp *Dispatcher) Embed(ctx context.Context, r *contract.EmbedRequest) (contract.EmbedResult, error) {
 	start, tokens := time.Now(), make([]int, len(r.Inputs))
 	for i, input := range r.Inputs {
 		tokens[i] = len(input.Tokens) + estimateTokens(len(input.Text))
 	}
+	var features []string
+	if r.OllamaScale {
+		features = []string{reports.CapOllamaScale}
+	}
 	parts, placed, err := spread(ctx, dp, pooledCall[contract.EmbedRequest, contract.EmbedResult]{
-		model: r.Model, service: serviceEmbed, tokens: tokens, keepAlive: r.KeepAlive, here: dp.embedHere,
+		model: r.Model, service: serviceEmbed, tokens: tokens, keepAlive: r.KeepAlive, features: features, here: dp.embedHere,
 		slice: func(p part, mayTruncate bool) *contract.EmbedRequest {
 			some := *r
 			some.Inputs, some.Truncate = r.Inputs[p.from:p.to], r.Truncate && mayTruncate
-			some.First = p.from
+			some.First = r.First + p.from
 			return &some
 		},
 		inspect: func(a contract.EmbedResult) (int, time.Duration) { return len(a.Vectors), a.Load },
@@ -35,7 +43,18 @@ func (dp *Dispatcher) Embed(ctx context.Context, r *contract.EmbedRequest) (cont
 		all.Vectors = append(all.Vectors, p.Vectors...)
 		all.PromptTokens, all.Truncated, all.Load = all.PromptTokens+p.PromptTokens, all.Truncated+p.Truncated, max(all.Load, p.Load)
 	}
-	return all, nil
+	return all, checkVectors(all.Vectors, r.First)
+}
+
+// checkVectors is for peers up to release 0.5.0, which send whatever their model computed.
+func checkVectors(vectors [][]float32, first int) error {
+	for i, v := range vectors {
+		if !vector.Finite(v) {
+			return rpc.WithStatus(http.StatusInternalServerError, codeNotFinite, fmt.Errorf(
+				"input %d: an older node computed a value that is not finite (NaN or infinity), perhaps because of another input; send the inputs one by one, or upgrade all nodes", first+i))
+		}
+	}
+	return nil
 }
 
 // embedHere computes vectors with this node's engine.
@@ -46,7 +65,11 @@ func (dp *Dispatcher) embedHere(ctx context.Context, m models.Model, r *contract
 	}
 	p, truncated := &prompt.Plan{}, 0
 	ctx = engine.WithClient(ctx, r.Tenant, r.Priority)
-	vectors, load, err := runPooled(ctx, dp, m, r.KeepAlive, (*engine.Lease).Embed, func(eng *engine.Engine, limit int) (_ [][]engine.Token, err error) {
+	embed := (*engine.Lease).Embed
+	if r.OllamaScale && m.Info.RawInOllama {
+		embed = (*engine.Lease).EmbedRaw
+	}
+	vectors, load, err := runPooled(ctx, dp, m, r.First, r.KeepAlive, embed, func(eng *engine.Engine, limit int) (_ [][]engine.Token, err error) {
 		truncated, err = prompt.FitInputs(ctx, eng.Vocab(), prompt.MinLimit(r.Context, limit), r, p)
 		return p.Prompts, err
 	})
@@ -68,15 +91,8 @@ func shorten(vectors [][]float32, dimensions int) ([][]float32, error) {
 		if dimensions > len(v) {
 			return nil, contract.BadRequest("dimensions", "dimensions: %d is more than the %d of this model; allowed: 1 to %d", dimensions, len(v), len(v))
 		}
-		var sum float64
-		for _, x := range v[:dimensions] {
-			sum += float64(x) * float64(x)
-		}
-		out := make([]float32, dimensions)
-		for k, x := range v[:dimensions] {
-			out[k] = float32(float64(x) / math.Sqrt(max(sum, math.SmallestNonzeroFloat64)))
-		}
-		vectors[i] = out
+		vectors[i] = v[:dimensions]
+		vector.Normalize(vectors[i])
 	}
 	return vectors, nil
 }

@@ -55,6 +55,7 @@ var unguarded = map[string]string{
 	"contract.EmbedRequest.TruncateField":   "its refusal of a long input advises /api/embed",
 	"engine.Request.Priority":               "it serves requests in the order of arrival",
 	"kvtransfer.PrefillRequest.Priority":    "it serves requests in the order of arrival",
+	"contract.EmbedRequest.OllamaScale":     "it is asked only if no newer node has the model, and the response warns",
 	"contract.EmbedRequest.Priority":        "it serves requests in the order of arrival",
 	"contract.RerankRequest.Priority":       "it serves requests in the order of arrival",
 	"engine.Sampling.Fallback":              "the grammar still holds, but a small model may repeat a call",

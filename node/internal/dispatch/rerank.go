@@ -68,7 +68,7 @@ func (dp *Dispatcher) rerankHere(ctx context.Context, m models.Model, r *contrac
 	}
 	p, truncated := &prompt.Plan{}, 0
 	ctx = engine.WithClient(ctx, r.Tenant, r.Priority)
-	scores, load, err := runPooled(ctx, dp, m, r.KeepAlive, (*engine.Lease).Rank, func(eng *engine.Engine, limit int) (_ [][]engine.Token, err error) {
+	scores, load, err := runPooled(ctx, dp, m, r.First, r.KeepAlive, (*engine.Lease).Rank, func(eng *engine.Engine, limit int) (_ [][]engine.Token, err error) {
 		truncated, err = prompt.RerankPairs(ctx, eng.Vocab(), dp.runner.Loaded(eng).Prompt.Format, limit, r, p)
 		return p.Prompts, err
 	})

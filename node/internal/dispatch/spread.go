@@ -84,6 +84,8 @@ func spread[Q, A any](ctx context.Context, dp *Dispatcher, c pooledCall[Q, A]) (
 	j.blame = func(node member.ID, err error) (blamed []member.ID) {
 		if rpc.ExceedsContext(err) && slices.Contains(smaller, node) {
 			blamed = smaller
+		} else if isNotFinite(err) { // another device may not overflow, and this one still serves other requests
+			blamed = []member.ID{node}
 		} else if anotherNodeMay(err) {
 			dp.fleet.Router.RecordRefusal(node, m, err)
 			blamed = []member.ID{node}

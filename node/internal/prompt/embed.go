@@ -23,7 +23,7 @@ func FitInputs(ctx context.Context, vocab engine.Vocab, limit int, r *contract.E
 		limit--
 	}
 	if limit < 1 {
-		return 0, contract.BadRequest("options.num_ctx", "options.num_ctx: %d is too small for any input; allowed: 2 or more", r.Context)
+		return 0, contract.BadRequest("options.num_ctx", "options.num_ctx: %d is too small: any input after truncation exceeds maximum context length; allowed: 2 or more", r.Context)
 	}
 	for i, input := range r.Inputs {
 		if ctx.Err() != nil {

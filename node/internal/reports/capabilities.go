@@ -20,6 +20,9 @@ const CapRerankTruncate = "rerank_truncate"
 // position in the whole request.
 const CapFirstInput = "first_input"
 
+// CapOllamaScale is the capability of a node that honours contract.EmbedRequest.OllamaScale.
+const CapOllamaScale = "ollama_scale"
+
 // Features are the capabilities that depend only on a node's release, with their names for
 // people. Each guards a request field that older nodes would drop. This node has them all.
 var Features = map[string]string{
@@ -28,6 +31,7 @@ var Features = map[string]string{
 	CapAnyOrder:       "tool arguments in any order",
 	CapRerankTruncate: "truncation of documents",
 	CapFirstInput:     "the position of a part",
+	CapOllamaScale:    "Ollama's scale of vectors",
 }
 
 // CapBackground is the capability of a node that runs background prefills, as an engine or a stage.

@@ -244,6 +244,7 @@ func (rt *Route) Embed(ctx context.Context, r *contract.EmbedRequest, native fun
 	shares := map[string]int{}
 	for from := 0; from == 0 || from < len(r.Inputs); from += embedBatch {
 		batch := *r
+		batch.First = from
 		batch.Inputs = r.Inputs[from:min(from+embedBatch, len(r.Inputs))]
 		j := job{call: call{Op: opEmbed, Embed: &batch, Tenant: r.Tenant, Priority: r.Priority}}
 		for _, in := range batch.Inputs {
@@ -256,7 +257,7 @@ func (rt *Route) Embed(ctx context.Context, r *contract.EmbedRequest, native fun
 				return err
 			}
 			res, err := rt.upstreams.send(ctx, p.offer.node, &p.call, nil)
-			part = contract.EmbedResult{Vectors: res.Vectors, PromptTokens: res.PromptTokens, Placed: contract.Placed{Node: p.offer.label(), Reason: p.reason, Warning: res.Text}}
+			part = contract.EmbedResult{Vectors: res.Vectors, PromptTokens: cmp.Or(res.PromptTokens, j.Tokens), Placed: contract.Placed{Node: p.offer.label(), Reason: p.reason, Warning: res.Text}}
 			return err
 		}, nil)
 		if err != nil {

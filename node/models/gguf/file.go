@@ -47,6 +47,9 @@ type Summary struct {
 	IsHybrid    bool // has attention and recurrent layers
 	HasInfill   bool // the vocabulary has the tokens for fill-in-the-middle
 
+	// RawInOllama says that Ollama's /api/embeddings does not normalize the model's vectors.
+	RawInOllama bool `json:",omitempty"`
+
 	// NeedsEngine names what the embedded engine lacks for this file, such as
 	// `architecture "qwen35"`. Unless it is "", the embedded engine must not open the file.
 	NeedsEngine string
@@ -79,6 +82,7 @@ func (f *File) summarise(h *hparams, v *vocab) {
 		s.Pooling = poolings[h.pooling]
 	}
 	s.HasInfill = f.hasInfill(v)
+	s.RawInOllama = f.rawInOllama()
 	s.IsEncoder = h.traits.encoder
 	s.IsEmbedding = h.traits.encoder || h.pooling != noPooling && h.pooling != 0
 	s.IsReranker = h.pooling == rankPooling
@@ -89,6 +93,17 @@ func (f *File) summarise(h *hparams, v *vocab) {
 	s.Quantization = f.quantization()
 	f.noteNeeds()
 	s.Corrections, s.Sampling = f.corrections(v), f.sampling()
+}
+
+func (f *File) rawInOllama() bool {
+	normalize, stated := f.Metadata[f.Architecture+".normalize_embeddings"].(bool)
+	switch f.Architecture {
+	case "bert":
+		return f.Tokenizer != "bert" || stated && !normalize
+	case "nomic-bert", "nomic-bert-moe":
+		return !normalize
+	}
+	return false
 }
 
 // quantization is the name of the file's mix of types; of a file that does not

@@ -288,3 +288,14 @@ func FuzzStream(f *testing.F) {
 		}
 	})
 }
+
+func TestOllamasLegacyVectorsKeepTheirScale(t *testing.T) {
+	handlers := ollama()
+	handlers["/api/embeddings"] = func(w http.ResponseWriter, _ object) { _, _ = io.WriteString(w, `{"embedding":[3,4]}`) }
+	m := start(t, handlers)
+	got, err := m.Embed(t.Context(), &m.models[0], &contract.EmbedRequest{Inputs: []contract.Prompt{{Text: "a"}}, OllamaScale: true})
+	m.sent(map[string]string{"prompt": `"a"`})
+	if err != nil || !reflect.DeepEqual(got.Vectors, contract.Vectors{{3, 4}}) {
+		t.Errorf("%+v, %v", got, err)
+	}
+}

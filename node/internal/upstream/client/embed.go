@@ -3,13 +3,13 @@ package client
 import (
 	"context"
 	"encoding/json"
-	"math"
 	"slices"
 
+	"tandem/internal/vector"
 	"tandem/node/internal/contract"
 )
 
-// Embed returns one vector of unit length for each input.
+// Embed returns one vector for each input.
 func (c *Client) Embed(ctx context.Context, m *Model, r *contract.EmbedRequest) (contract.EmbedResult, error) {
 	inputs := make([]any, len(r.Inputs))
 	for i, in := range r.Inputs {
@@ -22,6 +22,9 @@ func (c *Client) Embed(ctx context.Context, m *Model, r *contract.EmbedRequest) 
 	}
 	if len(inputs) == 0 {
 		return contract.EmbedResult{}, c.load(ctx, m, &contract.Request{KeepAlive: r.KeepAlive, Context: r.Context})
+	}
+	if r.OllamaScale && m.Kind == Ollama && len(inputs) == 1 {
+		return c.embedLegacy(ctx, m, r)
 	}
 	path, body := "/v1/embeddings", object{"model": m.id, "encoding_format": "float"}
 	if m.Kind == Ollama {
@@ -70,20 +73,23 @@ func (c *Client) Embed(ctx context.Context, m *Model, r *contract.EmbedRequest) 
 		if r.Dimensions > 0 {
 			vectors[i] = v[:r.Dimensions]
 		}
-		normalize(vectors[i])
+		vector.Normalize(vectors[i])
 	}
 	return contract.EmbedResult{Vectors: vectors, PromptTokens: max(got.Tokens, got.Usage.Tokens, 0), Placed: placed}, nil
 }
 
-func normalize(v []float32) {
-	var sum float64
-	for _, x := range v {
-		sum += float64(x) * float64(x)
+// embedLegacy returns the vector of Ollama's /api/embeddings unchanged. That route counts no tokens.
+func (c *Client) embedLegacy(ctx context.Context, m *Model, r *contract.EmbedRequest) (contract.EmbedResult, error) {
+	body, _ := ollamaRequest(m, r.KeepAlive, r.Context)
+	body["prompt"] = r.Inputs[0].Text
+	var got struct{ Embedding []float32 }
+	if err := c.call(ctx, "/api/embeddings", body, resultMax, &got); err != nil {
+		return contract.EmbedResult{}, err
 	}
-	length := math.Sqrt(max(sum, math.SmallestNonzeroFloat64))
-	for i, x := range v {
-		v[i] = float32(float64(x) / length)
+	if len(got.Embedding) == 0 {
+		return contract.EmbedResult{}, c.failure("did not send a vector")
 	}
+	return contract.EmbedResult{Vectors: contract.Vectors{got.Embedding}}, nil
 }
 
 // Tokenize needs llama-server: the others have no such route, or do not tell a token's bytes.
