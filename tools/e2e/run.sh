@@ -11,7 +11,7 @@ set -euo pipefail
 root=$(cd "$(dirname "$0")/../.." && pwd)
 cd "$root"
 tier=${1:-}
-parts=(networks small trained converted calls models routing clients) # each is a function part_NAME
+parts=(networks small trained converted calls langchain models routing clients) # each is a function part_NAME
 if [ "$tier" = parts ]; then
   echo "${parts[*]}"
   exit 0
@@ -81,11 +81,28 @@ part_small() { together full_small; } # its nodes end with the sequence
 part_trained() { together full_one_node full_trained; }
 part_converted() { script "converted models equal their originals" 1800 converted.py; }
 
-part_calls() {
-  local sdks=$root/build/trained requirements=tools/e2e/trained-requirements.txt repository
-  if ! cmp -s $requirements "$sdks/requirements.txt"; then # they need other versions than the other scripts
-    python -m venv "$sdks" && timeout 900 "$sdks/bin/pip" install --quiet -r $requirements && cp $requirements "$sdks/requirements.txt" || true
+# install_sdks NAME installs NAME-requirements.txt in build/NAME, for a script that needs other versions than the rest.
+install_sdks() {
+  local sdks=$root/build/$1 requirements=tools/e2e/$1-requirements.txt
+  if ! cmp -s "$requirements" "$sdks/requirements.txt"; then
+    python -m venv "$sdks" && timeout 900 "$sdks/bin/pip" install --quiet -r "$requirements" && cp "$requirements" "$sdks/requirements.txt" || true
   fi
+}
+
+part_langchain() {
+  local sdks=$root/build/langchain granite api
+  install_sdks langchain
+  granite=$(timeout 1800 tools/smollm2.sh build ibm-granite/granite-4.0-350m) || true
+  for api in ChatCompletions Responses Anthropic Ollama; do
+    unless=$([ -f "$sdks/requirements.txt" ] || echo "pip could not install langchain-tests. "
+      [ -n "$granite" ] || echo "Granite could not be downloaded") PATH=$sdks/bin:$PATH \
+      in_namespaces "langchain-tests: $api" 3600 langchain_suite.py --model "$granite" --only "Test$api"
+  done
+}
+
+part_calls() {
+  local sdks=$root/build/trained repository
+  install_sdks trained
   for repository in ibm-granite/granite-4.0-350m ibm-granite/granite-3.1-1b-a400m-instruct HuggingFaceTB/SmolLM3-3B; do
     timeout 1800 tools/smollm2.sh build $repository >/dev/null || true # the script skips its checks by name
   done
