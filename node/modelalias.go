@@ -38,7 +38,7 @@ func (m aliasModels) Wait(ctx context.Context, model string) (fleet.Wait, error)
 		return fleet.Wait{}, err
 	}
 	wait, err := m.node.fleet.Router.Wait(target.Name, &target, nil)
-	if _, unreported := errors.AsType[*scheduler.UnknownModelError](err); unreported && target.Local { // this node has just got it
+	if _, unreported := errors.AsType[*scheduler.UnknownModelError](err); unreported && (target.Local || target.Digest == "") { // this node or a peer has just got it
 		return fleet.Wait{}, nil
 	}
 	return wait, err

@@ -128,6 +128,7 @@ func wholeMessage(c *call, a Accepted, choices []choice, res Result) any {
 type messagesStream struct {
 	call     *call
 	accepted Accepted
+	thinks   bool // a copy for alive, which may run while the model's defaults are applied
 	begun    bool
 	// Invariant: blocks counts those that were opened; the last of them is open while
 	// kind is not empty.
@@ -137,7 +138,11 @@ type messagesStream struct {
 	finished Finish
 }
 
-func newMessagesStream(c *call, a Accepted) encoder { return &messagesStream{call: c, accepted: a} }
+func newMessagesStream(c *call, a Accepted) encoder {
+	s := &messagesStream{call: c}
+	s.accept(a)
+	return s
+}
 
 // event appends one event, whose name is also in its data.
 func event(b []byte, name string, data any) []byte {
@@ -191,7 +196,10 @@ func (s *messagesStream) piece(b []byte, kind, field, text string) []byte {
 	return append(append(b, '}', '}'), endOfEvent...)
 }
 
-func (s *messagesStream) accept(a Accepted) { s.accepted = a }
+func (s *messagesStream) accept(a Accepted) {
+	s.accepted = a
+	s.thinks = s.call.Think != nil && *s.call.Think
+}
 
 // alive is an empty delta, because Claude Code takes comments and pings for silence. If no block
 // is open, it opens the one that the response is expected to begin with. Clients that force a
@@ -202,7 +210,7 @@ func (s *messagesStream) alive(b []byte) []byte {
 	case s.kind != "":
 	case forced || s.finished.Reason != "":
 		return append(s.begin(b), "event: ping\ndata: {\"type\":\"ping\"}"+endOfEvent...)
-	case s.call.Think != nil && *s.call.Think:
+	case s.thinks:
 		b = s.open(b, "thinking", thinkingBlock(""))
 	default:
 		b = s.open(b, "text", textBlock(""))

@@ -146,7 +146,7 @@ func (g *generation) run(ctx context.Context) (res Result, err error) {
 
 // runModel runs the request on the model that it names.
 func (g *generation) runModel(ctx context.Context, out Sink) (Result, error) {
-	if err := g.server.resolve(ctx, g.call); err != nil {
+	if err := g.server.resolve(contract.WithWaitHook(ctx, g.watch), g.call); err != nil {
 		return Result{}, err
 	}
 	return g.runResolved(ctx, out)

@@ -253,3 +253,31 @@ func TestTTFTOfAHeldBackResponse(t *testing.T) {
 		t.Errorf("TTFT %v, want 1s", w.record.TTFT)
 	}
 }
+
+// slowDefaults is a model whose node has yet to hash it.
+type slowDefaults struct{ *fakeGenerator }
+
+func (slowDefaults) ModelDefaults(ctx context.Context, _ string) (ModelDefaults, error) {
+	_, done := contract.BeginWait(ctx)
+	defer done()
+	time.Sleep(3 * DefaultKeepAlive)
+	return ModelDefaults{Parameters: []byte(`{"temperature":0.25,"think":true}`)}, nil
+}
+
+func TestStreamsAreNotSilentWhileAPeerHashes(t *testing.T) {
+	hello := func(_ context.Context, r *Request, out Sink) (Result, error) { return say(r, out, "Hello") }
+	for _, api := range streamingAPIs {
+		bubble.Test(t, func(t *testing.T) {
+			w := &timedResponse{ResponseRecorder: httptest.NewRecorder(), last: time.Now()}
+			s := New(Config{Generator: slowDefaults{&fakeGenerator{generate: hello}}, Library: &fakeLibrary{}, Admin: &fakeAdmin{}, Loopback: true})
+			s.ServeHTTP(w, httptest.NewRequest("POST", "http://localhost"+api.path, strings.NewReader("{"+api.fields+"}")))
+			body := w.Body.String()
+			if w.silence > DefaultKeepAlive || !strings.Contains(body, api.alive) || !strings.Contains(body, "Hello") {
+				t.Errorf("%s: silent for %v:\n%s", api.path, w.silence, body)
+			}
+			if api.path == "/v1/responses" && !strings.Contains(body, `"temperature":0.25`) {
+				t.Errorf("the model's temperature is not reported:\n%s", body)
+			}
+		})
+	}
+}

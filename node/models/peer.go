@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 	"unicode/utf8"
 
@@ -108,17 +107,40 @@ type peers struct {
 	stall      time.Duration // peerStall
 	open       chan struct{} // one token for each range that is being read
 	hashing    chan struct{} // one for each chunk list that somebody waits for
-	hurry      atomic.Int32  // callers that wait for a chunk list
 	poke       chan struct{} // there may be new models
 
 	mu      sync.Mutex
 	damaged map[fileID]error // versions of files that are not what their digest says
+	wanted  map[string]int   // callers that wait for the chunk list of a file, by path
 }
 
 func (p *peers) init() {
 	p.chunkBytes, p.stall = ChunkBytes, peerStall
 	p.open, p.hashing, p.poke = make(chan struct{}, maxOpenRanges), make(chan struct{}, concurrentHashes), make(chan struct{}, 1)
 	p.damaged = map[fileID]error{}
+	p.wanted = map[string]int{}
+}
+
+// want lets a file be hashed before all that nobody waits for, until done is called.
+func (p *peers) want(path string) (done func()) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.wanted[path]++
+	return func() {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.wanted[path]--
+		if p.wanted[path] == 0 {
+			delete(p.wanted, path)
+		}
+	}
+}
+
+// demand reports whether somebody waits for this file, and whether anybody waits at all.
+func (p *peers) demand(path string) (this, some bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.wanted[path] > 0, len(p.wanted) > 0
 }
 
 func (p *peers) wake() {

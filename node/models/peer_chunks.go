@@ -23,10 +23,11 @@ const (
 	MaxManifestBytes = manifestHead + MaxChunks*sha256.Size + sha256.Size
 
 	minChunkBytes    = 4 << 10
-	concurrentHashes = 2               // chunk lists made at once because somebody waits
-	shareInterval    = time.Minute     // between two looks for new models
-	hashDuty         = 4               // in the background one part in so many of the time is worked
-	hashPauseMax     = 5 * time.Second // of one pause; a slow disk should still get through
+	concurrentHashes = 2                      // chunk lists made at once because somebody waits
+	shareInterval    = time.Minute            // between two looks for new models
+	hashDuty         = 4                      // in the background one part in so many of the time is worked
+	hashPauseMax     = 5 * time.Second        // of one pause; a slow disk should still get through
+	hashYield        = 200 * time.Millisecond // between two checks of a hash that gives way to others
 )
 
 // Manifest is the chunk list of a model file: what another node needs to check
@@ -183,8 +184,7 @@ func (s *Store) Manifest(ctx context.Context, digest string) (Manifest, error) {
 	if made, err := s.keptManifest(digest); err == nil && made.Size == m.Size {
 		return made, nil
 	}
-	s.peers.hurry.Add(1)
-	defer s.peers.hurry.Add(-1)
+	defer s.peers.want(m.Path)()
 	select {
 	case s.peers.hashing <- struct{}{}:
 		defer func() { <-s.peers.hashing }()
@@ -262,7 +262,9 @@ func (s *Store) makeManifest(ctx context.Context, m modelFile) (Manifest, error)
 		return Manifest{}, err
 	}
 	defer f.Close()
-	made, err := hashChunks(ctx, f, m.Size, s.peers.chunkBytes, s.hashPause)
+	made, err := hashChunks(ctx, f, m.Size, s.peers.chunkBytes, func(ctx context.Context, worked time.Duration) error {
+		return s.hashPause(ctx, m.Path, worked)
+	})
 	if err != nil {
 		return Manifest{}, causeOf(ctx, scrub(err))
 	}
@@ -283,18 +285,24 @@ func (s *Store) makeManifest(ctx context.Context, m modelFile) (Manifest, error)
 	return made, nil
 }
 
-// hashPause leaves the machine to others after some work, unless somebody waits.
-func (s *Store) hashPause(ctx context.Context, worked time.Duration) error {
-	if s.peers.hurry.Load() > 0 {
+// hashPause leaves the machine to others after some work on a file, unless somebody waits for that
+// file. The pause lasts for as long as others are waited for, so that they have the disk.
+func (s *Store) hashPause(ctx context.Context, path string, worked time.Duration) error {
+	if this, _ := s.peers.demand(path); this {
 		return nil
 	}
 	timer := time.NewTimer(min(worked*(hashDuty-1), hashPauseMax))
 	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
+	for {
+		select {
+		case <-timer.C:
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+		if this, some := s.peers.demand(path); this || !some {
+			return nil
+		}
+		timer.Reset(hashYield)
 	}
 }
 

@@ -178,7 +178,6 @@ func TestPrepareSharing(t *testing.T) {
 	write(t, filepath.Join(dir, "file.gguf"), other())
 	s, _ := newStore(t, func(c *Config) { c.FileDirs = []string{dir} })
 	s.peers.chunkBytes = testChunk
-	s.peers.hurry.Add(1) // leaves out pauses
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan struct{})
 	go func() { defer close(ended); s.PrepareSharing(ctx) }()
@@ -220,7 +219,7 @@ func TestPrepareSharingIsInterrupted(t *testing.T) {
 	s := withModel(t)
 	ctx, cancel := context.WithCancelCause(context.Background())
 	cancel(errGone)
-	if err := s.hashPause(ctx, time.Hour); !errors.Is(err, errGone) {
+	if err := s.hashPause(ctx, "file", time.Hour); !errors.Is(err, errGone) {
 		t.Errorf("got %v", err)
 	}
 	s.PrepareSharing(ctx)

@@ -98,15 +98,15 @@ func (s *Store) Digest(ctx context.Context, name string) (string, error) {
 	if err != nil || m.Digest != "" {
 		return m.Digest, err
 	}
-	s.peers.hurry.Add(1)
-	defer s.peers.hurry.Add(-1)
 	defer s.saveDigests()
 	parts := m.files()
 	for i, p := range parts {
 		if p.Digest != "" {
 			continue
 		}
+		done := s.peers.want(p.Path)
 		made, err := s.makeManifest(ctx, modelFile{p, m.Name})
+		done()
 		if err != nil {
 			return "", err
 		}

@@ -45,7 +45,7 @@ func (tk *Tokenizer) Tokens(ctx context.Context, model, text string, o contract.
 
 // Count implements api.Generator.
 func (tk *Tokenizer) Count(ctx context.Context, r *contract.Request) (int, error) {
-	model, err := tk.library.Names.Resolve(r.Model)
+	model, err := tk.library.Names.ResolveReadable(ctx, r.Model)
 	if err != nil {
 		return 0, rpc.Refusal(r.Model, err)
 	}
@@ -95,7 +95,7 @@ func (tk *Tokenizer) Detokenize(ctx context.Context, model string, tokens []int3
 
 // withVocab uses the vocabulary of a model, loading it if need be.
 func (tk *Tokenizer) withVocab(ctx context.Context, model string, with func(engine.Vocab) error) error {
-	m, err := tk.library.Names.Resolve(model)
+	m, err := tk.library.Names.ResolveReadable(ctx, model)
 	if err != nil {
 		return rpc.Refusal(model, err)
 	}
@@ -122,7 +122,7 @@ func (tk *Tokenizer) ToolFormat(name string) string {
 
 // Render implements api.Renderer. The text omits a BOS token that tokenizing it would add.
 func (tk *Tokenizer) Render(ctx context.Context, r *contract.Request) (string, []string, error) {
-	model, err := tk.library.Names.Resolve(r.Model)
+	model, err := tk.library.Names.ResolveReadable(ctx, r.Model)
 	if err != nil {
 		return "", nil, rpc.Refusal(r.Model, err)
 	}

@@ -12,7 +12,6 @@ import (
 	"tandem/internal/chanlock"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/rpc"
-	"tandem/node/internal/runner"
 	"tandem/node/models"
 )
 
@@ -40,7 +39,9 @@ func (l *Library) Spread(ctx context.Context, ref string, to []string, all bool,
 		return nil, rpc.Refusal(ref, err)
 	}
 	if m.Digest == "" {
-		return nil, contract.Busy(http.StatusServiceUnavailable, runner.DigestTimeout, "model %s: %s; try again later", m.Name, runner.NoDigestYet)
+		if m.Digest, err = l.Names.digest(ctx, m); err != nil {
+			return nil, rpc.Refusal(ref, err)
+		}
 	}
 	others := l.fleet.Responding()
 	if len(to) > 0 {

@@ -285,8 +285,9 @@ func (cp *Copier) peekHeader(ctx context.Context, m reports.Target) (string, err
 
 // copyFromPeers copies a model that peers list, with its settings, for a client.
 func (cp *Copier) copyFromPeers(ctx context.Context, m reports.Target, progress func(models.Progress)) (models.Model, error) {
-	if m.Digest == "" {
-		return models.Model{}, unreadElsewhere(m.Name)
+	m, err := cp.library.Names.WithDigest(ctx, m)
+	if err != nil {
+		return models.Model{}, err
 	}
 	if err := cp.wakeHolder(ctx, m); err != nil {
 		return models.Model{}, err
@@ -296,10 +297,6 @@ func (cp *Copier) copyFromPeers(ctx context.Context, m reports.Target, progress 
 		return models.Model{}, err
 	}
 	return cp.copyWeights(ctx, m, d, cp.sources(m), progress)
-}
-
-func unreadElsewhere(name string) error {
-	return contract.Busy(http.StatusServiceUnavailable, runner.DigestTimeout, "model %s is on another node, which is still computing its digest; try again later", name)
 }
 
 func peerModel(m reports.Target, d *models.Definition) models.PeerModel {

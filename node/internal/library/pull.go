@@ -305,11 +305,12 @@ func (pl *Puller) pull(ctx context.Context, ref string, progress func(models.Pro
 		return pl.store.Pull(ctx, ref, progress)
 	}
 	m, ok := pl.fleet.Catalog.Find(ref)
-	switch {
-	case !ok:
+	if !ok {
 		return pl.download(ctx, ref, progress)
-	case m.Digest == "":
-		return models.Model{}, unreadElsewhere(m.Name)
+	}
+	m, err := pl.library.Names.WithDigest(ctx, m)
+	if err != nil {
+		return models.Model{}, err
 	}
 	got, err := pl.library.Copier.copyFromPeers(ctx, m, progress)
 	if _, noEngine := errors.AsType[*contract.UnsupportedError](err); err == nil || noEngine || ctx.Err() != nil {

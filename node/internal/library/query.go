@@ -20,6 +20,7 @@ import (
 // Operations of a modelQuery.
 const (
 	queryDefinition = "definition" // of Name, which must have Digest
+	queryDigest     = "digest"     // of Name, which is hashed now if need be
 	queryLoaded     = "loaded"
 	queryUnload     = "unload" // Name
 	queryCreate     = "create" // Name, from Recipe
@@ -48,6 +49,7 @@ type modelReply struct {
 	Understood bool               `json:"understood"` // false from a node that predates the operation
 	Refused    *contract.Error    `json:"refused,omitempty"`
 	Definition models.Definition  `json:"definition,omitzero"`
+	Digest     string             `json:"digest,omitempty"`
 	Loaded     []api.LoadedModel  `json:"loaded,omitempty"`
 	Freed      contract.Freed     `json:"freed,omitzero"`
 	Trash      []contract.Trashed `json:"trash,omitempty"`
@@ -65,6 +67,8 @@ func (l *Library) serveQuery(ctx context.Context, q modelQuery) modelReply {
 		if m, err = l.store.Resolve(q.Name); err == nil && m.Digest != q.Digest {
 			err = models.ErrNotFound
 		}
+	case queryDigest:
+		reply.Digest, err = l.Names.serveDigest(ctx, q.Name)
 	case queryLoaded:
 		reply.Loaded = l.Loaded()
 	case queryUnload:

@@ -18,7 +18,7 @@ import (
 
 // ModelDefaults returns what the Modelfile and the GGUF of a model, on any node, add to its requests.
 func (l *Library) ModelDefaults(ctx context.Context, name string) (api.ModelDefaults, error) {
-	m, err := l.Names.Resolve(name)
+	m, err := l.Names.ResolveReadable(ctx, name)
 	if err != nil {
 		return api.ModelDefaults{}, rpc.Refusal(name, err)
 	}

@@ -61,9 +61,12 @@ func (l *Library) show(ctx context.Context, name string) (api.ModelDetail, strin
 // showThere is show for a model that only peers have.
 func (l *Library) showThere(ctx context.Context, m reports.Target) (api.ModelDetail, string, error) {
 	head, err := l.Copier.peekHeader(ctx, m)
-	asleep := l.fleet.Catalog.Listings(func(c catalog.Listing) bool { return c.Name == m.Name && presence.Of(c.Holder.State).CanBeWoken })
-	if err != nil && len(asleep) > 0 {
-		return l.showAway(ctx, asleep[0])
+	// Editors show every listed model, which must neither wake a node nor wait for all its hashes.
+	unread := l.fleet.Catalog.Listings(func(c catalog.Listing) bool {
+		return c.Name == m.Name && (m.Digest == "" || presence.Of(c.Holder.State).CanBeWoken)
+	})
+	if err != nil && len(unread) > 0 {
+		return l.showAway(ctx, unread[0])
 	}
 	if err != nil {
 		return api.ModelDetail{}, "", err

@@ -16,7 +16,6 @@ import (
 	"tandem/node/internal/contract"
 	"tandem/node/internal/reports"
 	"tandem/node/internal/rpc"
-	"tandem/node/internal/runner"
 	"tandem/scheduler"
 )
 
@@ -41,6 +40,9 @@ func (p *Planner) Pin(ctx context.Context, model string, replicas int, nodes []s
 	if err != nil {
 		return nil, rpc.Refusal(model, err)
 	}
+	if target, err = p.Placer.library.Names.WithDigest(ctx, target); err != nil {
+		return nil, rpc.Refusal(model, err)
+	}
 	state := p.mesh.Quorum.State()
 	pin := quorum.ModelPin{Model: cmp.Or(pinnedAs(state, target.Name), target.Name), Replicas: replicas}
 	if pin.Nodes, err = p.shortIDs(nodes); err != nil {
@@ -48,9 +50,6 @@ func (p *Planner) Pin(ctx context.Context, model string, replicas int, nodes []s
 	}
 	if len(nodes) > 0 && replicas > len(pin.Nodes) {
 		return nil, contract.BadRequest("replicas", "replicas: %d is more than the %d listed in nodes; list more nodes, or none", replicas, len(pin.Nodes))
-	}
-	if target.Digest == "" {
-		return nil, contract.Busy(http.StatusServiceUnavailable, runner.DigestTimeout, "model %s: %s; try again later", pin.Model, runner.NoDigestYet)
 	}
 	changes, err := state.PinModel(pin)
 	if err != nil {
