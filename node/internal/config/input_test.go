@@ -82,6 +82,8 @@ func sample(t *testing.T, o option) string {
 		return "/models/small.gguf"
 	case o.inHome:
 		return t.TempDir()
+	case o.flag == "model-gpus":
+		return "qwen3:8b=CUDA0"
 	case o.arg == "NAME=PORT":
 		return "peer=19496"
 	case o.arg == "NODE=COMMAND":
