@@ -159,7 +159,8 @@ func (r *bugReport) writeRequests(ctx context.Context, t target, w io.Writer) er
 	var recent node.RecentRequests
 	err := r.client.get(ctx, t.path(fmt.Sprintf("/admin/requests?limit=%d", reportRequests)), &recent)
 	for _, request := range recent.Requests {
-		request.Blocks = nil // hashes of the prompt
+		request.Blocks = nil                                     // hashes of the prompt
+		request.Warning = logfile.RedactWarning(request.Warning) // release 0.5.0 recorded it whole
 		err = errors.Join(err, json.NewEncoder(w).Encode(request))
 	}
 	return err

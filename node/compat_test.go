@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"tandem/internal/logfile"
 	"tandem/node"
 	"tandem/node/engine/enginetest"
 	"tandem/node/nodetest"
@@ -53,7 +54,7 @@ func TestCompatWarningsReachTheRequestLog(t *testing.T) {
 		if status == 200 && text != "" {
 			n.Until("the log has "+text, func(node.Status) bool {
 				_, log := n.Get("/admin/requests")
-				return strings.Contains(log, `"warning":`+quote(text))
+				return strings.Contains(log, `"warning":`+quote(logfile.RedactWarning(text)))
 			})
 		}
 	}

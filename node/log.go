@@ -31,7 +31,7 @@ func LogPath(dataDir string) string { return filepath.Join(dataDir, datadir.Hist
 // errors may quote a request.
 func newLogger(c Config) (*slog.Logger, *logfile.File) {
 	file := &logfile.File{Name: LogPath(c.DataDir), Limit: logFileBytes}
-	return slog.New(slog.NewMultiHandler(config.NewLogger(c).Handler(), slog.NewTextHandler(file, nil))), file
+	return slog.New(slog.NewMultiHandler(config.NewLogger(c).Handler(), slog.NewTextHandler(logfile.Redacting{To: file}, nil))), file
 }
 
 // openLog needs the lock of the data directory.
@@ -51,7 +51,9 @@ func (n *Node) closeLog(err error) {
 }
 
 // fileLog is for what the node's command prints by itself.
-func (n *Node) fileLog() *slog.Logger { return slog.New(slog.NewTextHandler(n.logFile, nil)) }
+func (n *Node) fileLog() *slog.Logger {
+	return slog.New(slog.NewTextHandler(logfile.Redacting{To: n.logFile}, nil))
+}
 
 // ReadLog returns the last lines of the log of this machine's node, which need not run. They have
 // no key or secret.

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"tandem/internal/logfile"
 	"tandem/node/api"
 	"tandem/node/engine"
 	"tandem/node/internal/event"
@@ -20,7 +21,7 @@ func (n *Node) observe(r api.RequestRecord) {
 		PromptTokens: r.PromptTokens, CachedTokens: r.CachedTokens, CompletionTokens: r.CompletionTokens,
 		DraftTokens: r.DraftTokens, AcceptedTokens: r.AcceptedTokens, OverruledTokens: r.OverruledTokens,
 		TTFT: r.TTFT.Seconds(), Seconds: r.Total.Seconds(), Load: r.Load.Seconds(), Queue: r.Queue.Seconds(), Prefill: r.Prefill.Seconds(),
-		Decode: r.Decode.Seconds(), Warning: r.Warning, Intervals: r.Intervals,
+		Decode: r.Decode.Seconds(), Warning: logfile.RedactWarning(r.Warning), Intervals: r.Intervals,
 		Node: r.Placed.Node, Reason: r.Placed.Reason, Split: r.Placed.Split, Key: r.Key, Saved: r.Saved, NoDiskCache: r.NoDiskCache})
 }
 

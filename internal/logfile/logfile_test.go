@@ -46,11 +46,35 @@ func TestRedact(t *testing.T) {
 		"key=sk-tandem-ABCDEFGHIJ kv-disk-budget=1":    "key=(hidden) kv-disk-budget=1",
 		"said the secret of a home, then short":        "said (hidden), then short",
 		`"http://ann:pass@nas:8080/v1"`:                `"http://(hidden)@nas:8080/v1"`,
-		`"https://cdn.example/f?a=1\u0026token=2" ref`: `"https://cdn.example/f?(hidden)" ref`,
+		`"https://cdn.example/f?a=1\u0026token=2" ref`: `"https://cdn.example/(hidden)?(hidden)" ref`,
+		"https://nas/s/TOKEN/m.gguf: 404":              "https://nas/(hidden)/m.gguf: 404",
+		"(http://box:80/TOKEN/v1), http://box/":        "(http://box:80/(hidden)/v1), http://box/",
+		"https://huggingface.co/org/repo":              "https://huggingface.co/org/repo",
+		`id=1 warning="tool \"private\" is twice" n=2`: `id=1 warning="tool (hidden) is twice" n=2`,
 		"token hf_" + strings.Repeat("x", 30):          "token (hidden)",
 	} {
-		if got := Redact(text, []string{"", "short", "the secret of a home"}); got != want {
+		if got := Redact(text, []string{"", "short", "the secret of a home"}); got != want || Redact(got, nil) != got {
 			t.Errorf("%q became %q, want %q", text, got, want)
 		}
 	}
+}
+
+func FuzzRedactWarning(f *testing.F) {
+	f.Add(`a"; b\`)
+	f.Add(`schema at x: keyword "`)
+	f.Fuzz(func(t *testing.T, text string) {
+		for _, format := range []string{
+			"alias a fell back to b (u/m: upstream u responded with status 500: %s)",
+			"m: the model's chat template refuses this conversation: %s",
+			"m: chat template, line 3: %s",
+			"prompt is too long; upstream u says: %s",
+			"tools: described in plain text, because rendering them natively failed: %s",
+			`schema at /properties/private: keyword "pattern": %s; it is not enforced`,
+			"tool %q is defined more than once",
+		} {
+			if got := RedactWarning(fmt.Sprintf(format, text+" private")); strings.Contains(got, "private") {
+				t.Errorf("%s became %s", format, got)
+			}
+		}
+	})
 }

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 
 	"tandem/internal/apikey"
+	"tandem/internal/logfile"
 	"tandem/internal/platform"
 )
 
@@ -16,6 +17,7 @@ func NewLogger(c Config) *slog.Logger {
 	if out == nil {
 		out = os.Stderr
 	}
+	out = logfile.Redacting{To: out}
 	var level slog.Level
 	if err := level.UnmarshalText([]byte(c.LogLevel)); err != nil {
 		level = slog.LevelInfo
