@@ -76,6 +76,9 @@ func printAliases(w io.Writer, list []node.AliasStatus) error {
 			now = "none"
 		}
 		t.row(s.Name, strings.Join(s.Models, ", "), wait, now)
+		if len(s.Dropped) > 0 {
+			notes = append(notes, fmt.Sprintf("%s no longer has %s\n", s.Name, strings.Join(s.Dropped, ", ")))
+		}
 		if why := cmp.Or(s.Problem, s.Reason); why != "" {
 			notes = append(notes, fmt.Sprintf("%s skips %s\n", s.Name, why))
 		}

@@ -36,7 +36,7 @@ func (e usageError) Unwrap() error { return e.error }
 func Run(ctx context.Context, env Env) int {
 	env.Out, env.Err = safeWriter{env.Out}, safeWriter{env.Err}
 	root := newRoot(env)
-	root.SetArgs(env.Args)
+	root.SetArgs(protectNegativeValues(root, env.Args))
 	root.SetIn(env.In)
 	root.SetOut(env.Out)
 	root.SetErr(env.Err)

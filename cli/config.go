@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,14 +9,17 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"tandem/atomicfile"
+	"tandem/internal/logfile"
 	"tandem/internal/platform"
 	"tandem/node"
+	"tandem/node/api"
 )
 
 func (a *app) configCommand() *cobra.Command {
@@ -70,9 +74,30 @@ func (a *app) configSetCommand() *cobra.Command {
 			"It goes to the service's settings if there is a service, and else to settings.yaml in the data directory.",
 		ValidArgsFunction: completeSettings,
 		RunE: func(cmd *cobra.Command, args []string) error {
+			for i := range args {
+				args[i] = strings.TrimPrefix(args[i], " ") // see protectNegativeValues
+			}
 			return a.changeSetting(cmd.Context(), args[0], args[1:], asJSON)
 		}}
 	return jsonFlag(cmd, &asJSON)
+}
+
+var negativeValue = regexp.MustCompile(`^-[0-9]`)
+
+// protectNegativeValues puts a space before a value of `config set` such as -1, which would otherwise
+// be parsed as a flag.
+func protectNegativeValues(root *cobra.Command, args []string) []string {
+	if !slices.ContainsFunc(args, negativeValue.MatchString) {
+		return args
+	}
+	if cmd, _, err := root.Find(args); err != nil || cmd.CommandPath() != "tandem config set" {
+		return args
+	}
+	protected := make([]string, len(args))
+	for i, arg := range args {
+		protected[i] = negativeValue.ReplaceAllString(arg, " $0")
+	}
+	return protected
 }
 
 func (a *app) configUnsetCommand() *cobra.Command {
@@ -96,7 +121,7 @@ func completeSettings(_ *cobra.Command, args []string, _ string) (names []string
 
 // settingNamed accepts a setting's name also as its flag, its variable, or Ollama's variable.
 func settingNamed(typed string) (node.Flag, error) {
-	name := strings.ReplaceAll(strings.TrimLeft(typed, "-"), "_", "-")
+	name := strings.ReplaceAll(strings.TrimLeft(strings.TrimSpace(typed), "-"), "_", "-")
 	for _, f := range node.Flags() {
 		if f.Name == name || f.Env == typed || f.Name == ollamaSettings[typed] {
 			return f, nil
@@ -107,9 +132,9 @@ func settingNamed(typed string) (node.Flag, error) {
 
 // changeSetting stores values, or without any removes the setting.
 func (a *app) changeSetting(ctx context.Context, typed string, values []string, asJSON bool) error {
-	setting, err := settingNamed(typed)
-	if err != nil {
-		return err
+	setting, unknown := settingNamed(typed)
+	if unknown != nil && values != nil {
+		return unknown
 	}
 	if len(values) > 1 && !setting.List {
 		return usageError{fmt.Errorf("%s: got %d values, but it takes one; put a value with spaces in quotes", setting.Name, len(values))}
@@ -118,18 +143,31 @@ func (a *app) changeSetting(ctx context.Context, typed string, values []string, 
 	if err != nil {
 		return err
 	}
-	if err := file.store(a, map[string][]string{setting.Name: values}); err != nil {
+	setting.Name = cmp.Or(setting.Name, typed) // a line that is no setting can be removed too
+	stored := file.spellings(setting.Name)
+	if unknown != nil && len(stored) == 0 {
+		return unknown
+	}
+	changes := map[string][]string{}
+	for _, spelling := range stored {
+		changes[spelling] = nil
+	}
+	changes[setting.Name] = values
+	if err := file.store(a, changes); err != nil {
 		return err
 	}
 	if asJSON {
 		return printJSON(a.env.Out, map[string]string{"name": setting.Name, "file": file.path})
 	}
-	verb := "stored %s in %s\n"
-	if values == nil {
-		verb = "removed %s from %s\n"
+	switch {
+	case values != nil:
+		fmt.Fprintf(a.env.Out, "stored %s in %s\n", setting.Name, file.path)
+	case len(stored) > 0:
+		fmt.Fprintf(a.env.Out, "removed %s from %s\n", strings.Join(stored, " and "), file.path)
+	default:
+		return line("%s is not stored in %s; `tandem config` shows where its value comes from", setting.Name, file.path)(a.env.Out)
 	}
-	fmt.Fprintf(a.env.Out, verb, setting.Name, file.path)
-	if lookup(a.env.Environ, setting.Env) != "" && file.service == nil {
+	if unknown == nil && lookup(a.env.Environ, setting.Env) != "" && file.service == nil {
 		fmt.Fprintf(a.env.Out, "%s is set in this shell, and overrides it\n", setting.Env)
 	}
 	return line("%s", file.whenItApplies())(a.env.Out)
@@ -187,7 +225,23 @@ func (f settingsFile) whenItApplies() string {
 	return "`tandem service install` restarts the service with it"
 }
 
+// read returns the stored settings. It returns none if the file is unreadable, which store reports.
+func (f settingsFile) read() map[string][]string {
+	data, _ := os.ReadFile(f.path)
+	settings, _ := node.ReadYAML(data)
+	return settings
+}
+
+// spellings lists the names under which the file has a setting, such as kv_ram for kv-ram.
+func (f settingsFile) spellings(name string) []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(f.read())), func(stored string) bool {
+		meant, err := settingNamed(stored)
+		return stored != name && (err != nil || meant.Name != name)
+	})
+}
+
 // store changes settings, unless a node could not start with the result. One without values is removed.
+// It prints what a list has lost.
 func (f settingsFile) store(a *app, changes map[string][]string) error {
 	if changes["data-dir"] != nil && f.dataDir != "" {
 		return usageError{errors.New("data-dir: the settings are stored in that directory; set NODE_DATA_DIR instead, or move only the models with `tandem config set models-dir DIR`")}
@@ -207,7 +261,51 @@ func (f settingsFile) store(a *app, changes map[string][]string) error {
 	if err := f.check(a, data, changes); err != nil {
 		return usageError{err}
 	}
-	return f.explain(replaceKeepingOwner(f.path, data))
+	losses := a.listLosses(f.read(), changes)
+	if err := replaceKeepingOwner(f.path, data); err != nil {
+		return f.explain(err)
+	}
+	a.printWarnings(losses)
+	return nil
+}
+
+// listLosses has a sentence for each stored list from which changes drop items.
+func (a *app) listLosses(stored, changes map[string][]string) (losses []string) {
+	home := []string{"HOME=" + a.home()}
+	before := node.Sources{YAML: stored, Env: home}.Given()
+	after := node.Sources{YAML: changes, Env: home}.Given()
+	for _, setting := range node.Flags() {
+		if _, changed := changes[setting.Name]; !changed || !setting.List {
+			continue
+		}
+		var dropped []string
+		for _, item := range before[setting.Name] {
+			if !slices.Contains(after[setting.Name], item) {
+				dropped = append(dropped, describeItem(setting.Name, item))
+			}
+		}
+		if len(dropped) > 0 {
+			losses = append(losses, fmt.Sprintf("%s no longer has %s; to keep several values, give them all to one `tandem config set %[1]s`", setting.Name, strings.Join(dropped, ", ")))
+		}
+	}
+	return losses
+}
+
+// describeItem names an item of a list without its credential.
+func describeItem(setting, item string) string {
+	switch setting {
+	case "api-key":
+		if key, err := api.ParseKey(item); err == nil {
+			return "the earlier key " + cmp.Or(key.Name, key.Fingerprint())
+		}
+	case "upstream-key", "wake-command":
+		if name, value, _ := strings.Cut(item, "="); strings.Trim(value, "=") != "" {
+			return "the earlier value for " + name
+		}
+	default:
+		return logfile.Redact(item, nil)
+	}
+	return "a hidden value"
 }
 
 // check refuses a new value that is wrong, or that contradicts another one. Faults that the file had

@@ -91,3 +91,48 @@ func TestAServiceInheritsStoredSettingsOnce(t *testing.T) {
 		t.Errorf("a service that has settings gets %v: %v", given, err)
 	}
 }
+
+func TestNegativeValuesAreNoFlags(t *testing.T) {
+	home := t.TempDir()
+	for command, want := range map[string]string{"config set keep-alive -1": "keep-alive -1s", "config set keep-alive -5m --json": "keep-alive -5m", "config set keep-alive -- -2s": "keep-alive -2s"} {
+		_, said := runInHome(home, strings.Fields(command)...)
+		if _, shown := runInHome(home, "config"); !strings.Contains(shown, want) {
+			t.Errorf("tandem %s did not store %q: %s", command, want, said)
+		}
+	}
+}
+
+func TestAReplacedListNamesItsLosses(t *testing.T) {
+	home := t.TempDir()
+	for _, c := range []struct{ setting, first, second, named string }{
+		{"api-key", "owner=private-key-of-the-owner", "guest:infer=private-key-of-the-guest", "key owner"},
+		{"wake-command", "attic=plug private", "desk=plug private", "for attic"},
+		{"upstream", "a=http://127.0.0.1:1/private", "b=http://127.0.0.1:2/private", "a=http://127.0.0.1:1/"},
+	} {
+		runInHome(home, "config", "set", c.setting, c.first)
+		if status, said := runInHome(home, "config", "set", c.setting, c.first, c.second); status != 0 || strings.Contains(said, "no longer") {
+			t.Errorf("adding to %s: %s", c.setting, said)
+		}
+		_, said := runInHome(home, "config", "set", c.setting, c.second)
+		_, shown := runInHome(home, "config")
+		if !strings.Contains(said, c.named) || strings.Contains(strings.ReplaceAll(said+shown, home, ""), "private") {
+			t.Errorf("replacing %s: %s\n%s", c.setting, said, shown)
+		}
+	}
+}
+
+func TestMisspeltSettingsCanBeRemoved(t *testing.T) {
+	home := t.TempDir()
+	if _, said := runInHome(home, "config", "unset", "ctx"); strings.Contains(said, "removed") {
+		t.Errorf("nothing was stored: %s", said)
+	}
+	for command, file := range map[string]string{"unset kv_ram": "kv_ram: 1GiB", "unset kv-ram": "NODE_KV_RAM: 1GiB", "set kv-ram 2GiB": "kv_ram: 1GiB", "unset context": "context: 1"} {
+		if err := os.WriteFile(filepath.Join(home, "data", "settings.yaml"), []byte(file), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		_, said := runInHome(home, strings.Fields("config "+command)...)
+		if status, fault := runInHome(home, "config"); status != 0 {
+			t.Errorf("%s said %q, and left: %s", command, said, fault)
+		}
+	}
+}

@@ -1,8 +1,10 @@
 package config
 
 import (
+	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -22,6 +24,25 @@ func TestEditKeepsTheRest(t *testing.T) {
 	} {
 		if got, err := EditYAML([]byte(c.file), c.name, c.values); err != nil || string(got) != c.want {
 			t.Errorf("%s %q in %q: got %q, want %q: %v", c.name, c.values, c.file, got, c.want, err)
+		}
+	}
+}
+
+func TestTypingErrorsNameTheirLine(t *testing.T) {
+	for _, c := range []struct{ typed, says, corrected string }{
+		{"secret = private", "colon and a space", "secret: private"},
+		{"secret:private", "space after the colon", "secret: private"},
+		{"secret:\u00a0private", "plain space", "secret: private"},
+		{"```yaml", "delete it", ""},
+	} {
+		for _, first := range []string{"# mine\n", "name: desk\n"} {
+			_, err := ReadYAML([]byte(first + c.typed + "\n"))
+			if said := fmt.Sprint(err); !strings.HasPrefix(said, "line 2 ") || !strings.Contains(said, c.says) || strings.Contains(said, "private") {
+				t.Errorf("%q: %v", first+c.typed, err)
+			}
+			if _, err := ReadYAML([]byte(first + c.corrected)); err != nil {
+				t.Errorf("%q: %v", first+c.corrected, err)
+			}
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"tandem/internal/apikey"
+	"tandem/internal/logfile"
 	"tandem/internal/platform"
 	"tandem/internal/platform/power"
 )
@@ -60,7 +61,11 @@ func LoadConfig(s Sources) (Config, []Setting, error) {
 		faults = append(secretFaults, faults...)
 	}
 	for _, key := range slices.Sorted(maps.Keys(s.YAML)) {
-		if !known[key] {
+		switch {
+		case known[key]:
+		case known[trim(key)]:
+			faults = append(faults, fmt.Errorf("%s: %q: the name has an invisible character; type the line again", s.YAMLName, key))
+		default:
 			faults = append(faults, fmt.Errorf("%s: %s: no such setting; `tandem config` lists them", s.YAMLName, key))
 		}
 	}
@@ -164,6 +169,8 @@ func (o option) apply(c *Config, name, origin string, values []string, home stri
 	refuse := func(value string, err error) {
 		if value = strconv.Quote(value); o.secret() || o.flag == "upstream" && strings.ContainsAny(value, "@?#") {
 			value = "(hidden)"
+		} else if o.flag == "upstream" || o.flag == "model" {
+			value = logfile.RedactURLs(value)
 		}
 		faults = append(faults, fmt.Errorf("%s: %s: %w; allowed: %s", name, value, err, o.allowed))
 	}
@@ -220,7 +227,11 @@ func (o option) show(c *Config) string {
 	if o.secret() && v != "" {
 		return "(hidden)"
 	}
-	return v
+	items := strings.Split(v, ",")
+	for i := range items {
+		items[i] = logfile.RedactURLs(items[i])
+	}
+	return strings.Join(items, ",")
 }
 
 // cross checks what one value alone cannot tell. It changes nothing.

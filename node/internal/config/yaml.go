@@ -63,8 +63,26 @@ var (
 	settingLine    = regexp.MustCompile(`(?m)^([a-z-]+):[ \t].*`)
 )
 
-// explainYAML adds the setting to a syntax error, as in "listen: [::]:9494" or "allow-host: *".
+// typingErrors are lines that people paste or type, and YAML does not accept.
+var typingErrors = []struct {
+	line   *regexp.Regexp
+	remedy string
+}{
+	{regexp.MustCompile("^\\s*(```|~~~)"), "is a Markdown fence; delete it"},
+	{regexp.MustCompile(`^\s*([\w-]+:?)?[\x{a0}\x{2007}\x{202f}\x{3000}]`), "has a no-break or wide space, as copied from a web page; type a plain space instead"},
+	{regexp.MustCompile(`^(export )?[\w-]+[ \t]*=`), "has = after the name; write a colon and a space instead, as in `ctx: 8192`"},
+	{regexp.MustCompile(`^[\w-]+:\S`), "has no space after the colon; add one, as in `ctx: 8192`"},
+}
+
+// explainYAML adds the line or the setting to a syntax error, as in "listen: [::]:9494" or "allow-host: *".
 func explainYAML(text string, err error) error {
+	for i, line := range strings.Split(text, "\n") {
+		for _, typo := range typingErrors {
+			if typo.line.MatchString(line) { // it is not quoted, because it may hold a secret
+				return fmt.Errorf("line %d %s", i+1, typo.remedy)
+			}
+		}
+	}
 	for _, m := range settingLine.FindAllStringSubmatch(text, -1) {
 		line := strings.TrimSpace(m[0])
 		if yaml.Unmarshal([]byte(line), new(any)) != nil && !strings.HasSuffix(line, ",") && !strings.HasSuffix(line, "[") {

@@ -51,6 +51,8 @@ type Status struct {
 	Current     string   `json:"current"`           // the model that a request would try first now
 	Reason      string   `json:"reason,omitempty"`  // why that is not the first of Models
 	Problem     string   `json:"problem,omitempty"` // why it cannot answer either
+	// Dropped are the models that Set has just taken off the list.
+	Dropped []string `json:"dropped,omitempty"`
 }
 
 // storedName is the one spelling of an alias. As with models, case and ":latest" do not matter.
@@ -124,6 +126,7 @@ func (as *Aliases) Set(ctx context.Context, name string, models []string, wait t
 		}
 		a.Models = append(a.Models, m.Name)
 	}
+	dropped := slices.DeleteFunc(slices.Clone(as.Members(name)), func(model string) bool { return slices.Contains(a.Models, model) })
 	changes, err := as.state().SetAlias(a)
 	if err != nil {
 		return Status{}, rpc.RaftRefusal(err)
@@ -132,7 +135,9 @@ func (as *Aliases) Set(ctx context.Context, name string, models []string, wait t
 		return Status{}, err
 	}
 	as.env.Log.Info("alias set", "alias", a.Name, "models", a.Models, "wait", wait)
-	return as.status(ctx, a), nil
+	set := as.status(ctx, a)
+	set.Dropped = dropped
+	return set, nil
 }
 
 // member finds a model by its full or short name.
