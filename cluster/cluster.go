@@ -77,6 +77,8 @@ type Config struct {
 	// ClusterID names what has been agreed upon, or is "" as long as nothing has. Two
 	// nodes with unlike ids refuse each other. It must not wait.
 	ClusterID func() string
+	// HadKey reports whether a key id names this node's secret, or one that it has replaced. It may be nil.
+	HadKey func(id string) bool
 	// Asleep reports whether a node sleeps; it is then not looked for. It must not wait.
 	Asleep func(member.ID) bool
 	// Guest serves a connection to the gossip port that begins with a TLS handshake (secure) or a

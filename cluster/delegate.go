@@ -138,7 +138,7 @@ func (l listLog) Write(line []byte) (int, error) {
 		if _, from, ok := strings.Cut(text, "from="); ok {
 			host, err := netip.ParseAddrPort(from)
 			if err == nil {
-				l.problems.set("packets/"+host.Addr().Unmap().String(), fmt.Sprintf("gossip packets from %s are encrypted with another cluster secret and are not read; start the node there with the secret of this cluster", host))
+				l.problems.set("packets/"+host.Addr().Unmap().String(), fmt.Sprintf("gossip packets from %s are encrypted with another cluster secret and are not read; give the cluster's newest secret to the node that lacks it", host))
 			}
 		}
 	}

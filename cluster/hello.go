@@ -219,7 +219,7 @@ func (c *Cluster) note(h, mine hello, p proof, from string) {
 			return // it has moved while its old address was dialled
 		}
 	}
-	if s := refusedHere(h, mine, from); s != "" {
+	if s := refusedHere(h, mine, from, c.acquaintanceWith(h)); s != "" {
 		c.problems.set(key, s)
 	} else if mine.Code == codeOK && h.Kind == kindJoin {
 		c.problems.clear(key)
@@ -261,7 +261,7 @@ func (c *Cluster) joinAt(ctx context.Context, at netip.AddrPort) (member.ID, err
 		c.noteClock(theirs, at.String())
 	}
 	if theirs.Code != codeOK {
-		return "", &joinError{theirs.Code, refusedThere(mine, theirs, at.String())}
+		return "", &joinError{theirs.Code, refusedThere(mine, theirs, at.String(), c.acquaintanceWith(theirs))}
 	}
 	if theirs.Gossip != at {
 		if fault := c.leadsTo(ctx, theirs.Gossip, theirs); fault != "" {
@@ -272,7 +272,7 @@ func (c *Cluster) joinAt(ctx context.Context, at netip.AddrPort) (member.ID, err
 	// What the others of that cluster can read is not known yet, but all read what is
 	// spoken there.
 	if !c.keys.settle(append(keysOf(c.table.present()), []identity.KeyID{theirs.Using})) {
-		return "", &joinError{codeRotating, refusedThere(mine, hello{Code: codeRotating, Name: theirs.Name, ID: theirs.ID, Using: theirs.Using}, at.String())}
+		return "", &joinError{codeRotating, refusedThere(mine, hello{Code: codeRotating, Name: theirs.Name, ID: theirs.ID, Using: theirs.Using}, at.String(), neverMet)}
 	}
 	if _, err := c.list().Join([]string{string(theirs.ID) + "/" + theirs.Gossip.String()}); err != nil {
 		return "", fmt.Errorf("%s: gossip did not start: %w", who(theirs.Name, theirs.ID, at.String()), err)

@@ -75,7 +75,7 @@ func (c *Cluster) probe(ctx context.Context, at netip.AddrPort) (Found, error) {
 		Cluster: theirs.Cluster, Gossip: theirs.Gossip, Took: took, ClockAhead: time.Unix(0, theirs.Clock).Sub(begin.Add(took / 2)),
 	}
 	if theirs.Code != codeOK {
-		f.Refusal = refusedThere(mine, theirs, at.String())
+		f.Refusal = refusedThere(mine, theirs, at.String(), neverMet)
 		return f, nil // over UDP it does not answer strangers
 	}
 	f.UDP = c.askUDP(ctx, at)

@@ -19,13 +19,52 @@ func who(name string, id member.ID, at string) string {
 // copied is why two processes have one node id, and what to do.
 const copied = "a data directory was copied: stop one of the two nodes, delete the file node-id in its data directory, and start it again"
 
+// acquaintance is what this node knows of one with another secret. It rests on that node's unproven
+// word, so it only chooses the advice.
+type acquaintance int
+
+const (
+	neverMet acquaintance = iota
+	formerPeer
+	hasReplacedSecret
+)
+
+func (c *Cluster) acquaintanceWith(h hello) acquaintance {
+	switch {
+	case c.cfg.HadKey != nil && c.cfg.HadKey(h.Keys[0].String()):
+		return hasReplacedSecret
+	case c.Remembered(h.ID) != "":
+		return formerPeer
+	}
+	return neverMet
+}
+
+// otherSecret advises handing out this node's secret only if that is known to be the newer one. The
+// older one may have been replaced because it had leaked.
+func otherSecret(mine, theirs hello, known acquaintance, ifNew string) string {
+	const (
+		staleKeys = "may accept API keys that were deleted or revoked since"
+		ifOlder   = "If the secret was changed while this node was away, or after its backup, this node " + staleKeys +
+			": start this node with the secret of that cluster, which is in the file secret of a member's data directory. Never give the old secret to other nodes"
+	)
+	fact := fmt.Sprintf("it has another cluster secret (key %s, here %s)", theirs.Keys[0], mine.Keys[0])
+	switch known {
+	case hasReplacedSecret:
+		return fact + ", which this cluster has replaced, so it " + staleKeys +
+			". If the machine is yours, start it with the secret of this cluster, which is in the file secret of this node's data directory"
+	case formerPeer:
+		return fact + ". " + ifOlder
+	}
+	return fact + ". " + ifNew + ". " + ifOlder
+}
+
 // refusedHere is the sentence of the side that refuses: mine is what this node answers,
 // theirs what was asked, from where.
-func refusedHere(theirs, mine hello, from string) string {
+func refusedHere(theirs, mine hello, from string, known acquaintance) string {
 	peer := who(theirs.Name, theirs.ID, from)
 	switch mine.Code {
 	case codeSecret:
-		return fmt.Sprintf("refused %s: it has another cluster secret (key %s, here %s); start it with the secret of this cluster, which is in the file secret of this node's data directory", peer, theirs.Keys[0], mine.Keys[0])
+		return fmt.Sprintf("refused %s: %s", peer, otherSecret(mine, theirs, known, "If that machine is new, run `tandem invite` here and paste its line there"))
 	case codeForged:
 		return fmt.Sprintf("refused %s: it named the key of this cluster and could not prove that it has it; traffic is being modified, or the node is an impostor", peer)
 	case codeWire:
@@ -46,11 +85,11 @@ func refusedHere(theirs, mine hello, from string) string {
 
 // refusedThere is the sentence of the side that was refused: mine was asked at an
 // address, theirs is the answer.
-func refusedThere(mine, theirs hello, at string) string {
+func refusedThere(mine, theirs hello, at string, known acquaintance) string {
 	peer := who(theirs.Name, theirs.ID, at)
 	switch theirs.Code {
 	case codeSecret:
-		return fmt.Sprintf("%s refused this node: it has another cluster secret (key %s, here %s). To add this machine, run `tandem invite` on a member and paste its line here. If the secret was changed while this node was away, start this node with the secret of that cluster, which is in the file secret of a member's data directory", peer, theirs.Keys[0], mine.Keys[0])
+		return fmt.Sprintf("%s refused this node: %s", peer, otherSecret(mine, theirs, known, "To add this machine, run `tandem invite` on a member and paste its line here"))
 	case codeForged:
 		return fmt.Sprintf("%s refused this node: the handshake was modified in transit", peer)
 	case codeWire:

@@ -45,7 +45,7 @@ func TestRefusalsAreToldOnBothSides(t *testing.T) {
 	}{
 		{
 			"another secret", nil, []options{withSecret(secretB)},
-			[]string{"refused n2", "127.0.0.2:", "another cluster secret", "start it with the secret of this cluster"},
+			[]string{"refused n2", "127.0.0.2:", "another cluster secret", "run `tandem invite` here"},
 			[]string{"n1", "refused this node", "another cluster secret", "start this node with the secret of that cluster"},
 		}, {
 			"another protocol", []options{wire(1, 2)}, []options{wire(3, 4)},

@@ -220,6 +220,7 @@ func (n *Node) openAPI() {
 func (n *Node) openMesh() error {
 	return n.mesh.Open(mesh.Options{
 		Identity: n.keyring.Identity, Role: n.planner.ConfiguredRole(), APIAddr: n.addr, APIURL: n.keyring.HTTPS.URL, Name: n.fleet.Name, Wake: n.fleet.Sleepers.Wake, Guest: n.invites.Serve, Gone: n.fleet.Catalog.Departed,
+		HadKey: n.keyring.HadKey,
 		Services: []map[string]xfer.Handler{
 			n.dispatcher.Services(), n.dispatcher.Tokenizer.VocabServices(),
 			n.library.Services(),

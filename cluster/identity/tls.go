@@ -119,7 +119,7 @@ func (i *Identity) verify(secrets ring, s tls.ConnectionState) (member.ID, error
 	}
 	cert, now := s.PeerCertificates[0], i.now()
 	if !slices.ContainsFunc(secrets, func(k *keys) bool { return i.Accepts(id, k.id) && cert.CheckSignatureFrom(k.ca.cert) == nil }) {
-		return "", &refusal{fmt.Sprintf("the certificate of the other side (%s) was made with another cluster secret than the one of this node (key %s): start both with the same secret", id.Short(), secrets[0].id), ErrWrongSecret}
+		return "", &refusal{fmt.Sprintf("the certificate of the other side (%s) was made with another cluster secret than the one of this node (key %s): start both with the same secret, which must be the cluster's newest", id.Short(), secrets[0].id), ErrWrongSecret}
 	}
 	if now.Before(cert.NotBefore) || now.After(cert.NotAfter) {
 		return "", &refusal{fmt.Sprintf("the clock of %s is too far from this node's (its certificate is valid from %s to %s, local time is %s): synchronize both clocks with NTP",

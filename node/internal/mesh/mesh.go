@@ -64,6 +64,7 @@ type Options struct {
 	APIURL   func(plain string) string // the HTTPS form of an http:// URL, if the node serves HTTPS
 	Services []map[string]xfer.Handler
 	Guest    func(ctx context.Context, conn net.Conn, secure bool) // see cluster.Config
+	HadKey   func(id string) bool                                  // likewise
 
 	Name          func(member.ID) string // for events
 	Gone          func(member.ID) bool   // see quorum.Config
@@ -100,7 +101,7 @@ func (ms *Mesh) Open(o Options) error {
 	_, port, _ := net.SplitHostPort(remapped(*cfg, "peer", ms.Link.Addr()))
 	gossip := cluster.Config{Self: member.Member{ID: self, Name: cfg.Name, Version: env.Version, Role: o.Role, State: member.Alive, Peer: []string{":" + port}, API: o.APIURL(advertisedURL(remapped(*cfg, "listen", o.APIAddr))), Started: config.Clock(*cfg)()},
 		Identity: o.Identity, Bind: cfg.Gossip, Advertise: cfg.Advertise, AdvertisePort: config.AdvertisedPort(*cfg, "gossip"), Join: cfg.Join, DataDir: cfg.DataDir, Logger: env.Log, Changed: changed, DeadAfter: cfg.DeadAfter, Announce: true, Asleep: ms.announced, Guest: o.Guest,
-		Activity: env.Activity, Network: cfg.Network, Now: cfg.WallClock}
+		Activity: env.Activity, Network: cfg.Network, Now: cfg.WallClock, HadKey: o.HadKey}
 	if ms.Gossip, err = cluster.Start(gossip); err != nil {
 		ready()
 		return errors.Join(ms.orPortsTaken("--gossip", cfg.Gossip, config.DefaultGossip, err), ms.shutdown())
