@@ -110,6 +110,9 @@ func (c *client) send(ctx context.Context, method, path, media string, body io.R
 	if err != nil {
 		return nil, err
 	}
+	if file, ok := body.(*io.SectionReader); ok {
+		req.ContentLength = file.Size()
+	}
 	if media != "" {
 		req.Header.Set("Content-Type", media)
 	}

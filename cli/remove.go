@@ -60,6 +60,7 @@ func (a *app) removeHere(ctx context.Context, c node.Config, name string, asJSON
 		fmt.Fprintf(a.env.Err, "deleted %s; freed %s\n", name, humanize.IBytes(uint64(done.Bytes)))
 		fmt.Fprint(a.env.Err, trashAdvice(name, done.Freed, ""))
 	}
+	a.printWarnings(done.Warnings)
 	if len(done.RemainsOn) > 0 {
 		fmt.Fprintf(a.env.Err, "%s remains on %s; `tandem rm --all` deletes it everywhere\n", name, strings.Join(done.RemainsOn, ", "))
 	}

@@ -23,7 +23,9 @@ func (q *Quorum) tell() {
 		}
 		if k, err := q.current(); err == nil {
 			q.remember(k, k.fsm.shown.Load())
-			_ = q.writeMemo(k) // it logs its error
+			if q.writeMemo(k) != nil { // it logs its error
+				q.recordCommitInLog(k, k.fsm.shown.Load())
+			}
 		}
 		if flushed != nil {
 			close(flushed)
@@ -51,6 +53,20 @@ func (q *Quorum) remember(k *core, shown *published) {
 		q.logger.Warn("cannot store the cluster membership", "error", err)
 	}
 	q.MembersChanged()
+}
+
+// recordCommitInLog stands in for a memo that cannot be written. On a full disk the log's file usually
+// has free pages, so it accepts changes, which a restart without quorum must not undo.
+func (q *Quorum) recordCommitInLog(k *core, shown *published) {
+	id := k.store.who()
+	if shown.state.Changes <= id.Changes {
+		return
+	}
+	id.Nodes = shown.nodes
+	id.Changes = shown.state.Changes
+	if err := k.store.become(id); err != nil && q.ctx.Err() == nil {
+		q.logger.Warn("cannot record the last changes as committed; after a restart they apply only once there is quorum", "error", err)
+	}
 }
 
 // writeMemo brings the second record up to date.

@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"slices"
 
@@ -136,10 +137,11 @@ func (s *Server) deleteKey(w http.ResponseWriter, r *http.Request) {
 		if err != nil {
 			return nil, err
 		}
-		for _, k := range match.Keys {
-			if err := s.cfg.KeyStore.DeleteKey(ctx, k.Record, k.Fingerprint); err != nil {
-				return nil, err
-			}
+		for _, k := range match.Keys { // a deletion that cannot be saved still applies
+			err = errors.Join(err, s.cfg.KeyStore.DeleteKey(ctx, k.Record, k.Fingerprint))
+		}
+		if err != nil {
+			return nil, err
 		}
 		matched, _ := s.keys.After(match, true)
 		return map[string]any{"key": match.ID, "deleted": true, "matched": matched, "pending": s.pendingNodes()}, nil

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"tandem/internal/clip"
+	"tandem/internal/platform"
+	"tandem/node/internal/contract"
 )
 
 // KV is the store of kept KV blocks as the operator's routes see it. Ids are 32
@@ -213,6 +215,9 @@ func (s *Server) adminAnswer(w http.ResponseWriter, r *http.Request, fault error
 	}
 	if fault == nil {
 		value, fault = work(r.Context())
+	}
+	if platform.NoSpace(fault) {
+		fault = contract.NotSaved("this node could not save the change, because its disk is full; free some space, and run the command again")
 	}
 	armWrite(w, s.cfg.WriteTimeout)
 	if fault != nil {

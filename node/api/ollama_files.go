@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"path/filepath"
 	"strings"
@@ -274,10 +275,18 @@ func (s *Server) putBlob(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	body := s.pace(w, http.MaxBytesReader(w, r.Body, MaxBlob))
-	err := s.cfg.Library.PutBlob(r.Context(), digest, body)
+	err := s.cfg.Library.PutBlob(r.Context(), digest, sizedBody{body, r.ContentLength})
 	body.done()
 	s.done(w, err, http.StatusCreated)
 }
+
+// sizedBody tells the model store the length of an upload, which is -1 if the client did not send it.
+type sizedBody struct {
+	io.Reader
+	size int64
+}
+
+func (b sizedBody) Size() int64 { return b.size }
 
 // push serves /api/push, which a node cannot do.
 func (s *Server) push(w http.ResponseWriter, _ *http.Request) {

@@ -209,9 +209,9 @@ func (s *Server) remove(w http.ResponseWriter, r *http.Request) {
 	if !local {
 		left.Freed = contract.Freed{}
 	}
-	notes := left.Pending
+	notes := slices.Concat(left.Warnings, left.Pending)
 	if len(left.RemainsOn) > 0 {
-		notes = append(slices.Clip(notes), "the model remains on "+strings.Join(left.RemainsOn, ", "))
+		notes = append(notes, "the model remains on "+strings.Join(left.RemainsOn, ", "))
 	}
 	if err != nil || len(notes) == 0 && left.Freed == (contract.Freed{}) {
 		s.done(w, err, http.StatusOK)

@@ -57,7 +57,8 @@ func (s *Store) intact(hex string, size int64) bool {
 
 // PutBlob stores r as the blob digest. It is verified while it is written;
 // nothing is left of one that fails. The error is a *RefError, *DigestError or
-// *SpaceError, or that of r.
+// *SpaceError, or that of r. It takes space from the trash only if r tells its length with a method
+// Size() int64, and all of it fits then.
 func (s *Store) PutBlob(ctx context.Context, digest string, r io.Reader) error {
 	want, err := ParseDigest(digest)
 	if err != nil {
@@ -69,13 +70,20 @@ func (s *Store) PutBlob(ctx context.Context, digest string, r io.Reader) error {
 	if err := s.mayStore(); err != nil {
 		return err
 	}
+	var size int64
+	if sized, ok := r.(interface{ Size() int64 }); ok {
+		size = sized.Size()
+	}
+	if full, ok := errors.AsType[*SpaceError](s.room(size)); ok && size > 0 && !s.HasRoom(full) {
+		return full
+	}
 	f, err := platform.CreateTemp(filepath.Join(s.cfg.Dir, "partial"), "upload-")
 	if err != nil {
 		return scrub(err)
 	}
 	defer s.discard(f)
 	sum := s.newFileHash()
-	w := &spaceWriter{store: s, f: f, sum: sum}
+	w := &spaceWriter{store: s, f: f, sum: sum, size: size}
 	if _, err := io.CopyBuffer(w, &contextReader{ctx, r}, make([]byte, copyBuffer)); err != nil {
 		return w.explain(err)
 	}
@@ -123,7 +131,10 @@ func (s *Store) HasRoom(e *SpaceError) bool {
 		need = e.Free + reserveBytes
 	}
 	free, err := s.free(s.cfg.Dir)
-	return err == nil && free+s.trashBytes() >= need
+	if e.spared == 0 {
+		free += s.trashBytes()
+	}
+	return err == nil && free >= need
 }
 
 // spaceWriter writes and hashes; it stops before the disk is full.
@@ -131,10 +142,10 @@ type spaceWriter struct {
 	store   *Store
 	f       *os.File
 	sum     *fileHash
-	steps   func(Progress) // may be nil
-	most    int64          // bytes that are allowed; 0: maxBlob
-	n       int64          // bytes in the file
-	checked int64          // n at the last look at the free space
+	size    int64 // of the whole file, if it may take space from the trash as it grows
+	most    int64 // bytes that are allowed; 0: maxBlob
+	n       int64 // bytes in the file
+	checked int64 // n at the last look at the free space
 }
 
 func (w *spaceWriter) Write(p []byte) (int, error) {
@@ -142,7 +153,7 @@ func (w *spaceWriter) Write(p []byte) (int, error) {
 		return 0, fmt.Errorf("the file has more than %s", bytesText(most))
 	}
 	if w.checked == 0 || w.n-w.checked >= spaceInterval {
-		if err := w.store.makeRoom(int64(len(p)), w.steps); err != nil {
+		if err := w.ensureRoom(int64(len(p))); err != nil {
 			return 0, err
 		}
 		w.checked = max(w.n, 1)
@@ -151,6 +162,20 @@ func (w *spaceWriter) Write(p []byte) (int, error) {
 	w.sum.Write(p[:n])
 	w.n += int64(n)
 	return n, err
+}
+
+// ensureRoom deletes nothing from the trash unless the rest of the file is known to fit then.
+func (w *spaceWriter) ensureRoom(n int64) error {
+	err := w.store.room(n)
+	full, isFull := errors.AsType[*SpaceError](err)
+	if !isFull {
+		return err
+	}
+	if rest := w.size - w.n; rest >= n {
+		return w.store.makeRoom(rest, nil)
+	}
+	full.spared = w.store.trashBytes()
+	return full
 }
 
 // explain turns the errors of a full disk into one with the free space.

@@ -149,7 +149,7 @@ func (s *Store) openPart(ctx context.Context, src source, steps func(Progress)) 
 	if err != nil {
 		return nil, scrub(err)
 	}
-	d := &download{store: s, src: src, f: f, steps: steps, w: &spaceWriter{store: s, f: f, sum: s.newFileHash(), steps: steps, most: src.most}, look: firstLook}
+	d := &download{store: s, src: src, f: f, steps: steps, w: &spaceWriter{store: s, f: f, sum: s.newFileHash(), most: src.most}, look: firstLook}
 	locked, err := platform.TryLock(f)
 	if err == nil && !locked {
 		err = errors.New("another process is downloading the same file")

@@ -86,9 +86,17 @@ func (e *DigestError) Error() string {
 
 // SpaceError means that the disk has no room. Need includes the reserve that is
 // kept free; 0 means that the disk ran full before the size was known.
-type SpaceError struct{ Need, Free int64 }
+type SpaceError struct {
+	Need, Free int64
+
+	spared int64 // bytes in the trash, which might not have been enough
+}
 
 func (e *SpaceError) Error() string {
+	if e.spared > 0 {
+		return fmt.Sprintf("not enough disk space: %s are free, and %s are kept as a reserve; the trash was left alone, and `tandem models trash empty` frees its %s",
+			bytesText(e.Free), bytesText(reserveBytes), bytesText(e.spared))
+	}
 	if e.Need == 0 {
 		return fmt.Sprintf("the disk is full (%s free); free some space and run the command again to resume", bytesText(e.Free))
 	}

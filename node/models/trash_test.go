@@ -169,6 +169,25 @@ func TestAPullTakesTheSpaceOfTheOldestTrash(t *testing.T) {
 	}
 }
 
+func TestAnUploadTakesTheTrashOnlyIfItThenFits(t *testing.T) {
+	s, _ := newStore(t, nil)
+	createFrom(t, s, "m", map[string][]byte{"m.gguf": tiny()})
+	mustDo(t, s.Delete("m"))
+	s.free = func(string) (int64, error) { return reserveBytes, nil }
+	small, large := []byte("small"), make([]byte, len(tiny())+1)
+	for name, err := range map[string]error{
+		"too large":         s.PutBlob(t.Context(), "sha256:"+sum(large), bytes.NewReader(large)),
+		"of unknown length": s.PutBlob(t.Context(), "sha256:"+sum(small), bytes.NewBuffer(small)),
+	} {
+		if full, ok := errors.AsType[*SpaceError](err); !ok || s.HasRoom(full) || trashNames(s) != "m:latest" {
+			t.Fatalf("an upload that is %s: %v; in the trash: %q", name, err, trashNames(s))
+		}
+	}
+	if err := s.PutBlob(t.Context(), "sha256:"+sum(small), bytes.NewReader(small)); err != nil || trashNames(s) != "" {
+		t.Errorf("an upload that fits: %v; in the trash: %q", err, trashNames(s))
+	}
+}
+
 func TestOnlyRecordedLeftoversAreCleaned(t *testing.T) {
 	s, _ := newStore(t, nil)
 	abandoned := put(t, s, []byte("an upload without a model"))

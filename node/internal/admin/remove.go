@@ -7,6 +7,7 @@ import (
 
 	"tandem/cluster/member"
 	"tandem/node/internal/contract"
+	"tandem/node/internal/datadir"
 )
 
 // Removed names a node that was removed.
@@ -39,6 +40,9 @@ func (a *Admin) Remove(node string) (any, error) {
 	a.fleet.Catalog.Remove(out.ID)
 	if err := a.mesh.Quorum.Remove(a.env.Stopping, out.ID); err != nil {
 		out.Warning = fmt.Sprintf("node %s may still have its vote: %v", out.ID.Short(), err)
+	}
+	if err := a.fleet.Catalog.RetrySave(); err != nil {
+		return nil, contract.NotSaved("%s is removed, but this node could not save that (%s); if it restarts before it can, run the command again", out.Name, datadir.Cause(err))
 	}
 	return out, nil
 }

@@ -54,7 +54,7 @@ type Catalog struct {
 
 	saving  sync.Mutex // locked before mu
 	saved   []byte
-	unsaved bool // the last Save failed
+	unsaved error // of the last Save
 
 	mu sync.Mutex
 	stored
@@ -153,20 +153,24 @@ func (c *Catalog) Save() {
 	}
 	if err == nil {
 		c.saved = data
-	} else if !c.unsaved {
+	} else if c.unsaved == nil {
 		c.o.Log.Warn("cannot save the list of known models; until that succeeds, those of absent nodes are unknown after a restart", "error", err)
 	}
-	c.unsaved = err != nil
+	c.unsaved = err
 }
 
-// RetrySave repeats a Save that has failed.
-func (c *Catalog) RetrySave() {
-	c.saving.Lock()
-	unsaved := c.unsaved
-	c.saving.Unlock()
-	if unsaved {
+// RetrySave repeats a Save that has failed, and returns why the file is still out of date.
+func (c *Catalog) RetrySave() error {
+	if c.saveError() != nil {
 		c.Save()
 	}
+	return c.saveError()
+}
+
+func (c *Catalog) saveError() error {
+	c.saving.Lock()
+	defer c.saving.Unlock()
+	return c.unsaved
 }
 
 // edit makes a change under the lock, which returns whether News has changed.

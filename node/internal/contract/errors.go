@@ -26,6 +26,11 @@ func BadRequest(param, format string, args ...any) *Error {
 	return &Error{Status: http.StatusBadRequest, Type: "invalid_request_error", Param: param, Message: fmt.Sprintf(format, args...)}
 }
 
+// NotSaved is a 507 for a change that is not on disk.
+func NotSaved(format string, args ...any) *Error {
+	return &Error{Status: http.StatusInsufficientStorage, Type: "server_error", Code: "not_saved", Message: fmt.Sprintf(format, args...)}
+}
+
 // NotFound is a 404 for a model.
 func NotFound(model string) *Error {
 	return &Error{Status: http.StatusNotFound, Type: "invalid_request_error", Code: "model_not_found", Param: "model",

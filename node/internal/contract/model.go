@@ -98,6 +98,7 @@ func (p *Pipeline) Header() string {
 type Removal struct {
 	RemainsOn []string `json:"remains_on,omitempty"` // names of nodes
 	Pending   []string `json:"pending,omitempty"`    // a sentence for each absent node that has yet to delete it
+	Warnings  []string `json:"warnings,omitempty"`   // about a shared directory, or a record that was not saved
 	Freed
 }
 

@@ -94,6 +94,17 @@ func ReadFile(name string, most int64) ([]byte, error) {
 // WriteFile atomically replaces a file that is private to the user.
 func WriteFile(name string, data []byte) error { return atomicfile.Write(name, data, 0o600) }
 
+// Cause says why a file could not be written, without its path.
+func Cause(err error) string {
+	if platform.NoSpace(err) {
+		return "the disk is full"
+	}
+	for errors.Unwrap(err) != nil {
+		err = errors.Unwrap(err)
+	}
+	return err.Error()
+}
+
 // Lock makes and marks the folder and takes its lock, which ends with platform.Unlock or the process.
 // It refuses what Check refuses.
 func Lock(dir string) (*os.File, error) {

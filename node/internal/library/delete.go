@@ -9,6 +9,7 @@ import (
 
 	"tandem/node/internal/catalog"
 	"tandem/node/internal/contract"
+	"tandem/node/internal/datadir"
 	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
 	"tandem/node/models"
@@ -23,6 +24,10 @@ func (l *Library) DeleteInCluster(ctx context.Context, name string) error {
 // Remove deletes a model on this node. A node that lacks it deletes it where it is stored, unless local is set.
 func (l *Library) Remove(ctx context.Context, name string, local bool) (r contract.Removal, err error) {
 	_, err = l.store.Resolve(name)
+	var sharers []string
+	if err == nil {
+		sharers, r.Warnings = l.sharers(ctx)
+	}
 	switch onlyElsewhere := errors.Is(err, models.ErrNotFound) && len(l.storedElsewhere(name)) > 0; {
 	case local:
 		r.Freed, err = l.deleteLocal(ctx, name)
@@ -32,11 +37,28 @@ func (l *Library) Remove(ctx context.Context, name string, local bool) (r contra
 	default:
 		r.Freed, err = l.deleteWithReplicas(ctx, name)
 	}
-	r.RemainsOn = l.storedElsewhere(name)
+	r.RemainsOn = slices.DeleteFunc(l.storedElsewhere(name), func(node string) bool { return slices.Contains(sharers, node) })
+	if warning := l.unsavedDeletion(); warning != "" {
+		r.Warnings = append(r.Warnings, warning)
+	}
 	return r, err
 }
 
-// deleteElsewhere returns the warnings about the nodes that are away.
+// unsavedDeletion is the warning for a deletion whose records are only in memory, or "". The command
+// does not fail, because deleting models is how the owner makes space.
+func (l *Library) unsavedDeletion() string {
+	if !l.onNode() {
+		return ""
+	}
+	err := l.Assignments.retrySaves()
+	if err == nil {
+		return ""
+	}
+	return fmt.Sprintf("%s has deleted the model, but could not save a record of that (%s); if it restarts before it can, copies on other nodes may stay or return",
+		l.env.Config.Name, datadir.Cause(err))
+}
+
+// deleteElsewhere returns the warnings, such as those about nodes that are away.
 func (l *Library) deleteElsewhere(ctx context.Context, name string) (pending []string, _ error) {
 	results, err := l.Withdraw(ctx, name)
 	if err != nil {
@@ -46,7 +68,7 @@ func (l *Library) deleteElsewhere(ctx context.Context, name string) (pending []s
 		if r.Error != "" {
 			return nil, rpc.WithStatus(http.StatusConflict, "not_deleted", fmt.Errorf("model %q stays on %s: %s", name, r.Node, r.Error))
 		}
-		if r.Pending {
+		if r.Warning != "" {
 			pending = append(pending, r.Warning)
 		}
 	}

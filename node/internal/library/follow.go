@@ -43,8 +43,9 @@ type Reconciler struct {
 	mu struct {
 		sync.Mutex
 		followed
-		wanted map[string]quorum.Assignment // to this node, by model
-		copies map[*modelCopy]struct{}      // that run
+		wanted  map[string]quorum.Assignment // to this node, by model
+		copies  map[*modelCopy]struct{}      // that run
+		unsaved error                        // why the file is out of date
 	}
 }
 
@@ -192,9 +193,21 @@ func (f *Reconciler) keepLocked() {
 	if err == nil {
 		err = datadir.WriteFile(f.file, data)
 	}
-	if err != nil {
-		f.library.env.Log.Warn("cannot save which model assignments and pins were applied; they are applied again after a restart", "file", f.file, "error", err)
+	if err != nil && f.mu.unsaved == nil {
+		f.library.env.Log.Warn("cannot save which model assignments and pins were applied; until that succeeds, they are applied again after a restart", "file", f.file, "error", err)
 	}
+	f.mu.unsaved = err
+}
+
+// retrySaves repeats the failed saves of the file and of the catalog.
+func (f *Reconciler) retrySaves() error {
+	err := f.library.fleet.Catalog.RetrySave()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.mu.unsaved != nil {
+		f.keepLocked()
+	}
+	return cmp.Or(err, f.mu.unsaved)
 }
 
 // The jobs that are about no single model. No model has such a name.
@@ -209,7 +222,7 @@ func (f *Reconciler) Run() {
 	tick := f.library.env.Activity.NewTicker(errandMin)
 	defer tick.Stop()
 	for {
-		f.library.fleet.Catalog.RetrySave()
+		_ = f.retrySaves() // they log their errors
 		f.stopDeletedCopies()
 		f.jobs.Want(f.wanted())
 		select {

@@ -25,6 +25,7 @@ const (
 	queryUnload     = "unload" // Name
 	queryCreate     = "create" // Name, from Recipe
 	queryDelete     = "delete" // Name, if it was derived from another model
+	queryProbe      = "probe"  // Name is that of models.Store.WithProbe
 
 	// Name is a name or an ID in the trash. For the first two, "" means all.
 	queryTrash      = "trash"
@@ -54,6 +55,7 @@ type modelReply struct {
 	Freed      contract.Freed     `json:"freed,omitzero"`
 	Trash      []contract.Trashed `json:"trash,omitempty"`
 	Emptied    contract.Emptied   `json:"emptied,omitzero"`
+	HasProbe   bool               `json:"has_probe,omitempty"`
 }
 
 var errOlderPeer = errors.New("the node runs an older version of tandem")
@@ -80,6 +82,8 @@ func (l *Library) serveQuery(ctx context.Context, q modelQuery) modelReply {
 		if err = models.ErrNotFound; l.store.IsDerived(q.Name) {
 			reply.Freed, err = l.deleteWithReplicas(ctx, q.Name)
 		}
+	case queryProbe:
+		reply.HasProbe = l.store.HasProbe(q.Name)
 	case queryTrash:
 		reply.Trash = l.ownTrash(q.Name)
 	case queryRestore:

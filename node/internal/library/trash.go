@@ -130,7 +130,12 @@ func notInTrash(nameOrID string, warnings []string) error {
 
 // EmptyTrash implements api.TrashLibrary.
 func (l *Library) EmptyTrash(ctx context.Context, nameOrID string, everywhere bool) (contract.Emptied, error) {
+	var shared []string
+	if !everywhere && len(l.store.Trash(nameOrID)) > 0 {
+		_, shared = l.sharers(ctx)
+	}
 	emptied, err := l.emptyOwnTrash(nameOrID)
+	emptied.Warnings = shared
 	if err != nil {
 		return emptied, rpc.Refusal(nameOrID, err)
 	}

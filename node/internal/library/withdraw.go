@@ -67,6 +67,11 @@ func (l *Library) Withdraw(ctx context.Context, name string) (any, error) {
 	if int(lacking.Load()) == len(out) && !known {
 		return nil, here
 	}
+	for i := range out {
+		if out[i].ID == self && out[i].Error == "" {
+			out[i].Warning = l.unsavedDeletion()
+		}
+	}
 	for _, node := range absent {
 		out = append(out, SpreadTo{ID: node.ID, Node: node.Name, Pending: true, Warning: pending(node, "deletes the model")})
 	}

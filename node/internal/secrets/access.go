@@ -14,6 +14,7 @@ import (
 	"tandem/cluster/member"
 	"tandem/node/api"
 	"tandem/node/internal/config"
+	"tandem/node/internal/contract"
 	"tandem/node/internal/datadir"
 )
 
@@ -84,7 +85,7 @@ func (a *Access) Lock() (any, error) {
 	}
 	a.mu.Inherits, a.mu.SecretInTheClear = true, false
 	if err := a.requireKeyLocked(); err != nil {
-		return nil, fmt.Errorf("the node requires a key now, but may not after a restart: %w", err)
+		return nil, contract.NotSaved("the node requires a key now, but may not after a restart, because it could not save that (%s); make space in its data directory, restart it, and run the command again", datadir.Cause(err))
 	}
 	return out, nil
 }
@@ -239,8 +240,10 @@ func (a *Access) scrub() error {
 	s := a.keyring
 	for _, secret := range slices.DeleteFunc(s.api.PastedKeys(), s.isOwnersKey) {
 		fingerprint := api.Key{Secret: secret}.Fingerprint()
-		if err := s.Revoke(s.env.Stopping, fingerprint, true); err != nil {
-			return err
+		if !s.Revocations.ledger().revokes(fingerprint) { // an attempt that could not be saved is in force
+			if err := s.Revoke(s.env.Stopping, fingerprint, true); err != nil {
+				return err
+			}
 		}
 		if err := s.Revoke(s.env.Stopping, secret, false); err != nil {
 			return err

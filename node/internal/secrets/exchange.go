@@ -35,6 +35,12 @@ type revokeCall struct {
 	Deleted []string `json:"deleted,omitempty"` // records
 }
 
+// ledgerReply is the merged ledger.
+type ledgerReply struct {
+	ledger
+	Unsaved string `json:"unsaved,omitempty"` // why it is only in memory; release 0.5.0 does not say
+}
+
 // peerLedgers has an entry for each responding peer with which an exchange has succeeded.
 type peerLedgers map[member.ID]peerLedger
 
@@ -43,6 +49,7 @@ type peerLedger struct {
 	version        uint64    // of this node's ledger, which the peer has
 	support        ledgerSupport
 	told           []proposal // if it has no ledger
+	unsaved        string     // see ledgerReply
 }
 
 // ledgerSupport is what a peer's release makes of RevokeService.
@@ -62,7 +69,8 @@ func (r *Revocations) Serve(_ context.Context, s *xfer.Stream) error {
 	}
 	if call.Ledger != nil {
 		r.learn(*call.Ledger)
-		return rpc.WriteJSON(s, r.ledger())
+		_ = r.ensureSaved() // the reply has the cause
+		return rpc.WriteJSON(s, ledgerReply{r.ledger(), r.unsavedCause()})
 	}
 	if err := r.learnFromOlderPeer(call); err != nil {
 		return err
@@ -102,7 +110,7 @@ func (r *Revocations) exchangeAll(ctx context.Context, peers peerLedgers) error 
 			continue
 		}
 		results[i] = peerLedger{started: m.Started, since: m.Since, version: version}
-		calls.Go(func() { results[i].support, errs[i] = r.exchange(ctx, m.ID) })
+		calls.Go(func() { results[i].support, results[i].unsaved, errs[i] = r.exchange(ctx, m.ID) })
 	}
 	calls.Wait()
 	clear(peers)
@@ -117,25 +125,26 @@ func (r *Revocations) exchangeAll(ctx context.Context, peers peerLedgers) error 
 }
 
 // exchange asks before it sends, because a ledger can be larger than an older node accepts.
-func (r *Revocations) exchange(ctx context.Context, peer member.ID) (ledgerSupport, error) {
+func (r *Revocations) exchange(ctx context.Context, peer member.ID) (_ ledgerSupport, unsaved string, _ error) {
 	link := r.keyring.mesh.Link
 	var response json.RawMessage
 	err := rpc.Call(ctx, link, peer, RevokeService, revokeCall{Ledger: &ledger{}}, &response, ledgerBytesMax)
 	if remote, ok := errors.AsType[*xfer.RemoteError](err); ok && remote.Code == xfer.CodeNoService {
-		return noRevokeService, nil
+		return noRevokeService, "", nil
 	}
 	if err != nil || string(response) == "true" {
-		return takesUncommitted, err
+		return takesUncommitted, "", err
 	}
-	var theirs ledger
+	var theirs ledgerReply
 	if err := json.Unmarshal(response, &theirs); err != nil {
-		return hasLedger, err
+		return hasLedger, "", err
 	}
-	r.learn(theirs)
-	if own := r.ledger(); !own.equal(theirs) {
-		err = rpc.Call(ctx, link, peer, RevokeService, revokeCall{Ledger: &own}, &response, ledgerBytesMax)
+	r.learn(theirs.ledger)
+	if own := r.ledger(); !own.equal(theirs.ledger) {
+		theirs = ledgerReply{}
+		err = rpc.Call(ctx, link, peer, RevokeService, revokeCall{Ledger: &own}, &theirs, ledgerBytesMax)
 	}
-	return hasLedger, err
+	return hasLedger, theirs.Unsaved, err
 }
 
 // tellOlderPeers sends what Raft lacks to the peers without a ledger that have not been told so yet.

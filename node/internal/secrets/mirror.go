@@ -101,6 +101,7 @@ func (r *Revocations) Run() {
 			waiting = nil
 			timer = nil
 		case <-ctx.Done():
+			_ = r.ensureSaved() // the failure is in the log
 			return
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 
 	"tandem/cluster/quorum"
@@ -201,22 +202,47 @@ func (s *Keyring) Revoke(ctx context.Context, key string, on bool) error {
 	return r.publish(ctx, proposal{Revocation: revocation})
 }
 
-// publish gives what was just added to the ledger to Raft and to the peers that respond. It fails only
-// if nobody has stored it.
+// publish gives what was just added to the ledger to Raft and to the peers that respond. It fails if
+// one of these nodes could not save it, although it is then in force.
 func (r *Revocations) publish(ctx context.Context, p proposal) error {
 	peers := peerLedgers{}
 	var exchanged sync.WaitGroup
 	exchanged.Go(func() { _ = r.exchangeAll(ctx, peers) }) // Run repeats what fails
 	uncommitted := r.commit(ctx, p)
 	exchanged.Wait()
-	if uncommitted == nil {
+	if uncommitted != nil {
+		r.tellOlderPeers(ctx, peers, []proposal{p})
+	}
+	return r.confirmSaved(peers, "the key is refused now")
+}
+
+// confirmSaved fails if this node or a peer has the ledger only in memory. done says what is in force.
+func (r *Revocations) confirmSaved(peers peerLedgers, done string) error {
+	var failed []string
+	if err := r.ensureSaved(); err != nil {
+		failed = append(failed, fmt.Sprintf("%s (%s)", r.keyring.env.Config.Name, datadir.Cause(err)))
+	}
+	for _, m := range r.keyring.mesh.Gossip.Members() {
+		if cause := peers[m.ID].unsaved; cause != "" {
+			failed = append(failed, fmt.Sprintf("%s (%.100s)", m.Name, cause))
+		}
+	}
+	if len(failed) == 0 {
 		return nil
 	}
-	r.tellOlderPeers(ctx, peers, []proposal{p})
-	if err := r.ensureSaved(); err != nil && len(peers) == 0 {
-		return fmt.Errorf("the key is refused now, but may be accepted after a restart, because no node could store that: %w", err)
+	return contract.NotSaved("%s, but %s could not save that, so a restart may undo it there; %s", done, strings.Join(failed, " and "), unsavedRemedy)
+}
+
+const unsavedRemedy = "make space in the data directory, and keep the node running until `tandem status` there no longer warns, which takes up to a minute"
+
+// unsavedCause says why the file is out of date, or is "".
+func (r *Revocations) unsavedCause() string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.mu.unsaved == nil {
+		return ""
 	}
-	return nil
+	return datadir.Cause(r.mu.unsaved)
 }
 
 // unrevoke lifts the revocations of a key that this node and the peers that respond know.
@@ -240,8 +266,9 @@ func (r *Revocations) unrevoke(ctx context.Context, key string) error {
 		k.Keys = slices.DeleteFunc(slices.Clone(k.Keys), isKey)
 		k.Former = slices.DeleteFunc(slices.Clone(k.Former), isKey)
 	})
-	_ = r.exchangeAll(ctx, peerLedgers{}) // Run repeats what fails
-	return nil
+	peers := peerLedgers{}
+	_ = r.exchangeAll(ctx, peers) // Run repeats what fails
+	return r.confirmSaved(peers, "the revocation is lifted now")
 }
 
 // AbsentNodes names the nodes that do not respond now.

@@ -225,13 +225,16 @@ func (s *Keyring) stillPendingLocked(lacking []member.Member) (names []string) {
 func inOneLine(err error) string { return strings.ReplaceAll(err.Error(), "\n", "; ") }
 
 // Problems are sentences about a change that does not come to its end.
-func (s *Keyring) Problems() []string {
+func (s *Keyring) Problems() (problems []string) {
+	if cause := s.Revocations.unsavedCause(); cause != "" {
+		problems = append(problems, fmt.Sprintf("this node could not save which API keys are deleted or revoked (%s), so a restart may undo the last changes; make space in its data directory", cause))
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.mu.problem == "" {
-		return nil
+	if s.mu.problem != "" {
+		problems = append(problems, s.mu.problem)
 	}
-	return []string{s.mu.problem}
+	return problems
 }
 
 // SecretChanged tells of a new secret of the cluster.
