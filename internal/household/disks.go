@@ -4,6 +4,7 @@ import (
 	"context"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing/synctest"
 
 	"tandem/node"
@@ -32,6 +33,22 @@ func (m *Machine) Restore(d Disk) {
 	m.house.Notef("%s gets an earlier data directory", m.Spec.Name)
 	m.moveDataDir(m.copyOf(d.Dir))
 	m.secret = d.secret
+}
+
+// Secret reads the cluster secret in the data directory.
+func (m *Machine) Secret() string {
+	m.house.t.Helper()
+	data, err := os.ReadFile(filepath.Join(m.DataDir(), "secret"))
+	m.house.check(err)
+	return strings.TrimSpace(string(data))
+}
+
+// GiveSecret changes the --secret of a stopped node.
+func (m *Machine) GiveSecret(secret string) {
+	m.house.t.Helper()
+	m.requireStopped()
+	m.house.Notef("%s is given another secret", m.Spec.Name)
+	m.secret = secret
 }
 
 // RestoreModels replaces only the directory "models" of a stopped node.

@@ -5,9 +5,11 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing/synctest"
 	"time"
 
+	"tandem/internal/platform"
 	"tandem/internal/sockets/memnet"
 )
 
@@ -89,7 +91,25 @@ func (m *Machine) SetLink(link memnet.Link) {
 	m.change(func(s *machineState) { s.link = link })
 }
 
-// SetDiskFull fills the disk, or frees it.
+// SetDiskExhausted is SetDiskFull down to the last byte: no file in the data directory can be replaced
+// either. Raft's log still takes entries, as it does while its file has free pages.
+func (m *Machine) SetDiskExhausted(exhausted bool) {
+	m.house.Notef("%s cannot write any new file: %v", m.Spec.Name, exhausted)
+	m.change(func(s *machineState) { s.diskExhausted = exhausted })
+	isExhausted := m.house.isExhausted
+	if platform.SimulatedFullDisk.CompareAndSwap(nil, &isExhausted) {
+		m.house.t.Cleanup(func() { platform.SimulatedFullDisk.Store(nil) })
+	}
+}
+
+func (h *House) isExhausted(dir string) bool {
+	return slices.ContainsFunc(h.Machines(), func(m *Machine) bool {
+		within, err := filepath.Rel(m.DataDir(), dir)
+		return m.now().diskExhausted && err == nil && filepath.IsLocal(within)
+	})
+}
+
+// SetDiskFull leaves no space for models, or frees it.
 func (m *Machine) SetDiskFull(full bool) {
 	m.house.Notef("%s has a full disk: %v", m.Spec.Name, full)
 	m.change(func(s *machineState) { s.diskFull = full })

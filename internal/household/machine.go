@@ -70,15 +70,16 @@ type Machine struct {
 
 // machineState is the hardware, which the hooks of a node read.
 type machineState struct {
-	running     bool
-	powerless   bool
-	frozen      bool
-	diskFull    bool
-	gpuTaken    int64 // by other programs
-	link        memnet.Link
-	clockOffset time.Duration
-	power       power
-	changed     time.Time
+	running       bool
+	powerless     bool
+	frozen        bool
+	diskFull      bool
+	diskExhausted bool
+	gpuTaken      int64 // by other programs
+	link          memnet.Link
+	clockOffset   time.Duration
+	power         power
+	changed       time.Time
 }
 
 // Add adds a machine that is switched off.

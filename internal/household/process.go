@@ -66,7 +66,7 @@ func (p *process) config() node.Config {
 	c.HostMemory = func() int64 { return cmp.Or(m.Spec.Memory, defaultMemory) }
 	c.WallClock = func() time.Time { return time.Now().Add(m.now().clockOffset) }
 	c.FreeDisk = func(string) (int64, error) {
-		if m.now().diskFull {
+		if s := m.now(); s.diskFull || s.diskExhausted {
 			return 0, nil
 		}
 		return freeDisk, nil

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"sync/atomic"
 )
 
 // OpenFile is os.OpenFile with the behaviour of Unix on every system: the file can be renamed
@@ -19,8 +20,15 @@ func OpenFile(name string, flag int, perm fs.FileMode) (*os.File, error) {
 // Open is OpenFile for reading.
 func Open(name string) (*os.File, error) { return openFile(name, os.O_RDONLY, 0) }
 
+// SimulatedFullDisk is set only by tests. It chooses the directories in which CreateTemp, and so every
+// atomic replacement of a file, fails with ErrNoSpace.
+var SimulatedFullDisk atomic.Pointer[func(dir string) bool]
+
 // CreateTemp makes a private file in dir, named prefix and some digits, as OpenFile would.
 func CreateTemp(dir, prefix string) (f *os.File, err error) {
+	if isFull := SimulatedFullDisk.Load(); isFull != nil && (*isFull)(dir) {
+		return nil, &fs.PathError{Op: "open", Path: filepath.Join(dir, prefix), Err: ErrNoSpace}
+	}
 	for range 100 {
 		name := filepath.Join(dir, prefix+strconv.FormatUint(uint64(rand.Uint32()), 10))
 		if f, err = openFile(name, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600); !errors.Is(err, fs.ErrExist) {

@@ -91,7 +91,7 @@ func (w *world) remove(n *host, m *model) bool {
 	ok := w.order(n, m, n, func() bool {
 		r := w.send(n, http.MethodDelete, ownerKey, "/api/delete?local", object{"model": m.Name})
 		w.house.Notef("%s removes %s: %v", n.plan.Name, m.Name, r)
-		return r.ok()
+		return r.stored()
 	})
 	w.locked(func() {
 		m.busy = false

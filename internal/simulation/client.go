@@ -30,6 +30,9 @@ type response struct {
 
 func (r response) ok() bool { return r.status == http.StatusOK }
 
+// stored reports whether a command has succeeded without a warning that it is not on disk.
+func (r response) stored() bool { return r.ok() && !bytes.Contains(r.body, []byte("could not save")) }
+
 // refused reports whether a command has surely changed nothing.
 func (r response) refused() bool { return r.status >= 400 && r.status < 500 }
 

@@ -4,19 +4,34 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"net/http"
 	"os"
 	"slices"
 	"strings"
 	"time"
 )
 
-// command returns what the owner does for a step.
-func (w *world) command(n *host, s Step) func() {
+// command returns what the owner does for a step. That reports whether the command was acknowledged.
+func (w *world) command(n *host, s Step) func() bool {
 	var m *model
 	if s.Model != "" {
 		m = w.model(s.Model)
 	}
-	commands := map[Action]func() bool{
+	run := w.commandsFor(n, m, s)[s.Do]
+	if run == nil {
+		w.t.Fatalf("the scenario has the unknown action %q", s.Do)
+	}
+	return func() bool {
+		done := w.attend(n) && run()
+		if done {
+			w.record(s.Do)
+		}
+		return done
+	}
+}
+
+func (w *world) commandsFor(n *host, m *model, s Step) map[Action]func() bool {
+	return map[Action]func() bool{
 		Pause:   func() bool { return w.switchTrouble(n, Pause, true, "/admin/cluster/pause", object{"on": true}) },
 		Unpause: func() bool { return w.switchTrouble(n, Pause, false, "/admin/cluster/pause", object{"on": false}) },
 		Drain:   func() bool { return w.switchTrouble(n, Drain, true, "/admin/cluster/drain", object{"on": true}) },
@@ -42,15 +57,6 @@ func (w *world) command(n *host, s Step) func() {
 		SetAlias:  func() bool { return w.changeAlias(n, s) },
 		Unalias:   func() bool { return w.changeAlias(n, s) },
 	}
-	run := commands[s.Do]
-	if run == nil {
-		w.t.Fatalf("the scenario has the unknown action %q", s.Do)
-	}
-	return func() {
-		if w.attend(n) && run() {
-			w.record(s.Do)
-		}
-	}
 }
 
 // attend wakes a machine that has gone to sleep, and reports whether its node responds.
@@ -67,6 +73,9 @@ func (w *world) admin(n *host, path string, body object) response {
 	defer w.beginDemand(false)()
 	r := w.request(n, ownerKey, path, body)
 	w.house.Notef("%s %s %v: %v", n.plan.Name, path, body, r)
+	if r.status == http.StatusInternalServerError && w.has(n, exhausted) {
+		w.violate(TrueReason, "%s has a full disk, but answers %s with %v", n.plan.Name, path, r)
+	}
 	return r
 }
 
@@ -154,7 +163,7 @@ func (w *world) spread(n *host, m *model) bool {
 func (w *world) withdraw(n *host, m *model) bool {
 	withdraw := func() bool {
 		r := w.admin(n, "/admin/cluster/withdraw", object{"model": m.Name})
-		return r.ok() && !strings.Contains(string(r.body), `"error"`)
+		return r.stored() && !strings.Contains(string(r.body), `"error"`)
 	}
 	order := func() bool { return w.order(n, m, nil, withdraw) }
 	return w.changeModel(n, m, order, func() {
@@ -179,5 +188,6 @@ func (w *world) rotate(n *host) bool {
 		w.t.Error(err)
 	}
 	w.house.SetSecret(strings.TrimSpace(string(secret)))
+	w.locked(func() { w.rotated = time.Now() })
 	return true
 }

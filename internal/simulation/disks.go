@@ -17,6 +17,7 @@ const (
 // disk is a data directory that no machine uses, with what is known to be in it.
 type disk struct {
 	household.Disk
+	copied    time.Time
 	installed time.Time
 	known     []news
 	claims    map[*model]*claim
@@ -33,6 +34,7 @@ func (w *world) changeDisk(n *host, s Step) {
 		w.cutPower(n)
 		n.Restore(n.snapshot.Disk)
 		w.bootFrom(n, n.snapshot)
+		w.readmit(n, n.snapshot)
 	case s.Do == RestoreModels && hasVolume && n.snapshot != nil && canStop:
 		w.stop(n)
 		n.RestoreModels(n.snapshot.Disk)
@@ -72,7 +74,7 @@ func (w *world) stop(n *host) {
 }
 
 func (w *world) copyDisk(n *host) *disk {
-	d := &disk{Disk: n.Snapshot()}
+	d := &disk{Disk: n.Snapshot(), copied: time.Now()}
 	w.locked(func() {
 		d.installed = n.installed
 		d.claims = maps.Clone(n.claims)

@@ -9,6 +9,10 @@ import (
 // do carries out a step. Requests and commands run in the background.
 func (w *world) do(s Step) {
 	n := w.host(s.Node)
+	if s.FullDisk {
+		w.commandOnFullDisk(n, s)
+		return
+	}
 	switch s.Do {
 	case Ask, Abandon:
 		m := w.model(s.Model)
@@ -39,7 +43,7 @@ func (w *world) do(s Step) {
 		run := w.command(n, s)
 		w.commandsPending.Add(1)
 		w.pending.Add(1)
-		w.commands <- run
+		w.commands <- func() { run() }
 	}
 }
 

@@ -73,6 +73,7 @@ func Generate(seed uint64, episodes int) Scenario {
 		g.addLatecomers()
 	}
 	g.addUpstreams(seed)
+	g.addUpkeep(seed)
 	slices.SortStableFunc(g.events, func(a, b event) int { return cmp.Compare(a.at, b.at) })
 	var last int64
 	for _, e := range g.events {
@@ -195,7 +196,7 @@ func (g *generator) kinds() []func() {
 		return func() { g.at(0, Step{Do: do, Node: g.node(), Model: g.model()}) }
 	}
 	rotate := command(Rotate)
-	if g.stories { // a disk from before a rotation is locked out, as it should be
+	if g.stories { // their disks would be locked out; see restoreAcrossRotation
 		rotate = command(Pull)
 	}
 	kinds := []func(){

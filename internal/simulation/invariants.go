@@ -20,6 +20,8 @@ const (
 	DeletedStays      Invariant = "what was deleted stays deleted"
 	ModelStays        Invariant = "a model that nobody deleted still exists"
 	RestartKeeps      Invariant = "a node that restarts alone keeps its keys, aliases and pins"
+	DoneIsStored      Invariant = "an acknowledged change outlasts a restart on a full disk"
+	SafeAdvice        Invariant = "a node with an old secret warns of its keys, and advises only the safe way"
 	DeletedKey        Invariant = "a deleted key is refused"
 	CreatedKey        Invariant = "a created key is accepted"
 	AliasNamesModel   Invariant = "a response for an alias names one of its models"

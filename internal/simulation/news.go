@@ -15,7 +15,7 @@ type news map[*host]time.Time
 // connected reports whether a host can talk to others. Machines that sleep by themselves never
 // count, which expects less of the product.
 func (n *host) connected() bool {
-	cutOff := n.troubles[Shutdown] || n.troubles[Freeze] || n.troubles[Unplug] || n.troubles[Suspend]
+	cutOff := n.troubles[Shutdown] || n.troubles[Freeze] || n.troubles[Unplug] || n.troubles[Suspend] || n.troubles[lockedOut]
 	return !cutOff && n.plan.SleepMinutes == 0
 }
 

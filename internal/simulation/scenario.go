@@ -63,6 +63,8 @@ type Step struct {
 	From     string `json:"from,omitempty"`     // the machine that is cloned
 	Upstream string `json:"upstream,omitempty"`
 	Value    int64  `json:"value,omitempty"` // see the Action
+	// FullDisk runs a command while its node can write no file, and then restarts that node alone.
+	FullDisk bool `json:"full_disk,omitempty"`
 }
 
 // Action is what a Step does. One that is not possible when its time comes is skipped.

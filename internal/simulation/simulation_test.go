@@ -174,3 +174,17 @@ func TestASeedRepeatsItsSchedule(t *testing.T) {
 		}
 	}
 }
+
+func TestEachCommandMeetsAFullDisk(t *testing.T) {
+	met := map[Action]bool{}
+	for seed := range uint64(200) {
+		for _, step := range Generate(firstUpkeepSeed+seed, 1).Steps {
+			met[step.Do] = met[step.Do] || step.FullDisk
+		}
+	}
+	for do := range new(world).commandsFor(nil, nil, Step{}) {
+		if !met[do] {
+			t.Errorf("no schedule has %s on a full disk", do)
+		}
+	}
+}

@@ -47,6 +47,7 @@ type world struct {
 	aliases []*alias
 	history []Action // that were carried out
 
+	rotated  time.Time // when the secret was last changed
 	rewound  time.Time // when a disk was last replaced by another than a new installation
 	diverged bool      // that has happened, or a recovery
 }
