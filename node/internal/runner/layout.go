@@ -62,6 +62,7 @@ type plannedFile struct {
 	mu      sync.Mutex
 	offer   Offer
 	offered time.Time
+	usual   usualPlan
 }
 
 // Offer is what this node can serve of a model.
@@ -277,16 +278,15 @@ func (ls *Layouts) LocalOffer(m models.Model) Offer {
 		return f.offer
 	}
 	r := ls.requestAlone(m, spec)
-	l, err := engine.PlanLayout(r)
-	r.Minimal = true
-	least, _ := engine.PlanLayout(r) // fails if the plan above does
-	o := withLayout(ls.engineOptions(m, spec), l)
-	f.offer = Offer{Context: o.Context, Slots: o.Sequences, Limit: max(o.Context, engine.ContextLimit(r)), Memory: charged(least, spec), Fits: err == nil}
+	minimal := r
+	minimal.Minimal = true
+	least, err := engine.PlanLayout(minimal)
+	f.usual.update(r, ls.foreign.subtract(r).Devices, err == nil)
+	o := withLayout(ls.engineOptions(m, spec), f.usual.layout)
+	f.offer = Offer{Context: o.Context, Slots: o.Sequences, Limit: max(o.Context, engine.ContextLimit(minimal)), Memory: charged(least, spec), Fits: f.usual.err == nil}
 	f.offer.GPUBuffers = f.offer.Memory.Device - least.Memory.Device
-	if growsOnGPU := err == nil && l.Offload.Layers > 0 && !spec.Embeddings && f.offer.Limit > o.Context; growsOnGPU {
-		if fast := FastContexts(ls.foreign.subtract(r)); fast.Context < f.offer.Limit {
-			f.offer.Fast = fast
-		}
+	if !spec.Embeddings && f.offer.Limit > max(o.Context, f.usual.fast.Context) {
+		f.offer.Fast = f.usual.fast
 	}
 	f.offer.embedLimit = ls.planEmbedLimit(m)
 	f.offered = time.Now()

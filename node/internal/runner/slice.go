@@ -51,7 +51,7 @@ func (ls *Layouts) PlanStage(name string, whole models.Model, m *slice.Model, st
 		Shape: engine.Shape{Context: want.Context, Sequences: want.Slots, MicroBatch: o.MicroBatch, KVType: want.KVType, GPULayers: o.GPULayers, Block: o.Block, Stock: e.Stock(), Rollback: Rollback(ls.env.Config)}}
 	r.GPUs = ls.env.Config.GPUsOf(whole.Name)
 	r.FewestGPUs = o.SplitMode == "layer"
-	r.NoOverlap = o.Stage.Rank
+	r.NoOverlap = o.Stage.Rank || whole.Info.ExpertsUsed > 0 // a stage would read all experts for each piece of a step
 	o.MTP = stage.MTP
 	r.Shape.MTP = e.Stock() && r.Shape.Rollback > 0 && r.Geometry.MTP != (layout.MTPGeometry{})
 	if stage.Path != "" {
