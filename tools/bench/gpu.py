@@ -134,6 +134,12 @@ class Bench:
         if job.machine.overflows:  # hollow weights take no RAM, so its layout must not depend on what other jobs leave
             flags.append(f"--memory-limit={HOST_MIB + sum(int(card.split(':')[1]) for card in job.machine.cards)}MiB")
         program = args.node if job.server == "tandem" else args.release
+        if not args.model:  # with these chunk lists, it does not hash the holes in the background
+            lists = work / "server/models/chunks"
+            lists.mkdir(parents=True)
+            (lists.parent / ".tandem-models").touch()
+            for file in self.files.values():
+                (lists / file.name.removeprefix("sha256-")).touch()
         return Server(program, work, cards, flags + args.tandem_flags, {"OLLAMA_MODELS": str(self.store)})
 
     def run(self, job: Job) -> list[Sample]:
