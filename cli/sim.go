@@ -47,7 +47,7 @@ func (a *app) simCommand() *cobra.Command {
 	fs.StringVar(&f.history, "history", "", "replay the requests of the running cluster's last hour, day, week or month")
 	fs.StringVar(&g.Format, "format", "", "trace format, if it cannot be detected from the first line")
 	fs.StringVar(&g.Load, "load", "", "synthetic workload: "+strings.Join(sim.LoadKinds(), ", ")+"; with parameters: chat,requests=500,rate=2; + combines several (default chat)")
-	fs.StringVar(&g.Nodes, "nodes", "", "[COUNTx]DEVICE[*DEVICES][@LINK][=ROLE], comma-separated (default "+d.Nodes+")")
+	fs.StringVar(&g.Nodes, "nodes", "", "[COUNTx]DEVICE[*DEVICES|/DEVICES][@LINK][=ROLE], comma-separated (default "+d.Nodes+")")
 	fs.StringVar(&g.Model, "model", "", "NAME[:q4_k_m|q8_0|fp8|f16][:kv8] (default "+d.Model+")")
 	fs.StringVar(&g.StageMode, "stage-mode", "", "auto, pipeline or tensor: how the model is split (default auto)")
 	fs.StringVar(&g.Stages, "stages", "", "auto, off or a number: nodes that the model is split across (default auto)")

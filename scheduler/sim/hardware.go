@@ -297,6 +297,16 @@ func NewEngine(d Device, m Model, devices int) Engine {
 	return e
 }
 
+// overlapShare is what a further device of a layer split adds to the prefill of a long prompt.
+const overlapShare = 0.8
+
+// newLayerSplit is NewEngine for devices that have some layers each. They decode in turn.
+func newLayerSplit(d Device, m Model, devices int) Engine {
+	e := NewEngine(d, m, 1)
+	e.ComputeRate *= 1 + overlapShare*float64(devices-1)
+	return e
+}
+
 // weightsMs takes what reading KV and computing take from the time of one token.
 func weightsMs(tokens float64, ref Model, bandwidth, factor float64) float64 {
 	return (1000/tokens)/factor - measuredAnswer*float64(ref.KVBytes())/bandwidth*1000

@@ -245,8 +245,8 @@ func ParseBytes(text string) (float64, error) {
 }
 
 // ParseNodes reads "8xRTX3090,2xcpu=prefill,1xH100*4@100gbit": how many of which
-// device, *N of them together in a node, their role, and a link of their own. base has
-// what all have in common.
+// device, *N of them in a node with a tensor split or /N with a layer split, their role, and a
+// link of their own. base has what all have in common.
 func ParseNodes(text string, m Model, base NodeSpec) ([]NodeSpec, error) {
 	return parseNodes(text, m, base, false)
 }
@@ -258,7 +258,7 @@ func parseNodes(text string, m Model, base NodeSpec, asStages bool) ([]NodeSpec,
 		part = strings.TrimSpace(part)
 		spec, rest := base, part
 		bad := func(what string) error {
-			return fmt.Errorf("%.64q: %s; allowed is [COUNTx]DEVICE[*DEVICES][@LINK][=ROLE], like 8xRTX3090 or 2xH100*4@100gbit=decode", part, what)
+			return fmt.Errorf("%.64q: %s; allowed is [COUNTx]DEVICE[*DEVICES|/DEVICES][@LINK][=ROLE], like 8xRTX3090 or 2xH100*4@100gbit=decode", part, what)
 		}
 		count, devices := 1, 1
 		if before, after, ok := strings.Cut(rest, "="); ok {
@@ -274,7 +274,11 @@ func parseNodes(text string, m Model, base NodeSpec, asStages bool) ([]NodeSpec,
 			}
 			rest, spec.LinkBps = before, link
 		}
-		if before, after, ok := strings.Cut(rest, "*"); ok {
+		separator, newEngine := "*", NewEngine
+		if strings.Contains(rest, "/") {
+			separator, newEngine = "/", newLayerSplit
+		}
+		if before, after, ok := strings.Cut(rest, separator); ok {
 			n, err := strconv.Atoi(after)
 			if err != nil || n < 1 || n > 64 {
 				return nil, bad(fmt.Sprintf("device count %.16q is outside 1 to 64", after))
@@ -293,7 +297,7 @@ func parseNodes(text string, m Model, base NodeSpec, asStages bool) ([]NodeSpec,
 		if err != nil {
 			return nil, err
 		}
-		spec.Engine = NewEngine(d, m, devices)
+		spec.Engine = newEngine(d, m, devices)
 		spec.HostBps = d.HostGBs * 1e9 * float64(devices)
 		room := d.MemoryGB*1e9*memoryUsed*float64(devices) - m.WeightBytes()
 		if spec.KVTokens = int(room / float64(m.KVBytes())); room <= 0 && !asStages {
