@@ -93,7 +93,7 @@ func (e *Engine) checkpointEnd(s *Sequence) {
 	if s.states == nil || s.entry == nil || s.entry.stale || s.retried {
 		return
 	}
-	e.keepBlocks(s, true)
+	e.keepBlocks(s, !e.exportCanWait(s))
 	p, pos := &s.checkpoints, len(s.entry.tokens)
 	since := p.last
 	if pos >= s.prompt {

@@ -65,6 +65,7 @@ type Engine struct {
 	successor    *Sequence // the queued sequence for which another one yields
 	yieldChecked time.Time
 	crowded      bool // a slot is free, but the next in the queue waits for rows
+	lacksRows    bool // the next step needs the rows of a backlog
 
 	async          AsyncBackend // backend, if it is one
 	depth          int          // steps that compute at the same time

@@ -182,15 +182,15 @@ func (e *Engine) drain() {
 		if en.backlog == nil {
 			continue
 		}
-		overlaps := e.info.Overlap > 0
-		if overlaps && !e.reserved(en) && slices.ContainsFunc(e.running, (*Sequence).ready) {
+		overlaps := e.info.Overlap > 0 && !en.backlog.awaited() && !e.lacksRows
+		if overlaps && slices.ContainsFunc(e.running, (*Sequence).ready) {
 			continue // exportDuring does it
 		}
 		enough := never
 		if slices.ContainsFunc(e.running, (*Sequence).decodes) {
 			enough = e.after(e.config.Now().Add(exportTime))
-		} else if overlaps && !e.reserved(en) {
-			enough = e.after(e.config.Now().Add(e.config.StepTime)) // a request may come
+		} else if overlaps {
+			enough = e.mayAdmit
 		}
 		if e.export(en.backlog, en, enough) {
 			en.endBacklog()

@@ -117,10 +117,12 @@ func (e *Engine) makeRoom() bool {
 	for e.demand(e.running, e.draftMax, everyEntry) > c.pool {
 		en := c.oldestIdle(e.reserved)
 		if en == nil {
+			e.lacksRows = true
 			return false
 		}
 		c.clear(en)
 	}
+	e.lacksRows = false
 	e.shedIdleRows()
 	return true
 }

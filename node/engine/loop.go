@@ -124,7 +124,7 @@ func (e *Engine) mayShare(s, other *Sequence) bool {
 // are free and its rows are resident or gone.
 func (e *Engine) finish(s *Sequence, reason FinishReason, err error) {
 	e.checkpointEnd(s)
-	if !e.keepBlocks(s, true) {
+	if !e.keepBlocks(s, !e.exportCanWait(s)) {
 		e.deferExport(s)
 	}
 	e.leave(s)

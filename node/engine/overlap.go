@@ -130,6 +130,16 @@ func (e *Engine) exportUrgent(s *Sequence) bool {
 	return s.states != nil && e.cache.snapshotsFull(s.entry)
 }
 
+// exportCanWait reports whether s may end before its last blocks are exported. They must take no
+// longer than its entry stays reserved for them.
+func (e *Engine) exportCanWait(s *Sequence) bool {
+	left := float64((s.computed - s.offered) * e.info.KV.Bytes())
+	return e.info.Overlap > 0 && s.stream != nil && !s.background && !s.awaited() && left < e.pace.export*backlogGrace.Seconds()/2
+}
+
+// mayAdmit reports whether a request waits that should get a slot now.
+func (e *Engine) mayAdmit() bool { return !e.crowded && e.freeSlots() > 0 && e.hasQueue() }
+
 // holdsUpOverlap reports whether a step of s must complete and be exported before the next starts.
 func (e *Engine) holdsUpOverlap(s *Sequence) bool {
 	return s.inFlight() && s.entry.exporter() != nil && s.backlogged.IsZero() && e.exportUrgent(s)

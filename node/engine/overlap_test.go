@@ -120,6 +120,9 @@ func TestGPUsWorkAtOnceAndDuringExports(t *testing.T) {
 			if speedUp := float64(tokens*cardToken) / float64(result.Prefill); got != want || speedUp < c.speedUp {
 				t.Errorf("%+v: got %q at %.2f times the rate of one GPU, want %q", c, got, speedUp, want)
 			}
+			time.Sleep(time.Second) // the last blocks follow the response
+			store.mu.Lock()
+			defer store.mu.Unlock()
 			if !c.slowStore && len(store.rows) != tokens/block {
 				t.Errorf("%+v: %d blocks were stored, want %d", c, len(store.rows), tokens/block)
 			}
@@ -135,6 +138,27 @@ func TestResponsesDoNotWaitForExports(t *testing.T) {
 		_, result := ask(t, newCards(t, enginetest.Options{}, 1).engine(engine.Config{}), r)
 		if result.Decode != 200*cardStep || len(store.rows) != 7 {
 			t.Errorf("200 steps of %v took %v, and stored %d of 7 blocks", cardStep, result.Decode, len(store.rows))
+		}
+	})
+}
+
+func TestNeitherAResponseNorTheNextWaitsForItsLastBlocks(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		const tokens = 128 + 512 // two chunks
+		store := newShelf(64)
+		b := newCards(t, enginetest.Options{}, 1)
+		e := b.engine(engine.Config{})
+		begin := time.Now()
+		for _, text := range []string{"a", "b"} {
+			r := engine.Request{Tokens: words(t, text+prompt(tokens-1)), MaxTokens: 1}
+			r.Blocks = &streamed{shelved: store.open(r.Tokens, "")}
+			ask(t, e, r)
+		}
+		if took, most := time.Since(begin), 2*tokens*cardToken+64*b.export; took > most {
+			t.Errorf("two prompts took %v, want at most %v", took, most)
+		}
+		if err := e.Close(t.Context()); err != nil || len(store.rows) != 20 {
+			t.Errorf("%d of 20 blocks were stored: %v", len(store.rows), err)
 		}
 	})
 }
