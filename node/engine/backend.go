@@ -133,6 +133,9 @@ type Info struct {
 	// shortened below it.
 	// Above 512, as with experts on the CPU, that also holds beside running streams.
 	ChunkMin int
+	// HostBatch, unless 0, is the largest batch for which the CPU computes its own experts. For a
+	// larger one they are copied to the GPU.
+	HostBatch int `json:"-"`
 	// Engine identifies the library and its KV layout in block fingerprints; "": Driver.ID.
 	Engine string
 	// SharedOrder, if set, says that the rows are those of SharedRows although Engine differs. It

@@ -26,3 +26,24 @@ func TestWideChunksAlternateWithStreams(t *testing.T) {
 		stream.Wait()
 	})
 }
+
+// hostExperts has experts that the CPU computes in batches of up to 31 tokens.
+type hostExperts struct{ *enginetest.Backend }
+
+func (b hostExperts) Info() engine.Info {
+	info := b.Backend.Info()
+	info.HostBatch = 31
+	return info
+}
+
+func TestAShortPromptCopiesNoExperts(t *testing.T) {
+	for tokens, want := range map[int]int{20: 20, 93: 31, 94: 94} {
+		e := engine.NewStepped(hostExperts{enginetest.New(enginetest.Options{})}, engine.Config{Now: frozen})
+		submit(t, e, engine.Request{Tokens: words(t, prompt(tokens)), MaxTokens: 1})
+		turns(t, e, 1)
+		if got := e.BatchSizes()[""]; got != want {
+			t.Errorf("a prompt of %d tokens begins with a step of %d, want %d", tokens, got, want)
+		}
+		e.CloseStepped()
+	}
+}

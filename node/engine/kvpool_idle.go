@@ -7,6 +7,8 @@ import "slices"
 const (
 	// restoreReads is the ratio of a GPU's memory bandwidth, some 500 GB/s, to that of a restore.
 	restoreReads = 256
+	// gapReads follow the shedding, until the backend closes the gap that the rows leave.
+	gapReads = 64
 	// promptTokensPerRead attend to a row in the time that it takes to read it.
 	promptTokensPerRead = 10
 	// Idle rows always stay while they are at most an idleShare-th of the weights.
@@ -30,7 +32,7 @@ func (e *Engine) shedIdleRows() {
 	if !e.info.Unified || c.saver != nil || e.background() || !slices.ContainsFunc(e.running, func(s *Sequence) bool { return s.entry != nil }) {
 		return
 	}
-	ahead := 0
+	ahead := gapReads
 	for _, s := range e.running {
 		if s.ready() {
 			ahead += s.pending() / promptTokensPerRead

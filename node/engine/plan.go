@@ -40,7 +40,8 @@ func (e *Engine) plan() bool {
 			tokens += s.pending()
 		}
 	}
-	e.share(prompts, e.overlapBudget(e.budget(len(e.streams), len(prompts)), tokens))
+	budget := e.overlapBudget(e.budget(len(e.streams), len(prompts)), tokens)
+	e.share(prompts, e.hostBudget(budget, prompts))
 	if e.streamSteps = 0; e.wideChunks() {
 		for _, w := range e.work[len(group):] {
 			e.streamSteps += w.n / streamStepTokens
@@ -58,6 +59,19 @@ const (
 )
 
 func (e *Engine) wideChunks() bool { return min(e.info.ChunkMin, e.info.Batch) > narrowChunkMax }
+
+// hostSteps read the CPU's experts in no more time than one copy of them takes to a GPU.
+const hostSteps = 3
+
+// hostBudget shrinks a budget so that the CPU computes its experts, if all prompts have little left
+// before their end or their next checkpoint.
+func (e *Engine) hostBudget(budget int, prompts []*Sequence) int {
+	room := e.info.HostBatch - len(e.streams)
+	if room <= 0 || slices.ContainsFunc(prompts, func(s *Sequence) bool { return e.chunk(s, s.unsent()) > hostSteps*room }) {
+		return budget
+	}
+	return min(budget, room)
+}
 
 // nextGroup lists the sequences that decode in e.streams, divides them into one group of
 // neighbouring ids per stage, and returns a group that is not in flight, if there is one.

@@ -15,6 +15,9 @@ import (
 // outputPattern matches the output layer, which may be a copy of the token embeddings.
 const outputPattern = `^(output|output_norm|token_embd)\.`
 
+// offloadBatch is the least batch for which ggml copies the host's weights to a GPU.
+const offloadBatch = 32
+
 // loadModeNone reads the weights. Those on the host then get the GPU's page-locked buffers.
 const loadModeNone = 0
 

@@ -28,10 +28,11 @@ func (r LayoutRequest) expertsOnCPU(context int) (Layout, bool) {
 	}
 }
 
-// unmaps reports whether the experts on the CPU should be read into page-locked memory, from which
+// unmaps reports whether the experts or layers on the CPU should be read into page-locked memory, from which
 // a dedicated GPU copies faster than from a mapped file.
 func (r LayoutRequest) unmaps(l Layout) bool {
-	return l.Shape.Stock && l.Shape.CPUExperts > 0 && !l.Offload.Shared && r.Geometry.LazyBytes == 0 &&
+	divided := l.Shape.CPUExperts > 0 || l.Offload.Layers > 0 && l.Offload.Layers < r.Geometry.Layers
+	return l.Shape.Stock && divided && !l.Offload.Shared && r.Geometry.LazyBytes == 0 &&
 		float64(l.Memory.Total()) <= unmappedShare*float64(r.Host-r.Reserved)
 }
 

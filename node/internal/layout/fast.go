@@ -78,7 +78,8 @@ func Growing(r LayoutRequest) (_ LayoutRequest, exceeded int) {
 }
 
 // cheapContext is the longest context up to r.Ahead that moves no more to the CPU or to a slower GPU
-// than r.Need does. If that would soon take another reload, it is half as long again as r.Need.
+// than r.Need does. If that would soon take another reload, it is half as long again as r.Need, or three
+// times as long with experts on the CPU, of which a few more cost little.
 func (r LayoutRequest) cheapContext() int {
 	need, most := r.Need, r.Ahead
 	context := func(steps int) int { return min(RoundUp(need, capacity.ContextStep)+steps*capacity.ContextStep, most) }
@@ -90,6 +91,9 @@ func (r LayoutRequest) cheapContext() int {
 	}
 	least := plan(0)
 	free := context(sort.Search((most-need)/capacity.ContextStep+1, func(i int) bool { return !plan(i + 1).asFastAs(least) }))
+	if least.Shape.CPUExperts > 0 {
+		return max(free, min(RoundUp(3*need, capacity.ContextStep), most))
+	}
 	if free >= need+need/4 {
 		return free
 	}

@@ -179,6 +179,7 @@ func (b *Backend) link() error {
 	}
 	b.info = combine(infos, b.options.Settings)
 	b.info.Overlap = 0 // each stage overlaps its own GPUs
+	b.info.HostBatch = 0
 	if len(older) > 0 {
 		b.info.MTP, b.info.NoMTP = false, fmt.Sprintf("the stage on %s runs an older release; upgrade it", older[0])
 	}
