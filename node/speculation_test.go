@@ -13,6 +13,7 @@ import (
 	"tandem/internal/household"
 	"tandem/node"
 	"tandem/node/engine/enginetest"
+	"tandem/node/engine/llama"
 	"tandem/node/models/builtin"
 	"tandem/node/models/gguf/gguftest"
 	"tandem/node/nodetest"
@@ -62,7 +63,11 @@ func TestDraftModelLoadsWithItsTarget(t *testing.T) {
 		c.MaxModels = 1
 	})
 	ask(t, n, chat("hello", `,"max_tokens":30`), 200)
-	if m := layoutStatus(n).Models[0]; m.Speculation.DraftModel != "small" || m.MemoryBytes <= without.MemoryBytes {
+	if m := layoutStatus(n).Models[0]; !llama.Driver().UsesAVX2() { // as in a plain `go test`
+		if m.Speculation.Enabled || !strings.Contains(m.Speculation.Reason, "round by batch size") {
+			t.Errorf("without AVX2, a model of floats reports %+v", m.Speculation)
+		}
+	} else if m.Speculation.DraftModel != "small" || m.MemoryBytes <= without.MemoryBytes {
 		t.Errorf("%+v in %d bytes, %d without a draft model", m.Speculation, m.MemoryBytes, without.MemoryBytes)
 	}
 	if status, _, body := n.Post("/v1/completions", fmt.Sprintf(`{"model":%q,"prompt":"hi","max_tokens":5}`, builtin.Name)); status != 200 {
