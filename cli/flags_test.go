@@ -134,6 +134,9 @@ func TestPagesNameSettingsThatExist(t *testing.T) {
 	for _, name := range []string{"--reasoning-parser", "--enable-strict-thinking", "--enable-prompt-tokens-details"} { // of vLLM and SGLang
 		known[name] = true
 	}
+	for _, name := range []string{"--expert-flags", "--small-vocabulary", "--jobs"} { // of tools/bench/gpu.py
+		known[name] = true
+	}
 	for _, f := range node.Flags() {
 		known["--"+f.Name], known[f.Env] = true, true
 	}
