@@ -298,7 +298,7 @@ script() {
 }
 
 browser() {
-  step "$1" "$2" node --test --test-concurrency=1 --test-timeout=600000 --test-reporter=spec "${@:3}"
+  step "$1" "$2" node --test --test-concurrency=1 --test-timeout=$(($2 * 1000)) --test-reporter=spec "${@:3}"
 }
 
 in_namespaces() {
