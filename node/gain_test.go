@@ -11,7 +11,9 @@ import (
 	"time"
 
 	"tandem/internal/household"
+	"tandem/internal/platform"
 	"tandem/node"
+	"tandem/node/models/gguf/gguftest"
 )
 
 // chatAtOnce has two people chat at a node, and returns how long they waited in all.
@@ -23,7 +25,7 @@ func chatAtOnce(t *testing.T, m *household.Machine, day string) (seconds float64
 			time.Sleep(time.Duration(person) * time.Second)
 			for turn := range 5 {
 				began := time.Now()
-				body := fmt.Sprintf(`{"prompt": "%s %d %d", "max_tokens": 300, "ignore_eos": true}`, day, person, turn)
+				body := fmt.Sprintf(`{"prompt": "%d %d %s", "max_tokens": 300, "ignore_eos": true}`, person, turn, day)
 				if status, _, text := m.Post("/v1/completions", body); status != http.StatusOK {
 					t.Errorf("%d %s", status, text)
 				}
@@ -84,6 +86,34 @@ func TestAMachinesGainIsWhatADayWithoutItCosts(t *testing.T) {
 		report, at = usageAt(t, desk)
 		if g := report.Nodes[at["n2"]]; math.Abs(g.GainSeconds-stated) > 1 || !strings.HasSuffix(g.Verdict, "and 1 request would have failed.") {
 			t.Errorf("after a restart, and a request that only n2 could serve: %.1f s, %s", g.GainSeconds, g.Verdict)
+		}
+	})
+}
+
+// Each machine has free slots, but rows for only one of the two conversations.
+func TestTheGainCountsAFullPool(t *testing.T) {
+	household.Run(t, func(t *testing.T, h *household.House) {
+		model := gguftest.Llama()
+		model.Layers = 8
+		model.KVHeads = 4
+		model.HeadDim = 128
+		model.Context = 2048
+		spec := household.Spec{Flags: "--ctx 2048 --memory-limit 100MiB --planner off --model " + h.WriteModel("m", model.Bytes())}
+		desk := h.Start(spec)
+		if o := desk.Loads()[0].Options; platform.Overcommits() && (o.KVPool != 2048 || o.Sequences < 2) {
+			t.Fatalf("%d slots in a pool of %d", o.Sequences, o.KVPool)
+		}
+		time.Sleep(time.Minute) // it measures itself
+		without := chatAtOnce(t, desk, strings.Repeat("a", 1100))
+		h.Start(spec)
+		h.Settle()
+		time.Sleep(time.Minute)
+		measured := without - chatAtOnce(t, desk, strings.Repeat("b", 1100))
+		report, at := usageAt(t, desk)
+		stated := report.Nodes[at["n2"]].GainSeconds
+		t.Logf("the gain of n2 is stated as %.1f s, and measured as %.1f s", stated, measured)
+		if measured < 20 || math.Abs(stated/measured-1) > 0.25 {
+			t.Error("they should be within a quarter of each other")
 		}
 	})
 }

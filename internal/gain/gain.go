@@ -51,6 +51,7 @@ type Speed struct {
 	Steps       []Step  // by streams, ascending
 	StepDoubles float64 // context at which a step takes twice as long
 	Slots       int
+	Pool        int     // tokens that all slots hold together
 	Load        float64 // seconds
 	Bytes       int64   // of memory
 	Loaded      bool    // now
@@ -151,6 +152,7 @@ func (s Speed) or(other Speed) Speed {
 		s.Steps, s.StepDoubles = other.Steps, other.StepDoubles
 	}
 	s.Slots = cmp.Or(s.Slots, other.Slots)
+	s.Pool = cmp.Or(s.Pool, other.Pool)
 	s.Load = cmp.Or(s.Load, other.Load)
 	s.Bytes = cmp.Or(s.Bytes, other.Bytes)
 	return s

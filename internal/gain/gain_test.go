@@ -45,6 +45,13 @@ func TestGainOfAttic(t *testing.T) {
 	small := Machine{Name: "desk", Memory: 10, Models: map[string]Speed{"a": speed(1), "b": cold}}
 	large := small
 	large.Memory = 12
+	pooled := func(tokens int) Machine {
+		s := speed(1)
+		s.Slots = 4
+		s.Pool = tokens
+		return machineWith("desk", s, "a")
+	}
+	atOnce := []Job{chat(0, "a", "desk", "attic"), chat(1, "a", "attic", "desk")}
 	inTurn := []Job{chat(0, "a", "desk", "attic"), chat(20, "b", "attic", "desk"), chat(40, "a", "desk", "attic"), chat(60, "b", "attic", "desk")}
 	for _, c := range []struct {
 		name    string
@@ -57,6 +64,8 @@ func TestGainOfAttic(t *testing.T) {
 		{"desk was idle", desk, []Job{chat(0, "a", "desk", "attic"), chat(20, "a", "attic", "desk")}, 0, 0},
 		{"a shorter queue", desk, []Job{chat(0, "a", "desk", "attic"), chat(1, "a", "attic", "desk")}, 9, 0},
 		{"a shorter queue for desk's own job", desk, []Job{chat(0, "a", "attic", "desk"), chat(1, "a", "desk", "attic")}, 9, 0},
+		{"desk's pool holds both", pooled(204), atOnce, 0, 0},
+		{"desk has free slots, but no rows", pooled(203), atOnce, 9, 0},
 		{"faster decode", machineWith("desk", speed(3), "a"), []Job{chat(0, "a", "attic", "desk")}, 20, 0},
 		{"a client that waits does not queue behind itself", machineWith("desk", speed(3), "a"),
 			[]Job{chat(0, "a", "attic", "desk"), following(chat(11, "a", "attic", "desk"), 0)}, 40, 0},
@@ -93,7 +102,7 @@ func TestEveryRandomJobEnds(t *testing.T) {
 		for i := range 2 { // machine2 is unknown
 			m := Machine{Name: fmt.Sprint("machine", i), Memory: rng.Int64N(20), MaxModels: rng.IntN(3), Models: map[string]Speed{}}
 			for range 3 {
-				s := Speed{Token: maybe(0.01), Doubles: maybe(5000), Slots: rng.IntN(4), Load: maybe(5), Bytes: rng.Int64N(15), Loaded: rng.IntN(2) == 0}
+				s := Speed{Token: maybe(0.01), Doubles: maybe(5000), Slots: rng.IntN(4), Pool: int(maybe(2000)), Load: maybe(5), Bytes: rng.Int64N(15), Loaded: rng.IntN(2) == 0}
 				for streams := range rng.IntN(3) {
 					s.Steps = append(s.Steps, Step{1 + 3*streams, maybe(0.1)})
 				}

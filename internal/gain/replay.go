@@ -28,6 +28,17 @@ type run struct {
 
 func (r *run) seconds() float64 { return r.end - r.arrival }
 
+// rows is what it takes of a pool by its end.
+func (r *run) rows() int { return max(1, r.job.Prompt+r.job.Output) }
+
+// streams is how many jobs of its size run at once.
+func (r *run) streams() int {
+	if r.speed.Pool > 0 {
+		return max(1, min(r.speed.Slots, r.speed.Pool/r.rows()))
+	}
+	return max(1, r.speed.Slots)
+}
+
 // tokenTime is how long its tokens take in a batch.
 func (r *run) tokenTime(streams int) float64 {
 	return r.scale * r.speed.step(streams) * growth(r.job.Prompt+r.job.Output/2, r.speed.StepDoubles)
@@ -40,6 +51,17 @@ type engine struct {
 	ready   float64 // when its load ends
 	used    float64
 	running []*run // in the order of their admission
+}
+
+// admits reports whether there are a slot and rows for a job. One that is alone always has them.
+func (e *engine) admits(r *run) bool {
+	rows := r.rows()
+	for _, other := range e.running {
+		rows += other.rows()
+	}
+	hasSlot := r.speed.Slots <= 0 || len(e.running) < r.speed.Slots
+	hasRows := r.speed.Pool <= 0 || rows <= r.speed.Pool
+	return len(e.running) == 0 || hasSlot && hasRows
 }
 
 // machine is a Machine in one replay.
@@ -281,7 +303,7 @@ func (p *replay) assign(r *run, m *machine) {
 func (p *replay) backlog(m *machine) (seconds float64) {
 	add := func(runs []*run) {
 		for _, r := range runs {
-			slots := max(1, r.speed.Slots)
+			slots := r.streams()
 			seconds += r.prefill + r.tokens*r.tokenTime(slots)/float64(slots)
 		}
 	}
@@ -307,7 +329,7 @@ func (p *replay) admit(m *machine) {
 			return false
 		}
 		e := p.load(m, r)
-		if blocked = e == nil; blocked || r.speed.Slots > 0 && len(e.running) >= r.speed.Slots {
+		if blocked = e == nil; blocked || !e.admits(r) {
 			return false
 		}
 		e.running = append(e.running, r)

@@ -41,6 +41,7 @@ func (c *catalog) match(chain []block.ID, now time.Time) []scheduler.Holding {
 // load is what a node reports.
 type load struct {
 	running, queued, waiting, active int
+	slots, kvFree                    int // see capacity.KVPool.Reported
 	slotMs                           float64
 }
 
@@ -79,7 +80,7 @@ func (k *knowledge) build(s *sim) {
 	models := make([]scheduler.Model, len(s.nodes))
 	k.shared = scheduler.State{Transfers: s.o.Transfers, Disagg: s.o.Disagg, Tuning: s.o.Tuning, Nodes: make([]scheduler.Node, len(s.nodes))}
 	for i, n := range s.nodes {
-		k.views[i] = view{steady: true, state: member.Alive, sent: -s.o.ReportEvery, role: n.role, fixed: n.fixed}
+		k.views[i] = view{load: n.load(), steady: true, state: member.Alive, sent: -s.o.ReportEvery, role: n.role, fixed: n.fixed}
 		k.engines = append(k.engines, n.replica())
 		k.slots.SlotsReported(n.replica(), nil, true, s.clock())
 		e := &n.spec.Engine
@@ -137,7 +138,8 @@ func (k *knowledge) set(i int, l load) {
 	m := &k.shared.Nodes[i].Models[0]
 	m.Running, m.Queued, m.Waiting, m.Active, m.SlotMs.Value = l.running, l.queued, l.waiting, l.active, l.slotMs
 	m.SharesKV = true
-	m.KVFree = max(0, m.Context-l.active)
+	m.KVFree = l.kvFree
+	m.Slots = l.slots
 }
 
 // state is what a node knows now; e is what it keeps as an entry, or nil. It is good
@@ -248,7 +250,7 @@ func (k *knowledge) seen(n *node) {
 	v.steady = v.load == n.load() && v.role == role && v.fixed == fixed
 	v.state = member.Alive
 	k.set(n.at, v.load)
-	k.slots.SlotsReported(n.replica(), v.tickets, v.load.running+v.load.queued < n.spec.Slots, k.s.clock())
+	k.slots.SlotsReported(n.replica(), v.tickets, v.load.running+v.load.queued < v.load.slots, k.s.clock())
 	known := &k.shared.Nodes[n.at]
 	known.State, known.Role, known.Fixed = member.Alive, v.role, v.fixed
 	for _, e := range k.s.entries {

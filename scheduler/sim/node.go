@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/internal/capacity"
 	"tandem/internal/fair"
 	"tandem/internal/routing"
 	"tandem/scheduler"
@@ -595,7 +596,10 @@ func (n *node) drop(t *task) {
 
 // load is what a node tells of its load.
 func (n *node) load() load {
-	return load{running: len(n.running), queued: len(n.queue) + len(n.waiting), waiting: n.toCompute, active: n.active, slotMs: n.slotMs}
+	free := max(0, n.room-n.resident.pinned-n.private) * n.s.o.BlockTokens
+	pool := capacity.KVPool{Slots: n.spec.Slots, Running: len(n.running), Queued: len(n.queue), Free: free}.Reported()
+	return load{slots: pool.Slots, kvFree: pool.Free,
+		running: len(n.running), queued: len(n.queue) + len(n.waiting), waiting: n.toCompute, active: n.active, slotMs: n.slotMs}
 }
 
 func milliseconds(ms float64) time.Duration { return time.Duration(ms * float64(time.Millisecond)) }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/internal/capacity"
 	"tandem/kvstore/block"
 	"tandem/node/engine"
 	"tandem/node/internal/contract"
@@ -117,6 +118,10 @@ type ModelLoad struct {
 	// KVFree is the longest prompt that the pool of KV would admit now; nil: every slot has a whole
 	// context, or the node is older.
 	KVFree *int `json:"kv_free,omitempty"`
+	// KVPool is the tokens of that pool, and PoolSlots all its slots, of which Slots counts only the
+	// usable ones. Both are 0 from older nodes.
+	KVPool    int `json:"kv_pool,omitempty"`
+	PoolSlots int `json:"pool_slots,omitempty"`
 	// Tickets names the sequences that Running and Queued count, with 0 for one without a
 	// reservation. It lacks embedding jobs and all beyond TicketsMax; nil from older nodes.
 	Tickets []uint64 `json:"tickets,omitempty"`
@@ -132,21 +137,16 @@ type ModelLoad struct {
 	DiskRate    float64       `json:"disk_rate,omitempty"` // bytes/s from disk into memory
 }
 
-// kvFreeStep is the unit of KVFree, so that a report does not change with every token.
-const kvFreeStep = 256
-
-// SetPool reports the free part of a pool of KV. Older peers know only slots, so those that a usual
-// request could not use are left out.
+// SetPool reports a pool of KV, if the engine has one.
 func (l *ModelLoad) SetPool(st engine.Stats) {
 	if st.KVPool == 0 {
 		return
 	}
-	l.KVFree = new(st.KVFree / kvFreeStep * kvFreeStep)
-	if st.Running == 0 {
-		l.KVFree = new(st.KVFree)
-	} else if *l.KVFree == 0 || st.Queued > 0 {
-		l.Slots = st.Running
-	}
+	pool := capacity.KVPool{Slots: l.Slots, Running: st.Running, Queued: st.Queued, Free: st.KVFree}.Reported()
+	l.KVPool = st.KVCells
+	l.PoolSlots = l.Slots
+	l.KVFree = &pool.Free
+	l.Slots = pool.Slots
 }
 
 // Absent tells whether a model, by what Target.Key calls it, is there and not loaded.

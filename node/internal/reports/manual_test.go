@@ -34,6 +34,7 @@ var fieldMeanings = map[string]string{
 	"[] ready loaded":        "it can serve; it is loaded",
 	"[] engine capabilities": "its engine; `stock`, `vision`",
 	"[] facts":               "size, memory and demand, for the planner",
+	"[] kv_pool pool_slots":  "the tokens of that pool, and all its slots",
 	"[] kv_free":             "if the slots share a pool: the longest prompt that it would admit. While it is full, `slots` equals `running`.",
 	"[] tickets":             "the tickets of the calls that it counts",
 

@@ -255,8 +255,11 @@ func bytesOf(l *reports.ModelLoad) int64 {
 
 func speedOf(l *reports.ModelLoad, memory *scheduler.Memory) gain.Speed {
 	known := l.ForScheduler(l.Name, 0)
-	s := gain.Speed{Token: l.TokenMs / 1000, Doubles: l.Doubles, StepDoubles: l.LongDoubles, Slots: l.Slots, Bytes: bytesOf(l), Loaded: l.Loaded,
+	s := gain.Speed{Token: l.TokenMs / 1000, Doubles: l.Doubles, StepDoubles: l.LongDoubles, Slots: cmp.Or(l.PoolSlots, l.Slots), Bytes: bytesOf(l), Loaded: l.Loaded,
 		Load: cmp.Or(l.LoadMs, scheduler.EstimatedLoadMs(l.Facts.Size)) / 1000}
+	if l.Loaded {
+		s.Pool = cmp.Or(l.KVPool, s.Slots*l.MaxContext())
+	}
 	for _, pace := range known.Decode {
 		s.Steps = append(s.Steps, gain.Step{Streams: pace.Streams, Seconds: pace.Ms / 1000})
 	}
