@@ -1,13 +1,9 @@
 package node_test
 
 import (
-	"context"
-	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -16,46 +12,20 @@ import (
 	"time"
 
 	"tandem/internal/household"
-	"tandem/internal/platform"
 	"tandem/internal/program"
-	"tandem/internal/sockets"
 	"tandem/node"
 	"tandem/node/engine"
 )
 
-// installation is a machine's program. The household restarts its node in place of exec.
+// installation is a machine that can be upgraded.
 type installation struct {
 	*household.Machine
-	version string
-	start   program.Start
-	broken  bool // the new program fails its trial here
-}
-
-// runningProgram is one process of an installation.
-type runningProgram struct {
-	version string
-	start   program.Start
-	network sockets.Network
-}
-
-func (p runningProgram) Version() string                                     { return p.version }
-func (p runningProgram) Start() program.Start                                { return p.start }
-func (p runningProgram) Listen(at string) (net.Listener, error)              { return sockets.Listen(p.network, at) }
-func (runningProgram) Hold(net.Listener) error                               { return nil }
-func (runningProgram) Manual(string) string                                  { return "" }
-func (runningProgram) Prepare(context.Context, string, string, string) error { return nil }
-
-func (in *installation) store() program.Store { return program.Store{DataDir: in.DataDir()} }
-
-func (in *installation) configure(c *node.Config) {
-	c.Program = runningProgram{in.version, in.start, c.Network}
+	failure error // of any trial here
 }
 
 func installAll(h *household.House, count int) (all []*installation) {
 	for range count {
-		in := &installation{version: "0.5.0"}
-		in.Machine = h.Start(household.Spec{Configure: in.configure})
-		all = append(all, in)
+		all = append(all, &installation{Machine: h.Start(household.Spec{Version: "0.5.0"})})
 	}
 	h.Settle()
 	return all
@@ -64,10 +34,7 @@ func installAll(h *household.House, count int) (all []*installation) {
 // orderUpgrade is `tandem upgrade` on a machine.
 func orderUpgrade(t *testing.T, in *installation, version string) {
 	t.Helper()
-	content := strings.Repeat(version, 100_000)
-	b := program.Build{Platform: platform.Name, SHA256: fmt.Sprintf("%x", sha256.Sum256([]byte(content))), Size: int64(len(content))}
-	err := in.store().Add(b, func(w io.Writer) error { _, err := io.WriteString(w, content); return err })
-	if err = errors.Join(err, in.store().Issue(version, []program.Build{b}, time.Now())); err != nil {
+	if err := in.IssueUpgrade(version); err != nil {
 		t.Fatal(err)
 	}
 	if status, _, body := in.Post("/admin/cluster/upgrade", "{}"); status != http.StatusOK {
@@ -77,31 +44,8 @@ func orderUpgrade(t *testing.T, in *installation, version string) {
 
 func allowUpgrades(t *testing.T, from *installation, on ...*installation) {
 	t.Helper()
-	key, err := from.store().KeyID()
 	for _, in := range on {
-		err = errors.Join(err, in.store().SetAllowed(key, true))
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-// endTrial does what the programs do with the outcome of a trial.
-func (in *installation) endTrial(t *testing.T) {
-	t.Helper()
-	attempt := in.store().Attempt()
-	var err error
-	if in.broken {
-		attempt.Error = "it is broken"
-	} else {
-		if !attempt.Back {
-			err = in.store().Keep(in.version, in.store().Path(attempt.Build.SHA256))
-		}
-		attempt.Error = ""
-		in.version = attempt.Version
-	}
-	if err = errors.Join(err, in.store().SaveAttempt(attempt)); err != nil {
-		t.Fatal(err)
+		in.AllowUpgrades(from.Machine)
 	}
 }
 
@@ -120,7 +64,6 @@ func (in *installation) interrupt(t *testing.T) {
 	t.Helper()
 	in.awaitTrial(t)
 	in.Shutdown()
-	in.start = program.ByOwner
 }
 
 // playRestarts restarts the nodes that end for an upgrade, and returns their order. It ends after
@@ -130,23 +73,20 @@ func playRestarts(t *testing.T, leader *installation, all []*installation) (orde
 	for range 120 {
 		time.Sleep(time.Second)
 		for _, in := range all {
-			if !in.Running() || !in.AwaitsUpgrade() {
+			if !in.AwaitsUpgrade() {
 				continue
 			}
-			in.Shutdown()
 			time.Sleep(20 * time.Second) // the trial
 			for _, other := range all {
-				if other.Running() && other.AwaitsUpgrade() {
+				if other != in && other.AwaitsUpgrade() {
 					t.Errorf("%s has stopped while %s was on trial", other.Name, in.Name)
 				}
 			}
-			in.endTrial(t)
-			in.start = program.AfterTrial
-			in.Start()
+			in.EndTrial(in.failure)
 			order = append(order, in.Name)
 		}
 		var progress node.UpgradeProgress
-		if leader.store().Load(program.ProgressRecord, &progress) && !progress.Open {
+		if leader.Upgrades().Load(program.ProgressRecord, &progress) && !progress.Open {
 			break
 		}
 	}
@@ -211,11 +151,11 @@ func TestUpgradeGoesNodeByNode(t *testing.T) {
 		orderUpgrade(t, leader, "0.5.0")
 		expect("", "open false, n2 skipped, n1 skipped, n3 skipped, n4 skipped")
 
-		all[0].broken = true
+		all[0].failure = errors.New("it is broken")
 		orderUpgrade(t, leader, "0.7.0")
 		expect("n2 n1", "open false, n2 done, n1 failed, n3 waiting, n4 waiting")
 
-		if err := leader.store().IssueBack(time.Now()); err != nil {
+		if err := leader.Upgrades().IssueBack(time.Now()); err != nil {
 			t.Fatal(err)
 		}
 		leader.Post("/admin/cluster/upgrade", "{}")
@@ -238,7 +178,7 @@ func TestCancelledUpgradeBlocksNothing(t *testing.T) {
 
 		// During the turn of a machine that was switched off.
 		laptop.Shutdown()
-		laptop.version = "0.6.0"
+		laptop.Spec.Version = "0.6.0"
 		laptop.Start()
 		orderUpgrade(t, desk, "0.7.0")
 		laptop.interrupt(t)
@@ -249,7 +189,7 @@ func TestCancelledUpgradeBlocksNothing(t *testing.T) {
 
 		// As release 0.5.0 has stored it.
 		stuck := node.UpgradeProgress{Version: "0.7.0", Nodes: []node.UpgradeNode{{Name: "n1", State: "upgrading"}}}
-		if err := desk.store().Save(program.ProgressRecord, stuck); err != nil {
+		if err := desk.Upgrades().Save(program.ProgressRecord, stuck); err != nil {
 			t.Fatal(err)
 		}
 		desk.Restart()
@@ -298,12 +238,11 @@ func TestClonesAndRemovedMachinesUpgradeNobody(t *testing.T) {
 			cancelUpgrade(t, leader)
 		}
 
-		clone := &installation{version: "0.6.0"}
-		clone.Machine = h.Add(household.Spec{Configure: clone.configure})
+		clone := &installation{Machine: h.Add(household.Spec{Version: "0.6.0"})}
 		clone.CloneFrom(desk.Snapshot())
 		clone.Start()
-		key, _ := desk.store().KeyID()
-		if own, _ := clone.store().KeyID(); own == key || upgradeStates(t, clone) != "open false" {
+		key, _ := desk.Upgrades().KeyID()
+		if own, _ := clone.Upgrades().KeyID(); own == key || upgradeStates(t, clone) != "open false" {
 			t.Error("the clone has its original's key or order")
 		}
 		// A clone that release 0.5.0 has started still has the key.
@@ -319,7 +258,7 @@ func TestClonesAndRemovedMachinesUpgradeNobody(t *testing.T) {
 			t.Fatal(status, body)
 		}
 		time.Sleep(10 * time.Second)
-		desk.version = "0.6.0"
+		desk.Spec.Version = "0.6.0"
 		desk.Start()
 		expectRefusals(desk, "open true, n2 done, n1 not_allowed, n3 done")
 	})
@@ -327,13 +266,11 @@ func TestClonesAndRemovedMachinesUpgradeNobody(t *testing.T) {
 
 func TestUpgradeTrialNeedsATokenAndTheGPU(t *testing.T) {
 	household.Run(t, func(t *testing.T, h *household.House) {
-		in := &installation{version: "0.5.0"}
-		healthy := household.Spec{Name: "desk", GPU: 8 << 30, Configure: in.configure}
-		in.Machine = h.Start(healthy)
+		healthy := household.Spec{Name: "desk", GPU: 8 << 30, Version: "0.5.0"}
+		in := &installation{Machine: h.Start(healthy)}
 		in.AwaitReady()
 		orderUpgrade(t, in, "0.6.0")
 		in.interrupt(t)
-		in.start = program.ForTrial
 		for want, fault := range map[string]func(){
 			"":                func() {},
 			"0 of the 1 GPUs": func() { in.Spec.GPU = 0 },
@@ -344,11 +281,11 @@ func TestUpgradeTrialNeedsATokenAndTheGPU(t *testing.T) {
 		} {
 			in.Spec = healthy
 			fault()
-			in.Start()
+			in.StartTrial()
 			<-in.Closed()
 			in.Shutdown()
 			var trial struct{ Error string }
-			if !in.store().Load("trial.json", &trial) || !strings.Contains(trial.Error, want) || want == "" && trial.Error != "" {
+			if !in.Upgrades().Load("trial.json", &trial) || !strings.Contains(trial.Error, want) || want == "" && trial.Error != "" {
 				t.Errorf("the trial says %q, want %q", trial.Error, want)
 			}
 		}

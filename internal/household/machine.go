@@ -3,7 +3,6 @@ package household
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -32,6 +31,8 @@ type Spec struct {
 	Flags string
 	// Alone leaves out --join. Otherwise a machine joins those that were added before it.
 	Alone bool
+	// Version is that of a program which upgrades can replace. Without it, the node skips all orders.
+	Version string
 
 	Memory int64       // bytes for models and the prefix cache; 0: 16 GiB
 	GPU    int64       // bytes of a GPU; 0: none
@@ -136,12 +137,17 @@ func (m *Machine) Running() bool { return m.now().running }
 // Start powers the machine on and starts its node. It returns when the ports are open.
 func (m *Machine) Start() {
 	m.house.t.Helper()
+	m.start(program.ByOwner)
+}
+
+func (m *Machine) start(why program.Start) {
+	m.house.t.Helper()
 	if m.Running() {
 		m.house.t.Fatalf("%s is running already", m.Spec.Name)
 	}
 	m.house.Notef("%s starts", m.Spec.Name)
 	m.change(func(s *machineState) { s.running, s.powerless = true, false })
-	p := &process{machine: m, sockets: m.host.NewProcess()}
+	p := &process{machine: m, start: why, sockets: m.host.NewProcess()}
 	p.node = nodetest.Launch(m.house.t, p.config())
 	m.processes, m.Node = append(m.processes, p), p.node
 }
@@ -161,17 +167,6 @@ func (m *Machine) Shutdown() {
 	m.house.Notef("%s shuts down", m.Spec.Name)
 	m.current().end()
 	m.change(func(s *machineState) { s.running = false })
-}
-
-// AwaitsUpgrade reports whether the node has ended by itself to try a new program. The test then
-// plays that program: it calls Shutdown and Start.
-func (m *Machine) AwaitsUpgrade() bool {
-	select {
-	case <-m.Closed():
-		return errors.Is(m.Wait(), program.ErrRestart)
-	default:
-		return false
-	}
 }
 
 // Restart is Shutdown, Start and AwaitReady.

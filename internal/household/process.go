@@ -43,6 +43,7 @@ const (
 // process is one run of a node.
 type process struct {
 	machine *Machine
+	start   program.Start
 	node    *nodetest.Node
 	sockets *memnet.Process
 	killed  atomic.Bool
@@ -70,6 +71,9 @@ func (p *process) config() node.Config {
 			return 0, nil
 		}
 		return freeDisk, nil
+	}
+	if m.Spec.Version != "" {
+		c.Program = runningProgram{m.Spec.Version, p.start, p.sockets}
 	}
 	if m.Spec.Configure != nil {
 		m.Spec.Configure(&c)

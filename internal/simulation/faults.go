@@ -35,6 +35,8 @@ func (w *world) do(s Step) {
 		w.changeHardware(n, s)
 	case Snapshot, RollBack, RestoreModels, LoseVolume, MountVolume, Clone:
 		w.changeDisk(n, s)
+	case AllowUpgrades, Upgrade, CancelUpgrade, GoBack:
+		w.upgradeCommand(n, s)
 	case Import:
 		w.importFile(n, w.model(s.Model))
 	case RestartAlone:

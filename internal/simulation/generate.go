@@ -74,6 +74,7 @@ func Generate(seed uint64, episodes int) Scenario {
 	}
 	g.addUpstreams(seed)
 	g.addUpkeep(seed)
+	g.addUpgrades(seed)
 	slices.SortStableFunc(g.events, func(a, b event) int { return cmp.Compare(a.at, b.at) })
 	var last int64
 	for _, e := range g.events {

@@ -26,6 +26,7 @@ var (
 	machines      = flag.Int("machines", 8, "skip households with more machines, which take much longer")
 	onlyDisks     = flag.Bool("disks", false, "skip households in which no disk is copied or replaced")
 	onlyUpstreams = flag.Bool("upstreams", false, "skip households without upstreams")
+	onlyUpgrades  = flag.Bool("upgrades", false, "skip households without upgrades")
 )
 
 // TestMain saves CPU time: nodes mostly hand work to each other, which a second processor only
@@ -65,6 +66,9 @@ func TestSeeds(t *testing.T) {
 	for seed := *firstSeed; !enough(); seed++ {
 		s := Generate(seed, *episodes)
 		if len(s.Machines) > max(*machines, 2) || *onlyDisks && !hasStories(seed) || *onlyUpstreams && len(s.Upstreams) == 0 || *seeds == 0 && left[hasStories(seed)] <= 0 {
+			continue
+		}
+		if *onlyUpgrades && !slices.ContainsFunc(s.Steps, func(s Step) bool { return s.Do == Upgrade }) {
 			continue
 		}
 		households++
@@ -167,7 +171,7 @@ func TestASeedRepeatsItsSchedule(t *testing.T) {
 	}
 	for _, do := range []Action{Ask, Abandon, Kill, CutPower, Shutdown, Start, Reinstall, Freeze, Unplug, SlowLink, FillDisk, SetClock, Suspend,
 		Pause, Drain, SetRole, Pin, Unpin, Unload, Pull, PullAll, Update, Delete, CreateKey, DeleteKey, Rotate, SetAlias, Unalias, AskAlias,
-		Snapshot, RollBack, RestoreModels, LoseVolume, MountVolume, Clone, Import, RestartAlone, Remove, Recover, Set,
+		Snapshot, RollBack, RestoreModels, LoseVolume, MountVolume, Clone, Import, RestartAlone, Remove, Recover, Set, AllowUpgrades, Upgrade, CancelUpgrade, GoBack,
 		AskUpstreams, AbandonUpstreams, UnplugUpstream, FailUpstream, MendUpstream} {
 		if !actions[do] {
 			t.Errorf("no schedule has %s", do)

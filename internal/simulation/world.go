@@ -65,6 +65,7 @@ type host struct {
 
 	snapshot *disk // the last one
 	volume   *disk // that is not mounted
+	upgrade  upgradeState
 }
 
 // model is what the owner has done with a name.
@@ -101,13 +102,14 @@ func Run(t *testing.T, s Scenario, judge func(*testing.T, Result)) {
 		}()
 		w.setUp(s)
 		for _, step := range s.Steps {
-			<-time.After(time.Duration(step.AfterMs) * time.Millisecond)
+			w.elapse(time.Duration(step.AfterMs) * time.Millisecond)
 			w.do(step)
 			if !step.Do.isRequest() {
 				w.checkRevocations()
 			}
 		}
 		w.heal()
+		w.checkUpgrades()
 		w.outlastHabits()
 		w.checkHealed()
 		w.result.Simulated = time.Since(w.began)
@@ -162,7 +164,7 @@ func (w *world) setUp(s Scenario) {
 
 func (w *world) spec(m Machine) household.Spec {
 	step := time.Duration(m.StepMs) * time.Millisecond
-	s := household.Spec{Name: m.Name, Flags: m.Flags, Memory: m.MemoryMiB << 20, LoadTime: time.Duration(m.LoadSeconds) * time.Second,
+	s := household.Spec{Name: m.Name, Version: firstVersion, Flags: m.Flags, Memory: m.MemoryMiB << 20, LoadTime: time.Duration(m.LoadSeconds) * time.Second,
 		Engine: enginetest.Options{StepTime: step, TokenTime: step / 25},
 		Link:   memnet.Link{BitsPerSecond: m.Gigabits * 1e9, Latency: household.Gigabit.Latency}}
 	if m.GPUMiB > 0 {
