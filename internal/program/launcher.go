@@ -2,6 +2,7 @@ package program
 
 import (
 	"context"
+	"debug/buildinfo"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -82,17 +83,18 @@ func (p *Process) InspectLauncher(ctx context.Context) {
 	}
 }
 
-// Problem implements Launched.
+// Problem implements Launched. The node's account can change anything in the data directory, so no
+// command may have root read or write there.
 func (p *Process) Problem() (problem, command string) {
 	current, ok := p.store.installed()
 	switch {
 	case !ok:
 	case !p.delegated && IsOlder(p.version, current.Version):
 		return fmt.Sprintf("runs %s from %s, although an upgrade had installed %s. Run `tandem upgrade` with the newer program, or to keep this one:", p.version, p.launcher, current.Version),
-			"sudo rm " + shellWord(filepath.Join(p.store.DataDir, Dir, string(installedRecord)))
+			fmt.Sprintf("sudo -u '#%d' rm %s", os.Geteuid(), shellWord(filepath.Join(p.store.DataDir, Dir, string(installedRecord))))
 	case IsOlder(p.launcherVersion, handsOverFirst) && current.Launcher.Size == stampOf(p.launcher).Size:
-		return fmt.Sprintf("starts through %s, which refuses to start with a newer setting. Replace that on its machine:", p.launcherVersion),
-			fmt.Sprintf("sudo install %s %s", shellWord(p.store.Path(current.SHA256)), shellWord(p.launcher))
+		return fmt.Sprintf("starts through %s, which refuses to start with a newer setting. Unpack the release archive on its machine, and run:", p.launcherVersion),
+			fmt.Sprintf("sudo install tandem-%s-*/tandem %s", p.version, shellWord(p.launcher))
 	}
 	return "", ""
 }
@@ -110,7 +112,11 @@ func shellWord(file string) string {
 func (s Store) UpdateLauncher(own string) (string, error) {
 	current, ok := s.installed()
 	launcher := current.Launcher.Path
-	if !ok || !isOwnCommand(launcher) || current.Launcher != stampOf(launcher) || !hasDigest(own, current.SHA256) {
+	if !ok || current.Launcher != stampOf(launcher) || !hasDigest(own, current.SHA256) {
+		return "", nil
+	}
+	// The node's account wrote that path, and must not choose what root overwrites.
+	if !isOwnCommand(launcher) || !isSameProgram(launcher, own) || belongsToPackage(launcher) {
 		return "", nil
 	}
 	if err := replace(launcher, own); err != nil {
@@ -120,7 +126,7 @@ func (s Store) UpdateLauncher(own string) (string, error) {
 }
 
 // isOwnCommand reports whether a file is named tandem, and has neither a link nor another user's
-// directory in its path. The node's account wrote that path, and must not choose what root overwrites.
+// directory in its path.
 func isOwnCommand(file string) bool {
 	info, err := os.Lstat(file)
 	if err != nil || info.Mode()&0o100 == 0 || info.Name() != "tandem" || !filepath.IsAbs(file) || file != filepath.Clean(file) {
@@ -132,6 +138,16 @@ func isOwnCommand(file string) bool {
 		}
 	}
 	return true
+}
+
+// isSameProgram reports whether two files are builds of one Go program. It runs neither.
+func isSameProgram(a, b string) bool {
+	first, err := buildinfo.ReadFile(a)
+	if err != nil {
+		return false
+	}
+	second, err := buildinfo.ReadFile(b)
+	return err == nil && first.Path == second.Path
 }
 
 // install makes a program the one that later starts run, and returns its file.

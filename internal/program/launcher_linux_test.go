@@ -1,6 +1,7 @@
 package program
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -10,10 +11,10 @@ import (
 )
 
 // upgradedService has 0.7.0 in its data directory, and a launcher of another version.
-func upgradedService(t *testing.T, name, version string) (launcher *Process, upgraded string) {
+func upgradedService(t *testing.T, version string) (launcher *Process, upgraded string) {
 	p := NewProcess(version, filepath.Join(t.TempDir(), "ann's data"), nil, nil)
 	must(t, os.Mkdir(p.store.DataDir, 0o700))
-	p.launcher = filepath.Join(t.TempDir(), name)
+	p.launcher = filepath.Join(t.TempDir(), "tandem")
 	must(t, os.WriteFile(p.launcher, []byte("#!/bin/sh\necho tandem "+version), 0o700))
 	old, err := buildOf(p.launcher)
 	must(t, err)
@@ -29,14 +30,18 @@ func mend(t *testing.T, p *Process) {
 	if command == "" {
 		t.Fatal("no problem is reported")
 	}
-	must(t, exec.Command("sh", "-c", strings.TrimPrefix(command, "sudo ")).Run())
+	asNode, isAsNode := strings.CutPrefix(command, fmt.Sprintf("sudo -u '#%d' ", os.Geteuid()))
+	if !isAsNode && strings.Contains(command, "/"+Dir+"/") {
+		t.Errorf("root uses the data directory: %s", command)
+	}
+	must(t, exec.Command("sh", "-c", strings.TrimPrefix(asNode, "sudo ")).Run())
 	if problem, _ := p.Problem(); problem != "" {
 		t.Errorf("after %s: %s", command, problem)
 	}
 }
 
 func TestAnOlderLauncherNeverRunsSilently(t *testing.T) {
-	p, upgraded := upgradedService(t, "tandem", "0.6.0")
+	p, upgraded := upgradedService(t, "0.6.0")
 	must(t, os.Chtimes(p.launcher, time.Time{}, time.Unix(1, 0)))
 	if p.installedFile() != upgraded {
 		t.Error("a new timestamp brings the old release back")
@@ -49,13 +54,17 @@ func TestAnOlderLauncherNeverRunsSilently(t *testing.T) {
 }
 
 func TestLauncherThatReadsSettingsFirstIsReported(t *testing.T) {
+	const release = "tandem-0.7.0-linux-arm64/tandem"
+	t.Chdir(t.TempDir())
+	must(t, os.Mkdir(filepath.Dir(release), 0o700))
+	must(t, os.WriteFile(release, []byte("from the archive"), 0o700))
 	for version, reported := range map[string]bool{"0.5.0-dev+ca7c5542": true, "0.6.0-dev+abc": false} {
-		old, upgraded := upgradedService(t, "tandem", version)
+		old, _ := upgradedService(t, version)
 		p := NewProcess("0.7.0", old.store.DataDir, nil, []string{launcherVariable + "=" + old.launcher})
 		p.InspectLauncher(t.Context())
 		if reported {
 			mend(t, p)
-			must(t, exec.Command("cmp", p.launcher, upgraded).Run())
+			must(t, exec.Command("cmp", p.launcher, release).Run())
 		} else if problem, _ := p.Problem(); problem != "" {
 			t.Error(problem)
 		}
@@ -66,18 +75,31 @@ func TestRootReplacesOnlyTheLauncher(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("needs root")
 	}
+	own, err := os.Executable()
+	must(t, err)
+	build, err := buildOf(own)
+	must(t, err)
+	defer func(file string) { packageFiles = file }(packageFiles)
 	for _, c := range []struct {
-		name     string
-		dirOwner int
-		replaced bool
-	}{{"tandem", 0, true}, {"other", 0, false}, {"tandem", 65534, false}} {
-		p, upgraded := upgradedService(t, c.name, "0.5.0")
-		must(t, os.Chown(filepath.Dir(p.launcher), c.dirOwner, -1))
-		if file, _ := p.store.UpdateLauncher(p.launcher); file != "" {
-			t.Error("a program that the node does not run was installed")
-		}
-		_, err := p.store.UpdateLauncher(upgraded)
-		if same := exec.Command("cmp", p.launcher, upgraded).Run() == nil; same != c.replaced || err != nil {
+		name, script, digest string
+		replaced             bool
+	}{
+		{"tandem", "", build.SHA256, true},
+		{"tandem", "", strings.Repeat("0", 64), false},
+		{"other", "", build.SHA256, false},
+		{"tandem", "chown 65534 .", build.SHA256, false},
+		{"tandem", "mv tandem other; ln -s other tandem", build.SHA256, false},
+		{"tandem", "echo '#!/bin/sh' >tandem", build.SHA256, false}, // such as /etc/cron.daily/tandem
+		{"tandem", `echo "$1" >package.list`, build.SHA256, false},
+	} {
+		store, dir := Store{t.TempDir()}, t.TempDir()
+		launcher := filepath.Join(dir, c.name)
+		packageFiles = filepath.Join(dir, "package.list")
+		setUp := exec.Command("sh", "-ec", `cp "$0" "$1"; echo older >>"$1"; `+c.script, own, launcher)
+		setUp.Dir = dir
+		must(t, setUp.Run())
+		must(t, store.Save(installedRecord, installed{SHA256: c.digest, Launcher: stampOf(launcher)}))
+		if _, err := store.UpdateLauncher(own); hasDigest(launcher, build.SHA256) != c.replaced || err != nil {
 			t.Errorf("not %+v: %v", c, err)
 		}
 	}

@@ -87,8 +87,10 @@ def play(desk: Service, attic: Service, old: Path, new: Path) -> None:
     need(filecmp.cmp(new, desk.launcher, False) and not desk.advice(), "root's command replaces the local launcher")
     lines = re.findall(r"(?m)^ +sudo (install .*)$", said)
     need(len(lines) == 1 and lines == attic.advice(), "the command and the status print the line for the other one")
-    subprocess.run(["sh", "-c", lines[0]], check=True)
-    need(filecmp.cmp(new, attic.launcher, False) and not attic.advice(), "that line replaces it")
+    home = attic.config.parent
+    subprocess.run(["install", "-D", new, home / f"tandem-{version_of(new)}-linux-x86-64-v3/tandem"], check=True)
+    subprocess.run(["sh", "-c", lines[0]], cwd=home, check=True)
+    need(filecmp.cmp(new, attic.launcher, False) and not attic.advice(), "that line replaces it from the archive")
 
     desk.config.write_text("of-a-later-release: on\n")
     need("of-a-later-release" in desk.upgrade(new, "back") and desk.runs(new), "a node outlives a trial that its settings fail")
