@@ -6,9 +6,12 @@ import subprocess
 import tempfile
 import threading
 import tty
+from pathlib import Path
 
 
 def main() -> None:
+    if "systemd.setenv=ADDRESS=10.77.0." not in Path("/proc/cmdline").read_text():
+        raise SystemExit("this script runs only in a guest of `make test-vm`")
     descriptor = os.open("/dev/ttyS1", os.O_RDWR | os.O_NOCTTY)
     tty.setraw(descriptor)
     replies = os.fdopen(os.dup(descriptor), "w")

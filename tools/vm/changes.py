@@ -87,6 +87,8 @@ def prefill() -> None:
 
 
 if __name__ == "__main__":
+    if "systemd.setenv=ADDRESS=10.77.0." not in Path("/proc/cmdline").read_text():
+        raise SystemExit("this script runs only in a guest of `make test-vm`")
     registry = ThreadingHTTPServer(("127.0.0.1", 8000), Registry)
     for work in (pull, replace_keys, prefill):
         threading.Thread(target=work).start()
