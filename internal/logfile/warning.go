@@ -12,7 +12,7 @@ var (
 	schemaPath = regexp.MustCompile(`\bschema at .*?: keyword "`)
 	// beforeForeignText matches the words after which a message continues with the text of an upstream
 	// server, a chat template, a schema or a grammar. Nothing shows where that text ends.
-	beforeForeignText = regexp.MustCompile(`responded with status \d+|upstream \S+ says|natively failed|template refuses this conversation|: chat template(, line \d+|:)` +
+	beforeForeignText = regexp.MustCompile(`responded with status \d+|upstream \S+ says|natively failed|template refuses this conversation|(^|: )chat template(, line \d+|:)` +
 		`|\bschema(: keyword "\w+"| at|:)|\bgrammar( line \d+|:)`)
 	// quotedValue may have lost its closing quote to a length limit.
 	quotedValue   = regexp.MustCompile(`(model |keyword )?"(\\.|[^"\\])*"?`)

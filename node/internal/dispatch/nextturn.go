@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/internal/logfile"
 	"tandem/node/chat"
 	"tandem/node/engine"
 	"tandem/node/internal/contract"
@@ -114,7 +115,7 @@ func (bg *Background) PrefillNextTurn(u *Handle, r *contract.Request, p *prompt.
 	bg.env.Go(func() {
 		defer bg.turns.drop(func(other *nextTurn) bool { return other == t })
 		if err := bg.runNextTurn(ctx, t); err != nil && ctx.Err() == nil {
-			bg.env.Log.Debug("background prefill was given up", "id", r.ID, "error", err)
+			bg.env.Log.Debug("background prefill was given up", "id", r.ID, "error", logfile.RedactWarning(err.Error()))
 		}
 	})
 }
