@@ -19,6 +19,8 @@ type cacheTrial struct {
 	PlainMs  float64 `json:"plain_ms,omitempty"` // per token; 0: not measured yet
 	CachedMs float64 `json:"cached_ms,omitempty"`
 	Failed   bool    `json:"failed,omitempty"` // to load or to compute with the cache
+	// Repeated says that PlainMs is the better of two. The first follows a start, when the host is often busy.
+	Repeated bool `json:"repeated,omitempty"`
 }
 
 const (
@@ -42,6 +44,19 @@ func (t cacheTrial) wantsCache() bool {
 	return !t.Failed && t.PlainMs > 0 && t.CachedMs*cacheGain < t.PlainMs
 }
 
+// loadsCache reports whether a load gets the cache. Until it has won, only the reload of the trial
+// does: a load for a request would keep it unmeasured for a whole session.
+func (t cacheTrial) loadsCache(byTrial bool) bool {
+	return t.wantsCache() && (byTrial || t.CachedMs > 0)
+}
+
+func (t *cacheTrial) notePlain(ms float64) {
+	t.Repeated = t.PlainMs > 0
+	if !t.Repeated || ms < t.PlainMs {
+		t.PlainMs = ms
+	}
+}
+
 type trialStep int
 
 const (
@@ -52,7 +67,8 @@ const (
 )
 
 // next is what a trial needs of a model that is loaded in a state, and idle for so long. A reload
-// would delay a request, so it waits for a longer pause than a measurement, which gives way.
+// would delay a request, so it waits for a longer pause than a measurement, which gives way. A cache
+// that has lost slows every request, so it goes at once.
 func (t cacheTrial) next(state runner.ExpertCacheState, idle time.Duration) trialStep {
 	on := state == runner.ExpertCacheOn
 	switch {
@@ -60,7 +76,9 @@ func (t cacheTrial) next(state runner.ExpertCacheState, idle time.Duration) tria
 		return trialFail
 	case state == runner.ExpertCacheImpossible || idle < benchIdle:
 		return trialRest
-	case on != t.wantsCache() && idle >= benchAgain:
+	case !on && t.wantsCache() && t.CachedMs == 0 && !t.Repeated && idle >= benchAgain:
+		return trialMeasure
+	case on != t.wantsCache() && (on || idle >= benchAgain):
 		return trialReload
 	case !t.Failed && (on && t.CachedMs == 0 || !on && t.PlainMs == 0):
 		return trialMeasure
@@ -71,7 +89,7 @@ func (t cacheTrial) next(state runner.ExpertCacheState, idle time.Duration) tria
 // WantsExpertCache is the runner's hook of that name.
 func (b *Bench) WantsExpertCache(m models.Model) bool {
 	f, _ := b.Results(m)
-	return f.ExpertCache.wantsCache() && (f.ExpertCache.CachedMs > 0 || b.env.Config.SelfBench != "off")
+	return f.ExpertCache.loadsCache(b.reloading.Load())
 }
 
 // tryExpertCache takes the next step of a model's trial, and reports whether there was one.
@@ -101,6 +119,8 @@ func (b *Bench) tryExpertCache(ctx context.Context, model models.Model, m engine
 		if trial.wantsCache() {
 			why = "the self-benchmark chose an expert cache for it"
 		}
+		b.reloading.Store(true)
+		defer b.reloading.Store(false)
 		if err := b.runner.Reload(ctx, model, lease, why); err != nil {
 			b.env.Log.Debug("the self-benchmark could not reload a model", "model", m.Spec.Name, "error", err)
 		}
@@ -118,7 +138,7 @@ func (b *Bench) tryExpertCache(ctx context.Context, model models.Model, m engine
 			b.env.Log.Warn("the expert cache could not be measured and stays off", "model", m.Spec.Name, "error", err)
 			trial.Failed = true
 		case loaded.ExpertCache == runner.ExpertCacheOff:
-			trial.PlainMs = ms
+			trial.notePlain(ms)
 		default:
 			trial.CachedMs = ms
 			b.env.Log.Info("expert cache measured", "model", m.Spec.Name, "tokens_per_second", 1000/ms,

@@ -14,25 +14,28 @@ func TestExpertCacheIsKeptOnlyIfItIsFaster(t *testing.T) {
 		steps    []trialStep
 		kept     bool
 	}{
-		"faster":       {25, []trialStep{trialMeasure, trialReload, trialMeasure}, true},
-		"within noise": {39, []trialStep{trialMeasure, trialReload, trialMeasure, trialReload}, false},
-		"slower":       {60, []trialStep{trialMeasure, trialReload, trialMeasure, trialReload}, false},
-		"no load":      {0, []trialStep{trialMeasure, trialReload, trialFail}, false},
+		"faster":       {25, []trialStep{trialMeasure, trialMeasure, trialReload, trialMeasure}, true},
+		"within noise": {39, []trialStep{trialMeasure, trialMeasure, trialReload, trialMeasure, trialReload}, false},
+		"slower":       {60, []trialStep{trialMeasure, trialMeasure, trialReload, trialMeasure, trialReload}, false},
+		"no load":      {0, []trialStep{trialMeasure, trialMeasure, trialReload, trialFail}, false},
 	} {
 		var trial cacheTrial
 		var steps []trialStep
 		state := runner.ExpertCacheOff
 		for step := trial.next(state, benchAgain); step != trialRest && len(steps) < 10; step = trial.next(state, benchAgain) {
-			if trial.next(state, benchAgain-1) == trialReload || trial.next(state, benchIdle-1) == trialMeasure {
-				t.Errorf("%s: %+v does not wait for a pause", name, trial)
+			lost := state == runner.ExpertCacheOn && step == trialReload
+			if (trial.next(state, benchAgain-1) == trialReload) != lost || trial.next(state, benchIdle-1) == trialMeasure {
+				t.Errorf("%s: %+v waits for the wrong pause", name, trial)
 			}
 			switch steps = append(steps, step); {
 			case step == trialFail:
 				trial.Failed = true
 			case step == trialMeasure && state == runner.ExpertCacheOn:
 				trial.CachedMs = c.cachedMs
+			case step == trialMeasure && len(steps) == 1: // on a busy host
+				trial.notePlain(2 * plainMs)
 			case step == trialMeasure:
-				trial.PlainMs = plainMs
+				trial.notePlain(plainMs)
 			case !trial.wantsCache():
 				state = runner.ExpertCacheOff
 			case c.cachedMs == 0:
@@ -47,5 +50,16 @@ func TestExpertCacheIsKeptOnlyIfItIsFaster(t *testing.T) {
 		if trial.next(runner.ExpertCacheImpossible, benchAgain) != trialRest {
 			t.Errorf("%s: a model without room for a cache is disturbed", name)
 		}
+	}
+}
+
+func TestARequestLoadsNoUnmeasuredExpertCache(t *testing.T) {
+	trial := cacheTrial{PlainMs: 40}
+	if trial.loadsCache(false) || !trial.loadsCache(true) {
+		t.Error("only the trial should load an unmeasured cache")
+	}
+	trial.CachedMs = 20
+	if !trial.loadsCache(false) {
+		t.Error("the faster cache is not loaded")
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"tandem/node/engine"
@@ -35,6 +36,8 @@ type Bench struct {
 	cache         *kvcache.Cache // nil: no prefix cache
 	runner        *runner.Runner
 	reportChanged func() // refreshes this node's report to its peers
+
+	reloading atomic.Bool // for the trial of an expert cache
 
 	mu      sync.Mutex
 	figures map[string]SelfFigures // by key
