@@ -133,6 +133,9 @@ type Info struct {
 	// shortened below it.
 	// Above 512, as with experts on the CPU, that also holds beside running streams.
 	ChunkMin int
+	// CopiesWeights says that weights in host memory go to a dedicated GPU for every chunk. ChunkMin
+	// then holds beside running streams, whatever its value.
+	CopiesWeights bool `json:"-"`
 	// HostBatch, unless 0, is the largest batch for which the CPU computes its own experts. For a
 	// larger one they are copied to the GPU.
 	HostBatch int `json:"-"`

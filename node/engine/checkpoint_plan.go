@@ -166,10 +166,14 @@ func (e *Engine) scheduleCheckpoints(s *Sequence) {
 	}
 	slices.SortStableFunc(wanted, byPosition)
 	last := p.last
+	gap := e.checkpointGap(s)
+	if e.info.CopiesWeights { // a stop costs one more copy of them
+		gap = max(gap, e.info.ChunkMin/4)
+	}
 	for _, w := range wanted {
 		switch n := len(p.stops); {
 		case w.pos < s.computed:
-		case w.pos >= last+e.checkpointGap(s) || w.required && w.pos > last:
+		case w.pos >= last+gap || w.required && w.pos > last:
 			p.stops, last = append(p.stops, w), w.pos
 		case n > 0 && !w.transient:
 			p.stops[n-1].transient = false

@@ -27,6 +27,32 @@ func TestWideChunksAlternateWithStreams(t *testing.T) {
 	})
 }
 
+// hostLayers copies some of its layers to the GPU for every chunk.
+type hostLayers struct{ *enginetest.Backend }
+
+func (b hostLayers) Info() engine.Info {
+	info := b.Backend.Info()
+	info.CopiesWeights = true
+	return info
+}
+
+func TestLayersOnTheCPUAreCopiedOncePerFullChunk(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		b := enginetest.New(enginetest.Options{Context: 4000, Batch: 512, ChunkMin: 512, StepTime: 500 * time.Millisecond})
+		e := engine.New(hostLayers{b}, engine.Config{})
+		defer e.Close(t.Context())
+		stream := submit(t, e, engine.Request{Tokens: words(t, prompt(100))})
+		next(t, stream)
+		before := b.Steps()
+		submit(t, e, engine.Request{Tokens: words(t, "x"+prompt(500)), MaxTokens: 1}).Wait()
+		if steps := b.Steps() - before; steps > 3 {
+			t.Errorf("500 tokens beside a stream took %d steps", steps)
+		}
+		stream.Cancel()
+		stream.Wait()
+	})
+}
+
 // hostExperts has experts that the CPU computes in batches of up to 31 tokens.
 type hostExperts struct{ *enginetest.Backend }
 

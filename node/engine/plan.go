@@ -50,7 +50,7 @@ func (e *Engine) plan() bool {
 	return len(e.work) > 0
 }
 
-// A model with experts on the CPU copies them to the GPU for every chunk, so a short chunk would
+// A model with weights on the CPU copies them to the GPU for every chunk, so a short chunk would
 // stall streams nearly as long as a full one. Its chunks stay full, and after each the streams
 // get one step of their own per streamStepTokens.
 const (
@@ -58,7 +58,9 @@ const (
 	streamStepTokens = 128
 )
 
-func (e *Engine) wideChunks() bool { return min(e.info.ChunkMin, e.info.Batch) > narrowChunkMax }
+func (e *Engine) wideChunks() bool {
+	return e.info.CopiesWeights || min(e.info.ChunkMin, e.info.Batch) > narrowChunkMax
+}
 
 // hostSteps read the CPU's experts in no more time than one copy of them takes to a GPU.
 const hostSteps = 3

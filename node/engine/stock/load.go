@@ -66,7 +66,8 @@ func loadWith(ctx context.Context, o engine.LoadOptions, h hooks) (*model, error
 	}
 	m.info.TakesImageInput = true
 	m.info.ChunkMin = max(attentionChunk, loading.OffloadChunk(m.options, m.info))
-	if m.options.CPUExperts != 0 && m.info.Overlap > 0 {
+	m.info.CopiesWeights = m.info.Overlap > 0 && loading.OffloadChunk(m.options, m.info) > 0
+	if m.options.CPUExperts != 0 && m.options.ExpertCacheBytes == 0 && m.info.Overlap > 0 {
 		m.info.HostBatch = offloadBatch - 1
 	}
 	return m, nil
