@@ -5,6 +5,9 @@ import "sort"
 // OutputsMax is the most logits of one step of a stock engine, however large its micro-batch is.
 const OutputsMax = 512
 
+// AutoExpertBatch is LayoutRequest.ExpertBatch under --batch auto.
+const AutoExpertBatch = 2048
+
 // unmappedShare is the part of the host memory that a model may take if its weights are copied
 // there. Unlike mapped ones, the kernel cannot reclaim them.
 const unmappedShare = 0.75

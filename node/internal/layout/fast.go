@@ -71,31 +71,39 @@ func Growing(r LayoutRequest) (_ LayoutRequest, exceeded int) {
 	}
 	r.Ahead = min(capacity.NextContext(usual.Shape.Context, fast, r.Need), r.longest())
 	if r.Need <= fast {
-		r.Ahead = r.cheapContext()
+		r.Ahead = r.cheapContext(fast)
 		r.Need = r.Ahead
 	}
 	return r, exceeded
 }
 
+// expertGrowth multiplies the context of a model with experts on the CPU, of which a few more cost little.
+const expertGrowth = 3
+
 // cheapContext is the longest context up to r.Ahead that moves no more to the CPU or to a slower GPU
-// than r.Need does. If that would soon take another reload, it is half as long again as r.Need, or three
-// times as long with experts on the CPU, of which a few more cost little.
-func (r LayoutRequest) cheapContext() int {
-	need, most := r.Need, r.Ahead
-	context := func(steps int) int { return min(RoundUp(need, capacity.ContextStep)+steps*capacity.ContextStep, most) }
-	plan := func(steps int) Layout {
-		r.Need = context(steps)
-		r.Ahead = r.Need
-		l, _ := r.withDrafts() // FastContext has planned a longer one
+// than r.Need does. If that would soon take another reload, it is half as long again as r.Need. With
+// experts on the CPU it grows further, up to fast, for as long as they stay in page-locked memory.
+func (r LayoutRequest) cheapContext(fast int) int {
+	need := RoundUp(r.Need, capacity.ContextStep)
+	plan := func(context int) Layout {
+		r := r
+		r.Need = context
+		r.Ahead = context
+		l, _ := r.withAllSlots() // FastContext has planned a longer one
 		return l
 	}
-	least := plan(0)
-	free := context(sort.Search((most-need)/capacity.ContextStep+1, func(i int) bool { return !plan(i + 1).asFastAs(least) }))
-	if least.Shape.CPUExperts > 0 {
-		return max(free, min(RoundUp(3*need, capacity.ContextStep), most))
+	longest := func(most int, acceptable func(Layout) bool) int {
+		context := func(steps int) int { return min(need+steps*capacity.ContextStep, most) }
+		return context(sort.Search((most-need)/capacity.ContextStep+1, func(i int) bool { return !acceptable(plan(context(i + 1))) }))
 	}
-	if free >= need+need/4 {
+	least := plan(min(need, r.Ahead))
+	free := longest(r.Ahead, func(l Layout) bool { return l.asFastAs(least) })
+	if least.Shape.CPUExperts > 0 {
+		most := min(RoundUp(expertGrowth*r.Need, capacity.ContextStep), fast)
+		free = max(free, longest(most, func(l Layout) bool { return r.unmaps(l) == r.unmaps(least) }))
+	}
+	if free >= r.Need+r.Need/4 {
 		return free
 	}
-	return min(RoundUp(need+need/2, capacity.ContextStep), most)
+	return min(RoundUp(r.Need+r.Need/2, capacity.ContextStep), r.Ahead)
 }

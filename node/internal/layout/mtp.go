@@ -1,5 +1,7 @@
 package layout
 
+import "slices"
+
 // Sizes of a multi-token prediction head's context, in tokens.
 const (
 	MTPWindow = 1024            // that it attends to
@@ -11,6 +13,7 @@ const (
 type MTPGeometry struct {
 	WeightBytes int64 // of a separate file; a head in the model's file is among its layers
 	RowValues   int   // K and V of a token; 0 for an assistant, which reads the model's
+	Layers      int   // last layers of the model's file that are the head
 }
 
 // MTPBytes is the memory of the head beside the output layer, and that on the host.
@@ -31,8 +34,17 @@ func (g Geometry) MTPBytes(s Shape) (output, host int64) {
 	return output, host + 4*width*int64(s.MicroBatch+2*MTPBatch) + computeBase
 }
 
-// withMTP counts the head as part of the output layer and of what stays on the host.
+// withMTP counts the head as part of the output layer and of what stays on the host. The stock
+// engine does not load the layers of a head that is not used.
 func (g Geometry) withMTP(s Shape) Geometry {
+	if s.Stock && !s.MTP && g.MTP.Layers > 0 && g.MTP.Layers < len(g.PerLayer) {
+		g.PerLayer = slices.Clone(g.PerLayer)
+		for i := len(g.PerLayer) - g.MTP.Layers; i < len(g.PerLayer); i++ {
+			g.WeightBytes -= g.PerLayer[i].WeightBytes
+			g.PerLayer[i].WeightBytes = 0
+			g.PerLayer[i].ExpertBytes = 0
+		}
+	}
 	output, host := g.MTPBytes(s)
 	g.WeightBytes, g.OutputBytes, g.InputBytes = g.WeightBytes+output+host, g.OutputBytes+output, g.InputBytes+host
 	return g

@@ -40,3 +40,17 @@ func TestMTPHeadIsBudgetedAndYields(t *testing.T) {
 		t.Errorf("with room for the model only: %+v", tight)
 	}
 }
+
+func TestAnUnusedHeadInTheModelsFileTakesNoMemory(t *testing.T) {
+	r := onCards("Llama-3.1-8B", "3090")
+	r.Shape.Context = 8192
+	counted := mustPlan(t, r)
+	r.Geometry.MTP = layout.MTPGeometry{RowValues: 2048, Layers: 1}
+	unused := mustPlan(t, r)
+	r.Shape.MTP = true
+	used := mustPlan(t, r)
+	head := r.Geometry.PerLayer[r.Geometry.Layers-1].WeightBytes
+	if head == 0 || counted.Memory.Device-unused.Memory.Device != head || used.Memory.Device < counted.Memory.Device {
+		t.Errorf("a head of %d bytes: %+v as a layer, %+v unused, %+v used", head, counted.Memory, unused.Memory, used.Memory)
+	}
+}

@@ -27,18 +27,21 @@ func (r LayoutRequest) withAllSlots() (Layout, error) {
 	if err != nil || !optional || l.SlotCost == "" || l.Offload.Layers == 0 || l.Offload.Shared {
 		return l, err
 	}
-	r.Shape.Sequences = capacity.AutoSlots
-	all, err := r.withDrafts()
 	_, shortest, _ := r.contexts()
-	if err != nil || all.Shape.Context < max(shortest, min(r.Ahead, l.Shape.Context)) {
-		return l, nil
-	}
-	affordable := !all.Slower(l) && all.Offload.pace.within(slotsMargin, l.Offload.pace)
-	if l.Offload.Layers <= r.Geometry.Layers {
-		affordable = 4*all.Offload.Layers >= 3*l.Offload.Layers
-	}
-	if affordable {
-		return all, nil
+	for slots := capacity.AutoSlots; slots > l.Shape.Sequences; slots-- {
+		r.Shape.Sequences = slots
+		more, err := r.withDrafts()
+		if err != nil || more.Shape.Context < max(shortest, min(r.Ahead, l.Shape.Context)) {
+			continue
+		}
+		affordable := !more.Slower(l) && more.Offload.pace.within(slotsMargin, l.Offload.pace)
+		if l.Offload.Layers <= r.Geometry.Layers {
+			affordable = 4*more.Offload.Layers >= 3*l.Offload.Layers
+		}
+		if affordable {
+			r.Shape.Sequences = 0
+			return r.explainSlots(more), nil
+		}
 	}
 	return l, nil
 }

@@ -11,13 +11,10 @@ import (
 	"tandem/node/models"
 )
 
-// autoExpertBatch is ExpertBatch under --batch auto.
-const autoExpertBatch = 2048
-
 // ExpertBatch is the largest micro-batch of a model with experts on the CPU.
 func ExpertBatch(c config.Config) int {
 	if c.Auto.Batch {
-		return autoExpertBatch
+		return layout.AutoExpertBatch
 	}
 	return c.Batch
 }

@@ -13,7 +13,7 @@ import (
 
 // onGPU is the request of a node with default flags, 60 GiB of RAM and one GPU.
 func onGPU(f *gguf.File, mib int64) engine.LayoutRequest {
-	r := engine.LayoutRequest{Geometry: Headers.File(f, 0), Trained: 262144, Host: 60 << 30, Reserved: 1 << 30, ExpertBatch: autoExpertBatch,
+	r := engine.LayoutRequest{Geometry: Headers.File(f, 0), Trained: 262144, Host: 60 << 30, Reserved: 1 << 30, ExpertBatch: layout.AutoExpertBatch,
 		Devices: []engine.Device{{Name: "GPU", Kind: "gpu", FreeBytes: mib << 20, TotalBytes: mib << 20}},
 		Shape:   engine.Shape{MicroBatch: 512, GPULayers: -1, Block: 64, Stock: true, Rollback: rollbackTokens, MTP: true}}
 	r.Geometry.MTP = stageplan.MTPGeometry(f, nil)
@@ -78,6 +78,27 @@ func TestAnyConversationReloadsSeldom(t *testing.T) {
 		r.Sharing.OnGPU = seed%2 == 0
 		t.Logf("seed %d", seed)
 		grow(t, r)
+	}
+}
+
+func TestSpareContextKeepsExpertsPageLocked(t *testing.T) {
+	r := onGPU(qwen35("qwen35moe", 40, 2048, 2, 4096, 34.7, 32.2), 12<<10)
+	r.Sharing.OnGPU = true
+	var shortened bool
+	for gib := int64(22); gib <= 34; gib++ {
+		r.Host = gib << 30
+		r.Need = 90000
+		enough, _ := engine.PlanLayout(r)
+		r.Need = 60000
+		ahead, _ := layout.Growing(r)
+		l, err := engine.PlanLayout(ahead)
+		if err != nil || enough.Unmapped && !l.Unmapped {
+			t.Errorf("with %d GiB, the experts are mapped: %v, %v", gib, l, err)
+		}
+		shortened = shortened || l.Unmapped && l.Shape.Context < 3*r.Need
+	}
+	if !shortened {
+		t.Error("no host was at the limit")
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"tandem/node/calc"
 	"tandem/node/engine"
+	"tandem/node/internal/layout"
 	"tandem/node/models/gguf"
 )
 
@@ -71,7 +72,7 @@ func TestLayoutsOfRecentModels(t *testing.T) {
 			t.Errorf("%s: state %d, KV %d; want %d and %d", c.name, g.StateBytes, m.KV, c.state, want)
 		}
 		for i, gib := range []int64{8, 12, 16, 24} {
-			r := engine.LayoutRequest{Geometry: g, Trained: 262144, Host: 30 << 30, Reserved: 1 << 30, ExpertBatch: autoExpertBatch,
+			r := engine.LayoutRequest{Geometry: g, Trained: 262144, Host: 30 << 30, Reserved: 1 << 30, ExpertBatch: layout.AutoExpertBatch,
 				Sharing: engine.Sharing{OnGPU: true, OnHost: true},
 				Devices: []engine.Device{{Name: "GPU", Kind: "gpu", FreeBytes: gib << 30, TotalBytes: gib << 30}},
 				Shape:   engine.Shape{MicroBatch: 512, GPULayers: -1, Block: 64, Stock: true, Rollback: 3}}

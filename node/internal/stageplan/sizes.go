@@ -86,6 +86,9 @@ func MTPGeometry(f, separate *gguf.File) (g layout.MTPGeometry) {
 	if separate == nil || separate.HasMTP() {
 		layers, _ := cmp.Or(separate, f).Uint(f.Architecture + ".nextn_predict_layers")
 		g.RowValues = int(slices.Max(f.KVHeads)) * (f.KeyLength + f.ValueLength) * max(1, int(min(layers, gguf.MaxLayers)))
+		if separate == nil {
+			g.Layers = int(min(layers, gguf.MaxLayers))
+		}
 	}
 	if separate != nil {
 		for _, t := range separate.Tensors {
