@@ -23,7 +23,7 @@ type calcFlags struct {
 	prefillRate, decodeRate float64
 	weightBits, rttMs       float64
 	links                   []float64
-	goodput, memory         []string
+	goodput, memory, cards  []string
 	weights                 string
 	asJSON                  bool
 }
@@ -62,6 +62,7 @@ func (a *app) calcCommand() *cobra.Command {
 	fs.Float64Var(&f.prefillRate, "prefill-rate", 0, "prefill tokens/s of one node, as measured by bench; 0 is unknown")
 	fs.Float64Var(&f.decodeRate, "decode-rate", 0, "decode tokens/s of one stream on one node; 0 is unknown")
 	fs.StringArrayVar(&f.memory, "memory", nil, "memory per node (24GiB); give it once for all nodes or once for each (default this machine's)")
+	fs.StringArrayVar(&f.cards, "card", nil, "memory of a GPU (24GiB); give it once for each card of one node")
 	fs.IntVar(&f.boxes, "boxes", 0, "nodes to split the model across; 0 is one per --memory, at least 2")
 	fs.StringVar(&f.weights, "weights", "", "size of the weights (4.9GB), if config.json does not determine it")
 	fs.Float64Var(&f.weightBits, "weight-bits", 0, "bits per weight for a config.json; 0 uses the file's data type")
@@ -101,6 +102,9 @@ func (a *app) calculate(c node.Config, f *calcFlags, args []string) (*calc.Repor
 	}
 	q.Tokens = cmp.Or(q.Tokens, q.Context)
 	if q.Memory, err = parseSizes("memory", f.memory, calc.MaxMemory); err != nil {
+		return nil, err
+	}
+	if q.Cards, err = parseSizes("card", f.cards, calc.MaxMemory); err != nil {
 		return nil, err
 	}
 	goodput, err := parseGoodputs(f.goodput)
@@ -278,6 +282,12 @@ func printCalcModel(out io.Writer, r *calc.Report, box string) error {
 			fits = "fits"
 		}
 		t.row(cmp.Or(box, "node with ")+humanize.IBytes(uint64(b.Memory)), fmt.Sprintf("%s; context at most %d", fits, b.ContextMax))
+	}
+	if c := r.Cards; c != nil {
+		t.row("on the cards", c.Layout)
+		if c.PrefillGain > 1 {
+			t.row("long prompts", fmt.Sprintf("up to %.1f times as fast as on one card, if the cards are equally fast", c.PrefillGain))
+		}
 	}
 	return t.flush()
 }

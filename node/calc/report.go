@@ -24,6 +24,7 @@ type Question struct {
 	DecodeRate  float64 // of one answer on one box, tokens/s
 	Memory      []int64 // of each box, bytes; one size stands for all boxes
 	Boxes       int     // 0: as many as Memory has, at least 2
+	Cards       []int64 // memory of each GPU of one box, bytes
 }
 
 // Report is what Answer works out. Bytes are bytes, and fields are added, never renamed.
@@ -33,6 +34,7 @@ type Report struct {
 	Links  []LinkReport  `json:"links"`
 	Memory MemoryReport  `json:"memory"`
 	Splits []SplitReport `json:"splits"` // by link
+	Cards  *CardsReport  `json:"cards,omitempty"`
 
 	PrefillRate float64 `json:"prefill_rate,omitempty"`
 	DecodeRate  float64 `json:"decode_rate,omitempty"`
@@ -89,12 +91,17 @@ func Answer(m *Model, q Question) (*Report, error) {
 	if q.Boxes == 0 {
 		q.Boxes = max(2, len(q.Memory))
 	}
+	if len(q.Cards) > 0 && m.WeightBytes == 0 {
+		return nil, refuse("card", "the size of the weights is unknown; set --weights")
+	}
+	cards := onCards(m, &q)
 	memory := fit(m, &q)
 	planner := newPlanner(m, &q, &memory)
 	contexts := cmp.Or(q.Sequences, memory.KVPool/memory.Context, memory.Sequences) // that a split model has room for
 	q.Context, q.Sequences, q.Tokens = memory.Context, memory.Sequences, cmp.Or(q.Tokens, memory.Context)
 	r := &Report{Model: m.report(), KV: size.report(q.Tokens), Memory: memory, PrefillRate: q.PrefillRate, DecodeRate: q.DecodeRate}
 	r.KV.Type = q.KVType
+	r.Cards = cards
 	for _, l := range q.Links {
 		r.Links = append(r.Links, l.report(&q, size))
 	}
@@ -142,6 +149,10 @@ func (q *Question) check() error {
 		if b < 1 || b > MaxMemory {
 			faults = append(faults, refuse("memory", "%d bytes are out of range; allowed: 1 to %d", b, int64(MaxMemory)))
 		}
+	}
+	faults = append(faults, whole("card", len(q.Cards), 0, maxCards))
+	for _, b := range q.Cards {
+		faults = append(faults, whole("card", int(b), 1, MaxMemory))
 	}
 	if n := len(q.Memory); n > 1 && q.Boxes > 0 && q.Boxes != n {
 		faults = append(faults, refuse("memory", "is given for %d nodes; allowed: one size for all %d, or one for each", n, q.Boxes))

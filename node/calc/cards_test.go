@@ -1,0 +1,40 @@
+package calc
+
+import (
+	"errors"
+	"strings"
+	"testing"
+)
+
+func TestCards(t *testing.T) {
+	ask := func(model string, weights int64, cards ...int64) (*Report, error) {
+		m := config(t, model)
+		m.WeightBytes = weights
+		return Answer(m, Question{KVType: "f16", MicroBatch: 512, Memory: []int64{64 << 30}, Cards: cards})
+	}
+	for _, c := range []struct {
+		model  string
+		cards  []int64
+		layout string
+		gain   float64
+	}{
+		{"qwen3-32b", []int64{24 << 30}, "all 65 layers on GPU0;", 1},
+		{"qwen3-32b", []int64{24 << 30, 24 << 30}, "all 65 layers on GPU0 and GPU1", 2},
+		{"qwen3-32b", []int64{8 << 30, 8 << 30}, " of 65 layers", 1},
+		{"mixtral-8x7b", []int64{12 << 30}, "experts of", 1},
+	} {
+		r, err := ask(c.model, 18<<30, c.cards...)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := r.Cards; !strings.Contains(got.Layout, c.layout) || got.PrefillGain > 1.01*c.gain || got.PrefillGain < 0.9*c.gain {
+			t.Errorf("%s on %v: %+v", c.model, c.cards, got)
+		}
+	}
+	for weights, card := range map[int64]int64{18 << 30: 0, 0: 24 << 30} {
+		var field *FieldError
+		if _, err := ask("qwen3-32b", weights, card); !errors.As(err, &field) || field.Field != "card" {
+			t.Errorf("%d bytes of weights on a card of %d: %v", weights, card, err)
+		}
+	}
+}
