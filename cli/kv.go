@@ -218,7 +218,7 @@ func (a *app) kvPinCommand(name, short string, pinned bool) *cobra.Command {
 
 func (a *app) kvEvictCommand() *cobra.Command {
 	var asJSON, all bool
-	cmd := &cobra.Command{Use: "evict ID... | --all", Short: "Evict prefixes and their descendants, unless pinned or in use", Args: exactArgs(0, 1000, "ids of prefixes, from `kv ls`"),
+	cmd := &cobra.Command{Use: "evict ID... | --all", Short: "Evict prefixes and their descendants, unless pinned or in use, and clear idle slots", Args: exactArgs(0, 1000, "ids of prefixes, from `kv ls`"),
 		RunE: a.adminRun(&asJSON, func(ctx context.Context, c *client, args []string) (any, func(io.Writer) error, error) {
 			if all == (len(args) > 0) {
 				return nil, nil, usageError{errors.New("kv evict: pass either prefix ids from `kv ls` or --all")}

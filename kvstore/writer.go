@@ -78,8 +78,8 @@ func (s *Store) reserveLocked(h block.Header, r Retention, allocate func(n int) 
 func (w *Writer) Bytes() []byte { return w.buf.Bytes() }
 
 // Commit hands the payload over. The block becomes visible soon, when its digest is
-// made, in the order of the commits. It does not block. A second call, or one after
-// Abort, does nothing.
+// made, in the order of the commits, unless it holds Inf or NaN. It does not block. A second
+// call, or one after Abort, does nothing.
 func (w *Writer) Commit() {
 	s := w.store
 	s.mu.Lock()
@@ -139,7 +139,8 @@ func (s *Store) seal() {
 		}
 		for w := s.nextToSeal(); w != nil; w = s.nextToSeal() {
 			w.header.Digest = w.header.Sum(w.buf.Bytes())
-			s.publish(w)
+			shape, known := s.opts.Shapes(w.header.Fingerprint)
+			s.publish(w, known && shape.HasNonFinite(w.buf.Bytes(), w.header.Count))
 		}
 	}
 }
@@ -161,7 +162,7 @@ func (s *Store) nextToSeal() *Writer {
 
 // publish makes a sealed block visible in RAM and gives its writer's reference to
 // the tier. A block that came in another way meanwhile stays as it is.
-func (s *Store) publish(w *Writer) {
+func (s *Store) publish(w *Writer, notFinite bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	defer s.mu.progress.Broadcast()
@@ -170,6 +171,9 @@ func (s *Store) publish(w *Writer) {
 	visible := s.mu.ram[id] != nil
 	switch {
 	case visible || s.ctx.Err() != nil:
+		w.buf.Release()
+	case notFinite:
+		s.mu.stats.RAM.Refusals++
 		w.buf.Release()
 	case w.header.Start > 0 && !w.leased && !s.heldLocked(w.header.Parent):
 		s.mu.stats.Orphans++

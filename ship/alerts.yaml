@@ -49,7 +49,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "a restored prompt on {{ $labels.instance }} produced different text than a full prefill"
-          description: "This is a bug. Back up kv/ in the data directory, restart the node with --kv-ram 0 (which disables and deletes the prefix cache), and report it with the log."
+          description: "If tandem status warns of a dropped prefix, a device has computed wrongly: see The answers are garbage in docs/troubleshooting.md. Otherwise report it with the log."
       - alert: TandemKVTransfersFail
         expr: sum by (instance) (rate(tandem_kv_moves_total{outcome!="complete"}[15m])) / sum by (instance) (rate(tandem_kv_moves_total[15m])) > 0.2
         for: 15m

@@ -88,6 +88,7 @@ func (p *process) loadExperts(path string) (engine.Experts, error) {
 
 func (p *process) onCPU() enginetest.Options {
 	o := p.machine.Spec.Engine
+	o.Miscompute = p.machine.wrongKV.strikes
 	if o.StepTime == 0 && o.TokenTime == 0 {
 		o.StepTime, o.TokenTime = defaultStepTime, defaultTokenTime
 	}

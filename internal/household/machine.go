@@ -64,6 +64,8 @@ type Machine struct {
 	secret    string     // as of the first start with that directory
 	processes []*process // the last one is the current one
 
+	wrongKV wrongKV
+
 	mu    sync.Mutex
 	state machineState
 	loads []Load

@@ -16,6 +16,11 @@ const (
 	highest   = 0x8000_8000_8000_8000
 )
 
+// HasNonFinite reports whether a payload consists of count tokens of this shape, and holds Inf or NaN.
+func (s Shape) HasNonFinite(payload []byte, count int) bool {
+	return len(payload) == count*s.Bytes() && s.checkFinite(payload, count) != nil
+}
+
 // checkFinite expects a payload of count rows of each kind.
 func (s Shape) checkFinite(payload []byte, count int) error {
 	for i, l := range s.Layers {

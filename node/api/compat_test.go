@@ -63,7 +63,7 @@ func TestHintsChangeNothingAndWarn(t *testing.T) {
 		"/v1/messages":         {`"service_tier":"priority"`, `"speed":"fast"`, `"diagnostics":{}`, `"inference_geo":"us"`},
 		"/api/chat":            ollama,
 		"/api/generate":        ollama,
-		"/infill":              {`"cache_prompt":false`, `"t_max_prompt_ms":500`, `"samplers":["top_k","infill"]`, `"dry_multiplier":0.8`},
+		"/infill":              {`"n_cache_reuse":256`, `"t_max_prompt_ms":500`, `"samplers":["top_k","infill"]`, `"dry_multiplier":0.8`},
 	} {
 		want, warning := n.served(path, "")
 		if warning != "" {

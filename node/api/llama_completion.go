@@ -137,7 +137,9 @@ func (o *object) llamaHints(c *call) {
 	if raw := o.take("return_progress"); raw != nil {
 		c.progress = !isOneOf(raw, []string{"0", "-1", "false"})
 	}
-	o.ignored("cache_prompt", alwaysCached, "true")
+	if raw := o.take("cache_prompt"); raw != nil {
+		c.NoReuse = isOneOf(raw, []string{"0", "false"})
+	}
 	o.ignored("n_cache_reuse", alwaysCached, "0")
 	o.ignored("id_slot", alwaysCached, "-1")
 	o.ignored("samplers", "the sampler order is fixed", "[]")

@@ -14,7 +14,7 @@ type cache struct {
 	canCut  bool
 	canCopy bool
 	canMove bool // whole entries can be copied
-	evicted func(tokens int)
+	evicted func(*entry)
 	entries []*entry
 	clock   uint64 // orders the uses of entries
 
@@ -57,7 +57,7 @@ type entry struct {
 	floor     int         // tokens that were restored as a whole, and cannot be removed
 }
 
-func newCache(b Backend, evicted func(int)) cache {
+func newCache(b Backend, evicted func(*entry)) cache {
 	info := b.Info()
 	c := cache{backend: b, canCut: info.CanCut, canCopy: info.CanCut && len(info.KV.Layers) > 0, evicted: evicted}
 	c.pool = info.KVPool
@@ -288,8 +288,8 @@ func (c *cache) neighbours() (first, n int, stray *entry) {
 
 // clear empties an entry.
 func (c *cache) clear(en *entry) *entry {
-	if n := len(en.tokens); n > 0 {
-		c.evicted(n)
+	if len(en.tokens) > 0 {
+		c.evicted(en)
 	}
 	c.drop(en)
 	return en
@@ -315,6 +315,10 @@ func (c *cache) grow(en *entry, tokens []Token) {
 // another one holds its tokens too.
 func (c *cache) keep(en *entry) {
 	if en.stale && (c.pool > 0 || c.saver != nil) { // it may hold rows that nothing counts, or none
+		c.drop(en)
+		return
+	}
+	if en.salt == clearedSalt {
 		c.drop(en)
 		return
 	}

@@ -90,7 +90,7 @@ func (e *Engine) checkpointStep(s *Sequence) {
 // displace one that the store has not taken yet. No step of s may be in flight.
 func (e *Engine) checkpointEnd(s *Sequence) {
 	s.checkpoints.arrival = nil
-	if s.states == nil || s.entry == nil || s.entry.stale || s.retried {
+	if s.states == nil || s.entry == nil || s.entry.stale || s.retried || s.probe {
 		return
 	}
 	e.keepBlocks(s, !e.exportCanWait(s))

@@ -71,7 +71,7 @@ type checkpointPlan struct {
 
 // planCheckpoints finds the positions at which later prompts are likely to branch from s.
 func (e *Engine) planCheckpoints(s *Sequence, r Request) {
-	if !e.cache.checkpointed() || r.Background && !r.Keep {
+	if !e.cache.checkpointed() || r.Background && !r.Keep && !r.Probe {
 		return
 	}
 	p := &s.checkpoints
@@ -152,7 +152,7 @@ func (e *Engine) checkpointGap(s *Sequence) int {
 func (e *Engine) scheduleCheckpoints(s *Sequence) {
 	p := &s.checkpoints
 	p.stops, p.last = nil, 0
-	if p.block == 0 || s.retried {
+	if p.block == 0 || s.retried || s.probe {
 		return
 	}
 	for _, snap := range s.entry.snapshots {

@@ -94,7 +94,7 @@ func (e *Engine) placeRecurrent(s *Sequence) {
 // runningPrefix finds the running sequence whose rows s can share up to a block boundary within most.
 func (e *Engine) runningPrefix(s *Sequence, most int) (source *entry, n int) {
 	for _, other := range e.running {
-		if en := other.entry; e.cache.shares && en != nil && other.salt == s.salt {
+		if en := other.entry; e.cache.shares && en != nil && en.salt == s.salt {
 			if common := cutPoint(s.tokens, commonPrefix(en.tokens, s.tokens[:most]), s.checkpoints.block); common > n {
 				source, n = en, common
 			}

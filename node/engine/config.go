@@ -65,6 +65,8 @@ type Hooks struct {
 	KVFailed func(label string, err error)
 	// Evicted: resident tokens were given up for others.
 	Evicted func(tokens int)
+	// Broken: a backend that reports no crashes itself must be replaced.
+	Broken func(cause *CrashError)
 }
 
 // withDefaults returns c with its zero values replaced and cut to what the model

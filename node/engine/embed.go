@@ -160,9 +160,16 @@ func (e *Engine) embedStep() bool {
 		return true
 	}
 	// One of them is at fault, or the engine was once: each gets a step of its own.
-	for i := range inputs {
+	var failed *embedJob
+	for i, in := range inputs {
+		if in.job == failed { // its other inputs must not count against the backend
+			continue
+		}
 		one := inputs[i : i+1]
-		e.settleInputs(one, e.embed(one))
+		if err = e.embed(one); err != nil {
+			failed = in.job
+		}
+		e.settleInputs(one, err)
 	}
 	return true
 }
@@ -245,6 +252,11 @@ func (e *Engine) embed(inputs []embedInput) error {
 	}
 	for k := range inputs {
 		e.backend.Remove(SeqID(k), 0)
+	}
+	if err == nil {
+		e.notFinite = nil
+	} else if _, bad := errors.AsType[*VectorError](err); bad && len(inputs) == 1 {
+		return e.inputNotFinite(inputs[0].tokens(), err)
 	}
 	return err
 }

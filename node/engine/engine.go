@@ -26,6 +26,7 @@ type Engine struct {
 	stopped chan struct{} // closed when the owner goroutine has ended
 
 	replicas replicaSet
+	clearing atomic.Bool // see ClearSlots
 
 	// mu guards what callers and the owner goroutine share. It is never held while
 	// the model computes.
@@ -58,6 +59,8 @@ type Engine struct {
 	rates   rates
 	flip    bool // the last step was that of a suspect
 	stats   Stats
+
+	notFinite [][]Token // the inputs that have failed since the last finite result
 
 	prefillOrder fair.Order // of the running sequences' turns
 
@@ -103,7 +106,10 @@ func newEngine(b Backend, cfg Config) *Engine {
 	if cfg.Draft != nil {
 		e.drafter = newDrafter(cfg.Draft, b)
 	}
-	e.cache = newCache(b, e.config.Hooks.Evicted)
+	e.cache = newCache(b, func(en *entry) {
+		e.noteDisplaced(en)
+		e.config.Hooks.Evicted(len(en.tokens))
+	})
 	e.stats = Stats{Slots: e.config.Parallel, Context: e.context, KVCells: cmp.Or(info.KVPool, info.Context*info.Sequences)}
 	e.stats.KVPool = info.KVPool
 	e.stats.KVFree = info.KVPool
@@ -249,6 +255,7 @@ func (e *Engine) newSequence(r Request, sampler Sampler) *Sequence {
 	s.turn = fair.Ticket{Client: s.ticket.Client}
 	s.out.mu.result = s.result
 	s.noDrafts, s.keep = r.NoDrafts || r.Background, r.Keep
+	s.probe = r.Probe
 	e.planCheckpoints(s, r)
 	return s
 }

@@ -21,6 +21,7 @@ func (e *Engine) turn() turnResult {
 	looked := e.dirty.Swap(false)
 	if looked {
 		e.forgetRates()
+		e.applyClear()
 		if stopped, closed := e.look(); stopped {
 			e.endAll()
 			if closed {
@@ -102,6 +103,7 @@ func (e *Engine) admit() {
 			}
 			return
 		}
+		e.applyClear() // it may have come after this turn began
 		e.beginTenure(s)
 		s.running = true
 		s.paused = s.out.isFull()

@@ -74,7 +74,7 @@ func (e *Engine) shareInstead(s *Sequence) bool {
 func (e *Engine) reused(s *Sequence) {
 	s.hadKept = 0 // fewer may have come
 	reused := min(s.computed, s.prompt)
-	if !s.resumed {
+	if !s.resumed && !s.probe {
 		e.stats.Reused += int64(reused)
 	}
 	s.cached = min(s.cached, reused)

@@ -115,7 +115,7 @@ func (e *Engine) route(ctx context.Context, r Request) (*Sequence, error) {
 func (s *replicaSet) choose(r Request) (*Replica, error) {
 	s.Lock()
 	defer s.Unlock()
-	if len(s.members) < 2 || r.Background && !r.Keep {
+	if len(s.members) < 2 || r.Background && !r.Keep || r.Probe {
 		return nil, nil
 	}
 	first := s.members[0].engine

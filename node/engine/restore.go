@@ -28,7 +28,7 @@ func (s *Sequence) restorable(e *Engine, n int) (rows []Rows, tokens int, pendin
 	size, most := e.info.KV.Bytes(), len(s.tokens)-1 // the logits of the last token are needed
 	soon = min(soon, most)
 	if s.stream != nil {
-		if end := s.blockStart(soon); e.pace.worthRestoring(end-s.blockStart(n), end-n, size) {
+		if end := s.blockStart(soon); s.probe && end > n || e.pace.worthRestoring(end-s.blockStart(n), end-n, size) {
 			return nil, end, false
 		}
 		return nil, 0, false
@@ -138,7 +138,9 @@ func (e *Engine) endRestore(s *Sequence) {
 	elsewhere := s.blocks.Restored(s.computed)
 	s.restoreTo = 0
 	if restored := max(0, min(s.computed, s.prompt)-s.restoreFrom); !s.resumed { // its own rows are no cache hit
-		e.stats.Restored += int64(restored)
+		if !s.probe {
+			e.stats.Restored += int64(restored)
+		}
 		s.result.RestoredTokens, s.result.ElsewhereTokens = restored, min(elsewhere, restored)
 	}
 	e.reused(s)

@@ -24,6 +24,7 @@ type Sequence struct {
 	noReuse    bool
 	background bool // see Request
 	keep       bool // likewise
+	probe      bool // likewise
 	sampling   Sampling
 	media      []Media
 	hadKept    int // tokens of the prompt that blocks is expected to deliver
@@ -65,6 +66,8 @@ type Sequence struct {
 	barrier   bool  // no further chunk starts before those have completed
 	cancelled bool  // it ends when they have
 	failure   error // of a step that contained it, until all steps have completed
+
+	displaced []Request // by a probe
 
 	turn fair.Ticket // for the next chunk of its prompt
 

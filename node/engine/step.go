@@ -36,7 +36,7 @@ func (e *Engine) fillBatch(f *flight) {
 	for i := range f.work {
 		w := &f.work[i]
 		s, from := w.s, w.s.computed+w.s.sent
-		w.n = imageStep(s.media, from, w.n)
+		w.n = imageStep(s.media, from, e.probeStep(s, w.n))
 		for pos := from; pos < from+w.n; pos++ {
 			f.Batch.Add(s.tokens[pos], pos, s.entry.id, pos == len(s.tokens)-1)
 		}
@@ -98,7 +98,9 @@ func (e *Engine) advance(f *flight) {
 		e.stats.EncoderRuns = e.encoderRuns()
 		return
 	}
-	e.observe(f, prompt, positions, back)
+	if !f.work[0].s.probe { // whose steps are too short to tell the speed
+		e.observe(f, prompt, positions, back)
+	}
 }
 
 // observe learns from the time of a step with some tokens of prompts, whose positions have
@@ -158,6 +160,7 @@ func (e *Engine) deliver(f *flight, s *Sequence, d *Draw) {
 // emit hands the next token of s to the reader.
 func (e *Engine) emit(s *Sequence, out Output, now time.Time) {
 	s.suspect = false
+	e.notFinite = nil
 	first := s.first.IsZero()
 	if first {
 		s.first = now
@@ -203,6 +206,9 @@ func (e *Engine) sampleFailed(s *Sequence, err error) {
 // break others' twice. The second error is its end.
 func (e *Engine) retry(s *Sequence, err error) {
 	e.giveUp(s)
+	if errors.Is(err, ErrNotFinite) {
+		err = e.sequenceNotFinite(s, err)
+	}
 	if !s.mayRetry(err) {
 		e.finish(s, FinishFailed, err)
 		return
@@ -212,8 +218,8 @@ func (e *Engine) retry(s *Sequence, err error) {
 	e.place(s)
 }
 
-// mayRetry is false after a second error, and if the backend is lost.
+// mayRetry is false after a second error, for a probe, and if the backend is lost.
 func (s *Sequence) mayRetry(err error) bool {
 	var crash *CrashError
-	return !s.retried && !errors.As(err, &crash)
+	return !s.retried && !s.probe && !errors.As(err, &crash)
 }

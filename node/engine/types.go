@@ -39,6 +39,9 @@ type Request struct {
 	// Keep makes a Background request fill the caches: it takes checkpoints, and leaves its rows
 	// resident however it ends.
 	Keep bool `json:"-"`
+	// Probe marks a Background request that examines cached KV. It restores all that Blocks has, takes
+	// no checkpoints, and computes in very short steps.
+	Probe bool `json:"-"`
 	// NoDrafts turns speculative decoding off for this request.
 	NoDrafts bool `json:"-"`
 	// Kept is how many tokens of the prompt Blocks is expected to deliver, if that is known:

@@ -52,6 +52,10 @@ type Options struct {
 	// prompt is given.
 	FailSample func(prompt []engine.Token, pos int) error
 
+	// Miscompute is asked before each row of the token Fragile; true makes that row wrong. If it is set,
+	// wrong KV after that token yields garbage, but is no fault.
+	Miscompute func() bool
+
 	// FailImport is asked before import n = 1, 2, ...
 	FailImport func(n int) error
 
@@ -81,6 +85,9 @@ const chatML = `{% for message in messages %}<|im_start|>{{ message['role'] }}
 {{ message['content'] }}<|im_end|>
 {% endfor %}{% if add_generation_prompt %}<|im_start|>assistant
 {% endif %}`
+
+// Fragile is the token to which Options.Miscompute applies.
+const Fragile = '~'
 
 // embeddingWidth is the length of a fake vector.
 const embeddingWidth = 8
@@ -137,6 +144,7 @@ func New(o Options) *Backend {
 		b.pieces[t] = Vocab{}.Piece(t, false)
 	}
 	b.mu.kv = newKV(o.Context, o.Sequences)
+	b.mu.kv.miscompute = o.Miscompute
 	b.mu.kv.layers = o.KVLayers
 	b.mu.kv.origin = mix(o.Weights)
 	return b

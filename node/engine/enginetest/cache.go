@@ -29,6 +29,8 @@ type kv struct {
 	origin    uint64 // the hash of no rows
 	mask      uint64 // of exported hashes
 	cells     int    // that were ever used
+
+	miscompute func() bool // see Options
 }
 
 func (c *kv) newCell() int {
@@ -119,6 +121,9 @@ func (c *kv) add(b *engine.Batch, each func(state uint64)) {
 			state = c.state(seq)
 		}
 		r := row{token: t, pos: int(b.Pos[i]), value: rowValue(t, int(b.Pos[i]), state), cell: c.newCell()}
+		if t == Fragile && c.miscompute != nil && c.miscompute() {
+			r.value++
+		}
 		c.sequences[seq] = append(c.sequences[seq], r)
 		state = fold(state, r.value)
 		each(state)

@@ -1,6 +1,8 @@
 package enginetest
 
 import (
+	"slices"
+
 	"tandem/node/engine"
 	"tandem/node/engine/internal/thinking"
 )
@@ -92,7 +94,9 @@ func (b *Backend) Sample(i int, es engine.Sampler, pos int) (engine.Output, erro
 	}
 	token := s.draw(pos)
 	if b.mu.states[i] != s.state {
-		b.faultLocked("the KV before position %d is not that of the sequence's tokens", pos)
+		if b.options.Miscompute == nil || !slices.Contains(s.prompt, Fragile) {
+			b.faultLocked("the KV before position %d is not that of the sequence's tokens", pos)
+		}
 		token = wrongKV
 	}
 	s.accept(token)

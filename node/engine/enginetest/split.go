@@ -165,7 +165,9 @@ func (b *Backend) expect(what string, batch *engine.Batch, got, want []float32) 
 	for i, seq := range batch.Seq {
 		at := i * embeddingWidth
 		if !spoilt[seq] && vector(got[at:]) != vector(want[at:]) {
-			b.faultLocked("the %s at position %d of sequence %d do not match this part's KV", what, batch.Pos[i], seq)
+			if b.options.Miscompute == nil || !slices.ContainsFunc(b.mu.kv.sequences[seq], func(r row) bool { return r.token == Fragile }) {
+				b.faultLocked("the %s at position %d of sequence %d do not match this part's KV", what, batch.Pos[i], seq)
+			}
 			b.mu.kv.sequences[seq][batch.Pos[i]].value++
 			spoilt[seq] = true
 		}

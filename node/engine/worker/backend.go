@@ -52,7 +52,12 @@ func (b *backend) Vocab() engine.Vocab                 { return b.vocab }
 func (b *backend) Info() engine.Info                   { return b.info }
 func (b *backend) Depth() int                          { return 1 }
 func (b *backend) OnCrash(fn func(*engine.CrashError)) { b.process.notify(fn) }
-func (b *backend) Close()                              { b.vocab.close() }
+
+// Abort ends the worker as if it had crashed.
+func (b *backend) Abort(cause *engine.CrashError) {
+	b.process.finish(func() *engine.CrashError { return cause })
+}
+func (b *backend) Close() { b.vocab.close() }
 
 // call uses the owner lane.
 func (b *backend) call(q *request) (*response, error) {

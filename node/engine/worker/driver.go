@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"os/exec"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"tandem/node/engine"
@@ -34,6 +35,7 @@ const (
 type driver struct {
 	config  Config
 	library *library
+	devices atomic.Pointer[[]engine.Device] // as of the start, or the last change of their number
 }
 
 // Open starts a worker once to check its driver, and returns a proxy of that driver.
@@ -46,7 +48,9 @@ func Open(ctx context.Context, c Config) (engine.Driver, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &driver{c, l}, nil
+	d := &driver{config: c, library: l}
+	d.devices.Store(&l.Devices)
+	return d, nil
 }
 
 func probe(ctx context.Context, c Config) (*library, error) {
@@ -81,14 +85,24 @@ func (d *driver) LoadLibraries(string) {}
 // Devices asks a short-lived worker, because a process that has queried a GPU holds some
 // of its memory.
 func (d *driver) Devices() []engine.Device {
-	if slices.ContainsFunc(d.library.Devices, isGPU) {
-		l, err := probe(context.Background(), d.config)
-		if err == nil {
-			return l.Devices
-		}
-		d.config.Log.Warn("free GPU memory is unknown; using the values from the start", "error", err)
+	if last := *d.devices.Load(); !slices.ContainsFunc(last, isGPU) {
+		return slices.Clone(last)
 	}
-	return slices.Clone(d.library.Devices)
+	return d.Rescan()
+}
+
+// Rescan is Devices that starts a worker even if the last one found no GPU.
+func (d *driver) Rescan() []engine.Device {
+	known := *d.devices.Load()
+	l, err := probe(context.Background(), d.config)
+	if err != nil {
+		d.config.Log.Warn("free GPU memory is unknown; using earlier values", "error", err)
+		return slices.Clone(known)
+	}
+	if len(l.Devices) != len(known) {
+		d.devices.Store(&l.Devices)
+	}
+	return slices.Clone(l.Devices)
 }
 
 func isGPU(d engine.Device) bool { return d.Kind == "gpu" || d.Kind == "igpu" }

@@ -162,8 +162,9 @@ type library struct {
 
 // failure is an error in transit.
 type failure struct {
-	Text    string
-	Grammar bool
+	Text      string
+	Grammar   bool
+	NotFinite bool
 }
 
 func failed(err error) *failure {
@@ -173,13 +174,15 @@ func failed(err error) *failure {
 	if g, ok := errors.AsType[*engine.GrammarError](err); ok {
 		return &failure{Text: g.Reason, Grammar: true}
 	}
-	return &failure{Text: err.Error()}
+	return &failure{Text: err.Error(), NotFinite: errors.Is(err, engine.ErrNotFinite)}
 }
 
 func (f *failure) err() error {
 	switch {
 	case f == nil:
 		return nil
+	case f.NotFinite:
+		return engine.ErrNotFinite
 	case f.Grammar:
 		return &engine.GrammarError{Reason: f.Text}
 	}

@@ -59,6 +59,8 @@ type Request struct {
 	LoadOnly  bool           // Ollama: load (or, with KeepAlive 0, unload) and return
 	LocalOnly bool           // a model of this node is loaded or unloaded here, and not on peers
 
+	NoReuse bool `json:",omitempty"` // compute the whole prompt, whatever is cached
+
 	NoDiskCache  bool    // no node may write this request's KV blocks to disk
 	ModelStops   bool    // Stop is the model's, not the client's
 	StreamCalls  bool    // send tool calls in pieces, as they are generated

@@ -83,7 +83,7 @@ const seedStride = 0x9e3779b97f4a7c15
 
 // engineRequest is what all choices of a request have in common.
 func engineRequest(r *contract.Request, p *prompt.Plan) engine.Request {
-	return engine.Request{Label: r.ID, Media: p.Media, Sampling: p.Sampling, Salt: r.Tenant, Priority: r.Priority, NoDiskCache: r.NoDiskCache, ToolStep: p.ToolStep}
+	return engine.Request{Label: r.ID, Media: p.Media, Sampling: p.Sampling, Salt: r.Tenant, Priority: r.Priority, NoReuse: r.NoReuse, NoDiskCache: r.NoDiskCache, ToolStep: p.ToolStep}
 }
 
 // requires lists the capabilities without which a node would drop a field of a request.

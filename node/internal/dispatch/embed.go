@@ -50,7 +50,7 @@ func (dp *Dispatcher) Embed(ctx context.Context, r *contract.EmbedRequest) (cont
 func checkVectors(vectors [][]float32, first int) error {
 	for i, v := range vectors {
 		if !vector.Finite(v) {
-			return rpc.WithStatus(http.StatusInternalServerError, codeNotFinite, fmt.Errorf(
+			return rpc.WithStatus(http.StatusInternalServerError, rpc.CodeNotFinite, fmt.Errorf(
 				"input %d: an older node computed a value that is not finite (NaN or infinity), perhaps because of another input; send the inputs one by one, or upgrade all nodes", first+i))
 		}
 	}

@@ -62,6 +62,7 @@ var unguarded = map[string]string{
 	"engine.Sampling.ReasoningBudget":       "it is the last resort, and the response has a warning: see prefers",
 	"contract.RerankRequest.Truncate":       "it is asked only if no newer node has the model, and the response warns",
 	"contract.RerankRequest.DocumentTokens": "it is asked only if no newer node has the model, and the response warns",
+	"wire.Request.Check":                    "a pipeline with such a stage runs no spot checks",
 	"wire.Request.Background":               "a pipeline with such a stage runs no background prefill",
 	"contract.EmbedRequest.First":           "its refusals count from the start of the part, and are renumbered",
 	"contract.RerankRequest.First":          "its refusals count from the start of the part, and are renumbered",

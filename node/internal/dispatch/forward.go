@@ -121,7 +121,10 @@ func (dp *Dispatcher) submitHere(ctx context.Context, m reports.Target, loaded *
 	var blocks *kvcache.Sequence
 	if loaded.Pipeline != nil {
 		loaded.Pipeline.Attach(&r)
-	} else if blocks = dp.transfers.OpenSequence(ctx, m, loaded, &r, len(r.Media) == 0); blocks != nil {
+	} else if !r.NoReuse {
+		blocks = dp.transfers.OpenSequence(ctx, m, loaded, &r, len(r.Media) == 0)
+	}
+	if blocks != nil {
 		found(blocks)
 	}
 	seq, err := loaded.Engine.Submit(ctx, r)
@@ -239,6 +242,9 @@ func (a *remoteAnswer) Next(ctx context.Context) (engine.Output, error) {
 	a.result = *part.Result
 	if part.Crash != nil {
 		return engine.Output{}, part.Crash
+	}
+	if part.NotFinite {
+		return engine.Output{}, engine.ErrNotFinite
 	}
 	if part.Failed != "" {
 		return engine.Output{}, errors.New(part.Failed)

@@ -103,7 +103,7 @@ func (bg *Background) PrefillNextTurn(u *Handle, r *contract.Request, p *prompt.
 	c := group.choices[0]
 	relayed, ok := c.answer.(*relay)
 	unloads := r.KeepAlive != nil && *r.KeepAlive == 0
-	if !ok || bg.env.Config.BackgroundPrefill == "off" || r.Messages == nil || len(r.History) > 0 || !group.single || c.called || unloads {
+	if !ok || bg.env.Config.BackgroundPrefill == "off" || r.Messages == nil || len(r.History) > 0 || !group.single || c.called || unloads || r.NoReuse {
 		return
 	}
 	t := &nextTurn{model: u.model, request: r, plan: p, images: images, vocab: u.vocab != nil, home: relayed.place.node,

@@ -48,15 +48,13 @@ func runPooled[T any](ctx context.Context, dp *Dispatcher, m models.Model, first
 	}
 }
 
-const codeNotFinite = "not_finite"
-
 func (dp *Dispatcher) errNotFinite(m models.Model, input int) error {
-	return rpc.WithStatus(http.StatusInternalServerError, codeNotFinite, fmt.Errorf(
+	return rpc.WithStatus(http.StatusInternalServerError, rpc.CodeNotFinite, fmt.Errorf(
 		"input %d: model %s computed a value that is not finite (NaN or infinity) on node %s; send the request without that input, or use another quantization of the model",
 		input, m.Name, dp.env.Config.Name))
 }
 
 func isNotFinite(err error) bool {
 	e, ok := errors.AsType[*contract.Error](err)
-	return ok && e.Code == codeNotFinite
+	return ok && e.Code == rpc.CodeNotFinite
 }

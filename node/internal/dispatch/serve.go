@@ -110,7 +110,7 @@ func (dp *Dispatcher) serveGenerate(ctx context.Context, s *xfer.Stream) error {
 			return context.Cause(ctx)
 		default:
 			result := seq.Result()
-			part := rpc.Response{Result: &result, Failed: err.Error()}
+			part := rpc.Response{Result: &result, Failed: err.Error(), NotFinite: errors.Is(err, engine.ErrNotFinite)}
 			if part.Crash, _ = errors.AsType[*engine.CrashError](err); part.Crash != nil && dp.crashes.mayRetry(c.Request, result.Generated, part.Crash) {
 				part.Moved = part.Failed
 			}

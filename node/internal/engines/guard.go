@@ -43,6 +43,7 @@ type guard struct {
 	tested   atomic.Uint32          // the kindSet that was tested since the last failure
 	testing  chan struct{}          // full during a test
 	cards    cardSpeeds
+	gpus     presence
 }
 
 // guarded puts a guard around an engine that was just opened.
@@ -78,7 +79,7 @@ func (g *guard) exclude(old *Engine, more []Exclusion) *Engine {
 
 // without copies an engine, and takes GPUs out of the copy for all of its models.
 func (g *guard) without(old *Engine, gpus []Exclusion) *Engine {
-	e := &Engine{Name: old.Name, Dir: old.Dir, Build: old.Build, Excluded: slices.Concat(old.Excluded, gpus), limitations: slices.Clone(old.limitations), guard: g}
+	e := &Engine{Name: old.Name, Dir: old.Dir, Build: old.Build, Excluded: slices.Concat(old.Excluded, gpus), limitations: slices.Clone(old.limitations), arrivals: old.arrivals, guard: g}
 	e.Driver, e.whole = guardedDriver{withReserved{g.driver}, e}, e
 	return e
 }
@@ -196,7 +197,9 @@ func (d guardedDriver) excludes(name string) bool {
 }
 
 func (d guardedDriver) Devices() []engine.Device {
-	return slices.DeleteFunc(d.engine.withSpeeds(d.Driver.Devices()), func(device engine.Device) bool { return d.excludes(device.Name) })
+	devices := d.Driver.Devices()
+	d.engine.guard.observe(devices)
+	return slices.DeleteFunc(d.engine.withSpeeds(devices), func(device engine.Device) bool { return d.excludes(device.Name) })
 }
 
 // restrict replaces "all GPUs" by those that are not excluded.

@@ -40,6 +40,7 @@ type Engine struct {
 	limitations []Exclusion // of GPUs for some kinds of models
 	views       sync.Map    // results of forModel
 	whole       *Engine     // of which this is a view, or itself
+	arrivals    int         // how often a GPU has appeared
 
 	guard    *guard // nil for the embedded one
 	listed   sync.Once
@@ -153,7 +154,7 @@ func New(c config.Config, embedded engine.Driver, log *slog.Logger) *Selector {
 func (s *Selector) EmbeddedDriver() engine.Driver { return s.embedded.Driver.(embeddedDriver).Driver }
 
 // OnChange sets a function that is called when the stock engine has been installed,
-// replaced or removed, or has lost a device. It must not block or use the Selector.
+// replaced or removed, or has lost or gained a device. It must not block or use the Selector.
 func (s *Selector) OnChange(fn func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -215,13 +215,14 @@ type (
 		Model string `json:"model"`
 		Error string `json:"error"`
 	}
-	// KVChecked comes when a restored prompt was computed once more, see --kv-check.
+	// KVChecked comes when a restored prompt was computed once more, in a spot check or for --kv-check.
 	KVChecked struct {
 		Model             string  `json:"model"`
 		PromptTokens      int     `json:"prompt_tokens"`
 		RestoredTokens    int     `json:"restored_tokens"`
 		LargestDifference float64 `json:"largest_difference"` // of a log-probability
-		Equal             bool    `json:"equal"`              // the greedy texts, up to a near tie if engines share the blocks
+		Equal             bool    `json:"equal"`              // it has passed
+		Divergence        float64 `json:"divergence"`
 	}
 	// KVTier comes when something happens to the tiers of kept blocks.
 	KVTier struct {

@@ -2,9 +2,11 @@ package kvadmin
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"tandem/node/api"
+	"tandem/node/engine"
 	"tandem/node/internal/event"
 	"tandem/node/internal/kvcache"
 	"tandem/node/internal/rpc"
@@ -12,90 +14,113 @@ import (
 )
 
 const (
-	checkGenerate = 16 // tokens that are compared
-	idleTime      = time.Minute
+	// checkQuiet is how long a model must have had no request. It is below the self-benchmark's
+	// wait, so that the check comes first. Each interruption doubles it, up to checkQuietMax.
+	checkQuiet    = 1500 * time.Millisecond
+	checkQuietMax = time.Minute
+	checkPoll     = 250 * time.Millisecond
+
+	// A spot check recomputes the tokens that take checkPrefill in a request, and at least checkTokens.
+	checkPrefill = 10 * time.Second
+	checkTokens  = 1024
+
 	// crossTolerance is how far blocks from another engine may move a log-probability.
 	crossTolerance = 0.5
 )
 
 // RunChecks checks samples until the node stops.
 func (a *Admin) RunChecks() {
-	k, ctx := a.cache, a.env.Stopping
-	if k == nil || k.Sampler.Every == 0 {
+	if a.cache == nil {
 		return
 	}
-	for {
+	for ctx := a.env.Stopping; ; {
 		select {
-		case s := <-k.Sampler.Next:
-			a.checkOne(ctx, s)
+		case s := <-a.cache.Sampler.Next:
+			a.checkWhenIdle(ctx, s)
 		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-// checkOne compares one sample. A sample that finds no idle moment, or whose blocks
-// are gone by then, is no fault: there will be others.
-func (a *Admin) checkOne(ctx context.Context, s kvcache.Sample) {
-	if !a.waitIdle(ctx, s.Model) || a.begin() != nil {
-		return
-	}
-	defer a.end()
-	model, err := a.store.Resolve(s.Model)
-	if err != nil {
-		return
-	}
-	lease := a.runner.Pool.Borrow(runner.GenerateSpec(model))
-	if lease == nil {
-		return
-	}
-	defer lease.Release(nil)
-	c := kvcache.Comparison{Engine: lease.Engine(), Model: a.runner.Loaded(lease.Engine()).Cache.Load(), Prompt: s.Prompt, Generate: checkGenerate}
-	if c.Model == nil || c.Model.Disabled != "" {
-		return
-	}
-	ctx, giveWay := c.WhileIdle(ctx)
-	defer giveWay()
-	out, err := c.Compare(ctx, s.Tenant, false)
-	if err != nil {
-		return
-	}
-	if out.LargestDifference <= crossTolerance && a.fleet.CrossesEngines(c.Model.Fingerprint) {
-		out.EqualText = true // the other engine's rounding may have broken a near tie
-	}
-	a.cache.Sampler.Record(out)
-	a.env.Events.Emit(event.KVChecked{Model: model.Name, PromptTokens: out.PromptTokens, RestoredTokens: out.RestoredTokens,
-		LargestDifference: out.LargestDifference, Equal: out.EqualText})
-}
-
-// waitIdle waits until a model has nothing to do; false: it is not loaded any more,
-// or has had no rest.
-func (a *Admin) waitIdle(ctx context.Context, model string) bool {
-	tick := time.NewTicker(kvcache.IdlePoll)
-	defer tick.Stop()
-	end := time.NewTimer(idleTime)
-	defer end.Stop()
-	for {
-		loaded := false
-		for _, m := range a.runner.Pool.Loaded() {
-			if m.Spec.Name != model {
-				continue
-			}
-			if loaded = true; m.Running+m.Queued == 0 {
-				return true
-			}
-		}
+// checkWhenIdle tries a sample until it is done or its model is unloaded. It is no request: it
+// loads nothing, and delays neither an unload nor sleep.
+func (a *Admin) checkWhenIdle(ctx context.Context, s kvcache.Sample) {
+	for quiet := checkQuiet; ctx.Err() == nil; {
+		l, loaded := a.modelOf(s.Source)
 		if !loaded {
-			return false
+			return
+		}
+		pause := checkPoll
+		if time.Since(l.Stats.Used) >= quiet && a.runner.Pool.Idle(l.Spec) {
+			if a.checkOne(ctx, l.Spec, s) {
+				return
+			}
+			pause = quiet
+			quiet = min(2*quiet, checkQuietMax)
 		}
 		select {
-		case <-tick.C:
-		case <-end.C:
-			return false
+		case <-time.After(pause):
 		case <-ctx.Done():
-			return false
 		}
 	}
+}
+
+func (a *Admin) modelOf(source kvcache.Source) (engine.LoadedModel, bool) {
+	for _, l := range a.runner.Pool.Loaded() {
+		if uses(a.runner.Serving(l.Spec), source) {
+			return l, true
+		}
+	}
+	return engine.LoadedModel{}, false
+}
+
+func uses(m *runner.Model, source kvcache.Source) bool {
+	return m != nil && (source == m.Pipeline || source == m.Cache.Load())
+}
+
+// checkOne compares one sample. It returns false if other work has interrupted it.
+func (a *Admin) checkOne(ctx context.Context, spec engine.Spec, s kvcache.Sample) (done bool) {
+	ctx, recall := context.WithCancel(ctx)
+	defer recall()
+	lease := a.runner.Pool.BorrowIdle(spec, recall)
+	if lease == nil {
+		return false
+	}
+	defer lease.Release(nil)
+	m := a.runner.Loaded(lease.Engine())
+	if !uses(m, s.Source) {
+		return true
+	}
+	if m.Pipeline != nil { // an open background request has each stage report other work
+		idle := engine.Request{Tokens: s.Prompt[:1], Background: true}
+		m.Pipeline.AttachBackground(&idle, recall)
+		defer idle.Blocks.Close()
+	}
+	tokens := checkTokens
+	if each := m.Engine.Stats().TokenTime; each > 0 {
+		tokens = max(tokens, int(checkPrefill/each))
+	}
+	c := kvcache.SpotCheck{Sample: s, Engine: m.Engine}
+	out, err := c.Run(ctx, tokens)
+	if err != nil {
+		a.env.Log.Debug("a spot check of the prefix cache has no result", "model", spec.Name, "error", err)
+		c.PutBack(ctx)
+		return ctx.Err() == nil && !errors.Is(err, engine.ErrGaveWay)
+	}
+	passed := out.Divergence <= kvcache.DivergenceMax
+	if passed {
+		c.PutBack(ctx)
+	} else {
+		a.dropEverywhere(spec.Name, m, s)
+	}
+	if passed && s.Exact && !out.EqualText { // another engine's rounding may have broken a near tie
+		passed = out.LargestDifference <= crossTolerance && a.fleet.CrossesEngines(m.Cache.Load().Fingerprint)
+	}
+	a.cache.Sampler.Record(out, passed)
+	a.env.Events.Emit(event.KVChecked{Model: spec.Name, PromptTokens: out.PromptTokens, RestoredTokens: out.RestoredTokens,
+		LargestDifference: out.LargestDifference, Divergence: out.Divergence, Equal: passed})
+	return true
 }
 
 const compareGenerate = 32 // tokens that are compared, likewise

@@ -9,9 +9,11 @@ import (
 	"io"
 	"net/http"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"tandem/cluster/quorum"
+	"tandem/internal/trial"
 	"tandem/kvstore"
 	"tandem/kvstore/block"
 	"tandem/node/api"
@@ -96,6 +98,8 @@ type Admin struct {
 	keys   func() []api.Key
 
 	checking chan struct{} // one slot: what reads all blocks, or computes to compare
+
+	lastFinding atomic.Pointer[finding]
 }
 
 // New returns an Admin that attributes prefixes to the tenants of keys.
@@ -249,7 +253,17 @@ func (a *Admin) Evict(ctx context.Context, id string) (any, error) {
 		return nil, err
 	}
 	out, err := s.Evict(ctx, block)
+	if err == nil && !a.isBenchmarkRoot(block) {
+		a.clearSlots()
+	}
 	return out, kvRefusal(err)
+}
+
+// isBenchmarkRoot recognizes the clean-up of `bench --cluster`, which must cost no user a slot.
+func (a *Admin) isBenchmarkRoot(id block.ID) bool {
+	return slices.ContainsFunc(a.cache.ModelStats(), func(m kvcache.ModelStats) bool {
+		return id == a.cache.Key.Root(m.Fingerprint, trial.Tenant)
+	})
 }
 
 // Verify implements api.KV.
@@ -296,6 +310,7 @@ func (a *Admin) Import(ctx context.Context, r io.Reader) (any, error) {
 		return nil, err
 	}
 	out, err := s.Import(ctx, r)
+	a.cache.Distrust()
 	return out, kvRefusal(err)
 }
 

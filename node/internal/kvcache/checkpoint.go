@@ -134,7 +134,7 @@ func (b *Sequence) checkpointUsed(tokens int, found *kvSpared) {
 // SaveState implements engine.CheckpointStream.
 func (b *Sequence) SaveState(c engine.Checkpoint, offset int) int {
 	m, pos := b.Model, len(c.Tokens)
-	if pos < m.BlockTokens || !b.fits(pos) {
+	if pos < m.BlockTokens || !b.fits(pos) || !b.mayStore() {
 		return len(c.State)
 	}
 	names := b.checkpoints(c.Tokens)
@@ -155,7 +155,7 @@ func (b *Sequence) SaveState(c engine.Checkpoint, offset int) int {
 	w, retry := store.Offer(h, b.Retention)
 	if w != nil {
 		clear(w.Bytes()[copy(w.Bytes(), c.State[offset:]):])
-		w.Commit()
+		b.commit(w, h.ID)
 	}
 	if i == 0 && !c.Transient {
 		m.cache.turns.keep(h.Parent)

@@ -9,6 +9,7 @@ import (
 	"math"
 	mathrand "math/rand/v2"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -33,6 +34,9 @@ type KVComparison struct {
 	ColdSeconds       float64 `json:"cold_seconds"`          // to the first token
 	RestoredSeconds   float64 `json:"restored_seconds"`      // to the first token
 	BlockTokens       int     `json:"block_tokens,omitzero"` // of the model's blocks
+
+	// Divergence is the mean difference of log-probabilities, weighted by probability, at the worst position.
+	Divergence float64 `json:"divergence"`
 }
 
 const (
@@ -86,34 +90,22 @@ func madeUpText() string {
 	return b.String()
 }
 
-// Run compares with blocks that nobody else can find, and evicts them afterwards.
+// Run computes the prompt twice: the first time makes the blocks for the second. Nobody else can
+// find them, and they are evicted afterwards. Salts of their own keep resident rows out of both.
 func (c *Comparison) Run(ctx context.Context) (KVComparison, error) {
 	tenant := CompareLabel + " " + rand.Text()
 	defer c.Evict(tenant)
-	return c.Compare(ctx, tenant, true)
-}
-
-// Compare computes the prompt twice; fill says that the first time makes the blocks
-// for the second. Salts of their own keep resident rows out of both.
-func (c *Comparison) Compare(ctx context.Context, tenant string, fill bool) (KVComparison, error) {
-	request := engine.Request{NoReuse: true, Salt: CompareLabel + " " + rand.Text()}
-	var filled comparedBlocks
-	if fill {
-		filled = c.Blocks(tenant)
-		request.Blocks = filled
-	}
-	cold, first, err := c.outputs(ctx, request)
+	filled := c.Blocks(tenant)
+	cold, first, err := c.outputs(ctx, engine.Request{NoReuse: true, Salt: CompareLabel + " " + rand.Text(), Blocks: filled})
 	if err != nil {
 		return KVComparison{}, err
 	}
-	if fill {
-		select {
-		case <-filled.Done(): // the export may lag behind
-		case <-ctx.Done():
-		}
-		if err := c.Flush(ctx); err != nil {
-			return KVComparison{}, err
-		}
+	select {
+	case <-filled.Done(): // the export may lag behind
+	case <-ctx.Done():
+	}
+	if err := c.Flush(ctx); err != nil {
+		return KVComparison{}, err
 	}
 	blocks := c.Blocks(tenant)
 	held, _ := blocks.Cached()
@@ -157,21 +149,34 @@ func (comparedBlocks) Resumable(int) bool { return false }
 
 // outputs runs one sequence to its end.
 func (c *Comparison) outputs(ctx context.Context, r engine.Request) ([]engine.Output, engine.Result, error) {
-	r.Label, r.Tokens, r.MaxTokens, r.NoDrafts = CompareLabel, c.Prompt, c.Generate, true
-	r.Sampling = engine.Greedy()
-	r.Sampling.TopLogprobs, r.Sampling.IgnoreEOS = compareTop, true
-	seq, err := c.Engine.Submit(ctx, r)
+	r.Tokens, r.MaxTokens = c.Prompt, c.Generate
+	seq, err := c.Engine.Submit(ctx, compared(r, compareTop))
 	if err != nil {
 		return nil, engine.Result{}, err
 	}
-	var out []engine.Output
+	out, err := readOutputs(ctx, seq)
+	if err != nil {
+		return nil, engine.Result{}, rpc.EngineFailure(ctx, err)
+	}
+	return out, seq.Result(), nil
+}
+
+// compared gives a request the sampling that compareOutputs needs.
+func compared(r engine.Request, top int) engine.Request {
+	r.Label, r.NoDrafts = CompareLabel, true
+	r.Sampling = engine.Greedy()
+	r.Sampling.TopLogprobs, r.Sampling.IgnoreEOS = top, true
+	return r
+}
+
+func readOutputs(ctx context.Context, seq *engine.Sequence) (out []engine.Output, _ error) {
 	for {
 		o, err := seq.Next(ctx)
 		switch {
 		case errors.Is(err, io.EOF):
-			return out, seq.Result(), nil
+			return out, nil
 		case err != nil:
-			return nil, engine.Result{}, rpc.EngineFailure(ctx, err)
+			return nil, err
 		}
 		out = append(out, o)
 	}
@@ -203,6 +208,7 @@ func compareOutputs(cold, restored []engine.Output) KVComparison {
 		a, b := cold[i], restored[i]
 		out.Positions++
 		out.LargestDifference = max(out.LargestDifference, difference(a.Logprob, b.Logprob), difference(b.Logprob, a.Logprob))
+		out.Divergence = max(out.Divergence, divergence(a.Logprob, b.Logprob), divergence(b.Logprob, a.Logprob))
 		if a.Token != b.Token {
 			out.EqualText, out.DifferentAt, out.Margin = false, i, margin(a)
 			break
@@ -211,18 +217,25 @@ func compareOutputs(cold, restored []engine.Output) KVComparison {
 	return out
 }
 
-// difference is the largest one between the tokens that a lists and what b says of
-// them. Of a token that b does not list, b says at most what it says of its last.
+// difference is the largest of differences among the likeliest tokens.
 func difference(a, b *engine.Logprob) float64 {
+	if all := differences(a, b); all != nil {
+		return slices.Max(all[:min(len(all), compareTop)])
+	}
+	return differenceMax
+}
+
+// differences are those between the tokens that a lists and what b says of them; nil if either lists
+// none. Of a token that b does not list, b says at most what it says of its last.
+func differences(a, b *engine.Logprob) (all []float64) {
 	if a == nil || b == nil || len(b.Top) == 0 {
-		return differenceMax
+		return nil
 	}
 	said := map[engine.Token]float64{}
 	for _, t := range b.Top {
 		said[t.Token] = float64(t.Logprob)
 	}
 	least := float64(b.Top[len(b.Top)-1].Logprob)
-	largest := 0.0
 	for _, t := range a.Top {
 		value := float64(t.Logprob)
 		other, listed := said[t.Token]
@@ -236,9 +249,9 @@ func difference(a, b *engine.Logprob) float64 {
 		if math.IsNaN(d) || d > differenceMax {
 			d = differenceMax
 		}
-		largest = max(largest, d)
+		all = append(all, d)
 	}
-	return largest
+	return all
 }
 
 // margin is by how much the chosen token led over the next.
@@ -259,33 +272,6 @@ func outputText(outputs []engine.Output) string {
 		text = append(text, o.Piece...)
 	}
 	return contract.ValidText(text)
-}
-
-// IdlePoll is how often a model is asked whether it is idle, and idleTime how long
-// a sample waits for that.
-const IdlePoll = 100 * time.Millisecond
-
-// WhileIdle is a context that ends when a request waits for a slot of the
-// model, which goes first. The function ends it, too, and waits for its goroutine.
-func (c *Comparison) WhileIdle(ctx context.Context) (context.Context, func()) {
-	ctx, cancel := context.WithCancel(ctx)
-	ended := make(chan struct{})
-	go func() {
-		defer close(ended)
-		tick := time.NewTicker(IdlePoll)
-		defer tick.Stop()
-		for {
-			select {
-			case <-tick.C:
-				if c.Engine.Stats().Queued > 0 {
-					cancel()
-				}
-			case <-ctx.Done():
-				return
-			}
-		}
-	}()
-	return ctx, func() { cancel(); <-ended }
 }
 
 // BenchLabel names its sequences; they count for no statistics.

@@ -35,6 +35,7 @@ type Cache struct {
 	loans   *kvLoans
 	disk    diskPace
 	turns   turns
+	trust   trust
 }
 
 // Open opens the block store in the data directory, or returns nil if --kv-ram is 0. With

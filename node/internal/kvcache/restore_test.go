@@ -67,7 +67,7 @@ func TestBlocksOfAClientThatLeaves(t *testing.T) {
 		t.Fatal(err)
 	}
 	stream := newRestoreStream(&Model{cache: &Cache{Store: store}, Shape: shape, BlockTokens: 1}, 0, EstimatePrefill(0, 0), func() {})
-	sink := kvSink{store: store, push: stream.push}
+	sink := kvSink{store: store, trust: new(trust), push: stream.push}
 	if err := stream.Fill(t.Context(), 1, restoreGrace, func(context.Context, int, int) error { return sink.Take(in) }); err != nil {
 		t.Fatal(err)
 	}

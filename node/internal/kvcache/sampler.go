@@ -1,46 +1,60 @@
 package kvcache
 
 import (
-	"math"
+	"slices"
+	"sync"
 	"sync/atomic"
 
 	"tandem/node/engine"
 )
 
-// Sampler takes samples of the requests whose prompts were restored: every nth one
-// is computed once more, cold, when its model is idle. It is the answer to "would we
-// notice?" on a real machine with real prompts.
-type Sampler struct {
-	Every    int64 // n; 0: no samples are taken
-	restored atomic.Int64
-	Next     chan Sample // one slot: what comes while it is taken is not checked
+// samplesMax bounds the samples that wait. A prefix that finds no place stays unchecked, and is
+// offered again at its next restore.
+const samplesMax = 64
 
-	done, different atomic.Int64
-	largest         atomic.Uint64 // bits of the largest difference
+// Sampler collects the restored prompts that are to be recomputed while the node is idle: each
+// one with unchecked KV, and every nth of all.
+type Sampler struct {
+	Next     chan Sample
+	every    int64 // --kv-check
+	restored atomic.Int64
+
+	mu    sync.Mutex
+	state KVChecks
 }
 
 // Sample is a prompt to compute once more.
 type Sample struct {
-	Model  string
+	Source Source
 	Tenant string
 	Prompt []engine.Token // not to be changed
+	Exact  bool           // all of it is recomputed, and any difference in the text is reported
 }
 
 // KVChecks is what the samples showed since the start.
 type KVChecks struct {
 	Every             int     `json:"every"` // --kv-check
 	Done              int64   `json:"done"`
-	Different         int64   `json:"different"` // whose greedy texts were not equal
+	Different         int64   `json:"different"` // wrong ones, and those of Every whose greedy texts were not equal
 	LargestDifference float64 `json:"largest_difference"`
+	Wrong             int64   `json:"wrong"`              // whose prefix was dropped
+	LargestDivergence float64 `json:"largest_divergence"` // see KVComparison
 }
 
 func newSampler(every int) *Sampler {
-	return &Sampler{Every: int64(every), Next: make(chan Sample, 1)}
+	return &Sampler{every: int64(every), Next: make(chan Sample, samplesMax), state: KVChecks{Every: every}}
 }
 
-// offer is called for each restored prompt, by engines: it must not wait.
-func (c *Sampler) offer(s Sample) {
-	if c.Every == 0 || c.restored.Add(1)%c.Every != 0 {
+// Offer is called for each prompt of which some tokens were restored. It does not wait.
+func (c *Sampler) Offer(s Sample, restored int, unchecked bool) {
+	s.Exact = c.every > 0 && c.restored.Add(1)%c.every == 0
+	if c.every < 0 || restored == 0 || !s.Exact && !unchecked {
+		return
+	}
+	if !s.Exact {
+		s.Prompt = s.Prompt[:min(restored+1, len(s.Prompt))]
+	}
+	if s.Prompt = beforeImages(s.Prompt); len(s.Prompt) == 0 {
 		return
 	}
 	select {
@@ -49,18 +63,32 @@ func (c *Sampler) offer(s Sample) {
 	}
 }
 
-// Record counts a comparison.
-func (c *Sampler) Record(out KVComparison) {
-	c.done.Add(1)
-	if !out.EqualText {
-		c.different.Add(1)
+// beforeImages is the part of a prompt that can be computed without its request.
+func beforeImages(prompt []engine.Token) []engine.Token {
+	if i := slices.IndexFunc(prompt, engine.IsPlaceholder); i >= 0 {
+		return prompt[:i]
 	}
-	// Only the goroutine of check writes.
-	if out.LargestDifference > math.Float64frombits(c.largest.Load()) {
-		c.largest.Store(math.Float64bits(out.LargestDifference))
-	}
+	return prompt
 }
 
+// Record counts a comparison.
+func (c *Sampler) Record(out KVComparison, passed bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.state.Done++
+	if !passed {
+		c.state.Different++
+	}
+	if out.Divergence > DivergenceMax {
+		c.state.Wrong++
+	}
+	c.state.LargestDifference = max(c.state.LargestDifference, out.LargestDifference)
+	c.state.LargestDivergence = max(c.state.LargestDivergence, out.Divergence)
+}
+
+// State returns the counts so far.
 func (c *Sampler) State() KVChecks {
-	return KVChecks{Every: int(c.Every), Done: c.done.Load(), Different: c.different.Load(), LargestDifference: math.Float64frombits(c.largest.Load())}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.state
 }

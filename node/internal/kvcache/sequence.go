@@ -38,6 +38,7 @@ func (m *Model) OpenSequence(tenant string, prompt []engine.Token, r kvstore.Ret
 	}
 	b := &Sequence{Model: m, Tenant: tenant, Prompt: prompt, root: m.cache.Key.Root(m.Fingerprint, tenant), Retention: r,
 		spawn: spawn, Cost: EstimatePrefill(0, 0), closed: make(chan struct{})}
+	b.epoch, _ = m.cache.trust.now()
 	b.IDs = m.cache.Key.Chain(b.root, prompt, m.BlockTokens)
 	if tenant == "" && r == kvstore.AnyTier {
 		m.cache.words.note(m.vocab, b.IDs, prompt, m.BlockTokens)
@@ -100,6 +101,10 @@ type Sequence struct {
 
 	// The export.
 	writer     *kvstore.Writer
+	writing    block.ID   // by writer
+	written    []block.ID // in order
+	epoch      int        // of the cache's trust when the sequence was opened
+	discarded  bool
 	backlogged bool
 	awaited    atomic.Bool
 	closed     chan struct{} // closed when nothing more is exported
@@ -270,13 +275,11 @@ func (b *Sequence) Restored(tokens int) (elsewhere int) {
 		b.checkpointUsed(tokens, &found)
 	}
 	b.restored.Store(&Restore{Wait: time.Since(b.restoreBegan), PeerTokens: found[FromPeer]})
+	b.Model.cache.Sampler.Offer(b.sample(), tokens, b.Checked(tokens) < tokens)
 	if b.Background {
 		return elsewhere
 	}
 	b.Model.cache.spared(b.Model.name, found)
-	if b.Retention == kvstore.AnyTier && !slices.ContainsFunc(b.Prompt, engine.IsPlaceholder) { // the check would store the prompt, and has no images
-		b.Model.cache.Sampler.offer(Sample{Model: b.Model.name, Tenant: b.Tenant, Prompt: b.Prompt})
-	}
 	return elsewhere
 }
 
@@ -332,9 +335,10 @@ func (b *Sequence) Room(tokens []engine.Token, from, to int) []byte {
 	default:
 		id = b.IDs[i]
 	}
-	if b.backlogged = false; !b.fits(to) {
+	if b.backlogged = false; !b.fits(to) || !b.mayStore() {
 		return nil
 	}
+	b.writing = id
 	b.writer, b.backlogged = b.Model.cache.Store.Offer(block.Header{ID: id, Parent: parent, Fingerprint: b.Model.Fingerprint, Start: from, Count: to - from,
 		Tokens: block.StoredTokens(tokens[from:to]), PayloadBytes: (to - from) * b.Model.Shape.Bytes()}, b.Retention)
 	if b.writer == nil {
@@ -346,7 +350,7 @@ func (b *Sequence) Room(tokens []engine.Token, from, to int) []byte {
 // Kept implements engine.Blocks.
 func (b *Sequence) Kept(ok bool) {
 	if ok {
-		b.writer.Commit()
+		b.commit(b.writer, b.writing)
 	} else {
 		b.writer.Abort()
 	}

@@ -13,13 +13,14 @@ import (
 type kvSink struct {
 	ctx       context.Context // of the pull
 	store     *kvstore.Store
+	trust     *trust
 	retention kvstore.Retention
 	push      func(*kvstore.Ref)
 }
 
 // Sink stores the blocks of one pull, which ctx bounds, and passes them on to a restore.
 func (k *Cache) Sink(ctx context.Context, to *RestoreStream, r kvstore.Retention) xfer.Sink {
-	return &kvSink{ctx: ctx, store: k.Store, retention: r, push: to.push}
+	return &kvSink{ctx: ctx, store: k.Store, trust: &k.trust, retention: r, push: to.push}
 }
 
 func (s *kvSink) Room(h block.Header) (xfer.Room, error) {
@@ -52,6 +53,7 @@ func (s *kvSink) Take(r xfer.Room) error {
 	if err != nil {
 		return refusedBlock(err)
 	}
+	s.trust.remove(ref.Header.ID)
 	s.push(ref)
 	return nil
 }

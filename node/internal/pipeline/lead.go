@@ -213,6 +213,7 @@ func (p *Manager) open(ctx context.Context, entry *led, plan wire.Plan) (*head.B
 		Settings: wire.Settings{Context: l.Context, Slots: l.Slots, KVType: p.env.Config.KVType, Block: p.blockTokens(m), Plan: plan, Batch: l.Batch,
 			Sequences: p.sequences(l),
 			Finishing: p.file(m).finishing.Load() > 0},
+		Restored: p.sampleRestored,
 		Changed: func(d *contract.Pipeline) {
 			p.publish(func() {
 				if entry.description == nil {

@@ -33,6 +33,9 @@ type PullingError struct{ Ref string }
 // MovedStopping is told to a node whose request this one gives back.
 const MovedStopping = "the node is stopping"
 
+// CodeNotFinite is the error code of a request for which a model computed NaN or an infinity.
+const CodeNotFinite = "not_finite"
+
 // EngineFailure is the error of a request that had begun. The end of the caller's
 // context is told as its cause, an API error as it is, everything else as an error of the engine.
 func EngineFailure(ctx context.Context, err error) error {
@@ -42,6 +45,8 @@ func EngineFailure(ctx context.Context, err error) error {
 		return context.Cause(ctx)
 	case errors.As(err, &known):
 		return err
+	case errors.Is(err, engine.ErrNotFinite):
+		return WithStatus(http.StatusInternalServerError, CodeNotFinite, fmt.Errorf("%w; change the prompt, or use another quantization of the model", err))
 	}
 	return fmt.Errorf("the engine failed: %w", err)
 }

@@ -39,6 +39,8 @@ type Response struct {
 	// Crash accompanies Failed if the node can continue after reloading the model. It overrides
 	// Moved, which is then set for older nodes.
 	Crash *engine.CrashError `json:"crash,omitempty"`
+	// NotFinite accompanies Failed for engine.ErrNotFinite.
+	NotFinite bool `json:"not_finite,omitempty"`
 	// Pipeline accompanies Accepted if the model is split across nodes.
 	Pipeline *contract.Pipeline `json:"pipeline,omitempty"`
 	// Saved accompanies Result, except from older nodes.

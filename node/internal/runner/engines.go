@@ -36,6 +36,7 @@ type Supervisor struct {
 	mu      sync.Mutex
 	loaded  map[engine.Spec]*engines.Engine
 	crashes int
+	looked  time.Time // for GPUs
 	last    *Crash
 	suspect chan struct{} // full while a request is in quarantine
 }
@@ -144,15 +145,20 @@ func (s *Supervisor) supervise(spec engine.Spec, e *engines.Engine, backend engi
 	s.env.Engines().OnChange(func() { s.env.Go(s.followEngine) })
 	s.followEngine()
 	if b, ok := backend.(engine.Supervised); ok {
-		b.OnCrash(func(cause *engine.CrashError) {
-			crash := &Crash{event.EngineCrashed{Model: spec.Name, Cause: cause.Kind, Error: cause.Detail}, time.Now()}
-			s.mu.Lock()
-			s.crashes, s.last = s.crashes+1, crash
-			s.mu.Unlock()
-			s.env.Events.Emit(crash.EngineCrashed)
-			s.runner.Pool.Discard(spec, "its engine failed")
-		})
+		b.OnCrash(func(cause *engine.CrashError) { s.crashed(spec, cause) })
 	}
+}
+
+func (s *Supervisor) crashed(spec engine.Spec, cause *engine.CrashError) {
+	crash := &Crash{event.EngineCrashed{Model: spec.Name, Cause: cause.Kind, Error: cause.Detail}, time.Now()}
+	s.mu.Lock()
+	s.crashes, s.last = s.crashes+1, crash
+	s.mu.Unlock()
+	if cause.Kind == engine.CrashFault { // it may have computed wrong KV before
+		s.runner.cache.Distrust()
+	}
+	s.env.Events.Emit(crash.EngineCrashed)
+	s.runner.Pool.Discard(spec, "its engine failed")
 }
 
 func (s *Supervisor) forget(spec engine.Spec) {
@@ -176,6 +182,8 @@ func (s *Supervisor) followEngine() {
 		m, err := s.runner.store.Resolve(spec.Model)
 		switch e, unsupported := s.runner.Drivers.EngineFor(m); {
 		case err != nil, unsupported != nil, e == old:
+		case e.GainedGPU(old) && s.runner.onCPU(spec):
+			s.runner.Pool.Discard(spec, "a GPU has appeared")
 		case e.Continues(old):
 			s.succeed(spec, old, e)
 		default:
@@ -232,6 +240,7 @@ func (s *Supervisor) EngineWarnings() (all []Warning) {
 	if all = slices.Clone(s.runner.HardwareWarnings); stock != nil && len(all) > 0 {
 		all = s.hardwareWarnings()
 	}
+	all = append(all, ExclusionWarnings(s.env.Engines().LostGPUs())...)
 	if err != nil {
 		all = append(all, Warning{Code: EngineWarning, Message: err.Error()})
 	}

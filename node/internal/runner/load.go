@@ -74,6 +74,7 @@ func (rn *Runner) load(ctx context.Context, spec engine.Spec) (*engine.Engine, e
 	if err != nil {
 		return nil, err
 	}
+	rn.Supervisor.lookForGPUs()
 	if _, err := rn.Drivers.EngineFor(model); err != nil {
 		return nil, fmt.Errorf("model %s cannot be loaded: %w", spec.Name, err)
 	}
@@ -216,7 +217,7 @@ func (rn *Runner) startEngine(ctx context.Context, spec engine.Spec, backend eng
 		backend.Close()
 		return err
 	}
-	c := engine.Config{Parallel: m.slots, QueueLimit: queueLimit(rn.env.Config.Queue), Hooks: rn.engineHooks(spec.Name, m)}
+	c := engine.Config{Parallel: m.slots, QueueLimit: queueLimit(rn.env.Config.Queue), Hooks: rn.engineHooks(spec, m)}
 	c.WholeStateLimit = rn.cache.WholeStateLimit()
 	if err := rn.speculate(ctx, spec, backend, m, &c); err != nil {
 		backend.Close()
@@ -254,11 +255,14 @@ func (rn *Runner) hashModel(spec engine.Spec) (<-chan string, context.CancelFunc
 }
 
 // engineHooks turns what engines tell into events.
-func (rn *Runner) engineHooks(model string, m *Model) engine.Hooks {
+func (rn *Runner) engineHooks(spec engine.Spec, m *Model) engine.Hooks {
+	model := spec.Name
 	return engine.Hooks{
+		Broken: func(cause *engine.CrashError) { rn.Supervisor.crashed(spec, cause) },
 		Finished: func(id string, r engine.Result, _ error) {
 			if !kvcache.Internal(id) && r.Generated > 0 {
 				rn.metrics.Served(model)
+				rn.Supervisor.watchGPUs()
 				m.placement.record(r, time.Now())
 			}
 			m.stretch.note(ContextNeed(r.PromptTokens, 0, 0)) // its conversation may go on

@@ -159,7 +159,7 @@ func (rn *Runner) openReplica(ctx context.Context, model models.Model, spec engi
 	}
 	info := backend.Info()
 	m.slots = min(o.Sequences, info.Sequences, info.Batch)
-	c := engine.Config{Parallel: m.slots, QueueLimit: queueLimit(rn.env.Config.Queue), Hooks: rn.engineHooks(spec.Name, m)}
+	c := engine.Config{Parallel: m.slots, QueueLimit: queueLimit(rn.env.Config.Queue), Hooks: rn.engineHooks(spec, m)}
 	if info.Context != first.Context || info.Engine != first.Engine || info.StateBytes != first.StateBytes || !slices.Equal(info.KV.Layers, first.KV.Layers) {
 		err = errors.New("its context or KV layout differs from that on the first GPU")
 	} else {

@@ -7,6 +7,7 @@ import (
 	"tandem/cluster/member"
 	"tandem/node/engine"
 	"tandem/node/internal/contract"
+	"tandem/node/internal/kvcache"
 	"tandem/node/internal/reports"
 	"tandem/node/models"
 )
@@ -53,6 +54,10 @@ type Pipeline interface {
 	// AttachBackground is Attach for a background prefill. recall is called if a stage's node is
 	// not idle, or no longer.
 	AttachBackground(r *engine.Request, recall func())
+
+	kvcache.Source
+	// Reject drops the cached KV of a prompt from all stages.
+	Reject(tenant string, prompt []engine.Token)
 }
 
 // estimateNotingSplits is estimate, and remembers that the pool frees nothing for a pipeline.

@@ -17,7 +17,7 @@ import (
 
 // Warning is a condition that makes a node slower than its hardware allows, or more open than a new one.
 type Warning struct {
-	Code    string `json:"code"` // gpu_unused, backend, engine, context, access
+	Code    string `json:"code"` // gpu_unused, backend, engine, context, access, kv_wrong
 	Message string `json:"message"`
 	Remedy  string `json:"remedy,omitempty"`
 }
@@ -99,7 +99,7 @@ func UnusedGPUs(c config.Config, root fs.FS, devices []engine.Device) []Warning 
 	return nil
 }
 
-// ExclusionWarnings name the GPUs that the self-test has put out of use.
+// ExclusionWarnings name the GPUs that are out of use.
 func ExclusionWarnings(excluded []engines.Exclusion) (all []Warning) {
 	for _, x := range excluded {
 		all = append(all, Warning{gpuUnused, x.Reason, x.Remedy})

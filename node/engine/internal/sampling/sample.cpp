@@ -419,3 +419,15 @@ extern "C" double smp_probability(smp_scratch * m, const float * logits, int32_t
     float top = max_value(logits, size_t(m->n_vocab));
     return std::exp(double(logits[token]) - double(top)) / weigh(logits, m->n_vocab, top, 1, m->weights.data());
 }
+
+extern "C" bool smp_valid(const float * logits, size_t n) {
+    auto invalid = [](float x) { return int32_t(!(x < -minus_infinity)); };
+    int32_t found[lanes] = {};
+    size_t i = 0;
+    for (; i + lanes <= n; i += lanes) {
+        for (size_t j = 0; j < lanes; j++) {
+            found[j] |= invalid(logits[i + j]);
+        }
+    }
+    return std::none_of(logits + i, logits + n, invalid) && std::count(found, found + lanes, 1) == 0;
+}

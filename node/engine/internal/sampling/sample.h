@@ -69,6 +69,9 @@ bool smp_force(smp_scratch * m, smp_sampler * s, const float * logits, int64_t p
 // smp_probability is the model's probability of a token, before bias, penalties and temperature.
 double smp_probability(smp_scratch * m, const float * logits, int32_t token);
 
+// smp_valid is false if a logit is NaN or +inf. Some models mask tokens with -inf.
+bool smp_valid(const float * logits, size_t n);
+
 // smp_uniform is the number that decides draw number draw at pos.
 double smp_uniform(uint64_t seed, uint64_t pos, uint32_t draw);
 

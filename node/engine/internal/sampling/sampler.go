@@ -140,6 +140,9 @@ func (m *Model) Sample(logits []float32, s engine.Sampler, pos int) (engine.Outp
 	if len(logits) != m.vocab.Size() {
 		return engine.Output{}, fmt.Errorf("sampling: %d logits for a vocabulary of %d tokens", len(logits), m.vocab.Size())
 	}
+	if !C.smp_valid(floatPtr(logits), C.size_t(len(logits))) {
+		return engine.Output{}, engine.ErrNotFinite
+	}
 	sm := s.(*sampler)
 	overruled, err := m.choose(sm, logits, pos)
 	if err != nil {

@@ -24,7 +24,9 @@ type blocks struct {
 	backend   *Backend
 	handle    uint64
 	request   wire.Request
-	cached    int  // tokens that every stage can restore
+	cached    int // tokens that every stage can restore
+	checked   int // tokens that need no spot check; -1: a stage is too old for one
+	discarded bool
 	stored    int  // tokens that need no export
 	stateSent bool // Next has returned the state of a checkpoint
 }
@@ -66,6 +68,7 @@ func (b *Backend) openBlocks(request wire.Request) *blocks {
 	for _, reply := range replies[b.helpers:] {
 		k.cached = max(0, min(k.cached, reply.Cached))
 	}
+	k.checked = checkedTokens(replies, b.helpers, k.cached)
 	return k
 }
 
@@ -98,6 +101,9 @@ func (k *blocks) Next(from, to int) (rows []engine.Rows, more bool) {
 
 func (k *blocks) Restored(tokens int) (elsewhere int) {
 	k.stored = tokens
+	if restored := k.backend.options.Restored; restored != nil && k.checked >= 0 {
+		restored(k.backend, k.request, tokens, k.checked < min(tokens, k.cached))
+	}
 	return 0
 }
 
@@ -115,7 +121,12 @@ func (k *blocks) Backlogged() bool { return false }
 
 func (k *blocks) Awaited() bool { return false }
 
-func (k *blocks) Close() { k.backend.post(&wire.Frame{Op: wire.OpRelease, Handle: k.handle}) }
+// Discard has the stages delete what the request has stored, once it ends.
+func (k *blocks) Discard() { k.discarded = true }
+
+func (k *blocks) Close() {
+	k.backend.post(&wire.Frame{Op: wire.OpRelease, Handle: k.handle, Discard: k.discarded})
+}
 
 // Export has every stage put its rows into its own prefix cache, without waiting for that.
 func (b *Backend) Export(seq engine.SeqID, from, to int, dst []byte) error {

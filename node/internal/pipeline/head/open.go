@@ -26,6 +26,9 @@ const loadTimeout = 15 * time.Minute
 
 // Options describe a pipeline.
 type Options struct {
+	// Restored, if set, is told how many tokens of a request were restored. It must not wait.
+	Restored func(b *Backend, r wire.Request, tokens int, unchecked bool)
+
 	Link     *xfer.Link
 	Self     member.ID
 	Model    wire.Model

@@ -51,6 +51,7 @@ func (x *executor) newRequest(handle uint64, c *wire.Request) (reply wire.Reply)
 		return wire.Reply{Fault: wire.FaultOf(err)}
 	}
 	r := &request{tokens: slices.Clip(c.Tokens), wake: make(chan struct{}, 1), background: c.Background}
+	reply.Checked = new(0)
 	if r.blocks = x.cache.OpenSequence(c.Tenant, r.tokens, kvcache.Retention(c.NoDisk), x.env.Go); r.blocks != nil {
 		r.blocks.Background, r.blocks.ToolStep = c.Background, c.Background
 		r.blocks.Start(func() {
@@ -63,6 +64,13 @@ func (x *executor) newRequest(handle uint64, c *wire.Request) (reply wire.Reply)
 			r.states, _ = any(r.blocks).(engine.CheckpointStream)
 		}
 		reply.Cached, _ = r.blocks.Cached()
+		*reply.Checked = r.blocks.Checked(reply.Cached)
+		switch c.Check {
+		case wire.CheckSound:
+			r.blocks.Confirm()
+		case wire.CheckWrong:
+			r.blocks.Reject()
+		}
 	}
 	if !r.background {
 		x.env.Running.Add(1)

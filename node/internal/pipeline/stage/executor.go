@@ -120,6 +120,9 @@ func (x *executor) run(ctx context.Context, f *wire.Frame) error {
 	case wire.OpLookup:
 		x.lookup(f)
 	case wire.OpRelease:
+		if r := x.cached(f.Handle); r != nil && f.Discard {
+			r.blocks.Discard()
+		}
 		x.release(f.Handle)
 	}
 	return nil

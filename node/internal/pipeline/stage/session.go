@@ -100,7 +100,7 @@ func (s *session) answer(x *executor) error {
 			s.reply(wire.Reply{Fault: wire.FaultOf(x.newSampler(c.Handle, c.Sampler))})
 		case c.Request != nil && c.Request.Background:
 			reply := x.newRequest(c.Handle, c.Request)
-			if reply.Fault == nil {
+			if reply.Fault == nil && c.Request.Check == "" {
 				s.whileIdle(x, c.Handle)
 			}
 			s.reply(reply)

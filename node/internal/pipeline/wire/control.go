@@ -157,7 +157,17 @@ type Request struct {
 	NoDisk bool           `json:"no_disk,omitempty"`
 	// Background marks a background prefill. Only stages that report the capability get one.
 	Background bool `json:"background,omitempty"`
+	// Check marks a Background request as part of a spot check, during which another one holds the
+	// stage idle. Only stages that send Reply.Checked get one.
+	Check string `json:"check,omitempty"`
 }
+
+// Values of Request.Check.
+const (
+	CheckRead  = "read"
+	CheckSound = "sound" // the cached KV of the tokens has passed
+	CheckWrong = "wrong" // it is to be dropped
+)
 
 // Reply is a message of a stage. With Progress, Yield or Busy it is a notice and answers no call.
 type Reply struct {
@@ -166,6 +176,8 @@ type Reply struct {
 	Busy     bool      `json:"busy,omitempty"`  // its node has other work than the background prefill
 
 	Stopping bool `json:"stopping,omitempty"` // with Yield: its node is, so a spare may take its place
+
+	Checked *int `json:"checked,omitempty"` // the tokens of Cached that need no spot check
 
 	Fault   *Fault  `json:"fault,omitempty"`
 	Loaded  *Loaded `json:"loaded,omitempty"`

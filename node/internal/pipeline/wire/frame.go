@@ -40,6 +40,8 @@ type Frame struct {
 	Op Op `json:"op"`
 	// ID is set if the frame must return to the head.
 	ID uint64 `json:"id,omitempty"`
+	// Discard, with OpRelease, deletes the blocks that the request has stored.
+	Discard bool `json:"discard,omitempty"`
 	// Fault is set by the stage at which the operation failed. Later stages skip it.
 	Fault *Fault `json:"fault,omitempty"`
 
@@ -80,8 +82,9 @@ type Draw struct {
 
 // Fault is an error of one operation, which the pipeline survives.
 type Fault struct {
-	Message string `json:"message"`
-	Grammar bool   `json:"grammar,omitempty"`
+	Message   string `json:"message"`
+	Grammar   bool   `json:"grammar,omitempty"`
+	NotFinite bool   `json:"not_finite,omitempty"`
 }
 
 // FaultOf encodes an error, which may be nil.
@@ -92,7 +95,7 @@ func FaultOf(err error) *Fault {
 	if g, ok := errors.AsType[*engine.GrammarError](err); ok {
 		return &Fault{Message: g.Reason, Grammar: true}
 	}
-	return &Fault{Message: err.Error()}
+	return &Fault{Message: err.Error(), NotFinite: errors.Is(err, engine.ErrNotFinite)}
 }
 
 // Err reverses FaultOf.
@@ -100,6 +103,8 @@ func (f *Fault) Err() error {
 	switch {
 	case f == nil:
 		return nil
+	case f.NotFinite:
+		return engine.ErrNotFinite
 	case f.Grammar:
 		return &engine.GrammarError{Reason: f.Message}
 	}
@@ -166,7 +171,7 @@ func Decode(data []byte, l Limits) (*Frame, error) {
 	for i := range f.Activations {
 		bits := binary.LittleEndian.Uint32(payload[4*i:])
 		if bits&exponent == exponent {
-			f.Fail(fmt.Errorf("a stage sent a non-finite activation for position %d", f.Pos[i/l.Width]))
+			f.Fail(fmt.Errorf("a stage sent a non-finite activation for position %d: %w", f.Pos[i/l.Width], engine.ErrNotFinite))
 			break
 		}
 		f.Activations[i] = math.Float32frombits(bits)

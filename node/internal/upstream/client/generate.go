@@ -191,6 +191,9 @@ func (c *Client) adapt(m *Model, r *contract.Request) (*generation, error) {
 	if g.NoDiskCache {
 		g.warn("upstream %s decides itself whether it caches prompts on disk", c.name)
 	}
+	if g.NoReuse {
+		g.ignore("cache_prompt")
+	}
 	if g.ReturnTokens {
 		g.ignore("return_tokens")
 	}

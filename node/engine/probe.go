@@ -1,0 +1,42 @@
+package engine
+
+import (
+	"slices"
+	"time"
+)
+
+const (
+	// probeTime is the aim for a step of a probe, and so for what it adds to a request that interrupts it.
+	probeTime = 10 * time.Millisecond
+	// probeMin tokens take about as long as one step of decoding.
+	probeMin = 4
+	// probeUnmeasured is the step of a probe while the speed is unknown.
+	probeUnmeasured = 16
+)
+
+// probeStep shortens a step of n tokens if s is a probe.
+func (e *Engine) probeStep(s *Sequence, n int) int {
+	switch {
+	case !s.probe:
+		return n
+	case e.pace.perToken <= 0:
+		return min(n, probeUnmeasured)
+	}
+	return min(n, max(probeMin, int(probeTime/e.pace.perToken)))
+}
+
+// noteDisplaced tells a running probe of a resident entry that is about to be cleared.
+func (e *Engine) noteDisplaced(en *entry) {
+	for _, s := range e.running {
+		if s.probe {
+			s.displaced = append(s.displaced, Request{Salt: en.salt, Tokens: slices.Clone(en.tokens)})
+		}
+	}
+}
+
+// Displaced waits for the end of a probe, and returns the Salt and Tokens of the idle
+// conversations that lost their slots to it.
+func (s *Sequence) Displaced() []Request {
+	<-s.done
+	return s.displaced
+}

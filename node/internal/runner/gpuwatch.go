@@ -1,0 +1,36 @@
+package runner
+
+import (
+	"time"
+
+	"tandem/node/engine"
+)
+
+// gpuLookInterval is between two looks for a missing GPU while models stay loaded.
+const gpuLookInterval = time.Minute
+
+// lookForGPUs puts a GPU to use that has appeared since the last look.
+func (s *Supervisor) lookForGPUs() {
+	s.mu.Lock()
+	s.looked = time.Now()
+	s.mu.Unlock()
+	if s.env.Engines().LookForGPUs() {
+		s.followEngine()
+	}
+}
+
+// watchGPUs is lookForGPUs after a request, so that an idle node starts no process. It does not wait.
+func (s *Supervisor) watchGPUs() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if time.Since(s.looked) >= gpuLookInterval {
+		s.looked = time.Now()
+		s.env.Go(s.lookForGPUs)
+	}
+}
+
+// onCPU reports whether a model is loaded whole, with no layer on a GPU.
+func (rn *Runner) onCPU(spec engine.Spec) bool {
+	m := rn.Serving(spec)
+	return m != nil && m.Pipeline == nil && m.layout.Offload.Layers == 0
+}
