@@ -37,6 +37,8 @@ func (w *world) do(s Step) {
 		w.changeDisk(n, s)
 	case AllowUpgrades, Upgrade, CancelUpgrade, GoBack:
 		w.upgradeCommand(n, s)
+	case Miscompute:
+		w.miscompute(n, w.model(s.Model), s.Value)
 	case Import:
 		w.importFile(n, w.model(s.Model))
 	case RestartAlone:

@@ -73,6 +73,7 @@ func Generate(seed uint64, episodes int) Scenario {
 		g.addLatecomers()
 	}
 	g.addUpstreams(seed)
+	g.addMiscompute(seed)
 	g.addUpkeep(seed)
 	g.addUpgrades(seed)
 	slices.SortStableFunc(g.events, func(a, b event) int { return cmp.Compare(a.at, b.at) })
