@@ -31,6 +31,7 @@ passes() {
   TANDEM_TEST_DEVICE=Vulkan0 passes ./node/engine/stock TestUnifiedCacheSharesPrefixesAndClosesGaps
   passes ./node/engine/stock TestStagesOnGPU
   python3 tools/e2e/stock_gpu.py --node bin/node --engine "$TANDEM_TEST_ENGINE"
+  python3 tools/e2e/spot_checks.py --node bin/node --engine "$TANDEM_TEST_ENGINE" --model "$(tools/smollm2.sh build)"
 )
 
 backends=$PWD/build/test-gpu

@@ -11,6 +11,7 @@ import os
 import subprocess
 import tempfile
 import threading
+import urllib.error
 from collections.abc import Callable
 from contextlib import ExitStack
 from http.server import HTTPServer
@@ -149,9 +150,52 @@ def slow_integrated_gpu(m: Machine) -> str:
     return m.warns_once("slower than the CPU")
 
 
+def comes_and_goes(m: Machine) -> str:
+    def reload(fault: str) -> None:
+        m.node.call("/api/generate", {"model": "tandem-tiny", "keep_alive": 0})
+        m.node.wait("the model is unloaded", lambda s: not s["models"])
+        m.fault.write_text(fault)
+        m.answers(on_gpu=not fault)
+
+    def moved_to_gpu() -> bool:
+        m.node.call("/v1/completions", {"prompt": "a", "max_tokens": 1})
+        return any(model["size_vram"] for model in m.node.call("/api/ps")["models"])
+
+    assert m.install("--backend", "vulkan") == (0, [])
+    m.fault.write_text("absent")
+    m.node.start()
+    m.answers(on_gpu=False)
+    reload("")
+    reload("absent")
+    warning = m.warns_once("has disappeared")
+    m.fault.write_text("")
+    m.node.until("the loaded model moves to the GPU", moved_to_gpu, 300, 2)
+    m.answers(on_gpu=True)
+    assert not m.node.status().get("warnings")
+    return warning
+
+
+def not_finite(m: Machine) -> str:
+    assert m.install("--backend", "vulkan") == (0, [])
+    m.node.start()
+    m.fault.write_text("nans")
+    for prompt in "aab":
+        try:
+            m.node.open("/v1/completions", {"prompt": prompt, "max_tokens": 1}).close()
+        except urllib.error.HTTPError as e:
+            assert json.load(e)["error"]["code"] == "not_finite"
+        else:
+            raise AssertionError("a token was drawn from logits with NaN")
+    m.fault.write_text("")
+    m.answers(on_gpu=True)
+    (warning,) = m.node.status()["warnings"]
+    return str(warning["message"])
+
+
 CHECKS: dict[str, Callable[[Machine], str]] = {
     "glibc": old_glibc, "abort-install": at_install("abort"), "wrong-install": at_install("wrong"), "abort-start": at_start("abort"),
     "wrong-start": at_start("wrong"), "abort-serving": while_serving, "one-kernel": one_kernel, "slow-igpu": slow_integrated_gpu,
+    "comes-and-goes": comes_and_goes, "not-finite": not_finite,
 }
 
 

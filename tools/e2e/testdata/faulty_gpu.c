@@ -10,6 +10,9 @@
 //                    abort: the process ends as in CUDA without a kernel for the card
 //                    no-ssm: the same, but only for the convolution of recurrent layers
 //                    wrong: every eighth output value has the wrong sign
+//                    nans:  the first output value is NaN, until the process ends
+//                    bad-kv: its f16 KV cache loses all signs
+//                    absent: a new process does not find the card
 //                    slow:  each computation is done four times
 //
 // Timed cards are discrete, have streams, events, pinned memory and a memory limit, and take the time
@@ -54,7 +57,7 @@ enum { cards_max = 4, processes_max = 64, rows_max = 8192, recordings_max = 1 <<
 
 // ---- ggml's backend interface, for which llama.cpp's releases have no headers
 
-enum { interface_version = 3, type_gpu = 1, type_igpu = 2, type_f32 = 0, type_i32 = 26, flag_compute = 16, sources_max = 10 };
+enum { interface_version = 3, type_gpu = 1, type_igpu = 2, type_f32 = 0, type_f16 = 1, type_i32 = 26, flag_compute = 16, sources_max = 10 };
 
 typedef struct card card;
 typedef struct { int version; void *name, *count, *device, *extension; card * card; } registry;
@@ -260,6 +263,15 @@ static bool has_operation(void * graph, const char * op) {
     return false;
 }
 
+static void spoil_kv(void * graph) {
+    for (int i = 0; i < size_of(graph); i++) {
+        tensor * t = nodes_of(graph)[i];
+        for (int64_t left = is(t, "SET_ROWS") && t->type == type_f16 ? values(t) : 0; left > 0; left--) {
+            ((uint16_t *) t->data)[left - 1] &= 0x7fff;
+        }
+    }
+}
+
 static backend * (*cpu_new_backend)(device *, const char *);
 
 static int compute(stream * s, void * graph) {
@@ -276,6 +288,14 @@ static int compute(stream * s, void * graph) {
         for (int64_t i = values(output) - 1; i >= 0; i -= 8) {
             ((float *) output->data)[i] *= -1;
         }
+    }
+    static bool nans;
+    nans |= has_fault("nans");
+    if (nans) {
+        *(float *) nodes_of(graph)[size_of(graph) - 1]->data = __builtin_nanf("");
+    }
+    if (has_fault("bad-kv")) {
+        spoil_kv(graph);
     }
     return status;
 }
@@ -1002,6 +1022,9 @@ static void set_up(registry * last) {
 
 void * ggml_backend_init(void) {
     static registry own_registry;
+    if (has_fault("absent")) {
+        return NULL;
+    }
     if (!library) {
         set_up(&own_registry);
     }
