@@ -17,7 +17,7 @@ from pydoc_data.topics import topics
 from localnode import LocalNode
 
 HERE = Path(__file__).parent
-THRESHOLD = 2.0  # kvcache.DivergenceMax
+THRESHOLD = 1.5  # kvcache.DivergenceMax
 SLOW_SECONDS = 1800  # a software device compiles its kernels slowly
 PROSE = " ".join(re.findall(r"[A-Za-z][a-z]*[,.]?", " ".join(topics.values())))
 

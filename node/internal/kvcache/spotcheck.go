@@ -10,7 +10,7 @@ import (
 )
 
 // DivergenceMax separates rounding from wrong KV. tools/e2e/spot_checks.py measures both sides.
-const DivergenceMax = 2.0
+const DivergenceMax = 1.5
 
 // spotTop alternatives are compared. Wrong KV flattens the distribution, so a short list would hide
 // how far the right token has fallen.
