@@ -36,12 +36,12 @@ class Case:
 
 # The two engines share only f16 blocks.
 CASES = [
-    *(Case("llama", kv, place, place, 25) for kv in ("f16", "q8_0", "q4_0") for place in ("embedded", "stock")),
+    *(Case("qwen3", kv, place, place, 25) for kv in ("f16", "q8_0", "q4_0") for place in ("embedded", "stock")),
     *(Case(model, "f16", "ggml", "stock", 25) for model in ("qwen35", "qwen35moe", "mamba", "gemma4", "mla")),
     Case("qwen35", "q4_0", "ggml", "stock", 25),
     *(Case("tandem-tiny", "f16", writer, reader, 25) for writer in ("embedded", "ggml") for reader in ("embedded", "stock")),
     Case("tandem-tiny", "f16", "embedded", "gpu", 20),
-    Case("llama", "q8_0", "gpu", "stock", 20),
+    Case("qwen3", "q8_0", "gpu", "stock", 20),
     Case("qwen35", "f16", "gpu", "gpu", 20),
     Case("trained", "f16", "embedded", "ggml", 10),
     Case("trained", "q8_0", "ggml", "stock", 10),
