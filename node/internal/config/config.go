@@ -212,7 +212,7 @@ func options() []option {
 		orAuto(size("kv-ram", "1GiB", "RAM for the prefix cache; 0 disables the cache, including its disk tier", func(c *Config) *int64 { return &c.KVRAM }), func(c *Config) *bool { return &c.Auto.KVRAM }),
 		orAuto(size("kv-disk", "10GiB", "disk space for the prefix cache; 0 disables the disk tier and deletes its contents", func(c *Config) *int64 { return &c.KVDisk }), func(c *Config) *bool { return &c.Auto.KVDisk }),
 		number("kv-touches", "1", "uses of a KV block before it is written to disk; 2 reduces disk writes", 1, 100, func(c *Config) *int { return &c.KVTouches }),
-		number("kv-check", "0", "recompute every Nth restored prompt while idle and compare the results; 0 only spot-checks KV after a restart or transfer, and -1 checks nothing", -1, 1_000_000, func(c *Config) *int { return &c.KVCheck }),
+		number("kv-check", "0", "recompute every Nth restored prompt while idle and compare the results; 0 only spot-checks KV after a restart or transfer, and -1 is no check at all", -1, 1_000_000, func(c *Config) *int { return &c.KVCheck }),
 		choice("role", "auto", "this node's role in the cluster", []string{"auto", "hybrid", "prefill", "decode"}, func(c *Config) *string { return &c.Role }),
 		choice("planner", "auto", "planning of roles and replicas: apply plans, only report them, or do not plan; pins hold in every mode", []string{"auto", "advise", "off"}, func(c *Config) *string { return &c.Planner }),
 		replicaDiskOption(),
