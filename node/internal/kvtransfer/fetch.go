@@ -181,12 +181,14 @@ func (tr *Transfers) pull(ctx context.Context, from []scheduler.Fetch, ids []blo
 			return tr.mesh.Link.OpenBulk(ctx, f.From, xfer.ServicePull, carrier, lane)
 		}})
 	}
+	end := tr.pulls.begin()
 	pulled, err = pull.Run(ctx)
+	alone := end()
 	for i, g := range pulled.From {
 		if g.Unread != nil {
 			tr.memory.failed(from[i].From, ways[i])
 			ways[i] = tr.bulk.network(from[i].From)
-		} else if wait == 0 && len(from) == 1 { // several share this node's wire
+		} else if wait == 0 && len(from) == 1 && alone { // several share this node's wire
 			tr.bulk.moved(from[i].From, ways[i], g.Bytes, g.Took)
 		}
 		var remote *xfer.RemoteError // it answered: the way is not to blame

@@ -28,11 +28,12 @@ type Transfers struct {
 	bench *selfbench.Bench
 
 	bulk         *bulkWays
-	probing      chanlock.Lock // held by a probe that can wait
-	memory       *kvMemory     // set by Listen
-	rdma         *rdma         // nil: rdmaOff says why
-	rdmaOff      string        // for other nodes
-	prefillWaits atomic.Int32  // remote prefills that this node is waiting for
+	probing      chanlock.Lock // this node's turn; see inTurn
+	pulls        overlaps
+	memory       *kvMemory    // set by Listen
+	rdma         *rdma        // nil: rdmaOff says why
+	rdmaOff      string       // for other nodes
+	prefillWaits atomic.Int32 // remote prefills that this node is waiting for
 }
 
 // New opens the RDMA endpoint if the settings ask for it; CloseRDMA closes it.
@@ -53,7 +54,7 @@ func New(env *proc.Env, mesh *mesh.Mesh, fleet *fleet.Fleet, cache *kvcache.Cach
 // sent counts those blocks.
 func (tr *Transfers) Listen(prefills *kvcache.Prefills, sent func(blocks int, bytes int64)) map[string]xfer.Handler {
 	tr.memory = newKVMemory(tr)
-	services := map[string]xfer.Handler{serviceProbe: tr.serveProbe}
+	services := map[string]xfer.Handler{serviceProbe: tr.serveProbe, serviceTurn: tr.serveTurn}
 	if tr.cache != nil {
 		services[xfer.ServicePull] = xfer.ServePull(tr.cache.Holder(prefills), tr.memory, sent)
 		services[serviceWindow] = tr.memory.serveWindow

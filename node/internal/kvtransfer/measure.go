@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"tandem/cluster/member"
@@ -17,8 +18,8 @@ type probeKind int
 
 const (
 	probeNone   probeKind = iota
-	probeFirst            // all, at once: the figures are missing, or are of another path
-	probeSecond           // all again, because nodes that have just started are busy
+	probeFirst            // all: the figures are missing, or are of another path
+	probeSecond           // all again, because the nodes were busy or a transfer disagrees
 	probeDoubts           // only those whose figures are in doubt
 )
 
@@ -29,13 +30,17 @@ type probePlan struct {
 	at   time.Time
 	// failed delays the second round, because the link repeats an error for some seconds.
 	failed bool
+	// disturbed says that the cluster had work during the last full round, such as copying a model.
+	disturbed bool
 }
 
-func (p probePlan) due(path string, resting bool) probeKind {
+func (p probePlan) due(path string, resting, contradicted bool) probeKind {
 	switch age := time.Since(p.at); {
 	case p.last == probeNone || path != p.path:
 		return probeFirst
 	case p.last == probeFirst && (resting && !p.failed || age >= rttEvery):
+		return probeSecond
+	case contradicted && age >= recheckEvery, p.disturbed && resting && age >= probeEvery:
 		return probeSecond
 	case age >= probeEvery:
 		return probeDoubts
@@ -64,7 +69,7 @@ func (tr *Transfers) Measure(ctx context.Context, id member.ID) {
 		}
 		m, _ := tr.mesh.Gossip.Member(id)
 		path, resting := fmt.Sprint(m.Started.UnixNano(), m.Peer, tr.mesh.Gossip.Addr()), tr.env.Activity.State().Resting
-		kind := plan.due(path, resting)
+		kind := plan.due(path, resting, tr.bulk.contradicted(id) && tr.pulls.running.Load() == 0)
 		absent := !presence.Of(m.State).LendsKV
 		if resting && (absent || kind == probeNone && m.Since.Equal(since)) {
 			continue
@@ -76,43 +81,47 @@ func (tr *Transfers) Measure(ctx context.Context, id member.ID) {
 		}
 		pause, since = rttEvery, m.Since
 		tr.fleet.SetRTT(id, rtt)
-		failed := false
+		disturbed := plan.disturbed
+		if kind == probeFirst || kind == probeSecond {
+			disturbed = !resting
+		}
 		if tr.cache != nil {
 			tr.memory.open(ctx, id)
-			failed = tr.probeAll(ctx, id, kind)
+			err = tr.probeAll(ctx, id, kind)
 		}
-		if kind != probeNone {
-			plan = probePlan{path, kind, time.Now(), failed}
+		if kind != probeNone && !errors.Is(err, errNoTurn) {
+			plan = probePlan{path, kind, time.Now(), err != nil, disturbed}
 		}
 	}
 }
 
-func (tr *Transfers) probeAll(ctx context.Context, id member.ID, kind probeKind) (failed bool) {
+func (tr *Transfers) probeAll(ctx context.Context, id member.ID, kind probeKind) (failure error) {
 	switch kind {
 	case probeNone:
-		return false
+		return nil
 	case probeFirst:
 		defer tr.env.Activity.Hold()()
-	default: // probes of several peers would share this node's link
-		if tr.probing.LockContext(ctx) != nil {
-			return false
-		}
-		defer tr.probing.Unlock()
 	}
 	for _, t := range []xfer.Transport{xfer.TCP, xfer.QUIC} {
 		var err error
 		if kind != probeDoubts || tr.bulk.inDoubt(id, t) {
-			err = tr.probe(ctx, id, t)
+			err = tr.inTurn(ctx, id, func() error { return tr.probe(ctx, id, t) })
 		} else if t == tr.bulk.network(id) {
 			err = tr.keepOpen(ctx, id, t)
 		}
+		if errors.Is(err, errNoTurn) {
+			return err
+		}
 		if err != nil {
 			tr.bulk.failed(id, t, err)
-			failed = true
+			failure = err
 		}
 	}
-	tr.probeMemory(ctx, id, kind)
-	return failed
+	if kind != probeFirst && tr.probing.LockContext(ctx) == nil {
+		defer tr.probing.Unlock()
+		tr.probeMemory(ctx, id, kind)
+	}
+	return failure
 }
 
 // probeMemory measures shared memory and RDMA again. Their first figures are from when they were
@@ -136,4 +145,16 @@ func (tr *Transfers) keepOpen(ctx context.Context, id member.ID, t xfer.Transpor
 	defer cancel()
 	_, err := tr.probeOnce(ctx, id, t, 0)
 	return err
+}
+
+// overlaps finds the transfers that had this node's link to themselves.
+type overlaps struct{ running, begun atomic.Int64 }
+
+func (o *overlaps) begin() (end func() (alone bool)) {
+	number := o.begun.Add(1)
+	first := o.running.Add(1) == 1
+	return func() bool {
+		o.running.Add(-1)
+		return first && o.begun.Load() == number
+	}
 }

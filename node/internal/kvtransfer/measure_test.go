@@ -27,12 +27,21 @@ func TestProbePlan(t *testing.T) {
 			{probeSecond, probeEvery, "a", true, probeDoubts},
 			{probeDoubts, 0, "b", true, probeFirst},
 		} {
-			if got := (probePlan{"a", c.last, time.Now().Add(-c.age), false}).due(c.path, c.resting); got != c.want {
+			if got := (probePlan{"a", c.last, time.Now().Add(-c.age), false, false}).due(c.path, c.resting, false); got != c.want {
 				t.Errorf("case %d: %d, want %d", i, got, c.want)
 			}
 		}
+		disturbed := probePlan{path: "a", last: probeSecond, at: time.Now().Add(-probeEvery), disturbed: true}
+		if disturbed.due("a", true, false) != probeSecond || disturbed.due("a", false, false) != probeDoubts {
+			t.Error("a round beside other work should be repeated, but only at rest")
+		}
+		for age, want := range map[time.Duration]probeKind{recheckEvery - 1: probeNone, recheckEvery: probeSecond} {
+			if got := (probePlan{path: "a", last: probeSecond, at: time.Now().Add(-age)}).due("a", false, true); got != want {
+				t.Errorf("contradicted, %v after a round: %d, want %d", age, got, want)
+			}
+		}
 		for age, want := range map[time.Duration]probeKind{rttEvery - 1: probeNone, rttEvery: probeSecond} {
-			if got := (probePlan{"a", probeFirst, time.Now().Add(-age), true}).due("a", true); got != want {
+			if got := (probePlan{"a", probeFirst, time.Now().Add(-age), true, false}).due("a", true, false); got != want {
 				t.Errorf("%v after a failed first round: %d, want %d", age, got, want)
 			}
 		}
@@ -64,4 +73,13 @@ func TestOnlyDoubtfulFiguresAreProbed(t *testing.T) {
 		want("probes that agree on a slow link", probeEvery, false)
 		want("probes that agree on a slow link", slowEvery, true)
 	})
+}
+
+func TestOverlappingTransfersMeasureNothing(t *testing.T) {
+	var pulls overlaps
+	outer := pulls.begin()
+	inner := pulls.begin()
+	if inner() || outer() || !pulls.begin()() {
+		t.Error("only the third transfer was alone")
+	}
 }

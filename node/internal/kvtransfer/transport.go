@@ -33,7 +33,9 @@ const (
 	probeEvery    = 10 * time.Minute       // at most, while a figure is in doubt
 	slowEvery     = 6 * time.Hour          // while a path is slower than it once was
 	rttEvery      = 30 * time.Second
-	measuredMin   = 4 << 20 // fewer bytes say little of a way
+	recheckEvery  = time.Minute            // at most, while transfers contradict a figure
+	measuredMin   = 4 << 20                // fewer bytes say little of a way,
+	measuredTime  = 100 * time.Millisecond // unless they should take so long
 	failedTerm    = time.Minute
 	// slowShare of the best that was measured is an alarm: a cable, a port or a
 	// driver has gone wrong.
@@ -57,14 +59,15 @@ type bulkWays struct {
 
 // bulkWay is one transport from one node.
 type bulkWay struct {
-	goodput  float64 // bytes/s, smoothed; 0: not measured
-	best     float64 // that was ever measured
-	measured time.Time
-	problem  string // why it cannot be used
-	until    time.Time
-	alarmed  bool
-	doubted  bool // the last rate was unexpectedly low
-	open     bool // memory: it is there
+	goodput      float64 // bytes/s, smoothed; 0: not measured
+	best         float64 // that was ever measured
+	measured     time.Time
+	problem      string // why it cannot be used
+	until        time.Time
+	alarmed      bool
+	doubted      bool // the last rate was unexpectedly low
+	contradicted bool // a transfer was much slower than the figure, and no probe has confirmed it since
+	open         bool // memory: it is there
 }
 
 func newBulkWays(warn func(member.ID, float64, float64)) *bulkWays {
@@ -139,7 +142,10 @@ func (b *bulkWays) closed(peer member.ID, t xfer.Transport, why string) {
 
 // moved learns from bytes that came.
 func (b *bulkWays) moved(peer member.ID, t xfer.Transport, bytes int64, took time.Duration) {
-	if bytes >= measuredMin && took > 0 {
+	b.mu.Lock()
+	enough := cmp.Or(b.getLocked(peer, t).goodput*measuredTime.Seconds(), measuredMin)
+	b.mu.Unlock()
+	if float64(bytes) >= min(enough, measuredMin) && took > 0 {
 		b.measured(peer, t, float64(bytes)/took.Seconds(), false)
 	}
 }
@@ -148,7 +154,15 @@ func (b *bulkWays) moved(peer member.ID, t xfer.Transport, bytes int64, took tim
 func (b *bulkWays) measured(peer member.ID, t xfer.Transport, rate float64, probed bool) {
 	b.mu.Lock()
 	w := b.getLocked(peer, t)
-	w.doubted = rate < doubtShare*w.goodput || !probed && rate < doubtShare*w.best
+	low := rate < doubtShare*w.goodput
+	if probed && w.contradicted { // two measurements outweigh the old figure
+		w.goodput = rate
+		w.contradicted = low
+	} else if low && !probed && (t == xfer.TCP || t == xfer.QUIC) { // both use the same wire
+		b.getLocked(peer, xfer.TCP).contradicted = true
+		b.getLocked(peer, xfer.QUIC).contradicted = true
+	}
+	w.doubted = low || !probed && rate < doubtShare*w.best
 	// Nothing is faster by accident, but much is slower: of other work on either machine.
 	w.goodput = max(rate, (w.goodput+rate)/2)
 	w.measured, w.problem, w.until = time.Now(), "", time.Time{}
@@ -172,12 +186,20 @@ func (b *bulkWays) inDoubt(peer member.ID, t xfer.Transport) bool {
 	return w.goodput == 0 || w.problem != "" || w.doubted && age >= probeEvery || w.alarmed && age >= slowEvery
 }
 
+// contradicted reports whether a transfer has called the figures of a peer's link into question.
+func (b *bulkWays) contradicted(peer member.ID) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.getLocked(peer, xfer.TCP).contradicted || b.getLocked(peer, xfer.QUIC).contradicted
+}
+
 // failed notes that a way cannot be used for a while.
 func (b *bulkWays) failed(peer member.ID, t xfer.Transport, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	w := b.getLocked(peer, t)
 	w.problem, w.until = err.Error(), time.Now().Add(failedTerm)
+	w.contradicted = false
 }
 
 // goodput is that of the way that would be taken, in bytes/s; 0: not measured.

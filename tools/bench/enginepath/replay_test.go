@@ -125,10 +125,9 @@ func (p plan) start(t *testing.T, h *household.House) *household.Machine {
 }
 
 // checkLinks guards against a node that takes the default rate of a real link for that of a scaled one.
-// The figure may be too low, since several peers probe a node at once.
 func checkLinks(t *testing.T, m *household.Machine, rate float64) {
 	for _, l := range m.Status(t.Context()).(node.Status).Cluster.Links {
-		if !slices.ContainsFunc(l.KV, func(w node.BulkWay) bool { return w.Used && w.Goodput > 0 && w.Goodput <= rate }) {
+		if !slices.ContainsFunc(l.KV, func(w node.BulkWay) bool { return w.Used && w.Goodput >= 0.8*rate && w.Goodput <= rate }) {
 			t.Fatalf("%s has not measured a link of %.0f bytes/s: %+v", m.Spec.Name, rate, l)
 		}
 	}
@@ -251,4 +250,9 @@ func TestTokensOnTheirWayAreNoQueue(t *testing.T) {
 	if !regexp.MustCompile(`estimated TTFT \d+ ms`).MatchString(a[1].reason) {
 		t.Errorf("the short prompt should be expected within a second: %+v", a)
 	}
+}
+
+func TestFourWorkersMeasureTheirLinks(t *testing.T) {
+	p := plan{Workers: slices.Repeat([]worker{{PrefillRate: 2048, StepMs: 10}}, 4), Slots: 2, CacheTokens: 16384, KVBytes: 131072, Gigabits: 10, Preset: "cost"}
+	household.Run(t, func(t *testing.T, h *household.House) { p.start(t, h) }) // which calls checkLinks
 }
