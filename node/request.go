@@ -69,9 +69,7 @@ func (n *Node) generate(ctx context.Context, r *api.Request, out api.Sink) (api.
 		plan.Warnings = append(plan.Warnings, conflict)
 	}
 	use.Require(runner.ContextNeed(plan.Longest(), r.MaxTokens, r.Context))
-	if slow := use.SlowContextWarning(); slow != "" {
-		plan.Warnings = append(plan.Warnings, slow)
-	}
+	slow := use.SlowContextWarning()
 	group, ctx := dispatch.NewChoiceGroup(ctx, out, len(plan.Prompts)*r.N)
 	defer group.Stop()
 	place, err := n.dispatcher.Dispatch(ctx, use, r, plan, group)
@@ -83,6 +81,9 @@ func (n *Node) generate(ctx context.Context, r *api.Request, out api.Sink) (api.
 		n.env.Events.Emit(event.RequestPlaced{ID: r.ID, Model: model.Name, PromptTokens: plan.Tokens(), Choices: group.Len(),
 			Decode: place.Decode, Forwarded: !place.Local, Prefill: place.Prefill, Reason: place.Reason, Pipeline: place.Pipeline, Scores: n.fleet.Router.NamedScores(place.Scores),
 			BlockTokens: n.env.Config.Block, Blocks: n.cache.BlockNames(model.Name, r.Tenant, plan.Prompts)})
+	}
+	if slow != "" && place.Pipeline == nil {
+		plan.Warnings = append(plan.Warnings, slow)
 	}
 	out.Accepted(api.Accepted{Model: model.Name, Node: place.Decode, Prefill: place.Prefill, Reason: place.Reason, Stages: place.Pipeline.Header(),
 		PromptTokens: plan.Tokens(), Created: start, Warnings: plan.Warnings, Truncated: plan.Truncated, Prompt: engine.TextTokens(plan.Prompts[0])})

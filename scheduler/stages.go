@@ -67,6 +67,8 @@ type StageNode struct {
 	// Groups is set if it can be a rank of a group. Engine names the engine that it would use.
 	Groups bool
 	Engine string
+	// FullWindows is set if its release has no compact sliding windows in stages.
+	FullWindows bool
 }
 
 // StageLink is the network path between two nodes. Zero values stand for 1 GbE.
@@ -164,8 +166,8 @@ func (p *StagePlan) cost() float64 {
 // PlanStages places a model's layers. A model that fits on one node's GPUs stays there.
 // Otherwise the fastest of these wins, each with as few nodes as possible: GPUs only, GPU and
 // CPU nodes, and nodes that offload layers to their CPU. If all GPUs together are too small,
-// offloading on more nodes than necessary competes too. A group replaces the winner if it is
-// clearly faster.
+// offloading on more nodes than necessary competes too. A plan without the slowest nodes, or a
+// group, replaces the winner if it is clearly faster.
 func PlanStages(in StageInput) (StagePlan, error) {
 	if err := in.check(); err != nil {
 		return StagePlan{}, err
@@ -179,17 +181,7 @@ func (s *stageSearch) pipeline() (StagePlan, error) {
 	if most := len(s.Model.Cuts) + 1; s.Count > most {
 		return StagePlan{}, fmt.Errorf("--stages %d: this model has at most %d stage(s); use fewer, or --stages auto", s.Count, most)
 	}
-	var plans []StagePlan
-	for _, pool := range []stagePool{gpusOnly, allNodes, withOffload} {
-		if p, ok := s.fewest(pool); ok {
-			plans = append(plans, p)
-			if pool == gpusOnly && len(p.Stages) == 1 {
-				break
-			}
-		} else if pool == gpusOnly {
-			plans = s.overflowing()
-		}
-	}
+	plans := s.withFasterNodes(s.candidates())
 	previous, reusable := s.previous()
 	if reusable && !slices.ContainsFunc(plans, func(p StagePlan) bool { return len(p.Stages) == 1 }) {
 		plans = append(plans, previous)
@@ -197,12 +189,7 @@ func (s *stageSearch) pipeline() (StagePlan, error) {
 	if len(plans) == 0 {
 		return StagePlan{}, s.shortage()
 	}
-	best := plans[0]
-	for _, p := range plans {
-		if p.cost() < best.cost() {
-			best = p
-		}
-	}
+	best := cheapest(plans)
 	reused := reusable && len(best.Stages) > 1 && previous.cost() < replanGain*best.cost()
 	if reused {
 		best = previous

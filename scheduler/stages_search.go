@@ -135,6 +135,64 @@ func (s *stageSearch) orders(pool stagePool, count int) func(func([]int) bool) {
 // mostStages is the largest number of stages that a plan may have.
 func (s *stageSearch) mostStages() int { return cmp.Or(s.Count, min(len(s.sizes.Ends), StagesMax)) }
 
+// candidates are the plans with the fewest nodes of each pool.
+func (s *stageSearch) candidates() (plans []StagePlan) {
+	for _, pool := range []stagePool{gpusOnly, allNodes, withOffload} {
+		if p, ok := s.fewest(pool); ok {
+			plans = append(plans, p)
+			if pool == gpusOnly && len(p.Stages) == 1 {
+				break
+			}
+		} else if pool == gpusOnly {
+			plans = s.overflowing()
+		}
+	}
+	return plans
+}
+
+func cheapest(plans []StagePlan) StagePlan {
+	return slices.MinFunc(plans, func(a, b StagePlan) int { return cmp.Compare(a.cost(), b.cost()) })
+}
+
+// withFasterNodes leaves out the slowest node of the best plan, again and again, and adds the plans
+// that decode clearly faster. A large, slow machine would otherwise replace several fast ones.
+func (s *stageSearch) withFasterNodes(plans []StagePlan) []StagePlan {
+	rest := *s
+	rest.Nodes = slices.Clone(s.Nodes)
+	for found := plans; len(found) > 0 && rest.dropSlowest(cheapest(found)); {
+		toBeat := capacity.SpeedMargin * cheapest(plans).DecodeRate
+		found = rest.candidates()
+		for _, p := range found {
+			if p.DecodeRate > toBeat {
+				plans = append(plans, p)
+			}
+		}
+	}
+	return plans
+}
+
+// dropSlowest takes the memory of a plan's slowest node away, if another is clearly faster.
+func (s *stageSearch) dropSlowest(p StagePlan) bool {
+	var slowest *StageNode
+	var fastest float64
+	for i := range s.Nodes {
+		n := &s.Nodes[i]
+		if n.Memory+n.Offload == 0 {
+			continue
+		}
+		fastest = max(fastest, n.Decode)
+		used := slices.ContainsFunc(p.Stages, func(st Stage) bool { return st.Node == n.ID })
+		if used && (slowest == nil || n.Decode < slowest.Decode) {
+			slowest = n
+		}
+	}
+	if slowest == nil || capacity.SpeedMargin*slowest.Decode >= fastest {
+		return false
+	}
+	slowest.Memory, slowest.Offload = 0, 0
+	return true
+}
+
 // fewest is the fastest plan among those with the fewest nodes of a pool.
 func (s *stageSearch) fewest(pool stagePool) (best StagePlan, found bool) {
 	for count := max(1, s.Count); count <= s.mostStages() && !found; count++ {

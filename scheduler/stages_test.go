@@ -92,6 +92,7 @@ func TestPlanStagesNamesMissingMemory(t *testing.T) {
 }
 
 // With equal layers, the fewest nodes are known: the largest ones, each filled with whole groups.
+// Only unlike speeds are a reason for more.
 func TestPlanStagesProperties(t *testing.T) {
 	for seed := range uint64(200) {
 		r := rand.New(rand.NewPCG(seed, 0))
@@ -102,8 +103,12 @@ func TestPlanStagesProperties(t *testing.T) {
 			sizes[i] = 1 + r.Int64N(24)
 		}
 		in := scheduler.StageInput{Model: m, Nodes: gpuNodes(sizes...)}
+		alike := seed%2 == 0
 		for i := range in.Nodes {
 			in.Nodes[i].Decode = r.Float64() * 1e12
+			if alike {
+				in.Nodes[i].Decode = 1e12 + in.Nodes[i].Decode/11
+			}
 		}
 		fewest, held := 0, 0
 		for _, size := range slices.Backward(slices.Sorted(slices.Values(sizes))) {
@@ -118,7 +123,7 @@ func TestPlanStagesProperties(t *testing.T) {
 			}
 			continue
 		}
-		if err != nil || len(p.Stages) != fewest || p.Stages[fewest-1].To != 80 {
+		if err != nil || alike && len(p.Stages) != fewest || p.Stages[len(p.Stages)-1].To != 80 {
 			t.Fatalf("seed %d: %s, %v; want %d stages on %v", seed, stageText(p), err, fewest, sizes)
 		}
 		from, used := 0, map[string]bool{}

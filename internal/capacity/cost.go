@@ -23,6 +23,9 @@ func Weight(demand float64) float64 { return math.Log2(1 + max(0, demand)*Demand
 // Placements are compared by the time of a typical turn of a coding agent, in tokens.
 const TurnPrefill, TurnDecode = 2000, 300
 
+// SpeedMargin is the factor within which two nodes or pipelines count as equally fast.
+const SpeedMargin = 1.1
+
 // Assumed speeds of devices that were not measured, as tokens per second times the bytes of weights
 // that a token reads. On an 8B Q4 model, a GPU decodes 60 and prefills 2,000 tokens/s, a CPU 8 and 50.
 const (

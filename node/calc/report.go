@@ -105,7 +105,7 @@ func Answer(m *Model, q Question) (*Report, error) {
 	for _, l := range q.Links {
 		r.Links = append(r.Links, l.report(&q, size))
 	}
-	have := r.Memory // a split model has no compact window
+	have := r.Memory // a group has no compact window
 	have.KV = int64(contexts) * min(layout.PrefixBytes(m.Geometry(), layout.Shape{Context: q.Context, KVType: q.KVType}), MaxMemory)
 	for len(have.Boxes) > 0 && len(have.Boxes) < q.Boxes { // one box stands for all
 		have.Boxes = append(have.Boxes[:len(have.Boxes):len(have.Boxes)], have.Boxes[0])

@@ -143,6 +143,19 @@ func (e *Engine) keepBlocks(s *Sequence, all bool) (done bool) {
 // exportsWindow reports whether blocks include rows that later steps overwrite.
 func (e *Engine) exportsWindow() bool { return e.info.WindowRows > 0 && e.cache.saver == nil }
 
+// exportAhead orders the export of the blocks that a pipeline's step will complete. Each stage then
+// has them before the next chunk overwrites its window, so that chunk need not wait for this one.
+func (e *Engine) exportAhead(f *flight) {
+	for _, w := range f.work {
+		s := w.s
+		if s.blocks == nil || s.retried || s.keep || s.states != nil {
+			continue
+		}
+		ahead := entry{id: s.entry.id, tokens: s.tokens[:s.computed+s.sent], peak: s.entry.peak}
+		s.barrier = !e.export(&s.exporter, &ahead, never)
+	}
+}
+
 // throttle holds a sequence back while its next step would overwrite window rows or a
 // snapshot that the store has not taken yet. Unless another node waits for them, it
 // gives them up before the waiting exceeds the rest of its running time. A GPU, which can outrun

@@ -74,6 +74,8 @@ func (e *Engine) launch(f *flight) {
 	e.start(f)
 	if e.depth == 1 {
 		e.collect(true)
+	} else if e.exportsWindow() {
+		e.exportAhead(f)
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/internal/capacity"
 	"tandem/internal/presence"
 	"tandem/internal/routing"
 	"tandem/kvstore"
@@ -276,7 +277,7 @@ func shareSlope(nodes []scheduler.Node, model string) {
 }
 
 // allowGrowthLocked offers the scheduler each node's longest context, at the cost of a reload
-// where the loaded one is shorter than need.
+// where the loaded one is shorter than need, and of the weights that then leave the GPU.
 func (rt *Router) allowGrowthLocked(s scheduler.State, m reports.Target, need int) {
 	for _, node := range s.Nodes {
 		l := rt.mu.views[node.ID].model(m, node.ID == s.Entry)
@@ -291,6 +292,9 @@ func (rt *Router) allowGrowthLocked(s scheduler.State, m reports.Target, need in
 			if known.Running > 0 { // they have to finish first
 				known.LoadMs += l.SlotMs
 			}
+		}
+		if l.FastContext > 0 && need > max(l.FastContext, l.Context) { // its rates are those of the fast layout
+			known.LoadMs += capacity.OffloadMs(min(m.Size, int64(need-l.FastContext)*int64(max(l.KVBytes, 0))))
 		}
 	}
 }

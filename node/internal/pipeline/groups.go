@@ -100,7 +100,7 @@ func (p *Manager) ungroup(m models.Model) {
 // same time as a group does not.
 func (p *Manager) mayGroup(m models.Model) bool {
 	z, err := p.file(m).sizes()
-	if c := p.env.Config; err != nil || c.Stages != 0 || c.Role == "prefill" || c.Role == "decode" || p.mode(m) == scheduler.ModePipeline {
+	if err != nil || p.env.Config.Stages != 0 || p.hasRole() || p.mode(m) == scheduler.ModePipeline {
 		return false
 	}
 	if p.promptRatio(m) == 0 {

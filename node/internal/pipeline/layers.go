@@ -160,7 +160,7 @@ func (sh *stageHost) loadLayers(ctx context.Context, o wire.Open, hooks stage.Ho
 		info.NoMTP = "a group does not run the head; --stage-mode pipeline does"
 	}
 	sh.env.Log.Info("stage loaded", "model", name, "engine", info.Engine, "memory_bytes", memory.Total()+memory.Device,
-		"micro_batch", info.MicroBatch, "cpu_experts", options.CPUExperts)
+		"micro_batch", info.MicroBatch, "cpu_experts", options.CPUExperts, "compact_window", info.WindowRows > 0)
 	return &stage.Layers{Backend: backend, Role: options.Stage, Sums: sums, Planned: sh.history.recordPlan, Requested: reserved.Requested, Stepped: reserved.Stepped, BorrowIdle: reserved.BorrowIdle,
 		Loaded: wire.Loaded{Info: info, WeightBytes: geometry.WeightBytes, MemoryBytes: memory.Total() + memory.Device, PassesPredict: true},
 		OpenCache: func(upstream []string) *kvcache.Model {
@@ -228,5 +228,5 @@ func (sh *stageHost) stageCache(o wire.Open, upstream []string, info engine.Info
 }
 
 func stageShape(s wire.Settings) runner.StageShape {
-	return runner.StageShape{Context: s.Context, Slots: s.Slots, Sequences: s.Sequences, Batch: s.Batch, KVType: s.KVType}
+	return runner.StageShape{Context: s.Context, Slots: s.Slots, Sequences: s.Sequences, Batch: s.Batch, KVType: s.KVType, Block: s.Block, Compact: s.Compact}
 }

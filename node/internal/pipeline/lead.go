@@ -41,6 +41,8 @@ const (
 // Load implements runner.Splitter. A stage often fails because its neighbour did, so a node is
 // left out of the next plan only when it has failed twice or does not answer.
 func (p *Manager) Load(ctx context.Context, m models.Model, need int) (_ runner.Pipeline, err error) {
+	caller := ctx
+	optional := p.Offer(m) == nil && p.runner.Layouts.Fits(m)
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	if m.Digest, err = p.store.Digest(ctx, m.Name); err != nil {
@@ -50,6 +52,10 @@ func (p *Manager) Load(ctx context.Context, m models.Model, need int) (_ runner.
 	suspect, failed := map[member.ID]bool{}, map[member.ID]error{}
 	defer func() {
 		f := p.file(m)
+		if optional && err != nil && !errors.Is(err, runner.ErrNotSplit) && caller.Err() == nil {
+			p.env.Log.Warn("the pipeline did not load; this node runs the model alone", "model", m.Name, "error", err)
+			err = runner.ErrNotSplit
+		}
 		if err != nil && !errors.Is(err, runner.ErrNotSplit) && ctx.Err() == nil && len(failed) > 0 && p.runner.Readiness.IsDefault(m.Name) {
 			p.runner.Readiness.SetReady(err) // serveDefault tries again
 		}
@@ -61,6 +67,10 @@ func (p *Manager) Load(ctx context.Context, m models.Model, need int) (_ runner.
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		f.failed = failed
+		f.unsplit = 0
+		if !optional && errors.Is(err, runner.ErrNotSplit) {
+			f.unsplit = need
+		}
 		if err == nil {
 			f.failures = 0
 		} else if len(failed) > 0 {
@@ -155,10 +165,14 @@ func (p *Manager) plan(ctx context.Context, m models.Model, need int, failed map
 	s.Input.Link, s.Input.Previous = found.links(time.Since(p.env.Started)), stageplan.WithSpares(found.previous.Stages, found.nodes)
 	s.Input.Residency, s.Input.PreviousMode = found.residency, found.previous.Mode
 	s.Input.Mode, s.Input.PromptRatio = p.mode(m), p.promptRatio(m)
-	if smallest, _ := s.Smallest(0); len(smallest.Stages) < 2 && p.env.Config.Stages == 0 && p.runner.Layouts.Fits(m) {
-		return stageplan.Layout{}, wire.Plan{}, runner.ErrNotSplit
+	optional := p.env.Config.Stages == 0 && p.runner.Layouts.Fits(m)
+	if optional && !s.Splits() {
+		return p.planExtension(s, m, need, found)
 	}
 	l, err := p.pinned(m.Digest).limit(s, need).Choose(need)
+	if optional && err == nil && p.pinned(m.Digest).allows(p.self()) && s.BetterAlone(l, need) {
+		return stageplan.Layout{}, wire.Plan{}, runner.ErrNotSplit
+	}
 	if err != nil && len(found.refusals) > 0 { // the memory is missing because these nodes are
 		err = fmt.Errorf("%s cannot run a stage; without that, %v", strings.Join(found.refusals, ", "), err)
 		return stageplan.Layout{}, wire.Plan{}, p.cannotSplit(m, err)
@@ -203,7 +217,7 @@ func (p *Manager) open(ctx context.Context, entry *led, plan wire.Plan) (*head.B
 		}
 		bytes += s.Bytes
 	}
-	p.env.Events.Emit(event.ModelLoading{Model: m.Name, MemoryBytes: bytes, Layers: l.Reason, Context: l.Context, Slots: l.Slots,
+	p.env.Events.Emit(event.ModelLoading{Model: m.Name, MemoryBytes: bytes, Layers: l.Reason, Context: l.Context, Slots: l.Slots, CompactWindow: l.Compact,
 		ContextLimit: max(l.Context, p.runner.Layouts.PlannedOffer(m).Limit), KVRAMBytes: p.env.Config.KVRAM, KVDiskBytes: p.env.Config.KVDisk})
 	closed := func() {
 		p.runner.Vocabs.Release(vocab)
@@ -211,7 +225,7 @@ func (p *Manager) open(ctx context.Context, entry *led, plan wire.Plan) (*head.B
 	}
 	backend, err := head.Open(ctx, head.Options{Link: p.mesh.Link, Self: p.self(), Model: p.wireModel(m), Plan: d, Vocab: vocab.Prompt.Vocab,
 		Settings: wire.Settings{Context: l.Context, Slots: l.Slots, KVType: p.env.Config.KVType, Block: p.blockTokens(m), Plan: plan, Batch: l.Batch,
-			Sequences: p.sequences(l),
+			Sequences: p.sequences(l), Compact: l.Compact,
 			Finishing: p.file(m).finishing.Load() > 0},
 		Restored: p.sampleRestored,
 		Changed: func(d *contract.Pipeline) {

@@ -46,14 +46,15 @@ type file struct {
 	// finishing counts the responses that wait for a pipeline and may use paused nodes.
 	finishing atomic.Int32
 
-	mu       sync.Mutex
-	planned  bool
-	nodes    []scheduler.StageNode
-	smallest stageplan.Layout
-	offer    runner.SplitOffer
-	split    []reports.SplitSize
+	mu      sync.Mutex
+	planned bool
+	nodes   []scheduler.StageNode
+	whole   bool // short requests run best on one node
+	offer   runner.SplitOffer
+	split   []reports.SplitSize
 
 	failed   map[member.ID]error // nodes whose stage failed in the last load; replaced, never changed
+	unsplit  int                 // the need of the last load, if this node served that better alone
 	failures int                 // loads in a row that ended with such nodes
 
 	compared map[string]error // outcomes of comparisons that pipelines.json does not keep, by their key
@@ -118,6 +119,7 @@ func candidates(peers map[member.ID]fleet.Peer) (nodes []scheduler.StageNode) {
 		if r := peer.Load.Stages; r != nil && r.Protocol == wire.Version && peer.Member.Serves() {
 			n := stageplan.Node(id, peer.Member.Name, capacity.Space{Host: r.HostBytes, GPU: r.GPUBytes})
 			n.Groups = r.Groups
+			n.FullWindows = !r.Compact
 			nodes = append(nodes, n)
 		}
 	}
@@ -154,6 +156,16 @@ func (p *Manager) candidatesFor(m models.Model, peers map[member.ID]fleet.Peer) 
 func (p *Manager) search(m models.Model, z *stageplan.Sizes, nodes []scheduler.StageNode) stageplan.Search {
 	s := NewSearch(&p.env.Config, z, nodes)
 	s.Head, s.Encoder = p.self(), p.encoderBytes(m)
+	for _, n := range nodes {
+		if n.ID != p.self() {
+			continue
+		}
+		taken := p.capacity().gpu // by other programs
+		if n.GPU {
+			taken -= n.Memory
+		}
+		s.Alone = new(p.runner.Layouts.WholeRequest(m, max(0, taken)))
+	}
 	return s
 }
 
@@ -176,7 +188,7 @@ func NewSearch(c *config.Config, z *stageplan.Sizes, nodes []scheduler.StageNode
 
 // Offer implements runner.Splitter. It plans from reports, whereas Load asks the nodes.
 func (p *Manager) Offer(m models.Model) *runner.SplitOffer {
-	if !p.enabled() || !p.mesh.IsOpen() || m.Info.IsEmbedding || m.Source == models.BuiltIn {
+	if !p.maySplit(m) {
 		return nil
 	}
 	peers := p.peers()
@@ -185,18 +197,18 @@ func (p *Manager) Offer(m models.Model) *runner.SplitOffer {
 	if optional && !grouped && !slices.ContainsFunc(nodes, func(n scheduler.StageNode) bool { return n.GPU && n.ID != p.self() }) {
 		return nil // only a peer's GPU could beat this node
 	}
-	if role := p.env.Config.Role; optional && (role == "prefill" || role == "decode") {
-		return nil // a pipeline would override the role
+	if optional && p.hasRole() {
+		return nil
 	}
-	smallest, offer := p.plannedOffer(m, nodes)
+	whole, offer := p.plannedOffer(m, nodes)
 	if offer.Err != nil && !optional {
 		if all := p.withReconnecting(peers); all != nil { // Load waits for them
-			smallest, offer = p.plannedOffer(m, p.candidatesFor(m, all))
+			whole, offer = p.plannedOffer(m, p.candidatesFor(m, all))
 		}
 	}
 	delete(peers, p.self())
 	elsewhere := slices.ContainsFunc(slices.Collect(maps.Values(peers)), func(peer fleet.Peer) bool { return servesWhole(peer, m.Digest) })
-	single := len(smallest.Stages) == 1 && (!grouped || elsewhere)
+	single := whole && (!grouped || elsewhere)
 	switch {
 	case (optional || elsewhere && p.env.Config.Stages == 0) && (single || offer.Err != nil):
 		return nil
@@ -207,26 +219,38 @@ func (p *Manager) Offer(m models.Model) *runner.SplitOffer {
 	return &offer
 }
 
-func (p *Manager) plannedOffer(m models.Model, nodes []scheduler.StageNode) (stageplan.Layout, runner.SplitOffer) {
+func (p *Manager) maySplit(m models.Model) bool {
+	return p.enabled() && p.mesh.IsOpen() && !m.Info.IsEmbedding && m.Source != models.BuiltIn
+}
+
+// hasRole reports whether this node has a --role that a pipeline would override.
+func (p *Manager) hasRole() bool {
+	return p.env.Config.Role == "prefill" || p.env.Config.Role == "decode"
+}
+
+func (p *Manager) plannedOffer(m models.Model, nodes []scheduler.StageNode) (whole bool, _ runner.SplitOffer) {
 	f := p.file(m)
 	z, err := f.sizes()
 	if err != nil {
-		return stageplan.Layout{}, runner.SplitOffer{Err: err}
+		return false, runner.SplitOffer{Err: err}
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.planned && slices.Equal(nodes, f.nodes) {
-		return f.smallest, f.offer
+		return f.whole, f.offer
 	}
 	s := p.search(m, z, nodes)
 	f.planned, f.nodes, f.offer = true, nodes, runner.SplitOffer{}
-	if f.smallest, f.offer.Err = s.Smallest(0); f.offer.Err == nil {
+	smallest, err := s.Smallest(0)
+	f.whole = len(smallest.Stages) == 1 || s.BetterAlone(smallest, 0)
+	f.offer.Err = err
+	if err == nil {
 		l, _ := s.Choose(0) // fails only if smallest does
 		f.offer = runner.SplitOffer{Context: l.Context, Slots: l.Slots, Limit: max(l.Context, s.Limit())}
 	} else { // a long prompt must learn of the missing memory, not of a short context
 		f.offer.Limit = s.Contexts(capacity.ContextMax).Least
 	}
-	return f.smallest, f.offer
+	return f.whole, f.offer
 }
 
 // Helpers implements runner.Splitter. It plans with the memory that the sleepers had, and takes the

@@ -53,13 +53,7 @@ func (pin Pinned) limit(s stageplan.Search, need int) stageplan.Search {
 	all, _ := s.Smallest(need)
 	planned := func(id member.ID) bool { return slices.Contains(pin.Planned, id) && pin.allows(id) }
 	for _, wanted := range []func(member.ID) bool{planned, pin.allows} {
-		limited := s
-		limited.Input.Nodes = slices.Clone(s.Input.Nodes)
-		for i, n := range s.Input.Nodes {
-			if !wanted(n.ID) {
-				limited.Input.Nodes[i].Memory, limited.Input.Nodes[i].Offload = 0, 0
-			}
-		}
+		limited := s.Without(func(n scheduler.StageNode) bool { return !wanted(n.ID) })
 		if l, err := limited.Smallest(need); err == nil && l.Context >= min(need, all.Context) {
 			return limited
 		}
@@ -79,9 +73,10 @@ func (p *Manager) Sizes(m models.Model) []reports.SplitSize {
 	if f.split == nil {
 		s := p.search(m, z, nil)
 		s.Shape.Sequences = max(s.Shape.Sequences, 1)
-		for _, context := range []int{s.Contexts(0).Target, s.Contexts(0).Least} {
+		for i, context := range []int{s.Contexts(0).Target, s.Contexts(0).Least} {
 			shape := s.Shape
 			shape.Context = context
+			shape.CompactWindow = i > 0
 			f.split = append(f.split, reports.NewSplitSize(z.Model(shape)))
 		}
 	}

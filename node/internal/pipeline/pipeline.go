@@ -150,7 +150,7 @@ func (p *Manager) takesRequests(m models.Model) bool {
 // ownReport lacks Splits.
 func (p *Manager) ownReport() *reports.StageReport {
 	c := p.capacity()
-	r := &reports.StageReport{Protocol: wire.Version, Groups: true, HostBytes: c.host, GPUBytes: c.gpu, Heads: map[string]*contract.Pipeline{}}
+	r := &reports.StageReport{Protocol: wire.Version, Groups: true, Compact: true, HostBytes: c.host, GPUBytes: c.gpu, Heads: map[string]*contract.Pipeline{}}
 	for _, l := range p.leading() {
 		r.Heads[l.model.Digest] = l.description
 	}

@@ -17,32 +17,10 @@ import (
 // PredictAlone estimates the rates of a layout on one node, as the stage planner would.
 func PredictAlone(f *gguf.File, l engine.Layout, n scheduler.StageNode) scheduler.StagePlan {
 	g := runner.HeaderGeometry(f)
-	m := scheduler.StageModel{Weights: []int64{1}, Active: stageplan.ActiveFraction(f, g)}
-	if !f.IsEmbedding {
-		m.Output = g.OutputBytes
+	if f.IsEmbedding {
+		g.OutputBytes = 0
 	}
-	if l.Shape.CPUExperts > 0 {
-		m.OffloadBatch = l.Shape.MicroBatch
-	}
-	var onGPU int64
-	for i, layer := range g.PerLayer {
-		m.Weights[0] += layer.WeightBytes
-		if i < l.Shape.CPUExperts {
-			layer.WeightBytes -= layer.ExpertBytes
-		}
-		if i >= g.Layers-l.Offload.Layers {
-			onGPU += layer.WeightBytes
-		}
-	}
-	all := m.Weights[0] + m.Output
-	if l.Offload.Layers > g.Layers {
-		onGPU += m.Output + 1
-	}
-	if n.Memory, n.Offload = all, 0; n.GPU {
-		n.Memory, n.Offload = onGPU, all
-	}
-	plan, _ := scheduler.PlanStages(scheduler.StageInput{Model: m, Nodes: []scheduler.StageNode{n}}) // the node holds all of it
-	return plan
+	return stageplan.Rate(g, stageplan.ActiveFraction(f, g), l, n)
 }
 
 // Speeds returns the measured speed of each node that has one and answers within pingTimeout.

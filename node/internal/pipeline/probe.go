@@ -176,6 +176,7 @@ func (p *Manager) survey(ctx context.Context, m models.Model, failed map[member.
 		}
 		n = stageplan.Node(n.ID, n.Name, capacity.Space{Host: r.HostBytes, GPU: r.GPUBytes})
 		n.Decode, n.Prefill, n.Groups, n.Engine = r.Speed.Decode, r.Speed.Prefill, asked[i].Groups, r.Engine
+		n.FullWindows = asked[i].FullWindows
 		s.rtts = append(s.rtts, r.rtt)
 		s.nodes, unmeasured[n.GPU] = append(s.nodes, n), unmeasured[n.GPU] || n.Decode == 0
 		if r.Previous.Generation > s.previous.Generation {

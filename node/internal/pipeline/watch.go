@@ -165,13 +165,17 @@ func (w *watcher) spread(ctx context.Context) {
 		if w.noteWorkload(m, loaded.Stats); running.Pipeline != nil || !w.runner.Layouts.Fits(m) || w.Offer(m) == nil && !w.mayGroup(m) {
 			continue
 		}
-		if l, plan, err := w.replan(ctx, m, 0); len(l.Stages) > 1 && (w.Offer(m) != nil || plan.Mode.IsGroup()) {
+		f := w.file(m)
+		f.mu.Lock()
+		need := f.unsplit
+		f.mu.Unlock()
+		if l, plan, err := w.replan(ctx, m, need); len(l.Stages) > 1 && (w.Offer(m) != nil || plan.Mode.IsGroup()) {
 			if plan.Mode.IsGroup() {
 				w.history.recordPlan(plan)
 			}
 			w.runner.Pool.Discard(loaded.Spec, "several nodes are faster: "+l.Reason)
 			if err == nil { // otherwise another node leads it
-				_ = w.runner.Preload(ctx, m, 0, "several nodes are faster") // the runner logs a failure
+				_ = w.runner.Preload(ctx, m, need, "several nodes are faster") // the runner logs a failure
 			}
 		}
 	}

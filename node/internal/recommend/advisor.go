@@ -93,6 +93,7 @@ func peerMachine(p fleet.Peer) (machine, bool) {
 	if s := p.Load.Stages; s != nil {
 		mc.host, gpu, mc.stages = s.HostBytes, s.GPUBytes, s.Protocol == wire.Version
 		mc.noGroups = !s.Groups
+		mc.fullWindows = !s.Compact
 	} else if m := p.Load.Memory; m != nil {
 		mc.host, gpu = m.HostBytes, m.GPUBytes
 	}

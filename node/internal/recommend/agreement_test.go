@@ -108,6 +108,7 @@ func (c *cluster) plannerVerdict(t *testing.T, m model, sizes *stageplan.Sizes) 
 		t.Errorf("%s: %v", l.Reason, err)
 	}
 	s.Shape.Context = smallest.Context
+	s.Shape.CompactWindow = smallest.Compact
 	if why := c.pin(sizes.Model(s.Shape)); why != "" {
 		t.Errorf("%s, but it cannot be pinned: %s", l.Reason, why)
 	}

@@ -16,16 +16,17 @@ import (
 
 // machine is a node, or a description of one, with no model loaded.
 type machine struct {
-	id       member.ID
-	name     string
-	host     int64 // bytes of RAM for models
-	limit    int64 // --memory-limit
-	devices  []engine.Device
-	stock    bool // it has the stock engine
-	gpuOnly  bool // its RAM is unknown, so no weights may stay there
-	stages   bool // it can run a pipeline stage
-	noGroups bool // its release has none
-	peer     bool // host is its report, which already leaves out what stages may not take
+	id          member.ID
+	name        string
+	host        int64 // bytes of RAM for models
+	limit       int64 // --memory-limit
+	devices     []engine.Device
+	stock       bool // it has the stock engine
+	gpuOnly     bool // its RAM is unknown, so no weights may stay there
+	stages      bool // it can run a pipeline stage
+	noGroups    bool // its release has none
+	fullWindows bool // see scheduler.StageNode
+	peer        bool // host is its report, which already leaves out what stages may not take
 	// decode and prefill are measured speeds as in scheduler.StageNode; 0: typical.
 	decode, prefill float64
 

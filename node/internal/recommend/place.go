@@ -169,6 +169,7 @@ func (c *cluster) split(m model, u use, fitsAlone bool) (Estimate, bool) {
 		if _, stock, err := mc.engineFor(m); err == nil && mc.stages {
 			n := mc.stageNode()
 			n.Groups, n.Engine = !mc.noGroups, fmt.Sprint(stock && (n.GPU || m.header.NeedsEngine != ""))
+			n.FullWindows = mc.fullWindows
 			nodes, noOffload[n.ID] = append(nodes, n), mc.gpuOnly
 		} else if i == 0 { // it would be the head
 			return Estimate{}, false
@@ -182,6 +183,9 @@ func (c *cluster) split(m model, u use, fitsAlone bool) (Estimate, bool) {
 	search.NoOffload, search.Head = noOffload, nodes[0].ID
 	if c.machines[0].stock {
 		search.Encoder = runner.EncoderBytes(m.projectorBytes)
+	}
+	if r, err := c.request(&c.machines[0], m, u); err == nil && !c.machines[0].gpuOnly {
+		search.Alone = &r
 	}
 	plan, split, _ := search.Split(u.context, fitsAlone) // the refusal of a single machine says more
 	betterPulledThere := c.pullHere && len(plan.Stages) == 1

@@ -140,7 +140,7 @@ func (c *cluster) loadStages(m model, plan stageplan.Layout) error {
 		r, err := c.request(&c.machines[slices.IndexFunc(c.machines, func(mc machine) bool { return mc.id == stage.Node })], m, chat)
 		r.Geometry, r.Shape.Context, r.Shape.Sequences = runner.Headers.Stage(part, stage.From, stage.To), plan.Context, plan.Slots
 		if err == nil {
-			_, err = engine.FixedLayout(r)
+			_, err = stageplan.Place(r, plan.Compact)
 		}
 		if err != nil {
 			return fmt.Errorf("stage %+v: %w", stage, err)

@@ -272,7 +272,8 @@ type StageReport struct {
 	// HostBytes and GPUBytes are its memory for models once all others are unloaded.
 	HostBytes int64 `json:"host_bytes"`
 	GPUBytes  int64 `json:"gpu_bytes,omitempty"`
-	Groups    bool  `json:"groups,omitempty"` // it can be a rank of a tensor group, or an expert helper
+	Groups    bool  `json:"groups,omitempty"`  // it can be a rank of a tensor group, or an expert helper
+	Compact   bool  `json:"compact,omitempty"` // its stages can have compact sliding windows
 	// Splits are the digests of its models that it can only serve as the head of a pipeline.
 	Splits []string `json:"splits,omitempty"`
 	// Heads are the pipelines that it leads, by model digest.

@@ -5,6 +5,7 @@ import (
 	"tandem/node/engine"
 	"tandem/node/internal/engines"
 	"tandem/node/internal/layout"
+	"tandem/node/internal/stageplan"
 	"tandem/node/models"
 	"tandem/node/models/slice"
 )
@@ -23,6 +24,8 @@ func (ls *Layouts) Capacity() (host, gpu int64) {
 type StageShape struct {
 	Context, Slots, Sequences, Batch int
 	KVType                           string
+	Block                            int
+	Compact                          bool
 }
 
 // PlanStage places a stage on this machine's devices, and returns its load options and the
@@ -41,6 +44,7 @@ func (ls *Layouts) PlanStage(name string, whole models.Model, m *slice.Model, st
 		return engine.LoadOptions{}, engine.Memory{}, err
 	}
 	o := LoadOptions(ls.env.Config, stage.Path)
+	o.Block = want.Block
 	o.SelfTests = engines.TestsFor(whole.Info)
 	o.Batch, o.KVType, o.Stage = o.MicroBatch, want.KVType, engine.StageOptions{Input: stage.From > 0, Output: !m.HasOutput(stage.To), Rank: m.Rank != nil}
 	for _, path := range stage.Adapters {
@@ -59,14 +63,14 @@ func (ls *Layouts) PlanStage(name string, whole models.Model, m *slice.Model, st
 		e.MeasureGPUs(ls.env.Stopping)
 		r.Devices = e.Driver.Devices()
 	}
-	l, err := engine.FixedLayout(r)
+	l, err := stageplan.Place(r, want.Compact)
 	if batch := min(want.Batch, ExpertBatch(ls.env.Config)); err == nil && batch > o.MicroBatch {
 		r.Shape.MicroBatch = batch
-		if wide, err := engine.FixedLayout(r); err == nil && wide.Offload.Layers >= l.Offload.Layers {
+		if wide, err := stageplan.Place(r, want.Compact); err == nil && wide.Offload.Layers >= l.Offload.Layers {
 			l = wide
 		}
 	}
-	if err == nil {
+	if err == nil && !want.Compact { // each sequence has a ring of its own
 		r.Sharing = sharing(o, e.Stock())
 		l = layout.ShareSlots(r, l, want.Sequences)
 	}

@@ -16,6 +16,8 @@ import (
 type Splitter interface {
 	// Offer returns what a pipeline can serve of a model, or nil if the model is not split.
 	Offer(m models.Model) *SplitOffer
+	// Extends reports whether a model without an Offer may be worth splitting for a long context.
+	Extends(m models.Model, need int) bool
 	// Head returns the node to which all requests for a model go, if the model is split.
 	Head(m reports.Target) (member.ID, bool)
 	// Helpers are the sleeping nodes to wake so that a model fits; none if it does, or never would.
@@ -37,6 +39,31 @@ func (ls *Layouts) LocalRefusal(m models.Model) error {
 	r.Minimal = true
 	_, err := engine.PlanLayout(r)
 	return err
+}
+
+// WholeRequest describes a model on this node without other models, while other programs take so
+// many bytes of its GPUs.
+func (ls *Layouts) WholeRequest(m models.Model, taken int64) engine.LayoutRequest {
+	r := ls.requestAlone(m, GenerateSpec(m))
+	r.Devices = without(r, engine.Memory{Device: taken}).Devices
+	return r
+}
+
+// extendsBeyond returns the context that this node serves well alone, if a waiting request needs a
+// longer one for which the model may be split. Otherwise it returns 0.
+func (rn *Runner) extendsBeyond(m models.Model, spec engine.Spec) int {
+	need := rn.Layouts.need(spec)
+	if rn.Splitter == nil || spec.Embeddings || need == 0 {
+		return 0
+	}
+	alone := rn.Layouts.LocalOffer(m)
+	switch {
+	case need <= alone.Context || !rn.Splitter.Extends(m, need):
+		return 0
+	case need > alone.Fast.Context:
+		return max(alone.Fast.Context, alone.Context)
+	}
+	return alone.Context
 }
 
 // SplitOffer is the Offer of a pipeline.
@@ -74,8 +101,15 @@ func (rn *Runner) open(ctx context.Context, model models.Model, spec engine.Spec
 	defer rn.expectedSplits.Delete(spec)
 	_, expected := rn.expectedSplits.Load(spec)
 	split := rn.Layouts.splitOffer(model, spec) != nil
+	var beyond int
+	if !split {
+		beyond = rn.extendsBeyond(model, spec)
+		split = beyond > 0
+	}
 	if split {
 		if backend, err := rn.openPipeline(ctx, model, spec, m); !errors.Is(err, ErrNotSplit) {
+			m.stretch.fast = beyond // short requests bring it back to this node
+			m.stretch.note(beyond + 1)
 			return backend, err
 		}
 	}

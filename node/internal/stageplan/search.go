@@ -30,6 +30,16 @@ type Layout struct {
 	Context, Slots int
 	OnCPU          float64 // layers that no GPU computes
 	Batch          int     // see wire.Settings
+	Compact        bool    // likewise
+}
+
+// turn is the seconds of a typical request.
+func (l Layout) turn() float64 {
+	return capacity.TurnPrefill/l.PrefillRate + capacity.TurnDecode/l.DecodeRate
+}
+
+func (l Layout) slowerThan(other Layout) bool {
+	return l.DecodeRate*capacity.SpeedMargin < other.DecodeRate
 }
 
 // Replaces reports whether l is worth reloading a running pipeline for.
@@ -49,6 +59,8 @@ type Search struct {
 
 	Head    member.ID
 	Encoder int64 // bytes that the head needs for images
+	// Alone is what the head asks of package layout for the whole model; nil: it is rated as a stage.
+	Alone *layout.LayoutRequest
 
 	NoOffload map[member.ID]bool // GPU nodes whose RAM may hold only buffers
 }
@@ -56,11 +68,30 @@ type Search struct {
 // Plan places a context and a number of slots, unless these are explicit.
 func (s Search) Plan(context, slots int) (Layout, error) {
 	s.Shape.Context, s.Shape.Sequences = context, cmp.Or(s.Shape.Sequences, slots)
+	return s.orCompact(s.place())
+}
+
+func (s Search) place() (Layout, error) {
 	s.Input.Model = s.Sizes.Model(s.Shape)
 	s.Input.Model.OffloadBatch = s.ExpertBatch
 	s.Input.Nodes = s.usable()
 	plan, err := scheduler.PlanStages(s.Input)
-	return Layout{StagePlan: plan, Context: context, Slots: s.Shape.Sequences, OnCPU: s.layersOnCPU(plan)}, err
+	return Layout{StagePlan: plan, Context: s.Shape.Context, Slots: s.Shape.Sequences, OnCPU: s.layersOnCPU(plan), Compact: s.Shape.CompactWindow}, err
+}
+
+// Without is the search in which some nodes have no memory.
+func (s Search) Without(excluded func(scheduler.StageNode) bool) Search {
+	s.Input.Nodes = slices.Clone(s.Input.Nodes)
+	for i := range s.Input.Nodes {
+		if n := &s.Input.Nodes[i]; excluded(*n) {
+			n.Memory, n.Offload = 0, 0
+		}
+	}
+	return s
+}
+
+func (s Search) index(id member.ID) int {
+	return slices.IndexFunc(s.Input.Nodes, func(n scheduler.StageNode) bool { return n.ID == id })
 }
 
 // Contexts are the lengths that cover need.
@@ -85,20 +116,25 @@ func (s Search) Smallest(need int) (Layout, error) {
 
 // Choose extends the smallest layout. A context for a coding agent may cost another node but
 // no layer on a GPU. An MTP head and slots cost neither, nor the cuts of the previous pipeline.
-// None of them evicts a model that is in demand.
+// None of them evicts a model that is in demand, or moves work to a node that was measured as slower.
 func (s Search) Choose(need int) (Layout, error) {
 	best, err := s.Smallest(need)
 	if err != nil {
 		return best, err
 	}
+	least := best
+	measured := slices.ContainsFunc(s.Input.Nodes, func(n scheduler.StageNode) bool { return n.Decode > 0 })
+	harms := func(l Layout) bool {
+		return l.OnCPU > best.OnCPU || l.evictsMore(best) || measured && l.Mode == least.Mode && l.slowerThan(least)
+	}
 	for context := s.Contexts(min(need, best.Context)).Target; context > best.Context; context -= capacity.ContextStep {
-		if l, err := s.Plan(context, 1); err == nil && l.OnCPU <= best.OnCPU && !l.evictsMore(best) {
+		if l, err := s.Plan(context, 1); err == nil && !harms(l) {
 			best = l
 		}
 	}
 	extend := func(slots int) bool {
 		l, err := s.Plan(best.Context, slots)
-		if err != nil || len(l.Stages) > len(best.Stages) || l.OnCPU > best.OnCPU || l.evictsMore(best) || s.keepsCuts(best) && !s.keepsCuts(l) {
+		if err != nil || len(l.Stages) > len(best.Stages) || harms(l) || s.keepsCuts(best) && !s.keepsCuts(l) {
 			return false
 		}
 		best = l
@@ -126,12 +162,16 @@ func (s Search) Split(need int, fitsAlone bool) (_ Layout, split bool, _ error) 
 		}
 		l, _ := s.Smallest(0) // without stages if it fails
 		reachesGPU := gpu && len(l.Stages) > 1
-		if !reachesGPU && !l.Mode.IsGroup() {
-			return Layout{}, false, nil
+		if !reachesGPU && !l.Mode.IsGroup() || s.BetterAlone(l, 0) {
+			l, _ = s.Extend(need)
+			return l, len(l.Stages) > 1, nil
 		}
 	}
 	s.Shape.Sequences = max(s.Shape.Sequences, 1) // automatic slots change neither nodes nor context
 	l, err := s.Choose(need)
+	if s.BetterAlone(l, need) {
+		return Layout{}, false, nil
+	}
 	onlyAsStage := err == nil && !fitsAlone // which need not hold the token embeddings
 	return l, len(l.Stages) > 1 || onlyAsStage, err
 }
@@ -142,6 +182,7 @@ func (s Search) Split(need int, fitsAlone bool) (_ Layout, split bool, _ error) 
 func (s Search) widen(l Layout) Layout {
 	narrow := s.Shape
 	narrow.Context, narrow.Sequences = l.Context, l.Slots
+	narrow.CompactWindow = l.Compact
 	wide := narrow
 	wide.MicroBatch, wide.CPUExperts = min(s.ExpertBatch, l.Context), 1
 	if wide.MicroBatch <= narrow.MicroBatch || l.OnCPU == 0 || l.Mode.IsGroup() {
@@ -150,9 +191,9 @@ func (s Search) widen(l Layout) Layout {
 	before, after, stages := s.Sizes.Model(narrow), s.Sizes.Model(wide), slices.Clone(l.Stages)
 	for i := range stages {
 		st := &stages[i]
-		node := slices.IndexFunc(s.Input.Nodes, func(n scheduler.StageNode) bool { return n.ID == st.Node })
+		node := s.index(st.Node)
 		n, was := s.Input.Nodes[node], *st
-		st.Bytes += after.Buffers - before.Buffers + after.KV[st.To-1] - before.KV[st.To-1] // the last layer's includes the logits
+		st.Bytes += after.Buffers - before.Buffers + capacity.Sum(after.KV).Of(st.From, st.To) - capacity.Sum(before.KV).Of(st.From, st.To) // logits and windows grow
 		var experts int64
 		for _, layer := range s.Sizes.Whole.PerLayer[st.From:st.To] {
 			experts += layer.ExpertBytes

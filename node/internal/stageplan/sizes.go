@@ -205,10 +205,14 @@ func (z *Sizes) Model(s layout.Shape) scheduler.StageModel {
 	if len(z.cuts) > 0 {
 		m.Buffers += z.first.OutputBytes // the placeholder head of stages before the last
 	}
+	whole := z.Whole
+	if s.CompactWindow {
+		whole = compacted(whole, s)
+	}
 	onHost, onGPU := s, s
 	onHost.GPULayers, onGPU.GPULayers = 0, -1
 	for i := range z.weights {
-		g := z.Whole
+		g := whole
 		g.Layers, g.KVHeads, g.PerLayer, g.StateBytes = 1, g.KVHeads[i:i+1], g.PerLayer[i:i+1], g.PerLayer[i].StateBytes
 		all, _ := layout.EstimateMemory(g, onHost)
 		staying, _ := layout.EstimateMemory(g, onGPU)

@@ -288,6 +288,8 @@ func combine(stages []engine.Info, s wire.Settings) engine.Info {
 		all.Context, all.Sequences, all.Batch = min(all.Context, i.Context), min(all.Sequences, i.Sequences), min(all.Batch, i.Batch)
 		all.CanCut, all.Recurrent, all.Rollback = all.CanCut && i.CanCut, all.Recurrent || i.Recurrent, min(all.Rollback, i.Rollback)
 		all.KVPool = min(cmp.Or(all.KVPool, i.KVPool), cmp.Or(i.KVPool, all.KVPool))
+		all.WindowRows = min(cmp.Or(all.WindowRows, i.WindowRows), cmp.Or(i.WindowRows, all.WindowRows))
+		all.SlidingWindow = max(all.SlidingWindow, i.SlidingWindow)
 		all.Unified = all.Unified || i.Unified
 		all.SharesPrefixes = all.SharesPrefixes && i.SharesPrefixes
 		all.ChunkMin = max(all.ChunkMin, i.ChunkMin)
@@ -300,6 +302,9 @@ func combine(stages []engine.Info, s wire.Settings) engine.Info {
 	}
 	if slices.ContainsFunc(stages, func(i engine.Info) bool { return len(i.KV.Layers) == 0 }) {
 		all.KV.Layers, all.StateBytes = nil, 0
+	}
+	if all.WindowRows > 0 { // a stage refuses a cut that leaves less than a block, and Remove does not ask
+		all.SlidingWindow = max(all.SlidingWindow, s.Block)
 	}
 	if all.KVPool != 0 {
 		all.KVPool = max(all.KVPool, all.Context) // it comes from other nodes

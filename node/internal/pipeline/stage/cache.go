@@ -34,6 +34,7 @@ type request struct {
 	seq              engine.SeqID
 	exported, wanted int
 	saves            []save
+	delayed          time.Duration // for which steps have waited for a slow store to take its window rows
 
 	// A restore has reached position restored; rows follow there.
 	restored, restoreEnd int
@@ -194,6 +195,24 @@ func (x *executor) settle(done func(*request) bool) {
 func (x *executor) exportUntil(limit time.Duration, done func() bool) {
 	for deadline := time.Now().Add(limit); !done() && time.Now().Before(deadline); x.export(limit / 4) {
 		<-time.After(backlogPoll)
+	}
+}
+
+// saveWindows exports the blocks whose rows leave a compact window with the step that held already
+// includes. A slow store may delay each request by vacateGrace in all, and then loses blocks.
+func (x *executor) saveWindows() {
+	if x.ring == 0 {
+		return
+	}
+	for _, r := range slices.Clone(x.backlog) {
+		safe := func() bool { return !slices.Contains(x.backlog, r) || r.exported >= len(x.held[r.seq])-x.ring }
+		if safe() {
+			continue
+		}
+		x.export(vacateGrace)
+		began := time.Now()
+		x.exportUntil(vacateGrace-r.delayed, safe)
+		r.delayed += time.Since(began)
 	}
 }
 

@@ -26,6 +26,7 @@ type executor struct {
 	backend engine.Backend
 	role    engine.StageOptions
 	width   int
+	ring    int // Info.WindowRows
 	cache   *kvcache.Model
 	rank    *group.Rank // nil in a pipeline
 	cutOff  bool        // a step has failed for lack of the other ranks
@@ -49,7 +50,7 @@ const handlesMax = 1 << 16
 
 func newExecutor(env *proc.Env, b engine.Backend, role engine.StageOptions, cache *kvcache.Model) *executor {
 	info := b.Info()
-	x := &executor{env: env, backend: b, role: role, width: info.Embedding, cache: cache, held: make([][]engine.Token, info.Sequences),
+	x := &executor{env: env, backend: b, role: role, width: info.Embedding, ring: info.WindowRows, cache: cache, held: make([][]engine.Token, info.Sequences),
 		samplers: map[uint64]engine.Sampler{}, requests: map[uint64]*request{}, snapshots: make([][]snapshot, info.Sequences)}
 	if x.stateBytes = info.StateBytes; x.stateBytes > 0 {
 		x.states, _ = b.(engine.Checkpointer)
@@ -149,6 +150,7 @@ func (x *executor) step(f *wire.Frame) error {
 		}
 		x.held[seq] = append(x.held[seq], f.Tokens[i])
 	}
+	x.saveWindows()
 	step := engine.Step{Batch: engine.Batch{Tokens: f.Tokens, Pos: f.Pos, Seq: f.Seqs, Logits: make([]bool, len(f.Tokens))}}
 	for _, d := range f.Draws {
 		for i := range d.Drafts + 1 {

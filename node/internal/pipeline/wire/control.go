@@ -104,6 +104,8 @@ type Settings struct {
 	Sequences int `json:"sequences,omitempty"`
 	// Batch asks for a larger micro-batch than usual. The pipeline gets the least that a stage grants.
 	Batch int `json:"batch,omitempty"`
+	// Compact asks for compact sliding windows. Only nodes with reports.StageReport.Compact get it.
+	Compact bool `json:"compact,omitempty"`
 	// Finishing asks a paused node to run the stage, for a response that has begun.
 	Finishing bool `json:"finishing,omitempty"`
 }

@@ -1,0 +1,62 @@
+package simulation
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"testing"
+	"time"
+
+	"tandem/internal/household"
+	"tandem/internal/sockets/memnet"
+	"tandem/node/models/gguf"
+	"tandem/node/models/gguf/gguftest"
+)
+
+// One GPU holds 8,192 tokens of the model, and both together 16,384.
+func TestALongContextBorrowsAnIdleGPU(t *testing.T) {
+	const short, long = 4096, 16384
+	household.Run(t, func(t *testing.T, h *household.House) {
+		model := gguftest.Model{Arch: "llama", Layers: 8, Embedding: 128, Heads: 4, KVHeads: 4, HeadDim: 256, FF: 2048,
+			Context: 32768, Template: gguftest.ChatML, Type: gguf.Q8_0}
+		spec := household.Spec{GPU: (gpuReserveMiB + 400) << 20, Link: memnet.Link{BitsPerSecond: 10e9, Latency: 5 * time.Microsecond},
+			Flags: "--model " + h.WriteModel("m", model.Bytes())}
+		all := h.StartCluster(2, spec)
+		desk, attic := all[0], all[1]
+		time.Sleep(time.Minute)
+		var want string
+		ask := func(when string, entry *household.Machine, context int, split bool) {
+			t.Helper()
+			status, header, body := entry.Post("/api/generate",
+				fmt.Sprintf(`{"model": "m", "prompt": "Hi", "stream": false, "options": {"num_ctx": %d, "num_predict": 300, "temperature": 0}}`, context))
+			var reply struct{ Response string }
+			if status != http.StatusOK || json.Unmarshal([]byte(body), &reply) != nil || reply.Response == "" || want != "" && reply.Response != want {
+				t.Fatalf("%s: %d %s, want %q", when, status, body, want)
+			}
+			want = reply.Response
+			stages, warning := header.Get("X-Tandem-Stages"), header.Get("X-Tandem-Warning")
+			if slow := context == long && !split; split != (stages != "") || slow != (warning != "") {
+				t.Errorf("%s: stages %q, warning %q", when, stages, warning)
+			}
+		}
+		ask("at first", desk, short, false)
+		ask("a long request", desk, long, true)
+		loads := len(desk.Loads()) + len(attic.Loads())
+		for _, entry := range all {
+			time.Sleep(40 * time.Second)
+			ask("between two long turns", entry, short, true)
+			ask("the next turn", entry, long, true)
+		}
+		if more := len(desk.Loads()) + len(attic.Loads()) - loads; more > 0 {
+			t.Errorf("%d loads within one conversation", more)
+		}
+		time.Sleep(3 * time.Minute)
+		ask("after the conversation", desk, short, false)
+
+		ask("another long request", desk, long, true)
+		attic.SetFrozen(true)
+		ask("while attic freezes", desk, long, true)
+		ask("without attic", desk, long, false)
+		attic.SetFrozen(false)
+	})
+}
