@@ -159,6 +159,36 @@ func TestStepsOverlap(t *testing.T) {
 	}
 }
 
+// compactStages have a window of one block, so each chunk overwrites the one before.
+type compactStages struct{ *staged }
+
+func (p compactStages) Info() engine.Info {
+	info := p.staged.Info()
+	info.SlidingWindow = 16
+	info.WindowRows = 16 + info.Batch
+	return info
+}
+
+func TestCompactStagesOverlapAndExportEveryBlock(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		run := func(depth int) float64 {
+			p := compactStages{newStaged(t, enginetest.Options{Batch: 32}, depth)}
+			e := engine.NewChecked(p, engine.Config{}, func(err error) { t.Errorf("invariant: %v", err) })
+			tokens := words(t, prompt(640))
+			begin := time.Now()
+			read(t, submit(t, e, engine.Request{Tokens: tokens, MaxTokens: 1, Blocks: &streamed{shelved: newShelf(16).open(tokens, "")}}))
+			took := time.Since(begin)
+			if err := e.Close(t.Context()); err != nil || e.Stats().Exported != 640 {
+				t.Errorf("%d stages exported %d of 640 tokens: %v", depth, e.Stats().Exported, err)
+			}
+			return took.Seconds()
+		}
+		if got := run(1) / run(2); got < 1.7 {
+			t.Errorf("%.2f × one stage, want 1.7", got)
+		}
+	})
+}
+
 func TestPipelineRates(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		p := newStaged(t, enginetest.Options{}, 2)

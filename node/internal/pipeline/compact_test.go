@@ -11,11 +11,11 @@ import (
 	"tandem/node/models/gguf/gguftest"
 )
 
-// The prompt wraps the rings twice. The second stage has only sliding-window layers.
+// The prompt wraps the rings twice.
 func TestStagesWithCompactWindows(t *testing.T) {
 	need.Slow(t)
 	m := gguftest.Gemma3()
-	m.Layers = 8
+	m.Layers = 12
 	m.KVHeads = 4
 	m.HeadDim = 64
 	m.Context = 32768
