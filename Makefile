@@ -45,7 +45,7 @@ LDFLAGS := -s -w -X tandem/node.Version=$(VERSION) -X tandem/internal/program.co
 PREFIX ?= /usr/local
 export TANDEM_TEST_ENGINE ?= $(CURDIR)/build/engine
 
-.PHONY: help cgo-flags env typecheck test-macos test-windows run build model engine install uninstall format test ci test-full test-full-stages test-deps test-tools test-go test-race test-slow test-weeks test-weeks-habits test-weeks-random simulate test-long test-model test-compat test-upgrade test-upgrade-access test-upgrade-command test-install test-vm test-open-webui lint-workflow test-web test-e2e test-e2e-full test-gpu test-abi test-architectures vet lint lint-scripts bench bench-kv bench-peers bench-dynamo bench-pool bench-gpu bench-tools bench-constrained bench-mtp bench-pipeline bench-groups bench-start bench-transfer netlab fuzz soak soak-cluster backends release image webui clean
+.PHONY: help cgo-flags env typecheck test-macos test-windows run build model engine install uninstall format test ci test-full test-full-stages test-deps test-tools test-go test-race test-slow test-weeks test-weeks-habits test-weeks-random simulate test-long test-model test-compat test-upgrade test-upgrade-access test-upgrade-command test-install test-vm test-open-webui lint-workflow test-web test-e2e test-e2e-full test-gpu test-abi test-architectures vet lint lint-scripts bench bench-kv bench-peers bench-dynamo bench-pool bench-gpu bench-tools bench-constrained bench-mtp bench-share bench-pipeline bench-groups bench-start bench-transfer netlab fuzz soak soak-cluster backends release image webui clean
 
 help: ## list the targets
 	@grep -E '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{ printf "%-20s%s\n", $$1, $$2 }'
@@ -299,6 +299,9 @@ bench-constrained: build $(OLD) ## measure: decoding under a grammar against the
 
 bench-mtp: engine ## measure: multi-token prediction against llama-server and against none
 	python3 tools/bench/mtp.py $(BENCH)
+
+bench-share: build engine ## measure: a cold prompt that two nodes share at 1 Gbit/s, on both engines and stand-in GPUs (as root)
+	unshare -n python3 tools/bench/share.py --model "$$(tools/smollm2.sh build)" $(BENCH)
 
 bench-pipeline: engine ## measure: two stages at 1 Gbit/s against one node and llama.cpp RPC (as root)
 	unshare -n -m python3 tools/netlab/pipeline_bench.py --node bin/node --model "$$(tools/smollm2.sh build 360M)" $(BENCH)

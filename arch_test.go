@@ -32,7 +32,7 @@ var mayImport = map[string][]string{
 	"tandem/node/internal/layout":          {},
 	"tandem/node/internal/stageplan":       uses("layout", "cluster/member node/models/gguf node/models/slice scheduler"),
 	"tandem/node/engine":                   {parts + "layout", "tandem/internal/vector", "tandem/kvstore/block", "tandem/node/engine/draft"},
-	"tandem/node/engine/llama":             {parts + "loadopts", "tandem/kvstore/block", "tandem/node/engine", "tandem/node/engine/internal/compute", "tandem/node/engine/internal/kernels", "tandem/node/engine/internal/loading", "tandem/node/engine/internal/sampling", "tandem/node/engine/internal/vocab", "tandem/node/engine/llama/gbnf", "tandem/node/engine/stageio", "tandem/node/models/gguf", "tandem/node/models/slice"},
+	"tandem/node/engine/llama":             {parts + "loadopts", "tandem/kvstore/block", "tandem/node/engine", "tandem/node/engine/internal/compute", "tandem/node/engine/internal/graphcut", "tandem/node/engine/internal/kernels", "tandem/node/engine/internal/loading", "tandem/node/engine/internal/sampling", "tandem/node/engine/internal/vocab", "tandem/node/engine/llama/gbnf", "tandem/node/engine/stageio", "tandem/node/models/gguf", "tandem/node/models/slice"},
 	"tandem/node/engine/llama/gbnf":        {"tandem/node/internal/gbnfparse"},
 	"tandem/node/engine/modeltest":         {},
 	"tandem/node/nodetest":                 {"tandem/node", "tandem/node/engine", "tandem/node/engine/enginetest", "tandem/node/engine/llama", "tandem/node/models/gguf/gguftest"},
@@ -89,6 +89,7 @@ var mayImport = map[string][]string{
 	"tandem/internal/storedir":             {},
 	"tandem/internal/vector":               {},
 	"tandem/internal/units":                {},
+	"tandem/internal/sharing":              {},
 	"tandem/internal/linkmodel":            {},
 	"tandem/perhost":                       {},
 	"tandem/tools/bench/enginepath":        {},
@@ -106,9 +107,10 @@ var mayImport = map[string][]string{
 	"tandem/node/engine/internal/thinking": {"tandem/node/engine"},
 	"tandem/node/engine/internal/sampling": {"tandem/node/engine", "tandem/node/engine/internal/thinking", "tandem/node/engine/llama/gbnf"},
 	"tandem/node/engine/internal/vocab":    {"tandem/node/engine"},
+	"tandem/node/engine/internal/graphcut": {},
 	"tandem/node/engine/stageio":           {"tandem/node/engine", "tandem/node/models/slice"},
-	"tandem/node/engine/stagetest":         {parts + "pipeline/group", parts + "pipeline/wire", "tandem/node/engine", "tandem/node/models", "tandem/node/models/gguf", "tandem/node/models/gguf/gguftest", "tandem/node/models/slice"},
-	"tandem/node/engine/stock":             {parts + "layout", parts + "loadopts", "tandem/kvstore/block", "tandem/node/engine", "tandem/node/engine/draft", "tandem/node/engine/install", "tandem/node/engine/internal/bulk", "tandem/node/engine/internal/compute", "tandem/node/engine/internal/kernels", "tandem/node/engine/internal/loading", "tandem/node/engine/internal/sampling", "tandem/node/engine/internal/vocab", "tandem/node/engine/stageio", "tandem/node/media"},
+	"tandem/node/engine/stagetest":         {parts + "pipeline/group", parts + "pipeline/wire", "tandem/node/engine", "tandem/node/engine/enginetest", "tandem/node/models", "tandem/node/models/gguf", "tandem/node/models/gguf/gguftest", "tandem/node/models/slice"},
+	"tandem/node/engine/stock":             {parts + "layout", parts + "loadopts", "tandem/kvstore/block", "tandem/node/engine", "tandem/node/engine/draft", "tandem/node/engine/install", "tandem/node/engine/internal/bulk", "tandem/node/engine/internal/compute", "tandem/node/engine/internal/graphcut", "tandem/node/engine/internal/kernels", "tandem/node/engine/internal/loading", "tandem/node/engine/internal/sampling", "tandem/node/engine/internal/vocab", "tandem/node/engine/stageio", "tandem/node/media"},
 	"tandem/node/engine/stock/stocktest":   {"tandem/internal/need", "tandem/node/engine/install"},
 	"tandem/node/engine/worker":            {parts + "layout", "tandem/node/engine", "tandem/node/engine/internal/bulk"},
 	"tandem/node/media":                    {},
@@ -180,7 +182,7 @@ func uses(ofNode, others string) (paths []string) {
 }
 
 // sharedLeaves may be imported by every package.
-var sharedLeaves = uses("", "atomicfile internal/activity internal/capacity internal/chanlock internal/clip internal/fair internal/habit internal/ownfiles internal/platform internal/platform/... internal/linkmodel internal/logfile internal/presence internal/program internal/progress internal/sockets internal/storedir internal/trial internal/units")
+var sharedLeaves = uses("", "atomicfile internal/activity internal/capacity internal/chanlock internal/clip internal/fair internal/habit internal/ownfiles internal/platform internal/platform/... internal/linkmodel internal/logfile internal/presence internal/program internal/progress internal/sharing internal/sockets internal/storedir internal/trial internal/units")
 
 // withCgo are the packages that call C.
 var withCgo = uses("", "node/engine/llama node/engine/stock node/engine/stageio node/engine/internal/compute node/engine/internal/kernels node/engine/internal/sampling node/engine/internal/vocab xfer/fabric")

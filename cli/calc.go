@@ -212,6 +212,7 @@ func printCalc(out io.Writer, r *calc.Report, box string) error {
 	if err := t.flush(); err != nil {
 		return err
 	}
+	printSharedPrefill(out, r)
 	fmt.Fprintf(out, "\nSplit across %d nodes: traffic and latency per output token\n", r.Splits[0].Boxes)
 	t = newTable(out, "LINK", "PIPELINE", "TENSOR", "EXPERT", "CHOOSE")
 	for _, s := range r.Splits {
@@ -290,6 +291,19 @@ func printCalcModel(out io.Writer, r *calc.Report, box string) error {
 		}
 	}
 	return t.flush()
+}
+
+// printSharedPrefill names the links over which two nodes would share a cold prompt.
+func printSharedPrefill(out io.Writer, r *calc.Report) {
+	var links []string
+	for i, l := range r.Links {
+		if l.SharedSpeedup > 0 && r.Splits[i].Data.Possible {
+			links = append(links, fmt.Sprintf("%.1fx at %s", l.SharedSpeedup, r.Splits[i].Link))
+		}
+	}
+	if len(links) > 0 {
+		fmt.Fprintf(out, "\nPrefill shared by two equal nodes: %s\n", strings.Join(links, ", "))
+	}
 }
 
 // layerKinds says what kinds of layers there are, if more than one.

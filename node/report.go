@@ -143,6 +143,10 @@ func (n *Node) report(list []models.Model, room room) reports.LoadReport {
 	if n.env.Config.BackgroundPrefill != "off" {
 		r.Capabilities = append(r.Capabilities, reports.CapBackground)
 	}
+	shares := n.cache != nil && cmp.Or(n.fleet.Router.Disagg(), scheduler.DisaggAuto) == scheduler.DisaggAuto
+	if shares {
+		r.Capabilities = append(r.Capabilities, reports.CapShare)
+	}
 	if n.transfers.HasRDMADevice {
 		r.Capabilities = append(r.Capabilities, reports.CapRDMADevice)
 	}
@@ -158,6 +162,9 @@ func (n *Node) report(list []models.Model, room room) reports.LoadReport {
 		l.SetPool(st)
 		if kept := n.runner.PrefixCache(p.Spec); kept != nil && kept.Disabled == "" {
 			kept.Report(&l)
+			if serving := n.runner.Serving(p.Spec); shares && serving != nil {
+				l.SetSharing(serving.Engine.Info(), st)
+			}
 		}
 		for _, m := range list { // all names of these weights
 			if p.Latest.SameWeights(runner.GenerateSpec(m)) {

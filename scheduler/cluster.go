@@ -13,6 +13,7 @@ import (
 type ClusterInput struct {
 	Nodes []ClusterNode // those that serve
 	Pins  []Pin
+	Links []Link
 	// Asleep are the digests of the models that sleeping nodes have. Routing wakes those nodes, so
 	// these models are copied only for pins.
 	Asleep []string
@@ -47,6 +48,9 @@ type ClusterNode struct {
 	// MaySleep is a node that a pin or a home would keep awake. PrefillOnly is one that decodes
 	// only as a last resort, and so is no model's home.
 	MaySleep, PrefillOnly bool
+	// Shares is a node that shares prefills with those that have the same Engine.
+	Shares bool
+	Engine string
 	// Preloads is a node that loads models ahead of their usual time, and WakeMs how long waking it takes.
 	Preloads  bool
 	WakeMs    float64
@@ -76,6 +80,8 @@ type ClusterFile struct {
 	Speed               Model   // only its rates and slots count
 	Stopped             bool    // the owner has lately unloaded it
 	GPUBuffers          int64   // the part of GPUBytes that a node without a GPU would not need
+	// RowBytes is the KV of a token, and StateBytes a checkpoint; 0 if it was never loaded.
+	RowBytes, StateBytes int
 }
 
 // takes is the least that loading the file whole takes.
@@ -97,7 +103,7 @@ type PlacementKind string
 const (
 	PlacedResident PlacementKind = "resident" // routing loaded it
 	PlacedPin      PlacementKind = "pin"
-	PlacedReplica  PlacementKind = "replica"  // of a model that misses a latency target
+	PlacedReplica  PlacementKind = "replica"  // of a model that misses a latency target, or has long prompts
 	PlacedReserved PlacementKind = "reserved" // memory for a model that is expected back
 	PlacedRetiring PlacementKind = "retiring" // a replica that is no longer needed
 )

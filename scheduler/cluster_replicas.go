@@ -223,6 +223,10 @@ func (c *cluster) scaleReplicas() {
 			c.place(p)
 			set = set.with(p.Node, set.perReplica)
 		}
+		sets[m] = set
+	}
+	for _, m := range c.models {
+		c.addHelper(m, sets[m])
 	}
 }
 
@@ -285,7 +289,7 @@ func (c *cluster) keepReplica(m *clusterModel, before Placement, set *replicaSet
 		return false
 	}
 	unneeded := before.unneeded + c.in.Elapsed
-	if set.short() {
+	if set.short() || c.needsHelper(m, *set, n) {
 		unneeded = 0
 	}
 	if p := c.plan.On(n.ID, m.digest); p != nil {

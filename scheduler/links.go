@@ -137,14 +137,17 @@ func (l *links) fromEntry(to int) float64 {
 	return l.middle().rttMs
 }
 
+// measured is what is known of the link between two nodes.
+func (l *links) measured(a, b int) pair {
+	if l.pairs != nil {
+		return l.pairs[l.place(a, b)]
+	}
+	return l.sparse[l.place(a, b)]
+}
+
 // between is goodput, in bytes/s, and RTT, in ms, of two nodes.
 func (l *links) between(a, b int) (goodput, rttMs float64) {
-	var p pair
-	if at := l.place(a, b); l.pairs != nil {
-		p = l.pairs[at]
-	} else {
-		p = l.sparse[at]
-	}
+	p := l.measured(a, b)
 	if p.goodput == 0 {
 		p.goodput = l.middle().goodput
 	}

@@ -55,6 +55,9 @@ func Place(s State, r Request) (Decision, error) {
 	d.KVReason = s.kvSource(&r, &scores[chosen])
 	d.Reason = s.explain(&r, f, scores, chosen, d.KVReason)
 	d.Scores = merge(scores, f.refused)
+	alone := again.plans.list[0].Ms
+	c.share(c.nodes[chosen], again.plans)
+	d.EstimateMs -= alone - again.plans.list[0].Ms
 	return d, nil
 }
 

@@ -17,7 +17,7 @@ import (
 // a source of randomness; of time only its types are used.
 var mayUse = []string{
 	"cmp", "encoding/binary", "errors", "fmt", "io", "iter", "maps", "math", "math/bits", "slices", "strconv", "strings", "time",
-	"tandem/cluster/member", "tandem/internal/capacity", "tandem/internal/fair", "tandem/internal/presence", "tandem/kvstore/block", "tandem/scheduler",
+	"tandem/cluster/member", "tandem/internal/capacity", "tandem/internal/fair", "tandem/internal/presence", "tandem/internal/sharing", "tandem/kvstore/block", "tandem/scheduler",
 }
 
 // impure are functions of these packages that look at the world or wait for it.

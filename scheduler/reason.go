@@ -147,6 +147,8 @@ func (s *State) advantage(a, b *Score) string {
 func (s *State) kvSource(r *Request, a *Score) string {
 	tier := "engine"
 	switch chosen := &a.plans.list[0]; {
+	case chosen.Kind == Shared:
+		return s.sharedSource(r, chosen)
 	case chosen.Kind == Remote:
 		return fmt.Sprintf("%d tokens prefilled by %s", chosen.fetch.Blocks*r.BlockTokens, s.name(chosen.From))
 	case chosen.Kind == Fetched:

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/internal/sharing"
 	"tandem/kvstore/block"
 )
 
@@ -97,6 +98,8 @@ type Model struct {
 	// KV names how its KV blocks are made: nodes where that differs cannot use each other's.
 	// Zero: not known.
 	KV block.Fingerprint
+	// Sharing is zero unless it is loaded and can share a prefill.
+	Sharing sharing.Engine
 }
 
 // Pace is how long a token takes each of some streams.
@@ -293,6 +296,8 @@ type Decision struct {
 	// Source gives, hold some of the same.
 	Fetch []Fetch
 	Ways  []Way // how Node could get the prompt's KV, the chosen one first
+	// Shares are the possible shared prefills, the best first. Only Source gives them.
+	Shares []Share
 	// EstimateMs is until the first token, as expected.
 	EstimateMs float64
 	// Queued says that all slots of Node are taken. Only the cost policy sets it.

@@ -54,11 +54,12 @@ type WayKind string
 
 // The kinds. Local: it restores what it has and computes the rest. Fetched: another
 // node has more of it and sends that. Remote: another node computes it and sends it
-// meanwhile.
+// meanwhile. Shared: another node computes the first layers of what is neither cached nor fetched.
 const (
 	Local   WayKind = "local"
 	Fetched WayKind = "fetched"
 	Remote  WayKind = "remote"
+	Shared  WayKind = "shared"
 )
 
 // Way is one way in which a node could get the KV of a prompt.
@@ -132,7 +133,7 @@ type plan struct {
 	getMs, leftMs float64 // until it came; to compute what is left
 	harm          float64 // weighed, to streams that run where it is computed
 	tokens        int     // of the prompt that are there without the node computing them
-	fetch         Fetch   // of Fetched and Remote
+	fetch         Fetch   // of Fetched and Remote, and perhaps of Shared
 }
 
 // fetches is the list that a Decision has.
@@ -145,7 +146,7 @@ func (p *plan) fetches() []Fetch {
 
 // plans are the ways of one node, the chosen one first.
 type plans struct {
-	list [3]plan // one of each kind
+	list [4]plan // one of each kind
 	n    int
 }
 
@@ -471,10 +472,16 @@ func Source(s State, r Request, node member.ID) (Decision, error) {
 		return Decision{}, &UnknownModelError{Model: r.Model}
 	}
 	c := newCosts(&s, &r, nil)
-	score := c.score(candidate{&s.Nodes[at], s.Nodes[at].model(r.Model), at})
+	n := candidate{&s.Nodes[at], s.Nodes[at].model(r.Model), at}
+	score := c.score(n)
+	shares := c.share(n, score.plans)
+	if chosen := &score.plans.list[0]; chosen.Kind == Shared {
+		score.source = node
+		score.Cached = chosen.tokens
+	}
 	d := Decision{Node: node, Source: score.source, Policy: "source", Fetch: score.plans.list[0].fetches(), Ways: score.plans.ways(), EstimateMs: score.plans.list[0].Ms,
-		Cached: score.Cached, Compute: r.Tokens - score.Cached}
-	if score.plans.list[0].Kind == Fetched {
+		Cached: score.Cached, Compute: r.Tokens - score.Cached, Shares: shares}
+	if len(d.Fetch) > 0 && !d.Fetch[0].Made {
 		d.Fetch = append(d.Fetch, c.others(at, d.Fetch[0])...)
 	}
 	d.KVReason, d.Reason = s.explainWay(&r, &score)
@@ -529,6 +536,8 @@ func (s *State) explainWay(r *Request, score *Score) (source, reason string) {
 			reason += fmt.Sprintf(", %s ms with a fetch from %s", milliseconds(w.Ms), s.name(w.From))
 		case Remote:
 			reason += fmt.Sprintf(", %s ms with prefill on %s", milliseconds(w.Ms), s.name(w.From))
+		case Shared:
+			reason += fmt.Sprintf(", %s ms if shared with %s", milliseconds(w.Ms), s.name(w.From))
 		}
 	}
 	return source, reason

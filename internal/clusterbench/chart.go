@@ -62,7 +62,7 @@ func (r *Report) ttftCharts() (charts []chart) {
 	return charts
 }
 
-var sourceClasses = map[string]string{sourcePrefill: "prefill", sourceRAM: "ram", sourceDisk: "disk", sourcePeer: "peer", sourceRemote: "remote"}
+var sourceClasses = map[string]string{sourcePrefill: "prefill", sourceRAM: "ram", sourceDisk: "disk", sourcePeer: "peer", sourceRemote: "remote", sourceShared: "shared"}
 
 // lineChart draws TTFT against prompt length on logarithmic axes. All charts have the same axes.
 func (r *Report) lineChart(title string, all []Series) chart {

@@ -127,7 +127,7 @@ func (r *Report) findBreakEven(n Node) {
 			}
 			gains = append(gains, gain{tokens, local.Median - row.Median})
 			e.Longest, e.Speedup = tokens, ratio(local.Median, row.Median)
-			if s.From != "" {
+			if s.From != "" && s.Source != sourceShared {
 				e.Goodput = ratio(float64(n.KVBytesPerToken)*float64(tokens), local.Median)
 			}
 		}
@@ -261,6 +261,7 @@ func (r *Report) ttftFinding(node string) string {
 	var parts []string
 	for _, source := range []struct{ name, words string }{
 		{sourcePrefill, "with local prefill"}, {sourceRAM, "from RAM"}, {sourceDisk, "from disk"}, {sourcePeer, "from the cache of "}, {sourceRemote, "with prefill on "},
+		{sourceShared, "shared with "},
 	} {
 		if i := slices.IndexFunc(rows, func(row *TTFTRow) bool { return row.Source == source.name }); i >= 0 {
 			parts = append(parts, units.Latency(rows[i].Median)+" "+source.words+rows[i].From)

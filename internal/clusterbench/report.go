@@ -72,6 +72,8 @@ func (s Series) label() string {
 	switch s.Source {
 	case sourcePeer:
 		return fmt.Sprintf("cache of %s over %s", s.From, transportName(s.Transport))
+	case sourceShared:
+		return "prefill shared with " + s.From
 	case sourceRemote:
 		return fmt.Sprintf("prefill on %s over %s", s.From, transportName(s.Transport))
 	}
@@ -80,7 +82,7 @@ func (s Series) label() string {
 
 // holder is the node whose cache has the prompt; "" if the prompt is cold.
 func (s Series) holder() string {
-	if s.Source == sourcePrefill || s.Source == sourceRemote {
+	if s.Source == sourcePrefill || s.Source == sourceRemote || s.Source == sourceShared {
 		return ""
 	}
 	return cmp.Or(s.From, s.Node)

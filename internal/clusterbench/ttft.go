@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"tandem/internal/trial"
 )
@@ -17,7 +18,11 @@ const (
 	sourceDisk    = "disk"
 	sourcePeer    = "peer cache"
 	sourceRemote  = "remote prefill"
+	sourceShared  = "shared prefill"
 )
+
+// helperRest is how long after its last trial a node is known to be idle, and so may share a prefill.
+const helperRest = 500 * time.Millisecond
 
 const oneNode = "it takes two nodes that have the model and can be measured"
 
@@ -120,6 +125,11 @@ func (b *bench) measureTTFT(ctx context.Context, tokens int) {
 				}
 				b.evict(ctx, n, peer)
 			}
+			for _, row := range b.report.rows(n.name, sourceShared, peer.name, tokens) {
+				pause(ctx, helperRest)
+				_ = b.sample(ctx, row, n, trial.Request{Source: trial.Shared, From: peer.id, Prompt: b.prompt(tokens)}) // the row records a failure
+				b.evict(ctx, n)
+			}
 		}
 	}
 }
@@ -174,6 +184,10 @@ func (b *bench) sample(ctx context.Context, row *TTFTRow, n *node, r trial.Reque
 	}
 	for i, e := range result.Estimates {
 		s := b.seriesOf(n, e, result.KV)
+		measurable := slices.ContainsFunc(b.nodes, func(peer *node) bool { return peer.id == e.From })
+		if s.Source == sourceShared && measurable && b.report.row(s, row.Tokens) == nil { // only the node knows with whom it can share
+			b.report.TTFT = append(b.report.TTFT, &TTFTRow{Series: s, Tokens: row.Tokens})
+		}
 		if s == row.Series {
 			row.estimates = append(row.estimates, e.Seconds)
 		}
@@ -192,6 +206,8 @@ func (b *bench) seriesOf(n *node, e trial.Estimate, kv trial.KV) Series {
 		s.Source, s.From, s.Transport = sourcePeer, b.nameOf(e.From), e.Transport
 	case e.Source == trial.Remote:
 		s.Source, s.From, s.Transport = sourceRemote, b.nameOf(e.From), e.Transport
+	case e.Source == trial.Shared:
+		s.Source, s.From = sourceShared, b.nameOf(e.From)
 	case kv.DiskBlocks > 0:
 		s.Source = sourceDisk
 	case kv.RAMBlocks > 0:

@@ -32,6 +32,7 @@ type Machine struct {
 	Flags        string  `json:"flags,omitempty"`
 	Late         bool    `json:"late,omitempty"`     // it joins with a step, not at the beginning
 	Inherits     bool    `json:"inherits,omitempty"` // it has no --api-key, and accepts that of its peers
+	Shares       bool    `json:"shares,omitempty"`   // its engine can share a prefill
 }
 
 // Model is a name in the registry, or that of imported files.

@@ -28,12 +28,16 @@ type query struct {
 func newQuery(seed int64) query {
 	r := rand.New(rand.NewPCG(uint64(seed), 0))
 	persona := r.IntN(3)
-	return query{
+	q := query{
 		system: strings.Repeat(fmt.Sprintf("You are helper %d. ", persona), []int{1, 20, 90}[persona]),
 		user:   fmt.Sprint("Question ", seed, "."),
 		tokens: []int{4, 16, 64}[r.IntN(3)], stream: r.IntN(2) == 0,
 		patience: time.Duration(r.Int64N(int64(8 * time.Second))),
 	}
+	if seed >= documentSeeds {
+		q.system = document(seed)
+	}
+	return q
 }
 
 func (q query) request(m Model) (path string, body object) {
@@ -173,6 +177,9 @@ func (w *world) ask(entry *host, m *model, seed int64, abandon bool) {
 	}
 	if strings.Contains(r.header.Get("X-Tandem-Reason"), "; moved after ") {
 		w.count(answeredAfterMove)
+	}
+	if strings.Contains(r.header.Get("X-Tandem-Reason"), "prefill shared with ") {
+		w.count(answeredShared)
 	}
 	w.judgeOutput(entry, m, began, r, version, output)
 }

@@ -167,6 +167,9 @@ func (w *world) spec(m Machine) household.Spec {
 	s := household.Spec{Name: m.Name, Version: firstVersion, Flags: m.Flags, Memory: m.MemoryMiB << 20, LoadTime: time.Duration(m.LoadSeconds) * time.Second,
 		Engine: enginetest.Options{StepTime: step, TokenTime: step / 25},
 		Link:   memnet.Link{BitsPerSecond: m.Gigabits * 1e9, Latency: household.Gigabit.Latency}}
+	if m.Shares {
+		s.Engine.Layers = sharingLayers
+	}
 	if m.GPUMiB > 0 {
 		s.GPU = (gpuReserveMiB + m.GPUMiB) << 20
 	}

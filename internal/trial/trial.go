@@ -22,6 +22,7 @@ const (
 	Disk    = "disk"    // Local, after the tenant's blocks were dropped from RAM
 	Fetched = "fetched" // the cache of the node From
 	Remote  = "remote"  // prefill on the node From
+	Shared  = "shared"  // prefill together with the node From
 )
 
 // Request is the body of POST /admin/bench. The response is an event stream of Event.
@@ -69,7 +70,7 @@ type KV struct {
 	Estimates []Estimate `json:"estimates,omitempty"`
 }
 
-// Estimate is the time that the scheduler expects of Local, Fetched or Remote.
+// Estimate is the time that the scheduler expects of Local, Fetched, Remote or Shared.
 type Estimate struct {
 	Source    string  `json:"source"`
 	From      string  `json:"from,omitempty"`

@@ -56,10 +56,10 @@ func (o *object) trial() trial.Request {
 	}
 	o.integer("generate", &r.Generate, 1, MaxPromptTokens)
 	o.integer("context", &r.Context, len(r.Prompt)+1, MaxPromptTokens)
-	o.oneOf("source", &r.Source, trial.Routed, trial.Auto, trial.Local, trial.Disk, trial.Fetched, trial.Remote)
+	o.oneOf("source", &r.Source, trial.Routed, trial.Auto, trial.Local, trial.Disk, trial.Fetched, trial.Remote, trial.Shared)
 	o.text("from", &r.From, MaxIdentifier)
-	if needsPeer := r.Source == trial.Fetched || r.Source == trial.Remote; needsPeer != (r.From != "") {
-		o.bad("from", "is required for the sources fetched and remote, and allowed only for those")
+	if needsPeer := r.Source == trial.Fetched || r.Source == trial.Remote || r.Source == trial.Shared; needsPeer != (r.From != "") {
+		o.bad("from", "is required for the sources fetched, remote and shared, and allowed only for those")
 	}
 	o.oneOf("transport", &r.Transport, "tcp", "quic", "shm", "rdma")
 	o.flag("isolated", &r.Isolated)

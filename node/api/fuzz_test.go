@@ -102,7 +102,7 @@ func FuzzTrial(f *testing.F) {
 		return r, o.err
 	}
 	check := func(t *testing.T, r trial.Request) {
-		needsPeer := r.Source == trial.Fetched || r.Source == trial.Remote
+		needsPeer := r.Source == trial.Fetched || r.Source == trial.Remote || r.Source == trial.Shared
 		if !ValidModelName(r.Model) || len(r.Prompt) == 0 || r.Generate < 1 || needsPeer != (r.From != "") || r.Context != 0 && r.Context <= len(r.Prompt) {
 			t.Errorf("accepted %+v", r)
 		}

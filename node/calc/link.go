@@ -6,6 +6,7 @@ import (
 	"sort"
 
 	"tandem/internal/linkmodel"
+	"tandem/internal/sharing"
 )
 
 // Link is a wire between two boxes.
@@ -54,6 +55,9 @@ type LinkReport struct {
 	// known.
 	BreakEvenTokens *int   `json:"break_even_tokens"`
 	Verdict         string `json:"verdict,omitempty"`
+	// SharedSpeedup is that of a cold prompt if two equal nodes share its prefill; 0: they would not,
+	// or no rate is known.
+	SharedSpeedup float64 `json:"shared_speedup,omitempty"`
 }
 
 // transfer is the time of some bytes in seconds.
@@ -75,6 +79,7 @@ func (l Link) report(q *Question, s kvSize) LinkReport {
 	if q.PrefillRate == 0 {
 		return r
 	}
+	r.SharedSpeedup = l.sharedSpeedup(q, s)
 	most := max(q.Context, q.Tokens)
 	// Computing grows with the tokens and fetching begins with a fixed part, so that once
 	// fetching is faster it stays so.
@@ -94,6 +99,20 @@ func (l Link) report(q *Question, s kvSize) LinkReport {
 		r.Verdict += fmt.Sprintf("; prefill of %d tokens takes %s", q.Tokens, seconds(compute))
 	}
 	return r
+}
+
+// checkpointTokens is the distance between the checkpoints of the published hybrid models.
+const checkpointTokens = 8192
+
+func (l Link) sharedSpeedup(q *Question, s kvSize) float64 {
+	m, ms := s.model, float64(q.Tokens)/q.PrefillRate*1000
+	_, _, rowBytes := s.perToken()
+	plan, ok := sharing.Prefill{Engine: sharing.Engine{Layers: len(m.Layers), Width: m.Embedding, Batch: q.MicroBatch, StateEvery: checkpointTokens},
+		Tokens: q.Tokens, RowBytes: int(rowBytes), StateBytes: int(m.stateBytes()), OwnMs: ms, HelperMs: ms, WaitMs: l.RTTMs, Goodput: l.Goodput}.Plan()
+	if !ok || !sharing.Pays(plan.Ms, ms) {
+		return 0
+	}
+	return ms / plan.Ms
 }
 
 // seconds writes a time for people.

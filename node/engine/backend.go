@@ -165,6 +165,9 @@ type Info struct {
 	// NoMTP says why the head of LoadOptions.MTP is not.
 	MTP   bool   `json:",omitempty"`
 	NoMTP string `json:",omitempty"`
+	// Ranges, unless nil, says that the backend is a RangeBackend. NoRanges may say why it is not.
+	Ranges   *Ranges `json:"-"`
+	NoRanges string  `json:"-"`
 }
 
 // Vocab is the model's vocabulary. It is safe for concurrent use.

@@ -71,13 +71,16 @@ type checkpointPlan struct {
 
 // planCheckpoints finds the positions at which later prompts are likely to branch from s.
 func (e *Engine) planCheckpoints(s *Sequence, r Request) {
-	if !e.cache.checkpointed() || r.Background && !r.Keep && !r.Probe {
+	if !e.cache.checkpointed() || r.Background && !r.Keep && !r.Probe && r.front == nil {
 		return
 	}
 	p := &s.checkpoints
 	p.block = defaultBlock
 	if s.states, _ = r.Blocks.(CheckpointStream); s.states != nil {
 		p.block = s.states.Size()
+	}
+	if r.front != nil { // a helper only restores one
+		return
 	}
 	branches := r.Branches[:min(len(r.Branches), branchesMax)]
 	if len(branches) == 0 {

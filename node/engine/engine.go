@@ -82,6 +82,8 @@ type Engine struct {
 	costs    draft.Costs
 	drafter  *drafter // nil: no draft model
 	head     *mtpHead // nil: no multi-token prediction
+
+	provenCuts []int
 }
 
 // New starts an engine, which owns b from then on and closes it at its end.
@@ -113,6 +115,7 @@ func newEngine(b Backend, cfg Config) *Engine {
 	e.stats = Stats{Slots: e.config.Parallel, Context: e.context, KVCells: cmp.Or(info.KVPool, info.Context*info.Sequences)}
 	e.stats.KVPool = info.KVPool
 	e.stats.KVFree = info.KVPool
+	e.stats.NoRanges = info.NoRanges
 	e.mu.stats, e.mu.idle = e.stats, true
 	return e
 }
@@ -256,6 +259,7 @@ func (e *Engine) newSequence(r Request, sampler Sampler) *Sequence {
 	s.out.mu.result = s.result
 	s.noDrafts, s.keep = r.NoDrafts || r.Background, r.Keep
 	s.probe = r.Probe
+	s.sharing = newSharing(r)
 	e.planCheckpoints(s, r)
 	return s
 }

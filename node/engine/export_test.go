@@ -58,7 +58,7 @@ func (e *Engine) Check() error {
 func (e *Engine) checkBackend(h Holder) error {
 	for _, en := range e.cache.entries {
 		held := h.Held(en.id)
-		if en.owner != nil && en.owner.inFlight() {
+		if en.owner != nil && (en.owner.inFlight() || en.stale && en.owner.sharing != nil) {
 			held = held[:min(len(held), len(en.tokens))]
 		}
 		if !slices.Equal(held, en.tokens) {

@@ -43,7 +43,7 @@ func (e *Engine) turn() turnResult {
 	for _, s := range e.running {
 		s.publishProgress(e.stats.LastStep)
 	}
-	idle := !e.embedStep() && !(e.makeRoom() && e.step()) && !e.awaitOldest() && !restored
+	idle := !e.embedStep() && !(e.makeRoom() && (e.shareStep() || e.step())) && !e.awaitOldest() && !restored
 	e.publish(idle)
 	if e.config.afterTurn != nil {
 		e.config.afterTurn(e)
@@ -125,6 +125,7 @@ func (e *Engine) mayShare(s, other *Sequence) bool {
 // finish ends a running sequence. When its reader learns of it, slot and sampler
 // are free and its rows are resident or gone.
 func (e *Engine) finish(s *Sequence, reason FinishReason, err error) {
+	e.endSharing(s, errLeftSlot)
 	e.checkpointEnd(s)
 	if !e.keepBlocks(s, !e.exportCanWait(s)) {
 		e.deferExport(s)

@@ -164,6 +164,7 @@ func (e *Engine) handOver() {
 // vacate takes the slot of s, of which no step is in flight. Its rows become resident and go
 // to the prefix cache. It returns their number, and false if s was cancelled meanwhile.
 func (e *Engine) vacate(s *Sequence, state sequenceState) (tokens int, ok bool) {
+	e.endSharing(s, errLeftSlot)
 	e.checkpointEnd(s)
 	if !e.keepBlocks(s, true) && s.resumer != nil {
 		e.deferExport(s)

@@ -46,6 +46,16 @@ func (r *Reservation) BorrowIdle(recall func()) (release func()) {
 	}
 }
 
+// Renew restarts the keep-alive of a borrowed engine, which has been of use to a request. The node
+// stays idle.
+func (l *Lease) Renew() {
+	l.pool.mu.Lock()
+	defer l.pool.mu.Unlock()
+	if rested := time.Now().Add(-IdleAfter); rested.After(l.model.rested) {
+		l.model.rested = rested
+	}
+}
+
 // Borrowed reports whether a caller of BorrowIdle is at work.
 func (p *Pool) Borrowed() bool {
 	p.mu.Lock()

@@ -68,6 +68,7 @@ type Sequence struct {
 	failure   error // of a step that contained it, until all steps have completed
 
 	displaced []Request // by a probe
+	sharing   *sharing  // nil: it computes all layers
 
 	turn fair.Ticket // for the next chunk of its prompt
 
@@ -108,12 +109,14 @@ func (s *Sequence) unsent() int { return s.pending() - s.sent }
 func (s *Sequence) inFlight() bool { return s.sent > 0 }
 
 // streams reports whether s takes part in decode steps.
-func (s *Sequence) streams() bool { return s.ready() && !s.suspect && s.pending() == 1 }
+func (s *Sequence) streams() bool {
+	return s.ready() && !s.suspect && s.pending() == 1 && s.sharing == nil
+}
 
 // prefills reports whether the next step may compute a chunk of s. A background prefill starts
 // none between the end of its context and the cancellation that follows.
 func (s *Sequence) prefills() bool {
-	if s.keep && s.ctxErr() != nil {
+	if s.keep && s.ctxErr() != nil || s.sharing != nil {
 		return false
 	}
 	return s.ready() && !s.suspect && s.pending() > 1 && s.unsent() > 0 && !(s.barrier && s.inFlight())

@@ -1,63 +1,123 @@
-package engine
+package engine_test
 
 import (
-	"slices"
+	"context"
+	"math/rand/v2"
 	"strings"
 	"testing"
+	"time"
 
-	"tandem/internal/fair"
+	"tandem/internal/bubble"
+	"tandem/node/engine"
+	"tandem/node/engine/enginetest"
 )
 
-// promptsOf returns sequences that have so many tokens to prefill, named a, b, c and so on.
-func promptsOf(lengths ...int) (prompts []*Sequence) {
-	for i, n := range lengths {
-		s := &Sequence{tokens: make([]Token, n), prompt: n, entry: &entry{}}
-		s.label = string(rune('a' + i))
-		prompts = append(prompts, s)
+func sharingModel(hybrid bool) enginetest.Options {
+	o := enginetest.Options{Layers: 8, KVLayers: 4, Sequences: 3, Context: 2048, TokenTime: time.Millisecond}
+	if hybrid {
+		o.Recurrent, o.StateBytes = true, 64
 	}
-	return prompts
+	return o
 }
 
-// stepsOf returns the names of the prompts in each step, with a budget of 100 tokens.
-func stepsOf(prompts []*Sequence) string {
-	var e Engine
-	var steps []string
-	for len(prompts) > 0 {
-		e.work = nil
-		e.share(slices.Clone(prompts), 100)
-		step := ""
-		for _, w := range e.work {
-			step += w.s.label
-			w.s.computed += w.n
-		}
-		steps = append(steps, step)
-		prompts = slices.DeleteFunc(prompts, func(s *Sequence) bool { return s.pending() == 0 })
-	}
-	return strings.Join(steps, " ")
+func sharedRequest(t *testing.T, text string, helper *engine.Engine) (engine.Request, *enginetest.Helper) {
+	link := &enginetest.Helper{Engine: helper, Cut: 4, Chunk: 64}
+	return engine.Request{Tokens: words(t, text), MaxTokens: 8, Helper: link}, link
 }
 
-func TestPromptsGetWholeSteps(t *testing.T) {
-	for name, c := range map[string]struct {
-		lengths []int
-		want    string
-	}{
-		"equal ones run in order":             {[]int{300, 300, 300}, "a a a b b b c c c"},
-		"a short one gets every second step":  {[]int{800, 200, 200}, "b a b a c a c a a a a a"},
-		"a remnant starts no longer prompt":   {[]int{90, 1000, 5, 95}, "ca d b b b b b b b b b b"},
-		"short ones cannot starve a long one": {[]int{300, 50, 50, 50, 50, 50, 50}, "bc a de a fg a"},
+func wantAlone(t *testing.T, o enginetest.Options, r engine.Request, got string) {
+	t.Helper()
+	r.Helper = nil
+	if want := alone(t, o, r); got != want {
+		t.Errorf("%d tokens: got %q, want %q", len(r.Tokens), got, want)
+	}
+}
+
+// TestSharingSurvivesOtherEvents interrupts a shared prefill in one way at a random moment, and then
+// reuses whatever both engines have kept.
+func TestSharingSurvivesOtherEvents(t *testing.T) {
+	const nothing, lost, cancelled, helperAsked, ownerAsked, kinds = 0, 1, 2, 3, 4, 5
+	text := strings.Repeat("a long text ", 125)
+	for seed := range 60 {
+		bubble.Test(t, func(t *testing.T) {
+			random, o := rand.New(rand.NewPCG(uint64(seed), 88)), sharingModel(seed%2 == 0)
+			if seed%3 > 0 {
+				o.KVPool, o.Unified = o.Context, seed%3 == 2
+			}
+			owner, _ := start(t, o, engine.Config{})
+			helper, _ := start(t, o, engine.Config{})
+			r, link := sharedRequest(t, text, helper)
+			if seed%kinds == lost {
+				link.LostAfter = 1 + random.IntN(20)
+			}
+			s := submit(t, owner, r)
+			time.Sleep(time.Duration(100+random.IntN(500)) * time.Millisecond)
+			before, _ := s.Prefill()
+			other := engine.Request{Tokens: words(t, text[:random.IntN(400)]+"and more"), MaxTokens: 8}
+			if e := map[int]*engine.Engine{helperAsked: helper, ownerAsked: owner}[seed%kinds]; e != nil {
+				got, result := ask(t, e, other)
+				if wantAlone(t, o, other, got); e == helper && result.Queue > 32*time.Millisecond {
+					t.Errorf("seed %d: the helper's own request waited %v, more than one chunk", seed, result.Queue)
+				}
+			}
+			if seed%kinds == cancelled {
+				s.Cancel()
+				s.Wait()
+			} else {
+				wantAlone(t, o, r, read(t, s))
+			}
+			tokens, err := link.Result()
+			if (err == nil) != (seed%kinds == nothing) || seed%kinds >= helperAsked && tokens < before.Done {
+				t.Errorf("seed %d: %d tokens were shared, after %d: %v", seed, tokens, before.Done, err)
+			}
+			if took := s.Result().Prefill; seed%kinds == nothing && took > 850*time.Millisecond {
+				t.Errorf("seed %d: the prefill took %v, and takes 1.5 s alone", seed, took)
+			}
+			for _, pair := range [][2]*engine.Engine{{owner, helper}, {helper, owner}} {
+				r, link := sharedRequest(t, text+text[:300], pair[1])
+				got, _ := ask(t, pair[0], r)
+				if _, err := link.Result(); err != nil {
+					t.Errorf("seed %d: the next turn was not shared: %v", seed, err)
+				}
+				wantAlone(t, o, r, got)
+			}
+		})
+	}
+}
+
+func TestAWrongCutIsNotUsed(t *testing.T) {
+	for wrong := range 2 {
+		bubble.Test(t, func(t *testing.T) {
+			var engines [2]*engine.Engine
+			for i := range engines {
+				o := sharingModel(false)
+				o.WrongRanges = i == wrong
+				engines[i], _ = start(t, o, engine.Config{})
+			}
+			r, link := sharedRequest(t, strings.Repeat("text ", 100), engines[1])
+			got, _ := ask(t, engines[0], r)
+			wantAlone(t, sharingModel(false), r, got)
+			if tokens, err := link.Result(); tokens > 0 || err == nil || err.Error() != engines[wrong].Stats().NoRanges || engines[1-wrong].Stats().NoRanges != "" {
+				t.Errorf("engine %d is wrong, and %d tokens were shared: %v", wrong, tokens, err)
+			}
+		})
+	}
+}
+
+func TestAHelperRefusesInvalidOrders(t *testing.T) {
+	e, _ := start(t, sharingModel(false), engine.Config{})
+	for field, change := range map[string]func(*engine.Order){
+		"cut":        func(o *engine.Order) { o.Cut = 8 },
+		"from":       func(o *engine.Order) { o.From = 100 },
+		"chunk":      func(o *engine.Order) { o.Chunk = 513 },
+		"stops":      func(o *engine.Order) { o.Stops = []int{64} },
+		"vocabulary": func(o *engine.Order) { o.Tokens[50] = -5 },
+		"context":    func(o *engine.Order) { o.Tokens = make([]engine.Token, 2048) },
 	} {
-		if got := stepsOf(promptsOf(c.lengths...)); got != c.want {
-			t.Errorf("%s: steps %q, want %q", name, got, c.want)
-		}
-	}
-}
-
-func TestClientsTakeTurnsAtPrefill(t *testing.T) {
-	for client, want := range map[fair.Client]string{{Tenant: "other"}: "a b a b a b", {Priority: fair.High}: "b b b b b b b b a"} {
-		prompts := promptsOf(900, 900)
-		prompts[1].turn.Client = client
-		if got := stepsOf(prompts); !strings.HasPrefix(got, want) {
-			t.Errorf("b is of %+v: steps %q, want %q first", client, got, want)
+		o := engine.Order{Tokens: make([]engine.Token, 100), Cut: 4, Chunk: 64}
+		change(&o)
+		if _, err := e.Help(context.Background(), engine.Request{}, o); err == nil || !strings.Contains(err.Error(), field) {
+			t.Errorf("%s: %v", field, err)
 		}
 	}
 }

@@ -50,6 +50,10 @@ type Request struct {
 	// Blocks restores and keeps rows outside the engine, which closes it when the
 	// sequence has ended or is refused; nil: none.
 	Blocks Blocks `json:"-"`
+	// Helper shares the prefill of what is not cached; nil: none.
+	Helper Helper `json:"-"`
+
+	front *Front // of Engine.Help
 }
 
 // Sampling is what shapes the choice of the next token; see the node's API for
@@ -204,6 +208,8 @@ type Stats struct {
 	KVPool, KVFree int
 	// EncoderRuns counts the image tiles that the vision encoder has computed.
 	EncoderRuns int64
+	// NoRanges is Info.NoRanges, or says which cut has failed its proof.
+	NoRanges string `json:",omitempty"`
 }
 
 // Refusals and ends that have no numbers to tell.

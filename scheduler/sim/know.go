@@ -88,6 +88,9 @@ func (k *knowledge) build(s *sim) {
 		*m = scheduler.Model{Name: modelName, Ready: true, Slots: n.spec.Slots, QueueMax: n.spec.Queue, Context: n.room * s.o.BlockTokens,
 			PrefillRate: scheduler.Figure{Value: e.prefillRate()}, PrefillContext: e.Doubling,
 			RAMRate: scheduler.Figure{Value: n.spec.HostBps}, DiskRate: scheduler.Figure{Value: n.spec.DiskBps}}
+		if n.spec.Pipeline == nil {
+			m.Sharing = s.o.Sharing
+		}
 		const usual = 2000 // tokens of context
 		for streams := 1; ; streams *= 2 {
 			streams = min(streams, n.spec.Slots)

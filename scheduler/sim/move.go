@@ -62,6 +62,7 @@ func (s *sim) chooseWay(t *task) bool {
 		}
 		d, err := scheduler.Source(state, r, n.id)
 		s.known.restore()
+		s.planShare(t, d)
 		if err != nil || len(d.Fetch) == 0 {
 			return false
 		}

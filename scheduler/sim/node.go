@@ -29,12 +29,13 @@ type task struct {
 	turn     fair.Ticket         // for the next chunk of its prompt
 	reserved routing.Reservation // of a prompt for another node, in the table of that one
 
-	getting  bool      // its KV is on its way
-	source   *task     // computes the prompt for this one
-	transfer *transfer // brings it
-	planned  int       // tokens that are expected to come
-	gotFrom  int       // blocks from there
-	got      int       // to here came
+	getting  bool           // its KV is on its way
+	source   *task          // computes the prompt for this one
+	transfer *transfer      // brings it
+	shared   *sharedPrefill // nil: its node computes all layers
+	planned  int            // tokens that are expected to come
+	gotFrom  int            // blocks from there
+	got      int            // to here came
 
 	have      int // tokens whose KV is in the engine
 	restoring int // more that are on their way into it
@@ -105,6 +106,7 @@ type node struct {
 	decoding   []*task
 
 	linkOut, linkIn time.Duration // busy until
+	helps           *task         // of another node, whose prefill it shared last
 
 	taken       int
 	toCompute   int // prompt tokens that are not computed yet
@@ -267,6 +269,7 @@ func (n *node) begin() {
 		n.decoding, context = n.decoding[:0], 0
 	}
 	switch {
+	case prompt > 0 && n.sharedStep():
 	case prompt > 0:
 		n.start(1, milliseconds(n.stepMs(prompt, len(n.decoding), attention, float64(context))))
 	case len(n.decoding) > 0:

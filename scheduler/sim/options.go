@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/internal/sharing"
 	"tandem/scheduler"
 )
 
@@ -74,6 +75,8 @@ type Options struct {
 	// Upstreams makes all nodes other inference servers behind one tandem. They report neither load nor
 	// cache, move no KV, and give no request back.
 	Upstreams bool
+	// Sharing describes the model for shared prefill; zero: nodes share none.
+	Sharing sharing.Engine
 	// OneWay lets nodes that compute prompts for others pull nothing for that.
 	OneWay      bool
 	Each        bool          // Result.Each is wanted

@@ -93,6 +93,7 @@ type Result struct {
 	Lost        int        // requests that a node died with; placed again
 	Fetched     int        // prompts of which blocks were pulled from another node
 	Remote      int        // prompts that another node computed
+	Shared      int        // prompts of which another node computed the first layers
 	Impatient   int        // transfers that were not waited for any longer
 	BytesMoved  float64    // between nodes
 	Restored    int64      // tokens from memory, disk or other nodes
@@ -287,7 +288,15 @@ func Table(w io.Writer, results []Result) error {
 			ms(r.TTFT.P50), ms(r.TTFT.P90), ms(r.TTFT.P99), ms(r.TTFT.Mean), ms(r.ITL.P50), ms(r.ITL.P99), ms(r.E2E.Mean),
 			r.Rate, r.TokenRate, slo(fmt.Sprintf("%.1f", 100*r.Met)), r.Largest, r.Smallest, r.Fetched, r.Remote, r.Answered, r.Requests)
 	}
-	return t.Flush()
+	if err := t.Flush(); err != nil {
+		return err
+	}
+	for _, r := range results {
+		if r.Shared > 0 {
+			fmt.Fprintf(w, "With %s, two nodes shared the prefill of %d of the prompts.\n", r.Policy, r.Shared)
+		}
+	}
+	return nil
 }
 
 func anySLO(results []Result) bool {

@@ -14,6 +14,7 @@ import (
 
 	"tandem/cluster/member"
 	"tandem/internal/linkmodel"
+	"tandem/internal/sharing"
 	"tandem/internal/units"
 	"tandem/scheduler"
 )
@@ -170,6 +171,9 @@ func (s Scenario) Options(arrivals []Arrival, traceBlock int) (Options, error) {
 	o.OneWay, o.Plan = s.OneWay, s.Plan
 	o.Upstreams = s.Upstreams
 	o.Apart, o.FCFS = s.Steps == "apart", s.Steps == "fcfs"
+	if !o.Apart && !o.FCFS && !o.Upstreams { // those stand for other engines
+		o.Sharing = sharing.Engine{Layers: model.Layers, Width: model.Heads * model.HeadDim, Batch: ubatch}
+	}
 	stages, err := parseStages(s.Stages)
 	fault("stages", err)
 	if !slices.Contains([]string{"", "auto", "pipeline", "tensor"}, s.StageMode) {

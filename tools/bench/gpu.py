@@ -116,6 +116,15 @@ def plan(args: argparse.Namespace) -> Iterator[Job]:
                 yield Job(name, machine, model, server, work)
 
 
+def skip_hashing(work: Path, files: list[Path]) -> None:
+    """With these chunk lists, the node in a directory does not hash hollow files in the background."""
+    lists = work / "server/models/chunks"
+    lists.mkdir(parents=True)
+    (lists.parent / ".tandem-models").touch()
+    for file in files:
+        (lists / file.name.removeprefix("sha256-")).touch()
+
+
 class Bench:
     def __init__(self, args: argparse.Namespace, directory: Path, models: set[str]) -> None:
         self.args, self.directory = args, directory
@@ -134,12 +143,8 @@ class Bench:
         if job.machine.overflows:  # hollow weights take no RAM, so its layout must not depend on what other jobs leave
             flags.append(f"--memory-limit={HOST_MIB + sum(int(card.split(':')[1]) for card in job.machine.cards)}MiB")
         program = args.node if job.server == "tandem" else args.release
-        if not args.model:  # with these chunk lists, it does not hash the holes in the background
-            lists = work / "server/models/chunks"
-            lists.mkdir(parents=True)
-            (lists.parent / ".tandem-models").touch()
-            for file in self.files.values():
-                (lists / file.name.removeprefix("sha256-")).touch()
+        if not args.model:
+            skip_hashing(work, list(self.files.values()))
         return Server(program, work, cards, flags + args.tandem_flags, {"OLLAMA_MODELS": str(self.store)})
 
     def run(self, job: Job) -> list[Sample]:

@@ -30,7 +30,7 @@ var unfilled = map[Path]map[string]string{
 		"the server has the tokenizer, and checks it": "Model.Context",
 		"the load is counted here, not reported":      "Model.LoadAge Model.DecodeAge Model.Sent Model.SentTokens",
 		"live traffic is too noisy to fit it":         "Model.PrefillContext Model.DecodeContext",
-		"their KV cannot move":                        "Model.PromptFaults Model.RAMRate Model.DiskRate Model.KV",
+		"their KV cannot move":                        "Model.PromptFaults Model.RAMRate Model.DiskRate Model.KV Model.Sharing",
 	},
 	Sim: {
 		"it has one model, which is loaded or absent":   "Model.LoadMs Model.Loading Model.Evicts Model.Crowded Model.KV",

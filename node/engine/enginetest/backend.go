@@ -45,6 +45,10 @@ type Options struct {
 	BatchTime func(*engine.Batch) time.Duration
 	// KVLayers sets the size of exported KV: 32 bytes per token for each. 0: one.
 	KVLayers int
+	// Layers, if at least 2, makes a whole model with rows an engine.RangeBackend. With WrongRanges
+	// it computes them wrongly.
+	Layers      int
+	WrongRanges bool
 	// FailDecode is asked before step n = 1, 2, ... with its batch; what it returns
 	// is returned. The KV of the batch's sequences is spoilt then.
 	FailDecode func(n int, b *engine.Batch) error
@@ -137,6 +141,7 @@ func New(o Options) *Backend {
 	} else if !o.Recurrent && !o.Pooled || o.StateBytes > 0 && !o.NoAttention {
 		b.info.KV = block.Shape{Layers: slices.Repeat(rowShape.Layers, o.KVLayers)}
 	}
+	b.describeRanges()
 	b.info.KVPool = o.KVPool
 	b.info.Unified = o.Unified
 	b.info.SharesPrefixes = o.Unified && len(b.info.KV.Layers) > 0
@@ -200,7 +205,10 @@ func (b *Backend) Decode(batch *engine.Batch) error {
 }
 
 // decode is called between own and release.
-func (b *Backend) decode(batch *engine.Batch) error {
+func (b *Backend) decode(batch *engine.Batch) error { return b.decodeSide(batch, neither, 1) }
+
+// decodeSide takes a share of the time of a whole step.
+func (b *Backend) decodeSide(batch *engine.Batch, s side, share float64) error {
 	b.mu.steps++
 	if n := batch.Len(); n == 0 || n > b.info.Batch {
 		return b.faultLocked("batch of %d tokens, allowed 1 ... %d", n, b.info.Batch)
@@ -211,7 +219,7 @@ func (b *Backend) decode(batch *engine.Batch) error {
 	}
 	if d > 0 {
 		b.mu.Unlock() // inspecting a step in progress must not block
-		time.Sleep(d)
+		time.Sleep(time.Duration(share * float64(d)))
 		b.mu.Lock()
 	}
 	if err := b.failure(batch); err != nil {
@@ -219,6 +227,9 @@ func (b *Backend) decode(batch *engine.Batch) error {
 	}
 	if err := b.mu.kv.check(batch); err != nil {
 		return b.faultLocked("Decode: %w", err)
+	}
+	if b.mu.kv.incomplete(batch, s) {
+		return b.faultLocked("Decode of a sequence that lacks a range of layers")
 	}
 	b.mu.states = b.mu.states[:0]
 	b.mu.logits = append(b.mu.logits[:0], batch.Logits...)

@@ -16,6 +16,7 @@ type row struct {
 	pos   int
 	value uint64 // hash of token, position and of all rows before it
 	cell  int    // tells apart rows that were computed or imported separately; a copy keeps it
+	lacks side   // the back's rows and state, or the front's state
 }
 
 // kv is the simulated cache: per sequence its rows by position. Rows of a
@@ -188,6 +189,9 @@ func (c *kv) export(seq engine.SeqID, from, to int, dst []byte) error {
 	dst = dst[:len(dst)/c.layers]
 	v := dst[len(dst)/2:]
 	for i, r := range c.sequences[seq][from:to] {
+		if r.lacks == back {
+			return errRows
+		}
 		putRow(dst[2*rowValues*i:], uint64(uint32(r.token))<<32|uint64(r.pos))
 		putRow(v[2*rowValues*i:], r.value^c.mask)
 	}

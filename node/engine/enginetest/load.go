@@ -42,6 +42,7 @@ func Load(lo engine.LoadOptions, o Options) (*Backend, error) {
 	}
 	if lo.Stage != (engine.StageOptions{}) {
 		o.Whole = engine.WholeStates{}
+		o.Layers = 0
 	}
 	o.KVPool = lo.KVPool
 	o.Unified = lo.Unified
@@ -49,7 +50,7 @@ func Load(lo engine.LoadOptions, o Options) (*Backend, error) {
 	o.MicroBatch = cmp.Or(o.MicroBatch, min(lo.MicroBatch, o.Batch))
 	o.Pooled, o.Ranks = lo.Embeddings || header.IsEmbedding, header.IsReranker
 	b := New(p.scale(o))
-	b.part, b.info.Layers, b.mu.kv.mask = p, header.Layers, p.mask()
+	b.part, b.info.Layers, b.mu.kv.mask = p, cmp.Or(o.Layers, header.Layers), p.mask()
 	return b, nil
 }
 

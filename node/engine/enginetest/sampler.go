@@ -94,7 +94,7 @@ func (b *Backend) Sample(i int, es engine.Sampler, pos int) (engine.Output, erro
 	}
 	token := s.draw(pos)
 	if b.mu.states[i] != s.state {
-		if b.options.Miscompute == nil || !slices.Contains(s.prompt, Fragile) {
+		if !b.options.WrongRanges && (b.options.Miscompute == nil || !slices.Contains(s.prompt, Fragile)) {
 			b.faultLocked("the KV before position %d is not that of the sequence's tokens", pos)
 		}
 		token = wrongKV

@@ -46,6 +46,12 @@ func (b *Backend) ExportState(seq engine.SeqID, dst []byte) error {
 		return b.faultLocked("ExportState(%d, %d bytes): %w", seq, len(dst), errRows)
 	}
 	encodeState(dst, b.mu.kv.state(seq)^b.mu.kv.mask)
+	switch half := frontStateBytes(len(dst)); b.mu.kv.lacking(seq) {
+	case front:
+		clear(dst[:half])
+	case back:
+		clear(dst[half:])
+	}
 	return nil
 }
 
@@ -65,6 +71,9 @@ func (b *Backend) ImportState(seq engine.SeqID, tokens int, state []byte) error 
 		return b.faultLocked("ImportState(%d, %d, %d bytes): %w", seq, tokens, len(state), errRows)
 	}
 	c.truncate(seq, tokens)
+	if c.lacking(seq) == front {
+		c.sequences[seq][tokens-1].lacks = neither
+	}
 	c.skew[seq] = skew{}
 	c.skew[seq] = skew{pos: tokens, by: c.state(seq) ^ decodeState(state) ^ c.mask}
 	if !b.options.NoAttention { // a right state must not make up for wrong rows

@@ -129,6 +129,12 @@ td_batch td_get_batch(td_model * m);
 void td_set_batch_size(td_model * m, int32_t n);
 void td_decode(void * model);
 int td_decoded(td_model * m, td_error * err);
+// td_decode_diverted is td_decode for a model whose only backend is the CPU. It passes each graph to
+// goGraph, with the handle of td_set_diversion. There, td_compute_diverted computes that graph.
+bool td_can_divert(td_model * m);
+void td_set_diversion(td_model * m, uintptr_t handle);
+void td_decode_diverted(void * model);
+bool td_compute_diverted(void);
 // td_logits is the row of batch entry i, or NULL.
 float * td_logits(td_model * m, int32_t i);
 void td_set_threads(td_model * m, int32_t n);
@@ -145,6 +151,7 @@ typedef struct {
     uint32_t bytes;
     uint32_t cells; // of one sequence in the tensor
     uintptr_t data; // of the tensor, which may be on a device
+    void * tensor;
 } td_kv_row;
 
 // td_kv_layout gives K and V of each layer in turn. 0: rows of this model cannot

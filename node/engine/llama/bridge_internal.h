@@ -41,6 +41,7 @@ struct td_model {
     std::vector<int32_t *> seq_ptr;
     std::vector<int8_t> logits;
     int32_t batch_size = 0;
+    uintptr_t diversion = 0;
 
     // What became of it.
     struct {

@@ -166,7 +166,7 @@ void describe_kv(td_model & m, uint32_t block) {
                 }
                 c.cells = uint32_t(t->ne[1]);
                 c.tensors.push_back(t);
-                m.kv.rows.push_back({w.types[i], uint32_t(t->nb[1]), c.cells, reinterpret_cast<uintptr_t>(t->data)});
+                m.kv.rows.push_back({w.types[i], uint32_t(t->nb[1]), c.cells, reinterpret_cast<uintptr_t>(t->data), t});
                 m.kv.copies.prepare(t);
             }
         }

@@ -102,6 +102,7 @@ func Load(ctx context.Context, o Options) (engine.Backend, error) {
 	if err != nil {
 		return nil, err
 	}
+	m.describeRanges()
 	return m, nil
 }
 

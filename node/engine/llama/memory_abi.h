@@ -63,6 +63,22 @@ struct cell_batch {
     std::shared_ptr<void> data;
 };
 
+struct ggml_cgraph;
+struct ggml_backend_sched;
+
+// backend_view is the beginning of ggml_backend.
+struct backend_view {
+    void * earlier[11];
+    int (*graph_compute)(ggml_backend * backend, ggml_cgraph * graph, int batch_size);
+};
+
+extern "C" {
+int ggml_backend_sched_get_n_backends(ggml_backend_sched * sched);
+ggml_backend * ggml_backend_sched_get_backend(ggml_backend_sched * sched, int i);
+int ggml_graph_n_nodes(ggml_cgraph * graph);
+ggml_tensor ** ggml_graph_nodes(ggml_cgraph * graph);
+}
+
 #ifndef TANDEM_ABI_WITHOUT_TYPES
 
 struct llama_ubatch;
@@ -79,6 +95,10 @@ class llama_kv_cache_iswa {
 public:
     llama_kv_cache * get_base() const;
     llama_kv_cache * get_swa() const;
+};
+
+struct llama_context {
+    ggml_backend_sched * get_sched() const;
 };
 
 #endif // TANDEM_ABI_WITHOUT_TYPES

@@ -16,6 +16,7 @@ const memoryABI = `
 #include <cstdio>
 #include <type_traits>
 #include "ggml-impl.h"
+#include "ggml-backend-impl.h"
 #include "llama-kv-cache-iswa.h"
 #include "llama-model.h"
 #include "llama-io.h"
@@ -34,6 +35,8 @@ int main() {
     SAME(state_writer, llama_io_write_i, write)
     SAME(state_writer, llama_io_write_i, write_tensor)
     SAME(state_writer, llama_io_write_i, n_bytes)
+    static_assert(offsetof(backend_view, graph_compute) == offsetof(ggml_backend, iface.graph_compute), "graph_compute");
+    static_assert(std::is_same<decltype(ggml_backend_i::graph_compute), ggml_status (*)(ggml_backend *, ggml_cgraph *, int)>::value, "its type");
     using slot_info = llama_kv_cache::slot_info;
     static_assert(sizeof(state_writer) == sizeof(llama_io_write_i) && sizeof(cell_slots) == sizeof(slot_info) && sizeof(cell_batch) == sizeof(llama_ubatch), "fields");
     FIELD(cell_slots, slot_info, s0)

@@ -133,7 +133,10 @@ func (m *model) Vocab() engine.Vocab { return m.vocab }
 
 func (m *model) Info() engine.Info { return m.info }
 
-func (m *model) Decode(b *engine.Batch) error {
+func (m *model) Decode(b *engine.Batch) error { return m.decode(b, C.td_decode) }
+
+// decode runs a task like td_decode on the compute thread.
+func (m *model) decode(b *engine.Batch, task unsafe.Pointer) error {
 	n := b.Len()
 	if n == 0 || n > len(m.token) {
 		return fmt.Errorf("llama: a batch has 1 to %d tokens, this one %d", len(m.token), n)
@@ -163,7 +166,7 @@ func (m *model) Decode(b *engine.Batch) error {
 	if m.pace != nil && m.pace.Begin(time.Now()) {
 		C.td_set_threads(m.c, C.int32_t(m.pace.Threads()))
 	}
-	wall, cpu := m.thread.Run(C.td_decode, uintptr(unsafe.Pointer(m.c)))
+	wall, cpu := m.thread.Run(task, uintptr(unsafe.Pointer(m.c)))
 	switch C.td_decoded(m.c, &m.err) {
 	case C.TD_OK:
 		m.decoded = n

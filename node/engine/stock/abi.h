@@ -81,6 +81,10 @@ typedef struct {
 } st_llama_sampler;
 
 typedef struct {
+    uintptr_t logits, probs, sampled, candidates;
+} st_llama_sampler_data;
+
+typedef struct {
     int32_t seq_id;
     uintptr_t sampler;
 } st_llama_sampler_seq_config;

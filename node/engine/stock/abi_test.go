@@ -72,7 +72,7 @@ func TestABI(t *testing.T) {
 			}
 		}
 	}
-	for _, field := range slices.AppendSeq(slices.Collect(reflect.TypeOf(api).Fields()), reflect.TypeFor[mtpAPI]().Fields()) {
+	for _, field := range slices.Concat(slices.Collect(reflect.TypeOf(api).Fields()), slices.Collect(reflect.TypeFor[mtpAPI]().Fields()), slices.Collect(reflect.TypeFor[rangeAPI]().Fields())) {
 		if field.Type.Kind() != reflect.Func || field.Tag.Get("cxx") != "" && !library.contextLayout1 { // a C++ name includes the parameters
 			continue
 		}

@@ -26,6 +26,7 @@ type inputs struct {
 	pos       []int32
 	nonCausal bool
 	text      []engine.Token // the real tokens, if those of the batch are a stage's placeholders
+	layers    layerRange
 }
 
 // batchArrays are what llama_decode reads.
@@ -68,6 +69,9 @@ func (m *model) decode(b *engine.Batch, in inputs) error {
 		in.pos = b.Pos
 	}
 	err := m.checkBatch(b, in)
+	if err == nil {
+		err = m.selectRange(in.layers)
+	}
 	if err == nil {
 		err = m.compactWhenDue()
 	}

@@ -45,7 +45,7 @@ func loadWith(ctx context.Context, o engine.LoadOptions, h hooks) (*model, error
 	m.onClose(m.buffers.Close)
 	steps := []func() error{
 		func() error { return m.loadWeights(ctx) }, m.loadVocab, m.loadAdapters, m.openContext, m.startThreads, m.startSampling, m.warmUp,
-		m.openHead, m.managePages, m.enableOverlap,
+		m.openHead, m.managePages, m.enableOverlap, m.enableRanges,
 	}
 	for _, step := range steps {
 		err := ctx.Err()

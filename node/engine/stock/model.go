@@ -43,7 +43,9 @@ type model struct {
 	pace   *compute.Pace // nil: the number of threads is fixed
 	batch  batchArrays
 
-	overlap overlap
+	overlap    overlap
+	ranges     ranges
+	stateParts []engine.StatePart // known after the first export of a state
 
 	head      *head // nil: no multi-token prediction
 	sequences []sequence

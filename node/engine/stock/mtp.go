@@ -11,6 +11,7 @@ import (
 	"unsafe"
 
 	"tandem/node/engine"
+	"tandem/node/engine/internal/graphcut"
 )
 
 // head is a multi-token prediction head in a context of its own. From token p and the model's
@@ -53,7 +54,7 @@ func (h *head) hiddenAt(seq engine.SeqID, row int) []float32 {
 // history begins again after them.
 func (m *model) record(b *engine.Batch, in inputs) {
 	h, tokens := m.head, b.Tokens
-	if h == nil {
+	if h == nil || in.layers.side == graphcut.Front {
 		return
 	}
 	if in.text != nil {

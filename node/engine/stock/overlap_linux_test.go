@@ -32,6 +32,7 @@ func TestOnGPUsThatFinishLate(t *testing.T) {
 		t.Run("early export", testExportOfSubmittedRows)
 		t.Run("stages", testStagesOverlap)
 		t.Run("tensor split", testTensorSplit)
+		t.Run("shared prefill", testSharingOnAGPU)
 		return
 	}
 	library := filepath.Join(t.TempDir(), "gpu.so")
@@ -228,4 +229,10 @@ func testTensorSplit(t *testing.T) {
 	if got := restored.generate(t, m, 3, length); !slices.Equal(got, want) || restored.right*2 < restored.tried {
 		t.Errorf("%d of %d predictions were right\ngot  %v\nwant %v", restored.right, restored.tried, got[prompt:], want[prompt:])
 	}
+}
+
+func testSharingOnAGPU(t *testing.T) {
+	stagetest.RunSharing(t, openDriver(t), stagetest.Sharing{Model: gguftest.Deep("qwen35moe", 4), Cut: 2, Options: func(o *engine.LoadOptions) {
+		o.GPULayers, o.GPUs, o.CPUExperts = -1, lateGPUs[:1], 3
+	}})
 }

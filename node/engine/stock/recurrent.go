@@ -95,6 +95,9 @@ func (m *model) saveState(seq engine.SeqID, dst []byte) error {
 		if err != nil {
 			return err
 		}
+		if m.stateParts == nil {
+			m.learnStateParts(rows, accesses)
+		}
 		copyState(toHost, dst, raw, rows, accesses)
 		return nil
 	})

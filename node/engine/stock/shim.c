@@ -5,7 +5,7 @@
 
 // In callbacks.go.
 bool stockProgress(uintptr_t handle, float progress);
-void stockGraph(uintptr_t handle, uintptr_t graph);
+bool stockGraph(uintptr_t handle, uintptr_t graph);
 void stockCall(uintptr_t handle);
 
 st_llama_model_params st_model_defaults(uintptr_t function) { return ((st_llama_model_params(*)(void)) function)(); }
@@ -91,7 +91,12 @@ static const char * observer_name(const st_llama_sampler * s) { return "graph-ob
 
 static bool observer_init(st_llama_sampler * s, void * buffer_type, uint32_t outputs) { return true; }
 
-static void observer_apply(st_llama_sampler * s, void * ctx, void * graph, void * data) { stockGraph(s->ctx, (uintptr_t) graph); }
+
+static void observer_apply(st_llama_sampler * s, void * ctx, void * graph, st_llama_sampler_data * data) {
+    if (stockGraph(s->ctx, (uintptr_t) graph)) {
+        *data = (st_llama_sampler_data){0}; // or llama.cpp adds the logits again, with all layers
+    }
+}
 
 uintptr_t st_graph_observer(void) {
     static st_llama_sampler_i observer = {

@@ -39,7 +39,8 @@ void st_call_go(void * handle);
 
 bool st_on_progress(float progress, void * handle);
 
-// st_graph_observer is a llama_sampler_i that only passes each compute graph to Go.
+// st_graph_observer is a llama_sampler_i that only passes each compute graph to Go, which reports
+// whether it has removed nodes.
 uintptr_t st_graph_observer(void);
 
 typedef struct { size_t offset, size; } st_range;

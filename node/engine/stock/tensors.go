@@ -74,7 +74,7 @@ func (m *model) addCacheTensor(t *tensor) {
 // makes every later decode wait for the device after each split of the graph.
 func (m *model) findTensors(p *C.st_llama_context_params) (stop func()) {
 	weights := map[*tensor]bool{}
-	observer := cgo.NewHandle(func(graph uintptr) {
+	observer := cgo.NewHandle(func(graph uintptr) bool {
 		for _, node := range unsafe.Slice(api.GraphNodes(graph), api.GraphSize(graph)) {
 			for _, t := range (*[2]*tensor)(unsafe.Pointer(&node.c.src)) {
 				if t != nil && t.buffer() != 0 && t.c.view_src == nil && api.BufferName(t.buffer()) == "CPU_Mapped" && !m.isLazy(t) {
@@ -85,6 +85,7 @@ func (m *model) findTensors(p *C.st_llama_context_params) (stop func()) {
 				m.addCacheTensor(t)
 			}
 		}
+		return false
 	})
 	chain := api.NewChain(true)
 	api.ChainAdd(chain, api.NewSampler(uintptr(C.st_graph_observer()), uintptr(observer)))

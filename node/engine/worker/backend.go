@@ -18,6 +18,7 @@ const importBytes = 8 << 20
 // backend is the proxy of a model in a worker. It has the methods of every optional
 // interface; Info says which of them the model supports.
 type backend struct {
+	driver      *driver
 	process     *process
 	info        engine.Info
 	vocab       *vocab
@@ -38,6 +39,7 @@ var _ interface {
 	engine.AsyncBackend
 	engine.StageBackend
 	engine.RankBackend
+	engine.RangeBackend
 	engine.Checkpointer
 	engine.OpaqueCheckpointer
 	engine.SequenceSaver

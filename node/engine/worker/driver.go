@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"os/exec"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -36,6 +37,8 @@ type driver struct {
 	config  Config
 	library *library
 	devices atomic.Pointer[[]engine.Device] // as of the start, or the last change of their number
+
+	rangeFaults sync.Map // by path, why a model computes no ranges of layers
 }
 
 // Open starts a worker once to check its driver, and returns a proxy of that driver.
@@ -120,9 +123,10 @@ func (d *driver) Load(ctx context.Context, o engine.LoadOptions) (engine.Backend
 	if err != nil {
 		return nil, err
 	}
-	b := &backend{process: p, info: *r.Info, limit: cpuCallLimit * d.config.StallTime, firstLimit: cpuCallLimit * d.config.StallTime,
+	b := &backend{driver: d, process: p, info: *r.Info, limit: cpuCallLimit * d.config.StallTime, firstLimit: cpuCallLimit * d.config.StallTime,
 		vocab: &vocab{VocabTable: r.Vocab, config: d.config, path: o.Path, first: p}}
 	b.info.Engine = cmp.Or(b.info.Engine, d.ID())
+	b.withdrawRanges()
 	layout.CountUnmapped(p.cmd.Process.Pid, o.UnmappedBytes)
 	if slices.ContainsFunc(b.info.Devices, isGPU) && o.CPUExperts == 0 && (o.GPULayers < 0 || o.GPULayers >= b.info.Layers) {
 		b.limit = gpuCallLimit * d.config.StallTime

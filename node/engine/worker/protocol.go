@@ -56,6 +56,8 @@ const (
 	opImportSequence
 	opMeasure
 	opFirstWindowRow
+	opFront
+	opBack
 )
 
 // request holds the arguments of any call; gob omits the unused ones.

@@ -72,6 +72,10 @@ func (s *server) handle(l lane, q *request, r *response) (err error) {
 		return s.step(q, r)
 	case opStage:
 		return optional(b, func(b engine.StageBackend) error { return b.DecodeStage(q.Batch, m.floats(q.In), m.floats(q.Out)) })
+	case opFront:
+		return optional(b, func(b engine.RangeBackend) error { return b.DecodeFront(q.Batch, q.To, m.bytes(q.Out)) })
+	case opBack:
+		return optional(b, func(b engine.RangeBackend) error { return b.DecodeBack(q.Batch, q.To, m.bytes(q.In)) })
 	case opRank:
 		return optional(b, func(b engine.RankBackend) error {
 			return b.DecodeRank(q.Batch, func(p *engine.Partial) error { return s.exchange(l, q.In, p) })

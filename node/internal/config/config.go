@@ -217,7 +217,7 @@ func options() []option {
 		choice("planner", "auto", "planning of roles and replicas: apply plans, only report them, or do not plan; pins hold in every mode", []string{"auto", "advise", "off"}, func(c *Config) *string { return &c.Planner }),
 		replicaDiskOption(),
 		choice("self-bench", "auto", "benchmark each new model for a few seconds while it is idle", []string{"auto", "off"}, func(c *Config) *string { return &c.SelfBench }),
-		choice("disagg", "auto", "when to prefill on another node (disaggregation); auto does so when it is faster, the others are fixed rules for comparison", []string{"auto", "always", "never", "dynamo"}, func(c *Config) *string { return &c.Disagg }),
+		choice("disagg", "auto", "when to prefill on another node (disaggregation) or together with one; auto does so when it is faster, the others are fixed rules for comparison", []string{"auto", "always", "never", "dynamo"}, func(c *Config) *string { return &c.Disagg }),
 		choice("embedding-scale", "auto", "length of the vectors of /api/embeddings: as in Ollama, which does not normalize those of some models, or always 1. auto is unit on a node that first ran release 0.5.0 or earlier, and ollama on others", []string{"auto", "ollama", "unit"}, func(c *Config) *string { return &c.EmbeddingScale }),
 		choice("kv-shared", "auto", "transfer KV through shared memory between nodes on the same machine", []string{"auto", "off"}, func(c *Config) *string { return &c.KVShared }),
 		choice("kv-transport", "auto", "transport on which this node fetches KV; auto is the fastest measured. The others are for tests and comparisons, and apply whenever they work", []string{"auto", "tcp", "quic", "shm", "rdma"}, func(c *Config) *string { return &c.KVTransport }),

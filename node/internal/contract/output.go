@@ -97,6 +97,10 @@ type Savings struct {
 	CacheSeconds  float64 `json:"cache_seconds,omitempty"` // by its own slots, RAM and disk
 	PeerSeconds   float64 `json:"peer_seconds,omitempty"`
 	RemoteSeconds float64 `json:"remote_seconds,omitempty"`
+	// SharedWith names the node that computed the first layers of SharedTokens.
+	SharedWith    string  `json:"shared_with,omitempty"`
+	SharedTokens  int     `json:"shared_tokens,omitempty"`
+	SharedSeconds float64 `json:"shared_seconds,omitempty"`
 }
 
 // Add adds the savings of another prompt.
@@ -106,6 +110,11 @@ func (s *Savings) Add(o Savings) {
 	s.CacheSeconds += o.CacheSeconds
 	s.PeerSeconds += o.PeerSeconds
 	s.RemoteSeconds += o.RemoteSeconds
+	s.SharedTokens += o.SharedTokens
+	s.SharedSeconds += o.SharedSeconds
+	if o.SharedWith != "" {
+		s.SharedWith = o.SharedWith
+	}
 }
 
 // Usage counts tokens. CachedTokens of PromptTokens were not computed.

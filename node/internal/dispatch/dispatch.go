@@ -71,6 +71,7 @@ func New(env *proc.Env, mesh *mesh.Mesh, fleet *fleet.Fleet, store *models.Store
 func (dp *Dispatcher) Services() map[string]xfer.Handler {
 	services := map[string]xfer.Handler{serviceEmbed: dp.serveEmbed, serviceRerank: dp.serveRerank, serviceLoad: dp.serveLoad}
 	services[serviceImageLayout], services[serviceBackground] = dp.Images.serveImageLayout, dp.Background.serveBackground
+	services[kvtransfer.ServiceShare] = dp.serveShare
 	for _, noDisk := range []bool{false, true} {
 		services[rpc.NoDiskService(serviceGenerate, noDisk)] = dp.serveGenerate
 		services[rpc.NoDiskService(kvtransfer.ServicePrefill, noDisk)] = dp.servePrefill

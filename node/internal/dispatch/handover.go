@@ -12,6 +12,7 @@ import (
 	"tandem/node/engine"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/kvcache"
+	"tandem/node/internal/kvtransfer"
 	"tandem/node/internal/reports"
 	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
@@ -58,7 +59,9 @@ type movable struct {
 
 // Saved implements answer.
 func (s *movable) Saved() contract.Savings {
-	return s.dispatcher.transfers.Savings(s.model, s.loaded, s.blocks, s.Result())
+	saved := s.dispatcher.transfers.Savings(s.model, s.loaded, s.blocks, s.Result())
+	saved.Add(kvtransfer.SharedSavings(s.request.Helper))
+	return saved
 }
 
 // makeMovable watches a sequence until it ends. pipeline is nil unless the model is split.

@@ -97,7 +97,8 @@ type (
 		ID        string  `json:"id"`
 		Model     string  `json:"model"`
 		From      string  `json:"from"`
-		Made      bool    `json:"made,omitempty"` // computed for this request
+		Made      bool    `json:"made,omitempty"`   // computed for this request
+		Layers    int     `json:"layers,omitempty"` // that From computed in a shared prefill
 		Transport string  `json:"transport,omitempty"`
 		Wanted    int     `json:"wanted"` // blocks that it was asked for
 		Blocks    int     `json:"blocks"` // that came and can be used

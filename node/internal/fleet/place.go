@@ -58,8 +58,8 @@ func (rt *Router) NamedScores(scores []scheduler.Score) []event.PlaceScore {
 }
 
 // KVSource asks the scheduler how this node should get a prompt. If that is a remote prefill,
-// release the reservation when it has ended.
-func (rt *Router) KVSource(m reports.Target, b *kvcache.Sequence, mayAsk bool) (scheduler.Decision, Reservation, error) {
+// release the reservation when it has ended. idle says that the model has no other request here.
+func (rt *Router) KVSource(m reports.Target, b *kvcache.Sequence, mayAsk, idle bool) (scheduler.Decision, Reservation, error) {
 	now, self := time.Now(), member.ID(rt.env.ID)
 	onHand, inRAM := b.LocalBlocks()
 	rt.mu.Lock()
@@ -79,6 +79,9 @@ func (rt *Router) KVSource(m reports.Target, b *kvcache.Sequence, mayAsk bool) (
 		if s.Nodes[i].ID == self { // what was sent here since the last report is this request, most likely
 			for j := range s.Nodes[i].Models {
 				s.Nodes[i].Models[j].Sent, s.Nodes[i].Models[j].SentTokens = 0, 0
+				if own := &s.Nodes[i].Models[j]; idle && own.Name == m.Name && own.Sharing.Layers > 0 {
+					own.Running = 0 // its report may still count the client's last turn
+				}
 			}
 		}
 	}

@@ -80,6 +80,7 @@ type Sequence struct {
 	// Background is set for a background prefill, whose restores save no request anything.
 	Background bool
 	Cost       PrefillCost
+	Shared     string // describes its shared prefill, or says why there is none
 	spawn      func(func())
 	wake       func()
 
@@ -155,11 +156,11 @@ func (b *Sequence) Describe() (prefill, reason string) {
 		}
 		reason = fmt.Sprintf("%d/%d tokens cached (%s)", tokens, len(b.Prompt), tier)
 	}
-	if b.Remote == nil {
-		return "", reason
+	why := b.Shared
+	if b.Remote != nil {
+		prefill, why = b.Remote.Describe()
 	}
-	prefill, why := b.Remote.Describe()
-	if reason != "" {
+	if reason != "" && why != "" {
 		reason += ", "
 	}
 	return prefill, reason + why

@@ -4,6 +4,7 @@
 package kvtransfer
 
 import (
+	"sync"
 	"sync/atomic"
 
 	"tandem/cluster/member"
@@ -34,6 +35,7 @@ type Transfers struct {
 	rdma         *rdma        // nil: rdmaOff says why
 	rdmaOff      string       // for other nodes
 	prefillWaits atomic.Int32 // remote prefills that this node is waiting for
+	cuts         sync.Map     // of the last shared prefill, by model digest and helper
 }
 
 // New opens the RDMA endpoint if the settings ask for it; CloseRDMA closes it.

@@ -46,16 +46,24 @@ type kvWay struct {
 // chooseWay decides, when a sequence is about to begin here, whether another node
 // gives, or computes, what this one lacks. Nil: this node computes it. mayAsk: another
 // node may be asked to compute; those that compute for others do not pass that on.
-func (tr *Transfers) chooseWay(m reports.Target, label string, b *kvcache.Sequence, mayAsk bool, control *trial.Control) *kvWay {
+// It sets r.Helper if another node is to share the prefill of the rest.
+func (tr *Transfers) chooseWay(m reports.Target, loaded *runner.Model, r *engine.Request, b *kvcache.Sequence, mayAsk bool, control *trial.Control) *kvWay {
 	if !tr.mesh.IsOpen() || tr.fleet.Size() < 2 {
 		return nil
 	}
-	d, reserved, err := tr.fleet.Router.KVSource(m, b, mayAsk)
+	stats := loaded.Engine.Stats()
+	d, reserved, err := tr.fleet.Router.KVSource(m, b, mayAsk, stats.Running == 0)
 	if err != nil {
 		return nil // this node's own figures are not known yet
 	}
 	if control != nil {
 		tr.recordEstimates(control, d)
+	}
+	if share := chosenShare(d, control); share != nil {
+		r.Helper = tr.newHelper(m, loaded.Engine.Info(), r.Label, b, *share, control)
+		b.Shared = d.KVReason
+	} else if why := stats.NoRanges; why != "" && mayAsk && d.EstimateMs > explainedMs {
+		b.Shared = "no shared prefill: " + why
 	}
 	if control != nil && control.Source != trial.Auto {
 		if reserved.Node != "" {
@@ -64,12 +72,12 @@ func (tr *Transfers) chooseWay(m reports.Target, label string, b *kvcache.Sequen
 		d, reserved = scheduler.Decision{Fetch: forcedFetch(control, b)}, fleet.Reservation{}
 	}
 	if mayAsk && len(d.Ways) > 1 { // else the request is another node's, which tells of its own choice
-		tr.env.Events.Emit(event.KVWayChosen{ID: label, Model: m.Name, PromptTokens: len(b.Prompt), Ways: tr.named(d.Ways), Reason: d.Reason})
+		tr.env.Events.Emit(event.KVWayChosen{ID: r.Label, Model: m.Name, PromptTokens: len(b.Prompt), Ways: tr.named(d.Ways), Reason: d.Reason})
 	}
 	if len(d.Fetch) == 0 {
 		return nil
 	}
-	w := &kvWay{transfers: tr, model: m, kept: b.Model, label: label, tenant: b.Tenant, tokens: b.Prompt, fetch: d.Fetch[0], others: d.Fetch[1:], reason: d.KVReason,
+	w := &kvWay{transfers: tr, model: m, kept: b.Model, label: r.Label, tenant: b.Tenant, tokens: b.Prompt, fetch: d.Fetch[0], others: d.Fetch[1:], reason: d.KVReason,
 		retention: b.Retention, toolStep: b.ToolStep, reserved: reserved, trial: control}
 	if b.Model.StateBytes > 0 && !w.endAtCheckpoint(b) {
 		w.Close()
@@ -160,7 +168,7 @@ func (tr *Transfers) OpenSequence(ctx context.Context, m reports.Target, loaded 
 	}
 	r.Blocks = b
 	r.Kept, _ = b.Cached()
-	if remote := tr.chooseWay(m, r.Label, b, mayAsk, control); remote != nil {
+	if remote := tr.chooseWay(m, loaded, r, b, mayAsk, control); remote != nil {
 		b.Remote, remote.priority = remote, r.Priority
 		r.Kept = max(r.Kept, remote.Tokens())
 	}

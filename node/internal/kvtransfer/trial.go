@@ -58,7 +58,7 @@ func (tr *Transfers) recordEstimates(c *trial.Control, d scheduler.Decision) {
 func forcedFetch(c *trial.Control, b *kvcache.Sequence) []scheduler.Fetch {
 	first, _ := b.LocalBlocks()
 	blocks := (len(b.Prompt)-1)/b.Model.BlockTokens - first
-	if c.From == "" || blocks <= 0 {
+	if c.From == "" || c.Source == trial.Shared || blocks <= 0 {
 		return nil
 	}
 	return []scheduler.Fetch{{From: member.ID(c.From), First: first, Blocks: blocks, Ms: forcedEstimateMs, Made: c.Source == trial.Remote}}

@@ -55,6 +55,9 @@ func (p *Planner) clusterInput(views map[member.ID]fleet.Peer, pins []quorum.Mod
 	for _, v := range views {
 		if v.Member.Serves() && !v.Reported.IsZero() {
 			in.Nodes = append(in.Nodes, clusterNode(v))
+			for _, l := range v.Load.Links {
+				in.Links = append(in.Links, scheduler.Link{A: v.Member.ID, B: l.From, Goodput: scheduler.Figure{Value: l.Goodput}})
+			}
 		}
 		if !presence.Of(v.Member.State).CanBeWoken {
 			continue
@@ -87,10 +90,14 @@ func clusterNode(v fleet.Peer) scheduler.ClusterNode {
 	n := scheduler.ClusterNode{ID: v.Member.ID, Name: v.Member.Name, Legacy: v.Load.Placing == nil, Manual: r.Manual, Memory: memory,
 		MaxModels: r.MaxModels, Disk: r.DiskBytes, Budget: r.BudgetBytes, Failed: r.Failed, Preloads: r.Preloads,
 		MaySleep: v.Load.Power != nil, PrefillOnly: v.Load.Fixed && v.Member.Role == member.Prefill}
+	n.Shares = slices.Contains(v.Load.Capabilities, reports.CapShare)
+	n.Engine = v.Load.Engine
 	for _, l := range v.Load.Models {
 		f := scheduler.ClusterFile{Name: l.Name, Digest: l.Digest, Size: l.Facts.Size, Copy: l.Facts.Copy, HostBytes: l.Facts.HostBytes, GPUBytes: l.Facts.GPUBytes,
 			LoadMs: l.LoadMs, Demand: l.Facts.Demand, Loads: l.Facts.Loads, Speed: l.ForScheduler(l.Name, 0), Stopped: time.Since(l.Facts.Stopped) < stoppedFor}
 		f.GPUBuffers = l.Facts.GPUBuffers
+		f.RowBytes = l.KVBytes
+		f.StateBytes = l.StateBytes
 		if s := v.Load.Stages; s != nil && s.Heads[l.Digest] != nil {
 			f.Stages = len(s.Heads[l.Digest].Stages)
 		}

@@ -11,6 +11,7 @@ import (
 
 	"tandem/cluster/member"
 	"tandem/internal/capacity"
+	"tandem/internal/sharing"
 	"tandem/kvstore/block"
 	"tandem/node/engine"
 	"tandem/node/internal/contract"
@@ -100,6 +101,8 @@ type ModelLoad struct {
 
 	// LegacyFingerprint is that of blocks from 0.2.0, which the node restores but does not fetch.
 	LegacyFingerprint block.Fingerprint `json:"legacy_fingerprint,omitzero"`
+	// Sharing is zero if it cannot share a prefill now, and from older nodes, which are thus never asked.
+	Sharing sharing.Engine `json:"sharing,omitzero"`
 
 	// ContextLimit is what an automatic context can grow to by a reload.
 	ContextLimit int `json:"context_limit,omitempty"`
@@ -198,6 +201,7 @@ func (l *ModelLoad) ForScheduler(name string, age time.Duration) scheduler.Model
 		m.Decode, m.DecodeAge = append(m.Decode, scheduler.Pace{Streams: p.Streams, Ms: p.Ms}), age
 	}
 	m.DecodeContext, m.KV = l.LongDoubles, l.Fingerprint
+	m.Sharing = l.Sharing
 	return m
 }
 

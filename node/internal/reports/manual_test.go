@@ -40,7 +40,8 @@ var fieldMeanings = map[string]string{
 
 	"[] load_ms crowded loading evicts":                                  "what a load would take, wait for and displace",
 	"[] fingerprint block_tokens kv_bytes state_bytes whole_token_bytes": "identity and size of its blocks and checkpoints",
-	"[] legacy_fingerprint":                                              "that of blocks from the stock engine of 0.2.0",
+	"[] sharing":            "the engine's build, layers, width and chunk sizes, if it can share a prefill now",
+	"[] legacy_fingerprint": "that of blocks from the stock engine of 0.2.0",
 	"[] context_limit fast_context embed_context context":                "the longest context after a reload, at full speed, for embeddings, and now",
 	"[] slots running queued queue_max waiting active":                   "slots and requests; tokens to prefill and in use",
 	"[] token_ms doubles decode long_doubles slot_ms ram_rate disk_rate": "measured prefill, decode and restore rates",

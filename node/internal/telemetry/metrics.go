@@ -80,7 +80,7 @@ func NewMetrics(source func() []EngineSample, kv func() kvstore.Stats, spared fu
 	m.moved = counter("tandem_requests_moved_total", "Responses that failed over because their node was lost or handed them off.")
 	m.crashes = counter("tandem_engine_crashes_total", "Lost worker processes and pipelines, by cause: crash, hang, out_of_memory, killed.", "cause")
 	m.refused = counter("tandem_placements_refused_total", "Requests refused or lost by the chosen node.")
-	m.kvWays = counter("tandem_kv_ways_total", "Prompts with a choice of KV source, by the source chosen: local, fetched, remote.", "way")
+	m.kvWays = counter("tandem_kv_ways_total", "Prompts with a choice of KV source, by the source chosen: local, fetched, remote, shared.", "way")
 	m.kvMoves = counter("tandem_kv_moves_total", "KV transfers from other nodes, by outcome.", "outcome")
 	m.kvMovedBytes = counter("tandem_kv_moved_bytes_total", "KV bytes transferred, by direction: in, out.", "direction")
 	m.kvMoveSeconds = histogram("tandem_kv_move_seconds", "Duration of KV transfers, including waits.", latencyBuckets)
@@ -184,6 +184,9 @@ func (m *Metrics) kvMovedTo(e event.KVMoved) {
 		way := scheduler.Fetched
 		if e.Made {
 			way = scheduler.Remote
+		}
+		if e.Layers > 0 {
+			way = scheduler.Shared
 		}
 		m.kvMoveError.WithLabelValues(string(way)).Observe(e.Seconds / e.Estimate)
 	}

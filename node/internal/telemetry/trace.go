@@ -188,6 +188,10 @@ func (t *Tracer) moved(f KVFetch) {
 	_, s := t.tracer.Start(ctx, "fetch", trace.WithTimestamp(f.Ended.Add(-seconds(f.Seconds))), trace.WithAttributes(
 		attribute.String("tandem.from", f.From), attribute.String("tandem.transport", f.Transport), attribute.Int("tandem.blocks", f.Blocks),
 		attribute.Int64("tandem.bytes", f.Bytes), attribute.Bool("tandem.computed_there", f.Made), attribute.Float64("tandem.estimate_seconds", f.Estimate), attribute.String("tandem.outcome", f.Outcome)))
+	if f.Layers > 0 {
+		s.SetName("shared prefill")
+		s.SetAttributes(attribute.Int("tandem.layers", f.Layers))
+	}
 	if f.Error != "" {
 		s.SetStatus(codes.Error, f.Error)
 	}

@@ -48,7 +48,7 @@ func (g *Gain) add(o Gain, sign int64) {
 
 // waitSaved is a node's gain in seconds, with the prefills that it did for others.
 func (t Totals) waitSaved() float64 {
-	if seconds := t.Gain.Seconds + t.Saved.RemoteSeconds; seconds >= max(gainMin, gainNoise*t.Gain.BasisSeconds) {
+	if seconds := t.Gain.Seconds + t.Saved.RemoteSeconds + t.Saved.SharedSeconds; seconds >= max(gainMin, gainNoise*t.Gain.BasisSeconds) {
 		return seconds
 	}
 	return 0

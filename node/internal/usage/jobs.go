@@ -55,6 +55,9 @@ func jobOf(r *telemetry.RequestTimeline, usable []string) *job {
 	j.Job = gain.Job{Seconds: r.Seconds, Model: r.Model, Machine: r.Node, Others: survivors(r, usable),
 		Prompt: r.PromptTokens, Cached: r.CachedTokens + r.Saved.RemoteTokens, Output: r.CompletionTokens,
 		Load: r.LoadSeconds, Prefill: t.PrefillSeconds, Decode: t.DecodeSeconds}
+	if saved := r.Saved.SharedSeconds; saved > 0 { // the helper is credited without a replay
+		j.Cached += int(float64(r.Saved.SharedTokens) * saved / (saved + j.Prefill))
+	}
 	j.Overhead = max(0, r.Seconds-r.LoadSeconds-r.QueueSeconds-j.Prefill-j.Decode)
 	if j.blocks > 0 {
 		j.lastBlock = r.Blocks[j.blocks-1]

@@ -75,7 +75,7 @@ func ratio[A, B int64 | float64](a A, b B) float64 {
 func groupOf(name string, t Totals, allTokens int64) Group {
 	return Group{Name: name, Totals: t, Share: ratio(t.Tokens(), allTokens), MeanTTFT: ratio(t.TTFTSeconds, t.Generations),
 		PrefillRate: ratio(t.PrefillTokens, t.PrefillSeconds), DecodeRate: ratio(t.DecodeTokens, t.DecodeSeconds),
-		SavedSeconds: t.Saved.CacheSeconds + t.Saved.PeerSeconds + t.Saved.RemoteSeconds, CacheGainSeconds: t.cacheGain()}
+		SavedSeconds: t.Saved.CacheSeconds + t.Saved.PeerSeconds + t.Saved.RemoteSeconds + t.Saved.SharedSeconds, CacheGainSeconds: t.cacheGain()}
 }
 
 // noticeable is the shortest time, in seconds, that a report mentions.

@@ -179,9 +179,14 @@ func requestRows(r *telemetry.RequestTimeline, now time.Time) []Row {
 		own.CompletionTokens -= part.CompletionTokens
 		own.Saved.RemoteTokens -= part.Saved.RemoteTokens
 		own.Saved.RemoteSeconds -= part.Saved.RemoteSeconds
+		own.Saved.SharedTokens -= part.Saved.SharedTokens
+		own.Saved.SharedSeconds -= part.Saved.SharedSeconds
 		cell := own.Cell
 		cell.Node = node
 		rows = append(rows, Row{cell, part})
+	}
+	if helper := r.Saved.SharedWith; helper != "" {
+		move(helper, Totals{Saved: contract.Savings{SharedTokens: r.Saved.SharedTokens, SharedSeconds: r.Saved.SharedSeconds}})
 	}
 	if remote := r.Saved.RemoteTokens; remote > 0 && cmp.Or(r.Prefill, "local") != "local" {
 		move(r.Prefill, Totals{PromptTokens: int64(remote), Saved: contract.Savings{RemoteTokens: remote, RemoteSeconds: r.Saved.RemoteSeconds}})
@@ -222,6 +227,7 @@ func weightsOf(r *telemetry.RequestTimeline) (weights map[string]float64, total 
 
 func totalsOf(r *telemetry.RequestTimeline) Totals {
 	t := Totals{Requests: 1, PromptTokens: int64(r.PromptTokens), CachedTokens: int64(r.CachedTokens), CompletionTokens: int64(r.CompletionTokens), Saved: r.Saved}
+	t.Saved.SharedWith = "" // sums name no node
 	if r.TTFTSeconds > 0 {
 		t.Generations, t.TTFTSeconds, t.QueueSeconds = 1, r.TTFTSeconds, r.QueueSeconds
 	}

@@ -1,0 +1,124 @@
+package dispatch
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"sync"
+	"time"
+
+	"tandem/node/engine"
+	"tandem/node/internal/kvcache"
+	"tandem/node/internal/kvtransfer"
+	"tandem/node/internal/reports"
+	"tandem/node/internal/rpc"
+	"tandem/node/internal/runner"
+	"tandem/scheduler"
+	"tandem/xfer"
+)
+
+// sharePatience is how long a helper waits for the decode node to take a piece.
+const sharePatience = 2 * time.Minute
+
+var errHelperBusy = &xfer.PullError{Outcome: xfer.PullBusy, Err: errors.New("the helper has other work")}
+
+// serveShare takes the helper's part in a shared prefill. Like a background prefill, it loads
+// nothing, and any other work of this node ends it.
+func (dp *Dispatcher) serveShare(ctx context.Context, s *xfer.Stream) error {
+	var c kvtransfer.ShareRequest
+	if err := s.SetDeadline(time.Now().Add(sharePatience)); err != nil {
+		return err
+	}
+	if err := rpc.ReadJSON(s, rpc.RequestMax, &c); err != nil {
+		return err
+	}
+	if err := errors.Join(checkNames(c.Model, c.Digest, "", c.Salt), s.SetReadDeadline(time.Time{})); err != nil {
+		return err
+	}
+	defer dp.env.Activity.Hold()()
+	var watchers sync.WaitGroup
+	defer watchers.Wait()
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	defer context.AfterFunc(dp.env.Stopping, stop)()
+	m, err := dp.runner.ResolveLocal(c.Model, c.Digest)
+	if err != nil {
+		return rpc.WriteJSON(s, kvtransfer.RefusedPrefill(err))
+	}
+	lease := dp.borrowForShare(m, stop)
+	if lease == nil {
+		return rpc.WriteJSON(s, kvtransfer.RefusedPrefill(errHelperBusy))
+	}
+	front, err := dp.beginShare(ctx, m, dp.runner.Loaded(lease.Engine()), c)
+	if err != nil {
+		lease.Release(nil)
+		return rpc.WriteJSON(s, kvtransfer.RefusedPrefill(helperError(ctx, err)))
+	}
+	watchers.Go(func() { // the engine must not wait for the link
+		front.Wait()
+		lease.Renew()
+		lease.Release(nil)
+	})
+	watchers.Go(func() {
+		_, _ = s.Read(make([]byte, 1)) // any outcome means that no more is wanted
+		stop()
+	})
+	return errors.Join(dp.sendPieces(ctx, s, front), s.SetReadDeadline(time.Now().Add(sharePatience)))
+}
+
+// borrowForShare returns nil unless the node is idle, or will be so because its last request has just ended.
+func (dp *Dispatcher) borrowForShare(m reports.Target, recall func()) *engine.Lease {
+	const polls = 10
+	pool := dp.runner.Pool
+	for i := 0; ; i++ {
+		lease := pool.BorrowIdle(runner.GenerateSpec(m.Model), recall)
+		if lease != nil || i == polls || pool.Borrowed() || slices.ContainsFunc(pool.Loaded(), func(l engine.LoadedModel) bool { return l.Stats.Running+l.Stats.Queued > 0 }) {
+			return lease
+		}
+		<-time.After(engine.IdleAfter / polls)
+	}
+}
+
+// beginShare hands an order to the engine. What precedes it, this node restores or fetches as usual.
+func (dp *Dispatcher) beginShare(ctx context.Context, m reports.Target, loaded *runner.Model, c kvtransfer.ShareRequest) (*engine.Front, error) {
+	switch kept := loaded.Cache.Load(); {
+	case dp.fleet.Router.Disagg() == scheduler.DisaggNever:
+		return nil, errors.New("it runs with --disagg never")
+	case kept == nil || kept.Fingerprint != c.Fingerprint || loaded.Engine.Info().Engine != c.Build:
+		return nil, &xfer.PullError{Outcome: xfer.PullMismatch, Err: errors.New("compare --engine, --kv-type, --block, and versions")}
+	case c.From < 0 || c.From >= len(c.Tokens):
+		return nil, fmt.Errorf("from is %d; allowed are 0 to %d", c.From, len(c.Tokens)-1)
+	}
+	r := engine.Request{Label: kvcache.BackgroundLabel, Tokens: c.Tokens[:c.From+1], Salt: c.Salt, NoDiskCache: c.NoDiskCache, Background: true}
+	dp.transfers.OpenSequence(ctx, m, loaded, &r, false)
+	return loaded.Engine.Help(ctx, r, c.Order)
+}
+
+func (dp *Dispatcher) sendPieces(ctx context.Context, s *xfer.Stream, front *engine.Front) error {
+	for {
+		dp.env.Running.Touch()
+		p, ended := front.Next()
+		if errors.Is(ended, io.EOF) {
+			return nil
+		}
+		if err := s.SetWriteDeadline(time.Now().Add(sharePatience)); err != nil {
+			return err
+		}
+		if ended != nil {
+			return rpc.WriteJSON(s, kvtransfer.RefusedPrefill(helperError(ctx, ended)))
+		}
+		if err := kvtransfer.WritePiece(s, p); err != nil {
+			return err
+		}
+	}
+}
+
+// helperError tells giving way from a failure, after which a helper is not asked for a while.
+func helperError(ctx context.Context, err error) error {
+	if ctx.Err() != nil || errors.Is(err, engine.ErrGaveWay) {
+		return errHelperBusy
+	}
+	return err
+}

@@ -1,0 +1,20 @@
+package reports
+
+import (
+	"tandem/internal/sharing"
+	"tandem/node/engine"
+)
+
+// CapShare is the capability of a node that takes part in shared prefills.
+const CapShare = "shared-prefill"
+
+// SetSharing reports how a loaded model with a prefix cache can share a prefill.
+func (l *ModelLoad) SetSharing(info engine.Info, st engine.Stats) {
+	if info.Ranges == nil || st.NoRanges != "" {
+		return
+	}
+	l.Sharing = sharing.Engine{Build: info.Engine, Layers: info.Layers, Width: info.Embedding, Batch: info.MicroBatch, ChunkMin: info.ChunkMin}
+	if info.StateBytes > 0 {
+		l.Sharing.StateEvery = engine.CheckpointInterval(info.StateBytes, info.KV.Bytes(), l.BlockTokens)
+	}
+}

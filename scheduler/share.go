@@ -1,0 +1,93 @@
+package scheduler
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"tandem/cluster/member"
+	"tandem/internal/presence"
+	"tandem/internal/sharing"
+)
+
+// helpersCompared bounds the idle nodes for which a shared prefill is planned.
+const helpersCompared = 16
+
+// Share is a plan to share a prefill with an idle node, which computes the first layers.
+type Share struct {
+	Helper member.ID
+	sharing.Plan
+}
+
+// share adds the shared prefill to the ways of a node that has been chosen, and returns a plan for each
+// possible helper, the best first. It has no say in that choice, since any other request ends it.
+func (c *costs) share(n candidate, ways *plans) (all []Share) {
+	if !c.s.Transfers || !c.byCost() || c.r.BlockTokens <= 0 || c.r.Pooled || !c.mayShare(n) {
+		return nil
+	}
+	list := ways.list[:ways.n]
+	base := list[0] // which supplies the cached part
+	if base.Kind == Remote {
+		base = slices.MinFunc(list[1:], func(a, b plan) int { return cmp.Compare(a.Ms, b.Ms) })
+	}
+	for i, compared := 0, 0; i < len(c.s.Nodes) && compared < helpersCompared; i++ {
+		helper := candidate{&c.s.Nodes[i], c.s.Nodes[i].model(c.r.Model), i}
+		if i == n.place || !c.mayHelp(helper, n) {
+			continue
+		}
+		compared++
+		if p, ok := c.sharedPrefill(n, helper, &base).Plan(); ok {
+			all = append(all, Share{helper.node.ID, p})
+		}
+	}
+	if len(all) == 0 {
+		return nil
+	}
+	slices.SortFunc(all, func(a, b Share) int { return cmp.Or(cmp.Compare(a.Ms, b.Ms), compareIDs(a.Helper, b.Helper)) })
+	base.Way = Way{Kind: Shared, From: all[0].Helper, Ms: base.getMs + all[0].Ms}
+	ways.add(base)
+	if sharing.Pays(base.Ms, list[0].Ms) {
+		copy(ways.list[1:], list)
+		ways.list[0] = base
+	}
+	return all
+}
+
+// mayShare reports whether a node is able, measured and idle.
+func (c *costs) mayShare(n candidate) bool {
+	m, t := n.model, &c.s.Tuning
+	return m != nil && m.Sharing.Layers > 0 && m.LoadAge <= t.LoadStale && m.PrefillRate.fresh(t.RateStale) &&
+		!slices.ContainsFunc(n.node.Models, func(m Model) bool { return m.Running+m.Queued+m.Sent > 0 })
+}
+
+func (c *costs) mayHelp(helper, n candidate) bool {
+	h, m := helper.node, helper.model
+	if !c.mayShare(helper) || !presence.Of(h.State).TakesRequests || refusal(h, m, c.r) != "" || h.Role == member.Decode && h.Fixed {
+		return false
+	}
+	healthy := h.left() == 0 && !m.Faults.Paused() && !m.PromptFaults.Paused()
+	return healthy && m.LoadMs <= 0 && c.r.Tokens < m.Context && !m.strange(n.model)
+}
+
+// sharedPrefill describes what is left after a way. The helper needs the tokens before that too. It
+// restores those that it has, and fetches or computes the others.
+func (c *costs) sharedPrefill(n, helper candidate, base *plan) sharing.Prefill {
+	k, m := c.known(helper), helper.model
+	var own Score
+	c.restore(&own, helper, &k, c.holding(helper.place))
+	wait := own.FetchMs
+	if missing := base.tokens - own.Cached; missing > 0 {
+		wait += min(m.prefillMs(k.rate, own.Cached, base.tokens), c.moveMs(helper, n.place, missing/c.r.BlockTokens, &k))
+	}
+	link := c.links.measured(n.place, helper.place) // an assumed rate could be ten times too high
+	return sharing.Prefill{Engine: n.model.Sharing.With(m.Sharing), Tokens: c.r.Tokens - base.tokens, RowBytes: c.r.BytesPerToken, StateBytes: c.r.StateBytes,
+		OwnMs: base.leftMs, HelperMs: m.prefillMs(k.rate, base.tokens, c.r.Tokens), WaitMs: wait + link.rttMs, Goodput: link.goodput}
+}
+
+func (s *State) sharedSource(r *Request, p *plan) string {
+	text := fmt.Sprintf("prefill shared with %s (about %s)", s.name(p.From), latency(p.Ms))
+	if p.fetch.Blocks == 0 {
+		return text
+	}
+	return fmt.Sprintf("%d tokens fetched from %s, %s", p.fetch.Blocks*r.BlockTokens, s.name(p.fetch.From), text)
+}

@@ -1,0 +1,67 @@
+package scheduler
+
+import (
+	"testing"
+
+	"tandem/cluster/member"
+	"tandem/internal/sharing"
+)
+
+// sharingPair is two RTX 3090s with a hybrid 27B model on 1 GbE, and a cold prompt.
+func sharingPair() (State, Request) {
+	m := Model{Name: "m", Ready: true, Context: 65536, Slots: 4, PrefillRate: Figure{Value: 1200}, Decode: []Pace{{1, 25}},
+		Sharing: sharing.Engine{Layers: 64, Width: 5120, Batch: 512, StateEvery: 8192}}
+	s := State{Entry: "a", Transfers: true, Links: []Link{{A: "a", B: "b", Goodput: Figure{Value: 115e6}}},
+		Nodes: []Node{{ID: "a", State: member.Alive, Models: []Model{m}}, {ID: "b", State: member.Alive, Models: []Model{m}}}}
+	return s, Request{Model: "m", Tokens: 32768, BlockTokens: 64, BytesPerToken: 64 << 10, StateBytes: 150 << 20}
+}
+
+func TestTheCutFollowsSpeedsAndLink(t *testing.T) {
+	for _, c := range []struct {
+		rate, goodput float64
+		cut           int
+	}{{1200, 1150e6, 32}, {600, 1150e6, 21}, {2000, 1150e6, 40}, {1200, 115e6, 25}} {
+		s, r := sharingPair()
+		s.Nodes[1].Models[0].PrefillRate.Value = c.rate
+		s.Links[0].Goodput.Value = c.goodput
+		if d, err := Source(s, r, "a"); err != nil || d.Ways[0].Kind != Shared || d.Shares[0].Cut != c.cut || len(d.Fetch) > 0 || d.Source != "a" {
+			t.Errorf("%+v: %s, %v", c, d.Reason, err)
+		}
+	}
+}
+
+func TestAFetchPrecedesASharedPrefill(t *testing.T) {
+	s, r := sharingPair()
+	s.Links[0].Goodput.Value *= 10
+	r.Holdings = []Holding{{Node: "b", Run: 100, FromRAM: 100}}
+	if d, err := Source(s, r, "a"); err != nil || d.Ways[0].Kind != Shared || len(d.Fetch) != 1 || d.Fetch[0].Made || d.Cached != 6400 {
+		t.Errorf("%+v, %v", d, err)
+	}
+}
+
+func TestWhoIsNotAskedToShare(t *testing.T) {
+	for name, change := range map[string]func(s *State, helper *Model, r *Request){
+		"older":           func(_ *State, m *Model, _ *Request) { m.Sharing = sharing.Engine{} },
+		"another engine":  func(_ *State, m *Model, _ *Request) { m.Sharing.Build = "stock" },
+		"slow":            func(_ *State, m *Model, _ *Request) { m.PrefillRate.Value /= 10 },
+		"busy":            func(_ *State, m *Model, _ *Request) { m.Sent = 1 },
+		"short context":   func(_ *State, m *Model, _ *Request) { m.Context = 8192 },
+		"failed":          func(_ *State, m *Model, _ *Request) { m.PromptFaults.Count = 1 },
+		"another model":   func(s *State, _ *Model, _ *Request) { s.Nodes[1].Models = append(s.Nodes[1].Models, Model{Running: 1}) },
+		"asleep":          func(s *State, _ *Model, _ *Request) { s.Nodes[1].State = member.Sleeping },
+		"a second user":   func(s *State, _ *Model, _ *Request) { s.Nodes[0].Models[0].Running = 1 },
+		"100 Mbit/s":      func(s *State, _ *Model, _ *Request) { s.Links[0].Goodput.Value /= 10 },
+		"unmeasured link": func(s *State, _ *Model, _ *Request) { s.Links = nil },
+		"--disagg never":  func(s *State, _ *Model, _ *Request) { s.Disagg = DisaggNever },
+		"short prompt":    func(_ *State, _ *Model, r *Request) { r.Tokens = 1600 },
+		"lacks the prefix": func(_ *State, _ *Model, r *Request) {
+			r.Holdings = []Holding{{Node: "a", Run: 400, FromRAM: 400}}
+		},
+	} {
+		s, r := sharingPair()
+		change(&s, &s.Nodes[1].Models[0], &r)
+		if d, err := Source(s, r, "a"); err != nil || len(d.Ways) > 0 && d.Ways[0].Kind == Shared {
+			t.Errorf("%s: %s, %v", name, d.Reason, err)
+		}
+	}
+}
