@@ -82,7 +82,7 @@ func TestTwoNodesShareAPrefill(t *testing.T) {
 
 				var first sync.WaitGroup
 				first.Go(func() {
-					if took, _ := s.ask(s.owner, sharedDocument(3)); took > documentTime*8/10 {
+					if took, _ := s.ask(s.owner, sharedDocument(3)); took > documentTime*85/100 { // the helper first ends a spot check
 						t.Errorf("with half of it shared, a prompt took %v", took)
 					}
 				})

@@ -461,12 +461,12 @@ func TestGroupOnlyWhereItPays(t *testing.T) {
 }
 
 func TestSharedPrefillFollowsTheLink(t *testing.T) {
-	q := Question{KVType: "f16", Tokens: 32000, Context: 32768, Sequences: 1, MicroBatch: 512, PrefillRate: 2500, Links: Links([]float64{0.1, 1, 10})}
+	q := Question{KVType: "f16", Tokens: 32000, Context: 32768, Sequences: 1, MicroBatch: 512, PrefillRate: 1500, Links: Links([]float64{0.1, 1, 10})}
 	r, err := Answer(config(t, "qwen3-1.7b"), q)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for i, want := range [][2]float64{{0, 0}, {1.25, 1.4}, {1.85, 2}} {
+	for i, want := range [][2]float64{{0, 0}, {1.4, 1.6}, {1.85, 2}} {
 		if got := r.Links[i].SharedSpeedup; got < want[0] || got > want[1] {
 			t.Errorf("%v Gbit/s: %.2f, want %v", r.Links[i].Gbit, got, want)
 		}

@@ -6,6 +6,7 @@ package dispatch
 import (
 	"context"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"tandem/cluster/member"
@@ -54,6 +55,8 @@ type Dispatcher struct {
 	forwarded forwardedLeases
 	crashes   forwardedCrashes
 	waiting   waitingRooms
+
+	helping atomic.Int32 // shared prefills of other nodes
 }
 
 // New returns a Dispatcher.

@@ -47,10 +47,12 @@ func (dp *Dispatcher) serveShare(ctx context.Context, s *xfer.Stream) error {
 	if err != nil {
 		return rpc.WriteJSON(s, kvtransfer.RefusedPrefill(err))
 	}
-	lease := dp.borrowForShare(m, stop)
+	lease := dp.borrowForShare(ctx, m, stop)
 	if lease == nil {
 		return rpc.WriteJSON(s, kvtransfer.RefusedPrefill(errHelperBusy))
 	}
+	dp.helping.Add(1)
+	defer dp.helping.Add(-1)
 	front, err := dp.beginShare(ctx, m, dp.runner.Loaded(lease.Engine()), c)
 	if err != nil {
 		lease.Release(nil)
@@ -68,16 +70,26 @@ func (dp *Dispatcher) serveShare(ctx context.Context, s *xfer.Stream) error {
 	return errors.Join(dp.sendPieces(ctx, s, front), s.SetReadDeadline(time.Now().Add(sharePatience)))
 }
 
-// borrowForShare returns nil unless the node is idle, or will be so because its last request has just ended.
-func (dp *Dispatcher) borrowForShare(m reports.Target, recall func()) *engine.Lease {
-	const polls = 10
-	pool := dp.runner.Pool
+// borrowForShare returns nil unless the node is idle, or soon will be: its last request has just ended,
+// or it only does background work, such as a spot check. An ordinary lease recalls that work.
+func (dp *Dispatcher) borrowForShare(ctx context.Context, m reports.Target, recall func()) *engine.Lease {
+	const polls = 20
+	pool, spec := dp.runner.Pool, runner.GenerateSpec(m.Model)
+	busy := func(l engine.LoadedModel) bool { return l.Stats.Running+l.Stats.Queued > 0 }
 	for i := 0; ; i++ {
-		lease := pool.BorrowIdle(runner.GenerateSpec(m.Model), recall)
-		if lease != nil || i == polls || pool.Borrowed() || slices.ContainsFunc(pool.Loaded(), func(l engine.LoadedModel) bool { return l.Stats.Running+l.Stats.Queued > 0 }) {
+		lease := pool.BorrowIdle(spec, recall)
+		if _, loaded := pool.Find(spec); lease != nil || !loaded || i == polls || dp.helping.Load() > 0 || slices.ContainsFunc(pool.Loaded(), busy) {
 			return lease
 		}
-		<-time.After(engine.IdleAfter / polls)
+		if i == 0 && pool.Borrowed() {
+			u := &Handle{dispatcher: dp}
+			_, err := dp.uncontendedEngine(ctx, u, call{Model: m.Name, Digest: m.Digest})
+			u.Release(nil)
+			if err != nil {
+				return nil
+			}
+		}
+		<-time.After(2 * engine.IdleAfter / polls)
 	}
 }
 

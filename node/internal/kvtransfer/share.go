@@ -146,6 +146,7 @@ func (h *helper) receive(ctx, unfinished context.Context, wake func()) (err erro
 		return err
 	}
 	defer s.Close()
+	defer h.transfers.pulls.begin()() // nothing else may measure the link meanwhile
 	if err := rpc.WriteJSON(s, h.request); err != nil {
 		return err
 	}
