@@ -94,6 +94,21 @@ func TestWrongKVIsDroppedAfterARestart(t *testing.T) {
 	}
 }
 
+func TestPausesShorterThanACheckStillFindWrongKV(t *testing.T) {
+	household.Run(t, func(t *testing.T, h *household.House) {
+		m := h.Start(checkedSpec(h, enginetest.Options{TokenTime: 20 * time.Millisecond}, "--background-prefill off"))
+		spoilPrefix(t, m, m)
+		m.Restart()
+		for question := range 6 {
+			ask(t, m, fragileChat(1+question, ""), 200)
+			elapse(6 * time.Second) // half of the prefill
+		}
+		if !warnsOf(m, "kv_wrong") {
+			t.Errorf("no warning after %+v", checksOf(t, m))
+		}
+	})
+}
+
 func TestWrongKVIsDroppedFromPeers(t *testing.T) {
 	household.Run(t, func(t *testing.T, h *household.House) {
 		maker := h.Start(checkedSpec(h, enginetest.Options{}, ""))

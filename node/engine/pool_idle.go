@@ -72,14 +72,14 @@ func (p *Pool) idleEngineLocked(s Spec) *pooled {
 }
 
 // quietLocked reports whether own stays, and nothing else computes or waits. The head and the stage
-// of one pipeline do not count against each other.
+// of one pipeline do not count against each other. Nor does another model's self-benchmark, which gives way.
 func (p *Pool) quietLocked(own *pooled) bool {
 	digest := own.usage.spec.Digest
 	return len(p.mu.waiters) == 0 && !p.mu.suspension.active() && own.leaving == "" && !slices.ContainsFunc(p.mu.models, func(m *pooled) bool {
 		if m == own || m.stage != own.stage && digest != "" && m.usage.spec.Digest == digest {
 			return m.leases > m.borrowed
 		}
-		return m.busy() || m.leases > 0 || m.recall != nil || m.loading() || time.Since(m.rested) < IdleAfter
+		return m.busy() || m.recall != nil || m.loading() || time.Since(m.rested) < IdleAfter
 	})
 }
 

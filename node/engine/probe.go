@@ -14,7 +14,8 @@ const (
 	probeUnmeasured = 16
 )
 
-// probeStep shortens a step of n tokens if s is a probe.
+// probeStep shortens a step of n tokens if s is a probe. No step is shorter than one of decoding,
+// so a lower aim would only make the probe outlast the pauses between requests.
 func (e *Engine) probeStep(s *Sequence, n int) int {
 	switch {
 	case !s.probe:
@@ -22,7 +23,7 @@ func (e *Engine) probeStep(s *Sequence, n int) int {
 	case e.pace.perToken <= 0:
 		return min(n, probeUnmeasured)
 	}
-	return min(n, max(probeMin, int(probeTime/e.pace.perToken)))
+	return min(n, max(probeMin, int(max(probeTime, e.rates.step)/e.pace.perToken)))
 }
 
 // noteDisplaced tells a running probe of a resident entry that is about to be cleared.

@@ -15,7 +15,7 @@ import (
 
 const (
 	// checkQuiet is how long a model must have had no request. It is below the self-benchmark's
-	// wait, so that the check comes first. Each interruption doubles it, up to checkQuietMax.
+	// wait, so that the check comes first. Repeated interruptions double it, up to checkQuietMax.
 	checkQuiet    = 1500 * time.Millisecond
 	checkQuietMax = time.Minute
 	checkPoll     = 250 * time.Millisecond
@@ -23,6 +23,8 @@ const (
 	// A spot check recomputes the tokens that take checkPrefill in a request, and at least checkTokens.
 	checkPrefill = 10 * time.Second
 	checkTokens  = 1024
+	// Each interruption halves the part that is compared at once, so that short pauses make progress.
+	checkPartsMax = 16
 
 	// crossTolerance is how far blocks from another engine may move a log-probability.
 	crossTolerance = 0.5
@@ -46,6 +48,7 @@ func (a *Admin) RunChecks() {
 // checkWhenIdle tries a sample until it is done or its model is unloaded. It is no request: it
 // loads nothing, and delays neither an unload nor sleep.
 func (a *Admin) checkWhenIdle(ctx context.Context, s kvcache.Sample) {
+	parts := 1
 	for quiet := checkQuiet; ctx.Err() == nil; {
 		l, loaded := a.modelOf(s.Source)
 		if !loaded {
@@ -53,11 +56,15 @@ func (a *Admin) checkWhenIdle(ctx context.Context, s kvcache.Sample) {
 		}
 		pause := checkPoll
 		if time.Since(l.Stats.Used) >= quiet && a.runner.Pool.Idle(l.Spec) {
-			if a.checkOne(ctx, l.Spec, s) {
+			if a.checkOne(ctx, l.Spec, s, parts) {
 				return
 			}
 			pause = quiet
-			quiet = min(2*quiet, checkQuietMax)
+			if parts == checkPartsMax || s.Exact {
+				quiet = min(2*quiet, checkQuietMax)
+			} else {
+				parts *= 2
+			}
 		}
 		select {
 		case <-time.After(pause):
@@ -80,7 +87,7 @@ func uses(m *runner.Model, source kvcache.Source) bool {
 }
 
 // checkOne compares one sample. It returns false if other work has interrupted it.
-func (a *Admin) checkOne(ctx context.Context, spec engine.Spec, s kvcache.Sample) (done bool) {
+func (a *Admin) checkOne(ctx context.Context, spec engine.Spec, s kvcache.Sample, parts int) (done bool) {
 	ctx, recall := context.WithCancel(ctx)
 	defer recall()
 	lease := a.runner.Pool.BorrowIdle(spec, recall)
@@ -102,7 +109,7 @@ func (a *Admin) checkOne(ctx context.Context, spec engine.Spec, s kvcache.Sample
 		tokens = max(tokens, int(checkPrefill/each))
 	}
 	c := kvcache.SpotCheck{Sample: s, Engine: m.Engine}
-	out, err := c.Run(ctx, tokens)
+	out, err := c.Run(ctx, tokens/parts, parts)
 	if err != nil {
 		a.env.Log.Debug("a spot check of the prefix cache has no result", "model", spec.Name, "error", err)
 		c.PutBack(ctx)

@@ -43,8 +43,23 @@ type SpotCheck struct {
 	displaced []engine.Request
 }
 
-// Run checks about so many tokens, from the first unchecked one on.
-func (c *SpotCheck) Run(ctx context.Context, tokens int) (KVComparison, error) {
+// Run checks parts of about so many tokens each, from the first unchecked one on, and returns the
+// worst. A part that has passed stays checked if a later one is interrupted.
+func (c *SpotCheck) Run(ctx context.Context, tokens, parts int) (KVComparison, error) {
+	worst, err := c.runPart(ctx, tokens)
+	for ; parts > 1 && err == nil && worst.Divergence <= DivergenceMax; parts-- {
+		var next KVComparison
+		if next, err = c.runPart(ctx, tokens); errors.Is(err, ErrNothingToCheck) {
+			return worst, nil
+		}
+		if next.Divergence > worst.Divergence {
+			worst = next
+		}
+	}
+	return worst, err
+}
+
+func (c *SpotCheck) runPart(ctx context.Context, tokens int) (KVComparison, error) {
 	from, prompt, generate := 0, c.Prompt, exactGenerate
 	if !c.Exact {
 		from, prompt = c.window(tokens)
