@@ -245,6 +245,10 @@ func (n *Node) openMesh() error {
 			n.keyring.Revocations.Wake()
 			n.upgrades.Wake()
 		},
+		SleepersChanged: func() {
+			n.keyring.Access.Wake()
+			n.upgrades.Wake()
+		},
 		Committed: func(s quorum.State) {
 			n.keyring.Revocations.Apply(s)
 			n.keyring.Store.Sync()

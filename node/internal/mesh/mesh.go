@@ -45,6 +45,9 @@ type Mesh struct {
 
 	sleepers atomic.Pointer[map[member.ID]Sleeper]
 	gone     func(member.ID) bool
+
+	sleepersChanged func()
+
 	wake     func(context.Context, ...member.ID) error
 	retired  atomic.Bool // this node has announced its sleep
 	offline  atomic.Bool // and has disconnected
@@ -69,8 +72,10 @@ type Options struct {
 	Name          func(member.ID) string // for events
 	Gone          func(member.ID) bool   // see quorum.Config
 	MemberChanged func(member.Member)
-	Committed     func(quorum.State)
-	Wake          func(context.Context, ...member.ID) error // nodes that sleep
+	// SleepersChanged must not block. Members lists a node as asleep until some time after gossip has seen it return.
+	SleepersChanged func()
+	Committed       func(quorum.State)
+	Wake            func(context.Context, ...member.ID) error // nodes that sleep
 }
 
 // Open binds the cluster ports and starts gossip and Raft. After a *PortsTakenError the node
@@ -78,6 +83,7 @@ type Options struct {
 func (ms *Mesh) Open(o Options) error {
 	env, cfg, self := ms.env, &ms.env.Config, member.ID(ms.env.ID)
 	ms.Opened, ms.name, ms.wake, ms.gone = time.Now(), o.Name, o.Wake, o.Gone
+	ms.sleepersChanged = o.SleepersChanged
 	ready := sync.OnceFunc(func() { close(ms.ready) })
 	defer ready()
 

@@ -28,6 +28,7 @@ func (ms *Mesh) SetSleepers(sleepers map[member.ID]Sleeper) {
 	ms.sleepers.Store(&sleepers)
 	if ms.IsOpen() {
 		ms.Quorum.MembersChanged()
+		ms.sleepersChanged()
 	}
 }
 
