@@ -22,7 +22,8 @@ const (
 	garbageCured = "garbage-cured"
 	// readingTime is the pause between two chats of the story.
 	readingTime = 20 * time.Second
-	// laterChats follow the restart. Only one may be garbage: its restore leads to the spot check.
+	// laterChats follow the restart. The first one's restore leads to the spot check, which on the
+	// slowest machines takes two pauses.
 	laterChats = 3
 )
 
@@ -66,9 +67,9 @@ func (w *world) miscompute(n *host, m *model, seed int64) {
 			garbage++
 		}
 	}
-	if garbage > 1 {
+	if garbage == laterChats {
 		w.violate(GarbageEnds, "after a restart, %d of %d new chats with %s are garbage", garbage, laterChats, m.Name)
-	} else if garbage == 1 {
+	} else if garbage > 0 {
 		w.count(garbageCured)
 	}
 }
