@@ -303,8 +303,14 @@ func (w *world) checkWakes() {
 	}
 }
 
+// pinLoadTime covers a load that a pin may start at any moment, and that counts as a queued request.
+const pinLoadTime = time.Minute
+
 func (w *world) checkRest() {
 	for _, n := range w.nodes {
+		for end := time.Now().Add(pinLoadTime); n.status().Requests.Queued > 0 && time.Now().Before(end); {
+			<-time.After(time.Second)
+		}
 		s := n.status()
 		held := s.Requests.Running + s.Requests.Queued + s.OpenStreams + s.KV.BlocksHeld + s.Reservations
 		for _, u := range s.Upstreams {
