@@ -45,7 +45,8 @@ type calmScreen struct {
 	held     bool              // a bar has the last row
 	activity string            // what the node does instead of being ready
 	notReady bool
-	requests int
+	requests int      // that it received, or worked on for other machines
+	counted  []string // the ids of the last ones
 }
 
 // newCalmScreen returns nil if the log is wanted: without a terminal, or when a setting asks for it.
@@ -138,7 +139,10 @@ func (s *calmScreen) update(change func()) {
 			nodes++
 		}
 	}
-	state := count(nodes, "node") + ", " + count(s.requests, "request")
+	state := count(nodes, "machine")
+	if s.requests > 0 { // a stage of a split model works without seeing any
+		state += ", " + count(s.requests, "request")
+	}
 	if s.notReady {
 		state = "not ready"
 	}
@@ -179,13 +183,13 @@ func (s *calmScreen) Write(line []byte) (int, error) {
 }
 
 // memberNews is what is said when another node enters a state.
-var memberNews = map[string]string{"alive": "joined", "failed": "lost", "left": "left"}
+var memberNews = map[string]string{"alive": "joined", "failed": "unreachable", "left": "left"}
 
 // follow takes in the events that change the last row.
 func (s *calmScreen) follow(r logRecord) {
 	switch r.text("msg") {
-	case "request_finished":
-		s.requests++
+	case "request_finished", "request_served":
+		s.countRequest(r.text("id"))
 	case "model_loading":
 		s.activity = "loading " + progress.Tail(r.text("model"), 28)
 	case "model_loaded", "model_failed":
@@ -207,8 +211,17 @@ func (s *calmScreen) follow(r logRecord) {
 		s.members[id] = state
 		wasPresent := before != "" && before != "failed" && before != "left"
 		if news := memberNews[state]; news != "" && wasPresent != (state == "alive") {
-			s.row(clock()+news, r.text("name"))
+			s.row(clock()+news+" ", r.text("name"))
 		}
+	}
+}
+
+// countRequest counts a request once, although a machine can have several parts in it.
+func (s *calmScreen) countRequest(id string) {
+	const remembered = 64
+	if id == "" || !slices.Contains(s.counted, id) {
+		s.requests++
+		s.counted = append(s.counted[max(0, len(s.counted)-remembered):], id)
 	}
 }
 

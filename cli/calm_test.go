@@ -52,14 +52,14 @@ func TestLastRowFollowsTheNode(t *testing.T) {
 		log.Info("member_changed", "id", "other", "name", "attic", "state", state)
 	}
 	log.Info("request_finished")
-	if want := "http://desk:9494 | 2 nodes, 1 request | Ctrl-C stops"; lastRow() != want {
+	if want := "http://desk:9494 | 2 machines, 1 request | Ctrl-C stops"; lastRow() != want {
 		t.Errorf("%q, want %q", lastRow(), want)
 	}
 	log.Info("ready", "ready", false)
 	if !strings.Contains(lastRow(), "not ready") {
 		t.Errorf("%q", lastRow())
 	}
-	if !regexp.MustCompile(`^\S+ joined  attic\n\S+ lost    attic\n\S+ joined  attic\n$`).MatchString(lines.String()) {
+	if !regexp.MustCompile(`^\S+ joined  attic\n\S+ unreachable attic\n\S+ joined  attic\n$`).MatchString(lines.String()) {
 		t.Errorf("%q", lines.String())
 	}
 }

@@ -7,12 +7,9 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
-	"tandem/internal/units"
 	"tandem/node"
 	"tandem/node/api"
 )
@@ -20,9 +17,9 @@ import (
 func (a *app) traceCommand() *cobra.Command {
 	var follow, asJSON bool
 	var limit int
-	cmd := &cobra.Command{Use: "trace", Short: "Show recent requests: timings, tokens, node and routing reason", Args: noArgs,
-		Long: "On a terminal, trace says where the time of the node's last requests went.\n\n" +
-			"Otherwise it prints JSON lines, with the KV source and its alternatives too. They are a request log, which sim can replay with other hardware or policies:\n\n" +
+	cmd := &cobra.Command{Use: "trace", Short: "Show recent requests: which machine did what, when and why", Args: noArgs,
+		Long: "On a terminal, trace tells what happened to the cluster's last requests; --follow shows those that this machine receives.\n\n" +
+			"Otherwise it prints this machine's requests as JSON lines, with the router's estimates too. They are a request log, which sim can replay with other hardware or policies:\n\n" +
 			"  tandem trace > mine.jsonl\n" +
 			"  tandem sim --trace mine.jsonl --nodes 2xRTX3090,1xcpu --policy cost,random",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -39,6 +36,14 @@ func (a *app) traceCommand() *cobra.Command {
 			}
 			if t.width > 0 && !cmd.Flags().Changed("limit") {
 				limit = tracesOnScreen
+			}
+			if t.width > 0 {
+				if err := t.client.get(cmd.Context(), "/admin/status", &t.status); err != nil {
+					return err
+				}
+			}
+			if t.width > 0 && !follow {
+				return t.printCluster(cmd.Context(), limit)
 			}
 			if !follow {
 				return t.print(cmd.Context(), limit)
@@ -69,8 +74,9 @@ type logged struct {
 type tracePrinter struct {
 	client *client
 	out    io.Writer
-	width  int    // of the terminal; 0: it prints JSON
-	last   uint64 // number of the last one that was printed
+	width  int         // of the terminal; 0: it prints JSON
+	status node.Status // only for a terminal
+	last   uint64      // number of the last one that was printed
 }
 
 // print prints at most limit requests that ended since the last call.
@@ -82,6 +88,7 @@ func (t *tracePrinter) print(ctx context.Context, limit int) error {
 	enc := json.NewEncoder(t.out)
 	for _, r := range recent.Requests {
 		if t.width > 0 {
+			r.EnsureStory(t.status.Node.Name)
 			io.WriteString(t.out, requestInWords(r, t.width))
 		} else if err := enc.Encode(logged{float64(r.Began.UnixMilli()) / 1000, r.PromptTokens, r.CompletionTokens, r}); err != nil {
 			return err
@@ -89,49 +96,6 @@ func (t *tracePrinter) print(ctx context.Context, limit int) error {
 	}
 	t.last = recent.Last
 	return nil
-}
-
-const tracesOnScreen = 4
-
-// requestInWords says where a request's time went.
-func requestInWords(r *node.RequestTimeline, width int) string {
-	head := shortName(r.Model)
-	if r.Node != "" {
-		head += fmt.Sprintf(" on %s: %s", r.Node, units.Latency(r.Seconds))
-	}
-	if r.TTFTSeconds > 0 {
-		head += ", first word after " + units.Latency(r.TTFTSeconds)
-	}
-	if r.Key != "" && r.Key != "made" { // the generated admin key
-		head += ", key " + r.Key
-	}
-	if r.Outcome == string(api.OutcomeCancelled) || r.Status >= http.StatusBadRequest || r.Error != "" {
-		head += strings.TrimRight(fmt.Sprintf(" (%s, status %d %s", r.Outcome, r.Status, r.Error), " ") + ")"
-	}
-	const noticeable = 0.05 // seconds
-	var parts []string
-	for _, part := range []struct {
-		words   string
-		seconds float64
-		always  bool
-	}{
-		{"loading the model", r.LoadSeconds, false},
-		{"waiting", r.QueueSeconds, false},
-		{fmt.Sprintf("reading %d tokens (%d cached)", r.PromptTokens, r.CachedTokens), r.PrefillSeconds, r.PromptTokens > 0},
-		{fmt.Sprintf("writing %d tokens", r.CompletionTokens), r.DecodeSeconds, r.CompletionTokens > 0},
-	} {
-		if part.always || part.seconds >= noticeable {
-			parts = append(parts, units.Latency(part.seconds)+" "+part.words)
-		}
-	}
-	label := r.Began.Local().Format(time.TimeOnly) + "  "
-	text := hanging(label, printable(head), width)
-	for _, detail := range []string{strings.Join(parts, ", "), r.Reason, r.Miss, r.Warning} {
-		if detail != "" {
-			text += hanging(strings.Repeat(" ", len(label)), printable(detail), width)
-		}
-	}
-	return text
 }
 
 // follow prints, and prints again whenever an event says that a request has ended. The

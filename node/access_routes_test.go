@@ -25,7 +25,7 @@ var routesByScope = map[string]string{
 		/v1/models /v1/models/{id...} /v1/responses/input_tokens /v1/messages /v1/messages/count_tokens /v1/chat/completions/input_tokens
 		/api/chat /api/generate /api/embed /api/embeddings /api/tags /api/ps /api/version /api/show
 		/chat/completions/input_tokens /responses/input_tokens /chat/completions /responses /models /completion /completions /infill
-		/embedding /embeddings /apply-template /tokenize /detokenize /props`,
+		/embedding /embeddings /apply-template /tokenize /detokenize /props /v1/requests/{id}/story`,
 	"models": `/api/pull /api/push /api/copy /api/create /api/delete /api/blobs/{digest}
 		/admin/models/load /admin/models/pin /admin/models/unpin /admin/models/alias /admin/models/unalias /admin/models/trash /admin/models/restore /admin/models/fit /admin/models/search /admin/cluster/spread /admin/cluster/withdraw`,
 	"admin": `/ /admin/status /admin/events /admin/calc /admin/requests /admin/history /admin/usage /admin/usage/requests /admin/recommend /admin/recommend/offer
@@ -55,7 +55,7 @@ func servedRoutes(t *testing.T) (routes []route) {
 			scopes[pattern] = scope
 		}
 	}
-	example := strings.NewReplacer("{$}", "", "{id...}", "tiny", "{digest}", "sha256:"+strings.Repeat("0", 64), "{node}/{route...}", "self/admin/status")
+	example := strings.NewReplacer("{$}", "", "{id...}", "tiny", "{id}", "none", "{digest}", "sha256:"+strings.Repeat("0", 64), "{node}/{route...}", "self/admin/status")
 	for _, m := range regexp.MustCompile(`(?m)^\t\t"(/[^"]*)":(.*)`).FindAllStringSubmatch(string(source), -1) {
 		pattern, handlers := m[1], m[2]
 		scope, listed := scopes[pattern]

@@ -1,6 +1,8 @@
 package node
 
 import (
+	"context"
+
 	"tandem/internal/logfile"
 	"tandem/node/api"
 	"tandem/node/engine"
@@ -23,6 +25,12 @@ func (n *Node) observe(r api.RequestRecord) {
 		TTFT: r.TTFT.Seconds(), Seconds: r.Total.Seconds(), Load: r.Load.Seconds(), Queue: r.Queue.Seconds(), Prefill: r.Prefill.Seconds(),
 		Decode: r.Decode.Seconds(), Warning: logfile.RedactWarning(r.Warning), Intervals: r.Intervals,
 		Node: r.Placed.Node, Reason: r.Placed.Reason, Split: r.Placed.Split, Key: r.Key, Saved: r.Saved, NoDiskCache: r.NoDiskCache})
+}
+
+// story is api.Config.Story.
+func (n *Node) story(ctx context.Context, id, key string) (any, bool) {
+	s := n.timelines.Story(ctx, id, key)
+	return s, s != nil
 }
 
 // explainMiss reports where a request diverged from the earlier prompt of its conversation.

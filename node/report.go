@@ -110,7 +110,7 @@ func (n *Node) currentReport() (_ fleet.Report, err error) {
 		}
 		t.loaded, t.idle = now, idle
 	}
-	return fleet.Report{Cards: t.cards, Load: t.load, Gist: t.gist, Wake: t.wake, Changes: reports.OwnChanges(n.runner.Pool)}, nil
+	return fleet.Report{Cards: t.cards, Load: t.load, Gist: t.gist, Wake: t.wake, Changes: reports.OwnChanges(n.runner.Pool), GPUs: reports.GPUsOf(n.runner.Drivers.Devices())}, nil
 }
 
 // room is the memory that there is for all engines, and the planned layout of each model, by

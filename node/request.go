@@ -20,6 +20,7 @@ import (
 func (n *Node) Generate(ctx context.Context, r *api.Request, out api.Sink) (api.Result, error) {
 	n.env.Running.Add(1)
 	defer n.env.Running.Add(-1)
+	ctx = n.timelines.Follow(ctx, r.ID)
 	if route := n.upstreams.Route(ctx, r.Model); route != nil {
 		return route.Generate(ctx, r, out, n.generate)
 	}

@@ -155,7 +155,7 @@ func (n *Node) openTelemetry() {
 		func() float64 { return float64(n.api.Panics()) },
 		func() float64 { return float64(n.dispatcher.Background.PendingTurns()) })
 	n.tracer = telemetry.NewTracer(env.ID, env.Config.Name, env.Version, env.Log)
-	n.timelines = telemetry.NewTimelines(n.tracer, func(r *telemetry.RequestTimeline) { n.usage.Record(r) })
+	n.timelines = telemetry.NewTimelines(n.env.Config.Name, n.tracer, func(r *telemetry.RequestTimeline) { n.usage.Record(r) })
 	n.misses = telemetry.NewMisses(env.Config.Block)
 	env.Events = event.NewHub(env.ID, event.Log(env.Log), n.metrics.Listen, n.timelines.Listen, n.history.Listen,
 		func(event.Event) { env.Activity.Touch() })
@@ -203,6 +203,7 @@ func (n *Node) openAPI() {
 		Keys:    n.keyring.InitialKeys, Loopback: config.IsLoopback(cfg.Listen), AllowedHosts: cfg.AllowHosts, AllowedOrigins: cfg.AllowOrigins,
 		Version: Version, Slots: cfg.Parallel, ModelSlots: n.runner.Layouts.Slots, Observe: n.observe, Audit: n.audit, Logger: n.env.Log,
 		Requests: func(after uint64, limit int) any { return n.timelines.Recent(after, limit) },
+		Story:    n.story,
 		History:  func() any { return n.history.Report(time.Now()) },
 		Usage:    func(ctx context.Context, period string) (any, error) { return n.usage.Report(ctx, period) }, RequestLog: n.usage.RequestLog,
 		Logs:     func(lines int) (any, error) { return ReadLog(*cfg, lines) },

@@ -167,6 +167,20 @@ func (s *State) kvSource(r *Request, a *Score) string {
 	return fmt.Sprintf("%d/%d tokens cached (%s)", a.Cached, r.Tokens, tier)
 }
 
+// explainLinks adds the link's part to each way that moves blocks to the node at a place.
+func (c *costs) explainLinks(ways []Way, plans *plans, to int) {
+	for i, w := range ways {
+		if w.Kind != Fetched && w.Kind != Remote {
+			continue
+		}
+		from := slices.IndexFunc(c.s.Nodes, func(n Node) bool { return n.ID == w.From })
+		goodput, rttMs := c.links.between(to, from)
+		bytes := plans.list[i].fetch.Blocks*c.r.BlockTokens*c.r.BytesPerToken + c.r.StateBytes
+		ways[i].LinkMs = rttMs + float64(bytes)/goodput*1000
+		ways[i].Goodput = c.links.measured(to, from).goodput
+	}
+}
+
 func latency(ms float64) string {
 	if ms >= 999.5 {
 		return fmt.Sprintf("%.1f s", ms/1000)

@@ -67,6 +67,9 @@ type Way struct {
 	Kind WayKind   `json:"kind"`
 	From member.ID `json:"from,omitempty"`
 	Ms   float64   `json:"ms"` // until the prompt is there, as expected, without the queue of the node itself
+	// Source also tells how long the KV would be on the link, and its measured rate in bytes/s, if any.
+	LinkMs  float64 `json:"link_ms,omitempty"`
+	Goodput float64 `json:"goodput,omitempty"`
 }
 
 // source is a node that could compute prompts for others.
@@ -484,6 +487,7 @@ func Source(s State, r Request, node member.ID) (Decision, error) {
 	if len(d.Fetch) > 0 && !d.Fetch[0].Made {
 		d.Fetch = append(d.Fetch, c.others(at, d.Fetch[0])...)
 	}
+	c.explainLinks(d.Ways, score.plans, at)
 	d.KVReason, d.Reason = s.explainWay(&r, &score)
 	return d, nil
 }

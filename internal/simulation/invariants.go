@@ -16,6 +16,7 @@ const (
 	RequestsEnd       Invariant = "every request ends"
 	RightText         Invariant = "a response has the right text"
 	TrueReason        Invariant = "a request fails only for a true reason"
+	TrueStory         Invariant = "a request's story agrees with its response"
 	NoOlderFile       Invariant = "a name never returns to an older file"
 	DeletedStays      Invariant = "what was deleted stays deleted"
 	ModelStays        Invariant = "a model that nobody deleted still exists"

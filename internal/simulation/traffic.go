@@ -182,6 +182,7 @@ func (w *world) ask(entry *host, m *model, seed int64, abandon bool) {
 		w.count(answeredShared)
 	}
 	w.judgeOutput(entry, m, began, r, version, output)
+	w.judgeStory(entry, m, q, began, r)
 }
 
 // Counts of outcomes.

@@ -64,6 +64,8 @@ type Config struct {
 	Authority func() ([]byte, error)
 	// Requests lists the requests that ended lately; nil: there is no such list.
 	Requests func(after uint64, limit int) any
+	// Story tells what happened to one of them, if it was made with the key of that label. It may be nil.
+	Story func(ctx context.Context, id, key string) (story any, found bool)
 	// History summarizes the requests of the last hour; nil disables its route.
 	History func() any
 	// Usage summarizes a period for the whole cluster, and RequestLog returns this node's requests
@@ -265,6 +267,8 @@ func (s *Server) routes() *http.ServeMux {
 		"/embedding":        post(s.compute(&llamaEmbeddings)),
 		"/embeddings":       post(s.compute(&llamaEmbeddings)),
 		"/apply-template":   post(s.inspect(&openAIChat, decodeChat, s.applyTemplate)),
+
+		"/v1/requests/{id}/story": get(s.requestStory),
 
 		"/tokenize":   post(s.tokenize),
 		"/detokenize": post(s.detokenize),

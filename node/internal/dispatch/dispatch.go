@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/internal/story"
 	"tandem/internal/trial"
 	"tandem/node/engine"
 	"tandem/node/internal/contract"
@@ -160,11 +161,15 @@ func (dp *Dispatcher) dispatchPrompt(ctx context.Context, u *Handle, r *contract
 			}
 		}
 		place.mayMove = journey.mayMove(dp, u, len(p.Prompts)*r.N)
+		asked := time.Now()
 		err = dp.admit(ctx, &place, u, r, p, group)
 		if len(group.choices) > admitted {
 			return place, nil // seat places the remaining choices, if any
 		}
 		dp.fleet.Router.Release(place.Reservations...)
+		if admitted == 0 {
+			recordUnadmitted(ctx, place.Decode, asked, err)
+		}
 		if journey.left(&place, err) {
 			continue
 		}
@@ -199,7 +204,11 @@ func (dp *Dispatcher) admit(ctx context.Context, place *Placement, u *Handle, r 
 		choice := engineRequest(r, p)
 		choice.Tokens, choice.MaxTokens = tokens, limit
 		choice.Sampling.Seed += uint64(k) * seedStride
-		answer, err := dp.submit(ctx, place, u, choice)
+		var journal *story.Journal
+		if len(group.choices) == 0 {
+			journal = story.JournalOf(ctx)
+		}
+		answer, err := dp.submit(ctx, place, u, choice, journal)
 		if err != nil {
 			return err
 		}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/internal/story"
 	"tandem/node/engine"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/event"
@@ -53,18 +54,21 @@ type call struct {
 
 // submit hands one choice to the chosen node. Its tokens are remembered, so that another
 // node, a restarted worker or a longer context can continue it.
-func (dp *Dispatcher) submit(ctx context.Context, place *Placement, u *Handle, r engine.Request) (answer, error) {
+func (dp *Dispatcher) submit(ctx context.Context, place *Placement, u *Handle, r engine.Request, journal *story.Journal) (answer, error) {
 	first, err := dp.begin(ctx, place, u, r)
 	place.mayMove = false // the relay continues a response that the client has accepted
 	alone := place.Local && (u.trial || !dp.othersServe(u.model))
 	if err != nil {
 		return first, err
 	}
-	return &relay{dispatcher: dp, use: u, request: r, place: *place, current: first, room: u.MaxContext(), alone: alone, queued: place.queued}, nil
+	record := recorder{journal: journal}
+	record.begin(place)
+	return &relay{record: record, dispatcher: dp, use: u, request: r, place: *place, current: first, room: u.MaxContext(), alone: alone, queued: place.queued}, nil
 }
 
 // begin has a node compute one choice.
 func (dp *Dispatcher) begin(ctx context.Context, place *Placement, u *Handle, r engine.Request) (answer, error) {
+	place.asked = time.Now()
 	if !place.Local {
 		first, err := dp.submitThere(ctx, place, u, r)
 		if err != nil {
@@ -170,6 +174,7 @@ func (dp *Dispatcher) submitThere(ctx context.Context, place *Placement, u *Hand
 		return nil, part.Lost(to)
 	}
 	a.prefill, a.reason, a.load, a.pipeline = part.Prefill, part.Reason, part.Load, part.Pipeline
+	a.modelWait = part.ModelWait
 	return a, nil
 }
 
@@ -178,7 +183,8 @@ type remoteAnswer struct {
 	peer            member.ID
 	stream          *xfer.Stream
 	prefill, reason string // what it said when it accepted
-	load            time.Duration
+	load, modelWait time.Duration
+	kv              story.KV
 	pipeline        *contract.Pipeline
 	result          engine.Result
 	saved           contract.Savings
@@ -219,6 +225,9 @@ func (a *remoteAnswer) read() (rpc.Response, error) {
 func (a *remoteAnswer) Next(ctx context.Context) (engine.Output, error) {
 	part, err := a.read()
 	a.saved = cmp.Or(a.saved, part.Saved)
+	if part.KV != nil {
+		a.kv = *part.KV
+	}
 	switch {
 	case err != nil:
 		return engine.Output{}, rpc.LostOr(ctx, a.peer, err)
@@ -279,6 +288,7 @@ type relay struct {
 	request    engine.Request
 	place      Placement
 	current    answer
+	record     recorder
 	queued     time.Duration // in the queues of nodes that it left before its first slot
 	room       int           // the largest context at the start: losing a node must not look like a full context
 	log        []engine.Token
@@ -299,6 +309,7 @@ func (r *relay) Next(ctx context.Context) (engine.Output, error) {
 			return engine.Output{}, io.EOF
 		}
 		out, err := r.current.Next(ctx)
+		r.record.observe(r.current, err)
 		if len(r.log) == 0 {
 			r.saved = r.current.Saved()
 		}
@@ -340,11 +351,19 @@ func (r *relay) grow(ctx context.Context) error {
 	next, err := r.dispatcher.begin(ctx, &r.place, r.use, r.request)
 	if err == nil {
 		r.before = r.Result()
-		r.current, r.came = next, false
+		r.continueOn(r.place, next)
 	} else if rpc.ExceedsContext(rpc.Refusal(r.use.model.Name, err)) {
 		return io.EOF
 	}
 	return err
+}
+
+// continueOn switches to the node that has accepted the rest of the response.
+func (r *relay) continueOn(place Placement, next answer) {
+	r.place = place
+	r.current = next
+	r.came = false
+	r.record.begin(&place)
 }
 
 // lostBy tells whether another node has to go on after an error; nil: the answer ends with
@@ -379,6 +398,7 @@ func (r *relay) move(ctx context.Context, lost *rpc.LostError) error {
 		r.ended = &r.before
 		return nil
 	}
+	r.record.end(lossOf(lost, &r.place))
 	crash, crashed := errors.AsType[*engine.CrashError](lost)
 	paused := errors.Is(lost, engine.ErrHandedOver)
 	if !crashed && !paused { // otherwise the node is well, and still a source of KV
@@ -401,7 +421,7 @@ func (r *relay) move(ctx context.Context, lost *rpc.LostError) error {
 			var next answer
 			if next, err = r.dispatcher.begin(ctx, &place, r.use, r.request); err == nil {
 				r.dispatcher.env.Events.Emit(event.RequestMoved{ID: r.request.Label, Model: r.use.model.Name, From: r.place.Decode, To: place.Decode, Pipeline: place.Pipeline, Tokens: len(r.log), Reason: lost.Error()})
-				r.place, r.current, r.came = place, next, false
+				r.continueOn(place, next)
 				r.load = append(r.load, place.Reservations...)
 				return nil
 			}
@@ -460,6 +480,7 @@ func (r *relay) Cancel() { r.current.Cancel() }
 
 // Wait implements answer.
 func (r *relay) Wait() {
+	r.record.end("")
 	r.current.Wait()
 	r.dispatcher.fleet.Router.Release(r.load...)
 	r.load = nil

@@ -144,7 +144,7 @@ func (r *relay) takeBack(ctx context.Context) bool {
 	}
 	next, err := r.dispatcher.begin(staying(ctx), &place, r.use, r.request)
 	if err == nil {
-		r.place, r.current, r.came = place, next, false
+		r.continueOn(place, next)
 	}
 	return err == nil
 }

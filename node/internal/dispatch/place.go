@@ -34,6 +34,7 @@ type Placement struct {
 	Reservations []fleet.Reservation // what counts as load of nodes until the request has ended
 	noted        bool                // what the node that decodes said was added
 
+	asked   time.Time     // when the node was last given a choice
 	mayMove bool          // the node may return the request while it is queued; see late.go
 	queued  time.Duration // in the queues of other nodes
 

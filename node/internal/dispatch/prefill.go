@@ -104,6 +104,7 @@ func (dp *Dispatcher) servePrefill(ctx context.Context, s *xfer.Stream) error {
 	if err != nil {
 		return rpc.WriteJSON(s, kvtransfer.RefusedPrefill(err))
 	}
+	dp.logServed(c.Label, c.Model)
 	defer dp.fleet.Router.Track(u.model, c.Ticket, seq.Done())()
 	defer func() {
 		blocks.SetAwaited(false)

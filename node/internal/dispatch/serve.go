@@ -64,11 +64,12 @@ func (dp *Dispatcher) serveGenerate(ctx context.Context, s *xfer.Stream) error {
 	defer leave()
 	u := &Handle{dispatcher: dp, shared: shared}
 	defer func() { u.Release(c.KeepAlive) }()
+	asked := time.Now()
 	loaded, err := dp.engineFor(ctx, u, c)
 	if err != nil {
 		return send(rpc.Declined(c.Model, err))
 	}
-	part := rpc.Response{Accepted: true, Load: u.LoadTime(), Pipeline: pipelineOf(loaded)}
+	part := rpc.Response{Accepted: true, Load: u.LoadTime(), ModelWait: max(0, time.Since(asked)-u.LoadTime()), Pipeline: pipelineOf(loaded)}
 	seq, err := dp.submitHere(ctx, u.model, loaded, c.Request, c.Ticket, func(b *kvcache.Sequence) { part.Prefill, part.Reason = b.Describe() })
 	if err != nil {
 		return send(rpc.Response{Refused: rpc.AsAPIError(c.Model, err)})
@@ -85,6 +86,7 @@ func (dp *Dispatcher) serveGenerate(ctx context.Context, s *xfer.Stream) error {
 	if err := send(part); err != nil {
 		return err
 	}
+	dp.logServed(c.Request.Label, c.Model)
 	for first := true; ; first = false {
 		out, err := seq.Next(ctx)
 		watch.Finish()
@@ -94,6 +96,7 @@ func (dp *Dispatcher) serveGenerate(ctx context.Context, s *xfer.Stream) error {
 			if first { // what the prompt cost, in case the end never comes
 				so := seq.Result()
 				part.Result, part.Saved = &so, seq.Saved()
+				part.KV = new(seq.kv())
 			}
 			if err := send(part); err != nil {
 				return err
@@ -101,7 +104,7 @@ func (dp *Dispatcher) serveGenerate(ctx context.Context, s *xfer.Stream) error {
 		case errors.Is(err, io.EOF):
 			dp.fleet.AnnounceBlocks()
 			result := seq.Result()
-			return send(rpc.Response{Result: &result, Saved: seq.Saved()})
+			return send(rpc.Response{Result: &result, Saved: seq.Saved(), KV: new(seq.kv())})
 		case errors.Is(err, engine.ErrHandedOver):
 			return send(rpc.Response{Moved: rpc.MovedStopping, Paused: true})
 		case errors.Is(err, errMoved), errors.Is(err, engine.ErrClosed):
@@ -229,6 +232,7 @@ func serveNumbers[Q, A any](ctx context.Context, dp *Dispatcher, s *xfer.Stream,
 		a.Refused = rpc.AsAPIError(model(&c.Request), err)
 	} else {
 		a.Result = &result
+		dp.logServed("", m.Name)
 	}
 	return rpc.WriteJSON(s, a)
 }

@@ -58,6 +58,7 @@ func (dp *Dispatcher) serveShare(ctx context.Context, s *xfer.Stream) error {
 		lease.Release(nil)
 		return rpc.WriteJSON(s, kvtransfer.RefusedPrefill(helperError(ctx, err)))
 	}
+	dp.logServed("", c.Model)
 	watchers.Go(func() { // the engine must not wait for the link
 		front.Wait()
 		lease.Renew()

@@ -31,7 +31,9 @@ func (dp *Dispatcher) leaseAwake(ctx context.Context, m reports.Target, need int
 	defer watch.Follow(nil)
 	acquire := func() error {
 		watch.Follow(dp.loadProgress(m))
+		asked := time.Now()
 		lease, err = dp.runner.Acquire(ctx, m.Model, need)
+		dp.recordLease(ctx, asked, lease)
 		return err
 	}
 	if dp.runner.Splitter == nil || dp.runner.IsLoaded(m.Name) {

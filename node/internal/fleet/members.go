@@ -23,6 +23,8 @@ type Member struct {
 	Version string   `json:"version"`
 	Models  []string `json:"models"`
 	Blocks  int      `json:"blocks"` // KV blocks that it is known to hold
+	// GPUs is empty for a node that has none, or is older.
+	GPUs []reports.GPU `json:"gpus,omitempty"`
 	// Memory is nil for a node that is away or older. Changes are its last loads and unloads,
 	// oldest first.
 	Memory  *scheduler.Memory      `json:"memory,omitempty"`
@@ -118,6 +120,7 @@ func (fl *Fleet) told(id member.ID, st *Member) {
 	if presence.Of(v.member.State).Responds && !v.load.Inferred {
 		st.Memory, st.Changes = v.load.Memory, v.notes.Changes
 	}
+	st.GPUs = v.notes.GPUs
 	fl.Power.describePowerLocked(v, st)
 	st.Blocks = fl.mu.index.NodeBlocks(id)
 	for _, c := range v.cards {

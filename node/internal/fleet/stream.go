@@ -53,6 +53,7 @@ type Report struct {
 	Cards, Load []byte // its model list and its LoadReport, as JSON
 	Gist        []byte // of the LoadReport of an idle node
 	Changes     []reports.MemoryChange
+	GPUs        []reports.GPU
 	Wake        *reports.Sleeper // see notes
 }
 
@@ -67,6 +68,7 @@ type notes struct {
 	Tombstones []catalog.Tombstone    `json:"tombstones,omitempty"`
 
 	Upstreams []contract.Upstream `json:"upstreams,omitempty"`
+	GPUs      []reports.GPU       `json:"gpus,omitempty"`
 }
 
 // ServeReports tells another node what this one has and does.
@@ -148,6 +150,7 @@ func (t *teller) tell(ctx context.Context, resting bool) error {
 		return err
 	}
 	t.stored.Changes, t.stored.Wake, t.stored.Upstreams = report.Changes, report.Wake, t.fleet.OwnUpstreams()
+	t.stored.GPUs = report.GPUs
 	notes, err := json.Marshal(t.stored)
 	if err != nil {
 		return err

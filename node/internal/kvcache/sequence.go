@@ -93,6 +93,7 @@ type Sequence struct {
 
 	restoreBegan time.Time
 	restored     atomic.Pointer[Restore]
+	facts        facts
 
 	resumeAt int          // position of the latest local checkpoint; 0: none
 	suffix   []block.ID   // its blocks after the full ones
@@ -275,6 +276,7 @@ func (b *Sequence) Restored(tokens int) (elsewhere int) {
 	if b.Model.StateBytes > 0 {
 		b.checkpointUsed(tokens, &found)
 	}
+	b.recordSource(found)
 	b.restored.Store(&Restore{Wait: time.Since(b.restoreBegan), PeerTokens: found[FromPeer]})
 	b.Model.cache.Sampler.Offer(b.sample(), tokens, b.Checked(tokens) < tokens)
 	if b.Background {

@@ -109,7 +109,7 @@ func (w *kvWay) Run(ctx context.Context, stream *kvcache.RestoreStream, ids []bl
 	if w.trial != nil {
 		recordTransfer(w.trial, f.sources[0])
 	}
-	f.report()
+	f.report(stream.Next >= end)
 }
 
 // pull gets blocks [from, to) from the sources that have not failed.
@@ -146,8 +146,8 @@ func (f *peerFetch) pull(ctx context.Context, from, to int) error {
 	return err
 }
 
-// report emits one event for each source that was asked.
-func (f *peerFetch) report() {
+// report emits one event for each source that was asked. complete: all blocks have arrived.
+func (f *peerFetch) report(complete bool) {
 	w := f.way
 	for _, s := range f.sources {
 		g := s.total
@@ -160,6 +160,11 @@ func (f *peerFetch) report() {
 			e.Outcome, e.Error = g.Err.Outcome.String(), g.Err.Error()
 		}
 		w.transfers.env.Events.Emit(e)
+		transfer := e.Transfer()
+		if complete { // other sources made up for it
+			transfer.Failure = ""
+		}
+		w.blocks.RecordTransfer(transfer)
 	}
 }
 

@@ -220,6 +220,7 @@ func (h *helper) Close(tokens int, err error) {
 	if h.trial != nil {
 		h.trial.Record(func(kv *trial.KV) { kv.PeerBlocks, kv.Transport, kv.PeerError = e.Blocks, e.Transport, e.Error })
 	}
+	h.blocks.RecordTransfer(e.Transfer())
 	h.transfers.env.Events.Emit(e)
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"tandem/internal/story"
 	"tandem/internal/trial"
 	"tandem/kvstore"
 	"tandem/kvstore/block"
@@ -22,6 +23,7 @@ import (
 type kvWay struct {
 	transfers *Transfers
 	model     reports.Target
+	blocks    *kvcache.Sequence
 	kept      *kvcache.Model
 	label     string
 	tenant    string
@@ -64,6 +66,7 @@ func (tr *Transfers) chooseWay(m reports.Target, loaded *runner.Model, r *engine
 		b.Shared = d.KVReason
 	} else if why := stats.NoRanges; why != "" && mayAsk && d.EstimateMs > explainedMs {
 		b.Shared = "no shared prefill: " + why
+		b.Record(func(kv *story.KV) { kv.NoSharing = why })
 	}
 	if control != nil && control.Source != trial.Auto {
 		if reserved.Node != "" {
@@ -71,13 +74,14 @@ func (tr *Transfers) chooseWay(m reports.Target, loaded *runner.Model, r *engine
 		}
 		d, reserved = scheduler.Decision{Fetch: forcedFetch(control, b)}, fleet.Reservation{}
 	}
+	tr.recordOptions(b, d.Ways)
 	if mayAsk && len(d.Ways) > 1 { // else the request is another node's, which tells of its own choice
 		tr.env.Events.Emit(event.KVWayChosen{ID: r.Label, Model: m.Name, PromptTokens: len(b.Prompt), Ways: tr.named(d.Ways), Reason: d.Reason})
 	}
 	if len(d.Fetch) == 0 {
 		return nil
 	}
-	w := &kvWay{transfers: tr, model: m, kept: b.Model, label: r.Label, tenant: b.Tenant, tokens: b.Prompt, fetch: d.Fetch[0], others: d.Fetch[1:], reason: d.KVReason,
+	w := &kvWay{transfers: tr, model: m, blocks: b, kept: b.Model, label: r.Label, tenant: b.Tenant, tokens: b.Prompt, fetch: d.Fetch[0], others: d.Fetch[1:], reason: d.KVReason,
 		retention: b.Retention, toolStep: b.ToolStep, reserved: reserved, trial: control}
 	if b.Model.StateBytes > 0 && !w.endAtCheckpoint(b) {
 		w.Close()

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/internal/story"
 	"tandem/node/engine"
 	"tandem/node/internal/contract"
 	"tandem/xfer"
@@ -45,6 +46,10 @@ type Response struct {
 	Pipeline *contract.Pipeline `json:"pipeline,omitempty"`
 	// Saved accompanies Result, except from older nodes.
 	Saved contract.Savings `json:"saved,omitzero"`
+	// KV accompanies Saved, and ModelWait, the wait for memory before Load, accompanies Accepted. They
+	// serve the request's story. Older nodes send neither.
+	KV        *story.KV     `json:"kv,omitempty"`
+	ModelWait time.Duration `json:"model_wait,omitempty"`
 	// Better replaces Accepted if the sequence was still queued and should move to that node. It is sent
 	// only if the call allowed it.
 	Better member.ID `json:"better,omitempty"`

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"tandem/internal/story"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/event"
 )
@@ -69,6 +70,12 @@ type RequestTimeline struct {
 	Ways    []event.KVWay        `json:"ways,omitempty"`    // how the KV could have come; the first was taken
 	Fetches []KVFetch            `json:"fetches,omitempty"` // transfers of KV to this node
 	Moves   []event.RequestMoved `json:"moves,omitempty"`   // to other nodes, after the loss of one
+
+	// Story says what happened, where Reason and Ways are the plan. Older nodes send none.
+	Story *story.Story `json:"story,omitempty"`
+
+	journal *story.Journal // until the request ends
+	choices int
 }
 
 // KVFetch is one transfer of KV blocks, and when it ended.
@@ -80,6 +87,7 @@ type KVFetch struct {
 // Timelines puts requests together from the events of this node. What a node does on
 // behalf of another one is in the timeline there, but for transfers of KV.
 type Timelines struct {
+	node  string // this node's name
 	now   func() time.Time
 	ended func(*RequestTimeline) // called without the lock; nil: nobody wants to know
 	moved func(KVFetch)          // called without the lock; nil: nobody wants to know
@@ -94,8 +102,9 @@ type Timelines struct {
 }
 
 // NewTimelines passes finished requests on to record, and with transfers to tracer, which may be nil.
-func NewTimelines(tracer *Tracer, record func(*RequestTimeline)) *Timelines {
+func NewTimelines(node string, tracer *Tracer, record func(*RequestTimeline)) *Timelines {
 	t := newTimelines(time.Now)
+	t.node = node
 	t.ended = record
 	if tracer != nil {
 		t.moved = tracer.moved
@@ -121,6 +130,7 @@ func (t *Timelines) Listen(e event.Event) {
 		t.note(e.ID, func(r *RequestTimeline) {
 			r.Node, r.Prefill, r.Reason, r.BlockTokens, r.Blocks = e.Decode, e.Prefill, e.Reason, e.BlockTokens, e.Blocks
 			r.Pipeline = e.Pipeline
+			r.choices = e.Choices
 		})
 	case event.PrefixMissed:
 		t.note(e.ID, func(r *RequestTimeline) { r.Miss = e.Reason })
@@ -189,10 +199,11 @@ func (t *Timelines) finish(e event.RequestFinished) {
 	r.OverruledTokens = e.OverruledTokens
 	r.Seconds, r.TTFTSeconds, r.Warning, r.Error = e.Seconds, e.TTFT, e.Warning, e.Error
 	r.LoadSeconds, r.QueueSeconds, r.PrefillSeconds, r.DecodeSeconds = e.Load, e.Queue, e.Prefill, e.Decode
-	for _, f := range r.Fetches {
-		if f.Made && 2*f.Blocks < f.Wanted { // it was to compute the prompt, and did not
-			r.Prefill = "local"
-		}
+	r.EnsureStory(t.node)
+	if r.Story.Reading == story.ReadRemote {
+		r.Prefill = cmp.Or(r.Story.Reader, r.Prefill)
+	} else if r.Prefill != "" { // the planned node did not deliver
+		r.Prefill = "local"
 	}
 	t.mu.past[r.Seq%timelinesKept] = r
 	t.mu.Unlock()
@@ -223,6 +234,7 @@ func (t *Timelines) Restore(requests []*RequestTimeline) {
 		if r != nil {
 			t.mu.seq++
 			r.Seq = t.mu.seq
+			r.EnsureStory(t.node)
 			t.mu.past[r.Seq%timelinesKept] = r
 		}
 	}

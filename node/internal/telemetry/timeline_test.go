@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"tandem/node/internal/contract"
 	"tandem/node/internal/event"
 )
 
@@ -52,9 +53,9 @@ func TestTimelinesAreBounded(t *testing.T) {
 func TestTimelineOfFailedPrefill(t *testing.T) {
 	tl := newTimelines(time.Now)
 	for id, blocks := range map[string]int{"failed": 3, "made": 9} {
-		tl.Listen(event.KVMoved{ID: id, From: "n2", Made: true, Wanted: 10, Blocks: blocks})
+		tl.Listen(event.KVMoved{ID: id, From: "n2", Made: true, Wanted: 10, Blocks: blocks, Outcome: "lost"})
 		tl.Listen(event.RequestPlaced{ID: id, Decode: "n1", Prefill: "n2"})
-		tl.Listen(event.RequestFinished{ID: id})
+		tl.Listen(event.RequestFinished{ID: id, PromptTokens: 650, CompletionTokens: 1, Saved: contract.Savings{RemoteTokens: 64 * blocks}})
 	}
 	for _, r := range tl.Recent(0, 2).Requests {
 		if want := map[string]string{"failed": "local", "made": "n2"}[r.ID]; r.Prefill != want {

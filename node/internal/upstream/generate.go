@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tandem/internal/routing"
+	"tandem/internal/story"
 	"tandem/node/chat"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/event"
@@ -38,6 +39,7 @@ func (rt *Route) Generate(ctx context.Context, r *contract.Request, out contract
 	var complete bool // although the last attempt failed
 	err = rt.try(ctx, &j, func(p *placement) error {
 		g.held += p.held
+		g.beginAttempt(ctx, p.held)
 		if g.placement, g.pieces = p, 0; p.offer == nil {
 			res, err = native(ctx, j.Request, g)
 			return err
@@ -46,6 +48,7 @@ func (rt *Route) Generate(ctx context.Context, r *contract.Request, out contract
 		p.call.Given = given
 		sent, err = rt.upstreams.send(ctx, p.offer.node, &p.call, g)
 		res = sent.Result
+		g.recordAttempt(ctx, res, j.Tokens, err)
 		return err
 	}, func() bool {
 		g.from, g.failure = g.label(), err
@@ -80,6 +83,7 @@ type generation struct {
 	returnsContext bool
 
 	placement *placement
+	attempt   story.Attempt
 	from      string // the last attempt, and why it failed
 	failure   error
 	accepted  bool
@@ -121,6 +125,7 @@ func (g *generation) Accepted(a contract.Accepted) {
 
 func (g *generation) Delta(choice int, d contract.Delta) error {
 	g.pieces++
+	g.recordOutput()
 	g.calls = g.calls || len(d.ToolCalls) > 0
 	if g.opaque = g.opaque || d.Reasoning != "" || len(d.ToolCalls) > 0; choice == 0 {
 		g.text.WriteString(d.Content)
@@ -130,6 +135,7 @@ func (g *generation) Delta(choice int, d contract.Delta) error {
 
 func (g *generation) Finish(choice int, f contract.Finish) error {
 	g.finished++
+	g.recordOutput()
 	g.opaque, f.Usage = true, g.whole(f.Usage)
 	if g.returnsContext {
 		if err := g.out.Delta(choice, contract.Delta{Tokens: encodeHistory(g.request, g.text.String())}); err != nil {

@@ -104,7 +104,7 @@ func TestSleepCountsInThePeriodsThatItSpans(t *testing.T) {
 func openIn(dir string) *Store {
 	env := &proc.Env{Log: slog.New(slog.DiscardHandler)}
 	env.Config.DataDir, env.Config.Block = dir, 64
-	return Open(env, mesh.New(env), nil, &telemetry.History{}, telemetry.NewTimelines(nil, nil))
+	return Open(env, mesh.New(env), nil, &telemetry.History{}, telemetry.NewTimelines("n", nil, nil))
 }
 
 func generation(blocks int) *telemetry.RequestTimeline {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/internal/story"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/hostpower"
 	"tandem/node/internal/reports"
@@ -74,12 +75,17 @@ func (ss *Sleepers) Wake(ctx context.Context, ids ...member.ID) (failed error) {
 			attempts = append(attempts, a)
 		}
 	}
+	began := time.Now()
 	for _, a := range attempts {
+		waking := story.Delay{Machine: a.node, Kind: story.Waking, Text: "waking up", Began: began}
 		contract.ProgressOf(ctx).Follow(func() contract.Progress { return contract.Progress{Phase: contract.PhaseWaking, Node: a.node} })
 		select {
 		case <-a.done:
 			failed = cmp.Or(failed, a.err)
+			waking.Failed = a.err != nil
+			story.JournalOf(ctx).AddDelay(waking)
 		case <-ctx.Done():
+			story.JournalOf(ctx).AddDelay(waking)
 			return context.Cause(ctx)
 		}
 	}

@@ -1,0 +1,103 @@
+package story
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"tandem/internal/units"
+)
+
+// cause explains an attempt's method in a sentence; "" if the reason is unknown.
+func (a Attempt) cause() (Cause, string) {
+	if t, ok := first(a.KV.Transfers, func(t Transfer) bool { return t.Failure != "" }); ok {
+		return CauseTransferFailed, t.whyFailed()
+	}
+	switch method := a.method(); method {
+	case ReadLocal, ReadCached:
+		return a.whyAlone()
+	case ReadRemote, ReadShared, ReadFetched:
+		return a.whyHelped(method)
+	}
+	return "", ""
+}
+
+func (a Attempt) whyHelped(method Method) (Cause, string) {
+	if method == ReadRemote && a.KV.Setting != "" {
+		return CauseSetting, "The setting --disagg " + a.KV.Setting + " asks for that."
+	}
+	alone, compared := first(a.KV.Options, func(o Option) bool { return o.Method == ReadLocal })
+	switch {
+	case !compared || a.KV.Options[0].Method != method:
+		return "", ""
+	case a.KV.Options[0].Seconds >= alone.Seconds:
+		return CauseRole, "That kept " + a.Machine + " free for writing."
+	}
+	return CauseFaster, fmt.Sprintf("That was expected to take %s, instead of %s on %s alone.", units.Latency(a.KV.Options[0].Seconds), units.Latency(alone.Seconds), a.Machine)
+}
+
+func (a Attempt) whyAlone() (Cause, string) {
+	options := a.KV.Options
+	if a.ownTokens() <= a.KV.MinTokens && a.KV.MinTokens > 0 {
+		return CauseShort, "With only " + tokens(a.ownTokens()) + " to read, it asked no other machine."
+	}
+	if len(options) > 0 && options[0].Method != ReadLocal { // the engine did not need the help
+		return "", ""
+	}
+	if slow, ok := first(options, func(o Option) bool { return o.losesByLink(options[0]) }); ok {
+		link := "a link that is not measured yet"
+		if slow.Goodput > 0 {
+			link = "the " + units.LinkRate(slow.Goodput) + " link"
+		}
+		return CauseLink, fmt.Sprintf("Getting it from %s over %s would have taken about %s instead of %s.", slow.From, link, units.Latency(slow.Seconds), units.Latency(options[0].Seconds))
+	}
+	switch {
+	case a.KV.Setting != "" && a.KV.Setting != "always":
+		return CauseSetting, "The setting --disagg " + a.KV.Setting + " keeps it there."
+	case len(options) > 1:
+		best := slices.MinFunc(options[1:], func(a, b Option) int { return cmp.Compare(a.Seconds, b.Seconds) })
+		return CauseFaster, fmt.Sprintf("Help from %s was not worth it: about %s, against %s alone.", best.From, units.Latency(best.Seconds), units.Latency(options[0].Seconds))
+	case a.KV.MinTokens > 0:
+		return CauseAlone, "No other machine was ready to help with the reading."
+	}
+	return "", ""
+}
+
+// losesByLink reports whether the link makes an option slower than the chosen one. A remote prefill
+// sends while it computes, so its link is to blame only if that alone takes too long.
+func (o Option) losesByLink(chosen Option) bool {
+	if o.Seconds <= chosen.Seconds {
+		return false
+	}
+	return o.LinkSeconds > chosen.Seconds || o.Method == ReadFetched && o.Seconds-o.LinkSeconds < chosen.Seconds
+}
+
+// failures explains the values of xfer.Outcome.
+var failures = map[string]string{
+	"missing":       "it did not have all of it",
+	"busy":          "it was busy",
+	"version":       "it runs an incompatible release",
+	"mismatch":      "its cache has another format",
+	"unknown_shape": "its cache has another format",
+	"refused":       "it declined",
+	"no_room":       "the cache had no room",
+	"damaged":       "the data arrived damaged",
+	"lost":          "the link to it stalled or broke",
+	"cancelled":     "it or its link was too slow",
+	"late":          "it or its link was too slow",
+}
+
+func (t Transfer) whyFailed() string {
+	task := "read it"
+	why := failures[t.Failure]
+	switch t.Method {
+	case ReadFetched:
+		task = "send it from its cache"
+	case ReadShared:
+		task = "help with all of it"
+		if t.Failure == "cancelled" { // by the engine, not by a deadline
+			why = ""
+		}
+	}
+	return fmt.Sprintf("%s was asked to %s, but %s.", t.peer(), task, cmp.Or(why, "that ended early"))
+}

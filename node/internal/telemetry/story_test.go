@@ -1,0 +1,46 @@
+package telemetry
+
+import (
+	"encoding/json"
+	"testing"
+	"time"
+
+	"tandem/internal/bubble"
+	"tandem/internal/story"
+	"tandem/node/internal/event"
+)
+
+func TestRecordsOfOlderReleasesGetAStory(t *testing.T) {
+	for fields, want := range map[string]string{
+		`"prefill":"attic","queue_seconds":2,"saved":{"remote_tokens":448}`: "attic read the prompt and sent the result to desk, which wrote the answer.",
+		`"prefill":"attic","reason":"desk: 448 tokens prefilled by attic"`:  "desk read the prompt and wrote the answer.",
+		`"moves":[{"from":"attic","to":"desk","tokens":4}]`:                 "attic read the prompt and began the answer. attic was interrupted after 4 tokens, and desk took over.",
+		`"moves":[{"from":"attic","to":"desk"}]`:                            "attic was interrupted before the first word, and desk took over. desk read the prompt and wrote the answer.",
+		`"endpoint":"embeddings","reason":"desk: x; other inputs on attic"`: "attic and desk read the inputs.",
+		`"node":"vllm@desk"`: "The upstream server vllm@desk read the prompt and wrote the answer.",
+		`"node":"","outcome":"rejected","error_code":"model_not_found"`: "The request was refused: model not found.",
+	} {
+		r := &RequestTimeline{Node: "desk", Began: time.Unix(1000, 0), Outcome: "stop", PromptTokens: 500, CompletionTokens: 10, Seconds: 4, TTFTSeconds: 2}
+		if err := json.Unmarshal([]byte("{"+fields+"}"), r); err != nil {
+			t.Fatal(err)
+		}
+		NewTimelines("desk", nil, nil).Restore([]*RequestTimeline{r})
+		if r.Story.Summary != want || r.Story.Find(story.Waiting) != nil {
+			t.Errorf("%s: %+v", fields, r.Story)
+		}
+	}
+}
+
+func TestAStoryAwaitsTheEndOfItsRequest(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		tl := NewTimelines("desk", nil, nil)
+		ctx := tl.Follow(t.Context(), "r")
+		if tl.Story(ctx, "r", "app") != nil {
+			t.Error("a running request has a story")
+		}
+		time.AfterFunc(storyWait/2, func() { tl.Listen(event.RequestFinished{ID: "r", Key: "app"}) })
+		if tl.Story(ctx, "r", "app") == nil || tl.Story(ctx, "r", "") != nil {
+			t.Error("the request's key, and only that, should get its story")
+		}
+	})
+}
