@@ -41,8 +41,9 @@ def parse() -> argparse.Namespace:
     add("--mooncake", type=path, help="conversation_trace.jsonl of kvcache-ai/Mooncake (Apache-2.0)")
     add("--fleets", nargs="+", choices=list(FLEETS), default=list(FLEETS))
     add("--traces", nargs="+", choices=TRACES, default=TRACES)
-    add("--loads", nargs="+", type=float, default=[0.6, 0.9], help="shares of capacity")
-    add("--seeds", nargs="+", type=int, default=[4, 5, 6], help="1 to 3 and 7 to 15 were used for tuning")
+    add("--loads", nargs="+", type=float, default=[0.3, 0.9], help="shares of capacity")
+    add("--seeds", nargs="+", type=int, default=[41, 42, 43], help="lower ones were used for tuning")
+    add("--variants", default="", help="of the mode virtual: only those whose name contains this text, such as Gbit")
     add("--routers", nargs="+", default=["tandem", "release", ROUND_ROBIN, "best"],
         help="tandem, release, round-robin, best (Dynamo with each of --settings), or dynamo[:SETTING=VALUE...]")
     add("--requests", type=int, default=300, help="of a live run")

@@ -1,6 +1,7 @@
 """Replays requests on tandem's own path: real nodes with fake engines, in virtual time."""
 
 import json
+import os
 import subprocess
 from dataclasses import asdict, dataclass
 from pathlib import Path
@@ -9,13 +10,15 @@ import dynamo_workers
 from dynamo_results import ENGINES_ROUND_ROBIN, Answer, Stats, stats_of
 from dynamo_workload import BLOCK_TOKENS, Request
 
-# At 0.1 Gbit/s, KV arrives more slowly than any of the workers computes it, so none is fetched.
-NO_TRANSFER = {"gigabits": 0.1, "flags": "--disagg never"}
+# At 0.5 Gbit/s, KV arrives more slowly than any of the workers computes it, so none is fetched.
+NO_TRANSFER = {"gigabits": 0.5, "flags": "--disagg never"}
+SHARED = {"layers": 32, "width": 4096}  # of Llama 3.1 8B
 VARIANTS: dict[str, dict[str, object]] = {
     ENGINES_ROUND_ROBIN: NO_TRANSFER | {"preset": "round-robin"},
     "engines, no transfer": NO_TRANSFER | {"preset": "cost"},
-    "engines, 1 Gbit/s": {"gigabits": 1, "preset": "cost"},
-    "engines, 10 Gbit/s": {"gigabits": 10, "preset": "cost"},
+    "engines, 1 Gbit/s": {"gigabits": 1, "preset": "cost"} | SHARED,
+    "engines, 10 Gbit/s, no shared prefill": {"gigabits": 10, "preset": "cost"},
+    "engines, 10 Gbit/s": {"gigabits": 10, "preset": "cost"} | SHARED,
 }
 
 
@@ -36,7 +39,8 @@ class Engines:
         load = {"workers": [worker(device) for device in devices], "requests": [asdict(r) for r in requests]}
         plan.write_text(json.dumps(VARIANTS[variant] | sizes | load))
         command = [self.program, "-test.run", "Replay", "-plan", plan, "-answers", answers]
-        done = subprocess.run([str(part) for part in command], capture_output=True, text=True, timeout=1800, check=False)
+        done = subprocess.run([str(part) for part in command], capture_output=True, text=True, timeout=1800, check=False,
+                              env=os.environ | {"GOGC": "300"})
         if done.returncode:
             raise SystemExit(f"{variant} failed:\n{done.stdout[:2000]}{done.stderr[:2000]}")
         return stats_of([Answer(**row) for row in json.loads(answers.read_text())], len(requests))

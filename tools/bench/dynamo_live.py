@@ -133,6 +133,8 @@ class Live:
             idle_before, total_before = cpu_ticks()
             asyncio.run(client.send(requests))
             idle, total = cpu_ticks()
+            for name in self.programs.keys() & ports:
+                (self.directory / name / "requests.json").write_text(get(ports[name], "/admin/requests"))
         stats = {name: stats_of(answers, len(requests)) for name, answers in client.answers.items()}
         return Run(case, seed, self.method, len(requests) / requests[-1].at, self.speed,
                    quantile(client.lateness_ms, 0.99), max(client.lateness_ms),

@@ -14,6 +14,7 @@ from dynamo_results import (
     AGREEMENT,
     ENGINES_ROUND_ROBIN,
     FLEETS,
+    REPLAY,
     SIM,
     SIM_ROUND_ROBIN,
     Case,
@@ -23,9 +24,11 @@ from dynamo_results import (
     summarize,
     with_virtual,
 )
+from dynamo_settings import settings_of
 from dynamo_workload import Source, at_rate, write_mooncake
 
 TUNING_SEEDS = [1, 2, 3]  # of Dynamo's settings
+LOWEST_SEARCHED = 0.6  # lower loads use its settings, unless they have their own
 OFFLINE_REQUESTS = 1500
 # Round robin, the baseline of the offline check, has less capacity than the KV router and must not be overloaded.
 OFFLINE_LOADS = [0.3, 0.5]
@@ -81,6 +84,8 @@ class Benchmark:
         names = [name for name in self.args.routers if name != "best"]
         if "best" in self.args.routers:
             searched = str(replace(case, fleet="equal"))
+            if searched not in self.best and case.load < LOWEST_SEARCHED:
+                searched = str(Case("equal", case.trace, LOWEST_SEARCHED))
             if searched not in self.best:
                 raise SystemExit(f"{self.args.settings} has no settings for {searched}; run the mode search first")
             names += self.best[searched] if case.fleet == "equal" else [self.best[searched][0], *UNLIKE_SETTINGS]
@@ -91,13 +96,18 @@ class Benchmark:
         engines = Engines(args.engines, Path.home())
         build = hashlib.sha256(args.engines.read_bytes() + args.node.read_bytes()).hexdigest()[:8]
         method = f"{args.requests} requests, responses shortened {args.shorten}-fold, virtual time, build {build}"
-        done = {(run.case, run.seed) for run in read_runs(args.virtual_results) if run.method == method}
+        variants = [name for name in VARIANTS if args.variants in name]
+        done = {(run.case, run.seed) for run in read_runs(args.virtual_results)
+                if run.method == method and run.routers.keys() >= set(variants)}
         for seed, case in itertools.product(args.seeds, self.cases):
             if (case, seed) not in done:
                 requests = self.replay.workload(case, seed)
-                stats = {name: engines.stats(name, FLEETS[case.fleet], requests) for name in VARIANTS}
+                stats = {name: engines.stats(name, FLEETS[case.fleet], requests) for name in variants}
                 for name, policy in ((SIM, "cost"), (SIM_ROUND_ROBIN, "round-robin")):
                     stats[name] = self.replay.simulate(args.node, requests, policy, case.fleet, AS_MOCK_WORKERS)
+                if case.fleet == "equal":
+                    peers = [name for name in self.routers(case) if name.startswith("dynamo")]
+                    stats |= {REPLAY + name: self.replay.stats(requests, settings_of(name)) for name in peers}
                 run = Run(case, seed, method, len(requests) / requests[-1].at, speed=1, late_p99_ms=0, late_max_ms=0,
                           cpu_share=0, routers=stats)
                 append_run(args.virtual_results, run)

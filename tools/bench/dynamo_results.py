@@ -14,10 +14,13 @@ TAIL_LOAD = 0.9  # from which p95 and the worst TTFT have a target
 ENGINE_TARGETS = {"engines, no transfer": {"equal": 1.0, "unlike": 1.0},
                   "engines, 1 Gbit/s": {"equal": 1.0, "unlike": 1.0},
                   "engines, 10 Gbit/s": {"equal": 0.85, "unlike": 0.6}}
+HOUSEHOLD_LOAD = 0.3
+HOUSEHOLD_TARGET = 0.75  # replaces that of equal workers at 10 Gbit/s, up to that load
 AGREEMENT = 0.1  # of two ways to measure the same thing
 SEEDS_NEEDED = 3
 ROUND_ROBIN = "round-robin"  # Dynamo's frontend in that mode
 ENGINES_ROUND_ROBIN = "engines, round robin"
+REPLAY = "replay of "  # before the name of a Dynamo that ran in virtual time
 SIM, SIM_ROUND_ROBIN = "sim", "sim, round robin"
 FIGURES = ["mean", "p95", "worst", "itl_ms"]
 # A run is invalid if the client's event loop was later than this, in real time.
@@ -115,7 +118,10 @@ def virtual_targets(case: Case, runs: list[Run], routers: list[str], best: str) 
     """The verdicts on what ran in virtual time, as far as it has."""
     targets = {}
     for name in ENGINE_TARGETS.keys() & routers:
-        for figure, limit in (("mean", ENGINE_TARGETS[name][case.fleet]), ("worst", 1.0)):
+        mean = ENGINE_TARGETS[name][case.fleet]
+        if name == "engines, 10 Gbit/s" and case.load <= HOUSEHOLD_LOAD:
+            mean = min(mean, HOUSEHOLD_TARGET)
+        for figure, limit in (("mean", mean), ("worst", 1.0)):
             targets[f"{name}: {figure} at most {limit:g}"] = median_ratio(runs, name, best, figure) <= limit
     quotients = {}
     if {ROUND_ROBIN, ENGINES_ROUND_ROBIN} <= set(routers):
@@ -153,7 +159,8 @@ def judge(case: Case, runs: list[Run]) -> bool:
     for name in routers:
         if name != best:
             ratios = (f"{figure} {median_ratio(runs, name, best, figure):5.2f}" for figure in FIGURES)
-            print(f"  {', '.join(ratios)}  {name}")
+            means = [median_ratio([run], name, best, "mean") for run in runs]
+            print(f"  {', '.join(ratios)}, means from {min(means):.2f} to {max(means):.2f}  {name}")
     limits = {"mean": MEAN_TARGETS[case.fleet]} | ({"p95": 1.0, "worst": 1.0} if case.load >= TAIL_LOAD else {})
     targets = {f"{figure} at most {limit:g}": median_ratio(runs, "tandem", best, figure) <= limit
                for figure, limit in limits.items()}

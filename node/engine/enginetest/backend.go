@@ -49,6 +49,8 @@ type Options struct {
 	// it computes them wrongly.
 	Layers      int
 	WrongRanges bool
+	// CutWidth, unless 0, is the number of activations of a token between two ranges.
+	CutWidth int
 	// FailDecode is asked before step n = 1, 2, ... with its batch; what it returns
 	// is returned. The KV of the batch's sequences is spoilt then.
 	FailDecode func(n int, b *engine.Batch) error

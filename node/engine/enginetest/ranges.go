@@ -2,6 +2,7 @@ package enginetest
 
 import (
 	"bytes"
+	"cmp"
 	"slices"
 
 	"tandem/node/engine"
@@ -25,6 +26,7 @@ func (b *Backend) describeRanges() {
 		return
 	}
 	b.info.Layers = o.Layers
+	b.info.Embedding = cmp.Or(o.CutWidth, embeddingWidth)
 	b.info.Ranges = &engine.Ranges{}
 	for i := range o.KVLayers {
 		b.info.Ranges.KV = append(b.info.Ranges.KV, i*o.Layers/o.KVLayers)
@@ -83,7 +85,7 @@ func (b *Backend) decodeRange(batch *engine.Batch, s side, cut int, data []byte)
 	seq, from := batch.Seq[0], int(batch.Pos[0])
 	rows := b.mu.kv.sequences[seq][from:]
 	for i, r := range rows {
-		encodeState(activations[4*embeddingWidth*i:][:4*embeddingWidth], r.value)
+		encodeState(activations[4*b.info.Embedding*i:][:4*b.info.Embedding], r.value)
 	}
 	all := make([]byte, len(rows)*b.info.KV.Bytes())
 	err = b.mu.kv.export(seq, from, from+len(rows), all)

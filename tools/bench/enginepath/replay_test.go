@@ -41,6 +41,8 @@ type plan struct {
 	Slots       int       `json:"slots"`
 	CacheTokens int       `json:"cache_tokens"`
 	KVBytes     float64   `json:"kv_bytes"` // per token, of the real model
+	Layers      int       `json:"layers"`   // of the real model; 0: no prefill is shared
+	Width       float64   `json:"width"`    // of the real model's activations
 	Gigabits    float64   `json:"gigabits"`
 	Preset      string    `json:"preset"`
 	Flags       string    `json:"flags"`
@@ -106,7 +108,7 @@ func (p plan) start(t *testing.T, h *household.House) *household.Machine {
 	scaleProbes := func(c *node.Config) { c.ProbeSize = int64(probeBytes * scale) }
 	for _, w := range p.Workers {
 		// Without a StepTime, the household would choose one.
-		fake := enginetest.Options{StepTime: 1, BatchTime: w.batchTime, KVLayers: kvBytes / 32}
+		fake := enginetest.Options{StepTime: 1, BatchTime: w.batchTime, KVLayers: kvBytes / 32, Layers: p.Layers, CutWidth: int(p.Width * scale)}
 		h.Start(household.Spec{Flags: flags, Link: link, Engine: fake, Configure: scaleProbes})
 	}
 	h.Settle()
