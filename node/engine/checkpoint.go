@@ -4,6 +4,8 @@ import (
 	"errors"
 	"slices"
 	"time"
+
+	"tandem/node/engine/internal/bulk"
 )
 
 // snapshot is a checkpoint that an entry holds. The entry can be rewound to it, and it is
@@ -138,6 +140,13 @@ func (e *Engine) takeCheckpoint(s *Sequence, at stop) {
 // fillSnapshot exports the state of an entry.
 func (c *cache) fillSnapshot(en *entry, snap *snapshot) error {
 	if c.states == nil {
+		return nil
+	}
+	if s := en.owner; s != nil && s.sharing != nil && len(s.sharing.state) > 0 { // the backend lacks the state of the front
+		if s.sharing.complete != snap.pos {
+			return errors.New("the helper has sent no state for this checkpoint")
+		}
+		bulk.Copy(bulk.Pair{Dst: snap.state, Src: s.sharing.state})
 		return nil
 	}
 	if c.opaque != nil {

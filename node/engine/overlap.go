@@ -90,15 +90,19 @@ func (e *Engine) await(f *flight) {
 	f.done <- struct{}{} // for collect
 }
 
-// exportDuring exports blocks for most of the time that the first GPU should take for a step. Each
-// sequence advances by at least one block.
+// exportDuring exports blocks for most of the time that the first GPU should take for a step.
 func (e *Engine) exportDuring(f *flight) {
 	budget := e.rates.step / 2
 	if !f.decodeOnly {
 		budget = e.pace.perToken * time.Duration(f.Batch.Len()) / time.Duration(e.info.Overlap) * 3 / 4
 	}
+	e.exportUntil(f.start.Add(max(budget, exportTime)))
+}
+
+// exportUntil exports blocks up to a deadline. Each sequence advances by at least one block.
+func (e *Engine) exportUntil(deadline time.Time) {
 	for _, en := range e.cache.entries {
-		if x := en.exporter(); x != nil && e.export(x, en, e.after(f.start.Add(max(budget, exportTime)))) && x == en.backlog {
+		if x := en.exporter(); x != nil && e.export(x, en, e.after(deadline)) && x == en.backlog {
 			en.endBacklog()
 		}
 	}

@@ -17,7 +17,8 @@ import (
 type RangeBackend interface {
 	// DecodeFront fills data. The batch's rows of the back are undefined.
 	DecodeFront(b *Batch, cut int, data []byte) error
-	// DecodeBack reads data. The batch's rows are complete.
+	// DecodeBack reads data. The batch's rows are complete. With Info.Overlap it only submits the
+	// batch, and Await must follow unless it fails.
 	DecodeBack(b *Batch, cut int, data []byte) error
 }
 

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 )
 
 // In a shared prefill, a helper computes the front of each chunk, and the engine that has the
@@ -125,7 +126,9 @@ func (e *Engine) backStep(s *Sequence) (worked bool, err error) {
 	}
 	p, err := sh.helper.Next()
 	if p == nil {
-		return false, err
+		offered := s.offered
+		e.exportUntil(e.config.Now())
+		return s.offered > offered, err
 	}
 	end, isStop := sh.order.next(s.computed)
 	if p.Tokens > 0 && (s.computed+p.Tokens != end || isStop && len(p.State) == 0) {
@@ -136,7 +139,7 @@ func (e *Engine) backStep(s *Sequence) (worked bool, err error) {
 		return false, err
 	}
 	if len(p.State) > 0 {
-		if err := e.joinState(s, s.computed+p.Tokens, p.State, sh.state); err != nil {
+		if err := e.joinState(s, p.State, sh.state); err != nil {
 			e.config.Hooks.KVFailed(s.label, err)
 			sh.complete = 0 // its state was overwritten
 			return false, err
@@ -149,7 +152,7 @@ func (e *Engine) backStep(s *Sequence) (worked bool, err error) {
 	}
 	e.cache.grow(s.entry, s.tokens[:s.computed])
 	e.cache.chargeIdleRows(p.Tokens)
-	e.keepBlocks(s, true)
+	e.keepBlocks(s, e.info.Overlap == 0)
 	return true, nil
 }
 
@@ -230,23 +233,39 @@ func (e *Engine) noteRangeStep() {
 	e.stats.LastStep = e.config.Now()
 }
 
+// computeBack completes the rows of tokens. While a GPU does that, it exports earlier blocks.
 func (e *Engine) computeBack(s *Sequence, tokens []Token, p *Piece) error {
 	if len(tokens) == 0 {
 		return nil
 	}
 	defer e.noteRangeStep()
-	return e.backend.(RangeBackend).DecodeBack(e.rangeBatch(s, s.computed, tokens), s.sharing.order.Cut, p.Data)
+	began := e.config.Now()
+	cut := s.sharing.order.Cut
+	err := e.backend.(RangeBackend).DecodeBack(e.rangeBatch(s, s.computed, tokens), cut, p.Data)
+	if err != nil || e.info.Overlap == 0 {
+		return err
+	}
+	expected := e.pace.perToken * time.Duration(len(tokens)*(e.info.Layers-cut)) / time.Duration(e.info.Layers)
+	e.exportUntil(began.Add(expected * 3 / 4))
+	step := Step{Phase: PhaseAwait}
+	if e.async == nil {
+		return step.compute(e.backend)
+	}
+	done := make(chan error, 1)
+	e.async.Start(&step, func(err error) { done <- err })
+	return <-done
 }
 
-// joinState completes the recurrent state of s at a position with that of the front, and leaves it in whole.
-func (e *Engine) joinState(s *Sequence, pos int, front, whole []byte) error {
+// joinState fills whole with the recurrent states of the front and of s. The back does not read that of
+// the front, so the backend needs it only when the sharing ends.
+func (e *Engine) joinState(s *Sequence, front, whole []byte) error {
 	if err := e.cache.states.ExportState(s.entry.id, whole); err != nil {
 		return err
 	}
 	for _, part := range e.info.Ranges.frontState(whole, s.sharing.order.Cut) {
 		front = front[copy(part, front):]
 	}
-	return e.cache.states.ImportState(s.entry.id, pos, whole)
+	return nil
 }
 
 // rewind returns s to its last complete position.
@@ -284,7 +303,7 @@ func (e *Engine) endSharing(s *Sequence, why error) {
 		e.endFront(s)
 		return
 	}
-	if sh.begun && why != nil {
+	if sh.begun && (why != nil || len(sh.state) > 0) {
 		if err := e.rewind(s); err != nil {
 			e.config.Hooks.KVFailed(s.label, err)
 			e.giveUp(s)

@@ -90,7 +90,10 @@ func (e *Engine) computeInRanges(s *Sequence, tokens []Token) error {
 	if err := e.computeBack(s, tokens, &p); err != nil || len(state) == 0 {
 		return err
 	}
-	return e.joinState(s, s.computed+len(tokens), p.State, state)
+	if err := e.joinState(s, p.State, state); err != nil {
+		return err
+	}
+	return e.cache.states.ImportState(s.entry.id, s.computed+len(tokens), state)
 }
 
 // predictAndRewind computes the token after those of the proof, and returns its likeliest successors.

@@ -121,3 +121,27 @@ func TestAHelperRefusesInvalidOrders(t *testing.T) {
 		}
 	}
 }
+
+func (c *cards) DecodeBack(b *engine.Batch, cut int, data []byte) error {
+	c.ends = append(c.ends, time.Now().Add(time.Duration(b.Len())*cardToken/2))
+	return c.Backend.DecodeBack(b, cut, data)
+}
+
+func TestAGPUExportsDuringItsLayers(t *testing.T) {
+	const tokens, block = 6400, 64
+	bubble.Test(t, func(t *testing.T) {
+		o := sharingModel(false)
+		o.Context = 2 * tokens
+		o.KVLayers = 1 // as on the shelf
+		helper, _ := start(t, o, engine.Config{})
+		o.TokenTime = 0
+		owner := newCards(t, o, 1).engine(engine.Config{})
+		store := newShelf(block)
+		r, _ := sharedRequest(t, prompt(tokens), helper)
+		r.Blocks = &streamed{shelved: store.open(r.Tokens, "")}
+		_, result := ask(t, owner, r)
+		if speedUp := float64(tokens*cardToken) / float64(result.Prefill); speedUp < 1.85 || len(store.rows) != tokens/block {
+			t.Errorf("%.2f times the rate of one GPU, with %d of %d blocks stored", speedUp, len(store.rows), tokens/block)
+		}
+	})
+}

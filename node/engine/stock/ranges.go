@@ -201,10 +201,19 @@ func (m *model) DecodeBack(b *engine.Batch, cut int, data []byte) error {
 		return errors.New("llama: out of memory for the activations")
 	}
 	copy(unsafe.Slice(api.BufferBase(r.inbox), len(activations)), activations)
-	if err := m.decodeRange(b, layerRange{graphcut.Back, cut}, len(activations)); err != nil {
-		return err
+	decode := func() error {
+		if err := m.decodeRange(b, layerRange{graphcut.Back, cut}, len(activations)); err != nil {
+			return err
+		}
+		return m.transferFront(toDevice, b, cut, rows) // the back does not use those tensors
 	}
-	return m.transferFront(toDevice, b, cut, rows)
+	if m.info.Overlap == 0 {
+		return decode()
+	}
+	if err = m.submit(decode); err != nil && len(m.overlap.submitted) > 0 {
+		return errors.Join(err, m.Await())
+	}
+	return err
 }
 
 func (m *model) decodeRange(b *engine.Batch, layers layerRange, size int) error {
@@ -225,7 +234,9 @@ func (m *model) transferFront(d direction, b *engine.Batch, cut int, rows []byte
 	seq, from, n := b.Seq[0], int(b.Pos[0]), b.Len()
 	place := inStream(seq, from+n)
 	if m.unified != nil {
-		cells, err := m.locate(seq, from, from+n)
+		var cells [][]int32
+		var err error
+		withoutWaiting(func() { cells, err = m.locate(seq, from, from+n) })
 		if err != nil {
 			return err
 		}

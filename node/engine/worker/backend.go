@@ -31,8 +31,9 @@ type backend struct {
 	encoded     atomic.Int64
 	samplers    atomic.Uint64
 
-	mu     sync.Mutex
-	closed []uint64 // samplers that the next call frees
+	mu      sync.Mutex
+	closed  []uint64 // samplers that the next call frees
+	inRange bool     // the last batch was that of DecodeBack
 }
 
 var _ interface {
@@ -116,6 +117,10 @@ func (b *backend) Start(s *engine.Step, done func(error)) {
 		q.Draws[i] = draw{d.Entry, d.Drafts, samplerID(d.Sampler)}
 	}
 	r, err := b.compute(q, s.Batch, nil, nil)
+	if b.inRange && s.Phase == engine.PhaseAwait {
+		err = b.noteRange(err)
+	}
+	b.inRange = false
 	if err == nil {
 		for i, d := range r.Draws {
 			s.Draws[i].Outputs, s.Draws[i].Predicted, s.Draws[i].Err = d.Outputs, d.Predicted, d.Err.err()

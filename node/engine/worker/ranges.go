@@ -11,6 +11,7 @@ func (b *backend) DecodeFront(batch *engine.Batch, cut int, data []byte) error {
 }
 
 func (b *backend) DecodeBack(batch *engine.Batch, cut int, data []byte) error {
+	b.inRange = true
 	return b.noteRange(b.transfer(&request{Op: opBack, Batch: batch, To: cut}, data, nil))
 }
 
