@@ -1,9 +1,10 @@
-"""One user's cold prompt on two nodes with a core each, with shared prefill and with `disagg never`.
+"""A cold prompt on two nodes, with shared prefill and with `disagg never`.
 
     unshare -n python3 tools/bench/share.py --model FILE.gguf [--cases embedded stock 3090]
 
-The link is the rate-limited loopback of that network namespace. The case 3090 runs the hollow 27B
-on stand-in cards, by the real clock. It needs root and two idle cores. See docs/benchmarks.md.
+The link is the rate-limited loopback of that network namespace. The cases embedded and stock give each
+node one core. The others run the hollow 27B on stand-in cards, by the real clock. It needs root and two
+idle cores. See docs/benchmarks.md.
 """
 
 import argparse
@@ -15,18 +16,37 @@ import subprocess
 import sys
 import tempfile
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 
-from gpu import RTX3090, absolute, positive, skip_hashing
+from gpu import RTX3060, RTX3090, absolute, positive, skip_hashing
 from gpu_cards import Cards, StandIn
 from gpu_models import store
 from gpu_servers import Server, cpu_seconds
 from peer_setup import ROOT
 
-# The tokens of the prompt, and the least speed-up at 1 Gbit/s.
-CASES = {"embedded": (4000, 1.6), "stock": (4000, 1.6), "3090": (32_000, 1.5)}
+
+@dataclass(frozen=True)
+class Case:
+    tokens: int
+    target: float = 1 / 1.05  # the least speed-up
+    cards: tuple[str, ...] = (RTX3090, RTX3090)  # of the two nodes; none: they run --model on the CPU
+    mbit: int = 1000
+    users: int = 1
+
+
+CASES = {
+    "embedded": Case(4000, 1.6, cards=()),
+    "stock": Case(4000, 1.6, cards=()),
+    "3090": Case(32_000, 1.5),
+    "slow-helper": Case(32_000, cards=(RTX3090, RTX3060.replace(":11909:", ":24124:"))),  # with room for the model
+    "slow-link": Case(32_000, mbit=100),
+    "short": Case(4000),
+    "two-users": Case(32_000, users=2),
+}
+NEXT_USER_SECONDS = 3  # so that a shared prefill has begun
 DECODE_LOSS = 0.03
 RESPONSE = 128
 # By the value of disagg. Keys share no cache, so both get the same cold prompt.
@@ -44,20 +64,21 @@ class Turn:
 
 def start_pair(args: argparse.Namespace, case: str, work: Path, stack: ExitStack) -> list[Server]:
     flags = ["--engine", "embedded" if case == "embedded" else str(args.engine), "--secret", f"secret of {work}",
-             "--model", "hybrid" if case == "3090" else str(args.model), "--kv-shared", "off", *args.flags.split()]
+             "--model", "hybrid" if CASES[case].cards else str(args.model), "--kv-shared", "off", *args.flags.split()]
     flags += [f"--api-key={name}:infer+admin={key}" for name, key in KEYS.items()]
     files = []
-    if case == "3090":
+    if CASES[case].cards:
         StandIn.build(work / "gpu.so")
         files.append(store("hybrid", work / "ollama", True))
     nodes: list[Server] = []
     for name, core in zip("ab", sorted(os.sched_getaffinity(0))[:2], strict=True):
         skip_hashing(work / name, files)
-        cards = StandIn(work / "gpu.so", RTX3090, work / name / "cards") if files else Cards()
+        cards = StandIn(work / "gpu.so", CASES[case].cards[len(nodes)], work / name / "cards") if files else Cards()
         node = Server(args.node, work / name, cards, flags, {"OLLAMA_MODELS": str(work / "ollama")})
         stack.enter_context(node)
         node.key = KEYS["auto"]
-        node.command[:0] = ["taskset", "-c", str(core)]
+        if not files:  # a GPU's host receives and stores KV on other cores than the one that drives the card
+            node.command[:0] = ["taskset", "-c", str(core)]
         node.start("--name", name, *(f"--join={other.gossip}" for other in nodes))
         nodes.append(node)
     for node in nodes:
@@ -65,10 +86,18 @@ def start_pair(args: argparse.Namespace, case: str, work: Path, stack: ExitStack
     return nodes
 
 
-def ask(nodes: list[Server], disagg: str, prompt: list[int]) -> Turn:
+def ask_all(nodes: list[Server], disagg: str, prompts: list[list[int]]) -> list[Turn]:
+    nodes[0].call("/admin/cluster/settings", {"name": "disagg", "value": disagg})
+    for node in nodes:
+        node.settle()
+    with ThreadPoolExecutor() as pool:
+        turns = [pool.submit(ask, nodes, disagg, prompt, i * NEXT_USER_SECONDS) for i, prompt in enumerate(prompts)]
+        return [turn.result() for turn in turns]
+
+
+def ask(nodes: list[Server], disagg: str, prompt: list[int], delay: float) -> Turn:
+    time.sleep(delay)
     node = nodes[0]
-    node.call("/admin/cluster/settings", {"name": "disagg", "value": disagg})
-    node.settle()
     body = {"prompt": prompt, "max_tokens": RESPONSE, "ignore_eos": True, "temperature": 1, "seed": 1, "stream": True}
     cpu = [cpu_seconds(n.pid) for n in nodes]
     began, times, text = time.monotonic(), [], ""
@@ -83,21 +112,24 @@ def ask(nodes: list[Server], disagg: str, prompt: list[int]) -> Turn:
 
 
 def measure(args: argparse.Namespace, case: str, nodes: list[Server]) -> bool:
-    tokens, target = args.tokens or CASES[case][0], CASES[case][1]
+    """Of several users, the one who gains least counts."""
+    tokens = args.tokens or CASES[case].tokens
+    target = CASES[case].target
     rounds = []
     for _ in range(args.rounds):
-        prompt = random.choices(range(30, 250), k=tokens)
-        alone, shared = (ask(nodes, disagg, prompt) for disagg in KEYS)
-        request = nodes[0].call("/admin/requests")["requests"][-1]
-        print(f"{case}: {alone.ttft:.2f} s alone, {shared.ttft:.2f} s with {shared.reason}; "
-              f"CPU seconds {alone.cpu} and {shared.cpu}; "
-              f"{request.get('saved') or request.get('ways')} {request.get('fetches', '')}", file=sys.stderr)
-        rounds.append((alone, shared))
+        prompts = [random.choices(range(30, 250), k=tokens) for _ in range(CASES[case].users)]
+        pairs = list(zip(ask_all(nodes, "never", prompts), ask_all(nodes, "auto", prompts), strict=True))
+        for alone, shared in pairs:
+            print(f"{case}: {alone.ttft:.2f} s alone, {shared.ttft:.2f} s with {shared.reason}; "
+                  f"decode {alone.decode_rate:.1f} and {shared.decode_rate:.1f} tokens/s; "
+                  f"CPU seconds {alone.cpu} and {shared.cpu}", file=sys.stderr)
+        print(nodes[0].call("/admin/requests")["requests"][-1].get("fetches", "no transfer"), file=sys.stderr)
+        rounds.append(min(pairs, key=lambda pair: pair[0].ttft / pair[1].ttft))
     speedup = statistics.median(a.ttft / s.ttft for a, s in rounds)
     decode = statistics.median(s.decode_rate / a.decode_rate for a, s in rounds)
     same = all(a.text == s.text for a, s in rounds)
     times = " | ".join(f"{statistics.median(turn.ttft for turn in side):.2f} s" for side in zip(*rounds, strict=True))
-    print(f"| {case}, {tokens} tokens | {times} | {speedup:.2f} (target {target}) | {decode:.2f} | {same} |", flush=True)
+    print(f"| {case}, {tokens} tokens | {times} | {speedup:.2f} (target {target:.2f}) | {decode:.2f} | {same} |", flush=True)
     return speedup >= target and decode >= 1 - DECODE_LOSS and (same or case != "embedded")
 
 
@@ -109,18 +141,18 @@ def main() -> int:
     add("--model", type=absolute, required=True)
     add("--cases", nargs="+", choices=list(CASES), default=list(CASES))
     add("--tokens", type=positive, help="replaces the length of each case's prompt")
-    add("--mbit", type=positive, default=1000)
+    add("--mbit", type=positive, help="replaces the rate of each case's link")
     add("--rounds", type=positive, default=3)
     add("--flags", default="", help="for both nodes")
     args = parser.parse_args()
     if subprocess.check_output(["ip", "link", "show", "up"]):
         parser.error("it limits the rate of loopback, so it needs a new network namespace; run it with `unshare -n`")
-    shaping = f"tc qdisc add dev lo root tbf rate {args.mbit}mbit burst 512kb limit 1500000"
-    for command in "ip link set lo mtu 1500 up", shaping:
-        subprocess.run(command.split(), check=True)
-    print(f"| TTFT at {args.mbit} Mbit/s | Alone | Shared | Speed-up | Decode | Same text |\n" + "|---" * 6 + "|")
+    subprocess.run(["ip", "link", "set", "lo", "mtu", "1500", "up"], check=True)
+    print("| TTFT | Alone | Shared | Speed-up | Decode | Same text |\n" + "|---" * 6 + "|")
     met = []
     for case in args.cases:
+        shaping = f"tc qdisc replace dev lo root tbf rate {args.mbit or CASES[case].mbit}mbit burst 512kb limit 1500000"
+        subprocess.run(shaping.split(), check=True)
         # The disk tier needs a disk, which /tmp may not be.
         with tempfile.TemporaryDirectory(prefix="_share-", dir=ROOT / "build") as work, ExitStack() as stack:
             met.append(measure(args, case, start_pair(args, case, Path(work), stack)))
