@@ -250,11 +250,23 @@ type SecretChanged struct {
 	HTTPS     bool      `json:"https,omitempty"` // a node serves it, and with --tls auto has a new authority
 }
 
+// mayHaveUnknownPeers reports whether the node, like a reinstalled one, has its secret from elsewhere
+// and has met nobody who shares it.
+func (s *Keyring) mayHaveUnknownPeers() bool {
+	c := s.env.Config
+	fromElsewhere := (len(c.Join) > 0 || c.Secret != "" || c.SecretFile != "") && len(s.Current().Replaced) == 0
+	return fromElsewhere && len(s.knownNodes()) == 1 && !hasHadPeers(c.DataDir)
+}
+
 // ChangeSecret implements api.Cluster. It returns when all nodes that are present have
 // the new one; that the old one is refused in the end, they see to by themselves.
 func (s *Keyring) ChangeSecret(ctx context.Context, acceptOld time.Duration, leaveOut bool) (any, error) {
 	if err := s.mesh.Require(); err != nil {
 		return nil, err
+	}
+	if !leaveOut && s.mayHaveUnknownPeers() {
+		return nil, &contract.Error{Status: http.StatusConflict, Type: "invalid_request_error", Code: "nodes_away", Param: "leave_out",
+			Message: "this node was started with --join or a given secret, but has not met another node yet, so a new secret would lock all others out: start or wake one and wait until `tandem status` lists it, or, if there is none, use leave_out (--leave-out)"}
 	}
 	if !leaveOut {
 		_ = s.mesh.WakeAll(ctx) // one that does not wake counts as away
