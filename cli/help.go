@@ -23,7 +23,7 @@ Models
   tandem run qwen3:4b         chat in the terminal
   tandem list | ps | rm M     the models that are stored | loaded; delete M
 Machines
-  tandem invite               print the line that adds a machine
+  tandem --join ADDRESS       join a cluster; tandem invite adds a machine
   tandem status | top         what the cluster does: once | live
   tandem pause attic 2h       free the GPU of the node attic; resume ends that
   tandem upgrade              bring all machines to this program's version
@@ -69,7 +69,7 @@ var examples = map[string][]string{
 	"pause":       {"tandem pause", "tandem pause attic 2h"},
 	"resume":      {"tandem resume attic"},
 	"drain":       {"tandem drain attic --wait 5m", "tandem drain attic --undo"},
-	"invite":      {"tandem invite --service"},
+	"invite":      {"tandem invite 7KQ2M-X9D4T-B0WHE-5RZ8N-C3VA6F", "tandem invite --service"},
 	"doctor":      {"tandem doctor", "tandem doctor attic.local"},
 	"keys create": {"tandem keys create laptop", "tandem keys create ci:infer:30rpm"},
 	"config":      {"tandem config --running", "tandem config attic"},

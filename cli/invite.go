@@ -26,10 +26,14 @@ import (
 func (a *app) inviteCommand() *cobra.Command {
 	var asJSON, asService, allowUpgrade bool
 	var valid time.Duration
-	cmd := &cobra.Command{Use: "invite", Short: "Print the line that adds a machine to the cluster", Args: noArgs,
-		Long: "The line downloads tandem and an engine from this node, verifies them, and joins. It works once.\n" +
+	cmd := &cobra.Command{Use: "invite [CODE]", Short: "Add a machine: enter its code, or print a line to run there", Args: inviteArgs,
+		Long: "CODE is what `tandem --join ADDRESS` prints on the new machine. With -, it is read from standard input, which other users cannot see.\n" +
+			"Without CODE, it prints a line for a machine that lacks tandem. The line downloads tandem and an engine from this node, verifies them, and joins. It works once.\n" +
 			"For other platforms, put their release files in the folder releases of the data directory.",
-		RunE: a.adminRun(&asJSON, func(ctx context.Context, cl *client, _ []string) (any, func(io.Writer) error, error) {
+		RunE: a.adminRun(&asJSON, func(ctx context.Context, cl *client, args []string) (any, func(io.Writer) error, error) {
+			if len(args) > 0 {
+				return a.admit(ctx, cl, args)
+			}
 			if valid < time.Second || valid > api.MaxInvitationTime {
 				return nil, nil, usageError{fmt.Errorf("--valid: %v; allowed: 1s to %v", valid, api.MaxInvitationTime)}
 			}
@@ -56,17 +60,34 @@ func (a *app) inviteCommand() *cobra.Command {
 	return jsonFlag(cmd, &asJSON)
 }
 
+func inviteArgs(cmd *cobra.Command, args []string) error {
+	for _, flag := range [][2]string{
+		{"service", "run `tandem service install` on the new machine"},
+		{"allow-upgrade", "run the `tandem upgrade allow` line that the new machine prints"},
+		{"valid", "leave it out"},
+	} {
+		if len(args) > 0 && cmd.Flags().Changed(flag[0]) {
+			return usageError{fmt.Errorf("--%s applies only to the printed line; with a code, %s", flag[0], flag[1])}
+		}
+	}
+	return nil
+}
+
 func (a *app) invite(ctx context.Context, cl *client, valid time.Duration) (inv node.Invitation, err error) {
-	body := map[string]any{"seconds": int(valid.Seconds())}
-	c, _, _ := a.config() // cl was made from it
+	err = cl.post(ctx, "/admin/cluster/invite", a.withSecret(map[string]any{"seconds": int(valid.Seconds())}), &inv)
+	return inv, err
+}
+
+// withSecret adds to a request what a node without API keys needs to add a machine.
+func (a *app) withSecret(body map[string]any) map[string]any {
+	c, _, _ := a.config() // the client was made from it
 	if found := a.findService(); found != nil {
 		c = found.Config
 	}
 	if onLoopback(c.Listen) { // only such a node can be without keys
 		body["secret"] = node.RunningSecret(c)
 	}
-	err = cl.post(ctx, "/admin/cluster/invite", body, &inv)
-	return inv, err
+	return body
 }
 
 func onLoopback(address string) bool {
@@ -75,18 +96,22 @@ func onLoopback(address string) bool {
 }
 
 func printInvitation(w io.Writer, inv node.Invitation) error {
-	fmt.Fprintf(w, "Run one line on the new machine. It works once, until %s, for anyone who has it.\n", inv.Expires.Local().Format(time.TimeOnly))
+	prose := func(format string, args ...any) error { // commands stay on one line, to be pasted
+		_, err := io.WriteString(w, wrapLines(fmt.Sprintf(format+"\n", args...), terminalWidth(w)))
+		return err
+	}
+	prose("Run one line on the new machine. It works once, until %s, for anyone who has it.", inv.Expires.Local().Format(time.TimeOnly))
 	if inv.Shell != "" {
 		fmt.Fprintf(w, "\nIn a shell:\n\n%s\n", inv.Shell)
 	}
 	if inv.PowerShell != "" {
 		fmt.Fprintf(w, "\nOn Windows, in PowerShell:\n\n%s\n", inv.PowerShell)
 	}
-	_, err := fmt.Fprintf(w, "\nIf it already has tandem:\n\ntandem join %s %s\n", inv.Address, inv.Token)
+	fmt.Fprintf(w, "\nIf it already has tandem:\n\ntandem join %s %s\n", inv.Address, inv.Token)
 	for _, note := range inv.Notes {
-		fmt.Fprintf(w, "\n%s\n", note)
+		prose("\n%s", note)
 	}
-	return err
+	return prose("\nWithout pasting: run `tandem --join %s` there, and enter its code here with `tandem invite CODE`.", inv.Address)
 }
 
 func (a *app) joinCommand() *cobra.Command {
@@ -98,10 +123,10 @@ func (a *app) joinCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			address, token := args[0], append(args, lookup(a.env.Environ, node.InvitationVariable))[1]
 			if _, _, err := net.SplitHostPort(address); err != nil {
-				return usageError{fmt.Errorf("ADDRESS %.100q: allowed: host:port, as `tandem invite` prints it", address)}
+				return usageError{fmt.Errorf("ADDRESS %.100q: allowed: host:port, as `tandem invite` prints it. Without an invitation, use `tandem --join ADDRESS`", address)}
 			}
 			if token == "" {
-				return usageError{errors.New("TOKEN is missing; `tandem invite` on a node of the cluster prints one")}
+				return usageError{errors.New("TOKEN is missing; `tandem invite` on a node of the cluster prints one. Without an invitation, use `tandem --join ADDRESS`")}
 			}
 			c, _, err := a.ownConfig()
 			if err != nil {

@@ -66,6 +66,10 @@ func (a *app) serve(ctx context.Context) error {
 		if err == nil {
 			return process.KeepPrevious(ctx)
 		}
+		if admitted, ok := errors.AsType[*node.AdmittedError](err); ok {
+			a.printAdmitted(admitted)
+			continue
+		}
 		if !errors.Is(err, program.ErrRestart) {
 			return err
 		}
@@ -112,6 +116,7 @@ func (a *app) runNode(ctx context.Context, c node.Config) error {
 		defer queue.close()
 		c.LogOutput = safeWriter{queue}
 	}
+	c.ShowJoinCode = a.codePrinter(screen)
 	n, err := node.New(c)
 	if err != nil {
 		return err
@@ -148,6 +153,12 @@ func (a *app) runNode(ctx context.Context, c node.Config) error {
 // screen is nil without a terminal.
 func (a *app) announce(ctx context.Context, c node.Config, n *node.Node, screen *calmScreen) {
 	row := func(label, text string) { fmt.Fprintf(a.env.Out, "%-*s%s\n", labelWidth, label, printable(text)) }
+	if screen != nil && len(c.Join) > 0 {
+		<-time.After(readyPoll) // for the member's answer, which decides between a code and the banner
+		if !holdForCode(ctx, n, screen) {
+			return
+		}
+	}
 	var err error
 	if screen == nil {
 		fmt.Fprint(a.env.Out, n.Welcome())
@@ -161,6 +172,9 @@ func (a *app) announce(ctx context.Context, c node.Config, n *node.Node, screen 
 	}
 	for _, note := range ignoredOllamaSettings(a.env.Environ) {
 		row("  note", note)
+	}
+	if !holdForCode(ctx, n, screen) {
+		return
 	}
 	if err != nil && ctx.Err() == nil {
 		row("  waiting", err.Error())

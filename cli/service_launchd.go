@@ -173,7 +173,7 @@ func (l launchd) tell(w io.Writer, started bool) {
 	if !started {
 		fmt.Fprintln(w, "start it  run this command again without --no-start")
 	}
-	fmt.Fprintf(w, "log       %s  (shows the join command and any generated API key)\n", l.log)
+	fmt.Fprintf(w, "log       %s  (shows the join command or code, and any generated API key)\n", l.log)
 	if !l.system {
 		fmt.Fprintln(w, "It runs while you are logged in. If macOS asks, allow it to use the local network.")
 	}

@@ -164,7 +164,7 @@ func (w windowsService) tell(out io.Writer, started bool) {
 	if !started {
 		fmt.Fprintln(out, "start it  net start", autostart.Name)
 	}
-	fmt.Fprintf(out, "log       %s  (shows the join command and any generated API key)\n", w.log)
+	fmt.Fprintf(out, "log       %s  (shows the join command or code, and any generated API key)\n", w.log)
 	fmt.Fprintf(out, "firewall  Windows does not ask about a service; this names the rules that it needs:  tandem doctor --config %s\n", w.config)
 }
 

@@ -116,7 +116,7 @@ func (s systemd) tell(w io.Writer, started bool) {
 	if !started {
 		fmt.Fprintf(w, "start it  %s daemon-reload && %[1]s enable --now tandem\n", ctl)
 	}
-	fmt.Fprintf(w, "log       %s  (shows the join command and any generated API key)\n", log)
+	fmt.Fprintf(w, "log       %s  (shows the join command or code, and any generated API key)\n", log)
 	if !s.system {
 		fmt.Fprintln(w, "to keep it running after logout:  loginctl enable-linger")
 	}

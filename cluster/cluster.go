@@ -84,6 +84,9 @@ type Config struct {
 	// Guest serves a connection to the gossip port that begins with a TLS handshake (secure) or a
 	// GET request, and must return when ctx ends. nil: such connections are closed.
 	Guest func(ctx context.Context, conn net.Conn, secure bool)
+	// Newcomer is called with each member that has another secret and takes join codes, as long as this
+	// node knows no other. It must not wait. nil: the node does not join by code.
+	Newcomer func(address, name string)
 	// Network opens the sockets; nil is the operating system. mDNS does not use it.
 	Network sockets.Network
 	// Now is the wall clock that other nodes compare with theirs; nil is time.Now.
@@ -143,6 +146,7 @@ type Cluster struct {
 	updating  chanlock.Lock // held by update
 
 	suspended atomic.Bool // between Suspend and Resume
+	metMember atomic.Bool // Config.Newcomer was called
 
 	moving chanlock.Lock // held by move, Leave, Suspend, Resume and Close
 	mdns   *announcer    // guarded by moving; nil: it cannot be, or need not

@@ -118,12 +118,16 @@ func (c *Cluster) answer(ctx context.Context, conn net.Conn) {
 	if _, err := conn.Write(b); err != nil {
 		c.log.Debug("gossip: the reply to a hello was not accepted", "from", from, "error", err)
 	}
-	c.note(f.hello, a, proof, from)
+	if a.Detail != detailTakesCodes {
+		c.note(f.hello, a, proof, from)
+	}
 }
 
 // judge decides whether a node may gossip with this one.
 func (c *Cluster) judge(ctx context.Context, h hello, p proof, from string) (code, string) {
 	switch {
+	case p == proofNone && h.Detail == detailNewcomer:
+		return codeSecret, detailTakesCodes
 	case p == proofNone:
 		return codeSecret, ""
 	case p == proofForged:
@@ -241,8 +245,9 @@ func (c *Cluster) noteClock(h hello, at string) {
 
 // joinError is why a node could not be joined.
 type joinError struct {
-	code code // codeOK: it was not the other side that refused
-	text string
+	code     code // codeOK: it was not the other side that refused
+	text     string
+	expected bool // a step of joining, and no reason for a warning
 }
 
 func (e *joinError) Error() string { return e.text }
@@ -250,29 +255,36 @@ func (e *joinError) Error() string { return e.text }
 // joinAt makes gossip start with the node at an address and returns its id, which is
 // this node's own if it is what answers there.
 func (c *Cluster) joinAt(ctx context.Context, at netip.AddrPort) (member.ID, error) {
-	mine, theirs, err := c.ask(ctx, at, kindJoin, codeOK, "")
+	detail := ""
+	if c.isNewcomer() {
+		detail = detailNewcomer
+	}
+	mine, theirs, err := c.ask(ctx, at, kindJoin, codeOK, detail)
 	if err != nil {
 		return "", err
 	}
 	if theirs.Code == codeSelf {
 		return c.cfg.Self.ID, nil
 	}
+	if theirs.Code == codeSecret && detail == detailNewcomer {
+		return "", c.refusedAsNewcomer(theirs, at)
+	}
 	if theirs.Code != codeSecret {
 		c.noteClock(theirs, at.String())
 	}
 	if theirs.Code != codeOK {
-		return "", &joinError{theirs.Code, refusedThere(mine, theirs, at.String(), c.acquaintanceWith(theirs))}
+		return "", &joinError{code: theirs.Code, text: refusedThere(mine, theirs, at.String(), c.acquaintanceWith(theirs))}
 	}
 	if theirs.Gossip != at {
 		if fault := c.leadsTo(ctx, theirs.Gossip, theirs); fault != "" {
 			_, _, _ = c.ask(ctx, at, kindCheck, codeUnreachable, fault)
-			return "", &joinError{codeUnreachable, fmt.Sprintf("%s advertises an address that cannot be used from here, %s: %s; start it with --advertise and an address that others reach", who(theirs.Name, theirs.ID, at.String()), theirs.Gossip, fault)}
+			return "", &joinError{code: codeUnreachable, text: fmt.Sprintf("%s advertises an address that cannot be used from here, %s: %s; start it with --advertise and an address that others reach", who(theirs.Name, theirs.ID, at.String()), theirs.Gossip, fault)}
 		}
 	}
 	// What the others of that cluster can read is not known yet, but all read what is
 	// spoken there.
 	if !c.keys.settle(append(keysOf(c.table.present()), []identity.KeyID{theirs.Using})) {
-		return "", &joinError{codeRotating, refusedThere(mine, hello{Code: codeRotating, Name: theirs.Name, ID: theirs.ID, Using: theirs.Using}, at.String(), neverMet)}
+		return "", &joinError{code: codeRotating, text: refusedThere(mine, hello{Code: codeRotating, Name: theirs.Name, ID: theirs.ID, Using: theirs.Using}, at.String(), neverMet)}
 	}
 	if _, err := c.list().Join([]string{string(theirs.ID) + "/" + theirs.Gossip.String()}); err != nil {
 		return "", fmt.Errorf("%s: gossip did not start: %w", who(theirs.Name, theirs.ID, at.String()), err)

@@ -298,6 +298,8 @@ func (jn *joiner) failedGiven(j job, a *attempt, err error) {
 	}
 	a.failed(time.Now(), retryFirst*pace, most, rand.Float64)
 	switch {
+	case ok && refused.expected:
+		c.problems.mention(j.key, refused.text)
 	case ok:
 		c.problems.keep(j.key, refused.text)
 	case a.id != "" && len(c.table.present()) > 0:
@@ -370,6 +372,8 @@ func (jn *joiner) tryAuto(a *attempt) {
 		case err == nil && id != c.cfg.Self.ID:
 			c.problems.clear("auto/" + at.Addr().String())
 			c.log.Info("cluster: joined", "through", "mDNS", "address", at.String(), "node", id.Short())
+		case ok && refused.expected:
+			c.problems.mention("auto/"+at.Addr().String(), refused.text)
 		case ok && refused.code != codeWait:
 			c.problems.set("auto/"+at.Addr().String(), refused.text)
 		}
@@ -380,7 +384,8 @@ func (jn *joiner) tryAuto(a *attempt) {
 		return
 	}
 	a.failed(time.Now(), retryFirst*pace, retryMost*pace, rand.Float64)
-	if !c.auto {
+	if !c.auto || c.AwaitsCode() {
+		c.problems.clear(Auto)
 		return // what is missing is told where it was looked for
 	}
 	c.problems.keep(Auto, "waiting to find another node on this network by mDNS; if there is one, give its address with --join")

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"context"
 	"log/slog"
 	"slices"
 	"sync"
@@ -36,12 +37,15 @@ func newProblems(log *slog.Logger) *problems {
 }
 
 // set shows a sentence for a while, and logs it at most once a minute.
-func (p *problems) set(key, text string) { p.put(key, text, false) }
+func (p *problems) set(key, text string) { p.put(key, text, false, slog.LevelWarn) }
 
 // keep shows a sentence until it is cleared.
-func (p *problems) keep(key, text string) { p.put(key, text, true) }
+func (p *problems) keep(key, text string) { p.put(key, text, true, slog.LevelWarn) }
 
-func (p *problems) put(key, text string, forAll bool) {
+// mention is set without a warning.
+func (p *problems) mention(key, text string) { p.put(key, text, false, slog.LevelInfo) }
+
+func (p *problems) put(key, text string, forAll bool, level slog.Level) {
 	now := time.Now()
 	p.mu.Lock()
 	have, known := p.byID[key]
@@ -60,7 +64,7 @@ func (p *problems) put(key, text string, forAll bool) {
 	p.byID[key] = have
 	p.mu.Unlock()
 	if say {
-		p.log.Warn(text)
+		p.log.Log(context.Background(), level, text)
 	}
 }
 

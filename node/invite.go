@@ -79,6 +79,6 @@ func (i inviter) CheckSecret(secret string) error {
 		return nil
 	}
 	return &api.Error{Status: http.StatusForbidden, Type: "invalid_request_error", Code: "needs_secret", Param: "secret",
-		Message: fmt.Sprintf("secret: this node requires no API key, so an invitation needs the cluster secret, which is in %s; `tandem invite --data-dir %s` reads it, if the user may",
+		Message: fmt.Sprintf("secret: this node requires no API key, so adding a machine needs the cluster secret, which is in %s; `tandem invite --data-dir %s` reads it, if the user may",
 			filepath.Join(i.dataDir, datadir.SecretFile), i.dataDir)}
 }

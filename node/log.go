@@ -44,7 +44,7 @@ func (n *Node) openLog() {
 
 // closeLog records why the node has ended.
 func (n *Node) closeLog(err error) {
-	if err != nil && !errors.Is(err, program.ErrRestart) {
+	if err != nil && !errors.Is(err, program.ErrRestart) && !errors.As(err, new(*AdmittedError)) {
 		n.fileLog().Error("the node has ended", "error", err)
 	}
 	n.logFile.Close()

@@ -74,6 +74,7 @@ type Node struct {
 	aliases    *alias.Aliases
 	admin      *admin.Admin
 	invites    *invite.Host
+	newcomer   *invite.Newcomer // nil: the node does not join by code
 	upgrades   *upgrade.Manager
 	pause      *pause.Controller
 	api        *api.Server
@@ -164,6 +165,7 @@ func (n *Node) run(ctx context.Context) error {
 	case <-ctx.Done():
 		err = nil
 	case err = <-served:
+	case err = <-n.awaitAdmission():
 	case err = <-n.upgrades.Ended():
 		if errors.Is(err, program.ErrRestart) {
 			n.handOver(ctx, listener)

@@ -126,6 +126,9 @@ func (n *Node) clusterStatus(s *admin.Status, names []string) {
 	}
 	q := n.mesh.Quorum.Status()
 	s.Cluster.ID, s.Cluster.Leader, s.Cluster.Quorum, s.Cluster.Reason = q.ClusterID, string(q.Leader), q.HasQuorum, q.Why
+	if !q.HasQuorum && n.AwaitsCode() {
+		s.Cluster.Reason = "this node has no cluster until its code is entered"
+	}
 	s.Cluster.Voters = []string{}
 	for _, id := range q.Voters {
 		s.Cluster.Voters = append(s.Cluster.Voters, string(id))

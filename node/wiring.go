@@ -138,6 +138,7 @@ func (n *Node) openParts() (err error) {
 	n.upstreams = upstream.New(env, n.mesh, n.fleet, n.library, n.runner.Readiness.SetReady)
 	n.aliases = alias.New(env, n.mesh, aliasModels{n})
 	n.invites = n.newInvitations()
+	n.newcomer = n.newNewcomer()
 	n.upgrades = upgrade.New(env, n.mesh, n.fleet, n.runner, n.store, n.defaultTried)
 	n.admin = admin.New(env, n.mesh, n.fleet, n.keyring, n.planner, n.kvAdmin, n.status)
 	return nil
@@ -195,6 +196,7 @@ func (n *Node) openAPI() {
 		Pins:    n.planner,
 		Aliases: aliasAPI{n.aliases},
 		Inviter: inviter{n.invites, n.keyring, cfg.DataDir},
+		Admit:   n.admit,
 		Pauser:  pauser{n.pause},
 		Trials:  trials{n},
 		Advisor: recommend.New(n.env, n.fleet, n.library, n.runner, n.pipelines),
@@ -219,9 +221,13 @@ func (n *Node) openAPI() {
 // openMesh offers the parts' services to peers, and subscribes the parts to membership and
 // the Raft state.
 func (n *Node) openMesh() error {
+	var meet func(address, name string)
+	if n.newcomer != nil {
+		meet = n.newcomer.Meet
+	}
 	return n.mesh.Open(mesh.Options{
 		Identity: n.keyring.Identity, Role: n.planner.ConfiguredRole(), APIAddr: n.addr, APIURL: n.keyring.HTTPS.URL, Name: n.fleet.Name, Wake: n.fleet.Sleepers.Wake, Guest: n.invites.Serve, Gone: n.fleet.Catalog.Departed,
-		HadKey: n.keyring.HadKey,
+		HadKey: n.keyring.HadKey, Newcomer: meet,
 		Services: []map[string]xfer.Handler{
 			n.dispatcher.Services(), n.dispatcher.Tokenizer.VocabServices(),
 			n.library.Services(),
@@ -234,6 +240,7 @@ func (n *Node) openMesh() error {
 			{kvadmin.ServiceDrop: n.kvAdmin.ServeDrop},
 			{upstream.Service: n.upstreams.Serve},
 			{secrets.Service: n.keyring.Serve, secrets.RevokeService: n.keyring.Revocations.Serve},
+			{referService: n.serveReferral},
 			n.usage.Services(),
 			n.upgrades.Services(),
 			{secrets.AccessService: n.keyring.Access.Serve},

@@ -119,6 +119,17 @@ func readMemo(dir string) (memo, error) {
 	return decodeMemo(data)
 }
 
+// HasOwnerData reports whether the state in a directory may hold settings, keys, aliases, pins or
+// assignments. The record that it reads may be a little behind.
+func HasOwnerData(dir string) bool {
+	m, err := readMemo(dir)
+	if err != nil || m.Machine == nil {
+		return err != nil
+	}
+	s := m.Machine.State
+	return len(s.Settings)+len(s.Assignments)+len(s.Pins) > 0
+}
+
 func decodeMemo(data []byte) (memo, error) {
 	var m memo
 	head, body, ok := strings.Cut(string(data), "\n")

@@ -31,6 +31,8 @@ type Spec struct {
 	Flags string
 	// Alone leaves out --join. Otherwise a machine joins those that were added before it.
 	Alone bool
+	// NoSecret leaves out --secret, so that a new machine shows a code.
+	NoSecret bool
 	// Version is that of a program which upgrades can replace. Without it, the node skips all orders.
 	Version string
 
@@ -69,6 +71,7 @@ type Machine struct {
 	mu    sync.Mutex
 	state machineState
 	loads []Load
+	code  string // the last one that its node has shown
 }
 
 // machineState is the hardware, which the hooks of a node read.

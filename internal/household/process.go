@@ -64,6 +64,7 @@ func (p *process) config() node.Config {
 	c.Network, c.Downloads, c.ProbeSize = p.sockets, m.house.registry.transport(p.sockets), probeSize
 	c.LoadBackend, c.LoadExperts, c.OpenReader, c.Devices = p.load, p.loadExperts, p.openReader, p.devices
 	c.Suspend, c.WakePeer, c.LogOutput = p.sleep, p.wakePeer, logWriter{p}
+	c.ShowJoinCode = m.showCode
 	c.HostMemory = func() int64 { return cmp.Or(m.Spec.Memory, defaultMemory) }
 	c.WallClock = func() time.Time { return time.Now().Add(m.now().clockOffset) }
 	c.FreeDisk = func(string) (int64, error) {
@@ -97,7 +98,9 @@ func (m *Machine) flags() map[string][]string {
 		m.secret = m.house.secret
 		m.house.mu.Unlock()
 	}
-	flags["secret"] = []string{m.secret}
+	if !m.Spec.NoSecret {
+		flags["secret"] = []string{m.secret}
+	}
 	all := m.house.Machines()
 	for _, earlier := range all[:slices.Index(all, m)] {
 		if !m.Spec.Alone && !earlier.Spec.Alone {
@@ -131,7 +134,7 @@ func (p *process) end() {
 			t.Errorf("%s has not exited %v after it was told to stop", name, exitLimit)
 			return
 		}
-		if err := p.node.Wait(); err != nil && !p.killed.Load() && !errors.Is(err, program.ErrRestart) {
+		if err := p.node.Wait(); err != nil && !p.killed.Load() && !errors.Is(err, program.ErrRestart) && !isAdmitted(err) {
 			t.Errorf("%s exited with: %v", name, err)
 		}
 		p.mu.Lock()

@@ -109,13 +109,15 @@ func (p *Process) Launcher() string { return p.launcher }
 
 // Listen implements Running. A program on trial gets a port that no client knows.
 func (p *Process) Listen(address string) (net.Listener, error) {
+	inherited := p.listener
+	p.listener = nil // its node closes it, and another may start in this process
 	switch {
 	case p.start == ForTrial:
 		return net.Listen("tcp", "127.0.0.1:0")
-	case p.listener != nil && p.address == address:
-		return p.listener, nil
-	case p.listener != nil: // the setting has changed
-		p.listener.Close()
+	case inherited != nil && p.address == address:
+		return inherited, nil
+	case inherited != nil: // the setting has changed
+		inherited.Close()
 	}
 	p.address = address
 	return net.Listen("tcp", address)

@@ -23,8 +23,7 @@ const (
 	MaxInvitationTime     = time.Hour
 )
 
-// clusterInvite serves POST /admin/cluster/invite {"seconds": 900, "secret": ...}. An invitation
-// yields the cluster secret, so a node without API keys issues one only to those who know that.
+// clusterInvite serves POST /admin/cluster/invite {"seconds": 900, "secret": ...}.
 func (s *Server) clusterInvite(w http.ResponseWriter, r *http.Request) {
 	if s.cfg.Inviter == nil {
 		notFound(w, r)
@@ -36,17 +35,47 @@ func (s *Server) clusterInvite(w http.ResponseWriter, r *http.Request) {
 	o.text("secret", &secret, MaxBody)
 	w.Header().Set("Cache-Control", "no-store")
 	s.adminAnswer(w, r, o.end(w, err), func(ctx context.Context) (any, error) {
-		if !confidential(r) {
-			return nil, errNeedsHTTPS
-		}
-		if auth.CallerOf(ctx) == nil {
-			if err := s.cfg.Inviter.CheckSecret(secret); err != nil {
-				return nil, err
-			}
+		if err := s.mayInvite(r, secret, errNeedsHTTPS); err != nil {
+			return nil, err
 		}
 		return s.cfg.Inviter.Invite(ctx, time.Duration(seconds)*time.Second)
 	})
 }
+
+// typedCodeMax leaves room for the separators of a pasted code.
+const typedCodeMax = 256
+
+// clusterAdmit serves POST /admin/cluster/admit {"code": ..., "secret": ...}.
+func (s *Server) clusterAdmit(w http.ResponseWriter, r *http.Request) {
+	if s.cfg.Inviter == nil || s.cfg.Admit == nil {
+		notFound(w, r)
+		return
+	}
+	o, err := s.adminBody(w, r)
+	var code, secret string
+	o.text("code", &code, typedCodeMax)
+	o.text("secret", &secret, MaxBody)
+	s.adminAnswer(w, r, o.end(w, err), func(ctx context.Context) (any, error) {
+		if err := s.mayInvite(r, secret, errCodeNeedsHTTPS); err != nil {
+			return nil, err
+		}
+		return s.cfg.Admit(ctx, code)
+	})
+}
+
+// mayInvite guards what yields the cluster secret. A node without API keys serves only those who know that.
+func (s *Server) mayInvite(r *http.Request, secret string, overPlainHTTP error) error {
+	if !confidential(r) {
+		return overPlainHTTP
+	}
+	if auth.CallerOf(r.Context()) == nil {
+		return s.cfg.Inviter.CheckSecret(secret)
+	}
+	return nil
+}
+
+var errCodeNeedsHTTPS = &Error{Status: http.StatusForbidden, Type: "invalid_request_error", Code: "needs_https",
+	Message: "a code is not accepted from another machine over plain HTTP, where others could read it and get the cluster secret; restart the new node for a fresh code, and run `tandem invite CODE` on a machine of the cluster, or start this node with --tls auto"}
 
 var errNeedsHTTPS = &Error{Status: http.StatusForbidden, Type: "invalid_request_error", Code: "needs_https",
 	Message: "neither an invitation nor the cluster secret is sent to another machine over plain HTTP, where others could read it; run `tandem invite` on the node's machine, or start the node with --tls auto"}

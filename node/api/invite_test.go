@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"crypto/tls"
+	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -42,6 +43,7 @@ func TestWhoGetsAnInvitation(t *testing.T) {
 		{"chat-key", "127.0.0.1", true, `{"secret":"right"}`, "admin"},
 	} {
 		cfg := Config{Inviter: fakeInviter{}, Loopback: c.key == ""}
+		cfg.Admit = func(context.Context, string) (any, error) { return "admitted", nil }
 		ctx := context.WithValue(t.Context(), http.LocalAddrContextKey, &net.TCPAddr{IP: net.ParseIP("10.0.0.1")})
 		r := httptest.NewRequestWithContext(ctx, http.MethodPost, "http://localhost/admin/cluster/invite", strings.NewReader(c.body))
 		r.RemoteAddr = c.from + ":1234"
@@ -56,6 +58,16 @@ func TestWhoGetsAnInvitation(t *testing.T) {
 		New(cfg).ServeHTTP(w, r)
 		if !strings.Contains(w.Body.String(), c.want) || (w.Code == http.StatusOK) != strings.HasPrefix(c.want, "token") {
 			t.Errorf("%+v: %d %s", c, w.Code, w.Body)
+		}
+		if strings.Contains(c.body, "seconds") {
+			continue
+		}
+		r.URL.Path = "/admin/cluster/admit"
+		r.Body = io.NopCloser(strings.NewReader(c.body))
+		byCode := httptest.NewRecorder()
+		New(cfg).ServeHTTP(byCode, r)
+		if byCode.Code != w.Code {
+			t.Errorf("%+v: a code gets %d %s, an invitation %d", c, byCode.Code, byCode.Body, w.Code)
 		}
 	}
 }

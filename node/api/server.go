@@ -50,6 +50,8 @@ type Config struct {
 	Pauser Pauser
 	// Inviter adds machines; nil disables its route.
 	Inviter Inviter
+	// Admit adds the machine that shows a code, and needs Inviter; nil disables its route.
+	Admit func(ctx context.Context, code string) (any, error)
 	// Advisor recommends models; nil disables its routes.
 	Advisor Advisor
 	// Trials runs the requests of `tandem bench --cluster`; nil disables its route.
@@ -310,6 +312,7 @@ func (s *Server) adminRoutes() map[string]methods {
 		"/admin/cluster/events":   get(s.clusterEvents),
 		"/admin/cluster/join":     {http.MethodGet: s.clusterJoin, http.MethodPost: s.clusterJoin},
 		"/admin/cluster/invite":   post(s.clusterInvite),
+		"/admin/cluster/admit":    post(s.clusterAdmit),
 		"/admin/cluster/role":     post(s.clusterRole),
 		"/admin/cluster/remove":   post(s.clusterRemove),
 		"/admin/cluster/upgrade":  {http.MethodGet: s.clusterUpgrade, http.MethodPost: s.clusterUpgrade, http.MethodDelete: s.clusterUpgrade},

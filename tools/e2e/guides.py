@@ -5,6 +5,7 @@ import http.client
 import io
 import json
 import re
+import shutil
 import subprocess
 import tarfile
 import threading
@@ -74,7 +75,7 @@ def on_machine(name: str, command: list[str]) -> list[str]:
 
 
 def create_home(work: Path, program: Path) -> dict[str, dict[str, str]]:
-    """Creates a network namespace for each machine, and returns their environments. desk has two release archives."""
+    """Creates a network namespace for each machine, and returns their environments. desk has two release archives, and attic the program."""
     netns.switch(HOSTS)
     subprocess.run(["mount", "-t", "tmpfs", "none", "/mnt"], check=True)
     Path("/mnt/ssd").mkdir()
@@ -83,6 +84,7 @@ def create_home(work: Path, program: Path) -> dict[str, dict[str, str]]:
         programs.mkdir(parents=True)
         (programs / "sudo").write_text('#!/bin/sh\nexec "$@"\n')  # the test is root already
         (programs / "sudo").chmod(0o755)
+    shutil.copy(program, work / "attic/.usr-local-bin/tandem")
     write_archive(work / "desk", "VERSION", program.read_bytes())
     write_archive(work / "desk", "NEW", newer_program(program))
     with netns.inside("desk"):

@@ -1,4 +1,4 @@
-"""The lines of `tandem invite` add empty machines; expired, used and changed invitations are refused.
+"""Codes and the lines of `tandem invite` add machines; wrong, expired, used and changed ones are refused.
 
 Run as root under `unshare -n -m`. Each machine is a network namespace without internet, and the
 inviting node has no API key and listens on loopback, as by default. If `pwsh` is on the PATH it
@@ -10,11 +10,13 @@ import fcntl
 import hashlib
 import json
 import os
+import re
 import shutil
 import subprocess
 import sys
 import tarfile
 import tempfile
+import time
 import zipfile
 from contextlib import ExitStack
 from pathlib import Path
@@ -23,11 +25,11 @@ from typing import Any
 
 import netns
 from engine_install import pack
-from localnode import LocalNode, await_peer
+from localnode import HANG_SECONDS, LocalNode, await_peer
 
 NOBODY = 65534
 SMALL = ["--model", "tandem-tiny", "--self-bench", "off", "--threads", "1", "--kv-ram", "64MiB", "--kv-disk", "0"]
-HOSTS = {name: f"10.77.0.{i + 1}" for i, name in enumerate(("desk", "attic", "cellar", "games"))}
+HOSTS = {name: f"10.77.0.{i + 1}" for i, name in enumerate(("desk", "attic", "cellar", "games", "first", "second", "third"))}
 
 
 class Machine:
@@ -47,6 +49,22 @@ class Machine:
                                        stdout=log, stderr=log, start_new_session=True)
         self.cleanup.callback(stop, process, self.log)
         return process
+
+    def says(self, pattern: str) -> str:
+        """Waits for a pattern in the output of the last start, and returns the text that matches."""
+        end = time.monotonic() + HANG_SECONDS
+        while not (found := re.search(pattern, self.log.read_text())):
+            assert time.monotonic() < end, f"{self.name} does not say {pattern}\n{self.log.read_text()}"
+            time.sleep(0.1)
+        return found[0]
+
+    def types(self, line: str, message: str, status: int = 0) -> str:
+        """Runs a command in a second terminal."""
+        with netns.inside(self.name):
+            done = subprocess.run([*self.shell, line], env=self.env, cwd=self.home, user=self.user, stdin=subprocess.DEVNULL,
+                                  capture_output=True, text=True, timeout=HANG_SECONDS, check=False)
+        assert done.returncode == status and message in done.stdout + done.stderr, done
+        return done.stdout
 
     def refused(self, what: str, line: str, message: str) -> None:
         status, said = self.start(line).wait(120), self.log.read_text()
@@ -71,6 +89,47 @@ def stop(process: subprocess.Popen[bytes], log: Path) -> None:
         process.wait(120)
         with open(log, "rb") as inherited:
             fcntl.flock(inherited, fcntl.LOCK_EX)  # a shell may end before the node that it started
+
+
+def join_by_code(program: Path, work: Path, cleanup: ExitStack) -> None:
+    """No node has a flag but --join. A code expires after 15 minutes, so TestJoinByCodeOnAnyMember covers that."""
+    (work / "hosts").write_text(f"127.0.0.1 localhost\n{HOSTS['first']} first\n")
+    subprocess.run(["mount", "--bind", work / "hosts", "/etc/hosts"], check=True)
+    cleanup.callback(subprocess.run, ["umount", "/etc/hosts"], check=True)
+    shutil.copy(program, work / "node")
+    first, second, third = machines = [Machine(name, work, cleanup) for name in ("first", "second", "third")]
+    for machine in machines:
+        (machine.home / "node").symlink_to(work / "node")
+        machine.env |= {"NODE_NAME": machine.name, "NODE_MODEL": "tandem-tiny", "NODE_THREADS": "1", "NODE_KV_RAM": "64MiB", "NODE_SELF_BENCH": "off"}
+    join, shown = "exec ./node --join first", r"(?<= invite )(\w{5}-){4}\w{6}"
+    first.start("exec ./node")
+    first.says(" answers\n")
+    process = second.start(join)
+    code = second.says(shown)
+    first.types(f"./node invite {code[:-1]}", "25 letters and digits", 1)
+    first.types(f"./node invite {code[::-1]}", "no machine is waiting with this code", 1)
+    second.types(f"./node invite {code}", "enter it on first", 1)
+    assert " answers\n" not in second.log.read_text() and HOSTS["second"] not in first.log.read_text()
+    print("ok   refused: a short code, a wrong one, and one on the waiting machine", flush=True)
+    first.types(f"./node invite {code.lower().replace('-', ' ')}", f"second ({HOSTS['second']}) has joined")
+    second.says(" answers\n")
+    print("ok   joined: --join and the code alone", flush=True)
+    stop(process, second.log)
+    second.start(join)
+    second.says("quorum=true")
+    assert not re.search(shown, second.log.read_text())
+    print("ok   joined: a restart with the same command line", flush=True)
+
+    third.start(join)
+    other = third.says(shown)
+    second.types(f"./node invite {code}", "already used, by second", 1)
+    key = json.loads(second.types("./node keys create laptop --json", "laptop"))["key"]
+    first.types(f"./node invite {other} --data-dir elsewhere", "needs the cluster secret", 1)
+    second.types("./node keys lock", "")
+    second.types(f"./node invite {other} --api-key {key}", "admin", 1)
+    print("ok   refused: a used code, a user without the secret, and a key that may not invite", flush=True)
+    second.types(f"echo {other} | ./node invite -", "has joined")
+    print("ok   joined: a code on another member", flush=True)
 
 
 def run(program: Path, engine: Path, work: Path, cleanup: ExitStack) -> None:
@@ -188,6 +247,8 @@ def main() -> None:
     with ExitStack() as cleanup:
         work = Path(cleanup.enter_context(tempfile.TemporaryDirectory(prefix="tandem-invite-")))
         work.chmod(0o755)
+        with ExitStack() as nodes:
+            join_by_code(args.node.resolve(), work, nodes)
         run(args.node.resolve(), args.engine.resolve(), work, cleanup)
 
 

@@ -14,6 +14,7 @@ node's, and data folders in /tmp by some of this run. A line above it may change
     <!-- run in the background until it is stopped -->   likewise, in a guide
     <!-- after Ctrl-C -->, <!-- after Ctrl-C, NOTE -->   the machine's node is stopped first
     <!-- until it prints: TEXT -->                       it is run again, for three minutes at most
+    <!-- as its node printed it -->                      the output of the machine's node fills in each <name>
     <!-- may fail -->                                    its status says something about this machine
     <!-- on attic -->, <!-- on attic, NOTE -->           a guide's machine; otherwise desk
 
@@ -43,7 +44,7 @@ BASE, MODEL, NODE, DATA = ("http://127.0.0.1:9494", "", os.path.abspath(sys.argv
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 WITH_OLLAMA = IN_GUIDES and "--ollama" in sys.argv
 BACKUP = ROOT / "docs/backup.md"  # backup.py runs it
-BLOCK = re.compile(r"(?:<!-- (?:on (?P<machine>\w+),? )?(?P<stop>after Ctrl-C,? )?(?:(?P<note>not run: .+?|run in the background until .+?|until it prints: .+?|may fail) )?-->\n)?"
+BLOCK = re.compile(r"(?:<!-- (?:on (?P<machine>\w+),? )?(?P<stop>after Ctrl-C,? )?(?:(?P<note>not run: .+?|run in the background until .+?|until it prints: .+?|may fail|as its node printed it) )?-->\n)?"
                    r"```sh\n(?P<code>.*?)```(?:\n\n```text\n(?P<expected>.*?)```)?", re.S)
 HOST = BASE.removeprefix("http://")
 ENV = {**os.environ, "NODE_DATA_DIR": DATA, "NODE_LISTEN": HOST, "OLLAMA_HOST": BASE, "PATH": f"{pathlib.Path(NODE).parent}:{os.environ['PATH']}"}
@@ -183,6 +184,8 @@ def run_block(page, note, code, expected, shell, nodes, result):
             wrong = f'"{external[0]}" reaches outside this test; mark the block "not run"'
         elif not IN_GUIDES and note.startswith("run in the background") and "--model tandem-tiny" not in code:
             wrong = "a node without --model tandem-tiny downloads the default model"
+        elif note == "as its node printed it" and guides.missing_line(code, "\n".join(n.output() for n in nodes if n.machine == shell.machine), shell.pasted):
+            wrong = "the node has not printed this command"
         elif note.startswith("run in the background"):
             nodes.append(Background(code, expected, shell))
             wrong, output = nodes[-1].wait(), nodes[-1].output()

@@ -105,6 +105,9 @@ type Config struct {
 	Settings []Setting
 	// Program is what an upgrade replaces; nil: the node refuses upgrades.
 	Program program.Running
+	// ShowJoinCode shows the owner each code with which a member can admit this node. Run then ends with
+	// a *node.AdmittedError. nil: the node joins only with the secret.
+	ShowJoinCode func(code, member string, expires time.Time)
 
 	// What follows has no flag: tests put their own in, the product leaves it zero.
 

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"tandem/cluster/identity"
+	"tandem/internal/sockets"
 	"tandem/node/engine/install"
 )
 
@@ -23,12 +24,22 @@ const (
 	newInvitation = "create a new one with `tandem invite`"
 )
 
+// Parts of the errors that a Newcomer tells apart.
+var (
+	errUnreachable = errors.New("check that the node runs, and that its firewall admits its gossip and peer ports, TCP and UDP")
+	errClock       = errors.New("the clock of this machine is days away")
+)
+
 // Request is what a new machine says about itself.
 type Request struct {
 	Name          string `json:"name"`
 	Platform      string `json:"platform"`
 	EngineVersion string `json:"engine_version,omitempty"` // of llama.cpp; "": it wants no engine
 	ClusterKey    string `json:"cluster_key,omitempty"`    // the key id of the cluster that it is in
+
+	// Only a Newcomer sends these.
+	NodeID  string `json:"node_id,omitempty"`
+	Expired bool   `json:"expired,omitempty"` // it has replaced this code, and takes no secret for it
 }
 
 // Grant is what a token is exchanged for.
@@ -41,6 +52,8 @@ type Grant struct {
 	Node       string `json:"node,omitempty"`
 	NodeID     string `json:"node_id,omitempty"`
 	UpgradeKey string `json:"upgrade_key,omitempty"`
+	// ReferTo comes alone: the gossip address of the member on which a code was entered.
+	ReferTo string `json:"refer_to,omitempty"`
 
 	url string
 }
@@ -53,20 +66,35 @@ type EngineOffer struct {
 
 // Redeem exchanges a token at the node that issued it.
 func Redeem(ctx context.Context, address, token string, r Request) (Grant, error) {
+	g, err := dialer{timeout: requestTime}.redeem(ctx, address, token, r)
+	if g.ReferTo != "" {
+		return Grant{}, errors.New("the token is another machine's code; " + newInvitation)
+	}
+	return g, err
+}
+
+type dialer struct {
+	network sockets.Network
+	timeout time.Duration // for the connection and the handshake
+}
+
+// redeem returns a Grant with a secret or a referral.
+func (d dialer) redeem(ctx context.Context, address, token string, r Request) (Grant, error) {
 	id, err := tokenIdentity(token)
 	if err != nil {
 		return Grant{}, fmt.Errorf("the token has %d characters and is not valid; copy it whole from `tandem invite`", len(token))
 	}
-	conn, err := (&net.Dialer{Timeout: requestTime}).DialContext(ctx, "tcp", address)
+	deadline := time.Now().Add(d.timeout)
+	conn, err := sockets.OrSystem(d.network).DialTCP(ctx, &net.Dialer{Timeout: d.timeout}, address)
 	if err != nil {
-		return Grant{}, fmt.Errorf("%w; check that the node runs, and that its firewall admits its gossip and peer ports, TCP and UDP", err)
+		return Grant{}, fmt.Errorf("%w; %w", err, errUnreachable)
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	_ = conn.SetDeadline(time.Now().Add(requestTime)) // a closed connection fails at its next use
+	_ = conn.SetDeadline(deadline) // a closed connection fails at its next use
 	secure := tls.Client(conn, id.ClientTLS(""))
 	if err := secure.Handshake(); errors.Is(err, identity.ErrClock) {
-		return Grant{}, fmt.Errorf("the clock of this machine is days away from that of %s; set both, and try again", address)
+		return Grant{}, fmt.Errorf("%w from that of %s; set both, and try again", errClock, address)
 	} else if err != nil {
 		return Grant{}, fmt.Errorf("%s does not know this invitation: the token is mistyped, was issued by another node, or the node has restarted; %s", address, newInvitation)
 	}
@@ -80,6 +108,8 @@ func Redeem(ctx context.Context, address, token string, r Request) (Grant, error
 		return Grant{}, fmt.Errorf("%s did not complete the invitation: %w; check this machine's clock, and try again", address, err)
 	case g.Refusal != "":
 		return Grant{}, errors.New(g.Refusal)
+	case g.ReferTo != "":
+		return Grant{ReferTo: g.ReferTo}, nil
 	}
 	return g, identity.CheckSecret(g.Secret)
 }

@@ -4,6 +4,8 @@
 // on loopback. Programs and engines are served by plain HTTP, and checked against digests from
 // the line or the grant. The grant, with the cluster secret, is sent over TLS in which both
 // ends show a certificate derived from the token. The token itself is never sent.
+//
+// A code is an invitation in reverse: a Newcomer chooses the token, and the owner gives it to a Host.
 package invite
 
 import (
@@ -65,13 +67,16 @@ type invitation struct {
 	id       string // public: the key id of the token
 	identity *identity.Identity
 	secret   string // of the cluster, at the creation
-	expires  time.Time
 	programs []program
 	script   string
+	referTo  string        // of a Referral: the member that grants the secret
+	arrived  chan struct{} // closed when guest is set
 
 	// Guarded by Host.mu.
-	used   time.Time
-	engine string // the directory whose digest the grant named
+	expires time.Time
+	guest   *arrival
+	used    time.Time
+	engine  string // the directory whose digest the grant named
 }
 
 // Invitation is the response of /admin/cluster/invite.
@@ -95,6 +100,19 @@ func tokenIdentity(token string) (*identity.Identity, error) {
 	return identity.New(token, member.ID(strings.Repeat("0", 32)))
 }
 
+func (h *Host) newInvitation(token string) (*invitation, error) {
+	secret := h.cfg.Secret()
+	if strings.HasPrefix(secret, "\ufeff") {
+		return nil, &contract.Error{Status: http.StatusConflict, Type: "invalid_request_error",
+			Message: "the cluster's secret contains a byte order mark, which new nodes ignore; run `tandem cluster rotate-secret` first"}
+	}
+	id, err := tokenIdentity(token)
+	if err != nil {
+		return nil, err
+	}
+	return &invitation{id: id.ClusterKeyID(), identity: id, secret: secret, arrived: make(chan struct{})}, nil
+}
+
 // Invite creates an invitation for one machine.
 func (h *Host) Invite(ctx context.Context, valid time.Duration) (Invitation, error) {
 	address, err := h.cfg.Address()
@@ -102,15 +120,10 @@ func (h *Host) Invite(ctx context.Context, valid time.Duration) (Invitation, err
 		return Invitation{}, err
 	}
 	out := Invitation{Address: address, Token: rand.Text(), Platforms: []string{}}
-	inv := &invitation{secret: h.cfg.Secret()}
-	if strings.HasPrefix(inv.secret, "\ufeff") {
-		return Invitation{}, &contract.Error{Status: http.StatusConflict, Type: "invalid_request_error",
-			Message: "the cluster's secret contains a byte order mark, which new nodes ignore; run `tandem cluster rotate-secret` first"}
-	}
-	if inv.identity, err = tokenIdentity(out.Token); err != nil {
+	inv, err := h.newInvitation(out.Token)
+	if err != nil {
 		return Invitation{}, err
 	}
-	inv.id = inv.identity.ClusterKeyID()
 	if inv.programs, out.Notes = h.programs(ctx); ctx.Err() != nil {
 		return Invitation{}, context.Cause(ctx)
 	}
@@ -136,6 +149,9 @@ func (h *Host) Invite(ctx context.Context, valid time.Duration) (Invitation, err
 func (h *Host) add(inv *invitation) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	if err := h.dropEarlierLocked(inv.id); err != nil {
+		return err
+	}
 	if len(h.invitations) == invitationsMax {
 		i := slices.IndexFunc(h.invitations, func(old *invitation) bool { return h.endedLocked(old) != "" })
 		if i < 0 {
@@ -164,7 +180,7 @@ func (h *Host) endedLocked(inv *invitation) string {
 	switch {
 	case !inv.used.IsZero():
 		return "the invitation was already used"
-	case h.passed(inv.expires):
+	case passed(h.cfg.Now(), inv.expires):
 		return "the invitation has expired"
 	case inv.secret != h.cfg.Secret():
 		return "the invitation ended when the cluster secret was rotated"
@@ -173,8 +189,7 @@ func (h *Host) endedLocked(inv *invitation) string {
 }
 
 // passed asks both clocks: the monotonic one stops during suspend, and the wall clock can be set back.
-func (h *Host) passed(t time.Time) bool {
-	now := h.cfg.Now()
+func passed(now, t time.Time) bool {
 	return !now.Before(t) || !now.Round(0).Before(t)
 }
 

@@ -106,7 +106,7 @@ func (h *Host) file(id, name string) (content, int64) {
 		return text(inv.script), 0
 	case open && i >= 0:
 		return inv.programs[i].write, 0
-	case used.IsZero() || h.passed(used.Add(engineTime)):
+	case used.IsZero() || passed(h.cfg.Now(), used.Add(engineTime)):
 	case name == engineFile && engine != "":
 		return packEngine(engine), 0
 	case slices.Contains(h.archives(), name):
@@ -133,10 +133,15 @@ func (h *Host) redeem(ctx context.Context, conn net.Conn) error {
 		return err
 	}
 	log := h.cfg.Log.With("invitation", inv.id, "machine", clip.Text(r.Name, 64), "from", conn.RemoteAddr())
-	g := Grant{Refusal: h.use(inv, r)}
-	if g.Refusal != "" {
+	g := Grant{Refusal: h.use(inv, r, conn.RemoteAddr())}
+	switch {
+	case g.Refusal != "" && r.NodeID != "": // a Newcomer asks every second
+		log.Debug("refused a code", "reason", g.Refusal)
+	case g.Refusal != "":
 		log.Info("refused an invitation", "reason", g.Refusal)
-	} else {
+	case inv.referTo != "":
+		g.ReferTo = inv.referTo
+	default:
 		log.Info("an invitation was used")
 		g.Secret, g.Archives = inv.secret, h.archives()
 		g.NodeID = h.cfg.ID
@@ -154,8 +159,8 @@ func (h *Host) redeem(ctx context.Context, conn net.Conn) error {
 	return json.NewEncoder(secure).Encode(g)
 }
 
-// use marks an invitation as used, or says why it is refused.
-func (h *Host) use(inv *invitation, r Request) (refusal string) {
+// use marks an invitation as used, or says why it is refused. A referral is never used up.
+func (h *Host) use(inv *invitation, r Request, from net.Addr) (refusal string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if why := h.endedLocked(inv); why != "" {
@@ -163,6 +168,16 @@ func (h *Host) use(inv *invitation, r Request) (refusal string) {
 	}
 	if r.ClusterKey != "" && !h.cfg.HadKey(r.ClusterKey) {
 		return "this machine's data directory belongs to another cluster; choose another --data-dir, or leave that cluster by deleting raft and peers in the directory. The invitation is still valid"
+	}
+	if inv.referTo != "" {
+		return ""
+	}
+	host, _, _ := net.SplitHostPort(from.String()) // a TCP address has both
+	inv.guest = &arrival{Admission{Name: clip.Text(r.Name, 64), NodeID: clip.Text(r.NodeID, 64), Address: host}, r.Expired}
+	close(inv.arrived)
+	if r.Expired {
+		inv.expires = time.Time{}
+		return "the code has expired"
 	}
 	inv.used = h.cfg.Now()
 	return ""

@@ -94,6 +94,9 @@ func (pv *Provider) chooseDefault(ctx context.Context) (string, error) {
 		return m.Name, nil
 	}
 	ref := pv.servedByOthers(ctx)
+	if pv.mesh.AwaitsCode() { // a download would later take the place of the cluster's default model
+		return builtin.Name, nil
+	}
 	if pv.store.Problem() != nil { // nothing can be copied or pulled
 		name := cmp.Or(ref, builtin.Name)
 		pv.env.Log.Info("no --model, and none can be stored on this machine: serving one that needs no copy", "model", name)

@@ -68,6 +68,7 @@ type Options struct {
 	Services []map[string]xfer.Handler
 	Guest    func(ctx context.Context, conn net.Conn, secure bool) // see cluster.Config
 	HadKey   func(id string) bool                                  // likewise
+	Newcomer func(address, name string)                            // likewise
 
 	Name          func(member.ID) string // for events
 	Gone          func(member.ID) bool   // see quorum.Config
@@ -107,7 +108,7 @@ func (ms *Mesh) Open(o Options) error {
 	_, port, _ := net.SplitHostPort(remapped(*cfg, "peer", ms.Link.Addr()))
 	gossip := cluster.Config{Self: member.Member{ID: self, Name: cfg.Name, Version: env.Version, Role: o.Role, State: member.Alive, Peer: []string{":" + port}, API: o.APIURL(advertisedURL(remapped(*cfg, "listen", o.APIAddr))), Started: config.Clock(*cfg)()},
 		Identity: o.Identity, Bind: cfg.Gossip, Advertise: cfg.Advertise, AdvertisePort: config.AdvertisedPort(*cfg, "gossip"), Join: cfg.Join, DataDir: cfg.DataDir, Logger: env.Log, Changed: changed, DeadAfter: cfg.DeadAfter, Announce: true, Asleep: ms.announced, Guest: o.Guest,
-		Activity: env.Activity, Network: cfg.Network, Now: cfg.WallClock, HadKey: o.HadKey}
+		Activity: env.Activity, Network: cfg.Network, Now: cfg.WallClock, HadKey: o.HadKey, Newcomer: o.Newcomer}
 	if ms.Gossip, err = cluster.Start(gossip); err != nil {
 		ready()
 		return errors.Join(ms.orPortsTaken("--gossip", cfg.Gossip, config.DefaultGossip, err), ms.shutdown())
@@ -124,6 +125,9 @@ func (ms *Mesh) Open(o Options) error {
 
 // IsOpen reports whether Open has succeeded. It stays true after Close.
 func (ms *Mesh) IsOpen() bool { return ms.open.Load() }
+
+// AwaitsCode reports whether the node is alone until its code is entered on a member.
+func (ms *Mesh) AwaitsCode() bool { return ms.IsOpen() && ms.Gossip.AwaitsCode() }
 
 const roundTrips = 5
 

@@ -31,6 +31,9 @@ func (ms *Mesh) rolledBack(peer member.ID, message string) {
 
 // led takes note of who leads now: "" is nobody, for a reason.
 func (ms *Mesh) led(leader member.ID, why string) {
+	if leader == "" && ms.AwaitsCode() { // the owner knows, and has nothing to recover
+		return
+	}
 	e := event.LeaderChanged{Leader: string(leader), Quorum: leader != "", Reason: why}
 	if e.Quorum {
 		e.Name = ms.name(leader)

@@ -11,6 +11,7 @@ import (
 
 	"tandem/cluster/identity"
 	"tandem/cluster/member"
+	"tandem/cluster/quorum"
 	"tandem/internal/ownfiles"
 	"tandem/node/internal/config"
 	"tandem/node/internal/datadir"
@@ -130,7 +131,9 @@ func (s *Keyring) dropFormerKeys() error {
 	if err := ownfiles.Raft.Remove(aside); err != nil {
 		return err
 	}
-	s.env.Log.Warn("this node joins a cluster, whose API keys, settings and pins replace those that it had alone", "former", aside)
+	if quorum.HasOwnerData(filepath.Join(dir, datadir.RaftDir)) {
+		s.env.Log.Warn("this node joins a cluster, whose API keys, settings and pins replace those that it had alone", "former", aside)
+	}
 	return ownfiles.Raft.Move(filepath.Join(dir, datadir.RaftDir), aside)
 }
 
