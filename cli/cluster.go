@@ -12,7 +12,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"tandem/internal/units"
 	"tandem/node"
 	"tandem/node/api"
 )
@@ -238,49 +237,11 @@ func printAgreed(out io.Writer, a node.Agreed, leader string) error {
 	return nil
 }
 
-// printCluster shows the nodes, if there are several, and what is wrong between them. One
-// that is refused by others, or cannot find them, is alone.
-func printCluster(out io.Writer, s node.Status) error {
-	alone := len(s.Cluster.Members) < 2
-	if !alone {
-		if err := printMembers(out, s); err != nil {
-			return err
-		}
-	}
-	printPower(out, s.Cluster.Members)
-	if alone && s.Cluster.Quorum && len(s.Cluster.Problems) == 0 {
+// printMembers prints nothing for a node that is alone.
+func printMembers(out io.Writer, s node.Status) error {
+	if len(s.Cluster.Members) < 2 {
 		return nil
 	}
-	if !s.Cluster.Quorum {
-		fmt.Fprintf(out, "cluster state is read-only: %s\n", s.Cluster.Reason)
-	}
-	for _, p := range s.Cluster.Problems {
-		fmt.Fprintln(out, p)
-	}
-	_, err := fmt.Fprintln(out)
-	return err
-}
-
-// printPower explains the states of nodes that sleep or are paused.
-func printPower(out io.Writer, members []node.Member) {
-	for _, m := range members {
-		var parts []string
-		if m.Detail != "" {
-			parts = append(parts, m.Detail)
-		}
-		if m.SleptSeconds > m.AsleepSeconds {
-			parts = append(parts, "has slept "+units.Seconds(m.SleptSeconds)+" since its start")
-		}
-		if m.WakeSeconds > 0 {
-			parts = append(parts, "wakes in "+units.Seconds(m.WakeSeconds))
-		}
-		if len(parts) > 0 {
-			fmt.Fprintf(out, "%s: %s\n", m.Name, strings.Join(parts, "; "))
-		}
-	}
-}
-
-func printMembers(out io.Writer, s node.Status) error {
 	links := map[string]node.PeerLink{}
 	for _, l := range s.Cluster.Links {
 		links[l.ID] = l
@@ -303,5 +264,13 @@ func printMembers(out io.Writer, s node.Status) error {
 		row := []string{m.Name, m.State, m.Role, m.Addr, link, leads, orDash(m.Version)}
 		t.row(row[:len(head)]...)
 	}
-	return t.flush()
+	if err := t.flush(); err != nil {
+		return err
+	}
+	for _, m := range s.Cluster.Members {
+		if len(m.GPUs) > 0 {
+			fmt.Fprintln(out, printable(m.Name+" has "+cardsInWords(m)))
+		}
+	}
+	return line("")(out)
 }

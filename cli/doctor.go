@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net"
 	"net/url"
 	"time"
@@ -24,7 +25,7 @@ func (a *app) doctorCommand() *cobra.Command {
 	var peerPort int
 	cmd := &cobra.Command{Use: "doctor [PEER | --gpu [MODEL]]", Short: "Diagnose this machine, its GPUs or the network path to another node", Args: exactArgs(0, 1, "PEER, MODEL with --gpu, or nothing"),
 		Long: "Without PEER, doctor checks this machine and the health of its node, if one is running.\n" +
-			"With PEER, host[:gossip port], it checks the path to that node without joining: name, ports, UDP, MTU, secret, versions, clocks, latency and throughput.\n" +
+			"With PEER, a member's name or host[:gossip port], it checks the path to that node without joining: name, ports, UDP, MTU, secret, versions, clocks, latency and throughput.\n" +
 			"With --gpu it tests the engine on every GPU, and measures the speed and memory of MODEL. That report has no secrets, and suits a bug tracker.\n" +
 			"As root, it runs with the account, limits and settings of the system service, if that is enabled.\n" +
 			"It exits with status 1 if a check fails. Pass the node's settings, especially --data-dir or --secret-file.",
@@ -55,12 +56,26 @@ func (a *app) doctorCommand() *cobra.Command {
 			e.Running, e.Silent = running(cmd.Context(), c)
 			if e.Running != nil {
 				e.Config.Listen = listenAddressOf(*e.Running, c.Listen)
+				e.Peer = peerNamed(*e.Running, e.Peer)
 			}
 			return a.examine(cmd.Context(), e, asJSON)
 		}}
 	cmd.Flags().IntVar(&peerPort, "peer-port", 0, "PEER's peer port; 0 uses the port known to the local node, or else its gossip port plus one")
 	cmd.Flags().BoolVar(&gpu, "gpu", false, "test the engine on every GPU, and with MODEL")
 	return jsonFlag(cmd, &asJSON)
+}
+
+// peerNamed turns a member's name into its address, and this machine's into "". Other text is an address already.
+func peerNamed(s node.Status, text string) string {
+	for _, m := range s.Cluster.Members {
+		if m.Name == text && m.ID != s.Node.ID && m.Gossip != "" {
+			return m.Gossip
+		}
+	}
+	if text == s.Node.Name && text != "localhost" {
+		return ""
+	}
+	return text
 }
 
 // running asks the node that may run here how it is. Where nobody answers, both are
@@ -128,13 +143,15 @@ func (a *app) examine(ctx context.Context, e node.Examination, asJSON bool) erro
 // checkLabels are display names for checks whose names in JSON must not change.
 var checkLabels = map[string]string{"data folder": "data directory", "kept KV": "prefix cache", "agreement": "Raft"}
 
-// printCheck is one line: how it is, what was looked at, what was found, what to do.
+// printCheck is one line, wrapped on a terminal: how it is, what was looked at, what was found, what to do.
 // Some of the words come from other machines.
 func printCheck(w io.Writer, c node.Check) error {
 	remedy := ""
 	if c.Remedy != "" {
 		remedy = "; remedy: " + c.Remedy
 	}
-	_, err := fmt.Fprintf(w, "%-8s %s: %s%s\n", c.State, printable(cmp.Or(checkLabels[c.Name], c.Name)), printable(c.Found), printable(remedy))
+	label := fmt.Sprintf("%-8s ", c.State)
+	text := printable(cmp.Or(checkLabels[c.Name], c.Name)) + ": " + printable(c.Found) + printable(remedy)
+	_, err := io.WriteString(w, hanging(label, text, cmp.Or(terminalWidth(w), math.MaxInt)))
 	return err
 }

@@ -75,7 +75,14 @@ func (in *engineInstaller) reportNewer(out io.Writer, name string, asJSON bool) 
 
 // printFeaturesOff names the features that an engine runs without, and why.
 func printFeaturesOff(out io.Writer, engine string, off map[string]string) {
-	for _, feature := range slices.Sorted(maps.Keys(off)) {
-		fmt.Fprintf(out, "%s runs without %s: %s\n", engine, feature, off[feature])
+	for _, sentence := range featuresOff(engine, off) {
+		fmt.Fprintln(out, sentence)
 	}
+}
+
+func featuresOff(engine string, off map[string]string) (sentences []string) {
+	for _, feature := range slices.Sorted(maps.Keys(off)) {
+		sentences = append(sentences, fmt.Sprintf("%s runs without %s: %s", engine, feature, off[feature]))
+	}
+	return sentences
 }

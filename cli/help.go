@@ -195,10 +195,29 @@ func printFlagGroup(out io.Writer, title string, flags *pflag.FlagSet, width int
 // ollamaOnly are commands of Ollama that its own program can send to a node.
 var ollamaOnly = []string{"cp", "create"}
 
+// nestedCommands lists the commands of a name one level further down, those for models first.
+func nestedCommands(cmd *cobra.Command, name string) (paths []string) {
+	for _, group := range cmd.Commands() {
+		for _, c := range group.Commands() {
+			switch {
+			case c.Name() != name || c.Hidden:
+			case group.Name() == "models":
+				paths = slices.Insert(paths, 0, c.CommandPath())
+			default:
+				paths = append(paths, c.CommandPath())
+			}
+		}
+	}
+	return paths
+}
+
 // suggestion follows the error for an unknown command; "" if there is none.
 func suggestion(cmd *cobra.Command, typed string) string {
 	if !cmd.HasParent() && slices.Contains(ollamaOnly, typed) {
 		return fmt.Sprintf("\n`ollama %s` works on a node; set OLLAMA_HOST to its address", typed)
+	}
+	if paths := nestedCommands(cmd, typed); len(paths) > 0 {
+		return fmt.Sprintf("\ndid you mean `%s`?", strings.Join(paths, "` or `"))
 	}
 	cmd.SuggestionsMinimumDistance = 2
 	if names := cmd.SuggestionsFor(typed); len(names) > 0 {

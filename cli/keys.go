@@ -180,11 +180,18 @@ func printKeys(w io.Writer, keys []api.KeyInfo) error {
 	return t.flush()
 }
 
+// generatedKeyShown is what a terminal calls api.GeneratedKeyName. A node accepts both names.
+const generatedKeyShown = "generated"
+
 // printKeysNarrow fits 80 columns: what most keys leave at its default follows the table.
 func printKeysNarrow(w io.Writer, keys []api.KeyInfo) error {
 	t := newTable(w, "NAME", "FINGERPRINT", "SCOPES", "REQUESTS", "TOKENS", "LAST USED")
 	var footnotes []string
+	nameIsFree := !slices.ContainsFunc(keys, func(k api.KeyInfo) bool { return k.Name == generatedKeyShown })
 	for _, k := range keys {
+		if k.Name == api.GeneratedKeyName && nameIsFree {
+			k.Name = generatedKeyShown
+		}
 		used := "never"
 		if !k.Usage.LastUsed.IsZero() {
 			used = humanize.Time(k.Usage.LastUsed)

@@ -9,6 +9,8 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"os"
+	"strings"
 	"time"
 
 	"github.com/dustin/go-humanize"
@@ -44,6 +46,9 @@ func (a *app) pullCommand() *cobra.Command {
 			here, name := node.IsPath(args[0]), args[0]
 			if here {
 				name = models.FileName(args[0])
+				if _, err := os.Stat(args[0]); errors.Is(err, os.ErrNotExist) && !strings.HasPrefix(args[0], "~") {
+					return fmt.Errorf("%s does not exist on this machine; give the path of a .gguf file or a safetensors directory, or a name from `tandem recommend`", args[0])
+				}
 			}
 			if !here && !asJSON {
 				a.printFit(cmd.Context(), c, args[0])

@@ -220,6 +220,7 @@ func (c *conversation) ask(ctx context.Context, question string) error {
 	defer resp.Body.Close()
 	var answer strings.Builder
 	var stats responseStats
+	screen := wordWrapper{out: c.out, width: terminalWidth(c.out)}
 	err = lines(resp.Body, func(line []byte) error {
 		data, ok := bytes.CutPrefix(line, []byte("data: "))
 		if !ok || string(data) == "[DONE]" {
@@ -262,7 +263,7 @@ func (c *conversation) ask(ctx context.Context, question string) error {
 				stats.decode = time.Since(start) - stats.ttft
 			}
 			answer.WriteString(choice.Delta.Content)
-			fmt.Fprint(c.out, choice.Delta.ReasoningContent, choice.Delta.Content)
+			screen.write(choice.Delta.ReasoningContent + choice.Delta.Content)
 		}
 		if u := chunk.Usage; u != nil {
 			stats.prompt, stats.cached, stats.completion = u.Prompt, u.Details.Cached, u.Completion
@@ -270,6 +271,7 @@ func (c *conversation) ask(ctx context.Context, question string) error {
 		return nil
 	})
 	c.status.Show("")
+	screen.flush()
 	fmt.Fprintln(c.out)
 	if err != nil {
 		return err
@@ -285,7 +287,7 @@ func (c *conversation) ask(ctx context.Context, question string) error {
 // it goes on after a question that failed; a script learns of it.
 func (a *app) converse(ctx context.Context, c *conversation) error {
 	read, terminal := a.lineReader()
-	fmt.Fprintf(c.out, "Chat with %s; /bye exits, /clear resets the conversation.\n", c.model)
+	io.WriteString(c.out, wrapLines("Chat with "+c.model+"; /bye exits, /clear resets the conversation.\n", terminalWidth(c.out)))
 	for {
 		line, err := read(ctx)
 		if err != nil || strings.TrimSpace(line) == "/bye" {

@@ -6,13 +6,9 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/agnivade/levenshtein"
-
+	"tandem/internal/nearest"
 	"tandem/node"
 )
-
-// typoDistance is the most edits between a mistyped name and the one that is suggested for it.
-const typoDistance = 2
 
 // absentModelError is for a name that means none of the known models.
 type absentModelError struct {
@@ -25,18 +21,8 @@ func (e *absentModelError) Error() string {
 }
 
 func (e *absentModelError) advice() string {
-	plain := func(name string) string {
-		return strings.ToLower(strings.TrimSuffix(name[strings.LastIndex(name, "/")+1:], ":latest"))
-	}
-	nearest, least := "", typoDistance+1
-	for _, name := range e.known {
-		if distance := levenshtein.ComputeDistance(plain(name), plain(e.name)); distance < least {
-			nearest = name
-			least = distance
-		}
-	}
-	if nearest != "" {
-		return fmt.Sprintf("did you mean %s?", nearest)
+	if meant := nearest.Model(e.name, e.known); meant != "" {
+		return fmt.Sprintf("did you mean %s?", meant)
 	}
 	return "a single word is taken for a model: quote a prompt of several words, or name a model from `tandem list` first"
 }

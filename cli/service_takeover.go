@@ -11,7 +11,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
-	"strings"
 	"syscall"
 
 	"tandem/internal/ownfiles"
@@ -107,10 +106,7 @@ func (t *takeover) checkContent() error {
 // firstOf lists some paths, and counts the rest.
 func firstOf(paths []string) string {
 	const shown = 8
-	if len(paths) <= shown {
-		return strings.Join(paths, ", ")
-	}
-	return fmt.Sprintf("%s and %d more", strings.Join(paths[:shown], ", "), len(paths)-shown)
+	return someNames(paths, shown)
 }
 
 // run gives the directory to an account. The former owner keeps a copy of the admin key, for commands.

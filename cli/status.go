@@ -99,15 +99,11 @@ func printStatus(out io.Writer, s node.Status) error {
 	fmt.Fprintf(out, "%s (%s), %s, %s, up %s\n", s.Node.Name, s.Node.Role, s.Node.Version, ready, units.Seconds(s.Node.UptimeSeconds))
 	printGPUs(out, s)
 	printEngine(out, s)
-	for _, w := range s.Warnings {
-		if w.Code == node.AccessWarning {
-			fmt.Fprintf(out, "warning: %s; %s\n", w.Message, w.Remedy)
-		}
-	}
 	fmt.Fprintf(out, "requests: %d running, %d queued\n\n", s.Requests.Running, s.Requests.Queued)
-	if err := printCluster(out, s); err != nil {
+	if err := printMembers(out, s); err != nil {
 		return err
 	}
+	printFindings(out, s)
 	if err := printMemory(out, s); err != nil {
 		return err
 	}
@@ -135,6 +131,17 @@ func printStatus(out io.Writer, s node.Status) error {
 	return t.flush()
 }
 
+// printFindings keeps each finding on one line, except on a terminal.
+func printFindings(out io.Writer, s node.Status) {
+	all := findings(s)
+	for _, finding := range all {
+		io.WriteString(out, wrapLines(printable(finding)+"\n", terminalWidth(out)))
+	}
+	if len(all) > 0 {
+		fmt.Fprintln(out)
+	}
+}
+
 func printGPUs(out io.Writer, s node.Status) {
 	for _, d := range s.Devices {
 		if d.Kind == "gpu" || d.Kind == "igpu" {
@@ -151,16 +158,12 @@ func printEngine(out io.Writer, s node.Status) {
 			if i > 0 {
 				fmt.Fprintf(out, "engine for newer models: %s in %s\n", b.Name, b.Dir)
 			}
-			printFeaturesOff(out, b.Name, b.Off)
 		}
 		for _, m := range s.Models {
 			if m.Engine != s.Engine.Default {
 				fmt.Fprintf(out, "engine of %s: %s\n", m.Name, m.Engine)
 			}
 		}
-	}
-	if c := s.Engine.LastCrash; c != nil {
-		fmt.Fprintf(out, "engine failures: %d; the last %s, of %s: %s\n", s.Engine.Crashes, humanize.Time(c.Time), c.Model, c.Error)
 	}
 }
 

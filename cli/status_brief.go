@@ -17,27 +17,31 @@ const loadedShown = 2
 
 // printBrief is the status on a terminal: each machine once, what it gains, and what needs attention.
 func printBrief(out io.Writer, s node.Status, r node.UsageReport, width int) error {
-	fmt.Fprint(out, hanging("", printable(fmt.Sprintf("%s is %s; %d running, %d queued; tandem %s", s.Node.Name, readiness(s), s.Requests.Running, s.Requests.Queued, s.Node.Version)), width), "\n")
-	t := newTable(out, "MACHINE", "STATE", "MEMORY", "LOADED")
+	fmt.Fprint(out, hanging("", printable(fmt.Sprintf("%s is %s; %d running, %d waiting; tandem %s", s.Node.Name, readiness(s), s.Requests.Running, s.Requests.Queued, s.Node.Version)), width), "\n")
+	t := newTable(out, "MACHINE", "STATE", "MEMORY", "ROLE", "LOADED")
 	t.width = width
 	for _, m := range s.Cluster.Members {
-		t.row(m.Name, m.State, memoryInWords(m.Memory), loadedInWords(m.Memory))
+		if m.State == "failed" {
+			m.State = "unreachable"
+		}
+		t.row(m.Name, m.State, memoryInWords(m.Memory, cardsInWords(m)), m.Role, loadedInWords(m.Memory))
 	}
 	for _, u := range s.Upstreams {
 		state := "down"
 		if u.Up {
 			state = "up"
 		}
-		t.row(u.Name, state, "-", cmp.Or(u.Kind, "a server")+", through "+u.Node)
+		t.row(u.Name, state, "-", "-", cmp.Or(u.Kind, "a server")+", through "+u.Node)
 	}
 	if err := t.flush(); err != nil {
 		return err
 	}
+	fmt.Fprint(out, hanging("", "Roles: prefill reads prompts, decode writes answers, hybrid does both.", width))
 	gains := slices.Concat(r.Gains, r.Advice, r.Summary[min(len(r.Summary), 1):])
 	if len(r.Gains)+len(r.Advice) == 0 {
 		gains = r.Summary
 	}
-	for _, paragraph := range [][]string{gains, slices.Concat(attention(s), r.Notes)} {
+	for _, paragraph := range [][]string{gains, slices.Concat(findings(s), r.Notes)} {
 		if len(paragraph) > 0 {
 			fmt.Fprintln(out)
 			printWrapped(out, paragraph)
@@ -47,9 +51,9 @@ func printBrief(out io.Writer, s node.Status, r node.UsageReport, width int) err
 }
 
 // memoryInWords is about the GPU, if the machine has one.
-func memoryInWords(m *scheduler.Memory) string {
+func memoryInWords(m *scheduler.Memory, cards string) string {
 	if m == nil {
-		return "-"
+		return cmp.Or(cards, "-")
 	}
 	var host, gpu int64
 	for _, r := range m.Residents {
@@ -58,11 +62,32 @@ func memoryInWords(m *scheduler.Memory) string {
 	}
 	switch {
 	case m.GPUBytes > 0:
-		return fmt.Sprintf("%s of %s GPU", units.Bytes(gpu), units.Bytes(m.GPUBytes))
+		return fmt.Sprintf("%s of %s on %s", units.Bytes(gpu), units.Bytes(m.GPUBytes), cmp.Or(cards, "GPU"))
 	case m.HostBytes >= unknownCapacity:
 		return units.Bytes(host) + " RAM"
 	}
-	return fmt.Sprintf("%s of %s RAM", units.Bytes(host), units.Bytes(m.HostBytes))
+	return strings.TrimSuffix(fmt.Sprintf("%s of %s RAM, %s", units.Bytes(host), units.Bytes(m.HostBytes), cards), ", ")
+}
+
+var withoutBrand = strings.NewReplacer("NVIDIA ", "", "GeForce ", "", "AMD ", "", "(R)", "", "(TM)", "")
+
+// cardsInWords names a machine's GPUs, as in "2 × RTX 3090 + RTX 3060"; "" if it has none.
+func cardsInWords(m node.Member) string {
+	var names []string
+	equal := map[string]int{}
+	for _, gpu := range m.GPUs {
+		name := withoutBrand.Replace(gpu.Name)
+		if equal[name] == 0 {
+			names = append(names, name)
+		}
+		equal[name]++
+	}
+	for i, name := range names {
+		if equal[name] > 1 {
+			names[i] = fmt.Sprintf("%d × %s", equal[name], name)
+		}
+	}
+	return strings.Join(names, " + ")
 }
 
 // shortName is a model's name without its hub and owner.
@@ -82,47 +107,5 @@ func loadedInWords(m *scheduler.Memory) string {
 			names = append(names, name)
 		}
 	}
-	if more := len(names) - loadedShown; more > 0 {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:loadedShown], ", "), more)
-	}
-	return cmp.Or(strings.Join(names, ", "), "-")
-}
-
-// attention has a sentence for each thing that the owner may want to act on.
-func attention(s node.Status) (notes []string) {
-	for _, m := range s.Cluster.Members {
-		if m.State == "paused" && m.ID != s.Node.ID {
-			notes = append(notes, fmt.Sprintf("%s is paused %s.", m.Name, m.Detail))
-		}
-		if m.Version != "" && m.Version != s.Node.Version && !isAway(m) {
-			notes = append(notes, fmt.Sprintf("%s runs %s; `tandem upgrade` with the newer program evens that out.", m.Name, m.Version))
-		}
-	}
-	for _, g := range s.Getting {
-		notes = append(notes, fmt.Sprintf("Getting %s: %s of %s.", g.Name, units.Bytes(g.Completed), units.Bytes(g.Total)))
-	}
-	if len(s.Away) > 0 {
-		notes = append(notes, fmt.Sprintf("Away with their machine or disk: %s.", strings.Join(awayModels(s), ", ")))
-	}
-	if !s.Cluster.Quorum {
-		notes = append(notes, "Chats work, but changes are refused: "+s.Cluster.Reason)
-	}
-	if c := s.Engine.LastCrash; c != nil {
-		notes = append(notes, fmt.Sprintf("The engine has failed %s; `tandem logs --warnings` says why.", count(s.Engine.Crashes, "time")))
-	}
-	for _, w := range s.Warnings {
-		notes = append(notes, strings.TrimSuffix("warning: "+w.Message+"; "+w.Remedy, "; "))
-	}
-	return append(notes, s.Cluster.Problems...)
-}
-
-func awayModels(s node.Status) (names []string) {
-	for _, a := range s.Away {
-		names = append(names, a.Model)
-	}
-	names = slices.Compact(slices.Sorted(slices.Values(names)))
-	if more := len(names) - loadedShown; more > 1 {
-		return append(names[:loadedShown], fmt.Sprintf("%d more", more))
-	}
-	return names
+	return cmp.Or(someNames(names, loadedShown), "-")
 }

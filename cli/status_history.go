@@ -15,6 +15,7 @@ import (
 
 	"tandem/internal/units"
 	"tandem/node"
+	"tandem/node/api"
 )
 
 // usageWidth is where sentences are wrapped.
@@ -101,9 +102,11 @@ func printGroups(out io.Writer, r node.UsageReport, by string) error {
 	for _, g := range groups {
 		if g.Name == "" {
 			g.Name = "(none)"
+		} else if by == "key" && g.Name == api.GeneratedKeyName && terminalWidth(out) > 0 {
+			g.Name = generatedKeyShown
 		}
 		row := []string{g.Name, humanize.Comma(g.Requests), humanize.Comma(g.Tokens()), known(g.PrefillRate, units.Rate), known(g.DecodeRate, units.Rate),
-			known(g.MeanTTFT, units.Latency), known(g.CacheGainSeconds, units.Seconds), known(g.AsleepSeconds, units.Seconds)}
+			known(g.MeanTTFT, units.Latency), known(g.Saved.CacheSeconds+g.Saved.PeerSeconds, units.Seconds), known(g.AsleepSeconds, units.Seconds)}
 		t.row(row[:len(head)]...)
 	}
 	return t.flush()

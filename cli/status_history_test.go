@@ -16,7 +16,7 @@ func TestStatusLeadsWithTheHistory(t *testing.T) {
 	n := startKVNode(t)
 	n.answers["/admin/status"] = `{"node":{"name":"desk"}}`
 	n.answers["/admin/usage"] = `{"period":"week","summary":["desk served all."],"total":{"prompt_tokens":1200,"asleep_seconds":7200},
-		"nodes":[{"name":"desk","requests":3,"prompt_tokens":1200,"decode_tokens_per_second":15,"mean_ttft_seconds":0.25,"cache_gain_seconds":75},{"name":"attic","asleep_seconds":7200}],
+		"nodes":[{"name":"desk","requests":3,"prompt_tokens":1200,"decode_tokens_per_second":15,"mean_ttft_seconds":0.25,"saved":{"cache_seconds":75}},{"name":"attic","asleep_seconds":7200}],
 		"advice":["attic served no tokens: it does not have the most used model. ` + "`tandem pull --all m`" + ` copies it there."]}`
 	want := `desk served all.
 

@@ -53,13 +53,6 @@ func printMemory(out io.Writer, s node.Status) error {
 	for _, pin := range s.Pins {
 		fmt.Fprintln(out, pinWords(pin))
 	}
-	for _, a := range s.Away {
-		why := "is offline"
-		if a.Disk {
-			why = "cannot reach its file"
-		}
-		fmt.Fprintf(out, "%s is away: %s %s\n", a.Model, a.Node, why)
-	}
 	_, err := fmt.Fprintln(out)
 	return err
 }

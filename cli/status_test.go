@@ -29,7 +29,9 @@ func TestStatusShowsMemory(t *testing.T) {
 		{"name":"mac","memory":{"host_bytes":9223372036854775807,"residents":[{"name":"coder","kind":"model","host_bytes":2048}]}},
 		{"name":"old"}]},
 		"pins":[{"model":"coder","placed":["attic"],"loaded":["attic"]}],"away":[{"model":"poet","node":"nas","disk":true}]}`
-	want := `memory of attic:
+	want := `Away, because nas cannot reach the file: poet.
+
+memory of attic:
   GPU [BBBBBBBBBBBBBBBBBBBB..........] 2.0 KiB used, 1.0 KiB free
   RAM [aaaaaaaaaaB...................] 1.0 KiB used, 2.0 KiB free
   a  big    stage  1.0 KiB  loading
@@ -40,7 +42,6 @@ memory of mac:
   B  coder  model  2.0 KiB  ` + `
 memory of old: not reported
 coder is pinned to attic
-poet is away: nas cannot reach its file
 `
 	if _, out, errs, _ := n.run(t, "status"); !strings.Contains(out, want) {
 		t.Errorf("got:\n%s%s\nwant:\n%s", out, errs, want)

@@ -50,7 +50,7 @@ func TestStatusOfThreeMachinesFitsTheScreen(t *testing.T) {
 		for _, model := range []string{"qwen3:4b", "hf.co/unsloth/gemma-4-12b-it-GGUF:Q4_K_M", "hf.co/unsloth/Qwen3.6-35B-A3B-MTP-GGUF:UD-Q4_K_M"} {
 			memory.Residents = append(memory.Residents, scheduler.Occupant{Name: model, GPUBytes: 7 << 30})
 		}
-		s.Cluster.Members = append(s.Cluster.Members, node.Member{Name: name, State: "ready", Memory: memory})
+		s.Cluster.Members = append(s.Cluster.Members, node.Member{Name: name, State: "ready", Role: "prefill", Memory: memory})
 		r.Gains = append(r.Gains, "Without "+name+" you would have waited 14 min 10 s longer in the last 7 days, and 3 requests would have failed.")
 	}
 	var out strings.Builder

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"bytes"
 	"fmt"
 	"io"
 	"os"
@@ -50,8 +51,17 @@ func rawOutput(w io.Writer) io.Writer {
 	return w
 }
 
+// screenBuffer collects output for a terminal of a width.
+type screenBuffer struct {
+	bytes.Buffer
+	width int
+}
+
 // terminalWidth is the number of columns of a command's output; 0 if that is no terminal.
 func terminalWidth(w io.Writer) int {
+	if screen, ok := w.(*screenBuffer); ok {
+		return screen.width
+	}
 	if f, ok := rawOutput(w).(*os.File); ok && console.EnableANSI(f) {
 		return progress.Width(f)
 	}

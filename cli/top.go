@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/dustin/go-humanize"
@@ -16,6 +17,7 @@ import (
 	"tandem/internal/platform/console"
 	"tandem/internal/units"
 	"tandem/node"
+	"tandem/node/api"
 )
 
 // Bounds of the live view.
@@ -77,7 +79,7 @@ type topJSON struct {
 
 // topView is what top shows. It belongs to one goroutine.
 type topView struct {
-	onScreen bool
+	width int // of the terminal; 0: there is none
 
 	client *client
 	every  time.Duration
@@ -136,7 +138,6 @@ func (v *topView) watch(ctx context.Context, out *os.File) error {
 		return err
 	}
 	defer io.WriteString(out, screenClose)
-	v.onScreen = true
 	tick := time.NewTicker(v.every)
 	defer tick.Stop()
 	var trouble error
@@ -145,6 +146,7 @@ func (v *topView) watch(ctx context.Context, out *os.File) error {
 		if err != nil {
 			rows = 0
 		}
+		v.width = terminalWidth(out)
 		if err := v.draw(out, rows, trouble); err != nil {
 			return err
 		}
@@ -162,7 +164,8 @@ func (v *topView) watch(ctx context.Context, out *os.File) error {
 // draw writes one screen over the one before: as many lines as it has rows, or all if
 // rows is 0.
 func (v *topView) draw(out io.Writer, rows int, trouble error) error {
-	var text, screen bytes.Buffer
+	text := screenBuffer{width: v.width}
+	var screen bytes.Buffer
 	if trouble != nil {
 		fmt.Fprintf(&text, "NO RESPONSE since %s: %v\n\n", v.asked.Format(time.TimeOnly), printable(trouble.Error()))
 	}
@@ -188,31 +191,56 @@ func (v *topView) print(out io.Writer) error {
 	if !s.Node.Ready {
 		ready = "not ready: " + s.Node.Reason
 	}
-	fmt.Fprintf(out, "%s  %s  %s  %s  up %s\n", s.Node.Name, s.Node.Role, s.Node.Version, ready, units.Seconds(s.Node.UptimeSeconds))
-	fmt.Fprintf(out, "requests %d running, %d queued   KV %s in memory, %s on disk\n%s\n\n", s.Requests.Running, s.Requests.Queued,
+	head := fmt.Sprintf("%s  %s  %s  %s  up %s\n", s.Node.Name, s.Node.Role, s.Node.Version, ready, units.Seconds(s.Node.UptimeSeconds))
+	head += fmt.Sprintf("requests %d running, %d queued   KV %s in memory, %s on disk\n%s\n\n", s.Requests.Running, s.Requests.Queued,
 		humanize.IBytes(uint64(s.KV.RAMBytes)), humanize.IBytes(uint64(s.KV.DiskBytes)), cacheSavings(v.usage))
+	io.WriteString(out, wrapLines(head, terminalWidth(out)))
 	models := newTable(out, "MODEL", "RUNNING", "QUEUED", "KV TOKENS", "PREFILL/S", "DECODE/S", "MEMORY")
 	for _, m := range s.Models {
 		prefill, decode := "", ""
 		if r, ok := v.rates[m.Name]; ok {
 			prefill, decode = units.Rate(r.prefill), units.Rate(r.decode)
 		}
-		models.row(m.Name, fmt.Sprintf("%d of %d", m.Running, m.Slots), fmt.Sprint(m.Queued), fmt.Sprintf("%d of %d", m.KVTokens, m.KVCells), prefill, decode, humanize.IBytes(uint64(m.MemoryBytes)))
+		models.row(fittedName(out, m.Name), fmt.Sprintf("%d of %d", m.Running, m.Slots), fmt.Sprint(m.Queued), fmt.Sprintf("%d of %d", m.KVTokens, m.KVCells), prefill, decode, humanize.IBytes(uint64(m.MemoryBytes)))
 	}
 	err := models.flush()
 	fmt.Fprintln(out)
-	err = errors.Join(err, printCluster(out, s))
-	requests := newTable(out, "ENDED", "MODEL", "OUTCOME", "PROMPT", "CACHED", "OUTPUT", "TTFT", "TOTAL", "NODE", "REASON")
-	for i := len(v.recent.Requests) - 1; i >= 0; i-- {
-		r := v.recent.Requests[i]
-		model := r.Model
-		if v.onScreen { // whose edge would cut off the times
-			model = clipped(shortName(model), 14)
-		}
-		requests.row(r.Began.Add(time.Duration(r.Seconds*float64(time.Second))).Local().Format(time.TimeOnly), model, r.Outcome, fmt.Sprint(r.PromptTokens), fmt.Sprint(r.CachedTokens),
-			fmt.Sprint(r.CompletionTokens), brief(r.TTFTSeconds), brief(r.Seconds), r.Node, clipped(r.Reason, 60))
+	err = errors.Join(err, printMembers(out, s), v.printRequests(out))
+	fmt.Fprintln(out)
+	printFindings(out, s)
+	return err
+}
+
+// printRequests has fewer columns on a terminal, where `tandem trace` tells the rest.
+func (v *topView) printRequests(out io.Writer) error {
+	narrow := terminalWidth(out) > 0
+	t := newTable(out, "ENDED", "MODEL", "OUTCOME", "PROMPT", "CACHED", "OUTPUT", "TTFT", "TOTAL", "NODE", "REASON")
+	if narrow {
+		t = newTable(out, "ENDED", "MODEL", "TOKENS", "TTFT", "TOTAL", "READ BY", "WRITTEN BY")
 	}
-	return errors.Join(err, requests.flush())
+	for _, r := range slices.Backward(v.recent.Requests) {
+		r.EnsureStory(v.status.Node.Name)
+		ended := endOf(r).Local().Format(time.TimeOnly)
+		writer := r.Story.Writer
+		if r.Error != "" || r.Outcome == string(api.OutcomeCancelled) {
+			writer = "(" + r.Outcome + ")"
+		}
+		if narrow {
+			t.row(ended, fittedName(out, r.Model), fmt.Sprintf("%d+%d", r.PromptTokens, r.CompletionTokens), brief(r.TTFTSeconds), brief(r.Seconds), r.Story.Reader, writer)
+		} else {
+			t.row(ended, r.Model, r.Outcome, fmt.Sprint(r.PromptTokens), fmt.Sprint(r.CachedTokens), fmt.Sprint(r.CompletionTokens), brief(r.TTFTSeconds), brief(r.Seconds), r.Node, r.Story.Summary)
+		}
+	}
+	return t.flush()
+}
+
+// fittedName shortens a model's name to what the other columns leave of a terminal.
+func fittedName(out io.Writer, model string) string {
+	const otherColumns = 66
+	if width := terminalWidth(out); width > 0 {
+		return clipped(shortName(model), max(shortCell, width-otherColumns))
+	}
+	return model
 }
 
 // brief is a latency, or "" for none.

@@ -17,7 +17,7 @@ func (w *world) judgeStory(entry *host, m *model, q query, began time.Time, r re
 	defer w.mu.Unlock()
 	var s story.Story
 	if !told.ok() || json.Unmarshal(told.body, &s) != nil {
-		if entry.steady(began) {
+		if told.refused() && entry.steady(began) { // a node may restart for an upgrade as soon as it is idle
 			w.violateLocked(TrueStory, "%s has no story of its response: %v", entry.plan.Name, told)
 		}
 		return

@@ -340,7 +340,7 @@ func (s *Server) explain(w http.ResponseWriter, err error) *Error {
 	if e == errInternal && !errors.Is(err, errInternal) {
 		s.cfg.Logger.Error("request failed", "id", w.Header().Get(requestID), "error", err)
 	}
-	return e
+	return s.withSuggestion(e)
 }
 
 // panicked counts and logs a panic.

@@ -17,8 +17,9 @@ type Member struct {
 	ID      string   `json:"id"`
 	Name    string   `json:"name"`
 	Addr    string   `json:"addr"`
-	Peer    string   `json:"peer,omitempty"` // the advertised address of its peer link
-	State   string   `json:"state"`          // ready; alive: not ready; draining; sleeping; waking; paused; failed; left
+	Peer    string   `json:"peer,omitempty"`   // the advertised address of its peer link
+	Gossip  string   `json:"gossip,omitempty"` // that of its gossip
+	State   string   `json:"state"`            // ready; alive: not ready; draining; sleeping; waking; paused; failed; left
 	Role    string   `json:"role"`
 	Version string   `json:"version"`
 	Models  []string `json:"models"`
@@ -66,6 +67,9 @@ func (fl *Fleet) Members(agreed quorum.Status, ownAddr string) []Member {
 		st := Member{ID: string(m.ID), Name: m.Name, State: string(m.State), Role: string(m.Role), Version: m.Version, Models: []string{}, Addr: mesh.WebURL(m)}
 		if len(m.Peer) > 0 {
 			st.Peer = m.Peer[0]
+		}
+		if addr, ok := fl.mesh.Gossip.GossipAddr(m.ID); ok && addr.IsValid() {
+			st.Gossip = addr.String()
 		}
 		switch {
 		case st.Addr != "":

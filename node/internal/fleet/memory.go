@@ -22,6 +22,19 @@ func (fl *Fleet) Memories() map[member.ID]scheduler.Memory {
 	return all
 }
 
+// StageMemory is what the stages of a split model take on all nodes, and how much of that on GPUs.
+func (fl *Fleet) StageMemory(digest string) (total, gpu int64) {
+	for _, memory := range fl.Memories() {
+		for _, r := range memory.Residents {
+			if r.Kind == scheduler.OccupantStage && r.Digest == digest {
+				total += r.HostBytes + r.GPUBytes
+				gpu += r.GPUBytes
+			}
+		}
+	}
+	return total, gpu
+}
+
 // fillGapsLocked completes the reports of older nodes, whose stages show only in the reports of heads.
 func (fl *Fleet) fillGapsLocked() {
 	for id, v := range fl.mu.views {

@@ -252,7 +252,11 @@ func (l *Library) Loaded() []api.LoadedModel {
 		if !p.Spec.Embeddings {
 			card.ContextLength = p.Stats.Context
 		}
-		out = append(out, api.LoadedModel{Model: card, MemoryBytes: p.Memory.Total() + p.Memory.Device, GPUBytes: p.Memory.Device, Expires: p.Expires,
+		total, gpu := p.Memory.Total()+p.Memory.Device, p.Memory.Device
+		if total == 0 { // the head of a split model
+			total, gpu = l.fleet.StageMemory(card.Digest)
+		}
+		out = append(out, api.LoadedModel{Model: card, MemoryBytes: total, GPUBytes: gpu, Expires: p.Expires,
 			Running: p.Running, Queued: p.Queued, Node: l.env.Config.Name})
 	}
 	return out

@@ -181,6 +181,10 @@ func TestPipelineEqualsOneNode(t *testing.T) {
 			t.Errorf("%s lacks the stages: %s", path, body)
 		}
 	}
+	nodes[1].Until("ps has the memory of the stages", func(node.Status) bool {
+		_, body := nodes[1].Get("/api/ps")
+		return strings.Contains(body, `"big:latest"`) && !strings.Contains(body, `"size":0`)
+	})
 	stream(t, nodes[1], 1000).Body.Close()
 	for _, n := range nodes {
 		n.AtRest()

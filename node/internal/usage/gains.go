@@ -3,7 +3,6 @@ package usage
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"maps"
 	"math"
 	"slices"
@@ -11,7 +10,6 @@ import (
 
 	"tandem/cluster/member"
 	"tandem/internal/gain"
-	"tandem/internal/units"
 	"tandem/node/internal/fleet"
 	"tandem/node/internal/reports"
 	"tandem/node/internal/rpc"
@@ -293,21 +291,4 @@ func guessSpeed(p fleet.Peer, holder *reports.ModelLoad) (s gain.Speed) {
 		}
 	}
 	return s
-}
-
-// gainInWords is the sentence about one machine.
-func gainInWords(g Group, p period) string {
-	failed := fmt.Sprintf("%d requests", g.FailedWithout)
-	if g.FailedWithout == 1 {
-		failed = "1 request"
-	}
-	switch longer := units.Seconds(g.GainSeconds); {
-	case g.GainSeconds > 0 && g.FailedWithout > 0:
-		return fmt.Sprintf("Without %s you would have waited %s longer in %s, and %s would have failed.", g.Name, longer, p.words, failed)
-	case g.GainSeconds > 0:
-		return fmt.Sprintf("Without %s you would have waited %s longer in %s.", g.Name, longer, p.words)
-	case g.FailedWithout > 0:
-		return fmt.Sprintf("Without %s, %s would have failed in %s.", g.Name, failed, p.words)
-	}
-	return fmt.Sprintf("%s saved you no waiting in %s.", g.Name, p.words)
 }

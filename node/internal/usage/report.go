@@ -62,7 +62,7 @@ type Group struct {
 	// Without a node, requests would have taken GainSeconds longer, and FailedWithout would have failed.
 	GainSeconds   float64 `json:"gain_seconds,omitempty"`
 	FailedWithout int64   `json:"failed_without,omitempty"`
-	Verdict       string  `json:"verdict,omitempty"` // those two as a sentence
+	Verdict       string  `json:"verdict,omitempty"` // those two as a sentence, or why both are zero; "" with too little data
 }
 
 func ratio[A, B int64 | float64](a A, b B) float64 {
@@ -136,26 +136,6 @@ func (s *Store) Report(ctx context.Context, name string) (Report, error) {
 	return report, nil
 }
 
-// addGains gives the machines of a cluster their verdicts. In Gains, advice replaces one of no gain.
-func (r *Report) addGains(machines []machine, p period) {
-	if len(machines) < 2 || r.Total.Tokens() == 0 {
-		return
-	}
-	for i := range r.Nodes {
-		g := &r.Nodes[i]
-		if !slices.ContainsFunc(machines, func(m machine) bool { return m.Member.Name == g.Name }) {
-			continue
-		}
-		g.GainSeconds = g.waitSaved()
-		g.FailedWithout = max(0, g.Gain.Failed)
-		g.Verdict = gainInWords(*g, p)
-		advised := slices.ContainsFunc(r.Advice, func(advice string) bool { return strings.HasPrefix(advice, g.Name+" ") })
-		if g.GainSeconds > 0 || g.FailedWithout > 0 || !advised {
-			r.Gains = append(r.Gains, g.Verdict)
-		}
-	}
-}
-
 func summarize(rows []Row, p period) Report {
 	var total Totals
 	for _, r := range rows {
@@ -217,14 +197,17 @@ func sharesInWords(r Report, p period) string {
 	return fmt.Sprintf("In %s, %s.", p.words, list(items))
 }
 
+// savingsInWords leads with all that the cache saved, which is the figure of every other screen.
 func savingsInWords(t Totals) string {
-	switch seconds := t.cacheGain(); {
-	case seconds > 0:
-		return "The cache saved about " + units.Seconds(seconds) + " more than a server with one slot would have."
-	case seconds < 0:
+	switch seconds := t.Saved.CacheSeconds + t.Saved.PeerSeconds; {
+	case seconds >= noticeable && t.cacheGain() > 0 && t.SlotSeconds >= noticeable:
+		return fmt.Sprintf("The cache saved about %s, %s more than a single slot would.", units.Seconds(seconds), units.Seconds(t.cacheGain()))
+	case seconds >= noticeable && t.cacheGain() > 0:
+		return "The cache saved about " + units.Seconds(seconds) + " of reading."
+	case seconds >= noticeable:
+		return "The cache saved about " + units.Seconds(seconds) + ", as a server with a single slot would too."
+	case seconds <= -noticeable:
 		return "The cache cost about " + units.Seconds(-seconds) + " more than it saved."
-	case t.SlotSeconds > 0:
-		return "The cache saved no more than a server with one slot would have."
 	case t.CachedTokens > 0:
 		return "The cache saved the prefill of " + humanize.Comma(t.CachedTokens) + " tokens."
 	}

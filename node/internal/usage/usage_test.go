@@ -199,7 +199,7 @@ func TestSummary(t *testing.T) {
 	}
 	rows[0].Saved = contract.Savings{CacheSeconds: 2280, PeerSeconds: 12, RemoteSeconds: -3}
 	want := []string{"In the last 7 days, n0 served 41 % of 10,000 tokens, n1 30 %, n2 19 % and 2 others 10 %.",
-		"The cache saved about 28 min 12 s more than a server with one slot would have."}
+		"The cache saved about 38 min 12 s, 28 min 12 s more than a single slot would."}
 	rows[0].SlotSeconds = 600
 	if got := summarize(rows, periods[2]).Summary; !slices.Equal(got, want) {
 		t.Errorf("got %q", got)

@@ -54,7 +54,15 @@ func (s *Keyring) Match(text string) Match {
 			return matchID(k.ids()[0], known)
 		}
 	}
-	return matchID(text, known)
+	return matchName(text, known)
+}
+
+// matchName also takes the name under which people see the generated key, unless another key has it.
+func matchName(text string, known []Caller) Match {
+	if m := matchID(text, known); m.ID != "" || text != "generated" {
+		return m
+	}
+	return matchID(GeneratedName, known)
 }
 
 func matchID(id string, known []Caller) (m Match) {

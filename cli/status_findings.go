@@ -1,0 +1,121 @@
+package cli
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/dustin/go-humanize"
+
+	"tandem/internal/units"
+	"tandem/node"
+	"tandem/scheduler"
+)
+
+const (
+	// The findings name the last unloadsFound unloads within unloadNews.
+	unloadsFound, unloadNews = 2, 24 * time.Hour
+	awayModelsNamed          = 3
+)
+
+// findings has a sentence for each thing that the owner may want to know or act on. Both forms of
+// status, and top, print all of them.
+func findings(s node.Status) (all []string) {
+	for _, w := range s.Warnings {
+		all = append(all, strings.TrimSuffix("warning: "+w.Message+"; "+w.Remedy, "; "))
+	}
+	if !s.Cluster.Quorum {
+		all = append(all, "Chats work, but the cluster state is read-only: "+s.Cluster.Reason)
+	}
+	for _, g := range s.Getting {
+		all = append(all, fmt.Sprintf("Getting %s: %s of %s.", g.Name, units.Bytes(g.Completed), units.Bytes(g.Total)))
+	}
+	return slices.Concat(all, s.Cluster.Problems, engineFindings(s), machineFindings(s), awayFindings(s), unloadFindings(s))
+}
+
+func engineFindings(s node.Status) (all []string) {
+	if c := s.Engine.LastCrash; c != nil {
+		text := fmt.Sprintf("The engine has failed %s, last %s with %s (%s)", count(s.Engine.Crashes, "time"), humanize.Time(c.Time), c.Model, c.Cause)
+		if !slices.ContainsFunc(s.Warnings, func(w node.Warning) bool { return strings.Contains(w.Message, c.Error) }) {
+			text += ": " + c.Error
+		}
+		all = append(all, text)
+	}
+	for _, b := range s.Engine.Builds {
+		all = append(all, featuresOff(b.Name, b.Off)...)
+	}
+	return all
+}
+
+func machineFindings(s node.Status) (all []string) {
+	for _, m := range s.Cluster.Members {
+		var power []string
+		if m.Detail != "" {
+			power = append(power, m.Detail)
+		}
+		if m.SleptSeconds > m.AsleepSeconds {
+			power = append(power, "has slept "+units.Seconds(m.SleptSeconds)+" since its start")
+		}
+		if m.WakeSeconds > 0 {
+			power = append(power, "wakes in "+units.Seconds(m.WakeSeconds))
+		}
+		if m.State == "paused" {
+			all = append(all, m.Name+" is paused: "+strings.Join(power, "; "))
+		} else if len(power) > 0 {
+			all = append(all, m.Name+": "+strings.Join(power, "; "))
+		}
+		if m.Version != "" && m.Version != s.Node.Version && !isAway(m) {
+			all = append(all, fmt.Sprintf("%s runs %s; `tandem upgrade` with the newer program evens that out.", m.Name, m.Version))
+		}
+	}
+	return all
+}
+
+func awayFindings(s node.Status) (all []string) {
+	byCause := map[string][]string{}
+	for _, a := range s.Away {
+		cause := a.Node + " is unreachable"
+		if a.Disk {
+			cause = a.Node + " cannot reach the file"
+		}
+		byCause[cause] = append(byCause[cause], a.Model)
+	}
+	for _, cause := range slices.Sorted(maps.Keys(byCause)) {
+		all = append(all, fmt.Sprintf("Away, because %s: %s.", cause, someNames(byCause[cause], awayModelsNamed)))
+	}
+	return all
+}
+
+// someNames lists at most so many names, and counts the others.
+func someNames(names []string, most int) string {
+	if len(names) > most {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
+	}
+	return strings.Join(names, ", ")
+}
+
+// unloadFindings explains the last unloads of models that their machine has not loaded again.
+func unloadFindings(s node.Status) (all []string) {
+	type unload struct {
+		node.MemoryChange
+		machine string
+	}
+	var unloads []unload
+	for _, m := range s.Cluster.Members {
+		seen := map[string]bool{}
+		for _, c := range slices.Backward(m.Changes) {
+			resident := m.Memory != nil && slices.ContainsFunc(m.Memory.Residents, func(r scheduler.Occupant) bool { return r.Name == c.Name })
+			if !c.Loaded && !seen[c.Name] && !resident && time.Since(c.Time) < unloadNews {
+				unloads = append(unloads, unload{c, m.Name})
+			}
+			seen[c.Name] = true
+		}
+	}
+	slices.SortStableFunc(unloads, func(a, b unload) int { return b.Time.Compare(a.Time) })
+	for _, u := range unloads[:min(len(unloads), unloadsFound)] {
+		all = append(all, fmt.Sprintf("%s unloaded %s %s: %s.", u.machine, shortName(u.Name), humanize.Time(u.Time), u.Reason))
+	}
+	return all
+}
