@@ -8,6 +8,8 @@ import (
 	"io"
 	"log/slog"
 	"maps"
+	"os"
+	"os/exec"
 	"slices"
 	"strings"
 	"sync"
@@ -23,6 +25,7 @@ const (
 	// labelWidth is where the text of a banner row begins.
 	labelWidth = 14
 	startPoll  = 200 * time.Millisecond
+	quickStart = 3 * time.Second
 	// warningQuiet is how long a warning must not have occurred before it is news again.
 	warningQuiet = time.Hour
 	warningsMax  = 1024 // that are remembered
@@ -73,8 +76,11 @@ func (s *calmScreen) row(label, text string) {
 	io.WriteString(s.out, hanging(fmt.Sprintf("%-*s", labelWidth, label), printable(text), s.width))
 }
 
-// followStart shows downloads and loads until the default model answers or cannot be had.
+// followStart shows downloads and loads until the default model answers or cannot be had. The
+// banner comes at the end of a quick start, below its warnings, and otherwise before the wait.
 func (s *calmScreen) followStart(ctx context.Context, n *node.Node) error {
+	defer s.hold()()
+	showBanner := sync.OnceFunc(func() { s.showBanner(n) })
 	tried := make(chan error, 1)
 	go func() { tried <- n.WaitReady(ctx) }() // it ends with ctx
 	tick := time.NewTicker(startPoll)
@@ -84,10 +90,16 @@ func (s *calmScreen) followStart(ctx context.Context, n *node.Node) error {
 		select {
 		case err := <-tried:
 			s.line.Show("")
+			if ctx.Err() == nil {
+				showBanner()
+			}
 			return err
 		case <-tick.C:
 		}
 		status, _ := n.Status(ctx).(node.Status)
+		if len(status.Getting) > 0 || time.Since(began) > quickStart {
+			showBanner()
+		}
 		if len(status.Getting) == 0 {
 			s.line.Show(fmt.Sprintf("%.0f s: %s", time.Since(began).Seconds(), cmp.Or(status.Node.Reason, "starting")))
 			continue
@@ -115,6 +127,9 @@ func (s *calmScreen) showBanner(n *node.Node) {
 		} else {
 			fmt.Fprintln(s.out, text)
 		}
+	}
+	if _, err := exec.LookPath("tandem"); err != nil {
+		s.row("  commands", "tandem is not in PATH: type `"+os.Args[0]+"` in its place")
 	}
 	s.update(func() { s.address = address })
 }
@@ -185,6 +200,13 @@ func (s *calmScreen) Write(line []byte) (int, error) {
 // memberNews is what is said when another node enters a state.
 var memberNews = map[string]string{"alive": "joined", "failed": "unreachable", "left": "left"}
 
+// roleNews explains a role that this node has taken.
+var roleNews = map[string]string{
+	"prefill": "this machine now reads prompts for the others",
+	"decode":  "this machine now writes answers",
+	"hybrid":  "this machine now reads prompts and writes answers",
+}
+
 // follow takes in the events that change the last row.
 func (s *calmScreen) follow(r logRecord) {
 	switch r.text("msg") {
@@ -202,6 +224,8 @@ func (s *calmScreen) follow(r logRecord) {
 		s.activity = ""
 	case "stopping":
 		s.activity = "stopping"
+	case "role_taken":
+		s.row(clock()+"role", fmt.Sprintf("%s: %s (%s)", r.text("to"), roleNews[r.text("to")], r.text("reason")))
 	case "member_changed":
 		id, state := r.text("id"), r.text("state")
 		before := s.members[id]

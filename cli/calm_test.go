@@ -64,6 +64,15 @@ func TestLastRowFollowsTheNode(t *testing.T) {
 	}
 }
 
+func TestANewRoleIsSaid(t *testing.T) {
+	log, lines, _ := testScreen(slog.LevelWarn)
+	log.Info("role_draining", "from", "hybrid", "to", "decode")
+	log.Info("role_taken", "from", "hybrid", "to", "decode", "reason", "assigned by the plan")
+	if !regexp.MustCompile(`^\S+ role    decode: .*writes answers \(assigned by the plan\)\n$`).MatchString(lines.String()) {
+		t.Errorf("%q", lines.String())
+	}
+}
+
 func FuzzCalmScreen(f *testing.F) {
 	f.Add(`{"level":"ERROR","msg":"member_changed","id":1,"state":"alive","name":"\u001b[2J","stack":"a\n\u009b"}`)
 	f.Add("null")

@@ -135,6 +135,14 @@ func (s *session) answeredBy() string {
 	return response.Model
 }
 
+func TestTheBannerComesBeforeADownload(t *testing.T) {
+	t.Parallel()
+	hub := startHub(t)
+	s := startSession(t, hub, `exec "$@" --model hf.co/org/m-GGUF:Q4_K_M`) // it has read the banner
+	close(hub.release)
+	s.expect(`ready +hf.co/org/m-GGUF`)
+}
+
 func TestFirstRunOffer(t *testing.T) {
 	t.Parallel()
 	hub := startHub(t)

@@ -168,7 +168,6 @@ func (a *app) announce(ctx context.Context, c node.Config, n *node.Node, screen 
 		if err = screen.followStart(ctx, n); ctx.Err() != nil {
 			return
 		}
-		screen.showBanner(n)
 	}
 	for _, note := range ignoredOllamaSettings(a.env.Environ) {
 		row("  note", note)
