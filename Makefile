@@ -45,7 +45,7 @@ LDFLAGS := -s -w -X tandem/node.Version=$(VERSION) -X tandem/internal/program.co
 PREFIX ?= /usr/local
 export TANDEM_TEST_ENGINE ?= $(CURDIR)/build/engine
 
-.PHONY: help cgo-flags env typecheck test-macos test-windows run build model engine install uninstall format test ci test-full test-full-stages test-deps test-tools test-go test-race test-slow test-weeks test-weeks-habits test-weeks-random simulate test-long test-model test-compat test-upgrade test-upgrade-access test-upgrade-command test-install test-vm test-open-webui lint-workflow test-web test-e2e test-e2e-full test-gpu test-abi test-architectures vet lint lint-scripts bench bench-kv bench-peers bench-dynamo bench-pool bench-gpu bench-tools bench-constrained bench-mtp bench-share bench-pipeline bench-groups bench-start bench-transfer netlab fuzz soak soak-cluster backends release image webui clean
+.PHONY: help cgo-flags env typecheck test-macos test-windows run demo build model engine install uninstall format test ci test-full test-full-stages test-deps test-tools test-go test-race test-slow test-weeks test-weeks-habits test-weeks-random simulate test-long test-model test-compat test-upgrade test-upgrade-access test-upgrade-command test-install test-vm test-open-webui lint-workflow test-web test-e2e test-e2e-full test-gpu test-abi test-architectures vet lint lint-scripts bench bench-kv bench-peers bench-dynamo bench-pool bench-gpu bench-tools bench-constrained bench-mtp bench-share bench-pipeline bench-groups bench-start bench-transfer netlab fuzz soak soak-cluster backends release image webui clean
 
 help: ## list the targets
 	@grep -E '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{ printf "%-20s%s\n", $$1, $$2 }'
@@ -60,6 +60,9 @@ env: ## print the environment in which plain go commands share the build of make
 run: build model ## build, get the default model and an engine for the GPU, start, print the address
 	@bin/node engine install --if-gpu || echo 'The GPU stays unused until `bin/node engine install` succeeds.'
 	bin/node
+
+demo: build model ## see a cluster of three machines work, on this one (DEMO=--exit stops after the scenes)
+	@bin/node demo $(DEMO)
 
 build: ## build bin/node
 	@tools/build/build.sh bin/node -tags '$(TAGS)' -ldflags '$(LDFLAGS)'

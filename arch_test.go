@@ -18,7 +18,7 @@ import (
 // after a name takes in everything below it.
 var mayImport = map[string][]string{
 	"tandem":                               {"tandem/cli", "tandem/cpucheck"},
-	"tandem/cli":                           {"tandem/internal/certs", "tandem/internal/clusterbench", "tandem/node", "tandem/node/api", "tandem/node/calc", "tandem/node/engine", "tandem/node/engine/install", "tandem/node/media", "tandem/node/models", "tandem/node/models/builtin", "tandem/node/models/gguf", "tandem/scheduler", "tandem/scheduler/sim"},
+	"tandem/cli":                           {"tandem/internal/certs", "tandem/internal/clusterbench", "tandem/internal/demo", "tandem/node", "tandem/node/api", "tandem/node/calc", "tandem/node/engine", "tandem/node/engine/install", "tandem/node/media", "tandem/node/models", "tandem/node/models/builtin", "tandem/node/models/gguf", "tandem/scheduler", "tandem/scheduler/sim"},
 	"tandem/node":                          {"tandem/cluster/member", "tandem/cluster/quorum", "tandem/kvstore", "tandem/node/api", "tandem/node/calc", "tandem/node/engine", "tandem/node/engine/llama", "tandem/node/internal/...", "tandem/node/models", "tandem/node/models/gguf", "tandem/scheduler", "tandem/webui", "tandem/xfer"},
 	"tandem/node/api":                      {"tandem/internal/apikey", "tandem/node/api/internal/...", "tandem/node/chat", parts + "contract", "tandem/node/media", "tandem/perhost"},
 	"tandem/node/api/internal/auth":        {"tandem/internal/apikey", parts + "contract"},
@@ -57,6 +57,7 @@ var mayImport = map[string][]string{
 	"tandem/atomicfile":                    {},
 	"tandem/internal/activity":             {},
 	"tandem/internal/need":                 {},
+	"tandem/internal/demo":                 {},
 	"tandem/internal/smoke":                {},
 	"tandem/internal/bubble":               {},
 	"tandem/internal/capacity":             {},

@@ -102,6 +102,7 @@ func newRoot(env Env) *cobra.Command {
 		a.topCommand(), a.traceCommand(), a.keysCommand(), a.serviceCommand(), a.engineCommand(),
 		a.launchCommand(), a.pauseCommand(), a.resumeCommand(), a.tlsCommand(), a.inviteCommand(), a.joinCommand(),
 		a.psCommand(), a.stopCommand(), a.showCommand(), a.logsCommand(), a.bugReportCommand(), a.upgradeCommand(),
+		a.demoCommand(),
 	)
 	root.SetUsageFunc(printUsage)
 	a.addHelp(root)

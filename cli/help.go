@@ -12,9 +12,9 @@ import (
 
 // overview is `tandem --help` on a terminal. With the prompts around it, it fits 80 × 24.
 const overview = `tandem: one LLM server made of the machines you own
-
 Start
   tandem                      start a node, with its web UI and APIs
+  tandem demo                 see a cluster of three machines work, on this one
   tandem config set NAME X    store a setting, such as: listen 0.0.0.0
   tandem service install      run it in the background, also after a reboot
 Models
@@ -39,7 +39,7 @@ More: tandem help all, tandem COMMAND --help; settings: tandem serve --help
 type helpGroup struct{ title, names string }
 
 var commandGroups = []helpGroup{
-	{"Start", "serve service engine config upgrade version"},
+	{"Start", "serve demo service engine config upgrade version"},
 	{"Models", "recommend pull run models ps show stop rm"},
 	{"Machines", "invite join status top pause resume drain cluster doctor logs bugreport"},
 	{"Clients", "keys launch tls"},

@@ -22,6 +22,8 @@ func relevant(cmd *cobra.Command) []string {
 		return nil
 	case " calc":
 		return []string{"ctx", "parallel", "batch", "kv-type"}
+	case " demo":
+		return demoSettings
 	case " doctor":
 		return append([]string{"secret", "secret-file", "gossip", "peer", "advertise", "advertise-port", "tls-cert", "tls-key", "backends"}, asked...)
 	case " engine", " engine install", " engine list", " engine remove":

@@ -1,77 +1,37 @@
 package smoke
 
 import (
-	"bufio"
-	"bytes"
-	"context"
 	"encoding/json"
-	"io"
-	"net"
-	"net/http"
 	"regexp"
 	"strconv"
 	"strings"
 	"testing"
+
+	"tandem/internal/demo"
 )
-
-// receiveBuffer limits how far a node can write ahead of the test's reads.
-const receiveBuffer = 64 << 10
-
-var client = &http.Client{Timeout: timeout, Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}}
-
-func dial(ctx context.Context, network, address string) (net.Conn, error) {
-	conn, err := new(net.Dialer).DialContext(ctx, network, address)
-	if err != nil {
-		return nil, err
-	}
-	if err := conn.(*net.TCPConn).SetReadBuffer(receiveBuffer); err != nil {
-		conn.Close()
-		return nil, err
-	}
-	return conn, nil
-}
 
 type object = map[string]any
 
-// send makes a GET request, or with a body a POST request. The caller closes the response.
-func (n *node) send(t *testing.T, key, path string, body object) *http.Response {
-	t.Helper()
-	method := http.MethodGet
-	var data bytes.Buffer
-	if body != nil {
-		method = http.MethodPost
-		must(t, json.NewEncoder(&data).Encode(body))
-	}
-	request, err := http.NewRequestWithContext(t.Context(), method, n.url+path, &data)
-	must(t, err)
-	request.Header.Set("Content-Type", "application/json")
-	if key != "" && path == "/v1/messages" {
-		request.Header.Set("X-Api-Key", key)
-	} else if key != "" {
-		request.Header.Set("Authorization", "Bearer "+key)
-	}
-	response, err := client.Do(request)
-	must(t, err)
-	return response
-}
-
-func requireSuccess(t *testing.T, response *http.Response) {
-	t.Helper()
-	if response.StatusCode/100 != 2 {
-		text, _ := io.ReadAll(response.Body) // the status is the failure
-		t.Fatalf("%s: %s: %s", response.Request.URL, response.Status, text)
-	}
+// withKey returns a client of the node's current process that sends another key.
+func (n *node) withKey(key string) *node {
+	other := *n.Node
+	other.Key = key
+	return &node{&other}
 }
 
 // call returns the body of a successful response.
 func (n *node) call(t *testing.T, path string, body object) []byte {
 	t.Helper()
-	response := n.send(t, ownerKey, path, body)
-	defer response.Body.Close()
-	requireSuccess(t, response)
-	data, err := io.ReadAll(response.Body)
+	data, err := n.Call(t.Context(), path, body)
 	must(t, err)
 	return data
+}
+
+func (n *node) chat(t *testing.T, request object) demo.Reply {
+	t.Helper()
+	reply, err := n.Chat(t.Context(), request)
+	must(t, err)
+	return reply
 }
 
 // textAt returns the string at a path such as "choices.text", or "". Of an array it takes the first element.
@@ -88,28 +48,6 @@ func textAt(t *testing.T, data []byte, path string) string {
 	}
 	text, _ := value.(string)
 	return text
-}
-
-type status struct {
-	Cluster struct {
-		Quorum  bool
-		Members []struct {
-			Name, State, Role string
-			Models            []string
-		}
-	}
-	Models []struct {
-		PrefixCache bool `json:"kv_kept"`
-	}
-	KV struct {
-		RAM, Disk struct{ Blocks int }
-	}
-}
-
-func (n *node) status(t *testing.T) (s status) {
-	t.Helper()
-	must(t, json.Unmarshal(n.call(t, "/admin/status", nil), &s))
-	return s
 }
 
 // metric returns the value of one series, or for a name without labels the sum of all.
@@ -139,69 +77,16 @@ func (n *node) counter(t *testing.T, name string) counter {
 // awaitRise returns the increase once it is at least want. A node may count work after it has responded.
 func (c counter) awaitRise(t *testing.T, want int) (got int) {
 	t.Helper()
-	c.node.await(t, c.name+" rises by "+strconv.Itoa(want), func() bool {
+	must(t, c.node.Await(t.Context(), c.name+" rises by "+strconv.Itoa(want), func() (bool, error) {
 		got = c.node.metric(t, c.name) - c.before
-		return got >= want
-	})
+		return got >= want, nil
+	}))
 	return got
 }
 
 func (c counter) wantRise(t *testing.T, want int) {
 	t.Helper()
 	if got := c.awaitRise(t, want); got != want {
-		t.Fatalf("%s: %s rose by %d, want %d", c.node.name, c.name, got, want)
+		t.Fatalf("%s: %s rose by %d, want %d", c.node.Name, c.name, got, want)
 	}
-}
-
-// reply is a streamed chat completion.
-type reply struct {
-	header http.Header
-	text   string
-	usage  usage
-}
-
-type usage struct {
-	Prompt     int `json:"prompt_tokens"`
-	Completion int `json:"completion_tokens"`
-	Details    struct {
-		Cached int `json:"cached_tokens"`
-	} `json:"prompt_tokens_details"`
-}
-
-// chat streams a completion to its end. It calls onFirstText, if set, before it reads further.
-func (n *node) chat(t *testing.T, key string, request object, onFirstText func()) reply {
-	t.Helper()
-	response := n.send(t, key, "/v1/chat/completions", request)
-	defer response.Body.Close()
-	requireSuccess(t, response)
-	r := reply{header: response.Header}
-	lines := bufio.NewScanner(response.Body)
-	for lines.Scan() {
-		data, ok := strings.CutPrefix(lines.Text(), "data: ")
-		if !ok {
-			continue
-		}
-		if data == "[DONE]" {
-			return r
-		}
-		var chunk struct {
-			Choices []struct{ Delta struct{ Content string } }
-			Usage   usage
-			Error   any
-		}
-		must(t, json.Unmarshal([]byte(data), &chunk))
-		if chunk.Error != nil {
-			t.Fatalf("%s: the stream failed after %q: %s", n.name, r.text, data)
-		}
-		r.usage = chunk.Usage // the last chunk has it
-		for _, choice := range chunk.Choices {
-			r.text += choice.Delta.Content
-		}
-		if r.text != "" && onFirstText != nil {
-			onFirstText()
-			onFirstText = nil
-		}
-	}
-	t.Fatalf("%s: the stream ended without [DONE] after %q: %v", n.name, r.text, lines.Err())
-	return r
 }

@@ -2,6 +2,8 @@ package smoke
 
 import (
 	"crypto/rand"
+	"errors"
+	"maps"
 	"net/http"
 	"regexp"
 	"strconv"
@@ -9,14 +11,16 @@ import (
 	"testing"
 
 	"golang.org/x/sys/cpu"
+
+	"tandem/internal/demo"
 )
 
 const (
-	model       = "tandem-tiny"
-	blockTokens = 64
+	model       = demo.Model
+	blockTokens = demo.BlockTokens
 
 	// The model was trained on this question, so rounding does not change the answer.
-	question = "Why is it called tandem?"
+	question = demo.Question
 	answer   = "bicycle"
 
 	generatedTokens = "tandem_generated_tokens_total"
@@ -30,51 +34,30 @@ var (
 	coldKey = rand.Text()
 )
 
-// flags, together with fixed roles, leave no placement to measured speeds and allow no background work.
+// TestSmoke takes two nodes through all steps, and stops at the first failure, since the steps share
+// the processes. -run can select any step.
 //
 // No flag forces a restore, but an engine always accepts its first one. So each process gets only
 // one request that must restore KV.
-func flags(more ...string) []string {
-	return append([]string{
-		"--secret=" + secret,
-		"--api-key=owner=" + ownerKey,
-		"--api-key=cold=" + coldKey,
-		"--model=" + model,
-		"--engine=embedded",
-		"--gpu-layers=0",
-		"--threads=1",
-		"--ctx=2048",
-		"--block=" + strconv.Itoa(blockTokens),
-		"--kv-ram=32MiB",
-		"--kv-disk=64MiB",
-		"--disagg=always",
-		"--planner=off",
-		"--self-bench=off",
-		"--background-prefill=off",
-		"--speculate=off",
-	}, more...)
-}
-
-// TestSmoke takes two nodes through all steps, and stops at the first failure, since the steps share
-// the processes. -run can select any step.
 func TestSmoke(t *testing.T) {
 	program := binary(t)
 	a := newNode(t, program, "a")
 	b := newNode(t, program, "b")
 
-	a.start(t, flags("--role=decode")...)
-	short := newSample(t, a, chatRequest(question, 16))
-	first := newSample(t, a, chatRequest(document("first"), 48))
-	second := newSample(t, a, chatRequest(document("second"), 48))
-	long := newSample(t, a, longRequest())
-	b.start(t, flags("--role=prefill", a.joinFlag(t))...)
+	must(t, a.Start(t.Context(), nil, "--role=decode"))
+	short := newSample(t, a, demo.Request(16, question))
+	first := newSample(t, a, documentRequest("first"))
+	second := newSample(t, a, documentRequest("second"))
+	third := newSample(t, a, documentRequest("third"))
+	long := newSample(t, a, demo.LongRequest())
+	must(t, b.Start(t.Context(), a.Node, "--role=prefill"))
 
 	step := func(name string, run func(*testing.T)) {
 		if !t.Run(name, run) {
 			t.FailNow()
 		}
 	}
-	step("join", func(t *testing.T) { awaitCluster(t, a, b) })
+	step("join", func(t *testing.T) { setRoles(t, a, b) })
 	step("keys", func(t *testing.T) { testKeys(t, a, b) })
 	step("routing to a", func(t *testing.T) { testRouting(t, a, b, short) })
 	step("APIs", func(t *testing.T) { testAPIs(t, a, b) })
@@ -82,113 +65,59 @@ func TestSmoke(t *testing.T) {
 	step("routing to b", func(t *testing.T) { testRouting(t, b, a, short) })
 	step("prefill on a", func(t *testing.T) { testRemotePrefill(t, b, a, second) })
 	step("restart", func(t *testing.T) { testRestart(t, b, a, second) })
+	step("shared prefill", func(t *testing.T) { testSharedPrefill(t, a, b, third) })
 	step("failover", func(t *testing.T) { testFailover(t, a, b, long) })
 }
 
-func messages(prompt string) []object { return []object{{"role": "user", "content": prompt}} }
-
-// document is a prompt above the 256 tokens that remote prefill needs.
-func document(title string) string {
-	return title + ": " + strings.Repeat("A node joins the cluster and serves a model. ", 40) + question
-}
-
-// chatRequest samples at a high temperature: greedy text of this model hardly depends on a long
-// prompt, and would hide wrong KV.
-func chatRequest(prompt string, tokens int) object {
-	return object{
-		"model":          model,
-		"messages":       messages(prompt),
-		"max_tokens":     tokens,
-		"ignore_eos":     true,
-		"seed":           1,
-		"temperature":    2,
-		"top_k":          0,
-		"top_p":          1,
-		"min_p":          0,
-		"stream":         true,
-		"stream_options": object{"include_usage": true},
-	}
-}
-
-// longRequest has a response that a node cannot deliver while the client does not read. With
-// logprobs a token takes over 1 KiB, and the peer link and the sockets buffer about 450 KiB.
-func longRequest() object {
-	request := chatRequest(question, 800)
-	request["logprobs"] = true
-	request["top_logprobs"] = 20
-	return request
-}
+// documentRequest is long enough for a remote or shared prefill.
+func documentRequest(title string) object { return demo.Request(48, demo.Document(title, 50)) }
 
 // sample is a request with the reply of a lone node.
 type sample struct {
 	request object
-	cold    reply
+	cold    demo.Reply
 }
 
+// newSample sets a high temperature: greedy text of this model hardly depends on a long prompt, and
+// would hide wrong KV.
 func newSample(t *testing.T, alone *node, request object) sample {
 	t.Helper()
+	maps.Copy(request, object{"seed": 1, "temperature": 2, "top_k": 0, "top_p": 1, "min_p": 0})
 	generated := alone.counter(t, generatedTokens)
-	cold := alone.chat(t, coldKey, request, nil)
-	if cold.text == "" || cold.usage.Completion != request["max_tokens"] {
-		t.Fatalf("got %d tokens, want %d: %q", cold.usage.Completion, request["max_tokens"], cold.text)
+	cold := alone.withKey(coldKey).chat(t, request)
+	if cold.Text == "" || cold.Usage.Completion != request["max_tokens"] {
+		t.Fatalf("got %d tokens, want %d: %q", cold.Usage.Completion, request["max_tokens"], cold.Text)
 	}
-	generated.wantRise(t, cold.usage.Completion)
+	generated.wantRise(t, cold.Usage.Completion)
 	return sample{request: request, cold: cold}
 }
 
 // prefixTokens is the restorable part of the prompt: the full blocks before its last token.
-func (s sample) prefixTokens() int { return (s.cold.usage.Prompt - 1) / blockTokens * blockTokens }
+func (s sample) prefixTokens() int { return (s.cold.Usage.Prompt - 1) / blockTokens * blockTokens }
 
 // check compares a reply with the cold one. Only x86-64 with AVX2 guarantees the same text.
-func (s sample) check(t *testing.T, got reply) {
+func (s sample) check(t *testing.T, got demo.Reply) {
 	t.Helper()
-	if got.usage.Completion != s.cold.usage.Completion {
-		t.Fatalf("got %d tokens, want %d", got.usage.Completion, s.cold.usage.Completion)
+	if got.Usage.Completion != s.cold.Usage.Completion {
+		t.Fatalf("got %d tokens, want %d", got.Usage.Completion, s.cold.Usage.Completion)
 	}
-	if cpu.X86.HasAVX2 && got.text != s.cold.text {
-		t.Fatalf("the text differs from that of a lone node:\n got %q\nwant %q", got.text, s.cold.text)
+	if cpu.X86.HasAVX2 && got.Text != s.cold.Text {
+		t.Fatalf("the text differs from that of a lone node:\n got %q\nwant %q", got.Text, s.cold.Text)
 	}
 }
 
-func (r reply) wantPlacement(t *testing.T, decode, prefill string) {
+func wantPlacement(t *testing.T, r demo.Reply, decode, prefill string) {
 	t.Helper()
-	gotDecode := r.header.Get("X-Tandem-Node")
-	gotPrefill := r.header.Get("X-Tandem-Prefill")
+	gotDecode := r.Header.Get("X-Tandem-Node")
+	gotPrefill := r.Header.Get("X-Tandem-Prefill")
 	if gotDecode != decode || gotPrefill != prefill {
-		t.Fatalf("decode %q and prefill %q, want %q and %q (%s)", gotDecode, gotPrefill, decode, prefill, r.header.Get("X-Tandem-Reason"))
+		t.Fatalf("decode %q and prefill %q, want %q and %q (%s)", gotDecode, gotPrefill, decode, prefill, r.Header.Get("X-Tandem-Reason"))
 	}
 }
 
 func setRoles(t *testing.T, decoder, prefiller *node) {
 	t.Helper()
-	decoder.call(t, "/admin/cluster/role", object{"role": "decode"})
-	prefiller.call(t, "/admin/cluster/role", object{"role": "prefill"})
-	awaitCluster(t, decoder, prefiller)
-}
-
-// awaitCluster waits until both nodes see both ready, in their roles.
-func awaitCluster(t *testing.T, decoder, prefiller *node) {
-	t.Helper()
-	roles := map[string]string{decoder.name: "decode", prefiller.name: "prefill"}
-	for _, n := range []*node{decoder, prefiller} {
-		n.await(t, "its prefix cache is open", func() bool {
-			for _, m := range n.status(t).Models {
-				if m.PrefixCache {
-					return true
-				}
-			}
-			return false
-		})
-		n.await(t, "it has quorum and sees both nodes ready in their roles", func() bool {
-			cluster := n.status(t).Cluster
-			for _, m := range cluster.Members {
-				if m.State != "ready" || m.Role != roles[m.Name] || len(m.Models) == 0 {
-					return false
-				}
-			}
-			return cluster.Quorum && len(cluster.Members) == len(roles)
-		})
-	}
+	must(t, demo.SetRoles(t.Context(), decoder.Node, prefiller.Node))
 }
 
 const apiTokens = 40
@@ -199,13 +128,13 @@ var apis = []struct {
 	request object
 }{
 	{"/v1/chat/completions", "choices.message.content",
-		object{"model": model, "messages": messages(question), "temperature": 0, "max_tokens": apiTokens}},
+		object{"model": model, "messages": demo.Messages(question), "temperature": 0, "max_tokens": apiTokens}},
 	{"/v1/responses", "output.content.text",
 		object{"model": model, "input": question, "temperature": 0, "max_output_tokens": apiTokens}},
 	{"/v1/messages", "content.text",
-		object{"model": model, "messages": messages(question), "temperature": 0, "max_tokens": apiTokens}},
+		object{"model": model, "messages": demo.Messages(question), "temperature": 0, "max_tokens": apiTokens}},
 	{"/api/chat", "message.content",
-		object{"model": model, "messages": messages(question), "stream": false, "options": object{"temperature": 0, "num_predict": apiTokens}}},
+		object{"model": model, "messages": demo.Messages(question), "stream": false, "options": object{"temperature": 0, "num_predict": apiTokens}}},
 	{"/completion", "content",
 		object{"prompt": "<|im_start|>user\n" + question + "<|im_end|>\n<|im_start|>assistant\n", "temperature": 0, "n_predict": apiTokens}},
 }
@@ -219,10 +148,9 @@ func testKeys(t *testing.T, nodes ...*node) {
 		generated := n.counter(t, generatedTokens)
 		for kind, key := range map[string]string{"missing": "", "wrong": rand.Text()} {
 			for path, body := range routes {
-				response := n.send(t, key, path, body)
-				response.Body.Close()
-				if response.StatusCode != http.StatusUnauthorized {
-					t.Fatalf("%s: %s with a %s key: %s, want 401", n.name, path, kind, response.Status)
+				_, err := n.withKey(key).Call(t.Context(), path, body)
+				if refusal, ok := errors.AsType[*demo.StatusError](err); !ok || refusal.Status != http.StatusUnauthorized {
+					t.Fatalf("%s: %s with a %s key: %v, want 401", n.Name, path, kind, err)
 				}
 			}
 		}
@@ -236,11 +164,11 @@ func testRouting(t *testing.T, decoder, prefiller *node, s sample) {
 	for _, entry := range []*node{prefiller, decoder} {
 		onDecoder := decoder.counter(t, generatedTokens)
 		onPrefiller := prefiller.counter(t, generatedTokens)
-		got := entry.chat(t, ownerKey, s.request, nil)
-		got.wantPlacement(t, decoder.name, "local")
+		got := entry.chat(t, s.request)
+		wantPlacement(t, got, decoder.Name, "local")
 		s.check(t, got)
 		onPrefiller.wantRise(t, 0)
-		onDecoder.wantRise(t, got.usage.Completion)
+		onDecoder.wantRise(t, got.Usage.Completion)
 	}
 }
 
@@ -251,7 +179,7 @@ func testAPIs(t *testing.T, decoder, prefiller *node) {
 		for _, api := range apis {
 			body := entry.call(t, api.path, api.request)
 			if !strings.Contains(textAt(t, body, api.text), answer) {
-				t.Errorf("%s: %s: want %q in %s of %s", entry.name, api.path, answer, api.text, body)
+				t.Errorf("%s: %s: want %q in %s of %s", entry.Name, api.path, answer, api.text, body)
 			}
 		}
 		served.awaitRise(t, len(apis))
@@ -259,56 +187,66 @@ func testAPIs(t *testing.T, decoder, prefiller *node) {
 }
 
 func testRemotePrefill(t *testing.T, decoder, prefiller *node, s sample) {
-	setRoles(t, decoder, prefiller)
 	onDecoder := decoder.counter(t, prefilledTokens)
 	onPrefiller := prefiller.counter(t, prefilledTokens)
 	transfers := decoder.counter(t, `tandem_kv_moves_total{outcome="complete"}`)
-	got := decoder.chat(t, ownerKey, s.request, nil)
-	got.wantPlacement(t, decoder.name, prefiller.name)
+	got, err := demo.RemotePrefill(t.Context(), decoder.Node, prefiller.Node, s.request)
+	must(t, err)
+	wantPlacement(t, got, decoder.Name, prefiller.Name)
 	s.check(t, got)
-	onDecoder.wantRise(t, got.usage.Prompt-s.prefixTokens())
+	onDecoder.wantRise(t, got.Usage.Prompt-s.prefixTokens())
 	onPrefiller.awaitRise(t, s.prefixTokens()-blockTokens) // it may reuse the start of the chat template
 	transfers.wantRise(t, 1)
+
+	got, err = demo.FollowUp(t.Context(), decoder.Node, s.request)
+	must(t, err)
+	s.check(t, got)
+}
+
+func testSharedPrefill(t *testing.T, decoder, helper *node, s sample) {
+	_, err := decoder.Call(t.Context(), "/admin/bench/shared", s.request)
+	if refusal, ok := errors.AsType[*demo.StatusError](err); !ok || refusal.Status != http.StatusBadRequest {
+		t.Fatalf("without a helper: %v, want 400", err)
+	}
+	got, err := demo.SharedPrefill(t.Context(), decoder.Node, helper.Node, s.request)
+	must(t, err)
+	if reason := got.Header.Get("X-Tandem-Reason"); !strings.Contains(reason, "shared with "+helper.Name) || strings.Contains(reason, "only") {
+		t.Errorf("the reason is %q", reason)
+	}
+	s.check(t, got)
 }
 
 func testRestart(t *testing.T, decoder, prefiller *node, s sample) {
 	setRoles(t, decoder, prefiller)
-	decoder.chat(t, ownerKey, s.request, nil)
-	decoder.await(t, "its blocks are on disk", func() bool {
-		kv := decoder.status(t).KV
-		return kv.Disk.Blocks >= max(kv.RAM.Blocks, s.prefixTokens()/blockTokens)
-	})
-	decoder.stop(t)
-	decoder.start(t, flags("--role=decode", prefiller.joinFlag(t))...)
-	awaitCluster(t, decoder, prefiller)
-
-	fromDisk := decoder.counter(t, `tandem_kv_spared_tokens_total{tier="disk"}`)
-	prefilled := decoder.counter(t, prefilledTokens)
-	got := decoder.chat(t, ownerKey, s.request, nil)
-	got.wantPlacement(t, decoder.name, "local")
-	if got.usage.Details.Cached != s.prefixTokens() {
-		t.Fatalf("%d tokens were cached, want %d", got.usage.Details.Cached, s.prefixTokens())
+	decoder.chat(t, s.request)
+	got, err := demo.Restart(t.Context(), decoder.Node, prefiller.Node, s.request, s.cold.Usage.Prompt)
+	must(t, err)
+	fromDisk := counter{node: decoder, name: `tandem_kv_spared_tokens_total{tier="disk"}`} // since the restart
+	prefilled := counter{node: decoder, name: prefilledTokens}
+	wantPlacement(t, got, decoder.Name, "local")
+	if got.Usage.Details.Cached != s.prefixTokens() {
+		t.Fatalf("%d tokens were cached, want %d", got.Usage.Details.Cached, s.prefixTokens())
 	}
 	s.check(t, got)
 	fromDisk.wantRise(t, s.prefixTokens())
-	prefilled.wantRise(t, got.usage.Prompt-s.prefixTokens())
+	prefilled.wantRise(t, got.Usage.Prompt-s.prefixTokens())
 }
 
 var tokensBeforeMove = regexp.MustCompile(`msg=request_moved .*?\btokens=(\d+) `)
 
-// testFailover kills the decoder after the first text. Backpressure keeps the rest of a longRequest
-// from arriving first, however late the signal is.
 func testFailover(t *testing.T, decoder, entry *node, s sample) {
-	setRoles(t, decoder, entry)
 	generated := entry.counter(t, generatedTokens)
-	got := entry.chat(t, ownerKey, s.request, func() { decoder.kill(t) })
-	got.wantPlacement(t, decoder.name, "local")
-	s.check(t, got)
-	before, err := strconv.Atoi(entry.logged(t, tokensBeforeMove))
+	got, err := demo.Failover(t.Context(), decoder.Node, entry.Node, s.request)
 	must(t, err)
-	t.Logf("failed over after %d of %d tokens", before, got.usage.Completion)
-	if before == 0 || before >= got.usage.Completion {
+	wantPlacement(t, got, decoder.Name, "local")
+	s.check(t, got)
+	logged, err := entry.Logged(t.Context(), tokensBeforeMove)
+	must(t, err)
+	before, err := strconv.Atoi(logged)
+	must(t, err)
+	t.Logf("failed over after %d of %d tokens", before, got.Usage.Completion)
+	if before == 0 || before >= got.Usage.Completion {
 		t.Fatal("the kill did not land in the middle of the response")
 	}
-	generated.wantRise(t, got.usage.Completion-before)
+	generated.wantRise(t, got.Usage.Completion-before)
 }

@@ -49,6 +49,18 @@ func (s *Server) benchTrial(w http.ResponseWriter, r *http.Request) {
 	_ = send(last) // the client may be gone
 }
 
+// benchShared serves POST /admin/bench/shared?helper=: an ordinary chat completion on this node, which
+// shares its prefill with the helper even if that saves no time.
+func (s *Server) benchShared(w http.ResponseWriter, r *http.Request) {
+	helper := r.URL.Query().Get("helper")
+	if helper == "" || len(helper) > MaxIdentifier {
+		refuseOpenAI(w, BadRequest("helper", "helper: %.40q; give the id of another node, as /admin/status lists it", helper))
+		return
+	}
+	control := &trial.Control{Request: trial.Request{Source: trial.Shared, From: helper}}
+	s.generate(&openAIChat)(w, r.WithContext(trial.With(r.Context(), control)))
+}
+
 func (o *object) trial() trial.Request {
 	r := trial.Request{Model: o.model("model"), Prompt: o.optionalTokenIDs("prompt"), Generate: 1, Source: trial.Routed}
 	if r.Prompt == nil {

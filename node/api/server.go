@@ -302,6 +302,8 @@ func (s *Server) adminRoutes() map[string]methods {
 		"/admin/logs":   get(s.adminLogs),
 		"/admin/bench":  {http.MethodGet: s.benchInfo, http.MethodPost: s.benchTrial},
 
+		"/admin/bench/shared": post(s.benchShared),
+
 		"/admin/cluster/drain":    post(s.clusterDrain),
 		"/admin/cluster/pause":    post(s.clusterPause),
 		"/admin/cluster/recover":  post(s.clusterRecover),

@@ -121,7 +121,8 @@ func Lock(dir string) (*os.File, error) {
 	if locked, err := platform.TryLock(f); !locked {
 		f.Close()
 		if err == nil {
-			return nil, fmt.Errorf("--data-dir: %s is in use by another tandem process; stop it, or give this one its own directory and ports: --data-dir /tmp/n2 --listen 127.0.0.1:9594 --gossip 0.0.0.0:9595 --peer 0.0.0.0:9596", dir)
+			return nil, fmt.Errorf("--data-dir: %s is in use by another tandem process; stop that first, or give a second node its own --data-dir, --name, --listen, --gossip and --peer. "+
+				"To see a cluster on one machine, run `tandem demo`", dir)
 		}
 		return nil, fmt.Errorf("--data-dir: lock %s: %w", dir, err)
 	}

@@ -103,7 +103,11 @@ func (dp *Dispatcher) place(u *Handle, tenant string, tokens []engine.Token, lim
 		if slices.Contains(exclude, self) {
 			return Placement{}, contract.Busy(http.StatusServiceUnavailable, time.Second, "model %s is unavailable; try again", u.model.Name)
 		}
-		return dp.placeAlone(), nil
+		place := dp.placeAlone()
+		if u.trial {
+			place.Reason = place.Decode + ": ordered by the request"
+		}
+		return place, nil
 	}
 	if !u.model.Local { // it may have come meanwhile; this request has only its vocabulary
 		exclude = append(slices.Clip(exclude), self)

@@ -64,6 +64,9 @@ func (tr *Transfers) chooseWay(m reports.Target, loaded *runner.Model, r *engine
 	if share := chosenShare(d, control); share != nil {
 		r.Helper = tr.newHelper(m, loaded.Engine.Info(), r.Label, b, *share, control)
 		b.Shared = d.KVReason
+		if control != nil && control.Source == trial.Shared { // d may explain another choice
+			b.Shared = "prefill shared with " + tr.fleet.Name(share.Helper)
+		}
 	} else if why := stats.NoRanges; why != "" && mayAsk && d.EstimateMs > explainedMs {
 		b.Shared = "no shared prefill: " + why
 		b.Record(func(kv *story.KV) { kv.NoSharing = why })
