@@ -47,7 +47,7 @@ func TestCommandsFollowHTTPS(t *testing.T) {
 		t.Errorf("launch: %v, %s", err, ag.script())
 	}
 
-	if out := must("cluster", "rotate-secret", "--leave-out"); !strings.Contains(out, "tandem tls export") {
+	if out := must("cluster", "rotate-secret"); !strings.Contains(out, "tandem tls export") {
 		t.Errorf("a rotation does not say what to do: %s", out)
 	}
 	if code, _, errs := run(t, env, "status", "--tls-ca", file); code != 1 || !strings.Contains(errs, "tandem tls export") {

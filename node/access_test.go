@@ -148,7 +148,7 @@ func TestUpgradedNodeWarnsOfItsSharedAdminKey(t *testing.T) {
 		untilWarns(m, "over plain HTTP")
 
 		adminJSON[any](t, m, old, "/admin/keys/lock", "{}")
-		adminJSON[any](t, m, old, "/admin/cluster/secret", `{"leave_out":true}`)
+		adminJSON[any](t, m, old, "/admin/cluster/secret", "{}")
 		if warnings := accessWarnings(m); warnings != "" {
 			t.Errorf("after both commands: %s", warnings)
 		}

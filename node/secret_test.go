@@ -313,18 +313,16 @@ func TestGivenSecretIsKept(t *testing.T) {
 func TestReinstalledNodeDoesNotRotateAlone(t *testing.T) {
 	household.Run(t, func(t *testing.T, h *household.House) {
 		nodes := h.StartCluster(2, tinySpec(h, says("x"), ""))
-		for i, reinstalled := range nodes { // without and with --join
-			other := nodes[1-i]
-			other.Shutdown()
-			reinstalled.Shutdown()
-			reinstalled.Erase()
-			startAgain(reinstalled)
-			if status, _, body := reinstalled.Post("/admin/cluster/secret", `{}`); status != 409 || reinstalled.Secret() != testSecret {
-				t.Fatalf("%s: %d %s", reinstalled.Spec.Name, status, body)
-			}
-			startAgain(other)
-			reinstalled.Until("it has met the other", func(s node.Status) bool { return len(s.Cluster.Members) > 1 })
+		other, reinstalled := nodes[0], nodes[1]
+		other.Shutdown()
+		reinstalled.Shutdown()
+		reinstalled.Erase()
+		startAgain(reinstalled)
+		if status, _, body := reinstalled.Post("/admin/cluster/secret", `{}`); status != 409 || reinstalled.Secret() != testSecret {
+			t.Fatalf("%s: %d %s", reinstalled.Spec.Name, status, body)
 		}
+		startAgain(other)
+		reinstalled.Until("it has met the other", func(s node.Status) bool { return len(s.Cluster.Members) > 1 })
 		if changed := rotate(t, nodes[1], `{}`); len(changed.Nodes) != 2 {
 			t.Errorf("after it has rejoined: %+v", changed)
 		}

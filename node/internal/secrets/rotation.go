@@ -250,11 +250,11 @@ type SecretChanged struct {
 	HTTPS     bool      `json:"https,omitempty"` // a node serves it, and with --tls auto has a new authority
 }
 
-// mayHaveUnknownPeers reports whether the node, like a reinstalled one, has its secret from elsewhere
-// and has met nobody who shares it.
+// mayHaveUnknownPeers reports whether the node, like a reinstalled one, was told to join a cluster
+// and has met none of its nodes. A given secret is no such sign: single nodes have one too.
 func (s *Keyring) mayHaveUnknownPeers() bool {
 	c := s.env.Config
-	fromElsewhere := (len(c.Join) > 0 || c.Secret != "" || c.SecretFile != "") && len(s.Current().Replaced) == 0
+	fromElsewhere := len(c.Join) > 0 && len(s.Current().Replaced) == 0
 	return fromElsewhere && len(s.knownNodes()) == 1 && !hasHadPeers(c.DataDir)
 }
 
@@ -266,7 +266,7 @@ func (s *Keyring) ChangeSecret(ctx context.Context, acceptOld time.Duration, lea
 	}
 	if !leaveOut && s.mayHaveUnknownPeers() {
 		return nil, &contract.Error{Status: http.StatusConflict, Type: "invalid_request_error", Code: "nodes_away", Param: "leave_out",
-			Message: "this node was started with --join or a given secret, but has not met another node yet, so a new secret would lock all others out: start or wake one and wait until `tandem status` lists it, or, if there is none, use leave_out (--leave-out)"}
+			Message: "this node was started with --join, but has not met another node yet, so a new secret would lock all others out: start or wake one and wait until `tandem status` lists it, or, if there is none, use leave_out (--leave-out)"}
 	}
 	if !leaveOut {
 		_ = s.mesh.WakeAll(ctx) // one that does not wake counts as away
