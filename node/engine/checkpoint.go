@@ -4,8 +4,6 @@ import (
 	"errors"
 	"slices"
 	"time"
-
-	"tandem/node/engine/internal/bulk"
 )
 
 // snapshot is a checkpoint that an entry holds. The entry can be rewound to it, and it is
@@ -146,7 +144,7 @@ func (c *cache) fillSnapshot(en *entry, snap *snapshot) error {
 		if s.sharing.complete != snap.pos {
 			return errors.New("the helper has sent no state for this checkpoint")
 		}
-		bulk.Copy(bulk.Pair{Dst: snap.state, Src: s.sharing.state})
+		copy(snap.state, s.sharing.state)
 		return nil
 	}
 	if c.opaque != nil {
