@@ -111,7 +111,7 @@ def main() -> None:
     parser.add_argument("--node", required=True)
     parser.add_argument("--model", required=True, type=Path)
     parser.add_argument("--embedder", required=True, type=Path)
-    parser.add_argument("--shots", type=Path, help="a directory for screenshots of the Cluster page after the day")
+    parser.add_argument("--shots", type=Path, help="a directory for screenshots of the Usage tab after the day")
     args = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="tandem-gains-") as work, ExitStack() as stack:
         nodes: list[LocalNode] = []
@@ -134,7 +134,7 @@ def main() -> None:
         status = [args.node, "status", "--period", "week", "--listen", f"{desk.host}:{desk.port}", "--data-dir", desk.data]
         subprocess.run(status, check=True, timeout=LIMIT)
         if args.shots:
-            settings = {"BASE_URL": desk.base, "PAGES": "cluster", "OUT_DIR": str(args.shots)}
+            settings = {"BASE_URL": desk.base, "PAGES": "usage", "OUT_DIR": str(args.shots)}
             subprocess.run(["node", ROOT / "webui/scripts/shots.mjs"], env=os.environ | settings, check=True, timeout=LIMIT)
 
         estimated = total["estimated_saved_seconds"]

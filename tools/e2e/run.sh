@@ -11,7 +11,7 @@ set -euo pipefail
 root=$(cd "$(dirname "$0")/../.." && pwd)
 cd "$root"
 tier=${1:-}
-parts=(networks small trained converted calls langchain models routing clients) # each is a function part_NAME
+parts=(networks screens small trained converted calls langchain models routing clients) # each is a function part_NAME
 if [ "$tier" = parts ]; then
   echo "${parts[*]}"
   exit 0
@@ -77,6 +77,7 @@ full() {
 }
 
 part_networks() { together full_dead_node full_homes full_web; }
+part_screens() { script "web UI: every page with 1, 3 and 8 machines" 2400 screens.py --engine "$engine"; }
 part_small() { together full_small; } # its nodes end with the sequence
 part_trained() { together full_one_node full_trained; }
 part_converted() { script "converted models equal their originals" 1800 converted.py; }

@@ -96,7 +96,7 @@ def main() -> None:
     parser.add_argument("--node", required=True, type=os.path.abspath)
     parser.add_argument("--model", required=True, type=Path)
     parser.add_argument("--other", required=True, type=Path)
-    parser.add_argument("--shots", type=Path, help="a directory for screenshots of the Cluster page after the day")
+    parser.add_argument("--shots", type=Path, help="a directory for screenshots of the Usage tab after the day")
     args = parser.parse_args()
     both = ["--model", str(args.model.absolute()), "--model", str(args.other.absolute()), "--max-models", "1", "--parallel", "1", "--ctx", "2048"]
     common = ["--threads", "1", "--kv-ram", "512MiB", "--kv-disk", "0", "--planner", "off", "--engine", "embedded"]
@@ -130,7 +130,7 @@ def main() -> None:
         screen = Terminal(status, {"HOME": work, "TERM": "xterm"}).result(LIMIT).stdout
         print(screen)
         if args.shots:
-            settings = {"BASE_URL": desk.base, "PAGES": "cluster", "OUT_DIR": str(args.shots)}
+            settings = {"BASE_URL": desk.base, "PAGES": "usage", "OUT_DIR": str(args.shots)}
             subprocess.run(["node", ROOT / "webui/scripts/shots.mjs"], env=os.environ | settings, check=True, timeout=LIMIT)
         assert len(screen.splitlines()) < 24 and max(map(len, screen.splitlines())) <= 80, "the status does not fit 80 × 24"
         assert not gains["nas"].get("gain_seconds") and not gains["nas"].get("failed_without"), gains["nas"]

@@ -39,13 +39,15 @@ describe('an answer', () => {
     await ask(page, 'show me a table and some Python');
     await idle(page);
     const turn = answer(page);
+    await turn.locator('.story summary').click();
+    await turn.locator('.step.is-writing').waitFor();
     const stats = await turn.locator('.stats').innerText();
-    assert.match(stats, /TTFT [\d.]+ m?s · [\d.,]+ tokens\/s · \d+ in/);
-    assert.match(stats, /On .+: .+/);
+    assert.match(stats, /first token [\d.]+ m?s · [\d.,]+ tokens\/s · \d+ in/);
+    assert.match(stats, /wrote the answer/);
     if (!baseURL) {
-      assert.match(stats, /612 in \(576 cached\)/);
+      assert.match(stats, /576 of 612 tokens/);
       assert.equal(await turn.locator('table').count(), 1);
-      assert.equal(await turn.locator('ol li').count(), 2);
+      assert.equal(await turn.locator('.md ol li').count(), 2);
       await turn.locator('.code .hljs-keyword').first().waitFor();
       assert.match(await turn.locator('.code code').innerText(), /def greet\(name: str\) -> str:\n {4}"""Say hello."""/);
       await env.browser.contexts().at(-1).grantPermissions(['clipboard-read', 'clipboard-write']);

@@ -4,8 +4,8 @@
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { after, before, describe, it } from 'node:test';
-import { accessible, newPage, noSideScroll, outDir, start, until } from './harness.mjs';
-import { complete, names, startNodes } from './nodes.mjs';
+import { follow, newPage, outDir, start, tile, until } from './harness.mjs';
+import { complete, names, secret, startNodes } from './nodes.mjs';
 
 const binary = process.env.NODE_BINARY;
 const model = 'tandem-tiny';
@@ -26,47 +26,40 @@ describe('a real cluster', { skip: binary ? false : 'needs NODE_BINARY' }, () =>
     await cluster?.stop();
   });
 
-  const card = (page, name) => page.locator('.card.node', { has: page.getByRole('heading', { name, exact: true }) });
-
   it('shows all nodes and what happens on each', async () => {
     const page = await newPage(env, { hash: '#/cluster' });
-    for (const name of names) await card(page, name).getByText('ready', { exact: true }).waitFor();
-    // A busy machine may measure a wire as slow, which the page then says.
-    await until('they have elected a leader', async () => /All 3 nodes are ready|less than half|is failing/.test(await page.getByRole('region', { name: 'Diagnosis' }).innerText()));
-    await page.getByText('Links and Raft state').click();
-    await page.getByRole('region', { name: 'Raft state' }).getByText('Quorum reached').waitFor();
-    await until('links are measured', async () => /Gbit\/s/.test(await page.getByRole('region', { name: 'Links' }).innerText()));
-    await page.getByText('Join with the cluster secret instead').click();
-    await page.getByText(`--join ${cluster.gossip(1)}`).waitFor();
+    for (const name of names) await tile(page, name).getByText(model).waitFor();
+    await page.locator('.tile').getByText('planner').waitFor();
+    await until('three links are measured', async () => (await page.locator('.line-label', { hasText: 'bit/s' }).count()) === 3);
+    await follow(page, 'Add a machine');
+    await page.getByText(`tandem --join ${cluster.gossip(1)}`).first().waitFor();
 
     // Requests that other nodes take are seen here, those of before and those of now.
     const earlier = await ask(2, `earlier ${long}`);
     await page.goto(`${env.url}/#/requests`);
-    const request = (id) => page.locator('.card.request', { has: page.locator(`#request-${id}`) });
-    await request(earlier).getByText(/completed|reached the token limit/).waitFor();
+    const request = (id) => page.locator('.request', { has: page.locator(`#request-${id}`) });
+    await request(earlier).locator('.timeline').waitFor();
     const now = await ask(3, `now ${long}`);
-    await request(now).getByText(/completed|reached the token limit/).waitFor();
-    assert.match(await request(now).getByRole('img').getAttribute('aria-label'), /prefill .* decode|decode/);
+    await request(now).locator('.timeline').waitFor();
+    assert.match(await request(now).getByRole('img').getAttribute('aria-label'), /reading .* writing/);
     await request(now).getByRole('button', { name: /^Details/ }).click();
     await request(now).getByText(/^Received by garage/).waitFor();
     await page.screenshot({ path: join(outDir, 'real-requests.png') });
 
     // A fresh page charts the requests that other nodes received before it opened.
-    await page.goto(`${env.url}/#/cluster`);
+    await page.goto(`${env.url}/#/usage`);
     await page.reload();
-    await page.locator('.chart', { hasText: /TTFT[\d.]+ m?s/ }).waitFor();
+    await page.locator('.chart', { hasText: /First token[\d.]+ m?s/ }).waitFor();
     await page.getByRole('region', { name: 'Contribution' }).getByText(/^In the last 7 days, \w+ served/).waitFor();
     assert.equal(await page.getByText('Excludes requests').count(), 0);
-    await page.getByText('Map of the network').click();
-    await until('the topology has three links', async () => (await page.locator('.topology :is(path.link, path.slow)').count()) === 3);
     await page.clean();
   });
 
   it('keeps, pins, copies and evicts KV on any node', async () => {
     await ask(2, `kept ${long}`);
     const page = await newPage(env, { hash: '#/kv' });
-    const prefix = page.locator('.card.kv-prefix', { hasText: 'kept Once upon' }).first();
-    await prefix.waitFor();
+    const prefix = page.locator('.kv-prefix', { hasText: 'kept Once upon' }).first();
+    await prefix.locator('summary').click();
     const holder = /on (\w+)$/.exec(await prefix.getByRole('button', { name: /^Pin .* on \w+$/ }).first().getAttribute('aria-label'))[1]; // other nodes tell later than this one
     await prefix.getByRole('button', { name: new RegExp(`^Pin .* on ${holder}$`) }).click();
     await prefix.getByRole('button', { name: new RegExp(`^Unpin .* on ${holder}$`) }).click();
@@ -88,30 +81,18 @@ describe('a real cluster', { skip: binary ? false : 'needs NODE_BINARY' }, () =>
   it('loads and unloads models on any node', async () => {
     const page = await newPage(env, { hash: '#/models' });
     const shown = page.locator('.card.model', { has: page.getByRole('heading', { name: model, exact: true }) });
-    await shown.getByText('in memory on 3 of 3 nodes').waitFor();
+    await shown.getByText('in memory on 3 of 3 machines').waitFor();
     await shown.getByRole('button', { name: `Unload ${model} on garage` }).click();
-    await shown.getByText('in memory on 2 of 3 nodes').waitFor();
+    await shown.getByText('in memory on 2 of 3 machines').waitFor();
     await shown.getByRole('button', { name: `Load ${model} on garage` }).click();
-    await shown.getByText('in memory on 3 of 3 nodes').waitFor();
+    await shown.getByText('in memory on 3 of 3 machines').waitFor();
     await page.clean();
-  });
-
-  it('has pages that everybody can use, at every width', async () => {
-    for (const options of [{ viewport: { width: 1280, height: 800 } }, { viewport: { width: 390, height: 800 }, colorScheme: 'dark' }]) {
-      const page = await newPage(env, { options });
-      for (const path of ['cluster', 'requests', 'kv', 'models', 'planner', 'connect']) {
-        await page.goto(`${env.url}/#/${path}`);
-        await page.getByText('cellar').first().or(page.getByText('openai, Python')).first().waitFor();
-        await noSideScroll(page);
-        await accessible(page);
-      }
-      await page.clean();
-    }
   });
 
   it('drains a node, gives it a role, and shows and removes one that is lost', async () => {
     const page = await newPage(env, { hash: '#/cluster' });
-    const garage = card(page, 'garage');
+    await tile(page, 'garage').click();
+    const garage = page.getByRole('main');
     await garage.getByRole('button', { name: 'Drain garage' }).click();
     await page.getByRole('dialog').getByRole('button', { name: 'Drain' }).click();
     await garage.getByText('draining', { exact: true }).waitFor();
@@ -119,27 +100,42 @@ describe('a real cluster', { skip: binary ? false : 'needs NODE_BINARY' }, () =>
     await garage.getByText('ready', { exact: true }).waitFor();
     await garage.getByLabel('Role of garage').selectOption('decode');
     await garage.getByRole('button', { name: 'Set role for garage' }).click();
-    await garage.getByText(/^decode · /).waitFor();
+    await garage.getByText('decode: writes answers').waitFor();
+    await follow(page, 'Back to Cluster');
 
     cluster.children[1].kill('SIGKILL');
     const killed = Date.now();
-    const cellar = card(page, 'cellar');
-    await cellar.getByText('failed', { exact: true }).waitFor();
+    const cellar = tile(page, 'cellar');
+    await cellar.getByText('unreachable', { exact: true }).waitFor();
     console.log(`a killed node is shown as lost after ${Date.now() - killed} ms`);
     await page.getByText('cellar is unreachable').waitFor();
     await page.screenshot({ path: join(outDir, 'real-lost.png') });
     await ask(1, 'are you there?');
-    await cellar.getByRole('button', { name: 'Remove cellar' }).click();
+    await cellar.click();
+    await page.getByRole('button', { name: 'Remove cellar' }).click();
     await page.getByRole('dialog').getByRole('button', { name: 'Remove' }).click();
-    await cellar.waitFor({ state: 'detached' });
+    await page.getByText('This machine is not in the cluster').waitFor();
+    await follow(page, 'Back to Cluster');
     await until('it is not missed any more', async () => !(await page.getByRole('region', { name: 'Diagnosis' }).innerText()).includes('cellar is unreachable'));
+    await page.clean();
+  });
+
+  it('admits a machine by the code that it prints', async () => {
+    const code = await cluster.knock('shed');
+    const page = await newPage(env, { hash: '#/cluster/join' });
+    await page.getByLabel('Its code').fill(code);
+    await page.keyboard.press('Enter');
+    await page.getByLabel('Cluster secret').fill(secret);
+    await page.keyboard.press('Enter');
+    await page.getByText(/^shed (has joined|was admitted)/).waitFor();
+    await follow(page, 'Back to Cluster');
+    await tile(page, 'shed').waitFor();
     await page.clean();
   });
 
   it('sets what all nodes share', async () => {
     const page = await newPage(env, { hash: '#/planner' });
-    await page.getByText('Benefit of more nodes').waitFor();
-    await page.getByLabel('TTFT SLO in ms', { exact: true }).fill('750');
+    await page.getByLabel('First token: target in ms', { exact: true }).fill('750');
     await page.keyboard.press('Enter');
     await until('the other node knows', async () => JSON.stringify(await (await fetch(`${cluster.url(3)}/admin/cluster/settings`)).json()).includes('"value":"750"'));
     await page.clean();

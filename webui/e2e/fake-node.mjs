@@ -2,11 +2,11 @@
 // and plays the API. What an answer does is asked for by a word in the
 // question, see behaviours.
 
-import { readFileSync } from 'node:fs';
+import { existsSync, readFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { extname, join, normalize } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { sampleHistory, sampleUsage, homelab } from './homelab.mjs';
+import { sampleHistory, sampleStories, sampleUsage, homelab } from './homelab.mjs';
 
 const root = fileURLToPath(new URL('..', import.meta.url));
 const media = { '.html': 'text/html; charset=utf-8', '.js': 'text/javascript; charset=utf-8', '.css': 'text/css; charset=utf-8', '.svg': 'image/svg+xml' };
@@ -17,6 +17,15 @@ function contentSecurityPolicy() {
   const [, value] = /const contentSecurityPolicy = ((?:"[^"]*"(?:\s*\+\s*)?)+)/.exec(source) ?? [];
   if (!value) throw new Error('webui.go has no contentSecurityPolicy');
   return [...value.matchAll(/"([^"]*)"/g)].map(([, part]) => part).join('');
+}
+
+/** builtFile is a node's response for a file of dist. */
+export function builtFile(pathname) {
+  const path = join(root, 'dist', pathname.startsWith('/ui/assets/') ? normalize(pathname.slice('/ui'.length)) : 'index.html');
+  if (!existsSync(path)) return { status: 404, headers: {}, body: '' };
+  const content = readFileSync(path);
+  const body = pathname === '/' ? String(content).replaceAll('"./assets/', '"./ui/assets/') : content; // as document.go does
+  return { status: 200, body, headers: { 'Content-Type': media[extname(path)] ?? 'application/octet-stream', 'Content-Security-Policy': contentSecurityPolicy(), 'X-Content-Type-Options': 'nosniff', 'Cache-Control': 'no-cache' } };
 }
 
 const sample = `Here is **how**, in short:
@@ -120,7 +129,6 @@ function aNode(id, name, change = {}) {
 }
 
 export async function startFakeNode() {
-  const policy = contentSecurityPolicy();
   const own = aNode('n1', 'attic', { models: ['tandem-135m:latest', 'other-1b', 'embed-small'], kv: kvPrefixes() });
   const state = {
     key: '', // asked for if set
@@ -203,6 +211,7 @@ export async function startFakeNode() {
       state.asked.push([node.id, pathname, body]);
       response.on('finish', () => tell('n1', 'admin_called', { key: '', from: '10.0.0.7', method: 'POST', route: pathname, status: response.statusCode }));
     }
+    if (/^\/v1\/requests\/chatcmpl-\d+\/story$/.test(pathname)) return json(response, sampleStories.cached);
     switch (`${request.method} ${pathname}`) {
       case 'GET /auth/key':
         return json(response, { key_required: Boolean(state.key), scopes: ['infer', 'models', 'metrics', 'admin'], client_key: state.key ? `client-of-${state.key}` : undefined });
@@ -250,6 +259,10 @@ export async function startFakeNode() {
         return json(response, { lines: [`time=2026-01-02T03:04:05.678Z level=WARN msg="the disk of ${node.name} is full"`] });
       case 'GET /admin/status':
         return json(response, status(node));
+      case 'GET /admin/requests':
+        return json(response, { requests: [...['split', 'moved'].map((name) => ({ id: `chatcmpl-${name}`, story: sampleStories[name] })), ...state.requests.map((_, i) => ({ id: `chatcmpl-${i + 1}`, story: sampleStories.cached }))] });
+      case 'POST /admin/cluster/admit':
+        return body.code === 'RIGHT' ? json(response, { name: 'shed', joined: true }) : json(response, { error: { code: 'unknown_code', message: 'no machine waits with this code' } }, 409);
       case 'GET /admin/history':
         return node.released ? json(response, { error: { message: 'no such route' } }, 404) : json(response, sampleHistory());
       case 'GET /admin/usage':
@@ -328,17 +341,8 @@ export async function startFakeNode() {
   }
 
   function page(pathname, response) {
-    const path = pathname.startsWith('/ui/assets/') ? normalize(pathname.slice('/ui'.length)) : '/index.html';
-    let content;
-    try {
-      content = readFileSync(join(root, 'dist', path));
-      if (pathname === '/') content = String(content).replaceAll('"./assets/', '"./ui/assets/'); // as document.go does
-    } catch {
-      response.writeHead(404);
-      return response.end();
-    }
-    response.writeHead(200, { 'Content-Type': media[extname(path)] ?? 'application/octet-stream', 'Content-Security-Policy': policy, 'X-Content-Type-Options': 'nosniff', 'Cache-Control': 'no-cache' });
-    return response.end(content);
+    const { status: code, headers, body } = builtFile(pathname);
+    return response.writeHead(code, headers).end(body);
   }
 
   /** As on a node, a pull goes on without its client. */
@@ -500,7 +504,7 @@ export async function startFakeNode() {
     const id = `chatcmpl-${state.requests.length}`;
     const began = Date.now();
     tell('n1', 'request_placed', { id, model: 'tandem-135m', prompt_tokens: 612, choices: 1, decode: 'attic', prefill: 'local', reason: 'the prompt was already here: 576 of 612 tokens' });
-    response.writeHead(200, { 'Content-Type': 'text/event-stream', 'X-Tandem-Node': 'attic', 'X-Tandem-Prefill': 'local', 'X-Tandem-Reason': 'the prompt was already here: 576 of 612 tokens' });
+    response.writeHead(200, { 'Content-Type': 'text/event-stream', 'X-Tandem-Request-Id': id });
     const send = (value) => response.write(`data: ${JSON.stringify({ id: 'c', object: 'chat.completion.chunk', model: body.model, ...value })}\n\n`);
     send({ choices: [{ index: 0, delta: { role: 'assistant', content: '' }, finish_reason: null }] });
     response.write(': keep-alive\n\n');

@@ -68,7 +68,6 @@ describe('the first run', { skip: binary ? false : 'needs NODE_BINARY' }, () => 
       await page.getByRole('region', { name: 'Suggested model' }).getByText(/iB download, context/).waitFor();
       await check('first-run');
       await page.getByRole('link', { name: 'Add a machine' }).click();
-      await page.waitForFunction(() => document.getElementById('join')?.getBoundingClientRect().top < innerHeight);
       await page.getByRole('button', { name: 'Create an invitation' }).click();
       await page.getByLabel('Cluster secret').fill(readFileSync(join(home, 'data', 'secret'), 'utf8').trim());
       await page.keyboard.press('Enter');

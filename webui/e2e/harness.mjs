@@ -125,6 +125,30 @@ export const answerText = (page, n = -1) => answer(page, n).locator('.md').inner
 
 export const idle = (page) => page.getByRole('button', { name: 'Send', exact: true }).waitFor();
 
+/** What each page shows last. */
+export const lastParts = {
+  chat: '.model-select select',
+  cluster: '.tile .memory-bar',
+  machine: '.machine',
+  join: '.join-code',
+  usage: '.chart svg',
+  planner: '.setting',
+  events: '.events li',
+  requests: '.timeline',
+  kv: '.figures',
+  models: '.card.model',
+  memory: '.memory-bar',
+  calc: '.pairs',
+  connect: '.code',
+  keys: '.page form',
+};
+
+/** A machine on the map. */
+export const tile = (page, name) => page.locator('.tile', { has: page.getByText(name, { exact: true }) });
+
+/** Follows a link of the menu, a tab, or the way back. */
+export const follow = (page, name) => page.getByRole('link', { name, exact: true }).click();
+
 /** How many requests the node runs. */
 export async function running({ url }) {
   const response = await fetch(`${url}/admin/status`, { headers: process.env.NODE_API_KEY ? { Authorization: `Bearer ${process.env.NODE_API_KEY}` } : {} });
@@ -135,20 +159,20 @@ export async function running({ url }) {
 export async function noSideScroll(page) {
   const wide = await page.evaluate(() => {
     const limit = document.documentElement.clientWidth + 1;
-    return document.documentElement.scrollWidth > limit ? [...document.querySelectorAll('*')].filter((e) => e.getBoundingClientRect().right > limit).map((e) => `${e.tagName}.${e.className}`) : [];
+    const scrolls = [...document.querySelectorAll('html, .page')].some((frame) => frame.scrollWidth > frame.clientWidth + 1);
+    return scrolls ? [...document.querySelectorAll('*')].filter((e) => e.getBoundingClientRect().right > limit).map((e) => `${e.tagName}.${e.className}`) : [];
   });
   assert.deepEqual(wide, []);
 }
 
-/** axe finds nothing that is moderate or worse. */
-export async function accessible(page) {
+/** axe finds nothing, with all its rules or with those named. */
+export async function accessible(page, rules) {
   // Evaluated through the debugger, which the page's policy does not govern.
   if (!(await page.evaluate(() => 'axe' in window))) await page.evaluate(readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8'));
   await page.waitForFunction(() => !document.getAnimations().some((animation) => animation instanceof CSSTransition));
-  const result = await page.evaluate(() => window.axe.run(document, { resultTypes: ['violations'] }));
-  const found = result.violations.filter(({ impact }) => impact === 'serious' || impact === 'critical' || impact === 'moderate');
+  const result = await page.evaluate((runOnly) => window.axe.run(document, { resultTypes: ['violations'], runOnly }), rules);
   assert.deepEqual(
-    found.map(({ id, impact, nodes }) => ({ id, impact, nodes: nodes.map(({ html, failureSummary }) => `${html.slice(0, 200)} ${failureSummary}`) })),
+    result.violations.map(({ id, impact, nodes }) => ({ id, impact, nodes: nodes.map(({ html, failureSummary }) => `${html.slice(0, 200)} ${failureSummary}`) })),
     [],
   );
 }

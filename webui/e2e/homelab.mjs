@@ -43,7 +43,7 @@ export function sampleHistory() {
   return { step_seconds: 30, buckets };
 }
 
-const group = (name, share) => ({ name, share, requests: 200 * share, prompt_tokens: 90_000 * share, cached_tokens: 60_000 * share, completion_tokens: 10_000 * share, saved: { cache_seconds: 2280 * share }, estimated_saved_seconds: 2280 * share, cache_gain_seconds: 2280 * share, decode_tokens_per_second: 15, mean_ttft_seconds: 0.4 });
+const group = (name, share) => ({ name, share, requests: 200 * share, prompt_tokens: 90_000 * share, cached_tokens: 60_000 * share, completion_tokens: 10_000 * share, decode_tokens_per_second: 15, mean_ttft_seconds: 0.4 });
 
 /** sampleUsage is a response of /admin/usage in which the last of several nodes did not help. */
 export function sampleUsage(nodes, period) {
@@ -54,8 +54,32 @@ export function sampleUsage(nodes, period) {
     advice: nodes.slice(working).map(({ name }) => `${name} served no tokens: it does not have tandem-135m. \`tandem pull --all tandem-135m\` copies it there.`),
     notes: nodes.filter(({ released }) => released).map(({ name }) => `${name} keeps no history.`),
     total: group('', 1),
-    nodes: nodes.map(({ name }, i) => (i < working ? { ...group(name, 1 / working), verdict: `Without ${name} you would have waited 14 min longer in the last ${period}.` } : { name, share: 0, asleep_seconds: 7200 })),
+    nodes: nodes.map(({ name }, i) => (i < working ? { ...group(name, 1 / working), gain_seconds: 840, verdict: `Without ${name} you would have waited 14 min longer in the last ${period}.` } : { name, share: 0, asleep_seconds: 7200 })),
     models: [group('tandem-135m', 1)],
     keys: [group('laptop', 0.75), group('', 0.25)],
   };
 }
+
+const step = (machine, kind, start, seconds, text, more) => ({ machine, kind, start, seconds, text, ...more });
+
+export const sampleStories = {
+  cached: {
+    summary: 'attic had 576 of 612 tokens in its cache, read the rest and wrote the answer.',
+    seconds: 1,
+    machines: ['attic'],
+    steps: [step('attic', 'reading', 0, 0.2, 'reading 36 tokens'), step('attic', 'writing', 0.2, 0.8, 'writing 30 tokens')],
+  },
+  split: {
+    summary: 'cellar read the prompt and sent 52 MiB to attic, which wrote the answer.',
+    notes: ['attic was free.'],
+    seconds: 4.4,
+    machines: ['attic', 'cellar'],
+    steps: [step('cellar', 'reading', 0, 2.2, 'reading 2,368 tokens'), step('attic', 'receiving', 0, 2.2, 'receiving 52 MiB from cellar', { from: 'cellar' }), step('attic', 'writing', 2.2, 2.2, 'writing 90 tokens')],
+  },
+  moved: {
+    summary: 'garage became unreachable after 31 tokens, and attic took over.',
+    seconds: 3,
+    machines: ['attic', 'garage'],
+    steps: [step('garage', 'writing', 0, 1, 'writing 31 tokens'), step('garage', 'interrupted', 1, 0.5, 'unreachable', { failed: true }), step('attic', 'writing', 1.5, 1.5, 'writing 59 tokens')],
+  },
+};

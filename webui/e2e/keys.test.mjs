@@ -71,7 +71,7 @@ describe('API keys', { skip: binary ? false : 'needs NODE_BINARY' }, () => {
     };
     const pages = async () => (await page.getByRole('navigation', { name: 'Pages' }).getByRole('link').allInnerTexts()).map((text) => text.trim());
     await signIn(owner);
-    assert.equal((await pages()).length, 9);
+    assert.equal((await pages()).length, 5);
     const examples = await page.locator('#main').innerText();
     assert.ok(!examples.includes(owner));
     const [, client] = /Bearer (sk-[\w-]+)/.exec(examples);

@@ -125,7 +125,7 @@ describe('30 models on three nodes', { skip: binary ? false : 'needs NODE_BINARY
     release();
     await strip.waitFor({ state: 'detached' });
 
-    await card(page, name).getByText('on disk on 3 nodes').waitFor();
+    await card(page, name).getByText('on disk on 3 machines').waitFor();
     await (await unfold(page, name)).getByRole('button', { name: /^Delete everywhere/ }).click();
     await page.getByRole('dialog').getByRole('button', { name: 'Delete' }).click();
     await card(page, name).waitFor({ state: 'detached' });
@@ -153,6 +153,7 @@ describe('30 models on three nodes', { skip: binary ? false : 'needs NODE_BINARY
     assert.deepEqual([system, parameters.trim().split(/\s+/)], ['Be brief.', ['num_predict', '2']]);
 
     await page.getByRole('link', { name: 'Connect' }).click();
+    await page.getByRole('button', { name: 'Open WebUI' }).click();
     await page.getByRole('region', { name: 'Open WebUI' }).getByText(`DEFAULT_MODELS=${stored[5]}`).waitFor();
     await page.clean();
   });

@@ -10,6 +10,7 @@ import { join } from 'node:path';
 import { until } from './harness.mjs';
 
 export const names = ['attic', 'cellar', 'garage'];
+export const secret = 'a secret of the browser tests';
 
 /** freePorts finds the first of three ports that nobody has, below those of outgoing connections. */
 async function freePorts() {
@@ -29,6 +30,7 @@ export async function startNodes(binary, { net = '127.0.2', flags = [], flagsOf 
   const port = await freePorts();
   const url = (i) => `http://${host(i)}:${port}`;
   const gossip = (i) => `${host(i)}:${port + 1}`;
+  const command = (i, name) => ['serve', '--name', name, '--data-dir', join(folder, name), '--listen', `${host(i)}:${port}`, '--gossip', gossip(i), '--peer', `${host(i)}:${port + 2}`, '--ctx', '2048', '--threads', '1', ...flags, ...flagsOf(i)];
   const children = [];
   const stop = async () => {
     for (const child of children) child.kill('SIGTERM');
@@ -40,10 +42,10 @@ export async function startNodes(binary, { net = '127.0.2', flags = [], flagsOf 
       const i = k + 1;
       const file = join(folder, `${name}.log`);
       const log = openSync(file, 'w');
-      const all = ['serve', '--name', name, '--data-dir', join(folder, name), '--listen', `${host(i)}:${port}`, '--gossip', gossip(i), '--peer', `${host(i)}:${port + 2}`, '--ctx', '2048', '--threads', '1', ...flags, ...flagsOf(i)];
+      const all = command(i, name);
       if (key) all.push('--api-key', `owner=${key}`);
       if (i > 1) all.push('--join', gossip(1));
-      const child = spawn(binary, all, { stdio: ['ignore', log, log], env: { ...process.env, HOME: folder, NODE_SECRET: 'a secret of the browser tests' } });
+      const child = spawn(binary, all, { stdio: ['ignore', log, log], env: { ...process.env, HOME: folder, NODE_SECRET: secret } });
       children.push(child);
       const ready = async () => {
         if (child.exitCode !== null) throw new Error(`${name} ended`);
@@ -61,7 +63,18 @@ export async function startNodes(binary, { net = '127.0.2', flags = [], flagsOf 
     await stop();
     throw err;
   }
-  return { url, gossip, children, stop };
+  /** knock starts a further node without the secret, and returns the code with which it waits. */
+  const knock = async (name) => {
+    const i = children.length + 1;
+    const child = spawn(binary, [...command(i, name), '--join', gossip(1)], { stdio: ['ignore', 'pipe', 'pipe'], env: { ...process.env, HOME: folder } });
+    children.push(child);
+    let output = '';
+    for (const stream of [child.stdout, child.stderr]) stream.on('data', (text) => (output += text));
+    const code = /(\w{5}-){4}\w{6}/;
+    await until(`${name} prints a code`, () => code.test(output));
+    return code.exec(output)[0];
+  };
+  return { url, gossip, children, knock, stop };
 }
 
 /** complete asks node i of a cluster and returns the id of the request. */

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { after, afterEach, before, describe, it } from 'node:test';
-import { accessible, answer, ask, baseURL, idle, newPage, noSideScroll, outDir, start, timed, until } from './harness.mjs';
+import { accessible, answer, ask, baseURL, follow, idle, lastParts, newPage, noSideScroll, outDir, start, tile, timed, until } from './harness.mjs';
 
 const fakeOnly = { skip: baseURL ? 'needs the stand-in' : false };
 
@@ -19,11 +19,9 @@ async function shot(page, name) {
   if (process.env.OUT_DIR) await page.screenshot({ path: join(outDir, `ui-${name}.png`) });
 }
 
-const lastParts = { cluster: ['.chart svg', '[aria-label="Add a machine"]', '.events'], requests: ['.card.request, p:text("No requests yet")'], kv: ['.tiers'], models: ['.card.model'], planner: ['.setting'], connect: ['.code [class^=hljs]'] };
-
 /** Waits for the parts of the current page that arrive last, and for the drawer to close. */
-async function loaded(page) {
-  for (const selector of lastParts[page.url().split('/').at(-1)]) await page.locator(selector).first().waitFor();
+async function loaded(page, name) {
+  await page.locator(lastParts[name]).first().waitFor();
   await page.waitForFunction(() => !document.getAnimations().some((animation) => animation instanceof CSSTransition));
 }
 
@@ -99,7 +97,7 @@ for (const [look, options] of looks) {
       assert.equal(await page.evaluate(() => document.activeElement?.getAttribute('aria-label')), 'Chat settings');
     });
 
-    for (const name of ['Cluster', 'Requests', 'Prefix cache', 'Models', 'Planner', 'Connect']) {
+    for (const name of ['Cluster', 'Requests', 'Models', 'Connect']) {
       it(name, async () => {
         if (phone) await page.getByRole('button', { name: 'Menu' }).click();
         if (phone && name === 'Cluster') {
@@ -109,7 +107,7 @@ for (const [look, options] of looks) {
         }
         await page.getByRole('link', { name, exact: true }).click();
         await page.getByRole('heading', { name, level: 1 }).waitFor();
-        await loaded(page);
+        if (name !== 'Requests') await loaded(page, name.toLowerCase());
         await shot(page, `${look}-${name.toLowerCase()}`);
         await noSideScroll(page);
         await accessible(page);
@@ -171,18 +169,25 @@ describe('Cluster', () => {
   it('shows what runs and what happens, also under its old address', async () => {
     const page = await newPage(env, { hash: '#/status' });
     await page.getByRole('heading', { name: 'Cluster', level: 1 }).waitFor();
+    await page.locator('.tile').first().waitFor();
+    await follow(page, 'Usage');
     await page.getByRole('region', { name: 'Contribution' }).getByText(/^(In|No requests in) the last/).waitFor();
-    await page.getByText('No request is running now.').waitFor();
-    await page.locator('.events li', { hasText: 'Loaded' }).first().waitFor();
+    await follow(page, 'Events');
+    await page.locator('.events li', { hasText: baseURL ? '' : 'Loaded' }).first().waitFor();
     await page.clean();
   });
 
   it('of one node says how the next one joins', fakeOnly, async () => {
     const page = await newPage(env, { hash: '#/cluster' });
-    await page.getByText('attic is ready. Add more').waitFor();
-    const join = page.getByRole('region', { name: 'Add a machine' });
-    assert.equal(await page.getByText('Links and Raft state').count(), 0);
-    assert.equal(await page.getByRole('button', { name: /^Drain/ }).count(), 0);
+    await page.getByRole('link', { name: 'Your next machine' }).click();
+    const join = page.getByRole('main');
+    await join.getByText('tandem --join 10.0.0.1:9495').waitFor();
+    await join.getByLabel('Its code').fill('WRONG');
+    await page.keyboard.press('Enter');
+    await join.getByRole('alert').getByText('no machine waits').waitFor();
+    await join.getByLabel('Its code').fill('RIGHT');
+    await page.keyboard.press('Enter');
+    await join.getByText('shed has joined').waitFor();
     // Without keys an invitation needs the cluster secret.
     const create = join.getByRole('button', { name: 'Create an invitation' });
     await create.click();
@@ -213,18 +218,16 @@ function threeNodes() {
 
 describe('three nodes', { skip: fakeOnly.skip }, () => {
   threeNodes();
-  const nodeCard = (page, name) => page.locator('.card.node', { has: page.getByRole('heading', { name, exact: true }) });
 
-  for (const [look, options] of looks) {
+  // tools/e2e/screens.py has all four looks.
+  for (const [look, options] of [looks[0], looks[3]]) {
     it(`are shown on every page: ${look}`, async () => {
       const page = await newPage(env, { options });
-      for (const path of ['cluster', 'requests', 'kv', 'models', 'planner', 'connect']) {
-        await page.goto(`${env.url}/#/${path}`);
-        await page.locator('.page h1').waitFor();
-        if (path !== 'connect') await page.getByText('cellar').first().waitFor();
-        await loaded(page);
-        if (path === 'requests') await page.getByRole('button', { name: /^Details of the request .*attic/ }).last().click();
-        await shot(page, `cluster-${look}-${path}`);
+      for (const name of ['cluster', 'machine', 'join', 'usage', 'planner', 'events', 'requests', 'kv', 'models', 'memory', 'connect']) {
+        await page.goto(`${env.url}/#/${{ machine: 'cluster/machine/n2', join: 'cluster/join' }[name] ?? name}`);
+        await loaded(page, name);
+        if (name === 'requests') await page.getByRole('button', { name: /^Details of the request/ }).last().click();
+        await shot(page, `cluster-${look}-${name}`);
         await noSideScroll(page);
         await accessible(page);
       }
@@ -260,43 +263,51 @@ describe('three nodes', { skip: fakeOnly.skip }, () => {
     await page.clean();
   });
 
-  it('are each shown once, with gain, disk and log, and count every cache hit', async () => {
+  it('open on the map, which shows what moves', async () => {
     const page = await newPage(env, { hash: '#/cluster' });
+    await tile(page, 'cellar').getByText('tandem-135m').waitFor();
+    assert.match(await tile(page, 'cellar').innerText(), /planner\s+prefill\s+CPU\s+210 MiB of 11 GiB/);
+    const { y, height } = await page.locator('.map').boundingBox();
+    assert.ok(y + height <= 800, 'the map is on the first screen');
+    assert.equal(await page.getByRole('navigation', { name: 'Pages' }).getByRole('link').count(), 5);
+    env.fake.state.running = 1;
+    env.fake.tell('n1', 'request_placed', { id: 'both', decode: 'garage' });
+    env.fake.tell('n3', 'kv_way_chosen', { id: 'both', ways: [{ kind: 'shared', from: 'cellar' }] });
+    await page.locator('.line-label', { hasText: 'reading together' }).waitFor();
+    assert.match(await page.getByRole('list', { name: 'Moving now' }).textContent(), /cellar → garage: reading together attic → garage: request/);
+    env.fake.state.running = 0;
+    await page.clean();
+  });
+
+  it('each have a page with gain, disk and log, and count every cache hit', async () => {
+    const page = await newPage(env, { hash: '#/cluster' });
+    await tile(page, 'cellar').click();
+    await page.getByText('Without cellar you would have waited 14 min longer in the last week.').waitFor();
+    await page.getByText(/^5\.0 GiB of models, .* 200 GiB free/).waitFor();
+    await page.getByText('Log of cellar').click();
+    await page.getByText('03:04:05 WARN "the disk of cellar is full"').waitFor();
+    await page.goto(`${env.url}/#/usage`);
     const shown = page.getByRole('region', { name: 'Contribution' });
-    await shown.getByText('In the last week, attic served most tokens.').waitFor();
-    const cellar = nodeCard(page, 'cellar');
-    await cellar.getByText('Without cellar you would have waited 14 min longer in the last week.').waitFor();
-    await cellar.getByText(/^Disk: 5\.0 GiB of models, .* 200 GiB free/).waitFor();
-    assert.equal(await page.getByText('cellar', { exact: true }).filter({ visible: true }).count(), 1);
-    await cellar.getByText('Log of cellar').click();
-    await cellar.getByText('03:04:05 WARN "the disk of cellar is full"').waitFor();
-    await shown.getByText('By node, model and key').click();
-    assert.match(await shown.getByRole('row', { name: /cellar/ }).innerText(), /50\s%\s+100\s+50,000\s+–\s+15\.0\s+400 ms\s+≈\s19 min 0 s/);
+    assert.match(await shown.getByRole('row', { name: /cellar/ }).innerText(), /50\s%\s+100\s+50,000\s+15\.0 tokens\/s\s+400 ms/);
     assert.match(await shown.getByRole('row', { name: /garage/ }).innerText(), /2 h 0 min/);
-    assert.equal(await nodeCard(page, 'garage').locator('.note code').innerText(), 'tandem pull --all tandem-135m');
+    assert.equal(await shown.locator('.note code').textContent(), 'tandem pull --all tandem-135m');
+    assert.equal(await shown.locator('.note.good').count(), 2, 'garage has no verdict yet');
     await page.getByRole('button', { name: 'Month' }).click();
-    await shown.getByText('In the last month').waitFor();
+    await shown.getByText('In the last month, attic').waitFor();
     await shown.getByRole('button', { name: 'Key' }).click();
     assert.deepEqual(await shown.getByRole('rowheader').allInnerTexts(), ['laptop', 'no key']);
     await page.goto(`${env.url}/#/kv`);
-    await page.locator('.figure', { hasText: 'Tokens saved60,000' }).waitFor();
-    await page.getByText(/Saved 60,000 of 90,000 prompt tokens \(≈\s38 min 0 s\)/).waitFor();
+    await page.locator('.figure', { hasText: '7 days60,000' }).waitFor();
     await page.clean();
   });
 
   it('are drained, given a role, and told apart when they are lost, by keyboard', async () => {
     const page = await newPage(env, { hash: '#/cluster' });
-    const cellar = nodeCard(page, 'cellar');
-    await cellar.getByText('ready', { exact: true }).waitFor();
-    assert.match(await cellar.innerText(), /prefill · leader · version 0\.1\.0/);
-    assert.match(await nodeCard(page, 'attic').innerText(), /this node · voter/);
-    const links = page.getByRole('region', { name: 'Links' });
-    assert.equal(await links.count(), 0);
-    await page.getByText('Links and Raft state').click();
-    await links.getByText('936 Mbit/s').first().waitFor();
-    assert.match(await links.getByRole('row').filter({ hasText: 'degraded' }).innerText(), /attic\s+garage\s+QUIC\s+0\.4 ms\s+TCP/);
     await page.getByText('KV transfers from attic to garage run at less than half').waitFor();
-    await page.getByText('Quorum reached: cellar is the leader. 3 voters').waitFor();
+    await page.locator('.line-label', { hasText: 'slow: 2.3 Gbit/s' }).waitFor();
+    await tile(page, 'cellar').press('Enter');
+    const cellar = page.getByRole('main');
+    assert.match(await cellar.getByRole('row', { name: /^attic/ }).innerText(), /936 Mbit\/s over TCP.*\s0\.4 ms over QUIC/);
 
     await cellar.getByRole('button', { name: 'Drain cellar' }).focus();
     await page.keyboard.press('Enter');
@@ -304,14 +315,13 @@ describe('three nodes', { skip: fakeOnly.skip }, () => {
     await page.keyboard.press('Tab'); // from Cancel, which has the focus
     await page.keyboard.press('Enter');
     await cellar.getByText('draining', { exact: true }).waitFor();
-    await page.getByText('cellar is draining and accepts no new requests').waitFor();
     await cellar.getByRole('button', { name: 'Resume cellar' }).click();
     await cellar.getByText('ready', { exact: true }).waitFor();
     // Going through the list by keyboard gives no role yet.
     await cellar.getByLabel('Role of cellar').selectOption('hybrid');
     await cellar.getByLabel('Role of cellar').selectOption('decode');
     await cellar.getByRole('button', { name: 'Set role for cellar' }).click();
-    await cellar.getByText(/^decode · /).waitFor();
+    await cellar.getByText('decode: writes answers').waitFor();
     assert.deepEqual(env.fake.state.asked.filter(([, path]) => /drain|role/.test(path)), [
       ['n2', '/admin/cluster/drain', { on: true }],
       ['n2', '/admin/cluster/drain', { on: false }],
@@ -322,107 +332,100 @@ describe('three nodes', { skip: fakeOnly.skip }, () => {
     const garage = env.fake.state.nodes[2];
     garage.state = 'failed';
     Object.assign(env.fake.state.cluster, { quorum: false, reason: 'no quorum: 1 of 3 voters, missing cellar and garage' });
-    const lost = nodeCard(page, 'garage');
-    await lost.getByText('failed', { exact: true }).waitFor();
+    await follow(page, 'Back to Cluster');
+    const lost = tile(page, 'garage');
+    await lost.getByText('unreachable', { exact: true }).waitFor();
     await page.getByText('garage is unreachable').waitFor();
     await page.getByText('1 of 3 voters, missing cellar and garage').waitFor();
     await accessible(page);
     await shot(page, 'cluster-lost');
-    await lost.getByRole('button', { name: 'Remove garage' }).click();
+    await lost.click();
+    await page.getByRole('button', { name: 'Remove garage' }).click();
     await page.getByRole('dialog').getByRole('button', { name: 'Remove' }).click();
-    await until('it is gone', async () => (await lost.count()) === 0);
+    await page.getByText('This machine is not in the cluster').waitFor();
+    await follow(page, 'Back to Cluster');
     assert.deepEqual(env.fake.state.asked.filter(([, path]) => path.endsWith('remove')).map(([node]) => node).sort(), ['n1', 'n2']);
     env.fake.cluster();
-    await lost.getByText('ready', { exact: true }).waitFor();
+    await lost.getByText('idle', { exact: true }).waitFor();
 
     // One that tells nothing is silent; it need not be lost.
     env.fake.state.nodes[1].mute = true;
     await timed('noticing a silent peer', 20_000, page.getByText('cellar has stopped reporting').waitFor());
     env.fake.state.nodes[1].mute = false;
-    await cellar.getByText('ready', { exact: true }).waitFor();
+    await page.getByText('cellar has stopped reporting').waitFor({ state: 'detached' });
     await page.clean();
   });
 
   it('tell of requests where their time went and what other ways would have cost', async () => {
     const page = await newPage(env, { hash: '#/requests' });
-    const card = (text) => page.locator('.card.request', { hasText: text });
-    const split = card('cellar computes the prompt in 2.1 s');
+    const card = (text) => page.locator('.request', { hasText: text });
+    const split = card('cellar read the prompt and sent 52 MiB');
     await split.waitFor();
-    await until('all of history', async () => (await page.locator('.card.request').count()) === 4);
-    assert.match(await split.getByRole('img').getAttribute('aria-label'), /queued 50 ms, remote prefill 2\.15 s, prefill 150 ms, decode 1\.95 s/);
-    assert.match(await split.innerText(), /2,400 in · 90 out · TTFT 2\.40 s · 45\.6 tokens\/s/);
-    await split.getByRole('button', { name: /^Details/ }).focus();
-    await page.keyboard.press('Enter');
-    const text = await split.innerText();
-    assert.match(text, /attic \(chosen\)/);
-    assert.match(text, /2\.90 s 700 ms more/);
-    assert.match(text, /not eligible: it has not this model/);
-    assert.match(text, /remote prefill on cellar, estimated 2\.10 s/);
-    assert.match(text, /local prefill on attic: 15\.8 s, 13\.7 s more/);
-    assert.match(text, /KV from cellar over TCP: 37 blocks \(52 MiB\) in 2\.15 s/);
-    await card('garage is free').getByRole('button', { name: /^Details/ }).click();
-    await page.getByText('After 31 tokens it failed over from garage to attic').waitFor();
+    await until('all of history', async () => (await page.locator('.request').count()) === 4);
+    assert.deepEqual(await split.locator('.lane').allTextContents(), ['atticreceiving 52 MiB from cellarwriting 90 tokens', 'cellarreading 2,368 tokens']);
+    const [receiving, writing] = await Promise.all(['kv', 'writing'].map((kind) => split.locator(`.step.is-${kind}`).boundingBox()));
+    assert.ok(Math.abs(receiving.x + receiving.width - writing.x) < 1 && Math.abs(receiving.width - writing.width) < 1, 'each takes half of the time');
+    assert.match(await split.innerText(), /first token 2\.40 s · 45\.6 tokens\/s/);
+    await split.getByRole('button', { name: /^Details/ }).press('Enter');
+    assert.match(await split.innerText(), /attic was free\.[^]*attic \(chosen\)\s+2\.20 s[^]*garage\s+it has not this model/);
+    await card('attic took over').locator('.step.is-failed').waitFor();
+    // A machine of an older release tells no story.
+    await card('Completed on cellar').getByRole('button').click();
+    await page.getByText('cellar is faster by 0.3 s').waitFor();
 
     await page.getByLabel('Find').fill('cellar is faster');
-    await until('one is found', async () => (await page.locator('.card.request').count()) === 1);
+    await until('one is found', async () => (await page.locator('.request').count()) === 1);
     await page.getByText('1 of 4 requests').waitFor();
     await page.getByLabel('Find').fill('');
     await page.getByLabel('Show').selectOption('rejected');
-    await card('rejected (429)').waitFor();
-    assert.equal(await page.locator('.card.request').count(), 1);
+    await card('Rejected on attic').waitFor();
+    assert.equal(await page.locator('.request').count(), 1);
     await page.getByLabel('Show').selectOption('');
 
     // Live: one that begins is shown as running, and then with its end; unless the list is held.
-    env.fake.tell('n2', 'request_placed', { id: 'live-1', model: 'tandem-135m', prompt_tokens: 10, choices: 1, decode: 'cellar', prefill: 'local', reason: 'live' });
-    await card('Routing: live').getByText('running').waitFor();
+    env.fake.tell('n2', 'request_placed', { id: 'live-1', model: 'live-1', prompt_tokens: 10, choices: 1, decode: 'cellar', prefill: 'local', reason: 'live' });
+    await card('live-1').getByText('running').waitFor();
     env.fake.tell('n2', 'request_finished', { id: 'live-1', endpoint: 'chat', model: 'tandem-135m', outcome: 'stop', status: 200, prompt_tokens: 10, cached_tokens: 0, completion_tokens: 5, ttft_seconds: 0.1, seconds: 0.5, queue_seconds: 0, prefill_seconds: 0.1, decode_seconds: 0.4 });
-    await card('Routing: live').getByText('completed').waitFor();
+    await card('live-1').getByText('completed').waitFor();
     await page.getByRole('button', { name: 'Pause updates' }).click();
-    env.fake.tell('n2', 'request_placed', { id: 'live-2', model: 'tandem-135m', prompt_tokens: 10, choices: 1, decode: 'cellar', prefill: 'local', reason: 'held back' });
+    env.fake.tell('n2', 'request_placed', { id: 'live-2', model: 'live-2', prompt_tokens: 10, choices: 1, decode: 'cellar', prefill: 'local', reason: 'held back' });
     await page.waitForTimeout(700);
-    assert.equal(await card('Routing: held back').count(), 0);
+    assert.equal(await card('live-2').count(), 0);
     await page.getByRole('button', { name: 'Resume updates' }).click();
-    await card('Routing: held back').waitFor();
-    // One that runs does not grow while the list is held.
-    await page.getByRole('button', { name: 'Pause updates' }).click();
-    const took = () => card('Routing: held back').locator('.badge').innerText();
-    const then = await took();
-    await page.waitForTimeout(1500);
-    assert.equal(await took(), then);
-    await page.getByRole('button', { name: 'Resume updates' }).click();
-    await card('Routing: held back').waitFor();
+    await card('live-2').waitFor();
 
     // What a lost node had under way does not run on.
-    env.fake.tell('n3', 'request_placed', { id: 'live-3', model: 'tandem-135m', prompt_tokens: 10, choices: 1, decode: 'garage', prefill: 'local', reason: 'doomed' });
+    env.fake.tell('n3', 'request_placed', { id: 'live-3', model: 'live-3', prompt_tokens: 10, choices: 1, decode: 'garage', prefill: 'local', reason: 'doomed' });
     env.fake.state.nodes[2].state = 'failed';
-    await card('Routing: doomed').getByText('lost: its node stopped before').waitFor();
+    await card('live-3').getByText('did not report how').waitFor();
     env.fake.cluster();
     await page.clean();
   });
 
   it('flood the list of requests without filling the browser', async () => {
     const page = await newPage(env, { hash: '#/requests' });
-    await page.locator('.card.request').first().waitFor();
+    await page.locator('.request').first().waitFor();
     env.fake.state.running = 1500; // the node has them under way
-    for (let i = 0; i < 1500; i++) env.fake.tell('n1', 'request_placed', { id: `flood-${i}`, model: 'tandem-135m', prompt_tokens: 10, choices: 1, decode: 'attic', prefill: 'local', reason: `flood ${i}` });
-    await page.locator('.card.request', { hasText: 'flood 1499' }).waitFor();
+    for (let i = 0; i < 1500; i++) env.fake.tell('n1', 'request_placed', { id: `flood-${i}`, model: `flood ${i}`, prompt_tokens: 10, choices: 1, decode: 'attic', prefill: 'local', reason: `flood ${i}` });
+    await page.locator('.request', { hasText: 'flood 1499' }).waitFor();
     await page.getByText('400 requests, 399 running').or(page.getByText('400 requests, 400 running')).waitFor();
-    assert.equal(await page.locator('.card.request').count(), 50);
+    assert.equal(await page.locator('.request').count(), 20);
     await page.getByRole('button', { name: 'Show more' }).click();
-    assert.equal(await page.locator('.card.request').count(), 100);
+    assert.equal(await page.locator('.request').count(), 40);
     const long = await page.evaluate(() => Math.max(0, ...window.seen.longTasks));
     env.fake.state.running = 0;
-    await page.getByText('lost: its node stopped before').first().waitFor();
+    await page.getByText('did not report how').first().waitFor();
     console.log(`longest task while 1,500 requests came at once: ${Math.round(long)} ms`);
     await page.clean();
   });
 
   it('hold KV that is pinned, evicted and copied', async () => {
     const page = await newPage(env, { hash: '#/kv' });
-    const card = page.locator('.card.kv-prefix', { hasText: 'You are a careful assistant' });
+    const card = page.locator('.kv-prefix', { hasText: 'You are a careful assistant' });
+    await card.locator('summary').click();
     await card.getByRole('button', { name: 'Pin You are a careful assistant of a small workshop… on cellar' }).click();
     await card.getByRole('button', { name: /^Unpin .* on cellar$/ }).waitFor();
-    await card.getByLabel(/^Node to copy/).selectOption({ label: 'garage' });
+    await card.getByLabel(/^Machine to copy/).selectOption({ label: 'garage' });
     await card.getByRole('button', { name: /^Copy .* to garage$/ }).click();
     await page.getByRole('alert').filter({ hasText: '12 blocks copied to garage.' }).waitFor();
     await card.getByRole('button', { name: /^Evict .* on garage$/ }).click();
@@ -442,21 +445,22 @@ describe('three nodes', { skip: fakeOnly.skip }, () => {
     });
     const page = await newPage(env, { hash: '#/models' });
     const card = (kind, name) => page.locator(`.card.${kind}`, { has: page.getByRole('heading', { name, exact: true }) });
-    await card('memory', 'cellar').getByText('RAM: 210 MiB used, 11 GiB free').waitFor();
+    await follow(page, 'Memory');
+    await card('memory', 'cellar').getByText('RAM: 210 MiB of 11 GiB').waitFor();
     await card('memory', 'cellar').getByText('Recent loads and evictions').click();
     await card('memory', 'cellar').getByText('Unloaded embed-small (embeddings): its memory is needed for tandem-135m').waitFor();
 
+    await follow(page, 'Library');
     const model = card('model', 'tandem-135m');
     await model.getByRole('button', { name: 'Pin tandem-135m' }).click();
-    await model.getByLabel('Keep it loaded on').selectOption('these nodes:');
+    await model.getByLabel('Keep it loaded on').selectOption('these machines:');
     await model.getByLabel('cellar', { exact: true }).check();
     await accessible(page);
     await model.getByRole('button', { name: 'Pin', exact: true }).click();
     await model.getByText('Pinned to cellar').waitFor();
-    await card('memory', 'cellar').getByText('210 MiB · pinned · reason: a request').waitFor();
     await page.keyboard.press('Enter'); // the focus is on Unpin
     await model.getByRole('button', { name: 'Pin tandem-135m', exact: true }).click();
-    await model.getByLabel('Keep it loaded on').selectOption('any 2 nodes');
+    await model.getByLabel('Keep it loaded on').selectOption('any 2 machines');
     state.cluster.quorum = false;
     await model.getByRole('button', { name: 'Pin', exact: true }).click();
     await model.getByRole('alert').getByText('read-only').waitFor();
@@ -464,7 +468,7 @@ describe('three nodes', { skip: fakeOnly.skip }, () => {
 
     state.away = [{ model: 'coder', node: 'nas' }];
     state.conflicts = [{ model: 'other-1b', message: 'model other-1b is a different file on attic and cellar' }];
-    await card('model', 'coder').getByText('nas is offline').waitFor();
+    await card('model', 'coder').getByText('nas is unreachable').waitFor();
     await card('model', 'other-1b').getByText('is a different file').waitFor();
     await accessible(page);
     await page.clean();
@@ -473,7 +477,7 @@ describe('three nodes', { skip: fakeOnly.skip }, () => {
   it('get models, and copy them', async () => {
     const page = await newPage(env, { hash: '#/models' });
     const card = (name) => page.locator('.card.model', { has: page.getByRole('heading', { name, exact: true }) });
-    await card('tandem-135m').getByText('in memory on 2 of 3 nodes').waitFor();
+    await card('tandem-135m').getByText('in memory on 2 of 3 machines').waitFor();
     await card('other-1b').getByText('more than the 11 GiB memory budget').first().waitFor();
     const finishFirstPull = env.fake.hold('pull');
     await card('tandem-135m').getByRole('button', { name: 'Copy tandem-135m to garage' }).click();
@@ -481,7 +485,7 @@ describe('three nodes', { skip: fakeOnly.skip }, () => {
     finishFirstPull();
     await downloadsEnded(page);
     await card('tandem-135m').getByRole('button', { name: 'Load tandem-135m on garage' }).click();
-    await card('tandem-135m').getByText('in memory on 3 of 3 nodes').waitFor();
+    await card('tandem-135m').getByText('in memory on 3 of 3 machines').waitFor();
 
     await page.getByLabel('Pull a model').fill('smollm2:135m');
     await page.getByLabel('attic', { exact: true }).uncheck();
@@ -515,17 +519,18 @@ describe('Calculator', () => {
     const page = await newPage(env, { hash: '#/calc' });
     const takes = page.getByRole('region', { name: 'Memory requirements' });
     await takes.getByText('it fits on one box').waitFor();
-    await page.getByLabel('Model').selectOption('other-1b');
+    await page.getByRole('combobox', { name: 'Model' }).selectOption('other-1b');
+    await page.getByText('Change the assumptions').click();
     await page.getByLabel('Context').fill('8192');
     await page.keyboard.press('Enter');
     await takes.getByRole('heading', { name: 'other-1b' }).waitFor();
     await takes.getByText('KV of 8,192 tokens').waitFor();
-    await page.getByRole('region', { name: 'Split across nodes' }).getByText('not possible').waitFor();
+    await page.getByRole('region', { name: 'Split across machines' }).getByText('not possible').waitFor();
     await accessible(page);
     await noSideScroll(page);
     await shot(page, 'calc');
     const name = await page.getByRole('cell', { name: 'not possible' }).first().evaluate((cell) => cell.dataset.label);
-    assert.match(name, / parallel$/); // what a phone shows in place of the head
+    assert.match(name, /^By experts$/); // what a phone shows in place of the head
     await page.getByLabel('Context').fill('many');
     await page.keyboard.press('Enter');
     await page.getByRole('alert').getByText('must be a whole number').waitFor();
@@ -535,39 +540,33 @@ describe('Calculator', () => {
 describe('Planner', () => {
   threeNodes();
 
-  it('says that there is no plan yet, and shows one', fakeOnly, async () => {
+  it('shows the roles, the speeds, and the forecast once there are requests', fakeOnly, async () => {
+    const forecast = { requests_per_second: 0, ttft_ms: 420 };
+    env.fake.state.planner = { reasons: ['cellar reads eight times as fast as attic'], forecast, history: [{ time: new Date().toISOString(), reason: 'attic became decode' }] };
     const page = await newPage(env, { hash: '#/planner' });
-    await page.getByText('There is no plan yet').waitFor();
-    env.fake.state.planner = { mode: 'on', plan: { epoch: 4, roles: { n1: 'decode', n2: 'prefill', n3: 'hybrid' } }, reasons: ['cellar reads eight times as fast as attic'], forecast: { requests_per_second: 0.4, ttft_ms: 420 }, history: [{ time: new Date().toISOString(), reason: 'attic became decode' }] };
-    const plan = page.getByRole('region', { name: 'Plan', exact: true });
-    await plan.getByRole('row', { name: 'cellar prefill' }).waitFor();
-    await plan.getByText('cellar reads eight times as fast').waitFor();
-    await page.getByText('attic became decode').waitFor();
+    const roles = page.getByRole('region', { name: 'Roles' });
+    await roles.getByText('cellar is the planner').waitFor();
+    assert.deepEqual(await roles.locator('dd').allTextContents(), ['cellar', '–', 'attic, garage']);
+    await page.getByRole('row', { name: 'cellar 1,250 tokens/s 29.4 tokens/s' }).waitFor();
+    await roles.getByText('Why these roles').click();
+    await roles.getByText('attic became decode').waitFor();
+    forecast.requests_per_second = 0.4;
+    await roles.getByText('420 ms').waitFor();
     await accessible(page);
-    await shot(page, 'planner');
-    await page.clean();
-  });
-
-  it('says whether the second box is worth it, from what was measured', fakeOnly, async () => {
-    const page = await newPage(env, { hash: '#/planner' });
-    const worth = page.getByRole('region', { name: 'Benefit of more nodes' });
-    await worth.getByText('In total, 77.0 tokens/s for concurrent requests: 1.6 times attic alone').waitFor();
-    await worth.getByText('attic takes 6.60 s locally. cellar prefills them in 800 ms').waitFor();
-    await worth.getByRole('row', { name: /^10 Gbit\/s/ }).getByText('(faster)').waitFor();
     await page.clean();
   });
 
   it('changes settings of the cluster, and says what is allowed', fakeOnly, async () => {
     const page = await newPage(env, { hash: '#/planner' });
-    const ttft = page.getByLabel('TTFT SLO in ms', { exact: true });
+    const ttft = page.getByLabel('First token: target in ms', { exact: true });
     await ttft.fill('soon');
     await page.keyboard.press('Enter');
     await page.getByRole('alert').filter({ hasText: 'a whole number from 1 to 3600000' }).waitFor();
     await ttft.fill('800');
     await page.keyboard.press('Enter');
     await until('it is set', () => env.fake.state.settings[0].value === '800');
-    await page.getByLabel('Planner', { exact: true }).selectOption('off');
-    await page.getByRole('button', { name: 'Save Planner' }).click();
+    await page.getByLabel('Assign roles', { exact: true }).selectOption('off');
+    await page.getByRole('button', { name: 'Save Assign roles' }).click();
     await until('it is off', () => env.fake.state.settings[1].value === 'off');
     await page.clean();
   });
@@ -598,13 +597,14 @@ describe('KV', () => {
 
   it('shows what is kept, pins it and evicts it', fakeOnly, async () => {
     const page = await newPage(env, { hash: '#/kv' });
-    const card = (name) => page.locator('.card.kv-prefix', { hasText: name });
+    const card = (name) => page.locator('.kv-prefix', { hasText: name });
+    for (const name of ['You are a careful assistant', 'How do I true a wheel']) await card(name).locator('summary').click();
     await card('You are a careful assistant').getByText('used 41 times').waitFor();
-    assert.match(await card('You are a careful assistant').innerText(), /768 tokens · 17 MiB in memory · 17 MiB on disk/);
+    assert.match(await card('You are a careful assistant').innerText(), /768 tokens[^]*17 MiB in memory · 17 MiB on disk/);
     assert.match(await card('How do I true a wheel').innerText(), /18 of 30 blocks/);
-    await page.getByText('Prefix cache disabled: its state after a prefix').waitFor();
+    await page.getByText('are not cached: its state after a prefix').waitFor();
     await page.getByText('And 3 less recently used').waitFor();
-    assert.ok(Number(await page.getByRole('progressbar', { name: 'Memory in use' }).getAttribute('value')) > 0);
+    await page.getByRole('cell', { name: '42 MiB of 1.0 GiB' }).waitFor();
 
     // By keyboard alone: what is pinned stays, what is not goes.
     const evict = card('You are a careful assistant').getByRole('button', { name: /^Evict/ });
@@ -639,6 +639,7 @@ describe('KV', () => {
     env.fake.state.kv.push(elsewhere);
     await card('The first 256 tokens').waitFor();
     await page.route('**/admin/kv/pin', (route) => route.fulfill({ status: 404, contentType: 'application/json', body: '{"error":{"message":"no such block is held"}}' }));
+    await card('The first 256 tokens').locator('summary').click();
     await card('The first 256 tokens').getByRole('button', { name: /^Pin/ }).click();
     await page.getByRole('alert').filter({ hasText: 'no such block is held' }).waitFor();
     await page.clean();
@@ -648,7 +649,7 @@ describe('KV', () => {
     const page = await newPage(env);
     await page.route('**/admin/kv', (route) => route.fulfill({ contentType: 'application/json', body: '{"enabled":false,"reason":"--kv-ram is 0","models":[]}' }));
     await page.goto(`${env.url}/#/kv`);
-    await page.getByText('Prefix cache disabled on this node: --kv-ram is 0').waitFor();
+    await page.getByText('Prefix cache disabled on this machine: --kv-ram is 0').waitFor();
     await page.clean();
   });
 });
@@ -681,7 +682,7 @@ describe('the shell', () => {
 
   it('says when the node does not answer, and goes on by itself', fakeOnly, async () => {
     const page = await newPage(env, { hash: '#/cluster' });
-    await page.locator('.activity').waitFor();
+    await page.locator('.tile').waitFor();
     await env.fake.down();
     await page.locator('.banner').waitFor();
     await env.fake.up();
@@ -690,7 +691,7 @@ describe('the shell', () => {
 
   it('says when nothing comes back from the node at all', fakeOnly, async () => {
     const page = await newPage(env, { hash: '#/cluster' });
-    await page.locator('.activity').waitFor();
+    await page.locator('.tile').waitFor();
     await page.route('**/*', () => {}); // no call is answered, and none refused
     await env.fake.down();
     await env.fake.up();

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { after, afterEach, before, describe, it } from 'node:test';
-import { accessible, baseURL, newPage, noSideScroll, outDir, start } from './harness.mjs';
+import { accessible, baseURL, newPage, noSideScroll, outDir, start, tile } from './harness.mjs';
 
 describe('power states', { skip: baseURL ? 'needs the stand-in' : false }, () => {
   let env;
@@ -12,9 +12,9 @@ describe('power states', { skip: baseURL ? 'needs the stand-in' : false }, () =>
   after(() => env.close());
 
   it('a single node is paused and resumed', async () => {
-    const page = await newPage(env, { hash: '#/cluster' });
+    const page = await newPage(env, { hash: '#/cluster/machine/n1' });
     await page.getByRole('button', { name: 'Pause attic' }).click();
-    await page.getByText('attic is paused (until resumed) and loads no models.').waitFor();
+    await page.getByText('until resumed').waitFor();
     await page.getByRole('button', { name: 'Resume attic' }).click();
     await page.getByRole('button', { name: 'Pause attic' }).waitFor();
     assert.deepEqual(env.fake.state.asked, [true, false].map((on) => ['n1', '/admin/cluster/pause', { on }]));
@@ -31,17 +31,17 @@ describe('power states', { skip: baseURL ? 'needs the stand-in' : false }, () =>
       const page = await newPage(env, { hash: '#/cluster', options: { viewport: { width, height: 1100 }, colorScheme } });
       const asked = [];
       page.on('request', (request) => request.url().includes('/admin/nodes/') && asked.push(request.url()));
-      await page.getByText('Map of the network').click();
-      await page.locator('.tile', { hasText: /attic.*paused.*another program is using the GPU/ }).waitFor();
-      await page.locator('.tile', { hasText: /cellar.*sleeping.*asleep for 3\.2 h/ }).waitFor();
+      await page.locator('.tile', { hasText: /attic.*another program is using the GPU.*paused/ }).waitFor();
+      await page.locator('.tile', { hasText: /cellar.*asleep for 3\.2 h/ }).waitFor();
       await page.locator('.tile', { hasText: /garage.*waking/ }).waitFor();
-      const card = page.locator('.card.node', { hasText: /asleep for 3\.2 h.*41.* h asleep in all/ });
-      assert.equal(await card.getByRole('button').count(), 0);
-      assert.equal(await page.locator('.card.lost').count(), 0);
+      assert.equal(await page.locator('.tile[data-state=unreachable]').count(), 0);
       assert.doesNotMatch(await page.getByRole('region', { name: 'Diagnosis' }).innerText(), /cellar|garage/);
       await noSideScroll(page);
       await accessible(page);
       await page.screenshot({ path: join(outDir, `power-${width}.png`) });
+      await tile(page, 'cellar').click();
+      await page.getByText('1 d 17 h').waitFor();
+      assert.equal(await page.getByRole('main').getByRole('button').count(), 0);
       assert.deepEqual(asked, []);
       await page.clean();
     });

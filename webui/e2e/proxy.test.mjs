@@ -39,11 +39,11 @@ describe('under a sub-path', () => {
       const url = `http://127.0.0.1:${proxy.address().port}${prefix}`;
       const page = await newPage({ browser: env.browser, url }, { hash: entry });
       await ask(page, 'say hello');
-      await page.locator('.turn.assistant .reason').first().waitFor();
+      await page.locator('.turn.assistant .story').first().waitFor();
       await idle(page);
       assert.notEqual(await answerText(page), '');
       await page.getByRole('link', { name: 'Cluster' }).click();
-      await page.locator('.card.node').first().waitFor();
+      await page.locator('.tile').first().waitFor();
       await page.getByRole('link', { name: 'Connect' }).click();
       await page.getByText(`${url}/v1/chat/completions`).first().waitFor();
       assert.equal(await page.locator('a[href$="licenses.md"]').evaluate((link) => link.href), `${url}/ui/licenses.md`);

@@ -37,6 +37,7 @@ describe('input during a slow response', { skip: baseURL ? 'needs the stand-in' 
 
   it('unpins while the list reloads after an eviction', async () => {
     page = await newPage(env, { hash: '#/kv' });
+    await page.getByText('You are a careful').click();
     await button(/^Evict You/).click();
     const list = await hold(page, '**/admin/kv/prefixes*');
     await page.getByRole('dialog').getByRole('button', { name: 'Evict' }).click();
@@ -51,7 +52,7 @@ describe('input during a slow response', { skip: baseURL ? 'needs the stand-in' 
 
   it('resumes a node that is shown as draining before the drain request returns', async () => {
     env.fake.cluster();
-    page = await newPage(env, { hash: '#/cluster' });
+    page = await newPage(env, { hash: '#/cluster/machine/n2' });
     const drain = await hold(page, '**/admin/cluster/drain');
     await button('Drain cellar').click();
     await page.getByRole('dialog').getByRole('button', { name: 'Drain' }).click();
@@ -84,6 +85,7 @@ describe('input during a slow response', { skip: baseURL ? 'needs the stand-in' 
 
   it('leaves the focus where it was moved after a dialog closed', async () => {
     page = await newPage(env, { hash: '#/kv' });
+    await page.getByText('The first 256').click();
     await button(/^Evict The first/).click();
     const focused = await page.getByRole('dialog').evaluate(async (dialog) => {
       dialog.querySelector('button').click();

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { after, afterEach, before, describe, it } from 'node:test';
-import { accessible, baseURL, newPage, noSideScroll, outDir, start, until } from './harness.mjs';
+import { accessible, baseURL, follow, newPage, noSideScroll, outDir, start, tile, until } from './harness.mjs';
 
 describe('twelve nodes', { skip: baseURL ? 'needs the stand-in' : false }, () => {
   let env;
@@ -17,43 +17,45 @@ describe('twelve nodes', { skip: baseURL ? 'needs the stand-in' : false }, () =>
   for (const [width, colorScheme] of [[1280, 'light'], [360, 'dark']]) {
     it(`are drawn and charted at ${width} px`, async () => {
       const page = await newPage(env, { hash: '#/cluster', options: { viewport: { width, height: 800 }, colorScheme } });
-      const tile = (name) => page.locator('.tile', { hasText: name });
-      const paths = (kind, count) => until(`${count} ${kind} paths`, async () => (await page.locator(`.topology path.${kind}`).count()) === count);
-      await page.getByText('Map of the network').click();
-      await tile('cellar').getByText('2× RTX 3090 · 48 GiB').waitFor();
-      await tile('rack-1').getByText('layers 9–17').waitFor();
-      await tile('laptop').getByText('failed').waitFor();
-      await paths('link', 55);
-      await paths('hop', 3);
-      await paths('transfer', 0); // the replayed ones are too old
+      const paths = (kind, count) => until(`${count} ${kind} paths`, async () => (await page.locator(`.lines .${kind}`).count()) === count);
+      await tile(page, 'cellar').getByText('2× RTX 3090').waitFor();
+      await tile(page, 'rack-1').getByText('layers 9–17').waitFor();
+      await tile(page, 'laptop').getByText('unreachable').waitFor();
+      await paths('link', 52);
+      await paths('is-hop', 3);
+      await paths('is-kv', 0); // the replayed ones are too old
 
       env.fake.state.running = 1;
       env.fake.tell('n3', 'request_placed', { id: 'r', decode: 'garage' });
       env.fake.tell('n3', 'kv_moved', { id: 'r', from: 'cellar', bytes: 2e9, seconds: 1.8, outcome: 'complete' });
       env.fake.tell('n1', 'request_placed', { id: 's', decode: 'office' });
       env.fake.tell('n9', 'kv_way_chosen', { id: 's', ways: [{ kind: 'remote', from: 'cellar' }] });
-      await page.getByText('cellar → office in progress; cellar → garage 1.9 GiB in 1.80 s').waitFor();
-      await paths('transfer', 2);
-      await tile('attic').press('Enter');
-      await paths('link', 10);
-      await tile('rack-1').getByText('9.4 Gbit/s TCP').waitFor();
+      await page.getByText('cellar → garage: 1.9 GiB of KV').waitFor();
+      await page.getByText('cellar → office: sending KV').waitFor();
+      await noSideScroll(page);
+      await accessible(page);
+      await page.screenshot({ path: join(outDir, `ui-twelve-${width}.png`) });
 
+      await follow(page, 'Usage');
       await page.getByText('nas keeps no history.').waitFor();
-      await page.getByText('By node, model and key').click();
       await page.getByText('Excludes requests received by nas (older version), laptop (unreachable).').waitFor();
-      await page.locator('.chart', { hasText: /Cache hit rate8\d %/ }).locator('svg').hover();
-      await page.locator('.chart', { hasText: /TTFT.* at \d\d:\d\d/ }).waitFor();
+      await page.locator('.chart', { hasText: /From the cache8\d %/ }).locator('svg').hover();
+      await page.locator('.chart', { hasText: /First token.* at \d\d:\d\d/ }).waitFor();
       await page.getByText('Show as a table').click();
       assert.equal(await page.locator('.hour tbody tr:visible').count(), 12);
 
-      await page.locator('.card.node', { hasText: '2 engine crashes' }).locator('summary').first().click();
+      await noSideScroll(page);
+      await follow(page, 'Map');
+      await tile(page, 'garage').click();
       await page.getByText('The engine of tandem-135m ran out of memory').waitFor();
       await page.getByRole('button', { name: 'Drain garage' }).waitFor();
       await noSideScroll(page);
       await accessible(page);
-      await page.getByText('Links and Raft state').click();
-      await page.locator('.links').waitFor();
-      assert.equal(await page.locator('.links tbody tr').count(), 110);
+      assert.equal(await page.getByRole('region', { name: 'Links' }).getByRole('rowheader').count(), 10);
+      await page.goto(`${env.url}/#/cluster/machine/n2`);
+      await page.getByRole('heading', { name: 'cellar' }).waitFor();
+      await page.getByText('How it runs').click();
+      await page.getByText('75 % of guessed tokens were right').waitFor();
       await page.clean();
     });
   }
@@ -65,9 +67,9 @@ describe('twelve nodes', { skip: baseURL ? 'needs the stand-in' : false }, () =>
       const page = await newPage(env, { hash: '#/cluster', options: { viewport: { width: 1280, height: 800 } } });
       const diagnosis = page.getByRole('region', { name: 'Diagnosis' });
       await until('all links are reported', async () => (await diagnosis.locator('li', { hasText: 'is failing' }).count()) === failing.length);
-      assert.equal(await diagnosis.locator('li:visible').count(), 4);
+      assert.equal(await diagnosis.locator('li:visible').count(), 2);
       assert.match(await diagnosis.locator('li').first().innerText(), /laptop is unreachable/);
-      assert.ok((await page.locator('.card.node').first().boundingBox()).y < 800);
+      assert.ok((await page.locator('.tile').first().boundingBox()).y < 800);
       await diagnosis.getByText(/^\d+ more$/).click();
       assert.equal(await diagnosis.locator('li:visible', { hasText: 'is failing' }).count(), failing.length);
       await accessible(page);
@@ -77,11 +79,11 @@ describe('twelve nodes', { skip: baseURL ? 'needs the stand-in' : false }, () =>
     }
   });
 
-  it('show stages and draft acceptance of models and requests', async () => {
+  it('show stages of models and requests', async () => {
     const page = await newPage(env, { hash: '#/models' });
     const [pipeline] = env.fake.state.pipelines;
-    await page.getByText('split across 4 nodes').waitFor();
-    await page.getByText('speculation: n-grams · draft acceptance 75 % of 400').waitFor();
+    await page.getByText('split across 4 machines').waitFor();
+    await page.getByRole('button', { name: 'big-120b', exact: true }).click();
     pipeline.state = 'loading';
     Object.assign(pipeline.stages[1], { fetched_bytes: 5, fetch_bytes: 10 });
     await page.getByRole('progressbar', { name: 'Weights fetched by rack-1' }).waitFor();
@@ -90,12 +92,10 @@ describe('twelve nodes', { skip: baseURL ? 'needs the stand-in' : false }, () =>
 
     await page.goto(`${env.url}/#/requests`);
     env.fake.tell('n1', 'request_placed', { id: 'p', model: 'big-120b', decode: 'attic', pipeline });
-    env.fake.tell('n1', 'request_moved', { id: 'p', from: 'attic', to: 'attic', tokens: 9, reason: 'rack-3 failed', pipeline: { stages: pipeline.stages.with(3, { ...pipeline.stages[3], node: 'studio' }) } });
     env.fake.tell('n1', 'request_finished', { id: 'p', outcome: 'stop', seconds: 4, prefill_seconds: 1, decode_seconds: 3, draft_tokens: 50, draft_tokens_accepted: 40 });
-    const card = page.locator('.card.request', { hasText: 'draft acceptance 80 % of 50 · 1 failover' });
-    await card.getByText('rack-3 layers 27–35').waitFor();
+    const card = page.locator('.request', { hasText: 'big-120b' });
     await card.getByRole('button', { name: /^Details/ }).click();
-    await card.locator('.note', { hasText: 'resumed on attic' }).getByText('studio layers 27–35').waitFor();
+    await card.getByText('rack-3 layers 27–35').waitFor();
     await accessible(page);
     await page.screenshot({ path: join(outDir, 'ui-stages-requests.png') });
     await page.clean();

@@ -1,4 +1,4 @@
-// Warnings of nodes, models and requests are visible without opening any details.
+// Warnings of nodes, models and requests.
 
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
@@ -22,6 +22,7 @@ describe('warnings', { skip: baseURL ? 'needs the stand-in' : false }, () => {
     const page = await newPage(env, { hash: '#/cluster' });
     const diagnosis = page.getByRole('region', { name: 'Diagnosis' });
     await diagnosis.getByText('cellar: the GPU is not used. To fix it: run make backends.').waitFor();
+    await diagnosis.getByText(/^\d+ more$/).click();
     await diagnosis.getByText('garage reports: --block differs.').waitFor();
     assert.equal(await diagnosis.getByText('the cluster is split').count(), 1);
     await page.screenshot({ path: join(outDir, 'ui-node-warnings.png') });

@@ -15,8 +15,8 @@ import { startNodes } from '../e2e/nodes.mjs';
 const rounds = Number(process.env.ROUNDS ?? 7);
 const there = {
   chat: '.model-select select',
-  cluster: '.card.node',
-  requests: '.filters',
+  cluster: '.tile',
+  requests: '.request, .empty',
   kv: '.figures',
   models: '.card.model',
   planner: '.setting',

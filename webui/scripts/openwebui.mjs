@@ -47,6 +47,7 @@ async function readSetUp(env) {
   const page = await newPage(env, { hash: '#/connect' });
   await page.getByRole('textbox', { name: 'API key' }).fill(adminKey);
   await page.keyboard.press('Enter');
+  await page.getByRole('button', { name: 'Open WebUI' }).click();
   const section = page.getByRole('region', { name: 'Open WebUI' });
   await section.getByText(`RAG_RERANKING_MODEL=${basename(reranker, '.gguf')}`).waitFor();
   await section.screenshot({ path: join(outDir, 'connect-open-webui.png') });

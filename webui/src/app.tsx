@@ -3,8 +3,9 @@ import { useLayoutEffect } from 'preact/hooks';
 import type { FunctionComponent } from 'preact';
 import { ChatList } from './chat/ChatList';
 import { ChatPage } from './chat/ChatPage';
-import { access, may, signOut, type Scope } from './lib/access';
+import { access, may, signOut } from './lib/access';
 import { apiKey, askKey, reachable } from './lib/api';
+import { locate, menu, type Entry, type Path, type Tab } from './lib/menu';
 import { href, route } from './lib/router';
 import { setTheme, theme, type Theme } from './lib/settings';
 import { Announcer } from './ui/announce';
@@ -14,29 +15,22 @@ import { Icon, Mark, type IconName } from './ui/Icon';
 import { KeyDialog } from './ui/KeyDialog';
 import { lazy } from './ui/lazy';
 
-interface PageRoute {
-  path: string; // first part of the address behind #/
-  label: string;
-  icon: IconName;
-  scope: Scope; // that a key needs for it
-  page: FunctionComponent;
-}
+const admin = (name: keyof typeof import('./pages/admin')): FunctionComponent => lazy(async () => (await import('./pages/admin'))[name]);
 
-/** Every page of the shell, in the order of the navigation. The first is the start page. */
-const pages: PageRoute[] = [
-  { path: 'chat', label: 'Chat', icon: 'chat', scope: 'infer', page: ChatPage },
-  { path: 'cluster', label: 'Cluster', icon: 'cluster', scope: 'admin', page: lazy(async () => (await import('./pages/ClusterPage')).ClusterPage) },
-  { path: 'requests', label: 'Requests', icon: 'requests', scope: 'admin', page: lazy(async () => (await import('./pages/admin')).RequestsPage) },
-  { path: 'kv', label: 'Prefix cache', icon: 'kv', scope: 'admin', page: lazy(async () => (await import('./pages/admin')).KVPage) },
-  { path: 'models', label: 'Models', icon: 'models', scope: 'admin', page: lazy(async () => (await import('./pages/admin')).ModelsPage) },
-  { path: 'planner', label: 'Planner', icon: 'planner', scope: 'admin', page: lazy(async () => (await import('./pages/admin')).PlannerPage) },
-  { path: 'calc', label: 'Calculator', icon: 'calc', scope: 'admin', page: lazy(async () => (await import('./pages/admin')).CalcPage) },
-  { path: 'connect', label: 'Connect', icon: 'connect', scope: 'infer', page: lazy(async () => (await import('./pages/ConnectPage')).ConnectPage) },
-  { path: 'keys', label: 'API keys', icon: 'key', scope: 'admin', page: lazy(async () => (await import('./pages/admin')).KeysPage) },
-];
-
-/** Addresses of pages that have another one now. */
-const renamed: Record<string, string> = { status: 'cluster' };
+const pages: Record<Path, FunctionComponent> = {
+  chat: ChatPage,
+  cluster: admin('ClusterPage'),
+  usage: admin('UsagePage'),
+  planner: admin('PlannerPage'),
+  events: admin('EventsPage'),
+  requests: admin('RequestsPage'),
+  kv: admin('KVPage'),
+  models: admin('ModelsPage'),
+  memory: admin('MemoryPage'),
+  calc: admin('CalcPage'),
+  keys: admin('KeysPage'),
+  connect: lazy(async () => (await import('./pages/ConnectPage')).ConnectPage),
+};
 
 const narrow = matchMedia('(max-width: 799px)');
 const drawerOpen = signal(false);
@@ -44,7 +38,8 @@ const drawerOpen = signal(false);
 const lastChat = signal<string[]>(['chat']);
 
 export function App() {
-  const current = pages.find(({ path }) => path === (renamed[route.value[0] ?? ''] ?? route.value[0])) ?? pages[0]!;
+  const { entry, current } = locate(route.value);
+  const Current = pages[current.path];
   const open = drawerOpen.value;
   useDrawer();
   return (
@@ -59,15 +54,15 @@ export function App() {
         </a>
       </header>
       <div class="backdrop" onClick={() => (drawerOpen.value = false)} />
-      <Side current={current} />
+      <Side current={entry} />
       <main id="main" tabIndex={-1} inert={open}>
         {!reachable.value && (
           <p class="banner" role="alert">
-            This node is unreachable. Reconnecting…
+            This machine is unreachable. Reconnecting…
           </p>
         )}
         {may('admin') && current.path !== 'models' && <Downloads />}
-        {shown(current) ? <current.page /> : access.value && <Closed page={current} />}
+        {shown(current) ? <Current /> : access.value && <Closed title={entry.label} page={current} />}
       </main>
       <Announcer />
       <ConfirmDialog />
@@ -77,19 +72,19 @@ export function App() {
 }
 
 /** shown reports whether the key may use a page. Saved chats need no key, and no wait for the node. */
-function shown({ path, scope }: PageRoute): boolean {
+function shown({ path, scope }: Tab): boolean {
   return path === 'chat' || may(scope);
 }
 
 /** listed includes the Cluster page for any key: it tells an owner how to get in. */
-function listed(page: PageRoute): boolean {
+function listed(page: Tab): boolean {
   return shown(page) || (page.path === 'cluster' && may('infer'));
 }
 
-function Closed({ page }: { page: PageRoute }) {
+function Closed({ title, page }: { title: string; page: Tab }) {
   return (
     <div class="page">
-      <h1>{page.label}</h1>
+      <h1>{title}</h1>
       <p>This page needs a key with the scope {page.scope}.</p>
       {page.scope === 'admin' && (
         <p>
@@ -146,7 +141,7 @@ function Brand() {
   );
 }
 
-function Side({ current }: { current: PageRoute }) {
+function Side({ current }: { current: Entry }) {
   return (
     <aside class="side" id="side" aria-label="Pages and chats">
       <button type="button" class="skip" onClick={() => document.getElementById('main')?.focus()}>
@@ -158,13 +153,18 @@ function Side({ current }: { current: PageRoute }) {
       </a>
       <nav aria-label="Pages">
         <ul class="pages">
-          {pages.filter(listed).map(({ path, label, icon }) => (
-            <li key={path}>
-              <a href={path === 'chat' ? href(...lastChat.value) : href(path)} aria-current={path === current.path ? 'page' : undefined}>
-                <Icon name={icon} /> {label}
-              </a>
-            </li>
-          ))}
+          {menu.map((entry) => {
+            const path = entry.tabs.find(listed)?.path;
+            return (
+              path && (
+                <li key={entry.label}>
+                  <a href={path === 'chat' ? href(...lastChat.value) : href(path)} aria-current={entry === current ? 'page' : undefined}>
+                    <Icon name={entry.icon} /> {entry.label}
+                  </a>
+                </li>
+              )
+            );
+          })}
         </ul>
       </nav>
       <ChatList />

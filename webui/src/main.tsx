@@ -7,6 +7,7 @@ import { chats } from './state';
 import './styles/base.css';
 import './styles/shell.css';
 import './styles/chat.css';
+import './styles/timeline.css';
 import './styles/markdown.css';
 import './styles/pages.css';
 import './styles/models.css';

@@ -20,8 +20,10 @@ File.prototype.arrayBuffer ??= function (this: File): Promise<ArrayBuffer> {
 class FakeNode {
   readonly bodies: { messages: { role: string; content: string }[]; model: string; [name: string]: unknown }[] = [];
   private readonly streams: ReadableStreamDefaultController<Uint8Array>[] = [];
+  story?: Promise<unknown>;
 
-  fetch = async (_: RequestInfo | URL, init?: RequestInit): Promise<Response> => {
+  fetch = async (url: RequestInfo | URL, init?: RequestInit): Promise<Response> => {
+    if (url === '/v1/requests/r1/story') return Response.json(await this.story);
     if (init?.signal?.aborted) throw new DOMException('aborted', 'AbortError');
     this.bodies.push(JSON.parse(String(init?.body)));
     const stream = new ReadableStream<Uint8Array>({
@@ -30,7 +32,7 @@ class FakeNode {
         init?.signal?.addEventListener('abort', () => controller.error(new DOMException('aborted', 'AbortError')));
       },
     });
-    return new Response(stream, { headers: { 'X-Tandem-Reason': 'only node', 'X-Tandem-Node': 'box' } });
+    return new Response(stream, { headers: this.story ? { 'X-Tandem-Request-Id': 'r1' } : {} });
   };
 
   /** Waits until the nth request has come. */
@@ -120,25 +122,42 @@ describe('an answer', () => {
       reasoning: 'hm',
       state: 'done',
       finish: 'stop',
-      stats: { promptTokens: 9, cachedTokens: 4, completionTokens: 3, reason: 'only node', node: 'box' },
+      stats: { promptTokens: 9, cachedTokens: 4, completionTokens: 3 },
     });
     const other = await tab();
     expect(other.list.value.map(({ title }) => title)).toEqual(['Hello there']);
     expect(await other.messages(state.id)).toEqual(state.messages.value);
   });
 
-  it('shows progress, and where it ran if the stream began before that was known', async () => {
+  it('shows progress, and a warning if the stream began before that was known', async () => {
     const chats = await tab();
     const state = await freshChat(chats);
     const sent = chats.send(state, 'Hello');
     await node.request();
     node.send({ choices: [{ delta: {} }], status: 'Loading m on attic' });
     await eventually(() => expect(state.live.value?.status.value).toBe('Loading m on attic'));
-    node.send({ choices: [{ delta: {} }], headers: { 'X-Tandem-Node': 'attic' } });
+    node.send({ choices: [{ delta: {} }], headers: { 'X-Tandem-Warning': 'cut' } });
     node.text('Hi');
     node.finish();
     await sent;
-    expect(lastAnswer(state)).toMatchObject({ text: 'Hi', stats: { node: 'attic' } });
+    expect(lastAnswer(state)).toMatchObject({ text: 'Hi', stats: { warning: 'cut' } });
+  });
+
+  it('is saved with its story, which it does not wait for', async () => {
+    const story = { summary: 'attic took over.', notes: [], seconds: 1, machines: ['attic'], steps: [] };
+    let tell = (_: unknown): void => {};
+    node.story = new Promise((resolve) => (tell = resolve));
+    const chats = await tab();
+    const state = await freshChat(chats);
+    const sent = chats.send(state, 'Hello');
+    await node.request();
+    node.send({ choices: [{ delta: {} }], headers: { 'X-Tandem-Node': 'desk' } });
+    node.finish();
+    await sent;
+    await chats.rewrite(state, state.last() as AssistantMessage, 'edited');
+    tell(story);
+    await eventually(() => expect(lastAnswer(state)).toMatchObject({ text: 'edited', stats: { story } }));
+    expect(await (await tab()).messages(state.id)).toEqual(state.messages.value);
   });
 
   it('sends the history and the parameters that are set', async () => {

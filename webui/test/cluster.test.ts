@@ -1,15 +1,18 @@
 import { expect, it } from 'vitest';
 import { samplesOf } from '../src/cluster/history';
-import { layOut } from '../src/cluster/layout';
+import { layOut, pointOn, route } from '../src/cluster/layout';
+import { locate } from '../src/lib/menu';
 
-it('lays out any cluster inside its frame, without overlaps', () => {
-  for (const width of [280, 310, 600, 926]) {
-    for (let count = 1; count <= 24; count++) {
-      const { tiles, height } = layOut(count, width);
-      const boxes = tiles.map(({ box }) => ({ ...box, right: box.left + box.width, bottom: box.top + box.height }));
-      const outside = boxes.filter((a) => a.left < 0 || a.top < 0 || a.right > width + 0.01 || a.bottom > height || a.width < 110);
+it('lays out any cluster inside its frame, without overlaps or a link across a tile', () => {
+  for (const width of [280, 310, 600, 610, 926, 1006]) {
+    for (let count = 2; count <= 16; count++) {
+      const layout = layOut(count, width);
+      const boxes = layout.boxes.map((box) => ({ ...box, right: box.left + box.width, bottom: box.top + box.height }));
+      const outside = boxes.filter((a) => a.left < -0.01 || a.top < -0.01 || a.right > width + 0.01 || a.bottom > layout.height || a.width < 200);
       const overlapping = boxes.filter((a) => boxes.some((b) => a !== b && a.left < b.right && b.left < a.right && a.top < b.bottom && b.top < a.bottom));
-      expect([boxes.length, outside, overlapping], `${count} nodes in ${width} px`).toEqual([count, [], []]);
+      const points = boxes.flatMap((_, to) => Array.from({ length: to }, (__, from) => [0.1, 0.5, 0.9].map((t) => pointOn(route(layout, from, to, 19), t))).flat());
+      const hidden = points.filter(([x, y]) => x > width || boxes.some((a) => a.left < x && x < a.right && a.top < y && y < a.bottom));
+      expect([boxes.length, outside, overlapping, hidden], `${count} nodes in ${width} px`).toEqual([count, [], [], []]);
     }
   }
 });
@@ -23,4 +26,9 @@ it('weights TTFT by requests and the hit rate by tokens, and gives speeds while 
     { time: 7170, decode: 11, prefill: 60, ttft: 2000, ttftMax: 5000, hitRate: 75 },
   ]);
   expect(samplesOf([busy, cold], 300, 7190).at(-1)).toMatchObject({ time: 6900, decode: 390 / 34, ttft: 2000 });
+});
+
+it('keeps every address of release 0.5.0', () => {
+  const paths = ['chat', 'cluster', 'requests', 'kv', 'models', 'planner', 'calc', 'connect', 'keys'];
+  expect([...paths, 'status'].map((path) => locate([path]).current.path)).toEqual([...paths, 'cluster']);
 });

@@ -3,7 +3,7 @@ import { noteFor } from '../src/chat/AnswerNote';
 import { groups } from '../src/chat/ChatList';
 import { errorFields } from '../src/lib/api';
 import { count, plural } from '../src/lib/format';
-import { evictedInWords, modelInWords, nameOf, placesOf, usesOf, type KVPrefix } from '../src/lib/kv';
+import { evictedInWords, nameOf, placesOf, usesOf, type KVPrefix } from '../src/lib/kv';
 import { canChat, firstRows, matchesFilter, merge, shortName } from '../src/lib/models';
 import { describe as inWords, rates, readEvent, type NodeStatus } from '../src/lib/status';
 import { snippets } from '../src/pages/snippets';
@@ -61,13 +61,6 @@ describe('kept prefixes', () => {
     ]);
   });
 
-  it('belong to models', () => {
-    const model = { name: 'm', loaded: true, kept: true, block_tokens: 64, tokens_spared: 640, seconds_per_token: 0.0066, seconds_spared: 4.2 };
-    expect(modelInWords(model)).toBe('Cached in blocks of 64 tokens · prefill takes 7 ms per token');
-    expect(modelInWords({ ...model, kept: false, reason: 'recurrent layers' })).toBe('Prefix cache disabled: recurrent layers.');
-    expect(modelInWords({ ...model, loaded: false, block_tokens: undefined, seconds_per_token: 0, seconds_spared: 0 })).toBe('Not loaded');
-  });
-
   it('are evicted, or not', () => {
     expect(evictedInWords({ ram_blocks: 4, disk_blocks: 2, kept: 0 })).toBe('Evicted 4 blocks.');
     expect(evictedInWords({ ram_blocks: 0, disk_blocks: 1, kept: 1 })).toMatch('1 stays, because it is pinned');
@@ -109,7 +102,7 @@ describe('noteFor', () => {
     expect(noteFor({ ...answer, state: 'done', finish: 'length', stats: { totalMs: 1, promptTokens: 100, completionTokens: 28 } })).toMatchObject({ text: expect.stringMatching(/context is full \(100 prompt tokens/), ways: ['new'] });
     expect(noteFor({ ...answer, state: 'done', finish: 'length', stats: { totalMs: 1, completionTokens: 28, maxTokens: 28 } })).toMatchObject({ text: expect.stringMatching(/limit of 28/), ways: ['continue'] });
     const short = { ...answer, state: 'done', finish: 'length', stats: { totalMs: 1, promptTokens: 100, completionTokens: 28 } } as const;
-    expect(noteFor(short, 4096)).toMatchObject({ text: expect.stringMatching(/Stopped by the node after 28/), ways: ['continue'] });
+    expect(noteFor(short, 4096)).toMatchObject({ text: expect.stringMatching(/Stopped by the machine after 28/), ways: ['continue'] });
     expect(noteFor(short, 128)).toMatchObject({ ways: ['new'] });
     expect(noteFor({ ...answer, state: 'failed', failure: { status: 503, message: 'busy', retryAfter: 3 } })).toMatchObject({ text: 'Busy. Try again in 3 s.', ways: ['continue', 'again'] });
     expect(noteFor({ ...answer, text: '', state: 'failed', failure: { status: 0, message: 'gone' } })).toMatchObject({ ways: ['again'] });

@@ -1,16 +1,16 @@
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
+import { flowsOf } from '../src/cluster/flows';
 import { changes, events, eventsKept, looks, nodesOf, requests, self, take, type NodeLook, type SeenNode } from '../src/lib/cluster';
 import { diagnose, linksOf, memoryOf } from '../src/lib/diagnosis';
 import { copiedInWords, together, type KVLook, type KVPrefix } from '../src/lib/kv';
 import { fitInWords, modelsOnNodes, sameModel } from '../src/lib/models';
 import { at } from '../src/lib/nodes';
-import { readPlanner } from '../src/lib/planner';
-import { failedWay, matches, partsOf, Requests, requestsKept, speedOf, wayInWords } from '../src/lib/requests';
+import { matches, Requests, requestsKept, speedOf } from '../src/lib/requests';
 import { describe as inWords, type Member, type NodeEvent, type NodeStatus, wire } from '../src/lib/status';
-import { goodputBetween, kvBytesOf, speedsOf, splitInWords, splitOf, togetherInWords } from '../src/lib/worth';
+import { speedsOf } from '../src/lib/speeds';
+import { readStory } from '../src/lib/story';
 import { addressesOf, keyFor } from '../src/pages/ConnectPage';
 import { pulls, startPull } from '../src/pages/ModelsPage';
-import { difference } from '../src/pages/RequestsPage';
 
 const member = (id: string, name: string, state = 'ready', version = '1'): Member => ({ id, name, addr: '', state, role: 'hybrid', version, models: [] });
 
@@ -152,11 +152,8 @@ describe('requests', () => {
     for (const e of [finished('a', 4), moved, placed('a', 0.05), moved, event('request_moved', { id: 'a', from: 'x', to: 'y', tokens: 5, reason: 'lost' }), event('ready', { id: 'a' }), event('kv_moved', { blocks: 1 })]) all.take(e);
     const [a, ...rest] = all.list();
     expect(rest).toEqual([]);
-    expect(a).toMatchObject({ id: 'a', model: 'm', prompt: 100, source: 'local', moved: [{ from: 'cellar', made: true }], moves: [{ to: 'y' }] });
+    expect(a).toMatchObject({ id: 'a', model: 'm', prompt: 100, source: 'local', moved: [{ from: 'cellar', complete: true }], decode: 'y' });
     expect(a!.scores.map(({ node, why }) => [node, why])).toEqual([['attic', undefined], ['b', 'full']]);
-    const parts = partsOf(a!);
-    expect(parts.map(({ kind, seconds }) => [kind, Number(seconds.toFixed(3))])).toEqual([['prepare', 0.05], ['queue', 0.3], ['transfer', 1.2], ['prefill', 0.4], ['decode', 2], ['rest', 0.05]]);
-    expect(parts.reduce((sum, { seconds }) => sum + seconds, 0)).toBeCloseTo(4);
     expect(speedOf(a!)).toBe(5);
   });
 
@@ -164,18 +161,25 @@ describe('requests', () => {
     const all = new Requests();
     const move = (to: string, tokens: number) => event('request_moved', { id: 'a', from: 'x', to, tokens });
     for (const e of [move('garage', 9), placed('a'), move('cellar', 5)]) all.take(e);
-    expect(all.list()[0]).toMatchObject({ first: 'attic', decode: 'garage', moves: [{ to: 'cellar' }, { to: 'garage' }] });
+    expect(all.list()[0]).toMatchObject({ first: 'attic', decode: 'garage' });
   });
 
-  it('tell when another node did not compute the prompt after all', () => {
-    const all = new Requests();
-    all.take(placed('a'));
-    all.take(event('kv_way_chosen', { id: 'a', ways: [{ kind: 'remote', from: 'cellar', seconds: 1 }] }));
-    all.take(event('kv_moved', { id: 'a', from: 'cellar', made: true, blocks: 0, wanted: 3, seconds: 1.2, outcome: 'lost' }));
-    all.take(finished('a', 4));
-    expect(failedWay(all.list()[0]!)).toMatchObject({ from: 'cellar', outcome: 'lost' });
-    expect(partsOf(all.list()[0]!).find(({ kind }) => kind === 'transfer')?.label).toBe('failed KV transfer');
-    expect(failedWay({ ways: [{ kind: 'remote', from: 'cellar', seconds: 1 }], moved: [{ ...all.list()[0]!.moved[0]!, blocks: 3 }] })).toBeUndefined();
+  it('move on the map as they really did, and then fade', () => {
+    const machines = [seen('n1', 'attic'), seen('n2', 'cellar'), seen('n3', 'garage')];
+    const drawn = (seconds: number, ...told: NodeEvent[]) => {
+      const all = new Requests();
+      for (const e of told) all.take(e);
+      return flowsOf(machines, all.list(), Date.parse(event('', {}, seconds).time)).map(({ kind, from, to, live }) => `${kind} ${from}>${to}${live ? ' live' : ''}`);
+    };
+    const way = (kind: string) => event('kv_way_chosen', { id: 'a', ways: [{ kind, from: 'cellar' }] });
+    const moved = (change = {}) => event('kv_moved', { id: 'a', from: 'cellar', outcome: 'complete', ...change }, 2);
+    expect(drawn(1, placed('a'))).toEqual([]);
+    expect(drawn(1, { ...placed('a'), node: 'n3' }, way('remote'))).toEqual(['kv n2>n1 live', 'request n3>n1 live']);
+    expect(drawn(1, placed('a'), way('shared'))).toEqual(['shared n2>n1 live']);
+    expect(drawn(3, placed('a'), way('shared'), moved({ layers: 12 }))).toEqual(['shared n2>n1']);
+    expect(drawn(3, placed('a'), way('remote'), moved({ outcome: 'lost' }))).toEqual(['failed n2>n1']);
+    expect(drawn(3, placed('a'), event('request_moved', { id: 'a', to: 'garage' }))).toEqual(['request n1>n3 live']);
+    expect(drawn(60, placed('a'), way('remote'), moved(), finished('a', 4))).toEqual([]);
   });
 
   it('are bounded: the oldest go', () => {
@@ -186,13 +190,20 @@ describe('requests', () => {
     expect(all.list().at(-1)!.id).toBe('r10');
   });
 
-  it('never have parts longer than they are, whatever the nodes say', () => {
+  it('get their stories from the machine that received them, which is not asked for ever', () => {
     const all = new Requests();
-    all.take(finished('b', 1, { seconds: 1, queue_seconds: 0, prefill_seconds: 0, decode_seconds: 0 }));
-    all.take(event('kv_moved', { id: 'b', from: 'x', seconds: 50 }));
-    expect(partsOf(all.list()[0]!).reduce((sum, { seconds }) => sum + seconds, 0)).toBeLessThanOrEqual(1);
-    all.take(placed('c'));
-    expect(partsOf(all.list().find(({ id }) => id === 'c')!)).toEqual([]);
+    for (const e of [finished('a', 1), finished('hidden', 2), { ...finished('b', 3), node: 'n2' }, placed('running')]) all.take(e);
+    const untold = () => Object.fromEntries(all.untold(new Set(['a', 'b', 'running'])));
+    expect(untold()).toEqual({ n1: { ids: ['a'], depth: 2 }, n2: { ids: ['b'], depth: 1 } });
+    all.tell('a', readStory({ summary: 'told', seconds: 1 }));
+    for (let i = 0; i < 3; i++) all.tell('b', undefined);
+    expect(untold()).toEqual({});
+  });
+
+  it('keep of a damaged story what can be drawn', () => {
+    for (const value of [null, 5, 'x', [], { summary: {}, seconds: 1 }]) expect(readStory(value)).toBeUndefined();
+    const step = { machine: 'a', kind: 'new', text: 't', start: 0, seconds: 1 };
+    expect(readStory({ summary: 's', seconds: 1, notes: 7, machines: ['a', {}], steps: [null, step, { ...step, start: '0' }] })).toEqual({ summary: 's', seconds: 1, notes: [], machines: ['a'], steps: [step] });
   });
 
   it('are found', () => {
@@ -209,23 +220,14 @@ describe('requests', () => {
     expect(find('', 'failed')).toEqual(['b']);
     expect(find('', 'stop')).toEqual([]);
   });
-
-  it('say what other ways would have cost', () => {
-    expect([difference(1.5), difference(-0.2), difference(0)]).toEqual(['1.50 s more', '200 ms less', 'the same']);
-    expect(wayInWords({ kind: 'remote', from: 'cellar', seconds: 1 }, 'attic')).toBe('remote prefill on cellar');
-    expect(wayInWords({ kind: 'local', seconds: 1 }, 'attic')).toBe('local prefill on attic');
-    expect(wayInWords({ kind: 'fetched', from: 'cellar', seconds: 1 }, 'attic')).toBe('prefix cache of cellar');
-  });
 });
 
 describe('the diagnosis', () => {
   const here = (change: object = {}) => status('n1', 'attic', { cluster: { leader: 'n1', quorum: true, members: [], ...change } });
   const words = (s: NodeStatus, all: SeenNode[]) => diagnose(s, all).map(({ grade, text }) => `${grade}: ${text}`);
 
-  it('has a good word when there is nothing', () => {
-    expect(words(here(), [seen('n1', 'attic')])).toEqual(['good: attic is ready. Add more nodes with the command below.']);
-    expect(words(here(), [seen('n1', 'attic'), seen('n2', 'cellar')])[0]).toMatch(/^good: All 2 nodes are ready/);
-    expect(words(here(), [seen('n1', 'attic'), seen('n2', 'cellar'), { member: member('n3', 'garage', 'left'), look: null, silent: false }])[0]).toMatch(/^good: All 2 nodes are ready/);
+  it('is empty when all is well', () => {
+    expect(words(here(), [seen('n1', 'attic'), seen('n2', 'cellar'), { member: member('n3', 'garage', 'left'), look: null, silent: false }])).toEqual([]);
   });
 
   it('names what is wrong, the worst first', () => {
@@ -241,7 +243,7 @@ describe('the diagnosis', () => {
   });
 
   it('does not advise to give nodes up while they elect a leader', () => {
-    expect(words(here({ quorum: false, reason: 'they elect one' }), [seen('n1', 'attic'), seen('n2', 'cellar')])).toEqual(['warn: No Raft quorum (they elect one). Requests are still served; settings and roles cannot change.']);
+    expect(words(here({ quorum: false, reason: 'they elect one' }), [seen('n1', 'attic'), seen('n2', 'cellar')])).toEqual(['warn: The machines cannot agree on changes (they elect one). Requests are still served; settings and roles cannot change.']);
   });
 
   it('knows a wire that became slow', () => {
@@ -254,7 +256,7 @@ describe('the diagnosis', () => {
   it('has units', () => {
     expect([wire('tcp'), wire('new')]).toEqual(['TCP', 'new']);
     expect(memoryOf(status('n1', 'a'))).toBeNull();
-    expect(memoryOf(status('n1', 'a', { memory_bytes: 12e9, models: [] }))!.words).toBe('models use 0 B of 11 GiB');
+    expect(memoryOf(status('n1', 'a', { memory_bytes: 12e9, models: [] }))).toEqual({ used: 0, max: 12e9 });
   });
 });
 
@@ -286,75 +288,10 @@ describe('nodes together', () => {
   });
 });
 
-describe('is it worth it', () => {
-  const model = (read: number, step: number) => [{ name: 'm', memory_bytes: 1, context: 1, slots: 1, running: 0, queued: 0, kv_tokens: 0, kv_cells: 0, resident_tokens: 0, prompt_tokens_computed: 0, prompt_tokens_reused: 0, tokens_generated: 0, rates: { prefill_ms: read, decode: step > 0 ? [{ streams: 2, ms: step }] : null } }];
-  const links = [{ id: 'n2', transport: 'quic', rtt_ms: 1, kv: [{ transport: 'tcp', goodput: 100e6, used: true }, { transport: 'quic', goodput: 900e6 }] }];
-  const all = [seen('n1', 'attic', { models: model(8, 20), cluster: { leader: '', quorum: true, members: [], links } }), seen('n2', 'cellar', { models: model(1, 40) }), seen('n3', 'idle', { models: model(0, 0) })];
-
-  it('compares what was measured', () => {
-    const speeds = speedsOf(all).get('m')!;
-    expect(speeds.map(({ node, writeRate }) => [node, writeRate])).toEqual([['attic', 100], ['cellar', 50]]);
-    expect(togetherInWords(speeds)).toContain('In total, 150 tokens/s for concurrent requests: 1.5 times attic alone');
-    expect(togetherInWords([])).toContain('not known');
-    expect(goodputBetween(all, 'n2', 'n1')).toBe(100e6);
-    expect(goodputBetween(all, 'n1', 'n2')).toBe(0);
-    const split = splitOf(speeds[1]!, speeds[0]!, 50_000, 100e6)!;
-    expect(split).toMatchObject({ aloneMs: 8000, computeMs: 1000, wireMs: 500, splitMs: 1000 });
-    expect(splitInWords(split)).toContain('worth it: 7.00 s sooner');
-    expect(split.whatIf.map(({ splitMs }) => Math.round(splitMs))).toEqual([1000, 1000, 1000, 1000]);
-  });
-
-  it('takes the figures of a self-benchmark where there are some', () => {
-    const rated = seen('n1', 'attic', { models: [{ ...model(8, 20)[0]!, rates: { prefill_ms: 2, kv_bytes_per_token: 4096, decode: [{ streams: 1, ms: 10 }, { streams: 4, ms: 20 }, { streams: 8, ms: 80 }] } }] });
-    expect(speedsOf([rated]).get('m')).toEqual([{ node: 'attic', id: 'n1', readMs: 2, writeRate: 200, width: 4 }]);
-    expect(kvBytesOf([rated], 'm')).toBe(4096);
-    expect(kvBytesOf(all, 'm')).toBe(0);
-  });
-
-  it('says when the wire is too slow, or nothing is known', () => {
-    const speeds = speedsOf(all).get('m')!;
-    const slow = splitOf(speeds[1]!, speeds[0]!, 2_000_000, 100e6)!;
-    expect(slow.splitMs).toBe(20_000);
-    expect(splitInWords(slow)).toMatch(/limited by the link, not worth it/);
-    expect(slow.whatIf.map(({ splitMs }) => Math.round(splitMs))).toEqual([17021, 6809, 1702, 1000]);
-    expect(splitInWords(splitOf(speeds[1]!, speeds[0]!, 50_000, 0)!)).toContain('was not measured');
-    expect(splitOf(speeds[1]!, speeds[0]!, 0, 1)).toBeNull();
-  });
-});
-
-describe('the planner', () => {
-  it('may be absent', () => {
-    for (const value of [undefined, null, 5, 'x', []]) expect(readPlanner(value)).toBeNull();
-    expect(readPlanner({ says: { others: { ttft_ms: 0, predictor: '' } } })?.others).toEqual([]); // there is no other plan
-    expect(readPlanner({})).toEqual({ mode: '', roles: [], plan: [], reasons: [], advice: [], facts: [], forecast: [], others: [], history: [] });
-  });
-
-  it('is read as the planner of this version tells it', () => {
-    const view = readPlanner({
-      mode: 'auto', epoch: 4, plan: { attic: 'decode', cellar: 'prefill' }, reason: 'cellar reads faster', role: 'decode', role_why: 'the plan',
-      says: { time: '2026-01-01T00:00:00Z', advice: { garage: 'prefill' }, others: { ttft_ms: 900 } },
-      reasons: ['cellar reads faster', 'the wire carries it'], forecast: { ttft_ms: 400, utilisation: 0.25 }, estimator: { requests: 12, p50_ms: 8 },
-      history: [{ time: '2026-01-01T00:00:00Z', epoch: 3, roles: {}, reason: 'at first' }, { time: '2026-01-02T00:00:00Z', epoch: 4, roles: { attic: 'decode' }, reason: 'cellar reads faster' }],
-    })!;
-    expect(view).toMatchObject({ mode: 'auto', roles: [{ node: 'attic', role: 'decode' }, { node: 'cellar', role: 'prefill' }], plan: [], reasons: ['cellar reads faster', 'the wire carries it'], advice: [{ node: 'garage', role: 'prefill' }], forecast: [['TTFT', '400 ms'], ['utilisation', '25 %']], others: [['TTFT', '900 ms']] });
-    expect(view.facts).toEqual([['plan number', '4'], ['role', 'decode'], ['reason', 'the plan'], ['estimate error: requests', '12'], ['estimate error: p50', '8 ms']]);
-    expect(view.history.map(({ text }) => text)).toEqual(['attic decode: cellar reads faster', 'at first']);
-  });
-
-  it('is read whatever its fields are called', () => {
-    const view = readPlanner({
-      mode: 'on',
-      plan: { epoch: 3, roles: { n1: 'decode', n2: 'prefill' } },
-      reasons: ['cellar reads eight times as fast'],
-      forecast: { requests_per_second: 1.25, ttft_ms: 480.123, predictor: 'ewma', deep: { load: 0.5 } },
-      history: [{ time: '2026-01-01T00:00:00Z', reason: 'old' }, { time: '2026-01-02T00:00:00Z', epoch: 3 }],
-    })!;
-    expect(view.roles).toEqual([{ node: 'n1', role: 'decode' }, { node: 'n2', role: 'prefill' }]);
-    expect(view.plan).toEqual([['plan number', '3']]);
-    expect(view.forecast).toEqual([['requests', '1.25 /s'], ['TTFT', '480 ms'], ['predictor', 'ewma'], ['deep: load', '0.500']]);
-    expect(view.history).toEqual([{ time: '2026-01-02T00:00:00Z', text: 'plan number 3' }, { time: '2026-01-01T00:00:00Z', text: 'old' }]);
-    expect(readPlanner({ plan: [{ name: 'attic', role: 'hybrid' }], reasons: 'one' })).toMatchObject({ roles: [{ node: 'attic', role: 'hybrid' }], reasons: ['one'] });
-  });
+it('gives the measured speeds of one answer', () => {
+  const rated = (name: string, rates: object) => seen(name, name, { models: [{ name: 'm', rates }] as never });
+  const all = [rated('attic', { prefill_ms: 2, decode: [{ streams: 4, ms: 20 }, { streams: 1, ms: 10 }] }), rated('new', { prefill_ms: 0, decode: null })];
+  expect(speedsOf(all).get('m')).toEqual([{ node: 'attic', reading: 500, writing: 100 }]);
 });
 
 describe('a pull to several nodes', () => {

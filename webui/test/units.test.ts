@@ -12,5 +12,5 @@ it.each(Object.keys(formats) as (keyof typeof formats)[])('formats %s as the CLI
 });
 
 it.each(cases.responses)('summarises a response as $want', ({ want, ...stats }) => {
-  expect(summary({ ...stats, totalMs: stats.firstMs + stats.decodeMs })).toBe(want);
+  expect(summary({ ...stats, totalMs: stats.firstMs + stats.decodeMs })).toBe(want.replace('TTFT', 'first token')); // the page spells it out
 });

@@ -71,7 +71,7 @@ function lengthNote({ stats }: Answer, context?: number): Note {
     return { kind: 'plain', text: `Stopped at your limit of ${count(maxTokens)} tokens.`, ways: ['continue'] };
   }
   if (context !== undefined && promptTokens > 0 && promptTokens + completionTokens < context) {
-    return { kind: 'plain', text: `Stopped by the node after ${count(completionTokens)} tokens, before the context was full.`, ways: ['continue'] };
+    return { kind: 'plain', text: `Stopped by the machine after ${count(completionTokens)} tokens, before the context was full.`, ways: ['continue'] };
   }
   const numbers = promptTokens > 0 ? ` (${count(promptTokens)} prompt tokens, ${count(completionTokens)} generated)` : '';
   return { kind: 'warn', text: `The context is full${numbers}: the response ends here. The prompt was not truncated.`, ways: ['new'] };

@@ -1,4 +1,6 @@
-import { count, milliseconds, plural, rate, reasonOf } from '../lib/format';
+import { useState } from 'preact/hooks';
+import { count, milliseconds, plural, rate } from '../lib/format';
+import { Steps, Timeline } from '../ui/Timeline';
 import type { LiveAnswer } from './live';
 import type { Stats } from './types';
 
@@ -14,27 +16,21 @@ export function LiveStats({ live }: { live: LiveAnswer }) {
   );
 }
 
-/** AnswerStats says what an answer cost and why it was computed where it was. */
+/** AnswerStats says which machines did what for an answer. Its timeline is drawn on demand. */
 export function AnswerStats({ stats, model }: { stats: Stats; model: string }) {
+  const [open, setOpen] = useState(false);
+  const { story, node, reason } = stats;
   return (
     <div class="stats">
-      <TimeBar stats={stats} />
+      {(story || reason) && (
+        <details class="story" onToggle={(event) => setOpen(event.currentTarget.open)}>
+          <summary>{story?.summary ?? `Sent to ${node ?? 'a machine'}.`}</summary>
+          {open && story && <Timeline story={story} />}
+          {open && (story ? <Steps story={story} /> : <p>{reason}</p>)}
+        </details>
+      )}
       <p>{summary(stats, model)}</p>
-      {stats.reason && <p class="reason">{reason(stats)}</p>}
       {stats.warning && <p class="note warn">Warning: {stats.warning}</p>}
-    </div>
-  );
-}
-
-/** TimeBar shows how the time was spent: reading the prompt, then writing. */
-function TimeBar({ stats: { firstMs, decodeMs } }: { stats: Stats }) {
-  if (firstMs === undefined || decodeMs === undefined || firstMs + decodeMs <= 0) return null;
-  const share = (100 * firstMs) / (firstMs + decodeMs);
-  const words = `TTFT ${milliseconds(firstMs)}, decode ${milliseconds(decodeMs)}`;
-  return (
-    <div class="time-bar" role="img" aria-label={words} title={words}>
-      <span class="prefill" style={{ width: `${share}%` }} />
-      <span class="decode" style={{ width: `${100 - share}%` }} />
     </div>
   );
 }
@@ -44,7 +40,7 @@ export function summary(stats: Stats, model = ''): string {
 }
 
 function firstToken({ firstMs }: Stats): string {
-  return firstMs === undefined ? '' : `TTFT ${milliseconds(firstMs)}`;
+  return firstMs === undefined ? '' : `first token ${milliseconds(firstMs)}`;
 }
 
 export function speed({ completionTokens, pieces, decodeMs }: Stats): string {
@@ -57,8 +53,4 @@ function tokens({ promptTokens, cachedTokens, completionTokens, pieces }: Stats)
   if (completionTokens === undefined || promptTokens === undefined) return pieces ? `about ${plural(pieces, 'token')}` : '';
   const cached = cachedTokens ? ` (${count(cachedTokens)} cached)` : '';
   return `${count(promptTokens)} in${cached}, ${count(completionTokens)} out`;
-}
-
-function reason({ node, reason }: Stats): string {
-  return node ? `On ${node}: ${reasonOf(reason ?? '', node)}` : (reason ?? '');
 }

@@ -126,7 +126,7 @@ function ModelSelect({ state }: { state: ChatState }) {
     <label class="model-select">
       <span class="offscreen">Model</span>
       <select value={model} title={model} onChange={(event) => void chats.change(state, { model: event.currentTarget.value })}>
-        {gone && <option value={model}>{models.value === null ? shortName(model) : `${shortName(model, names)} (not on this node)`}</option>}
+        {gone && <option value={model}>{models.value === null ? shortName(model) : `${shortName(model, names)} (not on this machine)`}</option>}
         {names.map((name) => (
           <option key={name} value={name}>
             {shortName(name, names)}
@@ -148,7 +148,7 @@ function Welcome() {
     <div class="welcome">
       <Mark />
       {none ? (
-        <p>There is no model on this node yet. {admin ? <a href={href('models')}>Pull one</a> : 'Ask its owner for one'}, then come back.</p>
+        <p>There is no model on this machine yet. {admin ? <a href={href('models')}>Pull one</a> : 'Ask its owner for one'}, then come back.</p>
       ) : (
         <p>Models run on your own machines. Chats are saved in this browser.</p>
       )}

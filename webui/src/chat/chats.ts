@@ -4,6 +4,7 @@ import { signal, type Signal } from '@preact/signals';
 import { toFailure } from '../lib/api';
 import { newId } from '../lib/id';
 import { read, write } from '../lib/settings';
+import { fetchStory } from '../lib/story';
 import { complete, type Turn } from './complete';
 import { Database, place, type ChatWithMessages } from './database';
 import { addFiles, contentOf } from './files';
@@ -228,6 +229,16 @@ export class Chats {
     const { model, params } = state.chat.value;
     const answer = await this.receive(live, { model, params, turns: turnsFor(state.messages.value, live.base) });
     await this.settle(state, live, answer);
+    // Nothing waits for the story: the chat goes on without it.
+    if (answer.stats?.requestId) void this.addStory(state, live, answer.stats.requestId);
+  }
+
+  private async addStory(state: ChatState, live: LiveAnswer, requestId: string): Promise<void> {
+    const story = await fetchStory(requestId);
+    const message = currentMessage(state, live);
+    if (!story || !message || isOpen(message)) return;
+    const answers = message.answers.map((answer) => (answer.stats?.requestId === requestId ? { ...answer, stats: { ...answer.stats, story } } : answer));
+    await this.write(state, { ...message, answers });
   }
 
   private async receive(live: LiveAnswer, request: { model: string; params: Params; turns: Turn[] }): Promise<Answer> {

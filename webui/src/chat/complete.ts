@@ -20,9 +20,7 @@ export interface CompletionRequest {
 
 /** What the response headers tell before the first piece. */
 export interface Opening {
-  node?: string;
-  prefill?: string;
-  reason?: string;
+  requestId?: string;
   warning?: string;
 }
 
@@ -75,7 +73,7 @@ function requestBody({ model, turns, params }: CompletionRequest): unknown {
 
 function opening(headers: Headers): Opening {
   const get = (name: string) => headers.get(name) ?? undefined;
-  return { node: get('X-Tandem-Node'), prefill: get('X-Tandem-Prefill'), reason: get('X-Tandem-Reason'), warning: get('X-Tandem-Warning') };
+  return { requestId: get('X-Tandem-Request-Id'), warning: get('X-Tandem-Warning') };
 }
 
 interface Chunk {
@@ -88,7 +86,7 @@ interface Chunk {
 
 function readChunk(data: string, end: CompletionEnd, listener: CompletionListener): void {
   const chunk = parseChunk(data);
-  if (chunk.error) throw new ApiError({ status: 200, message: 'The node reported an error.', ...errorFields(chunk) });
+  if (chunk.error) throw new ApiError({ status: 200, message: 'The machine reported an error.', ...errorFields(chunk) });
   if (chunk.status) listener.waiting(chunk.status);
   if (chunk.headers) listener.opened(opening(new Headers(chunk.headers)));
   const choice = chunk.choices?.[0];
@@ -109,7 +107,7 @@ function parseChunk(data: string): Chunk {
   try {
     return JSON.parse(data) as Chunk;
   } catch {
-    throw new ApiError({ status: 200, code: 'bad_event', message: 'The node sent an event that is not JSON.' });
+    throw new ApiError({ status: 200, code: 'bad_event', message: 'The machine sent an event that is not JSON.' });
   }
 }
 

@@ -40,7 +40,7 @@ export class LiveAnswer implements CompletionListener {
   }
 
   opened(opening: Opening): void {
-    this.opening = opening;
+    this.opening = { ...opening, requestId: opening.requestId ?? this.opening.requestId };
   }
 
   waiting(status: string): void {

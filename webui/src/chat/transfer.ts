@@ -2,6 +2,7 @@
 // programs are read too. Files are outside input: everything is checked.
 
 import { newId } from '../lib/id';
+import { readStory } from '../lib/story';
 import type { ChatWithMessages } from './database';
 import { titleOf } from './title';
 import type { Answer, AnswerState, Chat, Draft, Message, Params, Stats, TextFile } from './types';
@@ -141,7 +142,7 @@ function readStats(value: unknown): Stats | undefined {
   const fields = asObject(value);
   const totalMs = finite(fields.totalMs);
   if (totalMs === undefined) return undefined;
-  const stats: Stats = { totalMs };
+  const stats: Stats = { totalMs, story: readStory(fields.story) };
   for (const name of ['firstMs', 'decodeMs', 'reasoningMs', 'promptTokens', 'cachedTokens', 'completionTokens', 'maxTokens'] as const) stats[name] = finite(fields[name]);
   for (const name of ['node', 'prefill', 'reason', 'warning'] as const) stats[name] = text(fields[name]);
   return stats;

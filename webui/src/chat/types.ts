@@ -1,4 +1,5 @@
 import type { Failure } from '../lib/api';
+import type { Story } from '../lib/story';
 
 /** What a chat sends along with its messages; undefined leaves it to the model. */
 export interface Params {
@@ -45,10 +46,13 @@ export interface Stats {
   completionTokens?: number;
   pieces?: number; // received; about one per token
   maxTokens?: number; // the limit that was asked for
+  warning?: string;
+  requestId?: string;
+  story?: Story;
+  // Releases up to 0.5.0 saved the router's plan instead of the story.
   node?: string;
   prefill?: string;
   reason?: string;
-  warning?: string;
 }
 
 /** TextFile is a file that was given along with a question; the model reads its text, or sees its image. */

@@ -1,20 +1,24 @@
 import type { JSX } from 'preact';
 import { useState } from 'preact/hooks';
-import { count, milliseconds, rate, seconds } from '../lib/format';
-import { estimate, tokensOf, type Group, type Period, type Usage } from '../lib/usage';
+import { count, keyName, milliseconds, rate, seconds } from '../lib/format';
+import { tokensOf, type Group, type Period, type Usage } from '../lib/usage';
+import { Figure } from '../ui/Figure';
+import { Sentence } from '../ui/Sentence';
+import { Meter, Table } from '../ui/Table';
 
 const periods: Record<Period, string> = { hour: 'Hour', day: 'Day', week: 'Week', month: 'Month' };
-const groupings = { nodes: 'Node', models: 'Model', keys: 'Key' };
+const groupings = { nodes: 'Machine', models: 'Model', keys: 'Key' };
 
 const known = (value: number | undefined, format: (value: number) => string): string => (value ? format(value) : '–');
+
+const speed = (value: number): string => `${rate(value)} tokens/s`;
 
 const columns: Record<string, (group: Group) => string> = {
   Requests: (group) => count(group.requests ?? 0),
   Tokens: (group) => count(tokensOf(group)),
-  'Prefill tok/s': (group) => known(group.prefill_tokens_per_second, rate),
-  'Decode tok/s': (group) => known(group.decode_tokens_per_second, rate),
-  'Mean TTFT': (group) => known(group.mean_ttft_seconds, (ttft) => milliseconds(1000 * ttft)),
-  'Cache saved': (group) => estimate(group.cache_gain_seconds),
+  Reading: (group) => known(group.prefill_tokens_per_second, speed),
+  Writing: (group) => known(group.decode_tokens_per_second, speed),
+  'First token': (group) => known(group.mean_ttft_seconds, (ttft) => milliseconds(1000 * ttft)),
   Asleep: (group) => known(group.asleep_seconds, seconds),
 };
 
@@ -22,33 +26,50 @@ export function PeriodChoice({ period, choose }: { period: Period; choose: (peri
   return <Choice label="Period" options={periods} chosen={period} choose={choose} />;
 }
 
-/** Gain says what a machine is worth, and why if it did not help. */
+const gained = ({ verdict, gain_seconds = 0, failed_without = 0 }: Group): boolean => Boolean(verdict) && (gain_seconds > 0 || failed_without > 0);
+const adviceFor = ({ advice }: Usage, name: string): string | undefined => advice?.find((text) => text.startsWith(`${name} `));
+
+/** Gain says what a machine is worth, and why if it did not help. The node withholds its verdict until it has enough data. */
 export function Gain({ usage, name }: { usage: Usage | string | null; name: string }): JSX.Element | null {
   if (usage === null || typeof usage === 'string') return null;
-  const verdict = usage.nodes.find((group) => group.name === name)?.verdict;
-  const advice = usage.advice?.find((text) => text.startsWith(`${name} `));
+  const own = usage.nodes.find((group) => group.name === name);
+  const advice = adviceFor(usage, name);
   return (
     <>
-      {verdict && <p class="gain">{verdict}</p>}
-      {advice && <p class="note warn">{advice.split('`').map((part, i) => (i % 2 === 1 ? <code key={i}>{part}</code> : part))}</p>}
+      {own?.verdict && <p class={gained(own) ? 'note good' : 'hint'}>{own.verdict}</p>}
+      {advice && <p class="note"><Sentence text={advice} /></p>}
     </>
   );
 }
 
 /** Contribution says who served the tokens, and what the caches saved. */
 export function Contribution({ usage }: { usage: Usage | string | null }): JSX.Element {
-  const read = usage !== null && typeof usage !== 'string';
-  const hasTotals = read && (tokensOf(usage.total) > 0 || (usage.total.asleep_seconds ?? 0) > 0);
+  if (usage === null || typeof usage === 'string') return <p class="empty">{usage ?? 'Loading…'}</p>;
+  const { total, summary, notes = [] } = usage;
+  const used = tokensOf(total) > 0;
+  const others = usage.nodes.filter((group) => !gained(group) && (group.verdict || adviceFor(usage, group.name)));
+  const gain = ({ name }: Group): JSX.Element => <Gain key={name} usage={usage} name={name} />;
   return (
-    <section class="card contribution" aria-label="Contribution">
-      <p class="wrap">{read ? usage.summary.join(' ') : (usage ?? 'Loading…')}</p>
-      {hasTotals && (
-        <details>
-          <summary>By node, model and key</summary>
-          <Totals usage={usage} />
-        </details>
+    <section class="contribution" aria-label="Contribution">
+      {used && (
+        <dl class="figures">
+          <Figure name="Requests" value={count(total.requests ?? 0)} />
+          <Figure name="Prompt tokens" value={count(total.prompt_tokens ?? 0)} />
+          <Figure name="Tokens written" value={count(total.completion_tokens ?? 0)} />
+          <Figure name="Mean first token" value={columns['First token']!(total)} />
+        </dl>
       )}
-      {read && usage.notes && usage.notes.length > 0 && <p class="hint">{usage.notes.join(' ')}</p>}
+      <div class={used || total.asleep_seconds ? 'card' : 'empty'}>
+        {(used || Boolean(total.asleep_seconds)) && <Totals usage={usage} />}
+        {usage.nodes.filter(gained).map(gain)}
+        <p class="hint wrap">{[...summary, ...notes].join(' ')}</p>
+        {others.length > 0 && (
+          <details>
+            <summary>How {others.map(({ name }) => name).join(', ')} could help more</summary>
+            {others.map(gain)}
+          </details>
+        )}
+      </div>
     </section>
   );
 }
@@ -56,35 +77,17 @@ export function Contribution({ usage }: { usage: Usage | string | null }): JSX.E
 function Totals({ usage }: { usage: Usage }): JSX.Element {
   const [grouping, setGrouping] = useState<keyof typeof groupings>('nodes');
   const groups = usage[grouping];
-  const shown = Object.entries(columns).filter(([title]) => title !== 'Asleep' || groups.some((group) => group.asleep_seconds));
+  const shown = Object.entries(columns).filter(([, format]) => groups.some((group) => format(group) !== '–'));
   return (
     <>
-      <table role="table" class="totals">
-        <thead role="rowgroup">
-          <tr role="row">
-            {[groupings[grouping], 'Share of tokens', ...shown.map(([title]) => title)].map((title) => (
-              <th key={title} role="columnheader" scope="col">{title}</th>
-            ))}
-          </tr>
-        </thead>
-        <tbody role="rowgroup">
-          {groups.map((group) => (
-            <tr role="row" key={group.name}>
-              <th role="rowheader" scope="row">{group.name || 'no key'}</th>
-              <td role="cell" class="part">
-                <progress aria-hidden="true" value={group.share} /> {Math.round(100 * group.share)}&nbsp;%
-              </td>
-              {shown.map(([title, format]) => (
-                <td key={title} role="cell" data-label={title}>{format(group)}</td>
-              ))}
-            </tr>
-          ))}
-        </tbody>
-      </table>
       <div class="row between">
+        <h2>Share of the work</h2>
         <Choice label="Group by" options={groupings} chosen={grouping} choose={setGrouping} />
-        <p class="hint">Speeds are per request, while it ran. ≈ marks an estimate from the measured prefill speed.</p>
       </div>
+      <Table
+        columns={[groupings[grouping], 'Share', ...shown.map(([title]) => title)]}
+        rows={groups.map((group) => [grouping === 'keys' ? keyName(group.name) || 'no key' : group.name, <Meter key="share" share={group.share} text={`${Math.round(100 * group.share)}\u00a0%`} />, ...shown.map(([, format]) => format(group))])}
+      />
     </>
   );
 }

@@ -2,17 +2,25 @@ import { useSignal } from '@preact/signals';
 import type { JSX } from 'preact';
 import { useEffect } from 'preact/hooks';
 import { getJSON, toFailure } from '../lib/api';
+import { Alert } from '../ui/Alert';
 import { CommandLine } from './CommandLine';
 
 interface Joining {
+  address?: string;
   command: string;
   secret: boolean;
   secret_file?: string;
   reason?: string;
 }
 
-/** JoinCommand shows how a machine that already has tandem joins with the cluster secret. */
-export function JoinCommand(): JSX.Element {
+interface JoiningState {
+  shown: Joining | null;
+  failure: string | null;
+  get: (secret: boolean) => Promise<void>;
+}
+
+/** useJoining reads where a new machine can join. */
+export function useJoining(): JoiningState {
   const joining = useSignal<Joining | null>(null);
   const failure = useSignal<string | null>(null);
   const get = async (secret: boolean): Promise<void> => {
@@ -24,19 +32,22 @@ export function JoinCommand(): JSX.Element {
     }
   };
   useEffect(() => void get(false), []);
-  const shown = joining.value;
+  return { shown: joining.value, failure: failure.value, get };
+}
+
+/** JoinCommand shows how a machine joins with the cluster secret. */
+export function JoinCommand({ shown, failure, get }: JoiningState): JSX.Element {
   return (
     <>
-      {shown?.reason && <p class="note warn">{shown.reason}</p>}
       {shown && !shown.reason && (
-        <details>
+        <details class="join">
           <summary>Join with the cluster secret instead</summary>
           <p>This suits containers and scripts. Unlike an invitation, the secret works until you rotate it.</p>
           <CommandLine name="join" text={shown.command} />
           {shown.secret && <p class="note warn">Anyone with this secret can join the cluster and read its traffic.</p>}
           {shown.secret_file && (
             <p class="hint">
-              This node stores the secret in <code class="wrap">{shown.secret_file}</code>.
+              This machine stores the secret in <code class="wrap">{shown.secret_file}</code>.
             </p>
           )}
           {isSecureContext && (
@@ -48,11 +59,7 @@ export function JoinCommand(): JSX.Element {
           )}
         </details>
       )}
-      {failure.value && (
-        <p class="note bad" role="alert">
-          {failure.value}
-        </p>
-      )}
+      <Alert text={failure} />
     </>
   );
 }

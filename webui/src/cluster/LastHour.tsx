@@ -9,14 +9,14 @@ import { samplesOf, type History } from './history';
 
 const refreshMilliseconds = 10_000;
 const compact = new Intl.NumberFormat('en', { notation: 'compact' }).format;
-const ttft: Metric = { field: 'ttft', title: 'TTFT', colour: '#8c75cc', format: milliseconds, tick: (ms) => `${compact(ms / 1000)}s` };
+const ttft: Metric = { field: 'ttft', title: 'First token', colour: '#8c75cc', format: milliseconds, tick: (ms) => `${compact(ms / 1000)}s` };
 const charted: Metric[] = [
-  { field: 'decode', title: 'Decode tokens/s', colour: '#2a9784', format: rate, tick: compact, summary: 'while working' },
-  { field: 'prefill', title: 'Prefill tokens/s', colour: '#c08226', format: rate, tick: compact, summary: 'while working' },
+  { field: 'decode', title: 'Writing, tokens/s', colour: '#2a9784', format: rate, tick: compact, summary: 'while working' },
+  { field: 'prefill', title: 'Reading, tokens/s', colour: '#c08226', format: rate, tick: compact, summary: 'while working' },
   ttft,
-  { field: 'hitRate', title: 'Cache hit rate', colour: '#3f8fc5', format: (share) => `${Math.round(share)} %`, tick: (share) => `${share}%`, max: 100 },
+  { field: 'hitRate', title: 'From the cache', colour: '#3f8fc5', format: (share) => `${Math.round(share)} %`, tick: (share) => `${share}%`, max: 100 },
 ];
-const tabled: Metric[] = [...charted, { ...ttft, field: 'ttftMax', title: 'Max TTFT' }];
+const tabled: Metric[] = [...charted, { ...ttft, field: 'ttftMax', title: 'Slowest first token' }];
 
 /** useHistories polls the reachable nodes. A string says why a node has no history. */
 function useHistories(): Record<string, History | string> {
@@ -43,7 +43,7 @@ function useHistories(): Record<string, History | string> {
 }
 
 /** LastHour charts the whole cluster's finished requests, and offers the same data as a table. */
-export function LastHour({ seen }: { seen: SeenNode[] }): JSX.Element {
+export function LastHour({ seen }: { seen: SeenNode[] }): JSX.Element | null {
   const histories = useHistories();
   const { samples, rows, hour } = useMemo(() => {
     const known = Object.values(histories).filter((history) => typeof history !== 'string');
@@ -55,6 +55,7 @@ export function LastHour({ seen }: { seen: SeenNode[] }): JSX.Element {
     const reason = silent || state === 'failed' ? 'unreachable' : asleep(member) ? state : histories[id];
     return typeof reason === 'string' ? [`${nameOfNode(id)} (${reason})`] : [];
   });
+  if (hour.ttft === null) return null; // no request, so nothing to chart
   return (
     <section aria-label="Last hour">
       <h2>Last hour</h2>

@@ -21,7 +21,7 @@ export function MachineLog({ id, name }: { id: string; name: string }): JSX.Elem
     }
   };
   return (
-    <details onToggle={(event) => event.currentTarget.open && void read()}>
+    <details class="card" onToggle={(event) => event.currentTarget.open && void read()}>
       <summary>
         Log<span class="offscreen"> of {name}</span>
       </summary>

@@ -1,56 +1,91 @@
-// Geometry of the topology. Tiles stand in two rows, or two columns where rows do not fit, and
-// every link runs through the gap between them, so no link crosses a tile.
+// Geometry of the map. No link crosses a tile: three tiles form a ring, more stand in two rows or
+// columns with the links between them, and on a phone in one column with the links beside it.
 
 export type Point = [x: number, y: number];
 
-export interface Tile {
-  box: { left: number; top: number; width: number; height: number };
-  port: Point; // the middle of the edge that faces the gap
-  facing: Point; // unit vector into the gap
+export interface Box {
+  left: number;
+  top: number;
+  width: number;
+  height: number;
 }
 
 export interface Layout {
-  tiles: Tile[]; // around the gap, so that consecutive tiles are neighbours
+  shape: 'ring' | 'rows' | 'columns' | 'list';
+  boxes: Box[]; // consecutive ones are neighbours
   height: number;
-  gap: number;
+  gap: number; // the room for links
 }
 
-const tileHeight = 104;
-const minWidth = 140;
-const maxWidth = 210;
-const spacing = 8;
+/** Route is a cubic Bézier curve. */
+export type Route = [Point, Point, Point, Point];
+
+const tileHeight = 164;
+const minWidth = 216;
+const maxWidth = 300;
+const spacing = 14;
+const minGap = 170;
 
 export function layOut(count: number, width: number): Layout {
-  const first = Math.max(1, Math.floor(count / 2));
-  const longest = Math.ceil(count / 2);
-  const rows = count === 1 || (count > 2 && longest * (minWidth + spacing) <= width);
-  const tileWidth = Math.min(maxWidth, rows ? width / longest - spacing : width * 0.4);
-  const gap = rows ? Math.min(170, 50 + 15 * count) : width - 2 * tileWidth;
-  const height = count === 1 ? tileHeight : rows ? 2 * tileHeight + gap : longest * (tileHeight + spacing);
-  const tiles = Array.from({ length: count }, (_, i): Tile => {
-    const near = i < first;
-    const share = near ? (i + 0.5) / first : (count - i - 0.5) / (count - first);
-    const left = rows ? share * width - tileWidth / 2 : near ? 0 : width - tileWidth;
-    const top = rows ? (near ? 0 : height - tileHeight) : share * height - tileHeight / 2;
-    const sign = near ? 1 : -1;
-    const facing: Point = rows ? [0, sign] : [sign, 0];
-    return { box: { left, top, width: tileWidth, height: tileHeight }, facing, port: [left + (tileWidth * (1 + facing[0])) / 2, top + (tileHeight * (1 + facing[1])) / 2] };
-  });
-  return { tiles, height, gap };
+  const place = (shape: Layout['shape'], gap: number, tileWidth: number, corner: (i: number) => Point): Layout => {
+    const boxes = Array.from({ length: count }, (_, i) => corner(i)).map(([left, top]) => ({ left, top, width: tileWidth, height: tileHeight }));
+    return { shape, gap, boxes, height: Math.max(...boxes.map(({ top }) => top)) + tileHeight };
+  };
+  const step = tileHeight + spacing;
+  if (width < 2 * minWidth + minGap) {
+    const gap = Math.min(width - minWidth, 64, 20 + 10 * count);
+    return place('list', gap, width - gap, (i) => [0, i * step]);
+  }
+  const wide = Math.min(maxWidth, (width - minGap) / 2);
+  const margin = Math.max(0, (width - 2 * wide - 320) / 2);
+  const [left, right] = [margin, width - margin - wide];
+  if (count === 3) return place('ring', 56, wide, (i) => (i === 0 ? [(width - wide) / 2, 0] : [i === 1 ? right : left, tileHeight + 56]));
+  const half = Math.ceil(count / 2);
+  const share = (i: number): number => (i < half ? (i + 0.5) / half : (count - i - 0.5) / (count - half));
+  const narrow = Math.min(maxWidth, (width + spacing) / half - spacing);
+  if (count > 4 && narrow >= minWidth) return place('rows', minGap, narrow, (i) => [share(i) * (width + spacing) - (narrow + spacing) / 2, i < half ? 0 : tileHeight + minGap]);
+  return place('columns', right - left - wide, wide, (i) => [i < half ? left : right, (share(i) * half - 0.5) * step]);
 }
 
-/** route is the SVG path between two tiles. lane moves its ends along their edges to separate parallel paths. */
-export function route(from: Tile, to: Tile, gap: number, lane = 0): { path: string; middle: Point } {
-  const sameSide = String(from.facing) === String(to.facing);
-  const along = from.facing[0] === 0 ? 0 : 1;
-  const reach = gap * (sameSide ? 0.3 : 0.4);
-  const end = ({ port, facing }: Tile, other: Tile): [Point, Point] => {
-    const at: Point = [...port];
-    at[along] += sameSide && other.port[along] < port[along] ? -lane : lane;
-    return [at, [at[0] + facing[0] * reach, at[1] + facing[1] * reach]];
+/** facing is the direction in which a link leaves a tile for another one. */
+function facing({ shape, boxes }: Layout, own: Box, other: Box): Point {
+  if (shape === 'ring') return other.top < own.top ? [0, -1] : [Math.sign(other.left - own.left), 0];
+  if (shape === 'rows') return [0, own.top === 0 ? 1 : -1];
+  return [own.left === boxes[0]!.left ? 1 : -1, 0];
+}
+
+/** port is where a link meets the edge of a tile. */
+const port = ({ left, top, width, height }: Box, [x, y]: Point, shift: number): Point => [left + (width * (1 + x)) / 2 - y * shift, top + (height * (1 + y)) / 2 + x * shift];
+
+/** route connects two tiles. lane shifts it sideways by so many pixels, to the same side in both directions. */
+export function route(layout: Layout, from: number, to: number, lane = 0): Route {
+  const [first, second] = [layout.boxes[from]!, layout.boxes[to]!];
+  const [out, back] = [facing(layout, first, second), facing(layout, second, first)];
+  const shift = from < to ? lane : -lane;
+  const [a, d] = [port(first, out, shift), port(second, back, -shift)];
+  const [dx, dy] = [Math.abs(d[0] - a[0]), Math.abs(d[1] - a[1])];
+  // A link to the same side is an arc, and a longer arc clears the shorter ones.
+  const arc = layout.gap * (layout.shape === 'list' ? 1.25 : 0.9) * Math.min(1, 0.3 + (dx + dy) / 700);
+  const control = ([x, y]: Point, direction: Point): Point => {
+    const reach = String(out) === String(back) ? arc : 0.6 * (direction[0] === 0 ? dy : dx);
+    return [x + direction[0] * reach, y + direction[1] * reach];
   };
-  const [a, b] = end(from, to);
-  const [d, c] = end(to, from);
-  const middle = (axis: 0 | 1): number => (a[axis] + 3 * b[axis] + 3 * c[axis] + d[axis]) / 8;
-  return { path: `M${a.join()}C${b.join()} ${c.join()} ${d.join()}`, middle: [middle(0), middle(1)] };
+  return [a, control(a, out), control(d, back), d];
+}
+
+export function pathOf([a, b, c, d]: Route): string {
+  return `M${a.join()}C${b.join()} ${c.join()} ${d.join()}`;
+}
+
+export function pointOn([a, b, c, d]: Route, t: number): Point {
+  const along = (axis: 0 | 1): number => (1 - t) ** 3 * a[axis] + 3 * (1 - t) ** 2 * t * b[axis] + 3 * (1 - t) * t ** 2 * c[axis] + t ** 3 * d[axis];
+  return [along(0), along(1)];
+}
+
+/** placeLabels finds a spot on each route that earlier labels have left free, if there is one. */
+export function placeLabels(routes: Route[]): (Point | undefined)[] {
+  const spots: (Point | undefined)[] = [];
+  const free = ([x, y]: Point): boolean => spots.every((other) => !other || Math.abs(other[0] - x) > 140 || Math.abs(other[1] - y) > 26);
+  for (const curve of routes) spots.push([0.5, 0.3, 0.7].map((t) => pointOn(curve, t)).find(free));
+  return spots;
 }

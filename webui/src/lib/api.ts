@@ -45,7 +45,7 @@ export function toFailure(err: unknown): Failure {
 /** reachable is false from a call without an answer until the node answers again. */
 export const reachable = signal(true);
 
-const unreachable = 'This node is unreachable. It may be restarting, or the network to it is down.';
+const unreachable = 'This machine is unreachable. It may be restarting, or the network to it is down.';
 const probeMilliseconds = 2000;
 /** How long a probe waits: a host that is gone refuses nothing. */
 const probePatience = 5000;
@@ -160,7 +160,7 @@ async function send(path: string, key: string, options: CallOptions): Promise<Re
 }
 
 async function readFailure(response: Response): Promise<Failure> {
-  const failure: Failure = { status: response.status, message: `The node returned ${response.status} ${response.statusText}`.trim() + '.' };
+  const failure: Failure = { status: response.status, message: `The machine returned ${response.status} ${response.statusText}`.trim() + '.' };
   const wait = Number(response.headers.get('Retry-After'));
   if (wait > 0) failure.retryAfter = wait;
   const body = (await response.text().catch(() => '')).slice(0, maxErrorLength);

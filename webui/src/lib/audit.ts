@@ -7,6 +7,7 @@ const actions: Record<string, [done: string, tried: string]> = {
   '/admin/cluster/role': ['changed a machine’s role', 'change a machine’s role'],
   '/admin/cluster/remove': ['removed a machine', 'remove a machine'],
   '/admin/cluster/invite': ['created an invitation', 'create an invitation'],
+  '/admin/cluster/admit': ['admitted a machine', 'admit a machine'],
   '/admin/cluster/join': ['read the join command', 'read the join command'],
   '/admin/cluster/recover': ['recovered the cluster', 'recover the cluster'],
   '/admin/cluster/secret': ['replaced the cluster’s secret', 'replace the cluster’s secret'],
@@ -40,7 +41,7 @@ const actions: Record<string, [done: string, tried: string]> = {
 
 /** The key that nodes generate has the name “made”. */
 function callerInWords(key: string, from: string): string {
-  const caller = key === '' ? 'A client' : key === 'made' ? 'The admin key' : `The key ${key}`;
+  const caller = key === '' ? 'A client' : key === 'made' ? 'The generated key' : `The key ${key}`;
   return from === '' || from === '127.0.0.1' || from === '::1' ? caller : `${caller} at ${from}`;
 }
 

@@ -17,7 +17,7 @@ export interface CalcReport {
 }
 
 /** Names of the query of /admin/calc that the page offers. */
-export type CalcField = 'model' | 'ctx' | 'parallel' | 'tokens' | 'boxes' | 'link';
+export type CalcField = 'model' | 'ctx' | 'parallel' | 'tokens' | 'boxes' | 'link' | 'memory';
 
 /** calcPath is the question; what is empty is left to the settings of the node. */
 export function calcPath(fields: Partial<Record<CalcField, string>>): string {

@@ -37,6 +37,11 @@ export const streamFailure = signal<Failure | null>(null);
 export const requests = new Requests();
 /** Changes whenever a request does. */
 export const requestsVersion = signal(0);
+/** The latest first. */
+export const requestList = computed(() => {
+  void requestsVersion.value;
+  return requests.list();
+});
 /** Changes when something may be new in what nodes have: models, kept KV, settings. Pages that show it read it again then. */
 export const changes = signal(0);
 /** Advances every second while a page is live: what depends on the time reads it. */

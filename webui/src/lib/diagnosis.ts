@@ -1,16 +1,16 @@
 // What is right and wrong with the cluster, in sentences.
 
 import type { SeenNode } from './cluster';
-import { bytes, linkRate, plural } from './format';
+import { linkRate } from './format';
 import { asleep, online, wire, type Link, type NodeStatus } from './status';
 import { warningsOf } from './warnings';
 
 export interface Finding {
-  grade: 'good' | 'warn' | 'bad';
+  grade: 'warn' | 'bad';
   text: string;
 }
 
-/** diagnose says what a person should know, the worst first. One good sentence stands for there being nothing. */
+/** diagnose says what a person should know, the worst first. */
 export function diagnose(status: NodeStatus, nodes: SeenNode[]): Finding[] {
   const { node, cluster } = status;
   const out: Finding[] = [];
@@ -18,18 +18,18 @@ export function diagnose(status: NodeStatus, nodes: SeenNode[]): Finding[] {
   const warn = (text: string) => out.push({ grade: 'warn', text });
   const paused = nodes.some(({ member }) => member.id === node.id && member.state === 'paused');
   const sleepers = nodes.filter(({ member }) => asleep(member)).length;
-  if (!node.ready && !paused) bad(`${node.name} (this node) is not ready: ${node.reason ?? 'no reason reported'}.`);
+  if (!node.ready && !paused) bad(`${node.name} (this machine) is not ready: ${node.reason ?? 'no reason reported'}.`);
   for (const { member, look, silent } of nodes) {
     const { name, state } = member;
-    if (state === 'failed') bad(`${name} is unreachable. Its requests fail over to other nodes. Restart it, or check its power and network.`);
+    if (state === 'failed') bad(`${name} is unreachable. Its requests move to other machines. Restart it, or check its power and network.`);
     else if (state === 'draining') warn(`${name} is draining and accepts no new requests.`);
     else if (state === 'paused') warn(`${name} is paused (${member.detail}) and loads no models.`);
-    else if (silent) warn(look === null ? `${name} has not reported its status yet: it may run an older version.` : `${name} has stopped reporting: the node or its link is slow.`);
+    else if (silent) warn(look === null ? `${name} has not reported its status yet: it may run an older version.` : `${name} has stopped reporting: the machine or its link is slow.`);
     if (member.id !== node.id && look !== null && !look.status.node.ready && state !== 'draining' && state !== 'paused') warn(`${name} is not ready: ${look.status.node.reason ?? 'no reason reported'}.`);
   }
   if (cluster && !cluster.quorum) {
     const missing = nodes.some(({ member, silent }) => member.state === 'failed' || silent);
-    const why = `No Raft quorum${cluster.reason ? ` (${cluster.reason})` : ''}. Requests are still served; settings and roles cannot change.`;
+    const why = `The machines cannot agree on changes${cluster.reason ? ` (${cluster.reason})` : ''}. Requests are still served; settings and roles cannot change.`;
     // The reason says what to do about missing nodes; without one they elect a leader, within a second or two.
     if (missing) bad(why);
     else if (sleepers === 0) warn(why); // a change wakes sleeping voters
@@ -37,7 +37,7 @@ export function diagnose(status: NodeStatus, nodes: SeenNode[]): Finding[] {
   for (const text of warningsOf(status, nodes)) warn(text);
   const versions = new Map<string, string[]>();
   for (const { member } of nodes) if (online(member)) versions.set(member.version, [...(versions.get(member.version) ?? []), member.name]);
-  if (versions.size > 1) warn(`The nodes run ${versions.size} versions: ${[...versions].map(([version, names]) => `${version} on ${names.join(', ')}`).join('; ')}. They are compatible; upgrade the older nodes when you can.`);
+  if (versions.size > 1) warn(`The machines run ${versions.size} versions: ${[...versions].map(([version, names]) => `${version} on ${names.join(', ')}`).join('; ')}. They are compatible; upgrade the older machines when you can.`);
   for (const { member, look } of nodes) {
     for (const link of look?.status.cluster?.links ?? []) {
       const from = nodes.find((other) => other.member.id === link.id);
@@ -47,13 +47,10 @@ export function diagnose(status: NodeStatus, nodes: SeenNode[]): Finding[] {
       if (failed) warn(`Transport ${failed.transport.toUpperCase()} from ${from.member.name} to ${member.name} is failing: ${failed.problem}.`);
     }
   }
-  if (out.length > 0) return out.sort((a, b) => order[a.grade] - order[b.grade]);
-  const there = nodes.filter(({ member }) => member.state !== 'left');
-  if (sleepers > 0) return [{ grade: 'good', text: `${plural(sleepers, 'node is', 'nodes are')} asleep, and the others are ready.` }];
-  return [{ grade: 'good', text: there.length < 2 ? `${node.name} is ready. Add more nodes with the command below.` : `All ${plural(there.length, 'node')} are ready and no link is degraded.` }];
+  return out.sort((a, b) => order[a.grade] - order[b.grade]);
 }
 
-const order = { bad: 0, warn: 1, good: 2 };
+const order = { bad: 0, warn: 1 };
 
 export interface LinkRow {
   from: string; // id of the node that gives
@@ -79,6 +76,19 @@ export function linksOf(nodes: SeenNode[]): LinkRow[] {
   return out;
 }
 
+const rank = ({ slow, goodput }: LinkRow): number => (slow ? 0 : goodput || Infinity);
+
+/** undirected keeps the worse measured direction of each link. */
+export function undirected(rows: LinkRow[]): LinkRow[] {
+  const pairs = new Map<string, LinkRow>();
+  for (const link of rows) {
+    const key = [link.from, link.to].toSorted().join();
+    const other = pairs.get(key);
+    if (!other || rank(link) < rank(other)) pairs.set(key, link);
+  }
+  return [...pairs.values()];
+}
+
 function row(link: Link, to: string): LinkRow {
   const used = link.kv?.find((way) => way.used && way.goodput > 0) ?? link.kv?.find((way) => way.goodput > 0);
   const others = (link.kv ?? []).filter((way) => way !== used && way.goodput > 0).map((way) => `${wire(way.transport)} ${linkRate(way.goodput)}`);
@@ -87,15 +97,14 @@ function row(link: Link, to: string): LinkRow {
 
 /** hardwareOf is what a node computes on. */
 export function hardwareOf(status: NodeStatus): string {
-  const devices = (status.devices ?? []).map(({ kind, name, description }) => `${kind && kind !== 'cpu' ? 'GPU ' : ''}${description || name || ''}`.trim()).filter(Boolean);
-  return devices.join(', ');
+  return (status.devices ?? []).map(({ name, description }) => description || name).filter(Boolean).join(', ');
 }
 
 /** memoryOf is how much of what models may take is taken; null: it is not known. */
-export function memoryOf(status: NodeStatus): { used: number; max: number; words: string } | null {
+export function memoryOf(status: NodeStatus): { used: number; max: number } | null {
   const max = status.memory_bytes ?? 0;
   if (max <= 0) return null;
   const stages = (status.pipelines ?? []).flatMap(({ stages }) => stages).filter(({ node_id }) => node_id === status.node.id);
   const used = [...(status.models ?? []), ...stages].reduce((sum, { memory_bytes = 0 }) => sum + memory_bytes, 0);
-  return { used, max, words: `models use ${bytes(used)} of ${bytes(max)}` };
+  return { used, max };
 }

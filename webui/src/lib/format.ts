@@ -50,7 +50,12 @@ export function rate(perSecond: number): string {
   return perSecond >= 99.5 ? count(perSecond) : fixed(perSecond, 1);
 }
 
-/** reasonOf is why a node was chosen, without its name, which stands beside it. */
-export function reasonOf(reason: string, node: string): string {
-  return reason.startsWith(`${node}: `) ? reason.slice(node.length + 2) : reason;
+/** timeOfDay takes milliseconds since 1970. */
+export function timeOfDay(ms: number): string {
+  return ms > 0 ? new Date(ms).toLocaleTimeString('en-GB') : '';
+}
+
+/** keyName is what people see of a key's name. The key that a node generates is stored as "made". */
+export function keyName(name: string): string {
+  return name === 'made' ? 'generated' : name;
 }

@@ -2,7 +2,7 @@
 
 import { call, getJSON } from './api';
 import { at } from './nodes';
-import { age, bytes, count, milliseconds, plural } from './format';
+import { age, bytes, count, plural } from './format';
 
 export interface KVTier {
   blocks: number;
@@ -170,15 +170,4 @@ export function usesOf(prefix: KVPrefix, now: number): string[] {
     prefix.tokens_spared > 0 ? `saved ${plural(prefix.tokens_spared, 'token')}` : '',
     prefix.leased ? 'in use now' : '',
   ].filter((text) => text !== '');
-}
-
-/** modelInWords says whether the prompts of a model are kept. */
-export function modelInWords(model: KVModel): string {
-  if (!model.kept) return `Prefix cache disabled: ${model.reason ?? 'no reason is known'}.`;
-  return [
-    model.block_tokens ? `Cached in blocks of ${plural(model.block_tokens, 'token')}` : model.loaded ? 'Cached' : 'Not loaded',
-    model.seconds_per_token > 0 ? `prefill takes ${milliseconds(model.seconds_per_token * 1000)} per token` : '',
-  ]
-    .filter((text) => text !== '')
-    .join(' · ');
 }

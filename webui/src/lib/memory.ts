@@ -9,6 +9,10 @@ import type { Away, Memory, MemoryChange, Pin, Resident } from './status';
 /** A larger capacity means that the node does not know it. */
 const unknownBytes = 2 ** 50;
 
+export function knownBytes(capacity = 0): number {
+  return capacity < unknownBytes ? capacity : 0;
+}
+
 /** Bar is one kind of memory of a node. Shares are from 0 to 1. */
 export interface Bar {
   label: 'RAM' | 'GPU';
@@ -35,11 +39,10 @@ export function barsOf(memory: Memory): Bar[] {
   const bar = (label: Bar['label'], field: 'host_bytes' | 'gpu_bytes'): Bar[] => {
     const held = byName(memory).filter((resident) => (resident[field] ?? 0) > 0);
     const used = held.reduce((sum, resident) => sum + resident[field]!, 0);
-    const reported = memory[field] ?? 0;
-    const capacity = reported < unknownBytes ? reported : 0;
+    const capacity = knownBytes(memory[field]);
     if (label === 'GPU' && used + capacity === 0) return [];
     const parts = held.map((resident) => ({ resident, share: resident[field]! / Math.max(used, capacity) }));
-    return [{ label, parts, words: capacity > 0 ? `${bytes(used)} used, ${bytes(Math.max(0, capacity - used))} free` : `${bytes(used)} used` }];
+    return [{ label, parts, words: capacity > 0 ? `${bytes(used)} of ${bytes(capacity)}` : `${bytes(used)} used` }];
   };
   return [...bar('GPU', 'gpu_bytes'), ...bar('RAM', 'host_bytes')];
 }
@@ -53,7 +56,7 @@ export function residentInWords(resident: Resident): string {
     size > 0 && bytes(size),
     resident.loading && 'loading',
     resident.pinned && 'pinned',
-    resident.held && 'kept by keep_alive',
+    resident.held && 'kept for an app',
     resident.reason && `reason: ${resident.reason}`,
   ]
     .filter(Boolean)
@@ -65,13 +68,13 @@ export function changeInWords({ loaded, name, kind, reason }: MemoryChange): str
 }
 
 export function pinInWords({ replicas, placed, loaded, problem }: Pin): string {
-  const where = placed.length > 0 ? `Pinned to ${placed.join(', ')}` : `Pinned to ${plural(replicas, 'node')}`;
+  const where = placed.length > 0 ? `Pinned to ${placed.join(', ')}` : `Pinned to ${plural(replicas, 'machine')}`;
   if (problem) return `${where}; ${problem}`;
   return loaded.length < placed.length ? `${where}; loaded on ${loaded.length} of ${placed.length} so far` : where;
 }
 
 export function awayInWords({ node, disk }: Away): string {
-  return disk ? `${node} cannot reach its file; is the disk mounted?` : `${node} is offline.`;
+  return disk ? `${node} cannot reach its file; is the disk mounted?` : `${node} is unreachable.`;
 }
 
 /** pinModel keeps a model loaded on so many nodes, or with a list of ids on all of those. */

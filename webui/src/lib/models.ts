@@ -178,3 +178,8 @@ export function firstRows<T>(items: readonly T[], prominent: (item: T) => boolea
   let spare = rows - items.filter(prominent).length;
   return items.filter((item) => prominent(item) || spare-- > 0);
 }
+
+/** displayName is the short name without the tag that says nothing. */
+export function displayName(name: string): string {
+  return shortName(name).replace(/:latest$/, '');
+}

@@ -2,9 +2,15 @@
 
 import { stagesOf, type Stage } from './pipeline';
 import type { NodeEvent } from './status';
+import type { Story } from './story';
 
 /** Most requests that the page remembers: those that came last. */
 export const requestsKept = 400;
+
+/** How often a story is asked for: its record may follow its event, and an older release has none. */
+const storyAttempts = 3;
+
+export const outcomes: Record<string, string> = { stop: 'Completed', length: 'Reached the token limit', tool_calls: 'Ended with a tool call', cancelled: 'Cancelled', error: 'Failed', rejected: 'Rejected' };
 
 export interface Score {
   node: string;
@@ -12,27 +18,22 @@ export interface Score {
   queue_seconds: number;
   fetch_seconds: number;
   prefill_seconds: number;
-  cached_tokens: number;
   why?: string; // it was no candidate
 }
 
 export interface Way {
-  kind: string; // local, fetched, remote
+  kind: string; // local, fetched, remote, shared
   from?: string;
-  seconds: number;
 }
 
+/** Moved is a transfer of KV that has ended. */
 export interface Moved {
-  from: string;
-  made: boolean; // computed there for this request
-  transport: string;
-  wanted: number; // blocks
-  blocks: number;
+  from: string; // name
+  to: string; // id
+  at: number; // ms since 1970, by the receiver's clock
   bytes: number;
-  seconds: number;
-  estimate: number;
-  outcome: string;
-  error: string;
+  shared: boolean;
+  complete: boolean;
 }
 
 export interface Finished {
@@ -41,15 +42,9 @@ export interface Finished {
   outcome: string;
   status: number;
   warning?: string; // what was ignored, dropped or truncated
-  cached: number;
   completion: number;
-  drafted: number;
-  accepted: number;
   ttft: number; // seconds
   seconds: number;
-  load: number;
-  queue: number;
-  prefill: number;
   decode: number;
 }
 
@@ -58,7 +53,6 @@ export interface RequestView {
   node: string; // id of the node that took it
   model: string;
   prompt: number; // tokens
-  choices: number;
   first: string; // name of the node that it was given to when it was placed
   decode: string; // name of the node that answers: another one than first if it moved
   source: string; // name of the node that computes the prompt; "local": the same
@@ -67,13 +61,14 @@ export interface RequestView {
   scores: Score[];
   stages: Stage[]; // of the pipeline on which it started
   ways: Way[]; // the chosen one first
-  wayReason: string;
   wayNode: string; // id of the node that chose the way
   moved: Moved[];
-  moves: { from: string; to: string; tokens: number; reason: string; stages: Stage[] }[]; // to other nodes, midway
+  movedAfter: number; // tokens at its last failover; -1: none
   at: number; // ms since 1970 when it was placed, by the clock of its node
   heard: number; // ms since 1970 of the first event about it that came
   finished: Finished | null;
+  story?: Story;
+  asked: number; // for its story
   lost: boolean; // its node is gone, or has nothing under way any more, and never told the end
 }
 
@@ -121,6 +116,25 @@ export class Requests {
     return any;
   }
 
+  /** untold lists, by node, those of the wanted requests whose story is to be asked for, and how many of the node's latest records cover them. */
+  untold(wanted: ReadonlySet<string>): Map<string, { ids: string[]; depth: number }> {
+    const ended = [...this.byID.values()].filter(({ finished }) => finished).sort((a, b) => b.finished!.at - a.finished!.at);
+    const depths = new Map<string, number>();
+    const out = new Map<string, { ids: string[]; depth: number }>();
+    for (const { id, node, story, asked } of ended) {
+      const depth = (depths.get(node) ?? 0) + 1;
+      depths.set(node, depth);
+      if (wanted.has(id) && !story && asked < storyAttempts) out.set(node, { ids: [...(out.get(node)?.ids ?? []), id], depth });
+    }
+    return out;
+  }
+
+  /** tell records the outcome of asking for a story. */
+  tell(id: string, story: Story | undefined): void {
+    const view = this.byID.get(id);
+    if (view) this.byID.set(id, { ...view, story, asked: view.asked + 1 });
+  }
+
   clear(): void {
     this.byID.clear();
   }
@@ -133,7 +147,7 @@ export class Requests {
 }
 
 function blank(id: string, heard: number): RequestView {
-  return { id, node: '', model: '', prompt: 0, choices: 1, first: '', decode: '', source: '', reason: '', scores: [], stages: [], ways: [], wayReason: '', wayNode: '', moved: [], moves: [], at: 0, heard, finished: null, lost: false };
+  return { id, node: '', model: '', prompt: 0, first: '', decode: '', source: '', reason: '', scores: [], stages: [], ways: [], wayNode: '', moved: [], movedAfter: -1, asked: 0, at: 0, heard, finished: null, lost: false };
 }
 
 /** when a request began, in ms since 1970. */
@@ -142,13 +156,12 @@ export function when({ at, heard, finished }: RequestView): number {
 }
 
 const parts: Record<string, (known: RequestView, data: Data, event: NodeEvent) => Partial<RequestView>> = {
-  request_placed: ({ moves }, data, { node, time }) => ({
+  request_placed: ({ decode }, data, { node, time }) => ({
     node,
     model: text(data, 'model'),
     prompt: number(data, 'prompt_tokens'),
-    choices: number(data, 'choices'),
     first: text(data, 'decode'),
-    decode: moves.at(-1)?.to ?? text(data, 'decode'),
+    decode: decode || text(data, 'decode'),
     lost: false,
     source: text(data, 'prefill'),
     reason: text(data, 'reason'),
@@ -159,38 +172,21 @@ const parts: Record<string, (known: RequestView, data: Data, event: NodeEvent) =
       queue_seconds: number(score, 'queue_seconds'),
       fetch_seconds: number(score, 'fetch_seconds'),
       prefill_seconds: number(score, 'prefill_seconds'),
-      cached_tokens: number(score, 'cached_tokens'),
       why: text(score, 'why') || undefined,
     })),
     at: Date.parse(time) || 0,
   }),
   prefix_missed: (_, data) => ({ miss: text(data, 'reason') }),
   kv_way_chosen: (_, data, { node }) => ({
-    ways: list(data, 'ways').map((way) => ({ kind: text(way, 'kind'), from: text(way, 'from') || undefined, seconds: number(way, 'seconds') })),
-    wayReason: text(data, 'reason'),
+    ways: list(data, 'ways').map((way) => ({ kind: text(way, 'kind'), from: text(way, 'from') || undefined })),
     wayNode: node,
   }),
-  kv_moved: ({ moved }, data) => {
-    const one: Moved = {
-      from: text(data, 'from'),
-      made: data.made === true,
-      transport: text(data, 'transport'),
-      wanted: number(data, 'wanted'),
-      blocks: number(data, 'blocks'),
-      bytes: number(data, 'bytes'),
-      seconds: number(data, 'seconds'),
-      estimate: number(data, 'estimate_seconds'),
-      outcome: text(data, 'outcome'),
-      error: text(data, 'error'),
-    };
+  kv_moved: ({ moved }, data, { node, time }) => {
+    const one: Moved = { from: text(data, 'from'), to: node, at: Date.parse(time), bytes: number(data, 'bytes'), shared: number(data, 'layers') > 0, complete: data.outcome === 'complete' };
     // The same event may come again when the stream is opened anew.
-    return { moved: moved.some((old) => old.from === one.from && old.seconds === one.seconds) ? moved : [...moved, one].slice(-8) };
+    return { moved: moved.some((old) => old.from === one.from && old.at === one.at) ? moved : [...moved, one].slice(-8) };
   },
-  request_moved: ({ moves }, data) => {
-    const one = { from: text(data, 'from'), to: text(data, 'to'), tokens: number(data, 'tokens'), reason: text(data, 'reason'), stages: stagesOf(data.pipeline) };
-    const all = moves.some((old) => old.tokens === one.tokens && old.to === one.to) ? moves : [...moves, one].sort((a, b) => a.tokens - b.tokens).slice(-8);
-    return { decode: all.at(-1)!.to, moves: all };
-  },
+  request_moved: ({ movedAfter }, data) => (number(data, 'tokens') < movedAfter ? {} : { decode: text(data, 'to'), movedAfter: number(data, 'tokens') }),
   request_finished: (known, data, { node, time }) => ({
     node,
     lost: false,
@@ -205,78 +201,19 @@ const parts: Record<string, (known: RequestView, data: Data, event: NodeEvent) =
       outcome: text(data, 'outcome'),
       status: number(data, 'status'),
       warning: text(data, 'warning') || undefined,
-      cached: number(data, 'cached_tokens'),
       completion: number(data, 'completion_tokens'),
-      drafted: number(data, 'draft_tokens'),
-      accepted: number(data, 'draft_tokens_accepted'),
       ttft: number(data, 'ttft_seconds'),
       seconds: number(data, 'seconds'),
-      load: number(data, 'load_seconds'),
-      queue: number(data, 'queue_seconds'),
-      prefill: number(data, 'prefill_seconds'),
       decode: number(data, 'decode_seconds'),
     },
   }),
 };
-
-export interface Part {
-  kind: 'prepare' | 'load' | 'queue' | 'fetch' | 'transfer' | 'prefill' | 'decode' | 'rest';
-  label: string;
-  seconds: number;
-}
-
-/**
- * partsOf is where the time of a finished request went, in the order in which it
- * passed; what is left between the measured parts is told as the first and the
- * last. The parts add up to its whole time.
- */
-export function partsOf({ finished, moved, at }: RequestView): Part[] {
-  if (finished === null) return [];
-  const { seconds, load, queue, prefill, decode } = finished;
-  const came = moved.reduce((sum, one) => sum + one.seconds, 0);
-  const inQueue = Math.min(came, queue);
-  const made = moved.some((one) => one.made);
-  const vain = moved.every(({ blocks }) => blocks === 0);
-  const measured = load + queue + prefill + decode;
-  const left = Math.max(0, seconds - measured);
-  // The request was placed when all before the queue was done.
-  const before = at > 0 && finished.at > 0 ? Math.min(left, Math.max(0, seconds - (finished.at - at) / 1000 - load)) : 0;
-  const all: Part[] = [
-    { kind: 'prepare', label: 'routing', seconds: before },
-    { kind: 'load', label: 'model load', seconds: load },
-    { kind: 'queue', label: 'queued', seconds: queue - inQueue },
-    { kind: made ? 'transfer' : 'fetch', label: vain ? 'failed KV transfer' : made ? 'remote prefill' : 'KV transfer', seconds: inQueue },
-    { kind: 'prefill', label: 'prefill', seconds: prefill },
-    { kind: 'decode', label: 'decode', seconds: decode },
-    { kind: 'rest', label: 'delivery', seconds: left - before },
-  ];
-  return all.filter((part) => part.seconds >= 0.0005);
-}
 
 /** speedOf is how fast an answer was written, in tokens per second; 0: too short to tell. */
 export function speedOf({ finished }: RequestView): number {
   if (finished === null || finished.completion < 2) return 0;
   const seconds = finished.decode > 0 ? finished.decode : finished.ttft > 0 ? finished.seconds - finished.ttft : 0;
   return seconds > 0 ? (finished.completion - 1) / seconds : 0;
-}
-
-/** wayInWords names a way. */
-export function wayInWords({ kind, from }: Way, decode: string): string {
-  switch (kind) {
-    case 'local':
-      return `local prefill on ${decode || 'the decode node'}`;
-    case 'fetched':
-      return `prefix cache of ${from ?? 'another node'}`;
-    case 'remote':
-      return `remote prefill on ${from ?? 'another node'}`;
-    default:
-      return kind;
-  }
-}
-
-/** failedWay is the transfer that the chosen way counted on, if less than half of it came: the rest was computed by the node that answers. */
-export function failedWay({ ways: [chosen], moved }: Pick<RequestView, 'ways' | 'moved'>): Moved | undefined {
-  return moved.find(({ from, wanted, blocks }) => from === chosen?.from && 2 * blocks < wanted);
 }
 
 export interface Filter {
@@ -291,7 +228,7 @@ export function matches(view: RequestView, { words, outcome }: Filter, names: (n
   if (outcome === 'warning') {
     if (warning === '') return false;
   } else if (outcome === 'failed' ? !['error', 'rejected', 'cancelled', 'lost'].includes(ended) : outcome !== '' && ended !== outcome) return false;
-  const all = [view.id, view.model, view.decode, view.source, view.reason, view.wayReason, names(view.node), ...view.stages.map(({ node }) => node), ended, warning, view.finished?.endpoint ?? ''].join(' ').toLowerCase();
+  const all = [view.id, view.model, view.decode, view.source, view.reason, view.story?.summary, names(view.node), ...view.stages.map(({ node }) => node), ended, warning, view.finished?.endpoint ?? ''].join(' ').toLowerCase();
   return words
     .toLowerCase()
     .split(/\s+/)

@@ -1,9 +1,10 @@
-import { count } from './format';
 import type { ModelStatus } from './status';
 
-/** acceptance summarises speculative decoding; '' if nothing was drafted. */
-export function acceptance(drafted: number, accepted: number): string {
-  return drafted > 0 ? `draft acceptance ${Math.round((100 * accepted) / drafted)}\u00a0% of ${count(drafted)}` : '';
+/** Fewer guessed tokens say nothing about how well speculation works. */
+const enoughGuesses = 100;
+
+function acceptance(drafted: number, accepted: number): string {
+  return drafted >= enoughGuesses ? `${Math.round((100 * accepted) / drafted)}\u00a0% of guessed tokens were right` : '';
 }
 
 /** runtimeOf names a loaded model's engine and speculation; '' for a node that reports neither. */

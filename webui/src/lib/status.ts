@@ -1,6 +1,7 @@
 // What /admin/status tells, and rates that follow from two looks at it.
 
 import { callInWords } from './audit';
+import { bytes } from './format';
 import type { Pipeline } from './pipeline';
 
 export interface NodeStatus {
@@ -15,13 +16,22 @@ export interface NodeStatus {
   disk?: { model_bytes: number; free_bytes: number };
   memory_bytes?: number; // that all loaded models may take together
   kv?: { ram_bytes: number; disk_bytes: number; tokens_spared?: number; ram?: { blocks: number }; disk?: { blocks: number } };
-  planner?: unknown; // see planner.ts
+  planner?: Planner;
   pipelines?: Pipeline[]; // of the whole cluster
   pins?: Pin[]; // likewise
   away?: Away[];
   tls?: string; // where the HTTPS certificate comes from: auto or files
   conflicts?: { model: string; message: string }[]; // names that stand for different files
   engine?: { default: string; crashes: number; last_crash?: Crash & { time: string } };
+}
+
+export interface Planner {
+  reason?: string;
+  reasons?: string[] | null;
+  taking?: string; // the role that this node takes once it has drained
+  says?: { advice?: Record<string, string> }; // roles by name
+  forecast?: { requests_per_second: number; ttft_ms: number; itl_ms: number; utilisation: number };
+  history?: { time: string; reason: string }[] | null;
 }
 
 export interface Crash {
@@ -221,7 +231,7 @@ const tiers: Record<string, string> = {
   closed: 'The disk cache is closed',
 };
 
-const states: Record<string, string> = { alive: 'is online', ready: 'is ready', failed: 'has failed', left: 'has left', draining: 'is draining' };
+const states: Record<string, string> = { alive: 'is online', ready: 'is ready', failed: 'is unreachable', sleeping: 'is asleep', left: 'has left', draining: 'is draining' };
 
 /** wire is how people write a transport. */
 export function wire(transport: string): string {
@@ -245,7 +255,7 @@ export function describe({ kind, data }: NodeEvent, nameOf: (id: string) => stri
     case 'request_placed':
       return `Request for ${field('model')} routed to ${field('decode')}: ${field('reason')}`;
     case 'request_moved':
-      return `Request for ${field('model')} failed over from ${field('from')} to ${field('to')} after ${number('tokens')} tokens: ${field('reason')}`;
+      return `Request for ${field('model')} moved from ${field('from')} to ${field('to')} after ${number('tokens')} tokens: ${field('reason')}`;
     case 'request_refused':
       return `${field('node')} rejected a request: ${field('reason')}`;
     case 'member_changed':
@@ -260,7 +270,7 @@ export function describe({ kind, data }: NodeEvent, nameOf: (id: string) => stri
       return `KV source for ${number('prompt_tokens')} tokens: ${field('reason')}`;
     case 'kv_moved':
       return data.outcome === 'complete'
-        ? `${number('blocks')} KV blocks received from ${field('from')} in ${number('seconds').toFixed(2)} s${field('transport') && ` over ${wire(field('transport'))}`}`
+        ? `${bytes(number('bytes'))} of KV received from ${field('from')} in ${number('seconds').toFixed(2)} s${field('transport') && ` over ${wire(field('transport'))}`}`
         : `KV from ${field('from')}: ${number('blocks')} of ${number('wanted')} blocks received (${field('outcome').replaceAll('_', ' ')})`;
     case 'kv_ready':
       return data.reason ? `Prefix cache disabled for ${field('model')}: ${field('reason')}` : `Prompts for ${field('model')} are cached`;
@@ -287,9 +297,11 @@ export function describe({ kind, data }: NodeEvent, nameOf: (id: string) => stri
     case 'self_measured':
       return `Measured ${field('model')}: it reads ${number('prefill_tokens_per_second').toFixed(0)} and writes ${number('decode_tokens_per_second').toFixed(0)} tokens/s`;
     case 'leader_changed':
-      return data.quorum ? `${field('name')} now records the cluster’s changes` : `Changes are refused for now: ${field('reason')}`;
+      return data.quorum ? `${field('name')} was elected as the planner` : `Changes are refused for now: ${field('reason')}`;
     case 'pull_finished':
       return data.error ? `Could not pull ${field('ref')}: ${field('error')}` : `Pulled ${field('ref')}`;
+    case 'upstream_changed':
+      return data.problem ? `The server ${field('upstream')} is unreachable: ${field('problem')}` : `The server ${field('upstream')} is ready`;
     case 'ready':
       return data.ready ? 'Ready' : `Not ready: ${field('reason')}`;
     default:

@@ -3,7 +3,6 @@
 import { useEffect, useState } from 'preact/hooks';
 import { getJSON, toFailure } from './api';
 import { changes, requestsVersion } from './cluster';
-import { seconds } from './format';
 
 export type Period = 'hour' | 'day' | 'week' | 'month';
 
@@ -15,10 +14,9 @@ export interface Group {
   prompt_tokens?: number;
   cached_tokens?: number;
   completion_tokens?: number;
-  saved?: { cache_seconds?: number; peer_seconds?: number; remote_seconds?: number };
-  estimated_saved_seconds?: number;
-  cache_gain_seconds?: number; // beyond what a single slot would have saved
-  verdict?: string; // of a machine: what would have happened without it
+  verdict?: string; // of a machine: what would have happened without it; absent until there is enough data
+  gain_seconds?: number;
+  failed_without?: number;
   prefill_tokens_per_second?: number;
   decode_tokens_per_second?: number;
   mean_ttft_seconds?: number;
@@ -38,17 +36,6 @@ export interface Usage {
 
 export function tokensOf({ prompt_tokens = 0, completion_tokens = 0 }: Group): number {
   return prompt_tokens + completion_tokens;
-}
-
-/** cacheSeconds is the estimated saving by all kinds of cache hits, without remote prefill. */
-export function cacheSeconds({ saved }: Group): number {
-  return (saved?.cache_seconds ?? 0) + (saved?.peer_seconds ?? 0);
-}
-
-/** estimate formats a saving, which is negative if waiting for KV took longer than prefill. */
-export function estimate(saved = 0): string {
-  if (Math.abs(saved) < 0.05) return '–';
-  return `≈\u00a0${saved < 0 ? '−' : ''}${seconds(Math.abs(saved))}`;
 }
 
 /** The history is read this soon after a request or a change, and otherwise every idleMilliseconds. */

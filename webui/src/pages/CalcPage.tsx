@@ -2,20 +2,38 @@ import { useSignal } from '@preact/signals';
 import { useEffect } from 'preact/hooks';
 import { getJSON, toFailure } from '../lib/api';
 import { calcPath, costInWords, factsOf, takes, type CalcField, type CalcReport } from '../lib/calc';
-import { count, linkRate, rate } from '../lib/format';
+import { count, rate } from '../lib/format';
+import { knownBytes } from '../lib/memory';
 import { loadModels, models } from '../lib/models';
 import { ResponseOrder } from '../lib/order';
+import type { NodeStatus } from '../lib/status';
+import { Alert } from '../ui/Alert';
+import { Pairs } from '../ui/Pairs';
+import { Table } from '../ui/Table';
 import { Page } from './Page';
 
-const numbers: { name: Exclude<CalcField, 'model'>; label: string; hint: string }[] = [
-  { name: 'ctx', label: 'Context', hint: 'tokens per request' },
-  { name: 'parallel', label: 'Concurrent requests', hint: '' },
-  { name: 'tokens', label: 'Prompt', hint: 'tokens whose KV is transferred' },
-  { name: 'boxes', label: 'Nodes', hint: 'to split the model across' },
-  { name: 'link', label: 'Link', hint: 'in Gbit/s' },
+const numbers: { name: Exclude<CalcField, 'model'>; label: string; assumed: (report: CalcReport) => number | undefined }[] = [
+  { name: 'ctx', label: 'Context in tokens', assumed: ({ memory }) => memory.context },
+  { name: 'parallel', label: 'Requests at once', assumed: ({ memory }) => memory.sequences },
+  { name: 'tokens', label: 'Prompt in tokens', assumed: ({ kv }) => kv.tokens },
+  { name: 'boxes', label: 'Machines', assumed: ({ splits }) => splits[0]?.boxes },
+  { name: 'link', label: 'Link in Gbit/s', assumed: () => undefined },
 ];
 
+/** Faster links are shown only when asked for. */
+const homeGbit = 25;
+
+const layouts: Record<string, string> = { data: 'a copy on each', pipeline: 'split by layers', tensor: 'split within layers', expert: 'split by experts', none: 'does not fit' };
+
 const responses = new ResponseOrder();
+
+/** memoryWithCards is what models may take on this machine, if it has a card. By default the node counts only its RAM. */
+async function memoryWithCards(): Promise<string> {
+  const { node, cluster } = await getJSON<NodeStatus>('/admin/status');
+  const memory = cluster?.members?.find(({ id }) => id === node.id)?.memory;
+  const onCards = knownBytes(memory?.gpu_bytes);
+  return onCards > 0 ? String(onCards + knownBytes(memory?.host_bytes)) : '';
+}
 
 /** CalcPage works out what a model of this node takes, without loading it. */
 export function CalcPage() {
@@ -26,7 +44,7 @@ export function CalcPage() {
     failure.value = null;
     const current = responses.begin();
     try {
-      const answer = await getJSON<CalcReport>(calcPath(fields.value));
+      const answer = await getJSON<CalcReport>(calcPath({ ...fields.value, memory: await memoryWithCards() }));
       if (current()) report.value = answer;
     } catch (err) {
       if (current()) failure.value = toFailure(err).message;
@@ -41,38 +59,37 @@ export function CalcPage() {
     event.preventDefault();
     void ask();
   };
+  const choose = (model: string) => {
+    set('model', model);
+    void ask();
+  };
   return (
     <Page title="Calculator">
-      <p>Estimates a model’s memory and transfer costs without loading it. Empty fields use this node's settings.</p>
       <form class="card" aria-label="Parameters" onSubmit={submit}>
-        <div class="setting">
-          <label for="calc-model">Model</label>
-          <select id="calc-model" value={fields.value.model ?? ''} onChange={(event) => set('model', event.currentTarget.value)}>
-            <option value="">default model</option>
+        <label class="field inline">
+          <span>Model</span>
+          <select value={fields.value.model ?? ''} onChange={(event) => choose(event.currentTarget.value)}>
+            <option value="">the default</option>
             {(models.value ?? []).map(({ name }) => (
               <option key={name}>{name}</option>
             ))}
           </select>
-        </div>
-        {numbers.map(({ name, label, hint }) => (
-          <div class="setting" key={name}>
-            <label for={`calc-${name}`}>{label}</label>
-            <input id={`calc-${name}`} type="text" inputMode="decimal" autocomplete="off" value={fields.value[name] ?? ''} aria-describedby={hint && `calc-${name}-hint`} onInput={(event) => set(name, event.currentTarget.value)} />
-            {hint && (
-              <p id={`calc-${name}-hint`} class="hint">
-                {hint}
-              </p>
-            )}
+        </label>
+        <details>
+          <summary>Change the assumptions</summary>
+          <div class="row filters">
+            {numbers.map(({ name, label, assumed }) => (
+              <label class="field" key={name}>
+                <span>{label}</span>
+                <input type="text" inputMode="decimal" autocomplete="off" value={fields.value[name] ?? ''} placeholder={String((report.value && assumed(report.value)) ?? '')} onInput={(event) => set(name, event.currentTarget.value)} />
+              </label>
+            ))}
+            <button type="submit" class="button primary">
+              Calculate
+            </button>
           </div>
-        ))}
-        <button type="submit" class="button primary">
-          Calculate
-        </button>
-        {failure.value && (
-          <p class="note bad" role="alert">
-            {failure.value}
-          </p>
-        )}
+        </details>
+        <Alert text={failure.value} />
       </form>
       {report.value && <Answer report={report.value} />}
     </Page>
@@ -81,75 +98,31 @@ export function CalcPage() {
 
 function Answer({ report }: { report: CalcReport }) {
   const { model, kv, links, memory, splits } = report;
-  const reasons = new Map(splits.map(({ choose, reason }) => [choose, reason]));
+  const all = links.map((link, i) => ({ link, split: splits[i], name: splits[i]?.link ?? link.name }));
+  const atHome = all.filter(({ link }) => (link.gbit ?? 0) <= homeGbit);
+  const shown = atHome.length > 0 ? atHome : all;
+  const splitsShown = shown.flatMap(({ split }) => split ?? []);
   return (
     <>
       <section class="card" aria-label="Memory requirements">
-        <h2 class="wrap">{model.name}</h2>
-        <dl class="pairs">
-          {factsOf(report).map(([name, value]) => (
-            <div key={name}>
-              <dt>{name}</dt>
-              <dd>{value}</dd>
-            </div>
-          ))}
-        </dl>
-        <p class="reason">{memory.verdict}</p>
+        <h2 class="wrap">
+          {model.name}: {memory.verdict}
+        </h2>
+        <Pairs pairs={factsOf(report)} />
         {kv.difference && <p class="hint">{kv.difference}</p>}
       </section>
-      <section class="card stacked" aria-label="KV transfer">
-        <h2>KV of {count(kv.tokens)} tokens over a link</h2>
-        <table role="table" class="parts">
-          <thead role="rowgroup">
-            <tr role="row">
-              <th role="columnheader" scope="col">Link</th>
-              <th role="columnheader" scope="col">Bandwidth</th>
-              <th role="columnheader" scope="col">Transfer time</th>
-              <th role="columnheader" scope="col">Faster than prefill below</th>
-            </tr>
-          </thead>
-          <tbody role="rowgroup">
-            {links.map((link, i) => (
-              <tr role="row" key={i}>
-                <th role="rowheader" scope="row">{splits[i]?.link ?? link.name}</th>
-                <td role="cell" data-label="Bandwidth">{linkRate(link.goodput)}</td>
-                <td role="cell" data-label="Transfer time">{takes(link.engine_seconds)}</td>
-                <td role="cell" data-label="Faster than prefill below">{rate(link.prefill_rate_max)} tokens/s</td>
-              </tr>
-            ))}
-          </tbody>
-        </table>
+      <section class="card even" aria-label="KV transfer">
+        <h2>Sending the KV of {count(kv.tokens)} tokens</h2>
+        <Table columns={['Link', 'Takes', 'As fast as reading']} rows={shown.map(({ name, link }) => [name, takes(link.engine_seconds), `${rate(link.prefill_rate_max)} tokens/s`])} />
       </section>
-      <section class="card stacked" aria-label="Split across nodes">
-        <h2>Split across {splits[0]?.boxes ?? 2} nodes</h2>
-        <table role="table" class="parts">
-          <caption>Added decode latency per token</caption>
-          <thead role="rowgroup">
-            <tr role="row">
-              <th role="columnheader" scope="col">Link</th>
-              <th role="columnheader" scope="col">Pipeline parallel</th>
-              <th role="columnheader" scope="col">Tensor parallel</th>
-              <th role="columnheader" scope="col">Expert parallel</th>
-              <th role="columnheader" scope="col">Recommended</th>
-            </tr>
-          </thead>
-          <tbody role="rowgroup">
-            {splits.map(({ link, pipeline, tensor, expert, choose }, i) => (
-              <tr role="row" key={i}>
-                <th role="rowheader" scope="row">{link}</th>
-                <td role="cell" data-label="Pipeline parallel" title={pipeline.why}>{costInWords(pipeline)}</td>
-                <td role="cell" data-label="Tensor parallel" title={tensor.why}>{costInWords(tensor)}</td>
-                <td role="cell" data-label="Expert parallel" title={expert.why}>{costInWords(expert)}</td>
-                <td role="cell" data-label="Recommended">{choose}</td>
-              </tr>
-            ))}
-          </tbody>
-        </table>
-        {[...reasons].map(([choose, reason]) => (
-          <p key={choose} class="reason">
-            <strong>{choose}:</strong> {reason}
-          </p>
-        ))}
+      <section class="card" aria-label="Split across machines">
+        <h2>On {splits[0]?.boxes ?? 2} machines</h2>
+        <Table
+          caption="What a split adds to each written token"
+          columns={['Link', 'By layers', 'Within layers', 'By experts', 'Best']}
+          rows={splitsShown.map(({ link, pipeline, tensor, expert, choose, reason }) => [link, ...[pipeline, tensor, expert].map((cost) => <span title={cost.why}>{costInWords(cost)}</span>), <span title={reason}>{layouts[choose] ?? choose}</span>])}
+        />
+        {splitsShown[0]?.choose === 'none' && <p class="note warn">{splitsShown[0].reason}</p>}
       </section>
     </>
   );

@@ -30,42 +30,21 @@ export function ConnectPage() {
   const examples = snippets(origin, model, key, context, { embedder: withCapability('embedding'), reranker: withCapability('rerank') });
   const ownAuthority = useOwnAuthority();
   if (ownAuthority) examples.unshift(trustSnippet);
+  const app = useSignal('');
+  const example = examples.find(({ title }) => title === app.value) ?? examples[0]!;
   return (
     <Page title="Connect">
       {may('admin') && <Live />}
       <p>
-        Every node serves the OpenAI, Ollama and Anthropic APIs for the whole cluster. {keyWords[key] ?? 'The key in the examples can only use models.'}
+        Every machine serves the OpenAI, Ollama and Anthropic APIs for the whole cluster. {keyWords[key] ?? 'The key in the examples can only use models.'}
       </p>
       {ownAuthority && (
         <p class="note">
-          This node’s HTTPS certificate comes from the cluster’s own authority, which each client must trust.{' '}
+          This machine’s HTTPS certificate comes from the cluster’s own authority, which each client must trust.{' '}
           <a href={`${baseURL}/tls/ca.crt`} download="tandem-ca.crt">
             Download the authority’s certificate
           </a>
           , and import it in your browser or give it to a program as shown below. It can vouch only for private addresses and names, and for the cluster’s own.
-        </p>
-      )}
-      {fastContext !== undefined && (
-        <p class="note">
-          {model} runs at full speed up to {count(fastContext)} tokens, and the coding agents below get {count(context ?? fastContext)}.
-          {fastContextQ8 !== undefined && (
-            <>
-              {' '}
-              A node with <code>--kv-type q8_0</code> keeps that speed up to {count(fastContextQ8)}.
-            </>
-          )}
-        </p>
-      )}
-      {isLocal(origin) && (
-        <p class="note">
-          <code>{origin}</code> is reachable from this machine only.{' '}
-          {addresses.some(({ url }) => !isLocal(url)) ? (
-            'For other machines, choose another address.'
-          ) : (
-            <>
-              Start the node with <code>--listen 0.0.0.0:9494</code> for remote access; it then generates an API key, unless you set one with <code>--api-key</code>.
-            </>
-          )}
         </p>
       )}
       <div class="row filters">
@@ -100,20 +79,43 @@ export function ConnectPage() {
           </label>
         )}
       </div>
-      <nav class="row" aria-label="Examples">
-        {examples.map(({ title }, i) => (
-          <button key={title} type="button" class="button" onClick={() => show(i)}>
-            {title}
-          </button>
-        ))}
-      </nav>
-      {examples.map(({ title, note, language, code }, i) => (
-        <section key={title} id={`example-${i}`} aria-label={title}>
-          <h2 tabIndex={-1}>{title}</h2>
-          {note && <p>{note}</p>}
-          <CodeBlock code={code} language={language} />
+      <div class="apps">
+        <nav aria-label="Examples">
+          {examples.map(({ title }) => (
+            <button key={title} type="button" aria-pressed={title === example.title} onClick={() => (app.value = title)}>
+              {title}
+            </button>
+          ))}
+        </nav>
+        <section key={example.title} class="card" aria-label={example.title}>
+          <h2>{example.title}</h2>
+          {example.note && <p>{example.note}</p>}
+          <CodeBlock code={example.code} language={example.language} />
         </section>
-      ))}
+      </div>
+      {fastContext !== undefined && (
+        <p class="hint">
+          {model} runs at full speed up to {count(fastContext)} tokens, and the coding agents get {count(context ?? fastContext)}.
+          {fastContextQ8 !== undefined && (
+            <>
+              {' '}
+              A machine with <code>--kv-type q8_0</code> keeps that speed up to {count(fastContextQ8)}.
+            </>
+          )}
+        </p>
+      )}
+      {isLocal(origin) && (
+        <p class="hint">
+          <code>{origin}</code> is reachable from this machine only.{' '}
+          {addresses.some(({ url }) => !isLocal(url)) ? (
+            'For other machines, choose another address.'
+          ) : (
+            <>
+              Start tandem with <code>--listen 0.0.0.0:9494</code> for remote access; it then generates an API key, unless you set one with <code>--api-key</code>.
+            </>
+          )}
+        </p>
+      )}
       <p class="hint">
         {here.value && `Version ${here.value.node.version} · `}
         <a href={`${baseURL}/ui/licenses.md`} target="_blank" rel="noopener">
@@ -140,13 +142,6 @@ function useOwnAuthority(): boolean {
   return offered.value || here.value?.tls === 'auto';
 }
 
-/** show goes to an example, by keyboard too. */
-function show(i: number): void {
-  const section = document.getElementById(`example-${i}`);
-  section?.scrollIntoView();
-  section?.querySelector('h2')?.focus({ preventScroll: true });
-}
-
 function isLocal(url: string): boolean {
   return /^https?:\/\/(localhost|127\.|\[::1\])/.test(url);
 }
@@ -154,8 +149,8 @@ function isLocal(url: string): boolean {
 const placeholder = 'YOUR_API_KEY';
 const unused = 'unused';
 const keyWords: Record<string, string> = {
-  [placeholder]: `Replace ${placeholder} with a key that can only use models; the API keys page creates one.`,
-  [unused]: `This node needs no API key; for clients that require one, use any value, such as “${unused}”.`,
+  [placeholder]: `Replace ${placeholder} with a key that can only use models; the API keys tab creates one.`,
+  [unused]: `This machine needs no API key; for clients that require one, use any value, such as “${unused}”.`,
 };
 
 /** keyFor is the key in the examples: the given one, if it can stand in quotes as it is. answers: the node answers this page without a key. */

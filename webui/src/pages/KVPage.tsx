@@ -3,22 +3,21 @@ import type { JSX } from 'preact';
 import { toFailure, type Failure } from '../lib/api';
 import { answering, nameOfNode, nodes, tick, useLive } from '../lib/cluster';
 import { useFresh } from '../lib/fresh';
-import { bytes, count, plural } from '../lib/format';
-import { bestOf, copiedInWords, copyTo, evict, evictedInWords, modelInWords, nameOf, placesOf, readKV, setPinned, together, usesOf, type HeldPrefix, type KVLook, type KVPrefix, type KVState, type KVTier } from '../lib/kv';
+import { bytes, count, keyName, plural } from '../lib/format';
+import { bestOf, copiedInWords, copyTo, evict, evictedInWords, nameOf, placesOf, readKV, setPinned, together, usesOf, type HeldPrefix, type KVLook, type KVPrefix, type KVState, type KVTier } from '../lib/kv';
 import { ResponseOrder } from '../lib/order';
 import { useActionQueue } from '../lib/queue';
 import { online } from '../lib/status';
-import { cacheSeconds, estimate, useUsage, type Group, type Usage } from '../lib/usage';
+import { useUsage, type Group } from '../lib/usage';
 import { announce } from '../ui/announce';
 import { confirm } from '../ui/Dialog';
 import { Figure } from '../ui/Figure';
 import { Icon } from '../ui/Icon';
+import { Meter, Table } from '../ui/Table';
 import { Page } from './Page';
 
 /** Prefixes that are drawn at first; more on demand. */
-const rowsAtOnce = 40;
-
-const savingsInWords = 'Savings cover the last 7 days and every kind of hit: in a slot, in memory, on disk or on another node.';
+const rowsAtOnce = 8;
 
 const words = signal(''); // what a person looks for
 
@@ -44,7 +43,7 @@ export function KVPage() {
   const several = looks.value.length + failures.value.length > 1;
   return (
     <Page title="Prefix cache">
-      <p class="hint">The prefix cache stores KV blocks in memory and on disk, so a repeated prompt prefix needs no prefill. Nodes fetch blocks from each other.</p>
+      <p class="hint">A prompt that begins like an earlier one is not read again, on any machine.</p>
       {failures.value.map(([node, failure]) => (
         <p key={node} class="note bad" role="alert">
           {several && `${nameOfNode(node)}: `}
@@ -69,36 +68,28 @@ function Kept({ looks, several, read }: { looks: Looks; several: boolean; read: 
     <>
       {off.map(([node, { state }]) => (
         <p key={node} class="note warn">
-          Prefix cache disabled on {several ? nameOfNode(node) : 'this node'}: {state.reason}.
+          Prefix cache disabled on {several ? nameOfNode(node) : 'this machine'}: {state.reason}.
         </p>
       ))}
       {on.length > 0 && (
         <>
           <Figures looks={on} total={usage?.total} />
-          <p class="hint">{typeof history === 'string' ? history : [savingsInWords, ...(usage?.notes ?? [])].join(' ')}</p>
-          <div class="tiers">
-            {on.map(([node, { state }]) => (
-              <Tiers key={node} state={state} name={several ? nameOfNode(node) : ''} />
-            ))}
-          </div>
-          <Models looks={on} several={several} usage={usage} />
+          {typeof history === 'string' && <p class="hint">{history}</p>}
+          <Tiers looks={on} />
           <section aria-label="Cached prefixes">
-            <h2>Cached prefixes</h2>
+            <div class="row between">
+              <h2>Cached prefixes</h2>
+              {(held.length > rowsAtOnce || words.value !== '') && <input type="search" aria-label="Find" value={words.value} autocomplete="off" spellcheck={false} placeholder="Find" onInput={(event) => (words.value = event.currentTarget.value)} />}
+            </div>
             {said.value && (
               <p class="note" role="alert">
                 {said.value}
               </p>
             )}
-            {(held.length > 5 || words.value !== '') && (
-              <label class="field inline">
-                <span>Find</span>
-                <input type="search" value={words.value} autocomplete="off" spellcheck={false} placeholder="words, model, node" onInput={(event) => (words.value = event.currentTarget.value)} />
-              </label>
-            )}
-            {held.length === 0 && <p>{words.value === '' ? 'No prompt has filled a block yet.' : 'No cached prefix matches.'}</p>}
-            <ul class="cards">
+            {held.length === 0 && <p class="empty">{words.value === '' ? 'No prompt is cached yet.' : 'No cached prefix matches.'}</p>}
+            <ul class="rows">
               {held.slice(0, shownRows.value).map((prefix) => (
-                <PrefixCard key={prefix.id} held={prefix} several={several} read={read} said={said} />
+                <PrefixRow key={prefix.id} held={prefix} several={several} read={read} said={said} />
               ))}
             </ul>
             {held.length > shownRows.value && (
@@ -126,88 +117,32 @@ function Figures({ looks, total }: { looks: Looks; total: Group | undefined }) {
   const sum = (pick: (look: KVLook) => number) => looks.reduce((all, [, look]) => all + pick(look), 0);
   return (
     <dl class="figures">
-      <Figure name="Tokens saved" value={total ? count(total.cached_tokens ?? 0) : '–'} kind="prefill" />
-      <Figure name="Estimated time saved" value={estimate(total && cacheSeconds(total))} kind="prefill" />
-      <Figure name={looks.length > 1 ? 'Prefixes, with copies' : 'Prefixes'} value={count(sum(({ total }) => total))} kind="prefill" />
-      <Figure name="Pinned" value={count(sum(({ state }) => state.pins))} kind="prefill" />
+      <Figure name="Tokens reused in 7 days" value={total ? count(total.cached_tokens ?? 0) : '–'} />
+      <Figure name="Share of all prompts" value={total?.prompt_tokens ? `${Math.round((100 * (total.cached_tokens ?? 0)) / total.prompt_tokens)} %` : '–'} />
+      <Figure name="In memory" value={bytes(sum(({ state }) => state.ram.bytes))} />
+      <Figure name="On disk" value={bytes(sum(({ state }) => state.disk.bytes))} />
     </dl>
   );
 }
 
-function Tiers({ state, name }: { state: KVState; name: string }) {
-  const of = name && ` of ${name}`;
+function Tiers({ looks }: { looks: Looks }): JSX.Element {
+  const meter = (tier: KVTier) => (tier.budget > 0 ? <Meter kind="kv" share={tier.bytes / tier.budget} text={`${bytes(tier.bytes)} of ${bytes(tier.budget)}`} /> : 'off');
   return (
-    <section class="card" aria-label={`Tiers${of}`}>
-      {name && <h2>{name}</h2>}
-      <Tier label={`Memory${of} in use`} name="Memory" tier={state.ram} />
-      {state.disk.budget > 0 && <Tier label={`Disk${of} in use`} name="Disk" tier={state.disk} />}
-      {state.queue.blocks > 0 && (
-        <p class="hint">
-          {plural(state.queue.blocks, 'block')} ({bytes(state.queue.bytes)}) {state.queue.blocks === 1 ? 'waits' : 'wait'} to be written to disk.
-        </p>
-      )}
-      {state.disk_full && <p class="note warn">The disk is full. Blocks stay in memory only until space is available.</p>}
-      {state.disk_failing && !state.disk_full && <p class="note warn">Writing to disk fails. Blocks stay in memory only; see the node’s log.</p>}
-      {state.checks !== undefined && state.checks.different > 0 && (
-        <p class="note bad" role="alert">
-          {count(state.checks.different)} of {plural(state.checks.done, 'restored prompt')} gave different output when recomputed. The node’s log names the model.
-        </p>
-      )}
+    <section class="card even" aria-label="Room for the cache">
+      <Table columns={['Machine', 'Memory', 'Disk']} rows={looks.map(([node, { state }]) => [nameOfNode(node), meter(state.ram), meter(state.disk)])} />
+      {[...new Set(looks.flatMap(([node, { state }]) => problemsOf(nameOfNode(node), state)))].map((problem) => (
+        <p key={problem} class="note warn">{problem}</p>
+      ))}
     </section>
   );
 }
 
-function Tier({ name, label, tier }: { name: string; label: string; tier: KVTier }) {
-  return (
-    <div class="tier">
-      <div class="row between">
-        <strong>{name}</strong>
-        <span class="hint">
-          {bytes(tier.bytes)} of {bytes(tier.budget)} · {plural(tier.blocks, 'block')}
-        </span>
-      </div>
-      <progress aria-label={label} max={tier.budget} value={Math.min(tier.bytes, tier.budget)} />
-    </div>
-  );
-}
-
-function Models({ looks, several, usage }: { looks: Looks; several: boolean; usage: Usage | null }) {
-  const names = [...new Set(looks.flatMap(([, { state }]) => state.models.map(({ name }) => name)))].sort();
-  if (names.length === 0) return null;
-  return (
-    <section aria-label="Models">
-      <h2>Models</h2>
-      <ul class="cards">
-        {names.map((name) => (
-          <li key={name} class="card">
-            <h3 class="wrap">{name}</h3>
-            <ModelSavings model={usage?.models.find((group) => group.name === name)} />
-            {looks.map(([node, { state }]) => {
-              const model = state.models.find((one) => one.name === name);
-              return (
-                model && (
-                  <p key={node} class="hint">
-                    {several && <strong>{nameOfNode(node)}: </strong>}
-                    {modelInWords(model)}
-                  </p>
-                )
-              );
-            })}
-          </li>
-        ))}
-      </ul>
-    </section>
-  );
-}
-
-function ModelSavings({ model }: { model: Group | undefined }): JSX.Element | null {
-  if (!model?.cached_tokens) return null;
-  return (
-    <p>
-      Saved {count(model.cached_tokens)} of {plural(model.prompt_tokens ?? 0, 'prompt token')}
-      {cacheSeconds(model) >= 0.05 && ` (${estimate(cacheSeconds(model))})`}
-    </p>
-  );
+function problemsOf(name: string, { disk_full, disk_failing, checks, models }: KVState): string[] {
+  const problems = models.filter(({ kept }) => !kept).map((model) => `Prompts for ${model.name} are not cached: ${model.reason ?? 'no reason is known'}.`);
+  if (disk_full) problems.push(`The disk of ${name} is full, so it caches in memory only.`);
+  else if (disk_failing) problems.push(`${name} cannot write to its disk, so it caches in memory only. Its log says why.`);
+  if (checks?.different) problems.push(`On ${name}, ${count(checks.different)} of ${plural(checks.done, 'cached prompt')} gave different output when read again. Its log names the model.`);
+  return problems;
 }
 
 interface Act {
@@ -216,10 +151,9 @@ interface Act {
   said: Signal<string | null>;
 }
 
-function PrefixCard({ held, several, read, said }: { held: HeldPrefix; several: boolean; read: () => Promise<void>; said: Signal<string | null> }) {
+function PrefixRow({ held, several, read, said }: { held: HeldPrefix; several: boolean; read: () => Promise<void>; said: Signal<string | null> }) {
   const queue = useActionQueue();
   const shown = bestOf(held);
-  const only = several ? null : held.holders[0]!;
   const perform = async (work: () => Promise<string>) => {
     said.value = null;
     try {
@@ -233,55 +167,28 @@ function PrefixCard({ held, several, read, said }: { held: HeldPrefix; several: 
   const act: Act = { pending: queue.pending, run: (name, work) => queue.run(name, () => perform(work)), said };
   const lacking = nodes.value.filter(({ member, silent }) => !silent && online(member) && !held.holders.some(({ node }) => node === member.id));
   return (
-    <li class="card kv-prefix">
-      <div class="row between">
-        <h3 class="wrap">{nameOf(shown)}</h3>
-        {held.holders.some(({ prefix }) => prefix.pinned) && <span class="badge on">pinned</span>}
-      </div>
-      <p class="hint">{[shown.model ?? 'model not loaded', shown.key && `key ${shown.key}`, plural(shown.tokens, 'token'), ...(only ? placesOf(only.prefix) : [])].filter(Boolean).join(' · ')}</p>
-      {only && (
+    <li class="kv-prefix">
+      <details>
+        <summary>
+          <span class="clip">{nameOf(shown)}</span>
+          {held.holders.some(({ prefix }) => prefix.pinned) && <span class="badge on">pinned</span>}
+          <span class="hint wrap">{[shown.words && plural(shown.tokens, 'token'), shown.model, several && held.holders.map(({ node }) => nameOfNode(node)).join(', ')].filter(Boolean).join(' · ')}</span>
+        </summary>
+        {held.holders.map(({ node, prefix }) => (
+          <div key={node} class="on-node">
+            <p class="hint">
+              <strong>{nameOfNode(node)}</strong> {[...placesOf(prefix), ...usesOf(prefix, Date.now())].join(' · ')}
+            </p>
+            <Actions node={node} prefix={prefix} on={several ? ` on ${nameOfNode(node)}` : ''} act={act} />
+          </div>
+        ))}
+        {several && lacking.length > 0 && <CopyTo held={held} to={lacking.map(({ member }) => member.id)} act={act} />}
         <p class="hint">
-          {usesOf(only.prefix, Date.now()).join(' · ')} · <code>{held.id.slice(0, 12)}</code>
+          {shown.key && `key ${keyName(shown.key)} · `}
+          <code>{held.id.slice(0, 12)}</code>
         </p>
-      )}
-      {only ? (
-        <Actions node={only.node} prefix={only.prefix} on="" act={act} />
-      ) : (
-        <>
-          <p class="hint">
-            <code>{held.id.slice(0, 12)}</code>
-          </p>
-          <ul class="holders">
-            {held.holders.map(({ node, prefix }) => (
-              <li key={node}>
-                <div class="holder-head">
-                  <strong class="wrap">{nameOfNode(node)}</strong>
-                  <Shares prefix={prefix} />
-                </div>
-                <p class="hint">{[...placesOf(prefix), ...usesOf(prefix, Date.now())].join(' · ')}</p>
-                <Actions node={node} prefix={prefix} on={` on ${nameOfNode(node)}`} act={act} />
-              </li>
-            ))}
-          </ul>
-          {lacking.length > 0 && <CopyTo held={held} to={lacking.map(({ member }) => member.id)} act={act} />}
-        </>
-      )}
+      </details>
     </li>
-  );
-}
-
-/** Shares are two small bars: how much of a prefix lies in memory, and how much on disk. */
-function Shares({ prefix }: { prefix: KVPrefix }) {
-  const bar = (kind: string, blocks: number) => (
-    <span class={`share ${kind}`} aria-hidden="true">
-      <span style={{ width: `${Math.min(100, (100 * blocks) / Math.max(1, prefix.blocks))}%` }} />
-    </span>
-  );
-  return (
-    <span class="shares">
-      {bar('ram', prefix.ram_blocks)}
-      {bar('disk', prefix.disk_blocks)}
-    </span>
   );
 }
 
@@ -295,7 +202,7 @@ function Actions({ node, prefix, on, act: { pending, run, said } }: { node: stri
     });
   const remove = async () => {
     const after = prefix.branches > 0 ? ` So will the ${plural(prefix.branches, 'prefix', 'prefixes')} extending it.` : '';
-    if (!(await confirm('Evict this prefix?', `${name} will be recomputed${on ? `${on}, or fetched from another node,` : ''} when it is next needed.${after}`, 'Evict'))) return;
+    if (!(await confirm('Evict this prefix?', `${name} will be read again${on ? `${on}, or fetched from another machine,` : ''} when it is next needed.${after}`, 'Evict'))) return;
     await run(`evict ${node}`, async () => {
       const done = await evict(node, prefix.first);
       if (done.kept > 0) said.value = evictedInWords(done);
@@ -326,8 +233,8 @@ function CopyTo({ held, to, act: { pending, run, said } }: { held: HeldPrefix; t
     });
   return (
     <div class="row">
-      <span class="hint">To another node:</span>
-      <select aria-label={`Node to copy ${name} to`} value={target} onChange={(event) => (chosen.value = event.currentTarget.value)}>
+      <span class="hint">To another machine:</span>
+      <select aria-label={`Machine to copy ${name} to`} value={target} onChange={(event) => (chosen.value = event.currentTarget.value)}>
         {to.map((id) => (
           <option key={id} value={id}>
             {nameOfNode(id)}

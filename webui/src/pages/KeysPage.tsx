@@ -2,7 +2,7 @@ import { useSignal } from '@preact/signals';
 import type { JSX } from 'preact';
 import { useEffect, useRef } from 'preact/hooks';
 import { getJSON, toFailure } from '../lib/api';
-import { count } from '../lib/format';
+import { count, keyName } from '../lib/format';
 import { useActionQueue } from '../lib/queue';
 import { announce } from '../ui/announce';
 import { CopyButton } from '../ui/CopyButton';
@@ -22,7 +22,7 @@ interface Key {
   usage: { requests: number; prompt_tokens: number; completion_tokens: number; last_used?: string };
 }
 
-const sources: Record<string, string> = { settings: 'From the settings', network: 'From --trust-network', peer: 'From another node’s settings' };
+const sources: Record<string, string> = { settings: 'From the settings', network: 'From --trust-network', peer: 'From another machine’s settings' };
 
 /** A key's scopes and options, as --api-key takes them. */
 function optionsOf({ scopes, requests_per_minute: rpm, tokens_per_minute: tpm, priority, no_disk_cache }: Key): string {
@@ -33,7 +33,7 @@ const columns: [string, (key: Key) => string][] = [
   ['Access', (key) => (key.revoked ? 'revoked' : optionsOf(key))],
   ['Requests', ({ usage }) => count(usage.requests)],
   ['Prompt tokens', ({ usage }) => count(usage.prompt_tokens)],
-  ['Completion tokens', ({ usage }) => count(usage.completion_tokens)],
+  ['Tokens written', ({ usage }) => count(usage.completion_tokens)],
   ['Last used', ({ usage }) => (usage.last_used ? new Date(usage.last_used).toLocaleString(undefined, { dateStyle: 'medium', timeStyle: 'short' }) : 'never')],
 ];
 
@@ -77,7 +77,7 @@ export function KeysPage(): JSX.Element {
   };
   return (
     <Page title="API keys">
-      <p>Give each person or program its own key. A key that you create here works on every node, and only its hash is stored.</p>
+      <p>Give each person or program its own key. A key that you create here works on every machine, and only its hash is stored.</p>
       <form class="row filters" onSubmit={create}>
         <label class="field">
           <span>Name</span>
@@ -119,7 +119,7 @@ export function KeysPage(): JSX.Element {
           {note}
         </p>
       ))}
-      {list.value?.keys.length === 0 && <p class="hint">There are no keys, and this node requires none: only this machine can reach it.</p>}
+      {list.value?.keys.length === 0 && <p class="hint">There are no keys, and this machine requires none: only this machine can reach it.</p>}
       {!!list.value?.keys.length && (
         <table role="table" class="stacked keys">
           <thead role="rowgroup">
@@ -135,7 +135,7 @@ export function KeysPage(): JSX.Element {
             {list.value.keys.map((key) => (
               <tr role="row" key={key.fingerprint}>
                 <th role="rowheader" scope="row">
-                  <strong>{key.name || key.fingerprint}</strong>
+                  <strong>{keyName(key.name) || key.fingerprint}</strong>
                 </th>
                 {columns.map(([title, text]) => (
                   <td key={title} role="cell" data-label={title}>

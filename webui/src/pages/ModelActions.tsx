@@ -38,7 +38,7 @@ export function ModelActions({ name, chats, deletable, refresh, warn }: Props): 
       await refresh();
     });
   const remove = async (): Promise<void> => {
-    const agreed = await confirm('Delete this model everywhere?', `${name} will be removed from all nodes. Those that are away delete it when they return.`, 'Delete');
+    const agreed = await confirm('Delete this model everywhere?', `${name} will be removed from all machines. Those that are away delete it when they return.`, 'Delete');
     if (agreed) act(`${name} is deleted`, async () => warn(await deleteEverywhere(name)));
   };
   const create = (event: SubmitEvent): void => {

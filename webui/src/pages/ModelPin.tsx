@@ -67,10 +67,10 @@ function PinForm({ ids, pin }: { ids: string[]; pin: (where: number | string[]) 
         <select value={replicas.value} onChange={(event) => (replicas.value = Number(event.currentTarget.value))}>
           {ids.map((_, i) => (
             <option key={i} value={i + 1}>
-              any {plural(i + 1, 'node')}
+              any {plural(i + 1, 'machine')}
             </option>
           ))}
-          <option value={0}>these nodes:</option>
+          <option value={0}>these machines:</option>
         </select>
       </label>
       {replicas.value === 0 &&

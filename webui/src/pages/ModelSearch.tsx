@@ -85,7 +85,7 @@ function Result({ repository: { model, downloads, gated, quantizations }, inTurn
           <strong>{model.replace(/^hf\.co\//, '')}</strong>
           <span class={verdict.value?.fits === false ? 'hint misfit' : 'hint'}>{verdict.value?.summary ?? 'Checking the fit…'}</span>
           <span class="hint">
-            {count(downloads)} downloads last month{gated && ' · gated: needs HF_TOKEN on the node'}
+            {count(downloads)} downloads last month{gated && ' · gated: needs HF_TOKEN on the machine'}
           </span>
         </p>
         <div class="row">

@@ -14,7 +14,6 @@ import { ResponseOrder } from '../lib/order';
 import { layersOf, type Pipeline } from '../lib/pipeline';
 import { useActionQueue } from '../lib/queue';
 import { offer, starterBytes } from '../lib/recommend';
-import { runtimeOf } from '../lib/speculation';
 import type { Getting } from '../lib/status';
 import { announce } from '../ui/announce';
 import { confirm } from '../ui/Dialog';
@@ -24,7 +23,6 @@ import { Aliases } from './Aliases';
 import { isDefault, ModelActions } from './ModelActions';
 import { ModelPin } from './ModelPin';
 import { ModelSearch, readFit } from './ModelSearch';
-import { NodeMemory } from './NodeMemory';
 import { Page } from './Page';
 import { PullButton, Recommended } from './Recommended';
 
@@ -87,13 +85,13 @@ export function ModelsPage() {
       )}
       {lists.value.length > 0 && <ModelList list={list} absent={absent} ids={ids} />}
       {lists.value.length > 0 && <Aliases models={list.map(({ name }) => name)} changed={refresh} />}
-      <NodeMemory />
     </Page>
   );
 }
 
-/** Up to this many models, all start unfolded. */
+/** Up to this many models and machines, all models start unfolded. */
 const fewModels = 3;
+const fewMachines = 3;
 
 function ModelList({ list, absent, ids }: { list: ModelOnNodes[]; absent: string[]; ids: string[] }): VNode {
   const filter = useSignal('');
@@ -119,7 +117,7 @@ function ModelList({ list, absent, ids }: { list: ModelOnNodes[]; absent: string
       )}
       <ul class="cards models">
         {shown.map((model) => {
-          const open = toggled.value.get(model.name) ?? list.length <= fewModels;
+          const open = toggled.value.get(model.name) ?? (list.length <= fewModels && ids.length <= fewMachines);
           return <ModelCard key={model.name} model={model} ids={ids} open={open} toggle={() => (toggled.value = new Map(toggled.value).set(model.name, !open))} />;
         })}
         {absent
@@ -146,7 +144,7 @@ export function FirstModel(): VNode | null {
   const pull = pulls.value.findLast(({ name }) => name === model);
   return (
     <section class="card offer" aria-label="Suggested model">
-      <p>This node has only a small starter model. This is the best one that fits:</p>
+      <p>This machine has only a small starter model. This is the best one that fits:</p>
       <strong class="wrap">{model}</strong>
       <p class="hint">{summary}</p>
       {pull ? <PullStatus pull={pull} several={false} /> : <PullButton name={model} primary onClick={() => void startPull([self.value], model)} />}
@@ -167,7 +165,7 @@ function AbsentCard({ name, ids }: { name: string; ids: string[] }) {
     <li class="card model lost">
       <div class="row between">
         <h2 class="wrap">{name}</h2>
-        <span class="badge off">{copies.length > 0 ? 'away' : 'on no node'}</span>
+        <span class="badge off">{copies.length > 0 ? 'away' : 'on no machine'}</span>
       </div>
       {copies.length > 0 && <p class="wrap">{copies.map(awayInWords).join(' ')} The model is served again when it returns.</p>}
       {pinned && <ModelPin name={name} ids={ids} />}
@@ -193,7 +191,7 @@ function ModelCard({ model: { name, on }, ids, open, toggle }: { model: ModelOnN
   const loaded = on.filter(({ model }) => model.loaded).length;
   const several = ids.length > 1;
   const pipelines = pipelinesOf(name);
-  const split = pipelines[0] && `${pipelines[0].state === 'loading' ? 'loading' : 'split'} across ${plural(pipelines[0].stages.length, 'node')}`;
+  const split = pipelines[0] && `${pipelines[0].state === 'loading' ? 'loading' : 'split'} across ${plural(pipelines[0].stages.length, 'machine')}`;
   return (
     <li class={open ? 'card model open' : 'card model'}>
       <div class="model-head">
@@ -209,7 +207,7 @@ function ModelCard({ model: { name, on }, ids, open, toggle }: { model: ModelOnN
         {!open && first.bytes !== undefined && <span class="hint">{[first.quantization, bytes(first.bytes)].filter(Boolean).join(' · ')}</span>}
         {!open && conflictOf(name) && <span class="badge off">conflict</span>}
         {isDefault(name) && <span class="badge on">default</span>}
-        <span class={loaded > 0 ? 'badge on' : 'badge'}>{split ? split : several ? (loaded > 0 ? `in memory on ${loaded} of ${plural(ids.length, 'node')}` : `on disk on ${plural(on.length, 'node')}`) : loaded > 0 ? 'in memory' : 'on disk'}</span>
+        <span class={loaded > 0 ? 'badge on' : 'badge'}>{split ? split : several ? (loaded > 0 ? `in memory on ${loaded} of ${plural(ids.length, 'machine')}` : `on disk on ${plural(on.length, 'machine')}`) : loaded > 0 ? 'in memory' : 'on disk'}</span>
       </div>
       {open && <ModelDetails name={name} on={on} ids={ids} />}
     </li>
@@ -298,13 +296,12 @@ function OnNode({ node, model, on }: { node: string; model: Model; on: string })
   const toggling = model.loaded ? 'Unloading…' : 'Loading…';
   const toggle = () => act(toggling, () => setLoaded(node, model.name, !model.loaded));
   const remove = async () => {
-    if (!(await confirm('Delete this model?', `The file of ${model.name} will be removed from ${on ? nameOfNode(node) : 'this node'}.`, 'Delete'))) return;
+    if (!(await confirm('Delete this model?', `The file of ${model.name} will be removed from ${on ? nameOfNode(node) : 'this machine'}.`, 'Delete'))) return;
     await act('Deleting…', () => deleteModel(node, model.name));
   };
   const hint = model.loaded ? null : fit(node, model);
   const memory = model.memoryBytes ? `${bytes(model.memoryBytes)} in memory` : on && 'in memory';
-  const running = looks.value.get(node)?.status.models?.find(({ name }) => sameModel(name, model.name));
-  const words = [busy.value || (model.loaded ? memory : on && 'on disk'), on && placeOf(model), model.loaded ? unloadTime(model) : '', running && runtimeOf(running), hint?.words].filter(Boolean);
+  const words = [busy.value || (model.loaded ? memory : on && 'on disk'), on && placeOf(model), model.loaded ? unloadTime(model) : '', hint?.words].filter(Boolean);
   return (
     <div class="on-node">
       <p class="wrap">
@@ -408,7 +405,7 @@ export async function startPull(nodes: readonly string[], name: string, later = 
   const ended = (node: string, failure?: string) => {
     left = left.filter((other) => other !== node);
     update({ nodes: left });
-    if (failure === undefined) announce(`${name} is on ${nameOfNode(node) || 'this node'}`);
+    if (failure === undefined) announce(`${name} is on ${nameOfNode(node) || 'this machine'}`);
     else pulls.value = [...pulls.value, { id: ++lastPull, nodes: node === '' ? [] : [node], name, step: { status: 'failed' }, failure, controller }];
   };
   // A failure of before is told no longer once the same is tried again.
@@ -507,7 +504,7 @@ function PullForm({ ids }: { ids: string[] }) {
       )}
       {ids.length > 1 && (
         <fieldset class="row on-nodes">
-          <legend class="offscreen">Target nodes</legend>
+          <legend class="offscreen">Target machines</legend>
           {ids.map((id) => (
             <label key={id} class="check">
               <input type="checkbox" checked={later.value || !left.value.has(id)} disabled={later.value} onChange={() => toggle(id)} />
@@ -516,12 +513,12 @@ function PullForm({ ids }: { ids: string[] }) {
           ))}
           <label class="check">
             <input type="checkbox" checked={later.value} onChange={(event) => (later.value = event.currentTarget.checked)} />
-            <span>all, including nodes that join later</span>
+            <span>all, including machines that join later</span>
           </label>
         </fieldset>
       )}
       <p id="pull-hint" class="hint">
-        Words to search Hugging Face for, an Ollama name, hf.co/org/repo[:quantization], or a pasted URL. Files that another node has are copied from it.
+        Words to search Hugging Face for, an Ollama name, hf.co/org/repo[:quantization], or a pasted URL. Files that another machine has are copied from it.
       </p>
       {searched.value && <ModelSearch key={searched.value.turn} query={searched.value.query} pulling={(name) => ids.some((node) => isUnderWay(node, name))} pull={pullOnChosen} />}
     </form>

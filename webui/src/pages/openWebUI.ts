@@ -11,7 +11,7 @@ const smallReranker = 'hf.co/cross-encoder/ms-marco-MiniLM-L6-v2';
 
 /** openWebUISnippet uses /api/embed and /v2/rerank, which truncate a long chunk where the routes below /v1 refuse it. */
 export function openWebUISnippet(origin: string, model: string, key: string, { embedder, reranker }: DocumentModels): Snippet {
-  const pulls = [embedder ? '' : smallEmbedder, reranker ? '' : smallReranker].filter(Boolean).map((name) => `tandem pull ${name}   # on a node\n`);
+  const pulls = [embedder ? '' : smallEmbedder, reranker ? '' : smallReranker].filter(Boolean).map((name) => `tandem pull ${name}   # on a machine\n`);
   const tagged = /:[^/]+$/.test(model) ? model : `${model}:latest`;
   return {
     title: 'Open WebUI',

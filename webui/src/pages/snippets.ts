@@ -62,7 +62,7 @@ console.log(answer.choices[0].message.content);`,
     },
     {
       title: 'Ollama clients',
-      note: 'The ollama command and everything built for it take the address from the environment. The command sends no key: if the node requires one, start it with --trust-network and the client’s network.',
+      note: 'The ollama command and everything built for it take the address from the environment. The command sends no key: if the machine requires one, start it with --trust-network and the client’s network.',
       language: 'bash',
       code: `export OLLAMA_HOST=${origin}
 ollama run ${model} "Hello"`,

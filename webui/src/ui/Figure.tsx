@@ -1,7 +1,9 @@
-/** Figure is one number of a list of figures; kind colours its edge. */
-export function Figure({ name, value, kind = '' }: { name: string; value: string; kind?: 'prefill' | 'decode' | '' }) {
+import type { JSX } from 'preact';
+
+/** Figure is one number of a list of figures. */
+export function Figure({ name, value }: { name: string; value: string }): JSX.Element {
   return (
-    <div class={`figure ${kind}`}>
+    <div class="figure">
       <dt>{name}</dt>
       <dd>{value}</dd>
     </div>

@@ -29,9 +29,6 @@ const paths = {
   models: 'M12 3l8 4.5v9L12 21l-8-4.5v-9zM4 7.5l8 4.5 8-4.5M12 12v9',
   cluster: 'M9 4h6v5H9zM3 15h6v5H3zM15 15h6v5h-6zM12 9v3M6 15v-3h12v3',
   requests: 'M4 6h7M7 11h9M12 16h8M4 20h16',
-  calc: 'M6 3h12v18H6zM9 6.5h6v3H9zM9 13h.01M12 13h.01M15 13h.01M9 17h.01M12 17h.01M15 17h.01',
-  planner: 'M4 20V4M4 20h16M7 16l4-5 3 3 6-7',
-  kv: 'M4 5h16v4H4zM4 10.5h16v4H4zM4 16h16v4H4zM7 7h.01M7 12.5h.01M7 18h.01',
   pin: 'M9 4h6l-1 6 3 3H7l3-3zM12 13v7',
   connect: 'M9 15l6-6M10.5 7.5l2-2a4.2 4.2 0 0 1 6 6l-2 2M13.5 16.5l-2 2a4.2 4.2 0 0 1-6-6l2-2',
 } as const;

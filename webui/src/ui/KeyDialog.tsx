@@ -18,7 +18,7 @@ function KeyForm({ refused, answer }: { refused: boolean; answer: (given: boolea
   };
   return (
     <Dialog title="Enter an API key" onClose={() => answer(false)} onSubmit={submit}>
-      <p>{refused ? 'The key was not accepted. Check it and enter it again.' : 'The key that the node printed at startup opens the chat. To see the cluster too, run “tandem keys create browser:infer+admin” on one of its machines, and enter that key.'}</p>
+      <p>{refused ? 'The key was not accepted. Check it and enter it again.' : 'The key that tandem printed at startup opens the chat. To see the cluster too, run “tandem keys create browser:infer+admin” on one of its machines, and enter that key.'}</p>
       <label class="field">
         <span>API key</span>
         <input type="password" autocomplete="off" required value={key} onInput={(event) => setKey(event.currentTarget.value)} />

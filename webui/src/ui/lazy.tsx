@@ -30,7 +30,7 @@ export function lazy(load: () => Promise<FunctionComponent>): FunctionComponent 
     return (
       <div class="page">
         <p class="note bad" role="alert">
-          This part of the web UI could not be loaded from the node.
+          This part of the web UI could not be loaded from the machine.
         </p>
         <p>
           <button type="button" class="button" onClick={get}>

@@ -1,0 +1,80 @@
+import{p as e,s as t,t as n}from"./signals.module-DBvZZlrI.js";import{D as r,M as i,N as a,S as o,W as s,b as c,g as l,j as u,nt as d,st as f,z as p}from"./index-BxcpAUqs.js";import{h as m,l as h,n as g,o as _,t as v}from"./Page-BSyIK5Qq.js";import{CodeBlock as y}from"./Markdown-C9fl1shW.js";var b=[{program:`claude`,title:`Claude Code`,ca_variable:`NODE_EXTRA_CA_CERTS`,limits:`Web search and the auto permission mode need Anthropic's servers, and are turned off.`,env:[`ANTHROPIC_AUTH_TOKEN={key}`,`ANTHROPIC_API_KEY=`],args:[`--model={model}`,`--settings={"permissions": {"deny": ["WebSearch"], "disableAutoMode": "disable"}, "env": {
+    "ANTHROPIC_BASE_URL": "{url}",
+    "ANTHROPIC_DEFAULT_OPUS_MODEL": "{model}", "ANTHROPIC_DEFAULT_SONNET_MODEL": "{model}",
+    "ANTHROPIC_DEFAULT_HAIKU_MODEL": "{model}", "CLAUDE_CODE_SUBAGENT_MODEL": "{model}",
+    "CLAUDE_CODE_MAX_CONTEXT_TOKENS": "{context}", "CLAUDE_CODE_MAX_OUTPUT_TOKENS": "{output}",
+    "API_TIMEOUT_MS": "3600000", "CLAUDE_STREAM_IDLE_TIMEOUT_MS": "3600000"}}`]},{program:`codex`,title:`Codex`,ca_variable:`CODEX_CA_CERTIFICATE`,limits:`Tools that OpenAI hosts, such as web search, are left out. Codex compacts by its own token estimate; if it reports a full context first, enter /compact.`,env:[`TANDEM_API_KEY={key}`],args:[`--config=model="{model}"`,`--config=model_provider="tandem"`,`--config=model_providers.tandem={name="tandem", base_url="{url}/v1", wire_api="responses", env_key="TANDEM_API_KEY", stream_idle_timeout_ms=3600000}`,`--config=model_context_window={context}`,`--config=model_auto_compact_token_limit={input}`,`--config=web_search="disabled"`]},{program:`opencode`,title:`opencode`,ca_variable:`NODE_EXTRA_CA_CERTS`,limits:`Its compaction uses another system prompt, so the conversation is prefilled again then.`,env:[`TANDEM_API_KEY={key}`,`OPENCODE_CONFIG_CONTENT={"model": "tandem/{model}", "small_model": "tandem/{model}",
+    "provider": {"tandem": {"npm": "@ai-sdk/openai-compatible",
+      "options": {"baseURL": "{url}/v1", "apiKey": "{env:TANDEM_API_KEY}", "timeout": 3600000},
+      "models": {"{model}": {"tool_call": true, "limit": {"context": {context}, "output": {output}}}}}}}`],args:[]}];function x(e,t,n,r){let i=Math.min(r>>2,32e3),a={url:e,model:t,key:n,context:r,output:i,input:r-i},o=e=>e.replace(/\{(\w+)\}/g,(e,t)=>`${a[t]}`).replace(/=(.+)/s,(e,t)=>`='${t.replaceAll(`'`,`'\\''`)}'`);return b.map(({program:e,title:t,limits:n,env:r,args:i})=>({title:t,note:`Run “tandem launch ${e}”, or this command. The model needs tool calls and a context of 32,768 tokens or more. ${n}`,language:`bash`,code:[...r,e,...i].map(o).join(` \\
+  `)}))}var S=`hf.co/sentence-transformers/all-MiniLM-L6-v2`,C=`hf.co/cross-encoder/ms-marco-MiniLM-L6-v2`;function w(e,t,n,{embedder:r,reranker:i}){let a=[r?``:S,i?``:C].filter(Boolean).map(e=>`tandem pull ${e}   # on a machine\n`),o=/:[^/]+$/.test(t)?t:`${t}:latest`;return{title:`Open WebUI`,note:`This sets up chat and documents; then open port 3000. Open WebUI reads these values at its first start, and later only from Admin Settings. In a container, localhost is the container: use an address in your network. To pull and delete models from there, use a key for infer+models.`,language:`bash`,code:`${a.join(``)}cat > open-webui.env <<'EOF'
+OLLAMA_BASE_URL=${e}
+OLLAMA_API_CONFIGS={"0":{"key":"${n}"}}
+ENABLE_OPENAI_API=false
+DEFAULT_MODELS=${o}
+RAG_EMBEDDING_ENGINE=ollama
+RAG_EMBEDDING_MODEL=${r??S}
+RAG_EMBEDDING_BATCH_SIZE=32
+RAG_OLLAMA_API_KEY=${n}
+ENABLE_RAG_HYBRID_SEARCH=true
+RAG_TOP_K=10
+RAG_RERANKING_ENGINE=external
+RAG_RERANKING_MODEL=${i??C}
+RAG_EXTERNAL_RERANKER_URL=${e}/v2/rerank
+RAG_EXTERNAL_RERANKER_API_KEY=${n}
+EOF
+docker run -d -p 3000:8080 --env-file open-webui.env \\
+  -v open-webui:/app/backend/data ghcr.io/open-webui/open-webui:main
+# Or, after pip install open-webui:
+# env $(cat open-webui.env) open-webui serve --port 3000`}}var T={title:`Trust the certificate`,note:`Run this in the directory of the downloaded file, in the shell that starts the client. Compare the file with the output of “tandem tls export” if you do not trust the network.`,language:`bash`,code:`export NODE_EXTRA_CA_CERTS=$PWD/tandem-ca.crt   # JavaScript, Claude Code, opencode
+export CODEX_CA_CERTIFICATE=$PWD/tandem-ca.crt  # Codex
+export SSL_CERT_FILE=$PWD/tandem-ca.crt         # curl, Python, ollama; hides the system’s authorities`};function E(e,t){if(e)return t?Math.max(t,Math.min(e,32768)):e}function D(e,t,n,r=32768,i={}){return[{title:`curl`,language:`bash`,code:`curl -N ${e}/v1/chat/completions \\
+  -H "Authorization: Bearer ${n}" \\
+  -H "Content-Type: application/json" \\
+  -d '{"model": "${t}", "stream": true,
+       "messages": [{"role": "user", "content": "Hello"}]}'`},{title:`openai, Python`,language:`python`,code:`from openai import OpenAI
+
+client = OpenAI(base_url="${e}/v1", api_key="${n}")
+answer = client.chat.completions.create(
+    model="${t}",
+    messages=[{"role": "user", "content": "Hello"}],
+)
+print(answer.choices[0].message.content)`},{title:`openai, JavaScript`,language:`javascript`,code:`import OpenAI from "openai";
+
+const client = new OpenAI({ baseURL: "${e}/v1", apiKey: "${n}" });
+const answer = await client.chat.completions.create({
+  model: "${t}",
+  messages: [{ role: "user", content: "Hello" }],
+});
+console.log(answer.choices[0].message.content);`},{title:`Ollama clients`,note:`The ollama command and everything built for it take the address from the environment. The command sends no key: if the machine requires one, start it with --trust-network and the client’s network.`,language:`bash`,code:`export OLLAMA_HOST=${e}
+ollama run ${t} "Hello"`},w(e,t,n,i),{title:`Continue`,note:`In config.yaml:`,language:`yaml`,code:`models:
+  - name: tandem
+    provider: openai
+    model: ${t}
+    apiBase: ${e}/v1
+    apiKey: ${n}
+    roles: [chat, edit]`},{title:`aider`,language:`bash`,code:`export OPENAI_API_BASE=${e}/v1
+export OPENAI_API_KEY=${n}
+aider --model openai/${t}`},...x(e,t,n,r),{title:`anthropic, Python`,language:`python`,code:`from anthropic import Anthropic
+
+client = Anthropic(base_url="${e}", api_key="${n}")
+answer = client.messages.create(
+    model="${t}",
+    max_tokens=500,
+    messages=[{"role": "user", "content": "Hello"}],
+)
+print(answer.content[0].text)`},{title:`ollama, Python`,language:`python`,code:`from ollama import Client
+
+client = Client(host="${e}", headers={"Authorization": "Bearer ${n}"})
+answer = client.chat(model="${t}", messages=[{"role": "user", "content": "Hello"}])
+print(answer.message.content)`},{title:`LangChain`,note:`Embeddings need check_embedding_ctx_length=False: token ids of OpenAI’s tokenizer are sent otherwise, which mean something else to other models.`,language:`python`,code:`from langchain_openai import ChatOpenAI, OpenAIEmbeddings
+
+llm = ChatOpenAI(
+    base_url="${e}/v1", api_key="${n}", model="${t}",
+)
+print(llm.invoke("Hello").content)
+embeddings = OpenAIEmbeddings(
+    base_url="${e}/v1", api_key="${n}", model="${t}",
+    check_embedding_ctx_length=False,
+)
+print(len(embeddings.embed_query("Hello")))`}]}function O(){g(c);let t=n(``),m=n(``),b=o.value?.filter(l).map(({name:e})=>e)??[],x=t.value||o.value?.find(e=>e.isDefault&&l(e))?.name||b[0]||`MODEL`,S=I(f,h.value.map(({member:e})=>e)),C=S.some(({url:e})=>e===m.value)?m.value:f,w=n(!0),O=i(u.value),M=o.value!==null&&(!u.value?.key_required||d()===``),N=F(O,w.value,M),{contextLength:L,fastContext:R,fastContextQ8:z}=o.value?.find(({name:e})=>e===x)??{},B=E(L,R),V=e=>o.value?.find(({capabilities:t})=>t?.includes(e))?.name,H=D(C,x,N,B,{embedder:V(`embedding`),reranker:V(`rerank`)}),U=A();U&&H.unshift(T);let W=n(``),G=H.find(({title:e})=>e===W.value)??H[0];return p(v,{title:`Connect`,children:[a(`admin`)&&p(k,{}),p(`p`,{children:[`Every machine serves the OpenAI, Ollama and Anthropic APIs for the whole cluster. `,P[N]??`The key in the examples can only use models.`]}),U&&p(`p`,{class:`note`,children:[`This machine’s HTTPS certificate comes from the cluster’s own authority, which each client must trust.`,` `,p(`a`,{href:`${f}/tls/ca.crt`,download:`tandem-ca.crt`,children:`Download the authority’s certificate`}),`, and import it in your browser or give it to a program as shown below. It can vouch only for private addresses and names, and for the cluster’s own.`]}),p(`div`,{class:`row filters`,children:[S.length>1&&p(`label`,{class:`field`,children:[p(`span`,{children:`Address in the examples`}),p(`select`,{value:C,onChange:e=>m.value=e.currentTarget.value,children:S.map(({url:e,name:t})=>p(`option`,{value:e,children:t},e))})]}),b.length>1&&p(`label`,{class:`field`,children:[p(`span`,{children:`Model in the examples`}),p(`select`,{value:x,onChange:e=>t.value=e.currentTarget.value,children:b.map(e=>p(`option`,{value:e,children:r(e,b)},e))})]}),O!==``&&p(`label`,{class:`check`,children:[p(`input`,{type:`checkbox`,checked:w.value,onChange:e=>w.value=e.currentTarget.checked}),p(`span`,{children:`With the key`})]})]}),p(`div`,{class:`apps`,children:[p(`nav`,{"aria-label":`Examples`,children:H.map(({title:e})=>p(`button`,{type:`button`,"aria-pressed":e===G.title,onClick:()=>W.value=e,children:e},e))}),p(`section`,{class:`card`,"aria-label":G.title,children:[p(`h2`,{children:G.title}),G.note&&p(`p`,{children:G.note}),p(y,{code:G.code,language:G.language})]},G.title)]}),R!==void 0&&p(`p`,{class:`hint`,children:[x,` runs at full speed up to `,s(R),` tokens, and the coding agents get `,s(B??R),`.`,z!==void 0&&p(e,{children:[` `,`A machine with `,p(`code`,{children:`--kv-type q8_0`}),` keeps that speed up to `,s(z),`.`]})]}),j(C)&&p(`p`,{class:`hint`,children:[p(`code`,{children:C}),` is reachable from this machine only.`,` `,S.some(({url:e})=>!j(e))?`For other machines, choose another address.`:p(e,{children:[`Start tandem with `,p(`code`,{children:`--listen 0.0.0.0:9494`}),` for remote access; it then generates an API key, unless you set one with `,p(`code`,{children:`--api-key`}),`.`]})]}),p(`p`,{class:`hint`,children:[_.value&&`Version ${_.value.node.version} · `,p(`a`,{href:`${f}/ui/licenses.md`,target:`_blank`,rel:`noopener`,children:`Third-party licences`})]})]})}function k(){return m(),null}function A(){let e=n(!1);return t(()=>{location.protocol===`https:`&&fetch(`${f}/tls/ca.crt`,{method:`HEAD`}).then(({ok:t})=>e.value=t,()=>void 0)},[]),e.value||_.value?.tls===`auto`}function j(e){return/^https?:\/\/(localhost|127\.|\[::1\])/.test(e)}var M=`YOUR_API_KEY`,N=`unused`,P={[M]:`Replace ${M} with a key that can only use models; the API keys tab creates one.`,[N]:`This machine needs no API key; for clients that require one, use any value, such as “${N}”.`};function F(e,t,n){return e===``?n?N:M:t&&/^[\w.~+/=:-]+$/.test(e)?e:M}function I(e,t){let n=[{url:e,name:`${e} (this page)`}];for(let{name:e,addr:r,state:i}of t){let t=/^https?:\/\//.test(r)?r.replace(/\/$/,``):``;t!==``&&i!==`failed`&&i!==`left`&&!n.some(e=>e.url===t)&&n.push({url:t,name:`${t} (${e})`})}return n}export{O as ConnectPage};

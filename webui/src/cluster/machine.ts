@@ -1,0 +1,43 @@
+// A machine's hardware, state and activity, in the words of the map.
+
+import type { SeenNode } from '../lib/cluster';
+import { rate } from '../lib/format';
+import type { Device, NodeStatus } from '../lib/status';
+import type { Flow } from './flows';
+
+export const roles: Record<string, string> = { prefill: 'reads prompts', decode: 'writes answers', hybrid: 'reads and writes' };
+
+export function cardsOf(status: NodeStatus | undefined): Device[] {
+  return (status?.devices ?? []).filter(({ kind }) => kind === 'gpu' || kind === 'igpu');
+}
+
+/** cardsInWords names cards briefly, such as "2× RTX 3090". */
+export function cardsInWords(cards: Device[]): string {
+  const names = cards.map(({ description, name }) => (description || name || 'GPU').replace(/NVIDIA |GeForce |AMD |Radeon (?=RX)| ?\(.*?\)/g, ''));
+  const counted = [...new Set(names)].map((name) => `${names.filter((other) => other === name).length}× ${name}`.replace(/^1× /, ''));
+  return counted.join(' + ') || 'CPU';
+}
+
+const states: Record<string, string> = { alive: 'not ready', failed: 'unreachable', sleeping: 'asleep' };
+
+export function stateOf({ member, silent }: SeenNode): string {
+  return silent ? 'not reporting' : (states[member.state] ?? member.state);
+}
+
+export interface Activity {
+  kind: 'reading' | 'writing' | 'kv' | 'idle';
+  text: string;
+}
+
+/** activityOf says what a ready machine does. One that helps with a shared prefill has no request of its own. */
+export function activityOf({ member: { id }, look }: SeenNode, flows: Flow[]): Activity {
+  const { generated = 0, computed = 0 } = look?.rates ?? {};
+  if (generated > 0 && computed > 10 * generated) return { kind: 'reading', text: 'reading and writing' };
+  if (generated > 0) return { kind: 'writing', text: `writing ${rate(generated)} tokens/s` };
+  if (computed > 0) return { kind: 'reading', text: `reading ${rate(computed)} tokens/s` };
+  const flow = flows.find(({ kind, from, to, live }) => live && kind !== 'request' && (from === id || to === id));
+  if (flow?.kind === 'shared') return { kind: 'reading', text: 'reading' };
+  if (flow) return { kind: 'kv', text: flow.to === id ? 'receiving KV' : 'sending KV' };
+  const { running = 0, queued = 0 } = look?.status.requests ?? {};
+  return { kind: 'idle', text: running + queued > 0 ? 'busy' : 'idle' };
+}

@@ -1,0 +1,36 @@
+import type { JSX } from 'preact';
+import { useState } from 'preact/hooks';
+import { events, nameOfNode, streamFailure, useLive } from '../lib/cluster';
+import { timeOfDay } from '../lib/format';
+import { describe } from '../lib/status';
+import { Alert } from '../ui/Alert';
+import { Page } from './Page';
+
+const rowsAtFirst = 20;
+
+/** EventsPage lists what happened on all machines, the latest first. */
+export function EventsPage(): JSX.Element {
+  useLive();
+  const [all, showAll] = useState(false);
+  const shown = all ? events.value : events.value.slice(0, rowsAtFirst);
+  return (
+    <Page title="Events">
+      <Alert text={streamFailure.value?.message} />
+      {shown.length === 0 && <p class="empty">Nothing has happened yet.</p>}
+      <ol class="rows events">
+        {shown.map((event) => (
+          <li key={event.time + event.kind + event.node}>
+            <time class="hint" dateTime={event.time}>{timeOfDay(Date.parse(event.time))}</time>
+            <strong class="clip">{nameOfNode(event.node)}</strong>
+            <span class="wrap">{describe(event, nameOfNode)}</span>
+          </li>
+        ))}
+      </ol>
+      {shown.length < events.value.length && (
+        <button type="button" class="button more" onClick={() => showAll(true)}>
+          Show more
+        </button>
+      )}
+    </Page>
+  );
+}

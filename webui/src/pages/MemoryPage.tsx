@@ -1,0 +1,65 @@
+import type { JSX } from 'preact';
+import { colourOf, MemoryBar } from '../cluster/MemoryBar';
+import { nodes, streamFailure, useLive, type SeenNode } from '../lib/cluster';
+import { barsOf, byName, changeInWords, residentInWords, residentsOf } from '../lib/memory';
+import { Alert } from '../ui/Alert';
+import { Page } from './Page';
+
+/** MemoryPage shows what each machine holds, and why. */
+export function MemoryPage(): JSX.Element {
+  useLive();
+  return (
+    <Page title="Memory">
+      <Alert text={streamFailure.value?.message} />
+      <ul class="cards nodes">
+        {nodes.value.map((node) => node.member.state !== 'left' && <MachineMemory key={node.member.id} node={node} />)}
+      </ul>
+    </Page>
+  );
+}
+
+function MachineMemory({ node }: { node: SeenNode }): JSX.Element {
+  const { member } = node;
+  const memory = residentsOf(node);
+  const changes = (member.memory_changes ?? []).toReversed();
+  const failed = member.state === 'failed';
+  return (
+    <li class={failed ? 'card memory lost' : 'card memory'}>
+      <h2 class="wrap">{member.name}</h2>
+      {!memory && <p class="hint">{failed ? 'unreachable' : (member.detail ?? 'no report yet')}</p>}
+      {memory &&
+        barsOf(memory).map((bar) => (
+          <div key={bar.label}>
+            <p class="hint">
+              {bar.label}: {bar.words}
+            </p>
+            <MemoryBar bar={bar} />
+          </div>
+        ))}
+      {memory && (
+        <ul class="residents">
+          {byName(memory).map((resident, i) => (
+            <li key={i}>
+              <span class={`swatch ${colourOf(resident.name)}`} /> <strong>{resident.name}</strong> <span class="hint">{residentInWords(resident)}</span>
+            </li>
+          ))}
+        </ul>
+      )}
+      {changes.length > 0 && (
+        <details>
+          <summary>Recent loads and evictions</summary>
+          <ol class="residents">
+            {changes.map((change, i) => (
+              <li key={i}>
+                <time class="hint" dateTime={change.time}>
+                  {new Date(change.time).toLocaleTimeString()}
+                </time>{' '}
+                {changeInWords(change)}
+              </li>
+            ))}
+          </ol>
+        </details>
+      )}
+    </li>
+  );
+}
