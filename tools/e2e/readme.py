@@ -82,6 +82,8 @@ class Shell:
 def run(code, shell):
     if IN_GUIDES:
         return Terminal(shell.command(code), shell.machines[shell.machine]).result(300)
+    if code.startswith("tandem status"):  # a pipe would get the long form, which a reader does not see
+        return Terminal(shell.command(code), {**ENV, "HOME": shell.work, "TERM": "xterm"}).result(300)
     return subprocess.run(shell.command(code), cwd=ROOT, env=ENV, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=300)
 
 
