@@ -65,7 +65,10 @@ func (e *Engine) compareCut(s *Sequence) error {
 // computeInRanges takes both parts in turn. Between them, other tokens overwrite what the front has left.
 func (e *Engine) computeInRanges(s *Sequence, tokens []Token) error {
 	var p Piece
-	state := make([]byte, e.info.StateBytes)
+	state := s.sharing.state
+	if s.computed > 0 { // rewind needs that one
+		state = make([]byte, len(state))
+	}
 	if err := e.computeFront(s, s.computed, tokens, &p); err != nil {
 		return err
 	}
