@@ -56,6 +56,9 @@ func (a Attempt) whyAlone() (Cause, string) {
 		return CauseSetting, "The setting --disagg " + a.KV.Setting + " keeps it there."
 	case len(options) > 1:
 		best := slices.MinFunc(options[1:], func(a, b Option) int { return cmp.Compare(a.Seconds, b.Seconds) })
+		if best.Seconds < options[0].Seconds {
+			return CauseFaster, fmt.Sprintf("Help from %s would have saved too little: about %s, against %s alone.", best.From, units.Latency(best.Seconds), units.Latency(options[0].Seconds))
+		}
 		return CauseFaster, fmt.Sprintf("Help from %s was not worth it: about %s, against %s alone.", best.From, units.Latency(best.Seconds), units.Latency(options[0].Seconds))
 	case a.KV.MinTokens > 0:
 		return CauseAlone, "No other machine was ready to help with the reading."

@@ -28,6 +28,9 @@ func TestSummaries(t *testing.T) {
 		alone + "Getting it from attic over the 1.0 Gbit/s link would have taken about 8.00 s instead of 1.00 s.": func(_ *Facts, a *Attempt) {
 			a.KV.Options = []Option{local, {ReadRemote, "attic", 8, 7.9, 125e6}}
 		},
+		alone + "Help from attic would have saved too little: about 900 ms, against 1.00 s alone.": func(_ *Facts, a *Attempt) {
+			a.KV.Options = []Option{local, {ReadShared, "attic", 0.9, 0, 0}}
+		},
 		alone + "Help from attic was not worth it: about 8.00 s, against 1.00 s alone.": func(_ *Facts, a *Attempt) {
 			a.KV.Options = []Option{local, {ReadRemote, "attic", 8, 0.1, 125e6}}
 		},
