@@ -71,7 +71,7 @@ ARGUMENTS = {
     "stop": ["theirs"],
     "verify-kv": ["--tokens 128"],
 }
-ENDLESS = {"", "serve", "top"}  # they are interrupted
+ENDLESS = {"", "demo", "serve", "top"}  # they are interrupted
 
 parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
 parser.add_argument("--node", required=True, type=os.path.abspath)
@@ -169,7 +169,9 @@ class Machine:
     def run(self, command: str, arguments: str, interrupt_after: float = 3) -> tuple[int, str]:
         # Without --data-dir, --purge acts on the default directory. With it, root's engines stay off the system.
         own = [] if command.startswith("service") else ["--data-dir", str(self.data)]
-        line = [args.node, *command.split(), *arguments.split(), *own, *self.node.addresses("127.0.0.1"), *self.flags]
+        line = [args.node, *command.split(), *arguments.split(), *own, *self.flags]
+        if command != "demo":  # it chooses its own addresses
+            line += self.node.addresses("127.0.0.1")
         interrupted = command in ENDLESS or command == "bench" and not args.ollama
         with subprocess.Popen(line, cwd=self.home, env=self.env, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
                               stderr=subprocess.STDOUT, text=True, errors="replace") as process:
