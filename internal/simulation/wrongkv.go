@@ -60,9 +60,13 @@ func (w *world) miscompute(n *host, m *model, seed int64) {
 		w.start(other)
 	}
 	w.record(Miscompute)
+	pause := readingTime
+	if m.Whole { // its check cannot be divided, so it must fit into one pause
+		pause *= 2
+	}
 	garbage := 0
 	for chat := range laterChats {
-		<-time.After(readingTime)
+		<-time.After(pause)
 		if w.getsGarbage(w.nodes[(int(seed)+chat)%len(w.nodes)], m, system, 1+chat) {
 			garbage++
 		}
