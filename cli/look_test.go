@@ -19,7 +19,7 @@ import (
 )
 
 // writingCommands may change files on this machine. Every other command must not, without a node.
-var writingCommands = []string{"", "serve", "run", "bench", "pull", "rm", "models restore", "models trash empty", "join", "launch", "engine install", "engine remove",
+var writingCommands = []string{"demo", "demo node", "", "serve", "run", "bench", "pull", "rm", "models restore", "models trash empty", "join", "launch", "engine install", "engine remove",
 	"service install", "service uninstall", "service run", "config set", "config unset", "upgrade allow", "upgrade prepare", "bugreport"}
 
 // lookArguments replace the usual ones, which are none and a model's name.
