@@ -31,9 +31,10 @@ type backend struct {
 	encoded     atomic.Int64
 	samplers    atomic.Uint64
 
-	mu      sync.Mutex
-	closed  []uint64 // samplers that the next call frees
-	inRange bool     // the last batch was that of DecodeBack
+	mu     sync.Mutex
+	closed []uint64 // samplers that the next call frees
+
+	inRange bool // the last batch was that of DecodeBack
 }
 
 var _ interface {
