@@ -1,15 +1,18 @@
 package fleet
 
 import (
+	"time"
+
 	"tandem/cluster/member"
 	"tandem/kvstore/block"
 	"tandem/node/internal/kvcache"
 	"tandem/scheduler"
 )
 
-// restorableLocked cuts each holding at the node's last checkpoint, if the model has
-// recurrent state: rows after it save no prefill.
-func (rt *Router) restorableLocked(holdings []scheduler.Holding, c block.Checkpoints) []scheduler.Holding {
+// restorableLocked returns what each node holds of a prompt. If the model has recurrent state,
+// a holding ends at the node's last checkpoint: rows after it save no prefill.
+func (rt *Router) restorableLocked(c block.Checkpoints, now time.Time) []scheduler.Holding {
+	holdings := rt.mu.index.Match(c.Blocks, now)
 	if c.StateBytes <= 0 {
 		return holdings
 	}

@@ -24,7 +24,8 @@ func (rt *Router) Stalls(m reports.Target, w routing.Watch) (stalls []scheduler.
 	return rt.mu.replicas.Stalls(engines, w, time.Now())
 }
 
-// Queued is a request that waits for a slot on this node.
+// Queued is a request that waits for a slot on this node. The engine owns Blocks, and may give it
+// a slot at any moment.
 type Queued struct {
 	Tokens, Limit int               // of the prompt and of the response
 	Blocks        *kvcache.Sequence // nil: it does not use the prefix cache
@@ -41,7 +42,7 @@ func (rt *Router) Move(m reports.Target, q Queued) member.ID {
 	r.Home = rt.homes.Of(m.Digest)
 	if b := q.Blocks; b != nil {
 		r.BlockTokens, r.BytesPerToken, r.StateBytes = b.Model.BlockTokens, b.Model.Shape.Bytes(), b.Model.StateBytesAt(len(b.Prompt))
-		r.Holdings = rt.restorableLocked(rt.mu.index.Match(b.IDs, now), b.Checkpoints())
+		r.Holdings = rt.restorableLocked(b.Checkpoints(), now)
 	}
 	state := rt.stateLocked(m, now)
 	rt.reserveCheckpointsLocked(state, r, q.Blocks != nil && q.Blocks.Model.Whole())

@@ -66,7 +66,7 @@ func (rt *Router) KVSource(m reports.Target, b *kvcache.Sequence, mayAsk, idle b
 	defer rt.mu.Unlock()
 	r := scheduler.Request{Model: m.Name, Tokens: len(b.Prompt), BlockTokens: b.Model.BlockTokens, BytesPerToken: b.Model.Shape.Bytes(), StateBytes: b.Model.StateBytesAt(len(b.Prompt))}
 	r.Home = rt.homes.Of(m.Digest)
-	for _, h := range rt.restorableLocked(rt.mu.index.Match(b.IDs, now), b.Checkpoints()) {
+	for _, h := range rt.restorableLocked(b.Checkpoints(), now) {
 		if h.Node != self { // of itself this node knows better
 			r.Holdings = append(r.Holdings, h)
 		}
@@ -155,7 +155,7 @@ func (rt *Router) matchLocked(m reports.Target, tenant string, tokens []engine.T
 	for _, l := range rt.kvFormatsLocked(m) {
 		chain := key.Chain(key.Root(l.Fingerprint, tenant), tokens, l.BlockTokens)
 		checkpoints := block.Checkpoints{Key: key, Tokens: tokens, Blocks: chain, BlockTokens: l.BlockTokens, StateBytes: l.StateBytes, Whole: l.WholeTokenBytes > 0}
-		holdings, cached := rt.restorableLocked(rt.mu.index.Match(chain, now), checkpoints), 0
+		holdings, cached := rt.restorableLocked(checkpoints, now), 0
 		for _, h := range holdings {
 			cached = max(cached, (h.Run-h.Predicted)*l.BlockTokens)
 		}

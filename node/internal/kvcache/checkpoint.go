@@ -44,8 +44,8 @@ func (b *Sequence) fits(tokens int) bool {
 	return m.StateBytes == 0 || m.Whole() || int64(tokens)*int64(m.Shape.Bytes()) <= RowCapacity(m.cache.Store.Capacity(b.Retention), m.StateBytes, m.Shape.Bytes(), m.BlockTokens)
 }
 
-// Checkpoints names the checkpoints of the prompt.
-func (b *Sequence) Checkpoints() block.Checkpoints { return b.checkpoints(b.Prompt) }
+// Checkpoints names the blocks and checkpoints of the prompt. Any goroutine may call it.
+func (b *Sequence) Checkpoints() block.Checkpoints { return b.names }
 
 func (b *Sequence) checkpoints(tokens []engine.Token) block.Checkpoints {
 	m := b.Model

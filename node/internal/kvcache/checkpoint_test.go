@@ -161,6 +161,24 @@ func turn(seed, n int) []engine.Token {
 	return append(tokens, enginetest.Vocab{}.EOS())
 }
 
+// The router reads the names while the engine may already export the response's blocks.
+func TestNamesOfAPromptAreConstant(t *testing.T) {
+	h := newHybrid(t, enginetest.Options{}, 16<<20, 0)
+	prompt := turn(1, 130)
+	blocks := h.model.open("", prompt, h.tasks.Go)
+	want := slices.Clone(blocks.Checkpoints().Blocks)
+	seq := h.submit(h.engine, prompt, 200, blocks)
+	queued := blocks.Checkpoints().Blocks
+	h.read(seq)
+	<-blocks.Done()
+	if len(want) != 2 || len(blocks.IDs) != 5 {
+		t.Fatalf("%d blocks of the prompt, and %d with the response", len(want), len(blocks.IDs))
+	}
+	if ended := blocks.Checkpoints().Blocks; !slices.Equal(queued, want) || !slices.Equal(ended, want) {
+		t.Errorf("the prompt has the blocks %v and then %v, want %v", queued, ended, want)
+	}
+}
+
 func TestCheckpointsAtBranches(t *testing.T) {
 	for _, pure := range []bool{false, true} {
 		h := newHybrid(t, enginetest.Options{StateBytes: threeParts, NoAttention: pure}, 128<<20, 0)

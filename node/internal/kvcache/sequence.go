@@ -40,6 +40,7 @@ func (m *Model) OpenSequence(tenant string, prompt []engine.Token, r kvstore.Ret
 		spawn: spawn, Cost: EstimatePrefill(0, 0), closed: make(chan struct{})}
 	b.epoch, _ = m.cache.trust.now()
 	b.IDs = m.cache.Key.Chain(b.root, prompt, m.BlockTokens)
+	b.names = b.checkpoints(prompt)
 	if tenant == "" && r == kvstore.AnyTier {
 		m.cache.words.note(m.vocab, b.IDs, prompt, m.BlockTokens)
 	}
@@ -74,7 +75,8 @@ type Sequence struct {
 	Tenant    string
 	Prompt    []engine.Token // not to be changed
 	root      block.ID
-	IDs       []block.ID // of the blocks of prompt and response so far
+	IDs       []block.ID        // of the blocks of prompt and response so far
+	names     block.Checkpoints // of the prompt alone; constant
 	Retention kvstore.Retention
 	ToolStep  bool // see engine.Request
 	// Background is set for a background prefill, whose restores save no request anything.
