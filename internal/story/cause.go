@@ -38,11 +38,11 @@ func (a Attempt) whyHelped(method Method) (Cause, string) {
 
 func (a Attempt) whyAlone() (Cause, string) {
 	options := a.KV.Options
-	if a.ownTokens() <= a.KV.MinTokens && a.KV.MinTokens > 0 {
-		return CauseShort, "With only " + tokens(a.ownTokens()) + " to read, it asked no other machine."
-	}
 	if len(options) > 0 && options[0].Method != ReadLocal { // the engine did not need the help
 		return "", ""
+	}
+	if a.ownTokens() <= a.KV.MinTokens && a.KV.MinTokens > 0 {
+		return CauseShort, "With only " + tokens(a.ownTokens()) + " to read, it asked no other machine."
 	}
 	if slow, ok := first(options, func(o Option) bool { return o.losesByLink(options[0]) }); ok {
 		link := "a link that is not measured yet"
@@ -56,10 +56,11 @@ func (a Attempt) whyAlone() (Cause, string) {
 		return CauseSetting, "The setting --disagg " + a.KV.Setting + " keeps it there."
 	case len(options) > 1:
 		best := slices.MinFunc(options[1:], func(a, b Option) int { return cmp.Compare(a.Seconds, b.Seconds) })
-		if best.Seconds < options[0].Seconds {
-			return CauseFaster, fmt.Sprintf("Help from %s would have saved too little: about %s, against %s alone.", best.From, units.Latency(best.Seconds), units.Latency(options[0].Seconds))
+		text := fmt.Sprintf("With help from %s it would have taken about %s instead of %s", best.From, units.Latency(best.Seconds), units.Latency(options[0].Seconds))
+		if best.Seconds < options[0].Seconds { // the gain is within the margin, or below the harm to other requests
+			text += ", which was not worth that machine's time"
 		}
-		return CauseFaster, fmt.Sprintf("Help from %s was not worth it: about %s, against %s alone.", best.From, units.Latency(best.Seconds), units.Latency(options[0].Seconds))
+		return CauseFaster, text + "."
 	case a.KV.MinTokens > 0:
 		return CauseAlone, "No other machine was ready to help with the reading."
 	}

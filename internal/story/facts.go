@@ -1,6 +1,7 @@
 package story
 
 import (
+	"cmp"
 	"slices"
 	"time"
 )
@@ -131,6 +132,17 @@ func (a Attempt) transfer(m Method) Transfer {
 		sum.Seconds = max(sum.Seconds, t.Seconds)
 	}
 	return sum
+}
+
+// senders names the peers whose KV arrived by a method.
+func (a Attempt) senders(m Method) string {
+	var names []string
+	for _, t := range a.KV.Transfers {
+		if t.Method == m && t.Bytes > 0 {
+			names = appendNew(names, t.peer())
+		}
+	}
+	return cmp.Or(inWords(names), a.transfer(m).peer())
 }
 
 // method credits a peer whose transfer failed only if it still did most of the work.

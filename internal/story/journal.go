@@ -62,6 +62,20 @@ func (j *Journal) AddAttempt(a Attempt) {
 	j.attempts = append(j.attempts[:min(len(j.attempts), entriesMax-1)], a)
 }
 
+// Abandon turns the attempts into delays, because the request starts over with another model.
+func (j *Journal) Abandon() {
+	if j == nil {
+		return
+	}
+	j.mu.Lock()
+	attempts := j.attempts
+	j.attempts = nil
+	j.mu.Unlock()
+	for _, a := range attempts {
+		j.AddDelay(Delay{Machine: a.Machine, Kind: Waiting, Text: AskedInVain, Failed: true, Began: a.Began, Ended: a.Ended})
+	}
+}
+
 // Entries returns what has been recorded.
 func (j *Journal) Entries() ([]Delay, []Attempt) {
 	if j == nil {

@@ -18,6 +18,9 @@ const (
 	WaitingForMemory = "waiting for memory"
 )
 
+// AskedInVain is the text of a delay at a machine that did not answer.
+const AskedInVain = "asked in vain"
+
 // span is a step whose times are not final yet.
 type span struct {
 	Step
@@ -158,7 +161,7 @@ func (t *timeline) addQueue(a Attempt, start, end float64) {
 		return
 	}
 	failed := in.Failure != ""
-	text := fmt.Sprintf("receiving %s from %s", in.amount(), in.peer())
+	text := fmt.Sprintf("receiving %s from %s", in.amount(), a.senders(in.Method))
 	if arrived == 0 {
 		text = "waiting in vain for " + in.peer()
 	}
@@ -169,13 +172,14 @@ func (t *timeline) addQueue(a Attempt, start, end float64) {
 	case in.Method == ReadRemote: // the peer begins while the request waits for its slot
 		t.add(start, end, Step{Machine: in.From, Kind: Reading, Tokens: a.Remote, Failed: failed, Text: "reading " + tokens(a.Remote)})
 	default:
-		t.addSenders(a, receiving, end)
+		t.addSenders(a, in.From, receiving, end)
 	}
 }
 
-func (t *timeline) addSenders(a Attempt, start, end float64) {
+// addSenders leaves out the peers that sent nothing, except for the one that the receiving step names.
+func (t *timeline) addSenders(a Attempt, named string, start, end float64) {
 	for _, out := range a.KV.Transfers {
-		if out.Method == ReadFetched {
+		if out.Method == ReadFetched && (out.Bytes > 0 || out.From == named) {
 			t.add(start, end, Step{Machine: out.From, Kind: Sending, Bytes: out.Bytes, Failed: out.Failure != "", Text: "sending " + units.Bytes(out.Bytes) + " from its cache"})
 		}
 	}

@@ -102,6 +102,7 @@ const (
 
 // Build tells the story of a request that has ended.
 func Build(f Facts) *Story {
+	f.Attempts = withLosses(f.Attempts)
 	s := &Story{Seconds: f.Seconds}
 	s.Machines, s.Steps = layOut(f)
 	for _, a := range f.Attempts {
@@ -111,4 +112,16 @@ func Build(f Facts) *Story {
 	}
 	s.summarize(f)
 	return s
+}
+
+// withLosses gives a loss to each attempt that another machine continued. An engine records none
+// when an upstream takes over, because it does not know of that.
+func withLosses(attempts []Attempt) []Attempt {
+	attempts = slices.Clone(attempts)
+	for i := 1; i < len(attempts); i++ {
+		if lost := &attempts[i-1]; lost.Loss == "" && lost.Machine != attempts[i].Machine {
+			lost.Loss = Unexplained
+		}
+	}
+	return attempts
 }

@@ -28,10 +28,10 @@ func TestSummaries(t *testing.T) {
 		alone + "Getting it from attic over the 1.0 Gbit/s link would have taken about 8.00 s instead of 1.00 s.": func(_ *Facts, a *Attempt) {
 			a.KV.Options = []Option{local, {ReadRemote, "attic", 8, 7.9, 125e6}}
 		},
-		alone + "Help from attic would have saved too little: about 900 ms, against 1.00 s alone.": func(_ *Facts, a *Attempt) {
+		alone + "With help from attic it would have taken about 900 ms instead of 1.00 s, which was not worth that machine's time.": func(_ *Facts, a *Attempt) {
 			a.KV.Options = []Option{local, {ReadShared, "attic", 0.9, 0, 0}}
 		},
-		alone + "Help from attic was not worth it: about 8.00 s, against 1.00 s alone.": func(_ *Facts, a *Attempt) {
+		alone + "With help from attic it would have taken about 8.00 s instead of 1.00 s.": func(_ *Facts, a *Attempt) {
 			a.KV.Options = []Option{local, {ReadRemote, "attic", 8, 0.1, 125e6}}
 		},
 		alone + "attic was asked to read it, but the link to it stalled or broke.": func(_ *Facts, a *Attempt) {
@@ -47,6 +47,22 @@ func TestSummaries(t *testing.T) {
 		},
 		"desk got 960 of 1,000 tokens from the cache of another machine, read the rest and wrote the answer.": func(_ *Facts, a *Attempt) {
 			a.Fetched = 960 // an older peer says no more
+		},
+		"desk had 600 of 1,000 tokens in its cache in RAM, got 360 more from the cache of attic, read the rest and wrote the answer.": func(_ *Facts, a *Attempt) {
+			a.Cached = 600
+			a.Fetched = 360
+			a.KV = KV{Source: RAM, Transfers: []Transfer{{Method: ReadFetched, From: "attic", Bytes: 1 << 20}}}
+		},
+		"attic and desk read 128 of 1,000 tokens together, and desk read the rest and wrote the answer.": func(_ *Facts, a *Attempt) {
+			a.Shared = 128
+			a.Helper = "attic"
+		},
+		"desk had 990 of 1,000 tokens in its cache, read the rest and wrote the answer.": func(_ *Facts, a *Attempt) {
+			a.Cached = 990 // by another request, after attic was asked
+			a.KV = KV{MinTokens: 256, Options: []Option{{Method: ReadRemote, From: "attic", Seconds: 0.5}, local}}
+		},
+		"desk read the prompt and began the answer. desk was interrupted after 5 tokens, and vllm@nas took over.": func(f *Facts, _ *Attempt) {
+			f.Attempts = append(f.Attempts, Attempt{Machine: "vllm@nas", Upstream: true, Read: at(3), Wrote: at(3), Written: 1})
 		},
 		"attic and desk read the prompt together, and desk wrote the answer.": func(_ *Facts, a *Attempt) {
 			a.Shared = 990
@@ -70,6 +86,15 @@ func TestSummaries(t *testing.T) {
 		if got := Build(f).Summary; got != want {
 			t.Errorf("got  %s\nwant %s", got, want)
 		}
+	}
+}
+
+func TestAFetchCreditsEachPeerThatSentSomething(t *testing.T) {
+	a := Attempt{Machine: "desk", Read: at(2), Wrote: at(3), Queue: time.Second, Prompt: 1000, Fetched: 960, Written: 5}
+	a.KV.Transfers = []Transfer{{Method: ReadFetched, From: "broken"}, {Method: ReadFetched, From: "attic", Bytes: 2 << 20}, {Method: ReadFetched, From: "nas", Bytes: 1 << 20}}
+	s := Build(Facts{Entry: "desk", Began: arrival, Seconds: 3, Attempts: []Attempt{a}})
+	if !strings.Contains(s.Summary, "cache of attic and nas,") || s.Find(Receiving).Text != "receiving 3.0 MiB from attic and nas" || slices.Contains(s.Machines, "broken") {
+		t.Errorf("%+v", s)
 	}
 }
 

@@ -82,6 +82,9 @@ func (a Attempt) whoRead(wrote string) string {
 	case ReadSplit:
 		return fmt.Sprintf("%s read %s and %s together, because the model is split between them.", a.machines(), prompt, wrote)
 	case ReadShared:
+		if 2*a.Shared < a.ownTokens() {
+			return fmt.Sprintf("%s and %s read %s together, and %[2]s read the rest and %[4]s.", in.peer(), a.Machine, a.ofPrompt(a.Shared), wrote)
+		}
 		return fmt.Sprintf("%s and %s read %s together, and %[2]s %[4]s.", in.peer(), a.Machine, prompt, wrote)
 	case ReadRemote:
 		if in.Failure != "" || a.Remote < a.ownTokens() {
@@ -89,7 +92,11 @@ func (a Attempt) whoRead(wrote string) string {
 		}
 		return fmt.Sprintf("%s read %s and sent %s to %s, which %s.", in.peer(), prompt, in.amount(), a.Machine, wrote)
 	case ReadFetched:
-		return fmt.Sprintf("%s got %s from the cache of %s, read the rest and %s.", a.Machine, a.ofPrompt(a.Fetched), in.peer(), wrote)
+		got := "got " + a.ofPrompt(a.Fetched)
+		if a.Cached > 0 {
+			got = fmt.Sprintf("had %s in %s, got %s more", a.ofPrompt(a.Cached), a.KV.Source.place(), humanize.Comma(int64(a.Fetched)))
+		}
+		return fmt.Sprintf("%s %s from the cache of %s, read the rest and %s.", a.Machine, got, a.senders(method), wrote)
 	case ReadCached:
 		return fmt.Sprintf("%s had %s in %s, read the rest and %s.", a.Machine, a.ofPrompt(a.Cached), a.KV.Source.place(), wrote)
 	}
@@ -140,20 +147,21 @@ func after(written int) string {
 	return "after " + tokens(written)
 }
 
-// machines lists those that computed an attempt, as in "a, b and c".
+// machines lists those that computed an attempt.
 func (a Attempt) machines() string {
 	var names []string
 	for _, p := range a.Parts {
 		names = appendNew(names, p.Machine)
 	}
-	switch last := len(names) - 1; last {
-	case -1:
-		return a.Machine
-	case 0:
-		return names[0]
-	default:
+	return cmp.Or(inWords(names), a.Machine)
+}
+
+// inWords lists names as in "a, b and c".
+func inWords(names []string) string {
+	if last := len(names) - 1; last > 0 {
 		return strings.Join(names[:last], ", ") + " and " + names[last]
 	}
+	return strings.Join(names, "")
 }
 
 func (a Attempt) ofPrompt(n int) string { return humanize.Comma(int64(n)) + " of " + tokens(a.Prompt) }

@@ -1,6 +1,7 @@
 package telemetry
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -14,13 +15,18 @@ import (
 // A client can have the end of its response a moment before the request is recorded.
 const storyWait, storyPoll = 2 * time.Second, 10 * time.Millisecond
 
-// Follow returns the context under which a request records its story. For an alias, the last model counts.
+// Follow returns the context under which a request records its story. It is called for each model
+// that an alias tries.
 func (t *Timelines) Follow(ctx context.Context, id string) context.Context {
 	if kvcache.Internal(id) {
 		return ctx
 	}
-	journal := &story.Journal{}
-	t.note(id, func(r *RequestTimeline) { r.journal = journal })
+	var journal *story.Journal
+	t.note(id, func(r *RequestTimeline) {
+		r.journal = cmp.Or(r.journal, &story.Journal{})
+		journal = r.journal
+	})
+	journal.Abandon()
 	return story.WithJournal(ctx, journal)
 }
 

@@ -31,6 +31,24 @@ func TestRecordsOfOlderReleasesGetAStory(t *testing.T) {
 	}
 }
 
+func TestAStoryKeepsTheTimeLostOnAnAliasFirstModel(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		tl := NewTimelines("desk", nil, nil)
+		began := time.Now()
+		first := story.JournalOf(tl.Follow(t.Context(), "r"))
+		time.Sleep(5 * time.Second)
+		first.AddAttempt(story.Attempt{Machine: "attic", Began: began})
+		fallback := story.JournalOf(tl.Follow(t.Context(), "r"))
+		now := time.Now()
+		fallback.AddAttempt(story.Attempt{Machine: "desk", Began: now, Read: now, Wrote: now, Written: 1})
+		tl.Listen(event.RequestFinished{ID: "r", Seconds: 5})
+		s := tl.Story(t.Context(), "r", "")
+		if lost := s.Steps[0]; lost.Machine != "attic" || !lost.Failed || lost.Seconds != 5 || s.Reader != "desk" {
+			t.Errorf("%+v", s)
+		}
+	})
+}
+
 func TestAStoryAwaitsTheEndOfItsRequest(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		tl := NewTimelines("desk", nil, nil)

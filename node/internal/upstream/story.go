@@ -27,7 +27,7 @@ func (g *generation) recordAttempt(ctx context.Context, res contract.Result, pro
 	a.Machine = g.label()
 	failed := err != nil && ctx.Err() == nil && !g.complete()
 	if failed && a.Read.IsZero() {
-		journal.AddDelay(story.Delay{Machine: a.Machine, Kind: story.Waiting, Text: "asked in vain", Began: a.Began, Failed: true})
+		journal.AddDelay(story.Delay{Machine: a.Machine, Kind: story.Waiting, Text: story.AskedInVain, Began: a.Began, Failed: true})
 		return
 	}
 	if failed {
