@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"tandem/internal/household"
 	"tandem/node"
 	"tandem/node/calc"
 	"tandem/node/engine/enginetest"
@@ -47,6 +48,31 @@ func TestCalcAgreesWithTheEngine(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestCalcRouteCountsTheNodesCards(t *testing.T) {
+	household.Run(t, func(t *testing.T, h *household.House) {
+		spec := household.Spec{Name: "desk", Memory: 4 << 30, GPU: 24 << 30, Flags: "--model " + h.Tiny}
+		desk := h.Start(spec)
+		spec.Name = "attic"
+		spec.Flags += " --gpu-layers 0"
+		attic := h.Start(spec)
+		ask := func(m *household.Machine, query string) (r calc.Report) {
+			if status, body := m.Get("/admin/calc" + query); status != http.StatusOK || json.Unmarshal([]byte(body), &r) != nil {
+				t.Fatalf("%d %s", status, body)
+			}
+			return r
+		}
+		if r := ask(desk, ""); r.Cards == nil || r.Memory.Verdict != "it fits on the GPU" || r.Memory.Boxes[0].Memory < 24<<30 {
+			t.Errorf("with a card: %+v, %+v", r.Memory, r.Cards)
+		}
+		if r := ask(desk, "?memory=1073741824"); r.Cards != nil || r.Memory.Boxes[0].Memory != 1<<30 {
+			t.Errorf("for another machine: %+v, %+v", r.Memory, r.Cards)
+		}
+		if r := ask(attic, ""); r.Cards != nil || r.Memory.Verdict != "it fits" {
+			t.Errorf("with a card that is not used: %+v, %+v", r.Memory, r.Cards)
+		}
+	})
 }
 
 // The route answers for the node's model, with its settings and its memory.

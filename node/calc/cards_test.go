@@ -6,6 +6,20 @@ import (
 	"testing"
 )
 
+func TestTheVerdictCountsCards(t *testing.T) {
+	for card, want := range map[int64]string{24 << 30: "it fits on the GPU", 16 << 30: "it fits, partly on the GPU", 2 << 30: "it does not fit"} {
+		m := config(t, "qwen3-32b")
+		m.WeightBytes = 18 << 30
+		r, err := Answer(m, Question{KVType: "f16", MicroBatch: 512, Memory: []int64{12 << 30}, Cards: []int64{card}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if r.Memory.Verdict != want || r.Splits[0].Data.Possible != strings.HasPrefix(want, "it fits") {
+			t.Errorf("with a card of %d GiB: %+v, %+v", card>>30, r.Memory, r.Splits[0])
+		}
+	}
+}
+
 func TestCards(t *testing.T) {
 	ask := func(model string, weights int64, cards ...int64) (*Report, error) {
 		m := config(t, model)

@@ -95,7 +95,8 @@ func Answer(m *Model, q Question) (*Report, error) {
 		return nil, refuse("card", "the size of the weights is unknown; set --weights")
 	}
 	cards := onCards(m, &q)
-	memory := fit(m, &q)
+	q.addCardsToMemory()
+	memory := fit(m, &q, cards)
 	planner := newPlanner(m, &q, &memory)
 	contexts := cmp.Or(q.Sequences, memory.KVPool/memory.Context, memory.Sequences) // that a split model has room for
 	q.Context, q.Sequences, q.Tokens = memory.Context, memory.Sequences, cmp.Or(q.Tokens, memory.Context)
@@ -202,15 +203,16 @@ type MemoryReport struct {
 
 // BoxReport says whether a box can serve the model alone.
 type BoxReport struct {
-	Memory int64 `json:"memory"`
+	Memory int64 `json:"memory"` // including its cards
 	Fits   bool  `json:"fits"`
 	// ContextMax is the longest context that fits, with as many sequences; at most
 	// what the model was trained for, if that is known. 0: not even one token's.
 	ContextMax int `json:"context_max"`
 }
 
-// fit plans the model as a node would on the largest box. The KV type has been checked.
-func fit(m *Model, q *Question) MemoryReport {
+// fit plans the model as a node would on the largest box, which has the cards, if any. The KV type
+// has been checked.
+func fit(m *Model, q *Question, cards *CardsReport) MemoryReport {
 	request := layout.LayoutRequest{Geometry: m.Geometry(), Trained: m.Context, Reserved: q.CacheRAM,
 		Shape: layout.Shape{Context: q.Context, Sequences: q.Sequences, MicroBatch: q.MicroBatch, KVType: q.KVType}}
 	request.Shape.Stock = m.header != nil && m.header.NeedsEngine != ""
@@ -235,6 +237,9 @@ func fit(m *Model, q *Question) MemoryReport {
 	fits := 0
 	for _, have := range q.Memory {
 		b := BoxReport{Memory: have, Fits: least <= have}
+		if cards != nil && have == host {
+			b.Fits = cards.fits
+		}
 		b.ContextMax = sort.Search(cmp.Or(m.Context, MaxTokens), func(i int) bool {
 			l.Shape.Context, l.Shape.CompactWindow = i+1, true
 			if r.KVPool > 0 {
@@ -254,7 +259,7 @@ func fit(m *Model, q *Question) MemoryReport {
 	case len(q.Memory) == 0:
 		r.Verdict = "no memory was given to compare with"
 	case fits == len(q.Memory):
-		r.Verdict = "it fits"
+		r.Verdict = cards.verdict()
 	case len(q.Memory) == 1:
 		r.Verdict = "it does not fit"
 	default:

@@ -66,8 +66,8 @@ func (c *Calculator) Calc(_ context.Context, q api.CalcQuery) (any, error) {
 	if question.PrefillRate == 0 {
 		question.PrefillRate = c.measuredPrefill(m.Name)
 	}
-	if have := c.runner.Pool.Capacity(); len(question.Memory) == 0 && have > 0 && have <= calc.MaxMemory {
-		question.Memory = []int64{have}
+	if len(question.Memory) == 0 { // else the query is about other machines
+		question.Memory, question.Cards = c.ownMemory(m)
 	}
 	question.Links = calc.Links(q.Gbit)
 	question.Links = append(question.Links, c.measuredLinks(calc.MaxLinks-len(question.Links))...)
@@ -80,6 +80,18 @@ func (c *Calculator) Calc(_ context.Context, q api.CalcQuery) (any, error) {
 		return nil, contract.BadRequest("kv_type", "kv_type: %s", err.Error())
 	}
 	return r, nil
+}
+
+// ownMemory is this node's RAM for models, if that is known, and the memory of each GPU that a model may use.
+func (c *Calculator) ownMemory(m models.Model) (ram, cards []int64) {
+	host := c.runner.Pool.Capacity()
+	if cards = c.runner.Layouts.Cards(m); len(cards) > 0 {
+		host, _ = c.runner.Layouts.Capacity()
+	}
+	if host > 0 && host <= calc.MaxMemory {
+		ram = []int64{host}
+	}
+	return ram, cards
 }
 
 // measuredPrefill is the rate at which prompts of a model were computed here, in
