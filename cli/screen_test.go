@@ -60,9 +60,21 @@ func TestEveryFormOfStatusHasAllFindings(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	checkScreen(t, short.String(), append(wanted, "nas unreachable")...)
+	checkScreen(t, short.String(), append(wanted, "nas unreachable", "Getting new.")...)
 	checkScreen(t, full.String(), wanted...)
 	checkScreen(t, top.String(), append(wanted, "20 GiB", "living-room")...)
+}
+
+func TestTopSaysThatANodeIsDraining(t *testing.T) {
+	v := &topView{status: troubledStatus(t)}
+	v.status.Cluster.Members[0].State = "draining"
+	var out strings.Builder
+	if err := v.print(&out); err != nil {
+		t.Fatal(err)
+	}
+	if head, _, _ := strings.Cut(out.String(), "\n"); !strings.Contains(head, "draining") {
+		t.Error(head)
+	}
 }
 
 func TestDoctorKnowsMembersAndWraps(t *testing.T) {

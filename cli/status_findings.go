@@ -30,7 +30,11 @@ func findings(s node.Status) (all []string) {
 		all = append(all, "Chats work, but the cluster state is read-only: "+s.Cluster.Reason)
 	}
 	for _, g := range s.Getting {
-		all = append(all, fmt.Sprintf("Getting %s: %s of %s.", g.Name, units.Bytes(g.Completed), units.Bytes(g.Total)))
+		text := "Getting " + g.Name
+		if g.Total > 0 { // else its size is not known yet
+			text += fmt.Sprintf(": %s of %s", units.Bytes(g.Completed), units.Bytes(g.Total))
+		}
+		all = append(all, text+".")
 	}
 	return slices.Concat(all, s.Cluster.Problems, engineFindings(s), machineFindings(s), awayFindings(s), unloadFindings(s))
 }
@@ -67,7 +71,7 @@ func machineFindings(s node.Status) (all []string) {
 			all = append(all, m.Name+": "+strings.Join(power, "; "))
 		}
 		if m.Version != "" && m.Version != s.Node.Version && !isAway(m) {
-			all = append(all, fmt.Sprintf("%s runs %s; `tandem upgrade` with the newer program evens that out.", m.Name, m.Version))
+			all = append(all, fmt.Sprintf("%s runs %s; `tandem upgrade` with the newer binary evens that out.", m.Name, m.Version))
 		}
 	}
 	return all

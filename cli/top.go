@@ -187,11 +187,7 @@ func (v *topView) draw(out io.Writer, rows int, trouble error) error {
 
 func (v *topView) print(out io.Writer) error {
 	s := v.status
-	ready := "ready"
-	if !s.Node.Ready {
-		ready = "not ready: " + s.Node.Reason
-	}
-	head := fmt.Sprintf("%s  %s  %s  %s  up %s\n", s.Node.Name, s.Node.Role, s.Node.Version, ready, units.Seconds(s.Node.UptimeSeconds))
+	head := fmt.Sprintf("%s  %s  %s  %s  up %s\n", s.Node.Name, s.Node.Role, s.Node.Version, readiness(s), units.Seconds(s.Node.UptimeSeconds))
 	head += fmt.Sprintf("requests %d running, %d queued   KV %s in memory, %s on disk\n%s\n\n", s.Requests.Running, s.Requests.Queued,
 		humanize.IBytes(uint64(s.KV.RAMBytes)), humanize.IBytes(uint64(s.KV.DiskBytes)), cacheSavings(v.usage))
 	io.WriteString(out, wrapLines(head, terminalWidth(out)))
