@@ -13,7 +13,7 @@ import (
 
 // The prompt wraps the rings twice.
 func TestStagesWithCompactWindows(t *testing.T) {
-	need.Slow(t)
+	slow(t)
 	m := gguftest.Gemma3()
 	m.Layers = 12
 	m.KVHeads = 4
