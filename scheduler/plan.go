@@ -34,6 +34,8 @@ const (
 	planPressed = 3
 	// planQuiet is after how long without a request all nodes are hybrid again.
 	planQuiet = 10 * time.Minute
+	// planRequests is how many requests since the last quiet time it takes to give roles.
+	planRequests = 10
 	// planStale is how old a node's report may be before it counts as frozen.
 	planStale = 15 * time.Second
 	// planWorse is how much worse than the plan before a new one may turn out, after
@@ -132,6 +134,7 @@ type Planner struct {
 	recent   [planRecent]PlanLoad // of the last steps
 	forecast forecaster
 	asked    time.Duration // the last request
+	requests float64       // since the last quiet time
 
 	changed time.Duration // the last change
 	cool    time.Duration
@@ -207,8 +210,12 @@ func (p *Planner) learn(in *PlanInput, w *planWorld) {
 	p.recent[p.steps%planRecent] = in.Load
 	p.steps++
 	p.interval = p.interval.Plus(in.Load)
+	if in.Now-p.asked >= planQuiet {
+		p.requests = 0
+	}
 	if in.Load.Requests > 0 {
 		p.asked = in.Now
+		p.requests += in.Load.Requests
 	}
 	if p.steps%planIntervals == 0 {
 		p.forecast.add(p.interval, in.UsualRate)
@@ -331,6 +338,10 @@ func (p *Planner) search(in *PlanInput, w *planWorld, d demand, v *Verdict, cand
 	}
 	if slices.Equal(best, w.now) || low.costMs > enough {
 		v.Reasons = []string{w.describe(w.now) + ": " + w.whyNot(d, v.Forecast, other, lowOther, barred)}
+		return
+	}
+	if p.requests < planRequests && slices.Equal(w.now, w.withFixed()) {
+		v.Reasons = []string{w.describe(w.now) + ": too few requests to plan for"}
 		return
 	}
 	v.Reasons = []string{w.describe(best) + ": " + w.why(d, v.Forecast, low, best)}
