@@ -14,7 +14,7 @@ describe('the calculator', () => {
       memory: { context: 4096, sequences: 4, weights: 0, kv: 377_487_360, compute: 50_000_000, total: 427_487_360, boxes: [{ memory: 8e9, fits: true, context_max: 70_000 }, { memory: 1e8, fits: false, context_max: 0 }] },
     } as unknown as CalcReport;
     expect(Object.fromEntries(factsOf(report))).toEqual({
-      Model: 'llama, 30 layers, GQA',
+      Architecture: 'llama, 30 layers, GQA',
       'KV per token': '23 KiB (f16)',
       'KV of 4,096 tokens': '90 MiB',
       Memory: '408 MiB for 4 × 4,096 tokens',

@@ -1,7 +1,9 @@
 import { expect, it } from 'vitest';
-import { samplesOf } from '../src/cluster/history';
+import { samplesOf, sinceFirstUse } from '../src/cluster/history';
 import { layOut, pointOn, route } from '../src/cluster/layout';
+import { processorOf } from '../src/cluster/machine';
 import { locate } from '../src/lib/menu';
+import type { NodeStatus } from '../src/lib/status';
 
 it('lays out any cluster inside its frame, without overlaps or a link across a tile', () => {
   for (const width of [280, 310, 600, 610, 926, 1006]) {
@@ -26,6 +28,16 @@ it('weights TTFT by requests and the hit rate by tokens, and gives speeds while 
     { time: 7170, decode: 11, prefill: 60, ttft: 2000, ttftMax: 5000, hitRate: 75 },
   ]);
   expect(samplesOf([busy, cold], 300, 7190).at(-1)).toMatchObject({ time: 6900, decode: 390 / 34, ttft: 2000 });
+});
+
+it('charts the time since the first request', () => {
+  const lengths = [0, 50, 119].map((idleSince) => sinceFirstUse(samplesOf([{ step_seconds: 30, buckets: [{ requests: 1 }, ...Array.from({ length: idleSince }, () => ({}))] }], 30, 7190), 20).length);
+  expect(lengths).toEqual([20, 52, 120]);
+});
+
+it('names processors briefly', () => {
+  const names = ['Intel(R) Core(TM) i7-8700 CPU @ 3.20GHz', 'AMD Ryzen 9 7950X 16-Core Processor'].map((description) => processorOf({ devices: [{ kind: 'gpu', description: 'RTX 3090' }, { kind: 'cpu', description }] } as NodeStatus));
+  expect(names).toEqual(['Intel Core i7-8700', 'AMD Ryzen 9 7950X 16-Core']);
 });
 
 it('keeps every address of release 0.5.0', () => {

@@ -11,7 +11,7 @@ const drawn = (memory: Memory) => barsOf(memory).map(({ label, parts, words }) =
 describe('the memory of a node', () => {
   it('is a bar for each kind, in an order that evictions do not change', () => {
     expect(drawn({ host_bytes: 10e9, gpu_bytes: 8e9, residents: [coder, stage, head] })).toEqual([
-      ['GPU', '5.6 GiB of 7.5 GiB', 'coder 0.75'],
+      ['Cards', '5.6 GiB of 7.5 GiB', 'coder 0.75'],
       ['RAM', '4.7 GiB of 9.3 GiB', 'big 0.4', 'coder 0.1'],
     ]);
     expect(drawn({ host_bytes: 10e9, residents: null })).toEqual([['RAM', '0 B of 9.3 GiB']]);
@@ -30,7 +30,7 @@ describe('the memory of a node', () => {
   });
 
   it('explains each resident and change', () => {
-    expect([coder, stage, head].map(residentInWords)).toEqual(['6.5 GiB · pinned · reason: a pin', 'stage · 3.7 GiB · loading', 'pipeline head']);
+    expect([coder, stage, head].map(residentInWords)).toEqual(['6.5 GiB · pinned', 'stage · 3.7 GiB · loading', 'pipeline head']);
     expect(changeInWords({ time: '', loaded: false, name: 'big', kind: 'stage', reason: 'its memory is needed for coder' })).toBe('Unloaded big (stage): its memory is needed for coder');
   });
 });

@@ -1,8 +1,9 @@
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import { flowsOf } from '../src/cluster/flows';
-import { changes, events, eventsKept, looks, nodesOf, requests, self, take, type NodeLook, type SeenNode } from '../src/lib/cluster';
-import { diagnose, linksOf, memoryOf } from '../src/lib/diagnosis';
+import { changes, events, eventsKept, looks, newsOf, nodesOf, requests, self, take, type NodeLook, type SeenNode } from '../src/lib/cluster';
+import { diagnose, linksOf } from '../src/lib/diagnosis';
 import { copiedInWords, together, type KVLook, type KVPrefix } from '../src/lib/kv';
+import { budgetOf } from '../src/lib/memory';
 import { fitInWords, modelsOnNodes, sameModel } from '../src/lib/models';
 import { at } from '../src/lib/nodes';
 import { matches, Requests, requestsKept, speedOf } from '../src/lib/requests';
@@ -129,7 +130,18 @@ describe('the cluster', () => {
     expect(requests.list().find(({ id }) => id === 'b')).toMatchObject({ lost: false, finished: { outcome: 'stop' } });
   });
 
+  it('does not list what a new machine learns as news', () => {
+    const attic = (state: string, seconds: number, node: string): NodeEvent => event('member_changed', { id: 'n1', name: 'attic', state, role: 'hybrid' }, seconds, node);
+    const elected = (seconds: number, node: string): NodeEvent => event('leader_changed', { name: 'attic', quorum: true }, seconds, node);
+    const news = [attic('ready', 300, 'n2'), attic('failed', 200, 'n2'), elected(1, 'n1'), attic('ready', 0, 'n1')];
+    expect(newsOf([...news.slice(0, 2), elected(101, 'n2'), attic('ready', 100, 'n2'), ...news.slice(2)])).toEqual(news);
+  });
+
   it('puts events into words', () => {
+    const gone = 'node 44ca10fc: node 44ca10fc at 10.0.0.2:9496 (quic) is gone: it was silent for 3.5s';
+    expect(inWords(event('request_refused', { node: 'desk', reason: gone }))).toBe('desk did not take a request: it was silent for 3.5s');
+    expect(['alive', 'failed'].map((state) => inWords(event('member_changed', { name: 'attic', state, role: 'prefill' })))).toEqual(['attic is online (prefill)', 'attic is unreachable']);
+    expect(inWords(event('self_measured', { model: 'm:latest', prefill_tokens_per_second: 1788.2, decode_tokens_per_second: 40 }))).toBe('Measured m: it reads 1,788 and writes 40.0 tokens/s');
     expect(inWords(event('model_unloaded', { model: 'm', reason: 'nobody used it for 30m0s' }))).toBe('Unloaded m: nobody used it for 30m0s');
     expect(inWords(event('plan_made', { advice: true, reason: 'all hybrid' }))).toBe('The planner advises: all hybrid');
     expect(inWords(event('kv_tier', { what: 'disk_resumed' }))).toBe('KV blocks are written to disk again');
@@ -255,12 +267,18 @@ describe('the diagnosis', () => {
 
   it('has units', () => {
     expect([wire('tcp'), wire('new')]).toEqual(['TCP', 'new']);
-    expect(memoryOf(status('n1', 'a'))).toBeNull();
-    expect(memoryOf(status('n1', 'a', { memory_bytes: 12e9, models: [] }))).toEqual({ used: 0, max: 12e9 });
   });
 });
 
 describe('nodes together', () => {
+  it('count their cards when they judge whether a model fits', () => {
+    expect(budgetOf(seen('n1', 'a'))).toBeNull();
+    const node = seen('n1', 'a', { memory_bytes: 12e9, models: [] });
+    expect(budgetOf(node)).toEqual({ used: 0, max: 12e9 });
+    node.member.memory = { host_bytes: 12e9, gpu_bytes: 24e9, residents: [{ name: 'm', kind: 'model', host_bytes: 1e9, gpu_bytes: 4e9 }] };
+    expect(budgetOf(node)).toEqual({ used: 5e9, max: 36e9 });
+  });
+
   it('hold prefixes', () => {
     const prefix = (id: string, last: string): KVPrefix => ({ id, first: id, start: 0, tokens: 64, blocks: 1, ram_blocks: 1, ram_bytes: 1, disk_blocks: 0, disk_bytes: 0, uses: 0, last_use: last, tokens_spared: 0, pinned: false, leased: false, branches: 0 });
     const held = (...prefixes: KVPrefix[]) => ({ state: {}, prefixes, total: 2 }) as unknown as KVLook;

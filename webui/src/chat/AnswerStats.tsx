@@ -1,5 +1,6 @@
 import { useState } from 'preact/hooks';
 import { count, milliseconds, plural, rate } from '../lib/format';
+import { withoutLatest } from '../lib/models';
 import { Steps, Timeline } from '../ui/Timeline';
 import type { LiveAnswer } from './live';
 import type { Stats } from './types';
@@ -36,7 +37,7 @@ export function AnswerStats({ stats, model }: { stats: Stats; model: string }) {
 }
 
 export function summary(stats: Stats, model = ''): string {
-  return [firstToken(stats), speed(stats), tokens(stats), model].filter((part) => part !== '').join(' · ');
+  return [firstToken(stats), speed(stats), tokens(stats), withoutLatest(model)].filter((part) => part !== '').join(' · ');
 }
 
 function firstToken({ firstMs }: Stats): string {

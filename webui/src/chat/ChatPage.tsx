@@ -1,7 +1,7 @@
 import { useSignal } from '@preact/signals';
 import { useEffect, useLayoutEffect, useRef } from 'preact/hooks';
 import { may } from '../lib/access';
-import { canChat, loadModels, models, modelsFailure, shortName } from '../lib/models';
+import { canChat, displayName, loadModels, models, modelsFailure } from '../lib/models';
 import { offer, readOffer } from '../lib/recommend';
 import { href, replace, route } from '../lib/router';
 import { read, write } from '../lib/settings';
@@ -126,10 +126,10 @@ function ModelSelect({ state }: { state: ChatState }) {
     <label class="model-select">
       <span class="offscreen">Model</span>
       <select value={model} title={model} onChange={(event) => void chats.change(state, { model: event.currentTarget.value })}>
-        {gone && <option value={model}>{models.value === null ? shortName(model) : `${shortName(model, names)} (not on this machine)`}</option>}
+        {gone && <option value={model}>{models.value === null ? displayName(model) : `${displayName(model, names)} (not on this machine)`}</option>}
         {names.map((name) => (
           <option key={name} value={name}>
-            {shortName(name, names)}
+            {displayName(name, names)}
           </option>
         ))}
       </select>

@@ -9,12 +9,12 @@ import type { TextFile } from './types';
 /** Longest file that is read, in bytes: some hundred thousand tokens. */
 export const maxFileBytes = 1024 * 1024;
 /** Most files of one question. */
-export const maxFiles = 20;
+const maxFiles = 20;
 /** Bytes of text that make about one token. */
 const bytesPerToken = 4;
 
 /** readTextFile throws with a sentence if a file is no text, or too long. */
-export async function readTextFile(file: File): Promise<TextFile> {
+async function readTextFile(file: File): Promise<TextFile> {
   if (file.size > maxFileBytes) throw new Error(`${file.name} is larger than ${bytes(maxFileBytes)}, the limit for text.`);
   const data = await file.arrayBuffer();
   try {

@@ -58,7 +58,7 @@ function Plot({ metric: { field, colour, tick, max }, samples, width, pointed }:
   const highest = max ?? (Math.max(...values.map(Number)) * 1.1 || 1);
   const x = (time: number): number => left + ((time - start) / (end - start)) * width;
   const y = (value: number): number => bottom - (value / highest) * (bottom - top);
-  const times = ticksOf(start, end, ((end - start) * clockWidth) / width, [600, 1200, 1800, 3600]);
+  const times = ticksOf(start, end, ((end - start) * clockWidth) / width, [300, 600, 1200, 1800, 3600]);
   const levels = valueTicks(highest);
   const vertical = (time: number): string => `M${x(time)},${top}V${bottom}`;
   const dot = (sample: Sample): JSX.Element | false => sample[field] !== null && <circle cx={x(sample.time)} cy={y(sample[field])} r="2.5" fill={colour} />;

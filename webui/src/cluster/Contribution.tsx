@@ -1,6 +1,6 @@
 import type { JSX } from 'preact';
 import { useState } from 'preact/hooks';
-import { count, keyName, milliseconds, rate, seconds } from '../lib/format';
+import { count, keyName, listOf, milliseconds, rate, seconds } from '../lib/format';
 import { tokensOf, type Group, type Period, type Usage } from '../lib/usage';
 import { Figure } from '../ui/Figure';
 import { Sentence } from '../ui/Sentence';
@@ -65,7 +65,7 @@ export function Contribution({ usage }: { usage: Usage | string | null }): JSX.E
         <p class="hint wrap">{[...summary, ...notes].join(' ')}</p>
         {others.length > 0 && (
           <details>
-            <summary>How {others.map(({ name }) => name).join(', ')} could help more</summary>
+            <summary>How {listOf(others.map(({ name }) => name))} could help more</summary>
             {others.map(gain)}
           </details>
         )}
@@ -85,7 +85,7 @@ function Totals({ usage }: { usage: Usage }): JSX.Element {
         <Choice label="Group by" options={groupings} chosen={grouping} choose={setGrouping} />
       </div>
       <Table
-        columns={[groupings[grouping], 'Share', ...shown.map(([title]) => title)]}
+        columns={[groupings[grouping], 'Share', ...shown.map(([title]) => (grouping === 'nodes' && title === 'Requests' ? 'Answered' : title))]}
         rows={groups.map((group) => [grouping === 'keys' ? keyName(group.name) || 'no key' : group.name, <Meter key="share" share={group.share} text={`${Math.round(100 * group.share)}\u00a0%`} />, ...shown.map(([, format]) => format(group))])}
       />
     </>

@@ -5,9 +5,10 @@ import { answering, at, nameOfNode, type SeenNode } from '../lib/cluster';
 import { milliseconds, rate } from '../lib/format';
 import { asleep } from '../lib/status';
 import { Chart, clock, valueOf, type Metric } from './Chart';
-import { samplesOf, type History } from './history';
+import { samplesOf, sinceFirstUse, type History } from './history';
 
 const refreshMilliseconds = 10_000;
+const fewestSamples = 20; // ten minutes
 const compact = new Intl.NumberFormat('en', { notation: 'compact' }).format;
 const ttft: Metric = { field: 'ttft', title: 'First token', colour: '#8c75cc', format: milliseconds, tick: (ms) => `${compact(ms / 1000)}s` };
 const charted: Metric[] = [
@@ -48,7 +49,7 @@ export function LastHour({ seen }: { seen: SeenNode[] }): JSX.Element | null {
   const { samples, rows, hour } = useMemo(() => {
     const known = Object.values(histories).filter((history) => typeof history !== 'string');
     const now = Date.now() / 1000;
-    return { samples: samplesOf(known, 30, now), rows: samplesOf(known, 300, now).toReversed(), hour: samplesOf(known, 3600, now)[0]! };
+    return { samples: sinceFirstUse(samplesOf(known, 30, now), fewestSamples), rows: samplesOf(known, 300, now).toReversed(), hour: samplesOf(known, 3600, now)[0]! };
   }, [histories]);
   const missing = seen.flatMap(({ member, silent }) => {
     const { id, state } = member;

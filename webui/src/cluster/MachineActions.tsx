@@ -8,7 +8,7 @@ import { Alert } from '../ui/Alert';
 import { announce } from '../ui/announce';
 import { confirm } from '../ui/Dialog';
 
-const pauseInWords = 'unloads its models and frees its GPU; running responses move to other machines';
+const pauseInWords = 'unloads its models and frees its cards; running responses move to other machines';
 const roles = ['hybrid', 'prefill', 'decode', 'auto'];
 const rolesInWords = 'auto follows --role or the planner';
 

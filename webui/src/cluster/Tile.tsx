@@ -25,7 +25,7 @@ export function Tile({ node, flows }: { node: SeenNode; flows: Flow[] }): JSX.El
       </div>
       {look && (state === 'ready' || !member.detail) ? <Contents node={node} /> : <p class="tile-detail">{member.detail}</p>}
       <div class="tile-foot">
-        <span class="clip">{waiting > 0 ? `${text} · ${waiting} waiting` : text}</span>
+        <span class="clip">{waiting > 0 ? `${kind === 'reading' || kind === 'writing' ? kind : text} · ${waiting} waiting` : text}</span>
         {(kind === 'reading' || kind === 'writing') && waiting === 0 && look && <Curve values={look.curve.slice(-20).map(({ generated, computed }) => (kind === 'writing' ? generated : computed))} />}
       </div>
     </a>

@@ -28,6 +28,12 @@ export function samplesOf(histories: History[], periodSeconds: number, nowSecond
   return periods.map((buckets, age) => summarise(buckets, end - (age + 1) * periodSeconds)).toReversed();
 }
 
+/** sinceFirstUse drops the idle start of the hour, but keeps at least so many samples. */
+export function sinceFirstUse(samples: Sample[], least: number): Sample[] {
+  const first = samples.findIndex(({ decode, prefill, ttft }) => (decode ?? prefill ?? ttft) !== null);
+  return samples.slice(Math.max(0, Math.min(first - 1, samples.length - least)));
+}
+
 function summarise(buckets: Bucket[], time: number): Sample {
   const sum = (field: keyof Bucket): number => buckets.reduce((total, bucket) => total + (bucket[field] ?? 0), 0);
   const [requests, prompt] = [sum('requests'), sum('prompt_tokens')];

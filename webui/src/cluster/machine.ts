@@ -13,9 +13,15 @@ export function cardsOf(status: NodeStatus | undefined): Device[] {
 
 /** cardsInWords names cards briefly, such as "2× RTX 3090". */
 export function cardsInWords(cards: Device[]): string {
-  const names = cards.map(({ description, name }) => (description || name || 'GPU').replace(/NVIDIA |GeForce |AMD |Radeon (?=RX)| ?\(.*?\)/g, ''));
+  const names = cards.map(({ description, name }) => (description || name || 'GPU').replace(/NVIDIA |GeForce |Tesla |AMD |Radeon (?=RX)| ?\(.*?\)/g, ''));
   const counted = [...new Set(names)].map((name) => `${names.filter((other) => other === name).length}× ${name}`.replace(/^1× /, ''));
   return counted.join(' + ') || 'CPU';
+}
+
+/** processorOf names the CPU without its trademark signs and clock rate. */
+export function processorOf(status: NodeStatus | undefined): string {
+  const cpu = status?.devices?.find(({ kind }) => kind === 'cpu');
+  return cpu?.description?.replace(/\((R|TM)\)| (Processor|CPU)\b| @.*/g, '').trim() ?? '';
 }
 
 const states: Record<string, string> = { alive: 'not ready', failed: 'unreachable', sleeping: 'asleep' };

@@ -31,7 +31,7 @@ export function calcPath(fields: Partial<Record<CalcField, string>>): string {
 /** factsOf is the model and what it takes here, in words. */
 export function factsOf({ model, kv, memory }: CalcReport): [name: string, value: string][] {
   const facts: [string, string][] = [
-    ['Model', `${model.architecture}, ${model.layers} layers, ${model.attention}`],
+    ['Architecture', `${model.architecture}, ${model.layers} layers, ${model.attention}`],
     ['KV per token', `${bytes(kv.engine_bytes_per_token)} (${kv.type})`],
     [`KV of ${count(kv.tokens)} tokens`, bytes(kv.engine_bytes)],
     ['Memory', `${bytes(memory.total)} for ${memory.sequences} × ${count(memory.context)} tokens`],

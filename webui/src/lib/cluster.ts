@@ -15,12 +15,12 @@ export { at, self } from './nodes';
 /** Most events that are kept for the list of what happened. */
 export const eventsKept = 200;
 /** Looks at a node that are kept for its curve: two minutes. */
-export const curveLength = 60;
+const curveLength = 60;
 const reconnectMilliseconds = 2000;
 /** How long the stream stays open when no page needs it, so that going from page to page does not open it anew. */
 const lingerMilliseconds = 15_000;
 /** A node that told nothing for so long is shown as silent. It tells its state every 2 s. */
-export const silentMilliseconds = 7000;
+const silentMilliseconds = 7000;
 
 export interface NodeLook {
   at: number; // performance.now() when it came
@@ -114,6 +114,19 @@ function isSame(a: NodeEvent, b: NodeEvent): boolean {
   if (a.kind !== b.kind) return false;
   if (a.node === b.node && a.time === b.time) return true;
   return shared.has(a.kind) && a.node !== b.node && Math.abs(Date.parse(a.time) - Date.parse(b.time)) < noticeMilliseconds && describe(a) === describe(b);
+}
+
+/** newsOf leaves out what was known already: each machine that joins reports the planner and all members anew. Both lists have the latest first. */
+export function newsOf(all: readonly NodeEvent[]): NodeEvent[] {
+  const known = new Map<string, string>();
+  const isNews = (event: NodeEvent): boolean => {
+    if (!shared.has(event.kind)) return true;
+    const [subject, text] = [event.kind + String(event.data.id), describe(event)];
+    const before = known.get(subject);
+    known.set(subject, text);
+    return text !== before;
+  };
+  return all.toReversed().filter(isNews).toReversed();
 }
 
 /** How long changes of requests are gathered before they are shown: many may come at once. */

@@ -94,17 +94,3 @@ function row(link: Link, to: string): LinkRow {
   const others = (link.kv ?? []).filter((way) => way !== used && way.goodput > 0).map((way) => `${wire(way.transport)} ${linkRate(way.goodput)}`);
   return { from: link.id, to, transport: wire(link.transport), rttMs: link.rtt_ms, kv: used ? wire(used.transport) : '', goodput: used?.goodput ?? 0, slow: used?.slow === true, problem: link.problem ?? '', others: others.join(', ') };
 }
-
-/** hardwareOf is what a node computes on. */
-export function hardwareOf(status: NodeStatus): string {
-  return (status.devices ?? []).map(({ name, description }) => description || name).filter(Boolean).join(', ');
-}
-
-/** memoryOf is how much of what models may take is taken; null: it is not known. */
-export function memoryOf(status: NodeStatus): { used: number; max: number } | null {
-  const max = status.memory_bytes ?? 0;
-  if (max <= 0) return null;
-  const stages = (status.pipelines ?? []).flatMap(({ stages }) => stages).filter(({ node_id }) => node_id === status.node.id);
-  const used = [...(status.models ?? []), ...stages].reduce((sum, { memory_bytes = 0 }) => sum + memory_bytes, 0);
-  return { used, max };
-}

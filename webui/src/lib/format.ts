@@ -12,6 +12,11 @@ export function plural(n: number, one: string, many = one + 's'): string {
   return `${count(n)} ${n === 1 ? one : many}`;
 }
 
+/** listOf joins names as in "a, b and c". */
+export function listOf(names: string[]): string {
+  return new Intl.ListFormat('en-GB').format(names);
+}
+
 export function bytes(n: number): string {
   const units = ['B', 'KiB', 'MiB', 'GiB', 'TiB'];
   let unit = 0;

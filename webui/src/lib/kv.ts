@@ -30,11 +30,6 @@ export interface KVModel {
   loaded: boolean;
   kept: boolean;
   reason?: string;
-  block_tokens?: number;
-  block_bytes?: number;
-  tokens_spared: number;
-  seconds_per_token: number; // 0: not measured
-  seconds_spared: number;
 }
 
 export interface KVPrefix {

@@ -3,7 +3,7 @@
 import { call } from './api';
 import type { SeenNode } from './cluster';
 import { bytes, plural } from './format';
-import { sameModel } from './models';
+import { sameModel, withoutLatest } from './models';
 import type { Away, Memory, MemoryChange, Pin, Resident } from './status';
 
 /** A larger capacity means that the node does not know it. */
@@ -15,7 +15,7 @@ export function knownBytes(capacity = 0): number {
 
 /** Bar is one kind of memory of a node. Shares are from 0 to 1. */
 export interface Bar {
-  label: 'RAM' | 'GPU';
+  label: 'RAM' | 'Cards';
   parts: { resident: Resident; share: number }[];
   words: string;
 }
@@ -30,6 +30,17 @@ export function residentsOf({ member, look }: SeenNode): Memory | null {
   return { host_bytes: memory_bytes, residents: [...engines, ...stages] };
 }
 
+/** budgetOf is what models take of a node's RAM and cards together, and may take; null if that is unknown. */
+export function budgetOf(node: SeenNode): { used: number; max: number } | null {
+  const memory = residentsOf(node);
+  if (!memory || knownBytes(memory.host_bytes) <= 0) return null;
+  return { used: byName(memory).reduce((sum, resident) => sum + sizeOf(resident), 0), max: memory.host_bytes + knownBytes(memory.gpu_bytes) };
+}
+
+function sizeOf({ host_bytes, gpu_bytes = 0 }: Resident): number {
+  return host_bytes + gpu_bytes;
+}
+
 /** byName orders residents, so that they keep their places while their eviction order changes. */
 export function byName(memory: Memory): Resident[] {
   return (memory.residents ?? []).toSorted((a, b) => a.name.localeCompare(b.name) || a.kind.localeCompare(b.kind));
@@ -40,31 +51,30 @@ export function barsOf(memory: Memory): Bar[] {
     const held = byName(memory).filter((resident) => (resident[field] ?? 0) > 0);
     const used = held.reduce((sum, resident) => sum + resident[field]!, 0);
     const capacity = knownBytes(memory[field]);
-    if (label === 'GPU' && used + capacity === 0) return [];
+    if (label === 'Cards' && used + capacity === 0) return [];
     const parts = held.map((resident) => ({ resident, share: resident[field]! / Math.max(used, capacity) }));
     return [{ label, parts, words: capacity > 0 ? `${bytes(used)} of ${bytes(capacity)}` : `${bytes(used)} used` }];
   };
-  return [...bar('GPU', 'gpu_bytes'), ...bar('RAM', 'host_bytes')];
+  return [...bar('Cards', 'gpu_bytes'), ...bar('RAM', 'host_bytes')];
 }
 
 const kinds: Record<string, string> = { embeddings: 'embeddings', pipeline: 'pipeline head', stage: 'stage', replica: 'GPU replica' };
 
 export function residentInWords(resident: Resident): string {
-  const size = resident.host_bytes + (resident.gpu_bytes ?? 0);
+  const size = sizeOf(resident);
   return [
     kinds[resident.kind],
     size > 0 && bytes(size),
     resident.loading && 'loading',
     resident.pinned && 'pinned',
     resident.held && 'kept for an app',
-    resident.reason && `reason: ${resident.reason}`,
   ]
     .filter(Boolean)
     .join(' · ');
 }
 
 export function changeInWords({ loaded, name, kind, reason }: MemoryChange): string {
-  return `${loaded ? 'Loaded' : 'Unloaded'} ${name}${kinds[kind] ? ` (${kinds[kind]})` : ''}${reason ? `: ${reason}` : ''}`;
+  return `${loaded ? 'Loaded' : 'Unloaded'} ${withoutLatest(name)}${kinds[kind] ? ` (${kinds[kind]})` : ''}${reason ? `: ${reason}` : ''}`;
 }
 
 export function pinInWords({ replicas, placed, loaded, problem }: Pin): string {

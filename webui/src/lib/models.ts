@@ -33,7 +33,6 @@ interface ListAnswer {
 interface OllamaModel {
   name: string;
   size?: number;
-  size_vram?: number;
   expires_at?: string;
   details?: { family?: string; parameter_size?: string; quantization_level?: string };
   capabilities?: string[];
@@ -179,7 +178,12 @@ export function firstRows<T>(items: readonly T[], prominent: (item: T) => boolea
   return items.filter((item) => prominent(item) || spare-- > 0);
 }
 
-/** displayName is the short name without the tag that says nothing. */
-export function displayName(name: string): string {
-  return shortName(name).replace(/:latest$/, '');
+/** withoutLatest leaves out the tag that says nothing. */
+export function withoutLatest(name: string): string {
+  return name.replace(/:latest$/, '');
+}
+
+/** displayName is the shortest name that tells a model from others. */
+export function displayName(name: string, among: readonly string[] = []): string {
+  return withoutLatest(shortName(name, among));
 }

@@ -1,6 +1,7 @@
 // What the nodes measured of themselves.
 
 import type { SeenNode } from './cluster';
+import { withoutLatest } from './models';
 
 /** Speed is what one node measured of one model. 0 is not measured. */
 export interface Speed {
@@ -19,7 +20,8 @@ export function speedsOf(nodes: SeenNode[]): Map<string, Speed[]> {
       if (readMs <= 0 && paces.length === 0) continue;
       const [pace] = paces.toSorted((a, b) => a.streams - b.streams);
       const speed = { node: member.name, reading: readMs > 0 ? 1000 / readMs : 0, writing: pace ? 1000 / pace.ms : 0 };
-      out.set(model.name, [...(out.get(model.name) ?? []), speed]);
+      const name = withoutLatest(model.name);
+      out.set(name, [...(out.get(name) ?? []), speed]);
     }
   }
   return out;

@@ -16,7 +16,7 @@ export const maxEventLength = 16 * 1024 * 1024;
  * leaves early, or if nothing came for silentSeconds: a cable that is pulled
  * ends no connection.
  */
-export async function* readText(body: ReadableStream<Uint8Array>, silentSeconds = Infinity): AsyncGenerator<string> {
+async function* readText(body: ReadableStream<Uint8Array>, silentSeconds = Infinity): AsyncGenerator<string> {
   const reader = body.getReader();
   const decoder = new TextDecoder();
   // Counted, not measured: while the machine or the page sleeps nothing can come.

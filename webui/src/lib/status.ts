@@ -1,7 +1,8 @@
 // What /admin/status tells, and rates that follow from two looks at it.
 
 import { callInWords } from './audit';
-import { bytes } from './format';
+import { bytes, count, milliseconds, rate } from './format';
+import { withoutLatest } from './models';
 import type { Pipeline } from './pipeline';
 
 export interface NodeStatus {
@@ -162,9 +163,7 @@ export interface ModelStatus {
   queued: number;
   kv_tokens: number;
   kv_cells: number;
-  resident_tokens: number;
   prompt_tokens_computed: number;
-  prompt_tokens_reused: number;
   tokens_generated: number;
   /** What was measured, by a self-benchmark and by requests; 0 is unknown. */
   rates?: { prefill_ms?: number; decode?: { streams: number; ms: number }[] | null; kv_bytes_per_token?: number };
@@ -174,8 +173,6 @@ export interface Device {
   name?: string;
   description?: string;
   kind?: string; // cpu, gpu, igpu, accel
-  free_bytes?: number;
-  total_bytes?: number;
 }
 
 /** Tokens per second between two looks. */
@@ -239,9 +236,14 @@ export function wire(transport: string): string {
   return known[transport] ?? transport;
 }
 
+/** causeOf leaves out the id and address with which an error about another machine begins. */
+function causeOf(error: string): string {
+  return error.replace(/^(node [0-9a-f]{8}( at \S+ \(\w+\) is gone)?: )+/, '').trim() || 'the connection ended';
+}
+
 /** describe puts an event into words; kinds that this page does not know are shown with their fields. */
 export function describe({ kind, data }: NodeEvent, nameOf: (id: string) => string = (id) => id.slice(0, 8)): string {
-  const field = (name: string) => String(data[name] ?? '');
+  const field = (name: string): string => (name === 'model' ? withoutLatest : String)(String(data[name] ?? ''));
   const number = (name: string) => (typeof data[name] === 'number' ? data[name] : 0);
   switch (kind) {
     case 'model_loading':
@@ -252,28 +254,22 @@ export function describe({ kind, data }: NodeEvent, nameOf: (id: string) => stri
       return `Unloaded ${field('model')}${field('reason') && `: ${field('reason')}`}`;
     case 'model_failed':
       return `Could not load ${field('model')}: ${field('error')}`;
-    case 'request_placed':
-      return `Request for ${field('model')} routed to ${field('decode')}: ${field('reason')}`;
     case 'request_moved':
-      return `Request for ${field('model')} moved from ${field('from')} to ${field('to')} after ${number('tokens')} tokens: ${field('reason')}`;
+      return `Request for ${field('model')} moved from ${field('from')} to ${field('to')} after ${count(number('tokens'))} tokens: ${causeOf(field('reason'))}`;
     case 'request_refused':
-      return `${field('node')} rejected a request: ${field('reason')}`;
+      return `${field('node')} did not take a request: ${causeOf(field('reason'))}`;
     case 'member_changed':
-      return `${field('name')} ${states[field('state')] ?? `is ${field('state')}`}${field('role') === 'hybrid' ? '' : ` (${field('role')})`}`;
-    case 'request_finished':
-      return `Request for ${field('model') || 'no model'} ended (${field('outcome')}): ${number('prompt_tokens')} in, ${number('cached_tokens')} of them cached, ${number('completion_tokens')} out, ${number('seconds').toFixed(1)} s`;
+      return `${field('name')} ${states[field('state')] ?? `is ${field('state')}`}${field('role') !== 'hybrid' && ['alive', 'ready'].includes(field('state')) ? ` (${field('role')})` : ''}`;
     case 'request_parked':
-      return `A request for ${field('model')} gave up its slot after ${number('tokens')} tokens, because its client stopped reading`;
+      return `A request for ${field('model')} gave up its slot after ${count(number('tokens'))} tokens, because its client stopped reading`;
     case 'request_yielded':
-      return `A request for ${field('model')} yielded its slot to a waiting one after ${number('tokens')} tokens; it continues later`;
-    case 'kv_way_chosen':
-      return `KV source for ${number('prompt_tokens')} tokens: ${field('reason')}`;
+      return `A request for ${field('model')} yielded its slot to a waiting one after ${count(number('tokens'))} tokens; it continues later`;
     case 'kv_moved':
       return data.outcome === 'complete'
-        ? `${bytes(number('bytes'))} of KV received from ${field('from')} in ${number('seconds').toFixed(2)} s${field('transport') && ` over ${wire(field('transport'))}`}`
+        ? `${bytes(number('bytes'))} of KV received from ${field('from')} in ${milliseconds(1000 * number('seconds'))}${field('transport') && ` over ${wire(field('transport'))}`}`
         : `KV from ${field('from')}: ${number('blocks')} of ${number('wanted')} blocks received (${field('outcome').replaceAll('_', ' ')})`;
     case 'kv_ready':
-      return data.reason ? `Prefix cache disabled for ${field('model')}: ${field('reason')}` : `Prompts for ${field('model')} are cached`;
+      return data.reason ? `Prefix cache disabled for ${field('model')}: ${field('reason')}` : `Prefix cache enabled for ${field('model')}`;
     case 'kv_failed':
       return `KV of ${field('model')} could not be copied: ${field('error')}`;
     case 'kv_checked':
@@ -295,7 +291,7 @@ export function describe({ kind, data }: NodeEvent, nameOf: (id: string) => stri
     case 'role_taken':
       return `Role changed to ${field('to')}: ${field('reason')}`;
     case 'self_measured':
-      return `Measured ${field('model')}: it reads ${number('prefill_tokens_per_second').toFixed(0)} and writes ${number('decode_tokens_per_second').toFixed(0)} tokens/s`;
+      return `Measured ${field('model')}: it reads ${rate(number('prefill_tokens_per_second'))} and writes ${rate(number('decode_tokens_per_second'))} tokens/s`;
     case 'leader_changed':
       return data.quorum ? `${field('name')} was elected as the planner` : `Changes are refused for now: ${field('reason')}`;
     case 'pull_finished':

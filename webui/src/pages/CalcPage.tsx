@@ -4,7 +4,7 @@ import { getJSON, toFailure } from '../lib/api';
 import { calcPath, costInWords, factsOf, takes, type CalcField, type CalcReport } from '../lib/calc';
 import { count, rate } from '../lib/format';
 import { knownBytes } from '../lib/memory';
-import { loadModels, models } from '../lib/models';
+import { loadModels, models, withoutLatest } from '../lib/models';
 import { ResponseOrder } from '../lib/order';
 import type { NodeStatus } from '../lib/status';
 import { Alert } from '../ui/Alert';
@@ -106,14 +106,14 @@ function Answer({ report }: { report: CalcReport }) {
     <>
       <section class="card" aria-label="Memory requirements">
         <h2 class="wrap">
-          {model.name}: {memory.verdict}
+          {withoutLatest(model.name)}: {memory.verdict}
         </h2>
         <Pairs pairs={factsOf(report)} />
         {kv.difference && <p class="hint">{kv.difference}</p>}
       </section>
       <section class="card even" aria-label="KV transfer">
         <h2>Sending the KV of {count(kv.tokens)} tokens</h2>
-        <Table columns={['Link', 'Takes', 'As fast as reading']} rows={shown.map(({ name, link }) => [name, takes(link.engine_seconds), `${rate(link.prefill_rate_max)} tokens/s`])} />
+        <Table columns={['Link', 'Takes', 'Keeps up with reading at']} rows={shown.map(({ name, link }) => [name, takes(link.engine_seconds), `${rate(link.prefill_rate_max)} tokens/s`])} />
       </section>
       <section class="card" aria-label="Split across machines">
         <h2>On {splits[0]?.boxes ?? 2} machines</h2>

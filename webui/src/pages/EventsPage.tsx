@@ -1,6 +1,6 @@
 import type { JSX } from 'preact';
 import { useState } from 'preact/hooks';
-import { events, nameOfNode, streamFailure, useLive } from '../lib/cluster';
+import { events, nameOfNode, newsOf, streamFailure, useLive } from '../lib/cluster';
 import { timeOfDay } from '../lib/format';
 import { describe } from '../lib/status';
 import { Alert } from '../ui/Alert';
@@ -12,7 +12,8 @@ const rowsAtFirst = 20;
 export function EventsPage(): JSX.Element {
   useLive();
   const [all, showAll] = useState(false);
-  const shown = all ? events.value : events.value.slice(0, rowsAtFirst);
+  const news = newsOf(events.value);
+  const shown = all ? news : news.slice(0, rowsAtFirst);
   return (
     <Page title="Events">
       <Alert text={streamFailure.value?.message} />
@@ -26,7 +27,7 @@ export function EventsPage(): JSX.Element {
           </li>
         ))}
       </ol>
-      {shown.length < events.value.length && (
+      {shown.length < news.length && (
         <button type="button" class="button more" onClick={() => showAll(true)}>
           Show more
         </button>

@@ -3,6 +3,7 @@ import type { ComponentChildren, JSX } from 'preact';
 import { CommandLine } from '../cluster/CommandLine';
 import { JoinCommand, useJoining } from '../cluster/JoinCommand';
 import { getJSON, toFailure } from '../lib/api';
+import { timeOfDay } from '../lib/format';
 import { href } from '../lib/router';
 import { Alert } from '../ui/Alert';
 import { announce } from '../ui/announce';
@@ -66,7 +67,7 @@ function admitted({ name, joined }: Admission): JSX.Element {
 function invited({ expires, shell, powershell, notes }: Invitation): JSX.Element {
   return (
     <>
-      <p class="note warn">Run one line on the new machine. It works once, until {new Date(expires).toLocaleTimeString()}, for anyone who has it.</p>
+      <p class="note warn">Run one line on the new machine. It works once, until {timeOfDay(Date.parse(expires))}, for anyone who has it.</p>
       <CommandLine name="shell" text={shell} />
       <CommandLine name="PowerShell" text={powershell} />
       {notes && <p class="hint wrap">{notes.join(' ')}</p>}

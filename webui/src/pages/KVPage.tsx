@@ -5,6 +5,7 @@ import { answering, nameOfNode, nodes, tick, useLive } from '../lib/cluster';
 import { useFresh } from '../lib/fresh';
 import { bytes, count, keyName, plural } from '../lib/format';
 import { bestOf, copiedInWords, copyTo, evict, evictedInWords, nameOf, placesOf, readKV, setPinned, together, usesOf, type HeldPrefix, type KVLook, type KVPrefix, type KVState, type KVTier } from '../lib/kv';
+import { withoutLatest } from '../lib/models';
 import { ResponseOrder } from '../lib/order';
 import { useActionQueue } from '../lib/queue';
 import { online } from '../lib/status';
@@ -172,7 +173,7 @@ function PrefixRow({ held, several, read, said }: { held: HeldPrefix; several: b
         <summary>
           <span class="clip">{nameOf(shown)}</span>
           {held.holders.some(({ prefix }) => prefix.pinned) && <span class="badge on">pinned</span>}
-          <span class="hint wrap">{[shown.words && plural(shown.tokens, 'token'), shown.model, several && held.holders.map(({ node }) => nameOfNode(node)).join(', ')].filter(Boolean).join(' · ')}</span>
+          <span class="hint wrap">{[shown.words && plural(shown.tokens, 'token'), withoutLatest(shown.model ?? ''), several && held.holders.map(({ node }) => nameOfNode(node)).join(', ')].filter(Boolean).join(' · ')}</span>
         </summary>
         {held.holders.map(({ node, prefix }) => (
           <div key={node} class="on-node">

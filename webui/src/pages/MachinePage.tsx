@@ -1,11 +1,12 @@
 import type { JSX } from 'preact';
 import { Gain } from '../cluster/Contribution';
-import { roles, stateOf } from '../cluster/machine';
+import { cardsInWords, cardsOf, processorOf, roles, stateOf } from '../cluster/machine';
 import { MachineActions } from '../cluster/MachineActions';
 import { MachineLog } from '../cluster/MachineLog';
 import { here, nameOfNode, nodes, streamFailure, type SeenNode } from '../lib/cluster';
-import { hardwareOf, linksOf, type LinkRow } from '../lib/diagnosis';
+import { linksOf, type LinkRow } from '../lib/diagnosis';
 import { age, bytes, count, linkRate, plural } from '../lib/format';
+import { withoutLatest } from '../lib/models';
 import { runtimeOf } from '../lib/speculation';
 import { describeCrash, online, type ModelStatus } from '../lib/status';
 import { useUsage } from '../lib/usage';
@@ -31,7 +32,8 @@ function Machine({ node }: { node: SeenNode }): JSX.Element {
   const { member, look } = node;
   const { models = [], disk, kv, engine, planner } = look?.status ?? {};
   const usage = useUsage('week');
-  const links = linksOf(nodes.value).filter(({ to }) => to === member.id);
+  const links = linksOf(nodes.value).filter(({ to }) => to === member.id).toSorted((a, b) => nameOfNode(a.from).localeCompare(nameOfNode(b.from)));
+  const cards = cardsOf(look?.status);
   const uptime = look?.status.node.uptime_seconds;
   return (
     <>
@@ -45,8 +47,9 @@ function Machine({ node }: { node: SeenNode }): JSX.Element {
           pairs={[
             ['State', member.detail],
             ['Role', `${member.role}: ${roles[member.role] ?? ''}${planner?.taking ? `; switching to ${planner.taking}` : ''}`],
-            ['Hardware', look && hardwareOf(look.status)],
-            ['Disk', disk && `${bytes(disk.model_bytes)} of models, ${bytes(kv?.disk_bytes ?? 0)} of cache, ${bytes(disk.free_bytes)} free`],
+            [cards.length > 1 ? 'Cards' : 'Card', cards.length > 0 && cardsInWords(cards)],
+            ['Processor', processorOf(look?.status)],
+            ['Disk', disk && `${bytes(disk.model_bytes)} of models, ${kv?.disk_bytes ? `${bytes(kv.disk_bytes)} of cache, ` : ''}${bytes(disk.free_bytes)} free`],
             ['Address', member.addr],
             ['Version', member.version],
             ['Running for', uptime && age(uptime)],
@@ -73,7 +76,7 @@ function Machine({ node }: { node: SeenNode }): JSX.Element {
 function LoadedModel({ model }: { model: ModelStatus }): JSX.Element {
   return (
     <div class="card">
-      <h2 class="wrap">{model.name}</h2>
+      <h2 class="wrap">{withoutLatest(model.name)}</h2>
       <Pairs
         pairs={[
           ['Requests', `${model.running} of ${model.slots} running, ${model.queued} waiting`],

@@ -1,7 +1,9 @@
 import type { JSX } from 'preact';
 import { colourOf, MemoryBar } from '../cluster/MemoryBar';
 import { nodes, streamFailure, useLive, type SeenNode } from '../lib/cluster';
+import { timeOfDay } from '../lib/format';
 import { barsOf, byName, changeInWords, residentInWords, residentsOf } from '../lib/memory';
+import { withoutLatest } from '../lib/models';
 import { Alert } from '../ui/Alert';
 import { Page } from './Page';
 
@@ -36,11 +38,13 @@ function MachineMemory({ node }: { node: SeenNode }): JSX.Element {
             <MemoryBar bar={bar} />
           </div>
         ))}
+      {memory && byName(memory).length === 0 && <p class="hint">No model is loaded.</p>}
       {memory && (
         <ul class="residents">
           {byName(memory).map((resident, i) => (
             <li key={i}>
-              <span class={`swatch ${colourOf(resident.name)}`} /> <strong>{resident.name}</strong> <span class="hint">{residentInWords(resident)}</span>
+              <span class={`swatch ${colourOf(resident.name)}`} /> <strong>{withoutLatest(resident.name)}</strong> <span class="hint">{residentInWords(resident)}</span>
+              {resident.reason && <p class="hint">Why loaded: {resident.reason}</p>}
             </li>
           ))}
         </ul>
@@ -52,7 +56,7 @@ function MachineMemory({ node }: { node: SeenNode }): JSX.Element {
             {changes.map((change, i) => (
               <li key={i}>
                 <time class="hint" dateTime={change.time}>
-                  {new Date(change.time).toLocaleTimeString()}
+                  {timeOfDay(Date.parse(change.time))}
                 </time>{' '}
                 {changeInWords(change)}
               </li>

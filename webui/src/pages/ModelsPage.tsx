@@ -3,12 +3,11 @@ import type { VNode } from 'preact';
 import { useRef } from 'preact/hooks';
 import { toFailure, type Failure } from '../lib/api';
 import { answering, here, looks, nameOfNode, nodes, self, useLive } from '../lib/cluster';
-import { memoryOf } from '../lib/diagnosis';
 import { readDownloads } from '../lib/downloads';
 import { bytes, count, plural } from '../lib/format';
 import { useFresh } from '../lib/fresh';
 import { cancelPull, deleteModel, giveModel, pullModel, setLoaded, type PullProgress } from '../lib/library';
-import { awayInWords } from '../lib/memory';
+import { awayInWords, budgetOf } from '../lib/memory';
 import { canChat, firstRows, fitInWords, loadModels, matchesFilter, modelsOnNodes, placeOf, readModels, sameModel, shortName, type Model, type ModelOnNodes } from '../lib/models';
 import { ResponseOrder } from '../lib/order';
 import { layersOf, type Pipeline } from '../lib/pipeline';
@@ -278,8 +277,8 @@ function capabilityInWords(capability: string): string {
 function fit(node: string, model: Model) {
   const stage = pipelinesOf(model.name).flatMap(({ stages }) => stages).find(({ node_id }) => node_id === node);
   if (stage) return { fits: 'yes', words: `runs ${layersOf(stage)}` };
-  const status = looks.value.get(node)?.status;
-  const memory = status ? memoryOf(status) : null;
+  const seen = nodes.value.find(({ member }) => member.id === node);
+  const memory = seen && budgetOf(seen);
   return fitInWords(model.needsBytes, memory ? memory.max - memory.used : undefined, memory?.max);
 }
 
@@ -518,7 +517,7 @@ function PullForm({ ids }: { ids: string[] }) {
         </fieldset>
       )}
       <p id="pull-hint" class="hint">
-        Words to search Hugging Face for, an Ollama name, hf.co/org/repo[:quantization], or a pasted URL. Files that another machine has are copied from it.
+        Words to search Hugging Face for, an Ollama name, hf.co/org/repo[:quantization], or a pasted URL.{ids.length > 1 && ' Files that another machine has are copied from it.'}
       </p>
       {searched.value && <ModelSearch key={searched.value.turn} query={searched.value.query} pulling={(name) => ids.some((node) => isUnderWay(node, name))} pull={pullOnChosen} />}
     </form>

@@ -3,7 +3,7 @@ import { roles } from '../cluster/machine';
 import { Settings } from '../cluster/Settings';
 import { Role } from '../cluster/Tile';
 import { here, nameOfNode, nodes, streamFailure, useLive } from '../lib/cluster';
-import { milliseconds, rate } from '../lib/format';
+import { listOf, milliseconds, rate } from '../lib/format';
 import { speedsOf, type Speed } from '../lib/speeds';
 import { online, type Cluster, type Planner } from '../lib/status';
 import { Alert } from '../ui/Alert';
@@ -34,7 +34,7 @@ function Roles({ planner, cluster }: { planner: Planner; cluster: Cluster | unde
     <section class="card" aria-label="Roles">
       <div class="row between">
         <h2>Roles</h2>
-        <p class="hint">{cluster?.quorum && cluster.leader ? `${nameOfNode(cluster.leader)} is the planner, elected by ${voters.join(', ')}` : 'No planner is elected now'}</p>
+        <p class="hint">{cluster?.quorum && cluster.leader ? `${nameOfNode(cluster.leader)} is the planner, elected by ${listOf(voters)}` : 'No planner is elected now'}</p>
       </div>
       <dl class="role-board">
         {Object.entries(roles).map(([role, meaning]) => (
