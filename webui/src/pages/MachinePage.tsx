@@ -49,7 +49,7 @@ function Machine({ node }: { node: SeenNode }): JSX.Element {
             ['Role', `${member.role}: ${roles[member.role] ?? ''}${planner?.taking ? `; switching to ${planner.taking}` : ''}`],
             [cards.length > 1 ? 'Cards' : 'Card', cards.length > 0 && cardsInWords(cards)],
             ['Processor', processorOf(look?.status)],
-            ['Disk', disk && `${bytes(disk.model_bytes)} of models, ${kv?.disk_bytes ? `${bytes(kv.disk_bytes)} of cache, ` : ''}${bytes(disk.free_bytes)} free`],
+            ['Disk', disk && `${bytes(disk.model_bytes)} of models, ${bytes(kv?.disk_bytes ?? 0)} of cache, ${bytes(disk.free_bytes)} free`],
             ['Address', member.addr],
             ['Version', member.version],
             ['Running for', uptime && age(uptime)],
