@@ -23,6 +23,7 @@ describe('the calculator', () => {
       'In 95 MiB': 'does not fit',
     });
     expect(factsOf({ ...report, memory: { ...report.memory, boxes: null } })).toHaveLength(5);
+    expect(factsOf({ ...report, cards: { layout: 'all layers on GPU0' } }).at(-1)).toEqual(['Layout', 'all layers on GPU0']);
   });
 
   it('says what cannot be done', () => {

@@ -13,11 +13,12 @@ export interface CalcReport {
   kv: { type: string; bytes_per_token: number; engine_bytes_per_token: number; tokens: number; bytes: number; engine_bytes: number; difference?: string };
   links: { name?: string; gbit?: number; goodput: number; basis: string; engine_seconds: number; prefill_rate_max: number; break_even_tokens: number | null; verdict?: string }[];
   memory: { context: number; sequences: number; weights: number; kv: number; compute: number; total: number; boxes: { memory: number; fits: boolean; context_max: number }[] | null; verdict: string };
+  cards?: { layout: string };
   splits: { link: string; boxes: number; pipeline: SplitCost; tensor: SplitCost; expert: SplitCost; choose: string; reason: string }[];
 }
 
 /** Names of the query of /admin/calc that the page offers. */
-export type CalcField = 'model' | 'ctx' | 'parallel' | 'tokens' | 'boxes' | 'link' | 'memory';
+export type CalcField = 'model' | 'ctx' | 'parallel' | 'tokens' | 'boxes' | 'link';
 
 /** calcPath is the question; what is empty is left to the settings of the node. */
 export function calcPath(fields: Partial<Record<CalcField, string>>): string {
@@ -29,7 +30,7 @@ export function calcPath(fields: Partial<Record<CalcField, string>>): string {
 }
 
 /** factsOf is the model and what it takes here, in words. */
-export function factsOf({ model, kv, memory }: CalcReport): [name: string, value: string][] {
+export function factsOf({ model, kv, memory, cards }: CalcReport): [name: string, value: string][] {
   const facts: [string, string][] = [
     ['Architecture', `${model.architecture}, ${model.layers} layers, ${model.attention}`],
     ['KV per token', `${bytes(kv.engine_bytes_per_token)} (${kv.type})`],
@@ -40,6 +41,7 @@ export function factsOf({ model, kv, memory }: CalcReport): [name: string, value
   for (const box of memory.boxes ?? []) {
     facts.push([`In ${bytes(box.memory)}`, box.fits ? `fits; context up to ${count(box.context_max)}` : 'does not fit']);
   }
+  if (cards) facts.push(['Layout', cards.layout]);
   return facts;
 }
 

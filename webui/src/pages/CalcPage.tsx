@@ -3,10 +3,8 @@ import { useEffect } from 'preact/hooks';
 import { getJSON, toFailure } from '../lib/api';
 import { calcPath, costInWords, factsOf, takes, type CalcField, type CalcReport } from '../lib/calc';
 import { count, rate } from '../lib/format';
-import { knownBytes } from '../lib/memory';
 import { loadModels, models, withoutLatest } from '../lib/models';
 import { ResponseOrder } from '../lib/order';
-import type { NodeStatus } from '../lib/status';
 import { Alert } from '../ui/Alert';
 import { Pairs } from '../ui/Pairs';
 import { Table } from '../ui/Table';
@@ -27,14 +25,6 @@ const layouts: Record<string, string> = { data: 'a copy on each', pipeline: 'spl
 
 const responses = new ResponseOrder();
 
-/** memoryWithCards is what models may take on this machine, if it has a card. By default the node counts only its RAM. */
-async function memoryWithCards(): Promise<string> {
-  const { node, cluster } = await getJSON<NodeStatus>('/admin/status');
-  const memory = cluster?.members?.find(({ id }) => id === node.id)?.memory;
-  const onCards = knownBytes(memory?.gpu_bytes);
-  return onCards > 0 ? String(onCards + knownBytes(memory?.host_bytes)) : '';
-}
-
 /** CalcPage works out what a model of this node takes, without loading it. */
 export function CalcPage() {
   const fields = useSignal<Partial<Record<CalcField, string>>>({});
@@ -44,7 +34,7 @@ export function CalcPage() {
     failure.value = null;
     const current = responses.begin();
     try {
-      const answer = await getJSON<CalcReport>(calcPath({ ...fields.value, memory: await memoryWithCards() }));
+      const answer = await getJSON<CalcReport>(calcPath(fields.value));
       if (current()) report.value = answer;
     } catch (err) {
       if (current()) failure.value = toFailure(err).message;
