@@ -116,6 +116,9 @@ func TestSimultaneousDials(t *testing.T) {
 					return status(a, b.cfg.Self).Connections == 1 && status(b, a.cfg.Self).Connections == 1
 				})
 				mustCall(t, a, b.cfg.Self)
+				if reported := status(a, b.cfg.Self).LastError + status(b, a.cfg.Self).LastError; reported != "" {
+					t.Errorf("round %d: a healthy link reports %q", round, reported)
+				}
 			}
 		})
 	}

@@ -3,8 +3,10 @@ package xfer
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"tandem/cluster/member"
@@ -291,6 +293,15 @@ func (p *peer) endLocked(which func(*conn) bool) []*conn {
 	return slices.DeleteFunc(p.allLocked(), func(c *conn) bool { return !which(c) })
 }
 
+// whyRedundant is the goodbye on a second connection to a peer, such as when both have dialled at once.
+const whyRedundant = "another connection is used"
+
+// wasRedundant reports whether either side has ended a connection for that reason, which is no fault.
+func wasRedundant(err error) bool {
+	lost, ok := errors.AsType[*PeerLostError](err)
+	return ok && strings.HasSuffix(lost.Why, whyRedundant)
+}
+
 // forget takes a connection out of the pool.
 func (l *Link) forget(c *conn, err error) {
 	this := func(o *conn) bool { return o == c }
@@ -300,7 +311,7 @@ func (l *Link) forget(c *conn, err error) {
 	if known {
 		p.retireLocked(this)
 		p.retired = slices.DeleteFunc(p.retired, this)
-		if c.lane == controlLane {
+		if c.lane == controlLane && !wasRedundant(err) {
 			p.lastError, p.lastErrorAt = err.Error(), time.Now()
 		}
 	}
@@ -392,7 +403,7 @@ func (l *Link) tendAt(now time.Time) {
 	}
 	l.mu.Unlock()
 	for _, c := range retired {
-		why := "another connection is used"
+		why := whyRedundant
 		if c.lane != controlLane {
 			why = "it was not used for a while"
 		}
