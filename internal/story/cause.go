@@ -24,7 +24,7 @@ func (a Attempt) cause() (Cause, string) {
 
 func (a Attempt) whyHelped(method Method) (Cause, string) {
 	if method == ReadRemote && a.KV.Setting != "" {
-		return CauseSetting, "The setting --disagg " + a.KV.Setting + " asks for that."
+		return CauseSetting, fmt.Sprintf(`The setting "disagg %s" asks for that.`, a.KV.Setting)
 	}
 	alone, compared := first(a.KV.Options, func(o Option) bool { return o.Method == ReadLocal })
 	switch {
@@ -53,7 +53,7 @@ func (a Attempt) whyAlone() (Cause, string) {
 	}
 	switch {
 	case a.KV.Setting != "" && a.KV.Setting != "always":
-		return CauseSetting, "The setting --disagg " + a.KV.Setting + " keeps it there."
+		return CauseSetting, fmt.Sprintf(`The setting "disagg %s" keeps it there.`, a.KV.Setting)
 	case len(options) > 1:
 		best := slices.MinFunc(options[1:], func(a, b Option) int { return cmp.Compare(a.Seconds, b.Seconds) })
 		text := fmt.Sprintf("With help from %s it would have taken about %s instead of %s", best.From, units.Latency(best.Seconds), units.Latency(options[0].Seconds))
