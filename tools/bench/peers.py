@@ -189,8 +189,8 @@ class Row:
 HEADLINE = [
     Row("stock", LARGE, prefill, 500, LLAMA, 1.5, rounds=3), Row("stock", LARGE, decode, 32, LLAMA, 1.4),
     Row("stock", LARGE, decode4, 24, LLAMA, 1.9, rounds=3),
-    Row("embedded", LARGE, prefill, 500, IK, 1.2, rounds=3), Row("embedded", LARGE, decode, 32, IK, 1.0),
-    Row("embedded", LARGE, decode4, 24, IK, 1.15, rounds=3),
+    Row("embedded", LARGE, prefill, 500, IK + OLLAMA, 1.2, rounds=3), Row("embedded", LARGE, decode, 32, IK + OLLAMA, 1.0),
+    Row("embedded", LARGE, decode4, 24, IK + OLLAMA, 1.15, rounds=3),
     Row("stock", HYBRID, prefill, 500, LLAMA, 1.25, rounds=3), Row("stock", HYBRID, decode, 32, LLAMA, 1.25),
     Row("stock", MOE, prefill, 500, LLAMA, 1.25), Row("stock", MOE, decode, 96, LLAMA, 1.25),
     Row("stock", ONE_LAYER, host, 500, LLAMA, 0.97),
