@@ -44,6 +44,7 @@ func (a *app) demo(ctx context.Context, exit bool) error {
 	width := cmp.Or(terminalWidth(a.env.Out), 80)
 	return demo.Run(ctx, demo.Options{
 		Command:  []string{program, "demo", "node"},
+		Program:  os.Args[0],
 		ChatFile: a.demoChatFile(),
 		Exit:     exit,
 		Print: func(label, text string) {

@@ -79,7 +79,7 @@ func requestInWords(r *node.RequestTimeline, width int) string {
 		head = fmt.Sprintf("status %d after %s", r.Status, units.Latency(r.Seconds))
 	}
 	if r.TTFTSeconds > 0 {
-		head += ", first word after " + units.Latency(r.TTFTSeconds)
+		head += ", first token after " + units.Latency(r.TTFTSeconds)
 	}
 	if r.Key != "" && r.Key != api.GeneratedKeyName {
 		head += ", key " + r.Key

@@ -28,6 +28,8 @@ const (
 type Options struct {
 	// Command starts a node that measures its links with ProbeBytes, and knows SlowFlag.
 	Command []string
+	// Program is what the user types to run tandem.
+	Program string
 	// ChatFile holds ChatModel, and is only read; "": the user does not have it.
 	ChatFile string
 	// Exit ends the demo after its scenes.
@@ -146,7 +148,8 @@ func (s *show) stayUp(ctx context.Context) error {
 	s.Print("", "")
 	s.Print("   web UI    ", s.desk.url)
 	s.Print("   chat      ", chat)
-	s.Print("   commands  ", "status, trace and top work with --listen "+s.desk.url)
+	s.Print("   commands  ", s.Program+" trace --listen "+s.desk.url)
+	s.Print("             ", "status and top work the same way.")
 	s.Print("", "")
 	s.Print("", "Ctrl-C stops the machines and deletes their files.")
 	select {

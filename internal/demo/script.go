@@ -26,10 +26,10 @@ type scene struct {
 
 var script = []scene{
 	{"Three machines join and elect a planner",
-		"attic and laptop get the cluster's secret and --join desk. Each later scene needs two machines; the third is drained, and gets no requests.",
+		"attic and laptop get the cluster's secret and --join desk. Each later scene needs two machines; the third is told to take no requests (drained).",
 		(*show).join},
 	{"One machine reads the prompt for another (remote prefill)",
-		"attic has the role prefill (it reads prompts), and desk the role decode (it writes answers). The setting disagg is always.",
+		"attic has the role prefill (it reads prompts), and desk the role decode (it writes answers). The setting \"disagg always\" sends every long prompt to attic.",
 		(*show).remotePrefill},
 	{"A short follow-up stays local",
 		"Nothing has changed. The same chat goes on.",
@@ -41,10 +41,10 @@ var script = []scene{
 		"attic is restarted, swaps roles with desk, and gets the prompt that it read in scene 2.",
 		(*show).restart},
 	{"On a slow link, a machine reads the prompt itself",
-		"laptop's link is throttled to " + units.LinkRate(slowRate) + ". It has the role decode, and desk prefill. disagg is auto, so the cluster chooses.",
+		"laptop's link is throttled to " + units.LinkRate(slowRate) + ". It has the role decode, and desk prefill. With \"disagg auto\", the default, the cluster chooses who reads.",
 		(*show).slowLink},
 	{"An answer survives a crash",
-		"attic has the role decode, and desk prefill. attic is killed while it writes.",
+		"attic has the role decode, and desk prefill, so desk writes only if no other machine can. attic is killed while it writes.",
 		(*show).failover},
 }
 

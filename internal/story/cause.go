@@ -33,7 +33,11 @@ func (a Attempt) whyHelped(method Method) (Cause, string) {
 	case a.KV.Options[0].Seconds >= alone.Seconds:
 		return CauseRole, "That kept " + a.Machine + " free for writing."
 	}
-	return CauseFaster, fmt.Sprintf("That was expected to take %s, instead of %s on %s alone.", units.Latency(a.KV.Options[0].Seconds), units.Latency(alone.Seconds), a.Machine)
+	text := fmt.Sprintf("The reading was expected to take %s that way, instead of %s on %s alone", units.Latency(a.KV.Options[0].Seconds), units.Latency(alone.Seconds), a.Machine)
+	if took := (a.KV.Restore + a.Prefill).Seconds(); took > alone.Seconds {
+		text += ", but it took " + units.Latency(took)
+	}
+	return CauseFaster, text + "."
 }
 
 func (a Attempt) whyAlone() (Cause, string) {

@@ -37,9 +37,15 @@ func TestSummaries(t *testing.T) {
 		alone + "attic was asked to read it, but the link to it stalled or broke.": func(_ *Facts, a *Attempt) {
 			a.KV.Transfers = []Transfer{{Method: ReadRemote, From: "attic", Failure: "lost"}}
 		},
-		"attic read the prompt and sent 84 MiB to desk, which wrote the answer. That was expected to take 500 ms, instead of 1.00 s on desk alone.": func(_ *Facts, a *Attempt) {
+		"attic read the prompt and sent 84 MiB to desk, which wrote the answer. The reading was expected to take 500 ms that way, instead of 1.00 s on desk alone.": func(_ *Facts, a *Attempt) {
 			a.Remote = 960
 			a.KV = KV{Options: []Option{{Method: ReadRemote, Seconds: 0.5}, local}, Transfers: []Transfer{{Method: ReadRemote, From: "attic", Bytes: 84 << 20}}}
+		},
+		"attic read the prompt and sent 84 MiB to desk, which wrote the answer. The reading was expected to take 500 ms that way, instead of 1.00 s on desk alone, but it took 3.00 s.": func(_ *Facts, a *Attempt) {
+			a.Remote = 960
+			a.Prefill = time.Second
+			a.KV = KV{Options: []Option{{Method: ReadRemote, Seconds: 0.5}, local}, Transfers: []Transfer{{Method: ReadRemote, From: "attic", Bytes: 84 << 20}}}
+			a.KV.Restore = 2 * time.Second
 		},
 		"attic read 640 of 1,000 tokens and sent 1.0 MiB to desk, which wrote the answer. attic was asked to read it, but it or its link was too slow.": func(_ *Facts, a *Attempt) {
 			a.Remote = 640
@@ -76,7 +82,7 @@ func TestSummaries(t *testing.T) {
 			f.Outcome = "error"
 			f.Error = "server_busy"
 		},
-		"The app cancelled the request before the first word on desk.": func(f *Facts, a *Attempt) {
+		"The app cancelled the request before the first token on desk.": func(f *Facts, a *Attempt) {
 			*a = Attempt{Machine: "desk"}
 			f.Outcome = "cancelled"
 		},

@@ -142,7 +142,7 @@ func ending(f Facts, written int) string {
 
 func after(written int) string {
 	if written == 0 {
-		return "before the first word"
+		return "before the first token"
 	}
 	return "after " + tokens(written)
 }

@@ -15,7 +15,7 @@ func TestRecordsOfOlderReleasesGetAStory(t *testing.T) {
 		`"prefill":"attic","queue_seconds":2,"saved":{"remote_tokens":448}`: "attic read the prompt and sent the result to desk, which wrote the answer.",
 		`"prefill":"attic","reason":"desk: 448 tokens prefilled by attic"`:  "desk read the prompt and wrote the answer.",
 		`"moves":[{"from":"attic","to":"desk","tokens":4}]`:                 "attic read the prompt and began the answer. attic was interrupted after 4 tokens, and desk took over.",
-		`"moves":[{"from":"attic","to":"desk"}]`:                            "attic was interrupted before the first word, and desk took over. desk read the prompt and wrote the answer.",
+		`"moves":[{"from":"attic","to":"desk"}]`:                            "attic was interrupted before the first token, and desk took over. desk read the prompt and wrote the answer.",
 		`"endpoint":"embeddings","reason":"desk: x; other inputs on attic"`: "attic and desk read the inputs.",
 		`"node":"vllm@desk"`: "The upstream server vllm@desk read the prompt and wrote the answer.",
 		`"node":"","outcome":"rejected","error_code":"model_not_found"`: "The request was refused: model not found.",
