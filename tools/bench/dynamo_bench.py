@@ -1,4 +1,4 @@
-"""Compares tandem with NVIDIA Dynamo's KV router, on Dynamo's mock workers. See docs/benchmarks.md.
+"""Compares tandem with NVIDIA Dynamo's KV router, on Dynamo's mock workers. See tools/bench/README.md.
 
   offline    checks the preset `dynamo` against Dynamo's own replay
   search     finds Dynamo's best settings with that replay, and writes them to --settings

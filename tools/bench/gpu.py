@@ -1,6 +1,6 @@
 """Compares tandem, its last release and llama-server on stand-in GPUs, or with --model on this machine's.
 
-The servers default, expert and tensor are llama-server. See docs/benchmarks.md.
+The servers default, expert and tensor are llama-server. See tools/bench/README.md.
 """
 
 import argparse
@@ -236,7 +236,7 @@ def main() -> int:
         return 0 if report(load(args.print)) else 1
     jobs = list(plan(args))
     if not jobs:
-        raise SystemExit("no machine runs that selection; docs/benchmarks.md lists the models of each")
+        raise SystemExit("no machine runs that selection; tools/bench/README.md lists the models of each")
     samples: list[Sample] = []
     save(samples, args.out)
     # The disk tier needs a disk, which /tmp may not be.

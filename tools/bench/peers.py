@@ -1,7 +1,7 @@
 """Compares tandem with llama-server, ik_llama.cpp and Ollama on the same GGUF files and CPU threads.
 
 Servers take turns in each round, and the table shows medians. The servers "embedded" and "stock" are
-tandem on its two engines; the stock engine is --engine. docs/benchmarks.md has the method.
+tandem on its two engines; the stock engine is --engine. tools/bench/README.md has the method.
 There is one table for each variant of the kernels that this processor runs.
 """
 

@@ -4,7 +4,7 @@
 
 The link is the rate-limited loopback of that network namespace. The cases embedded and stock give each
 node one core. The others run the hollow 27B on stand-in cards, by the real clock. It needs root and two
-idle cores. See docs/benchmarks.md.
+idle cores. See tools/bench/README.md.
 """
 
 import argparse

@@ -16,7 +16,7 @@
 //                    slow:  each computation is done four times
 //
 // Timed cards are discrete, have streams, events, pinned memory and a memory limit, and take the time
-// that real ones would (see docs/benchmarks.md):
+// that real ones would (see tools/bench/README.md):
 //
 //   TIMED_GPUS       up to four of name:MiB:GB/s:TFLOP/s:link GB/s, separated by commas
 //   TIMED_GPU_FILE   4 KiB of zeros through which processes share the cards; optional
