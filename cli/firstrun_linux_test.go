@@ -171,6 +171,25 @@ func TestFirstRunOffer(t *testing.T) {
 	}
 }
 
+func TestFirstRunOfferNamesAnUnreachableHub(t *testing.T) {
+	t.Parallel()
+	for _, offline := range []bool{false, true} {
+		hub := startHub(t)
+		if offline {
+			hub.Close()
+		}
+		s := startSession(t, hub, `exec "$@"`)
+		s.expect(`best fit`)
+		var first node.FirstRun
+		if err := s.client.get(t.Context(), "/admin/recommend/offer", &first); err != nil {
+			t.Fatal(err)
+		}
+		if strings.Contains(first.Offer.Summary, "Go online first: 127.0.0.1") != offline {
+			t.Errorf("offline: %v, and the offer says %q", offline, first.Offer.Summary)
+		}
+	}
+}
+
 func TestFirstRunDownloadsNothingUnasked(t *testing.T) {
 	t.Parallel()
 	for name, command := range map[string]string{"declined": `exec "$@"`, "no terminal": `echo y | "$@"`, "background": `set -m; "$@" & wait`} {

@@ -41,6 +41,8 @@ type Provider struct {
 	noticed  sync.Map    // digests of the models that were considered in place of a starter
 	provided atomic.Bool // every --model has been tried once
 
+	hubError atomic.Pointer[models.UnreachableError] // see HubError
+
 	choseWithoutDisk bool // the store's disk was absent when the default model was chosen; see awaitDisk
 }
 
@@ -125,9 +127,15 @@ func (pv *Provider) chooseDefault(ctx context.Context) (string, error) {
 	if ctx.Err() != nil {
 		return "", ctx.Err()
 	}
+	if unreachable, ok := errors.AsType[*models.UnreachableError](err); ok {
+		pv.hubError.Store(unreachable)
+	}
 	pv.env.Log.Warn("no model on this machine and none could be pulled: serving the small built-in model; `tandem pull` gets others", "tried", DefaultRef, "error", err)
 	return builtin.Name, nil
 }
+
+// HubError is nil unless the starter model could not be pulled because its hub was unreachable.
+func (pv *Provider) HubError() *models.UnreachableError { return pv.hubError.Load() }
 
 // onlyOnSleepers reports whether copying a model would have to wake a node.
 func (pv *Provider) onlyOnSleepers(name string) bool {

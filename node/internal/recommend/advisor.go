@@ -158,6 +158,9 @@ func (a *Advisor) Offer(ctx context.Context) (any, error) {
 		return FirstRun{}, nil
 	}
 	chosen[0].Summary = chosen[0].describe()
+	if err := a.library.Provider.HubError(); err != nil {
+		chosen[0].Summary += ". Go online first: " + err.Host + " was unreachable when tandem started."
+	}
 	return FirstRun{&chosen[0]}, nil
 }
 
