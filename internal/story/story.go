@@ -17,6 +17,9 @@ type Story struct {
 	Reader  string  `json:"reader,omitempty"`
 	Writer  string  `json:"writer,omitempty"`
 	Seconds float64 `json:"seconds"`
+	// TTFTSeconds and DecodeSeconds are the request's recorded times, so that every view shows the same.
+	TTFTSeconds   float64 `json:"ttft_seconds,omitempty"`
+	DecodeSeconds float64 `json:"decode_seconds,omitempty"`
 	// Machines begin with the one that received the request.
 	Machines []string `json:"machines"`
 	// Steps are sorted by their start. Those of one machine do not overlap.

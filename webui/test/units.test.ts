@@ -4,6 +4,7 @@ import { expect, it } from 'vitest';
 import cases from '../../internal/units/testdata/cases.json';
 import { summary } from '../src/chat/AnswerStats';
 import { bytes, linkRate, milliseconds, rate, seconds } from '../src/lib/format';
+import { readStory } from '../src/lib/story';
 
 const formats = { bytes, latency: (s: number): string => milliseconds(s * 1000), seconds, rate, linkRate };
 
@@ -13,4 +14,10 @@ it.each(Object.keys(formats) as (keyof typeof formats)[])('formats %s as the CLI
 
 it.each(cases.responses)('summarises a response as $want', ({ want, ...stats }) => {
   expect(summary({ ...stats, totalMs: stats.firstMs + stats.decodeMs })).toBe(want.replace('TTFT', 'first token')); // the page spells it out
+});
+
+it('takes the times of a response from its story, unless they are damaged', () => {
+  const line = (times: object) => summary({ firstMs: 130, decodeMs: 1000, totalMs: 1130, completionTokens: 51, story: readStory({ summary: 's', seconds: 3, ...times }) });
+  expect(line({ ttft_seconds: 0.12, decode_seconds: 2 })).toBe('first token 120 ms · 25.0 tokens/s');
+  expect(line({ ttft_seconds: '1', decode_seconds: -2 })).toBe('first token 130 ms · 50.0 tokens/s');
 });

@@ -80,6 +80,10 @@ func (r *RequestTimeline) EnsureStory(entry string) {
 		}
 	}
 	r.Story = story.Build(f)
+	if r.TTFTSeconds > 0 {
+		r.Story.TTFTSeconds = r.TTFTSeconds
+		r.Story.DecodeSeconds = cmp.Or(r.DecodeSeconds, r.Seconds-r.TTFTSeconds)
+	}
 	r.journal = nil
 }
 

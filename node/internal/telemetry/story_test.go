@@ -31,6 +31,16 @@ func TestRecordsOfOlderReleasesGetAStory(t *testing.T) {
 	}
 }
 
+func TestAStoryHasTheRecordedTimes(t *testing.T) {
+	for _, c := range []struct{ ttft, decode, wantDecode float64 }{{2, 2.5, 2.5}, {2, 0, 3}, {0, 0, 0}} {
+		tl := NewTimelines("desk", nil, nil)
+		tl.Listen(event.RequestFinished{ID: "r", Seconds: 5, TTFT: c.ttft, Decode: c.decode})
+		if s := tl.Story(t.Context(), "r", ""); s.TTFTSeconds != c.ttft || s.DecodeSeconds != c.wantDecode {
+			t.Errorf("%+v: %+v", c, s)
+		}
+	}
+}
+
 func TestAStoryKeepsTheTimeLostOnAnAliasFirstModel(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		tl := NewTimelines("desk", nil, nil)

@@ -40,14 +40,18 @@ export function summary(stats: Stats, model = ''): string {
   return [firstToken(stats), speed(stats), tokens(stats), withoutLatest(model)].filter((part) => part !== '').join(' · ');
 }
 
-function firstToken({ firstMs }: Stats): string {
-  return firstMs === undefined ? '' : `first token ${milliseconds(firstMs)}`;
+// The story's times replace the browser's own, so that the chat agrees with Requests and `tandem trace`.
+function firstToken({ firstMs, story }: Stats): string {
+  const ms = story?.ttft_seconds ? 1000 * story.ttft_seconds : firstMs;
+  return ms === undefined ? '' : `first token ${milliseconds(ms)}`;
 }
 
-export function speed({ completionTokens, pieces, decodeMs }: Stats): string {
+export function speed({ completionTokens, pieces, decodeMs, story }: Stats): string {
   const tokens = completionTokens ?? pieces ?? 0;
-  if (tokens < 2 || !decodeMs) return '';
-  return `${rate(((tokens - 1) * 1000) / decodeMs)} tokens/s`;
+  // A stopped answer has no count from the node, which may have written more than arrived.
+  const ms = completionTokens && story?.decode_seconds ? 1000 * story.decode_seconds : decodeMs;
+  if (tokens < 2 || !ms) return '';
+  return `${rate(((tokens - 1) * 1000) / ms)} tokens/s`;
 }
 
 function tokens({ promptTokens, cachedTokens, completionTokens, pieces }: Stats): string {

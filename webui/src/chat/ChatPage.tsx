@@ -150,7 +150,10 @@ function Welcome() {
       {none ? (
         <p>There is no model on this machine yet. {admin ? <a href={href('models')}>Pull one</a> : 'Ask its owner for one'}, then come back.</p>
       ) : (
-        <p>Models run on your own machines. Chats are saved in this browser.</p>
+        <>
+          <p>Ask something, or paste a page of text. The line under the answer says which machine read it, and why.</p>
+          <p class="hint">Models run on your own machines. Chats are saved in this browser.</p>
+        </>
       )}
       {offer.value && <FirstModel />}
       {admin && <a href={href('cluster', 'join')}>Add a machine</a>}

@@ -16,11 +16,14 @@ export interface Story {
   summary: string;
   notes: string[];
   seconds: number;
+  ttft_seconds?: number;
+  decode_seconds?: number;
   machines: string[];
   steps: Step[];
 }
 
 const isText = (value: unknown): value is string => typeof value === 'string';
+const duration = (value?: number): number | undefined => (Number.isFinite(value) && Number(value) > 0 ? value : undefined);
 const listOf = <T>(value: unknown, valid: (entry: unknown) => entry is T): T[] => (Array.isArray(value) ? value.filter(valid) : []);
 
 function isStep(value: unknown): value is Step {
@@ -30,9 +33,17 @@ function isStep(value: unknown): value is Step {
 
 /** readStory checks a story from a node or from an imported file. */
 export function readStory(value: unknown): Story | undefined {
-  const { summary, notes, seconds, machines, steps } = (value ?? {}) as Story;
+  const { summary, notes, seconds, ttft_seconds, decode_seconds, machines, steps } = (value ?? {}) as Story;
   if (!isText(summary) || !Number.isFinite(seconds)) return undefined;
-  return { summary, seconds, notes: listOf(notes, isText), machines: listOf(machines, isText), steps: listOf(steps, isStep) };
+  return {
+    summary,
+    seconds,
+    ttft_seconds: duration(ttft_seconds),
+    decode_seconds: duration(decode_seconds),
+    notes: listOf(notes, isText),
+    machines: listOf(machines, isText),
+    steps: listOf(steps, isStep),
+  };
 }
 
 /** fetchStory asks about a request of this browser that has ended. */
