@@ -83,6 +83,19 @@ describe('input during a slow response', { skip: baseURL ? 'needs the stand-in' 
     assert.equal(await field.inputValue(), '800');
   });
 
+  it('keeps the focus when the page learns the id of its machine', async () => {
+    const context = await env.browser.newContext();
+    let release;
+    const released = new Promise((resolve) => (release = resolve));
+    await context.route('**/admin/cluster/events', (route) => released.then(() => route.continue()));
+    page = await newPage(env, { context, hash: '#/kv' });
+    await page.getByText('The first 256').click();
+    await button(/^Evict The first/).focus();
+    release();
+    await page.locator('details[open] .on-node', { hasText: 'attic' }).waitFor();
+    assert.match(await page.evaluate(() => document.activeElement.ariaLabel ?? 'nothing'), /^Evict The first/);
+  });
+
   it('leaves the focus where it was moved after a dialog closed', async () => {
     page = await newPage(env, { hash: '#/kv' });
     await page.getByText('The first 256').click();

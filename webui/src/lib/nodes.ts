@@ -9,3 +9,8 @@ export const self = signal('');
 export function at(node: string, path: string): string {
   return node === self.value || node === '' ? path : `/admin/nodes/${encodeURIComponent(node)}${path}`;
 }
+
+/** rowKey identifies a node's row. It stays the same when the page learns its own node's id, so the row keeps the focus. */
+export function rowKey(node: string): string {
+  return node === self.value || node === '' ? 'self' : node;
+}

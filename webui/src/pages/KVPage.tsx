@@ -6,6 +6,7 @@ import { useFresh } from '../lib/fresh';
 import { bytes, count, keyName, plural } from '../lib/format';
 import { bestOf, copiedInWords, copyTo, evict, evictedInWords, nameOf, placesOf, readKV, setPinned, together, usesOf, type HeldPrefix, type KVLook, type KVPrefix, type KVState, type KVTier } from '../lib/kv';
 import { withoutLatest } from '../lib/models';
+import { rowKey } from '../lib/nodes';
 import { ResponseOrder } from '../lib/order';
 import { useActionQueue } from '../lib/queue';
 import { online } from '../lib/status';
@@ -176,7 +177,7 @@ function PrefixRow({ held, several, read, said }: { held: HeldPrefix; several: b
           <span class="hint wrap">{[shown.words && plural(shown.tokens, 'token'), withoutLatest(shown.model ?? ''), several && held.holders.map(({ node }) => nameOfNode(node)).join(', ')].filter(Boolean).join(' · ')}</span>
         </summary>
         {held.holders.map(({ node, prefix }) => (
-          <div key={node} class="on-node">
+          <div key={rowKey(node)} class="on-node">
             <p class="hint">
               <strong>{nameOfNode(node)}</strong> {[...placesOf(prefix), ...usesOf(prefix, Date.now())].join(' · ')}
             </p>

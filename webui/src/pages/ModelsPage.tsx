@@ -9,6 +9,7 @@ import { useFresh } from '../lib/fresh';
 import { cancelPull, deleteModel, giveModel, pullModel, setLoaded, type PullProgress } from '../lib/library';
 import { awayInWords, budgetOf } from '../lib/memory';
 import { canChat, firstRows, fitInWords, loadModels, matchesFilter, modelsOnNodes, placeOf, readModels, sameModel, shortName, type Model, type ModelOnNodes } from '../lib/models';
+import { rowKey } from '../lib/nodes';
 import { ResponseOrder } from '../lib/order';
 import { layersOf, type Pipeline } from '../lib/pipeline';
 import { useActionQueue } from '../lib/queue';
@@ -251,7 +252,7 @@ function ModelDetails({ name, on, ids }: ModelOnNodes & { ids: string[] }): VNod
       ) : (
         <ul class="holders">
           {on.map(({ node, model }) => (
-            <li key={node}>
+            <li key={rowKey(node)}>
               <OnNode node={node} model={model} on={` on ${nameOfNode(node)}`} />
             </li>
           ))}
