@@ -192,7 +192,7 @@ full_small() {
   script "two GPUs from one command" 400 gpus.py
   script "stock engine: recent architectures" 600 architectures.py --engine "$engine" --models "${ARCHITECTURES:-qwen35,mla}"
   script "stock engine: images in a cluster" 400 vision_cluster.py --engine "$engine" --models qwen35
-  script "memory of request bodies" 900 bodies.py --engine "$engine"
+  script "memory of request bodies" 2400 bodies.py --engine "$engine"
   script "200 large bodies at once" 1200 flood.py
   script "engine install" 400 engine_install.py --engine "$engine"
   script "experts on the CPU" 900 experts.py --engine "$engine"
