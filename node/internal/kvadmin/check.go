@@ -48,6 +48,8 @@ func (a *Admin) RunChecks() {
 // checkWhenIdle tries a sample until it is done or its model is unloaded. It is no request: it
 // loads nothing, and delays neither an unload nor sleep.
 func (a *Admin) checkWhenIdle(ctx context.Context, s kvcache.Sample) {
+	due := &a.cache.Sampler.Due
+	defer due.Store(false)
 	parts := 1
 	for quiet := checkQuiet; ctx.Err() == nil; {
 		l, loaded := a.modelOf(s.Source)
@@ -55,10 +57,12 @@ func (a *Admin) checkWhenIdle(ctx context.Context, s kvcache.Sample) {
 			return
 		}
 		pause := checkPoll
-		if time.Since(l.Stats.Used) >= quiet && a.runner.Pool.Idle(l.Spec) {
+		due.Store(time.Since(l.Stats.Used) >= quiet)
+		if due.Load() && a.runner.Pool.Idle(l.Spec) {
 			if a.checkOne(ctx, l.Spec, s, parts) {
 				return
 			}
+			due.Store(false)
 			pause = quiet
 			if parts == checkPartsMax || s.Exact {
 				quiet = min(2*quiet, checkQuietMax)

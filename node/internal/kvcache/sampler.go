@@ -19,6 +19,9 @@ type Sampler struct {
 	every    int64 // --kv-check
 	restored atomic.Int64
 
+	// Due is set while a check waits only for other work on this node to end.
+	Due atomic.Bool
+
 	mu    sync.Mutex
 	state KVChecks
 }

@@ -141,6 +141,11 @@ func (b *Bench) quiet() bool {
 	if b.runner.Pool.Waiting() > 0 || b.runner.Pool.Borrowed() {
 		return false
 	}
+	// A spot check comes first. It cannot interrupt the benchmark of a split model by itself,
+	// because a stage counts those steps as work.
+	if b.cache != nil && b.cache.Sampler.Due.Load() {
+		return false
+	}
 	return !slices.ContainsFunc(b.runner.Pool.Loaded(), func(m engine.LoadedModel) bool { return m.Running+m.Queued > 0 })
 }
 
