@@ -34,11 +34,7 @@ func (w *world) checkHealed() {
 	w.checkAliases()
 	w.checkUpstreams()
 	w.checkSleep()
-	for _, n := range w.nodes {
-		n.Resume()
-	}
-	const rejoin = 30 * time.Second // less than any --sleep-after
-	<-time.After(rejoin)
+	w.wakeAll()
 	w.checkMembers()
 	w.checkClaims()
 	w.checkListings()
@@ -48,6 +44,20 @@ func (w *world) checkHealed() {
 	w.checkWakes()
 	w.checkRest()
 	w.checkLoadCount()
+}
+
+// wakeAll wakes the sleepers. A node that was awake only for a pin may then hand it to one of them
+// and fall asleep, so it is woken in turn.
+func (w *world) wakeAll() {
+	awake := slices.DeleteFunc(slices.Clone(w.nodes), (*host).Asleep)
+	for _, n := range w.nodes {
+		n.Resume()
+	}
+	const rejoin = 30 * time.Second // less than any --sleep-after
+	<-time.After(rejoin)
+	for _, n := range awake {
+		w.attend(n)
+	}
 }
 
 func (n *host) status() node.Status { return n.Status(context.Background()).(node.Status) }
