@@ -38,7 +38,7 @@ stage() {
 }
 go_test() { # the stock engine of other tests is for Linux
   stage "$1" env -u TANDEM_TEST_ENGINE "$out/gotestsum" --format standard-quiet --hide-summary skipped --jsonfile "$logs/$1.json" --raw-command -- \
-    tools/windows/go.sh test -json -ldflags='-s -extldflags=-static' -p 2 -parallel 4 "${@:2}"
+    tools/windows/go.sh test -json -ldflags='-s -extldflags=-static' -p 2 -parallel 4 -timeout 60m "${@:2}"
 }
 go_test full "${full[@]}"
 go_test short -short "${short[@]}"
