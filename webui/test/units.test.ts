@@ -16,8 +16,10 @@ it.each(cases.responses)('summarises a response as $want', ({ want, ...stats }) 
   expect(summary({ ...stats, totalMs: stats.firstMs + stats.decodeMs })).toBe(want.replace('TTFT', 'first token')); // the page spells it out
 });
 
-it('takes the times of a response from its story, unless they are damaged', () => {
-  const line = (times: object) => summary({ firstMs: 130, decodeMs: 1000, totalMs: 1130, completionTokens: 51, story: readStory({ summary: 's', seconds: 3, ...times }) });
-  expect(line({ ttft_seconds: 0.12, decode_seconds: 2 })).toBe('first token 120 ms · 25.0 tokens/s');
-  expect(line({ ttft_seconds: '1', decode_seconds: -2 })).toBe('first token 130 ms · 50.0 tokens/s');
+it.each([
+  [{ ttft_seconds: 0.12, decode_seconds: 2 }, 'first token 120 ms · 25.0 tokens/s'],
+  [{ ttft_seconds: '1', decode_seconds: -2 }, 'first token 130 ms · 50.0 tokens/s'],
+])('takes the times of a response from its story, unless they are damaged: %o', (times, want) => {
+  const story = readStory({ summary: 's', seconds: 3, ...times });
+  expect(summary({ firstMs: 130, decodeMs: 1000, totalMs: 1130, completionTokens: 51, story })).toBe(want);
 });
