@@ -239,6 +239,8 @@ describe('three nodes', { skip: fakeOnly.skip }, () => {
     const page = await newPage(env, { hash: '#/models' });
     const aliases = page.getByRole('region', { name: 'Aliases' });
     const dialog = page.getByRole('dialog');
+    // The other machines' models push the button down when they arrive, and a click at that moment is lost.
+    await page.getByText('in memory on 2 of 3 machines').waitFor();
     await aliases.getByRole('button', { name: 'New alias' }).click();
     await dialog.getByLabel('Name').fill('tandem-135m');
     await dialog.getByLabel('Preferred model').selectOption('other-1b');
@@ -253,8 +255,8 @@ describe('three nodes', { skip: fakeOnly.skip }, () => {
     await dialog.getByLabel('Fallback 1').selectOption('');
     await dialog.getByLabel('seconds').fill('20');
     await dialog.getByRole('button', { name: 'Save' }).click();
+    await dialog.waitFor({ state: 'detached' }); // its options have the same text
     await aliases.getByText('other-1b', { exact: true }).waitFor();
-    await dialog.waitFor({ state: 'detached' });
     assert.deepEqual(env.fake.state.aliases, [{ name: 'coder', models: ['other-1b'], wait_seconds: 20 }]);
     await aliases.getByRole('button', { name: 'Remove the alias coder' }).click();
     await dialog.getByRole('button', { name: 'Remove' }).click();
