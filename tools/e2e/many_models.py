@@ -12,7 +12,11 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
 from pathlib import Path
+from statistics import median
 
 from checks import target
 from localnode import LocalNode, await_peer, offline
@@ -20,7 +24,8 @@ from localnode import LocalNode, await_peer, offline
 ROOT = Path(__file__).resolve().parents[2]
 FEW, MANY = 20, 200
 FLAGS = ["--threads", "1", "--kv-ram", "64MiB", "--kv-disk", "64MiB", "--self-bench", "off"]
-LISTINGS = 50
+ROUNDS = 21
+LISTINGS = 5  # in each round
 REST_SECONDS = 12  # after the last request, until the cluster rests
 IDLE_PERCENT = 1  # the benchmark target
 
@@ -52,28 +57,47 @@ def listing_ms(node: LocalNode) -> float:
     return (cpu_ms(node) - before) / LISTINGS
 
 
-def measure(args: argparse.Namespace, model: bytes, count: int, pulled: bool) -> tuple[dict[str, float], list[float]]:
-    """Returns milliseconds of CPU time by activity, and the percent of a core that each node takes at rest."""
+@dataclass
+class Pair:
+    """A node with models, its peer, and what they cost."""
+
+    holder: LocalNode
+    peer: LocalNode
+    ms: dict[str, float]  # CPU time by activity
+    idle: dict[str, float] = field(default_factory=dict)  # percent of a core at rest, by node
+
+
+@contextmanager
+def running(program: str, model: bytes, count: int, pulled: bool) -> Iterator[Pair]:
     with tempfile.TemporaryDirectory(prefix="tandem-models-") as work:
         env = {**offline(), "HOME": work}
-        holder, peer = (LocalNode(args.node, work, name, *FLAGS, env=env) for name in ("holder", "peer"))
+        holder, peer = (LocalNode(program, work, name, *FLAGS, env=env) for name in ("holder", "peer"))
         files = generate(Path(work, "files"), model, count)
         for file in files if pulled else []:
-            subprocess.run([args.node, "pull", file, "--json", "--data-dir", holder.data], env=env, check=True,
+            subprocess.run([program, "pull", file, "--json", "--data-dir", holder.data], env=env, check=True,
                            stdout=subprocess.DEVNULL)
         with holder, peer:
             holder.start(*([] if pulled else ["--model", str(files[0].parent)]))
             holder.until("all files are hashed", lambda: hashed(holder) == count, interval=2)
-            costs = {"start": cpu_ms(holder)}
+            pair = Pair(holder, peer, {"start": cpu_ms(holder)})
             peer.start("--join", holder.gossip, "--model", "tandem-tiny")
             await_peer(holder, peer, "ready")
             peer.until("the peer lists all models", lambda: hashed(peer) == count, interval=1)
-            time.sleep(REST_SECONDS)  # links are measured after a start
-            before = cpu_ms(holder), cpu_ms(peer)
-            time.sleep(args.seconds)
-            idle = [(cpu_ms(node) - ms) / args.seconds / 10 for node, ms in zip((holder, peer), before, strict=True)]
-            costs |= {"list": listing_ms(holder), "list on the peer": listing_ms(peer)}
-        return costs, idle
+            yield pair
+
+
+def measure(pairs: list[Pair], seconds: float) -> None:
+    """Measures side by side: on a busy machine, the CPU time of the same work can double within a minute."""
+    nodes = [node for pair in pairs for node in (pair.holder, pair.peer)]
+    time.sleep(REST_SECONDS)  # links are measured after a start
+    before = {node: cpu_ms(node) for node in nodes}
+    time.sleep(seconds)
+    idle = {node: (cpu_ms(node) - before[node]) / seconds / 10 for node in nodes}
+    rounds = [{node: listing_ms(node) for node in nodes} for _ in range(ROUNDS)]
+    for pair in pairs:
+        pair.idle = {"holder": idle[pair.holder], "peer": idle[pair.peer]}
+        pair.ms["list"] = median(times[pair.holder] for times in rounds)
+        pair.ms["list on the peer"] = median(times[pair.peer] for times in rounds)
 
 
 def main() -> int:
@@ -86,12 +110,14 @@ def main() -> int:
         model = Path(file.name).read_bytes()
     results: list[tuple[bool, str]] = []
     for title, pulled in ("pulled", True), ("in a directory", False):
-        (few, idle_few), (many, idle_many) = (measure(args, model, count, pulled) for count in (FEW, MANY))
-        results += [(many[what] <= few[what] * MANY / FEW, f"{title}, {what}: {few[what]:.1f} ms, {many[what]:.1f} ms")
-                    for what in few]
-        results += [(b <= a * MANY / FEW, f"{title}, {who} at rest: {a:.2f} %, {b:.2f} % of a core")
-                    for who, a, b in zip(("holder", "peer"), idle_few, idle_many, strict=True)]
-        target(max(idle_many) < IDLE_PERCENT, f"{title}: {max(idle_many):.2f} % of a core at rest, want less than {IDLE_PERCENT}")
+        with running(args.node, model, MANY, pulled) as many, running(args.node, model, FEW, pulled) as few:
+            measure([few, many], args.seconds)
+        results += [(many.ms[what] <= ms * MANY / FEW, f"{title}, {what}: {ms:.1f} ms, {many.ms[what]:.1f} ms")
+                    for what, ms in few.ms.items()]
+        results += [(many.idle[who] <= idle * MANY / FEW, f"{title}, {who} at rest: {idle:.2f} %, {many.idle[who]:.2f} % of a core")
+                    for who, idle in few.idle.items()]
+        highest = max(many.idle.values())
+        target(highest < IDLE_PERCENT, f"{title}: {highest:.2f} % of a core at rest, want less than {IDLE_PERCENT}")
     print(f"CPU time with {FEW} and with {MANY} models")
     for ok, figures in results:
         print("ok" if ok else "FAIL", figures)
