@@ -3,14 +3,16 @@
 
     worth.py --node bin/node --model FILE --other FILE [--shots DIR]
 
-desk and attic have half a core each, and hold one model at a time. Two people chat at once, and then one
+desk and attic have a third of a core each, and hold one model at a time. Two people chat at once, and then one
 uses both models in turn. nas has neither model, so its gain must be zero. The figures need an idle machine.
 
 Cores of one host share its caches and memory bus, so one is slower while the other works; machines
-are not. The two nodes therefore run in alternate time slices, and never at once.
+are not. The nodes therefore take turns in time slices. The lone desk has every third slice, so that both
+days see the same host: if one day ran 10% slower, the measured gain would be off by a quarter.
 """
 
 import argparse
+import hashlib
 import os
 import shutil
 import subprocess
@@ -20,6 +22,7 @@ import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
+from itertools import cycle, pairwise
 from pathlib import Path
 from signal import SIGCONT, SIGSTOP
 
@@ -57,30 +60,45 @@ def play_day(entry: LocalNode, model: str, other: str) -> float:
     return waited + sum(converse(entry, name, f"Cat {turn}", 1) for turn, name in enumerate((other, model) * 2))
 
 
-def signal_with_workers(node: LocalNode | None, number: int) -> None:
+def wait_until_hashed(node: LocalNode, *models: Path) -> None:
+    """A new node hashes its models in the background, which would slow down its day."""
+    digests = {hashlib.sha256(model.read_bytes()).hexdigest() for model in models}
+    node.until("its models are hashed", lambda: digests <= {path.name for path in node.data.glob("models/chunks/*")}, 2 * LIMIT)
+
+
+def processes_of(node: LocalNode | None) -> list[int]:
     if not node:
-        return
-    node.signal(number)
+        return []
+    pids = [node.pid]
     for children in Path(f"/proc/{node.pid}/task").glob("*/children"):
-        with suppress(FileNotFoundError, ProcessLookupError):  # the thread or the worker has ended
-            for pid in children.read_text().split():
-                os.kill(int(pid), number)
+        with suppress(FileNotFoundError, ProcessLookupError):  # the thread has ended
+            pids.extend(map(int, children.read_text().split()))
+    return pids
+
+
+def signal_all(pids: list[int], number: int) -> None:
+    for pid in pids:
+        with suppress(ProcessLookupError):  # the worker has ended
+            os.kill(pid, number)
 
 
 @contextmanager
-def taking_turns(first: LocalNode, second: LocalNode | None = None) -> Iterator[None]:
-    """Runs each node for half of the time. Without a second one, its slices stay unused."""
+def taking_turns(*nodes: LocalNode | None) -> Iterator[None]:
+    """Gives each node an equal share of the time. The slices of None stay unused."""
     done = threading.Event()
 
     def alternate() -> None:
-        running: LocalNode | None = first
-        waiting = second
         began = time.monotonic()
-        while not done.wait(SLICE_SECONDS - (time.monotonic() - began) % SLICE_SECONDS):
-            signal_with_workers(running, SIGSTOP)
-            signal_with_workers(waiting, SIGCONT)
-            running, waiting = waiting, running
-        signal_with_workers(waiting, SIGCONT)
+        for running, waiting in pairwise(cycle(nodes)):
+            # Reading /proc between the two signals would shorten the next slice.
+            to_stop = processes_of(running)
+            to_continue = processes_of(waiting)
+            if done.wait(SLICE_SECONDS - (time.monotonic() - began) % SLICE_SECONDS):
+                break
+            signal_all(to_stop, SIGSTOP)
+            signal_all(to_continue, SIGCONT)
+        for node in nodes:
+            signal_all(processes_of(node), SIGCONT)
 
     with ThreadPoolExecutor() as pool:
         turns = pool.submit(alternate)
@@ -110,10 +128,8 @@ def main() -> None:
 
         alone = add("without", "desk", both)
         alone.start()
-        with taking_turns(alone):
+        with taking_turns(alone, None, None):
             alone.wait("the model is measured", lambda s: s["models"] and s["models"][0]["rates"].get("measured"), 2 * LIMIT)
-            without = play_day(alone, args.model.stem, args.other.stem)
-        alone.stop()
 
         desk = add("with", "desk", both)
         nodes = [desk, add("with", "attic", both, desk), add("with", "nas", ["--model", "tandem-tiny", "--self-bench", "off"], desk)]
@@ -121,9 +137,11 @@ def main() -> None:
             node.data.mkdir()
             shutil.copy(alone.data / "self-bench.json", node.data)
         assemble(nodes)
-        time.sleep(3)  # until the files' digests are known
-        with taking_turns(*nodes[:2]):
-            measured = without - play_day(desk, args.model.stem, args.other.stem)
+        for node in (alone, *nodes[:2]):
+            wait_until_hashed(node, args.model, args.other)
+        with taking_turns(alone, *nodes[:2]), ThreadPoolExecutor() as pool:
+            without, with_attic = pool.map(lambda entry: play_day(entry, args.model.stem, args.other.stem), (alone, desk))
+        measured = without - with_attic
 
         gains = {group["name"]: group for group in desk.call("/admin/usage")["nodes"]}
         status = [args.node, "status", "--listen", desk.base, "--data-dir", str(desk.data)]
