@@ -249,8 +249,7 @@ func (l *Link) acceptTCP() {
 		if !l.receive(func(ctx context.Context) (session, tls.ConnectionState, error) {
 			raw := &records{Conn: tcp}
 			secured := tls.Server(raw, withALPN(l.cfg.Identity.ServerTLS()))
-			if err := secured.HandshakeContext(ctx); err != nil {
-				tcp.Close()
+			if err := handshake(ctx, secured); err != nil {
 				return nil, tls.ConnectionState{}, err
 			}
 			sess, err := newTCPSession(raw, secured, controlLane, false)

@@ -196,8 +196,7 @@ func refusedBecause(err error, peer member.ID, addr string) *RefusedError {
 	return out
 }
 
-// isTLS tells whether an error is about a certificate. The checks of an identity
-// return errors of their own, wrapped by crypto/tls.
+// isTLS tells whether an error is about a certificate.
 func isTLS(err error) bool {
 	var verify *tls.CertificateVerificationError
 	var identity *identityError

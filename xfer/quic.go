@@ -125,6 +125,14 @@ func withALPN(c *tls.Config) *tls.Config {
 	c = c.Clone()
 	c.NextProtos = []string{alpn}
 	c.SessionTicketsDisabled = true // who resumes shows no certificate
+	if verify := c.VerifyConnection; verify != nil {
+		c.VerifyConnection = func(state tls.ConnectionState) error {
+			if err := verify(state); err != nil {
+				return &identityError{err} // crypto/tls returns it as it is, like an error of the network
+			}
+			return nil
+		}
+	}
 	return c
 }
 

@@ -189,6 +189,23 @@ func (s tcpStream) Write(p []byte) (written int, err error) {
 func (s tcpStream) stopRead() {}
 func (s tcpStream) reset()    { s.Close() }
 
+// handshake closes the connection if TLS fails. After refusing a certificate it first lets the peer
+// close: closing with unread data sends a reset, on which Windows discards the alert with the reason.
+func handshake(ctx context.Context, secured *tls.Conn) error {
+	const unreadMax = 64 << 10
+	err := secured.HandshakeContext(ctx)
+	if err == nil {
+		return nil
+	}
+	tcp := secured.NetConn()
+	if isTLS(err) {
+		tcp.SetReadDeadline(time.Now().Add(byeTimeout))
+		io.CopyN(io.Discard, tcp, unreadMax)
+	}
+	tcp.Close()
+	return err
+}
+
 // dialTCP makes a TLS connection to one address, without a hello.
 func (l *Link) dialTCP(ctx context.Context, addr string, n lane, tlsConfig *tls.Config) (session, tls.ConnectionState, error) {
 	raw, err := l.cfg.Network.DialTCP(ctx, &net.Dialer{}, addr)
@@ -197,8 +214,7 @@ func (l *Link) dialTCP(ctx context.Context, addr string, n lane, tlsConfig *tls.
 	}
 	tcp := &records{Conn: raw}
 	secured := tls.Client(tcp, tlsConfig)
-	if err := secured.HandshakeContext(ctx); err != nil {
-		tcp.Close()
+	if err := handshake(ctx, secured); err != nil {
 		return nil, tls.ConnectionState{}, err
 	}
 	s, err := newTCPSession(tcp, secured, n, true)
