@@ -118,6 +118,7 @@ def main() -> None:
         for name, model in (("desk", args.model), ("attic", args.model), ("nas", args.embedder)):
             # The nodes share one machine. With one thread each, they do not slow each other.
             flags = ["--model", str(model.absolute()), "--threads", "1", "--kv-ram", "512MiB", "--kv-disk", "2GiB"]
+            flags += ["--disagg", "never"]  # shared prefill would shorten the repeated chats, which are the baseline
             flags += ["--join", nodes[0].gossip] if nodes else []
             nodes.append(stack.enter_context(LocalNode(args.node, work, name, *flags, env=offline())))
             nodes[-1].timeout = LIMIT
