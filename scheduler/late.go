@@ -16,7 +16,7 @@ type Queue struct {
 	// Stalled is for how long none of its slots has been freed.
 	Stalled time.Duration
 	// Arrivals is the recent number of requests per second, and Busy the share of the time that
-	// their prefill took.
+	// their prefill took. Both leave out requests that arrived while no other was running.
 	Arrivals, Busy float64
 	// Popular is the length in tokens of a prefix of the request with which many conversations begin.
 	// It is for a server whose Holding has no Uses.

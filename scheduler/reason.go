@@ -128,7 +128,8 @@ func (s *State) advantage(a, b *Score) string {
 	} else {
 		offer(b.loadMs, "model is loaded")
 	}
-	offer(b.DecodeMs+b.HarmMs-a.DecodeMs-a.HarmMs, "faster decode")
+	offer(b.DecodeMs-a.DecodeMs, "faster decode")
+	offer(b.HarmMs-a.HarmMs, "less interference")
 	offer(b.OthersMs-a.OthersMs, s.name(b.Node)+" is busy with other models")
 	offer(b.RoleMs-a.RoleMs, s.name(b.Node)+" is a prefill node")
 	offer(-a.CopyMs, "replicating a popular prefix")

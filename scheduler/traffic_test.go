@@ -1,6 +1,7 @@
 package scheduler_test
 
 import (
+	"strings"
 	"testing"
 
 	"tandem/cluster/member"
@@ -38,6 +39,14 @@ func TestRecentTrafficOfAnEngine(t *testing.T) {
 		if d, err := scheduler.Place(s, r); err != nil || d.Node != nodeID(c.want) {
 			t.Errorf("%s: %s, %v", name, d.Reason, err)
 		}
+	}
+}
+
+func TestAvoidingABusyNodeIsExplainedAsInterference(t *testing.T) {
+	s, r := enginePair(false)
+	r.Queues = []scheduler.Queue{{Node: nodeID(0), Arrivals: 0.1, Busy: 0.2}}
+	if d, err := scheduler.Place(s, r); err != nil || !strings.Contains(d.Reason, ": less interference; ") {
+		t.Errorf("%s, %v", d.Reason, err)
 	}
 }
 

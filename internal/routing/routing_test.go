@@ -70,6 +70,37 @@ func TestAnyOrderOfEventsLeavesNoLoad(t *testing.T) {
 	}
 }
 
+func TestOnlyOverlappingRequestsAreRecentTraffic(t *testing.T) {
+	for name, c := range map[string]struct {
+		unfinished []Replica
+		assists    bool
+		counts     bool
+	}{
+		"alone":                           {},
+		"beside one on its node":          {unfinished: []Replica{a}, counts: true},
+		"beside one on another node":      {unfinished: []Replica{b}, counts: true},
+		"beside one for another model":    {unfinished: []Replica{{Node: "a", Model: "other"}}},
+		"the prefill of the only request": {unfinished: []Replica{b}, assists: true},
+		"the prefill of one of two":       {unfinished: []Replica{b, b}, assists: true, counts: true},
+	} {
+		table := NewTable()
+		earlier := a.Reserve(0, at(0))
+		table.Placed(earlier, Placement{Tokens: 100})
+		table.Ended(earlier, at(1))
+		for i, replica := range c.unfinished {
+			table.Placed(replica.Reserve(uint64(i), at(2)), Placement{Tokens: 100})
+		}
+		table.Placed(a.Reserve(0, at(3)), Placement{Tokens: 600, Rate: 100, Assists: c.assists})
+		var want scheduler.Queue
+		if c.counts {
+			want = scheduler.Queue{Arrivals: 1.0 / 60, Busy: 0.1}
+		}
+		if got := table.WithTraffic(a, scheduler.Queue{}, at(3)); got != want {
+			t.Errorf("%s: %+v, want %+v", name, got, want)
+		}
+	}
+}
+
 func TestAServerGetsTheNextLongPromptJustInTime(t *testing.T) {
 	table := NewTable()
 	table.Placed(a.Reserve(1, at(0)), Placement{Tokens: 10_000, Rate: 1000})

@@ -87,6 +87,8 @@ type Placement struct {
 	Tokens int     // that the replica has to compute
 	Rate   float64 // of its prefill, in tokens/s; 0: unknown
 	Client fair.Client
+	// Assists marks a remote prefill, whose request has a placement of its own.
+	Assists bool
 
 	// Blocks are the full blocks of the prompt, for scheduler.Routed.
 	Blocks      []block.ID
@@ -106,7 +108,8 @@ func (t *Table) Placed(r Reservation, p Placement) {
 	}
 	rec := t.edit(replicaOf(r))
 	uncached := p.Marks[slices.Index(p.Marks, p.Cached)+1:]
-	rec.begin(request{Reservation: r, client: p.Client, tokens: p.Tokens, uncached: uncached}, p.Rate)
+	placed := request{Reservation: r, client: p.Client, tokens: p.Tokens, uncached: uncached, assists: p.Assists}
+	rec.begin(placed, p.Rate, t.overlaps(placed))
 	if len(p.Marks) > 0 {
 		rec.prefixes.add(p.Marks)
 		t.branches.add(p.Longest)

@@ -23,6 +23,7 @@ type request struct {
 	client   fair.Client
 	tokens   int    // still to prefill
 	uncached []Mark // their marks
+	assists  bool   // see Placement.Assists
 }
 
 // traffic follows the requests of this node to a replica, as if it prefilled them one at a time.
@@ -57,7 +58,9 @@ func (t *traffic) fading(now time.Time) float64 {
 	return math.Exp(-now.Sub(t.arrived).Seconds() / trafficMemory.Seconds())
 }
 
-func (t *traffic) begin(r request, rate float64) {
+// begin adds a request. Only one that overlaps with another counts as recent traffic: a client that
+// sends one request at a time sends none while it waits, so its own turns are no reason to avoid a node.
+func (t *traffic) begin(r request, rate float64, overlaps bool) {
 	now := r.At
 	if len(t.active) >= activeMax {
 		t.end(0, now)
@@ -66,8 +69,12 @@ func (t *traffic) begin(r request, rate float64) {
 	prefill := t.prefillTime(r.tokens)
 	keep := t.fading(now)
 	t.drained = now.Add(t.prefillTime(max(t.remaining(now), 0)) + prefill)
-	t.arrivals = t.arrivals*keep + 1/trafficMemory.Seconds()
-	t.busy = t.busy*keep + prefill.Seconds()/trafficMemory.Seconds()
+	t.arrivals *= keep
+	t.busy *= keep
+	if overlaps {
+		t.arrivals += 1 / trafficMemory.Seconds()
+		t.busy += prefill.Seconds() / trafficMemory.Seconds()
+	}
 	t.arrived = now
 	t.active = append(t.active, r)
 	t.tokens += r.tokens
@@ -92,6 +99,25 @@ func (t *traffic) end(i int, now time.Time) {
 	t.prefilled(i, now)
 	t.active = slices.Delete(t.active, i, i+1)
 	t.ended = now
+}
+
+// overlaps reports whether another request for the model of a new one is unfinished, on any node.
+func (t *Table) overlaps(r request) bool {
+	others := 0
+	if r.assists {
+		others-- // the request that it assists
+	}
+	for node := range t.nodes {
+		for _, other := range t.read(Replica{node, r.Model}).active {
+			if !other.assists {
+				others++
+			}
+			if others > 0 {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // WithTraffic returns a replica's queue with its recent traffic.

@@ -34,6 +34,7 @@ var choices = []phrase{
 	clause(`similar cost`, "was as good a choice as any other machine"),
 	clause(`faster prefill`, "was chosen because it reads faster"),
 	clause(`faster decode`, "was chosen because it writes faster"),
+	clause(`less interference`, "was chosen so that other requests would wait less"),
 	clause(`shorter queue`, "was chosen because it had less work waiting"),
 	clause(`wakes sooner`, "was chosen because it wakes sooner"),
 	clause(`model loads sooner`, "was chosen because it loads the model sooner"),

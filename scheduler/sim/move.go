@@ -77,7 +77,7 @@ func (s *sim) chooseWay(t *task) bool {
 	if fetch.Made {
 		s.result.Remote++
 		t.source = &task{job: t.job, attempt: t.attempt, node: from, served: t, prompt: t.tokensOf(x.end), blocks: t.blocks[:x.end]}
-		t.source.reserved = n.gave(from, routing.Placement{Tokens: fetch.Tokens})
+		t.source.reserved = n.gave(from, routing.Placement{Tokens: fetch.Tokens, Assists: true})
 		s.after(o.RTT/2, event{kind: delivers, ref: t.source})
 	} else {
 		s.result.Fetched++

@@ -92,7 +92,8 @@ func (rt *Router) KVSource(m reports.Target, b *kvcache.Sequence, mayAsk, idle b
 	d, err := scheduler.Source(s, r, self)
 	if err == nil && len(d.Fetch) > 0 && d.Fetch[0].Made {
 		from := d.Fetch[0].From
-		return d, rt.reserveLocked(from, m.Key(), routing.Placement{Tokens: d.Fetch[0].Tokens, Rate: prefillRate(s, from, m)}, now), nil
+		placed := routing.Placement{Tokens: d.Fetch[0].Tokens, Rate: prefillRate(s, from, m), Assists: true}
+		return d, rt.reserveLocked(from, m.Key(), placed, now), nil
 	}
 	return d, Reservation{}, err
 }

@@ -45,7 +45,7 @@ func TestEnginesFillEveryRoutingSignal(t *testing.T) {
 	}
 	rt.RecordFailure("b", m.Key())
 	rt.RecordFailure("b", m.PrefillKey())
-	for range 2 {
+	for range 3 { // the third sees that the second overlapped with the first
 		if _, _, err := rt.Place(m, "", make([]engine.Token, 640), 0, 0, nil, false); err != nil {
 			t.Fatal(err)
 		}
