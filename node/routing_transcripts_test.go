@@ -17,7 +17,8 @@ import (
 var rewriteRouting = flag.Bool("rewrite-routing", false, "rewrite testdata/routing with the present decisions")
 
 // transcript records where chats ran, whether they were held or moved, and in which order they began.
-// It leaves out times, which depend on the phases of timers.
+// It leaves out times, which depend on the phases of timers. The scheduler draws among costs within 1%,
+// so each chat needs a size for which one replica is clearly better.
 type transcript struct {
 	t     *testing.T
 	model string
@@ -113,8 +114,8 @@ func TestTranscriptOfHolding(t *testing.T) {
 		}
 		tr.settle()
 		tr.note("another entry node")
-		for i := range 4 {
-			tr.send(r.peer, "batch", fmt.Sprint("paper", i), 6000+900*i, 5)
+		for i, tokens := range []int{8000, 6900, 7800, 8700} {
+			tr.send(r.peer, "batch", fmt.Sprint("paper", i), tokens, 5)
 		}
 		tr.settle()
 		tr.note("a fails once, and is avoided for five seconds")
