@@ -85,6 +85,7 @@ uninstall: ## remove what `make install` installed; run `tandem service uninstal
 	rm -f $(DESTDIR)$(PREFIX)/bin/tandem $(DESTDIR)$(PREFIX)/bin/backends/*ggml*
 	@rmdir $(DESTDIR)$(PREFIX)/bin/backends 2>/dev/null || true
 
+GO_TOOL := go tool -modfile=tools/test/go.mod
 TEST_LOGS ?= build/logs
 # $(call gotest,PASS) is `go test` that records its results for the list of skips.
 gotest = NODE_BINARY='$(CURDIR)/bin/node' tools/test/go.sh $(1) -tags '$(TAGS)'
@@ -102,8 +103,8 @@ CI_e2e := test-e2e test-compat
 GROUP := lint go e2e
 
 ci: ## the other checks of each change; installs their tools (as root; GROUP=lint, go or e2e)
-	@TANDEM_TEST_STRICT=1 tools/test/with-ccache.sh tools/test/run.sh $@ test-deps build \
-		$(if $(filter lint,$(GROUP)),'lint &' 'lint-workflow &') test-tools \
+	@TANDEM_TEST_STRICT=1 tools/test/with-ccache.sh tools/test/run.sh $@ test-deps go-modules build \
+		$(if $(filter lint,$(GROUP)),'lint-go &' 'lint-workflow &' 'lint-vulnerabilities +') test-tools \
 		$(foreach group,$(GROUP),$(or $(CI_$(group)),$(error GROUP is $(group); use lint, go or e2e)))
 
 RELEASES := $(shell awk '$$2 { print $$1 }' VERSIONS)
@@ -124,6 +125,10 @@ test-full-stages:
 # libfabric is for the RDMA tests.
 test-deps:
 	@tools/test/deps.sh libfabric-dev=/usr/include/rdma/fabric.h iproute2=/sbin/ip systemd=/usr/bin/systemd-analyze curl=/usr/bin/curl xz-utils=/usr/bin/xz
+
+.PHONY: go-modules
+go-modules:
+	tools/test/go-modules.sh
 
 .PHONY: test-script-tools
 test-script-tools:
@@ -199,7 +204,7 @@ $(VM)/share/%.deb:
 	"$$source/tools/release/release.sh" x86-64-v3 && install -D -m 644 "$$source"/build/release/*.deb $@
 
 lint-workflow: ## check the workflows with actionlint
-	go run github.com/rhysd/actionlint/cmd/actionlint@v1.7.12 .github/workflows/*.yaml
+	$(GO_TOOL) actionlint .github/workflows/*.yaml
 
 build/upgrade/tandem-%: COMMIT = $(or $(shell awk '$$1 == "$*" { print $$2 }' VERSIONS),$*)
 build/upgrade/tandem-%:
@@ -256,10 +261,16 @@ vet: format
 typecheck: ## type-check all packages and tests for Windows and macOS
 	go run ./tools/typecheck windows/amd64 darwin/arm64
 
-lint: export GOGC := 400
-lint: vet typecheck ## gofmt, vet, types for other systems, staticcheck, API compatibility, known vulnerabilities
-	go run honnef.co/go/tools/cmd/staticcheck@v0.8.1 -tags '$(TAGS)' ./...
+.PHONY: lint-go lint-vulnerabilities
+lint: lint-go lint-vulnerabilities ## gofmt, vet, types for other systems, staticcheck, API compatibility, known vulnerabilities
+
+lint-go: export GOGC := 400
+lint-go: vet typecheck
+	$(GO_TOOL) staticcheck -tags '$(TAGS)' ./...
 	tools/compat/apidiff.sh '$(TAGS)'
+
+# It queries a database, so it cannot run at idle priority with the other linters.
+lint-vulnerabilities:
 	tools/vuln.sh
 
 lint-scripts: ## ruff, mypy and oxlint, and the tests of scripts

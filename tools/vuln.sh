@@ -18,9 +18,8 @@ fi
 # its module with the C and C++ sources of llama.cpp, and its template package, are linked in.
 not_here="GO-2025-3557 GO-2025-3558 GO-2025-3559 GO-2025-3582 GO-2025-3689 GO-2025-3695 GO-2025-3824 GO-2025-4251"
 
-GOBIN=$PWD/build/go go install golang.org/x/vuln/cmd/govulncheck@v1.9.0
 status=0
-report=$(build/go/govulncheck -db "$db" ./...) || status=$?
+report=$(go tool -modfile=tools/test/go.mod govulncheck -db "$db" ./...) || status=$?
 named=$(sed -n 's/^Vulnerability #[0-9]*: //p' <<<"$report")
 ours=$(grep -vxFf <(tr ' ' '\n' <<<"$not_here") <<<"$named" || true)
 # 3 says that it found some: a report that names none was not understood.

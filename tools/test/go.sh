@@ -12,11 +12,6 @@ deferred=build/slow-tests # a file for each of the passes race and plain, with l
 mkdir -p "$logs" $deferred
 status=0
 
-# Unlike `go run`, this needs the network only once.
-version=v1.13.0
-tools=$PWD/build/go/gotestsum-$version
-[ -x "$tools/gotestsum" ] || GOBIN=$tools go install gotest.tools/gotestsum@$version
-
 # These packages only compute, on memory of their own, and take much of the time when instrumented.
 race=(-race)
 for packages in regexp/... crypto/internal/fips140/{edwards25519/...,mlkem,sha3} tandem/node/models/gguf/gguftest; do
@@ -29,7 +24,7 @@ done
 # run NAME ARGUMENT... Many tests mostly wait, so more of them run at once than there are cores.
 run() {
   local jobs=$(($(getconf _NPROCESSORS_ONLN) + 2))
-  "$tools/gotestsum" --format pkgname --format-hide-empty-pkg --hide-summary skipped --jsonfile "$logs/$1.json" \
+  go tool -modfile=tools/test/go.mod gotestsum --format pkgname --format-hide-empty-pkg --hide-summary skipped --jsonfile "$logs/$1.json" \
     -- -vet=off -p $jobs -parallel 4 -timeout 60m "${@:2}" || status=1
 }
 

@@ -5,7 +5,8 @@
 #   run.sh [--resume] TIER 'TARGET [VARIABLE=VALUE] [& | +]'...
 #
 # A stage with & runs in the background, in the CPU time that the following ones leave idle.
-# It can starve for minutes, so it must have no real-time limits. One with + runs in the
+# It can starve for minutes, so it must have no real-time limits. Downloads have such limits, so
+# Go's are turned off: an earlier stage must get the modules. A stage with + runs in the
 # background at normal priority.
 #
 # With --resume, each result is recorded for the commit, and a stage that has passed does not run
@@ -94,7 +95,7 @@ done
 for target in ${fresh[@]+"${fresh[@]}"} ${retries[@]+"${retries[@]}"}; do
   if [[ $target == *' &' ]]; then
     background+=("${target% [&+]}")
-    stage 19 "${target% [&+]}" >/dev/null &
+    GOPROXY=off stage 19 "${target% [&+]}" >/dev/null &
   elif [[ $target == *' +' ]]; then
     background+=("${target% +}")
     stage 0 "${target% +}" >/dev/null &

@@ -19,6 +19,8 @@ one two three:
 edit:
 \t@echo $@ >>build/ran
 \t@touch new-file
+download:
+\t@test "$$GOPROXY" != off
 narrowed:
 \t@test -z "$(E2E_STEPS)"
 """
@@ -87,6 +89,10 @@ class RunTest(unittest.TestCase):
     def test_failure_in_the_background_counts(self):
         (self.root / "build/fail-one").touch()
         self.expect(["one &"], ["one"], 1, options=())
+
+    def test_only_stages_at_idle_priority_cannot_download(self):
+        self.expect(["download &"], [], 1, options=())
+        self.expect(["one &", "download PART=1 +", "download PART=2"], ["one"], options=())
 
     def test_killed_run_loses_only_its_current_stage(self):
         for how in (signal.SIGKILL, signal.SIGTERM):

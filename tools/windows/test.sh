@@ -9,12 +9,12 @@ mkdir -p "$logs" "$out"
 
 # Wine's namespace has no network, so everything is downloaded and built first.
 model=$(tools/smollm2.sh build)
-go mod download
+tools/test/go-modules.sh
 if [ -z "${TANDEM_TEST_HEADERS:-}" ] && [ ! -e build/engine/usr/include/llama.h ]; then # upstream's archives have no headers
   export TANDEM_TEST_HEADERS=$PWD/build/_windows/headers/usr/include
   [ -e "$TANDEM_TEST_HEADERS/llama.h" ] || tools/test/sysroot.sh sid build/_windows/headers libllama-dev
 fi
-GOBIN=$out go install gotest.tools/gotestsum@v1.13.0
+GOBIN=$out go -C tools/test install gotest.tools/gotestsum
 tools/release/release.sh --out "$out" windows
 tools/windows/go.sh build -ldflags=-s -o "$out/tandem.exe" .
 

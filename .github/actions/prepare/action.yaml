@@ -24,7 +24,7 @@ runs:
         } >>"$GITHUB_OUTPUT"
     - uses: actions/cache@v6
       with:
-        key: ${{ inputs.cache }}-${{ steps.go.outputs.version }}-${{ hashFiles('go.sum', 'Makefile', 'tools/build/*', 'node/engine/internal/kernels/*') }}
+        key: ${{ inputs.cache }}-${{ steps.go.outputs.version }}-${{ hashFiles('go.sum', 'tools/test/go.sum', 'Makefile', 'tools/build/*', 'node/engine/internal/kernels/*') }}
         path: |
           ${{ steps.go.outputs.build }}
           ${{ steps.go.outputs.modules }}
