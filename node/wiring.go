@@ -128,6 +128,7 @@ func (n *Node) openParts() (err error) {
 	n.kvAdmin = kvadmin.New(env, n.mesh, n.fleet, n.store, n.cache, n.runner, n.keyring.Tenants)
 	n.library = library.New(env, n.mesh, n.fleet, n.store, n.cache, n.runner, n.reportChanged)
 	n.pipelines = pipeline.New(env, n.mesh, n.fleet, n.store, n.library, n.runner, n.cache, n.reportChanged)
+	n.library.Puller.Distribute = n.pipelines.Distribute
 	n.runner.Splitter, n.runner.WantsExpertCache = n.pipelines, n.bench.WantsExpertCache
 	n.planner = planner.New(env, n.mesh, n.fleet, n.store, n.runner, n.bench, n.prefills, n.metrics, n.usage, n.library, n.pipelines, n.reportChanged)
 	n.dispatcher = dispatch.New(env, n.mesh, n.fleet, n.store, n.library, n.runner, n.cache, n.transfers, n.prefills, n.planner.Workload)

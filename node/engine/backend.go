@@ -168,6 +168,9 @@ type Info struct {
 	// Ranges, unless nil, says that the backend is a RangeBackend. NoRanges may say why it is not.
 	Ranges   *Ranges `json:"-"`
 	NoRanges string  `json:"-"`
+	// Inlet and Outlet are set for a stage with StageOptions.CutsGraph.
+	Inlet  Crossing `json:",omitzero"`
+	Outlet Crossing `json:",omitzero"`
 }
 
 // Vocab is the model's vocabulary. It is safe for concurrent use.

@@ -80,7 +80,9 @@ func newCache(b Backend, evicted func(*entry)) cache {
 		c.slotSnapshots = layout.SlotSnapshots
 	}
 	if remote, ok := b.(RemoteCheckpointer); ok {
-		c.stateBytes = remote.TicketBytes()
+		if c.states != nil {
+			c.stateBytes = remote.TicketBytes()
+		}
 		c.slotSnapshots-- // it takes no local one, and stages bound their snapshots
 	}
 	c.canMove = c.canCopy || c.states != nil && len(info.KV.Layers) > 0

@@ -46,7 +46,7 @@ type CheckpointStream interface {
 // Checkpoint is the recurrent state after some tokens.
 type Checkpoint struct {
 	Tokens []Token
-	State  []byte
+	State  []byte // a whole-sequence state begins with the length of its rest, as a little-endian uint64
 	// Transient checkpoints are superseded by those of later turns of the conversation.
 	Transient bool
 }

@@ -54,18 +54,9 @@ func (s *Store) peek(ctx context.Context, plan *plan) (_ Peeked, err error) {
 		}
 	}
 	p.Header, err = gguf.ReadShards(shards, func(i int) (io.ReadCloser, int64, error) {
-		src := plan.files[i]
-		resp, err := s.web.get(ctx, src.request)
-		if err != nil {
-			return nil, 0, err
-		}
-		if resp.StatusCode != http.StatusOK {
-			resp.Body.Close()
-			return nil, 0, statusError(src.url, resp.StatusCode)
-		}
-		size := cmp.Or(src.size, max(resp.ContentLength, 0))
+		body, size, err := s.openSource(ctx, plan.files[i])
 		p.Bytes += size
-		return resp.Body, cmp.Or(size, maxBlob), nil
+		return body, cmp.Or(size, maxBlob), err
 	})
 	if err != nil {
 		return Peeked{}, scrub(err)
@@ -75,6 +66,19 @@ func (s *Store) peek(ctx context.Context, plan *plan) (_ Peeked, err error) {
 	}
 	p.Bytes = max(p.Bytes, p.Header.WeightBytes+p.ProjectorBytes) // a server may announce no size
 	return p, nil
+}
+
+// openSource requests a file from its start. Its size is 0 if the server does not tell.
+func (s *Store) openSource(ctx context.Context, src source) (body io.ReadCloser, size int64, err error) {
+	resp, err := s.web.get(ctx, src.request)
+	if err != nil {
+		return nil, 0, err
+	}
+	if resp.StatusCode != http.StatusOK {
+		resp.Body.Close()
+		return nil, 0, statusError(src.url, resp.StatusCode)
+	}
+	return resp.Body, cmp.Or(src.size, max(resp.ContentLength, 0)), nil
 }
 
 // peekParts describes the GGUF that a conversion would write.

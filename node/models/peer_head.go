@@ -86,11 +86,7 @@ func (s *Store) writeHead(path string, head []byte, size int64) error {
 		return err
 	}
 	defer s.discard(f)
-	platform.MakeSparse(f)
-	if _, err := f.Write(head); err != nil {
-		return err
-	}
-	if err := f.Truncate(size); err != nil {
+	if err := fillHead(f, head, size); err != nil {
 		return err
 	}
 	if _, err := gguf.ReadPart(f, size); err != nil {

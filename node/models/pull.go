@@ -125,6 +125,7 @@ func (s *Store) carryOut(ctx context.Context, plan *plan, only string, steps fun
 	if err := s.mayPublish(plan.made); err != nil {
 		return Model{}, err
 	}
+	defer s.announce(plan)()
 	obtain := s.obtainFiles
 	if plan.parts != nil {
 		obtain = s.assemble
@@ -238,15 +239,17 @@ type pulls struct {
 	delay func(attempt int) time.Duration
 	wg    sync.WaitGroup
 
-	mu      sync.Mutex
-	running map[string]*transfer
-	claims  map[string]chan struct{} // partial files in use; closed when free
-	closed  bool
+	mu       sync.Mutex
+	running  map[string]*transfer
+	claims   map[string]chan struct{} // partial files in use; closed when free
+	arriving map[*plan]bool
+	closed   bool
 }
 
 func (p *pulls) init() {
 	p.slots, p.delay = make(chan struct{}, concurrentPulls), backoff
 	p.running, p.claims = map[string]*transfer{}, map[string]chan struct{}{}
+	p.arriving = map[*plan]bool{}
 }
 
 // claim waits until no other download of this process writes the partial file

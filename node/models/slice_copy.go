@@ -2,7 +2,10 @@ package models
 
 import (
 	"bytes"
+	"cmp"
 	"context"
+	"crypto/sha256"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"hash/crc32"
@@ -18,9 +21,14 @@ import (
 	"tandem/node/models/slice"
 )
 
-// journalFile has a checksum for each task of an incomplete slice. A resumed copy compares it
-// with what the files hold, so neither needs to be synced while the copy runs.
+// journalFile has the SHA-256 of an incomplete slice's layout, and then an entry for each task. A resumed
+// copy compares that with what the files hold, so neither needs to be synced while the copy runs.
 const journalFile = "journal"
+
+// journalEntry is the checksum of a task's spans. If its chunk was not verified, the SHA-256 of that follows.
+type journalEntry [crc32.Size + sha256.Size]byte
+
+func (t *sliceTask) journalOffset() int64 { return sha256.Size + int64(t.number*len(journalEntry{})) }
 
 // sliceCopy fills the directory of one slice.
 type sliceCopy struct {
@@ -28,13 +36,18 @@ type sliceCopy struct {
 	want     PeerModel
 	sources  []PeerSource
 	dir      string
+	part     slice.Part
 	progress func(Progress)
+	admit    func(*sliceCopy) error // if set, it makes room or refuses
+	early    EarlySource            // if set, it replaces sources
+	mtp      Part                   // the only file of a slice.MTPPart
 
-	parts   []Part // as slice.Range counts them
-	index   *slice.Index
-	files   []*os.File // of index.Files
-	journal *os.File
-	inputs  []*os.File
+	parts     []Part // as slice.Range counts them
+	index     *slice.Index
+	files     []*os.File // of index.Files
+	journal   *os.File
+	inputs    []*os.File
+	temporary []*os.File
 
 	mu struct {
 		sync.Mutex
@@ -45,6 +58,7 @@ type sliceCopy struct {
 // sliceTask copies the parts of one chunk that the slice needs.
 type sliceTask struct {
 	number int
+	part   int // as slice.Range counts them
 	source chunkSource
 	chunk  int
 	spans  []sliceSpan
@@ -105,25 +119,33 @@ func (t *sliceTask) checksum(content func(sliceSpan) ([]byte, error)) ([]byte, e
 }
 
 // plan gets the headers of the model's files and lays out the slice.
-func (c *sliceCopy) plan(ctx context.Context, wanted slice.Part) (err error) {
+func (c *sliceCopy) plan(ctx context.Context) (err error) {
+	if c.mtp.Digest != "" {
+		return c.planMTP(ctx)
+	}
 	shards := len(shardsOf(c.want.files()))
 	var heads []string
 	for i, part := range c.want.files() {
 		if i >= shards && !part.Adapter {
 			continue
 		}
-		path, err := c.store.copyFileHead(ctx, c.want.file(part), c.sources)
+		var path string
+		if c.early != nil {
+			path, err = c.earlyHead(ctx, part)
+		} else {
+			path, err = c.store.copyFileHead(ctx, c.want.file(part), c.sources)
+		}
 		if err != nil {
 			return err
 		}
 		c.parts, heads = append(c.parts, part), append(heads, path)
 	}
-	c.index, err = wanted.Plan(heads[:shards], heads[shards:])
+	c.index, err = c.part.Plan(heads[:shards], heads[shards:])
 	return err
 }
 
 func (c *sliceCopy) otherSlices() []string {
-	return slices.DeleteFunc(c.store.sliceDirs(c.want.Digest+"-"), func(dir string) bool { return dir == c.dir })
+	return slices.DeleteFunc(c.store.sliceDirs(c.want.Digest+"-"), func(dir string) bool { return dir == c.dir || isMTPSlice(dir) || isMTPSlice(c.dir) })
 }
 
 func (c *sliceCopy) run(ctx context.Context) error {
@@ -139,6 +161,9 @@ func (c *sliceCopy) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if c.early != nil { // in the order of the download
+		slices.SortStableFunc(tasks, func(a, b *sliceTask) int { return cmp.Or(a.part-b.part, a.chunk-b.chunk) })
+	}
 	c.advance(0)
 	if err := writeBack(func() error { return c.copyAll(ctx, tasks) }, c.files...); err != nil {
 		return err
@@ -148,13 +173,17 @@ func (c *sliceCopy) run(ctx context.Context) error {
 			return err
 		}
 	}
+	if c.early != nil {
+		return nil
+	}
 	c.journal.Close()
 	return c.store.remove(c.journal.Name(), temporary)
 }
 
 // create opens the slice's files and writes their headers.
 func (c *sliceCopy) create() (err error) {
-	if _, resumed := isFile(filepath.Join(c.dir, journalFile)); !resumed {
+	layout := c.layoutDigest()
+	if journal, _ := platform.ReadFile(filepath.Join(c.dir, journalFile)); !bytes.HasPrefix(journal, layout) {
 		_ = c.store.removeDir(c.dir, unfinished) // what stays is overwritten, or is not the store's
 	}
 	if err := os.MkdirAll(c.dir, 0o755); err != nil {
@@ -177,8 +206,21 @@ func (c *sliceCopy) create() (err error) {
 			return err
 		}
 	}
-	c.journal, err = open(journalFile)
+	if c.journal, err = open(journalFile); err != nil {
+		return err
+	}
+	_, err = c.journal.Write(layout)
 	return err
+}
+
+// layoutDigest covers the headers and extents, which may have come from an unverified download.
+func (c *sliceCopy) layoutDigest() []byte {
+	sum := sha256.New()
+	_ = json.NewEncoder(sum).Encode(c.index) // numbers and strings only
+	for _, f := range c.index.Files {
+		sum.Write(f.Head)
+	}
+	return sum.Sum(nil)
 }
 
 // pending returns the tasks that are not done yet, if the disk has room for them.
@@ -221,7 +263,7 @@ func (c *sliceCopy) tasks(ctx context.Context) (tasks []*sliceTask, err error) {
 					offset := at.offset + piece*e.Stride + done
 					if id := (chunkID{at.source, offset / size}); task == nil || int64(task.chunk) != id.chunk {
 						if byChunk[id] == nil {
-							byChunk[id] = &sliceTask{number: len(tasks), source: at.source, chunk: int(id.chunk)}
+							byChunk[id] = &sliceTask{number: len(tasks), part: e.Part, source: at.source, chunk: int(id.chunk)}
 							tasks = append(tasks, byChunk[id])
 						}
 						task = byChunk[id]
@@ -237,15 +279,20 @@ func (c *sliceCopy) tasks(ctx context.Context) (tasks []*sliceTask, err error) {
 }
 
 func (c *sliceCopy) isDone(t *sliceTask, buf []byte) bool {
-	recorded := make([]byte, crc32.Size)
-	if _, err := c.journal.ReadAt(recorded, int64(t.number)*crc32.Size); err != nil {
+	var entry journalEntry
+	if _, err := c.journal.ReadAt(entry[:], t.journalOffset()); err != nil {
 		return false
+	}
+	if early := [sha256.Size]byte(entry[crc32.Size:]); early != [sha256.Size]byte{} && c.early == nil {
+		if peers, listed := t.source.(*peerChunks); !listed || t.chunk >= len(peers.remote.made.Chunks) || peers.remote.made.Chunks[t.chunk] != early {
+			return false
+		}
 	}
 	sum, err := t.checksum(func(s sliceSpan) ([]byte, error) {
 		n, err := s.file.ReadAt(buf[:s.n*s.count], s.at)
 		return buf[:n], err
 	})
-	return err == nil && bytes.Equal(recorded, sum)
+	return err == nil && bytes.Equal(entry[:crc32.Size], sum)
 }
 
 func (c *sliceCopy) copyAll(ctx context.Context, tasks []*sliceTask) error {
@@ -255,7 +302,7 @@ func (c *sliceCopy) copyAll(ctx context.Context, tasks []*sliceTask) error {
 	}
 	close(queue)
 	group, ctx := errgroup.WithContext(ctx)
-	for range min(len(tasks), maxFetches, perSource*(len(c.sources)+1)) {
+	for range min(len(tasks), maxFetches, perSource*(max(len(c.sources), 1)+1)) {
 		group.Go(func() error {
 			buf := make([]byte, ChunkBytes)
 			for t := range queue {
@@ -289,7 +336,12 @@ func (c *sliceCopy) copy(ctx context.Context, t *sliceTask, buf []byte) error {
 	if err != nil {
 		return err
 	}
-	if _, err := c.journal.WriteAt(sum, int64(t.number)*crc32.Size); err != nil {
+	var entry journalEntry
+	copy(entry[:], sum)
+	if _, unverified := t.source.(earlyChunks); unverified {
+		*(*[sha256.Size]byte)(entry[crc32.Size:]) = sha256.Sum256(chunk)
+	}
+	if _, err := c.journal.WriteAt(entry[:], t.journalOffset()); err != nil {
 		return err
 	}
 	c.advance(t.bytes())
@@ -304,7 +356,13 @@ func (c *sliceCopy) advance(n int64) {
 	}
 }
 
-func (c *sliceCopy) close() { closeFiles(slices.Concat(c.files, c.inputs, []*os.File{c.journal})) }
+func (c *sliceCopy) close() {
+	closeFiles(slices.Concat(c.files, c.inputs, []*os.File{c.journal}))
+	for _, f := range c.temporary {
+		c.store.discard(f)
+	}
+	c.temporary = nil
+}
 
 // closeFiles accepts files that are nil or closed.
 func closeFiles(files []*os.File) {

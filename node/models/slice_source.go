@@ -76,6 +76,9 @@ func (c *sliceCopy) openPart(ctx context.Context, part Part) (chunkSource, error
 		c.inputs = append(c.inputs, f)
 		return localChunks{f}, err
 	}
+	if c.early != nil {
+		return earlyChunks{c.early, part, c.store.peers.chunkBytes}, nil
+	}
 	r, err := c.store.openRemote(ctx, c.want.file(part), c.sources)
 	return &peerChunks{remote: r}, err
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"tandem/internal/platform"
 	"tandem/node/models/slice"
 )
 
@@ -56,7 +57,7 @@ func (s *Store) Slice(ctx context.Context, want PeerModel, sources []PeerSource,
 
 // SlicePart is Slice for any slice, such as that of a rank.
 func (s *Store) SlicePart(ctx context.Context, want PeerModel, sources []PeerSource, part slice.Part, progress func(Progress)) (slice.Stage, error) {
-	return s.makeSlice(ctx, want, sources, part, progress, nil)
+	return s.makeSlice(ctx, &sliceCopy{want: want, sources: sources, part: part, progress: progress})
 }
 
 // ErrOverBudget means that a slice was not fetched in advance, for lack of disk space.
@@ -67,20 +68,16 @@ var ErrOverBudget = errors.New("the layers do not fit into the disk budget")
 // ErrOverBudget or as for Slice.
 func (s *Store) SliceAhead(ctx context.Context, want PeerModel, sources []PeerSource, parts []slice.Part, budget int64) error {
 	for _, part := range parts {
-		if _, err := s.makeSlice(ctx, want, sources, part, nil, func(c *sliceCopy) error {
+		if _, err := s.makeSlice(ctx, &sliceCopy{want: want, sources: sources, part: part, admit: func(c *sliceCopy) error {
 			stale := slices.DeleteFunc(c.otherSlices(), func(dir string) bool {
 				return slices.ContainsFunc(parts, func(p slice.Part) bool { return dir == s.sliceDir(want.Digest, p) })
 			})
 			s.removeDirs(stale[min(len(stale), slicesPerModel-1):], supersededSlice)
-			var need int64
-			for _, f := range c.index.Files {
-				need += f.Size
-			}
-			if need > min(s.FreeBytes(), budget-s.SliceBytes()+dirBytes(c.dir)) {
+			if c.index.DiskBytes() > min(s.FreeBytes(), budget-s.SliceBytes()+dirBytes(c.dir)) {
 				return ErrOverBudget
 			}
 			return nil
-		}); err != nil {
+		}}); err != nil {
 			return err
 		}
 	}
@@ -107,15 +104,18 @@ func (s *Store) RoomForSlice(digest string) int64 {
 
 func dirBytes(dir string) (bytes int64) {
 	for _, name := range dirNames(dir, maxManifests) {
-		if info, ok := isFile(filepath.Join(dir, name)); ok {
+		if info, ok := isFile(filepath.Join(dir, name)); ok && slice.IsSparse(filepath.Base(dir)) {
+			bytes += platform.DiskBytes(info)
+		} else if ok {
 			bytes += info.Size()
 		}
 	}
 	return bytes
 }
 
-// makeSlice keeps slicesPerModel slices, unless there is an admit, which then makes room or refuses.
-func (s *Store) makeSlice(ctx context.Context, want PeerModel, sources []PeerSource, part slice.Part, progress func(Progress), admit func(*sliceCopy) error) (slice.Stage, error) {
+// makeSlice keeps slicesPerModel slices, unless the copy has an admit.
+func (s *Store) makeSlice(ctx context.Context, c *sliceCopy) (slice.Stage, error) {
+	want, part, admit := c.want, c.part, c.admit
 	if err := want.copyable(); err != nil {
 		return slice.Stage{}, err
 	}
@@ -130,9 +130,11 @@ func (s *Store) makeSlice(ctx context.Context, want PeerModel, sources []PeerSou
 	if err := s.mayWrite(); err != nil {
 		return slice.Stage{}, err
 	}
-	c := &sliceCopy{store: s, want: want, sources: sources[:min(len(sources), maxSources)], dir: s.sliceDir(want.Digest, part), progress: progress}
+	c.store = s
+	c.sources = c.sources[:min(len(c.sources), maxSources)]
+	c.dir = s.sliceDir(want.Digest, part)
 	defer c.close()
-	if err := c.plan(ctx, part); err != nil {
+	if err := c.plan(ctx); err != nil {
 		return slice.Stage{}, scrub(err)
 	}
 	if s.removeOldSlices(); admit != nil {
@@ -146,6 +148,9 @@ func (s *Store) makeSlice(ctx context.Context, want PeerModel, sources []PeerSou
 			s.removeDir(c.dir, unfinished) // it could not be resumed, and keeps the disk full
 		}
 		return slice.Stage{}, err
+	}
+	if c.early != nil {
+		return slice.Stage{}, nil
 	}
 	text, _ := json.Marshal(c.index) // numbers and strings only
 	if err := s.writeFile(filepath.Join(c.dir, slice.IndexFile), text); err != nil {

@@ -27,6 +27,9 @@ func Load(lo engine.LoadOptions, o Options) (*Backend, error) {
 	if err != nil {
 		return nil, err
 	}
+	if s := lo.Stage; s.CutsGraph() && (p.isWhole() || p.from == s.From && p.to == s.To) {
+		p = part{from: s.From, to: s.To, role: s}
+	}
 	if lo.Stage != p.role || p.isHelper() {
 		return nil, fmt.Errorf("enginetest: %s cannot be loaded as %+v", lo.Path, lo.Stage)
 	}
@@ -40,7 +43,10 @@ func Load(lo engine.LoadOptions, o Options) (*Backend, error) {
 	if tokenBytes, ok := header.Uint(WholeKey); ok {
 		o.Whole = engine.WholeStates{Bytes: 8, TokenBytes: int(tokenBytes)}
 	}
-	if lo.Stage != (engine.StageOptions{}) {
+	if lo.Stage.CutsGraph() {
+		p.layers = header.Layers
+		o.Layers = p.to - p.from
+	} else if lo.Stage != (engine.StageOptions{}) {
 		o.Whole = engine.WholeStates{}
 		o.Layers = 0
 	}
@@ -68,7 +74,7 @@ func LoadExperts(path string, o Options) (engine.Experts, error) {
 
 // readHeader reads a part without the output head unchecked, because it has no tokenizer.
 func readHeader(lo engine.LoadOptions) (*gguf.File, error) {
-	if !lo.Stage.Output {
+	if !lo.Stage.Output || lo.Stage.CutsGraph() {
 		return gguf.Open(lo.Path)
 	}
 	metadata, err := gguf.FullMetadata(lo.Path)

@@ -45,7 +45,7 @@ func (p part) mask() uint64 {
 		return 0
 	}
 	h := fnv.New64a()
-	h.Write([]byte(slice.Part{From: p.from, To: p.to, Rank: p.rank}.String()))
+	h.Write([]byte(slice.Part{From: p.from, To: p.to, Rank: p.rank, Sparse: p.role.CutsGraph()}.String()))
 	return h.Sum64()
 }
 

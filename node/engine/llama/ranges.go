@@ -1,12 +1,14 @@
 package llama
 
 // #include "bridge.h"
+// const char * ggml_op_name(int op);
 import "C"
 
 import (
 	"cmp"
 	"errors"
 	"runtime/cgo"
+	"sync"
 	"unsafe"
 
 	"tandem/node/engine"
@@ -60,7 +62,7 @@ func (m *model) decodeRange(b *engine.Batch, cut int, data []byte, side graphcut
 	}
 	var graphErr error
 	handle := cgo.NewHandle(func(nodes []*graphcut.Tensor) bool {
-		graphErr = computeSide(nodes, cut, side, activations)
+		graphErr = computeSide(nodes, m.info.Layers, cut, side, activations)
 		return graphErr == nil
 	})
 	defer handle.Delete()
@@ -90,9 +92,14 @@ func exchange(side graphcut.Side, t *graphcut.Tensor, offset uintptr, data []byt
 	}
 }
 
+var views = sync.OnceValue(func() graphcut.Views {
+	v, _ := graphcut.FindViews(func(op int32) string { return C.GoString(C.ggml_op_name(C.int(op))) }) // this build has them
+	return v
+})
+
 // computeSide pauses at the node that crosses the cut, because others use its memory before and after.
-func computeSide(nodes []*graphcut.Tensor, cut int, side graphcut.Side, activations []byte) error {
-	sides, crossing, err := graphcut.Divide(nodes, cut, len(activations))
+func computeSide(nodes []*graphcut.Tensor, layers, cut int, side graphcut.Side, activations []byte) error {
+	sides, crossing, err := graphcut.Divide(nodes, graphcut.Options{Views: views(), Layers: layers}, cut, len(activations))
 	if err != nil {
 		return err
 	}

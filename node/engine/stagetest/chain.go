@@ -31,6 +31,12 @@ type fixture struct {
 	noRestore bool // the driver cannot export rows
 }
 
+// graphDriver marks a driver whose stages are to be cut from the graph.
+type graphDriver struct{ engine.Driver }
+
+// FromGraph makes the tests of this package cut the graph of the whole model, with sparse slices.
+func FromGraph(d engine.Driver) engine.Driver { return graphDriver{d} }
+
 func writeShards(t testing.TB, shards ...*gguf.Writer) string {
 	prefix := filepath.Join(t.TempDir(), "model")
 	for i, data := range gguftest.Files(shards...) {
@@ -63,7 +69,11 @@ func (f *fixture) use(name string) {
 	check(f, err)
 	m, header, err := f.store.Inspect(name)
 	check(f, err)
-	f.split, err = slice.Describe(header)
+	if _, sparse := f.driver.(graphDriver); sparse {
+		f.split, err = slice.DescribeSparse(header)
+	} else {
+		f.split, err = slice.Describe(header)
+	}
 	check(f, err)
 	f.want = models.PeerModel{Name: m.Name, Digest: m.Digest, Size: m.Size, Kind: models.KindChat, Definition: new(m.Definition())}
 	f.options = withFiles(engine.LoadOptions{Context: 256, Sequences: sequences, Batch: 32, MicroBatch: 16, Threads: 1}, m.Path, m.Adapters())
@@ -78,10 +88,14 @@ func withFiles(o engine.LoadOptions, path string, adapters []string) engine.Load
 }
 
 func (f *fixture) stageOptions(from, to int) engine.LoadOptions {
-	stage, err := f.store.Slice(f.Context(), f.want, nil, from, to, nil)
+	stage, err := f.store.SlicePart(f.Context(), f.want, nil, slice.Part{From: from, To: to, Sparse: f.split.Sparse}, nil)
 	check(f, err)
 	o := withFiles(f.options, stage.Path, stage.Adapters)
 	o.Stage = engine.StageOptions{Input: from > 0, Output: to < stage.Layers}
+	if stage.Sparse && o.Stage != (engine.StageOptions{}) {
+		o.Stage.From = from
+		o.Stage.To = to
+	}
 	return o
 }
 
@@ -105,6 +119,12 @@ func (f *fixture) stages(cuts ...int) (c chain) {
 	return c
 }
 
+func outputWidth(b engine.Backend) int {
+	info := b.Info()
+	_, width := info.StageWidths()
+	return width
+}
+
 func (c chain) decode(b *engine.Batch) error {
 	if len(c) == 1 {
 		return c[0].Decode(b)
@@ -113,7 +133,7 @@ func (c chain) decode(b *engine.Batch) error {
 	for i, stage := range c {
 		var out []float32
 		if i < len(c)-1 {
-			out = make([]float32, b.Len()*stage.Info().Embedding)
+			out = make([]float32, b.Len()*outputWidth(stage))
 		}
 		if err := stage.(engine.StageBackend).DecodeStage(b, in, out); err != nil {
 			return fmt.Errorf("stage %d: %w", i, err)

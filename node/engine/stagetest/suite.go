@@ -41,7 +41,9 @@ func Run(t *testing.T, driver engine.Driver, lacks ...string) {
 				every := f.split.Cuts
 				// Odd multiples of the step expose a layer pattern with a longer period.
 				f.compare(every[0], every[((len(every)+1)/2|1)-1])
-				if i == 0 {
+				if i == 0 && f.split.Sparse { // stages of single layers lack a kind of cache
+					f.compare(every[:5]...)
+				} else if i == 0 {
 					f.compare(every...)
 				}
 			})
@@ -55,6 +57,13 @@ func Run(t *testing.T, driver engine.Driver, lacks ...string) {
 	} {
 		t.Run(name, func(t *testing.T) { test(t, driver) })
 	}
+}
+
+// CompareFile tests the stages of a model between some cuts. overrides are as in engine.LoadOptions.
+func CompareFile(t *testing.T, driver engine.Driver, path string, overrides map[string]int, cuts ...int) {
+	f := newFixture(t, driver, path)
+	f.options.Overrides = overrides
+	f.compare(cuts...)
 }
 
 // RunTrained tests three stages of the model that TANDEM_TEST_MODEL names.
@@ -149,7 +158,8 @@ func testAdapter(t *testing.T, driver engine.Driver) {
 
 func testMisuse(t *testing.T, driver engine.Driver) {
 	f := newFixture(t, driver, writeShards(t, generate("llama", 2)))
-	c, row := f.stages(1), make([]float32, f.split.Width)
+	c := f.stages(1)
+	row := make([]float32, outputWidth(c[0]))
 	first, last := c[0].(engine.StageBackend), c[1].(engine.StageBackend)
 	one := func(token engine.Token, pos int) *engine.Batch {
 		b := &engine.Batch{}
@@ -179,19 +189,38 @@ func (f *fixture) compare(cuts ...int) transcript {
 	whole, stages := f.whole(), f.stages(cuts...)
 	_, checkpoints := whole[0].(engine.Checkpointer)
 	f.noRestore = whole[0].Info().Recurrent && !checkpoints
+	if f.split.Sparse {
+		f.compareInfo(whole[0].Info(), stages)
+	}
 	want, got := f.transcribe(whole), f.transcribe(stages)
 	for i := range want.outputs {
 		if !reflect.DeepEqual(got.outputs[i], want.outputs[i]) {
 			f.Fatalf("cuts %v: output %d has log-probability %v, the whole model %v", cuts, i, got.outputs[i].Logprob.Logprob, want.outputs[i].Logprob.Logprob)
 		}
 	}
-	if len(want.layers) == 0 && !f.noRestore || !slices.Equal(got.layers, want.layers) {
+	if len(want.layers) == 0 && len(whole[0].Info().KV.Layers) > 0 || !slices.Equal(got.layers, want.layers) {
 		f.Errorf("cuts %v: the KV rows of the stages' %d layers are not those of the model's %d", cuts, len(got.layers), len(want.layers))
 	}
 	if a, b := stages[0], whole[0]; a.Vocab().Size() != b.Vocab().Size() || a.Vocab().EOS() != b.Vocab().EOS() || a.Info().ChatTemplate != b.Info().ChatTemplate {
 		f.Errorf("cuts %v: the first stage lacks the model's vocabulary or chat template", cuts)
 	}
 	return got
+}
+
+// compareInfo requires stages that are cut from the graph to fit together, and to cache as the whole model does.
+func (f *fixture) compareInfo(whole engine.Info, stages chain) {
+	var previous engine.Crossing
+	for i, stage := range stages {
+		info := stage.Info()
+		if info.Inlet != previous {
+			f.Fatalf("stage %d takes %+v, but gets %+v", i, info.Inlet, previous)
+		}
+		previous = info.Outlet
+		if info.Whole.Used() != whole.Whole.Used() || info.OpaqueState != whole.OpaqueState || (info.StateBytes > 0) != (whole.StateBytes > 0) {
+			f.Fatalf("stage %d has whole states %v, opaque ones %v and %d bytes of state; the model %v, %v and %d; %q",
+				i, info.Whole, info.OpaqueState, info.StateBytes, whole.Whole, whole.OpaqueState, whole.StateBytes, info.Warnings)
+		}
+	}
 }
 
 // transcript is everything observed of a chain.
@@ -214,7 +243,7 @@ func (f *fixture) transcribe(c chain) (out transcript) {
 		var b engine.Batch
 		for _, s := range spans {
 			for i := range s.tokens {
-				b.Add(engine.Token(length[s.seq]*37%200)+s.seq+10, length[s.seq], s.seq, i >= s.tokens-2)
+				b.Add((engine.Token(length[s.seq]*37%200)+s.seq+10)%engine.Token(c[0].Vocab().Size()), length[s.seq], s.seq, i >= s.tokens-2)
 				length[s.seq]++
 			}
 		}
@@ -253,9 +282,17 @@ func (f *fixture) transcribe(c chain) (out transcript) {
 // restore exports a sequence, imports it as another, and returns its rows by layer.
 func (f *fixture) restore(b engine.Backend, from, to engine.SeqID, tokens int) (layers []string) {
 	info := b.Info()
+	if info.Whole.Used() {
+		state, err := b.(engine.SequenceSaver).AppendSequence(nil, from, math.MaxInt32)
+		check(f, err)
+		check(f, b.(engine.SequenceSaver).ImportSequence(to, tokens, state))
+		return nil
+	}
 	rows := make([]byte, tokens*info.KV.Bytes())
-	check(f, b.Export(from, 0, tokens, rows))
-	check(f, b.Import(to, 0, []engine.Rows{{Tokens: tokens, Data: rows}}))
+	if len(rows) > 0 {
+		check(f, b.Export(from, 0, tokens, rows))
+		check(f, b.Import(to, 0, []engine.Rows{{Tokens: tokens, Data: rows}}))
+	}
 	if info.StateBytes > 0 {
 		state := make([]byte, info.StateBytes)
 		check(f, b.(engine.Checkpointer).ExportState(from, state))
@@ -263,7 +300,10 @@ func (f *fixture) restore(b engine.Backend, from, to engine.SeqID, tokens int) (
 	}
 	for _, l := range info.KV.Layers {
 		n := tokens * (l.K.Bytes() + l.V.Bytes())
-		layers, rows = append(layers, string(rows[:n])), rows[n:]
+		if l.K.Values > 1 { // else it stands in for the layers that a stage lacks
+			layers = append(layers, string(rows[:n]))
+		}
+		rows = rows[n:]
 	}
 	return layers
 }

@@ -91,6 +91,7 @@ var api struct {
 	BufferBase    func(buffer uintptr) *byte              `c:"ggml_backend_buffer_get_base"`
 	BufferName    func(buffer uintptr) string             `c:"ggml_backend_buffer_name"`
 	BufferIsHost  func(buffer uintptr) bool               `c:"ggml_backend_buffer_is_host"`
+	BufferUsage   func(buffer uintptr) int32              `c:"ggml_backend_buffer_get_usage"`
 	FreeBuffer    func(buffer uintptr)                    `c:"ggml_backend_buffer_free"`
 	NewBackend    func(device, params uintptr) uintptr    `c:"ggml_backend_dev_init"`
 	WaitBackend   func(backend uintptr)                   `c:"ggml_backend_synchronize"`
@@ -102,6 +103,7 @@ var api struct {
 	WaitEvent     func(event uintptr)           `c:"ggml_backend_event_synchronize"`
 	FreeEvent     func(event uintptr)           `c:"ggml_backend_event_free"`
 
+	OpName         func(op int32) string                                       `c:"ggml_op_name"`
 	GraphSize      func(graph uintptr) int32                                   `c:"ggml_graph_n_nodes"`
 	GraphNodes     func(graph uintptr) **tensor                                `c:"ggml_graph_nodes"`
 	TensorGet      func(t *tensor, dst []byte, offset, n int)                  `c:"ggml_backend_tensor_get"`

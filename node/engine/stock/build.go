@@ -13,6 +13,7 @@ import (
 	"maps"
 	"os"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -84,6 +85,9 @@ func (driver) Build() engine.Build {
 	return b
 }
 
+// objectBytes is what ggml puts before a tensor.
+const objectBytes = 32
+
 // checkTensorLayout has ggml make two tensors, and looks for their values where abi.h has them.
 func checkTensorLayout() error {
 	var ggml struct {
@@ -97,7 +101,6 @@ func checkTensorLayout() error {
 	if err := bind(library.handle, &ggml); err != nil {
 		return err
 	}
-	const objectBytes = 32 // that ggml puts before a tensor
 	unknown := errors.New("its ggml_tensor has a layout that tandem does not know")
 	if ggml.Size() != objectBytes+C.sizeof_st_ggml_tensor {
 		return unknown
@@ -108,7 +111,7 @@ func checkTensorLayout() error {
 	view := ggml.View(ctx, whole, 2, 6)
 	shaped := whole.c._type == typeF16 && whole.c.ne == [4]C.int64_t{3, 5, 1, 1} && whole.c.nb == [4]C.size_t{2, 6, 30, 30} && whole.name() == "probe"
 	linked := uintptr(view.c.src[0]) == uintptr(unsafe.Pointer(whole)) && view.c.view_src == unsafe.Pointer(whole) && view.c.view_offs == 6
-	if !shaped || !linked {
+	if !shaped || !linked || !slices.Equal(view.siblings(), []*tensor{whole, view}) {
 		return unknown
 	}
 	return nil

@@ -15,8 +15,8 @@ func stockProgress(handle C.uintptr_t, progress C.float) C.bool {
 }
 
 //export stockGraph
-func stockGraph(handle, graph C.uintptr_t) C.bool {
-	return C.bool(cgo.Handle(handle).Value().(func(uintptr) bool)(uintptr(graph)))
+func stockGraph(handle, ctx, graph C.uintptr_t) C.bool {
+	return C.bool(cgo.Handle(handle).Value().(func(ctx, graph uintptr) bool)(uintptr(ctx), uintptr(graph)))
 }
 
 //export stockCall

@@ -59,11 +59,15 @@ func (m *model) learnFormat() (err error) {
 	if m.splitsTensors() {
 		return errors.New("its KV rows are divided among GPUs; use --split-mode layer or row")
 	}
-	if m.info.KV, err = m.rowShape(); err != nil {
+	if _, err := m.rowShape(m.otherTensors); err != nil { // all stages must cache in the same way
 		return err
 	}
+	if m.info.KV, err = m.rowShape(m.tensors); err != nil {
+		return err
+	}
+	all := slices.Concat(m.tensors, m.otherTensors)
 	var rows []rowFormat
-	for _, t := range m.tensors {
+	for _, t := range all {
 		rows = append(rows, rowFormat{uint32(t.row().Type), t.rowBytes()})
 	}
 	err = m.withRawState(0, stateWhole, func(raw []byte) (err error) {
@@ -73,8 +77,11 @@ func (m *model) learnFormat() (err error) {
 	if err != nil {
 		return err
 	}
+	if m.share != nil {
+		m.narrowFormat()
+	}
 	m.info.StateBytes = m.format.stateBytes()
-	hasRing := slices.ContainsFunc(m.tensors, func(t *tensor) bool { return t.cells() == m.windowCells() })
+	hasRing := slices.ContainsFunc(all, func(t *tensor) bool { return t.cells() == m.windowCells() })
 	if !hasRing && len(m.format.caches) < 2 {
 		m.info.WindowRows = 0 // the file declares a window that its architecture ignores
 	}
@@ -90,6 +97,15 @@ func (m *model) learnFormat() (err error) {
 	m.shareRows()
 	m.openQueues()
 	return nil
+}
+
+// narrowFormat leaves the recurrent states of other stages out. A stage without attention layers gets a row
+// of zeros, so that it has blocks like the others.
+func (m *model) narrowFormat() {
+	m.format.omit(m.rawLayout(0, stateWhole))
+	if len(m.tensors) == 0 {
+		m.info.KV.Layers = []block.Layer{{K: block.Row{Type: block.F16, Values: 1}, V: block.Row{Type: block.F16}}}
+	}
 }
 
 // snapshot is everything that can be observed of a sequence.
@@ -109,11 +125,19 @@ func (m *model) takeSnapshot(seq engine.SeqID) (s snapshot, err error) {
 	if err == nil && len(s.state) > 0 {
 		err = m.ExportState(seq, s.state)
 	}
-	if err == nil && !m.options.Stage.Output {
-		s.logits, err = m.logits(m.batch.decoded - 1)
-		s.logits = slices.Clone(s.logits)
+	if err == nil {
+		s.logits, err = m.probeResult()
 	}
 	return s, err
+}
+
+// probeResult is the logits of the last probe, or else what a stage shows of its output.
+func (m *model) probeResult() ([]float32, error) {
+	if m.options.Stage.Output {
+		return m.probed, nil
+	}
+	logits, err := m.logits(m.batch.decoded - 1)
+	return slices.Clone(logits), err
 }
 
 func (m *model) restoreSnapshot(seq engine.SeqID, s snapshot) (err error) {

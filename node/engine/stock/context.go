@@ -41,9 +41,12 @@ func (m *model) openContext() error {
 	}
 	log, warnings := logged(func() {
 		m.buffers.Collect(func() {
-			m.captureBackends(func() { m.ctx = newContext(m.weights, p) })
+			m.captureBackends(func() { m.ctx, err = m.newContext(m.weights, p) })
 		})
 	})
+	if err != nil {
+		return err
+	}
 	if m.ctx == 0 {
 		if strings.Contains(log, "cache type") {
 			return fmt.Errorf("%s; use --kv-type f16", loading.Cause(log))
@@ -61,6 +64,15 @@ func (m *model) openContext() error {
 	}
 	m.describeContext()
 	return nil
+}
+
+// newContext returns 0 if llama.cpp fails, which logs why.
+func (m *model) newContext(weights uintptr, p C.st_llama_context_params) (ctx uintptr, err error) {
+	if m.share == nil || weights != m.weights {
+		return newContext(weights, p), nil
+	}
+	err = m.share.createContext(func() { ctx = newContext(weights, p) })
+	return ctx, err
 }
 
 // streams is the number of streams of the KV cache.

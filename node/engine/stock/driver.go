@@ -23,6 +23,9 @@ func (driver) Load(ctx context.Context, o engine.LoadOptions) (engine.Backend, e
 	if o.EncoderOnly {
 		return loadEncoder(o)
 	}
+	if o.Stage.CutsGraph() {
+		return loadGraphStage(ctx, o)
+	}
 	if o.Stage != (engine.StageOptions{}) {
 		return loadStage(ctx, o)
 	}

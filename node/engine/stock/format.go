@@ -22,6 +22,7 @@ type section struct {
 	cellWords int      // position, number of sequences, [x, y, token,] sequence
 	header    []uint32 // transposed, layers, and for attention the rotation of K and V
 	rows      []rowFormat
+	omitted   map[int]bool // the rows of a recurrent state that another stage holds
 }
 
 type rowFormat struct {
@@ -114,14 +115,34 @@ func parseFormat(sample []byte, streams int, tensors []rowFormat) (*stateFormat,
 	return f, nil
 }
 
-// stateBytes is the size of the recurrent values.
+// stateBytes is the size of the recurrent values. If all are omitted, it is that of one zero.
 func (f *stateFormat) stateBytes() (n int) {
-	if f.state != nil {
-		for _, row := range f.state.rows {
+	if f.state == nil {
+		return 0
+	}
+	for i, row := range f.state.rows {
+		if !f.state.omitted[i] {
 			n += row.bytes
 		}
 	}
+	if len(f.state.omitted) > 0 {
+		return max(n, 4)
+	}
 	return n
+}
+
+// omit notes which recurrent values are among the holes of a state of so many bytes.
+func (f *stateFormat) omit(size int, holes []gap) {
+	if f.state == nil {
+		return
+	}
+	f.state.omitted = map[int]bool{}
+	for i, row := range slices.Backward(f.state.rows) {
+		if slices.Contains(holes, gap{size - row.bytes, size}) {
+			f.state.omitted[i] = true
+		}
+		size -= rowFormatBytes + row.bytes
+	}
 }
 
 // rotation describes how quantized rows are rotated, for the fingerprint; "" if they are not.
@@ -189,17 +210,22 @@ func (f *stateFormat) stateRows(raw []byte) (rows []gap, err error) {
 	if f.state == nil {
 		return nil, nil
 	}
-	size := len(f.state.rows)*rowFormatBytes + f.stateBytes()
+	size := 0
+	for _, row := range f.state.rows {
+		size += rowFormatBytes + row.bytes
+	}
 	if len(raw) < stateHeadBytes+size {
 		return nil, errFormat
 	}
 	r := &stateReader{data: raw[len(raw)-size:]}
-	for _, row := range f.state.rows {
+	for i, row := range f.state.rows {
 		if !r.accept(row.kind, uint32(row.bytes), 0) {
 			return nil, errFormat
 		}
 		from := len(raw) - len(r.data)
-		rows = append(rows, gap{from, from + row.bytes})
+		if !f.state.omitted[i] {
+			rows = append(rows, gap{from, from + row.bytes})
+		}
 		r.skip(row.bytes)
 	}
 	return rows, nil

@@ -18,7 +18,7 @@ func FuzzParseFormat(f *testing.F) {
 	}
 	seed := &stateFormat{
 		prefix: []uint32{7, 0}, streams: 2,
-		caches: []section{{plainCell, []uint32{0, 1, 0, 0}, rows[:2]}, {extendedCell, []uint32{0, 1, 64, 0}, rows[2:]}},
+		caches: []section{{plainCell, []uint32{0, 1, 0, 0}, rows[:2], nil}, {extendedCell, []uint32{0, 1, 64, 0}, rows[2:], nil}},
 		state:  &section{header: []uint32{0, 3}, rows: []rowFormat{{typeF32, 16}}},
 	}
 	raw := sample(seed)

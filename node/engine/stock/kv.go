@@ -58,6 +58,9 @@ func (m *model) Export(seq engine.SeqID, from, to int, dst []byte) error {
 		if m.overlap.writes(seq, to) {
 			m.drain()
 		}
+		if len(m.tensors) == 0 {
+			clear(dst)
+		}
 		rows := engine.Rows{Tokens: to - from, Data: dst}
 		if m.unified != nil {
 			return m.exportUnified(seq, rows, from)

@@ -17,6 +17,7 @@ import (
 	"tandem/node/engine"
 	"tandem/node/engine/install"
 	"tandem/node/engine/internal/compute"
+	"tandem/node/engine/internal/graphcut"
 )
 
 // Version is the release of llama.cpp that this package is tested with.
@@ -36,6 +37,7 @@ var library struct {
 	off            map[string]string // see engine.Build
 
 	mappedBuffers bool // see compute.MapBuffers
+	views         graphcut.Views
 }
 
 // Options restrict what a build of llama.cpp is trusted with.
@@ -126,6 +128,10 @@ func enableInternals() {
 	maps.Copy(library.off, library.options.Off)
 	if err := checkTensorLayout(); err != nil {
 		turnOff(err.Error(), engine.FeatureBlocks, engine.FeatureKernels, engine.FeatureStages)
+	}
+	var known bool
+	if library.views, known = graphcut.FindViews(api.OpName); !known {
+		turnOff("its operations have unknown names", engine.FeatureStages)
 	}
 	if checkFeature(engine.FeatureKernels) == nil {
 		installKernels()

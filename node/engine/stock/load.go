@@ -44,8 +44,8 @@ func loadWith(ctx context.Context, o engine.LoadOptions, h hooks) (*model, error
 	m.buffers = compute.NewBuffers()
 	m.onClose(m.buffers.Close)
 	steps := []func() error{
-		func() error { return m.loadWeights(ctx) }, m.loadVocab, m.loadAdapters, m.openContext, m.startThreads, m.startSampling, m.warmUp,
-		m.openHead, m.managePages, m.enableOverlap, m.enableRanges,
+		func() error { return m.openShare(ctx) }, func() error { return m.loadWeights(ctx) }, m.loadVocab, m.loadAdapters, m.openContext,
+		m.startThreads, m.cutGraph, m.startSampling, m.warmUp, m.openHead, m.managePages, m.enableOverlap, m.enableRanges,
 	}
 	for _, step := range steps {
 		err := ctx.Err()
@@ -97,13 +97,17 @@ func (m *model) loadWeights(ctx context.Context) (err error) {
 		return err
 	}
 	progress := cgo.NewHandle(func(done float32) bool {
-		if o.Progress != nil {
+		if o.Progress != nil && m.share == nil {
 			o.Progress(done)
 		}
 		return ctx.Err() == nil
 	})
 	defer progress.Delete()
 	p.load_mtp = o.MTP == o.Path
+	if m.share != nil { // an ordinary load would read all of the file
+		p.no_alloc = true
+		p.load_mode = loadModeNone
+	}
 	p.progress_callback, p.progress_callback_user_data = C.uintptr_t(uintptr(C.st_on_progress)), C.uintptr_t(progress)
 	if m.weights, err = loadModel(o.Path, p, o.Overrides); err != nil {
 		return err

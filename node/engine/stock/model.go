@@ -47,6 +47,12 @@ type model struct {
 	ranges     ranges
 	stateParts []engine.StatePart // known after the first export of a state
 
+	// These are set in a stage that is cut from the graph.
+	share        *share
+	cutter       *cutter
+	otherTensors []*tensor // of the KV caches of other stages
+	probed       []float32 // the output of the last probe
+
 	head      *head // nil: no multi-token prediction
 	sequences []sequence
 	tensors   []*tensor          // of the KV cache, in the order of a block

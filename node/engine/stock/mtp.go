@@ -27,6 +27,7 @@ type head struct {
 	width     int  // of a hidden state
 	kept      int
 	history   []history // by sequence
+	cutter    *cutter   // nil unless the model has one
 
 	step    []C.st_head_step // one
 	entries []C.st_head_entry

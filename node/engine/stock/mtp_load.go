@@ -49,6 +49,9 @@ func (m *model) openHead() error {
 			undo()
 		}
 		m.cleanup = m.cleanup[:before]
+		if m.share != nil {
+			return m.settle()
+		}
 	}
 	m.clearSequence(0)
 	m.batch.decoded = 0
@@ -89,7 +92,7 @@ func (m *model) loadHeadWeights() (uintptr, error) {
 	}
 	p, split := C.st_model_defaults(api.ModelDefaults), make([]float32, api.MaxDevices())
 	p.load_mtp, p.n_gpu_layers, p.use_extra_bufts = true, 0, cpuKernels.installed == nil
-	if len(m.gpus) > 0 && (o.GPULayers < 0 || o.GPULayers > layerCount(o.Path)) {
+	if len(m.gpus) > 0 && m.offloadsOutput() {
 		p.n_gpu_layers, split[len(m.gpus)-1] = -1, 1
 	}
 	if m.splitsTensors() { // an assistant must be divided like the KV rows that it reads
@@ -119,7 +122,11 @@ func (m *model) openHeadContext(h *head, weights uintptr) error {
 		p.type_k = C.int32_t(loadopts.KVTypes[m.options.KVType])
 		p.type_v = p.type_k
 	}
-	log, _ := logged(func() { h.ctx = newContext(weights, p) })
+	var err error
+	log, _ := logged(func() { h.ctx, err = m.newContext(weights, p) })
+	if err != nil {
+		return err
+	}
 	if h.ctx == 0 {
 		return fmt.Errorf("the head's context could not be created: %s", cmp.Or(loading.Cause(log), "out of memory"))
 	}
@@ -135,7 +142,30 @@ func (m *model) openHeadContext(h *head, weights uintptr) error {
 		h.api.FreeBatch(uintptr(h.step[0].batch))
 		api.FreeContext(h.ctx)
 	})
-	return nil
+	if m.share == nil {
+		return nil
+	}
+	// The head's weights get their memory like the stage's. It may also read those of the model.
+	if h.cutter, err = m.attachCutter(h.ctx, 0, m.share.layers); err != nil {
+		return err
+	}
+	return m.settle()
+}
+
+// settleHead gives the head of a stage that is cut from the graph its memory. It asks for no output, so
+// that llama.cpp survives a graph that could not be provided for.
+func (m *model) settleHead() error {
+	h := m.head
+	if h.cutter == nil {
+		return nil
+	}
+	h.queue(0, 0, 1, nil, false)
+	err := m.computeHead()
+	h.cutter.replanning = false
+	if !h.assistant {
+		api.Remove(api.Memory(h.ctx), 0, -1, -1)
+	}
+	return cmp.Or(h.cutter.err, err)
 }
 
 // checkHead makes a first draft, so that a head that cannot compute fails the load, not a request.
@@ -146,6 +176,9 @@ func (m *model) checkHead() error {
 	}
 	defer sampler.Close()
 	if err := m.probe(0, 0, 1, 1); err != nil {
+		return err
+	}
+	if err := m.settleHead(); err != nil {
 		return err
 	}
 	drafts, err := m.Predict([]engine.Lead{{Pos: 1, Sampler: sampler}}, 1)

@@ -55,18 +55,35 @@ func (m *model) offload(p *C.st_llama_model_params) (err error) {
 	var onHost []string
 	// Any override, even one that matches nothing, turns off pipeline parallelism, which
 	// costs GPU memory.
+	if o.CPUExperts > 0 {
+		o.CPUExperts += o.Stage.From
+	}
 	if o.CPUExperts != 0 || len(m.gpus) > 1 && !o.Overlap && o.Batch <= o.MicroBatch {
 		onHost = append(onHost, expertsPattern(o.CPUExperts))
 	}
 	// GPULayers counts the output layer last, but llama.cpp offloads it first.
-	if o.GPULayers > 0 && o.GPULayers <= layerCount(o.Path) {
+	uncounted := 0
+	if o.GPULayers > 0 && !m.offloadsOutput() {
 		onHost = append(onHost, outputPattern)
-		p.n_gpu_layers++
-		for i, layers := range slices.Backward(split) {
-			if layers > 0 {
-				split[i]++
-				break
+		uncounted++
+	}
+	// It offloads the last layers of the whole model, so those after a stage go to its last GPU, without memory.
+	if m.share != nil && o.GPULayers != 0 {
+		uncounted += m.share.header.Layers - o.Stage.To
+		if m.offloadsOutput() {
+			p.n_gpu_layers = C.int32_t(o.Stage.To - o.Stage.From + 1)
+		}
+		if len(o.GPUSplit) == 0 {
+			for layer := range int(p.n_gpu_layers) {
+				split[layer*len(m.gpus)/int(p.n_gpu_layers)]++
 			}
+		}
+	}
+	p.n_gpu_layers += C.int32_t(uncounted)
+	for i, layers := range slices.Backward(split) {
+		if layers > 0 {
+			split[i] += float32(uncounted)
+			break
 		}
 	}
 	if len(onHost) > 0 {
@@ -75,6 +92,15 @@ func (m *model) offload(p *C.st_llama_model_params) (err error) {
 		})
 	}
 	return nil
+}
+
+// offloadsOutput reports whether GPULayers includes the output layer.
+func (m *model) offloadsOutput() bool {
+	o := m.options
+	if m.share != nil {
+		return o.GPULayers < 0 || o.GPULayers > o.Stage.To-o.Stage.From
+	}
+	return o.GPULayers < 0 || o.GPULayers > layerCount(o.Path)
 }
 
 // layerCount is 0 for a file that does not load.

@@ -6,7 +6,6 @@ import (
 	"fmt"
 
 	"tandem/node/engine"
-	"tandem/node/engine/internal/loading"
 )
 
 // An opaque state is sequence.linear and sequence.shift as 32-bit numbers, followed by what
@@ -18,7 +17,7 @@ func (m *model) StateSize(seq engine.SeqID) (int, error) {
 	if err := m.checkSeq(seq); err != nil {
 		return 0, err
 	}
-	return opaqueHeadBytes + api.StateSize(m.ctx, seq, statePartial), nil
+	return opaqueHeadBytes + m.storedBytes(seq, statePartial), nil
 }
 
 func (m *model) exportOpaque(seq engine.SeqID, dst []byte) error {
@@ -30,8 +29,8 @@ func (m *model) exportOpaque(seq engine.SeqID, dst []byte) error {
 	s, raw := &m.sequences[seq], dst[opaqueHeadBytes:]
 	binary.LittleEndian.PutUint32(dst, uint32(s.linear))
 	binary.LittleEndian.PutUint32(dst[4:], uint32(s.shift))
-	if api.GetState(m.ctx, raw, len(raw), seq, statePartial) != len(raw) {
-		return errors.New("llama: state export: llama.cpp could not save the sequence")
+	if err := m.storeState(raw, seq, statePartial); err != nil {
+		return fmt.Errorf("llama: state export: %w", err)
 	}
 	return nil
 }
@@ -54,10 +53,8 @@ func (m *model) rewind(seq engine.SeqID, tokens int, state []byte) error {
 		return fmt.Errorf("a state of %d bytes after %d tokens does not fit %d rows", len(state), tokens, s.rows)
 	}
 	linear, shift := int32(binary.LittleEndian.Uint32(state)), int32(binary.LittleEndian.Uint32(state[4:]))
-	raw, read := state[opaqueHeadBytes:], 0
-	log, _ := logged(func() { read = api.SetState(m.ctx, raw, len(raw), seq, statePartial) })
-	if read != len(raw) {
-		return errors.New("llama.cpp refused the state: " + loading.Cause(log))
+	if err := m.loadState(state[opaqueHeadBytes:], seq, statePartial); err != nil {
+		return err
 	}
 	if !api.Remove(m.memory, seq, int32(tokens)-shift, -1) {
 		return errors.New("llama.cpp could not drop the rows after the state")
@@ -100,9 +97,9 @@ func (m *model) checkRewind() error {
 	return err
 }
 
-// enableOpaque gives a whole recurrent model whose state cannot be parsed checkpoints in its slots.
+// enableOpaque gives a recurrent model whose state cannot be parsed checkpoints in its slots.
 func (m *model) enableOpaque() {
-	if !m.info.Recurrent || m.options.Stage != (engine.StageOptions{}) {
+	if !m.info.Recurrent || m.isSlice() {
 		return
 	}
 	if err := m.checkRewind(); err != nil {

@@ -40,6 +40,7 @@ type layerRange struct {
 // ranges is the state of engine.RangeBackend.
 type ranges struct {
 	api     rangeAPI
+	layers  int
 	trimmer cgo.Handle
 	current layerRange
 	chain   uintptr // the sampler of current
@@ -72,6 +73,7 @@ func (m *model) enableRanges() error {
 			m.info.Ranges.KV = append(m.info.Ranges.KV, layer)
 		}
 	}
+	r.layers = m.info.Layers
 	r.trimmer = cgo.NewHandle(r.trim)
 	m.onClose(func() {
 		_ = m.selectRange(layerRange{}) // only a new sampler can be refused
@@ -128,15 +130,15 @@ func (m *model) selectRange(want layerRange) error {
 
 // trim cuts a graph to the current range, and reports whether it did. It leaves graphs with logits
 // whole: llama.cpp sizes its buffers by those, and memory that it freed could go to another model.
-func (r *ranges) trim(graph uintptr) bool {
-	nodes := slices.Clone(unsafe.Slice((**graphcut.Tensor)(unsafe.Pointer(api.GraphNodes(graph))), api.GraphSize(graph)))
+func (r *ranges) trim(_, graph uintptr) bool {
+	nodes := slices.Clone(graphNodes(graph))
 	r.crossing = nil
 	if !slices.ContainsFunc(nodes, func(t *graphcut.Tensor) bool {
 		return t.Shape[1] == 0 && bytes.HasPrefix(t.Name[:], []byte("result_output\x00"))
 	}) {
 		return false
 	}
-	sides, at, err := graphcut.Divide(nodes, r.current.cut, r.size)
+	sides, at, err := graphcut.Divide(nodes, graphcut.Options{Views: library.views, Layers: r.layers}, r.current.cut, r.size)
 	if err != nil {
 		r.err = err
 		return false
@@ -144,7 +146,7 @@ func (r *ranges) trim(graph uintptr) bool {
 	var kept, inactive []*graphcut.Tensor
 	for i, t := range nodes {
 		for _, source := range t.Sources { // llama.cpp fills unused inputs too
-			if source != nil && source.Op == 0 && source.Flags&flagInput != 0 && !slices.Contains(kept, source) {
+			if source.IsInput() && !slices.Contains(kept, source) {
 				kept = append(kept, source)
 			}
 		}

@@ -98,6 +98,9 @@ func (m *model) saveState(seq engine.SeqID, dst []byte) error {
 		if m.stateParts == nil {
 			m.learnStateParts(rows, accesses)
 		}
+		if len(rows) == 0 {
+			clear(dst)
+		}
 		copyState(toHost, dst, raw, rows, accesses)
 		return nil
 	})

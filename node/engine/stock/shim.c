@@ -5,7 +5,7 @@
 
 // In callbacks.go.
 bool stockProgress(uintptr_t handle, float progress);
-bool stockGraph(uintptr_t handle, uintptr_t graph);
+bool stockGraph(uintptr_t handle, uintptr_t ctx, uintptr_t graph);
 void stockCall(uintptr_t handle);
 
 st_llama_model_params st_model_defaults(uintptr_t function) { return ((st_llama_model_params(*)(void)) function)(); }
@@ -93,7 +93,7 @@ static bool observer_init(st_llama_sampler * s, void * buffer_type, uint32_t out
 
 
 static void observer_apply(st_llama_sampler * s, void * ctx, void * graph, st_llama_sampler_data * data) {
-    if (stockGraph(s->ctx, (uintptr_t) graph)) {
+    if (stockGraph(s->ctx, (uintptr_t) ctx, (uintptr_t) graph)) {
         *data = (st_llama_sampler_data){0}; // or llama.cpp adds the logits again, with all layers
     }
 }
@@ -110,6 +110,7 @@ uintptr_t st_graph_observer(void) {
 static void note(void * buffer, st_ggml_tensor * tensor, const void * host, size_t offset, size_t size) {
     const st_ggml_tensor * base = tensor->view_src ? tensor->view_src : tensor;
     st_access * access = (st_access *) base->data;
+    access->run = size + (access->host + access->size == (uintptr_t) host ? access->run : 0);
     access->host = (uintptr_t) host;
     access->offset = tensor->view_offs + offset;
     access->size = size;

@@ -49,6 +49,7 @@ typedef struct { size_t offset, size; } st_range;
 typedef struct {
     uintptr_t host;
     size_t offset, size;
+    size_t run;       // bytes of the last calls that were adjacent in host memory
     uintptr_t ranges; // st_range of the first calls, as many as there is room for
     size_t calls, room;
 } st_access;

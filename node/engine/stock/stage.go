@@ -45,6 +45,9 @@ func loadStage(ctx context.Context, o engine.LoadOptions) (engine.Backend, error
 	return stage{m, port, pieces}, nil
 }
 
+// isSlice reports whether the model's file was rewritten for a stage or a rank.
+func (m *model) isSlice() bool { return m.options.Stage != (engine.StageOptions{}) && m.share == nil }
+
 // probe decodes activations that depend on the tokens, so that a wrong restore shows.
 func (s stage) probe(b *engine.Batch) error {
 	if s.options.Stage.Rank {

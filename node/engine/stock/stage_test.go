@@ -13,6 +13,11 @@ func TestStages(t *testing.T) {
 	need.Long(t)
 	stagetest.Run(t, openDriver(t))
 }
+func TestGraphStages(t *testing.T) {
+	need.Long(t)
+	stagetest.Run(t, stagetest.FromGraph(openDriver(t)))
+}
+func TestGraphStagesOnGPU(t *testing.T) { stagetest.RunOnGPU(t, stagetest.FromGraph(openDriver(t))) }
 func TestGroups(t *testing.T) {
 	need.Long(t)
 	defer func() { exactAttention = false }()

@@ -74,7 +74,7 @@ func (m *model) addCacheTensor(t *tensor) {
 // makes every later decode wait for the device after each split of the graph.
 func (m *model) findTensors(p *C.st_llama_context_params) (stop func()) {
 	weights := map[*tensor]bool{}
-	observer := cgo.NewHandle(func(graph uintptr) bool {
+	observer := cgo.NewHandle(func(_, graph uintptr) bool {
 		for _, node := range unsafe.Slice(api.GraphNodes(graph), api.GraphSize(graph)) {
 			for _, t := range (*[2]*tensor)(unsafe.Pointer(&node.c.src)) {
 				if t != nil && t.buffer() != 0 && t.c.view_src == nil && api.BufferName(t.buffer()) == "CPU_Mapped" && !m.isLazy(t) {
@@ -136,12 +136,12 @@ func (m *model) windowCells() int {
 	return padCells(m.info.Sequences*m.info.SlidingWindow + m.info.MicroBatch)
 }
 
-// rowShape describes m.tensors as the layers of a block.
-func (m *model) rowShape() (shape block.Shape, err error) {
-	if len(m.tensors) == 0 {
+// rowShape describes KV tensors as the layers of a block.
+func (m *model) rowShape(tensors []*tensor) (shape block.Shape, err error) {
+	if len(tensors) == 0 {
 		return shape, nil
 	}
-	for _, t := range m.tensors {
+	for _, t := range tensors {
 		_, _, kind := t.role()
 		last := len(shape.Layers) - 1
 		switch {

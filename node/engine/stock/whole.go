@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"tandem/node/engine"
-	"tandem/node/engine/internal/loading"
 )
 
 // wholeHeadBytes is the size of what precedes llama.cpp's state of a sequence: sequence.linear and
@@ -20,7 +19,7 @@ func (m *model) wholeHeadBytes(rows int) int {
 }
 
 func (m *model) wholeBytes(seq engine.SeqID) int {
-	return m.wholeHeadBytes(m.sequences[seq].rows) + api.StateSize(m.ctx, seq, stateWhole)
+	return m.wholeHeadBytes(m.sequences[seq].rows) + m.storedBytes(seq, stateWhole)
 }
 
 // AppendSequence implements engine.SequenceSaver, with llama.cpp's public calls alone.
@@ -38,9 +37,8 @@ func (m *model) AppendSequence(dst []byte, seq engine.SeqID, limit int) ([]byte,
 		state = binary.LittleEndian.AppendUint32(state, uint32(word))
 	}
 	state = state[:len(dst)+size]
-	raw := state[len(dst)+m.wholeHeadBytes(s.rows):]
-	if api.GetState(m.ctx, raw, len(raw), seq, stateWhole) != len(raw) {
-		return nil, fmt.Errorf("llama: sequence export: %w", errNotSaved)
+	if err := m.storeState(state[len(dst)+m.wholeHeadBytes(s.rows):], seq, stateWhole); err != nil {
+		return nil, fmt.Errorf("llama: sequence export: %w", err)
 	}
 	return state, nil
 }
@@ -59,12 +57,9 @@ func (m *model) ImportSequence(seq engine.SeqID, tokens int, state []byte) error
 		head[i] = int32(binary.LittleEndian.Uint32(state[4*i:]))
 	}
 	m.pages.Reserve(seq, tokens)
-	raw := state[4*len(head):]
-	var read int
-	log, _ := logged(func() { read = api.SetState(m.ctx, raw, len(raw), seq, stateWhole) })
-	if read != len(raw) {
+	if err := m.loadState(state[4*len(head):], seq, stateWhole); err != nil {
 		m.clearSequence(seq)
-		return errors.New("llama: sequence import: llama.cpp refused the state: " + loading.Cause(log))
+		return fmt.Errorf("llama: sequence import: %w", err)
 	}
 	m.sequences[seq] = sequence{rows: tokens, linear: int(head[0]), shift: int(head[1]), positions: head[2:]}
 	return nil
@@ -77,8 +72,8 @@ const wholeProbeTokens = 18
 // enableWhole lets a model whose rows cannot be moved save whole sequences, if a restored sequence
 // continues like the original.
 func (m *model) enableWhole() error {
-	if m.options.Stage != (engine.StageOptions{}) {
-		return errors.New("a pipeline stage does not save whole sequences")
+	if m.isSlice() {
+		return errors.New("a rewritten slice does not save whole sequences")
 	}
 	if m.info.Context <= wholeProbeTokens {
 		return errors.New("the context is too short")
@@ -127,12 +122,12 @@ func (m *model) checkWhole(size int) error {
 	return err
 }
 
-// continueProbe returns the logits after one more token.
+// continueProbe returns the result of one more token.
 func (m *model) continueProbe(seq engine.SeqID) (snapshot, error) {
 	rows := m.sequences[seq].rows
 	if err := m.probe(seq, rows, rows+1, 1); err != nil {
 		return snapshot{}, err
 	}
-	logits, err := m.logits(m.batch.decoded - 1)
-	return snapshot{logits: slices.Clone(logits)}, err
+	logits, err := m.probeResult()
+	return snapshot{logits: logits}, err
 }

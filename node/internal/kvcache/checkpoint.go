@@ -37,6 +37,14 @@ func (m *Model) partShape() block.Shape {
 // WholeStateLimit is the largest whole-sequence state that this node stores.
 func (k *Cache) WholeStateLimit() int { return k.Capacity().WholeStateLimit() }
 
+// WholeStateLimit is that of the model's cache; 0 without one.
+func (m *Model) WholeStateLimit() int {
+	if m.Disabled != "" {
+		return 0
+	}
+	return m.cache.WholeStateLimit()
+}
+
 // fits reports whether the store can hold a prefix together with its checkpoints. The end of
 // a longer one would push out its own beginning.
 func (b *Sequence) fits(tokens int) bool {

@@ -46,6 +46,8 @@ type pullClaim struct{ name string }
 
 // Puller runs pulls, which outlive their clients, and downloads what no peer has.
 type Puller struct {
+	Distribute Distributor // set before the first pull; may be nil
+
 	library       *Library
 	store         *models.Store
 	env           *proc.Env
@@ -243,7 +245,7 @@ func (pl *Puller) download(ctx context.Context, ref string, progress func(models
 		}
 	}
 	pl.setClaim(func(claims map[*pullClaim]bool) { claims[claim] = true })
-	return pl.store.Pull(ctx, ref, progress)
+	return pl.pullAndDistribute(ctx, ref, progress)
 }
 
 // rivalFor names a peer that downloads a model, or is about to and has a lower id.
@@ -302,7 +304,7 @@ func (pl *Puller) pull(ctx context.Context, ref string, progress func(models.Pro
 		if !m.Named() && strings.EqualFold(catalog.BareName(m.Name), catalog.BareName(ref)) {
 			return m, nil // nobody has a newer one
 		}
-		return pl.store.Pull(ctx, ref, progress)
+		return pl.pullAndDistribute(ctx, ref, progress)
 	}
 	m, ok := pl.fleet.Catalog.Find(ref)
 	if !ok {

@@ -29,10 +29,14 @@ func (cp *Copier) Slice(ctx context.Context, m reports.Target, part slice.Part, 
 	if replaced, ok := cp.sliced.Swap(m.Name, m.Digest); ok && replaced != m.Digest {
 		cp.removeSlices("", replaced.(string))
 	}
+	local, isLocal := cp.runner.ByDigest(m.Digest)
+	if isLocal && part.Sparse {
+		return slice.Stage{Path: local.Path, Adapters: local.Adapters(), From: part.From, To: part.To, Sparse: true}, nil
+	}
 	if stage, ok := cp.store.StoredPart(m.Digest, part); ok {
 		return stage, nil
 	}
-	if local, ok := cp.runner.ByDigest(m.Digest); ok {
+	if isLocal {
 		d := local.Definition()
 		return cp.store.SlicePart(ctx, peerModel(reports.Target{Model: local}, &d), cp.sources(m), part, progress)
 	}
@@ -41,6 +45,11 @@ func (cp *Copier) Slice(ctx context.Context, m reports.Target, part slice.Part, 
 		return slice.Stage{}, err
 	}
 	return cp.store.SlicePart(ctx, peerModel(m, d), cp.sources(m), part, progress)
+}
+
+// SliceMTP returns the path of a model's separate prediction head, which it copies from peers if necessary.
+func (cp *Copier) SliceMTP(ctx context.Context, m reports.Target, head models.Part, progress func(models.Progress)) (string, error) {
+	return cp.store.SliceMTP(ctx, peerModel(m, nil), head, cp.sources(m), progress)
 }
 
 // SliceAhead fetches slices of a model that only peers have, for as long as this node's slices and
@@ -83,7 +92,7 @@ func (cp *Copier) splitByOthers(ctx context.Context) string {
 	m, _ := cp.fleet.DefaultModel(math.MaxInt64)
 	host, gpu := cp.runner.Layouts.Capacity()
 	need := max(m.Size+m.Size/8, m.Memory) // with KV and buffers
-	if cp.env.Config.Stages == 1 || slice.Supports(m.Family) != nil || need <= cmp.Or(gpu, host) || cp.library.awaitDigest(ctx, m.Name) != nil {
+	if cp.env.Config.Stages == 1 || need <= cmp.Or(gpu, host) || cp.library.awaitDigest(ctx, m.Name) != nil {
 		return ""
 	}
 	target, _ := cp.fleet.Catalog.Find(m.Name)

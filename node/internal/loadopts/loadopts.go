@@ -99,6 +99,9 @@ func (o Embedded) Validate() error {
 	if o.Unified {
 		errs = append(errs, errors.New("field Unified is set, but the embedded engine has a stream for each sequence; run tandem engine install"))
 	}
+	if o.Stage.CutsGraph() {
+		errs = append(errs, errors.New("field Stage has a range of layers, but the embedded engine runs only slices; run tandem engine install"))
+	}
 	if o.SplitMode != "" && o.SplitMode != "layer" && o.SplitMode != "row" {
 		errs = append(errs, fmt.Errorf("SplitMode is %q, the embedded engine has layer and row; for tensor, run tandem engine install", o.SplitMode))
 	}

@@ -19,12 +19,12 @@ func (p *Manager) Extends(m models.Model, need int) bool {
 	if !p.maySplit(m) || p.hasRole() || p.fleet.Others() == 0 {
 		return false
 	}
-	z, err := p.file(m).sizes()
+	z, err := p.sizes(m)
 	if err != nil {
 		return false
 	}
 	peers := p.peers()
-	s := p.search(m, z, candidates(peers))
+	s := p.search(m, z, able(z, candidates(peers), peers))
 	s.Input.Link = func(int, int) scheduler.StageLink { return scheduler.StageLink{RTTMs: 1e-3, Goodput: 1e12} }
 	_, worthwhile := p.amongSpare(s, m, peers).Extend(need)
 	return worthwhile
@@ -37,7 +37,7 @@ func (p *Manager) planExtension(s stageplan.Search, m models.Model, need int, fo
 	if !worthwhile || led && head != p.self() {
 		return stageplan.Layout{}, wire.Plan{}, runner.ErrNotSplit
 	}
-	return l, wire.Plan{Digest: m.Digest, Generation: found.previous.Generation + 1, Stages: l.Stages}, nil
+	return l, wire.Plan{Digest: m.Digest, Generation: found.previous.Generation + 1, Stages: l.Stages, Sparse: s.Sizes.Sparse}, nil
 }
 
 // amongSpare leaves out the peers on which a stage would take something away: a copy of the model

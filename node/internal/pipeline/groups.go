@@ -99,7 +99,7 @@ func (p *Manager) ungroup(m models.Model) {
 // The model must have been in use, and have no second whole copy, which serves other requests at the
 // same time as a group does not.
 func (p *Manager) mayGroup(m models.Model) bool {
-	z, err := p.file(m).sizes()
+	z, err := p.sizes(m)
 	if err != nil || p.env.Config.Stages != 0 || p.hasRole() || p.mode(m) == scheduler.ModePipeline {
 		return false
 	}
@@ -132,7 +132,7 @@ func (p *Manager) promptRatio(m models.Model) float64 {
 // verifyGain returns the observer of a group's decode steps, which gives the group up if it is no
 // faster than the plan that it replaced; nil if there is nothing to go back to.
 func (p *Manager) verifyGain(m models.Model, l stageplan.Layout) func(took time.Duration, context int) {
-	z, err := p.file(m).sizes()
+	z, err := p.sizes(m)
 	if l.Rival == nil || err != nil {
 		return nil
 	}

@@ -15,9 +15,9 @@ import (
 )
 
 // stageModel is what selects the engine of a stage.
-func stageModel(m wire.Model, info gguf.Summary) models.Model {
+func (p *Manager) stageModel(m wire.Model, info gguf.Summary) models.Model {
 	model := models.Model{Name: m.Name, Info: info}
-	if info.NeedsEngine == "" && !slice.SplitsOnEmbedded(info.Architecture) {
+	if info.NeedsEngine == "" && (m.Sparse && p.env.Config.LoadBackend == nil || !m.Sparse && !slice.SplitsOnEmbedded(info.Architecture)) {
 		model.Info.NeedsEngine = "pipeline stages"
 	}
 	if m.Vision {

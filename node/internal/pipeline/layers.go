@@ -16,6 +16,7 @@ import (
 	"tandem/node/internal/config"
 	"tandem/node/internal/fleet"
 	"tandem/node/internal/kvcache"
+	"tandem/node/internal/layout"
 	"tandem/node/internal/library"
 	"tandem/node/internal/pipeline/stage"
 	"tandem/node/internal/pipeline/wire"
@@ -66,7 +67,11 @@ func (sh *stageHost) describe(ctx context.Context, m wire.Model) (reports.Target
 		return target, nil, err
 	}
 	target.Info = header.Summary
-	model, err := slice.DescribeAny(header) // the head decides what needs a proof
+	describe := slice.DescribeAny // the head decides what needs a proof
+	if m.Sparse {
+		describe = slice.DescribeSparse
+	}
+	model, err := describe(header)
 	return target, model, err
 }
 
@@ -76,7 +81,7 @@ func (sh *stageHost) loadLayers(ctx context.Context, o wire.Open, hooks stage.Ho
 	if err != nil {
 		return nil, err
 	}
-	runAs := stageModel(o.Model, target.Info)
+	runAs := sh.manager.stageModel(o.Model, target.Info)
 	driver, err := sh.runner.Drivers.DriverFor(runAs)
 	if err != nil {
 		return nil, err
@@ -93,7 +98,8 @@ func (sh *stageHost) loadLayers(ctx context.Context, o wire.Open, hooks stage.Ho
 	var options engine.LoadOptions
 	memory := helperMemory(model)
 	if !helper {
-		if _, memory, err = sh.runner.Layouts.PlanStage(name, runAs, model, slice.Stage{From: o.From, To: o.To, Layers: model.Layers}, stageShape(o.Settings)); err != nil {
+		planned := slice.Stage{From: o.From, To: o.To, Layers: model.Layers, MTP: "wanted"} // options keep it if there is room
+		if options, memory, err = sh.runner.Layouts.PlanStage(name, runAs, model, planned, stageShape(o)); err != nil {
 			return nil, err
 		}
 	}
@@ -108,7 +114,7 @@ func (sh *stageHost) loadLayers(ctx context.Context, o wire.Open, hooks stage.Ho
 	hooks.Reserved()
 	var reporting sync.Mutex
 	var reported time.Time
-	file, err := sh.library.Copier.Slice(ctx, target, slice.Part{From: o.From, To: o.To, Rank: rank}, func(at models.Progress) {
+	progress := func(at models.Progress) {
 		if !reporting.TryLock() { // a report is on its way to the head
 			return
 		}
@@ -117,7 +123,12 @@ func (sh *stageHost) loadLayers(ctx context.Context, o wire.Open, hooks stage.Ho
 			reported = time.Now()
 			hooks.Progress(wire.Progress{Completed: at.Completed, Total: at.Total})
 		}
-	})
+	}
+	file, err := sh.library.Copier.Slice(ctx, target, slice.Part{From: o.From, To: o.To, Rank: rank, Sparse: model.Sparse}, progress)
+	var noMTP error
+	if err == nil && o.To == model.Layers && rank == nil {
+		file.MTP, noMTP = sh.findMTP(ctx, target, o.Model, model, file, options.MTP != "", progress)
+	}
 	var backend engine.Backend
 	var experts engine.Experts
 	switch {
@@ -126,7 +137,7 @@ func (sh *stageHost) loadLayers(ctx context.Context, o wire.Open, hooks stage.Ho
 	case helper:
 		experts, err = sh.loadExperts(file, reserved)
 	default:
-		if options, _, err = sh.runner.Layouts.PlanStage(name, runAs, model, file, stageShape(o.Settings)); err == nil {
+		if options, _, err = sh.runner.Layouts.PlanStage(name, runAs, model, file, stageShape(o)); err == nil {
 			backend, err = openStage(ctx, driver, options)
 		}
 	}
@@ -153,10 +164,11 @@ func (sh *stageHost) loadLayers(ctx context.Context, o wire.Open, hooks stage.Ho
 
 	info, header, geometry := backend.Info(), model.Header(o.From, o.To), runner.Headers.Stage(model, o.From, o.To)
 	info.Engine = cmp.Or(info.Engine, driver.ID())
-	if model.MTPHeader() != nil && o.To == model.Layers {
-		info.NoMTP = sh.whyNoMTP(runAs, file, info)
+	hasMTP := whole.MTPHeader() != nil || o.Model.MTP != wire.MTP{}
+	if hasMTP && o.To == model.Layers {
+		info.NoMTP = sh.whyNoMTP(runAs, noMTP, info)
 	}
-	if rank != nil && whole.MTPHeader() != nil {
+	if rank != nil && hasMTP {
 		info.NoMTP = "a group does not run the head; --stage-mode pipeline does"
 	}
 	sh.env.Log.Info("stage loaded", "model", name, "engine", info.Engine, "memory_bytes", memory.Total()+memory.Device,
@@ -183,8 +195,26 @@ func (sh *stageHost) loadLayers(ctx context.Context, o wire.Open, hooks stage.Ho
 	}, nil
 }
 
+// findMTP returns the file with the prediction head of a last stage, or "". It copies a separate one only if that is wanted.
+func (sh *stageHost) findMTP(ctx context.Context, target reports.Target, m wire.Model, model *slice.Model, file slice.Stage, wanted bool,
+	progress func(models.Progress)) (string, error) {
+	switch own := model.MTPHeader() != nil; {
+	case own && file.Sparse:
+		return file.Path, nil
+	case own && file.MTP == "":
+		return "", errors.New("an older release has stored its layers without the head; stop the node and delete models/slices in its data directory")
+	case own, m.MTP == wire.MTP{}, !wanted:
+		return file.MTP, nil
+	}
+	path, err := sh.library.Copier.SliceMTP(ctx, target, models.Part{Digest: m.MTP.Digest, Size: m.MTP.Size}, progress)
+	if err != nil {
+		return "", fmt.Errorf("the head's file could not be copied: %w", err)
+	}
+	return path, nil
+}
+
 // whyNoMTP explains why a last stage has not loaded the model's head; "" if it has.
-func (sh *stageHost) whyNoMTP(m models.Model, file slice.Stage, info engine.Info) string {
+func (sh *stageHost) whyNoMTP(m models.Model, missing error, info engine.Info) string {
 	e, _ := sh.runner.Drivers.EngineFor(m) // it has loaded the stage
 	why := runner.WhyNoMTP(info, e.Stock())
 	switch {
@@ -192,8 +222,8 @@ func (sh *stageHost) whyNoMTP(m models.Model, file slice.Stage, info engine.Info
 		return ""
 	case sh.env.Config.Speculate == "off":
 		why = "--speculate is off"
-	case file.MTP == "":
-		why = "an older release has stored its layers without the head; stop the node and delete models/slices in its data directory"
+	case missing != nil:
+		why = missing.Error()
 	}
 	return fmt.Sprintf("on %s, %s", sh.env.Config.Name, why)
 }
@@ -203,7 +233,11 @@ func openStage(ctx context.Context, driver engine.Driver, o engine.LoadOptions) 
 	if err != nil {
 		return nil, err
 	}
-	if _, ok := backend.(engine.StageBackend); ok || o.Stage == (engine.StageOptions{}) {
+	_, isStage := backend.(engine.StageBackend)
+	if o.Stage.CutsGraph() && backend.Info().Layers != o.Stage.To-o.Stage.From { // a custom backend may ignore the range
+		isStage = false
+	}
+	if isStage || o.Stage == (engine.StageOptions{}) {
 		return backend, nil
 	}
 	backend.Close()
@@ -219,6 +253,9 @@ func (sh *stageHost) stageCache(o wire.Open, upstream []string, info engine.Info
 	if rank := RankIn(o.Plan.Mode, o.Plan.Stages, o.Rank); rank != nil {
 		identity = fmt.Appendf(identity, " %v", rank)
 	}
+	if o.Model.Sparse {
+		identity = append(identity, " sparse"...)
+	}
 	digest := sha256.Sum256(identity)
 	cache := sh.cache.NewModel(info, header.Summary, header.Metadata, fmt.Sprintf("%x", digest), o.Block)
 	if cache.BlockTokens != o.Block {
@@ -227,6 +264,8 @@ func (sh *stageHost) stageCache(o wire.Open, upstream []string, info engine.Info
 	return cache
 }
 
-func stageShape(s wire.Settings) runner.StageShape {
-	return runner.StageShape{Context: s.Context, Slots: s.Slots, Sequences: s.Sequences, Batch: s.Batch, KVType: s.KVType, Block: s.Block, Compact: s.Compact}
+func stageShape(o wire.Open) runner.StageShape {
+	s := o.Settings
+	return runner.StageShape{Context: s.Context, Slots: s.Slots, Sequences: s.Sequences, Batch: s.Batch, KVType: s.KVType, Block: s.Block, Compact: s.Compact,
+		Rollback: s.Rollback, MTP: layout.MTPGeometry{WeightBytes: o.Model.MTP.WeightBytes, RowValues: o.Model.MTP.RowValues}}
 }

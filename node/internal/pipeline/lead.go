@@ -85,7 +85,7 @@ func (p *Manager) Load(ctx context.Context, m models.Model, need int) (_ runner.
 			l, plan, err = p.plan(ctx, m, need, failed)
 		}
 		if err == nil {
-			l.Reason, err = p.verify(ctx, m, l)
+			l.Reason, err = p.verify(ctx, m, l, plan.Sparse)
 		}
 		if err != nil {
 			return nil, err
@@ -157,12 +157,28 @@ func poll(ctx context.Context, limit time.Duration, done func() bool) {
 // plan chooses a layout from the nodes that answer now, provided that this one is the head. If disks are
 // too small for any, it adds their nodes to failed.
 func (p *Manager) plan(ctx context.Context, m models.Model, need int, failed map[member.ID]error) (stageplan.Layout, wire.Plan, error) {
-	z, err := p.file(m).sizes()
+	z, err := p.sizes(m)
 	if err != nil {
 		return stageplan.Layout{}, wire.Plan{}, p.unavailable(m, err)
 	}
-	found := p.survey(ctx, m, failed)
+	type planned struct {
+		layout stageplan.Layout
+		plan   wire.Plan
+	}
+	best, err := orSparse(z, p.file(m).forms, failed, func(z *stageplan.Sizes, failed map[member.ID]error, copies bool) (r planned, err error) {
+		r.layout, r.plan, err = p.planAs(ctx, m, z, need, failed, copies)
+		return r, err
+	})
+	return best.layout, best.plan, err
+}
+
+// planAs is plan for one way to split the model; see planner.
+func (p *Manager) planAs(ctx context.Context, m models.Model, z *stageplan.Sizes, need int, failed map[member.ID]error, copies bool) (stageplan.Layout, wire.Plan, error) {
+	found := p.survey(ctx, m, z, p.candidatesFor(m, p.peers()), failed)
 	s := p.search(m, z, found.nodes)
+	if copies && (found.previous.Sparse || needsNoCopy(s, found.holders, need)) { // another form would lose the prefix cache
+		return stageplan.Layout{}, wire.Plan{}, errSecondCopy
+	}
 	s.Input.Link, s.Input.Previous = found.links(time.Since(p.env.Started)), stageplan.WithSpares(found.previous.Stages, found.nodes)
 	s.Input.Residency, s.Input.PreviousMode = found.residency, found.previous.Mode
 	s.Input.Mode, s.Input.PromptRatio = p.mode(m), p.promptRatio(m)
@@ -184,7 +200,7 @@ func (p *Manager) plan(ctx context.Context, m models.Model, need int, failed map
 		return stageplan.Layout{}, wire.Plan{}, p.cannotSplit(m, err)
 	}
 	if err != nil {
-		return stageplan.Layout{}, wire.Plan{}, p.unavailable(m, err)
+		return stageplan.Layout{}, wire.Plan{}, p.unavailable(m, blameUnable(z, found.peers, err))
 	}
 	if s.Input.Nodes = p.fleet.Router.Home(m.Digest).Confine(l.StagePlan, found.nodes); s.Input.Nodes != nil {
 		if home, err := s.Choose(need); err == nil && home.Context >= min(need, l.Context) && home.OnCPU <= l.OnCPU {
@@ -198,7 +214,7 @@ func (p *Manager) plan(ctx context.Context, m models.Model, need int, failed map
 	if id, _ := elect(found.peers, m.Digest); id != p.self() {
 		return l, wire.Plan{}, p.ledBy(id, m)
 	}
-	return l, wire.Plan{Digest: m.Digest, Generation: found.previous.Generation + 1, Stages: l.Stages, Mode: l.Mode}, nil
+	return l, wire.Plan{Digest: m.Digest, Generation: found.previous.Generation + 1, Stages: l.Stages, Mode: l.Mode, Sparse: z.Sparse}, nil
 }
 
 func (p *Manager) ledBy(id member.ID, m models.Model) error {
@@ -229,9 +245,9 @@ func (p *Manager) open(ctx context.Context, entry *led, plan wire.Plan) (*head.B
 		p.runner.Vocabs.Release(vocab)
 		p.publish(func() { p.mu.led = slices.DeleteFunc(p.mu.led, func(l *led) bool { return l == entry }) })
 	}
-	backend, err := head.Open(ctx, head.Options{Link: p.mesh.Link, Self: p.self(), Model: p.wireModel(m), Plan: d, Vocab: vocab.Prompt.Vocab,
+	backend, err := head.Open(ctx, head.Options{Link: p.mesh.Link, Self: p.self(), Model: p.wireModel(m, plan.Sparse), Plan: d, Vocab: vocab.Prompt.Vocab,
 		Settings: wire.Settings{Context: l.Context, Slots: l.Slots, KVType: p.env.Config.KVType, Block: p.blockTokens(m), Plan: plan, Batch: l.Batch,
-			Sequences: p.sequences(l), Compact: l.Compact,
+			Sequences: p.sequences(l), Compact: l.Compact, Rollback: runner.Rollback(p.env.Config),
 			Finishing: p.file(m).finishing.Load() > 0},
 		Restored: p.sampleRestored,
 		Changed: func(d *contract.Pipeline) {
@@ -283,7 +299,7 @@ func (p *Manager) tokenBytes(z *stageplan.Sizes) int64 {
 }
 
 func (p *Manager) blockTokens(m models.Model) int {
-	z, _ := p.file(m).sizes() // the model has been planned
+	z, _ := p.sizes(m) // the model has been planned
 	tokens, tokenBytes := p.env.Config.Block, p.tokenBytes(z)
 	for tokens > 1 && int64(tokens)*tokenBytes > blockBytesMax {
 		tokens /= 2

@@ -40,14 +40,14 @@ type fileKey struct {
 
 // file caches the sizes of a model, and its layouts for the last set of nodes.
 type file struct {
-	sizes   func() (*stageplan.Sizes, error)
+	forms   forms
 	led     atomic.Bool // this node has loaded its pipeline
 	refused atomic.Bool // its pipeline could not be planned or loaded at some time
 	// finishing counts the responses that wait for a pipeline and may use paused nodes.
 	finishing atomic.Int32
 
 	mu      sync.Mutex
-	planned bool
+	planned *stageplan.Sizes
 	nodes   []scheduler.StageNode
 	whole   bool // short requests run best on one node
 	offer   runner.SplitOffer
@@ -73,16 +73,7 @@ func (p *Manager) file(m models.Model) *file {
 	if p.mu.files == nil || len(p.mu.files) >= filesMax {
 		p.mu.files = map[fileKey]*file{}
 	}
-	p.mu.files[key] = &file{sizes: sync.OnceValues(func() (*stageplan.Sizes, error) {
-		_, header, err := p.store.Inspect(m.Name)
-		if err != nil {
-			return nil, err
-		}
-		if p.env.Config.Stages > 1 {
-			return runner.Headers.SizesOnTrial(header)
-		}
-		return runner.Headers.Sizes(header)
-	})}
+	p.mu.files[key] = &file{forms: p.localForms(m)}
 	return p.mu.files[key]
 }
 
@@ -136,7 +127,13 @@ func (p *Manager) AllowPaused(m models.Model) (done func()) {
 // candidatesFor adds the paused nodes if a response cannot finish without them. It was handed over
 // when the first of them paused, and the others could still have continued it.
 func (p *Manager) candidatesFor(m models.Model, peers map[member.ID]fleet.Peer) []scheduler.StageNode {
-	nodes := candidates(peers)
+	usable := func(peers map[member.ID]fleet.Peer) []scheduler.StageNode {
+		if z, err := p.sizes(m); err == nil {
+			return able(z, candidates(peers), peers)
+		}
+		return candidates(peers)
+	}
+	nodes := usable(peers)
 	if p.file(m).finishing.Load() == 0 {
 		return nodes
 	}
@@ -150,7 +147,7 @@ func (p *Manager) candidatesFor(m models.Model, peers map[member.ID]fleet.Peer) 
 			resumed[id] = peer
 		}
 	}
-	return candidates(resumed)
+	return usable(resumed)
 }
 
 func (p *Manager) search(m models.Model, z *stageplan.Sizes, nodes []scheduler.StageNode) stageplan.Search {
@@ -207,6 +204,9 @@ func (p *Manager) Offer(m models.Model) *runner.SplitOffer {
 			whole, offer = p.plannedOffer(m, p.candidatesFor(m, all))
 		}
 	}
+	if z, err := p.sizes(m); err == nil {
+		offer.Err = blameUnable(z, peers, offer.Err)
+	}
 	delete(peers, p.self())
 	elsewhere := slices.ContainsFunc(slices.Collect(maps.Values(peers)), func(peer fleet.Peer) bool { return servesWhole(peer, m.Digest) })
 	single := whole && (!grouped || elsewhere)
@@ -231,17 +231,17 @@ func (p *Manager) hasRole() bool {
 
 func (p *Manager) plannedOffer(m models.Model, nodes []scheduler.StageNode) (whole bool, _ runner.SplitOffer) {
 	f := p.file(m)
-	z, err := f.sizes()
+	z, err := p.sizes(m)
 	if err != nil {
 		return false, runner.SplitOffer{Err: err}
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.planned && slices.Equal(nodes, f.nodes) {
+	if f.planned == z && slices.Equal(nodes, f.nodes) {
 		return f.whole, f.offer
 	}
 	s := p.search(m, z, nodes)
-	f.planned, f.nodes, f.offer = true, nodes, runner.SplitOffer{}
+	f.planned, f.nodes, f.offer = z, nodes, runner.SplitOffer{}
 	smallest, err := s.Smallest(0)
 	f.whole = len(smallest.Stages) == 1 || s.BetterAlone(smallest, 0)
 	f.offer.Err = err
@@ -267,12 +267,12 @@ func (p *Manager) Helpers(m models.Model) (ids []member.ID) {
 	if len(sleeping) == 0 {
 		return nil
 	}
-	z, err := p.file(m).sizes()
+	z, err := p.sizes(m)
 	if offer := p.Offer(m); err != nil || offer == nil || offer.Err == nil {
 		return nil
 	}
-	nodes := candidates(p.peers())
-	for _, spare := range stageplan.Spares(nil, candidates(sleeping)) {
+	nodes := p.candidatesFor(m, p.peers())
+	for _, spare := range stageplan.Spares(nil, able(z, candidates(sleeping), sleeping)) {
 		nodes, ids = append(nodes, spare), append(ids, spare.ID)
 		if _, err := p.search(m, z, nodes).Smallest(0); err == nil {
 			return ids
@@ -286,7 +286,7 @@ func (p *Manager) Shortage(m models.Model, tokens int) error {
 	if offer := p.Offer(m); offer == nil || offer.Err != nil || tokens < offer.Limit {
 		return nil // a load reports offer.Err
 	}
-	z, err := p.file(m).sizes()
+	z, err := p.sizes(m)
 	if err == nil {
 		s := p.search(m, z, p.candidatesFor(m, p.peers()))
 		_, err = s.Plan(s.Contexts(tokens+1).Least, 1)

@@ -64,7 +64,7 @@ func (pin Pinned) limit(s stageplan.Search, need int) stageplan.Search {
 // Sizes are the memory of a split model in its preferred layout and in its smallest.
 func (p *Manager) Sizes(m models.Model) []reports.SplitSize {
 	f := p.file(m)
-	z, err := f.sizes()
+	z, err := p.sizes(m)
 	if err != nil {
 		return nil
 	}

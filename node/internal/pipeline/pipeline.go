@@ -45,6 +45,7 @@ type Manager struct {
 	cache         *kvcache.Cache // nil: no prefix cache
 	reportChanged func()
 	history       *history
+	arrivals      sync.Map // of *models.Arrival, by digest
 	pins          atomic.Pointer[map[string]Pinned]
 
 	mu struct {
@@ -91,7 +92,8 @@ func (p *Manager) Services() map[string]xfer.Handler {
 		return nil
 	}
 	server := stage.NewServer(p.env, p.mesh, p.host.loadLayers)
-	return map[string]xfer.Handler{wire.ServiceProbe: p.host.serveProbe, wire.ServiceControl: server.ServeControl, wire.ServiceFrames: server.ServeFrames}
+	return map[string]xfer.Handler{wire.ServiceProbe: p.host.serveProbe, wire.ServiceControl: server.ServeControl, wire.ServiceFrames: server.ServeFrames,
+		wire.ServiceEarly: p.host.serveEarly, wire.ServiceArriving: p.serveArriving}
 }
 
 // Close unloads the pipelines that this node leads. The peer link must still be open, so that
@@ -150,7 +152,7 @@ func (p *Manager) takesRequests(m models.Model) bool {
 // ownReport lacks Splits.
 func (p *Manager) ownReport() *reports.StageReport {
 	c := p.capacity()
-	r := &reports.StageReport{Protocol: wire.Version, Groups: true, Compact: true, HostBytes: c.host, GPUBytes: c.gpu, Heads: map[string]*contract.Pipeline{}}
+	r := &reports.StageReport{Protocol: wire.Version, Groups: true, Compact: true, Sparse: p.cutsGraphs(), HostBytes: c.host, GPUBytes: c.gpu, Heads: map[string]*contract.Pipeline{}}
 	for _, l := range p.leading() {
 		r.Heads[l.model.Digest] = l.description
 	}

@@ -32,7 +32,9 @@ func (p *Manager) Speeds(ctx context.Context) map[member.ID]wire.Speed {
 	var probes sync.WaitGroup
 	for i, n := range nodes {
 		if n.ID != p.self() { // every engine accepts this architecture; a failure leaves the speed unknown
-			probes.Go(func() { answers[i], _ = p.probe(ctx, n.ID, models.Model{Info: gguf.Summary{Architecture: "llama"}}) })
+			probes.Go(func() {
+				answers[i], _ = p.probe(ctx, n.ID, models.Model{Info: gguf.Summary{Architecture: "llama"}}, false)
+			})
 		}
 	}
 	probes.Wait()

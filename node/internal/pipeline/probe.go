@@ -42,13 +42,14 @@ func (sh *stageHost) serveProbe(_ context.Context, s *xfer.Stream) error {
 	if sh.env.Stopping.Err() != nil {
 		return proc.ErrStopping
 	}
-	model := stageModel(probe.Model, probe.Info)
+	model := sh.manager.stageModel(probe.Model, probe.Info)
 	driver, err := sh.runner.Drivers.DriverFor(model)
 	if err != nil {
 		return err
 	}
 	c := sh.manager.capacity()
 	r := wire.Resources{HostBytes: c.host, Engine: driver.ID(), DiskBytes: max(1, sh.store.RoomForSlice(probe.Model.Digest))}
+	_, r.HasFile = sh.runner.ByDigest(probe.Model.Digest)
 	if c.gpu > 0 {
 		r.GPUBytes = min(c.gpu, sh.reclaimableGPU(model))
 	}
@@ -98,7 +99,7 @@ func (p *Manager) benchmarkedSpeed() (best wire.Speed) {
 		if err != nil || m.Size <= largest || p.splits(m) {
 			continue
 		}
-		z, err := p.file(m).sizes()
+		z, err := p.sizes(m)
 		if err != nil {
 			continue
 		}
@@ -115,7 +116,7 @@ type answer struct {
 	rtt time.Duration
 }
 
-func (p *Manager) probe(ctx context.Context, id member.ID, m models.Model) (r answer, err error) {
+func (p *Manager) probe(ctx context.Context, id member.ID, m models.Model, sparse bool) (r answer, err error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	if id != p.self() {
@@ -130,12 +131,18 @@ func (p *Manager) probe(ctx context.Context, id member.ID, m models.Model) (r an
 			}
 		}
 	}
-	err = rpc.Call(ctx, p.mesh.Link, id, wire.ServiceProbe, wire.Probe{Model: p.wireModel(m), Info: m.Info}, &r.Resources, wire.ReplyMax)
+	err = rpc.Call(ctx, p.mesh.Link, id, wire.ServiceProbe, wire.Probe{Model: p.wireModel(m, sparse), Info: m.Info}, &r.Resources, wire.ReplyMax)
 	return r, err
 }
 
-func (p *Manager) wireModel(m models.Model) wire.Model {
-	return wire.Model{Name: m.Name, Digest: m.Digest, Size: m.Size, Vision: p.runner.Drivers.Vision(m)}
+func (p *Manager) wireModel(m models.Model, sparse bool) wire.Model {
+	w := wire.Model{Name: m.Name, Digest: m.Digest, Size: m.Size, Vision: p.runner.Drivers.Vision(m), Sparse: sparse}
+	if head := m.Definition().MTP; head.Digest != "" {
+		if z, err := p.sizes(m); err == nil && z.Whole.MTP.WeightBytes > 0 {
+			w.MTP = wire.MTP{Digest: head.Digest, Size: head.Size, WeightBytes: z.Whole.MTP.WeightBytes, RowValues: z.Whole.MTP.RowValues}
+		}
+	}
+	return w
 }
 
 // survey is what the nodes answered when they were probed for a model.
@@ -144,20 +151,21 @@ type survey struct {
 	nodes     []scheduler.StageNode
 	residency scheduler.Residency // of nodes, then of the other peers
 	rtts      []time.Duration     // from this node to each of nodes
+	holders   map[member.ID]bool  // the nodes that have the file
 	previous  wire.Plan
 	refusals  []string
 }
 
-// survey probes all candidates but those that have already failed.
-func (p *Manager) survey(ctx context.Context, m models.Model, failed map[member.ID]error) survey {
-	s := survey{peers: p.peers()}
+// survey probes the nodes that can run such stages, except those that have already failed.
+func (p *Manager) survey(ctx context.Context, m models.Model, z *stageplan.Sizes, nodes []scheduler.StageNode, failed map[member.ID]error) survey {
+	s := survey{peers: p.peers(), holders: map[member.ID]bool{}}
 	s.previous, _ = p.history.lookup(m.Digest)
-	asked := p.candidatesFor(m, s.peers)
+	asked := able(z, nodes, s.peers)
 	answers, errs := make([]answer, len(asked)), make([]error, len(asked))
 	var probes sync.WaitGroup
 	for i, n := range asked {
 		if errs[i] = failed[n.ID]; errs[i] == nil {
-			probes.Go(func() { answers[i], errs[i] = p.probe(ctx, n.ID, m) })
+			probes.Go(func() { answers[i], errs[i] = p.probe(ctx, n.ID, m, z.Sparse) })
 		}
 	}
 	probes.Wait()
@@ -177,7 +185,10 @@ func (p *Manager) survey(ctx context.Context, m models.Model, failed map[member.
 		n = stageplan.Node(n.ID, n.Name, capacity.Space{Host: r.HostBytes, GPU: r.GPUBytes})
 		n.Decode, n.Prefill, n.Groups, n.Engine = r.Speed.Decode, r.Speed.Prefill, asked[i].Groups, r.Engine
 		n.FullWindows = asked[i].FullWindows
-		n.Disk = max(0, r.DiskBytes)
+		s.holders[n.ID] = r.HasFile
+		if !r.HasFile || !z.Sparse {
+			n.Disk = max(0, r.DiskBytes)
+		}
 		s.rtts = append(s.rtts, r.rtt)
 		s.nodes, unmeasured[n.GPU] = append(s.nodes, n), unmeasured[n.GPU] || n.Decode == 0
 		if r.Previous.Generation > s.previous.Generation {

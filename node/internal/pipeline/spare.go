@@ -145,16 +145,19 @@ func (sb *standby) fetchStages(ctx context.Context, head member.ID, digest strin
 	if len(listings) == 0 {
 		return models.ErrNotFound
 	}
-	target, _, err := sb.manager.host.describe(ctx, wire.Model{Name: listings[0].Name, Digest: digest, Size: listings[0].Size})
+	target, _, err := sb.manager.host.describe(ctx, wire.Model{Name: listings[0].Name, Digest: digest, Size: listings[0].Size, Sparse: true})
 	if err != nil {
 		return err
 	}
 	if _, err := sb.runner.Drivers.DriverFor(models.Model{Name: target.Name, Info: target.Info}); err != nil {
 		return err
 	}
-	answer, err := sb.manager.probe(ctx, head, target.Model)
+	answer, err := sb.manager.probe(ctx, head, target.Model, false)
 	if err != nil {
 		return err
+	}
+	if answer.Previous.Sparse && !sb.manager.cutsGraphs() {
+		return errNoGraph
 	}
 	var parts []slice.Part
 	plan, c := answer.Previous, sb.manager.capacity()
@@ -162,7 +165,7 @@ func (sb *standby) fetchStages(ctx context.Context, head member.ID, digest strin
 		// If the only node with the file is lost, the model has no head.
 		replaceable := slices.ContainsFunc(listings, func(l catalog.Listing) bool { return l.Holder.ID != s.Node })
 		if replaceable && s.Bytes <= c.host+c.gpu {
-			parts = append(parts, slice.Part{From: s.From, To: s.To, Rank: RankIn(plan.Mode, plan.Stages, i)})
+			parts = append(parts, slice.Part{From: s.From, To: s.To, Rank: RankIn(plan.Mode, plan.Stages, i), Sparse: plan.Sparse})
 		}
 	}
 	return sb.library.Copier.SliceAhead(ctx, target, parts)

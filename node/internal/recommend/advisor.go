@@ -94,6 +94,7 @@ func peerMachine(p fleet.Peer) (machine, bool) {
 		mc.host, gpu, mc.stages = s.HostBytes, s.GPUBytes, s.Protocol == wire.Version
 		mc.noGroups = !s.Groups
 		mc.fullWindows = !s.Compact
+		mc.noSparse = !s.Sparse
 	} else if m := p.Load.Memory; m != nil {
 		mc.host, gpu = m.HostBytes, m.GPUBytes
 	}
@@ -236,6 +237,9 @@ func (c *cluster) fit(m model, installed bool) Estimate {
 		}
 		if len(e.needs) > 0 {
 			e.Summary += " It is split: " + strings.Join(e.needs, "; ") + "."
+			if draft := draftFor(m.header); draft != "" && e.Devices == "GPU" {
+				e.Summary += " Start this node with --draft-model " + draft + " to make it decode faster."
+			}
 		}
 		return e
 	}

@@ -26,6 +26,7 @@ type machine struct {
 	stages      bool // it can run a pipeline stage
 	noGroups    bool // its release has none
 	fullWindows bool // see scheduler.StageNode
+	noSparse    bool // see reports.StageReport
 	peer        bool // host is its report, which already leaves out what stages may not take
 	// decode and prefill are measured speeds as in scheduler.StageNode; 0: typical.
 	decode, prefill float64

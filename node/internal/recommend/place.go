@@ -183,7 +183,12 @@ func (c *cluster) split(m model, u use, fitsAlone bool) (Estimate, bool) {
 		}
 	}
 	sizes, err := runner.Headers.Sizes(m.header)
-	if err != nil || len(nodes) < 2 {
+	if err == nil && sizes.Sparse {
+		nodes = slices.DeleteFunc(nodes, func(n scheduler.StageNode) bool {
+			return slices.ContainsFunc(c.machines, func(mc machine) bool { return mc.id == n.ID && mc.noSparse })
+		})
+	}
+	if err != nil || len(nodes) < 2 || nodes[0].ID != c.machines[0].id {
 		return Estimate{}, false
 	}
 	search := pipeline.NewSearch(&c.config, sizes, nodes)
@@ -207,15 +212,18 @@ func (c *cluster) split(m model, u use, fitsAlone bool) (Estimate, bool) {
 		e.Nodes, e.Measured = append(e.Nodes, n.Name), e.Measured && n.Decode > 0
 	}
 	e.Devices = devices(gpu, cpu)
-	e.needs = stageNeeds(plan, sizes.Model(search.Shape), search.Head, m.downloadBytes)
+	e.needs = stageNeeds(plan, sizes.Model(search.Shape), search.Head, m.downloadBytes, sizes.Sparse)
 	return e, true
 }
 
-// stageNeeds describes the memory and the disk space of each stage. The head has the file beside its slice.
-func stageNeeds(plan stageplan.Layout, sizes scheduler.StageModel, head member.ID, fileBytes int64) (needs []string) {
+// stageNeeds describes the memory and the disk space of each stage. The head has the file, and unless
+// the stages are sparse a slice beside it.
+func stageNeeds(plan stageplan.Layout, sizes scheduler.StageModel, head member.ID, fileBytes int64, sparse bool) (needs []string) {
 	for i, stage := range plan.Stages {
 		disk := int64(plan.Fraction(i) * float64(sizes.Stored(stage.From, stage.To)))
-		if stage.Node == head {
+		if stage.Node == head && sparse {
+			disk = fileBytes
+		} else if stage.Node == head {
 			disk += fileBytes
 		}
 		needs = append(needs, fmt.Sprintf("%s needs %s of memory and %s of disk", stage.Name, units.Bytes(stage.Bytes), units.Bytes(disk)))

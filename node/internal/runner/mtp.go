@@ -61,7 +61,7 @@ func (rn *Runner) describeMTP(spec engine.Spec, target engine.Backend, m *Model)
 		return
 	}
 	if _, split := target.(Pipeline); split {
-		s.MTPReason = cmp.Or(info.NoMTP, "a pipeline uses only a head that is in the model's own file")
+		s.MTPReason = cmp.Or(info.NoMTP, "its last stage runs an older release, which uses no separate file; upgrade it")
 		return
 	}
 	if fault := cmp.Or(s.MTPReason, info.NoMTP); fault != "" {

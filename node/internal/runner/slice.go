@@ -26,6 +26,8 @@ type StageShape struct {
 	KVType                           string
 	Block                            int
 	Compact                          bool
+	Rollback                         int
+	MTP                              layout.MTPGeometry // of a separate file
 }
 
 // PlanStage places a stage on this machine's devices, and returns its load options and the
@@ -44,6 +46,11 @@ func (ls *Layouts) PlanStage(name string, whole models.Model, m *slice.Model, st
 	o.Block = want.Block
 	o.SelfTests = engines.TestsFor(whole.Info)
 	o.Batch, o.KVType, o.Stage = o.MicroBatch, want.KVType, engine.StageOptions{Input: stage.From > 0, Output: !m.HasOutput(stage.To), Rank: m.Rank != nil}
+	if m.Sparse {
+		o.Stage.From = stage.From
+		o.Stage.To = stage.To
+		o.SplitMode = "layer"
+	}
 	for _, path := range stage.Adapters {
 		o.Adapters = append(o.Adapters, engine.Adapter{Path: path, Scale: 1})
 	}
@@ -54,7 +61,14 @@ func (ls *Layouts) PlanStage(name string, whole models.Model, m *slice.Model, st
 	r.FewestGPUs = o.SplitMode == "layer"
 	r.NoOverlap = !e.Overlaps() || o.Stage.Rank || whole.Info.ExpertsUsed > 0 // a stage would read all experts for each piece of a step
 	o.MTP = stage.MTP
+	if r.Geometry.MTP == (layout.MTPGeometry{}) && stage.To == m.Layers && m.Rank == nil {
+		r.Geometry.MTP = want.MTP
+	}
 	r.Shape.MTP = e.Stock() && r.Shape.Rollback > 0 && r.Geometry.MTP != (layout.MTPGeometry{})
+	if m.Sparse { // all its neighbours must divide a step into the same micro-batches
+		r.Shape.Rollback = want.Rollback
+		r.NoOverlap = true
+	}
 	if stage.Path != "" {
 		ls.runner.resizeRAMTier()
 		e.MeasureGPUs(ls.env.Stopping)
@@ -68,7 +82,7 @@ func (ls *Layouts) PlanStage(name string, whole models.Model, m *slice.Model, st
 		}
 	}
 	if err == nil && !want.Compact { // each sequence has a ring of its own
-		r.Sharing = sharing(o, e.Stock())
+		r.Sharing = sharing(o, e.Stock() && !m.Sparse) // a unified cache would give it other cells than its neighbours
 		l = layout.ShareSlots(r, l, want.Sequences)
 	}
 	return withLayout(o, l), charged(l, engine.Spec{}), err

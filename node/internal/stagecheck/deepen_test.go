@@ -20,6 +20,9 @@ type variant struct {
 	tied   bool // without an output head
 	mtp    bool // with one more layer, for multi-token prediction
 
+	// selective makes indexers share their results, and groups layers into several blocks.
+	selective bool
+
 	// older leaves out what the embedded engine lacks: the generator's tokenizer, the scales of
 	// tensors, and lists of layers. bare also leaves out optional tensors.
 	older, bare bool
@@ -127,6 +130,9 @@ func (s *sample) deepen(path string, v variant) error {
 		}
 		source, _ := strconv.Atoi(parts[1])
 		for layer := range blocks {
+			if strings.HasPrefix(parts[2], "ple_") && layer != source { // a key names its only layer
+				continue
+			}
 			if s.sourceOf(parts[2], s.templateOf(layer, v)) == source {
 				add(fmt.Sprintf("blk.%d.%s", layer, parts[2]), t)
 			}
@@ -172,6 +178,11 @@ func (s *sample) deepenKeys(w *gguf.Writer, v variant, blocks int) error {
 			continue
 		case isArray && a.Len == 0:
 			continue
+		case strings.HasPrefix(name, "ple"):
+		case v.selective && name == "attn_res.block_size" && s.number(name) > 0:
+			value = uint32(3)
+		case v.selective && name == "attention.indexer.types" && s.Architecture == "glm-dsa":
+			value = slices.Repeat([]uint32{1, 0, 0, 0}, blocks)[:blocks]
 		case (v.plain || v.older) && name == "attention.sliding_window_pattern":
 			continue
 		case v.older && isArray && name == "expert_feed_forward_length", v.older && isArray && name == "expert_used_count":

@@ -21,6 +21,8 @@ const (
 	promptTokens = 24
 	// window replaces the model's sliding window, so that the prompt shows which layers have one.
 	window = 8
+	// selected replaces the number of cells that an indexer selects, so that the prompt has more.
+	selected = 16
 	// topTokens are the log-probabilities that are compared at each output.
 	topTokens = 20
 )
@@ -46,6 +48,13 @@ func StoreSlicer(store *models.Store, name string) Slicer {
 	}
 }
 
+// InPlace cuts the graph of a model, whose stages then read its own files.
+func (r *Reference) InPlace(m models.Model) Slicer {
+	return func(_ context.Context, from, to int) (slice.Stage, error) {
+		return slice.Stage{Path: m.Path, Adapters: m.Adapters(), From: from, To: to, Layers: r.layers, Sparse: true}, nil
+	}
+}
+
 // Reference is what a whole model computes.
 type Reference struct {
 	driver  engine.Driver
@@ -57,17 +66,12 @@ type Reference struct {
 
 // Record runs a whole model with so many threads; 0: the default. Its errors match ErrNotRun.
 func Record(ctx context.Context, d engine.Driver, m models.Model, header *gguf.File, threads int) (*Reference, error) {
-	cut, err := slice.DescribeAny(header)
+	cut, err := slice.DescribeSparse(header)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNotRun, err)
 	}
 	r := &Reference{driver: d, layers: cut.Layers, batches: batches(header.VocabSize)}
-	r.options = engine.LoadOptions{Context: 256, Sequences: 2, Batch: promptTokens, Threads: threads, FromDisk: true}
-	if key := header.Architecture + ".attention.sliding_window"; header.SlidingWindow > window {
-		if _, single := header.Uint(key); single {
-			r.options.Overrides = map[string]int{key: window}
-		}
-	}
+	r.options = engine.LoadOptions{Context: 256, Sequences: 2, Batch: promptTokens, Threads: threads, FromDisk: true, Overrides: overrides(header)}
 	err = r.withModel(ctx, m.Path, m.Adapters(), engine.StageOptions{}, func(b engine.Backend) (err error) {
 		r.outputs, err = r.sample(b, func(i int) error { return b.Decode(r.batches[i]) })
 		return err
@@ -79,6 +83,18 @@ func Record(ctx context.Context, d engine.Driver, m models.Model, header *gguf.F
 		return nil, fmt.Errorf("%w with the whole model: %w", ErrNotRun, err)
 	}
 	return r, nil
+}
+
+// overrides shorten what a token attends to, so that a short prompt shows the differences between layers.
+func overrides(header *gguf.File) map[string]int {
+	shorter := map[string]int{}
+	for name, most := range map[string]int{"sliding_window": window, "indexer.top_k": selected} {
+		key := header.Architecture + ".attention." + name
+		if value, single := header.Uint(key); single && value > uint64(most) {
+			shorter[key] = most
+		}
+	}
+	return shorter
 }
 
 // batches are a prompt, and then a step that continues it beside a second sequence.
@@ -104,6 +120,7 @@ func isDegenerate(o engine.Output) bool {
 // they compute what the whole model does.
 func (r *Reference) Compare(ctx context.Context, cuts []int, cut Slicer) error {
 	activations := make([][]float32, len(r.batches)) // that enter the next stage
+	var crossing engine.Crossing
 	from := 0
 	for _, to := range append(slices.Clip(cuts), r.layers) {
 		file, err := cut(ctx, from, to)
@@ -111,7 +128,18 @@ func (r *Reference) Compare(ctx context.Context, cuts []int, cut Slicer) error {
 			return fmt.Errorf("%w: storing layers %d to %d: %w", ErrNotRun, from, to-1, err)
 		}
 		role := engine.StageOptions{Input: from > 0, Output: to < r.layers}
-		err = r.withModel(ctx, file.Path, file.Adapters, role, func(b engine.Backend) error { return r.runStage(b, role, activations) })
+		if file.Sparse {
+			role.From = from
+			role.To = to
+		}
+		err = r.withModel(ctx, file.Path, file.Adapters, role, func(b engine.Backend) error {
+			info := b.Info()
+			if err := info.Inlet.Check(crossing); err != nil {
+				return err
+			}
+			crossing = info.Outlet
+			return r.runStage(b, role, activations)
+		})
 		switch {
 		case err == nil:
 		case ctx.Err() != nil || worker.Circumstantial(err):
@@ -142,8 +170,10 @@ func (r *Reference) runStage(b engine.Backend, role engine.StageOptions, activat
 		}
 		return err
 	}
+	info := b.Info()
+	_, width := info.StageWidths()
 	for i, batch := range r.batches {
-		out := make([]float32, batch.Len()*b.Info().Embedding)
+		out := make([]float32, batch.Len()*width)
 		if err := stage.DecodeStage(batch, activations[i], out); err != nil {
 			return err
 		}

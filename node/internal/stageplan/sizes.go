@@ -68,6 +68,9 @@ func (read Reader) File(f *gguf.File, weightBytes int64) layout.Geometry {
 // Stage is the geometry of layers [from, to) as a pipeline stage. Token embeddings take no
 // memory: the table is file-backed, and a stage reads one row per token or none.
 func (read Reader) Stage(m *slice.Model, from, to int) layout.Geometry {
+	if m.Sparse {
+		return read.sparseStage(m, from, to)
+	}
 	header := m.Header(from, to)
 	g := read.File(header, 0)
 	if HasTensor(header, "output.weight") { // otherwise the table is the output head
@@ -75,6 +78,37 @@ func (read Reader) Stage(m *slice.Model, from, to int) layout.Geometry {
 	}
 	g.InputBytes = 0
 	if head := m.MTPHeader(); head != nil && to == m.Layers {
+		g.MTP = MTPGeometry(header, head)
+	}
+	return g
+}
+
+// sparseStage is a part of the whole model's geometry, because layers keep their numbers.
+func (read Reader) sparseStage(m *slice.Model, from, to int) layout.Geometry {
+	header := m.Header(0, m.Layers)
+	g := read.File(header, 0)
+	var states int64
+	for _, l := range g.PerLayer {
+		states += l.StateBytes
+	}
+	g.Layers = to - from
+	g.KVHeads = g.KVHeads[from:to]
+	g.PerLayer = g.PerLayer[from:to]
+	g.InputBytes = 0
+	if to < m.Layers {
+		g.OutputBytes = 0
+		g.Vocab = slice.StubTokens
+	}
+	g.WeightBytes = g.OutputBytes
+	if g.StateBytes = g.StateBytes * int64(g.Layers) / int64(m.Layers); states > 0 {
+		g.StateBytes = 0
+	}
+	for _, l := range g.PerLayer {
+		g.WeightBytes += l.WeightBytes
+		g.StateBytes += l.StateBytes
+	}
+	if head := m.MTPHeader(); head != nil && to == m.Layers {
+		head.Tensors = slices.DeleteFunc(head.Tensors, func(t gguf.Tensor) bool { return !layerTensor.MatchString(t.Name) }) // it shares the others
 		g.MTP = MTPGeometry(header, head)
 	}
 	return g
@@ -121,23 +155,38 @@ type Sizes struct {
 	trained      int
 	Active       float64
 	Group        scheduler.GroupModel
+	Sparse       bool   // see slice.Model
+	width        int    // values of a token at a cut; 0: Whole.Embedding
 	Doubt        string // see slice.Model.Doubt
 }
 
-// Sizes fails for a model whose stages are not proved to equal the whole.
+// Sizes are those of rewritten slices if these are proved to equal the whole model, and otherwise SparseSizes.
 func (read Reader) Sizes(f *gguf.File) (*Sizes, error) {
 	m, err := slice.Describe(f)
+	if err != nil || len(m.Cuts) == 0 && m.Layers > 1 {
+		return read.SparseSizes(f)
+	}
+	return read.sizes(f, m), nil
+}
+
+// SparseSizes are those of stages that cut the graph.
+func (read Reader) SparseSizes(f *gguf.File) (*Sizes, error) {
+	m, err := slice.DescribeSparse(f)
 	if err != nil {
 		return nil, err
 	}
-	return read.sizes(f, m), nil
+	z := read.sizes(f, m)
+	z.Sparse = true
+	z.Doubt = m.Doubt()
+	z.Group = scheduler.GroupModel{}
+	return z, nil
 }
 
 // unknownPeriod is assumed for the layers of an untested architecture. Most patterns that llama.cpp
 // derives from a layer's number repeat after two or four.
 const unknownPeriod = 4
 
-// SizesOnTrial is Sizes for an owner who has asked for a split. It also accepts a model that is
+// SizesOnTrial are those of rewritten slices for an owner who has asked for a split. It also accepts a model that is
 // neither proved nor known to fail, and then sets Doubt.
 func (read Reader) SizesOnTrial(f *gguf.File) (*Sizes, error) {
 	if err := slice.Supports(f.Architecture); err != nil && slice.Tested(f.Architecture) {
@@ -170,7 +219,7 @@ func (read Reader) sizes(f *gguf.File, m *slice.Model) *Sizes {
 	if len(m.Cuts) > 0 {
 		firstCut = m.Cuts[0]
 	}
-	return &Sizes{Group: group, Whole: whole, first: read.Stage(m, 0, firstCut), weights: m.LayerBytes, output: m.OutputBytes, table: m.InputBytes,
+	return &Sizes{Group: group, Whole: whole, first: read.Stage(m, 0, firstCut), weights: m.LayerBytes, output: m.OutputBytes, table: m.InputBytes, width: m.Width,
 		cuts: m.Cuts, trained: f.ContextLength, Active: ActiveFraction(f, whole)}
 }
 
@@ -202,7 +251,7 @@ func (z *Sizes) Model(s layout.Shape) scheduler.StageModel {
 		memory, _ := layout.EstimateMemory(g, s) // the KV type was checked with the flags
 		return memory.Compute
 	}
-	m := scheduler.StageModel{Weights: z.weights, Cuts: z.cuts, Buffers: buffers(z.first) + stageSlack, Activation: 4 * z.Whole.Embedding, Active: z.Active, Group: z.Group}
+	m := scheduler.StageModel{Weights: z.weights, Cuts: z.cuts, Buffers: buffers(z.first) + stageSlack, Activation: 4 * cmp.Or(z.width, z.Whole.Embedding), Active: z.Active, Group: z.Group}
 	if len(z.cuts) > 0 {
 		m.Buffers += z.first.OutputBytes // the placeholder head of stages before the last
 	}

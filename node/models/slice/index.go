@@ -38,6 +38,7 @@ type Index struct {
 	Tokens  int    `json:"tokens"`
 	Files   []File `json:"files"`
 	Graph
+	Sparse bool `json:"sparse,omitempty"` // its files are the model's, with holes
 
 	// Of a rank: its partial sums for a micro-batch, and what they depend on.
 	Rank         *Rank `json:"rank,omitempty"`
@@ -86,11 +87,15 @@ type Stage struct {
 	Adapters         []string
 	From, To, Layers int
 	MTP              string // "" if the slice has no multi-token prediction head
+	Sparse           bool   // Path is the first of the model's files, which may have holes
 }
 
 // Stage names the files of the slice in dir.
 func (x *Index) Stage(dir string) Stage {
-	s := Stage{Path: filepath.Join(dir, layersFile), From: x.From, To: x.To, Layers: x.Layers}
+	s := Stage{Path: filepath.Join(dir, layersFile), From: x.From, To: x.To, Layers: x.Layers, Sparse: x.Sparse}
+	if x.Sparse {
+		s.Path = filepath.Join(dir, x.Files[0].Name)
+	}
 	for _, f := range x.Files {
 		if strings.HasPrefix(f.Name, adapterPrefix) {
 			s.Adapters = append(s.Adapters, filepath.Join(dir, f.Name))

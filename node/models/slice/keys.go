@@ -81,8 +81,14 @@ func (m *Model) checkStream() error {
 		return unsupported(arch, "it has several residual streams, which llama.cpp opens before the first layer")
 	case m.number("attn_res.block_size") > 0:
 		return unsupported(arch, "each layer reads the outputs of earlier ones")
-	case m.number("hrm.layers_per_stack") > 0, m.number("num_loops") > 1:
-		return unsupported(arch, "it runs its layers in cycles")
+	}
+	return m.checkCycles()
+}
+
+// checkCycles refuses a model in which every stage would need all weights.
+func (m *Model) checkCycles() error {
+	if m.number("hrm.layers_per_stack") > 0 || m.number("num_loops") > 1 {
+		return unsupported(m.file.Architecture, "it runs its layers in cycles")
 	}
 	return nil
 }

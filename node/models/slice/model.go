@@ -53,6 +53,7 @@ type Model struct {
 	InputBytes  int64 // token embeddings: on the first stage's disk, but not resident
 	OutputBytes int64 // the output head, on the last stage
 	Rank        *Rank // nil for the whole model
+	Sparse      bool  // its stages cut the graph of the whole model; Width is then an estimate
 
 	// Untested names what this file has beyond the tested models of its architecture; "" if nothing.
 	Untested string
@@ -88,16 +89,11 @@ func Describe(f *gguf.File) (*Model, error) {
 
 // DescribeAny is Describe without the proof. It refuses only what is known not to work.
 func DescribeAny(f *gguf.File) (*Model, error) {
-	arch := f.Architecture
-	if causal, set := f.Bool(arch + ".attention.causal"); f.IsEmbedding || set && !causal {
-		return nil, unsupported(arch, "it computes embeddings")
+	m, err := describeLayers(f)
+	if err != nil {
+		return nil, err
 	}
-	m := &Model{file: f, rules: architectures[arch], Width: f.Embedding, global: map[string]gguf.Tensor{}, states: map[int]bool{}}
-	blocks, mtp := m.number(keyLayers), m.number(keyMTP)
-	if mtp >= blocks {
-		return nil, unsupported(arch, "%s is %d, with %d layers", m.key(keyMTP), mtp, blocks)
-	}
-	m.Layers = blocks - mtp
+	m.rules = architectures[f.Architecture]
 	m.Step = m.period()
 	if key := m.untestedKey(); key != "" {
 		m.Untested = "its value of " + key
@@ -117,10 +113,26 @@ func DescribeAny(f *gguf.File) (*Model, error) {
 	return m, nil
 }
 
+// describeLayers accepts a model that generates text.
+func describeLayers(f *gguf.File) (*Model, error) {
+	arch := f.Architecture
+	if causal, set := f.Bool(arch + ".attention.causal"); f.IsEmbedding || set && !causal {
+		return nil, unsupported(arch, "it computes embeddings")
+	}
+	m := &Model{file: f, Width: f.Embedding, global: map[string]gguf.Tensor{}, states: map[int]bool{}}
+	blocks, mtp := m.number(keyLayers), m.number(keyMTP)
+	if mtp >= blocks {
+		return nil, unsupported(arch, "%s is %d, with %d layers", m.key(keyMTP), mtp, blocks)
+	}
+	m.Layers = blocks - mtp
+	return m, nil
+}
+
 // Doubt says why the stages of the model are not known to equal the whole; "" if they are.
 func (m *Model) Doubt() string {
 	switch p := proofs()[m.file.Architecture]; {
-	case !p.splits:
+	case m.Sparse && provedAsGraph(m.file.Architecture):
+	case m.Sparse, !p.splits:
 		return "pipeline stages are not verified for its architecture"
 	case m.Untested != "":
 		return "pipeline stages are not verified for " + m.Untested

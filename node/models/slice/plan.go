@@ -20,18 +20,39 @@ func NewPlan(shards, adapters []string, from, to int) (*Index, error) {
 type Part struct {
 	From, To int
 	Rank     *Rank
+	Sparse   bool // see Model
+
+	mtp string // see MTPPart
 }
+
+// MTPPart is the slice that has only a copy of the separate prediction head with a digest, as Stage.MTP.
+// Its Plan takes that file as the first shard.
+func MTPPart(digest string) Part { return Part{To: 1, mtp: digest} }
 
 // String is the end of the name of the slice's directory.
 func (p Part) String() string {
+	if p.mtp != "" {
+		return fmt.Sprintf("mtp-%.16s", p.mtp)
+	}
 	if p.Rank != nil {
 		return p.Rank.String()
 	}
-	return fmt.Sprintf("%d-%d", p.From, p.To)
+	name := fmt.Sprintf("%d-%d", p.From, p.To)
+	if p.Sparse {
+		name += sparseSuffix
+	}
+	return name
 }
 
 // Plan is NewPlan for any slice.
 func (p Part) Plan(shards, adapters []string) (*Index, error) {
+	if p.mtp != "" {
+		x := &Index{Version: Version, To: 1, Layers: 1, Width: 1}
+		return x, x.addCopy(mtpFile, shards[0], 0, nil)
+	}
+	if p.Sparse {
+		return p.planSparse(shards, adapters)
+	}
 	from, to := p.From, p.To
 	whole, err := gguf.OpenShards(shards)
 	if err != nil {
@@ -135,18 +156,23 @@ func (x *Index) addAdapter(whole *gguf.File, path string, part int) error {
 	return x.add(fmt.Sprintf("%s%d.gguf", adapterPrefix, part), metadata, tensors, sources)
 }
 
-// locate returns the tensors of one file and records where they are.
-func locate(path string, part int, sources map[string]Range) ([]gguf.Tensor, error) {
+func readHeader(path string) (header *gguf.File, size int64, err error) {
 	file, err := platform.Open(path)
 	if err != nil {
-		return nil, err
+		return nil, 0, err
 	}
 	defer file.Close()
 	info, err := file.Stat()
 	if err != nil {
-		return nil, err
+		return nil, 0, err
 	}
-	header, err := gguf.ReadPart(file, info.Size())
+	header, err = gguf.ReadPart(file, info.Size())
+	return header, info.Size(), err
+}
+
+// locate returns the tensors of one file and records where they are.
+func locate(path string, part int, sources map[string]Range) ([]gguf.Tensor, error) {
+	header, _, err := readHeader(path)
 	if err != nil {
 		return nil, err
 	}

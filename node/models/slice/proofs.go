@@ -15,6 +15,17 @@ import (
 //go:embed proofs.tsv
 var proofsTable string
 
+// graphProofs has a line for each architecture whose stages equal the whole model when they are cut from its
+// graph. TestGraphSweep in node/internal/stagecheck writes it. Others are compared before they are split.
+//
+//go:embed graph_proofs.txt
+var graphProofs string
+
+func provedAsGraph(arch string) bool {
+	_, own := ownProofs[arch]
+	return own || slices.Contains(strings.Fields(graphProofs), arch)
+}
+
 // proof is what the tests have shown for an architecture.
 type proof struct {
 	splits   bool

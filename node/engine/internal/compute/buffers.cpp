@@ -8,19 +8,14 @@
 #include <sys/mman.h>
 #include <vector>
 
+#include "buffer_slots.h"
+
+using namespace buffer_slots;
+
 namespace {
 
 constexpr size_t mapped_from = 2 << 20;
 constexpr int usage_compute = 2; // GGML_BACKEND_BUFFER_USAGE_COMPUTE
-
-// Buffers and their types start with a table of functions. That of a buffer ends with clear and
-// reset, and the type follows. No public header says so; find_type_slot verifies it.
-constexpr int alloc_slot = 1;
-constexpr int free_slot = 0;
-constexpr int clear_before_type = 2;
-constexpr int slots_max = 16;
-
-template <typename R, typename... A> R call(uintptr_t function, A... arguments) { return reinterpret_cast<R (*)(A...)>(function)(arguments...); }
 
 struct engine {
     cmp_ggml ggml;
@@ -84,28 +79,6 @@ void * allocate(void * type, size_t size) {
     slots[e.type_slot - clear_before_type] = reinterpret_cast<uintptr_t>(clear);
     slots[e.type_slot] = reinterpret_cast<uintptr_t>(type);
     return slots;
-}
-
-thread_local bool probe_cleared;
-
-void note_clear(void *, uint8_t) { probe_cleared = true; }
-
-// find_type_slot returns 0 if a buffer has another layout.
-int find_type_slot(const cmp_ggml & ggml) {
-    alignas(64) char memory[64];
-    auto * slots = call<uintptr_t *>(ggml.cpu_buffer_from_ptr, static_cast<void *>(memory), sizeof memory);
-    uintptr_t type = call<uintptr_t>(ggml.buffer_get_type, slots);
-    int slot = clear_before_type + 1;
-    while (slot < slots_max && slots[slot] != type) {
-        slot++;
-    }
-    probe_cleared = false;
-    if (slot < slots_max) {
-        slots[slot - clear_before_type] = reinterpret_cast<uintptr_t>(note_clear);
-        call<void>(ggml.buffer_clear, slots, uint8_t(0));
-    }
-    call<void>(ggml.buffer_free, slots);
-    return probe_cleared ? slot : 0;
 }
 
 } // namespace

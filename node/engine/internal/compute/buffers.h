@@ -4,6 +4,7 @@
 #define TANDEM_BUFFERS_H
 
 #include <stdbool.h>
+#include <stddef.h>
 #include <stdint.h>
 
 #ifdef __cplusplus
@@ -27,6 +28,13 @@ void cmp_discard_compute(void * owner);
 
 // cmp_is_mapped reports whether an address lies in such a buffer.
 bool cmp_is_mapped(uintptr_t address);
+
+// Between these two calls, the buffers of n types that this thread allocates are deferred: they report their
+// type, but are untouched host memory. This works on every system. False: ggml's buffers have another layout.
+bool cmp_begin_deferring(cmp_ggml ggml, const uintptr_t * types, size_t n);
+void cmp_end_deferring(void);
+
+bool cmp_is_deferred(uintptr_t buffer);
 
 #ifdef __cplusplus
 }

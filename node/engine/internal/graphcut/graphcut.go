@@ -1,11 +1,10 @@
-// Package graphcut divides a compute graph of llama.cpp between two layers, for both drivers.
+// Package graphcut divides a compute graph of llama.cpp between layers, for shared prefill and for
+// pipeline stages. It goes by what each node depends on, and knows no architecture.
 package graphcut
 
-import (
-	"bytes"
-	"fmt"
-	"slices"
-)
+import "bytes"
+
+const flagInput = 1 // GGML_TENSOR_FLAG_INPUT
 
 // Tensor is the leading fields of a ggml_tensor.
 type Tensor struct {
@@ -26,7 +25,7 @@ type Tensor struct {
 // Layer is the layer that owns a weight, such as blk.3.attn_q.weight, or a cache, such as
 // cache_k_l3. It is -1 for other tensors.
 func (t *Tensor) Layer() int {
-	name, _, _ := bytes.Cut(t.Name[:], []byte{0})
+	name := t.name()
 	digits, isWeight := bytes.CutPrefix(name, []byte("blk."))
 	if !isWeight {
 		at := bytes.LastIndex(name, []byte("_l"))
@@ -47,67 +46,51 @@ func (t *Tensor) Holds(size int) bool {
 	return t.Type == 0 && t.ViewOf == nil && 4*t.Shape[0]*t.Shape[1]*t.Shape[2]*t.Shape[3] == int64(size)
 }
 
-// Side says where a node is computed.
-type Side uint8
-
-// Both is for nodes that depend on no layer, such as masks.
-const (
-	Both Side = iota
-	Front
-	Back
-)
-
-// Divide returns the side of each node, and the index of the only node of the front that the back
-// reads, which must have size bytes. It goes by what a node depends on, because layers interleave
-// in the order of a graph, and architectures name their results differently.
-func Divide(nodes []*Tensor, cut, size int) (sides []Side, crossing int, err error) {
-	index := make(map[*Tensor]int, len(nodes))
-	for i, t := range nodes {
-		index[t] = i
-	}
-	sides = make([]Side, len(nodes))
-	sideOf := func(t *Tensor) Side {
-		if t == nil {
-			return Both
-		}
-		if i, isNode := index[t]; isNode {
-			return sides[i]
-		}
-		switch layer := t.Layer(); {
-		case layer < 0:
-			return Both
-		case layer < cut:
-			return Front
-		}
-		return Back
-	}
-	crossing = len(nodes)
-	for i, t := range nodes {
-		for _, source := range t.Sources {
-			sides[i] = max(sides[i], sideOf(source))
-		}
-		for _, source := range t.Sources {
-			if j, isNode := index[source]; isNode && sides[i] == Back && sides[j] == Front {
-				crossing = min(crossing, j)
-			}
-		}
-	}
-	if crossing < len(nodes) && nodes[crossing].Sources[1] == nil { // the norm of the last layer, which drops rows before it adds its input
-		if input, isNode := index[nodes[crossing].Sources[0]]; isNode && nodes[input].Holds(size) {
-			crossing = input
-		}
-	}
-	tangled := fmt.Errorf("the layers from %d on read more of the earlier ones than one activation vector for each token", cut)
-	if crossing == len(nodes) || !nodes[crossing].Holds(size) {
-		return nil, 0, tangled
-	}
-	for i, t := range nodes { // the next layer begins with operations that have no weights
-		if slices.ContainsFunc(t.Sources[:], func(s *Tensor) bool { return s == nodes[crossing] || sideOf(s) == Back }) {
-			sides[i] = Back
-		}
-		if sides[i] == Back && slices.ContainsFunc(t.Sources[:], func(s *Tensor) bool { return s != nodes[crossing] && sideOf(s) == Front }) {
-			return nil, 0, tangled
-		}
-	}
-	return sides, crossing, nil
+func (t *Tensor) name() []byte {
+	name, _, _ := bytes.Cut(t.Name[:], []byte{0})
+	return name
 }
+
+func (t *Tensor) String() string { return string(t.name()) }
+
+// IsInput reports whether llama.cpp fills t for each micro-batch.
+func (t *Tensor) IsInput() bool { return t != nil && t.Op == 0 && t.Flags&flagInput != 0 }
+
+// IsStored reports whether t outlives the graph: it is a weight or a cache.
+func (t *Tensor) IsStored() bool {
+	return t != nil && t.Op == 0 && t.Buffer != 0 && t.Flags&flagInput == 0
+}
+
+// Bytes is the size of a contiguous tensor.
+func (t *Tensor) Bytes() int { return int(t.Strides[3]) * int(t.Shape[3]) }
+
+// Views are the numbers of the operations that only describe memory, which differ between builds of ggml.
+type Views [4]int32
+
+// FindViews looks them up, given ggml_op_name. It reports whether it has found all.
+func FindViews(opName func(op int32) string) (v Views, ok bool) {
+	const searched = 64 // ggml has more operations, and these are among its first
+	found := 0
+	for op := int32(0); op < searched && found < len(v); op++ {
+		switch opName(op) {
+		case "RESHAPE", "VIEW", "PERMUTE", "TRANSPOSE":
+			v[found] = op
+			found++
+		}
+	}
+	return v, found == len(v)
+}
+
+func (v Views) has(t *Tensor) bool {
+	return t.Op == v[0] || t.Op == v[1] || t.Op == v[2] || t.Op == v[3]
+}
+
+// origin is the tensor that a chain of views describes.
+func (v Views) origin(t *Tensor) *Tensor {
+	for v.has(t) {
+		t = t.Sources[0]
+	}
+	return t
+}
+
+func (v Views) writesCache(t *Tensor) bool { return !v.has(t) && t.ViewOf.IsStored() }

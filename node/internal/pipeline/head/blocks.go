@@ -90,8 +90,8 @@ func (k *blocks) Restorable() (rows []engine.Rows, tokens, soon int) { return ni
 
 func (k *blocks) Next(from, to int) (rows []engine.Rows, more bool) {
 	if from >= to {
-		if k.backend.info.StateBytes > 0 && !k.stateSent {
-			k.stateSent, rows = true, []engine.Rows{{Data: ticket(k.handle, k.backend.handles.Add(1))}}
+		if info := &k.backend.info; (info.StateBytes > 0 || info.Whole.Used()) && !k.stateSent {
+			k.stateSent, rows = true, []engine.Rows{{Data: k.backend.storedTicket(k.handle, k.backend.handles.Add(1))}}
 		}
 		return rows, false
 	}

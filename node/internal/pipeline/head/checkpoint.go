@@ -26,12 +26,16 @@ func (b *Backend) ExportState(seq engine.SeqID, dst []byte) error {
 
 // ImportState implements engine.Checkpointer.
 func (b *Backend) ImportState(seq engine.SeqID, tokens int, state []byte) error {
-	handle, id, err := parseTicket(state)
-	if err == nil {
-		err = b.roundTrip(&wire.Frame{Op: wire.OpRewind, Seq: seq, To: tokens, State: id, Handle: handle})
+	return b.rewind(&wire.Frame{Op: wire.OpRewind, Seq: seq, To: tokens}, state)
+}
+
+// rewind completes a frame with the ticket of a state, and applies it.
+func (b *Backend) rewind(f *wire.Frame, state []byte) (err error) {
+	if f.Handle, f.State, err = parseTicket(state); err == nil {
+		err = b.roundTrip(f)
 	}
-	if b.slots[seq] = (slot{tokens, tokens}); err != nil {
-		b.Remove(seq, 0)
+	if b.slots[f.Seq] = (slot{f.To, f.To}); err != nil {
+		b.Remove(f.Seq, 0)
 	}
 	return err
 }
@@ -56,7 +60,7 @@ func (k *blocks) Checkpoint(most int) (pos, shared int) {
 
 // SaveState implements engine.CheckpointStream.
 func (k *blocks) SaveState(c engine.Checkpoint, _ int) (next int) {
-	if _, id, err := parseTicket(c.State); err == nil && k.backend.noCache == "" {
+	if _, id, err := parseTicket(c.State[max(0, len(c.State)-ticketBytes):]); err == nil && k.backend.noCache == "" {
 		k.backend.post(&wire.Frame{Op: wire.OpSave, Handle: k.handle, State: id, Transient: c.Transient})
 	}
 	return len(c.State)

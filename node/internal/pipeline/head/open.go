@@ -149,6 +149,7 @@ func (b *Backend) reserve() (err error) {
 func (b *Backend) link() error {
 	var infos []engine.Info
 	var engines, older []string
+	var crossing engine.Crossing
 	for _, s := range b.stages {
 		r, err := b.await(s, loadTimeout)
 		if err != nil {
@@ -158,6 +159,10 @@ func (b *Backend) link() error {
 		if r.Loaded == nil || !helper && min(r.Loaded.Info.Batch, r.Loaded.Info.MicroBatch, r.Loaded.Info.Sequences, r.Loaded.Info.Context, r.Loaded.Info.Embedding) < 1 {
 			return b.lose(s, errors.New("it did not describe its layers"))
 		}
+		if err := r.Loaded.Info.Inlet.Check(crossing); err != nil {
+			return b.lose(s, err)
+		}
+		crossing = r.Loaded.Info.Outlet
 		if s.lingers = r.Loaded.Lingers; !r.Loaded.PassesPredict && !helper {
 			older = append(older, s.Node)
 		}
@@ -181,6 +186,9 @@ func (b *Backend) link() error {
 		}
 	}
 	b.info = combine(infos, b.options.Settings)
+	if b.noCache == "" && len(b.info.KV.Layers) == 0 && !b.info.Whole.Used() && b.options.Model.Sparse {
+		b.noCache = "its stages cannot save their KV in the same way"
+	}
 	b.info.Overlap = 0 // each stage overlaps its own GPUs
 	b.info.HostBatch = 0
 	if len(older) > 0 {
@@ -284,7 +292,13 @@ func (b *Backend) update(change func(*contract.Pipeline)) {
 func combine(stages []engine.Info, s wire.Settings) engine.Info {
 	all := stages[0]
 	all.Context, all.Sequences = min(all.Context, s.Context), min(all.Sequences, max(s.Slots, s.Sequences))
+	width := all.Embedding // the most values of a token in a frame
+	all.Inlet, all.Outlet = engine.Crossing{}, engine.Crossing{}
 	for _, i := range stages[1:] {
+		width = max(width, i.Embedding+i.Inlet.Width)
+		all.OpaqueState = all.OpaqueState && i.OpaqueState
+		all.Whole.Bytes += i.Whole.Bytes
+		all.Whole.TokenBytes += i.Whole.TokenBytes
 		all.Context, all.Sequences, all.Batch = min(all.Context, i.Context), min(all.Sequences, i.Sequences), min(all.Batch, i.Batch)
 		all.CanCut, all.Recurrent, all.Rollback = all.CanCut && i.CanCut, all.Recurrent || i.Recurrent, min(all.Rollback, i.Rollback)
 		all.KVPool = min(cmp.Or(all.KVPool, i.KVPool), cmp.Or(i.KVPool, all.KVPool))
@@ -303,6 +317,9 @@ func combine(stages []engine.Info, s wire.Settings) engine.Info {
 	if slices.ContainsFunc(stages, func(i engine.Info) bool { return len(i.KV.Layers) == 0 }) {
 		all.KV.Layers, all.StateBytes = nil, 0
 	}
+	if slices.ContainsFunc(stages, func(i engine.Info) bool { return !i.Whole.Used() }) {
+		all.Whole = engine.WholeStates{}
+	}
 	if all.WindowRows > 0 { // a stage refuses a cut that leaves less than a block, and Remove does not ask
 		all.SlidingWindow = max(all.SlidingWindow, s.Block)
 	}
@@ -317,7 +334,7 @@ func combine(stages []engine.Info, s wire.Settings) engine.Info {
 			all.Batch = min(all.Batch, i.MicroBatch)
 		}
 	}
-	all.Batch = max(1, min(all.Batch, wire.ActivationsMax/4/all.Embedding))
+	all.Batch = max(1, min(all.Batch, wire.ActivationsMax/4/width))
 	all.MicroBatch, all.Vision, all.TakesImageInput = min(all.MicroBatch, all.Batch), false, false
 	return all
 }

@@ -22,7 +22,7 @@ const (
 // request is one sequence's use of this stage's prefix cache.
 type request struct {
 	blocks *kvcache.Sequence       // nil: no prefix cache
-	states engine.CheckpointStream // blocks, if the layers have recurrent state
+	states engine.CheckpointStream // blocks, if the layers resume only at checkpoints
 	tokens []engine.Token          // prompt and response; only appended to
 	wake   chan struct{}           // one slot: more blocks have been read
 	ended  bool
@@ -61,7 +61,7 @@ func (x *executor) newRequest(handle uint64, c *wire.Request) (reply wire.Reply)
 			default:
 			}
 		})
-		if x.states != nil {
+		if x.states != nil || x.saver != nil {
 			r.states, _ = any(r.blocks).(engine.CheckpointStream)
 		}
 		reply.Cached, _ = r.blocks.Cached()
@@ -173,7 +173,10 @@ func (x *executor) export(limit time.Duration) {
 // offerBlock stores the rows of positions [from, to). False: the store needs time.
 func (x *executor) offerBlock(r *request, from, to int) bool {
 	room := r.blocks.Room(r.tokens, from, to)
-	if room != nil {
+	if room != nil && x.saver != nil { // such a block only links a state to its tokens
+		clear(room)
+		r.blocks.Kept(true)
+	} else if room != nil {
 		r.blocks.Kept(x.backend.Export(r.seq, from, to, room) == nil)
 	}
 	return room != nil || !r.blocks.Backlogged()

@@ -51,7 +51,14 @@ func (x *executor) takeSnapshot(f *wire.Frame) error {
 		return errNoState
 	}
 	x.snapshots[f.Seq] = slices.DeleteFunc(x.snapshots[f.Seq], func(s snapshot) bool { return s.id == f.Handle })
-	s := snapshot{f.State, len(x.held[f.Seq]), make([]byte, x.stateBytes)}
+	size := x.stateBytes
+	if x.opaque != nil {
+		var err error
+		if size, err = x.opaque.StateSize(f.Seq); err != nil {
+			return err
+		}
+	}
+	s := snapshot{f.State, len(x.held[f.Seq]), make([]byte, size)}
 	if err := x.states.ExportState(f.Seq, s.state); err != nil {
 		return err
 	}
@@ -66,14 +73,14 @@ func (x *executor) rewind(ctx context.Context, f *wire.Frame) (err error) {
 	}
 	x.cut(f.Seq, f.To)
 	s, ok := x.findSnapshot(f.Seq, f.State)
-	if !ok {
+	if !ok && x.opaque == nil {
 		s = snapshot{id: f.State, pos: f.To}
 		if s.state, err = x.readState(ctx, f); err != nil {
 			return err
 		}
 		x.addSnapshot(f.Seq, s)
 	}
-	if s.pos != f.To || len(x.held[f.Seq]) != f.To {
+	if s.state == nil || s.pos != f.To || len(x.held[f.Seq]) != f.To {
 		return fmt.Errorf("sequence %d has no checkpoint at position %d", f.Seq, f.To)
 	}
 	return x.states.ImportState(f.Seq, s.pos, s.state)
@@ -100,6 +107,10 @@ func (x *executor) readState(ctx context.Context, f *wire.Frame) ([]byte, error)
 func (x *executor) queueSave(f *wire.Frame) {
 	r := x.cached(f.Handle)
 	if r == nil || r.states == nil {
+		return
+	}
+	if x.saver != nil {
+		x.queueWhole(r, f)
 		return
 	}
 	x.exportUntil(vacateGrace, func() bool { return len(r.saves) < snapshotsMax })

@@ -22,17 +22,21 @@ import (
 // its sequences, so their next step is refused and the head recomputes them. That is why the
 // head need not wait for the outcome of a remove or copy.
 type executor struct {
-	env     *proc.Env
-	backend engine.Backend
-	role    engine.StageOptions
-	width   int
-	ring    int // Info.WindowRows
-	cache   *kvcache.Model
-	rank    *group.Rank // nil in a pipeline
-	cutOff  bool        // a step has failed for lack of the other ranks
+	env               *proc.Env
+	backend           engine.Backend
+	role              engine.StageOptions
+	width             int // of an image's rows
+	widthIn, widthOut int // of the activations
+	ring              int // Info.WindowRows
+	cache             *kvcache.Model
+	rank              *group.Rank // nil in a pipeline
+	cutOff            bool        // a step has failed for lack of the other ranks
 
 	states     engine.Checkpointer // nil without recurrent state
 	stateBytes int
+	opaque     engine.OpaqueCheckpointer // nil: every state has stateBytes
+	saver      engine.SequenceSaver      // nil: the prefix cache takes rows
+	wholes     []wholeState
 
 	decodeRate, prefillRate float64
 
@@ -52,8 +56,16 @@ func newExecutor(env *proc.Env, b engine.Backend, role engine.StageOptions, cach
 	info := b.Info()
 	x := &executor{env: env, backend: b, role: role, width: info.Embedding, ring: info.WindowRows, cache: cache, held: make([][]engine.Token, info.Sequences),
 		samplers: map[uint64]engine.Sampler{}, requests: map[uint64]*request{}, snapshots: make([][]snapshot, info.Sequences)}
-	if x.stateBytes = info.StateBytes; x.stateBytes > 0 {
+	x.widthIn, x.widthOut = info.StageWidths()
+	if x.stateBytes = info.StateBytes; x.stateBytes > 0 || info.OpaqueState {
 		x.states, _ = b.(engine.Checkpointer)
+	}
+	if info.OpaqueState {
+		x.opaque, _ = b.(engine.OpaqueCheckpointer)
+	}
+	if info.Whole.Used() {
+		x.saver, _ = b.(engine.SequenceSaver)
+		x.ring = 0 // no rows are exported
 	}
 	return x
 }
@@ -62,10 +74,13 @@ func (x *executor) limits() wire.Limits {
 	info := x.backend.Info()
 	l := wire.Limits{Batch: info.Batch, Context: info.Context, Sequences: info.Sequences, Vocab: x.backend.Vocab().Size()}
 	if x.role.Input {
-		l.Width = x.width
+		l.Width = x.widthIn
 	}
 	if l.Images = info.TakesImageInput; l.Images {
 		l.TileWidth = x.width
+	}
+	if l.Opaque = x.role.Input && x.role.CutsGraph(); l.Opaque && l.Images {
+		l.TileWidth += l.Width
 	}
 	return l
 }
@@ -113,8 +128,14 @@ func (x *executor) run(ctx context.Context, f *wire.Frame) error {
 	case wire.OpRestore:
 		return x.restore(ctx, f)
 	case wire.OpSnapshot:
+		if f.Whole {
+			return x.takeWhole(f)
+		}
 		return x.takeSnapshot(f)
 	case wire.OpRewind:
+		if f.Whole {
+			return x.restoreWhole(ctx, f)
+		}
 		return x.rewind(ctx, f)
 	case wire.OpSave:
 		x.queueSave(f)
@@ -134,6 +155,7 @@ func (x *executor) cut(seq engine.SeqID, from int) {
 	x.vacate(seq, from)
 	x.held[seq] = x.held[seq][:min(from, len(x.held[seq]))]
 	x.snapshots[seq] = slices.DeleteFunc(x.snapshots[seq], func(s snapshot) bool { return s.pos > from })
+	x.wholes = slices.DeleteFunc(x.wholes, func(s wholeState) bool { return s.seq == seq && s.pos > from })
 }
 
 // clear empties a sequence whose rows are undefined.
@@ -157,19 +179,24 @@ func (x *executor) step(f *wire.Frame) error {
 			step.Batch.Logits[d.Entry+i] = true
 		}
 	}
+	var tile []float32 // any sparse stage may read the rows of an image, so they travel on
 	if f.Image != nil {
 		if step.Batch.Image = new(*f.Image); f.Image.IsTile() {
-			step.Batch.Image.Rows = f.Activations
+			step.Batch.Image.Rows = f.Activations[:len(f.Tokens)*x.width]
+			if x.role.CutsGraph() {
+				tile = step.Batch.Image.Rows
+			}
 		} else {
 			step.Batch.Tokens = f.Image.Tokens
 		}
 	}
-	var in, out []float32
+	var in, out, sent []float32
 	if x.role.Input {
-		in = f.Activations
+		in = f.Activations[len(tile):]
 	}
 	if x.role.Output && x.rank == nil {
-		out = make([]float32, len(f.Tokens)*x.width)
+		sent = make([]float32, len(tile)+len(f.Tokens)*x.widthOut)
+		out = sent[copy(sent, tile):]
 	}
 	start := time.Now()
 	if err := x.decode(&step.Batch, in, out); err != nil {
@@ -178,7 +205,7 @@ func (x *executor) step(f *wire.Frame) error {
 	if x.rank != nil {
 		start, x.rank.Waited = start.Add(x.rank.Waited), 0
 	}
-	if f.Activations = out; !x.role.Output {
+	if f.Activations = sent; !x.role.Output {
 		step.Predict = f.Predict
 		x.sample(&step, f.Draws)
 		f.PredictTime, f.PredictFault = step.PredictTime, wire.FaultOf(step.PredictErr)

@@ -36,12 +36,30 @@ type Model struct {
 	Digest string `json:"digest"`
 	Size   int64  `json:"size"`
 	Vision bool   `json:"vision,omitempty"` // the head has its projector, so stages prefer the stock engine
+	// Sparse asks for stages that cut the graph. Only nodes with reports.StageReport.Sparse get it.
+	Sparse bool `json:"sparse,omitempty"`
+	MTP    MTP  `json:"mtp,omitzero"`
+}
+
+// MTP describes the separate file with a model's multi-token prediction head. Older stages run without it.
+type MTP struct {
+	Digest      string `json:"digest"`
+	Size        int64  `json:"size"`
+	WeightBytes int64  `json:"weight_bytes"` // these two are those of layout.MTPGeometry
+	RowValues   int    `json:"row_values"`
 }
 
 // Check validates a model that a peer named.
 func (m Model) Check() error {
 	if raw, err := hex.DecodeString(m.Digest); err != nil || len(raw) != 32 {
 		return fmt.Errorf("digest %.80q: it must have 64 hexadecimal digits", m.Digest)
+	}
+	if h := m.MTP; h != (MTP{}) {
+		const bytesMax, valuesMax = 1 << 40, 1 << 24
+		if min(h.Size, h.WeightBytes) < 0 || max(h.Size, h.WeightBytes) > bytesMax || h.RowValues < 0 || h.RowValues > valuesMax {
+			return fmt.Errorf("mtp has %d bytes, %d of weights and %d values in a row; allowed are up to %d bytes and %d values", h.Size, h.WeightBytes, h.RowValues, bytesMax, valuesMax)
+		}
+		return Model{Digest: h.Digest}.Check()
 	}
 	return nil
 }
@@ -63,6 +81,7 @@ type Resources struct {
 	Engine string            `json:"engine,omitempty"` // the id of its driver for the model
 	// DiskBytes is the space for a slice of the model, and at least 1; 0 from older nodes.
 	DiskBytes int64 `json:"disk_bytes,omitempty"`
+	HasFile   bool  `json:"has_file,omitempty"` // so a sparse stage takes no space
 }
 
 // Speed is in the units of scheduler.StageNode.
@@ -76,7 +95,8 @@ type Plan struct {
 	Digest     string              `json:"digest"`
 	Generation uint64              `json:"generation"`
 	Stages     []scheduler.Stage   `json:"stages"`
-	Mode       scheduler.StageMode `json:"mode,omitempty"` // set for a group, which only nodes with reports.StageReport.Groups join
+	Mode       scheduler.StageMode `json:"mode,omitempty"`   // set for a group, which only nodes with reports.StageReport.Groups join
+	Sparse     bool                `json:"sparse,omitempty"` // see Model
 }
 
 // Open is the first message of a control stream. The stage replies once when it has reserved
@@ -108,6 +128,8 @@ type Settings struct {
 	Batch int `json:"batch,omitempty"`
 	// Compact asks for compact sliding windows. Only nodes with reports.StageReport.Compact get it.
 	Compact bool `json:"compact,omitempty"`
+	// Rollback replaces that of a sparse stage's own node, because llama.cpp divides a step by it.
+	Rollback int `json:"rollback,omitempty"`
 	// Finishing asks a paused node to run the stage, for a response that has begun.
 	Finishing bool `json:"finishing,omitempty"`
 }
@@ -118,6 +140,7 @@ func (o *Open) Check() error {
 		name        string
 		value, high int
 	}{{"context", o.Context, contextMax}, {"slots", o.Slots, slotsMax}, {"sequences", max(o.Sequences, 1), slotsMax}, {"block", o.Block, blockMax},
+		{"rollback plus 1", o.Rollback + 1, slotsMax},
 		{"the number of stages", len(o.Plan.Stages), scheduler.StagesMax}, {"session length", len(o.Session), 64}} {
 		if f.value < 1 || f.value > f.high {
 			return fmt.Errorf("%s is %d; allowed are 1 to %d", f.name, f.value, f.high)

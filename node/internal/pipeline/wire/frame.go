@@ -54,6 +54,8 @@ type Frame struct {
 
 	State     uint64 `json:"state,omitempty"`
 	Transient bool   `json:"transient,omitempty"` // see engine.Checkpoint
+	// Whole makes OpSnapshot and OpRewind mean a whole-sequence state. Only sparse stages get it.
+	Whole bool `json:"whole,omitempty"`
 
 	Tokens []engine.Token `json:"tokens,omitempty"`
 	Pos    []int32        `json:"pos,omitempty"`
@@ -66,6 +68,7 @@ type Frame struct {
 	// Image is set if a sequence of the step has images. Tokens may then hold placeholders.
 	Image *engine.ImageInput `json:"image,omitempty"`
 	// Activations has one row per token between two stages, and for a tile also before the first.
+	// Between sparse stages, the rows of a tile precede the others.
 	Activations []float32 `json:"-"`
 }
 
@@ -117,6 +120,7 @@ type Limits struct {
 	Width                            int  // activations per token; 0 on the first stage and the head
 	TileWidth                        int  // likewise, of an image tile; 0 on the head
 	Images                           bool // steps may have Image
+	Opaque                           bool // activations may be the bits of other types
 }
 
 // ActivationsMax keeps a step within one message of the peer link, in bytes.
@@ -170,7 +174,7 @@ func Decode(data []byte, l Limits) (*Frame, error) {
 	f.Activations = make([]float32, values)
 	for i := range f.Activations {
 		bits := binary.LittleEndian.Uint32(payload[4*i:])
-		if bits&exponent == exponent {
+		if bits&exponent == exponent && !l.Opaque {
 			f.Fail(fmt.Errorf("a stage sent a non-finite activation for position %d: %w", f.Pos[i/l.Width], engine.ErrNotFinite))
 			break
 		}
