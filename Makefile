@@ -45,7 +45,7 @@ LDFLAGS := -s -w -X tandem/node.Version=$(VERSION) -X tandem/internal/program.co
 PREFIX ?= /usr/local
 export TANDEM_TEST_ENGINE ?= $(CURDIR)/build/engine
 
-.PHONY: help cgo-flags env typecheck test-macos test-windows run demo build model engine install uninstall format test ci test-full test-full-stages test-deps test-tools test-race test-rest test-slow test-simulation test-weeks test-weeks-habits test-weeks-random simulate test-long test-model test-compat test-upgrade test-upgrade-access test-upgrade-command test-install test-vm test-open-webui lint-workflow test-web test-e2e test-e2e-full test-gpu test-gpu-trained test-hip test-backend test-abi test-architectures vet lint lint-scripts bench bench-kv bench-gains bench-peers bench-dynamo bench-home bench-pool bench-gpu bench-tools bench-constrained bench-mtp bench-share bench-pipeline bench-groups bench-start bench-transfer netlab fuzz soak soak-cluster backends release image webui clean
+.PHONY: help cgo-flags env typecheck test-macos test-windows run demo build model engine install uninstall format test ci test-full test-full-stages test-deps test-tools test-race test-rest test-slow test-simulation test-weeks test-weeks-habits test-weeks-random simulate test-long test-model test-compat test-upgrade test-upgrade-access test-upgrade-command test-install test-vm test-open-webui lint-workflow test-web test-e2e test-e2e-full test-gpu test-gpu-trained test-hip test-backend test-abi test-architectures vet lint lint-scripts bench bench-kv bench-gains bench-peers bench-dynamo bench-home bench-pool bench-gpu bench-tools bench-constrained bench-mtp bench-share bench-pipeline bench-stages bench-pull bench-groups bench-start bench-transfer netlab fuzz soak soak-cluster backends release image webui clean
 
 help: ## list the targets
 	@grep -E '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{ printf "%-20s%s\n", $$1, $$2 }'
@@ -258,7 +258,7 @@ test-architectures: $(if $(SWEEP_ENGINE),build,engine) ## every architecture of 
 	mkdir -p $(SWEPT)
 	engine=$(or $(SWEEP_ENGINE),$$(tools/engine/test-sysroot.sh)) && \
 	{ python3 tools/e2e/sweep.py --node bin/node --engine "$$engine" --out $(SWEPT); reuse=$$?; } && \
-	TANDEM_TEST_ENGINE=$$(realpath "$$engine") go test -tags '$(TAGS)' -timeout 60m -run '^TestSweep$$' ./node/internal/stagecheck -samples $(SWEPT) $(SWEEP_FLAGS) && \
+	TANDEM_TEST_ENGINE=$$(realpath "$$engine") go test -tags '$(TAGS)' -timeout 60m -run '^Test(Sweep|GraphSweep|ProofRefuses.*)$$' ./node/internal/stagecheck -samples $(SWEPT) $(SWEEP_FLAGS) && \
 	exit $$reuse
 
 format:
@@ -338,6 +338,12 @@ bench-share: build engine ## measure: a cold prompt that two nodes share at 1 Gb
 
 bench-pipeline: engine ## measure: two stages at 1 Gbit/s against one node and llama.cpp RPC (as root)
 	unshare -n -m python3 tools/netlab/pipeline_bench.py --node bin/node --model "$$(tools/smollm2.sh build 360M)" $(BENCH)
+
+bench-stages: engine ## measure: stages that cut the graph against slices and llama.cpp RPC on stand-in GPUs, and their memory for 200 GB
+	python3 tools/bench/stages.py $(BENCH)
+
+bench-pull: engine $(OLD) ## measure: the time from a pull to a split model's first answer, against the last release (as root)
+	unshare -n -m python3 tools/netlab/pull_bench.py --node bin/node --engine build/engine --release $(OLD) --model "$$(tools/smollm2.sh build)" $(BENCH)
 
 bench-groups: engine ## measure: a tensor group and an expert helper against one node and llama.cpp RPC (as root)
 	unshare -n -m python3 tools/netlab/group_bench.py --node bin/node $(BENCH)

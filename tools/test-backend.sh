@@ -7,6 +7,7 @@ node=(--node bin/node --engine "$TANDEM_TEST_ENGINE")
 
 python3 tools/e2e/backends.py --node bin/node
 python3 tools/e2e/stock_gpu.py "${node[@]}"
+python3 tools/e2e/graph_stages.py "${node[@]}"
 python3 tools/e2e/trained_gpu.py "${node[@]}" --kv-types q4_0 --models "$(tools/smollm2.sh build)"
 
 # The driver's tests of restores, pools, speculation, images and shared prefill, with each model divided between the cards.

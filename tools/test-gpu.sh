@@ -16,9 +16,9 @@ fi
 log=$(mktemp)
 trap 'rm -f "$log"' EXIT
 
-# passes PACKAGE TEST
+# passes PACKAGE TEST [FLAG...]
 passes() {
-  go test "$1" -run "^$2\$" -count 1 -timeout 30m -v | tee "$log"
+  go test "$1" -run "^$2\$" -count 1 -timeout 30m -v "${@:3}" | tee "$log"
   grep -q -- "^--- PASS: $2 " "$log"
 }
 
@@ -47,6 +47,11 @@ fi
     TANDEM_TEST_DEVICE=$devices passes ./node/engine/stock $test
   done
   passes ./node/engine/stock TestStagesOnGPU
+  passes ./node/engine/stock TestGraphStagesOnGPU
+  rm -rf build/_refused
+  mkdir build/_refused
+  python3 tools/e2e/graph_stages.py --generate build/_refused
+  passes ./node/internal/pipeline TestSparseStagesOnAGPUSurviveALoss -samples "$PWD/build/_refused"
   python3 tools/e2e/stock_gpu.py --node bin/node --engine "$TANDEM_TEST_ENGINE"
   python3 tools/e2e/spot_checks.py --node bin/node --engine "$TANDEM_TEST_ENGINE" --model "$(tools/smollm2.sh build)"
 )

@@ -40,7 +40,8 @@ func (m Model) file(version int) ([]byte, error) {
 	w := build()
 	w.Set(enginetest.WeightsKey, weights(m.Name, version))
 	if m.Whole {
-		w.Set(enginetest.WholeKey, uint64(700)) // bytes for each token: the longest prompts take two parts
+		w.Set(enginetest.WholeKey, uint64(700))          // bytes for each token: the longest prompts take two parts
+		w.Set("llama.hyper_connection.count", uint32(2)) // as in such models; only stages that cut the graph run it
 	}
 	return w.Bytes()
 }

@@ -169,6 +169,7 @@ func (g *generator) addModels() {
 		switch {
 		case i == 0 && g.oneIn(2): // it fits on no machine, and in some households not on all together
 			m.Layers = int((largest-baseMiB)/layerMiB) + 1 + g.IntN(3)
+			m.Whole = m.Layers%2 == 0
 		case i == 1 && g.oneIn(3):
 			m.Layers, m.Embedder = 1, true
 		case i == 2:

@@ -186,14 +186,14 @@ def window() -> Hollow:
 MODELS = {make.__name__: make for make in (dense, hybrid, window, moe)}
 
 
-def store(name: str, directory: Path, small_vocabulary: bool) -> Path:
+def store(name: str, directory: Path, small_vocabulary: bool, model: Hollow | None = None) -> Path:
     """Writes a model into an Ollama store, whose digests a node trusts, so that it hashes no holes."""
     digest = hashlib.sha256(name.encode()).hexdigest()
     path = directory / f"blobs/sha256-{digest}"
     manifest = directory / f"manifests/registry.ollama.ai/library/{name}/latest"
     for file in path, manifest:
         file.parent.mkdir(parents=True, exist_ok=True)
-    model = MODELS[name]()
+    model = model or MODELS[name]()
     if small_vocabulary:
         model.shrink_vocabulary()
     model.write(path)

@@ -93,6 +93,8 @@ func TestSplitModelSeesImages(t *testing.T) {
 	}{
 		{"qwen35", "pipeline", gguftest.Files(gguftest.Predicting("qwen35", 8, 1))[0], 6, 0.005}, // M-RoPE, recurrent state, MTP
 		{"gemma3", "pipeline", gguftest.Files(gguftest.Deep("gemma3", 12))[0], 6, 0.005},         // non-causal images, scaled embeddings
+		{"qwen35", "pipeline", gguftest.Files(unsliceable(gguftest.Predicting("qwen35", 8, 1), "qwen35"))[0], 6, 0.005},
+		{"gemma3", "pipeline", gguftest.Files(unsliceable(gguftest.Deep("gemma3", 12), "gemma3"))[0], 6, 0.005},
 		{"gemma4", "tensor", divisible("gemma4"), 1, 0.005},
 		{"qwen35", "experts", divisible("qwen35moe"), 1, 0.005},
 	} {

@@ -36,7 +36,13 @@ func predictions(t *testing.T, n *nodetest.Node) (c completion, s runner.Specula
 
 // At a strength of 10,000 the heads are all but always right, whichever steps use them.
 func TestMTPOnTheLastStage(t *testing.T) {
-	stock, model := stockEngine(t), gguftest.Files(gguftest.Predicting("qwen35", 8, 10000))[0]
+	w := gguftest.Predicting("qwen35", 8, 10000)
+	t.Run("rewritten", func(t *testing.T) { testMTPOnTheLastStage(t, gguftest.Files(w)[0]) })
+	t.Run("sparse", func(t *testing.T) { testMTPOnTheLastStage(t, gguftest.Files(unsliceable(w, "qwen35"))[0]) })
+}
+
+func testMTPOnTheLastStage(t *testing.T, model []byte) {
+	stock := stockEngine(t)
 	head := cluster(t, model, 2, 2, stock)[0]
 	want, whole := predictions(t, cluster(t, model, 1, 0, stock)[0])
 	for _, cached := range []bool{false, true} {

@@ -302,6 +302,18 @@ func TestASplitStatesWhatEachMachineNeeds(t *testing.T) {
 	}
 }
 
+func TestASplitDenseModelGetsADraftModel(t *testing.T) {
+	c := clusterOf(t, "gpu=24GiB,ram=8GiB", "gpu=24GiB,ram=8GiB")
+	e := entry{Ref: "llama3.3:70b", Bytes: 40 << 30, Shape: shape{Architecture: "llama", Layers: 80, Context: 131072, Vocab: 128256,
+		Embedding: 8192, FeedForward: 28672, Heads: 64, KVHeads: 8, HeadSize: 128}}
+	if summary := c.fit(model{ref: e.Ref, header: e.header(), downloadBytes: e.Bytes}, false).Summary; !strings.Contains(summary, "--draft-model llama3.2:1b") {
+		t.Error(summary)
+	}
+	if summary := c.fit(named(t, "Coder-Next"), false).Summary; strings.Contains(summary, "--draft-model") {
+		t.Error(summary)
+	}
+}
+
 func TestWithoutStockEngine(t *testing.T) {
 	c := clusterOf(t, "ram=32GiB")
 	c.machines[0].stock = false

@@ -300,11 +300,11 @@ func manual(outcomes map[string]outcome, splitting, tried int) string {
 		}
 		byCuts[cuts+" | "+engines] = append(byCuts[cuts+" | "+engines], arch)
 	}
-	text := fmt.Sprintf("Of the %d models that llama.cpp generates for its tests, %d split.\n\n| Architectures | Cuts | Engines |\n|---|---|---|\n", tried, splitting)
+	text := fmt.Sprintf("Of the %d models that llama.cpp generates for its tests, %d are rewritten.\n\n| Architectures | Cuts | Engines |\n|---|---|---|\n", tried, splitting)
 	for _, row := range slices.Sorted(maps.Keys(byCuts)) {
 		text += fmt.Sprintf("| %s | %s |\n", strings.Join(byCuts[row], ", "), row)
 	}
-	text += "\n| Not split | Reason |\n|---|---|\n"
+	text += "\n| Not rewritten | Reason |\n|---|---|\n"
 	for _, reason := range slices.Sorted(maps.Keys(byReason)) {
 		text += fmt.Sprintf("| %s | %s |\n", strings.Join(byReason[reason], ", "), reason)
 	}

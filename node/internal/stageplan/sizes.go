@@ -160,10 +160,11 @@ type Sizes struct {
 	Doubt        string // see slice.Model.Doubt
 }
 
-// Sizes are those of rewritten slices if these are proved to equal the whole model, and otherwise SparseSizes.
+// Sizes are those of rewritten slices if these are proved to equal the whole model, and allow a cut or a group.
+// Otherwise they are SparseSizes.
 func (read Reader) Sizes(f *gguf.File) (*Sizes, error) {
 	m, err := slice.Describe(f)
-	if err != nil || len(m.Cuts) == 0 && m.Layers > 1 {
+	if err != nil || len(m.Cuts) == 0 && m.Layers > 1 && m.Units(false)+m.Units(true) == 0 {
 		return read.SparseSizes(f)
 	}
 	return read.sizes(f, m), nil

@@ -10,6 +10,9 @@
 //	adapter-N.gguf  the part of each LoRA adapter that applies to these layers
 //	slice.json      the Index, written last
 //
+// A sparse slice has the model's own files instead, with holes for the tensors of other stages. The stock engine
+// runs it by cutting the graph of the whole model, which needs none of this package's tables.
+//
 // The slice of a Rank has all layers, each with a share of its heads and columns. Its files are
 // those of a first stage, or for the last rank of a last one. An expert helper has only
 // layers.gguf, with nothing but experts.

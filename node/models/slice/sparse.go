@@ -56,8 +56,8 @@ func (m *Model) holds(name string, from, to int) bool {
 		return layer >= from && (layer < to || last)
 	}
 	switch {
-	case name == embedding: // it may also be the output layer, and a prediction head reads it
-		return from == 0 || last && (m.global[outputHead].Name == embedding || m.file.HasMTP())
+	case name == embedding: // it may also be the output layer, and a prediction head may read it
+		return from == 0 || last
 	case isTable(name):
 		return from == 0
 	case name == outputHead:
