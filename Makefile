@@ -343,7 +343,7 @@ bench-stages: engine ## measure: stages that cut the graph against slices and ll
 	python3 tools/bench/stages.py $(BENCH)
 
 bench-pull: engine $(OLD) ## measure: the time from a pull to a split model's first answer, against the last release (as root)
-	unshare -n -m python3 tools/netlab/pull_bench.py --node bin/node --engine build/engine --release $(OLD) --model "$$(tools/smollm2.sh build)" $(BENCH)
+	unshare -n -m python3 tools/netlab/pull_bench.py --node bin/node --engine build/engine --release $(OLD) --model "$$(tools/smollm2.sh build 360M)" $(BENCH)
 
 bench-groups: engine ## measure: a tensor group and an expert helper against one node and llama.cpp RPC (as root)
 	unshare -n -m python3 tools/netlab/group_bench.py --node bin/node $(BENCH)

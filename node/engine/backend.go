@@ -168,6 +168,9 @@ type Info struct {
 	// Ranges, unless nil, says that the backend is a RangeBackend. NoRanges may say why it is not.
 	Ranges   *Ranges `json:"-"`
 	NoRanges string  `json:"-"`
+	// FlatSteps says of a pipeline or a stage that a step of a few streams reads the weights once and waits for
+	// nothing else, as in a dense model on discrete GPUs.
+	FlatSteps bool `json:",omitempty"`
 	// Inlet and Outlet are set for a stage with StageOptions.CutsGraph.
 	Inlet  Crossing `json:",omitzero"`
 	Outlet Crossing `json:",omitzero"`

@@ -22,6 +22,7 @@ type staged struct {
 	step, token time.Duration // of the whole model
 	free        []time.Time   // when each stage has finished its work
 	refuse      bool          // no rollback works
+	flatBytes   int64         // unless 0, the weights of a model with Info.FlatSteps
 
 	steps  atomic.Int32
 	flying [16]atomic.Int32
@@ -44,6 +45,36 @@ func (p *staged) engine(c engine.Config) *engine.Engine {
 		checkClean(p.t, p.Backend)
 	})
 	return e
+}
+
+func (p *staged) Info() engine.Info {
+	info := p.Backend.Info()
+	if info.FlatSteps = p.flatBytes > 0; info.FlatSteps {
+		info.SizeBytes = p.flatBytes
+	}
+	return info
+}
+
+func TestStreamsShareFlatStepsWhileTheirKVIsSmall(t *testing.T) {
+	for weights, want := range map[int64]int{0: 2, 1 << 40: 4, 1: 2} {
+		bubble.Test(t, func(t *testing.T) {
+			p := newStaged(t, enginetest.Options{Sequences: 4}, 2)
+			p.flatBytes = weights
+			e := p.engine(engine.Config{Parallel: 4})
+			sampling := engine.Greedy()
+			sampling.IgnoreEOS = true
+			var running []*engine.Sequence
+			for i := range 4 {
+				running = append(running, submit(t, e, engine.Request{Tokens: []engine.Token{engine.Token(10 + i)}, MaxTokens: 50, Sampling: sampling}))
+			}
+			for _, s := range running {
+				read(t, s)
+			}
+			if steps := int(e.Stats().Steps); steps < 200/want-8 || steps > 200/want+8 {
+				t.Errorf("weights of %d bytes: %d steps for 200 tokens, want %d in each", weights, steps, want)
+			}
+		})
+	}
 }
 
 func (p *staged) Depth() int { return len(p.free) }

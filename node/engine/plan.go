@@ -75,8 +75,8 @@ func (e *Engine) hostBudget(budget int, prompts []*Sequence) int {
 	return min(budget, room)
 }
 
-// nextGroup lists the sequences that decode in e.streams, divides them into one group of
-// neighbouring ids per stage, and returns a group that is not in flight, if there is one.
+// nextGroup lists the sequences that decode in e.streams, divides them into groups of
+// neighbouring ids, and returns a group that is not in flight, if there is one.
 func (e *Engine) nextGroup() []*Sequence {
 	e.streams = e.streams[:0]
 	for _, en := range e.cache.entries {
@@ -84,16 +84,36 @@ func (e *Engine) nextGroup() []*Sequence {
 			e.streams = append(e.streams, en.owner)
 		}
 	}
-	n := len(e.streams)
-	for i := range e.depth {
-		g := (e.group + 1 + i) % e.depth
-		group := e.streams[g*n/e.depth : (g+1)*n/e.depth]
+	n, groups := len(e.streams), e.groups()
+	for i := range groups {
+		g := (e.group + 1 + i) % groups
+		group := e.streams[g*n/groups : (g+1)*n/groups]
 		if len(group) > 0 && !slices.ContainsFunc(group, (*Sequence).inFlight) {
 			e.group = g
 			return group
 		}
 	}
 	return nil
+}
+
+// flatStreams cost a dense model on a GPU about as much as one.
+const flatStreams = 8
+
+// groups is the number of steps in which the streams take turns, usually one for each stage. With Info.FlatSteps
+// that halves only the reading of KV, and llama.cpp rebuilds its graph whenever the sequences change. So the
+// streams share one step until their KV is a quarter of the weights, from which two stages gain a ninth.
+func (e *Engine) groups() int {
+	if !e.info.FlatSteps || len(e.streams) > flatStreams {
+		return e.depth
+	}
+	var kv int64
+	for _, s := range e.streams {
+		kv += int64(s.computed) * int64(max(e.info.KV.Bytes(), e.info.Whole.TokenBytes))
+	}
+	if 4*kv < e.info.SizeBytes {
+		return 1
+	}
+	return e.depth
 }
 
 // A pipeline idles for one chunk per further stage, so prompts are cut into overlapChunks

@@ -33,6 +33,8 @@ from localnode import LocalNode, await_peer, free_port
 SMALL_CARD, LARGE_CARD = "RTX 3090 by 64:4096:11.9:1.25:12", "80 GB:81920:2000:300:24"
 UNSLICEABLE = {"unknown_layer_pattern": 3}  # rewritten slices are not proved for it, and llama.cpp ignores it
 STREAMS, TOKENS, MIB = 4, 64, 1 << 20
+# In the last row, the KV is as large beside the weights as 11,000 tokens of each stream in a 70B, so they take turns.
+ROWS = [("one stream", 1, 4), ("four streams", STREAMS, 4), ("four streams with long contexts", STREAMS, 1400)]
 
 
 def scaled(head: bool) -> Hollow:
@@ -88,6 +90,9 @@ class Bench:
         for i in range(count):
             directory, cards = self.machine(f"{name}-{i}", card)
             skip_hashing(directory, [file])
+            # A model keeps the kind of its last plan, and one that does not fit is planned anew.
+            plan = {"digest": file.name.removeprefix("sha256-"), "generation": 1, "stages": [{"node": "gone", "to": 1}]}
+            (directory / "server/pipelines.json").write_text(json.dumps({"version": 1, "plans": [plan]}))
             own = ["--engine", str(self.args.engine), "--model", "tandem-tiny", "--name", f"n{i}", "--secret", f"the secret of {name}",
                    "--threads", "1", "--self-bench", "off", "--planner", "off", "--kv-ram", "256MiB", "--kv-disk", "0", *flags]
             node = Server(self.args.node, directory, cards, [*own, "--join", nodes[0].gossip] if nodes else own, {"OLLAMA_MODELS": str(self.work / "ollama")})
@@ -105,7 +110,7 @@ class Bench:
         self.stack.enter_context(remote).launch()
         remote.until("it listens", lambda: f":{port} " in subprocess.check_output(["ss", "-ltn"], text=True))
         directory, cards = self.machine(name, SMALL_CARD)
-        common = f"-m {file} --rpc 127.0.0.1:{port} -ngl 999 -t 1 -np {STREAMS} -c {STREAMS * 1024} --cache-ram 0 --fit off"
+        common = f"-m {file} --rpc 127.0.0.1:{port} -ngl 999 -t 1 -np {STREAMS} -c {STREAMS * 2048} --cache-ram 0 --fit off"
         server = self.stack.enter_context(LlamaServer(self.args.engine, directory, cards, [*common.split(), *flags]))
         server.start()
         return server
@@ -114,21 +119,21 @@ class Bench:
         prefix, servers = "head" if head else "dense", dict[str, LocalNode]()
         for form in "slices", "graph":
             file = self.store(name := f"{prefix}-{form}", scaled(head), form == "graph")
-            flags = ["--stages", "2", "--stage-mode", "pipeline", "--ctx", "1024", *([] if head else ["--speculate", "off"])]
+            flags = ["--stages", "2", "--stage-mode", "pipeline", "--ctx", "2048", *([] if head else ["--speculate", "off"])]
             servers[name] = self.pipeline(name, file, 2, SMALL_CARD, *flags)[0]
         servers["rpc"] = self.rpc(prefix + "-rpc", file, *(["--spec-type", "draft-mtp", "--no-spec-draft-backend-sampling"] if head else []))
-        for name, server in servers.items():
-            rate(server, name, 1)
-        for streams in (1,) if head else (1, STREAMS):
-            rounds = [[rate(server, name, streams) for name, server in servers.items()] for _ in range(self.args.rounds)]
+        for title, streams, prompt in [("one stream, with a prediction head", 1, 4)] if head else ROWS:
+            for name, server in servers.items():  # so that the prompts are cached
+                rate(server, name, streams, prompt, tokens=2)
+            rounds = [[rate(server, name, streams, prompt) for name, server in servers.items()] for _ in range(self.args.rounds)]
             rates = " | ".join(f"{statistics.median(column):.1f}" for column in zip(*rounds, strict=True))
             ratios = " | ".join(f"{statistics.median(r[a] / r[b] for r in rounds):.2f}" for a, b in ((1, 0), (1, 2), (0, 2)))
-            print(f"| {streams} stream(s){', with a prediction head' * head} | {rates} | {ratios} |", flush=True)
+            print(f"| {title} | {rates} | {ratios} |", flush=True)
 
     def memory(self) -> None:
         file = self.store("huge", huge(), graph=True)
         nodes = self.pipeline("huge", file, 3, LARGE_CARD, "--ctx", "32768")
-        rate(nodes[0], "huge", 1)
+        rate(nodes[0], "huge", 1, 4)
         (pipeline,) = nodes[0].status()["pipelines"]
         print(f"| Of {file.stat().st_size / 1e9:.0f} GB | Layers | Weights, MiB | Planned | On the card | In RAM | Ratio |\n" + "|---" * 7 + "|")
         for stage in pipeline["stages"]:
@@ -151,18 +156,18 @@ def resident_mib(node: Server) -> int:
     return sum(int(re.findall(r"VmRSS:\s+(\d+)", Path(f"/proc/{pid}/status").read_text())[0]) for pid in pids) // 1024
 
 
-def rate(server: LocalNode, model: str, streams: int) -> float:
+def rate(server: LocalNode, model: str, streams: int, prompt: int, tokens: int = TOKENS) -> float:
     """Tokens per second on the wall clock, so with the host's time."""
 
-    def generate(_: int) -> None:
-        body = {"model": model, "prompt": random.choices(range(97, 116), k=4), "n_predict": TOKENS, "temperature": 0, "ignore_eos": True}
-        if (result := server.call("/completion", body))["tokens_predicted"] != TOKENS:
+    def generate(stream: int) -> None:
+        body = {"model": model, "prompt": random.Random(stream + prompt).choices(range(97, 116), k=prompt), "n_predict": tokens, "temperature": 0, "ignore_eos": True}
+        if (result := server.call("/completion", body))["tokens_predicted"] != tokens:
             raise SystemExit(f"{model}: {json.dumps(result)}")
 
     began = time.perf_counter()
     with ThreadPoolExecutor(streams) as pool:
         list(pool.map(generate, range(streams)))
-    return streams * TOKENS / (time.perf_counter() - began)
+    return streams * tokens / (time.perf_counter() - began)
 
 
 def main() -> None:

@@ -25,7 +25,6 @@ from pathlib import Path
 from typing import Any
 
 from netlab import lay_cable, limit
-from unsliceable import unsliceable
 
 sys.path.append(str(Path(__file__).resolve().parents[1] / "e2e"))
 import netns
@@ -134,14 +133,11 @@ def main() -> None:
     parser.add_argument("--engine", default="embedded")
     for name, default in (("mbit", 1000), ("prompt", 2000), ("tokens", 32), ("rounds", 5), ("prefill-rounds", 3)):
         parser.add_argument("--" + name, type=int, default=default)
-    parser.add_argument("--graph", action="store_true", help="stages cut the graph, which needs the stock engine")
     args = parser.parse_args()
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # stop the servers too
     with tempfile.TemporaryDirectory(prefix="tandem-pipeline-") as work, ExitStack() as stack:
         lay_cable(argparse.Namespace(delay=0, loss=0), work)
         limit(args.mbit)
-        if args.graph:
-            args.model = unsliceable(args.model, work)
         stack.enter_context(netns.inside("a"))
         try:
             start_servers(args, work, stack)

@@ -2,7 +2,7 @@
 
     unshare -n -m python3 tools/netlab/pull_bench.py --node bin/node --model FILE.gguf --engine DIR
 
-It runs once with rewritten slices and once with stages that cut the graph, and with --release also that binary.
+On the stock engine the stages cut the graph, and on the embedded one they get rewritten slices.
 """
 
 import argparse
@@ -17,13 +17,13 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 from netlab import lay_cable, limit
-from unsliceable import unsliceable
 
 sys.path.append(str(Path(__file__).resolve().parents[1] / "e2e"))
 import netns
 from localnode import LocalNode, await_peer
 
 PIECE = 1 << 18
+KEY = "key-of-the-benchmark"
 
 
 def registry(model: Path, mbit: int) -> ThreadingHTTPServer:
@@ -54,11 +54,12 @@ def registry(model: Path, mbit: int) -> ThreadingHTTPServer:
     return server
 
 
-def measure(title: str, program: str, model: Path, args: argparse.Namespace) -> None:
-    flags = f"--engine {args.engine} --model tandem-tiny --threads 1 --ctx 1024 --kv-disk 0 --self-bench off".split()
+def measure(title: str, program: str, engine: str, args: argparse.Namespace) -> None:
+    model = Path(args.model)
+    flags = f"--engine {engine} --model tandem-tiny --threads 1 --ctx 1024 --kv-disk 0 --self-bench off".split()
     with tempfile.TemporaryDirectory() as work, registry(model, args.mbit) as server, \
-            LocalNode(program, work, "a", *flags, "--stages", "2", host="10.78.0.1", namespace="a") as head, \
-            LocalNode(program, work, "b", *flags, "--join", head.gossip, host="10.78.0.2", namespace="b") as other:
+            LocalNode(program, work, "a", *flags, "--stages", "2", host="10.78.0.1", namespace="a", key=KEY) as head, \
+            LocalNode(program, work, "b", *flags, "--join", head.gossip, host="10.78.0.2", namespace="b", key=KEY) as other:
         head.start()
         other.start()
         await_peer(head, other, "ready")
@@ -84,10 +85,10 @@ def main() -> None:
         lay_cable(argparse.Namespace(delay=0, loss=0), work)
         limit(args.mbit)
         print("| | Download, s | First answer, s | Ratio | Head's disk / file | Stages |\n" + "|---" * 6 + "|")
-        measure("cut from the graph", args.node, Path(unsliceable(args.model, work)), args)
-        measure("rewritten slices", args.node, Path(args.model), args)
+        measure("stock engine", args.node, args.engine, args)
+        measure("embedded engine", args.node, "embedded", args)
         if args.release:
-            measure("last release", args.release, Path(args.model), args)
+            measure("last release", args.release, args.engine, args)
 
 
 if __name__ == "__main__":

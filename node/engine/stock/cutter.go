@@ -60,14 +60,15 @@ type cutter struct {
 	replanning bool
 	padding    int
 
-	inlet, outlet []*graphcut.Tensor // of the last graph, and valid until the next
-	err           error              // the first; llama.cpp may reuse that graph, so the context is lost
+	divisions     map[uint64]*division // by graphcut.Fingerprint
+	inlet, outlet []*graphcut.Tensor   // of the last graph, and valid until the next
+	err           error                // the first; llama.cpp may reuse that graph, so the context is lost
 }
 
 // attachCutter cuts all further graphs of a context. llama.cpp chooses flash attention and fused operations
 // from the whole graphs that it has built before.
 func (m *model) attachCutter(ctx uintptr, from, to int) (*cutter, error) {
-	c := &cutter{share: m.share, from: from, to: to, replanning: true}
+	c := &cutter{share: m.share, from: from, to: to, replanning: true, divisions: map[uint64]*division{}}
 	c.in = (*C.st_channel)(C.calloc(1, C.sizeof_st_channel))
 	c.out = (*C.st_channel)(C.calloc(1, C.sizeof_st_channel))
 	handle := cgo.NewHandle(c.observe)
@@ -88,82 +89,106 @@ func (m *model) attachCutter(ctx uintptr, from, to int) (*cutter, error) {
 	return c, nil
 }
 
+// division is what a cutter has found out about a graph.
+type division struct {
+	graphcut.Stage
+	inputs              []*graphcut.Tensor
+	agreedIn, agreedOut []*graphcut.Tensor
+	readers             []*graphcut.Tensor // include the nodes that read Stage.In
+}
+
+// divisionsMax covers the shapes of steps that take turns.
+const divisionsMax = 16
+
 func (c *cutter) observe(ctx, graph uintptr) (trimmed bool) {
-	all := slices.Clone(graphNodes(graph))
+	all := graphNodes(graph)
 	if len(all) == 0 {
 		return false
 	}
-	g := &c.share.api
+	// llama.cpp builds the graph again whenever the sequences change, which may be at each step.
+	key := graphcut.Fingerprint(all)
+	d, known := c.divisions[key]
+	if !known {
+		all = slices.Clone(all)
+		d = c.divide(all)
+	}
 	// llama.cpp fills unused inputs too. Its allocator reuses a plan by position, and checks only the sizes of sources.
-	inputs := sourcesOf(all, (*graphcut.Tensor).IsInput)
-	anchor := func(t *graphcut.Tensor) *graphcut.Tensor { return g.View(ctx, t, 0, 0) }
+	anchor := func(t *graphcut.Tensor) *graphcut.Tensor { return c.share.api.View(ctx, t, 0, 0) }
 	var anchors []*graphcut.Tensor
-	for _, t := range inputs {
+	for _, t := range d.inputs {
 		anchors = append(anchors, anchor(t))
 	}
 	if c.replanning {
 		const step = 13 // nodes; the graphs of one model differ by fewer, or by many more
 		c.padding += step
 		for range c.padding {
-			anchors = append(anchors, anchor(inputs[0]))
+			anchors = append(anchors, anchor(d.inputs[0]))
 		}
 	}
 	if c.err == nil {
-		c.rebuild(graph, anchors, c.cut(ctx, all))
+		receiving, sending := c.connect(ctx, d)
+		c.rebuild(graph, anchors, receiving, d.Own, sending)
 	}
-	if c.err == nil {
+	if c.err == nil && !known {
 		c.err = c.share.provide(graphNodes(graph), all)
+		if len(c.divisions) == divisionsMax {
+			clear(c.divisions)
+		}
+		c.divisions[key] = d
 	}
 	if c.err != nil { // the rest would read tensors without memory
-		c.rebuild(graph, anchors, nil)
+		c.rebuild(graph, anchors)
 	}
+	c.inlet = d.In
+	c.outlet = d.Out
 	return true
 }
 
-func (c *cutter) rebuild(graph uintptr, anchors, nodes []*graphcut.Tensor) {
+func (c *cutter) rebuild(graph uintptr, lists ...[]*graphcut.Tensor) {
 	c.share.api.Clear(graph)
-	for _, list := range [][]*graphcut.Tensor{anchors, nodes} {
+	for _, list := range lists {
 		C.st_expand(c.share.api.Expand, C.uintptr_t(graph), (*C.uintptr_t)(unsafe.Pointer(unsafe.SliceData(list))), C.size_t(len(list)))
 	}
 }
 
-// cut returns the nodes that receive, compute and send, in this order.
-func (c *cutter) cut(ctx uintptr, all []*graphcut.Tensor) []*graphcut.Tensor {
-	g := &c.share.api
+func (c *cutter) divide(all []*graphcut.Tensor) *division {
 	active := slices.DeleteFunc(slices.Clone(all), func(t *graphcut.Tensor) bool { return t.Flags&flagCompute == 0 })
 	stage := graphcut.Analyze(active, graphcut.Options{Views: library.views, Layers: c.share.layers, TablesFirst: true}).Stage(c.from, c.to)
-	c.inlet = stage.In
-	c.outlet = stage.Out
-	if i := slices.IndexFunc(slices.Concat(stage.In, stage.Out), func(t *graphcut.Tensor) bool { return !g.Contiguous(t) }); i >= 0 {
-		c.err = fmt.Errorf("the tensor %s would cross the cut, but is not contiguous", slices.Concat(stage.In, stage.Out)[i])
-		return nil
+	for _, t := range slices.Concat(stage.In, stage.Out) {
+		if c.err == nil && !c.share.api.Contiguous(t) {
+			c.err = fmt.Errorf("the tensor %s would cross the cut, but is not contiguous", t)
+		}
 	}
+	return &division{Stage: stage, inputs: sourcesOf(all, (*graphcut.Tensor).IsInput), readers: all,
+		agreedIn: agreedInputs(active, stage.In), agreedOut: agreedInputs(active, stage.Out)}
+}
+
+// connect makes the nodes that precede and follow the stage's own.
+func (c *cutter) connect(ctx uintptr, d *division) (receiving, sending []*graphcut.Tensor) {
+	g := &c.share.api
 	reading := func(t *graphcut.Tensor, function unsafe.Pointer, channel *C.st_channel) *graphcut.Tensor {
 		return g.Custom(ctx, typeF32, 1, 1, 1, 1, []*graphcut.Tensor{t}, 1, function, 1, channel)
 	}
-	var receiving, sending []*graphcut.Tensor
-	for _, t := range agreedInputs(active, stage.In) {
+	for _, t := range d.agreedIn {
 		receiving = append(receiving, reading(t, C.st_digest, c.in))
 	}
-	for _, t := range agreedInputs(active, stage.Out) {
+	for _, t := range d.agreedOut {
 		sending = append(sending, reading(t, C.st_digest, c.out))
 	}
 	received := map[*graphcut.Tensor]*graphcut.Tensor{}
-	for _, t := range stage.In {
+	for _, t := range d.In {
 		received[t] = g.Custom(ctx, t.Type, t.Shape[0], t.Shape[1], t.Shape[2], t.Shape[3], nil, 0, C.st_receive, 1, c.in)
 		received[t].Name = t.Name
 		receiving = append(receiving, received[t])
 	}
-	if len(received) > 0 {
-		graphcut.Substitute(all, received)
-	}
-	for _, t := range stage.Out {
+	d.readers = graphcut.Substitute(d.readers, received)
+	for _, t := range d.Out {
 		if passing := received[t]; passing != nil {
 			t = passing
 		}
 		sending = append(sending, reading(t, C.st_send, c.out))
 	}
-	return slices.Concat(receiving, stage.Own, sending)
+	return receiving, sending
 }
 
 // agreedInputs are the inputs that must be equal on both sides of a cut. The tokens show that a step was

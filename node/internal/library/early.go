@@ -13,6 +13,9 @@ import (
 // earlyProgressInterval separates two reports on the stages after the download.
 const earlyProgressInterval = 100 * time.Millisecond
 
+// CopyingLayers begins the status of a Distributor's progress.
+const CopyingLayers = "copying layers to "
+
 // Distributor sends the layers of a model that must be split to its stages, while it is being downloaded.
 // verified is closed once this node has and lists the model. It returns at once for any other model, and
 // otherwise within a bounded time after that. The calls of progress cover all nodes, and do not overlap.

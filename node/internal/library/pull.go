@@ -178,7 +178,9 @@ func (pl *Puller) pullToEnd(ctx context.Context, ref string, progress func(api.P
 	began := time.Now()
 	var bytes int64
 	m, err := pull(ctx, ref, func(p models.Progress) {
-		bytes = max(bytes, p.Total)
+		if !strings.HasPrefix(p.Status, CopyingLayers) {
+			bytes = max(bytes, p.Total)
+		}
 		if p.Status == "success" && pl.library.onNode() {
 			pl.reportPending(ctx, ref, progress)
 		}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/node/internal/library"
 	"tandem/node/internal/pipeline/wire"
 	"tandem/node/internal/rpc"
 	"tandem/node/internal/runner"
@@ -52,7 +53,7 @@ func (p *Manager) Distribute(ctx context.Context, a *models.Arrival, verified <-
 				mu.Lock()
 				defer mu.Unlock()
 				each[i] = at
-				all := models.Progress{Status: "copying layers to " + strings.Join(others, ", ")}
+				all := models.Progress{Status: library.CopyingLayers + strings.Join(others, ", ")}
 				for _, at := range each {
 					all.Completed += at.Completed
 					all.Total += at.Total
@@ -103,17 +104,17 @@ func (p *Manager) planEarly(ctx context.Context, a *models.Arrival) (wire.Plan, 
 		s := NewSearch(&p.env.Config, z, found.nodes)
 		s.Head = p.self()
 		s.Encoder = runner.EncoderBytes(a.ProjectorBytes)
-		s.Input.Link = found.link
+		s.Input.Link = found.links(time.Since(p.env.Started))
 		s.Input.Previous = found.previous.Stages // of an interrupted pull
 		s.Input.Residency = found.residency
-		if copies && (found.previous.Sparse || needsNoCopy(s, found.holders, 0)) {
+		l, err := s.Choose(0)
+		if copies && (needsNoCopy(s, found.holders, 0) || p.prefersSparse(l, found)) {
 			return wire.Plan{}, errSecondCopy
 		}
-		l, err := s.Choose(0)
 		if err == nil && (len(l.Stages) < 2 || l.Mode.IsGroup() && p.env.Config.Stages == 0 && a.Model.Size < room) {
 			err = errFitsAlone
 		}
-		return wire.Plan{Digest: m.Digest, Generation: found.previous.Generation + 1, Stages: l.Stages, Mode: l.Mode, Sparse: z.Sparse}, err
+		return wire.Plan{Digest: m.Digest, Generation: found.previous.Generation + 1, Stages: l.Stages, Mode: l.Mode, Sparse: z.Sparse, Early: true}, err
 	})
 }
 

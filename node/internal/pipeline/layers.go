@@ -164,6 +164,8 @@ func (sh *stageHost) loadLayers(ctx context.Context, o wire.Open, hooks stage.Ho
 
 	info, header, geometry := backend.Info(), model.Header(o.From, o.To), runner.Headers.Stage(model, o.From, o.To)
 	info.Engine = cmp.Or(info.Engine, driver.ID())
+	offloaded := options.GPULayers < 0 || options.GPULayers >= o.To-o.From
+	info.FlatSteps = offloaded && header.ExpertsUsed == 0 && len(info.Devices) > 0 && info.Devices[0].Kind == "gpu"
 	hasMTP := whole.MTPHeader() != nil || o.Model.MTP != wire.MTP{}
 	if hasMTP && o.To == model.Layers {
 		info.NoMTP = sh.whyNoMTP(runAs, noMTP, info)

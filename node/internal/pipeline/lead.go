@@ -176,7 +176,7 @@ func (p *Manager) plan(ctx context.Context, m models.Model, need int, failed map
 func (p *Manager) planAs(ctx context.Context, m models.Model, z *stageplan.Sizes, need int, failed map[member.ID]error, copies bool) (stageplan.Layout, wire.Plan, error) {
 	found := p.survey(ctx, m, z, p.candidatesFor(m, p.peers()), failed)
 	s := p.search(m, z, found.nodes)
-	if copies && (found.previous.Sparse || needsNoCopy(s, found.holders, need)) { // another form would lose the prefix cache
+	if copies && needsNoCopy(s, found.holders, need) {
 		return stageplan.Layout{}, wire.Plan{}, errSecondCopy
 	}
 	s.Input.Link, s.Input.Previous = found.links(time.Since(p.env.Started)), stageplan.WithSpares(found.previous.Stages, found.nodes)
@@ -189,6 +189,9 @@ func (p *Manager) planAs(ctx context.Context, m models.Model, z *stageplan.Sizes
 	l, err := p.pinned(m.Digest).limit(s, need).Choose(need)
 	if optional && err == nil && p.pinned(m.Digest).allows(p.self()) && s.BetterAlone(l, need) {
 		return stageplan.Layout{}, wire.Plan{}, runner.ErrNotSplit
+	}
+	if copies && p.prefersSparse(l, found) {
+		return stageplan.Layout{}, wire.Plan{}, errSecondCopy
 	}
 	if err != nil {
 		if lack := lackOfDisk(s, need, failed); lack != nil {

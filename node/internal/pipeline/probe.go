@@ -222,9 +222,10 @@ func residency(nodes []scheduler.StageNode, memories map[member.ID]scheduler.Mem
 }
 
 // links returns nil, for typical links, while a previous plan exists and the cluster may still be
-// restarting: one slow ping to a node that is loading must not cost all stages their caches.
+// restarting: one slow ping to a node that is loading must not cost all stages their caches. Nor must links
+// that were measured while they carried the layers of an early plan.
 func (s *survey) links(uptime time.Duration) func(from, to int) scheduler.StageLink {
-	if len(s.previous.Stages) > 0 && uptime < linkSettleTime {
+	if len(s.previous.Stages) > 0 && uptime < linkSettleTime || s.previous.Early {
 		return nil
 	}
 	return s.link

@@ -17,13 +17,13 @@ import (
 	"tandem/scheduler"
 )
 
-// A model is split in one of two ways. Rewritten slices are the faster with several streams, and run on every
-// node. Stages that cut the graph, which are called sparse, take every architecture and need no second copy.
+// A model is split in one of two ways. Rewritten slices run on every node, and have all features of a GPU.
+// Stages that cut the graph, which are called sparse, take every architecture and need no second copy.
 
 var (
 	errNoGraph = errors.New("it needs the stock engine, from `tandem engine install`, and a tandem after 0.6.0")
-	// errSecondCopy says that a plan would be better if the nodes that have the file needed no slice.
-	errSecondCopy = errors.New("a node with the file has no room for a copy of its layers")
+	// errSecondCopy says that a plan would be better with sparse stages.
+	errSecondCopy = errors.New("a node with the file would store a copy of its layers")
 )
 
 // forms are the sizes of a model for each way to split it.
@@ -126,10 +126,30 @@ func needsNoCopy(s stageplan.Search, holders map[member.ID]bool, need int) bool 
 	return err != nil || best.Context > l.Context || best.OnCPU <= l.OnCPU-1
 }
 
+// prefersSparse reports whether sparse stages would lose nothing against a layout of rewritten slices, which has no
+// stages if there is none. A model keeps its form, since the other has neither its slices nor its prefix cache.
+func (p *Manager) prefersSparse(l stageplan.Layout, found survey) bool {
+	if l.Mode.IsGroup() {
+		return false
+	}
+	if len(found.previous.Stages) > 0 {
+		return found.previous.Sparse
+	}
+	return len(l.Stages) > 0 && !slices.ContainsFunc(found.nodes, func(n scheduler.StageNode) bool {
+		if !slices.ContainsFunc(l.Stages, func(s scheduler.Stage) bool { return s.Node == n.ID }) {
+			return false
+		}
+		load := found.peers[n.ID].Load
+		// Sparse stages have no unified KV pool, and their GPUs do not overlap.
+		loses := n.GPU && (p.sequences(l) > 0 || len(load.GPUs) > 1)
+		return loses || load.Stages == nil || !load.Stages.Sparse || !strings.Contains(n.Engine, " stock")
+	})
+}
+
 // planner plans one way to split a model. With copies, it may return errSecondCopy.
 type planner[T any] func(z *stageplan.Sizes, failed map[member.ID]error, copies bool) (T, error)
 
-// orSparse plans with sizes z, or with sparse stages if those save a copy for which there is no room.
+// orSparse plans with sizes z, or with sparse stages if those are better and possible.
 func orSparse[T any](z *stageplan.Sizes, f forms, failed map[member.ID]error, plan planner[T]) (T, error) {
 	result, err := plan(z, failed, !z.Sparse)
 	if !errors.Is(err, errSecondCopy) {

@@ -2,7 +2,9 @@ package graphcut
 
 import (
 	"bytes"
+	"math/bits"
 	"slices"
+	"unsafe"
 )
 
 // Options describe the model of a graph.
@@ -30,6 +32,27 @@ type Graph struct {
 	views Views
 	nodes []node
 	index map[*Tensor]int32
+}
+
+// Fingerprint is equal for two graphs that have the same nodes at the same addresses, as llama.cpp builds them for
+// steps of one shape. What was found out about one then holds for the other.
+func Fingerprint(all []*Tensor) (sum uint64) {
+	add := func(value uintptr) {
+		high, low := bits.Mul64(sum^uint64(value), 0x9e3779b97f4a7c15)
+		sum = high ^ low + 1
+	}
+	for _, t := range all {
+		add(uintptr(unsafe.Pointer(t)))
+		add(uintptr(t.Op)<<16 | uintptr(t.Flags))
+		add(uintptr(t.Bytes()))
+		add(uintptr(unsafe.Pointer(t.ViewOf)))
+		for _, source := range &t.Sources {
+			if source != nil {
+				add(uintptr(unsafe.Pointer(source)))
+			}
+		}
+	}
+	return sum
 }
 
 // Analyze reads the nodes of a graph, which are in the order of computation.

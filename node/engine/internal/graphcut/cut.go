@@ -102,7 +102,8 @@ func (g *Graph) Stage(from, to int) Stage {
 }
 
 // Substitute makes the nodes of a graph read other tensors in place of some results, also through views.
-func Substitute(all []*Tensor, substitutes map[*Tensor]*Tensor) {
+// It returns the nodes that it has changed, which are all that it needs of an equal graph.
+func Substitute(all []*Tensor, substitutes map[*Tensor]*Tensor) (changed []*Tensor) {
 	aliases := map[*Tensor]*Tensor{} // a node that has the memory of a substituted result, to that result
 	for _, t := range all {
 		if substitutes[t] != nil {
@@ -118,6 +119,9 @@ func Substitute(all []*Tensor, substitutes map[*Tensor]*Tensor) {
 			} else if t.ViewOf != nil {
 				result = aliases[source]
 			}
+			if result != nil && (len(changed) == 0 || changed[len(changed)-1] != t) {
+				changed = append(changed, t)
+			}
 			if result != nil && t.ViewOf != nil && (t.ViewOf == result || t.ViewOf == result.ViewOf) {
 				t.ViewOf = substitutes[result]
 				t.ViewOffset -= result.ViewOffset
@@ -125,6 +129,7 @@ func Substitute(all []*Tensor, substitutes map[*Tensor]*Tensor) {
 			}
 		}
 	}
+	return changed
 }
 
 // Side says where a node is computed.

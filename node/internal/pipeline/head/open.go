@@ -304,6 +304,7 @@ func combine(stages []engine.Info, s wire.Settings) engine.Info {
 		all.KVPool = min(cmp.Or(all.KVPool, i.KVPool), cmp.Or(i.KVPool, all.KVPool))
 		all.WindowRows = min(cmp.Or(all.WindowRows, i.WindowRows), cmp.Or(i.WindowRows, all.WindowRows))
 		all.SlidingWindow = max(all.SlidingWindow, i.SlidingWindow)
+		all.FlatSteps = all.FlatSteps && i.FlatSteps
 		all.Unified = all.Unified || i.Unified
 		all.SharesPrefixes = all.SharesPrefixes && i.SharesPrefixes
 		all.ChunkMin = max(all.ChunkMin, i.ChunkMin)

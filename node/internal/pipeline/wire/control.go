@@ -97,6 +97,7 @@ type Plan struct {
 	Stages     []scheduler.Stage   `json:"stages"`
 	Mode       scheduler.StageMode `json:"mode,omitempty"`   // set for a group, which only nodes with reports.StageReport.Groups join
 	Sparse     bool                `json:"sparse,omitempty"` // see Model
+	Early      bool                `json:"early,omitempty"`  // it was made during the download, and has not run yet
 }
 
 // Open is the first message of a control stream. The stage replies once when it has reserved
