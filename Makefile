@@ -45,7 +45,7 @@ LDFLAGS := -s -w -X tandem/node.Version=$(VERSION) -X tandem/internal/program.co
 PREFIX ?= /usr/local
 export TANDEM_TEST_ENGINE ?= $(CURDIR)/build/engine
 
-.PHONY: help cgo-flags env typecheck test-macos test-windows run demo build model engine install uninstall format test ci test-full test-full-stages test-deps test-tools test-race test-rest test-slow test-simulation test-weeks test-weeks-habits test-weeks-random simulate test-long test-model test-compat test-upgrade test-upgrade-access test-upgrade-command test-install test-vm test-open-webui lint-workflow test-web test-e2e test-e2e-full test-gpu test-gpu-trained test-hip test-backend test-abi test-architectures vet lint lint-scripts bench bench-kv bench-gains bench-peers bench-dynamo bench-home bench-pool bench-gpu bench-tools bench-constrained bench-mtp bench-share bench-pipeline bench-stages bench-pull bench-groups bench-start bench-transfer netlab fuzz soak soak-cluster backends release image webui clean
+.PHONY: help cgo-flags env typecheck test-macos test-windows run demo build model engine install uninstall format test ci test-full test-full-stages test-deps test-tools test-race test-rest test-slow test-simulation test-weeks test-weeks-habits test-weeks-random simulate test-long test-model test-compat test-upgrade test-upgrade-access test-upgrade-command test-upgrade-pipeline test-install test-vm test-open-webui lint-workflow test-web test-e2e test-e2e-full test-gpu test-gpu-trained test-hip test-backend test-abi test-architectures vet lint lint-scripts bench bench-kv bench-gains bench-peers bench-dynamo bench-home bench-pool bench-gpu bench-tools bench-constrained bench-mtp bench-share bench-pipeline bench-stages bench-pull bench-groups bench-start bench-transfer netlab fuzz soak soak-cluster backends release image webui clean
 
 help: ## list the targets
 	@grep -E '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{ printf "%-20s%s\n", $$1, $$2 }'
@@ -110,7 +110,7 @@ ci: ## the other checks of each change; installs their tools (as root; GROUP=lin
 RELEASES := $(shell awk '$$2 { print $$1 }' VERSIONS)
 # $(call stages,TARGET,VARIABLE,VALUES) is one stage for each value, so that a killed run loses little.
 stages = $(foreach value,$(or $(3),$(error cannot list the stages of $(1))),'$(1) $(2)=$(value)')
-FULL_STAGES = $(call stages,test-upgrade,FROM,$(RELEASES)) test-upgrade-access test-upgrade-command \
+FULL_STAGES = $(call stages,test-upgrade,FROM,$(RELEASES)) test-upgrade-access test-upgrade-command test-upgrade-pipeline \
 	$(call stages,test-long,INITIALS,A B-G H-O P-R ^A-R) test-simulation test-weeks-habits test-weeks-random \
 	test-model test-gpu $(call stages,test-gpu-trained,KV,f16 q4_0) $(call stages,test-backend,BACKEND,hip cuda) \
 	test-architectures test-macos test-windows test-install \
@@ -180,6 +180,9 @@ test-upgrade: build $(OLD) ## rolling upgrade of three nodes under load, from th
 
 test-upgrade-access: build build/upgrade/tandem-0.3.0 ## the scripts and keys of 0.3.0 on upgraded nodes, and their warnings (as root)
 	unshare -n -m python3 tools/compat/access.py --old build/upgrade/tandem-0.3.0 --new bin/node
+
+test-upgrade-pipeline: engine build $(OLD) ## a pipeline of this build and the last release
+	python3 tools/compat/mixed_pipeline.py --old $(OLD) --new bin/node
 
 test-upgrade-command: build build/upgrade/tandem-0.5.0 ## `tandem upgrade` from 0.5.0, and back (as root)
 	python3 tools/e2e/upgrade_release.py --old build/upgrade/tandem-0.5.0 --node bin/node

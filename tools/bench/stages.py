@@ -145,7 +145,7 @@ class Bench:
 
 def card_mib(node: Server) -> int:
     """What another process finds in use."""
-    command = [ROOT / "tools/engine/run.sh", "llama-server", "--list-devices"]
+    command = [str(ROOT / "tools/engine/run.sh"), "llama-server", "--list-devices"]
     listing = subprocess.check_output(command, text=True, env={**(node.env or {}), "TANDEM_TEST_ENGINE": node.command[node.command.index("--engine") + 1]})
     total, free = map(int, re.findall(r"\((\d+) MiB, (\d+) MiB free\)", listing)[0])
     return total - free

@@ -53,6 +53,7 @@ STAGES = {
     "test-upgrade FROM=*": f"{PROGRAM} tools/compat/upgrade.py tools/compat/build-release.sh",
     "test-upgrade-access": "core tools/compat/access.py tools/compat/build-release.sh",
     "test-upgrade-command": "core tools/e2e/upgrade_release.py tools/compat/build-release.sh",
+    "test-upgrade-pipeline": f"{PIPELINE} tools/compat/mixed_pipeline.py tools/compat/build-release.sh",
     "test-long *": f"{PROGRAM} go-tests",
     "test-simulation": f"core routing {SIMULATION}",
     "test-weeks-*": f"{SIMULATION} internal/habit/* node/internal/planner/* node/internal/sleep/* node/internal/wake/* scheduler/cluster_preload.go",
