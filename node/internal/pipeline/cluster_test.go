@@ -216,11 +216,16 @@ func TestStagesRestoreTheirOwnKV(t *testing.T) {
 }
 
 func TestHybridStagesRestoreCheckpoints(t *testing.T) {
+	t.Run("rewritten", func(t *testing.T) { testHybridStagesRestoreCheckpoints(t, false) })
+	t.Run("sparse", func(t *testing.T) { testHybridStagesRestoreCheckpoints(t, true) })
+}
+
+func testHybridStagesRestoreCheckpoints(t *testing.T, sparse bool) {
 	slow(t)
 	dir := need.Engine(t)
 	model := gguftest.Files(gguftest.Named("qwen35", 8))[0]
 	stock := func(c *node.Config) { c.Engine = dir }
-	head := cluster(t, model, 2, 2, stock)[0]
+	head := cluster(t, model, 2, 2, inForm(t, sparse, model, stock))[0]
 	body := request(strings.Repeat("a long prompt ", 40), 80, `,"grammar":"root ::= (\" a long prompt\" [xy]?)+"`)
 	want := complete(t, cluster(t, model, 1, 0, stock)[0], body)
 	sameChoices(t, complete(t, head, body), want)

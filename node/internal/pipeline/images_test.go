@@ -87,20 +87,21 @@ func TestSplitModelSeesImages(t *testing.T) {
 	need.Long(t)
 	for _, c := range []struct {
 		arch, mode string // of the projector, and --stage-mode
+		sparse     bool
 		model      []byte
 		tokens     int     // that are compared
 		tolerance  float64 // of a log-probability
 	}{
-		{"qwen35", "pipeline", gguftest.Files(gguftest.Predicting("qwen35", 8, 1))[0], 6, 0.005}, // M-RoPE, recurrent state, MTP
-		{"gemma3", "pipeline", gguftest.Files(gguftest.Deep("gemma3", 12))[0], 6, 0.005},         // non-causal images, scaled embeddings
-		{"qwen35", "pipeline", gguftest.Files(unsliceable(gguftest.Predicting("qwen35", 8, 1), "qwen35"))[0], 6, 0.005},
-		{"gemma3", "pipeline", gguftest.Files(unsliceable(gguftest.Deep("gemma3", 12), "gemma3"))[0], 6, 0.005},
-		{"gemma4", "tensor", divisible("gemma4"), 1, 0.005},
-		{"qwen35", "experts", divisible("qwen35moe"), 1, 0.005},
+		{"qwen35", "pipeline", false, gguftest.Files(gguftest.Predicting("qwen35", 8, 1))[0], 6, 0.005}, // M-RoPE, recurrent state, MTP
+		{"gemma3", "pipeline", false, gguftest.Files(gguftest.Deep("gemma3", 12))[0], 6, 0.005},         // non-causal images, scaled embeddings
+		{"qwen35", "pipeline", true, gguftest.Files(gguftest.Predicting("qwen35", 8, 1))[0], 6, 0.005},
+		{"gemma3", "pipeline", true, gguftest.Files(gguftest.Deep("gemma3", 12))[0], 6, 0.005},
+		{"gemma4", "tensor", false, divisible("gemma4"), 1, 0.005},
+		{"qwen35", "experts", false, divisible("qwen35moe"), 1, 0.005},
 	} {
 		t.Run(c.arch+" "+c.mode, func(t *testing.T) {
 			config := seeing(t, c.arch, c.model, func(config *node.Config) { config.StageMode = c.mode })
-			whole, nodes := cluster(t, c.model, 1, 1, config)[0], cluster(t, c.model, 2, 2, config)
+			whole, nodes := cluster(t, c.model, 1, 1, config)[0], cluster(t, c.model, 2, 2, inForm(t, c.sparse, c.model, config))
 			want := []imageAnswer{askAboutImage(t, whole, 0), askAboutImage(t, whole, 1)}
 			if d := want[0].distance(want[1], c.tokens); d < 2*c.tolerance {
 				t.Fatalf("two images change the answer by only %v", d)

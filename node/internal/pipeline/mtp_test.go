@@ -36,14 +36,14 @@ func predictions(t *testing.T, n *nodetest.Node) (c completion, s runner.Specula
 
 // At a strength of 10,000 the heads are all but always right, whichever steps use them.
 func TestMTPOnTheLastStage(t *testing.T) {
-	w := gguftest.Predicting("qwen35", 8, 10000)
-	t.Run("rewritten", func(t *testing.T) { testMTPOnTheLastStage(t, gguftest.Files(w)[0]) })
-	t.Run("sparse", func(t *testing.T) { testMTPOnTheLastStage(t, gguftest.Files(unsliceable(w, "qwen35"))[0]) })
+	model := gguftest.Files(gguftest.Predicting("qwen35", 8, 10000))[0]
+	t.Run("rewritten", func(t *testing.T) { testMTPOnTheLastStage(t, model, false) })
+	t.Run("sparse", func(t *testing.T) { testMTPOnTheLastStage(t, model, true) })
 }
 
-func testMTPOnTheLastStage(t *testing.T, model []byte) {
+func testMTPOnTheLastStage(t *testing.T, model []byte, sparse bool) {
 	stock := stockEngine(t)
-	head := cluster(t, model, 2, 2, stock)[0]
+	head := cluster(t, model, 2, 2, inForm(t, sparse, model, stock))[0]
 	want, whole := predictions(t, cluster(t, model, 1, 0, stock)[0])
 	for _, cached := range []bool{false, true} {
 		got, split := predictions(t, head)

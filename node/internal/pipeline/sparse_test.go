@@ -1,6 +1,9 @@
 package pipeline_test
 
 import (
+	"crypto/sha256"
+	"errors"
+	"fmt"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -21,6 +24,27 @@ import (
 func unsliceable(w *gguf.Writer, arch string) *gguf.Writer {
 	w.Set(arch+".unknown_layer_pattern", uint32(3))
 	return w
+}
+
+// inForm adds to a configuration of cluster that a model is split in one form, and checks that when the test ends.
+// Stock engines on CPUs get rewritten slices only if a node remembers such a plan.
+func inForm(t *testing.T, sparse bool, model []byte, change func(*node.Config)) func(*node.Config) {
+	return func(c *node.Config) {
+		change(c)
+		history := filepath.Join(c.DataDir, "pipelines.json")
+		if isHead := len(c.Models) > 1; isHead {
+			t.Cleanup(func() {
+				if plans, err := os.ReadFile(history); err != nil || strings.Contains(string(plans), `"sparse":true`) != sparse {
+					t.Errorf("want sparse %v, got %s, %v", sparse, plans, err)
+				}
+			})
+		} else if !sparse {
+			plans := fmt.Appendf(nil, `{"version":1,"plans":[{"digest":"%x","generation":1,"stages":[{"node":"gone","to":1}]}]}`, sha256.Sum256(model))
+			if err := errors.Join(os.MkdirAll(c.DataDir, 0o700), os.WriteFile(history, plans, 0o600)); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
 }
 
 func wideWriter() *gguf.Writer {
@@ -116,13 +140,13 @@ func TestSeparateMTPFileInAPipeline(t *testing.T) {
 		"sparse":    gguftest.Files(unsliceable(assisted, "gemma4"), assistant),
 	} {
 		t.Run(name, func(t *testing.T) {
-			head := cluster(t, files[0], 2, 2, func(c *node.Config) {
+			head := cluster(t, files[0], 2, 2, inForm(t, name == "sparse", files[0], func(c *node.Config) {
 				if stock(c); len(c.Models) > 1 {
 					if err := os.WriteFile(filepath.Join(filepath.Dir(c.Models[1]), "mtp-big.gguf"), files[1], 0o600); err != nil {
 						t.Fatal(err)
 					}
 				}
-			})[0]
+			}))[0]
 			if c, s := predictions(t, head); c.stages == "" || !s.MTP || s.PredictedRight*10 < s.Predicted*9 {
 				t.Errorf("%+v on stages %q", s, c.stages)
 			}
