@@ -47,18 +47,27 @@ func TestModelRunsOnALargerPeerWithoutTheFile(t *testing.T) {
 }
 
 func TestRefusalsNameTheCause(t *testing.T) {
-	for want, model := range map[string][]byte{"lite variant": gguftest.Files(gguftest.Deep("deepseek2", 27))[0], "only 1 node": llama()} {
-		t.Run(want, func(t *testing.T) {
-			household.Run(t, func(t *testing.T, h house) {
-				head := machines(h, model, 1, "--stages 2")[0]
-				h.Start(spec{Flags: "--stages off"}) // it reports what a node without pipelines does
-				h.Settle()
-				if status, _, data := head.Post("/v1/completions", request("a", 1, "")); status != http.StatusServiceUnavailable || !strings.Contains(data, want) {
-					t.Errorf("got %d %s, want %q", status, data, want)
-				}
-			})
-		})
+	expectRefusal := func(t *testing.T, status int, data, want string) {
+		t.Helper()
+		if status != http.StatusServiceUnavailable || !strings.Contains(data, want) {
+			t.Errorf("got %d %s, want %q", status, data, want)
+		}
 	}
+	t.Run("too few nodes", func(t *testing.T) {
+		household.Run(t, func(t *testing.T, h house) {
+			head := machines(h, llama(), 1, "--stages 2")[0]
+			h.Start(spec{Flags: "--stages off"}) // it reports what a node without pipelines does
+			h.Settle()
+			status, _, data := head.Post("/v1/completions", request("a", 1, ""))
+			expectRefusal(t, status, data, "only 1 node")
+		})
+	})
+	t.Run("a model for sparse stages on the embedded engine", func(t *testing.T) {
+		slow(t)
+		lite := gguftest.Files(gguftest.Deep("deepseek2", 27))[0] // llama.cpp recognizes it by its layer count
+		status, _, data := cluster(t, lite, 2, 2, nil)[0].Post("/v1/completions", request("a", 1, ""))
+		expectRefusal(t, status, data, "tandem engine install")
+	})
 }
 
 func TestLongPromptLearnsOfMissingMemory(t *testing.T) {
