@@ -126,7 +126,11 @@ func checkStages(t *testing.T, c *cluster, m model, s Suggestion) {
 
 // loadStages asks the layout planner of each stage's node, as a load does.
 func (c *cluster) loadStages(m model, plan stageplan.Layout) error {
-	sliced, err := slice.Describe(m.header)
+	describe := slice.Describe
+	if sizes, err := runner.Headers.Sizes(m.header); err == nil && sizes.Sparse {
+		describe = slice.DescribeSparse
+	}
+	sliced, err := describe(m.header)
 	if err != nil {
 		return err
 	}
