@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/hashicorp/mdns"
@@ -53,7 +54,7 @@ func (c *Cluster) announce() *announcer {
 	}
 	// The host is named after the id: names of people's machines need not be unique.
 	zone, err := mdns.NewMDNSService(string(c.cfg.Self.ID), mdnsService, "", "tandem-"+c.cfg.Self.ID.Short()+".local.", int(known.Port()),
-		[]net.IP{known.Addr().AsSlice()}, []string{"key=" + c.cfg.Identity.ClusterKeyID()})
+		[]net.IP{known.Addr().AsSlice()}, []string{"key=" + c.cfg.Identity.ClusterKeyID(), nameField(c.cfg.Self.Name)})
 	if err == nil {
 		var server *mdns.Server
 		if server, err = mdns.NewServer(&mdns.Config{Zone: zone, Iface: multicastInterface(known.Addr()), Logger: log.New(io.Discard, "", 0)}); err == nil {
@@ -74,17 +75,7 @@ func (jn *joiner) discover(ctx context.Context) (ours, others []string) {
 	if !c.auto && own.IsLoopback() {
 		return nil, nil // nobody that is found could reach this node
 	}
-	entries := make(chan *mdns.ServiceEntry, foundMax)
-	ask := mdns.QueryParam{Service: mdnsService, Domain: "local", Timeout: mdnsWithin, Entries: entries, Interface: multicastInterface(own), Logger: log.New(io.Discard, "", 0)}
-	err := mdns.QueryContext(ctx, &ask)
-	if err != nil { // at once: this machine has not both families, most often no IPv6
-		ask.DisableIPv6 = true
-		err = mdns.QueryContext(ctx, &ask)
-	}
-	if err != nil {
-		ask.DisableIPv4, ask.DisableIPv6 = true, false
-		err = mdns.QueryContext(ctx, &ask)
-	}
+	entries, err := searchMDNS(ctx, own)
 	if err != nil && !c.auto {
 		return nil, nil
 	}
@@ -106,6 +97,48 @@ func (jn *joiner) discover(ctx context.Context) (ours, others []string) {
 		}
 	}
 	return ours, others
+}
+
+// searchMDNS asks the network of an own address for nodes. The channel holds all answers.
+func searchMDNS(ctx context.Context, own netip.Addr) (<-chan *mdns.ServiceEntry, error) {
+	entries := make(chan *mdns.ServiceEntry, foundMax)
+	ask := mdns.QueryParam{Service: mdnsService, Domain: "local", Timeout: mdnsWithin, Entries: entries, Interface: multicastInterface(own), Logger: log.New(io.Discard, "", 0)}
+	err := mdns.QueryContext(ctx, &ask)
+	if err != nil { // at once: this machine has not both families, most often no IPv6
+		ask.DisableIPv6 = true
+		err = mdns.QueryContext(ctx, &ask)
+	}
+	if err != nil {
+		ask.DisableIPv4, ask.DisableIPv6 = true, false
+		err = mdns.QueryContext(ctx, &ask)
+	}
+	return entries, err
+}
+
+// nameField is the TXT field by which a machine's name is found: desk, Desk and desk.local are the same.
+func nameField(name string) string {
+	host, _, _ := strings.Cut(name, ".")
+	return "name=" + strings.ToLower(host)
+}
+
+// findByName returns the gossip addresses of the nodes with a name, for homes whose router has no DNS
+// entries. Like DNS it proves nothing: the handshake does that.
+func (jn *joiner) findByName(ctx context.Context, name string) (addrs []netip.AddrPort) {
+	own := jn.cluster.transport.known().Addr()
+	hasDomain := strings.Contains(strings.TrimSuffix(name, ".local"), ".")
+	if !jn.cluster.cfg.Announce || own.IsLoopback() || hasDomain {
+		return nil
+	}
+	entries, _ := searchMDNS(ctx, own) // the caller reports the failed look-up
+	for range len(entries) {
+		e := <-entries
+		if text, ok := serviceAddr(e); ok && slices.Contains(e.InfoFields, nameField(name)) {
+			addrs = append(addrs, netip.MustParseAddrPort(text))
+		}
+	}
+	slices.SortFunc(addrs, netip.AddrPort.Compare)
+	addrs = slices.Compact(addrs)
+	return addrs[:min(len(addrs), resolvedMax)]
 }
 
 // serviceAddr is the gossip address in an answer.

@@ -45,6 +45,18 @@ func TestNodesFindEachOtherByMDNS(t *testing.T) {
 	t.Logf("found after %v", all(t, 2, n1, n2))
 	plain := run(t, 3, withSecret(secretB), func(c *Config) { c.Announce, c.Bind = true, "0.0.0.0:0" })
 	t.Logf("one that does not look for others is found after %v", all(t, 2, plain, run(t, 4, withSecret(secretB), auto)))
+	byName := func(name string) func(*Config) {
+		return func(c *Config) {
+			c.Announce = true
+			c.Bind = "0.0.0.0:0"
+			c.Join = []string{name}
+			c.network.names = &record{} // DNS knows no name
+		}
+	}
+	const secretC = secretB + "c"
+	first := run(t, 7, withSecret(secretC), byName("n7"))
+	first.says("this machine's own address")
+	run(t, 8, withSecret(secretC+"c"), byName("N7.local")).says("n7", "another cluster secret") // only the name leads to a stranger
 	run(t, 5, func(c *Config) { c.Join = []string{Auto} }).says("cannot be found by mDNS", "is loopback")
 	if on := run(t, 6, func(c *Config) { c.Announce = true }); len(on.Problems()) != 0 {
 		t.Errorf("a node that only its machine can reach says %q", on.Problems())

@@ -110,6 +110,9 @@ func (jn *joiner) plan(now time.Time) (due []job, next time.Time) {
 	if c.stopped() {
 		return nil, next
 	}
+	if !c.AwaitsFirstPeer() {
+		c.problems.clear(problemOwnAddress)
+	}
 	wanted := map[string]bool{}
 	consider := func(j job, firstWait time.Duration) {
 		wanted[j.key] = true
@@ -219,6 +222,9 @@ func (jn *joiner) tryGiven(j job, a *attempt) {
 	c := jn.cluster
 	pace := c.cfg.Pace
 	addrs, err := j.target.resolve(c.ctx, c.cfg.network.resolver())
+	if err != nil && j.target.isName() {
+		addrs = jn.findByName(c.ctx, j.target.Host)
+	}
 	ids, errs := jn.joinAll(addrs)
 	if j.target.Port == apiPort && !anyAnswered(errs) { // gossip may also have been given that port
 		for i, at := range addrs {
@@ -258,6 +264,7 @@ func (jn *joiner) tryGiven(j job, a *attempt) {
 		jn.failedGiven(j, a, refusal)
 	case slices.Contains(ids, c.cfg.Self.ID): // the same list of addresses is given to all nodes, often
 		c.problems.clear(j.key)
+		jn.metItself(j)
 		if !j.target.isName() {
 			again = time.Now().Add(askAgain * pace)
 		}
@@ -265,6 +272,19 @@ func (jn *joiner) tryGiven(j job, a *attempt) {
 	default:
 		jn.failedGiven(j, a, cmp.Or(err, errors.New("the name has no address")))
 	}
+}
+
+// problemOwnAddress is the key of the warning that --join leads only to this node.
+const problemOwnAddress = "join itself"
+
+// metItself warns if the node has no other way to find its first peer.
+func (jn *joiner) metItself(j job) {
+	c := jn.cluster
+	if len(c.targets) > 1 || c.auto || len(c.memory.names()) > 0 {
+		return
+	}
+	c.metNobody.Store(true)
+	c.problems.keep(problemOwnAddress, fmt.Sprintf("waiting to join %s, which is this machine's own address: give --join that of another machine, or leave it out on the first one", j))
 }
 
 // anyAnswered reports whether a result of joinAll came from a node, even if it refused.
@@ -326,10 +346,18 @@ func (jn *joiner) failedGiven(j job, a *attempt, err error) {
 		c.metNobody.Store(true)
 		text := fmt.Sprintf("waiting to join %s: %v; retrying at least every %v", j, err, most)
 		if c.AwaitsFirstPeer() {
-			text += ". If tandem runs on that machine, give --join its IP address, or `auto` to search this network"
+			text = fmt.Sprintf("waiting to join %s: %v; %s, or `auto` to search this network", j, err, j.target.remedy())
 		}
 		c.problems.keep(j.key, text)
 	}
+}
+
+// remedy is the advice for an address to join at which nobody answers.
+func (t target) remedy() string {
+	if t.isName() {
+		return "start tandem there, or give --join that machine's IP address"
+	}
+	return "start tandem there, or give --join the right address"
 }
 
 // isBack reports whether a peer of the node's last run is present, perhaps at another address.

@@ -89,7 +89,8 @@ func refusedThere(mine, theirs hello, at string, known acquaintance) string {
 	peer := who(theirs.Name, theirs.ID, at)
 	switch theirs.Code {
 	case codeSecret:
-		return fmt.Sprintf("%s refused this node: %s", peer, otherSecret(mine, theirs, known, "To add this machine, run `tandem invite` on a member and paste its line here"))
+		return fmt.Sprintf("%s refused this node: %s", peer, otherSecret(mine, theirs, known,
+			"To add this machine, run `tandem invite` on a member and paste its line here. If that machine was reinstalled, invite it from here instead, which keeps this cluster's keys and pins"))
 	case codeForged:
 		return fmt.Sprintf("%s refused this node: the handshake was modified in transit", peer)
 	case codeWire:

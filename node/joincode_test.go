@@ -87,6 +87,25 @@ func TestJoinAsPeopleTypeIt(t *testing.T) {
 	})
 }
 
+func TestJoinWithTheOwnAddress(t *testing.T) {
+	household.Run(t, func(t *testing.T, h *household.House) {
+		const warning = "this machine's own address"
+		spec := tinySpec(h, says("x"), "")
+		spec.Configure = func(c *node.Config) { c.Join = []string{c.Gossip} }
+		desk := h.Start(spec)
+		saysProblem(desk, warning)
+		elapse(time.Minute)
+		if _, log := desk.Get("/admin/logs"); strings.Contains(log, "cluster recover") {
+			t.Errorf("its log: %s", log)
+		}
+		h.Start(tinySpec(h, says("x"), "")) // all machines may have the same settings
+		h.Settle()
+		if _, status := desk.Get("/admin/status"); strings.Contains(status, warning) {
+			t.Errorf("with a peer: %s", status)
+		}
+	})
+}
+
 func TestJoinByCodeAfterServingAlone(t *testing.T) {
 	household.Run(t, func(t *testing.T, h *household.House) {
 		spec := tinySpec(h, says("x"), "")
