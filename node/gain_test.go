@@ -11,8 +11,11 @@ import (
 	"time"
 
 	"tandem/internal/household"
+	"tandem/internal/need"
 	"tandem/internal/platform"
+	"tandem/internal/sockets/memnet"
 	"tandem/node"
+	"tandem/node/engine/enginetest"
 	"tandem/node/models/gguf/gguftest"
 )
 
@@ -116,4 +119,56 @@ func TestTheGainCountsAFullPool(t *testing.T) {
 			t.Error("they should be within a quarter of each other")
 		}
 	})
+}
+
+// Two homes differ only in their link, and get the same prompts. The KV is small, so that the test moves few
+// bytes, and the slow link is slower by as much.
+func TestALinksGainIsWhatAFasterOneSaves(t *testing.T) {
+	const prompts = 3
+	fast := memnet.Link{BitsPerSecond: 10e9, Latency: household.Gigabit.Latency}
+	reader := enginetest.Options{KVLayers: 128, StepTime: time.Millisecond, TokenTime: 100 * time.Microsecond}
+	writer := enginetest.Options{KVLayers: 128, StepTime: time.Millisecond, TokenTime: time.Millisecond}
+	equal := writer
+	equal.Layers = 8
+	for name, c := range map[string]struct {
+		desk, attic enginetest.Options
+		bits        float64
+	}{
+		"local becomes remote":  {writer, reader, 20e6},
+		"remote becomes faster": {writer, reader, 60e6},
+		"local becomes shared":  {equal, equal, 10e6},
+	} {
+		day := func(t *testing.T, link memnet.Link) (waited float64, report node.UsageReport) {
+			household.Run(t, func(t *testing.T, h *household.House) {
+				specs := []household.Spec{tinySpec(h, c.desk, "--ctx 4096"), tinySpec(h, c.attic, "--ctx 4096 --role prefill")}
+				specs[0].Link = link
+				specs[1].Link = link
+				nodes := startMachines(h, specs...)
+				for i := range prompts {
+					time.Sleep(time.Minute)
+					began := time.Now()
+					_, head := ask(t, nodes[i%2], chat(sharedDocument(i), `,"max_tokens":8`), 200)
+					waited += time.Since(began).Seconds()
+					t.Log(time.Since(began), head.Get("X-Tandem-Reason"))
+				}
+				nodes[0].Restart() // the figure is stored
+				h.Settle()
+				report, _ = usageAt(t, nodes[1])
+			})
+			return waited, report
+		}
+		t.Run(name, func(t *testing.T) {
+			need.Slow(t)
+			slowly, report := day(t, memnet.Link{BitsPerSecond: c.bits, Latency: fast.Latency})
+			quickly, upgraded := day(t, fast)
+			if len(report.FasterLinks) != 1 || len(upgraded.FasterLinks) != 0 {
+				t.Fatalf("on the slow link: %+v; on the fast one: %+v", report.FasterLinks, upgraded.FasterLinks)
+			}
+			stated, measured := report.FasterLinks[0], slowly-quickly
+			t.Logf("measured: %.1f s. %s", measured, report.Advice)
+			if stated.Requests != prompts || math.Abs(stated.Seconds/measured-1) > 0.25 || !strings.Contains(fmt.Sprint(report.Advice), "link between n1 and n2") {
+				t.Errorf("stated: %+v; want it within a quarter", stated)
+			}
+		})
+	}
 }

@@ -12,6 +12,12 @@ const (
 	ResponseTokens = 256
 )
 
+// FastLinkGoodput is a cautious rate of KV over 10 GbE, in bytes/s: two slow cores reach it.
+const FastLinkGoodput = 700e6
+
+// IsSlowLink reports whether 10 GbE would at least double a measured goodput.
+func IsSlowLink(goodput float64) bool { return goodput > 0 && goodput <= FastLinkGoodput/2 }
+
 // LinkGoodput is that of a link that was not measured, in bytes/s: 1 GbE.
 const LinkGoodput = 117e6
 

@@ -88,6 +88,28 @@ type KV struct {
 	// MinTokens is the least that another machine is asked for; 0: none was considered.
 	MinTokens int    `json:"min_tokens,omitempty"`
 	NoSharing string `json:"no_sharing,omitempty"` // why the engine cannot share a prefill
+
+	FasterLink LinkEstimate `json:"faster_link,omitzero"`
+}
+
+// LinkEstimate is how many of a prompt's expected seconds a 10 Gbit/s link from a peer would save.
+type LinkEstimate struct {
+	From  string  `json:"from"`
+	Saved float64 `json:"saved"`
+	Of    float64 `json:"of"`
+}
+
+// fasterLink scales the estimate down if the prompt took less time than expected.
+func (a Attempt) fasterLink() FasterLink {
+	e := a.KV.FasterLink
+	if e.Saved <= 0 || e.Saved > e.Of {
+		return FasterLink{}
+	}
+	saved := e.Saved * min(1, (a.KV.Restore+a.Prefill).Seconds()/e.Of)
+	if saved < noticeable {
+		return FasterLink{}
+	}
+	return FasterLink{From: e.From, To: a.Machine, Seconds: saved}
 }
 
 // Transfer is the KV that one peer sent, or should have.

@@ -24,6 +24,15 @@ type Story struct {
 	Machines []string `json:"machines"`
 	// Steps are sorted by their start. Those of one machine do not overlap.
 	Steps []Step `json:"steps"`
+
+	FasterLink FasterLink `json:"faster_link,omitzero"`
+}
+
+// FasterLink is the time that a 10 Gbit/s link between two machines would have saved, as estimated.
+type FasterLink struct {
+	From    string  `json:"from"`
+	To      string  `json:"to"`
+	Seconds float64 `json:"seconds"`
 }
 
 // Step is one activity of one machine.

@@ -59,6 +59,10 @@ func (s *Story) tellReading(f Facts, index int) []string {
 	if a.KV.NoSharing != "" {
 		s.Notes = append(s.Notes, "The reading could not be shared: "+a.KV.NoSharing+".")
 	}
+	s.FasterLink = a.fasterLink()
+	if link := s.FasterLink; link.Seconds > 0 {
+		s.Notes = append(s.Notes, fmt.Sprintf("A 10 Gbit/s link between %s and %s would have saved about %s.", link.From, link.To, units.Latency(link.Seconds)))
+	}
 	if f.Pooled {
 		return []string{a.machines() + " read the inputs.", why}
 	}

@@ -90,6 +90,7 @@ func (rt *Router) KVSource(m reports.Target, b *kvcache.Sequence, mayAsk, idle b
 	}
 	rt.reserveCheckpointsLocked(s, r, b.Model.Whole())
 	d, err := scheduler.Source(s, r, self)
+	d.FasterLink = scheduler.FasterLink(s, r, d)
 	if err == nil && len(d.Fetch) > 0 && d.Fetch[0].Made {
 		from := d.Fetch[0].From
 		placed := routing.Placement{Tokens: d.Fetch[0].Tokens, Rate: prefillRate(s, from, m), Assists: true}

@@ -81,7 +81,7 @@ func (tr *Transfers) chooseWay(m reports.Target, loaded *runner.Model, r *engine
 		}
 		d, reserved = scheduler.Decision{Fetch: forcedFetch(control, b)}, fleet.Reservation{}
 	}
-	tr.recordOptions(b, d.Ways, mayAsk)
+	tr.recordOptions(b, d, mayAsk)
 	if mayAsk && len(d.Ways) > 1 { // else the request is another node's, which tells of its own choice
 		tr.env.Events.Emit(event.KVWayChosen{ID: r.Label, Model: m.Name, PromptTokens: len(b.Prompt), Ways: tr.named(d.Ways), Reason: d.Reason})
 	}

@@ -7,12 +7,17 @@ import (
 )
 
 // recordOptions keeps the grounds of a decision for the request's story. mayAsk is as for chooseWay.
-func (tr *Transfers) recordOptions(b *kvcache.Sequence, ways []scheduler.Way, mayAsk bool) {
+func (tr *Transfers) recordOptions(b *kvcache.Sequence, d scheduler.Decision, mayAsk bool) {
+	ways := d.Ways
 	var options []story.Option
 	for i, w := range tr.named(ways) {
 		options = append(options, story.Option{Method: story.Method(w.Kind), From: w.From, Seconds: w.Seconds, LinkSeconds: ways[i].LinkMs / 1000, Goodput: ways[i].Goodput})
 	}
 	b.Record(func(kv *story.KV) { kv.Options = options })
+	if gain := d.FasterLink; gain.Ms > 0 {
+		link := story.LinkEstimate{From: tr.fleet.Name(gain.Peer), Saved: gain.Ms / 1000, Of: d.EstimateMs / 1000}
+		b.Record(func(kv *story.KV) { kv.FasterLink = link })
+	}
 	if !mayAsk { // neither the prompt's length, the setting nor the other nodes decided
 		return
 	}

@@ -39,13 +39,15 @@ type Report struct {
 	Period  string   `json:"period"`
 	Summary []string `json:"summary"`          // sentences: who served the tokens, and what was saved
 	Gains   []string `json:"gains,omitempty"`  // for each machine: what would have happened without it
-	Advice  []string `json:"advice,omitempty"` // for each node that did not help: why, and what would change that
+	Advice  []string `json:"advice,omitempty"` // why a node did not help and what would change that; what faster links would save
 	Notes   []string `json:"notes,omitempty"`  // nodes whose history is missing
 	Total   Group    `json:"total"`
 	// The groups are sorted by tokens, most first.
 	Nodes  []Group `json:"nodes"`
 	Models []Group `json:"models"`
 	Keys   []Group `json:"keys"` // the name of requests without a key is ""
+
+	FasterLinks []FasterLink `json:"faster_links,omitempty"`
 }
 
 // Group is the totals of one node, model or key, and the figures that follow from them.
@@ -73,6 +75,7 @@ func ratio[A, B int64 | float64](a A, b B) float64 {
 }
 
 func groupOf(name string, t Totals, allTokens int64) Group {
+	t.FasterLink = LinkGain{} // it belongs to a pair of nodes
 	return Group{Name: name, Totals: t, Share: ratio(t.Tokens(), allTokens), MeanTTFT: ratio(t.TTFTSeconds, t.Generations),
 		PrefillRate: ratio(t.PrefillTokens, t.PrefillSeconds), DecodeRate: ratio(t.DecodeTokens, t.DecodeSeconds),
 		SavedSeconds: t.Saved.CacheSeconds + t.Saved.PeerSeconds + t.Saved.RemoteSeconds + t.Saved.SharedSeconds, CacheGainSeconds: t.cacheGain()}
@@ -133,6 +136,7 @@ func (s *Store) Report(ctx context.Context, name string) (Report, error) {
 	report := summarize(rows, p)
 	report.Advice, report.Notes = advise(report, machines, p), notes
 	report.addGains(machines, p)
+	report.addLinks(rows, machines, p)
 	return report, nil
 }
 

@@ -30,6 +30,8 @@ type Totals struct {
 	// SlotSeconds is the part of the cache's savings that a server with one slot would have had too.
 	SlotSeconds float64 `json:"single_slot_seconds,omitempty"`
 	Gain        Gain    `json:"gain,omitzero"`
+	// FasterLink is about the link between the row's node and its peer.
+	FasterLink LinkGain `json:"faster_link,omitzero"`
 
 	// Generations are the requests that had a first token.
 	Generations  int64   `json:"generations,omitempty"`
@@ -55,6 +57,8 @@ func (t *Totals) add(o Totals) {
 	t.Saved.Add(o.Saved)
 	t.SlotSeconds += o.SlotSeconds
 	t.Gain.add(o.Gain, 1)
+	t.FasterLink.Requests += o.FasterLink.Requests
+	t.FasterLink.Seconds += o.FasterLink.Seconds
 	t.Generations += o.Generations
 	t.TTFTSeconds += o.TTFTSeconds
 	t.QueueSeconds += o.QueueSeconds
@@ -76,6 +80,7 @@ type Cell struct {
 	Node    string `json:"node"` // name of the node or upstream that did the work
 	Model   string `json:"model,omitempty"`
 	Key     string `json:"key,omitempty"`
+	Peer    string `json:"peer,omitempty"` // the other end of a link
 }
 
 // within returns the cell of a longer span that contains c.
@@ -110,7 +115,7 @@ func (t table) rows() []Row {
 		rows = append(rows, Row{cell, totals})
 	}
 	slices.SortFunc(rows, func(a, b Row) int {
-		return cmp.Or(cmp.Compare(a.Start, b.Start), cmp.Compare(a.Seconds, b.Seconds), cmp.Compare(a.Node, b.Node), cmp.Compare(a.Model, b.Model), cmp.Compare(a.Key, b.Key))
+		return cmp.Or(cmp.Compare(a.Start, b.Start), cmp.Compare(a.Seconds, b.Seconds), cmp.Compare(a.Node, b.Node), cmp.Compare(a.Model, b.Model), cmp.Compare(a.Key, b.Key), cmp.Compare(a.Peer, b.Peer))
 	})
 	return rows
 }
@@ -147,7 +152,7 @@ func sumSince(rows []Row, since time.Time) []Row {
 	sums := table{}
 	for _, r := range rows {
 		if r.Start >= since.Unix() {
-			sums.add(Row{Cell{Node: r.Node, Model: r.Model, Key: r.Key}, r.Totals})
+			sums.add(Row{Cell{Node: r.Node, Model: r.Model, Key: r.Key, Peer: r.Peer}, r.Totals})
 		}
 	}
 	return sums.rows()

@@ -126,6 +126,7 @@ func (s *Store) Record(r *telemetry.RequestTimeline) {
 	now := time.Now()
 	rows := requestRows(r, now)
 	rows[0].SlotSeconds = s.slotSeconds(r)
+	rows = append(rows, linkRows(r, now)...)
 	s.add(append(rows, s.recordJob(r, now)...), logLineOf(r))
 }
 
