@@ -354,9 +354,9 @@ bench-groups: engine ## measure: a tensor group and an expert helper against one
 bench-start: build ## measure: the reads of a head at its first start, and a model copy at 1 Gbit/s (as root)
 	unshare -n -m python3 tools/netlab/start_bench.py --node bin/node $(BENCH)
 
-bench-transfer: build ## measure: KV pulls against iperf3 and plain TLS at 10 Gbit/s (as root, with iperf3)
-	go test -run '^$$' ./xfer
-	unshare -n python3 tools/netlab/transfer.py $(BENCH)
+bench-transfer: ## measure: KV pulls against NIXL, the last release, and bare TCP with and without the cipher (as root)
+	python3 tools/netlab/transfer.py --release $(FROM) --prepare
+	unshare -n -m python3 tools/netlab/transfer.py --release $(FROM) $(BENCH)
 
 FUZZTIME ?= 60s
 fuzz: ## run every fuzz target for FUZZTIME
