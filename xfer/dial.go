@@ -252,8 +252,7 @@ func (l *Link) acceptTCP() {
 			if err := handshake(ctx, secured); err != nil {
 				return nil, tls.ConnectionState{}, err
 			}
-			sess, err := newTCPSession(raw, secured, controlLane, false)
-			return sess, secured.ConnectionState(), err
+			return newTCPSession(raw, secured, controlLane, false), secured.ConnectionState(), nil
 		}, TCP, tcp.RemoteAddr()) {
 			tcp.Close()
 		}

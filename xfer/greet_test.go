@@ -135,10 +135,7 @@ func rawPeer(t *testing.T, kind Transport, to *Link, id member.ID) session {
 		if err := secured.HandshakeContext(within(t, 5*time.Second)); err != nil {
 			t.Fatal(err)
 		}
-		s, err := newTCPSession(tcp, secured, controlLane, true)
-		if err != nil {
-			t.Fatal(err)
-		}
+		s := newTCPSession(tcp, secured, controlLane, true)
 		t.Cleanup(func() { s.close(nil, nil) })
 		return s
 	}

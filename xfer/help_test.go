@@ -109,9 +109,7 @@ func runVirtual(t *testing.T, name string, test func(*testing.T)) bool {
 
 // virtual runs a test in virtual time, with its links and relays on an in-memory network.
 func virtual(t *testing.T, test func(*testing.T)) {
-	t.Setenv(peerProcess, "") // panics in a parallel test, which would share virtualNetwork and the pools
-	emptyPools()
-	defer emptyPools()
+	t.Setenv(peerProcess, "") // panics in a parallel test, which would share virtualNetwork
 	defer func() { virtualNetwork = nil }()
 	bubble.Test(t, func(t *testing.T) {
 		virtualNetwork = memnet.Loopback()

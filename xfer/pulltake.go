@@ -141,7 +141,7 @@ func (c *collector) lane(ctx context.Context, from *Source, g *Given, lane int, 
 	if err := WriteMessage(s, encodePull(way, c.pull.Wait, ids)); err != nil {
 		return err
 	}
-	in := incoming{c: c, given: g, memory: from.Memory, s: s, r: s}
+	in := incoming{c: c, given: g, memory: from.Memory, s: s, r: filling{s}}
 	if way != PullBytes { // small frames; a reader between would only copy bytes of blocks
 		in.r = bufio.NewReaderSize(s, pullReadBuffer)
 	}
@@ -159,6 +159,19 @@ func (c *collector) lane(ctx context.Context, from *Source, g *Given, lane int, 
 	}
 	s.SetReadDeadline(time.Now().Add(pullStall))
 	return readEnd(in.r)
+}
+
+// filling reads a stream for a caller that needs all of each buffer. Over TCP, that caller sleeps
+// while the connection's goroutine decrypts frame after frame into the buffer.
+type filling struct{ s *Stream }
+
+func (f filling) Read(p []byte) (int, error) {
+	return f.s.read(p, func(raw rawStream, p []byte) (int, error) {
+		if filler, ok := raw.(interface{ Fill([]byte) (int, error) }); ok {
+			return filler.Fill(p)
+		}
+		return raw.Read(p)
+	})
 }
 
 // incoming are the blocks of one lane.

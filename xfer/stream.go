@@ -85,14 +85,16 @@ func (s *Stream) Done() <-chan struct{} { return s.failed }
 // *RemoteError if the peer cancelled or failed, *PeerLostError if it is gone,
 // net.ErrClosed after Close, *CancelledError after Cancel, and
 // os.ErrDeadlineExceeded. A cancel discards what was not read yet.
-func (s *Stream) Read(p []byte) (int, error) {
+func (s *Stream) Read(p []byte) (int, error) { return s.read(p, rawStream.Read) }
+
+func (s *Stream) read(p []byte, from func(rawStream, []byte) (int, error)) (int, error) {
 	s.readMu.Lock()
 	defer s.readMu.Unlock()
 	for {
 		if err := s.readError(); err != nil {
 			return 0, err
 		}
-		n, err := s.raw.Read(p)
+		n, err := from(s.raw, p)
 		s.received += uint64(n)
 		s.conn.got.Add(uint64(n))
 		if failure := s.failureNow(); failure != nil {
