@@ -17,6 +17,8 @@ import (
 	"os"
 	"slices"
 	"time"
+
+	"tandem/internal/platform"
 )
 
 // The KV of 4,096 tokens of SmolLM2-135M.
@@ -46,13 +48,24 @@ func main() {
 	_, _ = io.Copy(io.Discard, os.Stdin) // the script reads the CPU time of the live process
 }
 
+// allocate returns memory for all blocks in huge pages, which a node's arena and numpy also ask for.
+func allocate() []byte {
+	memory := make([]byte, blocks*blockBytes)
+	platform.AdviseHugePages(memory)
+	return memory
+}
+
 // pattern is the content of all blocks: finite f16 values, with a period that divides no buffer.
 func pattern() []byte {
-	period := make([]byte, 61)
+	const period = 61
+	memory := allocate()
 	for i := range period {
-		period[i] = byte(i)
+		memory[i] = byte(i)
 	}
-	return bytes.Repeat(period, blocks*blockBytes/len(period)+1)[:blocks*blockBytes]
+	for filled := period; filled < len(memory); {
+		filled += copy(memory[filled:], memory[:filled])
+	}
+	return memory
 }
 
 func split(memory []byte) [][]byte { return slices.Collect(slices.Chunk(memory, blockBytes)) }
@@ -72,7 +85,7 @@ func runPuller(m method, host string) error {
 	if _, err := fmt.Scanln(&address); err != nil {
 		return fmt.Errorf("read the holder's address: %w", err)
 	}
-	memory := make([]byte, blocks*blockBytes)
+	memory := allocate()
 	transfer, err := m.connect(host, address, split(memory))
 	if err != nil {
 		return err
