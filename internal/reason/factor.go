@@ -36,10 +36,15 @@ const (
 	factorCount
 )
 
+// IsRoutine reports whether a request went where its user would expect it to.
+func (f Factor) IsRoutine() bool {
+	return f == OnlyWithModel || f == Affinity || f == CachedPrefix || f == NotWorthForwarding || f == SimilarCost
+}
+
 // wordings has each factor's clause in the header, and its words after the node's name in the story.
 // A clause is empty where another one states the fact.
 var wordings = [factorCount]struct{ header, story string }{
-	OnlyNode:      {"only node in the cluster", "is the only machine"},
+	OnlyNode:      {"only node in the cluster", ""},
 	OnlyAvailable: {"only available node with the model", "was the only available machine with the model"},
 	OnlyWithModel: {"only node with the model", "was the only available machine with the model"},
 	OnlyEligible:  {"only eligible node ({detail})", "was the only machine that could answer ({detail})"},

@@ -8,10 +8,10 @@ import (
 	"tandem/internal/units"
 )
 
-// cause explains an attempt's method in a sentence; "" if the reason is unknown.
+// cause explains an attempt's method in a sentence; "" if the reason is unknown or obvious.
 func (a Attempt) cause() (Cause, string) {
 	if t, ok := first(a.KV.Transfers, func(t Transfer) bool { return t.Failure != "" }); ok {
-		return CauseTransferFailed, t.whyFailed()
+		return CauseTransferFailed, a.whyFailed(t)
 	}
 	switch method := a.method(); method {
 	case ReadLocal, ReadCached:
@@ -46,7 +46,7 @@ func (a Attempt) whyAlone() (Cause, string) {
 		return "", ""
 	}
 	if a.ownTokens() <= a.KV.MinTokens && a.KV.MinTokens > 0 {
-		return CauseShort, "With only " + tokens(a.ownTokens()) + " to read, it asked no other machine."
+		return CauseShort, ""
 	}
 	if slow, ok := first(options, func(o Option) bool { return o.losesByLink(options[0]) }); ok {
 		link := "a link that is not measured yet"
@@ -80,8 +80,26 @@ func (o Option) losesByLink(chosen Option) bool {
 	return o.LinkSeconds > chosen.Seconds || o.Method == ReadFetched && o.Seconds-o.LinkSeconds < chosen.Seconds
 }
 
-// failures explains the values of xfer.Outcome.
+// The reasons with which a helper leaves a shared prefill. They are sent between nodes.
+const (
+	HelperStopped  = "the helper is stopping"
+	HelperPaused   = "the helper is paused"
+	HelperUnloaded = "the helper has unloaded the model"
+)
+
+// FailureOf is a Transfer's Failure: the peer's own reason if that is a known one, or else the xfer.Outcome.
+func FailureOf(outcome, reason string) string {
+	if failures[reason] != "" {
+		return reason
+	}
+	return outcome
+}
+
+// failures explains the values of FailureOf.
 var failures = map[string]string{
+	HelperStopped:   "it was stopped",
+	HelperPaused:    "it was paused",
+	HelperUnloaded:  "it unloaded the model",
 	"missing":       "it did not have all of it",
 	"busy":          "it was busy",
 	"version":       "it runs an incompatible release",
@@ -95,17 +113,25 @@ var failures = map[string]string{
 	"late":          "it or its link was too slow",
 }
 
-func (t Transfer) whyFailed() string {
-	task := "read it"
+// whyFailed tells a peer that delivered a part from one that delivered nothing.
+func (a Attempt) whyFailed(t Transfer) string {
+	help := map[Method]struct {
+		task, did string
+		tokens    int
+	}{
+		ReadRemote:  {"read it", "read", a.Remote},
+		ReadFetched: {"send it from its cache", "sent", a.Fetched},
+		ReadShared:  {"help", "helped with", a.Shared},
+	}[t.Method]
 	why := failures[t.Failure]
-	switch t.Method {
-	case ReadFetched:
-		task = "send it from its cache"
-	case ReadShared:
-		task = "help with all of it"
-		if t.Failure == "cancelled" { // by the engine, not by a deadline
-			why = ""
-		}
+	if t.Method == ReadShared && t.Failure == "cancelled" { // by the engine, not by a deadline
+		why = ""
 	}
-	return fmt.Sprintf("%s was asked to %s, but %s.", t.peer(), task, cmp.Or(why, "that ended early"))
+	switch {
+	case t.Bytes == 0 || help.tokens == 0:
+		return fmt.Sprintf("%s was asked to %s, but %s.", t.peer(), cmp.Or(help.task, "help"), cmp.Or(why, "that ended early"))
+	case why == "":
+		return fmt.Sprintf("%s %s only a part.", t.peer(), help.did)
+	}
+	return fmt.Sprintf("%s %s only a part, because %s.", t.peer(), help.did, why)
 }

@@ -119,7 +119,7 @@ type Transfer struct {
 	Layers  int     `json:"layers,omitempty"` // of a shared prefill
 	Bytes   int64   `json:"bytes"`
 	Seconds float64 `json:"seconds"`
-	Failure string  `json:"failure,omitempty"` // an xfer.Outcome, if KV was left missing
+	Failure string  `json:"failure,omitempty"` // see FailureOf; set if KV was left missing
 }
 
 // Option is a way to get a prompt's KV, with its estimates.
@@ -167,6 +167,21 @@ func (a Attempt) senders(m Method) string {
 		}
 	}
 	return cmp.Or(inWords(names), a.transfer(m).peer())
+}
+
+// lent divides the fetched tokens among their senders, by bytes.
+func (a Attempt) lent() map[string]int {
+	total := a.transfer(ReadFetched).Bytes
+	if a.Fetched == 0 || total <= 0 {
+		return nil
+	}
+	lent := map[string]int{}
+	for _, t := range a.KV.Transfers {
+		if t.Method == ReadFetched && t.Bytes > 0 {
+			lent[t.From] += int(int64(a.Fetched) * t.Bytes / total)
+		}
+	}
+	return lent
 }
 
 // method credits a peer whose transfer failed only if it still did most of the work.

@@ -25,7 +25,8 @@ type Story struct {
 	// Steps are sorted by their start. Those of one machine do not overlap.
 	Steps []Step `json:"steps"`
 
-	FasterLink FasterLink `json:"faster_link,omitzero"`
+	LentTokens map[string]int `json:"lent_tokens,omitempty"` // that each machine sent from its cache
+	FasterLink FasterLink     `json:"faster_link,omitzero"`
 }
 
 // FasterLink is the time that a 10 Gbit/s link between two machines would have saved, as estimated.

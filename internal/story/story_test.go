@@ -49,7 +49,7 @@ func TestSummaries(t *testing.T) {
 			a.KV = KV{Options: []Option{{Method: ReadRemote, Seconds: 0.5}, local}, Transfers: []Transfer{{Method: ReadRemote, From: "attic", Bytes: 84 << 20}}}
 			a.KV.Restore = 2 * time.Second
 		},
-		"attic read 640 of 1,000 tokens and sent 1.0 MiB to desk, which wrote the answer. attic was asked to read it, but it or its link was too slow.": func(_ *Facts, a *Attempt) {
+		"attic read 640 of 1,000 tokens and sent 1.0 MiB to desk, which wrote the answer. attic read only a part, because it or its link was too slow.": func(_ *Facts, a *Attempt) {
 			a.Remote = 640
 			a.KV.Transfers = []Transfer{{Method: ReadRemote, From: "attic", Bytes: 1 << 20, Failure: "cancelled"}}
 		},
@@ -60,6 +60,10 @@ func TestSummaries(t *testing.T) {
 			a.Cached = 600
 			a.Fetched = 360
 			a.KV = KV{Source: RAM, Transfers: []Transfer{{Method: ReadFetched, From: "attic", Bytes: 1 << 20}}}
+		},
+		"attic and desk read 640 of 1,000 tokens together, and desk read the rest and wrote the answer. attic helped with only a part, because it was paused.": func(_ *Facts, a *Attempt) {
+			a.Shared = 640
+			a.KV.Transfers = []Transfer{{Method: ReadShared, From: "attic", Bytes: 1 << 20, Failure: FailureOf("busy", HelperPaused)}}
 		},
 		"attic and desk read 128 of 1,000 tokens together, and desk read the rest and wrote the answer.": func(_ *Facts, a *Attempt) {
 			a.Shared = 128
@@ -97,11 +101,22 @@ func TestSummaries(t *testing.T) {
 	}
 }
 
+func TestAnUneventfulStoryIsOneLine(t *testing.T) {
+	for _, factor := range []reason.Factor{reason.OnlyNode, reason.NotWorthForwarding, reason.Affinity} {
+		a := Attempt{Machine: "desk", Read: at(2), Wrote: at(3), Prompt: 20, Written: 5, KV: KV{MinTokens: 256}}
+		s := Build(Facts{Entry: "desk", Began: arrival, Seconds: 3, Attempts: []Attempt{a}, Placement: reason.Reason{Node: "desk", Factor: factor}})
+		if s.Summary != "desk read the prompt and wrote the answer." || len(s.Notes) > 0 || s.Cause != CauseShort {
+			t.Errorf("%+v", s)
+		}
+	}
+}
+
 func TestAFetchCreditsEachPeerThatSentSomething(t *testing.T) {
 	a := Attempt{Machine: "desk", Read: at(2), Wrote: at(3), Queue: time.Second, Prompt: 1000, Fetched: 960, Written: 5}
 	a.KV.Transfers = []Transfer{{Method: ReadFetched, From: "broken"}, {Method: ReadFetched, From: "attic", Bytes: 2 << 20}, {Method: ReadFetched, From: "nas", Bytes: 1 << 20}}
 	s := Build(Facts{Entry: "desk", Began: arrival, Seconds: 3, Attempts: []Attempt{a}})
-	if !strings.Contains(s.Summary, "cache of attic and nas,") || s.Find(Receiving).Text != "receiving 3.0 MiB from attic and nas" || slices.Contains(s.Machines, "broken") {
+	if !strings.Contains(s.Summary, "cache of attic and nas,") || s.Find(Receiving).Text != "receiving 3.0 MiB from attic and nas" || slices.Contains(s.Machines, "broken") ||
+		fmt.Sprint(s.LentTokens) != "map[attic:640 nas:320]" {
 		t.Errorf("%+v", s)
 	}
 }
@@ -200,6 +215,10 @@ func checkTruth(f Facts, s *Story) error {
 	failed := len(a.KV.Transfers) > 0 && a.KV.Transfers[0].Failure != ""
 	if read != (s.Reading != "") || failed != (s.Cause == CauseTransferFailed) || s.Reader == "peer" && a.Remote+a.Fetched+a.Shared == 0 {
 		return fmt.Errorf("the reading of %+v is told wrongly", a)
+	}
+	deniesHelp := strings.Contains(s.Summary, "was asked to") && a.Remote+a.Fetched+a.Shared > 0
+	if deniesHelp || failed && strings.Contains(s.Summary, "prompt together") {
+		return fmt.Errorf("the summary of %+v contradicts itself", a)
 	}
 	return nil
 }

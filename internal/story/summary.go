@@ -8,6 +8,7 @@ import (
 
 	"github.com/dustin/go-humanize"
 
+	"tandem/internal/reason"
 	"tandem/internal/units"
 )
 
@@ -48,14 +49,22 @@ func (s *Story) tellReading(f Facts, index int) []string {
 	}
 	var why, chosen string
 	s.Cause, why = a.cause()
-	if index == 0 && f.Placement.Node == a.Machine {
+	uneventful := s.Cause == CauseShort && f.Placement.Factor.IsRoutine()
+	if index == 0 && f.Placement.Node == a.Machine && !uneventful {
 		chosen = f.Placement.Sentence()
 	}
 	// Unless another machine could have read the prompt, the choice of this one is the reason.
-	if chosen != "" && (why == "" || s.Cause == CauseAlone || s.Cause == CauseShort && s.Reading == ReadLocal) {
+	if chosen != "" && (why == "" || s.Cause == CauseAlone) {
 		why, chosen = chosen, why
 	}
 	s.Notes = append(s.Notes, chosen)
+	if s.Cause == CauseAlone && f.Placement.Factor == reason.OnlyWithModel {
+		s.Notes = append(s.Notes, `Other machines can help once they have the model: "tandem pull --all" copies it.`)
+	}
+	s.LentTokens = a.lent()
+	if a.Fetched > 0 && s.Reading != ReadFetched {
+		s.Notes = append(s.Notes, fmt.Sprintf("%s came from the cache of %s.", tokens(a.Fetched), a.senders(ReadFetched)))
+	}
 	if a.KV.NoSharing != "" {
 		s.Notes = append(s.Notes, "The reading could not be shared: "+a.KV.NoSharing+".")
 	}
@@ -86,7 +95,7 @@ func (a Attempt) whoRead(wrote string) string {
 	case ReadSplit:
 		return fmt.Sprintf("%s read %s and %s together, because the model is split between them.", a.machines(), prompt, wrote)
 	case ReadShared:
-		if 2*a.Shared < a.ownTokens() {
+		if in.Failure != "" || 2*a.Shared < a.ownTokens() {
 			return fmt.Sprintf("%s and %s read %s together, and %[2]s read the rest and %[4]s.", in.peer(), a.Machine, a.ofPrompt(a.Shared), wrote)
 		}
 		return fmt.Sprintf("%s and %s read %s together, and %[2]s %[4]s.", in.peer(), a.Machine, prompt, wrote)

@@ -101,6 +101,7 @@ type Savings struct {
 	SharedWith    string  `json:"shared_with,omitempty"`
 	SharedTokens  int     `json:"shared_tokens,omitempty"`
 	SharedSeconds float64 `json:"shared_seconds,omitempty"`
+	HelperTokens  int     `json:"helper_tokens,omitempty"` // that node's part of SharedTokens, by layers
 }
 
 // Add adds the savings of another prompt.
@@ -112,6 +113,7 @@ func (s *Savings) Add(o Savings) {
 	s.RemoteSeconds += o.RemoteSeconds
 	s.SharedTokens += o.SharedTokens
 	s.SharedSeconds += o.SharedSeconds
+	s.HelperTokens += o.HelperTokens
 	if o.SharedWith != "" {
 		s.SharedWith = o.SharedWith
 	}

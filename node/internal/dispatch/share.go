@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"tandem/internal/story"
 	"tandem/node/engine"
 	"tandem/node/internal/kvcache"
 	"tandem/node/internal/kvtransfer"
@@ -21,8 +22,6 @@ import (
 
 // sharePatience is how long a helper waits for the decode node to take a piece.
 const sharePatience = 2 * time.Minute
-
-var errHelperBusy = &xfer.PullError{Outcome: xfer.PullBusy, Err: errors.New("the helper has other work")}
 
 // serveShare takes the helper's part in a shared prefill. Like a background prefill, it loads
 // nothing, and any other work of this node ends it.
@@ -49,14 +48,14 @@ func (dp *Dispatcher) serveShare(ctx context.Context, s *xfer.Stream) error {
 	}
 	lease := dp.borrowForShare(ctx, m, stop)
 	if lease == nil {
-		return rpc.WriteJSON(s, kvtransfer.RefusedPrefill(errHelperBusy))
+		return rpc.WriteJSON(s, kvtransfer.RefusedPrefill(dp.whyNoHelp(m)))
 	}
 	dp.helping.Add(1)
 	defer dp.helping.Add(-1)
 	front, err := dp.beginShare(ctx, m, dp.runner.Loaded(lease.Engine()), c)
 	if err != nil {
 		lease.Release(nil)
-		return rpc.WriteJSON(s, kvtransfer.RefusedPrefill(helperError(ctx, err)))
+		return rpc.WriteJSON(s, kvtransfer.RefusedPrefill(dp.helperError(ctx, m, err)))
 	}
 	dp.logServed("", c.Model)
 	watchers.Go(func() { // the engine must not wait for the link
@@ -68,7 +67,7 @@ func (dp *Dispatcher) serveShare(ctx context.Context, s *xfer.Stream) error {
 		_, _ = s.Read(make([]byte, 1)) // any outcome means that no more is wanted
 		stop()
 	})
-	return errors.Join(dp.sendPieces(ctx, s, front), s.SetReadDeadline(time.Now().Add(sharePatience)))
+	return errors.Join(dp.sendPieces(ctx, m, s, front), s.SetReadDeadline(time.Now().Add(sharePatience)))
 }
 
 // borrowForShare returns nil unless the node is idle, or soon will be: its last request has just ended,
@@ -111,7 +110,7 @@ func (dp *Dispatcher) beginShare(ctx context.Context, m reports.Target, loaded *
 	return loaded.Engine.Help(ctx, r, c.Order)
 }
 
-func (dp *Dispatcher) sendPieces(ctx context.Context, s *xfer.Stream, front *engine.Front) error {
+func (dp *Dispatcher) sendPieces(ctx context.Context, m reports.Target, s *xfer.Stream, front *engine.Front) error {
 	for {
 		dp.env.Running.Touch()
 		p, ended := front.Next()
@@ -122,7 +121,7 @@ func (dp *Dispatcher) sendPieces(ctx context.Context, s *xfer.Stream, front *eng
 			return err
 		}
 		if ended != nil {
-			return rpc.WriteJSON(s, kvtransfer.RefusedPrefill(helperError(ctx, ended)))
+			return rpc.WriteJSON(s, kvtransfer.RefusedPrefill(dp.helperError(ctx, m, ended)))
 		}
 		if err := kvtransfer.WritePiece(s, p); err != nil {
 			return err
@@ -131,9 +130,23 @@ func (dp *Dispatcher) sendPieces(ctx context.Context, s *xfer.Stream, front *eng
 }
 
 // helperError tells giving way from a failure, after which a helper is not asked for a while.
-func helperError(ctx context.Context, err error) error {
+func (dp *Dispatcher) helperError(ctx context.Context, m reports.Target, err error) error {
 	if ctx.Err() != nil || errors.Is(err, engine.ErrGaveWay) {
-		return errHelperBusy
+		return dp.whyNoHelp(m)
 	}
 	return err
+}
+
+// whyNoHelp explains why this node gives way. The outcome is always "busy", which counts as no failure.
+func (dp *Dispatcher) whyNoHelp(m reports.Target) error {
+	why := "the helper has other work"
+	switch _, loaded := dp.runner.Pool.Find(runner.GenerateSpec(m.Model)); {
+	case dp.env.Stopping.Err() != nil:
+		why = story.HelperStopped
+	case dp.runner.Pool.Suspended() != nil:
+		why = story.HelperPaused
+	case !loaded:
+		why = story.HelperUnloaded
+	}
+	return &xfer.PullError{Outcome: xfer.PullBusy, Err: errors.New(why)}
 }

@@ -12,7 +12,7 @@ func (e KVMoved) Transfer() story.Transfer {
 	}
 	overtaken := e.Outcome == "late" && t.Method == story.ReadFetched // by other peers
 	if e.Outcome != "complete" && e.Blocks < e.Wanted && !overtaken {
-		t.Failure = e.Outcome
+		t.Failure = story.FailureOf(e.Outcome, e.Error)
 	}
 	return t
 }

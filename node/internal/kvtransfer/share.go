@@ -42,6 +42,7 @@ type helper struct {
 	blocks    *kvcache.Sequence
 	plan      scheduler.Share
 	cut       engine.Cut
+	layers    int // of the model
 	request   ShareRequest
 	trial     *trial.Control // nil: an ordinary request
 	moved     event.KVMoved
@@ -86,7 +87,7 @@ func (tr *Transfers) newHelper(m reports.Target, info engine.Info, label string,
 	if err != nil {
 		return nil
 	}
-	return &helper{transfers: tr, model: m, blocks: b, plan: plan, cut: cut, trial: control,
+	return &helper{transfers: tr, model: m, blocks: b, plan: plan, cut: cut, layers: info.Layers, trial: control,
 		request: ShareRequest{Model: m.Name, Digest: m.Digest, Fingerprint: b.Model.Fingerprint, Build: info.Engine, Salt: b.Tenant, NoDiskCache: b.Retention == kvstore.RAMOnly},
 		moved: event.KVMoved{ID: label, Model: m.Name, From: tr.fleet.Name(plan.Helper), Made: true, Layers: plan.Cut, Transport: string(tr.bulk.network(plan.Helper)),
 			Estimate: plan.Ms / 1000, Outcome: xfer.PullComplete.String()}}
@@ -213,7 +214,8 @@ func (h *helper) Close(tokens int, err error) {
 		e.Seconds = time.Since(h.began).Seconds()
 		e.Wanted = (len(o.Tokens) - o.From) / size
 		e.Blocks = tokens / size
-		h.saved.Store(&contract.Savings{SharedWith: e.From, SharedTokens: tokens, SharedSeconds: h.blocks.Cost(o.From, o.From+tokens).Seconds() - e.Seconds})
+		h.saved.Store(&contract.Savings{SharedWith: e.From, SharedTokens: tokens, HelperTokens: tokens * h.plan.Cut / h.layers,
+			SharedSeconds: h.blocks.Cost(o.From, o.From+tokens).Seconds() - e.Seconds})
 	}
 	if err != nil {
 		e.Error = err.Error()
@@ -221,6 +223,9 @@ func (h *helper) Close(tokens int, err error) {
 	}
 	if failure, ok := errors.AsType[*xfer.PullError](err); ok {
 		e.Outcome = failure.Outcome.String()
+		if failure.Outcome == xfer.PullBusy && failure.Err != nil { // the outcome's own text is about a pull
+			e.Error = failure.Err.Error()
+		}
 	}
 	if h.trial != nil {
 		h.trial.Record(func(kv *trial.KV) { kv.PeerBlocks, kv.Transport, kv.PeerError = e.Blocks, e.Transport, e.Error })

@@ -41,10 +41,20 @@ func (m machine) model(name string) *reports.ModelLoad {
 func (m machine) share(r Report) (share float64) {
 	for _, g := range r.Nodes {
 		if g.Name == m.Member.Name || strings.HasSuffix(g.Name, "@"+m.Member.Name) {
-			share += g.Share
+			share += g.involvement(r.Total.Tokens())
 		}
 	}
 	return share
+}
+
+// involvement is Share with the tokens that count for other nodes although this one helped with them.
+func (g Group) involvement(allTokens int64) float64 {
+	return g.Share + ratio(g.LentTokens+int64(g.Saved.SharedTokens-g.Saved.HelperTokens), allTokens)
+}
+
+// hasGained reports whether requests would have been slower, or have failed, without the machine.
+func (m machine) hasGained(r Report) bool {
+	return slices.ContainsFunc(r.Nodes, func(g Group) bool { return g.Name == m.Member.Name && (g.waitSaved() > 0 || g.Gain.Failed > 0) })
 }
 
 // advise explains each machine that did not help.
@@ -60,7 +70,7 @@ func advise(r Report, machines []machine, p period) (advice []string) {
 		if share > 0 {
 			served = percent(share) + " of the"
 		}
-		if share < helpfulShare && len(machines) > 1 {
+		if share < helpfulShare && len(machines) > 1 && !m.hasGained(r) {
 			advice = append(advice, fmt.Sprintf("%s served %s tokens: %s.", m.Member.Name, served, whyIdle(m, r, machines, p)))
 		}
 	}

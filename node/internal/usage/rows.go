@@ -26,6 +26,9 @@ type Totals struct {
 	CachedTokens     int64 `json:"cached_tokens,omitempty"`
 	CompletionTokens int64 `json:"completion_tokens,omitempty"`
 
+	// LentTokens were sent from the node's cache. They are among the cached tokens of the node that got them.
+	LentTokens int64 `json:"lent_tokens,omitempty"`
+
 	Saved contract.Savings `json:"saved,omitzero"`
 	// SlotSeconds is the part of the cache's savings that a server with one slot would have had too.
 	SlotSeconds float64 `json:"single_slot_seconds,omitempty"`
@@ -54,6 +57,7 @@ func (t *Totals) add(o Totals) {
 	t.PromptTokens += o.PromptTokens
 	t.CachedTokens += o.CachedTokens
 	t.CompletionTokens += o.CompletionTokens
+	t.LentTokens += o.LentTokens
 	t.Saved.Add(o.Saved)
 	t.SlotSeconds += o.SlotSeconds
 	t.Gain.add(o.Gain, 1)
@@ -186,12 +190,19 @@ func requestRows(r *telemetry.RequestTimeline, now time.Time) []Row {
 		own.Saved.RemoteSeconds -= part.Saved.RemoteSeconds
 		own.Saved.SharedTokens -= part.Saved.SharedTokens
 		own.Saved.SharedSeconds -= part.Saved.SharedSeconds
+		own.Saved.HelperTokens -= part.Saved.HelperTokens
 		cell := own.Cell
 		cell.Node = node
 		rows = append(rows, Row{cell, part})
 	}
 	if helper := r.Saved.SharedWith; helper != "" {
-		move(helper, Totals{Saved: contract.Savings{SharedTokens: r.Saved.SharedTokens, SharedSeconds: r.Saved.SharedSeconds}})
+		saved := contract.Savings{SharedTokens: r.Saved.SharedTokens, SharedSeconds: r.Saved.SharedSeconds, HelperTokens: r.Saved.HelperTokens}
+		move(helper, Totals{PromptTokens: int64(min(saved.HelperTokens, r.PromptTokens)), Saved: saved})
+	}
+	if r.Story != nil {
+		for lender, tokens := range r.Story.LentTokens {
+			move(lender, Totals{LentTokens: int64(tokens)})
+		}
 	}
 	if remote := r.Saved.RemoteTokens; remote > 0 && cmp.Or(r.Prefill, "local") != "local" {
 		move(r.Prefill, Totals{PromptTokens: int64(remote), Saved: contract.Savings{RemoteTokens: remote, RemoteSeconds: r.Saved.RemoteSeconds}})

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/dustin/go-humanize"
+
 	"tandem/internal/units"
 )
 
@@ -24,6 +26,9 @@ func (r *Report) addGains(machines []machine, p period) {
 		g.GainSeconds = g.waitSaved()
 		g.FailedWithout = max(0, g.Gain.Failed)
 		g.Verdict = verdict(*g, r.Total.Requests, p)
+		if g.Verdict == "" && g.Share < helpfulShare && g.involvement(r.Total.Tokens()) >= helpfulShare {
+			g.Verdict = helpInWords(*g)
+		}
 		if g.Verdict != "" {
 			r.Gains = append(r.Gains, g.Verdict)
 		}
@@ -54,6 +59,18 @@ func verdict(g Group, allRequests int64, p period) string {
 		return ""
 	}
 	return whyNoGain(g)
+}
+
+// helpInWords credits a machine that has few tokens of its own.
+func helpInWords(g Group) string {
+	var deeds []string
+	if g.Saved.SharedTokens > 0 {
+		deeds = append(deeds, "helped to read "+humanize.Comma(int64(g.Saved.SharedTokens))+" tokens")
+	}
+	if g.LentTokens > 0 || len(deeds) == 0 {
+		deeds = append(deeds, "sent "+humanize.Comma(g.LentTokens)+" tokens from its cache to other machines")
+	}
+	return g.Name + " " + list(deeds) + "."
 }
 
 func whyNoGain(g Group) string {
