@@ -128,10 +128,10 @@ func TestFlagsShowNoGoTypeAndOneDefault(t *testing.T) {
 // What pages and files for containers name exists.
 func TestPagesNameSettingsThatExist(t *testing.T) {
 	known := map[string]bool{"--config": true, "NODE_CONFIG": true}
-	known["--gpus"], known["--device"], known["--quantize"] = true, true, true                                          // of docker and ollama
-	known["NODE_EXTRA_CA_CERTS"] = true                                                                                 // of Node.js
-	known["--exclude"] = true                                                                                           // of tar
-	for _, name := range []string{"--reasoning-parser", "--enable-strict-thinking", "--enable-prompt-tokens-details"} { // of vLLM and SGLang
+	known["--gpus"], known["--device"], known["--quantize"] = true, true, true                                                                                             // of docker and ollama
+	known["NODE_EXTRA_CA_CERTS"] = true                                                                                                                                    // of Node.js
+	known["--exclude"] = true                                                                                                                                              // of tar
+	for _, name := range []string{"--reasoning-parser", "--tool-call-parser", "--enable-auto-tool-choice", "--enable-strict-thinking", "--enable-prompt-tokens-details"} { // of vLLM and SGLang
 		known[name] = true
 	}
 	for _, name := range []string{"--expert-flags", "--small-vocabulary", "--jobs"} { // of tools/bench/gpu.py

@@ -237,7 +237,7 @@ func (a *app) modelsCommand() *cobra.Command {
 		}}
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	cmd.Flags().BoolVarP(&quiet, "quiet", "q", false, "print names only")
-	cmd.AddCommand(listAlias(cmd), a.pinModelCommand(), a.unpinModelCommand(), a.aliasCommand(), a.unaliasCommand(), a.trashCommand(), a.restoreCommand())
+	cmd.AddCommand(listAlias(cmd), a.pinModelCommand(), a.unpinModelCommand(), a.aliasCommand(), a.unaliasCommand(), a.templateCommand(), a.trashCommand(), a.restoreCommand())
 	return cmd
 }
 

@@ -13,7 +13,7 @@ import (
 // ModelSettings are the parts of an Ollama Modelfile that shape requests.
 type ModelSettings struct {
 	System     string
-	Template   string          // Go template
+	Template   string          // Go or Jinja
 	Parameters json.RawMessage // object, like "options" of /api/chat; may be empty
 	Messages   json.RawMessage // array, like "messages" of /api/chat; may be empty
 	Renderer   string
@@ -37,7 +37,12 @@ func (o *object) modelSettings() (s ModelSettings) {
 	o.text("system", &s.System, MaxBody)
 	o.text("renderer", &s.Renderer, MaxIdentifier)
 	o.text("parser", &s.Parser, MaxIdentifier)
-	if o.text("template", &s.Template, maxModelfileField); s.Template != "" {
+	o.text("template", &s.Template, maxModelfileField)
+	if chat.IsJinja(s.Template) {
+		if _, err := chat.Parse(s.Template, chat.Options{}); err != nil {
+			o.bad("template", "is not a usable Jinja template: %v", err)
+		}
+	} else if s.Template != "" {
 		if err := chat.CheckGoTemplate(s.Template); err != nil {
 			o.bad("template", "is not a usable Go template: %v", err)
 		}

@@ -29,6 +29,18 @@ func (t *Template) WithGoTemplate(source string) (*Template, error) {
 	return out, out.analyze(source)
 }
 
+// IsJinja reports whether the TEMPLATE of a Modelfile is Jinja. A valid Go template never is.
+func IsJinja(source string) bool {
+	if !strings.Contains(source, "{%") {
+		return false
+	}
+	if len(source) > maxGoSource {
+		return true
+	}
+	_, err := template.Parse(source)
+	return err != nil
+}
+
 // CheckGoTemplate reports why source cannot be used as the TEMPLATE of a Modelfile.
 func CheckGoTemplate(source string) error {
 	_, err := (&Template{controls: newMatcher(nil)}).WithGoTemplate(source)

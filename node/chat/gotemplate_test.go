@@ -162,3 +162,17 @@ func FuzzGoTemplateSource(f *testing.F) {
 		}
 	})
 }
+
+func TestJinjaIsToldFromGo(t *testing.T) {
+	for source, want := range map[string]bool{
+		chatML:                            true,
+		"{% for m in messages %}{{ m":     true,
+		"Use {% raw %} for {{ .Prompt }}": false,
+		"{{ if .Prompt }}":                false,
+		"":                                false,
+	} {
+		if IsJinja(source) != want {
+			t.Errorf("%q: want %v", source, want)
+		}
+	}
+}

@@ -75,7 +75,11 @@ func NewFormat(v engine.Vocab, source string, metadata map[string]any) (*Format,
 // WithModelfile applies the TEMPLATE of a Modelfile. If that is unsupported and the GGUF has a
 // template of its own, it calls warn and falls back to that.
 func (f *Format) WithModelfile(v engine.Vocab, source string, warn func(error)) (*Format, error) {
-	format, err := f.withGoTemplate(v, source)
+	apply := f.withGoTemplate
+	if chat.IsJinja(source) {
+		apply = f.withJinja
+	}
+	format, err := apply(v, source)
 	if err == nil || f.plain.Capabilities().Fallback != "" {
 		return format, err
 	}
@@ -83,6 +87,18 @@ func (f *Format) WithModelfile(v engine.Vocab, source string, warn func(error)) 
 	own := *f
 	own.modelfile = unsupportedTemplate
 	return &own, nil
+}
+
+// withJinja replaces the GGUF's chat templates for all requests. Ollama takes no Jinja as a TEMPLATE,
+// so it is the owner's choice.
+func (f *Format) withJinja(v engine.Vocab, source string) (*Format, error) {
+	with, err := NewFormat(v, source, nil)
+	if err != nil {
+		return nil, err
+	}
+	with.rerank = f.rerank
+	with.second = f.second
+	return with, nil
 }
 
 // withGoTemplate prefers the TEMPLATE, as Ollama does, except where the GGUF's own template

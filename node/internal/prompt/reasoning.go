@@ -12,6 +12,9 @@ import (
 // Thinks reports whether a model reasons, from the template of its GGUF and the TEMPLATE of its
 // Modelfile. Either may be empty. Format uses the one that reasons.
 func Thinks(source, modelfile string) bool {
+	if chat.IsJinja(modelfile) {
+		return Thinks(modelfile, "")
+	}
 	t, err := chat.Parse(source, chat.Options{})
 	if err == nil && !reasons(t) && modelfile != "" {
 		t, err = t.WithGoTemplate(modelfile)

@@ -56,8 +56,9 @@ type Client struct {
 	heard               atomic.Int64 // Unix nanoseconds
 	refused             refusals
 
-	kind    Kind             // as last detected
-	details map[string]Model // what is costly to find out, by id and version
+	kind      Kind             // as last detected
+	details   map[string]Model // what is costly to find out, by id and version
+	poolLimit int              // see sgLangLimit
 }
 
 // New returns the client of the server at url, which lacks /v1. Each request carries via as its

@@ -299,3 +299,15 @@ func TestOllamasLegacyVectorsKeepTheirScale(t *testing.T) {
 		t.Errorf("%+v, %v", got, err)
 	}
 }
+
+func TestSGLangsPoolLimitsTheContext(t *testing.T) {
+	const limit = mockContext - 6
+	handlers := sgLang()
+	handlers["/v1/models"] = fixed(`{"object":"list","data":[{"id":"coder","owned_by":"sglang","max_model_len":262144}]}`)
+	handlers["/server_info"] = fixed(fmt.Sprintf(`{"max_req_input_len":%d}`, limit))
+	m := start(t, handlers)
+	out := m.generate(func(r *contract.Request) { r.MaxTokens = 32000 })
+	if got := m.models[0].ContextLength; got != limit || out.content != "It is sunny" {
+		t.Errorf("a context of %d, and %+v", got, out)
+	}
+}

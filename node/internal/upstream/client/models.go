@@ -94,6 +94,7 @@ func (c *Client) Models(ctx context.Context) (Kind, []Model, error) {
 	models, err := c.list(ctx)
 	if err != nil {
 		c.kind, c.details = "", nil // something else may come up there
+		c.poolLimit = 0
 		c.refused.times.Clear()
 		return "", nil, err
 	}
@@ -245,8 +246,12 @@ func (c *Client) describeSGLang(ctx context.Context, models []Model) error {
 		Reasoning string `json:"reasoning_parser"`
 	}
 	err := c.call(ctx, "/model_info", nil, listingMax, &info)
+	limit := c.sgLangLimit(ctx)
 	for i := range models { // the base model and its adapters
 		m := &models[i]
+		if limit > 0 {
+			m.ContextLength = min(cmp.Or(m.ContextLength, limit), limit)
+		}
 		if m.Family = info.Family; info.Generates != nil && !*info.Generates {
 			m.embeddingOnly()
 		}
@@ -258,6 +263,21 @@ func (c *Client) describeSGLang(ctx context.Context, models []Model) error {
 		}
 	}
 	return err
+}
+
+// sgLangLimit is the longest prompt that fits the server's KV pool, which on a home GPU is often smaller
+// than the model's context; 0: unknown. A slow or missing answer must not fail the health
+// check, and leaves the last one in force.
+func (c *Client) sgLangLimit(ctx context.Context) int {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	var info struct {
+		Limit int `json:"max_req_input_len"`
+	}
+	if c.call(ctx, "/server_info", nil, listingMax, &info) == nil {
+		c.poolLimit = info.Limit
+	}
+	return c.poolLimit
 }
 
 func (m *Model) embeddingOnly() {
