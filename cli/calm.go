@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"maps"
 	"os"
 	"os/exec"
 	"slices"
@@ -16,7 +15,6 @@ import (
 	"time"
 	"unicode"
 
-	"tandem/internal/clip"
 	"tandem/internal/progress"
 	"tandem/node"
 )
@@ -259,6 +257,9 @@ func clock() string { return time.Now().Format("15:04 ") }
 // warn prints a warning unless it repeats one with other numbers.
 func (s *calmScreen) warn(level slog.Level, r logRecord) {
 	text := warningText(r)
+	if text == "" {
+		return
+	}
 	key := r.text("model") + "\n" + r.text("node") + "\n" + strings.Map(withoutDigit, text)
 	last, known := s.warned[key]
 	if !known && len(s.warned) == warningsMax {
@@ -286,27 +287,4 @@ func withoutDigit(r rune) rune {
 		return -1
 	}
 	return r
-}
-
-// warningText is a record as a sentence: the message, its cause, and the attributes that are text.
-func warningText(r logRecord) string {
-	text := r.text("msg")
-	if isEvent := !strings.Contains(text, " "); isEvent {
-		text = strings.ReplaceAll(text, "_", " ")
-	}
-	var details []string
-	for _, key := range slices.Sorted(maps.Keys(r)) {
-		value, _ := r[key].(string)
-		said := slices.Contains([]string{"time", "level", "msg", "id", "code", "remedy", "stack", "error", "err", "reason"}, key)
-		if value != "" && !said {
-			details = append(details, key+" "+value)
-		}
-	}
-	if len(details) > 0 {
-		text += " (" + strings.Join(details, ", ") + ")"
-	}
-	if cause := cmp.Or(r.text("error"), r.text("err"), r.text("reason")); cause != "" {
-		text += ": " + cause
-	}
-	return clip.Text(text, warningBytes)
 }

@@ -35,8 +35,8 @@ func TestEachWarningIsSaidOnce(t *testing.T) {
 		time.Sleep(warningQuiet)
 		log.Warn("buffers are small")
 		want := "warning buffers are small\n              raise them\n" +
-			"error   model failed (model m1): [2Jno memory after 00 tries\n" +
-			"error   model failed (model m2): [2Jno memory after 01 tries\n" +
+			"error   m1 could not be loaded: [2Jno memory after 00 tries\n" +
+			"error   m2 could not be loaded: [2Jno memory after 01 tries\n" +
 			"warning buffers are small\n"
 		if got := regexp.MustCompile(`(?m)^\d\d:\d\d `).ReplaceAllString(lines.String(), ""); got != want {
 			t.Errorf("got:\n%swant:\n%s", got, want)
@@ -105,6 +105,21 @@ func TestHangingKeepsWordsWithinTheWidth(t *testing.T) {
 			if row := []rune(strings.TrimSuffix(line, "\n")); len(row) > width || len(row) < 9 || row[7] != ' ' || row[8] == ' ' {
 				t.Fatalf("seed %d, width %d: %q", seed, width, line)
 			}
+		}
+	}
+}
+
+func TestEventsAreSentences(t *testing.T) {
+	const gone = "node 87f4ccaf: node 87f4ccaf at 10.0.0.2:9496 (quic) is gone: it was silent for 3.5s"
+	for want, r := range map[string]logRecord{
+		"desk took over a request from attic: it was silent for 3.5s": {"msg": "request_moved", "from": "attic", "to": "desk", "reason": gone},
+		"": {"msg": "request_refused", "node": "attic", "reason": gone},
+		"attic did not take a request: it is full":                                 {"msg": "request_refused", "node": "attic", "reason": "node 87f4ccaf: it is full"},
+		"refused a call to /$key from 10.0.0.7, because the key laptop is revoked": {"msg": "admin_called", "route": "/$key", "from": "10.0.0.7", "key": "laptop", "status": 401.0},
+		"cannot save (file a): disk full":                                          {"msg": "cannot save", "file": "a", "error": "disk full"},
+	} {
+		if got := warningText(r); got != want {
+			t.Errorf("got  %s\nwant %s", got, want)
 		}
 	}
 }

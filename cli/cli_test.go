@@ -169,8 +169,8 @@ func TestRunAsksTheModelOfItsFlag(t *testing.T) {
 		{[]string{"--model", "b", "Hello"}, 0, `"content":"Hello"}],"model":"b"`},
 		{[]string{"--model", "/srv/b.gguf", "a", "word"}, 0, `"content":"a word"}],"model":"b"`},
 		{[]string{"--model", "b", "b", "Hello"}, 0, `"content":"Hello"}],"model":"b"`},
-		{[]string{"--model", "c", "Hello"}, 1, `model "c" is not on this node`},
-		{[]string{"--model", "/srv/c d.gguf", "Hello"}, 1, `model "c d" is not on this node`},
+		{[]string{"--model", "c", "Hello"}, 1, `model "c" was not found`},
+		{[]string{"--model", "/srv/c d.gguf", "Hello"}, 1, `model "c d" was not found`},
 		{[]string{"--model", "a,b", "Hello"}, 2, "several models"},
 	} {
 		code, _, errs, asked := n.run(t, append([]string{"run"}, tt.args...)...)

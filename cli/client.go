@@ -141,7 +141,7 @@ func answerError(resp *http.Response) error {
 	var ollama struct {
 		Error string `json:"error"`
 	}
-	message := strings.TrimSpace(string(data))
+	message := fmt.Sprintf("the node returned %s: %s", resp.Status, strings.TrimSpace(string(data))) // unless it has sent a sentence
 	if json.Unmarshal(data, &openai) == nil && openai.Error.Message != "" {
 		message = openai.Error.Message
 	} else if json.Unmarshal(data, &ollama) == nil && ollama.Error != "" {
@@ -150,7 +150,7 @@ func answerError(resp *http.Response) error {
 	if resp.StatusCode == http.StatusUnauthorized {
 		message += "; pass it with --api-key or NODE_API_KEY. A generated key is in the file api-key in the node's data directory, where commands with sudo find that of the system service"
 	}
-	return statusError{resp.StatusCode, fmt.Sprintf("the node returned %s: %s", resp.Status, message)}
+	return statusError{resp.StatusCode, message}
 }
 
 // statusError is a response other than 2xx.

@@ -216,6 +216,9 @@ func suggestion(cmd *cobra.Command, typed string) string {
 	if !cmd.HasParent() && slices.Contains(ollamaOnly, typed) {
 		return fmt.Sprintf("\n`ollama %s` works on a node; set OLLAMA_HOST to its address", typed)
 	}
+	if !cmd.HasParent() && slices.Contains([]string{"update", "rollback", "downgrade"}, typed) {
+		return "\ndid you mean `tandem upgrade`? Its --help also says how to go back"
+	}
 	if paths := nestedCommands(cmd, typed); len(paths) > 0 {
 		return fmt.Sprintf("\ndid you mean `%s`?", strings.Join(paths, "` or `"))
 	}

@@ -123,7 +123,8 @@ func (a *app) joinCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			address, token := args[0], append(args, lookup(a.env.Environ, node.InvitationVariable))[1]
 			if _, _, err := net.SplitHostPort(address); err != nil {
-				return usageError{fmt.Errorf("ADDRESS %.100q: allowed: host:port, as `tandem invite` prints it. Without an invitation, use `tandem --join ADDRESS`", address)}
+				return usageError{fmt.Errorf("ADDRESS %.100q: allowed: host:port, as `tandem invite` prints it. Without an invitation, use `tandem --join ADDRESS`. "+
+					"To enter a new machine's code, run `tandem invite CODE` on a member", address)}
 			}
 			if token == "" {
 				return usageError{errors.New("TOKEN is missing; `tandem invite` on a node of the cluster prints one. Without an invitation, use `tandem --join ADDRESS`")}

@@ -46,7 +46,7 @@ func TestLaunchFaults(t *testing.T) {
 		{"claude hello", 2, "after --"},
 		{"emacs", 2, "allowed: claude, codex, opencode"},
 		{"codex", 1, "Codex is not installed"},
-		{"codex --model absent", 1, `"absent" is not on this node`},
+		{"codex --model absent", 1, `"absent" was not found`},
 		{"codex --model embedder", 1, "does not generate text"},
 		{"codex --model small --print", 0, "a context of 8192 tokens, and Codex needs 32768"},
 	} {

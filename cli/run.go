@@ -151,7 +151,7 @@ func chooseModel(ctx context.Context, cl *client, named string, args []string) (
 	name := node.ModelName(named)
 	model, left, err := pickModel(ctx, cl, []string{name})
 	if err == nil && len(left) > 0 {
-		err = fmt.Errorf("model %q is not on this node; `tandem models` lists them", name)
+		err = fmt.Errorf("model %q was not found; `tandem models` lists them", name)
 	}
 	return model, args, err
 }

@@ -17,7 +17,7 @@ type absentModelError struct {
 }
 
 func (e *absentModelError) Error() string {
-	return fmt.Sprintf("model %q is not on this node; %s", e.name, e.advice())
+	return fmt.Sprintf("model %q was not found; %s", e.name, e.advice())
 }
 
 func (e *absentModelError) advice() string {
@@ -47,7 +47,7 @@ func (a *app) provideModel(ctx context.Context, cl *client, named string, args [
 		return "", nil, context.Cause(ctx)
 	}
 	if err != nil {
-		return "", nil, fmt.Errorf("model %q is not on this node, and was not pulled: %w\n%s", absent.name, err, absent.advice())
+		return "", nil, fmt.Errorf("model %q was not found, and was not pulled: %w\n%s", absent.name, err, absent.advice())
 	}
 	return chooseModel(ctx, cl, named, args)
 }

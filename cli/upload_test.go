@@ -2,6 +2,7 @@ package cli
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -91,7 +92,7 @@ func TestAnUploadOfAnotherFileOfTheSameNameIsRefusedFirst(t *testing.T) {
 		}
 	}
 	steps, err := upload(t, n.Addr(), writeModel(t, "model.gguf", files))
-	if err == nil || !strings.Contains(err.Error(), "409") || !strings.Contains(err.Error(), "delete it first") || len(steps) > 0 {
+	if refusal, _ := errors.AsType[statusError](err); refusal.status != http.StatusConflict || !strings.Contains(err.Error(), "delete it first") || len(steps) > 0 {
 		t.Errorf("got %v after %q", err, steps)
 	}
 }

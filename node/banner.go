@@ -35,7 +35,7 @@ func (n *Node) Banner() (text, address string) {
 	row("web UI", local)
 	switch {
 	case config.IsLoopback(c.Listen):
-		row("network", "closed to other devices; --listen 0.0.0.0 opens it")
+		row("network", "API closed to other devices; --listen 0.0.0.0 opens it")
 	case remote != "":
 		row("network", remote+"  (for other devices)")
 	}

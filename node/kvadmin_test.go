@@ -253,7 +253,7 @@ func TestKVCompare(t *testing.T) {
 	for body, words := range map[string]string{
 		`{"tokens":5000}`:         "do not fit into the context of 1024",
 		`{"tokens":64}`:           "allowed: 65 to 992",
-		`{"model":"nobody"}`:      "not on this node",
+		`{"model":"nobody"}`:      "was not found",
 		`{"tokens":1024}`:         "allowed: up to 992",
 		`{"model":"tandem-tiny:"`: "valid JSON",
 	} {

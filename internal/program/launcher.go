@@ -93,7 +93,7 @@ func (p *Process) Problem() (problem, command string) {
 		return fmt.Sprintf("runs %s from %s, although an upgrade had installed %s. Run `tandem upgrade` with the newer program, or to keep this one:", p.version, p.launcher, current.Version),
 			fmt.Sprintf("sudo -u '#%d' rm %s", os.Geteuid(), shellWord(filepath.Join(p.store.DataDir, Dir, string(installedRecord))))
 	case IsOlder(p.launcherVersion, handsOverFirst) && current.Launcher.Size == stampOf(p.launcher).Size:
-		return fmt.Sprintf("starts through %s, which refuses to start with a newer setting. Unpack the release archive on its machine, and run:", p.launcherVersion),
+		return fmt.Sprintf("starts through %s, which refuses to start with a newer setting. On its machine, run `sudo make install` if you build from source, or else unpack the release archive and run:", p.launcherVersion),
 			fmt.Sprintf("sudo install tandem-%s-*/tandem %s", p.version, shellWord(p.launcher))
 	}
 	return "", ""

@@ -119,6 +119,7 @@ type Server struct {
 	locked      context.Context // done once a key is required
 	lock        context.CancelFunc
 	bodies      bodyBudget
+	refusals    refusals
 	fingerprint string
 	bodyGrace   time.Duration // BodyGrace; less in tests
 	panics      atomic.Uint64
@@ -458,6 +459,9 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		if err != nil {
 			if err.Status == http.StatusUnauthorized {
 				auth.Challenge(w.Header(), r)
+			}
+			if err.Status == http.StatusUnauthorized && k == nil { // a known key is audited
+				s.logMissingKey(r)
 			}
 			refuse(tracked, err)
 			return

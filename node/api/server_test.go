@@ -246,7 +246,7 @@ func TestShapesOfRefusals(t *testing.T) {
 		{"GET", "//v1/models", 404, false, "no such route"}, {"GET", "/x/../v1/models", 404, false, "no such route"}, {"GET", "/ui/", 404, false, "no such route"},
 		{"GET", "/v1/chat/completions", 405, false, "only POST"}, {"DELETE", "/v1/models", 405, false, "only GET"}, {"POST", "/api/delete", 405, true, "only DELETE"},
 		{"PUT", "/api/tags", 405, true, "only GET"}, {"POST", "/healthz", 405, false, "only GET"}, {"POST", "/api/push", 501, true, "cannot be pushed"},
-		{"GET", "/v1/models/none", 404, false, "not on this node"}, {"GET", "/v1/models/..%2F..%2Fx", 404, false, "not a valid model name"}, {"GET", "/v1/models/", 404, false, ""},
+		{"GET", "/v1/models/none", 404, false, "was not found"}, {"GET", "/v1/models/..%2F..%2Fx", 404, false, "not a valid model name"}, {"GET", "/v1/models/", 404, false, ""},
 		{"POST", "/api/chat", 400, true, "valid JSON"}, {"POST", "/v1/chat/completions", 400, false, "valid JSON"},
 	} {
 		r := n.do(tc.method, tc.path, "")
@@ -279,7 +279,7 @@ func TestErrorTable(t *testing.T) {
 		words  string
 	}{
 		"ours":     {ContextExceeded(1600, 512), 400, "prompt is too long: 1600 tokens > 512 maximum"},
-		"wrapped":  {fmt.Errorf("loading: %w", NotFound("x")), 404, "not on this node"},
+		"wrapped":  {fmt.Errorf("loading: %w", NotFound("x")), 404, "was not found"},
 		"full":     {Busy(429, 3*time.Second, "full"), 429, "full"},
 		"deadline": {fmt.Errorf("engine: %w", context.DeadlineExceeded), 504, "too long"},
 		"unknown":  {errors.New("open /home/me/models/x.gguf: permission denied"), 500, "internal error"},

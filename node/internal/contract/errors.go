@@ -34,7 +34,7 @@ func NotSaved(format string, args ...any) *Error {
 // NotFound is a 404 for a model.
 func NotFound(model string) *Error {
 	return &Error{Status: http.StatusNotFound, Type: "invalid_request_error", Code: "model_not_found", Param: "model",
-		Message: fmt.Sprintf("model %q is not on this node; `tandem pull` gets models, `tandem models` lists them", clip.Text(model, 100))}
+		Message: fmt.Sprintf("model %q was not found; `tandem pull` gets models, `tandem models` lists them", clip.Text(model, 100))}
 }
 
 // CodeContextExceeded is the code of a prompt that does not fit.
