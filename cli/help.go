@@ -195,6 +195,9 @@ func printFlagGroup(out io.Writer, title string, flags *pflag.FlagSet, width int
 // ollamaOnly are commands of Ollama that its own program can send to a node.
 var ollamaOnly = []string{"cp", "create"}
 
+// synonyms are the names that other programs have for a command.
+var synonyms = map[string]string{"update": "upgrade", "rollback": "upgrade back", "downgrade": "upgrade back"}
+
 // nestedCommands lists the commands of a name one level further down, those for models first.
 func nestedCommands(cmd *cobra.Command, name string) (paths []string) {
 	for _, group := range cmd.Commands() {
@@ -216,8 +219,8 @@ func suggestion(cmd *cobra.Command, typed string) string {
 	if !cmd.HasParent() && slices.Contains(ollamaOnly, typed) {
 		return fmt.Sprintf("\n`ollama %s` works on a node; set OLLAMA_HOST to its address", typed)
 	}
-	if !cmd.HasParent() && slices.Contains([]string{"update", "rollback", "downgrade"}, typed) {
-		return "\ndid you mean `tandem upgrade`? Its --help also says how to go back"
+	if meant := synonyms[typed]; meant != "" && !cmd.HasParent() {
+		return fmt.Sprintf("\ndid you mean `tandem %s`?", meant)
 	}
 	if paths := nestedCommands(cmd, typed); len(paths) > 0 {
 		return fmt.Sprintf("\ndid you mean `%s`?", strings.Join(paths, "` or `"))

@@ -105,7 +105,7 @@ func TestWhatOllamaUsersType(t *testing.T) {
 		{"stop tiny", 0, "tiny is stopped"},
 		{"ps", 0, `^NAME.*\n$`},
 		{"status --listen " + n.URL + "/ui/#/chat", 0, "requests: "},
-		{"rollback", 2, "did you mean `tandem upgrade"},
+		{"rollback", 2, "did you mean `tandem upgrade back`"},
 		{"join ABCDE-FGHJK-MNPQR-STVWX-YZ0123", 2, "`tandem invite CODE`"},
 		{"stauts", 2, "did you mean `tandem status`"},
 		{"cp a b", 2, "`ollama cp` works"},
