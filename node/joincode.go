@@ -122,6 +122,11 @@ func (n *Node) referToPeers(ctx context.Context, r invite.Referral) (missed []st
 		all.Go(func() { errs[i] = rpc.Call(ctx, n.mesh.Link, m.ID, referService, r, &answers[i], referBytesMax) })
 	}
 	all.Wait()
+	for _, m := range n.mesh.Gossip.Members() {
+		if !presence.Of(m.State).Responds {
+			missed = append(missed, fmt.Sprintf("%s is away; if --join names it, start it, or restart the new machine with the address of %s", m.Name, n.env.Config.Name))
+		}
+	}
 	for i, m := range peers {
 		remote, _ := errors.AsType[*xfer.RemoteError](errs[i])
 		switch refused := answers[i].Refused; {

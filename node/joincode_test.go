@@ -70,6 +70,39 @@ func TestJoinByCodeOnAnyMember(t *testing.T) {
 	})
 }
 
+func TestACodeEnteredOnTwoMembersAtOnce(t *testing.T) {
+	for _, lag := range []time.Duration{0, 200 * time.Microsecond, 100 * time.Millisecond} {
+		household.Run(t, func(t *testing.T, h *household.House) {
+			members := h.StartCluster(3, tinySpec(h, says("x"), ""))
+			attic := h.Start(household.Spec{NoSecret: true, Flags: "--join " + members[0].GossipAddr()})
+			code := nextCode(attic, "")
+			statuses := make(chan int, 2)
+			for _, m := range members[1:] {
+				go func() {
+					status, _ := m.PostAs(ownersKey(m), "/admin/cluster/admit", fmt.Sprintf(`{"code":%q,"secret":%q}`, code, m.Secret()))
+					statuses <- status
+				}()
+				time.Sleep(lag)
+			}
+			attic.AwaitAdmission()
+			if a, b := <-statuses, <-statuses; (a == 200) == (b == 200) {
+				t.Errorf("%v apart: %d and %d, want one success", lag, a, b)
+			}
+		})
+	}
+}
+
+func TestACodeNamesTheMemberThatIsOff(t *testing.T) {
+	household.Run(t, func(t *testing.T, h *household.House) {
+		members := h.StartCluster(3, tinySpec(h, says("x"), ""))
+		attic := h.Start(household.Spec{NoSecret: true, Flags: "--join " + members[2].GossipAddr()})
+		code := nextCode(attic, "")
+		members[2].Kill()
+		time.Sleep(time.Minute)
+		enterCode(t, members[0], code, "n3 is away; if --join names it")
+	})
+}
+
 func TestJoinAsPeopleTypeIt(t *testing.T) {
 	household.Run(t, func(t *testing.T, h *household.House) {
 		desk := h.Start(tinySpec(h, says("x"), ""))

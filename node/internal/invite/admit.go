@@ -71,8 +71,11 @@ func (h *Host) Admit(ctx context.Context, typed string, refer ReferToPeers) (Adm
 	}
 	switch guest := h.await(ctx, inv); {
 	case guest == nil:
-		const unknown = "no machine is waiting with this code: it is mistyped, or no longer valid. Compare it with the last code that the new machine printed, and look for a warning there"
-		return Admission{}, codeError(http.StatusConflict, "unknown_code", "%s", strings.Join(append([]string{unknown}, missed...), ". "))
+		const mistyped = "mistyped, or no longer valid. Compare it with the last code that the new machine printed, and look for a warning there"
+		if len(missed) > 0 {
+			return Admission{}, codeError(http.StatusConflict, "unknown_code", "no machine has shown this code. %s. Otherwise the code is %s", strings.Join(missed, ". "), mistyped)
+		}
+		return Admission{}, codeError(http.StatusConflict, "unknown_code", "no machine is waiting with this code: it is %s", mistyped)
 	case guest.expired:
 		return Admission{}, codeError(http.StatusGone, "expired_code", "this code has expired; enter the one that %s has printed since", guest.Name)
 	default:

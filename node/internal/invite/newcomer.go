@@ -19,6 +19,9 @@ const (
 	// machine miss another's admitTime.
 	pollTime   = 5 * time.Second
 	membersMax = 32 // as many as one mDNS search finds
+	// referralsMax allows for a code that was entered on two members at once. A third may then refer to
+	// the one that has given way, which refers to the other.
+	referralsMax = 2
 )
 
 // Newcomer is a machine that waits for its code to be entered. It asks the members, which store
@@ -145,7 +148,7 @@ func (n *Newcomer) ask(ctx context.Context, address, code string, r Request) Gra
 	via := dialer{n.cfg.Network, pollTime}
 	g, err := via.redeem(ctx, address, code, r)
 	referred := g.ReferTo != ""
-	if referred {
+	for hop := 0; hop < referralsMax && g.ReferTo != ""; hop++ {
 		g, err = via.redeem(ctx, g.ReferTo, code, r)
 	}
 	if err == nil {
