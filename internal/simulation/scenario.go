@@ -1,5 +1,5 @@
 // Package simulation runs random households of real nodes through random faults, in virtual time,
-// and checks invariants during the run and after healing. docs/testing-clusters.md describes it.
+// and checks invariants during the run and after healing. README.md lists both.
 package simulation
 
 import (

@@ -41,7 +41,7 @@ func sizeOf(t *testing.T, m *Model, kvType string) kvSize {
 }
 
 // The sizes of models whose makers published them; bytes of a token as f16, weights in
-// all. Sources are named in docs/calc.md.
+// all. Sources are named in doc.go.
 func TestPublishedGeometries(t *testing.T) {
 	for _, tt := range []struct {
 		name, attention     string

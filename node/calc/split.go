@@ -10,7 +10,7 @@ import (
 )
 
 // activationBytes is the size of one number that boxes exchange: 16 bits, as the papers
-// of docs/calc.md count.
+// of doc.go count.
 const activationBytes = 2
 
 // SplitReport is what each way to spread the model over boxes sends over one link, and

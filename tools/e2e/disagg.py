@@ -1,6 +1,6 @@
 """What servers that split prefill and decode were seen to fail at, with real nodes: a decode
 node without room for KV under more load than it can do, and a worker that takes requests and
-is silent (pd-06 and pd-07 of the case files, whose runner has no way to do this).
+is silent.
 
     disagg.py --node bin/node --model SmolLM2-135M-Instruct.gguf [--seconds 60] [--only silent_worker]
 

@@ -156,12 +156,6 @@ part_clients() {
   unless=$([ -n "$ollama" ] || echo "install ollama, or micromamba to get it from conda-forge") \
     in_namespaces "llama-server and Ollama as upstreams" 1500 upstreams.py --engine "$engine" --ollama "$ollama" --model "$model" \
     --release "${LAST_RELEASE:?make test-e2e-full sets it}"
-  # The runner starts a node for each case. Left out: cases of clusters and the browser;
-  # hos-06, which needs a vocabulary that spells </s> in three tokens; and hos-07, which
-  # expects an error for an empty model name, although that means the default model.
-  unless=$([ -x "${CASES:-}" ] || echo "they are not in this repository; CASES names their runner") \
-    step "case files" 1800 python3 "${CASES:-}" --node "$node" --ref "$model" --model "$name" --set eos=2 \
-    --case "${CASE:-api-01,api-02,api-04,api-06,api-08,api-09,api-11,api-12,can-01,can-03,ctx-01,ctx-03,ctx-05,hos-01,hos-03,hos-05,hos-09,hos-11}"
 }
 
 full_web() {
