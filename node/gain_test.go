@@ -124,6 +124,7 @@ func TestTheGainCountsAFullPool(t *testing.T) {
 // Two homes differ only in their link, and get the same prompts. The KV is small, so that the test moves few
 // bytes, and the slow link is slower by as much.
 func TestALinksGainIsWhatAFasterOneSaves(t *testing.T) {
+	need.Slow(t)
 	const prompts = 3
 	fast := memnet.Link{BitsPerSecond: 10e9, Latency: household.Gigabit.Latency}
 	reader := enginetest.Options{KVLayers: 128, StepTime: time.Millisecond, TokenTime: 100 * time.Microsecond}
@@ -133,14 +134,15 @@ func TestALinksGainIsWhatAFasterOneSaves(t *testing.T) {
 	for name, c := range map[string]struct {
 		desk, attic enginetest.Options
 		bits        float64
+		role        string // attic's
 	}{
-		"local becomes remote":  {writer, reader, 20e6},
-		"remote becomes faster": {writer, reader, 60e6},
-		"local becomes shared":  {equal, equal, 10e6},
+		"local becomes remote":  {writer, reader, 20e6, "--role prefill"},
+		"remote becomes faster": {writer, reader, 60e6, "--role prefill"},
+		"local becomes shared":  {equal, equal, 10e6, ""},
 	} {
 		day := func(t *testing.T, link memnet.Link) (waited float64, report node.UsageReport) {
 			household.Run(t, func(t *testing.T, h *household.House) {
-				specs := []household.Spec{tinySpec(h, c.desk, "--ctx 4096"), tinySpec(h, c.attic, "--ctx 4096 --role prefill")}
+				specs := []household.Spec{tinySpec(h, c.desk, "--ctx 4096"), tinySpec(h, c.attic, "--ctx 4096 "+c.role)}
 				specs[0].Link = link
 				specs[1].Link = link
 				nodes := startMachines(h, specs...)
@@ -158,7 +160,6 @@ func TestALinksGainIsWhatAFasterOneSaves(t *testing.T) {
 			return waited, report
 		}
 		t.Run(name, func(t *testing.T) {
-			need.Slow(t)
 			slowly, report := day(t, memnet.Link{BitsPerSecond: c.bits, Latency: fast.Latency})
 			quickly, upgraded := day(t, fast)
 			if len(report.FasterLinks) != 1 || len(upgraded.FasterLinks) != 0 {

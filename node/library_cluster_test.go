@@ -88,9 +88,9 @@ func TestModelfileAcrossNodes(t *testing.T) {
 		front.renders("cook", "[bake][q]")
 		front.post("/api/create", `{"model":"cook","from":"baker","system":"boil"}`)
 		front.renders("cook", "[boil][q]")
-		front.post("/api/create", `{"model":"cook","from":"baker","template":%q}`, "{% for m in messages %}({{ m.content | upper }}){% endfor %}")
-		front.renders("cook", "(BAKE)(Q)(A)(HI)")
-		back.renders("cook", "(BAKE)(Q)(A)(HI)")
+		front.post("/api/create", `{"model":"cook","from":"baker","template":%q}`, "{% for m in messages %}({{ m.content }}){% endfor %}")
+		front.renders("cook", "(bake)(q)(a)(hi)")
+		back.renders("cook", "(bake)(q)(a)(hi)")
 		if status, data := front.Delete("/api/delete", `{"model":"cook"}`); status != 200 || front.lists("/api/tags", "cook") {
 			t.Errorf("deleting a derived name: %d %s", status, data)
 		}

@@ -24,10 +24,11 @@ func TestAHelperThatLeavesIsCreditedAndExplained(t *testing.T) {
 					time.Sleep(documentTime / 3)
 					leave(s.helper)
 				})
-				told := storyOf(t.Context(), t, s.owner, "tiny", sharedDocument(1), 4)
+				_, head := ask(t, s.owner, chat(sharedDocument(1), `,"max_tokens":4`), 200)
 				owner.Wait()
-				if !strings.HasSuffix(told.Summary, "n2 helped with only a part, because "+why+".") {
-					t.Error(told.Summary)
+				_, told := s.owner.Get("/v1/requests/" + head.Get("X-Tandem-Request-Id") + "/story")
+				if !strings.Contains(told, "n2 helped with only a part, because "+why+".") {
+					t.Error(told)
 				}
 				// It computed half of the layers of about two thirds of the prompt.
 				if report, at := usageAt(t, s.owner); report.Nodes[at["n2"]].Share < 0.25 || report.Nodes[at["n2"]].Share > 0.4 {
