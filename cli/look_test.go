@@ -24,11 +24,12 @@ var writingCommands = []string{"demo", "demo node", "", "serve", "run", "bench",
 
 // lookArguments replace the usual ones, which are none and a model's name.
 var lookArguments = map[string][]string{
-	"calc":           {"", "mine", "tandem-tiny"},
-	"cluster set":    {"default-model mine"},
-	"doctor":         {"", "--gpu", "--gpu mine"},
-	"service status": {"--user"},
-	"sim":            {"--limit 20"},
+	"calc":            {"", "mine", "tandem-tiny"},
+	"cluster set":     {"default-model mine"},
+	"doctor":          {"", "--gpu", "--gpu mine"},
+	"models template": {"mine chat_template.jinja fixed"},
+	"service status":  {"--user"},
+	"sim":             {"--limit 20"},
 }
 
 // commandPaths includes the hidden commands.
