@@ -28,7 +28,7 @@ const (
 	bulkStreamWindowMax = 32 << 20
 	bulkConnWindow      = 16 << 20
 	bulkConnWindowMax   = 64 << 20
-	// bulkTCPWindow is fixed, as yamux has it; one stream fills 10 Gbit/s at 3 ms.
+	// bulkTCPWindow is fixed; one stream fills 10 Gbit/s at 3 ms.
 	bulkTCPWindow = 4 << 20
 
 	// bulkPatience is how much longer than for tokens a silent connection is waited

@@ -54,8 +54,8 @@ func RunAlways(t *testing.T, test func(t *testing.T, h *House)) {
 	})
 }
 
-// emptyPools drops the content of every sync.Pool, which takes two collections. yamux keeps timers
-// in a global one, and a timer must not enter or leave a bubble.
+// emptyPools drops the content of every sync.Pool, which takes two collections. A library may keep
+// timers in a global one, and a timer must not enter or leave a bubble.
 func emptyPools() {
 	runtime.GC()
 	runtime.GC()

@@ -38,9 +38,14 @@ func slowestLink(t *testing.T, h *household.House) float64 {
 }
 
 func TestATransferThatContradictsALinkHasItMeasuredAgain(t *testing.T) {
+	for _, transport := range []string{"quic", "tcp"} {
+		t.Run(transport, func(t *testing.T) { contradictALink(t, transport) })
+	}
+}
+
+func contradictALink(t *testing.T, transport string) {
 	household.Run(t, func(t *testing.T, h *household.House) {
-		// On a saturated TCP link, yamux waits with a mutex held, which stops virtual time.
-		desk := h.StartCluster(2, household.Spec{Flags: "--kv-transport quic --disagg never --ctx 1024 --model " + h.Tiny, Link: megabits(20),
+		desk := h.StartCluster(2, household.Spec{Flags: "--kv-transport " + transport + " --disagg never --ctx 1024 --model " + h.Tiny, Link: megabits(20),
 			Engine: enginetest.Options{TokenTime: 10 * time.Millisecond, KVLayers: 16}})[0]
 		desk.Set("preset", "round-robin")
 		time.Sleep(2 * time.Minute)

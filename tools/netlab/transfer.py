@@ -75,7 +75,7 @@ def all_sides(release: str) -> dict[str, Side]:
     nixl: list[str | Path] = [sys.executable, HERE / "nixl_end.py"]
     ucx = {"PYTHONPATH": str(NIXL), "UCX_TLS": "tcp", "UCX_NET_DEVICES": "eth0", "NIXL_LOG_LEVEL": "ERROR",
            "OPENBLAS_NUM_THREADS": "1"}
-    segments = {"UCX_TCP_TX_SEG_SIZE": "256k", "UCX_TCP_RX_SEG_SIZE": "256k"}
+    segments = {"UCX_TCP_TX_SEG_SIZE": "1m", "UCX_TCP_RX_SEG_SIZE": "1m"}
     return {
         "tandem": Side([new, "pull"]),
         "release": Side([old, "pull"]),

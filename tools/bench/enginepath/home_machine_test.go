@@ -105,7 +105,7 @@ type machine struct {
 }
 
 // machineFlags depart from the defaults where the node would misjudge the fake, whose KV is smaller
-// than the model's and whose text no draft can guess. On a saturated TCP link, yamux would stop virtual time.
+// than the model's and whose text no draft can guess. On a saturated TCP link, 0.6.0 would stop virtual time.
 func machineFlags(model string) string {
 	return fmt.Sprintf("--model %s --ctx %d --kv-ram %dKiB --kv-transport quic --speculate off", model, modelContext, modelContext*kvBytes>>10)
 }

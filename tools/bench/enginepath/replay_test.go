@@ -102,7 +102,7 @@ func (p plan) start(t *testing.T, h *household.House) *household.Machine {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// On a saturated TCP link, yamux waits with a mutex held, which stops virtual time.
+	// On a saturated TCP link, 0.6.0 waits with a mutex held, which stops virtual time.
 	flags := fmt.Sprintf("--model %s --ctx %d --parallel %d --queue 1000 --kv-ram %dKiB --kv-disk 0 --kv-transport quic --speculate off %s",
 		h.WriteModel("m", file), contextSize, p.Slots, p.CacheTokens*kvBytes>>10, p.Flags)
 	link := household.Gigabit
