@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"errors"
+	"net"
 	"net/netip"
 	"strings"
 	"testing"
@@ -80,49 +81,57 @@ func addrs(list ...string) []netip.Addr {
 	return out
 }
 
+func card(prefix string) localAddr {
+	return localAddr{Prefix: netip.MustParsePrefix(prefix), Flags: net.FlagBroadcast}
+}
+
+func tunnel(prefix string) localAddr {
+	return localAddr{Prefix: netip.MustParsePrefix(prefix), Flags: net.FlagPointToPoint}
+}
+
+func routed(a localAddr) localAddr {
+	a.Default = true
+	return a
+}
+
+var loopback = localAddr{Prefix: netip.MustParsePrefix("127.0.0.1/8"), Flags: net.FlagLoopback}
+
 func TestTheAddressThatOthersAreTold(t *testing.T) {
-	up := func(name string, a ...string) iface { return iface{Name: name, Up: true, Addrs: addrs(a...)} }
-	lo := iface{Name: "lo", Up: true, Loopback: true, Addrs: addrs("127.0.0.1", "::1")}
-	eth := up("enp3s0", "192.168.1.10", "fd00::10", "fe80::10")
-	wifi := up("wlan0", "192.168.2.10")
-	docker := up("docker0", "172.17.0.1")
-	tail := up("tailscale0", "100.64.0.10", "fd7a::10")
-	for _, tt := range []struct {
-		name   string
-		ifaces []iface
-		join   string
-		routes []string
-		only4  bool
-		want   string
+	type list = []localAddr
+	eth, eth6, wifi := card("192.168.1.10/24"), card("fd00::10/64"), card("192.168.2.10/24")
+	docker, cable, tail := card("172.17.0.1/16"), card("10.0.0.2/24"), tunnel("100.64.0.10/32")
+	for name, tt := range map[string]struct {
+		local list
+		join  string
+		peers []netip.Addr
+		only4 bool
+		want  string
 	}{
-		{"one card", []iface{lo, eth}, "", nil, false, "192.168.1.10"},
-		{"docker comes first", []iface{docker, up("br-0a1b2c", "172.18.0.1"), up("veth12", "172.19.0.1"), up("virbr0", "192.168.122.1"), lo, eth}, "", nil, false, "192.168.1.10"},
-		{"the default route decides between cards", []iface{eth, wifi}, "", []string{"192.168.2.10"}, false, "192.168.2.10"},
-		{"docker has the default route", []iface{docker, eth}, "", []string{"172.17.0.1"}, false, "192.168.1.10"},
-		{"a VPN has the default route", []iface{tail, eth}, "", []string{"100.64.0.10"}, false, "192.168.1.10"},
-		{"the other node is in the VPN", []iface{eth, tail}, "100.64.0.10", []string{"192.168.1.10"}, false, "100.64.0.10"},
-		{"the other node is behind the second card", []iface{eth, wifi}, "192.168.2.10", []string{"192.168.1.10"}, false, "192.168.2.10"},
-		{"the other node is on this machine", []iface{lo, eth}, "127.0.0.1", nil, false, "192.168.1.10"},
-		{"a VPN and nothing else", []iface{lo, tail, docker}, "", nil, false, "100.64.0.10"},
-		{"docker and nothing else", []iface{lo, docker}, "", nil, false, "172.17.0.1"},
-		{"a bridge of the LAN is a card", []iface{docker, up("br0", "192.168.1.20")}, "", nil, false, "192.168.1.20"},
-		{"adapters of Windows", []iface{up("vEthernet (WSL (Hyper-V firewall))", "172.20.0.1"), up("VMware Network Adapter VMnet8", "192.168.80.1"), up("Tailscale", "100.64.0.10"), up("vEthernet (External)", "192.168.1.20")}, "", []string{"100.64.0.10"}, false, "192.168.1.20"},
-		{"a card that is down", []iface{{Name: "eth0", Addrs: addrs("192.168.1.10")}, wifi}, "", nil, false, "192.168.2.10"},
-		{"IPv6 only", []iface{lo, up("eth0", "fe80::1", "fd00::5")}, "", nil, false, "fd00::5"},
-		{"IPv6 only, bound to IPv4", []iface{lo, up("eth0", "fd00::5")}, "", nil, true, "127.0.0.1"},
-		{"the other node has IPv6 only", []iface{eth}, "fd00::10", []string{"192.168.1.10"}, false, "fd00::10"},
-		{"nothing but itself", []iface{lo}, "", nil, false, "127.0.0.1"},
-		{"nothing", nil, "", nil, false, ""},
+		"one card":           {local: list{loopback, eth6, card("fe80::10/64"), eth}, want: "192.168.1.10"},
+		"bridges come first": {local: list{docker, card("192.168.122.1/24"), card("10.42.0.0/32"), loopback, eth}, want: "192.168.1.10"},
+		"the default route decides between cards":  {local: list{cable, eth, routed(wifi)}, want: "192.168.2.10"},
+		"the router is not the first address":      {local: list{cable, routed(card("192.168.1.1/24"))}, want: "192.168.1.1"},
+		"the first address of a LAN with peers":    {local: list{docker, tail, card("10.1.0.1/24")}, peers: addrs("10.1.0.2"), want: "10.1.0.1"},
+		"a VPN has the default route":              {local: list{routed(tail), eth}, want: "192.168.1.10"},
+		"the other node is in the VPN":             {local: list{routed(eth), tail}, join: "100.64.0.10", want: "100.64.0.10"},
+		"one of the others is in the VPN":          {local: list{routed(eth), tail}, join: "100.64.0.10", peers: addrs("192.168.1.11", "100.64.0.12"), want: "100.64.0.10"},
+		"the other node is behind the second card": {local: list{routed(eth), wifi}, join: "192.168.2.10", want: "192.168.2.10"},
+		"joined by cable to a node on the LAN":     {local: list{cable, routed(eth)}, join: "10.0.0.2", peers: addrs("192.168.1.11"), want: "192.168.1.10"},
+		"the other node has joined by cable":       {local: list{cable, routed(eth)}, peers: addrs("10.0.0.3"), want: "192.168.1.10"},
+		"the other node is on this machine":        {local: list{loopback, eth}, join: "127.0.0.1", want: "192.168.1.10"},
+		"a VPN and nothing else":                   {local: list{loopback, docker, tail}, want: "100.64.0.10"},
+		"docker and nothing else":                  {local: list{loopback, docker}, want: "172.17.0.1"},
+		"adapters of Windows":                      {local: list{card("172.20.0.1/20"), card("192.168.80.1/24"), {Prefix: tail.Prefix, Default: true}, eth}, want: "192.168.1.10"},
+		"IPv6 only":                                {local: list{loopback, card("fe80::1/64"), eth6}, want: "fd00::10"},
+		"IPv6 only, bound to IPv4":                 {local: list{loopback, eth6}, only4: true, want: "127.0.0.1"},
+		"the other node has IPv6 only":             {local: list{routed(eth), eth6}, join: "fd00::10", want: "fd00::10"},
+		"nothing but itself":                       {local: list{loopback}, want: "127.0.0.1"},
+		"nothing":                                  {},
 	} {
-		t.Run(tt.name, func(t *testing.T) {
-			var join netip.Addr
-			if tt.join != "" {
-				join = netip.MustParseAddr(tt.join)
-			}
-			got, ok := chooseAddr(tt.ifaces, join, addrs(tt.routes...), tt.only4)
-			if ok != (tt.want != "") || ok && got.String() != tt.want {
-				t.Errorf("%v, want %s", got, tt.want)
-			}
-		})
+		join, _ := netip.ParseAddr(tt.join)
+		got, ok := surroundings{tt.local, tt.peers, tt.only4}.choose(join)
+		if ok != (tt.want != "") || ok && got.String() != tt.want {
+			t.Errorf("%s: %v, want %s", name, got, tt.want)
+		}
 	}
 }

@@ -7,128 +7,157 @@ import (
 	"net"
 	"net/netip"
 	"slices"
-	"strings"
+
+	"tandem/internal/sockets"
 )
 
-// iface is a network interface as a value, so that the choice among them can be tested.
-type iface struct {
-	Name     string
-	Up       bool
-	Loopback bool
-	Addrs    []netip.Addr
+// This file chooses the one address that a node advertises in gossip, which all members must reach.
+// Data can take the node's other addresses too; see package netpath.
+
+// localAddr is an address of this machine as a value, so that the choice among them can be tested.
+type localAddr struct {
+	netip.Prefix
+	Interface string
+	Flags     net.Flags
+	Default   bool // the default route leaves from it
 }
 
-// What interfaces are for, best first. Names are all that tells.
+// How likely other machines are to reach an address, best first.
 const (
-	rankLAN     = iota // cards and what is built of them
-	rankTunnel         // VPNs: reach further, but slower, and not everybody is in them
-	rankInside         // bridges of containers and machines: their addresses mean nothing elsewhere
-	rankNowhere        // this machine only
+	rankLAN     = iota // it has the router, or all known peers
+	rankOther          // a direct cable, a second card, or a LAN without a router
+	rankTunnel         // not every machine is in a VPN
+	rankInside         // this machine is the subnet's gateway, as for containers and guests
+	rankNowhere        // loopback
 )
 
-var (
-	insidePrefixes = []string{"docker", "br-", "veth", "virbr", "vnet", "cni", "flannel", "cali", "podman", "lxcbr", "lxdbr", "vmnet", "vboxnet", "kube", "ifb", "dummy", "tap", "fwbr", "fwpr", "fwln",
-		"bridge10", "vEthernet (WSL", "vEthernet (Default Switch", "vEthernet (nat", "VirtualBox", "VMware"}
-	tunnelPrefixes = []string{"tun", "tailscale", "wg", "zt", "utun", "ppp", "nebula", "ipsec", "gre", "sit",
-		"Tailscale", "ZeroTier", "OpenVPN", "NordLynx", "ProtonVPN", "Mullvad", "CloudflareWARP"}
-)
-
-func (i iface) rank() int {
-	hasPrefix := func(p string) bool { return strings.HasPrefix(i.Name, p) }
+func (a localAddr) rank(peers []netip.Addr) int {
 	switch {
-	case i.Loopback:
+	case a.Flags&net.FlagLoopback != 0:
 		return rankNowhere
-	case slices.ContainsFunc(insidePrefixes, hasPrefix):
-		return rankInside
-	case slices.ContainsFunc(tunnelPrefixes, hasPrefix):
+	case a.Flags&(net.FlagBroadcast|net.FlagPointToPoint) != net.FlagBroadcast:
 		return rankTunnel
+	case a.Default || a.hasAll(peers):
+		return rankLAN
+	case a.IsSingleIP() || a.Addr() == a.Masked().Addr().Next():
+		return rankInside
 	}
-	return rankLAN
+	return rankOther
 }
 
-// chooseAddr picks the address that others are told. Routes are the addresses from which
-// this machine would reach what matters (a node to join, then the internet), best first:
-// within a rank they win, and one that reaches a node to join wins over all ranks but the
-// machine itself. Only4 leaves out IPv6, which a socket bound to 0.0.0.0 does not hear.
-func chooseAddr(ifaces []iface, join netip.Addr, routes []netip.Addr, only4 bool) (netip.Addr, bool) {
-	type candidate struct {
-		addr              netip.Addr
-		rank, route, kind int
+// hasAll reports whether there are peers, and all are in the address's subnet.
+func (a localAddr) hasAll(peers []netip.Addr) bool {
+	return len(peers) > 0 && !slices.ContainsFunc(peers, func(p netip.Addr) bool { return !a.Contains(p) })
+}
+
+// surroundings is what the choice depends on.
+type surroundings struct {
+	local []localAddr
+	peers []netip.Addr // where other nodes were last seen
+	only4 bool         // a socket bound to 0.0.0.0 does not hear IPv6
+}
+
+func (s surroundings) find(addr netip.Addr) (localAddr, bool) {
+	i := slices.IndexFunc(s.local, func(a localAddr) bool { return a.Addr() == addr })
+	if i < 0 {
+		return localAddr{}, false
 	}
-	var all []candidate
-	for _, i := range ifaces {
-		for _, a := range i.Addrs {
-			a = a.Unmap()
-			if !i.Up || a.IsLinkLocalUnicast() || a.IsMulticast() || a.IsUnspecified() || only4 && !a.Is4() {
-				continue
-			}
-			c := candidate{addr: a, rank: i.rank(), route: slices.Index(routes, a)}
-			if c.route < 0 {
-				c.route = len(routes)
-			}
-			if a == join && c.rank != rankNowhere {
-				c.rank = -1
-			}
-			if a.Is6() {
-				c.kind = 1
-			}
-			all = append(all, c)
+	return s.local[i], true
+}
+
+func (s surroundings) usable(a localAddr) bool {
+	ip := a.Addr()
+	return !ip.IsLinkLocalUnicast() && !ip.IsMulticast() && !ip.IsUnspecified() && (ip.Is4() || !s.only4)
+}
+
+// best goes by rank, then prefers IPv4 on the default route.
+func (s surroundings) best() (best localAddr, ok bool) {
+	order := func(a localAddr) []int {
+		route := 1
+		if a.Default {
+			route = 0
+		}
+		return []int{a.rank(s.peers), route, a.Addr().BitLen()}
+	}
+	for _, a := range s.local {
+		if s.usable(a) && (!ok || slices.Compare(order(a), order(best)) < 0) {
+			best, ok = a, true
 		}
 	}
-	if len(all) == 0 {
-		return netip.Addr{}, false
-	}
-	best := slices.MinFunc(all, func(a, b candidate) int {
-		return cmp.Or(a.rank-b.rank, a.route-b.route, a.kind-b.kind)
-	})
-	return best.addr, true
+	return best, ok
 }
 
-// interfaces lists those of this machine.
-func interfaces() []iface {
-	list, err := net.Interfaces()
-	if err != nil {
-		return nil
+// choose returns toJoin, the address that leads to the node to join, if there is one. But a node that
+// has joined over a direct cable belongs on the LAN once it knows that all its peers are there.
+func (s surroundings) choose(toJoin netip.Addr) (netip.Addr, bool) {
+	best, ok := s.best()
+	joined, found := s.find(toJoin)
+	if found && s.usable(joined) && joined.rank(s.peers) != rankNowhere && !s.apart(joined, best) {
+		return toJoin, true
 	}
-	var out []iface
-	for _, i := range list {
-		v := iface{Name: i.Name, Up: i.Flags&net.FlagUp != 0, Loopback: i.Flags&net.FlagLoopback != 0}
-		addrs, _ := i.Addrs()
-		for _, a := range addrs {
-			if n, ok := a.(*net.IPNet); ok {
-				if ip, ok := netip.AddrFromSlice(n.IP); ok {
-					v.Addrs = append(v.Addrs, ip.Unmap())
-				}
-			}
-		}
-		out = append(out, v)
-	}
-	return out
+	return best.Addr(), ok
 }
 
-// holds tells whether an interface that is up has an address.
-func (i iface) holds(a netip.Addr) bool { return i.Up && slices.Contains(i.Addrs, a) }
+// apart reports whether all peers are on the LAN of best, and an address is not.
+func (s surroundings) apart(a, best localAddr) bool {
+	return best.rank(nil) == rankLAN && best.hasAll(s.peers) && !best.Contains(a.Addr())
+}
 
-// lost tells whether an address that was told to others is of use no more: no interface
-// has it, or only one that others do not reach, while there is a better one. A makeshift,
+// incomplete reports whether the LAN's address may still come. VPNs, cables with fixed addresses
+// and IPv6 are often there before DHCP has answered.
+func (s surroundings) incomplete() bool {
+	best, _ := s.best()
+	return best.rank(nil) != rankLAN || best.Addr().Is6()
+}
+
+// lost reports whether the advertised address is gone, or out of the peers' reach. A makeshift,
 // which was taken for want of a better one, is given up for any better one.
-func lost(known netip.Addr, ifaces []iface, only4, makeshift bool) bool {
-	rankOf := func(a netip.Addr) int {
-		at := slices.IndexFunc(ifaces, func(i iface) bool { return i.holds(a) })
-		if at < 0 {
-			return rankNowhere + 1
-		}
-		return ifaces[at].rank()
+func (s surroundings) lost(known netip.Addr, makeshift bool) bool {
+	best, ok := s.best()
+	current, found := s.find(known)
+	if !ok || !found {
+		return ok
 	}
-	best, ok := chooseAddr(ifaces, netip.Addr{}, nil, only4)
-	if !ok {
-		return false
-	}
-	was, could := rankOf(known), rankOf(best)
-	if makeshift && was == could {
-		return known.Is6() && best.Is4()
+	was, could := current.rank(s.peers), best.rank(s.peers)
+	switch {
+	case s.apart(current, best):
+		return true
+	case was == could:
+		gainsRouter := best.Default && !current.Default && !best.Contains(known)
+		return makeshift && (gainsRouter || known.Is6() && best.Addr().Is4())
 	}
 	return (makeshift || was >= rankInside) && could < was
+}
+
+// localAddrs lists the addresses of the interfaces that are up.
+func localAddrs() []localAddr {
+	var defaults []netip.Addr
+	for _, b := range beyond {
+		if source, ok := sourceTo(b); ok {
+			defaults = append(defaults, source)
+		}
+	}
+	var all []localAddr
+	for _, i := range sockets.Interfaces(nil) {
+		for _, p := range i.Addrs {
+			all = append(all, localAddr{p, i.Name, i.Flags, slices.Contains(defaults, p.Addr())})
+		}
+	}
+	return all
+}
+
+func (c *Cluster) surroundings() surroundings {
+	list := c.cfg.network.localAddrs
+	if list == nil {
+		list = localAddrs
+	}
+	s := surroundings{local: list(), only4: c.transport.local.Addr().Is4()}
+	for _, at := range c.memory.addresses() {
+		if _, own := s.find(at.Addr()); !own { // a node on this machine says nothing about the network
+			s.peers = append(s.peers, at.Addr())
+		}
+	}
+	return s
 }
 
 // sourceTo is the address from which this machine would send to another. Nothing is
@@ -147,14 +176,14 @@ func sourceTo(to netip.AddrPort) (netip.Addr, bool) {
 var beyond = []netip.AddrPort{netip.MustParseAddrPort("192.0.2.255:9"), netip.MustParseAddrPort("[2001:db8::1]:9")}
 
 // ownAddress is the gossip address to advertise now.
-func (c *Cluster) ownAddress(ctx context.Context, ifaces []iface) (netip.AddrPort, error) {
-	at, err := advertised(ctx, c.cfg.network.resolver(), c.cfg.Advertise, c.transport.local, c.targets, ifaces)
+func (c *Cluster) ownAddress(ctx context.Context) (netip.AddrPort, error) {
+	at, err := advertised(ctx, c.cfg.network.resolver(), c.cfg.Advertise, c.transport.local, c.targets, c.surroundings)
 	return netip.AddrPortFrom(at.Addr(), cmp.Or(c.cfg.AdvertisePort, at.Port())), err
 }
 
 // advertised is the address that others are told: what was given, or where the node is
 // bound, or the best of its interfaces.
-func advertised(ctx context.Context, r resolver, given string, bound netip.AddrPort, join []target, ifaces []iface) (netip.AddrPort, error) {
+func advertised(ctx context.Context, r resolver, given string, bound netip.AddrPort, join []target, around func() surroundings) (netip.AddrPort, error) {
 	if given != "" {
 		t, err := parseTarget("advertised address", given, bound.Port())
 		if err != nil {
@@ -173,7 +202,6 @@ func advertised(ctx context.Context, r resolver, given string, bound netip.AddrP
 		return bound, nil
 	}
 	var toJoin netip.Addr
-	var routes []netip.Addr
 	for _, t := range join {
 		addrs, _ := t.resolve(ctx, r)
 		for _, a := range addrs {
@@ -185,12 +213,7 @@ func advertised(ctx context.Context, r resolver, given string, bound netip.AddrP
 			break
 		}
 	}
-	for _, b := range beyond {
-		if source, ok := sourceTo(b); ok {
-			routes = append(routes, source)
-		}
-	}
-	addr, ok := chooseAddr(ifaces, toJoin, routes, bound.Addr().Is4())
+	addr, ok := around().choose(toJoin)
 	if !ok {
 		return netip.AddrPort{}, errors.New("this machine has no address to advertise; set one with --advertise")
 	}

@@ -123,6 +123,8 @@ func (c *Config) setDefaults() {
 
 // Cluster is this node's view of the nodes.
 type Cluster struct {
+	startedEarly bool // perhaps before the LAN had its address
+
 	cfg       Config
 	log       *slog.Logger
 	run       atomic.Pointer[process]
@@ -236,16 +238,17 @@ func (c *Cluster) prepare() error {
 			return err
 		}
 	}
-	known, err := c.ownAddress(ctx, c.ifaces())
+	if c.memory, err = remember(c.cfg.DataDir); err != nil {
+		c.log.Warn("cluster: cannot load the saved peer addresses", "error", err)
+	}
+	c.startedEarly = c.transport.local.Addr().IsUnspecified() && c.surroundings().incomplete()
+	known, err := c.ownAddress(ctx)
 	if c.transport.told.Store(&known); err == nil {
 		c.self.Peer = withHost(c.self.Peer, known.Addr())
 		_, err = c.meta().encode()
 	}
 	if err != nil {
 		return errors.Join(err, c.transport.Shutdown())
-	}
-	if c.memory, err = remember(c.cfg.DataDir); err != nil {
-		c.log.Warn("cluster: cannot load the saved peer addresses", "error", err)
 	}
 	return nil
 }

@@ -33,9 +33,9 @@ func multicastInterface(addr netip.Addr) *net.Interface {
 	if platform.MulticastFollowsRoutes {
 		return nil
 	}
-	for _, i := range interfaces() {
-		if i.holds(addr) && i.rank() == rankLAN {
-			card, _ := net.InterfaceByName(i.Name) // nil if it has just gone
+	for _, a := range localAddrs() {
+		if a.Addr() == addr && a.rank(nil) <= rankOther {
+			card, _ := net.InterfaceByName(a.Interface) // nil if it has just gone
 			return card
 		}
 	}

@@ -27,25 +27,23 @@ func (c *Cluster) addressLoop() {
 	}
 	tick := time.NewTicker(addressEach * c.cfg.Pace)
 	defer tick.Stop()
-	// IPv6 is there first where DHCP takes its time.
-	first, _ := chooseAddr(c.ifaces(), netip.Addr{}, nil, c.transport.local.Addr().Is4())
-	makeshift := first.Is6()
+	makeshift := c.startedEarly
 	for missed := 0; ; {
 		select {
 		case <-c.ctx.Done():
 			return
 		case <-tick.C:
 		}
-		switch known, ifaces := c.transport.known(), c.ifaces(); {
+		switch known := c.transport.known(); {
 		case missed < 0:
 			missed++
-		case !lost(known.Addr(), ifaces, c.transport.local.Addr().Is4(), makeshift):
+		case !c.surroundings().lost(known.Addr(), makeshift):
 			missed = 0
 		case missed+1 < addressLooks:
 			missed++
 		default:
 			ctx, cancel := context.WithTimeout(c.ctx, startWithin)
-			to, err := c.ownAddress(ctx, ifaces)
+			to, err := c.ownAddress(ctx)
 			cancel()
 			if missed = 0; err != nil || to == known {
 				missed = -addressAgain
@@ -108,13 +106,6 @@ func successor(known netip.AddrPort, addrs []netip.AddrPort, reaches func(netip.
 	return best, ok
 }
 
-func (c *Cluster) ifaces() []iface {
-	if c.cfg.network.ifaces != nil {
-		return c.cfg.network.ifaces()
-	}
-	return interfaces()
-}
-
 // move begins gossip anew under another address. For the others this node is then one
 // that was started again elsewhere; memberlist cannot change an address while it runs.
 func (c *Cluster) move(from, to netip.AddrPort) {
@@ -125,7 +116,7 @@ func (c *Cluster) move(from, to netip.AddrPort) {
 	}
 	c.newRun()
 	// The old address of a name may still be forwarded here.
-	if c.cfg.Advertise != "" || slices.ContainsFunc(c.ifaces(), func(i iface) bool { return i.holds(from.Addr()) }) {
+	if _, held := c.surroundings().find(from.Addr()); held || c.cfg.Advertise != "" {
 		c.giveUpAddress()
 	}
 	if err := c.list().Shutdown(); err != nil {

@@ -20,10 +20,10 @@ func TestAddressChanges(t *testing.T) {
 	n5 := run(t, 5, c.of(5))
 	n6 := run(t, 6, c.of(6), joining(n5))
 	n2 := run(t, 2, c.of(2), joining(n5), bound("0.0.0.0:0"), func(cfg *Config) {
-		cfg.network.ifaces = func() []iface {
-			all := []iface{{Name: "lo", Up: true, Loopback: true, Addrs: []netip.Addr{netip.MustParseAddr("127.0.0.1")}}}
+		cfg.network.localAddrs = func() []localAddr {
+			all := []localAddr{loopback}
 			if a := lan.Load(); a != nil {
-				all = append(all, iface{Name: "eth0", Up: true, Addrs: []netip.Addr{*a}})
+				all = append(all, card(a.String()+"/24"))
 			}
 			return all
 		}
@@ -61,11 +61,11 @@ func TestAddressComesBack(t *testing.T) {
 	var unplugged atomic.Bool
 	n5 := run(t, 5, c.of(5))
 	n2 := run(t, 2, c.of(2), joining(n5), bound("0.0.0.0:0"), func(cfg *Config) {
-		cfg.network.ifaces = func() []iface {
-			return []iface{
-				{Name: "eth0", Up: !unplugged.Load(), Addrs: []netip.Addr{lan}},
-				{Name: "wg0", Up: true, Addrs: []netip.Addr{vpn}},
+		cfg.network.localAddrs = func() []localAddr {
+			if unplugged.Load() {
+				return []localAddr{tunnel(vpn.String() + "/32")}
 			}
+			return []localAddr{routed(card(lan.String() + "/24")), tunnel(vpn.String() + "/32")}
 		}
 	})
 	all(t, 2, n5, n2)
@@ -82,34 +82,47 @@ func TestAddressComesBack(t *testing.T) {
 
 func TestLost(t *testing.T) {
 	addr := netip.MustParseAddr
-	lo := iface{Name: "lo", Up: true, Loopback: true, Addrs: []netip.Addr{addr("127.0.0.1")}}
-	docker := iface{Name: "docker0", Up: true, Addrs: []netip.Addr{addr("172.17.0.1")}}
-	lan := iface{Name: "eth0", Up: true, Addrs: []netip.Addr{addr("192.168.1.7")}}
-	vpn := iface{Name: "wg0", Up: true, Addrs: []netip.Addr{addr("10.8.0.2")}}
-	down := iface{Name: "eth1", Addrs: []netip.Addr{addr("192.168.1.9")}}
-	both := iface{Name: "eth0", Up: true, Addrs: []netip.Addr{addr("fd00::7"), addr("192.168.1.7")}}
+	lo, docker, lan, vpn := loopback, card("172.17.0.1/16"), routed(card("192.168.1.7/24")), tunnel("10.8.0.2/24")
+	lan6, cable := routed(card("fd00::7/64")), card("10.0.0.2/24")
 	for name, tt := range map[string]struct {
 		known     string
-		ifaces    []iface
+		ifaces    []localAddr
 		makeshift bool
 		want      bool
 	}{
-		"it is there":                       {"192.168.1.7", []iface{lo, docker, lan}, false, false},
-		"another one took its place":        {"192.168.1.6", []iface{lo, docker, lan}, false, true},
-		"its interface is down":             {"192.168.1.9", []iface{lo, lan, down}, false, true},
-		"no network yet":                    {"127.0.0.1", []iface{lo}, false, false},
-		"the network came":                  {"127.0.0.1", []iface{lo, lan}, false, true},
-		"containers only, then the network": {"172.17.0.1", []iface{lo, docker, lan}, false, true},
-		"a VPN is good enough":              {"10.8.0.2", []iface{lo, lan, vpn}, false, false},
+		"it is there":                       {"192.168.1.7", []localAddr{lo, docker, lan}, false, false},
+		"another one took its place":        {"192.168.1.6", []localAddr{lo, docker, lan}, false, true},
+		"a cable was there before DHCP":     {"10.0.0.2", []localAddr{cable, lan}, true, true},
+		"no network yet":                    {"127.0.0.1", []localAddr{lo}, false, false},
+		"the network came":                  {"127.0.0.1", []localAddr{lo, lan}, false, true},
+		"containers only, then the network": {"172.17.0.1", []localAddr{lo, docker, lan}, false, true},
+		"a VPN is good enough":              {"10.8.0.2", []localAddr{lo, lan, vpn}, false, false},
 		"nothing is left":                   {"192.168.1.7", nil, false, false},
-		"a VPN, while there was no network": {"10.8.0.2", []iface{lo, lan, vpn}, true, true},
-		"there is still none":               {"10.8.0.2", []iface{lo, docker, vpn}, true, false},
-		"the network is back already":       {"192.168.1.7", []iface{lo, lan, vpn}, true, false},
-		"IPv6 was chosen":                   {"fd00::7", []iface{lo, both}, false, false},
-		"IPv6 was there before DHCP":        {"fd00::7", []iface{lo, both}, true, true},
+		"a VPN, while there was no network": {"10.8.0.2", []localAddr{lo, lan, vpn}, true, true},
+		"there is still none":               {"10.8.0.2", []localAddr{lo, docker, vpn}, true, false},
+		"the network is back already":       {"192.168.1.7", []localAddr{lo, lan, vpn}, true, false},
+		"IPv6 was chosen":                   {"fd00::7", []localAddr{lo, lan6, lan}, false, false},
+		"IPv6 was there before DHCP":        {"fd00::7", []localAddr{lo, lan6, lan}, true, true},
 	} {
-		if got := lost(addr(tt.known), tt.ifaces, !addr(tt.known).Is6(), tt.makeshift); got != tt.want {
+		if got := (surroundings{local: tt.ifaces, only4: !addr(tt.known).Is6()}).lost(addr(tt.known), tt.makeshift); got != tt.want {
 			t.Errorf("%s: %v", name, got)
 		}
+	}
+}
+
+func TestANodeReturnsToTheLAN(t *testing.T) {
+	lan := routed(card("192.168.1.7/24"))
+	for _, early := range []localAddr{tunnel("10.8.0.2/24"), routed(tunnel("100.64.0.2/32")), card("10.0.0.2/24"), card("172.17.0.1/16")} {
+		for _, peers := range [][]netip.Addr{nil, addrs("192.168.1.8"), {early.Addr().Next()}} {
+			makeshift := surroundings{local: []localAddr{early}, peers: peers}.incomplete()
+			later := surroundings{local: []localAddr{early, lan}, peers: peers}
+			if to, _ := later.choose(netip.Addr{}); !later.lost(early.Addr(), makeshift) || to != lan.Addr() || later.lost(to, true) {
+				t.Errorf("a node that started at %v with the peers %v does not settle on the LAN", early.Prefix, peers)
+			}
+		}
+	}
+	joinedByCable := surroundings{local: []localAddr{card("10.0.0.2/24"), lan}, peers: addrs("192.168.1.8")}
+	if !joinedByCable.lost(netip.MustParseAddr("10.0.0.2"), false) {
+		t.Error("a node stays on the cable, where a third machine cannot reach it")
 	}
 }

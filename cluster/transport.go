@@ -40,11 +40,11 @@ const tlsHandshake, httpGet = 22, 'G'
 // network is where sockets come from. Tests put cuts into it; nil fields are the real
 // thing.
 type network struct {
-	ifaces  func() []iface
-	packets func(net.PacketConn) net.PacketConn
-	dial    func(ctx context.Context, d *net.Dialer, to string) (net.Conn, error)
-	names   resolver
-	sockets sockets.Network
+	localAddrs func() []localAddr
+	packets    func(net.PacketConn) net.PacketConn
+	dial       func(ctx context.Context, d *net.Dialer, to string) (net.Conn, error)
+	names      resolver
+	sockets    sockets.Network
 }
 
 func (n network) resolver() resolver {
