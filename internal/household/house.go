@@ -34,6 +34,7 @@ type House struct {
 	machines  []*Machine
 	upstreams []*Upstream
 	hosts     int
+	cables    int
 	secret    string
 }
 

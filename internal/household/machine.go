@@ -83,6 +83,7 @@ type machineState struct {
 	diskExhausted bool
 	gpuTaken      int64 // by other programs
 	link          memnet.Link
+	cables        []*cableEnd
 	clockOffset   time.Duration
 	power         power
 	changed       time.Time
@@ -111,9 +112,19 @@ func (m *Machine) change(do func(*machineState)) {
 	defer m.mu.Unlock()
 	do(&m.state)
 	m.state.changed = time.Now()
-	link, asleep := m.state.link, m.state.power.asleep()
-	link.Unplugged = link.Unplugged || m.state.powerless || asleep
-	m.host.SetLink(link)
+	m.applyLocked()
+}
+
+func (m *Machine) applyLocked() {
+	asleep := m.state.power.asleep()
+	powered := func(link memnet.Link) memnet.Link {
+		link.Unplugged = link.Unplugged || m.state.powerless || asleep
+		return link
+	}
+	m.host.SetLink(powered(m.state.link))
+	for _, end := range m.state.cables {
+		end.nic.SetLink(powered(end.link))
+	}
 	m.host.SetFrozen(m.state.frozen || asleep)
 }
 

@@ -17,6 +17,7 @@ const (
 type listener struct {
 	owner   *Process
 	local   netip.AddrPort
+	anyAddr bool
 	backlog []*conn
 	closed  bool
 	changed signal
@@ -31,7 +32,7 @@ func (p *Process) ListenTCP(network string, at *net.TCPAddr) (net.Listener, erro
 	if err != nil {
 		return nil, err
 	}
-	l := &listener{owner: p, local: local}
+	l := &listener{owner: p, local: local, anyAddr: at.IP == nil || at.IP.IsUnspecified()}
 	h.listeners[local.Port()] = l
 	return l, nil
 }
@@ -96,31 +97,33 @@ func (p *Process) connect(ctx context.Context, remote netip.AddrPort) (*conn, er
 	defer n.mu.Unlock()
 	var answered time.Time // when the response to the SYN is back
 	for {
-		to := n.hosts[remote.Addr()]
+		from, to := h.route(remote.Addr())
 		switch {
 		case p.killed:
 			return nil, errKilled
 		case ctx.Err() != nil:
 			return nil, ctx.Err()
-		case h.frozen || !h.reaches(to):
+		case h.frozen || !from.reaches(to):
 			answered = time.Time{}
 			n.wait(&h.thawed, ctx.Done(), time.Now().Add(synInterval))
 		case answered.IsZero():
-			answered = time.Now().Add(2 * h.latency(to))
+			answered = time.Now().Add(2 * from.latency(to))
 		case !passed(answered):
 			n.wait(&h.thawed, ctx.Done(), answered)
-		case to.listeners[remote.Port()] == nil:
-			return nil, platform.ErrRefused
 		default:
-			return to.listeners[remote.Port()].admit(p), nil
+			l := to.host.listeners[remote.Port()]
+			if l == nil || !l.anyAddr && l.local != remote {
+				return nil, platform.ErrRefused
+			}
+			return l.admit(p, from, to), nil
 		}
 	}
 }
 
 // admit makes a connection, and returns the client's end.
-func (l *listener) admit(from *Process) *conn {
-	client := &conn{owner: from, local: netip.AddrPortFrom(from.host.addr, from.host.freePort())}
-	server := &conn{owner: l.owner, local: l.local, peer: client}
+func (l *listener) admit(from *Process, out, in *NIC) *conn {
+	client := &conn{owner: from, nic: out, local: netip.AddrPortFrom(out.addr, from.host.freePort())}
+	server := &conn{owner: l.owner, nic: in, local: netip.AddrPortFrom(in.addr, l.local.Port()), peer: client}
 	client.peer = server
 	from.host.conns[client] = struct{}{}
 	l.owner.host.conns[server] = struct{}{}

@@ -1,8 +1,8 @@
 // Package memnet is an in-memory IP network for tests. Goroutines wait only on channels and
 // timers, so it runs under testing/synctest.
 //
-// A Network has Hosts, each with one address and one Link to a common switch. A Process owns
-// sockets on a host, and implements sockets.Network. Names are not resolved.
+// A Network has Hosts, each with a Link to a common switch, and perhaps direct cables. A Process
+// owns sockets on a host, and implements sockets.Network. Names are not resolved.
 package memnet
 
 import (
@@ -35,19 +35,16 @@ type Link struct {
 
 // Host is a machine on the network.
 type Host struct {
+	*NIC // on the switch
 	net  *Network
-	addr netip.Addr
 
-	link       Link
-	unplugged  time.Time // since when
-	frozen     bool
-	idleAt     time.Time // when the link has carried all that was sent
-	sideIdleAt time.Time
-	listeners  map[uint16]*listener
-	packets    map[uint16]*packetConn
-	conns      map[*conn]struct{}
-	lastPort   uint16
-	thawed     signal
+	cables    []*NIC
+	frozen    bool
+	listeners map[uint16]*listener
+	packets   map[uint16]*packetConn
+	conns     map[*conn]struct{}
+	lastPort  uint16
+	thawed    signal
 }
 
 // AddHost connects a new host.
@@ -57,8 +54,8 @@ func (n *Network) AddHost(addr netip.Addr, link Link) *Host {
 	if n.hosts == nil {
 		n.hosts = map[netip.Addr]*Host{}
 	}
-	h := &Host{net: n, addr: addr, link: link, unplugged: time.Now(),
-		listeners: map[uint16]*listener{}, packets: map[uint16]*packetConn{}, conns: map[*conn]struct{}{}}
+	h := &Host{net: n, listeners: map[uint16]*listener{}, packets: map[uint16]*packetConn{}, conns: map[*conn]struct{}{}}
+	h.NIC = &NIC{host: h, addr: addr, link: link, unplugged: time.Now()}
 	n.hosts[addr] = h
 	return h
 }
@@ -68,16 +65,17 @@ func (h *Host) Addr() netip.Addr { return h.addr }
 
 // SetLink replaces the link. Without a path, packets are lost and TCP waits; a connection that
 // has had none for keepAliveLimit is broken.
-func (h *Host) SetLink(link Link) {
+func (c *NIC) SetLink(link Link) {
+	h := c.host
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
-	for c := range h.conns {
-		c.expire()
+	for open := range h.conns {
+		open.expire()
 	}
-	if link.Unplugged && !h.link.Unplugged {
-		h.unplugged = time.Now()
+	if link.Unplugged && !c.link.Unplugged {
+		c.unplugged = time.Now()
 	}
-	h.link = link
+	c.link = link
 	h.notify()
 }
 
@@ -104,34 +102,35 @@ func (h *Host) notify() {
 	}
 }
 
-func (h *Host) reaches(to *Host) bool {
-	return h == to || to != nil && !h.link.Unplugged && !to.link.Unplugged
+func (c *NIC) reaches(to *NIC) bool {
+	return c == to || to != nil && !c.link.Unplugged && !to.link.Unplugged
 }
 
-func (h *Host) latency(to *Host) time.Duration {
-	if h == to {
+func (c *NIC) latency(to *NIC) time.Duration {
+	if c == to {
 		return 0
 	}
-	return h.link.Latency + to.link.Latency
+	return c.link.Latency + to.link.Latency
 }
 
-// transmit queues bytes on the host's link, at the rate of the slower of both links, and returns
+// transmit queues bytes on the link, at the rate of the slower of both links, and returns
 // when they arrive.
-func (h *Host) transmit(to *Host, fromPort, toPort uint16, bytes int) time.Time {
+func (c *NIC) transmit(to *NIC, fromPort, toPort uint16, bytes int) time.Time {
 	now := time.Now()
-	if h == to {
+	if c == to {
 		return now
 	}
-	idleAt, takes := &h.idleAt, max(h.link.duration(bytes), to.link.duration(bytes))
-	if min(fromPort, toPort) == h.link.SidePort && max(fromPort, toPort) >= firstEphemeral {
-		idleAt = &h.sideIdleAt
-		takes = Link{BitsPerSecond: h.link.SideBitsPerSecond}.duration(bytes)
+	c.sent += int64(bytes)
+	idleAt, takes := &c.idleAt, max(c.link.duration(bytes), to.link.duration(bytes))
+	if min(fromPort, toPort) == c.link.SidePort && max(fromPort, toPort) >= firstEphemeral {
+		idleAt = &c.sideIdleAt
+		takes = Link{BitsPerSecond: c.link.SideBitsPerSecond}.duration(bytes)
 	}
 	if idleAt.Before(now) {
 		*idleAt = now
 	}
 	*idleAt = idleAt.Add(takes)
-	return idleAt.Add(h.latency(to))
+	return idleAt.Add(c.latency(to))
 }
 
 func (l Link) duration(bytes int) time.Duration {

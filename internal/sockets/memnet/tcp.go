@@ -24,6 +24,7 @@ type segment struct {
 // conn is one end of a TCP connection.
 type conn struct {
 	owner *Process
+	nic   *NIC
 	local netip.AddrPort
 	peer  *conn
 
@@ -47,12 +48,12 @@ func (c *conn) notify() {
 // flowing reports whether data and the state of the peer can reach this end's process.
 func (c *conn) flowing() bool {
 	here, there := c.owner.host, c.peer.owner.host
-	return here.reaches(there) && !here.frozen && !there.frozen
+	return c.nic.reaches(c.peer.nic) && !here.frozen && !there.frozen
 }
 
 // expiry is when keep-alive ends the connection; zero while there is a path.
 func (c *conn) expiry() time.Time {
-	here, there := c.owner.host, c.peer.owner.host
+	here, there := c.nic, c.peer.nic
 	switch {
 	case here.reaches(there):
 		return time.Time{}
@@ -143,7 +144,7 @@ func (c *conn) Write(b []byte) (written int, err error) {
 		// A write that fits the window arrives whole. A reader may hold a mutex until the rest of a
 		// frame has arrived, as yamux does, and virtual time cannot pass while another waits for it.
 		if size := min(len(b)-written, window); size > 0 && size <= window-to.unread {
-			to.inbox = append(to.inbox, segment{slices.Clone(b[written : written+size]), h.transmit(to.owner.host, c.local.Port(), to.local.Port(), size)})
+			to.inbox = append(to.inbox, segment{slices.Clone(b[written : written+size]), c.nic.transmit(to.nic, c.local.Port(), to.local.Port(), size)})
 			to.unread += size
 			written += size
 			to.readable.broadcast()

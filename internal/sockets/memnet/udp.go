@@ -71,13 +71,13 @@ func (c *packetConn) WriteTo(b []byte, addr net.Addr) (int, error) {
 	if c.closed {
 		return 0, &net.OpError{Op: "write", Net: "udp", Err: net.ErrClosed}
 	}
-	to := h.net.hosts[at.Addr().Unmap()]
-	silent := c.owner.killed || h.frozen
+	from, to := h.route(at.Addr().Unmap())
+	silent := c.owner.killed || h.frozen || from != h.NIC
 	if silent || !h.reaches(to) {
 		return len(b), nil
 	}
-	filtered := h != to && (h.link.DropsUDP || to.link.DropsUDP)
-	if receiver := to.packets[at.Port()]; receiver != nil && !filtered {
+	filtered := from != to && (h.link.DropsUDP || to.link.DropsUDP)
+	if receiver := to.host.packets[at.Port()]; receiver != nil && !filtered {
 		receiver.enqueue(packet{c.local, slices.Clone(b), h.transmit(to, c.local.Port(), at.Port(), len(b))})
 	}
 	return len(b), nil
