@@ -56,6 +56,7 @@ var mayImport = map[string][]string{
 	"tandem/xfer":                          {"tandem/cluster/member", "tandem/internal/mux", "tandem/kvstore/block", "tandem/perhost"},
 	"tandem/atomicfile":                    {},
 	"tandem/internal/activity":             {},
+	"tandem/internal/netpath":              {"tandem/cluster/member"},
 	"tandem/internal/need":                 {},
 	"tandem/internal/demo":                 {},
 	"tandem/internal/smoke":                {},
@@ -190,7 +191,7 @@ func uses(ofNode, others string) (paths []string) {
 }
 
 // sharedLeaves may be imported by every package.
-var sharedLeaves = uses("", "atomicfile internal/activity internal/capacity internal/chanlock internal/clip internal/fair internal/habit internal/ownfiles internal/platform internal/platform/... internal/linkmodel internal/logfile internal/nearest internal/presence internal/program internal/progress internal/reason internal/sharing internal/sockets internal/storedir internal/story internal/trial internal/units")
+var sharedLeaves = uses("", "atomicfile internal/activity internal/capacity internal/chanlock internal/clip internal/fair internal/habit internal/ownfiles internal/platform internal/platform/... internal/linkmodel internal/logfile internal/nearest internal/netpath internal/presence internal/program internal/progress internal/reason internal/sharing internal/sockets internal/storedir internal/story internal/trial internal/units")
 
 // withCgo are the packages that call C.
 var withCgo = uses("", "node/engine/llama node/engine/stock node/engine/stageio node/engine/internal/compute node/engine/internal/kernels node/engine/internal/sampling node/engine/internal/vocab xfer/fabric")

@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"tandem/internal/netpath"
 	"tandem/node"
 	"tandem/node/api"
 )
@@ -272,5 +273,20 @@ func printMembers(out io.Writer, s node.Status) error {
 			fmt.Fprintln(out, printable(m.Name+" has "+cardsInWords(m)))
 		}
 	}
+	for _, text := range networksInWords(s, 0) {
+		fmt.Fprintln(out, text)
+	}
 	return line("")(out)
+}
+
+// networksInWords names the network to each connected peer that lists at least so many paths.
+func networksInWords(s node.Status, pathsMin int) (sentences []string) {
+	for _, m := range s.Cluster.Members {
+		for _, l := range s.Cluster.Links {
+			if l.ID == m.ID && l.Transport != "" && l.Network != "" && len(l.Paths) >= pathsMin {
+				sentences = append(sentences, printable("Data for "+m.Name+" takes "+netpath.InWords(l.Network, l.Paths)+"."))
+			}
+		}
+	}
+	return sentences
 }

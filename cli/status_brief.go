@@ -41,7 +41,7 @@ func printBrief(out io.Writer, s node.Status, r node.UsageReport, width int) err
 	if len(r.Gains)+len(r.Advice) == 0 {
 		gains = r.Summary
 	}
-	for _, paragraph := range [][]string{gains, slices.Concat(findings(s), r.Notes)} {
+	for _, paragraph := range [][]string{networksInWords(s, 2), gains, slices.Concat(findings(s), r.Notes)} {
 		if len(paragraph) > 0 {
 			fmt.Fprintln(out)
 			printWrapped(out, paragraph)

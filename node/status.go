@@ -141,8 +141,9 @@ func (n *Node) clusterStatus(s *admin.Status, names []string) {
 		if n.fleet.Catalog.Forgotten(p.ID) {
 			continue
 		}
+		network, paths := n.mesh.Paths.Describe(p.ID)
 		s.Cluster.Links = append(s.Cluster.Links, admin.PeerLink{ID: string(p.ID), Transport: string(p.Transport), Addr: p.Addr, RTTMs: proc.Milliseconds(p.RTT), Streams: p.Streams, Problem: p.LastError, Since: p.Since, KV: n.transfers.Transports(p.ID),
-			RDMADevice: n.transfers.PeerHasRDMADevice(p.ID)})
+			RDMADevice: n.transfers.PeerHasRDMADevice(p.ID), Network: network, Paths: paths})
 	}
 }
 

@@ -152,6 +152,9 @@ func (l *Link) laneLocked(to member.ID, key bulkKey, now time.Time) (*conn, *att
 		b = &bulkLane{}
 		p.bulk[key] = b
 	}
+	if b.conn != nil && !b.conn.movable && l.needsMovable(to, key) { // it would stay on the slower network
+		p.retireLocked(func(c *conn) bool { return c == b.conn })
+	}
 	if b.conn != nil && b.conn.ctx.Err() == nil {
 		return b.conn, nil, nil
 	}

@@ -30,6 +30,7 @@ type conn struct {
 	secured tls.ConnectionState // with the peer's certificate
 	control rawStream
 	dialled bool // by this side
+	movable bool // it was dialled through Config.Paths
 	theirs  hello
 	version uint16
 	stamp   uint64

@@ -12,6 +12,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"tandem/cluster/member"
+	"tandem/internal/netpath"
 )
 
 // stagger is the lead that a better address of a peer has.
@@ -116,6 +117,10 @@ func (l *Link) race(ctx context.Context, to member.ID, kind Transport, n lane, a
 	if kind == TCP {
 		limit, dial = l.cfg.Timings.TCP, l.dialTCP
 	}
+	movable := l.needsMovable(to, bulkKey{kind, n})
+	if movable {
+		dial = l.movableDialler(to)
+	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	type result struct {
@@ -149,6 +154,7 @@ func (l *Link) race(ctx context.Context, to member.ID, kind Transport, n lane, a
 	}
 	switch {
 	case won != nil:
+		won.movable = movable
 		return won, nil
 	case refused != nil:
 		l.warnRefused(refused)
@@ -246,16 +252,25 @@ func (l *Link) acceptTCP() {
 			}
 			continue
 		}
-		if !l.receive(func(ctx context.Context) (session, tls.ConnectionState, error) {
-			raw := &records{Conn: tcp}
-			secured := tls.Server(raw, withALPN(l.cfg.Identity.ServerTLS()))
-			if err := handshake(ctx, secured); err != nil {
-				return nil, tls.ConnectionState{}, err
-			}
-			return newTCPSession(raw, secured, controlLane, false), secured.ConnectionState(), nil
-		}, TCP, tcp.RemoteAddr()) {
-			tcp.Close()
+		l.receiveTCP(tcp)
+	}
+}
+
+// receiveTCP takes one connection, or closes it. It does not wait.
+func (l *Link) receiveTCP(tcp net.Conn) {
+	secure := func(ctx context.Context) (session, tls.ConnectionState, error) {
+		raw := &records{Conn: tcp}
+		secured := tls.Server(raw, l.acceptedTLS())
+		if err := handshake(ctx, secured); err != nil {
+			return nil, tls.ConnectionState{}, err
 		}
+		if secured.ConnectionState().NegotiatedProtocol == netpath.ALPN {
+			return nil, tls.ConnectionState{}, l.servePath(secured, tcp)
+		}
+		return newTCPSession(raw, secured, controlLane, false), secured.ConnectionState(), nil
+	}
+	if !l.receive(secure, TCP, tcp.RemoteAddr()) {
+		tcp.Close()
 	}
 }
 
@@ -283,7 +298,7 @@ func (l *Link) receive(secure func(context.Context) (session, tls.ConnectionStat
 		defer end()
 		ctx, cancel := context.WithTimeout(l.ctx, l.cfg.Timings.TCP)
 		defer cancel()
-		if err := l.received(ctx, secure, kind); err != nil {
+		if err := l.received(ctx, secure, kind); err != nil && err != errPathRequest {
 			if refused := refusedBecause(err, "", from.String()); refused != nil {
 				l.warnRefused(refused)
 			} else {

@@ -10,8 +10,8 @@
 // dial each other at once get two connections: both work, both ends prefer the same
 // one, and the other is retired. A node's streams to itself take a pipe in memory and
 // behave alike. Data that is not to delay tokens has connections of its own, one for
-// each transport and lane (OpenBulk); only who dialled them opens streams on them. The
-// format is in docs/wire.md.
+// each transport and lane (OpenBulk); only who dialled them opens streams on them. Over
+// TCP they follow the fastest network to the peer (paths.go). The format is in docs/wire.md.
 //
 // Goroutines. A Link has two that accept and one that tends the pool; a connection
 // has four (conn), each attempt to connect one and up to two more for each address, each

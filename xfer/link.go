@@ -17,6 +17,7 @@ import (
 
 	"tandem/cluster/member"
 	"tandem/internal/activity"
+	"tandem/internal/netpath"
 	"tandem/internal/sockets"
 	"tandem/perhost"
 )
@@ -57,6 +58,7 @@ type Config struct {
 	Activity *activity.Monitor         // slows pings while no node has work; may be nil
 	Buffers  func(wanted, granted int) // told if the kernel grants less than QUIC wants, in bytes; may be nil
 	Network  sockets.Network           // opens the sockets; nil: the operating system
+	Paths    *netpath.Paths            // further networks for data; nil: only Address is used
 }
 
 // validate names everything that is wrong.
@@ -178,7 +180,7 @@ func (l *Link) bind() error {
 		if err != nil {
 			return err
 		}
-		at = udp.LocalAddr().(*net.UDPAddr)
+		at.Port = udp.LocalAddr().(*net.UDPAddr).Port
 		tcp, err := l.cfg.Network.ListenTCP("tcp", &net.TCPAddr{IP: at.IP, Port: at.Port, Zone: at.Zone})
 		if err == nil {
 			l.udp, l.tcp = udp, tcp
@@ -315,6 +317,7 @@ func (l *Link) Probe(ctx context.Context, to member.ID) (time.Duration, error) {
 // Drop ends all connections of a peer that is no member any more.
 func (l *Link) Drop(id member.ID) {
 	const why = "it is away, or has left the cluster"
+	l.cfg.Paths.Forget(id)
 	l.mu.Lock()
 	var conns []*conn
 	if p := l.peers[id]; p != nil {

@@ -336,6 +336,11 @@ func (l *Link) Peers() []PeerStatus {
 			if best == nil {
 				best = c
 			}
+		}
+		for _, c := range p.allLocked() {
+			if c.lane != lastingLane && !slices.Contains(p.conns, c) {
+				continue
+			}
 			c.mu.Lock()
 			for _, s := range c.streams {
 				status.Streams[s.Service()]++
@@ -383,6 +388,11 @@ func (l *Link) tendAt(now time.Time) {
 		for _, b := range p.bulk {
 			if b.conn != nil && b.conn.idleFor(now) >= l.cfg.Timings.RetireBulk {
 				retired = append(retired, b.conn)
+			}
+		}
+		for _, c := range p.retired {
+			if c.lane != controlLane && c.dialled && c.idleFor(now) >= l.cfg.Timings.Retire {
+				retired = append(retired, c)
 			}
 		}
 		best := p.bestLocked(now)

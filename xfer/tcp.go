@@ -105,6 +105,11 @@ func (l *Link) dialTCP(ctx context.Context, addr string, n lane, tlsConfig *tls.
 	if err != nil {
 		return nil, tls.ConnectionState{}, err
 	}
+	return secureDialled(ctx, raw, n, tlsConfig)
+}
+
+// secureDialled runs TLS and a session on a new connection.
+func secureDialled(ctx context.Context, raw net.Conn, n lane, tlsConfig *tls.Config) (session, tls.ConnectionState, error) {
 	tcp := &records{Conn: raw}
 	secured := tls.Client(tcp, tlsConfig)
 	if err := handshake(ctx, secured); err != nil {

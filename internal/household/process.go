@@ -91,7 +91,7 @@ func (m *Machine) flags() map[string][]string {
 	m.house.t.Helper()
 	flags := map[string][]string{
 		"name": {m.Spec.Name}, "data-dir": {m.dataDir},
-		"listen": {m.address(9494)}, "gossip": {m.address(9495)}, "peer": {m.address(9496)},
+		"listen": {m.address(9494)}, "gossip": {m.address(9495)},
 	}
 	if _, err := os.Stat(filepath.Join(m.dataDir, "node-id")); err != nil {
 		m.house.mu.Lock()

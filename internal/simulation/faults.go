@@ -37,6 +37,8 @@ func (w *world) do(s Step) {
 		w.changeDisk(n, s)
 	case AllowUpgrades, Upgrade, CancelUpgrade, GoBack:
 		w.upgradeCommand(n, s)
+	case PullCable, PlugCable:
+		w.changeCables(n, s.Do)
 	case Miscompute:
 		w.miscompute(n, w.model(s.Model), s.Value)
 	case WrongHelper:
@@ -175,6 +177,7 @@ func (w *world) heal() {
 	w.house.Notef("healing")
 	for _, n := range w.nodes {
 		n.SetClockOffset(0)
+		w.changeCables(n, PlugCable)
 		for begin, end := range map[Action]Action{Freeze: Thaw, Unplug: MendLink, FillDisk: FreeDisk, Suspend: Resume, Shutdown: Start, StartGame: EndGame} {
 			if w.has(n, begin) {
 				w.do(Step{Do: end, Node: n.plan.Name})

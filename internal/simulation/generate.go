@@ -78,6 +78,7 @@ func Generate(seed uint64, episodes int) Scenario {
 	g.addUpgrades(seed)
 	g.addDocuments(seed)
 	g.addSteadyWork(seed)
+	g.addCables(seed)
 	slices.SortStableFunc(g.events, func(a, b event) int { return cmp.Compare(a.at, b.at) })
 	var last int64
 	for _, e := range g.events {

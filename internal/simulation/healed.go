@@ -36,6 +36,7 @@ func (w *world) checkHealed() {
 	w.checkSleep()
 	w.wakeAll()
 	w.checkMembers()
+	w.checkCables()
 	w.checkClaims()
 	w.checkListings()
 	for _, k := range w.keys {

@@ -17,6 +17,7 @@ type Scenario struct {
 	Models    []Model    `json:"models"`
 	Upstreams []Upstream `json:"upstreams,omitempty"`
 	Habits    []Habit    `json:"habits,omitempty"`
+	Cables    []Cable    `json:"cables,omitempty"`
 	Steps     []Step     `json:"steps"`
 }
 
@@ -163,8 +164,8 @@ func Parse(data []byte) (s Scenario, err error) {
 
 // String is the JSON that Parse reads, with one line for each machine, model and step.
 func (s Scenario) String() string {
-	return fmt.Sprintf("{\n\"keys\": %v,\n\"machines\": %s,\n\"models\": %s,\n\"upstreams\": %s,\n\"habits\": %s,\n\"steps\": %s\n}\n",
-		s.Keys, lines(s.Machines), lines(s.Models), lines(s.Upstreams), lines(s.Habits), lines(s.Steps))
+	return fmt.Sprintf("{\n\"keys\": %v,\n\"machines\": %s,\n\"models\": %s,\n\"upstreams\": %s,\n\"habits\": %s,\n\"cables\": %s,\n\"steps\": %s\n}\n",
+		s.Keys, lines(s.Machines), lines(s.Models), lines(s.Upstreams), lines(s.Habits), lines(s.Cables), lines(s.Steps))
 }
 
 func lines[T any](items []T) string {

@@ -106,7 +106,7 @@ func TestSeeds(t *testing.T) {
 	if *seeds > 0 {
 		return
 	}
-	covered := []string{answered, keysChecked, claimsChecked, keptChecked}
+	covered := []string{answered, keysChecked, claimsChecked, keptChecked, cablesChecked}
 	if *hours >= hoursForAll {
 		covered = append(covered, answeredInStages, answeredAfterMove, answeredByFirst, answeredByFallback, woken, loadsChecked, sleepChecked, preloaded, wokenAhead,
 			answeredByUpstream, answeredAfterHold, revocationsChecked)
@@ -184,7 +184,7 @@ func TestASeedRepeatsItsSchedule(t *testing.T) {
 	for _, do := range []Action{Ask, Abandon, Kill, CutPower, Shutdown, Start, Reinstall, Freeze, Unplug, SlowLink, FillDisk, SetClock, Suspend,
 		Pause, Drain, SetRole, Pin, Unpin, Unload, Pull, PullAll, Update, Delete, CreateKey, DeleteKey, Rotate, SetAlias, Unalias, AskAlias,
 		Snapshot, RollBack, RestoreModels, LoseVolume, MountVolume, Clone, Import, RestartAlone, Remove, Recover, Set, AllowUpgrades, Upgrade, CancelUpgrade, GoBack,
-		AskUpstreams, AbandonUpstreams, UnplugUpstream, FailUpstream, MendUpstream} {
+		AskUpstreams, AbandonUpstreams, UnplugUpstream, FailUpstream, MendUpstream, PullCable, PlugCable} {
 		if !actions[do] {
 			t.Errorf("no schedule has %s", do)
 		}

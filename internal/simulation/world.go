@@ -34,6 +34,7 @@ type world struct {
 	keyed     bool
 	nodes     []*host
 	models    []*model
+	cables    []*cable
 	upstreams []*upstream
 	habits    []Habit
 	began     time.Time
@@ -135,6 +136,7 @@ func (w *world) setUp(s Scenario) {
 			w.start(n)
 		}
 	}
+	w.layCables(s.Cables)
 	w.house.Settle()
 	if len(w.habits) > 0 {
 		if r := w.request(w.nodes[0], ownerKey, "/admin/cluster/settings", object{"name": "preload", "value": "wake"}); !r.ok() {

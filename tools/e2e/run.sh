@@ -11,7 +11,7 @@ set -euo pipefail
 root=$(cd "$(dirname "$0")/../.." && pwd)
 cd "$root"
 tier=${1:-}
-parts=(manual chart web screens networks small single trained converted calls langchain models routing clients) # each is a function part_NAME
+parts=(manual chart web screens networks cable small single trained converted calls langchain models routing clients) # each is a function part_NAME
 if [ "$tier" = parts ]; then
   echo "${parts[*]}"
   exit 0
@@ -89,6 +89,10 @@ part_chart() {
 
 part_web() { together full_web; } # its node ends with the sequence
 part_networks() { together full_dead_node full_homes full_soak; }
+part_cable() {
+  in_namespaces "a direct cable beside the LAN" 2400 cable.py --engine "$engine" --model "$model" \
+    --release "${LAST_RELEASE:?make test-e2e-full sets it}"
+}
 part_screens() { script "web UI: every page with 1, 3 and 8 machines" 2400 screens.py --engine "$engine"; }
 part_small() { together full_small; }
 part_single() { together full_single; }

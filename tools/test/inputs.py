@@ -80,6 +80,7 @@ STAGES = {
     "test-e2e-full PART=web": "web core",
     "test-e2e-full PART=screens": "web internal/story/*",
     "test-e2e-full PART=networks": "core routing",
+    "test-e2e-full PART=cable": "core",
     "test-e2e-full PART=small": PROGRAM,
     "test-e2e-full PART=single": "core drivers tools/builtin-model/*",
     "test-e2e-full PART=trained": "core drivers node/chat/testdata/families/qwen.jinja",

@@ -3,6 +3,7 @@ package admin
 import (
 	"time"
 
+	"tandem/internal/netpath"
 	"tandem/kvstore"
 	"tandem/node/engine"
 	"tandem/node/internal/contract"
@@ -98,6 +99,10 @@ type PeerLink struct {
 	KV []kvtransfer.BulkWay `json:"kv,omitempty"`
 	// RDMADevice says that the peer has one, whether or not it uses it.
 	RDMADevice bool `json:"rdma_device,omitempty"`
+	// Network carries KV, stages and model copies, such as "10.0.0.0/24 on eth1".
+	Network string `json:"network,omitempty"`
+	// Paths lists the networks that the two nodes share, if there are several.
+	Paths []netpath.Status `json:"paths,omitempty"`
 }
 
 // ModelStatus is one loaded model.

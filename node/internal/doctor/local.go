@@ -374,6 +374,7 @@ func (d *doctor) cluster() {
 	for _, m := range s.Members {
 		if m.ID != d.Running.Node.ID {
 			d.member(m, s.Links)
+			d.network(m.ID, m.Name)
 		}
 	}
 	for _, p := range s.Problems {

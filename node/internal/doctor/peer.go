@@ -345,7 +345,7 @@ func (d *doctor) service(ctx context.Context, found cluster.Found, rtt time.Dura
 		d.wrong("link rate", "", "%v", err)
 		return
 	}
-	if min(to, from) < slowBits {
+	if faster := d.network(string(found.ID), nameOf(found)); min(to, from) < slowBits && !faster {
 		d.warn("link rate", "check for Wi-Fi, a port at 100 Mbit/s, a bad cable, or a VPN with a distant relay", "%s to it, %s from it: KV and model transfers will be slow", bits(to), bits(from))
 		return
 	}

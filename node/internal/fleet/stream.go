@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -69,6 +70,7 @@ type notes struct {
 
 	Upstreams []contract.Upstream `json:"upstreams,omitempty"`
 	GPUs      []reports.GPU       `json:"gpus,omitempty"`
+	Addresses []netip.Addr        `json:"addresses,omitempty"` // at which its peer port listens
 }
 
 // ServeReports tells another node what this one has and does.
@@ -151,6 +153,7 @@ func (t *teller) tell(ctx context.Context, resting bool) error {
 	}
 	t.stored.Changes, t.stored.Wake, t.stored.Upstreams = report.Changes, report.Wake, t.fleet.OwnUpstreams()
 	t.stored.GPUs = report.GPUs
+	t.stored.Addresses = t.fleet.mesh.Paths.Own()
 	notes, err := json.Marshal(t.stored)
 	if err != nil {
 		return err
@@ -392,6 +395,9 @@ func (fl *Fleet) learnNews(id member.ID, kind byte, data []byte) error {
 	var n notes
 	if err := errors.Join(json.Unmarshal(data, &news), json.Unmarshal(data, &n)); err != nil {
 		return err
+	}
+	if kind == tellNotes && id != member.ID(fl.env.ID) {
+		fl.mesh.Paths.SetPeer(id, n.Addresses)
 	}
 	fl.mu.Lock()
 	if v := fl.mu.views[id]; v != nil && kind == tellNotes {

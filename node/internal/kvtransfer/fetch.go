@@ -186,14 +186,16 @@ func (tr *Transfers) pull(ctx context.Context, from []scheduler.Fetch, ids []blo
 			return tr.mesh.Link.OpenBulk(ctx, f.From, xfer.ServicePull, carrier, lane)
 		}})
 	}
+	paths := tr.mesh.Paths.Changed()
 	end := tr.pulls.begin()
 	pulled, err = pull.Run(ctx)
 	alone := end()
+	onePath := paths == tr.mesh.Paths.Changed() // else the rate may be of two networks
 	for i, g := range pulled.From {
 		if g.Unread != nil {
 			tr.memory.failed(from[i].From, ways[i])
 			ways[i] = tr.bulk.network(from[i].From)
-		} else if wait == 0 && len(from) == 1 && alone { // several share this node's wire
+		} else if wait == 0 && len(from) == 1 && alone && onePath { // several share this node's wire
 			tr.bulk.moved(from[i].From, ways[i], g.Bytes, g.Took)
 		}
 		var remote *xfer.RemoteError // it answered: the way is not to blame

@@ -55,6 +55,8 @@ func (tr *Transfers) Measure(ctx context.Context, id member.ID) {
 		return
 	}
 	var plan probePlan
+	var networks pathPlan
+	paths := tr.mesh.Paths.State(id)
 	var since time.Time // the member's, at the last round trip
 	for pause := time.Second; ; {
 		var rest <-chan struct{}
@@ -64,14 +66,16 @@ func (tr *Transfers) Measure(ctx context.Context, id member.ID) {
 		select {
 		case <-time.After(pause):
 		case <-rest:
+		case <-paths.Changed:
 		case <-ctx.Done():
 			return
 		}
+		paths = tr.mesh.Paths.State(id)
 		m, _ := tr.mesh.Gossip.Member(id)
 		path, resting := fmt.Sprint(m.Started.UnixNano(), m.Peer, tr.mesh.Gossip.Addr()), tr.env.Activity.State().Resting
 		kind := plan.due(path, resting, tr.bulk.contradicted(id) && tr.pulls.running.Load() == 0)
 		absent := !presence.Of(m.State).LendsKV
-		if resting && (absent || kind == probeNone && m.Since.Equal(since)) {
+		if resting && (absent || kind == probeNone && m.Since.Equal(since) && !networks.due(paths)) {
 			continue
 		}
 		rtt, err := mesh.RoundTrip(ctx, tr.mesh.Link, id)
@@ -80,6 +84,14 @@ func (tr *Transfers) Measure(ctx context.Context, id member.ID) {
 			continue
 		}
 		pause, since = rttEvery, m.Since
+		if tr.followPaths(ctx, id, &networks, kind) && kind != probeFirst {
+			// The comparison's figure serves until the second round, so that no probe delays the transfers that have just moved.
+			plan = probePlan{path: path, last: probeFirst, at: time.Now()}
+			kind = probeNone
+		}
+		if now := tr.mesh.Paths.State(id); now.Chosen.IsValid() {
+			rtt = now.RTT
+		}
 		tr.fleet.SetRTT(id, rtt)
 		disturbed := plan.disturbed
 		if kind == probeFirst || kind == probeSecond {

@@ -126,7 +126,7 @@ func (b *bulkWays) rateLocked(peer member.ID, t xfer.Transport) float64 {
 	return w.goodput
 }
 
-// opened notes that a way through memory is there, and how fast it is.
+// opened starts the figures of a transport afresh: memory was mapped, or TCP takes another network.
 func (b *bulkWays) opened(peer member.ID, t xfer.Transport, goodput float64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

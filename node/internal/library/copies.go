@@ -113,10 +113,12 @@ func (cp *Copier) source(id member.ID) peerSource {
 }
 
 // dial prefers a bulk connection over TCP, which takes a fraction of QUIC's CPU time and delays no
-// tokens. The start of a file does not wait for one, because a request may need that header.
+// tokens. The start of a file waits for one only on a faster network, where TCP is known to
+// connect, because a request may need that header.
 func (p peerSource) dial(ctx context.Context, what piece) (*xfer.Stream, error) {
 	link := p.library.mesh.Link
-	if what.From > 0 && !p.noBulk.Load() {
+	faster := what.N > 0 && p.library.mesh.Paths.State(p.id).Chosen.IsValid()
+	if (what.From > 0 || faster) && !p.noBulk.Load() {
 		s, err := link.OpenBulk(ctx, p.id, serviceModel, xfer.TCP, 0)
 		if err == nil || ctx.Err() != nil {
 			return s, err

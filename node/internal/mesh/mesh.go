@@ -18,6 +18,7 @@ import (
 	"tandem/cluster/identity"
 	"tandem/cluster/member"
 	"tandem/cluster/quorum"
+	"tandem/internal/netpath"
 	"tandem/internal/platform"
 	"tandem/internal/presence"
 	"tandem/node/internal/config"
@@ -31,6 +32,7 @@ import (
 type Mesh struct {
 	// Set by Open. Peer services and the callbacks of Options may use them; others check IsOpen.
 	Link   *xfer.Link
+	Paths  *netpath.Paths
 	Gossip *cluster.Cluster
 	Quorum *quorum.Quorum
 	Opened time.Time
@@ -96,8 +98,9 @@ func (ms *Mesh) Open(o Options) error {
 	}
 	var err error
 	reset := o.Identity.Derive("tandem reset key 1 " + env.ID)
+	ms.Paths = netpath.New(netpath.Config{Restricted: hasOneAddress(*cfg), Primary: ms.addresses, ClientTLS: o.Identity.ClientTLS, Network: cfg.Network, Activity: env.Activity})
 	link := xfer.Config{Self: self, Identity: LinkIdentity{o.Identity}, Listen: cfg.Peer, Address: ms.addresses, Logger: env.Log, Cluster: o.Identity.ClusterKeyID, Program: env.Version,
-		ResetKey: &reset, Handlers: handlers, Activity: env.Activity, Network: cfg.Network}
+		ResetKey: &reset, Handlers: handlers, Activity: env.Activity, Network: cfg.Network, Paths: ms.Paths}
 	if ms.Link, err = xfer.Listen(link); err != nil {
 		return ms.orPortsTaken("--peer", cfg.Peer, config.DefaultPeer, err)
 	}
@@ -263,6 +266,7 @@ func (ms *Mesh) shutdown() error {
 	}
 	if ms.Link != nil {
 		errs = append(errs, ms.Link.Close(ctx))
+		ms.Paths.Close()
 	}
 	return errors.Join(errs...)
 }

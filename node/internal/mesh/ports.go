@@ -3,6 +3,7 @@ package mesh
 import (
 	"errors"
 	"fmt"
+	"net"
 	"strings"
 	"syscall"
 	"time"
@@ -23,6 +24,13 @@ func remapped(c config.Config, flag, bound string) string {
 		return bound
 	}
 	return fmt.Sprintf(":%d", port)
+}
+
+// hasOneAddress reports whether the owner has tied the node to an address, or a NAT remaps its port.
+func hasOneAddress(c config.Config) bool {
+	host, _, _ := net.SplitHostPort(c.Peer)
+	everywhere := host == "" || net.ParseIP(host).IsUnspecified()
+	return !everywhere || c.Advertise != "" || config.AdvertisedPort(c, "peer") != 0
 }
 
 // LinkProblems names the members that gossip reaches, but whose peer port this node does not.

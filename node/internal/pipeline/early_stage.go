@@ -76,7 +76,7 @@ type arrivingSource struct {
 func (a arrivingSource) ask(ctx context.Context, want wire.Arriving) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, arrivingTimeout)
 	defer cancel()
-	s, err := a.link.OpenBound(ctx, a.head, wire.ServiceArriving)
+	s, err := a.link.OpenFastest(ctx, a.head, wire.ServiceArriving)
 	if err != nil {
 		return nil, err
 	}

@@ -110,7 +110,11 @@ func (b *Backend) lose(s *remote, err error) error {
 
 // dial opens a stream that ends with the pipeline, and has serve use it until it fails.
 func (b *Backend) dial(s *remote, service string, first any, serve func(*xfer.Stream) error) (*xfer.Stream, error) {
-	stream, err := b.options.Link.OpenBound(b.ctx, member.ID(s.NodeID), service)
+	open := b.options.Link.OpenBound // the control connection notices a lost stage soonest
+	if service == wire.ServiceFrames {
+		open = b.options.Link.OpenFastest
+	}
+	stream, err := open(b.ctx, member.ID(s.NodeID), service)
 	if err == nil {
 		err = rpc.WriteJSON(stream, first)
 	}

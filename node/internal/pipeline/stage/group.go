@@ -40,16 +40,24 @@ func (s *session) connectRanks() ([]group.Peer, error) {
 	return peers, nil
 }
 
-// dialRank prefers TCP, which takes a fraction of QUIC's CPU time for a prefill's sums.
 func (s *session) dialRank(id member.ID) (*xfer.Stream, error) {
-	link := s.server.mesh.Link
-	stream, err := link.OpenBulk(s.ctx, id, wire.ServiceFrames, xfer.TCP, xfer.BulkLanes(xfer.TCP)-1)
+	stream, err := s.openSums(id)
 	if err != nil {
-		if stream, err = link.OpenBound(s.ctx, id, wire.ServiceFrames); err != nil {
-			return nil, err
-		}
+		return nil, err
 	}
 	return stream, rpc.WriteJSON(stream, wire.Attach{Session: s.open.Session, Sums: true})
+}
+
+// openSums prefers TCP even to a peer with one address, since it takes a fraction of QUIC's CPU
+// time for a prefill's sums.
+func (s *session) openSums(id member.ID) (*xfer.Stream, error) {
+	link := s.server.mesh.Link
+	if !s.server.mesh.Paths.State(id).Movable {
+		if stream, err := link.OpenBulk(s.ctx, id, wire.ServiceFrames, xfer.TCP, xfer.BulkLanes(xfer.TCP)-1); err == nil {
+			return stream, nil
+		}
+	}
+	return link.OpenFastest(s.ctx, id, wire.ServiceFrames)
 }
 
 // help is the session of an expert helper, which has no KV and sees no frames.

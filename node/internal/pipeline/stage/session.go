@@ -198,7 +198,7 @@ func (s *session) connect() (*xfer.Stream, error) {
 	if s.open.Next == "" {
 		return take(s.ctx, s.output)
 	}
-	stream, err := s.server.mesh.Link.OpenBound(s.ctx, s.open.Next, wire.ServiceFrames)
+	stream, err := s.server.mesh.Link.OpenFastest(s.ctx, s.open.Next, wire.ServiceFrames)
 	if err != nil {
 		return nil, err
 	}
