@@ -166,8 +166,8 @@ func TestALinksGainIsWhatAFasterOneSaves(t *testing.T) {
 				t.Fatalf("on the slow link: %+v; on the fast one: %+v", report.FasterLinks, upgraded.FasterLinks)
 			}
 			stated, measured := report.FasterLinks[0], slowly-quickly
-			t.Logf("measured: %.1f s. %s", measured, report.Advice)
-			if stated.Requests != prompts || math.Abs(stated.Seconds/measured-1) > 0.25 || !strings.Contains(fmt.Sprint(report.Advice), "link between n1 and n2") {
+			t.Logf("measured: %.1f s. %s", measured, report.Summary)
+			if stated.Requests != prompts || math.Abs(stated.Seconds/measured-1) > 0.25 || !strings.Contains(fmt.Sprint(report.Summary), "link between n1 and n2") {
 				t.Errorf("stated: %+v; want it within a quarter", stated)
 			}
 		})

@@ -59,7 +59,7 @@ func (r *Report) addLinks(rows []Row, machines []machine, p period) {
 	}
 	slices.SortStableFunc(r.FasterLinks, func(a, b FasterLink) int { return cmp.Compare(b.Seconds, a.Seconds) })
 	for _, link := range r.FasterLinks[:min(len(r.FasterLinks), linksAdvised)] {
-		r.Advice = append(r.Advice, link.inWords(p))
+		r.Summary = append(r.Summary, link.inWords(p))
 	}
 }
 

@@ -23,7 +23,7 @@ func TestALinkIsAdvisedWhileItIsSlow(t *testing.T) {
 		machines[1].Load.Links = []reports.LinkLoad{{From: "a", Goodput: goodput}}
 		var r Report
 		r.addLinks(rows, machines, periods[2])
-		if got := strings.Join(r.Advice, "\n"); got != want {
+		if got := strings.Join(r.Summary, "\n"); got != want {
 			t.Errorf("at %.0f bytes/s: %q, want %q", goodput, got, want)
 		}
 	}

@@ -37,9 +37,9 @@ func periodNamed(name string) (period, error) {
 // Report is the response of GET /admin/usage.
 type Report struct {
 	Period  string   `json:"period"`
-	Summary []string `json:"summary"`          // sentences: who served the tokens, and what was saved
+	Summary []string `json:"summary"`          // sentences: who served the tokens, what was saved, and what faster links would save
 	Gains   []string `json:"gains,omitempty"`  // for each machine: what would have happened without it
-	Advice  []string `json:"advice,omitempty"` // why a node did not help and what would change that; what faster links would save
+	Advice  []string `json:"advice,omitempty"` // for each node that did not help: why, and what would change that
 	Notes   []string `json:"notes,omitempty"`  // nodes whose history is missing
 	Total   Group    `json:"total"`
 	// The groups are sorted by tokens, most first.
