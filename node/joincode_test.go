@@ -128,8 +128,10 @@ func TestJoinWithTheOwnAddress(t *testing.T) {
 		desk := h.Start(spec)
 		saysProblem(desk, warning)
 		elapse(time.Minute)
-		if _, log := desk.Get("/admin/logs"); strings.Contains(log, "cluster recover") {
-			t.Errorf("its log: %s", log)
+		for _, route := range []string{"/admin/logs", "/admin/status"} {
+			if _, text := desk.Get(route); strings.Contains(text, "cluster recover") {
+				t.Errorf("%s: %s", route, text)
+			}
 		}
 		h.Start(tinySpec(h, says("x"), "")) // all machines may have the same settings
 		h.Settle()

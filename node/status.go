@@ -128,6 +128,8 @@ func (n *Node) clusterStatus(s *admin.Status, names []string) {
 	s.Cluster.ID, s.Cluster.Leader, s.Cluster.Quorum, s.Cluster.Reason = q.ClusterID, string(q.Leader), q.HasQuorum, q.Why
 	if !q.HasQuorum && n.AwaitsCode() {
 		s.Cluster.Reason = "this node has no cluster until its code is entered"
+	} else if !q.HasQuorum && n.mesh.Gossip.AwaitsFirstPeer() {
+		s.Cluster.Reason = "this node has no cluster until it has joined one"
 	}
 	s.Cluster.Voters = []string{}
 	for _, id := range q.Voters {

@@ -366,6 +366,8 @@ func (d *doctor) cluster() {
 	switch {
 	case s.Quorum:
 		d.ok("agreement", "settings can be changed; %s", votersText(s.Voters, s.Members))
+	case len(s.Voters) == 0 && len(s.Members) == 1:
+		d.wrong("agreement", "check the address in --join, and that tandem runs there", "settings cannot be changed: %s", s.Reason)
 	case there > len(s.Voters)/2:
 		d.warn("agreement", "try again in a few seconds, after the election", "settings cannot be changed: %s", s.Reason)
 	default:
