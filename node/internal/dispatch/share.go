@@ -140,12 +140,14 @@ func (dp *Dispatcher) helperError(ctx context.Context, m reports.Target, err err
 // whyNoHelp explains why this node gives way. The outcome is always "busy", which counts as no failure.
 func (dp *Dispatcher) whyNoHelp(m reports.Target) error {
 	why := "the helper has other work"
-	switch _, loaded := dp.runner.Pool.Find(runner.GenerateSpec(m.Model)); {
+	spec, _ := dp.runner.Pool.Find(runner.GenerateSpec(m.Model))
+	stays := func(l engine.LoadedModel) bool { return l.Spec == spec && !l.Draining }
+	switch {
 	case dp.env.Stopping.Err() != nil:
 		why = story.HelperStopped
 	case dp.runner.Pool.Suspended() != nil:
 		why = story.HelperPaused
-	case !loaded:
+	case !slices.ContainsFunc(dp.runner.Pool.Loaded(), stays): // an unload first ends the help
 		why = story.HelperUnloaded
 	}
 	return &xfer.PullError{Outcome: xfer.PullBusy, Err: errors.New(why)}
