@@ -76,6 +76,7 @@ func TestACodeEnteredOnTwoMembersAtOnce(t *testing.T) {
 			members := h.StartCluster(3, tinySpec(h, says("x"), ""))
 			attic := h.Start(household.Spec{NoSecret: true, Flags: "--join " + members[0].GossipAddr()})
 			code := nextCode(attic, "")
+			time.Sleep(300 * time.Millisecond) // between two of its polls
 			statuses := make(chan int, 2)
 			for _, m := range members[1:] {
 				go func() {
