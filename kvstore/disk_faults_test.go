@@ -362,6 +362,31 @@ func TestFullQueueLeavesNoHoles(t *testing.T) {
 	})
 }
 
+func TestThePageCacheTakesABacklog(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		d := newFakeDisk()
+		wait, let := hang()
+		d.onPut = func(_ context.Context, b []kvstore.Record) ([]kvstore.Record, error) {
+			wait()
+			return b, nil
+		}
+		s := open(t, kvstore.Options{Disk: d, RAMBytes: ramFor(16)})
+		for waiting := range 8 { // the first block is being written
+			put(s, headers(1+waiting, 1))
+			synctest.Wait()
+			if got := s.DiskKeepsUp(); got != (waiting <= 4) {
+				t.Errorf("with %d of 16 blocks waiting, the disk keeps up: %t", waiting, got)
+			}
+		}
+		let()
+		flush(t, s)
+		if !s.DiskKeepsUp() {
+			t.Error("writes stay buffered after the backlog")
+		}
+		closeStore(t, s)
+	})
+}
+
 // A block that is evicted leaves the queue; one that is being written stays in RAM.
 func TestEvictionAndTheQueue(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {

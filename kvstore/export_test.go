@@ -10,6 +10,9 @@ import (
 // Poison makes the arena fill what is freed and check it when it is given out.
 func (a *Arena) Poison() { a.poison = true }
 
+// DiskKeepsUp reports whether the next write may bypass the page cache.
+func (s *Store) DiskKeepsUp() bool { return s.diskKeepsUp() }
+
 // Check compares the arena with its invariants.
 func (a *Arena) Check() error {
 	a.mu.Lock()

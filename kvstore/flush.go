@@ -124,6 +124,16 @@ func (s *Store) nextLocked() *held {
 // fitsDisk tells whether the disk tier takes payloads of that length.
 func (s *Store) fitsDisk(bytes int) bool { return s.largest == 0 || int64(bytes) <= s.largest }
 
+// diskKeepsUp reports whether little waits for the disk. Otherwise the page cache must take the
+// burst, before producers have to wait or give blocks up.
+func (s *Store) diskKeepsUp() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return !s.mu.closed && s.mu.queue.bytes+s.mu.queue.lateBytes <= directBacklog(s.ramBytes())
+}
+
+func directBacklog(ramBytes int64) int64 { return min(ramBytes/4, directBacklogMax) }
+
 // writeBehind writes what is queued, batch by batch.
 func (s *Store) writeBehind() {
 	var written int64

@@ -21,6 +21,9 @@ const (
 	// are entered under one hold of the lock.
 	batchBytesMax  = 8 << 20
 	batchBlocksMax = 32
+	// directBacklogMax is the most bytes that may wait for writes that bypass the page
+	// cache. A killed process loses them.
+	directBacklogMax = 1 << 30
 
 	// readsMax is how many blocks are read from disk at once, for all requests: more
 	// does not make an SSD faster, and each takes memory.
@@ -50,6 +53,6 @@ const (
 	// the usual 64 tokens are far above any model's context.
 	pathMax = 1 << 20
 
-	// queueDefault is how many bytes may wait for the disk unless Options say so.
+	// queueDefault is the fewest bytes that may wait for the disk unless Options say so.
 	queueDefault = 64 << 20
 )

@@ -38,7 +38,7 @@ const ringFolder = "disk"
 // openRing opens the disk tier in the store's directory.
 func openRing(s *Store) (Disk, error) {
 	r, err := ring.Open(filepath.Join(s.opts.Dir, ringFolder), ring.Options{
-		Bytes: s.opts.DiskBytes, Lost: s.lost, Pinned: s.isPinned, Log: s.opts.Log, Now: s.opts.Now,
+		Bytes: s.opts.DiskBytes, Lost: s.lost, Pinned: s.isPinned, Log: s.opts.Log, Now: s.opts.Now, Direct: s.diskKeepsUp,
 	})
 	if err != nil {
 		return nil, err // not a nil *Ring in an interface

@@ -26,8 +26,8 @@ type Options struct {
 	// spares the SSD and loses more when the power fails. Close saves regardless.
 	Admission int
 	// Queue is how many bytes of blocks may wait to be written to disk, beside those that
-	// are pinned; 0: 64 MiB. Blocks beyond that are counted and written later, if they are
-	// still in RAM then.
+	// are pinned; 0: a quarter of RAMBytesMax, within 64 MiB and 1 GiB. Blocks beyond that
+	// are counted and written later, if they are still in RAM then.
 	Queue int
 	// Busy tells that the process computes: free memory is returned at other times. It is
 	// called from any goroutine and must not block; nil is never.
@@ -78,7 +78,7 @@ func (o Options) withDefaults() Options {
 	o.RAMBytesMax = max(o.RAMBytesMax, o.RAMBytes)
 	o.Admission = max(o.Admission, 1)
 	if o.Queue == 0 {
-		o.Queue = queueDefault
+		o.Queue = max(queueDefault, int(directBacklog(o.RAMBytesMax)))
 	}
 	if o.Shapes == nil {
 		o.Shapes = func(block.Fingerprint) (block.Shape, bool) { return block.Shape{}, false }

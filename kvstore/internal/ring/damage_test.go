@@ -346,11 +346,11 @@ func TestBlocksWrittenInPart(t *testing.T) {
 	defer f.Close()
 	chain := newRingMaker(1, 32).chain(3, 3)
 	for _, left := range []int{0, 10, int(diskMetaOf(chain[0].Header).bytes()) + 5} {
-		if blocks, err := writeBlocks(&shortWriter{f, left}, 0, chain); !platform.NoSpace(err) || blocks != nil {
+		if blocks, err := writeBlocks(&shortWriter{f, left}, nil, 0, chain); !platform.NoSpace(err) || blocks != nil {
 			t.Errorf("with room for %d bytes: %v, %v", left, blocks, err)
 		}
 	}
-	blocks, err := writeBlocks(f, 0, chain)
+	blocks, err := writeBlocks(f, nil, 0, chain)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -11,17 +11,24 @@ import (
 
 // writeBlocks writes a batch to a data file, from offset at on, and tells where each
 // block is. Payloads are written from where they are. After an error any part of the
-// batch may be in the file, and nothing points to it.
-func writeBlocks(data io.WriterAt, at int64, batch []Record) ([]diskBlock, error) {
+// batch may be in the file, and nothing points to it. direct is the same file without
+// the page cache, or nil.
+func writeBlocks(data, direct io.WriterAt, at int64, batch []Record) ([]diskBlock, error) {
 	blocks := make([]diskBlock, len(batch))
 	var header []byte
 	for i, rec := range batch {
-		b := diskBlock{rec.Header.ID, diskMetaOf(rec.Header), at}
-		header = block.AppendHeader(header[:0], rec.Header)
+		payloads, gap := data, 0
+		if direct != nil && isLarge(rec.Payload) {
+			payloads = directWriter{data, direct}
+			gap = gapBefore(rec, at)
+		}
+		b := diskBlock{rec.Header.ID, diskMetaOf(rec.Header), at + int64(gap)}
+		header = append(header[:0], make([]byte, gap)...) // a failed batch may have left a header there
+		header = block.AppendHeader(header, rec.Header)
 		if _, err := data.WriteAt(header, at); err != nil {
 			return nil, fmt.Errorf("block %s: %w", b.id, err)
 		}
-		if _, err := data.WriteAt(rec.Payload, at+int64(len(header))); err != nil {
+		if _, err := payloads.WriteAt(rec.Payload, at+int64(len(header))); err != nil {
 			return nil, fmt.Errorf("block %s: %w", b.id, err)
 		}
 		blocks[i], at = b, b.end()

@@ -2,6 +2,7 @@ package ring
 
 import (
 	"errors"
+	"io"
 	"os"
 	"path/filepath"
 	"sync"
@@ -78,8 +79,15 @@ func (g *generation) reserve(n int64) error {
 // write stores blocks in one batch and tells where they are. Room was reserved. After
 // an error that matches ENOSPC it may be tried again: what was written in vain is
 // written over, or left.
-func (g *generation) write(batch []Record) ([]diskBlock, error) {
-	blocks, err := writeBlocks(g.data, g.position, batch)
+func (g *generation) write(batch []Record, bypassCache bool) ([]diskBlock, error) {
+	var direct io.WriterAt
+	if bypassCache {
+		if f, err := platform.ReopenDirect(g.data); err == nil { // not every file system can
+			defer f.Close()
+			direct = f
+		}
+	}
+	blocks, err := writeBlocks(g.data, direct, g.position, batch)
 	if err != nil {
 		return nil, err
 	}

@@ -33,6 +33,9 @@ type Options struct {
 	Pinned func(block.ID) bool
 	Log    *slog.Logger     // nil: none
 	Now    func() time.Time // nil: time.Now
+	// Direct reports whether the next batch has time to wait for the disk. Its large blocks
+	// then bypass the system's page cache. nil: never.
+	Direct func() bool
 }
 
 const (
@@ -165,6 +168,7 @@ func (r *Ring) store(ctx context.Context, batch []Record) error {
 // tryStore writes a batch that one generation has room for, or nothing. With from
 // set it moves blocks from there, and may use the room kept for that.
 func (r *Ring) tryStore(ctx context.Context, batch []Record, from *generation) error {
+	direct := r.opt.Direct != nil && r.opt.Direct()
 	select {
 	case <-r.pen:
 	case <-ctx.Done():
@@ -189,6 +193,12 @@ func (r *Ring) tryStore(ctx context.Context, batch []Record, from *generation) e
 	if err != nil {
 		return err
 	}
+	gaps := gapsMax(batch)
+	direct = direct && gaps > 0 && g.filled+cost+gaps <= r.geo.capacity
+	if direct {
+		bytes += gaps
+		cost += gaps
+	}
 	if from == nil && r.room.free() < bytes+r.geo.spare() {
 		r.wanted.Store(bytes)
 		return errBudget
@@ -196,7 +206,7 @@ func (r *Ring) tryStore(ctx context.Context, batch []Record, from *generation) e
 	if err := g.reserve(bytes); err != nil {
 		return err
 	}
-	blocks, err := g.write(batch)
+	blocks, err := g.write(batch, direct)
 	if err != nil {
 		if !platform.NoSpace(err) {
 			r.retire()
