@@ -30,6 +30,7 @@ type cache struct {
 	stateBytes    int
 	slotSnapshots int      // the most that an entry holds
 	spareStates   [][]byte // of dropped snapshots; fresh memory takes longer to fault in than to fill
+	nextState     []byte   // for a new snapshot; its length is how much is faulted in
 
 	opaque OpaqueCheckpointer // nil: every state has stateBytes
 	saver  SequenceSaver      // nil: the prefix cache takes rows, or nothing

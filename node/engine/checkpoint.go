@@ -4,6 +4,8 @@ import (
 	"errors"
 	"slices"
 	"time"
+
+	"tandem/node/engine/internal/bulk"
 )
 
 // snapshot is a checkpoint that an entry holds. The entry can be rewound to it, and it is
@@ -45,11 +47,39 @@ func (s *snapshot) forgetWhole() {
 func (c *cache) newSnapshot(pos int) *snapshot {
 	last := len(c.spareStates) - 1
 	if last < 0 {
-		return &snapshot{pos: pos, state: make([]byte, c.stateBytes), transient: true}
+		state := c.nextState
+		c.nextState = nil
+		if state == nil {
+			state = make([]byte, c.stateBytes)
+		}
+		return &snapshot{pos: pos, state: state[:c.stateBytes], transient: true}
 	}
 	state := c.spareStates[last]
 	c.spareStates = slices.Delete(c.spareStates, last, last+1)
 	return &snapshot{pos: pos, state: state, transient: true}
+}
+
+// prepareSnapshot faults in the memory of a prompt's next snapshot, up to a deadline. A GPU computes
+// meanwhile, whereas it idles while a snapshot is taken.
+func (e *Engine) prepareSnapshot(deadline time.Time) {
+	const step = 1 << 20
+	c := &e.cache
+	if len(c.spareStates) > 0 || !slices.ContainsFunc(e.running, c.addsSnapshot) {
+		return
+	}
+	for at := len(c.nextState); at < c.stateBytes && e.config.Now().Before(deadline); at += step {
+		if at == 0 {
+			c.nextState = make([]byte, 0, c.stateBytes)
+		}
+		c.nextState = c.nextState[:min(at+step, c.stateBytes)]
+		clear(c.nextState[at:])
+	}
+}
+
+// addsSnapshot reports whether the prompt of s will take a snapshot that replaces none.
+func (c *cache) addsSnapshot(s *Sequence) bool {
+	stops := s.checkpoints.stops
+	return s.entry != nil && len(s.entry.snapshots) < c.slotSnapshots && len(stops) > 0 && stops[0].pos < s.prompt
 }
 
 // dropSnapshots removes the snapshots of an entry that are after a position.
@@ -144,7 +174,7 @@ func (c *cache) fillSnapshot(en *entry, snap *snapshot) error {
 		if s.sharing.complete != snap.pos {
 			return errors.New("the helper has sent no state for this checkpoint")
 		}
-		copy(snap.state, s.sharing.state)
+		bulk.Copy(bulk.Pair{Dst: snap.state, Src: s.sharing.state})
 		return nil
 	}
 	if c.opaque != nil {

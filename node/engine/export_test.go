@@ -28,6 +28,9 @@ func NewStepped(b Backend, cfg Config) *Engine { return newEngine(b, cfg) }
 // LimitOutput changes the output buffer of requests to come.
 func LimitOutput(e *Engine, n int) { e.config.OutputBuffer = n }
 
+// PreparedBytes is how much of the next snapshot is faulted in.
+func (e *Engine) PreparedBytes() int { return len(e.cache.nextState) }
+
 // Turn takes one turn and tells whether there is more to do.
 func (e *Engine) Turn() bool { return e.turn() == turnAgain }
 

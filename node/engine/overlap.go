@@ -99,13 +99,15 @@ func (e *Engine) exportDuring(f *flight) {
 	e.exportUntil(f.start.Add(max(budget, exportTime)))
 }
 
-// exportUntil exports blocks up to a deadline. Each sequence advances by at least one block.
+// exportUntil exports blocks up to a deadline. Each sequence advances by at least one block. The time
+// that is left prepares the next snapshot.
 func (e *Engine) exportUntil(deadline time.Time) {
 	for _, en := range e.cache.entries {
 		if x := en.exporter(); x != nil && e.export(x, en, e.after(deadline)) && x == en.backlog {
 			en.endBacklog()
 		}
 	}
+	e.prepareSnapshot(deadline)
 }
 
 // exporter is what exports the blocks of an entry now, or nil.

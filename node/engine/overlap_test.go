@@ -130,6 +130,23 @@ func TestGPUsWorkAtOnceAndDuringExports(t *testing.T) {
 	}
 }
 
+func TestASnapshotIsPreparedWhileTheGPUsCompute(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		o := enginetest.Options{Context: 4096, Recurrent: true, StateBytes: 1<<20 + 64}
+		r := engine.Request{Tokens: words(t, prompt(3000)), MaxTokens: 4}
+		want := alone(t, o, r)
+		e := engine.NewStepped(newCards(t, o, 2), engine.Config{})
+		s := submit(t, e, r)
+		most := 0
+		for e.Turn() {
+			most = max(most, e.PreparedBytes())
+		}
+		if got := read(t, s); got != want || most != o.StateBytes || e.PreparedBytes() != 0 {
+			t.Errorf("got %q, want %q; %d of %d bytes were prepared, and %d stay unused", got, want, most, o.StateBytes, e.PreparedBytes())
+		}
+	})
+}
+
 func TestResponsesDoNotWaitForExports(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		store := newShelf(64)

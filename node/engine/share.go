@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"tandem/node/engine/internal/bulk"
 )
 
 // In a shared prefill, a helper computes the front of each chunk, and the engine that has the
@@ -210,6 +212,9 @@ func (e *Engine) checkOrder(o *Order) error {
 func (e *Engine) beginRanges(s *Sequence) error {
 	sh := s.sharing
 	sh.state = make([]byte, e.info.StateBytes)
+	if sh.helper != nil {
+		clear(sh.state) // faults it in, while the first piece is on its way
+	}
 	if len(sh.state) > 0 && s.computed > 0 {
 		if err := e.cache.states.ExportState(s.entry.id, sh.state); err != nil {
 			return err
@@ -280,9 +285,12 @@ func (e *Engine) joinState(s *Sequence, front, whole []byte) error {
 	if err := e.cache.states.ExportState(s.entry.id, whole); err != nil {
 		return err
 	}
+	var copies []bulk.Pair
 	for _, part := range e.info.Ranges.frontState(whole, s.sharing.order.Cut) {
-		front = front[copy(part, front):]
+		copies = append(copies, bulk.Pair{Dst: part, Src: front})
+		front = front[min(len(part), len(front)):]
 	}
+	bulk.Copy(copies...)
 	return nil
 }
 

@@ -12,6 +12,7 @@ import (
 	"unsafe"
 
 	"tandem/node/engine"
+	"tandem/node/engine/internal/bulk"
 	"tandem/node/engine/internal/graphcut"
 )
 
@@ -202,7 +203,7 @@ func (m *model) DecodeBack(b *engine.Batch, cut int, data []byte) error {
 	if r.inbox == 0 {
 		return errors.New("llama: out of memory for the activations")
 	}
-	copy(unsafe.Slice(api.BufferBase(r.inbox), len(activations)), activations)
+	bulk.Copy(bulk.Pair{Dst: unsafe.Slice(api.BufferBase(r.inbox), len(activations)), Src: activations})
 	decode := func() error {
 		if err := m.decodeRange(b, layerRange{graphcut.Back, cut}, len(activations)); err != nil {
 			return err

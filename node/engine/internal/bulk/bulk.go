@@ -1,4 +1,5 @@
-// Package bulk copies large buffers on several cores, because one core cannot saturate memory.
+// Package bulk copies large buffers past the CPU's caches, and the largest on several cores, because
+// one core cannot saturate memory.
 package bulk
 
 import (
@@ -10,6 +11,10 @@ import (
 const (
 	pieceBytes = 4 << 20
 	coresMax   = 4
+	// coreBytes is worth waking another core.
+	coreBytes = 10 << 20
+	// cachedBytes may still be in a cache when they are read.
+	cachedBytes = 4 << 20
 )
 
 // Pair is the arguments of a copy.
@@ -22,18 +27,25 @@ func Copy(pairs ...Pair) {
 	for _, p := range pairs {
 		size := min(len(p.Dst), len(p.Src))
 		for at := 0; at < size; at += pieceBytes {
-			pieces = append(pieces, Pair{p.Dst[at:min(at+pieceBytes, size)], p.Src[at:]})
+			end := min(at+pieceBytes, size)
+			pieces = append(pieces, Pair{p.Dst[at:end], p.Src[at:end]})
 		}
 		total += size
+	}
+	if total < cachedBytes {
+		for _, p := range pieces {
+			copy(p.Dst, p.Src)
+		}
+		return
 	}
 	var taken atomic.Int64
 	work := func() {
 		for n := int(taken.Add(1)); n <= len(pieces); n = int(taken.Add(1)) {
-			copy(pieces[n-1].Dst, pieces[n-1].Src)
+			stream(pieces[n-1].Dst, pieces[n-1].Src)
 		}
 	}
 	var helpers sync.WaitGroup
-	for range min(runtime.GOMAXPROCS(0), coresMax, total/pieceBytes) - 1 {
+	for range min(runtime.GOMAXPROCS(0), coresMax, total/coreBytes) - 1 {
 		helpers.Go(work)
 	}
 	work()
