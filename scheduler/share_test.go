@@ -30,6 +30,19 @@ func TestTheCutFollowsSpeedsAndLink(t *testing.T) {
 	}
 }
 
+func TestASlowLinkCutsJustBeforeALayerWithRows(t *testing.T) {
+	for every, cut := range map[int]int{4: 27, 0: 26, -1: 26, 1: 26, 65: 26} {
+		s, r := sharingPair()
+		s.Links[0].Goodput.Value = 118e6
+		for i := range s.Nodes {
+			s.Nodes[i].Models[0].Sharing.RowsEvery = every
+		}
+		if d, err := Source(s, r, "a"); err != nil || len(d.Shares) == 0 || d.Shares[0].Cut != cut {
+			t.Errorf("rows in one of %d layers: got %+v, want the cut %d: %v", every, d.Shares, cut, err)
+		}
+	}
+}
+
 func TestAFetchPrecedesASharedPrefill(t *testing.T) {
 	s, r := sharingPair()
 	s.Links[0].Goodput.Value *= 10

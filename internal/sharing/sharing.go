@@ -28,6 +28,18 @@ type Engine struct {
 	ChunkMin int    `json:"chunk_min,omitempty"`
 	// StateEvery is the distance between the checkpoints of a recurrent model, in tokens.
 	StateEvery int `json:"state_every,omitempty"`
+	// RowsEvery is n if only every nth layer has KV rows, and the others have the recurrent state.
+	RowsEvery int `json:"rows_every,omitempty"`
+}
+
+// frontShares returns the parts of a token's rows and of a state that belong to the layers before a cut.
+func (e Engine) frontShares(cut int) (rows, state float64) {
+	if e.RowsEvery < 2 || e.RowsEvery > e.Layers {
+		share := float64(cut) / float64(e.Layers)
+		return share, share
+	}
+	front, all := cut/e.RowsEvery, e.Layers/e.RowsEvery
+	return float64(front) / float64(all), float64(cut-front) / float64(e.Layers-all)
 }
 
 // With describes two engines together. It is zero if they cannot share a prefill.
@@ -61,7 +73,7 @@ type Plan struct {
 // Pays reports whether a time with sharing is clearly shorter than one without.
 func Pays(sharedMs, otherMs float64) bool { return sharedMs < (1-margin)*otherMs }
 
-// Plan finds the cut that ends soonest, taking all layers for equal. False: there is nothing to share.
+// Plan finds the cut that ends soonest, taking all layers for equally fast. False: there is nothing to share.
 func (p Prefill) Plan() (best Plan, ok bool) {
 	if p.Layers > layersMax || p.Batch < chunkMin || p.Goodput <= 0 {
 		return best, false
@@ -77,8 +89,9 @@ func (p Prefill) Plan() (best Plan, ok bool) {
 	for cut := 1; cut < p.Layers; cut++ {
 		share := float64(cut) / float64(p.Layers)
 		front, back := share*p.HelperMs, (1-share)*p.OwnMs
-		state := share * float64(p.StateBytes) / p.Goodput * 1000
-		link := tokens*(4*float64(p.Width)+share*float64(p.RowBytes))/p.Goodput*1000 + states*state
+		rowShare, stateShare := p.frontShares(cut)
+		state := stateShare * float64(p.StateBytes) / p.Goodput * 1000
+		link := tokens*(4*float64(p.Width)+rowShare*float64(p.RowBytes))/p.Goodput*1000 + states*state
 		slowest, first := max(front, link, back), float64(chunk)/tokens
 		ms := setupMs + p.WaitMs + slowest + (front+link+back-slowest)*first + state
 		if !ok || ms < best.Ms {
