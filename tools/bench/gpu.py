@@ -153,7 +153,7 @@ class Bench:
         samples = [Sample(job.name, model, name, f"{w.prompt}+{w.response}", job.server) for name, w in job.work.items()]
         with tempfile.TemporaryDirectory(dir=self.directory) as work, self.server(job, Path(work)) as server:
             try:
-                measure(server, job, samples)
+                measure(server, job, samples, self.args.warm_prompts)
             except (SystemExit, OSError, HTTPException) as e:
                 for sample in samples:
                     if not sample.values:
@@ -183,10 +183,12 @@ class Bench:
                     yield done.result()
 
 
-def measure(server: Server, job: Job, samples: list[Sample]) -> None:
+def measure(server: Server, job: Job, samples: list[Sample], warm_prompts: int) -> None:
     server.cards.set_paced(server.paced)
     server.start()
     client = Client(server)
+    for _ in range(warm_prompts):
+        server.chat(client.question(SMALL_PROMPT), 1)
     server.settle()
     for sample in samples:
         try:
@@ -217,6 +219,7 @@ def arguments() -> argparse.Namespace:
         add(flag, nargs="+", choices=list(choices), default=list(choices))
     add("--tokens", type=positive, default=WORK["session"].prompt, help="shortens longer prompts and the session")
     add("--small-vocabulary", action="store_true", help="saves the host's CPU in loads and sampling")
+    add("--warm-prompts", type=positive, default=0, help=f"first fills the prefix cache with prompts of {SMALL_PROMPT} tokens")
     add("--runs", type=positive, default=1)
     add("--jobs", type=positive, default=1, help="servers that run at once, on stand-in cards")
     add("--tandem-flags", type=shlex.split, default=[], help="for tandem and its release")

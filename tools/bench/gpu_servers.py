@@ -74,6 +74,16 @@ class Server(LocalNode):
 
         self.until("it is idle", is_quiet, START_SECONDS)
 
+    def finish_caching(self) -> None:
+        """Waits while blocks are stored after a response, so that their CPU time counts for it."""
+
+        def is_done() -> bool:
+            before = cpu_seconds(self.pid)
+            time.sleep(1)
+            return cpu_seconds(self.pid) - before < IDLE_CPU_SHARE
+
+        self.until("it has stored its blocks", is_done, START_SECONDS)
+
     def chat(self, messages: Messages, tokens: int) -> Response:
         body = {"messages": messages, "max_tokens": tokens, "ignore_eos": True, "temperature": 0, "stream": True,
                 "stream_options": {"include_usage": True}}

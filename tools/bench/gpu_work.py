@@ -82,4 +82,5 @@ class Client:
             self.session(work)
         else:
             self.ask([self.question(work.prompt) for _ in range(work.streams)], work.response)
+        self.server.finish_caching()
         return self.waited | {name: value - before[name] for name, value in self.server.counters().items()}
