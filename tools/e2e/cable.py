@@ -34,6 +34,7 @@ from gpu_models import store
 LAN = {"desk": "192.168.1.10", "attic": "192.168.1.11", "cellar": "192.168.1.12"}
 CABLE = {"desk": "10.0.0.1", "attic": "10.0.0.2"}
 LAN_NETWORK, CABLE_NETWORK = "192.168.1.0/24 on eth0", "10.0.0.0/24 on eth1"
+PROBE_SECONDS = 40  # until each link has been measured a second time, which would count as traffic
 EXACT = "--engine", "embedded", "--threads", "1"  # its responses repeat exactly
 
 
@@ -62,7 +63,7 @@ def pull_cable(turn: int) -> Callable[[], object]:
         netns.ip("link del eth1", "desk")
         return lay_cable
     # A switch between the two fails silently.
-    run("desk", "nft", "add table netdev cut; add chain netdev cut all { type filter hook ingress device eth1 priority 0; policy drop; }")
+    run("desk", "nft", "add table netdev cut; add chain netdev cut lost { type filter hook ingress device eth1 priority 0; policy drop; }")
     return partial(run, "desk", "nft", "delete table netdev cut")
 
 
@@ -73,13 +74,13 @@ def carried(device: str) -> int:
 
 
 @contextmanager
-def on_the_cable(what: str, share: float = 0.95) -> Iterator[None]:
-    time.sleep(40)  # until each link has been measured a second time, which would count as traffic
+def on_the_cable(what: str) -> Iterator[None]:
+    time.sleep(PROBE_SECONDS)
     before = carried("eth0"), carried("eth1")
     yield
     lan, cable = carried("eth0") - before[0], carried("eth1") - before[1]
     figures = f"{what}: {cable / (cable + lan):.1%} of {(cable + lan) >> 20} MiB took the cable"
-    require(cable >= share * (cable + lan), figures)
+    require(cable >= 0.95 * (cable + lan), figures)
     print("ok", figures, flush=True)
 
 
@@ -228,14 +229,16 @@ def split(house: House, mode: str) -> None:
     desk = house.add("desk", *EXACT, "--model", str(model), "--stages", "2", "--stage-mode", mode, "--self-bench", "off")
     house.add("attic", *EXACT, "--model", "tandem-tiny")
     house.settle()
-    ask = partial(desk.ask, "/v1/completions", {"model": "big", "prompt": "Once upon a time", "max_tokens": 1500})
+    tokens, token_bytes = 1500, 500  # a token's activations are larger than that
+    ask = partial(desk.ask, "/v1/completions", {"model": "big", "prompt": "Once upon a time", "max_tokens": tokens})
     expected, _ = ask()
     house.plug_in()
     house.await_network(CABLE_NETWORK)
-    with on_the_cable(mode, 0.7):  # beside so small a model, the gossip and reports on the LAN weigh much
-        before = carried("eth1")
-        ask()
+    time.sleep(PROBE_SECONDS)
+    before = carried("eth1")
+    ask()
     usual = carried("eth1") - before
+    require(usual > tokens * token_bytes, f"the cable carried only {usual} bytes")
     for turn in range(6):
         text, story = house.disturb(turn, usual, ask)
         require(text == expected, f"another text: {story}")
