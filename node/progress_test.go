@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"regexp"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -174,4 +175,58 @@ func TestProgressReachesTheClient(t *testing.T) {
 			}
 		})
 	}
+}
+
+// progressOf streams a chat, and kills a machine at the first event that matches trigger.
+func progressOf(t *testing.T, entry *household.Machine, text, trigger string, victim *household.Machine) string {
+	t.Helper()
+	response := openChat(t, t.Context(), entry, text, `,"return_progress":true,"max_tokens":200,"ignore_eos":true`)
+	defer response.Body.Close()
+	var stream strings.Builder
+	kill := sync.OnceFunc(func() { victim.Kill() })
+	for lines := bufio.NewScanner(response.Body); lines.Scan(); {
+		fmt.Fprintln(&stream, lines.Text())
+		if regexp.MustCompile(trigger).MatchString(lines.Text()) {
+			kill()
+		}
+	}
+	return stream.String()
+}
+
+func wantInOrder(t *testing.T, stream string, parts ...string) {
+	t.Helper()
+	rest := stream
+	for _, part := range parts {
+		var found bool
+		if _, rest, found = strings.Cut(rest, part); !found {
+			t.Fatalf("%q is missing or too early in:\n%.6000s", part, stream)
+		}
+	}
+}
+
+func TestProgressNamesAHelperAndItsLoss(t *testing.T) {
+	for _, c := range []struct{ ownerFlags, helperFlags, readers string }{
+		{"", "", "on %[1]s and %[2]s together:"},
+		{"--role decode --disagg always", "--role prefill", "on %[2]s for %[1]s:"},
+	} {
+		household.Run(t, func(t *testing.T, h *household.House) {
+			s := startSharing(t, h, tinySpec(h, sharingEngine(false), c.ownerFlags), tinySpec(h, sharingEngine(false), c.helperFlags))
+			owner, helper := s.owner.Name, s.helper.Name
+			both := fmt.Sprintf(c.readers, owner, helper)
+			stream := progressOf(t, s.owner, sharedDocument(1), both+" [1-9]", s.helper)
+			wantInOrder(t, stream, both, "on "+owner+":", "("+helper+" no longer helps)", `"finish_reason":"length"`)
+		})
+	}
+}
+
+func TestAFailoverIsAnnouncedBetweenTokens(t *testing.T) {
+	household.Run(t, func(t *testing.T, h *household.House) {
+		s := startSharing(t, h, tinySpec(h, sharingEngine(false), "--role prefill"), tinySpec(h, sharingEngine(false), "--role decode"))
+		lost := `"notice":"` + s.helper.Name + " became unreachable."
+		stream := progressOf(t, s.owner, "Hello", `"content":"[^"]`, s.helper)
+		wantInOrder(t, stream, lost+`"`, lost+" The answer continues on "+s.owner.Name, `"content":"`, `"finish_reason":"length"`)
+		if _, after, _ := strings.Cut(stream, lost); strings.Contains(after, `"status"`) {
+			t.Errorf("a status came after the first token:\n%s", after)
+		}
+	})
 }

@@ -39,6 +39,13 @@ func (g *generation) watch(ctx context.Context) (_ context.Context, stop func())
 	g.mu.Unlock()
 	if g.call.progress {
 		ctx, g.progress = contract.WatchProgress(ctx, g.sendProgress)
+		ctx = contract.WithNotices(ctx, func(sentence string) {
+			g.mu.Lock()
+			defer g.mu.Unlock()
+			if !stopped && g.stream != nil {
+				g.sendStatus(streamStatus{Notice: sentence})
+			}
+		})
 	}
 	return ctx, func() {
 		timer.Stop()
@@ -88,6 +95,8 @@ type streamStatus struct {
 	Prompt  *promptProgress   `json:"prompt_progress,omitempty"`
 	Status  string            `json:"status,omitempty"`
 	Headers map[string]string `json:"headers,omitempty"`
+	// Notice can come between tokens, where older clients would draw a Status over the response.
+	Notice string `json:"notice,omitempty"`
 }
 
 // promptProgress has llama-server's fields.
@@ -110,7 +119,10 @@ func (g *generation) sendProgress(p contract.Progress) {
 	case contract.PhaseQueued:
 		s.Status = "Waiting for a free slot on " + p.Node
 	case contract.PhasePrefill:
-		s.Status = fmt.Sprintf("Processing the prompt on %s: %d of %d tokens", p.Node, p.Processed, p.Total)
+		s.Status = fmt.Sprintf("Processing the prompt on %s: %d of %d tokens", readers(p), p.Processed, p.Total)
+		if p.LostHelper != "" {
+			s.Status += fmt.Sprintf(" (%s no longer helps)", p.LostHelper)
+		}
 		s.Prompt = &promptProgress{Total: p.Total, Cache: p.Cached, Processed: p.Processed, Ms: p.Elapsed.Milliseconds()}
 	default: // of a newer peer
 		return
@@ -120,6 +132,17 @@ func (g *generation) sendProgress(p contract.Progress) {
 	if g.stream != nil || g.openEarly() {
 		g.sendStatus(s)
 	}
+}
+
+// readers names the nodes that prefill.
+func readers(p contract.Progress) string {
+	switch {
+	case p.Helper == "":
+		return p.Node
+	case p.Shared:
+		return p.Node + " and " + p.Helper + " together"
+	}
+	return p.Helper + " for " + p.Node
 }
 
 // sendStatus adds the members of s to an event without text.

@@ -29,6 +29,12 @@ type Progress struct {
 	Processed int           `json:"processed,omitempty"`
 	Cached    int           `json:"cached,omitempty"`
 	Elapsed   time.Duration `json:"elapsed,omitempty"` // since prefill began
+
+	// Helper is another node that prefills: together with Node if Shared, and otherwise in its place.
+	Helper string `json:"helper,omitempty"`
+	Shared bool   `json:"shared,omitempty"`
+	// LostHelper has ended its help early.
+	LostHelper string `json:"lost_helper,omitempty"`
 }
 
 // ProgressInterval is how often progress is sampled.
@@ -105,5 +111,19 @@ func (w *ProgressWatch) Stop() bool {
 func (w *ProgressWatch) Finish() {
 	if w.Stop() {
 		w.sample()
+	}
+}
+
+type noticeKey struct{}
+
+// WithNotices passes the sentences of Notify to tell, which any goroutine may call.
+func WithNotices(ctx context.Context, tell func(string)) context.Context {
+	return context.WithValue(ctx, noticeKey{}, tell)
+}
+
+// Notify tells a client that asked for progress why its response pauses, also after the first token.
+func Notify(ctx context.Context, sentence string) {
+	if tell, ok := ctx.Value(noticeKey{}).(func(string)); ok {
+		tell(sentence)
 	}
 }

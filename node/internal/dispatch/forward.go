@@ -133,11 +133,12 @@ func (dp *Dispatcher) submitHere(ctx context.Context, m reports.Target, loaded *
 	if blocks != nil {
 		found(blocks)
 	}
+	help := helpFor(r, blocks)
 	seq, err := loaded.Engine.Submit(ctx, r)
 	if err != nil {
 		return nil, err
 	}
-	contract.ProgressOf(ctx).Follow(dp.sequenceProgress(seq))
+	contract.ProgressOf(ctx).Follow(dp.sequenceProgress(seq, help))
 	s := dp.makeMovable(ctx, seq, m, r, ticket, pipelineOf(loaded))
 	s.loaded, s.blocks = loaded, blocks
 	return s, nil
@@ -400,7 +401,11 @@ func (r *relay) move(ctx context.Context, lost *rpc.LostError) error {
 		r.ended = &r.before
 		return nil
 	}
-	r.record.end(lossOf(lost, &r.place))
+	loss := lossOf(lost, &r.place)
+	r.record.end(loss)
+	news := fmt.Sprintf("%s %s.", r.place.Decode, loss)
+	contract.ProgressOf(ctx).Follow(nil)
+	contract.Notify(ctx, news)
 	crash, crashed := errors.AsType[*engine.CrashError](lost)
 	paused := errors.Is(lost, engine.ErrHandedOver)
 	if !crashed && !paused { // otherwise the node is well, and still a source of KV
@@ -423,6 +428,7 @@ func (r *relay) move(ctx context.Context, lost *rpc.LostError) error {
 			var next answer
 			if next, err = r.dispatcher.begin(ctx, &place, r.use, r.request); err == nil {
 				r.dispatcher.env.Events.Emit(event.RequestMoved{ID: r.request.Label, Model: r.use.model.Name, From: r.place.Decode, To: place.Decode, Pipeline: place.Pipeline, Tokens: len(r.log), Reason: lost.Error()})
+				contract.Notify(ctx, fmt.Sprintf("%s The answer continues on %s.", news, place.Decode))
 				r.continueOn(place, next)
 				r.load = append(r.load, place.Reservations...)
 				return nil

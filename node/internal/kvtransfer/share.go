@@ -253,3 +253,11 @@ func SharedSavings(of engine.Helper) contract.Savings {
 	}
 	return contract.Savings{}
 }
+
+// HelperName names the node that shares a request's prefill; "" if none does.
+func HelperName(of engine.Helper) string {
+	if h, ok := of.(*helper); ok {
+		return h.moved.From
+	}
+	return ""
+}
