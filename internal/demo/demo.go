@@ -108,9 +108,14 @@ func (s *show) offerChatModel(dir string) error {
 }
 
 func (s *show) play(ctx context.Context) error {
+	began := time.Now()
+	if err := s.desk.Start(ctx, nil); err != nil {
+		return err
+	}
+	s.Print("Watch the machines at ", s.desk.url+"/#/cluster")
+	s.Print("", "")
 	s.Print("", "Three real tandem processes play the machines desk, attic and laptop, with the built-in model. "+
 		"They share this computer's CPU, so you see what a cluster does, but not what it gains.")
-	began := time.Now()
 	for i, scene := range script {
 		s.Print("", "")
 		s.Print(fmt.Sprintf("%d. ", i+1), scene.title)

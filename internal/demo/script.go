@@ -53,9 +53,6 @@ var firstDocument = Document("Minutes", documentSentences)
 func summary(r Reply, err error) (string, error) { return r.Story.Summary, err }
 
 func (s *show) join(ctx context.Context) (string, error) {
-	if err := s.desk.Start(ctx, nil); err != nil {
-		return "", err
-	}
 	for _, n := range []*Node{s.attic, s.laptop} {
 		if err := n.Start(ctx, s.desk); err != nil {
 			return "", err

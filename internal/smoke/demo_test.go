@@ -37,6 +37,9 @@ func TestDemo(t *testing.T) {
 	if advice == nil {
 		t.Fatalf("the demo ended early: %v", cmd.Wait())
 	}
+	if first, _, _ := strings.Cut(shown, "\n"); !strings.Contains(first, advice[1]) {
+		t.Errorf("the first line lacks the address: %s", first)
+	}
 	for _, name := range []string{"status", "trace"} {
 		if text, err := command(name, "--listen", advice[1]).Output(); err != nil || !strings.Contains(string(text), "attic") {
 			t.Errorf("%s: %v\n%s", name, err, text)
