@@ -104,7 +104,7 @@ func startSession(t *testing.T, hub *mockHub, command string) *session {
 		syscall.Kill(s.pid, syscall.SIGKILL)
 		cmd.Wait()
 	})
-	s.client = newClient(node.Config{Listen: s.expect(`web UI +http://(\S+)`), DataDir: home})
+	s.client = newClient(node.Config{Listen: s.expect(`web UI +http://([^/\s]+)`), DataDir: home})
 	return s
 }
 

@@ -30,7 +30,7 @@ var routesByScope = map[string]string{
 		/admin/models/load /admin/models/pin /admin/models/unpin /admin/models/alias /admin/models/unalias /admin/models/trash /admin/models/restore /admin/models/fit /admin/models/search /admin/cluster/spread /admin/cluster/withdraw`,
 	"admin": `/ /admin/status /admin/events /admin/calc /admin/requests /admin/history /admin/usage /admin/usage/requests /admin/recommend /admin/recommend/offer
 		/admin/cluster/drain /admin/cluster/pause /admin/cluster/recover /admin/cluster/secret /admin/cluster/settings /admin/cluster/events
-		/admin/cluster/join /admin/cluster/invite /admin/cluster/admit /admin/cluster/role /admin/cluster/remove /admin/nodes/{node}/{route...}
+		/admin/cluster/join /admin/cluster/invite /admin/cluster/admit /admin/sign-in /admin/cluster/role /admin/cluster/remove /admin/nodes/{node}/{route...}
 		/admin/keys /admin/keys/create /admin/keys/delete /admin/keys/lock /admin/keys/revoke /admin/keys/unrevoke
 		/admin/kv /admin/kv/prefixes /admin/kv/pin /admin/kv/unpin /admin/kv/evict /admin/kv/verify /admin/kv/compare /admin/kv/export
 		/admin/kv/import /admin/kv/fetch /admin/bench /admin/bench/shared /admin/models/purge /admin/logs /admin/config /admin/cluster/upgrade`,

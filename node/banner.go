@@ -25,14 +25,18 @@ func (n *Node) remoteURL() string {
 }
 
 // Banner is Welcome for a terminal, and the address to remember. It leaves out the cluster
-// secret, and the warnings, which the log has.
+// secret, and the warnings, which the log has. Its address of the web UI signs one browser in.
 func (n *Node) Banner() (text, address string) {
 	c, local, remote := n.env.Config, n.localURL(), n.remoteURL()
 	address = cmp.Or(remote, local)
 	var b strings.Builder
 	row := func(label, text string) { fmt.Fprintf(&b, "  %-12s%s\n", label, text) }
 	fmt.Fprintf(&b, "tandem %s: %s\n", Version, c.Name)
-	row("web UI", local)
+	if n.api.RequiresKey() {
+		row("web UI", local)
+	} else {
+		row("web UI", local+"/#owner="+n.owner.Token())
+	}
 	switch {
 	case config.IsLoopback(c.Listen):
 		row("network", "API closed to other devices; --listen 0.0.0.0 opens it")

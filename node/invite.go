@@ -66,6 +66,7 @@ func (n *Node) newInvitations() *invite.Host {
 // inviter implements api.Inviter.
 type inviter struct {
 	host    *invite.Host
+	owner   *invite.Owner
 	keyring *secrets.Keyring
 	dataDir string
 }
@@ -75,6 +76,9 @@ func (i inviter) Invite(ctx context.Context, valid time.Duration) (any, error) {
 }
 
 func (i inviter) CheckSecret(secret string) error {
+	if i.owner.Accepts(secret) {
+		return nil
+	}
 	if subtle.ConstantTimeCompare([]byte(secret), []byte(strings.TrimPrefix(i.keyring.Current().Secret, "\ufeff"))) == 1 {
 		return nil
 	}

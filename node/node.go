@@ -74,6 +74,7 @@ type Node struct {
 	aliases    *alias.Aliases
 	admin      *admin.Admin
 	invites    *invite.Host
+	owner      *invite.Owner
 	newcomer   *invite.Newcomer // nil: the node does not join by code
 	upgrades   *upgrade.Manager
 	pause      *pause.Controller

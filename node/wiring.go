@@ -23,6 +23,7 @@ import (
 	"tandem/node/internal/doctor"
 	"tandem/node/internal/event"
 	"tandem/node/internal/fleet"
+	"tandem/node/internal/invite"
 	"tandem/node/internal/kvadmin"
 	"tandem/node/internal/kvcache"
 	"tandem/node/internal/kvtransfer"
@@ -139,6 +140,7 @@ func (n *Node) openParts() (err error) {
 	n.upstreams = upstream.New(env, n.mesh, n.fleet, n.library, n.runner.Readiness.SetReady)
 	n.aliases = alias.New(env, n.mesh, aliasModels{n})
 	n.invites = n.newInvitations()
+	n.owner = invite.NewOwner(func() string { return n.keyring.Current().Secret })
 	n.newcomer = n.newNewcomer()
 	n.upgrades = upgrade.New(env, n.mesh, n.fleet, n.runner, n.store, n.defaultTried)
 	n.admin = admin.New(env, n.mesh, n.fleet, n.keyring, n.planner, n.kvAdmin, n.status)
@@ -196,7 +198,8 @@ func (n *Node) openAPI() {
 		Access: n.keyring.Access, ClientKeySeed: n.keyring.ClientKeySeed(),
 		Pins:    n.planner,
 		Aliases: aliasAPI{n.aliases},
-		Inviter: inviter{n.invites, n.keyring, cfg.DataDir},
+		Inviter: inviter{n.invites, n.owner, n.keyring, cfg.DataDir},
+		SignIn:  n.owner.Exchange,
 		Admit:   n.admit,
 		Pauser:  pauser{n.pause},
 		Trials:  trials{n},

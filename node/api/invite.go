@@ -1,10 +1,12 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"net/http"
 	"net/netip"
+	"strings"
 	"time"
 
 	"tandem/node/api/internal/auth"
@@ -13,7 +15,7 @@ import (
 // Inviter issues invitations to new machines. Values are encoded as JSON.
 type Inviter interface {
 	Invite(ctx context.Context, valid time.Duration) (any, error)
-	// CheckSecret returns an error unless it is given the cluster secret.
+	// CheckSecret returns an error unless it is given the cluster secret, or the owner's token.
 	CheckSecret(secret string) error
 }
 
@@ -63,13 +65,35 @@ func (s *Server) clusterAdmit(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
-// mayInvite guards what yields the cluster secret. A node without API keys serves only those who know that.
+// signIn serves POST /admin/sign-in.
+func (s *Server) signIn(w http.ResponseWriter, r *http.Request) {
+	if s.cfg.SignIn == nil {
+		notFound(w, r)
+		return
+	}
+	o, err := s.adminBody(w, r)
+	w.Header().Set("Cache-Control", "no-store")
+	s.adminAnswer(w, r, o.end(w, err), func(context.Context) (any, error) {
+		next, ok := s.cfg.SignIn(bearerToken(r))
+		if !ok {
+			return nil, BadRequest("Authorization", "Authorization: the token is wrong or was already used; the address in the node's terminal signs in one browser at each start. `tandem invite` needs no sign-in")
+		}
+		return map[string]string{"token": next}, nil
+	})
+}
+
+func bearerToken(r *http.Request) string {
+	return strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer ")
+}
+
+// mayInvite guards what yields the cluster secret. A node without API keys serves only those who know that,
+// or have the token from its terminal.
 func (s *Server) mayInvite(r *http.Request, secret string, overPlainHTTP error) error {
 	if !confidential(r) {
 		return overPlainHTTP
 	}
 	if auth.CallerOf(r.Context()) == nil {
-		return s.cfg.Inviter.CheckSecret(secret)
+		return s.cfg.Inviter.CheckSecret(cmp.Or(secret, bearerToken(r)))
 	}
 	return nil
 }

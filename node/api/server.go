@@ -52,6 +52,8 @@ type Config struct {
 	Inviter Inviter
 	// Admit adds the machine that shows a code, and needs Inviter; nil disables its route.
 	Admit func(ctx context.Context, code string) (any, error)
+	// SignIn exchanges a token that Inviter accepts for a new one; nil disables its route.
+	SignIn func(token string) (next string, ok bool)
 	// Advisor recommends models; nil disables its routes.
 	Advisor Advisor
 	// Trials runs the requests of `tandem bench --cluster`; nil disables its route.
@@ -316,6 +318,7 @@ func (s *Server) adminRoutes() map[string]methods {
 		"/admin/cluster/join":     {http.MethodGet: s.clusterJoin, http.MethodPost: s.clusterJoin},
 		"/admin/cluster/invite":   post(s.clusterInvite),
 		"/admin/cluster/admit":    post(s.clusterAdmit),
+		"/admin/sign-in":          post(s.signIn),
 		"/admin/cluster/role":     post(s.clusterRole),
 		"/admin/cluster/remove":   post(s.clusterRemove),
 		"/admin/cluster/upgrade":  {http.MethodGet: s.clusterUpgrade, http.MethodPost: s.clusterUpgrade, http.MethodDelete: s.clusterUpgrade},

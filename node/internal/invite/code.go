@@ -30,8 +30,9 @@ func grouped(code string) string {
 	return strings.Join([]string{code[:5], code[5:10], code[10:15], code[15:20], code[20:]}, "-")
 }
 
-// parseCode reads a code as a person typed it. Its errors do not repeat the code.
+// parseCode reads a code as a person typed it, or pasted it with its command. Its errors do not repeat the code.
 func parseCode(typed string) (string, error) {
+	typed = strings.TrimPrefix(strings.TrimSpace(typed), "tandem invite ")
 	var code []rune
 	for _, r := range lookalikes.Replace(strings.ToUpper(typed)) {
 		switch {

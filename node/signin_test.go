@@ -1,0 +1,55 @@
+package node_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"regexp"
+	"strings"
+	"sync"
+	"testing"
+
+	"tandem/internal/household"
+)
+
+func TestThePrintedAddressSignsOneBrowserIn(t *testing.T) {
+	household.RunAlways(t, func(t *testing.T, h *household.House) {
+		desk := h.StartCluster(1, tinySpec(h, says("x"), ""))[0]
+		post := func(token, path, body, want string) string {
+			t.Helper()
+			status, got := desk.PostAs(token, path, body)
+			if !strings.Contains(got, want) {
+				t.Errorf("%s with %q: %d %s; want %s", path, token, status, got, want)
+			}
+			return got
+		}
+		banner, _ := desk.Banner()
+		printed := regexp.MustCompile(`/#owner=(\w+)`).FindStringSubmatch(banner)
+		if printed == nil {
+			t.Fatalf("the banner has no token: %s", banner)
+		}
+		var browser struct{ Token string }
+		if err := json.Unmarshal([]byte(post(printed[1], "/admin/sign-in", "{}", `"token"`)), &browser); err != nil {
+			t.Fatal(err)
+		}
+
+		attic := h.Start(household.Spec{Name: "attic", NoSecret: true, Flags: "--join " + desk.GossipAddr()})
+		pasted := fmt.Sprintf(`{"code":"  tandem invite %s"}`, nextCode(attic, ""))
+		for _, token := range []string{"", "WRONG", printed[1]} {
+			post(token, "/admin/sign-in", "{}", "wrong or was already used")
+			post(token, "/admin/cluster/admit", pasted, "needs_secret")
+			post(token, "/admin/cluster/invite", "{}", "needs_secret")
+		}
+		post(browser.Token, "/admin/cluster/join", `{"secret":true}`, "needs_api_key")
+		var entering sync.WaitGroup
+		entering.Go(func() { post(browser.Token, "/admin/cluster/admit", pasted, `"joined":true`) })
+		attic.AwaitAdmission()
+		entering.Wait()
+
+		_, log := desk.Get("/admin/logs")
+		if readable := log + desk.Welcome(); strings.Contains(readable, browser.Token) || strings.Contains(readable, printed[1]) {
+			t.Errorf("a token is in the log: %s", readable)
+		}
+		desk.Restart()
+		post(browser.Token, "/admin/cluster/invite", "{}", "needs_secret")
+	})
+}
