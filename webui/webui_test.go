@@ -221,11 +221,19 @@ func TestWeight(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	sum := 0
+	sum, typesetter := 0, 0
 	for name, f := range files {
-		if strings.HasSuffix(name, ".js") {
+		switch {
+		case !strings.HasSuffix(name, ".js"):
+		case strings.HasPrefix(name, "/assets/typeset-"):
+			typesetter += len(compress(f.body))
+		default:
 			sum += len(compress(f.body))
 		}
+	}
+	const typesetterLimit = 65_000 // only a formula loads it
+	if typesetter == 0 || typesetter > typesetterLimit {
+		t.Errorf("the typesetter has %d bytes compressed, want 1 to %d", typesetter, typesetterLimit)
 	}
 	if sum == 0 || sum > limit {
 		t.Errorf("the scripts have %d bytes compressed, want 1 to %d", sum, limit)

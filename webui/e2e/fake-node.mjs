@@ -101,6 +101,17 @@ const behaviours = {
       await wait(60);
     }
   },
+  async *echo(question) {
+    yield question.slice('echo '.length);
+  },
+  async *lose(_, held) {
+    yield { status: 'Processing the prompt on attic and cellar together: 512 of 612 tokens' };
+    await held.prompt;
+    yield 'The first half';
+    yield { notice: 'garage became unreachable. The answer continues on attic.' };
+    await held.failover;
+    yield ' and the second.';
+  },
   async *say() {
     for (const word of ['Hello', ' there', '.']) yield word;
   },
@@ -261,6 +272,10 @@ export async function startFakeNode() {
         return json(response, status(node));
       case 'GET /admin/requests':
         return json(response, { requests: [...['split', 'moved'].map((name) => ({ id: `chatcmpl-${name}`, story: sampleStories[name] })), ...state.requests.map((_, i) => ({ id: `chatcmpl-${i + 1}`, story: sampleStories.cached }))] });
+      case 'POST /admin/sign-in':
+        if (request.headers.authorization !== 'Bearer PRINTED' || state.signedIn) return json(response, { error: { message: 'the token is wrong or was already used' } }, 400);
+        state.signedIn = true;
+        return json(response, { token: 'EXCHANGED' });
       case 'POST /admin/cluster/admit':
         return body.code === 'RIGHT' ? json(response, { name: 'shed', joined: true }) : json(response, { error: { code: 'unknown_code', message: 'no machine waits with this code' } }, 409);
       case 'GET /admin/history':
@@ -279,7 +294,7 @@ export async function startFakeNode() {
         if (body.secret && !state.key) return json(response, { error: { message: 'secret: true: this node asks for no API key, so it does not tell the secret of the cluster' } }, 403);
         return json(response, { address: '10.0.0.1:9495', secret: body.secret === true, command: `NODE_SECRET=${body.secret ? 'correct-horse-battery' : '…'} ./bin/node --join 10.0.0.1:9495`, secret_file: body.secret ? undefined : '/var/lib/tandem/secret' });
       case 'POST /admin/cluster/invite':
-        if (!state.key && body.secret !== 'correct-horse-battery') return json(response, { error: { code: 'needs_secret', message: 'secret: this node requires no API key, so an invitation needs the cluster secret' } }, 403);
+        if (!state.key && request.headers.authorization !== 'Bearer EXCHANGED' && body.secret !== 'correct-horse-battery') return json(response, { error: { code: 'needs_secret', message: 'secret: this node requires no API key, so an invitation needs the cluster secret' } }, 403);
         return json(response, { expires: new Date(Date.now() + 900_000), shell: `TANDEM_INVITATION=T sh -c 'u="http://10.0.0.1:9495/invite/i"'`, powershell: '& { }', notes: ['Not on offer: macOS.'] });
       case 'GET /admin/cluster/settings':
       case 'POST /admin/cluster/settings': {
@@ -520,6 +535,10 @@ export async function startFakeNode() {
         send(piece);
         return response.end();
       }
+      if (piece.status || piece.notice) {
+        send(piece);
+        continue;
+      }
       if (piece.finish) return finish(piece.finish, piece.prompt);
       tokens++;
       own.generated++;
@@ -547,7 +566,7 @@ export async function startFakeNode() {
       await new Promise((resolve) => server.close(resolve));
     },
     up: () => new Promise((resolve) => server.listen(port, '127.0.0.1', resolve)),
-    /** Keeps each 'reasoning', 'response', 'pull' or 'copy' at its last step until the returned function is called, so that a slow browser sees it under way. */
+    /** Keeps each 'prompt', 'failover', 'reasoning', 'response', 'pull' or 'copy' at its last step until the returned function is called, so that a slow browser sees it under way. */
     hold(kind) {
       let release;
       state.held[kind] = new Promise((resolve) => (release = resolve));

@@ -137,8 +137,8 @@ export const lastParts = {
   requests: '.timeline',
   kv: '.figures',
   models: '.card.model',
-  memory: '.memory-bar',
-  calc: '.pairs',
+  memory: '.memory .memory-bar',
+  calc: '.fold .pairs',
   connect: '.code',
   keys: '.page form',
 };

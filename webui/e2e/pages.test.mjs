@@ -31,6 +31,13 @@ const unfold = (page, name) => page.getByRole('button', { name, exact: true, exp
 /** The list of models moves up when the last download leaves the page, and a click at that moment is lost. */
 const downloadsEnded = (page) => page.getByRole('region', { name: 'Downloads' }).waitFor({ state: 'detached' });
 
+/** Asks by the button, since Enter starts a new line on a phone. */
+async function send(page, question) {
+  await page.locator('.model-select select').waitFor();
+  await page.getByLabel('Message', { exact: true }).fill(question);
+  await page.getByRole('button', { name: 'Send', exact: true }).click();
+}
+
 /** A chat with all that an answer can hold. */
 async function richChat(page) {
   await ask(page, 'think about two and two');
@@ -118,6 +125,72 @@ for (const [look, options] of looks) {
   });
 }
 
+describe('Chat', fakeOnly, () => {
+  afterEach(async () => env.closePages());
+
+  const lesson = [
+    String.raw`The roots of \(ax^2 + bx + c\), for $a \ne 0$, cost $5 or $10:`,
+    String.raw`$$x = \frac{-b \pm \sqrt{b^2 - 4ac}}{2a}$$`,
+    String.raw`\[\sum_{k=1}^n \vec v_k = \begin{pmatrix} 1 & \alpha \\ 0 & f'(x) \end{pmatrix} + \int_0^\infty e^{-t}\,dt + \boxed{a + b + c + d}\]`,
+    '1. Run:\n   ```sh\n   df -h "$HOME"\n   ```',
+  ].join('\n');
+
+  for (const [look, options] of [looks[0], looks[3]]) {
+    it(`typesets TeX on demand, and copies code from a list: ${look}`, async () => {
+      const page = await newPage(env, { options: { ...options, permissions: ['clipboard-read', 'clipboard-write'] } });
+      await send(page, 'say hello');
+      await answer(page).locator('.block').waitFor();
+      assert.equal(await page.evaluate(() => performance.getEntriesByType('resource').some(({ name }) => name.includes('typeset'))), false);
+      await idle(page);
+      await page.goto(env.url); // a new chat, since Send ignores a click right after an answer
+      await send(page, `echo ${lesson}`);
+      await until('all are typeset', async () => (await answer(page).locator('math').count()) === 4);
+      await idle(page);
+      assert.equal(await page.locator('.bubble').last().textContent(), `echo ${lesson}`);
+      await answer(page).getByRole('button', { name: 'Copy code' }).click();
+      await until('it is copied', async () => (await page.evaluate(() => navigator.clipboard.readText())) === 'df -h "$HOME"');
+      await shot(page, `formulas-${look}`);
+      await noSideScroll(page);
+      await accessible(page);
+      await page.clean();
+    });
+  }
+
+  it('makes no markup of a formula or a template', async () => {
+    const page = await newPage(env);
+    const refused = [
+      ...String.raw`$\href{javascript:x}{y}$ $\includegraphics{/x.png}$ $\style{position:fixed}{x}$ $\class{banner}{x}$ $\def\a#1{\a{#1#1}}\a{x}$ $\frac{<b>$ $$\begin{alignat}{999999999}a\end{alignat}$$`.split(' '),
+      '{% if x %}{{ "<img src=x>" }}{% endif %}',
+    ];
+    await send(page, String.raw`echo $\text{<img src=x>}$ $$x \tag{1}\label{main}$$ $\ref{main}$ ${refused.join(' ')}`);
+    await answer(page).locator('mtext', { hasText: '<img' }).waitFor();
+    await idle(page);
+    const shown = await answer(page).locator('.md').textContent();
+    for (const text of refused) assert.ok(shown.includes(text), `${text} is not in ${shown}`);
+    assert.equal(await page.locator('.md :is(img, b, [href], [id], .banner), .bubble *').count(), 0);
+    await page.clean();
+  });
+
+  it('folds a long paste, and keeps its answer after an edit', async () => {
+    const page = await newPage(env);
+    const paste = `say ${'A line of the page.\n'.repeat(200)}What is it about?`;
+    await send(page, paste);
+    await answer(page).getByText('Hello there.').waitFor();
+    await idle(page);
+    assert.equal(env.fake.state.requests.at(-1).messages[0].content, paste);
+    assert.ok((await page.locator('.bubble', { hasText: 'What is it about?' }).boundingBox()).height < 250);
+    await page.getByRole('button', { name: 'Edit question' }).click();
+    await page.getByLabel('Change the question').fill('echo Another answer.');
+    await page.keyboard.press('Enter');
+    await answer(page).getByText('Another answer.').waitFor();
+    await page.getByRole('button', { name: 'Previous response' }).click();
+    await answer(page).getByText('Hello there.').waitFor();
+    await page.getByRole('button', { name: 'Show all 4,021 characters' }).click();
+    await until('all is shown', async () => (await page.locator('.bubble').textContent()).startsWith(paste));
+    await page.clean();
+  });
+});
+
 describe('Models', () => {
   afterEach(async () => env.closePages());
 
@@ -193,19 +266,38 @@ describe('Cluster', () => {
     await create.click();
     await join.getByLabel('Cluster secret').fill('wrong');
     await create.click();
-    await join.getByRole('alert').filter({ hasText: 'needs the cluster secret' }).waitFor();
+    await join.getByRole('alert').filter({ hasText: 'not the cluster secret' }).waitFor();
     await join.getByLabel('Cluster secret').fill('correct-horse-battery');
     await create.click();
     await join.getByRole('region', { name: 'shell line' }).getByText('10.0.0.1:9495').waitFor();
     await join.getByRole('button', { name: 'Copy the PowerShell line' }).waitFor();
     await join.getByText('Not on offer: macOS.').waitFor();
     assert.equal(await join.getByRole('alert').count(), 0);
-    // Without keys the secret is not told, and the page says why.
+    // Without keys the secret is not told, so the page names its file.
     await join.getByText('Join with the cluster secret instead').click();
     await join.getByRole('region', { name: 'join line' }).getByText('--join 10.0.0.1:9495').waitFor();
-    await join.getByRole('button', { name: 'Show the secret' }).click();
-    await join.getByRole('alert').filter({ hasText: 'asks for no API key' }).waitFor();
+    await join.getByText('stores the secret in /var/lib/tandem/secret').waitFor();
+    assert.equal(await join.getByRole('button', { name: 'Show the secret' }).count(), 0);
     await page.clean();
+  });
+
+  it('lets the first browser that opens the printed address add a machine', fakeOnly, async () => {
+    const invite = async (context) => {
+      const page = await newPage(env, { context, hash: '#owner=PRINTED' });
+      assert.doesNotMatch(page.url(), /PRINTED/);
+      await follow(page, 'Add a machine');
+      await page.getByRole('button', { name: 'Create an invitation' }).click();
+      return page;
+    };
+    const owner = await invite();
+    await owner.getByRole('region', { name: 'shell line', exact: true }).waitFor();
+    const secondTab = await invite(owner.context());
+    await secondTab.getByRole('region', { name: 'shell line', exact: true }).waitFor();
+    const other = await invite();
+    await other.getByRole('main').getByText('This browser is not signed in').waitFor();
+    await shot(other, 'join-signed-out');
+    await accessible(other);
+    await owner.clean();
   });
 });
 
@@ -234,6 +326,63 @@ describe('three nodes', { skip: fakeOnly.skip }, () => {
       await page.clean();
     });
   }
+
+  for (const [look, options] of looks) {
+    it(`work beside the chat, which says who reads and who is lost: ${look}`, async (t) => {
+      const [read, takeOver, finish] = ['prompt', 'failover', 'response'].map((step) => env.fake.hold(step));
+      t.after(() => {
+        for (const release of [read, takeOver, finish]) release();
+        env.fake.cluster();
+      });
+      const page = await newPage(env, { options });
+      await tile(page, 'cellar').waitFor();
+      await send(page, `lose ${'The one in front steers, and both give power. '.repeat(60)}\nWho steers?`);
+      await answer(page).getByText('attic and cellar together').waitFor();
+      env.fake.tell('n1', 'kv_way_chosen', { id: `chatcmpl-${env.fake.state.requests.length}`, ways: [{ kind: 'shared', from: 'cellar' }] });
+      await tile(page, 'cellar').getByText('reading').waitFor();
+      const { x, y, width, height } = await tile(page, 'garage').boundingBox();
+      assert.ok(x + width <= page.viewportSize().width && y + height <= page.viewportSize().height, 'all machines are in view');
+      await shot(page, `beside-${look}-reading`);
+      read();
+      env.fake.state.nodes[2].state = 'failed';
+      await answer(page).getByText('garage became unreachable').waitFor();
+      await tile(page, 'garage').getByText('unreachable').waitFor();
+      await answer(page).getByText('Waiting for the answer to continue').waitFor();
+      await shot(page, `beside-${look}-lost`);
+      await noSideScroll(page);
+      await accessible(page);
+      takeOver();
+      await page.locator('.waiting').waitFor({ state: 'detached' });
+      finish();
+      await idle(page);
+      await page.getByRole('button', { name: 'Show the machines' }).click();
+      await page.reload();
+      await page.getByRole('button', { name: 'Show the machines', pressed: false }).waitFor();
+      assert.equal(await page.locator('.chat-machines').count(), 0);
+      await page.clean();
+    });
+  }
+
+  it('have the network of each pair named on the map, unless both are older', async (t) => {
+    t.after(() => env.fake.cluster());
+    const link = (id, network) => ({ id, network, transport: 'quic', rtt_ms: 0.4, kv: [{ transport: 'tcp', used: true, goodput: 117e6 }] });
+    const [attic, cellar, garage] = env.fake.state.nodes;
+    attic.links = [link('n2', '10.0.0.0/24 on eth1'), link('n3')];
+    cellar.links = [link('n1', '10.0.0.0/24 on enp5s0'), link('n3')];
+    garage.links = [link('n1', '192.168.1.0/24 on wlan0'), link('n2')];
+    for (const [look, options] of [looks[0], looks[3]]) {
+      const page = await newPage(env, { options, hash: '#/cluster' });
+      if (look === 'light') await page.locator('.line-label', { hasText: '192.168.1.0/24 on wlan0' }).waitFor();
+      await page.getByText('Network of each pair').click();
+      for (const row of [/attic and cellar.*eth1 \(attic\), .*enp5s0 \(cellar\).*936 Mbit/, /attic and garage.*wlan0 \(garage\)/, /cellar and garage.*not reported/]) await page.locator('.networks tr', { hasText: row }).waitFor();
+      await shot(page, `networks-${look}`);
+      await noSideScroll(page);
+      await accessible(page);
+      await tile(page, 'cellar').click();
+      await page.getByRole('region', { name: 'Links' }).getByText('10.0.0.0/24 on enp5s0').waitFor();
+      await page.clean();
+    }
+  });
 
   it('have their aliases created, edited and removed', async () => {
     const page = await newPage(env, { hash: '#/models' });
@@ -447,12 +596,13 @@ describe('three nodes', { skip: fakeOnly.skip }, () => {
     });
     const page = await newPage(env, { hash: '#/models' });
     const card = (kind, name) => page.locator(`.card.${kind}`, { has: page.getByRole('heading', { name, exact: true }) });
-    await follow(page, 'Memory');
+    await follow(page, 'Cluster');
+    await page.locator('summary', { hasText: 'Memory' }).click();
     await card('memory', 'cellar').getByText('RAM: 210 MiB of 11 GiB').waitFor();
     await card('memory', 'cellar').getByText('Recent loads and evictions').click();
     await card('memory', 'cellar').getByText('Unloaded embed-small (embeddings): its memory is needed for tandem-135m').waitFor();
 
-    await follow(page, 'Library');
+    await follow(page, 'Models');
     const model = card('model', 'tandem-135m');
     await model.getByRole('button', { name: 'Pin tandem-135m' }).click();
     await model.getByLabel('Keep it loaded on').selectOption('these machines:');
@@ -548,7 +698,7 @@ describe('Planner', () => {
     const page = await newPage(env, { hash: '#/planner' });
     const roles = page.getByRole('region', { name: 'Roles' });
     await roles.getByText('cellar is the planner').waitFor();
-    assert.deepEqual(await roles.locator('dd').allTextContents(), ['cellar', '–', 'attic, garage']);
+    assert.deepEqual(await page.locator('.tile .badge').allTextContents(), ['hybrid', 'prefill', 'hybrid']);
     await page.getByRole('row', { name: 'cellar 1,250 tokens/s 29.4 tokens/s' }).waitFor();
     await roles.getByText('Why these roles').click();
     await roles.getByText('attic became decode').waitFor();

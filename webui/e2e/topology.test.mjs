@@ -56,6 +56,11 @@ describe('twelve nodes', { skip: baseURL ? 'needs the stand-in' : false }, () =>
       await page.getByRole('heading', { name: 'cellar' }).waitFor();
       await page.getByText('How it runs').click();
       await page.getByText('75 % of guessed tokens were right').waitFor();
+      await page.goto(`${env.url}/#/chat`);
+      await until('all are beside the chat', async () => (await page.locator('.chat-machines .tile.brief').count()) === 12);
+      await noSideScroll(page);
+      await accessible(page);
+      await page.screenshot({ path: join(outDir, `ui-twelve-chat-${width}.png`) });
       await page.clean();
     });
   }

@@ -21,13 +21,10 @@ const pages: Record<Path, FunctionComponent> = {
   chat: ChatPage,
   cluster: admin('ClusterPage'),
   usage: admin('UsagePage'),
-  planner: admin('PlannerPage'),
   events: admin('EventsPage'),
   requests: admin('RequestsPage'),
   kv: admin('KVPage'),
   models: admin('ModelsPage'),
-  memory: admin('MemoryPage'),
-  calc: admin('CalcPage'),
   keys: admin('KeysPage'),
   connect: lazy(async () => (await import('./pages/ConnectPage')).ConnectPage),
 };

@@ -1,6 +1,7 @@
 import { render } from 'preact';
 import { App } from './app';
 import { followAccess } from './lib/access';
+import { signInFromAddress } from './lib/owner';
 import { startRouter } from './lib/router';
 import { applyTheme } from './lib/settings';
 import { chats } from './state';
@@ -14,6 +15,8 @@ import './styles/models.css';
 
 applyTheme();
 startRouter();
+signInFromAddress();
+addEventListener('hashchange', signInFromAddress);
 followAccess();
 addEventListener('pagehide', () => chats.rescue());
 addEventListener('beforeunload', (event) => {

@@ -292,6 +292,23 @@ describe('an answer', () => {
     await edited;
     expect(await chats.messages(state.id)).toEqual(state.messages.value);
     expect(state.messages.value).toHaveLength(2);
+
+    // A later tab goes back to the first answer, and so to its question.
+    const later = await tab();
+    const copy = (await later.open(state.id))!;
+    const pick = async (n: number): Promise<string[]> => {
+      const reply = copy.last();
+      if (reply?.role === 'assistant') await later.pick(copy, reply, n);
+      return (await later.messages(copy.id)).map((message) => (message.role === 'user' ? message.text : picked(message).text));
+    };
+    const again = later.again(copy);
+    await node.request(2);
+    node.text('!!', 2);
+    node.finish(2);
+    await again;
+    expect(await pick(0)).toEqual(['wrnog', '?']);
+    expect(await pick(2)).toEqual(['right', '!!']);
+    expect(await pick(1)).toEqual(['right', '!']);
   });
 });
 

@@ -40,7 +40,7 @@ it('names processors briefly', () => {
   expect(names).toEqual(['Intel Core i7-8700', 'AMD Ryzen 9 7950X 16-Core']);
 });
 
-it('keeps every address of release 0.5.0', () => {
-  const paths = ['chat', 'cluster', 'requests', 'kv', 'models', 'planner', 'calc', 'connect', 'keys'];
-  expect([...paths, 'status'].map((path) => locate([path]).current.path)).toEqual([...paths, 'cluster']);
+it('keeps every address of the releases', () => {
+  const paths = ['chat', 'cluster', 'requests', 'kv', 'models', 'usage', 'events', 'connect', 'keys'];
+  expect([...paths, 'status', 'planner', 'memory', 'calc'].map((path) => locate([path]).current.path)).toEqual([...paths, 'cluster', 'cluster', 'cluster', 'models']);
 });

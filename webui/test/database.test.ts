@@ -55,14 +55,6 @@ describe('Database', () => {
     expect(await texts('d')).toEqual(['y']);
   });
 
-  it('removes from a place on', async () => {
-    await db.append('c', [user('x'), user('y'), user('z')]);
-    await db.removeFrom('c', 1);
-    expect(await texts('c')).toEqual(['x']);
-    await db.append('c', [user('w')]);
-    expect(await texts('c')).toEqual(['x', 'w']);
-  });
-
   it('inserts whole chats', async () => {
     await db.insert([{ chat: chat('c'), messages: [user('x'), user('y')] }]);
     expect(await texts('c')).toEqual(['x', 'y']);

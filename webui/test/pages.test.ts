@@ -262,7 +262,7 @@ describe('the diagnosis', () => {
     const links = [{ id: 'n2', transport: 'quic', rtt_ms: 0.4, kv: [{ transport: 'tcp', goodput: 50e6, used: true, slow: true }, { transport: 'quic', goodput: 0, problem: 'refused' }] }];
     const all = [seen('n1', 'attic', { cluster: { leader: 'n1', quorum: true, members: [], links } }), seen('n2', 'cellar')];
     expect(words(here(), all)).toEqual(['warn: KV transfers from cellar to attic run at less than half their earlier bandwidth: check the cable, port and switch.', 'warn: Transport QUIC from cellar to attic is failing: refused.']);
-    expect(linksOf(all)).toEqual([{ from: 'n2', to: 'n1', transport: 'QUIC', rttMs: 0.4, kv: 'TCP', goodput: 50e6, slow: true, problem: '', others: '' }]);
+    expect(linksOf(all)).toEqual([{ from: 'n2', to: 'n1', transport: 'QUIC', network: '', rttMs: 0.4, kv: 'TCP', goodput: 50e6, slow: true, problem: '', others: '' }]);
   });
 
   it('has units', () => {

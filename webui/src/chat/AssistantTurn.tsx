@@ -1,8 +1,10 @@
 import { useSignal } from '@preact/signals';
+import type { JSX } from 'preact';
 import { useEffect, useRef, useState } from 'preact/hooks';
 import { seconds } from '../lib/format';
 import { useMarkdown } from '../markdown/deferred';
 import { chats } from '../state';
+import { announce } from '../ui/announce';
 import { CopyButton } from '../ui/CopyButton';
 import { Icon } from '../ui/Icon';
 import { memo } from '../ui/memo';
@@ -59,8 +61,22 @@ function AnswerBody({ answer, live, drawn }: { answer: Answer; live: LiveAnswer 
   return (
     <>
       {reasoning !== '' && <Reasoning text={reasoning} thinking={thinking} milliseconds={answer.stats?.reasoningMs} />}
-      {live?.phase.value === 'waiting' && <Waiting since={live.started} status={live.status.value} />}
       {drawn && Markdown ? <Markdown text={text} growing={live !== null} /> : <div class="md plain">{text}</div>}
+      {live && <Progress live={live} />}
+    </>
+  );
+}
+
+/** Progress says why no text arrives: before the first token, and after a machine was lost. */
+function Progress({ live }: { live: LiveAnswer }): JSX.Element {
+  const notice = live.notice.value;
+  useEffect(() => {
+    if (notice) announce(notice.text);
+  }, [notice]);
+  return (
+    <>
+      {notice && <p class="note warn">{notice.text}</p>}
+      {live.pieces.value <= (notice?.pieces ?? 0) && <Waiting since={notice?.at ?? live.started} status={live.status.value} />}
     </>
   );
 }

@@ -1,4 +1,4 @@
-import { useSignal } from '@preact/signals';
+import { signal, useSignal } from '@preact/signals';
 import { useEffect, useLayoutEffect, useRef } from 'preact/hooks';
 import { may } from '../lib/access';
 import { canChat, displayName, loadModels, models, modelsFailure } from '../lib/models';
@@ -54,6 +54,14 @@ function MissingChat() {
   );
 }
 
+const Machines = lazy(async () => (await import('./Machines')).Machines);
+const machinesWanted = signal(read('machines') !== 'hidden');
+
+function toggleMachines(): void {
+  machinesWanted.value = !machinesWanted.value;
+  write('machines', machinesWanted.value ? null : 'hidden');
+}
+
 function ChatView({ state }: { state: ChatState }) {
   const panel = useSignal(false);
   const settings = useRef<HTMLButtonElement>(null);
@@ -80,12 +88,22 @@ function ChatView({ state }: { state: ChatState }) {
       <header class="chat-head">
         <h1 class="clip">{title}</h1>
         <ModelSelect state={state} />
+        {may('admin') && (
+          <button type="button" class="button icon-only quiet" aria-label="Show the machines" title="Show the machines" aria-pressed={machinesWanted.value} onClick={toggleMachines}>
+            <Icon name="cluster" />
+          </button>
+        )}
         <button ref={settings} type="button" class="button icon-only quiet" aria-label="Chat settings" title="Chat settings" aria-expanded={panel.value} onClick={() => (panel.value = !panel.value)}>
           <Icon name="sliders" />
         </button>
       </header>
       {empty ? <Welcome /> : <Thread state={state} />}
       <Composer state={state} ready={state.chat.value.model !== ''} />
+      {may('admin') && machinesWanted.value && (
+        <section class="chat-machines" aria-label="Machines">
+          <Machines />
+        </section>
+      )}
       {panel.value && <ParamsPanel state={state} onClose={closePanel} />}
     </div>
   );

@@ -23,7 +23,7 @@ export function Thread({ state }: { state: ChatState }) {
   const messages = state.messages.value;
   const mounted = useMounted(messages.length);
   const last = messages.at(-1);
-  const lastQuestion = messages.findLast((message) => message.role === 'user');
+  const lastQuestion = last?.role === 'assistant' ? messages.at(-2) : undefined;
   useSpoken(state);
   // What a person sent is what the person wants to see.
   useLayoutEffect(() => {

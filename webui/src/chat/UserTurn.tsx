@@ -1,4 +1,6 @@
 import { useSignal } from '@preact/signals';
+import type { JSX } from 'preact';
+import { count } from '../lib/format';
 import { go } from '../lib/router';
 import { chats } from '../state';
 import { CopyButton } from '../ui/CopyButton';
@@ -13,7 +15,7 @@ import type { TextFile, UserMessage } from './types';
 interface Props {
   state: ChatState;
   message: UserMessage;
-  last: boolean; // question of the chat
+  last: boolean; // only its answer follows
 }
 
 /** UserTurn is a question. It can be changed and sent again: the last one in its place, an earlier one in a new chat, so that nothing is lost. */
@@ -29,15 +31,15 @@ export const UserTurn = memo(function UserTurn({ state, message, last }: Props) 
     return (
       <article class="turn user">
         <h2 class="offscreen">You</h2>
-        <Editor label="Change the question" done="Send again" hint={inPlace ? undefined : 'The edit branches into a new chat. This one stays as it is.'} text={message.text} files={message.files} onDone={send} onCancel={() => (editing.value = false)} />
+        <Editor label="Change the question" done="Send again" hint={inPlace ? 'The earlier question and its answers are kept.' : 'The edit branches into a new chat. This one stays as it is.'} text={message.text} files={message.files} onDone={send} onCancel={() => (editing.value = false)} />
       </article>
     );
   }
   return (
-    <article class="turn user" style={roomFor(message.text)}>
+    <article class="turn user" style={roomFor(excerptOf(message.text) ?? message.text)}>
       <h2 class="offscreen">You</h2>
       {message.files && <Files files={message.files} />}
-      {message.text !== '' && <div class="bubble">{message.text}</div>}
+      {message.text !== '' && <Bubble text={message.text} />}
       <div class="actions">
         <CopyButton text={message.text} label="Copy question" />
         <button type="button" class="button quiet" aria-label="Edit question" onClick={() => (editing.value = true)}>
@@ -47,3 +49,28 @@ export const UserTurn = memo(function UserTurn({ state, message, last }: Props) 
     </article>
   );
 });
+
+const longCharacters = 1000;
+const longLines = 14;
+
+/** excerptOf is both ends of a long text, since the question may come before or after a paste; null for a short text. */
+function excerptOf(text: string): string | null {
+  if (text.length <= longCharacters && text.split('\n').length <= longLines) return null;
+  const start = text.slice(0, 110).replace(/\s\S{0,20}$|\p{Cs}$/u, '').split('\n').slice(0, 3);
+  const end = text.slice(-90).replace(/^\S{0,20}\s|^\p{Cs}/u, '').split('\n').slice(-2);
+  return `${start.join('\n').trim()}\n…\n${end.join('\n').trim()}`;
+}
+
+function Bubble({ text }: { text: string }): JSX.Element {
+  const open = useSignal(false);
+  const excerpt = excerptOf(text);
+  if (excerpt === null) return <div class="bubble">{text}</div>;
+  return (
+    <div class="bubble">
+      {open.value ? text : excerpt}
+      <button type="button" class="unfold" aria-expanded={open.value} onClick={() => (open.value = !open.value)}>
+        {open.value ? 'Show less' : `Show all ${count(text.length)} characters`}
+      </button>
+    </div>
+  );
+}

@@ -36,8 +36,6 @@ export class ChatState {
   readonly attaching = signal(0);
   /** Why a write failed. While it is set, only this tab has the whole chat, and the stored copy is left alone. */
   readonly unsaved = signal<string | null>(null);
-  /** Ids of messages that edits removed. */
-  readonly discarded: string[] = [];
   /** A chat is written down with its first message. */
   saved: boolean;
 
@@ -163,10 +161,14 @@ export class Chats {
   async again(state: ChatState): Promise<void> {
     const message = state.last();
     if (state.busy || message?.role !== 'assistant') return;
-    const answer = emptyAnswer(state.chat.value.model);
+    await this.addAnswer(state, message, picked(message).wording);
+  }
+
+  private async addAnswer(state: ChatState, message: AssistantMessage, wording?: number, edited?: UserMessage): Promise<void> {
+    const answer = { ...emptyAnswer(state.chat.value.model), wording };
     const live = this.begin(state, message.id, answer);
     const old = message.answers.filter((answer) => answer.text !== '' || answer.reasoning !== '');
-    await this.write(state, { ...message, answers: [...old, answer], pick: old.length });
+    await this.write(state, { ...message, answers: [...old, answer], pick: old.length }, edited);
     await this.run(state, live);
   }
 
@@ -196,25 +198,25 @@ export class Chats {
     if (!isOpen(message)) await this.write(state, withPicked(message, { ...picked(message), text }));
   }
 
-  /** edit changes the last question and answers it anew. */
+  /** edit changes the question before the last answer, and answers it anew. Earlier answers stay, each with its wording. */
   async edit(state: ChatState, message: UserMessage, text: string, files?: TextFile[]): Promise<void> {
-    if (state.busy) return;
-    const draft = answerDraft(state.chat.value.model);
-    const live = this.begin(state, draft.id, draft.answers[0]);
-    await this.write(state, { ...message, text, files });
-    state.discarded.push(...state.messages.value.filter(({ n }) => n > message.n).map(({ id }) => id));
-    state.messages.value = state.messages.value.filter((other) => other.n <= message.n);
-    await this.save(state, (db) => db.removeFrom(state.id, message.n + 1));
-    await this.append(state, [draft]);
-    await this.run(state, live);
+    const reply = state.last();
+    if (state.busy || reply?.role !== 'assistant') return;
+    const earlier = message.wordings ?? [{ text: message.text, files: message.files }];
+    await this.addAnswer(state, reply, earlier.length, { ...message, text, files, wordings: [...earlier, { text, files }] });
   }
 
   stop(state: ChatState): void {
     state.live.value?.controller.abort();
   }
 
+  /** pick puts another answer to use, and with it the wording of its question. */
   async pick(state: ChatState, message: AssistantMessage, pick: number): Promise<void> {
-    if (!state.busy) await this.write(state, { ...message, pick });
+    if (state.busy) return;
+    const before = state.messages.value.findLast(({ n }) => n < message.n);
+    const question = before?.role === 'user' ? before : undefined;
+    const wording = question?.wordings?.[message.answers[pick]?.wording ?? 0];
+    await this.write(state, { ...message, pick }, question && wording && { ...question, text: wording.text, files: wording.files });
   }
 
   private begin(state: ChatState, messageId: string, base: Answer): LiveAnswer {
@@ -335,9 +337,10 @@ export class Chats {
     this.tabs.chatChanged(state.id);
   }
 
-  private async write(state: ChatState, message: Message): Promise<void> {
+  private async write(state: ChatState, message: Message, question?: UserMessage): Promise<void> {
+    if (question) state.replace(question);
     state.replace(message);
-    await this.save(state, (db) => db.update(message));
+    await this.save(state, (db) => db.update(message, question));
     this.tabs.chatChanged(state.id);
   }
 
@@ -422,7 +425,7 @@ export class Chats {
       if (this.db === null || state.busy || !state.saved) continue;
       const [chat, messages] = [state.chat.value, state.messages.value];
       try {
-        await this.db.merge(chat, messages, state.discarded);
+        await this.db.merge(chat, messages);
         const stored = await this.db.messages(chat.id);
         if (state.busy || state.chat.value !== chat || state.messages.value !== messages) continue;
         state.messages.value = keepEqual(messages, stored);

@@ -38,6 +38,7 @@ export interface CompletionEnd {
 export interface CompletionListener {
   opened(opening: Opening): void;
   waiting(status: string): void;
+  noticed(notice: string): void;
   piece(content: string, reasoning: string): void;
 }
 
@@ -79,6 +80,7 @@ function opening(headers: Headers): Opening {
 interface Chunk {
   error?: unknown;
   status?: string;
+  notice?: string;
   headers?: Record<string, string>; // of a stream that began before the request was placed
   choices?: { delta?: { content?: string | null; reasoning_content?: string | null }; finish_reason?: string | null }[];
   usage?: { prompt_tokens: number; completion_tokens: number; prompt_tokens_details?: { cached_tokens?: number } | null } | null;
@@ -88,6 +90,7 @@ function readChunk(data: string, end: CompletionEnd, listener: CompletionListene
   const chunk = parseChunk(data);
   if (chunk.error) throw new ApiError({ status: 200, message: 'The machine reported an error.', ...errorFields(chunk) });
   if (chunk.status) listener.waiting(chunk.status);
+  if (chunk.notice) listener.noticed(chunk.notice);
   if (chunk.headers) listener.opened(opening(new Headers(chunk.headers)));
   const choice = chunk.choices?.[0];
   const content = choice?.delta?.content ?? '';

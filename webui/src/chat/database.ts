@@ -82,10 +82,11 @@ export class Database {
     return messages;
   }
 
-  /** update rewrites a message unless it has been deleted meanwhile, and says which. */
-  async update(message: Message): Promise<boolean> {
+  /** update rewrites a message unless it has been deleted meanwhile, and says which. A question that changes with it is written in the same transaction. */
+  async update(message: Message, question?: Message): Promise<boolean> {
     const tx = this.db.transaction('messages', 'readwrite');
     const exists = (await tx.store.getKey(message.id)) !== undefined;
+    if (exists && question) void tx.store.put(question);
     if (exists) void tx.store.put(message);
     await tx.done;
     return exists;
@@ -107,13 +108,6 @@ export class Database {
     await tx.done;
   }
 
-  /** removeFrom deletes the messages at place n and behind it. */
-  async removeFrom(chatId: string, n: number): Promise<void> {
-    const tx = this.db.transaction('messages', 'readwrite');
-    for (const key of await tx.store.index('order').getAllKeys(range(chatId, n))) void tx.store.delete(key);
-    await tx.done;
-  }
-
   async remove(chatId: string): Promise<void> {
     const tx = this.db.transaction(['chats', 'messages'], 'readwrite');
     const messages = tx.objectStore('messages');
@@ -123,13 +117,13 @@ export class Database {
   }
 
   /** merge saves a tab's copy of a chat, completely or not at all. Messages that other tabs added stay. */
-  async merge(chat: Chat, messages: Message[], discarded: string[]): Promise<void> {
+  async merge(chat: Chat, messages: Message[]): Promise<void> {
     const tx = this.db.transaction(['chats', 'messages'], 'readwrite');
     const store = tx.objectStore('messages');
     const stored = await store.index('order').getAll(range(chat.id));
     const places = new Map(stored.map(({ id, n }) => [id, n]));
     let next = (stored.at(-1)?.n ?? -1) + 1;
-    await Promise.all([tx.done, tx.objectStore('chats').put(chat), ...discarded.map((id) => store.delete(id)), ...messages.map((message) => store.put({ ...message, n: places.get(message.id) ?? next++ }))]);
+    await Promise.all([tx.done, tx.objectStore('chats').put(chat), ...messages.map((message) => store.put({ ...message, n: places.get(message.id) ?? next++ }))]);
   }
 
   /** insert adds whole chats: all of them, or none if the browser refuses. */
@@ -152,6 +146,6 @@ export function place(chatId: string, drafts: Draft[], first: number): Message[]
   return drafts.map((draft, i) => ({ ...draft, chatId, n: first + i }) as Message);
 }
 
-function range(chatId: string, from = 0): IDBKeyRange {
-  return IDBKeyRange.bound([chatId, from], [chatId, Infinity]);
+function range(chatId: string): IDBKeyRange {
+  return IDBKeyRange.bound([chatId, 0], [chatId, Infinity]);
 }

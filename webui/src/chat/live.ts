@@ -18,6 +18,8 @@ export class LiveAnswer implements CompletionListener {
   readonly reasoning = signal('');
   readonly phase = signal<Phase>('waiting');
   readonly status = signal('Waiting for the first token');
+  /** The latest news of a lost machine, with its time and the number of pieces before it. */
+  readonly notice = signal<{ text: string; at: number; pieces: number } | null>(null);
   readonly pieces = signal(0); // about one per token
   readonly started = performance.now();
   readonly controller = new AbortController();
@@ -47,6 +49,11 @@ export class LiveAnswer implements CompletionListener {
     this.status.value = status;
   }
 
+  noticed(text: string): void {
+    this.notice.value = { text, at: performance.now(), pieces: this.now.pieces };
+    this.status.value = 'Waiting for the answer to continue';
+  }
+
   piece(content: string, reasoning: string): void {
     const now = performance.now();
     this.firstAt ??= now;
@@ -68,8 +75,8 @@ export class LiveAnswer implements CompletionListener {
   /** The answer as a record, in the given state. */
   answer(state: AnswerState, end: CompletionEnd & { failure?: Failure; maxTokens?: number } = {}): Answer {
     const { text, reasoning } = this.now;
-    const { model } = this.base;
-    return { text, reasoning, state, model, finish: end.finish, failure: end.failure, stats: this.stats(end) };
+    const { model, wording } = this.base;
+    return { text, reasoning, state, model, wording, finish: end.finish, failure: end.failure, stats: this.stats(end) };
   }
 
   private stats({ usage, maxTokens }: CompletionEnd & { maxTokens?: number }): Stats {

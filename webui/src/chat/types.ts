@@ -33,6 +33,7 @@ export interface Answer {
   finish?: string; // finish_reason
   failure?: Failure;
   stats?: Stats;
+  wording?: number; // which of its question's wordings it answers; absent: the first
 }
 
 /** Stats is what one answer cost; tokens as the node counted them, times as this page saw them. */
@@ -69,6 +70,7 @@ export interface UserMessage {
   role: 'user';
   text: string;
   files?: TextFile[];
+  wordings?: { text: string; files?: TextFile[] }[]; // of an edited question, oldest first; text and files are the one in use
 }
 
 /** One turn of the model: all answers that were generated for it, at least one, and the one in use. */

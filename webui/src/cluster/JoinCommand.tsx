@@ -1,6 +1,7 @@
 import { useSignal } from '@preact/signals';
 import type { JSX } from 'preact';
 import { useEffect } from 'preact/hooks';
+import { access } from '../lib/access';
 import { getJSON, toFailure } from '../lib/api';
 import { Alert } from '../ui/Alert';
 import { CommandLine } from './CommandLine';
@@ -50,7 +51,7 @@ export function JoinCommand({ shown, failure, get }: JoiningState): JSX.Element 
               This machine stores the secret in <code class="wrap">{shown.secret_file}</code>.
             </p>
           )}
-          {isSecureContext && (
+          {isSecureContext && access.value?.key_required && (
             <p>
               <button type="button" class="button" onClick={() => get(!shown.secret)}>
                 {shown.secret ? 'Hide the secret' : 'Show the secret'}

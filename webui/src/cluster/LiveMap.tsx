@@ -7,34 +7,43 @@ import { knownBytes } from '../lib/memory';
 import type { Pipeline } from '../lib/pipeline';
 import { href } from '../lib/router';
 import { online } from '../lib/status';
+import '../styles/map.css';
 import { Icon } from '../ui/Icon';
 import { flowsOf, type Flow } from './flows';
 import { layOut, pathOf, placeLabels, route, type Box, type Layout, type Route } from './layout';
 import { cardsOf, roles } from './machine';
+import { Networks } from './Networks';
 import { Role, Tile } from './Tile';
 import { useWidth } from './useWidth';
 
 /** Line is anything that is drawn between two tiles. */
 interface Line extends Omit<Flow, 'kind'> {
   kind: Flow['kind'] | 'hop' | 'link' | 'slow';
+  network?: string;
 }
 
 /** With more machines, the rates of sound links are only on their pages. */
 const fewMachines = 4;
+/** So many full tiles fit beside the chat. */
+const fitBeside = 3;
+/** The room for a label that also names a network, in pixels. */
+const twoLines = 42;
 
 /** LiveMap draws the machines, their links, and the requests and KV that move between them. */
-export function LiveMap({ seen, pipelines }: { seen: SeenNode[]; pipelines: Pipeline[] }): JSX.Element {
+export function LiveMap({ seen, pipelines, beside = false }: { seen: SeenNode[]; pipelines: Pipeline[]; beside?: boolean }): JSX.Element {
   const frame = useRef<HTMLDivElement>(null);
   const width = useWidth(frame);
   const byID = new Map(seen.map((node) => [node.member.id, node]));
   // Stages come first and in order, which makes them neighbours.
   const ids = [...new Set([...pipelines.flatMap(({ stages }) => stages.map(({ node_id }) => node_id)), ...byID.keys()])].filter((id) => byID.has(id));
-  const layout = layOut(Math.max(2, ids.length), width);
+  const brief = beside && ids.length > fitBeside;
+  const layout = layOut(Math.max(2, ids.length), width, brief);
   const flows = flowsOf(seen, requestList.value, Date.now());
   const hops = pipelines.flatMap(({ stages }) => stages.slice(1).map((stage, i): Line => ({ kind: 'hop', from: stages[i]!.node_id, to: stage.node_id, text: 'split model', live: false })));
-  const links = undirected(linksOf(seen.filter(({ member }) => online(member)))).map(({ from, to, slow, goodput }): Line => {
+  const measured = linksOf(seen.filter(({ member }) => online(member)));
+  const links = undirected(measured).map(({ from, to, slow, goodput, network }): Line => {
     const text = goodput > 0 && (slow || ids.length <= fewMachines) ? `${slow ? 'slow: ' : ''}${linkRate(goodput)}` : '';
-    return { kind: slow ? 'slow' : 'link', from, to, text, live: false };
+    return { kind: slow ? 'slow' : 'link', from, to, text, network, live: false };
   });
   return (
     <section class="map" aria-label="Map">
@@ -43,7 +52,7 @@ export function LiveMap({ seen, pipelines }: { seen: SeenNode[]; pipelines: Pipe
         <Lines layout={layout} ids={ids} lines={[...flows, ...hops, ...links].filter(({ from, to }) => from !== to && byID.has(from) && byID.has(to))} />
         {ids.map((id, i) => (
           <div key={id} class="spot" style={pixels(layout.boxes[i]!)}>
-            <Tile node={byID.get(id)!} flows={flows} />
+            <Tile node={byID.get(id)!} flows={flows} brief={brief} />
           </div>
         ))}
         {ids.length === 1 && (
@@ -77,6 +86,7 @@ export function LiveMap({ seen, pipelines }: { seen: SeenNode[]; pipelines: Pipe
           </li>
         )}
       </ul>
+      {!beside && <Networks links={measured} />}
     </section>
   );
 }
@@ -118,7 +128,7 @@ function Lines({ layout, ids, lines }: { layout: Layout; ids: string[]; lines: L
   const beside = (line: Line): Line[] => moving.filter((other) => pairOf(other) === pairOf(line));
   const drawn = [...moving, ...lines.filter((line) => isLink(line) && beside(line).length === 0)].map((line): Line & { curve: Route } => {
     const lane = isLink(line) ? 0 : beside(line).indexOf(line) - (beside(line).length - 1) / 2;
-    return { ...line, curve: route(layout, ids.indexOf(line.from), ids.indexOf(line.to), 38 * lane) };
+    return { ...line, curve: route(layout, ids.indexOf(line.from), ids.indexOf(line.to), Math.min(38, layout.boxes[0]!.height / 3) * lane) };
   });
   const labelled = layout.shape === 'list' ? [] : drawn.filter(({ text }) => text);
   return (
@@ -129,11 +139,12 @@ function Lines({ layout, ids, lines }: { layout: Layout; ids: string[]; lines: L
           isLink(line) ? <path key={pairOf(line)} class={line.kind} d={pathOf(line.curve)} /> : <Arrow key={line.kind === 'hop' ? i : line.kind + pairOf(line)} line={line} curve={line.curve} />,
         )}
       </svg>
-      {placeLabels(labelled.map(({ curve }) => curve)).map(
+      {placeLabels(labelled.map(({ curve }) => curve), labelled.some(({ network }) => network) ? twoLines : undefined).map(
         (spot, i) =>
           spot && (
             <span key={i} class={`line-label is-${labelled[i]!.kind}`} style={pixels({ left: spot[0], top: spot[1] })}>
               {labelled[i]!.text}
+              {labelled[i]!.network && <small class="clip">{labelled[i]!.network}</small>}
             </span>
           ),
       )}

@@ -66,12 +66,15 @@ const choiceWords: Record<string, string> = {
   'least-loaded': 'by least load',
 };
 
+/** Only benchmarks want this, so it is offered only while it is set. */
+const baseline = 'random';
+
 const wordFor = (choice: string): string => choiceWords[choice] ?? choice;
 
 function SettingForm({ setting: { name, value, default: standard, allowed }, off, done }: { setting: Setting; off: boolean; done: (answer: { settings: Setting[]; quorum: boolean }) => void }) {
   const draft = useSignal<string | null>(null);
   const failure = useSignal<string | null>(null);
-  const choices = allowed.startsWith('one of ') ? allowed.slice('one of '.length).split(', ') : null;
+  const choices = allowed.startsWith('one of ') ? allowed.slice('one of '.length).split(', ').filter((choice) => choice === value || choice !== baseline) : null;
   const id = `setting-${name.replaceAll('_', '-')}`;
   const save = async (to: string) => {
     failure.value = null;

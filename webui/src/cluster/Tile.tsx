@@ -9,23 +9,24 @@ import type { Flow } from './flows';
 import { activityOf, cardsInWords, cardsOf, roles, stateOf } from './machine';
 import { colourOf, MemoryBar } from './MemoryBar';
 
-/** Tile is a machine on the map, and leads to its page. */
-export function Tile({ node, flows }: { node: SeenNode; flows: Flow[] }): JSX.Element {
+/** Tile is a machine on the map, and leads to its page. A brief one has only its name and activity. */
+export function Tile({ node, flows, brief = false }: { node: SeenNode; flows: Flow[]; brief?: boolean }): JSX.Element {
   const { member, look } = node;
   const state = stateOf(node);
   const { kind, text } = state === 'ready' ? activityOf(node, flows) : { kind: 'idle', text: state };
+  const word = kind === 'reading' || kind === 'writing' ? kind : text;
   const waiting = look?.status.requests.queued ?? 0;
   const plans = nodes.value.length > 1 && member.id === here.value?.cluster?.leader;
   return (
-    <a class={`tile is-${kind}`} data-state={state} href={href('cluster', 'machine', member.id)}>
+    <a class={`tile is-${kind}${brief ? ' brief' : ''}`} data-state={state} href={href('cluster', 'machine', member.id)}>
       <div class="tile-head">
         <strong class="clip" title={member.name}>{member.name}</strong>
         {plans && <span title="Elected to assign the roles">planner</span>}
         <Role role={member.role} />
       </div>
-      {look && (state === 'ready' || !member.detail) ? <Contents node={node} /> : <p class="tile-detail">{member.detail}</p>}
+      {!brief && (look && (state === 'ready' || !member.detail) ? <Contents node={node} /> : <p class="tile-detail">{member.detail}</p>)}
       <div class="tile-foot">
-        <span class="clip">{waiting > 0 ? `${kind === 'reading' || kind === 'writing' ? kind : text} · ${waiting} waiting` : text}</span>
+        <span class="clip">{waiting > 0 ? `${word} · ${waiting} waiting` : brief ? word : text}</span>
         {(kind === 'reading' || kind === 'writing') && waiting === 0 && look && <Curve values={look.curve.slice(-20).map(({ generated, computed }) => (kind === 'writing' ? generated : computed))} />}
       </div>
     </a>

@@ -20,18 +20,20 @@ export interface Layout {
 /** Route is a cubic Bézier curve. */
 export type Route = [Point, Point, Point, Point];
 
-const tileHeight = 164;
+const fullHeight = 164;
+const briefHeight = 48;
 const minWidth = 216;
 const maxWidth = 300;
 const spacing = 14;
 const minGap = 170;
 
-export function layOut(count: number, width: number): Layout {
+export function layOut(count: number, width: number, brief = false): Layout {
+  const tileHeight = brief ? briefHeight : fullHeight;
   const place = (shape: Layout['shape'], gap: number, tileWidth: number, corner: (i: number) => Point): Layout => {
     const boxes = Array.from({ length: count }, (_, i) => corner(i)).map(([left, top]) => ({ left, top, width: tileWidth, height: tileHeight }));
     return { shape, gap, boxes, height: Math.max(...boxes.map(({ top }) => top)) + tileHeight };
   };
-  const step = tileHeight + spacing;
+  const step = tileHeight + (brief ? spacing / 2 : spacing);
   if (width < 2 * minWidth + minGap) {
     const gap = Math.min(width - minWidth, 64, 20 + 10 * count);
     return place('list', gap, width - gap, (i) => [0, i * step]);
@@ -83,9 +85,9 @@ export function pointOn([a, b, c, d]: Route, t: number): Point {
 }
 
 /** placeLabels finds a spot on each route that earlier labels have left free, if there is one. */
-export function placeLabels(routes: Route[]): (Point | undefined)[] {
+export function placeLabels(routes: Route[], height = 26): (Point | undefined)[] {
   const spots: (Point | undefined)[] = [];
-  const free = ([x, y]: Point): boolean => spots.every((other) => !other || Math.abs(other[0] - x) > 140 || Math.abs(other[1] - y) > 26);
+  const free = ([x, y]: Point): boolean => spots.every((other) => !other || Math.abs(other[0] - x) > 140 || Math.abs(other[1] - y) > height);
   for (const curve of routes) spots.push([0.5, 0.3, 0.7].map((t) => pointOn(curve, t)).find(free));
   return spots;
 }

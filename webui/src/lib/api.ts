@@ -109,6 +109,8 @@ export function askKey(refused: boolean): Promise<boolean> {
 export interface CallOptions {
   method?: string;
   json?: unknown;
+  /** Sent in place of the API key. */
+  bearer?: string;
   signal?: AbortSignal;
   /** Background calls do not ask for a key again after the person closed the dialog. */
   background?: boolean;
@@ -118,10 +120,10 @@ export interface CallOptions {
 export async function call(path: string, options: CallOptions = {}): Promise<Response> {
   for (;;) {
     const key = apiKey();
-    const response = await send(path, key, options);
+    const response = await send(path, options.bearer ?? key, options);
     if (response.ok) return response;
     const failure = await readFailure(response);
-    const mayAsk = failure.status === 401 && !(options.background && dismissed);
+    const mayAsk = failure.status === 401 && !options.bearer && !(options.background && dismissed);
     // Another call may have got a new key while this one was under way.
     if (mayAsk && (apiKey() !== key || (await askKey(key !== '')))) continue;
     throw new ApiError(failure);

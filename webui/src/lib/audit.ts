@@ -7,6 +7,7 @@ const actions: Record<string, [done: string, tried: string]> = {
   '/admin/cluster/role': ['changed a machine’s role', 'change a machine’s role'],
   '/admin/cluster/remove': ['removed a machine', 'remove a machine'],
   '/admin/cluster/invite': ['created an invitation', 'create an invitation'],
+  '/admin/sign-in': ['signed a browser in', 'sign a browser in'],
   '/admin/cluster/admit': ['admitted a machine', 'admit a machine'],
   '/admin/cluster/join': ['read the join command', 'read the join command'],
   '/admin/cluster/recover': ['recovered the cluster', 'recover the cluster'],

@@ -56,6 +56,7 @@ export interface LinkRow {
   from: string; // id of the node that gives
   to: string;
   transport: string; // of requests and answers
+  network: string; // as the receiving end names it; '' unknown
   rttMs: number;
   kv: string; // transport of KV; '' unknown
   goodput: number; // bytes/s on it; 0: not measured
@@ -84,7 +85,8 @@ export function undirected(rows: LinkRow[]): LinkRow[] {
   for (const link of rows) {
     const key = [link.from, link.to].toSorted().join();
     const other = pairs.get(key);
-    if (!other || rank(link) < rank(other)) pairs.set(key, link);
+    const worse = !other || rank(link) < rank(other) ? link : other;
+    pairs.set(key, { ...worse, network: worse.network || link.network || (other?.network ?? '') });
   }
   return [...pairs.values()];
 }
@@ -92,5 +94,5 @@ export function undirected(rows: LinkRow[]): LinkRow[] {
 function row(link: Link, to: string): LinkRow {
   const used = link.kv?.find((way) => way.used && way.goodput > 0) ?? link.kv?.find((way) => way.goodput > 0);
   const others = (link.kv ?? []).filter((way) => way !== used && way.goodput > 0).map((way) => `${wire(way.transport)} ${linkRate(way.goodput)}`);
-  return { from: link.id, to, transport: wire(link.transport), rttMs: link.rtt_ms, kv: used ? wire(used.transport) : '', goodput: used?.goodput ?? 0, slow: used?.slow === true, problem: link.problem ?? '', others: others.join(', ') };
+  return { from: link.id, to, transport: wire(link.transport), network: link.network ?? '', rttMs: link.rtt_ms, kv: used ? wire(used.transport) : '', goodput: used?.goodput ?? 0, slow: used?.slow === true, problem: link.problem ?? '', others: others.join(', ') };
 }

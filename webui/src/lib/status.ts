@@ -64,6 +64,7 @@ export interface Link {
   id: string; // of the other node
   transport: string; // quic, tcp
   addr?: string;
+  network?: string; // such as "10.0.0.0/24 on eth1"; older nodes report none
   rtt_ms: number;
   problem?: string;
   kv?: BulkWay[]; // on which KV comes from there

@@ -1,7 +1,9 @@
+import { render } from 'preact';
 import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { CopyButton } from '../ui/CopyButton';
 import { memo } from '../ui/memo';
 import { BlockReader, codeOf, type Block } from './blocks';
+import { readFormula } from './formulas';
 import { colour } from './highlight';
 import { renderBlock } from './sanitise';
 
@@ -19,7 +21,7 @@ export function Markdown({ text, growing = false }: { text: string; growing?: bo
       {blocks.slice(0, shown).map((block, i) => {
         const code = codeOf(block);
         const last = growing && i === blocks.length - 1;
-        return code ? <CodeBlock key={i} code={code.text} language={languageOf(code.lang)} growing={last} /> : <HtmlBlock key={i} block={block} version={versionOf(block)} />;
+        return code ? <CodeBlock key={i} code={code.text} language={languageOf(code.lang)} growing={last} /> : <HtmlBlock key={i} block={block} version={versionOf(block)} growing={last} />;
       })}
     </div>
   );
@@ -46,28 +48,43 @@ function languageOf(info: string | undefined): string {
 }
 
 const HtmlBlock = memo(
-  function HtmlBlock({ block }: { block: Block; version: string }) {
+  function HtmlBlock({ block, growing }: { block: Block; version: string; growing: boolean }) {
     const element = useRef<HTMLDivElement>(null);
     useLayoutEffect(() => {
       const fragment = renderBlock(block);
-      decorate(fragment);
+      for (const table of fragment.querySelectorAll('table')) scrollable(table, 'table-box', 'Table');
+      for (const formula of fragment.querySelectorAll<HTMLElement>('.formula')) showFormula(formula);
+      const codeBlocks = [...fragment.querySelectorAll('pre')].map((pre) => mountCode(pre, growing));
       element.current?.replaceChildren(fragment);
+      return () => codeBlocks.forEach((host) => render(null, host));
     });
     return <div class="block" ref={element} />;
   },
-  (a, b) => a.version === b.version,
+  (a, b) => a.version === b.version && a.growing === b.growing,
 );
 
-/** Wide tables scroll in a box of their own, which the keyboard can reach. */
-function decorate(fragment: DocumentFragment): void {
-  for (const table of fragment.querySelectorAll('table')) scrollable(table, 'table-box', 'Table');
-  for (const pre of fragment.querySelectorAll('pre')) {
-    pre.tabIndex = 0;
-    pre.setAttribute('role', 'group');
-    pre.setAttribute('aria-label', 'Code');
-  }
+/** mountCode replaces code inside a list or a quote with a CodeBlock, and returns the element that holds it. */
+function mountCode(pre: HTMLElement, growing: boolean): HTMLElement {
+  const host = document.createElement('div');
+  const language = languageOf(pre.firstElementChild?.className.replace('language-', ''));
+  render(<CodeBlock code={pre.textContent.replace(/\n$/, '')} language={language} growing={growing} />, host);
+  pre.replaceWith(host);
+  return host;
 }
 
+let typesetter: typeof import('./typeset') | undefined;
+
+/** showFormula typesets in the same frame once the library is loaded, so that a growing block does not flicker. */
+function showFormula(formula: HTMLElement): void {
+  if (readFormula(formula.textContent).display) scrollable(formula, 'formula-box', 'Formula');
+  if (typesetter) return typesetter.typeset(formula);
+  import('./typeset').then((loaded) => {
+    typesetter = loaded;
+    loaded.typeset(formula);
+  }, console.error);
+}
+
+/** scrollable puts a wide element into a box of its own, which the keyboard can reach. */
 function scrollable(element: Element, className: string, label: string): void {
   const box = document.createElement('div');
   box.className = className;

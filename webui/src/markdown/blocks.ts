@@ -1,7 +1,8 @@
 // Markdown cut into its top-level blocks, so that a growing answer costs the
 // work of its last block and not of its whole length.
 
-import { Lexer, type Token, type Tokens, type TokensList } from 'marked';
+import { Lexer, Marked, type Token, type Tokens, type TokensList } from 'marked';
+import { formulas } from './formulas';
 
 export interface Block {
   raw: string;
@@ -9,7 +10,7 @@ export interface Block {
   links: TokensList['links'];
 }
 
-const options = { gfm: true, breaks: true };
+const options = new Marked({ gfm: true, breaks: true }, formulas).defaults;
 
 /**
  * BlockReader reads one text again and again while it grows. Only the last

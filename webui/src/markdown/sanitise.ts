@@ -12,7 +12,7 @@ import type { Block } from './blocks';
 const plainTag = /^<\/?(?:br|sub|sup|kbd|b|i|u|em|strong|del|ins|mark|small)\s*\/?>$/i;
 const webAddress = /^(?:https?:\/\/|mailto:)/i;
 const pictureData = /^data:image\/(?:png|jpeg|gif|webp);base64,/i;
-const allowedClass: Record<string, RegExp> = { CODE: /^language-[\w+#.-]{1,40}$/, SPAN: /^hljs-[\w -]{1,80}$/ };
+const allowedClass: Record<string, RegExp> = { CODE: /^language-[\w+#.-]{1,40}$/, SPAN: /^(?:hljs-[\w -]{1,80}|formula)$/ };
 
 const rules = {
   ALLOWED_TAGS: [
@@ -70,9 +70,12 @@ function escape(text: string): string {
   return text.replace(/[&<>"']/g, (c) => `&#${c.charCodeAt(0)};`);
 }
 
+/** A formula passes the sanitiser as text, and is typeset afterwards. */
+const extensions = { renderers: { formula: ({ raw }: Tokens.Generic): string => `<span class="formula">${escape(raw.trim())}</span>` }, childTokens: {} };
+
 /** renderBlock makes the nodes of a block. Links open elsewhere and do not tell where they were found. */
 export function renderBlock(block: Block): DocumentFragment {
-  const parser = new Parser({ gfm: true, breaks: true, renderer: new SafeRenderer() });
+  const parser = new Parser({ gfm: true, breaks: true, renderer: new SafeRenderer(), extensions });
   const fragment = safeNodes(parser.parse(block.tokens));
   for (const link of fragment.querySelectorAll('a[href]')) {
     link.setAttribute('target', '_blank');

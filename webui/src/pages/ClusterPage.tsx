@@ -1,12 +1,15 @@
 import type { JSX } from 'preact';
 import { Diagnosis } from '../cluster/Diagnosis';
 import { LiveMap } from '../cluster/LiveMap';
+import { Memory } from '../cluster/Memory';
+import { Planning } from '../cluster/Planning';
 import { here, nodes, requestList, streamFailure, useLive } from '../lib/cluster';
 import { diagnose } from '../lib/diagnosis';
 import { href, route } from '../lib/router';
 import { RequestList } from '../requests/RequestList';
 import { useStories } from '../requests/useStories';
 import { Alert } from '../ui/Alert';
+import { Fold } from '../ui/Fold';
 import { Icon } from '../ui/Icon';
 import { JoinPage } from './JoinPage';
 import { MachinePage } from './MachinePage';
@@ -43,6 +46,12 @@ function Overview(): JSX.Element {
             <h2>Latest requests</h2>
             <RequestList views={latest} />
           </section>
+          <Fold path="memory" title="Memory" hint="what is loaded, and why">
+            <Memory />
+          </Fold>
+          <Fold path="planner" title="Planner" hint="speeds and cluster settings">
+            <Planning />
+          </Fold>
         </>
       )}
     </Page>

@@ -1,12 +1,18 @@
 import type { JSX } from 'preact';
 import { useState } from 'preact/hooks';
-import { events, nameOfNode, newsOf, streamFailure, useLive } from '../lib/cluster';
+import { events, nameOfNode, names, newsOf, streamFailure, useLive } from '../lib/cluster';
 import { timeOfDay } from '../lib/format';
 import { describe } from '../lib/status';
 import { Alert } from '../ui/Alert';
+import { Sentence } from '../ui/Sentence';
 import { Page } from './Page';
 
 const rowsAtFirst = 20;
+
+/** withNames replaces the ids of known machines, whole or shortened, with their names. */
+function withNames(text: string): string {
+  return text.replace(/\b(?:node )?([0-9a-f]{8,})\b/g, (found, start: string) => [...names.value].find(([id]) => id.startsWith(start))?.[1] ?? found);
+}
 
 /** EventsPage lists what happened on all machines, the latest first. */
 export function EventsPage(): JSX.Element {
@@ -23,7 +29,7 @@ export function EventsPage(): JSX.Element {
           <li key={event.time + event.kind + event.node}>
             <time class="hint" dateTime={event.time}>{timeOfDay(Date.parse(event.time))}</time>
             <strong class="clip">{nameOfNode(event.node)}</strong>
-            <span class="wrap">{describe(event, nameOfNode)}</span>
+            <span class="wrap"><Sentence text={withNames(describe(event, nameOfNode))} /></span>
           </li>
         ))}
       </ol>

@@ -2,8 +2,10 @@ import { useSignal } from '@preact/signals';
 import type { ComponentChildren, JSX } from 'preact';
 import { CommandLine } from '../cluster/CommandLine';
 import { JoinCommand, useJoining } from '../cluster/JoinCommand';
+import { access } from '../lib/access';
 import { getJSON, toFailure } from '../lib/api';
 import { timeOfDay } from '../lib/format';
+import { ownerToken } from '../lib/owner';
 import { href } from '../lib/router';
 import { Alert } from '../ui/Alert';
 import { announce } from '../ui/announce';
@@ -24,7 +26,7 @@ interface Invitation {
 /** JoinPage adds a machine: by the code that it prints, or by a line that also installs tandem. */
 export function JoinPage(): JSX.Element {
   const joining = useJoining();
-  const { address, reason } = joining.shown ?? {};
+  const { address, reason, secret_file } = joining.shown ?? {};
   return (
     <Page title="Add a machine" nested>
       {reason && <p class="note warn">{reason}</p>}
@@ -38,7 +40,7 @@ export function JoinPage(): JSX.Element {
         <h2>If it has tandem</h2>
         <p>Run this there. It prints a code and waits.</p>
         <CommandLine name="new machine" text={`tandem --join ${address || 'ADDRESS'}`} />
-        <OwnerForm<Admission> path="/admin/cluster/admit" action="Add it" command="tandem invite CODE" result={admitted}>
+        <OwnerForm<Admission> path="/admin/cluster/admit" action="Add it" command="tandem invite CODE" secretFile={secret_file} waiting="Looking for the machine…" result={admitted}>
           <label class="field">
             <span>Its code</span>
             <input name="code" class="join-code" placeholder="XXXXX-XXXXX-XXXXX-XXXXX-XXXXXX" autocomplete="off" autocapitalize="characters" spellcheck={false} required />
@@ -48,7 +50,7 @@ export function JoinPage(): JSX.Element {
       <section class="card join" aria-label="Join with an invitation">
         <h2>If it has no tandem yet</h2>
         <p>An invitation is one line that installs tandem and joins this cluster.</p>
-        <OwnerForm<Invitation> path="/admin/cluster/invite" action="Create an invitation" command="tandem invite" result={invited} />
+        <OwnerForm<Invitation> path="/admin/cluster/invite" action="Create an invitation" command="tandem invite" secretFile={secret_file} result={invited} />
       </section>
       <JoinCommand {...joining} />
     </Page>
@@ -79,12 +81,14 @@ interface FormProps<T> {
   path: string;
   action: string;
   command: string; // does the same in a terminal
+  secretFile?: string;
+  waiting?: string; // replaces action until the node responds
   result: (response: T) => JSX.Element;
   children?: ComponentChildren;
 }
 
-/** OwnerForm posts its fields, and asks for the cluster secret if the node has no key to know its owner by. */
-function OwnerForm<T>({ path, action, command, result, children }: FormProps<T>): JSX.Element {
+/** OwnerForm posts its fields, and asks for the cluster secret if the node knows its owner neither by a key nor by the printed address. */
+function OwnerForm<T>({ path, action, command, secretFile, waiting = action, result, children }: FormProps<T>): JSX.Element {
   const response = useSignal<T | null>(null);
   const failure = useSignal('');
   const needsSecret = useSignal(false);
@@ -98,12 +102,15 @@ function OwnerForm<T>({ path, action, command, result, children }: FormProps<T>)
     failure.value = '';
     response.value = null;
     try {
-      response.value = await getJSON<T>(path, { json });
+      const bearer = access.value?.key_required ? undefined : await ownerToken();
+      response.value = await getJSON<T>(path, { json, bearer });
+      needsSecret.value = false;
       announce('Done. The result follows the button.');
     } catch (err) {
       const { code, message } = toFailure(err);
-      if (code !== 'needs_secret' || needsSecret.value) failure.value = message;
-      else announce('Enter the cluster secret.');
+      if (code !== 'needs_secret') failure.value = message;
+      else if (json.secret) failure.value = 'That is not the cluster secret.';
+      else announce('This browser is not signed in.');
       needsSecret.value ||= code === 'needs_secret';
     }
     busy.value = false;
@@ -120,16 +127,21 @@ function OwnerForm<T>({ path, action, command, result, children }: FormProps<T>)
       <form class="invite" onSubmit={submit}>
         {children}
         {needsSecret.value && (
+          <p class="note warn">
+            This browser is not signed in. Run <code>{command}</code> on this machine instead, or open the web UI address that tandem printed in its terminal, which signs in one browser at each start. The cluster secret works too.
+          </p>
+        )}
+        {needsSecret.value && (
           <label class="field">
             <span>Cluster secret</span>
-            <input name="secret" type="password" autocomplete="off" required />
+            <input name="secret" type="password" autocomplete="off" />
             <span class="hint">
-              It is in the file <code>secret</code> in the data directory. Or run <code>{command}</code>, which reads it for you.
+              It is in <code class="wrap">{secretFile ?? '<data-dir>/secret'}</code>.
             </span>
           </label>
         )}
         <button class={children ? 'button primary' : 'button'} aria-busy={busy.value}>
-          {busy.value && <span class="pulse" />} {action}
+          {busy.value && <span class="pulse" />} {busy.value ? waiting : action}
         </button>
       </form>
       <Alert text={failure.value} />

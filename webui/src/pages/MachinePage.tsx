@@ -91,10 +91,11 @@ function LoadedModel({ model }: { model: ModelStatus }): JSX.Element {
   );
 }
 
-function LinkRate({ link: { goodput, kv, slow, others, problem } }: { link: LinkRow }): JSX.Element {
+function LinkRate({ link: { goodput, kv, slow, others, problem, network } }: { link: LinkRow }): JSX.Element {
   return (
     <>
       <span title={others}>{goodput > 0 ? `${linkRate(goodput)} over ${kv}` : 'not measured'}</span> {slow && <span class="badge off">slow</span>}
+      {network && <div class="hint wrap">{network}</div>}
       {problem && (
         <details>
           <summary>Last error</summary>

@@ -17,9 +17,11 @@ import { offer, starterBytes } from '../lib/recommend';
 import type { Getting } from '../lib/status';
 import { announce } from '../ui/announce';
 import { confirm } from '../ui/Dialog';
+import { Fold } from '../ui/Fold';
 import { Icon } from '../ui/Icon';
 import { Stages } from '../ui/Stages';
 import { Aliases } from './Aliases';
+import { Calculator } from './Calculator';
 import { isDefault, ModelActions } from './ModelActions';
 import { ModelPin } from './ModelPin';
 import { ModelSearch, readFit } from './ModelSearch';
@@ -85,6 +87,11 @@ export function ModelsPage() {
       )}
       {lists.value.length > 0 && <ModelList list={list} absent={absent} ids={ids} />}
       {lists.value.length > 0 && <Aliases models={list.map(({ name }) => name)} changed={refresh} />}
+      {lists.value.length > 0 && (
+        <Fold path="calc" title="Calculator" hint="what a model needs, without loading it">
+          <Calculator />
+        </Fold>
+      )}
     </Page>
   );
 }

@@ -18,10 +18,11 @@ export function CopyButton({ text, label }: { text: string; label: string }) {
     setState(copied ? 'copied' : 'failed');
     announce(copied ? 'Copied' : 'The browser did not allow copying');
   };
+  const word = { idle: 'Copy', copied: 'Copied', failed: 'Not allowed' }[state];
   return (
-    <button type="button" class="button quiet" aria-label={label} title={label} onClick={copy}>
+    <button type="button" class="button quiet" aria-label={state === 'idle' ? label : `${label}: ${word}`} title={label} onClick={copy}>
       <Icon name={state === 'copied' ? 'check' : 'copy'} />
-      <span aria-hidden="true">{state === 'copied' ? 'Copied' : state === 'failed' ? 'Not allowed' : 'Copy'}</span>
+      <span aria-hidden="true">{word}</span>
     </button>
   );
 }

@@ -1,4 +1,5 @@
 import { useSignal } from '@preact/signals';
+import type { JSX } from 'preact';
 import { useEffect } from 'preact/hooks';
 import { getJSON, toFailure } from '../lib/api';
 import { calcPath, costInWords, factsOf, takes, type CalcField, type CalcReport } from '../lib/calc';
@@ -8,7 +9,6 @@ import { ResponseOrder } from '../lib/order';
 import { Alert } from '../ui/Alert';
 import { Pairs } from '../ui/Pairs';
 import { Table } from '../ui/Table';
-import { Page } from './Page';
 
 const numbers: { name: Exclude<CalcField, 'model'>; label: string; assumed: (report: CalcReport) => number | undefined }[] = [
   { name: 'ctx', label: 'Context in tokens', assumed: ({ memory }) => memory.context },
@@ -25,8 +25,8 @@ const layouts: Record<string, string> = { data: 'a copy on each', pipeline: 'spl
 
 const responses = new ResponseOrder();
 
-/** CalcPage works out what a model of this node takes, without loading it. */
-export function CalcPage() {
+/** Calculator works out what a model of this node takes, without loading it. */
+export function Calculator(): JSX.Element {
   const fields = useSignal<Partial<Record<CalcField, string>>>({});
   const report = useSignal<CalcReport | null>(null);
   const failure = useSignal<string | null>(null);
@@ -54,7 +54,7 @@ export function CalcPage() {
     void ask();
   };
   return (
-    <Page title="Calculator">
+    <>
       <form class="card" aria-label="Parameters" onSubmit={submit}>
         <label class="field inline">
           <span>Model</span>
@@ -82,7 +82,7 @@ export function CalcPage() {
         <Alert text={failure.value} />
       </form>
       {report.value && <Answer report={report.value} />}
-    </Page>
+    </>
   );
 }
 

@@ -1,23 +1,13 @@
 import type { JSX } from 'preact';
-import { colourOf, MemoryBar } from '../cluster/MemoryBar';
-import { nodes, streamFailure, useLive, type SeenNode } from '../lib/cluster';
+import { nodes, type SeenNode } from '../lib/cluster';
 import { timeOfDay } from '../lib/format';
 import { barsOf, byName, changeInWords, residentInWords, residentsOf } from '../lib/memory';
 import { withoutLatest } from '../lib/models';
-import { Alert } from '../ui/Alert';
-import { Page } from './Page';
+import { colourOf, MemoryBar } from './MemoryBar';
 
-/** MemoryPage shows what each machine holds, and why. */
-export function MemoryPage(): JSX.Element {
-  useLive();
-  return (
-    <Page title="Memory">
-      <Alert text={streamFailure.value?.message} />
-      <ul class="cards nodes">
-        {nodes.value.map((node) => node.member.state !== 'left' && <MachineMemory key={node.member.id} node={node} />)}
-      </ul>
-    </Page>
-  );
+/** Memory shows what each machine holds, and why. It needs useLive. */
+export function Memory(): JSX.Element {
+  return <ul class="cards nodes">{nodes.value.map((node) => node.member.state !== 'left' && <MachineMemory key={node.member.id} node={node} />)}</ul>;
 }
 
 function MachineMemory({ node }: { node: SeenNode }): JSX.Element {

@@ -1,29 +1,23 @@
 import type { JSX } from 'preact';
-import { roles } from '../cluster/machine';
-import { Settings } from '../cluster/Settings';
-import { Role } from '../cluster/Tile';
-import { here, nameOfNode, nodes, streamFailure, useLive } from '../lib/cluster';
+import { here, nameOfNode, nodes } from '../lib/cluster';
 import { listOf, milliseconds, rate } from '../lib/format';
 import { speedsOf, type Speed } from '../lib/speeds';
-import { online, type Cluster, type Planner } from '../lib/status';
-import { Alert } from '../ui/Alert';
+import type { Cluster, Planner } from '../lib/status';
 import { Pairs } from '../ui/Pairs';
 import { Meter, Table } from '../ui/Table';
-import { Page } from './Page';
+import { Settings } from './Settings';
 
-/** PlannerPage shows the roles, the speeds that they follow from, and the cluster's settings. */
-export function PlannerPage(): JSX.Element {
-  useLive();
+/** Planning shows the reasons for the roles, the speeds that they follow from, and the cluster's settings. It needs useLive. */
+export function Planning(): JSX.Element {
   const status = here.value;
   return (
-    <Page title="Planner">
-      <Alert text={streamFailure.value?.message} />
+    <>
       {status && (nodes.value.length > 1 ? <Roles planner={status.planner ?? {}} cluster={status.cluster} /> : <p class="empty">One machine does everything. With more, they elect a planner, which decides who reads and who writes.</p>)}
       {[...speedsOf(nodes.value)].map(([model, speeds]) => (
         <Speeds key={model} model={model} speeds={speeds} />
       ))}
       <Settings />
-    </Page>
+    </>
   );
 }
 
@@ -36,16 +30,6 @@ function Roles({ planner, cluster }: { planner: Planner; cluster: Cluster | unde
         <h2>Roles</h2>
         <p class="hint">{cluster?.quorum && cluster.leader ? `${nameOfNode(cluster.leader)} is the planner, elected by ${listOf(voters)}` : 'No planner is elected now'}</p>
       </div>
-      <dl class="role-board">
-        {Object.entries(roles).map(([role, meaning]) => (
-          <div key={role}>
-            <dt class="hint">
-              <Role role={role} /> {meaning}
-            </dt>
-            <dd class="wrap">{nodes.value.filter(({ member }) => online(member) && member.role === role).map(({ member }) => member.name).join(', ') || '–'}</dd>
-          </div>
-        ))}
-      </dl>
       {advice.length > 0 && <p class="note">The planner advises: {advice.map(([name, role]) => `${name} as ${role}`).join(', ')}.</p>}
       {voters.length === 2 && <p class="hint">Changes need both machines. With three, one may be off.</p>}
       <Grounds planner={planner} />
