@@ -64,7 +64,7 @@ def prepare(release: str) -> None:
     try:
         run("git", "archive", "--output", source / "source.tar", commits[release])
         run("tar", "-xf", "source.tar", cwd=source)
-        shutil.copytree(HERE / "pullend", source / "pullend")
+        shutil.copytree(HERE / "pullend", source / "pullend", ignore=shutil.ignore_patterns("cable.go"))
         run("go", "build", "-o", BUILD / f"pullend-{release}", "./pullend", cwd=source)
     finally:
         shutil.rmtree(source)
@@ -78,6 +78,7 @@ def all_sides(release: str) -> dict[str, Side]:
     segments = {"UCX_TCP_TX_SEG_SIZE": "1m", "UCX_TCP_RX_SEG_SIZE": "1m"}
     return {
         "tandem": Side([new, "pull"]),
+        "tandem-cable": Side([new, "cable"]),
         "release": Side([old, "pull"]),
         "nixl": Side([*nixl, "spin"], env=ucx),
         "nixl-waiting": Side([*nixl, "wait"], env=ucx),

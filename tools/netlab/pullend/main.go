@@ -1,7 +1,7 @@
 // Pullend is one end of a transfer that tools/netlab/transfer.py measures. The script also compiles
-// it in the last release's source, so it may use only what that release exports.
+// it in the last release's source, so all files but cable.go may use only what that release exports.
 //
-//	pullend pull|tcp|cipher holder|puller HOST
+//	pullend pull|cable|tcp|cipher holder|puller HOST
 //
 // Each end prints a line for the other, and reads the other's. The puller then transfers all blocks
 // once, compares them and prints "ready". It reads a number of seconds, repeats the transfer for that
@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"tandem/internal/platform"
+	"tandem/xfer"
 )
 
 // The KV of 4,096 tokens of SmolLM2-135M.
@@ -36,11 +37,12 @@ type method interface {
 	connect(host, address string, into [][]byte) (transfer func() error, err error)
 }
 
+var methods = map[string]method{"pull": kvPull{xfer.Listen}, "tcp": floor{}, "cipher": floor{encrypt: true}}
+
 func main() {
-	methods := map[string]method{"pull": kvPull{}, "tcp": floor{}, "cipher": floor{encrypt: true}}
 	roles := map[string]func(method, string) error{"holder": runHolder, "puller": runPuller}
 	if len(os.Args) != 4 || methods[os.Args[1]] == nil || roles[os.Args[2]] == nil {
-		log.Fatal("usage: pullend pull|tcp|cipher holder|puller HOST")
+		log.Fatal("usage: pullend pull|cable|tcp|cipher holder|puller HOST")
 	}
 	if err := roles[os.Args[2]](methods[os.Args[1]], os.Args[3]); err != nil {
 		log.Fatal(err)

@@ -19,10 +19,12 @@ const (
 )
 
 // kvPull is a node's pull over TCP, with its encryption and verification.
-type kvPull struct{}
+type kvPull struct {
+	listen func(xfer.Config) (*xfer.Link, error)
+}
 
-func (kvPull) hold(host string, payloads [][]byte) (string, error) {
-	link, err := listen(holderID, host, nil)
+func (k kvPull) hold(host string, payloads [][]byte) (string, error) {
+	link, err := k.start(holderID, host, nil)
 	if err != nil {
 		return "", err
 	}
@@ -37,8 +39,8 @@ func (kvPull) hold(host string, payloads [][]byte) (string, error) {
 	return link.Addr(), nil
 }
 
-func (kvPull) connect(host, address string, into [][]byte) (func() error, error) {
-	link, err := listen(pullerID, host, []string{address})
+func (k kvPull) connect(host, address string, into [][]byte) (func() error, error) {
+	link, err := k.start(pullerID, host, []string{address})
 	if err != nil {
 		return nil, err
 	}
@@ -59,12 +61,12 @@ func (kvPull) connect(host, address string, into [][]byte) (func() error, error)
 	}, nil
 }
 
-func listen(self member.ID, host string, peer []string) (*xfer.Link, error) {
+func (k kvPull) start(self member.ID, host string, peer []string) (*xfer.Link, error) {
 	keys, err := identity.New("the secret of the transfer benchmark", self)
 	if err != nil {
 		return nil, err
 	}
-	return xfer.Listen(xfer.Config{Self: self, Identity: certificates{keys}, Listen: net.JoinHostPort(host, "0"),
+	return k.listen(xfer.Config{Self: self, Identity: certificates{keys}, Listen: net.JoinHostPort(host, "0"),
 		Address: func(member.ID) []string { return peer }, Cluster: keys.ClusterKeyID, Program: "pullend"})
 }
 
