@@ -189,7 +189,7 @@ type stateEntry struct {
 // entriesOf lists the entries of a state under names that are unique across their kinds.
 func entriesOf(s State) map[string]stateEntry {
 	entries := map[string]stateEntry{}
-	for name, value := range s.Settings {
+	for name, value := range s.ownerSettings() {
 		entries["setting "+name] = stateEntry{value, Change{Set: map[string]string{name: value}}, []Change{{Set: map[string]string{name: ""}}}}
 	}
 	for model, a := range s.Assignments {

@@ -127,7 +127,7 @@ func HasOwnerData(dir string) bool {
 		return err != nil
 	}
 	s := m.Machine.State
-	return len(s.Settings)+len(s.Assignments)+len(s.Pins) > 0
+	return len(s.ownerSettings())+len(s.Assignments)+len(s.Pins) > 0
 }
 
 func decodeMemo(data []byte) (memo, error) {

@@ -30,7 +30,7 @@ func mergeItems(from realm, s State) []mergeItem {
 	for _, key := range s.UnmarkedRevocations() {
 		add(Change{Revoke: key})
 	}
-	for _, name := range slices.Sorted(maps.Keys(s.Settings)) {
+	for _, name := range slices.Sorted(maps.Keys(s.ownerSettings())) {
 		add(Change{Set: map[string]string{name: s.Settings[name]}})
 	}
 	for _, model := range slices.Sorted(maps.Keys(s.Assignments)) {

@@ -27,6 +27,17 @@ var settings = []Setting{
 	{Name: "default_model", Default: "auto", Allowed: "the name of a model, or auto", valid: func(string) bool { return true }},
 }
 
+// FirstModel is a setting that nodes make themselves: the model that default_model=auto stands for.
+// KnownSettings leaves it out, and a node does not take it along into another cluster.
+const FirstModel = "first_model"
+
+// ownerSettings are the settings without FirstModel.
+func (s State) ownerSettings() map[string]string {
+	set := cloneMap(s.Settings)
+	delete(set, FirstModel)
+	return set
+}
+
 // KnownSettings is the table of settings, in the order in which people should see it.
 func KnownSettings() []Setting { return slices.Clone(settings) }
 
@@ -59,6 +70,9 @@ func oneOf(name string, values ...string) Setting {
 // node's own opinion.
 func validSettings(set map[string]string, more func(name, value string) error) error {
 	for name, value := range set {
+		if name == FirstModel {
+			continue
+		}
 		at := slices.IndexFunc(settings, func(s Setting) bool { return s.Name == name })
 		if at < 0 {
 			known := make([]string, len(settings))

@@ -141,16 +141,13 @@ type Store struct {
 		checks   map[fileID]*check
 		reported map[fileID]struct{}
 		digests  map[fileID]string
-		used     string    // name that was used last
-		saved    time.Time // when that was written
+		used     string    // see Used
+		saved    time.Time // when the state was written
 		unsaved  bool      // digests were noted since
 	}
 	pulls pulls
 	peers peers
 }
-
-// usedInterval bounds how often the model in use is written down.
-const usedInterval = time.Minute
 
 // rescanAfter bounds how often a request for an unknown name reads the folders.
 const rescanAfter = time.Second
@@ -371,11 +368,10 @@ func IsPath(arg string) bool {
 	return len(arg) > len(".gguf") && strings.EqualFold(arg[len(arg)-len(".gguf"):], ".gguf")
 }
 
-// Used remembers that a model was used, for Default. It costs next to nothing:
-// the name is written at most once in usedInterval, and by Close.
+// Used stores the name of the model that Default prefers from now on.
 func (s *Store) Used(name string) {
 	s.mu.Lock()
-	due := s.mu.used != name && s.now().Sub(s.mu.saved) >= usedInterval
+	due := s.mu.used != name
 	s.mu.used = name
 	s.mu.Unlock()
 	if due {
@@ -384,7 +380,7 @@ func (s *Store) Used(name string) {
 }
 
 // Default chooses a model for a node that was not told which to serve: of the
-// models that can chat and that fits accepts, the one that was used last, else
+// models that can chat and that fits accepts, the one last given to Used, else
 // the largest file, by name among equals. The built-in model is never chosen.
 func (s *Store) Default(ctx context.Context, fits func(Model) bool) (Model, bool) {
 	all, err := s.List(ctx)

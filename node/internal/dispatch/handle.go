@@ -138,11 +138,7 @@ func (u *Handle) hold(ctx context.Context, need int) (*runner.Model, func(), err
 		shared = &sharedLease{}
 	}
 	e, err := shared.hold(ctx, func() (*engine.Lease, error) {
-		lease, err := u.dispatcher.leaseAwake(ctx, u.model, need)
-		if err == nil {
-			u.dispatcher.store.Used(u.model.Name)
-		}
-		return lease, err
+		return u.dispatcher.leaseAwake(ctx, u.model, need)
 	})
 	if err != nil {
 		return nil, nil, err

@@ -21,7 +21,9 @@ func (l *Library) ApplyDefault(s quorum.State) {
 	if name == noChoice {
 		name = ""
 	}
-	if name != l.runner.Readiness.Chosen() {
+	first := s.Value(quorum.FirstModel)
+	former, _ := l.Provider.first.Swap(first).(string)
+	if name != l.runner.Readiness.Chosen() || first != former {
 		l.runner.Readiness.SetChosen(name)
 		l.env.Go(l.reportChanged) // a node that joins copies the model that the report marks
 	}
@@ -51,13 +53,15 @@ func (l *Library) CheckDefault(ctx context.Context, name string) (string, error)
 // markChosen makes the cluster's choice the only default of a list, if it is among the first
 // available entries. Those after them are away.
 func (l *Library) markChosen(list []contract.Model, available int) []contract.Model {
-	chosen := l.runner.Readiness.Chosen()
-	at := slices.IndexFunc(list[:available], func(m contract.Model) bool { return chosen != "" && catalog.SameName(m.Name, chosen) })
-	if at < 0 {
-		return list
-	}
-	for i := range list {
-		list[i].Default = i == at
+	for _, chosen := range l.Provider.clusterDefaults() {
+		at := slices.IndexFunc(list[:available], func(m contract.Model) bool { return chosen != "" && catalog.SameName(m.Name, chosen) })
+		if at < 0 {
+			continue
+		}
+		for i := range list {
+			list[i].Default = i == at
+		}
+		break
 	}
 	return list
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -40,6 +41,10 @@ type Provider struct {
 	pending  sync.Map    // the flags' references that could not be had; true once a retry has got one
 	noticed  sync.Map    // digests of the models that were considered in place of a starter
 	provided atomic.Bool // every --model has been tried once
+	started  atomic.Bool // the first load of the default model has ended
+
+	first   atomic.Value // a string; see firstModel
+	nominee atomic.Pointer[nominee]
 
 	hubError atomic.Pointer[models.UnreachableError] // see HubError
 
@@ -75,9 +80,20 @@ func (pv *Provider) serveDefault(ctx context.Context) {
 	if err == nil {
 		err = pv.warm(ctx, name)
 	}
-	if ctx.Err() == nil {
-		pv.runner.Readiness.SetReady(err)
+	if ctx.Err() != nil {
+		return
 	}
+	if err == nil && !pv.choseWithoutDisk {
+		pv.remember(nominee{name: name})
+	}
+	if pv.servesStarter() { // a real model may have been pulled while the node was stopped
+		pulled := func(m models.Model) bool { return !m.Requested.IsZero() && pv.betterThanStarter(m) }
+		if m, ok := pv.store.Default(ctx, pulled); ok {
+			pv.replaceStarter(m)
+		}
+	}
+	pv.runner.Readiness.SetReady(err)
+	pv.started.Store(true)
 }
 
 // chooseDefault is the choice of the default model: --model, else the cluster's choice or another that is on
@@ -88,8 +104,10 @@ func (pv *Provider) chooseDefault(ctx context.Context) (string, error) {
 		return pv.provideFlagged(ctx, pv.env.Config.Models[0])
 	}
 	pv.choseWithoutDisk = diskAbsent(pv.store)
-	if m, err := pv.store.Resolve(pv.runner.Readiness.Chosen()); err == nil && pv.runner.Layouts.Fits(m) {
-		return m.Name, nil
+	for _, name := range pv.clusterDefaults() {
+		if m, err := pv.store.Resolve(name); err == nil && pv.runner.Layouts.Fits(m) {
+			return m.Name, nil
+		}
 	}
 	if m, ok := pv.store.Default(ctx, pv.runner.Layouts.Fits); ok {
 		pv.env.Log.Info("no --model: serving one that is on this machine", "model", m.Name)
@@ -111,6 +129,9 @@ func (pv *Provider) chooseDefault(ctx context.Context) (string, error) {
 	if name := pv.library.Copier.splitByOthers(ctx); name != "" {
 		pv.env.Log.Info("no --model: the cluster splits its default model, so this node fetches only the layers that it runs", "model", name)
 		return name, nil
+	}
+	if t, listed := pv.fleet.Catalog.Find(ref); listed && slices.Contains(pv.fleet.Catalog.Removed(), t.Digest) {
+		return ref, nil // the owner has deleted it here, so the other nodes answer
 	}
 	if ref != "" {
 		name, err := pv.Provide(ctx, ref)

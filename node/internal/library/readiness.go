@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"tandem/cluster/quorum"
+	"tandem/node/internal/jobs"
 	"tandem/node/internal/reports"
 	"tandem/node/internal/runner"
 	"tandem/node/models"
@@ -15,13 +17,20 @@ import (
 // readinessInterval is how often a node checks that its default model can still be served.
 const readinessInterval = 2 * time.Second
 
-// FollowDefault keeps the node's readiness in step with its default model until ctx ends.
+// FollowDefault keeps the node's default model in step with the cluster's, and its readiness with that, until ctx ends.
 func (pv *Provider) FollowDefault(ctx context.Context) {
+	steps := jobs.New(pv.env, jobs.Pauses{Done: retryMin, Min: retryMin, Max: retryMax}, func(job defaultJob, err error) {
+		if _, olderLeader := errors.AsType[*quorum.InvalidError](err); olderLeader {
+			return // the record is made after its upgrade
+		}
+		pv.env.Log.Warn("this node cannot "+job.action+" the cluster's default model", "model", job.model, "error", err)
+	})
 	tick := pv.env.Activity.NewTicker(readinessInterval)
 	defer tick.Stop()
 	for {
 		select {
 		case <-tick.C:
+			steps.Want(pv.defaultJobs())
 			pv.runner.Readiness.SetUnavailable(pv.defaultProblem())
 		case <-ctx.Done():
 			return

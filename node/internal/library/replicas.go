@@ -25,6 +25,25 @@ func (cp *Copier) Replicate(ctx context.Context, name, digest string) error {
 	return cp.copyModel(ctx, m, cp.sources(m))
 }
 
+// replicaRoom is what the replicas leave of --replica-disk, in bytes. Slices are not subtracted.
+func (cp *Copier) replicaRoom(ctx context.Context) (int64, error) {
+	local, err := cp.store.List(ctx)
+	if err != nil {
+		return 0, err
+	}
+	var replicas int64
+	for _, m := range local {
+		if m.Replica {
+			replicas += m.Size
+		}
+	}
+	budget := cp.env.Config.ReplicaDisk
+	if budget < 0 {
+		budget = (cp.store.FreeBytes() + replicas + cp.store.SliceBytes()) / 4
+	}
+	return budget - replicas, nil
+}
+
 func replicaOf(c catalog.Listing) reports.Target {
 	t := c.Target()
 	t.Replica = true

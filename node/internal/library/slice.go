@@ -55,25 +55,15 @@ func (cp *Copier) SliceMTP(ctx context.Context, m reports.Target, head models.Pa
 // SliceAhead fetches slices of a model that only peers have, for as long as this node's slices and
 // replicas together stay within --replica-disk.
 func (cp *Copier) SliceAhead(ctx context.Context, m reports.Target, parts []slice.Part) error {
-	local, err := cp.store.List(ctx)
+	room, err := cp.replicaRoom(ctx)
 	if err != nil {
 		return err
-	}
-	var replicas int64
-	for _, m := range local {
-		if m.Replica {
-			replicas += m.Size
-		}
-	}
-	budget := cp.env.Config.ReplicaDisk
-	if budget < 0 {
-		budget = (cp.store.FreeBytes() + replicas + cp.store.SliceBytes()) / 4
 	}
 	d, err := cp.definition(ctx, m)
 	if err != nil {
 		return err
 	}
-	return cp.store.SliceAhead(ctx, peerModel(m, d), cp.sources(m), parts, budget-replicas)
+	return cp.store.SliceAhead(ctx, peerModel(m, d), cp.sources(m), parts, room)
 }
 
 // removeSlices deletes the slices of files that were deleted or replaced, unless a node, present or not,

@@ -22,12 +22,16 @@ func (pv *Provider) servesStarter() bool {
 }
 
 func (pv *Provider) betterThanStarter(m models.Model) bool {
-	return !isStarter(m.Name) && m.Info.CanChat() && pv.runner.Drivers.Supports(m) && pv.runner.Layouts.PlannedOffer(m).Fits
+	return !isStarter(m.Name) && m.Info.CanChat() && pv.canServe(m)
+}
+
+func (pv *Provider) canServe(m models.Model) bool {
+	return pv.runner.Drivers.Supports(m) && pv.runner.Layouts.PlannedOffer(m).Fits
 }
 
 // HasOnlyStarter reports whether this node serves a starter, and the cluster has no other chat model.
 func (pv *Provider) HasOnlyStarter(ctx context.Context) bool {
-	if !pv.library.onNode() || !pv.servesStarter() {
+	if !pv.library.onNode() || !pv.servesStarter() || pv.exists(pv.firstModel()) {
 		return false
 	}
 	if _, ok := pv.store.Default(ctx, pv.betterThanStarter); ok {
@@ -58,7 +62,7 @@ func (pv *Provider) noticeImports(list []models.Model) {
 func (pv *Provider) replaceStarter(m models.Model) {
 	pv.noticed.Store(m.Digest, true)
 	starter := pv.runner.Readiness.OrDefault("")
-	if !pv.servesStarter() || !pv.betterThanStarter(m) {
+	if !pv.servesStarter() || isStarter(pv.runner.Readiness.Chosen()) || !pv.betterThanStarter(m) {
 		return
 	}
 	pv.runner.Readiness.SetDefault(m.Name)
@@ -69,7 +73,9 @@ func (pv *Provider) replaceStarter(m models.Model) {
 			pv.env.Log.Warn("the pulled model cannot be loaded; the default stays", "model", m.Name, "default", starter, "error", err)
 			pv.runner.Readiness.SetDefault(starter)
 			pv.store.Used(starter)
-			pv.reportChanged()
+		} else if err == nil {
+			pv.remember(nominee{name: m.Name, fresh: !pv.exists(pv.firstModel())})
 		}
+		pv.reportChanged()
 	})
 }

@@ -1,0 +1,199 @@
+package node_test
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"tandem/internal/household"
+	"tandem/node"
+	"tandem/node/api"
+	"tandem/node/models/builtin"
+)
+
+func startPlain(h *household.House, name, flags string) *household.Machine {
+	return h.Start(household.Spec{Name: name, Flags: flags, Configure: withoutModelFlag})
+}
+
+func pullNew(t *testing.T, h *household.House, m *household.Machine, name string, version uint64) {
+	t.Helper()
+	h.Publish(name, coderFile(t, version))
+	mustPost(t, m, "/api/pull", `{"model":"`+name+`","stream":false}`)
+}
+
+func deleteModel(t *testing.T, m *household.Machine, name string) {
+	t.Helper()
+	if status, data := m.Delete("/api/delete", `{"model":"`+name+`"}`); status != 200 {
+		t.Fatal(data)
+	}
+}
+
+// wantDefault lets a minute pass first.
+func wantDefault(t *testing.T, want string, machines ...*household.Machine) {
+	t.Helper()
+	time.Sleep(time.Minute)
+	for _, m := range machines {
+		if got := strings.TrimSuffix(defaultOf(t, m), ":latest"); got != want {
+			t.Fatalf("%s answers with %s, want %s", m.Spec.Name, got, want)
+		}
+	}
+}
+
+func wantStored(t *testing.T, m *household.Machine, name string, want bool) {
+	t.Helper()
+	store, err := node.OpenLibrary(node.Config{DataDir: m.DataDir()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	list, err := store.List(t.Context())
+	if got := slices.ContainsFunc(list, func(c api.Model) bool { return strings.TrimSuffix(c.Name, ":latest") == name }); err != nil || got != want {
+		t.Fatalf("%s stores %s: %v, want %v (%v)", m.Spec.Name, name, got, want, err)
+	}
+}
+
+func TestFirstModelReachesAllMachinesAndOutlastsRestarts(t *testing.T) {
+	household.Run(t, func(t *testing.T, h *household.House) {
+		desk, attic, laptop := startPlain(h, "desk", ""), startPlain(h, "attic", ""), startPlain(h, "laptop", "")
+		frugal := startPlain(h, "frugal", "--replica-disk 0")
+		h.Settle()
+		laptop.Shutdown()
+		pullNew(t, h, desk, "real", 1)
+		wantDefault(t, "real", desk, attic, frugal)
+		laptop.Start()
+		wantDefault(t, "real", laptop)
+		wantStored(t, laptop, "real", true)
+		wantStored(t, frugal, "real", false)
+
+		pullNew(t, h, attic, "later", 2)
+		for _, name := range []string{builtin.Name, "later"} {
+			time.Sleep(2 * time.Minute)
+			mustComplete(t, attic, promptOf(name, 0, 8, 1))
+		}
+		wantDefault(t, "real", h.Machines()...)
+		for _, m := range h.Machines() {
+			m.CutPower()
+		}
+		attic.Start()
+		wantDefault(t, "real", attic)
+		desk.Start()
+		wantDefault(t, "real", desk, attic)
+	})
+}
+
+func TestFirstModelGivesWayToTheOwner(t *testing.T) {
+	household.Run(t, func(t *testing.T, h *household.House) {
+		desk, attic := startPlain(h, "desk", ""), startPlain(h, "attic", "")
+		pullNew(t, h, desk, "real", 1)
+		pullNew(t, h, desk, "daily", 2)
+		wantDefault(t, "real", desk, attic)
+		for _, name := range []string{builtin.Name, "daily"} {
+			mustPost(t, desk, "/admin/cluster/settings", `{"name":"default_model","value":"`+name+`"}`)
+			desk.Restart()
+			wantDefault(t, name, desk, attic)
+		}
+		wantStored(t, attic, "daily", true)
+		mustPost(t, desk, "/admin/cluster/settings", `{"name":"default_model","value":"auto"}`)
+		wantDefault(t, "real", desk, attic)
+		wantDefault(t, "tiny", h.Start(household.Spec{Name: "flagged", Flags: "--model " + h.Tiny}))
+	})
+}
+
+func TestFirstModelStaysDeleted(t *testing.T) {
+	household.Run(t, func(t *testing.T, h *household.House) {
+		desk, attic, den := startPlain(h, "desk", ""), startPlain(h, "attic", ""), startPlain(h, "den", "")
+		pullNew(t, h, desk, "real", 1)
+		wantDefault(t, "real", desk, attic, den)
+		deleteModel(t, attic, "real")
+		wantDefault(t, "real", attic)
+		attic.Restart()
+		wantDefault(t, "real", attic)
+		wantStored(t, attic, "real", false)
+
+		pullNew(t, h, desk, "next", 2)
+		deleteModel(t, desk, "real")
+		wantDefault(t, "next", desk, attic, den)
+		wantStored(t, den, "real", false)
+		deleteModel(t, desk, "next")
+		wantDefault(t, builtin.Name, desk, attic, den)
+		pullNew(t, h, den, "third", 3)
+		wantDefault(t, "third", desk, attic, den)
+	})
+}
+
+func TestFirstModelPulledWithoutQuorum(t *testing.T) {
+	household.Run(t, func(t *testing.T, h *household.House) {
+		desk, attic := startPlain(h, "desk", ""), startPlain(h, "attic", "")
+		h.Settle()
+		desk.CutPower()
+		pullNew(t, h, attic, "real", 1)
+		attic.Restart()
+		wantDefault(t, "real", attic)
+		desk.Start()
+		wantDefault(t, "real", desk, attic)
+	})
+}
+
+func TestFirstModelsOfTwoMachinesAtOnce(t *testing.T) {
+	household.Run(t, func(t *testing.T, h *household.House) {
+		desk, attic := startPlain(h, "desk", ""), startPlain(h, "attic", "")
+		h.Settle()
+		pullNew(t, h, desk, "real1", 1)
+		pullNew(t, h, attic, "real2", 2)
+		time.Sleep(time.Minute)
+		if a, b := defaultOf(t, desk), defaultOf(t, attic); a != b || !strings.HasPrefix(a, "real") {
+			t.Errorf("desk answers with %s, and attic with %s", a, b)
+		}
+	})
+}
+
+func TestFirstModelOfAJoinerDoesNotReplaceTheClusters(t *testing.T) {
+	household.Run(t, func(t *testing.T, h *household.House) {
+		desk := startPlain(h, "desk", "")
+		laptop := h.Start(household.Spec{Name: "laptop", Alone: true, NoSecret: true, Configure: withoutModelFlag})
+		pullNew(t, h, laptop, "own", 2)
+		pullNew(t, h, desk, "real", 1)
+		wantDefault(t, "own", laptop)
+		laptop.Shutdown()
+		laptop.Spec.Alone = false
+		laptop.Start()
+		nextCode(laptop, "")
+		admitByCode(t, desk, laptop)
+		wantDefault(t, "real", desk, laptop)
+		if _, status := laptop.Get("/admin/status"); strings.Contains(status, "merge dropped") {
+			t.Error(status)
+		}
+	})
+}
+
+// Older releases stored the model used last.
+func TestFirstModelOfAnExistingCluster(t *testing.T) {
+	for _, tt := range []struct{ used, want [2]string }{
+		{[2]string{"b", "b"}, [2]string{"b", "b"}},
+		{[2]string{"b", "c"}, [2]string{"b", "c"}},
+		{[2]string{"b", ""}, [2]string{"b", "b"}},
+	} {
+		household.Run(t, func(t *testing.T, h *household.House) {
+			machines := []*household.Machine{startPlain(h, "desk", ""), startPlain(h, "attic", "")}
+			h.Settle()
+			for i, m := range slices.Backward(machines) {
+				m.Shutdown()
+				if tt.used[i] == "" {
+					continue
+				}
+				importAs(t, m, "a", 'a')
+				importAs(t, m, tt.used[i], uint64(tt.used[i][0]))
+				if err := os.WriteFile(filepath.Join(m.DataDir(), "models", "state.json"), []byte(`{"used":"`+tt.used[i]+`"}`), 0o600); err != nil {
+					t.Fatal(err)
+				}
+			}
+			for i, m := range machines {
+				m.Start()
+				wantDefault(t, tt.want[i], m)
+			}
+			wantDefault(t, tt.want[0], machines[0])
+		})
+	}
+}
