@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log"
 	"os"
 	"path/filepath"
 	"slices"
@@ -116,6 +117,16 @@ func (a *app) engineInstallCommand() *cobra.Command {
 	cmd.Flags().StringSliceVar(&in.digests, "sha256", nil, "digest of each archive, in order; those of the release are built in")
 	cmd.Flags().BoolVar(&in.ifGPU, "if-gpu", false, "do nothing if there is no GPU, or an engine other than the CPU fallback is installed")
 	return jsonFlag(cmd, &asJSON)
+}
+
+// engineInstallerFor returns node.Config.InstallEngine, which is `tandem engine install` without flags.
+func engineInstallerFor(dataDir string) func(context.Context, func(string, int64, int64)) error {
+	return func(ctx context.Context, progress func(status string, done, total int64)) error {
+		in := engineInstaller{backend: "auto", mirror: install.ReleaseURL, store: install.Store{DataDir: dataDir, Progress: progress},
+			probe: node.ProbeEngine, selfTest: node.SelfTestEngine, machine: install.Inspect(ctx), notes: log.Writer()}
+		_, err := in.run(ctx, nil, in.machine.Backends(os.DirFS("/"), platform.Name))
+		return err
+	}
 }
 
 func (in *engineInstaller) printResults(out io.Writer) {

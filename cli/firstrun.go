@@ -3,48 +3,113 @@ package cli
 import (
 	"context"
 	"os"
+	"slices"
+	"time"
+	"unicode"
 
 	"tandem/internal/platform/console"
 	"tandem/node"
 )
 
-// offerModel proposes a model to the user of a node that has no useful one. It waits for input
+const offerRoute = "/admin/recommend/offer"
+
+// firstRun is the dialogue with the user of a node that has no useful model.
+type firstRun struct {
+	env    Env
+	client *client
+	row    func(label, text string)
+	screen *calmScreen // may be nil
+}
+
+// offerModel proposes models to the user of a node that has no useful one. It waits for input
 // only in the foreground of a terminal. screen may be nil.
 func (a *app) offerModel(ctx context.Context, c node.Config, addr string, row func(label, text string), screen *calmScreen) {
+	if len(c.Models) > 0 {
+		return
+	}
 	c.Listen = addr
-	var first node.FirstRun
-	if len(c.Models) > 0 || newClient(c).get(ctx, "/admin/recommend/offer", &first) != nil || first.Offer == nil {
-		return
-	}
-	ref := first.Offer.Model
-	row("  best fit", ref)
-	row("", first.Offer.Summary)
-	prompt := func() { row("", "Press y to download it, or any other key to skip.") }
-	if key := readKey(ctx, a.env, prompt); ctx.Err() != nil {
-		return
-	} else if key != 'y' && key != 'Y' {
-		row("", "To download it:")
-		row("", "tandem pull "+ref) // in a row of its own, so that wrapping does not split it
-		return
-	}
-	row("  pulling", "the small model answers meanwhile")
-	p := newProgress(a.env)
-	if screen != nil {
-		p.line, p.transient = screen.line, true
-		defer screen.hold()()
-	}
-	err := followPull(ctx, newClient(c), ref, false, p.show)
-	p.close()
-	switch {
-	case ctx.Err() != nil:
-	case err != nil:
+	f := firstRun{a.env, newClient(c), row, screen}
+	for first := f.awaitOffer(ctx); first.Offer != nil; {
+		chosen := f.ask(ctx, first)
+		if chosen == nil {
+			return
+		}
+		err := f.pull(ctx, chosen.Model)
+		if err == nil || ctx.Err() != nil {
+			return
+		}
 		row("  not pulled", err.Error())
-		row("", "To resume: tandem pull "+ref)
-	default:
-		if name, _, err := pickModel(ctx, newClient(c), nil); err == nil {
-			row("  default", name)
+		// If the engine could not be installed, the node now offers models that need none.
+		first = f.awaitOffer(ctx)
+		stillOffered := slices.ContainsFunc([]*node.Estimate{first.Offer, first.Quick}, func(e *node.Estimate) bool { return e != nil && e.Model == chosen.Model })
+		if stillOffered || !chosen.NeedsEngine {
+			row("", "To resume: tandem pull "+chosen.Model)
+			return
 		}
 	}
+}
+
+// awaitOffer says what the node is doing if its answer takes a while. After a failure, the offer is empty.
+func (f firstRun) awaitOffer(ctx context.Context) node.FirstRun {
+	const noticeAfter = 3 * time.Second
+	answer := make(chan node.FirstRun, 1)
+	go func() {
+		var first node.FirstRun
+		_ = f.client.get(ctx, offerRoute, &first)
+		answer <- first
+	}()
+	select {
+	case first := <-answer:
+		return first
+	case <-time.After(noticeAfter):
+		f.row("  measuring", "this machine's speed, to suggest a better model")
+		return <-answer
+	}
+}
+
+// ask shows the offer, and returns the model that the user chooses, or nil.
+func (f firstRun) ask(ctx context.Context, first node.FirstRun) *node.Estimate {
+	f.row("  best fit", first.Offer.Model)
+	f.row("", first.Offer.Summary)
+	question := "Press y to download it, or any other key to skip."
+	if first.Quick != nil {
+		f.row("  smaller", first.Quick.Model)
+		f.row("", first.Quick.Summary)
+		question = "Press y to download the best fit, s for the smaller one, or any other key to skip."
+	}
+	switch key := unicode.ToLower(rune(readKey(ctx, f.env, func() { f.row("", question) }))); {
+	case ctx.Err() != nil:
+		return nil
+	case key == 'y':
+		return first.Offer
+	case key == 's' && first.Quick != nil:
+		return first.Quick
+	}
+	f.row("", "To download the best fit:")
+	if first.Offer.NeedsEngine {
+		f.row("", "tandem engine install")
+	}
+	f.row("", "tandem pull "+first.Offer.Model) // in a row of its own, so that wrapping does not split it
+	return nil
+}
+
+// pull accepts an offer, and then shows the default model.
+func (f firstRun) pull(ctx context.Context, ref string) error {
+	f.row("  pulling", "the small model answers meanwhile")
+	p := newProgress(f.env)
+	if f.screen != nil {
+		p.line, p.transient = f.screen.line, true
+		defer f.screen.hold()()
+	}
+	err := followProgress(ctx, f.client, offerRoute, map[string]string{"model": ref}, p.show)
+	p.close()
+	if err != nil {
+		return err
+	}
+	if name, _, err := pickModel(ctx, f.client, nil); err == nil {
+		f.row("  default", name)
+	}
+	return nil
 }
 
 // readKey calls prompt and returns the next key; 0 if nobody can press one, or ctx ends.

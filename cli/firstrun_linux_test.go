@@ -93,7 +93,8 @@ func startSession(t *testing.T, hub *mockHub, command string) *session {
 	io.WriteString(s.master, "y\n") // typed before any question, so no answer to it
 	cmd := exec.Command("bash", "-c", command, "bash", "sh", "-c", `echo "pid $$"; exec "$@"`, "sh", os.Args[0],
 		"--listen", "127.0.0.1:0", "--gossip", "127.0.0.1:0", "--peer", "127.0.0.1:0", "--threads", "1")
-	cmd.Env = []string{"TANDEM_TEST_PROGRAM=1", "PATH=" + os.Getenv("PATH"), "HOME=" + home, "NODE_DATA_DIR=" + home + "/data", "HF_ENDPOINT=" + hub.URL}
+	cmd.Env = []string{"TANDEM_TEST_PROGRAM=1", "PATH=" + os.Getenv("PATH"), "HOME=" + home, "NODE_DATA_DIR=" + home + "/data", "HF_ENDPOINT=" + hub.URL,
+		"HTTPS_PROXY=" + hub.URL} // which refuses the download of an engine
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = s.slave, s.slave, s.slave
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
 	if err := cmd.Start(); err != nil {
@@ -146,14 +147,15 @@ func TestTheBannerComesBeforeADownload(t *testing.T) {
 func TestFirstRunOffer(t *testing.T) {
 	t.Parallel()
 	hub := startHub(t)
-	s := startSession(t, hub, `exec "$@"`)
-	ref := s.expect(`best fit +(hf\.co/\S+)`)
+	s := startSession(t, hub, `exec "$@" --engine embedded --threads 6`)
+	s.expect(`best fit +hf\.co/`)
+	ref := s.expect(`smaller +(hf\.co/\S+)`)
 	s.expect(`GiB download`)
 	s.expect(`Press y`)
 	if name := s.answeredBy(); name != "tandem-tiny" || hub.downloads.Load() != 0 {
 		t.Fatalf("before the key: %s answers, %d downloads", name, hub.downloads.Load())
 	}
-	io.WriteString(s.master, "y")
+	io.WriteString(s.master, "s")
 	s.expect(`pulling +the small model`)
 	if name := s.answeredBy(); name != "tandem-tiny" {
 		t.Errorf("during the download, %s answers", name)
@@ -168,6 +170,23 @@ func TestFirstRunOffer(t *testing.T) {
 	var again node.FirstRun
 	if err := s.client.get(t.Context(), "/admin/recommend/offer", &again); err != nil || again.Offer != nil {
 		t.Errorf("a second offer: %+v, %v", again.Offer, err)
+	}
+}
+
+func TestFirstRunOffersAnotherModelIfTheEngineCannotBeHad(t *testing.T) {
+	t.Parallel()
+	hub := startHub(t)
+	close(hub.release)
+	s := startSession(t, hub, `exec "$@"`)
+	s.expect(`download plus the llama.cpp engine`)
+	s.expect(`Press y`)
+	io.WriteString(s.master, "y")
+	s.expect(`not pulled .*the engine`)
+	ref := s.expect(`best fit +(hf\.co/\S+)`)
+	s.expect(`Press y`)
+	io.WriteString(s.master, "y")
+	if shown := s.expect(`default +(\S+)`); shown != ref {
+		t.Errorf("the default is %s, want %s", shown, ref)
 	}
 }
 

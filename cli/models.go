@@ -154,7 +154,12 @@ func followPull(ctx context.Context, c *client, ref string, all bool, show func(
 	if all {
 		body["all"] = true
 	}
-	resp, err := c.do(ctx, http.MethodPost, "/api/pull", body)
+	return followProgress(ctx, c, "/api/pull", body, show)
+}
+
+// followProgress posts to a route that responds like /api/pull.
+func followProgress(ctx context.Context, c *client, path string, body any, show func(api.PullProgress)) error {
+	resp, err := c.do(ctx, http.MethodPost, path, body)
 	if err != nil {
 		return err
 	}

@@ -52,8 +52,8 @@ func recommendations(ctx context.Context, c node.Config, memory []string) (r nod
 }
 
 func printRecommendations(out io.Writer, r node.Recommendations) error {
-	rate := func(v float64) string {
-		if v == 0 {
+	rate := func(m node.Suggestion, v float64) string {
+		if v == 0 || !m.Measured {
 			return "-"
 		}
 		return humanize.Commaf(v)
@@ -71,7 +71,7 @@ func printRecommendations(out io.Writer, r node.Recommendations) error {
 		if m.Mode != "" {
 			mode = ", " + splitName(m.Mode)
 		}
-		t.row(use, m.Model, size, humanize.Comma(int64(m.Context)), rate(m.PrefillRate), rate(m.DecodeRate), strings.Join(m.Nodes, " + ")+" ("+m.Devices+mode+")")
+		t.row(use, m.Model, size, humanize.Comma(int64(m.Context)), rate(m, m.PrefillRate), rate(m, m.DecodeRate), strings.Join(m.Nodes, " + ")+" ("+m.Devices+mode+")")
 	}
 	if err := t.flush(); err != nil {
 		return err

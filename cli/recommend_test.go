@@ -2,6 +2,7 @@ package cli
 
 import (
 	"encoding/json"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -22,11 +23,15 @@ func TestRecommend(t *testing.T) {
 		{running, nil, "attic (CPU)"},
 	} {
 		args := append([]string{"recommend"}, tt.args...)
-		if code, out, errs := run(t, tt.env, args...); code != 0 || !strings.Contains(out, tt.says) || !strings.Contains(out, "tandem pull hf.co/") {
+		code, out, errs := run(t, tt.env, args...)
+		if code != 0 || !strings.Contains(out, tt.says) || !strings.Contains(out, "tandem pull hf.co/") {
 			t.Errorf("%v: status %d, %q, %q", args, code, out, errs)
 		}
+		if !regexp.MustCompile(` - +- +` + regexp.QuoteMeta(tt.says)).MatchString(out) {
+			t.Errorf("%v prints speeds that nobody has measured: %s", args, out)
+		}
 		var r node.Recommendations
-		_, out, _ := run(t, tt.env, append(args, "--json")...)
+		_, out, _ = run(t, tt.env, append(args, "--json")...)
 		if err := json.Unmarshal([]byte(out), &r); err != nil || len(r.Models) == 0 || r.Models[0].DownloadBytes == 0 || r.Models[0].Uses[0] != "chat" {
 			t.Errorf("%v --json: %v, %s", args, err, out)
 		}

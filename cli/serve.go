@@ -117,6 +117,7 @@ func (a *app) runNode(ctx context.Context, c node.Config) error {
 		c.LogOutput = safeWriter{queue}
 	}
 	c.ShowJoinCode = a.codePrinter(screen)
+	c.InstallEngine = engineInstallerFor(c.DataDir)
 	n, err := node.New(c)
 	if err != nil {
 		return err

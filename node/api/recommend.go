@@ -38,6 +38,32 @@ func (s *Server) modelFit(w http.ResponseWriter, r *http.Request) {
 	s.adminAnswer(w, r, o.end(w, err), func(ctx context.Context) (any, error) { return s.cfg.Advisor.Fit(ctx, ref) })
 }
 
+// accepter is an Advisor that can carry out its offer.
+type accepter interface {
+	Accept(ctx context.Context, ref string, progress func(PullProgress)) error
+}
+
+// acceptOffer serves POST /admin/recommend/offer {"model": ...}, which responds like /api/pull.
+func (s *Server) acceptOffer(w http.ResponseWriter, r *http.Request) {
+	advisor, ok := s.cfg.Advisor.(accepter)
+	if !ok {
+		notFound(w, r)
+		return
+	}
+	o, ok := s.readObject(w, r)
+	if !ok {
+		return
+	}
+	ref, streamed := o.pullRef(), true
+	o.flag("stream", &streamed)
+	if !s.checked(w, o) {
+		return
+	}
+	s.withProgress(w, r, streamed, func(ctx context.Context, report func(any)) error {
+		return advisor.Accept(ctx, ref, func(p PullProgress) { report(ollamaProgress(p)) })
+	})
+}
+
 // searcher is an Advisor that can search Hugging Face.
 type searcher interface {
 	Search(ctx context.Context, query string) (any, error)

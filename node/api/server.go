@@ -345,7 +345,7 @@ func (s *Server) adminRoutes() map[string]methods {
 		"/admin/usage/requests":          get(s.adminRequestLog),
 
 		"/admin/recommend":       get(s.advise(Advisor.Recommend)),
-		"/admin/recommend/offer": get(s.advise(Advisor.Offer)),
+		"/admin/recommend/offer": {http.MethodGet: s.advise(Advisor.Offer), http.MethodPost: s.acceptOffer},
 		"/admin/models/fit":      post(s.modelFit),
 		"/admin/models/search":   post(s.modelSearch),
 		"/admin/kv":              get(s.kvState),

@@ -92,7 +92,8 @@ func (p *Manager) speed(memory engine.Memory, bytes, decode, prefill float64) (w
 func (p *Manager) benchmarkedSpeed() (best wire.Speed) {
 	var largest int64
 	for _, l := range p.peers()[p.self()].Load.Models {
-		if l.TokenMs <= 0 || len(l.Decode) == 0 || l.Decode[0].Ms <= 0 {
+		guessed := !l.Facts.Measured && !l.Loaded // from another model, by the size of its file
+		if guessed || l.TokenMs <= 0 || len(l.Decode) == 0 || l.Decode[0].Ms <= 0 {
 			continue
 		}
 		m, err := p.store.Resolve(l.Name)
@@ -103,7 +104,14 @@ func (p *Manager) benchmarkedSpeed() (best wire.Speed) {
 		if err != nil {
 			continue
 		}
-		if s, ok := p.speed(p.runner.Layouts.LocalOffer(m).Memory, z.Active*float64(z.Whole.WeightBytes), 1000/l.Decode[0].Ms, 1000/l.TokenMs); ok {
+		// As in the planner's model, a generated token also reads the output tensors, and a prompt token does not.
+		var layers float64
+		for _, layer := range z.Whole.PerLayer {
+			layers += z.Active * float64(layer.WeightBytes)
+		}
+		all := layers + float64(z.Whole.OutputBytes)
+		if s, ok := p.speed(p.runner.Layouts.LocalOffer(m).Memory, all, 1000/l.Decode[0].Ms, 1000/l.TokenMs); ok {
+			s.Prefill *= layers / all
 			best, largest = s, m.Size
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"tandem/cluster/member"
@@ -21,13 +22,11 @@ import (
 	"tandem/node/internal/pipeline/wire"
 	"tandem/node/internal/proc"
 	"tandem/node/internal/runner"
-	"tandem/node/models/builtin"
 )
 
 const (
-	headerTimeout                   = time.Minute     // for the download of a model's header, of up to 16 MiB
-	correctionTimeout               = 5 * time.Second // for the headers of the catalog models that peers have
-	benchmarkTimeout, benchmarkPoll = 30 * time.Second, 250 * time.Millisecond
+	headerTimeout     = time.Minute     // for the download of a model's header, of up to 16 MiB
+	correctionTimeout = 5 * time.Second // for the headers of the catalog models that peers have
 )
 
 // Advisor answers for a node and its cluster. It implements api.Advisor.
@@ -42,6 +41,8 @@ type Advisor struct {
 
 	asked      sync.Once
 	firstAsked time.Time // for an offer
+
+	installing, installFailed atomic.Bool // the stock engine
 }
 
 // New returns the Advisor of a node.
@@ -65,6 +66,9 @@ func (a *Advisor) cluster(ctx context.Context) *cluster {
 	c := &a.env.Config
 	self := machine{id: member.ID(a.env.ID), name: c.Name, host: a.runner.Layouts.HostBytes(), limit: c.MemoryLimit,
 		stock: a.runner.Supervisor.EngineStatus().Stock != "", stages: c.Stages != 1, selector: a.env.Engines()}
+	if self.threads = c.Threads; self.threads == 0 {
+		self.threads = a.env.Driver.DefaultThreads()
+	}
 	if c.GPULayers != 0 {
 		self.devices = a.runner.Drivers.Devices()
 	}
@@ -138,55 +142,6 @@ func (a *Advisor) Recommend(ctx context.Context) (any, error) {
 		}
 	}
 	return a.cluster(ctx).report(a.catalog(), installed), nil
-}
-
-// FirstRun is the response of Offer.
-type FirstRun struct {
-	// Offer is the chat model to pull on this node; absent if it needs none, or none fits.
-	Offer *Estimate `json:"offer,omitempty"`
-}
-
-// Offer returns a FirstRun.
-func (a *Advisor) Offer(ctx context.Context) (any, error) {
-	if !a.library.Provider.HasOnlyStarter(ctx) {
-		return FirstRun{}, nil
-	}
-	a.awaitBenchmark(ctx)
-	cl := a.cluster(ctx)
-	cl.pullHere = true
-	chosen := cl.choose(a.catalog(), chat)
-	if chosen == nil {
-		return FirstRun{}, nil
-	}
-	chosen[0].Summary = chosen[0].describe()
-	if err := a.library.Provider.HubError(); err != nil {
-		chosen[0].Summary += ". Go online first: " + err.Host + " was unreachable when tandem started."
-	}
-	return FirstRun{&chosen[0]}, nil
-}
-
-// awaitBenchmark gives a node that has just started the time to measure its CPU, which may be
-// far slower than a typical one. No starter is large enough to measure a GPU, nor the built-in
-// one a CPU.
-func (a *Advisor) awaitBenchmark(ctx context.Context) {
-	gpu := a.env.Config.GPULayers != 0 && slices.ContainsFunc(a.runner.Drivers.Devices(), func(d engine.Device) bool { return d.Kind == "gpu" || d.Kind == "igpu" })
-	if gpu || a.env.Config.SelfBench == "off" || a.runner.Readiness.IsDefault(builtin.Name) {
-		return
-	}
-	a.asked.Do(func() { a.firstAsked = time.Now() })
-	ctx, cancel := context.WithDeadline(ctx, a.firstAsked.Add(benchmarkTimeout))
-	defer cancel()
-	tick := time.NewTicker(benchmarkPoll)
-	defer tick.Stop()
-	for a.pipelines.OwnSpeed().Decode == 0 {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
-		case <-a.env.Stopping.Done():
-			return
-		}
-	}
 }
 
 // Fit returns the Estimate of any reference. It downloads only the model's header.

@@ -19,6 +19,7 @@ import (
 type cpuOnly struct{ engine.Driver }
 
 func (cpuOnly) Devices() []engine.Device { return nil }
+func (cpuOnly) DefaultThreads() int      { return typicalThreads }
 
 // A file that is smaller than the catalog says changes the list, whether its header came from
 // the registry or from the store.

@@ -1,6 +1,7 @@
 package recommend
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -22,6 +23,8 @@ type machine struct {
 	limit       int64 // --memory-limit
 	devices     []engine.Device
 	stock       bool // it has the stock engine
+	installs    bool // it lacks that, and installs it for a model that needs it
+	threads     int  // 0: unknown
 	gpuOnly     bool // its RAM is unknown, so no weights may stay there
 	stages      bool // it can run a pipeline stage
 	noGroups    bool // its release has none
@@ -36,6 +39,9 @@ type machine struct {
 
 // engineFor returns the devices of the engine that would run a model.
 func (mc *machine) engineFor(m model) (devices []engine.Device, stock bool, err error) {
+	if mc.installs && m.header.NeedsEngine != "" {
+		return mc.devices, true, nil
+	}
 	if mc.selector != nil {
 		e, err := mc.selector.For(m.header.Summary, m.projectorBytes > 0)
 		return e.Devices(), e.Stock(), err
@@ -54,6 +60,15 @@ func (mc *machine) stageNode() scheduler.StageNode {
 	n := stageplan.Node(mc.id, mc.name, s)
 	n.Decode, n.Prefill = mc.decode, mc.prefill
 	return n
+}
+
+// typicalThreads are those of the CPU that capacity.CPUDecode describes.
+const typicalThreads = 6
+
+// guessedCPU is the speed by which models are chosen for a CPU that was not measured.
+func (mc *machine) guessedCPU() (decode, prefill float64) {
+	share := min(1, float64(cmp.Or(mc.threads, typicalThreads))/typicalThreads)
+	return share * capacity.CPUDecode, share * capacity.CPUPrefill
 }
 
 func device(kind string, index int, bytes int64) engine.Device {

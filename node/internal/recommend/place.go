@@ -33,7 +33,9 @@ type Estimate struct {
 	Mode    string   `json:"mode,omitempty"`    // "tensor" or "experts" if the nodes form a group
 	// PullOn is the id of the node that should download it, if that is not the one asked.
 	PullOn string `json:"pull_on,omitempty"`
-	// Rates are tokens per second of one request at a short context.
+	// NeedsEngine says that accepting this offer also installs the stock engine.
+	NeedsEngine bool `json:"needs_engine,omitempty"`
+	// Rates are tokens per second of one request at a short context. Show them only if Measured.
 	DecodeRate  float64 `json:"decode_rate,omitempty"`
 	PrefillRate float64 `json:"prefill_rate,omitempty"`
 	Measured    bool    `json:"measured"` // they are scaled from the nodes' benchmarks, not from typical devices
@@ -87,6 +89,7 @@ func (c *cluster) place(m model, u use) (Estimate, error) {
 		return cmp.Or(cmp.Compare(u.score(a), u.score(b)), cmp.Compare(a.rate(), b.rate()), a.measuredRank()-b.measuredRank())
 	})
 	e.Model, e.DownloadBytes, e.Fits = m.ref, m.downloadBytes, true
+	e.NeedsEngine = c.machines[0].installs && m.header.NeedsEngine != ""
 	return e, nil
 }
 
@@ -107,8 +110,7 @@ func (c *cluster) request(mc *machine, m model, u use) (engine.LayoutRequest, er
 	r := runner.HeaderRequest(c.config, m.ref, m.header, m.projectorBytes, stock)
 	r.Host, r.Limit, r.Devices, r.Need = mc.host, mc.limit, devices, u.context
 	// Without a GPU, another machine runs on the embedded engine what it can, and that holds all logits.
-	hasGPU := slices.ContainsFunc(devices, func(d engine.Device) bool { return d.Kind == "gpu" || d.Kind == "igpu" })
-	if mc.selector == nil && !hasGPU && m.header.NeedsEngine == "" && m.projectorBytes == 0 {
+	if mc.selector == nil && !hasGPU(devices) && m.header.NeedsEngine == "" && m.projectorBytes == 0 {
 		r.Shape.FewOutputs = false
 	}
 	return r, err
@@ -134,9 +136,12 @@ func (c *cluster) alone(mc *machine, m model, u use) (Estimate, error) {
 		node.Decode, node.Prefill = twin.decode, twin.prefill
 	} else if speed := l.Offload.Speed(); mc.decode == 0 && len(r.Devices) > 1 && speed.Known() {
 		node.Decode, node.Prefill = speed.Decode, speed.Prefill
+	} else if mc.decode == 0 && !node.GPU {
+		node.Decode, node.Prefill = mc.guessedCPU()
 	}
+	measured := mc.decode > 0 && (whole || !node.GPU) // a machine with a GPU has not measured its CPU
 	plan := pipeline.PredictAlone(m.header, l, node)
-	e := Estimate{Context: l.Shape.Context, Nodes: []string{mc.name}, Devices: devices(l.Offload.Layers > 0, !whole), Measured: mc.decode > 0,
+	e := Estimate{Context: l.Shape.Context, Nodes: []string{mc.name}, Devices: devices(l.Offload.Layers > 0, !whole), Measured: measured,
 		DecodeRate: rounded(plan.DecodeRate), PrefillRate: rounded(plan.PrefillRate), crowds: l.Memory.Weights+l.Memory.Compute > mc.host-mc.host/5}
 	if m.header.IsEmbedding {
 		e.DecodeRate = 0
@@ -209,7 +214,7 @@ func (c *cluster) split(m model, u use, fitsAlone bool) (Estimate, bool) {
 	for _, stage := range plan.Stages {
 		n := nodes[slices.IndexFunc(nodes, func(n scheduler.StageNode) bool { return n.ID == stage.Node })]
 		gpu, cpu = gpu || n.GPU, cpu || !n.GPU || stage.Offloaded > 0
-		e.Nodes, e.Measured = append(e.Nodes, n.Name), e.Measured && n.Decode > 0
+		e.Nodes, e.Measured = append(e.Nodes, n.Name), e.Measured && n.Decode > 0 && stage.Offloaded == 0
 	}
 	e.Devices = devices(gpu, cpu)
 	e.needs = stageNeeds(plan, sizes.Model(search.Shape), search.Head, m.downloadBytes, sizes.Sparse)
@@ -258,14 +263,17 @@ func (e *Estimate) describe() string {
 	if !e.Installed {
 		size += " download"
 	}
-	devices := e.Devices
-	if !e.Measured {
-		devices += ", not yet measured"
+	if e.NeedsEngine {
+		size += " plus the llama.cpp engine"
+	}
+	speed, devices := "", e.Devices
+	if e.Measured {
+		speed = "about " + humanize.Commaf(e.rate()) + " tokens/s "
 	}
 	if e.Mode != "" {
 		devices += ", " + e.Mode + " group"
 	}
-	text := fmt.Sprintf("%s, context %s, about %s tokens/s on %s (%s)", size, humanize.Comma(int64(e.Context)), humanize.Commaf(e.rate()), inWords(e.Nodes), devices)
+	text := fmt.Sprintf("%s, context %s, %son %s (%s)", size, humanize.Comma(int64(e.Context)), speed, inWords(e.Nodes), devices)
 	if e.FastContext > 0 {
 		text += "; full speed up to " + humanize.Comma(int64(e.FastContext)) + " tokens"
 	}

@@ -124,7 +124,7 @@ func (c *cluster) report(models []model, installed func(ref string) bool) Report
 		r.Notes = append(r.Notes, "Newer models and vision need the stock engine: run `tandem engine install`.")
 	}
 	if slices.ContainsFunc(r.Models, func(s Suggestion) bool { return !s.Measured }) {
-		r.Notes = append(r.Notes, "Speeds assume a typical GPU or CPU, or the slowest measured one, until a node has measured a large enough model.")
+		r.Notes = append(r.Notes, "A speed is shown only where a running node has measured the devices; the other choices assume typical ones.")
 	}
 	return r
 }

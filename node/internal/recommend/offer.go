@@ -1,0 +1,146 @@
+package recommend
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"tandem/cluster/member"
+	"tandem/node/api"
+	"tandem/node/engine"
+	"tandem/node/internal/contract"
+	"tandem/node/internal/engines"
+	"tandem/node/internal/reports"
+	"tandem/node/internal/rpc"
+	"tandem/node/models/builtin"
+)
+
+const (
+	// quickBytes take four minutes at 100 Mbit/s.
+	quickBytes = 3e9
+
+	benchmarkTimeout, benchmarkPoll = 2 * time.Minute, 250 * time.Millisecond
+	installTimeout                  = 2 * time.Hour // CUDA's libraries on a slow line
+)
+
+// FirstRun is the response of Offer.
+type FirstRun struct {
+	// Offer is the best chat model to pull on this node; absent if it needs none, or none fits.
+	Offer *Estimate `json:"offer,omitempty"`
+	// Quick is the best one that downloads in a few minutes; absent if none is much smaller than Offer.
+	Quick *Estimate `json:"quick,omitempty"`
+}
+
+// Offer returns a FirstRun.
+func (a *Advisor) Offer(ctx context.Context) (any, error) {
+	if !a.library.Provider.HasOnlyStarter(ctx) {
+		return FirstRun{}, nil
+	}
+	a.awaitBenchmark(ctx)
+	if !a.library.Provider.HasOnlyStarter(ctx) { // a model has arrived meanwhile
+		return FirstRun{}, nil
+	}
+	cl := a.cluster(ctx)
+	cl.machines[0].installs = a.canInstall() && !a.installFailed.Load()
+	first := cl.offer(a.catalog())
+	if err := a.library.Provider.HubError(); err != nil && first.Offer != nil {
+		first.Offer.Summary += ". Go online first: " + err.Host + " was unreachable when tandem started."
+	}
+	return first, nil
+}
+
+func (c *cluster) offer(models []model) FirstRun {
+	c.pullHere = true
+	best := c.bestForChat(models)
+	if best == nil {
+		return FirstRun{}
+	}
+	limit := min(quickBytes, best.DownloadBytes*3/4)
+	small := slices.DeleteFunc(slices.Clone(models), func(m model) bool { return m.downloadBytes > limit })
+	return FirstRun{Offer: best, Quick: c.bestForChat(small)}
+}
+
+func (c *cluster) bestForChat(models []model) *Estimate {
+	chosen := c.choose(models, chat)
+	if chosen == nil {
+		return nil
+	}
+	chosen[0].Summary = chosen[0].describe()
+	return &chosen[0]
+}
+
+// awaitBenchmark gives a node that has just started the time to measure its CPU, which may be
+// far slower than a typical one. No starter is large enough to measure a GPU, nor the built-in
+// one a CPU.
+func (a *Advisor) awaitBenchmark(ctx context.Context) {
+	gpu := a.env.Config.GPULayers != 0 && hasGPU(a.runner.Drivers.Devices())
+	if gpu || a.env.Config.SelfBench == "off" || a.runner.Readiness.IsDefault(builtin.Name) {
+		return
+	}
+	a.asked.Do(func() { a.firstAsked = time.Now() })
+	ctx, cancel := context.WithDeadline(ctx, a.firstAsked.Add(benchmarkTimeout))
+	defer cancel()
+	tick := time.NewTicker(benchmarkPoll)
+	defer tick.Stop()
+	for a.benchmarkPending() {
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return
+		case <-a.env.Stopping.Done():
+			return
+		}
+	}
+}
+
+// benchmarkPending is false on a node without cluster ports, which makes no report to take speeds from.
+func (a *Advisor) benchmarkPending() bool {
+	own := a.fleet.Snapshot()[member.ID(a.env.ID)].Load.Models
+	return len(own) > 0 && !slices.ContainsFunc(own, func(m reports.ModelLoad) bool { return m.Facts.Measured && m.Name != builtin.Name })
+}
+
+func hasGPU(devices []engine.Device) bool {
+	return slices.ContainsFunc(devices, func(d engine.Device) bool { return d.Kind == "gpu" || d.Kind == "igpu" })
+}
+
+// canInstall reports whether this node lacks the stock engine, and would use one that it installs.
+func (a *Advisor) canInstall() bool {
+	c := a.env.Config
+	return c.InstallEngine != nil && c.Engine != engines.Embedded && engines.StockDir(c) == ""
+}
+
+// Accept pulls a model of the catalog, after installing the stock engine if the model needs it.
+func (a *Advisor) Accept(ctx context.Context, ref string, progress func(api.PullProgress)) error {
+	models := a.catalog()
+	i := slices.IndexFunc(models, func(m model) bool { return m.ref == ref })
+	if i < 0 {
+		return contract.BadRequest("model", "model: %.100q is not one that tandem offers; use /api/pull for other models", ref)
+	}
+	if models[i].header.NeedsEngine != "" && a.canInstall() {
+		if err := a.install(ctx, progress); err != nil {
+			return err
+		}
+	}
+	return a.library.Pull(ctx, ref, progress)
+}
+
+// install installs the stock engine. After a failure, Offer names only models that need none.
+func (a *Advisor) install(ctx context.Context, progress func(api.PullProgress)) error {
+	if !a.installing.CompareAndSwap(false, true) {
+		return contract.Busy(http.StatusConflict, time.Minute, "this node is already installing the engine; try again when it has finished")
+	}
+	defer a.installing.Store(false)
+	limited, cancel := context.WithTimeout(ctx, installTimeout)
+	defer cancel()
+	err := a.env.Config.InstallEngine(limited, func(status string, done, total int64) {
+		progress(api.PullProgress{Status: status, Completed: done, Total: total})
+	})
+	if err == nil || ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	a.installFailed.Store(true)
+	return rpc.WithStatus(http.StatusBadGateway, "engine_not_installed",
+		fmt.Errorf("the engine for this model could not be installed: %w; choose another model, or run `tandem engine install`", err))
+}
