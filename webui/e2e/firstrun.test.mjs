@@ -39,9 +39,9 @@ describe('the first run', { skip: binary ? false : 'needs NODE_BINARY' }, () => 
   before(async () => {
     hub = await startHub();
     home = mkdtempSync(join(tmpdir(), 'tandem-first-'));
-    const flags = ['--name', 'attic', '--data-dir', join(home, 'data'), '--listen', '127.0.0.1:0', '--gossip', '127.0.0.1:0', '--peer', '127.0.0.1:0', '--threads', '1'];
-    const engine = process.env.TANDEM_TEST_ENGINE ? ['--engine', process.env.TANDEM_TEST_ENGINE] : [];
-    node = spawn(binary, [...flags, ...engine], { stdio: ['ignore', 'pipe', 'ignore'], env: { HOME: home, HF_ENDPOINT: `http://127.0.0.1:${hub.server.address().port}` } });
+    const flags = ['--name', 'attic', '--data-dir', join(home, 'data'), '--listen', '127.0.0.1:0', '--gossip', '127.0.0.1:0', '--peer', '127.0.0.1:0', '--threads', '3'];
+    const hubURL = `http://127.0.0.1:${hub.server.address().port}`; // as a proxy, it refuses the download of an engine
+    node = spawn(binary, flags, { stdio: ['ignore', 'pipe', 'ignore'], env: { HOME: home, HF_ENDPOINT: hubURL, HTTPS_PROXY: hubURL } });
     let banner = '';
     node.stdout.on('data', (text) => (banner += text));
     await until('the node suggests a model', () => banner.includes('tandem pull'));
@@ -65,7 +65,8 @@ describe('the first run', { skip: binary ? false : 'needs NODE_BINARY' }, () => 
         await accessible(page);
         await page.screenshot({ path: join(outDir, `${name}-${screen}.png`) });
       };
-      await page.getByRole('region', { name: 'Suggested model' }).getByText(/iB download, context/).waitFor();
+      await page.getByRole('region', { name: 'Suggested model' }).getByText(/iB download plus the llama.cpp engine, context/).waitFor();
+      await page.getByText('Smaller download').waitFor();
       await check('first-run');
       await page.getByRole('link', { name: 'Add a machine' }).click();
       await page.getByRole('button', { name: 'Create an invitation' }).click();
@@ -93,12 +94,23 @@ describe('the first run', { skip: binary ? false : 'needs NODE_BINARY' }, () => 
     assert.deepEqual(data.map(({ id }) => id), ['tandem-tiny']);
   });
 
+  it('offers other models if the engine cannot be installed', async () => {
+    const page = await newPage(env);
+    const offer = page.getByRole('region', { name: 'Suggested model' });
+    const withEngine = offer.locator('.offered', { hasText: 'llama.cpp engine' }).first();
+    await withEngine.getByRole('button').click();
+    await offer.getByRole('alert').getByText(/could not be installed/).waitFor({ timeout: 120_000 });
+    await withEngine.waitFor({ state: 'detached' });
+    await offer.getByText('Best fit').waitFor();
+    await page.screenshot({ path: join(outDir, 'first-run-no-engine.png') });
+  });
+
   it('pulls the offer while the small model answers, and then chats with it', async () => {
     let release;
     hub.held = new Promise((resolve) => (release = resolve));
     const page = await newPage(env);
     const offer = page.getByRole('region', { name: 'Suggested model' });
-    const ref = await offer.locator('strong').innerText();
+    const ref = await offer.locator('strong').last().innerText();
     await offer.getByRole('button', { name: `Pull ${ref}` }).click();
     await offer.locator('progress[value]').waitFor();
     await page.screenshot({ path: join(outDir, 'first-run-pulling.png') });

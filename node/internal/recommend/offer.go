@@ -2,8 +2,10 @@ package recommend
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"slices"
 	"time"
 
@@ -141,6 +143,9 @@ func (a *Advisor) install(ctx context.Context, progress func(api.PullProgress)) 
 		return context.Cause(ctx)
 	}
 	a.installFailed.Store(true)
+	if failed, ok := errors.AsType[*url.Error](err); ok { // the installer's advice is for its command
+		err = fmt.Errorf("its download failed (%w)", failed.Err)
+	}
 	return rpc.WithStatus(http.StatusBadGateway, "engine_not_installed",
 		fmt.Errorf("the engine for this model could not be installed: %w; choose another model, or run `tandem engine install`", err))
 }

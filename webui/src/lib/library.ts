@@ -11,9 +11,9 @@ export interface PullProgress {
 }
 
 /** pullModel lets a node download a model, or copy it from another node, and reports each step; it throws ApiError, or the abort of signal. If the page is closed, the node goes on, and then does giveModel with others and later. */
-export async function pullModel(node: string, name: string, others: readonly string[], later: boolean, signal: AbortSignal, progress: (step: PullProgress) => void): Promise<void> {
+export async function pullModel(node: string, name: string, others: readonly string[], later: boolean, signal: AbortSignal, progress: (step: PullProgress) => void, route = at(node, '/api/pull')): Promise<void> {
   const spread = others.length > 0 || later ? { nodes: others, all: later } : {};
-  const response = await call(at(node, '/api/pull'), { json: { model: name, stream: true, ...spread }, signal });
+  const response = await call(route, { json: { model: name, stream: true, ...spread }, signal });
   if (response.body === null) return;
   let last = '';
   for await (const line of readLines(response.body)) {

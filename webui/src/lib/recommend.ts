@@ -13,8 +13,11 @@ export interface Estimate {
   purpose?: string;
 }
 
-/** offer is the model that a node without a useful one proposes. */
+export const offerRoute = '/admin/recommend/offer';
+
+/** offer is the best model that a node without a useful one proposes, and quickOffer a smaller download. */
 export const offer = signal<Estimate | undefined>(undefined);
+export const quickOffer = signal<Estimate | undefined>(undefined);
 
 /** A larger default model is not one that the node chose for lack of a better one. */
 export const starterBytes = 300e6;
@@ -24,6 +27,8 @@ const reads = new ResponseOrder();
 /** readOffer never throws: a key that may not administer gets no offer. */
 export async function readOffer(defaultBytes: number): Promise<void> {
   const current = reads.begin();
-  const first = defaultBytes < starterBytes ? await getJSON<{ offer?: Estimate }>('/admin/recommend/offer', { background: true }).catch(() => null) : null;
-  if (current()) offer.value = first?.offer;
+  const first = defaultBytes < starterBytes ? await getJSON<{ offer?: Estimate; quick?: Estimate }>(offerRoute, { background: true }).catch(() => null) : null;
+  if (!current()) return;
+  offer.value = first?.offer;
+  quickOffer.value = first?.quick;
 }

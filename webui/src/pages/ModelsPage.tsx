@@ -13,7 +13,7 @@ import { rowKey } from '../lib/nodes';
 import { ResponseOrder } from '../lib/order';
 import { layersOf, type Pipeline } from '../lib/pipeline';
 import { useActionQueue } from '../lib/queue';
-import { offer, starterBytes } from '../lib/recommend';
+import { offer, offerRoute, quickOffer, readOffer, starterBytes } from '../lib/recommend';
 import type { Getting } from '../lib/status';
 import { announce } from '../ui/announce';
 import { confirm } from '../ui/Dialog';
@@ -147,14 +147,28 @@ function ModelList({ list, absent, ids }: { list: ModelOnNodes[]; absent: string
 /** FirstModel is the offer of the empty chat, and then its download. */
 export function FirstModel(): VNode | null {
   if (!offer.value) return null;
-  const { model, summary } = offer.value;
-  const pull = pulls.value.findLast(({ name }) => name === model);
+  const choices = [offer.value, quickOffer.value].filter((choice) => choice !== undefined);
+  const pull = pulls.value.at(-1);
+  const pulling = choices.some(({ model }) => model === pull?.name && pull.failure === null);
+  const accept = async (model: string): Promise<void> => {
+    await startPull([self.value], model, false, offerRoute);
+    await readOffer(0); // if the engine could not be installed, the node now offers other models
+  };
   return (
     <section class="card offer" aria-label="Suggested model">
-      <p>This machine has only a small starter model. This is the best one that fits:</p>
-      <strong class="wrap">{model}</strong>
-      <p class="hint">{summary}</p>
-      {pull ? <PullStatus pull={pull} several={false} /> : <PullButton name={model} primary onClick={() => void startPull([self.value], model)} />}
+      <p>You have only a small starter model. The one that you pull becomes the default.</p>
+      {pull && <PullStatus pull={pull} several={false} />}
+      {!pulling &&
+        choices.map(({ model, summary }, i) => (
+          <div class="offered" key={model}>
+            <p class="wrap">
+              {i === 0 ? 'Best fit' : 'Smaller download'}
+              <strong>{model}</strong>
+              <span class="hint">{summary}</span>
+            </p>
+            <PullButton name={model} primary={i === 0} onClick={() => void accept(model)} />
+          </div>
+        ))}
     </section>
   );
 }
@@ -402,7 +416,7 @@ function comingElsewhere(): [node: string, getting: Getting][] {
 }
 
 /** startPull gets a model on nodes. The first of them downloads it, and gives it to the others; with later, the nodes agree that those that join get it, too. */
-export async function startPull(nodes: readonly string[], name: string, later = false): Promise<void> {
+export async function startPull(nodes: readonly string[], name: string, later = false, route?: string): Promise<void> {
   const controller = new AbortController();
   const { signal } = controller;
   const id = ++lastPull;
@@ -425,7 +439,7 @@ export async function startPull(nodes: readonly string[], name: string, later = 
       await pullModel(first, name, left.slice(1), later, signal, (step) => {
         update({ step });
         if (steps++ === 0) void readDownloads();
-      });
+      }, route);
       ended(first);
       update({ step: { status: `copying from ${nameOfNode(first)}` } });
       if (left.length > 0) await giveModel(first, name, left, later, signal, ended);
