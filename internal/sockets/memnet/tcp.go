@@ -141,8 +141,7 @@ func (c *conn) Write(b []byte) (written int, err error) {
 			to.reset = true
 			return len(b), nil
 		}
-		// A write that fits the window arrives whole. A reader may hold a mutex until the rest of a
-		// frame has arrived, as yamux does, and virtual time cannot pass while another waits for it.
+		// A write that fits the window arrives whole, which saves wake-ups.
 		if size := min(len(b)-written, window); size > 0 && size <= window-to.unread {
 			to.inbox = append(to.inbox, segment{slices.Clone(b[written : written+size]), c.nic.transmit(to.nic, c.local.Port(), to.local.Port(), size)})
 			to.unread += size
