@@ -55,7 +55,7 @@ func listsCoder(n *household.Machine) bool {
 func TestANodeThatItsOwnerSuspendsIsWoken(t *testing.T) {
 	household.Run(t, func(t *testing.T, h *household.House) {
 		h.Publish("coder", coderFile(t, 1))
-		hub, desk := h.Start(household.Spec{Name: "hub"}), h.Start(household.Spec{Name: "desk", Flags: "--sleep-after 20m"})
+		hub, desk := h.Start(household.Spec{Name: "hub", Flags: noCopies}), h.Start(household.Spec{Name: "desk", Flags: "--sleep-after 20m"})
 		h.Settle()
 		pullCoder(t, desk)
 		desk.Suspend()
@@ -84,7 +84,7 @@ func TestNodesThatPresumeEachOtherAsleepMeetAgain(t *testing.T) {
 func TestARequestLeavesASleeperThatDoesNotWake(t *testing.T) {
 	household.Run(t, func(t *testing.T, h *household.House) {
 		h.Publish("coder", coderFile(t, 1))
-		hub, desk := h.Start(household.Spec{Name: "hub"}), h.Start(household.Spec{Name: "desk", Flags: "--sleep-after 1m"})
+		hub, desk := h.Start(household.Spec{Name: "hub", Flags: noCopies}), h.Start(household.Spec{Name: "desk", Flags: "--sleep-after 1m"})
 		other := h.Start(household.Spec{Name: "other"})
 		h.Settle()
 		pullCoder(t, desk, other)
@@ -292,8 +292,8 @@ func TestNodesThatStartTogetherDownloadOnce(t *testing.T) {
 func TestANodeStaysAwakeForItsCommand(t *testing.T) {
 	household.Run(t, func(t *testing.T, h *household.House) {
 		h.Publish("coder", coderFile(t, 1))
-		hub := h.Start(household.Spec{Name: "hub"})
-		desk, attic := h.Start(household.Spec{Name: "desk", Flags: "--sleep-after 2m"}), h.Start(household.Spec{Name: "attic", Flags: "--sleep-after 1m"})
+		hub := h.Start(household.Spec{Name: "hub", Flags: noCopies})
+		desk, attic := h.Start(household.Spec{Name: "desk", Flags: "--sleep-after 2m " + noCopies}), h.Start(household.Spec{Name: "attic", Flags: "--sleep-after 1m"})
 		h.Settle()
 		pullCoder(t, attic)
 		untilAsleep(attic, hub, desk)

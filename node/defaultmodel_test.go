@@ -14,6 +14,9 @@ import (
 	"tandem/node/models/builtin"
 )
 
+// noCopies keeps a node from copying the default model.
+const noCopies = "--replica-disk 0"
+
 func startPlain(h *household.House, name, flags string) *household.Machine {
 	return h.Start(household.Spec{Name: name, Flags: flags, Configure: withoutModelFlag})
 }
@@ -57,7 +60,7 @@ func wantStored(t *testing.T, m *household.Machine, name string, want bool) {
 func TestFirstModelReachesAllMachinesAndOutlastsRestarts(t *testing.T) {
 	household.Run(t, func(t *testing.T, h *household.House) {
 		desk, attic, laptop := startPlain(h, "desk", ""), startPlain(h, "attic", ""), startPlain(h, "laptop", "")
-		frugal := startPlain(h, "frugal", "--replica-disk 0")
+		frugal := startPlain(h, "frugal", noCopies)
 		h.Settle()
 		laptop.Shutdown()
 		pullNew(t, h, desk, "real", 1)
@@ -120,6 +123,18 @@ func TestFirstModelStaysDeleted(t *testing.T) {
 		wantDefault(t, builtin.Name, desk, attic, den)
 		pullNew(t, h, den, "third", 3)
 		wantDefault(t, "third", desk, attic, den)
+	})
+}
+
+func TestFirstModelReturnsFromTheTrashOfItsCopy(t *testing.T) {
+	household.Run(t, func(t *testing.T, h *household.House) {
+		desk, attic := startPlain(h, "desk", ""), startPlain(h, "attic", "")
+		importAs(t, desk, "real", 1)
+		wantStored(t, attic, "real", true)
+		mustPost(t, attic, "/admin/cluster/withdraw", `{"model":"real"}`)
+		wantDefault(t, builtin.Name, desk, attic)
+		mustPost(t, attic, "/admin/models/restore", `{"model":"real"}`)
+		wantDefault(t, "real", desk, attic)
 	})
 }
 

@@ -87,7 +87,7 @@ func TestADeletionSparesWhatAnAbsentNodeHasImported(t *testing.T) {
 
 func TestADeletionIsUndoneFromAnotherNode(t *testing.T) {
 	household.Run(t, func(t *testing.T, h *household.House) {
-		nodes := h.StartCluster(2, household.Spec{})
+		nodes := h.StartCluster(2, household.Spec{Flags: noCopies})
 		hub, laptop := nodes[0], nodes[1]
 		importCoder(t, laptop, 1)
 		if said := mustPost(t, hub, "/admin/cluster/withdraw", `{"model":"coder"}`); !strings.Contains(said, `"restorable":true`) {
@@ -134,7 +134,7 @@ func TestAReplicatedModelIsDeletedWithoutQuorum(t *testing.T) {
 func TestANodeServesItsOlderFileWhileTheUpdateIsAway(t *testing.T) {
 	household.Run(t, func(t *testing.T, h *household.House) {
 		h.Publish("coder", coderFile(t, 1))
-		nodes := h.StartCluster(3, household.Spec{})
+		nodes := h.StartCluster(3, household.Spec{Flags: noCopies})
 		server, laptop := nodes[0], nodes[2]
 		pullCoder(t, server, laptop)
 		laptop.Shutdown()

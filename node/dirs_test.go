@@ -36,6 +36,7 @@ func TestNodeWaitsForItsModelDisk(t *testing.T) {
 			nas := h.Start(household.Spec{Name: "nas", Flags: "--planner off --models-dir " + mount + flags})
 			h.Settle()
 			pullCoder(t, nas)
+			mustPost(t, nas, "/admin/cluster/settings", `{"name":"default_model","value":"coder"}`)
 			mustPost(t, nas, "/v1/chat/completions", helloCoder)
 			downloads := h.Downloads()
 

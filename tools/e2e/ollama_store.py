@@ -58,6 +58,7 @@ ARGUMENTS = {
     "models alias": ["", "chat theirs"],
     "models pin": ["theirs"],
     "models restore": ["theirs"],
+    "models template": ["theirs chat_template.jinja fixed"],
     "models unalias": ["chat"],
     "models unpin": ["theirs"],
     "pull": ["./new.gguf", "theirs", "--all ./new.gguf"],
