@@ -22,7 +22,7 @@ func TestStatusOfANodeThatFindsNobody(t *testing.T) {
 			break
 		}
 	}
-	if !strings.Contains(out, "waiting to join 127.0.0.1:1") || !strings.Contains(out, "tandem cluster recover") || strings.Contains(out, "LEADER") {
+	if !strings.Contains(out, "waiting to join 127.0.0.1:1") || !strings.Contains(out, "give --join the right address") || strings.Contains(out, "recover") || strings.Contains(out, "LEADER") {
 		t.Error(out)
 	}
 }

@@ -106,7 +106,7 @@ func TestDoctorAsksTheNodeThatRuns(t *testing.T) {
 		code   int
 		says   []string
 	}{
-		{200, `{"node":{"id":"aabbccdd","name":"n1","ready":true,"version":"v1"},"cluster":{"quorum":false,"reason":"n2 is \u001b[31mmissing","members":[{"id":"aabbccdd"}]}}`, 1,
+		{200, `{"node":{"id":"aabbccdd","name":"n1","ready":true,"version":"v1"},"cluster":{"quorum":false,"reason":"n2 is \u001b[31mmissing","voters":["eeff0011"],"members":[{"id":"aabbccdd"}]}}`, 1,
 			[]string{"n1 (aabbccdd) is running and ready, v1", "held by the running node", "wrong    Raft: settings cannot be changed: n2 is", "tandem cluster recover"}},
 		{401, `{"error":{"message":"a key is needed"}}`, 0, []string{"warning  node: a server responds at ", "a key is needed", "--api-key", "warning  port of --listen: ", "probably by the node"}},
 		{200, `{}`, 1, []string{"it is not a tandem node", "wrong    port of --listen: another process uses"}},
