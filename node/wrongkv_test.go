@@ -141,6 +141,28 @@ func wantChatOn(t *testing.T, m *household.Machine, helperID, body string, garba
 	return a.Usage.Details.Cached
 }
 
+func TestAHelpersKVIsCheckedInAShortPause(t *testing.T) {
+	for slots, checked := range map[string]bool{"4": true, "1": false} {
+		household.Run(t, func(t *testing.T, h *household.House) {
+			nodes := h.StartCluster(2, checkedSpec(h, enginetest.Options{Layers: 8, StepTime: time.Millisecond, TokenTime: time.Millisecond}, "--batch 64 --parallel "+slots))
+			desk, helper := nodes[0], nodes[1]
+			for _, m := range nodes { // each measures its speed
+				wantChatOn(t, m, "none", strings.Replace(fragileChat(0, ""), "You", m.Name, 1), false)
+			}
+			defer helper.Miscompute()()
+			kvPost[answer](t, desk, "/admin/bench/shared?helper="+helper.ID(), fragileChat(0, ""), 200)
+			elapse(time.Second)
+			if warnsOf(desk, "kv_wrong") != checked {
+				t.Errorf("with %s slots, after a second: %+v", slots, checksOf(t, desk))
+			}
+			elapse(checkTime)
+			if !warnsOf(desk, "kv_wrong") {
+				t.Errorf("with %s slots, no warning after %+v", slots, checksOf(t, desk))
+			}
+		})
+	}
+}
+
 // The maker cannot check at once, because it has no model loaded when the alarm comes.
 func TestAnAlarmWithholdsUncheckedKV(t *testing.T) {
 	for _, wrong := range []bool{true, false} {

@@ -20,6 +20,10 @@ const (
 	checkQuietMax = time.Minute
 	checkPoll     = 250 * time.Millisecond
 
+	// helpedQuiet is the wait for the first attempt after a shared prefill. An agent builds its whole
+	// session on that KV, and may not pause for checkQuiet until it is done.
+	helpedQuiet = 100 * time.Millisecond
+
 	// checkAttempts in a row may be interrupted without a comparison before the wait doubles.
 	checkAttempts = 4
 
@@ -48,7 +52,7 @@ func (a *Admin) checkWhenIdle(ctx context.Context, s kvcache.Sample) {
 	due := &a.cache.Sampler.Due
 	defer due.Store(false)
 	var c *kvcache.SpotCheck
-	fruitless := 0
+	fruitless, early := 0, s.Helped
 	for quiet := checkQuiet; ctx.Err() == nil; {
 		l, loaded := a.modelOf(s.Source)
 		if !loaded {
@@ -58,8 +62,13 @@ func (a *Admin) checkWhenIdle(ctx context.Context, s kvcache.Sample) {
 			c = a.cache.NewSpotCheck(l.Spec.Name, s)
 		}
 		pause := checkPoll
-		due.Store(time.Since(l.Stats.Used) >= quiet)
+		wait := quiet
+		if early && l.Stats.Slots > 1 { // with one slot, it would displace the conversation between two turns
+			wait = helpedQuiet
+		}
+		due.Store(time.Since(l.Stats.Used) >= wait)
 		if due.Load() && a.runner.Pool.Idle(l.Spec) {
+			early = false
 			before := c.Comparisons
 			if a.checkOne(ctx, l.Spec, c) {
 				return

@@ -33,6 +33,7 @@ type Sample struct {
 	Prompt []engine.Token // not to be changed
 	Exact  bool           // all of it is recomputed, and any difference in the text is reported
 	Urgent bool           // there is a sign of a fault, so the cost of earlier checks does not defer it
+	Helped bool           // a helper has just computed some of its layers
 }
 
 // upTo cuts the prompt one token after the KV of so many.

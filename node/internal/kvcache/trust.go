@@ -218,7 +218,9 @@ func (b *Sequence) Helped(from, to int) {
 // the slot, so no restore would ask for it.
 func (b *Sequence) OfferHelped() {
 	if b.helpedTo > 0 && b.Tenant != trial.Tenant {
-		b.Model.cache.Sampler.enqueue(b.sample().upTo(b.helpedTo))
+		s := b.sample().upTo(b.helpedTo)
+		s.Helped = true
+		b.Model.cache.Sampler.enqueue(s)
 	}
 }
 
