@@ -147,7 +147,7 @@ func TestAHelpersKVIsCheckedInAShortPause(t *testing.T) {
 			nodes := h.StartCluster(2, checkedSpec(h, enginetest.Options{Layers: 8, StepTime: time.Millisecond, TokenTime: time.Millisecond}, "--batch 64 --parallel "+slots))
 			desk, helper := nodes[0], nodes[1]
 			for _, m := range nodes { // each measures its speed
-				wantChatOn(t, m, "none", strings.Replace(fragileChat(0, ""), "You", m.Name, 1), false)
+				wantChatOn(t, m, "none", chat(strings.Repeat(m.Name+" warms up. ", 50), `,"max_tokens":4`), false)
 			}
 			defer helper.Miscompute()()
 			kvPost[answer](t, desk, "/admin/bench/shared?helper="+helper.ID(), fragileChat(0, ""), 200)
