@@ -29,8 +29,9 @@ func (a *app) offerModel(ctx context.Context, c node.Config, addr string, row fu
 	}
 	c.Listen = addr
 	f := firstRun{a.env, newClient(c), row, screen}
+	starter := f.defaultModel(ctx)
 	for first := f.awaitOffer(ctx); first.Offer != nil; {
-		chosen := f.ask(ctx, first)
+		chosen := f.ask(ctx, first, starter)
 		if chosen == nil {
 			return
 		}
@@ -68,7 +69,7 @@ func (f firstRun) awaitOffer(ctx context.Context) node.FirstRun {
 }
 
 // ask shows the offer, and returns the model that the user chooses, or nil.
-func (f firstRun) ask(ctx context.Context, first node.FirstRun) *node.Estimate {
+func (f firstRun) ask(ctx context.Context, first node.FirstRun, starter string) *node.Estimate {
 	f.row("  best fit", first.Offer.Model)
 	f.row("", first.Offer.Summary)
 	question := "Press y to download it, or any other key to skip."
@@ -77,8 +78,21 @@ func (f firstRun) ask(ctx context.Context, first node.FirstRun) *node.Estimate {
 		f.row("", first.Quick.Summary)
 		question = "Press y to download the best fit, s for the smaller one, or any other key to skip."
 	}
-	switch key := unicode.ToLower(rune(readKey(ctx, f.env, func() { f.row("", question) }))); {
+	// The browser and the other machines show the offer too, and one answer settles it for all.
+	asking, stopAsking := context.WithCancel(ctx)
+	replacement := make(chan string, 1)
+	go func() {
+		defer stopAsking()
+		replacement <- f.awaitReplacement(asking, starter)
+	}()
+	key := unicode.ToLower(rune(readKey(asking, f.env, func() { f.row("", question) })))
+	stopAsking()
+	switch name := <-replacement; {
 	case ctx.Err() != nil:
+		return nil
+	case name != "":
+		f.row("  default", name)
+		f.row("", "It was chosen elsewhere, so there is no key to press.")
 		return nil
 	case key == 'y':
 		return first.Offer
@@ -91,6 +105,37 @@ func (f firstRun) ask(ctx context.Context, first node.FirstRun) *node.Estimate {
 	}
 	f.row("", "tandem pull "+first.Offer.Model) // in a row of its own, so that wrapping does not split it
 	return nil
+}
+
+// awaitReplacement returns the default model that has ended the offer, or "" when ctx ends.
+func (f firstRun) awaitReplacement(ctx context.Context, starter string) string {
+	tick := time.NewTicker(5 * time.Second) // the pace of a node at rest
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return ""
+		}
+		name := f.defaultModel(ctx)
+		if name == "" || name == starter {
+			continue
+		}
+		var first node.FirstRun
+		if err := f.client.get(ctx, offerRoute, &first); err != nil {
+			continue
+		}
+		if first.Offer == nil {
+			return name
+		}
+		starter = name // one starter has replaced the other
+	}
+}
+
+// defaultModel is "" if the node does not answer.
+func (f firstRun) defaultModel(ctx context.Context) string {
+	name, _, _ := pickModel(ctx, f.client, nil)
+	return name
 }
 
 // pull accepts an offer, and then shows the default model.
@@ -106,7 +151,7 @@ func (f firstRun) pull(ctx context.Context, ref string) error {
 	if err != nil {
 		return err
 	}
-	if name, _, err := pickModel(ctx, f.client, nil); err == nil {
+	if name := f.defaultModel(ctx); name != "" {
 		f.row("  default", name)
 	}
 	return nil

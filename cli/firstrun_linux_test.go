@@ -173,6 +173,25 @@ func TestFirstRunOffer(t *testing.T) {
 	}
 }
 
+func TestFirstRunOfferEndsWhenAModelIsChosenElsewhere(t *testing.T) {
+	t.Parallel()
+	const ref = "hf.co/org/m-GGUF:Q4_K_M"
+	hub := startHub(t)
+	close(hub.release)
+	s := startSession(t, hub, `exec "$@"`)
+	s.expect(`Press y`)
+	if err := s.client.post(t.Context(), "/api/pull", map[string]any{"model": ref, "stream": false}, &struct{}{}); err != nil {
+		t.Fatal(err)
+	}
+	if shown := s.expect(`default +(\S+)`); shown != ref {
+		t.Errorf("the default is %s, want %s", shown, ref)
+	}
+	s.expect(`no key to press`)
+	if mode, err := unix.IoctlGetTermios(int(s.slave.Fd()), unix.TCGETS); err != nil || mode.Lflag&unix.ECHO == 0 {
+		t.Errorf("the terminal still waits for a key: %v", err)
+	}
+}
+
 func TestFirstRunOffersAnotherModelIfTheEngineCannotBeHad(t *testing.T) {
 	t.Parallel()
 	hub := startHub(t)
