@@ -436,16 +436,18 @@ func (q *Quorum) lead(k *core, now time.Time) {
 
 // attempt makes one change of membership and logs the result. A failure is a warning only
 // if this node still leads afterwards: otherwise the new leader plans again.
+// Nor is it one if the other node has left meanwhile, as when both are stopped together.
 func (q *Quorum) attempt(k *core, s step) {
 	ctx, cancel := context.WithTimeout(q.ctx, q.cfg.ChangeLimit)
 	defer cancel()
+	wasListed := k.lists(s.id)
 	err := q.act(ctx, k, s)
 	if err == nil {
 		q.cfg.Logger.Info("Raft membership: "+string(s.action), "peer", s.id.Short(), "why", s.why)
 		return
 	}
 	running := pause(q.ctx, q.cfg.Heartbeat) // a transfer of leadership ends meanwhile
-	if running && k.leader() == q.cfg.Self {
+	if running && k.leader() == q.cfg.Self && (!wasListed || k.lists(s.id)) {
 		q.logger.Warn("cannot "+string(s.action)+" a node", "peer", s.id.Short(), "error", err)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 
 	"tandem/internal/bubble"
@@ -43,6 +44,15 @@ func TestOnlyALeaderWarnsOfAFailedChange(t *testing.T) {
 				t.Errorf("a node that does not lead warns that it cannot %s a node", action)
 			}
 		}
+		var leaving sync.WaitGroup
+		leaving.Go(func() {
+			wait(leader.q.cfg.tick() / 10) // the transfer has begun
+			follower.leave()
+		})
+		if warns(leader, step{action: actHandOver, id: follower.id}) {
+			t.Error("the leader warns of a transfer to a node that was stopped meanwhile")
+		}
+		leaving.Wait()
 		if !warns(leader, step{action: actHandOver, id: stranger}) {
 			t.Error("the leader does not warn of a transfer to an unreachable node")
 		}
