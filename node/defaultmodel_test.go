@@ -69,6 +69,9 @@ func TestFirstModelReachesAllMachinesAndOutlastsRestarts(t *testing.T) {
 		wantDefault(t, "real", laptop)
 		wantStored(t, laptop, "real", true)
 		wantStored(t, frugal, "real", false)
+		if ready := frugal.ReadyLine(); !strings.Contains(ready, " real") {
+			t.Errorf("a node without a copy says %q", ready)
+		}
 
 		pullNew(t, h, attic, "later", 2)
 		for _, name := range []string{builtin.Name, "later"} {

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -256,7 +257,8 @@ func (n *Node) Welcome() string {
 
 // ReadyLine goes on with Welcome when the default model can answer.
 func (n *Node) ReadyLine() string {
-	return runner.BannerLines(n.runner.ModelWarnings()) + fmt.Sprintf("  ready       %s answers\n", n.runner.Readiness.OrDefault(n.upstreams.Default()))
+	name := n.runner.Readiness.OrDefault(cmp.Or(n.library.Provider.ClusterDefault(), n.upstreams.Default()))
+	return runner.BannerLines(n.runner.ModelWarnings()) + fmt.Sprintf("  ready       %s answers\n", name)
 }
 
 // GossipAddr is where other nodes join this one, after Listening; "" if they cannot.

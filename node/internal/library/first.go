@@ -45,6 +45,19 @@ func (pv *Provider) clusterDefaults() []string {
 	return []string{pv.runner.Readiness.Chosen(), pv.firstModel()}
 }
 
+// ClusterDefault is the first of those that this node or a serving peer has; "" if there is none.
+func (pv *Provider) ClusterDefault() string {
+	for _, name := range pv.clusterDefaults() {
+		if name == "" {
+			continue
+		}
+		if _, err := pv.store.Resolve(name); err == nil || len(pv.fleet.Catalog.ServingName(name)) > 0 {
+			return name
+		}
+	}
+	return ""
+}
+
 // exists reports whether any node has a model, even one that is away.
 func (pv *Provider) exists(name string) bool {
 	if name == "" {
