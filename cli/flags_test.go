@@ -134,7 +134,7 @@ func TestPagesNameSettingsThatExist(t *testing.T) {
 	for _, name := range []string{"--reasoning-parser", "--tool-call-parser", "--enable-auto-tool-choice", "--enable-strict-thinking", "--enable-prompt-tokens-details"} { // of vLLM and SGLang
 		known[name] = true
 	}
-	for _, name := range []string{"--expert-flags", "--small-vocabulary", "--jobs"} { // of tools/bench/gpu.py
+	for _, name := range []string{"--expert-flags", "--small-vocabulary", "--jobs", "--warm-prompts"} { // of tools/bench/gpu.py
 		known[name] = true
 	}
 	for _, f := range node.Flags() {
