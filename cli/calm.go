@@ -212,6 +212,9 @@ var roleNews = map[string]string{
 // follow takes in the events that change the last row.
 func (s *calmScreen) follow(r logRecord) {
 	s.joining = s.joining || strings.HasPrefix(r.text("msg"), "waiting to join ")
+	if news, _, ok := strings.Cut(r.text("msg"), " the cluster's default model; "); ok && r.text("level") == "INFO" {
+		s.row(clock()+"default", news+" "+r.text("model")) // a download that no command here has asked for
+	}
 	switch r.text("msg") {
 	case "request_finished", "request_served":
 		s.countRequest(r.text("id"))

@@ -67,6 +67,14 @@ func TestLastRowFollowsTheNode(t *testing.T) {
 	}
 }
 
+func TestDownloadsForTheDefaultModelAreSaid(t *testing.T) {
+	log, lines, _ := testScreen(slog.LevelWarn)
+	log.Info("copying the cluster's default model; --replica-disk 0 prevents that", "model", "coder")
+	if !strings.HasSuffix(lines.String(), "default copying coder\n") {
+		t.Errorf("%q", lines.String())
+	}
+}
+
 func TestANewRoleIsSaid(t *testing.T) {
 	log, lines, _ := testScreen(slog.LevelWarn)
 	log.Info("role_draining", "from", "hybrid", "to", "decode")

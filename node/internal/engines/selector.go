@@ -167,6 +167,13 @@ func (s *Selector) Stock() (*Engine, error) { return s.look(&s.slot, StockDir) }
 // Newer is Stock for the engine beside it, which runs the models that the stock engine does not know.
 func (s *Selector) Newer() (*Engine, error) { return s.look(&s.newer, newerDir) }
 
+// Rescan makes the next use of the stock engine look for a new installation.
+func (s *Selector) Rescan() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.slot.looked = time.Time{}
+}
+
 // look opens the engine of a slot if its directory has changed, or it is time to try again.
 func (s *Selector) look(in *slot, dirOf func(config.Config) string) (*Engine, error) {
 	s.mu.Lock()

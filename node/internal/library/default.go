@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"tandem/internal/chanlock"
 	"tandem/node/internal/fleet"
 	"tandem/node/internal/mesh"
 	"tandem/node/internal/proc"
@@ -47,6 +48,9 @@ type Provider struct {
 	nominee atomic.Pointer[nominee]
 
 	hubError atomic.Pointer[models.UnreachableError] // see HubError
+
+	installing    chanlock.Lock // the stock engine
+	installFailed atomic.Bool
 
 	choseWithoutDisk bool // the store's disk was absent when the default model was chosen; see awaitDisk
 }
@@ -135,6 +139,11 @@ func (pv *Provider) chooseDefault(ctx context.Context) (string, error) {
 	}
 	if ref != "" {
 		name, err := pv.Provide(ctx, ref)
+		if err != nil {
+			if err = pv.installForDefault(ctx, ref, err); err == nil {
+				name, err = pv.Provide(ctx, ref)
+			}
+		}
 		if err == nil {
 			pv.env.Log.Info("no --model: serving what the other nodes serve; --model "+builtin.Name+" avoids the copy", "model", name)
 			return name, nil

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"sync"
 
+	"tandem/internal/chanlock"
 	"tandem/node/api"
 	"tandem/node/internal/config"
 	"tandem/node/internal/contract"
@@ -165,7 +166,8 @@ func New(env *proc.Env, mesh *mesh.Mesh, fleet *fleet.Fleet, store *models.Store
 // wire gives the parts of a Library what it has.
 func (l *Library) wire() {
 	l.Copier = &Copier{library: l, store: l.store, env: l.env, fleet: l.fleet, runner: l.runner, reportChanged: l.reportChanged}
-	l.Provider = &Provider{library: l, store: l.store, env: l.env, mesh: l.mesh, fleet: l.fleet, runner: l.runner, reportChanged: l.reportChanged}
+	l.Provider = &Provider{library: l, store: l.store, env: l.env, mesh: l.mesh, fleet: l.fleet, runner: l.runner, reportChanged: l.reportChanged,
+		installing: chanlock.New()}
 	l.Names = &Resolver{library: l, store: l.store, env: l.env, fleet: l.fleet, runner: l.runner, reportChanged: l.reportChanged}
 	l.Puller = &Puller{library: l, store: l.store, env: l.env, fleet: l.fleet, reportChanged: l.reportChanged}
 }

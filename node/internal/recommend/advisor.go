@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"tandem/cluster/member"
@@ -41,8 +40,6 @@ type Advisor struct {
 
 	asked      sync.Once
 	firstAsked time.Time // for an offer
-
-	installing, installFailed atomic.Bool // the stock engine
 }
 
 // New returns the Advisor of a node.

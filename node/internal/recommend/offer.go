@@ -2,10 +2,6 @@ package recommend
 
 import (
 	"context"
-	"errors"
-	"fmt"
-	"net/http"
-	"net/url"
 	"slices"
 	"time"
 
@@ -13,9 +9,7 @@ import (
 	"tandem/node/api"
 	"tandem/node/engine"
 	"tandem/node/internal/contract"
-	"tandem/node/internal/engines"
 	"tandem/node/internal/reports"
-	"tandem/node/internal/rpc"
 	"tandem/node/models/builtin"
 )
 
@@ -24,7 +18,6 @@ const (
 	quickBytes = 3e9
 
 	benchmarkTimeout, benchmarkPoll = 2 * time.Minute, 250 * time.Millisecond
-	installTimeout                  = 2 * time.Hour // CUDA's libraries on a slow line
 )
 
 // FirstRun is the response of Offer.
@@ -45,7 +38,7 @@ func (a *Advisor) Offer(ctx context.Context) (any, error) {
 		return FirstRun{}, nil
 	}
 	cl := a.cluster(ctx)
-	cl.machines[0].installs = a.canInstall() && !a.installFailed.Load()
+	cl.machines[0].installs = a.library.Provider.CanInstallEngine()
 	first := cl.offer(a.catalog())
 	if err := a.library.Provider.HubError(); err != nil && first.Offer != nil {
 		first.Offer.Summary += ". Go online first: " + err.Host + " was unreachable when tandem started."
@@ -107,12 +100,6 @@ func hasGPU(devices []engine.Device) bool {
 	return slices.ContainsFunc(devices, func(d engine.Device) bool { return d.Kind == "gpu" || d.Kind == "igpu" })
 }
 
-// canInstall reports whether this node lacks the stock engine, and would use one that it installs.
-func (a *Advisor) canInstall() bool {
-	c := a.env.Config
-	return c.InstallEngine != nil && c.Engine != engines.Embedded && engines.StockDir(c) == ""
-}
-
 // Accept pulls a model of the catalog, after installing the stock engine if the model needs it.
 func (a *Advisor) Accept(ctx context.Context, ref string, progress func(api.PullProgress)) error {
 	models := a.catalog()
@@ -120,32 +107,10 @@ func (a *Advisor) Accept(ctx context.Context, ref string, progress func(api.Pull
 	if i < 0 {
 		return contract.BadRequest("model", "model: %.100q is not one that tandem offers; use /api/pull for other models", ref)
 	}
-	if models[i].header.NeedsEngine != "" && a.canInstall() {
-		if err := a.install(ctx, progress); err != nil {
+	if models[i].header.NeedsEngine != "" {
+		if err := a.library.Provider.InstallEngine(ctx, progress); err != nil {
 			return err
 		}
 	}
 	return a.library.Pull(ctx, ref, progress)
-}
-
-// install installs the stock engine. After a failure, Offer names only models that need none.
-func (a *Advisor) install(ctx context.Context, progress func(api.PullProgress)) error {
-	if !a.installing.CompareAndSwap(false, true) {
-		return contract.Busy(http.StatusConflict, time.Minute, "this node is already installing the engine; try again when it has finished")
-	}
-	defer a.installing.Store(false)
-	limited, cancel := context.WithTimeout(ctx, installTimeout)
-	defer cancel()
-	err := a.env.Config.InstallEngine(limited, func(status string, done, total int64) {
-		progress(api.PullProgress{Status: status, Completed: done, Total: total})
-	})
-	if err == nil || ctx.Err() != nil {
-		return context.Cause(ctx)
-	}
-	a.installFailed.Store(true)
-	if failed, ok := errors.AsType[*url.Error](err); ok { // the installer's advice is for its command
-		err = fmt.Errorf("its download failed (%w)", failed.Err)
-	}
-	return rpc.WithStatus(http.StatusBadGateway, "engine_not_installed",
-		fmt.Errorf("the engine for this model could not be installed: %w; choose another model, or run `tandem engine install`", err))
 }
