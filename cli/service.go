@@ -152,6 +152,11 @@ func (a *app) serviceInstallCommand() *cobra.Command {
 			if asJSON {
 				return printJSON(a.env.Out, map[string]any{"unit": s.unit, "config": s.config, "started": !noStart})
 			}
+			if !noStart {
+				if address := serviceAddress(cmd.Context(), m, terminalWidth(a.env.Out) > 0); address != "" {
+					fmt.Fprintf(a.env.Out, "web UI    %s\n", address)
+				}
+			}
 			m.tell(a.env.Out, !noStart)
 			return nil
 		}}
@@ -202,6 +207,11 @@ func (a *app) serviceStatusCommand() *cobra.Command {
 			t := newTable(a.env.Out, "unit", st.Unit)
 			t.row("settings", st.Config)
 			t.row("state", st.Active+" ("+st.Sub+"), "+st.Enabled)
+			if st.PID != 0 {
+				if address := serviceAddress(cmd.Context(), s, terminalWidth(a.env.Out) > 0); address != "" {
+					t.row("web UI", address)
+				}
+			}
 			if st.Log != "" { // only systemd knows the rest
 				t.row("process", strconv.Itoa(st.PID))
 				t.row("log", st.Log)

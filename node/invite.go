@@ -75,11 +75,20 @@ func (i inviter) Invite(ctx context.Context, valid time.Duration) (any, error) {
 	return i.host.Invite(ctx, valid)
 }
 
-func (i inviter) CheckSecret(secret string) error {
-	if i.owner.Accepts(secret) {
-		return nil
+func (i inviter) isSecret(text string) bool {
+	return subtle.ConstantTimeCompare([]byte(text), []byte(strings.TrimPrefix(i.keyring.Current().Secret, "\ufeff"))) == 1
+}
+
+// signIn leaves the token as it is for the secret, so that printing the address signs no browser out.
+func (i inviter) signIn(tokenOrSecret string) (token string, ok bool) {
+	if i.isSecret(tokenOrSecret) {
+		return i.owner.Token(), true
 	}
-	if subtle.ConstantTimeCompare([]byte(secret), []byte(strings.TrimPrefix(i.keyring.Current().Secret, "\ufeff"))) == 1 {
+	return i.owner.Exchange(tokenOrSecret)
+}
+
+func (i inviter) CheckSecret(secret string) error {
+	if i.owner.Accepts(secret) || i.isSecret(secret) {
 		return nil
 	}
 	return &api.Error{Status: http.StatusForbidden, Type: "invalid_request_error", Code: "needs_secret", Param: "secret",

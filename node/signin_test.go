@@ -39,6 +39,9 @@ func TestThePrintedAddressSignsOneBrowserIn(t *testing.T) {
 			post(token, "/admin/cluster/admit", pasted, "needs_secret")
 			post(token, "/admin/cluster/invite", "{}", "needs_secret")
 		}
+		// The command of a service asks with the secret, which signs no browser out.
+		post("", "/admin/sign-in", `{"secret":"WRONG"}`, "not the cluster secret")
+		post("", "/admin/sign-in", fmt.Sprintf(`{"secret":%q}`, household.Secret), browser.Token)
 		post(browser.Token, "/admin/cluster/join", `{"secret":true}`, "needs_api_key")
 		var entering sync.WaitGroup
 		entering.Go(func() { post(browser.Token, "/admin/cluster/admit", pasted, `"joined":true`) })

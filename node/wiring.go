@@ -192,14 +192,15 @@ func (c clusterAPI) Set(ctx context.Context, name, value string) (_ any, err err
 
 func (n *Node) openAPI() {
 	cfg := &n.env.Config
+	invitations := inviter{n.invites, n.owner, n.keyring, cfg.DataDir}
 	n.api = api.New(api.Config{
 		Generator: n, Library: aliasCatalog{n.upstreams.Catalog(), n.aliases, n.runner.Readiness.Chosen}, Admin: n, KV: n.kvAdmin, Nodes: n.admin, KeyAdmin: n.keyring, Page: webui.Handler(),
 		KeyStore: keyStore{n.keyring.Store, n.usage}, TrustedNetworks: config.TrustedNetworks(*cfg), Authority: n.keyring.HTTPS.Authority,
 		Access: n.keyring.Access, ClientKeySeed: n.keyring.ClientKeySeed(),
 		Pins:    n.planner,
 		Aliases: aliasAPI{n.aliases},
-		Inviter: inviter{n.invites, n.owner, n.keyring, cfg.DataDir},
-		SignIn:  n.owner.Exchange,
+		Inviter: invitations,
+		SignIn:  invitations.signIn,
 		Admit:   n.admit,
 		Pauser:  pauser{n.pause},
 		Trials:  trials{n},

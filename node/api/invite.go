@@ -65,20 +65,31 @@ func (s *Server) clusterAdmit(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
-// signIn serves POST /admin/sign-in.
+// signIn serves POST /admin/sign-in {"secret": ...}.
 func (s *Server) signIn(w http.ResponseWriter, r *http.Request) {
 	if s.cfg.SignIn == nil {
 		notFound(w, r)
 		return
 	}
 	o, err := s.adminBody(w, r)
+	var secret string
+	o.text("secret", &secret, MaxBody)
 	w.Header().Set("Cache-Control", "no-store")
 	s.adminAnswer(w, r, o.end(w, err), func(context.Context) (any, error) {
-		next, ok := s.cfg.SignIn(bearerToken(r))
-		if !ok {
-			return nil, BadRequest("Authorization", "Authorization: the token is wrong or was already used; the address in the node's terminal signs in one browser at each start. `tandem invite` needs no sign-in")
+		switch {
+		case auth.CallerOf(r.Context()) != nil:
+			return nil, BadRequest("Authorization", "Authorization: an API key needs no sign-in; enter it in the web UI")
+		case secret != "" && !confidential(r):
+			return nil, errNeedsHTTPS
 		}
-		return map[string]string{"token": next}, nil
+		token, ok := s.cfg.SignIn(cmp.Or(secret, bearerToken(r)))
+		switch {
+		case ok:
+			return map[string]string{"token": token}, nil
+		case secret != "":
+			return nil, BadRequest("secret", "secret: it is not the cluster secret, which is in the node's data directory")
+		}
+		return nil, BadRequest("Authorization", "Authorization: the token is wrong or was already used; the address that the node or `tandem service status` prints on a terminal signs in one browser. `tandem invite` needs no sign-in")
 	})
 }
 

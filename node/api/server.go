@@ -52,8 +52,9 @@ type Config struct {
 	Inviter Inviter
 	// Admit adds the machine that shows a code, and needs Inviter; nil disables its route.
 	Admit func(ctx context.Context, code string) (any, error)
-	// SignIn exchanges a token that Inviter accepts for a new one; nil disables its route.
-	SignIn func(token string) (next string, ok bool)
+	// SignIn exchanges the owner's token for a new one, and returns the valid one for the cluster secret.
+	// nil disables its route.
+	SignIn func(tokenOrSecret string) (token string, ok bool)
 	// Advisor recommends models; nil disables its routes.
 	Advisor Advisor
 	// Trials runs the requests of `tandem bench --cluster`; nil disables its route.
