@@ -60,13 +60,14 @@ func memoryInWords(m *scheduler.Memory, cards string) string {
 		host += r.HostBytes
 		gpu += r.GPUBytes
 	}
+	ram := cmp.Or(m.RAMBytes, m.HostBytes) // an older node reports only what is available
 	switch {
 	case m.GPUBytes > 0:
 		return fmt.Sprintf("%s of %s on %s", units.Bytes(gpu), units.Bytes(m.GPUBytes), cmp.Or(cards, "GPU"))
-	case m.HostBytes >= unknownCapacity:
+	case ram >= unknownCapacity:
 		return units.Bytes(host) + " RAM"
 	}
-	return strings.TrimSuffix(fmt.Sprintf("%s of %s RAM, %s", units.Bytes(host), units.Bytes(m.HostBytes), cards), ", ")
+	return strings.TrimSuffix(fmt.Sprintf("%s of %s RAM, %s", units.Bytes(host), units.Bytes(ram), cards), ", ")
 }
 
 var withoutBrand = strings.NewReplacer("NVIDIA ", "", "GeForce ", "", "AMD ", "", "(R)", "", "(TM)", "")

@@ -3,6 +3,8 @@ package cli
 import (
 	"strings"
 	"testing"
+
+	"tandem/scheduler"
 )
 
 func TestStatusShowsGPUsAndMixedVersions(t *testing.T) {
@@ -45,5 +47,16 @@ coder is pinned to attic
 `
 	if _, out, errs, _ := n.run(t, "status"); !strings.Contains(out, want) {
 		t.Errorf("got:\n%s%s\nwant:\n%s", out, errs, want)
+	}
+}
+
+func TestShortStatusShowsRAMThatOtherProgramsDoNotChange(t *testing.T) {
+	for want, m := range map[string]scheduler.Memory{
+		"0 B of 24 GiB RAM": {HostBytes: 15 << 30, RAMBytes: 24 << 30},
+		"0 B of 15 GiB RAM": {HostBytes: 15 << 30}, // an older node
+	} {
+		if got := memoryInWords(&m, ""); got != want {
+			t.Errorf("%q, want %q", got, want)
+		}
 	}
 }

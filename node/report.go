@@ -177,6 +177,7 @@ func (n *Node) report(list []models.Model, room room) reports.LoadReport {
 	}
 	residents := n.runner.Readiness.Residents()
 	r.Memory = reports.OwnMemory(residents, room.host, room.gpu)
+	r.Memory.RAMBytes = n.runner.Layouts.RAMBytes()
 	r.GPUs = n.runner.Drivers.SeveralGPUs()
 	rates := n.bench.AllRates(list, stats)
 	for i, m := range list {

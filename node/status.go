@@ -122,6 +122,7 @@ func (n *Node) clusterStatus(s *admin.Status, names []string) {
 		s.Cluster.Members[0].GPUs = reports.GPUsOf(s.Devices)
 		host, gpu := n.runner.Layouts.Capacity()
 		s.Cluster.Members[0].Memory, s.Cluster.Members[0].Changes = reports.OwnMemory(n.runner.Readiness.Residents(), host, gpu), reports.OwnChanges(n.runner.Pool)
+		s.Cluster.Members[0].Memory.RAMBytes = n.runner.Layouts.RAMBytes()
 		return
 	}
 	q := n.mesh.Quorum.Status()

@@ -12,6 +12,9 @@ import (
 type Memory struct {
 	HostBytes int64 `json:"host_bytes"`
 	GPUBytes  int64 `json:"gpu_bytes,omitempty"`
+	// RAMBytes is the machine's RAM, within the limits set for the node; 0 if unknown. Unlike HostBytes,
+	// it does not change with what other programs take.
+	RAMBytes int64 `json:"ram_bytes,omitempty"`
 	// Residents are in the order in which the node would evict them.
 	Residents []Occupant `json:"residents"`
 }

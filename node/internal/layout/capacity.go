@@ -41,8 +41,8 @@ func HostCapacity() int64 {
 	return withinGroups(os.DirFS("/"), available) + taken
 }
 
-// hostCeiling is the RAM that this process could have if nothing else used any.
-var hostCeiling = sync.OnceValue(func() int64 { return groupCeiling(os.DirFS("/"), platform.TotalMemory()) })
+// HostCeiling is the RAM that this process could have if nothing else used any; 0 if that is not known.
+var HostCeiling = sync.OnceValue(func() int64 { return groupCeiling(os.DirFS("/"), platform.TotalMemory()) })
 
 func groupCeiling(root fs.FS, total int64) int64 {
 	for _, g := range memoryGroups(root) {
@@ -55,7 +55,7 @@ func groupCeiling(root fs.FS, total int64) int64 {
 
 // GrantedHost is the RAM that an explicit limit grants, whatever the system reports as available:
 // the part of the limit that the GPUs cannot hold, as far as the machine and the control groups allow.
-func GrantedHost(limit, gpuBytes int64) int64 { return min(max(limit-gpuBytes, 0), hostCeiling()) }
+func GrantedHost(limit, gpuBytes int64) int64 { return min(max(limit-gpuBytes, 0), HostCeiling()) }
 
 // withinGroups limits available memory to what the control groups of this process have left.
 func withinGroups(root fs.FS, left int64) int64 {

@@ -1,8 +1,12 @@
 package runner
 
 import (
+	"cmp"
+	"math"
+
 	"tandem/node/engine"
 	"tandem/node/internal/config"
+	"tandem/node/internal/layout"
 	"tandem/node/internal/proc"
 	"tandem/node/internal/stageplan"
 	"tandem/node/models"
@@ -14,6 +18,15 @@ func Idle(env *proc.Env) *Runner { return newRunner(env, nil) }
 
 // HostBytes is the RAM for models while none is loaded, before --memory-limit.
 func (ls *Layouts) HostBytes() int64 { return max(0, ls.hostMemory()-ls.cachedBytes()) }
+
+// RAMBytes is the RAM that HostBytes is a part of, within --memory-limit; 0 if it is not known.
+func (ls *Layouts) RAMBytes() int64 {
+	total := layout.HostCeiling
+	if ls.env.Config.HostMemory != nil {
+		total = ls.env.Config.HostMemory
+	}
+	return min(total(), cmp.Or(max(ls.env.Config.MemoryLimit, 0), math.MaxInt64))
+}
 
 // HeaderGeometry is the geometry of a model that need not be in the store.
 func HeaderGeometry(f *gguf.File) engine.Geometry { return Headers.File(f, f.WeightBytes) }

@@ -1,6 +1,6 @@
 import type { JSX } from 'preact';
 import { nodes, type SeenNode } from '../lib/cluster';
-import { timeOfDay } from '../lib/format';
+import { bytes, timeOfDay } from '../lib/format';
 import { barsOf, byName, changeInWords, residentInWords, residentsOf } from '../lib/memory';
 import { withoutLatest } from '../lib/models';
 import { colourOf, MemoryBar } from './MemoryBar';
@@ -24,6 +24,7 @@ function MachineMemory({ node }: { node: SeenNode }): JSX.Element {
           <div key={bar.label}>
             <p class="hint">
               {bar.label}: {bar.words}
+              {bar.free !== undefined && `; ${bytes(bar.free)} free`}
             </p>
             <MemoryBar bar={bar} />
           </div>

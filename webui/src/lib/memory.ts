@@ -18,6 +18,8 @@ export interface Bar {
   label: 'RAM' | 'Cards';
   parts: { resident: Resident; share: number }[];
   words: string;
+  /** free is what further models may take, in bytes; undefined if that is unknown. */
+  free?: number;
 }
 
 /** residentsOf is what a node holds. An older node reports only its models and stages. */
@@ -50,10 +52,12 @@ export function barsOf(memory: Memory): Bar[] {
   const bar = (label: Bar['label'], field: 'host_bytes' | 'gpu_bytes'): Bar[] => {
     const held = byName(memory).filter((resident) => (resident[field] ?? 0) > 0);
     const used = held.reduce((sum, resident) => sum + resident[field]!, 0);
-    const capacity = knownBytes(memory[field]);
+    const available = knownBytes(memory[field]);
+    const capacity = (label === 'RAM' && knownBytes(memory.ram_bytes)) || available;
+    const free = available > 0 ? Math.max(0, available - used) : undefined;
     if (label === 'Cards' && used + capacity === 0) return [];
     const parts = held.map((resident) => ({ resident, share: resident[field]! / Math.max(used, capacity) }));
-    return [{ label, parts, words: capacity > 0 ? `${bytes(used)} of ${bytes(capacity)}` : `${bytes(used)} used` }];
+    return [{ label, parts, free, words: capacity > 0 ? `${bytes(used)} of ${bytes(capacity)}` : `${bytes(used)} used` }];
   };
   return [...bar('Cards', 'gpu_bytes'), ...bar('RAM', 'host_bytes')];
 }

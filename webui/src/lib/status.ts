@@ -104,7 +104,8 @@ export function online(member: Member): boolean {
 }
 
 export interface Memory {
-  host_bytes: number;
+  host_bytes: number; // what models may take, beside other programs
+  ram_bytes?: number; // all of the RAM; absent on older nodes
   gpu_bytes?: number;
   residents: Resident[] | null;
 }

@@ -128,7 +128,7 @@ function OwnerForm<T>({ path, action, command, secretFile, waiting = action, res
         {children}
         {needsSecret.value && (
           <p class="note warn">
-            This browser is not signed in. Run <code>{command}</code> on this machine instead, or open the web UI address that tandem printed in its terminal, which signs in one browser at each start. The cluster secret works too.
+            This browser is not signed in. Run <code>{command}</code> on this machine instead, or open the web UI address that tandem printed in its terminal, which signs in one browser. For a service, <code>sudo tandem service status</code> prints it. The cluster secret works too.
           </p>
         )}
         {needsSecret.value && (
