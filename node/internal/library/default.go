@@ -138,12 +138,7 @@ func (pv *Provider) chooseDefault(ctx context.Context) (string, error) {
 		return ref, nil // the owner has deleted it here, so the other nodes answer
 	}
 	if ref != "" {
-		name, err := pv.Provide(ctx, ref)
-		if err != nil {
-			if err = pv.installForDefault(ctx, ref, err); err == nil {
-				name, err = pv.Provide(ctx, ref)
-			}
-		}
+		name, err := pv.copyServed(ctx, ref)
 		if err == nil {
 			pv.env.Log.Info("no --model: serving what the other nodes serve; --model "+builtin.Name+" avoids the copy", "model", name)
 			return name, nil
@@ -162,6 +157,19 @@ func (pv *Provider) chooseDefault(ctx context.Context) (string, error) {
 	}
 	pv.env.Log.Warn("no model on this machine and none could be pulled: serving the small built-in model; `tandem pull` gets others", "tried", DefaultRef, "error", err)
 	return builtin.Name, nil
+}
+
+// copyServed is Provide for the default model of the cluster that this node joins.
+func (pv *Provider) copyServed(ctx context.Context, ref string) (string, error) {
+	t, listed := pv.fleet.Catalog.Find(ref)
+	_, here := pv.runner.ByDigest(t.Digest) // then the owner has removed the engine
+	if listed && !here && pv.defaultNeedsEngine(ctx, t) {
+		pv.runner.Readiness.SetReady(errors.New("installing the llama.cpp engine"))
+		if err := pv.installForDefault(ctx, ref); err != nil {
+			return "", err
+		}
+	}
+	return pv.Provide(ctx, ref)
 }
 
 // HubError is nil unless the starter model could not be pulled because its hub was unreachable.

@@ -156,12 +156,11 @@ func (pv *Provider) copyDefault(ctx context.Context, t reports.Target) error {
 	if t.Size > room-pv.store.SliceBytes() {
 		return errors.New("a copy would exceed --replica-disk, so other nodes answer; `tandem pull` copies it anyway")
 	}
-	pv.env.Log.Info("copying the cluster's default model; --replica-disk 0 prevents that", "model", t.Name)
-	err = pv.library.Copier.Replicate(ctx, t.Name, t.Digest)
-	if err != nil && pv.servesStarter() { // on a node with models of its own, the engine is the owner's choice
-		return pv.installForDefault(ctx, t.Name, err) // a new engine makes a new job, which copies
+	if pv.servesStarter() && pv.defaultNeedsEngine(ctx, t) { // beside models of its own, the engine is the owner's choice
+		return pv.installForDefault(ctx, t.Name) // a new engine makes a new job, which copies
 	}
-	return err
+	pv.env.Log.Info("copying the cluster's default model; --replica-disk 0 prevents that", "model", t.Name)
+	return pv.library.Copier.Replicate(ctx, t.Name, t.Digest)
 }
 
 // adopt makes the cluster's default model this node's own. It is loaded ahead only in place of a

@@ -9,9 +9,10 @@ import (
 	"time"
 
 	"tandem/node/api"
-	"tandem/node/internal/contract"
 	"tandem/node/internal/engines"
+	"tandem/node/internal/reports"
 	"tandem/node/internal/rpc"
+	"tandem/node/models/gguf"
 )
 
 const installTimeout = 2 * time.Hour // CUDA's libraries on a slow line
@@ -52,12 +53,21 @@ func (pv *Provider) InstallEngine(ctx context.Context, progress func(api.PullPro
 		fmt.Errorf("the engine for this model could not be installed: %w; choose another model, or run `tandem engine install`", err))
 }
 
-// installForDefault installs the stock engine if the copy of the cluster's default model was refused
-// for lack of it. It returns nil if the copy can now be repeated.
-func (pv *Provider) installForDefault(ctx context.Context, model string, refusal error) error {
-	if _, unsupported := errors.AsType[*contract.UnsupportedError](refusal); !unsupported || !pv.CanInstallEngine() {
-		return refusal
+// defaultNeedsEngine reports whether this node should install the stock engine before it copies the
+// cluster's default model. If the header cannot be read, the copy reports why.
+func (pv *Provider) defaultNeedsEngine(ctx context.Context, t reports.Target) bool {
+	if !pv.CanInstallEngine() {
+		return false
 	}
+	path, err := pv.library.Copier.peekHeader(ctx, t)
+	if err != nil {
+		return false
+	}
+	header, err := gguf.Open(path)
+	return err == nil && header.NeedsEngine != ""
+}
+
+func (pv *Provider) installForDefault(ctx context.Context, model string) error {
 	pv.env.Log.Info("installing the llama.cpp engine for the cluster's default model; --engine embedded prevents that", "model", model)
 	return pv.InstallEngine(ctx, func(api.PullProgress) {})
 }
