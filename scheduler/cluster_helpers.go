@@ -51,7 +51,7 @@ func (c *cluster) needsHelper(m *clusterModel, set replicaSet, n *site) bool {
 	offer := helpOffer{owner: &own.Speed, helper: n.asHelper(m, &own.Speed, set.gpuOnly), decodesOnly: n.DecodeOnly, cached: tokens - e.newTokens(), tokens: tokens,
 		rowBytes: own.RowBytes, stateBytes: own.StateBytes, goodput: c.goodput(owner.ID, n.ID)}
 	offer.waitMs = float64(min(offer.cached, e.newTokens())*own.RowBytes) / max(offer.goodput, 1) * 1000 // it fetches the last turn
-	plan, ok := offer.plan()
+	plan, ok := offer.prefill().Plan()
 	aloneMs := offer.aloneMs(offer.owner)
 	return ok && sharing.Pays(plan.Ms, aloneMs) && aloneMs-plan.Ms >= helperSavesMs
 }

@@ -29,18 +29,22 @@ func (c *costs) share(n candidate, ways *plans) (all []Share) {
 	if base.Kind == Remote {
 		base = slices.MinFunc(list[1:], func(a, b plan) int { return cmp.Compare(a.Ms, b.Ms) })
 	}
+	var inefficient []Share // only a benchmark would choose them
 	for i, compared := 0, 0; i < len(c.s.Nodes) && compared < helpersCompared; i++ {
 		helper := c.candidateAt(i)
 		if i == n.at || !c.isFreeToShare(helper) || !c.mayAssist(helper) || helper.model.LoadMs > 0 {
 			continue
 		}
 		compared++
-		if p, ok := c.helpOffer(n, helper, &base).plan(); ok {
+		prefill := c.helpOffer(n, helper, &base).prefill()
+		if p, ok := prefill.Plan(); ok {
 			all = append(all, Share{helper.node.ID, p})
+		} else if p, ok := prefill.PlanAtAnyCost(); ok {
+			inefficient = append(inefficient, Share{helper.node.ID, p})
 		}
 	}
 	if len(all) == 0 {
-		return nil
+		return inefficient
 	}
 	slices.SortFunc(all, func(a, b Share) int { return cmp.Or(cmp.Compare(a.Ms, b.Ms), compareIDs(a.Helper, b.Helper)) })
 	base.Way = Way{Kind: Shared, From: all[0].Helper, Ms: base.getMs + all[0].Ms}
@@ -49,7 +53,7 @@ func (c *costs) share(n candidate, ways *plans) (all []Share) {
 		copy(ways.list[1:], list)
 		ways.list[0] = base
 	}
-	return all
+	return append(all, inefficient...)
 }
 
 // isFreeToShare reports whether a node is able, measured and idle.
@@ -85,15 +89,15 @@ type helpOffer struct {
 	goodput              float64 // 0: not measured
 }
 
-// plan is the one answer to whether a node can help with a prefill, and how long the two would take.
-func (o helpOffer) plan() (sharing.Plan, bool) {
+// prefill is the one answer to whether a node can help with a prefill. If it cannot, the result has no plan.
+func (o helpOffer) prefill() sharing.Prefill {
 	owner, helper := o.owner, o.helper
 	measured := owner.PrefillRate.Value > 0 && helper.PrefillRate.Value > 0
 	if !measured || o.decodesOnly || o.tokens >= helper.Context || helper.strange(owner) {
-		return sharing.Plan{}, false
+		return sharing.Prefill{}
 	}
 	return sharing.Prefill{Engine: owner.Sharing.With(helper.Sharing), Tokens: o.tokens - o.cached, RowBytes: o.rowBytes, StateBytes: o.stateBytes,
-		OwnMs: o.aloneMs(owner), HelperMs: o.aloneMs(helper), WaitMs: o.waitMs, Goodput: o.goodput}.Plan()
+		OwnMs: o.aloneMs(owner), HelperMs: o.aloneMs(helper), WaitMs: o.waitMs, Goodput: o.goodput}
 }
 
 func (o helpOffer) aloneMs(m *Model) float64 {

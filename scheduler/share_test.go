@@ -1,6 +1,7 @@
 package scheduler
 
 import (
+	"slices"
 	"testing"
 
 	"tandem/cluster/member"
@@ -39,6 +40,20 @@ func TestASlowLinkCutsJustBeforeALayerWithRows(t *testing.T) {
 		}
 		if d, err := Source(s, r, "a"); err != nil || len(d.Shares) == 0 || d.Shares[0].Cut != cut {
 			t.Errorf("rows in one of %d layers: got %+v, want the cut %d: %v", every, d.Shares, cut, err)
+		}
+	}
+}
+
+func TestAPromptThatIsTooShortToPayCanStillBeSharedOnRequest(t *testing.T) {
+	for tokens, chunk := range map[int]int{900: 256, 200: 64, 191: 0} {
+		s, r := sharingPair()
+		r.Tokens = tokens
+		d, err := Source(s, r, "a")
+		if err != nil || slices.ContainsFunc(d.Ways, func(w Way) bool { return w.Kind == Shared }) {
+			t.Errorf("%d tokens: the router compares %+v, %v", tokens, d.Ways, err)
+		}
+		if got := append(d.Shares, Share{})[0].Chunk; got != chunk {
+			t.Errorf("%d tokens: chunks of %d, want %d", tokens, got, chunk)
 		}
 	}
 }

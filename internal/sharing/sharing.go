@@ -15,6 +15,7 @@ const (
 	chunkMin   = 64
 	pieceBytes = 64 << 20
 
+	chunksMin = 3 // of a prompt
 	layersMax = 1024
 )
 
@@ -74,12 +75,19 @@ type Plan struct {
 func Pays(sharedMs, otherMs float64) bool { return sharedMs < (1-margin)*otherMs }
 
 // Plan finds the cut that ends soonest, taking all layers for equally fast. False: there is nothing to share.
-func (p Prefill) Plan() (best Plan, ok bool) {
-	if p.Layers > layersMax || p.Batch < chunkMin || p.Goodput <= 0 {
-		return best, false
-	}
+func (p Prefill) Plan() (Plan, bool) { return p.planChunks(p.chunk()) }
+
+// PlanAtAnyCost is Plan, but shortens the chunks below their efficient length if the prompt needs that.
+func (p Prefill) PlanAtAnyCost() (Plan, bool) {
 	chunk := p.chunk()
-	if p.Tokens < 3*chunk {
+	for p.Tokens < chunksMin*chunk && chunk/2 >= max(chunkMin, p.ChunkMin) {
+		chunk /= 2
+	}
+	return p.planChunks(chunk)
+}
+
+func (p Prefill) planChunks(chunk int) (best Plan, ok bool) {
+	if p.Layers > layersMax || p.Batch < chunkMin || p.Goodput <= 0 || p.Tokens < chunksMin*chunk {
 		return best, false
 	}
 	tokens, states := float64(p.Tokens), 1.0
