@@ -79,7 +79,11 @@ func (s *calmScreen) row(label, text string) {
 // banner comes at the end of a quick start, below its warnings, and otherwise before the wait.
 func (s *calmScreen) followStart(ctx context.Context, n *node.Node) error {
 	defer s.hold()()
-	showBanner := sync.OnceFunc(func() { s.showBanner(n) })
+	showBanner := sync.OnceFunc(func() {
+		if holdForCode(ctx, n, s) { // finding a member by its name takes a while, so a code may have appeared since the start
+			s.showBanner(n)
+		}
+	})
 	tried := make(chan error, 1)
 	go func() { tried <- n.WaitReady(ctx) }() // it ends with ctx
 	tick := time.NewTicker(startPoll)
