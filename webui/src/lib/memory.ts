@@ -18,7 +18,7 @@ export interface Bar {
   label: 'RAM' | 'Cards';
   parts: { resident: Resident; share: number }[];
   words: string;
-  /** free is what further models may take, in bytes; undefined if that is unknown. */
+  /** free is the RAM that further models may take, in bytes. A report does not say what a game leaves of a card. */
   free?: number;
 }
 
@@ -54,7 +54,7 @@ export function barsOf(memory: Memory): Bar[] {
     const used = held.reduce((sum, resident) => sum + resident[field]!, 0);
     const available = knownBytes(memory[field]);
     const capacity = (label === 'RAM' && knownBytes(memory.ram_bytes)) || available;
-    const free = available > 0 ? Math.max(0, available - used) : undefined;
+    const free = label === 'RAM' && available > 0 ? Math.max(0, available - used) : undefined;
     if (label === 'Cards' && used + capacity === 0) return [];
     const parts = held.map((resident) => ({ resident, share: resident[field]! / Math.max(used, capacity) }));
     return [{ label, parts, free, words: capacity > 0 ? `${bytes(used)} of ${bytes(capacity)}` : `${bytes(used)} used` }];
