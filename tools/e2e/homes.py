@@ -101,6 +101,11 @@ def seen(node):
     return cluster["leader"], sorted(cluster["voters"]), {m["id"]: m["state"] for m in cluster["members"]}
 
 
+def transport_to_third() -> str:
+    links = inside(home.first, "/admin/status")["cluster"]["links"]
+    return next((link["transport"] for link in links if link["addr"].split(":")[0] == home.third.host), "")
+
+
 def problems(node):
     return inside(node, "/admin/status")["cluster"].get("problems") or []
 
@@ -160,8 +165,7 @@ def no_udp():
         _, took = answer(home.first)
         for n in (home.first, home.second):
             n.call("/admin/cluster/drain", {"on": False})
-        links = {l["addr"].split(":")[0]: l["transport"] for l in inside(home.first, "/admin/status")["cluster"]["links"]}
-        assert links[home.third.host] == "tcp", f"the way to n3 is {links}"
+        assert transport_to_third() == "tcp", f"the way to n3 is {transport_to_third()}"
         home.well()
     finally:
         for h in heal:
@@ -233,11 +237,14 @@ def new_port():
     if not shutil.which("conntrack"):
         print("SKIP homes new_port: conntrack is not installed")
         return
+    # An earlier check may have left the link on TCP, from which it tries QUIC once a minute.
+    until(lambda: transport_to_third() == "quic", 60 + PATIENCE, lambda: f"the way to n3 is {transport_to_third()}")
     inside_third = ["ip", "netns", "exec", "n3"]
     right, _ = answer(home.first)
     for rule in ("add table ip router", "add chain ip router out { type nat hook postrouting priority 100; }",
                  "add chain ip router in { type filter hook input priority 0; }", "add rule ip router in meta l4proto udp ct state new drop"):
         subprocess.run([*inside_third, "nft", rule], check=True)
+    flows = lambda: subprocess.run([*inside_third, "conntrack", "-L", "-p", "udp"], capture_output=True, text=True).stdout
     longest = 0
     only_third(True)
     try:
@@ -248,8 +255,8 @@ def new_port():
             text, took = answer(home.first)
             longest = max(longest, took)
             assert text == right, f"{text!r}, not {right!r}"
-            flows = subprocess.run([*inside_third, "conntrack", "-L", "-p", "udp"], capture_output=True, text=True).stdout
-            assert f" dport={20 + i}" in flows, f"no flow has a new port:\n{flows}"
+            # If the link has fallen back to TCP, the next gossip makes the flow.
+            until(lambda: f" dport={20 + i}" in flows(), PATIENCE, lambda: f"no flow has a new port:\n{flows()}")
     finally:
         only_third(False)
         subprocess.run([*inside_third, "nft", "delete table ip router"], check=True)
