@@ -20,16 +20,16 @@ type Share struct {
 
 // share adds the shared prefill to the ways of a node that has been chosen, and returns a plan for each
 // possible helper, the best first. It has no say in that choice, since any other request ends it.
-func (c *costs) share(n candidate, ways *plans) (all []Share) {
+// short has the plans that only a benchmark would choose.
+func (c *costs) share(n candidate, ways *plans) (all, short []Share) {
 	if !c.s.Transfers || !c.byCost() || c.r.BlockTokens <= 0 || c.r.Pooled || !c.isFreeToShare(n) {
-		return nil
+		return nil, nil
 	}
 	list := ways.list[:ways.n]
 	base := list[0] // which supplies the cached part
 	if base.Kind == Remote {
 		base = slices.MinFunc(list[1:], func(a, b plan) int { return cmp.Compare(a.Ms, b.Ms) })
 	}
-	var inefficient []Share // only a benchmark would choose them
 	for i, compared := 0, 0; i < len(c.s.Nodes) && compared < helpersCompared; i++ {
 		helper := c.candidateAt(i)
 		if i == n.at || !c.isFreeToShare(helper) || !c.mayAssist(helper) || helper.model.LoadMs > 0 {
@@ -40,11 +40,11 @@ func (c *costs) share(n candidate, ways *plans) (all []Share) {
 		if p, ok := prefill.Plan(); ok {
 			all = append(all, Share{helper.node.ID, p})
 		} else if p, ok := prefill.PlanAtAnyCost(); ok {
-			inefficient = append(inefficient, Share{helper.node.ID, p})
+			short = append(short, Share{helper.node.ID, p})
 		}
 	}
 	if len(all) == 0 {
-		return inefficient
+		return nil, short
 	}
 	slices.SortFunc(all, func(a, b Share) int { return cmp.Or(cmp.Compare(a.Ms, b.Ms), compareIDs(a.Helper, b.Helper)) })
 	base.Way = Way{Kind: Shared, From: all[0].Helper, Ms: base.getMs + all[0].Ms}
@@ -53,7 +53,7 @@ func (c *costs) share(n candidate, ways *plans) (all []Share) {
 		copy(ways.list[1:], list)
 		ways.list[0] = base
 	}
-	return append(all, inefficient...)
+	return all, short
 }
 
 // isFreeToShare reports whether a node is able, measured and idle.

@@ -49,10 +49,10 @@ func TestAPromptThatIsTooShortToPayCanStillBeSharedOnRequest(t *testing.T) {
 		s, r := sharingPair()
 		r.Tokens = tokens
 		d, err := Source(s, r, "a")
-		if err != nil || slices.ContainsFunc(d.Ways, func(w Way) bool { return w.Kind == Shared }) {
+		if err != nil || d.Shares != nil || slices.ContainsFunc(d.Ways, func(w Way) bool { return w.Kind == Shared }) {
 			t.Errorf("%d tokens: the router compares %+v, %v", tokens, d.Ways, err)
 		}
-		if got := append(d.Shares, Share{})[0].Chunk; got != chunk {
+		if got := append(d.ShortShares, Share{})[0].Chunk; got != chunk {
 			t.Errorf("%d tokens: chunks of %d, want %d", tokens, got, chunk)
 		}
 	}

@@ -303,6 +303,8 @@ type Decision struct {
 	Ways  []Way // how Node could get the prompt's KV, the chosen one first
 	// Shares are the possible shared prefills, the best first. Only Source gives them.
 	Shares []Share
+	// ShortShares are those for which the prompt is too short to pay. They are not among the Ways.
+	ShortShares []Share
 	// FasterLink is for the caller of Source to fill in, with the function of that name.
 	FasterLink LinkGain
 	// EstimateMs is until the first token, as expected.

@@ -76,14 +76,14 @@ func Source(s State, r Request, node member.ID) (Decision, error) {
 	c := newCosts(&s, &r, nil)
 	n := c.candidateAt(at)
 	score := c.score(n)
-	shares := c.share(n, score.plans)
+	shares, short := c.share(n, score.plans)
 	chosen := score.plans.chosen()
 	if chosen.Kind == Shared {
 		score.source = node
 		score.Cached = chosen.tokens
 	}
 	d := Decision{Node: node, Source: score.source, Policy: "source", Fetch: chosen.fetches(), Ways: score.plans.ways(), EstimateMs: chosen.Ms,
-		Cached: score.Cached, Compute: r.Tokens - score.Cached, Shares: shares}
+		Cached: score.Cached, Compute: r.Tokens - score.Cached, Shares: shares, ShortShares: short}
 	if len(d.Fetch) > 0 && !d.Fetch[0].Made {
 		d.Fetch = append(d.Fetch, c.parallelFetches(at, d.Fetch[0])...)
 	}

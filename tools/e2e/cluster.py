@@ -36,7 +36,12 @@ def cluster(program: str, size: int, *flags: str, namespaces: bool = False) -> I
                              host=host, namespace=name if namespaces else "", key=KEY)
             node.timeout = LIMIT
             nodes.append(stack.enter_context(node))
-        yield nodes
+        try:
+            yield nodes
+        except Exception:
+            for node in (n for n in nodes if n.log.exists()):  # the logs go with the directory
+                print(*[f"{node.name}: {line}" for line in node.logged().splitlines() if "level=ERROR" in line][-5:], sep="\n")
+            raise
 
 
 def assemble(nodes: list[LocalNode]) -> None:

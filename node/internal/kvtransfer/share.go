@@ -63,12 +63,13 @@ type helper struct {
 // chosenShare is the shared prefill that a decision has chosen or a trial asks for, or nil.
 func chosenShare(d scheduler.Decision, control *trial.Control) *scheduler.Share {
 	if control != nil && control.Source != trial.Auto {
-		i := slices.IndexFunc(d.Shares, func(s scheduler.Share) bool { return string(s.Helper) == control.From })
+		possible := slices.Concat(d.Shares, d.ShortShares)
+		i := slices.IndexFunc(possible, func(s scheduler.Share) bool { return string(s.Helper) == control.From })
 		if i < 0 || control.Source != trial.Shared {
 			return nil
 		}
-		d.Shares[i].LeadMs = forcedEstimateMs
-		return &d.Shares[i]
+		possible[i].LeadMs = forcedEstimateMs
+		return &possible[i]
 	}
 	if len(d.Shares) == 0 || d.Ways[0].Kind != scheduler.Shared {
 		return nil
