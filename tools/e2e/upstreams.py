@@ -223,16 +223,18 @@ def replicas() -> str:
         requests = [pool.submit(converse, node, [{"role": "user", "content": f"Tell story {i}."}], 48, first)
                     for i, node in enumerate([entry, owner] * 8)]
 
-        def on_a(status: Any) -> Any:
-            return status["upstreams"][0]["models"][0]
+        def with_queue() -> Any:
+            """Which server that is depends on their measured speeds."""
+            return next((u for u in entry.status()["upstreams"] if u["models"][0]["queued"] > 0 and u["models"][0]["running"] > 0), None)
 
-        before = on_a(entry.wait("requests wait for a", lambda s: on_a(s)["queued"] > 0 and on_a(s)["running"] > 0 and first.is_set()))
-        servers["a"].process.kill()
+        victim = entry.until("requests wait for a server", lambda: first.is_set() and with_queue())
+        name, before = victim["name"], victim["models"][0]
+        servers[name].process.kill()
         for request in requests:
             request.result()
-        entry.wait("a is down", lambda s: not s["upstreams"][0]["up"])
+        entry.wait(f"{name} is down", lambda s: any(u["name"] == name and not u["up"] for u in s["upstreams"]))
         continued = sum(node.metric("tandem_requests_moved_total") for node in (entry, owner))
-        return (f"{sum(hits)} of {len(hits)} follow-ups found their prefix; a was killed with {before['running']} requests running and {before['queued']} queued, "
+        return (f"{sum(hits)} of {len(hits)} follow-ups found their prefix; {name} was killed with {before['running']} requests running and {before['queued']} queued, "
                 f"all {len(requests)} completed, {continued} by continuation")
 
 
