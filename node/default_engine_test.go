@@ -39,6 +39,9 @@ func TestMachinesInstallTheEngineThatTheDefaultModelNeeds(t *testing.T) {
 				return
 			}
 			c.Join = []string{desk.GossipAddr()}
+			if name == "frugal" {
+				c.ReplicaDisk = 0
+			}
 			link := filepath.Join(c.DataDir, "engines", "current-"+install.Version)
 			c.InstallEngine = func(context.Context, func(string, int64, int64)) error {
 				installs.Add(1)
@@ -68,6 +71,11 @@ func TestMachinesInstallTheEngineThatTheDefaultModelNeeds(t *testing.T) {
 	attic.Until("it runs the default model", hasLoadedIt)
 	late, onLate := start("late", nil)
 	late.Until("it runs the default model", hasLoadedIt)
+	frugal, onFrugal := start("frugal", nil)
+	frugal.Until("it is ready", func(s node.Status) bool { return s.Node.Ready })
+	if onFrugal.Load() > 0 {
+		t.Error("a machine with --replica-disk 0 has installed the engine")
+	}
 	offline.Until("it has tried", func(node.Status) bool { return onOffline.Load() > 0 })
 
 	status, _, body := offline.Post("/v1/completions", `{"prompt":"a","max_tokens":1}`)

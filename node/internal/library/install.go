@@ -56,7 +56,7 @@ func (pv *Provider) InstallEngine(ctx context.Context, progress func(api.PullPro
 // defaultNeedsEngine reports whether this node should install the stock engine before it copies the
 // cluster's default model. If the header cannot be read, the copy reports why.
 func (pv *Provider) defaultNeedsEngine(ctx context.Context, t reports.Target) bool {
-	if !pv.CanInstallEngine() {
+	if !pv.CanInstallEngine() || pv.env.Config.ReplicaDisk == 0 {
 		return false
 	}
 	path, err := pv.library.Copier.peekHeader(ctx, t)
