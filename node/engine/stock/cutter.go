@@ -118,30 +118,44 @@ func (c *cutter) observe(ctx, graph uintptr) (trimmed bool) {
 	for _, t := range d.inputs {
 		anchors = append(anchors, anchor(t))
 	}
+	own := withoutEmptyTail(d.Own)
 	if c.replanning {
 		const step = 13 // nodes; the graphs of one model differ by fewer, or by many more
 		c.padding += step
-		for range c.padding {
+		dropped := len(d.Own) - len(own) // must not cancel out the step
+		for range c.padding + dropped {
 			anchors = append(anchors, anchor(d.inputs[0]))
 		}
 	}
+	var receiving, sending []*graphcut.Tensor
 	if c.err == nil {
-		receiving, sending := c.connect(ctx, d)
-		c.rebuild(graph, anchors, receiving, d.Own, sending)
+		receiving, sending = c.connect(ctx, d)
 	}
 	if c.err == nil && !known {
+		c.rebuild(graph, anchors, receiving, d.Own, sending)
 		c.err = c.share.provide(graphNodes(graph), all)
 		if len(c.divisions) == divisionsMax {
 			clear(c.divisions)
 		}
 		c.divisions[key] = d
 	}
-	if c.err != nil { // the rest would read tensors without memory
+	if c.err == nil {
+		c.rebuild(graph, anchors, receiving, own, sending)
+	} else { // the rest would read tensors without memory
 		c.rebuild(graph, anchors)
 	}
 	c.inlet = d.In
 	c.outlet = d.Out
 	return true
+}
+
+// withoutEmptyTail drops the last nodes of a batch without outputs, which have no elements. On a GPU
+// that holds only the output layer, they would get a compute buffer of no bytes, on which ggml aborts.
+func withoutEmptyTail(nodes []*graphcut.Tensor) []*graphcut.Tensor {
+	for len(nodes) > 0 && slices.Contains(nodes[len(nodes)-1].Shape[:], 0) {
+		nodes = nodes[:len(nodes)-1]
+	}
+	return nodes
 }
 
 func (c *cutter) rebuild(graph uintptr, lists ...[]*graphcut.Tensor) {

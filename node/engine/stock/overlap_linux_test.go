@@ -31,6 +31,8 @@ func TestOnGPUsThatFinishLate(t *testing.T) {
 		t.Run("overlap", testOverlapIsExact)
 		t.Run("early export", testExportOfSubmittedRows)
 		t.Run("stages", testStagesOverlap)
+		// The last stage has one layer, so its second GPU gets only the output layer.
+		t.Run("graph stages", TestGraphStagesOnGPU)
 		t.Run("tensor split", testTensorSplit)
 		t.Run("shared prefill", testSharingOnAGPU)
 		return
