@@ -268,8 +268,9 @@ def newer_engine_is_installed_beside_the_pin() -> None:
 
 @check
 def unknown_architecture_is_compared_and_split() -> str:
-    work, model = scratch(), str(next_model())
-    with new_node("helper", next_engine(), work=work) as helper, new_node("head", next_engine(), "--model", model, work=work) as head:
+    """Under another name, only its graph tells that Gemma scales its input."""
+    work, model, engine = scratch(), str(next_model("gemma3", "gemma9")), next_engine("gemma3", "gemma9")
+    with new_node("helper", engine, work=work) as helper, new_node("head", engine, "--model", model, work=work) as head:
         head.start()
         want, _ = complete(head, "next")
         head.stop()
@@ -283,8 +284,7 @@ def unknown_architecture_is_compared_and_split() -> str:
 
 @check
 def unknown_architecture_that_differs_is_not_split() -> str:
-    """Under another name, nothing tells that Gemma scales its input."""
-    work, model, engine = scratch(), str(next_model("gemma3", "gemma9")), next_engine("gemma3", "gemma9")
+    work, model, engine = scratch(), str(next_model()), wrapped("1.1.0", "LAYOUT_1", "WRONG_STAGES", renamed=("qwen3", "qwen9"))
     with new_node("helper", engine, work=work) as helper, new_node("head", engine, "--model", "tandem-tiny", "--model", model, work=work) as head:
         helper.start()
         head.start("--stages", "2", "--join", helper.gossip)

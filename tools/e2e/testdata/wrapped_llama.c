@@ -80,3 +80,19 @@ float * llama_get_logits_ith(struct llama_context * ctx, int32_t i) {
     return logits ? logits + 1 : NULL;
 }
 #endif
+
+// The same, but only in a stage that is cut from the graph, whose model is opened without memory.
+#ifdef WRONG_STAGES
+static struct llama_model * cut;
+
+struct llama_model * llama_model_load_from_file(const char * path, struct llama_model_params p) {
+    struct llama_model * model = INNER(llama_model_load_from_file)(path, p);
+    if (!p.vocab_only) cut = p.no_alloc ? model : NULL;
+    return model;
+}
+
+float * llama_get_logits_ith(struct llama_context * ctx, int32_t i) {
+    float * logits = INNER(llama_get_logits_ith)(ctx, i);
+    return logits && INNER(llama_get_model)(ctx) == cut ? logits + 1 : logits;
+}
+#endif
