@@ -22,7 +22,8 @@ LANGUAGES = """Der Zug nach Hamburg fährt heute zwanzig Minuten später ab, wei
 La bibliothèque ferme à dix-huit heures, mais on peut rendre les livres à l'entrée. Завтра утром будет дождь.
 图书馆每天早上九点开门，周一休息。明日は雨が降るので、傘を持って行ってください。"""
 CODE = inspect.getsource(textwrap.indent)
-# The two engines share only f16 blocks.
+# The two engines share only f16 blocks, and only those of some architectures, which Granite is not among.
+SHARED_ARCHITECTURE = "llama"
 READERS = {"f16": ["embedded", "stock", "ggml"], "q4_0": ["stock", "ggml"]}
 
 
@@ -81,13 +82,15 @@ def run(args: argparse.Namespace, kv_type: str, work: Path, cleanup: ExitStack) 
     start_pair(node, helper, args.engine, models)
     prompts = {model: share(node, helper, model) for model in models}
     helper.stop()
+    shared = [model for model in models if node.call("/api/show", {"model": model})["details"]["family"] == SHARED_ARCHITECTURE]
+    assert shared, f"--models needs a model of the architecture {SHARED_ARCHITECTURE}"
 
     # After each restart, all KV is unchecked again.
     for reader, offset in product(READERS[kv_type], range(0, WINDOW, BLOCK)):
         node.stop()
         start(node, reader, args.engine, work)
-        for model, tokens in prompts.items():
-            check_windows(node, model, tokens, offset)
+        for model in shared if reader == "embedded" else models:
+            check_windows(node, model, prompts[model], offset)
     return divergences(node)
 
 
