@@ -67,6 +67,7 @@ struct ggml_tensor * ggml_set_name(struct ggml_tensor * t, const char * name) {
     strcpy(t->name, name);
     return t;
 }
+const char * ggml_op_name(enum ggml_op op) { return "NONE"; }
 int ggml_graph_n_nodes(struct ggml_cgraph * g) { return 1; }
 struct ggml_tensor ** ggml_graph_nodes(struct ggml_cgraph * g) { return &g->node; }
 
