@@ -183,7 +183,8 @@ func is[E error](err error) bool {
 
 func TestClosedEngineRefuses(t *testing.T) {
 	b := enginetest.New(enginetest.Options{})
-	e := engine.New(b, engine.Config{Parallel: 1})
+	// The small buffer keeps the unread sequence from filling its context before Stop.
+	e := engine.New(b, engine.Config{Parallel: 1, OutputBuffer: 1})
 	running := submit(t, e, engine.Request{Tokens: words(t, "a")})
 	if _, err := running.Next(t.Context()); err != nil {
 		t.Fatal(err)
