@@ -125,6 +125,7 @@ var mayImport = map[string][]string{
 	"tandem/tools/compat/rawembedder":      {"tandem/node/models/gguf/gguftest"},
 	"tandem/tools/compat/wholemodel":       {"tandem/node/models/gguf", "tandem/node/models/gguf/gguftest"},
 	"tandem/tools/netlab/pullend":          uses("", "cluster/identity cluster/member internal/netpath kvstore/block xfer"),
+	"tandem/tools/compat/widemodel":        {"tandem/node/models/gguf", "tandem/node/models/gguf/gguftest"},
 	"tandem/tools/typecheck":               {},
 	"tandem/tools/tinymodel":               {"tandem/node/models/gguf", "tandem/node/models/gguf/gguftest"},
 	"tandem/tools/tinyprojector":           {"tandem/node/models/gguf/gguftest"},

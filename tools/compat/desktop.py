@@ -61,6 +61,10 @@ def populate(binary: Path, work: Path, data: Path, embedder: Path) -> str:
     return request
 
 
+def speeds_of(status: dict[str, Any]) -> dict[str, Any]:
+    return {device["description"]: device["speed"] for device in status["devices"] if "speed" in device}
+
+
 def observe(binary: Path, work: Path, data: Path, request: str) -> dict[str, Any]:
     """Starts desk, and returns what it makes of its stored data."""
     # A node that uses its cards measures them again, and may replace the stored speeds.
@@ -68,7 +72,7 @@ def observe(binary: Path, work: Path, data: Path, request: str) -> dict[str, Any
         vector = desk.call("/api/embeddings", {"model": "raw", "prompt": "a"})["embedding"]
         return {
             "story": desk.call(f"/v1/requests/{request}/story"),
-            "speeds of the cards": {device["description"]: device["speed"] for device in desk.status()["devices"] if "speed" in device},
+            "speeds of the cards": speeds_of(desk.status()),
             "vectors are not normalized": abs(math.hypot(*vector) - 1) > 0.1,
             "machines of the allowed keys": upkeep.upgrade(binary, desk, "allow")["machines"],
         }
@@ -103,6 +107,21 @@ def check_way_back(binary: Path, work: Path, data: Path) -> None:
         expect(f"{said.stdout}{said.stderr}the previous binary was tried", tried.exists(), True)
 
 
+def check_speeds_in_use(binary: Path, work: Path, data: Path) -> None:
+    """A node that loads a model on its cards may measure them again. It keeps a stored speed after one slower
+    result, so speeds that no measurement reaches show that it has accepted the file."""
+    file = data / "desk/gpu-speed.json"
+    stored = json.loads(file.read_text())
+    stored["cards"] = {card: {phase: 100 * rate for phase, rate in speed.items()} for card, speed in stored["cards"].items()}
+    for history in stored.get("card_checks", {}).values():
+        history.pop("slower", None)  # the next slower result would be the second
+    file.write_text(json.dumps(stored))
+    with running_with_cards(binary, work, data) as desk:
+        desk.call("/v1/chat/completions", CHAT)
+        expect("the model is on the cards", desk.call("/api/ps")["models"][0]["size_vram"] > 0, True)
+        expect("speeds of the cards in use", speeds_of(desk.status()), stored["cards"])
+
+
 def record(binary: Path, release: Path) -> None:
     with tempfile.TemporaryDirectory() as name:
         work, data = Path(name), Path(name, "data")
@@ -132,5 +151,7 @@ def check(binary: Path, release: Path) -> None:
             for what, want in expected["seen"].items():
                 expect(f"{release.name}, {start} start: {what}", recorded_part(seen[what], want), want)
             print(f"ok   {release.name}: story, speeds of cards, embedding scale and machines of allowed keys, {start} start")
+        check_speeds_in_use(binary, work, data)
+        print(f"ok   {release.name}: speeds of cards that hold a model")
         check_way_back(binary, work, data)
         print(f"ok   {release.name}: previous binary")

@@ -142,6 +142,7 @@ def record(binary: Path, release: Path) -> None:
             chat(head, "hybrid")
         seen = observe(binary, data)
         expect("prefixes were cached", [seen[kind]["cached"] > 0 for kind in ("checkpoint", "pipeline")], [True, True])
+        expect("the stage has a sparse slice", any(data.glob("stage/models/slices/*sparse*")), True)
         (data / "expected.json").write_text(json.dumps({"model": hashlib.sha256(model.read_bytes()).hexdigest(), "seen": seen}))
 
         # The archive holds no weights and no third-party library.

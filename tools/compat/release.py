@@ -11,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from types import ModuleType
 
+import defaults
 import desktop
 import household
 import hybrid
@@ -21,7 +22,7 @@ import upkeep
 from harness import ROOT, LocalNode, expect, new_node, start, stop
 
 # The clusters of each module exist from the release that introduced their formats.
-FIRST_RELEASE = {hybrid: (0, 2, 0), household: (0, 3, 0), members: (0, 4, 0), upkeep: (0, 5, 0), desktop: (0, 6, 0)}
+FIRST_RELEASE = {hybrid: (0, 2, 0), household: (0, 3, 0), members: (0, 4, 0), upkeep: (0, 5, 0), desktop: (0, 6, 0), defaults: (0, 7, 0)}
 
 
 def without_weights(member: tarfile.TarInfo) -> tarfile.TarInfo:
