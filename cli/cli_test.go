@@ -137,7 +137,7 @@ func TestAnotherNodeIsNotReplacedByThisMachine(t *testing.T) {
 // the real engine and the built-in model.
 func TestRunAnswersWithoutANode(t *testing.T) {
 	code, out, errs := run(t, anyPorts, "run", "--model", "tandem-tiny", "--ctx", "256", "tandem-tiny", "What is a KV block?")
-	if code != 0 || len(strings.TrimSpace(out)) < 10 || !strings.Contains(out, "tokens/s") {
+	if code != 0 || len(strings.TrimSpace(out)) < 10 || strings.Contains(out, "tokens/s") || !strings.Contains(errs, "tokens/s") {
 		t.Errorf("status %d, %q, %q", code, out, errs)
 	}
 }

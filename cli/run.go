@@ -3,11 +3,13 @@ package cli
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"os"
 	"slices"
@@ -25,7 +27,8 @@ import (
 
 func (a *app) runCommand() *cobra.Command {
 	var system string
-	var asJSON bool
+	var asJSON, hideThinking bool
+	var think thinkSetting
 	var images []string
 	cmd := &cobra.Command{Use: "run [MODEL] [PROMPT...]", Short: "Chat in the terminal; with a prompt, print the response and exit",
 		Long:              "Chat in the terminal; with a prompt, print the response and exit.\nA MODEL that the cluster lacks is pulled first. No node needs to run.",
@@ -43,7 +46,8 @@ func (a *app) runCommand() *cobra.Command {
 				c.Models = []string{builtin.Name} // a node of its own then downloads no other
 			}
 			return a.withNode(cmd.Context(), c, func(ctx context.Context, cl *client) error {
-				ch := &conversation{client: cl, out: a.env.Out, status: progress.New(rawOutput(a.env.Err))}
+				ch := &conversation{client: cl, out: a.env.Out, notes: a.env.Err, status: progress.New(rawOutput(a.env.Err)),
+					think: think, showReasoning: !hideThinking && terminalWidth(a.env.Out) > 0}
 				if system != "" {
 					ch.messages = append(ch.messages, chatMessage{Role: "system", Content: system})
 				}
@@ -73,6 +77,8 @@ func (a *app) runCommand() *cobra.Command {
 			})
 		}}
 	cmd.Flags().StringVar(&system, "system", "", "system prompt")
+	cmd.Flags().VarPF(&think, "think", "", "turn reasoning on, or set it with =: "+strings.Join(thinkValues, ", ")).NoOptDefVal = "true"
+	cmd.Flags().BoolVar(&hideThinking, "hidethinking", false, "do not show the reasoning; a pipe never gets it")
 	cmd.Flags().StringArrayVar(&images, "image", nil, "image file to send with the first prompt; repeatable")
 	return withUsage(jsonFlag(cmd, &asJSON), "json", "print the API response to PROMPT as JSON")
 }
@@ -92,7 +98,7 @@ func (a *app) namedModel(c node.Config, command string) (string, error) {
 func (c *conversation) askJSON(ctx context.Context, question string) error {
 	var answer json.RawMessage
 	messages := append(c.messages, c.question(question))
-	if err := c.client.post(ctx, "/v1/chat/completions", map[string]any{"model": c.model, "messages": messages}, &answer); err != nil {
+	if err := c.client.post(ctx, "/v1/chat/completions", c.request(messages), &answer); err != nil {
 		return err
 	}
 	return printJSON(c.out, answer)
@@ -192,6 +198,8 @@ func pickModel(ctx context.Context, cl *client, args []string) (string, []string
 	return fallback, args, nil
 }
 
+const warningHeader = "X-Tandem-Warning"
+
 type chatMessage struct {
 	Role    string `json:"role"`
 	Content any    `json:"content"` // a string, or parts
@@ -201,10 +209,23 @@ type chatMessage struct {
 type conversation struct {
 	client   *client
 	out      io.Writer
+	notes    io.Writer      // for all but the responses
 	status   *progress.Line // loading and prefill; nil without a terminal
 	model    string
 	messages []chatMessage
 	images   []any // content parts for the next question
+
+	think         thinkSetting
+	showReasoning bool
+}
+
+// request is the body of a chat completion.
+func (c *conversation) request(messages []chatMessage) map[string]any {
+	body := map[string]any{"model": c.model, "messages": messages}
+	if c.think != "" {
+		body["think"] = c.think.field()
+	}
+	return body
 }
 
 // ask sends the conversation with one more question and prints the answer as it
@@ -212,15 +233,17 @@ type conversation struct {
 func (c *conversation) ask(ctx context.Context, question string) error {
 	messages := append(c.messages, c.question(question))
 	start := time.Now()
-	resp, err := c.client.do(ctx, http.MethodPost, "/v1/chat/completions", map[string]any{"model": c.model, "messages": messages,
-		"stream": true, "stream_options": map[string]any{"include_usage": true}, "return_progress": c.status != nil})
+	body := c.request(messages)
+	maps.Copy(body, map[string]any{"stream": true, "stream_options": map[string]any{"include_usage": true}, "return_progress": c.status != nil})
+	resp, err := c.client.do(ctx, http.MethodPost, "/v1/chat/completions", body)
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
 	var answer strings.Builder
 	var stats responseStats
-	screen := wordWrapper{out: c.out, width: terminalWidth(c.out)}
+	screen := newResponseView(c.out, c.status, c.showReasoning)
+	warning := resp.Header.Get(warningHeader)
 	err = lines(resp.Body, func(line []byte) error {
 		data, ok := bytes.CutPrefix(line, []byte("data: "))
 		if !ok || string(data) == "[DONE]" {
@@ -233,8 +256,9 @@ func (c *conversation) ask(ctx context.Context, question string) error {
 					ReasoningContent string `json:"reasoning_content"`
 				} `json:"delta"`
 			} `json:"choices"`
-			Status string `json:"status"`
-			Usage  *struct {
+			Status  string            `json:"status"`
+			Headers map[string]string `json:"headers"` // of a stream that began before the request was placed
+			Usage   *struct {
 				Prompt     int64 `json:"prompt_tokens"`
 				Completion int64 `json:"completion_tokens"`
 				Details    struct {
@@ -251,6 +275,7 @@ func (c *conversation) ask(ctx context.Context, question string) error {
 		if chunk.Error != nil {
 			return errors.New(chunk.Error.Message)
 		}
+		warning = cmp.Or(chunk.Headers[warningHeader], warning)
 		if chunk.Status != "" {
 			c.status.Show(chunk.Status)
 		}
@@ -263,7 +288,8 @@ func (c *conversation) ask(ctx context.Context, question string) error {
 				stats.decode = time.Since(start) - stats.ttft
 			}
 			answer.WriteString(choice.Delta.Content)
-			screen.write(choice.Delta.ReasoningContent + choice.Delta.Content)
+			screen.reasoning(choice.Delta.ReasoningContent)
+			screen.answer(choice.Delta.Content)
 		}
 		if u := chunk.Usage; u != nil {
 			stats.prompt, stats.cached, stats.completion = u.Prompt, u.Details.Cached, u.Completion
@@ -271,14 +297,20 @@ func (c *conversation) ask(ctx context.Context, question string) error {
 		return nil
 	})
 	c.status.Show("")
-	screen.flush()
-	fmt.Fprintln(c.out)
+	unanswered := screen.inReasoning
+	screen.end()
 	if err != nil {
 		return err
 	}
 	c.messages = append(messages, chatMessage{Role: "assistant", Content: answer.String()})
+	if warning != "" {
+		fmt.Fprintln(c.notes, "tandem:", warning)
+	}
+	if unanswered {
+		fmt.Fprintln(c.notes, "tandem: the response ended during its reasoning; --think=false or `/set nothink` turns that off")
+	}
 	if stats.completion > 0 {
-		fmt.Fprintf(c.out, "[%s]\n", stats)
+		fmt.Fprintf(c.notes, "[%s]\n", stats)
 	}
 	return nil
 }
@@ -287,7 +319,7 @@ func (c *conversation) ask(ctx context.Context, question string) error {
 // it goes on after a question that failed; a script learns of it.
 func (a *app) converse(ctx context.Context, c *conversation) error {
 	read, terminal := a.lineReader()
-	io.WriteString(c.out, wrapLines("Chat with "+c.model+"; /bye exits, /clear resets the conversation.\n", terminalWidth(c.out)))
+	io.WriteString(c.out, wrapLines("Chat with "+c.model+"; /bye exits, /clear resets the conversation, /set nothink turns reasoning off.\n", terminalWidth(c.out)))
 	for {
 		line, err := read(ctx)
 		if err != nil || strings.TrimSpace(line) == "/bye" {
@@ -296,20 +328,23 @@ func (a *app) converse(ctx context.Context, c *conversation) error {
 			}
 			return err
 		}
-		switch line = strings.TrimSpace(line); line {
-		case "":
-		case "/clear":
-			c.messages = nil
+		switch words := strings.Fields(line); {
+		case len(words) == 0:
+		case words[0] == "/set":
+			err = c.set(words[1:])
+		case len(words) == 1 && words[0] == "/clear":
+			c.messages = slices.DeleteFunc(c.messages, func(m chatMessage) bool { return m.Role != "system" })
 		default:
-			if err := c.ask(ctx, line); err != nil {
-				if !terminal {
-					return err
-				}
-				if ctx.Err() != nil {
-					return nil
-				}
-				fmt.Fprintln(c.out, "tandem:", err)
-			}
+			err = c.ask(ctx, strings.TrimSpace(line))
+		}
+		switch {
+		case err == nil:
+		case !terminal:
+			return err
+		case ctx.Err() != nil:
+			return nil
+		default:
+			fmt.Fprintln(c.out, "tandem:", err)
 		}
 	}
 }
