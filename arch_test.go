@@ -170,7 +170,7 @@ var mayImport = map[string][]string{
 	parts + "sleep":          uses("catalog fleet hostpower kvcache library mesh pipeline planner proc reports rpc runner usage", "cluster/member kvstore/block kvstore/prefix node/engine node/models scheduler xfer"),
 	parts + "admin":          uses("catalog config contract datadir event fleet kvadmin kvcache kvtransfer library mesh planner proc rpc runner secrets selfbench upstream", "cluster/member cluster/quorum kvstore node/api node/calc node/engine node/models node/models/builtin node/models/gguf xfer"),
 	parts + "upgrade":        uses("contract fleet layout mesh proc rpc runner", "cluster/member node/engine node/engine/install node/models xfer"),
-	parts + "recommend":      uses("config contract engines fleet library pipeline pipeline/wire proc reports rpc runner stageplan", "cluster/member node/api node/engine node/models/builtin node/models/gguf node/models/slice scheduler"),
+	parts + "recommend":      uses("config contract engines fleet library pipeline pipeline/wire proc reports rpc runner stageplan", "cluster/member node/api node/engine node/engine/install node/models/builtin node/models/gguf node/models/slice scheduler"),
 	parts + "doctor":         uses("admin config datadir engines fleet kvtransfer layout library mesh proc reports runner secrets", "cluster cluster/identity cluster/member internal/certs node/engine node/engine/install node/models node/models/builtin xfer xfer/fabric"),
 
 	parts + "library/alias":   uses("catalog contract fleet mesh proc rpc", "cluster/quorum scheduler"),

@@ -70,13 +70,17 @@ func (f firstRun) awaitOffer(ctx context.Context) node.FirstRun {
 
 // ask shows the offer, and returns the model that the user chooses, or nil.
 func (f firstRun) ask(ctx context.Context, first node.FirstRun, starter string) *node.Estimate {
-	f.row("  best fit", first.Offer.Model)
+	label := "best fit"
+	if first.Slow {
+		label = "slow fit"
+	}
+	f.row("  "+label, first.Offer.Model)
 	f.row("", first.Offer.Summary)
 	question := "Press y to download it, or any other key to skip."
 	if first.Quick != nil {
 		f.row("  smaller", first.Quick.Model)
 		f.row("", first.Quick.Summary)
-		question = "Press y to download the best fit, s for the smaller one, or any other key to skip."
+		question = "Press y to download the " + label + ", s for the smaller one, or any other key to skip."
 	}
 	// The browser and the other machines show the offer too, and one answer settles it for all.
 	asking, stopAsking := context.WithCancel(ctx)
@@ -99,7 +103,7 @@ func (f firstRun) ask(ctx context.Context, first node.FirstRun, starter string) 
 	case key == 's' && first.Quick != nil:
 		return first.Quick
 	}
-	f.row("", "To download the best fit:")
+	f.row("", "To download the "+label+":")
 	if first.Offer.NeedsEngine {
 		f.row("", "tandem engine install")
 	}

@@ -148,7 +148,7 @@ func TestFirstRunOffer(t *testing.T) {
 	t.Parallel()
 	hub := startHub(t)
 	s := startSession(t, hub, `exec "$@" --engine embedded --threads 6`)
-	s.expect(`best fit +hf\.co/`)
+	s.expect(`(?:best|slow) fit +hf\.co/`)
 	ref := s.expect(`smaller +(hf\.co/\S+)`)
 	s.expect(`GiB download`)
 	s.expect(`Press y`)
@@ -201,7 +201,7 @@ func TestFirstRunOffersAnotherModelIfTheEngineCannotBeHad(t *testing.T) {
 	s.expect(`Press y`)
 	io.WriteString(s.master, "y")
 	s.expect(`not pulled .*the engine`)
-	ref := s.expect(`best fit +(hf\.co/\S+)`)
+	ref := s.expect(`(?:best|slow) fit +(hf\.co/\S+)`)
 	s.expect(`Press y`)
 	io.WriteString(s.master, "y")
 	if shown := s.expect(`default +(\S+)`); shown != ref {
@@ -217,7 +217,7 @@ func TestFirstRunOfferNamesAnUnreachableHub(t *testing.T) {
 			hub.Close()
 		}
 		s := startSession(t, hub, `exec "$@"`)
-		s.expect(`best fit`)
+		s.expect(`(?:best|slow) fit`)
 		var first node.FirstRun
 		if err := s.client.get(t.Context(), "/admin/recommend/offer", &first); err != nil {
 			t.Fatal(err)

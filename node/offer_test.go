@@ -15,7 +15,7 @@ func TestAcceptingAnOfferInstallsTheEngineOnlyIfTheModelNeedsIt(t *testing.T) {
 	const route = "/admin/recommend/offer"
 	household.Run(t, func(t *testing.T, h *household.House) {
 		var installs atomic.Int32
-		desk := h.Start(household.Spec{Flags: "--engine auto --threads 8", Memory: 8 << 30, Configure: func(c *node.Config) {
+		desk := h.Start(household.Spec{Flags: "--engine auto --threads 8 --gpu-layers 0", Memory: 8 << 30, Configure: func(c *node.Config) {
 			c.Models = nil
 			c.InstallEngine = func(_ context.Context, progress func(string, int64, int64)) error {
 				installs.Add(1)

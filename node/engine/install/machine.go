@@ -27,6 +27,8 @@ type Machine struct {
 type Card struct {
 	Name       string
 	Capability string // its compute capability, such as 8.6
+
+	MemoryBytes int64 // 0: unknown
 }
 
 // inspectTimeout bounds each program that Inspect runs: nvidia-smi hangs with its GPU.
@@ -47,14 +49,14 @@ func Inspect(ctx context.Context) Machine {
 		smi = "/usr/lib/wsl/lib/nvidia-smi" // not on sudo's PATH
 	}
 	module, _ := os.ReadFile("/proc/driver/nvidia/version")
-	m := parseMachine(output("getconf", "GNU_LIBC_VERSION"), output(smi, "--query-gpu=name,driver_version,compute_cap", "--format=csv,noheader"), string(module))
+	m := parseMachine(output("getconf", "GNU_LIBC_VERSION"), output(smi, "--query-gpu=name,driver_version,compute_cap,memory.total", "--format=csv,noheader"), string(module))
 	m.APIs = platform.GPUDrivers()
 	return m
 }
 
 var (
 	glibcLine  = regexp.MustCompile(`^glibc (\d+\.\d+)`)
-	cardLine   = regexp.MustCompile(`(?m)^([ -~]{1,100}), (\d+\.[\d.]+), (\d+\.\d+)\r?$`)
+	cardLine   = regexp.MustCompile(`(?m)^([ -~]{1,100}), (\d+\.[\d.]+), (\d+\.\d+)(?:, (\d{1,7}) MiB|, [ -~]*)?\r?$`)
 	moduleLine = regexp.MustCompile(`^NVRM version:.* (\d{3,}\.[\d.]+) `)
 )
 
@@ -67,7 +69,9 @@ func parseMachine(getconf, smi, module string) (m Machine) {
 		m.Driver = found[1]
 	}
 	for _, found := range cardLine.FindAllStringSubmatch(smi, -1) {
-		m.Driver, m.Cards = found[2], append(m.Cards, Card{found[1], found[3]})
+		mib, _ := strconv.ParseInt(found[4], 10, 64) // a GPU that shares the RAM reports none
+		m.Driver = found[2]
+		m.Cards = append(m.Cards, Card{found[1], found[3], mib << 20})
 	}
 	return m
 }

@@ -37,6 +37,13 @@ func TestMachineCheck(t *testing.T) {
 	}
 }
 
+func TestCardsHaveTheirMemory(t *testing.T) {
+	cards := parseMachine("", "NVIDIA GeForce RTX 3090, 580.65.06, 8.6, 24576 MiB\r\nNVIDIA GB10, 580.65.06, 12.1, [N/A]\n", "").Cards
+	if len(cards) != 2 || cards[0] != (Card{"NVIDIA GeForce RTX 3090", "8.6", 24 << 30}) || cards[1] != (Card{"NVIDIA GB10", "12.1", 0}) {
+		t.Errorf("%+v", cards)
+	}
+}
+
 // Whatever the programs print, an unknown machine is never refused.
 func FuzzParseMachine(f *testing.F) {
 	f.Add("", "", "")

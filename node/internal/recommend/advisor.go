@@ -138,7 +138,11 @@ func (a *Advisor) Recommend(ctx context.Context) (any, error) {
 			_, _, _ = a.read(peek, m.ref, false) // if it fails, the catalog's shape stands
 		}
 	}
-	return a.cluster(ctx).report(a.catalog(), installed), nil
+	r := a.cluster(ctx).report(a.catalog(), installed)
+	if a.idleGPUs(ctx).present {
+		r.Notes = slices.Insert(r.Notes, 0, uncountedGPU)
+	}
+	return r, nil
 }
 
 // Fit returns the Estimate of any reference. It downloads only the model's header.

@@ -34,12 +34,15 @@ type machine struct {
 	// decode and prefill are measured speeds as in scheduler.StageNode; 0: typical.
 	decode, prefill float64
 
+	// awaitsEngine says that devices are those of the engine that it installs, whatever the model.
+	awaitsEngine bool
+
 	selector *engines.Selector // of this process; nil: devices and stock hold for all models
 }
 
 // engineFor returns the devices of the engine that would run a model.
 func (mc *machine) engineFor(m model) (devices []engine.Device, stock bool, err error) {
-	if mc.installs && m.header.NeedsEngine != "" {
+	if mc.awaitsEngine || mc.installs && m.header.NeedsEngine != "" {
 		return mc.devices, true, nil
 	}
 	if mc.selector != nil {

@@ -2,7 +2,10 @@ package recommend
 
 import (
 	"context"
+	"errors"
+	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"tandem/cluster/member"
@@ -10,6 +13,7 @@ import (
 	"tandem/node/engine"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/reports"
+	"tandem/node/internal/rpc"
 	"tandem/node/models/builtin"
 )
 
@@ -26,6 +30,8 @@ type FirstRun struct {
 	Offer *Estimate `json:"offer,omitempty"`
 	// Quick is the best one that downloads in a few minutes; absent if none is much smaller than Offer.
 	Quick *Estimate `json:"quick,omitempty"`
+	// Slow says that Offer only comes closest: every model would be too slow to use.
+	Slow bool `json:"slow,omitempty"`
 }
 
 // Offer returns a FirstRun.
@@ -33,15 +39,26 @@ func (a *Advisor) Offer(ctx context.Context) (any, error) {
 	if !a.library.Provider.HasOnlyStarter(ctx) {
 		return FirstRun{}, nil
 	}
-	a.awaitBenchmark(ctx)
+	gpus := a.idleGPUs(ctx)
+	if gpus.devices == nil {
+		a.awaitBenchmark(ctx)
+	}
 	if !a.library.Provider.HasOnlyStarter(ctx) { // a model has arrived meanwhile
 		return FirstRun{}, nil
 	}
 	cl := a.cluster(ctx)
 	cl.machines[0].installs = a.library.Provider.CanInstallEngine()
+	gpus.count(&cl.machines[0])
 	first := cl.offer(a.catalog())
-	if err := a.library.Provider.HubError(); err != nil && first.Offer != nil {
-		first.Offer.Summary += ". Go online first: " + err.Host + " was unreachable when tandem started."
+	var notes []string
+	if gpus.present && gpus.devices == nil {
+		notes = append(notes, uncountedGPU)
+	}
+	if err := a.library.Provider.HubError(); err != nil {
+		notes = append(notes, "Go online first: "+err.Host+" was unreachable when tandem started.")
+	}
+	if first.Offer != nil && notes != nil {
+		first.Offer.Summary += ". " + strings.Join(notes, " ")
 	}
 	return first, nil
 }
@@ -54,7 +71,7 @@ func (c *cluster) offer(models []model) FirstRun {
 	}
 	limit := min(quickBytes, best.DownloadBytes*3/4)
 	small := slices.DeleteFunc(slices.Clone(models), func(m model) bool { return m.downloadBytes > limit })
-	return FirstRun{Offer: best, Quick: c.bestForChat(small)}
+	return FirstRun{Offer: best, Quick: c.bestForChat(small), Slow: chat.isTooSlow(*best)}
 }
 
 func (c *cluster) bestForChat(models []model) *Estimate {
@@ -62,6 +79,7 @@ func (c *cluster) bestForChat(models []model) *Estimate {
 	if chosen == nil {
 		return nil
 	}
+	chosen[0].NeedsEngine = chosen[0].NeedsEngine || c.machines[0].awaitsEngine
 	chosen[0].Summary = chosen[0].describe()
 	return &chosen[0]
 }
@@ -100,17 +118,22 @@ func hasGPU(devices []engine.Device) bool {
 	return slices.ContainsFunc(devices, func(d engine.Device) bool { return d.Kind == "gpu" || d.Kind == "igpu" })
 }
 
-// Accept pulls a model of the catalog, after installing the stock engine if the model needs it.
+// Accept pulls a model of the catalog, after installing the stock engine if the model or a GPU needs it.
 func (a *Advisor) Accept(ctx context.Context, ref string, progress func(api.PullProgress)) error {
 	models := a.catalog()
 	i := slices.IndexFunc(models, func(m model) bool { return m.ref == ref })
 	if i < 0 {
 		return contract.BadRequest("model", "model: %.100q is not one that tandem offers; use /api/pull for other models", ref)
 	}
-	if models[i].header.NeedsEngine != "" {
+	forGPU := a.idleGPUs(ctx).devices != nil
+	if forGPU || models[i].header.NeedsEngine != "" {
 		if err := a.library.Provider.InstallEngine(ctx, progress); err != nil {
 			return err
 		}
+	}
+	if forGPU && !hasGPU(a.runner.Drivers.Devices()) { // the installer has fallen back to the CPU
+		return rpc.WithStatus(http.StatusConflict, "gpu_unusable",
+			errors.New("this model was offered for the GPU, which the engine cannot use; `tandem doctor` says why, or choose again for the CPU"))
 	}
 	return a.library.Pull(ctx, ref, progress)
 }

@@ -32,6 +32,9 @@ func (u use) score(e Estimate) float64 {
 	return min(1, e.rate()/u.rate) * min(1, float64(e.Context)/float64(u.context))
 }
 
+// isTooSlow reports whether a placement has less than a third of the comfortable speed.
+func (u use) isTooSlow(e Estimate) bool { return e.rate() < u.rate/3 }
+
 // Suggestion is a recommended model.
 type Suggestion struct {
 	Estimate
@@ -142,14 +145,23 @@ func (r *Report) add(e Estimate, u use, alternative bool) {
 }
 
 func (s *Suggestion) purpose() string {
-	var words []string
+	var words, slow []string
 	for _, u := range uses {
-		if slices.Contains(s.Uses, u.name) {
+		switch {
+		case !slices.Contains(s.Uses, u.name):
+		case u.isTooSlow(s.Estimate):
+			slow = append(slow, u.words)
+		default:
 			words = append(words, u.words)
 		}
 	}
-	if s.Alternative {
+	switch {
+	case words == nil:
+		return "Too slow for " + inWords(slow)
+	case s.Alternative:
 		return "Faster, for " + inWords(words)
+	case slow != nil:
+		return "Best for " + inWords(words) + ", too slow for " + inWords(slow)
 	}
 	return "Best for " + inWords(words)
 }
