@@ -37,10 +37,12 @@ type agent struct {
 	Args    []string `json:"args"`
 	// CAVariable is the environment variable that names a file of additional certificate authorities.
 	CAVariable string `json:"ca_variable"`
+	// ContextMin is the context below which the agent compacts within a few steps.
+	ContextMin int `json:"context_min"`
+	// Reserve is the number of tokens that the agent never uses, besides those for the response.
+	// It is told of that many more than the model has.
+	Reserve int `json:"reserve"`
 }
-
-// agentContextMin is the context below which an agent compacts within a few steps.
-const agentContextMin = 32768
 
 func findAgent(program string) (agent, error) {
 	var all []agent
@@ -61,7 +63,7 @@ func findAgent(program string) (agent, error) {
 func (a agent) fill(base, key, model string, context int) agent {
 	output := min(context/4, 32000)
 	quoted, _ := json.Marshal(model) // a string cannot fail
-	values := []string{"{url}", base, "{key}", key, "{context}", strconv.Itoa(context), "{output}", strconv.Itoa(output),
+	values := []string{"{url}", base, "{key}", key, "{context}", strconv.Itoa(context + a.Reserve), "{output}", strconv.Itoa(output),
 		"{input}", strconv.Itoa(context - output), "={model}", "=" + model, "{model}", string(quoted[1 : len(quoted)-1])}
 	replacer := strings.NewReplacer(values...)
 	each := func(texts []string) (out []string) {
@@ -158,10 +160,11 @@ func (a *app) configureAgent(ctx context.Context, ag agent) (agent, error) {
 		return ag, fmt.Errorf("model %s does not generate text; %s", name, remedy)
 	case model.Context == 0:
 		return ag, fmt.Errorf("model %s is not available now; `tandem models` shows why", name)
-	case model.Context < agentContextMin:
-		fmt.Fprintf(a.env.Err, "tandem: model %s has a context of %d tokens, and %s needs %d; %s\n", name, model.Context, ag.Title, agentContextMin, remedy)
+	case model.Context < ag.ContextMin:
+		fmt.Fprintf(a.env.Err, "tandem: model %s has a context of %d tokens, and %s needs %d to finish a long task. If the node's --ctx or its memory is the limit, raise --ctx or set --kv-type q8_0 there; otherwise %s\n",
+			name, model.Context, ag.Title, ag.ContextMin, remedy)
 	}
-	tokens, note := agentContext(model.Context, model.Fast, model.FastQ8)
+	tokens, note := ag.context(model.Context, model.Fast, model.FastQ8)
 	if note != "" {
 		fmt.Fprintf(a.env.Err, "tandem: model %s %s\n", name, note)
 	}
@@ -176,13 +179,13 @@ func (a *app) configureAgent(ctx context.Context, ag agent) (agent, error) {
 	return ag.fill(base, key, name, tokens), nil
 }
 
-// agentContext is the context that an agent is told of, at which it compacts its conversation. That
-// is the longest one at full speed, unless an agent cannot work with so little. fast and fastQ8 may be 0.
-func agentContext(limit, fast, fastQ8 int) (tokens int, note string) {
+// context is the context within which the agent keeps its conversation. That is the longest one
+// at full speed, unless the agent cannot work with so little. fast and fastQ8 may be 0.
+func (a agent) context(limit, fast, fastQ8 int) (tokens int, note string) {
 	if fast == 0 {
 		return limit, ""
 	}
-	tokens = max(fast, min(limit, agentContextMin))
+	tokens = max(fast, min(limit, a.ContextMin))
 	note = fmt.Sprintf("runs at full speed up to %d tokens, and the agent gets %d", fast, tokens)
 	if fastQ8 > 0 {
 		note += fmt.Sprintf("; a node with --kv-type q8_0 keeps that speed up to %d", fastQ8)

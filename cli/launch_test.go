@@ -49,6 +49,7 @@ func TestLaunchFaults(t *testing.T) {
 		{"codex --model absent", 1, `"absent" was not found`},
 		{"codex --model embedder", 1, "does not generate text"},
 		{"codex --model small --print", 0, "a context of 8192 tokens, and Codex needs 32768"},
+		{"claude --model small --print", 0, "Claude Code needs 40960 to finish a long task. If the node's --ctx"},
 	} {
 		code, _, errs := run(t, nil, append([]string{"launch", "--listen", listen}, strings.Fields(tt.args)...)...)
 		if code != tt.code || !strings.Contains(errs, tt.says) {
@@ -68,7 +69,7 @@ func TestManualHasTheLaunchSettings(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, text := range []string{a.Limits, a.fill("http://127.0.0.1:9494", "unused", "qwen3:4b", 32768).script()} {
+		for _, text := range []string{a.Limits, a.fill("http://127.0.0.1:9494", "unused", "qwen3:4b", 40960).script()} {
 			if !strings.Contains(string(page), text) {
 				t.Errorf("docs/clients.md lacks:\n%s", text)
 			}
@@ -81,7 +82,7 @@ func TestAgentGetsTheFastContext(t *testing.T) {
 		limit, fast, q8, want int
 		note                  string
 	}{{65536, 0, 0, 65536, ""}, {262144, 98304, 180224, 98304, "q8_0 keeps that speed up to 180224"}, {40960, 16384, 0, 32768, "up to 16384"}} {
-		if got, note := agentContext(c.limit, c.fast, c.q8); got != c.want || !strings.Contains(note, c.note) || (note == "") != (c.note == "") {
+		if got, note := (agent{ContextMin: 32768}).context(c.limit, c.fast, c.q8); got != c.want || !strings.Contains(note, c.note) || (note == "") != (c.note == "") {
 			t.Errorf("%+v: %d, %q", c, got, note)
 		}
 	}

@@ -52,7 +52,7 @@ func TestLaunchSettings(t *testing.T) {
 	listen, bin := modelServer(t), t.TempDir()
 	const key = "sk-0123456789abcdef"
 	for program, want := range map[string][]string{
-		"claude":   {"--model=hf.co/o/coder:Q4_K_M", `"ANTHROPIC_BASE_URL": "http://` + listen + `"`, `"CLAUDE_CODE_MAX_CONTEXT_TOKENS": "65536"`, "ANTHROPIC_AUTH_TOKEN=" + key},
+		"claude":   {"--model=hf.co/o/coder:Q4_K_M", `"ANTHROPIC_BASE_URL": "http://` + listen + `"`, `"CLAUDE_CODE_MAX_CONTEXT_TOKENS": "78536"`, "CLAUDE_CODE_PROVIDER_MANAGED_BY_HOST=1", "ANTHROPIC_BASE_URL=http://" + listen, "ANTHROPIC_AUTH_TOKEN=" + key},
 		"codex":    {`model="hf.co/o/coder:Q4_K_M"`, `base_url="http://` + listen + `/v1"`, "model_context_window=65536", "token_limit=49152", "TANDEM_API_KEY=" + key},
 		"opencode": {`"tandem/hf.co/o/coder:Q4_K_M"`, `"baseURL": "http://` + listen + `/v1"`, `{"context": 65536, "output": 16384}`, "TANDEM_API_KEY=" + key},
 	} {

@@ -32,7 +32,7 @@ SESSIONS = {
 }
 # The user's own settings, which `tandem launch` must override and leave as they are.
 SETTINGS = {
-    "claude": (".claude/settings.json", '{"model": "other", "env": {"ANTHROPIC_BASE_URL": "http://127.0.0.1:1"}}'),
+    "claude": (".claude/settings.json", '{"model": "other", "env": {"ANTHROPIC_BASE_URL": "http://127.0.0.1:1", "ANTHROPIC_AUTH_TOKEN": "ollama"}}'),
     "codex": (".codex/config.toml", 'model = "other"\n'),
     "opencode": (".config/opencode/opencode.json", '{"$schema": "https://opencode.ai/config.json", "model": "other/other"}'),
 }
@@ -118,11 +118,16 @@ def session(args: argparse.Namespace, node: LocalNode, agent: str, work: Path) -
     return faults + [f"the session had no {event}" for event in expected - dict(seen).keys()]
 
 
-def check(args: argparse.Namespace, template: Path, arch: str, work: Path) -> Iterator[bool]:
+def write_model(vocabulary: str, template: Path, arch: str, work: Path) -> Path:
     model = work / "agent.gguf"
     layers = "4" if arch == "qwen35" else "1"  # its fourth layer is the first with attention
-    subprocess.run(["go", "run", "../tinymodel", "-arch", arch, "-layers", layers, "-o", model, "-vocabulary", Path(args.model).resolve(),
+    subprocess.run(["go", "run", "../tinymodel", "-arch", arch, "-layers", layers, "-o", model, "-vocabulary", Path(vocabulary).resolve(),
                     "-template", template.resolve(), "-says", answer_of(template.read_text())], cwd=Path(__file__).parent, check=True)
+    return model
+
+
+def check(args: argparse.Namespace, template: Path, arch: str, work: Path) -> Iterator[bool]:
+    model = write_model(args.model, template, arch, work)
     with LocalNode(args.node, work, "node", "--engine", str(Path(args.engine).resolve()), "--model", str(model), key=KEY) as node:
         node.start()
         for agent in args.only.split(","):

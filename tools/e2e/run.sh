@@ -11,7 +11,7 @@ set -euo pipefail
 root=$(cd "$(dirname "$0")/../.." && pwd)
 cd "$root"
 tier=${1:-}
-parts=(manual chart web screens networks cable small single trained converted calls langchain models routing clients) # each is a function part_NAME
+parts=(manual chart web screens networks cable small single trained converted calls langchain agents models routing clients) # each is a function part_NAME
 if [ "$tier" = parts ]; then
   echo "${parts[*]}"
   exit 0
@@ -98,6 +98,11 @@ part_small() { together full_small; }
 part_single() { together full_single; }
 part_trained() { together full_one_node full_trained; }
 part_converted() { script "converted models equal their originals" 1800 converted.py; }
+part_agents() {
+  unless=$([ -x "$agents/claude" ] || echo "npm could not install the agents") \
+    in_namespaces "coding agents finish a long task" 3600 agents_long.py --engine "$engine" --model "$model" --agents "$agents" \
+    node/chat/testdata/families/qwen.jinja
+}
 
 # install_sdks NAME installs NAME-requirements.txt in build/NAME, for a script that needs other versions than the rest.
 install_sdks() {

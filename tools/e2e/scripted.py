@@ -1,10 +1,12 @@
 """A proxy between a coding agent and a node that scripts the model's tool calls.
 
 The node gets every request, so it renders, prefills and caches as usual. While calls are left in the script, it
-generates one token and the agent gets the next call instead. Otherwise the agent gets the node's own response.
+generates one token and the agent gets the next call instead, with the node's count of prompt tokens. A request to
+compact the conversation gets a summary. Otherwise the agent gets the node's own response.
 """
 
 import json
+import re
 import threading
 import urllib.error
 import urllib.request
@@ -17,6 +19,9 @@ from localnode import HTTP, LocalNode
 
 Event = dict[str, Any]
 THOUGHT = "The next file should show which crates are left, so I will read it."
+SUMMARY = "<summary>\n" + "".join(f"{i}. The user wants the parts read in turn, and one of them changed afterwards.\n" for i in range(60)) + "</summary>"
+# Words by which Claude Code, Codex and opencode ask for a summary.
+COMPACTION = re.compile("create a detailed summary|CONTEXT CHECKPOINT COMPACTION|</conversation>")
 
 
 @dataclass
@@ -27,46 +32,51 @@ class Call:
 
 @dataclass
 class Exchange:
-    """One request of the agent's main loop, and how much of its prompt was cached."""
+    """One request of the agent's main loop or for a summary, and how much of its prompt was cached."""
 
     body: dict[str, Any]
     prompt: int
     cached: int
 
 
-def anthropic_events(call: Call, call_id: str) -> Iterator[Event]:
+def anthropic_events(call: Call | None, call_id: str, prompt: int) -> Iterator[Event]:
     yield {"type": "message_start", "message": {"id": "msg_" + call_id, "type": "message", "role": "assistant", "model": "m",
-                                                "content": [], "usage": {"input_tokens": 1, "output_tokens": 1}}}
+                                                "content": [], "usage": {"input_tokens": prompt, "output_tokens": 1}}}
     blocks: list[tuple[Event, Event]] = [
         ({"type": "thinking", "thinking": "", "signature": ""}, {"type": "thinking_delta", "thinking": THOUGHT}),
         ({"type": "tool_use", "id": call_id, "name": call.name, "input": {}},
          {"type": "input_json_delta", "partial_json": json.dumps(call.arguments)}),
-    ]
+    ] if call else [({"type": "text", "text": ""}, {"type": "text_delta", "text": SUMMARY})]
     for index, (block, delta) in enumerate(blocks):
         yield {"type": "content_block_start", "index": index, "content_block": block}
         yield {"type": "content_block_delta", "index": index, "delta": delta}
         yield {"type": "content_block_stop", "index": index}
-    yield {"type": "message_delta", "delta": {"stop_reason": "tool_use"}, "usage": {"output_tokens": 1}}
+    yield {"type": "message_delta", "delta": {"stop_reason": "tool_use" if call else "end_turn"}, "usage": {"output_tokens": 1}}
     yield {"type": "message_stop"}
 
 
-def responses_events(call: Call, call_id: str) -> Iterator[Event]:
+def responses_events(call: Call | None, call_id: str, prompt: int) -> Iterator[Event]:
     items: list[Event] = [
         {"type": "reasoning", "id": "rs_" + call_id, "summary": [], "content": [{"type": "reasoning_text", "text": THOUGHT}]},
         {"type": "function_call", "id": "fc_" + call_id, "call_id": call_id, "name": call.name, "arguments": json.dumps(call.arguments)},
-    ]
+    ] if call else [{"type": "message", "id": "msg_" + call_id, "role": "assistant", "content": [{"type": "output_text", "text": SUMMARY}]}]
     yield {"type": "response.created", "response": {"id": "resp_" + call_id}}
     for index, item in enumerate(items):
         yield {"type": "response.output_item.done", "output_index": index, "item": item}
-    yield {"type": "response.completed", "response": {"id": "resp_" + call_id, "output": items}}
+    usage = {"input_tokens": prompt, "output_tokens": 1, "total_tokens": prompt + 1}
+    yield {"type": "response.completed", "response": {"id": "resp_" + call_id, "output": items, "usage": usage}}
 
 
-def chat_events(call: Call, call_id: str) -> Iterator[Event]:
-    function = {"name": call.name, "arguments": json.dumps(call.arguments)}
-    deltas: list[Event] = [{"role": "assistant", "reasoning_content": THOUGHT},
-                           {"tool_calls": [{"index": 0, "id": call_id, "type": "function", "function": function}]}, {}]
+def chat_events(call: Call | None, call_id: str, prompt: int) -> Iterator[Event]:
+    deltas: list[Event] = [{"role": "assistant", "content": SUMMARY}]
+    if call:
+        function = {"name": call.name, "arguments": json.dumps(call.arguments)}
+        deltas = [{"role": "assistant", "reasoning_content": THOUGHT},
+                  {"tool_calls": [{"index": 0, "id": call_id, "type": "function", "function": function}]}]
     for delta in deltas:
-        yield {"id": call_id, "choices": [{"index": 0, "delta": delta, "finish_reason": None if delta else "tool_calls"}]}
+        yield {"id": call_id, "choices": [{"index": 0, "delta": delta, "finish_reason": None}]}
+    yield {"id": call_id, "choices": [{"index": 0, "delta": {}, "finish_reason": "tool_calls" if call else "stop"}],
+           "usage": {"prompt_tokens": prompt, "completion_tokens": 1, "total_tokens": prompt + 1}}
 
 
 APIS = {"/v1/messages": ("max_tokens", anthropic_events), "/v1/responses": ("max_output_tokens", responses_events),
@@ -93,6 +103,7 @@ class Proxy(ThreadingHTTPServer):
         self.script: list[Call] = []
         self.exchanges: list[Exchange] = []
         self.refusals: list[str] = []
+        self.compactions = 0
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
     def __exit__(self, *_: object) -> None:
@@ -112,16 +123,19 @@ class Handler(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
         api = APIS.get(self.path.partition("?")[0])
-        if not api or not body.get("tools"):  # a title or a token count
+        compacts = bool(api and COMPACTION.search(json.dumps((body.get("messages") or body["input"])[-2:])))
+        if not api or not (compacts or body.get("tools")):  # a title or a token count
             self.reply(*self.forward(body))
             return
         limit, events = api
-        call = self.server.script.pop(0) if self.server.script else None
-        status, kind, data = self.forward({**body, limit: 1} if call else body)
+        is_scripted = compacts or bool(self.server.script)
+        status, kind, data = self.forward({**body, limit: 1} if is_scripted else body)
         if status == 200:
             self.server.exchanges.append(Exchange(body, *usage_of(data)))
-        if status == 200 and call:
-            scripted = events(call, f"call_{len(self.server.exchanges)}")
+        if status == 200 and is_scripted:
+            self.server.compactions += compacts
+            call = None if compacts else self.server.script.pop(0)
+            scripted = events(call, f"call_{len(self.server.exchanges)}", self.server.exchanges[-1].prompt)
             data = "".join((f"event: {e['type']}\n" if "type" in e else "") + f"data: {json.dumps(e)}\n\n" for e in scripted).encode()
         self.reply(status, kind, data)
 

@@ -87,6 +87,7 @@ STAGES = {
     "test-e2e-full PART=converted": "drivers node/models/*",
     "test-e2e-full PART=calls": "core drivers tools/e2e/trained-requirements.txt",
     "test-e2e-full PART=langchain": "core tools/e2e/langchain-requirements.txt",
+    "test-e2e-full PART=agents": "cli/agents.json cli/launch.go node/api/* node/chat/testdata/families/qwen.jinja",
     "test-e2e-full PART=models": f"{ENGINE} {PIPELINE}",
     "test-e2e-full PART=routing": PROGRAM,
     "test-e2e-full PART=clients": f"{PROGRAM} tools/e2e/install-aiperf.sh",

@@ -288,6 +288,7 @@ describe('a question', () => {
   it('is sent with the parameters of the chat', fakeOnly, async () => {
     const page = await newPage(env);
     await page.getByRole('button', { name: 'Chat settings' }).click();
+    await page.getByLabel('Reasoning').selectOption('Off');
     await page.getByLabel('System prompt').fill('Be brief.');
     await page.getByLabel('Temperature').fill('0.5');
     await page.getByLabel('Maximum response length').fill('50');
@@ -309,6 +310,7 @@ describe('a question', () => {
       temperature: 0.5,
       max_tokens: 50,
       seed: 7,
+      think: false,
     });
     await page.reload();
     await page.locator('.turn').first().waitFor();

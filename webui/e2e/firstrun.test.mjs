@@ -75,7 +75,7 @@ describe('the first run', { skip: binary ? false : 'needs NODE_BINARY' }, () => 
       await page.getByRole('region', { name: 'shell line' }).getByText('TANDEM_INVITATION=').waitFor();
       await check('invitation');
       await page.goto(`${env.url}/#/models`);
-      await page.locator('.recommended li', { hasText: 'Best for chat' }).getByRole('button', { name: /^Pull hf\.co\// }).waitFor();
+      await page.locator('.recommended li', { hasText: /^(Best|Too slow) for chat/ }).getByRole('button', { name: /^Pull hf\.co\// }).waitFor();
       await check('models');
       assert.equal(hub.downloads, 0);
       await page.clean();
@@ -101,7 +101,7 @@ describe('the first run', { skip: binary ? false : 'needs NODE_BINARY' }, () => 
     await withEngine.getByRole('button').click();
     await offer.getByRole('alert').getByText(/could not be installed/).waitFor({ timeout: 120_000 });
     await withEngine.waitFor({ state: 'detached' });
-    await offer.getByText('Best fit').waitFor();
+    await offer.getByText(/(Best|Slow) fit/).waitFor();
     await page.screenshot({ path: join(outDir, 'first-run-no-engine.png') });
   });
 

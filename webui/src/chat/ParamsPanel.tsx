@@ -1,8 +1,10 @@
+import type { VNode } from 'preact';
 import { useLayoutEffect, useRef } from 'preact/hooks';
+import { write } from '../lib/settings';
 import { chats } from '../state';
 import { Icon } from '../ui/Icon';
 import type { ChatState } from './chats';
-import type { Params } from './types';
+import { asThink, thinkValues, type Params, type Think } from './types';
 
 interface NumberField {
   name: 'temperature' | 'top_p' | 'max_tokens' | 'seed';
@@ -43,11 +45,37 @@ export function ParamsPanel({ state, onClose }: { state: ChatState; onClose: () 
         <span>System prompt</span>
         <textarea rows={5} value={params.system ?? ''} onChange={(event) => change({ system: event.currentTarget.value.trim() || undefined })} />
       </label>
+      <ThinkSelect value={params.think} onChange={(think) => change({ think })} />
       {fields.map((field) => (
         <NumberInput key={field.name} field={field} value={params[field.name]} onChange={(value) => change({ [field.name]: value })} />
       ))}
       <p class="hint">Empty fields use the model’s defaults. Changes apply to the next response.</p>
     </aside>
+  );
+}
+
+const thinkLabels: Record<`${Think}`, string> = { false: 'Off', true: 'On', low: 'Low', medium: 'Medium', high: 'High' };
+
+function ThinkSelect({ value, onChange }: { value: Think | undefined; onChange: (think: Think | undefined) => void }): VNode {
+  const choose = (text: string): void => {
+    write('think', text || null);
+    onChange(asThink(text));
+  };
+  return (
+    <div class="field">
+      <label for="param-think">Reasoning</label>
+      <select id="param-think" aria-describedby="hint-think" value={String(value ?? '')} onChange={(event) => choose(event.currentTarget.value)}>
+        <option value="">Model default</option>
+        {thinkValues.map((think) => (
+          <option key={String(think)} value={String(think)}>
+            {thinkLabels[`${think}`]}
+          </option>
+        ))}
+      </select>
+      <span id="hint-think" class="hint">
+        Off answers sooner. New chats keep this choice.
+      </span>
+    </div>
   );
 }
 

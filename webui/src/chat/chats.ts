@@ -11,7 +11,7 @@ import { addFiles, contentOf } from './files';
 import { LiveAnswer } from './live';
 import { Tabs } from './tabs';
 import { titleOf } from './title';
-import { isOpen, picked, withPicked, type Answer, type AssistantMessage, type Chat, type Draft, type Message, type Params, type TextFile, type UserMessage } from './types';
+import { asThink, isOpen, picked, withPicked, type Answer, type AssistantMessage, type Chat, type Draft, type Message, type Params, type TextFile, type UserMessage } from './types';
 
 /** How often a running answer is written to the database at most. */
 const saveMilliseconds = 400;
@@ -116,7 +116,8 @@ export class Chats {
   /** fresh is a new chat, not written down yet. */
   fresh(): ChatState {
     const now = Date.now();
-    const chat = { id: newId(), title: 'New chat', created: now, updated: now, model: read('model') ?? '', params: {} };
+    const think = asThink(read('think'));
+    const chat = { id: newId(), title: 'New chat', created: now, updated: now, model: read('model') ?? '', params: think === undefined ? {} : { think } };
     const state = new ChatState(chat, false);
     this.states.set(chat.id, state);
     return state;

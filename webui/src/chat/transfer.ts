@@ -5,6 +5,7 @@ import { newId } from '../lib/id';
 import { readStory } from '../lib/story';
 import type { ChatWithMessages } from './database';
 import { titleOf } from './title';
+import { asThink } from './types';
 import type { Answer, AnswerState, Chat, Draft, Message, Params, Stats, TextFile } from './types';
 import { picked } from './types';
 
@@ -135,6 +136,8 @@ function readParams(fields: Fields): Params {
     const value = finite(fields[name]);
     if (value !== undefined) params[name] = value;
   }
+  const think = asThink(fields.think);
+  if (think !== undefined) params.think = think;
   return params;
 }
 

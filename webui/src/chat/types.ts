@@ -8,6 +8,17 @@ export interface Params {
   top_p?: number;
   max_tokens?: number;
   seed?: number;
+  think?: Think;
+}
+
+/** Think is a value of the API's field `think`. */
+export type Think = (typeof thinkValues)[number];
+
+export const thinkValues = [false, true, 'low', 'medium', 'high'] as const;
+
+/** asThink accepts a Think or its text. */
+export function asThink(value: unknown): Think | undefined {
+  return thinkValues.find((think) => think === value || String(think) === value);
 }
 
 export interface Chat {

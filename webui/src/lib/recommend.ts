@@ -11,6 +11,7 @@ export interface Estimate {
   installed: boolean;
   pull_on?: string;
   purpose?: string;
+  slow?: boolean; // of an offer: every model would be too slow to use
 }
 
 export const offerRoute = '/admin/recommend/offer';
@@ -27,8 +28,8 @@ const reads = new ResponseOrder();
 /** readOffer never throws: a key that may not administer gets no offer. */
 export async function readOffer(defaultBytes: number): Promise<void> {
   const current = reads.begin();
-  const first = defaultBytes < starterBytes ? await getJSON<{ offer?: Estimate; quick?: Estimate }>(offerRoute, { background: true }).catch(() => null) : null;
+  const first = defaultBytes < starterBytes ? await getJSON<{ offer?: Estimate; quick?: Estimate; slow?: boolean }>(offerRoute, { background: true }).catch(() => null) : null;
   if (!current()) return;
-  offer.value = first?.offer;
+  offer.value = first?.offer && { ...first.offer, slow: first.slow };
   quickOffer.value = first?.quick;
 }

@@ -8,8 +8,9 @@ import { here, nodes, useLive } from '../lib/cluster';
 import { useFresh } from '../lib/fresh';
 import { canChat, loadModels, models, shortName } from '../lib/models';
 import { CodeBlock } from '../markdown/Markdown';
+import { Sentence } from '../ui/Sentence';
 import { Page } from './Page';
-import { agentContext, snippets, trustSnippet } from './snippets';
+import { snippets, trustSnippet } from './snippets';
 
 /** ConnectPage shows how other programs reach the cluster. */
 export function ConnectPage() {
@@ -25,9 +26,8 @@ export function ConnectPage() {
   const needsNoKey = models.value !== null && (!access.value?.key_required || apiKey() === '');
   const key = keyFor(given, withKey.value, needsNoKey);
   const { contextLength, fastContext, fastContextQ8 } = models.value?.find(({ name }) => name === model) ?? {};
-  const context = agentContext(contextLength, fastContext);
   const withCapability = (capability: string): string | undefined => models.value?.find(({ capabilities }) => capabilities?.includes(capability))?.name;
-  const examples = snippets(origin, model, key, context, { embedder: withCapability('embedding'), reranker: withCapability('rerank') });
+  const examples = snippets(origin, model, key, { limit: contextLength, fast: fastContext }, { embedder: withCapability('embedding'), reranker: withCapability('rerank') });
   const ownAuthority = useOwnAuthority();
   if (ownAuthority) examples.unshift(trustSnippet);
   const app = useSignal('');
@@ -90,12 +90,17 @@ export function ConnectPage() {
         <section key={example.title} class="card" aria-label={example.title}>
           <h2>{example.title}</h2>
           {example.note && <p>{example.note}</p>}
+          {example.warning && (
+            <p class="note warn">
+              <Sentence text={example.warning} />
+            </p>
+          )}
           <CodeBlock code={example.code} language={example.language} />
         </section>
       </div>
       {fastContext !== undefined && (
         <p class="hint">
-          {model} runs at full speed up to {count(fastContext)} tokens, and the coding agents get {count(context ?? fastContext)}.
+          {model} runs at full speed up to {count(fastContext)} tokens. A coding agent is held to that, unless it needs more.
           {fastContextQ8 !== undefined && (
             <>
               {' '}

@@ -19,6 +19,7 @@ import { announce } from '../ui/announce';
 import { confirm } from '../ui/Dialog';
 import { Fold } from '../ui/Fold';
 import { Icon } from '../ui/Icon';
+import { Sentence } from '../ui/Sentence';
 import { Stages } from '../ui/Stages';
 import { Aliases } from './Aliases';
 import { Calculator } from './Calculator';
@@ -159,12 +160,14 @@ export function FirstModel(): VNode | null {
       <p>You have only a small starter model. The one that you pull becomes the default.</p>
       {pull && <PullStatus pull={pull} several={false} />}
       {!pulling &&
-        choices.map(({ model, summary }, i) => (
+        choices.map(({ model, summary, slow }, i) => (
           <div class="offered" key={model}>
             <p class="wrap">
-              {i === 0 ? 'Best fit' : 'Smaller download'}
+              {i > 0 ? 'Smaller download' : slow ? 'Slow fit' : 'Best fit'}
               <strong>{model}</strong>
-              <span class="hint">{summary}</span>
+              <span class="hint">
+                <Sentence text={summary} />
+              </span>
             </p>
             <PullButton name={model} primary={i === 0} onClick={() => void accept(model)} />
           </div>

@@ -4,6 +4,7 @@ import { useEffect, useRef } from 'preact/hooks';
 import { getJSON } from '../lib/api';
 import type { Estimate } from '../lib/recommend';
 import { Icon } from '../ui/Icon';
+import { Sentence } from '../ui/Sentence';
 
 interface Report {
   models: Estimate[];
@@ -46,7 +47,9 @@ export function Recommended({ unfolded, inputs, pulling, pull }: Props): VNode |
           </li>
         ))}
       </ul>
-      <p class="hint">{notes.join(' ')}</p>
+      <p class="hint">
+        <Sentence text={notes.join(' ')} />
+      </p>
     </details>
   );
 }

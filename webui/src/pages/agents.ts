@@ -1,15 +1,28 @@
 import agents from '../../../cli/agents.json';
+import { count } from '../lib/format';
 import type { Snippet } from './snippets';
 
-/** agentSnippets are the commands that `tandem launch --print` prints. */
-export function agentSnippets(url: string, model: string, key: string, context: number): Snippet[] {
-  const output = Math.min(context >> 2, 32000);
-  const values: Record<string, string | number> = { url, model, key, context, output, input: context - output };
-  const word = (text: string): string => text.replace(/\{(\w+)\}/g, (_, name: string) => `${values[name]}`).replace(/=(.+)/s, (_, value: string) => `='${value.replaceAll("'", `'\\''`)}'`);
-  return agents.map(({ program, title, limits, env, args }) => ({
-    title,
-    note: `Run “tandem launch ${program}”, or this command. The model needs tool calls and a context of 32,768 tokens or more. ${limits}`,
-    language: 'bash',
-    code: [...env, program, ...args].map(word).join(' \\\n  '),
-  }));
+/** ModelContext is a model's longest context, and its longest at full speed. */
+export interface ModelContext {
+  limit?: number;
+  fast?: number;
+}
+
+/** agentSnippets are the commands that `tandem launch --print` prints, and its warnings. */
+export function agentSnippets(url: string, model: string, key: string, { limit, fast }: ModelContext): Snippet[] {
+  return agents.map(({ program, title, limits, env, args, context_min: least, reserve }) => {
+    const longest = limit || least;
+    const context = fast ? Math.max(fast, Math.min(longest, least)) : longest;
+    const output = Math.min(context >> 2, 32000);
+    const values: Record<string, string | number> = { url, model, key, context: context + reserve, output, input: context - output };
+    const word = (text: string): string => text.replace(/\{(\w+)\}/g, (_, name: string) => `${values[name]}`).replace(/=(.+)/s, (_, value: string) => `='${value.replaceAll("'", `'\\''`)}'`);
+    const warning = `This model has a context of ${count(longest)} tokens, and ${title} needs ${count(least)} to finish a long task. If a machine’s \`--ctx\` or its memory is the limit, raise \`--ctx\` or set \`--kv-type q8_0\` there. Otherwise choose another model.`;
+    return {
+      title,
+      note: `Run “tandem launch ${program}”, or this command. The model needs tool calls and a context of ${count(least)} tokens or more. ${limits}`,
+      warning: longest < least ? warning : undefined,
+      language: 'bash',
+      code: [...env, program, ...args].map(word).join(' \\\n  '),
+    };
+  });
 }

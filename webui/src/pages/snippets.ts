@@ -1,9 +1,10 @@
-import { agentSnippets } from './agents';
+import { agentSnippets, type ModelContext } from './agents';
 import { openWebUISnippet, type DocumentModels } from './openWebUI';
 
 export interface Snippet {
   title: string;
   note?: string;
+  warning?: string;
   language: string;
   code: string;
 }
@@ -18,14 +19,8 @@ export CODEX_CA_CERTIFICATE=$PWD/tandem-ca.crt  # Codex
 export SSL_CERT_FILE=$PWD/tandem-ca.crt         # curl, Python, ollama; hides the system’s authorities`,
 };
 
-/** agentContext is the context that `tandem launch` gives an agent: the longest at full speed, unless that is too short for one. */
-export function agentContext(limit?: number, fast?: number): number | undefined {
-  if (!limit) return undefined;
-  return fast ? Math.max(fast, Math.min(limit, 32768)) : limit;
-}
-
 /** snippets are ready to be pasted, with the address of a node, a model and a key. */
-export function snippets(origin: string, model: string, key: string, context = 32768, documents: DocumentModels = {}): Snippet[] {
+export function snippets(origin: string, model: string, key: string, context: ModelContext = {}, documents: DocumentModels = {}): Snippet[] {
   return [
     {
       title: 'curl',
