@@ -117,10 +117,10 @@ def plan(args: argparse.Namespace) -> Iterator[Job]:
                 yield Job(name, machine, model, server, work)
 
 
-def skip_hashing(work: Path, files: list[Path]) -> None:
+def skip_hashing(work: Path, files: list[Path], name: str = "server") -> None:
     """With these chunk lists, the node in a directory does not hash hollow files in the background."""
-    lists = work / "server/models/chunks"
-    lists.mkdir(parents=True)
+    lists = work / name / "models/chunks"
+    lists.mkdir(parents=True, exist_ok=True)
     (lists.parent / ".tandem-models").touch()
     for file in files:
         (lists / file.name.removeprefix("sha256-")).touch()

@@ -152,17 +152,26 @@ def hybrid() -> Hollow:
     return m
 
 
-def moe() -> Hollow:
-    """Qwen3.5-35B-A3B."""
-    m = qwen35("qwen35moe", layers=40, width=2048, heads=16, kv_heads=2, value_heads=32)
-    m.set({"expert_count": 256, "expert_used_count": 8, "expert_feed_forward_length": 512,
-           "expert_shared_feed_forward_length": 512})
-    for block in blocks(40):
+def qwen35moe(layers: int, width: int, heads: int, value_heads: int, inner: int) -> Hollow:
+    m = qwen35("qwen35moe", layers, width, heads, kv_heads=2, value_heads=value_heads)
+    m.set({"expert_count": 256, "expert_used_count": 8, "expert_feed_forward_length": inner,
+           "expert_shared_feed_forward_length": inner})
+    for block in blocks(layers):
         m.floats(block + "ffn_gate_inp.weight", m.width, 256)
         m.floats(block + "ffn_gate_inp_shexp.weight", m.width)
-        m.feed_forward(block, 512, 256, suffix="_exps")
-        m.feed_forward(block, 512, suffix="_shexp")
+        m.feed_forward(block, inner, 256, suffix="_exps")
+        m.feed_forward(block, inner, suffix="_shexp")
     return m
+
+
+def moe() -> Hollow:
+    """Qwen3.5-35B-A3B."""
+    return qwen35moe(layers=40, width=2048, heads=16, value_heads=32, inner=512)
+
+
+def large_moe() -> Hollow:
+    """Qwen3.5-122B-A10B."""
+    return qwen35moe(layers=48, width=3072, heads=32, value_heads=64, inner=1024)
 
 
 def window() -> Hollow:

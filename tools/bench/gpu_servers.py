@@ -49,9 +49,10 @@ class Server(LocalNode):
 
     paced = True  # it chooses steps and drafts by the real clock
 
-    def __init__(self, program: Path, work: Path, cards: Cards, flags: list[str], env: dict[str, str]) -> None:
+    def __init__(self, program: Path, work: Path, cards: Cards, flags: list[str], env: dict[str, str],
+                 name: str = "server") -> None:
         inherited = {k: v for k, v in offline().items() if not k.startswith(("NODE_", "OLLAMA_", "LLAMA_"))}
-        super().__init__(program, work, "server", *flags, env=inherited | {"HOME": str(work)} | cards.environment() | env)
+        super().__init__(program, work, name, *flags, env=inherited | {"HOME": str(work)} | cards.environment() | env)
         self.cards = cards
 
     def layout(self) -> str:

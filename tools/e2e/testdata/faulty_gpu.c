@@ -23,6 +23,9 @@
 //   CUDA_VISIBLE_DEVICES  the numbers of those that a process sees
 //   TIMED_GPU_FILE   4 KiB of zeros through which processes share the cards; optional
 //   TIMED_GPU_PACE   real seconds for each modelled one; 1 if unset
+//   TIMED_GPU_DISK   GB/s at which a hollow load reads its weights; it takes no such time if unset
+//   TIMED_GPU_NETWORK  GB/s of the loopback interface, which then joins machines: all processes have one
+//                    clock, and wait for the bytes that any of them has sent
 //   TIMED_GPU_TRACE  a file that gets a line for each graph
 //   TIMED_GPU_LATE   1: work on a stream is done only when a wait requires it, so a missing wait
 //                    always yields stale data; 0: the same arithmetic, done at once
@@ -60,13 +63,14 @@ enum { cards_max = 4, processes_max = 64, rows_max = 8192, recordings_max = 1 <<
 // ---- ggml's backend interface, for which llama.cpp's releases have no headers
 
 enum { interface_version = 3, type_gpu = 1, type_igpu = 2, type_f32 = 0, type_f16 = 1, type_q4_0 = 2, type_i32 = 26, flag_compute = 16, sources_max = 10 };
+enum { usage_weights = 1 };
 
 typedef struct card card;
 typedef struct { int version; void *name, *count, *device, *extension; card * card; } registry;
 typedef struct { const char *name, *description; size_t free, total; int type; const char * id; bool async, pinned, wraps, events, maps; } props;
 typedef struct { void *name, *allocate, *allocate_n, *alignment, *sizes[3], *is_host; card * card; void * context; } buffer_type;
 typedef struct { void *release, *base, *init, *fill, *set, *get, *strided[2], *copy, *clear, *reset; } buffer_functions;
-typedef struct { buffer_functions functions; buffer_type * type; char * base; size_t size; } buffer;
+typedef struct { buffer_functions functions; buffer_type * type; char * base; size_t size; int usage; } buffer;
 typedef struct { size_t size; void * memory; bool no_alloc; } context_params;
 
 typedef struct {
@@ -87,7 +91,8 @@ typedef struct tensor {
     int32_t op, op_params[16], flags;
     struct tensor *src[sources_max], *view_src;
     size_t view_offs;
-    char *data, name[64], rest[16];
+    char *data, name[64], rest[15];
+    bool was_read; // from the disk; to ggml, this is padding
 } tensor;
 
 static void * library;
@@ -145,6 +150,8 @@ static struct {
     double graphs, copies, loads, refused;
     int64_t responder; // the process that computed logits last
     struct { int64_t pid, bytes[cards_max]; } process[processes_max];
+    int64_t sent;    // bytes that network_idle covers
+    times network_idle;
 } unshared, *shared = &unshared;
 
 static const char * const card_names[cards_max] = {"CUDA0", "CUDA1", "CUDA2", "CUDA3"};
@@ -155,7 +162,8 @@ static stream * streams;
 static bool timed, discrete, late, may_be_hollow;
 static _Atomic int hollow; // the number of buffers that make the process so
 static int own_process;
-static double pace;
+static double pace, disk_bandwidth, network_bandwidth;
+static int sent_counter; // a file
 static FILE * trace;
 
 // LOCKED guards the state until the end of a block, except while wait_until sleeps.
@@ -213,8 +221,33 @@ static double real_seconds(void) {
 // catch_up puts what this process does next after all that has happened. Otherwise processes run side by side.
 static void catch_up(void) { host = later(host, later(shared->latest, shared->arrival)); }
 
+// count_traffic lets the network carry what was sent since any process last looked. Traffic during a
+// step thus overlaps it, and traffic between two steps delays the second.
+static void count_traffic(void) {
+    static double looked;
+    double moment = real_seconds();
+    char text[24] = "";
+    if (moment - looked < 50e-6) {
+        return;
+    }
+    looked = moment;
+    int64_t before = shared->sent;
+    if (pread(sent_counter, text, sizeof text - 1, 0) <= 0) {
+        fail("TIMED_GPU_NETWORK", "the loopback interface has no counter in /sys");
+    }
+    if (__sync_bool_compare_and_swap(&shared->sent, before, atoll(text))) {
+        times length = duration((atoll(text) - before) / network_bandwidth, 0);
+        length.on[real] = 0; // the interface takes that time by itself
+        shared->network_idle = plus(shared->network_idle, length);
+    }
+}
+
 static times now(void) {
     static double seen_arrival = -1;
+    if (network_bandwidth) {
+        count_traffic();
+        host = later(host, shared->network_idle);
+    }
     if (seen_arrival != shared->arrival.on[assumed]) {
         seen_arrival = shared->arrival.on[assumed];
         catch_up();
@@ -231,6 +264,10 @@ static void wait_until(times moment) {
         pthread_mutex_lock(&mutex);
     }
     host = later(host, moment);
+    if (network_bandwidth) {
+        count_traffic();
+        shared->network_idle = later(shared->network_idle, host);
+    }
     shared->latest = later(shared->latest, host);
     if (shared->responder == own_process) {
         shared->response = host;
@@ -937,11 +974,30 @@ static buffer_type * get_pinned_type(card * c) { return timed ? &pinned_type : N
 static const char * type_name(buffer_type * t) { return t == &pinned_type ? "CUDA_Host" : name(t->card); }
 static size_t alignment(buffer_type * t) { return timed ? 128 : 32; }
 static bool is_host(buffer_type * t) { return t == &pinned_type || !discrete; }
-static bool supports(card * c, tensor * t) { return timed || GGML(bool, "ggml_backend_dev_supports_op", device *, tensor *)(cpu, t); }
 static bool reads(card * c, buffer_type * t) { return discrete ? t == &c->type : GGML(bool, "ggml_backend_dev_supports_buft", device *, void *)(cpu, t); }
 static const char * registry_name(registry * r) { return "CUDA"; }
 static size_t count(void * self) { return 1; }
 static card * get_device(registry * r, size_t index) { return r->card; }
+
+// read_weights charges the disk for each weight once. It runs when a load plans its first graphs, since
+// only those show all the weights of a model or a stage, including the mapped ones.
+static void read_weights(tensor * t) {
+    for (int i = 0; i < sources_max; i++) {
+        tensor * w = t->src[i];
+        if (w && w->data && w->buffer && w->buffer->usage == usage_weights && !w->view_src && !w->was_read) {
+            LOCKED;
+            w->was_read = true;
+            spend(bytes(w) / disk_bandwidth, 0);
+        }
+    }
+}
+
+static bool supports(card * c, tensor * t) {
+    if (hollow && disk_bandwidth) {
+        read_weights(t);
+    }
+    return timed || GGML(bool, "ggml_backend_dev_supports_op", device *, tensor *)(cpu, t);
+}
 
 // takes_over is CUDA's rule for operations on weights in host memory.
 static bool takes_over(card * c, tensor * t) {
@@ -1032,6 +1088,11 @@ static void set_up_timing(void) {
     late = is_set("TIMED_GPU_LATE", "1");
     may_be_hollow = is_set("TIMED_GPU_LATE", "");
     pace = atof(getenv("TIMED_GPU_PACE") ?: "1");
+    disk_bandwidth = 1e9 * atof(getenv("TIMED_GPU_DISK") ?: "0");
+    network_bandwidth = 1e9 * atof(getenv("TIMED_GPU_NETWORK") ?: "0");
+    if (network_bandwidth) {
+        sent_counter = open("/sys/class/net/lo/statistics/tx_bytes", O_RDONLY | O_CLOEXEC);
+    }
     if (getenv("TIMED_GPU_FILE")) {
         share_cards(getenv("TIMED_GPU_FILE"));
     }
