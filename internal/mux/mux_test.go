@@ -292,7 +292,27 @@ func TestViolationsEndTheSession(t *testing.T) {
 	}
 }
 
+// validExchange answers on the server's stream 2, then opens stream 1, writes on it and closes it.
+func validExchange() []byte {
+	return slices.Concat(
+		header{kind: typeWindow, flags: flagACK, stream: 2, length: 1000}.append(nil), data(2, 2), []byte("ab"),
+		syn(1), data(1, 3), []byte("cde"), header{kind: typeWindow, flags: flagFIN, stream: 1}.append(nil))
+}
+
+func TestTheValidSeedDeliversItsData(t *testing.T) {
+	s, peer := scripted(t)
+	defer peer.Close()
+	opened := must(s.Open(t.Context()))
+	must(peer.Write(validExchange()))
+	reply := make([]byte, 2)
+	must(opened.Fill(reply))
+	if sent := must(io.ReadAll(must(s.Accept()))); string(reply) != "ab" || string(sent) != "cde" || s.Err() != nil {
+		t.Errorf("the streams carried %q and %q: %v", reply, sent, s.Err())
+	}
+}
+
 func FuzzReceive(f *testing.F) {
+	f.Add(validExchange())
 	for _, input := range violations() {
 		f.Add(input)
 	}
