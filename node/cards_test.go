@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -47,6 +48,36 @@ func TestHouseholdPlacesModelsOnUnequalCards(t *testing.T) {
 				}
 				if !slices.Equal(got, want) {
 					t.Errorf("loads: %v, want %v", got, want)
+				}
+			})
+		})
+	}
+}
+
+func TestATieHoldsForEveryNameOfAnEngine(t *testing.T) {
+	t.Setenv("TMPDIR", t.TempDir()) // a GPU lock of its own
+	for flags, want := range map[string]string{
+		"--model-gpus tiny=slow":                          "[slow]",
+		"--model-gpus tiny=CPU":                           "[]",
+		"--model-gpus derived=slow":                       "[slow]",
+		"--model-gpus derived=fast --model-gpus tiny=CPU": "[]",
+	} {
+		t.Run(flags, func(t *testing.T) {
+			household.Run(t, func(t *testing.T, h *household.House) {
+				m := h.Start(unequalCards(t, h, flags))
+				if status, _, body := m.Post("/api/create", `{"model": "derived", "from": "tiny", "system": "Be brief.", "stream": false}`); status != 200 {
+					t.Fatal(body)
+				}
+				for _, first := range []string{"derived", nodetest.Model} {
+					m.Post("/admin/models/load", `{"model": "tiny", "loaded": false}`)
+					before := len(m.Loads())
+					mustComplete(t, m, promptOf(first, 0, 10, 1))
+					if loads := m.Loads()[before:]; len(loads) != 1 || fmt.Sprint(loads[0].Options.GPUs) != want {
+						t.Errorf("%s has caused the loads %+v, want one on %s", first, loads, want)
+					}
+				}
+				if _, status := m.Get("/admin/status"); strings.Contains(status, "derived=fast has no effect") != strings.Contains(flags, "fast") {
+					t.Errorf("the warnings are wrong: %s", status)
 				}
 			})
 		})

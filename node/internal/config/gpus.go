@@ -20,11 +20,16 @@ func modelGPUsOption() option {
 
 // GPUsOf lists the GPUs of the last --model-gpus for a model; nil if there is none.
 func (c *Config) GPUsOf(model string) (gpus []string) {
-	short := func(name string) string { return strings.TrimSuffix(strings.ToLower(name), ":latest") }
 	for _, v := range c.ModelGPUs {
-		if name, list, _ := strings.Cut(v, "="); short(name) == short(model) {
+		if name, list, _ := strings.Cut(v, "="); SameModelName(name, model) {
 			gpus = strings.Split(list, "+")
 		}
 	}
 	return gpus
+}
+
+// SameModelName ignores case and the tag latest.
+func SameModelName(a, b string) bool {
+	short := func(name string) string { return strings.TrimSuffix(strings.ToLower(name), ":latest") }
+	return short(a) == short(b)
 }

@@ -18,7 +18,7 @@ import (
 type Card struct{ Number, UUID, Bus string }
 
 var (
-	number   = regexp.MustCompile(`^\d+$`)
+	number   = regexp.MustCompile(`^(?:gpu[ :]?)?(\d+)$`)
 	cardLine = regexp.MustCompile(`(?m)^(\d+), (GPU-[0-9a-f-]+), [0-9A-Fa-f]*([0-9A-Fa-f]{4}:[0-9A-Fa-f:.]+)\r?$`)
 )
 
@@ -42,17 +42,19 @@ func parseCards(text string) (cards []Card) {
 	return cards
 }
 
-// Resolve returns the names of the GPUs that a value means, in any case of letters: "CUDA1", "1", a UUID
-// or its start, or words of a card's model such as "3060", which mean all such cards. "CPU" means none.
+// Resolve returns the names of the GPUs that a value means, in any case of letters: "CUDA1" or "cuda:1",
+// "1" or "GPU1", a UUID or its start, or words of a card's model such as "3060" or "rtx3060", which mean
+// all such cards. "CPU" means none.
 func Resolve(value string, gpus []layout.Device, nvidia func() []Card) (names []string, ok bool) {
 	value = strings.ToLower(strings.TrimSpace(value))
 	if value == "cpu" {
 		return nil, true
 	}
 	rules := []func(layout.Device) bool{
-		func(d layout.Device) bool { return strings.ToLower(d.Name) == value },
+		func(d layout.Device) bool { return joined(strings.ToLower(d.Name)) == joined(value) },
 		func(d layout.Device) bool { return hasNumberOrUUID(d, value, gpus, nvidia) },
 		func(d layout.Device) bool { return hasWords(d.Description, value) },
+		func(d layout.Device) bool { return hasJoinedWords(d.Description, value) },
 	}
 	for _, matches := range rules {
 		for _, d := range gpus {
@@ -70,7 +72,9 @@ func Resolve(value string, gpus []layout.Device, nvidia func() []Card) (names []
 // hasNumberOrUUID goes by nvidia-smi if that knows any of the GPUs, and else by the number in a name.
 func hasNumberOrUUID(d layout.Device, value string, gpus []layout.Device, nvidia func() []Card) bool {
 	isUUID := strings.HasPrefix(value, "gpu-")
-	if !isUUID && !number.MatchString(value) {
+	if digits := number.FindStringSubmatch(value); digits != nil {
+		value = digits[1]
+	} else if !isUUID {
 		return false
 	}
 	cardOf := func(d layout.Device) int {
@@ -88,6 +92,24 @@ func hasWords(description, words string) bool {
 	spaced := func(text string) string { return " " + strings.Join(strings.Fields(strings.ToLower(text)), " ") + " " }
 	return words != "" && strings.Contains(spaced(description), spaced(words))
 }
+
+// hasJoinedWords is hasWords for words that are run together, or joined by punctuation.
+func hasJoinedWords(description, value string) bool {
+	value = joined(value)
+	words := strings.FieldsFunc(strings.ToLower(description), isSeparator)
+	for first := range words {
+		for last := first; last < len(words); last++ {
+			if strings.Join(words[first:last+1], "") == value {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+func joined(text string) string { return strings.Join(strings.FieldsFunc(text, isSeparator), "") }
+
+func isSeparator(r rune) bool { return strings.ContainsRune(" :-_", r) }
 
 // List names what Resolve accepts, for an error message.
 func List(gpus []layout.Device) string {

@@ -22,6 +22,8 @@ func TestResolve(t *testing.T) {
 		{"1", smi, "CUDA0"}, {"1", "", "CUDA1"}, {"2", smi, "unknown"}, {"2", "", "unknown"},
 		{"GPU-8f3a11aa-0000", smi, "CUDA1"}, {"gpu-5c2b", smi, "CUDA0"}, {"GPU-77aa", smi, "unknown"}, {"GPU-8f3a", "", "unknown"},
 		{"NVIDIA GeForce RTX 3060", "", "CUDA1"}, {"3090", smi, "CUDA0"}, {"rtx", "", "CUDA0 CUDA1"},
+		{"cuda:1", smi, "CUDA1"}, {"GPU1", smi, "CUDA0"}, {"gpu:1", "", "CUDA1"}, {"GPU 0", "", "CUDA0"}, {"GPU2", "", "unknown"}, {"cuda:2", "", "unknown"},
+		{"rtx3060", "", "CUDA1"}, {"GeForce-RTX_3090", "", "CUDA0"}, {"rtx30", "", "unknown"}, {"-", "", "unknown"},
 		{"RTX 30", "", "unknown"}, {"CUDA2", smi, "unknown"}, {"", "", "unknown"},
 	} {
 		names, ok := Resolve(c.value, gpus, func() []Card { return parseCards(c.smi) })

@@ -11,13 +11,16 @@ import (
 )
 
 // Drivers tells which engine and devices this node has for a model.
-type Drivers struct{ env *proc.Env }
+type Drivers struct {
+	env   *proc.Env
+	store *models.Store
+}
 
 // EngineFor is engines.Selector.For. It also refuses a model that is tied to a GPU which the engine lacks.
 func (d *Drivers) EngineFor(m models.Model) (*engines.Engine, error) {
 	e, err := d.env.Engines().For(m.Info, m.Projector != "")
 	if err == nil {
-		_, err = d.resolveTie(m.Name, e)
+		_, err = d.resolveTie(d.tiedName(m), e)
 	}
 	return e, err
 }

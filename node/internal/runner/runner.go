@@ -75,7 +75,7 @@ func New(env *proc.Env, store *models.Store, metrics *telemetry.Metrics, fetchHe
 
 func newRunner(env *proc.Env, store *models.Store) *Runner {
 	rn := &Runner{env: env, store: store, requestEnded: make(chan struct{}, 1)}
-	rn.Drivers = Drivers{env: env}
+	rn.Drivers = Drivers{env: env, store: store}
 	rn.Layouts = Layouts{runner: rn, env: env, store: store}
 	rn.Supervisor = Supervisor{runner: rn, env: env}
 	rn.Readiness = Readiness{runner: rn, env: env}

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"tandem/node/engine"
+	"tandem/node/internal/config"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/engines"
 	"tandem/node/internal/gpuname"
@@ -15,7 +16,22 @@ import (
 	"tandem/node/models"
 )
 
-// resolveTie returns the devices to which --model-gpus ties a model; nil if it does not.
+// tiedName returns the name under which --model-gpus ties a model, or "". Names with the same weights
+// share an engine, so the last tie of any of them holds for all.
+func (d *Drivers) tiedName(m models.Model) string {
+	for _, tie := range slices.Backward(d.env.Config.ModelGPUs) {
+		name, _, _ := strings.Cut(tie, "=")
+		if config.SameModelName(name, m.Name) {
+			return name
+		}
+		if tied, err := d.store.Resolve(name); err == nil && GenerateSpec(tied).SameWeights(GenerateSpec(m)) {
+			return name
+		}
+	}
+	return ""
+}
+
+// resolveTie returns the devices to which --model-gpus ties a name; nil if it does not.
 func (d *Drivers) resolveTie(model string, e *engines.Engine) ([]string, error) {
 	typed := d.env.Config.GPUsOf(model)
 	if typed == nil {
@@ -36,17 +52,19 @@ func (d *Drivers) resolveTie(model string, e *engines.Engine) ([]string, error) 
 // tiedGPUs are the only GPUs that a model may use; nil: all.
 func (d *Drivers) tiedGPUs(m models.Model) []string {
 	e, _ := d.env.Engines().For(m.Info, m.Projector != "")
-	names, _ := d.resolveTie(m.Name, e) // EngineFor reports both errors
+	names, _ := d.resolveTie(d.tiedName(m), e) // EngineFor reports both errors
 	return names
 }
 
-// tieWarnings names the values of --model-gpus that name no model or no GPU.
+// tieWarnings names the values of --model-gpus that name no model or no GPU, or that a later one overrides.
 func (rn *Runner) tieWarnings() (all []Warning) {
 	for _, tie := range rn.env.Config.ModelGPUs {
 		name, _, _ := strings.Cut(tie, "=")
 		m, err := rn.store.Resolve(name)
-		if err != nil || rn.env.Config.GPUsOf(m.Name) == nil {
+		if err != nil {
 			all = append(all, Warning{"backend", fmt.Sprintf("--model-gpus %s names no model of this node", tie), "use a name that `tandem models` lists"})
+		} else if last := rn.Drivers.tiedName(m); !slices.Equal(rn.env.Config.GPUsOf(last), rn.env.Config.GPUsOf(name)) {
+			all = append(all, Warning{"backend", fmt.Sprintf("--model-gpus %s has no effect: that model shares an engine with %s, which is tied to other GPUs", tie, last), "remove one of the two"})
 		}
 	}
 	return append(all, rn.unknownGPUWarnings()...)
