@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -29,9 +30,12 @@ func (t *Template) WithGoTemplate(source string) (*Template, error) {
 	return out, out.analyze(source)
 }
 
+// printsMessages tells Jinja without blocks, such as "{{ messages[-1].content }}", from a Go template with a mistake.
+var printsMessages = regexp.MustCompile(`\{\{([^}]*[^\w$.}])?messages\b`)
+
 // IsJinja reports whether the TEMPLATE of a Modelfile is Jinja. A valid Go template never is.
 func IsJinja(source string) bool {
-	if !strings.Contains(source, "{%") {
+	if !strings.Contains(source, "{%") && !printsMessages.MatchString(source) {
 		return false
 	}
 	if len(source) > maxGoSource {

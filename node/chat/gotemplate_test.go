@@ -168,6 +168,8 @@ func TestJinjaIsToldFromGo(t *testing.T) {
 		chatML:                            true,
 		"{% for m in messages %}{{ m":     true,
 		"Use {% raw %} for {{ .Prompt }}": false,
+		"{{ messages[-1].content }}":      true,
+		"Some messages: {{ if .Prompt }}": false,
 		"{{ if .Prompt }}":                false,
 		"":                                false,
 	} {

@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"tandem/node/api"
+	"tandem/node/chat"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/prompt"
 	"tandem/node/internal/reports"
@@ -53,10 +54,10 @@ func (l *Library) fileSampling(ctx context.Context, m reports.Target) (string, e
 	})
 }
 
-// GoTemplate is the model's TEMPLATE. Beside a renderer it is only a placeholder, and the
-// GGUF's own template stands in for the renderer.
+// GoTemplate is the model's TEMPLATE. Beside a renderer, a Go template is only a placeholder, and the
+// GGUF's own template stands in for the renderer. Jinja can only be the owner's choice, so it wins.
 func GoTemplate(s models.Settings) string {
-	if s.Renderer != "" {
+	if s.Renderer != "" && !chat.IsJinja(s.Template) {
 		return ""
 	}
 	return s.Template

@@ -36,6 +36,8 @@ func TestModelfileTemplateSelection(t *testing.T) {
 		"tools":                   {calling, own, []chat.Tool{{Name: "f"}}, "GGUF", 1},
 		"reasoning":               {thinking, own, nil, "GGUF", 1},
 		"renderer":                {plain, models.Settings{Template: own.Template, Renderer: "any"}, nil, "GGUF", 0},
+		"Jinja beside a renderer": {plain, models.Settings{Template: "OWN" + plain, Renderer: "any"}, nil, "OWN", 0},
+		"Jinja without a block":   {plain, models.Settings{Template: "OWN{{ messages[-1].content }}"}, nil, "OWN", 0},
 		"unsupported":             {plain, models.Settings{Template: "{{ print .Prompt }}"}, nil, "GGUF", 1},
 	} {
 		format, err := prompt.NewFormat(enginetest.Vocab{}, tc.gguf, nil)
