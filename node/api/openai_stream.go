@@ -84,6 +84,9 @@ func (s *chatStream) open(b []byte, choice int) []byte {
 
 func (s *chatStream) blank(b []byte) []byte { return appendFinish(append(s.open(b, 0), '}'), "") }
 
+// alive is an empty delta, because agents that time a stream by its chunks never see a comment.
+func (s *chatStream) alive(b []byte) []byte { return s.blank(b) }
+
 func (s *chatStream) delta(b []byte, choice int, d *Delta) []byte {
 	logprobs := s.call.logprobs && len(d.Logprobs) > 0
 	if d.Content == "" && d.Reasoning == "" && len(d.ToolCalls) == 0 && !logprobs {

@@ -51,7 +51,7 @@ const (
 
 // streamingAPIs have each API's keep-alive and the beginning of its error event.
 var streamingAPIs = []struct{ path, fields, alive, failure string }{
-	{"/v1/chat/completions", streamedHello, keepAliveComment, `data: {"error":`},
+	{"/v1/chat/completions", streamedHello, `"delta":{},"finish_reason":null`, `data: {"error":`},
 	{"/v1/completions", streamedText, keepAliveComment, `data: {"error":`},
 	{"/completion", streamedText, keepAliveComment, `data: {"error":`},
 	{"/v1/messages", streamedHello + `,"max_tokens":9`, `{"type":"text_delta","text":""}`, "event: error\n"},

@@ -52,10 +52,11 @@ func TestHeadersComeWhenAccepted(t *testing.T) {
 		t.Fatalf("status %d, prefilled %v", res.StatusCode, prefilled.Load())
 	}
 	in := bufio.NewReader(res.Body)
-	for range 3 {
+	const empty = `"delta":{},"finish_reason":null}]}`
+	for _, want := range []string{`"delta":{"role":"assistant","content":""},"finish_reason":null}]}`, "", empty, "", empty, ""} {
 		line, err := in.ReadString('\n')
-		if err != nil || line != ": keep-alive\n" {
-			t.Fatalf("got %q, %v, want a comment", line, err)
+		if err != nil || !strings.HasSuffix(line, want+"\n") {
+			t.Fatalf("got %q, %v, want a line that ends in %q", line, err, want)
 		}
 	}
 	close(release)
