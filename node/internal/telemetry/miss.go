@@ -26,6 +26,7 @@ const (
 type outline struct {
 	owner                  uint64 // tenant and model
 	options, tools, system uint64
+	toolSet                uint64   // tools, whatever their order and that of their keys
 	messages               []uint64 // those after the system prompt
 	tokens                 int      // of the prompt
 	head                   int      // of them before its last block
@@ -58,8 +59,10 @@ func (m *Misses) Explain(r *contract.Request, model string, prompt []engine.Toke
 		return ""
 	}
 	var changed []string
-	if now.tools != before.tools {
+	if now.toolSet != before.toolSet {
 		changed = append(changed, "the tools")
+	} else if now.tools != before.tools {
+		changed = append(changed, "the order of the tools or of their keys")
 	}
 	if now.system != before.system {
 		changed = append(changed, "the system prompt")
@@ -90,6 +93,7 @@ func (m *Misses) outline(r *contract.Request, model string, prompt []engine.Toke
 	for _, t := range r.Tools {
 		if r.ToolChoice.Mode != "none" {
 			tools = append(tools, t.Name, t.Description, string(t.Parameters))
+			o.toolSet += m.hash(t.Name, t.Description, withSortedKeys(t.Parameters))
 		}
 	}
 	for ; first < len(r.Messages) && (r.Messages[first].Role == "system" || r.Messages[first].Role == "developer"); first++ {
@@ -105,6 +109,16 @@ func (m *Misses) outline(r *contract.Request, model string, prompt []engine.Toke
 		o.messages = append(o.messages, m.hash(parts...))
 	}
 	return o, first
+}
+
+// withSortedKeys returns other text than JSON as it is.
+func withSortedKeys(schema []byte) string {
+	var value any
+	if json.Unmarshal(schema, &value) != nil {
+		return string(schema)
+	}
+	sorted, _ := json.Marshal(value) // it was decoded from JSON
+	return string(sorted)
 }
 
 // exchange remembers an outline and returns that of the same conversation: the latest of those

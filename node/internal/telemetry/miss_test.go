@@ -13,9 +13,9 @@ import (
 	"tandem/node/media"
 )
 
-// session is a system prompt, a tool and messages of 300 bytes.
+// session is a system prompt, two tools and messages of 300 bytes.
 func session(messages int) *contract.Request {
-	r := &contract.Request{Tools: []chat.Tool{{Name: "look"}}, Messages: []chat.Message{{Role: "system", Content: "Be brief."}}}
+	r := &contract.Request{Tools: []chat.Tool{{Name: "look", Parameters: []byte(`{"type":"object","title":"A"}`)}, {Name: "read"}}, Messages: []chat.Message{{Role: "system", Content: "Be brief."}}}
 	for i := range messages {
 		r.Messages = append(r.Messages, chat.Message{Role: []string{"user", "assistant"}[i%2], Content: strings.Repeat(fmt.Sprintf("%4d ", i), 60)})
 	}
@@ -46,6 +46,9 @@ func TestMissesAreExplained(t *testing.T) {
 		want   string
 	}{
 		"a further tool":    {func(r *contract.Request) { r.Tools = append(r.Tools, chat.Tool{Name: "find"}) }, "in the tools;"},
+		"another order":     {func(r *contract.Request) { slices.Reverse(r.Tools) }, "in the order of the tools or of their keys;"},
+		"reordered keys":    {func(r *contract.Request) { r.Tools[0].Parameters = []byte(`{"title":"A","type":"object"}`) }, "in the order of the tools"},
+		"another schema":    {func(r *contract.Request) { r.Tools[0].Parameters = []byte(`{"title":"B","type":"object"}`) }, "in the tools;"},
 		"a date":            {func(r *contract.Request) { r.Messages[0].Content += " It is Monday." }, "in the system prompt;"},
 		"both":              {func(r *contract.Request) { r.Tools, r.Messages[0].Content = nil, "" }, "in the tools and the system prompt;"},
 		"dropped turns":     {func(r *contract.Request) { r.Messages = slices.Delete(r.Messages, 1, 5) }, "in message 2 (user);"},
