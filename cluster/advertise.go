@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"tandem/internal/sockets"
 )
@@ -63,6 +65,21 @@ func (s surroundings) find(addr netip.Addr) (localAddr, bool) {
 		return localAddr{}, false
 	}
 	return s.local[i], true
+}
+
+func (s surroundings) has(addr netip.Addr) bool {
+	_, found := s.find(addr)
+	return found
+}
+
+// orInterface replaces the error of a failed look-up if the name is that of an interface.
+func (s surroundings) orInterface(name string, err error) error {
+	for _, a := range s.local {
+		if strings.EqualFold(a.Interface, name) && s.usable(a) {
+			return &AddressError{What: "advertised address", Text: name, Why: fmt.Sprintf("is a network interface; give its address, %s, or none for an automatic choice", a.Addr())}
+		}
+	}
+	return err
 }
 
 func (s surroundings) usable(a localAddr) bool {
@@ -133,7 +150,7 @@ func (s surroundings) lost(known netip.Addr, makeshift bool) bool {
 func localAddrs() []localAddr {
 	var defaults []netip.Addr
 	for _, b := range beyond {
-		if source, ok := sourceTo(b); ok {
+		if source, ok := sockets.SourceTo(b); ok {
 			defaults = append(defaults, source)
 		}
 	}
@@ -160,18 +177,6 @@ func (c *Cluster) surroundings() surroundings {
 	return s
 }
 
-// sourceTo is the address from which this machine would send to another. Nothing is
-// sent.
-func sourceTo(to netip.AddrPort) (netip.Addr, bool) {
-	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(to))
-	if err != nil {
-		return netip.Addr{}, false
-	}
-	defer func() { _ = conn.Close() }()
-	local, ok := netip.AddrFromSlice(conn.LocalAddr().(*net.UDPAddr).IP)
-	return local.Unmap(), ok
-}
-
 // Addresses of documentation: they follow the default route and belong to nobody.
 var beyond = []netip.AddrPort{netip.MustParseAddrPort("192.0.2.255:9"), netip.MustParseAddrPort("[2001:db8::1]:9")}
 
@@ -193,10 +198,17 @@ func advertised(ctx context.Context, r resolver, given string, bound netip.AddrP
 			t.Port = bound.Port()
 		}
 		addr, err := t.fixed(ctx, r, "advertised address")
-		if err == nil && addr.Addr().IsUnspecified() {
-			err = &AddressError{What: "advertised address", Text: given, Why: "is a wildcard; other nodes need a specific address"}
+		if err != nil {
+			return addr, around().orInterface(t.Host, err)
 		}
-		return addr, err
+		if addr.Addr().IsUnspecified() {
+			return addr, &AddressError{What: "advertised address", Text: given, Why: "is a wildcard; other nodes need a specific address"}
+		}
+		// Owners give the port that they know. On another machine's address, it could be forwarded to gossip's.
+		if addr.Port() == apiPort && around().has(addr.Addr()) {
+			return netip.AddrPortFrom(addr.Addr(), bound.Port()), nil
+		}
+		return addr, nil
 	}
 	if !bound.Addr().IsUnspecified() {
 		return bound, nil
@@ -205,7 +217,7 @@ func advertised(ctx context.Context, r resolver, given string, bound netip.AddrP
 	for _, t := range join {
 		addrs, _ := t.resolve(ctx, r)
 		for _, a := range addrs {
-			if source, ok := sourceTo(a); ok && !toJoin.IsValid() {
+			if source, ok := sockets.SourceTo(a); ok && !toJoin.IsValid() {
 				toJoin = source
 			}
 		}

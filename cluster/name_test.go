@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"strings"
 	"sync/atomic"
 	"testing"
 
@@ -111,4 +112,31 @@ func TestAdvertisePort(t *testing.T) {
 			t.Errorf("Advertise %q: %s", advertise, got)
 		}
 	}
+}
+
+func TestAdvertisedAddressAsOwnersWriteIt(t *testing.T) {
+	eth0 := card("192.168.1.11/24")
+	eth0.Interface = "eth0"
+	around := func() surroundings { return surroundings{local: []localAddr{loopback, eth0}} }
+	for given, want := range map[string]string{
+		"192.168.1.11:9494":  "192.168.1.11:9495",
+		"192.168.1.11:19495": "192.168.1.11:19495",
+		"192.168.1.1:9494":   "192.168.1.1:9494", // a router may forward it
+		"eth0":               "is a network interface; give its address, 192.168.1.11,",
+		"eth1":               `the name "eth1"`,
+	} {
+		at, err := advertised(t.Context(), noNames{}, given, netip.MustParseAddrPort("0.0.0.0:9495"), nil, around)
+		if got := fmt.Sprint(at, err); !strings.Contains(got, want) {
+			t.Errorf("%s: %s, want %s", given, got, want)
+		}
+	}
+	if got := reachRemedy(netip.MustParseAddrPort("192.168.1.1:9494")); !strings.Contains(got, "without the port") {
+		t.Errorf("the remedy for the API's port is %q", got)
+	}
+}
+
+type noNames struct{}
+
+func (noNames) LookupNetIP(context.Context, string, string) ([]netip.Addr, error) {
+	return nil, &net.DNSError{IsNotFound: true}
 }

@@ -74,7 +74,7 @@ func refusedHere(theirs, mine hello, from string, known acquaintance) string {
 	case codeDuplicate:
 		return fmt.Sprintf("refused %s: its node id is in use by %s; %s", peer, mine.Detail, copied)
 	case codeUnreachable:
-		return fmt.Sprintf("refused %s: the address that it advertises, %s, cannot be used: %s; start it with --advertise and an address that others reach, and open port %d for TCP and UDP there", peer, theirs.Gossip, mine.Detail, theirs.Gossip.Port())
+		return fmt.Sprintf("refused %s: the address that it advertises, %s, cannot be used: %s; start it %s", peer, theirs.Gossip, mine.Detail, reachRemedy(theirs.Gossip))
 	case codeRotating:
 		return fmt.Sprintf("refused %s: the cluster still uses a secret that it does not have (key %s); give every node the new secret first", peer, mine.Using)
 	case codeBusy:
@@ -102,13 +102,21 @@ func refusedThere(mine, theirs hello, at string, known acquaintance) string {
 	case codeWait:
 		return fmt.Sprintf("%s knows this node at another address (%s), which must expire first; that takes a few seconds", peer, theirs.Detail)
 	case codeUnreachable:
-		return fmt.Sprintf("%s refused this node: the address that this node advertises, %s, cannot be used from there: %s; start this node with --advertise and an address that others reach, and open port %d for TCP and UDP", peer, mine.Gossip, theirs.Detail, mine.Gossip.Port())
+		return fmt.Sprintf("%s refused this node: the address that this node advertises, %s, cannot be used from there: %s; start this node %s", peer, mine.Gossip, theirs.Detail, reachRemedy(mine.Gossip))
 	case codeRotating:
 		return fmt.Sprintf("%s refused this node: that cluster still uses a secret that this node does not have (key %s); give every node the new secret first", peer, theirs.Using)
 	case codeBusy:
 		return fmt.Sprintf("%s is busy with other joining nodes", peer)
 	}
 	return fmt.Sprintf("%s refused this node for a reason that this version does not know (%d); upgrade the older node (tandem %s there, %s here)", peer, theirs.Code, unknown(theirs.Version), unknown(mine.Version))
+}
+
+// reachRemedy says how to start a node whose advertised address cannot be used.
+func reachRemedy(advertised netip.AddrPort) string {
+	if advertised.Port() == apiPort {
+		return fmt.Sprintf("without the port in --advertise: %d is the API's, and gossip's is %d", apiPort, DefaultPort)
+	}
+	return fmt.Sprintf("with --advertise and an address that others reach, and open its port %d for TCP and UDP", advertised.Port())
 }
 
 // complained is the sentence of a node that another one tells about itself.
@@ -118,7 +126,7 @@ func complained(theirs hello, from string, self netip.AddrPort) string {
 	case codeDuplicate:
 		return fmt.Sprintf("another process with this node's id wants to join from %s (%s says so); %s", theirs.Detail, peer, copied)
 	case codeUnreachable:
-		return fmt.Sprintf("%s cannot use the address that this node advertises, %s: %s; start this node with --advertise and an address that others reach, and open port %d for TCP and UDP", peer, self, theirs.Detail, self.Port())
+		return fmt.Sprintf("%s cannot use the address that this node advertises, %s: %s; start this node %s", peer, self, theirs.Detail, reachRemedy(self))
 	}
 	return ""
 }

@@ -39,3 +39,14 @@ func (system) Interfaces() []Interface {
 	}
 	return up
 }
+
+// SourceTo is the address from which this machine would send to another. Nothing is sent.
+func SourceTo(to netip.AddrPort) (netip.Addr, bool) {
+	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(to))
+	if err != nil {
+		return netip.Addr{}, false
+	}
+	defer conn.Close()
+	local, ok := netip.AddrFromSlice(conn.LocalAddr().(*net.UDPAddr).IP)
+	return local.Unmap(), ok
+}

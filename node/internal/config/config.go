@@ -210,7 +210,7 @@ func options() []option {
 		listenOption(),
 		spelled(withPortOf(DefaultGossip), text("gossip", "ADDR", DefaultGossip, "address for gossip (TCP and UDP)", "host:port", address, func(c *Config) *string { return &c.Gossip })),
 		spelled(withPortOf(DefaultPeer), text("peer", "ADDR", DefaultPeer, "address for peer links (UDP and TCP)", "host:port", address, func(c *Config) *string { return &c.Peer })),
-		spelled(withoutSlash, text("advertise", "HOST", "", "host or IP address that other nodes use to reach this one; a name is resolved again every minute", "a host name or IP address", checkHostPort, func(c *Config) *string { return &c.Advertise })),
+		spelled(asAdvertised, text("advertise", "HOST", "", "host or IP address that other nodes use to reach this one; a name is resolved again every minute", "a host name or IP address", checkHostPort, func(c *Config) *string { return &c.Advertise })),
 		list("advertise-port", "NAME=PORT", "port of --listen, --gossip or --peer as other machines see it, where a container or NAT remaps it, such as peer=19496", "listen=PORT, gossip=PORT or peer=PORT, with a port from 1 to 65535", checkRemappedPort, func(c *Config) *[]string { return &c.AdvertisePorts }),
 		modelList(list("model", "REF", "model to serve: a GGUF file, a directory of them, name:tag, hf.co/org/repo[:quant], an https URL", "a model reference", needText, func(c *Config) *[]string { return &c.Models })),
 		upstreamOption(), upstreamKeyOption(), upstreamReplicaOption(),

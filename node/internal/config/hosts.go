@@ -49,6 +49,14 @@ func checkHostPort(v string) error {
 	return address(v)
 }
 
+// asAdvertised takes auto, which --join has too, for the default.
+func asAdvertised(v string) string {
+	if strings.EqualFold(v, "auto") {
+		return ""
+	}
+	return withoutSlash(v)
+}
+
 // parseRemappedPort reads one value of --advertise-port.
 func parseRemappedPort(v string) (flag string, port uint16, err error) {
 	flag, number, _ := strings.Cut(v, "=")

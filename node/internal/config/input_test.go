@@ -218,6 +218,12 @@ func TestRemappedPorts(t *testing.T) {
 	}
 }
 
+func TestAdvertiseAutoIsTheDefault(t *testing.T) {
+	if got := mustLoad(t, optionNamed("advertise"), "auto").Advertise; got != "" {
+		t.Errorf("auto is the host %q", got)
+	}
+}
+
 func TestModelReferences(t *testing.T) {
 	t.Chdir(t.TempDir())
 	if err := os.MkdirAll(filepath.Join("shelf", "big, old"), 0o755); err != nil {

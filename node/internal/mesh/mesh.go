@@ -114,7 +114,11 @@ func (ms *Mesh) Open(o Options) error {
 		Activity: env.Activity, Network: cfg.Network, Now: cfg.WallClock, HadKey: o.HadKey, Newcomer: o.Newcomer}
 	if ms.Gossip, err = cluster.Start(gossip); err != nil {
 		ready()
-		return errors.Join(ms.orPortsTaken("--gossip", cfg.Gossip, config.DefaultGossip, err), ms.shutdown())
+		flag := "--gossip"
+		if bad, ok := errors.AsType[*cluster.AddressError](err); ok && bad.What == "advertised address" {
+			flag = "--advertise"
+		}
+		return errors.Join(ms.orPortsTaken(flag, cfg.Gossip, config.DefaultGossip, err), ms.shutdown())
 	}
 	if ms.Quorum, err = quorum.Start(ms.quorumConfig()); err != nil {
 		ready() // changed waits for it, and shutdown for changed
