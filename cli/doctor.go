@@ -10,6 +10,7 @@ import (
 	"math"
 	"net"
 	"net/url"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -19,6 +20,9 @@ import (
 
 // statusWithin bounds the wait for a node that may run here.
 const statusWithin = 2 * time.Second
+
+// probeWithin bounds the wait for a node that tries its network paths again, which takes it up to 8 s.
+const probeWithin = 15 * time.Second
 
 func (a *app) doctorCommand() *cobra.Command {
 	var asJSON, gpu bool
@@ -58,6 +62,11 @@ func (a *app) doctorCommand() *cobra.Command {
 				e.Config.Listen = listenAddressOf(*e.Running, c.Listen)
 				e.Peer = peerNamed(*e.Running, e.Peer)
 			}
+			if e.Running != nil && !gpu {
+				if err := probePaths(cmd.Context(), c, e.Running); err != nil {
+					fmt.Fprintln(a.env.Err, "the node did not try its networks again, so what it says of them may be old:", err)
+				}
+			}
 			return a.examine(cmd.Context(), e, asJSON)
 		}}
 	cmd.Flags().IntVar(&peerPort, "peer-port", 0, "PEER's peer port; 0 uses the port known to the local node, or else its gossip port plus one")
@@ -95,6 +104,22 @@ func running(ctx context.Context, c node.Config) (*node.Status, error) {
 		return nil, err
 	}
 	return &s, nil
+}
+
+// probePaths has the node try its further networks, since it may have done so last ten minutes ago,
+// and updates the links of its status.
+func probePaths(ctx context.Context, c node.Config, s *node.Status) error {
+	if !slices.ContainsFunc(s.Cluster.Links, func(l node.PeerLink) bool { return len(l.Paths) > 0 }) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, probeWithin)
+	defer cancel()
+	var probed node.Status
+	if err := newClient(c).get(ctx, "/admin/status?probe", &probed); err != nil {
+		return err
+	}
+	s.Cluster.Links = probed.Cluster.Links
+	return nil
 }
 
 // listenAddressOf corrects the address at which a node was asked: one that answers on loopback and

@@ -28,6 +28,13 @@ func VersionLine() string {
 // Status implements api.Admin.
 func (n *Node) Status(context.Context) any { return n.status() }
 
+// ProbePaths tries the further networks to all peers now, so that Status is current about them.
+func (n *Node) ProbePaths(ctx context.Context) {
+	if n.mesh.IsOpen() {
+		n.mesh.Paths.Retry(ctx)
+	}
+}
+
 func (n *Node) status() admin.Status {
 	var s admin.Status
 	s.Node.ID, s.Node.Name, s.Node.Role, s.Node.Version = n.env.ID, n.env.Config.Name, n.planner.Role(), Version

@@ -85,7 +85,7 @@ func (ps *Paths) setCandidatesLocked(id member.ID, p *peer, primary netip.AddrPo
 			continue
 		}
 		ctx, stop := context.WithCancel(ps.ctx)
-		c := &path{addr: addr, weight: separateWeight, stop: stop}
+		c := &path{addr: addr, weight: separateWeight, stop: stop, retry: make(signal, 1)}
 		if _, subnet := subnetOf(ps.local, addr.Addr()); subnet.Contains(primary.Addr()) {
 			c.weight = sharedWeight
 		}
@@ -151,6 +151,11 @@ func networkName(local []sockets.Interface, a netip.Addr) string {
 	on, subnet := subnetOf(local, a)
 	if !subnet.IsValid() {
 		return "a route to " + a.String()
+	}
+	for _, o := range Overlaps(local, sockets.SourceTo) {
+		if o.Subnet == subnet {
+			on.Name = o.Used
+		}
 	}
 	return fmt.Sprintf("%s on %s", subnet, on.Name)
 }

@@ -15,7 +15,7 @@ import (
 func machine(text string) (local []sockets.Interface) {
 	for field := range strings.FieldsSeq(text) {
 		name, prefixes, _ := strings.Cut(field, "=")
-		i := sockets.Interface{Name: name}
+		i := sockets.Interface{Name: name, Flags: net.FlagRunning}
 		if name == "lo" {
 			i.Flags = net.FlagLoopback
 		}
@@ -69,5 +69,24 @@ func TestInWords(t *testing.T) {
 	all := []Status{{Network: "the LAN", Goodput: 110e6}, {Network: "a cable", Goodput: 1.1e9, Used: true}, {Network: "Wi-Fi", Goodput: 1e6, Problem: "timeout"}}
 	if got, want := InWords("a cable", all), "a cable (8.8 Gbit/s), not the LAN (880 Mbit/s) or Wi-Fi (down)"; got != want {
 		t.Errorf("%q, want %q", got, want)
+	}
+	all = []Status{{Network: "the LAN", Addr: "10.0.0.2:9496", Used: true}, {Network: "the LAN", Addr: "10.0.0.3:9496"}}
+	if got, want := InWords("the LAN", all), "the LAN to 10.0.0.2, not the LAN to 10.0.0.3"; got != want {
+		t.Errorf("%q, want %q", got, want)
+	}
+}
+
+func TestOverlaps(t *testing.T) {
+	local := machine("eth0=192.168.1.1/24,fe80::1/64 fast0=192.168.1.2/24,fe80::2/64 eth1=10.0.0.1/24,10.0.0.2/24 unplugged=10.0.0.3/24")
+	local[3].Flags = 0
+	routes := func(to netip.AddrPort) (netip.Addr, bool) {
+		if isOwn(local, to.Addr()) {
+			return to.Addr(), true
+		}
+		_, subnet := subnetOf(local, to.Addr())
+		return subnet.Addr().Next().Next(), true
+	}
+	if got, want := fmt.Sprint(Overlaps(local, routes)), "[{192.168.1.0/24 fast0 [eth0]}]"; got != want {
+		t.Errorf("%s, want %s", got, want)
 	}
 }

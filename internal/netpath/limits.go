@@ -33,6 +33,11 @@ const (
 	retryMin  = time.Second
 	retryBusy = 4 * time.Second
 	retryMax  = 10 * time.Minute
+	// A path flaps if it fails in use sooner than this after it came up. Each failure stalls its
+	// streams for about a second, so rarer ones cost them less than 2 %.
+	stableTime = time.Minute
+	// compareTimeout is how long Retry waits for a path that it has found to be measured.
+	compareTimeout = 5 * time.Second
 	// detachedTimeout is how long a connection outlives its socket.
 	detachedTimeout = 10 * time.Second
 

@@ -57,6 +57,7 @@ type peer struct {
 	primary    path
 	candidates []*path
 	chosen     *path // nil: the primary path
+	flapping   flapping
 }
 
 // path is one address of a peer. It is guarded by Paths.mu.
@@ -64,7 +65,9 @@ type path struct {
 	addr    netip.AddrPort // constant; zero for the primary path
 	weight  float64        // of its rate against the primary path's
 	stop    context.CancelFunc
+	retry   signal // ends the pause before the next try
 	up      bool
+	upSince time.Time  // when it last came up; zero if it never did
 	problem error      // why it is not
 	rates   [2]float64 // the last measurements in bytes/s, newest first
 	rtt     time.Duration

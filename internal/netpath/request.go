@@ -97,6 +97,7 @@ func (ps *Paths) serve(id member.ID, secured *tls.Conn, socket net.Conn, open fu
 	key := connKey{id, connID(request[1:])}
 	switch request[0] {
 	case requestProbe:
+		ps.retryTowards(id, socket.RemoteAddr())
 		return serveSamples(secured)
 	case requestOpen:
 		return ps.serveOpen(key, secured, socket, open)

@@ -1,6 +1,8 @@
 package netpath
 
 import (
+	"net"
+	"slices"
 	"strings"
 
 	"tandem/cluster/member"
@@ -14,6 +16,8 @@ type Status struct {
 	Goodput float64 `json:"goodput,omitempty"` // bytes/s at the last comparisons
 	Used    bool    `json:"used,omitempty"`
 	Problem string  `json:"problem,omitempty"`
+	// Drops counts its failures in use, since it last worked for a minute.
+	Drops int `json:"drops,omitempty"`
 }
 
 // Describe names the network that is used with a peer. If there is a choice, it also lists all
@@ -32,7 +36,7 @@ func (ps *Paths) Describe(id member.ID) (network string, all []Status) {
 	}
 	all = []Status{{Network: network, Addr: primary.String(), Goodput: p.primary.rate(), Used: p.chosen == nil}}
 	for _, c := range p.candidates {
-		s := Status{Network: networkName(ps.local, c.addr.Addr()), Addr: c.addr.String(), Goodput: c.rate(), Used: c == p.chosen}
+		s := Status{Network: networkName(ps.local, c.addr.Addr()), Addr: c.addr.String(), Goodput: c.rate(), Used: c == p.chosen, Drops: p.flapping.dropsOf(c)}
 		if c.problem != nil {
 			s.Problem = c.problem.Error()
 		}
@@ -50,6 +54,10 @@ func InWords(network string, all []Status) string {
 	var others []string
 	for _, s := range all {
 		text := s.Network
+		if slices.ContainsFunc(all, func(other Status) bool { return other.Network == s.Network && other.Addr != s.Addr }) {
+			host, _, _ := net.SplitHostPort(s.Addr) // Describe has printed it
+			text += " to " + host
+		}
 		if s.Problem != "" {
 			text += " (down)"
 		} else if s.Goodput > 0 {

@@ -12,11 +12,13 @@ import (
 func (ps *Paths) watch(ctx context.Context, id member.ID, p *peer, c *path) {
 	everChosen := false
 	for pause := retryMin; ctx.Err() == nil; pause = min(2*pause, retryMax) {
+		ps.awaitFlapping(ctx, p, c)
 		chosen, err := ps.follow(ctx, id, p, c)
 		ps.setProblem(p, c, err)
 		if chosen {
 			everChosen = true
 			pause = retryMin
+			ps.recordDrop(p, c)
 		}
 		// A cable that was in use is likely to come back, but that is urgent only while there is work.
 		var work <-chan struct{}
@@ -28,6 +30,7 @@ func (ps *Paths) watch(ctx context.Context, id member.ID, p *peer, c *path) {
 		select {
 		case <-time.After(pause):
 		case <-work:
+		case <-c.retry:
 		case <-ctx.Done():
 		}
 	}
@@ -92,6 +95,9 @@ func (ps *Paths) setProblem(p *peer, c *path, problem error) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	c.problem = problem
+	if problem == nil && !c.up {
+		c.upSince = time.Now()
+	}
 	if up := problem == nil; up != c.up {
 		c.up = up
 		ps.chooseLocked(p)

@@ -30,7 +30,11 @@ func (s *Server) metrics(w http.ResponseWriter, _ *http.Request) {
 	_, _ = w.Write(b.Bytes())
 }
 
+// adminStatus serves GET /admin/status. With ?probe, the node first tries its network paths again.
 func (s *Server) adminStatus(w http.ResponseWriter, r *http.Request) {
+	if node, ok := s.cfg.Admin.(interface{ ProbePaths(context.Context) }); ok && r.URL.Query().Has("probe") {
+		node.ProbePaths(r.Context())
+	}
 	writeJSON(w, http.StatusOK, s.cfg.Admin.Status(r.Context()))
 }
 

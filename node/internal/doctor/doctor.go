@@ -98,6 +98,8 @@ type doctor struct {
 	peer     []string // where link finds whom it asks for
 	small    int      // bytes of UDP buffers that the kernel granted, if that is little
 	wanted   int
+
+	severalSelfAssigned bool // this machine's cables; subnets has warned of it
 }
 
 func (d *doctor) ok(name, found string, args ...any) {

@@ -53,6 +53,7 @@ func (d *doctor) here(ctx context.Context) {
 	d.computing()
 	d.models(ctx)
 	d.rdma()
+	d.subnets()
 	d.cluster()
 }
 

@@ -43,6 +43,7 @@ func (d *doctor) way(ctx context.Context, host string, gossipPort int) {
 		return
 	}
 	d.buffers()
+	d.subnets()
 	addrs := d.resolve(ctx, host)
 	if len(addrs) == 0 {
 		return
