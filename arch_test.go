@@ -159,7 +159,7 @@ var mayImport = map[string][]string{
 	parts + "usage":          uses("contract datadir fleet mesh proc reports rpc telemetry", "cluster/member internal/gain node/api scheduler xfer"),
 	parts + "kvtransfer":     uses("config contract event fleet kvcache mesh proc reports rpc runner selfbench", "cluster/member kvstore kvstore/block node/engine scheduler xfer xfer/fabric xfer/shm"),
 	parts + "kvadmin":        uses("contract event fleet kvcache mesh proc rpc runner", "cluster/quorum kvstore kvstore/block node/api node/engine node/models xfer"),
-	parts + "library":        uses("catalog config contract datadir engines event fleet jobs kvcache mesh proc prompt reports rpc runner wake", "cluster/member cluster/quorum kvstore/block node/api node/models node/models/builtin node/models/gguf node/models/slice xfer"),
+	parts + "library":        uses("catalog config contract datadir engines event fleet jobs kvcache mesh proc prompt reports rpc runner wake", "cluster/member cluster/quorum kvstore/block node/api node/chat node/models node/models/builtin node/models/gguf node/models/slice xfer"),
 	parts + "pipeline":       uses("catalog config contract datadir event fleet kvcache layout library mesh pipeline/head pipeline/stage pipeline/wire proc reports rpc runner stagecheck stageplan", "cluster/member node/engine node/models node/models/gguf node/models/slice scheduler xfer"),
 	parts + "pipeline/group": uses("pipeline/wire", "node/engine"),
 	parts + "pipeline/head":  uses("contract pipeline/wire rpc", "cluster/member node/engine scheduler xfer"),
