@@ -45,7 +45,7 @@ LDFLAGS := -s -w -X tandem/node.Version=$(VERSION) -X tandem/internal/program.co
 PREFIX ?= /usr/local
 export TANDEM_TEST_ENGINE ?= $(CURDIR)/build/engine
 
-.PHONY: help cgo-flags env typecheck test-macos test-windows run demo build model engine install uninstall format test ci test-full test-full-stages test-deps test-tools test-race test-rest test-slow test-simulation test-weeks test-weeks-habits test-weeks-random simulate test-long test-model test-compat test-upgrade test-upgrade-access test-upgrade-command test-upgrade-pipeline test-install test-vm test-open-webui lint-workflow test-web test-e2e test-e2e-full test-gpu test-gpu-trained test-hip test-backend test-abi test-architectures vet lint lint-scripts bench bench-kv bench-gains bench-peers bench-dynamo bench-home bench-pool bench-gpu bench-day bench-tools bench-constrained bench-mtp bench-share bench-pipeline bench-stages bench-pull bench-groups bench-start bench-transfer netlab fuzz soak soak-cluster backends release image webui clean
+.PHONY: help cgo-flags env typecheck test-macos test-windows run demo build model engine install uninstall format test ci test-full test-full-stages test-deps test-tools test-race test-rest test-slow test-simulation test-weeks test-weeks-habits test-weeks-random simulate test-long test-fuzz test-model test-compat test-upgrade test-upgrade-access test-upgrade-command test-upgrade-pipeline test-install test-vm test-open-webui lint-workflow test-web test-e2e test-e2e-full test-gpu test-gpu-trained test-hip test-backend test-abi test-architectures vet lint lint-scripts bench bench-kv bench-gains bench-peers bench-dynamo bench-home bench-pool bench-gpu bench-day bench-tools bench-constrained bench-mtp bench-share bench-pipeline bench-stages bench-pull bench-groups bench-start bench-transfer netlab fuzz soak soak-cluster backends release image webui clean
 
 help: ## list the targets
 	@grep -E '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{ printf "%-20s%s\n", $$1, $$2 }'
@@ -111,7 +111,7 @@ RELEASES := $(shell awk '$$2 { print $$1 }' VERSIONS)
 # $(call stages,TARGET,VARIABLE,VALUES) is one stage for each value, so that a killed run loses little.
 stages = $(foreach value,$(or $(3),$(error cannot list the stages of $(1))),'$(1) $(2)=$(value)')
 FULL_STAGES = $(call stages,test-upgrade,FROM,$(RELEASES)) test-upgrade-access test-upgrade-command test-upgrade-pipeline \
-	$(call stages,test-long,INITIALS,A B-G H-O P-R ^A-R) test-simulation test-weeks-habits test-weeks-random \
+	$(call stages,test-long,INITIALS,A B-G H-O P-R ^A-R) test-fuzz test-simulation test-weeks-habits test-weeks-random \
 	test-model test-gpu $(call stages,test-gpu-trained,KV,f16 q4_0) $(call stages,test-backend,BACKEND,hip cuda) \
 	test-architectures test-macos test-windows test-install \
 	$(call stages,test-vm,SCENARIOS,$(shell python3 tools/vm/run.py --list)) \
@@ -165,6 +165,9 @@ simulate: ## random households under random faults, in virtual time (SEEDS=100; 
 
 test-long: test-deps engine ## all Go tests in full, with the race detector (INITIALS=A-C selects by the first letter)
 	$(call gotest,long) -run '^Test$(if $(INITIALS),[$(INITIALS)])'
+
+test-fuzz: test-deps engine ## each fuzz target for ten seconds, in the packages that have changed since they passed
+	python3 -u tools/test/fuzz.py --tags '$(TAGS)' --changed
 
 test-model: engine ## generation, KV restore and pipeline stages with SmolLM2, or with TANDEM_TEST_MODEL
 	model=$${TANDEM_TEST_MODEL:-$$(tools/smollm2.sh build)} && model=$$(realpath "$$model") && test -e "$$model" && \
@@ -363,8 +366,8 @@ bench-transfer: ## measure: KV pulls against NIXL, the last release, and bare TC
 	unshare -n -m python3 tools/netlab/transfer.py --release $(FROM) $(BENCH)
 
 FUZZTIME ?= 60s
-fuzz: ## run every fuzz target for FUZZTIME
-	tools/fuzz.sh $(FUZZTIME)
+fuzz: ## run every fuzz target for FUZZTIME (FUZZ=node/chat selects packages)
+	python3 -u tools/test/fuzz.py --tags '$(TAGS)' --time $(FUZZTIME) $(FUZZ)
 
 soak: build ## ten minutes of clients that cancel, stall and send rubbish
 	python3 tools/e2e/soak.py --node bin/node --minutes $(or $(MINUTES),10)

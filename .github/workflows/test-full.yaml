@@ -13,7 +13,7 @@ permissions:
 
 env:
   ARCH: x86-64-v3 # a cached build may run on another CPU
-  TEST_ALL: "1" # whatever has passed before
+  TEST_ALL: "1" # whatever has passed before; test-fuzz then takes all packages
 
 jobs:
   list:

@@ -34,7 +34,7 @@ AREAS = {
     "packaging": "tools/release/* ship/tandem.service",
     # Only a stage that names these follows them.
     "other": """*.md *.py .ci/* .github/* .dockerignore Dockerfile compose.yaml mypy.ini ruff.toml ship/* tools/bench/* tools/builtin-model/*
-        tools/compat/* tools/e2e/* tools/openwebui/* tools/typecheck/* tools/vm/* tools/test-gpu.sh tools/test-backend.sh tools/fuzz.sh tools/vuln.sh
+        tools/compat/* tools/e2e/* tools/openwebui/* tools/typecheck/* tools/vm/* tools/test-gpu.sh tools/test-backend.sh tools/vuln.sh
         tools/test/lint-* tools/test/run.sh tools/test/vet.sh""",
 }
 
@@ -55,6 +55,7 @@ STAGES = {
     "test-upgrade-command": "core tools/e2e/upgrade_release.py tools/compat/build-release.sh",
     "test-upgrade-pipeline": f"{PIPELINE} tools/compat/mixed_pipeline.py tools/compat/build-release.sh",
     "test-long *": f"{PROGRAM} go-tests",
+    "test-fuzz": f"{PROGRAM} go-tests tools/test/fuzz.py",
     "test-simulation": f"core routing {SIMULATION}",
     "test-weeks-*": f"{SIMULATION} internal/habit/* node/internal/planner/* node/internal/sleep/* node/internal/wake/* scheduler/cluster_preload.go",
     "test-model": ENGINE,

@@ -49,7 +49,7 @@ class InputsTest(unittest.TestCase):
 
     def test_the_scheduler_selects_no_other_platform_and_no_single_node(self):
         kinds = {re.sub(r" (FROM|INITIALS)=.*|test-e2e-full PART=", "", stage) for stage in selected("scheduler/cost.go")}
-        self.assertEqual(kinds, {"test-upgrade", "test-long", "test-simulation", "networks", "small", "routing", "clients"})
+        self.assertEqual(kinds, {"test-upgrade", "test-long", "test-fuzz", "test-simulation", "networks", "small", "routing", "clients"})
 
     def test_each_stage_has_a_row_and_each_row_a_stage(self):
         rows = {next((row for row in inputs.STAGES if fnmatchcase(stage, row)), stage) for stage in STAGES}
