@@ -144,7 +144,8 @@ def inputs_of(stage: str) -> frozenset[str]:
     # The guests' runner imports all scenarios, of which a stage plays one.
     pending = [file for file in files if file != "tools/vm/run.py"]
     while pending:
-        if (file := pending.pop()).endswith(".py"):
+        # This script names the files of all stages, and uses none of them.
+        if (file := pending.pop()).endswith(".py") and file != "tools/test/inputs.py":
             added = used_by(file) - files
             files |= added
             pending += added
