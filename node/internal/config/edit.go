@@ -2,6 +2,8 @@ package config
 
 import (
 	"bytes"
+	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -11,10 +13,26 @@ import (
 // EditYAML gives a setting of a config file new values, or without any removes it. Comments and
 // the other settings stay.
 func EditYAML(data []byte, name string, values []string) ([]byte, error) {
-	if _, err := ReadYAML(data); err != nil {
+	before, err := ReadYAML(data)
+	if err != nil {
 		return nil, err
 	}
-	text := decodeText(data)
+	edited, err := editText(decodeText(data), name, values)
+	if err != nil {
+		return nil, err
+	}
+	// The encoder does not reproduce all YAML, such as a key without a name, or an alias of the old value.
+	after, err := ReadYAML(edited)
+	isSet := slices.Equal(after[name], values)
+	delete(before, name)
+	delete(after, name)
+	if err != nil || !isSet || !maps.EqualFunc(before, after, slices.Equal) {
+		return nil, fmt.Errorf("%s cannot be changed without changing the meaning of other lines; edit the file by hand", name)
+	}
+	return edited, nil
+}
+
+func editText(text, name string, values []string) ([]byte, error) {
 	var document yaml.Node
 	if err := yaml.Unmarshal([]byte(text), &document); err != nil {
 		return nil, err

@@ -47,6 +47,14 @@ func TestTypingErrorsNameTheirLine(t *testing.T) {
 	}
 }
 
+func TestAnEditThatWouldSpoilTheFileIsRefused(t *testing.T) {
+	for _, file := range []string{"?", "models-dir: &disk /mnt\ndata-dir: *disk\n"} {
+		if edited, err := EditYAML([]byte(file), "models-dir", []string{"/srv"}); err == nil {
+			t.Errorf("%q became %q", file, edited)
+		}
+	}
+}
+
 func FuzzEditYAML(f *testing.F) {
 	f.Add([]byte("# c\nname: desk\njoin: [a, b]\n"), `C:\models "x"`)
 	f.Add([]byte("---\n"), "[::]:9494")
