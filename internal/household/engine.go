@@ -57,6 +57,8 @@ func (p *process) load(ctx context.Context, options llama.Options) (engine.Backe
 	}
 	o := p.onCPU()
 	o.ChatTemplate = p.template(options.Path)
+	overwritten := mapFile(options.Path)
+	o.Miscompute = func() bool { return m.wrongKV.strikes() || overwritten() }
 	onGPU := len(options.GPUs) > 0 && options.GPULayers != 0
 	if onGPU {
 		o.StepTime /= GPUSpeedup

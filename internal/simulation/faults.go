@@ -41,6 +41,8 @@ func (w *world) do(s Step) {
 		w.changeCables(n, s.Do)
 	case Miscompute:
 		w.miscompute(n, w.model(s.Model), s.Value)
+	case Overwrite:
+		w.overwrite(n, w.model(s.Model), s.Value)
 	case WrongHelper:
 		w.wrongHelper(n, w.host(s.From), w.model(s.Model), s.Value)
 	case WrongChecker:

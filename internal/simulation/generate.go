@@ -74,6 +74,7 @@ func Generate(seed uint64, episodes int) Scenario {
 	}
 	g.addUpstreams(seed)
 	g.addMiscompute(seed)
+	g.addOverwrite(seed)
 	g.addUpkeep(seed)
 	g.addUpgrades(seed)
 	g.addDocuments(seed)

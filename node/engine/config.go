@@ -36,6 +36,10 @@ type Config struct {
 	// and so also the size of one. With 0, none is stored.
 	WholeStateLimit int
 
+	// CheckWeights fails with a *CrashError once the file that the backend has mapped was written to. It is
+	// called after each computation, whose results are then neither delivered nor exported. It may be nil.
+	CheckWeights func() error
+
 	Hooks Hooks
 	// Now is the clock of durations and statistics; nil means time.Now.
 	Now func() time.Time
@@ -93,6 +97,9 @@ func (c Config) withDefaults(m Info) Config {
 	}
 	if c.Now == nil {
 		c.Now = time.Now
+	}
+	if c.CheckWeights == nil {
+		c.CheckWeights = func() error { return nil }
 	}
 	c.Hooks = c.Hooks.filled()
 	return c

@@ -20,6 +20,8 @@ const (
 	CrashMemory = "out_of_memory"
 	CrashKilled = "killed"     // from outside
 	CrashStage  = "stage_lost" // of a pipeline
+
+	CrashFileChanged = "file_changed" // see Config.CheckWeights
 )
 
 func (e *CrashError) Error() string { return "engine failure (" + e.Kind + "): " + e.Detail }

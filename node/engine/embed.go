@@ -243,7 +243,7 @@ func (e *Engine) embed(inputs []embedInput) error {
 			e.batch.Add(t, pos, SeqID(k), true)
 		}
 	}
-	err := e.backend.Decode(&e.batch)
+	err := e.checked(e.backend.Decode(&e.batch))
 	e.stats.Steps++
 	e.stats.LastStep = e.config.Now()
 	if err == nil {

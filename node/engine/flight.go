@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -99,6 +100,7 @@ func (e *Engine) collect(wait bool) {
 			e.await(f)
 		}
 		<-f.done
+		f.err = e.checked(f.err)
 		e.flights = slices.Delete(e.flights, 0, 1)
 		for _, w := range f.work {
 			w.s.sent -= w.n
@@ -124,6 +126,9 @@ func (e *Engine) collect(wait bool) {
 		e.retry(s, err)
 	}
 }
+
+// checked is the outcome of a computation. A changed file also explains its error.
+func (e *Engine) checked(err error) error { return cmp.Or(e.config.CheckWeights(), err) }
 
 // mayLaunch reports whether the backend takes another step now. One more than its depth
 // keeps the first stage busy while a result travels back.

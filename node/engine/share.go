@@ -137,7 +137,7 @@ func (e *Engine) backStep(s *Sequence) (worked bool, err error) {
 		return false, fmt.Errorf("the helper's piece at position %d does not match the order", s.computed)
 	}
 	began := e.config.Now()
-	if err := e.computeBack(s, s.tokens[s.computed:][:p.Tokens], p); err != nil {
+	if err := e.checked(e.computeBack(s, s.tokens[s.computed:][:p.Tokens], p)); err != nil {
 		e.config.Hooks.KVFailed(s.label, err)
 		return false, err
 	}

@@ -109,7 +109,7 @@ func (e *Engine) sendFront(s *Sequence) error {
 	end, isStop := f.order.next(f.pos)
 	p := f.emptyPiece()
 	began := e.config.Now()
-	if err := e.computeFront(s, f.pos, s.tokens[f.pos:end], p); err != nil {
+	if err := e.checked(e.computeFront(s, f.pos, s.tokens[f.pos:end], p)); err != nil {
 		return err
 	}
 	e.observeRange(f.pos, end-f.pos, f.order.Cut, began)

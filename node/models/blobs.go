@@ -38,7 +38,7 @@ func (s *Store) HasBlob(digest string) bool {
 	if err != nil || !info.Mode().IsRegular() {
 		return false
 	}
-	return s.peers.damage(fileID{s.blobPath(hex), info.Size(), info.ModTime().UnixNano()}) == nil && !s.overwrittenInTrash(hex)
+	return !s.blobChanged(hex, info)
 }
 
 // intact says whether the model file of a digest (hex) is here and not known to be
@@ -50,9 +50,8 @@ func (s *Store) intact(hex string, size int64) bool {
 	if !ok || size > 0 && info.Size() != size {
 		return false
 	}
-	id := fileID{path, info.Size(), info.ModTime().UnixNano()}
 	_, err := openAlone(path)
-	return s.peers.damage(id) == nil && err == nil && !s.overwrittenInTrash(hex)
+	return err == nil && !s.blobChanged(hex, info)
 }
 
 // PutBlob stores r as the blob digest. It is verified while it is written;

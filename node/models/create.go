@@ -122,11 +122,6 @@ func (s *Store) references(m Model) []Part {
 			continue
 		}
 		parts = append(parts, Part{Path: p.Path, Adapter: p.Adapter})
-		if p.Digest != "" { // the new name need not hash the file again
-			s.mu.Lock()
-			s.mu.digests[p.version()] = p.Digest
-			s.mu.Unlock()
-		}
 	}
 	return parts
 }

@@ -14,7 +14,7 @@ import (
 
 // Import takes a model of this machine, as ListImport finds it, into the store under its base
 // name. Safetensors are converted. A GGUF file is linked where the file system allows it, else
-// copied; it must then not be changed in place. Import is for paths that the operator gives,
+// copied; writing to a linked file ends the model, see ErrOverwritten. Import is for paths that the operator gives,
 // see IsPath.
 func (s *Store) Import(ctx context.Context, path string, progress func(Progress)) (Model, error) {
 	if progress == nil {
@@ -106,6 +106,9 @@ func (s *Store) takeIn(ctx context.Context, path string, progress func(Progress)
 		if _, err := io.CopyBuffer(sum, from, make([]byte, copyBuffer)); err != nil {
 			return "", scrub(err)
 		}
+		if now, err := f.Stat(); err != nil || now.Size() != size || !now.ModTime().Equal(info.ModTime()) {
+			return "", errors.New("the file has changed while it was read; import it again")
+		}
 		s.keepChunks(sum)
 		return sum.digest(), s.keepLink(f, temp.Name()+"-link", sum.digest())
 	}
@@ -134,6 +137,7 @@ func (s *Store) keepLink(f *os.File, link, hex string) error {
 		return errors.New("the file was replaced while it was read; import it again")
 	}
 	if sameFile(link, s.blobPath(hex)) {
+		s.noteBlob(hex)
 		return nil
 	}
 	return s.replaceBlob(link, hex)

@@ -28,6 +28,7 @@ type entry struct {
 	fixed    string    // why it cannot be changed or deleted; "" if it can
 
 	requested time.Time // see Model.Requested
+	created   time.Time // of its manifest
 
 	header *gguf.File // of the built-in model, if it has no file
 }
@@ -98,6 +99,7 @@ func (s *Store) scan() {
 func (s *Store) ownEntry(m *manifest) *entry {
 	e := &entry{name: m.parsed, shown: m.shown(), parts: slices.Clone(m.files()), settings: m.Settings, source: Own, license: m.License, origin: m.Origin, replica: m.Replica, version: m.Modified}
 	e.requested = m.Requested
+	e.created = m.Created
 	for i, p := range e.parts {
 		if p.Digest != "" {
 			e.parts[i].Path = s.blobPath(p.Digest)

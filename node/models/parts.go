@@ -1,7 +1,6 @@
 package models
 
 import (
-	"cmp"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -120,9 +119,9 @@ func (s *Store) statParts(parts []Part) (found []Part, id fileID, err error) {
 			return nil, fileID{path: strings.Join(pathsOf(parts), "\x00")}, err
 		}
 		p.Size, p.modified = info.Size(), info.ModTime()
-		s.mu.Lock()
-		p.Digest = cmp.Or(p.Digest, s.mu.digests[p.version()])
-		s.mu.Unlock()
+		if p.Digest, err = s.digestOf(*p); err != nil {
+			return nil, p.version(), err
+		}
 		if len(parts) == 1 {
 			return found, p.version(), nil
 		}

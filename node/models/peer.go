@@ -232,7 +232,7 @@ func (s *Store) listed(digest string) (modelFile, bool) {
 	}
 	var candidates []*entry
 	for _, e := range s.mu.index {
-		if slices.ContainsFunc(e.parts, func(p Part) bool { return p.Digest == digest || p.Digest == "" && paths[p.Path] }) {
+		if slices.ContainsFunc(e.parts, func(p Part) bool { return p.Digest == digest || paths[p.Path] }) {
 			candidates = append(candidates, e)
 		}
 	}
@@ -259,8 +259,8 @@ func openModel(m modelFile) (*os.File, error) {
 		return nil, scrub(err)
 	}
 	info, err := f.Stat()
-	if err == nil && (!info.Mode().IsRegular() || info.Size() != m.Size || !info.ModTime().Equal(m.modified)) {
-		err = &BrokenError{Name: m.Name, Err: errors.New("its file has just changed")}
+	if err == nil && (!info.Mode().IsRegular() || !m.matches(info)) {
+		err = &BrokenError{Name: m.Name, Err: ErrChanged}
 	}
 	if err != nil {
 		f.Close()

@@ -2,11 +2,11 @@ package models
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
 	"encoding/hex"
-	"errors"
 	"fmt"
 	"io"
 	"path/filepath"
@@ -228,7 +228,8 @@ func (s *Store) prepareAll(ctx context.Context) {
 		}
 	}
 	for _, m := range files {
-		if _, ok := isFile(s.chunksPath(m.Digest)); m.Digest != "" && ok || s.peers.damage(m.version()) != nil {
+		_, listed := isFile(s.chunksPath(m.Digest))
+		if m.Digest != "" && listed && s.knownDigest(m.Part) == m.Digest || s.peers.damage(m.version()) != nil {
 			continue
 		}
 		if _, err := s.makeManifest(ctx, m); ctx.Err() != nil {
@@ -247,12 +248,12 @@ func (s *Store) makeManifest(ctx context.Context, m modelFile) (Manifest, error)
 		return Manifest{}, err
 	}
 	defer release()
-	if m.Digest == "" {
-		s.mu.Lock()
-		m.Digest = s.mu.digests[m.version()]
-		s.mu.Unlock()
+	known := s.knownDigest(m.Part)
+	m.Digest = cmp.Or(m.Digest, known)
+	if known != m.Digest && known != "" {
+		return Manifest{}, &BrokenError{Name: m.Name, Err: &DigestError{Want: m.Digest, Got: known}}
 	}
-	if m.Digest != "" {
+	if known != "" {
 		if made, err := s.keptManifest(m.Digest); err == nil && made.Size == m.Size {
 			return made, nil
 		}
@@ -268,8 +269,11 @@ func (s *Store) makeManifest(ctx context.Context, m modelFile) (Manifest, error)
 	if err != nil {
 		return Manifest{}, causeOf(ctx, scrub(err))
 	}
-	if info, err := f.Stat(); err != nil || info.Size() != m.Size || !info.ModTime().Equal(m.modified) {
-		return Manifest{}, &BrokenError{Name: m.Name, Err: errors.New("its file has changed while it was read")}
+	if info, err := f.Stat(); err != nil || !m.matches(info) {
+		return Manifest{}, &BrokenError{Name: m.Name, Err: fmt.Errorf("%w while it was read", ErrChanged)}
+	}
+	if known == "" {
+		s.noteDigest(m.version(), made.Digest)
 	}
 	if m.Digest != "" && made.Digest != m.Digest {
 		err := &BrokenError{Name: m.Name, Err: &DigestError{Want: m.Digest, Got: made.Digest}}
@@ -277,9 +281,6 @@ func (s *Store) makeManifest(ctx context.Context, m modelFile) (Manifest, error)
 		s.peers.damaged[m.version()] = err
 		s.peers.mu.Unlock()
 		return Manifest{}, err
-	}
-	if m.Digest == "" {
-		s.noteDigest(m.version(), made.Digest)
 	}
 	s.keepManifest(&made)
 	return made, nil

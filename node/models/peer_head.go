@@ -45,7 +45,7 @@ func (s *Store) CopyHead(ctx context.Context, want PeerModel, sources []PeerSour
 }
 
 func (s *Store) copyFileHead(ctx context.Context, want PeerModel, sources []PeerSource) (path string, err error) {
-	if m, err := s.byDigest(want.Digest); err == nil {
+	if m, err := s.confirmedFile(ctx, want.Digest); err == nil {
 		return m.Path, nil
 	}
 	release, err := s.pulls.claim(ctx, "head of "+want.Digest)

@@ -156,9 +156,6 @@ func (s *Store) elsewhere(digest string) string {
 	if err != nil || m.Path == s.blobPath(digest) {
 		return ""
 	}
-	s.mu.Lock()
-	s.mu.digests[m.version()] = digest // it need not be computed for another name of the file
-	s.mu.Unlock()
 	return m.Path
 }
 

@@ -146,6 +146,9 @@ func (s *Store) replaceBlob(from, hex string) error {
 	if platform.Busy(err) && s.remove(s.blobPath(hex), reason{text: "a verified copy replaces it", digest: hex}) == nil {
 		err = atomicfile.Rename(from, s.blobPath(hex))
 	}
+	if err == nil {
+		s.noteBlob(hex)
+	}
 	if err == nil && !existed {
 		s.markUnnamed(hex)
 	}

@@ -11,7 +11,7 @@ import (
 // SliceMTP returns the path of a model's separate prediction head, which it copies like a slice unless
 // the store has the file. The arguments and the error are as for Slice.
 func (s *Store) SliceMTP(ctx context.Context, want PeerModel, head Part, sources []PeerSource, progress func(Progress)) (string, error) {
-	if local, err := s.byDigest(head.Digest); err == nil {
+	if local, err := s.confirmedFile(ctx, head.Digest); err == nil {
 		return local.Path, nil
 	}
 	if err := want.file(head).copyable(); err != nil {

@@ -71,10 +71,10 @@ func (f *tensorFinder) find(ctx context.Context, e slice.Extent) (at tensorLocat
 }
 
 func (c *sliceCopy) openPart(ctx context.Context, part Part) (chunkSource, error) {
-	if local, err := c.store.byDigest(part.Digest); err == nil {
+	if local, err := c.store.confirmedFile(ctx, part.Digest); err == nil {
 		f, err := openModel(local)
 		c.inputs = append(c.inputs, f)
-		return localChunks{f}, err
+		return modelChunks{localChunks{f}, local}, err
 	}
 	if c.early != nil {
 		return earlyChunks{c.early, part, c.store.peers.chunkBytes}, nil
@@ -93,6 +93,20 @@ func (l localChunks) read(_ context.Context, chunk int, buf []byte) ([]byte, err
 		err = nil
 	}
 	return buf[:n], err
+}
+
+// modelChunks reads a model's own file, which may be overwritten meanwhile.
+type modelChunks struct {
+	localChunks
+	model modelFile
+}
+
+func (m modelChunks) read(ctx context.Context, chunk int, buf []byte) ([]byte, error) {
+	data, err := m.localChunks.read(ctx, chunk, buf)
+	if info, statErr := m.file.Stat(); statErr != nil || !m.model.matches(info) {
+		return nil, &BrokenError{Name: m.model.Name, Err: ErrChanged}
+	}
+	return data, err
 }
 
 // peerChunks reads verified chunks from the peers that agree on a file's chunk list.

@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 )
 
@@ -13,9 +15,11 @@ import (
 type state struct {
 	Used    string        `json:"used,omitempty"`
 	Digests []knownDigest `json:"digests,omitempty"`
+	// Seen are the paths of files whose stated digest holds only for a version in Digests.
+	Seen []string `json:"seen,omitempty"`
 }
 
-// knownDigest is the digest of a version of a file that is named otherwise.
+// knownDigest is the digest of a version of a file.
 type knownDigest struct {
 	Path     string `json:"path"`
 	Size     int64  `json:"size"`
@@ -41,6 +45,9 @@ func (s *Store) loadState(dir string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.used = cmp.Or(st.Used, s.mu.used)
+	for _, path := range st.Seen {
+		s.mu.seen[path] = true
+	}
 	for _, d := range st.Digests {
 		if hexPattern.MatchString(d.Digest) {
 			s.mu.digests[fileID{d.Path, d.Size, d.Modified}] = d.Digest
@@ -56,6 +63,11 @@ func (s *Store) saveState() {
 	for id, digest := range s.mu.digests {
 		if info, err := os.Stat(id.path); err == nil && info.Size() == id.size && info.ModTime().UnixNano() == id.modified {
 			st.Digests = append(st.Digests, knownDigest{id.path, id.size, id.modified, digest})
+		}
+	}
+	for _, path := range slices.Sorted(maps.Keys(s.mu.seen)) {
+		if _, ok := isFile(path); ok {
+			st.Seen = append(st.Seen, path)
 		}
 	}
 	s.mu.Unlock()

@@ -141,9 +141,10 @@ type Store struct {
 		checks   map[fileID]*check
 		reported map[fileID]struct{}
 		digests  map[fileID]string
-		used     string    // see Used
-		saved    time.Time // when the state was written
-		unsaved  bool      // digests were noted since
+		seen     map[string]bool // paths of the files that state a digest; see knownDigest
+		used     string          // see Used
+		saved    time.Time       // when the state was written
+		unsaved  bool            // digests were noted since
 	}
 	pulls pulls
 	peers peers
@@ -186,6 +187,7 @@ func Open(cfg Config) (*Store, error) {
 	s.pulls.init()
 	s.peers.init()
 	s.mu.digests = map[fileID]string{}
+	s.mu.seen = map[string]bool{}
 	if s.mayWrite() != nil {
 		s.loadState(s.cfg.Dir)
 		s.loadState(s.derived().cfg.Dir)
@@ -254,6 +256,7 @@ func (s *Store) writeBuiltin(path string) error {
 	if err := atomicfile.WriteVia(staging, path, s.cfg.Builtin, 0o644); err != nil {
 		return err
 	}
+	defer s.noteBlob(strings.TrimPrefix(filepath.Base(path), "sha256-"))
 	return os.Chtimes(path, s.now(), s.now())
 }
 

@@ -72,7 +72,7 @@ func AwayError(copies []Away) error {
 	var where []string
 	for _, a := range copies {
 		if a.Disk {
-			where = append(where, fmt.Sprintf("node %s cannot reach its file (is the disk mounted?)", a.Holder.Name))
+			where = append(where, fmt.Sprintf("node %s cannot reach its file (is the disk mounted? was the file overwritten?)", a.Holder.Name))
 		} else {
 			where = append(where, fmt.Sprintf("node %s is away", a.Holder.Name))
 		}

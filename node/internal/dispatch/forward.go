@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"slices"
 	"time"
 
@@ -466,6 +467,9 @@ func (r *relay) move(ctx context.Context, lost *rpc.LostError) error {
 			}
 			if r.place.Pipeline != nil {
 				return r.errNoPipeline(last, err)
+			}
+			if crashed && crash.Kind == engine.CrashFileChanged {
+				return contract.Busy(http.StatusServiceUnavailable, time.Second, "%s; try again", crash.Detail)
 			}
 			if crashed {
 				return errCrashed("%s, and no engine could continue: %w", crash.Detail, cmp.Or(last, err))

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"tandem/node/internal/catalog"
 	"tandem/node/internal/config"
@@ -18,8 +19,12 @@ import (
 	"tandem/node/models"
 )
 
+// writingRetry is what a client is told while the file of a model is being written.
+const writingRetry = 10 * time.Second
+
 // Publish describes this node's models for its report, and records which ones are missing: those
-// of --model, and those that it had on a disk that is now absent. Any other was deleted.
+// of --model, those that it had on a disk that is now absent, and those whose files have become
+// unusable, as while they are being written. Any other was deleted.
 func (l *Library) Publish(list []models.Model) []contract.Model {
 	l.publishing.Lock()
 	defer l.publishing.Unlock()
@@ -45,6 +50,10 @@ func (l *Library) Publish(list []models.Model) []contract.Model {
 			m.Missing = err != nil || !l.Provider.provided.Load()
 		} else {
 			m.Missing = l.store.Unmounted(m.Path)
+		}
+		if !m.Missing && m.Card.Size > 0 { // it has been listed before
+			_, err := l.store.Resolve(m.Card.Name)
+			m.Missing = isBroken(err) && !errors.Is(err, os.ErrNotExist)
 		}
 		if m.Missing {
 			own, known[m.Card.Name] = append(own, m), true
@@ -117,6 +126,12 @@ func (rs *Resolver) resolveAway(name string, notFound error) (reports.Target, er
 			return t, nil
 		}
 	}
+	if errors.Is(notFound, models.ErrOverwritten) { // waiting does not help
+		return reports.Target{}, notFound
+	}
+	if !lacksFile(notFound) {
+		return reports.Target{}, contract.Busy(http.StatusServiceUnavailable, writingRetry, "%v; if its file is being written, try again when that has ended", notFound)
+	}
 	return reports.Target{}, catalog.AwayError(copies)
 }
 
@@ -170,6 +185,18 @@ func (rs *Resolver) explainAway(name string, err error) error {
 			fmt.Errorf("model %q not found on this node; it was last on %s: `tandem rm --all` deletes it there", name, copies[0].Holder.Name))
 	}
 	return err
+}
+
+// spoilt reports whether err is about a model that this node has served, until its file changed.
+func (rs *Resolver) spoilt(name string, err error) bool {
+	return isBroken(err) && rs.library.onNode() && slices.ContainsFunc(rs.absentCopies(name), func(a catalog.Away) bool {
+		return string(a.Holder.ID) == rs.env.ID
+	})
+}
+
+func isBroken(err error) bool {
+	_, broken := errors.AsType[*models.BrokenError](err)
+	return broken
 }
 
 // lacksFile reports whether the store has no such model, or no longer its file.

@@ -335,7 +335,7 @@ func (rs *Resolver) resolve(name string, ofPeer func(reports.Target) (reports.Ta
 		}
 		return rs.localTarget(m), nil
 	}
-	if !lacksFile(err) {
+	if !lacksFile(err) && !rs.spoilt(name, err) {
 		return reports.Target{}, err
 	}
 	t, ok, several := rs.fleet.Catalog.Resolve(name)

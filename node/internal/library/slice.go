@@ -30,6 +30,10 @@ func (cp *Copier) Slice(ctx context.Context, m reports.Target, part slice.Part, 
 		cp.removeSlices("", replaced.(string))
 	}
 	local, isLocal := cp.runner.ByDigest(m.Digest)
+	if isLocal {
+		_, err := cp.store.Watch(ctx, local)
+		isLocal = err == nil // else peers may have the right file
+	}
 	if isLocal && part.Sparse {
 		return slice.Stage{Path: local.Path, Adapters: local.Adapters(), From: part.From, To: part.To, Sparse: true}, nil
 	}

@@ -112,19 +112,12 @@ func (sh *stageHost) loadLayers(ctx context.Context, o wire.Open, hooks stage.Ho
 		return nil, err
 	}
 	hooks.Reserved()
-	var reporting sync.Mutex
-	var reported time.Time
-	progress := func(at models.Progress) {
-		if !reporting.TryLock() { // a report is on its way to the head
-			return
-		}
-		defer reporting.Unlock()
-		if time.Since(reported) >= progressInterval {
-			reported = time.Now()
-			hooks.Progress(wire.Progress{Completed: at.Completed, Total: at.Total})
-		}
-	}
+	progress := reportProgress(hooks)
 	file, err := sh.library.Copier.Slice(ctx, target, slice.Part{From: o.From, To: o.To, Rank: rank, Sparse: model.Sparse}, progress)
+	var files *models.Watch
+	if err == nil {
+		files, err = sh.store.WatchStage(ctx, o.Model.Digest, file.Path)
+	}
 	var noMTP error
 	if err == nil && o.To == model.Layers && rank == nil {
 		file.MTP, noMTP = sh.findMTP(ctx, target, o.Model, model, file, options.MTP != "", progress)
@@ -138,7 +131,7 @@ func (sh *stageHost) loadLayers(ctx context.Context, o wire.Open, hooks stage.Ho
 		experts, err = sh.loadExperts(file, reserved)
 	default:
 		if options, _, err = sh.runner.Layouts.PlanStage(name, runAs, model, file, stageShape(o)); err == nil {
-			backend, err = openStage(ctx, driver, options)
+			backend, err = openStage(ctx, driver, options, files)
 		}
 	}
 	if err != nil {
@@ -177,6 +170,12 @@ func (sh *stageHost) loadLayers(ctx context.Context, o wire.Open, hooks stage.Ho
 		"micro_batch", info.MicroBatch, "cpu_experts", options.CPUExperts, "compact_window", info.WindowRows > 0)
 	return &stage.Layers{Backend: backend, Role: options.Stage, Sums: sums, Planned: sh.history.recordPlan, Requested: reserved.Requested, Stepped: reserved.Stepped, BorrowIdle: reserved.BorrowIdle,
 		Loaded: wire.Loaded{Info: info, WeightBytes: geometry.WeightBytes, MemoryBytes: memory.Total() + memory.Device, PassesPredict: true},
+		CheckWeights: func() error {
+			if files.Overwritten() {
+				return fmt.Errorf("the file of model %s was overwritten", target.Name)
+			}
+			return nil
+		},
 		OpenCache: func(upstream []string) *kvcache.Model {
 			cache := sh.stageCache(o, upstream, info, header)
 			sh.cache.Register(name, cache, backend.Vocab())
@@ -195,6 +194,22 @@ func (sh *stageHost) loadLayers(ctx context.Context, o wire.Open, hooks stage.Ho
 		},
 		Close: release(backend.Close),
 	}, nil
+}
+
+// reportProgress passes the progress of a copy to the head, once in a progressInterval.
+func reportProgress(hooks stage.Hooks) func(models.Progress) {
+	var reporting sync.Mutex
+	var reported time.Time
+	return func(at models.Progress) {
+		if !reporting.TryLock() { // a report is on its way to the head
+			return
+		}
+		defer reporting.Unlock()
+		if time.Since(reported) >= progressInterval {
+			reported = time.Now()
+			hooks.Progress(wire.Progress{Completed: at.Completed, Total: at.Total})
+		}
+	}
 }
 
 // findMTP returns the file with the prediction head of a last stage, or "". It copies a separate one only if that is wanted.
@@ -230,10 +245,14 @@ func (sh *stageHost) whyNoMTP(m models.Model, missing error, info engine.Info) s
 	return fmt.Sprintf("on %s, %s", sh.env.Config.Name, why)
 }
 
-func openStage(ctx context.Context, driver engine.Driver, o engine.LoadOptions) (engine.Backend, error) {
+func openStage(ctx context.Context, driver engine.Driver, o engine.LoadOptions, files *models.Watch) (engine.Backend, error) {
 	backend, err := driver.Load(ctx, o)
 	if err != nil {
 		return nil, err
+	}
+	if files.Outdated() { // nobody knows which version it has read
+		backend.Close()
+		return nil, models.ErrChanged
 	}
 	_, isStage := backend.(engine.StageBackend)
 	if o.Stage.CutsGraph() && backend.Info().Layers != o.Stage.To-o.Stage.From { // a custom backend may ignore the range

@@ -41,9 +41,16 @@ func (p *Manager) verify(ctx context.Context, m models.Model, l stageplan.Layout
 	err, known := f.compared[key]
 	f.mu.Unlock()
 	if !known && !p.history.foundEqual(key) {
+		var files *models.Watch
+		if files, err = p.store.Watch(ctx, m); err != nil {
+			return "", err
+		}
 		err = p.compare(ctx, driver, m, cuts, sparse)
 		if ctx.Err() != nil {
 			return "", context.Cause(ctx)
+		}
+		if files.Outdated() { // the result says nothing about either version
+			return "", models.ErrChanged
 		}
 		p.recordComparison(f, key, err)
 	}

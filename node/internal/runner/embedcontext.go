@@ -47,6 +47,9 @@ func (ls *Layouts) planEmbedLimit(m models.Model) int {
 func (rn *Runner) AcquireEmbedder(ctx context.Context, m models.Model, keepAlive *time.Duration,
 	tokenize func(eng *engine.Engine, limit int) ([][]engine.Token, error)) (*engine.Lease, error) {
 	spec := EmbedSpec(m)
+	if err := rn.dropChanged(m, spec); err != nil {
+		return nil, err
+	}
 	lease, err := rn.Pool.Acquire(ctx, spec)
 	if err != nil {
 		return nil, err

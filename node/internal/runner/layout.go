@@ -397,6 +397,9 @@ func (rn *Runner) preloading(why string) acquirer {
 
 func (rn *Runner) acquire(ctx context.Context, m models.Model, need int, take acquirer) (*engine.Lease, error) {
 	spec := GenerateSpec(m)
+	if err := rn.dropChanged(m, spec); err != nil {
+		return nil, err
+	}
 	if need <= 0 {
 		return take(ctx, spec)
 	}
@@ -425,6 +428,9 @@ func (rn *Runner) acquire(ctx context.Context, m models.Model, need int, take ac
 // AcquireAny is Acquire with a need that is only a guess: it sizes a load, but reloads nothing.
 func (rn *Runner) AcquireAny(ctx context.Context, m models.Model, guess int) (*engine.Lease, error) {
 	spec := GenerateSpec(m)
+	if err := rn.dropChanged(m, spec); err != nil {
+		return nil, err
+	}
 	if rn.env.Config.Auto.Context && guess > 0 && guess <= rn.Layouts.PlannedOffer(m).Limit {
 		defer rn.Layouts.demand(spec, guess)()
 	}

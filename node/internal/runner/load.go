@@ -79,7 +79,10 @@ func (rn *Runner) load(ctx context.Context, spec engine.Spec) (*engine.Engine, e
 		return nil, fmt.Errorf("model %s cannot be loaded: %w", spec.Name, err)
 	}
 	m := &Model{}
-	hashed, stopHashing := rn.hashModel(spec)
+	if m.files, err = rn.watchFiles(ctx, model); err != nil {
+		return nil, err
+	}
+	hashed, stopHashing := rn.hashModel(spec, m.files)
 	chosen, backend, err := rn.openFallingBack(ctx, model, spec, m)
 	if err == nil {
 		err = rn.startEngine(ctx, spec, backend, hashed, m)
@@ -88,6 +91,9 @@ func (rn *Runner) load(ctx context.Context, spec engine.Spec) (*engine.Engine, e
 		stopHashing()
 		if _, changed := rn.resolveUnchanged(spec); changed != nil {
 			return nil, changed
+		}
+		if m.files.Outdated() {
+			return nil, rn.errFileChanged(spec.Model)
 		}
 		err = fmt.Errorf("model %s cannot be loaded: %w", spec.Name, err)
 		rn.env.Events.Emit(event.ModelFailed{Model: spec.Name, Error: err.Error()})
@@ -212,7 +218,12 @@ func (rn *Runner) startEngine(ctx context.Context, spec engine.Spec, backend eng
 	}
 	var metadata map[string]any
 	model, file, err := rn.store.Inspect(spec.Model)
-	if err == nil && model.Path == spec.Path && model.Variant() == spec.Variant {
+	sameName := err == nil && model.Path == spec.Path && model.Variant() == spec.Variant
+	if m.files.Overwritten() || sameName && m.files.Outdated() { // nobody knows which version the backend has read
+		backend.Close()
+		return rn.errFileChanged(spec.Model)
+	}
+	if sameName {
 		metadata, m.Projector = file.Metadata, model.Definition().Projector.Digest
 		// The fingerprint depends on the context for the sake of LongRoPE. Without its factors
 		// KV does not, so every automatic context shares the blocks of the fixed default.
@@ -229,6 +240,9 @@ func (rn *Runner) startEngine(ctx context.Context, spec engine.Spec, backend eng
 	}
 	c := engine.Config{Parallel: m.slots, QueueLimit: queueLimit(rn.env.Config.Queue), Hooks: rn.engineHooks(spec, m)}
 	c.WholeStateLimit = rn.cache.WholeStateLimit()
+	if m.Pipeline == nil { // each stage checks its own files
+		c.CheckWeights = rn.weightsCheck(spec, m.files)
+	}
 	if err := rn.speculate(ctx, spec, backend, m, &c); err != nil {
 		backend.Close()
 		return err
@@ -246,7 +260,7 @@ func (rn *Runner) startEngine(ctx context.Context, spec engine.Spec, backend eng
 
 // hashModel delivers the digest of a model's file, or "" if it cannot be read. The store
 // remembers digests across restarts, so only a new or changed file is read.
-func (rn *Runner) hashModel(spec engine.Spec) (<-chan string, context.CancelFunc) {
+func (rn *Runner) hashModel(spec engine.Spec, files *models.Watch) (<-chan string, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(rn.env.Stopping)
 	hashed := make(chan string, 1)
 	rn.env.Go(func() {
@@ -255,7 +269,7 @@ func (rn *Runner) hashModel(spec engine.Spec) (<-chan string, context.CancelFunc
 		if err != nil && ctx.Err() == nil {
 			rn.env.Log.Warn("cannot compute the digest of a model file", "model", spec.Name, "error", err)
 		}
-		if m, err := rn.store.Resolve(spec.Model); err == nil && m.Path == spec.Path && digest != "" {
+		if m, err := rn.store.Resolve(spec.Model); err == nil && m.Path == spec.Path && digest != "" && !files.Outdated() {
 			rn.Pool.Identify(spec, digest)
 		}
 		rn.reportChanged() // peers identify the file by its digest

@@ -81,7 +81,7 @@ func (rn *Runner) replicate(ctx context.Context, spec engine.Spec, first *Model,
 // addReplica loads one replica if there is room for it.
 func (rn *Runner) addReplica(ctx context.Context, spec engine.Spec, first *Model, others *neighbours) (added bool, err error) {
 	model, err := rn.store.Resolve(spec.Model)
-	if err != nil || !spec.SameWeights(GenerateSpec(model)) {
+	if err != nil || !spec.SameWeights(GenerateSpec(model)) || first.files.Outdated() {
 		return false, nil // it was deleted or replaced
 	}
 	taken := slices.Clone(first.layout.Offload.GPUs)
@@ -113,7 +113,7 @@ func (rn *Runner) addReplica(ctx context.Context, spec engine.Spec, first *Model
 		retire()
 		return false, nil
 	}
-	m := &Model{layout: layout, placement: first.placement, retire: retire}
+	m := &Model{files: first.files, layout: layout, placement: first.placement, retire: retire}
 	backend, err := rn.openReplica(life, model, spec, first.Engine.Info(), m)
 	if err != nil {
 		if life.Err() != nil {
@@ -160,7 +160,10 @@ func (rn *Runner) openReplica(ctx context.Context, model models.Model, spec engi
 	info := backend.Info()
 	m.slots = min(o.Sequences, info.Sequences, info.Batch)
 	c := engine.Config{Parallel: m.slots, QueueLimit: queueLimit(rn.env.Config.Queue), Hooks: rn.engineHooks(spec, m)}
-	if info.Context != first.Context || info.Engine != first.Engine || info.StateBytes != first.StateBytes || !slices.Equal(info.KV.Layers, first.KV.Layers) {
+	c.CheckWeights = rn.weightsCheck(spec, m.files)
+	if m.files.Outdated() {
+		err = models.ErrChanged
+	} else if info.Context != first.Context || info.Engine != first.Engine || info.StateBytes != first.StateBytes || !slices.Equal(info.KV.Layers, first.KV.Layers) {
 		err = errors.New("its context or KV layout differs from that on the first GPU")
 	} else {
 		err = rn.speculate(ctx, spec, backend, m, &c)

@@ -36,6 +36,9 @@ func (rn *Runner) ResolveLocal(name, digest string) (reports.Target, error) {
 	if err == nil {
 		return reports.Target{}, fmt.Errorf("model %s is a different file on this node (digest %.16s, expected %.16s): %w", name, m.Digest, digest, models.ErrNotFound)
 	}
+	if _, broken := errors.AsType[*models.BrokenError](err); broken { // since this node reported it
+		return reports.Target{}, contract.Busy(http.StatusServiceUnavailable, time.Second, "on node %s, %v", rn.env.Config.Name, err)
+	}
 	return reports.Target{}, err
 }
 
@@ -43,9 +46,10 @@ func (rn *Runner) ResolveLocal(name, digest string) (reports.Target, error) {
 // deleted or replaced since, the refusal lets the request go to another node.
 func (rn *Runner) resolveUnchanged(spec engine.Spec) (models.Model, error) {
 	m, err := rn.store.Resolve(spec.Model)
+	_, broken := errors.AsType[*models.BrokenError](err) // since the request resolved it
 	deleted := errors.Is(err, models.ErrNotFound)
-	replaced := err == nil && (m.Path != spec.Path || m.Variant() != spec.Variant)
-	if deleted || replaced {
+	replaced := err == nil && (m.Path != spec.Path || m.Variant() != spec.Variant || spec.Digest != "" && m.Digest != spec.Digest)
+	if broken || deleted || replaced {
 		return m, contract.Busy(http.StatusServiceUnavailable, time.Second, "model %s was deleted or replaced on node %s while it was loading; try again", spec.Model, rn.env.Config.Name)
 	}
 	return m, err

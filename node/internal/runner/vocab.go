@@ -10,6 +10,7 @@ import (
 	"tandem/node/internal/proc"
 	"tandem/node/internal/prompt"
 	"tandem/node/internal/reports"
+	"tandem/node/models"
 	"tandem/node/models/gguf"
 )
 
@@ -49,6 +50,9 @@ type Vocab struct {
 // Open returns a model's vocabulary without loading its weights. The caller must Release it.
 func (v *Vocabs) Open(ctx context.Context, m reports.Target) (*Vocab, error) {
 	key := m.Digest + " " + m.Name
+	if m.Local && m.Digest == "" { // two versions of a file must not share one
+		key += " " + m.Modified.String()
+	}
 	if stock, _ := v.runner.env.Engines().Stock(); stock != nil { // not a reader from before its installation
 		key += " " + stock.Dir
 	}
@@ -110,6 +114,13 @@ func (o *Vocab) load(rn *Runner, m reports.Target) error {
 			return err
 		}
 	}
+	var files *models.Watch
+	if m.Local {
+		var err error
+		if files, err = rn.watchFiles(rn.env.Stopping, m.Model); err != nil {
+			return err
+		}
+	}
 	var metadata map[string]any
 	if file, err := gguf.Open(path); err == nil {
 		metadata, m.Info = file.Metadata, file.Summary
@@ -121,6 +132,10 @@ func (o *Vocab) load(rn *Runner, m reports.Target) error {
 	}
 	if err != nil {
 		return err
+	}
+	if files.Overwritten() {
+		source.Close()
+		return rn.errFileChanged(m.Name)
 	}
 	format, err := prompt.NewFormat(source.Vocab(), source.ChatTemplate(), metadata)
 	if err != nil {

@@ -92,9 +92,13 @@ func (x *executor) apply(ctx context.Context, f *wire.Frame) {
 			f.Fail(fmt.Errorf("stage on %s: %w", x.env.Config.Name, err))
 		}
 	}
-	if f.Fault == nil {
-		return
+	if f.Fault != nil {
+		x.clearSequences(f)
 	}
+}
+
+// clearSequences empties the sequences of a frame.
+func (x *executor) clearSequences(f *wire.Frame) {
 	if f.Op != wire.OpStep {
 		x.clear(f.Seq)
 	}

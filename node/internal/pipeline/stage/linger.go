@@ -95,7 +95,7 @@ func (sv *Server) takeOver(ctx context.Context, digest, shape string) (found *lo
 		}
 		switch {
 		case !sv.claim(l, nil):
-		case fits && !l.unfit.Load() && l.wanted.Err() == nil:
+		case fits && !l.unfit.Load() && l.wanted.Err() == nil && l.checkWeights() == nil:
 			found = l
 		default:
 			sv.free(l)

@@ -27,6 +27,8 @@ type Layers struct {
 	Role    engine.StageOptions
 	Experts engine.Experts // in place of Backend on an expert helper
 	Sums    wire.Sums      // the encoding between the ranks of a group
+	// CheckWeights fails once the file that Backend has mapped was written to. It may be nil.
+	CheckWeights func() error
 	// OpenCache returns the prefix cache of these layers behind the given engines.
 	OpenCache func(upstream []string) *kvcache.Model
 	// Planned receives the plan of each session that uses these layers.
@@ -39,6 +41,13 @@ type Layers struct {
 	BorrowIdle func(recall func()) (release func())
 	// Close frees the backend and its memory reservation.
 	Close func()
+}
+
+func (l *Layers) checkWeights() error {
+	if l.CheckWeights == nil {
+		return nil
+	}
+	return l.CheckWeights()
 }
 
 // Hooks report on a load.

@@ -166,6 +166,9 @@ func (s *session) compute(x *executor, in <-chan *wire.Frame, out chan<- *wire.F
 			if x.apply(s.ctx, f); !background {
 				s.layers.Stepped()
 			}
+			if err := s.checkWeights(x, f); err != nil {
+				return err
+			}
 			if x.role.Rank && f.Op == wire.OpStep && f.Fault != nil { // the others wait for its sums
 				if !x.cutOff {
 					s.layers.unfit.Store(true)
@@ -180,6 +183,19 @@ func (s *session) compute(x *executor, in <-chan *wire.Frame, out chan<- *wire.F
 		}
 	}
 	return context.Cause(s.ctx)
+}
+
+// checkWeights fails after a step that may have read a changed file. Its rows are dropped before any export.
+func (s *session) checkWeights(x *executor, f *wire.Frame) error {
+	if f.Op != wire.OpStep {
+		return nil
+	}
+	err := s.layers.checkWeights()
+	if err != nil {
+		s.layers.unfit.Store(true)
+		x.clearSequences(f)
+	}
+	return err
 }
 
 func (s *session) send(out <-chan *wire.Frame) error {
