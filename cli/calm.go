@@ -46,6 +46,7 @@ type calmScreen struct {
 	held     bool              // a bar has the last row
 	activity string            // what the node does instead of being ready
 	notReady bool
+	waiting  bool     // for the machines without which settings cannot change
 	joining  bool     // the address to join does not answer
 	requests int      // that it received, or worked on for other machines
 	counted  []string // the ids of the last ones
@@ -234,6 +235,8 @@ func (s *calmScreen) follow(r logRecord) {
 		s.activity = ""
 	case "stopping":
 		s.activity = "stopping"
+	case "leader_changed":
+		s.followLeader(r)
 	case "role_taken":
 		s.row(clock()+"role", fmt.Sprintf("%s: %s (%s)", r.text("to"), roleNews[r.text("to")], r.text("reason")))
 	case "member_changed":
@@ -247,6 +250,22 @@ func (s *calmScreen) follow(r logRecord) {
 		if news := memberNews[state]; news != "" && wasPresent != (state == "alive") {
 			s.row(clock()+news+" ", r.text("name"))
 		}
+	}
+}
+
+// followLeader says once that settings have to wait, and when that is over.
+func (s *calmScreen) followLeader(r logRecord) {
+	news, passes := passingVacancy(r.text("reason"))
+	switch hasLeader := r["quorum"] == true; {
+	case hasLeader && s.waiting:
+		s.row(clock()+"ok", "all is well: settings can be changed again")
+		s.waiting = false
+	case hasLeader || s.waiting:
+	case news != "":
+		s.row(clock()+"waiting", news)
+		s.waiting = true
+	case !passes: // it is shown as a warning
+		s.waiting = true
 	}
 }
 

@@ -131,3 +131,18 @@ func TestEventsAreSentences(t *testing.T) {
 		}
 	}
 }
+
+func TestAMachineThatStartsFirstWaitsCalmly(t *testing.T) {
+	log, lines, _ := testScreen(slog.LevelWarn)
+	log.Warn("leader_changed", "reason", "no quorum: 0 of 1 voters, missing desk; serving continues. If they are permanently lost, `tandem cluster recover` helps")
+	log.Warn("leader_changed", "reason", "no leader at the moment: 1 of 1 voters are reachable and an election is in progress")
+	log.Info("leader_changed", "quorum", true)
+	log.Info("leader_changed", "quorum", true)
+	if !regexp.MustCompile(`^\S+ waiting for desk; meanwhile chats work[\w\s,]+\n\S+ ok +all is well[\w :]+\n$`).MatchString(lines.String()) {
+		t.Errorf("%q", lines.String())
+	}
+	log.Warn("leader_changed", "reason", "no quorum: 0 of 1 voters, because desk lost the Raft state; run `tandem cluster recover`")
+	if !strings.Contains(lines.String(), "cluster recover") {
+		t.Errorf("a lasting fault is hidden: %q", lines.String())
+	}
+}

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"tandem/internal/clip"
+	"tandem/node/engine"
 )
 
 // eventSentences words the events that are warnings or errors. $name is a field of the record, and
@@ -31,12 +32,32 @@ var eventSentences = map[string]string{
 // peerPrefix is the id and address with which the error of a link begins. The sentence has the name.
 var peerPrefix = regexp.MustCompile(`^(node [0-9a-f]{8}( at \S+ \(\w+\) is gone)?: )+`)
 
+var missingVoters = regexp.MustCompile(`^no quorum: .*, missing (.*?); `)
+
+// passingVacancy reports whether the lack of a leader ends by itself once the machines are on, and
+// words it. A machine that sleeps is no news.
+func passingVacancy(reason string) (news string, passes bool) {
+	const meanwhile = "; meanwhile chats work, and settings cannot be changed"
+	if found := missingVoters.FindStringSubmatch(reason); found != nil {
+		return "for " + found[1] + meanwhile, true
+	}
+	if strings.HasPrefix(reason, "no leader at the moment") {
+		return "for the machines to choose their planner" + meanwhile, true
+	}
+	return "", strings.Contains(reason, "a change wakes")
+}
+
 // warningText is a record as a sentence, followed by its cause; "" if other rows already say it.
 func warningText(r logRecord) string {
 	kind := r.text("msg")
 	cause := cmp.Or(r.text("error"), r.text("err"), r.text("reason"), r.text("problem"))
+	_, passes := passingVacancy(cause)
 	var text string
 	switch {
+	case kind == "leader_changed" && passes:
+		return ""
+	case kind == "engine_crashed" && r.text("cause") == engine.CrashStage:
+		text = r.text("model") + " lost one of the machines that it is split over"
 	case kind == "request_refused" && strings.Contains(peerPrefix.FindString(cause), "is gone"):
 		return "" // the machine is shown as unreachable
 	case kind == "admin_called":

@@ -113,6 +113,7 @@ func (c *client) send(ctx context.Context, method, path, media string, body io.R
 	if file, ok := body.(*io.SectionReader); ok {
 		req.ContentLength = file.Size()
 	}
+	req.Header.Set("User-Agent", "tandem")
 	if media != "" {
 		req.Header.Set("Content-Type", media)
 	}

@@ -17,7 +17,11 @@ const loadedShown = 2
 
 // printBrief is the status on a terminal: each machine once, what it gains, and what needs attention.
 func printBrief(out io.Writer, s node.Status, r node.UsageReport, width int) error {
-	fmt.Fprint(out, hanging("", printable(fmt.Sprintf("%s is %s; %d running, %d waiting; tandem %s", s.Node.Name, readiness(s), s.Requests.Running, s.Requests.Queued, s.Node.Version)), width), "\n")
+	state := readiness(s)
+	if s.Measuring {
+		state += ", and measures its speed"
+	}
+	fmt.Fprint(out, hanging("", printable(fmt.Sprintf("%s is %s; %d running, %d waiting; tandem %s", s.Node.Name, state, s.Requests.Running, s.Requests.Queued, s.Node.Version)), width), "\n")
 	t := newTable(out, "MACHINE", "STATE", "MEMORY", "ROLE", "LOADED")
 	t.width = width
 	for _, m := range s.Cluster.Members {

@@ -77,9 +77,15 @@ func requestInWords(r *node.RequestTimeline, width int) string {
 	head := fmt.Sprintf("%s on %s: %s", shortName(r.Model), r.Node, units.Latency(r.Seconds))
 	if r.Node == "" {
 		head = fmt.Sprintf("status %d after %s", r.Status, units.Latency(r.Seconds))
+		if r.Refused.Model != "" {
+			head = shortName(r.Refused.Model) + ": " + head
+		}
 	}
 	if r.TTFTSeconds > 0 {
 		head += ", first token after " + units.Latency(r.TTFTSeconds)
+	}
+	if r.App != "" && r.App != "tandem" {
+		head += ", from " + r.App
 	}
 	if r.Key != "" && r.Key != api.GeneratedKeyName {
 		head += ", key " + r.Key

@@ -16,10 +16,11 @@ func (n *Node) observe(r api.RequestRecord) {
 	if model == "" {
 		model = "none"
 	}
-	if !n.upstreams.Alone(r.Model) { // there is nothing to plan for an upstream
+	r.Refused.Model = logfile.Redact(r.Refused.Model, nil) // a key may have been pasted into the wrong field
+	if !n.upstreams.Alone(r.Model) {                       // there is nothing to plan for an upstream
 		n.planner.Workload.RecordRequest(r)
 	}
-	n.env.Events.Emit(event.RequestFinished{ID: r.ID, Endpoint: r.Endpoint, Model: model, Outcome: string(r.Outcome), Status: r.Status, Error: r.Error,
+	n.env.Events.Emit(event.RequestFinished{ID: r.ID, Endpoint: r.Endpoint, Model: model, Outcome: string(r.Outcome), Status: r.Status, Error: r.Error, App: r.App, Refused: r.Refused,
 		PromptTokens: r.PromptTokens, CachedTokens: r.CachedTokens, CompletionTokens: r.CompletionTokens,
 		DraftTokens: r.DraftTokens, AcceptedTokens: r.AcceptedTokens, OverruledTokens: r.OverruledTokens,
 		TTFT: r.TTFT.Seconds(), Seconds: r.Total.Seconds(), Load: r.Load.Seconds(), Queue: r.Queue.Seconds(), Prefill: r.Prefill.Seconds(),

@@ -39,6 +39,7 @@ func (n *Node) status() admin.Status {
 	var s admin.Status
 	s.Node.ID, s.Node.Name, s.Node.Role, s.Node.Version = n.env.ID, n.env.Config.Name, n.planner.Role(), Version
 	s.KV.RDMA = n.transfers.RDMAStatus()
+	s.Measuring = n.bench.Measuring()
 	s.Node.UptimeSeconds = time.Since(n.env.Started).Seconds()
 	if err := n.runner.Readiness.Ready(); err != nil {
 		s.Node.Reason = err.Error()

@@ -113,7 +113,7 @@ func TestStoriesOfUpstreams(t *testing.T) {
 		if s.Reading != story.ReadUpstream || s.Find(story.Interrupted).Machine != s.Reader || s.Writer == s.Reader || len(s.Machines) != 3 {
 			t.Error("wrong story of a failover between upstreams")
 		}
-		if s = storyOf(t.Context(), t, desk, "absent", "Hello.", 1); s.Reading != "" || !strings.Contains(s.Summary, "model not found") {
+		if s = storyOf(t.Context(), t, desk, "absent", "Hello.", 1); s.Reading != "" || !strings.Contains(s.Summary, `has no model "absent"`) {
 			t.Error("wrong story of a refusal")
 		}
 	})

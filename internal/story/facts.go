@@ -15,14 +15,23 @@ type Facts struct {
 	Seconds float64
 	Outcome string // an api.Outcome
 	Error   string // its code; a message could quote the request
-	Pooled  bool   // it embeds or reranks, so nothing is written
-	Choices int    // Attempts are those of the first
+	Refused Refusal
+	Pooled  bool // it embeds or reranks, so nothing is written
+	Choices int  // Attempts are those of the first
 	// Placement is the router's reason for the first attempt; zero if it is not known.
 	Placement reason.Reason
 	Notes     []string
 
 	Delays   []Delay
 	Attempts []Attempt
+}
+
+// Refusal is what was wrong with a request, as far as that is known. It quotes no prompt.
+type Refusal struct {
+	Model   string `json:"model,omitempty"` // as the app named it, if the request was never accepted
+	Field   string `json:"field,omitempty"`
+	Tokens  int    `json:"tokens,omitempty"` // of a prompt that exceeds Context
+	Context int    `json:"context,omitempty"`
 }
 
 // Delay is time that a request spent outside its attempts.
@@ -53,6 +62,7 @@ type Attempt struct {
 	KV      KV
 	Written int
 	Loss    Loss
+	Gone    []string // with LostStage: the machines of Parts that were found missing
 }
 
 // Part is a machine's share of an attempt.

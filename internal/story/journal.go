@@ -62,6 +62,18 @@ func (j *Journal) AddAttempt(a Attempt) {
 	j.attempts = append(j.attempts[:min(len(j.attempts), entriesMax-1)], a)
 }
 
+// NameGone adds to the last attempt which of its machines have been found missing since.
+func (j *Journal) NameGone(machines []string) {
+	if j == nil {
+		return
+	}
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if n := len(j.attempts); n > 0 {
+		j.attempts[n-1].Gone = machines
+	}
+}
+
 // Abandon turns the attempts into delays, because the request starts over with another model.
 func (j *Journal) Abandon() {
 	if j == nil {

@@ -116,6 +116,9 @@ func (t *timeline) addAttempt(a Attempt, continues bool) {
 		silent = t.at(a.Wrote)
 		t.addOnParts(a, t.at(a.Read), silent, Step{Kind: Writing, Tokens: a.Written, Text: "writing " + tokens(a.Written)})
 	}
+	for _, machine := range a.Gone {
+		t.add(silent, t.at(a.Ended), Step{Machine: machine, Kind: Interrupted, Text: "interrupted: it was lost", Failed: true})
+	}
 	if a.Loss != "" {
 		t.add(silent, t.at(a.Ended), Step{Machine: a.Machine, Kind: Interrupted, Text: "interrupted: it " + string(a.Loss), Failed: true})
 	}

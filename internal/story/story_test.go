@@ -253,3 +253,17 @@ func TestAJournalIsBounded(t *testing.T) {
 		t.Errorf("%+v\n%+v", delays, attempts)
 	}
 }
+
+func TestRefusalsSayWhatToMend(t *testing.T) {
+	for want, f := range map[string]Facts{
+		`the cluster has no model "mini"`:                                  {Error: "model_not_found", Refused: Refusal{Model: "mini", Field: "model"}},
+		`its field "top_p" is not valid`:                                   {Error: "invalid_request_error", Refused: Refusal{Field: "top_p"}},
+		"its prompt has 6,000 tokens, and the model's context holds 4,096": {Error: "context_length_exceeded", Refused: Refusal{Tokens: 6000, Context: 4096}},
+		"no machine could take it now":                                     {Error: "overloaded"},
+	} {
+		f.Outcome = "rejected"
+		if got := Build(f).Summary; got != "The request was refused: "+want+"." {
+			t.Errorf("%q, want %q", got, want)
+		}
+	}
+}

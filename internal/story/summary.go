@@ -121,9 +121,14 @@ func (a Attempt) whoRead(wrote string) string {
 
 func handover(lost Attempt, later []Attempt, written int) string {
 	text := fmt.Sprintf("%s %s %s", lost.Machine, lost.Loss, after(written))
+	if len(lost.Gone) > 0 {
+		text = fmt.Sprintf("The split model lost %s %s", inWords(lost.Gone), after(written))
+	}
 	switch {
 	case len(later) == 0:
 		return text + "."
+	case len(lost.Gone) > 0:
+		return text + ", and " + later[0].machines() + " continued."
 	case later[0].machines() == lost.Machine:
 		return text + ", and then continued."
 	}
@@ -134,7 +139,7 @@ func handover(lost Attempt, later []Attempt, written int) string {
 func ending(f Facts, written int) string {
 	var code, when string
 	if f.Error != "" {
-		code = ": " + strings.ReplaceAll(f.Error, "_", " ")
+		code = ": " + f.problem()
 	}
 	if !f.Pooled {
 		when = " " + after(written)
@@ -151,6 +156,27 @@ func ending(f Facts, written int) string {
 		return "The request was refused" + code + "."
 	}
 	return ""
+}
+
+// problem is the error's code in words.
+func (f Facts) problem() string {
+	words := strings.ReplaceAll(f.Error, "_", " ")
+	r := f.Refused
+	switch {
+	case f.Error == "overloaded" && len(f.Attempts) > 0: // the code of all that is worth a retry
+		return "no machine could continue it"
+	case f.Error == "overloaded":
+		return "no machine could take it now"
+	case f.Error == "model_not_found" && r.Model != "":
+		return fmt.Sprintf("the cluster has no model %q", r.Model)
+	case r.Context > 0:
+		return fmt.Sprintf("its prompt has %s, and the model's context holds %s", tokens(r.Tokens), humanize.Comma(int64(r.Context)))
+	case f.Error == "invalid_request_error" && r.Field != "":
+		return fmt.Sprintf("its field %q is not valid", r.Field)
+	case r.Field != "" && r.Field != "model":
+		return fmt.Sprintf("%s, in its field %q", words, r.Field)
+	}
+	return words
 }
 
 func after(written int) string {

@@ -140,6 +140,8 @@ func (o *object) embedCommon(e *embedding) {
 	e.warnings, e.notes = o.unknown, o.notes
 }
 
+func (c embedCall) modelName() string { return c.Model }
+
 func (c embedCall) remarks() (unknown, notes []string) { return c.warnings, c.notes }
 
 func (c embedCall) compute(ctx context.Context, s *Server, tenant string) (_ numbersResult, err error) {

@@ -64,7 +64,7 @@ func (s *Server) generate(d *dialect) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := context.WithCancelCause(r.Context())
 		defer cancel(nil)
-		g := &generation{server: s, dialect: d, w: w, cancel: cancel, meter: newMeter(s.cfg.Now), call: &call{}, body: bodyClaimOf(ctx)}
+		g := &generation{server: s, dialect: d, w: w, cancel: cancel, meter: newMeter(s.cfg.Now), call: &call{}, app: appOf(r), body: bodyClaimOf(ctx)}
 		var res Result
 		end := error(errInternal) // stands if what follows panics
 		defer func() { g.record(ctx, res, end) }()
@@ -89,6 +89,7 @@ type generation struct {
 	meter   *meter
 	call    *call
 	body    *bodyClaim
+	app     string
 
 	bodyBytes int
 	progress  *contract.ProgressWatch // nil: not asked for
@@ -319,16 +320,16 @@ func (g *generation) closeStream(res Result, err error) error {
 
 func (g *generation) record(ctx context.Context, res Result, err error) {
 	c := g.call
-	r := RequestRecord{ID: c.ID, Endpoint: g.dialect.endpoint, Tenant: c.Tenant, Key: keyLabel(ctx), Status: g.status, Stream: c.stream, NoDiskCache: c.NoDiskCache,
+	r := RequestRecord{ID: c.ID, Endpoint: g.dialect.endpoint, Tenant: c.Tenant, Key: keyLabel(ctx), App: g.app, Status: g.status, Stream: c.stream, NoDiskCache: c.NoDiskCache,
 		Warning:      g.w.Header().Get(warningHeader),
 		Outcome:      g.meter.outcome(ctx, g.accepted != nil, err),
 		PromptTokens: res.PromptTokens, CachedTokens: res.CachedTokens, CompletionTokens: res.CompletionTokens,
 		DraftTokens: res.DraftTokens, AcceptedTokens: res.AcceptedTokens, OverruledTokens: res.OverruledTokens, Saved: res.Saved,
 		Load: res.Load, Queue: res.Queue, Prefill: res.Prefill, Decode: res.Decode}
-	r.Error = errorCode(r.Outcome, err)
 	if g.accepted != nil {
 		r.Model, r.Placed.Node = g.accepted.Model, g.accepted.Node
 	}
+	describeFailure(&r, c.Model, err)
 	g.server.charge(ctx, res.PromptTokens, res.CompletionTokens)
 	g.meter.record(&r, res.FirstToken)
 	g.server.cfg.Observe(r)

@@ -23,6 +23,7 @@ type numbersDialect struct {
 // numbers is a decoded request of such an endpoint.
 type numbers interface {
 	remarks() (unknown, notes []string) // for the warning
+	modelName() string
 	compute(ctx context.Context, s *Server, tenant string) (numbersResult, error)
 }
 
@@ -47,17 +48,18 @@ func (s *Server) compute(d *numbersDialect) http.HandlerFunc {
 		meter := newMeter(s.cfg.Now)
 		id := d.id + rand.Text()
 		w.Header().Set(requestID, id)
-		record := RequestRecord{ID: id, Endpoint: d.endpoint, Tenant: auth.Tenant(r.Context()), Key: keyLabel(r.Context())}
+		record := RequestRecord{ID: id, Endpoint: d.endpoint, Tenant: auth.Tenant(r.Context()), Key: keyLabel(r.Context()), App: appOf(r)}
+		var askedModel string
 		err := error(errInternal) // stands if what follows panics
 		defer func() {
 			record.Outcome = meter.outcome(r.Context(), false, err)
-			record.Error = errorCode(record.Outcome, err)
+			describeFailure(&record, askedModel, err)
 			record.Warning = w.Header().Get(warningHeader)
 			meter.record(&record, time.Time{})
 			s.cfg.Observe(record)
 		}()
 
-		res, failed := s.runNumbers(w, r, d, id)
+		res, failed := s.runNumbers(w, r, d, id, &askedModel)
 		armWrite(w, s.cfg.WriteTimeout)
 		if failed == nil {
 			record.Model, record.PromptTokens, record.Status = res.model, res.tokens, http.StatusOK
@@ -75,12 +77,13 @@ func (s *Server) compute(d *numbersDialect) http.HandlerFunc {
 	}
 }
 
-func (s *Server) runNumbers(w http.ResponseWriter, r *http.Request, d *numbersDialect, id string) (res numbersResult, err error) {
+func (s *Server) runNumbers(w http.ResponseWriter, r *http.Request, d *numbersDialect, id string, askedModel *string) (res numbersResult, err error) {
 	body, err := s.readBody(w, r)
 	if err != nil {
 		return res, err
 	}
 	n, err := d.decode(body)
+	*askedModel = n.modelName()
 	unknown, notes := n.remarks()
 	setWarning(w, unknown, notes)
 	if err != nil {

@@ -92,6 +92,8 @@ func (o *object) document(name string, raw []byte) string {
 	return text
 }
 
+func (r *ranking) modelName() string { return r.Model }
+
 func (r *ranking) remarks() (unknown, notes []string) { return r.warnings, r.notes }
 
 func (r *ranking) compute(ctx context.Context, s *Server, tenant string) (_ numbersResult, err error) {

@@ -1,5 +1,6 @@
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import { flowsOf } from '../src/cluster/flows';
+import { activityOf } from '../src/cluster/machine';
 import { changes, events, eventsKept, looks, newsOf, nodesOf, requests, self, take, type NodeLook, type SeenNode } from '../src/lib/cluster';
 import { diagnose, linksOf } from '../src/lib/diagnosis';
 import { copiedInWords, together, type KVLook, type KVPrefix } from '../src/lib/kv';
@@ -202,12 +203,29 @@ describe('requests', () => {
     expect(all.list().at(-1)!.id).toBe('r10');
   });
 
+  it('are restored from a machine’s records, once', () => {
+    const all = new Requests();
+    const record = { id: 'a', began: '2026-01-01T00:00:00Z', seconds: 2, model: 'none', refused: { model: 'mini' }, app: 'notes', key: 'ann', outcome: 'rejected', story: { summary: 'told', seconds: 2 } };
+    for (const one of [record, record, { id: 'undated' }]) all.restore('n1', one);
+    expect(all.list()).toMatchObject([{ node: 'n1', model: 'mini', app: 'notes', key: 'ann', story: { summary: 'told' }, finished: { at: Date.parse('2026-01-01T00:00:02Z') } }]);
+  });
+
+  it('keep all stages of a split model busy', () => {
+    const [head, stage, other] = [seen('n1', 'desk'), seen('n2', 'attic'), seen('n3', 'shed', { measuring: true })];
+    const pipelines = [{ model: 'big', state: 'ready', reason: '', stages: ['n1', 'n2'].map((id) => ({ node: id, node_id: id, first_layer: 0, last_layer: 1 })) }];
+    const textOf = (node: SeenNode) => activityOf(node, [], [head, stage, other], pipelines).text;
+    head.look!.modelRates = new Map([['small', { generated: 9, computed: 0 }]]);
+    expect(textOf(stage)).toBe('idle');
+    head.look!.modelRates.set('big', { generated: 9, computed: 0 });
+    expect([stage, other].map(textOf)).toEqual(['writing with desk', 'measuring its speed']);
+  });
+
   it('get their stories from the machine that received them, which is not asked for ever', () => {
     const all = new Requests();
     for (const e of [finished('a', 1), finished('hidden', 2), { ...finished('b', 3), node: 'n2' }, placed('running')]) all.take(e);
     const untold = () => Object.fromEntries(all.untold(new Set(['a', 'b', 'running'])));
     expect(untold()).toEqual({ n1: { ids: ['a'], depth: 2 }, n2: { ids: ['b'], depth: 1 } });
-    all.tell('a', readStory({ summary: 'told', seconds: 1 }));
+    all.tell('a', { story: { summary: 'told', seconds: 1 } });
     for (let i = 0; i < 3; i++) all.tell('b', undefined);
     expect(untold()).toEqual({});
   });

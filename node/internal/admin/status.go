@@ -80,6 +80,8 @@ type Status struct {
 	Away []fleet.AwayStatus `json:"away,omitempty"`
 	// Conflicts are the names that stand for different files. Cluster.Problems has them too.
 	Conflicts []fleet.ConflictStatus `json:"conflicts,omitempty"`
+	// Measuring says that the self-benchmark is running.
+	Measuring bool `json:"measuring,omitempty"`
 	// TLS is where the HTTPS certificate comes from: "auto" or "files"; "" for plain HTTP.
 	TLS string `json:"tls,omitempty"`
 }

@@ -1,6 +1,10 @@
 package contract
 
-import "time"
+import (
+	"time"
+
+	"tandem/internal/story"
+)
 
 // MaxRecentRequests is the longest list of requests that ended lately.
 const MaxRecentRequests = 256
@@ -13,10 +17,12 @@ type RequestRecord struct {
 	Model    string // canonical name; "" if the request was refused before the model was known
 	Tenant   string
 	Key      string // label of the API key; "": none
+	App      string // from its User-Agent
 	Outcome  Outcome
 	Status   int // of the HTTP answer
 	Stream   bool
 	Error    string // its code or type, without the message
+	Refused  story.Refusal
 	Warning  string // the value of X-Tandem-Warning
 
 	PromptTokens     int

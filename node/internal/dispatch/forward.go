@@ -404,6 +404,9 @@ func (r *relay) move(ctx context.Context, lost *rpc.LostError) error {
 	}
 	loss := lossOf(lost, &r.place)
 	r.record.end(loss)
+	if loss == story.LostStage {
+		defer r.nameGoneStages(r.place.Pipeline)
+	}
 	news := fmt.Sprintf("%s %s.", r.place.Decode, loss)
 	contract.ProgressOf(ctx).Follow(nil)
 	contract.Notify(ctx, news)

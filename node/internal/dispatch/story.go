@@ -4,10 +4,13 @@ import (
 	"context"
 	"errors"
 	"io"
+	"slices"
 	"time"
 
+	"tandem/cluster/member"
 	"tandem/internal/story"
 	"tandem/node/engine"
+	"tandem/node/internal/contract"
 	"tandem/node/internal/kvcache"
 	"tandem/node/internal/rpc"
 )
@@ -99,6 +102,21 @@ func lossOf(lost *rpc.LostError, place *Placement) story.Loss {
 		return story.Paused
 	}
 	return story.Failed
+}
+
+// nameGoneStages records which machines of a broken pipeline are missing. The stage that the head
+// blames at once may be only a neighbour of those.
+func (r *relay) nameGoneStages(broken *contract.Pipeline) {
+	peers := r.dispatcher.fleet.Connected()
+	var gone []string
+	for _, s := range broken.Stages {
+		peer, connected := peers[member.ID(s.NodeID)]
+		missing := s.NodeID != r.dispatcher.env.ID && (!connected || !peer.Member.Available())
+		if missing && !slices.Contains(gone, s.Node) {
+			gone = append(gone, s.Node)
+		}
+	}
+	r.record.journal.NameGone(gone)
 }
 
 // recordUnadmitted notes the time at a node that did not begin the request.

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 
 	"tandem/internal/reason"
+	"tandem/internal/story"
 	"tandem/kvstore"
 	"tandem/node/internal/contract"
 )
@@ -157,6 +158,9 @@ type (
 		Decode  float64 `json:"decode_seconds"`
 
 		Warning string `json:"warning,omitempty"` // the value of X-Tandem-Warning
+
+		App     string        `json:"app,omitempty"` // from its User-Agent
+		Refused story.Refusal `json:"refused,omitzero"`
 
 		// Node began the request. Reason is set for embedding and rerank requests, which have no
 		// RequestPlaced.

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"tandem/internal/household"
 	"tandem/node"
@@ -89,6 +90,11 @@ func TestFailoverNamesTheMemoryThatALongContextLacks(t *testing.T) {
 		data, _ := io.ReadAll(running.Body)
 		if end := string(data[max(0, len(data)-500):]); !strings.Contains(end, "cannot hold 5001 tokens") || !strings.Contains(end, "of memory is missing") {
 			t.Errorf("the stream ends with %s", end)
+		}
+		time.Sleep(time.Second) // the record follows the response
+		_, recent := nodes[0].Get("/admin/requests?limit=1")
+		if !strings.Contains(recent, "The split model lost "+nodes[2].Name) || !strings.Contains(recent, "no machine could continue it") {
+			t.Errorf("the story: %s", recent)
 		}
 	})
 }

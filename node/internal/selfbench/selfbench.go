@@ -38,6 +38,7 @@ type Bench struct {
 	reportChanged func() // refreshes this node's report to its peers
 
 	reloading atomic.Bool // for the trial of an expert cache
+	measuring atomic.Bool
 
 	mu      sync.Mutex
 	figures map[string]SelfFigures // by key
@@ -105,6 +106,9 @@ const (
 	// benchOff is by what factor requests must differ from the figures.
 	benchOff = 1.5
 )
+
+// Measuring reports whether a model is being measured now.
+func (b *Bench) Measuring() bool { return b.measuring.Load() }
 
 // Run measures what is due until the node stops.
 func (b *Bench) Run() {
@@ -262,6 +266,8 @@ func (b *Bench) measure(ctx context.Context, model models.Model, m engine.Loaded
 	}
 	ctx, end := b.untilWanted(ctx)
 	defer end()
+	b.measuring.Store(true)
+	defer b.measuring.Store(false)
 	begin := time.Now()
 	_, known := b.Results(model)
 	one := measurement{model: m.Spec.Name, engine: lease.Engine(), loaded: b.runner.Loaded(lease.Engine()), first: !known}

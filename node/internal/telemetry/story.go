@@ -63,7 +63,7 @@ func (r *RequestTimeline) EnsureStory(entry string) {
 	if r.Story != nil {
 		return
 	}
-	f := story.Facts{Entry: entry, Began: r.Began, Seconds: r.Seconds, Outcome: r.Outcome, Error: r.Error, Choices: r.choices,
+	f := story.Facts{Entry: entry, Began: r.Began, Seconds: r.Seconds, Outcome: r.Outcome, Error: r.Error, Refused: r.Refused, Choices: r.choices,
 		Pooled: r.Endpoint == "rerank" || strings.Contains(r.Endpoint, "embed")}
 	if r.why != nil {
 		f.Placement = *r.why

@@ -33,6 +33,9 @@ type RequestTimeline struct {
 	Error    string    `json:"error_code,omitempty"`
 	Began    time.Time `json:"began"`
 	Key      string    `json:"key,omitempty"` // label of the API key
+	App      string    `json:"app,omitempty"` // from its User-Agent
+
+	Refused story.Refusal `json:"refused,omitzero"`
 
 	Node    string `json:"node,omitempty"`    // that answered; "": it was refused
 	Prefill string `json:"prefill,omitempty"` // the node that computed most of the prompt, or "local"
@@ -201,6 +204,8 @@ func (t *Timelines) finish(e event.RequestFinished) {
 	r.Key, r.Saved, r.Split, r.NoDiskCache = e.Key, e.Saved, e.Split, e.NoDiskCache
 	r.DraftTokens, r.AcceptedTokens = e.DraftTokens, e.AcceptedTokens
 	r.OverruledTokens = e.OverruledTokens
+	r.App = e.App
+	r.Refused = e.Refused
 	r.Seconds, r.TTFTSeconds, r.Warning, r.Error = e.Seconds, e.TTFT, e.Warning, e.Error
 	r.LoadSeconds, r.QueueSeconds, r.PrefillSeconds, r.DecodeSeconds = e.Load, e.Queue, e.Prefill, e.Decode
 	r.EnsureStory(t.node)

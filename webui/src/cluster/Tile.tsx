@@ -13,8 +13,8 @@ import { colourOf, MemoryBar } from './MemoryBar';
 export function Tile({ node, flows, brief = false }: { node: SeenNode; flows: Flow[]; brief?: boolean }): JSX.Element {
   const { member, look } = node;
   const state = stateOf(node);
-  const { kind, text } = state === 'ready' ? activityOf(node, flows) : { kind: 'idle', text: state };
-  const word = kind === 'reading' || kind === 'writing' ? kind : text;
+  const { kind, text, curve = look?.curve } = state === 'ready' ? activityOf(node, flows, nodes.value, here.value?.pipelines ?? []) : { kind: 'idle', text: state };
+  const word = ['reading', 'writing', 'measuring'].includes(kind) ? kind : text;
   const waiting = look?.status.requests.queued ?? 0;
   const plans = nodes.value.length > 1 && member.id === here.value?.cluster?.leader;
   return (
@@ -27,7 +27,7 @@ export function Tile({ node, flows, brief = false }: { node: SeenNode; flows: Fl
       {!brief && (look && (state === 'ready' || !member.detail) ? <Contents node={node} /> : <p class="tile-detail">{member.detail}</p>)}
       <div class="tile-foot">
         <span class="clip">{waiting > 0 ? `${word} · ${waiting} waiting` : brief ? word : text}</span>
-        {(kind === 'reading' || kind === 'writing') && waiting === 0 && look && <Curve values={look.curve.slice(-20).map(({ generated, computed }) => (kind === 'writing' ? generated : computed))} />}
+        {(kind === 'reading' || kind === 'writing') && waiting === 0 && curve && <Curve values={curve.slice(-20).map(({ generated, computed }) => (kind === 'writing' ? generated : computed))} />}
       </div>
     </a>
   );
@@ -57,8 +57,11 @@ function Contents({ node }: { node: SeenNode }): JSX.Element {
       {bar && <MemoryBar bar={bar} />}
       <div class="tile-models" title={models.join(', ')}>
         {models.slice(0, 2).map((name) => (
-          <span key={name} class="clip">
-            <span class={`swatch ${colourOf(name)}`} /> {displayName(name)}{stageOf(name)}
+          <span key={name} class="tile-model">
+            <span class="clip">
+              <span class={`swatch ${colourOf(name)}`} /> {displayName(name)}
+            </span>
+            {stageOf(name)}
           </span>
         ))}
         {models.length > 2 && `+${models.length - 2}`}

@@ -27,6 +27,7 @@ export interface NodeLook {
   time: number; // ms since 1970, by its clock
   status: NodeStatus;
   rates: Rates | null;
+  modelRates?: Map<string, Rates | null>;
   curve: Rates[]; // oldest first
   behind: number; // ms that its clock is behind this browser's
 }
@@ -163,9 +164,10 @@ function takeStatus({ node, time, data }: NodeEvent): void {
   const look = (status: NodeStatus) => ({ at: 1000 * (status.node.uptime_seconds ?? 0), status });
   const grown = before ? rates(look(before.status), look(status)) : null;
   const curve = grown ? [...(before?.curve ?? []), grown].slice(-curveLength) : [];
+  const modelRates = before && new Map(status.models?.map(({ name }) => [name, rates(look(before.status), look(status), name)]));
   const next = new Map(looks.value);
   const told = Date.parse(time) || Date.now();
-  next.set(node, { at, time: told, status, rates: grown, curve, behind: Date.now() - told });
+  next.set(node, { at, time: told, status, rates: grown, modelRates, curve, behind: Date.now() - told });
   // What has not ended, though its node has had nothing under way for two looks, ended unheard: it was started anew, or this page did not listen.
   let lost = before?.status.open_streams === 0 && status.open_streams === 0 && requests.lose(node, before.time);
   if (node === self.value) {

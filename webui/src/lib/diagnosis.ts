@@ -31,7 +31,9 @@ export function diagnose(status: NodeStatus, nodes: SeenNode[]): Finding[] {
     const missing = nodes.some(({ member, silent }) => member.state === 'failed' || silent);
     const why = `The machines cannot agree on changes${cluster.reason ? ` (${cluster.reason})` : ''}. Requests are still served; settings and roles cannot change.`;
     // The reason says what to do about missing nodes; without one they elect a leader, within a second or two.
-    if (missing) bad(why);
+    const awaited = /^no quorum: .*, missing (.*?); /.exec(cluster.reason ?? '')?.[1];
+    if (awaited) warn(`Waiting for ${awaited}. Meanwhile chats work, and settings cannot be changed. If a machine is gone for good, \`tandem doctor\` has the remedy.`);
+    else if (missing) bad(why);
     else if (sleepers === 0) warn(why); // a change wakes sleeping voters
   }
   for (const text of warningsOf(status, nodes)) warn(text);

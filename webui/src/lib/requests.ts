@@ -2,13 +2,16 @@
 
 import { stagesOf, type Stage } from './pipeline';
 import type { NodeEvent } from './status';
-import type { Story } from './story';
+import { readStory, type Story } from './story';
 
 /** Most requests that the page remembers: those that came last. */
 export const requestsKept = 400;
 
 /** How often a story is asked for: its record may follow its event, and an older release has none. */
 const storyAttempts = 3;
+
+/** The name of the key that a node generates says nothing about the app. */
+const generatedKey = /^made(\/client)?$/;
 
 export const outcomes: Record<string, string> = { stop: 'Completed', length: 'Reached the token limit', tool_calls: 'Ended with a tool call', cancelled: 'Cancelled', error: 'Failed', rejected: 'Rejected' };
 
@@ -52,6 +55,8 @@ export interface RequestView {
   id: string;
   node: string; // id of the node that took it
   model: string;
+  app?: string;
+  key?: string; // its name; only a node's record has it
   prompt: number; // tokens
   first: string; // name of the node that it was given to when it was placed
   decode: string; // name of the node that answers: another one than first if it moved
@@ -129,10 +134,19 @@ export class Requests {
     return out;
   }
 
-  /** tell records the outcome of asking for a story. */
-  tell(id: string, story: Story | undefined): void {
+  /** tell records the outcome of asking for a request's record. */
+  tell(id: string, record: Data = {}): void {
     const view = this.byID.get(id);
-    if (view) this.byID.set(id, { ...view, story, asked: view.asked + 1 });
+    if (view) this.byID.set(id, { ...view, story: readStory(record.story), key: text(record, 'key').replace(generatedKey, ''), asked: view.asked + 1 });
+  }
+
+  /** restore adds a request from a node's records, which outlast its events and a restart. */
+  restore(node: string, record: Data): void {
+    const id = text(record, 'id');
+    const ended = Date.parse(text(record, 'began')) + 1000 * number(record, 'seconds');
+    if (!Number.isFinite(ended)) return;
+    if (!this.byID.get(id)?.finished) this.take({ node, time: new Date(ended).toISOString(), kind: 'request_finished', data: { ...record, decode: record.node } });
+    this.tell(id, record);
   }
 
   clear(): void {
@@ -193,7 +207,8 @@ const parts: Record<string, (known: RequestView, data: Data, event: NodeEvent) =
     first: known.first || text(data, 'decode'),
     decode: known.decode || text(data, 'decode'),
     reason: known.reason || text(data, 'reason'),
-    model: known.model || text(data, 'model').replace(/^none$/, ''),
+    model: known.model || text(data, 'model').replace(/^none$/, '') || text((data.refused ?? {}) as Data, 'model'),
+    app: text(data, 'app'),
     prompt: known.prompt || number(data, 'prompt_tokens'),
     finished: {
       at: Date.parse(time) || 0,
@@ -228,7 +243,7 @@ export function matches(view: RequestView, { words, outcome }: Filter, names: (n
   if (outcome === 'warning') {
     if (warning === '') return false;
   } else if (outcome === 'failed' ? !['error', 'rejected', 'cancelled', 'lost'].includes(ended) : outcome !== '' && ended !== outcome) return false;
-  const all = [view.id, view.model, view.decode, view.source, view.reason, view.story?.summary, names(view.node), ...view.stages.map(({ node }) => node), ended, warning, view.finished?.endpoint ?? ''].join(' ').toLowerCase();
+  const all = [view.id, view.model, view.app, view.key, view.decode, view.source, view.reason, view.story?.summary, names(view.node), ...view.stages.map(({ node }) => node), ended, warning, view.finished?.endpoint ?? ''].join(' ').toLowerCase();
   return words
     .toLowerCase()
     .split(/\s+/)

@@ -11,6 +11,7 @@ export interface NodeStatus {
   cluster?: Cluster;
   warnings?: { code: string; message: string; remedy?: string }[];
   open_streams?: number;
+  measuring?: boolean; // the self-benchmark is running
   models?: ModelStatus[];
   getting?: Getting[];
   devices?: Device[] | null;
@@ -44,6 +45,7 @@ export interface Crash {
 const crashCauses: Record<string, string> = { crash: 'crashed', hang: 'stopped responding', out_of_memory: 'ran out of memory', killed: 'was killed' };
 
 export function describeCrash({ model, cause, error }: Crash): string {
+  if (cause === 'stage_lost') return `${model} lost one of the machines that it is split over: ${error}`;
   return `The engine of ${model} ${crashCauses[cause] ?? `failed (${cause})`}${error ? `: ${error}` : ''}`;
 }
 
@@ -188,13 +190,14 @@ export interface Look {
   status: NodeStatus;
 }
 
-/** rates compares two looks; null if there is nothing to compare. A model that was loaded anew counts from zero. */
-export function rates(before: Look | null, now: Look): Rates | null {
+/** rates compares two looks, for all models or only one; null if there is nothing to compare. A model that was loaded anew counts from zero. */
+export function rates(before: Look | null, now: Look, only?: string): Rates | null {
   if (before === null || now.at <= before.at) return null;
   const old = new Map((before.status.models ?? []).map((model) => [model.name, model]));
   const grown = (field: 'tokens_generated' | 'prompt_tokens_computed') => {
     let sum = 0;
     for (const model of now.status.models ?? []) {
+      if (only !== undefined && model.name !== only) continue;
       const was = old.get(model.name)?.[field] ?? 0;
       sum += model[field] >= was ? model[field] - was : model[field];
     }

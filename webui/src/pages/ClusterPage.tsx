@@ -28,7 +28,7 @@ function Overview(): JSX.Element {
   // Running requests are on the map, and have no timeline yet.
   const ended = requestList.value.filter(({ finished }) => finished);
   const latest = (ended.length > 0 ? ended : requestList.value).slice(0, 3);
-  useStories(latest);
+  useStories(latest, 3);
   const add = (
     <a class="button" href={href('cluster', 'join')}>
       <Icon name="plus" /> Add a machine

@@ -45,7 +45,7 @@ function Request({ view, paused }: { view: RequestView; paused: boolean }): JSX.
   const { finished, lost, story } = view;
   const failed = lost || ['error', 'rejected'].includes(finished?.outcome ?? '');
   const speed = speedOf(view);
-  const facts = [timeOfDay(when(view)), displayName(view.model), finished?.ttft && `first token ${milliseconds(1000 * finished.ttft)}`, speed && `${rate(speed)} tokens/s`];
+  const facts = [timeOfDay(when(view)), displayName(view.model), view.app && `from ${view.app}`, view.key && `key ${view.key}`, finished?.ttft && `first token ${milliseconds(1000 * finished.ttft)}`, speed && `${rate(speed)} tokens/s`];
   return (
     <li class="request">
       <div class="request-head">

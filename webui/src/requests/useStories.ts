@@ -2,21 +2,26 @@ import { useEffect, useRef } from 'preact/hooks';
 import { getJSON } from '../lib/api';
 import { answering, at, requests, requestsVersion } from '../lib/cluster';
 import type { RequestView } from '../lib/requests';
-import { readStory } from '../lib/story';
 
 const checkMilliseconds = 500;
 const patienceMilliseconds = 30_000;
 const recordsKept = 256; // by a node
 const slack = 16; // requests that may end while the question is on its way
 
-/** useStories gets the story of each finished request from the machine that received it. */
-export function useStories(views: RequestView[]): void {
+/** useStories gets so many earlier requests that each machine has recorded, and then the story of each that finishes. */
+export function useStories(views: RequestView[], earlier = recordsKept): void {
   const wanted = useRef(new Set<string>());
   wanted.current = new Set(views.map(({ id }) => id));
   useEffect(() => {
     const controller = new AbortController();
     const asking = new Set<string>();
+    const restored = new Set<string>();
     const check = (): void => {
+      for (const node of answering().filter((id) => id !== '' && !restored.has(id) && !asking.has(id))) {
+        asking.add(node);
+        restored.add(node);
+        void restore(node, earlier, controller.signal).finally(() => asking.delete(node));
+      }
       for (const [node, { ids, depth }] of requests.untold(wanted.current)) {
         if (asking.has(node) || !answering().includes(node)) continue;
         asking.add(node);
@@ -32,11 +37,20 @@ export function useStories(views: RequestView[]): void {
   }, []);
 }
 
-async function ask(node: string, ids: string[], depth: number, left: AbortSignal): Promise<void> {
+async function recordsOf(node: string, limit: number, left: AbortSignal): Promise<Record<string, unknown>[]> {
   const signal = AbortSignal.any([left, AbortSignal.timeout(patienceMilliseconds)]);
-  const path = at(node, `/admin/requests?limit=${Math.min(recordsKept, depth + slack)}`);
-  const response = await getJSON<{ requests: { id: string; story?: unknown }[] | null }>(path, { background: true, signal }).catch(() => null);
+  const response = await getJSON<{ requests: Record<string, unknown>[] | null }>(at(node, `/admin/requests?limit=${limit}`), { background: true, signal }).catch(() => null);
+  return response?.requests ?? [];
+}
+
+async function restore(node: string, limit: number, left: AbortSignal): Promise<void> {
+  for (const record of await recordsOf(node, limit, left)) requests.restore(node, record);
+  requestsVersion.value++;
+}
+
+async function ask(node: string, ids: string[], depth: number, left: AbortSignal): Promise<void> {
+  const records = await recordsOf(node, Math.min(recordsKept, depth + slack), left);
   if (left.aborted) return;
-  for (const id of ids) requests.tell(id, readStory(response?.requests?.find((record) => record.id === id)?.story));
+  for (const id of ids) requests.tell(id, records.find((record) => record.id === id));
   requestsVersion.value++;
 }
