@@ -35,6 +35,7 @@ LAN = {"desk": "192.168.1.10", "attic": "192.168.1.11", "cellar": "192.168.1.12"
 CABLE = {"desk": "10.0.0.1", "attic": "10.0.0.2"}
 LAN_NETWORK, CABLE_NETWORK = "192.168.1.0/24 on eth0", "10.0.0.0/24 on eth1"
 PROBE_SECONDS = 40  # until each link has been measured a second time, which would count as traffic
+PULLS_UNAIDED = 3  # after which the nodes return to the cable by themselves; each further one doubles their pause
 EXACT = "--engine", "embedded", "--threads", "1"  # its responses repeat exactly
 
 
@@ -137,8 +138,16 @@ class House(ExitStack):
         desk.await_network(attic, network)
         attic.await_network(desk, network)
 
+    def probe_cable(self) -> None:
+        """Does what `tandem doctor` does, until both ends use the cable."""
+        for node in self.nodes[:2]:
+            node.until("it uses the cable again", lambda node=node: any(
+                link.get("network") == CABLE_NETWORK for link in node.call("/admin/status?probe")["cluster"]["links"]))
+
     def disturb(self, turn: int, usual_bytes: int, work: Callable[[], Any]) -> Any:
         """Pulls the cable when it has carried a random part of some work, and plugs it in during or after the rest."""
+        if turn > PULLS_UNAIDED:
+            self.probe_cable()
         self.await_network(CABLE_NETWORK)
         moment = carried("eth1") + random.uniform(0.05, 0.7) * usual_bytes
         with ThreadPoolExecutor(1) as pool:
@@ -235,10 +244,17 @@ def split(house: House, mode: str) -> None:
     house.plug_in()
     house.await_network(CABLE_NETWORK)
     time.sleep(PROBE_SECONDS)
-    before = carried("eth1")
+    began, lan_before, cable_before = time.monotonic(), carried("eth0"), carried("eth1")
     ask()
-    usual = carried("eth1") - before
-    require(usual > tokens * token_bytes, f"the cable carried only {usual} bytes")
+    took, lan, usual = time.monotonic() - began, carried("eth0") - lan_before, carried("eth1") - cable_before
+    # Gossip and reports take the LAN whatever the model does, so compare with an equal time without tokens.
+    # A working node reports more, by an amount that also grows with the time.
+    lan_before = carried("eth0")
+    time.sleep(took)
+    idle = carried("eth0") - lan_before
+    figures = f"{mode}: in {took:.1f} s, the cable carried {usual} bytes and the LAN {lan}; the idle LAN {idle}"
+    require(usual > tokens * token_bytes and lan < 2 * idle + 0.1 * usual, figures)
+    print("ok", figures, flush=True)
     for turn in range(6):
         text, story = house.disturb(turn, usual, ask)
         require(text == expected, f"another text: {story}")
@@ -249,13 +265,12 @@ def split(house: House, mode: str) -> None:
 def older_peer(house: House) -> None:
     """The last release is at the other end of the cable."""
     house.plug_in()
-    desk = house.add("desk", *EXACT, "--model", house.args.model)
+    house.add("desk", *EXACT, "--model", house.args.model)
     attic = house.add("attic", *EXACT, "--model", "tandem-tiny", program=house.args.release)
     house.settle()
-    desk.await_network(attic, LAN_NETWORK)
-    attic.call("/api/pull", {"model": Path(house.args.model).stem, "stream": False})
-    require(carried("eth1") < 10_000, "the cable was used")
-    print("ok the last release copies a model over the LAN", flush=True)
+    house.await_network(CABLE_NETWORK)
+    with on_the_cable("a model for the last release"):
+        attic.call("/api/pull", {"model": Path(house.args.model).stem, "stream": False})
 
 
 def main() -> None:
