@@ -47,6 +47,7 @@ type moveState struct {
 	regret capacity.Regret
 	usual  PlanLoad  // its recent requests, of which older ones count less
 	used   time.Time // by the plan's clock
+	target member.ID // of a move that is due, or whose load has not ended
 }
 
 // planMoves finds a faster node for each model that runs whole.
@@ -74,8 +75,15 @@ func (c *cluster) planMove(m *clusterModel, s *moveState, served PlanLoad) {
 	if i := slices.IndexFunc(c.in.Previous.Moves, func(o ModelMove) bool { return o.Digest == m.digest }); i >= 0 {
 		before = c.in.Previous.Moves[i]
 	}
-	if n := c.node(before.To); before.Due && n != nil && n.runsAtFullSpeed(m) {
-		s.regret.Moved(c.plan.clock)
+	if before.Due {
+		s.target = before.To
+	}
+	// A move counts once its load has ended. If the node is lost before, the next one need not wait.
+	if n := c.node(s.target); n == nil || !n.isLoading(m) {
+		if n != nil && n.runsAtFullSpeed(m) {
+			s.regret.Moved(c.plan.clock)
+		}
+		s.target = ""
 	}
 	move, found := c.bestMove(m, demandOf(s.usual, time.Second), before.To)
 	if !found {
@@ -186,6 +194,10 @@ func (r Occupant) unused() bool {
 
 func (n *site) cramped(m *clusterModel) bool {
 	return cmp.Or(n.file(m.digest), &ClusterFile{}).Cramped
+}
+
+func (n *site) isLoading(m *clusterModel) bool {
+	return slices.ContainsFunc(n.Memory.Residents, func(r Occupant) bool { return r.Digest == m.digest && r.Loading })
 }
 
 func (n *site) runsAtFullSpeed(m *clusterModel) bool { return n.holds(m.digest) && !n.cramped(m) }

@@ -82,6 +82,21 @@ func TestAModelThatLosesItsNewPlaceWaitsEverLonger(t *testing.T) {
 	}
 }
 
+func TestOnlyAMoveWhoseLoadEndsDelaysTheNext(t *testing.T) {
+	for loadEnds, want := range map[bool]int{false: 4, true: 30} {
+		in := slowAndFast()
+		requestsUntilAMove(&in)
+		for _, loading := range []bool{true, !loadEnds} {
+			in.Nodes[1].Memory.Residents = []scheduler.Occupant{{Digest: "m", GPUBytes: 5 * gib, Loading: loading}}
+			in.Previous = scheduler.PlanCluster(in)
+		}
+		in.Nodes[1].Memory.Residents = nil
+		if got := requestsUntilAMove(&in); got != want {
+			t.Errorf("the load ends: %v; the next move comes after %d requests, want %d", loadEnds, got, want)
+		}
+	}
+}
+
 func TestNoReplicaUndoesARemoval(t *testing.T) {
 	h := threeNodes(t)
 	h.amend = func(in *scheduler.ClusterInput) { in.Nodes[1].Removed = []string{"m"} }
