@@ -106,6 +106,9 @@ func (a *app) clusterSetCommand() *cobra.Command {
 			if len(agreed.Problems) > 0 {
 				return agreed, line("%s is %s in cluster %s\n%s", args[0], args[1], agreed.Cluster, strings.Join(agreed.Problems, "\n")), nil
 			}
+			if agreed.Note != "" {
+				return agreed, line("%s is %s on all nodes\n%s", args[0], args[1], agreed.Note), nil
+			}
 			return agreed, line("%s is %s on all nodes", args[0], args[1]), nil
 		})}
 	return jsonFlag(cmd, &asJSON)

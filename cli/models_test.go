@@ -48,6 +48,8 @@ func TestCommandsNameTheNodesThatAreLeft(t *testing.T) {
 		{"rm coder", "DELETE /api/delete?local", `{"remains_on":["attic","desk"]}`, "coder remains on attic, desk; `tandem rm --all` deletes it everywhere\n"},
 		{"rm coder --json", "DELETE /api/delete?local", `{"remains_on":["desk"]}`, `"desk"`},
 		{"rm coder --json", "DELETE /api/delete?local", "", `"coder"`},
+		{"rm coder", "DELETE /api/delete?local", `{"deleted_on":["attic","desk"]}`, "deleted coder\nits copies on attic, desk are deleted too\n"},
+		{"rm coder", "DELETE /api/delete?local", `{"weights_used_by":["butler"]}`, "deleted coder; freed nothing, because its weights are also those of butler\n"},
 		{"rm coder", "DELETE /api/delete?local", `{"freed_bytes":2048}`, "deleted coder; freed 2.0 KiB\nto undo: tandem pull coder\n"},
 		{"rm coder", "DELETE /api/delete?local", `{"trash_bytes":2048,"restorable":true}`, "tandem models restore coder\nto free its 2.0 KiB now: tandem models trash empty coder\n"},
 		{"rm --all coder", "POST /admin/cluster/withdraw", `[{"node":"desk","trash_bytes":1024,"restorable":true},{"node":"attic","trash_bytes":1024}]`, "2.0 KiB now: tandem models trash empty --all coder\n"},

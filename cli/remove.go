@@ -19,7 +19,7 @@ import (
 func (a *app) removeCommand() *cobra.Command {
 	var all, asJSON bool
 	cmd := &cobra.Command{Use: "rm NAME", Short: "Delete a model from the data directory", Args: exactArgs(1, 1, "one model name"), ValidArgsFunction: a.completeModels,
-		Long: "Delete a model from the data directory.\n" +
+		Long: "Delete a model from the data directory, and the copies that the cluster has made of it on other nodes.\n" +
 			"A model that cannot be downloaded again stays in the trash for a week; see `tandem models trash`.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c, _, err := a.config()
@@ -56,9 +56,17 @@ func (a *app) removeHere(ctx context.Context, c node.Config, name string, asJSON
 	if asJSON {
 		return printJSON(a.env.Out, done)
 	}
-	if done.Freed != (api.Freed{}) { // an older node does not say
+	switch {
+	case done.Freed != (api.Freed{}):
 		fmt.Fprintf(a.env.Err, "deleted %s; freed %s\n", name, humanize.IBytes(uint64(done.Bytes)))
 		fmt.Fprint(a.env.Err, trashAdvice(name, done.Freed, ""))
+	case len(done.WeightsUsedBy) > 0:
+		fmt.Fprintf(a.env.Err, "deleted %s; freed nothing, because its weights are also those of %s\n", name, strings.Join(done.WeightsUsedBy, ", "))
+	default: // an older node does not say more
+		fmt.Fprintf(a.env.Err, "deleted %s\n", name)
+	}
+	if len(done.DeletedOn) > 0 {
+		fmt.Fprintf(a.env.Err, "its copies on %s are deleted too\n", strings.Join(done.DeletedOn, ", "))
 	}
 	a.printWarnings(done.Warnings)
 	if len(done.RemainsOn) > 0 {

@@ -1,8 +1,6 @@
 package node_test
 
 import (
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -186,25 +184,24 @@ func TestFirstModelOfAJoinerDoesNotReplaceTheClusters(t *testing.T) {
 	})
 }
 
-// Older releases stored the model used last.
+// Releases up to 0.6.0 stored the model used last, which is the last one of each list here.
 func TestFirstModelOfAnExistingCluster(t *testing.T) {
-	for _, tt := range []struct{ used, want [2]string }{
-		{[2]string{"b", "b"}, [2]string{"b", "b"}},
-		{[2]string{"b", "c"}, [2]string{"b", "c"}},
-		{[2]string{"b", ""}, [2]string{"b", "b"}},
+	for _, tt := range []struct {
+		pulled [2][]string
+		want   [2]string
+	}{
+		{[2][]string{{"b", "a"}, {"b", "c"}}, [2]string{"b", "b"}},
+		{[2][]string{{"b", "a"}, {"c", "a"}}, [2]string{"b", "c"}},
+		{[2][]string{{"b", "a"}, nil}, [2]string{"b", "b"}},
 	} {
 		household.Run(t, func(t *testing.T, h *household.House) {
 			machines := []*household.Machine{startPlain(h, "desk", ""), startPlain(h, "attic", "")}
 			h.Settle()
 			for i, m := range slices.Backward(machines) {
 				m.Shutdown()
-				if tt.used[i] == "" {
-					continue
-				}
-				importAs(t, m, "a", 'a')
-				importAs(t, m, tt.used[i], uint64(tt.used[i][0]))
-				if err := os.WriteFile(filepath.Join(m.DataDir(), "models", "state.json"), []byte(`{"used":"`+tt.used[i]+`"}`), 0o600); err != nil {
-					t.Fatal(err)
+				for _, name := range tt.pulled[i] {
+					importAs(t, m, name, uint64(name[0]))
+					m.StoreAsRelease6(name)
 				}
 			}
 			for i, m := range machines {
@@ -212,6 +209,95 @@ func TestFirstModelOfAnExistingCluster(t *testing.T) {
 				wantDefault(t, tt.want[i], m)
 			}
 			wantDefault(t, tt.want[0], machines[0])
+			wantStored(t, machines[1], "a", slices.Contains(tt.pulled[1], "a"))
 		})
 	}
+}
+
+func TestADerivedDefaultReachesTheNodesThatHaveItsWeights(t *testing.T) {
+	household.Run(t, func(t *testing.T, h *household.House) {
+		desk, attic := startPlain(h, "desk", ""), startPlain(h, "attic", "")
+		pullNew(t, h, desk, "real", 1)
+		wantDefault(t, "real", desk, attic)
+		mustPost(t, desk, "/api/create", `{"model":"polite","from":"real","system":"Be polite.","stream":false}`)
+		mustPost(t, desk, "/admin/cluster/settings", `{"name":"default_model","value":"polite"}`)
+		time.Sleep(time.Minute)
+		desk.CutPower()
+		wantDefault(t, "polite", attic)
+		if shown := kvPost[struct{ System string }](t, attic, "/api/show", `{"model":"polite"}`, 200); shown.System != "Be polite." {
+			t.Errorf("attic has the system prompt %q", shown.System)
+		}
+
+		desk.Start()
+		deleteModel(t, attic, "polite")
+		time.Sleep(time.Minute)
+		wantStored(t, attic, "polite", false)
+	})
+}
+
+func TestARemovedDefaultStaysAwayAfterAnUpdate(t *testing.T) {
+	household.Run(t, func(t *testing.T, h *household.House) {
+		desk, laptop := startPlain(h, "desk", ""), startPlain(h, "laptop", "")
+		pullNew(t, h, desk, "real", 1)
+		wantDefault(t, "real", desk, laptop)
+		deleteModel(t, laptop, "real")
+		pullNew(t, h, desk, "real", 2)
+		wantDefault(t, "real", laptop)
+		laptop.Restart()
+		wantDefault(t, "real", laptop)
+		wantStored(t, laptop, "real", false)
+	})
+}
+
+func TestCommandsNameTheNodesThatCopyOrLoseTheDefault(t *testing.T) {
+	household.Run(t, func(t *testing.T, h *household.House) {
+		desk := startPlain(h, "desk", "")
+		attic, den := startPlain(h, "attic", ""), startPlain(h, "den", "")
+		startPlain(h, "frugal", noCopies)
+		h.Settle()
+		wantIn := func(text, want string) {
+			t.Helper()
+			if !strings.Contains(text, want) {
+				t.Errorf("%s lacks %q", text, want)
+			}
+		}
+		post := func(path, body string) string {
+			_, text := desk.PostAs("", path, body)
+			return text
+		}
+		h.Publish("real", coderFile(t, 1))
+		wantIn(post("/admin/models/fit", `{"model":"real"}`), "copied to attic, den,")
+		pullNew(t, h, desk, "real", 1)
+		wantDefault(t, "real", attic, den)
+
+		pullNew(t, h, desk, "daily", 2)
+		if fit := post("/admin/models/fit", `{"model":"daily"}`); strings.Contains(fit, "copied") {
+			t.Error(fit)
+		}
+		wantIn(post("/admin/cluster/settings", `{"name":"default_model","value":"daily"}`), "copied to attic, den,")
+		wantDefault(t, "daily", attic, den)
+		h.Publish("daily", coderFile(t, 3))
+		wantIn(post("/api/pull", `{"model":"daily"}`), "replaces the copies on attic, den")
+		time.Sleep(2 * time.Minute)
+
+		// While den has an original, attic keeps its replica.
+		mustPost(t, den, "/api/pull", `{"model":"daily","stream":false}`)
+		time.Sleep(time.Minute)
+		_, removal := desk.Delete("/api/delete?local", `{"model":"daily"}`)
+		wantIn(removal, `"remains_on":["attic","den"]`)
+		time.Sleep(time.Minute)
+		_, removal = den.Delete("/api/delete?local", `{"model":"daily"}`)
+		wantIn(removal, `"deleted_on":["attic"]`)
+	})
+}
+
+func TestRemovingWeightsThatAnotherNameSharesSaysSo(t *testing.T) {
+	household.Run(t, func(t *testing.T, h *household.House) {
+		desk := startPlain(h, "desk", "")
+		pullNew(t, h, desk, "real", 1)
+		mustPost(t, desk, "/api/copy", `{"source":"real","destination":"twin"}`)
+		if _, removal := desk.Delete("/api/delete?local", `{"model":"real"}`); !strings.Contains(removal, `"weights_used_by":["twin`) {
+			t.Errorf("the response is %q", removal)
+		}
+	})
 }

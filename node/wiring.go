@@ -182,12 +182,19 @@ type keyStore struct {
 
 // Set checks the one setting whose values depend on the cluster's models.
 func (c clusterAPI) Set(ctx context.Context, name, value string) (_ any, err error) {
+	var copies string
 	if name == library.DefaultSetting && c.aliases.Members(value) == nil {
 		if value, err = c.CheckDefault(ctx, value); err != nil {
 			return nil, err
 		}
+		copies = c.CopiesOfDefault(value)
 	}
-	return c.Admin.Set(ctx, name, value)
+	result, err := c.Admin.Set(ctx, name, value)
+	if agreed, ok := result.(admin.Agreed); ok {
+		agreed.Note = copies
+		result = agreed
+	}
+	return result, err
 }
 
 func (n *Node) openAPI() {

@@ -208,12 +208,16 @@ func (s *Server) remove(w http.ResponseWriter, r *http.Request) {
 	left, err := s.removeModel(r.Context(), name, local)
 	if !local {
 		left.Freed = contract.Freed{}
+		left.WeightsUsedBy = nil
 	}
 	notes := slices.Concat(left.Warnings, left.Pending)
 	if len(left.RemainsOn) > 0 {
 		notes = append(notes, "the model remains on "+strings.Join(left.RemainsOn, ", "))
 	}
-	if err != nil || len(notes) == 0 && left.Freed == (contract.Freed{}) {
+	if len(left.DeletedOn) > 0 {
+		notes = append(notes, "the model is also deleted on "+strings.Join(left.DeletedOn, ", "))
+	}
+	if err != nil || len(notes)+len(left.WeightsUsedBy) == 0 && left.Freed == (contract.Freed{}) {
 		s.done(w, err, http.StatusOK)
 		return
 	}

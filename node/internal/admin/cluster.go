@@ -57,6 +57,7 @@ type Agreed struct {
 	Pins     int             `json:"pins"`   // prefixes whose KV all nodes keep
 
 	Problems []string `json:"problems,omitempty"` // a split cluster, what a merge dropped, a failing disk
+	Note     string   `json:"note,omitempty"`     // after a change: what it makes other nodes do
 }
 
 // AgreedSetting is one value that all nodes share.

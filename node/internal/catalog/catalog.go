@@ -59,6 +59,7 @@ type Catalog struct {
 	mu sync.Mutex
 	stored
 	live     map[member.ID]*listed // including this node
+	removing map[string]time.Time  // by name: Requested of the model that MarkRemoved was given in this run
 	revision uint64                // counts the changes of News
 }
 
@@ -72,8 +73,7 @@ type stored struct {
 	Sleep map[member.ID]reports.SleepRecord `json:"sleep,omitempty"`
 	// Former are the pulled models of reinstalled nodes, which return if only a volume was missing.
 	Former []contract.Model `json:"former,omitempty"`
-	// Declined are the digests that the owner has deleted on this node, the latest last.
-	Declined []string `json:"declined,omitempty"`
+	choices
 }
 
 // holding is a peer as it was last heard of.
@@ -109,19 +109,20 @@ type OwnModel struct {
 
 // Open starts empty if the stored catalog is unusable: reports fill it again.
 func Open(o Options) *Catalog {
-	c := &Catalog{o: o, live: map[member.ID]*listed{}}
+	c := &Catalog{o: o, live: map[member.ID]*listed{}, removing: map[string]time.Time{}}
 	if err := c.read(); err != nil && !errors.Is(err, os.ErrNotExist) {
 		c.stored = stored{}
 		o.Log.Warn("cannot read the list of known models; those of absent nodes are unknown until they return", "file", c.path(), "error", err)
 	}
 	if c.Cluster != "" && !o.SameCluster(c.Cluster) {
-		c.stored = stored{Own: c.Own, Declined: c.Declined}
+		c.stored = stored{Own: c.Own, choices: c.choices}
 	}
 	c.Version, c.Cluster = fileVersion, o.Cluster
 	if c.Nodes == nil {
 		c.Nodes = map[member.ID]holding{}
 	}
 	c.adoptDeletionsLocked()
+	c.adoptRemovalsLocked()
 	return c
 }
 
@@ -283,6 +284,7 @@ func (c *Catalog) SetOwnModels(own []OwnModel) {
 			case card.Digest != last.Digest:
 				c.noteUpdateLocked(card, last)
 			}
+			c.readmitLocked(card)
 			own[i].Card = card
 		}
 		changed = !reflect.DeepEqual(own, c.Own)

@@ -109,25 +109,6 @@ func (c *Catalog) DeleteHere(name, digest string) {
 	})
 }
 
-// declinedMax bounds the digests of Removed, which travel in every report.
-const declinedMax = 32
-
-// MarkRemoved records that the owner deletes a file on this node, so that the planner does not copy it back.
-func (c *Catalog) MarkRemoved(digest string) {
-	c.mu.Lock()
-	others := slices.DeleteFunc(slices.Clone(c.Declined), func(d string) bool { return d == digest })
-	c.Declined = append(others[max(0, len(others)+1-declinedMax):], digest)
-	c.mu.Unlock()
-	c.Save()
-}
-
-// Removed lists the digests of MarkRemoved. The caller must not modify them.
-func (c *Catalog) Removed() []string {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.Declined
-}
-
 // DeleteEverywhere orders all nodes that belong to the cluster now to delete the known files of a
 // name. A machine that joins later keeps its own file. assigned is the digest of the name's assignment,
 // or "". It also returns the absent nodes that have to apply the order.

@@ -251,6 +251,19 @@ func (c *Catalog) Outdated(name string) []Absent {
 	})
 }
 
+// Updating names the other nodes that respond, and still have a file of a name that has been replaced.
+func (c *Catalog) Updating(name string) (nodes []string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, l := range c.copiesLocked(name) {
+		if _, replaced := c.replacementLocked(l); replaced && l.Holder.ID != c.o.Self.ID && !c.isAbsentLocked(l.Holder.ID) {
+			nodes = append(nodes, l.Holder.Name)
+		}
+	}
+	slices.Sort(nodes)
+	return nodes
+}
+
 // Newest is the latest version that is known of a name, or of its deletion.
 func (c *Catalog) Newest(name string) time.Time {
 	c.mu.Lock()

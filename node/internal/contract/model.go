@@ -97,8 +97,11 @@ func (p *Pipeline) Header() string {
 // Removal says what is left of a model after a deletion.
 type Removal struct {
 	RemainsOn []string `json:"remains_on,omitempty"` // names of nodes
-	Pending   []string `json:"pending,omitempty"`    // a sentence for each absent node that has yet to delete it
-	Warnings  []string `json:"warnings,omitempty"`   // about a shared directory, or a record that was not saved
+	DeletedOn []string `json:"deleted_on,omitempty"` // the other nodes that lose their copy
+	// WeightsUsedBy are the models on this node that keep its file in use.
+	WeightsUsedBy []string `json:"weights_used_by,omitempty"`
+	Pending       []string `json:"pending,omitempty"`  // a sentence for each absent node that has yet to delete it
+	Warnings      []string `json:"warnings,omitempty"` // about a shared directory, or a record that was not saved
 	Freed
 }
 

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -91,8 +90,8 @@ func (pv *Provider) serveDefault(ctx context.Context) {
 		pv.remember(nominee{name: name})
 	}
 	if pv.servesStarter() { // a real model may have been pulled while the node was stopped
-		pulled := func(m models.Model) bool { return !m.Requested.IsZero() && pv.betterThanStarter(m) }
-		if m, ok := pv.store.Default(ctx, pulled); ok {
+		pulled := func(m models.Model) bool { return !m.Requested.IsZero() && pv.canServe(m) }
+		if m, ok := pv.firstPulled(ctx, pulled); ok {
 			pv.replaceStarter(m)
 		}
 	}
@@ -100,20 +99,20 @@ func (pv *Provider) serveDefault(ctx context.Context) {
 	pv.started.Store(true)
 }
 
-// chooseDefault is the choice of the default model: --model, else the cluster's choice or another that is on
-// the machine, else what the cluster serves that this node joins, else a small one that
+// chooseDefault is the choice of the default model: --model, else the cluster's choice, this node's or another
+// that is on the machine, else what the cluster serves that this node joins, else a small one that
 // is pulled, else the one in the program.
 func (pv *Provider) chooseDefault(ctx context.Context) (string, error) {
 	if len(pv.env.Config.Models) > 0 {
 		return pv.provideFlagged(ctx, pv.env.Config.Models[0])
 	}
 	pv.choseWithoutDisk = diskAbsent(pv.store)
-	for _, name := range pv.clusterDefaults() {
+	for _, name := range append(pv.clusterDefaults(), pv.fleet.Catalog.OwnDefault()) {
 		if m, err := pv.store.Resolve(name); err == nil && pv.runner.Layouts.Fits(m) {
 			return m.Name, nil
 		}
 	}
-	if m, ok := pv.store.Default(ctx, pv.runner.Layouts.Fits); ok {
+	if m, ok := pv.unrecordedDefault(ctx); ok {
 		pv.env.Log.Info("no --model: serving one that is on this machine", "model", m.Name)
 		return m.Name, nil
 	}
@@ -134,8 +133,8 @@ func (pv *Provider) chooseDefault(ctx context.Context) (string, error) {
 		pv.env.Log.Info("no --model: the cluster splits its default model, so this node fetches only the layers that it runs", "model", name)
 		return name, nil
 	}
-	if t, listed := pv.fleet.Catalog.Find(ref); listed && slices.Contains(pv.fleet.Catalog.Removed(), t.Digest) {
-		return ref, nil // the owner has deleted it here, so the other nodes answer
+	if t, listed := pv.fleet.Catalog.Find(ref); listed && (pv.fleet.Catalog.IsRemoved(ref, t.Digest) || pv.leavesToStages(t) || pv.tooLarge(ctx, t)) {
+		return ref, nil // the other nodes answer
 	}
 	if ref != "" {
 		name, err := pv.copyServed(ctx, ref)

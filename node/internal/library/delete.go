@@ -23,25 +23,41 @@ func (l *Library) DeleteInCluster(ctx context.Context, name string) error {
 
 // Remove deletes a model on this node. A node that lacks it deletes it where it is stored, unless local is set.
 func (l *Library) Remove(ctx context.Context, name string, local bool) (r contract.Removal, err error) {
-	_, err = l.store.Resolve(name)
+	m, err := l.store.Resolve(name)
+	holders := l.storedElsewhere(name)
 	var sharers []string
 	if err == nil {
 		sharers, r.Warnings = l.sharers(ctx)
 	}
-	switch onlyElsewhere := errors.Is(err, models.ErrNotFound) && len(l.storedElsewhere(name)) > 0; {
+	switch onlyElsewhere := errors.Is(err, models.ErrNotFound) && len(holders) > 0; {
 	case local:
 		r.Freed, err = l.deleteLocal(ctx, name)
 	case onlyElsewhere:
 		r.Pending, err = l.deleteElsewhere(ctx, name)
+		r.DeletedOn = holders
 		return r, err
 	default:
 		r.Freed, err = l.deleteWithReplicas(ctx, name)
 	}
-	r.RemainsOn = slices.DeleteFunc(l.storedElsewhere(name), func(node string) bool { return slices.Contains(sharers, node) })
+	remaining := l.storedElsewhere(name)
+	r.RemainsOn = except(remaining, sharers)
+	r.DeletedOn = except(holders, remaining)
+	r.WeightsUsedBy = l.namesOf(ctx, m.Digest)
 	if warning := l.unsavedDeletion(); warning != "" {
 		r.Warnings = append(r.Warnings, warning)
 	}
 	return r, err
+}
+
+// namesOf lists the local models that have a file, whose digest may be unknown.
+func (l *Library) namesOf(ctx context.Context, digest string) (names []string) {
+	list, _ := l.store.List(ctx) // the names only explain a result
+	for _, m := range list {
+		if digest != "" && m.Digest == digest {
+			names = append(names, m.Name)
+		}
+	}
+	return names
 }
 
 // unsavedDeletion is the warning for a deletion whose records are only in memory, or "". The command
@@ -121,15 +137,26 @@ func (l *Library) Delete(ctx context.Context, name string) error {
 func (l *Library) deleteWithReplicas(ctx context.Context, name string) (contract.Freed, error) {
 	m, err := l.store.Resolve(name)
 	owned := err == nil && !m.Replica
-	if m.Digest != "" && l.onNode() && !l.store.IsDerived(name) && l.store.MayDelete(name) == nil { // before a plan can miss the file
-		l.fleet.Catalog.MarkRemoved(m.Digest)
+	if err == nil && l.onNode() && l.store.MayDelete(name) == nil { // before a plan can miss the file
+		l.fleet.Catalog.MarkRemoved(cardOf(m), len(l.namesOf(ctx, m.Digest)) == 1)
 	}
 	freed, err := l.deleteHere(ctx, models.Order{Name: name, Digest: m.Digest, Reason: "the owner deleted it on this node"})
 	if err == nil && owned && l.onNode() {
 		l.publishNow(ctx)
-		l.fleet.Catalog.DeleteHere(m.Name, m.Digest)
+		if !l.staysDefault(m) {
+			l.fleet.Catalog.DeleteHere(m.Name, m.Digest)
+		}
 	}
 	return freed, err
+}
+
+// staysDefault reports whether a model that was removed here is the cluster's default, of which another
+// node has an original. Its replicas would be copied again at once.
+func (l *Library) staysDefault(m models.Model) bool {
+	named := func(name string) bool { return catalog.SameName(name, m.Name) }
+	return slices.ContainsFunc(l.Provider.clusterDefaults(), named) && slices.ContainsFunc(l.fleet.Catalog.HeldAs(m.Digest), func(c catalog.Listing) bool {
+		return named(c.Name) && c.Source != catalog.SourceReplica && string(c.Holder.ID) != l.env.ID
+	})
 }
 
 // deleteHere carries out an order on this node. The model stays deleted even if it is assigned to it.

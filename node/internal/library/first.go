@@ -8,12 +8,12 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"tandem/cluster/quorum"
 	"tandem/node/internal/catalog"
 	"tandem/node/internal/engines"
 	"tandem/node/internal/jobs"
-	"tandem/node/internal/reports"
 	"tandem/node/models"
 	"tandem/node/models/builtin"
 )
@@ -70,9 +70,51 @@ func (pv *Provider) exists(name string) bool {
 // remember makes a model the default of the next start, and nominates it for the cluster.
 func (pv *Provider) remember(n nominee) {
 	if !isStarter(n.name) {
-		pv.store.Used(n.name)
+		pv.setOwnDefault(n.name)
 		pv.nominee.Store(&n)
 	}
+}
+
+// setOwnDefault records the default of the next start. The store's copy is for older releases, and for
+// commands that run without a node.
+func (pv *Provider) setOwnDefault(name string) {
+	pv.fleet.Catalog.SetOwnDefault(name)
+	pv.store.Used(name)
+}
+
+// unrecordedDefault chooses among the local models, if none that is recorded is here. Releases up to
+// 0.6.0 have stored the model that was used last, which is no choice of the owner's, and neither is a
+// copy that the cluster made. So the first one that was pulled takes the place of those.
+func (pv *Provider) unrecordedDefault(ctx context.Context) (models.Model, bool) {
+	fits := pv.runner.Layouts.Fits
+	m, ok := pv.store.Default(ctx, func(m models.Model) bool { return !m.Replica && fits(m) })
+	if !ok {
+		return pv.store.Default(ctx, fits)
+	}
+	if m.Source == models.Own && !isStarter(m.Name) {
+		if first, ok := pv.firstPulled(ctx, fits); ok {
+			return first, true
+		}
+	}
+	return m, true
+}
+
+// firstPulled is the chat model that came into the store first, other than a starter or a replica.
+func (pv *Provider) firstPulled(ctx context.Context, usable func(models.Model) bool) (models.Model, bool) {
+	list, _ := pv.store.List(ctx) // without it, there is none
+	list = slices.DeleteFunc(slices.Clone(list), func(m models.Model) bool {
+		return m.Source != models.Own || m.Replica || isStarter(m.Name) || !m.Info.CanChat() || !usable(m)
+	})
+	if len(list) == 0 {
+		return models.Model{}, false
+	}
+	pulled := func(m models.Model) time.Time {
+		if m.Requested.IsZero() { // it was pulled on another node
+			return m.Modified
+		}
+		return m.Requested
+	}
+	return slices.MinFunc(list, func(a, b models.Model) int { return pulled(a).Compare(pulled(b)) }), true
 }
 
 // defaultJobs is what this node has to do to share the cluster's default model.
@@ -89,7 +131,7 @@ func (pv *Provider) defaultJobs() map[defaultJob]jobs.Job {
 		if err == nil && m.Name != own && pv.canServe(m) {
 			return map[defaultJob]jobs.Job{{action: "load", model: name}: {Run: func(ctx context.Context) error { return pv.adopt(ctx, m) }}}
 		}
-		if t, listed := pv.fleet.Catalog.Find(name); errors.Is(err, models.ErrNotFound) && listed && pv.wouldUse(t) {
+		if t, listed := pv.fleet.Catalog.Find(name); errors.Is(err, models.ErrNotFound) && listed && pv.wouldCopy(t) {
 			job := defaultJob{action: "copy", model: name, engine: engines.StockDir(pv.env.Config)}
 			wanted[job] = jobs.Job{Cancel: true, Run: func(ctx context.Context) error { return pv.copyDefault(ctx, t) }}
 		}
@@ -113,11 +155,17 @@ func (pv *Provider) mayRecord(own string) bool {
 	if !pv.mesh.IsOpen() || pv.mesh.AwaitsCode() || !pv.mesh.Quorum.Status().HasQuorum {
 		return false
 	}
+	if n.fresh {
+		return true
+	}
+	if m, err := pv.store.Resolve(own); err == nil && m.Replica { // this node serves it only for lack of another
+		return false
+	}
 	// Nodes that come from an older release with different defaults keep them, and an absent one may have another.
 	rivals := pv.fleet.Catalog.Listings(func(l catalog.Listing) bool {
-		return l.Default && !isStarter(l.Name) && !catalog.SameName(l.Name, own)
+		return l.Default && l.Source != catalog.SourceReplica && !isStarter(l.Name) && !catalog.SameName(l.Name, own)
 	})
-	return n.fresh || len(rivals)+len(pv.fleet.Catalog.Absent()) == 0
+	return len(rivals)+len(pv.fleet.Catalog.Absent()) == 0
 }
 
 // record commits the cluster's first model. If two nodes do so at once, both follow the later change.
@@ -127,40 +175,6 @@ func (pv *Provider) record(ctx context.Context, name string) error {
 		pv.nominee.Store(&nominee{name: name}) // so that it does not prevail in a cluster that this node joins
 	}
 	return err
-}
-
-// wouldUse reports whether this node would run the whole of a peer's model, and can copy it without waking anybody.
-func (pv *Provider) wouldUse(t reports.Target) bool {
-	if t.Digest == "" || pv.env.Config.ReplicaDisk == 0 || slices.Contains(pv.fleet.Catalog.Removed(), t.Digest) {
-		return false
-	}
-	if _, here := pv.runner.ByDigest(t.Digest); here || len(pv.fleet.Catalog.FileHolders(t.Digest)) == 0 {
-		return false
-	}
-	host, gpu := pv.runner.Layouts.Capacity()
-	room := host + gpu
-	for _, peer := range pv.fleet.Connected() {
-		if stages := peer.Load.Stages; stages != nil && slices.Contains(stages.Splits, t.Digest) {
-			room = cmp.Or(gpu, host) // otherwise it does more as a stage, which fetches only its layers
-		}
-	}
-	return t.Size+t.Size/8 <= room // with KV and buffers
-}
-
-// copyDefault makes a replica, so that the copy goes when the owner deletes the original.
-func (pv *Provider) copyDefault(ctx context.Context, t reports.Target) error {
-	room, err := pv.library.Copier.replicaRoom(ctx)
-	if err != nil {
-		return err
-	}
-	if t.Size > room-pv.store.SliceBytes() {
-		return errors.New("a copy would exceed --replica-disk, so other nodes answer; `tandem pull` copies it anyway")
-	}
-	if pv.servesStarter() && pv.defaultNeedsEngine(ctx, t) { // beside models of its own, the engine is the owner's choice
-		return pv.installForDefault(ctx, t.Name) // a new engine makes a new job, which copies
-	}
-	pv.env.Log.Info("copying the cluster's default model; --replica-disk 0 prevents that", "model", t.Name)
-	return pv.library.Copier.Replicate(ctx, t.Name, t.Digest)
 }
 
 // adopt makes the cluster's default model this node's own. It is loaded ahead only in place of a

@@ -202,12 +202,15 @@ func (pl *Puller) pullToEnd(ctx context.Context, ref string, progress func(api.P
 	return rpc.Refusal(ref, err)
 }
 
-// reportPending names the absent nodes whose file a pull has just replaced.
+// reportPending names the other nodes whose file a pull has just replaced.
 func (pl *Puller) reportPending(ctx context.Context, ref string, progress func(api.PullProgress)) {
 	pl.library.publishNow(ctx)
 	m, _ := pl.store.Pulled(ref) // without a name, no node is pending
 	for _, node := range pl.fleet.Catalog.Outdated(m.Name) {
 		progress(api.PullProgress{Status: pending(node, "takes the new file")})
+	}
+	if nodes := pl.fleet.Catalog.Updating(m.Name); len(nodes) > 0 {
+		progress(api.PullProgress{Status: "the new file replaces the copies on " + strings.Join(nodes, ", ")})
 	}
 }
 

@@ -17,11 +17,16 @@ func (cp *Copier) Replicate(ctx context.Context, name, digest string) error {
 	if _, here := cp.runner.ByDigest(digest); here {
 		return nil
 	}
+	return cp.replicateName(ctx, name, digest)
+}
+
+// replicateName is Replicate even if the file is here under another name.
+func (cp *Copier) replicateName(ctx context.Context, name, digest string) error {
 	cards := cp.fleet.Catalog.Listings(func(c catalog.Listing) bool { return c.Digest == digest && presence.Of(c.Holder.State).LendsFiles })
 	if len(cards) == 0 {
 		return errNoHolder
 	}
-	m := replicaOf(cards[max(0, slices.IndexFunc(cards, func(c catalog.Listing) bool { return c.Name == name }))])
+	m := replicaOf(cards[max(0, slices.IndexFunc(cards, func(c catalog.Listing) bool { return catalog.SameName(c.Name, name) }))])
 	return cp.copyModel(ctx, m, cp.sources(m))
 }
 
@@ -32,8 +37,10 @@ func (cp *Copier) replicaRoom(ctx context.Context) (int64, error) {
 		return 0, err
 	}
 	var replicas int64
+	counted := map[string]bool{} // names may share a file
 	for _, m := range local {
-		if m.Replica {
+		if m.Replica && !counted[m.Digest] {
+			counted[m.Digest] = true
 			replicas += m.Size
 		}
 	}

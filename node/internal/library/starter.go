@@ -66,13 +66,13 @@ func (pv *Provider) replaceStarter(m models.Model) {
 		return
 	}
 	pv.runner.Readiness.SetDefault(m.Name)
-	pv.store.Used(m.Name) // for the next start
+	pv.setOwnDefault(m.Name)
 	pv.env.Log.Info("no --model: the pulled model becomes the default", "model", m.Name)
 	pv.env.Go(func() {
 		if err := pv.warm(pv.env.Stopping, m.Name); err != nil && pv.env.Stopping.Err() == nil {
 			pv.env.Log.Warn("the pulled model cannot be loaded; the default stays", "model", m.Name, "default", starter, "error", err)
 			pv.runner.Readiness.SetDefault(starter)
-			pv.store.Used(starter)
+			pv.setOwnDefault(starter)
 		} else if err == nil {
 			pv.remember(nominee{name: m.Name, fresh: !pv.exists(pv.firstModel())})
 		}

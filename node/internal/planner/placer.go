@@ -124,7 +124,7 @@ func (pl *Placer) follow(pins []quorum.ModelPin, current bool) {
 		pl.preloadOrders(plan.Preloads, pl.own, orders)
 	}
 	for _, m := range pl.replicas {
-		if auto && current && slices.Contains(plan.Delete, scheduler.NodeFile{Node: self, Digest: m.Digest}) {
+		if auto && current && !p.runner.Readiness.IsDefault(m.Name) && slices.Contains(plan.Delete, scheduler.NodeFile{Node: self, Digest: m.Digest}) {
 			orders[order{actDelete, m.Name, m.Digest}] = "it is no longer used"
 		} else {
 			orders[order{actRefresh, m.Name, m.Digest}] = ""

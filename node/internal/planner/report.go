@@ -49,7 +49,10 @@ func (pl *Placer) Report(r *reports.LoadReport, list []models.Model) {
 			f.Demand = 0
 		}
 		if r.Models[i].Facts = f; m.Replica {
-			replicas, copied = append(replicas, m), copied+f.Size
+			if !slices.ContainsFunc(replicas, func(other models.Model) bool { return other.Digest == m.Digest }) { // names may share a file
+				copied += f.Size
+			}
+			replicas = append(replicas, m)
 		}
 	}
 	c, free := &p.env.Config, int64(coarse(float64(p.store.FreeBytes())))

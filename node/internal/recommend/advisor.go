@@ -153,7 +153,11 @@ func (a *Advisor) Fit(ctx context.Context, ref string) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return a.cluster(ctx).fit(m, installed), nil
+	e := a.cluster(ctx).fit(m, installed)
+	if copies := a.library.CopiesOfPull(ref, m.header.CanChat()); copies != "" && strings.HasPrefix(e.Summary, "It fits") {
+		e.Summary += " " + copies
+	}
+	return e, nil
 }
 
 // Search returns the response of /admin/models/search.
