@@ -2,6 +2,7 @@
 
 import json
 import os
+import random
 import shlex
 import struct
 import subprocess
@@ -21,7 +22,8 @@ from gpu_servers import LlamaServer, Server, cpu_seconds
 
 LINK_MBIT, DISK_GB = 1000, 2
 START_SECONDS = 900
-QUIET_SECONDS, QUIET_CPU_SECONDS = 5, 0.25
+QUIET_SECONDS, RETRY_SECONDS = 4, 35
+IDLE_CPU_SHARE = 0.1
 CLUSTER_SECONDS = 20  # a new leader places models after 15
 
 
@@ -50,9 +52,10 @@ def with_ram(gib: int, directory: Path) -> list[str]:
 class Machines:
     """tandem on each of them."""
 
-    def __init__(self, setup: Setup, programs: Programs, work: Path, stack: ExitStack) -> None:
+    def __init__(self, setup: Setup, programs: Programs, seed: int, work: Path, stack: ExitStack) -> None:
         self.setup = setup
         self.programs = programs
+        self.seed = seed
         self.model = setup.work.model
         self.work = work
         self.file = store(self.model, work / "ollama", True, MODELS[self.model]())
@@ -81,6 +84,8 @@ class Machines:
                  "--kv-ram", "2GiB", *(f"--join={s.gossip}" for s in self.servers), *shlex.split(self.setup.flags)]
         server = Server(self.programs.node, self.work / name, self.cards, flags, {}, name)
         (server.data / "models").mkdir(parents=True)
+        # The ids decide which node leads a pipeline, and that must be the same on all sides.
+        (server.data / "node-id").write_text(random.Random(f"{self.seed} {name}").randbytes(16).hex() + "\n")
         system("mount -t tmpfs -o size=1T none", server.data / "models")  # plans must not depend on the host's disk
         skip_hashing(self.work / name, [self.file] if machine.card else [], name)
         return server
@@ -98,15 +103,29 @@ class Machines:
         self.settle()
 
     def settle(self) -> None:
-        """Waits for loads and self-benchmarks."""
+        """Waits for loads and self-benchmarks. If no node has the model, one may be about to try again."""
+        active = time.monotonic()
 
         def is_quiet() -> bool:
-            clock = self.clock()
+            nonlocal active
+            before = self.activity()
             cpu = cpu_seconds(os.getpid())
-            time.sleep(QUIET_SECONDS)
-            return self.clock() == clock and cpu_seconds(os.getpid()) - cpu < QUIET_CPU_SECONDS * len(self.servers)
+            time.sleep(1)
+            if self.activity() != before or cpu_seconds(os.getpid()) - cpu > IDLE_CPU_SHARE * len(self.servers):
+                active = time.monotonic()
+            quiet = time.monotonic() - active
+            return quiet > RETRY_SECONDS or quiet > QUIET_SECONDS and self.is_loaded()
 
-        self.entry.until("all are idle", is_quiet, START_SECONDS)
+        self.entry.until("all are idle", is_quiet, START_SECONDS, interval=0)
+
+    def activity(self) -> list[float]:
+        return [self.clock(), *(server.log.stat().st_size for server in self.servers)]
+
+    def is_loaded(self) -> bool:
+        """A node has the model, and none is loading it."""
+        latest = [e["msg"] for server in self.servers
+                  for e in self.events(server, "model_loading", "model_loaded", "model_failed", "model_unloaded")[-1:]]
+        return "model_loaded" in latest and "model_loading" not in latest
 
     def stop(self) -> None:
         for server in self.servers:
@@ -127,10 +146,10 @@ class Machines:
     def named(self, name: str) -> Server:
         return next((server for server in self.servers if server.name == name), self.entry)
 
-    def events(self, server: Server, kind: str) -> list[Any]:
+    def events(self, server: Server, *kinds: str) -> list[Any]:
         """Those of the model."""
         logged = [json.loads(line) for line in server.logged().split("\n")[:-1] if line.startswith('{"')]
-        return [e for e in logged if e["msg"].replace(" ", "_") == kind and e["model"].startswith(self.model)]
+        return [e for e in logged if e["msg"].replace(" ", "_") in kinds and e["model"].startswith(self.model)]
 
     def responder(self, request: int) -> str:
         """The node that answered a request, counted from 0. The headers lack it if they were sent during a load."""
@@ -152,7 +171,7 @@ class Machines:
     def layout(self, node: str) -> str:
         model, pipeline = self.loaded(node)
         if not pipeline:
-            return f"{node}: {model.get('layout', 'unloaded')}"
+            return f"{node}: {model.get('layout', 'unloaded right after the response')}"
         stages = []
         for stage in pipeline["stages"]:
             last = (self.events(self.named(stage["node"]), "stage_loaded") or [{}])[-1]

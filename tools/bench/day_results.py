@@ -53,7 +53,8 @@ class Result:
     def summary(self) -> str:
         days = "; ".join(f"day {day}: {self.seconds(day):.0f} s, {self.loads(day)} loads" for day in {r.day for r in self.requests})
         outcome = f"FAILED: {self.error}" if self.error else days
-        return f"{self.label} | {outcome} | the run took {self.wall:.0f} s, and {self.cpu:.0f} s of CPU"
+        real = sum(r.real for r in self.requests)
+        return f"{self.label} | {outcome} | real: {real:.0f} s waited, {self.wall:.0f} s in all, {self.cpu:.0f} s of CPU"
 
     def save(self, path: Path) -> None:
         partial = path.with_suffix(".partial")
@@ -145,5 +146,9 @@ def report_rates(results: dict[str, Result | None]) -> bool:
             return f"none / {measured:.1f}"
         return f"{predicted:.1f} / {measured:.1f} ({predicted / measured - 1:+.0%})"
 
-    return table("Tokens/s: predicted by the node / modelled by the stand-in.", ["Home", "Decode", "Prefill", "Verdict"],
-                 [[home, cell(r, "decode"), cell(r, "prefill"), rates_verdict(r)] for home, r in results.items()])
+    def delay(result: Result | None) -> str:
+        return f"{result.requests[-1].real / result.requests[-1].seconds:.2f}" if result and not result.error else ""
+
+    return table("Tokens/s: predicted by the node / modelled by the stand-in. Nodes measure by the real clock.",
+                 ["Home", "Decode", "Prefill", "Real over modelled wait", "Verdict"],
+                 [[home, cell(r, "decode"), cell(r, "prefill"), delay(r), rates_verdict(r)] for home, r in results.items()])

@@ -38,7 +38,7 @@ class Run:
 
 def play(run: Run, work: Path, result: Result, stack: ExitStack) -> None:
     kind = LlamaMachines if run.setup.program == "llama-server" else Machines
-    machines = kind(run.setup, run.programs, work, stack)
+    machines = kind(run.setup, run.programs, run.seed, work, stack)
     agent = Agent(machines, run.seed)
     result.requests = agent.requests
     machines.start()
