@@ -276,7 +276,7 @@ func (d *download) attempt(ctx context.Context) (done bool, err error) {
 			r.header.Set("If-Range", d.state.ETag)
 		}
 	}
-	resp, err := d.store.web.get(ctx, r)
+	resp, err := d.store.web.getFile(ctx, r)
 	if err != nil {
 		return false, err
 	}

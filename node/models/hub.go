@@ -67,7 +67,7 @@ func (s *Store) planHub(ctx context.Context, n Name, tried passed) (*plan, error
 			src.adapter, src.mtp = true, true
 			plan.files = append(plan.files, src)
 		}
-		if f.quant != "" && !isGGUF(n.tag) {
+		if f.quant != "" && matchesTag(f.quant, n.tag) {
 			n.tag = f.quant
 		}
 		made.Origin += "/" + f.path
@@ -180,6 +180,9 @@ func parseListing(text []byte) (*repository, error) {
 		repo.license = license
 	}
 	for _, r := range raw.Files {
+		if strings.Trim(r.LFS.Digest, "*") == "" { // a gated repository masks them; its download then asks for a token
+			r.LFS.Digest = ""
+		}
 		f := hubFile{path: r.Path, size: max(r.LFS.Size, r.Size), digest: r.LFS.Digest, quant: quantOf(r.Path)}
 		if cleanPath(r.Path) && f.size >= 0 && f.size <= maxBlob && (f.digest == "" || hexPattern.MatchString(f.digest)) {
 			repo.files = append(repo.files, f)

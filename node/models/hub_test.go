@@ -1,8 +1,11 @@
 package models
 
 import (
+	"bytes"
 	"context"
+	"errors"
 	"net/http"
+	"net/http/httptest"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -20,6 +23,7 @@ func TestHubFileChoice(t *testing.T) {
 		{"", "m-UD-Q4_K_XL.gguf", "m-BF16.gguf"},
 		{":q4_k_xl", "m-UD-Q4_K_XL.gguf", "m-Q4_K_M.gguf"},
 		{":Q4_K_M", "m-Q4_K_M.gguf", "m-UD-Q4_K_M.gguf"},
+		{":NVFP4", "m-NVFP4.gguf", "m-Q4_K_M.gguf m-NVFP4X.gguf"},
 		{":second-Q8_0.gguf", "sub/second-Q8_0.gguf", "m-Q8_0.gguf"},
 	} {
 		srv, files := newServer(t), map[string][]byte{tc.want: tiny()}
@@ -108,5 +112,42 @@ func TestRateLimits(t *testing.T) {
 		if ok := tc.seconds != nil; !slices.Equal(waits, tc.seconds) || (err == nil) != ok || shown != ok {
 			t.Errorf("%+v: waited %v, shown %v, %v", tc, waits, shown, err)
 		}
+	}
+}
+
+func TestAWordOfAFileNameStaysItsTag(t *testing.T) {
+	srv := newServer(t)
+	srv.repository("org/repo", revision, false, map[string][]byte{"m-tuned-Q4_K_M.gguf": tiny(), "m-Q4_K_M.gguf": other()})
+	s := srv.store(t)
+	if m, err := s.Pull(t.Context(), "hf.co/org/repo:tuned", nil); err != nil || m.Name != "hf.co/org/repo:tuned" {
+		t.Errorf("it is called %q: %v", m.Name, err)
+	}
+	if m, err := s.Pull(t.Context(), "hf.co/org/repo:Q4_K", nil); !errors.Is(err, ErrNotFound) {
+		t.Errorf("a part of a quantization gets %q: %v", m.Origin, err)
+	}
+}
+
+func TestMaskedDigestsCountAsAbsent(t *testing.T) {
+	repo, err := parseListing([]byte(`{"siblings":[{"rfilename":"m.gguf","lfs":{"size":9,"sha256":"` + strings.Repeat("*", 64) + `"}}]}`))
+	if err != nil || len(repo.files) != 1 || repo.files[0].digest != "" {
+		t.Errorf("%+v, %v", repo, err)
+	}
+}
+
+func TestAFileThatIsServedOnlyInRanges(t *testing.T) {
+	srv := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("Range") == "" {
+			w.WriteHeader(http.StatusBadRequest)
+			return
+		}
+		http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(tiny()))
+	}))
+	defer srv.Close()
+	s, _ := newStore(t, func(c *Config) { c.Client = srv.Client() })
+	if p, err := s.Peek(t.Context(), srv.URL+"/m.gguf"); err != nil || p.Bytes != int64(len(tiny())) {
+		t.Errorf("its header: %d bytes, %v", p.Bytes, err)
+	}
+	if m, err := s.Pull(t.Context(), srv.URL+"/m.gguf", nil); err != nil || m.Digest != sum(tiny()) {
+		t.Errorf("its download: %v", err)
 	}
 }

@@ -70,11 +70,11 @@ func (s *Store) peek(ctx context.Context, plan *plan) (_ Peeked, err error) {
 
 // openSource requests a file from its start. Its size is 0 if the server does not tell.
 func (s *Store) openSource(ctx context.Context, src source) (body io.ReadCloser, size int64, err error) {
-	resp, err := s.web.get(ctx, src.request)
+	resp, err := s.web.getFile(ctx, src.request)
 	if err != nil {
 		return nil, 0, err
 	}
-	if resp.StatusCode != http.StatusOK {
+	if resp.StatusCode != http.StatusOK && resp.StatusCode != http.StatusPartialContent {
 		resp.Body.Close()
 		return nil, 0, statusError(src.url, resp.StatusCode)
 	}

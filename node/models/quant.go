@@ -78,6 +78,12 @@ func (f hubFile) namedBy(tag string) bool {
 	return isGGUF(tag) && strings.EqualFold(path.Base(f.path), tag)
 }
 
+// hasWord reports whether a tag is a word of a file's name, as NVFP4 is of model-NVFP4.gguf.
+func (f hubFile) hasWord(tag string) bool {
+	word := regexp.MustCompile(`[-._/]` + regexp.QuoteMeta(strings.ToLower(tag)) + `[-./]`)
+	return word.MatchString("/" + stem(f.path) + "/")
+}
+
 // matchesTag reports whether a tag selects a quantisation. The UD- prefix is optional.
 func matchesTag(quant, tag string) bool {
 	return tag == defaultTag || strings.EqualFold(quant, tag) || strings.EqualFold(quant, "UD-"+tag)
@@ -85,11 +91,19 @@ func matchesTag(quant, tag string) bool {
 
 // choose picks a file by its quantisation or name, or the preferred one if want is
 // "latest". Within a quantisation, whole files come before split ones, and shorter paths
-// before longer.
-func choose(files []hubFile, want string) (best hubFile, found bool) {
+// before longer. If there is none, any word of a name will do, as in llama.cpp's -hf.
+func choose(files []hubFile, want string) (hubFile, bool) {
+	if f, found := firstChoice(files, func(f hubFile) bool { return matchesTag(f.quant, want) || f.namedBy(want) }); found {
+		return f, true
+	}
+	return firstChoice(files, func(f hubFile) bool { return f.hasWord(want) })
+}
+
+func firstChoice(files []hubFile, fits func(hubFile) bool) (best hubFile, found bool) {
 	for _, f := range files {
-		if (matchesTag(f.quant, want) || f.namedBy(want)) && (!found || before(f, best)) {
-			best, found = f, true
+		if fits(f) && (!found || before(f, best)) {
+			best = f
+			found = true
 		}
 	}
 	return best, found

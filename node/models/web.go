@@ -139,6 +139,18 @@ func (w *web) get(ctx context.Context, r request) (*http.Response, error) {
 	return resp, nil
 }
 
+// getFile is get for a model's file. Hugging Face refuses one of several hundred GB with 400,
+// unless the request has a range.
+func (w *web) getFile(ctx context.Context, r request) (*http.Response, error) {
+	resp, err := w.get(ctx, r)
+	if err != nil || resp.StatusCode != http.StatusBadRequest || r.header.Get("Range") != "" {
+		return resp, err
+	}
+	resp.Body.Close()
+	r.header = http.Header{"Range": {"bytes=0-"}}
+	return w.get(ctx, r)
+}
+
 func (w *web) follow(ctx context.Context, r request) (*http.Response, error) {
 	at, private := r.url, isPrivateHost(r.url.Hostname())
 	for hop := 0; ; hop++ {
