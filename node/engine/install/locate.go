@@ -2,10 +2,12 @@
 package install
 
 import (
+	"cmp"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"slices"
 	"strings"
@@ -69,14 +71,22 @@ func multiarch() string {
 // rocmRuntimes are where AMD's packages put HIP, the default installation first. They do not tell the loader.
 var rocmRuntimes = []string{"opt/rocm/lib/libamdhip64.so*", "opt/rocm*/lib/libamdhip64.so*", "opt/rocm/core*/lib/libamdhip64.so*"}
 
-// rocmDirectory is "" on a machine without those packages. Of several versions, it takes the last by name.
+// rocmDirectory is "" on a machine without those packages. Of several versions, it takes the highest.
 func rocmDirectory(root fs.FS) string {
 	for _, pattern := range rocmRuntimes {
 		if found, _ := fs.Glob(root, pattern); found != nil { // the patterns are valid
-			return filepath.Dir("/" + found[len(found)-1])
+			return filepath.Dir("/" + slices.MaxFunc(found, compareVersions))
 		}
 	}
 	return ""
+}
+
+var digits = regexp.MustCompile(`[0-9]+`)
+
+// compareVersions orders the directories of two libraries by the numbers in them, so 10.0 follows 7.2.
+func compareVersions(a, b string) int {
+	numbers := func(file string) []string { return digits.FindAllString(filepath.Dir(file), -1) }
+	return slices.CompareFunc(numbers(a), numbers(b), func(x, y string) int { return cmp.Or(len(x)-len(y), strings.Compare(x, y)) })
 }
 
 // Command returns the arguments and the additional environment with which a program can load

@@ -148,3 +148,12 @@ func TestSelectCards(t *testing.T) {
 		}
 	}
 }
+
+func TestSelectionsMustShowDifferentCards(t *testing.T) {
+	for ids, want := range map[[3]string]bool{{"01:00", "01:00", ""}: true, {"01:00", "02:00", "01:00"}: false, {}: false} {
+		devices := []engine.Device{{Name: "Vulkan0", ID: ids[0]}, {Name: "Vulkan1", ID: ids[1]}, {Name: "CUDA0", ID: ids[2]}}
+		if got := sameCardTwice(devices); got != want {
+			t.Errorf("%q: %v", ids, got)
+		}
+	}
+}

@@ -91,7 +91,7 @@ func queryEach(ctx context.Context, c Config, listed []engine.Device) ([]engine.
 		queries.Go(func() { devices[i], errs[i] = queryOne(ctx, c, listed[i], s) })
 	}
 	queries.Wait()
-	if slices.Contains(errs, errOtherCard) {
+	if slices.Contains(errs, errOtherCard) || sameCardTwice(devices) {
 		return nil, nil
 	}
 	faults := slices.DeleteFunc(errs, func(err error) bool { return err == nil || lacksMemory(err) })
@@ -102,6 +102,21 @@ func queryEach(ctx context.Context, c Config, listed []engine.Device) ([]engine.
 		c.Log.Warn("a GPU does not report its memory, and counts as full", "error", err)
 	}
 	return devices, nil
+}
+
+// sameCardTwice reports whether two selections of one backend have shown the same bus id. That happens with a
+// Vulkan driver that is listed twice, because GGML_VK_VISIBLE_DEVICES counts before ggml removes duplicates.
+func sameCardTwice(devices []engine.Device) bool {
+	seen := map[[2]string]bool{}
+	for _, d := range devices {
+		backend, _ := splitName(d.Name)
+		card := [2]string{backend, d.ID}
+		if d.ID != "" && seen[card] {
+			return true
+		}
+		seen[card] = true
+	}
+	return false
 }
 
 // queryOne returns the listed card after an error.
