@@ -31,7 +31,7 @@ var (
 		"attention.indexer.top_k", "attention.indexer.block_size", "attention.indexer.local_blocks"}
 	// positionalKey matches hyperparameters that may make a layer depend on its index, or
 	// transform the input of the first one.
-	positionalKey = regexp.MustCompile(`layer|block|pattern|interval|indexer|deepstack|embedding_scale`)
+	positionalKey = regexp.MustCompile(`layer|block|pattern|interval|indexer|deepstack|embedding_scale|^loop\.`)
 )
 
 func (m *Model) key(name string) string { return m.file.Architecture + "." + name }
@@ -91,6 +91,11 @@ func (m *Model) checkCycles() error {
 		return unsupported(m.file.Architecture, "it runs its layers in cycles")
 	}
 	return nil
+}
+
+// cutsLoop reports whether a cut is inside the layers [loop.start, loop.end), which the model repeats.
+func (m *Model) cutsLoop(cut int) bool {
+	return cut > m.number("loop.start") && cut < m.number("loop.end")
 }
 
 // windowPeriod is that of the layers with full attention, if the header has no list of them; at least 1.

@@ -145,3 +145,19 @@ func FuzzIndex(f *testing.F) {
 		}
 	})
 }
+
+func TestNoCutIsInsideALoop(t *testing.T) {
+	w := gguftest.Named("llama", 8)
+	w.Set("llama.loop.start", uint32(2))
+	w.Set("llama.loop.end", uint32(6))
+	f, err := gguf.OpenShards(write(t, w))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if m, err := DescribeSparse(f); err != nil || !slices.Equal(m.Cuts, []int{1, 2, 6, 7}) {
+		t.Errorf("sparse: %+v, %v", m, err)
+	}
+	if _, err := Describe(f); err == nil {
+		t.Error("its layers are renumbered")
+	}
+}

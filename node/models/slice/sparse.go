@@ -16,7 +16,7 @@ const sparseSuffix = "-sparse"
 func IsSparse(dir string) bool { return strings.Contains(dir, sparseSuffix) }
 
 // DescribeSparse is Describe for stages that cut the graph of the whole model, which needs the stock engine.
-// It accepts any architecture and a cut at any layer. See Doubt for the proof.
+// It accepts any architecture and a cut at any layer outside a loop. See Doubt for the proof.
 func DescribeSparse(f *gguf.File) (*Model, error) {
 	m, err := describeLayers(f)
 	if err != nil {
@@ -32,7 +32,9 @@ func (m *Model) makeSparse() error {
 	m.Sparse = true
 	m.Step = 1
 	for cut := 1; cut < m.Layers; cut++ {
-		m.Cuts = append(m.Cuts, cut)
+		if !m.cutsLoop(cut) {
+			m.Cuts = append(m.Cuts, cut)
+		}
 	}
 	if err := m.weigh(); err != nil {
 		return err
