@@ -217,7 +217,7 @@ func (c *cluster) split(m model, u use, fitsAlone bool) (Estimate, bool) {
 		e.Nodes, e.Measured = append(e.Nodes, n.Name), e.Measured && n.Decode > 0 && stage.Offloaded == 0
 	}
 	e.Devices = devices(gpu, cpu)
-	e.needs = stageNeeds(plan, sizes.Model(search.Shape), search.Head, m.downloadBytes, sizes.Sparse)
+	e.needs = stageNeeds(plan, sizes.Model(search.Shape), search.Head, m.downloadBytes, sizes.Sparse || c.getsSparseStages(m, plan))
 	return e, true
 }
 
