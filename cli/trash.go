@@ -32,7 +32,7 @@ func (a *app) trashCommand() *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{Use: "trash", Short: "List the deleted and replaced models that can be restored", Args: noArgs,
 		Long: "List the deleted and replaced models that can be restored, on all nodes.\n" +
-			"They stay for a week, unless a pull needs their space.",
+			"They stay for a week, unless a pull needs their space. The layers that an unfinished pull has left are listed too.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c, _, err := a.config()
 			if err != nil {
@@ -46,7 +46,7 @@ func (a *app) trashCommand() *cobra.Command {
 				return printJSON(a.env.Out, list)
 			}
 			a.printWarnings(list.Warnings)
-			return printTrash(a.env.Out, list.Models)
+			return printTrash(a.env.Out, list)
 		}}
 	jsonFlag(cmd, &asJSON)
 	cmd.AddCommand(listAlias(cmd), a.emptyTrashCommand())
@@ -67,18 +67,24 @@ func (a *app) printWarnings(warnings []string) {
 	}
 }
 
-func printTrash(w io.Writer, list []api.Trashed) error {
-	if len(list) == 0 {
+func printTrash(w io.Writer, list api.Trash) error {
+	if len(list.Models)+len(list.Layers) == 0 {
 		_, err := fmt.Fprintln(w, "the trash is empty")
 		return err
 	}
 	t := newTable(w, "NAME", "ID", "NODE", "SIZE", "ON DISK", "SINCE")
-	for _, m := range list {
+	row := func(m api.Trashed, how string) {
+		t.row(m.Name, m.ID, cmp.Or(m.Node, "-"), humanize.IBytes(uint64(m.Size)), humanize.IBytes(uint64(m.Held)), how+humanize.Time(m.Since))
+	}
+	for _, m := range list.Models {
 		how := "deleted "
 		if m.Replaced {
 			how = "replaced "
 		}
-		t.row(m.Name, m.ID, cmp.Or(m.Node, "-"), humanize.IBytes(uint64(m.Size)), humanize.IBytes(uint64(m.Held)), how+humanize.Time(m.Since))
+		row(m, how)
+	}
+	for _, m := range list.Layers {
+		row(m, "unfinished layers, from ")
 	}
 	return t.flush()
 }

@@ -63,6 +63,10 @@ func Busy(err error) bool { return busy(err) }
 // system has holes.
 func MakeSparse(f *os.File) { makeSparse(f) }
 
+// LacksHoles tries on an empty file whether its file system stores the parts that are never written, as
+// exFAT does. It is false if that cannot be found out.
+func LacksHoles(f *os.File) bool { return lacksHoles(f) }
+
 // RealPath is filepath.EvalSymlinks, and also follows the junctions of Windows.
 func RealPath(path string) (string, error) { return realPath(path) }
 

@@ -40,6 +40,15 @@ func cannotSync(err error) bool { return errors.Is(err, unix.EINVAL) }
 
 func makeSparse(*os.File) {}
 
+func lacksHoles(f *os.File) bool {
+	const length = 4 << 20
+	if f.Truncate(length) != nil {
+		return false
+	}
+	info, err := f.Stat()
+	return err == nil && diskBytes(info) >= length
+}
+
 func realPath(path string) (string, error) { return filepath.EvalSymlinks(path) }
 
 func link(target, name string) error { return os.Symlink(target, name) }

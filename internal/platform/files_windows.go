@@ -128,8 +128,12 @@ func cannotSync(err error) bool {
 	return busy(err) || errors.Is(err, windows.ERROR_INVALID_FUNCTION) || errors.Is(err, windows.ERROR_INVALID_PARAMETER)
 }
 
-func makeSparse(f *os.File) {
-	_ = withDescriptor(f, func(fd uintptr) error { // FAT has no holes
+func makeSparse(f *os.File) { _ = setSparse(f) } // FAT has no holes
+
+func lacksHoles(f *os.File) bool { return setSparse(f) != nil }
+
+func setSparse(f *os.File) error {
+	return withDescriptor(f, func(fd uintptr) error {
 		return windows.DeviceIoControl(windows.Handle(fd), windows.FSCTL_SET_SPARSE, nil, 0, nil, 0, new(uint32), nil)
 	})
 }

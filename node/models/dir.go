@@ -47,9 +47,10 @@ var errReadOnly = errors.New("the model store was opened for reading only")
 
 // dirState is what was last found out about the store's directory.
 type dirState struct {
-	mu       sync.Mutex  // held while it is examined and prepared
-	problem  *DirError   // nil: none
-	split    *DirError   // set if no file can be moved into blobs/
+	mu       sync.Mutex // held while it is examined and prepared
+	problem  *DirError  // nil: none
+	split    *DirError  // set if no file can be moved into blobs/
+	lacks    lacks
 	prepared bool        // marked and complete, since the last problem
 	writable atomic.Bool // likewise, for readers that must not wait for the disk
 	seen     bool        // it has been the store in this process
@@ -152,6 +153,7 @@ func (s *Store) prepare() *DirError {
 		_ = atomicfile.Write(filepath.Join(dir, storedir.Mark), []byte(markText), 0o644)
 	}
 	s.dir.split = s.probeBlobs()
+	s.dir.lacks = s.probeFileSystem()
 	s.dir.seen = true
 	s.dir.toClean.Store(true)
 	s.loadState(dir)
@@ -244,7 +246,15 @@ func (s *Store) isAbsent() bool {
 // derived returns the store for files that can be made again: the built-in model, headers, chunk
 // lists, digests and links. That is s, unless its directory cannot be written and it has a standby.
 func (s *Store) derived() *Store {
-	if s.dir.writable.Load() || s.cfg.Standby == "" {
+	if s.dir.writable.Load() {
+		return s
+	}
+	return s.standby()
+}
+
+// standby is the store in Config.Standby, or s if there is none.
+func (s *Store) standby() *Store {
+	if s.cfg.Standby == "" {
 		return s
 	}
 	s.dir.standbyOnce.Do(func() {

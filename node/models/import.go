@@ -28,6 +28,9 @@ func (s *Store) Import(ctx context.Context, path string, progress func(Progress)
 	if err != nil {
 		return Model{}, err
 	}
+	if err := s.mayHoldShards(len(siblings(path))); err != nil {
+		return Model{}, err
+	}
 	if isSafetensors(list.Files) { // converted from where they are, so the store needs no space for them
 		parts, err := s.convertFiles(ctx, list.Files, progress)
 		if err != nil {

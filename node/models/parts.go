@@ -180,7 +180,7 @@ func (s *Store) loadPath(shards []string) (string, error) {
 	if len(shards) == 1 || slices.Equal(shards, siblings(shards[0])) && strings.HasSuffix(shards[0], ".gguf") {
 		return shards[0], nil
 	}
-	if to := s.derived(); to != s {
+	if to := s.forLinks(); to != s {
 		return to.loadPath(shards)
 	}
 	dir := filepath.Join(s.cfg.Dir, "shards")
@@ -222,6 +222,9 @@ func (s *Store) removeDanglingLinks() {
 // Those that another program has are used in place; get makes a blob of each other one.
 func (s *Store) obtainParts(want []Part, room func(bytes int64) error, get func(i int) (digest string, err error)) ([]Part, error) {
 	if err := s.mayStore(); err != nil {
+		return nil, err
+	}
+	if err := s.mayHoldShards(len(shardsOf(want))); err != nil {
 		return nil, err
 	}
 	parts := make([]Part, len(want))

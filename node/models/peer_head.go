@@ -53,7 +53,7 @@ func (s *Store) copyFileHead(ctx context.Context, want PeerModel, sources []Peer
 		return "", err
 	}
 	defer release()
-	to := s.derived()
+	to := s.forHeads()
 	if err := to.mayWrite(); err != nil {
 		return "", err
 	}

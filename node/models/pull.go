@@ -277,6 +277,12 @@ func (p *pulls) claim(ctx context.Context, id string) (release func(), err error
 	}, nil
 }
 
+func (p *pulls) isClaimed(id string) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.claims[id] != nil
+}
+
 // acquire waits for one of the slots.
 func (p *pulls) acquire(ctx context.Context, steps func(Progress)) (release func(), err error) {
 	release = func() { <-p.slots }

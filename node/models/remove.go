@@ -55,7 +55,7 @@ var ownPath = regexp.MustCompile(`^(` + strings.Join([]string{
 	`chunks/` + hexDigest,
 	`heads/` + hexDigest + `\.gguf`,
 	`shards/` + hexDigest + `-[0-9]+-of-[0-9]+\.gguf`,
-	`slices/` + hexDigest + `-[^/]+(/(journal|slice\.json|(layers(-[0-9]+-of-[0-9]+)?|vocab|mtp|adapter-[0-9]+)\.gguf))?`,
+	`slices/` + hexDigest + `-[^/]+(/(journal|name|slice\.json|(layers(-[0-9]+-of-[0-9]+)?|vocab|mtp|adapter-[0-9]+)\.gguf))?`,
 }, "|") + `)$`)
 
 // errNotOurs refuses a removal for which there is no evidence.

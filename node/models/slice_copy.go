@@ -149,6 +149,11 @@ func (c *sliceCopy) otherSlices() []string {
 }
 
 func (c *sliceCopy) run(ctx context.Context) error {
+	if c.store.lacks().holes { // the files take their whole length at once
+		if err := c.store.roomForSlice(c.diskBytes() - dirDiskBytes(c.dir)); err != nil {
+			return err
+		}
+	}
 	if err := c.create(); err != nil {
 		return err
 	}
@@ -177,7 +182,18 @@ func (c *sliceCopy) run(ctx context.Context) error {
 		return nil
 	}
 	c.journal.Close()
-	return c.store.remove(c.journal.Name(), temporary)
+	return cmp.Or(c.store.remove(filepath.Join(c.dir, nameFile), temporary), c.store.remove(c.journal.Name(), temporary))
+}
+
+// diskBytes is the space that the complete slice takes on the store's file system.
+func (c *sliceCopy) diskBytes() (bytes int64) {
+	if !c.store.lacks().holes {
+		return c.index.DiskBytes()
+	}
+	for _, f := range c.index.Files {
+		bytes += f.Size
+	}
+	return bytes
 }
 
 // create opens the slice's files and writes their headers.
@@ -187,6 +203,9 @@ func (c *sliceCopy) create() (err error) {
 		_ = c.store.removeDir(c.dir, unfinished) // what stays is overwritten, or is not the store's
 	}
 	if err := os.MkdirAll(c.dir, 0o755); err != nil {
+		return err
+	}
+	if err := os.WriteFile(filepath.Join(c.dir, nameFile), []byte(c.want.Name), 0o600); err != nil {
 		return err
 	}
 	open := func(name string) (*os.File, error) {
@@ -241,7 +260,10 @@ func (c *sliceCopy) pending(ctx context.Context) (pending []*sliceTask, err erro
 			pending = append(pending, t)
 		}
 	}
-	return pending, c.store.room(c.mu.total - c.mu.completed)
+	if c.store.lacks().holes { // the files have their space already
+		return pending, nil
+	}
+	return pending, c.store.roomForSlice(c.mu.total - c.mu.completed)
 }
 
 // tasks groups the slice's extents by the chunk that they come from.
@@ -359,7 +381,7 @@ func (c *sliceCopy) advance(n int64) {
 func (c *sliceCopy) close() {
 	closeFiles(slices.Concat(c.files, c.inputs, []*os.File{c.journal}))
 	for _, f := range c.temporary {
-		c.store.discard(f)
+		c.store.forHeads().discard(f)
 	}
 	c.temporary = nil
 }

@@ -30,7 +30,7 @@ func (c *sliceCopy) earlyHead(ctx context.Context, shard Part) (path string, err
 	if err != nil {
 		return "", err
 	}
-	f, err := platform.CreateTemp(filepath.Join(c.store.cfg.Dir, "partial"), "head-")
+	f, err := platform.CreateTemp(filepath.Join(c.store.forHeads().cfg.Dir, "partial"), "head-")
 	if err != nil {
 		return "", err
 	}

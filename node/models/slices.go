@@ -15,7 +15,8 @@ import (
 )
 
 const (
-	sliceKept = 30 * 24 * time.Hour // since a slice was last loaded
+	// SliceKept is how long a slice stays after its last load.
+	SliceKept = 30 * 24 * time.Hour
 	// slicesPerModel allows for the usual cut and the one that is used while a node is away.
 	slicesPerModel = 2
 )
@@ -73,7 +74,7 @@ func (s *Store) SliceAhead(ctx context.Context, want PeerModel, sources []PeerSo
 				return slices.ContainsFunc(parts, func(p slice.Part) bool { return dir == s.sliceDir(want.Digest, p) })
 			})
 			s.removeDirs(stale[min(len(stale), slicesPerModel-1):], supersededSlice)
-			if c.index.DiskBytes() > min(s.FreeBytes(), budget-s.SliceBytes()+dirBytes(c.dir)) {
+			if c.diskBytes() > min(s.FreeBytes(), budget-s.SliceBytes()+dirBytes(c.dir)) {
 				return ErrOverBudget
 			}
 			return nil
@@ -84,18 +85,22 @@ func (s *Store) SliceAhead(ctx context.Context, want PeerModel, sources []PeerSo
 	return nil
 }
 
-// SliceBytes is the size of all slices, with partial ones as if they were complete.
+// SliceBytes is the size of all slices, with those that are being copied as if they were complete. It leaves
+// out UnfinishedLayers, which give way to anything else.
 func (s *Store) SliceBytes() (bytes int64) {
 	for _, dir := range s.sliceDirs("") {
 		bytes += dirBytes(dir)
+	}
+	for _, u := range s.unfinishedSlices() {
+		bytes -= u.Size
 	}
 	return bytes
 }
 
 // RoomForSlice is the disk space that a slice of a model may take. It includes the model's stored slices,
-// which Slice uses or replaces.
+// which Slice uses or replaces, and the UnfinishedLayers of others.
 func (s *Store) RoomForSlice(digest string) int64 {
-	bytes := s.FreeBytes()
+	bytes := s.FreeBytes() + s.unfinishedBytes(digest)
 	for _, dir := range s.sliceDirs(digest + "-") {
 		bytes += dirBytes(dir)
 	}
@@ -113,13 +118,38 @@ func dirBytes(dir string) (bytes int64) {
 	return bytes
 }
 
+// dirDiskBytes is what deleting a slice would free.
+func dirDiskBytes(dir string) (bytes int64) {
+	for _, name := range dirNames(dir, maxManifests) {
+		if info, ok := isFile(filepath.Join(dir, name)); ok {
+			bytes += platform.DiskBytes(info)
+		}
+	}
+	return bytes
+}
+
+// roomForSlice is room, which may take the space of UnfinishedLayers if that is enough.
+func (s *Store) roomForSlice(n int64) error {
+	err := s.room(n)
+	full, isFull := errors.AsType[*SpaceError](err)
+	if !isFull {
+		return err
+	}
+	if lacking := full.Need - full.Free; s.unfinishedBytes("") >= lacking && s.freeUnfinished(lacking) >= lacking {
+		return nil
+	}
+	return err
+}
+
+func slicesClaim(digest string) string { return "slices of " + digest }
+
 // makeSlice keeps slicesPerModel slices, unless the copy has an admit.
 func (s *Store) makeSlice(ctx context.Context, c *sliceCopy) (slice.Stage, error) {
 	want, part, admit := c.want, c.part, c.admit
 	if err := want.copyable(); err != nil {
 		return slice.Stage{}, err
 	}
-	release, err := s.pulls.claim(ctx, "slices of "+want.Digest)
+	release, err := s.pulls.claim(ctx, slicesClaim(want.Digest))
 	if err != nil {
 		return slice.Stage{}, err
 	}
@@ -190,7 +220,7 @@ func (s *Store) sliceDirs(prefix string) (dirs []string) {
 }
 
 func (s *Store) removeOldSlices() {
-	old := slices.DeleteFunc(s.sliceDirs(""), func(dir string) bool { return s.now().Sub(lastUsed(dir)) <= sliceKept })
+	old := slices.DeleteFunc(s.sliceDirs(""), func(dir string) bool { return s.now().Sub(lastUsed(dir)) <= SliceKept })
 	s.removeDirs(old, reason{text: "this slice was not loaded for 30 days"})
 }
 

@@ -66,7 +66,7 @@ func TestSliceSurvivesRestartUntilStale(t *testing.T) {
 		t.Fatal(err)
 	}
 	fetchSlice(t, s, 0, 4, honest(t, "a", deepModel()))
-	s.now = func() time.Time { return time.Now().Add(sliceKept + time.Hour) }
+	s.now = func() time.Time { return time.Now().Add(SliceKept + time.Hour) }
 	s.cleanPeers()
 	if _, ok := s.StoredSlice(digest, 0, 4); ok {
 		t.Error("a stale slice remains")

@@ -30,7 +30,8 @@ type Config struct {
 	MustExist bool   // Dir is not created: if it is missing, so is its disk
 	Expected  bool   // Dir has held this store: if it is empty, its disk is missing
 	Prepared  func() // is called whenever Dir has become the store; it must not use the Store
-	// Standby takes the files that can be made again while Dir cannot be written; "": none.
+	// Standby takes the files that can be made again while Dir cannot be written, and those that
+	// its file system cannot hold; "": none.
 	Standby string
 
 	// Folders that are read and never written; those that are not there are

@@ -335,8 +335,8 @@ func (s *Store) trashBytes() (bytes int64) {
 	return bytes
 }
 
-// makeRoom is room for a pull, which may take the space of the trash, oldest first. It deletes nothing
-// if that would not be enough. steps, which may be nil, is told what went.
+// makeRoom is room for a pull, which may take the space of UnfinishedLayers, and then that of the trash,
+// oldest first. It deletes nothing if that would not be enough. steps, which may be nil, is told what went.
 func (s *Store) makeRoom(n int64, steps func(Progress)) error {
 	err := s.room(n)
 	full, isFull := errors.AsType[*SpaceError](err)
@@ -344,6 +344,11 @@ func (s *Store) makeRoom(n int64, steps func(Progress)) error {
 		return err
 	}
 	lacking := full.Need - full.Free
+	if layers := s.unfinishedBytes(""); layers > 0 && layers+s.trashBytes() >= lacking {
+		if lacking -= s.freeUnfinished(lacking); lacking <= 0 {
+			return nil
+		}
+	}
 	names, freed := s.freeTrash(lacking)
 	for _, name := range names {
 		s.log.Warn("a model in the trash was deleted for good, because a pull needs its space", "model", name)

@@ -135,7 +135,8 @@ type Trashed struct {
 // Trash lists the models that can be restored, oldest first.
 type Trash struct {
 	Models   []Trashed `json:"models"`
-	Warnings []string  `json:"warnings,omitempty"` // a sentence for each node that could not be asked
+	Layers   []Trashed `json:"unfinished_layers,omitempty"` // that a pull has left on stages; they cannot be restored
+	Warnings []string  `json:"warnings,omitempty"`          // a sentence for each node that could not be asked
 }
 
 // Emptied says what was deleted from the trash.

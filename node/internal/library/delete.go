@@ -169,6 +169,11 @@ func (l *Library) deleteHere(ctx context.Context, o models.Order) (contract.Free
 	if err == nil && l.onNode() {
 		l.Assignments.deleted(known)
 	}
+	if notHere(err) && o.Digest == "" && o.Name != "" {
+		if names, bytes := l.store.RemoveUnfinishedLayers(o.Name); len(names) > 0 {
+			return contract.Freed{Bytes: bytes}, nil
+		}
+	}
 	if notHere(err) && l.onNode() {
 		return freed, l.forgetMissing(o.Name, err)
 	}

@@ -54,6 +54,7 @@ type modelReply struct {
 	Loaded     []api.LoadedModel  `json:"loaded,omitempty"`
 	Freed      contract.Freed     `json:"freed,omitzero"`
 	Trash      []contract.Trashed `json:"trash,omitempty"`
+	Layers     []contract.Trashed `json:"layers,omitempty"`
 	Emptied    contract.Emptied   `json:"emptied,omitzero"`
 	HasProbe   bool               `json:"has_probe,omitempty"`
 }
@@ -86,6 +87,7 @@ func (l *Library) serveQuery(ctx context.Context, q modelQuery) modelReply {
 		reply.HasProbe = l.store.HasProbe(q.Name)
 	case queryTrash:
 		reply.Trash = l.ownTrash(q.Name)
+		reply.Layers = l.ownUnfinishedLayers(q.Name)
 	case queryRestore:
 		m, err = l.restoreHere(ctx, q.Name)
 	case queryEmptyTrash:

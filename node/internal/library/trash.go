@@ -26,7 +26,8 @@ const restoreTimeout = 10 * time.Minute
 // heldTrash is an entry of some node's trash.
 type heldTrash struct {
 	contract.Trashed
-	peer member.ID // "": this node
+	peer   member.ID // "": this node
+	layers bool      // of an unfinished pull
 }
 
 // Trash implements api.TrashLibrary.
@@ -34,6 +35,10 @@ func (l *Library) Trash(ctx context.Context) contract.Trash {
 	entries, warnings := l.findTrash(ctx, "")
 	list := contract.Trash{Models: []contract.Trashed{}, Warnings: warnings}
 	for _, e := range entries {
+		if e.layers {
+			list.Layers = append(list.Layers, e.Trashed)
+			continue
+		}
 		list.Models = append(list.Models, e.Trashed)
 	}
 	return list
@@ -43,11 +48,17 @@ func (l *Library) Trash(ctx context.Context) contract.Trash {
 func (l *Library) findTrash(ctx context.Context, nameOrID string) (entries []heldTrash, warnings []string) {
 	warnings = l.askPeers(ctx, modelQuery{Op: queryTrash, Name: nameOrID}, modelQueryTimeout, func(id member.ID, reply modelReply) {
 		for _, t := range reply.Trash {
-			entries = append(entries, heldTrash{t, id})
+			entries = append(entries, heldTrash{Trashed: t, peer: id})
+		}
+		for _, t := range reply.Layers {
+			entries = append(entries, heldTrash{Trashed: t, peer: id, layers: true})
 		}
 	})
 	for _, t := range l.ownTrash(nameOrID) {
 		entries = append(entries, heldTrash{Trashed: t})
+	}
+	for _, t := range l.ownUnfinishedLayers(nameOrID) {
+		entries = append(entries, heldTrash{Trashed: t, layers: true})
 	}
 	slices.SortStableFunc(entries, func(a, b heldTrash) int { return a.Since.Compare(b.Since) })
 	return entries, warnings
@@ -80,9 +91,17 @@ func (l *Library) askPeers(ctx context.Context, q modelQuery, timeout time.Durat
 	return warnings
 }
 
-func (l *Library) ownTrash(nameOrID string) (list []contract.Trashed) {
-	for _, t := range l.store.Trash(nameOrID) {
-		entry := contract.Trashed{ID: t.ID, Name: t.Name, Size: t.Size, Held: t.Held, Replaced: t.Replaced, Since: t.Since, Expires: t.Since.Add(models.TrashKept)}
+func (l *Library) ownTrash(nameOrID string) []contract.Trashed {
+	return l.describeTrash(l.store.Trash(nameOrID), models.TrashKept)
+}
+
+func (l *Library) ownUnfinishedLayers(nameOrID string) []contract.Trashed {
+	return l.describeTrash(l.store.UnfinishedLayers(nameOrID), models.SliceKept)
+}
+
+func (l *Library) describeTrash(items []models.Trashed, kept time.Duration) (list []contract.Trashed) {
+	for _, t := range items {
+		entry := contract.Trashed{ID: t.ID, Name: t.Name, Size: t.Size, Held: t.Held, Replaced: t.Replaced, Since: t.Since, Expires: t.Since.Add(kept)}
 		if l.onNode() {
 			entry.Node = l.env.Config.Name
 		}
@@ -94,6 +113,7 @@ func (l *Library) ownTrash(nameOrID string) (list []contract.Trashed) {
 // Restore implements api.TrashLibrary. Of the nodes that have the latest entry, it prefers this one.
 func (l *Library) Restore(ctx context.Context, nameOrID string) (contract.Trashed, error) {
 	entries, warnings := l.findTrash(ctx, nameOrID)
+	entries = slices.DeleteFunc(entries, func(e heldTrash) bool { return e.layers })
 	if len(entries) == 0 {
 		return contract.Trashed{}, notInTrash(nameOrID, warnings)
 	}
@@ -158,5 +178,6 @@ func (l *Library) EmptyTrash(ctx context.Context, nameOrID string, everywhere bo
 func (l *Library) emptyOwnTrash(nameOrID string) (contract.Emptied, error) {
 	defer l.changed() // the report has the free disk space
 	names, freed, err := l.store.EmptyTrash(nameOrID)
-	return contract.Emptied{Models: append([]string{}, names...), Bytes: freed}, err
+	unfinished, layerBytes := l.store.RemoveUnfinishedLayers(nameOrID)
+	return contract.Emptied{Models: append(append([]string{}, names...), unfinished...), Bytes: freed + layerBytes}, err
 }
