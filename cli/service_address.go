@@ -28,7 +28,7 @@ func serviceAddress(ctx context.Context, m serviceManager, toTerminal bool) stri
 	if err != nil {
 		return ""
 	}
-	if !toTerminal || !onLoopback(c.Listen) { // other nodes require a key
+	if !toTerminal {
 		return address
 	}
 	var signIn struct{ Token string }

@@ -10,9 +10,10 @@ import (
 	"tandem/node/internal/mesh"
 )
 
-// localURL is the address of the web UI on this machine.
+// localURL is the address of the web UI on this machine. Its host stays the same when the node is
+// opened to the network, because a browser keeps its chats by host.
 func (n *Node) localURL() string {
-	return n.keyring.HTTPS.URL("http://" + strings.NewReplacer("[::]", "localhost", "0.0.0.0", "localhost").Replace(n.addr))
+	return n.keyring.HTTPS.URL("http://" + strings.NewReplacer("[::]", "127.0.0.1", "0.0.0.0", "127.0.0.1").Replace(n.addr))
 }
 
 // remoteURL is the address that this node advertises to other devices; "" if it has none.
@@ -32,11 +33,7 @@ func (n *Node) Banner() (text, address string) {
 	var b strings.Builder
 	row := func(label, text string) { fmt.Fprintf(&b, "  %-12s%s\n", label, text) }
 	fmt.Fprintf(&b, "tandem %s: %s\n", Version, c.Name)
-	if n.api.RequiresKey() {
-		row("web UI", local)
-	} else {
-		row("web UI", local+"/#owner="+n.owner.Token())
-	}
+	row("web UI", local+"/#owner="+n.owner.Token())
 	switch {
 	case config.IsLoopback(c.Listen):
 		row("network", "API closed to other devices; --listen 0.0.0.0 opens it")

@@ -87,6 +87,11 @@ func (i inviter) signIn(tokenOrSecret string) (token string, ok bool) {
 	return i.owner.Exchange(tokenOrSecret)
 }
 
+func (i inviter) redeemOwnerToken(token string) bool {
+	_, ok := i.owner.Exchange(token)
+	return ok
+}
+
 func (i inviter) CheckSecret(secret string) error {
 	if i.owner.Accepts(secret) || i.isSecret(secret) {
 		return nil

@@ -3,6 +3,7 @@ package node_test
 import (
 	"encoding/json"
 	"fmt"
+	"net/http"
 	"regexp"
 	"strings"
 	"sync"
@@ -54,5 +55,43 @@ func TestThePrintedAddressSignsOneBrowserIn(t *testing.T) {
 		}
 		desk.Restart()
 		post(browser.Token, "/admin/cluster/invite", "{}", "needs_secret")
+	})
+}
+
+func TestThePrintedAddressGivesABrowserAKeyOnce(t *testing.T) {
+	household.RunAlways(t, func(t *testing.T, h *household.House) {
+		desk := h.StartCluster(1, tinySpec(h, says("x"), storyKeys))[0]
+		printed := func() string {
+			banner, _ := desk.Banner()
+			return regexp.MustCompile(`/#owner=(\w+)`).FindStringSubmatch(banner)[1]
+		}
+		expect := func(want int, token, path, body string) string {
+			t.Helper()
+			status, got := desk.PostAs(token, path, body)
+			if status != want {
+				t.Fatalf("%s with %q: %d %s; want %d", path, token, status, got, want)
+			}
+			return got
+		}
+		const signIn, create = "/admin/sign-in", `{"create_key":true}`
+		token := printed()
+		expect(http.StatusUnauthorized, token, "/admin/keys/create", `{"name":"a"}`)
+		var browser struct{ Key string }
+		if err := json.Unmarshal([]byte(expect(http.StatusOK, token, signIn, create)), &browser); err != nil {
+			t.Fatal(err)
+		}
+		for _, useless := range []string{"", "WRONG", token, household.Secret} {
+			expect(http.StatusUnauthorized, useless, signIn, create)
+		}
+
+		// A browser that has a key only uses the next token up.
+		desk.Restart()
+		h.Settle()
+		token = printed()
+		if got := expect(http.StatusOK, token, signIn, "{}"); strings.Contains(got, "key") {
+			t.Errorf("it got %s", got)
+		}
+		expect(http.StatusUnauthorized, token, signIn, create)
+		expect(http.StatusOK, browser.Key, "/admin/keys/create", `{"name":"phone"}`)
 	})
 }

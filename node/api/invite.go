@@ -74,10 +74,11 @@ func (s *Server) signIn(w http.ResponseWriter, r *http.Request) {
 	o, err := s.adminBody(w, r)
 	var secret string
 	o.text("secret", &secret, MaxBody)
+	o.flag("create_key", new(bool)) // for signInWithKey; the page does not know which of the two answers
 	w.Header().Set("Cache-Control", "no-store")
 	s.adminAnswer(w, r, o.end(w, err), func(context.Context) (any, error) {
 		switch {
-		case auth.CallerOf(r.Context()) != nil:
+		case auth.CallerOf(r.Context()) != nil && secret == "":
 			return nil, BadRequest("Authorization", "Authorization: an API key needs no sign-in; enter it in the web UI")
 		case secret != "" && !confidential(r):
 			return nil, errNeedsHTTPS

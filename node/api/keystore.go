@@ -110,11 +110,16 @@ type CreatedKey struct {
 }
 
 func (s *Server) mayCreate(key Key, caller *auth.Caller) error {
+	if s.cfg.KeyStore != nil && caller == nil && key.Scopes&ScopeAdmin != 0 {
+		return errAdminKeyless
+	}
+	return s.mayStore(key)
+}
+
+func (s *Server) mayStore(key Key) error {
 	switch {
 	case s.cfg.KeyStore == nil:
 		return errNoKeyStore
-	case caller == nil && key.Scopes&ScopeAdmin != 0:
-		return errAdminKeyless
 	case s.keys.IsKey(key.Name):
 		return BadRequest("name", "name: it is an API key, and names are stored and shown; choose one such as laptop")
 	case key.Name == auth.TrustedName || key.Name == auth.GeneratedName || slices.ContainsFunc(s.Keys(), func(k KeyInfo) bool { return k.Name == key.Name }):

@@ -55,6 +55,9 @@ type Config struct {
 	// SignIn exchanges the owner's token for a new one, and returns the valid one for the cluster secret.
 	// nil disables its route.
 	SignIn func(tokenOrSecret string) (token string, ok bool)
+	// RedeemOwnerToken uses up the owner's token, if that is the one given, on a node that requires a
+	// key. nil: such a node has no sign-in.
+	RedeemOwnerToken func(token string) bool
 	// Advisor recommends models; nil disables its routes.
 	Advisor Advisor
 	// Trials runs the requests of `tandem bench --cluster`; nil disables its route.
@@ -454,6 +457,11 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		ctx, stop := s.untilLocked(r.Context())
 		defer stop()
 		r = r.WithContext(ctx)
+	}
+	if !keyless && s.redeemsOwnerToken(r) {
+		defer s.auditLater(tracked, r, nil, nil)()
+		s.signInWithKey(tracked, r)
+		return
 	}
 	if !keyless && !auth.Public(r) {
 		k, err := s.keys.Admit(r, &s.guard)
