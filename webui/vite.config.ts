@@ -12,6 +12,9 @@ export default defineConfig({
     target: 'es2022',
     cssTarget: ['chrome123', 'firefox121', 'safari17.5'],
     assetsInlineLimit: 0,
+    chunkSizeWarningLimit: 600, // the PDF reader, which is loaded on demand
+    // The PDF reader's worker is copied as it is. As an .mjs file, it would count as a source.
+    rolldownOptions: { output: { assetFileNames: ({ names }) => `assets/[name]-[hash]${names[0]?.endsWith('.mjs') ? '.js' : '[extname]'}` } },
     modulePreload: { polyfill: false },
     license: { fileName: 'licenses.md' },
   },

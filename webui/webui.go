@@ -20,9 +20,9 @@ import (
 var dist embed.FS
 
 // contentSecurityPolicy lets the page load and call its own origin only.
-// "dompurify" is the policy name of its sanitiser.
+// "dompurify" is the policy name of its sanitiser, and "pdf-worker" that of the PDF reader's address.
 const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; font-src 'self'; " +
-	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types dompurify"
+	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types dompurify pdf-worker"
 
 // assetPath is where hashed files are served. A name stands for its content, so
 // they may be kept for ever.
@@ -49,7 +49,7 @@ var types = map[string]string{
 // file is one embedded file, ready to be sent.
 type file struct {
 	body       []byte
-	gzipped    []byte // nil if it would not help
+	gzipped    func() []byte // nil if it would not help; made on first use, as the PDF reader is large and seldom asked for
 	media      string
 	etag       string // quoted; of the body
 	gzippedTag string // quoted; of the gzipped body
@@ -90,12 +90,15 @@ func fileOf(body []byte, media string) *file {
 	sum := sha256.Sum256(body)
 	tag := hex.EncodeToString(sum[:16])
 	f := &file{body: body, media: media, etag: `"` + tag + `"`, gzippedTag: `"` + tag + `-gzip"`}
-	if len(body) < minCompressed {
-		return f
-	}
-	if zipped := compress(body); len(zipped) < len(body) {
-		f.gzipped = zipped
-	}
+	f.gzipped = sync.OnceValue(func() []byte {
+		if len(body) < minCompressed {
+			return nil
+		}
+		if zipped := compress(body); len(zipped) < len(body) {
+			return zipped
+		}
+		return nil
+	})
 	return f
 }
 
@@ -154,11 +157,11 @@ func serve(w http.ResponseWriter, r *http.Request, f *file) {
 	h := w.Header()
 	h.Set("Content-Type", f.media)
 	body, tag := f.body, f.etag
-	if f.gzipped != nil {
+	if f.gzipped() != nil {
 		h.Add("Vary", "Accept-Encoding")
 		if acceptsGzip(r.Header.Get("Accept-Encoding")) {
 			h.Set("Content-Encoding", "gzip")
-			body, tag = f.gzipped, f.gzippedTag
+			body, tag = f.gzipped(), f.gzippedTag
 		}
 	}
 	h.Set("ETag", tag)

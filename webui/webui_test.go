@@ -221,12 +221,14 @@ func TestWeight(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	sum, typesetter := 0, 0
+	var sum, typesetter, pdfReader int
 	for name, f := range files {
 		switch {
 		case !strings.HasSuffix(name, ".js"):
 		case strings.HasPrefix(name, "/assets/typeset-"):
 			typesetter += len(compress(f.body))
+		case strings.HasPrefix(name, "/assets/pdf"):
+			pdfReader += len(compress(f.body))
 		default:
 			sum += len(compress(f.body))
 		}
@@ -234,6 +236,10 @@ func TestWeight(t *testing.T) {
 	const typesetterLimit = 65_000 // only a formula loads it
 	if typesetter == 0 || typesetter > typesetterLimit {
 		t.Errorf("the typesetter has %d bytes compressed, want 1 to %d", typesetter, typesetterLimit)
+	}
+	const pdfReaderLimit = 600_000 // only an attached PDF loads it
+	if pdfReader == 0 || pdfReader > pdfReaderLimit {
+		t.Errorf("the PDF reader has %d bytes compressed, want 1 to %d", pdfReader, pdfReaderLimit)
 	}
 	if sum == 0 || sum > limit {
 		t.Errorf("the scripts have %d bytes compressed, want 1 to %d", sum, limit)

@@ -34,7 +34,7 @@ describe('API keys', { skip: binary ? false : 'needs NODE_BINARY' }, () => {
     await create('laptop', 'fast');
     await page.getByRole('alert').getByText('"fast"').waitFor();
     await create('laptop', '30rpm, low');
-    const key = await page.locator('.note.good code').innerText();
+    const key = await page.locator('.note.good .row code').innerText();
     const status = async (path, body) => {
       const response = await fetch(cluster.url(3) + path, { method: 'POST', headers: { Authorization: `Bearer ${key}` }, body: JSON.stringify(body) });
       await response.text();
@@ -60,6 +60,22 @@ describe('API keys', { skip: binary ? false : 'needs NODE_BINARY' }, () => {
     await row.waitFor({ state: 'detached' });
     await until('another node refuses the key', async () => (await status('/tokenize', { content: 'Hello' })) === 401);
     await page.clean();
+  });
+
+  it('reach a phone in a link that no server sees, and replace no key unasked', async () => {
+    const created = await fetch(`${env.url}/admin/keys/create`, { method: 'POST', headers: { Authorization: `Bearer ${owner}` }, body: '{"name": "tablet"}' });
+    const { key } = await created.json();
+    const context = await env.browser.newContext();
+    const asked = [];
+    context.on('request', (request) => asked.push(request.url().replace(/#.*/, '')));
+    const scanned = await newPage(env, { context, hash: `#key=${key}` });
+    await scanned.locator('.model-select select').waitFor();
+    assert.ok(![scanned.url(), ...asked].some((url) => url.includes(key)));
+    const later = await newPage(env, { context, hash: '#key=sk-of-a-stranger' });
+    await later.getByRole('dialog', { name: 'Use the key of this link?' }).getByRole('button', { name: 'Cancel' }).click();
+    await later.reload();
+    await later.locator('.model-select select').waitFor();
+    await later.clean();
   });
 
   it('open only the pages of their scope, and the Connect page hands out no admin key', async () => {

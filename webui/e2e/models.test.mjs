@@ -109,8 +109,10 @@ describe('30 models on three nodes', { skip: binary ? false : 'needs NODE_BINARY
     await page.getByText('30 models').waitFor();
     await page.getByLabel('Pull a model').fill('Coder-30B');
     await page.getByRole('button', { name: 'Search' }).click();
-    await page.getByLabel(/^Quantization of/).selectOption('Q8_0');
-    await page.locator('.results').getByText(/^It fits: /).waitFor();
+    await page.getByText(/^\d+ other quantization/).click();
+    await page.locator('.quantizations .on-node', { hasText: 'Q8_0' }).getByText(/^It fits: /).waitFor();
+    await page.screenshot({ path: join(outDir, 'models-quantizations.png') });
+    await accessible(page);
     let release;
     hub.held = new Promise((resolve) => (release = resolve));
     await page.getByRole('button', { name: `Pull ${name}` }).click();

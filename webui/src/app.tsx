@@ -85,7 +85,7 @@ function Closed({ title, page }: { title: string; page: Tab }) {
       <p>This page needs a key with the scope {page.scope}.</p>
       {page.scope === 'admin' && (
         <p>
-          The key that tandem prints at its start is for apps, and only uses models. If these machines are yours, run <code>tandem keys create browser:infer+admin</code> on one of them, and enter the key that it prints.
+          The key that tandem prints at its start is for apps, and only uses models. If these machines are yours, open the address that it prints on its own machine. Elsewhere, run <code>tandem keys create browser:infer+admin</code> on one of them, and enter the key that it prints.
         </p>
       )}
       <p>

@@ -15,15 +15,15 @@ import './styles/models.css';
 
 applyTheme();
 startRouter();
-signInFromAddress();
-addEventListener('hashchange', signInFromAddress);
-followAccess();
+// A call before the sign-in has ended would ask for a key.
+const signedIn = signInFromAddress().then(followAccess);
+addEventListener('hashchange', () => void signInFromAddress());
 addEventListener('pagehide', () => chats.rescue());
 addEventListener('beforeunload', (event) => {
   if (chats.unsaved().length > 0) event.preventDefault();
 });
 // An address may name a chat, so the history is opened before anything is shown.
-void chats.start().then(() => {
+void Promise.all([chats.start(), signedIn]).then(() => {
   const root = document.getElementById('app');
   if (root) render(<App />, root);
 });

@@ -102,7 +102,7 @@ export function Composer({ state, ready }: { state: ChatState; ready: boolean })
       <Files files={files} onRemove={(file) => (state.files.value = files.filter((other) => other !== file))} />
       <TooLong tokens={aboutTokens(files)} model={state.chat.value.model} />
       <div class="composer-box">
-        <button type="button" class="button icon-only quiet" aria-label="Attach images or text files" title="Attach images or text files; they can also be dropped or pasted here" onClick={() => picker.current?.click()}>
+        <button type="button" class="button icon-only quiet" aria-label="Attach images, PDFs or text files" title="Attach images, PDFs or text files; they can also be dropped or pasted here" onClick={() => picker.current?.click()}>
           <Icon name="attach" />
         </button>
         <input

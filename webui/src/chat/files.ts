@@ -1,4 +1,4 @@
-// Text files and images that are given along with a question.
+// Text files, PDFs and images that are given along with a question.
 
 import type { Signal } from '@preact/signals';
 import { bytes } from '../lib/format';
@@ -8,6 +8,8 @@ import type { TextFile } from './types';
 
 /** Longest file that is read, in bytes: some hundred thousand tokens. */
 export const maxFileBytes = 1024 * 1024;
+/** Largest PDF that is opened. Its text has the limit of a text file. */
+const maxPDFBytes = 32 * 1024 * 1024;
 /** Most files of one question. */
 const maxFiles = 20;
 /** Bytes of text that make about one token. */
@@ -15,6 +17,7 @@ const bytesPerToken = 4;
 
 /** readTextFile throws with a sentence if a file is no text, or too long. */
 async function readTextFile(file: File): Promise<TextFile> {
+  if (file.type === 'application/pdf' || /\.pdf$/i.test(file.name)) return { name: file.name, text: await textOfPDF(file) };
   if (file.size > maxFileBytes) throw new Error(`${file.name} is larger than ${bytes(maxFileBytes)}, the limit for text.`);
   const data = await file.arrayBuffer();
   try {
@@ -23,7 +26,14 @@ async function readTextFile(file: File): Promise<TextFile> {
   } catch {
     // Not UTF-8: told below.
   }
-  throw new Error(`${file.name} is not plain text or a supported image. For PDF and Office files, paste their text.`);
+  throw new Error(`${file.name} is not plain text, a PDF or a supported image. Export an Office file as a PDF, or paste its text.`);
+}
+
+async function textOfPDF(file: File): Promise<string> {
+  if (file.size > maxPDFBytes) throw new Error(`${file.name} is larger than ${bytes(maxPDFBytes)}, the limit for a PDF. Attach fewer pages.`);
+  const reader = await import('./pdf').catch(() => null);
+  if (reader === null) throw new Error(`${file.name} was not read, because the PDF reader could not be loaded. Reload the page.`);
+  return reader.readPDF(file, maxFileBytes);
 }
 
 export function aboutTokens(files: readonly TextFile[]): number {

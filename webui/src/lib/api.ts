@@ -78,6 +78,7 @@ export function setApiKey(key: string, remember: boolean): void {
   write('key', null, 'session');
   if (key !== '') write('key', key, remember ? 'local' : 'session');
   keyChanges.value++;
+  if (key !== '') keyQuestion.value?.answer(true); // an address can bring the key while the dialog is open
 }
 
 interface KeyQuestion {

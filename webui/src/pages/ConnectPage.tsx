@@ -147,7 +147,7 @@ function useOwnAuthority(): boolean {
   return offered.value || here.value?.tls === 'auto';
 }
 
-function isLocal(url: string): boolean {
+export function isLocal(url: string): boolean {
   return /^https?:\/\/(localhost|127\.|\[::1\])/.test(url);
 }
 

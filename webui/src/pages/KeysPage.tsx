@@ -7,7 +7,10 @@ import { useActionQueue } from '../lib/queue';
 import { announce } from '../ui/announce';
 import { CopyButton } from '../ui/CopyButton';
 import { confirm } from '../ui/Dialog';
+import { lazy } from '../ui/lazy';
 import { Page } from './Page';
+
+const KeyCode = lazy(async () => (await import('./KeyCode')).KeyCode);
 
 interface Key {
   name: string;
@@ -41,7 +44,7 @@ const columns: [string, (key: Key) => string][] = [
 export function KeysPage(): JSX.Element {
   const queue = useActionQueue();
   const list = useSignal<{ keys: Key[]; notes?: string[] } | null>(null);
-  const created = useSignal<{ name: string; key: string } | null>(null);
+  const created = useSignal<{ name: string; key: string; scopes: string } | null>(null);
   const failure = useSignal('');
   const nameField = useRef<HTMLInputElement>(null);
   const act = (name: string, work?: () => Promise<void>): void =>
@@ -112,6 +115,7 @@ export function KeysPage(): JSX.Element {
             <code>{created.value.key}</code>
             <CopyButton text={created.value.key} label="Copy the key" />
           </div>
+          {created.value.scopes.includes('infer') && <KeyCode secret={created.value.key} />}
         </div>
       )}
       {list.value?.notes?.map((note) => (

@@ -2,7 +2,7 @@ import { useSignal } from '@preact/signals';
 import type { VNode } from 'preact';
 import { useEffect, useRef } from 'preact/hooks';
 import { getJSON, toFailure } from '../lib/api';
-import { count } from '../lib/format';
+import { count, plural } from '../lib/format';
 import type { Estimate } from '../lib/recommend';
 import { PullButton } from './Recommended';
 
@@ -62,10 +62,11 @@ export function ModelSearch({ query, ...actions }: { query: string } & Actions):
   );
 }
 
-function Result({ repository: { model, downloads, gated, quantizations }, inTurn, pulling, pull }: { repository: Repository; inTurn: (work: () => Promise<void>) => void } & Actions): VNode {
-  const quantization = useSignal(quantizations[0]);
+type Context = { inTurn: (work: () => Promise<void>) => void } & Actions;
+
+/** useVerdict reads the fit of a model, again after a pull. */
+function useVerdict(ref: string, { inTurn, pulling }: Context): Verdict | null {
   const verdict = useSignal<Verdict | null>(null);
-  const ref = quantization.value ? `${model}:${quantization.value}` : model;
   const busy = pulling(ref);
   useEffect(() => {
     if (busy) return;
@@ -78,27 +79,54 @@ function Result({ repository: { model, downloads, gated, quantizations }, inTurn
     });
     return () => controller.abort();
   }, [ref, busy]);
+  return verdict.value;
+}
+
+function Fit({ verdict }: { verdict: Verdict | null }): VNode {
+  return <span class={verdict?.fits === false ? 'hint misfit' : 'hint'}>{verdict?.summary ?? 'Checking the fit…'}</span>;
+}
+
+function Get({ model, verdict, pulling, pull }: { model: string; verdict: Verdict | null } & Actions): VNode {
+  return verdict?.installed ? <span class="badge on">downloaded</span> : <PullButton name={model} busy={pulling(model)} onClick={() => pull(model)} />;
+}
+
+/** Result shows a repository's preferred quantization, and the others on demand. */
+function Result({ repository: { model, downloads, gated, quantizations }, ...context }: { repository: Repository } & Context): VNode {
+  const [preferred, ...others] = quantizations;
+  const ref = preferred ? `${model}:${preferred}` : model;
+  const verdict = useVerdict(ref, context);
+  const open = useSignal(false);
   return (
     <li>
       <div class="on-node">
         <p class="wrap">
-          <strong>{model.replace(/^hf\.co\//, '')}</strong>
-          <span class={verdict.value?.fits === false ? 'hint misfit' : 'hint'}>{verdict.value?.summary ?? 'Checking the fit…'}</span>
+          <strong>{ref.replace(/^hf\.co\//, '')}</strong>
+          <Fit verdict={verdict} />
           <span class="hint">
             {count(downloads)} downloads last month{gated && ' · gated: needs HF_TOKEN on the machine'}
           </span>
         </p>
-        <div class="row">
-          {quantizations.length > 1 && (
-            <select aria-label={`Quantization of ${model}`} value={quantization.value} onChange={(event) => (quantization.value = event.currentTarget.value)}>
-              {quantizations.map((name) => (
-                <option key={name}>{name}</option>
-              ))}
-            </select>
-          )}
-          {verdict.value?.installed ? <span class="badge on">downloaded</span> : <PullButton name={ref} busy={busy} onClick={() => pull(ref)} />}
-        </div>
+        <Get model={ref} verdict={verdict} {...context} />
       </div>
+      {others.length > 0 && (
+        <details class="quantizations" onToggle={(event) => (open.value = event.currentTarget.open)}>
+          <summary>{plural(others.length, 'other quantization')}</summary>
+          {open.value && others.map((name) => <Quantization key={name} name={name} model={`${model}:${name}`} {...context} />)}
+        </details>
+      )}
     </li>
+  );
+}
+
+function Quantization({ name, model, ...context }: { name: string; model: string } & Context): VNode {
+  const verdict = useVerdict(model, context);
+  return (
+    <div class="on-node">
+      <p class="wrap">
+        <strong>{name}</strong>
+        <Fit verdict={verdict} />
+      </p>
+      <Get model={model} verdict={verdict} {...context} />
+    </div>
   );
 }

@@ -75,9 +75,6 @@ export function ModelsPage() {
           {failure.message}
         </p>
       ))}
-      {lists.value.length > 0 && (
-        <Recommended unfolded={list.every(({ on }) => (on[0]!.model.bytes ?? 0) < starterBytes)} inputs={[...ids, ...list.map(({ name }) => name)].join()} pulling={({ model, pull_on }) => isUnderWay(pull_on ?? self.value, model)} pull={({ model, pull_on }) => void startPull([pull_on ?? self.value], model)} />
-      )}
       {deletionNotes.value.length > 0 && (
         <div class="note warn row between" role="status">
           <span class="wrap">{deletionNotes.value.join('; ')}</span>
@@ -87,6 +84,9 @@ export function ModelsPage() {
         </div>
       )}
       {lists.value.length > 0 && <ModelList list={list} absent={absent} ids={ids} />}
+      {lists.value.length > 0 && (
+        <Recommended unfolded={list.every(({ on }) => (on[0]!.model.bytes ?? 0) < starterBytes)} inputs={[...ids, ...list.map(({ name }) => name)].join()} pulling={({ model, pull_on }) => isUnderWay(pull_on ?? self.value, model)} pull={({ model, pull_on }) => void startPull([pull_on ?? self.value], model)} />
+      )}
       {lists.value.length > 0 && <Aliases models={list.map(({ name }) => name)} changed={refresh} />}
       {lists.value.length > 0 && (
         <Fold path="calc" title="Calculator" hint="what a model needs, without loading it">

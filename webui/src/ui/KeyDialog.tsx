@@ -1,5 +1,6 @@
 import { useState } from 'preact/hooks';
 import { keyQuestion, setApiKey } from '../lib/api';
+import { signInFailure } from '../lib/owner';
 import { Dialog } from './Dialog';
 
 /** KeyDialog asks for the API key when the node wants one. */
@@ -14,11 +15,11 @@ function KeyForm({ refused, answer }: { refused: boolean; answer: (given: boolea
   const submit = () => {
     if (key.trim() === '') return;
     setApiKey(key.trim(), remember);
-    answer(true);
   };
   return (
     <Dialog title="Enter an API key" onClose={() => answer(false)} onSubmit={submit}>
-      <p>{refused ? 'The key was not accepted. Check it and enter it again.' : 'The key that tandem printed at startup opens the chat. To see the cluster too, run “tandem keys create browser:infer+admin” on one of its machines, and enter that key.'}</p>
+      <p>{refused ? 'The key was not accepted. Check it and enter it again.' : 'If this machine is yours, open the address that tandem or “tandem service status” prints in its terminal. On another device, scan the QR code of a new key, from Connect > API keys, or enter a key.'}</p>
+      {signInFailure.value && <p class="note warn">The address did not sign you in: {signInFailure.value}.</p>}
       <label class="field">
         <span>API key</span>
         <input type="password" autocomplete="off" required value={key} onInput={(event) => setKey(event.currentTarget.value)} />

@@ -3,9 +3,9 @@ import type { FunctionComponent } from 'preact';
 import { useEffect } from 'preact/hooks';
 
 /** lazy is a page whose code is fetched when it is first looked at. */
-export function lazy(load: () => Promise<FunctionComponent>): FunctionComponent {
-  let page: FunctionComponent | null = null;
-  return function Lazy() {
+export function lazy<Props extends object>(load: () => Promise<FunctionComponent<Props>>): FunctionComponent<Props> {
+  let page: FunctionComponent<Props> | null = null;
+  return function Lazy(props: Props) {
     const failed = useSignal(false);
     const turn = useSignal(0);
     const get = () => {
@@ -24,7 +24,7 @@ export function lazy(load: () => Promise<FunctionComponent>): FunctionComponent 
     void turn.value;
     if (page !== null) {
       const Page = page;
-      return <Page />;
+      return <Page {...props} />;
     }
     if (!failed.value) return <div class="page" aria-busy="true" />;
     return (
