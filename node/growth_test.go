@@ -89,9 +89,14 @@ func TestConversationKeepsItsLayoutOnA24GiBGPU(t *testing.T) {
 			t.Errorf("%d reloads on the way to %d tokens", reloads, card.Fast)
 		}
 		turn(card.Fast+20000, true, false)
-		time.Sleep(time.Minute)
-		turn(2048, false, false) // between two long turns
-		time.Sleep(90 * time.Second)
+		time.Sleep(3 * time.Minute)
+		turn(2048, false, false) // a title after a pause
+		for loads, turns := len(gpu.Loads()), 0; len(gpu.Loads()) == loads; turns++ {
+			if turns == 100 {
+				t.Fatal("a long chat does not bring the fast layout back")
+			}
+			entry.Post("/api/generate", fmt.Sprintf(`{"model":%q,"prompt":"a","stream":false,"options":{"num_ctx":4096,"num_predict":2000}}`, nodetest.Model))
+		}
 		turn(2048, false, true)
 	})
 }

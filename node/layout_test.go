@@ -42,7 +42,7 @@ func longModelSpec(t *testing.T, h *household.House, flags string) household.Spe
 
 // startGrowing starts a node whose context grows and, if entry is 1, one whose context is small.
 func startGrowing(t *testing.T, h *household.House, entry int) []*household.Machine {
-	specs := []household.Spec{longModelSpec(t, h, ""), longModelSpec(t, h, "--ctx 1024")}
+	specs := []household.Spec{longModelSpec(t, h, ""), longModelSpec(t, h, "--ctx 1024 --stages off")}
 	return startMachines(h, specs[:entry+1]...)
 }
 

@@ -123,6 +123,7 @@ func (n *Node) openParts() (err error) {
 	n.fleet = fleet.New(env, n.mesh, n.cache, catalog.Options{Cluster: n.keyring.Identity.ClusterKeyID(), SameCluster: n.keyring.HadKey, Changed: departed})
 	n.keyring.Catalog = n.fleet.Catalog
 	n.usage = usage.Open(env, n.mesh, n.fleet, &n.history, n.timelines)
+	n.runner.History = n.usage.Workload
 	if n.transfers, err = kvtransfer.New(env, n.mesh, n.fleet, n.cache, n.bench); err != nil {
 		return errors.Join(err, n.runner.Pool.Close(env.Stopping), n.cache.Close())
 	}

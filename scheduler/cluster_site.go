@@ -120,6 +120,7 @@ func (c *cluster) pipeline(m *clusterModel, kind PlacementKind, nodes []*site, i
 	}
 	var plan StagePlan
 	for _, input.Model = range m.split {
+		input.Model.Chunk = capacity.Chunk
 		if plan, err = PlanStages(input); err == nil {
 			break
 		}

@@ -37,6 +37,8 @@ type GroupModel struct {
 const (
 	// groupGain is how many times faster than the best other plan a group must be expected to be.
 	groupGain = 1.15
+	// replanGain is how many times better a group must be to replace the previous one, or a pipeline to evict less.
+	replanGain = 1.5
 	// GroupBytesMin is the least that a token must read for a group to be chosen automatically.
 	GroupBytesMin = 1 << 30
 
@@ -128,7 +130,7 @@ func (g groupSearch) seconds(i, units int, last bool) (decode, prefill float64) 
 	}
 	experts := max(1, float64(g.Model.Group.ExpertBytes))
 	onCPU := offloaded * max(0, g.active-g.all+experts) / experts
-	return (share*g.activeDivided-onCPU)/n.Decode + onCPU/min(n.Decode, capacity.CPUDecode), products*g.activeDivided/n.Prefill + offloaded/offloadPrefill
+	return (share*g.activeDivided-onCPU)/n.Decode + onCPU/min(n.Decode, capacity.CPUDecode), products*g.activeDivided/n.Prefill + offloaded/(capacity.Chunk*capacity.CopyRate)
 }
 
 // divide hands out the units one by one, each to the node that then finishes first; nil if the
@@ -188,6 +190,17 @@ func (g groupSearch) estimate(order, shares []int) (p StagePlan, fits bool) {
 	decode += layers*(2*pause+rtt+send) + (rest+float64(g.Model.Output))/n.Decode
 	prefill += layers*send + rest/n.Prefill
 	p.Mode, p.DecodeRate, p.PrefillRate = g.mode, 1/decode, 1/prefill
+
+	// The ranks of a tensor group share the attention too.
+	attention := capacity.Part{KV: g.Model.Filled * float64(g.sizes.KV.Of(0, g.layers))}
+	if g.mode == ModeTensor {
+		attention.KV *= p.Fraction(main)
+	}
+	pace := attention.Pace(n.speed(), 0)
+	pace.Decode += decode
+	pace.Prefill += prefill
+	p.Seconds = pace.Wait(g.Traffic, 0).Seconds()
+	p.StartSeconds = g.startSeconds(&p, order)
 	return p, true
 }
 
@@ -202,7 +215,7 @@ func (g groupSearch) usable(order []int) bool {
 
 // best tries each node as the last rank, with the fastest and with the largest others.
 func (g groupSearch) best() (best StagePlan, found bool) {
-	bySize := slices.DeleteFunc(g.largest(withOffload), func(i int) bool { return !g.Nodes[i].Groups })
+	bySize := slices.DeleteFunc(g.largest(), func(i int) bool { return !g.Nodes[i].Groups })
 	bySpeed := slices.Clone(bySize)
 	slices.SortStableFunc(bySpeed, func(a, b int) int { return cmp.Compare(g.node(b, false).Decode, g.node(a, false).Decode) })
 	for _, last := range bySize {
@@ -252,8 +265,8 @@ func (s *stageSearch) promptRatio() float64 {
 
 // groupCost is totalCost for the measured workload.
 func (s *stageSearch) groupCost(p *StagePlan) float64 {
-	turn := capacity.TurnDecode * (s.promptRatio()/p.PrefillRate + 1/p.DecodeRate) * (1 + stagePenalty*float64(len(p.Stages)-1))
-	return turn + p.totalCost() - p.cost()
+	turn := capacity.TurnDecode * (s.promptRatio()/p.PrefillRate + 1/p.DecodeRate) * penalty(len(p.Stages))
+	return turn + p.totalCost() - p.Cost()
 }
 
 // withGroups returns a group if StageInput.Mode asks for one or it beats plain, which is the best
@@ -289,12 +302,12 @@ func (s *stageSearch) withGroups(plain StagePlan, err error, measured bool) (Sta
 		}
 		return plain, err
 	case forced && !single:
-		best.Reason = fmt.Sprintf("--stage-mode %s: %s", s.Mode, best.describe())
+		best.Reason = fmt.Sprintf("--stage-mode %s: %s", s.Mode, best.Describe())
 	case best.DecodeRate <= plain.DecodeRate || gain*s.groupCost(&best) >= s.groupCost(&plain) || best.Evicts.WantedMs > plain.Evicts.WantedMs:
-		plain.Reason += "; not chosen: " + best.describe() + s.prefillNote(&best, &plain)
+		plain.Reason += "; not chosen: " + best.Describe() + s.prefillNote(&best, &plain)
 		return plain, nil
 	default:
-		best.Reason = best.describe() + "; not chosen: " + plain.describe() + s.prefillNote(&best, &plain)
+		best.Reason = best.Describe() + "; not chosen: " + plain.Describe() + s.prefillNote(&best, &plain)
 		best.Rival = &plain
 	}
 	if len(best.Evicts.Models) > 0 {

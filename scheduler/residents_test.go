@@ -140,6 +140,7 @@ func TestIdleModelCostsNoFurtherStage(t *testing.T) {
 	idle := used("task", 0)
 	idle.HostBytes = 40 << 20
 	in := scheduler.StageInput{Model: scheduler.EvenStageModel(12, 200<<20, 0)}
+	in.Model.Chunk = 512
 	for _, name := range []string{"a", "b", "c", "d"} {
 		in.Nodes = append(in.Nodes, scheduler.StageNode{ID: member.ID(name), Name: name, Memory: 110 << 20})
 		in.Residency = append(in.Residency, scheduler.Memory{HostBytes: 110 << 20, Residents: []scheduler.Occupant{idle}})

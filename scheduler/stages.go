@@ -1,6 +1,7 @@
 package scheduler
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -31,6 +32,15 @@ type StageModel struct {
 	Activation int
 	// Active is the fraction of the weights that one token reads; 0: all.
 	Active float64
+	// Experts is the fraction of the weights that are routed experts, which leave a GPU first.
+	Experts float64
+	// Filled is the fraction of KV that a typical turn reads, and Depth the tokens that it then follows.
+	Filled float64
+	Depth  int
+	// Chunk is the tokens of a prompt that pass through all stages before those overlap; 0: too few to count.
+	Chunk int
+	// Drafts is set if KV includes a prediction head.
+	Drafts bool
 	// OffloadBatch is the number of tokens for which a GPU reads offloaded weights once; 0: 512.
 	OffloadBatch int
 	Group        GroupModel
@@ -67,8 +77,11 @@ type StageNode struct {
 	Offload int64
 	// Disk is the space for the weights of its stage; 0: not known.
 	Disk int64
+	// HasFile is set if no layers have to be sent to it.
+	HasFile bool
 	// Decode and Prefill are speeds that carry over between models: measured tokens per
-	// second times the active weight bytes of the measured model. 0: typical for the device.
+	// second times the active weight bytes of the measured model. 0: as slow as the slowest
+	// measured node of its kind, or else typical for it.
 	Decode, Prefill float64
 	// Groups is set if it can be a rank of a group. Engine names the engine that it would use.
 	Groups bool
@@ -91,16 +104,19 @@ type StageInput struct {
 	Link func(from, to int) StageLink
 	// Count is --stages: 0 chooses, 1 forbids a pipeline, more demands so many stages.
 	Count int
+	// NoOffload keeps the layers of GPU nodes off their CPUs.
+	NoOffload bool
 	// LeadFirst makes Nodes[0] the first stage of every plan.
 	LeadFirst bool
-	// Previous is the last pipeline of this model. It is reused while it fits and is not much
-	// slower, because new cuts invalidate the stages' weights and prefix caches. A spare node
-	// takes the place of one that is gone.
+	// Previous is the last pipeline of this model. It is reused while it fits, unless another plan
+	// saves its StartSeconds within a session. A spare node takes the place of one that is gone.
 	Previous     []Stage
 	PreviousMode StageMode
 	// Mode is --stage-mode; "" is ModeAuto.
 	Mode StageMode
-	// PromptRatio is the uncached prompt tokens for each generated one; 0: as for a coding agent.
+	// Traffic is what plans are timed for.
+	Traffic capacity.Traffic
+	// PromptRatio is the uncached prompt tokens for each generated one, by which groups are chosen; 0: as for a coding agent.
 	PromptRatio float64
 	// Residency is the memory of each of Nodes, then that of other nodes, without the stages that
 	// this plan replaces. Plans count what they evict there. nil: all nodes are empty.
@@ -141,6 +157,11 @@ type StagePlan struct {
 	DecodeRate  float64 `json:"decode_rate"`
 	PrefillRate float64 `json:"prefill_rate"`
 	Reason      string  `json:"reason"`
+	// Seconds is the predicted wait for a turn of the traffic.
+	Seconds float64 `json:"-"`
+	// StartSeconds is what changing to it takes beside a load: copying layers, and prefilling a
+	// conversation again, since cached KV belongs to its cuts. It is 0 for the previous cuts.
+	StartSeconds float64 `json:"-"`
 	// Evicts is what its stages displace.
 	Evicts  Eviction `json:"-"`
 	avoided []string // models that a faster plan would have displaced
@@ -158,22 +179,23 @@ func (e *StageMemoryError) Error() string {
 		binarySize(e.Missing), binarySize(e.Need), binarySize(e.Free), e.Nodes)
 }
 
-const (
-	// stagePenalty is how much faster a plan must be for each additional node that it needs.
-	stagePenalty = 0.1
-	// replanGain is how many times faster a plan must be to replace the previous one.
-	replanGain = 1.5
-)
+// stagePenalty is how much faster a plan must be for each additional node that it needs.
+const stagePenalty = 0.1
 
-func (p *StagePlan) cost() float64 {
-	return (capacity.TurnPrefill/p.PrefillRate + capacity.TurnDecode/p.DecodeRate) * (1 + stagePenalty*float64(len(p.Stages)-1))
+func penalty(stages int) float64 { return 1 + stagePenalty*float64(stages-1) }
+
+// Cost is Seconds, with a tenth more for each further node.
+func (p *StagePlan) Cost() float64 { return p.Seconds * penalty(len(p.Stages)) }
+
+// Beats reports whether p is worth changing to from another plan: it gains a tenth, since speeds are not
+// known any better, and saves its StartSeconds within a session.
+func (p *StagePlan) Beats(other *StagePlan) bool {
+	return capacity.SpeedMargin*p.Cost()+p.StartSeconds/capacity.SessionTurns < other.Cost()
 }
 
-// PlanStages places a model's layers. A model that fits on one node's GPUs stays there.
-// Otherwise the fastest of these wins, each with as few nodes as possible: GPUs only, GPU and
-// CPU nodes, and nodes that offload layers to their CPU. If all GPUs together are too small,
-// offloading on more nodes than necessary competes too. A plan without the slowest nodes, or a
-// group, replaces the winner if it is clearly faster.
+// PlanStages places a model's layers on the nodes, in the order and with the cuts that have the least
+// Cost. A model that the fastest node holds is not split, because idle nodes can share its prompts
+// anyway. A group replaces the winner if it is clearly faster.
 func PlanStages(in StageInput) (StagePlan, error) {
 	if err := in.check(); err != nil {
 		return StagePlan{}, err
@@ -183,24 +205,48 @@ func PlanStages(in StageInput) (StagePlan, error) {
 	return s.withGroups(plan, err, !slices.ContainsFunc(in.Nodes, func(n StageNode) bool { return n.Groups && n.Decode == 0 }))
 }
 
+// Retime predicts a pipeline that is running, with the speeds and links of in and the offloaded bytes
+// that it has. It returns false if in lacks one of its nodes.
+func (in StageInput) Retime(running []Stage) (StagePlan, bool) {
+	s := newStageSearch(in)
+	var order, ends []int
+	for _, st := range running {
+		node := s.index(st.Node)
+		if node < 0 || st.To > s.layers {
+			return StagePlan{}, false
+		}
+		s.Nodes[node].Memory = s.sizes.Bytes(st.From, st.To) - st.Offloaded
+		order = append(order, node)
+		ends = append(ends, st.To)
+	}
+	return s.estimate(order, ends), len(order) > 0
+}
+
 func (s *stageSearch) pipeline() (StagePlan, error) {
 	if most := len(s.Model.Cuts) + 1; s.Count > most {
 		return StagePlan{}, fmt.Errorf("--stages %d: this model has at most %d stage(s); use fewer, or --stages auto", s.Count, most)
 	}
-	plans := s.withFasterNodes(s.candidates())
+
+	// The best single node is always a candidate, so that the reason can compare it.
+	var single, split []StagePlan
+	if s.Count <= 1 {
+		single = s.search(1, 1, (*StagePlan).Cost)
+	}
+	if s.Count > 1 || s.Count == 0 && !s.fastestHolds() {
+		split = s.search(max(2, s.Count), s.mostStages(), (*StagePlan).Cost)
+	}
+	plans := slices.Concat(single, split)
+	slices.SortStableFunc(plans, func(a, b StagePlan) int { return cmp.Compare(a.Cost(), b.Cost()) })
+
 	previous, reusable := s.previous()
-	if reusable && !slices.ContainsFunc(plans, func(p StagePlan) bool { return len(p.Stages) == 1 }) {
-		plans = append(plans, previous)
+	reused := reusable && (len(plans) == 0 || len(plans[0].Stages) > 1 && !plans[0].Beats(&previous))
+	if reused {
+		plans = slices.Insert(plans, 0, previous)
 	}
 	if len(plans) == 0 {
 		return StagePlan{}, s.shortage()
 	}
-	best := cheapest(plans)
-	reused := reusable && len(best.Stages) > 1 && previous.cost() < replanGain*best.cost()
-	if reused {
-		best = previous
-	}
-	best = s.besideResidents(best, reused)
+	best := s.besideResidents(plans[0], reused)
 	best.Reason = s.explain(best, plans)
 	return best, nil
 }
@@ -227,31 +273,54 @@ func (in *StageInput) check() error {
 	return nil
 }
 
-// explain states the choice in one line, with the alternative of the other kind if there is one.
+// explain states the choice in one line, with the best of the other plans.
 func (s *stageSearch) explain(best StagePlan, plans []StagePlan) string {
 	reason := "needs " + binarySize(s.sizes.Bytes(0, s.layers))
 	if s.Count > 1 {
 		reason = fmt.Sprintf("--stages %d", s.Count)
 	}
-	reason += ": " + best.describe()
+	reason += ": " + best.Describe()
 	if len(best.Evicts.Models) > 0 {
 		reason += ", evicts " + best.Evicts.String()
 	}
 	if len(best.avoided) > 0 {
 		reason += ", avoids evicting " + strings.Join(best.avoided, " and ")
 	}
-	for _, other := range plans {
-		if (len(other.Stages) == 1) != (len(best.Stages) == 1) {
-			return reason + "; not chosen: " + other.describe()
-		}
-	}
-	if len(best.Stages) > 1 && s.Count == 0 {
+	if s.Count == 0 && len(best.Stages) > 1 && !slices.ContainsFunc(plans, func(p StagePlan) bool { return len(p.Stages) == 1 }) {
 		reason += "; it fits on no single node"
+	}
+	for _, other := range plans {
+		// Equal nodes are not worth naming, and the same ones only if their better cuts were declined.
+		equal := len(other.Stages) == len(best.Stages) && max(other.Seconds, best.Seconds) <= capacity.Free*min(other.Seconds, best.Seconds)
+		if !equal && !sameNodes(&other, &best) || capacity.SpeedMargin*other.Seconds < best.Seconds {
+			return reason + "; " + best.Over(&other)
+		}
 	}
 	return reason
 }
 
-func (p *StagePlan) describe() string {
+// Over says why p was chosen over another plan.
+func (p *StagePlan) Over(other *StagePlan) string {
+	var why string
+	switch ratio := other.Seconds / p.Seconds; {
+	case ratio >= 1.05:
+		why = fmt.Sprintf("a turn would take %.1f times as long", ratio)
+	case len(other.Stages) > len(p.Stages) && other.Cost() >= p.Cost():
+		why = "a further node must gain a tenth"
+	case ratio > 0.999:
+		why = "it is no faster"
+	case len(p.avoided) > 0:
+		why = "it would evict more"
+	case len(p.Stages) == 1 && other.DecodeRate <= capacity.SpeedMargin*penalty(len(other.Stages))*p.DecodeRate:
+		why = "it would decode little faster, and idle nodes share the prompts of a whole model"
+	default:
+		why = fmt.Sprintf("the change would take %.0f s", other.StartSeconds)
+	}
+	return fmt.Sprintf("not chosen: %s (%s)", other.Describe(), why)
+}
+
+// Describe names the nodes, their layers and the predicted rates.
+func (p *StagePlan) Describe() string {
 	if p.Mode.IsGroup() {
 		return p.describeGroup()
 	}

@@ -12,31 +12,28 @@ func (s *stageSearch) besideResidents(plan StagePlan, reused bool) StagePlan {
 	if plan.Evicts.Ms == 0 || reused && plan.Evicts.WantedMs == 0 {
 		return plan
 	}
-	best, single := plan, len(plan.Stages) == 1
-	searches := []*stageSearch{s, s.beside(wantedWeight), s.beside(0)}
+	best := plan
 	least := plan.Evicts.WantedMs // of all plans so far, however slow
-	for count := max(1, s.Count); count <= min(s.mostStages(), len(plan.Stages)+extraStages); count++ {
-		// A further node has buffers that other models will lack, so it must spare a wanted one.
-		spare := math.Inf(1)
-		if count > len(plan.Stages) {
-			spare = least
+	// try searches for so many stages in all memory, beside the wanted models, and beside all.
+	try := func(fewest, most int, spare float64) {
+		cost := func(p *StagePlan) float64 {
+			s.charge(p)
+			if least = min(least, p.Evicts.WantedMs); p.Evicts.WantedMs >= spare {
+				return math.Inf(1)
+			}
+			return p.totalCost()
 		}
-		if spare == 0 || (count == 1) != single {
-			continue
-		}
-		for _, search := range searches {
-			for _, pool := range []stagePool{gpusOnly, allNodes, withOffload} {
-				for order := range search.orders(pool, count) {
-					if ends := search.balance(pool, order); ends != nil {
-						p := s.estimate(order, ends)
-						if s.charge(&p); p.Evicts.WantedMs < spare && p.totalCost() < best.totalCost()*(1-1e-9) {
-							best = p
-						}
-						least = min(least, p.Evicts.WantedMs)
-					}
-				}
+		for _, search := range []*stageSearch{s, s.beside(wantedWeight), s.beside(0)} {
+			if found := search.search(fewest, most, cost); len(found) > 0 && found[0].totalCost() < best.totalCost()*(1-tie) {
+				best = found[0]
 			}
 		}
+	}
+	stages := len(plan.Stages)
+	try(max(s.Count, min(stages, 2)), stages, math.Inf(1))
+	// A further node has buffers that other models will lack, so it must spare a wanted one.
+	for count := stages + 1; stages > 1 && least > 0 && count <= min(s.mostStages(), stages+extraStages); count++ {
+		try(count, count, least)
 	}
 	if reused && plan.Evicts.WantedMs < replanGain*best.Evicts.WantedMs { // new cuts have their own price
 		return plan
@@ -47,7 +44,7 @@ func (s *stageSearch) besideResidents(plan StagePlan, reused bool) StagePlan {
 	return best
 }
 
-// extraStages bounds the nodes that a plan takes beyond the fewest, to evict less.
+// extraStages bounds the nodes that a plan takes beyond the fastest plan's, to evict less.
 const extraStages = 2
 
 // swapSeconds is more than links that were measured under load add to a turn, so that they
@@ -56,14 +53,14 @@ const swapSeconds = 15
 
 // totalCost is in seconds. A wanted model counts twice, since it will evict this one in return.
 func (p *StagePlan) totalCost() float64 {
-	return p.cost() + (p.Evicts.Ms+p.Evicts.WantedMs)/1000 + swapSeconds*float64(p.Evicts.swaps)
+	return p.Cost() + (p.Evicts.Ms+p.Evicts.WantedMs)/1000 + swapSeconds*float64(p.Evicts.swaps)
 }
 
 // charge sets what a plan evicts.
 func (s *stageSearch) charge(p *StagePlan) {
 	var victims []Occupant
 	for _, st := range p.Stages {
-		node := slices.IndexFunc(s.Nodes, func(n StageNode) bool { return n.ID == st.Node })
+		node := s.index(st.Node)
 		if node < len(s.Residency) {
 			victims = append(victims, s.Residency[node].victims(st.takes(s.sizes, s.Nodes[node].GPU), 0)...)
 		}
@@ -75,6 +72,7 @@ func (s *stageSearch) charge(p *StagePlan) {
 func (s *stageSearch) beside(weight float64) *stageSearch {
 	rest := *s
 	rest.Nodes = slices.Clone(s.Nodes)
+	rest.waits = nil
 	for i := range min(len(rest.Nodes), len(s.Residency)) {
 		staying := s.Residency[i]
 		staying.Residents = slices.DeleteFunc(slices.Clone(staying.Residents), func(r Occupant) bool {

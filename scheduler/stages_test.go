@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"tandem/cluster/member"
+	"tandem/internal/capacity"
 	"tandem/scheduler"
 )
 
@@ -17,7 +18,7 @@ const gib = int64(1) << 30
 
 // fortyGiB has 80 layers of 512 MiB and 1 GiB of buffers per stage.
 func fortyGiB() scheduler.StageModel {
-	m := scheduler.StageModel{Weights: slices.Repeat([]int64{gib / 2}, 80), Buffers: gib, Activation: 32768}
+	m := scheduler.StageModel{Weights: slices.Repeat([]int64{gib / 2}, 80), Buffers: gib, Activation: 32768, Chunk: capacity.Chunk}
 	for cut := 1; cut < 80; cut++ {
 		m.Cuts = append(m.Cuts, cut)
 	}
@@ -52,7 +53,20 @@ func TestPlanStages(t *testing.T) {
 		{"small disks take another node", []int64{24, 24, 24}, func(in *input) { in.Nodes[1].Disk, in.Nodes[2].Disk = 10*gib, 10*gib }, "a:40 b:20 c:20"},
 		{"fewest nodes", []int64{24, 24, 24}, nil, "a:40 b:40"},
 		{"cuts follow memory", []int64{24, 12, 8}, nil, "a:44 b:22 c:14"},
-		{"cuts follow speed", []int64{40, 40}, func(in *input) { in.Nodes[0].Decode, in.Nodes[0].Prefill = 900e9, 30e12 }, "a:60 b:20"},
+		{"cuts follow speed", []int64{40, 40}, func(in *input) {
+			in.Nodes[0].Decode, in.Nodes[0].Prefill = 900e9, 30e12
+			in.Nodes[1].Decode, in.Nodes[1].Prefill = 300e9, 10e12
+		}, "a:78 b:2"},
+		{"concurrent long prompts prefer balance", []int64{40, 40}, func(in *input) {
+			in.Nodes[0].Decode, in.Nodes[0].Prefill = 900e9, 30e12
+			in.Nodes[1].Decode, in.Nodes[1].Prefill = 300e9, 10e12
+			in.Traffic = capacity.Traffic{Prompt: 16000, Response: 300, Streams: 3}
+		}, "a:60 b:20"},
+		{"an unmeasured card is as slow as the slowest", []int64{40, 40}, func(in *input) { in.Nodes[0].Decode, in.Nodes[0].Prefill = 900e9, 30e12 }, "a:40 b:40"},
+		{"a fast card beside a large, slow machine", []int64{24, 94}, func(in *input) {
+			in.Nodes[0].Decode, in.Nodes[0].Prefill = 700e9, 24e12
+			in.Nodes[1].GPU, in.Nodes[1].Decode, in.Nodes[1].Prefill = false, 190e9, 4e12
+		}, "b:34 a:46"},
 		{"a slow link is avoided", []int64{24, 24, 24}, func(in *input) {
 			in.Link = func(from, to int) scheduler.StageLink {
 				if from == 1 || to == 1 {

@@ -1,6 +1,6 @@
 package capacity
 
-import "math"
+import "slices"
 
 // Automatic context lengths, in tokens.
 const (
@@ -8,6 +8,7 @@ const (
 	ContextFloor  = 8192    // layers leave the GPU before the context falls below this
 	ContextTarget = 32768   // a coding agent's first prompts
 	ContextStride = 16384   // granularity above the target: each increase costs a reload
+	ContextLong   = 131072  // a long session of a coding agent; spare memory becomes context up to this
 	ContextMax    = 1 << 20 // the maximum of --ctx
 )
 
@@ -34,17 +35,49 @@ func ContextsFor(explicit, trained, need int) Contexts {
 	return Contexts{covering(ContextTarget, ContextStride), covering(ContextFloor, ContextStep), covering(ContextStep, ContextStep)}
 }
 
-// NextContext is the context to load for a need beyond the usual one. A conversation reaches fast,
-// the longest context at full speed, in at most two reloads: the first multiplies the context by as
-// much as the second. Beyond fast, spare context costs speed, so it is only a quarter.
-func NextContext(usual, fast, need int) int {
-	steps := func(tokens float64, step int) int { return int(math.Ceil(tokens/float64(step))) * step }
-	middle := steps(math.Sqrt(float64(usual)*float64(fast)), ContextStride)
-	switch {
-	case need > fast:
-		return steps(1.25*float64(need), ContextStep)
-	case need <= middle && fast > 2*usual:
-		return min(middle, fast)
+// Workload is how a model is used. The zero value stands for one coding agent that has not begun.
+type Workload struct {
+	Traffic  Traffic
+	Context  int     // tokens that its conversations reach; 0: not known
+	Requests int     // how many recent requests that rests on
+	Reload   float64 // seconds that its last load took; 0: not known
+}
+
+// sessionTokens is how much a conversation is expected to grow from now on.
+const sessionTokens = SessionTurns * (TurnPrefill + TurnDecode)
+
+// reloadRate bounds the bytes per second of a reload, whatever the last load took: an NVMe disk.
+const reloadRate = 2e9
+
+// ReloadSeconds is the wait for one reload of so many bytes of weights.
+func (w Workload) ReloadSeconds(weights int64) float64 {
+	return max(w.Reload, float64(weights)/reloadRate)
+}
+
+// Outgrowing is the price of too short a context, in seconds for each turn: the reloads of a conversation
+// that needs so many tokens now, if each leaves it as much room as this one. Too long a context has its
+// price in the wait, where it moves work to slower devices.
+func (w Workload) Outgrowing(need, context int, weights int64) float64 {
+	t := w.Traffic.OrTypical()
+	growth := max(t.Prompt+t.Response, TurnPrefill+TurnDecode)
+	room := max(0, float64(context-need))
+	perTurn := growth/(room+growth) - growth/(sessionTokens+growth)
+	return max(0, perTurn) * w.ReloadSeconds(weights)
+}
+
+// Free is the factor within which the price of a longer context counts as none.
+const Free = 1.003
+
+// ContextsAhead lists the contexts between which the prices decide, in ascending order: from the least that
+// covers so many tokens to one that lasts a session from need on, and any further ones. None exceeds limit.
+func ContextsAhead(need, covered, limit int, further ...int) []int {
+	contexts := append([]int{covered}, further...)
+	for _, sixteenths := range []int{1, 2, 4, 6, 8, 12, 16} {
+		contexts = append(contexts, need+sessionTokens*sixteenths/16)
 	}
-	return fast
+	for i, tokens := range contexts {
+		contexts[i] = min((max(tokens, covered)+ContextStep-1)/ContextStep*ContextStep, limit)
+	}
+	slices.Sort(contexts)
+	return slices.Compact(contexts)
 }

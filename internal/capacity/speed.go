@@ -6,8 +6,9 @@ package capacity
 const (
 	// TurnPrefill and TurnDecode are one turn of a coding agent, by which placements are compared.
 	TurnPrefill, TurnDecode = 2000, 300
-	// TrafficPrefill and TrafficDecode are the mean request of a model without recorded traffic, for its layout.
-	TrafficPrefill, TrafficDecode = 8192, 768
+	// SessionTurns is how many more turns a layout is expected to serve. What is paid once, such as a
+	// reload, is spread over them.
+	SessionTurns = 32
 	// ResponseTokens is what the router expects of a response, unless its limit is lower.
 	ResponseTokens = 256
 )

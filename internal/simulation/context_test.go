@@ -51,7 +51,14 @@ func TestALongContextBorrowsAnIdleGPU(t *testing.T) {
 			t.Errorf("%d loads within one conversation", more)
 		}
 		time.Sleep(3 * time.Minute)
-		ask("after the conversation", desk, short, false)
+		ask("a title after a pause", desk, short, true)
+		for turn := 0; len(desk.Loads())+len(attic.Loads()) == loads; turn++ {
+			if turn == 500 {
+				t.Fatal("short requests never bring it back")
+			}
+			desk.Post("/api/generate", `{"model": "m", "prompt": "Hi", "stream": false, "options": {"num_ctx": 4096, "num_predict": 3000}}`)
+		}
+		ask("after a long chat", desk, short, false)
 
 		ask("another long request", desk, long, true)
 		attic.SetFrozen(true)

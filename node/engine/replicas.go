@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"tandem/internal/capacity"
 	"tandem/node/internal/layout"
 )
 
@@ -172,7 +173,7 @@ func (r *Replica) cost(request Request, own, usual Stats) float64 {
 	}
 	cached := max(resident, request.Kept)
 	prefill := float64(own.Waiting+len(request.Tokens)-cached) + routeRestore*float64(cached-resident)
-	decode := routeResponse * (1 + layout.StreamCost*float64(r.requests(own)))
+	decode := routeResponse * (1 + capacity.StreamCost*float64(r.requests(own)))
 	tokenTime := r.factor * cmp.Or(usual.TokenTime, routeTokenTime).Seconds()
 	stepTime := r.factor * cmp.Or(routeUntried*usual.StepTime.Seconds(), routeStepTime.Seconds())
 	measured := prefill*cmp.Or(own.TokenTime.Seconds(), tokenTime) + decode*cmp.Or(own.StepTime.Seconds(), stepTime)

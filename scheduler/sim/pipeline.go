@@ -65,6 +65,7 @@ func stageInput(nodes []NodeSpec, m Model, context, stages int, rtt time.Duratio
 			return scheduler.StageLink{RTTMs: inMs(rtt), Goodput: min(nodes[from].LinkBps, nodes[to].LinkBps)}
 		}}
 	in.Model.Activation, in.Model.Group = m.activationBytes(), scheduler.GroupModel{TensorUnits: m.KVHeads, KVHeads: m.KVHeads}
+	in.Model.Chunk = capacity.Chunk
 	for i, n := range nodes {
 		prefill, decode := n.Engine.Rates()
 		in.Nodes = append(in.Nodes, scheduler.StageNode{ID: nodeID(i), Name: n.Name, GPU: true, Groups: true, Memory: int64(n.memory(m)),

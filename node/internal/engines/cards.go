@@ -123,11 +123,42 @@ func (e *Engine) withSpeeds(devices []engine.Device) []engine.Device {
 
 // MeasureGPUs gives the dedicated GPUs of a stock engine their speeds before a load, if they are of
 // different models. The results are saved, and RemeasureGPUs renews most of them.
-func (e *Engine) MeasureGPUs(ctx context.Context) { e.measure(ctx, card.delaysLoad) }
+func (e *Engine) MeasureGPUs(ctx context.Context) {
+	if e.cardsDiffer() {
+		e.measure(ctx, card.delaysLoad)
+	}
+}
+
+func (c card) unknown(time.Time) bool { return !c.speed.Known() && !c.tried }
+
+// HasUnmeasuredGPU reports whether MeasureUnknownGPUs has something to do.
+func (e *Engine) HasUnmeasuredGPU() bool { return e.anyCard(card.unknown) }
+
+// MeasureUnknownGPUs gives a speed to the GPUs of a stock engine that have none, whatever their models are.
+func (e *Engine) MeasureUnknownGPUs(ctx context.Context) { e.measure(ctx, card.unknown) }
+
+// GPUSpeed is that of a model which fills all GPUs. It is not Known unless all were measured.
+func (e *Engine) GPUSpeed() layout.Speed {
+	if e.guard == nil {
+		return layout.Speed{}
+	}
+	cards := e.guard.cards.all()
+	var bytes, prefill, decode float64
+	for _, d := range layout.UsableGPUs(e.Devices()) {
+		speed := cards[d.Description].speed
+		bytes += float64(d.TotalBytes)
+		prefill += float64(d.TotalBytes) / speed.Prefill
+		decode += float64(d.TotalBytes) / speed.Decode
+	}
+	if speed := (layout.Speed{Prefill: bytes / prefill, Decode: bytes / decode}); speed.Known() {
+		return speed
+	}
+	return layout.Speed{}
+}
 
 // GPUsAreDue reports whether RemeasureGPUs has something to do.
 func (e *Engine) GPUsAreDue() bool {
-	if !e.anyCard(card.expired) {
+	if !e.cardsDiffer() || !e.anyCard(card.expired) {
 		return false
 	}
 	e.guard.cards.mu.Lock()
@@ -137,6 +168,9 @@ func (e *Engine) GPUsAreDue() bool {
 
 // RemeasureGPUs renews the results that have expired. The caller keeps the node idle meanwhile.
 func (e *Engine) RemeasureGPUs(ctx context.Context) {
+	if !e.cardsDiffer() {
+		return
+	}
 	if e.measure(ctx, card.expired); e.guard != nil && ctx.Err() == nil {
 		e.guard.cards.mu.Lock()
 		defer e.guard.cards.mu.Unlock()
@@ -144,11 +178,16 @@ func (e *Engine) RemeasureGPUs(ctx context.Context) {
 	}
 }
 
+// cardsDiffer reports whether the dedicated GPUs are of several models.
+func (e *Engine) cardsDiffer() bool {
+	gpus := layout.UsableGPUs(e.Devices())
+	return slices.ContainsFunc(gpus, func(d engine.Device) bool { return d.Kind == "gpu" && d.Description != gpus[0].Description })
+}
+
 // anyCard reports whether the engine measures its GPUs, and one of them is due.
 func (e *Engine) anyCard(due func(card, time.Time) bool) bool {
 	g, gpus := e.guard, layout.UsableGPUs(e.Devices())
-	differ := slices.ContainsFunc(gpus, func(d engine.Device) bool { return d.Kind == "gpu" && d.Description != gpus[0].Description })
-	if g == nil || !differ || g.selector.config.GPULayers == 0 {
+	if g == nil || g.selector.config.GPULayers == 0 {
 		return false
 	}
 	cards := g.cards.all()

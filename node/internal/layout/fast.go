@@ -1,6 +1,7 @@
 package layout
 
 import (
+	"math"
 	"sort"
 
 	"tandem/internal/capacity"
@@ -55,55 +56,56 @@ func (r LayoutRequest) fastest() (Layout, int) {
 	}))
 }
 
-// Growing returns the request for a load that should also serve the later turns of a conversation,
-// by the rule of capacity.NextContext. If its layout may be Slower than that for a short request, it
-// also returns FastContext, and otherwise 0.
+// Growing returns the request for a load that should also serve the later turns of a conversation. Its
+// context covers r.Need and r.Reach, and beyond that has the least price: what it adds to the wait,
+// and the reloads that it does not prevent. If its layout may be Slower than that for a short request,
+// Growing also returns FastContext, and otherwise 0. A request with Ahead keeps that context.
 func Growing(r LayoutRequest) (_ LayoutRequest, exceeded int) {
-	if r.Shape.Context > 0 || r.Need <= capacity.ContextFloor {
+	covered := r.Need
+	if r.Shape.Context == 0 && !r.Minimal && r.Reach > covered {
+		covered = max(covered, min(r.Reach, ContextLimit(r)))
+	}
+	if r.Shape.Context > 0 || covered <= capacity.ContextFloor {
 		return r, 0
 	}
+	r.depth = covered
 	usual, fast := r.fastest()
-	if r.Need > fast && usual.Offload.Layers > 0 {
+	if covered > fast && usual.Offload.Layers > 0 {
 		exceeded = fast
 	}
-	if r.Minimal || r.Need <= usual.Shape.Context {
+	if r.Minimal || r.Ahead > 0 || covered <= usual.Shape.Context {
 		return r, exceeded
 	}
-	r.Ahead = min(capacity.NextContext(usual.Shape.Context, fast, r.Need), r.longest())
-	if r.Need <= fast {
-		r.Ahead = r.cheapContext(fast)
-		r.Need = r.Ahead
+
+	// Agents are told of the fast context, and compact before they pass it.
+	limit := fast
+	if covered > fast {
+		limit = max(ContextLimit(r), min(RoundUp(covered, capacity.ContextStep), r.longest()))
 	}
-	return r, exceeded
+	cheapest, least := r, math.Inf(1)
+	for _, context := range capacity.ContextsAhead(r.Need, covered, limit, 4*covered) {
+		ahead := r
+		ahead.Need = context
+		ahead.Ahead = context
+		l, err := PlanLayout(ahead)
+		if err != nil || l.Shape.Context < context {
+			break
+		}
+		if price := r.wait(l) + r.Workload().Outgrowing(r.Need, context, r.Geometry.WeightBytes); price <= capacity.Free*least {
+			cheapest = ahead
+			least = min(least, price)
+		}
+	}
+	return cheapest, exceeded
 }
 
-// expertGrowth multiplies the context of a model with experts on the CPU, of which a few more cost little.
-const expertGrowth = 3
+// Workload is how the model of a request is used.
+func (r LayoutRequest) Workload() capacity.Workload {
+	return capacity.Workload{Traffic: r.Traffic, Context: r.Reach, Reload: r.Reload}
+}
 
-// cheapContext is the longest context up to r.Ahead that moves no more to the CPU or to a slower GPU
-// than r.Need does. If that would soon take another reload, it is half as long again as r.Need. With
-// experts on the CPU it grows further, up to fast, for as long as they stay in page-locked memory.
-func (r LayoutRequest) cheapContext(fast int) int {
-	need := RoundUp(r.Need, capacity.ContextStep)
-	plan := func(context int) Layout {
-		r := r
-		r.Need = context
-		r.Ahead = context
-		l, _ := r.withAllSlots() // FastContext has planned a longer one
-		return l
-	}
-	longest := func(most int, acceptable func(Layout) bool) int {
-		context := func(steps int) int { return min(need+steps*capacity.ContextStep, most) }
-		return context(sort.Search((most-need)/capacity.ContextStep+1, func(i int) bool { return !acceptable(plan(context(i + 1))) }))
-	}
-	least := plan(min(need, r.Ahead))
-	free := longest(r.Ahead, func(l Layout) bool { return l.asFastAs(least) })
-	if least.Shape.CPUExperts > 0 {
-		most := min(RoundUp(expertGrowth*r.Need, capacity.ContextStep), fast)
-		free = max(free, longest(most, func(l Layout) bool { return r.unmaps(l) == r.unmaps(least) }))
-	}
-	if free >= r.Need+r.Need/4 {
-		return free
-	}
-	return min(RoundUp(r.Need+r.Need/2, capacity.ContextStep), r.Ahead)
+// At is the request with which Seconds times the turns that follow so many tokens.
+func (r LayoutRequest) At(depth int) LayoutRequest {
+	r.depth = depth
+	return r
 }

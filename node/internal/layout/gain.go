@@ -1,45 +1,108 @@
 package layout
 
 import (
+	"cmp"
 	"slices"
 
 	"tandem/internal/capacity"
 )
 
-// activeExperts is the assumed share of a layer's experts that one token reads.
-const activeExperts = 1.0 / 8
-
 // OffloadGain is the share of a request's wait that next saves by computing less on the CPU than now, or
-// by more slots. It is negative if next is slower. The speeds of both kinds of devices are assumed.
+// by more slots. It is negative if next is slower.
 func OffloadGain(r LayoutRequest, now, next Layout) float64 {
-	return 1 - r.offloadWait(next)/r.offloadWait(now)
+	return 1 - r.wait(next)/r.wait(now)
 }
 
-func (r LayoutRequest) offloadWait(l Layout) float64 {
-	g, t := r.Geometry, r.Traffic.orTypical()
+// wait is Seconds at the speed of the layout's own devices.
+func (r LayoutRequest) wait(l Layout) float64 {
+	speed := l.Offload.Speed()
+	switch {
+	case l.Offload.Layers == 0:
+		speed = Speed{Prefill: capacity.CPUPrefill, Decode: capacity.CPUDecode}
+	case !speed.Known():
+		speed = assumedSpeed(r.gpus())
+	}
+	return r.Seconds(l, speed)
+}
+
+// Seconds is the wait for a turn of the request's workload, on devices of some speed.
+func (r LayoutRequest) Seconds(l Layout, speed Speed) float64 {
+	t := r.Traffic.OrTypical()
+	if r.Drafts(l) {
+		t.Response /= capacity.DraftGain
+	}
+	var rounds float64
+	t.Streams, rounds = inSlots(t.Streams, l.Shape.Sequences)
+	return rounds * r.Pace(l, speed, r.depth).Wait(t, capacity.Chunk).Seconds()
+}
+
+// Drafts reports whether a layout has a prediction head.
+func (r LayoutRequest) Drafts(l Layout) bool { return l.Shape.MTP && r.Geometry.MTP != MTPGeometry{} }
+
+// Pace times the tokens of a layout that follow so many others. speed is that of its GPUs, or of the CPU if it uses none.
+func (r LayoutRequest) Pace(l Layout, speed Speed, depth int) capacity.Pace {
+	g := r.Geometry
 	layers := g.PerLayer
 	if layers == nil {
 		g.OutputBytes = g.WeightBytes / int64(g.Layers+1)
 		layers = slices.Repeat([]LayerGeometry{{WeightBytes: g.OutputBytes}}, g.Layers)
 	}
-	var p pace
-	add := func(decoded, prefilled float64, onGPU bool) {
-		speed := Speed{Prefill: capacity.CPUPrefill, Decode: capacity.CPUDecode}
-		if onGPU {
-			speed = Speed{Prefill: capacity.GPUPrefill, Decode: capacity.GPUDecode}
-		}
-		p.decode += decoded / speed.Decode
-		p.prefill += prefilled / speed.Prefill
+	p := capacity.Part{Output: float64(max(g.OutputBytes, 1))}
+	if l.Offload.Layers <= g.Layers {
+		p.OnCPU = p.Output
 	}
-	add(float64(max(g.OutputBytes, 1)), 0, l.Offload.Layers > g.Layers)
 	for i, layer := range layers {
-		onGPU := i >= len(layers)-l.Offload.Layers
-		dense, experts := float64(layer.WeightBytes-layer.ExpertBytes), float64(layer.ExpertBytes)*activeExperts
-		add(dense, dense, onGPU)
-		add(experts, experts, onGPU && i >= l.Shape.CPUExperts)
+		experts := float64(layer.ExpertBytes) * cmp.Or(g.ExpertsRead, typicalExpertsRead)
+		weights := float64(layer.WeightBytes-layer.ExpertBytes) + experts
+		kv := g.kvRead(i, l.Shape.KVType, depth)
+		p.Weights += weights
+		p.KV += kv
+		switch {
+		case i < len(layers)-l.Offload.Layers:
+			p.OnCPU += weights + kv
+			p.Copied += float64(layer.WeightBytes)
+		case i < l.Shape.CPUExperts:
+			p.OnCPU += experts
+			p.Copied += float64(layer.ExpertBytes)
+		}
 	}
-	p.sustained = p.prefill
-	return p.waitInSlots(t, t.Streams, l.Shape.Sequences)
+	switch {
+	case l.Offload.Layers == 0:
+		p.OnCPU = 0
+		p.Copied = 0
+	case l.Offload.Shared:
+		p.Copied = 0
+	case l.Shape.Stock && !r.unmaps(l):
+		p.Copied *= mappedCopy
+	}
+	return p.Pace(speed, l.Shape.MicroBatch)
+}
+
+const (
+	// typicalExpertsRead stands for an unknown Geometry.ExpertsRead.
+	typicalExpertsRead = 1.0 / 8
+	// mappedCopy is how many times as long a GPU takes to copy weights that are not page-locked.
+	mappedCopy = 2
+)
+
+// kvRead is the bytes of a layer's KV that a token reads after so many others.
+func (g Geometry) kvRead(layer int, kvType string, depth int) float64 {
+	if layer >= len(g.KVHeads) {
+		return 0
+	}
+	if layer < len(g.PerLayer) && g.PerLayer[layer].Window > 0 {
+		depth = min(depth, g.PerLayer[layer].Window)
+	}
+	bits, _ := KVBits(kvType) // callers have checked it
+	return float64(depth) * float64(g.KVHeads[layer]) * float64(g.KeyLength+g.ValueLength) * bits / 8
+}
+
+// KVRead is kvRead for all layers.
+func (g Geometry) KVRead(kvType string, depth int) (sum float64) {
+	for i := range g.KVHeads {
+		sum += g.kvRead(i, kvType, depth)
+	}
+	return sum
 }
 
 // Retimed returns a Dedicated layout with the speeds that the GPUs of r have now.

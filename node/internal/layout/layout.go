@@ -48,7 +48,11 @@ type LayoutRequest struct {
 	FewestGPUs bool     // it takes no more GPUs than hold it
 	NoOverlap  bool     // its engine computes one batch at a time
 	Traffic    Traffic
+	// Reach and Reload are the Context and Reload of the model's capacity.Workload, for Growing.
+	Reach  int
+	Reload float64
 
+	depth   int  // the tokens that a typical turn follows
 	probing bool // a Minimal request that stands for a whole one, and so pays for the same slots
 }
 

@@ -32,6 +32,8 @@ type Geometry struct {
 
 	// ExpertValues are the activations of one token in the routed experts of a layer.
 	ExpertValues int
+	// ExpertsRead is the share of a layer's routed experts that one token reads; 0: not known.
+	ExpertsRead float64
 
 	// EncoderBytes are the weights and buffers of a vision encoder, beyond WeightBytes. It is
 	// wherever the output layer is, except with Shape.CPUEncoder.

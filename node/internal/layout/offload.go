@@ -68,7 +68,7 @@ func (r LayoutRequest) placeLayers(s Shape) (Offload, error) {
 		want = all
 	}
 	layers := func(n int) splitter {
-		return splitter{costs: offloadedCosts(costs, n), output: n == all, reserve: gpuReserve + need.Compute, traffic: r.Traffic.orTypical()}
+		return splitter{costs: offloadedCosts(costs, n), output: n == all, reserve: gpuReserve + need.Compute, traffic: r.Traffic.OrTypical()}
 	}
 	if s.GPULayers < 0 && layers(all).fill(gpus, 0, math.Inf(1)) == nil {
 		want = sort.Search(all, func(n int) bool { return layers(n+1).fill(gpus, 0, math.Inf(1)) == nil })
@@ -156,7 +156,7 @@ func UsableGPUs(devices []Device) []Device {
 		}
 	}
 	slices.SortStableFunc(out, func(a, b Device) int {
-		return cmp.Or(cmp.Compare(a.Speed.turn(), b.Speed.turn()), cmp.Compare(b.FreeBytes, a.FreeBytes))
+		return cmp.Or(cmp.Compare(a.Speed.Turn(), b.Speed.Turn()), cmp.Compare(b.FreeBytes, a.FreeBytes))
 	})
 	return out
 }

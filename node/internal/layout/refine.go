@@ -8,8 +8,6 @@ import (
 )
 
 const (
-	// contextLong covers a long session of a coding agent.
-	contextLong = 131072
 	// cheapSlotBytes is the KV of capacity.ContextTarget tokens of an 8B model with full attention.
 	cheapSlotBytes = 4 << 30
 	// smallModelBytes are left to a draft or embedding model by a context that nobody has asked for.
@@ -36,7 +34,7 @@ func (r LayoutRequest) withAllSlots() (Layout, error) {
 		}
 		affordable := !more.Slower(l) && more.Offload.pace.within(slotsMargin, l.Offload.pace)
 		if l.Offload.Layers <= r.Geometry.Layers {
-			affordable = r.offloadWait(more) <= r.offloadWait(l)
+			affordable = r.wait(more) <= r.wait(l)
 		}
 		if affordable {
 			r.Shape.Sequences = 0
@@ -82,7 +80,7 @@ func (r LayoutRequest) lengthen(l Layout) Layout {
 		less.Devices[i].FreeBytes -= less.Devices[i].FreeBytes / 5
 	}
 	first := l
-	for s := l.Shape; s.Context < min(contextLong, r.longest()); {
+	for s := l.Shape; s.Context < min(capacity.ContextLong, r.longest()); {
 		s.Context = min(RoundUp(s.Context+1, capacity.ContextStride), r.longest())
 		if s.KVPool > 0 {
 			s = r.pooled(s, max(s.KVPool, s.Context), true)
@@ -102,10 +100,10 @@ func (r LayoutRequest) lengthen(l Layout) Layout {
 	return l
 }
 
-// lengthenPool lets one request use the rows of all slots, and spare memory up to contextLong, so
+// lengthenPool lets one request use the rows of all slots, and spare memory up to capacity.ContextLong, so
 // that a growing conversation needs no reload. That is no more than four usual contexts take.
 func (r LayoutRequest) lengthenPool(l Layout) Layout {
-	most := min(contextLong, r.longest())
+	most := min(capacity.ContextLong, r.longest())
 	if r.Shape.Context > 0 || r.Minimal || !l.Shape.Stock || !r.Sharing.OnGPU || !r.Dedicated(l) || l.Shape.Context >= most {
 		return l
 	}

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"sort"
 	"strings"
+
+	"tandem/internal/capacity"
 )
 
 const (
@@ -20,7 +22,7 @@ const (
 // canOverlap reports whether llama.cpp would overlap dedicated GPUs that hold all layers of a shape.
 // Vulkan has one queue for each card, so every export of KV would wait for the last of them.
 func (r LayoutRequest) canOverlap(s Shape) bool {
-	short := func(l LayerGeometry) bool { return l.Window > 0 && l.Window < overlapChunk }
+	short := func(l LayerGeometry) bool { return l.Window > 0 && l.Window < capacity.Chunk }
 	losesRows := s.CompactWindow && slices.ContainsFunc(r.Geometry.PerLayer, short)
 	vulkan := slices.ContainsFunc(r.gpus(), func(d Device) bool { return strings.HasPrefix(d.Name, "Vulkan") })
 	return s.Stock && !r.NoOverlap && !vulkan && !r.AllGPUs && s.CPUExperts == 0 && !losesRows

@@ -7,58 +7,21 @@ import (
 	"tandem/internal/capacity"
 )
 
-// Speed is that of a GPU, in tokens per second times the bytes of weights that a token reads.
-type Speed struct {
-	Prefill float64 `json:"prefill"`
-	Decode  float64 `json:"decode"`
-}
+// Speed is that of a GPU.
+type Speed = capacity.Speed
 
-// Known reports whether a speed was measured. Values from files and peers may be anything.
-func (s Speed) Known() bool {
-	const least, most = 1e6, 1e18
-	return min(s.Prefill, s.Decode) >= least && max(s.Prefill, s.Decode) <= most
-}
-
-// turn is the seconds of a typical request for each byte of weights.
-func (s Speed) turn() float64 { return capacity.TurnPrefill/s.Prefill + capacity.TurnDecode/s.Decode }
+// Traffic describes the requests for a model.
+type Traffic = capacity.Traffic
 
 // assumedSpeed is that of a GPU which was not measured: the slowest of the others, or a typical one.
 func assumedSpeed(gpus []Device) (slowest Speed) {
 	for _, d := range gpus {
-		if d.Speed.Known() && (!slowest.Known() || d.Speed.turn() > slowest.turn()) {
+		if d.Speed.Known() && (!slowest.Known() || d.Speed.Turn() > slowest.Turn()) {
 			slowest = d.Speed
 		}
 	}
 	return cmp.Or(slowest, Speed{Prefill: capacity.GPUPrefill, Decode: capacity.GPUDecode})
 }
-
-// Traffic describes the requests for a model. The zero value stands for one coding agent.
-type Traffic struct {
-	Prompt, Response float64 // mean tokens that a request computes
-	Streams          float64 // mean requests at the same time, as a request sees it
-}
-
-// trafficMemory is the number of requests after which one counts a third.
-const trafficMemory = 32
-
-func (t Traffic) orTypical() Traffic {
-	return cmp.Or(t, Traffic{Prompt: capacity.TrafficPrefill, Response: capacity.TrafficDecode, Streams: 1})
-}
-
-// With returns the traffic after one more request.
-func (t Traffic) With(request Traffic) Traffic {
-	t = t.orTypical()
-	t.Prompt += (request.Prompt - t.Prompt) / trafficMemory
-	t.Response += (request.Response - t.Response) / trafficMemory
-	t.Streams += (request.Streams - t.Streams) / trafficMemory
-	return t
-}
-
-// StreamCost is the assumed share by which each further sequence slows a decode step on a GPU.
-const StreamCost = 0.15
-
-// overlapChunk is the tokens that overlapping GPUs pass to each other.
-const overlapChunk = 512
 
 // pace is the seconds that the GPUs of a placement take for a token.
 type pace struct {
@@ -71,14 +34,22 @@ type pace struct {
 
 // wait is the seconds of a request among so many, each of which waits for the prompts of all.
 func (p pace) wait(t Traffic, streams float64) float64 {
-	prompt := min(t.Prompt, overlapChunk)*p.prefill + max(t.Prompt-overlapChunk, 0)*p.sustained
-	return streams*prompt + t.Response*p.decode*(1+StreamCost*(streams-1))
+	t.Streams = streams
+	all := capacity.Pace{Decode: p.decode, Prefill: p.prefill}.Wait(t, capacity.Chunk)
+	slowest := capacity.Pace{Prefill: p.sustained}.Wait(t, capacity.Chunk)
+	return all.Serial + slowest.Overlapped
 }
 
 // waitInSlots is wait on an engine whose further requests queue.
 func (p pace) waitInSlots(t Traffic, streams float64, slots int) float64 {
-	running := min(max(streams, 1), float64(max(slots, 1)))
-	return p.wait(t, running) * max(streams/running, 1)
+	running, rounds := inSlots(streams, slots)
+	return rounds * p.wait(t, running)
+}
+
+// inSlots divides concurrent requests into those that run together, and how many such rounds one waits for.
+func inSlots(streams float64, slots int) (running, rounds float64) {
+	running = min(max(streams, 1), float64(max(slots, 1)))
+	return running, max(streams/running, 1)
 }
 
 // within reports whether p takes at most so many times as long as o, in prefill and in decode.
@@ -94,7 +65,7 @@ func (o Offload) Speed() Speed {
 // ExpectedWait estimates the seconds of a request on the replicas of a model that runs on GPUs.
 // Each of the concurrent requests takes the replica that finishes it first.
 func ExpectedWait(replicas []Layout, t Traffic) float64 {
-	t = t.orTypical()
+	t = t.OrTypical()
 	streams := make([]float64, len(replicas))
 	wait := func(i int, streams float64) float64 {
 		return replicas[i].Offload.pace.waitInSlots(t, streams, replicas[i].Shape.Sequences)

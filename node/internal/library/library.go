@@ -238,7 +238,8 @@ func (l *Library) describe(m models.Model) contract.Model {
 		out.Memory = l.runner.Layouts.MinMemory(m)
 		if !m.Info.IsEmbedding {
 			offer := l.runner.Layouts.Offer(m)
-			out.ContextLength, out.FastContext, out.FastContextQ8 = offer.Limit, offer.Fast.Context, offer.Fast.WithQ8
+			fast := l.runner.Layouts.FastTogether(m, offer)
+			out.ContextLength, out.FastContext, out.FastContextQ8 = offer.Limit, fast.Context, fast.WithQ8
 		}
 	}
 	return out

@@ -95,7 +95,7 @@ func (p *Manager) planEarly(ctx context.Context, a *models.Arrival) (wire.Plan, 
 		found := p.survey(ctx, m, z, nodes, failed)
 		for i := range found.nodes { // this node will have the file
 			if n := &found.nodes[i]; n.ID == p.self() {
-				found.holders[n.ID] = true
+				n.HasFile = true
 				if n.Disk = max(1, n.Disk-a.Missing()); z.Sparse {
 					n.Disk = 0
 				}
@@ -107,11 +107,15 @@ func (p *Manager) planEarly(ctx context.Context, a *models.Arrival) (wire.Plan, 
 		s.Input.Link = found.links(time.Since(p.env.Started))
 		s.Input.Previous = found.previous.Stages // of an interrupted pull
 		s.Input.Residency = found.residency
-		l, err := s.Choose(0)
-		if copies && (needsNoCopy(s, found.holders, 0) || p.prefersSparse(l, found)) {
+		s.Alone = new(p.runner.Layouts.ArrivingRequest(m, header, a.ProjectorBytes))
+		l, err := s.Decide(0)
+		if l.Whole || l.Gain != 0 && !stageplan.MayGain(s.Head, found.nodes) {
+			return wire.Plan{}, errFitsAlone
+		}
+		if copies && (needsNoCopy(s, 0) || p.prefersSparse(l, found)) {
 			return wire.Plan{}, errSecondCopy
 		}
-		if err == nil && (len(l.Stages) < 2 || l.Mode.IsGroup() && p.env.Config.Stages == 0 && a.Model.Size < room) {
+		if err == nil && (len(l.Stages) < 2 || l.Mode.IsGroup() && l.Gain > 0) { // a model that fits earns a group by its use
 			err = errFitsAlone
 		}
 		return wire.Plan{Digest: m.Digest, Generation: found.previous.Generation + 1, Stages: l.Stages, Mode: l.Mode, Sparse: z.Sparse, Early: true}, err

@@ -6,7 +6,6 @@ import (
 	"tandem/cluster/member"
 	"tandem/internal/capacity"
 	"tandem/node/internal/fleet"
-	"tandem/node/internal/pipeline/wire"
 	"tandem/node/internal/runner"
 	"tandem/node/internal/stageplan"
 	"tandem/node/models"
@@ -24,31 +23,41 @@ func (p *Manager) Extends(m models.Model, need int) bool {
 		return false
 	}
 	peers := p.peers()
-	s := p.search(m, z, able(z, candidates(peers), peers))
-	s.Input.Link = func(int, int) scheduler.StageLink { return scheduler.StageLink{RTTMs: 1e-3, Goodput: 1e12} }
-	_, worthwhile := p.amongSpare(s, m, peers).Extend(need)
-	return worthwhile
-}
-
-// planExtension is plan for a model that runs on this node alone while its requests are short.
-func (p *Manager) planExtension(s stageplan.Search, m models.Model, need int, found survey) (stageplan.Layout, wire.Plan, error) {
-	l, worthwhile := p.amongSpare(s, m, found.peers).Extend(need)
-	head, led := elect(found.peers, m.Digest)
-	if !worthwhile || led && head != p.self() {
-		return stageplan.Layout{}, wire.Plan{}, runner.ErrNotSplit
+	nodes := able(z, candidates(peers), peers)
+	if !stageplan.MayGain(p.self(), nodes) {
+		return false
 	}
-	return l, wire.Plan{Digest: m.Digest, Generation: found.previous.Generation + 1, Stages: l.Stages, Sparse: s.Sizes.Sparse}, nil
+	s := withoutGroups(p.search(m, z, nodes))
+	s.Input.Link = func(int, int) scheduler.StageLink { return scheduler.StageLink{RTTMs: 1e-3, Goodput: 1e12} }
+	s.Workload = p.runner.Layouts.Workload(m)
+	s.Needed = p.needed(m, peers)
+	l, err := s.Decide(need)
+	return err == nil && !l.Whole
 }
 
-// amongSpare leaves out the peers on which a stage would take something away: a copy of the model
-// that is in use or pinned, or the model's images.
-func (p *Manager) amongSpare(s stageplan.Search, m models.Model, peers map[member.ID]fleet.Peer) stageplan.Search {
-	needed := func(r scheduler.Occupant) bool {
+// FastContext implements runner.Splitter.
+func (p *Manager) FastContext(m models.Model) int {
+	if !p.maySplit(m) || p.hasRole() || p.fleet.Others() == 0 {
+		return 0
+	}
+	nodes := p.candidatesFor(m, p.peers())
+	if !stageplan.MayGain(p.self(), nodes) {
+		return 0
+	}
+	_, offer := p.plannedOffer(m, nodes)
+	return offer.Fast
+}
+
+// needed lists the peers on which a stage would take something away: a copy of the model that is
+// in use or pinned, or the model's images.
+func (p *Manager) needed(m models.Model, peers map[member.ID]fleet.Peer) map[member.ID]bool {
+	inUse := func(r scheduler.Occupant) bool {
 		return r.Digest == m.Digest && r.Kind == scheduler.OccupantModel && (r.Busy || r.Pinned || r.Demand >= capacity.ExpectedDemand)
 	}
-	return s.Without(func(n scheduler.StageNode) bool {
-		load := peers[n.ID].Load
-		blind := p.runner.Drivers.Vision(m) && !slices.Contains(load.Capabilities, runner.CapStock)
-		return n.ID != p.self() && (blind || load.Memory != nil && slices.ContainsFunc(load.Memory.Residents, needed))
-	})
+	needed := map[member.ID]bool{}
+	for id, peer := range peers {
+		blind := p.runner.Drivers.Vision(m) && !slices.Contains(peer.Load.Capabilities, runner.CapStock)
+		needed[id] = blind || peer.Load.Memory != nil && slices.ContainsFunc(peer.Load.Memory.Residents, inUse)
+	}
+	return needed
 }

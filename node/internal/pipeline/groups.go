@@ -1,7 +1,6 @@
 package pipeline
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -154,20 +153,6 @@ func (p *Manager) verifyGain(m models.Model, l stageplan.Layout) func(took time.
 	return func(took time.Duration, context int) {
 		if check.Observe(took, context) {
 			giveUp()
-		}
-	}
-}
-
-// regroup plans a running pipeline again, and reloads it if its workload now favours a group.
-func (w *watcher) regroup(ctx context.Context) {
-	for _, running := range w.leading() {
-		m := running.model
-		if running.layout.Mode.IsGroup() || !w.runner.IsLoaded(m.Name) || !w.mayGroup(m) || !w.due("group "+m.Name) {
-			continue
-		}
-		if l, _, err := w.replan(ctx, m, running.layout.Context); err == nil && l.Mode.IsGroup() && l.Context >= running.layout.Context {
-			w.runner.Pool.Discard(runner.GenerateSpec(m), "a group is faster: "+l.Reason)
-			_ = w.runner.Preload(ctx, m, running.layout.Context, "a group is faster") // the runner logs a failure
 		}
 	}
 }

@@ -176,19 +176,31 @@ func (p *Manager) plan(ctx context.Context, m models.Model, need int, failed map
 func (p *Manager) planAs(ctx context.Context, m models.Model, z *stageplan.Sizes, need int, failed map[member.ID]error, copies bool) (stageplan.Layout, wire.Plan, error) {
 	found := p.survey(ctx, m, z, p.candidatesFor(m, p.peers()), failed)
 	s := p.search(m, z, found.nodes)
-	if copies && needsNoCopy(s, found.holders, need) {
+	if copies && needsNoCopy(s, need) {
 		return stageplan.Layout{}, wire.Plan{}, errSecondCopy
 	}
 	s.Input.Link, s.Input.Previous = found.links(time.Since(p.env.Started)), stageplan.WithSpares(found.previous.Stages, found.nodes)
 	s.Input.Residency, s.Input.PreviousMode = found.residency, found.previous.Mode
 	s.Input.Mode, s.Input.PromptRatio = p.mode(m), p.promptRatio(m)
+	s.Workload = p.runner.Layouts.Workload(m)
+	s.Needed = p.needed(m, found.peers)
 	optional := p.env.Config.Stages == 0 && p.runner.Layouts.Fits(m)
-	if optional && !s.Splits() {
-		return p.planExtension(s, m, need, found)
+	extension := optional && !s.Splits()
+	if !optional || !extension && !p.pinned(m.Digest).allows(p.self()) {
+		s.Alone = nil
 	}
-	l, err := p.pinned(m.Digest).limit(s, need).Choose(need)
-	if optional && err == nil && p.pinned(m.Digest).allows(p.self()) && s.BetterAlone(l, need) {
+	l, err := p.pinned(m.Digest).limit(s, need).Decide(need)
+	if l.Whole {
 		return stageplan.Layout{}, wire.Plan{}, runner.ErrNotSplit
+	}
+	plan := func(l stageplan.Layout) wire.Plan {
+		return wire.Plan{Digest: m.Digest, Generation: found.previous.Generation + 1, Stages: l.Stages, Mode: l.Mode, Sparse: z.Sparse}
+	}
+	if extension && err == nil {
+		if head, led := elect(found.peers, m.Digest); led && head != p.self() {
+			return stageplan.Layout{}, wire.Plan{}, runner.ErrNotSplit
+		}
+		return l, plan(l), nil
 	}
 	if copies && p.prefersSparse(l, found) {
 		return stageplan.Layout{}, wire.Plan{}, errSecondCopy
@@ -205,8 +217,10 @@ func (p *Manager) planAs(ctx context.Context, m models.Model, z *stageplan.Sizes
 	if err != nil {
 		return stageplan.Layout{}, wire.Plan{}, p.unavailable(m, blameUnable(z, found.peers, err))
 	}
+	all := s
 	if s.Input.Nodes = p.fleet.Router.Home(m.Digest).Confine(l.StagePlan, found.nodes); s.Input.Nodes != nil {
-		if home, err := s.Choose(need); err == nil && home.Context >= min(need, l.Context) && home.OnCPU <= l.OnCPU {
+		if home, err := s.Choose(need); err == nil && home.Context >= min(need, l.Context) && all.OffGPUs(home) <= all.OffGPUs(l) {
+			home.Gain = l.Gain
 			l = home
 		}
 	}
@@ -217,7 +231,7 @@ func (p *Manager) planAs(ctx context.Context, m models.Model, z *stageplan.Sizes
 	if id, _ := elect(found.peers, m.Digest); id != p.self() {
 		return l, wire.Plan{}, p.ledBy(id, m)
 	}
-	return l, wire.Plan{Digest: m.Digest, Generation: found.previous.Generation + 1, Stages: l.Stages, Mode: l.Mode, Sparse: z.Sparse}, nil
+	return l, plan(l), nil
 }
 
 func (p *Manager) ledBy(id member.ID, m models.Model) error {
@@ -233,7 +247,8 @@ func (p *Manager) open(ctx context.Context, entry *led, plan wire.Plan) (*head.B
 	if err != nil {
 		return nil, err
 	}
-	d := contract.Pipeline{Model: m.Name, Head: p.env.Config.Name, Mode: string(l.Mode), Reason: l.Reason, Context: l.Context, Slots: l.Slots}
+	d := contract.Pipeline{Model: m.Name, Head: p.env.Config.Name, Mode: string(l.Mode), Reason: l.Reason, Context: l.Context, Slots: l.Slots,
+		DecodeRate: l.DecodeRate, PrefillRate: l.PrefillRate}
 	var bytes int64
 	for i, s := range l.Stages {
 		d.Stages = append(d.Stages, contract.Stage{Node: s.Name, NodeID: string(s.Node), FirstLayer: s.From, LastLayer: s.To - 1})

@@ -111,6 +111,10 @@ func candidates(peers map[member.ID]fleet.Peer) (nodes []scheduler.StageNode) {
 			n := stageplan.Node(id, peer.Member.Name, capacity.Space{Host: r.HostBytes, GPU: r.GPUBytes})
 			n.Groups = r.Groups
 			n.FullWindows = !r.Compact
+			if r.Speed.Known() {
+				n.Decode = r.Speed.Decode
+				n.Prefill = r.Speed.Prefill
+			}
 			nodes = append(nodes, n)
 		}
 	}
@@ -192,8 +196,8 @@ func (p *Manager) Offer(m models.Model) *runner.SplitOffer {
 	peers := p.peers()
 	nodes := p.candidatesFor(m, peers)
 	optional, grouped := p.env.Config.Stages == 0 && p.runner.Layouts.Fits(m), p.grouped(m)
-	if optional && !grouped && !slices.ContainsFunc(nodes, func(n scheduler.StageNode) bool { return n.GPU && n.ID != p.self() }) {
-		return nil // only a peer's GPU could beat this node
+	if optional && !grouped && !stageplan.MayGain(p.self(), nodes) {
+		return nil
 	}
 	if optional && p.hasRole() {
 		return nil
@@ -242,16 +246,24 @@ func (p *Manager) plannedOffer(m models.Model, nodes []scheduler.StageNode) (who
 	}
 	s := p.search(m, z, nodes)
 	f.planned, f.nodes, f.offer = z, nodes, runner.SplitOffer{}
-	smallest, err := s.Smallest(0)
-	f.whole = len(smallest.Stages) == 1 || s.BetterAlone(smallest, 0)
+	_, err = s.Smallest(0)
+	f.whole = err == nil && !withoutGroups(s).Splits()
 	f.offer.Err = err
 	if err == nil {
-		l, _ := s.Choose(0) // fails only if smallest does
-		f.offer = runner.SplitOffer{Context: l.Context, Slots: l.Slots, Limit: max(l.Context, s.Limit())}
+		l, _ := s.Choose(0) // fails only if Smallest does
+		f.offer = runner.SplitOffer{Context: l.Context, Slots: l.Slots, Limit: max(l.Context, s.Limit()), Fast: withoutGroups(s).FastContext()}
 	} else { // a long prompt must learn of the missing memory, not of a short context
 		f.offer.Limit = s.Contexts(capacity.ContextMax).Least
 	}
 	return f.whole, f.offer
+}
+
+// withoutGroups is a search that leaves automatic groups to the review of a model in use, which measures the links.
+func withoutGroups(s stageplan.Search) stageplan.Search {
+	if !s.Input.Mode.IsGroup() {
+		s.Input.Mode = scheduler.ModePipeline
+	}
+	return s
 }
 
 // Helpers implements runner.Splitter. It plans with the memory that the sleepers had, and takes the

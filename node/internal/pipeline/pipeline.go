@@ -17,6 +17,7 @@ import (
 	"sync/atomic"
 
 	"tandem/cluster/member"
+	"tandem/internal/capacity"
 	"tandem/node/engine"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/fleet"
@@ -54,6 +55,7 @@ type Manager struct {
 		stages   map[*engine.Reservation]string // of this node, with their digests
 		files    map[fileKey]*file
 		capacity memory
+		speed    capacity.Speed // as reported
 	}
 	standby *standby
 	host    *stageHost
@@ -111,6 +113,7 @@ func (p *Manager) Report(r *reports.LoadReport, list []models.Model) {
 	if !p.enabled() {
 		return
 	}
+	p.noteSpeed()
 	r.Stages = p.ownReport()
 	for i, m := range list {
 		if m.Digest == "" || !p.splits(m) {
@@ -153,6 +156,9 @@ func (p *Manager) takesRequests(m models.Model) bool {
 func (p *Manager) ownReport() *reports.StageReport {
 	c := p.capacity()
 	r := &reports.StageReport{Protocol: wire.Version, Groups: true, Compact: true, Sparse: p.cutsGraphs(), HostBytes: c.host, GPUBytes: c.gpu, Heads: map[string]*contract.Pipeline{}}
+	p.mu.Lock()
+	r.Speed = p.mu.speed
+	p.mu.Unlock()
 	for _, l := range p.leading() {
 		r.Heads[l.model.Digest] = l.description
 	}

@@ -1,27 +1,16 @@
 package pipeline
 
 import (
+	"cmp"
 	"context"
 	"sync"
 
 	"tandem/cluster/member"
-	"tandem/node/engine"
+	"tandem/internal/capacity"
 	"tandem/node/internal/pipeline/wire"
-	"tandem/node/internal/runner"
-	"tandem/node/internal/stageplan"
 	"tandem/node/models"
 	"tandem/node/models/gguf"
-	"tandem/scheduler"
 )
-
-// PredictAlone estimates the rates of a layout on one node, as the stage planner would.
-func PredictAlone(f *gguf.File, l engine.Layout, n scheduler.StageNode) scheduler.StagePlan {
-	g := runner.HeaderGeometry(f)
-	if f.IsEmbedding {
-		g.OutputBytes = 0
-	}
-	return stageplan.Rate(g, stageplan.ActiveFraction(f, g), l, n)
-}
 
 // Speeds returns the measured speed of each node that has one and answers within pingTimeout.
 func (p *Manager) Speeds(ctx context.Context) map[member.ID]wire.Speed {
@@ -46,10 +35,30 @@ func (p *Manager) Speeds(ctx context.Context) map[member.ID]wire.Speed {
 	return speeds
 }
 
-// OwnSpeed is that of this node's last stage, or else of its self-benchmark; zero if unknown.
+// OwnSpeed is that of this node's last stage, or else of its self-benchmark, or of its cards; zero if unknown.
 func (p *Manager) OwnSpeed() wire.Speed {
-	if _, speed := p.history.lookup(""); speed != (wire.Speed{}) {
-		return speed
+	_, staged := p.history.lookup("")
+	if staged != (wire.Speed{}) {
+		return staged
 	}
-	return p.benchmarkedSpeed()
+	cards := p.env.Engines().Default().GPUSpeed()
+	p.mu.Lock()
+	reported := p.mu.speed // a model's benchmark stops counting once it is split
+	p.mu.Unlock()
+	return cmp.Or(p.benchmarkedSpeed(), wire.Speed{Decode: cards.Decode, Prefill: cards.Prefill}, wire.Speed{Decode: reported.Decode, Prefill: reported.Prefill})
+}
+
+// noteSpeed updates the speed in this node's reports. It ignores small changes, which would make every node plan again.
+func (p *Manager) noteSpeed() {
+	if p.fleet.Others() == 0 {
+		return
+	}
+	own := p.OwnSpeed()
+	speed := capacity.Speed{Decode: own.Decode, Prefill: own.Prefill}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	old := p.mu.speed
+	if speed.Known() && (!old.Known() || max(speed.Turn()/old.Turn(), old.Turn()/speed.Turn()) > capacity.SpeedMargin) {
+		p.mu.speed = speed
+	}
 }

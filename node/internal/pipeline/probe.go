@@ -16,6 +16,7 @@ import (
 	"tandem/node/internal/proc"
 	"tandem/node/internal/reports"
 	"tandem/node/internal/rpc"
+	"tandem/node/internal/runner"
 	"tandem/node/internal/stageplan"
 	"tandem/node/models"
 	"tandem/scheduler"
@@ -30,11 +31,11 @@ const (
 	// linkSettleTime covers the second measurement of each link after a start.
 	linkSettleTime = time.Minute
 	// The speed of fewer weight bytes is mostly overhead, and says nothing about a large model.
-	measurableOnCPU, measurableOnGPU = 64 << 20, 1 << 30
+	measurableOnCPU, measurableOnGPU = 64 << 20, runner.MeasurableBytes
 )
 
 // serveProbe tells a head whether this node can run layers of a model, and with what.
-func (sh *stageHost) serveProbe(_ context.Context, s *xfer.Stream) error {
+func (sh *stageHost) serveProbe(ctx context.Context, s *xfer.Stream) error {
 	var probe wire.Probe
 	if err := rpc.ReadJSON(s, wire.ReplyMax, &probe); err != nil {
 		return err
@@ -46,6 +47,10 @@ func (sh *stageHost) serveProbe(_ context.Context, s *xfer.Stream) error {
 	driver, err := sh.runner.Drivers.DriverFor(model)
 	if err != nil {
 		return err
+	}
+	if sh.manager.OwnSpeed() == (wire.Speed{}) {
+		model.Size = probe.Model.Size
+		sh.runner.MeasureForSplit(ctx, model)
 	}
 	c := sh.manager.capacity()
 	r := wire.Resources{HostBytes: c.host, Engine: driver.ID(), DiskBytes: max(1, sh.store.RoomForSlice(probe.Model.Digest))}
@@ -159,14 +164,13 @@ type survey struct {
 	nodes     []scheduler.StageNode
 	residency scheduler.Residency // of nodes, then of the other peers
 	rtts      []time.Duration     // from this node to each of nodes
-	holders   map[member.ID]bool  // the nodes that have the file
 	previous  wire.Plan
 	refusals  []string
 }
 
 // survey probes the nodes that can run such stages, except those that have already failed.
 func (p *Manager) survey(ctx context.Context, m models.Model, z *stageplan.Sizes, nodes []scheduler.StageNode, failed map[member.ID]error) survey {
-	s := survey{peers: p.peers(), holders: map[member.ID]bool{}}
+	s := survey{peers: p.peers()}
 	s.previous, _ = p.history.lookup(m.Digest)
 	asked := able(z, nodes, s.peers)
 	answers, errs := make([]answer, len(asked)), make([]error, len(asked))
@@ -178,7 +182,6 @@ func (p *Manager) survey(ctx context.Context, m models.Model, z *stageplan.Sizes
 	}
 	probes.Wait()
 	memories := p.fleet.Memories()
-	unmeasured := map[bool]bool{} // by StageNode.GPU
 	for i, n := range asked {
 		if errs[i] != nil {
 			if s.refusals = append(s.refusals, fmt.Sprintf("%s (%v)", n.Name, errs[i])); n.ID != p.self() {
@@ -193,19 +196,14 @@ func (p *Manager) survey(ctx context.Context, m models.Model, z *stageplan.Sizes
 		n = stageplan.Node(n.ID, n.Name, capacity.Space{Host: r.HostBytes, GPU: r.GPUBytes})
 		n.Decode, n.Prefill, n.Groups, n.Engine = r.Speed.Decode, r.Speed.Prefill, asked[i].Groups, r.Engine
 		n.FullWindows = asked[i].FullWindows
-		s.holders[n.ID] = r.HasFile
+		n.HasFile = r.HasFile
 		if !r.HasFile || !z.Sparse {
 			n.Disk = max(0, r.DiskBytes)
 		}
 		s.rtts = append(s.rtts, r.rtt)
-		s.nodes, unmeasured[n.GPU] = append(s.nodes, n), unmeasured[n.GPU] || n.Decode == 0
+		s.nodes = append(s.nodes, n)
 		if r.Previous.Generation > s.previous.Generation {
 			s.previous = r.Previous
-		}
-	}
-	for i := range s.nodes { // an assumed speed beside a measured one would skew the cuts
-		if n := &s.nodes[i]; unmeasured[n.GPU] {
-			n.Decode, n.Prefill = 0, 0
 		}
 	}
 	s.residency = residency(s.nodes, memories, m.Digest)

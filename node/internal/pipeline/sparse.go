@@ -105,13 +105,13 @@ func blameUnable(z *stageplan.Sizes, peers map[member.ID]fleet.Peer, err error) 
 }
 
 // needsNoCopy reports whether the disks of the nodes that have the file cost a plan with rewritten slices
-// its context, a layer on a GPU, or everything.
-func needsNoCopy(s stageplan.Search, holders map[member.ID]bool, need int) bool {
+// its context, its speed, or everything.
+func needsNoCopy(s stageplan.Search, need int) bool {
 	all := s.Sizes.Model(s.Shape)
 	freed := s
 	freed.Input.Nodes = slices.Clone(s.Input.Nodes)
 	for i := range freed.Input.Nodes {
-		if n := &freed.Input.Nodes[i]; holders[n.ID] && n.Disk < all.Stored(0, len(all.Weights)) {
+		if n := &freed.Input.Nodes[i]; n.HasFile && n.Disk < all.Stored(0, len(all.Weights)) {
 			n.Disk = 0
 		}
 	}
@@ -123,7 +123,7 @@ func needsNoCopy(s stageplan.Search, holders map[member.ID]bool, need int) bool 
 		return false
 	}
 	l, err := s.Smallest(need)
-	return err != nil || best.Context > l.Context || best.OnCPU <= l.OnCPU-1
+	return err != nil || best.Context > l.Context || l.Slower(best)
 }
 
 // prefersSparse reports whether sparse stages would lose nothing against a layout of rewritten slices, which has no

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"slices"
 	"time"
 
 	"tandem/cluster/member"
@@ -44,11 +43,9 @@ func (p *Manager) Run(defaultTried <-chan struct{}) {
 	case <-ctx.Done():
 		return
 	}
-	w := watcher{Manager: p, tried: map[string]attempt{}}
+	w := watcher{Manager: p, tried: map[string]attempt{}, reviewed: map[string][]scheduler.StageNode{}}
 	p.every(ctx, func() {
-		w.spread(ctx)
-		w.improve(ctx)
-		w.regroup(ctx)
+		w.review(ctx)
 		w.serveDefault(ctx)
 		w.compete(ctx)
 	})
@@ -110,9 +107,10 @@ func (sh *stageHost) holdStages() {
 // watcher starts the pipelines that become possible as nodes join.
 type watcher struct {
 	*Manager
-	tried    map[string]attempt // by model name
-	deferred bool               // the default model waits for other nodes
-	competed bool               // compete has loaded it
+	tried    map[string]attempt               // by model name
+	reviewed map[string][]scheduler.StageNode // by digest, the nodes at the last review of a pipeline
+	deferred bool                             // the default model waits for other nodes
+	competed bool                             // compete has loaded it
 }
 
 type attempt struct {
@@ -150,51 +148,6 @@ func (w *watcher) replan(ctx context.Context, m models.Model, need int) (stagepl
 	maps.Copy(failed, f.failed)
 	f.mu.Unlock()
 	return w.plan(ctx, m, need, failed)
-}
-
-// spread reloads a model that runs on this node's CPU if the GPUs of peers, or a group, would be faster.
-func (w *watcher) spread(ctx context.Context) {
-	for _, loaded := range w.runner.Pool.Loaded() {
-		running := w.runner.Serving(loaded.Spec)
-		if running == nil || loaded.Spec.Embeddings || w.fleet.Others() == 0 || !w.due("spread "+loaded.Spec.Model) {
-			continue
-		}
-		m, err := w.store.Resolve(loaded.Spec.Model)
-		if err != nil || m.Digest == "" {
-			continue
-		}
-		if w.noteWorkload(m, loaded.Stats); running.Pipeline != nil || !w.runner.Layouts.Fits(m) || w.Offer(m) == nil && !w.mayGroup(m) {
-			continue
-		}
-		f := w.file(m)
-		f.mu.Lock()
-		need := f.unsplit
-		f.mu.Unlock()
-		if l, plan, err := w.replan(ctx, m, need); len(l.Stages) > 1 && (w.Offer(m) != nil || plan.Mode.IsGroup()) {
-			if plan.Mode.IsGroup() {
-				w.history.recordPlan(plan)
-			}
-			w.runner.Pool.Discard(loaded.Spec, "several nodes are faster: "+l.Reason)
-			if err == nil { // otherwise another node leads it
-				_ = w.runner.Preload(ctx, m, need, "several nodes are faster") // the runner logs a failure
-			}
-		}
-	}
-}
-
-// improve reloads a pipeline with layers on CPUs once there are GPUs for them.
-func (w *watcher) improve(ctx context.Context) {
-	for _, running := range w.leading() {
-		m := running.model
-		if running.layout.OnCPU < 1 || !w.runner.IsLoaded(m.Name) ||
-			!slices.ContainsFunc(candidates(w.peers()), func(n scheduler.StageNode) bool { return n.GPU }) || !w.due(m.Name) {
-			continue
-		}
-		if l, _, err := w.replan(ctx, m, running.layout.Context); err == nil && l.Replaces(running.layout) {
-			w.runner.Pool.Discard(runner.GenerateSpec(m), "more layers fit on GPUs now: "+l.Reason)
-			_ = w.runner.Preload(ctx, m, running.layout.Context, "more layers fit on GPUs now") // the runner logs a failure
-		}
-	}
 }
 
 // serveDefault makes a node ready whose default model had to wait for other nodes.

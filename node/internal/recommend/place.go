@@ -140,7 +140,10 @@ func (c *cluster) alone(mc *machine, m model, u use) (Estimate, error) {
 		node.Decode, node.Prefill = mc.guessedCPU()
 	}
 	measured := mc.decode > 0 && (whole || !node.GPU) // a machine with a GPU has not measured its CPU
-	plan := pipeline.PredictAlone(m.header, l, node)
+	if m.header.IsEmbedding {
+		r.Geometry.OutputBytes = 0
+	}
+	plan := stageplan.Rate(r, l, node, scheduler.StageInput{Nodes: []scheduler.StageNode{node}}.Speed(0))
 	e := Estimate{Context: l.Shape.Context, Nodes: []string{mc.name}, Devices: devices(l.Offload.Layers > 0, !whole), Measured: measured,
 		DecodeRate: rounded(plan.DecodeRate), PrefillRate: rounded(plan.PrefillRate), crowds: l.Memory.Weights+l.Memory.Compute > mc.host-mc.host/5}
 	if m.header.IsEmbedding {

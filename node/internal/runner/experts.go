@@ -53,9 +53,13 @@ func (rn *Runner) openPlanned(ctx context.Context, model models.Model, spec engi
 	return backend, err
 }
 
-// Reload retires the engine of a lease, and loads its model again with no shorter a context.
+// Reload retires the engine of a lease, and loads its model again with the same context.
 func (rn *Runner) Reload(ctx context.Context, m models.Model, lease *engine.Lease, why string) error {
 	need := lease.Engine().Info().Context
+	keeping := &rn.Layouts.history(m, GenerateSpec(m)).keeping
+	keeping.Store(int64(need))
+	defer keeping.Store(0)
 	lease.Retire(why)
-	return rn.Preload(ctx, m, need, why)
+	defer rn.Layouts.demand(GenerateSpec(m), need)()
+	return rn.Preload(ctx, m, 0, why)
 }

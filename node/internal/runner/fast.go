@@ -1,19 +1,12 @@
 package runner
 
 import (
-	"fmt"
 	"slices"
 	"sync"
-	"sync/atomic"
-	"time"
 
 	"tandem/node/engine"
 	"tandem/node/internal/layout"
 )
-
-// stretchHold is how long after its last long request a model keeps a slower layout. The short
-// requests between the turns of a long conversation would otherwise cost two reloads each.
-const stretchHold = 2 * time.Minute
 
 // Fast is the longest context with which a model keeps its fastest layout.
 type Fast struct {
@@ -65,56 +58,4 @@ func (f *foreignUse) subtract(r engine.LayoutRequest) engine.LayoutRequest {
 		r.Devices[i].FreeBytes = max(0, d.FreeBytes-f.bytes[d.Name])
 	}
 	return r
-}
-
-// stretch is the state of a model that was loaded with a slower layout for a long request.
-type stretch struct {
-	fast int          // the longest context that does not need it; 0: the layout is not slower
-	used atomic.Int64 // when a request last needed it, in Unix nanoseconds
-}
-
-// note records a request that needs so many tokens.
-func (s *stretch) note(need int) {
-	if s.fast > 0 && need > s.fast {
-		s.used.Store(time.Now().UnixNano())
-	}
-}
-
-// noteNeed records a request that needs so many tokens.
-func (m *Model) noteNeed(need int) {
-	m.stretch.note(need)
-	if m.placement != nil {
-		m.placement.require(need, time.Now())
-	}
-}
-
-// outlived reports whether a request should get the fast layout back.
-func (m *Model) outlived(need int) bool {
-	s := &m.stretch
-	short := 0 < need && need <= s.fast
-	if !short || time.Since(time.Unix(0, s.used.Load())) < stretchHold {
-		return false
-	}
-	stats := m.Engine.Stats()
-	return stats.Running+stats.Queued+stats.Parked == 0
-}
-
-// markStretched records a load for a need beyond the fast context.
-func (m *Model) markStretched(name string, fast int) {
-	m.stretch.fast = fast
-	m.stretch.used.Store(time.Now().UnixNano())
-	m.warnings = append(m.warnings, Warning{"context",
-		fmt.Sprintf("%s runs slower, because a request needed more than %d tokens: %v", name, fast, m.layout),
-		fmt.Sprintf("it returns to its fast layout with the first short request %v after the last long one; --kv-type q8_0 halves the memory of the context", stretchHold)})
-}
-
-// reloadReason says why a request that needs so many tokens should not get this engine, or is "".
-func (m *Model) reloadReason(need int) string {
-	switch {
-	case m.shorterThan(need):
-		return fmt.Sprintf("a request needs a context of %d tokens", need)
-	case m.outlived(need):
-		return "no request needs its long context any more"
-	}
-	return ""
 }

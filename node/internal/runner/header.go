@@ -31,6 +31,16 @@ func (ls *Layouts) RAMBytes() int64 {
 // HeaderGeometry is the geometry of a model that need not be in the store.
 func HeaderGeometry(f *gguf.File) engine.Geometry { return Headers.File(f, f.WeightBytes) }
 
+// ArrivingRequest is requestAlone for a model that is being downloaded.
+func (ls *Layouts) ArrivingRequest(m models.Model, f *gguf.File, projectorBytes int64) engine.LayoutRequest {
+	e, _ := ls.runner.Drivers.EngineFor(m) // loading reports an unsupported model
+	r := HeaderRequest(ls.env.Config, m.Name, f, projectorBytes, e.Stock())
+	r.Host = ls.HostBytes()
+	r.Limit = ls.env.Config.MemoryLimit
+	r.Devices = ls.runner.Drivers.DevicesFor(m)
+	return r
+}
+
 // HeaderRequest is layoutRequest for such a model. The caller adds the memory.
 func HeaderRequest(c config.Config, name string, f *gguf.File, projectorBytes int64, stock bool) engine.LayoutRequest {
 	o := LoadOptions(c, "")

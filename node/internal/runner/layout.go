@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"tandem/internal/capacity"
 	"tandem/internal/platform"
 	"tandem/node/engine"
 	"tandem/node/internal/layout"
@@ -72,6 +73,7 @@ type engineHistory struct {
 	traffic  traffic
 	shortage gpuShortage
 	moving   atomic.Pointer[engine.Memory] // during a move, its estimate
+	keeping  atomic.Int64                  // during Reload, the context
 }
 
 func (ls *Layouts) history(m models.Model, spec engine.Spec) *engineHistory {
@@ -193,7 +195,7 @@ func (ls *Layouts) requestOn(m models.Model, spec engine.Spec, devices []engine.
 	r.Host, r.Need = ls.runner.Pool.Available(spec), ls.need(spec)
 	r.Devices = ls.history(m, spec).shortage.subtract(devices, time.Now())
 	r.Limit = ls.runner.Pool.Allowance(spec)
-	r.Traffic, _ = ls.history(m, spec).traffic.recent()
+	r = ls.withWorkload(r, m, spec)
 	if rest, sharing := ls.besideOthers(m, spec); sharing {
 		r.Minimal, r.Devices = true, slices.Clone(r.Devices)
 		for i := range min(len(r.Devices), len(rest.Devices)) {
@@ -202,6 +204,26 @@ func (ls *Layouts) requestOn(m models.Model, spec engine.Spec, devices []engine.
 		return r
 	}
 	return leavingRoom(r, ls.runner.Pool.Displaced(), ls.runner.otherResidents(spec))
+}
+
+// withWorkload adds what the use of a model asks of its layout.
+func (ls *Layouts) withWorkload(r engine.LayoutRequest, m models.Model, spec engine.Spec) engine.LayoutRequest {
+	if spec.Embeddings {
+		r.Traffic = ls.history(m, spec).traffic.workload(capacity.Workload{}).Traffic
+		return r
+	}
+	w := ls.Workload(m)
+	r.Traffic = w.Traffic
+	r.Reload = w.Reload
+	r.Reach = w.Context
+	// A request for that context could evict other models. Without one, their memory must not cost speed.
+	if r.Reach > max(r.Need, capacity.ContextFloor) && len(ls.runner.otherResidents(spec)) > 0 {
+		r.Reach = min(r.Reach, layout.FastContext(r))
+	}
+	if kept := int(ls.history(m, spec).keeping.Load()); kept > 0 && r.Need <= kept {
+		r.Ahead = kept
+	}
+	return r
 }
 
 // estimate is the memory that the pool must free for a spec. It is that of the minimal
@@ -286,6 +308,22 @@ func (ls *Layouts) Offer(m models.Model) Offer {
 	return o
 }
 
+// FastTogether is o.Fast for a model of this node, or the longer context that other machines make fast.
+func (ls *Layouts) FastTogether(m models.Model, o Offer) Fast {
+	if o.Fast.Context == 0 || ls.runner.Splitter == nil {
+		return o.Fast
+	}
+	together := ls.runner.Splitter.FastContext(m)
+	if together >= o.Limit {
+		return Fast{}
+	}
+	o.Fast.Context = max(o.Fast.Context, together)
+	if o.Fast.WithQ8 <= o.Fast.Context {
+		o.Fast.WithQ8 = 0
+	}
+	return o.Fast
+}
+
 // splitOffer is nil unless the engine of a spec is a pipeline.
 func (ls *Layouts) splitOffer(m models.Model, spec engine.Spec) *SplitOffer {
 	if ls.runner.Splitter == nil || spec.Embeddings || !ls.runner.Drivers.Supports(m) {
@@ -300,6 +338,9 @@ func (ls *Layouts) PlannedOffer(m models.Model) Offer {
 	if s := ls.splitOffer(m, GenerateSpec(m)); s != nil && s.Err == nil {
 		o.Context, o.Slots, o.Limit, o.Fits, o.Memory = s.Context, s.Slots, s.Limit, true, engine.Memory{}
 		o.Fast = Fast{}
+		if s.Fast < s.Limit {
+			o.Fast.Context = max(s.Fast, s.Context)
+		}
 	} else if s != nil {
 		o.Fits, o.Limit = false, max(o.Limit, s.Limit)
 	}
@@ -365,7 +406,7 @@ func ContextNeed(promptTokens, maxTokens, numCtx int) int {
 
 // MustReload reports whether Acquire would reload a model for a request that needs so many tokens.
 func (rn *Runner) MustReload(m models.Model, loaded *Model, need int) bool {
-	loaded.noteNeed(need)
+	rn.Layouts.history(m, GenerateSpec(m)).traffic.ask(need)
 	rn.growRAMTier(m, loaded, need)
 	return loaded.outlived(need) || loaded.shorterThan(need) && loaded.shorterThan(rn.Layouts.PlannedOffer(m).Limit)
 }
@@ -376,6 +417,7 @@ func (m *Model) shorterThan(need int) bool { return m.canGrow && m.Prompt.Contex
 // need and a longer one fits, or has cost speed that no request needs any more, it is reloaded
 // once its running requests have ended, so the caller must hold no lease on it.
 func (rn *Runner) Acquire(ctx context.Context, m models.Model, need int) (*engine.Lease, error) {
+	rn.Layouts.history(m, GenerateSpec(m)).traffic.ask(need)
 	return rn.acquire(ctx, m, need, rn.Pool.Acquire)
 }
 
@@ -414,7 +456,6 @@ func (rn *Runner) acquire(ctx context.Context, m models.Model, need int, take ac
 			return nil, err
 		}
 		loaded := rn.Loaded(lease.Engine())
-		loaded.noteNeed(need)
 		why := loaded.reloadReason(need)
 		if why == "" {
 			rn.growRAMTier(m, loaded, asked)

@@ -78,7 +78,7 @@ func (rn *Runner) load(ctx context.Context, spec engine.Spec) (*engine.Engine, e
 	if _, err := rn.Drivers.EngineFor(model); err != nil {
 		return nil, fmt.Errorf("model %s cannot be loaded: %w", spec.Name, err)
 	}
-	m := &Model{}
+	m := &Model{traffic: &rn.Layouts.history(model, spec).traffic}
 	if m.files, err = rn.watchFiles(ctx, model); err != nil {
 		return nil, err
 	}
@@ -100,6 +100,9 @@ func (rn *Runner) load(ctx context.Context, spec engine.Spec) (*engine.Engine, e
 		return nil, err
 	}
 	m.Since = time.Now()
+	if m.Pipeline == nil { // the load of a pipeline may include the copy of its layers
+		m.traffic.loaded(time.Since(start))
+	}
 	rn.mu.Lock()
 	rn.mu.loaded[spec] = m
 	rn.mu.Unlock()
@@ -124,6 +127,10 @@ func (rn *Runner) openBackend(ctx context.Context, model models.Model, spec engi
 	began := time.Now()
 	r, exceeded := layout.Growing(rn.Layouts.requestNow(model, spec))
 	planned, err := engine.PlanLayout(r)
+	if err == nil && !r.Dedicated(planned) && !spec.Embeddings { // its benchmark will not show what the GPU can do
+		rn.MeasureForSplit(ctx, model)
+		began = time.Now()
+	}
 	automatic := r.Shape.Context == 0 || r.Shape.Sequences == 0
 	if err == nil && automatic && (planned.Memory.Device > 0 || planned.Memory.KV > r.Host/64) { // small loads need not take turns
 		defer rn.lockLoads(ctx)()
@@ -167,7 +174,7 @@ func (rn *Runner) openBackend(ctx context.Context, model models.Model, spec engi
 	m.cramped = m.placement != nil && !spec.Embeddings && cramped(rn.Layouts.requestMinimal(model, spec), planned)
 	m.canGrow = r.Shape.Context == 0 && backend.Info().Context >= max(m.layout.Shape.Context, r.Need)
 	if exceeded > 0 {
-		m.markStretched(spec.Name, exceeded)
+		rn.markStretched(model, m, r, exceeded)
 	}
 	return backend, nil
 }
@@ -289,7 +296,6 @@ func (rn *Runner) engineHooks(spec engine.Spec, m *Model) engine.Hooks {
 				rn.Supervisor.watchGPUs()
 				rn.served(m, r)
 			}
-			m.noteNeed(ContextNeed(r.PromptTokens, 0, 0)) // its conversation may go on
 			rn.cache.RecordSequence(model, id, r)
 		},
 		Parked: func(id string, tokens int) {

@@ -32,10 +32,15 @@ var ErrGPUTaken = errors.New("the GPU's memory is in use")
 
 // served records a request that an engine of m has finished.
 func (rn *Runner) served(m *Model, r engine.Result) {
+	if m.traffic == nil {
+		return
+	}
+	took := r.Queue + r.Prefill + r.Decode
+	m.stretch.served(m.traffic.record(r, took, time.Now()), took)
 	if m.placement == nil {
 		return
 	}
-	m.placement.record(r, time.Now())
+	m.placement.record(took)
 	select {
 	case rn.requestEnded <- struct{}{}:
 	default:

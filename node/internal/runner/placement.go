@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"cmp"
 	"slices"
 	"sync"
 	"time"
@@ -17,7 +18,7 @@ const (
 	// reviewGain is the share of the wait that a new plan must save; the estimate is no more exact.
 	reviewGain = 0.04
 	// recentRequests bounds the requests that a model remembers.
-	recentRequests = 32
+	recentRequests = capacity.SessionTurns
 	// pauseMin is how long a model must have been idle for a pause.
 	pauseMin = 2 * time.Second
 	// pausesKnown is how many earlier pauses predict the length of the next one.
@@ -29,7 +30,13 @@ type traffic struct {
 	mu     sync.Mutex
 	mean   layout.Traffic
 	last   []pastRequest
-	regret capacity.Regret
+	regret capacity.Regret // of a move among this node's GPUs
+
+	asked     int             // the longest need of the requests that have not been recorded
+	shortened int             // see shorten; 0: no limit
+	reload    time.Duration   // of the last load
+	split     capacity.Regret // of a change of nodes or cuts
+	waited    time.Duration   // since that was last counted
 }
 
 type pastRequest struct {
@@ -37,8 +44,8 @@ type pastRequest struct {
 	context      int
 }
 
-// record adds a request that ends now, after it took so long.
-func (t *traffic) record(r engine.Result, took time.Duration, now time.Time) {
+// record adds a request that ends now, after it took so long. It returns the context that it needed.
+func (t *traffic) record(r engine.Result, took time.Duration, now time.Time) (need int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	began, streams := now.Add(-took), 1.0
@@ -49,17 +56,12 @@ func (t *traffic) record(r engine.Result, took time.Duration, now time.Time) {
 		}
 	}
 	t.mean = t.mean.With(layout.Traffic{Prompt: float64(r.PromptTokens - r.CachedTokens), Response: float64(r.Generated), Streams: streams})
-	t.last = append(t.last[max(0, len(t.last)+1-recentRequests):], pastRequest{began, now, ContextNeed(r.PromptTokens, 0, 0)})
-}
-
-// recent returns the mean request, and the longest context among the last ones.
-func (t *traffic) recent() (mean layout.Traffic, longest int) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for _, r := range t.last {
-		longest = max(longest, r.context)
-	}
-	return t.mean, longest
+	need = cmp.Or(t.asked, ContextNeed(r.PromptTokens, 0, 0))
+	need = max(need, r.PromptTokens+r.Generated)
+	t.asked = 0
+	t.last = append(t.last[max(0, len(t.last)+1-recentRequests):], pastRequest{began, now, need})
+	t.waited += took
+	return need
 }
 
 // idleLocked is the time since the last request ended.
@@ -99,8 +101,6 @@ type placement struct {
 	reviewed time.Time
 	waited   time.Duration // by the requests since then
 	faster   *fasterLayout // nil: the last review found none
-	needed   int           // the longest context that a request has lately asked for
-	neededAt time.Time
 }
 
 // fasterLayout is what a reload would give.
@@ -133,23 +133,11 @@ func newPlacement(r engine.LayoutRequest, l engine.Layout, t *traffic, took time
 	return &placement{request: r, layout: l, traffic: t, loaded: now, reload: reload}
 }
 
-// record adds a request that ends now.
-func (p *placement) record(r engine.Result, now time.Time) {
-	took := r.Queue + r.Prefill + r.Decode
-	p.traffic.record(r, took, now)
+// record adds the wait of a request.
+func (p *placement) record(took time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.waited += took
-}
-
-// require records a request that needs so many tokens, which with num_ctx its prompt does not show.
-func (p *placement) require(need int, now time.Time) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if need >= p.needed || now.Sub(p.neededAt) >= capacity.MoveHold {
-		p.needed = need
-		p.neededAt = now
-	}
 }
 
 // reviewDue reports whether requests have ended that a review should count.
@@ -223,11 +211,11 @@ func (p *placement) moved(now time.Time) {
 // compare plans r for the recent traffic, and returns the layout if it is faster. replicas are those
 // that are loaded beside the model.
 func (p *placement) compare(r engine.LayoutRequest, replicas []engine.Layout) *fasterLayout {
-	r.Traffic, r.Need = p.traffic.recent()
-	p.mu.Lock()
-	need := min(max(r.Need, p.needed), p.layout.Shape.Context)
-	p.mu.Unlock()
+	w := p.traffic.workload(capacity.Workload{})
+	need := min(w.Context, p.layout.Shape.Context)
+	r.Traffic = w.Traffic
 	r.Need = need
+	r.Reach = min(r.Reach, p.layout.Shape.Context)
 	r.Ahead = 0
 	r, _ = layout.Growing(r)
 	next, err := engine.PlanLayout(r)

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"tandem/internal/capacity"
 	"tandem/node/engine"
 	"tandem/node/internal/layout"
 	"tandem/node/models/gguf"
@@ -25,7 +26,7 @@ func (c *twoCards) load() {
 	r.Sharing.OnGPU, r.Trained = true, 8192
 	r.Devices = slices.Repeat(r.Devices, 2)
 	r.Devices[1].Name = "second"
-	r.Traffic, _ = c.traffic.recent()
+	r.Traffic = c.traffic.workload(capacity.Workload{}).Traffic
 	l, err := engine.PlanLayout(r)
 	if err != nil {
 		c.t.Fatal(err)
@@ -49,7 +50,8 @@ func (c *twoCards) serve(rounds, streams, prompt int) {
 		}
 		c.now = c.now.Add(10 * time.Second)
 		for range streams {
-			c.current.record(engine.Result{PromptTokens: prompt, Generated: 300, Decode: 10 * time.Second}, c.now)
+			c.traffic.record(engine.Result{PromptTokens: prompt, Generated: 300}, 10*time.Second, c.now)
+			c.current.record(10 * time.Second)
 		}
 	}
 }

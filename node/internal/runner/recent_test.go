@@ -38,13 +38,13 @@ func header(s gguf.Summary, kvHeads []uint32, total, experts float64, counts map
 func qwen35(arch string, layers, width int, kvHeads, inner uint32, total, experts float64) *gguf.File {
 	return header(gguf.Summary{Architecture: arch, Layers: layers, Embedding: width, ExpertsUsed: min(8, int(experts)), VocabSize: 248320, KeyLength: 256, ValueLength: 256, IsHybrid: true},
 		[]uint32{kvHeads}, total, experts,
-		map[string]uint32{"full_attention_interval": 4, "ssm.conv_kernel": 4, "ssm.inner_size": inner, "ssm.group_count": 16, "ssm.state_size": 128, "expert_feed_forward_length": 512})
+		map[string]uint32{"full_attention_interval": 4, "ssm.conv_kernel": 4, "ssm.inner_size": inner, "ssm.group_count": 16, "ssm.state_size": 128, "expert_feed_forward_length": 512, "expert_count": 256})
 }
 
 func gemma4(layers, width int, local, global, shared uint32, total, experts float64) *gguf.File {
 	f := header(gguf.Summary{Architecture: "gemma4", Layers: layers, Embedding: width, ExpertsUsed: min(8, int(experts)), VocabSize: 262144, KeyLength: 512, ValueLength: 512, SlidingWindow: 1024},
 		[]uint32{local, local, local, local, local, global}, total, experts,
-		map[string]uint32{"attention.key_length_swa": 256, "attention.value_length_swa": 256, "attention.shared_kv_layers": shared, "expert_feed_forward_length": 704})
+		map[string]uint32{"attention.key_length_swa": 256, "attention.value_length_swa": 256, "attention.shared_kv_layers": shared, "expert_feed_forward_length": 704, "expert_count": 128})
 	f.Metadata["gemma4.attention.sliding_window_pattern"] = gguf.Array{Values: slices.Repeat([]any{true, true, true, true, true, false}, layers/6)}
 	return f
 }

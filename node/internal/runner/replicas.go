@@ -113,7 +113,7 @@ func (rn *Runner) addReplica(ctx context.Context, spec engine.Spec, first *Model
 		retire()
 		return false, nil
 	}
-	m := &Model{files: first.files, layout: layout, placement: first.placement, retire: retire}
+	m := &Model{files: first.files, layout: layout, traffic: first.traffic, placement: first.placement, retire: retire}
 	backend, err := rn.openReplica(life, model, spec, first.Engine.Info(), m)
 	if err != nil {
 		if life.Err() != nil {

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"tandem/internal/capacity"
 	"tandem/node/engine"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/kvcache"
@@ -35,6 +36,8 @@ type Runner struct {
 	Splitter         Splitter // nil: models are never split
 	// WantsExpertCache decides for a model that could have one; nil: none gets one.
 	WantsExpertCache func(models.Model) bool
+	// History is the earlier use of a model in the cluster; nil: none is known.
+	History func(model string) capacity.Workload
 	// HelpWanted counts the peers that wait for this node's part in a shared prefill.
 	HelpWanted atomic.Int32
 
@@ -122,6 +125,7 @@ type Model struct {
 	cramped   bool // see Runner.Cramped
 	warnings  []Warning
 	replicas  replicas
+	traffic   *traffic // shared with the replicas
 	stretch   stretch
 	retire    func()     // unloads a replica
 	ranOut    func()     // records a crash for lack of GPU memory; nil for a pipeline or a replica

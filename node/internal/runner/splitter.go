@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/internal/capacity"
 	"tandem/node/engine"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/kvcache"
@@ -20,6 +21,8 @@ type Splitter interface {
 	Offer(m models.Model) *SplitOffer
 	// Extends reports whether a model without an Offer may be worth splitting for a long context.
 	Extends(m models.Model, need int) bool
+	// FastContext is the longest context that such a split serves at most of the model's speed; 0: none.
+	FastContext(m models.Model) int
 	// Head returns the node to which all requests for a model go, if the model is split.
 	Head(m reports.Target) (member.ID, bool)
 	// Helpers are the sleeping nodes to wake so that a model fits; none if it does, or never would.
@@ -51,26 +54,46 @@ func (ls *Layouts) WholeRequest(m models.Model, taken int64) engine.LayoutReques
 	return r
 }
 
-// extendsBeyond returns the context that this node serves well alone, if a waiting request needs a
+// extendsBeyond returns the context that this node serves well alone, if a waiting request or the workload needs a
 // longer one for which the model may be split. Otherwise it returns 0.
 func (rn *Runner) extendsBeyond(m models.Model, spec engine.Spec) int {
-	need := rn.Layouts.need(spec)
-	if rn.Splitter == nil || spec.Embeddings || need == 0 {
+	if rn.Splitter == nil || spec.Embeddings {
 		return 0
 	}
-	alone := rn.Layouts.LocalOffer(m)
-	switch {
-	case need <= alone.Context || !rn.Splitter.Extends(m, need):
+	need, alone := rn.Layouts.need(spec), rn.Layouts.LocalOffer(m)
+	switch covered := max(need, rn.Layouts.Workload(m).Context); {
+	case covered <= alone.Context || !rn.Splitter.Extends(m, need):
 		return 0
-	case need > alone.Fast.Context:
+	case covered > alone.Fast.Context:
 		return max(alone.Fast.Context, alone.Context)
 	}
 	return alone.Context
 }
 
+// MeasurableBytes is the least weights whose speed on a GPU says something about large models. That
+// of fewer is mostly overhead.
+const MeasurableBytes = 1 << 30
+
+// measureTime bounds MeasureForSplit.
+const measureTime = 10 * time.Second
+
+// MeasureForSplit measures the GPUs that never were, so that plans for a large model can compare them with those of other machines.
+func (rn *Runner) MeasureForSplit(ctx context.Context, m models.Model) {
+	e, err := rn.Drivers.EngineFor(m)
+	if c := &rn.env.Config; err != nil || m.Size < MeasurableBytes || c.SelfBench == "off" || c.Stages == 1 || !e.HasUnmeasuredGPU() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, measureTime)
+	defer cancel()
+	defer rn.lockLoads(ctx)()
+	e.MeasureUnknownGPUs(ctx)
+	rn.reportChanged()
+}
+
 // SplitOffer is the Offer of a pipeline.
 type SplitOffer struct {
 	Context, Slots, Limit int
+	Fast                  int   // the longest context at most of its speed
 	Err                   error // why there can be no pipeline now
 }
 
@@ -110,8 +133,8 @@ func (rn *Runner) open(ctx context.Context, model models.Model, spec engine.Spec
 	}
 	if split {
 		if backend, err := rn.openPipeline(ctx, model, spec, m); !errors.Is(err, ErrNotSplit) {
-			m.stretch.fast = beyond // short requests bring it back to this node
-			m.stretch.note(beyond + 1)
+			// Short requests bring it back to this node, which frees the others.
+			m.stretch.begin(beyond, 1-1/capacity.SpeedMargin, rn.Layouts.Workload(model), model.Size)
 			return backend, err
 		}
 	}

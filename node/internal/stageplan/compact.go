@@ -1,10 +1,10 @@
 package stageplan
 
 import (
-	"cmp"
 	"math"
 	"slices"
 
+	"tandem/internal/capacity"
 	"tandem/node/internal/layout"
 	"tandem/scheduler"
 )
@@ -65,19 +65,23 @@ func (s Search) orCompact(full Layout, fullErr error) (Layout, error) {
 		return compact, err
 	case err != nil:
 		return full, fullErr
-	case fullErr != nil || full.slowerThan(compact):
+	case fullErr != nil:
 		return compact, nil
-	case full.Mode.IsGroup() || compact.slowerThan(full):
+	case full.Mode.IsGroup() && compact.DecodeRate <= capacity.SpeedMargin*full.DecodeRate:
 		return full, nil
-	}
-	rank := func(l Layout) int {
-		if s.keepsCuts(l) {
-			return 0
-		}
-		return len(l.Stages)
-	}
-	if cmp.Or(cmp.Compare(compact.OnCPU, full.OnCPU), cmp.Compare(compact.Evicts.WantedMs, full.Evicts.WantedMs), rank(compact)-rank(full)) < 0 {
+	case full.Evicts.WantedMs != compact.Evicts.WantedMs:
+		return pick(full.evictsMore(compact), compact, full), nil
+	case s.keepsCuts(full) && !s.keepsCuts(compact):
+		return pick(compact.Beats(&full.StagePlan), compact, full), nil
+	case s.keepsCuts(compact) && !s.keepsCuts(full):
 		return compact, nil
 	}
-	return full, nil
+	return pick(capacity.Free*compact.Cost() < full.Cost(), compact, full), nil
+}
+
+func pick(first bool, a, b Layout) Layout {
+	if first {
+		return a
+	}
+	return b
 }

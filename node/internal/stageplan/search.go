@@ -1,11 +1,13 @@
-// Package stageplan chooses the context, slots and stages of a split model from its header. It is
-// pure: the head of a pipeline, recommend and calc all ask it.
+// Package stageplan chooses the layout of a model on several nodes from its header: whether it is split,
+// and its context, slots and stages. It is pure. The head of a pipeline, an early download, recommend and
+// calc all ask Search.Decide, which compares the predicted waits of package capacity.
 package stageplan
 
 import (
 	"cmp"
 	"slices"
 	"sort"
+	"strings"
 
 	"tandem/cluster/member"
 	"tandem/internal/capacity"
@@ -28,26 +30,35 @@ func Node(id member.ID, name string, s capacity.Space) scheduler.StageNode {
 type Layout struct {
 	scheduler.StagePlan
 	Context, Slots int
-	OnCPU          float64 // layers that no GPU computes
-	Batch          int     // see wire.Settings
-	Compact        bool    // likewise
+	Batch          int  // see wire.Settings
+	Compact        bool // likewise
+	// Whole says that the head runs the model by itself, with a layout of its own.
+	Whole bool
+	// Gain is the share of the wait that a split saves against that; 0 if the head could not run it.
+	Gain float64
+
+	drafts bool // it has room for the prediction head
+	// search and need are what it was chosen for.
+	search *Search
+	need   int
 }
 
-// turn is the seconds of a typical request.
-func (l Layout) turn() float64 {
-	return capacity.TurnPrefill/l.PrefillRate + capacity.TurnDecode/l.DecodeRate
+// Offloaded is the bytes that nodes with a GPU keep in RAM.
+func (l Layout) Offloaded() (bytes int64) {
+	for _, st := range l.Stages {
+		bytes += st.Offloaded
+	}
+	return bytes
 }
 
-func (l Layout) slowerThan(other Layout) bool {
-	return l.DecodeRate*capacity.SpeedMargin < other.DecodeRate
-}
-
-// Replaces reports whether l is worth reloading a running pipeline for.
-func (l Layout) Replaces(running Layout) bool {
-	return l.Context >= running.Context && l.OnCPU <= running.OnCPU-1
-}
+// Slower reports whether a turn takes clearly longer than with another layout.
+func (l Layout) Slower(other Layout) bool { return l.Seconds > capacity.SpeedMargin*other.Seconds }
 
 func (l Layout) evictsMore(other Layout) bool { return l.Evicts.WantedMs > other.Evicts.WantedMs }
+
+func (l Layout) uses(id member.ID) bool {
+	return slices.ContainsFunc(l.Stages, func(st scheduler.Stage) bool { return st.Node == id })
+}
 
 // Search chooses a layout.
 type Search struct {
@@ -63,21 +74,50 @@ type Search struct {
 	// Alone is what the head asks of package layout for the whole model; nil: it is rated as a stage.
 	Alone *layout.LayoutRequest
 
+	Workload capacity.Workload
+
 	NoOffload map[member.ID]bool // GPU nodes whose RAM may hold only buffers
+	// Needed are the nodes that give nothing to a model which the head serves well at a short context.
+	Needed map[member.ID]bool
+
+	depth int // the tokens that a typical turn follows
 }
 
-// Plan places a context and a number of slots, unless these are explicit.
+// Plan places a context and a number of slots, unless these are explicit, with the prediction head if that is faster.
 func (s Search) Plan(context, slots int) (Layout, error) {
 	s.Shape.Context, s.Shape.Sequences = context, cmp.Or(s.Shape.Sequences, slots)
-	return s.orCompact(s.place())
+	plain, err := s.orCompact(s.place())
+	if err != nil || plain.Mode.IsGroup() || s.Shape.Rollback == 0 || s.Sizes.Whole.MTP.WeightBytes == 0 {
+		return plain, err
+	}
+	s.Shape.MTP = true
+	s.Input.Mode = scheduler.ModePipeline
+	l, err := s.orCompact(s.place())
+	if err != nil {
+		return plain, nil
+	}
+	dropped := l.Stages[len(l.Stages)-1].Offloaded > 0 && s.ExpertBatch == 0 // a stage gives up the head before a layer
+	if dropped || l.evictsMore(plain) || l.Cost() >= plain.Cost() || s.keepsCuts(plain) && !s.keepsCuts(l) && !l.Beats(&plain.StagePlan) {
+		return plain, nil
+	}
+	return l, nil
 }
 
 func (s Search) place() (Layout, error) {
-	s.Input.Model = s.Sizes.Model(s.Shape)
-	s.Input.Model.OffloadBatch = s.ExpertBatch
+	plan, err := scheduler.PlanStages(s.input())
+	return Layout{StagePlan: plan, Context: s.Shape.Context, Slots: s.Shape.Sequences, Compact: s.Shape.CompactWindow, drafts: s.Shape.MTP}, err
+}
+
+// input describes s.Shape to the scheduler.
+func (s Search) input() scheduler.StageInput {
+	m := s.Sizes.Model(s.Shape)
+	m.OffloadBatch = s.ExpertBatch
+	m.Depth = s.depth
+	m.Filled = s.Sizes.Whole.KVRead(s.Shape.KVType, s.depth) / float64(max(1, capacity.Sum(m.KV).Of(0, len(m.KV))))
+	s.Input.Model = m
 	s.Input.Nodes = s.usable()
-	plan, err := scheduler.PlanStages(s.Input)
-	return Layout{StagePlan: plan, Context: s.Shape.Context, Slots: s.Shape.Sequences, OnCPU: s.layersOnCPU(plan), Compact: s.Shape.CompactWindow}, err
+	s.Input.Traffic = s.Workload.Traffic
+	return s.Input
 }
 
 // Without is the search in which some nodes have no memory.
@@ -115,42 +155,180 @@ func (s Search) Smallest(need int) (Layout, error) {
 	return s.Plan(s.Contexts(0).Least, 1)
 }
 
-// Choose extends the smallest layout. A context for a coding agent may cost another node but
-// no layer on a GPU. An MTP head and slots cost neither, nor the cuts of the previous pipeline.
-// None of them evicts a model that is in demand, or moves work to a node that was measured as slower.
+// Choose is the best layout of stages for a request that needs so many tokens. Its context covers that
+// and the workload, and beyond them has the least price. Spare memory then becomes context and slots.
 func (s Search) Choose(need int) (Layout, error) {
-	best, err := s.Smallest(need)
+	l, err := s.priced(need)
 	if err != nil {
-		return best, err
+		return l, err
 	}
-	s, best = s.withDraft(best, need)
-	least := best
-	measured := slices.ContainsFunc(s.Input.Nodes, func(n scheduler.StageNode) bool { return n.Decode > 0 })
-	harms := func(l Layout) bool {
-		return l.OnCPU > best.OnCPU || l.evictsMore(best) || measured && l.Mode == least.Mode && l.slowerThan(least)
-	}
-	for context := s.Contexts(min(need, best.Context)).Target; context > best.Context; context -= capacity.ContextStep {
-		if l, err := s.Plan(context, 1); err == nil && !harms(l) {
-			best = l
+	return l.finished(), nil
+}
+
+// priced is the first half of Choose.
+func (s Search) priced(need int) (Layout, error) {
+	need = beyondFloor(need)
+	s = s.covering(need)
+	least, err := s.Smallest(s.depth)
+	if s.depth > need { // a context that no request has asked for evicts nothing
+		if asked, askedErr := s.Smallest(need); err != nil || askedErr == nil && least.evictsMore(asked) {
+			least, err = asked, askedErr
 		}
 	}
-	extend := func(slots int) bool {
-		l, err := s.Plan(best.Context, slots)
-		if err != nil || len(l.Stages) > len(best.Stages) || harms(l) || s.keepsCuts(best) && !s.keepsCuts(l) {
+	if err != nil {
+		return least, err
+	}
+
+	s, least = s.withoutOffload(least, need)
+	s, least = s.withDraft(least, least.Context)
+	l := s.cheapest(least, need)
+	l.search = &s
+	l.need = need
+	return l, nil
+}
+
+// finished is the second half of Choose.
+func (l Layout) finished() Layout {
+	more := l.search.widen(l.search.withSpareMemory(l))
+	more.Reason = withAlternatives(more.Reason, l.Reason)
+	more.Gain = l.Gain
+	more.search = l.search
+	more.need = l.need
+	return more
+}
+
+// covering times turns at the context that a request or the workload reaches.
+func (s Search) covering(need int) Search {
+	s.depth = min(beyondFloor(max(need, s.Workload.Context)), s.Contexts(capacity.ContextMax).Least)
+	return s
+}
+
+// beyondFloor is 0 for a short request, so that all of those get one layout.
+func beyondFloor(need int) int {
+	if need <= capacity.ContextFloor {
+		return 0
+	}
+	return need
+}
+
+// price is the seconds for each turn of a conversation that needs so many tokens now.
+func (s Search) price(l Layout, need int) float64 {
+	if s.Shape.Context > 0 {
+		return l.Cost()
+	}
+	return l.Cost() + s.Workload.Outgrowing(beyondFloor(need), l.Context, s.Sizes.weightBytes())
+}
+
+// cheapest is the layout with the least price among those with a longer context than least.
+func (s Search) cheapest(least Layout, need int) Layout {
+	limit := s.Contexts(capacity.ContextMax).Least
+	guessed := s.depth == 0 // that a conversation will grow
+	if guessed {
+		limit = s.spareLimit(least)
+	}
+	price := func(l Layout) float64 {
+		s := s
+		if s.ExpertBatch == 0 && l.Offloaded() == 0 && len(l.Stages) > 1 { // outgrowing new cuts means another start
+			s.Workload.Reload = s.Workload.ReloadSeconds(s.Sizes.weightBytes()) + l.StartSeconds
+		}
+		return s.price(l, need)
+	}
+	best, lowest := least, price(least)
+	for _, context := range capacity.ContextsAhead(need, least.Context, max(limit, least.Context), capacity.ContextTarget)[1:] {
+		l, err := s.Plan(context, 1)
+		if err != nil || guessed && l.Slower(least) {
+			break
+		}
+		if price := price(l); price <= capacity.Free*lowest && s.mayReplace(l, least) {
+			best = l
+			lowest = min(lowest, price)
+		}
+	}
+	return best
+}
+
+// withoutOffload confines the search for a dense model to GPUs and whole machines, if those hold its least layout
+// at about the same speed. Every turn would push more layers onto a CPU otherwise, and agents compact before that.
+// The previous cuts are given up for it only if a request has outgrown them.
+func (s Search) withoutOffload(least Layout, need int) (Search, Layout) {
+	confined := s
+	confined.Input.NoOffload = true
+	switch {
+	case s.ExpertBatch > 0 || least.Mode.IsGroup():
+		return s, least
+	case least.Offloaded() == 0:
+		return confined, least
+	case s.keepsCuts(least) && need == 0:
+		return s, least
+	}
+	l, err := confined.Plan(least.Context, 1)
+	if err != nil || l.Slower(least) || l.evictsMore(least) {
+		return s, least
+	}
+	return confined, l
+}
+
+// mayReplace reports whether l keeps what another layout keeps: models in demand, and the previous
+// cuts with their caches. Changing those later costs no more than now.
+func (s Search) mayReplace(l, other Layout) bool {
+	return !l.evictsMore(other) && (s.keepsCuts(l) || !s.keepsCuts(other))
+}
+
+// spareLimit is the context that a layout gets without being asked. RAM has other uses too.
+func (s Search) spareLimit(l Layout) int {
+	if slices.ContainsFunc(s.Input.Nodes, func(n scheduler.StageNode) bool { return !n.GPU && l.uses(n.ID) }) {
+		return s.Contexts(0).Target
+	}
+	return s.Contexts(max(capacity.ContextLong, 2*s.depth)).Least
+}
+
+// withSpareMemory gives a layout the context and the slots for which its nodes have room. That may move
+// cuts that are new anyway, at a cost of up to a tenth: moving them later would lose the prefix cache.
+func (s Search) withSpareMemory(first Layout) Layout {
+	s = s.Without(func(n scheduler.StageNode) bool { return !first.uses(n.ID) })
+	best := first
+	try := func(context, slots int) bool {
+		l, err := s.Plan(context, slots)
+		if err != nil || l.Offloaded() > first.Offloaded() || l.Slower(first) || l.Mode != first.Mode || len(l.Stages) != len(first.Stages) || !s.mayReplace(l, first) {
 			return false
 		}
 		best = l
 		return true
 	}
-	if s.Shape.MTP = s.Shape.Rollback > 0 && s.Sizes.Whole.MTP.WeightBytes > 0; s.Shape.MTP {
-		s.Shape.MTP = extend(1)
-	}
-	for s.Shape.Sequences == 0 && best.Slots < capacity.AutoSlots {
-		if !extend(best.Slots + 1) {
-			break
+	addSlots := func() {
+		for s.Shape.Sequences == 0 && best.Slots < capacity.AutoSlots && try(best.Context, best.Slots+1) {
 		}
 	}
-	return s.widen(best), nil
+	addContext := func(limit int) {
+		from, slots := best.Context, best.Slots
+		longest(from, limit, func(context int) bool { return try(context, slots) })
+	}
+
+	// Requests share the rows of one slot, except in these layouts.
+	addContext(min(s.Contexts(0).Target, s.spareLimit(first)))
+	if s.Sizes.Sparse || first.Compact || first.Mode.IsGroup() {
+		addSlots()
+	}
+	addContext(s.spareLimit(first))
+	addSlots()
+	return best
+}
+
+// withAlternatives describes one plan, and the plans that another was preferred to.
+func withAlternatives(chosen, compared string) string {
+	chosen, _, _ = strings.Cut(chosen, "; ")
+	if _, others, found := strings.Cut(compared, "; "); found {
+		return chosen + "; " + others
+	}
+	return chosen
+}
+
+// longest is the greatest context up to limit that is acceptable, in steps from one that is. The last
+// call that accepts a context is for that one.
+func longest(from, limit int, acceptable func(context int) bool) int {
+	context := func(steps int) int { return max(from, min(from+steps*capacity.ContextStep, limit)) }
+	steps := layout.RoundUp(max(0, limit-from), capacity.ContextStep) / capacity.ContextStep
+	return context(sort.Search(steps, func(i int) bool { return !acceptable(context(i + 1)) }))
 }
 
 // withDraft leaves room for the draft model on the head, unless that costs a layer on a GPU or a part of
@@ -168,35 +346,10 @@ func (s Search) withDraft(smallest Layout, need int) (Search, Layout) {
 		n.Memory = max(0, n.Memory-2*layout.ContextBytes)
 	}
 	l, err := reserved.Smallest(need)
-	if err != nil || l.OnCPU > smallest.OnCPU || l.Context < smallest.Context || l.evictsMore(smallest) {
+	if err != nil || l.Offloaded() > smallest.Offloaded() || l.Slower(smallest) && len(l.Stages) > len(smallest.Stages) || l.Context < smallest.Context || l.evictsMore(smallest) {
 		return s, smallest
 	}
 	return reserved, l
-}
-
-// Split is the layout of a model on empty nodes, if they would split it. One that fits on a single
-// node is split only to reach a GPU, or for a group of nodes whose speed is known.
-func (s Search) Split(need int, fitsAlone bool) (_ Layout, split bool, _ error) {
-	if fitsAlone && s.Input.Count == 0 {
-		gpu := slices.ContainsFunc(s.Input.Nodes, func(n scheduler.StageNode) bool { return n.GPU })
-		measured := !slices.ContainsFunc(s.Input.Nodes, func(n scheduler.StageNode) bool { return n.Decode == 0 })
-		if !gpu && !measured {
-			return Layout{}, false, nil
-		}
-		l, _ := s.Smallest(0) // without stages if it fails
-		reachesGPU := gpu && len(l.Stages) > 1
-		if !reachesGPU && !l.Mode.IsGroup() || s.BetterAlone(l, 0) {
-			l, _ = s.Extend(need)
-			return l, len(l.Stages) > 1, nil
-		}
-	}
-	s.Shape.Sequences = max(s.Shape.Sequences, 1) // automatic slots change neither nodes nor context
-	l, err := s.Choose(need)
-	if s.BetterAlone(l, need) {
-		return Layout{}, false, nil
-	}
-	onlyAsStage := err == nil && !fitsAlone // which need not hold the token embeddings
-	return l, len(l.Stages) > 1 || onlyAsStage, err
 }
 
 // widen gives a layout with experts on a CPU larger micro-batches, if every stage has a GPU and
@@ -208,7 +361,7 @@ func (s Search) widen(l Layout) Layout {
 	narrow.CompactWindow = l.Compact
 	wide := narrow
 	wide.MicroBatch, wide.CPUExperts = min(s.ExpertBatch, l.Context), 1
-	if wide.MicroBatch <= narrow.MicroBatch || l.OnCPU == 0 || l.Mode.IsGroup() {
+	if wide.MicroBatch <= narrow.MicroBatch || l.Offloaded() == 0 || l.Mode.IsGroup() {
 		return l
 	}
 	before, after, stages := s.Sizes.Model(narrow), s.Sizes.Model(wide), slices.Clone(l.Stages)
@@ -236,17 +389,17 @@ func (s Search) widen(l Layout) Layout {
 // Limit is the longest context of any layout.
 func (s Search) Limit() int {
 	s.Input.Residency = nil // it decides where a layout goes, not whether it fits
-	context := func(steps int) int { return s.Contexts(steps * capacity.ContextStep).Least }
-	return context(sort.Search(context(capacity.ContextMax/capacity.ContextStep)/capacity.ContextStep+1, func(steps int) bool {
-		_, err := s.Plan(context(steps+1), 1)
-		return err != nil
-	}))
+	return longest(s.Contexts(0).Least, s.Contexts(capacity.ContextMax).Least, func(context int) bool {
+		_, err := s.Plan(context, 1)
+		return err == nil
+	})
 }
 
-func (s Search) layersOnCPU(l scheduler.StagePlan) (layers float64) {
+// OffGPUs is the layers of a layout that no dedicated GPU computes.
+func (s Search) OffGPUs(l Layout) (layers float64) {
 	for i, st := range l.Stages {
 		share := 1.0
-		if slices.ContainsFunc(s.Input.Nodes, func(n scheduler.StageNode) bool { return n.ID == st.Node && n.GPU }) {
+		if node := s.index(st.Node); node >= 0 && s.Input.Nodes[node].GPU {
 			share = float64(st.Offloaded) / float64(st.Bytes)
 		}
 		layers += share * l.Fraction(i) * float64(st.To-st.From)

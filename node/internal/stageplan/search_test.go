@@ -31,14 +31,14 @@ func TestAutomaticContextSuitsAgents(t *testing.T) {
 		need, stages, context, slots int
 	}{
 		{[]int64{23, 23}, 0, 2, 16384, 1},
-		{[]int64{23, 23, 23}, 0, 3, 32768, 2},
-		{[]int64{23, 23, 23, 23}, 0, 3, 32768, 2},
-		{[]int64{23, 23, 23}, 60000, 3, 65536, 1},
+		{[]int64{23, 23, 23}, 0, 3, 90112, 1},
+		{[]int64{23, 23, 23, 23}, 0, 3, 90112, 1},
+		{[]int64{23, 23, 23}, 60000, 3, 90112, 1},
 		{[]int64{23, 23, 23, 23}, 128000, 4, 131072, 1},
 	} {
 		s := llama70B(c.gpus...)
 		l, err := s.Choose(c.need)
-		if err != nil || len(l.Stages) != c.stages || l.Context != c.context || l.Slots != c.slots || l.OnCPU > 0 {
+		if err != nil || len(l.Stages) != c.stages || l.Context != c.context || l.Slots != c.slots || l.Offloaded() > 0 {
 			t.Errorf("%+v: got %d × %d, %s, %v", c, l.Slots, l.Context, l.Reason, err)
 		}
 	}
@@ -52,7 +52,7 @@ func TestCutsLeaveRoomForADraftModel(t *testing.T) {
 		s := llama70B(23, 23)
 		s.Head, s.Draft = "a", c.draft
 		l, err := s.Choose(0)
-		if err != nil || l.OnCPU > 0 {
+		if err != nil || l.Offloaded() > 0 {
 			t.Fatalf("%+v: %s, %v", c, l.Reason, err)
 		}
 		stage := l.Stages[slices.IndexFunc(l.Stages, func(st scheduler.Stage) bool { return st.Node == s.Head })]
@@ -97,8 +97,8 @@ func TestAnotherGPUReplacesOnlyAnOffloadedPipeline(t *testing.T) {
 	for i, want := range []bool{false, true, false} {
 		s := llama70B(slices.Repeat([]int64{16}, i+2)...)
 		s.Input.Previous = running.Stages
-		l, err := s.Choose(running.Context)
-		if err != nil || l.Replaces(running) != want {
+		l, err := s.Choose(0)
+		if err != nil || (i > 0 && l.GainOver(running) > 0.1) != want {
 			t.Errorf("%s after %s: want %v, %v", l.Reason, running.Reason, want, err)
 		}
 		running = l

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 
+	"tandem/internal/capacity"
 	"tandem/node/internal/layout"
 	"tandem/node/models/gguf"
 	"tandem/node/models/slice"
@@ -28,6 +29,9 @@ func (read Reader) File(f *gguf.File, weightBytes int64) layout.Geometry {
 	g.WeightBytes, g.CanRollback = 0, g.StateBytes > 0
 	width, _ := f.Metadata[f.Architecture+".expert_feed_forward_length"].(uint32)
 	g.ExpertValues = f.ExpertsUsed * (3*cmp.Or(int(width), g.FeedForward) + 2*g.Embedding)
+	if count, _ := f.Metadata[f.Architecture+".expert_count"].(uint32); count > 0 {
+		g.ExpertsRead = min(1, float64(f.ExpertsUsed)/float64(count))
+	}
 	if HasTensor(f, "rope_factors_long.weight") {
 		original, _ := f.Metadata[f.Architecture+".rope.scaling.original_context_length"].(uint32)
 		g.ShortRope = cmp.Or(int(original), f.ContextLength)
@@ -245,6 +249,9 @@ func ActiveFraction(f *gguf.File, g layout.Geometry) float64 {
 	return 1 - experts/all*(1-float64(used)/float64(count))
 }
 
+// weightBytes is that of all layers.
+func (z *Sizes) weightBytes() int64 { return capacity.Sum(z.weights).Of(0, len(z.weights)) }
+
 // Model is the memory of each layer in a shape. The first stage reads the token embeddings from
 // disk, so they take none.
 func (z *Sizes) Model(s layout.Shape) scheduler.StageModel {
@@ -275,5 +282,12 @@ func (z *Sizes) Model(s layout.Shape) scheduler.StageModel {
 	output, host := z.Whole.MTPBytes(s)
 	m.KV[last] += logits + output + host
 	m.Host[last] += logits + host
+	m.Chunk = s.MicroBatch
+	m.Drafts = s.MTP
+	var experts int64
+	for _, l := range z.Whole.PerLayer {
+		experts += l.ExpertBytes
+	}
+	m.Experts = min(1, float64(max(experts, z.Group.ExpertBytes))/float64(max(1, z.weightBytes())))
 	return m
 }

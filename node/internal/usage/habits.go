@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/internal/capacity"
 	"tandem/internal/habit"
 	"tandem/node/internal/datadir"
 	"tandem/node/internal/rpc"
@@ -38,6 +39,27 @@ func (s *Store) Visits() habit.History {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Clone(s.mu.visits)
+}
+
+// Workload is how a model has been used in the cluster.
+func (s *Store) Workload(model string) (w capacity.Workload) {
+	s.mu.Lock()
+	load, longest := s.mu.visits.Usual(model)
+	s.mu.Unlock()
+	if load.Requests == 0 {
+		return w
+	}
+	requests := float64(load.Requests)
+	mean := capacity.Traffic{Prompt: float64(max(0, load.PromptTokens-load.CachedTokens)) / requests, Response: float64(load.OutputTokens) / requests, Streams: 1}
+	for range min(load.Requests, 2*capacity.SessionTurns) { // a few requests count as little as they would one by one
+		w.Traffic = w.Traffic.With(mean)
+	}
+	w.Requests = int(min(load.Requests, capacity.SessionTurns))
+	w.Context = int(min(longest, capacity.ContextMax)) + 2*capacity.ContextStep // for the response, and a slightly longer day
+	if longest <= capacity.ContextFloor/2 {
+		w.Context = 0
+	}
+	return w
 }
 
 func (s *Store) recordVisit(r *telemetry.RequestTimeline) {

@@ -41,14 +41,7 @@ func onHead(weightGiB int64, window int, gpuGiB ...int64) Search {
 
 // served takes the steps of a head's load.
 func (s Search) served(need int) Layout {
-	if s.Splits() {
-		if l, err := s.Choose(need); err == nil && !s.BetterAlone(l, need) {
-			return l
-		}
-	} else if l, ok := s.Extend(need); ok {
-		return l
-	}
-	l, _ := s.alone(need)
+	l, _ := s.Decide(need)
 	return l
 }
 
@@ -69,7 +62,7 @@ func TestTheContextInUseDecidesASplit(t *testing.T) {
 	} {
 		s := onHead(c.weights, c.window, 23, 12)
 		s.Input.Nodes[1].FullWindows = c.older
-		if l := s.served(c.need); len(l.Stages) != c.stages || l.Compact != c.compact || l.OnCPU > 0 || l.Context < c.need {
+		if l := s.served(c.need); len(l.Stages) != c.stages || l.Compact != c.compact || l.Offloaded() > 0 || l.Context < c.need {
 			t.Errorf("%s: %d tokens, compact %t: %s", name, l.Context, l.Compact, l.Reason)
 		}
 	}
@@ -90,12 +83,12 @@ func TestOtherMachinesNeverSlowTheHead(t *testing.T) {
 			}
 		}
 		need := random.IntN(131072)
-		alone, _ := s.alone(need)
+		alone, _ := s.covering(need).alone(need, false)
 		l := s.served(need)
-		if l.Context < need || l.turn() > alone.turn() {
-			t.Errorf("seed %d: %d of %d tokens, and %.1f s instead of %.1f: %s", seed, l.Context, need, l.turn(), alone.turn(), l.Reason)
+		if l.Context < need || s.price(l, need) > s.price(alone, need) {
+			t.Errorf("seed %d: %d of %d tokens, and %.1f s instead of %.1f: %s", seed, l.Context, need, l.Seconds, alone.Seconds, l.Reason)
 		}
-		if l.turn() == alone.turn() {
+		if l.Seconds == alone.Seconds {
 			continue
 		}
 		faster++
