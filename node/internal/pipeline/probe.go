@@ -95,7 +95,7 @@ func (p *Manager) speed(memory engine.Memory, bytes, decode, prefill float64) (w
 
 // benchmarkedSpeed is that of the largest model that this node has measured on its own.
 func (p *Manager) benchmarkedSpeed() (best wire.Speed) {
-	var largest int64
+	largest := int64(measurableOnCPU / 2) // so that reports do not ask about every small model
 	for _, l := range p.peers()[p.self()].Load.Models {
 		guessed := !l.Facts.Measured && !l.Loaded // from another model, by the size of its file
 		if guessed || l.TokenMs <= 0 || len(l.Decode) == 0 || l.Decode[0].Ms <= 0 {

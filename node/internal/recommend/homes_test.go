@@ -156,6 +156,13 @@ func TestAgentsAreToldOfWhatTheMachinesHoldTogether(t *testing.T) {
 
 var generatedHomes = flag.Int("homes", 500, "the number of homes in TestGeneratedHomes")
 
+func TestRecommendGivesThePlannersSentence(t *testing.T) {
+	e, err := clusterOf(t, "gpu=12GiB,ram=32GiB", "gpu=12GiB,ram=32GiB").place(named(t, "27B-GGUF:UD-Q4"), chat)
+	if err != nil || !strings.Contains(e.Layout, "layers 0-") || !strings.Contains(e.Layout, "alone (") || !strings.Contains(e.Layout, "times as long") {
+		t.Errorf("%q, %v", e.Layout, err)
+	}
+}
+
 func randomHome(seed uint64) (shape string, _ []hardware, need int) {
 	random := rand.New(rand.NewPCG(seed, 111))
 	pick := func(names []string) string { return names[random.IntN(len(names))] }

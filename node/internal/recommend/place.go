@@ -41,6 +41,9 @@ type Estimate struct {
 	Measured    bool    `json:"measured"` // they are scaled from the nodes' benchmarks, not from typical devices
 	Summary     string  `json:"summary"`  // all this in words
 
+	// Layout is the planner's choice between these nodes and others, as a pipeline's status gives it; "": it had none.
+	Layout string `json:"layout,omitempty"`
+
 	// FastContext is the longest context that keeps these rates, if a longer one is possible.
 	// FastContextQ8 is the same with --kv-type q8_0, if that is more.
 	FastContext   int `json:"fast_context,omitempty"`
@@ -80,6 +83,8 @@ func (c *cluster) place(m model, u use) (Estimate, error) {
 			return Estimate{}, errors.New("it would be split, and images then need the stock engine on all machines")
 		} else if ok {
 			found = []Estimate{e} // nodes prefer the stage planner's choice to their own layout
+		} else if len(found) > 0 && found[0].PullOn == "" {
+			found[0].Layout = e.Layout
 		}
 	}
 	if len(found) == 0 {
@@ -175,7 +180,7 @@ func (e *Estimate) measuredRank() int {
 	return 0
 }
 
-// split places a model on several machines, if the stage planner would.
+// split places a model on several machines, if the stage planner would. Otherwise it sets at most Layout.
 func (c *cluster) split(m model, u use, fitsAlone bool) (Estimate, bool) {
 	var nodes []scheduler.StageNode
 	noOffload := map[member.ID]bool{}
@@ -209,10 +214,13 @@ func (c *cluster) split(m model, u use, fitsAlone bool) (Estimate, bool) {
 	}
 	plan, split, _ := search.Split(u.context, fitsAlone) // the refusal of a single machine says more
 	betterPulledThere := c.pullHere && len(plan.Stages) == 1
+	if plan.Whole {
+		return Estimate{Layout: plan.Reason}, false
+	}
 	if !split || betterPulledThere {
 		return Estimate{}, false
 	}
-	e := Estimate{Context: plan.Context, Mode: string(plan.Mode), DecodeRate: rounded(plan.DecodeRate), PrefillRate: rounded(plan.PrefillRate), Measured: true}
+	e := Estimate{Context: plan.Context, Mode: string(plan.Mode), Layout: plan.Reason, DecodeRate: rounded(plan.DecodeRate), PrefillRate: rounded(plan.PrefillRate), Measured: true}
 	var gpu, cpu bool
 	for _, stage := range plan.Stages {
 		n := nodes[slices.IndexFunc(nodes, func(n scheduler.StageNode) bool { return n.ID == stage.Node })]

@@ -102,11 +102,12 @@ func (rn *Runner) SplitPays(m models.Model, c SplitChange) bool {
 	t := &rn.Layouts.plannedFile(m).generating.traffic
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if c.NewNode { // earlier requests had no faster place
+		t.split = capacity.Regret{}
+		t.waited = 0
+	}
 	waited := max(t.waited, time.Millisecond) // so that a change which is free pays without a request
 	t.waited = 0
-	if c.NewNode {
-		t.split = capacity.Regret{}
-	}
 	if c.Gain <= 0 {
 		t.split.Clear()
 		return false
