@@ -18,7 +18,7 @@ function KeyForm({ refused, answer }: { refused: boolean; answer: (given: boolea
   };
   return (
     <Dialog title="Enter an API key" onClose={() => answer(false)} onSubmit={submit}>
-      <p>{refused ? 'The key was not accepted. Check it and enter it again.' : 'If this machine is yours, open the address that tandem or “tandem service status” prints in its terminal. On another device, scan the QR code of a new key, from Connect > API keys, or enter a key.'}</p>
+      <p>{refused ? 'The key was not accepted. Check it and enter it again.' : 'If this machine is yours, open the address that tandem or “tandem service status” prints in its terminal. On another device, scan the QR code of a new key, from Connect > API keys, or enter one. To see the cluster too, it must be from “tandem keys create browser:infer+admin”.'}</p>
       {signInFailure.value && <p class="note warn">The address did not sign you in: {signInFailure.value}.</p>}
       <label class="field">
         <span>API key</span>
