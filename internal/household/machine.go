@@ -48,6 +48,8 @@ type Spec struct {
 
 	// Configure changes the configuration before each start. It may be nil.
 	Configure func(*node.Config)
+	// OnLog gets each line of the node's log, and must not wait. It may be nil.
+	OnLog func(line string)
 }
 
 // Machine is a computer with a node.

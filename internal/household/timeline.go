@@ -102,5 +102,8 @@ func (w logWriter) Write(b []byte) (int, error) {
 		_, text, _ = strings.Cut(text, " ")
 	}
 	w.p.machine.house.timeline.add(w.p.machine.Spec.Name, text)
+	if onLog := w.p.machine.Spec.OnLog; onLog != nil {
+		onLog(text)
+	}
 	return len(b), nil
 }

@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"fmt"
 	"maps"
 	"strings"
 
@@ -33,12 +34,21 @@ func weights(model string, version int) uint64 {
 func (m Model) file(version int) ([]byte, error) {
 	shape := gguftest.Model{Arch: "llama", Name: m.Name, Layers: m.Layers, Embedding: 32, Heads: 4, KVHeads: 4, HeadDim: 256, FF: 32,
 		Context: 4096, Template: gguftest.ChatML, Type: gguf.Q8_0}
+	if m.Heavy {
+		shape.HeadDim = 16 // 1 MiB of KV
+	}
 	build := shape.Writer
 	if m.Embedder {
 		build = shape.Embedder
 	}
 	w := build()
 	w.Set(enginetest.WeightsKey, weights(m.Name, version))
+	for layer := range m.Layers {
+		if m.Heavy {
+			const bytes = (layerMiB - 1) << 20
+			w.Tensor(fmt.Sprintf("blk.%d.ballast.weight", layer), gguf.F32, []uint64{32, bytes / 4 / 32}, make([]byte, bytes))
+		}
+	}
 	if m.Whole {
 		w.Set(enginetest.WholeKey, uint64(700))          // bytes for each token: the longest prompts take two parts
 		w.Set("llama.hyper_connection.count", uint32(2)) // as in such models; only stages that cut the graph run it

@@ -37,6 +37,8 @@ func (w *world) do(s Step) {
 		w.changeDisk(n, s)
 	case AllowUpgrades, Upgrade, CancelUpgrade, GoBack:
 		w.upgradeCommand(n, s)
+	case SetDefault, RemoveCopy, UpgradeFrom6, UpgradeFrom7:
+		w.changeDefault(n, s)
 	case PullCable, PlugCable:
 		w.changeCables(n, s.Do)
 	case Miscompute:

@@ -30,6 +30,7 @@ type generator struct {
 	events  []event
 	night   bool // the episode follows an idle time
 	stories bool // see addStories
+	heavy   bool // see beginDefaults
 	clones  []Machine
 }
 
@@ -46,6 +47,7 @@ func Generate(seed uint64, episodes int) Scenario {
 	g.Keys = g.oneIn(2) || g.stories && g.oneIn(2)
 	g.addMachines()
 	g.addModels()
+	g.beginDefaults(seed)
 	for _, m := range g.Machines {
 		if m.Late {
 			g.at(g.between(time.Minute, time.Duration(episodes)*joinWindow), Step{Do: Start, Node: m.Name})
@@ -75,6 +77,7 @@ func Generate(seed uint64, episodes int) Scenario {
 	g.addUpstreams(seed)
 	g.addMiscompute(seed)
 	g.addOverwrite(seed)
+	g.addDefaults(seed)
 	g.addUpkeep(seed)
 	g.addUpgrades(seed)
 	g.addDocuments(seed)

@@ -36,6 +36,7 @@ func (w *world) checkHealed() {
 	w.checkSleep()
 	w.wakeAll()
 	w.checkMembers()
+	w.checkDefaults()
 	w.checkCables()
 	w.checkClaims()
 	w.checkListings()

@@ -42,6 +42,7 @@ type Model struct {
 	Layers   int      `json:"layers"`
 	Embedder bool     `json:"embedder,omitempty"`
 	Whole    bool     `json:"whole,omitempty"`    // its prefix cache consists of whole-sequence states
+	Heavy    bool     `json:"heavy,omitempty"`    // its memory is weights instead of KV, so its file is large
 	Imported bool     `json:"imported,omitempty"` // it exists only after an Import
 	On       []string `json:"on"`                 // the machines that pull it at the beginning
 }

@@ -191,6 +191,18 @@ func TestASeedRepeatsItsSchedule(t *testing.T) {
 	}
 }
 
+func TestLaterSeedsConcernTheDefaultModel(t *testing.T) {
+	missing := []Action{SetDefault, RemoveCopy, UpgradeFrom6, UpgradeFrom7}
+	for seed := range uint64(50) {
+		for _, step := range Generate(firstDefaultSeed+seed, 1).Steps {
+			missing = slices.DeleteFunc(missing, func(do Action) bool { return do == step.Do })
+		}
+	}
+	if len(missing) > 0 {
+		t.Errorf("no schedule has %v", missing)
+	}
+}
+
 func TestEachCommandMeetsAFullDisk(t *testing.T) {
 	met := map[Action]bool{}
 	for seed := range uint64(200) {

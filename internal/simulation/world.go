@@ -38,6 +38,7 @@ type world struct {
 	upstreams []*upstream
 	habits    []Habit
 	began     time.Time
+	defaults  defaultState
 
 	commands        chan func() // the owner runs one at a time
 	commandsPending atomic.Int64
@@ -108,11 +109,13 @@ func Run(t *testing.T, s Scenario, judge func(*testing.T, Result)) {
 		w.setUp(s)
 		for _, step := range s.Steps {
 			w.elapse(time.Duration(step.AfterMs) * time.Millisecond)
+			w.beforeStep(step)
 			w.do(step)
 			if !step.Do.isRequest() {
 				w.checkRevocations()
 			}
 		}
+		w.checkCopies()
 		w.heal()
 		w.checkUpgrades()
 		w.outlastHabits()
@@ -123,6 +126,7 @@ func Run(t *testing.T, s Scenario, judge func(*testing.T, Result)) {
 }
 
 func (w *world) setUp(s Scenario) {
+	w.defaults.init(s)
 	for _, m := range s.Machines {
 		n := &host{Machine: w.house.Add(w.spec(m)), plan: m, troubles: map[Action]bool{Shutdown: true}, claims: map[*model]*claim{}}
 		w.nodes = append(w.nodes, n)
@@ -173,6 +177,10 @@ func (w *world) spec(m Machine) household.Spec {
 	s := household.Spec{Name: m.Name, Version: firstVersion, Flags: m.Flags, Memory: m.MemoryMiB << 20, LoadTime: time.Duration(m.LoadSeconds) * time.Second,
 		Engine: enginetest.Options{StepTime: step, TokenTime: step / promptSpeedup},
 		Link:   memnet.Link{BitsPerSecond: m.Gigabits * 1e9, Latency: household.Gigabit.Latency}}
+	s.OnLog = func(line string) { w.defaults.noteLog(m.Name, line) }
+	if w.defaults.release6 {
+		s.Flags += release6Flags
+	}
 	if m.Shares {
 		s.Engine.Layers = sharingLayers
 	}
