@@ -98,6 +98,9 @@ func day(t *testing.T, s stageplan.Search, reach int) (loads []stageplan.Layout)
 		}
 		if !l.Whole {
 			s.Input.Previous = l.Stages
+			if again, _ := s.Decide(need); again.GainOver(l) > 0.02 {
+				t.Errorf("a review at once finds %s better than %s", again.Reason, l.Reason)
+			}
 		}
 		t.Logf("%6d: %d × %d, %.1f s: %s", need, l.Slots, l.Context, l.Seconds, l.Reason)
 		loads = append(loads, l)

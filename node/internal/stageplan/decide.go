@@ -15,6 +15,9 @@ import (
 // mostSpeed is the share of its speed that a model keeps up to its FastContext.
 const mostSpeed = 0.75
 
+// desktopBytes of each GPU are left out of FastContext. Reports do not show what other programs hold.
+const desktopBytes = 512 << 20
+
 // Rate predicts the layout of a whole model on one node, in the terms of a pipeline. speed is that
 // of the node's GPUs, or of its CPU if it has none.
 func Rate(r layout.LayoutRequest, l layout.Layout, n scheduler.StageNode, speed capacity.Speed) scheduler.StagePlan {
@@ -186,7 +189,7 @@ func MayGain(head member.ID, nodes []scheduler.StageNode) bool {
 }
 
 // FastContext is the longest context with which stages keep most of the speed of a short request, and
-// on GPUs all that those hold for it. It is 0 if there is none.
+// on GPUs all that those hold for it. It is 0 if the model does not fit.
 func (s Search) FastContext() int {
 	usual, split := s.usual()
 	if len(usual.Stages) == 0 {
@@ -197,6 +200,12 @@ func (s Search) FastContext() int {
 	}
 	s.Input.Residency = nil
 	s.Input.Previous = nil
+	s.Input.Nodes = slices.Clone(s.Input.Nodes)
+	for i := range s.Input.Nodes {
+		if n := &s.Input.Nodes[i]; n.GPU {
+			n.Memory = max(0, n.Memory-desktopBytes)
+		}
+	}
 	s.Input.NoOffload = s.ExpertBatch == 0 && usual.Offloaded() == 0
 	fast := func(context int) bool {
 		l, err := s.Plan(context, 1)
@@ -204,9 +213,6 @@ func (s Search) FastContext() int {
 			return err == nil && l.Offloaded() == 0
 		}
 		return mostSpeed*l.Seconds <= usual.Seconds
-	}
-	if !fast(usual.Context) {
-		return 0
 	}
 	return longest(usual.Context, s.Contexts(capacity.ContextMax).Least, fast)
 }
@@ -222,7 +228,7 @@ func (l Layout) GainOver(running Layout) float64 {
 	automatic := s
 	s.Shape.Context = running.Context
 	s.Shape.Sequences = running.Slots
-	plan, known := s.input().Retime(running.Stages)
+	plan, known := s.input().Retime(running.timed)
 	if !known {
 		return 0
 	}

@@ -38,6 +38,8 @@ type Layout struct {
 	Gain float64
 
 	drafts bool // it has room for the prediction head
+	// timed are the stages that Seconds was predicted for, before widen.
+	timed []scheduler.Stage
 	// search and need are what it was chosen for.
 	search *Search
 	need   int
@@ -189,7 +191,9 @@ func (s Search) priced(need int) (Layout, error) {
 
 // finished is the second half of Choose.
 func (l Layout) finished() Layout {
-	more := l.search.widen(l.search.withSpareMemory(l))
+	more := l.search.withSpareMemory(l)
+	more.timed = more.Stages
+	more = l.search.widen(more)
 	more.Reason = withAlternatives(more.Reason, l.Reason)
 	more.Gain = l.Gain
 	more.search = l.search
