@@ -11,7 +11,7 @@ import (
 // ownerTokenLength gives 130 bits, and an address that fits a terminal of 80 columns.
 const ownerTokenLength = 26
 
-// Owner holds the token with which one browser may add machines to a node without API keys.
+// Owner holds the token with which one browser may add machines to a node without API keys, or get a key from one with them.
 // It is stored nowhere, so a restart ends it, as does a new cluster secret.
 type Owner struct {
 	secret func() string
