@@ -46,6 +46,9 @@ type Workload struct {
 // sessionTokens is how much a conversation is expected to grow from now on.
 const sessionTokens = SessionTurns * (TurnPrefill + TurnDecode)
 
+// ReachMargin is how far a conversation may pass the usual Workload.Context: a response, and a slightly longer day.
+const ReachMargin = 2 * ContextStep
+
 // reloadRate bounds the bytes per second of a reload, whatever the last load took: an NVMe disk.
 const reloadRate = 2e9
 
@@ -62,7 +65,11 @@ func (w Workload) Outgrowing(need, context int, weights int64) float64 {
 	growth := max(t.Prompt+t.Response, TurnPrefill+TurnDecode)
 	room := max(0, float64(context-need))
 	perTurn := growth/(room+growth) - growth/(sessionTokens+growth)
-	return max(0, perTurn) * w.ReloadSeconds(weights)
+	perTurn = max(0, perTurn)
+	if w.Context > 0 && context < w.Context+ReachMargin {
+		perTurn = max(perTurn, 1.0/SessionTurns)
+	}
+	return perTurn * w.ReloadSeconds(weights)
 }
 
 // Free is the factor within which the price of a longer context counts as none.
@@ -71,7 +78,7 @@ const Free = 1.003
 // ContextsAhead lists the contexts between which the prices decide, in ascending order: from the least that
 // covers so many tokens to one that lasts a session from need on, and any further ones. None exceeds limit.
 func ContextsAhead(need, covered, limit int, further ...int) []int {
-	contexts := append([]int{covered}, further...)
+	contexts := append([]int{covered, covered + ReachMargin}, further...)
 	for _, sixteenths := range []int{1, 2, 4, 6, 8, 12, 16} {
 		contexts = append(contexts, need+sessionTokens*sixteenths/16)
 	}

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"strings"
 	"testing"
 	"time"
 
@@ -65,5 +66,46 @@ func TestALongContextBorrowsAnIdleGPU(t *testing.T) {
 		ask("while attic freezes", desk, long, true)
 		ask("without attic", desk, long, false)
 		attic.SetFrozen(false)
+	})
+}
+
+// The machines come back a few seconds apart, and the first request is for a title.
+func TestAfterARestartOneLoadServesTheDay(t *testing.T) {
+	household.Run(t, func(t *testing.T, h *household.House) {
+		model := gguftest.Model{Arch: "llama", Layers: 8, Embedding: 128, Heads: 4, KVHeads: 4, HeadDim: 256, FF: 2048,
+			Context: 32768, Template: gguftest.ChatML, Type: gguf.Q8_0}
+		spec := household.Spec{GPU: (gpuReserveMiB + 450) << 20, Link: memnet.Link{BitsPerSecond: 10e9, Latency: 5 * time.Microsecond}}
+		spec.Flags = "--model " + h.WriteModel("m", model.Bytes())
+		desk := h.Start(spec)
+		spec.Flags = "--model tandem-tiny"
+		attic := h.Start(spec)
+		h.Settle()
+		ask := func(tokens int) (stages string) {
+			t.Helper()
+			status, header, body := desk.Post("/v1/completions", fmt.Sprintf(`{"model": "m", "prompt": %q, "max_tokens": 300}`, strings.Repeat("z", tokens)))
+			if status != http.StatusOK {
+				t.Fatalf("%d tokens: %d %s", tokens, status, body)
+			}
+			return header.Get("X-Tandem-Stages")
+		}
+		day := func() (stages string) {
+			ask(100)
+			for tokens := 9000; tokens <= 12000; tokens += 1000 {
+				stages = ask(tokens)
+			}
+			return stages
+		}
+		first := day()
+
+		desk.Shutdown()
+		attic.Shutdown()
+		before := len(desk.Loads())
+		desk.Start()
+		time.Sleep(5 * time.Second)
+		attic.Start()
+		time.Sleep(time.Minute)
+		if second, loads := day(), desk.Loads()[before:]; first == "" || second != first || len(loads) != 1 {
+			t.Errorf("stages %q, and on the second day %q after %d loads", first, second, len(loads))
+		}
 	})
 }

@@ -73,14 +73,18 @@ func Growing(r LayoutRequest) (_ LayoutRequest, exceeded int) {
 	if covered > fast && usual.Offload.Layers > 0 {
 		exceeded = fast
 	}
-	if r.Minimal || r.Ahead > 0 || covered <= usual.Shape.Context {
+	if r.Minimal || r.Ahead > 0 || max(covered, r.Reach+capacity.ReachMargin) <= usual.Shape.Context {
 		return r, exceeded
 	}
 
 	// Agents are told of the fast context, and compact before they pass it.
 	limit := fast
-	if covered > fast {
+	switch {
+	case covered > fast:
 		limit = max(ContextLimit(r), min(RoundUp(covered, capacity.ContextStep), r.longest()))
+	case covered <= usual.Shape.Context: // only the margin is missing
+		covered = usual.Shape.Context
+		limit = min(fast, covered+capacity.ReachMargin)
 	}
 	cheapest, least := r, math.Inf(1)
 	for _, context := range capacity.ContextsAhead(r.Need, covered, limit, 4*covered) {

@@ -48,7 +48,7 @@ func (p *Manager) Load(ctx context.Context, m models.Model, need int) (_ runner.
 	if m.Digest, err = p.store.Digest(ctx, m.Name); err != nil {
 		return nil, err
 	}
-	p.awaitPrevious(ctx, m.Digest)
+	p.AwaitPrevious(ctx, m.Digest)
 	suspect, failed := map[member.ID]bool{}, map[member.ID]error{}
 	defer func() {
 		f := p.file(m)
@@ -132,9 +132,9 @@ func (p *Manager) withReconnecting(peers map[member.ID]fleet.Peer) map[member.ID
 	return all
 }
 
-// awaitPrevious lets the nodes of a restarting cluster join, so that a plan among the first
-// ones does not replace the cuts for which they all have cached KV.
-func (p *Manager) awaitPrevious(ctx context.Context, digest string) {
+// AwaitPrevious implements runner.Splitter. It lets the nodes of a restarting cluster join, so that a plan
+// among the first ones does not replace the cuts for which they all have cached KV.
+func (p *Manager) AwaitPrevious(ctx context.Context, digest string) {
 	previous, _ := p.history.lookup(digest)
 	poll(ctx, rejoinTime-time.Since(p.env.Started), func() bool {
 		known := p.fleet.Snapshot()

@@ -134,7 +134,7 @@ func TestADayNeedsFewLoadsAndTheNextNone(t *testing.T) {
 			if len(loads) > 3 || len(last.Stages) != c.stages || last.Context > 2*c.reach && last.Offloaded() > 0 {
 				t.Errorf("%d loads, the last with %d stages and %d tokens", len(loads), len(last.Stages), last.Context)
 			}
-			s.Workload.Context = c.reach
+			s.Workload.Context = c.reach - 4000 // the history has prompts, without the room for a response
 			if !last.Whole {
 				s.Input.Previous = last.Stages
 			}

@@ -23,6 +23,8 @@ type Splitter interface {
 	Extends(m models.Model, need int) bool
 	// FastContext is the longest context that such a split serves at most of the model's speed; 0: none.
 	FastContext(m models.Model) int
+	// AwaitPrevious gives the nodes of a model's last plan a few seconds to join, if this one has just started.
+	AwaitPrevious(ctx context.Context, digest string)
 	// Head returns the node to which all requests for a model go, if the model is split.
 	Head(m reports.Target) (member.ID, bool)
 	// Helpers are the sleeping nodes to wake so that a model fits; none if it does, or never would.
@@ -125,6 +127,9 @@ func (rn *Runner) estimateNotingSplits(spec engine.Spec) (engine.Memory, error) 
 func (rn *Runner) open(ctx context.Context, model models.Model, spec engine.Spec, m *Model) (engine.Backend, error) {
 	defer rn.expectedSplits.Delete(spec)
 	_, expected := rn.expectedSplits.Load(spec)
+	if rn.Splitter != nil && !spec.Embeddings && rn.Layouts.need(spec) == 0 { // a load alone would only hold up that of the pipeline
+		rn.Splitter.AwaitPrevious(ctx, model.Digest)
+	}
 	split := rn.Layouts.splitOffer(model, spec) != nil
 	var beyond int
 	if !split {

@@ -223,15 +223,9 @@ func (l Layout) GainOver(running Layout) float64 {
 	if l.Mode.IsGroup() || running.Mode.IsGroup() {
 		return 1 - min(running.DecodeRate/l.DecodeRate, 1/capacity.SpeedMargin) // the scheduler has weighed them
 	}
-	s.Shape.MTP = running.drafts
-	s.Shape.CompactWindow = running.Compact
-	automatic := s
-	s.Shape.Context = running.Context
-	s.Shape.Sequences = running.Slots
-	plan, known := s.input().Retime(running.timed)
+	running, known := s.retimed(running)
 	if !known {
 		return 0
 	}
-	running.Seconds = plan.Seconds
-	return 1 - automatic.price(l, need)/automatic.price(running, need)
+	return 1 - s.price(l, need)/s.price(running, need)
 }

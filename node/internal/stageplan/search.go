@@ -38,8 +38,6 @@ type Layout struct {
 	Gain float64
 
 	drafts bool // it has room for the prediction head
-	// timed are the stages that Seconds was predicted for, before widen.
-	timed []scheduler.Stage
 	// search and need are what it was chosen for.
 	search *Search
 	need   int
@@ -107,7 +105,48 @@ func (s Search) Plan(context, slots int) (Layout, error) {
 
 func (s Search) place() (Layout, error) {
 	plan, err := scheduler.PlanStages(s.input())
-	return Layout{StagePlan: plan, Context: s.Shape.Context, Slots: s.Shape.Sequences, Compact: s.Shape.CompactWindow, drafts: s.Shape.MTP}, err
+	l := Layout{StagePlan: plan, Context: s.Shape.Context, Slots: s.Shape.Sequences, Compact: s.Shape.CompactWindow, drafts: s.Shape.MTP}
+	if err != nil || l.Offloaded() == 0 || l.Mode.IsGroup() || s.ExpertBatch <= s.Shape.MicroBatch {
+		return l, err
+	}
+	// The cuts were chosen for large micro-batches without their buffers, which move more experts to the CPU.
+	best, _ := s.retimed(l)
+	if wide, _ := s.retimed(s.widen(l)); wide.Seconds < best.Seconds {
+		best = wide
+	}
+	best.Reason = strings.Replace(l.Reason, l.Describe(), best.Describe(), 1)
+	return best, nil
+}
+
+// shapeOf is the shape of a layout's stages.
+func (s Search) shapeOf(l Layout) layout.Shape {
+	shape := s.Shape
+	shape.Context = l.Context
+	shape.Sequences = l.Slots
+	shape.CompactWindow = l.Compact
+	shape.MTP = l.drafts
+	if l.Batch > 0 {
+		shape.MicroBatch = l.Batch
+		shape.CPUExperts = 1
+	}
+	return shape
+}
+
+// retimed predicts a pipeline as it is, with its own micro-batches. It returns false if one of its nodes is gone.
+func (s Search) retimed(l Layout) (Layout, bool) {
+	chunk := s.Shape.MicroBatch
+	s.Shape = s.shapeOf(l)
+	in := s.input()
+	in.Model.OffloadBatch = s.Shape.MicroBatch
+	in.Model.Chunk = chunk
+	plan, known := in.Retime(l.Stages)
+	if !known {
+		return l, false
+	}
+	l.Seconds = plan.Seconds
+	l.DecodeRate = plan.DecodeRate
+	l.PrefillRate = plan.PrefillRate
+	return l, true
 }
 
 // input describes s.Shape to the scheduler.
@@ -192,8 +231,6 @@ func (s Search) priced(need int) (Layout, error) {
 // finished is the second half of Choose.
 func (l Layout) finished() Layout {
 	more := l.search.withSpareMemory(l)
-	more.timed = more.Stages
-	more = l.search.widen(more)
 	more.Reason = withAlternatives(more.Reason, l.Reason)
 	more.Gain = l.Gain
 	more.search = l.search
@@ -360,12 +397,10 @@ func (s Search) withDraft(smallest Layout, need int) (Search, Layout) {
 // room for the buffers both there and in RAM, with only experts left to its CPU and no further
 // Model evicted. A CPU stage would take too long for such a step.
 func (s Search) widen(l Layout) Layout {
-	narrow := s.Shape
-	narrow.Context, narrow.Sequences = l.Context, l.Slots
-	narrow.CompactWindow = l.Compact
+	narrow := s.shapeOf(l)
 	wide := narrow
 	wide.MicroBatch, wide.CPUExperts = min(s.ExpertBatch, l.Context), 1
-	if wide.MicroBatch <= narrow.MicroBatch || l.Offloaded() == 0 || l.Mode.IsGroup() {
+	if wide.MicroBatch <= narrow.MicroBatch {
 		return l
 	}
 	before, after, stages := s.Sizes.Model(narrow), s.Sizes.Model(wide), slices.Clone(l.Stages)

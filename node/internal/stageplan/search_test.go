@@ -144,6 +144,7 @@ func TestExpertsOnTheCPUGetLargeBatchesIfEveryStageHasRoom(t *testing.T) {
 	} {
 		s := llama70B(c.gpus...)
 		s.ExpertBatch, s.Shape.Context, s.Shape.Sequences = 2048, 8192, 1
+		s.Sizes.Active = 0.21 // one expert of 32
 		for i := range s.Sizes.Whole.PerLayer {
 			s.Sizes.Whole.PerLayer[i].ExpertBytes = 400 << 20
 		}

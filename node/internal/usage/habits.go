@@ -55,10 +55,7 @@ func (s *Store) Workload(model string) (w capacity.Workload) {
 		w.Traffic = w.Traffic.With(mean)
 	}
 	w.Requests = int(min(load.Requests, capacity.SessionTurns))
-	w.Context = int(min(longest, capacity.ContextMax)) + 2*capacity.ContextStep // for the response, and a slightly longer day
-	if longest <= capacity.ContextFloor/2 {
-		w.Context = 0
-	}
+	w.Context = int(min(longest, capacity.ContextMax))
 	return w
 }
 
