@@ -97,7 +97,7 @@ func TestADeletionSaysWhatIsLeft(t *testing.T) {
 		nodes[2].Shutdown()
 		wantDeletion(t, nodes[0], "/api/delete?local", http.StatusOK, fmt.Sprintf(`{"remains_on":["n2","n3"],"freed_bytes":%d}`, len(coderFile(t, 1))))
 		wantDeletion(t, nodes[0], "/api/delete?local", http.StatusNotFound, "it is on n2")
-		wantDeletion(t, nodes[0], "/api/delete", http.StatusOK, `{"pending":["n3 is away, and deletes the model when it returns"]}`)
+		wantDeletion(t, nodes[0], "/api/delete", http.StatusOK, `{"deleted_on":["n2","n3"],"pending":["n3 is away, and deletes the model when it returns"]}`)
 		nodes[2].Start()
 		time.Sleep(time.Minute)
 		if listsCoder(nodes[2]) {
