@@ -104,6 +104,7 @@ func TestADeletionSaysWhatIsLeft(t *testing.T) {
 			t.Error("the model is still listed")
 		}
 		pullCoder(t, nodes[0])
-		wantDeletion(t, nodes[0], "/api/delete", http.StatusOK, "")
+		time.Sleep(time.Minute) // the others copy the default model
+		wantDeletion(t, nodes[0], "/api/delete", http.StatusOK, `{"deleted_on":["n2","n3"]}`)
 	})
 }
