@@ -13,6 +13,8 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"tandem/internal/chanlock"
 	"tandem/node/api"
@@ -133,7 +135,8 @@ type Library struct {
 	Provider    *Provider
 	Copier      *Copier
 	Assignments *Reconciler
-	Copying     proc.Counter // pieces of models that are being sent to peers
+	Copying     proc.Counter              // pieces of models that are being sent to peers
+	pulled      atomic.Pointer[time.Time] // when the last pull ended; nil: none has
 
 	store         *models.Store
 	env           *proc.Env

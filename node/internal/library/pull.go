@@ -204,6 +204,7 @@ func (pl *Puller) pullToEnd(ctx context.Context, ref string, progress func(api.P
 
 // reportPending names the other nodes whose file a pull has just replaced.
 func (pl *Puller) reportPending(ctx context.Context, ref string, progress func(api.PullProgress)) {
+	pl.library.pulled.Store(new(time.Now()))
 	pl.library.publishNow(ctx)
 	m, _ := pl.store.Pulled(ref) // without a name, no node is pending
 	for _, node := range pl.fleet.Catalog.Outdated(m.Name) {

@@ -2,12 +2,19 @@ package library
 
 import (
 	"context"
+	"time"
 
 	"tandem/cluster/member"
 	"tandem/node/internal/catalog"
 	"tandem/node/internal/reports"
 	"tandem/node/models"
 )
+
+// PulledWithin reports whether a pull has ended so recently.
+func (l *Library) PulledWithin(d time.Duration) bool {
+	ended := l.pulled.Load()
+	return ended != nil && time.Since(*ended) < d
+}
 
 // FetchHeadersOf stores the headers of a peer's models before it sleeps. This node can then show
 // them, and tokenize a prompt to find its cache, without waking anybody.

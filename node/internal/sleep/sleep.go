@@ -165,6 +165,8 @@ func (m *Manager) blocker() error {
 		return errors.New("it is running a command")
 	case len(m.Store.Getting()) > 0:
 		return errors.New("it is downloading a model")
+	case m.Library.PulledWithin(min(copyPause, m.Env.Config.SleepAfter)): // its peers would not know what to wake it for
+		return errors.New("it has just pulled a model")
 	case m.loading():
 		return errors.New("it is loading a model")
 	case slices.ContainsFunc(m.Planner.Placer.Plan().Placements, pinned):
