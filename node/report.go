@@ -151,6 +151,7 @@ func (n *Node) report(list []models.Model, room room) reports.LoadReport {
 		r.Capabilities = append(r.Capabilities, reports.CapRDMADevice)
 	}
 	engines := n.runner.Supervisor.EngineStatus()
+	r.DefaultModel = n.fleet.Catalog.OwnDefault()
 	if r.Engine = engines.Default; engines.Stock != "" {
 		r.Capabilities = append(r.Capabilities, runner.CapStock)
 	}

@@ -86,7 +86,7 @@ func (pv *Provider) serveDefault(ctx context.Context) {
 	if ctx.Err() != nil {
 		return
 	}
-	if err == nil && !pv.choseWithoutDisk {
+	if err == nil && !pv.choseWithoutDisk && !pv.standsIn(name) {
 		pv.remember(nominee{name: name})
 	}
 	if pv.servesStarter() { // a real model may have been pulled while the node was stopped

@@ -67,6 +67,20 @@ func (pv *Provider) exists(name string) bool {
 	return !errors.Is(err, models.ErrNotFound) || len(pv.fleet.Catalog.Holders(name)) > 0
 }
 
+// standsIn reports whether a model is served only because the recorded default, which is still on this
+// node, cannot be used for now.
+func (pv *Provider) standsIn(name string) bool {
+	recorded := pv.fleet.Catalog.OwnDefault()
+	if recorded == "" || catalog.SameName(recorded, name) || len(pv.env.Config.Models) > 0 {
+		return false
+	}
+	if slices.ContainsFunc(pv.clusterDefaults(), func(chosen string) bool { return chosen != "" && catalog.SameName(chosen, name) }) {
+		return false
+	}
+	_, err := pv.store.Resolve(recorded)
+	return !errors.Is(err, models.ErrNotFound)
+}
+
 // remember makes a model the default of the next start, and nominates it for the cluster.
 func (pv *Provider) remember(n nominee) {
 	if !isStarter(n.name) {
@@ -135,6 +149,10 @@ func (pv *Provider) defaultJobs() map[defaultJob]jobs.Job {
 			job := defaultJob{action: "copy", model: name, engine: engines.StockDir(pv.env.Config)}
 			wanted[job] = jobs.Job{Cancel: true, Run: func(ctx context.Context) error { return pv.copyDefault(ctx, t) }}
 		}
+	} else if pv.standsIn(own) {
+		if m, err := pv.store.Resolve(pv.fleet.Catalog.OwnDefault()); err == nil && pv.canServe(m) {
+			return map[defaultJob]jobs.Job{{action: "load", model: m.Name}: {Run: func(ctx context.Context) error { return pv.adopt(ctx, m) }}}
+		}
 	}
 	switch {
 	case !pv.fleet.HeardPeers(): // a model that seems deleted may be theirs
@@ -162,9 +180,14 @@ func (pv *Provider) mayRecord(own string) bool {
 		return false
 	}
 	// Nodes that come from an older release with different defaults keep them, and an absent one may have another.
-	rivals := pv.fleet.Catalog.Listings(func(l catalog.Listing) bool {
-		return l.Default && l.Source != catalog.SourceReplica && !isStarter(l.Name) && !catalog.SameName(l.Name, own)
-	})
+	isRival := func(name string) bool { return name != "" && !isStarter(name) && !catalog.SameName(name, own) }
+	for id, peer := range pv.fleet.Snapshot() {
+		if string(id) != pv.env.ID && (peer.Member.Serves() && peer.Reported.IsZero() || isRival(peer.Load.DefaultModel)) {
+			return false
+		}
+	}
+	// Older nodes report no record. Their listing of it is missing while the file is being replaced.
+	rivals := pv.fleet.Catalog.Listings(func(l catalog.Listing) bool { return l.Default && l.Source != catalog.SourceReplica && isRival(l.Name) })
 	return len(rivals)+len(pv.fleet.Catalog.Absent()) == 0
 }
 
