@@ -115,6 +115,14 @@ func (s Search) place() (Layout, error) {
 		best = wide
 	}
 	best.Reason = strings.Replace(l.Reason, l.Describe(), best.Describe(), 1)
+
+	// Each stage has such buffers, which can make one node the better choice after all.
+	if s.Input.Count == 0 && len(best.Stages) > 1 && !s.keepsCuts(best) {
+		s.Input.Count = 1
+		if single, err := s.place(); err == nil && single.Cost() < best.Cost() && !single.evictsMore(best) {
+			return single, nil
+		}
+	}
 	return best, nil
 }
 
