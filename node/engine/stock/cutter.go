@@ -95,6 +95,7 @@ type division struct {
 	inputs              []*graphcut.Tensor
 	agreedIn, agreedOut []*graphcut.Tensor
 	readers             []*graphcut.Tensor // include the nodes that read Stage.In
+	computed            []*graphcut.Tensor // Stage.Own without its empty tail, with its views and masks
 }
 
 // divisionsMax covers the shapes of steps that take turns.
@@ -134,13 +135,14 @@ func (c *cutter) observe(ctx, graph uintptr) (trimmed bool) {
 	if c.err == nil && !known {
 		c.rebuild(graph, anchors, receiving, d.Own, sending)
 		c.err = c.share.provide(graphNodes(graph), all)
+		d.computed = graphcut.WithSources(all, own)
 		if len(c.divisions) == divisionsMax {
 			clear(c.divisions)
 		}
 		c.divisions[key] = d
 	}
 	if c.err == nil {
-		c.rebuild(graph, anchors, receiving, own, sending)
+		c.rebuild(graph, anchors, receiving, d.computed, sending)
 	} else { // the rest would read tensors without memory
 		c.rebuild(graph, anchors)
 	}

@@ -132,6 +132,25 @@ func Substitute(all []*Tensor, substitutes map[*Tensor]*Tensor) (changed []*Tens
 	return changed
 }
 
+// WithSources adds to some nodes of a graph all others that they read, such as views and masks, and keeps the
+// graph's order. Backends fuse operations only in that order: a router of experts is one kernel as
+// SOFT_MAX, RESHAPE, ARGSORT, but six if the RESHAPE moves down to its first reader.
+func WithSources(all, nodes []*Tensor) []*Tensor {
+	needed := make(map[*Tensor]bool, len(all))
+	for _, t := range nodes {
+		needed[t] = true
+	}
+	for _, t := range slices.Backward(all) {
+		if !needed[t] {
+			continue
+		}
+		for _, source := range &t.Sources {
+			needed[source] = true
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(all), func(t *Tensor) bool { return !needed[t] })
+}
+
 // Side says where a node is computed.
 type Side uint8
 

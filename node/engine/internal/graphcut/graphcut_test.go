@@ -109,8 +109,15 @@ func TestStagesEqualTheWholeGraph(t *testing.T) {
 				m.values[substitutes[result]] = sent[i]
 			}
 			Substitute(nodes, substitutes)
-			for _, node := range stage.Own {
+			computed := WithSources(nodes, stage.Own)
+			for i, node := range computed {
+				if slices.ContainsFunc(node.Sources[:], func(s *Tensor) bool { return slices.Contains(nodes, s) && !slices.Contains(computed[:i], s) }) {
+					t.Fatalf("seed %d: ggml would insert a source before %s", seed, node)
+				}
 				got = m.compute(node)
+			}
+			if !slices.IsSortedFunc(computed, func(a, b *Tensor) int { return slices.Index(nodes, a) - slices.Index(nodes, b) }) {
+				t.Fatalf("seed %d: layers %d to %d have lost the graph's order", seed, from, to-1)
 			}
 			sent = nil
 			for _, result := range stage.Out {
