@@ -15,6 +15,9 @@
 //                    absent: a new process does not find the card
 //                    slow:  each computation is done four times
 //                    no-wait: with TIMED_GPU_LATE, the host's wait for an event returns at once
+//                    throttled: the first timed card has half its speed while a process holds 4 GiB of it
+//                    sum-abort, sum-hang, sum-wrong: a sum across cards ends the process, never returns,
+//                           or leaves out the first card
 //
 // Timed cards are discrete, have streams, events, pinned memory and a memory limit, and take the time
 // that real ones would (see tools/bench/README.md):
@@ -598,7 +601,8 @@ static int launch(stream * s, void * graph) {
     if (size_of(graph) == 0) {
         return 0;
     }
-    cost c = inspect(graph, s->card->bandwidth, s->card->flops);
+    double share = s->card->index == 0 && shared->process[own_process].bytes[0] >= 4LL << 30 && has_fault("throttled") ? 0.5 : 1;
+    cost c = inspect(graph, share * s->card->bandwidth, share * s->card->flops);
     int repeats = count_repeats(graph, c.shape);
     spend(0, repeats == 1 ? c.kernels * launch_time : call_time);
     s->idle = later(s->idle, s->card->idle);
@@ -772,6 +776,27 @@ static void timed_get(buffer * b, tensor * t, void * to, size_t at, size_t size)
     wait_for_copy(host_transfer(b->type->card, to, size));
 }
 
+// A strided transfer is one call, as with cudaMemcpy2D. Without these, ggml makes one for each row of a split tensor.
+static void timed_set_rows(buffer * b, tensor * t, const char * from, size_t at, size_t size, size_t n, size_t stride, size_t host_stride) {
+    LOCKED;
+    for (size_t i = 0; is_stored(t) && i < n; i++) {
+        plain_set(b, t, from + i * host_stride, at + i * stride, size);
+    }
+    wait_for_copy(host_transfer(b->type->card, from, n * size));
+}
+
+static void timed_get_rows(buffer * b, tensor * t, char * to, size_t at, size_t size, size_t n, size_t stride, size_t host_stride) {
+    LOCKED;
+    for (size_t i = 0; i < n; i++) {
+        if (hollow) {
+            invent(t, b->type->card->number, to + i * host_stride, at + i * stride, size);
+        } else {
+            plain_get(b, t, to + i * host_stride, at + i * stride, size);
+        }
+    }
+    wait_for_copy(host_transfer(b->type->card, to, n * size));
+}
+
 static bool timed_copy(buffer * b, tensor * from, tensor * to) {
     LOCKED;
     if (!card_of(from)) {
@@ -795,6 +820,8 @@ static buffer * allocate(buffer_type * type, size_t size) {
         }
         functions.set = timed_set;
         functions.get = timed_get;
+        functions.strided[0] = timed_set_rows;
+        functions.strided[1] = timed_get_rows;
         functions.copy = timed_copy;
     }
     void * memory = mmap(NULL, size, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0);
@@ -919,7 +946,7 @@ static group * new_group(stream ** members, size_t size) {
 static void submit_sum(stream * s, tensor ** parts, size_t n) {
     size_t size = extent(parts[0]);
     void * sum = calloc(1, size);
-    for (size_t i = 0; i < n; i++) {
+    for (size_t i = has_fault("sum-wrong"); i < n; i++) {
         if (parts[i]->flags & flag_compute) {
             submit(s, (task) {task_add, .to = sum, .from = parts[i]->data, .size = size});
         }
@@ -929,14 +956,20 @@ static void submit_sum(stream * s, tensor ** parts, size_t n) {
     }
 }
 
-// all_reduce takes the time of a ring's slowest hop.
+// all_reduce takes the time of a ring's slowest hop. As in ggml-cuda's allreduce.cu, values cross the host as bf16.
 static bool all_reduce(group * g, tensor ** parts) {
     LOCKED;
     if (parts[0]->type != type_f32) {
         return false;
     }
+    if (has_fault("sum-abort")) {
+        fail("CUDA error", "an illegal memory access was encountered");
+    }
+    while (has_fault("sum-hang")) {
+        usleep(100000);
+    }
     stream * leader = g->streams[0];
-    size_t sent = 2 * extent(parts[0]) * (g->size - 1) / g->size;
+    size_t sent = extent(parts[0]) * (g->size - 1) / g->size;
     times slowest = {0};
     spend(0, g->size * call_time);
     for (size_t i = 0; i < g->size; i++) {
