@@ -159,7 +159,7 @@ var mayImport = map[string][]string{
 	parts + "usage":          uses("contract datadir fleet mesh proc reports rpc telemetry", "cluster/member internal/gain node/api scheduler xfer"),
 	parts + "kvtransfer":     uses("config contract event fleet kvcache mesh proc reports rpc runner selfbench", "cluster/member kvstore kvstore/block node/engine scheduler xfer xfer/fabric xfer/shm"),
 	parts + "kvadmin":        uses("contract event fleet kvcache mesh proc rpc runner", "cluster/quorum kvstore kvstore/block node/api node/engine node/models xfer"),
-	parts + "library":        uses("catalog config contract datadir engines event fleet jobs kvcache mesh proc prompt reports rpc runner wake", "cluster/member cluster/quorum kvstore/block node/api node/chat node/models node/models/builtin node/models/gguf node/models/slice xfer"),
+	parts + "library":        uses("catalog config contract datadir engines event fleet jobs kvcache mesh proc prompt reports rpc runner wake", "cluster/member cluster/quorum kvstore/block node/api node/chat node/engine node/engine/install node/models node/models/builtin node/models/gguf node/models/slice xfer"),
 	parts + "pipeline":       uses("catalog config contract datadir event fleet kvcache layout library mesh pipeline/head pipeline/stage pipeline/wire proc reports rpc runner stagecheck stageplan", "cluster/member node/engine node/models node/models/gguf node/models/slice scheduler xfer"),
 	parts + "pipeline/group": uses("pipeline/wire", "node/engine"),
 	parts + "pipeline/head":  uses("contract pipeline/wire rpc", "cluster/member node/engine scheduler xfer"),
@@ -170,7 +170,7 @@ var mayImport = map[string][]string{
 	parts + "sleep":          uses("catalog fleet hostpower kvcache library mesh pipeline planner proc reports rpc runner usage", "cluster/member kvstore/block kvstore/prefix node/engine node/models scheduler xfer"),
 	parts + "admin":          uses("catalog config contract datadir event fleet kvadmin kvcache kvtransfer library mesh planner proc rpc runner secrets selfbench upstream", "cluster/member cluster/quorum kvstore node/api node/calc node/engine node/models node/models/builtin node/models/gguf xfer"),
 	parts + "upgrade":        uses("contract fleet layout mesh proc rpc runner", "cluster/member node/engine node/engine/install node/models xfer"),
-	parts + "recommend":      uses("config contract engines fleet library pipeline pipeline/wire proc reports rpc runner stageplan", "cluster/member node/api node/engine node/engine/install node/models/builtin node/models/gguf node/models/slice scheduler"),
+	parts + "recommend":      uses("config contract engines fleet library pipeline pipeline/wire proc reports rpc runner stageplan", "cluster/member node/api node/engine node/models/builtin node/models/gguf node/models/slice scheduler"),
 	parts + "doctor":         uses("admin config datadir engines fleet kvtransfer layout library mesh proc reports runner secrets", "cluster cluster/identity cluster/member internal/certs node/engine node/engine/install node/models node/models/builtin xfer xfer/fabric"),
 
 	parts + "library/alias":   uses("catalog contract fleet mesh proc rpc", "cluster/quorum scheduler"),

@@ -110,7 +110,7 @@ type Config struct {
 	// a *node.AdmittedError. nil: the node joins only with the secret.
 	ShowJoinCode func(code, member string, expires time.Time)
 	// InstallEngine installs the stock engine into DataDir, when the owner accepts an offered model that
-	// needs it, or the cluster's default does. nil: the node offers and copies no such model.
+	// needs it, or the cluster's default or a GPU does. nil: the node offers and copies no such model.
 	InstallEngine func(ctx context.Context, progress func(status string, done, total int64)) error
 
 	// What follows has no flag: tests put their own in, the product leaves it zero.

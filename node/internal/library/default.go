@@ -50,6 +50,7 @@ type Provider struct {
 
 	installing    chanlock.Lock // the stock engine
 	installFailed atomic.Bool
+	lookedForGPUs atomic.Bool // see equipGPUs
 
 	choseWithoutDisk bool // the store's disk was absent when the default model was chosen; see awaitDisk
 }
@@ -124,6 +125,10 @@ func (pv *Provider) chooseDefault(ctx context.Context) (string, error) {
 		name := cmp.Or(ref, builtin.Name)
 		pv.env.Log.Info("no --model, and none can be stored on this machine: serving one that needs no copy", "model", name)
 		return name, nil
+	}
+	if model, ok := pv.awaitsGPUs(); ok {
+		pv.runner.Readiness.SetReady(errors.New("installing the llama.cpp engine"))
+		pv.equipGPUs(ctx, model)
 	}
 	if pv.onlyOnSleepers(ref) {
 		pv.env.Log.Info("no --model: serving the default model of a sleeping node from there; `tandem pull` copies it", "model", ref)

@@ -137,6 +137,15 @@ func (pv *Provider) defaultJobs() map[defaultJob]jobs.Job {
 	if len(pv.env.Config.Models) > 0 || own == "" || !pv.started.Load() || diskAbsent(pv.store) {
 		return nil
 	}
+	if pv.servesStarter() { // beside models of its own, the engine is the owner's choice
+		if model, ok := pv.awaitsGPUs(); ok {
+			equip := func(ctx context.Context) error {
+				pv.equipGPUs(ctx, model)
+				return nil
+			}
+			return map[defaultJob]jobs.Job{{action: "equip"}: {Run: equip}}
+		}
+	}
 	wanted := map[defaultJob]jobs.Job{}
 	names := pv.clusterDefaults()
 	if i := slices.IndexFunc(names, pv.exists); i >= 0 {

@@ -28,6 +28,15 @@ func (pv *Provider) CanInstallEngine() bool { return pv.lacksEngine() && !pv.ins
 
 // InstallEngine installs the stock engine, if this node lacks it.
 func (pv *Provider) InstallEngine(ctx context.Context, progress func(api.PullProgress)) error {
+	err := pv.install(ctx, progress)
+	if err == nil || ctx.Err() != nil {
+		return err
+	}
+	return rpc.WithStatus(http.StatusBadGateway, "engine_not_installed",
+		fmt.Errorf("the engine for this model could not be installed: %w; choose another model, or run `tandem engine install`", err))
+}
+
+func (pv *Provider) install(ctx context.Context, progress func(api.PullProgress)) error {
 	if err := pv.installing.LockContext(ctx); err != nil {
 		return err
 	}
@@ -47,10 +56,9 @@ func (pv *Provider) InstallEngine(ctx context.Context, progress func(api.PullPro
 	}
 	pv.installFailed.Store(true)
 	if failed, ok := errors.AsType[*url.Error](err); ok { // the installer's advice is for its command
-		err = fmt.Errorf("its download failed (%w)", failed.Err)
+		return fmt.Errorf("its download failed (%w)", failed.Err)
 	}
-	return rpc.WithStatus(http.StatusBadGateway, "engine_not_installed",
-		fmt.Errorf("the engine for this model could not be installed: %w; choose another model, or run `tandem engine install`", err))
+	return err
 }
 
 // defaultNeedsEngine reports whether this node should install the stock engine before it copies the
