@@ -13,3 +13,10 @@ python3 tools/e2e/trained_gpu.py "${node[@]}" --kv-types q4_0 --models "$(tools/
 # The driver's tests of restores, pools, speculation, images and shared prefill, with each model divided between the cards.
 tests='RestoreIsExact|MTP|SharedPrefill|ExportedState|Refill|CompactWindow|Rollback|UnifiedCacheShares|ImagesInA|WithImages|WholeStateCont|LargeMicroBatch|HybridDraft'
 TANDEM_TEST_DEVICE=${TANDEM_TEST_BACKEND}0,${TANDEM_TEST_BACKEND}1 go test ./node/engine/stock -short -count 1 -run "$tests"
+
+# Stages with experts, on one card.
+export FAKE_HIP=8192
+log=$(mktemp)
+trap 'rm -f "$log"' EXIT
+go test ./node/engine/stock -short -count 1 -run StagesWithExpertCache
+FAKE_HIP_LOG=$log GGML_CUDA_DISABLE_GRAPHS=1 go test ./node/engine/stock -short -count 1 -v -run StagesLaunchNoMoreKernels

@@ -76,10 +76,7 @@ func RunTrained(t *testing.T, driver engine.Driver) {
 // RunOnGPU tests stages whose layers are all on a GPU. These backends may fuse operations across
 // layers, which a cut prevents, so results are close rather than equal.
 func RunOnGPU(t *testing.T, driver engine.Driver) {
-	const tolerance = 0.01
-	if !slices.ContainsFunc(driver.Devices(), func(d engine.Device) bool { return strings.HasSuffix(d.Kind, "gpu") }) {
-		t.Skip("no GPU; GGML_VK_VISIBLE_DEVICES=0 selects Mesa's software device")
-	}
+	needGPU(t, driver)
 	f := newFixture(t, driver, writeShards(t, generate("llama", 4)))
 	f.options.GPULayers = -1
 	got, worst := f.transcribe(f.stages(1, 3)).outputs, 0.0
@@ -88,8 +85,17 @@ func RunOnGPU(t *testing.T, driver engine.Driver) {
 			worst = max(worst, math.Abs(float64(top.Logprob-got[i].Logprob.Top[rank].Logprob)))
 		}
 	}
-	if t.Logf("log-probabilities differ by up to %.2g", worst); !(worst <= tolerance) {
-		t.Errorf("allowed is %g", tolerance)
+	if t.Logf("log-probabilities differ by up to %.2g", worst); !(worst <= gpuTolerance) {
+		t.Errorf("allowed is %g", gpuTolerance)
+	}
+}
+
+// gpuTolerance is by how much the log-probabilities of stages on a GPU may differ from the whole model's.
+const gpuTolerance = 0.01
+
+func needGPU(t *testing.T, driver engine.Driver) {
+	if !slices.ContainsFunc(driver.Devices(), func(d engine.Device) bool { return strings.HasSuffix(d.Kind, "gpu") }) {
+		t.Skip("no GPU; GGML_VK_VISIBLE_DEVICES=0 selects Mesa's software device")
 	}
 }
 

@@ -71,6 +71,13 @@ func (m *model) newContext(weights uintptr, p C.st_llama_context_params) (ctx ui
 	if m.share == nil || weights != m.weights {
 		return newContext(weights, p), nil
 	}
+	if p.moe_cache_size > 0 {
+		restore, err := m.share.allowExpertCache(weights)
+		if err != nil {
+			return 0, err
+		}
+		defer restore()
+	}
 	err = m.share.createContext(func() { ctx = newContext(weights, p) })
 	return ctx, err
 }

@@ -25,8 +25,8 @@ const digestValues = 2
 type graphStage struct{ *model }
 
 func loadGraphStage(ctx context.Context, o engine.LoadOptions) (engine.Backend, error) {
-	if o.Embeddings || o.Projector != "" || o.Unified || o.Stage.Rank || o.ExpertCacheBytes > 0 {
-		return nil, errors.New("llama: a stage that is cut from the graph has no embeddings, projector, unified cache, rank or expert cache")
+	if o.Embeddings || o.Projector != "" || o.Unified || o.Stage.Rank {
+		return nil, errors.New("llama: a stage that is cut from the graph has no embeddings, projector, unified cache or rank")
 	}
 	o.SplitMode = "layer" // a weight is placed on one device
 	o.Overlap = false     // each micro-batch ends on the CPU
@@ -74,6 +74,9 @@ func (m *model) cutGraph() (err error) {
 		return err
 	}
 	if err := m.settle(); err != nil {
+		return err
+	}
+	if err := m.share.checkExpertCache(); err != nil {
 		return err
 	}
 	m.share.sealed = true

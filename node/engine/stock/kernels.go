@@ -47,7 +47,11 @@ func cpuBackend() (kernels.Host, error) {
 
 // kernelWarnings reports missing kernels, unless GPUs compute all layers.
 func (m *model) kernelWarnings() []string {
-	if o := m.options; len(m.gpus) > 0 && o.CPUExperts == 0 && (o.GPULayers < 0 || o.GPULayers >= m.info.Layers) {
+	o, layers := m.options, m.info.Layers
+	if o.Stage.CutsGraph() {
+		layers = o.Stage.To - o.Stage.From
+	}
+	if len(m.gpus) > 0 && o.CPUExperts == 0 && (o.GPULayers < 0 || o.GPULayers >= layers) {
 		return nil
 	}
 	return kernels.Warnings(cpuKernels.err)

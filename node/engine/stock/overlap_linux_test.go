@@ -33,6 +33,7 @@ func TestOnGPUsThatFinishLate(t *testing.T) {
 		t.Run("stages", testStagesOverlap)
 		// The last stage has one layer, so its second GPU gets only the output layer.
 		t.Run("graph stages", TestGraphStagesOnGPU)
+		t.Run("expert cache", TestStagesWithExpertCache)
 		t.Run("tensor split", testTensorSplit)
 		t.Run("shared prefill", testSharingOnAGPU)
 		return

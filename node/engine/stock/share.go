@@ -42,6 +42,8 @@ type share struct {
 	// sealed is set once the layout of saved states is known, which another cache would change.
 	sealed bool
 
+	experts *stageCache // nil: it has no expert cache
+
 	buffers           []uintptr
 	bytes, parameters int64               // of the weights
 	loading           func(float32) error // reports progress; nil after the load
@@ -139,10 +141,15 @@ func (s *share) isWeight(t *tensor) bool { return api.BufferUsage(t.buffer()) ==
 // provide gives memory to the stored tensors of the nodes that remain of a graph.
 func (s *share) provide(kept, whole []*graphcut.Tensor) error {
 	var weights, caches []*tensor
-	for _, stored := range sourcesOf(kept, func(t *graphcut.Tensor) bool { return t.IsStored() && s.lacksMemory(asTensor(t)) }) {
+	lacking := sourcesOf(kept, func(t *graphcut.Tensor) bool { return t.IsStored() && s.lacksMemory(asTensor(t)) })
+	for _, stored := range append(lacking, s.cachedWeights(kept)...) {
 		t := asTensor(stored)
 		_, own := s.ranges[t.name()]
 		switch {
+		case isExpertCache(t):
+			if err := s.provideExpertCache(t); err != nil {
+				return err
+			}
 		case s.isWeight(t) && own:
 			weights = append(weights, t)
 		case s.isWeight(t), s.sealed && s.absent[t] != nil:
@@ -194,25 +201,35 @@ func (s *share) bufferTypeOf(t *tensor) uintptr {
 	return api.BufferType(t.buffer())
 }
 
-func (s *share) placeCaches(caches []*tensor) error {
-	buffers, err := s.allocate(caches)
-	if err != nil || len(caches) == 0 {
-		return err
+// allocateCleared is allocate for tensors that begin as zeros, and have views that outlive a graph. A KV
+// cache has one for each stream, through which states are saved.
+func (s *share) allocateCleared(tensors []*tensor) ([]uintptr, error) {
+	buffers, err := s.allocate(tensors)
+	if err != nil {
+		return nil, err
 	}
 	for _, buffer := range buffers {
 		s.api.Fill(buffer, 0)
+	}
+	for _, t := range tensors {
+		for _, view := range t.siblings() {
+			if view.c.view_src == unsafe.Pointer(t) {
+				view.c.buffer = 0
+				s.api.PlaceView(view)
+			}
+		}
+	}
+	return buffers, nil
+}
+
+func (s *share) placeCaches(caches []*tensor) error {
+	if _, err := s.allocateCleared(caches); err != nil {
+		return err
 	}
 	for _, cache := range caches {
 		if a := s.absent[cache]; a != nil {
 			C.free(unsafe.Pointer(a.note))
 			delete(s.absent, cache)
-		}
-		// A cache has a view for each stream, through which states are saved. No graph shows those.
-		for _, view := range cache.siblings() {
-			if view.c.view_src == unsafe.Pointer(cache) {
-				view.c.buffer = 0
-				s.api.PlaceView(view)
-			}
 		}
 	}
 	if !s.sealed { // later ones are those of a prediction head

@@ -17,7 +17,15 @@ func TestGraphStages(t *testing.T) {
 	need.Long(t)
 	stagetest.Run(t, stagetest.FromGraph(openDriver(t)))
 }
-func TestGraphStagesOnGPU(t *testing.T) { stagetest.RunOnGPU(t, stagetest.FromGraph(openDriver(t))) }
+func TestGraphStagesOnGPU(t *testing.T)          { stagetest.RunOnGPU(t, stagetest.FromGraph(openDriver(t))) }
+func TestStagesWithExpertCache(t *testing.T)     { inBothForms(t, stagetest.RunExpertCache) }
+func TestStagesLaunchNoMoreKernels(t *testing.T) { inBothForms(t, stagetest.RunKernelCount) }
+
+func inBothForms(t *testing.T, run func(*testing.T, engine.Driver)) {
+	t.Run("rewritten", func(t *testing.T) { run(t, openDriver(t)) })
+	t.Run("sparse", func(t *testing.T) { run(t, stagetest.FromGraph(openDriver(t))) })
+}
+
 func TestGroups(t *testing.T) {
 	need.Long(t)
 	defer func() { exactAttention = false }()

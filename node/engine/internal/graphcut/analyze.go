@@ -15,6 +15,9 @@ type Options struct {
 	TablesFirst bool
 }
 
+// ExpertCachePrefix begins the names of the tensors of llama.cpp's expert cache.
+const ExpertCachePrefix = "moe_cache."
+
 // anywhere is the layer of a node that depends on no layer, such as a mask. Every part that needs it computes it.
 const anywhere = -1
 
@@ -115,6 +118,8 @@ func (n *node) read(t *Tensor, o Options) {
 	switch name := t.name(); {
 	case bytes.HasPrefix(name, []byte("blk.")):
 		n.layer = max(n.layer, min(t.Layer(), o.Layers-1))
+		n.pinned = true
+	case bytes.HasPrefix(name, []byte(ExpertCachePrefix)): // layers share it, so the node's sources give the layer
 		n.pinned = true
 	case o.TablesFirst && bytes.HasSuffix(name, []byte("token_embd.weight")):
 		n.layer = max(n.layer, 0)
