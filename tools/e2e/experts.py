@@ -84,11 +84,31 @@ def split(home: Household, want: list[float]) -> None:
     assert [r["micro_batch"] for r in loads] == [2048, 2048] and any(r["cpu_experts"] for r in loads), loads
 
 
+def split_cache(home: Household, want: list[float]) -> None:
+    """The head tries the cache on its stages."""
+    stage = home.node("cached-stage", 645, "--self-bench", "off", "--stages", "2")
+    stage.launch()
+    head = home.node("cached-head", 645, "--stages", "2", "--join", stage.gossip)
+    head.start()
+    agrees("two stages", head, want)
+
+    def states() -> set[str]:
+        return {s.get("expert_cache", "") for p in head.status().get("pipelines", []) if p["state"] == "ready" for s in p["stages"]}
+
+    assert "off" in states() and "on" not in states(), head.status()["pipelines"]
+    head.until("a reload with the cache", lambda: "on" in states(), 400, 1)
+    agrees("two stages with a cache", head, want)
+    trial = head.until("the result of the trial", lambda: records(head, "expert cache measured"), 200, 1)[0]
+    head.until("the faster layout", lambda: ("on" if trial["kept"] else "off") in states(), 200, 1)
+    head.until("the saved result", lambda: "split_expert_cache" in (head.data / "self-bench.json").read_text())
+    print(f"ok  a pipeline keeps the faster layout: {trial}", flush=True)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--node", required=True)
     parser.add_argument("--engine", type=Path, default=Path("build/engine"))
-    parser.add_argument("checks", nargs="*", default=["alone", "split"])
+    parser.add_argument("checks", nargs="*", default=["alone", "split", "split-cache"])
     args = parser.parse_args()
     with tempfile.TemporaryDirectory() as work, ExitStack() as cleanup:
         subprocess.run([os.environ.get("CC", "cc"), "-shared", "-fPIC", "-o", f"{work}/gpu.so", HERE / "testdata/faulty_gpu.c"], check=True)
@@ -99,7 +119,7 @@ def main() -> None:
         want = logprobs(cpu)
         cpu.stop()
         for name in args.checks:
-            {"alone": alone, "split": split}[name](home, want)
+            {"alone": alone, "split": split, "split-cache": split_cache}[name](home, want)
 
 
 if __name__ == "__main__":

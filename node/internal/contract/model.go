@@ -76,6 +76,8 @@ type Stage struct {
 	Device      string  `json:"device,omitempty"`
 	WeightBytes int64   `json:"weight_bytes,omitempty"`
 	MemoryBytes int64   `json:"memory_bytes,omitempty"` // host and GPU, including KV and buffers
+	// ExpertCache is "on", "off" or "failed" if the stage could cache the experts of its CPU on its GPU.
+	ExpertCache string `json:"expert_cache,omitempty"`
 	// FetchedBytes of FetchBytes have arrived, while the node fetches its layers.
 	FetchedBytes int64 `json:"fetched_bytes,omitempty"`
 	FetchBytes   int64 `json:"fetch_bytes,omitempty"`

@@ -96,11 +96,19 @@ func (sh *stageHost) loadLayers(ctx context.Context, o wire.Open, hooks stage.Ho
 	}
 	helper := rank != nil && rank.Helper()
 	var options engine.LoadOptions
+	var expertCache runner.ExpertCacheState
 	memory := helperMemory(model)
 	if !helper {
 		planned := slice.Stage{From: o.From, To: o.To, Layers: model.Layers, MTP: "wanted"} // options keep it if there is room
 		if options, memory, err = sh.runner.Layouts.PlanStage(name, runAs, model, planned, stageShape(o)); err != nil {
 			return nil, err
+		}
+		if !o.ExpertCache && options.CPUExperts > 0 { // the head tries a cache only if some stage could have one
+			shape := stageShape(o)
+			shape.ExpertCache = true
+			if cached, _, err := sh.runner.Layouts.PlanStage(name, runAs, model, planned, shape); err == nil && cached.ExpertCacheBytes > 0 {
+				expertCache = runner.ExpertCacheOff
+			}
 		}
 	}
 	if o.Finishing {
@@ -130,8 +138,20 @@ func (sh *stageHost) loadLayers(ctx context.Context, o wire.Open, hooks stage.Ho
 	case helper:
 		experts, err = sh.loadExperts(file, reserved)
 	default:
-		if options, _, err = sh.runner.Layouts.PlanStage(name, runAs, model, file, stageShape(o)); err == nil {
-			backend, err = openStage(ctx, driver, options, files)
+		shape := stageShape(o)
+		open := func() {
+			if options, _, err = sh.runner.Layouts.PlanStage(name, runAs, model, file, shape); err == nil {
+				backend, err = openStage(ctx, driver, options, files)
+			}
+		}
+		if open(); options.ExpertCacheBytes > 0 {
+			expertCache = runner.ExpertCacheOn
+		}
+		if err != nil && ctx.Err() == nil && expertCache == runner.ExpertCacheOn {
+			sh.env.Log.Warn("loading with an expert cache failed; retrying without it", "model", name, "error", err)
+			shape.ExpertCache = false
+			expertCache = runner.ExpertCacheFailed
+			open()
 		}
 	}
 	if err != nil {
@@ -167,9 +187,10 @@ func (sh *stageHost) loadLayers(ctx context.Context, o wire.Open, hooks stage.Ho
 		info.NoMTP = "a group does not run the head; --stage-mode pipeline does"
 	}
 	sh.env.Log.Info("stage loaded", "model", name, "engine", info.Engine, "memory_bytes", memory.Total()+memory.Device,
-		"micro_batch", info.MicroBatch, "cpu_experts", options.CPUExperts, "compact_window", info.WindowRows > 0)
+		"micro_batch", info.MicroBatch, "cpu_experts", options.CPUExperts, "expert_cache_bytes", options.ExpertCacheBytes, "compact_window", info.WindowRows > 0)
 	return &stage.Layers{Backend: backend, Role: options.Stage, Sums: sums, Planned: sh.history.recordPlan, Requested: reserved.Requested, Stepped: reserved.Stepped, BorrowIdle: reserved.BorrowIdle,
-		Loaded: wire.Loaded{Info: info, WeightBytes: geometry.WeightBytes, MemoryBytes: memory.Total() + memory.Device, PassesPredict: true},
+		Loaded: wire.Loaded{Info: info, WeightBytes: geometry.WeightBytes, MemoryBytes: memory.Total() + memory.Device, PassesPredict: true,
+			ExpertCache: string(expertCache)},
 		CheckWeights: func() error {
 			if files.Overwritten() {
 				return fmt.Errorf("the file of model %s was overwritten", target.Name)
@@ -288,5 +309,5 @@ func (sh *stageHost) stageCache(o wire.Open, upstream []string, info engine.Info
 func stageShape(o wire.Open) runner.StageShape {
 	s := o.Settings
 	return runner.StageShape{Context: s.Context, Slots: s.Slots, Sequences: s.Sequences, Batch: s.Batch, KVType: s.KVType, Block: s.Block, Compact: s.Compact,
-		Rollback: s.Rollback, MTP: layout.MTPGeometry{WeightBytes: o.Model.MTP.WeightBytes, RowValues: o.Model.MTP.RowValues}}
+		ExpertCache: s.ExpertCache, Rollback: s.Rollback, MTP: layout.MTPGeometry{WeightBytes: o.Model.MTP.WeightBytes, RowValues: o.Model.MTP.RowValues}}
 }

@@ -266,7 +266,7 @@ func (p *Manager) open(ctx context.Context, entry *led, plan wire.Plan) (*head.B
 	backend, err := head.Open(ctx, head.Options{Link: p.mesh.Link, Self: p.self(), Model: p.wireModel(m, plan.Sparse), Plan: d, Vocab: vocab.Prompt.Vocab,
 		Settings: wire.Settings{Context: l.Context, Slots: l.Slots, KVType: p.env.Config.KVType, Block: p.blockTokens(m), Plan: plan, Batch: l.Batch,
 			Sequences: p.sequences(l), Compact: l.Compact, Rollback: runner.Rollback(p.env.Config),
-			Finishing: p.file(m).finishing.Load() > 0},
+			ExpertCache: p.runner.WantsExpertCache != nil && p.runner.WantsExpertCache(m, true), Finishing: p.file(m).finishing.Load() > 0},
 		Restored: p.sampleRestored,
 		Changed: func(d *contract.Pipeline) {
 			p.publish(func() {

@@ -3,9 +3,11 @@ package runner
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"tandem/node/engine"
 	"tandem/node/internal/config"
+	"tandem/node/internal/contract"
 	"tandem/node/internal/engines"
 	"tandem/node/internal/layout"
 	"tandem/node/models"
@@ -20,21 +22,31 @@ func ExpertBatch(c config.Config) int {
 }
 
 // ExpertCacheState says whether a loaded model caches the experts of its CPU on the GPU.
-type ExpertCacheState int
+type ExpertCacheState string
 
 // The states of an expert cache.
 const (
-	ExpertCacheImpossible ExpertCacheState = iota // no experts on the CPU, or too little memory
-	ExpertCacheOff
-	ExpertCacheOn
-	ExpertCacheFailed // the model did not load with it
+	ExpertCacheImpossible ExpertCacheState = "" // no experts on the CPU, or too little memory
+	ExpertCacheOff        ExpertCacheState = "off"
+	ExpertCacheOn         ExpertCacheState = "on"
+	ExpertCacheFailed     ExpertCacheState = "failed" // the model did not load with it
 )
+
+// expertCacheOf is the state of a pipeline. One stage with a cache makes it worth measuring.
+func expertCacheOf(p *contract.Pipeline) ExpertCacheState {
+	for _, state := range []ExpertCacheState{ExpertCacheOn, ExpertCacheFailed, ExpertCacheOff} {
+		if slices.ContainsFunc(p.Stages, func(s contract.Stage) bool { return s.ExpertCache == string(state) }) {
+			return state
+		}
+	}
+	return ExpertCacheImpossible
+}
 
 // openPlanned opens a planned layout, or its alternative with an expert cache if that is wanted.
 func (rn *Runner) openPlanned(ctx context.Context, model models.Model, spec engine.Spec, r engine.LayoutRequest, l engine.Layout, m *Model) (engine.Backend, error) {
 	state := ExpertCacheImpossible
 	if cached, ok := layout.WithExpertCache(r, l); ok && rn.WantsExpertCache != nil {
-		if state = ExpertCacheOff; rn.WantsExpertCache(model) {
+		if state = ExpertCacheOff; rn.WantsExpertCache(model, false) {
 			backend, err := rn.openLayout(ctx, model, spec, cached, m)
 			if err == nil {
 				m.ExpertCache = ExpertCacheOn

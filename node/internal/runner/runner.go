@@ -34,8 +34,8 @@ type Runner struct {
 	Pool             *engine.Pool
 	HardwareWarnings []Warning
 	Splitter         Splitter // nil: models are never split
-	// WantsExpertCache decides for a model that could have one; nil: none gets one.
-	WantsExpertCache func(models.Model) bool
+	// WantsExpertCache decides for a model that could have one, alone or split; nil: none gets one.
+	WantsExpertCache func(m models.Model, split bool) bool
 	// History is the earlier use of a model in the cluster; nil: none is known.
 	History func(model string) capacity.Workload
 	// HelpWanted counts the peers that wait for this node's part in a shared prefill.

@@ -25,7 +25,7 @@ type StageShape struct {
 	Context, Slots, Sequences, Batch int
 	KVType                           string
 	Block                            int
-	Compact                          bool
+	Compact, ExpertCache             bool
 	Rollback                         int
 	MTP                              layout.MTPGeometry // of a separate file
 }
@@ -84,6 +84,11 @@ func (ls *Layouts) PlanStage(name string, whole models.Model, m *slice.Model, st
 	if err == nil && !want.Compact { // each sequence has a ring of its own
 		r.Sharing = sharing(o, e.Stock() && !m.Sparse) // a unified cache would give it other cells than its neighbours
 		l = layout.ShareSlots(r, l, want.Sequences)
+	}
+	if err == nil && want.ExpertCache && m.Rank == nil {
+		if cached, ok := layout.WithExpertCache(r, l); ok {
+			l = cached
+		}
 	}
 	return withLayout(o, l), charged(l, engine.Spec{}), err
 }

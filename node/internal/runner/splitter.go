@@ -212,5 +212,6 @@ func (rn *Runner) openPipeline(ctx context.Context, model models.Model, spec eng
 	}
 	info := p.Info()
 	m.Pipeline, m.slots, m.canGrow = p, min(info.Sequences, info.Batch), rn.env.Config.Auto.Context && info.Context >= need
+	m.ExpertCache = expertCacheOf(p.Describe())
 	return p, nil
 }

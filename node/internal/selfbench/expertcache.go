@@ -3,6 +3,7 @@ package selfbench
 import (
 	"context"
 	"errors"
+	"math"
 	"time"
 
 	"tandem/node/engine"
@@ -21,6 +22,19 @@ type cacheTrial struct {
 	Failed   bool    `json:"failed,omitempty"` // to load or to compute with the cache
 	// Repeated says that PlainMs is the better of two. The first follows a start, when the host is often busy.
 	Repeated bool `json:"repeated,omitempty"`
+}
+
+// cacheTrials are those of a model on this node alone, and of the pipeline that this node leads.
+type cacheTrials struct {
+	ExpertCache      cacheTrial `json:"expert_cache,omitzero"`
+	SplitExpertCache cacheTrial `json:"split_expert_cache,omitzero"`
+}
+
+func (t *cacheTrials) trial(split bool) *cacheTrial {
+	if split {
+		return &t.SplitExpertCache
+	}
+	return &t.ExpertCache
 }
 
 const (
@@ -87,9 +101,9 @@ func (t cacheTrial) next(state runner.ExpertCacheState, idle time.Duration) tria
 }
 
 // WantsExpertCache is the runner's hook of that name.
-func (b *Bench) WantsExpertCache(m models.Model) bool {
+func (b *Bench) WantsExpertCache(m models.Model, split bool) bool {
 	f, _ := b.Results(m)
-	return f.ExpertCache.loadsCache(b.reloading.Load())
+	return f.trial(split).loadsCache(b.reloading.Load())
 }
 
 // tryExpertCache takes the next step of a model's trial, and reports whether there was one.
@@ -102,7 +116,7 @@ func (b *Bench) tryExpertCache(ctx context.Context, model models.Model, m engine
 		return false
 	}
 	f, known := b.Results(model)
-	trial := f.ExpertCache
+	trial := f.trial(loaded.Pipeline != nil)
 	step := trial.next(loaded.ExpertCache, min(time.Since(m.Stats.Used), time.Since(loaded.Since)))
 	if !known || step == trialRest {
 		return false
@@ -133,7 +147,11 @@ func (b *Bench) tryExpertCache(ctx context.Context, model models.Model, m engine
 	case trialMeasure:
 		ctx, end := b.untilWanted(ctx)
 		defer end()
-		ms, err := decodeText(ctx, loaded.Engine)
+		limit := math.Inf(1)
+		if loaded.ExpertCache == runner.ExpertCacheOn {
+			limit = trial.PlainMs
+		}
+		ms, err := decodeText(ctx, loaded.Engine, limit)
 		switch {
 		case errors.Is(err, engine.ErrGaveWay) || ctx.Err() != nil:
 			return true
@@ -150,13 +168,13 @@ func (b *Bench) tryExpertCache(ctx context.Context, model models.Model, m engine
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	f.ExpertCache = trial
 	b.figures[b.keyLocked(model)], b.unsaved = f, true
 	return true
 }
 
-// decodeText is the time per token, in ms, of text that the model samples after trialPrompts.
-func decodeText(ctx context.Context, e *engine.Engine) (float64, error) {
+// decodeText is the time per token, in ms, of text that the model samples after trialPrompts. It ends early
+// once that must exceed limit, because a request that interrupts the trial would get the slow cache.
+func decodeText(ctx context.Context, e *engine.Engine, limit float64) (float64, error) {
 	var took time.Duration
 	steps := 0
 	for i, text := range trialPrompts {
@@ -180,6 +198,9 @@ func decodeText(ctx context.Context, e *engine.Engine) (float64, error) {
 		}
 		if i > 0 {
 			took, steps = took+result.Decode, steps+result.Generated-1
+		}
+		if proc.Milliseconds(took) > limit*float64((len(trialPrompts)-1)*trialTokens) {
+			break
 		}
 	}
 	ms := proc.Milliseconds(took) / float64(steps)

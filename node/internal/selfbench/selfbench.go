@@ -66,7 +66,7 @@ type SelfFigures struct {
 	Rounds     int                 `json:"rounds"`
 	At         time.Time           `json:"at"`
 
-	ExpertCache cacheTrial `json:"expert_cache,omitzero"`
+	cacheTrials
 	// Confirmed counts the earlier runs in a row that agree with this one. Faster is the last
 	// result that was clearly better. See aging.go.
 	Confirmed int          `json:"confirmed,omitempty"`
@@ -287,7 +287,7 @@ func (b *Bench) measure(ctx context.Context, model models.Model, m engine.Loaded
 	b.mu.Lock()
 	key := b.keyLocked(model)
 	f.keepWider(b.figures[key])
-	f.ExpertCache = b.figures[key].ExpertCache
+	f.cacheTrials = b.figures[key].cacheTrials
 	f.follow(b.figures[key])
 	b.figures[key], b.unsaved = f, true
 	b.mu.Unlock()

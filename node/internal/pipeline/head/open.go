@@ -180,6 +180,7 @@ func (b *Backend) link() error {
 		b.update(func(p *contract.Pipeline) {
 			st := &p.Stages[s.index]
 			st.Device, st.WeightBytes, st.MemoryBytes, st.FetchedBytes, st.FetchBytes = device(r.Loaded.Info), r.Loaded.WeightBytes, r.Loaded.MemoryBytes, 0, 0
+			st.ExpertCache = r.Loaded.ExpertCache
 		})
 		linked, err := b.call(s, wire.Call{Link: &wire.Link{Upstream: upstream}})
 		if err != nil {

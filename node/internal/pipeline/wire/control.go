@@ -131,6 +131,8 @@ type Settings struct {
 	Compact bool `json:"compact,omitempty"`
 	// Rollback replaces that of a sparse stage's own node, because llama.cpp divides a step by it.
 	Rollback int `json:"rollback,omitempty"`
+	// ExpertCache asks the stages that can to cache the experts of their CPU on their GPU. Older ones do not.
+	ExpertCache bool `json:"expert_cache,omitempty"`
 	// Finishing asks a paused node to run the stage, for a response that has begun.
 	Finishing bool `json:"finishing,omitempty"`
 }
@@ -226,6 +228,8 @@ type Loaded struct {
 	MemoryBytes int64       `json:"memory_bytes"`
 	// PassesPredict is false for older stages, which drop Frame.Predict.
 	PassesPredict bool `json:"passes_predict,omitempty"`
+	// ExpertCache is a runner.ExpertCacheState.
+	ExpertCache string `json:"expert_cache,omitempty"`
 	// Lingers is false for older stages, which do not know Call.Unload.
 	Lingers bool `json:"lingers,omitempty"`
 }
