@@ -45,7 +45,7 @@ func TestExpertCacheIsKeptOnlyIfItIsFaster(t *testing.T) {
 			}
 		}
 		if !slices.Equal(steps, c.steps) || trial.wantsCache() != c.kept || (state == runner.ExpertCacheOn) != c.kept {
-			t.Errorf("%s: steps %v end in state %d with %+v, want %v", name, steps, state, trial, c.steps)
+			t.Errorf("%s: steps %v end in state %q with %+v, want %v", name, steps, state, trial, c.steps)
 		}
 		if trial.next(runner.ExpertCacheImpossible, benchAgain) != trialRest {
 			t.Errorf("%s: a model without room for a cache is disturbed", name)
