@@ -133,12 +133,12 @@ type Info struct {
 	// shortened below it.
 	// Above 512, as with experts on the CPU, that also holds beside running streams.
 	ChunkMin int
-	// CopiesWeights says that weights in host memory go to a dedicated GPU for every chunk. ChunkMin
-	// then holds beside running streams, whatever its value.
-	CopiesWeights bool `json:"-"`
+	// CopiesWeights says that weights in host memory go to a dedicated GPU for every chunk, and that
+	// GPUs compute all of it. ChunkMin then holds beside running streams, whatever its value.
+	CopiesWeights bool `json:",omitempty"`
 	// HostBatch, unless 0, is the largest batch for which the CPU computes its own experts. For a
 	// larger one they are copied to the GPU.
-	HostBatch int `json:"-"`
+	HostBatch int `json:",omitempty"`
 	// Engine identifies the library and its KV layout in block fingerprints; "": Driver.ID.
 	Engine string
 	// SharedOrder, if set, says that the rows are those of SharedRows although Engine differs. It

@@ -18,6 +18,8 @@ const (
 	localTail = 4
 	// forkGap is the least that a checkpoint must save where a prompt left a cached one.
 	forkGap = 256
+	// systemTail is the end of a system prompt in which agents name their folder, the date and the like.
+	systemTail = 512
 
 	intervalMin, intervalMax = 1024, 8192
 	// stateBytesPerToken is about how much state is saved and restored in the time that a
@@ -49,6 +51,7 @@ type stop struct {
 	pos       int
 	transient bool // see Checkpoint
 	required  bool // however close the previous one is
+	periodic  bool // any position near it would do
 	local     bool // see snapshot
 	resumes   bool // the sequence itself continues from it, here or on another node
 }
@@ -91,11 +94,19 @@ func (e *Engine) planCheckpoints(s *Sequence, r Request) {
 			p.wanted = append(p.wanted, stop{pos: cutPoint(s.tokens, pos, p.block), transient: i > 0 || r.Keep, required: r.Keep})
 		}
 	}
+	if len(p.wanted) > 0 && !p.wanted[0].transient && e.cache.saver == nil { // it is the end of the system prompt
+		if pos := p.wanted[0].pos - max(systemTail, e.checkpointGap(s)); pos >= intervalMin {
+			p.wanted = append(p.wanted, stop{pos: cutPoint(s.tokens, pos, p.block)})
+		}
+	}
 	interval := CheckpointInterval(e.info.StateBytes, e.info.KV.Bytes(), p.block)
 	for pos := interval; pos < s.limit && e.cache.saver == nil; pos += interval { // a whole state repeats all earlier ones
-		p.wanted = append(p.wanted, stop{pos: cutPoint(s.tokens, pos, p.block), required: true})
+		p.wanted = append(p.wanted, stop{pos: cutPoint(s.tokens, pos, p.block), required: true, periodic: true})
 	}
 	end := stop{pos: PromptCheckpoint(s.prompt, p.block), transient: true, required: r.Keep}
+	if e.inPasses() { // the CPU computes the rest, so each token of it counts
+		end.pos = max(0, s.prompt-promptTail)
+	}
 	for ; insideImage(s.tokens, end.pos); end.pos++ { // the next question should not encode it again
 		end.required = true
 	}
@@ -167,12 +178,13 @@ func (e *Engine) scheduleCheckpoints(s *Sequence) {
 	if fork := cutPoint(s.tokens, p.fork, p.block); fork >= s.computed+forkGap && fork < PromptCheckpoint(s.prompt, p.block) {
 		wanted = append(wanted, stop{pos: fork})
 	}
+	gap := e.checkpointGap(s)
+	if e.inPasses() {
+		wanted = e.fitStops(s, wanted)
+		gap = max(gap, min(e.fullPass()/4, systemTail)) // fewer tokens cost little in a pass
+	}
 	slices.SortStableFunc(wanted, byPosition)
 	last := p.last
-	gap := e.checkpointGap(s)
-	if e.info.CopiesWeights { // a stop costs one more copy of them
-		gap = max(gap, e.info.ChunkMin/4)
-	}
 	for _, w := range wanted {
 		switch n := len(p.stops); {
 		case w.pos < s.computed:

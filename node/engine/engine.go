@@ -73,10 +73,11 @@ type Engine struct {
 	async          AsyncBackend // backend, if it is one
 	depth          int          // steps that compute at the same time
 	flights, spare []*flight
-	landed         time.Time   // end of the last applied step
-	streams        []*Sequence // that decoded when the last step was planned
-	group          int         // of streams, which was planned last
-	streamSteps    int         // that streams get before the next prompt chunk
+	landed         time.Time     // end of the last applied step
+	streams        []*Sequence   // that decoded when the last step was planned
+	group          int           // of streams, which was planned last
+	streamSteps    int           // that streams get before the next prompt chunk
+	gathering      time.Duration // how long new prompts still wait for others to share their pass
 
 	draftMax int // longest draft; 0: no speculation
 	costs    draft.Costs
@@ -435,6 +436,8 @@ func (e *Engine) sleep() {
 	var poll <-chan time.Time
 	if e.draining() {
 		poll = time.After(backlogPoll)
+	} else if e.gathering > 0 {
+		poll = time.After(e.gathering)
 	}
 	select {
 	case <-e.wake:

@@ -17,6 +17,7 @@ const (
 // turn is one round of the owner goroutine. Its phases are signals, scheduling, restores and one step.
 func (e *Engine) turn() turnResult {
 	e.collect(false)
+	e.gathering = 0
 	signalled := e.dirty.Swap(false)
 	if signalled && e.handleSignals() == turnClosed {
 		return turnClosed

@@ -41,38 +41,17 @@ func (e *Engine) plan() bool {
 		}
 	}
 	budget := e.overlapBudget(e.budget(len(e.streams), len(prompts)), tokens)
-	e.share(prompts, e.hostBudget(budget, prompts))
-	if e.streamSteps = 0; e.wideChunks() {
+	budget = e.hostBudget(budget, prompts)
+	if e.gathers(prompts, tokens, budget) {
+		return false
+	}
+	e.share(prompts, budget)
+	if e.streamSteps = 0; e.inPasses() {
 		for _, w := range e.work[len(group):] {
 			e.streamSteps += w.n / streamStepTokens
 		}
 	}
 	return len(e.work) > 0
-}
-
-// A model with weights on the CPU copies them to the GPU for every chunk, so a short chunk would
-// stall streams nearly as long as a full one. Its chunks stay full, and after each the streams
-// get one step of their own per streamStepTokens.
-const (
-	narrowChunkMax   = 512
-	streamStepTokens = 128
-)
-
-func (e *Engine) wideChunks() bool {
-	return e.info.CopiesWeights || min(e.info.ChunkMin, e.info.Batch) > narrowChunkMax
-}
-
-// hostSteps read the CPU's experts in no more time than one copy of them takes to a GPU.
-const hostSteps = 3
-
-// hostBudget shrinks a budget so that the CPU computes its experts, if all prompts have little left
-// before their end or their next checkpoint.
-func (e *Engine) hostBudget(budget int, prompts []*Sequence) int {
-	room := e.info.HostBatch - len(e.streams)
-	if room <= 0 || slices.ContainsFunc(prompts, func(s *Sequence) bool { return e.chunk(s, s.unsent()) > hostSteps*room }) {
-		return budget
-	}
-	return min(budget, room)
 }
 
 // nextGroup lists the sequences that decode in e.streams, divides them into groups of
@@ -159,8 +138,9 @@ func (e *Engine) survey() (suspect *Sequence, others int) {
 
 // share gives a budget of tokens to the prompt whose turn it is, since equal parts would make all
 // of them end as late as the last. Others join the step only if they end in it: a remnant would
-// delay the first, and cost llama.cpp another pass over the weights.
+// delay the first, and cost llama.cpp another pass over the weights. With passes, join decides that.
 func (e *Engine) share(prompts []*Sequence, budget int) {
+	first := len(e.work)
 	for left := budget; len(prompts) > 0; {
 		turns := make([]*fair.Ticket, len(prompts))
 		for i, s := range prompts {
@@ -170,13 +150,18 @@ func (e *Engine) share(prompts []*Sequence, budget int) {
 		}
 		i := slices.Index(turns, e.prefillOrder.Next(turns))
 		s := prompts[i]
-		if s.turn.Cost > left {
+		n := e.evenChunk(s, e.chunk(s, s.turn.Cost))
+		if e.inPasses() && len(e.work) > first {
+			n = e.join(e.work[first:], n, budget)
+		} else if s.turn.Cost > left {
 			return
 		}
-		s.turn.Cost = e.evenChunk(s, e.chunk(s, s.turn.Cost))
-		e.prefillOrder.Serve(turns, &s.turn)
-		e.work = append(e.work, work{s: s, n: s.turn.Cost})
-		left -= s.turn.Cost
+		if n > 0 {
+			s.turn.Cost = n
+			e.prefillOrder.Serve(turns, &s.turn)
+			e.work = append(e.work, work{s: s, n: n})
+		}
+		left -= n
 		prompts = slices.Delete(prompts, i, i+1)
 	}
 }
@@ -186,8 +171,10 @@ func (e *Engine) share(prompts []*Sequence, budget int) {
 func (e *Engine) budget(streams, prompts int) int {
 	var n int
 	switch {
-	case streams > 0 && e.wideChunks() && !e.background():
-		n = e.pace.fit(e.config.StepBudget, chunkMinTime)
+	case e.inPasses() && streams > 0:
+		n = e.passBudget(min(e.config.StepBudget, e.fullPass()))
+	case e.inPasses():
+		n = e.passBudget(e.fullPass())
 	case streams > 0:
 		n = e.pace.fit(e.config.StepBudget, e.config.StepTime*time.Duration(min(prompts, backlogSteps)))
 	case e.background():
@@ -228,6 +215,8 @@ type pace struct {
 	perToken time.Duration
 	restore  float64 // bytes per second; 0: nothing was measured
 	export   float64 // likewise
+
+	pass, hostStep stepCost // see passes.go
 }
 
 // observe learns from a step that was mostly prompts.

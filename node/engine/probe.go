@@ -23,6 +23,9 @@ func (e *Engine) probeStep(s *Sequence, n int) int {
 	case e.pace.perToken <= 0:
 		return min(n, probeUnmeasured)
 	}
+	if e.info.HostBatch > 0 {
+		n = min(n, e.info.HostBatch)
+	}
 	return min(n, max(probeMin, int(max(probeTime, e.rates.step)/e.pace.perToken)))
 }
 

@@ -110,10 +110,13 @@ func (e *Engine) observe(f *flight, prompt int, positions float64, background bo
 	total, took, usual := f.Batch.Len(), max(0, f.end.Sub(f.start)-f.PredictTime), e.rates.step*time.Duration(1+f.drafts)
 	if prompt > 0 {
 		took = min(took, max(0, f.end.Sub(e.landed)))
-		usual = max(usual, time.Duration(total)*e.pace.perToken)
+		usual = max(usual, time.Duration(total)*e.pace.perToken, e.costOf(total).of(total))
 	}
 	if e.rates.stood(usual, took) {
 		return
+	}
+	if prompt > 0 && e.inPasses() {
+		e.observePass(prompt, total, took)
 	}
 	if e.info.Overlap > 1 { // the bounds of a step apply to its way through all GPUs
 		e.pace.observe(prompt, total, f.end.Sub(f.start)*time.Duration(total)/time.Duration(f.widest))

@@ -363,6 +363,9 @@ func (m *measurement) run(ctx context.Context) (SelfFigures, error) {
 	}
 	long := min(benchLong, info.Context*3/4, int(float64(short)*float64(benchTime)/float64(max(first.Prefill, time.Microsecond))))
 	long = max(long, min(2*short, info.Context*3/4))
+	if info.CopiesWeights { // a shorter prompt takes nearly as long, and would understate the rate
+		long = max(long, min(info.ChunkMin, info.Context*3/4))
+	}
 	step := first.Decode / time.Duration(max(1, first.Generated-1))
 	tokens := min(max(int(benchTime/max(step, time.Microsecond)), benchTokensMin), benchTokens)
 	widths := []int{1}

@@ -195,7 +195,6 @@ func (b *Backend) link() error {
 		b.noCache = "its stages cannot save their KV in the same way"
 	}
 	b.info.Overlap = 0 // each stage overlaps its own GPUs
-	b.info.HostBatch = 0
 	if len(older) > 0 {
 		b.info.MTP, b.info.NoMTP = false, fmt.Sprintf("the stage on %s runs an older release; upgrade it", older[0])
 	}
@@ -340,9 +339,24 @@ func combine(stages []engine.Info, s wire.Settings) engine.Info {
 			all.Batch = min(all.Batch, i.MicroBatch)
 		}
 	}
+	all.CopiesWeights, all.HostBatch = copying(stages)
 	all.Batch = max(1, min(all.Batch, wire.ActivationsMax/4/width))
 	all.MicroBatch, all.Vision, all.TakesImageInput = min(all.MicroBatch, all.Batch), false, false
 	return all
+}
+
+// copying returns the CopiesWeights and HostBatch of a pipeline. A step copies no experts only if it
+// is small enough for every stage that has some on its CPU.
+func copying(stages []engine.Info) (copies bool, hostBatch int) {
+	onGPUs := true
+	for _, i := range stages {
+		onGPUs = onGPUs && device(i) != "CPU"
+		if i.CopiesWeights && (!copies || i.HostBatch < hostBatch) {
+			hostBatch = max(0, i.HostBatch)
+		}
+		copies = copies || i.CopiesWeights
+	}
+	return copies && onGPUs, hostBatch
 }
 
 func device(info engine.Info) string {
