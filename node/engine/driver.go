@@ -77,6 +77,9 @@ type LoadOptions struct {
 	// UnmappedBytes, unless 0, makes the stock engine read the weights instead of mapping them.
 	// It is the size of those that stay in host memory.
 	UnmappedBytes int64
+	// LockedBytes, without UnmappedBytes, is how many bytes of the layers' weights in host memory the stock
+	// engine reads into a GPU's page-locked memory. The others stay mapped.
+	LockedBytes int64
 	// KeepMapped says that the file has tensors which the stock engine reads on demand.
 	KeepMapped bool
 	// FromDisk makes the stock engine compute on the mapped file and copy no weights, so that a model

@@ -92,6 +92,7 @@ var api struct {
 	BufferName    func(buffer uintptr) string             `c:"ggml_backend_buffer_name"`
 	BufferIsHost  func(buffer uintptr) bool               `c:"ggml_backend_buffer_is_host"`
 	BufferUsage   func(buffer uintptr) int32              `c:"ggml_backend_buffer_get_usage"`
+	SetUsage      func(buffer uintptr, usage int32)       `c:"ggml_backend_buffer_set_usage"`
 	FreeBuffer    func(buffer uintptr)                    `c:"ggml_backend_buffer_free"`
 	NewBackend    func(device, params uintptr) uintptr    `c:"ggml_backend_dev_init"`
 	WaitBackend   func(backend uintptr)                   `c:"ggml_backend_synchronize"`

@@ -40,7 +40,6 @@ type cutAPI struct {
 	BufferMax        func(bufferType uintptr) uint64                   `c:"ggml_backend_buft_get_max_size"`
 	TensorBytes      func(bufferType uintptr, t *tensor) int           `c:"ggml_backend_buft_get_alloc_size"`
 	Wrap             func(memory []byte, n int) uintptr                `c:"ggml_backend_cpu_buffer_from_ptr"`
-	SetUsage         func(buffer uintptr, usage int32)                 `c:"ggml_backend_buffer_set_usage"`
 	Fill             func(buffer uintptr, value uint8)                 `c:"ggml_backend_buffer_clear"`
 	Base             func(buffer uintptr) uintptr                      `c:"ggml_backend_buffer_get_base"`
 	Place            func(buffer uintptr, t *tensor, at uintptr) int32 `c:"ggml_backend_tensor_alloc"`

@@ -28,6 +28,7 @@ type model struct {
 	weights, ctx, memory uintptr // memory is 0 for an encoder
 	gpus, adapters       []uintptr
 	scales               []float32 // of adapters
+	locked               []uintptr // buffers of lockWeights
 
 	mrope      bool // embedding rows have four positions
 	pools      bool // llama.cpp pools the rows of a batch

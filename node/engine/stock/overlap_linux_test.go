@@ -36,6 +36,7 @@ func TestOnGPUsThatFinishLate(t *testing.T) {
 		t.Run("expert cache", TestStagesWithExpertCache)
 		t.Run("tensor split", testTensorSplit)
 		t.Run("shared prefill", testSharingOnAGPU)
+		t.Run("locked weights", testLockedWeights)
 		return
 	}
 	library := filepath.Join(t.TempDir(), "gpu.so")

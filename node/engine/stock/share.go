@@ -46,6 +46,7 @@ type share struct {
 
 	buffers           []uintptr
 	bytes, parameters int64               // of the weights
+	locked            int64               // of those bytes
 	loading           func(float32) error // reports progress; nil after the load
 }
 
@@ -67,10 +68,7 @@ func openShare(o engine.LoadOptions) (_ *share, err error) {
 	if err := errors.Join(checkFeature(engine.FeatureStages), bind(library.handle, &s.api)); err != nil {
 		return nil, err
 	}
-	_, paths := gguf.ShardNames(o.Path)
-	if paths == nil {
-		paths = []string{o.Path}
-	}
+	paths := modelFiles(o.Path)
 	if s.header, s.ranges, err = slice.Held(paths, o.Stage.From, o.Stage.To); err != nil {
 		return nil, err
 	}
@@ -286,6 +284,16 @@ func (s *share) place(t *tensor, buffer, address uintptr) error {
 
 func isTable(t *tensor) bool { return strings.HasSuffix(t.name(), "token_embd.weight") }
 
+// locks decides whether a weight of the CPU goes into page-locked memory, and counts it.
+func (s *share) locks(t *tensor) bool {
+	fits := s.options.UnmappedBytes > 0 || s.locked+int64(t.bytes()) <= s.options.LockedBytes
+	if !fits || isTable(t) {
+		return false
+	}
+	s.locked += int64(t.bytes())
+	return true
+}
+
 // placeWeights maps the weights of the CPU from their file, and copies the others to their devices.
 func (s *share) placeWeights(weights []*tensor) error {
 	var mapped, copied []*tensor
@@ -293,7 +301,7 @@ func (s *share) placeWeights(weights []*tensor) error {
 		if int64(t.bytes()) != s.ranges[t.name()].Bytes {
 			return fmt.Errorf("llama.cpp expects %d bytes of %s, but the file has %d", t.bytes(), t.name(), s.ranges[t.name()].Bytes)
 		}
-		if s.api.TypeIsHost(s.bufferTypeOf(t)) && (s.options.UnmappedBytes == 0 || isTable(t)) {
+		if s.api.TypeIsHost(s.bufferTypeOf(t)) && !s.locks(t) {
 			mapped = append(mapped, t)
 		} else {
 			copied = append(copied, t)
@@ -304,7 +312,7 @@ func (s *share) placeWeights(weights []*tensor) error {
 		return err
 	}
 	for _, buffer := range buffers {
-		s.api.SetUsage(buffer, usageWeights)
+		api.SetUsage(buffer, usageWeights)
 	}
 	var resident []compute.Range
 	for _, t := range mapped {
@@ -334,7 +342,7 @@ func (s *share) mapWeight(t *tensor) error {
 		}
 		shard.buffer = s.api.Wrap(shard.mapping, len(shard.mapping))
 		s.buffers = append(s.buffers, shard.buffer)
-		s.api.SetUsage(shard.buffer, usageWeights)
+		api.SetUsage(shard.buffer, usageWeights)
 	}
 	return s.place(t, shard.buffer, uintptr(unsafe.Pointer(&shard.mapping[at.Offset])))
 }
@@ -361,12 +369,18 @@ func (s *share) readWeights(weights, copied []*tensor) error {
 		at := s.ranges[t.name()]
 		for offset := 0; offset < t.bytes(); offset += size {
 			n := min(size, t.bytes()-offset)
-			piece = slices.Grow(piece[:0], n)[:n]
-			if _, err := s.shards[at.Part].file.ReadAt(piece, at.Offset+int64(offset)); err != nil {
-				return fmt.Errorf("reading %s: %w", t.name(), err)
+			file, from := s.shards[at.Part].file, at.Offset+int64(offset)
+			var err error
+			if copies && api.BufferIsHost(t.buffer()) {
+				err = readFile(file.Name(), from, t.hostBytes()[offset:][:n])
+			} else {
+				piece = slices.Grow(piece[:0], n)[:n]
+				if _, err = file.ReadAt(piece, from); err == nil && copies {
+					api.TensorSet(t, piece, offset, n)
+				}
 			}
-			if copies {
-				api.TensorSet(t, piece, offset, n)
+			if err != nil {
+				return fmt.Errorf("reading %s: %w", t.name(), err)
 			}
 			if done += n; s.loading == nil {
 				continue

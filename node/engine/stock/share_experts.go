@@ -73,7 +73,7 @@ func (s *share) provideExpertCache(t *tensor) error {
 	}
 	buffers, err := s.allocateCleared(slices.DeleteFunc(t.siblings(), func(t *tensor) bool { return t.c.view_src != nil }))
 	for _, buffer := range buffers {
-		s.api.SetUsage(buffer, usageWeights) // so that their operations run on that GPU
+		api.SetUsage(buffer, usageWeights) // so that their operations run on that GPU
 	}
 	s.experts.banks = true
 	return err

@@ -69,7 +69,7 @@ func (m *model) addCacheTensor(t *tensor) {
 }
 
 // findTensors collects m.tensors and m.recurrent while a context is created with p, until stop is called,
-// which also moves the mapped weights to huge pages.
+// which also moves the mapped weights to page-locked memory or huge pages.
 // It sees the graph as a backend sampler, which can be removed again. cb_eval cannot, and
 // makes every later decode wait for the device after each split of the graph.
 func (m *model) findTensors(p *C.st_llama_context_params) (stop func()) {
@@ -92,6 +92,7 @@ func (m *model) findTensors(p *C.st_llama_context_params) (stop func()) {
 	m.onClose(func() {
 		api.FreeSampler(chain)
 		observer.Delete()
+		m.freeLocked()
 	})
 	p.samplers, p.n_samplers = pinned(&m.pins, []C.st_llama_sampler_seq_config{{sampler: C.uintptr_t(chain)}}), 1
 	return func() {
@@ -100,6 +101,7 @@ func (m *model) findTensors(p *C.st_llama_context_params) (stop func()) {
 		}
 		api.SetSampler(m.ctx, 0, 0)
 		if !m.options.FromDisk {
+			m.lockWeights(weights)
 			useHugePages(weights)
 		}
 		slices.SortStableFunc(m.tensors, func(a, b *tensor) int {

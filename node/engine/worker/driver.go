@@ -118,7 +118,7 @@ func (d *driver) Load(ctx context.Context, o engine.LoadOptions) (engine.Backend
 		vocab: &vocab{VocabTable: r.Vocab, config: d.config, path: o.Path, first: p}}
 	b.info.Engine = cmp.Or(b.info.Engine, d.ID())
 	b.withdrawRanges()
-	layout.CountUnmapped(p.cmd.Process.Pid, o.UnmappedBytes)
+	layout.CountUnmapped(p.cmd.Process.Pid, max(o.UnmappedBytes, o.LockedBytes))
 	if slices.ContainsFunc(b.info.Devices, isGPU) && o.CPUExperts == 0 && (o.GPULayers < 0 || o.GPULayers >= b.info.Layers) {
 		b.limit = gpuCallLimit * d.config.StallTime
 	}

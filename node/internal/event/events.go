@@ -31,6 +31,7 @@ type (
 		CPUExperts    int   `json:"cpu_experts,omitempty"` // layers whose experts stay on the CPU
 		MicroBatch    int   `json:"micro_batch,omitempty"`
 		Unmapped      bool  `json:"unmapped,omitempty"`
+		LockedBytes   int64 `json:"locked_bytes,omitempty"`
 		ExpertCache   int64 `json:"expert_cache_bytes,omitempty"`
 		CompactWindow bool  `json:"compact_window,omitempty"`
 		KVRAMBytes    int64 `json:"kv_ram_bytes"`

@@ -33,12 +33,21 @@ func CountUnmapped(pid int, bytes int64) { workerPIDs.CompareAndSwap(pid, int64(
 // process have left, plus what the process itself has taken. Where nothing is known, as on
 // macOS, the answer is the largest number.
 func HostCapacity() int64 {
-	available, err := platform.AvailableMemory()
-	if err != nil {
+	free, known := HostFree()
+	if !known {
 		return math.MaxInt64
 	}
 	_, taken := ownMemory(platform.ProcessMemory)
-	return withinGroups(os.DirFS("/"), available) + taken
+	return free + taken
+}
+
+// HostFree is what the machine and the control groups of the process have left.
+func HostFree() (bytes int64, known bool) {
+	available, err := platform.AvailableMemory()
+	if err != nil {
+		return 0, false
+	}
+	return withinGroups(os.DirFS("/"), available), true
 }
 
 // HostCeiling is the RAM that this process could have if nothing else used any; 0 if that is not known.

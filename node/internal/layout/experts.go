@@ -5,10 +5,6 @@ import "sort"
 // AutoExpertBatch is LayoutRequest.ExpertBatch under --batch auto.
 const AutoExpertBatch = 2048
 
-// unmappedShare is the part of the host memory that a model may take if its weights are copied
-// there. Unlike mapped ones, the kernel cannot reclaim them.
-const unmappedShare = 0.75
-
 // expertsOnCPU looks for a layout with all layers on GPUs, and the experts of as few as possible
 // on the CPU. Prefill copies those to the GPU once per micro-batch, so it takes the largest one
 // that fits, although its buffers move more experts to the CPU.
@@ -28,14 +24,6 @@ func (r LayoutRequest) expertsOnCPU(context int) (Layout, bool) {
 	}
 }
 
-// unmaps reports whether the experts or layers on the CPU should be read into page-locked memory, from which
-// a dedicated GPU copies faster than from a mapped file.
-func (r LayoutRequest) unmaps(l Layout) bool {
-	divided := l.Shape.CPUExperts > 0 || l.Offload.Layers > 0 && l.Offload.Layers < r.Geometry.Layers
-	return l.Shape.Stock && divided && !l.Offload.Shared && r.Geometry.LazyBytes == 0 &&
-		float64(l.Memory.Total()) <= unmappedShare*float64(r.Host-r.Reserved)
-}
-
 // WithExpertCache returns the alternative to a layout with experts on the CPU: the experts of as
 // many layers as RAM allows move there too, and the GPU memory that is then spare caches the
 // recently used ones. It needs the stock engine and one dedicated GPU.
@@ -53,7 +41,7 @@ func WithExpertCache(r LayoutRequest, l Layout) (Layout, bool) {
 			spare = min(spare, r.Limit-c.Memory.footprint())
 		}
 		c.ExpertCache, c.Memory.Device = spare, c.Memory.Device+spare
-		if c.Unmapped = r.unmaps(c); c.Unmapped && spare >= r.Geometry.largestExperts() {
+		if c = r.locked(c); c.Unmapped && spare >= r.Geometry.largestExperts() {
 			return c, true
 		}
 	}

@@ -72,8 +72,8 @@ func (r LayoutRequest) Pace(l Layout, speed Speed, depth int) capacity.Pace {
 		p.Copied = 0
 	case l.Offload.Shared:
 		p.Copied = 0
-	case l.Shape.Stock && !r.unmaps(l):
-		p.Copied *= mappedCopy
+	case l.Shape.Stock:
+		p.Copied *= 1 + (mappedCopy-1)*r.mappedShare(l)
 	}
 	return p.Pace(speed, l.Shape.MicroBatch)
 }

@@ -62,7 +62,8 @@ type Layout struct {
 	Offload Offload
 	Memory  Memory
 
-	Unmapped    bool  // the weights in host memory are read, not mapped
+	Locked      int64 // bytes of Memory.Weights that are page-locked
+	Unmapped    bool  // that is all of them, and the file is not mapped
 	ExpertCache int64 // bytes of Memory.Device that cache the experts of the CPU
 
 	SlotCost string // what leaves no room for a further automatic slot; "": nothing but its rows
@@ -101,8 +102,7 @@ func PlanLayout(r LayoutRequest) (Layout, error) {
 		return l, err
 	}
 	l = r.orReplicated(r.lengthenPool(r.lengthen(l)))
-	l.Unmapped = r.unmaps(l)
-	return l, nil
+	return r.locked(l), nil
 }
 
 func (r LayoutRequest) plan() (Layout, error) {

@@ -137,8 +137,7 @@ func ShareSlots(r LayoutRequest, l Layout, slots int) Layout {
 		s.Sequences = slots
 		s = r.pooled(s, l.Shape.Sequences*s.Context, onGPU)
 		if more := r.place(s); s.KVPool > 0 && r.isAffordableBeside(l, more) {
-			more.Unmapped = r.unmaps(more)
-			return more
+			return r.locked(more)
 		}
 	}
 	return l

@@ -160,8 +160,10 @@ func (sh *stageHost) loadLayers(ctx context.Context, o wire.Open, hooks stage.Ho
 	}
 	reserved.Loaded()
 	sh.manager.publish(func() { sh.manager.mu.stages[reserved] = o.Model.Digest })
+	stopGuard := sh.runner.GuardLocked(options.LockedBytes, hooks.Yield)
 	release := func(unload func()) func() {
 		return func() {
+			stopGuard()
 			unload()
 			reserved.Release()
 			sh.manager.publish(func() { delete(sh.manager.mu.stages, reserved) })
@@ -187,7 +189,8 @@ func (sh *stageHost) loadLayers(ctx context.Context, o wire.Open, hooks stage.Ho
 		info.NoMTP = "a group does not run the head; --stage-mode pipeline does"
 	}
 	sh.env.Log.Info("stage loaded", "model", name, "engine", info.Engine, "memory_bytes", memory.Total()+memory.Device,
-		"micro_batch", info.MicroBatch, "cpu_experts", options.CPUExperts, "expert_cache_bytes", options.ExpertCacheBytes, "compact_window", info.WindowRows > 0)
+		"micro_batch", info.MicroBatch, "cpu_experts", options.CPUExperts, "expert_cache_bytes", options.ExpertCacheBytes,
+		"locked_bytes", options.LockedBytes, "compact_window", info.WindowRows > 0)
 	return &stage.Layers{Backend: backend, Role: options.Stage, Sums: sums, Planned: sh.history.recordPlan, Requested: reserved.Requested, Stepped: reserved.Stepped, BorrowIdle: reserved.BorrowIdle,
 		Loaded: wire.Loaded{Info: info, WeightBytes: geometry.WeightBytes, MemoryBytes: memory.Total() + memory.Device, PassesPredict: true,
 			ExpertCache: string(expertCache)},

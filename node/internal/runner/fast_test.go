@@ -92,10 +92,10 @@ func TestSpareContextKeepsExpertsPageLocked(t *testing.T) {
 		r.Need = 60000
 		ahead, _ := layout.Growing(r)
 		l, err := engine.PlanLayout(ahead)
-		if err != nil || enough.Unmapped && !l.Unmapped {
-			t.Errorf("with %d GiB, the experts are mapped: %v, %v", gib, l, err)
+		if err != nil || enough.Unmapped && l.Locked < l.Memory.Weights/10*9 {
+			t.Errorf("with %d GiB, only %d bytes of the experts are page-locked: %v, %v", gib, l.Locked, l, err)
 		}
-		shortened = shortened || l.Unmapped && l.Shape.Context < 3*r.Need
+		shortened = shortened || l.Locked > 0 && l.Shape.Context < 3*r.Need
 	}
 	if !shortened {
 		t.Error("no host was at the limit")

@@ -286,6 +286,7 @@ func withLayout(o engine.LoadOptions, l engine.Layout) engine.LoadOptions {
 		case o.MicroBatch > layout.OutputsMax && !o.Stage.Output: // such a stage outputs every row
 			o.Outputs = layout.OutputsMax
 		}
+		o.LockedBytes = l.Locked
 		if l.Unmapped {
 			o.UnmappedBytes = l.Memory.Weights
 		}

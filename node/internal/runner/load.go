@@ -103,6 +103,7 @@ func (rn *Runner) load(ctx context.Context, spec engine.Spec) (*engine.Engine, e
 	if m.Pipeline == nil { // the load of a pipeline may include the copy of its layers
 		m.traffic.loaded(time.Since(start))
 	}
+	m.stopGuard = rn.GuardLocked(m.layout.Locked, func(why string) { rn.Pool.Discard(spec, why) })
 	rn.mu.Lock()
 	rn.mu.loaded[spec] = m
 	rn.mu.Unlock()
@@ -183,10 +184,11 @@ func (rn *Runner) openBackend(ctx context.Context, model models.Model, spec engi
 func (rn *Runner) openLayout(ctx context.Context, model models.Model, spec engine.Spec, layout engine.Layout, m *Model) (engine.Backend, error) {
 	rn.Pool.Charge(spec, charged(layout, spec))
 	rn.resizeRAMTier()
+	layout = rn.Layouts.lockedSafely(layout)
 	o := withLayout(rn.Layouts.engineOptions(model, spec), layout)
 	rn.env.Events.Emit(event.ModelLoading{Model: spec.Name, MemoryBytes: layout.Memory.Total(), Layers: layout.Offload.Reason,
 		Context: o.Context, ContextLimit: max(o.Context, engine.ContextLimit(rn.Layouts.requestAlone(model, spec))), Slots: o.Sequences,
-		CPUExperts: o.CPUExperts, MicroBatch: o.MicroBatch, Unmapped: layout.Unmapped, ExpertCache: layout.ExpertCache,
+		CPUExperts: o.CPUExperts, MicroBatch: o.MicroBatch, Unmapped: layout.Unmapped, LockedBytes: layout.Locked, ExpertCache: layout.ExpertCache,
 		CompactWindow: o.CompactWindow, KVRAMBytes: rn.env.Config.KVRAM, KVDiskBytes: rn.env.Config.KVDisk})
 	driver, err := rn.Drivers.DriverFor(model)
 	if err != nil {
@@ -338,6 +340,9 @@ func (ls *Layouts) engineOptions(m models.Model, spec engine.Spec) engine.LoadOp
 func (rn *Runner) unloaded(spec engine.Spec, last engine.Stats, why string) {
 	rn.mu.Lock()
 	rn.mu.past[spec.Name] = rn.mu.past[spec.Name].Plus(spec.Name, last).Idle()
+	if m := rn.mu.loaded[spec]; m != nil {
+		m.stopGuard()
+	}
 	delete(rn.mu.loaded, spec)
 	rn.mu.Unlock()
 	rn.Supervisor.forget(spec)

@@ -127,6 +127,7 @@ type Model struct {
 	replicas  replicas
 	traffic   *traffic // shared with the replicas
 	stretch   stretch
+	stopGuard func()     // see GuardLocked
 	retire    func()     // unloads a replica
 	ranOut    func()     // records a crash for lack of GPU memory; nil for a pipeline or a replica
 	placement *placement // nil if no other layout could be faster; shared with the replicas

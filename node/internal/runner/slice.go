@@ -90,5 +90,8 @@ func (ls *Layouts) PlanStage(name string, whole models.Model, m *slice.Model, st
 			l = cached
 		}
 	}
+	if stage.Path != "" {
+		l = ls.lockedSafely(l)
+	}
 	return withLayout(o, l), charged(l, engine.Spec{}), err
 }

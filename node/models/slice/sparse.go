@@ -85,14 +85,23 @@ func Held(shards []string, from, to int) (*gguf.File, map[string]Range, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	ranges := map[string]Range{}
-	for i, path := range shards {
-		if _, err := locate(path, i, ranges); err != nil {
-			return nil, nil, err
-		}
+	ranges, err := Locate(shards)
+	if err != nil {
+		return nil, nil, err
 	}
 	maps.DeleteFunc(ranges, func(name string, _ Range) bool { return !m.holds(name, from, to) })
 	return whole, ranges, nil
+}
+
+// Locate finds the tensors of a model's files, by name.
+func Locate(shards []string) (map[string]Range, error) {
+	ranges := map[string]Range{}
+	for i, path := range shards {
+		if _, err := locate(path, i, ranges); err != nil {
+			return nil, err
+		}
+	}
+	return ranges, nil
 }
 
 // planSparse lays out the model's own files, with holes for the tensors of other stages.
