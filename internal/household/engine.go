@@ -64,6 +64,9 @@ func (p *process) load(ctx context.Context, options llama.Options) (engine.Backe
 		o.StepTime /= GPUSpeedup
 		o.TokenTime /= GPUSpeedup
 	}
+	if m.Spec.TuneEngine != nil {
+		m.Spec.TuneEngine(engine.LoadOptions(options), &o)
+	}
 	b, err := enginetest.Load(engine.LoadOptions(options), o)
 	if err != nil {
 		return nil, err

@@ -94,6 +94,10 @@ func gpuBytes(o engine.LoadOptions, info engine.Info) (int64, error) {
 	if o.Embeddings { // the texts of a batch share one context
 		tokens = info.Context
 	}
-	layer := file.Size()/int64(max(info.Layers, 1)) + row*int64(tokens)
+	fileLayers := int64(max(info.Layers, 1))
+	if o.Stage.CutsGraph() { // its file has the size of the whole model
+		fileLayers = value("block_count", fileLayers)
+	}
+	layer := file.Size()/fileLayers + row*int64(tokens)
 	return gpuBufferBytes + int64(layers)*layer, nil
 }

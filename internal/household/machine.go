@@ -43,8 +43,10 @@ type Spec struct {
 	Cards []engine.Device
 	// Engine is the fake engine on the CPU. If it has neither StepTime nor TokenTime, it decodes
 	// about 50 and prefills about 2,000 tokens/s. Layers on the GPU are GPUSpeedup times as fast.
-	Engine   enginetest.Options
-	LoadTime time.Duration // of a model; 0: one second
+	Engine enginetest.Options
+	// TuneEngine changes Engine for one load. It may be nil.
+	TuneEngine func(engine.LoadOptions, *enginetest.Options)
+	LoadTime   time.Duration // of a model; 0: one second
 
 	// Configure changes the configuration before each start. It may be nil.
 	Configure func(*node.Config)

@@ -2,31 +2,32 @@ package enginepath
 
 import (
 	_ "embed"
+	"errors"
 	"flag"
 	"fmt"
-	"math"
+	"io/fs"
 	"os"
 	"slices"
 	"strconv"
 	"strings"
 	"testing"
-	"text/tabwriter"
 	"time"
 
 	"tandem/internal/need"
 )
 
 var (
-	homeNames    = flag.String("homes", "", "homes to measure, with commas, or all; without it, a small example is checked")
+	homeNames    = flag.String("homes", "", "homes to measure, with commas: names, seeds of generated homes such as 7 or 1-40, named, or all; without it, a small example is checked")
 	policyNames  = flag.String("policies", "all", "policies to compare, with commas, or all")
-	seedList     = flag.String("seeds", "41,42,43,44,45", "seeds of the work, with commas; tune on others than 41 to 50")
-	showRequests = flag.Bool("requests", false, "print each request with its node and the reason")
+	seedList     = flag.String("seeds", "41-45", "seeds of the work in named homes, such as 1,2 or 1-5; tune on others than 41 to 50")
+	showRequests = flag.Bool("requests", false, "print each generated home, and each request with its node and the reason")
+	keptFile     = flag.String("keep", "", "a file that keeps the runs of the simple policies, which do not depend on the router")
 )
 
 const (
-	release = "0.6.0"
-	// slowdownMax is how much longer than under its best simple policy a home may take.
-	slowdownMax = 1.03
+	release = "0.7.0"
+	// publishedHomes are the seeds of the generated homes in the manual. Do not tune on them.
+	publishedHomes = "1001-1040"
 )
 
 // releaseRuns are lines that this benchmark has printed for the release.
@@ -34,144 +35,155 @@ const (
 //go:embed testdata/release.txt
 var releaseRuns string
 
-// results are seconds by run.
-type results map[runKey]float64
-
-type runKey struct {
-	home, policy string
-	seed         int
-}
-
-// TestHomes prints a line for each run, and then the table.
+// TestHomes prints a line for each run, and then the tables.
 func TestHomes(t *testing.T) {
 	if *homeNames == "" {
 		checkExampleHome(t)
 		return
 	}
-	var known []string
-	for _, h := range homes {
-		known = append(known, h.name)
-	}
-	names := selection(t, "homes", *homeNames, known)
-	policies := selection(t, "policies", *policyNames, append([]string{byTandem, byDynamo}, simplePolicies...))
-	seeds := parseSeeds(t)
+	named, generated := selectHomes(t)
+	policies := selectPolicies(t)
+	seeds := parseSeeds(t, "seeds", *seedList)
 	r := recordedResults(t)
-	for _, name := range names {
+	for _, h := range named {
 		for _, seed := range seeds {
-			r.measure(t, homes[slices.Index(known, name)], seed, policies)
+			r.measure(t, h, seed, policies)
 		}
 	}
-	r.print(t, names, seeds, slices.Concat([]string{"bound", release}, policies))
+	for _, h := range generated {
+		r.measure(t, h, 0, policies)
+	}
+	columns := slices.Concat([]string{bound, release, byTandem, byDynamo}, simplePolicies)
+	r.printNamed(t, named, seeds, columns)
+	r.printGenerated(t, generated, columns)
 }
 
-func selection(t *testing.T, flagName, list string, known []string) []string {
+func selectHomes(t *testing.T) (named, generated []home) {
+	list := *homeNames
 	if list == "all" {
+		list = "named," + publishedHomes
+	}
+	for name := range strings.SplitSeq(list, ",") {
+		i := slices.IndexFunc(homes, func(h home) bool { return h.name == name })
+		switch {
+		case i >= 0:
+			named = append(named, homes[i])
+		case name == "named":
+			named = append(named, homes...)
+		case strings.Trim(name, "0123456789-") == "":
+			for _, seed := range parseSeeds(t, "homes", name) {
+				generated = append(generated, generateHome(seed))
+			}
+		default:
+			t.Fatalf("-homes has %q; use all, named, seeds such as 1-40, or some of %s", name, strings.Join(namesOf(homes), ","))
+		}
+	}
+	return named, generated
+}
+
+func selectPolicies(t *testing.T) []string {
+	known := append([]string{byTandem, byDynamo}, simplePolicies...)
+	if *policyNames == "all" {
 		return known
 	}
-	names := strings.Split(list, ",")
+	names := strings.Split(*policyNames, ",")
 	for _, name := range names {
 		if !slices.Contains(known, name) {
-			t.Fatalf("-%s has %q; use all, or some of %s", flagName, name, strings.Join(known, ","))
+			t.Fatalf("-policies has %q; use all, or some of %s", name, strings.Join(known, ","))
 		}
 	}
 	return names
 }
 
-func parseSeeds(t *testing.T) (seeds []int) {
-	for text := range strings.SplitSeq(*seedList, ",") {
-		seed, err := strconv.Atoi(text)
-		if err != nil {
-			t.Fatalf("-seeds has %q; use whole numbers, such as 1,2,3", text)
+func parseSeeds(t *testing.T, flagName, list string) (seeds []int) {
+	const rangeMax = 10_000
+	for text := range strings.SplitSeq(list, ",") {
+		from, to, isRange := strings.Cut(text, "-")
+		if !isRange {
+			to = from
 		}
-		seeds = append(seeds, seed)
+		first, firstErr := strconv.Atoi(from)
+		last, lastErr := strconv.Atoi(to)
+		if firstErr != nil || lastErr != nil || last < first || last-first >= rangeMax {
+			t.Fatalf("-%s has %q; use whole numbers or ranges of up to %d, such as 1,2,5-9", flagName, text, rangeMax)
+		}
+		for i := range last - first + 1 {
+			seeds = append(seeds, first+i)
+		}
 	}
 	return seeds
 }
 
-// recordedResults has the release's own routing as a policy.
+// recordedResults has the release's own routing as a policy, and the runs of -keep.
 func recordedResults(t *testing.T) results {
 	r := results{}
-	for line := range strings.Lines(releaseRuns) {
-		var key runKey
-		var seconds float64
-		if _, err := fmt.Sscanf(line, "%s %s seed %d: %f s", &key.home, &key.policy, &key.seed, &seconds); err != nil {
-			t.Fatalf("testdata/release.txt has the line %q: %v", line, err)
-		}
+	for key, seconds := range parseRuns(t, "testdata/release.txt", releaseRuns) {
 		if key.policy == byTandem {
 			r[runKey{key.home, release, key.seed}] = seconds
 		}
 	}
+	kept, err := os.ReadFile(*keptFile)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		t.Fatal(err)
+	}
+	for key, seconds := range parseRuns(t, *keptFile, string(kept)) {
+		r[key] = seconds
+	}
 	return r
 }
 
+func parseRuns(t *testing.T, file, text string) results {
+	r := results{}
+	for line := range strings.Lines(text) {
+		var key runKey
+		var seconds float64
+		if _, err := fmt.Sscanf(line, "%s %s seed %d: %f s", &key.home, &key.policy, &key.seed, &seconds); err != nil {
+			t.Fatalf("%s has the line %q: %v", file, line, err)
+		}
+		r[key] = seconds
+	}
+	return r
+}
+
+// measure runs the policies of which r has no result yet. The work of a generated home has no seed of its own.
 func (r results) measure(t *testing.T, h home, seed int, policies []string) {
 	people := h.people(newWorkload(seed))
-	r[runKey{h.name, "bound", seed}] = h.lowerBound(people)
-	var single *outcome // with one machine, the simple policies are the same
+	r[runKey{h.name, bound, seed}] = h.lowerBound(people)
+	if *showRequests && h.models != nil {
+		fmt.Printf("home %s:\n%s", h.name, h.describe(people))
+	}
+	var onlyWay *outcome
 	for _, policy := range policies {
-		same := len(h.machines) == 1 && slices.Contains(simplePolicies, policy)
+		key, isSimple := runKey{h.name, policy, seed}, slices.Contains(simplePolicies, policy)
 		var o outcome
-		if same && single != nil {
-			o = *single
-		} else if !t.Run(fmt.Sprint(h.name, "/", policy, "/", seed), func(t *testing.T) { o = h.run(t, people, policy) }) {
+		switch {
+		case r[key] > 0:
+			continue
+		case isSimple && onlyWay != nil:
+			o = *onlyWay
+		case !t.Run(fmt.Sprint(h.name, "/", policy, "/", seed), func(t *testing.T) { o = h.run(t, people, policy) }):
 			continue
 		}
-		if same {
-			single = &o
+		if isSimple && !h.withDefaults().hasChoice() {
+			onlyWay = &o
 		}
-		r[runKey{h.name, policy, seed}] = o.seconds
-		fmt.Printf("%s %s seed %d: %.1f s, requests by machine %v\n", h.name, policy, seed, o.seconds, o.requests)
+		r[key] = o.seconds
+		line := fmt.Sprintf("%s %s seed %d: %.1f s, requests by machine %v\n", h.name, policy, seed, o.seconds, o.requests)
+		fmt.Print(line)
+		if isSimple && *keptFile != "" {
+			keep(t, line)
+		}
 	}
 }
 
-// mean is the geometric mean of a policy over homes and seeds. It is 0 if a run is missing.
-func (r results) mean(names []string, policy string, seeds []int) float64 {
-	logs := 0.0
-	for _, name := range names {
-		for _, seed := range seeds {
-			logs += math.Log(r[runKey{name, policy, seed}])
-		}
+func keep(t *testing.T, line string) {
+	file, err := os.OpenFile(*keptFile, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o644)
+	if err != nil {
+		t.Fatal(err)
 	}
-	return math.Exp(logs / float64(len(names)*len(seeds)))
-}
-
-// slowdown is tandem's time over that of the best simple policy, or 0 if either was not measured.
-func (r results) slowdown(names []string, seeds []int) (most float64) {
-	for _, policy := range simplePolicies {
-		if seconds := r.mean(names, policy, seeds); seconds > 0 {
-			most = max(most, r.mean(names, byTandem, seeds)/seconds)
-		}
-	}
-	return most
-}
-
-func (r results) print(t *testing.T, names []string, seeds []int, columns []string) {
-	table := tabwriter.NewWriter(os.Stdout, 0, 0, 2, ' ', tabwriter.AlignRight)
-	fmt.Fprintf(table, "\nseconds\t%s\ttandem / best simple\t\n", strings.Join(columns, "\t"))
-	cell := func(value float64, decimals int) {
-		text := "-"
-		if value > 0 {
-			text = strconv.FormatFloat(value, 'f', decimals, 64)
-		}
-		fmt.Fprint(table, text, "\t")
-	}
-	row := func(title string, names ...string) {
-		fmt.Fprint(table, title, "\t")
-		for _, policy := range columns {
-			cell(r.mean(names, policy, seeds), 0)
-		}
-		cell(r.slowdown(names, seeds), 2)
-		fmt.Fprintln(table)
-	}
-	for _, name := range names {
-		row(name, name)
-		if ratio := r.slowdown([]string{name}, seeds); ratio > slowdownMax {
-			t.Errorf("%s takes %.2f times as long as under its best simple policy; the target is %.2f", name, ratio, slowdownMax)
-		}
-	}
-	row("geometric mean", names...)
-	if err := table.Flush(); err != nil {
-		t.Error(err)
+	_, err = file.WriteString(line)
+	if err = errors.Join(err, file.Close()); err != nil {
+		t.Fatal(err)
 	}
 }
 

@@ -1,6 +1,7 @@
 package enginepath
 
 import (
+	"cmp"
 	"fmt"
 	"math/rand/v2"
 	"time"
@@ -12,6 +13,10 @@ type home struct {
 	machines []machineSpec // the fastest first
 	entry    int           // the machine to which clients of a cluster connect
 	people   func(w workload) []agent
+	models   []*model // the default one first; nil: model27B
+	context  int      // 0: modelContext
+	unseenKV int64    // GPU memory that nodes do not get, since the models' headers understate their KV
+	events   []event  // in order
 }
 
 var (
@@ -33,7 +38,7 @@ var homes = []home{
 	{name: "slow-reader", machines: []machineSpec{free3090, miniPC}, entry: 1,
 		people: func(w workload) []agent { return w.coders(2, 0) }},
 	{name: "indexing", machines: []machineSpec{free4090, free3090},
-		people: func(w workload) []agent { return []agent{w.indexer(), w.chat("chat", 10, 12000)} }},
+		people: func(w workload) []agent { return []agent{w.indexer("lane", 2, 12), w.chat("chat", 10, 12000)} }},
 	{name: "desktop", machines: []machineSpec{{device: rtx3090, history: startsWithOtherModel}, miniPC}, entry: 1,
 		people: func(w workload) []agent { return []agent{w.chat("chat", 16, 100)} }},
 	{name: "game", machines: []machineSpec{{device: rtx3090, history: loadsDuringGame}},
@@ -41,7 +46,7 @@ var homes = []home{
 	{name: "busy-card", machines: []machineSpec{{device: rtx3090, history: measuredAt(0.2)}, free3060}, entry: 1,
 		people: func(w workload) []agent { return w.coders(1, 0) }},
 	{name: "long-prompts", machines: []machineSpec{free3090, {device: rtx3090, history: measuredAt(0.6)}},
-		people: func(w workload) []agent { return []agent{w.reader()} }},
+		people: func(w workload) []agent { return []agent{w.reader(8)} }},
 	{name: "full-cache", machines: []machineSpec{free3090},
 		people: func(w workload) []agent { return []agent{w.secondSession()} }},
 }
@@ -49,6 +54,7 @@ var homes = []home{
 // An agent is one conversation. It sends a turn only after the previous response has ended.
 type agent struct {
 	name   string
+	model  *model // nil: that of its parent, or the default one
 	system systemPrompt
 	turns  []turn
 }
@@ -61,6 +67,8 @@ var (
 	subagentPrompt = systemPrompt{2, 8192}
 	chatPrompt     = systemPrompt{3, 200}
 	indexerPrompt  = systemPrompt{4, 300}
+	// shortCoderPrompt lets a session fit into generatedContext.
+	shortCoderPrompt = systemPrompt{5, 10240}
 )
 
 type turn struct {
@@ -142,12 +150,12 @@ func (w workload) chat(name string, turns, text int) agent {
 	return a
 }
 
-// indexer has 24 documents summarized, two at a time. None is used again.
-func (w workload) indexer() agent {
+// indexer has documents summarized, in lanes that each take one at a time. None is used again.
+func (w workload) indexer(name string, lanes, documents int) agent {
 	last := w.turn(0, 2000)
-	for i := range 2 {
-		lane := agent{name: fmt.Sprint("lane", i+1), system: indexerPrompt}
-		for range 12 {
+	for i := range lanes {
+		lane := agent{name: fmt.Sprint(name, i+1), system: indexerPrompt}
+		for range documents {
 			lane.turns = append(lane.turns, turn{pause: 50 * time.Millisecond, fresh: true, added: w.between(4000, 16000), output: w.between(40, 80)})
 		}
 		last.subagents = append(last.subagents, lane)
@@ -155,10 +163,10 @@ func (w workload) indexer() agent {
 	return agent{name: "indexer", system: indexerPrompt, turns: []turn{last}}
 }
 
-// reader asks one question about each of eight long documents.
-func (w workload) reader() agent {
+// reader asks one question about each of some long documents.
+func (w workload) reader(documents int) agent {
 	a := agent{name: "reader", system: chatPrompt}
-	for range 8 {
+	for range documents {
 		a.turns = append(a.turns, turn{pause: 5 * time.Second, fresh: true, added: w.between(15_000, 30_000), output: w.between(60, 120)})
 	}
 	return a
@@ -167,14 +175,25 @@ func (w workload) reader() agent {
 // lowerBound is the mean time of the people if no request waits for another, every token is computed
 // once, all machines share each prefill over an instant link, and the fastest one decodes.
 func (h home) lowerBound(people []agent) (seconds float64) {
-	ideal := idealMachine{worker: h.machines[0].device.worker(), known: map[systemPrompt]bool{}}
-	for _, m := range h.machines[1:] {
-		ideal.PrefillRate += m.device.prefill
+	ideal := map[*model]idealMachine{}
+	for _, m := range h.withDefaults().models {
+		ideal[m] = h.idealMachine(m)
 	}
 	for _, a := range people {
-		seconds += ideal.seconds(a) - a.turns[0].pause.Seconds()
+		seconds += ideal[cmp.Or(a.model, model27B)].seconds(a) - a.turns[0].pause.Seconds()
 	}
 	return seconds / float64(len(people))
+}
+
+func (h home) idealMachine(m *model) idealMachine {
+	ideal := idealMachine{worker: h.machines[0].device.worker(m), known: map[systemPrompt]bool{}}
+	for _, spec := range h.machines[1:] {
+		other := spec.device.worker(m)
+		ideal.PrefillRate += other.PrefillRate
+		ideal.StepMs = min(ideal.StepMs, other.StepMs)
+		ideal.ContextMs = min(ideal.ContextMs, other.ContextMs)
+	}
+	return ideal
 }
 
 type idealMachine struct {

@@ -159,7 +159,7 @@ func letters(seed, stream uint64, count int) string {
 }
 
 func ask(entry *household.Machine, prompt string, tokens int) (answer, error) {
-	a, err := generate(entry, "/v1/completions", map[string]any{"prompt": prompt}, tokens)
+	a, err := generate(entry, "/v1/completions", map[string]any{"model": "m", "prompt": prompt}, tokens)
 	if err == nil && a.PromptTokens != len(prompt) {
 		err = fmt.Errorf("the prompt has %d tokens, want %d", a.PromptTokens, len(prompt))
 	}
@@ -168,7 +168,7 @@ func ask(entry *household.Machine, prompt string, tokens int) (answer, error) {
 
 // generate streams a completion or a chat response of exactly so many tokens. It adds to fields.
 func generate(entry *household.Machine, route string, fields map[string]any, tokens int) (a answer, _ error) {
-	maps.Copy(fields, map[string]any{"model": "m", "max_tokens": tokens, "ignore_eos": true, "temperature": 0,
+	maps.Copy(fields, map[string]any{"max_tokens": tokens, "ignore_eos": true, "temperature": 0,
 		"stream": true, "stream_options": map[string]bool{"include_usage": true}})
 	body, _ := json.Marshal(fields)
 	sent := time.Now()
