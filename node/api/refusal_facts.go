@@ -27,6 +27,8 @@ func appOf(r *http.Request) string {
 		return "web UI"
 	case strings.HasPrefix(agent, "Mozilla/") && !strings.Contains(agent, "Electron/"):
 		return "browser"
+	case agent == "node": // the default of Node.js's fetch, which would read as one of the cluster's nodes
+		return "Node.js"
 	}
 	for word := range strings.FieldsSeq(agent) {
 		name, _, versioned := strings.Cut(word, "/")

@@ -13,6 +13,7 @@ func TestAppsAreNamed(t *testing.T) {
 	for _, tt := range []struct{ agent, origin, want string }{
 		{"", "", ""},
 		{"claude-cli/2.1.358 (external, cli)", "", "claude-cli"},
+		{"node", "", "Node.js"},
 		{"OpenAI/Python 2.1", "", "OpenAI"},
 		{"a\x1b[2J", "", "a?[2J"},
 		{chrome + "Chrome/140 Safari/537.36", "http://example.com", "web UI"},

@@ -73,7 +73,7 @@ function ThinkSelect({ value, onChange }: { value: Think | undefined; onChange: 
         ))}
       </select>
       <span id="hint-think" class="hint">
-        Off answers sooner. New chats keep this choice.
+        Without it, answers begin sooner. New chats keep this choice.
       </span>
     </div>
   );

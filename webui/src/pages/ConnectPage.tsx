@@ -89,7 +89,11 @@ export function ConnectPage() {
         </nav>
         <section key={example.title} class="card" aria-label={example.title}>
           <h2>{example.title}</h2>
-          {example.note && <p>{example.note}</p>}
+          {example.note && (
+            <p>
+              <Sentence text={example.note} />
+            </p>
+          )}
           {example.warning && (
             <p class="note warn">
               <Sentence text={example.warning} />

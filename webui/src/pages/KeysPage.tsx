@@ -110,7 +110,7 @@ export function KeysPage(): JSX.Element {
       )}
       {created.value && (
         <div class="note good">
-          Copy the key of {created.value.name} now: it cannot be shown again.
+          Copy the key “{created.value.name}” now: it cannot be shown again.
           <div class="row">
             <code>{created.value.key}</code>
             <CopyButton text={created.value.key} label="Copy the key" />

@@ -541,7 +541,7 @@ function PullForm({ ids }: { ids: string[] }) {
           </label>
         </fieldset>
       )}
-      <p id="pull-hint" class="hint">
+      <p id="pull-hint" class="hint" hidden={Boolean(searched.value)}>
         Words to search Hugging Face for, an Ollama name, hf.co/org/repo[:quantization], or a pasted URL.{ids.length > 1 && ' Files that another machine has are copied from it.'}
       </p>
       {searched.value && <ModelSearch key={searched.value.turn} query={searched.value.query} pulling={(name) => ids.some((node) => isUnderWay(node, name))} pull={pullOnChosen} />}

@@ -19,7 +19,7 @@ export function agentSnippets(url: string, model: string, key: string, { limit, 
     const warning = `This model has a context of ${count(longest)} tokens, and ${title} needs ${count(least)} to finish a long task. If a machine’s \`--ctx\` or its memory is the limit, raise \`--ctx\` or set \`--kv-type q8_0\` there. Otherwise choose another model.`;
     return {
       title,
-      note: `Run “tandem launch ${program}”, or this command. The model needs tool calls and a context of ${count(least)} tokens or more. ${limits}`,
+      note: `Run \`tandem launch ${program}\`, or this command. The model needs tool calls and a context of ${count(least)} tokens or more. ${limits}`,
       warning: longest < least ? warning : undefined,
       language: 'bash',
       code: [...env, program, ...args].map(word).join(' \\\n  '),
