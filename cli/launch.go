@@ -161,8 +161,12 @@ func (a *app) configureAgent(ctx context.Context, ag agent) (agent, error) {
 	case model.Context == 0:
 		return ag, fmt.Errorf("model %s is not available now; `tandem models` shows why", name)
 	case model.Context < ag.ContextMin:
-		fmt.Fprintf(a.env.Err, "tandem: model %s has a context of %d tokens, and %s needs %d to finish a long task. If the node's --ctx or its memory is the limit, raise --ctx or set --kv-type q8_0 there; otherwise %s\n",
-			name, model.Context, ag.Title, ag.ContextMin, remedy)
+		advice := "If the node's --ctx or its memory is the limit, raise --ctx or set --kv-type q8_0 there; otherwise " + remedy
+		if coming := arrivingModel(ctx, cl); coming != "" && named == "" {
+			advice = coming + " is still on its way; launch the agent again when `tandem status` no longer says that it is getting it"
+		}
+		fmt.Fprintf(a.env.Err, "tandem: model %s has a context of %d tokens, and %s needs %d to finish a long task. %s\n",
+			name, model.Context, ag.Title, ag.ContextMin, advice)
 	}
 	tokens, note := ag.context(model.Context, model.Fast, model.FastQ8)
 	if note != "" {
@@ -177,6 +181,15 @@ func (a *app) configureAgent(ctx context.Context, ag agent) (agent, error) {
 		return ag, err
 	}
 	return ag.fill(base, key, name, tokens), nil
+}
+
+// arrivingModel names a model that the node is downloading or copying, or is "".
+func arrivingModel(ctx context.Context, cl *client) string {
+	var status node.Status
+	if err := cl.get(ctx, "/admin/status", &status); err != nil || len(status.Getting) == 0 { // a client's key may not ask
+		return ""
+	}
+	return printable(status.Getting[0].Name)
 }
 
 // context is the context within which the agent keeps its conversation. That is the longest one

@@ -58,6 +58,24 @@ func TestLaunchFaults(t *testing.T) {
 	}
 }
 
+func TestLaunchDuringTheFirstDownloadSaysToWait(t *testing.T) {
+	mux := http.NewServeMux()
+	for route, body := range map[string]string{
+		"/v1/models":         `{"data": [{"id": "starter", "default": true}]}`,
+		"/v1/models/starter": `{"context_length": 8192}`,
+		"/admin/status":      `{"getting": [{"name": "coder"}]}`,
+		"/auth/key":          `{}`,
+	} {
+		mux.HandleFunc(route, func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, body) })
+	}
+	server := httptest.NewServer(mux)
+	defer server.Close()
+	_, _, errs := run(t, nil, "launch", "claude", "--print", "--listen", server.Listener.Addr().String())
+	if !strings.Contains(errs, "coder is still on its way") || strings.Contains(errs, "--ctx") {
+		t.Errorf("%q", errs)
+	}
+}
+
 // The web UI's tests read the same blocks.
 func TestManualHasTheLaunchSettings(t *testing.T) {
 	page, err := os.ReadFile("../docs/clients.md")

@@ -4,10 +4,13 @@ import (
 	"context"
 	"net/http"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"tandem/internal/household"
+	"tandem/internal/sockets/memnet"
 	"tandem/node"
 )
 
@@ -36,6 +39,31 @@ func TestAcceptingAnOfferInstallsTheEngineOnlyIfTheModelNeedsIt(t *testing.T) {
 			if int(installs.Load()) != want || strings.Count(steps, "testing the engine") != want || !strings.Contains(steps, "no such model") {
 				t.Errorf("%s: %d installations; %s", e.Model, installs.Load(), steps)
 			}
+		}
+	})
+}
+
+func TestAMachineThatJoinsDuringTheFirstDownloadOffersNoOther(t *testing.T) {
+	household.Run(t, func(t *testing.T, h *household.House) {
+		hasOffer := func(m *household.Machine) bool {
+			return adminJSON[node.FirstRun](t, m, "", "/admin/recommend/offer", "").Offer != nil
+		}
+		file := coderFile(t, 1)
+		h.Publish("real", file)
+		h.SetInternet(memnet.Link{BitsPerSecond: float64(8*len(file)) / 600}) // ten minutes
+		desk := startPlain(h, "desk", "--threads 8")
+		var pull sync.WaitGroup
+		pull.Go(func() { desk.Post("/api/pull", `{"model":"real","stream":false}`) })
+		attic := startPlain(h, "attic", "--threads 8")
+		h.Settle()
+		if hasOffer(attic) {
+			t.Error("attic offers a second download")
+		}
+		desk.Delete("/api/pull", `{"model":"real"}`)
+		pull.Wait()
+		time.Sleep(10 * time.Second)
+		if !hasOffer(attic) {
+			t.Error("attic has no offer after the download was cancelled")
 		}
 	})
 }

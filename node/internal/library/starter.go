@@ -29,17 +29,30 @@ func (pv *Provider) canServe(m models.Model) bool {
 	return pv.runner.Drivers.Supports(m) && pv.runner.Layouts.PlannedOffer(m).Fits
 }
 
-// HasOnlyStarter reports whether this node serves a starter, and the cluster has no other chat model.
+// HasOnlyStarter reports whether this node serves a starter, and the cluster neither has another chat
+// model nor downloads one.
 func (pv *Provider) HasOnlyStarter(ctx context.Context) bool {
 	if !pv.library.onNode() || !pv.servesStarter() || pv.exists(pv.firstModel()) {
 		return false
 	}
-	if _, ok := pv.store.Default(ctx, pv.betterThanStarter); ok {
+	if _, ok := pv.store.Default(ctx, pv.betterThanStarter); ok || pv.peerPullsRealModel() {
 		return false
 	}
 	return len(pv.fleet.Catalog.Listings(func(m catalog.Listing) bool {
 		return !isStarter(m.Name) && slices.Contains(m.Capabilities, "tools")
 	})) == 0
+}
+
+// peerPullsRealModel keeps a machine that joins during the first download from offering a second one.
+func (pv *Provider) peerPullsRealModel() bool {
+	for id, peer := range pv.fleet.Connected() {
+		for name := range peer.Load.Pulls {
+			if string(id) != pv.env.ID && !isStarter(name) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // noticeImports treats a model like a pulled one if a command has put it into the store while the node runs.

@@ -284,7 +284,11 @@ func (e *Estimate) describe() string {
 	if e.Mode != "" {
 		devices += ", " + e.Mode + " group"
 	}
-	text := fmt.Sprintf("%s, context %s, %son %s (%s)", size, humanize.Comma(int64(e.Context)), speed, inWords(e.Nodes), devices)
+	tokens := humanize.Comma(int64(e.Context))
+	if e.FastContext > e.Context {
+		tokens += " at first"
+	}
+	text := fmt.Sprintf("%s, context %s, %son %s (%s)", size, tokens, speed, inWords(e.Nodes), devices)
 	if e.FastContext > 0 {
 		text += "; full speed up to " + humanize.Comma(int64(e.FastContext)) + " tokens"
 	}
