@@ -8,7 +8,6 @@ The servers of a row take turns, and its figure is the median of their ratios.
 """
 
 import argparse
-import json
 import signal
 import statistics
 import tempfile
@@ -16,7 +15,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from peer_servers import HTTP, LlamaServer, Mode, Server, Tandem
+from peer_servers import LlamaServer, Mode, Server, Tandem
 from peer_setup import ROOT, Setup
 from peers import decode_rate, filler, physical_cores
 
@@ -37,8 +36,7 @@ class Node(Tandem):
             yield text, usage
 
     def get(self, path: str) -> Any:
-        with HTTP.open(f"http://127.0.0.1:{self.port}{path}", timeout=60) as response:
-            return json.load(response)
+        return self.local.call(path)
 
     def predictions(self) -> tuple[int, int]:
         """The head's right tokens, and all that were compared."""

@@ -3,13 +3,10 @@
 import json
 import os
 import re
-import signal
-import subprocess
 import sys
 import tempfile
 import time
 import urllib.error
-import urllib.request
 from abc import ABC, abstractmethod
 from collections.abc import Iterator
 from dataclasses import dataclass, field
@@ -19,12 +16,11 @@ from typing import Any, Self
 from peer_setup import ROOT, Setup, run
 
 sys.path.append(str(ROOT / "tools/e2e"))
-from localnode import free_port
+from localnode import LocalServer
 
 SLOTS = 4
 CONTEXT = 4096  # of each slot
 TIMEOUT_SECONDS = 600
-HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
 @dataclass
@@ -52,9 +48,11 @@ class Server(ABC):
         self.files = {m: setup.model(m) if name == "embedded" else setup.copy(m, owner) for m in models}
         self.model = models[0]
         self.directory = Path(tempfile.mkdtemp(dir=setup.work))
-        self.port = 0
+        self.local = LocalServer(self.directory, name)
+        self.local.cwd = self.directory
+        self.local.timeout = TIMEOUT_SECONDS
+        self.port = self.local.port
         self.accepted_drafts = 0  # tokens of the last response, if the server reports them
-        self.process: subprocess.Popen[bytes] | None = None
 
     def __enter__(self) -> Self:
         try:
@@ -87,35 +85,17 @@ class Server(ABC):
         self.model = model
 
     def start(self) -> None:
-        self.port = free_port()
-        command = self.command()
-        log = self.directory / "log"
-        with log.open("ab") as out:
-            self.process = subprocess.Popen(command, cwd=self.directory, env=self.environment(), stdout=out, stderr=out,
-                                            process_group=0)
-        deadline = time.monotonic() + TIMEOUT_SECONDS
-        while self.process.poll() is None and time.monotonic() < deadline:
-            try:
-                HTTP.open(f"http://127.0.0.1:{self.port}{self.health}", timeout=5).close()
-                return
-            except OSError:
-                time.sleep(0.05)
-        raise SystemExit(f"{self.name} did not start:\n{log.read_text(errors='replace')[-3000:]}")
+        self.local.command = self.command()
+        self.local.env = self.environment()
+        self.local.launch()
+        self.local.until("it is ready", lambda: self.local.status_of(self.health) == 200, TIMEOUT_SECONDS, 0.05)
 
     def stop(self) -> None:
-        if self.process:
-            self.process.terminate()
-            try:
-                self.process.wait(60)
-            except subprocess.TimeoutExpired:
-                os.killpg(self.process.pid, signal.SIGKILL)
-                self.process.wait()
-            self.process = None
+        self.local.stop()
 
     def settle(self) -> None:
         """Waits until background work, such as hashing a model, cannot disturb the next turn."""
-        assert self.process
-        stat, last = Path(f"/proc/{self.process.pid}/stat"), None
+        stat, last = Path(f"/proc/{self.local.pid}/stat"), None
         for _ in range(200):
             ticks = stat.read_text().rpartition(")")[2].split()[11:13]
             if ticks == last:
@@ -125,11 +105,8 @@ class Server(ABC):
 
     def post(self, path: str, body: dict[str, object]) -> Iterator[Any]:
         """Yields the objects of a JSON, NDJSON or SSE response."""
-        data = json.dumps({"model": self.model} | body).encode()
-        request = urllib.request.Request(f"http://127.0.0.1:{self.port}{path}", data,
-                                         {"Content-Type": "application/json"})
         try:
-            with HTTP.open(request, timeout=TIMEOUT_SECONDS) as response:
+            with self.local.open(path, {"model": self.model} | body) as response:
                 for line in response:
                     if (text := line.removeprefix(b"data: ")).startswith(b"{"):
                         event = json.loads(text)
@@ -164,14 +141,13 @@ class Server(ABC):
 
     def rss_mib(self) -> float:
         """Of the server and its child processes."""
-        assert self.process
         total = 0
         for path in Path("/proc").glob("[0-9]*/status"):
             try:
                 fields = dict(re.findall(r"(?m)^(Pid|PPid|VmRSS):\s+(\d+)", path.read_text()))
             except OSError:
                 continue
-            if str(self.process.pid) in (fields["Pid"], fields["PPid"]):
+            if str(self.local.pid) in (fields["Pid"], fields["PPid"]):
                 total += int(fields.get("VmRSS", 0))
         return total / 1024
 

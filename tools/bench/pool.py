@@ -7,7 +7,6 @@ small model, such as that of `go run ./tools/bench/q4model -model narrow -mix Q8
 """
 
 import argparse
-import json
 import os
 import re
 import statistics
@@ -21,7 +20,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
-from peer_servers import HTTP, SLOTS, Ik, LlamaServer, Mode, Server, Tandem
+from peer_servers import SLOTS, Ik, LlamaServer, Mode, Server, Tandem
 from peer_setup import ROOT, Setup, run
 from peers import decode, decode_rate, filler, prefill
 
@@ -42,8 +41,7 @@ class Node(Tandem):
         return [*(flag for flag in super().command() if not flag.startswith(("--ctx=", "--parallel=", "--gpu-layers="))), *self.flags]
 
     def loaded(self) -> Any:
-        with HTTP.open(f"http://127.0.0.1:{self.port}/admin/status") as response:
-            return json.load(response)["models"][0]
+        return self.local.call("/admin/status")["models"][0]
 
 
 class Unified(LlamaServer):

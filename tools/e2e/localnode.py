@@ -44,25 +44,17 @@ def offline() -> dict[str, str]:
     return {**os.environ, "HTTPS_PROXY": f"http://127.0.0.1:{free_port()}", "NO_PROXY": "", "no_proxy": ""}
 
 
-class LocalNode:
-    """Nodes in one work directory share a secret. As a context manager it kills the process at the end.
+class LocalServer:
+    """A process that serves HTTP. As a context manager it is killed at the end."""
 
-    A later flag overrides an earlier one, so `command` may be extended between starts.
-    """
-
-    def __init__(self, program: str | Path, work: str | Path, name: str, *flags: str, host: str = "127.0.0.1",
-                 namespace: str = "", key: str = "", secret: str | None = None,
+    def __init__(self, work: str | Path, name: str, host: str = "127.0.0.1", namespace: str = "", key: str = "",
                  env: dict[str, str] | None = None) -> None:
         self.name, self.host, self.port = name, host, free_port()
         self.namespace, self.key, self.env = namespace, key, env
-        self.secret = f"secret of {work}" if secret is None else secret
-        self.data, self.log, self.banner = Path(work, name), Path(work, name + ".log"), Path(work, name + ".out")
+        self.log, self.banner = Path(work, name + ".log"), Path(work, name + ".out")
         self.timeout: float = REQUEST_SECONDS
-        self.start_timeout: float = START_SECONDS
-        self.command = [str(program), "serve", "--name", name, "--data-dir", str(self.data), *self.addresses(host)]
-        self.command += ["--secret", self.secret] if self.secret else []
-        self.command += ["--api-key", f"owner={key}"] if key else []
-        self.command += flags
+        self.command: list[str] = []
+        self.cwd: Path | None = None
         self.process: subprocess.Popen[bytes] | None = None
 
     def __enter__(self) -> Self:
@@ -71,16 +63,9 @@ class LocalNode:
     def __exit__(self, *_: object) -> None:
         self.kill()
 
-    def addresses(self, host: str) -> list[str]:
-        return [f"--{flag}={host}:{self.port + i}" for i, flag in enumerate(("listen", "gossip", "peer"))]
-
     @property
     def base(self) -> str:
         return f"http://{self.host}:{self.port}"
-
-    @property
-    def gossip(self) -> str:
-        return f"{self.host}:{self.port + 1}"
 
     @property
     def pid(self) -> int:
@@ -91,12 +76,7 @@ class LocalNode:
         """Starts the process without waiting for it."""
         with self.log.open("ab") as log, self.banner.open("wb") as banner:
             self.process = subprocess.Popen([*netns.prefix(self.namespace), *self.command, *flags],
-                                            stdin=subprocess.DEVNULL, stdout=banner, stderr=log, env=self.env)
-
-    def start(self, *flags: str) -> None:
-        """Returns as soon as the node prints that it is ready."""
-        self.launch(*flags)
-        self.until("it is ready", lambda: re.search(rb"(?m)^\s*ready", self.banner.read_bytes()), self.start_timeout, 0.01)
+                                            stdin=subprocess.DEVNULL, stdout=banner, stderr=log, env=self.env, cwd=self.cwd)
 
     def signal(self, number: int) -> None:
         os.kill(self.pid, number)
@@ -116,18 +96,9 @@ class LocalNode:
     def kill(self) -> None:
         self.stop(SIGKILL)
 
-    def throttle(self, seconds: float) -> None:
-        """Leaves the node 5% of its CPU time, in pauses too short to miss a ping."""
-        end = time.monotonic() + seconds
-        while time.monotonic() < end:
-            self.signal(SIGSTOP)
-            time.sleep(0.095)
-            self.signal(SIGCONT)
-            time.sleep(0.005)
-
     def open(self, path: str, body: object = None, *, method: str | None = None, key: str | None = None,
              timeout: float | None = None) -> HTTPResponse:
-        """Sends bytes or JSON from the node's own namespace. An error status raises HTTPError."""
+        """Sends bytes or JSON from the server's own namespace. An error status raises HTTPError."""
         data = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
         request = urllib.request.Request(self.base + path, data, {"Content-Type": "application/json"}, method=method)
         if key := self.key if key is None else key:
@@ -157,10 +128,6 @@ class LocalNode:
         except urllib.error.HTTPError as e:
             return e.code
 
-    def status(self) -> Any:
-        with self.open("/admin/status", timeout=HANG_SECONDS) as response:
-            return json.load(response)
-
     def until(self, what: str, condition: Callable[[], Any], seconds: float = HANG_SECONDS, interval: float = 0.1) -> Any:
         """Returns the condition's first true value. A connection error counts as false."""
         deadline = time.monotonic() + seconds
@@ -169,18 +136,74 @@ class LocalNode:
                 if value := condition():
                     return value
             time.sleep(interval)
-        seen = ""
-        with suppress(OSError):
-            seen = json.dumps({k: v for k, v in self.status().items() if k in ("node", "cluster")})
         why = f"waited {seconds} s" if running else "ended while waiting"
-        raise SystemExit(f"{self.name} {why} until {what}\n{self.logged()[-3000:]}\n{seen}")
+        raise SystemExit(f"{self.name} {why} until {what}\n{self.logged()[-3000:]}\n{self.state()}")
+
+    def state(self) -> str:
+        """What the server says of itself, for an error message."""
+        return ""
+
+    def logged(self) -> str:
+        return self.log.read_text(errors="replace")
+
+    def rss_mib(self, field: str = "VmRSS") -> int:
+        return int(re.findall(rf"{field}:\s+(\d+)", Path(f"/proc/{self.pid}/status").read_text())[0]) // 1024
+
+    def peak_rss_mib(self) -> int:
+        return self.rss_mib("VmHWM")
+
+
+class LocalNode(LocalServer):
+    """Nodes in one work directory share a secret.
+
+    A later flag overrides an earlier one, so `command` may be extended between starts.
+    """
+
+    def __init__(self, program: str | Path, work: str | Path, name: str, *flags: str, host: str = "127.0.0.1",
+                 namespace: str = "", key: str = "", secret: str | None = None,
+                 env: dict[str, str] | None = None) -> None:
+        super().__init__(work, name, host, namespace, key, env)
+        self.secret = f"secret of {work}" if secret is None else secret
+        self.data = Path(work, name)
+        self.start_timeout: float = START_SECONDS
+        self.command = [str(program), "serve", "--name", name, "--data-dir", str(self.data), *self.addresses(host)]
+        self.command += ["--secret", self.secret] if self.secret else []
+        self.command += ["--api-key", f"owner={key}"] if key else []
+        self.command += flags
+
+    def state(self) -> str:
+        with suppress(OSError):
+            return json.dumps({k: v for k, v in self.status().items() if k in ("node", "cluster")})
+        return ""
+
+    def addresses(self, host: str) -> list[str]:
+        return [f"--{flag}={host}:{self.port + i}" for i, flag in enumerate(("listen", "gossip", "peer"))]
+
+    @property
+    def gossip(self) -> str:
+        return f"{self.host}:{self.port + 1}"
+
+    def start(self, *flags: str) -> None:
+        """Returns as soon as the node prints that it is ready."""
+        self.launch(*flags)
+        self.until("it is ready", lambda: re.search(rb"(?m)^\s*ready", self.banner.read_bytes()), self.start_timeout, 0.01)
+
+    def throttle(self, seconds: float) -> None:
+        """Leaves the node 5% of its CPU time, in pauses too short to miss a ping."""
+        end = time.monotonic() + seconds
+        while time.monotonic() < end:
+            self.signal(SIGSTOP)
+            time.sleep(0.095)
+            self.signal(SIGCONT)
+            time.sleep(0.005)
+
+    def status(self) -> Any:
+        with self.open("/admin/status", timeout=HANG_SECONDS) as response:
+            return json.load(response)
 
     def wait(self, what: str, holds: Callable[[Any], object], seconds: float = HANG_SECONDS) -> Any:
         """Returns the first status for which a condition holds."""
         return self.until(what, lambda: holds(status := self.status()) and status, seconds)
-
-    def logged(self) -> str:
-        return self.log.read_text(errors="replace")
 
     def metric(self, name: str) -> int:
         """The sum over all labels."""
@@ -189,12 +212,6 @@ class LocalNode:
     def computed(self) -> int:
         """Prompt tokens that this process has prefilled."""
         return self.metric("tandem_prompt_tokens_computed_total")
-
-    def rss_mib(self, field: str = "VmRSS") -> int:
-        return int(re.findall(rf"{field}:\s+(\d+)", Path(f"/proc/{self.pid}/status").read_text())[0]) // 1024
-
-    def peak_rss_mib(self) -> int:
-        return self.rss_mib("VmHWM")
 
 
 def await_peer(node: LocalNode, peer: LocalNode, state: str) -> None:
