@@ -48,19 +48,9 @@ func (m *Model) waitingMs(rate float64, tokens int) (ms float64) {
 	return ms + m.prefillMs(rate, 0, tokens)
 }
 
-// paceAt is the time between tokens with some streams, between and beyond what was
-// measured on a line.
+// paceAt is the time between tokens with some streams.
 func paceAt(points []Pace, streams float64) float64 {
-	if len(points) == 1 {
-		return points[0].Ms
-	}
-	i := 1
-	for i < len(points)-1 && float64(points[i].Streams) < streams {
-		i++
-	}
-	a, b := points[i-1], points[i]
-	slope := (b.Ms - a.Ms) / float64(max(1, b.Streams-a.Streams))
-	return max(a.Ms+(streams-float64(a.Streams))*slope, min(a.Ms, b.Ms)/2)
+	return capacity.StepTime(points, streams, func(p Pace) (int, float64) { return p.Streams, p.Ms })
 }
 
 func (c *costs) known(n candidate) (k known) {

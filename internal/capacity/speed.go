@@ -35,3 +35,21 @@ func Slowdown(position, doubling float64) float64 {
 func PrefillTokens(from, to int, doubling float64) float64 {
 	return float64(max(0, to-from)) * Slowdown(float64(from+to)/2, doubling)
 }
+
+// StepTime is the time between tokens with some streams, on the line through the two nearest
+// measurements. points ascend by streams, and read returns the values of one. Without any, it is 0.
+func StepTime[P any](points []P, streams float64, read func(P) (streams int, time float64)) float64 {
+	if len(points) == 0 {
+		return 0
+	}
+	fromStreams, from := read(points[0])
+	toStreams, to := fromStreams, from
+	for _, p := range points[1:] {
+		fromStreams, from = toStreams, to
+		if toStreams, to = read(p); float64(toStreams) >= streams {
+			break
+		}
+	}
+	slope := (to - from) / float64(max(1, toStreams-fromStreams))
+	return max(from+(streams-float64(fromStreams))*slope, min(from, to)/2) // noise can make the line fall
+}

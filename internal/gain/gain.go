@@ -10,6 +10,8 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+
+	"tandem/internal/capacity"
 )
 
 // Job is a finished request. Times are in seconds. It is sent between nodes, so fields are added,
@@ -158,21 +160,9 @@ func (s Speed) or(other Speed) Speed {
 	return s
 }
 
-// step is the time between tokens, on the line through the two nearest measurements.
+// step is the time between tokens with some streams.
 func (s Speed) step(streams int) float64 {
-	switch len(s.Steps) {
-	case 0:
-		return 0
-	case 1:
-		return s.Steps[0].Seconds
-	}
-	i := 1
-	for i < len(s.Steps)-1 && s.Steps[i].Streams < streams {
-		i++
-	}
-	a, b := s.Steps[i-1], s.Steps[i]
-	slope := (b.Seconds - a.Seconds) / float64(max(1, b.Streams-a.Streams))
-	return max(a.Seconds+float64(streams-a.Streams)*slope, min(a.Seconds, b.Seconds)/2)
+	return capacity.StepTime(s.Steps, float64(streams), func(p Step) (int, float64) { return p.Streams, p.Seconds })
 }
 
 // calibrate scales the speeds so that the replay as it ran takes as long as the real jobs did.

@@ -16,6 +16,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"tandem/internal/capacity"
 	"tandem/node/engine"
 	"tandem/node/internal/event"
 	"tandem/node/internal/kvcache"
@@ -569,16 +570,7 @@ func (f *SelfFigures) paceOf(st engine.Stats) float64 {
 	return pace
 }
 
-// paceAt is the time between tokens of some streams, on a line between what was
-// measured.
+// paceAt is the time between tokens with some streams.
 func (f *SelfFigures) paceAt(streams float64) float64 {
-	at, _ := slices.BinarySearchFunc(f.Decode, streams, func(p reports.DecodePoint, s float64) int { return cmp.Compare(float64(p.Streams), s) })
-	switch {
-	case at == 0:
-		return f.Decode[0].Ms
-	case at == len(f.Decode):
-		return f.Decode[at-1].Ms
-	}
-	a, b := f.Decode[at-1], f.Decode[at]
-	return a.Ms + (b.Ms-a.Ms)*(streams-float64(a.Streams))/float64(b.Streams-a.Streams)
+	return capacity.StepTime(f.Decode, max(1, streams), func(p reports.DecodePoint) (int, float64) { return p.Streams, p.Ms })
 }

@@ -33,7 +33,7 @@ func TestFiguresOfPoints(t *testing.T) {
 	if d := f.decodeDoubles(); !near(d, 2000) {
 		t.Errorf("decode doubles at %g, want 2,000", d)
 	}
-	for streams, want := range map[float64]float64{0.5: 10, 1: 10, 1.5: 11, 3: 14, 9: 16} {
+	for streams, want := range map[float64]float64{0.5: 10, 1: 10, 1.5: 11, 3: 14, 9: 26} {
 		if got := f.paceAt(streams); !near(got, want) {
 			t.Errorf("%g streams: %g ms, want %g", streams, got, want)
 		}
