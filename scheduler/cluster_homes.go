@@ -90,7 +90,7 @@ func (h *Home) Confine(planned StagePlan, nodes []StageNode) (home []StageNode) 
 // request's home can take it or the request is an optional part of a job. A further copy of a loaded
 // model goes only into free memory.
 func (f *field) keepHomes(h *Home, optional bool) {
-	if h == nil || !optional && !slices.ContainsFunc(f.nodes, func(c candidate) bool { return c.node.ID == h.Parts[0].Node }) {
+	if h == nil || !optional && !slices.ContainsFunc(f.nodes, func(c candidate) bool { return c.node.ID == h.Parts[0].Node && !c.model.GPUTaken }) {
 		return
 	}
 	loaded := slices.ContainsFunc(f.nodes, func(c candidate) bool { return c.model.resident() })
@@ -187,6 +187,7 @@ func (c *cluster) lodgers(models []*clusterModel, swapMs float64) (all []*lodger
 func (c *cluster) lodger(m *clusterModel, swapMs float64) *lodger {
 	l := &lodger{clusterModel: m, before: c.in.Previous.Homes.Of(m.digest)}
 	var stages []HomePart
+	demand := map[member.ID]float64{}
 	head, count := member.ID(""), 0
 	hasGPU := slices.ContainsFunc(c.nodes, func(n *site) bool {
 		f := n.file(m.digest)
@@ -209,8 +210,15 @@ func (c *cluster) lodger(m *clusterModel, swapMs float64) *lodger {
 			case r.Held:
 				l.resident, l.held = slices.Insert(l.resident, 0, Home{Digest: m.digest, Parts: []HomePart{part}}), true
 			case suits:
+				demand[n.ID] = r.Demand
 				l.resident = append(l.resident, Home{Digest: m.digest, Parts: []HomePart{part}})
 			}
+		}
+	}
+	if !l.held { // the other copies give way
+		slices.SortStableFunc(l.resident, func(a, b Home) int { return cmp.Compare(demand[b.Parts[0].Node], demand[a.Parts[0].Node]) })
+		if len(l.resident) > 1 && demand[l.resident[0].Parts[0].Node] >= capacity.UnusedDemand {
+			l.resident = slices.DeleteFunc(l.resident, func(h Home) bool { return demand[h.Parts[0].Node] < capacity.UnusedDemand })
 		}
 	}
 	if count > 0 && len(stages) == count { // the report of a stage may lag behind the head's

@@ -201,3 +201,23 @@ func TestOnlyALongPrefillDisplacesModelsFromTheirHome(t *testing.T) {
 		}
 	}
 }
+
+// Two nodes hold one model each, and both have a copy of the coder.
+func TestTheCopyInUseIsAtHome(t *testing.T) {
+	for _, used := range []int{0, 1} {
+		var in scheduler.ClusterInput
+		for _, id := range []member.ID{"a", "b"} {
+			in.Nodes = append(in.Nodes, scheduler.ClusterNode{ID: id,
+				Files:  []scheduler.ClusterFile{{Name: "coder", Digest: "coder", Size: 8, HostBytes: 8}, {Name: "talk", Digest: "talk", Size: 8, HostBytes: 8}},
+				Memory: scheduler.Memory{HostBytes: 12, Residents: []scheduler.Occupant{{Name: "coder", Digest: "coder", Kind: scheduler.OccupantModel, HostBytes: 8}}}})
+		}
+		in.Previous = scheduler.PlanCluster(in)
+		n := &in.Nodes[used]
+		n.Files[0].Demand = 0.01
+		n.Memory.Residents[0].Demand = 0.01
+		homes := scheduler.PlanCluster(in).Homes
+		if homes.Of("coder").Parts[0].Node != n.ID || homes.Of("talk").Parts[0].Node == n.ID {
+			t.Errorf("the coder works on %s, and the homes are %+v", n.ID, homes)
+		}
+	}
+}
