@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"math"
 	"net/http"
 	"slices"
 	"strings"
@@ -110,7 +111,13 @@ func TestPagesSeeAllNodes(t *testing.T) {
 		if err := json.Unmarshal(placed.Data, &scores); err != nil || len(scores.Scores) != 2 {
 			t.Errorf("a placement with a choice of two nodes tells %s", placed.Data)
 		}
-		const roundoff = 1e-12 // of the sum; nothing else takes virtual time
+		const roundoff = 1e-12 // of a sum; nothing else takes virtual time
+		for _, s := range scores.Scores {
+			sum := s.Queue + s.Forward + s.Fetch + s.Prefill + s.Decode + s.Later + s.Harm + s.Others + s.Evict + s.Copy + s.Role
+			if s.Why == "" && s.Cost <= s.Seconds || math.Abs(sum-s.Cost) > roundoff {
+				t.Errorf("the terms of a score add up to %v: %+v", sum, s)
+			}
+		}
 		var finished node.RequestFinished
 		end := page.until("it ends", func(e told) bool { return e.Kind == "request_finished" && e.about(now) })
 		if err := json.Unmarshal(end.Data, &finished); err != nil || finished.Prefill <= 0 || finished.Decode <= 0 || finished.Prefill+finished.Decode > finished.Seconds+roundoff {

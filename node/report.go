@@ -138,7 +138,7 @@ func (n *Node) report(list []models.Model, room room) reports.LoadReport {
 	if n.cache != nil {
 		r.KVType, r.Block = n.env.Config.KVType, n.env.Config.Block
 	}
-	r.Capabilities = append(slices.Sorted(maps.Keys(reports.Features)), reports.CapSleep, reports.CapRecords)
+	r.Capabilities = append(slices.Sorted(maps.Keys(reports.Features)), reports.CapSleep, reports.CapRecords, reports.CapGPUCheck)
 	r.Power, r.Pulls = n.sleep.Power(), n.library.Puller.Pulls()
 	if n.env.Config.BackgroundPrefill != "off" {
 		r.Capabilities = append(r.Capabilities, reports.CapBackground)

@@ -119,7 +119,7 @@ func (c *cluster) swapEnds(m *clusterModel) bool {
 // hasRoom reports whether the planner may add a placement, which then evicts nothing.
 func (c *cluster) hasRoom(n *site, p Placement) bool {
 	undoesRemoval := p.Copy && slices.Contains(n.Removed, p.Digest)
-	return !n.Manual && !undoesRemoval && n.accepts(p) && n.free.Holds(p.takes()) && c.plan.On(n.ID, p.Digest) == nil
+	return !n.Manual && !undoesRemoval && n.accepts(p) && !slices.Contains(n.GPUTaken, p.Digest) && n.free.Holds(p.takes()) && c.plan.On(n.ID, p.Digest) == nil
 }
 
 // choose finds the node for a further placement. The tightest fit leaves the large gaps to large models.

@@ -38,7 +38,7 @@ type conversation struct {
 	firstTokens, tokens int // of the first and the latest turn
 	node                member.ID
 	neighbours          map[member.ID]float64
-	prefetches          int // since it came to that node
+	prefetches          int // turns in a row that have asked for one
 
 	request Reservation
 	running bool
@@ -92,7 +92,8 @@ type Turn struct {
 }
 
 // Turn finds the conversation that a prompt continues. It changes nothing until Placed gets the result.
-func (t *Table) Turn(model string, blocks []block.ID, blockTokens, tokens int, now time.Time) Turn {
+// otherFormats are the prompt's blocks in further KV formats, in which an earlier turn may be known.
+func (t *Table) Turn(model string, blocks []block.ID, blockTokens, tokens int, now time.Time, otherFormats ...[]block.ID) Turn {
 	if blockTokens <= 0 || tokens < blockTokens || len(blocks) == 0 {
 		return Turn{}
 	}
@@ -104,7 +105,7 @@ func (t *Table) Turn(model string, blocks []block.ID, blockTokens, tokens int, n
 	}
 	turn := Turn{next: conversation{model: model, turns: 1, firstTokens: tokens, tokens: tokens, began: now}}
 	next := &turn.next
-	if i := continued(others, blocks); i >= 0 {
+	if i := continued(others, append(slices.Clip(otherFormats), blocks)); i >= 0 {
 		turn.previous = others[i]
 		others = slices.Delete(others, i, i+1)
 		*next = *turn.previous
@@ -122,11 +123,13 @@ func (t *Table) Turn(model string, blocks []block.ID, blockTokens, tokens int, n
 
 // continued is the index of the conversation whose prompt the blocks extend furthest, or -1. One that is
 // running has no next turn yet, so a prompt that matches it is a sibling's.
-func continued(all []*conversation, blocks []block.ID) int {
+func continued(all []*conversation, formats [][]block.ID) int {
 	found, longest := -1, 1
 	for i, c := range all {
-		if n := max(c.end.matches(blocks), c.stem.matches(blocks)); n >= longest && !c.running {
-			found, longest = i, n
+		for _, blocks := range formats {
+			if n := max(c.end.matches(blocks), c.stem.matches(blocks)); n >= longest && !c.running {
+				found, longest = i, n
+			}
 		}
 	}
 	return found
@@ -169,11 +172,9 @@ func (c *conversation) forecast(others []*conversation, now time.Time) scheduler
 // Decided returns the turn with the scheduler's decision, for Placement.Turn.
 func (turn Turn) Decided(d scheduler.Decision) Turn {
 	next := &turn.next
-	if d.Node != next.node {
+	next.prefetches++
+	if d.Prefetch == "" {
 		next.prefetches = 0
-	}
-	if d.Prefetch != "" {
-		next.prefetches++
 	}
 	next.node = d.Node
 	next.neighbours = d.Neighbours

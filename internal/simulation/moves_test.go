@@ -157,6 +157,31 @@ func TestAModelMovesUnderWorkWithoutPauses(t *testing.T) {
 	})
 }
 
+func TestAMoveDoesNotStallRequestsBehindALongResponse(t *testing.T) {
+	withChat(t, []Machine{gamingPC}, []string{"desk"}, func(t *testing.T, w *world, chat *model) {
+		desk := w.nodes[0]
+		w.setGame(desk, true)
+		w.converse(chat, 1, 0)
+		w.setGame(desk, false)
+		var long sync.WaitGroup
+		long.Go(func() {
+			path, body := query{user: "Write a book.", tokens: 3000}.request(chat.Model)
+			if _, failure := w.request(desk, ownerKey, path, body).result(); failure != nil {
+				t.Errorf("the long response failed: %v", failure)
+			}
+		})
+		for end := time.Now().Add(4 * time.Minute); time.Now().Before(end); {
+			if took, _ := w.converse(chat, 1, 0); took > 50*time.Second {
+				t.Errorf("a short request took %v", took)
+			}
+		}
+		long.Wait()
+		if took, _ := w.untilOnGPU(chat); took > onGPU {
+			t.Errorf("after the long response, a request takes %v", took)
+		}
+	})
+}
+
 func TestAMoveKeepsTheKeepAlive(t *testing.T) {
 	withChat(t, []Machine{gamingPC}, []string{"desk"}, func(t *testing.T, w *world, chat *model) {
 		desk := w.nodes[0]

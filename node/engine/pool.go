@@ -343,6 +343,16 @@ func (l *Lease) Retire(why string) {
 	l.Release(nil)
 }
 
+// Readmit undoes Retire with the same reason, unless the engine is being unloaded already.
+func (p *Pool) Readmit(s Spec, why string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if m := p.mu.find(s); m != nil && m.state == poolReady && m.leaving == why {
+		m.leaving = ""
+		p.serveLocked()
+	}
+}
+
 // Available is the host memory that the other engines leave for that of s, in bytes.
 func (p *Pool) Available(s Spec) int64 {
 	have := p.Capacity()

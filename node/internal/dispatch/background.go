@@ -108,16 +108,12 @@ func (bg *Background) serveBackground(ctx context.Context, s *xfer.Stream) error
 	return rpc.WriteJSON(s, a)
 }
 
-// loadForPrefetch loads a model that is not loaded, into memory that is free. It returns once the node counts as idle again.
+// loadForPrefetch loads a model that is not loaded, into memory that is free or unused. It returns once the node counts as idle again.
 func (bg *Background) loadForPrefetch(ctx context.Context, m reports.Target, tokens int) error {
-	keep := bg.env.Config.KeepAlive
-	if _, loaded := bg.runner.Pool.Find(runner.GenerateSpec(m.Model)); loaded || keep == 0 {
+	if _, loaded := bg.runner.Pool.Find(runner.GenerateSpec(m.Model)); loaded || bg.env.Config.KeepAlive == 0 {
 		return nil
 	}
-	if err := bg.runner.CheckGPU(m.Model); err != nil {
-		return err
-	}
-	if _, err := bg.runner.LoadAhead(ctx, m.Model, runner.ContextNeed(tokens, 0, 0), prefetchReason, keep); err != nil {
+	if err := bg.runner.MoveHere(ctx, m.Model, runner.ContextNeed(tokens, 0, 0), prefetchReason); err != nil {
 		return err
 	}
 	select {

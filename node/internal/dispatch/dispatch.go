@@ -68,6 +68,7 @@ func New(env *proc.Env, mesh *mesh.Mesh, fleet *fleet.Fleet, store *models.Store
 	dp.Images = &Images{dispatcher: dp, fleet: fleet, runner: runner, verifier: media.NewVerifier()}
 	dp.Tokenizer = &Tokenizer{dispatcher: dp, env: env, library: library, runner: runner}
 	dp.Background = &Background{env: env, mesh: mesh, fleet: fleet, library: library, runner: runner, transfers: transfers}
+	fleet.Router.IsGPUTaken = dp.isGPUTaken
 	return dp
 }
 
@@ -75,6 +76,7 @@ func New(env *proc.Env, mesh *mesh.Mesh, fleet *fleet.Fleet, store *models.Store
 func (dp *Dispatcher) Services() map[string]xfer.Handler {
 	services := map[string]xfer.Handler{serviceEmbed: dp.serveEmbed, serviceRerank: dp.serveRerank, serviceLoad: dp.serveLoad}
 	services[serviceImageLayout], services[serviceBackground] = dp.Images.serveImageLayout, dp.Background.serveBackground
+	services[serviceCheckGPU] = dp.serveCheckGPU
 	services[kvtransfer.ServiceShare] = dp.serveShare
 	for _, noDisk := range []bool{false, true} {
 		services[rpc.NoDiskService(serviceGenerate, noDisk)] = dp.serveGenerate

@@ -301,6 +301,17 @@ type PlaceScore struct {
 	Prefill float64 `json:"prefill_seconds"`
 	Cached  int     `json:"cached_tokens"`
 	Why     string  `json:"why,omitempty"` // it was no candidate
+	// Cost is what the policy cost compared: the sum of Queue, Fetch, Prefill and the terms below.
+	// scheduler/cost.go explains them. It is 0 under other policies.
+	Cost    float64 `json:"cost_seconds,omitempty"`
+	Forward float64 `json:"forward_seconds,omitempty"`
+	Decode  float64 `json:"decode_seconds,omitempty"`
+	Later   float64 `json:"later_seconds,omitempty"`
+	Harm    float64 `json:"harm_seconds,omitempty"`
+	Others  float64 `json:"others_seconds,omitempty"`
+	Evict   float64 `json:"evict_seconds,omitempty"`
+	Copy    float64 `json:"copy_seconds,omitempty"`
+	Role    float64 `json:"role_seconds,omitempty"`
 }
 
 // KVWay is how a node could get the KV of a prompt: "local", "fetched" from a node that

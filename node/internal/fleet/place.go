@@ -24,6 +24,10 @@ import (
 // Router places requests. The prefix match, the decision and its reservation happen under the lock
 // of the views.
 type Router struct {
+	// IsGPUTaken asks a node whether other programs hold the GPU memory that a model needs. It is set
+	// before the first request.
+	IsGPUTaken func(member.ID, reports.Target) bool
+
 	fleet     *Fleet
 	env       *proc.Env
 	cache     *kvcache.Cache // nil: no prefix cache
@@ -52,7 +56,12 @@ func (rt *Router) NamedScores(scores []scheduler.Score) []event.PlaceScore {
 	}
 	out := make([]event.PlaceScore, len(scores))
 	for i, s := range scores {
-		out[i] = event.PlaceScore{Node: rt.fleet.Name(s.Node), Seconds: (s.QueueMs + s.ForwardMs + s.FetchMs + s.PrefillMs) / 1000, Queue: s.QueueMs / 1000, Fetch: s.FetchMs / 1000, Prefill: s.PrefillMs / 1000, Cached: s.Cached, Why: s.Why}
+		out[i] = event.PlaceScore{Node: rt.fleet.Name(s.Node), Seconds: (s.QueueMs + s.ForwardMs + s.FetchMs + s.PrefillMs) / 1000, Cached: s.Cached, Why: s.Why,
+			Queue: s.QueueMs / 1000, Forward: s.ForwardMs / 1000, Fetch: s.FetchMs / 1000, Prefill: s.PrefillMs / 1000, Decode: s.DecodeMs / 1000,
+			Later: s.LaterMs / 1000, Harm: s.HarmMs / 1000, Others: s.OthersMs / 1000, Evict: s.EvictMs / 1000, Copy: s.CopyMs / 1000, Role: s.RoleMs / 1000}
+		if out[i].Seconds > 0 { // a preset's cost is no time
+			out[i].Cost = s.Cost / 1000
+		}
 	}
 	return out
 }
@@ -101,30 +110,48 @@ func (rt *Router) KVSource(m reports.Target, b *kvcache.Sequence, mayAsk, idle b
 
 // Place asks the scheduler. Release the reservation when the request has ended.
 func (rt *Router) Place(m reports.Target, tenant string, tokens []engine.Token, limit, need int, exclude []member.ID, begun bool) (scheduler.Decision, Reservation, error) {
+	var checked []member.ID
+	for {
+		d, reservation, err := rt.place(m, tenant, tokens, limit, need, exclude, checked, begun)
+		if !errors.Is(err, errCheckGPU) {
+			return d, reservation, err
+		}
+		if rt.IsGPUTaken(d.Node, m) {
+			rt.noteGPUTaken(d.Node, m)
+		}
+		checked = append(checked, d.Node)
+	}
+}
+
+// place reserves nothing if it returns errCheckGPU.
+func (rt *Router) place(m reports.Target, tenant string, tokens []engine.Token, limit, need int, exclude, checked []member.ID, begun bool) (scheduler.Decision, Reservation, error) {
 	now := time.Now()
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
 	rt.placed++
 	r := scheduler.Request{Model: m.Name, Tokens: len(tokens), Expected: min(limit, capacity.ResponseTokens), Exclude: exclude, Begun: begun, Keyed: tenant != "", Number: rt.placed, Seed: rand.Uint64()}
 	r.Home = rt.homes.Of(m.Digest)
-	chain, whole := rt.matchLocked(m, tenant, tokens, &r, now)
+	blocks := rt.matchLocked(m, tenant, tokens, &r, now)
 	state := rt.stateLocked(m, now)
 	rt.allowGrowthLocked(state, m, need)
 	rt.markTakenGPUsLocked(state, m)
-	rt.reserveCheckpointsLocked(state, r, whole)
-	rt.addRoutedLocked(state, m, chain)
+	rt.reserveCheckpointsLocked(state, r, blocks.whole)
+	rt.addRoutedLocked(state, m, blocks.best)
 	r.Queues = rt.withTrafficLocked(nil, state, m, now)
-	turn := rt.mu.replicas.Turn(m.Key(), chain, r.BlockTokens, r.Tokens, now)
+	turn := rt.mu.replicas.Turn(m.Key(), blocks.best, r.BlockTokens, r.Tokens, now, blocks.others...)
 	r.Conversation = turn.Conversation
 	r.Conversation.MayPrefetch = r.Conversation.MayPrefetch && rt.env.Config.BackgroundPrefill != "off"
 	d, err := rt.policy(state, r)
 	if err != nil {
 		return d, Reservation{}, rt.explainUnknownLocked(m, err)
 	}
-	if rt.mu.views[d.Node].member.Serves() { // a request that waits for a sleeper may yet go elsewhere
-		rt.mu.index.Predict(d.Node, chain, now.Add(predictTime))
+	if d.Policy == "cost" && !slices.Contains(checked, d.Node) && rt.loadsOnGPULocked(d.Node, m) {
+		return d, Reservation{}, errCheckGPU
 	}
-	placed := routing.Placement{Tokens: d.Compute, Rate: prefillRate(state, d.Node, m), Blocks: chain, BlockTokens: r.BlockTokens, Turn: turn.Decided(d)}
+	if rt.mu.views[d.Node].member.Serves() { // a request that waits for a sleeper may yet go elsewhere
+		rt.mu.index.Predict(d.Node, blocks.on(d.Node), now.Add(predictTime))
+	}
+	placed := routing.Placement{Tokens: d.Compute, Rate: prefillRate(state, d.Node, m), Blocks: blocks.best, BlockTokens: r.BlockTokens, Turn: turn.Decided(d)}
 	return d, rt.reserveLocked(d.Node, m.Key(), placed, now), nil
 }
 
@@ -148,77 +175,6 @@ func (rt *Router) explainUnknownLocked(m reports.Target, err error) error {
 		}
 	}
 	return err
-}
-
-// matchLocked fills in which nodes have cached a prefix of the prompt, and returns the
-// prompt's block ids. Where nodes use different KV formats, the one with the longest cached
-// prefix counts. whole reports that it has whole-sequence states.
-func (rt *Router) matchLocked(m reports.Target, tenant string, tokens []engine.Token, r *scheduler.Request, now time.Time) (best []block.ID, whole bool) {
-	if rt.cache == nil {
-		return nil, false
-	}
-	key, longest := rt.cache.Key, -1
-	for _, l := range rt.kvFormatsLocked(m) {
-		chain := key.Chain(key.Root(l.Fingerprint, tenant), tokens, l.BlockTokens)
-		checkpoints := block.Checkpoints{Key: key, Tokens: tokens, Blocks: chain, BlockTokens: l.BlockTokens, StateBytes: l.StateBytes, Whole: l.WholeTokenBytes > 0}
-		holdings, cached := rt.restorableLocked(checkpoints, now), 0
-		for _, h := range holdings {
-			cached = max(cached, (h.Run-h.Predicted)*l.BlockTokens)
-		}
-		if cached > longest {
-			best, longest = chain, cached
-			r.Holdings, r.BlockTokens, r.BytesPerToken, r.StateBytes = holdings, l.BlockTokens, l.KVBytes, max(l.StateBytes+len(tokens)*l.WholeTokenBytes, 0)
-			whole = checkpoints.Whole
-		}
-	}
-	return best, whole
-}
-
-// Roots returns the ids that a tenant's blocks of a model follow, in each KV format of the cluster.
-func (rt *Router) Roots(m reports.Target, tenant string) (roots []block.ID) {
-	if rt.cache == nil {
-		return nil
-	}
-	for _, own := range rt.cache.ModelStats() { // it may not be in a report yet
-		if own.Name == m.Name {
-			roots = append(roots, rt.cache.Key.Root(own.Fingerprint, tenant))
-		}
-	}
-	rt.mu.Lock()
-	defer rt.mu.Unlock()
-	for _, l := range rt.kvFormatsLocked(m) {
-		if root := rt.cache.Key.Root(l.Fingerprint, tenant); !slices.Contains(roots, root) {
-			roots = append(roots, root)
-		}
-	}
-	return roots
-}
-
-// kvFormatsLocked returns one report for each KV fingerprint of a model. Those of nodes that
-// have it loaded come first: the others report their settings at the time they last had.
-// Legacy fingerprints come last.
-func (rt *Router) kvFormatsLocked(m reports.Target) (formats []*reports.ModelLoad) {
-	var legacy []*reports.ModelLoad
-	add := func(l *reports.ModelLoad) {
-		if !slices.ContainsFunc(formats, func(o *reports.ModelLoad) bool { return o.Fingerprint == l.Fingerprint }) {
-			formats = append(formats, l)
-		}
-	}
-	for _, loaded := range []bool{true, false} {
-		for id, v := range rt.mu.views {
-			l := v.model(m, id == member.ID(rt.env.ID))
-			if l == nil || l.Loaded != loaded || l.BlockTokens <= 0 || l.Fingerprint == (block.Fingerprint{}) {
-				continue
-			}
-			if add(l); l.LegacyFingerprint != (block.Fingerprint{}) {
-				legacy = append(legacy, &reports.ModelLoad{Fingerprint: l.LegacyFingerprint, BlockTokens: l.BlockTokens, KVBytes: l.KVBytes})
-			}
-		}
-	}
-	for _, l := range legacy {
-		add(l)
-	}
-	return formats
 }
 
 // stateLocked is what is known of all nodes about one model.
@@ -304,19 +260,6 @@ func (rt *Router) allowGrowthLocked(s scheduler.State, m reports.Target, need in
 		}
 		if l.FastContext > 0 && need > max(l.FastContext, l.Context) { // its rates are those of the fast layout
 			known.LoadMs += capacity.OffloadMs(min(m.Size, int64(need-l.FastContext)*int64(max(l.KVBytes, 0))))
-		}
-	}
-}
-
-// markTakenGPUsLocked keeps conversations from nodes that would load a model beside a game.
-func (rt *Router) markTakenGPUsLocked(s scheduler.State, m reports.Target) {
-	for _, node := range s.Nodes {
-		placing := rt.mu.views[node.ID].load.Placing
-		if placing == nil || !slices.Contains(placing.GPUTaken, m.Digest) {
-			continue
-		}
-		for i := range node.Models {
-			node.Models[i].GPUTaken = node.Models[i].LoadMs > 0
 		}
 	}
 }

@@ -4,9 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
-	"time"
 
 	"tandem/cluster/member"
 	"tandem/node/engine"
@@ -15,15 +13,6 @@ import (
 	"tandem/node/internal/runner"
 	"tandem/scheduler"
 )
-
-// gpuCheckKept is how long a look at the GPU's free memory holds. Each look may start a process.
-const gpuCheckKept = 2 * time.Minute
-
-// gpuCheck is whether other programs left a model its GPU memory.
-type gpuCheck struct {
-	taken bool
-	at    time.Time
-}
 
 // workSince returns, by digest, the requests that the nodes have counted since some earlier counters,
 // and the counters of now.
@@ -73,46 +62,12 @@ func (pl *Placer) plannedMove(digest string) scheduler.ModelMove {
 	return scheduler.ModelMove{}
 }
 
-// checkGPU tells the planner if this node only seems to be a faster place for a model. Reports describe
-// GPUs as if no other program used them.
-func (pl *Placer) checkGPU(m reports.Target) {
-	pl.mu.Lock()
-	last := pl.gpuChecks[m.Digest]
-	pl.mu.Unlock()
-	if time.Since(last.at) >= gpuCheckKept {
-		pl.recordGPUCheck(m.Digest, pl.planner.runner.CheckGPU(m.Model))
-	}
-}
-
-func (pl *Placer) recordGPUCheck(digest string, err error) {
-	pl.mu.Lock()
-	defer pl.mu.Unlock()
-	pl.gpuChecks[digest] = gpuCheck{taken: err != nil, at: time.Now()}
-}
-
-// gpuTakenLocked lists the digests for which a recent check has failed.
-func (pl *Placer) gpuTakenLocked() (digests []string) {
-	maps.DeleteFunc(pl.gpuChecks, func(_ string, c gpuCheck) bool { return time.Since(c.at) >= gpuCheckKept })
-	for digest, c := range pl.gpuChecks {
-		if c.taken {
-			digests = append(digests, digest)
-		}
-	}
-	slices.Sort(digests)
-	return digests
-}
-
 // move loads a model for which this node is the faster place. Memory that is in use is no failure,
 // which would also hold up the model's pins.
 func (pl *Placer) move(ctx context.Context, m reports.Target, why string) error {
-	rn := pl.planner.runner
-	err := rn.CheckGPU(m.Model)
-	if err == nil {
-		pl.planner.env.Log.Info("loading a model in a faster place", "model", m.Name, "reason", why)
-		err = rn.MoveHere(ctx, m.Model, runner.ContextNeed(pl.plannedMove(m.Digest).Tokens, 0, 0), why)
-	}
+	pl.planner.env.Log.Info("loading a model in a faster place", "model", m.Name, "reason", why)
+	err := pl.planner.runner.MoveHere(ctx, m.Model, runner.ContextNeed(pl.plannedMove(m.Digest).Tokens, 0, 0), why)
 	if errors.Is(err, runner.ErrGPUTaken) || errors.Is(err, engine.ErrNoFreeMemory) {
-		pl.recordGPUCheck(m.Digest, err)
 		return nil
 	}
 	return err

@@ -42,8 +42,6 @@ type Placer struct {
 	plan     reports.ModelPlan // the last one, whoever made it
 	own      bool              // this node made it, and still plans
 	replicas []models.Model    // as last reported
-
-	gpuChecks map[string]gpuCheck // by digest
 }
 
 // order is something to do with a model.
@@ -157,7 +155,7 @@ func newPlacer(p *Planner, library *library.Library, pipelines *pipeline.Manager
 		}
 		return 0
 	}
-	return &Placer{planner: p, library: library, pipelines: pipelines, gpuChecks: map[string]gpuCheck{}, jobs: jobs.New(p.env, jobs.Pauses{Done: resultSeen, Min: failedMin, Max: failedMax, Of: pauseOf}, warn)}
+	return &Placer{planner: p, library: library, pipelines: pipelines, jobs: jobs.New(p.env, jobs.Pauses{Done: resultSeen, Min: failedMin, Max: failedMax, Of: pauseOf}, warn)}
 }
 
 // start begins the orders that are new, given with their reasons, and cancels the copies that are gone.
@@ -214,10 +212,12 @@ func (pl *Placer) do(ctx context.Context, o order, why string) error {
 		return pl.library.Copier.RefreshReplica(ctx, m.Model)
 	case err != nil:
 		return err
+	case (o.action == actPreload || o.action == actAdd) && p.runner.CheckGPU(m.Model) != nil:
+		return nil // the next report tells the planner
 	case o.action == actPreload:
 		return pl.preload(ctx, m)
 	case o.action == actCheckGPU:
-		pl.checkGPU(m)
+		p.runner.RenewGPUCheck(m.Model)
 		return nil
 	case o.action == actMove:
 		return pl.move(ctx, m, why)

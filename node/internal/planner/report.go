@@ -64,10 +64,10 @@ func (pl *Placer) Report(r *reports.LoadReport, list []models.Model) {
 		Preloads: c.KeepAlive != 0, DiskBytes: free, BudgetBytes: budget - copied, Failed: pl.failed()}
 	r.Placing.SeveralGPUs = hasSeveralGPUs(p.runner.Drivers.Devices())
 	r.Placing.Moves = c.KeepAlive != 0
+	r.Placing.GPUTaken = p.runner.GPUTaken()
 	r.Placing.Removed = p.fleet.Catalog.Removed()
 	pl.mu.Lock()
 	defer pl.mu.Unlock()
-	r.Placing.GPUTaken = pl.gpuTakenLocked()
 	if pl.replicas = replicas; pl.own {
 		r.Placing.Plan = new(pl.plan)
 	}

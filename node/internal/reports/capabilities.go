@@ -37,6 +37,9 @@ var Features = map[string]string{
 // CapBackground is the capability of a node that runs background prefills, as an engine or a stage.
 const CapBackground = "background-prefill"
 
+// CapGPUCheck is the capability of a node that says whether other programs leave a model its GPU.
+const CapGPUCheck = "gpu-check"
+
 // CapSleep is the capability of a node that takes announcements of sleep, and wakes others.
 const CapSleep = "sleep"
 

@@ -2,7 +2,6 @@ package runner
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -26,9 +25,6 @@ const (
 	// evictionGain is the share of the wait that a model must save by evicting an unused one.
 	evictionGain = 0.3
 )
-
-// ErrGPUTaken refuses a move to a GPU whose memory is in use.
-var ErrGPUTaken = errors.New("the GPU's memory is in use")
 
 // served records a request that an engine of m has finished.
 func (rn *Runner) served(m *Model, r engine.Result) {
@@ -214,7 +210,8 @@ func (rn *Runner) unusedOnGPUs(except engine.Spec) (all []unusedEngine) {
 	return all
 }
 
-// move reloads a model once its running requests have ended. New ones wait for the load.
+// move reloads a model once its running requests have ended. New ones wait for the load, but only so long
+// for those requests: then they are admitted, and the move is put off.
 func (rn *Runner) move(ctx context.Context, l engine.LoadedModel, m *Model, to *fasterLayout) error {
 	lease := rn.Pool.Borrow(l.Spec)
 	if lease == nil { // the node is paused, or another load comes first
@@ -232,7 +229,6 @@ func (rn *Runner) move(ctx context.Context, l engine.LoadedModel, m *Model, to *
 	}
 	_, lost := m.placement.found()
 	rn.env.Log.Info("moving a model to a faster place", "model", l.Spec.Name, "to", to.layout.Offload.Reason, "lost_seconds", lost.Seconds())
-	m.placement.moved(time.Now())
 
 	// The pool would not evict for memory that another program holds.
 	for _, other := range to.evicts {
@@ -251,7 +247,16 @@ func (rn *Runner) move(ctx context.Context, l engine.LoadedModel, m *Model, to *
 	moving.Store(new(charged(to.least, spec)))
 	defer moving.Store(nil)
 	lease.Retire(why)
+	stop := rn.readmitAfter(l.Spec, why, m.placement.drainLimit())
 	reloaded, err := rn.Pool.Preload(ctx, spec, why)
+	stop()
+	if err == nil && reloaded.Engine() == m.Engine {
+		rn.env.Log.Info("a move was put off, because a long response is running", "model", l.Spec.Name)
+		m.placement.putOff()
+		reloaded.Release(nil)
+		return nil
+	}
+	m.placement.moved(time.Now())
 	if err != nil {
 		return err
 	}
@@ -264,19 +269,25 @@ func (rn *Runner) move(ctx context.Context, l engine.LoadedModel, m *Model, to *
 	return nil
 }
 
-// CheckGPU returns ErrGPUTaken if other programs, such as a game, leave a model too little GPU memory.
-// It reads free memory, which is too slow for the request path.
-func (rn *Runner) CheckGPU(m models.Model) error {
-	r := rn.Layouts.requestMinimal(m, GenerateSpec(m))
-	if len(layout.UsableGPUs(r.Devices)) == 0 {
-		return nil
-	}
-	foreign := -unusedCharge(rn.Drivers.QueryDevicesFor(m), rn.Pool.Residents())
-	beside, err := engine.PlanLayout(without(r, engine.Memory{Device: max(0, foreign)}))
-	if err != nil || cramped(r, beside) {
-		return ErrGPUTaken
-	}
-	return nil
+// readmitAfter ends the retirement of an engine once a request may have waited so long for it to drain.
+func (rn *Runner) readmitAfter(spec engine.Spec, why string, limit time.Duration) (stop func()) {
+	ctx, stop := context.WithCancel(rn.env.Stopping)
+	rn.env.Go(func() {
+		tick := time.NewTicker(limit)
+		defer tick.Stop()
+		for {
+			select {
+			case <-ctx.Done():
+				return
+			case <-tick.C:
+				if rn.Pool.Waiting() > 1 { // the move's own load waits too
+					rn.Pool.Readmit(spec, why)
+					return
+				}
+			}
+		}
+	})
+	return stop
 }
 
 // cramped reports whether a model would be much faster with the plan for r than with l.
@@ -297,18 +308,23 @@ func (rn *Runner) Cramped(m models.Model) bool {
 // MoveHere loads a model whose requests another node serves more slowly, or reloads it if it is
 // Cramped. It evicts only GPU replicas and models that are not in use. need is as for Acquire.
 func (rn *Runner) MoveHere(ctx context.Context, model models.Model, need int, why string) error {
+	if err := rn.CheckGPU(model); err != nil {
+		return err
+	}
 	spec := rn.loadedAs(GenerateSpec(model))
 	for _, l := range rn.Pool.Loaded() {
 		if m := rn.Serving(spec); l.Spec == spec && m != nil && m.placement != nil {
 			if faster := rn.review(l, m); faster != nil {
 				return rn.move(ctx, l, m, faster)
 			}
+			rn.recordGPUCheck(model, true)
 			return ErrGPUTaken
 		}
 	}
 	inUse := func(r engine.Resident) bool { return !isUnused(r) && r.Kind != engine.KindReplica }
 	offer := rn.Layouts.LocalOffer(model)
 	if victims, fits := rn.Pool.Victims(offer.Memory, rn.Pool.Capacity()); !rn.IsLoaded(model.Name) && (!fits || slices.ContainsFunc(victims, inUse)) {
+		rn.recordGPUCheck(model, true)
 		return engine.ErrNoFreeMemory
 	}
 	if offer.Fast.Context > 0 {

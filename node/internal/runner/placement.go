@@ -101,6 +101,7 @@ type placement struct {
 	reviewed time.Time
 	waited   time.Duration // by the requests since then
 	faster   *fasterLayout // nil: the last review found none
+	drain    time.Duration // see drainLimit
 }
 
 // fasterLayout is what a reload would give.
@@ -130,7 +131,7 @@ func newPlacement(r engine.LayoutRequest, l engine.Layout, t *traffic, took time
 	defer t.mu.Unlock()
 	t.regret.Clear()
 	reload := time.Duration(capacity.LoadMs(1000*took.Seconds(), r.Geometry.WeightBytes)) * time.Millisecond
-	return &placement{request: r, layout: l, traffic: t, loaded: now, reload: reload}
+	return &placement{request: r, layout: l, traffic: t, loaded: now, reload: reload, drain: reload}
 }
 
 // record adds the wait of a request.
@@ -182,9 +183,8 @@ func (p *placement) pays(now time.Time, idle bool, running int) bool {
 	if p.faster == nil {
 		return false
 	}
-	// Without a pause, a reload stalls a request for each that runs, and the next one. Counting that
-	// twice leaves time for a pause to come.
-	cost := 2 * p.reload * time.Duration(1+running)
+	// Without a pause, the drain and the reload stall a request for each that runs, and the next one.
+	cost := (p.drain + p.reload) * time.Duration(1+running)
 	if idle && t.idleLocked(now) >= pauseMin {
 		cost = t.stallLocked(p.reload, now)
 	}
@@ -199,6 +199,21 @@ func (p *placement) pays(now time.Time, idle bool, running int) bool {
 		cost += other.reload
 	}
 	return t.regret.Pays(1000*cost.Seconds(), now)
+}
+
+// drainLimit is how long a move lets new requests wait for the running ones to end.
+func (p *placement) drainLimit() time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.drain
+}
+
+// putOff records that the running requests took longer than that. The next attempt allows them twice
+// as long, and so comes only once more time is lost.
+func (p *placement) putOff() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.drain *= 2
 }
 
 // moved records that the model is reloaded now.

@@ -50,6 +50,7 @@ type Runner struct {
 	draftName     atomic.Pointer[string] // of --draft-model; nil: none
 
 	ramTier        ramTier
+	gpuChecks      gpuChecks
 	requestEnded   chan struct{} // one slot; wakes watchPlacements
 	expectedSplits sync.Map      // keys: the engine.Specs that the pool admits without memory
 

@@ -232,6 +232,9 @@ func (m *machine) tuneEngine(o engine.LoadOptions, fake *enginetest.Options) {
 	if o.Stage.CutsGraph() { // the fake's stages exchange vectors of a fixed width
 		fake.CutWidth = 0
 	}
+	if o.KVType == "q8_0" {
+		fake.KVLayers /= 2
+	}
 	fake.BatchTime = func(b *engine.Batch) time.Duration { return m.batchTime(p, b) }
 }
 

@@ -12,8 +12,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"tandem/internal/need"
 )
 
 var (
@@ -197,27 +195,4 @@ func checkExampleHome(t *testing.T) {
 		t.Errorf("the run gave %+v, want two requests in 1 to 1.05 times %.2f s", got, bound)
 	}
 	recordedResults(t) // which checks the file
-}
-
-// The second turn shows a conversation. It is answered on the slow server while the desktop loads the model.
-func TestTheModelGoesAheadOfAMovingChat(t *testing.T) {
-	need.Slow(t)
-	h := home{machines: []machineSpec{{device: rtx3090, history: startsWithOtherModel}, miniPC}, entry: 1}
-	chat := agent{name: "a", system: chatPrompt, turns: slices.Repeat([]turn{{pause: 10 * time.Second, added: 100, output: 200}}, 4)}
-	if got := h.run(t, []agent{chat}, byTandem); !slices.Equal(got.requests, []int{2, 2}) {
-		t.Errorf("the desktop and the server answered %v turns, want two each", got.requests)
-	}
-}
-
-func TestAChatStaysAwayFromAGame(t *testing.T) {
-	need.Slow(t)
-	playing := func(m *machine) {
-		startsWithOtherModel(m)
-		m.SetGPUTaken(18 << 30)
-	}
-	h := home{machines: []machineSpec{{device: rtx3090, history: playing}, miniPC}, entry: 1}
-	chat := agent{name: "a", system: chatPrompt, turns: slices.Repeat([]turn{{pause: 10 * time.Second, added: 100, output: 200}}, 20)}
-	if got := h.run(t, []agent{chat}, byTandem); got.requests[0] > 0 {
-		t.Errorf("the desktop answered %d turns during a game", got.requests[0])
-	}
 }

@@ -1,0 +1,69 @@
+package enginepath
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"tandem/internal/need"
+)
+
+func shortChat(turns int) agent {
+	return agent{name: "a", system: chatPrompt, turns: slices.Repeat([]turn{{pause: 10 * time.Second, added: 100, output: 200}}, turns)}
+}
+
+// twoAgents keep each other waiting if they share a machine.
+func twoAgents() []agent {
+	turns := slices.Repeat([]turn{{pause: time.Second, added: 3500, output: 200}}, 14)
+	return []agent{{name: "a", system: subagentPrompt, turns: turns}, {name: "b", system: subagentPrompt, turns: turns}}
+}
+
+func playsWithOtherModel(m *machine) {
+	startsWithOtherModel(m)
+	m.startGame()
+}
+
+// The slow server answers the first turn, while the desktop loads the model.
+func TestTheModelGoesAheadOfAMovingChat(t *testing.T) {
+	need.Slow(t)
+	h := home{machines: []machineSpec{{device: rtx3090, history: startsWithOtherModel}, miniPC}, entry: 1}
+	if got := h.run(t, []agent{shortChat(4)}, byTandem); !slices.Equal(got.requests, []int{2, 2}) {
+		t.Errorf("the desktop and the server answered %v turns, want three and one", got.requests)
+	}
+}
+
+func TestWorkStaysAwayFromAGame(t *testing.T) {
+	need.Slow(t)
+	longPrompt := agent{name: "a", system: coderPrompt, turns: []turn{{added: 2000, output: 100}}}
+	for name, c := range map[string]struct {
+		other  machineSpec
+		people []agent
+	}{
+		"a chat on a slow machine":        {miniPC, []agent{shortChat(12)}},
+		"two agents on an equal card":     {free3090, twoAgents()},
+		"a long prompt on a slow machine": {machineSpec{device: m4Max}, []agent{longPrompt}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			h := home{machines: []machineSpec{{device: rtx3090, history: playsWithOtherModel}, c.other}, entry: 1}
+			if got := h.run(t, c.people, byTandem); got.requests[0] > 0 {
+				t.Errorf("the desktop answered %d turns during a game", got.requests[0])
+			}
+		})
+	}
+}
+
+// The fast card comes back while a conversation runs on the slow machine, whose KV it cannot use.
+func TestAPrefetchToAnotherKVFormatCounts(t *testing.T) {
+	need.Slow(t)
+	otherFormat := func(m *machine) {
+		m.Spec.Flags += " --kv-type q8_0"
+		m.startMeasured()
+	}
+	h := home{machines: []machineSpec{{device: rtx3090, history: otherFormat}, miniPC}, entry: 1,
+		events: []event{{beforeWork, 0, goesOff}, {200 * time.Second, 0, comesOn}}}
+	a := shortChat(10)
+	a.system.tokens = 60_000
+	if got := h.run(t, []agent{a}, byTandem); got.requests[0] < 4 {
+		t.Errorf("the card and the server answered %v turns, want at least four on the card", got.requests)
+	}
+}
