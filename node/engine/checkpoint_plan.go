@@ -104,9 +104,6 @@ func (e *Engine) planCheckpoints(s *Sequence, r Request) {
 		p.wanted = append(p.wanted, stop{pos: cutPoint(s.tokens, pos, p.block), required: true, periodic: true})
 	}
 	end := stop{pos: PromptCheckpoint(s.prompt, p.block), transient: true, required: r.Keep}
-	if e.inPasses() { // the CPU computes the rest, so each token of it counts
-		end.pos = max(0, s.prompt-promptTail)
-	}
 	for ; insideImage(s.tokens, end.pos); end.pos++ { // the next question should not encode it again
 		end.required = true
 	}

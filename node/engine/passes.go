@@ -190,7 +190,7 @@ func passCost(tokens, pass, unit int) int { return tokens/pass*unit + min(tokens
 // fitStops moves the stops of a prompt to where they cost no further pass. The stop at its end stays,
 // because the CPU computes the few tokens after it. Earlier ones in wanted get the first choice.
 func (e *Engine) fitStops(s *Sequence, wanted []stop) []stop {
-	end := s.prompt - promptTail
+	end := PromptCheckpoint(s.prompt, s.checkpoints.block)
 	var fitted, movable []stop
 	for _, w := range wanted {
 		if w.pos > s.computed && w.pos < end && (w.periodic || !w.required) {
@@ -219,19 +219,15 @@ func (e *Engine) fitStops(s *Sequence, wanted []stop) []stop {
 	return fitted
 }
 
-// freeStop is the last position up to most that divides the tokens between two others without adding
-// a pass, or from if there is none.
+// freeStop is the last block boundary up to most that divides the tokens between two positions without
+// adding a pass, or from if there is none. Elsewhere, later prompts would not find the checkpoint.
 func (e *Engine) freeStop(s *Sequence, from, most, to int) int {
 	pass, unit := e.fullPass(), max(1, e.hostTokens())
 	whole := passCost(to-from, pass, unit)
-	atPass := from + (most-from)/pass*pass
-	for pos := most; pos > atPass; pos = cutPoint(s.tokens, pos-1, s.checkpoints.block) {
+	for pos := most; pos > from; pos = cutPoint(s.tokens, pos-1, s.checkpoints.block) {
 		if passCost(pos-from, pass, unit)+passCost(to-pos, pass, unit) <= whole {
 			return pos
 		}
 	}
-	if insideImage(s.tokens, atPass) {
-		return max(from, cutPoint(s.tokens, atPass, s.checkpoints.block))
-	}
-	return atPass
+	return from
 }

@@ -132,11 +132,11 @@ func TestShortPromptsShareAPass(t *testing.T) {
 // savedAt notes the checkpoints that outlast a turn.
 type savedAt struct {
 	*checkpointed
-	lasting []int
+	all, lasting []int
 }
 
 func (s *savedAt) SaveState(c engine.Checkpoint, offset int) int {
-	if !c.Transient {
+	if s.all = append(s.all, len(c.Tokens)); !c.Transient {
 		s.lasting = append(s.lasting, len(c.Tokens))
 	}
 	return s.checkpointed.SaveState(c, offset)
@@ -147,6 +147,9 @@ func session(t *testing.T, e *engine.Engine, system, tokens int) []int {
 	text := words(t, prompt(tokens))
 	saved := &savedAt{checkpointed: &checkpointed{streamed: &streamed{shelved: newShelf(64).open(text, "")}, states: map[string][]byte{}}}
 	submit(t, e, engine.Request{Tokens: text, Branches: []int{system}, MaxTokens: 1, Blocks: saved}).Wait()
+	if slices.ContainsFunc(saved.all, func(pos int) bool { return pos%64 != 0 }) {
+		t.Errorf("of the checkpoints at %v, a longer prompt finds only those at block boundaries", saved.all)
+	}
 	return saved.lasting
 }
 
@@ -158,6 +161,18 @@ func TestACheckpointPrecedesTheEndOfTheSystemPrompt(t *testing.T) {
 	if got, want := session(t, e, 7300, 7400), []int{6784, 7296}; !slices.Equal(got, want) {
 		t.Errorf("checkpoints at %v, want %v", got, want)
 	}
+}
+
+func TestALongConversationKeepsPeriodicCheckpoints(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		pc := &gamingPC{copying: 4 * time.Second}
+		e := pc.start(t, largeState)
+		session(t, e, 0, 7001)
+		pc.passes = nil
+		if saved := session(t, e, 0, 8900); len(pc.passes) != 1 || !slices.Equal(saved, []int{8832}) {
+			t.Errorf("a turn across position 8,192 took passes of %v tokens, and left checkpoints at %v", pc.passes, saved)
+		}
+	})
 }
 
 func TestCheckpointsCostNoPass(t *testing.T) {
