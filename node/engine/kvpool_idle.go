@@ -5,10 +5,10 @@ import "slices"
 // In a unified cache every step also reads the rows of idle conversations. Both that and a restore
 // cost in proportion to the rows, so the two are compared in the number of such reads.
 const (
-	// restoreReads is the ratio of a GPU's memory bandwidth, some 500 GB/s, to that of a restore.
-	restoreReads = 256
-	// gapReads follow the shedding, until the backend closes the gap that the rows leave.
-	gapReads = 64
+	// restoreReads is the ratio of a GPU's memory bandwidth, some 500 GB/s, to that of a restore from RAM.
+	restoreReads = 128
+	// gapReads usually follow the shedding, until the backend closes the gap that the rows leave.
+	gapReads = 16
 	// promptTokensPerRead attend to a row in the time that it takes to read it.
 	promptTokensPerRead = 10
 	// Idle rows always stay while they are at most an idleShare-th of the weights.

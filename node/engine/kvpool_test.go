@@ -196,7 +196,7 @@ func TestIdleConversationLeavesAUnifiedPool(t *testing.T) {
 		r.submit("chat", "c"+prompt(499), 1, 0)
 		turns(t, r.engine, -1)
 		r.submit("other", "other", 300, 0)
-		turns(t, r.engine, 150)
+		turns(t, r.engine, 80)
 		if got := r.engine.Stats().Resident; got != 500 {
 			t.Errorf("unified %v: %d of 500 idle rows stay beside a short response", unified, got)
 		}

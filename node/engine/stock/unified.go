@@ -3,9 +3,7 @@ package stock
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"slices"
-	"sort"
 
 	"tandem/node/engine"
 )
@@ -17,19 +15,11 @@ import (
 // A cell may belong to several sequences. That of a sliding-window layer is reused as soon as it
 // has left the window of its only sequence, so those are never shared.
 
-const (
-	// A step reads all cells up to the last one in use. Gaps below it are closed once they have been
-	// there for compactAfter steps, which cost about as much as moving the rows.
-	compactAfter = 64
-	// compactShare is the part of the used cells that gaps may add.
-	compactShare = 16
-)
-
 // unifiedCache is nil in a model that has a stream for each sequence.
 type unifiedCache struct {
 	scratch engine.SeqID
 	caches  [][]*tensor // the tensors of each of stateFormat.caches
-	freed   int         // steps since many rows were dropped, from 1; 0: none were
+	gaps    gaps
 }
 
 // isWindow reports whether a cache is that of the sliding-window layers.
@@ -217,23 +207,31 @@ func (m *model) shareUnified(src, dst engine.SeqID, n, keep int) error {
 	if err := m.cut(dst, n); err != nil || m.info.WindowRows == 0 {
 		return err
 	}
-	first, window := max(0, n-max(keep, 1)), len(m.unified.caches)-1 // llama.cpp takes the sequence's end from the window
-	before, err := m.locate(dst, first, n)
+	if err := m.rewriteWindow(dst, max(0, n-max(keep, 1))); err != nil { // llama.cpp takes the sequence's end from the window
+		return err
+	}
+	s.lost = max(0, n-keep)
+	return nil
+}
+
+// rewriteWindow gives the rows of seq from first on free cells of their own in the sliding-window layers,
+// and drops earlier ones there.
+func (m *model) rewriteWindow(seq engine.SeqID, first int) error {
+	s, window := &m.sequences[seq], len(m.unified.caches)-1
+	before, err := m.locate(seq, first, s.rows)
 	if err != nil {
 		return err
 	}
 	cells := make([][]int32, window+1)
 	cells[window] = s.positions[first:]
-	if err := m.loadCells(dst, cells, 0, nil); err != nil {
+	if err := m.loadCells(seq, cells, 0, nil); err != nil {
 		return err
 	}
-	after, err := m.locate(dst, first, n)
-	if err != nil {
-		return err
+	after, err := m.locate(seq, first, s.rows)
+	if err == nil {
+		m.moveRows(before, after)
 	}
-	m.moveRows(before, after)
-	s.lost = max(0, n-keep)
-	return nil
+	return err
 }
 
 func (m *model) copyUnified(src, dst engine.SeqID, n int) error {
@@ -266,71 +264,6 @@ func (m *model) resumeUnified(seq engine.SeqID, next int32, embd bool) error {
 	}
 	start := s.firstRowAt(next)
 	return m.rewriteKeepingState(seq, start, slices.Repeat([]int32{next - 1}, s.rows-start))
-}
-
-func (m *model) noteFreed(rows int) {
-	if rows >= cellPadding {
-		m.unified.freed = max(m.unified.freed, 1)
-	}
-}
-
-// compactWhenDue precedes every decode. After an error, the sequence that it was moving is empty.
-func (m *model) compactWhenDue() error {
-	u := m.unified
-	if u == nil || u.freed == 0 || m.format == nil {
-		return nil
-	}
-	if u.freed++; u.freed <= compactAfter {
-		return nil
-	}
-	defer func() { u.freed = 0 }()
-	cells, users, err := m.census()
-	if err != nil {
-		return err
-	}
-	used, extent := 0, 0
-	for cell, n := range users {
-		if n > 0 {
-			used++
-			extent = cell + 1
-		}
-	}
-	if padCells(extent) <= padCells(used+used/compactShare) {
-		return nil
-	}
-	for seq, own := range cells {
-		s := &m.sequences[seq]
-		shared := sort.Search(len(own), func(row int) bool { return users[own[row]] == 1 })
-		high := slices.IndexFunc(own[shared:], func(cell int32) bool { return int(cell) >= used })
-		if high < 0 {
-			continue
-		}
-		start := s.firstRowAt(s.positions[shared+high])
-		if err := m.rewriteKeepingState(engine.SeqID(seq), start, slices.Clone(s.positions[start:])); err != nil {
-			m.clearSequence(engine.SeqID(seq))
-			return fmt.Errorf("compacting the KV cache: %w", err)
-		}
-	}
-	return nil
-}
-
-// census lists the cells of each sequence in the first cache, and counts the sequences of each cell.
-func (m *model) census() (cells [][]int32, users []int32, err error) {
-	users = make([]int32, api.Cells(m.ctx))
-	for seq, s := range m.sequences {
-		located, err := m.locate(engine.SeqID(seq), 0, s.rows)
-		if err != nil {
-			return nil, nil, err
-		}
-		if slices.Contains(located[0], noCell) { // all layers have a window, and reuse their cells anyway
-			return nil, nil, nil
-		}
-		for _, cell := range located[0] {
-			users[cell]++
-		}
-		cells = append(cells, located[0])
-	}
-	return cells, users, nil
 }
 
 // learnCaches assigns the tensors to the caches of a state, from the sample in sequence 0.

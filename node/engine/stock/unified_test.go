@@ -87,15 +87,9 @@ func (w *twins) checkRow(seq engine.SeqID, row int) {
 
 // extent is the number of cells that a step reads, and how many of them are in use.
 func extent(t *testing.T, m *model) (cells, used int) {
-	_, users, err := m.census()
+	c, err := m.census(0)
 	must(t, err)
-	for cell, n := range users {
-		if n > 0 {
-			cells = cell + 1
-			used++
-		}
-	}
-	return cells, used
+	return c.extent, c.used
 }
 
 func TestUnifiedCacheComputesWhatStreamsDo(t *testing.T) {
@@ -190,7 +184,7 @@ func TestUnifiedCacheSharesPrefixesAndClosesGaps(t *testing.T) {
 			for seq := range engine.SeqID(3) {
 				w.clear(seq)
 			}
-			for pos := 300; pos < 302+compactAfter; pos++ {
+			for pos := 300; pos < 300+moveReads/4; pos++ {
 				var b engine.Batch
 				b.Add(int32(pos%200), pos, 3, true)
 				w.decode(&b)
@@ -199,6 +193,29 @@ func TestUnifiedCacheSharesPrefixesAndClosesGaps(t *testing.T) {
 				t.Errorf("a step reads %d cells for %d rows", cells, used)
 			}
 		})
+	}
+}
+
+// A short conversation begins with the first tokens of a long one, of which it gets a copy in the window's cache.
+func TestUnifiedCacheClosesGapsOfItsWindow(t *testing.T) {
+	o := engine.LoadOptions{Sequences: 4, Context: 2048, Batch: 512, MicroBatch: 512, Block: 8}
+	w := &twins{t: t, unified: loadTiny(t, gguftest.Named("gemma4", 0), unifiedOptions(o, 2048)), streams: loadTiny(t, gguftest.Named("gemma4", 0), o)}
+	for _, m := range w.both() {
+		feed(t, m, 0, 1, 0, 500)
+		must(t, m.Copy(0, 1, 6))
+		feed(t, m, 1, 2, 6, 20)
+	}
+	w.clear(0)
+	for pos := 20; pos < 20+moveReads/8; pos++ {
+		var b engine.Batch
+		b.Add(int32(pos), pos, 1, true)
+		w.decode(&b)
+	}
+	for cache := range w.unified.unified.caches {
+		c, err := w.unified.census(cache)
+		if must(t, err); c.extent > cellPadding {
+			t.Errorf("cache %d: a step reads %d cells for %d rows", cache, c.extent, c.used)
+		}
 	}
 }
 
