@@ -139,6 +139,8 @@ type Info struct {
 	// HostBatch, unless 0, is the largest batch for which the CPU computes its own experts. For a
 	// larger one they are copied to the GPU.
 	HostBatch int `json:",omitempty"`
+	// Outputs, unless 0, is the most entries of one Decode with logits.
+	Outputs int `json:",omitempty"`
 	// Engine identifies the library and its KV layout in block fingerprints; "": Driver.ID.
 	Engine string
 	// SharedOrder, if set, says that the rows are those of SharedRows although Engine differs. It

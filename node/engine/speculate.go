@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"errors"
 	"math"
 	"time"
@@ -75,7 +76,8 @@ func (e *Engine) draftRoom(f *flight) int {
 	if e.draftMax == 0 || !f.decodeOnly || !e.info.CanCut && !e.statesStay(f) {
 		return 0
 	}
-	width := min(e.draftMax+1, min(e.info.Batch, e.info.MicroBatch, layout.Outputs(e.info.Sequences))/len(f.work))
+	outputs := min(layout.Outputs(e.info.Sequences), cmp.Or(e.info.Outputs, math.MaxInt))
+	width := min(e.draftMax+1, min(e.info.Batch, e.info.MicroBatch, outputs)/len(f.work))
 	for _, w := range f.work {
 		s := w.s
 		if s.noDrafts || s.retried {

@@ -32,6 +32,12 @@ func (m *model) openContext() error {
 	if err != nil {
 		return err
 	}
+	// For more logits, ggml would copy an output layer in RAM to the GPU, and reserve its size there.
+	if o := &m.options; o.Stage == (engine.StageOptions{}) && !m.info.Pooled && o.Outputs >= offloadBatch && o.Sequences < offloadBatch &&
+		len(m.gpus) > 0 && o.GPULayers > 0 && o.GPULayers <= m.info.Layers {
+		o.Outputs = offloadBatch - 1
+		m.info.Outputs = o.Outputs
+	}
 	p.n_outputs_max, p.moe_cache_size = C.uint32_t(m.options.Outputs), C.size_t(m.options.ExpertCacheBytes)
 	if m.pool, err = m.newPool(); err != nil {
 		return err

@@ -34,6 +34,7 @@ func TestOnGPUsThatFinishLate(t *testing.T) {
 		// The last stage has one layer, so its second GPU gets only the output layer.
 		t.Run("graph stages", TestGraphStagesOnGPU)
 		t.Run("expert cache", TestStagesWithExpertCache)
+		t.Run("output on the CPU", testOutputStaysOnTheCPU)
 		t.Run("tensor split", testTensorSplit)
 		t.Run("shared prefill", testSharingOnAGPU)
 		t.Run("locked weights", testLockedWeights)
@@ -47,6 +48,16 @@ func TestOnGPUsThatFinishLate(t *testing.T) {
 	for _, command := range []*exec.Cmd{build, run} {
 		if out, err := command.CombinedOutput(); err != nil {
 			t.Fatalf("%v\n%s", err, out)
+		}
+	}
+}
+
+// With offloadBatch logits, ggml would reserve GPU memory for a copy of the output layer.
+func testOutputStaysOnTheCPU(t *testing.T) {
+	for layers, want := range map[int]int{1: offloadBatch - 1, 2: offloadBatch - 1, 3: 0} {
+		o := engine.LoadOptions{GPUs: lateGPUs[:1], GPULayers: layers, Batch: 64, Outputs: offloadBatch}
+		if got := loadTiny(t, gguftest.Named("llama", 2), o).info.Outputs; got != want {
+			t.Errorf("%d of 3 layers on the GPU: a limit of %d outputs, want %d", layers, got, want)
 		}
 	}
 }
