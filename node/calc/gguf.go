@@ -111,7 +111,9 @@ func (m *Model) readScores(f *gguf.File, count func(string) int) (indexKeys int)
 	switch {
 	case f.Architecture == "grok" && len(f.Heads) > 0: // it has no flash attention
 		m.scoreBytes = 4 * int(slices.Max(f.Heads))
-	case keys == 0, f.Architecture == "deepseek4": // its compressed caches are smaller than the rows that are counted
+	case f.Architecture == "deepseek4": // its compressed caches are smaller than the rows that are counted, but have masks
+		m.scoreBytes = 1
+	case keys == 0:
 	case count("attention.indexer.kpool") > 0, f.Architecture == "qwen4exp":
 		m.scoreBytes = pooledIndexerBytes
 		return pooledRows * keys

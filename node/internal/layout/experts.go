@@ -36,7 +36,7 @@ func WithExpertCache(r LayoutRequest, l Layout) (Layout, bool) {
 	for s, experts := l.Shape, r.Geometry.Layers; experts >= l.Shape.CPUExperts; experts-- {
 		s.CPUExperts = experts
 		c := r.place(s)
-		spare := free - gpuReserve - c.Memory.Compute - c.Memory.Device
+		spare := free - s.gpuBuffers(c.Memory) - c.Memory.Device
 		if r.Limit > 0 {
 			spare = min(spare, r.Limit-c.Memory.footprint())
 		}

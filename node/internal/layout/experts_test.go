@@ -18,7 +18,7 @@ func TestExpertsOnTheCPU(t *testing.T) {
 		"--batch 4096":     {func(r *request) { r.ExpertBatch = 4096 }, 4096, true, true},
 		"--batch 512":      {func(r *request) { r.ExpertBatch = 512 }, 512, true, true},
 		"little RAM":       {func(r *request) { r.Host = 20 << 30 }, 2048, false, false},
-		"a full GPU":       {func(r *request) { r.Devices[0].FreeBytes = 5700 << 20 }, 1024, true, false},
+		"a full GPU":       {func(r *request) { r.Devices[0].FreeBytes = 5400 << 20 }, 1024, true, false},
 		"embedded engine":  {func(r *request) { r.Shape.Stock = false }, 2048, false, false},
 		"all on a big GPU": {func(r *request) { r.Devices[0].FreeBytes = 24 << 30 }, 512, false, false},
 	} {
@@ -58,5 +58,17 @@ func TestLargeMicroBatchesAndExpertCachesFitAndCostNoContext(t *testing.T) {
 	}
 	if caches < 10 {
 		t.Errorf("only %d layouts had a cache", caches)
+	}
+}
+
+// The stock engine has one mask of f16.
+func TestMasksOfALongContextLeaveRoomForExperts(t *testing.T) {
+	g := layoutRequest("Qwen3-30B-A3B", 8).Geometry
+	buffers := func(context int) int64 {
+		m, _ := layout.EstimateMemory(g, layout.Shape{Context: context, Sequences: 1, MicroBatch: 2048, GPULayers: -1, Stock: true, FewOutputs: true})
+		return m.Compute
+	}
+	if got := buffers(2*131072) - buffers(131072); got != 512<<20 {
+		t.Errorf("131,072 tokens add %d MiB, want 512", got>>20)
 	}
 }

@@ -21,10 +21,11 @@ func (g Geometry) Fit(short, long Sample) Geometry {
 	g = g.withRows(tokenBytes / 2)
 	g = g.withState(max(0, float64(short.Cache)-tokenBytes*float64(short.Context)))
 
-	const maskBytes = 6 // see EstimateMemory
 	micro := float64(long.MicroBatch)
-	scores := float64(long.Compute-short.Compute)/tokens/micro - maskBytes
-	g.ScoreBytes = max(g.ScoreBytes, int(math.Ceil(min(scores, 1<<20))))
+	cellBytes := float64(long.Compute-short.Compute) / tokens / micro
+	if masks := g.flashMasks(Shape{Context: long.Context, Sequences: 1}) / float64(long.Context); math.Round(cellBytes) > masks {
+		g.ScoreBytes = max(g.ScoreBytes, 1, int(math.Ceil(min(cellBytes-plainMaskBytes, 1<<20))))
+	}
 	for _, sample := range []Sample{short, long} {
 		estimate, _ := EstimateMemory(g, Shape{Context: sample.Context, Sequences: 1, MicroBatch: sample.MicroBatch, Stock: true, FewOutputs: true}) // f16 is valid
 		if missing := sample.Compute - estimate.Compute; missing > 0 {

@@ -87,14 +87,14 @@ func TestAutomaticLayout(t *testing.T) {
 		limit int // in units of 1,024 tokens
 	}{
 		{"Llama-3.1-8B", []int64{8}, "4x24k 33/33 pool:24k", 128},
-		{"Llama-3.1-8B", []int64{12}, "4x44k 33/33 pool:44k", 128},
+		{"Llama-3.1-8B", []int64{12}, "4x48k 33/33 pool:48k", 128},
 		{"Llama-3.1-8B", []int64{24}, "4x128k 33/33 pool:128k", 128},
 		{"Llama-3.1-8B", []int64{24, 24}, "4x128k 33/33 pool:128k split[16 17]", 128},
 		{"Qwen3-32B", []int64{8}, "4x8k 23/65 pool:8k", 40},
 		{"Qwen3-32B", []int64{12}, "4x8k 36/65 pool:8k", 40},
 		{"Qwen3-32B", []int64{24}, "4x20k 65/65 pool:20k", 40},
 		{"Qwen3-32B", []int64{24, 24}, "4x40k 65/65 pool:96k split[32 33]", 40},
-		{"Qwen3-30B-A3B", []int64{8}, "4x8k 49/49 pool:8k cpu-experts:34 batch:2048", 40},
+		{"Qwen3-30B-A3B", []int64{8}, "4x8k 49/49 pool:8k cpu-experts:33 batch:2048", 40},
 		{"Qwen3-30B-A3B", []int64{12}, "4x8k 49/49 pool:8k cpu-experts:22 batch:2048", 40},
 		{"Qwen3-30B-A3B", []int64{24}, "4x40k 49/49 pool:64k", 40},
 		{"Qwen3-30B-A3B", []int64{24, 24}, "4x40k 49/49 pool:128k split[24 25]", 40},

@@ -227,8 +227,44 @@ func KVBits(kvType string) (float64, error) {
 	return 0, fmt.Errorf("KV type %q: allowed are f16, q8_0 and q4_0", kvType)
 }
 
-// computeBase is what the engine takes apart from what grows with the sizes.
+// computeBase is the host memory that the engine takes apart from what grows with the sizes.
 const computeBase = 32 << 20
+
+// gpuBuffers is what a model with the estimate m takes of each of its GPUs beside m.Device. Only the stock
+// engine's buffers have been compared with the estimate, so the embedded one keeps computeBase as a margin.
+func (s Shape) gpuBuffers(m Memory) int64 {
+	if s.Stock {
+		return gpuReserve + m.Compute - computeBase
+	}
+	return gpuReserve + m.Compute
+}
+
+// Bytes of an attention mask, for each cell.
+const (
+	flashMaskBytes = 2 // f16
+	plainMaskBytes = 6 // f32, and its copy as f16
+)
+
+// flashMasks is the bytes of a token's masks on the stock engine. Sliding-window layers have their own.
+func (g Geometry) flashMasks(s Shape) float64 {
+	cells, window := float64(s.attended()), 0
+	for _, l := range g.PerLayer {
+		window = max(window, l.Window)
+	}
+	if window > 0 {
+		cells += min(cells, s.rows(window))
+	}
+	return flashMaskBytes * cells
+}
+
+// maskBytes is what a token of a micro-batch takes for the whole context: masks and scores. Only a GPU is
+// worth the exact figure: 2,048 tokens in a context of 128k differ by 1 GiB.
+func (g Geometry) maskBytes(s Shape) float64 {
+	if s.Stock && s.GPULayers != 0 && g.PerLayer != nil && g.ScoreBytes == 0 {
+		return g.flashMasks(s)
+	}
+	return float64(s.attended()) * float64(plainMaskBytes+g.ScoreBytes)
+}
 
 // EstimateMemory tells what a model will take before it is loaded:
 //
@@ -236,7 +272,7 @@ const computeBase = 32 << 20
 //	KV      = (sequences × context, or the pool) × Σ over layers of KV heads × (key + value length) × bytes per value
 //	          + sequences × recurrent state × (1 + rollback) + the checkpoints of slots
 //	compute = micro-batch × 4 × (6 × embedding + 3 × feed-forward) + rows of logits × 4 × vocabulary
-//	          + micro-batch × context × (6 for the mask of the attention, as f32 and f16, + scores)
+//	          + micro-batch × maskBytes
 //	          + 32 MiB
 //
 // The compute part is the largest set of tensors of one step that live at the same
@@ -267,7 +303,7 @@ func EstimateMemory(g Geometry, s Shape) (Memory, error) {
 			logits = min(logits, 2*float64(Outputs(s.Sequences)))
 		}
 	}
-	compute := 4*(logits*float64(g.Vocab)+micro*float64(6*g.Embedding+3*wide)) + micro*context*float64(6+g.ScoreBytes) + computeBase
+	compute := 4*(logits*float64(g.Vocab)+micro*float64(6*g.Embedding+3*wide)) + micro*g.maskBytes(s) + computeBase
 	if g.PerLayer != nil {
 		if logits < micro || s.MicroBatch > OutputsMax { // otherwise the experts' activations have room in that of the logits
 			compute += micro * 4 * float64(g.ExpertValues)

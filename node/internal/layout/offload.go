@@ -68,7 +68,7 @@ func (r LayoutRequest) placeLayers(s Shape) (Offload, error) {
 		want = all
 	}
 	layers := func(n int) splitter {
-		return splitter{costs: offloadedCosts(costs, n), output: n == all, reserve: gpuReserve + need.Compute, traffic: r.Traffic.OrTypical()}
+		return splitter{costs: offloadedCosts(costs, n), output: n == all, reserve: s.gpuBuffers(need), traffic: r.Traffic.OrTypical()}
 	}
 	if s.GPULayers < 0 && layers(all).fill(gpus, 0, math.Inf(1)) == nil {
 		want = sort.Search(all, func(n int) bool { return layers(n+1).fill(gpus, 0, math.Inf(1)) == nil })

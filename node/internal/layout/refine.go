@@ -116,7 +116,7 @@ func (r LayoutRequest) lengthenPool(l Layout) Layout {
 			more = r.place(r.pooled(s, max(RoundUp(rows*3/4, capacity.ContextStep), s.Context), true))
 		}
 		gpus := more.Offload.GPUs
-		spare := freeBytes(r.Devices, gpus) - more.Memory.Device - int64(len(gpus))*(gpuReserve+more.Memory.Compute)
+		spare := freeBytes(r.Devices, gpus) - more.Memory.Device - int64(len(gpus))*s.gpuBuffers(more.Memory)
 		addsRows := int(more.Shape.rows(0)) > rows
 		shares := more.Shape.KVPool > 0 || s.Sequences == 1
 		return more, shares && r.isAffordableBeside(l, more) && (!addsRows || spare >= smallModelBytes)

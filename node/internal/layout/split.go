@@ -30,16 +30,8 @@ func (r LayoutRequest) canOverlap(s Shape) bool {
 
 // overlapBytes is what the further copies of the masks and the activations take on each GPU.
 func (g Geometry) overlapBytes(s Shape) int64 {
-	const maskBytes, countedBytes = 2, 6 // for each cell; see EstimateMemory
-	cells, window := float64(s.attended()), 0
-	for _, l := range g.PerLayer {
-		window = max(window, l.Window)
-	}
-	masks := cells
-	if window > 0 {
-		masks += min(cells, s.rows(window))
-	}
-	return bytes(float64(s.MicroBatch) * (overlapCopies*(maskBytes*masks+4*float64(g.Embedding)) - countedBytes*cells))
+	counted := min(g.maskBytes(s), plainMaskBytes*float64(s.attended()))
+	return bytes(float64(s.MicroBatch) * (overlapCopies*(g.flashMasks(s)+4*float64(g.Embedding)) - counted))
 }
 
 // splitter divides consecutive layers among GPUs.

@@ -175,7 +175,7 @@ var households = []struct {
 	{"2 × 24 GiB GPUs", []string{"gpu=24GiB,gpu=24GiB"}, "27B-GGUF:UD-Q4", "27B-GGUF:UD-Q4", "27B-GGUF:UD-Q4", 1},
 	{"128 GiB of unified memory", []string{"unified=128GiB"}, "27B-GGUF:UD-Q4", "27B-GGUF:UD-Q4", "27B-GGUF:UD-Q4", 1},
 	{"", []string{"24GiB", "24GiB"}, "27B-GGUF:UD-Q4", "27B-GGUF:UD-Q4", "27B-GGUF:UD-Q4", 1},
-	{"", []string{"ram=16GiB", "gpu=12GiB,ram=16GiB", "gpu=16GiB,ram=32GiB"}, "27B-GGUF:UD-Q4", "27B-GGUF:UD-Q4", "27B-GGUF:UD-Q4", 2},
+	{"", []string{"ram=16GiB", "gpu=12GiB,ram=16GiB", "gpu=15GiB,ram=32GiB"}, "27B-GGUF:UD-Q4", "27B-GGUF:UD-Q4", "27B-GGUF:UD-Q4", 2},
 	{"", []string{"ram=4GiB"}, "3.5-2B", "", "3.5-2B", 1},
 }
 

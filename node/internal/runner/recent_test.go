@@ -89,8 +89,12 @@ func TestLayoutsOfRecentModels(t *testing.T) {
 			if one, _ := engine.PlanLayout(single); l.Offload.Layers < one.Offload.Layers {
 				t.Errorf("%s, %d GiB: unused slots cost layers: %v, against %v", c.name, gib, l, one)
 			}
+			slots := 4
+			if c.name == "Gemma-4-26B-A4B" && gib == 16 { // a fourth would move experts to the CPU
+				slots = 3
+			}
 			busy.Traffic = layout.Traffic{Prompt: 500, Response: 500, Streams: 4}
-			if many, _ := engine.PlanLayout(busy); many.Shape.Sequences < 4 && many.Offload.Layers <= g.Layers || l.Shape.Sequences < 4 && c.context[i] > 0 {
+			if many, _ := engine.PlanLayout(busy); many.Shape.Sequences < 4 && many.Offload.Layers <= g.Layers || l.Shape.Sequences < slots && c.context[i] > 0 {
 				t.Errorf("%s, %d GiB: too few slots: %v, and for four streams %v", c.name, gib, l, many)
 			}
 			whole := r

@@ -256,7 +256,9 @@ func (z *Sizes) weightBytes() int64 { return capacity.Sum(z.weights).Of(0, len(z
 // disk, so they take none.
 func (z *Sizes) Model(s layout.Shape) scheduler.StageModel {
 	buffers := func(g layout.Geometry) int64 {
-		memory, _ := layout.EstimateMemory(g, s) // the KV type was checked with the flags
+		plain := s
+		plain.GPULayers = 0                          // the larger masks, for stages on the embedded engine or on 0.7.0
+		memory, _ := layout.EstimateMemory(g, plain) // the KV type was checked with the flags
 		return memory.Compute
 	}
 	m := scheduler.StageModel{Weights: z.weights, Cuts: z.cuts, Buffers: buffers(z.first) + stageSlack, Activation: 4 * cmp.Or(z.width, z.Whole.Embedding), Active: z.Active, Group: z.Group}
