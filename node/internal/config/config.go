@@ -216,7 +216,7 @@ func options() []option {
 		upstreamOption(), upstreamKeyOption(), upstreamReplicaOption(),
 		orAuto(tokenCount("ctx", strconv.Itoa(DefaultContext), "context length per request in tokens; auto starts at what costs no speed and grows when a request needs more", 16, 1<<20, func(c *Config) *int { return &c.Context }), func(c *Config) *bool { return &c.Auto.Context }),
 		orAuto(number("parallel", "4", "concurrent requests per model; auto is as many as fit, up to 4", 1, 64, func(c *Config) *int { return &c.Parallel }), func(c *Config) *bool { return &c.Auto.Parallel }),
-		orAuto(tokenCount("batch", "512", "maximum tokens per engine step; auto is 512, or 2048 with MoE experts on the CPU", 8, 8192, func(c *Config) *int { return &c.Batch }), func(c *Config) *bool { return &c.Auto.Batch }),
+		orAuto(tokenCount("batch", "512", "maximum tokens per engine step; auto is 512, or 2048 to 4096 with MoE experts on the CPU", 8, 8192, func(c *Config) *int { return &c.Batch }), func(c *Config) *bool { return &c.Auto.Batch }),
 		tokenCount("block", "64", "tokens per KV block", 8, 1024, func(c *Config) *int { return &c.Block }),
 		choice("kv-type", "f16", "data type of the KV cache", []string{"f16", "q8_0", "q4_0"}, func(c *Config) *string { return &c.KVType }),
 		orAuto(size("kv-ram", "1GiB", "RAM for the prefix cache; 0 disables the cache, including its disk tier", func(c *Config) *int64 { return &c.KVRAM }), func(c *Config) *bool { return &c.Auto.KVRAM }),

@@ -1,6 +1,10 @@
 package layout
 
-import "sort"
+import (
+	"sort"
+
+	"tandem/internal/capacity"
+)
 
 // AutoExpertBatch is LayoutRequest.ExpertBatch under --batch auto.
 const AutoExpertBatch = 2048
@@ -22,6 +26,68 @@ func (r LayoutRequest) expertsOnCPU(context int) (Layout, bool) {
 			return l, ok
 		}
 	}
+}
+
+// wideGain is how many times as fast a turn must be predicted with a doubled micro-batch. The loss in decode is
+// certain, whereas the gain rests on an assumed link.
+const wideGain = 1.03
+
+// widened doubles the micro-batch of a layout with experts on the CPU, if the copies that long prompts then
+// save outweigh the experts that its buffers move to the CPU. That takes a large model.
+func (r LayoutRequest) widened(l Layout) Layout {
+	s, layers := l.Shape, r.Geometry.Layers
+	if !r.WidensBatch || r.Minimal || s.CPUExperts == 0 || s.MicroBatch != r.ExpertBatch || s.Context < 8*s.MicroBatch {
+		return l
+	}
+	for s.MicroBatch *= 2; s.CPUExperts <= layers; s.CPUExperts++ {
+		wide := r.place(s)
+		if wide.Offload.Layers <= layers {
+			continue
+		}
+		if !r.affords(wide, demandShare) || wideGain*r.unevenWait(wide) > r.unevenWait(l) {
+			break
+		}
+		wide.SlotCost, wide.declined = l.SlotCost, l.declined
+		return wide
+	}
+	return l
+}
+
+func (r LayoutRequest) withoutWidening() LayoutRequest {
+	r.WidensBatch = false
+	return r
+}
+
+// unevenWait is wait for turns with the same mean prompt, of which every fifth reads a large file.
+func (r LayoutRequest) unevenWait(l Layout) float64 {
+	short, long := r, r
+	short.Traffic, long.Traffic = r.Traffic.OrTypical(), r.Traffic.OrTypical()
+	short.Traffic.Prompt /= 2
+	long.Traffic.Prompt *= 3
+	return (4*short.wait(l) + long.wait(l)) / 5
+}
+
+// forFirstUse gives a model with experts on the CPU, which nobody has used yet, the context of a coding agent's
+// session. It does so if a session of chats would lose less by that than an agent would by one reload.
+func (r LayoutRequest) forFirstUse() LayoutRequest {
+	if r.Traffic != (Traffic{}) || r.Shape.Context > 0 || r.Minimal || r.Ahead > 0 || r.Geometry.largestExperts() == 0 {
+		return r
+	}
+	agent := r
+	agent.Need = min(2*capacity.ContextTarget, r.longest())
+	agent.Ahead = agent.Need
+	usual, _ := PlanLayout(r.withoutWidening()) // if it fails, so does the next
+	l, err := PlanLayout(agent.withoutWidening())
+	if err != nil || usual.Shape.CPUExperts == 0 || l.Slower(usual) || l.Shape.Context < agent.Need {
+		return r
+	}
+	chat := r
+	chat.Traffic = Traffic{Prompt: capacity.TurnDecode, Response: capacity.TurnDecode, Streams: 1}
+	lost := capacity.SessionTurns * (chat.wait(l) - chat.wait(usual))
+	if lost > r.Workload().ReloadSeconds(r.Geometry.WeightBytes) {
+		return r
+	}
+	return agent
 }
 
 // WithExpertCache returns the alternative to a layout with experts on the CPU: the experts of as

@@ -66,7 +66,7 @@ func Growing(r LayoutRequest) (_ LayoutRequest, exceeded int) {
 		covered = max(covered, min(r.Reach, ContextLimit(r)))
 	}
 	if r.Shape.Context > 0 || covered <= capacity.ContextFloor {
-		return r, 0
+		return r.forFirstUse(), 0
 	}
 	r.depth = covered
 	usual, fast := r.fastest()
@@ -91,7 +91,7 @@ func Growing(r LayoutRequest) (_ LayoutRequest, exceeded int) {
 		ahead := r
 		ahead.Need = context
 		ahead.Ahead = context
-		l, err := PlanLayout(ahead)
+		l, err := PlanLayout(ahead.withoutWidening())
 		if err != nil || l.Shape.Context < context {
 			break
 		}

@@ -34,6 +34,8 @@ type LayoutRequest struct {
 	Ahead int
 	// ExpertBatch is the micro-batch to aim for with experts on the CPU, if above Shape.MicroBatch.
 	ExpertBatch int
+	// WidensBatch allows twice that, where it is faster.
+	WidensBatch bool
 
 	Devices  []Device
 	Host     int64 // bytes of host memory that the model may take
@@ -102,7 +104,7 @@ func PlanLayout(r LayoutRequest) (Layout, error) {
 		return l, err
 	}
 	l = r.orReplicated(r.lengthenPool(r.lengthen(l)))
-	return r.locked(l), nil
+	return r.locked(r.widened(l)), nil
 }
 
 func (r LayoutRequest) plan() (Layout, error) {

@@ -18,8 +18,9 @@ func (r LayoutRequest) lockable(l Layout) int64 {
 	return l.lockableIn(r.Host - r.Reserved)
 }
 
+// lockableIn counts half of the buffers. The host holds only the inputs and the logits, and the GPU the rest.
 func (l Layout) lockableIn(free int64) int64 {
-	return max(0, min(l.Memory.Weights, free-OwnerRoom(free)-l.Memory.KV-l.Memory.Compute))
+	return max(0, min(l.Memory.Weights, free-OwnerRoom(free)-l.Memory.KV-l.Memory.Compute/2))
 }
 
 // locked sets Locked and Unmapped.

@@ -15,7 +15,7 @@ func TestLockedWeightsLeaveRoomForTheCacheAndTheOwner(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		spare := host - r.Reserved - l.Memory.KV - l.Memory.Compute - l.Locked
+		spare := host - r.Reserved - l.Memory.KV - l.Memory.Compute/2 - l.Locked
 		if room := layout.OwnerRoom(host - r.Reserved); spare < room || spare > room && !l.Unmapped {
 			t.Errorf("of %d bytes, %d are locked and %d spare", host, l.Locked, spare)
 		}
@@ -24,7 +24,7 @@ func TestLockedWeightsLeaveRoomForTheCacheAndTheOwner(t *testing.T) {
 		} else if l.Locked > 0 {
 			kinds["part"]++
 		}
-		if less := l.LockedWithin(l.Memory.Compute); less.Locked != 0 || less.Unmapped {
+		if less := l.LockedWithin(l.Memory.Compute / 2); less.Locked != 0 || less.Unmapped {
 			t.Errorf("without free memory, %d bytes are locked", less.Locked)
 		}
 	}

@@ -195,6 +195,7 @@ func (ls *Layouts) requestOn(m models.Model, spec engine.Spec, devices []engine.
 	r.Host, r.Need = ls.runner.Pool.Available(spec), ls.need(spec)
 	r.Devices = ls.history(m, spec).shortage.subtract(devices, time.Now())
 	r.Limit = ls.runner.Pool.Allowance(spec)
+	r.WidensBatch = ls.env.Config.Auto.Batch
 	r = ls.withWorkload(r, m, spec)
 	if rest, sharing := ls.besideOthers(m, spec); sharing {
 		r.Minimal, r.Devices = true, slices.Clone(r.Devices)

@@ -1,0 +1,35 @@
+package runner
+
+import (
+	"testing"
+
+	"tandem/internal/capacity"
+	"tandem/node/engine"
+	"tandem/node/internal/layout"
+	"tandem/node/models/gguf"
+)
+
+func TestTheFirstLoadOfExpertsOnTheCPU(t *testing.T) {
+	large, small := qwen35("qwen35moe", 48, 3072, 2, 8192, 113, 107), qwen35("qwen35moe", 40, 2048, 2, 4096, 34.7, 32.2)
+	chat := capacity.Traffic{Prompt: 100, Response: 400, Streams: 1}
+	for name, c := range map[string]struct {
+		file           *gguf.File
+		mib            int64
+		traffic        capacity.Traffic
+		context, batch int // the least, and exactly
+	}{
+		"a 122B on 24 GiB":          {large, 24 << 10, capacity.Traffic{}, 65536, 4096},
+		"a 35B on 16 GiB":           {small, 16 << 10, capacity.Traffic{}, 8192, 2048},
+		"a 35B on 12 GiB":           {small, 12 << 10, capacity.Traffic{}, 8192, 2048},
+		"a 35B on 8 GiB":            {small, 8 << 10, capacity.Traffic{}, 8192, 2048},
+		"a 122B for a chat's owner": {large, 24 << 10, chat, 8192, 2048},
+	} {
+		r := onGPU(c.file, c.mib)
+		r.Host, r.Traffic, r.WidensBatch, r.Sharing.OnGPU = 80<<30, c.traffic, true, true
+		r, _ = layout.Growing(r)
+		l, err := engine.PlanLayout(r)
+		if err != nil || l.Shape.Context < c.context || l.Shape.Context > c.context+capacity.ContextTarget || l.Shape.MicroBatch != c.batch {
+			t.Errorf("%s: %v, %v", name, l, err)
+		}
+	}
+}
