@@ -33,10 +33,10 @@ func (r LayoutRequest) expertsOnCPU(context int) (Layout, bool) {
 const wideGain = 1.03
 
 // widened doubles the micro-batch of a layout with experts on the CPU, if the copies that long prompts then
-// save outweigh the experts that its buffers move to the CPU. That takes a large model.
+// save outweigh the experts that its buffers move to the CPU. A short context has no such prompts.
 func (r LayoutRequest) widened(l Layout) Layout {
 	s, layers := l.Shape, r.Geometry.Layers
-	if !r.WidensBatch || r.Minimal || s.CPUExperts == 0 || s.MicroBatch != r.ExpertBatch || s.Context < 8*s.MicroBatch {
+	if !r.WidensBatch || r.Minimal || s.CPUExperts == 0 || s.MicroBatch != r.ExpertBatch || s.Context < capacity.ContextTarget {
 		return l
 	}
 	for s.MicroBatch *= 2; s.CPUExperts <= layers; s.CPUExperts++ {

@@ -111,7 +111,7 @@ func (s Search) place() (Layout, error) {
 	}
 	// The cuts were chosen for large micro-batches without their buffers, which move more experts to the CPU.
 	best, _ := s.retimed(l)
-	if wide, _ := s.retimed(s.widen(l)); wide.Seconds < best.Seconds {
+	if wide, _ := s.retimed(s.widenOrRecut(l)); wide.Seconds < best.Seconds {
 		best = wide
 	}
 	best.Reason = strings.Replace(l.Reason, l.Describe(), best.Describe(), 1)
@@ -431,6 +431,31 @@ func (s Search) widen(l Layout) Layout {
 	}
 	l.Stages, l.Batch = stages, wide.MicroBatch
 	return l
+}
+
+// widenOrRecut is widen, with other cuts if those of l leave a node no RAM for the buffers. One full node
+// would otherwise make every stage copy its experts four times as often.
+func (s Search) widenOrRecut(l Layout) Layout {
+	if wide := s.widen(l); wide.Batch > 0 || len(l.Stages) < 2 || s.keepsCuts(l) {
+		return wide
+	}
+	in, wide := s.input(), l
+	wide.Batch = min(s.ExpertBatch, l.Context)
+	growth := s.Sizes.Model(s.shapeOf(wide)).Buffers - in.Model.Buffers
+	in.Nodes = slices.Clone(in.Nodes)
+	for i := range in.Nodes { // it holds the buffers, and the experts that they displace from its GPU
+		in.Nodes[i].Offload = max(0, in.Nodes[i].Offload-2*growth)
+	}
+	plan, err := scheduler.PlanStages(in)
+	if err != nil || plan.Mode.IsGroup() {
+		return l
+	}
+	recut := l
+	recut.StagePlan = plan
+	if recut = s.widen(recut); recut.Batch == 0 || recut.evictsMore(l) {
+		return l
+	}
+	return recut
 }
 
 // Limit is the longest context of any layout.

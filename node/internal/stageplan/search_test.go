@@ -157,6 +157,21 @@ func TestExpertsOnTheCPUGetLargeBatchesIfEveryStageHasRoom(t *testing.T) {
 	}
 }
 
+func TestCutsLeaveRAMForLargeMicroBatches(t *testing.T) {
+	for ram := int64(5 << 10); ram <= 12<<10; ram += 512 {
+		s := llama70B(12, 12)
+		s.ExpertBatch, s.Shape.Context, s.Shape.Sequences, s.Input.Count = 2048, 8192, 1, 2
+		s.Sizes.Active = 0.21
+		for i := range s.Sizes.Whole.PerLayer {
+			s.Sizes.Whole.PerLayer[i].ExpertBytes = 400 << 20
+		}
+		s.Input.Nodes[0].Offload, s.Input.Nodes[1].Offload = 32<<30, ram<<20
+		if l, err := s.Choose(0); err != nil || l.Batch != 2048 {
+			t.Errorf("with %d MiB on the second node, the batch is %d: %s, %v", ram, l.Batch, l.Reason, err)
+		}
+	}
+}
+
 func everyCut(layers int) (cuts []int) {
 	for cut := 1; cut < layers; cut++ {
 		cuts = append(cuts, cut)
