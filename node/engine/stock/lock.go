@@ -1,17 +1,16 @@
 package stock
 
-// #include <stdlib.h>
 // #include "shim.h"
 import "C"
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
 	"unsafe"
 
+	"tandem/node/engine/internal/compute"
 	"tandem/node/models/gguf"
 	"tandem/node/models/slice"
 )
@@ -22,16 +21,6 @@ func modelFiles(path string) []string {
 		return paths
 	}
 	return []string{path}
-}
-
-// readFile fills host memory that a backend has allocated.
-func readFile(path string, offset int64, to []byte) error {
-	name := C.CString(path)
-	defer C.free(unsafe.Pointer(name))
-	if !C.st_read_file(name, C.int64_t(offset), unsafe.Pointer(unsafe.SliceData(to)), C.size_t(len(to))) {
-		return fmt.Errorf("%d bytes at offset %d of %s cannot be read", len(to), offset, path)
-	}
-	return nil
 }
 
 // lockWeights moves mapped weights of layers into the GPU's page-locked memory, up to LockedBytes, and takes them
@@ -71,7 +60,7 @@ func (m *model) lockWeight(t *tensor, lockedType uintptr, path string, offset in
 	}
 	base := api.BufferBase(buffer)
 	// A backend that cannot lock more returns ordinary memory, which is worse than the mapping.
-	if api.BufferType(buffer) != lockedType || readFile(path, offset, unsafe.Slice(base, t.bytes())) != nil {
+	if api.BufferType(buffer) != lockedType || compute.ReadFile(path, offset, unsafe.Slice(base, t.bytes())) != nil {
 		api.FreeBuffer(buffer)
 		return false
 	}

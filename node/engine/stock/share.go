@@ -372,7 +372,7 @@ func (s *share) readWeights(weights, copied []*tensor) error {
 			file, from := s.shards[at.Part].file, at.Offset+int64(offset)
 			var err error
 			if copies && api.BufferIsHost(t.buffer()) {
-				err = readFile(file.Name(), from, t.hostBytes()[offset:][:n])
+				err = compute.ReadFile(file.Name(), from, t.hostBytes()[offset:][:n])
 			} else {
 				piece = slices.Grow(piece[:0], n)[:n]
 				if _, err = file.ReadAt(piece, from); err == nil && copies {

@@ -2,10 +2,6 @@
 
 #include <stdio.h>
 #include <string.h>
-#ifdef _WIN32
-#define WIN32_LEAN_AND_MEAN
-#include <windows.h>
-#endif
 
 // In callbacks.go.
 bool stockProgress(uintptr_t handle, float progress);
@@ -133,20 +129,4 @@ void st_note_accesses(uintptr_t buffer) {
     functions[memset_tensor] = (uintptr_t) keep;
     functions[set_tensor] = (uintptr_t) note;
     functions[get_tensor] = (uintptr_t) note;
-}
-
-bool st_read_file(const char * path, int64_t offset, void * to, size_t size) {
-#ifdef _WIN32
-    wchar_t wide[4096]; // fopen would take the path for the local code page
-    FILE * file = MultiByteToWideChar(CP_UTF8, 0, path, -1, wide, sizeof wide / sizeof *wide) ? _wfopen(wide, L"rb") : NULL;
-    bool read = file && _fseeki64(file, offset, SEEK_SET) == 0;
-#else
-    FILE * file = fopen(path, "rb");
-    bool read = file && fseeko(file, offset, SEEK_SET) == 0;
-#endif
-    read = read && fread(to, 1, size, file) == size;
-    if (file) {
-        fclose(file);
-    }
-    return read;
 }

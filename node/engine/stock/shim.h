@@ -58,7 +58,4 @@ typedef struct {
 // the tensor, or of the one that it is a view of.
 void st_note_accesses(uintptr_t buffer);
 
-// st_read_file reads weights with fread, as llama.cpp does. The GPU stand-in skips both for a hollow model.
-bool st_read_file(const char * path, int64_t offset, void * to, size_t size);
-
 #endif
