@@ -35,22 +35,20 @@ const wideGain = 1.03
 // widened doubles the micro-batch of a layout with experts on the CPU, if the copies that long prompts then
 // save outweigh the experts that its buffers move to the CPU. A short context has no such prompts.
 func (r LayoutRequest) widened(l Layout) Layout {
-	s, layers := l.Shape, r.Geometry.Layers
+	s := l.Shape
 	if !r.WidensBatch || r.Minimal || s.CPUExperts == 0 || s.MicroBatch != r.ExpertBatch || s.Context < capacity.ContextTarget {
 		return l
 	}
-	for s.MicroBatch *= 2; s.CPUExperts <= layers; s.CPUExperts++ {
-		wide := r.place(s)
-		if wide.Offload.Layers <= layers {
-			continue
-		}
-		if !r.affords(wide, demandShare) || wideGain*r.unevenWait(wide) > r.unevenWait(l) {
-			break
-		}
-		wide.SlotCost, wide.declined = l.SlotCost, l.declined
-		return wide
+	doubled := r.withoutWidening()
+	doubled.ExpertBatch *= 2
+	doubled.Need = s.Context
+	doubled.Ahead = s.Context
+	wide, err := PlanLayout(doubled)
+	if err != nil || wide.Shape.Context < s.Context || wide.Shape.Sequences < s.Sequences || wide.Slower(l) ||
+		wideGain*r.unevenWait(wide) > r.unevenWait(l) {
+		return l
 	}
-	return l
+	return wide
 }
 
 func (r LayoutRequest) withoutWidening() LayoutRequest {
