@@ -151,7 +151,7 @@ func (e *Engine) hostBudget(budget int, prompts []*Sequence) int {
 // gathers reports whether new prompts should wait a moment for others that could share their pass.
 func (e *Engine) gathers(prompts []*Sequence, tokens, budget int) bool {
 	begun := func(s *Sequence) bool { return !s.started.IsZero() || s.background }
-	if len(prompts) == 0 || budget <= e.info.HostBatch || 2*tokens > budget ||
+	if len(prompts) == 0 || tokens <= e.info.HostBatch || 2*tokens > budget ||
 		e.freeSlots() == 0 || len(e.flights) > 0 || slices.ContainsFunc(e.running, begun) {
 		return false
 	}
@@ -168,6 +168,9 @@ func (e *Engine) join(chunks []work, n, budget int) int {
 		taken += w.n
 	}
 	if room := e.info.HostBatch - len(e.streams); taken <= room { // it must remain a host step
+		if budget > room { // a pass follows, which has room for all of n
+			return 0
+		}
 		return max(0, min(n, min(budget, room)-taken))
 	}
 	if e.info.Unified && !e.info.Recurrent {

@@ -126,6 +126,10 @@ func TestShortPromptsShareAPass(t *testing.T) {
 				t.Errorf("prompts of %v tokens took passes of %v", c.lengths, passes)
 			}
 		}
+		// Alone, the CPU would compute the first.
+		if passes := pc.prefill(t, e, 60, 60, 60, 60); !slices.Equal(passes, []int{240}) {
+			t.Errorf("four prompts of 60 tokens took passes of %v", passes)
+		}
 	})
 }
 

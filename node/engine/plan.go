@@ -41,11 +41,10 @@ func (e *Engine) plan() bool {
 		}
 	}
 	budget := e.overlapBudget(e.budget(len(e.streams), len(prompts)), tokens)
-	budget = e.hostBudget(budget, prompts)
 	if e.gathers(prompts, tokens, budget) {
 		return false
 	}
-	e.share(prompts, budget)
+	e.share(prompts, e.hostBudget(budget, prompts))
 	if e.streamSteps = 0; e.inPasses() {
 		for _, w := range e.work[len(group):] {
 			e.streamSteps += w.n / streamStepTokens
