@@ -14,6 +14,8 @@ const (
 	smallModelBytes = 1 << 30
 	// slotsMargin is the factor by which all slots may slow a single request on several GPUs.
 	slotsMargin = 1.15
+	// contextMargin is the factor by which a context that nobody has asked for may do so.
+	contextMargin = 1.05
 )
 
 // withAllSlots is withDrafts for slots that take memory beside their rows. On a dedicated GPU they
@@ -69,7 +71,8 @@ func (l Layout) roomier(o Layout) bool {
 }
 
 // lengthen gives spare GPU memory to the automatic context of a recurrent model. Its rows are
-// cheap, and each later increase would cost a reload.
+// cheap, and each later increase would cost a reload. A model that needs several GPUs anyway may take
+// further ones: what they cost in decode, they mostly return in prefill.
 func (r LayoutRequest) lengthen(l Layout) Layout {
 	if r.Shape.Context > 0 || r.Minimal || r.Geometry.StateBytes == 0 || l.Offload.Layers <= r.Geometry.Layers {
 		return l
@@ -79,7 +82,14 @@ func (r LayoutRequest) lengthen(l Layout) Layout {
 	for i := range less.Devices {
 		less.Devices[i].FreeBytes -= less.Devices[i].FreeBytes / 5
 	}
-	first := l
+	first, t := l, r.Traffic.OrTypical()
+	isSplit := len(first.Offload.GPUs) > 1 && r.Dedicated(first) && !r.FewestGPUs
+	costsLittle := func(more Layout) bool {
+		if isSplit && r.Dedicated(more) && more.Offload.Overlap {
+			return more.Offload.pace.wait(t, t.Streams) <= contextMargin*first.Offload.pace.wait(t, t.Streams)
+		}
+		return more.asFastAs(first)
+	}
 	for s := l.Shape; s.Context < min(capacity.ContextLong, r.longest()); {
 		s.Context = min(RoundUp(s.Context+1, capacity.ContextStride), r.longest())
 		if s.KVPool > 0 {
@@ -89,10 +99,10 @@ func (r LayoutRequest) lengthen(l Layout) Layout {
 		rows.StateBytes, rows.PerLayer = 0, nil
 		slot, _ := EstimateMemory(rows, Shape{Context: s.Context, Sequences: 1, KVType: s.KVType}) // s was planned, so its type is valid
 		more := less.place(s)
-		if slot.KV > cheapSlotBytes || l.roomier(more) || len(more.Offload.GPUs) > len(l.Offload.GPUs) || !r.affords(more, slotsShare) {
+		if slot.KV > cheapSlotBytes || l.roomier(more) || !isSplit && len(more.Offload.GPUs) > len(l.Offload.GPUs) || !r.affords(more, slotsShare) {
 			break
 		}
-		if more = r.place(s); !more.asFastAs(first) {
+		if more = r.place(s); !costsLittle(more) {
 			break
 		}
 		l = more

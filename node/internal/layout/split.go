@@ -74,6 +74,7 @@ func (s splitter) fastest(gpus []Device) (best Offload) {
 		for n := max(fewest, 2); s.overlap > 0 && n <= most; n++ {
 			try(rest, s.evenTimes(rest[:n]), true)
 			try(rest, s.fill(rest[:n], s.overlap, math.Inf(1)), true)
+			try(rest, s.behindFullest(rest[:n]), true)
 		}
 	}
 	return best
@@ -122,6 +123,19 @@ func (s splitter) evenTimes(gpus []Device) []int {
 	step := sumCosts(s.costs).weights / assumedSpeed(gpus).Prefill / steps
 	with := func(n int) []int { return s.fill(gpus, s.overlap, float64(n)*step) }
 	return with(sort.Search(steps, func(n int) bool { return with(n) != nil }))
+}
+
+// behindFullest fills the first GPU, which is best for decode, and divides the other layers by evenTimes.
+func (s splitter) behindFullest(gpus []Device) []int {
+	full := s.fill(gpus, s.overlap, math.Inf(1))
+	if len(full) < 2 || len(gpus) < 3 {
+		return nil
+	}
+	s.costs = s.costs[full[0]:]
+	if rest := s.evenTimes(gpus[1:]); rest != nil {
+		return append(full[:1], rest...)
+	}
+	return nil
 }
 
 // describe turns a result of fill into a placement.

@@ -124,3 +124,18 @@ func TestGemma4ConfigMatchesItsGGUF(t *testing.T) {
 		t.Errorf("layers %+v, want %+v", m.Layers[:6], want[:6])
 	}
 }
+
+// The third card holds no layer that the fastest could, and spares an agent a reload.
+func TestASplitHybridTakesAnIdleCardForItsContext(t *testing.T) {
+	card := func(name string, mib int64, bandwidth, flops float64) engine.Device {
+		return engine.Device{Name: name, Kind: "gpu", FreeBytes: mib << 20, TotalBytes: mib << 20, Speed: layout.Speed{Prefill: flops / 3.5, Decode: bandwidth}}
+	}
+	r := engine.LayoutRequest{Geometry: Headers.File(qwen35("qwen35moe", 40, 2048, 2, 4096, 32.2, 29.9), 0), Trained: 262144, Host: 30 << 30,
+		Sharing: engine.Sharing{OnGPU: true},
+		Devices: []engine.Device{card("4080", 15724, 600e9, 110e12), card("3060", 11653, 320e9, 35e12), card("other 3060", 11653, 320e9, 35e12)},
+		Shape:   engine.Shape{MicroBatch: 512, GPULayers: -1, Block: 64, Stock: true, FewOutputs: true, Rollback: 3}}
+	l, err := engine.PlanLayout(r)
+	if split := l.Offload.Split; err != nil || l.Shape.Context < 128<<10 || len(split) != 3 || split[0] < 26 {
+		t.Errorf("%v, with %v layers, %v; want 128k on three cards, most on the first", l, split, err)
+	}
+}
