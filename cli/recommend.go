@@ -100,6 +100,9 @@ func (a *app) printFit(ctx context.Context, c node.Config, ref string) {
 	if err == nil {
 		fmt.Fprintln(a.env.Err, printable(e.Summary))
 	}
+	if _, runnerUp, found := strings.Cut(e.Layout, "not chosen: "); err == nil && found {
+		fmt.Fprintln(a.env.Err, printable("not chosen: "+runnerUp))
+	}
 }
 
 // printFitOfFile is printFit after an import. A node with another data directory would look for

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 
 	"github.com/dustin/go-humanize"
@@ -15,6 +16,7 @@ import (
 
 	"tandem/internal/units"
 	"tandem/node"
+	"tandem/node/api"
 )
 
 func (a *app) statusCommand() *cobra.Command {
@@ -128,7 +130,15 @@ func printStatus(out io.Writer, s node.Status) error {
 		t.row(m.Name, humanize.IBytes(uint64(m.MemoryBytes)), fmt.Sprint(m.Slots), fmt.Sprint(m.Running), fmt.Sprint(m.Queued),
 			fmt.Sprintf("%d of %d", m.KVTokens, m.KVCells), fmt.Sprint(m.Resident), strings.TrimSpace(unloads))
 	}
-	return t.flush()
+	if err := t.flush(); err != nil {
+		return err
+	}
+	for _, m := range s.Models {
+		if plan := m.Plan(); plan != "" && !slices.ContainsFunc(s.Pipelines, func(p *api.Pipeline) bool { return p.Model == m.Name }) {
+			io.WriteString(out, wrapLines(printable(m.Name+": "+plan)+"\n", terminalWidth(out)))
+		}
+	}
+	return nil
 }
 
 // printFindings keeps each finding on one line, except on a terminal.
@@ -178,6 +188,9 @@ func splitName[S ~string](mode S) string {
 func printPipelines(out io.Writer, s node.Status) error {
 	for _, p := range s.Pipelines {
 		fmt.Fprintf(out, "%s of %s: %s, led by %s, %d × %d tokens\n%s\n", splitName(p.Mode), p.Model, p.State, p.Head, p.Slots, p.Context, p.Reason)
+		if p.MeasuredRate > 0 {
+			fmt.Fprintf(out, "measured: %.1f tokens/s\n", p.MeasuredRate)
+		}
 		t := newTable(out, "STAGE", "NODE", "LAYERS", "DEVICE", "WEIGHTS", "MEMORY")
 		for i, st := range p.Stages {
 			device, weights, memory := st.Device, humanize.IBytes(uint64(st.WeightBytes)), humanize.IBytes(uint64(st.MemoryBytes))

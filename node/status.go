@@ -81,6 +81,11 @@ func (n *Node) status() admin.Status {
 				last.MemoryBytes += stage.MemoryBytes
 			}
 			last.Layout, last.KVKept, last.KVReason = fmt.Sprintf("%s, stages %s", layout.Slots(d.Slots, d.Context, d.KVPool), d.Header()), noCache == "", noCache
+			last.DecodeRate, last.PrefillRate = d.DecodeRate, d.PrefillRate
+		} else if loaded := n.runner.Serving(m.Spec); loaded != nil && !m.Spec.Embeddings {
+			predicted := loaded.Predicted(n.pipelines.OwnSpeed())
+			last.DecodeRate, last.PrefillRate = predicted.Decode, predicted.Prefill
+			last.Reason = n.pipelines.WhyWhole(model)
 		}
 		names = append(names, m.Spec.Name)
 		s.Requests.Running += st.Running

@@ -189,6 +189,11 @@ func (g groupSearch) estimate(order, shares []int) (p StagePlan, fits bool) {
 	}
 	decode += layers*(2*pause+rtt+send) + (rest+float64(g.Model.Output))/n.Decode
 	prefill += layers*send + rest/n.Prefill
+
+	// Every token is routed in full, while the ranks share the memory traffic of a prompt.
+	fixed := capacity.Part{Experts: g.Model.Experts * g.all, Layers: g.layers, Activation: g.Model.Activation}.Pace(n.speed(), 0)
+	decode += fixed.Decode
+	prefill += fixed.Sustained() / float64(len(order))
 	p.Mode, p.DecodeRate, p.PrefillRate = g.mode, 1/decode, 1/prefill
 
 	// The ranks of a tensor group share the attention too.
@@ -200,7 +205,7 @@ func (g groupSearch) estimate(order, shares []int) (p StagePlan, fits bool) {
 	pace.Decode += decode
 	pace.Prefill += prefill
 	p.Seconds = pace.Wait(g.Traffic, 0).Seconds()
-	p.StartSeconds = g.startSeconds(&p, order)
+	p.StartSeconds = g.startSeconds(&p, order, prefill)
 	return p, true
 }
 

@@ -145,7 +145,8 @@ func (s *stageSearch) holds(node int) bool {
 func (s *stageSearch) pace(node, from, to int, filled float64) capacity.Pace {
 	n, active := &s.Nodes[node], positiveOr(s.Model.Active, 1)
 	weights := float64(max(1, s.sizes.Weights.Of(from, to)))
-	p := capacity.Part{Weights: active * weights, KV: filled * float64(s.sizes.KV.Of(from, to))}
+	p := capacity.Part{Weights: active * weights, KV: filled * float64(s.sizes.KV.Of(from, to)),
+		Experts: s.Model.Experts * weights, Layers: to - from, Activation: s.Model.Activation}
 	if to == s.layers {
 		p.Output = float64(s.Model.Output)
 	}
@@ -191,7 +192,7 @@ func (s *stageSearch) hop(order []int, stage int) (p capacity.Pace) {
 
 // estimate predicts the plan whose stages end at these layers.
 func (s *stageSearch) estimate(order, ends []int) (p StagePlan) {
-	var wait capacity.Wait
+	var wait, prompt capacity.Wait
 	var token, slowest float64
 	from := 0
 	for i, node := range order {
@@ -201,17 +202,18 @@ func (s *stageSearch) estimate(order, ends []int) (p StagePlan) {
 		wait = wait.Then(s.pace(node, from, ends[i], s.Model.Filled).Wait(s.Traffic, s.Model.Chunk)).Then(hop.Wait(s.Traffic, s.Model.Chunk))
 		token += short.Decode + hop.Decode
 		slowest = max(slowest, short.Sustained(), hop.Sustained())
+		prompt = prompt.Then(short.Wait(capacity.Prompt, s.Model.Chunk)).Then(hop.Wait(capacity.Prompt, s.Model.Chunk))
 		from = ends[i]
 	}
 	p.DecodeRate = 1 / token
-	p.PrefillRate = 1 / slowest
+	p.PrefillRate = capacity.TurnPrefill / prompt.Seconds()
 	p.Seconds = wait.Seconds()
-	p.StartSeconds = s.startSeconds(&p, order)
+	p.StartSeconds = s.startSeconds(&p, order, slowest)
 	return p
 }
 
-// startSeconds is StagePlan.StartSeconds for a plan on these nodes.
-func (s *stageSearch) startSeconds(p *StagePlan, order []int) (seconds float64) {
+// startSeconds is StagePlan.StartSeconds for a plan on these nodes, which takes so long for a token of a long prompt.
+func (s *stageSearch) startSeconds(p *StagePlan, order []int, prefill float64) (seconds float64) {
 	source := slices.IndexFunc(s.Nodes, func(n StageNode) bool { return n.HasFile })
 	if source < 0 {
 		source = order[0]
@@ -230,7 +232,7 @@ func (s *stageSearch) startSeconds(p *StagePlan, order []int) (seconds float64) 
 		}
 	}
 	if changed {
-		seconds += float64(cmp.Or(s.Model.Depth, capacity.ContextTarget)) / p.PrefillRate
+		seconds += float64(cmp.Or(s.Model.Depth, capacity.ContextTarget)) * prefill
 	}
 	return seconds
 }

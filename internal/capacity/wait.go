@@ -1,6 +1,9 @@
 package capacity
 
-import "cmp"
+import (
+	"cmp"
+	"math"
+)
 
 // A layout is chosen by the wait for one turn of the model's workload, whether it has one machine
 // or several. Each machine computes a Part of the model, and a link counts like a machine.
@@ -11,9 +14,11 @@ import "cmp"
 //	overlapped  rest of the prompt × prefill + the further copies
 //
 //	decode   seconds for the bytes that a token reads: weights, of experts only the chosen ones, the
-//	         output layer and the conversation's KV; each at the speed of the device that holds it
-//	prefill  seconds for a prompt token's products with those weights, and its attention
-//	copy     seconds to bring the weights in RAM to the GPU, once for each micro-batch
+//	         output layer and the conversation's KV; each at the speed of the device that holds it.
+//	         Each layer with experts adds a fixed time.
+//	prefill  seconds for a prompt token's products with those weights, its attention, and the
+//	         intermediate results that it writes and reads
+//	copy     seconds to bring the weights in RAM to the GPU and to read all experts, once for each micro-batch
 //
 // A generated token visits the machines in turn, and so does the first chunk of a prompt. The other
 // chunks follow it closely, so the slowest machine sets their pace.
@@ -40,6 +45,10 @@ const (
 	CopyRate = 8e9
 	// attentionWork is the bytes of weights that cost a prompt token as much as one byte of KV.
 	attentionWork = 3
+	// routingSeconds is what the many small kernels of a layer with experts add to a generated token.
+	routingSeconds = 80e-6
+	// In each layer, a prompt token moves so many times its activation through memory.
+	densePasses, expertPasses = 32, 128
 )
 
 // Speed is that of a device, in tokens per second times the bytes of weights that a token reads.
@@ -84,6 +93,9 @@ type Part struct {
 	KV      float64 // of the conversation so far
 	OnCPU   float64 // of those three, what the CPU of a machine with a GPU reads
 	Copied  float64 // weights in RAM, all of which the GPU needs for a prompt
+	Experts float64 // all of them, which a micro-batch reads
+
+	Layers, Activation int // their number, and what a token passes from one to the next
 }
 
 // Pace is the seconds that a machine or a link takes.
@@ -96,16 +108,44 @@ type Pace struct {
 // Pace times a part on a device, with micro-batches of so many tokens.
 func (p Part) Pace(s Speed, batch int) Pace {
 	onDevice := p.Weights + p.Output + p.KV - p.OnCPU
+	routing, passes := 0.0, densePasses
+	if p.Experts > 0 {
+		routing, passes = routingSeconds*float64(p.Layers), expertPasses
+	}
 	return Pace{
-		Decode:  onDevice/s.Decode + p.OnCPU/min(s.Decode, CPUDecode),
-		Prefill: (p.Weights + attentionWork*p.KV) / s.Prefill,
-		Copy:    p.Copied / CopyRate,
+		Decode:  onDevice/s.Decode + p.OnCPU/min(s.Decode, CPUDecode) + routing,
+		Prefill: (p.Weights+attentionWork*p.KV)/s.Prefill + float64(passes*p.Layers*p.Activation)/s.Decode,
+		Copy:    p.Copied/CopyRate + p.Experts/s.Decode,
 		Batch:   batch,
 	}
 }
 
+// Speed is the inverse of Pace: that of a device which holds the whole part, and was measured at these
+// tokens per second. The assumed terms get at most half of each time. A rate of 0 is unknown.
+func (p Part) Speed(decode, prefill float64) (s Speed) {
+	free := Speed{Prefill: math.Inf(1), Decode: math.Inf(1)}
+	s.Decode = (p.Weights + p.Output) / max(1/decode-p.Pace(free, 0).Decode, 0.5/decode)
+	free.Decode = cmp.Or(s.Decode, free.Decode)
+	s.Prefill = p.Weights / max(1/prefill-p.Pace(free, 0).Sustained(), 0.5/prefill)
+	return s
+}
+
+// Prompt is the traffic by which a rate of prefill is stated: the prompt of one typical turn.
+var Prompt = Traffic{Prompt: TurnPrefill, Streams: 1}
+
 // Sustained is the seconds of a token in a long prompt.
 func (p Pace) Sustained() float64 { return p.Prefill + p.Copy/float64(cmp.Or(p.Batch, Chunk)) }
+
+// Rates are tokens per second, for one request.
+type Rates struct {
+	Decode  float64 `json:"decode_rate,omitempty"`
+	Prefill float64 `json:"prefill_rate,omitempty"`
+}
+
+// Rates are those of a whole model.
+func (p Pace) Rates() Rates {
+	return Rates{Decode: 1 / p.Decode, Prefill: TurnPrefill / p.Wait(Prompt, 0).Seconds()}
+}
 
 // Wait is the seconds of a turn, or a machine's share of them.
 type Wait struct{ Serial, Overlapped float64 }

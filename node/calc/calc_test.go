@@ -272,7 +272,7 @@ func TestChoice(t *testing.T) {
 		{"fits into one", "llama-3.1-8b", Question{Memory: []int64{24 * gib, 8 * gib}}, "data"},
 		{"fits into none, fast boxes, slow wire", "llama-3.1-70b", Question{Memory: []int64{96 * gib}, DecodeRate: 20, Links: []Link{{Gbit: 1}}}, "pipeline"},
 		{"fits into none, fast wire, slow boxes", "llama-3.1-70b", Question{Memory: []int64{96 * gib}, DecodeRate: 2, PrefillRate: 40, Links: []Link{{Gbit: 400}}}, "tensor"},
-		{"the same, with prefill as slow as on a typical CPU", "llama-3.1-70b", Question{Memory: []int64{96 * gib}, DecodeRate: 2, Links: []Link{{Gbit: 400}}}, "pipeline"},
+		{"slow prefill, of which a pipeline's first chunk does not overlap", "llama-3.1-70b", Question{Memory: []int64{96 * gib}, DecodeRate: 2, Links: []Link{{Gbit: 400}}}, "tensor"},
 		{"fits nowhere", "deepseek-v3", Question{Memory: []int64{24 * gib}}, "none"},
 		{"one answer on a slow box, fast wire", "llama-3.1-8b", Question{Memory: []int64{24 * gib}, DecodeRate: 3, Links: []Link{{Gbit: 400}}, Sequences: 1}, "tensor"},
 		{"unlike boxes", "llama-3.1-70b", Question{Memory: []int64{128 * gib, 32 * gib}, Context: 2048}, "pipeline"},

@@ -25,9 +25,10 @@ func newPlanner(m *Model, q *Question, have *MemoryReport) planner {
 	p := planner{assumed: len(have.Boxes) == 0 || have.Weights == 0}
 	p.search.Shape = layout.Shape{Context: q.Context, Sequences: q.Sequences, MicroBatch: q.MicroBatch, KVType: q.KVType, GPULayers: -1, Stock: m.stateBytes() > 0}
 	p.search.Sizes, p.refusal = m.stageSizes()
-	var active float64
-	if p.refusal == nil {
-		active = p.search.Sizes.Active * float64(p.search.Sizes.Whole.WeightBytes)
+	var speed capacity.Speed
+	if z := p.search.Sizes; p.refusal == nil {
+		whole := capacity.Part{Weights: z.Active * float64(z.Whole.WeightBytes), Experts: float64(z.Group.ExpertBytes), Layers: z.Whole.Layers, Activation: 4 * z.Whole.Embedding}
+		speed = whole.Speed(q.DecodeRate, q.PrefillRate)
 	}
 	for i := range q.Boxes {
 		box, name := BoxReport{Memory: MaxMemory, Fits: true}, fmt.Sprintf("n%d", i+1)
@@ -38,7 +39,7 @@ func newPlanner(m *Model, q *Question, have *MemoryReport) planner {
 			p.holders++
 		}
 		n := stageplan.Node(member.ID(name), name, capacity.Space{Host: box.Memory}.ForStages(0))
-		n.Groups, n.Decode, n.Prefill = true, q.DecodeRate*active, q.PrefillRate*active
+		n.Groups, n.Decode, n.Prefill = true, speed.Decode, speed.Prefill
 		p.search.Input.Nodes = append(p.search.Input.Nodes, n)
 	}
 	return p

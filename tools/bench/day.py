@@ -137,7 +137,7 @@ class Bench:
     def rates(self) -> bool:
         setups = generated(self.args.seed, self.args.rates)
         self.complete(setups)
-        return report_rates({str(setup).removesuffix(": node"): self.result(setup) for setup in setups})
+        return report_rates({str(setup).partition(": node")[0]: self.result(setup) for setup in setups})
 
 
 def program(text: str) -> Path:

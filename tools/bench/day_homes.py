@@ -122,8 +122,8 @@ HOMES = {
 
 
 def generated(seed: int, count: int) -> list[Setup]:
-    """Homes of one to three machines, for the comparison of rates. A larger count keeps the first ones."""
+    """Homes of one to three machines, for the comparison of rates, which are stated without drafts. A larger count keeps the first ones."""
     choose = random.Random(seed)
     pool = [GIB8, GIB12, GIB16, GIB24, FAST16, SLOW16, STRIX]
     return [Setup("node", tuple(choose.choices(pool, k=choose.choice([1, 2, 2, 2, 3]))),
-                  Work(choose.choice(["moe", "dense", "hybrid"]), 0, 0)) for _ in range(count)]
+                  Work(choose.choice(["moe", "dense", "hybrid"]), 0, 0), "--speculate off") for _ in range(count)]

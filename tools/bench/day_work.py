@@ -2,7 +2,6 @@
 
 import json
 import random
-import re
 import time
 import urllib.error
 from typing import Any
@@ -16,7 +15,7 @@ RESPONSE = 120
 TITLE_PROMPT, TITLE_RESPONSE = 300, 10
 TURNS, TURNS_BEFORE_PAUSE, TURNS_PER_TITLE = 13, 10, 4
 LONG_PAUSE_SECONDS = 150  # outlasts the minute before an idle trial, and the two for which a long context is kept
-RATES_PROMPT, RATES_RESPONSE = 6000, 200
+RATES_PROMPT, RATES_RESPONSE = 2000, 300  # the turn for which the planner states its rates
 
 
 class Agent:
@@ -123,14 +122,6 @@ class Agent:
 
 
 def predicted(model: Any, pipeline: Any) -> dict[str, float]:
-    """Tokens/s by phase: those of the plan, or else those that the node has measured for the model."""
-    found = {}
-    rates = model.get("rates", {})
-    if rates.get("prefill_ms"):
-        found["prefill"] = 1000 / rates["prefill_ms"] / (1 + RATES_PROMPT / 2 / rates.get("prefill_doubles", float("inf")))
-    if rates.get("decode"):
-        found["decode"] = 1000 / rates["decode"][0]["ms"] / (1 + RATES_PROMPT / rates.get("decode_doubles", float("inf")))
-    if estimate := re.search(r"estimated ([\d.]+) tokens/s", pipeline.get("reason", "")):
-        found["decode"] = float(estimate[1])
+    """The planner's tokens/s by phase."""
     plan = pipeline or model
-    return found | {phase: plan[f"{phase}_rate"] for phase in ("prefill", "decode") if plan.get(f"{phase}_rate")}
+    return {phase: plan[f"{phase}_rate"] for phase in ("prefill", "decode") if plan.get(f"{phase}_rate")}

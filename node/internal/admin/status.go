@@ -1,6 +1,8 @@
 package admin
 
 import (
+	"fmt"
+	"strings"
 	"time"
 
 	"tandem/internal/netpath"
@@ -130,11 +132,33 @@ type ModelStatus struct {
 	// ContextLimit is the longest context that a request can get, if necessary by a reload.
 	ContextLimit int    `json:"context_limit,omitempty"`
 	Layout       string `json:"layout,omitempty"` // slots, context and placement in one line
+	// DecodeRate and PrefillRate are the planner's prediction, as for a pipeline. Rates has what was measured.
+	DecodeRate  float64 `json:"decode_rate,omitempty"`
+	PrefillRate float64 `json:"prefill_rate,omitempty"`
+	// Reason says why it is not split across nodes, if it could be.
+	Reason string `json:"reason,omitempty"`
 
 	Speculation runner.Speculation `json:"speculation,omitzero"`
 
 	Engine       string   `json:"engine,omitempty"`
 	Capabilities []string `json:"capabilities,omitempty"`
+}
+
+// Plan is the layout in words, with its speed and its runner-up; "" if neither of these is known.
+func (m ModelStatus) Plan() string {
+	parts := []string{m.Layout}
+	if decode := m.Rates.Decode; len(decode) > 0 && decode[0].Ms > 0 && m.DecodeRate > 0 {
+		parts = append(parts, fmt.Sprintf("measured %.1f tokens/s", 1000/decode[0].Ms))
+	} else if m.DecodeRate > 0 {
+		parts = append(parts, fmt.Sprintf("estimated %.1f tokens/s", m.DecodeRate))
+	}
+	if _, runnerUp, found := strings.Cut(m.Reason, "; "); found {
+		parts = append(parts, runnerUp)
+	}
+	if len(parts) == 1 {
+		return ""
+	}
+	return strings.Join(parts, "; ")
 }
 
 // ModelGetting is a model that a node downloads, or copies from others. Sizes are in

@@ -59,9 +59,11 @@ type Pipeline struct {
 	Slots   int     `json:"slots"`
 	KVPool  int     `json:"kv_pool,omitempty"` // tokens that the slots share; 0: each has a whole context
 	Stages  []Stage `json:"stages"`
-	// DecodeRate and PrefillRate are predicted for one request at a short context, in tokens per second.
+	// DecodeRate and PrefillRate are predicted for one request of 2,000 tokens without drafts, in tokens per second.
 	DecodeRate  float64 `json:"decode_rate,omitempty"`
 	PrefillRate float64 `json:"prefill_rate,omitempty"`
+	// MeasuredRate is DecodeRate as the head's benchmark and requests have corrected it. Only a status has it.
+	MeasuredRate float64 `json:"measured_decode_rate,omitempty"`
 }
 
 // Stage is the part of a Pipeline that one node runs.

@@ -52,6 +52,7 @@ func (d *doctor) here(ctx context.Context) {
 	}
 	d.computing()
 	d.models(ctx)
+	d.layouts()
 	d.rdma()
 	d.subnets()
 	d.cluster()

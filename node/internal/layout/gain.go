@@ -36,36 +36,28 @@ func (r LayoutRequest) Seconds(l Layout, speed Speed) float64 {
 	return rounds * r.Pace(l, speed, r.depth).Wait(t, capacity.Chunk).Seconds()
 }
 
+// Rates predicts a layout at a short context and without drafts. machine is the speed of its devices unless
+// its GPUs were measured one by one. The result is zero if neither is known.
+func (r LayoutRequest) Rates(l Layout, machine Speed) capacity.Rates {
+	unmeasured := func(d Device) bool { return slices.Contains(l.Offload.GPUs, d.Name) && !d.Speed.Known() }
+	if speed := l.Offload.Speed(); speed.Known() && (!machine.Known() || len(r.gpus()) > 1) && !slices.ContainsFunc(r.Devices, unmeasured) {
+		machine = speed
+	}
+	if !machine.Known() || r.Geometry.Layers == 0 {
+		return capacity.Rates{}
+	}
+	if l.Offload.Layers == 0 && len(r.gpus()) > 0 {
+		machine = Speed{Prefill: min(machine.Prefill, capacity.CPUPrefill), Decode: min(machine.Decode, capacity.CPUDecode)}
+	}
+	return r.Pace(l, machine, 0).Rates()
+}
+
 // Drafts reports whether a layout has a prediction head.
 func (r LayoutRequest) Drafts(l Layout) bool { return l.Shape.MTP && r.Geometry.MTP != MTPGeometry{} }
 
 // Pace times the tokens of a layout that follow so many others. speed is that of its GPUs, or of the CPU if it uses none.
 func (r LayoutRequest) Pace(l Layout, speed Speed, depth int) capacity.Pace {
-	g := r.Geometry
-	layers := g.PerLayer
-	if layers == nil {
-		g.OutputBytes = g.WeightBytes / int64(g.Layers+1)
-		layers = slices.Repeat([]LayerGeometry{{WeightBytes: g.OutputBytes}}, g.Layers)
-	}
-	p := capacity.Part{Output: float64(max(g.OutputBytes, 1))}
-	if l.Offload.Layers <= g.Layers {
-		p.OnCPU = p.Output
-	}
-	for i, layer := range layers {
-		experts := float64(layer.ExpertBytes) * cmp.Or(g.ExpertsRead, typicalExpertsRead)
-		weights := float64(layer.WeightBytes-layer.ExpertBytes) + experts
-		kv := g.kvRead(i, l.Shape.KVType, depth)
-		p.Weights += weights
-		p.KV += kv
-		switch {
-		case i < len(layers)-l.Offload.Layers:
-			p.OnCPU += weights + kv
-			p.Copied += float64(layer.WeightBytes)
-		case i < l.Shape.CPUExperts:
-			p.OnCPU += experts
-			p.Copied += float64(layer.ExpertBytes)
-		}
-	}
+	p := r.Geometry.part(l, depth)
 	switch {
 	case l.Offload.Layers == 0:
 		p.OnCPU = 0
@@ -76,6 +68,47 @@ func (r LayoutRequest) Pace(l Layout, speed Speed, depth int) capacity.Pace {
 		p.Copied *= 1 + (mappedCopy-1)*r.mappedShare(l)
 	}
 	return p.Pace(speed, l.Shape.MicroBatch)
+}
+
+// Speed converts the tokens per second that all these layers have reached on one device.
+func (g Geometry) Speed(decode, prefill float64) Speed {
+	return g.part(Layout{Offload: Offload{Layers: g.Layers + 1}}, 0).Speed(decode, prefill)
+}
+
+// BytesRead is the weights that a generated token reads.
+func (g Geometry) BytesRead() float64 {
+	p := g.part(Layout{}, 0)
+	return p.Weights + p.Output
+}
+
+// part is what a layout computes for a token that follows so many others.
+func (g Geometry) part(l Layout, depth int) capacity.Part {
+	layers := g.PerLayer
+	if layers == nil {
+		g.OutputBytes = g.WeightBytes / int64(g.Layers+1)
+		layers = slices.Repeat([]LayerGeometry{{WeightBytes: g.OutputBytes}}, g.Layers)
+	}
+	p := capacity.Part{Output: float64(max(g.OutputBytes, 1)), Layers: g.Layers, Activation: 4 * g.Embedding}
+	if l.Offload.Layers <= g.Layers {
+		p.OnCPU = p.Output
+	}
+	for i, layer := range layers {
+		experts := float64(layer.ExpertBytes) * cmp.Or(g.ExpertsRead, typicalExpertsRead)
+		weights := float64(layer.WeightBytes-layer.ExpertBytes) + experts
+		kv := g.kvRead(i, l.Shape.KVType, depth)
+		p.Weights += weights
+		p.KV += kv
+		p.Experts += float64(layer.ExpertBytes)
+		switch {
+		case i < len(layers)-l.Offload.Layers:
+			p.OnCPU += weights + kv
+			p.Copied += float64(layer.WeightBytes)
+		case i < l.Shape.CPUExperts:
+			p.OnCPU += experts
+			p.Copied += float64(layer.ExpertBytes)
+		}
+	}
+	return p
 }
 
 const (

@@ -48,6 +48,20 @@ func (p *Manager) FastContext(m models.Model) int {
 	return offer.Fast
 }
 
+// WhyWhole compares a model that runs on this node alone with its best split; "" if none is possible.
+func (p *Manager) WhyWhole(m models.Model) string {
+	if p.FastContext(m) == 0 { // which plans it
+		return ""
+	}
+	f := p.file(m)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if !f.whole {
+		return ""
+	}
+	return f.reason
+}
+
 // needed lists the peers on which a stage would take something away: a copy of the model that is
 // in use or pinned, or the model's images.
 func (p *Manager) needed(m models.Model, peers map[member.ID]fleet.Peer) map[member.ID]bool {

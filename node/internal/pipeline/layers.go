@@ -23,7 +23,6 @@ import (
 	"tandem/node/internal/proc"
 	"tandem/node/internal/reports"
 	"tandem/node/internal/runner"
-	"tandem/node/internal/stageplan"
 	"tandem/node/models"
 	"tandem/node/models/gguf"
 	"tandem/node/models/slice"
@@ -206,13 +205,7 @@ func (sh *stageHost) loadLayers(ctx context.Context, o wire.Open, hooks stage.Ho
 			return cache
 		},
 		Measured: func(decode, prefill float64) {
-			var output float64
-			if !options.Stage.Output {
-				output = float64(model.OutputBytes)
-			}
-			layers := stageplan.ActiveFraction(header, geometry) * (float64(geometry.WeightBytes) - output)
-			if speed, ok := sh.manager.speed(memory, layers, decode, prefill); ok {
-				speed.Decode += decode * output // prefill does not run the output tensors
+			if speed, ok := sh.manager.speed(memory, geometry, decode, prefill); ok {
 				sh.history.update(func(s *storedHistory) { s.Speed = speed })
 			}
 		},

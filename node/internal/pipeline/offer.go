@@ -49,7 +49,8 @@ type file struct {
 	mu      sync.Mutex
 	planned *stageplan.Sizes
 	nodes   []scheduler.StageNode
-	whole   bool // short requests run best on one node
+	whole   bool   // short requests run best on one node
+	reason  string // for that
 	offer   runner.SplitOffer
 	split   []reports.SplitSize
 
@@ -247,7 +248,9 @@ func (p *Manager) plannedOffer(m models.Model, nodes []scheduler.StageNode) (who
 	s := p.search(m, z, nodes)
 	f.planned, f.nodes, f.offer = z, nodes, runner.SplitOffer{}
 	_, err = s.Smallest(0)
-	f.whole = err == nil && !withoutGroups(s).Splits()
+	usual, split := withoutGroups(s).Usual()
+	f.whole = err == nil && !split
+	f.reason = usual.Reason
 	f.offer.Err = err
 	if err == nil {
 		l, _ := s.Choose(0) // fails only if Smallest does

@@ -263,15 +263,29 @@ func (p *Manager) Find(digest string) *contract.Pipeline {
 // All returns the pipelines of the cluster.
 func (p *Manager) All() (all []*contract.Pipeline) {
 	for _, peer := range p.peers() {
-		if peer.Load.Stages != nil {
-			all = slices.AppendSeq(all, maps.Values(peer.Load.Stages.Heads))
+		if peer.Load.Stages == nil {
+			continue
+		}
+		for digest, d := range peer.Load.Stages.Heads {
+			if d != nil {
+				all = append(all, withMeasuredRate(*d, digest, peer.Load.Models))
+			}
 		}
 	}
-	all = slices.DeleteFunc(all, func(d *contract.Pipeline) bool { return d == nil })
 	slices.SortFunc(all, func(a, b *contract.Pipeline) int {
 		return cmp.Or(cmp.Compare(a.Model, b.Model), cmp.Compare(a.Head, b.Head))
 	})
 	return all
+}
+
+// withMeasuredRate adds to a pipeline what its head reports of its model.
+func withMeasuredRate(d contract.Pipeline, digest string, reported []reports.ModelLoad) *contract.Pipeline {
+	for _, l := range reported {
+		if l.Digest == digest && l.Loaded && len(l.Decode) > 0 && l.Decode[0].Ms > 0 {
+			d.MeasuredRate = 1000 / l.Decode[0].Ms
+		}
+	}
+	return &d
 }
 
 // Led describes the pipeline that this node leads under a name, or returns nil. noCache is why

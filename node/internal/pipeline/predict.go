@@ -45,7 +45,7 @@ func (p *Manager) OwnSpeed() wire.Speed {
 	p.mu.Lock()
 	reported := p.mu.speed // a model's benchmark stops counting once it is split
 	p.mu.Unlock()
-	return cmp.Or(p.benchmarkedSpeed(), wire.Speed{Decode: cards.Decode, Prefill: cards.Prefill}, wire.Speed{Decode: reported.Decode, Prefill: reported.Prefill})
+	return cmp.Or(p.benchmarkedSpeed(), cards, reported)
 }
 
 // noteSpeed updates the speed in this node's reports. It ignores small changes, which would make every node plan again.
@@ -53,8 +53,7 @@ func (p *Manager) noteSpeed() {
 	if p.fleet.Others() == 0 {
 		return
 	}
-	own := p.OwnSpeed()
-	speed := capacity.Speed{Decode: own.Decode, Prefill: own.Prefill}
+	speed := p.OwnSpeed()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	old := p.mu.speed

@@ -12,6 +12,7 @@ import (
 	"tandem/internal/capacity"
 	"tandem/node/engine"
 	"tandem/node/internal/fleet"
+	"tandem/node/internal/layout"
 	"tandem/node/internal/pipeline/wire"
 	"tandem/node/internal/proc"
 	"tandem/node/internal/reports"
@@ -76,21 +77,29 @@ func (sh *stageHost) reclaimableGPU(m models.Model) int64 {
 		}
 	}
 	devices := slices.Clone(sh.runner.Drivers.QueryDevicesFor(m))
-	for i := range devices {
-		devices[i].TotalBytes, devices[i].ReservedBytes = devices[i].FreeBytes, devices[i].FreeReserved()
+
+	// Residents are charged more than they hold. Even an empty card lacks the context of the worker that queries it.
+	empty := engine.GPUCapacity(devices)
+	e, _ := sh.runner.Drivers.EngineFor(m) // the probe has checked it
+	for i, d := range devices {
+		if e.Stock() && d.Kind == "gpu" {
+			empty -= min(layout.ContextBytes, d.TotalBytes-d.FreeBytes)
+		}
+		devices[i].TotalBytes, devices[i].ReservedBytes = d.FreeBytes, d.FreeReserved()
 	}
-	return bytes + engine.GPUCapacity(devices)
+	return max(0, min(empty, bytes+engine.GPUCapacity(devices)))
 }
 
-// speed converts token rates over so many weight bytes, unless they are not representative.
-func (p *Manager) speed(memory engine.Memory, bytes, decode, prefill float64) (wire.Speed, bool) {
+// speed converts the token rates of some layers, unless they are not representative.
+func (p *Manager) speed(memory engine.Memory, g engine.Geometry, decode, prefill float64) (wire.Speed, bool) {
+	bytes := g.BytesRead()
 	valid := bytes >= measurableOnCPU
 	if p.capacity().gpu > 0 {
 		valid = bytes >= measurableOnGPU && memory.Device > 0 && memory.KV == 0 && memory.Weights < memory.Device/4
 	} else if p.env.Config.GPULayers != 0 && slices.ContainsFunc(p.runner.Drivers.Devices(), func(d engine.Device) bool { return d.Kind == "igpu" }) {
 		valid = bytes >= measurableOnGPU
 	}
-	return wire.Speed{Decode: decode * bytes, Prefill: prefill * bytes}, valid && decode > 0 && prefill > 0
+	return g.Speed(decode, prefill), valid && decode > 0 && prefill > 0
 }
 
 // benchmarkedSpeed is that of the largest model that this node has measured on its own.
@@ -109,14 +118,7 @@ func (p *Manager) benchmarkedSpeed() (best wire.Speed) {
 		if err != nil {
 			continue
 		}
-		// As in the planner's model, a generated token also reads the output tensors, and a prompt token does not.
-		var layers float64
-		for _, layer := range z.Whole.PerLayer {
-			layers += z.Active * float64(layer.WeightBytes)
-		}
-		all := layers + float64(z.Whole.OutputBytes)
-		if s, ok := p.speed(p.runner.Layouts.LocalOffer(m).Memory, all, 1000/l.Decode[0].Ms, 1000/l.TokenMs); ok {
-			s.Prefill *= layers / all
+		if s, ok := p.speed(p.runner.Layouts.LocalOffer(m).Memory, z.Whole, 1000/l.Decode[0].Ms, 1000/l.TokenMs); ok {
 			best, largest = s, m.Size
 		}
 	}

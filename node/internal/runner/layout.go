@@ -393,6 +393,12 @@ func (rn *Runner) DescribeLayout(spec engine.Spec) string {
 	return ""
 }
 
+// Predicted are the planner's rates for a model that is loaded on this node alone; zero if its devices
+// were not measured. speed is that of the node.
+func (m *Model) Predicted(speed capacity.Speed) capacity.Rates {
+	return m.request.Rates(m.layout, speed)
+}
+
 // MinMemory is the least host memory that a model takes on this machine, in bytes.
 func (ls *Layouts) MinMemory(m models.Model) int64 { return ls.LocalOffer(m).Memory.Total() }
 

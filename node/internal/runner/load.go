@@ -167,6 +167,7 @@ func (rn *Runner) openBackend(ctx context.Context, model models.Model, spec engi
 	if err != nil {
 		return nil, err
 	}
+	m.request = r
 	asPlanned := m.layout.Memory == planned.Memory || m.ExpertCache == ExpertCacheOn
 	if settled := spec.Embeddings && r.Dedicated(planned); asPlanned && !settled { // an embedder has no replicas to weigh
 		m.placement = newPlacement(r, planned, &rn.Layouts.history(model, spec).traffic, time.Since(began), time.Now())

@@ -119,7 +119,8 @@ type Model struct {
 	Since       time.Time // when it was loaded
 	ExpertCache ExpertCacheState
 
-	files     *models.Watch // since before they were opened
+	files     *models.Watch        // since before they were opened
+	request   engine.LayoutRequest // for which layout was planned
 	layout    engine.Layout
 	slots     int
 	canGrow   bool // its context is automatic and was not cut short, so a reload may extend it

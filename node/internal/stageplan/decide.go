@@ -28,8 +28,8 @@ func Rate(r layout.LayoutRequest, l layout.Layout, n scheduler.StageNode, speed 
 	if n.GPU && (l.Offload.Layers <= r.Geometry.Layers || l.Shape.CPUExperts > 0) {
 		st.Offloaded = max(1, l.Memory.Weights-r.Geometry.InputBytes)
 	}
-	short := r.Pace(l, speed, 0)
-	return scheduler.StagePlan{Stages: []scheduler.Stage{st}, DecodeRate: 1 / short.Decode, PrefillRate: 1 / short.Sustained(), Seconds: r.Seconds(l, speed)}
+	rates := r.Pace(l, speed, 0).Rates()
+	return scheduler.StagePlan{Stages: []scheduler.Stage{st}, DecodeRate: rates.Decode, PrefillRate: rates.Prefill, Seconds: r.Seconds(l, speed)}
 }
 
 // alone is the layout with which the head would serve need by itself: the least one, or the one that it would load.
@@ -63,7 +63,7 @@ func (s Search) Decide(need int) (Layout, error) {
 	if !fits {
 		return s.Choose(need)
 	}
-	usual, split := s.usual()
+	usual, split := s.Usual()
 	if !split {
 		// The head serves short requests best. Only what a long context costs it is a reason to split.
 		if alone.Offloaded() <= usual.Offloaded() && alone.drafts == usual.drafts {
@@ -100,8 +100,8 @@ func (s Search) amongSpare() Search {
 	return s.Without(func(n scheduler.StageNode) bool { return s.Needed[n.ID] && n.ID != s.Head })
 }
 
-// usual is the least layout for a short request, and whether it has several nodes. It has no stages if none fits.
-func (s Search) usual() (_ Layout, split bool) {
+// Usual is the least layout for a short request, and whether it has several nodes. It has no stages if none fits.
+func (s Search) Usual() (_ Layout, split bool) {
 	s.depth = 0
 	s.Workload.Context = 0
 	l, err := s.Smallest(0)
@@ -119,7 +119,7 @@ func (s Search) usual() (_ Layout, split bool) {
 
 // Splits reports whether a model is split even for short requests.
 func (s Search) Splits() bool {
-	_, split := s.usual()
+	_, split := s.Usual()
 	return split
 }
 
@@ -191,7 +191,7 @@ func MayGain(head member.ID, nodes []scheduler.StageNode) bool {
 // FastContext is the longest context with which stages keep most of the speed of a short request, and
 // on GPUs all that those hold for it. It is 0 if the model does not fit.
 func (s Search) FastContext() int {
-	usual, split := s.usual()
+	usual, split := s.Usual()
 	if len(usual.Stages) == 0 {
 		return 0
 	}

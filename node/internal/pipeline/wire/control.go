@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"tandem/cluster/member"
+	"tandem/internal/capacity"
 	"tandem/node/engine"
 	"tandem/node/models/gguf"
 	"tandem/scheduler"
@@ -85,10 +86,7 @@ type Resources struct {
 }
 
 // Speed is in the units of scheduler.StageNode.
-type Speed struct {
-	Decode  float64 `json:"decode"`
-	Prefill float64 `json:"prefill"`
-}
+type Speed = capacity.Speed
 
 // Plan is the stages of a model. Later plans have a higher Generation.
 type Plan struct {
