@@ -45,7 +45,7 @@ LDFLAGS := -s -w -X tandem/node.Version=$(VERSION) -X tandem/internal/program.co
 PREFIX ?= /usr/local
 export TANDEM_TEST_ENGINE ?= $(CURDIR)/build/engine
 
-.PHONY: help cgo-flags env typecheck test-macos test-windows run demo build model engine install uninstall format test ci test-full test-full-stages test-deps test-tools test-race test-rest test-slow test-simulation test-weeks test-weeks-habits test-weeks-random simulate test-long test-fuzz test-model test-compat test-upgrade test-upgrade-access test-upgrade-command test-upgrade-pipeline test-install test-vm test-open-webui lint-workflow test-web test-e2e test-e2e-full test-gpu test-gpu-trained test-hip test-backend test-abi test-architectures vet lint lint-scripts bench bench-kv bench-gains bench-peers bench-dynamo bench-home bench-pool bench-gpu bench-day bench-tools bench-constrained bench-mtp bench-share bench-pipeline bench-stages bench-pull bench-groups bench-start bench-transfer netlab fuzz soak soak-cluster backends release image webui clean
+.PHONY: help cgo-flags env typecheck test-macos test-windows run demo build model engine install uninstall format test ci test-full test-full-stages test-deps test-tools test-race test-rest test-slow test-simulation test-weeks test-weeks-habits test-weeks-random simulate test-long test-fuzz test-model test-compat test-upgrade test-upgrade-access test-upgrade-command test-upgrade-pipeline test-install test-vm test-open-webui lint-workflow test-web test-e2e test-e2e-full test-gpu test-gpu-trained test-hip test-backend test-abi test-architectures vet lint lint-scripts bench bench-kv bench-gains bench-peers bench-dynamo bench-home bench-pool bench-gpu bench-day bench-layouts bench-tools bench-constrained bench-mtp bench-share bench-pipeline bench-stages bench-pull bench-groups bench-start bench-transfer netlab fuzz soak soak-cluster backends release image webui clean
 
 help: ## list the targets
 	@grep -E '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{ printf "%-20s%s\n", $$1, $$2 }'
@@ -331,6 +331,9 @@ bench-gpu: engine $(OLD) ## measure: stand-in or physical GPUs against llama-ser
 
 bench-day: engine $(OLD) ## measure: an agent's two days on stand-in GPUs, with default flags against the alternatives (as root; BENCH=--help)
 	python3 tools/bench/day.py --release $(OLD) $(BENCH)
+
+bench-layouts: build engine ## measure: whether `tandem bench --layouts` keeps the fastest layout, on stand-in GPUs and two CPU nodes
+	python3 tools/bench/layout_trial.py $(BENCH)
 
 CALLING_MODEL = "$$(tools/smollm2.sh build ibm-granite/granite-4.0-350m)"
 

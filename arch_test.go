@@ -150,7 +150,7 @@ var mayImport = map[string][]string{
 	parts + "telemetry":      uses("contract event kvcache", "kvstore node/engine scheduler xfer"),
 	parts + "gpuname":        uses("layout", ""),
 	parts + "runner":         uses("config contract datadir engines event gpuname kvcache layout proc prompt reports stageplan telemetry", "cluster/member node/calc node/engine node/models node/models/gguf node/models/slice"),
-	parts + "selfbench":      uses("datadir event kvcache proc reports runner", "cluster/member node/engine node/models scheduler"),
+	parts + "selfbench":      uses("contract datadir event kvcache proc reports runner", "cluster/member node/engine node/models scheduler"),
 	parts + "jobs":           uses("proc", ""),
 	parts + "reports":        uses("contract event hostpower", "cluster/member kvstore kvstore/block node/engine node/models scheduler"),
 	parts + "catalog":        uses("contract datadir reports rpc", "cluster/member node/models node/models/builtin"),

@@ -42,15 +42,27 @@ var benchStreams = []int{1, 4, 8}
 
 func (a *app) benchCommand() *cobra.Command {
 	var rounds int
-	var asJSON bool
+	var asJSON, layouts bool
 	var cluster clusterBenchFlags
-	cmd := &cobra.Command{Use: "bench", Short: "Benchmark this machine, or with --cluster what your other machines gain", Args: noArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
+	cmd := &cobra.Command{Use: "bench [--layouts [MODEL]]", Short: "Benchmark this machine, what your other machines gain, or a model's layouts",
+		Args: func(cmd *cobra.Command, args []string) error {
+			if layouts {
+				return exactArgs(0, 1, "MODEL, or nothing for the default model")(cmd, args)
+			}
+			return noArgs(cmd, args)
+		},
+		RunE: func(cmd *cobra.Command, args []string) error {
 			if rounds < 1 || rounds > 100 {
 				return usageError{fmt.Errorf("--rounds: %d: is out of range; allowed: 1 to 100", rounds)}
 			}
 			if err := cluster.check(cmd); err != nil {
 				return err
+			}
+			if layouts && (cluster.on || cmd.Flags().Changed("rounds")) {
+				return usageError{errors.New("--layouts: takes neither --cluster nor --rounds; it always measures the running cluster")}
+			}
+			if layouts {
+				return a.benchLayouts(cmd.Context(), args, asJSON)
 			}
 			if cluster.on {
 				return a.benchCluster(cmd.Context(), &cluster, rounds, asJSON)
@@ -70,6 +82,7 @@ func (a *app) benchCommand() *cobra.Command {
 		}}
 	cmd.Flags().IntVar(&rounds, "rounds", 5, "repetitions of each measurement")
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
+	cmd.Flags().BoolVar(&layouts, "layouts", false, "measure the layouts of a model on the running cluster, and keep the fastest")
 	cluster.add(cmd)
 	return cmd
 }

@@ -36,6 +36,9 @@ func findings(s node.Status) (all []string) {
 		}
 		all = append(all, text+".")
 	}
+	if advice := s.TrialAdvice(); advice != "" {
+		all = append(all, advice)
+	}
 	return slices.Concat(all, s.Cluster.Problems, engineFindings(s), machineFindings(s), awayFindings(s), unloadFindings(s))
 }
 

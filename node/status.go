@@ -86,6 +86,7 @@ func (n *Node) status() admin.Status {
 			predicted := loaded.Predicted(n.pipelines.OwnSpeed())
 			last.DecodeRate, last.PrefillRate = predicted.Decode, predicted.Prefill
 			last.Reason = n.pipelines.WhyWhole(model)
+			last.TrialCouldPay = n.runner.TrialCouldPay(model)
 		}
 		names = append(names, m.Spec.Name)
 		s.Requests.Running += st.Running

@@ -131,7 +131,7 @@ func (n *Node) openParts() (err error) {
 	n.library = library.New(env, n.mesh, n.fleet, n.store, n.cache, n.runner, n.reportChanged)
 	n.pipelines = pipeline.New(env, n.mesh, n.fleet, n.store, n.library, n.runner, n.cache, n.reportChanged)
 	n.library.Puller.Distribute = n.pipelines.Distribute
-	n.runner.Splitter, n.runner.WantsExpertCache = n.pipelines, n.bench.WantsExpertCache
+	n.runner.Splitter, n.runner.EarlierTrial = n.pipelines, n.bench.EarlierTrial
 	n.planner = planner.New(env, n.mesh, n.fleet, n.store, n.runner, n.bench, n.prefills, n.metrics, n.usage, n.library, n.pipelines, n.reportChanged)
 	n.dispatcher = dispatch.New(env, n.mesh, n.fleet, n.store, n.library, n.runner, n.cache, n.transfers, n.prefills, n.planner.Workload)
 	n.runner.Vocabs.SetPeers(n.dispatcher.Tokenizer.PeerVocab)
@@ -214,6 +214,7 @@ func (n *Node) openAPI() {
 		Admit:            n.admit,
 		Pauser:           pauser{n.pause},
 		Trials:           trials{n},
+		Layouts:          layoutTrials{n},
 		Advisor:          recommend.New(n.env, n.fleet, n.library, n.runner, n.pipelines),
 		Cluster:          clusterAPI{n.admin, n.library, n.keyring, n.aliases},
 		Calc:             admin.NewCalculator(n.env, n.fleet, n.store, n.cache, n.runner, n.transfers),

@@ -38,7 +38,7 @@ const ProgramName = `tandem-[0-9a-f]{64}`
 // dataDirEntries are those of a data directory, except for its model stores.
 var dataDirEntries = []string{
 	`(\.tandem|lock|node-id|peers|secret|secret-changes|api-key|kv-disk-budget|[a-z-]+-ca\.crt)` + temporary,
-	`(access|revoked-keys|key-usage|catalog|followed|self-bench|gpu-speed|pipelines)\.json` + temporary,
+	`(access|revoked-keys|key-usage|catalog|followed|self-bench|gpu-speed|pipelines|layouts)\.json` + temporary,
 	`raft(-alone)?/` + raftEntry + `?`,
 	`kv/((lock|pins|shapes\.json)` + temporary + `)?`,
 	`kv/disk/(ring\.lock|` + GenerationName + `/` + generationFile + `?)?`,

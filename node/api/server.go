@@ -62,6 +62,8 @@ type Config struct {
 	Advisor Advisor
 	// Trials runs the requests of `tandem bench --cluster`; nil disables its route.
 	Trials trial.Runner
+	// Layouts runs `tandem bench --layouts`; nil disables its route.
+	Layouts trial.LayoutRunner
 	// KeyAdmin revokes keys; nil: none can be.
 	KeyAdmin KeyAdmin
 	// KeyStore holds created keys and the usage of all keys; nil: none can be created.
@@ -309,7 +311,8 @@ func (s *Server) adminRoutes() map[string]methods {
 		"/admin/logs":   get(s.adminLogs),
 		"/admin/bench":  {http.MethodGet: s.benchInfo, http.MethodPost: s.benchTrial},
 
-		"/admin/bench/shared": post(s.benchShared),
+		"/admin/bench/shared":  post(s.benchShared),
+		"/admin/bench/layouts": {http.MethodGet: s.planLayouts, http.MethodPost: s.tryLayouts},
 
 		"/admin/cluster/drain":    post(s.clusterDrain),
 		"/admin/cluster/pause":    post(s.clusterPause),

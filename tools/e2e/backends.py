@@ -16,6 +16,7 @@ from pathlib import Path
 
 from architectures import chat, logprobs, message
 from checks import check, run
+from layouts import row, trial
 from localnode import HANG_SECONDS, LocalNode, offline
 
 sys.path.append(str(Path(__file__).parents[1] / "bench"))
@@ -124,6 +125,17 @@ def full_during_a_load_and_a_response() -> None:
             engine = node.status()["engine"]
             assert engine["crashes"] == card + 1 and engine["last_crash"]["cause"] == "out_of_memory", engine
             assert f"{GPU} error: out of memory" in engine["last_crash"]["error"], engine
+
+
+@check
+def trial_of_layouts() -> str:
+    with machine(CARD_MIB, CARD_MIB) as m, m.node("--ctx", "512") as node:
+        node.start()
+        report = trial(node)
+        assert len(report["layouts"]) > 2 and row(report, "tensor split").keys() & {"measured", "problem"}, report
+        assert all("measured" in r for r in report["layouts"] if "tensor" not in r["layout"]), report
+        answers(node, f"layers on {GPU}")
+        return "; ".join(f"{r['layout']}: {r.get('problem', 'measured')}" for r in report["layouts"])
 
 
 @check

@@ -56,22 +56,45 @@ def alone(home: Household, want: list[float]) -> None:
     assert 0 < load["cpu_experts"] < LAYERS and load["micro_batch"] == 2048 and load["unmapped"], load
     agrees(f"experts of {load['cpu_experts']} layers on the CPU", node, want)
 
-    node.until("a reload with the cache", lambda: len(records(node, "model_loaded")) == 2, 400, 1)
-    load = records(node, "model_loading")[-1]
-    assert load.get("expert_cache_bytes") and load["cpu_experts"] == LAYERS, node.logged()
-    agrees(f"a cache of {load['expert_cache_bytes'] >> 20} MiB", node, want)
-    trial = node.until("the result of the trial", lambda: records(node, "expert cache measured"), 200, 1)[0]
-    assert trial["kept"] == (trial["tokens_per_second"] > 1.05 * trial["without_cache"]), trial
-    if not trial["kept"]:
-        node.until("a reload without the cache", lambda: len(records(node, "model_loaded")) == 3, 200, 1)
-        assert "expert_cache_bytes" not in records(node, "model_loading")[-1]
-    saved = node.data / "self-bench.json"
-    node.until("the saved result", lambda: "cached_ms" in saved.read_text())
+    kept = trial_keeps_cache(node)
+    agrees("after the trial", node, want)
+    assert ("expert cache" in node.status()["models"][0]["layout"]) == kept, node.status()
+    node.until("the result for older releases", lambda: "cached_ms" in (node.data / "self-bench.json").read_text())
+
+    for wins in True, False:
+        restart_with_result(node, wins)
+        load = records(node, "model_loading")[-1]
+        assert bool(load.get("expert_cache_bytes")) == wins and (load["cpu_experts"] == LAYERS) == wins, node.logged()
+        agrees(f"a cache of {load.get('expert_cache_bytes', 0) >> 20} MiB", node, want)
+
     node.stop()
+    (node.data / "layouts.json").unlink()
+    figures = json.loads((node.data / "self-bench.json").read_text())
+    for of_model in figures.values():
+        of_model["expert_cache"] = {"plain_ms": 100, "cached_ms": 0.01, "repeated": True}
+    (node.data / "self-bench.json").write_text(json.dumps(figures))
     node.start()
-    assert ("expert_cache_bytes" in records(node, "model_loading")[-1]) == trial["kept"], trial
-    print(f"ok  the result of the trial survives a restart: {trial}", flush=True)
+    assert records(node, "model_loading")[-1].get("expert_cache_bytes"), node.logged()
+    print("ok  the trial of an earlier release still counts", flush=True)
     node.stop()
+
+
+def trial_keeps_cache(node: LocalNode) -> bool:
+    """Waits for the unasked trial, which must have measured both layouts."""
+    ended = node.until("the end of the trial", lambda: records(node, "a trial of layouts has ended"), 900, 1)[0]
+    results = json.loads((node.data / "layouts.json").read_text())["results"]
+    assert [bool(r.get("expert_cache")) for r in results if r.get("decode_rate")] == [False, True], f"{results}\n{node.logged()}"
+    return "expert cache" in ended["outcome"]
+
+
+def restart_with_result(node: LocalNode, cache_wins: bool) -> None:
+    """The true result depends on the machine's speed."""
+    node.stop()
+    stored = json.loads((node.data / "layouts.json").read_text())
+    for result in stored["results"]:
+        result["decode_rate"] = result["prefill_rate"] = 1000 if bool(result.get("expert_cache")) == cache_wins else 10
+    (node.data / "layouts.json").write_text(json.dumps(stored))
+    node.start()
 
 
 def split(home: Household, want: list[float]) -> None:
@@ -95,13 +118,12 @@ def split_cache(home: Household, want: list[float]) -> None:
     def states() -> set[str]:
         return {s.get("expert_cache", "") for p in head.status().get("pipelines", []) if p["state"] == "ready" for s in p["stages"]}
 
-    assert "off" in states() and "on" not in states(), head.status()["pipelines"]
-    head.until("a reload with the cache", lambda: "on" in states(), 400, 1)
+    assert "on" not in states(), head.status()["pipelines"]
+    kept = trial_keeps_cache(head)
+    assert ("on" in states()) == kept, head.status()["pipelines"]
+    restart_with_result(head, cache_wins=True)
     agrees("two stages with a cache", head, want)
-    trial = head.until("the result of the trial", lambda: records(head, "expert cache measured"), 200, 1)[0]
-    head.until("the faster layout", lambda: ("on" if trial["kept"] else "off") in states(), 200, 1)
-    head.until("the saved result", lambda: "split_expert_cache" in (head.data / "self-bench.json").read_text())
-    print(f"ok  a pipeline keeps the faster layout: {trial}", flush=True)
+    assert "on" in states(), head.status()["pipelines"]
 
 
 def main() -> None:

@@ -217,6 +217,7 @@ full_single() {
   script "engine install" 400 engine_install.py --engine "$engine"
   script "experts on the CPU" 900 experts.py --engine "$engine"
   script "GPU faults" 600 gpu_faults.py --engine "$engine"
+  script "a trial of layouts under faults and kills" 1800 layouts.py --engine "$engine"
   unless=$([ -n "$ollama" ] || echo "install ollama, or micromamba to get it from conda-forge") \
     script "the ollama CLI" 400 ollama_cli.py --ollama "$ollama" --model "$model"
   unless=$([ -n "$ollama" ] || echo "install ollama, or micromamba to get it from conda-forge. "

@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"errors"
 	"log/slog"
 	"os"
 	"regexp"
@@ -88,6 +89,9 @@ func (o *output) cause() string {
 // Circumstantial reports whether an error of a load or a call comes from a lack of memory or a
 // kill from outside, and so says nothing about the engine. A failed load has only its text.
 func Circumstantial(err error) bool {
+	if crash, ok := errors.AsType[*engine.CrashError](err); ok && crash.Kind == engine.CrashKilled {
+		return true
+	}
 	text := err.Error()
 	return lacksMemory(err) || strings.Contains(text, killedForMemory) || strings.Contains(text, killedFromOutside)
 }

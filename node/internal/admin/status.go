@@ -137,11 +137,23 @@ type ModelStatus struct {
 	PrefillRate float64 `json:"prefill_rate,omitempty"`
 	// Reason says why it is not split across nodes, if it could be.
 	Reason string `json:"reason,omitempty"`
+	// TrialCouldPay says that it has a layout which only `tandem bench --layouts` can rate.
+	TrialCouldPay bool `json:"trial_could_pay,omitempty"`
 
 	Speculation runner.Speculation `json:"speculation,omitzero"`
 
 	Engine       string   `json:"engine,omitempty"`
 	Capabilities []string `json:"capabilities,omitempty"`
+}
+
+// TrialAdvice is one sentence for the first loaded model whose trial could pay; "" if there is none.
+func (s *Status) TrialAdvice() string {
+	for _, m := range s.Models {
+		if m.TrialCouldPay {
+			return fmt.Sprintf("A tensor split may decode %s faster on these cards; `tandem bench --layouts %s` measures that.", m.Name, m.Name)
+		}
+	}
+	return ""
 }
 
 // Plan is the layout in words, with its speed and its runner-up; "" if neither of these is known.

@@ -78,7 +78,7 @@ type Stage struct {
 	Device      string  `json:"device,omitempty"`
 	WeightBytes int64   `json:"weight_bytes,omitempty"`
 	MemoryBytes int64   `json:"memory_bytes,omitempty"` // host and GPU, including KV and buffers
-	// ExpertCache is "on", "off" or "failed" if the stage could cache the experts of its CPU on its GPU.
+	// ExpertCache is "on" if the stage caches the experts of its CPU on its GPU, and "failed" if it did not load so.
 	ExpertCache string `json:"expert_cache,omitempty"`
 	// FetchedBytes of FetchBytes have arrived, while the node fetches its layers.
 	FetchedBytes int64 `json:"fetched_bytes,omitempty"`

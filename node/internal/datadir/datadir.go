@@ -47,6 +47,9 @@ const SettingsFile = "settings.yaml"
 
 const SelfBenchFile = "self-bench.json"
 
+// LayoutsFile has the results of the trials of layouts.
+const LayoutsFile = "layouts.json"
+
 // KeyUsageFile holds the requests and tokens of each API key.
 const KeyUsageFile = "key-usage.json"
 

@@ -17,7 +17,7 @@ import (
 
 // privateEntries are what a node stores in its data directory, except for models:
 // those may be hard links to the user's own files, whose modes must not change.
-var privateEntries = []string{"kv", RaftDir, RaftAloneDir, "lock", "node-id", "peers", APIKeyFile, AccessFile, "revoked-keys.json", KeyUsageFile, HistoryDir, "followed.json", SecretFile, SecretChangesFile, SelfBenchFile, DiskBudgetFile,
+var privateEntries = []string{"kv", RaftDir, RaftAloneDir, "lock", "node-id", "peers", APIKeyFile, AccessFile, "revoked-keys.json", KeyUsageFile, HistoryDir, "followed.json", SecretFile, SecretChangesFile, SelfBenchFile, LayoutsFile, DiskBudgetFile,
 	"catalog.json", "sleepers", "pipelines.json", "gpu-speed.json", StandbyDir, MarkFile, SettingsFile, program.Dir}
 
 // Protect removes other users' access to a locked data directory, which may have

@@ -16,4 +16,7 @@ func (d *doctor) layouts() {
 			d.ok(name, "%s: %s", m.Name, plan)
 		}
 	}
+	if advice := d.Running.TrialAdvice(); advice != "" {
+		d.ok(name, "%s", advice)
+	}
 }

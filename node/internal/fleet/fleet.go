@@ -281,6 +281,7 @@ type Peer struct {
 	Load     reports.LoadReport
 	Reported time.Time     // when Load was last known to hold
 	RTT      time.Duration // 0: not measured
+	GPUs     []reports.GPU
 }
 
 // Snapshot returns all nodes, this one included.
@@ -289,7 +290,7 @@ func (fl *Fleet) Snapshot() map[member.ID]Peer {
 	defer fl.mu.Unlock()
 	all := make(map[member.ID]Peer, len(fl.mu.views))
 	for id, v := range fl.mu.views {
-		all[id] = Peer{Member: v.member, Load: v.load, Reported: v.reported(time.Now()), RTT: v.rtt}
+		all[id] = Peer{Member: v.member, Load: v.load, Reported: v.reported(time.Now()), RTT: v.rtt, GPUs: v.notes.GPUs}
 	}
 	return all
 }

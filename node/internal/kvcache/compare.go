@@ -154,7 +154,7 @@ func (c *Comparison) outputs(ctx context.Context, r engine.Request) ([]engine.Ou
 	if err != nil {
 		return nil, engine.Result{}, err
 	}
-	out, err := readOutputs(ctx, seq)
+	out, err := ReadOutputs(ctx, seq)
 	if err != nil {
 		return nil, engine.Result{}, rpc.EngineFailure(ctx, err)
 	}
@@ -169,7 +169,23 @@ func compared(r engine.Request, top int) engine.Request {
 	return r
 }
 
-func readOutputs(ctx context.Context, seq *engine.Sequence) (out []engine.Output, _ error) {
+// Compared gives a request the sampling that Differ needs.
+func Compared(r engine.Request) engine.Request { return compared(r, spotTop) }
+
+// Differ reports whether two layouts of a model continued the same prompts more differently than rounding
+// explains. Rounding can move one unlucky position far, while a wrong result moves most.
+func Differ(want, got [][]engine.Output, kvType string) bool {
+	var all []float64
+	for i := range want {
+		all = append(all, compareOutputs(want[i], got[i]).Divergence)
+	}
+	slices.Sort(all)
+	limit := divergenceMax(kvType)
+	return all[len(all)/2] > limit/2 || all[len(all)-1] > 2*limit
+}
+
+// ReadOutputs reads a sequence to its end.
+func ReadOutputs(ctx context.Context, seq *engine.Sequence) (out []engine.Output, _ error) {
 	for {
 		o, err := seq.Next(ctx)
 		switch {

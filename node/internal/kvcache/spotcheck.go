@@ -216,7 +216,7 @@ func (c *SpotCheck) probe(ctx context.Context, r engine.Request, tenant string, 
 	if err != nil {
 		return nil, engine.Result{}, err
 	}
-	out, err := readOutputs(ctx, seq)
+	out, err := ReadOutputs(ctx, seq)
 	c.displaced = append(c.displaced, seq.Displaced()...)
 	return out, seq.Result(), err
 }

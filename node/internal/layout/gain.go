@@ -15,14 +15,7 @@ func OffloadGain(r LayoutRequest, now, next Layout) float64 {
 
 // wait is Seconds at the speed of the layout's own devices.
 func (r LayoutRequest) wait(l Layout) float64 {
-	speed := l.Offload.Speed()
-	switch {
-	case l.Offload.Layers == 0:
-		speed = Speed{Prefill: capacity.CPUPrefill, Decode: capacity.CPUDecode}
-	case !speed.Known():
-		speed = assumedSpeed(r.gpus())
-	}
-	return r.Seconds(l, speed)
+	return r.Seconds(l, r.speed(l))
 }
 
 // Seconds is the wait for a turn of the request's workload, on devices of some speed.
@@ -32,7 +25,7 @@ func (r LayoutRequest) Seconds(l Layout, speed Speed) float64 {
 		t.Response /= capacity.DraftGain
 	}
 	var rounds float64
-	t.Streams, rounds = inSlots(t.Streams, l.Shape.Sequences)
+	t.Streams, rounds = capacity.InSlots(t.Streams, l.Shape.Sequences)
 	return rounds * r.Pace(l, speed, r.depth).Wait(t, capacity.Chunk).Seconds()
 }
 

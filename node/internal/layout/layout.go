@@ -54,8 +54,12 @@ type LayoutRequest struct {
 	Reach  int
 	Reload float64
 
-	depth   int  // the tokens that a typical turn follows
-	probing bool // a Minimal request that stands for a whole one, and so pays for the same slots
+	// Measured are the results of trials, which Corrected applies.
+	Measured capacity.Results
+
+	kind    capacity.Kind // see Of
+	depth   int           // the tokens that a typical turn follows
+	probing bool          // a Minimal request that stands for a whole one, and so pays for the same slots
 }
 
 // Layout is how a model is loaded, and the memory that it then takes.
@@ -88,6 +92,9 @@ func (l Layout) String() string {
 	if l.ExpertCache > 0 {
 		text += ", expert cache of " + size(l.ExpertCache)
 	}
+	if l.Offload.Tensor {
+		text += ", tensor split"
+	}
 	if l.Shape.CPUEncoder && l.Offload.Layers > 0 {
 		text += ", vision encoder on the CPU"
 	}
@@ -104,6 +111,7 @@ func PlanLayout(r LayoutRequest) (Layout, error) {
 		return l, err
 	}
 	l = r.orReplicated(r.lengthenPool(r.lengthen(l)))
+	l.Offload.Tensor = r.kind.Tensor && r.Dedicated(l) && len(l.Offload.GPUs) > 1
 	return r.locked(r.widened(l)), nil
 }
 

@@ -32,6 +32,8 @@ type Offload struct {
 	Split  []int    // layers on each of several GPUs; nil: in proportion to their free memory
 	// Overlap is that of engine.LoadOptions.
 	Overlap bool
+	// Tensor is set where a trial has chosen the split mode of that name, and not the owner.
+	Tensor bool
 
 	pace     pace
 	overfull bool // an explicit number of layers exceeds the free memory

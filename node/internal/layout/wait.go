@@ -42,14 +42,8 @@ func (p pace) wait(t Traffic, streams float64) float64 {
 
 // waitInSlots is wait on an engine whose further requests queue.
 func (p pace) waitInSlots(t Traffic, streams float64, slots int) float64 {
-	running, rounds := inSlots(streams, slots)
+	running, rounds := capacity.InSlots(streams, slots)
 	return rounds * p.wait(t, running)
-}
-
-// inSlots divides concurrent requests into those that run together, and how many such rounds one waits for.
-func inSlots(streams float64, slots int) (running, rounds float64) {
-	running = min(max(streams, 1), float64(max(slots, 1)))
-	return running, max(streams/running, 1)
 }
 
 // within reports whether p takes at most so many times as long as o, in prefill and in decode.

@@ -7,7 +7,6 @@ import (
 	"tandem/internal/capacity"
 	"tandem/node/internal/fleet"
 	"tandem/node/internal/runner"
-	"tandem/node/internal/stageplan"
 	"tandem/node/models"
 	"tandem/scheduler"
 )
@@ -24,14 +23,14 @@ func (p *Manager) Extends(m models.Model, need int) bool {
 	}
 	peers := p.peers()
 	nodes := able(z, candidates(peers), peers)
-	if !stageplan.MayGain(p.self(), nodes) {
+	if !p.mayGain(m, nodes) {
 		return false
 	}
-	s := withoutGroups(p.search(m, z, nodes))
+	s := p.search(m, z, nodes)
 	s.Input.Link = func(int, int) scheduler.StageLink { return scheduler.StageLink{RTTMs: 1e-3, Goodput: 1e12} }
 	s.Workload = p.runner.Layouts.Workload(m)
 	s.Needed = p.needed(m, peers)
-	l, err := s.Decide(need)
+	l, err := withoutGroups(s.Corrected(need)).Decide(need)
 	return err == nil && !l.Whole
 }
 
@@ -41,7 +40,7 @@ func (p *Manager) FastContext(m models.Model) int {
 		return 0
 	}
 	nodes := p.candidatesFor(m, p.peers())
-	if !stageplan.MayGain(p.self(), nodes) {
+	if !p.mayGain(m, nodes) {
 		return 0
 	}
 	_, offer := p.plannedOffer(m, nodes)

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"tandem/internal/capacity"
 	"tandem/node/engine"
 	"tandem/node/internal/fleet"
 	"tandem/node/internal/pipeline/wire"
@@ -70,10 +71,8 @@ func (e steppedExperts) Apply(p *engine.Partial) error {
 
 // mode is the kind of split that a plan for a model may have.
 func (p *Manager) mode(m models.Model) scheduler.StageMode {
-	f := p.file(m)
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if len(m.Adapters()) > 0 || time.Now().Before(f.noGroupUntil) {
+	ruledOut := func(r capacity.Result) bool { return r.Group != "" && r.Problem != "" }
+	if len(m.Adapters()) > 0 || p.env.Config.StageMode == string(scheduler.ModeAuto) && slices.ContainsFunc(p.runner.Layouts.Results(m), ruledOut) {
 		return scheduler.ModePipeline
 	}
 	return scheduler.StageMode(p.env.Config.StageMode)
@@ -139,13 +138,10 @@ func (p *Manager) verifyGain(m models.Model, l stageplan.Layout) func(took time.
 	step := float64(time.Second) / l.Rival.DecodeRate
 	check := scheduler.GainCheck{Step: time.Duration(step), PerToken: time.Duration(step * float64(p.tokenBytes(z)) / (z.Active * float64(z.Whole.WeightBytes)))}
 	giveUp := sync.OnceFunc(func() {
-		f := p.file(m)
-		f.mu.Lock()
-		f.noGroupUntil = time.Now().Add(groupRetry)
-		f.mu.Unlock()
 		p.env.Go(func() {
 			why := fmt.Sprintf("its group decodes no faster than the %.1f tokens/s expected without one; a node or a link may be busy", l.Rival.DecodeRate)
 			p.env.Log.Warn("a group is given up", "model", m.Name, "reason", why, "retry_after", groupRetry)
+			p.runner.Layouts.RuleOut(m, NewSearch(&p.env.Config, z, nil).Candidate(l).Kind, why, groupRetry)
 			p.ungroup(m)
 			p.runner.Pool.Discard(runner.GenerateSpec(m), why)
 		})

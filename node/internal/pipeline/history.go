@@ -81,6 +81,9 @@ func (p *Manager) OwnStages() (digests []string) {
 }
 
 func (h *history) recordPlan(plan wire.Plan) {
+	if plan.Trial {
+		return
+	}
 	h.update(func(s *storedHistory) {
 		others := slices.DeleteFunc(s.Plans, func(p wire.Plan) bool { return p.Digest == plan.Digest })
 		s.Plans = append(others[max(0, len(others)+1-historyPlans):], plan)

@@ -34,6 +34,9 @@ const (
 	progressInterval = time.Second
 )
 
+// Values of contract.Stage.ExpertCache.
+const expertCacheOn, expertCacheFailed = "on", "failed"
+
 // stageHost runs the stages that heads place on this node.
 type stageHost struct {
 	manager *Manager
@@ -95,20 +98,17 @@ func (sh *stageHost) loadLayers(ctx context.Context, o wire.Open, hooks stage.Ho
 	}
 	helper := rank != nil && rank.Helper()
 	var options engine.LoadOptions
-	var expertCache runner.ExpertCacheState
+	var expertCache string
 	memory := helperMemory(model)
 	if !helper {
 		planned := slice.Stage{From: o.From, To: o.To, Layers: model.Layers, MTP: "wanted"} // options keep it if there is room
 		if options, memory, err = sh.runner.Layouts.PlanStage(name, runAs, model, planned, stageShape(o)); err != nil {
 			return nil, err
 		}
-		if !o.ExpertCache && options.CPUExperts > 0 { // the head tries a cache only if some stage could have one
-			shape := stageShape(o)
-			shape.ExpertCache = true
-			if cached, _, err := sh.runner.Layouts.PlanStage(name, runAs, model, planned, shape); err == nil && cached.ExpertCacheBytes > 0 {
-				expertCache = runner.ExpertCacheOff
-			}
-		}
+	}
+	part := slice.Part{From: o.From, To: o.To, Rank: rank, Sparse: model.Sparse}
+	if err := sh.admit(ctx, o, model, part); err != nil {
+		return nil, err
 	}
 	if o.Finishing {
 		ctx = engine.Continuing(ctx)
@@ -120,7 +120,7 @@ func (sh *stageHost) loadLayers(ctx context.Context, o wire.Open, hooks stage.Ho
 	}
 	hooks.Reserved()
 	progress := reportProgress(hooks)
-	file, err := sh.library.Copier.Slice(ctx, target, slice.Part{From: o.From, To: o.To, Rank: rank, Sparse: model.Sparse}, progress)
+	file, err := sh.library.Copier.Slice(ctx, target, part, progress)
 	var files *models.Watch
 	if err == nil {
 		files, err = sh.store.WatchStage(ctx, o.Model.Digest, file.Path)
@@ -137,21 +137,13 @@ func (sh *stageHost) loadLayers(ctx context.Context, o wire.Open, hooks stage.Ho
 	case helper:
 		experts, err = sh.loadExperts(file, reserved)
 	default:
-		shape := stageShape(o)
-		open := func() {
-			if options, _, err = sh.runner.Layouts.PlanStage(name, runAs, model, file, shape); err == nil {
-				backend, err = openStage(ctx, driver, options, files)
+		backend, expertCache, err = sh.openCaching(ctx, name, stageShape(o), func(shape runner.StageShape) (_ engine.Backend, cached bool, err error) {
+			if options, _, err = sh.runner.Layouts.PlanStage(name, runAs, model, file, shape); err != nil {
+				return nil, false, err
 			}
-		}
-		if open(); options.ExpertCacheBytes > 0 {
-			expertCache = runner.ExpertCacheOn
-		}
-		if err != nil && ctx.Err() == nil && expertCache == runner.ExpertCacheOn {
-			sh.env.Log.Warn("loading with an expert cache failed; retrying without it", "model", name, "error", err)
-			shape.ExpertCache = false
-			expertCache = runner.ExpertCacheFailed
-			open()
-		}
+			b, err := openStage(ctx, driver, options, files)
+			return b, options.ExpertCacheBytes > 0, err
+		})
 	}
 	if err != nil {
 		reserved.Release()
@@ -180,25 +172,16 @@ func (sh *stageHost) loadLayers(ctx context.Context, o wire.Open, hooks stage.Ho
 	info.Engine = cmp.Or(info.Engine, driver.ID())
 	offloaded := options.GPULayers < 0 || options.GPULayers >= o.To-o.From
 	info.FlatSteps = offloaded && header.ExpertsUsed == 0 && len(info.Devices) > 0 && info.Devices[0].Kind == "gpu"
-	hasMTP := whole.MTPHeader() != nil || o.Model.MTP != wire.MTP{}
-	if hasMTP && o.To == model.Layers {
-		info.NoMTP = sh.whyNoMTP(runAs, noMTP, info)
-	}
-	if rank != nil && hasMTP {
-		info.NoMTP = "a group does not run the head; --stage-mode pipeline does"
+	if hasMTP := (whole.MTPHeader() != nil || o.Model.MTP != wire.MTP{}); hasMTP && o.To == model.Layers {
+		info.NoMTP = sh.whyNoMTP(runAs, noMTP, info, rank != nil)
 	}
 	sh.env.Log.Info("stage loaded", "model", name, "engine", info.Engine, "memory_bytes", memory.Total()+memory.Device,
 		"micro_batch", info.MicroBatch, "cpu_experts", options.CPUExperts, "expert_cache_bytes", options.ExpertCacheBytes,
 		"locked_bytes", options.LockedBytes, "compact_window", info.WindowRows > 0)
 	return &stage.Layers{Backend: backend, Role: options.Stage, Sums: sums, Planned: sh.history.recordPlan, Requested: reserved.Requested, Stepped: reserved.Stepped, BorrowIdle: reserved.BorrowIdle,
 		Loaded: wire.Loaded{Info: info, WeightBytes: geometry.WeightBytes, MemoryBytes: memory.Total() + memory.Device, PassesPredict: true,
-			ExpertCache: string(expertCache)},
-		CheckWeights: func() error {
-			if files.Overwritten() {
-				return fmt.Errorf("the file of model %s was overwritten", target.Name)
-			}
-			return nil
-		},
+			ExpertCache: expertCache},
+		CheckWeights: checkWeights(files, target.Name),
 		OpenCache: func(upstream []string) *kvcache.Model {
 			cache := sh.stageCache(o, upstream, info, header)
 			sh.cache.Register(name, cache, backend.Vocab())
@@ -211,6 +194,31 @@ func (sh *stageHost) loadLayers(ctx context.Context, o wire.Open, hooks stage.Ho
 		},
 		Close: release(backend.Close),
 	}, nil
+}
+
+func checkWeights(files *models.Watch, model string) func() error {
+	return func() error {
+		if files.Overwritten() {
+			return fmt.Errorf("the file of model %s was overwritten", model)
+		}
+		return nil
+	}
+}
+
+// openCaching opens a stage, and again without an expert cache if it failed with one. It also returns the cache's state.
+func (sh *stageHost) openCaching(ctx context.Context, name string, shape runner.StageShape,
+	open func(runner.StageShape) (_ engine.Backend, cached bool, _ error)) (engine.Backend, string, error) {
+	backend, cached, err := open(shape)
+	switch {
+	case !cached:
+		return backend, "", err
+	case err == nil || ctx.Err() != nil:
+		return backend, expertCacheOn, err
+	}
+	sh.env.Log.Warn("loading with an expert cache failed; retrying without it", "model", name, "error", err)
+	shape.ExpertCache = false
+	backend, _, err = open(shape)
+	return backend, expertCacheFailed, err
 }
 
 // reportProgress passes the progress of a copy to the head, once in a progressInterval.
@@ -248,7 +256,10 @@ func (sh *stageHost) findMTP(ctx context.Context, target reports.Target, m wire.
 }
 
 // whyNoMTP explains why a last stage has not loaded the model's head; "" if it has.
-func (sh *stageHost) whyNoMTP(m models.Model, missing error, info engine.Info) string {
+func (sh *stageHost) whyNoMTP(m models.Model, missing error, info engine.Info, inGroup bool) string {
+	if inGroup {
+		return "a group does not run the head; --stage-mode pipeline does"
+	}
 	e, _ := sh.runner.Drivers.EngineFor(m) // it has loaded the stage
 	why := runner.WhyNoMTP(info, e.Stock())
 	switch {

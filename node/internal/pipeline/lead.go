@@ -38,15 +38,25 @@ const (
 	blockBytesMax = 64 << 20
 )
 
-// Load implements runner.Splitter. A stage often fails because its neighbour did, so a node is
+// Load implements runner.Splitter.
+func (p *Manager) Load(ctx context.Context, m models.Model, need int) (runner.Pipeline, capacity.Candidate, error) {
+	backend, l, err := p.load(ctx, m, need)
+	if err != nil {
+		return nil, capacity.Candidate{}, err
+	}
+	z, _ := p.sizes(m) // the model has been planned
+	return backend, NewSearch(&p.env.Config, z, nil).Candidate(l), nil
+}
+
+// load plans and opens a pipeline. A stage often fails because its neighbour did, so a node is
 // left out of the next plan only when it has failed twice or does not answer.
-func (p *Manager) Load(ctx context.Context, m models.Model, need int) (_ runner.Pipeline, err error) {
+func (p *Manager) load(ctx context.Context, m models.Model, need int) (_ *head.Backend, none stageplan.Layout, err error) {
 	caller := ctx
 	optional := p.Offer(m) == nil && p.runner.Layouts.Fits(m)
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	if m.Digest, err = p.store.Digest(ctx, m.Name); err != nil {
-		return nil, err
+		return nil, none, err
 	}
 	p.AwaitPrevious(ctx, m.Digest)
 	suspect, failed := map[member.ID]bool{}, map[member.ID]error{}
@@ -88,25 +98,25 @@ func (p *Manager) Load(ctx context.Context, m models.Model, need int) (_ runner.
 			l.Reason, err = p.verify(ctx, m, l, plan.Sparse)
 		}
 		if err != nil {
-			return nil, err
+			return nil, none, err
 		}
 		backend, err := p.open(ctx, &led{model: m, layout: l, cancelLoad: cancel}, plan)
 		if err == nil {
 			p.file(m).led.Store(true)
-			return backend, nil
+			return backend, l, nil
 		}
 		failure, ok := errors.AsType[*head.StageError](err)
 		if !ok {
-			return nil, err
+			return nil, none, err
 		}
 		if attempt == loadAttempts {
 			for id := range suspect {
 				failed[id] = err
 			}
 			if p.env.Config.Stages == 0 && p.runner.Layouts.Fits(m) {
-				return nil, runner.ErrNotSplit
+				return nil, none, runner.ErrNotSplit
 			}
-			return nil, p.cannotSplit(m, err)
+			return nil, none, p.cannotSplit(m, err)
 		}
 		p.env.Log.Warn("a stage did not load; planning again", "model", m.Name, "error", err)
 		id := member.ID(failure.Stage.NodeID)
@@ -172,18 +182,24 @@ func (p *Manager) plan(ctx context.Context, m models.Model, need int, failed map
 	return best.layout, best.plan, err
 }
 
-// planAs is plan for one way to split the model; see planner.
-func (p *Manager) planAs(ctx context.Context, m models.Model, z *stageplan.Sizes, need int, failed map[member.ID]error, copies bool) (stageplan.Layout, wire.Plan, error) {
-	found := p.survey(ctx, m, z, p.candidatesFor(m, p.peers()), failed)
+// surveyedSearch is search with all that the nodes have answered, and the model's workload.
+func (p *Manager) surveyedSearch(m models.Model, z *stageplan.Sizes, found survey) stageplan.Search {
 	s := p.search(m, z, found.nodes)
-	if copies && needsNoCopy(s, need) {
-		return stageplan.Layout{}, wire.Plan{}, errSecondCopy
-	}
 	s.Input.Link, s.Input.Previous = found.links(time.Since(p.env.Started)), stageplan.WithSpares(found.previous.Stages, found.nodes)
 	s.Input.Residency, s.Input.PreviousMode = found.residency, found.previous.Mode
 	s.Input.Mode, s.Input.PromptRatio = p.mode(m), p.promptRatio(m)
 	s.Workload = p.runner.Layouts.Workload(m)
 	s.Needed = p.needed(m, found.peers)
+	return s
+}
+
+// planAs is plan for one way to split the model; see planner.
+func (p *Manager) planAs(ctx context.Context, m models.Model, z *stageplan.Sizes, need int, failed map[member.ID]error, copies bool) (stageplan.Layout, wire.Plan, error) {
+	found := p.survey(ctx, m, z, p.candidatesFor(m, p.peers()), failed)
+	if copies && needsNoCopy(p.search(m, z, found.nodes), need) {
+		return stageplan.Layout{}, wire.Plan{}, errSecondCopy
+	}
+	s := p.surveyedSearch(m, z, found).Corrected(need)
 	optional := p.env.Config.Stages == 0 && p.runner.Layouts.Fits(m)
 	extension := optional && !s.Splits()
 	if !optional || !extension && !p.pinned(m.Digest).allows(p.self()) {
@@ -243,52 +259,64 @@ func (p *Manager) ledBy(id member.ID, m models.Model) error {
 // open starts the stages of a layout, and lists the pipeline until it is closed.
 func (p *Manager) open(ctx context.Context, entry *led, plan wire.Plan) (*head.Backend, error) {
 	m, l := entry.model, entry.layout
-	vocab, err := p.runner.Vocabs.Open(ctx, reports.Target{Model: m, Local: true})
+	o, err := p.headOptions(ctx, m, l, plan)
 	if err != nil {
 		return nil, err
 	}
-	d := contract.Pipeline{Model: m.Name, Head: p.env.Config.Name, Mode: string(l.Mode), Reason: l.Reason, Context: l.Context, Slots: l.Slots,
-		DecodeRate: l.DecodeRate, PrefillRate: l.PrefillRate}
 	var bytes int64
-	for i, s := range l.Stages {
-		d.Stages = append(d.Stages, contract.Stage{Node: s.Name, NodeID: string(s.Node), FirstLayer: s.From, LastLayer: s.To - 1})
-		if l.Mode.IsGroup() {
-			d.Stages[i].Share = l.Fraction(i)
-		}
+	for _, s := range l.Stages {
 		bytes += s.Bytes
 	}
 	p.env.Events.Emit(event.ModelLoading{Model: m.Name, MemoryBytes: bytes, Layers: l.Reason, Context: l.Context, Slots: l.Slots, CompactWindow: l.Compact,
 		ContextLimit: max(l.Context, p.runner.Layouts.PlannedOffer(m).Limit), KVRAMBytes: p.env.Config.KVRAM, KVDiskBytes: p.env.Config.KVDisk})
-	closed := func() {
-		p.runner.Vocabs.Release(vocab)
+	releaseVocab := o.Closed
+	o.Closed = func() {
+		releaseVocab()
 		p.publish(func() { p.mu.led = slices.DeleteFunc(p.mu.led, func(l *led) bool { return l == entry }) })
 	}
-	backend, err := head.Open(ctx, head.Options{Link: p.mesh.Link, Self: p.self(), Model: p.wireModel(m, plan.Sparse), Plan: d, Vocab: vocab.Prompt.Vocab,
-		Settings: wire.Settings{Context: l.Context, Slots: l.Slots, KVType: p.env.Config.KVType, Block: p.blockTokens(m), Plan: plan, Batch: l.Batch,
-			Sequences: p.sequences(l), Compact: l.Compact, Rollback: runner.Rollback(p.env.Config),
-			ExpertCache: p.runner.WantsExpertCache != nil && p.runner.WantsExpertCache(m, true), Finishing: p.file(m).finishing.Load() > 0},
-		Restored: p.sampleRestored,
-		Changed: func(d *contract.Pipeline) {
-			p.publish(func() {
-				if entry.description == nil {
-					p.mu.led = append(p.mu.led, entry)
-				}
-				entry.description = d
-			})
-		},
-		Yield:      func(why string) { p.runner.Pool.Yield(runner.GenerateSpec(m), why) },
-		Decoded:    p.verifyGain(m, l),
-		Successors: func() []member.ID { return p.successors(m.Digest, l.Stages) },
-		Closed:     closed,
-	})
+	o.Changed = func(d *contract.Pipeline) {
+		p.publish(func() {
+			if entry.description == nil {
+				p.mu.led = append(p.mu.led, entry)
+			}
+			entry.description = d
+		})
+	}
+	o.Restored = p.sampleRestored
+	o.Yield = func(why string) { p.runner.Pool.Yield(runner.GenerateSpec(m), why) }
+	o.Decoded = p.verifyGain(m, l)
+	o.Successors = func() []member.ID { return p.successors(m.Digest, l.Stages) }
+	backend, err := head.Open(ctx, o)
 	if err != nil {
-		closed()
+		o.Closed()
 		return nil, err
 	}
 	p.addEncoder(ctx, m, backend)
 	p.history.recordPlan(plan)
 	p.publish(func() { entry.noCache = backend.NoCache() })
 	return backend, nil
+}
+
+// headOptions describe a layout to its stages. Of the callbacks they have only Closed, which is due even if no head is opened.
+func (p *Manager) headOptions(ctx context.Context, m models.Model, l stageplan.Layout, plan wire.Plan) (head.Options, error) {
+	vocab, err := p.runner.Vocabs.Open(ctx, reports.Target{Model: m, Local: true})
+	if err != nil {
+		return head.Options{}, err
+	}
+	d := contract.Pipeline{Model: m.Name, Head: p.env.Config.Name, Mode: string(l.Mode), Reason: l.Reason, Context: l.Context, Slots: l.Slots,
+		DecodeRate: l.DecodeRate, PrefillRate: l.PrefillRate}
+	for i, s := range l.Stages {
+		d.Stages = append(d.Stages, contract.Stage{Node: s.Name, NodeID: string(s.Node), FirstLayer: s.From, LastLayer: s.To - 1})
+		if l.Mode.IsGroup() {
+			d.Stages[i].Share = l.Fraction(i)
+		}
+	}
+	return head.Options{Link: p.mesh.Link, Self: p.self(), Model: p.wireModel(m, plan.Sparse), Plan: d, Vocab: vocab.Prompt.Vocab,
+		Settings: wire.Settings{Context: l.Context, Slots: l.Slots, KVType: p.env.Config.KVType, Block: p.blockTokens(m), Plan: plan, Batch: l.Batch,
+			Sequences: p.sequences(l), Compact: l.Compact, Rollback: runner.Rollback(p.env.Config),
+			ExpertCache: l.ExpertCache, Finishing: p.file(m).finishing.Load() > 0},
+		Closed: func() { p.runner.Vocabs.Release(vocab) },
+	}, nil
 }
 
 // sequences is how many requests the stages of a layout are asked to run in the rows of its slots.

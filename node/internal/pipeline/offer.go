@@ -49,6 +49,7 @@ type file struct {
 	mu      sync.Mutex
 	planned *stageplan.Sizes
 	nodes   []scheduler.StageNode
+	results capacity.Results
 	whole   bool   // short requests run best on one node
 	reason  string // for that
 	offer   runner.SplitOffer
@@ -60,8 +61,7 @@ type file struct {
 
 	compared map[string]error // outcomes of comparisons that pipelines.json does not keep, by their key
 
-	promptRatio  float64 // see scheduler.StageInput
-	noGroupUntil time.Time
+	promptRatio float64 // see scheduler.StageInput
 }
 
 func (p *Manager) file(m models.Model) *file {
@@ -159,6 +159,7 @@ func (p *Manager) search(m models.Model, z *stageplan.Sizes, nodes []scheduler.S
 	s := NewSearch(&p.env.Config, z, nodes)
 	s.Head, s.Encoder = p.self(), p.encoderBytes(m)
 	s.Draft = p.runner.DraftBytes(m)
+	s.Measured = p.results(m)
 	for _, n := range nodes {
 		if n.ID != p.self() {
 			continue
@@ -197,7 +198,7 @@ func (p *Manager) Offer(m models.Model) *runner.SplitOffer {
 	peers := p.peers()
 	nodes := p.candidatesFor(m, peers)
 	optional, grouped := p.env.Config.Stages == 0 && p.runner.Layouts.Fits(m), p.grouped(m)
-	if optional && !grouped && !stageplan.MayGain(p.self(), nodes) {
+	if optional && !grouped && !p.mayGain(m, nodes) {
 		return nil
 	}
 	if optional && p.hasRole() {
@@ -240,13 +241,18 @@ func (p *Manager) plannedOffer(m models.Model, nodes []scheduler.StageNode) (who
 	if err != nil {
 		return false, runner.SplitOffer{Err: err}
 	}
+	results := p.results(m)
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.planned == z && slices.Equal(nodes, f.nodes) {
+	if f.planned == z && slices.Equal(nodes, f.nodes) && slices.Equal(results, f.results) {
 		return f.whole, f.offer
 	}
 	s := p.search(m, z, nodes)
-	f.planned, f.nodes, f.offer = z, nodes, runner.SplitOffer{}
+	if len(results) > 0 {
+		s.Workload.Traffic = p.runner.Layouts.Workload(m).Traffic
+		s = s.Corrected(0)
+	}
+	f.planned, f.nodes, f.results, f.offer = z, nodes, results, runner.SplitOffer{}
 	_, err = s.Smallest(0)
 	usual, split := withoutGroups(s).Usual()
 	f.whole = err == nil && !split

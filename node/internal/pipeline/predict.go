@@ -35,7 +35,7 @@ func (p *Manager) Speeds(ctx context.Context) map[member.ID]wire.Speed {
 	return speeds
 }
 
-// OwnSpeed is that of this node's last stage, or else of its self-benchmark, or of its cards; zero if unknown.
+// OwnSpeed is that of this node's last stage, or else of its cards, or of its self-benchmark; zero if unknown.
 func (p *Manager) OwnSpeed() wire.Speed {
 	_, staged := p.history.lookup("")
 	if staged != (wire.Speed{}) {
@@ -45,7 +45,7 @@ func (p *Manager) OwnSpeed() wire.Speed {
 	p.mu.Lock()
 	reported := p.mu.speed // a model's benchmark stops counting once it is split
 	p.mu.Unlock()
-	return cmp.Or(p.benchmarkedSpeed(), cards, reported)
+	return cmp.Or(cards, p.benchmarkedSpeed(), reported)
 }
 
 // noteSpeed updates the speed in this node's reports. It ignores small changes, which would make every node plan again.

@@ -230,6 +230,7 @@ func (pl *Placer) do(ctx context.Context, o order, why string) error {
 			return engine.ErrNoFreeMemory
 		}
 	}
+	p.runner.AwaitTrial(ctx, m.Model)
 	lease, err := p.runner.Pool.Preload(ctx, runner.GenerateSpec(m.Model), why)
 	if err == nil {
 		lease.Release(nil)

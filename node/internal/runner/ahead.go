@@ -12,6 +12,7 @@ import (
 // LoadAhead is engine.Pool.LoadAhead with a context for the tokens that a request is expected to
 // need, as far as that costs no speed.
 func (rn *Runner) LoadAhead(ctx context.Context, m models.Model, need int, why string, keep time.Duration) (*engine.Ahead, error) {
+	rn.AwaitTrial(ctx, m)
 	spec := GenerateSpec(m)
 	if rn.Layouts.splitOffer(m, spec) != nil { // its stages might evict
 		return nil, engine.ErrNoFreeMemory

@@ -160,6 +160,9 @@ func (s *Supervisor) crashed(spec engine.Spec, cause *engine.CrashError) {
 	if m := s.runner.Serving(spec); m != nil && m.ranOut != nil && outOfGPUMemory.MatchString(cause.Detail) {
 		m.ranOut()
 	}
+	if m := s.runner.Serving(spec); m != nil && m.crashed != nil && (cause.Kind == engine.CrashFault || cause.Kind == engine.CrashHang) {
+		m.crashed(cause)
+	}
 	s.env.Events.Emit(crash.EngineCrashed)
 	s.runner.Pool.Discard(spec, "its engine failed")
 }

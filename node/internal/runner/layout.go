@@ -39,6 +39,7 @@ type Layouts struct {
 
 	capacity capacityReading
 	foreign  foreignUse
+	results  trialResults
 }
 
 // contextNeed is the context length that a waiting request needs.
@@ -73,7 +74,7 @@ type engineHistory struct {
 	traffic  traffic
 	shortage gpuShortage
 	moving   atomic.Pointer[engine.Memory] // during a move, its estimate
-	keeping  atomic.Int64                  // during Reload, the context
+	keeping  atomic.Int64                  // during a trial, the context
 }
 
 func (ls *Layouts) history(m models.Model, spec engine.Spec) *engineHistory {
@@ -191,6 +192,11 @@ func (ls *Layouts) requestNow(m models.Model, spec engine.Spec) engine.LayoutReq
 
 // requestOn is requestNow for devices with some free memory.
 func (ls *Layouts) requestOn(m models.Model, spec engine.Spec, devices []engine.Device) engine.LayoutRequest {
+	return layout.Corrected(ls.requestUncorrected(m, spec, devices))
+}
+
+// requestUncorrected is requestOn before the results of trials are applied.
+func (ls *Layouts) requestUncorrected(m models.Model, spec engine.Spec, devices []engine.Device) engine.LayoutRequest {
 	r := ls.layoutRequest(m, spec)
 	r.Host, r.Need = ls.runner.Pool.Available(spec), ls.need(spec)
 	r.Devices = ls.history(m, spec).shortage.subtract(devices, time.Now())
@@ -224,7 +230,7 @@ func (ls *Layouts) withWorkload(r engine.LayoutRequest, m models.Model, spec eng
 	if kept := int(ls.history(m, spec).keeping.Load()); kept > 0 && r.Need <= kept {
 		r.Ahead = kept
 	}
-	return r
+	return ls.withResults(r, m)
 }
 
 // estimate is the memory that the pool must free for a spec. It is that of the minimal
@@ -271,6 +277,9 @@ func charged(l engine.Layout, spec engine.Spec) engine.Memory {
 func withLayout(o engine.LoadOptions, l engine.Layout) engine.LoadOptions {
 	o.GPUs, o.GPULayers, o.GPUSplit = l.Offload.GPUs, l.Offload.Layers, l.Offload.Split
 	o.Overlap = l.Offload.Overlap
+	if l.Offload.Tensor {
+		o.SplitMode = "tensor"
+	}
 	if !l.Shape.MTP {
 		o.MTP = ""
 	}
@@ -432,6 +441,7 @@ func (rn *Runner) Acquire(ctx context.Context, m models.Model, need int) (*engin
 // Preload loads a model without a request, and so adds no demand. why is shown as the reason.
 // need is as for Acquire. The model then stays as after a request without keep_alive.
 func (rn *Runner) Preload(ctx context.Context, m models.Model, need int, why string) error {
+	rn.AwaitTrial(ctx, m)
 	lease, err := rn.acquire(ctx, m, need, rn.preloading(why))
 	if err == nil {
 		lease.Release(nil)

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"tandem/internal/capacity"
 	"tandem/node/engine"
 	"tandem/node/internal/config"
 	"tandem/node/internal/engines"
@@ -69,6 +70,7 @@ func (rn *Runner) poolConfig() engine.PoolConfig {
 
 // load opens a model for the pool.
 func (rn *Runner) load(ctx context.Context, spec engine.Spec) (*engine.Engine, error) {
+	rn.EndTrial(ctx)
 	start := time.Now()
 	model, err := rn.resolveUnchanged(spec)
 	if err != nil {
@@ -124,32 +126,41 @@ func (rn *Runner) load(ctx context.Context, spec engine.Spec) (*engine.Engine, e
 func (rn *Runner) openBackend(ctx context.Context, model models.Model, spec engine.Spec, m *Model) (engine.Backend, error) {
 	chosen, _ := rn.Drivers.EngineFor(model) // openLayout reports an unsupported model
 	chosen.MeasureGPUs(ctx)
+	if !spec.Embeddings {
+		rn.MeasureForSplit(ctx, model)
+	}
 	rn.vacateTied(ctx, model, spec)
 	began := time.Now()
 	r, exceeded := layout.Growing(rn.Layouts.requestNow(model, spec))
-	planned, err := engine.PlanLayout(r)
-	if err == nil && !r.Dedicated(planned) && !spec.Embeddings { // its benchmark will not show what the GPU can do
-		rn.MeasureForSplit(ctx, model)
-		began = time.Now()
-	}
+	planned, candidate, err := r.Planned()
 	automatic := r.Shape.Context == 0 || r.Shape.Sequences == 0
 	if err == nil && automatic && (planned.Memory.Device > 0 || planned.Memory.KV > r.Host/64) { // small loads need not take turns
 		defer rn.lockLoads(ctx)()
 		r, exceeded = layout.Growing(rn.Layouts.requestNow(model, spec))
-		planned, err = engine.PlanLayout(r)
+		planned, candidate, err = r.Planned()
 	}
 	if err != nil {
 		return nil, err
 	}
-	backend, err := rn.openPlanned(ctx, model, spec, r, planned, m)
+	backend, err := rn.openLayout(ctx, model, spec, planned, m)
 	if err != nil && ctx.Err() == nil && outOfGPUMemory.MatchString(err.Error()) {
 		// Another program may have filled a GPU since the plan.
 		fresh, freshExceeded := layout.Growing(rn.Layouts.requestNow(model, spec))
-		if other, refused := engine.PlanLayout(fresh); refused == nil && hasLostMemory(usedBy(planned, r.Devices), fresh.Devices) {
+		if other, otherCandidate, refused := fresh.Planned(); refused == nil && hasLostMemory(usedBy(planned, r.Devices), fresh.Devices) {
 			rn.env.Log.Warn("another program took GPU memory during a load; planning again", "model", spec.Name, "error", err)
-			r, exceeded, planned = fresh, freshExceeded, other
-			backend, err = rn.openPlanned(ctx, model, spec, r, planned, m)
+			r, exceeded, planned, candidate = fresh, freshExceeded, other, otherCandidate
+			backend, err = rn.openLayout(ctx, model, spec, planned, m)
 		}
+	}
+	measured := r.Chosen() != capacity.Kind{}
+	if err != nil && ctx.Err() == nil && !errors.Is(err, engines.ErrReplaced) && measured {
+		rn.Layouts.giveUp(model, r.Chosen(), err.Error())
+		r, exceeded = layout.Growing(rn.Layouts.requestUncorrected(model, spec, rn.Drivers.QueryDevicesFor(model)))
+		if planned, candidate, err = r.Planned(); err == nil {
+			backend, err = rn.openLayout(ctx, model, spec, planned, m)
+		}
+	} else if measured {
+		m.crashed = func(crash *engine.CrashError) { rn.Layouts.giveUp(model, candidate.Kind, crash.Detail) }
 	}
 	if err != nil && ctx.Err() == nil && !errors.Is(err, engines.ErrReplaced) && automatic && planned.Offload.Layers > 0 {
 		r.Devices = slices.Clone(r.Devices)
@@ -168,7 +179,12 @@ func (rn *Runner) openBackend(ctx context.Context, model models.Model, spec engi
 		return nil, err
 	}
 	m.request = r
-	asPlanned := m.layout.Memory == planned.Memory || m.ExpertCache == ExpertCacheOn
+	m.candidate = candidate
+	m.untried = !spec.Embeddings && mayTryTensor(r, planned)
+	asPlanned := m.layout.Memory == planned.Memory
+	if planned.ExpertCache > 0 { // other places are compared without it
+		planned, _ = engine.PlanLayout(r)
+	}
 	if settled := spec.Embeddings && r.Dedicated(planned); asPlanned && !settled { // an embedder has no replicas to weigh
 		m.placement = newPlacement(r, planned, &rn.Layouts.history(model, spec).traffic, time.Since(began), time.Now())
 	}

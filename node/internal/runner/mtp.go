@@ -39,7 +39,7 @@ func WhyNoMTP(info engine.Info, stock bool) string {
 }
 
 // loadBackend loads a model. llama.cpp may abort on a head that does not fit it, so a load with
-// one that fails is repeated without it. An expert cache is given up first, by openPlanned.
+// one that fails is repeated without it. An expert cache is given up first, by openBackend.
 func loadBackend(ctx context.Context, driver engine.Driver, o engine.LoadOptions, m *Model) (engine.Backend, error) {
 	backend, err := driver.Load(ctx, o)
 	if err == nil || o.MTP == "" || o.ExpertCacheBytes > 0 || ctx.Err() != nil || errors.Is(err, engines.ErrReplaced) {

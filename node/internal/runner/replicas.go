@@ -39,7 +39,7 @@ func (rn *Runner) withReplicas(c engine.PoolConfig) engine.PoolConfig {
 		if err != nil || spec.Embeddings || LoadOptions(rn.env.Config, "").SplitMode != "" {
 			return e, err
 		}
-		if m := rn.Loaded(e); m.Pipeline == nil && len(m.layout.Offload.GPUs) > 0 {
+		if m := rn.Loaded(e); m.Pipeline == nil && len(m.layout.Offload.GPUs) > 0 && !m.layout.Offload.Tensor {
 			ctx, m.replicas.stop = context.WithCancel(context.WithoutCancel(ctx)) // requests drain after the pool's context ends
 			m.replicas.tasks.Go(func() { rn.replicate(ctx, spec, m, others) })
 		}
@@ -101,7 +101,7 @@ func (rn *Runner) addReplica(ctx context.Context, spec engine.Spec, first *Model
 		return false, nil
 	}
 	defer rn.lockLoads(ctx)()
-	r := rn.Layouts.requestNow(model, spec)
+	r := rn.Layouts.requestUncorrected(model, spec, rn.Drivers.QueryDevicesFor(model))
 	r.Host, r.Limit = rn.Pool.Available(engine.Spec{}), rn.Pool.Allowance(engine.Spec{}) // beside the first engine too
 	layout, ok := engine.PlanReplica(r, first.layout, taken)
 	if !ok {

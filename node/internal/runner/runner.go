@@ -34,8 +34,8 @@ type Runner struct {
 	Pool             *engine.Pool
 	HardwareWarnings []Warning
 	Splitter         Splitter // nil: models are never split
-	// WantsExpertCache decides for a model that could have one, alone or split; nil: none gets one.
-	WantsExpertCache func(m models.Model, split bool) bool
+	// EarlierTrial is the trial of a model's expert cache that a release up to 0.7.0 has stored, without kinds.
+	EarlierTrial func(m models.Model) (plain, cached capacity.Result)
 	// History is the earlier use of a model in the cluster; nil: none is known.
 	History func(model string) capacity.Workload
 	// HelpWanted counts the peers that wait for this node's part in a shared prefill.
@@ -49,6 +49,7 @@ type Runner struct {
 	fetchHeader   HeaderFetcher
 	draftName     atomic.Pointer[string] // of --draft-model; nil: none
 
+	trial          atomic.Pointer[Trial] // nil: none is running
 	ramTier        ramTier
 	gpuChecks      gpuChecks
 	requestEnded   chan struct{} // one slot; wakes watchPlacements
@@ -116,12 +117,14 @@ type Model struct {
 
 	Pipeline Pipeline // nil unless the model is split across nodes
 
-	Since       time.Time // when it was loaded
-	ExpertCache ExpertCacheState
+	Since time.Time // when it was loaded
 
 	files     *models.Watch        // since before they were opened
 	request   engine.LayoutRequest // for which layout was planned
 	layout    engine.Layout
+	candidate capacity.Candidate
+	untried   bool                     // a tensor split could be faster
+	crashed   func(*engine.CrashError) // nil unless a trial chose its layout
 	slots     int
 	canGrow   bool // its context is automatic and was not cut short, so a reload may extend it
 	cramped   bool // see Runner.Cramped

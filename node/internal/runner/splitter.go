@@ -34,7 +34,18 @@ type Splitter interface {
 	// Shortage names the memory that a split model lacks to continue after so many tokens, if any.
 	Shortage(m models.Model, tokens int) error
 	// Load starts a pipeline whose context covers need if it can.
-	Load(ctx context.Context, m models.Model, need int) (Pipeline, error)
+	Load(ctx context.Context, m models.Model, need int) (Pipeline, capacity.Candidate, error)
+	// OwnSpeed is what plans assume of this node; zero if it was not measured.
+	OwnSpeed() capacity.Speed
+
+	// Candidates are the splits that are worth a trial. usual is the kind that the model has or would get, if that is a split.
+	Candidates(ctx context.Context, m models.Model, need int) (all []Candidate, usual capacity.Kind)
+	// LoadKind is Load for a trial, which it calls end for if a stage's memory is wanted.
+	LoadKind(ctx context.Context, m models.Model, k capacity.Kind, need int, end context.CancelCauseFunc) (Pipeline, capacity.Candidate, error)
+	// Reachable reports whether the nodes of a kind answer.
+	Reachable(ctx context.Context, k capacity.Kind) bool
+	// Hardware describes the other nodes of a kind.
+	Hardware(k capacity.Kind) []string
 }
 
 // ErrNotSplit is returned by Splitter.Load if the model should run on this node after all.
@@ -53,6 +64,7 @@ func (ls *Layouts) LocalRefusal(m models.Model) error {
 func (ls *Layouts) WholeRequest(m models.Model, taken int64) engine.LayoutRequest {
 	r := ls.requestAlone(m, GenerateSpec(m))
 	r.Devices = without(r, engine.Memory{Device: taken}).Devices
+	r.Measured = ls.Results(m)
 	return r
 }
 
@@ -169,7 +181,7 @@ func (rn *Runner) awaitOwnStage(ctx context.Context, model models.Model) {
 	justUnloaded := func(c engine.Change) bool {
 		return !c.Loaded && c.Kind == engine.KindHead && c.Digest == model.Digest && time.Since(c.Time) < stageExit
 	}
-	if !slices.ContainsFunc(rn.Pool.Changes(), justUnloaded) {
+	if !rn.InTrial() && !slices.ContainsFunc(rn.Pool.Changes(), justUnloaded) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, stageExit)
@@ -206,12 +218,12 @@ func (rn *Runner) openPipeline(ctx context.Context, model models.Model, spec eng
 	}
 	rn.Pool.Charge(spec, engine.Memory{}) // the stages reserve their own
 	need := rn.Layouts.need(spec)
-	p, err := rn.Splitter.Load(ctx, model, need)
+	p, candidate, err := rn.Splitter.Load(ctx, model, need)
 	if err != nil {
 		return nil, err
 	}
 	info := p.Info()
 	m.Pipeline, m.slots, m.canGrow = p, min(info.Sequences, info.Batch), rn.env.Config.Auto.Context && info.Context >= need
-	m.ExpertCache = expertCacheOf(p.Describe())
+	m.candidate = candidate
 	return p, nil
 }

@@ -48,7 +48,7 @@ func (f *SelfFigures) disproved(st engine.Stats) bool {
 func (f SelfFigures) current(now time.Time) SelfFigures {
 	if f.Faster != nil && f.expired(now) {
 		faster := *f.Faster
-		faster.cacheTrials = f.cacheTrials
+		faster.ExpertCache = f.ExpertCache
 		return faster
 	}
 	f.Faster = nil

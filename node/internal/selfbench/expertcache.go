@@ -2,210 +2,102 @@ package selfbench
 
 import (
 	"context"
-	"errors"
-	"math"
+	"slices"
 	"time"
 
+	"tandem/internal/capacity"
 	"tandem/node/engine"
-	"tandem/node/internal/kvcache"
-	"tandem/node/internal/proc"
-	"tandem/node/internal/reports"
 	"tandem/node/internal/runner"
 	"tandem/node/models"
 )
 
-// cacheTrial compares a model's decode speed without and with llama.cpp's expert cache. Prefill
-// is left out: either way it copies to the GPU the experts that are not there.
+const (
+	// cacheTrialTime is what an unasked trial measures each of its two layouts for. A request that
+	// comes meanwhile may wait for a load.
+	cacheTrialTime = 12 * time.Second
+	// cacheTrialsMax bounds how often the pause before such a trial doubles.
+	cacheTrialsMax = 8
+)
+
+// cacheTrial is the trial of an expert cache as releases up to 0.7.0 store it, and as a status shows it.
 type cacheTrial struct {
 	PlainMs  float64 `json:"plain_ms,omitempty"` // per token; 0: not measured yet
 	CachedMs float64 `json:"cached_ms,omitempty"`
-	Failed   bool    `json:"failed,omitempty"` // to load or to compute with the cache
-	// Repeated says that PlainMs is the better of two. The first follows a start, when the host is often busy.
-	Repeated bool `json:"repeated,omitempty"`
+	Failed   bool    `json:"failed,omitempty"`   // to load or to compute with the cache
+	Repeated bool    `json:"repeated,omitempty"` // PlainMs is the best of several
 }
 
-// cacheTrials are those of a model on this node alone, and of the pipeline that this node leads.
-type cacheTrials struct {
-	ExpertCache      cacheTrial `json:"expert_cache,omitzero"`
-	SplitExpertCache cacheTrial `json:"split_expert_cache,omitzero"`
-}
-
-func (t *cacheTrials) trial(split bool) *cacheTrial {
-	if split {
-		return &t.SplitExpertCache
-	}
-	return &t.ExpertCache
-}
-
-const (
-	// cacheGain is how many times faster the cache must be, so that noise does not decide.
-	cacheGain = 1.05
-	// trialTokens are sampled after each of trialPrompts.
-	trialTokens = 96
-)
-
-// trialPrompts start ordinary texts, the first one only as a warm-up. The synthetic prompts of the
-// other measurements end in loops, which would always hit the cache.
-var trialPrompts = []string{
-	"The history of the printing press begins",
-	"// Package lru implements a cache with a size limit and expiry.\npackage lru\n\n",
-	"Question: How does a heat pump work, and when does it beat a gas boiler?\nAnswer:",
-	"import argparse\nimport csv\n\n# Prints the monthly totals of a bank statement.\n",
-}
-
-// wantsCache reports whether the model should be loaded with the cache: to try it, or because it won.
-func (t cacheTrial) wantsCache() bool {
-	return !t.Failed && t.PlainMs > 0 && t.CachedMs*cacheGain < t.PlainMs
-}
-
-// loadsCache reports whether a load gets the cache. Until it has won, only the reload of the trial
-// does: a load for a request would keep it unmeasured for a whole session.
-func (t cacheTrial) loadsCache(byTrial bool) bool {
-	return t.wantsCache() && (byTrial || t.CachedMs > 0)
-}
-
-func (t *cacheTrial) notePlain(ms float64) {
-	t.Repeated = t.PlainMs > 0
-	if !t.Repeated || ms < t.PlainMs {
-		t.PlainMs = ms
-	}
-}
-
-type trialStep int
-
-const (
-	trialRest trialStep = iota
-	trialMeasure
-	trialReload
-	trialFail
-)
-
-// next is what a trial needs of a model that is loaded in a state, and idle for so long. A reload
-// would delay a request, so it waits for a longer pause than a measurement, which gives way. A cache
-// that has lost slows every request, so it goes at once.
-func (t cacheTrial) next(state runner.ExpertCacheState, idle time.Duration) trialStep {
-	on := state == runner.ExpertCacheOn
+// results are zero unless the trial has ended.
+func (t cacheTrial) results() (plain, cached capacity.Result) {
 	switch {
-	case state == runner.ExpertCacheFailed && !t.Failed:
-		return trialFail
-	case state == runner.ExpertCacheImpossible || idle < benchIdle:
-		return trialRest
-	case !on && t.wantsCache() && t.CachedMs == 0 && !t.Repeated && idle >= benchAgain:
-		return trialMeasure
-	case on != t.wantsCache() && (on || idle >= benchAgain):
-		return trialReload
-	case !t.Failed && (on && t.CachedMs == 0 || !on && t.PlainMs == 0):
-		return trialMeasure
+	case t.Failed:
+		cached.Problem = "it failed in an earlier trial"
+	case t.PlainMs > 0 && t.CachedMs > 0:
+		plain.Decode = 1000 / t.PlainMs
+		cached.Decode = 1000 / t.CachedMs
 	}
-	return trialRest
+	return plain, cached
 }
 
-// WantsExpertCache is the runner's hook of that name.
-func (b *Bench) WantsExpertCache(m models.Model, split bool) bool {
+// EarlierTrial is the runner's hook of that name.
+func (b *Bench) EarlierTrial(m models.Model) (plain, cached capacity.Result) {
 	f, _ := b.Results(m)
-	return f.trial(split).loadsCache(b.reloading.Load())
+	return f.ExpertCache.results()
 }
 
-// tryExpertCache takes the next step of a model's trial, and reports whether there was one.
-func (b *Bench) tryExpertCache(ctx context.Context, model models.Model, m engine.LoadedModel) bool {
-	loaded := b.runner.Serving(m.Spec)
-	if loaded == nil || loaded.ExpertCache == runner.ExpertCacheImpossible || !b.quiet() {
-		return false
+// noteExpertCache copies the result of a whole model's expert cache into its figures.
+func (b *Bench) noteExpertCache(m models.Model, results capacity.Results) {
+	i := slices.IndexFunc(results, func(r capacity.Result) bool { return r.ExpertCache && r.Nodes == "" })
+	if i < 0 {
+		return
 	}
-	if b.runner.Cramped(model) { // its results are kept apart, where no load looks for them
-		return false
-	}
-	f, known := b.Results(model)
-	trial := f.trial(loaded.Pipeline != nil)
-	step := trial.next(loaded.ExpertCache, min(time.Since(m.Stats.Used), time.Since(loaded.Since)))
-	if !known || step == trialRest {
-		return false
-	}
-	lease := b.runner.Pool.Borrow(m.Spec)
-	if lease == nil {
-		return false
-	}
-	defer lease.Release(nil)
-	defer b.env.Activity.Hold()()
-	if lease.Engine() != loaded.Engine { // it was reloaded meanwhile
-		return false
-	}
-	switch step {
-	case trialReload:
-		why := "the self-benchmark found its expert cache no faster"
-		if trial.wantsCache() {
-			why = "the self-benchmark chose an expert cache for it"
-		}
-		b.reloading.Store(true)
-		defer b.reloading.Store(false)
-		if err := b.runner.Reload(ctx, model, lease, why); err != nil {
-			b.env.Log.Debug("the self-benchmark could not reload a model", "model", m.Spec.Name, "error", err)
-		}
-		return true
-	case trialFail:
-		trial.Failed = true
-	case trialMeasure:
-		ctx, end := b.untilWanted(ctx)
-		defer end()
-		limit := math.Inf(1)
-		if loaded.ExpertCache == runner.ExpertCacheOn {
-			limit = trial.PlainMs
-		}
-		ms, err := decodeText(ctx, loaded.Engine, limit)
-		switch {
-		case errors.Is(err, engine.ErrGaveWay) || ctx.Err() != nil:
-			return true
-		case err != nil:
-			b.env.Log.Warn("the expert cache could not be measured and stays off", "model", m.Spec.Name, "error", err)
-			trial.Failed = true
-		case loaded.ExpertCache == runner.ExpertCacheOff:
-			trial.notePlain(ms)
-		default:
-			trial.CachedMs = ms
-			b.env.Log.Info("expert cache measured", "model", m.Spec.Name, "tokens_per_second", 1000/ms,
-				"without_cache", 1000/trial.PlainMs, "kept", trial.wantsCache())
-		}
-	}
+	k := results[i].Kind
+	k.ExpertCache = false
+	plain, measured := results.Of(k)
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.figures[b.keyLocked(model)], b.unsaved = f, true
+	if f, ok := b.figures[b.keyLocked(m)]; ok && measured {
+		f.ExpertCache = cacheTrial{PlainMs: 1000 / plain.Decode, CachedMs: 1000 / results[i].Decode, Repeated: true}
+		b.figures[b.keyLocked(m)], b.unsaved = f, true
+	}
+}
+
+// tryExpertCache measures a model that has experts on a CPU with and without llama.cpp's cache of them, once, in a
+// pause. It reports whether it did. Each attempt doubles the pause that the next one waits for.
+func (b *Bench) tryExpertCache(ctx context.Context, model models.Model, m engine.LoadedModel) bool {
+	loaded := b.runner.Serving(m.Spec)
+	if loaded == nil || !loaded.HasExpertsOnCPU() || loaded.Kind().ExpertCache || b.runner.Cramped(model) || !b.quiet() {
+		return false
+	}
+	attempt := b.cacheTrials[model.Digest]
+	if min(time.Since(m.Stats.Used), time.Since(loaded.Since), time.Since(attempt.at)) < benchAgain<<attempt.count {
+		return false
+	}
+	cached := loaded.Kind()
+	cached.ExpertCache = true
+	_, tried := b.runner.Layouts.Results(model).Of(cached)
+	_, earlier := b.EarlierTrial(model)
+	if _, known := b.Results(model); !known || tried || cached.Nodes == "" && earlier != (capacity.Result{}) {
+		return false
+	}
+	b.cacheTrials[model.Digest] = cacheAttempt{at: time.Now(), count: min(attempt.count+1, cacheTrialsMax)}
+
+	defer b.env.Activity.Hold()()
+	ctx, cancel := context.WithTimeoutCause(ctx, trialLimit, errTimeLimit)
+	defer cancel()
+	candidates := slices.DeleteFunc(b.runner.Candidates(ctx, model), func(c runner.Candidate) bool { return c.Kind != loaded.Kind() && c.Kind != cached })
+	if len(candidates) < 2 {
+		return false
+	}
+	if t := b.newTrial(model, candidates, cacheTrialTime); len(t.candidates) > 1 {
+		b.env.Log.Info("measuring a model with an expert cache", "model", model.Name, "seconds", int(t.report.Seconds))
+		t.run(ctx)
+	}
 	return true
 }
 
-// decodeText is the time per token, in ms, of text that the model samples after trialPrompts. It ends early
-// once that must exceed limit, because a request that interrupts the trial would get the slow cache.
-func decodeText(ctx context.Context, e *engine.Engine, limit float64) (float64, error) {
-	var took time.Duration
-	steps := 0
-	for i, text := range trialPrompts {
-		tokens, err := e.Vocab().Tokenize(text, false)
-		if err != nil {
-			return 0, err
-		}
-		if e.Vocab().AddBOS() {
-			tokens = append([]engine.Token{e.Vocab().BOS()}, tokens...)
-		}
-		r := engine.Request{Tokens: tokens, MaxTokens: trialTokens, NoReuse: true, Background: true,
-			Label: kvcache.BenchLabel, Salt: kvcache.BenchLabel, Sampling: engine.Greedy()}
-		r.Sampling.Temperature, r.Sampling.TopK, r.Sampling.IgnoreEOS = 1, 40, true
-		seq, err := e.Submit(ctx, r)
-		if err != nil {
-			return 0, err
-		}
-		result, err := finishBench(ctx, seq)
-		if err != nil {
-			return 0, err
-		}
-		if i > 0 {
-			took, steps = took+result.Decode, steps+result.Generated-1
-		}
-		if proc.Milliseconds(took) > limit*float64((len(trialPrompts)-1)*trialTokens) {
-			break
-		}
-	}
-	ms := proc.Milliseconds(took) / float64(steps)
-	if !reports.Plausible(ms) {
-		return 0, errors.New("no tokens were generated")
-	}
-	return ms, nil
+// cacheAttempt is the last unasked trial of a model, and how many there were.
+type cacheAttempt struct {
+	at    time.Time
+	count int
 }

@@ -38,8 +38,10 @@ type Bench struct {
 	runner        *runner.Runner
 	reportChanged func() // refreshes this node's report to its peers
 
-	reloading atomic.Bool // for the trial of an expert cache
-	measuring atomic.Bool
+	asked       atomic.Bool             // for a trial, to which Run gives way
+	working     sync.Mutex              // held during a round of Run, or that trial
+	cacheTrials map[string]cacheAttempt // by digest; only Run uses it
+	measuring   atomic.Bool
 
 	mu      sync.Mutex
 	figures map[string]SelfFigures // by key
@@ -51,7 +53,7 @@ type Bench struct {
 // New reads the results of earlier runs.
 func New(env *proc.Env, store *models.Store, cache *kvcache.Cache, runner *runner.Runner, reportChanged func()) *Bench {
 	b := &Bench{env: env, store: store, cache: cache, runner: runner, reportChanged: reportChanged,
-		figures: map[string]SelfFigures{}, keys: map[string]string{}, tried: map[string]time.Time{}}
+		figures: map[string]SelfFigures{}, keys: map[string]string{}, tried: map[string]time.Time{}, cacheTrials: map[string]cacheAttempt{}}
 	b.load()
 	return b
 }
@@ -67,7 +69,7 @@ type SelfFigures struct {
 	Rounds     int                 `json:"rounds"`
 	At         time.Time           `json:"at"`
 
-	cacheTrials
+	ExpertCache cacheTrial `json:"expert_cache,omitzero"`
 	// Confirmed counts the earlier runs in a row that agree with this one. Faster is the last
 	// result that was clearly better. See aging.go.
 	Confirmed int          `json:"confirmed,omitempty"`
@@ -125,6 +127,9 @@ func (b *Bench) Run() {
 		case <-ctx.Done():
 			return
 		}
+		if !b.working.TryLock() {
+			continue
+		}
 		for _, m := range b.runner.Pool.Loaded() {
 			model, err := b.store.Resolve(m.Spec.Model)
 			if err == nil && ctx.Err() == nil && !m.Spec.Embeddings && b.due(model, m.Stats) {
@@ -137,6 +142,7 @@ func (b *Bench) Run() {
 				break
 			}
 		}
+		b.working.Unlock()
 		b.save()
 	}
 }
@@ -145,7 +151,7 @@ func (b *Bench) Run() {
 // count: they may go there only because nothing better than their last rush is known of this
 // one.
 func (b *Bench) quiet() bool {
-	if b.runner.Pool.Waiting() > 0 || b.runner.Pool.Borrowed() || b.runner.HelpWanted.Load() > 0 {
+	if b.asked.Load() || b.runner.Pool.Waiting() > 0 || b.runner.Pool.Borrowed() || b.runner.HelpWanted.Load() > 0 {
 		return false
 	}
 	// A spot check comes first. It cannot interrupt the benchmark of a split model by itself,
@@ -288,7 +294,7 @@ func (b *Bench) measure(ctx context.Context, model models.Model, m engine.Loaded
 	b.mu.Lock()
 	key := b.keyLocked(model)
 	f.keepWider(b.figures[key])
-	f.cacheTrials = b.figures[key].cacheTrials
+	f.ExpertCache = b.figures[key].ExpertCache
 	f.follow(b.figures[key])
 	b.figures[key], b.unsaved = f, true
 	b.mu.Unlock()
@@ -343,6 +349,8 @@ type measurement struct {
 	loaded *runner.Model
 	first  bool // nothing is known of the model yet
 	rounds int
+	// foreground makes its requests ordinary ones, which give way to nothing.
+	foreground bool
 }
 
 // run measures everything. Rounds alternate between what is measured, so that a slow
@@ -427,7 +435,7 @@ func (m *measurement) compute(ctx context.Context, r engine.Request) (engine.Res
 }
 
 func (m *measurement) submit(ctx context.Context, r engine.Request) (*engine.Sequence, error) {
-	r.Label, r.Background = kvcache.BenchLabel, true
+	r.Label, r.Background = kvcache.BenchLabel, !m.foreground
 	r.Sampling = engine.Greedy()
 	r.Sampling.IgnoreEOS = true
 	if r.Salt == "" {

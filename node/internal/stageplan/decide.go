@@ -44,15 +44,17 @@ func (s Search) alone(need int, least bool) (_ Layout, fits bool) {
 	r.Traffic = s.Workload.Traffic
 	r.Reach = s.Workload.Context
 	r.Reload = s.Workload.Reload
+	r = layout.Corrected(r)
 	if !least {
 		r, _ = layout.Growing(r)
 	}
-	l, err := layout.PlanLayout(r)
+	l, candidate, err := r.Planned()
 	if err != nil {
 		return Layout{}, false
 	}
 	plan := Rate(r.At(s.depth), l, s.Input.Nodes[head], s.Input.Speed(head))
-	return Layout{StagePlan: plan, Context: l.Shape.Context, Slots: l.Shape.Sequences, Whole: true, drafts: r.Drafts(l)}, true
+	candidate.Rates = capacity.Rates{Decode: plan.DecodeRate, Prefill: plan.PrefillRate}
+	return Layout{StagePlan: plan, Context: l.Shape.Context, Slots: l.Shape.Sequences, Whole: true, drafts: r.Drafts(l), whole: candidate}, true
 }
 
 // Decide is the layout with the shortest wait for a request that needs so many tokens, and for the

@@ -32,12 +32,14 @@ type Layout struct {
 	Context, Slots int
 	Batch          int  // see wire.Settings
 	Compact        bool // likewise
+	ExpertCache    bool // likewise; only a trial chooses it
 	// Whole says that the head runs the model by itself, with a layout of its own.
 	Whole bool
 	// Gain is the share of the wait that a split saves against that; 0 if the head could not run it.
 	Gain float64
 
-	drafts bool // it has room for the prediction head
+	drafts bool               // it has room for the prediction head
+	whole  capacity.Candidate // if Whole
 	// search and need are what it was chosen for.
 	search *Search
 	need   int
@@ -75,12 +77,14 @@ type Search struct {
 	Alone *layout.LayoutRequest
 
 	Workload capacity.Workload
+	Measured capacity.Results // of trials, which Corrected applies
 
 	NoOffload map[member.ID]bool // GPU nodes whose RAM may hold only buffers
 	// Needed are the nodes that give nothing to a model which the head serves well at a short context.
 	Needed map[member.ID]bool
 
-	depth int // the tokens that a typical turn follows
+	depth int           // the tokens that a typical turn follows
+	kind  capacity.Kind // see Of; zero if its nodes and mode are the planner's or the owner's
 }
 
 // Plan places a context and a number of slots, unless these are explicit, with the prediction head if that is faster.
@@ -105,7 +109,11 @@ func (s Search) Plan(context, slots int) (Layout, error) {
 
 func (s Search) place() (Layout, error) {
 	plan, err := scheduler.PlanStages(s.input())
+	if s.kind.Nodes != "" && err == nil {
+		plan.Reason = "measured as the fastest: " + plan.Describe()
+	}
 	l := Layout{StagePlan: plan, Context: s.Shape.Context, Slots: s.Shape.Sequences, Compact: s.Shape.CompactWindow, drafts: s.Shape.MTP}
+	l.ExpertCache = s.kind.ExpertCache && l.Offloaded() > 0
 	if err != nil || l.Offloaded() == 0 || l.Mode.IsGroup() || s.ExpertBatch <= s.Shape.MicroBatch {
 		return l, err
 	}

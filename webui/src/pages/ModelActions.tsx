@@ -7,6 +7,7 @@ import { useActionQueue } from '../lib/queue';
 import { announce } from '../ui/announce';
 import { confirm } from '../ui/Dialog';
 import { Icon } from '../ui/Icon';
+import { ModelLayouts } from './ModelLayouts';
 
 interface Props {
   name: string;
@@ -26,6 +27,7 @@ export function ModelActions({ name, chats, deletable, refresh, warn }: Props): 
   const queue = useActionQueue();
   const failure = useSignal<string | null>(null);
   const customizing = useSignal(false);
+  const measuring = useSignal(false);
   const act = (done: string, work: () => Promise<void>): void =>
     void queue.run(done, async () => {
       failure.value = null;
@@ -62,6 +64,9 @@ export function ModelActions({ name, chats, deletable, refresh, warn }: Props): 
             <button type="button" class="button" aria-expanded={customizing.value} aria-label={`Customize ${name}`} onClick={() => (customizing.value = !customizing.value)}>
               Customize…
             </button>
+            <button type="button" class="button" aria-expanded={measuring.value} aria-label={`Measure layouts of ${name}`} onClick={() => (measuring.value = !measuring.value)}>
+              Measure layouts…
+            </button>
           </>
         )}
         {deletable && (
@@ -70,6 +75,7 @@ export function ModelActions({ name, chats, deletable, refresh, warn }: Props): 
           </button>
         )}
       </div>
+      {measuring.value && <ModelLayouts name={name} />}
       {customizing.value && (
         <form class="variant" onSubmit={create}>
           <p class="hint">Saves these settings under a new name, which shares the model’s file. Requests can override them.</p>

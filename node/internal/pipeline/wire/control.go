@@ -96,6 +96,8 @@ type Plan struct {
 	Mode       scheduler.StageMode `json:"mode,omitempty"`   // set for a group, which only nodes with reports.StageReport.Groups join
 	Sparse     bool                `json:"sparse,omitempty"` // see Model
 	Early      bool                `json:"early,omitempty"`  // it was made during the download, and has not run yet
+	// Trial says that it is only measured, and that no node should record it. Older nodes do, so its Generation is 0.
+	Trial bool `json:"trial,omitempty"`
 }
 
 // Open is the first message of a control stream. The stage replies once when it has reserved
@@ -226,7 +228,7 @@ type Loaded struct {
 	MemoryBytes int64       `json:"memory_bytes"`
 	// PassesPredict is false for older stages, which drop Frame.Predict.
 	PassesPredict bool `json:"passes_predict,omitempty"`
-	// ExpertCache is a runner.ExpertCacheState.
+	// ExpertCache is that of contract.Stage.
 	ExpertCache string `json:"expert_cache,omitempty"`
 	// Lingers is false for older stages, which do not know Call.Unload.
 	Lingers bool `json:"lingers,omitempty"`
