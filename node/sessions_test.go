@@ -45,7 +45,9 @@ func (s *session) moves() (count int) {
 // the node of the first. Then their turns overlap.
 func workSideBySide(t *testing.T, a, b *session) {
 	t.Helper()
-	if first, second := a.send(t).wait(t), b.send(t).wait(t); first.node != second.node {
+	first := a.send(t).wait(t)
+	time.Sleep(time.Second) // until another entry node knows that it has ended
+	if second := b.send(t).wait(t); first.node != second.node {
 		t.Fatalf("the second session left the cached system prompt on an idle node: %s", second.reason)
 	}
 	for range 8 {

@@ -87,8 +87,7 @@ func (h *Home) Confine(planned StagePlan, nodes []StageNode) (home []StageNode) 
 }
 
 // keepHomes removes the candidates at which a load would start models swapping, provided that the
-// request's home can take it or the request is an optional part of a job. A further copy of a loaded
-// model goes only into free memory.
+// request's home can take it or the request is an optional part of a job. Other evictions have their price.
 func (f *field) keepHomes(h *Home, optional bool) {
 	if h == nil || !optional && !slices.ContainsFunc(f.nodes, func(c candidate) bool { return c.node.ID == h.Parts[0].Node && !c.model.GPUTaken }) {
 		return
@@ -110,8 +109,8 @@ func (h *Home) displacesAt(c candidate) bool {
 	if h == nil || c.model.resident() || c.node.ID == h.Parts[0].Node {
 		return false
 	}
-	evicts := slices.ContainsFunc(c.model.Evicts, func(r Occupant) bool { return r.Kind != OccupantReplica })
-	return evicts || c.model.Crowded || slices.Contains(h.Avoid, c.node.ID)
+	needsItsHome := func(r Occupant) bool { return r.Planned && !r.unused() || r.ofPipeline() || r.Held || r.Pinned }
+	return slices.ContainsFunc(c.model.Evicts, needsItsHome) || c.model.Crowded || slices.Contains(h.Avoid, c.node.ID)
 }
 
 func (h Home) onGPU() bool { return h.Parts[0].GPUBytes > h.Parts[0].HostBytes }
@@ -215,11 +214,8 @@ func (c *cluster) lodger(m *clusterModel, swapMs float64) *lodger {
 			}
 		}
 	}
-	if !l.held { // the other copies give way
-		slices.SortStableFunc(l.resident, func(a, b Home) int { return cmp.Compare(demand[b.Parts[0].Node], demand[a.Parts[0].Node]) })
-		if len(l.resident) > 1 && demand[l.resident[0].Parts[0].Node] >= capacity.UnusedDemand {
-			l.resident = slices.DeleteFunc(l.resident, func(h Home) bool { return demand[h.Parts[0].Node] < capacity.UnusedDemand })
-		}
+	if !l.held {
+		l.resident = c.mainCopies(m, l.resident, demand)
 	}
 	if count > 0 && len(stages) == count { // the report of a stage may lag behind the head's
 		l.resident = append(l.resident, Home{Digest: m.digest, Parts: append([]HomePart{{Node: head}}, stages...)})
@@ -237,6 +233,7 @@ func (c *cluster) lodger(m *clusterModel, swapMs float64) *lodger {
 		}
 	}
 	if m.split == nil {
+		c.sortBySpeed(l)
 		slices.SortStableFunc(l.options, func(a, b Home) int { return cmp.Compare(c.unrest(a), c.unrest(b)) })
 	}
 	if m.split == nil && hasGPU {

@@ -113,13 +113,16 @@ func TestOnlyASmallModelGetsAHomeOnACPU(t *testing.T) {
 }
 
 func TestPlacementKeepsHomes(t *testing.T) {
-	victim := []scheduler.Occupant{{Name: "other", Kind: scheduler.OccupantModel}}
+	victim := []scheduler.Occupant{{Name: "other", Kind: scheduler.OccupantModel, Planned: true, Demand: 0.001}}
+	unused := []scheduler.Occupant{{Name: "other", Kind: scheduler.OccupantModel, Planned: true}}
+	awayFromHome := []scheduler.Occupant{{Name: "other", Kind: scheduler.OccupantModel, Demand: 0.001}}
 	for _, tt := range []struct {
 		evicts  []scheduler.Occupant
 		due     bool
 		exclude []member.ID
 		want    member.ID
-	}{{nil, false, nil, "a"}, {nil, true, nil, "b"}, {victim, false, nil, "b"}, {victim, true, []member.ID{"b"}, "a"}} {
+	}{{nil, false, nil, "a"}, {nil, true, nil, "b"}, {victim, false, nil, "b"}, {victim, true, []member.ID{"b"}, "a"},
+		{unused, false, nil, "a"}, {awayFromHome, false, nil, "a"}} {
 		s := scheduler.State{Entry: "a", Nodes: []scheduler.Node{
 			{ID: "a", State: member.Alive, Models: []scheduler.Model{{Name: "m", Ready: true, LoadMs: 1000, Evicts: tt.evicts}}},
 			{ID: "b", State: member.Alive, Models: []scheduler.Model{{Name: "m", Ready: true, LoadMs: 9000}}},

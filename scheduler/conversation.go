@@ -55,17 +55,23 @@ type outlook struct {
 	prefillMs, decodeMs float64 // of a turn that runs alone
 	neighbours          float64
 	slowdown            float64 // by each neighbour
-	open                bool    // the node is awake and meant to decode, and a load would displace nothing
+	open                bool    // the node is awake and meant to decode, and a load would displace no model that is expected back
 }
 
 func (o *outlook) turnMs() float64 {
 	return (o.prefillMs + o.decodeMs) * (1 + 2*o.neighbours*o.slowdown)
 }
 
-// requests is how many a node has besides this one.
+// requests is how many a node has besides this one, for any model.
 func (c *costs) requests(n candidate) float64 {
 	k := c.known(n)
-	return max(0, k.running+k.queued+float64(n.model.Sent+c.r.queue(n.node.ID).Requests))
+	count := max(0, k.running+k.queued+float64(n.model.Sent+c.r.queue(n.node.ID).Requests))
+	for i := range n.node.Models {
+		if m := &n.node.Models[i]; m != n.model && c.busyMs(m) > 0 {
+			count += float64(m.Running + m.Queued + m.Sent)
+		}
+	}
+	return count
 }
 
 // neighbours is the value of Decision.Neighbours: the averages, with this request's sample.
@@ -94,7 +100,7 @@ func (c *costs) outlooks(averages map[member.ID]float64) []outlook {
 		k, o := c.known(n), &all[i]
 		o.prefillMs = n.model.prefillMs(k.rate, c.r.Tokens, c.r.Tokens+added)
 		o.decodeMs = float64(c.r.Expected) * paceAt(k.decode, 1)
-		hasRoom := len(n.model.Evicts) == 0 && !n.model.Crowded && !n.model.GPUTaken
+		hasRoom := c.eviction(n).WantedMs == 0 && !n.model.Crowded && !n.model.GPUTaken
 		o.open = hasRoom && presence.Of(n.node.State).TakesRequests && n.node.Role != member.Prefill
 		if o.open {
 			prefillMin = min(prefillMin, o.prefillMs)
@@ -178,7 +184,7 @@ func catchUpMs(behind, ahead *Score) float64 {
 
 // mayPrefetch reports whether a node could load the model and cache the prompt in the background.
 func (c *costs) mayPrefetch(n candidate) bool {
-	return c.r.Conversation.MayPrefetch && !n.node.Upstream && c.r.BlockTokens > 0 &&
+	return c.r.Conversation.MayPrefetch && !n.node.Upstream && !n.model.evictsUsed() && c.r.BlockTokens > 0 &&
 		c.deliverable(n.node) == (c.r.Tokens-1)/c.r.BlockTokens
 }
 
@@ -188,8 +194,7 @@ func (c *costs) prefetchTarget(scores []Score, chosen, best int) member.ID {
 		return ""
 	}
 	gainMs := c.r.Conversation.LaterTurns * scores[chosen].turnLossMs
-	// A load counts in full, because it also takes memory on a machine that was free.
-	if gainMs <= max(scores[best].loadMs, prefetchWeight*catchUpMs(&scores[best], &scores[chosen])) {
+	if gainMs <= prefetchWeight*catchUpMs(&scores[best], &scores[chosen])+scores[best].EvictMs {
 		return ""
 	}
 	return scores[best].Node

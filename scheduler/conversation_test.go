@@ -40,7 +40,7 @@ func TestLaterTurns(t *testing.T) {
 		{"too few are left", func(_ *scheduler.State, v *scheduler.Conversation) { v.LaterTurns = 2 }, "desk", "", 16_000},
 		{"the KV can go ahead", func(_ *scheduler.State, v *scheduler.Conversation) { v.MayPrefetch = true }, "desk", "attic", 37.0/18*8000 + 3000},
 		{"so can the load", func(s *scheduler.State, v *scheduler.Conversation) { v.MayPrefetch, attic(s).LoadMs = true, 17_000 }, "desk", "attic", 54.0/18*8000 + 3000},
-		{"unless it takes longer than they gain", func(s *scheduler.State, v *scheduler.Conversation) { v.MayPrefetch, attic(s).LoadMs = true, 71_000 }, "desk", "", 48_000},
+		{"unless it takes far longer than they gain", func(s *scheduler.State, v *scheduler.Conversation) { v.MayPrefetch, attic(s).LoadMs = true, 160_000 }, "desk", "", 48_000},
 		{"an upstream cannot prefetch", func(s *scheduler.State, v *scheduler.Conversation) { v.MayPrefetch, s.Nodes[0].Upstream = true, true }, "attic", "", 48_000},
 		{"nor can a node without a cache", func(s *scheduler.State, v *scheduler.Conversation) { v.MayPrefetch, s.Nodes[0].PrefixBytes = true, -1 }, "attic", "", 48_000},
 		{"the neighbour is a coincidence", func(_ *scheduler.State, v *scheduler.Conversation) { v.Neighbours = nil }, "desk", "", 0},
@@ -53,8 +53,14 @@ func TestLaterTurns(t *testing.T) {
 		{"no node is woken", func(s *scheduler.State, _ *scheduler.Conversation) {
 			s.Nodes[0].State, s.Nodes[0].WakeMs = member.Sleeping, 1
 		}, "desk", "", 0},
-		{"no model is evicted", func(s *scheduler.State, _ *scheduler.Conversation) {
+		{"no model in use is evicted", func(s *scheduler.State, _ *scheduler.Conversation) {
+			attic(s).LoadMs, attic(s).Evicts = 1, []scheduler.Occupant{{Name: "other", Demand: 0.01}}
+		}, "desk", "", 0},
+		{"an unused one is", func(s *scheduler.State, _ *scheduler.Conversation) {
 			attic(s).LoadMs, attic(s).Evicts = 1, []scheduler.Occupant{{Name: "other"}}
+		}, "attic", "", 48_000},
+		{"the other node is busy with another model", func(s *scheduler.State, _ *scheduler.Conversation) {
+			s.Nodes[0].Models = append(s.Nodes[0].Models, scheduler.Model{Name: "other", Running: 1})
 		}, "desk", "", 0},
 		{"a game holds the other GPU", func(s *scheduler.State, _ *scheduler.Conversation) { attic(s).LoadMs, attic(s).GPUTaken = 1, true }, "desk", "", 0},
 		{"a measured rate is a fifth off", func(s *scheduler.State, _ *scheduler.Conversation) {

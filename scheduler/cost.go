@@ -24,7 +24,7 @@ import (
 //	harm     interference with running responses, and the wait of future requests (late.go)
 //	others   interference with other models on the machine (others.go)
 //	evict    reloading the models that a load displaces, by their demand (residents.go)
-//	copy     a credit for replicating a popular prefix, or a charge for a second copy of a conversation
+//	copy     a credit for a copy of a popular prefix, or a charge for one of a conversation (late.go)
 //	role     a surcharge on a node that is planned for prefill
 //
 // Example: a prompt has 10,000 tokens, and 200 are expected in the response. Both nodes prefill 1,000
@@ -89,7 +89,6 @@ func (c *costs) all() []Score {
 		scores[i] = c.score(c.nodes[i])
 		scores[i].plans = nil // the next node reuses them
 	}
-	c.creditPopularPrefix(scores)
 	return scores
 }
 
@@ -221,40 +220,4 @@ func (c *costs) offRoleMs(n *Node, prefillMs float64) float64 {
 		return 0
 	}
 	return c.s.Tuning.RoleShare * prefillMs
-}
-
-// creditPopularPrefix replicates a prefix that many requests share, even if none of them waits. Once it
-// has Tuning.CopyUses uses for each copy, a node that lacks it is not charged for its prefill. A
-// conversation never qualifies, because each of its turns ends at another block.
-func (c *costs) creditPopularPrefix(scores []Score) {
-	t := &c.s.Tuning
-	var popular Holding
-	for _, h := range c.r.Holdings {
-		if h.Uses >= t.CopyUses && h.Run > popular.Run {
-			popular = h
-		}
-	}
-	if popular.Run == 0 {
-		return
-	}
-	copies := 0
-	for _, n := range c.field {
-		if c.holding(n.at).Run >= popular.Run {
-			copies++
-		}
-	}
-	if popular.Uses < t.CopyUses*float64(max(copies, 1)) {
-		return
-	}
-	end := c.r.chainTokens(popular.Run)
-	for i, n := range c.nodes {
-		s := &scores[i]
-		if c.holding(n.at).Run >= popular.Run || s.Cached >= end {
-			continue
-		}
-		if ms := n.model.prefillMs(c.known(n).rate, s.Cached, end); ms <= t.CopyMsMax {
-			s.CopyMs -= ms
-			s.Cost -= ms
-		}
-	}
 }

@@ -29,8 +29,6 @@ const (
 	blockedShare = 0.4
 	// stalledShare of the time that a stalled response keeps its slot is another request's wait.
 	stalledShare = 0.25
-	// laterTurnsMs is what the later turns of a conversation wait on a server that is always busy.
-	laterTurnsMs = 3000.0
 	// copyWeight is how many requests pay for, or gain from, a second copy of some KV at full load.
 	copyWeight = 2
 	// displacedShare of the KV that a fetch displaces from a busy node's cache has to be computed again.
@@ -52,8 +50,7 @@ func (r *Request) queue(node member.ID) Queue {
 }
 
 // futureWaitMs is the waiting that a prefill causes on a server with recent traffic: to the requests
-// that arrive meanwhile, to those that need the slots of the responses that it stalls, and to the later
-// turns of its own conversation, which stay with its KV.
+// that arrive meanwhile, and to those that need the slots of the responses that it stalls.
 func (c *costs) futureWaitMs(s *Score, n candidate, k *known) float64 {
 	q := c.r.queue(n.node.ID)
 	if q.Arrivals == 0 {
@@ -61,16 +58,7 @@ func (c *costs) futureWaitMs(s *Score, n candidate, k *known) float64 {
 	}
 	arriving := blockedShare * q.Arrivals * (s.QueueMs + s.PrefillMs) / 1000
 	slotsHeld := stalledShare * k.running
-	return (arriving/2+slotsHeld)*s.PrefillMs + min(q.Busy, 1)*min(laterTurnsMs, 2*c.leaveMs(n, k))
-}
-
-// leaveMs is about what it would cost to continue the conversation on another node.
-func (c *costs) leaveMs(n candidate, k *known) float64 {
-	ms := n.model.prefillMs(k.rate, 0, c.r.Tokens)
-	if c.s.Transfers && c.r.BlockTokens > 0 && !n.node.Upstream {
-		ms = min(ms, c.moveMsMin(c.r.Tokens/c.r.BlockTokens, k))
-	}
-	return ms
+	return (arriving/2 + slotsHeld) * s.PrefillMs
 }
 
 // copyMs is the effect on other requests of computing tokens that another server has. A second copy

@@ -85,6 +85,20 @@ func (c *costs) markAffinity(scores []Score) {
 //  1. one that has the conversation's KV,
 //  2. the entry node,
 //  3. the one that the seed draws.
+//
+// It compares what a cost has above the floor, which is the cheapest response. A margin is
+// Tuning.Hysteresis and NoiseMs more, and a guessed cost is handicapped by one. The node with the KV is
+// also forgiven what an error of Tuning.Stay in its measured rates would explain.
+//
+// Example: the floor is 1,000, and the entry node is desk. attic is the cheapest, so the others may have
+// 2,000 × 1.1 + 2 = 2,202.
+//
+//	        prefill  decode  queue   cost  above the floor  forgiven                  compared
+//	attic     2,000   1,000      0  3,000            2,000                               2,000
+//	desk      2,100   1,000      0  3,100            2,100                               2,100
+//	shed        500   1,400  1,500  3,400            2,400  250, a quarter of 1,000      2,150
+//
+// shed has the KV, and is taken. With 100 ms more of queue there, desk would be.
 func (s *State) choose(scores []Score, seed uint64) int {
 	t, floor := &s.Tuning, decodeFloor(scores)
 	cost := func(i int) float64 { return s.handicapped(&scores[i], floor) }

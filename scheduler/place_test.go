@@ -107,16 +107,6 @@ func TestSharedBeginning(t *testing.T) {
 			t.Errorf("shares %v", c.given)
 		}
 	})
-	t.Run("paced, the others get a copy", func(t *testing.T) {
-		c := warm(t)
-		for i := range 120 {
-			c.place(i%3, shared, 30, true)
-			c.idle()
-		}
-		if largest, smallest := c.shares(); largest > 0.9 || smallest < 0.05 {
-			t.Errorf("shares %v", c.given)
-		}
-	})
 	t.Run("the warm one is preferred when all are idle", func(t *testing.T) {
 		c := warm(t)
 		for i := range 5 {

@@ -61,8 +61,6 @@ const (
 	plannedWeight = 1
 	heldWeight    = 20
 	pinnedWeight  = 100
-	// sparedShare is what counts of the demand for a model that stays loaded on another node.
-	sparedShare = 0.2
 	// wantedWeight is the weight from which a model is expected back.
 	wantedWeight = 0.5
 	// furtherCopy multiplies the cost of displacing a wanted model for one that is loaded
@@ -73,8 +71,8 @@ const (
 // Eviction is the cost of displacing some residents.
 type Eviction struct {
 	Ms float64
-	// WantedMs is the part of Ms for models that are expected back: held ones, and the last
-	// copy of those in demand.
+	// WantedMs is the part of Ms for models that are expected back: held ones, and
+	// those in demand on their node.
 	WantedMs float64
 	Models   []string // for people
 	swaps    int      // the least number of nodes that load the wanted models again
@@ -116,10 +114,12 @@ func (all Residency) Evicting(victims []Occupant) (e Eviction) {
 // reload is the time to bring a resident back, and how much that counts. going are all
 // that are displaced, this one included.
 func (all Residency) reload(v Occupant, going ...Occupant) (ms, weight float64) {
-	ms, copies := v.loadMs(), 0 // that stay
+	ms = v.loadMs()
+	copies, others := 0, 0.0 // that stay, and their demand
 	for _, r := range going {
 		if r.sameFile(v) && r.Kind == v.Kind {
 			copies--
+			others -= r.Demand
 		}
 	}
 	if v.Kind == OccupantReplica {
@@ -139,22 +139,23 @@ func (all Residency) reload(v Occupant, going ...Occupant) (ms, weight float64) 
 				v.Busy = v.Busy || r.Busy || r.Loading
 			case r.Kind == v.Kind:
 				copies++
+				others += r.Demand
 			}
 		}
 	}
+	others = max(0, others) // the parts of a pipeline are no copies
 	if v.Busy || v.Loading {
 		v.Demand = max(v.Demand, 1.0/DemandSeconds)
 	}
-	if weight = capacity.Weight(v.Demand); copies > 0 && !v.ofPipeline() {
-		weight = min(weight*sparedShare, wantedWeight*0.9)
-	}
-	weight = max(weight, idleWeight)
+	// A copy is missed by what its requests add to those of the copies that stay.
+	weight = max(capacity.Weight(others+v.Demand)-capacity.Weight(others), idleWeight)
+	isSpare := copies > 0 && v.unused() // the home follows to another copy
 	switch {
 	case v.Pinned:
 		weight += pinnedWeight
 	case v.Held:
 		weight += heldWeight
-	case v.Planned:
+	case v.Planned && !isSpare:
 		weight += plannedWeight
 	}
 	return ms, weight
@@ -222,6 +223,16 @@ func (s *State) residency() Residency {
 		}
 	}
 	return all
+}
+
+// evictsModels reports whether a load would displace more than GPU replicas.
+func (m *Model) evictsModels() bool {
+	return slices.ContainsFunc(m.Evicts, func(r Occupant) bool { return r.Kind != OccupantReplica })
+}
+
+// evictsUsed reports whether a load would displace a model that does not give way to it.
+func (m *Model) evictsUsed() bool {
+	return slices.ContainsFunc(m.Evicts, func(r Occupant) bool { return r.Kind != OccupantReplica && !r.unused() })
 }
 
 // resident reports whether a request would cause no load.

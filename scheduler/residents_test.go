@@ -43,7 +43,8 @@ func TestPlacementEvictsTheCheapest(t *testing.T) {
 		"b: evicts hot; a would evict held (":            {held, used("hot", 1000)},
 		"b: evicts held; a would evict pinned (":         {pinned, held},
 		"c: evicts one; a would evict the pipeline of b": {stage, stage2, used("one", 1)},
-		": evicts twice; a would evict once (":           {used("once", 1), used("twice", 9), used("twice", 9)},
+		": evicts twice; a would evict once (":           {used("once", 1), used("twice", 3), used("twice", 9)},
+		"b: evicts m2; a would evict m2 (":               {used("m2", 9), used("m2", 0)},
 		"a: evicts x; ":                                  {used("x", 1), used("y", 1)},
 	} {
 		for _, tokens := range []int{10, 100_000} { // a long prompt widens the entry node's margin
@@ -117,9 +118,9 @@ func TestStagesAvoidModelsInUse(t *testing.T) {
 	}
 }
 
-// The other two nodes are empty, or hold the last two copies of a small model.
+// The other two nodes are empty, or hold the last two copies of a small model, which share one request.
 func TestSlowPingEvictsNoSmallPipeline(t *testing.T) {
-	stage, task := used("talk", 1), used("task", 1)
+	stage, task := used("talk", 1), used("task", 0.5)
 	stage.Kind, stage.HostBytes, task.HostBytes = scheduler.OccupantStage, 100<<20, 40<<20
 	for _, others := range [][]scheduler.Occupant{nil, {task}} {
 		in := scheduler.StageInput{Model: scheduler.EvenStageModel(12, 200<<20, 0), Link: func(from, to int) scheduler.StageLink {

@@ -251,9 +251,9 @@ type Tuning struct {
 	// DecodeWeight is what a millisecond of decoding counts beside one of waiting for
 	// the first token, up to ITLMs; beyond it counts whole. 0.3
 	DecodeWeight float64
-	CopyUses     float64 // a beginning deserves one more copy for this many uses; 12
-	CopyMsMax    float64 // what one request may pay for a copy; 1000
-	FetchTokens  int     // fewer are not fetched from another node; 256
+	// Deprecated: CopyUses and CopyMsMax have no effect. A popular prefix is copied by the recent traffic.
+	CopyUses, CopyMsMax float64
+	FetchTokens         int // fewer are not fetched from another node; 256
 	// RoleShare is by what share work counts more on a node that is planned for other
 	// work. 0.25
 	RoleShare float64
@@ -265,7 +265,7 @@ const loadStaleDefault = 5 * time.Second
 func DefaultTuning() Tuning {
 	return Tuning{
 		Hysteresis: 0.1, NoiseMs: 2, Stay: 0.25, LoadStale: loadStaleDefault, RateStale: 24 * time.Hour, LinkStale: 10 * time.Minute,
-		ITLMs: 100, DecodeWeight: 0.3, CopyUses: 12, CopyMsMax: 1000, FetchTokens: 256, RoleShare: 0.25,
+		ITLMs: 100, DecodeWeight: 0.3, FetchTokens: 256, RoleShare: 0.25,
 	}
 }
 
@@ -279,8 +279,6 @@ func (t Tuning) filled() Tuning {
 	fill(&t.LinkStale, d.LinkStale)
 	fill(&t.ITLMs, d.ITLMs)
 	fill(&t.DecodeWeight, d.DecodeWeight)
-	fill(&t.CopyUses, d.CopyUses)
-	fill(&t.CopyMsMax, d.CopyMsMax)
 	fill(&t.FetchTokens, d.FetchTokens)
 	fill(&t.RoleShare, d.RoleShare)
 	return t

@@ -35,7 +35,7 @@ func TestRecentTrafficOfAnEngine(t *testing.T) {
 	} {
 		s, r := enginePair(c.transfers)
 		r.Holdings = []scheduler.Holding{{Node: nodeID(0), Run: c.blocks, Resident: c.blocks, Uses: c.uses}}
-		r.Queues = []scheduler.Queue{{Node: nodeID(0), Arrivals: 0.1, Busy: c.busy}}
+		r.Queues = []scheduler.Queue{{Node: nodeID(0), Arrivals: 0.2, Busy: c.busy}}
 		if d, err := scheduler.Place(s, r); err != nil || d.Node != nodeID(c.want) {
 			t.Errorf("%s: %s, %v", name, d.Reason, err)
 		}
@@ -44,7 +44,7 @@ func TestRecentTrafficOfAnEngine(t *testing.T) {
 
 func TestAvoidingABusyNodeIsExplainedAsInterference(t *testing.T) {
 	s, r := enginePair(false)
-	r.Queues = []scheduler.Queue{{Node: nodeID(0), Arrivals: 0.1, Busy: 0.2}}
+	r.Queues = []scheduler.Queue{{Node: nodeID(0), Arrivals: 0.2, Busy: 0.2}}
 	if d, err := scheduler.Place(s, r); err != nil || !strings.Contains(d.Reason, ": less interference; ") {
 		t.Errorf("%s, %v", d.Reason, err)
 	}

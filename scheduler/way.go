@@ -171,9 +171,6 @@ func (c *costs) chooseWay(s *Score, n candidate, k *known) (harm float64) {
 	return harm
 }
 
-// fetchMargin is the share of the local time that a fetch must stay below.
-const fetchMargin = 0.9
-
 // bestWay returns the index of the plan to follow. The first is local, and one that involves a peer must
 // be better by a margin.
 func (c *costs) bestWay(plans []plan, uncached int) int {
@@ -182,7 +179,7 @@ func (c *costs) bestWay(plans []plan, uncached int) int {
 		p := &plans[i]
 		switch p.Kind {
 		case Fetched:
-			if p.Ms < plans[best].Ms*fetchMargin {
+			if p.Ms < plans[best].Ms*(1-t.Hysteresis) {
 				best = i
 			}
 		case Remote:
@@ -384,7 +381,8 @@ const swapPrefillMs = 60_000
 // not much longer than the swap. The displaced ones would come back, and the swapping would not end.
 func (c *costs) swapsInVain(from *prefiller, localMs float64) bool {
 	prefillOnly := from.node.Role == member.Prefill && from.node.Fixed // no model has its home there
-	if prefillOnly || !c.r.Home.displacesAt(from.candidate) {
+	evicts := c.r.Home != nil && from.node.ID != c.r.Home.Parts[0].Node && from.model.evictsModels()
+	if prefillOnly || !evicts && !c.r.Home.displacesAt(from.candidate) {
 		return false
 	}
 	swapMs := from.model.LoadMs

@@ -99,13 +99,13 @@ func (t *Table) Turn(model string, blocks []block.ID, blockTokens, tokens int, n
 	}
 	var others []*conversation
 	for _, c := range t.conversations {
-		if c.model == model && now.Sub(c.request.At) <= conversationExpiry {
+		if now.Sub(c.request.At) <= conversationExpiry {
 			others = append(others, c)
 		}
 	}
 	turn := Turn{next: conversation{model: model, turns: 1, firstTokens: tokens, tokens: tokens, began: now}}
 	next := &turn.next
-	if i := continued(others, append(slices.Clip(otherFormats), blocks)); i >= 0 {
+	if i := continued(others, model, append(slices.Clip(otherFormats), blocks)); i >= 0 {
 		turn.previous = others[i]
 		others = slices.Delete(others, i, i+1)
 		*next = *turn.previous
@@ -123,11 +123,11 @@ func (t *Table) Turn(model string, blocks []block.ID, blockTokens, tokens int, n
 
 // continued is the index of the conversation whose prompt the blocks extend furthest, or -1. One that is
 // running has no next turn yet, so a prompt that matches it is a sibling's.
-func continued(all []*conversation, formats [][]block.ID) int {
+func continued(all []*conversation, model string, formats [][]block.ID) int {
 	found, longest := -1, 1
 	for i, c := range all {
 		for _, blocks := range formats {
-			if n := max(c.end.matches(blocks), c.stem.matches(blocks)); n >= longest && !c.running {
+			if n := max(c.end.matches(blocks), c.stem.matches(blocks)); n >= longest && c.model == model && !c.running {
 				found, longest = i, n
 			}
 		}
@@ -137,24 +137,29 @@ func continued(all []*conversation, formats [][]block.ID) int {
 
 // forecast describes a conversation whose next turn is about to be placed.
 func (c *conversation) forecast(others []*conversation, now time.Time) scheduler.Conversation {
-	v := scheduler.Conversation{Turns: c.turns - 1, Neighbours: map[member.ID]float64{}}
+	v := scheduler.Conversation{Turns: c.turns - 1, Neighbours: map[member.ID]float64{}, MayPrefetch: c.prefetches < prefetchesMax}
 	lastTurn := now
-	if v.Turns == 0 { // it is expected to be like the others
+	if v.Turns == 0 { // it is expected to be like the model's others, among which counts one that has just gone on
+		count, sum := 1.0, float64(laterPerTurn)
 		for _, other := range others {
-			v.LaterTurns += other.laterTurns() / float64(len(others))
+			if other.model == c.model {
+				count++
+				sum += other.laterTurns()
+			}
 		}
+		v.LaterTurns = sum / count
 	} else {
 		lastTurn = c.request.At
 		v.LaterTurns = c.laterTurns()
 		v.TurnTokens = max(1, (c.tokens-c.firstTokens)/v.Turns)
 		v.Node = c.node
-		v.MayPrefetch = c.prefetches < prefetchesMax
 	}
 
 	// Only a conversation that has overlapped with this one is a neighbour. One that has ended, or waits
 	// for this one as for a subagent, must not drive it off its node.
 	for _, other := range others {
-		if other.activeSince(lastTurn) || other.activeSince(now.Add(-liveWindow)) {
+		goesOn := other.running || other.turns > 1 // unlike a document that was read once
+		if goesOn && (other.activeSince(lastTurn) || other.activeSince(now.Add(-liveWindow))) {
 			v.Others++
 		}
 		if other.turns > 1 && other.activeSince(lastTurn) {

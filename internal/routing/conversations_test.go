@@ -43,19 +43,19 @@ func TestConversationsAreRecognizedByTheirPrompts(t *testing.T) {
 		turns  int
 		later  float64
 	}{
-		{"the first request of all", 0, promptOf(1, 10), 0, 0},
+		{"the first request of all", 0, promptOf(1, 10), 0, laterPerTurn},
 		{"its next turn", 1, promptOf(1, 20), 1, laterPerTurn},
 		{"the same turn again", 1, promptOf(1, 20), 1, laterPerTurn},
 		{"another session with that system prompt", 1, promptOf(2, 10), 0, laterPerTurn},
 		{"the first session again", 1, promptOf(1, 30), 2, laterTurnsMax},
 		{"a turn that changes the end of the last prompt", 1, changedTail, 3, laterTurnsMax},
-		{"a turn after a long pause", conversationExpiry.Seconds(), promptOf(2, 20), 0, 0},
+		{"a turn after a long pause", conversationExpiry.Seconds(), promptOf(2, 20), 0, laterPerTurn},
 	} {
 		now += c.pause
 		v, end := talk(table, c.blocks, now, scheduler.Decision{})
 		now++
 		end(now)
-		if v.Turns != c.turns || v.LaterTurns != c.later || v.MayPrefetch != (c.turns > 0) {
+		if v.Turns != c.turns || v.LaterTurns != c.later || !v.MayPrefetch {
 			t.Errorf("%s: %+v", c.name, v)
 		}
 	}
@@ -89,12 +89,37 @@ func TestOnlyOverlappingConversationsAreNeighbours(t *testing.T) {
 
 func TestAConversationStopsWaitingForDeclinedPrefetches(t *testing.T) {
 	table := NewTable()
-	for i := range prefetchesMax + 1 {
-		v, end := talk(table, promptOf(1, 10+i), float64(i), scheduler.Decision{Prefetch: b.Node})
+	for i := range prefetchesMax + 2 {
+		waits := i != prefetchesMax // one turn may move by itself, and then the count begins again
+		d := scheduler.Decision{}
+		if waits {
+			d.Prefetch = b.Node
+		}
+		v, end := talk(table, promptOf(1, 10+i), float64(i), d)
 		end(float64(i))
-		if i > 0 && v.MayPrefetch != (i < prefetchesMax) {
+		if v.MayPrefetch != waits {
 			t.Errorf("turn %d: %+v", i, v)
 		}
+	}
+}
+
+func TestDocumentsThatWereReadOnceAreNoConversations(t *testing.T) {
+	table := NewTable()
+	for i := range 5 {
+		v, end := talk(table, promptOf(byte(1+i), 10), float64(i), scheduler.Decision{})
+		end(float64(i))
+		if v.Others != 0 || v.LaterTurns != laterPerTurn/float64(1+i) {
+			t.Errorf("document %d: %+v", i, v)
+		}
+	}
+}
+
+func TestAConversationIsKnownInAnotherKVFormat(t *testing.T) {
+	table := NewTable()
+	_, end := talk(table, promptOf(1, 10), 0, scheduler.Decision{})
+	end(1)
+	if turn := table.Turn("m", promptOf(2, 20), turnBlock, 40*turnBlock+1, at(2), promptOf(1, 20)); turn.Conversation.Turns != 1 {
+		t.Errorf("%+v", turn.Conversation)
 	}
 }
 

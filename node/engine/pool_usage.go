@@ -56,6 +56,14 @@ func (u *usage) count(s Spec) {
 	u.spec, u.rate, u.at = s, u.demand(now)+1/DemandWindow.Seconds(), now
 }
 
+// Discount takes a share of the lease's request out of the demand, because another node does that much of it.
+func (l *Lease) Discount(share float64) {
+	l.pool.mu.Lock()
+	defer l.pool.mu.Unlock()
+	u := l.model.usage
+	u.rate = max(0, u.rate-share/DemandWindow.Seconds())
+}
+
 // keepAtLeast is the longer of keep and what a request has asked for.
 func (u *usage) keepAtLeast(keep time.Duration) time.Duration {
 	if keep < 0 || u.keep < 0 {

@@ -116,6 +116,12 @@ func (bg *Background) loadForPrefetch(ctx context.Context, m reports.Target, tok
 	if err := bg.runner.MoveHere(ctx, m.Model, runner.ContextNeed(tokens, 0, 0), prefetchReason); err != nil {
 		return err
 	}
+	// The load counts as one use. Otherwise the prefetches of two models would evict each other.
+	lease, err := bg.runner.Pool.Acquire(ctx, runner.GenerateSpec(m.Model))
+	if err != nil {
+		return err
+	}
+	lease.Release(nil)
 	select {
 	case <-time.After(engine.IdleAfter):
 		return nil
@@ -124,8 +130,8 @@ func (bg *Background) loadForPrefetch(ctx context.Context, m reports.Target, tok
 	}
 }
 
-// backgroundHere prefills for as long as this node is idle. It is no request: it adds no demand, and
-// neither a drain nor an unload waits for it.
+// backgroundHere prefills for as long as this node is idle. It is no request: the prefill adds no demand,
+// and neither a drain nor an unload waits for it.
 func (bg *Background) backgroundHere(ctx context.Context, m reports.Target, c call) error {
 	r := c.Request
 	ctx, recall := context.WithCancel(ctx)

@@ -186,6 +186,9 @@ func (dp *Dispatcher) dispatchPrompt(ctx context.Context, u *Handle, r *contract
 // admit hands the remaining choices of the next prompt to the chosen node, until it refuses one.
 func (dp *Dispatcher) admit(ctx context.Context, place *Placement, u *Handle, r *contract.Request, p *prompt.Plan, group *ChoiceGroup) error {
 	if !place.Local {
+		if len(group.choices) == 0 {
+			u.discount(1)
+		}
 		u.unpin()
 	} else if _, err := u.engine(ctx); err != nil {
 		return err

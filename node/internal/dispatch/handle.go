@@ -165,6 +165,14 @@ func (u *Handle) unpin() {
 	}
 }
 
+// discount says that other nodes do a share of the request. Demand decides which copy of a model is
+// evicted, so one that only tokenizes or assists must not look like one that answers.
+func (u *Handle) discount(share float64) {
+	if u.pinned != nil {
+		u.lease().discount(share)
+	}
+}
+
 // MaxContext is how many tokens a request may have: as many as the node with the most takes.
 func (u *Handle) MaxContext() int {
 	others := u.dispatcher.fleet.MaxContext(u.model)

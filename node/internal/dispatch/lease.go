@@ -59,6 +59,13 @@ func (s *sharedLease) release(keepAlive *time.Duration) {
 	}
 }
 
+// discount is engine.Lease.Discount. The caller holds the lease.
+func (s *sharedLease) discount(share float64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.lease.Discount(share)
+}
+
 // loadTime is the total time spent waiting for the model to load.
 func (s *sharedLease) loadTime() time.Duration {
 	s.mu.Lock()

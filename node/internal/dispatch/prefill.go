@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"tandem/internal/capacity"
 	"tandem/node/engine"
 	"tandem/node/internal/contract"
 	"tandem/node/internal/kvcache"
@@ -139,6 +140,7 @@ func (dp *Dispatcher) beginPrefill(ctx context.Context, u *Handle, c kvtransfer.
 	if err != nil {
 		return nil, nil, err
 	}
+	u.discount(max(0, 1-float64(len(c.Tokens))/capacity.TurnPrefill))
 	kept, err := runner.AwaitPrefixCache(ctx, c.Model, loaded) // it may have been loaded this moment
 	if err != nil {
 		return nil, nil, err

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"tandem/cluster/member"
+	"tandem/internal/routing"
 	"tandem/kvstore/block"
 	"tandem/node/engine"
 	"tandem/node/internal/reports"
@@ -26,6 +27,17 @@ func (p promptBlocks) on(node member.ID) []block.ID {
 		return chain
 	}
 	return p.best
+}
+
+// turnLocked finds the conversation of a prompt. A model that was never loaded has no KV format yet, but
+// its first load decides where the later turns run.
+func (rt *Router) turnLocked(m reports.Target, tenant string, tokens []engine.Token, p promptBlocks, blockTokens int, now time.Time) routing.Turn {
+	if p.best == nil && rt.cache != nil {
+		key := rt.cache.Key
+		blockTokens = routing.MarkBlockTokens
+		p.best = key.Chain(key.Root(block.Fingerprint{}, tenant), tokens, blockTokens)
+	}
+	return rt.mu.replicas.Turn(m.Key(), p.best, blockTokens, len(tokens), now, p.others...)
 }
 
 // formatMatch is what the nodes have cached of a prompt in one KV format.

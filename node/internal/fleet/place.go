@@ -138,7 +138,7 @@ func (rt *Router) place(m reports.Target, tenant string, tokens []engine.Token, 
 	rt.reserveCheckpointsLocked(state, r, blocks.whole)
 	rt.addRoutedLocked(state, m, blocks.best)
 	r.Queues = rt.withTrafficLocked(nil, state, m, now)
-	turn := rt.mu.replicas.Turn(m.Key(), blocks.best, r.BlockTokens, r.Tokens, now, blocks.others...)
+	turn := rt.turnLocked(m, tenant, tokens, blocks, r.BlockTokens, now)
 	r.Conversation = turn.Conversation
 	r.Conversation.MayPrefetch = r.Conversation.MayPrefetch && rt.env.Config.BackgroundPrefill != "off"
 	d, err := rt.policy(state, r)

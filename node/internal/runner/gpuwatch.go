@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"tandem/node/engine"
+	"tandem/node/models"
 )
 
 // gpuLookInterval is between two looks for a missing GPU while models stay loaded.
@@ -33,4 +34,17 @@ func (s *Supervisor) watchGPUs() {
 func (rn *Runner) onCPU(spec engine.Spec) bool {
 	m := rn.Serving(spec)
 	return m != nil && m.Pipeline == nil && m.layout.Offload.Layers == 0
+}
+
+// WeightsOnCPU is the bytes of a model's layers that are not on a GPU, as it is loaded or would be.
+func (rn *Runner) WeightsOnCPU(m models.Model) int64 {
+	offer := rn.Layouts.LocalOffer(m)
+	memory := offer.Memory
+	if loaded := rn.Serving(GenerateSpec(m)); loaded != nil && loaded.Pipeline == nil {
+		memory = loaded.layout.Memory
+	}
+	if memory.Device == 0 {
+		return m.Size
+	}
+	return min(max(0, memory.Weights-offer.inputBytes), m.Size)
 }

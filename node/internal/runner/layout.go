@@ -92,6 +92,7 @@ type Offer struct {
 	embedLimit     int           // the same for embeddings and reranking
 	Memory         engine.Memory // the least that loading it takes
 	GPUBuffers     int64         // the part of Memory.Device that a node without a GPU would not need
+	inputBytes     int64         // of Memory.Weights, the token embeddings
 	Overlap        bool          // its GPUs would divide each prompt among them
 	Fits           bool
 }
@@ -374,6 +375,7 @@ func (ls *Layouts) LocalOffer(m models.Model) Offer {
 	o := withLayout(ls.engineOptions(m, spec), f.usual.layout)
 	f.offer = Offer{Context: o.Context, Slots: o.Sequences, Limit: max(o.Context, engine.ContextLimit(minimal)), Memory: charged(least, spec), Fits: f.usual.err == nil}
 	f.offer.Overlap = o.Overlap
+	f.offer.inputBytes = r.Geometry.InputBytes
 	f.offer.GPUBuffers = f.offer.Memory.Device - least.Memory.Device
 	if !spec.Embeddings && f.offer.Limit > max(o.Context, f.usual.fast.Context) {
 		f.offer.Fast = f.usual.fast

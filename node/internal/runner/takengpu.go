@@ -65,6 +65,9 @@ func (rn *Runner) CheckGPU(m models.Model) error {
 		return nil
 	}
 	foreign := -unusedCharge(rn.Drivers.QueryDevicesFor(m), rn.Pool.Residents())
+	if foreign > 0 { // the pool evicts nothing for that memory
+		r = without(r, engine.Memory{Device: rn.stayingOnGPUs(m)})
+	}
 	beside, err := engine.PlanLayout(without(r, engine.Memory{Device: max(0, foreign)}))
 	taken := err != nil || cramped(r, beside)
 	rn.recordGPUCheck(m, taken)
@@ -72,6 +75,20 @@ func (rn *Runner) CheckGPU(m models.Model) error {
 		return ErrGPUTaken
 	}
 	return nil
+}
+
+// stayingOnGPUs is the GPU memory of the other residents that a load of a model would not evict.
+func (rn *Runner) stayingOnGPUs(m models.Model) (bytes int64) {
+	for _, r := range rn.otherResidents(GenerateSpec(m)) {
+		bytes += r.Memory.Device
+	}
+	if !rn.IsLoaded(m.Name) {
+		victims, _ := rn.Pool.Victims(rn.Layouts.LocalOffer(m).Memory, rn.Pool.Capacity())
+		for _, r := range victims {
+			bytes -= r.Memory.Device
+		}
+	}
+	return max(0, bytes)
 }
 
 // RenewGPUCheck is CheckGPU, unless the last one still counts.

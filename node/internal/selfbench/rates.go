@@ -3,6 +3,7 @@ package selfbench
 import (
 	"slices"
 
+	"tandem/internal/capacity"
 	"tandem/node/engine"
 	"tandem/node/internal/proc"
 	"tandem/node/internal/reports"
@@ -60,10 +61,15 @@ func (b *Bench) AllRates(list []models.Model, stats map[string]engine.Stats) []M
 	for i, m := range list {
 		known[i] = b.Rates(m, stats[m.Name])
 	}
-	return withGuesses(list, known)
+	return withGuesses(list, known, b.decodeEffort)
 }
 
-func withGuesses(list []models.Model, known []ModelRates) []ModelRates {
+// decodeEffort is the bytes of a model that a token reads. Those that miss the GPU count several times.
+func (b *Bench) decodeEffort(m models.Model) float64 {
+	return float64(m.Size) + float64(b.runner.WeightsOnCPU(m))*(capacity.GPUDecode/capacity.CPUDecode-1)
+}
+
+func withGuesses(list []models.Model, known []ModelRates, decodeEffort func(models.Model) float64) []ModelRates {
 	out := slices.Clone(known)
 	var measured []int
 	for k, m := range list {
@@ -80,7 +86,7 @@ func withGuesses(list []models.Model, known []ModelRates) []ModelRates {
 			ratio := float64(m.Size) / float64(list[k].Size)
 			if apart := max(ratio, 1/ratio); apart < nearest {
 				nearest = apart
-				out[i] = known[k].scaled(ratio)
+				out[i] = known[k].scaled(ratio, decodeEffort(m)/decodeEffort(list[k]))
 				out[i].Disk = known[i].Disk
 			}
 		}
@@ -98,11 +104,11 @@ func Report(r ModelRates, l *reports.ModelLoad) {
 	}
 }
 
-// scaled are the rates of a model with so many times the weights.
-func (r ModelRates) scaled(by float64) ModelRates {
-	out := ModelRates{PrefillMs: r.PrefillMs * by, PrefillDoubles: r.PrefillDoubles, DecodeDoubles: r.DecodeDoubles, Import: r.Import, Export: r.Export}
+// scaled are the rates of a model with so many times the work for a prompt's token, and for a generated one.
+func (r ModelRates) scaled(prefill, decode float64) ModelRates {
+	out := ModelRates{PrefillMs: r.PrefillMs * prefill, PrefillDoubles: r.PrefillDoubles, DecodeDoubles: r.DecodeDoubles, Import: r.Import, Export: r.Export}
 	for _, p := range r.Decode {
-		p.Ms *= by
+		p.Ms *= decode
 		out.Decode = append(out.Decode, p)
 	}
 	return out

@@ -175,7 +175,8 @@ func TestRatesOfAModelNeverUsed(t *testing.T) {
 	list := []models.Model{{Size: 8 << 30}, {Size: 2 << 30}, {Size: 1 << 20}, {Size: 10 << 30}}
 	measured := ModelRates{PrefillMs: 1, PrefillDoubles: 4000, Decode: []reports.DecodePoint{{Streams: 1, Ms: 10}, {Streams: 4, Ms: 16}}}
 	slower := ModelRates{PrefillMs: 9, Decode: []reports.DecodePoint{{Streams: 1, Ms: 90}}}
-	got := withGuesses(list, []ModelRates{{Disk: 7}, measured, {}, slower})
+	bySize := func(m models.Model) float64 { return float64(m.Size) }
+	got := withGuesses(list, []ModelRates{{Disk: 7}, measured, {}, slower}, bySize)
 	if g := got[0]; g.PrefillMs != 7.2 || g.Decode[0].Ms != 72 || g.Disk != 7 {
 		t.Errorf("next to the larger one: %+v", g)
 	}
@@ -185,7 +186,11 @@ func TestRatesOfAModelNeverUsed(t *testing.T) {
 	if got[2].PrefillMs != 0 {
 		t.Errorf("of a model that is much smaller: %+v", got[2])
 	}
-	if g := withGuesses(list[:2], []ModelRates{{}, measured})[0]; g.PrefillMs != 4 || g.PrefillDoubles != 4000 || g.Decode[1].Ms != 64 {
+	if g := withGuesses(list[:2], []ModelRates{{}, measured}, bySize)[0]; g.PrefillMs != 4 || g.PrefillDoubles != 4000 || g.Decode[1].Ms != 64 {
 		t.Errorf("of four times the size: %+v", g)
+	}
+	largeOnCPU := func(m models.Model) float64 { return float64(m.Size + 8*max(0, m.Size-4<<30)) }
+	if g := withGuesses(list[:2], []ModelRates{measured, {}}, largeOnCPU)[1]; g.PrefillMs != 0.25 || g.Decode[0].Ms != 0.5 {
+		t.Errorf("next to one that is half on the CPU: %+v", g)
 	}
 }

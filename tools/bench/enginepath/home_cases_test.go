@@ -27,7 +27,7 @@ func playsWithOtherModel(m *machine) {
 func TestTheModelGoesAheadOfAMovingChat(t *testing.T) {
 	need.Slow(t)
 	h := home{machines: []machineSpec{{device: rtx3090, history: startsWithOtherModel}, miniPC}, entry: 1}
-	if got := h.run(t, []agent{shortChat(4)}, byTandem); !slices.Equal(got.requests, []int{2, 2}) {
+	if got := h.run(t, []agent{shortChat(4)}, byTandem); !slices.Equal(got.requests, []int{3, 1}) {
 		t.Errorf("the desktop and the server answered %v turns, want three and one", got.requests)
 	}
 }

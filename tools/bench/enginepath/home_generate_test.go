@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// generatedContext holds the longest conversation of a generated home.
+// generatedContext is that of all nodes in a generated home.
 const generatedContext = 49152
 
 // commonDevices has each as often as it should be drawn.
@@ -113,6 +113,22 @@ func (w workload) coder(number, subagents int) agent {
 	a.turns = append(a.turns, w.task(fmt.Sprint("subagent", number+1), subagents)...)
 	a.turns = append(a.turns, w.turn(20_000, w.between(100, 400)))
 	a.turns = append(a.turns, w.toolSteps(1)...)
+	return a.within(generatedContext)
+}
+
+// within ends a conversation, and those of its subagents, before the turn that would exceed a context.
+func (a agent) within(context int) agent {
+	const templateTokens = 32 // of a turn, at most
+	tokens := a.system.tokens
+	for i, t := range a.turns {
+		if tokens += t.added + t.output + templateTokens; tokens > context {
+			a.turns = a.turns[:i]
+			break
+		}
+		for k, sub := range t.subagents {
+			t.subagents[k] = sub.within(context)
+		}
+	}
 	return a
 }
 
