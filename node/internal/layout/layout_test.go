@@ -95,7 +95,7 @@ func TestAutomaticLayout(t *testing.T) {
 		{"Qwen3-32B", []int64{24}, "4x20k 65/65 pool:20k", 40},
 		{"Qwen3-32B", []int64{24, 24}, "4x40k 65/65 pool:96k split[32 33]", 40},
 		{"Qwen3-30B-A3B", []int64{8}, "4x8k 49/49 pool:8k cpu-experts:33 batch:2048", 40},
-		{"Qwen3-30B-A3B", []int64{12}, "4x8k 49/49 pool:8k cpu-experts:22 batch:2048", 40},
+		{"Qwen3-30B-A3B", []int64{12}, "4x8k 49/49 pool:8k cpu-experts:21 batch:2048", 40},
 		{"Qwen3-30B-A3B", []int64{24}, "4x40k 49/49 pool:64k", 40},
 		{"Qwen3-30B-A3B", []int64{24, 24}, "4x40k 49/49 pool:128k split[24 25]", 40},
 		{"Gemma-3-27B", []int64{8}, "1x8k 28/63 compact", 128},

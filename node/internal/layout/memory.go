@@ -308,8 +308,11 @@ func EstimateMemory(g Geometry, s Shape) (Memory, error) {
 		if logits < micro || s.MicroBatch > OutputsMax { // otherwise the experts' activations have room in that of the logits
 			compute += micro * 4 * float64(g.ExpertValues)
 		}
-		if s.CPUExperts > 0 { // prefill copies them to the GPU, one layer at a time
-			compute += float64(g.largestExperts())
+		switch experts := float64(g.largestExperts()); { // prefill copies them to the GPU
+		case s.CPUExperts > 0 && s.Stock && s.GPULayers != 0: // one tensor at a time, which may hold both gate and up
+			compute += experts * 2 / 3
+		case s.CPUExperts > 0:
+			compute += experts
 		}
 		if bits < 16 && s.GPULayers != 0 { // CUDA's prefill converts one layer's rows to f16
 			compute += context * float64(slices.Max(g.KVHeads)) * float64(g.KeyLength+g.ValueLength) * 2

@@ -35,6 +35,9 @@ func grow(t *testing.T, r engine.LayoutRequest) (loads []engine.Layout) {
 		if l.Shape.CPUExperts > 0 { // unused context would move more of them, and finally shrink their micro-batches
 			most = 3 + max(0, need-(32<<10))/(16<<10)
 		}
+		if len(loads) > 0 && l.Shape.MicroBatch < loads[0].Shape.MicroBatch/2 { // each halving is put off until it is needed
+			most++
+		}
 		if loads = append(loads, l); err != nil || exceeded != 0 || l.Shape.Context < need || l.Slower(loads[0]) || len(loads) > most {
 			t.Fatalf("load %d, for %d of %d tokens: %v, %v; the first was %v", len(loads), need, fast, l, err, loads[0])
 		}
