@@ -55,6 +55,8 @@ func (w *world) do(s Step) {
 		w.work(n, w.model(s.Model))
 	case Import:
 		w.importFile(n, w.model(s.Model))
+	case TryLayouts:
+		w.pending.Go(func() { w.tryLayouts(n, w.model(s.Model)) })
 	case RestartAlone:
 		w.restartAlone(n, s.Value == 1)
 	default:

@@ -131,26 +131,27 @@ const (
 
 // Commands of the owner.
 const (
-	Pause     Action = "pause"
-	Unpause   Action = "unpause"
-	Drain     Action = "drain"
-	Undrain   Action = "undrain"
-	SetRole   Action = "set-role" // Value indexes roles
-	Pin       Action = "pin"      // Value is the number of replicas
-	Unpin     Action = "unpin"
-	Unload    Action = "unload"
-	Pull      Action = "pull"
-	PullAll   Action = "pull-all"
-	Update    Action = "update" // publishes a new file under the name, and pulls it
-	Delete    Action = "delete" // on all nodes
-	Remove    Action = "remove" // on this node
-	Recover   Action = "recover"
-	Set       Action = "set" // Value is slo_ttft_ms
-	CreateKey Action = "create-key"
-	DeleteKey Action = "delete-key" // the oldest one
-	Rotate    Action = "rotate-secret"
-	SetAlias  Action = "set-alias" // Value is the wait in seconds
-	Unalias   Action = "unalias"
+	Pause      Action = "pause"
+	Unpause    Action = "unpause"
+	Drain      Action = "drain"
+	Undrain    Action = "undrain"
+	SetRole    Action = "set-role" // Value indexes roles
+	Pin        Action = "pin"      // Value is the number of replicas
+	Unpin      Action = "unpin"
+	Unload     Action = "unload"
+	TryLayouts Action = "try-layouts"
+	Pull       Action = "pull"
+	PullAll    Action = "pull-all"
+	Update     Action = "update" // publishes a new file under the name, and pulls it
+	Delete     Action = "delete" // on all nodes
+	Remove     Action = "remove" // on this node
+	Recover    Action = "recover"
+	Set        Action = "set" // Value is slo_ttft_ms
+	CreateKey  Action = "create-key"
+	DeleteKey  Action = "delete-key" // the oldest one
+	Rotate     Action = "rotate-secret"
+	SetAlias   Action = "set-alias" // Value is the wait in seconds
+	Unalias    Action = "unalias"
 )
 
 var roles = []string{"auto", "hybrid", "prefill", "decode"}

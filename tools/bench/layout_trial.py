@@ -31,9 +31,10 @@ WORDS = "the a river city machine window quickly green because seven under paper
 def trial(node: LocalNode) -> Any:
     command = [node.command[0], "bench", "--layouts", "--json", "--listen", f"{node.host}:{node.port}"]
     began = time.monotonic()
-    report = json.loads(subprocess.run(command, capture_output=True, text=True, timeout=900).stdout or "null")
+    done = subprocess.run(command, capture_output=True, text=True, timeout=900)
+    report = json.loads(done.stdout or "null")
     if not report or report.get("interrupted"):
-        raise SystemExit(f"the trial failed: {report}\n{node.logged()[-3000:]}")
+        raise SystemExit(f"the trial failed: {report or done.stderr}\n{node.logged()[-3000:]}")
     for row in report["layouts"]:
         print("  " + json.dumps(row))
     print(f"  {report['outcome']} It took {time.monotonic() - began:.0f} s, and had announced {report['expected_seconds']:.0f}.", flush=True)
@@ -58,6 +59,7 @@ def on_cards(args: argparse.Namespace, work: Path, cards: str, fault: str, right
     skip_hashing(work, [file])
     env = {"OLLAMA_MODELS": str(work / "ollama")} | ({"FAULTY_GPU_FILE": str(work / "fault")} if fault else {})
     flags = ["--engine", str(args.engine), "--model", "hybrid", "--kv-ram", "1GiB", "--threads", "1"]
+    flags.append("--memory-limit=80GiB")  # hollow weights take no RAM, so the layout must not depend on the host's
     with Server(args.node, work, StandIn(work / "gpu.so", cards, work / "cards"), flags, env) as node:
         node.start()
         trial(node)

@@ -39,11 +39,11 @@ func (r LayoutRequest) allows(k capacity.Kind) bool {
 	return k.Nodes == "" && !(k.Tensor && (fixed || !r.Shape.Stock)) && (!r.AllGPUs || strings.Count(k.GPUs, ",")+1 == len(r.gpus()))
 }
 
-// Candidate describes a layout of the request to a trial. speed is as for Pace.
-func (r LayoutRequest) Candidate(l Layout, speed Speed) capacity.Candidate {
+// Candidate describes a layout of the request to a trial.
+func (r LayoutRequest) Candidate(l Layout) capacity.Candidate {
 	k := capacity.Kind{GPUs: strings.Join(slices.Sorted(slices.Values(l.Offload.GPUs)), ","), Tensor: l.Offload.Tensor, ExpertCache: l.ExpertCache > 0, Drafts: r.Drafts(l)}
 	p := r.Geometry.part(l, 0)
-	c := capacity.Candidate{Kind: k, Rates: r.Pace(l, speed, 0).Rates(), Slots: l.Shape.Sequences, Active: 1}
+	c := capacity.Candidate{Kind: k, Rates: r.Pace(l, r.speed(l), 0).Rates(), Slots: l.Shape.Sequences, Active: 1}
 	if l.Offload.Layers > 0 && p.Copied > 0 {
 		c.Offloaded = int64(p.Copied)
 		c.Active = min(1, p.OnCPU/p.Copied)
@@ -58,7 +58,7 @@ func (r LayoutRequest) Planned() (Layout, capacity.Candidate, error) {
 		return l, capacity.Candidate{}, err
 	}
 	// The cache shrinks by what the plain layout loses to the CPU, so that one tells how both have changed.
-	c := r.Candidate(l, r.speed(l))
+	c := r.Candidate(l)
 	if cached, ok := WithExpertCache(r, l); ok && r.kind.ExpertCache {
 		l = cached
 		c.ExpertCache = true

@@ -179,9 +179,11 @@ func (rn *Runner) openBackend(ctx context.Context, model models.Model, spec engi
 		return nil, err
 	}
 	m.request = r
-	m.candidate = candidate
 	m.untried = !spec.Embeddings && mayTryTensor(r, planned)
 	asPlanned := m.layout.Memory == planned.Memory
+	if m.candidate = candidate; !asPlanned {
+		m.candidate = r.Candidate(m.layout)
+	}
 	if planned.ExpertCache > 0 { // other places are compared without it
 		planned, _ = engine.PlanLayout(r)
 	}
