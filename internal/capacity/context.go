@@ -43,6 +43,9 @@ type Workload struct {
 	Reload   float64 // seconds that its last load took; 0: not known
 }
 
+// Unused reports whether no request is known.
+func (w Workload) Unused() bool { return w.Traffic == Traffic{} && w.Context == 0 }
+
 // sessionTokens is how much a conversation is expected to grow from now on.
 const sessionTokens = SessionTurns * (TurnPrefill + TurnDecode)
 

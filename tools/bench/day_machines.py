@@ -95,7 +95,7 @@ class Machines:
         for server in self.servers:
             server.launch()
         for server in self.servers:
-            server.wait("all have joined", lambda s: [m["state"] for m in s["cluster"]["members"]] == ["alive"] * len(self.servers))
+            server.wait("all have joined", lambda s: sum(m["state"] in ("alive", "ready") for m in s["cluster"]["members"]) == len(self.servers))
         joined = time.monotonic()
         self.entry.until("it is ready", lambda: self.entry.status_of("/readyz") == 200, START_SECONDS, 0.5)
         if len(self.servers) > 1:

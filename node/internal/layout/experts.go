@@ -65,29 +65,6 @@ func (r LayoutRequest) unevenWait(l Layout) float64 {
 	return (4*short.wait(l) + long.wait(l)) / 5
 }
 
-// forFirstUse gives a model with experts on the CPU, which nobody has used yet, the context of a coding agent's
-// session. It does so if a session of chats would lose less by that than an agent would by one reload.
-func (r LayoutRequest) forFirstUse() LayoutRequest {
-	if r.Traffic != (Traffic{}) || r.Shape.Context > 0 || r.Minimal || r.Ahead > 0 || r.Geometry.largestExperts() == 0 {
-		return r
-	}
-	agent := r
-	agent.Need = min(2*capacity.ContextTarget, r.longest())
-	agent.Ahead = agent.Need
-	usual, _ := PlanLayout(r.withoutWidening()) // if it fails, so does the next
-	l, err := PlanLayout(agent.withoutWidening())
-	if err != nil || usual.Shape.CPUExperts == 0 || l.Slower(usual) || l.Shape.Context < agent.Need {
-		return r
-	}
-	chat := r
-	chat.Traffic = Traffic{Prompt: capacity.TurnDecode, Response: capacity.TurnDecode, Streams: 1}
-	lost := capacity.SessionTurns * (chat.wait(l) - chat.wait(usual))
-	if lost > r.Workload().ReloadSeconds(r.Geometry.WeightBytes) {
-		return r
-	}
-	return agent
-}
-
 // WithExpertCache returns the alternative to a layout with experts on the CPU: the experts of as
 // many layers as RAM allows move there too, and the GPU memory that is then spare caches the
 // recently used ones. It needs the stock engine and one dedicated GPU.

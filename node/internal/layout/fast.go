@@ -103,6 +103,23 @@ func Growing(r LayoutRequest) (_ LayoutRequest, exceeded int) {
 	return cheapest, exceeded
 }
 
+// forFirstUse expects a coding agent's first prompt of a model with experts on the CPU that nobody has used.
+// Context slows such a model only gradually, and a review shortens it again for an owner who chats.
+func (r LayoutRequest) forFirstUse() LayoutRequest {
+	if !r.Workload().Unused() || r.Shape.Context > 0 || r.Minimal || r.Ahead > 0 || r.Geometry.largestExperts() == 0 {
+		return r
+	}
+	agent := r
+	agent.Need = min(capacity.ContextTarget, r.longest())
+	if usual, err := PlanLayout(r.withoutWidening()); err != nil || usual.Shape.CPUExperts == 0 || agent.Need <= capacity.ContextFloor {
+		return r
+	}
+	if agent, exceeded := Growing(agent); exceeded == 0 {
+		return agent
+	}
+	return r
+}
+
 // Workload is how the model of a request is used.
 func (r LayoutRequest) Workload() capacity.Workload {
 	return capacity.Workload{Traffic: r.Traffic, Context: r.Reach, Reload: r.Reload}

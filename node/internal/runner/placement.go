@@ -228,7 +228,7 @@ func (p *placement) moved(now time.Time) {
 func (p *placement) compare(r engine.LayoutRequest, replicas []engine.Layout) *fasterLayout {
 	w := p.traffic.workload(capacity.Workload{})
 	need := min(w.Context, p.layout.Shape.Context)
-	r.Traffic = w.Traffic
+	r.Traffic = w.Traffic.OrTypical()
 	r.Need = need
 	r.Reach = min(r.Reach, p.layout.Shape.Context)
 	r.Ahead = 0

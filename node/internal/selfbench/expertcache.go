@@ -15,8 +15,11 @@ const (
 	// cacheTrialTime is what an unasked trial measures each of its two layouts for. A request that
 	// comes meanwhile may wait for a load.
 	cacheTrialTime = 12 * time.Second
-	// cacheTrialsMax bounds how often the pause before such a trial doubles.
-	cacheTrialsMax = 8
+	// cachePauseMax keeps the doubling of a pause from overflowing.
+	cachePauseMax = 365 * 24 * time.Hour
+	// pauseFactor is how many times its own length a trial waits for. If a pause may end at any share of
+	// its age, a request then meets one trial in four.
+	pauseFactor = 3
 )
 
 // cacheTrial is the trial of an expert cache as releases up to 0.7.0 store it, and as a status shows it.
@@ -69,8 +72,8 @@ func (b *Bench) tryExpertCache(ctx context.Context, model models.Model, m engine
 	if loaded == nil || !loaded.HasExpertsOnCPU() || loaded.Kind().ExpertCache || b.runner.Cramped(model) || !b.quiet() {
 		return false
 	}
-	attempt := b.cacheTrials[model.Digest]
-	if min(time.Since(m.Stats.Used), time.Since(loaded.Since), time.Since(attempt.at)) < benchAgain<<attempt.count {
+	idle := min(time.Since(m.Stats.Used), time.Since(loaded.Since))
+	if idle < max(benchAgain, b.cachePauses[model.Digest]) {
 		return false
 	}
 	cached := loaded.Kind()
@@ -80,24 +83,24 @@ func (b *Bench) tryExpertCache(ctx context.Context, model models.Model, m engine
 	if _, known := b.Results(model); !known || tried || cached.Nodes == "" && earlier != (capacity.Result{}) {
 		return false
 	}
-	b.cacheTrials[model.Digest] = cacheAttempt{at: time.Now(), count: min(attempt.count+1, cacheTrialsMax)}
 
 	defer b.env.Activity.Hold()()
 	ctx, cancel := context.WithTimeoutCause(ctx, trialLimit, errTimeLimit)
 	defer cancel()
 	candidates := slices.DeleteFunc(b.runner.Candidates(ctx, model), func(c runner.Candidate) bool { return c.Kind != loaded.Kind() && c.Kind != cached })
-	if len(candidates) < 2 {
+	var t *layoutTrial
+	if len(candidates) > 1 {
+		t = b.newTrial(model, candidates, cacheTrialTime)
+		if pause := time.Duration(pauseFactor * t.report.Seconds * float64(time.Second)); idle < pause {
+			b.cachePauses[model.Digest] = pause
+			return false
+		}
+	}
+	b.cachePauses[model.Digest] = 2 * min(idle, cachePauseMax)
+	if t == nil || len(t.candidates) < 2 {
 		return false
 	}
-	if t := b.newTrial(model, candidates, cacheTrialTime); len(t.candidates) > 1 {
-		b.env.Log.Info("measuring a model with an expert cache", "model", model.Name, "seconds", int(t.report.Seconds))
-		t.run(ctx)
-	}
+	b.env.Log.Info("measuring a model with an expert cache", "model", model.Name, "seconds", int(t.report.Seconds))
+	t.run(ctx)
 	return true
-}
-
-// cacheAttempt is the last unasked trial of a model, and how many there were.
-type cacheAttempt struct {
-	at    time.Time
-	count int
 }

@@ -38,9 +38,9 @@ type Bench struct {
 	runner        *runner.Runner
 	reportChanged func() // refreshes this node's report to its peers
 
-	asked       atomic.Bool             // for a trial, to which Run gives way
-	working     sync.Mutex              // held during a round of Run, or that trial
-	cacheTrials map[string]cacheAttempt // by digest; only Run uses it
+	asked       atomic.Bool              // for a trial, to which Run gives way
+	working     sync.Mutex               // held during a round of Run, or that trial
+	cachePauses map[string]time.Duration // that the trial of an expert cache waits for, by digest; only Run uses it
 	measuring   atomic.Bool
 
 	mu      sync.Mutex
@@ -53,7 +53,7 @@ type Bench struct {
 // New reads the results of earlier runs.
 func New(env *proc.Env, store *models.Store, cache *kvcache.Cache, runner *runner.Runner, reportChanged func()) *Bench {
 	b := &Bench{env: env, store: store, cache: cache, runner: runner, reportChanged: reportChanged,
-		figures: map[string]SelfFigures{}, keys: map[string]string{}, tried: map[string]time.Time{}, cacheTrials: map[string]cacheAttempt{}}
+		figures: map[string]SelfFigures{}, keys: map[string]string{}, tried: map[string]time.Time{}, cachePauses: map[string]time.Duration{}}
 	b.load()
 	return b
 }

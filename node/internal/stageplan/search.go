@@ -238,6 +238,10 @@ func (s Search) priced(need int) (Layout, error) {
 
 	s, least = s.withoutOffload(least, need)
 	s, least = s.withDraft(least, least.Context)
+	if need == 0 && s.Workload.Unused() && s.ExpertBatch > 0 && least.Offloaded() > 0 { // as layout.Growing does
+		need = capacity.ContextTarget
+		s = s.covering(need)
+	}
 	l := s.cheapest(least, need)
 	l.search = &s
 	l.need = need
