@@ -70,6 +70,7 @@ func (s Speed) Turn() float64 { return TurnPrefill/s.Prefill + TurnDecode/s.Deco
 type Traffic struct {
 	Prompt, Response float64 // mean tokens that a request computes
 	Streams          float64 // mean requests at the same time, as a request sees it
+	Longest          float64 // tokens of the longest recent prompt; it fades like the means
 }
 
 // OrTypical replaces the zero value.
@@ -82,6 +83,7 @@ func (t Traffic) With(request Traffic) Traffic {
 	t = t.OrTypical()
 	t.Prompt += (request.Prompt - t.Prompt) / SessionTurns
 	t.Response += (request.Response - t.Response) / SessionTurns
+	t.Longest = max(request.Prompt, t.Longest-t.Longest/SessionTurns)
 	t.Streams += (request.Streams - t.Streams) / SessionTurns
 	return t
 }

@@ -56,12 +56,13 @@ func (r LayoutRequest) withoutWidening() LayoutRequest {
 	return r
 }
 
-// unevenWait is wait for turns with the same mean prompt, of which every fifth reads a large file.
+// unevenWait is wait for turns with the same mean prompt, of which every fifth reads a large file. A longer
+// prompt that was seen counts up to two doubled micro-batches, since the mean takes a session to follow it.
 func (r LayoutRequest) unevenWait(l Layout) float64 {
 	short, long := r, r
 	short.Traffic, long.Traffic = r.Traffic.OrTypical(), r.Traffic.OrTypical()
 	short.Traffic.Prompt /= 2
-	long.Traffic.Prompt *= 3
+	long.Traffic.Prompt = max(3*long.Traffic.Prompt, min(long.Traffic.Longest, 4*float64(r.ExpertBatch)))
 	return (4*short.wait(l) + long.wait(l)) / 5
 }
 

@@ -34,3 +34,17 @@ func TestTheFirstLoadOfExpertsOnTheCPU(t *testing.T) {
 		}
 	}
 }
+
+func TestOneLongPromptWidensTheNextLoad(t *testing.T) {
+	r := onGPU(qwen35("qwen35moe", 40, 2048, 2, 4096, 32.2, 29.9), 11653)
+	r.Shape.FewOutputs, r.Sharing.OnGPU, r.WidensBatch = true, true, true
+	r.Need, r.Ahead = 102400, 102400
+	r.Shape.MTP = false
+	r.Devices[0].Speed = layout.Speed{Prefill: 10e12, Decode: 320e9}
+	for prompt, want := range map[float64]int{2000: 2048, 8300: 4096} {
+		r.Traffic = layout.Traffic{}.With(layout.Traffic{Prompt: prompt, Response: 100, Streams: 1})
+		if l, err := engine.PlanLayout(r.At(17000)); err != nil || l.Shape.MicroBatch != want {
+			t.Errorf("after a prompt of %v tokens: %v, %v; want micro-batches of %d", prompt, l, err, want)
+		}
+	}
+}
