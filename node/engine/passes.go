@@ -24,7 +24,7 @@ const (
 	// hostStepsAssumed take as long as a pass, until both were measured.
 	hostStepsAssumed = 3
 	// A pass with room for more waits for other prompts, for this share of its fixed time up to gatherMax.
-	gatherShare = 0.02
+	gatherShare = 0.05
 	gatherMax   = 50 * time.Millisecond
 )
 
