@@ -67,3 +67,36 @@ func TestAPrefetchToAnotherKVFormatCounts(t *testing.T) {
 		t.Errorf("the card and the server answered %v turns, want at least four on the card", got.requests)
 	}
 }
+
+// The first chat leaves the entry node after one turn, since its model does not fit that card. The copy
+// there then only tokenizes, and gives way to the second model.
+func TestASecondModelTakesTheIdleCard(t *testing.T) {
+	need.Slow(t)
+	h := home{machines: []machineSpec{{device: rtx5070Ti}, {device: m4Max}}, models: []*model{model27B, model14B}, context: generatedContext, unseenKV: 2 << 30}
+	first, second := shortChat(6), shortChat(4)
+	second.name = "b"
+	second.model = model14B
+	second.turns[0].pause = time.Minute
+	if got := h.run(t, []agent{first, second}, byTandem); !slices.Equal(got.requests, []int{5, 5}) {
+		t.Errorf("the card and the Mac answered %v turns, want five each", got.requests)
+	}
+}
+
+func TestGeneratedHomesRepeatAndVary(t *testing.T) {
+	seen, splits := map[string]bool{}, 0
+	const count = 200
+	for seed := range count {
+		h, again := generateHome(seed), generateHome(seed)
+		text := h.describe(h.people(workload{}))
+		if text != again.describe(again.people(workload{})) || len(h.machines) < 2 || len(h.machines) > 5 || len(h.models) > 3 {
+			t.Fatalf("home %d differs between two calls, or is out of bounds:\n%s", seed, text)
+		}
+		seen[text] = true
+		if h.needsSplit() {
+			splits++
+		}
+	}
+	if len(seen) != count || splits == 0 {
+		t.Errorf("%d of %d homes differ, and %d need a split", len(seen), count, splits)
+	}
+}
