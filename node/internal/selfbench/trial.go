@@ -44,6 +44,7 @@ type layoutTrial struct {
 	progress   func(trial.LayoutReport)
 	known      reference
 	results    capacity.Results
+	leftOut    int // candidates
 }
 
 // newTrial leaves out the last candidates if their loads would take too long, and gives each of the others at most so long.
@@ -58,6 +59,8 @@ func (b *Bench) newTrial(m models.Model, candidates []runner.Candidate, each tim
 			loads += c.LoadSeconds
 		}
 	}
+
+	t.leftOut = len(candidates) - len(t.candidates)
 
 	spec, w := runner.GenerateSpec(m), b.runner.Layouts.Workload(m)
 	rates := candidates[0].Rates
@@ -241,12 +244,15 @@ func (t *layoutTrial) end(err error) trial.LayoutReport {
 		r.Interrupted, r.Outcome = true, "It was interrupted. The model keeps its layout."
 	case err != nil:
 		r.Interrupted, r.Outcome = true, fmt.Sprintf("It ended early: %v. The model keeps its layout.", err)
-	case len(r.Layouts) == 1:
+	case len(r.Layouts) == 1 && t.leftOut == 0:
 		r.Outcome = "The model has no other layout that could be faster on these machines."
 	case kept == 0:
 		r.Outcome = "The model keeps its layout: no other gains a tenth."
 	default:
 		r.Outcome = fmt.Sprintf("The model now runs as %s: a turn takes %.1f s instead of %.1f s.", now.Layout, now.TurnSeconds, was.TurnSeconds)
+	}
+	if t.leftOut > 0 && err == nil {
+		r.Outcome += fmt.Sprintf(" Of its %d layouts, %d did not fit into the time limit.", len(r.Layouts)+t.leftOut, t.leftOut)
 	}
 	if kept != 0 {
 		t.expire(t.model)
