@@ -14,17 +14,16 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
-from gpu import RTX3090, absolute, skip_hashing
+from gpu import RTX3060, absolute, skip_hashing
 from gpu_cards import StandIn
 from gpu_models import store
 from gpu_servers import LlamaServer, Server
 from localnode import LocalNode, offline
 from peer_setup import ROOT
 
-RTX3090_ON_A_RISER = "RTX 3090:24124:760:80:1.6"  # two lanes of PCIe 3.0
+RTX3060_ON_A_RISER = "RTX 3060:11909:320:35:0.8"  # one lane of PCIe 3.0
 LLAMA_FLAGS = "-c 16384 --spec-type draft-mtp --no-spec-draft-backend-sampling"
 RESPONSE = 256
-PACE = 2  # real seconds for a modelled one, so that the host's own work, which the model leaves out, counts little
 DECODE_MARGIN, RATE_MARGIN = 0.1, 0.15
 WORDS = "the a river city machine window quickly green because seven under paper music and found every".split()
 
@@ -58,7 +57,7 @@ def on_cards(args: argparse.Namespace, work: Path, cards: str, fault: str, right
     StandIn.build(work / "gpu.so")
     (work / "fault").write_text(fault)
     skip_hashing(work, [file])
-    env = {"OLLAMA_MODELS": str(work / "ollama"), "TIMED_GPU_PACE": str(PACE)} | ({"FAULTY_GPU_FILE": str(work / "fault")} if fault else {})
+    env = {"OLLAMA_MODELS": str(work / "ollama")} | ({"FAULTY_GPU_FILE": str(work / "fault")} if fault else {})
     flags = ["--engine", str(args.engine), "--model", "hybrid", "--kv-ram", "512MiB", "--threads", "1"]
     flags.append("--memory-limit=80GiB")  # hollow weights take no RAM, so the layout must not depend on the host's
     with Server(args.node, work, StandIn(work / "gpu.so", cards, work / "cards"), flags, env) as node:
@@ -85,16 +84,16 @@ def on_cards(args: argparse.Namespace, work: Path, cards: str, fault: str, right
 
 
 def fast_links(args: argparse.Namespace, work: Path) -> bool:
-    return on_cards(args, work, f"{RTX3090},{RTX3090}", "", {"tensor split": "-sm tensor --fit off"}, "-sm layer")
+    return on_cards(args, work, f"{RTX3060},{RTX3060}", "", {"tensor split": "-sm tensor --fit off"}, "-sm layer")
 
 
 def slow_links(args: argparse.Namespace, work: Path) -> bool:
-    return on_cards(args, work, f"{RTX3090_ON_A_RISER},{RTX3090_ON_A_RISER}", "", {"layers on CUDA": "-sm layer"}, "-sm tensor --fit off")
+    return on_cards(args, work, f"{RTX3060_ON_A_RISER},{RTX3060_ON_A_RISER}", "", {"layers on CUDA": "-sm layer"}, "-sm tensor --fit off")
 
 
 def throttled(args: argparse.Namespace, work: Path) -> bool:
     """The first card is the faster in the self-benchmark, and has half that speed in use."""
-    return on_cards(args, work, f"RTX 3090 Ti:24124:860:90:1.6,{RTX3090_ON_A_RISER}", "throttled", {"layers on CUDA1;": "--device CUDA1"}, "--device CUDA0")
+    return on_cards(args, work, "RTX 3090 Ti:24124:860:90:1.6,RTX 3090:24124:760:80:1.6", "throttled", {"layers on CUDA1;": "--device CUDA1"}, "--device CUDA0")
 
 
 def two_cpus(args: argparse.Namespace, work: Path) -> bool:

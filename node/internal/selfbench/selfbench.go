@@ -39,7 +39,7 @@ type Bench struct {
 	reportChanged func() // refreshes this node's report to its peers
 
 	asked       atomic.Bool              // for a trial, to which Run gives way
-	working     sync.Mutex               // held during a round of Run, or that trial
+	working     chan struct{}            // full during a round of Run, or that trial
 	cachePauses map[string]time.Duration // that the trial of an expert cache waits for, by digest; only Run uses it
 	measuring   atomic.Bool
 
@@ -53,7 +53,7 @@ type Bench struct {
 // New reads the results of earlier runs.
 func New(env *proc.Env, store *models.Store, cache *kvcache.Cache, runner *runner.Runner, reportChanged func()) *Bench {
 	b := &Bench{env: env, store: store, cache: cache, runner: runner, reportChanged: reportChanged,
-		figures: map[string]SelfFigures{}, keys: map[string]string{}, tried: map[string]time.Time{}, cachePauses: map[string]time.Duration{}}
+		figures: map[string]SelfFigures{}, keys: map[string]string{}, tried: map[string]time.Time{}, cachePauses: map[string]time.Duration{}, working: make(chan struct{}, 1)}
 	b.load()
 	return b
 }
@@ -127,7 +127,9 @@ func (b *Bench) Run() {
 		case <-ctx.Done():
 			return
 		}
-		if !b.working.TryLock() {
+		select {
+		case b.working <- struct{}{}:
+		default:
 			continue
 		}
 		for _, m := range b.runner.Pool.Loaded() {
@@ -142,7 +144,7 @@ func (b *Bench) Run() {
 				break
 			}
 		}
-		b.working.Unlock()
+		<-b.working
 		b.save()
 	}
 }

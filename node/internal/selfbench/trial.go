@@ -118,8 +118,12 @@ func (b *Bench) TryLayouts(ctx context.Context, m models.Model, progress func(tr
 
 	// The node's own measurements give way, and may have to load the model again.
 	b.runner.EndTrial(ctx)
-	b.working.Lock()
-	defer b.working.Unlock()
+	select {
+	case b.working <- struct{}{}:
+		defer func() { <-b.working }()
+	case <-ctx.Done():
+		return trial.LayoutReport{}, context.Cause(ctx)
+	}
 	if !b.runner.IsLoaded(m.Name) {
 		progress(trial.LayoutReport{Model: m.Name, Step: "loading " + m.Name})
 		if err := b.runner.Preload(ctx, m, 0, "its layouts are measured"); err != nil {
