@@ -117,12 +117,12 @@ func Kinds(r LayoutRequest) (kinds []capacity.Kind) {
 		})
 	}
 	add(func(k *capacity.Kind) { k.ExpertCache = true })
-	add(func(k *capacity.Kind) { k.Drafts = false })
 	for _, used := range l.Offload.GPUs { // it may be slower in use than it was measured
 		if others := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return name == used }); len(others) > 0 {
 			add(func(k *capacity.Kind) { k.GPUs = strings.Join(others, ",") })
 		}
 	}
+	add(func(k *capacity.Kind) { k.Drafts = false }) // last, as the engine already stops drafts that do not pay
 	return kinds
 }
 
