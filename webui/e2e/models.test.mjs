@@ -135,6 +135,23 @@ describe('30 models on three nodes', { skip: binary ? false : 'needs NODE_BINARY
     await page.clean();
   });
 
+  it('measures the layouts of a model', async () => {
+    const page = await newPage(env, { hash: '#/models' });
+    await (await unfold(page, 'tandem-tiny')).getByRole('button', { name: /^Measure layouts/ }).click();
+    const trial = page.getByRole('region', { name: 'Layouts of tandem-tiny' });
+    await trial.getByText(/takes about .* at most ten minutes/).waitFor();
+    await trial.getByRole('button', { name: 'Start' }).click();
+    await trial.getByRole('button', { name: 'Measure again' }).waitFor({ timeout: 300_000 });
+    assert.match(await trial.getByRole('row', { name: /in use/ }).innerText(), /\/ \d/);
+    for (const [screen, viewport] of Object.entries(screens)) {
+      await page.setViewportSize(viewport);
+      await noSideScroll(page);
+      await accessible(page);
+      await card(page, 'tandem-tiny').screenshot({ path: join(outDir, `models-layouts-${screen}.png`) });
+    }
+    await page.clean();
+  });
+
   it('chooses the default model of all nodes, and saves settings under a name', async () => {
     const page = await newPage(env, { hash: '#/models' });
     const chosen = await unfold(page, stored[5]);
