@@ -25,13 +25,13 @@ RTX3060_ON_A_RISER = "RTX 3060:11909:320:35:0.8"  # one lane of PCIe 3.0
 LLAMA_FLAGS = "-c 16384 --spec-type draft-mtp --no-spec-draft-backend-sampling"
 RESPONSE = 256
 DECODE_MARGIN, RATE_MARGIN = 0.1, 0.15
-WORDS = "the a river city machine window quickly green because seven under paper music and found every".split()
+WORDS = ["the", "a", "river", "city", "machine", "window", "quickly", "green", "because", "seven", "under", "paper", "music", "found"]
 
 
 def trial(node: LocalNode) -> Any:
     command = [node.command[0], "bench", "--layouts", "--json", "--listen", f"{node.host}:{node.port}"]
     began = time.monotonic()
-    done = subprocess.run(command, capture_output=True, text=True, timeout=900)
+    done = subprocess.run(command, check=False, capture_output=True, text=True, timeout=900)
     report = json.loads(done.stdout or "null")
     if not report or report.get("interrupted"):
         raise SystemExit(f"the trial failed: {report or done.stderr}\n{node.logged()[-3000:]}")

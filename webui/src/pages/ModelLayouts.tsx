@@ -74,8 +74,9 @@ function inWords({ layouts = [], expected_seconds: expected = 0 }: LayoutReport)
   return `Measuring ${plural(layouts.length, 'layout')} takes about ${seconds(Math.max(expected, 1))}, at most ten minutes, and ${copies}. The fastest stays. A request ends the trial, and the model then keeps its layout.`;
 }
 
+const rate = (tokens?: number): string => (!tokens ? '–' : tokens < 100 ? tokens.toFixed(1) : count(Math.round(tokens)));
+
 function cells(row: LayoutRow): (string | VNode)[] {
-  const rate = (tokens?: number): string => (!tokens ? '–' : tokens < 100 ? tokens.toFixed(1) : count(Math.round(tokens)));
   const pair = (key: 'decode_rate' | 'prefill_rate'): string => `${rate(row.predicted?.[key])} / ${rate(row.measured?.[key])}`;
   const heading = (
     <span class="wrap">
