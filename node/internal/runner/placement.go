@@ -300,7 +300,15 @@ func (p *placement) withoutModel(devices []engine.Device, loaded []engine.Layout
 }
 
 // timeFactor is how many times as long a typical request takes on a replica as on the first engine.
-func timeFactor(replica, first engine.Layout) float64 {
+func timeFactor(r engine.LayoutRequest, replica, first engine.Layout) float64 {
+	// A trial's results include depth and drafts, so one of them does not compare with a prediction.
+	measured := func(c capacity.Candidate) bool {
+		result, _ := r.Measured.Of(c.Kind)
+		return result.Decode > 0
+	}
+	if a, b := r.Candidate(replica), r.Candidate(first); measured(a) && measured(b) {
+		return r.Measured.Seconds(a, capacity.Traffic{}) / r.Measured.Seconds(b, capacity.Traffic{})
+	}
 	wait := func(l engine.Layout) float64 { return layout.ExpectedWait([]engine.Layout{l}, layout.Traffic{}) }
 	if wait(first) == 0 { // --gpu-layers exceeds the estimate
 		return 1

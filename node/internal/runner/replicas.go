@@ -123,7 +123,7 @@ func (rn *Runner) addReplica(ctx context.Context, spec engine.Spec, first *Model
 		release()
 		return false, err
 	}
-	replica := first.Engine.AddUnequalReplica(m.Engine, timeFactor(layout, first.layout))
+	replica := first.Engine.AddUnequalReplica(m.Engine, timeFactor(r, layout, first.layout))
 	if b, ok := backend.(engine.Supervised); ok {
 		b.OnCrash(func(cause *engine.CrashError) {
 			replica.Detach()
