@@ -90,7 +90,7 @@ func (c *costs) neighbours() map[member.ID]float64 {
 }
 
 // outlooks describes later turns on each of c.nodes.
-func (c *costs) outlooks(averages map[member.ID]float64) []outlook {
+func (c *costs) outlooks(scores []Score, averages map[member.ID]float64) []outlook {
 	v := &c.r.Conversation
 	added := v.TurnTokens
 	fill(&added, capacity.TurnPrefill)
@@ -99,6 +99,11 @@ func (c *costs) outlooks(averages map[member.ID]float64) []outlook {
 	for i, n := range c.nodes {
 		k, o := c.known(n), &all[i]
 		o.prefillMs = n.model.prefillMs(k.rate, c.r.Tokens, c.r.Tokens+added)
+		if s := &scores[i]; s.remoteGain > 0 && added >= c.s.Tuning.FetchTokens { // the same peer will prefill those too
+			peer := c.candidateAt(c.s.indexOf(s.source))
+			peerMs := peer.model.prefillMs(c.known(peer).rate, c.r.Tokens, c.r.Tokens+added)
+			o.prefillMs = min(o.prefillMs, max(peerMs, (1-s.remoteGain)*o.prefillMs))
+		}
 		o.decodeMs = float64(c.r.Expected) * paceAt(k.decode, 1)
 		hasRoom := c.eviction(n).WantedMs == 0 && !n.model.Crowded && !n.model.GPUTaken
 		o.open = hasRoom && presence.Of(n.node.State).TakesRequests && n.node.Role != member.Prefill
@@ -144,7 +149,7 @@ func (c *costs) addLaterTurns(scores []Score, averages map[member.ID]float64) (b
 	if v.LaterTurns <= 0 || c.r.Pooled || len(scores) < 2 || float64(v.Others) > crowdedAbove*float64(len(scores)) {
 		return -1
 	}
-	outlooks := c.outlooks(averages)
+	outlooks := c.outlooks(scores, averages)
 	best = -1
 	for i := range outlooks {
 		if outlooks[i].open && (best < 0 || cmp.Or(cmp.Compare(outlooks[i].turnMs(), outlooks[best].turnMs()), cmp.Compare(scores[i].Cost, scores[best].Cost)) < 0) {

@@ -365,6 +365,7 @@ type Score struct {
 	plans      *plans    // of the node that was chosen
 	firstMs    float64
 	turnLossMs float64 // of each later turn
+	remoteGain float64 // the share of the local prefill's time that source saves
 	fromRAM    int
 	fromDisk   int
 	predicted  int

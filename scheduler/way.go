@@ -158,6 +158,7 @@ func (c *costs) chooseWay(s *Score, n candidate, k *known) (harm float64) {
 		s.plans.add(p)
 	}
 	list := s.plans.list[:s.plans.n]
+	localMs := list[0].Ms
 	best := c.bestWay(list, c.r.Tokens-s.Cached)
 	list[0], list[best] = list[best], list[0]
 
@@ -165,6 +166,7 @@ func (c *costs) chooseWay(s *Score, n candidate, k *known) (harm float64) {
 	harm = c.displacedMs(n, k, s.Cached, chosen.tokens) // costs.decode counts the node's own streams
 	if chosen.Kind == Remote {
 		s.source = chosen.From
+		s.remoteGain = max(0, 1-chosen.Ms/max(localMs, 1))
 		harm = chosen.harm
 	}
 	s.FetchMs, s.PrefillMs, s.Cached = chosen.getMs, chosen.leftMs, chosen.tokens
