@@ -124,11 +124,17 @@ func (s Search) place() (Layout, error) {
 	}
 	best.Reason = strings.Replace(l.Reason, l.Describe(), best.Describe(), 1)
 
-	// Each stage has such buffers, which can make one node the better choice after all.
-	if s.Input.Count == 0 && len(best.Stages) > 1 && !s.keepsCuts(best) {
-		s.Input.Count = 1
-		if single, err := s.place(); err == nil && single.Cost() < best.Cost() && !single.evictsMore(best) {
-			return single, nil
+	// Each stage has such buffers, which can make one node, or one node less, the better choice after all.
+	if s.Input.Count != 0 || len(best.Stages) == 1 || s.keepsCuts(best) {
+		return best, nil
+	}
+	needs, _, _ := strings.Cut(best.Reason, ": ")
+	for _, count := range slices.Compact([]int{len(best.Stages) - 1, 1}) {
+		s.Input.Count = count
+		if fewer, err := s.place(); err == nil && fewer.Cost() < best.Cost() && !fewer.evictsMore(best) {
+			_, chosen, _ := strings.Cut(fewer.Reason, ": ") // without "--stages", which the owner has not given
+			best = fewer
+			best.Reason = needs + ": " + chosen
 		}
 	}
 	return best, nil
