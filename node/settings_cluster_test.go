@@ -187,7 +187,7 @@ func unlikeNodesScenario(t *testing.T, c change) facts {
 		fluent := household.Spec{Name: "fluent", Flags: base, Engine: enginetest.Options{StepTime: 5 * time.Millisecond, TokenTime: 8 * time.Millisecond}}
 		entry, other := startPair(t, h, c, eager, fluent)
 		untilMeasured(entry, other)
-		return facts{"decoded by": decoders(t, entry, 200, 40)}
+		return facts{"decoded by": decoders(t, entry, 56, 12)} // less than a block, so no later turns count
 	})
 }
 

@@ -26,7 +26,7 @@ func TestStagesWithCompactWindows(t *testing.T) {
 			if !exact {
 				engine = need.Engine(t)
 			}
-			compact := &logCounter{text: "cpu_experts=0 compact_window=true"}
+			compact := &logCounter{text: "locked_bytes=0 compact_window=true"}
 			retries := &logCounter{text: "engine_retried"}
 			small := func(c *node.Config) {
 				c.Engine = engine

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"tandem/cluster/member"
+	"tandem/internal/capacity"
 	"tandem/internal/need"
 	"tandem/node/calc"
 	"tandem/node/engine"
@@ -150,12 +151,13 @@ func TestCalcRecommendAndPlannerAgree(t *testing.T) {
 		q.PrefillRate = q.DecodeRate * float64(1+random.IntN(20))
 		c.config.Auto.Context, c.config.Context = q.Context == 0, cmp.Or(q.Context, settings.Context)
 		z := cmp.Or(sizes[i], &stageplan.Sizes{})
-		active := z.Active * float64(z.Whole.WeightBytes)
+		whole := capacity.Part{Weights: z.Active * float64(z.Whole.WeightBytes), Experts: float64(z.Group.ExpertBytes), Layers: z.Whole.Layers, Activation: 4 * z.Whole.Embedding}
+		speed := whole.Speed(q.DecodeRate, q.PrefillRate)
 		for n := range 2 + random.IntN(3) {
 			name, host := fmt.Sprint("n", n+1), 256<<20+random.Int64N(m.header.WeightBytes*5/4)
 			q.Memory = append(q.Memory, host)
 			c.machines = append(c.machines, machine{id: member.ID(name), name: name, host: host, stock: true, stages: true,
-				decode: q.DecodeRate * active, prefill: q.PrefillRate * active})
+				decode: speed.Decode, prefill: speed.Prefill})
 		}
 		want := c.plannerVerdict(t, m, sizes[i])
 		if a, b := c.calcVerdict(t, m, q), c.recommendVerdict(m); a != want || b != want || t.Failed() {
