@@ -16,8 +16,8 @@ from pathlib import Path
 
 from architectures import chat, logprobs, message
 from checks import check, run
-from layouts import row, trial
 from localnode import HANG_SECONDS, LocalNode, offline
+from trials import row, trial
 
 sys.path.append(str(Path(__file__).parents[1] / "bench"))
 import gpu_models

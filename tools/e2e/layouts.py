@@ -3,17 +3,16 @@
 import argparse
 import json
 import random
-import subprocess
 import sys
 import tempfile
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
 
 from checks import check, run
-from localnode import HANG_SECONDS, LocalNode, offline
+from localnode import LocalNode, offline
+from trials import finish_trial, row, start_trial, trial
 
 sys.path.append(str(Path(__file__).parents[1] / "bench"))
 from gpu_cards import StandIn
@@ -21,29 +20,6 @@ from gpu_cards import StandIn
 CARDS = "first:4096:760:80:12,second:4096:760:80:12"
 QUESTION = {"messages": [{"role": "user", "content": "Who are you?"}], "max_tokens": 24, "temperature": 0}
 args: argparse.Namespace
-
-
-def start_trial(node: LocalNode) -> subprocess.Popen[str]:
-    command = [node.command[0], "bench", "--layouts", "--json", "--listen", f"{node.host}:{node.port}"]
-    return subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
-
-
-def finish_trial(process: subprocess.Popen[str]) -> Any:
-    """Its report, if it printed one."""
-    out, err = process.communicate(timeout=600 + HANG_SECONDS)
-    return json.loads(out) if out else {"interrupted": True, "outcome": err}
-
-
-def trial(node: LocalNode) -> Any:
-    report = finish_trial(start_trial(node))
-    assert not report.get("interrupted"), f"{report}\n{node.logged()[-3000:]}"
-    return report
-
-
-def row(report: Any, layout: str) -> Any:
-    rows = [r for r in report["layouts"] if layout in r["layout"]]
-    assert rows, report
-    return rows[0]
 
 
 def answer(node: LocalNode) -> str:
