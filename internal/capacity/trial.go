@@ -29,6 +29,7 @@ type Candidate struct {
 	Kind
 	Rates     Rates
 	Slots     int
+	Cuts      string  // of a pipeline: each stage's node and the end of its layers, as in "a:15,b:30"
 	Offloaded int64   // bytes of weights that GPUs leave in RAM
 	Active    float64 // the share of those that a token reads
 }
@@ -40,6 +41,7 @@ type Result struct {
 	StreamCost float64 `json:"stream_cost,omitempty"` // see the constant; 0: not measured
 	Depth      int     `json:"depth,omitempty"`       // tokens of the conversation
 	Offloaded  int64   `json:"offloaded_bytes,omitempty"`
+	Cuts       string  `json:"cuts,omitempty"`
 	// Rereads is the share of turns that read their conversation again, for want of a prefix cache.
 	Rereads float64 `json:"rereads,omitempty"`
 	// Problem says why it must not be loaded unasked: for good, or until a time.

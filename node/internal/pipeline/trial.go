@@ -162,7 +162,8 @@ func (p *Manager) LoadKind(ctx context.Context, m models.Model, k capacity.Kind,
 	if slices.ContainsFunc(nodesOf(k), func(id member.ID) bool { return found.peers[id].Load.Stages == nil }) {
 		return nil, capacity.Candidate{}, runner.ErrMachineLost
 	}
-	s, _ = s.Of(k) // Candidates has listed it
+	s.Measured = nil // its cuts are planned anew
+	s, _ = s.Of(k)   // Candidates has listed it
 	l, err := s.Choose(need)
 	if err != nil || s.Candidate(l).Kind != k || l.Context < need || l.Evicts.WantedMs > 0 {
 		return nil, capacity.Candidate{}, runner.ErrNoSuchPlace

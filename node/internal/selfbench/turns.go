@@ -100,7 +100,7 @@ type run struct {
 // try checks a layout's results, and then times it. With first, it is the known layout and fills in known.
 func (x exercise) try(ctx context.Context, l runner.Trying, known *reference, first bool, step func(share float64)) (capacity.Result, error) {
 	r := &run{exercise: x, engine: l.Engine, salt: kvcache.BenchLabel + " " + rand.Text(), known: known, first: first, step: step}
-	result := capacity.Result{Kind: l.Candidate.Kind, Depth: x.depth, Offloaded: l.Candidate.Offloaded, Rereads: rereads(l)}
+	result := capacity.Result{Kind: l.Candidate.Kind, Depth: x.depth, Offloaded: l.Candidate.Offloaded, Cuts: l.Candidate.Cuts, Rereads: rereads(l)}
 	conversation, err := r.check(ctx)
 	if err == nil {
 		result.Rates, err = r.turns(ctx, conversation)

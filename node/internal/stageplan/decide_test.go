@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"tandem/internal/capacity"
 	"tandem/node/internal/layout"
 )
 
@@ -110,5 +111,31 @@ func TestOtherMachinesNeverSlowTheHead(t *testing.T) {
 	}
 	if faster < 40 {
 		t.Errorf("only %d households gained", faster)
+	}
+}
+
+func TestAMeasuredPipelineKeepsItsCutsWhileTheyFit(t *testing.T) {
+	s := llama70B(40, 40)
+	s.Input.Nodes[0].Decode, s.Input.Nodes[0].Prefill = 900e9, 20e12
+	s.Input.Nodes[1].Decode, s.Input.Nodes[1].Prefill = 200e9, 4e12
+	kind := capacity.Kind{Nodes: "a,b"}
+	cutsWith := func(measured string) string {
+		s.Measured = capacity.Results{{Kind: kind, Cuts: measured}}
+		of, _ := s.Of(kind)
+		l, err := of.Plan(8192, 1)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return s.Candidate(l).Cuts
+	}
+	const even = "a:40,b:80"
+	predicted := cutsWith("")
+	if got := cutsWith(even); got != even || predicted == even {
+		t.Errorf("measured at %s and predicted at %s, it is cut at %s", even, predicted, got)
+	}
+	for _, unusable := range []string{"a:1,b:80", "a:40,b:x", "a:90,b:80"} {
+		if got := cutsWith(unusable); got != predicted {
+			t.Errorf("%q gives %s, want %s", unusable, got, predicted)
+		}
 	}
 }

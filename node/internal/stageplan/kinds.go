@@ -2,9 +2,12 @@ package stageplan
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
+	"tandem/cluster/member"
 	"tandem/internal/capacity"
 	"tandem/scheduler"
 )
@@ -14,24 +17,28 @@ func (s Search) Candidate(l Layout) capacity.Candidate {
 	if l.Whole {
 		return l.whole
 	}
-	var ids []string
+	var ids, cuts []string
 	for _, st := range l.Stages {
 		ids = append(ids, string(st.Node))
+		cuts = append(cuts, fmt.Sprintf("%s:%d", st.Node, st.To))
 	}
 	slices.Sort(ids)
 	k := capacity.Kind{Nodes: strings.Join(ids, ","), ExpertCache: l.ExpertCache}
 	if l.Mode.IsGroup() {
 		k.Group = string(l.Mode)
+		cuts = nil
 	}
 	slots := l.Slots
 	if s.Shape.Sequences == 0 && !l.Mode.IsGroup() { // requests share the rows of its slots
 		slots = capacity.AutoSlots
 	}
-	return capacity.Candidate{Kind: k, Rates: capacity.Rates{Decode: l.DecodeRate, Prefill: l.PrefillRate}, Slots: slots, Offloaded: l.Offloaded(), Active: s.Sizes.Active}
+	return capacity.Candidate{Kind: k, Rates: capacity.Rates{Decode: l.DecodeRate, Prefill: l.PrefillRate}, Slots: slots, Cuts: strings.Join(cuts, ","), Offloaded: l.Offloaded(), Active: s.Sizes.Active}
 }
 
 // Of returns the search for the layouts of a kind, unless --stages or --stage-mode rule it out.
 func (s Search) Of(k capacity.Kind) (_ Search, allowed bool) {
+	result, _ := s.Measured.Of(k)
+	s.cuts = parseCuts(result.Cuts)
 	s.Measured = nil
 	if k.Nodes == "" {
 		return s.Without(func(n scheduler.StageNode) bool { return n.ID != s.Head }), s.Input.Count == 0 && s.Alone != nil
@@ -46,6 +53,39 @@ func (s Search) Of(k capacity.Kind) (_ Search, allowed bool) {
 	s.Input.Mode = mode
 	s.kind = k
 	return s.Without(func(n scheduler.StageNode) bool { return !slices.Contains(ids, string(n.ID)) }), allowed
+}
+
+// parseCuts reads Candidate.Cuts. It returns nil for a group, a whole model, or a damaged text.
+func parseCuts(text string) (stages []scheduler.Stage) {
+	from := 0
+	for stage := range strings.SplitSeq(text, ",") {
+		node, end, _ := strings.Cut(stage, ":")
+		to, err := strconv.Atoi(end)
+		if err != nil || to <= from {
+			return nil
+		}
+		stages = append(stages, scheduler.Stage{Node: member.ID(node), From: from, To: to})
+		from = to
+	}
+	return stages
+}
+
+// atMeasuredCuts replaces the new cuts of a plan with those that a trial has measured, if they fit as well.
+// The result says nothing about other cuts, and the speeds from which those are predicted may be guesses.
+func (s Search) atMeasuredCuts(plan scheduler.StagePlan) scheduler.StagePlan {
+	if s.cuts == nil || s.keepsCuts(Layout{StagePlan: plan}) {
+		return plan
+	}
+	in := s.input()
+	in.Previous = s.cuts
+	in.Model.Cuts = slices.DeleteFunc(slices.Clone(in.Model.Cuts), func(cut int) bool {
+		return !slices.ContainsFunc(s.cuts, func(st scheduler.Stage) bool { return st.To == cut })
+	})
+	measured, err := scheduler.PlanStages(in)
+	if err != nil || (Layout{StagePlan: measured}).Offloaded() > (Layout{StagePlan: plan}).Offloaded() {
+		return plan
+	}
+	return measured
 }
 
 // Corrected returns the search for the fastest kind that a trial has measured, or else s.

@@ -83,8 +83,9 @@ type Search struct {
 	// Needed are the nodes that give nothing to a model which the head serves well at a short context.
 	Needed map[member.ID]bool
 
-	depth int           // the tokens that a typical turn follows
-	kind  capacity.Kind // see Of; zero if its nodes and mode are the planner's or the owner's
+	depth int               // the tokens that a typical turn follows
+	kind  capacity.Kind     // see Of; zero if its nodes and mode are the planner's or the owner's
+	cuts  []scheduler.Stage // at which a trial has measured that kind
 }
 
 // Plan places a context and a number of slots, unless these are explicit, with the prediction head if that is faster.
@@ -110,6 +111,7 @@ func (s Search) Plan(context, slots int) (Layout, error) {
 func (s Search) place() (Layout, error) {
 	plan, err := scheduler.PlanStages(s.input())
 	if s.kind.Nodes != "" && err == nil {
+		plan = s.atMeasuredCuts(plan)
 		plan.Reason = "measured as the fastest: " + plan.Describe()
 	}
 	l := Layout{StagePlan: plan, Context: s.Shape.Context, Slots: s.Shape.Sequences, Compact: s.Shape.CompactWindow, drafts: s.Shape.MTP}
