@@ -65,6 +65,9 @@ func (a *Advisor) Offer(ctx context.Context) (any, error) {
 
 func (c *cluster) offer(models []model) FirstRun {
 	c.pullHere = true
+	if c.machines[0].decode > 0 { // a measured offer must not give way to a larger download for a guessed CPU
+		c.machines = slices.DeleteFunc(c.machines, func(mc machine) bool { return mc.decode == 0 && !mc.stageNode().GPU })
+	}
 	best := c.bestForChat(models)
 	if best == nil {
 		return FirstRun{}

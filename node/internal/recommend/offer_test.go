@@ -34,3 +34,15 @@ func TestOffer(t *testing.T) {
 		}
 	}
 }
+
+func TestAnUnmeasuredCPUDoesNotEnlargeTheOffer(t *testing.T) {
+	offered := func(memory ...string) string {
+		c := clusterOf(t, memory...)
+		c.machines[0].decode = 40e9
+		c.machines[0].prefill = 400e9
+		return c.offer(catalog()).Offer.Model
+	}
+	if alone, joined := offered("ram=10GiB"), offered("ram=10GiB", "ram=17GiB"); alone != joined {
+		t.Errorf("%s alone, and %s with a machine that nobody has measured", alone, joined)
+	}
+}
