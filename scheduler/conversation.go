@@ -102,7 +102,7 @@ func (c *costs) outlooks(scores []Score, averages map[member.ID]float64) []outlo
 		if s := &scores[i]; s.remoteGain > 0 && added >= c.s.Tuning.FetchTokens { // the same peer will prefill those too
 			peer := c.candidateAt(c.s.indexOf(s.source))
 			peerMs := peer.model.prefillMs(c.known(peer).rate, c.r.Tokens, c.r.Tokens+added)
-			o.prefillMs = min(o.prefillMs, max(peerMs, (1-s.remoteGain)*o.prefillMs))
+			o.prefillMs = min(o.prefillMs, (1-s.remoteGain)*o.prefillMs+peerMs) // the wait, and the time that it takes from the peer
 		}
 		o.decodeMs = float64(c.r.Expected) * paceAt(k.decode, 1)
 		hasRoom := c.eviction(n).WantedMs == 0 && !n.model.Crowded && !n.model.GPUTaken
