@@ -68,8 +68,8 @@ func TestAPrefetchToAnotherKVFormatCounts(t *testing.T) {
 	}
 }
 
-// The first chat leaves the entry node after one turn, since its model does not fit that card. The copy
-// there then only tokenizes, and gives way to the second model.
+// The first chat runs on the Mac, since its model does not fit the entry node's card. The copy
+// there only tokenizes, and gives way to the second model.
 func TestASecondModelTakesTheIdleCard(t *testing.T) {
 	need.Slow(t)
 	h := home{machines: []machineSpec{{device: rtx5070Ti}, {device: m4Max}}, models: []*model{model27B, model14B}, context: generatedContext, unseenKV: 2 << 30}
@@ -77,8 +77,8 @@ func TestASecondModelTakesTheIdleCard(t *testing.T) {
 	second.name = "b"
 	second.model = model14B
 	second.turns[0].pause = time.Minute
-	if got := h.run(t, []agent{first, second}, byTandem); !slices.Equal(got.requests, []int{5, 5}) {
-		t.Errorf("the card and the Mac answered %v turns, want five each", got.requests)
+	if got := h.run(t, []agent{first, second}, byTandem); !slices.Equal(got.requests, []int{4, 6}) {
+		t.Errorf("the card and the Mac answered %v turns, want the second chat's four and the first's six", got.requests)
 	}
 }
 
