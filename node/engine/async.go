@@ -12,7 +12,8 @@ import (
 // All calls take effect in the order in which they are made. While a step of a sequence is
 // in flight, the engine may submit the next chunk of its prompt, and may Export or Copy
 // rows of its completed steps. It does not change the sequence otherwise or close its
-// sampler. With Info.WindowRows and a Depth above 1, it also exports rows of steps in flight.
+// sampler. With Info.WindowRows and a Depth above 1, it also exports rows of steps in flight,
+// and from a RemoteCheckpointer the state after one.
 // Close is called with nothing in flight.
 //
 // Remove is called after every rejected draft, so it should not wait for a round trip

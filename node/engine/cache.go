@@ -54,6 +54,7 @@ type entry struct {
 	refilling bool // the ring is incomplete until there are peak tokens: only full-attention rows are usable
 
 	snapshots []*snapshot // in ascending order, at most cache.slotSnapshots
+	ahead     *snapshot   // ordered for the end of a step in flight; see snapshotAhead
 	stale     bool        // a restore is incomplete: the backend lacks the state, and may hold more rows
 	floor     int         // tokens that were restored as a whole, and cannot be removed
 }

@@ -87,6 +87,10 @@ func (c *cache) dropSnapshots(en *entry, pos int) {
 	for n := len(en.snapshots); n > 0 && en.snapshots[n-1].pos > pos; n-- {
 		c.dropSnapshot(en, n-1)
 	}
+	if en.ahead != nil && en.ahead.pos > pos {
+		c.spareStates = append(c.spareStates, en.ahead.state)
+		en.ahead = nil
+	}
 }
 
 func (c *cache) dropSnapshot(en *entry, i int) {
@@ -146,10 +150,12 @@ func (e *Engine) takeCheckpoint(s *Sequence, at stop) {
 	if e.cache.saver != nil { // a stored snapshot has become a local one, and may be taken again
 		e.cache.dropSnapshots(en, at.pos-1)
 	}
-	e.cache.makeSnapshotRoom(s)
-	snap := e.cache.newSnapshot(at.pos)
-	if err := e.cache.fillSnapshot(en, snap); err != nil {
-		e.config.Hooks.KVFailed(s.label, err)
+	snap := en.ahead
+	en.ahead = nil
+	if snap == nil {
+		snap = e.exportSnapshot(s, at.pos)
+	}
+	if snap == nil {
 		return
 	}
 	snap.transient, snap.local, snap.taken = at.transient, at.local, e.config.Now()
@@ -162,6 +168,34 @@ func (e *Engine) takeCheckpoint(s *Sequence, at stop) {
 	en.snapshots = append(en.snapshots, snap)
 	if !at.local {
 		s.checkpoints.last = snap.pos
+	}
+}
+
+// exportSnapshot makes room for a snapshot of s and fills it; nil if that fails.
+func (e *Engine) exportSnapshot(s *Sequence, pos int) *snapshot {
+	e.cache.makeSnapshotRoom(s)
+	snap := e.cache.newSnapshot(pos)
+	if err := e.cache.fillSnapshot(s.entry, snap); err != nil {
+		e.config.Hooks.KVFailed(s.label, err)
+		return nil
+	}
+	return snap
+}
+
+// snapshotAhead orders the snapshots at which the chunks of a pipeline's step end. Each stage takes its
+// part before it begins the next chunk, so the pipeline need not run empty for a checkpoint.
+func (e *Engine) snapshotAhead(f *flight) {
+	if _, remote := e.backend.(RemoteCheckpointer); !remote || e.cache.states == nil || e.cache.saver != nil {
+		return
+	}
+	for _, w := range f.work {
+		s, pos := w.s, w.s.computed+w.s.sent
+		stops := s.checkpoints.stops
+		if len(stops) == 0 || stops[0].pos != pos || s.unsent() == 0 || s.keep || s.retried || e.cache.snapshotsFull(s.entry) {
+			continue
+		}
+		s.entry.ahead = e.exportSnapshot(s, pos)
+		s.barrier = s.entry.ahead == nil
 	}
 }
 

@@ -77,6 +77,8 @@ func (e *Engine) launch(f *flight) {
 		e.collect(true)
 	} else if e.exportsWindow() {
 		e.exportAhead(f)
+	} else {
+		e.snapshotAhead(f)
 	}
 }
 

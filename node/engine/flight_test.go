@@ -1,9 +1,11 @@
 package engine_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -277,4 +279,40 @@ func TestStressInFlight(t *testing.T) {
 			})
 		})
 	}
+}
+
+// remoteStages keep the states themselves, and take them in the order of the calls.
+type remoteStages struct{ *staged }
+
+func (p remoteStages) TicketBytes() int { return p.Info().StateBytes }
+
+func (p remoteStages) ExportState(id engine.SeqID, dst []byte) error {
+	if p.broken[id] {
+		return errStage
+	}
+	return p.Backend.ExportState(id, dst)
+}
+
+func TestAPipelineDoesNotRunEmptyForACheckpoint(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		tokens := words(t, prompt(8000))
+		run := func(depth int) (float64, map[string][]byte) {
+			o := enginetest.Options{Context: 8192, Batch: 512, ChunkMin: 512, Recurrent: true, StateBytes: 32 << 10}
+			p := remoteStages{newStaged(t, o, depth)}
+			e := engine.NewChecked(p, engine.Config{}, func(err error) { t.Errorf("invariant: %v", err) })
+			defer e.Close(t.Context())
+			blocks := &checkpointed{streamed: &streamed{shelved: newShelf(64).open(tokens, "")}, states: map[string][]byte{}}
+			begin := time.Now()
+			read(t, submit(t, e, engine.Request{Tokens: tokens, MaxTokens: 1, Blocks: blocks}))
+			return time.Since(begin).Seconds(), blocks.states
+		}
+		one, want := run(1)
+		two, got := run(2)
+		if len(want) < 4 || !maps.EqualFunc(got, want, bytes.Equal) {
+			t.Errorf("two stages saved %d states, which differ from the %d of one", len(got), len(want))
+		}
+		if one/two < 1.7 {
+			t.Errorf("%.2f × one stage, want 1.7", one/two)
+		}
+	})
 }
