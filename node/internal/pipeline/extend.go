@@ -27,6 +27,9 @@ func (p *Manager) Extends(m models.Model, need int) bool {
 		return false
 	}
 	s := p.search(m, z, nodes)
+	if s.Alone != nil { // reports describe empty cards
+		s.Alone = new(p.runner.Layouts.BesidePrograms(*s.Alone))
+	}
 	s.Input.Link = func(int, int) scheduler.StageLink { return scheduler.StageLink{RTTMs: 1e-3, Goodput: 1e12} }
 	s.Workload = p.runner.Layouts.Workload(m)
 	s.Needed = p.needed(m, peers)

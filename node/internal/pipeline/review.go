@@ -44,7 +44,7 @@ func (w *watcher) reviewWhole(ctx context.Context, m models.Model, spec engine.S
 	if !w.runner.Layouts.Fits(m) {
 		return
 	}
-	long := w.runner.Layouts.Served(m) && need > w.runner.Layouts.LocalOffer(m).Context
+	long := w.runner.Layouts.Served(m) && need > w.runner.Layouts.LocalOffer(m).Usual()
 	mayPipeline := w.Offer(m) != nil || long && w.Extends(m, need)
 	if !mayPipeline && !w.mayGroup(m) {
 		if w.runner.Layouts.Served(m) {

@@ -97,6 +97,9 @@ type Offer struct {
 	Fits           bool
 }
 
+// Usual is the Context, as far as other programs leave the model its speed.
+func (o Offer) Usual() int { return min(o.Context, cmp.Or(o.Fast.Context, o.Context)) }
+
 func (ls *Layouts) plannedFile(m models.Model) *plannedFile {
 	key := fileVersion{path: m.Path, variant: m.Variant(), size: m.Size, modified: m.Modified.UnixNano()}
 	measuring := ls.measuringEngine(m)
@@ -377,7 +380,7 @@ func (ls *Layouts) LocalOffer(m models.Model) Offer {
 	f.offer.Overlap = o.Overlap
 	f.offer.inputBytes = r.Geometry.InputBytes
 	f.offer.GPUBuffers = f.offer.Memory.Device - least.Memory.Device
-	if !spec.Embeddings && f.offer.Limit > max(o.Context, f.usual.fast.Context) {
+	if !spec.Embeddings && f.offer.Limit > f.usual.fast.Context {
 		f.offer.Fast = f.usual.fast
 	}
 	f.offer.embedLimit = ls.planEmbedLimit(m)

@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -68,6 +69,11 @@ func (ls *Layouts) WholeRequest(m models.Model, taken int64) engine.LayoutReques
 	return r
 }
 
+// BesidePrograms takes out of a request what a desktop and other programs held at the last load.
+func (ls *Layouts) BesidePrograms(r engine.LayoutRequest) engine.LayoutRequest {
+	return ls.foreign.subtract(r)
+}
+
 // extendsBeyond returns the context that this node serves well alone, if a waiting request or the workload needs a
 // longer one for which the model may be split. Otherwise it returns 0.
 func (rn *Runner) extendsBeyond(m models.Model, spec engine.Spec) int {
@@ -76,10 +82,10 @@ func (rn *Runner) extendsBeyond(m models.Model, spec engine.Spec) int {
 	}
 	need, alone := rn.Layouts.need(spec), rn.Layouts.LocalOffer(m)
 	switch covered := max(need, rn.Layouts.Workload(m).Context); {
-	case covered <= alone.Context || !rn.Splitter.Extends(m, need):
+	case covered <= alone.Usual() || !rn.Splitter.Extends(m, need):
 		return 0
 	case covered > alone.Fast.Context:
-		return max(alone.Fast.Context, alone.Context)
+		return cmp.Or(alone.Fast.Context, alone.Context)
 	}
 	return alone.Context
 }
