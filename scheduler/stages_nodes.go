@@ -202,7 +202,7 @@ func (s *stageSearch) estimate(order, ends []int) (p StagePlan) {
 		wait = wait.Then(s.pace(node, from, ends[i], s.Model.Filled).Wait(s.Traffic, s.Model.Chunk)).Then(hop.Wait(s.Traffic, s.Model.Chunk))
 		token += short.Decode + hop.Decode
 		slowest = max(slowest, short.Sustained(), hop.Sustained())
-		prompt = prompt.Then(short.Wait(capacity.Prompt, s.Model.Chunk)).Then(hop.Wait(capacity.Prompt, s.Model.Chunk))
+		prompt = prompt.Then(short.Prompt(s.Model.Chunk)).Then(hop.Prompt(s.Model.Chunk))
 		from = ends[i]
 	}
 	p.DecodeRate = 1 / token

@@ -12,6 +12,9 @@ const (
 	ContextMax    = 1 << 20 // the maximum of --ctx
 )
 
+// FirstPrompt is the tokens of a coding agent's first request, with which a model without a history is planned.
+const FirstPrompt = 20000
+
 // AutoSlots is the most slots that an automatic layout has.
 const AutoSlots = 4
 
@@ -62,8 +65,11 @@ func (w Workload) ReloadSeconds(weights int64) float64 {
 
 // Outgrowing is the price of too short a context, in seconds for each turn: the reloads of a conversation
 // that needs so many tokens now, if each leaves it as much room as this one. Too long a context has its
-// price in the wait, where it moves work to slower devices.
-func (w Workload) Outgrowing(need, context int, weights int64) float64 {
+// price in the wait, where it moves work to slower devices. The model's longest context is never reloaded.
+func (w Workload) Outgrowing(need, context, longest int, weights int64) float64 {
+	if context >= longest {
+		return 0
+	}
 	t := w.Traffic.OrTypical()
 	growth := max(t.Prompt+t.Response, TurnPrefill+TurnDecode)
 	room := max(0, float64(context-need))

@@ -21,13 +21,14 @@ import (
 //	copy     seconds to bring the weights in RAM to the GPU and to read all experts, once for each micro-batch
 //
 // A generated token visits the machines in turn, and so does the first chunk of a prompt. The other
-// chunks follow it closely, so the slowest machine sets their pace.
+// chunks follow it closely, so the slowest machine sets their pace. Prompts vary around their mean, so
+// there are some further copies even if the mean prompt fits one micro-batch.
 //
 // Example: a turn has a prompt of 2,000 tokens and a response of 300, and the model has 16 GB of
 // weights. A card holds 14 GB, and has a Speed of 700 GB/s and 24 TB/s. A Mac has 200 GB/s and 2 TB/s.
 //
 //	                      decode, ms     prefill, ms    copy, s   serial, s   overlapped, s   wait, s
-//	the card and its CPU  20 + 50        0.67           0.25      21.6        1.7             23.3
+//	the card and its CPU  20 + 50        0.67           0.25      21.6        1.8             23.4
 //	the Mac               80             8                        28.1        11.9            40.0
 //	the card, 14 GB       20             0.58                      6.3        0.9
 //	  and the Mac, 2 GB   10             1                         3.5        1.5             11.3
@@ -132,9 +133,6 @@ func (p Part) Speed(decode, prefill float64) (s Speed) {
 	return s
 }
 
-// Prompt is the traffic by which a rate of prefill is stated: the prompt of one typical turn.
-var Prompt = Traffic{Prompt: TurnPrefill, Streams: 1}
-
 // Sustained is the seconds of a token in a long prompt.
 func (p Pace) Sustained() float64 { return p.Prefill + p.Copy/float64(cmp.Or(p.Batch, Chunk)) }
 
@@ -146,7 +144,7 @@ type Rates struct {
 
 // Rates are those of a whole model.
 func (p Pace) Rates() Rates {
-	return Rates{Decode: 1 / p.Decode, Prefill: TurnPrefill / p.Wait(Prompt, 0).Seconds()}
+	return Rates{Decode: 1 / p.Decode, Prefill: TurnPrefill / p.Prompt(0).Seconds()}
 }
 
 // Wait is the seconds of a turn, or a machine's share of them.
@@ -154,13 +152,21 @@ type Wait struct{ Serial, Overlapped float64 }
 
 // Wait applies the formula above, for chunks of so many tokens. Concurrent requests each wait for the prompts of all.
 func (p Pace) Wait(t Traffic, chunk int) Wait {
-	first := min(t.Prompt, float64(chunk))
-	furtherCopies := max(0, t.Prompt/float64(cmp.Or(p.Batch, Chunk))-1)
+	// The mean number of further micro-batches, if the lengths of prompts are distributed exponentially.
+	further := 1 / math.Expm1(float64(cmp.Or(p.Batch, Chunk))/t.Prompt)
+	prompt := p.prompt(t.Prompt, chunk, further)
 	response := t.Response * p.Decode * (1 + StreamCost*(t.Streams-1))
-	return Wait{
-		Serial:     response + t.Streams*(first*p.Prefill+p.Copy),
-		Overlapped: t.Streams * ((t.Prompt-first)*p.Prefill + furtherCopies*p.Copy),
-	}
+	return Wait{Serial: response + t.Streams*prompt.Serial, Overlapped: t.Streams * prompt.Overlapped}
+}
+
+// Prompt is the wait for exactly TurnPrefill tokens, by which a rate of prefill is stated.
+func (p Pace) Prompt(chunk int) Wait {
+	return p.prompt(TurnPrefill, chunk, float64((TurnPrefill-1)/cmp.Or(p.Batch, Chunk)))
+}
+
+func (p Pace) prompt(tokens float64, chunk int, furtherCopies float64) Wait {
+	first := min(tokens, float64(chunk))
+	return Wait{Serial: first*p.Prefill + p.Copy, Overlapped: (tokens-first)*p.Prefill + furtherCopies*p.Copy}
 }
 
 // Then is the wait of two parts in a pipeline.

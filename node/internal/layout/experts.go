@@ -30,7 +30,7 @@ func (r LayoutRequest) expertsOnCPU(context int) (Layout, bool) {
 
 // wideGain is how many times as fast a turn must be predicted with a doubled micro-batch. The loss in decode is
 // certain, whereas the gain rests on an assumed link.
-const wideGain = 1.03
+const wideGain = 1.06
 
 // widened doubles the micro-batch of a layout with experts on the CPU, if the copies that long prompts then
 // save outweigh the experts that its buffers move to the CPU. A short context has no such prompts.
@@ -39,13 +39,15 @@ func (r LayoutRequest) widened(l Layout) Layout {
 	if !r.WidensBatch || r.Minimal || s.CPUExperts == 0 || s.MicroBatch != r.ExpertBatch || s.Context < capacity.ContextTarget {
 		return l
 	}
+	r.Traffic = r.Traffic.OrTypical() // its mean takes a session to follow an agent that reads large files
+	r.Traffic.Prompt = max(r.Traffic.Prompt, min(r.Traffic.Longest/2, 2*float64(r.ExpertBatch)))
 	doubled := r.withoutWidening()
 	doubled.ExpertBatch *= 2
 	doubled.Need = s.Context
 	doubled.Ahead = s.Context
 	wide, err := PlanLayout(doubled)
 	if err != nil || wide.Shape.Context < s.Context || wide.Shape.Sequences < s.Sequences || wide.Slower(l) ||
-		wideGain*r.unevenWait(wide) > r.unevenWait(l) {
+		wideGain*r.wait(wide) > r.wait(l) {
 		return l
 	}
 	return wide
@@ -54,16 +56,6 @@ func (r LayoutRequest) widened(l Layout) Layout {
 func (r LayoutRequest) withoutWidening() LayoutRequest {
 	r.WidensBatch = false
 	return r
-}
-
-// unevenWait is wait for turns with the same mean prompt, of which every fifth reads a large file. A longer
-// prompt that was seen counts up to two doubled micro-batches, since the mean takes a session to follow it.
-func (r LayoutRequest) unevenWait(l Layout) float64 {
-	short, long := r, r
-	short.Traffic, long.Traffic = r.Traffic.OrTypical(), r.Traffic.OrTypical()
-	short.Traffic.Prompt /= 2
-	long.Traffic.Prompt = max(3*long.Traffic.Prompt, min(long.Traffic.Longest, 4*float64(r.ExpertBatch)))
-	return (4*short.wait(l) + long.wait(l)) / 5
 }
 
 // WithExpertCache returns the alternative to a layout with experts on the CPU: the experts of as

@@ -95,7 +95,7 @@ func Growing(r LayoutRequest) (_ LayoutRequest, exceeded int) {
 		if err != nil || l.Shape.Context < context {
 			break
 		}
-		if price := r.wait(l) + r.Workload().Outgrowing(r.Need, context, r.Geometry.WeightBytes); price <= capacity.Free*least {
+		if price := r.wait(l) + r.Workload().Outgrowing(r.Need, context, r.longest(), r.Geometry.WeightBytes); price <= capacity.Free*least {
 			cheapest = ahead
 			least = min(least, price)
 		}
@@ -109,9 +109,13 @@ func (r LayoutRequest) forFirstUse() LayoutRequest {
 	if !r.Workload().Unused() || r.Shape.Context > 0 || r.Minimal || r.Ahead > 0 || r.Geometry.largestExperts() == 0 {
 		return r
 	}
+	usual, err := PlanLayout(r.withoutWidening())
+	if err != nil || usual.Shape.CPUExperts == 0 || usual.Shape.Context >= r.longest() {
+		return r
+	}
 	agent := r
-	agent.Need = min(capacity.ContextTarget, r.longest())
-	if usual, err := PlanLayout(r.withoutWidening()); err != nil || usual.Shape.CPUExperts == 0 || agent.Need <= capacity.ContextFloor {
+	agent.Need = min(max(capacity.FirstPrompt, usual.Shape.Context+1), r.longest())
+	if agent.Need <= capacity.ContextFloor {
 		return r
 	}
 	if agent, exceeded := Growing(agent); exceeded == 0 {

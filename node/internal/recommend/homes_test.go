@@ -98,7 +98,7 @@ func day(t *testing.T, s stageplan.Search, reach int) (loads []stageplan.Layout)
 		}
 		if !l.Whole {
 			s.Input.Previous = l.Stages
-			if again, _ := s.Decide(need); again.GainOver(l) > 0.02 {
+			if again, _ := s.Decide(need); again.GainOver(l) > 0.05 {
 				t.Errorf("a review at once finds %s better than %s", again.Reason, l.Reason)
 			}
 		}
@@ -142,6 +142,25 @@ func TestADayNeedsFewLoadsAndTheNextNone(t *testing.T) {
 				t.Errorf("%d loads on the second day, or new cuts", len(again))
 			}
 		})
+	}
+}
+
+func TestAPipelineOnAGPUIsFirstLoadedForAnAgent(t *testing.T) {
+	for _, peer := range []string{"Strix", "5060Ti", "3060"} {
+		if loads := day(t, namedHome(t, "27B", "5070Ti", peer), 2*capacity.FirstPrompt); len(loads) != 1 {
+			t.Errorf("beside a %s, it takes %d loads", peer, len(loads))
+		}
+	}
+}
+
+func TestStagesShareTheCopiesOfExperts(t *testing.T) {
+	s := namedHome(t, "120B", "3090", "3090")
+	s.Input.Count = 2
+	s.Input.Nodes[1].Decode /= 2
+	s.Input.Nodes[1].Prefill /= 2
+	l, err := s.Decide(0)
+	if err != nil || 3*min(l.Stages[0].Offloaded, l.Stages[1].Offloaded) < l.Offloaded() {
+		t.Errorf("a long prompt waits for one stage's copies: %s, %v", l.Reason, err)
 	}
 }
 

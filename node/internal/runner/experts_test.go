@@ -18,10 +18,10 @@ func TestTheFirstLoadOfExpertsOnTheCPU(t *testing.T) {
 		traffic        capacity.Traffic
 		context, batch int // the least, and exactly
 	}{
-		"a 122B on 24 GiB":          {large, 24 << 10, capacity.Traffic{}, 81920, 4096},
-		"a 35B on 16 GiB":           {small, 16 << 10, capacity.Traffic{}, 81920, 2048},
-		"a 35B on 12 GiB":           {small, 12 << 10, capacity.Traffic{}, 81920, 2048},
-		"a 35B on 8 GiB":            {small, 8 << 10, capacity.Traffic{}, 81920, 4096},
+		"a 122B on 24 GiB":          {large, 24 << 10, capacity.Traffic{}, 77824, 4096},
+		"a 35B on 16 GiB":           {small, 16 << 10, capacity.Traffic{}, 77824, 2048},
+		"a 35B on 12 GiB":           {small, 12 << 10, capacity.Traffic{}, 77824, 2048},
+		"a 35B on 8 GiB":            {small, 8 << 10, capacity.Traffic{}, 77824, 4096},
 		"a 35B for a chat's owner":  {small, 12 << 10, chat, 8192, 2048},
 		"a 122B for a chat's owner": {large, 24 << 10, chat, 8192, 2048},
 	} {

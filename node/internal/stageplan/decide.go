@@ -133,6 +133,9 @@ func (s Search) compare(alone, stages Layout, need int, change bool) Layout {
 	if change {
 		price += stages.StartSeconds / float64(capacity.SessionTurns+s.Workload.Requests)
 	}
+	if s.keepsCuts(stages) { // its nodes have gained their tenth once, and have its cache
+		price -= stages.Cost() - stages.Seconds
+	}
 	holds := alone.Offloaded() == 0 && !change
 	if holds { // a model in demand will evict the stages in return
 		price += 2 * stages.Evicts.WantedMs / 1000
@@ -216,7 +219,7 @@ func (s Search) FastContext() int {
 		}
 		return mostSpeed*l.Seconds <= usual.Seconds
 	}
-	return longest(usual.Context, s.Contexts(capacity.ContextMax).Least, fast)
+	return longest(usual.Context, s.longest(), fast)
 }
 
 // GainOver is the share of the wait that a result of Choose saves against a running layout, with the same speeds and workload.
@@ -228,6 +231,9 @@ func (l Layout) GainOver(running Layout) float64 {
 	running, known := s.retimed(running)
 	if !known {
 		return 0
+	}
+	if running.Offloaded() == 0 {
+		s = s.recutting(l)
 	}
 	return 1 - s.price(l, need)/s.price(running, need)
 }

@@ -158,11 +158,9 @@ func (s Search) shapeOf(l Layout) layout.Shape {
 
 // retimed predicts a pipeline as it is, with its own micro-batches. It returns false if one of its nodes is gone.
 func (s Search) retimed(l Layout) (Layout, bool) {
-	chunk := s.Shape.MicroBatch
 	s.Shape = s.shapeOf(l)
 	in := s.input()
 	in.Model.OffloadBatch = s.Shape.MicroBatch
-	in.Model.Chunk = chunk
 	plan, known := in.Retime(l.Stages)
 	if !known {
 		return l, false
@@ -205,6 +203,9 @@ func (s Search) Contexts(need int) capacity.Contexts {
 	return capacity.ContextsFor(s.Shape.Context, s.Sizes.trained, need)
 }
 
+// longest is the most context that the model and the flags allow.
+func (s Search) longest() int { return s.Contexts(capacity.ContextMax).Least }
+
 // Smallest is the least layout that is worth loading. A need that cannot be met gets the
 // longest context that fits: offers count on memory that other programs may hold.
 func (s Search) Smallest(need int) (Layout, error) {
@@ -246,14 +247,26 @@ func (s Search) priced(need int) (Layout, error) {
 
 	s, least = s.withoutOffload(least, need)
 	s, least = s.withDraft(least, least.Context)
-	if need == 0 && s.Workload.Unused() && s.ExpertBatch > 0 && least.Offloaded() > 0 { // as layout.Growing does
-		need = capacity.ContextTarget
+	if need == 0 && s.Workload.Unused() && s.fillsGPUs(least) {
+		need = capacity.FirstPrompt
 		s = s.covering(need)
 	}
 	l := s.cheapest(least, need)
 	l.search = &s
 	l.need = need
 	return l, nil
+}
+
+// fillsGPUs reports whether more context changes a layout gradually: it moves experts to a CPU, or cuts away from a GPU.
+func (s Search) fillsGPUs(l Layout) bool {
+	if l.Offloaded() > 0 {
+		return s.ExpertBatch > 0
+	}
+	return len(l.Stages) > 1 && s.usesGPU(l)
+}
+
+func (s Search) usesGPU(l Layout) bool {
+	return slices.ContainsFunc(s.Input.Nodes, func(n scheduler.StageNode) bool { return n.GPU && l.uses(n.ID) })
 }
 
 // finished is the second half of Choose.
@@ -268,7 +281,7 @@ func (l Layout) finished() Layout {
 
 // covering times turns at the context that a request or the workload reaches.
 func (s Search) covering(need int) Search {
-	s.depth = min(beyondFloor(max(need, s.Workload.Context)), s.Contexts(capacity.ContextMax).Least)
+	s.depth = min(beyondFloor(max(need, s.Workload.Context)), s.longest())
 	return s
 }
 
@@ -285,23 +298,25 @@ func (s Search) price(l Layout, need int) float64 {
 	if s.Shape.Context > 0 {
 		return l.Cost()
 	}
-	return l.Cost() + s.Workload.Outgrowing(beyondFloor(need), l.Context, s.Sizes.weightBytes())
+	return l.Cost() + s.Workload.Outgrowing(beyondFloor(need), l.Context, s.longest(), s.Sizes.weightBytes())
+}
+
+// recutting is the search in which a reload also takes the start of l, if more context would move its cuts.
+func (s Search) recutting(l Layout) Search {
+	if s.ExpertBatch == 0 && l.Offloaded() == 0 && len(l.Stages) > 1 {
+		s.Workload.Reload = s.Workload.ReloadSeconds(s.Sizes.weightBytes()) + l.StartSeconds
+	}
+	return s
 }
 
 // cheapest is the layout with the least price among those with a longer context than least.
 func (s Search) cheapest(least Layout, need int) Layout {
-	limit := s.Contexts(capacity.ContextMax).Least
+	limit := s.longest()
 	guessed := s.depth == 0 // that a conversation will grow
 	if guessed {
 		limit = s.spareLimit(least)
 	}
-	price := func(l Layout) float64 {
-		s := s
-		if s.ExpertBatch == 0 && l.Offloaded() == 0 && len(l.Stages) > 1 { // outgrowing new cuts means another start
-			s.Workload.Reload = s.Workload.ReloadSeconds(s.Sizes.weightBytes()) + l.StartSeconds
-		}
-		return s.price(l, need)
-	}
+	price := func(l Layout) float64 { return s.recutting(l).price(l, need) }
 	best, lowest := least, price(least)
 	for _, context := range capacity.ContextsAhead(need, least.Context, max(limit, least.Context), capacity.ContextTarget)[1:] {
 		l, err := s.Plan(context, 1)
@@ -343,9 +358,10 @@ func (s Search) mayReplace(l, other Layout) bool {
 	return !l.evictsMore(other) && (s.keepsCuts(l) || !s.keepsCuts(other))
 }
 
-// spareLimit is the context that a layout gets without being asked. RAM has other uses too.
+// spareLimit is the context that a layout gets without being asked. RAM has other uses too, and
+// without a GPU nothing else would bound it.
 func (s Search) spareLimit(l Layout) int {
-	if slices.ContainsFunc(s.Input.Nodes, func(n scheduler.StageNode) bool { return !n.GPU && l.uses(n.ID) }) {
+	if !s.usesGPU(l) {
 		return s.Contexts(0).Target
 	}
 	return s.Contexts(max(capacity.ContextLong, 2*s.depth)).Least
@@ -355,10 +371,13 @@ func (s Search) spareLimit(l Layout) int {
 // cuts that are new anyway, at a cost of up to a tenth: moving them later would lose the prefix cache.
 func (s Search) withSpareMemory(first Layout) Layout {
 	s = s.Without(func(n scheduler.StageNode) bool { return !first.uses(n.ID) })
-	best := first
+	best, tolerance := first, capacity.SpeedMargin
+	if first.Gain > 0 { // the split must remain worth its nodes
+		tolerance = min(tolerance, 1/(1-first.Gain))
+	}
 	try := func(context, slots int) bool {
 		l, err := s.Plan(context, slots)
-		if err != nil || l.Offloaded() > first.Offloaded() || l.Slower(first) || l.Mode != first.Mode || len(l.Stages) != len(first.Stages) || !s.mayReplace(l, first) {
+		if err != nil || l.Offloaded() > first.Offloaded() || l.Seconds > tolerance*first.Seconds || l.Mode != first.Mode || len(l.Stages) != len(first.Stages) || !s.mayReplace(l, first) {
 			return false
 		}
 		best = l
@@ -377,6 +396,9 @@ func (s Search) withSpareMemory(first Layout) Layout {
 	addContext(min(s.Contexts(0).Target, s.spareLimit(first)))
 	if s.Sizes.Sparse || first.Compact || first.Mode.IsGroup() {
 		addSlots()
+	}
+	if s.OffGPUs(first) > 0 { // each further layer that leaves a GPU is slow for every turn
+		tolerance = capacity.Free * best.Seconds / first.Seconds
 	}
 	addContext(s.spareLimit(first))
 	addSlots()
@@ -481,7 +503,7 @@ func (s Search) widenOrRecut(l Layout) Layout {
 // Limit is the longest context of any layout.
 func (s Search) Limit() int {
 	s.Input.Residency = nil // it decides where a layout goes, not whether it fits
-	return longest(s.Contexts(0).Least, s.Contexts(capacity.ContextMax).Least, func(context int) bool {
+	return longest(s.Contexts(0).Least, s.longest(), func(context int) bool {
 		_, err := s.Plan(context, 1)
 		return err == nil
 	})
