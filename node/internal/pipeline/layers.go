@@ -170,8 +170,7 @@ func (sh *stageHost) loadLayers(ctx context.Context, o wire.Open, hooks stage.Ho
 
 	info, header, geometry := backend.Info(), model.Header(o.From, o.To), runner.Headers.Stage(model, o.From, o.To)
 	info.Engine = cmp.Or(info.Engine, driver.ID())
-	offloaded := options.GPULayers < 0 || options.GPULayers >= o.To-o.From
-	info.FlatSteps = offloaded && header.ExpertsUsed == 0 && len(info.Devices) > 0 && info.Devices[0].Kind == "gpu"
+	info = withStepCosts(info, header.ExpertsUsed > 0, options.GPULayers < 0 || options.GPULayers >= o.To-o.From)
 	if hasMTP := (whole.MTPHeader() != nil || o.Model.MTP != wire.MTP{}); hasMTP && o.To == model.Layers {
 		info.NoMTP = sh.whyNoMTP(runAs, noMTP, info, rank != nil)
 	}
@@ -317,4 +316,14 @@ func stageShape(o wire.Open) runner.StageShape {
 	s := o.Settings
 	return runner.StageShape{Context: s.Context, Slots: s.Slots, Sequences: s.Sequences, Batch: s.Batch, KVType: s.KVType, Block: s.Block, Compact: s.Compact,
 		ExpertCache: s.ExpertCache, Rollback: s.Rollback, MTP: layout.MTPGeometry{WeightBytes: o.Model.MTP.WeightBytes, RowValues: o.Model.MTP.RowValues}}
+}
+
+// withStepCosts tells the head which steps suit a stage whose layers are all on a dedicated GPU.
+func withStepCosts(info engine.Info, hasExperts, allLayers bool) engine.Info {
+	onGPU := allLayers && len(info.Devices) > 0 && info.Devices[0].Kind == "gpu"
+	info.FlatSteps = onGPU && !hasExperts
+	if onGPU && hasExperts { // even a short chunk reads nearly all of them
+		info.ChunkMin = max(info.ChunkMin, min(info.MicroBatch, runner.MicroBatch))
+	}
+	return info
 }
