@@ -155,6 +155,7 @@ func (n *Node) report(list []models.Model, room room) reports.LoadReport {
 	if r.Engine = engines.Default; engines.Stock != "" {
 		r.Capabilities = append(r.Capabilities, runner.CapStock)
 	}
+	lastLoad := reports.LargestLoad(n.runner.Pool.Changes(), list)
 	loaded, stats := map[string]reports.ModelLoad{}, map[string]engine.Stats{}
 	for _, p := range n.runner.Pool.Loaded() {
 		st := p.Stats
@@ -170,7 +171,7 @@ func (n *Node) report(list []models.Model, room room) reports.LoadReport {
 		for _, m := range list { // all names of these weights
 			if p.Latest.SameWeights(runner.GenerateSpec(m)) {
 				if p.Draining {
-					l.LoadMs, l.Crowded = scheduler.EstimatedLoadMs(m.Size), true
+					l.LoadMs, l.Crowded = lastLoad.Ms(m.Size), true
 				}
 				loaded[m.Name], stats[m.Name] = l, st
 			}
@@ -191,12 +192,12 @@ func (n *Node) report(list []models.Model, room room) reports.LoadReport {
 			if !o.Fits { // a pipeline becomes possible as soon as a peer connects
 				o = n.runner.Layouts.NextOffer(m)
 			}
-			l = reports.ModelLoad{Ready: o.Fits, Crowded: o.Fits && n.runner.Pool.Crowded(o.Memory, room.have), LoadMs: scheduler.EstimatedLoadMs(m.Size),
+			l = reports.ModelLoad{Ready: o.Fits, Crowded: o.Fits && n.runner.Pool.Crowded(o.Memory, room.have), LoadMs: lastLoad.Ms(m.Size),
 				Context: o.Context, ContextLimit: o.Limit, FastContext: o.Fast.Context, Slots: o.Slots, QueueMax: n.env.Config.Queue}
 			victims, _ := n.runner.Pool.Victims(o.Memory, room.have)
 			l.SetLoadCost(runner.GenerateSpec(m), residents, victims)
 			if l.Loading && !r.Ready { // a start that takes long is likely to take as long again
-				l.LoadMs = max(scheduler.EstimatedLoadMs(m.Size), proc.Milliseconds(time.Since(n.env.Started)))
+				l.LoadMs = max(lastLoad.Ms(m.Size), proc.Milliseconds(time.Since(n.env.Started)))
 			}
 		}
 		active := n.runner.Supervisor.ActiveEngine(m)
